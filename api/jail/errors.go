@@ -28,8 +28,9 @@ const (
 
 // An ImmutableError is a change that an existing jail does not allow.
 type ImmutableError struct {
-	Path     string // "spec.image", "spec.network.address" or "spec.volumes"
-	Old, New string
+	Path string // "spec.image", "spec.network.address" or "spec.volumes"
+	Old  string
+	New  string
 }
 
 func (e *ImmutableError) Error() string {

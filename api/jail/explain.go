@@ -28,6 +28,7 @@ func fieldDocs(prefix string, t reflect.Type, parent Change) []FieldDoc {
 			Change:      m.Change,
 			Observed:    m.Observed,
 		}
+
 		if m.isList() {
 			doc.Path += "[]"
 		}

@@ -87,6 +87,7 @@ func members(t reflect.Type, parent Change) []member {
 		if i := slices.IndexFunc(descriptions, func(f field) bool { return f.Key == key }); i >= 0 {
 			m.field = descriptions[i]
 		}
+
 		if m.Change == "" {
 			m.Change = parent
 		}
@@ -113,7 +114,9 @@ func (m member) nested() reflect.Type {
 }
 
 // isList reports whether the member is a list of structs.
-func (m member) isList() bool { return m.goType.Kind() == reflect.Slice && m.nested() != nil }
+func (m member) isList() bool {
+	return m.goType.Kind() == reflect.Slice && m.nested() != nil
+}
 
 // structs returns the nested structs in a value of the member: none, one, or the items of a list.
 func (m member) structs(value reflect.Value) []reflect.Value {
@@ -181,7 +184,9 @@ func yieldSetFields(at document.Path, parent reflect.Value, yield func(document.
 // RequiredCapability returns the lowest CapabilityVersion that understands every field that is set,
 // and the first field that needs it, such as "image" or "volumes[0].readOnly". It returns 0 and ""
 // for an empty spec.
-func (s Spec) RequiredCapability() (version int, field string) { return requiredCapability(s) }
+func (s Spec) RequiredCapability() (version int, field string) {
+	return requiredCapability(s)
+}
 
 func requiredCapability(root described) (version int, field string) {
 	for path, f := range setFields(root) {

@@ -22,7 +22,8 @@ type Ingress struct {
 }
 
 func (Ingress) fields() []field {
-	return documentFields(IngressKind, "Public host names, with a certificate, that lead to Services. It needs a jail cluster.")
+	return documentFields(IngressKind,
+		"Public host names, with a certificate, that lead to Services. It needs a jail cluster.")
 }
 
 // IngressSpec is the declared state of an ingress.
@@ -86,11 +87,14 @@ func (s *IngressSpec) Hosts() []string {
 	for _, alias := range s.Aliases {
 		hosts = append(hosts, strings.ToLower(alias))
 	}
+
 	return hosts
 }
 
 // Routes returns Backend, with an empty prefix, and then Paths.
-func (s *IngressSpec) Routes() []Route { return append([]Route{{Backend: s.Backend}}, s.Paths...) }
+func (s *IngressSpec) Routes() []Route {
+	return append([]Route{{Backend: s.Backend}}, s.Paths...)
+}
 
 // A Route sends a path and everything below it to a backend. The longest prefix wins.
 type Route struct {
@@ -172,7 +176,9 @@ func (t TLS) Leaf() (*x509.Certificate, error) {
 }
 
 // Covers reports whether a certificate is for a host, which may be a wildcard.
-func Covers(leaf *x509.Certificate, host string) bool { return leaf.VerifyHostname(host) == nil }
+func Covers(leaf *x509.Certificate, host string) bool {
+	return leaf.VerifyHostname(host) == nil
+}
 
 // IngressJail is the reserved name of the jail in which a node runs nginx.
 const IngressJail = "ingress"
@@ -183,9 +189,10 @@ func IngressPorts() []Port {
 }
 
 const (
-	maxHosts            = 100 // in a certificate of Let's Encrypt
-	maxPaths, maxPrefix = 100, 255
-	prefixPattern       = `(/[A-Za-z0-9._~@:+-]+)+`
+	maxHosts      = 100 // in a certificate of Let's Encrypt
+	maxPaths      = 100
+	maxPrefix     = 255
+	prefixPattern = `(/[A-Za-z0-9._~@:+-]+)+`
 )
 
 // ReadIngress decodes and validates a document of kind Ingress, as Read does.
@@ -195,27 +202,53 @@ func ReadIngress(v *document.Value) (*Ingress, error) { return read[Ingress](v) 
 func (i *Ingress) Validate() document.Problems {
 	c := &validator{}
 	c.head(i.APIVersion, i.Kind, IngressKind, i.Metadata)
-	at, s, hosts := document.Path{"spec"}.Key, &i.Spec, i.Spec.Hosts()
+	at := document.Path{"spec"}.Key
+	s := &i.Spec
+	hosts := i.Spec.Hosts()
+
 	if len(hosts) > maxHosts || len(s.Paths) > maxPaths {
-		c.fail(document.Invalid, document.Path{"spec"}, "", fmt.Sprintf("has more than %d hosts or %d paths", maxHosts, maxPaths))
+		c.fail(
+			document.Invalid,
+			document.Path{"spec"},
+			"",
+			fmt.Sprintf("has more than %d hosts or %d paths", maxHosts, maxPaths),
+		)
+
 		return c.problems
 	}
+
 	c.check(BadHost, at("host"), s.Host, checkHost(s.Host))
+
 	for n, alias := range s.Aliases {
 		c.check(BadHost, at("aliases").Item(n), alias, checkHost(alias))
 		c.require(slices.Index(hosts, hosts[n+1]) > n, at("aliases").Item(n), alias, "is declared twice")
 	}
+
 	c.backend(at("backend"), s.Backend)
+
 	for n, r := range s.Paths {
 		at := at("paths").Item(n).Key
-		c.require(len(r.Prefix) <= maxPrefix && matches(prefixPattern, r.Prefix) && path.Clean(r.Prefix) == r.Prefix, at("prefix"), r.Prefix,
-			fmt.Sprintf("must be a clean path such as /api, without a trailing slash, of at most %d letters, digits and /._~@:+-", maxPrefix))
-		c.require(!slices.ContainsFunc(s.Paths[:n], func(o Route) bool { return o.Prefix == r.Prefix }), at("prefix"), r.Prefix, "is declared twice")
+		c.require(len(r.Prefix) <= maxPrefix &&
+			matches(prefixPattern, r.Prefix) &&
+			path.Clean(r.Prefix) == r.Prefix, at("prefix"), r.Prefix,
+			fmt.Sprintf(
+				"must be a clean path such as /api, without a trailing slash, of at most %d letters, digits and /._~@:+-",
+				maxPrefix))
+
+		c.require(
+			!slices.ContainsFunc(s.Paths[:n], func(o Route) bool { return o.Prefix == r.Prefix }),
+			at("prefix"),
+			r.Prefix,
+			"is declared twice",
+		)
+
 		c.backend(at("backend"), r.Backend)
 	}
+
 	if s.Node != "" {
 		c.check(BadName, at("node"), s.Node, CheckName(s.Node))
 	}
+
 	c.tls(at("tls"), s.TLS, hosts)
 	return c.problems
 }
@@ -232,9 +265,17 @@ func (c *validator) tls(at document.Path, t TLS, hosts []string) {
 	case t.Email == "" && t.Certificate != "" && t.Key != "":
 		leaf, err := t.Leaf()
 		if err != nil {
-			c.fail(document.Invalid, at, "", "must have a certificate and its key in PEM: "+strings.TrimPrefix(err.Error(), "tls: "))
-		} else if i := slices.IndexFunc(hosts, func(host string) bool { return !Covers(leaf, host) }); i >= 0 {
-			c.fail(document.Invalid, at.Key("certificate"), "", fmt.Sprintf("is not valid for %q, only for %q", hosts[i], leaf.DNSNames))
+			c.fail(document.Invalid, at, "",
+				"must have a certificate and its key in PEM: "+strings.TrimPrefix(err.Error(), "tls: "))
+		} else if i := slices.IndexFunc(hosts, func(host string) bool {
+			return !Covers(leaf, host)
+		}); i >= 0 {
+			c.fail(
+				document.Invalid,
+				at.Key("certificate"),
+				"",
+				fmt.Sprintf("is not valid for %q, only for %q", hosts[i], leaf.DNSNames),
+			)
 		}
 	default:
 		c.fail(document.Invalid, at, "", "must have either email, or certificate and key")
@@ -248,18 +289,24 @@ func checkHost(host string) error {
 	if len(labels) < 2 || len(host) > limit {
 		return fmt.Errorf("must be a full host name of at most %d characters, such as www.example.net", limit)
 	}
+
 	for _, label := range labels {
 		if CheckName(strings.ToLower(label)) != nil {
 			return fmt.Errorf("may only contain parts of 1 to 63 letters, digits and hyphens, which begin and end with a letter or a digit")
 		}
 	}
+
 	return nil
 }
 
 func checkEmail(email string) error {
 	user, domain, _ := strings.Cut(email, "@")
-	if user == "" || !strings.Contains(domain, ".") || strings.Contains(domain, "@") || strings.ContainsFunc(email, unicode.IsSpace) {
+	if user == "" ||
+		!strings.Contains(domain, ".") ||
+		strings.Contains(domain, "@") ||
+		strings.ContainsFunc(email, unicode.IsSpace) {
 		return fmt.Errorf("must be an email address, such as ops@example.net")
 	}
+
 	return nil
 }

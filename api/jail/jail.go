@@ -76,18 +76,29 @@ func Read(v *document.Value) (*Jail, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var c validator
+
 	// Not part of Validate, which the agent's own jail must pass.
 	if j.Metadata.Name == IngressJail {
-		c.fail(BadName, document.Path{"metadata", "name"}, IngressJail, "is reserved for the jail that serves Ingresses: choose another name")
+		c.fail(BadName, document.Path{"metadata", "name"}, IngressJail,
+			"is reserved for the jail that serves Ingresses: choose another name")
 	}
+
 	// Not part of Validate, so that a record stays readable if the minimum is raised.
 	if bytes, _ := j.Spec.Resources.Memory.Bytes(); bytes < minMemory {
-		c.fail(BadMemory, document.Path{"spec", "resources", "memory"}, string(j.Spec.Resources.Memory), "must be at least 8M; a number without a unit means bytes")
+		c.fail(
+			BadMemory,
+			document.Path{"spec", "resources", "memory"},
+			string(j.Spec.Resources.Memory),
+			"must be at least 8M; a number without a unit means bytes",
+		)
 	}
+
 	if len(c.problems) > 0 {
 		return nil, v.Locate(nil, c.problems).Err()
 	}
+
 	return j, nil
 }
 
@@ -100,5 +111,6 @@ func read[T any, P interface {
 	if err := v.Locate(problems, into.Validate()).Err(); err != nil {
 		return nil, err
 	}
+
 	return into, nil
 }

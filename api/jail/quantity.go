@@ -23,6 +23,7 @@ func (c CPU) Percent() (int64, error) {
 	if !only(string(c), digits+".eE+-") {
 		return 0, fmt.Errorf("is not a decimal number of cores, such as 2 or 0.5")
 	}
+
 	cores, err := strconv.ParseFloat(string(c), 64)
 	switch {
 	case octal(strings.TrimPrefix(string(c), "+")):
@@ -34,6 +35,7 @@ func (c CPU) Percent() (int64, error) {
 	case cores > maxCores:
 		return 0, fmt.Errorf("must be at most %v cores", maxCores)
 	}
+
 	return int64(math.Round(cores * 100)), nil
 }
 
@@ -46,16 +48,20 @@ type Memory string
 
 // Bytes returns the amount, at least 1.
 func (m Memory) Bytes() (int64, error) {
-	number, unit := string(m), int64(1)
+	number := string(m)
+	unit := int64(1)
 	if short := strings.TrimSuffix(number, "i"); short != "" {
 		last := len(short) - 1
 		if i := strings.IndexByte("KMGTkmgt", short[last]); i >= 0 {
-			number, unit = short[:last], 1<<(10*(i%4+1))
+			number = short[:last]
+			unit = 1 << (10 * (i%4 + 1))
 		}
 	}
+
 	if number == "" || !only(number, digits) {
 		return 0, fmt.Errorf("is not a whole number with an optional K, M, G or T, such as 512M")
 	}
+
 	n, err := strconv.ParseInt(number, 10, 64)
 	switch {
 	case octal(number):
@@ -65,6 +71,7 @@ func (m Memory) Bytes() (int64, error) {
 	case n == 0:
 		return 0, fmt.Errorf("must be greater than 0")
 	}
+
 	return n * unit, nil
 }
 
@@ -90,10 +97,12 @@ func (p Period) Duration() (time.Duration, error) {
 	if p == "" {
 		return defaultPeriod, nil
 	}
+
 	d, err := time.ParseDuration(string(p))
 	if err != nil || d > maxPeriod || !only(string(p), digits+"hms") {
 		return 0, fmt.Errorf("must be a duration from 0s to 2m, such as 30s")
 	}
+
 	return d, nil
 }
 

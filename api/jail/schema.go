@@ -49,6 +49,7 @@ func objectSchema(t reflect.Type, inTemplate bool) Schema {
 		}
 
 		properties[m.Key] = m.propertySchema(inTemplate || m.Template)
+
 		if m.required {
 			required = append(required, m.Key)
 		}
@@ -168,7 +169,9 @@ func sizeSchema() Schema {
 	return anyOf(integer(1, math.MaxInt64), matching(`[1-9][0-9]*([KMGTkmgt]i?)?`))
 }
 
-func periodSchema() Schema { return anyOf(Schema{"const": 0}, matching(`0|([0-9]+(ms|s|m|h))*`)) }
+func periodSchema() Schema {
+	return anyOf(Schema{"const": 0}, matching(`0|([0-9]+(ms|s|m|h))*`))
+}
 
 func cpuSchema() Schema {
 	number := Schema{"type": "number", "minimum": minCores, "maximum": maxCores}

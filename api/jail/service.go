@@ -17,7 +17,8 @@ type Service struct {
 }
 
 func (Service) fields() []field {
-	return documentFields(ServiceKind, "Several jails with the same template behind one address. It needs a jail cluster.")
+	return documentFields(ServiceKind,
+		"Several jails with the same template behind one address. It needs a jail cluster.")
 }
 
 // ServiceSpec is the declared state of a service.
@@ -74,27 +75,53 @@ const (
 func (s *Service) Validate() document.Problems {
 	c := &validator{}
 	c.head(s.APIVersion, s.Kind, ServiceKind, s.Metadata)
-	name, at := s.Metadata.Name, document.Path{"spec"}
+	name := s.Metadata.Name
+	at := document.Path{"spec"}
+
 	fits := len(name) <= maxName-replicaName
 	if !fits && len(name) <= maxName {
-		c.fail(BadName, document.Path{"metadata", "name"}, name, fmt.Sprintf("is longer than %d characters, and a replica's name has %d more", maxName-replicaName, replicaName))
+		c.fail(
+			BadName,
+			document.Path{"metadata", "name"},
+			name,
+			fmt.Sprintf("is longer than %d characters, and a replica's name has %d more",
+				maxName-replicaName, replicaName),
+		)
 	}
+
 	if s.Spec.Replicas < 0 || s.Spec.Replicas > maxReplicas {
-		c.fail(BadReplicas, at.Key("replicas"), fmt.Sprint(s.Spec.Replicas), fmt.Sprintf("must be from 0 to %d", maxReplicas))
+		c.fail(
+			BadReplicas,
+			at.Key("replicas"),
+			fmt.Sprint(s.Spec.Replicas),
+			fmt.Sprintf("must be from 0 to %d", maxReplicas),
+		)
 	}
+
 	c.port(at.Key("port"), s.Spec.Port)
 	strategy := s.Spec.UpdateStrategy
-	c.require(strategy == "" || strategy == RollingUpdate, at.Key("updateStrategy"), strategy, "must be RollingUpdate, or omitted")
+
+	c.require(
+		strategy == "" || strategy == RollingUpdate,
+		at.Key("updateStrategy"),
+		strategy,
+		"must be RollingUpdate, or omitted",
+	)
+
 	t := &s.Spec.Template
 	at = at.Key("template")
 	c.template(at, t)
 	c.workload(at, t)
+
 	for i, v := range t.Volumes {
-		if full := len(name) + replicaName + len("-") + len(v.Name); fits && len(v.Name) <= maxName && full > maxName {
+		full := len(name) + replicaName + len("-") + len(v.Name)
+		if fits && len(v.Name) <= maxName && full > maxName {
 			c.fail(BadName, at.Key("volumes").Item(i).Key("name"), v.Name,
-				fmt.Sprintf("is too long: the volume of a replica, %s-9999-%s, would have more than %d characters", name, v.Name, maxName))
+				fmt.Sprintf("is too long: the volume of a replica, %s-9999-%s, would have more than %d characters",
+					name, v.Name, maxName))
 		}
 	}
+
 	return c.problems
 }
 
@@ -115,10 +142,13 @@ func (c *validator) port(at document.Path, port int) {
 
 // Replica returns the jail with the given index. It has its own volumes.
 func (s *Service) Replica(index int) Jail {
-	name, spec := fmt.Sprintf("%s-%d", s.Metadata.Name, index), s.Spec.Template
+	name := fmt.Sprintf("%s-%d", s.Metadata.Name, index)
+	spec := s.Spec.Template
 	spec.Volumes = slices.Clone(spec.Volumes)
+
 	for i, v := range spec.Volumes {
 		spec.Volumes[i].Name = name + "-" + v.Name
 	}
+
 	return Jail{APIVersion: APIVersion, Kind: Kind, Metadata: Metadata{Name: name}, Spec: spec}
 }

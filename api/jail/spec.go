@@ -222,10 +222,13 @@ func (Network) fields() []field {
 			Description: "An IPv4 address with its prefix length. The subnet's first address is the gateway. On " +
 				"keel0 the default comes from the agent's --subnet, and stays until the jail is " +
 				"deleted.",
-			Since:         1,
-			Change:        Recreate,
-			Schema:        addressSchema(),
-			NotInTemplate: &document.Problem{Code: BadAddress, Reason: "each replica gets an address of its node; remove it"},
+			Since:  1,
+			Change: Recreate,
+			Schema: addressSchema(),
+			NotInTemplate: &document.Problem{
+				Code:   BadAddress,
+				Reason: "each replica gets an address of its node; remove it",
+			},
 		},
 	}
 }

@@ -31,6 +31,7 @@ func (c *validator) head(apiVersion, kind, want string, m Metadata) {
 	if kind != want {
 		c.fail(WrongKind, document.Path{"kind"}, kind, "must be "+want)
 	}
+
 	c.check(BadName, document.Path{"metadata", "name"}, m.Name, CheckName(m.Name))
 }
 
@@ -38,17 +39,28 @@ func (c *validator) head(apiVersion, kind, want string, m Metadata) {
 func (j *Jail) Validate() document.Problems {
 	c := &validator{}
 	c.head(j.APIVersion, j.Kind, Kind, j.Metadata)
-	if n := j.Spec.Network; n.Address != "" {
+
+	n := j.Spec.Network
+	if n.Address != "" {
 		c.check(BadAddress, document.Path{"spec", "network", "address"}, n.Address, CheckAddress(n.Address))
 	} else if n.Bridge != "" && n.Bridge != DefaultBridge {
-		c.fail(BadAddress, document.Path{"spec", "network", "address"}, "", "is required on a bridge other than "+DefaultBridge)
+		c.fail(
+			BadAddress,
+			document.Path{"spec", "network", "address"},
+			"",
+			"is required on a bridge other than "+DefaultBridge,
+		)
 	}
+
 	c.workload(document.Path{"spec"}, &j.Spec)
 	return c.problems
 }
 
 // The container runtime needs a few threads to start, and Linux has at most 2^22 PIDs.
-const minPIDs, maxPIDs = 16, 1 << 22
+const (
+	minPIDs = 16
+	maxPIDs = 1 << 22
+)
 
 // maxName is the maximum length of a name.
 const maxName = 63
@@ -66,6 +78,7 @@ func CheckName(name string) error {
 	case name[0] == '-' || name[len(name)-1] == '-':
 		return fmt.Errorf("must begin and end with a letter or a digit")
 	}
+
 	return nil
 }
 
@@ -93,11 +106,16 @@ func CheckImage(image string) error {
 		}
 		return fmt.Errorf("must be an image reference such as docker.io/library/nginx:1.27, or begin with base/")
 	}
+
 	for segment := range strings.SplitSeq(rest, "/") {
-		if segment == "" || segment == "." || segment == ".." || !only(segment, lower+strings.ToUpper(lower)+digits+"-.") {
+		if segment == "" ||
+			segment == "." ||
+			segment == ".." ||
+			!only(segment, lower+strings.ToUpper(lower)+digits+"-.") {
 			return fmt.Errorf("may only contain letters, digits, hyphens and dots between its slashes")
 		}
 	}
+
 	return nil
 }
 
@@ -110,9 +128,11 @@ func (c *validator) command(at document.Path, argv []string) {
 		c.fail(BadCommand, at, "", "is empty: give the program and its arguments")
 		return
 	}
+
 	if !strings.HasPrefix(argv[0], "/") {
 		c.fail(BadCommand, at.Item(0), argv[0], "must be an absolute path inside the jail")
 	}
+
 	c.arguments(at, argv)
 }
 
@@ -124,8 +144,14 @@ func (c *validator) arguments(at document.Path, argv []string) {
 			c.fail(BadCommand, at.Item(i), arg, "must not contain a NUL character")
 		}
 	}
+
 	if size > maxCommand {
-		c.fail(BadCommand, at, "", fmt.Sprintf("is longer than %d KiB in all: put the rest into a file of the image", maxCommand>>10))
+		c.fail(
+			BadCommand,
+			at,
+			"",
+			fmt.Sprintf("is longer than %d KiB in all: put the rest into a file of the image", maxCommand>>10),
+		)
 	}
 }
 
@@ -135,6 +161,7 @@ func checkBridge(bridge string) error {
 	if !ok || len(number) < 1 || len(number) > 4 || !only(number, digits) {
 		return fmt.Errorf("must be keel and one to four digits, such as keel0")
 	}
+
 	return nil
 }
 
@@ -155,7 +182,9 @@ func CheckAddress(text string) error {
 	case !unicast(p.Addr()):
 		return fmt.Errorf("is not a usable unicast address: choose one in a private network, such as 10.0.60.5/24")
 	case !unicast(Gateway(p).Addr()):
-		return fmt.Errorf("has a prefix length that is too short: the gateway of %v would be %v, which no host can have", p.Masked(), Gateway(p).Addr())
+		return fmt.Errorf(
+			"has a prefix length that is too short: the gateway of %v would be %v, which no host can have",
+			p.Masked(), Gateway(p).Addr())
 	case p.Addr() == p.Masked().Addr():
 		return fmt.Errorf("is the network's own address: choose another address in %v", p.Masked())
 	case p.Addr() == broadcast(p):
@@ -163,6 +192,7 @@ func CheckAddress(text string) error {
 	case p.Addr() == Gateway(p).Addr():
 		return fmt.Errorf("is the gateway address of the bridge: choose another address in %v", p.Masked())
 	}
+
 	return nil
 }
 
@@ -178,6 +208,7 @@ func broadcast(p netip.Prefix) netip.Addr {
 	for bit := p.Bits(); bit < 32; bit++ {
 		a[bit/8] |= 0x80 >> (bit % 8)
 	}
+
 	return netip.AddrFrom4(a)
 }
 
@@ -195,6 +226,7 @@ func CheckMountPath(p string) error {
 	case within(p, "/dev"):
 		return fmt.Errorf("is below /dev, which the host provides")
 	}
+
 	return nil
 }
 

@@ -71,12 +71,14 @@ func (c *validator) volumes(volumes document.Path, list []Volume) {
 	for i, v := range list {
 		at := volumes.Item(i).Key
 		c.check(BadName, at("name"), v.Name, CheckName(v.Name))
+
 		for k, earlier := range list[:i] {
 			if earlier.Name == v.Name {
 				c.fail(Duplicate, at("name"), v.Name, fmt.Sprintf("is the name of %v already", volumes.Item(k)))
 				break
 			}
 		}
+
 		if v.HostPath == "" && v.Size == "" {
 			c.fail(document.Missing, at("size"), "", "is missing")
 		} else if v.HostPath == "" {
@@ -84,13 +86,22 @@ func (c *validator) volumes(volumes document.Path, list []Volume) {
 			c.check(BadMemory, at("size"), string(v.Size), err)
 		} else {
 			c.require(v.Size == "", at("size"), "", "does not apply to a hostPath: remove it")
-			c.require(CheckMountPath(v.HostPath) == nil, at("hostPath"), v.HostPath, "must be a clean absolute path of letters, digits and /-._, other than / and /dev")
-			c.require(!slices.ContainsFunc(list[:i], func(o Volume) bool { return o.HostPath == v.HostPath }), at("hostPath"), v.HostPath, "is mounted twice")
+			c.require(CheckMountPath(v.HostPath) == nil, at("hostPath"), v.HostPath,
+				"must be a clean absolute path of letters, digits and /-._, other than / and /dev")
+
+			c.require(
+				!slices.ContainsFunc(list[:i], func(o Volume) bool { return o.HostPath == v.HostPath }),
+				at("hostPath"),
+				v.HostPath,
+				"is mounted twice",
+			)
 		}
+
 		if err := CheckMountPath(v.MountPath); err != nil {
 			c.fail(BadMountPath, at("mountPath"), v.MountPath, err.Error())
 			continue
 		}
+
 		for k, earlier := range list[:i] {
 			if within(earlier.MountPath, v.MountPath) {
 				c.fail(BadMountPath, at("mountPath"), v.MountPath,

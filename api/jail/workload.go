@@ -105,10 +105,12 @@ func (f File) Perm() (fs.FileMode, error) {
 	if f.Mode == "" && f.Sensitive {
 		text = "600"
 	}
+
 	n, err := strconv.ParseUint(text, 8, 9)
 	if err != nil {
 		return 0, errors.New(`must be octal permission bits, such as "0640"`)
 	}
+
 	return fs.FileMode(n), nil
 }
 
@@ -158,7 +160,9 @@ func (p Port) Network() string { return strings.ToLower(cmp.Or(p.Protocol, "TCP"
 
 // Conflicts reports whether both ports need the same port of the host.
 func (p Port) Conflicts(q Port) bool {
-	return p.HostPort == q.HostPort && p.Network() == q.Network() && (p.HostIP == q.HostIP || p.HostIP == "" || q.HostIP == "")
+	return p.HostPort == q.HostPort &&
+		p.Network() == q.Network() &&
+		(p.HostIP == q.HostIP || p.HostIP == "" || q.HostIP == "")
 }
 
 // String formats the port as [HOSTIP:]HOSTPORT:CONTAINERPORT/PROTOCOL.
@@ -312,23 +316,28 @@ const Withheld = "(withheld)"
 
 // Sensitive reports whether the spec contains a sensitive value.
 func (s *Spec) Sensitive() bool {
-	return slices.ContainsFunc(s.Env, func(e EnvVar) bool { return e.Sensitive }) || slices.ContainsFunc(s.Files, func(f File) bool { return f.Sensitive })
+	return slices.ContainsFunc(s.Env, func(e EnvVar) bool { return e.Sensitive }) ||
+		slices.ContainsFunc(s.Files, func(f File) bool { return f.Sensitive })
 }
 
 // Redacted returns a shallow copy in which sensitive values are Withheld.
 func (j *Jail) Redacted() *Jail {
 	out := *j
-	out.Spec.Env, out.Spec.Files = slices.Clone(j.Spec.Env), slices.Clone(j.Spec.Files)
+	out.Spec.Env = slices.Clone(j.Spec.Env)
+	out.Spec.Files = slices.Clone(j.Spec.Files)
+
 	for i, e := range out.Spec.Env {
 		if e.Sensitive {
 			out.Spec.Env[i].Value = Withheld
 		}
 	}
+
 	for i, f := range out.Spec.Files {
 		if f.Sensitive {
 			out.Spec.Files[i].Content = Withheld
 		}
 	}
+
 	return &out
 }
 
@@ -356,7 +365,10 @@ func parameters() map[string]parameter {
 		"sysvshm":           {"new|disable", "new gives the jail its own System V shared memory, and disable none."},
 		"allow.mlock":       {"true|false", `Whether processes may lock memory: "true" or "false".`},
 		"allow.raw_sockets": {"true|false", `Whether root may open raw sockets, as ping does: "true" or "false".`},
-		"devfs_ruleset":     {"[1-9][0-9]{0,3}", "The number of the host's devfs ruleset that selects the jail's devices."},
+		"devfs_ruleset": {
+			"[1-9][0-9]{0,3}",
+			"The number of the host's devfs ruleset that selects the jail's devices.",
+		},
 	}
 }
 
@@ -380,28 +392,67 @@ const (
 // process validates what the command runs with.
 func (c *validator) process(at document.Path, s *Spec) {
 	c.require(s.User == "" || matches(userPattern, s.User), at.Key("user"), s.User, badUser)
-	c.require(s.WorkingDir == "" || path.IsAbs(s.WorkingDir) && !strings.ContainsRune(s.WorkingDir, 0), at.Key("workingDir"), s.WorkingDir, "must be an absolute path inside the jail")
+
+	c.require(
+		s.WorkingDir == "" || (path.IsAbs(s.WorkingDir) && !strings.ContainsRune(s.WorkingDir, 0)),
+		at.Key("workingDir"),
+		s.WorkingDir,
+		"must be an absolute path inside the jail",
+	)
+
 	size := 0
 	for i, e := range s.Env {
 		at := at.Key("env").Item(i).Key
 		size += len(e.Name) + len(e.Value)
 		c.require(matches(envPattern, e.Name), at("name"), "", "must be a variable name, such as PGDATA") // it may be NAME=secret
-		c.require(!slices.ContainsFunc(s.Env[:i], func(o EnvVar) bool { return o.Name == e.Name }), at("name"), "", "is declared twice")
+
+		c.require(
+			!slices.ContainsFunc(s.Env[:i], func(o EnvVar) bool { return o.Name == e.Name }),
+			at("name"),
+			"",
+			"is declared twice",
+		)
+
 		c.require(!strings.ContainsRune(e.Value, 0), at("value"), "", "must not contain a NUL character")
 		c.require(!e.Sensitive || e.Value != Withheld, at("value"), "", stillRedacted)
 	}
+
 	for i, f := range s.Files {
 		at := at.Key("files").Item(i).Key
 		size += len(f.Path) + len(f.Content)
 		_, err := f.Perm()
 		c.check(document.Invalid, at("mode"), f.Mode, err)
 		c.check(BadMountPath, at("path"), f.Path, CheckMountPath(f.Path))
-		c.require(!slices.ContainsFunc(s.Files[:i], func(o File) bool { return within(o.Path, f.Path) || within(f.Path, o.Path) }), at("path"), f.Path, "overlaps an earlier file")
-		c.require(!slices.ContainsFunc(s.Volumes, func(v Volume) bool { return within(v.MountPath, f.Path) || within(f.Path, v.MountPath) }), at("path"), f.Path, "overlaps a volume: choose a path outside all volumes")
+
+		c.require(
+			!slices.ContainsFunc(s.Files[:i], func(o File) bool {
+				return within(o.Path, f.Path) || within(f.Path, o.Path)
+			}),
+			at("path"),
+			f.Path,
+			"overlaps an earlier file",
+		)
+
+		c.require(
+			!slices.ContainsFunc(s.Volumes, func(v Volume) bool {
+				return within(v.MountPath, f.Path) || within(f.Path, v.MountPath)
+			}),
+			at("path"),
+			f.Path,
+			"overlaps a volume: choose a path outside all volumes",
+		)
+
 		c.require(f.Owner == "" || matches(userPattern, f.Owner), at("owner"), f.Owner, badUser)
 		c.require(!f.Sensitive || f.Content != Withheld, at("content"), "", stillRedacted)
 	}
-	c.require(size <= maxInline, at, "", fmt.Sprintf("has more than %d KiB in env and files: move large files to a volume", maxInline>>10))
+
+	c.require(
+		size <= maxInline,
+		at,
+		"",
+		fmt.Sprintf("has more than %d KiB in env and files: move large files to a volume", maxInline>>10),
+	)
+
 	for _, key := range slices.Sorted(maps.Keys(s.Parameters)) {
 		allowed, known := parameters()[key]
 		pattern := allowed.pattern
@@ -417,17 +468,43 @@ func (c *validator) connectivity(at document.Path, s *Spec) {
 		at := at.Key("ports").Item(i).Key
 		c.port(at("containerPort"), p.ContainerPort)
 		c.port(at("hostPort"), p.HostPort)
-		c.require(p.HostIP == "" || isUnicast(p.HostIP), at("hostIP"), p.HostIP, "must be an IPv4 address of the host other than loopback")
-		c.require(p.Protocol == "" || p.Protocol == "TCP" || p.Protocol == "UDP", at("protocol"), p.Protocol, "must be TCP or UDP")
-		c.require(!slices.ContainsFunc(s.Ports[:i], p.Conflicts), at("hostPort"), strconv.Itoa(p.HostPort), "is published twice")
+
+		c.require(
+			p.HostIP == "" || isUnicast(p.HostIP),
+			at("hostIP"),
+			p.HostIP,
+			"must be an IPv4 address of the host other than loopback",
+		)
+
+		c.require(
+			p.Protocol == "" || p.Protocol == "TCP" || p.Protocol == "UDP",
+			at("protocol"),
+			p.Protocol,
+			"must be TCP or UDP",
+		)
+
+		c.require(
+			!slices.ContainsFunc(s.Ports[:i], p.Conflicts),
+			at("hostPort"),
+			strconv.Itoa(p.HostPort),
+			"is published twice",
+		)
 	}
+
 	if dns := s.DNSConfig; dns != nil {
 		at := at.Key("dnsConfig").Key
-		c.require(len(dns.Nameservers) > 0 && len(dns.Nameservers) <= 3, at("nameservers"), "", "must list one to three addresses")
+		c.require(
+			len(dns.Nameservers) > 0 && len(dns.Nameservers) <= 3,
+			at("nameservers"),
+			"",
+			"must list one to three addresses",
+		)
+
 		for i, server := range dns.Nameservers {
 			addr, _ := netip.ParseAddr(server)
 			c.require(addr.Is4(), at("nameservers").Item(i), server, "must be an IPv4 address")
 		}
+
 		for i, domain := range dns.Searches {
 			c.require(matches(domainPattern, domain), at("searches").Item(i), domain, "must be a domain name")
 		}
@@ -445,25 +522,51 @@ func (c *validator) probe(at document.Path, p *Probe) {
 	if p == nil {
 		return
 	}
+
 	actions := 0
 	if p.TCPSocket != nil {
 		actions++
 		c.port(at.Key("tcpSocket").Key("port"), p.TCPSocket.Port)
 	}
+
 	if get := p.HTTPGet; get != nil {
 		actions++
 		c.port(at.Key("httpGet").Key("port"), get.Port)
-		c.require(matches(`(/\S*)?`, get.Path), at.Key("httpGet").Key("path"), get.Path, "must start with a slash and contain no spaces")
+
+		c.require(
+			matches(`(/\S*)?`, get.Path),
+			at.Key("httpGet").Key("path"),
+			get.Path,
+			"must start with a slash and contain no spaces",
+		)
 	}
+
 	if p.Exec != nil {
 		actions++
-		c.require(len(p.Exec.Command) > 0 && p.Exec.Command[0] != "", at.Key("exec").Key("command"), "", "must name a program")
+
+		c.require(
+			len(p.Exec.Command) > 0 && p.Exec.Command[0] != "",
+			at.Key("exec").Key("command"),
+			"",
+			"must name a program",
+		)
+
 		c.arguments(at.Key("exec").Key("command"), p.Exec.Command)
 	}
+
 	c.require(actions == 1, at, "", "must have exactly one of tcpSocket, httpGet and exec")
+
 	for key, n := range map[string]int{
-		"initialDelaySeconds": p.InitialDelaySeconds, "periodSeconds": p.PeriodSeconds, "timeoutSeconds": p.TimeoutSeconds, "failureThreshold": p.FailureThreshold,
+		"initialDelaySeconds": p.InitialDelaySeconds,
+		"periodSeconds":       p.PeriodSeconds,
+		"timeoutSeconds":      p.TimeoutSeconds,
+		"failureThreshold":    p.FailureThreshold,
 	} {
-		c.require(n >= 0 && n <= maxProbeValue, at.Key(key), strconv.Itoa(n), fmt.Sprintf("must be from 0 to %d", maxProbeValue))
+		c.require(
+			n >= 0 && n <= maxProbeValue,
+			at.Key(key),
+			strconv.Itoa(n),
+			fmt.Sprintf("must be from 0 to %d", maxProbeValue),
+		)
 	}
 }

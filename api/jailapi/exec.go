@@ -58,14 +58,17 @@ func (f *Frames) Receive() (t FrameType, data []byte, err error) {
 	if _, err := io.ReadFull(f.r, head[:]); err != nil {
 		return 0, nil, err
 	}
+
 	size := binary.BigEndian.Uint32(head[1:])
 	if size > maxFrame {
 		return 0, nil, fmt.Errorf("receive frame: %d bytes, at most %d are allowed", size, maxFrame)
 	}
+
 	data = make([]byte, size)
 	if _, err := io.ReadFull(f.r, data); err != nil {
 		return 0, nil, fmt.Errorf("receive frame: %w", io.ErrUnexpectedEOF)
 	}
+
 	return FrameType(head[0]), data, nil
 }
 
@@ -73,13 +76,16 @@ func (f *Frames) Receive() (t FrameType, data []byte, err error) {
 func (f *Frames) Send(t FrameType, data []byte) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	for {
 		part := data[:min(len(data), maxFrame)]
 		frame := binary.BigEndian.AppendUint32([]byte{byte(t)}, uint32(len(part)))
 		if _, err := f.w.Write(append(frame, part...)); err != nil {
 			return err
 		}
-		if data = data[len(part):]; len(data) == 0 {
+
+		data = data[len(part):]
+		if len(data) == 0 {
 			return nil
 		}
 	}
@@ -97,8 +103,10 @@ func (w frameWriter) Write(p []byte) (int, error) {
 	if len(p) == 0 {
 		return 0, nil // an empty frame would end the input
 	}
+
 	if err := w.frames.Send(w.t, p); err != nil {
 		return 0, err
 	}
+
 	return len(p), nil
 }

@@ -92,6 +92,7 @@ func Marshal(v any, contentType string) ([]byte, error) {
 	if contentType != JSON {
 		return marshalYAML(v)
 	}
+
 	text, err := json.MarshalIndent(v, "", "  ")
 	return append(text, '\n'), err
 }

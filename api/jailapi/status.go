@@ -62,9 +62,9 @@ type JailStatus struct {
 
 // A Record is what the agent has stored of a jail. Spec is nil if the record is unreadable.
 type Record struct {
-	Spec         *jail.Jail `json:"spec,omitempty" yaml:"spec,omitempty"`
-	Deleting     bool       `json:"deleting" yaml:"deleting"`
-	Stopped      bool       `json:"stopped,omitempty" yaml:"stopped,omitempty"` // by keel stop
+	Spec     *jail.Jail `json:"spec,omitempty" yaml:"spec,omitempty"`
+	Deleting bool       `json:"deleting" yaml:"deleting"`
+	Stopped  bool       `json:"stopped,omitempty" yaml:"stopped,omitempty"` // by keel stop
 }
 
 // An Exit records how a jail's command exited.
@@ -163,6 +163,7 @@ func (e *Exit) String() string {
 	if e.Output != "" {
 		text += ": " + e.Output
 	}
+
 	return text
 }
 

@@ -18,6 +18,7 @@ func marshalYAML(v any) ([]byte, error) {
 	if err != nil || !lineBreak.Match(text) {
 		return yaml.Marshal(v)
 	}
+
 	tokens := json.NewDecoder(bytes.NewReader(text))
 	tokens.UseNumber()
 	return yaml.Marshal(quotedNode(tokens))
@@ -33,13 +34,16 @@ func quotedNode(tokens *json.Decoder) *yaml.Node {
 		if token == '{' {
 			n.Kind = yaml.MappingNode
 		}
+
 		for tokens.More() {
 			child := quotedNode(tokens)
 			if token == '{' && len(n.Content)%2 == 0 && !strings.ContainsFunc(child.Value, unicode.IsSpace) {
 				_ = child.Encode(child.Value) // a key is quoted only where needed
 			}
+
 			n.Content = append(n.Content, child)
 		}
+
 		_, _ = tokens.Token()
 		return n
 	case string:

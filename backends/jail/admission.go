@@ -157,7 +157,12 @@ func checkChangeable(current snapshot, j *apijail.Jail) error {
 
 // checkUpdate reports whether an existing jail can keep its root. If not, it returns an error
 // unless the jail may be replaced.
-func (a *admission) checkUpdate(ctx context.Context, l *listing, old, wanted Record, recreate bool) (inPlace bool, err error) {
+func (a *admission) checkUpdate(
+	ctx context.Context,
+	l *listing,
+	old, wanted Record,
+	recreate bool,
+) (inPlace bool, err error) {
 	immutable := apijail.Transition(old.Spec, wanted.Spec)
 	if immutable == nil && old.imageID() == wanted.imageID() && old.Phase != Replacing {
 		return true, a.checkUsers(old, wanted)
@@ -192,6 +197,7 @@ func (a *admission) merge(old, wanted Record, inPlace bool) (record Record, err 
 	}
 
 	wanted.HadSecrets = old.HadSecrets
+
 	if old.Phase == Replacing {
 		wanted.Phase = old.Next.Phase // a stopped jail stays stopped
 	}
@@ -228,7 +234,8 @@ func (a *admission) lockVolume(name string) (unlock func(), err error) {
 
 	for _, s := range a.registry.all() {
 		if s.readErr != nil {
-			return nil, fmt.Errorf("volume %s may belong to jail %s: %w: %w", name, s.status.Name, s.readErr, driver.ErrBusy)
+			return nil, fmt.Errorf("volume %s may belong to jail %s: %w: %w",
+				name, s.status.Name, s.readErr, driver.ErrBusy)
 		}
 	}
 
@@ -241,7 +248,8 @@ func (a *admission) lockImage(ref, id string) (unlock func(), err error) {
 	defer a.mu.Unlock()
 
 	if users := a.registry.imageUsers(id); len(users) > 0 {
-		return nil, refuse(driver.ErrBusy, "image %s is in use: delete these jails first: %s", ref, strings.Join(users, ", "))
+		return nil, refuse(driver.ErrBusy, "image %s is in use: delete these jails first: %s",
+			ref, strings.Join(users, ", "))
 	}
 
 	return a.markRemoving(imageDataset(a.options.Pool, id), "image "+ref)

@@ -52,7 +52,8 @@ func (a *admission) checkConflicts(l *listing, old, wanted Record) error {
 			continue
 		}
 
-		if err := checkLinks(link, linkOf(a.options.Node, &other), wanted.name(), other.name()); err != nil {
+		err := checkLinks(link, linkOf(a.options.Node, &other), wanted.name(), other.name())
+		if err != nil {
 			return err
 		}
 
@@ -133,7 +134,10 @@ func checkPublished(j, other *apijail.Jail) error {
 // checkSharedVolumes returns an error if two jails declare a volume that they cannot share.
 func checkSharedVolumes(j, other *apijail.Jail) error {
 	for _, its := range other.Spec.Volumes {
-		i := slices.IndexFunc(j.Spec.Volumes, func(v apijail.Volume) bool { return v.Name == its.Name && v.HostPath == "" })
+		i := slices.IndexFunc(j.Spec.Volumes, func(v apijail.Volume) bool {
+			return v.Name == its.Name && v.HostPath == ""
+		})
+
 		if i < 0 || its.HostPath != "" {
 			continue
 		}
@@ -141,6 +145,7 @@ func checkSharedVolumes(j, other *apijail.Jail) error {
 		mine := j.Spec.Volumes[i]
 		mySize, _ := mine.Size.Bytes() // both are valid
 		itsSize, _ := its.Size.Bytes()
+
 		if mySize != itsSize {
 			return refuse(driver.ErrExists,
 				"spec.volumes: volume %s has size %s in jail %s, and cannot have %s here: "+

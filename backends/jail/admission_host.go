@@ -19,7 +19,8 @@ func (a *admission) checkSpec(wanted Record) error {
 	}
 
 	if len(spec.Parameters) > 0 && a.options.Driver.OS == "linux" {
-		return refuse(ErrInvalid, "spec.parameters only apply to FreeBSD: remove them; a Linux jail has its own System V IPC")
+		return refuse(ErrInvalid,
+			"spec.parameters only apply to FreeBSD: remove them; a Linux jail has its own System V IPC")
 	}
 
 	for _, volume := range spec.Volumes {
@@ -40,9 +41,11 @@ func (o *Options) checkHostPath(j *apijail.Jail, path string) error {
 
 	// Clients cannot use this name, and jails from a control plane have its label.
 	agentsOwn := j.Metadata.Name == apijail.IngressJail && len(j.Metadata.Labels) == 0
+
 	allowed := slices.ContainsFunc(o.HostPaths, func(dir string) bool {
 		return strings.HasPrefix(path+"/", strings.TrimSuffix(dir, "/")+"/")
 	})
+
 	if !agentsOwn && !allowed {
 		return refuse(ErrInvalid, "hostPath %s is not allowed: add it to the agent's --allow-host-path", path)
 	}

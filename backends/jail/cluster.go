@@ -23,13 +23,17 @@ func configureCluster(ctx context.Context, d driver.Driver, c driver.Cluster) er
 	if err != nil {
 		return err
 	}
+
 	for name, addresses := range current.Host {
 		if slices.ContainsFunc(addresses, c.Jails.Overlaps) || slices.ContainsFunc(addresses, c.Services.Overlaps) {
-			return fmt.Errorf("the network of interface %s overlaps cluster-cidr %s or service-cidr %s", name, c.Jails, c.Services)
+			return fmt.Errorf("the network of interface %s overlaps cluster-cidr %s or service-cidr %s",
+				name, c.Jails, c.Services)
 		}
 	}
+
 	if err := d.Network.EnsureBridge(ctx, apijail.DefaultBridge); err != nil {
 		return err
 	}
+
 	return d.ConfigureCluster(ctx, c, current.Bridges[apijail.DefaultBridge])
 }

@@ -32,6 +32,7 @@ func (m *Manager) Compare(ctx context.Context, j *apijail.Jail, recreate bool) (
 		t.rec = record
 		return nil
 	})
+
 	if rejected != nil {
 		t.rec = asIfAdmitted(old, req)
 	}
@@ -48,6 +49,7 @@ func (m *Manager) Compare(ctx context.Context, j *apijail.Jail, recreate bool) (
 	}
 
 	s.document(j, cmp.Or(old.Spec, &apijail.Jail{}))
+
 	switch {
 	case errors.Is(rejected, driver.ErrNoSpace), errors.Is(rejected, ErrInvalid):
 		c.Failure = report.OneLine(rejected)
@@ -57,12 +59,18 @@ func (m *Manager) Compare(ctx context.Context, j *apijail.Jail, recreate bool) (
 	default:
 		res := drift.Ensure(ctx, t, drift.Options{DryRun: true})
 		c.Failure = report.OneLine(res.Err)
+
 		if !sameJSON(old, t.rec) {
 			res.Steps = append([]drift.Outcome{{Step: storing(j), Skipped: true}}, res.Steps...)
 		}
-		c.Steps = slices.DeleteFunc(Steps(res, true), func(s jailapi.Step) bool { return s.Result == "noted" })
+
+		c.Steps = slices.DeleteFunc(Steps(res, true), func(s jailapi.Step) bool {
+			return s.Result == "noted"
+		})
 	}
-	c.Declared, c.Observed = toFields(s.declared), toFields(s.observed)
+
+	c.Declared = toFields(s.declared)
+	c.Observed = toFields(s.observed)
 	return c, nil
 }
 
@@ -82,21 +90,26 @@ func asIfAdmitted(old Record, req request) Record {
 
 // document adds the fields that only the record has.
 func (s *sides) document(j, old *apijail.Jail) {
-	want, have := recordedFields(j), recordedFields(old)
+	want := recordedFields(j)
+	have := recordedFields(old)
 	all := maps.Clone(want)
 	maps.Copy(all, have)
+
 	for _, key := range slices.Sorted(maps.Keys(all)) {
-		declared, observed := want[key], have[key]
+		declared := want[key]
+		observed := have[key]
 		switch {
 		case declared.value == nil && observed.value == nil:
 			continue
 		case !declared.sensitive && !observed.sensitive:
 		case declared == observed:
-			declared.value, observed.value = apijail.Withheld, apijail.Withheld
+			declared.value = apijail.Withheld
+			observed.value = apijail.Withheld
 		default:
 			declared.withhold(apijail.Withheld)
 			observed.withhold("another value " + apijail.Withheld)
 		}
+
 		s.field(declared.value, observed.value, strings.Split(key, "\x00")...)
 	}
 }
@@ -135,11 +148,13 @@ func (s *sides) immutable(err error) {
 	if joined == nil {
 		return
 	}
+
 	for _, err := range joined.Unwrap() {
 		if e := (*apijail.ImmutableError)(nil); errors.As(err, &e) {
 			path := strings.Split(strings.TrimPrefix(e.Path, "spec."), ".")
 			same := func(l drift.Field) bool { return slices.Equal(l.Path, path) }
-			s.declared, s.observed = slices.DeleteFunc(s.declared, same), slices.DeleteFunc(s.observed, same)
+			s.declared = slices.DeleteFunc(s.declared, same)
+			s.observed = slices.DeleteFunc(s.observed, same)
 			s.field(e.New, e.Old, path...)
 			s.observed[len(s.observed)-1].Note = "cannot change: " + apijail.RecreateHint
 		}
@@ -153,25 +168,34 @@ func toFields(side drift.State) []jailapi.Field {
 		field := jailapi.Field{Path: l.Path, Note: l.Note}
 		switch value := l.Value.(type) {
 		case drift.Unknown:
-			field.Unknown, field.Kind = value.Reason, value.Kind
+			field.Unknown = value.Reason
+			field.Kind = value.Kind
 		case drift.Skip:
-			field.Value, field.Skip = value.Value, value.Reason
+			field.Value = value.Value
+			field.Skip = value.Reason
 		default:
 			field.Value = value
 		}
+
 		list[i] = field
 	}
+
 	return list
 }
 
 // Steps returns the steps of a run, as keel apply prints them.
 func Steps(r drift.Result, dryRun bool) []jailapi.Step {
-	r.Steps = slices.DeleteFunc(slices.Clone(r.Steps), func(o drift.Outcome) bool { return errors.As(o.Err, new(*drift.Wait)) })
+	r.Steps = slices.DeleteFunc(slices.Clone(r.Steps), func(o drift.Outcome) bool {
+		return errors.As(o.Err, new(*drift.Wait))
+	})
+
 	results := report.Results{DryRun: dryRun}
 	results.Add(r)
+
 	steps := make([]jailapi.Step, len(r.Steps))
 	for i, s := range results.List[0].Steps {
 		steps[i] = jailapi.Step(s)
 	}
+
 	return steps
 }

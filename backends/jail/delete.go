@@ -16,18 +16,22 @@ import (
 // a crash. A failed step ends the attempt.
 func (p *plan) delete() {
 	const field = "delete"
-	d, t := p.t.Driver, p.t
+	d := p.t.Driver
+	t := p.t
+
 	if p.drifts("network", "link") {
 		link := linkName(t.name())
 		p.try(field, "detach "+p.host, writes("network"),
 			func(ctx context.Context) error { return d.Network.Detach(ctx, link) }, nil)
 	}
+
 	if p.drifts("root") {
 		p.try(field, "destroy jail "+p.host, writes("root"), p.destroy, nil)
 	}
 	if p.observed("mounts") != nil {
 		p.try(field, "unmount other file systems below "+t.rootPath(), nil, p.unmountOthers, nil)
 	}
+
 	for i := len(p.spec.Volumes) - 1; i >= 0; i-- {
 		v := p.spec.Volumes[i]
 		if p.drifts("volumes", v.Name) {
@@ -35,14 +39,17 @@ func (p *plan) delete() {
 				func(ctx context.Context) error { return p.unmount(ctx, v) }, nil)
 		}
 	}
+
 	if p.drifts("dataset") {
 		dataset := t.rootDataset()
 		p.try(field, "destroy dataset "+dataset, writes("dataset"), p.destroyRoot, nil)
 	}
+
 	if p.drifts("resources") {
 		p.try(field, "remove limits of "+p.host, writes("resources"),
 			func(ctx context.Context) error { return d.Jails.RemoveLimits(ctx, p.host) }, nil)
 	}
+
 	p.try(field, "remove the record of "+t.name(), everything(), p.removeRecord, nil)
 }
 
@@ -50,10 +57,12 @@ func (p *plan) delete() {
 // is left.
 func (p *plan) removeRecord(ctx context.Context) error {
 	p.t.host.forget()
+
 	declared, observed, err := p.t.Observe(ctx)
 	if err != nil {
 		return err
 	}
+
 	for _, f := range drift.Compare(declared, observed) {
 		leftOver := f.Verdict != drift.Same && f.Verdict != drift.NotDeclared && f.Verdict != drift.NotCompared
 		if !leftOver || f.Path.String() == "record" {
@@ -62,14 +71,18 @@ func (p *plan) removeRecord(ctx context.Context) error {
 		if f.Verdict == drift.Unreadable {
 			return fmt.Errorf("whether %s is gone is unknown: %s", f.Path, f.Reason)
 		}
+
 		return fmt.Errorf("%s is still there: %s", f.Path, drift.Text(f.Observed))
 	}
+
 	if err := p.t.Driver.Network.Prune(ctx); err != nil {
 		return err
 	}
+
 	if p.t.rec.Phase == Replacing {
 		return p.t.promote(ctx)
 	}
+
 	if err := p.t.Driver.Jails.Forget(ctx, p.host); err != nil {
 		return err
 	}
@@ -82,11 +95,13 @@ func (p *plan) removeRecord(ctx context.Context) error {
 func (p *plan) unmountOthers(ctx context.Context) error {
 	mounts, err := p.t.Driver.Mounts.List(ctx)
 	slices.SortStableFunc(mounts, func(a, b driver.Mounted) int { return len(b.Target) - len(a.Target) })
+
 	for _, m := range mounts {
 		if strings.HasPrefix(m.Target, p.t.rootPath()+"/") {
 			err = errors.Join(err, ignore(p.t.Driver.Mounts.Unmount(ctx, m.Target), driver.ErrNotMounted))
 		}
 	}
+
 	return err
 }
 
@@ -98,6 +113,7 @@ func (p *plan) destroyRoot(ctx context.Context) error {
 		err = t.Store.retire(ctx, t.rec.rootName())
 		t.stopping.rootRetired = err == nil
 	}
+
 	return ignore(err, driver.ErrNotFound)
 }
 
@@ -111,6 +127,7 @@ func (t *target) promote(ctx context.Context) error {
 	next := *t.rec.Next
 	next.Instance = instance
 	next.UsedVolumes = t.rec.UsedVolumes
+
 	if err := t.save(ctx, next); err != nil {
 		return err
 	}

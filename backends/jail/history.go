@@ -23,30 +23,38 @@ func (h *history) observe(j driver.Running, now time.Time, output func() string)
 	switch {
 	case !exited(j):
 	case !h.exitedRun.Equal(j.Started):
-		h.lastExit, h.exitedRun = &jailapi.Exit{Code: j.Exit}, j.Started
+		h.lastExit = &jailapi.Exit{Code: j.Exit}
+		h.exitedRun = j.Started
+
 		if j.Exit == nil || *j.Exit != 0 {
 			h.lastExit.Output = output()
 			if j.OOMKills > 0 {
 				h.lastExit.Reason = jailapi.OOMKilled
 			}
 		}
+
 		if h.Started.Equal(j.Started) && h.Alive {
 			h.lastExit.At = &now // otherwise the time of the exit is unknown
 		}
 	case h.lastExit.Code == nil && j.Exit != nil: // it became known
 		exit := *h.lastExit
-		exit.Code, h.lastExit = j.Exit, &exit
+		h.lastExit = &exit
+		exit.Code = j.Exit
 	}
-	h.Running, h.observed = j, now
+
+	h.Running = j
+	h.observed = now
 }
 
 // restarted records a restart by the agent. Unless a liveness probe caused it, the previous
 // command's exit is no longer of interest.
 func (h *history) restarted(unhealthy string) {
 	exit := *cmp.Or(h.lastExit, &jailapi.Exit{})
-	if h.lastExit = nil; unhealthy != "" {
+	h.lastExit = nil
+	if unhealthy != "" {
 		h.restarts++
-		exit.Reason, h.lastExit = unhealthy, &exit
+		h.lastExit = &exit
+		exit.Reason = unhealthy
 	}
 }
 

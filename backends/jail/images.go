@@ -17,6 +17,7 @@ func (m *Manager) Images(ctx context.Context) ([]jailapi.Image, error) {
 	for i, e := range entries {
 		list[i] = jailapi.Image{Name: e.Name, Digest: e.Digest, Jails: m.registry.imageUsers(e.ID)}
 	}
+
 	return list, err
 }
 
@@ -51,17 +52,28 @@ const pullPollInterval = 500 * time.Millisecond
 
 // obtainImage plans for a missing image. The pull runs in the background, and the jail waits.
 func (p *plan) obtainImage(r *Record) {
-	t, ref := p.t, r.Spec.Spec.Image
+	t := p.t
+	ref := r.Spec.Spec.Image
 	if r.Image == nil {
-		p.refuse("create jail "+p.host, fmt.Sprintf("there is no image %s: %s", ref, t.Driver.NewImage(ref, imageDataset(t.Pool, ref))))
+		p.refuse(
+			"create jail "+p.host,
+			fmt.Sprintf("there is no image %s: %s", ref, t.Driver.NewImage(ref, imageDataset(t.Pool, ref))),
+		)
+
 		return
 	}
-	p.steps = append(p.steps, drift.Step{Text: "pull image " + ref, Writes: everything(), Do: func(ctx context.Context) (bool, error) {
-		progress, err := t.Images.Ensure(ctx, ref, r.Image)
-		if err != nil {
-			return false, err
-		}
-		t.run.pulling = fmt.Sprintf("pulling %s: %s", ref, progress)
-		return false, &drift.Wait{Until: t.Now().Add(pullPollInterval), Reason: "pulling " + ref}
-	}})
+
+	p.steps = append(p.steps, drift.Step{
+		Text:   "pull image " + ref,
+		Writes: everything(),
+		Do: func(ctx context.Context) (bool, error) {
+			progress, err := t.Images.Ensure(ctx, ref, r.Image)
+			if err != nil {
+				return false, err
+			}
+
+			t.run.pulling = fmt.Sprintf("pulling %s: %s", ref, progress)
+			return false, &drift.Wait{Until: t.Now().Add(pullPollInterval), Reason: "pulling " + ref}
+		},
+	})
 }

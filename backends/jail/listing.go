@@ -80,11 +80,13 @@ func (c *hostCache) list(ctx context.Context) (*listing, error) {
 		}
 
 		c.mu.Unlock()
+
 		select {
 		case <-loading:
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}
+
 		c.mu.Lock()
 	}
 
@@ -113,7 +115,10 @@ func (c *hostCache) load(ctx context.Context, generation uint64) (loaded *listin
 	l.limits = query(ctx, drv.Jails.Limits)
 	l.datasets = query(ctx, drv.Datasets.List)
 	l.network = query(ctx, drv.Network.List)
-	l.mounts = query(ctx, func(ctx context.Context) (map[string]string, error) { return listMounts(ctx, drv) })
+
+	l.mounts = query(ctx, func(ctx context.Context) (map[string]string, error) {
+		return listMounts(ctx, drv)
+	})
 
 	if err := ctx.Err(); err != nil {
 		return nil, listTimeout(err, l.jails.err, l.limits.err, l.datasets.err, l.network.err, l.mounts.err)
@@ -131,11 +136,14 @@ func (c *hostCache) load(ctx context.Context, generation uint64) (loaded *listin
 // that timed out, because the later ones never ran.
 func listTimeout(err error, requested ...error) error {
 	parts := []string{"jails", "limits", "datasets", "network", "mounts"}
+
 	at := slices.IndexFunc(requested, func(e error) bool { return errors.Is(e, context.DeadlineExceeded) })
 	if at < 0 || !errors.Is(err, context.DeadlineExceeded) {
 		return err
 	}
-	return fmt.Errorf("the host did not list its %s in time: run the same command there, and see dmesg: %w", parts[at], requested[at])
+
+	return fmt.Errorf("the host did not list its %s in time: run the same command there, and see dmesg: %w",
+		parts[at], requested[at])
 }
 
 func query[T any](ctx context.Context, list func(context.Context) (T, error)) result[T] {
@@ -150,5 +158,6 @@ func listMounts(ctx context.Context, d driver.Driver) (map[string]string, error)
 	for _, m := range list {
 		sources[m.Target] = m.Source
 	}
+
 	return sources, err
 }

@@ -84,6 +84,7 @@ func NewManager(ctx context.Context, o Options) (*Manager, error) {
 		registry:  newRegistry(),
 		collector: &collector{options: &o},
 	}
+
 	m.admission = newAdmission(m.options, m.registry)
 	m.workers = newWorkerPool(m.options, m.tasks, m.host, m.registry)
 

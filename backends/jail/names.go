@@ -43,6 +43,7 @@ func macOf(node, name string, end int) (m driver.MAC) {
 	sum := sha256.Sum256(fmt.Appendf(nil, "%s\x00%s\x00%d", node, name, end))
 	copy(m[:], sum[:])
 	m[0] = m[0]&^1 | 2 // unicast, locally administered
+
 	return m
 }
 
@@ -50,6 +51,7 @@ func macOf(node, name string, end int) (m driver.MAC) {
 func linkOf(node string, r *Record) driver.Link {
 	name := r.Spec.Metadata.Name
 	address, _ := netip.ParsePrefix(r.address()) // records are valid
+
 	return driver.Link{
 		Name:    linkName(name),
 		Jail:    HostName(name),
@@ -65,5 +67,10 @@ func limitsOf(s *apijail.Spec) driver.Limits {
 	percent, _ := s.Resources.CPU.Percent() // valid, as above
 	bytes, _ := s.Resources.Memory.Bytes()
 	const page = 64 << 10 // kernels round to whole pages, which would look like drift
-	return driver.Limits{CPU: percent, Memory: max(page, bytes/page*page), PIDs: cmp.Or(s.Resources.PIDs, apijail.DefaultPIDs)}
+
+	return driver.Limits{
+		CPU:    percent,
+		Memory: max(page, bytes/page*page),
+		PIDs:   cmp.Or(s.Resources.PIDs, apijail.DefaultPIDs),
+	}
 }

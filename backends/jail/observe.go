@@ -101,6 +101,7 @@ func known(value string, err error) any {
 	case value == "":
 		return nil
 	}
+
 	return value
 }
 
@@ -111,6 +112,7 @@ func (t *target) quota(size apijail.Memory, observed any) any {
 	if reason := t.Driver.QuotaNotEnforced; reason != "" && observed == want {
 		return drift.Skip{Value: want, Reason: reason}
 	}
+
 	return want
 }
 
@@ -176,6 +178,7 @@ func (t *target) hasOtherMounts(mounts map[string]string) bool {
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -193,10 +196,12 @@ func (t *target) observeVolumes(s *sides, l *listing) {
 
 			s.field(t.quota(v.Size, size), size, "volumes", v.Name, "size")
 		}
+
 		mounted := t.mounted(l.mounts.value, v)
 		if l.mounts.err != nil {
 			mounted = drift.UnknownFrom(l.mounts.err)
 		}
+
 		s.field(!t.tearsDown(), mounted, "volumes", v.Name, "mounted")
 	}
 }
@@ -207,14 +212,17 @@ func (t *target) mounted(mounts map[string]string, v apijail.Volume) any {
 	if mounts[t.rootPath()+v.MountPath] == t.volumePath(v) {
 		return true
 	}
+
 	places := t.places(mounts, v)
 	if len(places) == 0 || t.tearsDown() {
 		return len(places) > 0
 	}
+
 	place, err := t.Driver.Mounts.Place(t.rootPath(), v.MountPath)
 	if err != nil {
 		return drift.UnknownFrom(err)
 	}
+
 	return slices.Contains(places, place)
 }
 
@@ -225,6 +233,7 @@ func (t *target) places(mounts map[string]string, v apijail.Volume) (places []st
 			places = append(places, place)
 		}
 	}
+
 	return places
 }
 
@@ -237,11 +246,13 @@ func (t *target) observeNetwork(s *sides, l *listing) {
 	have := observedLink(l, want)
 
 	s.field(t.unlessDeleting(want.Name), have.name, "network", "link")
+
 	if t.tearsDown() {
 		return
 	}
 
-	if other := l.addresses[want.Address.Addr()]; other != "" && other != want.Jail {
+	other := l.addresses[want.Address.Addr()]
+	if other != "" && other != want.Jail {
 		const conflict = "%v has the address %s, and Keel does not manage that jail: remove one of the two"
 		s.only(fmt.Sprintf(conflict, other, want.Address), "network", "conflict")
 	} else if err := checkOverlap(l.network.value, want); err != nil {
@@ -276,7 +287,13 @@ type linkValues struct {
 func observedLink(l *listing, want driver.Link) linkValues {
 	if l.network.err != nil {
 		unknown := drift.UnknownFrom(l.network.err)
-		return linkValues{name: unknown, bridge: unknown, address: unknown, gateway: unknown, macs: unknown}
+		return linkValues{
+			name:    unknown,
+			bridge:  unknown,
+			address: unknown,
+			gateway: unknown,
+			macs:    unknown,
+		}
 	}
 
 	var values linkValues
@@ -299,20 +316,25 @@ func portsText(ports []apijail.Port) []string {
 	for i, p := range ports {
 		texts[i] = p.String()
 	}
+
 	slices.Sort(texts)
 	return texts
 }
 
-func macsText(l driver.Link) []string { return []string{l.MACs[0].String(), l.MACs[1].String()} }
+func macsText(l driver.Link) []string {
+	return []string{l.MACs[0].String(), l.MACs[1].String()}
+}
 
 func (t *target) observeLimits(s *sides, l *listing) {
 	want := limitsOf(&t.rec.Spec.Spec)
 	have := l.limits.value[HostName(t.name())]
+
 	field := func(want, have int64, name string) {
 		var observed any
 		if have != 0 {
 			observed = have
 		}
+
 		switch {
 		case errors.Is(l.limits.err, driver.ErrUnsupported):
 			s.field(drift.Skip{Value: t.unlessDeleting(want), Reason: l.limits.err.Error()}, nil, "resources", name)
@@ -320,8 +342,10 @@ func (t *target) observeLimits(s *sides, l *listing) {
 		case l.limits.err != nil:
 			observed = drift.UnknownFrom(l.limits.err)
 		}
+
 		s.field(t.unlessDeleting(want), observed, "resources", name)
 	}
+
 	field(want.CPU, have.CPU, "cpu")
 	field(want.Memory, have.Memory, "memory")
 	field(want.PIDs, have.PIDs, "pids")
@@ -343,8 +367,10 @@ func (t *target) observeRunning(s *sides, l *listing) {
 		s.field(!t.tearsDown() && !t.halted(), drift.UnknownFrom(err), "running")
 		return
 	}
+
 	t.backoff = backoff().Seen(t.backoff, j.Alive, t.Now())
 	t.history.observe(j, l.began, t.lastLines)
+
 	switch {
 	case t.tearsDown() || t.halted():
 		s.only(j.Alive, "running")
@@ -353,6 +379,7 @@ func (t *target) observeRunning(s *sides, l *listing) {
 		s.field(drift.Skip{Value: true, Reason: reason}, false, "running")
 	default:
 		s.field(true, j.Alive, "running")
+
 		if j.Alive {
 			s.field(true, t.rec.Phase != Creating, "provisioned")
 		}
@@ -360,6 +387,7 @@ func (t *target) observeRunning(s *sides, l *listing) {
 			s.field(false, true, "outdated")
 		}
 	}
+
 	if !t.stopping.signalled.IsZero() {
 		s.only(true, "stopping")
 	}

@@ -27,6 +27,7 @@ func (t *target) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error)
 	if err := unknown(r); err != nil {
 		return nil, err
 	}
+
 	p := &plan{t: t, r: r, spec: &t.rec.Spec.Spec, host: HostName(t.name())}
 	root := p.observed("root")
 	successor := p.observed("recreate")
@@ -66,9 +67,11 @@ func (p *plan) teardown(ctx context.Context) error {
 			return err
 		}
 	}
+
 	if done, err := p.stop(); !done {
 		return err
 	}
+
 	return p.withBackoff("deletion continues", p.delete)
 }
 
@@ -89,11 +92,15 @@ func (p *plan) converge() error {
 		p.obtainImage(&t.rec)
 		return nil
 	}
+
 	p.otherImage()
+
 	if p.refuseLostVolume() {
 		return nil
 	}
-	switch conflict := p.observed("network", "conflict"); {
+
+	conflict := p.observed("network", "conflict")
+	switch {
 	case conflict != nil && (p.drifts("network") || t.rec.Phase == Restarting):
 		p.refuse(attachText(t.link()), fmt.Sprint(conflict))
 	case t.rec.Phase == Restarting:
@@ -105,21 +112,25 @@ func (p *plan) converge() error {
 	default:
 		p.repair()
 	}
+
 	return nil
 }
 
 // unknown returns an error if leaves are unknown, with one of them for each reason.
 func unknown(r drift.Report) error {
-	known, texts := map[string]bool{}, []string(nil)
+	known := map[string]bool{}
+	texts := []string(nil)
 	for _, f := range r {
 		if f.Verdict == drift.Unreadable && !known[f.Reason] {
 			known[f.Reason] = true
 			texts = append(texts, fmt.Sprintf("%s is unknown: %s", f.Path, f.Reason))
 		}
 	}
+
 	if texts == nil {
 		return nil
 	}
+
 	return errors.New(strings.Join(texts, "; "))
 }
 
@@ -127,8 +138,13 @@ func unknown(r drift.Report) error {
 // contain data, so it stays.
 func (p *plan) otherImage() {
 	if p.drifts("image") && !p.drifts("dataset") {
-		p.steps = append(p.steps, drift.Step{Text: "make " + p.host + " from " + p.spec.Image, Writes: writes("image"),
-			Note: fmt.Sprintf("its root file system is a clone of %v: delete the jail and apply it again (its volumes stay)", p.observed("image"))})
+		p.steps = append(p.steps, drift.Step{
+			Text:   "make " + p.host + " from " + p.spec.Image,
+			Writes: writes("image"),
+			Note: fmt.Sprintf(
+				"its root file system is a clone of %v: delete the jail and apply it again (its volumes stay)",
+				p.observed("image")),
+		})
 	}
 }
 
@@ -139,10 +155,13 @@ func (p *plan) refuseLostVolume() bool {
 		at := []string{"volumes", v.Name, "size"}
 		if p.observed(at...) == nil && v.HostPath == "" && p.t.rec.hasUsed(v.Name) {
 			p.refuse("create volume "+volumeDataset(p.t.Pool, v.Name),
-				p.t.name()+" had this volume, and it is gone: restore it, or import its pool. For an empty one, delete the jail and apply it again")
+				p.t.name()+
+					" had this volume, and it is gone: restore it, or import its pool. For an empty one, delete the jail and apply it again")
+
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -153,12 +172,14 @@ func (p *plan) withBackoff(what string, steps func()) error {
 		steps()
 		return nil
 	}
+
 	why := ""
 	if p.t.lastErr != nil {
 		why = fmt.Sprintf(", the last attempt failed: %v", p.t.lastErr)
 	} else if status := p.observed("exit"); status != nil {
 		why = fmt.Sprintf(", command exited with status %v", status)
 	}
+
 	return &drift.Wait{Until: pause.Until, Reason: p.t.name() + " " + what + " after a backoff" + why}
 }
 
@@ -175,6 +196,7 @@ func (p *plan) drifts(path ...string) bool {
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -193,25 +215,33 @@ type action func(context.Context) error
 
 // do adds a step. The next observation lists the host again.
 func (p *plan) do(field, text string, writes []drift.Path, do, undo action) {
-	step := drift.Step{Field: field, Text: text, Writes: writes, Do: func(ctx context.Context) (bool, error) {
-		if p.t.run.beforeStep != nil {
-			p.t.run.beforeStep(ctx)
-		}
+	step := drift.Step{
+		Field:  field,
+		Text:   text,
+		Writes: writes,
+		Do: func(ctx context.Context) (bool, error) {
+			if p.t.run.beforeStep != nil {
+				p.t.run.beforeStep(ctx)
+			}
 
-		defer p.t.host.forget()
+			defer p.t.host.forget()
 
-		p.t.run.unfinished = false
-		err := do(ctx)
-		// After these errors nothing was created. After others something may exist.
-		made := !errors.Is(err, driver.ErrExists) && !errors.Is(err, driver.ErrNotFound)
-		return made, err
-	}}
+			p.t.run.unfinished = false
+			err := do(ctx)
+
+			// After these errors nothing was created. After others something may exist.
+			made := !errors.Is(err, driver.ErrExists) && !errors.Is(err, driver.ErrNotFound)
+			return made, err
+		},
+	}
+
 	if undo != nil {
 		step.Undo = func(ctx context.Context) error {
 			defer p.t.host.forget()
 			return undo(ctx)
 		}
 	}
+
 	p.steps = append(p.steps, step)
 }
 
@@ -223,6 +253,7 @@ func (p *plan) try(field, text string, writes []drift.Path, do, undo action) {
 			p.armed = true
 			p.t.backoff = backoff().Started(p.t.backoff, p.t.Now())
 		}
+
 		return do(ctx)
 	}, undo)
 }

@@ -46,6 +46,7 @@ func newWorkerPool(o *Options, tasks *tasks, host *hostCache, registry *registry
 		rescheduled: wait.NewSignal(),
 		workers:     map[string]*worker{},
 	}
+
 	p.prober = &prober{options: o, tasks: tasks, workers: p}
 
 	return p
@@ -207,6 +208,7 @@ func (p *workerPool) run(ctx context.Context, w *worker) drift.Result {
 	defer p.mu.Unlock()
 
 	w.schedule.running = false
+
 	if waiting, ok := errors.AsType[*drift.Wait](result.Err); ok {
 		w.schedule.waitUntil = waiting.Until
 	}

@@ -217,13 +217,17 @@ func probeHTTP(ctx context.Context, url string) error {
 	if err != nil {
 		return err
 	}
+
 	res, err := (&http.Transport{DisableKeepAlives: true, MaxResponseHeaderBytes: 64 << 10}).RoundTrip(req)
 	if err != nil {
 		return errors.New(document.Cut(err.Error(), 200))
 	}
+
 	_ = res.Body.Close()
+
 	if res.StatusCode < http.StatusOK || res.StatusCode >= http.StatusBadRequest {
 		return fmt.Errorf("HTTP status %d", res.StatusCode)
 	}
+
 	return nil
 }

@@ -20,25 +20,34 @@ const up = "jail"
 // system, as after a reboot of the host, is used and never removed. A failed step
 // undoes all others, but volumes stay.
 func (p *plan) provision() {
-	d, t := p.t.Driver, p.t
+	d := p.t.Driver
+	t := p.t
 	dataset := t.rootDataset()
+
 	if t.rec.Phase != Creating {
 		p.provisioning()
 	}
+
 	if p.drifts("dataset") {
 		image := imageDataset(t.Pool, t.rec.imageID())
 		quota, _ := cmp.Or(p.spec.Resources.EphemeralStorage, apijail.DefaultEphemeralStorage).Bytes()
+
 		p.try(up, fmt.Sprintf("clone %s to %s", image, dataset), []drift.Path{{"dataset"}, {"image"}, {"quota"}},
 			func(ctx context.Context) error { return d.Datasets.Clone(ctx, image, dataset, quota) },
-			func(ctx context.Context) error { return ignore(d.Datasets.Destroy(ctx, dataset), driver.ErrNotFound) })
+			func(ctx context.Context) error {
+				return ignore(d.Datasets.Destroy(ctx, dataset), driver.ErrNotFound)
+			})
 	}
+
 	p.volumes()
+
 	p.try(up, "create jail "+p.host, writes("root"),
 		func(ctx context.Context) error {
 			c, err := t.config()
 			if err != nil {
 				return err
 			}
+
 			return d.Jails.Create(ctx, c)
 		},
 		func(ctx context.Context) error {
@@ -46,6 +55,7 @@ func (p *plan) provision() {
 			p.stuck = err != nil
 			return err
 		})
+
 	p.bringUp(true)
 }
 
@@ -69,6 +79,7 @@ func (p *plan) unmount(ctx context.Context, v apijail.Volume) error {
 	for _, place := range p.t.places(mounts, v) {
 		errs = append(errs, ignore(p.t.Driver.Mounts.Unmount(ctx, place), driver.ErrNotMounted))
 	}
+
 	return errors.Join(errs...)
 }
 
@@ -77,50 +88,70 @@ func (p *plan) unmount(ctx context.Context, v apijail.Volume) error {
 func (p *plan) restart() {
 	for _, v := range p.spec.Volumes {
 		if p.drifts("volumes", v.Name, "mounted") {
-			p.do(up, fmt.Sprintf("destroy jail %s, to mount %s before it is created again", p.host, v.Name), []drift.Path{{}}, p.destroy, nil)
+			p.do(
+				up,
+				fmt.Sprintf("destroy jail %s, to mount %s before it is created again", p.host, v.Name),
+				[]drift.Path{{}},
+				p.destroy,
+				nil,
+			)
+
 			return // the next round provisions it
 		}
 	}
+
 	p.volumes()
 	p.bringUp(false)
 }
 
 // bringUp adds what an existing jail lacks, and starts its command last.
 func (p *plan) bringUp(undo bool) {
-	d, t := p.t.Driver, p.t
+	d := p.t.Driver
+	t := p.t
+
 	back := func(a action) action {
 		if undo {
 			return a
 		}
 		return nil
 	}
+
 	link := t.link()
 	if bridge, other := p.otherLink(link); other {
 		p.try(up, fmt.Sprintf("detach %s from %v", p.host, bridge), nil,
 			func(ctx context.Context) error { return d.Network.Detach(ctx, link.Name) }, nil)
 	}
+
 	if p.drifts("network") {
 		p.try(up, attachText(link), writes("network"), p.attach(link),
 			back(func(ctx context.Context) error { return d.Network.Detach(ctx, link.Name) }))
 	}
+
 	if p.drifts("resources") {
 		p.try(up, p.limitText(), writes("resources"), p.limit,
 			back(func(ctx context.Context) error { return d.Jails.RemoveLimits(ctx, p.host) }))
 	}
+
 	p.publish(up)
-	started, cmd := false, t.rec.command()
+	started := false
+	cmd := t.rec.command()
+
 	p.try(up, fmt.Sprintf("start %s in %s", cmd.Argv[0], p.host), writes("running"), func(ctx context.Context) error {
 		if d.QuotaNotEnforced != "" {
 			_ = t.Store.reserve(ctx) // the next start tries again
 		}
+
 		t.stopping = stopProgress{}
 		err := d.Jails.Start(ctx, p.host, cmd)
+
 		started = err == nil
 		if started && !undo {
 			t.history.restarts++
 		}
+
 		return err
 	}, nil)
+
 	p.provisioned(&started)
 }
 
@@ -128,7 +159,9 @@ func (p *plan) bringUp(undo bool) {
 // is not stopped because its record cannot be written.
 func (p *plan) provisioned(started *bool) {
 	p.steps = append(p.steps, drift.Step{
-		Field: "record", Text: "record that " + p.t.name() + " was started", Writes: writes("provisioned"),
+		Field:  "record",
+		Text:   "record that " + p.t.name() + " was started",
+		Writes: writes("provisioned"),
 		Do: func(ctx context.Context) (bool, error) {
 			if !*started || p.t.rec.Phase != Creating {
 				return false, nil
@@ -152,6 +185,7 @@ func (p *plan) volumes() {
 		}
 
 		mount := func(ctx context.Context) error { return p.mount(ctx, v) }
+
 		undo := func(ctx context.Context) error {
 			if p.stuck {
 				return nil // its command may be running, and needs the volume
@@ -191,12 +225,15 @@ func (p *plan) mount(ctx context.Context, v apijail.Volume) error {
 // undone.
 // A new volume starts as a copy of the image's directory at its mount path.
 func (p *plan) volumeSize(field string, v apijail.Volume) {
-	t, at := p.t, []string{"volumes", v.Name, "size"}
+	t := p.t
+	at := []string{"volumes", v.Name, "size"}
 	dataset := volumeDataset(t.Pool, v.Name)
+
 	if p.observed(at...) != nil {
 		p.setQuota(field, dataset, v.Size, at...)
 		return
 	}
+
 	p.try(field, "create volume "+dataset, writes(at...), func(ctx context.Context) error {
 		size, _ := v.Size.Bytes() // records are valid
 		return t.Driver.Datasets.Create(ctx, dataset, size, func(dir string) error {
@@ -217,11 +254,13 @@ func (p *plan) publish(field string) {
 	if !p.drifts("ports") && !p.drifts("firewall") {
 		return
 	}
+
 	p.do(field, "update the firewall rules of "+p.host, []drift.Path{{"ports"}, {"firewall"}}, func(ctx context.Context) error {
 		if err := p.t.checkPorts(p.spec.Ports); err != nil {
 			// The firewall is still repaired, but must not divert the host's own traffic.
 			return errors.Join(err, p.t.Driver.Network.Publish(ctx, p.t.link(), nil))
 		}
+
 		return p.t.Driver.Network.Publish(ctx, p.t.link(), p.spec.Ports)
 	}, nil)
 }
@@ -260,25 +299,38 @@ func (p *plan) repair() {
 		at := []string{"volumes", v.Name}
 		switch {
 		case p.drifts(append(at, "mounted")...):
-			p.steps = append(p.steps, drift.Step{Text: fmt.Sprintf("mount %s at %s", v.Name, v.MountPath), Writes: writes(at...),
-				Refuse: fmt.Sprintf("%s runs without it, and what it has written there since would be hidden: save that, then stop its command", p.host)})
+			p.steps = append(p.steps, drift.Step{
+				Text:   fmt.Sprintf("mount %s at %s", v.Name, v.MountPath),
+				Writes: writes(at...),
+				Refuse: fmt.Sprintf(
+					"%s runs without it, and what it has written there since would be hidden: save that, then stop its command",
+					p.host),
+			})
 		case p.drifts(append(at, "size")...):
 			p.volumeSize("", v)
 		}
 	}
+
 	link := p.t.link()
-	switch bridge, other := p.otherLink(link); {
+	bridge, other := p.otherLink(link)
+	switch {
 	case !p.drifts("network"):
 	case other:
-		p.steps = append(p.steps, drift.Step{Text: attachText(link), Writes: writes("network"),
-			Note: fmt.Sprintf("%s keeps its link to %v until it is started again", p.host, bridge)})
+		p.steps = append(p.steps, drift.Step{
+			Text:   attachText(link),
+			Writes: writes("network"),
+			Note:   fmt.Sprintf("%s keeps its link to %v until it is started again", p.host, bridge),
+		})
 	default:
 		p.do("", attachText(link), writes("network"), p.attach(link), nil)
 	}
+
 	if p.drifts("resources") {
 		p.do("", p.limitText(), writes("resources"), p.limit, nil)
 	}
+
 	p.publish("")
+
 	if p.drifts("quota") {
 		p.setQuota("", p.t.rootDataset(), p.spec.Resources.EphemeralStorage, "quota")
 	}

@@ -158,7 +158,9 @@ func (r Record) managedVolumes() []string {
 	return names
 }
 
-func (r Record) hasUsed(volume string) bool { return slices.Contains(r.UsedVolumes, volume) }
+func (r Record) hasUsed(volume string) bool {
+	return slices.Contains(r.UsedVolumes, volume)
+}
 
 // validate checks a record that was read for the named jail, and its successor.
 func (r Record) validate(name string) error {
@@ -180,6 +182,7 @@ func (r Record) validate(name string) error {
 	hasAddress := apijail.CheckAddress(r.address()) == nil
 	hasImage := (r.Image == nil) == apijail.IsBaseImage(r.Spec.Spec.Image)
 	hasCommand := len(r.command().Argv) > 0
+
 	if !hasAddress || !hasImage || !hasCommand {
 		return errors.New("lacks the address, image or command that was resolved at apply")
 	}

@@ -44,6 +44,7 @@ func (l lock) with(ctx context.Context, f func() error) error {
 	if err := l.acquire(ctx); err != nil {
 		return err
 	}
+
 	defer l.release()
 
 	return f()
@@ -57,6 +58,7 @@ func shareDriver(d driver.Driver) driver.Driver {
 	d.Network = network
 	d.Mounts = sharedMounts{Mounts: d.Mounts, lock: newLock()}
 	d.Datasets = &sharedDatasets{Datasets: d.Datasets, busy: map[string]chan struct{}{}}
+
 	d.ConfigureCluster = func(ctx context.Context, c driver.Cluster, addresses []netip.Prefix) error {
 		return network.lock.with(ctx, func() error { return configureCluster(ctx, c, addresses) })
 	}
@@ -76,6 +78,7 @@ func (n sharedNetwork) List(ctx context.Context) (driver.Net, error) {
 	if err := n.lock.acquire(ctx); err != nil {
 		return driver.Net{}, err
 	}
+
 	defer n.lock.release()
 
 	return n.network.List(ctx)
@@ -129,6 +132,7 @@ func (d *sharedDatasets) Create(ctx context.Context, name string, quota int64, f
 			return ctx.Err()
 		}
 	}
+
 	defer d.release(name)
 
 	return d.Datasets.Create(ctx, name, quota, fill)

@@ -41,6 +41,7 @@ func (p *plan) stop() (done bool, err error) {
 // halt stops the command and destroys the jail, but keeps its root and mounts.
 func (p *plan) halt() error {
 	t := p.t
+
 	if done, err := p.stop(); !done {
 		return err
 	}
@@ -60,6 +61,7 @@ func (p *plan) halt() error {
 	if t.rec.Phase == Restarting && !t.halted() {
 		p.advance(stopField, "record that "+t.name()+" is restarting", func(ctx context.Context) error {
 			livenessFailure := t.rec.Reason
+
 			if err := t.save(ctx, t.rec.in(Creating)); err != nil {
 				return err
 			}

@@ -155,7 +155,13 @@ func (s *Store) Save(ctx context.Context, r *Record) error {
 	}
 
 	write := func() error {
-		return recordFormat().Save(ctx, s.files, r.name()+recordSuffix, stored, host.Attr{Mode: new(fs.FileMode(0o600))})
+		return recordFormat().Save(
+			ctx,
+			s.files,
+			r.name()+recordSuffix,
+			stored,
+			host.Attr{Mode: new(fs.FileMode(0o600))},
+		)
 	}
 
 	err := write()

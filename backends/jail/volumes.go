@@ -21,11 +21,13 @@ func (m *Manager) Volumes(ctx context.Context) ([]jailapi.Volume, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	volumes := []jailapi.Volume{}
 	for _, name := range below(all, volumeDataset(m.options.Pool, "")) {
 		size := all[volumeDataset(m.options.Pool, name)].Quota
 		volumes = append(volumes, jailapi.Volume{Name: name, Size: size, Jails: m.registry.volumeUsers(name)})
 	}
+
 	return volumes, nil
 }
 
@@ -37,6 +39,7 @@ func below(all map[string]driver.Dataset, parent string) (names []string) {
 			names = append(names, name)
 		}
 	}
+
 	return names
 }
 
@@ -45,7 +48,10 @@ func below(all map[string]driver.Dataset, parent string) (names []string) {
 func (m *Manager) sharing(j *apijail.Jail) []drift.Outcome {
 	var notes []drift.Outcome
 	for _, v := range j.Spec.Volumes {
-		others := slices.DeleteFunc(m.registry.volumeUsers(v.Name), func(name string) bool { return name == j.Metadata.Name })
+		others := slices.DeleteFunc(m.registry.volumeUsers(v.Name), func(name string) bool {
+			return name == j.Metadata.Name
+		})
+
 		if len(others) > 0 && v.HostPath == "" {
 			notes = append(notes, drift.Outcome{Step: drift.Step{
 				Text: fmt.Sprintf("share volume %s with jail %s", v.Name, strings.Join(others, " and jail ")),
@@ -53,6 +59,7 @@ func (m *Manager) sharing(j *apijail.Jail) []drift.Outcome {
 			}})
 		}
 	}
+
 	return notes
 }
 
@@ -90,6 +97,7 @@ func (m *Manager) deleteVolume(ctx context.Context, name string) error {
 	case err != nil:
 		return fmt.Errorf("delete volume %s: %w", name, err)
 	}
+
 	return nil
 }
 

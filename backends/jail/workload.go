@@ -16,8 +16,16 @@ import (
 
 // command combines the spec with the image's defaults, by the rules of a Kubernetes container.
 func (r Record) command() driver.Command {
-	spec, img := &r.Spec.Spec, cmp.Or(r.Image, &image.Image{})
-	c := driver.Command{User: cmp.Or(spec.User, img.User), Dir: cmp.Or(spec.WorkingDir, img.WorkingDir), Env: slices.Clone(img.Env), StopSignal: img.StopSignal}
+	spec := &r.Spec.Spec
+	img := cmp.Or(r.Image, &image.Image{})
+
+	c := driver.Command{
+		User:       cmp.Or(spec.User, img.User),
+		Dir:        cmp.Or(spec.WorkingDir, img.WorkingDir),
+		Env:        slices.Clone(img.Env),
+		StopSignal: img.StopSignal,
+	}
+
 	switch {
 	case len(spec.Command) > 0:
 		c.Argv = slices.Concat(spec.Command, spec.Args)
@@ -26,9 +34,11 @@ func (r Record) command() driver.Command {
 	default:
 		c.Argv = slices.Concat(img.Entrypoint, img.Cmd)
 	}
+
 	for _, e := range spec.Env {
 		c.Env = append(c.Env, e.Name+"="+e.Value)
 	}
+
 	return c
 }
 
@@ -41,17 +51,24 @@ func (t *target) config() (driver.Config, error) {
 		if f.Sensitive {
 			f.Owner = cmp.Or(f.Owner, t.rec.command().User)
 		}
+
 		c.Files = append(c.Files, driver.File{Path: f.Path, Content: f.Content, Mode: mode, Owner: f.Owner})
 	}
+
 	addDefault := func(path, content string) {
 		declared := slices.ContainsFunc(c.Files, func(f driver.File) bool { return f.Path == path })
-		if content != "" && !declared && !slices.ContainsFunc(spec.Volumes, func(v apijail.Volume) bool { return v.MountPath == "/etc" }) {
+		if content != "" &&
+			!declared &&
+			!slices.ContainsFunc(spec.Volumes, func(v apijail.Volume) bool { return v.MountPath == "/etc" }) {
 			c.Files = append(c.Files, driver.File{Path: path, Content: content, Mode: 0o644})
 		}
 	}
+
 	if t.rec.Image != nil { // OCI images expect the runtime to provide it
-		addDefault("/etc/hosts", fmt.Sprintf("127.0.0.1 localhost\n::1 localhost\n%s %s\n", t.link().Address.Addr(), t.name()))
+		addDefault("/etc/hosts", fmt.Sprintf("127.0.0.1 localhost\n::1 localhost\n%s %s\n",
+			t.link().Address.Addr(), t.name()))
 	}
+
 	content, err := resolvConf(spec.DNSConfig, t.ResolvConfs)
 	addDefault("/etc/resolv.conf", content)
 	return c, err
@@ -65,16 +82,20 @@ func resolvConf(dns *apijail.DNSConfig, hostFiles []string) (string, error) {
 		if len(dns.Searches) > 0 {
 			text += "search " + strings.Join(dns.Searches, " ") + "\n"
 		}
+
 		return text, nil
 	}
+
 	for _, file := range hostFiles {
 		data, err := os.ReadFile(file)
 		if err != nil && !host.IsMissing(err) {
 			return "", err
 		}
+
 		var servers, options string
 		for line := range strings.Lines(string(data)) {
-			switch f := strings.Fields(line); {
+			f := strings.Fields(line)
+			switch {
 			case len(f) < 2:
 			case f[0] == "nameserver":
 				if addr, _ := netip.ParseAddr(f[1]); addr.Is4() && !addr.IsLoopback() {
@@ -84,10 +105,12 @@ func resolvConf(dns *apijail.DNSConfig, hostFiles []string) (string, error) {
 				options += strings.Join(f, " ") + "\n"
 			}
 		}
+
 		if servers != "" {
 			return servers + options, nil
 		}
 	}
+
 	return "", nil
 }
 
@@ -97,6 +120,7 @@ func (m *Manager) Command(name string, argv []string) (c driver.Command) {
 	if current, _ := m.registry.get(name); current.record.Spec != nil {
 		c = current.record.command()
 	}
+
 	c.Argv = argv
 	return c
 }

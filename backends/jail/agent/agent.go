@@ -62,10 +62,12 @@ func open(ctx context.Context, env plugin.Env, s settings) (*agent, error) {
 	if err == nil {
 		err = a.listen(ctx, s)
 	}
+
 	if err != nil {
 		a.release()
 		return nil, err
 	}
+
 	return a, nil
 }
 
@@ -75,14 +77,25 @@ func (a *agent) listen(ctx context.Context, s settings) (err error) {
 	if a.member != nil {
 		registry.MustRegister(a.member.Ingress.Metrics())
 	}
-	a.server, err = daemon.Monitor(ctx, s.MetricsAddr, s.HealthAddr, daemon.MetricsHandler(registry, a.log), a.health.Handler(a.env.Now), a.log)
+
+	a.server, err = daemon.Monitor(
+		ctx,
+		s.MetricsAddr,
+		s.HealthAddr,
+		daemon.MetricsHandler(registry, a.log),
+		a.health.Handler(a.env.Now),
+		a.log,
+	)
 	if err != nil {
 		return err
 	}
+
 	a.close = append(a.close, a.server.Close)
+
 	if err := a.server.SetMaxConnections(s.MaxConnections); err != nil {
 		return err
 	}
+
 	a.socket, err = listen(ctx, s.Socket, a.log)
 	return err
 }
@@ -96,65 +109,103 @@ func (a *agent) release() {
 
 func parseSubnet(text string) (netip.Prefix, error) {
 	subnet, err := netip.ParsePrefix(text)
-	if err != nil || !subnet.Addr().Is4() || apijail.CheckAddress(netip.PrefixFrom(apijail.Gateway(subnet).Addr().Next(), subnet.Bits()).String()) != nil {
-		return subnet, report.Invalid(fmt.Errorf("subnet %q: must be an IPv4 subnet with room for jails, such as %s", text, defaultSubnet))
+	if err != nil ||
+		!subnet.Addr().Is4() ||
+		apijail.CheckAddress(netip.PrefixFrom(apijail.Gateway(subnet).Addr().Next(), subnet.Bits()).String()) != nil {
+		return subnet, report.Invalid(fmt.Errorf("subnet %q: must be an IPv4 subnet with room for jails, such as %s",
+			text, defaultSubnet))
 	}
+
 	return subnet, nil
 }
 
 // openHost opens the state directory, the driver and the records.
 func (a *agent) openHost(ctx context.Context, s settings) error {
 	s.Driver = cmp.Or(s.Driver, runtime.GOOS)
+
 	subnet, err := parseSubnet(s.Subnet)
 	if err != nil {
 		return err
 	}
-	if i := slices.IndexFunc(s.HostPaths, func(dir string) bool { return !filepath.IsAbs(dir) }); i >= 0 {
+
+	i := slices.IndexFunc(s.HostPaths, func(dir string) bool { return !filepath.IsAbs(dir) })
+	if i >= 0 {
 		return report.Invalid(fmt.Errorf("allow-host-path %q: must be an absolute path", s.HostPaths[i]))
 	}
+
 	open, err := drivers().Lookup(s.Driver)
 	if err != nil {
 		return &report.ExitError{Code: report.ExitInvalid, Err: err}
 	}
+
 	if s.Driver != "memory" && a.env.UID != 0 {
-		return &report.ExitError{Code: report.ExitNeedsRoot, Err: errors.New("managing jails requires root: run keel as root, or simulate a host with --driver memory")}
+		return &report.ExitError{
+			Code: report.ExitNeedsRoot,
+			Err:  errors.New("managing jails requires root: run keel as root, or simulate a host with --driver memory"),
+		}
 	}
+
 	if s.Driver == "linux" {
 		// Bridges, cgroups and the firewall belong to the host, whatever the state directory.
 		_, tree, unlock, err := openState(ctx, linux.RunDir)
 		if err != nil {
 			return fmt.Errorf("only one agent per host can use the linux driver: %w", err)
 		}
-		a.close, s.Pool = append(a.close, unlock, func() { _ = tree.Close() }), linux.Pool
+
+		a.close = append(a.close, unlock, func() { _ = tree.Close() })
+		s.Pool = linux.Pool
 	}
+
 	dir, state, unlock, err := openState(ctx, s.StateDir)
 	if errors.Is(err, fs.ErrPermission) {
-		err = &report.ExitError{Code: report.ExitNeedsRoot, Err: fmt.Errorf("%w: run keel as root, or specify a directory that you own", err)}
+		err = &report.ExitError{
+			Code: report.ExitNeedsRoot,
+			Err:  fmt.Errorf("%w: run keel as root, or specify a directory that you own", err),
+		}
 	}
+
 	if err != nil {
 		return fmt.Errorf("state-dir: %w", err)
 	}
+
 	a.close = append(a.close, unlock, func() { _ = state.Close() }) // writes were synced
-	if a.runs, err = supervisor.Open(ctx, dir+"/run"); err != nil {
+
+	a.runs, err = supervisor.Open(ctx, dir+"/run")
+	if err != nil {
 		return fmt.Errorf("state-dir: %w", err)
 	}
+
 	a.close = append(a.close, func() { _ = a.runs.Close() })
 	node := s.NodeID
 	if node == "" {
-		if node, err = hostID("/"); err != nil {
+		node, err = hostID("/")
+		if err != nil {
 			return fmt.Errorf("find the UUID of this host: %w: name it with --node-id", err)
 		}
 	}
-	a.drv, err = open(driverOptions{Run: command.Exec{}, Root: "/", Pool: s.Pool, Runs: a.runs, State: state, Dir: dir, Now: a.env.Now})
+
+	a.drv, err = open(driverOptions{
+		Run:   command.Exec{},
+		Root:  "/",
+		Pool:  s.Pool,
+		Runs:  a.runs,
+		State: state,
+		Dir:   dir,
+		Now:   a.env.Now,
+	})
 	if err != nil {
 		return err
 	}
+
 	if _, err := a.drv.Jails.List(ctx); errors.Is(err, fs.ErrNotExist) { // after other errors the agent retries
-		return fmt.Errorf("driver %s does not work on this system: %w: simulate a host with --driver memory", s.Driver, err)
+		return fmt.Errorf("driver %s does not work on this system: %w: simulate a host with --driver memory",
+			s.Driver, err)
 	}
+
 	if err := a.openImages(s, dir); err != nil {
 		return err
 	}
+
 	membership, err := a.join(ctx, s.clusterSettings, dir, node)
 	if err != nil {
 		return err
@@ -162,19 +213,34 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 	if membership != nil {
 		subnet = membership.Subnet
 	}
+
 	a.manager, err = jail.NewManager(ctx, jail.Options{
-		Driver: a.drv, Store: jail.NewStore(state), Pool: s.Pool, Node: node, Now: a.env.Now, Done: a.report,
-		Images: a.images, Subnet: subnet, HostPaths: s.HostPaths, MinReady: s.MinReady, LastLines: a.runs.LastLines,
+		Driver:      a.drv,
+		Store:       jail.NewStore(state),
+		Pool:        s.Pool,
+		Node:        node,
+		Now:         a.env.Now,
+		Done:        a.report,
+		Images:      a.images,
+		Subnet:      subnet,
+		HostPaths:   s.HostPaths,
+		MinReady:    s.MinReady,
+		LastLines:   a.runs.LastLines,
 		ResolvConfs: []string{"/etc/resolv.conf", "/run/systemd/resolve/resolv.conf"},
-		Begin:       a.begin, Options: drift.Options{Hook: s.hook},
+		Begin:       a.begin,
+		Options:     drift.Options{Hook: s.hook},
 	})
 	if err == nil && membership != nil {
 		membership.Manager = a.manager
-		if membership.Ingress, err = a.openIngress(ctx, s.ingressSettings, dir); err != nil {
+
+		membership.Ingress, err = a.openIngress(ctx, s.ingressSettings, dir)
+		if err != nil {
 			return err
 		}
+
 		a.member, err = member.New(*membership)
 	}
+
 	a.metrics = newMetrics(a.manager)
 	return err
 }
@@ -184,16 +250,24 @@ func (a *agent) openImages(s settings, dir string) error {
 	if err != nil {
 		return report.Invalid(fmt.Errorf("max-image-size %q %w", s.MaxImageSize, err))
 	}
+
 	if s.RegistryTimeout <= 0 {
 		return report.Invalid(errors.New("registry-timeout must be greater than 0"))
 	}
+
 	a.images, err = image.Open(image.Options{
-		Driver: a.drv, Parent: s.Pool + "/keel", Dir: dir + "/images",
-		CAFile: s.RegistryCA, Insecure: s.InsecureRegistries, MaxSize: size, Timeout: s.RegistryTimeout,
+		Driver:   a.drv,
+		Parent:   s.Pool + "/keel",
+		Dir:      dir + "/images",
+		CAFile:   s.RegistryCA,
+		Insecure: s.InsecureRegistries,
+		MaxSize:  size,
+		Timeout:  s.RegistryTimeout,
 	})
 	if err == nil {
 		a.close = append(a.close, func() { _ = a.images.Close() })
 	}
+
 	return err
 }
 
@@ -202,6 +276,7 @@ func (a *agent) begin() {
 	now := a.env.Now()
 	a.health.Heartbeat(now, time.Minute)
 	a.metrics.checked.Set(float64(now.Unix()))
+
 	var unknown error
 	for _, s := range a.manager.Status() {
 		if s.Phase == jailapi.Unknown {
@@ -209,29 +284,38 @@ func (a *agent) begin() {
 			break
 		}
 	}
+
 	a.health.SetReady(true, unknown)
 }
 
 // openState opens and locks the state directory, and creates it if missing.
 func openState(ctx context.Context, path string) (dir string, state *host.Tree, unlock func(), err error) {
-	if dir, err = filepath.Abs(path); err != nil || path == "" {
+	dir, err = filepath.Abs(path)
+	if err != nil || path == "" {
 		return "", nil, nil, &report.ExitError{Code: report.ExitInvalid, Err: errors.New("name a directory")}
 	}
+
 	if err := makeDir(dir + "/run"); err != nil {
 		return "", nil, nil, err
 	}
-	if state, err = host.OpenTree(dir); err != nil {
+
+	state, err = host.OpenTree(dir)
+	if err != nil {
 		return "", nil, nil, err
 	}
+
 	once, cancel := context.WithTimeout(ctx, 0)
 	defer cancel()
+
 	unlock, err = state.LockDirectory(once)
 	if held := (*host.LockedError)(nil); errors.As(err, &held) {
 		err = fmt.Errorf("%s: another agent uses it: stop that, or name another directory", dir)
 	}
+
 	if err != nil {
 		return "", nil, nil, errors.Join(err, state.Close())
 	}
+
 	return dir, state, unlock, nil
 }
 
@@ -242,6 +326,7 @@ func makeDir(path string) error {
 		return err
 	}
 	defer this.Close() //nolint:errcheck // writes were synced
+
 	_, err = this.Own().Mkdir(path, 0o700)
 	return err
 }
@@ -254,10 +339,12 @@ func hostID(root string) (string, error) {
 		if err != nil && !host.IsMissing(err) {
 			return "", err
 		}
+
 		if id := strings.TrimSpace(string(text)); id != "" {
 			return id, nil
 		}
 	}
+
 	return os.Hostname()
 }
 
@@ -267,28 +354,55 @@ const rotateInterval = 5 * time.Second
 // run manages the jails and serves requests until ctx is done.
 func (a *agent) run(ctx context.Context) error {
 	defer a.release()
+
 	running, stop := context.WithCancel(ctx)
 	defer stop()
-	api := &api{log: a.log, member: a.member, manager: a.manager, drv: a.drv, runs: a.runs, images: a.images, now: a.env.Now, timeout: jailapi.ResponseTimeout - 2*time.Second}
+
+	api := &api{
+		log:     a.log,
+		member:  a.member,
+		manager: a.manager,
+		drv:     a.drv,
+		runs:    a.runs,
+		images:  a.images,
+		now:     a.env.Now,
+		timeout: jailapi.ResponseTimeout - 2*time.Second,
+	}
+
 	a.server.Add("socket", a.socket, api.local(running))
 	var others sync.WaitGroup
 	if a.member != nil {
-		a.server.AddTLS("advertise-addr", a.nodeListener, pki.ServerTLS(a.member.Client.Credentials), api.remote(running))
+		a.server.AddTLS(
+			"advertise-addr",
+			a.nodeListener,
+			pki.ServerTLS(a.member.Client.Credentials),
+			api.remote(running),
+		)
+
 		others.Go(func() { a.member.Run(running) })
 	}
+
 	others.Go(func() { a.trim(running) })
+
 	err := a.server.Run(running, func(ctx context.Context) error {
 		defer stop()
+
 		a.log.Info("agent started")
+
 		if strays, _ := a.manager.Unmanaged(ctx); len(strays) > 0 { // the workers report the error
-			a.log.Warn("there are jails without a record, which Keel does not manage: check state-dir, or apply them again", "jails", strays)
+			a.log.Warn("there are jails without a record, which Keel does not manage: check state-dir, or apply them again",
+				"jails", strays,
+			)
 		}
+
 		_ = a.manager.Run(ctx) // returns only when ctx is cancelled
 		return nil
 	})
+
 	others.Wait()
 	api.commands.Lock() // forever: no command outlives the agent
 	a.log.Info("agent stopped; jails keep running")
+
 	return err
 }
 
@@ -300,6 +414,7 @@ func (a *agent) trim(ctx context.Context) {
 		if text != lastErr && text != "" && ctx.Err() == nil {
 			a.log.Warn("cannot rotate jail logs", "err", text)
 		}
+
 		lastErr = text
 	}
 }
@@ -331,7 +446,9 @@ func (a *agent) report(r drift.Result) {
 	default:
 		log.Info("recovered")
 	}
-	if a.lastErr[r.Target] = lastErr; lastErr == "" {
+
+	a.lastErr[r.Target] = lastErr
+	if lastErr == "" {
 		delete(a.lastErr, r.Target)
 	}
 }

@@ -51,17 +51,33 @@ type endpoint func(ctx context.Context, r request) (status int, response any, er
 func (a *api) shared() *http.ServeMux {
 	mux := http.NewServeMux()
 	for pattern, e := range map[string]endpoint{
-		jailapi.PutJail: a.put, jailapi.GetJails: a.list, jailapi.GetJail: a.get, jailapi.DeleteJail: a.remove, jailapi.DiffJail: a.diff,
-		jailapi.GetVolumes: a.volumes, jailapi.GetVolume: a.volume, jailapi.GetImages: a.listImages,
-		jailapi.StopJail: a.control(a.manager.Stop), jailapi.StartJail: a.control(a.manager.Start), jailapi.RestartJail: a.control(a.manager.Restart),
+		jailapi.PutJail:     a.put,
+		jailapi.GetJails:    a.list,
+		jailapi.GetJail:     a.get,
+		jailapi.DeleteJail:  a.remove,
+		jailapi.DiffJail:    a.diff,
+		jailapi.GetVolumes:  a.volumes,
+		jailapi.GetVolume:   a.volume,
+		jailapi.GetImages:   a.listImages,
+		jailapi.StopJail:    a.control(a.manager.Stop),
+		jailapi.StartJail:   a.control(a.manager.Start),
+		jailapi.RestartJail: a.control(a.manager.Restart),
 	} {
 		mux.HandleFunc(pattern, a.handle(e))
 	}
-	for _, pattern := range []string{
-		"PUT /jails/{name}/replicate-to", "GET /replica-targets/{name}", "POST /replicas/{name}/force-repin", "POST /backup/{name}", "POST /restore/{name}",
-	} {
-		mux.HandleFunc(pattern, a.always(http.StatusNotImplemented, "this version of keel does not replicate or back up volumes"))
+
+	patterns := []string{
+		"PUT /jails/{name}/replicate-to",
+		"GET /replica-targets/{name}",
+		"POST /replicas/{name}/force-repin",
+		"POST /backup/{name}",
+		"POST /restore/{name}",
 	}
+	for _, pattern := range patterns {
+		mux.HandleFunc(pattern, a.always(http.StatusNotImplemented,
+			"this version of keel does not replicate or back up volumes"))
+	}
+
 	mux.HandleFunc("/", a.always(http.StatusNotFound, "the jail agent has no such endpoint"))
 	return mux
 }
@@ -85,6 +101,7 @@ func (a *api) local(ctx context.Context) http.Handler {
 	mux.HandleFunc(jailapi.ImportImage, a.importImage)
 	mux.HandleFunc(jailapi.GetLogs, func(w http.ResponseWriter, r *http.Request) { a.logs(ctx, w, r) })
 	mux.HandleFunc(jailapi.ExecJail, func(w http.ResponseWriter, r *http.Request) { a.exec(ctx, w, r) })
+
 	return mux
 }
 
@@ -96,13 +113,16 @@ func (a *api) handle(e endpoint) http.HandlerFunc {
 			a.sendError(w, r, err)
 			return
 		}
+
 		ctx, cancel := context.WithTimeout(r.Context(), a.timeout)
 		defer cancel()
+
 		status, response, err := e(ctx, request{r.PathValue("name"), body, r.URL.Query().Get("recreate") == "true"})
 		if err != nil {
 			a.sendError(w, r, err)
 			return
 		}
+
 		a.send(w, r, status, response)
 	}
 }
@@ -112,8 +132,10 @@ func (a *api) send(w http.ResponseWriter, r *http.Request, status int, body any)
 	text, err := jailapi.Marshal(body, kind)
 	if err != nil {
 		a.log.Error("cannot encode the response", "err", err)
-		status, text = http.StatusInternalServerError, nil
+		status = http.StatusInternalServerError
+		text = nil
 	}
+
 	w.Header().Set("Content-Type", kind)
 	w.WriteHeader(status)
 	_, _ = w.Write(text) // the client may be gone
@@ -149,6 +171,7 @@ func statusOf(err error) int {
 	case errors.As(err, &immutable), errors.Is(err, driver.ErrExists), errors.Is(err, driver.ErrBusy), errors.Is(err, jail.ErrUnreadable):
 		return http.StatusConflict
 	}
+
 	return http.StatusInternalServerError
 }
 
@@ -159,11 +182,16 @@ const maxBody = 256 << 10
 func read(w http.ResponseWriter, r *http.Request) ([]byte, error) {
 	text, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBody))
 	if large := (*http.MaxBytesError)(nil); errors.As(err, &large) {
-		return nil, &statusError{http.StatusRequestEntityTooLarge, fmt.Sprintf("the document is larger than %d KiB", maxBody>>10)}
+		return nil, &statusError{
+			http.StatusRequestEntityTooLarge,
+			fmt.Sprintf("the document is larger than %d KiB", maxBody>>10),
+		}
 	}
+
 	if err != nil {
 		return nil, &statusError{http.StatusBadRequest, "the request is incomplete: " + err.Error()}
 	}
+
 	return text, nil
 }
 
@@ -173,6 +201,7 @@ func readJail(name string, body []byte) (*apijail.Jail, error) {
 	if err == nil && v == nil {
 		err = errors.New("the document is empty")
 	}
+
 	var j *apijail.Jail
 	if err == nil {
 		j, err = apijail.Read(v)
@@ -186,6 +215,7 @@ func readJail(name string, body []byte) (*apijail.Jail, error) {
 	if err != nil {
 		return nil, &statusError{http.StatusBadRequest, err.Error()}
 	}
+
 	return j, nil
 }
 
@@ -194,6 +224,7 @@ func (a *api) put(ctx context.Context, r request) (int, any, error) {
 	if err != nil {
 		return 0, nil, err
 	}
+
 	res, err := a.manager.Apply(ctx, j, r.recreate)
 	return a.applied(ctx, r.name, res, err)
 }
@@ -204,6 +235,7 @@ func (a *api) control(do func(context.Context, string) (drift.Result, error)) en
 		if _, err := a.known(r.name); err != nil {
 			return 0, nil, err
 		}
+
 		res, err := do(ctx, r.name)
 		return a.applied(ctx, r.name, res, err)
 	}
@@ -218,13 +250,16 @@ func (a *api) applied(ctx context.Context, name string, res drift.Result, err er
 	if err != nil {
 		return 0, nil, unlessBusy(ctx, err)
 	}
+
 	applied := jailapi.Applied{Changed: res.Changed, Steps: jail.Steps(res, false)}
 	if now := a.find(name); now != nil {
 		applied.JailStatus = *now
 	}
+
 	if res.Err != nil {
 		return http.StatusAccepted, applied, nil
 	}
+
 	return http.StatusOK, applied, nil
 }
 
@@ -240,7 +275,11 @@ func unlessBusy(ctx context.Context, err error) error {
 	default:
 		return err
 	}
-	return &statusError{http.StatusServiceUnavailable, "the jail agent is " + why + ", and has changed nothing: try again"}
+
+	return &statusError{
+		http.StatusServiceUnavailable,
+		"the jail agent is " + why + ", and has changed nothing: try again",
+	}
 }
 
 func (a *api) list(context.Context, request) (int, any, error) {
@@ -253,6 +292,7 @@ func (a *api) find(name string) *jailapi.JailStatus {
 	if i := slices.IndexFunc(all, func(s jailapi.JailStatus) bool { return s.Name == name }); i >= 0 {
 		return &all[i]
 	}
+
 	return nil
 }
 
@@ -275,9 +315,14 @@ func (a *api) get(_ context.Context, r request) (int, any, error) {
 
 // remove waits until the command has exited and the jail is gone, or ctx is done.
 func (a *api) remove(ctx context.Context, r request) (int, any, error) {
-	if now := a.find(r.name); now != nil && a.member != nil && a.member.Owns(*now) {
-		return 0, nil, &statusError{http.StatusConflict, "jail " + r.name + " belongs to the cluster: delete it with --context-file"}
+	now := a.find(r.name)
+	if now != nil && a.member != nil && a.member.Owns(*now) {
+		return 0, nil, &statusError{
+			http.StatusConflict,
+			"jail " + r.name + " belongs to the cluster: delete it with --context-file",
+		}
 	}
+
 	res, err := a.manager.Delete(ctx, r.name)
 	if errors.Is(err, driver.ErrNotFound) {
 		return 0, nil, noJail(r.name)
@@ -285,19 +330,23 @@ func (a *api) remove(ctx context.Context, r request) (int, any, error) {
 	if err != nil {
 		return 0, nil, unlessBusy(ctx, err)
 	}
+
 	for {
 		waiting, ok := errors.AsType[*drift.Wait](res.Err)
 		if !ok || wait.Sleep(ctx, waiting.Until.Sub(a.now())) != nil {
 			break
 		}
 
-		if res, err = a.manager.Continue(ctx, r.name); err != nil {
+		res, err = a.manager.Continue(ctx, r.name)
+		if err != nil {
 			res.Err = err // its status reports whether it is gone
 		}
 	}
+
 	if now := a.find(r.name); res.Err != nil && now != nil && now.Record.Deleting {
 		return http.StatusAccepted, now, nil
 	}
+
 	return http.StatusOK, struct{}{}, nil
 }
 
@@ -306,6 +355,7 @@ func (a *api) diff(ctx context.Context, r request) (int, any, error) {
 	if err != nil {
 		return 0, nil, err
 	}
+
 	c, err := a.manager.Compare(ctx, j, r.recreate)
 	return http.StatusOK, c, err
 }
@@ -320,10 +370,15 @@ func (a *api) volume(ctx context.Context, r request) (int, any, error) {
 	if err != nil {
 		return 0, nil, err
 	}
+
 	i := slices.IndexFunc(all, func(v jailapi.Volume) bool { return v.Name == r.name })
 	if i < 0 {
-		return 0, nil, &statusError{http.StatusNotFound, "there is no volume " + document.Quote(r.name) + ": keel get volumes lists them"}
+		return 0, nil, &statusError{
+			http.StatusNotFound,
+			"there is no volume " + document.Quote(r.name) + ": keel get volumes lists them",
+		}
 	}
+
 	return http.StatusOK, all[i], nil
 }
 

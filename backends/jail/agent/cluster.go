@@ -40,14 +40,17 @@ const (
 )
 
 func (s clusterSettings) capacity() (r clusterapi.Resources, err error) {
-	if r.CPU, err = apijail.CPU(cmp.Or(s.CapacityCPU, strconv.Itoa(runtime.NumCPU()))).Percent(); err != nil {
+	r.CPU, err = apijail.CPU(cmp.Or(s.CapacityCPU, strconv.Itoa(runtime.NumCPU()))).Percent()
+	if err != nil {
 		return r, report.Invalid(fmt.Errorf("capacity-cpu %q %w", s.CapacityCPU, err))
 	}
+
 	if s.CapacityMemory == "" {
 		r.Memory, err = physicalMemory()
 	} else if r.Memory, err = apijail.Memory(s.CapacityMemory).Bytes(); err != nil {
 		err = report.Invalid(fmt.Errorf("capacity-memory %q %w", s.CapacityMemory, err))
 	}
+
 	return r, err
 }
 
@@ -56,12 +59,15 @@ func (s clusterSettings) address(servers []string) (address netip.AddrPort, err 
 	if s.Advertise != "" {
 		return netip.ParseAddrPort(s.Advertise)
 	}
+
 	for server := range strings.SplitSeq(strings.Join(servers, ","), ",") {
 		var conn net.Conn
-		if conn, err = net.DialTimeout("udp4", server, heartbeatTimeout); err == nil {
+		conn, err = net.DialTimeout("udp4", server, heartbeatTimeout)
+		if err == nil {
 			return netip.AddrPortFrom(conn.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap(), nodePort), conn.Close()
 		}
 	}
+
 	return address, err
 }
 
@@ -73,55 +79,84 @@ func (a *agent) join(ctx context.Context, s clusterSettings, dir, name string) (
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
+
 	if saved.Certificate == nil && len(s.Join) == 0 && s.Token == "" {
 		proxy.Process{Socket: dir + proxySocket}.Stop(ctx) // in case the host has left a cluster
 		return nil, nil
 	}
+
 	if len(s.Join) == 0 {
 		s.Join = saved.Servers
 	}
+
 	o := &member.Options{StateFile: dir + "/cluster-state.json", Platform: platform(a.drv), Log: a.log, Now: a.env.Now}
-	if o.Capacity, err = s.capacity(); err != nil {
+	o.Capacity, err = s.capacity()
+	if err != nil {
 		return nil, err
 	}
-	if o.Address, err = s.address(s.Join); err != nil && s.Advertise == "" && saved.Address.IsValid() {
+
+	o.Address, err = s.address(s.Join)
+	if err != nil && s.Advertise == "" && saved.Address.IsValid() {
 		o.Address = saved.Address // a DNS or routing outage must not keep the agent from starting
 	} else if err != nil {
-		return nil, report.Invalid(fmt.Errorf("determine this node's address: %w: check --join and --advertise-addr", err))
+		return nil, report.Invalid(fmt.Errorf("determine this node's address: %w: check --join and --advertise-addr",
+			err))
 	}
-	if a.nodeListener, err = net.Listen("tcp4", o.Address.String()); err != nil {
+
+	a.nodeListener, err = net.Listen("tcp4", o.Address.String())
+	if err != nil {
 		return nil, fmt.Errorf("advertise-addr: %w", err)
 	}
+
 	a.close = append(a.close, func() { _ = a.nodeListener.Close() })
 	o.Address = netip.AddrPortFrom(o.Address.Addr(), uint16(a.nodeListener.Addr().(*net.TCPAddr).Port))
 	if s.Token != "" || saved.Certificate == nil {
-		if saved, err = clusterclient.Join(ctx, path, s.Join, s.Token, name, o.Address); err != nil {
+		saved, err = clusterclient.Join(ctx, path, s.Join, s.Token, name, o.Address)
+		if err != nil {
 			return nil, fmt.Errorf("join the cluster: %w", err)
 		}
 	}
+
 	if saved.Name != name {
-		return nil, report.Invalid(fmt.Errorf("%s belongs to node %s, not %s: set --node-id, or remove the file if it was copied", path, saved.Name, name))
+		return nil, report.Invalid(fmt.Errorf(
+			"%s belongs to node %s, not %s: set --node-id, or remove the file if it was copied",
+			path, saved.Name, name))
 	}
+
 	saved.Servers = s.Join
-	o.Name, o.Subnet, o.Client = name, saved.Subnet, clusterclient.New(saved, path, heartbeatTimeout)
+	o.Name = name
+	o.Subnet = saved.Subnet
+	o.Client = clusterclient.New(saved, path, heartbeatTimeout)
 	o.Proxy, err = a.openProxy(ctx, dir)
+
 	return o, err
 }
 
-func platform(d driver.Driver) string { return cmp.Or(d.OS, "memory") + "/" + runtime.GOARCH }
+func platform(d driver.Driver) string {
+	return cmp.Or(d.OS, "memory") + "/" + runtime.GOARCH
+}
 
 // remote returns the endpoints for the control plane. Jails only change through heartbeats.
 func (a *api) remote(ctx context.Context) http.Handler {
-	mux, local := http.NewServeMux(), a.local(ctx)
-	for _, pattern := range []string{jailapi.GetJails, jailapi.GetJail, jailapi.GetLogs, jailapi.GetImages, jailapi.GetVolumes, jailapi.GetVolume, jailapi.DeleteVolume} {
+	mux := http.NewServeMux()
+	local := a.local(ctx)
+
+	patterns := []string{
+		jailapi.GetJails, jailapi.GetJail, jailapi.GetLogs, jailapi.GetImages, jailapi.GetVolumes,
+		jailapi.GetVolume, jailapi.DeleteVolume,
+	}
+	for _, pattern := range patterns {
 		mux.Handle(pattern, local)
 	}
+
 	mux.Handle(clusterapi.ResolveImage, a.handle(a.resolveImage))
+
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if pki.PeerOf(r.TLS, a.now()).Role != clusterapi.RoleControlPlane {
 			a.sendError(w, r, &statusError{http.StatusForbidden, "only the control plane may use a node's API"})
 			return
 		}
+
 		daemon.MarkAuthenticated(r)
 		mux.ServeHTTP(w, r)
 	})
@@ -132,6 +167,7 @@ func (a *api) resolveImage(ctx context.Context, r request) (int, any, error) {
 	if err != nil {
 		return 0, nil, err
 	}
+
 	resolved := clusterapi.Image{Ref: r.name, Platform: platform(a.drv)}
 	if img.Repository == "" {
 		resolved.Local = img.Digest
@@ -139,5 +175,6 @@ func (a *api) resolveImage(ctx context.Context, r request) (int, any, error) {
 	if !strings.Contains(r.name, "@") {
 		resolved.Ref += "@" + img.Digest
 	}
+
 	return http.StatusOK, resolved, nil
 }

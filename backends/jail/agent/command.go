@@ -25,7 +25,9 @@ type stateSettings struct {
 	Pool     string `flag:"pool" usage:"on FreeBSD: ZFS pool or dataset that contains the dataset keel"`
 }
 
-func defaultState() stateSettings { return stateSettings{StateDir: "/var/db/keel", Pool: "zroot"} }
+func defaultState() stateSettings {
+	return stateSettings{StateDir: "/var/db/keel", Pool: "zroot"}
+}
 
 const defaultSubnet = "10.77.0.0/22"
 
@@ -74,6 +76,7 @@ memory driver simulates a host and needs no privileges.`,
 			if err != nil {
 				return err
 			}
+
 			return a.run(ctx)
 		},
 	}, preflightCommand(), memoryCommand(), enterCommand(), proxyCommand()}
@@ -81,7 +84,10 @@ memory driver simulates a host and needs no privileges.`,
 
 func enterCommand() plugin.Command {
 	return plugin.Command{
-		Name: "jail-agent enter", Hidden: true, Args: "FILE", Summary: "start a process in a FreeBSD jail",
+		Name:    "jail-agent enter",
+		Hidden:  true,
+		Args:    "FILE",
+		Summary: "start a process in a FreeBSD jail",
 		Long:    "The agent runs this to start a process in a FreeBSD jail. Use keel exec instead.",
 		Example: "  keel jail-agent enter /var/db/keel/freebsd/jails/keel-web/command.json",
 		Run: func(ctx context.Context, env plugin.Env, _ any) error {
@@ -95,8 +101,15 @@ func enterCommand() plugin.Command {
 
 func defaultSettings() settings {
 	return settings{
-		stateSettings: defaultState(), Subnet: defaultSubnet, MinReady: 5 * time.Second, MaxImageSize: "16G", RegistryTimeout: time.Minute,
-		Socket: jailapi.Socket, MaxConnections: 256, MetricsAddr: "127.0.0.1:7623", HealthAddr: "127.0.0.1:7623",
+		stateSettings:   defaultState(),
+		Subnet:          defaultSubnet,
+		MinReady:        5 * time.Second,
+		MaxImageSize:    "16G",
+		RegistryTimeout: time.Minute,
+		Socket:          jailapi.Socket,
+		MaxConnections:  256,
+		MetricsAddr:     "127.0.0.1:7623",
+		HealthAddr:      "127.0.0.1:7623",
 		ingressSettings: defaultIngress(),
 	}
 }
@@ -125,10 +138,12 @@ something is missing, and 13 if a result is unknown.`,
 			if err != nil {
 				return err
 			}
+
 			checks := linux.Prerequisites(s.StateDir)
 			if runtime.GOOS == "freebsd" {
 				checks = freebsd.Prerequisites(freebsd.Options{Run: command.Exec{}, Root: "/", Pool: s.Pool})
 			}
+
 			return driver.Preflight(ctx, env.Out, s.Output == "json", append(checks, driver.UnusedSubnet(subnet)))
 		},
 	}

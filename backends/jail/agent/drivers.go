@@ -36,20 +36,30 @@ func drivers() *plugin.Registry[driverFactory] {
 		if err != nil {
 			return driver.Driver{}, err
 		}
+
 		dir, err := filepath.EvalSymlinks(h.Dir)
 		return freebsd.New(freebsd.Options{
-			Run: h.Run, Root: h.Root, Pool: h.Pool, Runs: h.Runs, Dir: dir + "/freebsd", Enter: []string{self, "jail-agent", "enter"},
+			Run:   h.Run,
+			Root:  h.Root,
+			Pool:  h.Pool,
+			Runs:  h.Runs,
+			Dir:   dir + "/freebsd",
+			Enter: []string{self, "jail-agent", "enter"},
 		}), err
 	})
+
 	r.Register("linux", func(h driverOptions) (driver.Driver, error) {
 		return linux.New(linux.Options{DataDir: h.Dir + "/data", RunDir: linux.RunDir, Runs: h.Runs})
 	})
+
 	r.Register("memory", func(h driverOptions) (driver.Driver, error) {
 		m, err := memory.Open(memory.Disk{Files: h.State, Pool: h.Pool, Runs: h.Runs}, h.Now)
 		if err != nil {
 			return driver.Driver{}, err
 		}
+
 		return m.Driver(), nil
 	})
+
 	return r
 }

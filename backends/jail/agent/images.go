@@ -30,6 +30,7 @@ func beginTransfer(w http.ResponseWriter, r *http.Request) (ref string, err erro
 	if err := apijail.CheckImage(ref); err != nil {
 		return "", &statusError{http.StatusBadRequest, fmt.Sprintf("image %s %v", document.Quote(ref), err)}
 	}
+
 	control := http.NewResponseController(w)
 	return ref, errors.Join(control.SetReadDeadline(time.Time{}), control.SetWriteDeadline(time.Time{}))
 }
@@ -39,16 +40,20 @@ func (a *api) pullImage(w http.ResponseWriter, r *http.Request) {
 	if apijail.IsBaseImage(ref) {
 		err = &statusError{http.StatusBadRequest, "names below base/ are local: use keel image import"}
 	}
+
 	var img *image.Image
 	if err == nil {
 		img, err = a.images.Resolve(r.Context(), ref, true)
 	}
+
 	if err != nil {
 		a.sendError(w, r, err)
 		return
 	}
+
 	w.Header().Set("Content-Type", jailapi.JSON)
 	out := json.NewEncoder(&stream{w, http.NewResponseController(w)})
+
 	send := func(p jailapi.Progress) { _ = out.Encode(p) } // a disconnect cancels the request
 	if err := a.images.Pull(r.Context(), ref, img, send); err != nil {
 		send(jailapi.Progress{Digest: img.Digest, Error: err.Error()})
@@ -60,11 +65,14 @@ func (a *api) importImage(w http.ResponseWriter, r *http.Request) {
 	if err == nil {
 		err = a.images.Import(r.Context(), ref, r.Body)
 	}
+
 	// A client that is still sending would see a broken pipe instead of the response.
 	_, _ = io.CopyN(io.Discard, r.Body, 4<<30)
+
 	if err != nil {
 		a.sendError(w, r, err)
 		return
 	}
+
 	a.send(w, r, http.StatusOK, struct{}{})
 }

@@ -36,7 +36,12 @@ type ingressSettings struct {
 }
 
 func defaultIngress() ingressSettings {
-	return ingressSettings{IngressCPU: "1", IngressMemory: "256M", ACMEDirectory: acme.LetsEncrypt, PropagationTimeout: 5 * time.Minute}
+	return ingressSettings{
+		IngressCPU:         "1",
+		IngressMemory:      "256M",
+		ACMEDirectory:      acme.LetsEncrypt,
+		PropagationTimeout: 5 * time.Minute,
+	}
 }
 
 // acmeOptions does not read the credentials. Bad ones show in the status of an Ingress, and must
@@ -46,49 +51,72 @@ func (s ingressSettings) acmeOptions(ctx context.Context) (o acme.Options, err e
 	o.Settings = func(ctx context.Context) (dns01.Settings, error) {
 		return dns01.Load(ctx, s.DNSProvider, s.DNSCredentials)
 	}
+
 	if u, err := url.Parse(s.ACMEDirectory); err != nil || u.Scheme != "https" || u.Host == "" {
 		return o, fmt.Errorf("acme-directory %q: must be an https URL", s.ACMEDirectory)
 	}
+
 	if s.PropagationTimeout <= 0 {
 		return o, errors.New("dns-propagation-timeout must be greater than 0")
 	}
+
 	if s.ACMECA != "" {
 		data, err := localfile.ReadFile(ctx, s.ACMECA)
-		if o.Roots = x509.NewCertPool(); !o.Roots.AppendCertsFromPEM(data) {
+		o.Roots = x509.NewCertPool()
+		if !o.Roots.AppendCertsFromPEM(data) {
 			return o, fmt.Errorf("acme-ca %s: %w", s.ACMECA, cmp.Or(err, errors.New("contains no PEM certificate")))
 		}
 	}
+
 	if s.DNSProvider != "" {
 		o.Provider, err = s.providers.Lookup(s.DNSProvider)
 	}
+
 	return o, err
 }
 
 // openIngress returns the controller of a cluster node. The Manager must exist.
 func (a *agent) openIngress(ctx context.Context, s ingressSettings, dir string) (*ingress.Controller, error) {
 	resources := apijail.Resources{CPU: apijail.CPU(s.IngressCPU), Memory: apijail.Memory(s.IngressMemory)}
+
 	// A state directory that cannot be mounted only matters once the node has an Ingress.
-	if err := ingress.JailSpec(a.drv.OS, s.IngressImage, "/any", resources).Validate().Err(); err != nil {
+	err := ingress.JailSpec(a.drv.OS, s.IngressImage, "/any", resources).Validate().Err()
+	if err != nil {
 		return nil, report.Invalid(fmt.Errorf("check ingress-image, ingress-cpu and ingress-memory: %w", err))
 	}
+
 	certificates, err := s.acmeOptions(ctx)
 	if err != nil {
 		return nil, report.Invalid(err)
 	}
-	if dir, err = filepath.EvalSymlinks(dir); err != nil {
+
+	dir, err = filepath.EvalSymlinks(dir)
+	if err != nil {
 		return nil, err
 	}
-	certificates.Log, certificates.Now = a.log, a.env.Now
-	if certificates.Files, err = a.openPrivate(dir + "/acme"); err != nil {
+
+	certificates.Log = a.log
+	certificates.Now = a.env.Now
+
+	certificates.Files, err = a.openPrivate(dir + "/acme")
+	if err != nil {
 		return nil, err
 	}
+
 	files, err := a.openPrivate(dir + "/ingress")
 	if err != nil {
 		return nil, err
 	}
+
 	return ingress.New(ingress.Options{
-		Jail: ingress.JailSpec(a.drv.OS, s.IngressImage, dir+"/ingress", resources), Files: files, Manager: a.manager, Jails: a.drv.Jails,
-		Certificates: acme.NewManager(certificates), Simulated: a.drv.OS == "", Log: a.log, Now: a.env.Now,
+		Jail:         ingress.JailSpec(a.drv.OS, s.IngressImage, dir+"/ingress", resources),
+		Files:        files,
+		Manager:      a.manager,
+		Jails:        a.drv.Jails,
+		Certificates: acme.NewManager(certificates),
+		Simulated:    a.drv.OS == "",
+		Log:          a.log,
+		Now:          a.env.Now,
 	}), nil
 }
 
@@ -96,9 +124,11 @@ func (a *agent) openPrivate(dir string) (*host.Tree, error) {
 	if err := makeDir(dir); err != nil {
 		return nil, err
 	}
+
 	tree, err := host.OpenTree(dir)
 	if err == nil {
 		a.close = append(a.close, func() { _ = tree.Close() }) // writes were synced
 	}
+
 	return tree, err
 }

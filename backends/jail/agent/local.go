@@ -23,25 +23,32 @@ func (a *api) logs(ctx context.Context, w http.ResponseWriter, r *http.Request) 
 	name := r.PathValue("name")
 	_, err := a.known(name)
 	tail, badTail := strconv.Atoi(cmp.Or(r.URL.Query().Get("tail"), "-1"))
+
 	if badTail != nil {
 		err = &statusError{http.StatusBadRequest, "tail must be a number of lines"}
 	}
+
 	if err == nil {
 		_, err = read(w, r)
 	}
+
 	if err != nil {
 		a.sendError(w, r, err)
 		return
 	}
+
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	out := &stream{w, http.NewResponseController(w)}
+
 	err = out.control.SetWriteDeadline(time.Time{})
 	if err == nil {
 		_, err = out.Write(nil) // flush the headers
 	}
+
 	reading, cancel := context.WithCancel(r.Context())
 	defer cancel()
 	defer context.AfterFunc(ctx, cancel)()
+
 	if err == nil {
 		err = a.runs.CopyOutput(reading, jail.HostName(name), out, tail, r.URL.Query().Get("follow") == "true")
 	}
@@ -69,11 +76,13 @@ func (s *stream) Write(p []byte) (int, error) {
 func (a *api) exec(ctx context.Context, w http.ResponseWriter, r *http.Request) {
 	a.commands.RLock()
 	defer a.commands.RUnlock()
+
 	request, err := a.readExec(w, r)
 	if err != nil {
 		a.sendError(w, r, err)
 		return
 	}
+
 	conn, buf, err := http.NewResponseController(w).Hijack()
 	if err != nil {
 		a.sendError(w, r, err)
@@ -81,15 +90,20 @@ func (a *api) exec(ctx context.Context, w http.ResponseWriter, r *http.Request) 
 	}
 	defer conn.Close() //nolint:errcheck // everything was sent
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
-	if _, err := fmt.Fprintf(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %s\r\n\r\n", jailapi.Protocol); err != nil {
+
+	_, err = fmt.Fprintf(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %s\r\n\r\n",
+		jailapi.Protocol)
+	if err != nil {
 		return
 	}
+
 	frames := jailapi.NewFrames(buf, conn)
 	status, err := a.attach(ctx, frames, r.PathValue("name"), request)
 	if err != nil {
 		_ = frames.Send(jailapi.Failed, []byte(err.Error()))
 		return
 	}
+
 	_ = frames.Send(jailapi.Exited, []byte(strconv.Itoa(status)))
 }
 
@@ -99,12 +113,15 @@ func (a *api) readExec(w http.ResponseWriter, r *http.Request) (*jailapi.Exec, e
 	if err != nil {
 		return nil, err
 	}
+
 	text, err := read(w, r)
 	if err != nil {
 		return nil, err
 	}
+
 	request := new(jailapi.Exec)
-	switch err := yaml.Unmarshal(text, request); {
+	err = yaml.Unmarshal(text, request)
+	switch {
 	case err != nil:
 		return nil, &statusError{http.StatusBadRequest, err.Error()}
 	case len(request.Command) == 0 || request.Command[0] == "":
@@ -112,8 +129,12 @@ func (a *api) readExec(w http.ResponseWriter, r *http.Request) (*jailapi.Exec, e
 	case r.Header.Get("Upgrade") != jailapi.Protocol:
 		return nil, &statusError{http.StatusBadRequest, "the request lacks the header Upgrade: " + jailapi.Protocol}
 	case !now.Running:
-		return nil, &statusError{http.StatusConflict, fmt.Sprintf("jail %s is not running, it is %s: see keel get jails %s", now.Name, now.Phase, now.Name)}
+		return nil, &statusError{
+			http.StatusConflict,
+			fmt.Sprintf("jail %s is not running, it is %s: see keel get jails %s", now.Name, now.Phase, now.Name),
+		}
 	}
+
 	return request, nil
 }
 
@@ -121,23 +142,29 @@ func (a *api) readExec(w http.ResponseWriter, r *http.Request) (*jailapi.Exec, e
 func (a *api) attach(ctx context.Context, frames *jailapi.Frames, name string, request *jailapi.Exec) (int, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	in, typed := io.Pipe()
 	streams := command.Streams{In: in, Out: frames.Writer(jailapi.Stdout), Err: frames.Writer(jailapi.Stderr)}
 	sizes := make(chan command.Size, 1)
 	cmd := a.manager.Command(name, request.Command)
+
 	if t := request.Terminal; t != nil {
-		streams.Terminal, cmd.Terminal = sizes, t.Type
+		streams.Terminal = sizes
+		cmd.Terminal = t.Type
 		sizes <- command.Size{Rows: uint16(t.Rows), Columns: uint16(t.Columns)}
 	}
+
 	go func() {
 		defer cancel()
 		_ = typed.CloseWithError(receive(frames, typed, sizes))
 	}()
 	defer in.Close() //nolint:errcheck // ends receive if it waits for the command
+
 	go func() {
 		defer cancel()
 		keepAlive(ctx, frames)
 	}()
+
 	return a.drv.Jails.Exec(ctx, jail.HostName(name), cmd, streams)
 }
 
@@ -148,6 +175,7 @@ func receive(frames *jailapi.Frames, typed *io.PipeWriter, sizes chan command.Si
 		if err != nil {
 			return err
 		}
+
 		switch kind {
 		case jailapi.Stdin:
 			if len(data) == 0 {
@@ -160,10 +188,12 @@ func receive(frames *jailapi.Frames, typed *io.PipeWriter, sizes chan command.Si
 			if _, err := fmt.Fscan(bytes.NewReader(data), &size.Rows, &size.Columns); err != nil {
 				return fmt.Errorf("size of the terminal: %w", err)
 			}
+
 			select { // only the newest counts
 			case <-sizes:
 			default:
 			}
+
 			sizes <- size
 		}
 	}
@@ -177,6 +207,7 @@ const keepAliveInterval = 2 * time.Second
 func keepAlive(ctx context.Context, frames *jailapi.Frames) {
 	tick := time.NewTicker(keepAliveInterval)
 	defer tick.Stop()
+
 	for {
 		select {
 		case <-ctx.Done():

@@ -18,14 +18,20 @@ import (
 
 func proxyCommand() plugin.Command {
 	return plugin.Command{
-		Name: "jail-agent proxy", Hidden: true, Args: "SOCKET VERSION", Summary: "serve the virtual IPs and DNS of a node",
+		Name:    "jail-agent proxy",
+		Hidden:  true,
+		Args:    "SOCKET VERSION",
+		Summary: "serve the virtual IPs and DNS of a node",
 		Long:    "The agent of a cluster node starts this process, so that connections to services\nsurvive a restart of the agent.",
 		Example: "  keel jail-agent proxy /var/db/keel/proxy/socket v1.0.0",
 		Run: func(ctx context.Context, env plugin.Env, _ any) error {
 			if len(env.Args) != 2 {
 				return report.Invalid(errors.New("specify a socket and the agent's version"))
 			}
-			return proxy.Run(ctx, env.Args[0], env.Args[1], func() (net.Listener, error) { return listen(ctx, env.Args[0], env.Log) })
+
+			return proxy.Run(ctx, env.Args[0], env.Args[1], func() (net.Listener, error) {
+				return listen(ctx, env.Args[0], env.Log)
+			})
 		},
 	}
 }
@@ -42,22 +48,29 @@ func (a *agent) openProxy(ctx context.Context, stateDir string) (member.Proxy, e
 		a.close = append(a.close, func() { p.Release(ctx) })
 		return p, nil
 	}
+
 	self, err := os.Executable()
 	if err := cmp.Or(err, makeDir(stateDir+proxyDir)); err != nil {
 		return nil, err
 	}
-	runs, err := supervisor.Open(ctx, stateDir + proxyDir)
+
+	runs, err := supervisor.Open(ctx, stateDir+proxyDir)
 	if err != nil {
 		return nil, err
 	}
+
 	a.close = append(a.close, func() { _ = runs.Close() })
 	const name = "process"
 	socket := stateDir + proxySocket
+
 	return proxy.Process{
-		Socket: socket, Version: a.env.Version, Output: func() string { return runs.LastLines(name) },
+		Socket:  socket,
+		Version: a.env.Version,
+		Output:  func() string { return runs.LastLines(name) },
 		Start: func(ctx context.Context) error {
 			a.log.Info("starting the service proxy")
 			_ = runs.Trim(ctx) // best effort
+
 			// The agent names the version, because the file may have been upgraded since it started.
 			return runs.Start(ctx, name, []string{self, "jail-agent", "proxy", socket, a.env.Version}, detach)
 		},
@@ -69,6 +82,7 @@ func detach(ctx context.Context, argv []string) error {
 	if runtime.GOOS == "freebsd" {
 		program = "/usr/sbin/daemon"
 	}
+
 	_, err := command.Exec{}.Run(ctx, command.Cmd{Argv: append([]string{program, "-f"}, argv...)})
 	return err
 }

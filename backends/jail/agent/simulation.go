@@ -15,7 +15,8 @@ import (
 // memoryCommand injects an event into the host that the memory driver simulates.
 func memoryCommand() plugin.Command {
 	return plugin.Command{
-		Name: "jail-agent memory", Args: "crash|image NAME",
+		Name:    "jail-agent memory",
+		Args:    "crash|image NAME",
 		Summary: "inject an event into a simulated host",
 		Long: `Inject an event into the host that the memory driver simulates: crash a jail's
 command, or add an image. The agent does not have to be running.`,
@@ -28,8 +29,12 @@ command, or add an image. The agent does not have to be running.`,
 		Complete: func(context.Context, plugin.Env, any) []string { return []string{"crash", "image"} },
 		Run: func(_ context.Context, env plugin.Env, s any) error {
 			if len(env.Args) != 2 {
-				return &report.ExitError{Code: report.ExitUsage, Err: errors.New("specify an event: crash JAIL, or image NAME")}
+				return &report.ExitError{
+					Code: report.ExitUsage,
+					Err:  errors.New("specify an event: crash JAIL, or image NAME"),
+				}
 			}
+
 			return inject(*s.(*stateSettings), env.Args[0], env.Args[1])
 		},
 	}
@@ -40,11 +45,13 @@ func inject(s stateSettings, event, name string) error {
 	if err != nil {
 		return err
 	}
+
 	files, err := host.OpenTree(dir)
 	if err != nil {
 		return fmt.Errorf("state-dir: %w: start keel jail-agent --driver memory first", err)
 	}
 	defer files.Close() //nolint:errcheck // the event was written
+
 	disk := &memory.Disk{Files: files, Pool: s.Pool}
 	switch event {
 	case "crash":
@@ -52,5 +59,6 @@ func inject(s stateSettings, event, name string) error {
 	case "image":
 		return disk.Image(name)
 	}
+
 	return &report.ExitError{Code: report.ExitUsage, Err: plugin.Unknown("event", event, []string{"crash", "image"})}
 }

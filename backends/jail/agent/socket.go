@@ -27,46 +27,60 @@ func listen(ctx context.Context, name string, log *slog.Logger) (net.Listener, e
 	if err != nil {
 		return nil, fmt.Errorf("socket %s: %w", name, err)
 	}
+
 	return l, nil
 }
 
 func listenAt(ctx context.Context, name string, log *slog.Logger) (net.Listener, error) {
 	path, err := filepath.Abs(name)
 	if err != nil || name == "" || len(path) > maxSocket {
-		return nil, &report.ExitError{Code: report.ExitInvalid, Err: fmt.Errorf("name a path of at most %d characters", maxSocket)}
+		return nil, &report.ExitError{
+			Code: report.ExitInvalid,
+			Err:  fmt.Errorf("name a path of at most %d characters", maxSocket),
+		}
 	}
+
 	dir := filepath.Dir(path)
 	if err := makeDir(dir); err != nil {
 		return nil, err
 	}
+
 	info, err := os.Stat(dir)
 	if err != nil {
 		return nil, err
 	}
+
 	if info.Mode().Perm()&0o077 != 0 {
-		return nil, fmt.Errorf("other users can enter %s: name a socket in a directory with mode 0700, or in a new one", dir)
+		return nil, fmt.Errorf("other users can enter %s: name a socket in a directory with mode 0700, or in a new one",
+			dir)
 	}
+
 	tree, err := host.OpenTree(dir)
 	if err != nil {
 		return nil, err
 	}
-	defer tree.Close()                     //nolint:errcheck // nothing was written
+	defer tree.Close() //nolint:errcheck // nothing was written
+
 	unlock, err := tree.LockDirectory(ctx) // two agents may start together
 	if err != nil {
 		return nil, err
 	}
 	defer unlock()
+
 	if err := removeStaleSocket(ctx, path); err != nil {
 		return nil, err
 	}
+
 	var config net.ListenConfig
 	l, err := config.Listen(ctx, "unix", path)
 	if err != nil {
 		return nil, err
 	}
+
 	if err := os.Chmod(path, 0o600); err != nil { //nolint:forbidigo // a socket, not a file
 		return nil, errors.Join(err, l.Close())
 	}
+
 	return &trusted{l, []int{0, os.Geteuid()}, log}, nil
 }
 
@@ -82,6 +96,7 @@ func removeStaleSocket(ctx context.Context, path string) error {
 	case info.Mode().Type() != fs.ModeSocket:
 		return errors.New("is not a socket: remove it, or name another path")
 	}
+
 	conn, err := (&net.Dialer{Timeout: time.Second}).DialContext(ctx, "unix", path)
 	switch {
 	case err == nil:
@@ -90,6 +105,7 @@ func removeStaleSocket(ctx context.Context, path string) error {
 	case !strings.Contains(err.Error(), "connection refused"):
 		return fmt.Errorf("another agent may be there: %w: stop it, or name another path", err)
 	}
+
 	return os.Remove(path) //nolint:forbidigo // a socket, not a file
 }
 
@@ -107,13 +123,17 @@ func (l *trusted) Accept() (net.Conn, error) {
 		if err != nil {
 			return nil, err
 		}
-		uid, err := -1, error(nil)
+
+		uid := -1
+		err = error(nil)
 		if c, ok := conn.(*net.UnixConn); ok {
 			uid, err = host.Peer(c)
 		}
+
 		if err == nil && slices.Contains(l.uids, uid) {
 			return conn, nil
 		}
+
 		l.log.Warn("refused a connection: only root and the agent's user may use the socket", "uid", uid, "err", err)
 		_ = conn.Close()
 	}

@@ -22,11 +22,13 @@ func (c Cluster) AliasChanges(bridge []netip.Prefix) (add, remove []netip.Prefix
 			add = append(add, alias)
 		}
 	}
+
 	for _, alias := range bridge {
 		if alias.IsSingleIP() && c.Services.Contains(alias.Addr()) && !slices.Contains(c.VIPs, alias.Addr()) {
 			remove = append(remove, alias)
 		}
 	}
+
 	return add, remove
 }
 

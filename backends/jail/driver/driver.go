@@ -94,7 +94,9 @@ type Jails interface {
 
 // A Config describes a jail to create.
 type Config struct {
-	Name, Hostname, Root string
+	Name     string
+	Hostname string
+	Root     string
 	// Files are visible read-only until the jail is destroyed.
 	Files []File
 	// Parameters are jail(8) parameters from the allow-list of package api/jail.
@@ -103,9 +105,10 @@ type Config struct {
 
 // A File is provided by the agent. Its content may be secret.
 type File struct {
-	Path, Content string
-	Mode          fs.FileMode
-	Owner         string // like Command.User
+	Path    string
+	Content string
+	Mode    fs.FileMode
+	Owner   string // like Command.User
 }
 
 // A Command runs in a jail. It gets a small environment, nothing of the agent's.
@@ -269,5 +272,8 @@ func (n Net) UnusedGateways(bridge string) []netip.Prefix {
 			used[apijail.Gateway(l.Address)] = true
 		}
 	}
-	return slices.DeleteFunc(slices.Clone(n.Bridges[bridge]), func(p netip.Prefix) bool { return used[p] || p != apijail.Gateway(p) })
+
+	return slices.DeleteFunc(slices.Clone(n.Bridges[bridge]), func(p netip.Prefix) bool {
+		return used[p] || p != apijail.Gateway(p)
+	})
 }

@@ -14,6 +14,7 @@ func CheckMount(list []Mounted, source, root, target string) (there bool, err er
 			top = one.Source
 		}
 	}
+
 	switch top {
 	case source:
 		return true, nil
@@ -21,6 +22,7 @@ func CheckMount(list []Mounted, source, root, target string) (there bool, err er
 	default:
 		return false, fmt.Errorf("%s is mounted there: %w", top, ErrExists)
 	}
+
 	for _, one := range list {
 		switch {
 		case strings.HasPrefix(one.Target, target+"/"):
@@ -28,10 +30,13 @@ func CheckMount(list []Mounted, source, root, target string) (there bool, err er
 		case strings.HasPrefix(target, one.Target+"/") && strings.HasPrefix(one.Target, root+"/"):
 			for _, other := range list {
 				if other.Source == one.Source && other.Target != one.Target {
-					return false, fmt.Errorf("it lies in a shared volume, and %s is mounted at %s too: mount it elsewhere", other.Source, other.Target)
+					return false, fmt.Errorf(
+						"it lies in a shared volume, and %s is mounted at %s too: mount it elsewhere",
+						other.Source, other.Target)
 				}
 			}
 		}
 	}
+
 	return false, nil
 }

@@ -25,21 +25,29 @@ type Check func(context.Context) (remedy string, err error)
 // UnusedSubnet requires that no interface of this host, except Keel's bridges, has an address
 // whose network overlaps subnet. The agent would refuse every jail in that subnet.
 func UnusedSubnet(subnet netip.Prefix) Prerequisite {
-	return Prerequisite{Name: "subnet", Check: func(context.Context) (string, error) {
-		interfaces, err := net.Interfaces()
-		for _, i := range interfaces {
-			addresses, err := i.Addrs()
-			if err != nil {
-				return "", err
-			}
-			for _, a := range addresses {
-				if p, err := netip.ParsePrefix(a.String()); err == nil && p.Overlaps(subnet) && !strings.HasPrefix(i.Name, "keel") {
-					return fmt.Sprintf("%s overlaps %s of interface %s: set an unused subnet in the section jail-agent of /etc/keel/keel.yaml, and check it with --subnet", subnet, p, i.Name), nil
+	return Prerequisite{
+		Name: "subnet",
+		Check: func(context.Context) (string, error) {
+			interfaces, err := net.Interfaces()
+			for _, i := range interfaces {
+				addresses, err := i.Addrs()
+				if err != nil {
+					return "", err
+				}
+
+				for _, a := range addresses {
+					p, err := netip.ParsePrefix(a.String())
+					if err == nil && p.Overlaps(subnet) && !strings.HasPrefix(i.Name, "keel") {
+						return fmt.Sprintf(
+							"%s overlaps %s of interface %s: set an unused subnet in the section jail-agent of /etc/keel/keel.yaml, and check it with --subnet",
+							subnet, p, i.Name), nil
+					}
 				}
 			}
-		}
-		return "", err
-	}}
+
+			return "", err
+		},
+	}
 }
 
 // Results of a Check.
@@ -65,26 +73,38 @@ func Preflight(ctx context.Context, out io.Writer, asJSON bool, all []Prerequisi
 	code := 0
 	for _, p := range all {
 		r := CheckResult{Name: p.Name, Result: CheckOK}
-		switch remedy, err := p.Check(ctx); {
+		remedy, err := p.Check(ctx)
+		switch {
 		case err != nil:
-			r.Result, r.Do, code = CheckUnknown, report.OneLine(err), max(code, report.ExitIncomplete)
+			r.Result = CheckUnknown
+			r.Do = report.OneLine(err)
+			code = max(code, report.ExitIncomplete)
+
 			if denied.MatchString(r.Do) {
 				r.Do = "run keel as root: " + r.Do
 			}
 		case remedy != "":
-			r.Result, r.Do, code = CheckMissing, remedy, report.ExitDrift
+			r.Result = CheckMissing
+			r.Do = remedy
+			code = report.ExitDrift
 		}
-		if results = append(results, r); !asJSON {
+
+		results = append(results, r)
+
+		if !asJSON {
 			_, _ = fmt.Fprintln(out, strings.TrimSuffix(fmt.Sprintf("%-7s %s: %s", r.Result, r.Name, r.Do), ": ")) // Env.Out records the error
 		}
 	}
+
 	if asJSON {
 		if err := report.WriteJSON(out, map[string]any{"prerequisites": results}); err != nil {
 			return err
 		}
 	}
+
 	if code != 0 {
 		return &report.ExitError{Code: code}
 	}
+
 	return nil
 }

@@ -24,9 +24,11 @@ func (s *Store) Import(ctx context.Context, ref string, r io.Reader) error {
 	if apijail.IsBaseImage(ref) {
 		unpack = s.importRoot
 	}
+
 	if err := unpack(ctx, ref, r); err != nil {
 		return fmt.Errorf("import image %s: %w", ref, err)
 	}
+
 	return nil
 }
 
@@ -34,6 +36,7 @@ func (s *Store) importRoot(ctx context.Context, ref string, r io.Reader) error {
 	if exists, err := s.exists(ctx, ref); exists || err != nil {
 		return cmp.Or(err, fmt.Errorf("%w: choose another name, or remove it with keel image rm", driver.ErrExists))
 	}
+
 	return s.create(ctx, ref, func(u *unpacker) error {
 		if err := u.archive(r); err != nil {
 			return err
@@ -44,6 +47,7 @@ func (s *Store) importRoot(ctx context.Context, ref string, r io.Reader) error {
 		if entries, err := os.ReadDir(u.dir); len(entries) == 0 {
 			return cmp.Or(err, errors.New("the archive is empty"))
 		}
+
 		return nil
 	})
 }
@@ -52,34 +56,45 @@ func (s *Store) importLayout(ctx context.Context, ref string, r io.Reader) error
 	if strings.Contains(ref, "@") {
 		return errors.New("an import cannot claim a digest: use a tag")
 	}
+
 	dir, err := os.MkdirTemp(s.o.Dir+"/tmp", "")
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(dir) //nolint:errcheck // Open removes what is left
+
 	spool, err := s.newUnpacker(ctx, dir)
 	if err != nil {
 		return err
 	}
+
 	spool.plainOnly = true
 	if err := spool.archive(r); err != nil {
 		return err
 	}
+
 	index, err := layout.ImageIndexFromPath(dir)
 	if err != nil {
 		return errors.New("the archive is not an OCI image layout: import a root file system under a name such as base/app")
 	}
+
 	content, err := s.selectImage(index, 2)
 	if err != nil {
 		return err
 	}
+
 	img, err := s.describe(content)
 	if err != nil {
 		return err
 	}
-	if err := s.create(ctx, img.ID(), func(u *unpacker) error { return u.image(ctx, content, func(int, int64) {}) }); err != nil {
+
+	err = s.create(ctx, img.ID(), func(u *unpacker) error {
+		return u.image(ctx, content, func(int, int64) {})
+	})
+	if err != nil {
 		return err
 	}
+
 	return s.tag(ctx, ref, img)
 }
 
@@ -89,7 +104,11 @@ func (s *Store) selectImage(index v1.ImageIndex, depth int) (v1.Image, error) {
 	if err != nil {
 		return nil, err
 	}
-	found := slices.DeleteFunc(manifest.Manifests, func(d v1.Descriptor) bool { return d.Platform != nil && !d.Platform.Satisfies(s.platform()) })
+
+	found := slices.DeleteFunc(manifest.Manifests, func(d v1.Descriptor) bool {
+		return d.Platform != nil && !d.Platform.Satisfies(s.platform())
+	})
+
 	found = slices.CompactFunc(found, func(a, b v1.Descriptor) bool { return a.Digest == b.Digest })
 	if len(found) != 1 {
 		return nil, fmt.Errorf("the archive has %d images for %s: export exactly one", len(found), s.platform())
@@ -97,8 +116,11 @@ func (s *Store) selectImage(index v1.ImageIndex, depth int) (v1.Image, error) {
 	if !found[0].MediaType.IsIndex() || depth == 0 {
 		return index.Image(found[0].Digest)
 	}
-	if index, err = index.ImageIndex(found[0].Digest); err != nil {
+
+	index, err = index.ImageIndex(found[0].Digest)
+	if err != nil {
 		return nil, err
 	}
+
 	return s.selectImage(index, depth-1)
 }

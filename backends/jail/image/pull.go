@@ -29,7 +29,9 @@ type PullError struct {
 	Err error
 }
 
-func (e *PullError) Error() string { return fmt.Sprintf("pull image %s: %v", e.Ref, e.Err) }
+func (e *PullError) Error() string {
+	return fmt.Sprintf("pull image %s: %v", e.Ref, e.Err)
+}
 
 func (e *PullError) Unwrap() error { return e.Err }
 
@@ -44,6 +46,7 @@ func (t secureTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.URL.Scheme != "https" && !local && !slices.Contains(t.insecure, r.URL.Host) {
 		return nil, fmt.Errorf("plain HTTP is not allowed unless the agent has --insecure-registry %s", r.URL.Host)
 	}
+
 	return t.next.RoundTrip(r)
 }
 
@@ -54,6 +57,7 @@ func newTransport(o Options) (http.RoundTripper, error) {
 		if err != nil {
 			return nil, fmt.Errorf("registry-ca: %w", err)
 		}
+
 		pool, err := x509.SystemCertPool()
 		if err != nil {
 			return nil, err
@@ -61,8 +65,10 @@ func newTransport(o Options) (http.RoundTripper, error) {
 		if !pool.AppendCertsFromPEM(pem) {
 			return nil, fmt.Errorf("registry-ca: %s contains no PEM certificate", o.CAFile)
 		}
+
 		t.TLSClientConfig = &tls.Config{RootCAs: pool}
 	}
+
 	return secureTransport{t, o.Insecure}, nil
 }
 
@@ -75,15 +81,18 @@ func (s *Store) fetch(ctx context.Context, text string) (v1.Image, *Image, error
 	if err != nil {
 		return nil, nil, err
 	}
+
 	content, err := remote.Image(ref, remote.WithContext(ctx), remote.WithPlatform(s.platform()),
 		remote.WithTransport(s.transport), remote.WithAuthFromKeychain(authn.DefaultKeychain))
 	if err != nil {
 		return nil, nil, err
 	}
+
 	img, err := s.describe(content)
 	if err != nil {
 		return nil, nil, err
 	}
+
 	img.Repository = ref.Context().Name()
 	return content, img, nil
 }
@@ -95,35 +104,45 @@ func (s *Store) Resolve(ctx context.Context, ref string, refresh bool) (*Image, 
 	s.mu.Lock()
 	local := s.names[canonical(ref)]
 	tag, digest, _ := strings.Cut(ref, "@")
+
 	if img := s.names[canonical(tag)]; img != nil && img.Repository == "" && img.Digest == digest {
 		local = img
 	}
+
 	s.mu.Unlock()
+
 	if local != nil && (!refresh || local.Repository == "") {
 		if ok, err := s.exists(ctx, local.ID()); ok || err != nil {
 			return local, err
 		}
 	}
+
 	timeout := min(s.o.Timeout, jailapi.ResponseTimeout*3/4) // a client is waiting
+
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, stalled(timeout))
 	defer cancel()
+
 	_, img, err := s.fetch(ctx, ref)
 	if err != nil {
 		return nil, &PullError{ref, cmp.Or(context.Cause(ctx), err)}
 	}
+
 	return img, nil
 }
 
-func stalled(d time.Duration) error { return fmt.Errorf("the registry did not respond within %s", d) }
+func stalled(d time.Duration) error {
+	return fmt.Errorf("the registry did not respond within %s", d)
+}
 
 // retryInterval is how long Ensure reports a failed pull before it tries again.
 const retryInterval = time.Minute
 
 type pull struct {
-	complete, total atomic.Int64
-	cancel          context.CancelCauseFunc
-	done            chan struct{}
-	err             error // valid once done is closed
+	complete atomic.Int64
+	total    atomic.Int64
+	cancel   context.CancelCauseFunc
+	done     chan struct{}
+	err      error // valid once done is closed
 }
 
 func (p *pull) finished() bool {
@@ -140,6 +159,7 @@ func (p *pull) progress(img *Image) (jailapi.Progress, error) {
 	if !p.finished() {
 		return out, nil
 	}
+
 	out.Done = p.err == nil
 	return out, p.err
 }
@@ -154,6 +174,7 @@ func (s *Store) Ensure(ctx context.Context, ref string, img *Image) (jailapi.Pro
 func (s *Store) Retry(img *Image) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if p := s.pulls[img.Digest]; p != nil && p.finished() {
 		delete(s.pulls, img.Digest)
 	}
@@ -163,8 +184,10 @@ func (s *Store) Retry(img *Image) {
 func (s *Store) Pull(ctx context.Context, ref string, img *Image, report func(jailapi.Progress)) error {
 	s.Retry(img)
 	p := s.start(ctx, ref, img)
+
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
+
 	for {
 		select {
 		case <-ctx.Done():
@@ -172,6 +195,7 @@ func (s *Store) Pull(ctx context.Context, ref string, img *Image, report func(ja
 		case <-tick.C:
 		case <-p.done:
 		}
+
 		progress, err := p.progress(img)
 		if progress.Done {
 			err = s.tag(ctx, ref, img) // the image may have been pulled under another name
@@ -179,7 +203,10 @@ func (s *Store) Pull(ctx context.Context, ref string, img *Image, report func(ja
 		if err != nil {
 			return err
 		}
-		if report(progress); progress.Done {
+
+		report(progress)
+
+		if progress.Done {
 			return nil
 		}
 	}
@@ -188,23 +215,31 @@ func (s *Store) Pull(ctx context.Context, ref string, img *Image, report func(ja
 func (s *Store) start(ctx context.Context, ref string, img *Image) *pull {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if p := s.pulls[img.Digest]; p != nil {
 		return p
 	}
+
 	ctx, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	p := &pull{cancel: cancel, done: make(chan struct{})}
 	s.pulls[img.Digest] = p
+
 	s.running.Go(func() {
 		defer cancel(nil)
+
 		s.slots <- struct{}{}
 		defer func() { <-s.slots }()
+
 		keep := time.Duration(0)
 		if err := s.download(ctx, ref, img, p); err != nil {
-			p.err, keep = &PullError{ref, cmp.Or(context.Cause(ctx), err)}, retryInterval
+			p.err = &PullError{ref, cmp.Or(context.Cause(ctx), err)}
+			keep = retryInterval
 		}
+
 		close(p.done)
 		time.AfterFunc(keep, func() { s.Retry(img) })
 	})
+
 	return p
 }
 
@@ -213,12 +248,15 @@ func (s *Store) download(ctx context.Context, ref string, img *Image, p *pull) e
 		if img.Repository == "" {
 			return errors.New("the imported image is gone: import it again")
 		}
+
 		watchdog := time.AfterFunc(s.o.Timeout, func() { p.cancel(stalled(s.o.Timeout)) })
 		defer watchdog.Stop()
+
 		content, _, err := s.fetch(ctx, img.Repository+"@"+img.Digest)
 		if err != nil {
 			return err
 		}
+
 		return u.image(ctx, content, func(n int, total int64) {
 			watchdog.Reset(s.o.Timeout)
 			p.complete.Add(int64(n))
@@ -228,5 +266,6 @@ func (s *Store) download(ctx context.Context, ref string, img *Image, p *pull) e
 	if err != nil {
 		return err
 	}
+
 	return s.tag(ctx, ref, img)
 }

@@ -74,7 +74,9 @@ type index struct {
 	Names map[string]*Image `json:"names"` // by canonical reference
 }
 
-func indexFormat() statefile.Format { return statefile.Format{Version: 1, MaxSize: 256 << 20} }
+func indexFormat() statefile.Format {
+	return statefile.Format{Version: 1, MaxSize: 256 << 20}
+}
 
 // Open loads the name index and removes the temporary files of interrupted imports.
 func Open(o Options) (*Store, error) {
@@ -118,9 +120,11 @@ func Open(o Options) (*Store, error) {
 // Close cancels all pulls and waits for them.
 func (s *Store) Close() error {
 	s.mu.Lock()
+
 	for _, p := range s.pulls {
 		p.cancel(context.Canceled)
 	}
+
 	s.mu.Unlock()
 	s.running.Wait()
 	return s.files.Close()
@@ -140,6 +144,7 @@ func canonical(ref string) string {
 	if err != nil || apijail.IsBaseImage(ref) {
 		return ref
 	}
+
 	return parsed.Name()
 }
 
@@ -147,6 +152,7 @@ func canonical(ref string) string {
 func (s *Store) updateIndex(ctx context.Context, change func(map[string]*Image)) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	next := map[string]*Image{}
 	maps.Copy(next, s.names)
 	change(next)
@@ -170,7 +176,10 @@ func (s *Store) platform() v1.Platform {
 
 // maxConfig limits an image's configuration, which is read into memory. maxDefaults limits
 // the part that each jail's record stores.
-const maxConfig, maxDefaults = 4 << 20, 64 << 10
+const (
+	maxConfig   = 4 << 20
+	maxDefaults = 64 << 10
+)
 
 // describe reads an image's configuration and checks its platform.
 func (s *Store) describe(img v1.Image) (*Image, error) {
@@ -178,54 +187,84 @@ func (s *Store) describe(img v1.Image) (*Image, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if size := manifest.Config.Size; size < 0 || size > maxConfig {
 		return nil, fmt.Errorf("the image configuration has an implausible size of %d bytes", size)
 	}
+
 	file, err := img.ConfigFile()
 	if err != nil {
 		return nil, err
 	}
+
 	if want := s.platform(); file.OS != want.OS || file.Architecture != want.Architecture {
-		return nil, fmt.Errorf("the image is for %s/%s, but this host runs %s: use an image for that platform", file.OS, file.Architecture, want)
+		return nil, fmt.Errorf("the image is for %s/%s, but this host runs %s: use an image for that platform",
+			file.OS, file.Architecture, want)
 	}
+
 	digest, err := img.Digest()
 	c := file.Config
-	out := &Image{Digest: digest.String(), Entrypoint: c.Entrypoint, Cmd: c.Cmd, Env: c.Env, User: c.User, WorkingDir: c.WorkingDir, StopSignal: c.StopSignal}
+
+	out := &Image{
+		Digest:     digest.String(),
+		Entrypoint: c.Entrypoint,
+		Cmd:        c.Cmd,
+		Env:        c.Env,
+		User:       c.User,
+		WorkingDir: c.WorkingDir,
+		StopSignal: c.StopSignal,
+	}
+
 	if len(fmt.Sprintf("%q", *out)) > maxDefaults {
 		return nil, fmt.Errorf("the image's command and environment exceed %d KiB", maxDefaults>>10)
 	}
+
 	return out, err
 }
 
 // An Entry is one name of an unpacked image. Name is empty if no tag points to it.
-type Entry struct{ ID, Name, Digest string }
+type Entry struct {
+	ID     string
+	Name   string
+	Digest string
+}
 
 // List returns the unpacked images, sorted by name.
 func (s *Store) List(ctx context.Context) ([]Entry, error) {
 	all, err := s.o.Driver.Datasets.List(ctx)
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	var list []Entry
 	for dataset := range all {
 		id := strings.TrimPrefix(dataset, s.dataset(""))
 		if apijail.IsBaseImage(id) {
 			list = append(list, Entry{ID: id, Name: id})
 		}
+
 		hex, ok := strings.CutPrefix(id, "oci/")
 		if !ok {
 			continue
 		}
+
 		before := len(list)
+
 		for ref, img := range s.names {
 			if img.ID() == id {
 				list = append(list, Entry{id, ref, img.Digest})
 			}
 		}
+
 		if len(list) == before {
 			list = append(list, Entry{ID: id, Digest: "sha256:" + hex})
 		}
 	}
-	slices.SortFunc(list, func(a, b Entry) int { return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID)) })
+
+	slices.SortFunc(list, func(a, b Entry) int {
+		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID))
+	})
+
 	return list, err
 }
 
@@ -239,8 +278,10 @@ func expandDigest(list []Entry, ref string) (string, error) {
 		if full != "" && full != e.Digest {
 			return "", fmt.Errorf("digest %s is ambiguous: take the full one from keel get images -o yaml", ref)
 		}
+
 		full = e.Digest
 	}
+
 	return cmp.Or(full, ref), nil
 }
 
@@ -251,24 +292,32 @@ func (s *Store) Remove(ctx context.Context, ref string, check func(id string) er
 	if err != nil {
 		return err
 	}
-	if ref, err = expandDigest(list, ref); err != nil {
+
+	ref, err = expandDigest(list, ref)
+	if err != nil {
 		return err
 	}
+
 	selected := func(e Entry) bool { return e.Name == canonical(ref) || e.Digest == ref }
 	i := slices.IndexFunc(list, selected)
 	if i < 0 {
 		return fmt.Errorf("image %s %w: see keel image list", ref, driver.ErrNotFound)
 	}
+
 	id := list[i].ID
 	if err := check(id); err != nil {
 		return err
 	}
+
 	if !slices.ContainsFunc(list, func(e Entry) bool { return e.ID == id && !selected(e) }) {
 		if err := s.o.Driver.Datasets.Destroy(ctx, s.dataset(id)); err != nil {
 			return err
 		}
 	}
+
 	return s.updateIndex(ctx, func(names map[string]*Image) {
-		maps.DeleteFunc(names, func(ref string, img *Image) bool { return selected(Entry{Name: ref, Digest: img.Digest}) })
+		maps.DeleteFunc(names, func(ref string, img *Image) bool {
+			return selected(Entry{Name: ref, Digest: img.Digest})
+		})
 	})
 }

@@ -38,12 +38,17 @@ type unpacker struct {
 
 func (s *Store) newUnpacker(ctx context.Context, dir string) (*unpacker, error) {
 	u := &unpacker{dir: dir, budget: s.o.MaxSize}
-	u.tooLarge = fmt.Errorf("the image unpacks to more than %d MiB: raise the agent's --max-image-size if that is expected", s.o.MaxSize>>20)
+	u.tooLarge = fmt.Errorf(
+		"the image unpacks to more than %d MiB: raise the agent's --max-image-size if that is expected",
+		s.o.MaxSize>>20)
+
 	free, err := s.o.Driver.Datasets.Free(ctx)
 	if free-reserve < u.budget {
 		u.budget = free - reserve
-		u.tooLarge = fmt.Errorf("%w: %d MiB are free, and %d MiB must stay free: remove unused images or volumes", driver.ErrNoSpace, free>>20, reserve>>20)
+		u.tooLarge = fmt.Errorf("%w: %d MiB are free, and %d MiB must stay free: remove unused images or volumes",
+			driver.ErrNoSpace, free>>20, reserve>>20)
 	}
+
 	return u, err
 }
 
@@ -54,6 +59,7 @@ func (s *Store) create(ctx context.Context, id string, fill func(*unpacker) erro
 		if err != nil {
 			return err
 		}
+
 		return fill(u)
 	})
 }
@@ -69,16 +75,22 @@ func (u *unpacker) image(ctx context.Context, img v1.Image, progress func(n int,
 	if err != nil {
 		return err
 	}
+
 	var total int64
 	for _, l := range manifest.Layers {
 		total += l.Size
 	}
-	count := writerFunc(func(p []byte) (int, error) { progress(len(p), total); return len(p), ctx.Err() })
+
+	count := writerFunc(func(p []byte) (int, error) {
+		progress(len(p), total)
+		return len(p), ctx.Err()
+	})
 	for _, l := range manifest.Layers {
 		if err := u.layer(img, l, count); err != nil {
 			return fmt.Errorf("%w (layer %s)", err, l.Digest)
 		}
 	}
+
 	return nil
 }
 
@@ -86,22 +98,28 @@ func (u *unpacker) layer(img v1.Image, desc v1.Descriptor, count io.Writer) erro
 	if desc.Size > u.budget {
 		return u.tooLarge
 	}
+
 	layer, err := img.LayerByDigest(desc.Digest)
 	if err != nil {
 		return err
 	}
+
 	blob, err := layer.Compressed()
 	if err != nil {
 		return err
 	}
 	defer blob.Close() //nolint:errcheck // read-only
+
 	sum := sha256.New()
-	if err := u.archive(io.TeeReader(io.LimitReader(blob, desc.Size), io.MultiWriter(sum, count))); err != nil {
+	err = u.archive(io.TeeReader(io.LimitReader(blob, desc.Size), io.MultiWriter(sum, count)))
+	if err != nil {
 		return err
 	}
+
 	if hex.EncodeToString(sum.Sum(nil)) != desc.Digest.Hex {
 		return errors.New("the content does not match its digest")
 	}
+
 	return nil
 }
 
@@ -112,21 +130,30 @@ func (u *unpacker) archive(r io.Reader) error {
 		return err
 	}
 	defer plain.Close() //nolint:errcheck // read-only
+
 	pr, pw := io.Pipe()
 	unpacked := make(chan error, 1)
+
 	go func() {
-		_, err := archive.UnpackLayer(u.dir, pr, &archive.TarOptions{NoLchown: os.Geteuid() != 0, BestEffortXattrs: true})
+		_, err := archive.UnpackLayer(u.dir, pr, &archive.TarOptions{
+			NoLchown:         os.Geteuid() != 0,
+			BestEffortXattrs: true,
+		})
+
 		_ = pr.CloseWithError(err)
 		unpacked <- err
 	}()
+
 	// Reading past the end marker makes the decompressor verify its checksum.
 	limited := &io.LimitedReader{R: plain, N: u.budget}
-	if err = u.filter(tar.NewReader(limited), tar.NewWriter(pw)); err == nil {
+	err = u.filter(tar.NewReader(limited), tar.NewWriter(pw))
+	if err == nil {
 		_, err = io.Copy(io.Discard, limited)
 	}
 	if limited.N <= 0 {
 		err = u.tooLarge
 	}
+
 	_ = pw.CloseWithError(err)
 	return cmp.Or(err, <-unpacked)
 }
@@ -142,10 +169,13 @@ func (u *unpacker) filter(in *tar.Reader, out *tar.Writer) error {
 		if err != nil {
 			return err
 		}
+
 		if h.Size < 0 || h.Size > u.budget-entryCost {
 			return u.tooLarge
 		}
+
 		u.budget -= h.Size + entryCost
+
 		switch h.Typeflag {
 		case tar.TypeGNUSparse:
 			h.Typeflag = tar.TypeReg
@@ -157,15 +187,26 @@ func (u *unpacker) filter(in *tar.Reader, out *tar.Writer) error {
 		default:
 			continue
 		}
+
 		maps.DeleteFunc(h.PAXRecords, func(key, _ string) bool {
 			return key != "SCHILY.xattr.security.capability" && !strings.HasPrefix(key, "SCHILY.xattr.user.")
 		})
-		if err := out.WriteHeader(&tar.Header{
-			Typeflag: h.Typeflag, Name: h.Name, Linkname: h.Linkname, Size: h.Size,
-			Mode: h.Mode, Uid: h.Uid, Gid: h.Gid, ModTime: h.ModTime, PAXRecords: h.PAXRecords,
-		}); err != nil {
+
+		err = out.WriteHeader(&tar.Header{
+			Typeflag:   h.Typeflag,
+			Name:       h.Name,
+			Linkname:   h.Linkname,
+			Size:       h.Size,
+			Mode:       h.Mode,
+			Uid:        h.Uid,
+			Gid:        h.Gid,
+			ModTime:    h.ModTime,
+			PAXRecords: h.PAXRecords,
+		})
+		if err != nil {
 			return err
 		}
+
 		if _, err := io.Copy(out, in); err != nil {
 			return err
 		}

@@ -30,33 +30,43 @@ func LookupUser(root, name string) (*user.ExecUser, error) {
 		return nil, err
 	}
 	defer view.Close() //nolint:errcheck // read-only
+
 	var files [2]io.Reader
 	for i, path := range []string{"/etc/passwd", "/etc/group"} {
 		data, err := view.Read(path, maxAccountFile)
 		if err != nil && !host.IsMissing(err) {
 			return nil, err
 		}
+
 		files[i] = bytes.NewReader(data)
 	}
+
 	u, err := user.GetExecUser(name, &user.ExecUser{Home: "/"}, files[0], files[1])
 	if err != nil {
 		return nil, fmt.Errorf("%w: use an account of the image, or a numeric ID", err)
 	}
+
 	return u, nil
 }
 
 // Environment returns the complete environment of a command. Later values override earlier ones.
 func Environment(c driver.Command, u *user.ExecUser) []string {
-	all := append([]string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME=" + u.Home}, c.Env...)
+	all := append([]string{
+		"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
+		"HOME=" + u.Home,
+	}, c.Env...)
+
 	if c.Terminal != "" {
 		all = append(all, "TERM="+c.Terminal)
 	}
+
 	byName := map[string]string{}
 	for _, pair := range all {
 		if name, _, ok := strings.Cut(pair, "="); ok {
 			byName[name] = pair
 		}
 	}
+
 	return slices.Sorted(maps.Values(byName))
 }
 
@@ -69,23 +79,29 @@ func CopyDirectory(root, path, to, owner string) error {
 		return err
 	}
 	defer view.Close() //nolint:errcheck // read-only
+
 	from, err := securejoin.SecureJoin(root, path)
 	if err != nil {
 		return err
 	}
+
 	info, err := view.Stat(strings.TrimPrefix(from, root) + "/")
 	if errors.Is(err, fs.ErrNotExist) {
 		u, err := LookupUser(root, owner)
 		if err != nil {
 			return err
 		}
+
 		return os.Chown(to, u.Uid, u.Gid)
 	}
+
 	if err != nil {
 		return err
 	}
+
 	if err := archive.NewDefaultArchiver().TarUntar(from, to); err != nil {
 		return fmt.Errorf("copy %s from the image: %w", path, err)
 	}
+
 	return errors.Join(os.Chown(to, info.UID, info.GID), os.Chmod(to, info.Mode()))
 }

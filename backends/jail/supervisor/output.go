@@ -33,11 +33,12 @@ func (r *Supervisor) Trim(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	var errs []error
 	for _, name := range names {
 		file := "/" + name + "/output"
 		info, err := r.files.Lstat(file)
-		if host.IsMissing(err) || err == nil && info.Size() < maxOutput {
+		if host.IsMissing(err) || (err == nil && info.Size() < maxOutput) {
 			continue
 		}
 		if err == nil {
@@ -47,6 +48,7 @@ func (r *Supervisor) Trim(ctx context.Context) error {
 			errs = append(errs, fmt.Errorf("output of %s: %w", name, err))
 		}
 	}
+
 	return errors.Join(errs...)
 }
 
@@ -58,19 +60,24 @@ func (r *Supervisor) CopyOutput(ctx context.Context, name string, w io.Writer, t
 	start, missing, err := r.seekLines(file, tail)
 	if err == nil && missing != 0 {
 		var older int64
-		if older, _, err = r.seekLines(file+".1", missing); err == nil {
+		older, _, err = r.seekLines(file+".1", missing)
+		if err == nil {
 			_, err = r.copy(ctx, w, file+".1", older)
 		}
 	}
+
 	if err != nil {
 		return err
 	}
+
 	for offset := start; ; {
 		next, err := r.copy(ctx, w, file, offset)
 		if err != nil || !follow {
 			return err
 		}
+
 		offset = next
+
 		if wait.Sleep(ctx, 250*time.Millisecond) != nil {
 			return nil //nolint:nilerr // the client has stopped following
 		}
@@ -87,11 +94,14 @@ func (r *Supervisor) copy(ctx context.Context, w io.Writer, file string, offset 
 		if err != nil || len(data) == 0 {
 			return next, err
 		}
+
 		if _, err := w.Write(data); err != nil {
 			return 0, err
 		}
+
 		offset = next
 	}
+
 	return offset, nil
 }
 
@@ -100,35 +110,47 @@ func (r *Supervisor) copy(ctx context.Context, w io.Writer, file string, offset 
 func (r *Supervisor) seekLines(file string, n int) (offset int64, missing int, err error) {
 	info, err := r.files.Lstat(file)
 	switch {
-	case n < 0 || host.IsMissing(err) || err == nil && info.Size() == 0:
+	case n < 0 || host.IsMissing(err) || (err == nil && info.Size() == 0):
 		return 0, n, nil
 	case err != nil || n == 0:
 		return info.Size(), 0, err
 	}
+
 	for end := info.Size() - 1; end > 0; end = offset {
 		offset = max(0, end-64<<10)
 		data, _, err := r.files.Tail(file, offset, end-offset)
 		if err != nil {
 			return 0, 0, err
 		}
+
 		for i := bytes.LastIndexByte(data, '\n'); i >= 0; i = bytes.LastIndexByte(data[:i], '\n') {
-			if n--; n == 0 {
+			n--
+			if n == 0 {
 				return offset + int64(i) + 1, 0, nil
 			}
 		}
 	}
+
 	return 0, n - 1, nil
 }
 
 // LastLines returns the end of a jail's output on one short line, or "" if it is unreadable.
 func (r *Supervisor) LastLines(name string) string {
-	const maxLines, maxBytes = 3, 400
+	const (
+		maxLines = 3
+		maxBytes = 400
+	)
+
 	file := "/" + name + "/output"
 	info, err := r.files.Lstat(file)
 	if err != nil {
 		return ""
 	}
+
 	data, _, _ := r.files.Tail(file, max(0, info.Size()-maxBytes), maxBytes)
-	lines := strings.FieldsFunc(strings.ToValidUTF8(string(data), ""), func(c rune) bool { return c == '\n' || c == '\r' })
+	lines := strings.FieldsFunc(strings.ToValidUTF8(string(data), ""), func(c rune) bool {
+		return c == '\n' || c == '\r'
+	})
+
 	return strings.Join(slices.Compact(lines[max(0, len(lines)-maxLines):]), "; ")
 }

@@ -94,13 +94,16 @@ func (r *Supervisor) List() (map[string]Run, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	runs := make(map[string]Run, len(names))
 	for _, name := range names {
 		run, err := r.Last(name)
-		if run.Err = err; err != nil || !run.Started.IsZero() {
+		run.Err = err
+		if err != nil || !run.Started.IsZero() {
 			runs[name] = run
 		}
 	}
+
 	return runs, nil
 }
 
@@ -113,9 +116,12 @@ func (r *Supervisor) Last(name string) (run Run, err error) {
 	if there {
 		run.Exit = &exit
 	}
-	if run.PID, there, err = r.number(name, "pid"); err != nil || !there {
+
+	run.PID, there, err = r.number(name, "pid")
+	if err != nil || !there {
 		return run, err
 	}
+
 	info, err := r.files.Lstat(pathOf(name, "pid"))
 	if errors.Is(err, fs.ErrNotExist) { // removed just now
 		return Run{}, nil
@@ -123,6 +129,7 @@ func (r *Supervisor) Last(name string) (run Run, err error) {
 	if err != nil {
 		return run, err
 	}
+
 	run.Started = info.ModTime()
 	run.Parent, _, err = r.number(name, "parent")
 	return run, err
@@ -139,6 +146,7 @@ func (r *Supervisor) number(name, file string) (n int, there bool, err error) {
 	if err == nil {
 		n, err = strconv.Atoi(text)
 	}
+
 	return n, err == nil, err
 }
 
@@ -152,16 +160,24 @@ const startTimeout = 30 * time.Second
 //
 // detach runs a command in the background, in a session of its own: daemon -f on FreeBSD,
 // setsid -f on Linux.
-func (r *Supervisor) Start(ctx context.Context, name string, argv []string, detach func(ctx context.Context, argv []string) error) error {
+func (r *Supervisor) Start(
+	ctx context.Context,
+	name string,
+	argv []string,
+	detach func(ctx context.Context, argv []string) error,
+) error {
 	if err := r.Clear(name); err != nil {
 		return err
 	}
+
 	start := rand.Text()
 	if _, err := r.files.Mkdir(pathOf(name, start), 0o700); err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
+
 	parent := []string{"/bin/sh", "-c", supervise, "keel-run", r.path + "/" + name + "/last", start}
 	if err := detach(ctx, append(parent, argv...)); err != nil {
 		return err
@@ -192,7 +208,8 @@ func (r *Supervisor) Forget(name string) error { return r.remove("/" + name) }
 // records, each of which can make one attempt fail.
 func (r *Supervisor) remove(dir string) (err error) {
 	for range 4 {
-		if err = r.empty(dir); host.IsMissing(err) {
+		err = r.empty(dir)
+		if host.IsMissing(err) {
 			return nil
 		}
 		if err == nil {
@@ -202,6 +219,7 @@ func (r *Supervisor) remove(dir string) (err error) {
 			return nil
 		}
 	}
+
 	return err
 }
 
@@ -211,6 +229,7 @@ func (r *Supervisor) empty(dir string) error {
 	if err != nil {
 		return err
 	}
+
 	for _, name := range names {
 		path := dir + "/" + name
 		info, err := r.files.Lstat(path)
@@ -223,9 +242,11 @@ func (r *Supervisor) empty(dir string) error {
 		default:
 			_, err = r.files.Remove(path)
 		}
+
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}
+
 	return nil
 }

@@ -10,6 +10,7 @@ func attach(p processSpec) error {
 	if _, _, errno := syscall.Syscall(syscall.SYS_JAIL_ATTACH, uintptr(p.JailID), 0, 0); errno != 0 {
 		return errno
 	}
+
 	// Before FreeBSD 15, setgroups(2) takes the first entry as the effective group.
 	return cmp.Or(syscall.Setgroups(append([]int{p.GID}, p.Groups...)), syscall.Setgid(p.GID), syscall.Setuid(p.UID))
 }

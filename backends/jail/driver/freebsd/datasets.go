@@ -27,19 +27,25 @@ func (datasets) Path(name string) string { return "/" + name }
 
 func (d datasets) List(ctx context.Context) (map[string]driver.Dataset, error) {
 	top := d.Pool + "/keel"
+
 	// Without -t, the snapshots of volumes could make the result too large.
-	out, err := d.query(ctx, zfsPath, "get", "-Hp", "-r", "-t", "filesystem", "-o", "name,property,value", "type,quota,origin", top)
+	out, err := d.query(
+		ctx, zfsPath, "get", "-Hp", "-r", "-t", "filesystem", "-o", "name,property,value",
+		"type,quota,origin", top,
+	)
 	if err != nil {
 		if failed(err, noDataset) {
 			err = fmt.Errorf("import the pool, or create the dataset with %s: %w", createTop(top), err)
 		}
 		return nil, fmt.Errorf("list datasets: %w", err)
 	}
+
 	return parseDatasets(out)
 }
 
 func (d datasets) Free(ctx context.Context) (int64, error) {
 	out, err := d.query(ctx, zfsPath, "get", "-Hp", "-o", "value", "available", d.Pool+"/keel")
+
 	var free int64
 	if err == nil {
 		free, err = strconv.ParseInt(strings.TrimSpace(out), 10, 64)
@@ -47,19 +53,25 @@ func (d datasets) Free(ctx context.Context) (int64, error) {
 	if err != nil {
 		return 0, fmt.Errorf("get the free space of pool %s: %w", d.Pool, err)
 	}
+
 	return free, nil
 }
 
 // parseDatasets parses the properties type, quota and origin. Fields are separated by one
 // tab and may contain spaces. Snapshots and zvols are skipped.
 func parseDatasets(out string) (map[string]driver.Dataset, error) {
-	list, other := map[string]driver.Dataset{}, map[string]bool{}
+	list := map[string]driver.Dataset{}
+	other := map[string]bool{}
 	for line := range strings.Lines(out) {
 		f := strings.Split(strings.TrimSuffix(line, "\n"), "\t")
 		if len(f) != 3 || f[0] == "" {
 			return nil, fmt.Errorf("list datasets: zfs get prints %q, not name, property and value", line)
 		}
-		name, value, d := f[0], f[2], list[f[0]]
+
+		name := f[0]
+		value := f[2]
+		d := list[f[0]]
+
 		switch f[1] {
 		case "type":
 			other[name] = value != "filesystem"
@@ -67,23 +79,28 @@ func parseDatasets(out string) (map[string]driver.Dataset, error) {
 			if value == "-" || value == "none" {
 				break
 			}
+
 			quota, err := strconv.ParseInt(value, 10, 64)
 			if err != nil || quota < 0 {
 				return nil, fmt.Errorf("list datasets: the quota of %s is %q, not a number of bytes", name, value)
 			}
+
 			d.Quota = quota
 		case "origin":
 			if value != "-" {
 				d.Origin, _, _ = strings.Cut(value, "@")
 			}
 		}
+
 		list[name] = d
 	}
+
 	for name, skip := range other {
 		if skip {
 			delete(list, name)
 		}
 	}
+
 	return list, nil
 }
 
@@ -99,20 +116,25 @@ func (d datasets) Clone(ctx context.Context, image, target string, quota int64) 
 func (d datasets) clone(ctx context.Context, snapshot, target string, quota int64) error {
 	_, err := d.do(ctx, zfsPath, "snapshot", snapshot)
 	if failed(err, datasetExists) { // an earlier call was interrupted
-		if _, err = d.do(ctx, zfsPath, "destroy", "-d", snapshot); err == nil {
+		_, err = d.do(ctx, zfsPath, "destroy", "-d", snapshot)
+		if err == nil {
 			_, err = d.do(ctx, zfsPath, "snapshot", snapshot)
 		}
 	}
+
 	if err != nil {
 		return classify(classify(err, driver.ErrNotFound, noDataset), driver.ErrExists, datasetExists) // with the clone that uses it
 	}
+
 	err = d.createParent(ctx, target)
 	if err == nil {
 		_, err = d.do(ctx, zfsPath, "clone", "-o", quotaOf(quota), snapshot, target)
 	}
+
 	if _, late := d.do(ctx, zfsPath, "destroy", "-d", snapshot); err == nil { // once it has no clone
 		err = late
 	}
+
 	return classify(err, driver.ErrExists, datasetExists)
 }
 
@@ -150,6 +172,7 @@ func (d datasets) Create(ctx context.Context, name string, quota int64, fill fun
 	if err != nil {
 		return fmt.Errorf("create dataset %s: %w", name, err)
 	}
+
 	return nil
 }
 
@@ -157,24 +180,30 @@ func (d datasets) create(ctx context.Context, name string, quota int64, fill fun
 	if err := d.createParent(ctx, name); err != nil {
 		return err
 	}
+
 	if fill == nil {
 		_, err := d.do(ctx, zfsPath, "create", "-o", quotaOf(quota), name)
 		return err
 	}
+
 	staged, err := d.stage(ctx, quota)
 	if err != nil {
 		return err
 	}
+
 	// ZFS commits in order, so the new name never reaches the disk before the content.
-	if err = fill(path.Join(d.Root, d.Path(staged))); err == nil {
+	err = fill(path.Join(d.Root, d.Path(staged)))
+	if err == nil {
 		err = d.waitFor(ctx, staged+" is still in use", func() (bool, error) {
 			_, err := d.do(ctx, zfsPath, "rename", staged, name)
 			return err == nil, unless(err, isBusy)
 		})
 	}
+
 	if err != nil {
 		_, _ = d.do(context.WithoutCancel(ctx), zfsPath, "destroy", "-r", staged) // or else the next agent does
 	}
+
 	return unless(err, datasetExists)
 }
 
@@ -184,11 +213,13 @@ func (d datasets) stage(ctx context.Context, quota int64) (string, error) {
 	d.cleanStaging.Do(func() {
 		_, _ = d.do(ctx, zfsPath, "destroy", "-r", area) // usually absent; a backup's hold must not block us
 	})
+
 	name := area + "/" + rand.Text()
 	err := d.createParent(ctx, name)
 	if err == nil {
 		_, err = d.do(ctx, zfsPath, "create", "-o", quotaOf(quota), name)
 	}
+
 	return name, err
 }
 
@@ -197,24 +228,32 @@ func (d datasets) CanDestroy(ctx context.Context, name string) error {
 	if err != nil {
 		return unless(err, noDataset)
 	}
+
 	for line := range strings.Lines(out) {
-		switch other, holds, _ := strings.Cut(strings.TrimSpace(line), "\t"); {
+		other, holds, _ := strings.Cut(strings.TrimSpace(line), "\t")
+		switch {
 		case strings.HasPrefix(other, name+"/"):
-			return fmt.Errorf("%s is %w: it contains the dataset %s; rename or destroy that", name, driver.ErrBusy, other)
+			return fmt.Errorf("%s is %w: it contains the dataset %s; rename or destroy that",
+				name, driver.ErrBusy, other)
 		case other != name && holds != "0":
-			return fmt.Errorf("%s is %w: snapshot %s is held; see zfs holds and zfs release", name, driver.ErrBusy, other)
+			return fmt.Errorf("%s is %w: snapshot %s is held; see zfs holds and zfs release",
+				name, driver.ErrBusy, other)
 		}
 	}
+
 	if !strings.Contains(out, "@") {
 		return nil
 	}
+
 	pool, _, _ := strings.Cut(name, "/")
 	out, err = d.query(ctx, zfsPath, "get", "-Hp", "-r", "-t", "filesystem", "-o", "name,value", "origin", pool)
 	for line := range strings.Lines(out) {
 		if clone, _, ok := strings.Cut(line, "\t"+name+"@"); ok {
-			return fmt.Errorf("%s is %w: %s is a clone of one of its snapshots; promote or destroy that", name, driver.ErrBusy, clone)
+			return fmt.Errorf("%s is %w: %s is a clone of one of its snapshots; promote or destroy that",
+				name, driver.ErrBusy, clone)
 		}
 	}
+
 	return err
 }
 
@@ -222,12 +261,16 @@ func (d datasets) CanDestroy(ctx context.Context, name string) error {
 // image. Those of volumes and base images may be the only copy of something, so they stay.
 func (d datasets) destroy(ctx context.Context, name string) error {
 	_, err := d.do(ctx, zfsPath, "destroy", name)
-	if !failed(err, "has children") || strings.HasPrefix(name, d.Pool+"/keel/volumes/") || strings.HasPrefix(name, d.Pool+"/keel/base/") {
+	if !failed(err, "has children") ||
+		strings.HasPrefix(name, d.Pool+"/keel/volumes/") ||
+		strings.HasPrefix(name, d.Pool+"/keel/base/") {
 		return err
 	}
+
 	if err := d.CanDestroy(ctx, name); err != nil {
 		return err
 	}
+
 	_, err = d.do(ctx, zfsPath, "destroy", "-r", name)
 	return err
 }
@@ -254,6 +297,7 @@ func (d datasets) Destroy(ctx context.Context, name string) error {
 		if failed(last, isBusy) {
 			return false, d.release(ctx, d.Path(name))
 		}
+
 		return true, classify(last, driver.ErrNotFound, noDataset)
 	})
 	if errors.Is(err, driver.ErrBusy) && failed(last, isBusy) {
@@ -262,6 +306,7 @@ func (d datasets) Destroy(ctx context.Context, name string) error {
 	if err != nil {
 		return fmt.Errorf("destroy dataset %s: %w", name, err)
 	}
+
 	return nil
 }
 
@@ -272,17 +317,21 @@ func (d datasets) release(ctx context.Context, root string) error {
 	if err != nil {
 		return err
 	}
+
 	active, dying, err := parseJails(out)
 	if err != nil {
 		return err
 	}
+
 	for _, c := range active {
 		if c.root == root {
 			return nil
 		}
 	}
+
 	if slices.Contains(dying, root) {
 		return driver.ErrDying
 	}
+
 	return d.unmountRuntime(ctx, root)
 }

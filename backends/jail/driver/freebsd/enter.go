@@ -41,15 +41,20 @@ func enter(ctx context.Context, file string, attach func(processSpec) error) err
 	if err != nil {
 		return err
 	}
+
 	signal.Reset()
+
 	if err := ctx.Err(); err != nil {
 		return err
 	}
+
 	if err := attach(p); err != nil {
 		return fmt.Errorf("enter jail %d: %w", p.JailID, err)
 	}
+
 	if err := os.Chdir(p.Dir); err != nil {
 		return err
 	}
+
 	return command.Replace(p.Argv, p.Env)
 }

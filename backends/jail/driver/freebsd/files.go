@@ -19,7 +19,9 @@ import (
 func (m *system) jailDir(name string) string { return m.Dir + "/jails/" + name }
 
 // stateFormat is the format of the driver's own files: processSpec and redirects.
-func stateFormat() statefile.Format { return statefile.Format{Version: 1, MaxSize: 16 << 20} }
+func stateFormat() statefile.Format {
+	return statefile.Format{Version: 1, MaxSize: 16 << 20}
+}
 
 // saveState atomically writes a private file, and creates its directory.
 func saveState(ctx context.Context, file string, record any) error {
@@ -34,11 +36,13 @@ func writeFile(ctx context.Context, file, content string) error {
 	if err := os.MkdirAll(path.Dir(file), 0o700); err != nil {
 		return err
 	}
+
 	tree, err := host.OpenTree(path.Dir(file))
 	if err != nil {
 		return err
 	}
 	defer tree.Close() //nolint:errcheck // Put has synced
+
 	mode := os.FileMode(0o600)
 	_, err = tree.Put(ctx, "/"+path.Base(file), strings.NewReader(content), host.Attr{Mode: &mode})
 	return err
@@ -63,24 +67,29 @@ func (m mounts) mountFile(ctx context.Context, source, root string, f driver.Fil
 	if err != nil {
 		return err
 	}
+
 	err = m.inRoot(root, func(tree *host.Tree) error {
 		if _, err := tree.Mkdir(path.Dir(f.Path), 0o755); err != nil {
 			return err
 		}
+
 		info, err := tree.Stat(f.Path)
 		switch {
 		case host.IsMissing(err):
-			if _, err = tree.Remove(f.Path); err == nil { // a dangling symlink
+			_, err = tree.Remove(f.Path)
+			if err == nil { // a dangling symlink
 				_, err = tree.Put(ctx, f.Path, strings.NewReader(placeholder), host.Attr{})
 			}
 		case err == nil && !info.Mode().IsRegular():
 			err = fmt.Errorf("is not a regular file in the image")
 		}
+
 		return err
 	})
 	if err != nil {
 		return err
 	}
+
 	return m.nullfs(ctx, source, root, f.Path, true, nil)
 }
 
@@ -88,13 +97,17 @@ func (m mounts) mountFile(ctx context.Context, source, root string, f driver.Fil
 func (m *system) unmountRuntime(ctx context.Context, root string) error {
 	list, err := mounts{m}.List(ctx)
 	for _, one := range slices.Backward(list) {
-		if one.Target == root+"/dev" || strings.HasPrefix(one.Source, m.jailDir("")) && strings.HasPrefix(one.Target, root+"/") {
-			if err := (mounts{m}).Unmount(ctx, one.Target); err != nil && !errors.Is(err, driver.ErrNotMounted) {
+		if one.Target == root+"/dev" ||
+			(strings.HasPrefix(one.Source, m.jailDir("")) && strings.HasPrefix(one.Target, root+"/")) {
+			err := (mounts{m}).Unmount(ctx, one.Target)
+			if err != nil && !errors.Is(err, driver.ErrNotMounted) {
 				return err
 			}
+
 			m.removePlaceholder(root, strings.TrimPrefix(one.Target, root))
 		}
 	}
+
 	return err
 }
 
@@ -105,6 +118,7 @@ func (m *system) removePlaceholder(root, file string) {
 		if string(content) == placeholder {
 			_, err = tree.Remove(file)
 		}
+
 		return err
 	})
 }

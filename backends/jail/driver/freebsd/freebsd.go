@@ -44,7 +44,16 @@ type Runner interface {
 func New(o Options) driver.Driver {
 	o.waitTimeout = cmp.Or(o.waitTimeout, 5*time.Second)
 	h := &system{Options: o}
-	return driver.Driver{OS: "freebsd", Jails: jails{h}, Datasets: datasets{h}, Mounts: mounts{h}, Network: network{h}, ConfigureCluster: network{h}.configureCluster, NewImage: newImage}
+
+	return driver.Driver{
+		OS:               "freebsd",
+		Jails:            jails{h},
+		Datasets:         datasets{h},
+		Mounts:           mounts{h},
+		Network:          network{h},
+		ConfigureCluster: network{h}.configureCluster,
+		NewImage:         newImage,
+	}
 }
 
 // system holds the state that all parts of the driver share.
@@ -98,11 +107,13 @@ func failed(err error, texts ...string) bool {
 	if !errors.As(err, &exit) {
 		return false
 	}
+
 	for _, text := range texts {
 		if strings.Contains(exit.Stderr, text) {
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -137,6 +148,7 @@ func (m *system) inRoot(root string, f func(*host.Tree) error) error {
 		return err
 	}
 	defer func() { _ = tree.Close() }()
+
 	return f(tree)
 }
 

@@ -13,11 +13,13 @@ import (
 
 // An iface is an interface of the host.
 type iface struct {
-	name, description string
-	up, bridge        bool
-	mac               driver.MAC
-	addresses         [][]string // the words after inet
-	members           []string   // of a bridge
+	name        string
+	description string
+	up          bool
+	bridge      bool
+	mac         driver.MAC
+	addresses   [][]string // the words after inet
+	members     []string   // of a bridge
 }
 
 // parseInterfaces parses the output of ifconfig -a. Lines of an interface are indented.
@@ -29,20 +31,25 @@ func parseInterfaces(out string) (map[string]*iface, error) {
 		if len(f) == 0 {
 			continue
 		}
+
 		if line[0] != ' ' && line[0] != '\t' {
 			name, ok := strings.CutSuffix(f[0], ":")
 			if !ok || len(f) < 2 || !strings.HasPrefix(f[1], "flags=") {
 				return nil, fmt.Errorf("list interfaces: ifconfig prints %q", line)
 			}
+
 			i = &iface{name: name, up: strings.Contains(f[1], "<UP") || strings.Contains(f[1], ",UP")}
 			all[name] = i
 			continue
 		}
+
 		if i == nil {
 			return nil, fmt.Errorf("list interfaces: ifconfig begins with %q", line)
 		}
+
 		i.read(f)
 	}
+
 	return all, nil
 }
 
@@ -52,6 +59,7 @@ func (i *iface) read(f []string) {
 	if len(f) < 2 {
 		return
 	}
+
 	switch f[0] {
 	case "description:":
 		i.description = strings.Join(f[1:], " ")
@@ -84,8 +92,10 @@ func (i *iface) prefixes() ([]netip.Prefix, error) {
 		if err != nil {
 			return nil, fmt.Errorf("list interfaces: address %q of %s: %w", strings.Join(words, " "), i.name, err)
 		}
+
 		list = append(list, p)
 	}
+
 	return list, nil
 }
 
@@ -95,23 +105,29 @@ func parseInet(words []string) (netip.Prefix, error) {
 	if strings.Contains(words[0], "/") {
 		return netip.ParsePrefix(words[0])
 	}
+
 	address, err := netip.ParseAddr(words[0])
 	if err != nil {
 		return netip.Prefix{}, err
 	}
+
 	for k, word := range words[:len(words)-1] {
 		if word != "netmask" {
 			continue
 		}
+
 		length, err := parseNetmask(words[k+1])
 		return netip.PrefixFrom(address, length), err
 	}
+
 	return netip.Prefix{}, fmt.Errorf("has no netmask")
 }
 
 func parseNetmask(text string) (length int, err error) {
 	var mask uint32
-	if dotted, err := netip.ParseAddr(text); err == nil && dotted.Is4() {
+
+	dotted, err := netip.ParseAddr(text)
+	if err == nil && dotted.Is4() {
 		for _, b := range dotted.As4() {
 			mask = mask<<8 | uint32(b)
 		}
@@ -120,11 +136,14 @@ func parseNetmask(text string) (length int, err error) {
 		if err != nil {
 			return 0, fmt.Errorf("netmask %q: %w", text, err)
 		}
+
 		mask = uint32(n)
 	}
+
 	length = bits.LeadingZeros32(^mask)
 	if mask<<length != 0 {
 		return 0, fmt.Errorf("netmask %q has a hole", text)
 	}
+
 	return length, nil
 }

@@ -32,6 +32,7 @@ func (m *system) listJails(ctx context.Context) (map[string]jailInfo, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list jails: %w", err)
 	}
+
 	active, _, err := parseJails(out)
 	return active, err
 }
@@ -42,32 +43,40 @@ func parseJails(out string) (active map[string]jailInfo, dying []string, err err
 	var list struct {
 		Information *struct {
 			Jail []struct {
-				JID               json.Number
-				Name, Path, State string
+				JID   json.Number
+				Name  string
+				Path  string
+				State string
 			}
 		} `json:"jail-information"`
 	}
+
 	if strings.TrimSpace(out) == "" {
 		return map[string]jailInfo{}, nil, nil // no jails
 	}
+
 	if err := json.Unmarshal([]byte(out), &list); err != nil {
 		return nil, nil, fmt.Errorf("list jails: read the JSON of jls: %w", err)
 	}
+
 	if list.Information == nil {
 		return nil, nil, fmt.Errorf("list jails: the JSON of jls has no jail-information")
 	}
+
 	active = map[string]jailInfo{}
 	for _, c := range list.Information.Jail {
 		id, err := strconv.Atoi(c.JID.String())
 		if err != nil || id < 1 || c.Name == "" { // pkill takes 0 for all jails
 			return nil, nil, fmt.Errorf("list jails: jls prints a jail with the ID %q and the name %q", c.JID, c.Name)
 		}
+
 		if c.State != "DYING" {
 			active[c.Name] = jailInfo{id, c.Path}
 		} else {
 			dying = append(dying, c.Path)
 		}
 	}
+
 	return active, dying, nil
 }
 
@@ -77,10 +86,12 @@ func (j jails) find(ctx context.Context, name string) (jailInfo, error) {
 	if err != nil {
 		return jailInfo{}, err
 	}
+
 	c, ok := there[name]
 	if !ok {
 		return jailInfo{}, driver.ErrNotFound
 	}
+
 	return c, nil
 }
 
@@ -96,6 +107,7 @@ func (j jails) processes(ctx context.Context) (map[int]process, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list processes: %w", err)
 	}
+
 	return parseProcesses(out)
 }
 
@@ -109,17 +121,21 @@ func parseProcesses(out string) (map[int]process, error) {
 		if len(f) < 3 {
 			return nil, fmt.Errorf("list processes: ps prints %q, not ID, jail and state", line)
 		}
+
 		pid, err := strconv.Atoi(f[0])
 		if err != nil {
 			return nil, fmt.Errorf("list processes: ps prints %q: %w", line, err)
 		}
+
 		id, err := strconv.Atoi(f[1])
 		if err != nil {
 			return nil, fmt.Errorf("list processes: ps prints %q: %w", line, err)
 		}
+
 		parent, _ := strconv.Atoi(f[len(f)-1])
 		all[pid] = process{jail: id, zombie: f[2][0] == 'Z', parent: parent}
 	}
+
 	return all, nil
 }
 
@@ -136,6 +152,7 @@ func (j jails) List(ctx context.Context) (map[string]driver.Running, error) {
 
 	var list map[string]driver.Running
 	poll := wait.Poll{Interval: exitRecordTimeout / 500, Timeout: exitRecordTimeout}
+
 	err = poll.Until(ctx, func() (settled bool, err error) {
 		var changing bool
 		list, changing, err = j.running(ctx, there, false)
@@ -168,38 +185,52 @@ func (j jails) markNewer(list map[string]driver.Running) {
 
 // running returns the state of jails. changing is set if a command neither runs in its jail
 // nor has an exit status. If last is set, that status is lost, and no later call waits for it.
-func (j jails) running(ctx context.Context, there map[string]jailInfo, last bool) (list map[string]driver.Running, changing bool, err error) {
+func (j jails) running(
+	ctx context.Context,
+	there map[string]jailInfo,
+	last bool,
+) (list map[string]driver.Running, changing bool, err error) {
 	processes, err := j.processes(ctx)
 	if err != nil {
 		return nil, false, err
 	}
+
 	runs, err := j.Runs.List()
 	if err != nil {
 		return nil, false, fmt.Errorf("list commands: %w", err)
 	}
+
 	list = make(map[string]driver.Running, len(there))
 	for name, c := range there {
-		r, p := runs[name], processes[runs[name].PID]
+		r := runs[name]
+		p := processes[runs[name].PID]
 		running := driver.Running{Root: c.root, Started: r.Started, Exit: r.Exit}
+
 		switch {
 		case r.Err != nil:
 			running.Unknown = r.Err.Error()
 		case r.Exit != nil || r.PID == 0:
 		case p.jail == c.id && !p.zombie:
-			running.Alive, running.PID = true, r.PID
+			running.Alive = true
+			running.PID = r.PID
 		default:
 			if last {
 				j.lost.Store(name, r.PID)
 			}
+
 			lost, _ := j.lost.Load(name)
 			changing = changing || lost != r.PID
+
 			// A command that is slow to enter its jail must not be started a second time.
 			if r.Parent != 0 && p.parent == r.Parent && !p.zombie {
-				running.Alive, running.PID = true, r.PID
+				running.Alive = true
+				running.PID = r.PID
 			}
 		}
+
 		list[name] = running
 	}
+
 	return list, changing, nil
 }
 
@@ -215,28 +246,39 @@ func (j jails) create(ctx context.Context, c driver.Config) error {
 	if err != nil {
 		return err
 	}
+
 	if _, ok := there[c.Name]; ok {
 		return driver.ErrExists
 	}
+
 	parameters := map[string]string{"devfs_ruleset": devfsRuleset}
 	maps.Copy(parameters, c.Parameters)
+
 	if err := j.checkDevfs(ctx, parameters["devfs_ruleset"]); err != nil {
 		return err
 	}
+
 	if err := j.prepareRoot(ctx, c); err != nil {
 		return err
 	}
+
 	// A dying predecessor keeps its end of the link, which would look like our own.
 	if err := (network(j)).detachJail(ctx, c.Name); err != nil {
 		return err
 	}
+
 	if err := j.Runs.Clear(c.Name); err != nil {
 		return err
 	}
-	argv := []string{jailPath, "-c", "name=" + c.Name, "host.hostname=" + c.Hostname, "path=" + c.Root, "vnet", "mount.devfs", "persist"}
+
+	argv := []string{
+		jailPath, "-c", "name=" + c.Name, "host.hostname=" + c.Hostname, "path=" + c.Root, "vnet",
+		"mount.devfs", "persist",
+	}
 	for _, name := range slices.Sorted(maps.Keys(parameters)) {
 		argv = append(argv, name+"="+parameters[name])
 	}
+
 	_, err = j.do(ctx, argv...)
 	return classify(err, driver.ErrExists, "already exists")
 }
@@ -249,16 +291,22 @@ func (j jails) checkDevfs(ctx context.Context, ruleset string) error {
 		if err != nil {
 			return err
 		}
+
 		for line := range strings.Lines(out) {
-			switch f := strings.Fields(line); {
+			f := strings.Fields(line)
+			switch {
 			case len(f) == 2 && f[1] == "hide":
 				return nil
 			case len(f) == 3 && f[1] == "include" && !seen[f[2]]:
-				seen[f[2]], todo = true, append(todo, f[2])
+				seen[f[2]] = true
+				todo = append(todo, f[2])
 			}
 		}
 	}
-	return fmt.Errorf("devfs ruleset %s is empty or does not hide the host's devices: run sysrc devfs_load_rulesets=YES && service devfs restart", ruleset)
+
+	return fmt.Errorf(
+		"devfs ruleset %s is empty or does not hide the host's devices: run sysrc devfs_load_rulesets=YES && service devfs restart",
+		ruleset)
 }
 
 // prepareRoot mounts the root and the jail's files, and creates the mount point for /dev.
@@ -274,21 +322,26 @@ func (j jails) prepareRoot(ctx context.Context, c driver.Config) error {
 	if err := j.unmountRuntime(ctx, c.Root); err != nil {
 		return err
 	}
+
 	err := j.inRoot(c.Root, func(tree *host.Tree) error {
 		if links := tree.Symlinks("/dev"); len(links) > 0 { // jail(8) would follow it on the host
 			return fmt.Errorf("%s%s is a symlink of the image: replace it by a directory", c.Root, links[0])
 		}
+
 		_, err := tree.Mkdir("/dev", 0o755)
 		return err
 	})
 	if err != nil {
 		return err
 	}
+
 	for i, f := range c.Files {
-		if err := mounts(j).mountFile(ctx, fmt.Sprintf("%s/file-%d", j.jailDir(c.Name), i), c.Root, f); err != nil {
+		err := mounts(j).mountFile(ctx, fmt.Sprintf("%s/file-%d", j.jailDir(c.Name), i), c.Root, f)
+		if err != nil {
 			return fmt.Errorf("file %s: %w", f.Path, err)
 		}
 	}
+
 	return nil
 }
 
@@ -305,17 +358,21 @@ func (j jails) destroy(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
+
 	// Unlike -r, -R does not read /etc/jail.conf, which may be invalid.
 	if _, err := j.do(ctx, jailPath, "-R", name); err != nil {
 		return classify(err, driver.ErrNotFound, "not found")
 	}
+
 	err = j.waitFor(ctx, "its processes have not exited", func() (bool, error) { return j.empty(ctx, c) })
 	if err != nil {
 		return err
 	}
+
 	if err := j.unmountRuntime(ctx, c.root); err != nil {
 		return err
 	}
+
 	return os.RemoveAll(j.jailDir(name))
 }
 
@@ -327,5 +384,6 @@ func (j jails) empty(ctx context.Context, c jailInfo) (bool, error) {
 			return false, nil
 		}
 	}
+
 	return true, err
 }

@@ -21,14 +21,20 @@ func rules(l *driver.Limits) map[string]*int64 {
 
 // rctl runs rctl(8). Limits are enabled at boot, so a kernel without them is not queried
 // again.
-func (j jails) rctl(ctx context.Context, run func(context.Context, ...string) (string, error), words ...string) (string, error) {
+func (j jails) rctl(
+	ctx context.Context,
+	run func(context.Context, ...string) (string, error),
+	words ...string,
+) (string, error) {
 	if why := j.unlimited.Load(); why != nil {
 		return "", fmt.Errorf("limits are %w: %s", driver.ErrUnsupported, *why)
 	}
+
 	out, err := run(ctx, append([]string{rctlPath}, words...)...)
 	if !failed(err, "RACCT/RCTL") {
 		return out, err
 	}
+
 	why := "set kern.racct.enable=1 in /boot/loader.conf and restart the host"
 	j.unlimited.Store(&why)
 	return "", fmt.Errorf("limits are %w: %s: %w", driver.ErrUnsupported, why, err)
@@ -39,6 +45,7 @@ func (j jails) Limits(ctx context.Context) (map[string]driver.Limits, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list limits: %w", err)
 	}
+
 	return parseLimits(out)
 }
 
@@ -51,12 +58,15 @@ func parseLimits(out string) (map[string]driver.Limits, error) {
 		if len(f) != 3 || f[0] != "jail" {
 			continue
 		}
+
 		rule, amount, _ := strings.Cut(strings.TrimSuffix(f[2], "/jail"), "=")
 		l := list[f[1]]
+
 		limit := rules(&l)[rule]
 		if limit == nil {
 			continue
 		}
+
 		n, err := strconv.ParseInt(amount, 10, 64)
 		if err != nil {
 			return nil, fmt.Errorf("list limits: rctl prints %q: %w", line, err)
@@ -64,8 +74,10 @@ func parseLimits(out string) (map[string]driver.Limits, error) {
 		if *limit == 0 || n < *limit {
 			*limit = n
 		}
+
 		list[f[1]] = l
 	}
+
 	return list, nil
 }
 
@@ -80,20 +92,28 @@ func (j jails) setLimits(ctx context.Context, name string, l driver.Limits) erro
 	if _, err := j.find(ctx, name); err != nil {
 		return err
 	}
-	subject, amounts := "jail:"+name+":", rules(&l)
-	remove, add := []string{"-r", subject + "memoryuse:deny"}, []string{"-a"} // older versions set that rule
+
+	subject := "jail:" + name + ":"
+	amounts := rules(&l)
+
+	// older versions set that rule
+	remove := []string{"-r", subject + "memoryuse:deny"}
+	add := []string{"-a"}
 	for _, rule := range slices.Sorted(maps.Keys(amounts)) {
 		remove = append(remove, subject+rule)
 		if amount := *amounts[rule]; amount > 0 {
 			add = append(add, fmt.Sprintf("%s%s=%d", subject, rule, amount))
 		}
 	}
+
 	if _, err := j.rctl(ctx, j.do, remove...); err != nil && !noRules(err) {
 		return err
 	}
+
 	if len(add) == 1 {
 		return nil
 	}
+
 	_, err := j.rctl(ctx, j.do, add...)
 	return err
 }
@@ -103,6 +123,7 @@ func (j jails) RemoveLimits(ctx context.Context, name string) error {
 	if err == nil || noRules(err) || errors.Is(err, driver.ErrUnsupported) {
 		return nil
 	}
+
 	return fmt.Errorf("remove limits of jail %s: %w", name, err)
 }
 
@@ -112,10 +133,12 @@ func noRules(err error) bool {
 	if !errors.As(err, &exit) {
 		return false
 	}
+
 	for line := range strings.Lines(exit.Stderr) {
 		if !strings.Contains(line, "No such process") {
 			return false
 		}
 	}
+
 	return exit.Stderr != ""
 }

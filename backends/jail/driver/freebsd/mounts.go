@@ -21,6 +21,7 @@ func (m mounts) List(ctx context.Context) ([]driver.Mounted, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list mounts: %w", err)
 	}
+
 	return parseMounts(out)
 }
 
@@ -34,12 +35,15 @@ func parseMounts(out string) ([]driver.Mounted, error) {
 		if strings.TrimSpace(line) == "" {
 			continue
 		}
+
 		f := mountLine.FindStringSubmatch(line)
 		if f == nil {
 			return nil, fmt.Errorf("list mounts: mount -p prints %q", line)
 		}
+
 		list = append(list, driver.Mounted{Source: unescape(f[1]), Target: unescape(f[2])})
 	}
+
 	return list, nil
 }
 
@@ -54,9 +58,11 @@ func unescape(s string) string {
 				continue
 			}
 		}
+
 		b.WriteByte(s[0])
 		s = s[1:]
 	}
+
 	return b.String()
 }
 
@@ -69,6 +75,7 @@ func (m mounts) Place(root, path string) (string, error) {
 	if host.IsMissing(err) {
 		return root + path, nil
 	}
+
 	return root + place, err
 }
 
@@ -84,18 +91,26 @@ func (m mounts) mount(ctx context.Context, source, root, path string, readOnly b
 	if err != nil {
 		return err
 	}
+
 	var busy error // found out before the path is followed
 	for name, c := range active {
 		if c.root == root {
 			busy = fmt.Errorf("jail %s could change the path: %w", name, driver.ErrBusy)
 		}
 	}
+
 	if err := cmp.Or(m.prepareSource(ctx, source), m.mountDataset(ctx, root)); err != nil {
 		return err
 	}
-	if err := m.inRoot(root, func(tree *host.Tree) error { _, err := tree.Mkdir(path, 0o755); return err }); err != nil {
+
+	err = m.inRoot(root, func(tree *host.Tree) error {
+		_, err := tree.Mkdir(path, 0o755)
+		return err
+	})
+	if err != nil {
 		return err
 	}
+
 	return m.nullfs(ctx, source, root, path, readOnly, busy)
 }
 
@@ -104,14 +119,17 @@ func (m mounts) prepareSource(ctx context.Context, source string) error {
 	if strings.HasPrefix(source, "/"+m.Pool+"/keel/") {
 		return cmp.Or(m.mountDataset(ctx, source), m.hideParent(source))
 	}
+
 	return m.inRoot("/", func(tree *host.Tree) error {
 		if links := tree.Symlinks(source); len(links) > 0 {
 			return fmt.Errorf("%s is a symlink", links[0])
 		}
+
 		_, err := tree.Stat(source)
 		if host.IsMissing(err) {
 			return driver.ErrNotFound
 		}
+
 		return err
 	})
 }
@@ -123,23 +141,29 @@ func (m mounts) nullfs(ctx context.Context, source, root, path string, readOnly 
 	if err != nil {
 		return err
 	}
+
 	if err := apijail.CheckMountPath(strings.TrimPrefix(target, root)); err != nil {
 		return fmt.Errorf("leads to %s, which %w", strings.TrimPrefix(target, root), err)
 	}
+
 	list, err := m.List(ctx)
 	if err != nil {
 		return err
 	}
+
 	if there, err := driver.CheckMount(list, source, root, target); there || err != nil {
 		return err
 	}
+
 	if busy != nil {
 		return busy
 	}
+
 	option := "rw"
 	if readOnly {
 		option = "ro"
 	}
+
 	_, err = m.do(ctx, mountPath, "-t", "nullfs", "-o", option, source, target)
 	return err
 }
@@ -148,15 +172,25 @@ func (m mounts) nullfs(ctx context.Context, source, root, path string, readOnly 
 // lead to a file system of the host.
 func (m mounts) Unmount(ctx context.Context, target string) error {
 	list, err := m.List(ctx)
-	if err == nil && !slices.ContainsFunc(list, func(one driver.Mounted) bool { return one.Target == target }) {
+	if err == nil && !slices.ContainsFunc(list, func(one driver.Mounted) bool {
+		return one.Target == target
+	}) {
 		err = driver.ErrNotMounted
 	}
+
 	if err == nil {
 		_, err = m.do(ctx, umountPath, target)
 	}
-	err = classify(err, driver.ErrNotMounted, "not a file system root directory", "not currently mounted", "No such file or directory")
-	if err = classify(err, driver.ErrBusy, isBusy); err != nil {
+
+	err = classify(
+		err, driver.ErrNotMounted, "not a file system root directory", "not currently mounted",
+		"No such file or directory",
+	)
+
+	err = classify(err, driver.ErrBusy, isBusy)
+	if err != nil {
 		return fmt.Errorf("unmount %s: %w", target, err)
 	}
+
 	return nil
 }

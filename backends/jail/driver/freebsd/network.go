@@ -39,6 +39,7 @@ func (m mark) String() string {
 	if m.address.IsValid() {
 		text += " " + m.address.String()
 	}
+
 	return text
 }
 
@@ -48,13 +49,18 @@ func parseMark(description string) (m mark, ok bool) {
 	if len(f) < 2 || f[0] != owner {
 		return m, false
 	}
+
 	m.name = f[1]
+
 	if len(f) > 3 {
-		m.jail, m.mac = f[2], parseMAC(f[3])
+		m.jail = f[2]
+		m.mac = parseMAC(f[3])
 	}
+
 	if len(f) > 4 {
 		m.address, _ = netip.ParsePrefix(f[4]) // an invalid one is none
 	}
+
 	return m, true
 }
 
@@ -70,19 +76,23 @@ func (n network) interfaces(ctx context.Context) (*hostNet, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list interfaces: %w", err)
 	}
+
 	all, err := parseInterfaces(out)
 	if err != nil {
 		return nil, err
 	}
+
 	h := &hostNet{all: all, marks: map[string]mark{}, on: map[string]string{}}
 	for name, i := range all {
 		if m, ok := parseMark(i.description); ok {
 			h.marks[name] = m
 		}
+
 		for _, member := range i.members {
 			h.on[member] = name
 		}
 	}
+
 	return h, nil
 }
 
@@ -94,6 +104,7 @@ func (h *hostNet) marked(name string) (*iface, mark) {
 			return h.all[current], m
 		}
 	}
+
 	return nil, mark{}
 }
 
@@ -102,25 +113,44 @@ func (n network) List(ctx context.Context) (driver.Net, error) {
 	if err != nil {
 		return driver.Net{}, err
 	}
-	net := driver.Net{Bridges: map[string][]netip.Prefix{}, Host: map[string][]netip.Prefix{}, Links: map[string]driver.Link{}}
+
+	net := driver.Net{
+		Bridges: map[string][]netip.Prefix{},
+		Host:    map[string][]netip.Prefix{},
+		Links:   map[string]driver.Link{},
+	}
 	for name, i := range h.all {
 		addresses := net.Host
 		if i.bridge && strings.HasPrefix(name, owner) {
 			addresses = net.Bridges
 		}
-		if addresses[name], err = i.prefixes(); err != nil {
+
+		addresses[name], err = i.prefixes()
+		if err != nil {
 			return driver.Net{}, err
 		}
+
 		m := h.marks[name]
 		if m.jail == "" {
 			continue
 		}
-		l := driver.Link{Name: m.name, Jail: m.jail, Bridge: h.on[name], Address: m.address, MACs: [2]driver.MAC{i.mac, m.mac}}
-		if end := h.all[m.name+"b"]; end != nil { // not in the jail
-			l.Address, l.MACs[1] = netip.Prefix{}, end.mac
+
+		l := driver.Link{
+			Name:    m.name,
+			Jail:    m.jail,
+			Bridge:  h.on[name],
+			Address: m.address,
+			MACs:    [2]driver.MAC{i.mac, m.mac},
 		}
+
+		if end := h.all[m.name+"b"]; end != nil { // not in the jail
+			l.Address = netip.Prefix{}
+			l.MACs[1] = end.mac
+		}
+
 		net.Links[m.name] = l
 	}
+
 	err = n.listPorts(ctx, &net)
 	return net, err
 }
@@ -130,6 +160,7 @@ func (n network) Prune(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	for bridge := range net.Bridges {
 		for _, gateway := range net.UnusedGateways(bridge) {
 			if err := n.set(ctx, bridge, "inet", gateway.Addr().String(), "-alias"); err != nil {
@@ -137,6 +168,7 @@ func (n network) Prune(ctx context.Context) error {
 			}
 		}
 	}
+
 	return n.updateAnchor(ctx, func(links map[string]redirect) {
 		maps.DeleteFunc(links, func(name string, _ redirect) bool { return net.Links[name].Name == "" })
 	})
@@ -148,11 +180,13 @@ func (n network) detachJail(ctx context.Context, jail string) error {
 	if err != nil {
 		return err
 	}
+
 	for _, m := range h.marks {
 		if m.jail == jail {
 			err = cmp.Or(err, n.Detach(ctx, m.name))
 		}
 	}
+
 	return err
 }
 
@@ -168,6 +202,7 @@ func (n network) ensureBridge(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
+
 	i := h.all[name]
 	switch {
 	case i != nil && !i.bridge:
@@ -179,10 +214,12 @@ func (n network) ensureBridge(ctx context.Context, name string) error {
 		if err != nil {
 			return err
 		}
+
 		if err := n.set(ctx, made, "name", name); err != nil {
 			return err
 		}
 	}
+
 	return n.set(ctx, name, "up")
 }
 
@@ -198,11 +235,13 @@ func (n network) create(ctx context.Context, h *hostNet, kind string, m mark) (s
 	if i, _ := h.marked(m.name); i != nil {
 		return i.name, nil
 	}
+
 	out, err := n.do(ctx, ifconfigPath, kind, "create", "description", m.String())
 	name := strings.TrimSpace(out)
 	if err == nil && (!strings.HasPrefix(name, kind) || strings.ContainsAny(name, " \t\n")) {
 		err = fmt.Errorf("ifconfig %s create prints %q, not the name of an interface", kind, out)
 	}
+
 	return name, err
 }
 
@@ -218,14 +257,19 @@ func (n network) attach(ctx context.Context, l driver.Link) error {
 	if err != nil {
 		return err
 	}
+
 	there, err := n.listJails(ctx)
 	if err != nil {
 		return err
 	}
-	outer, inner := l.Name+"a", l.Name+"b"
-	bridge, end := h.all[l.Bridge], h.all[inner]
+
+	outer := l.Name + "a"
+	inner := l.Name + "b"
+	bridge := h.all[l.Bridge]
+	end := h.all[inner]
 	_, has := there[l.Jail]
 	made, m := h.marked(l.Name)
+
 	switch {
 	case bridge == nil || !bridge.bridge:
 		return fmt.Errorf("bridge: %w", driver.ErrNotFound)
@@ -238,16 +282,21 @@ func (n network) attach(ctx context.Context, l driver.Link) error {
 	case made != nil && h.on[made.name] != "" && h.on[made.name] != l.Bridge:
 		return fmt.Errorf("it is on %s: %w", h.on[made.name], driver.ErrExists)
 	}
+
 	if err := n.gateway(ctx, bridge, l.Gateway); err != nil {
 		return err
 	}
+
 	outside := end != nil
 	if made == nil || made.name != outer {
 		if err := n.pair(ctx, h, l); err != nil {
 			return err
 		}
-		m.mac, outside = l.MACs[1], true
+
+		m.mac = l.MACs[1]
+		outside = true
 	}
+
 	return n.connect(ctx, l, mark{l.Name, l.Jail, m.mac, l.Address}, h.on[outer] == l.Bridge, outside)
 }
 
@@ -258,11 +307,13 @@ func (n network) gateway(ctx context.Context, bridge *iface, address netip.Prefi
 	if err != nil {
 		return err
 	}
+
 	for _, p := range has {
 		if p == address {
 			return nil
 		}
 	}
+
 	return n.set(ctx, bridge.name, "inet", address.String(), "alias")
 }
 
@@ -273,6 +324,7 @@ func (n network) pair(ctx context.Context, h *hostNet, l driver.Link) error {
 	if err != nil {
 		return err
 	}
+
 	if h.all[l.Name+"b"] == nil {
 		inner := strings.TrimSuffix(outer, "a") + "b"
 		if err := n.set(ctx, inner, "ether", l.MACs[1].String()); err != nil {
@@ -282,24 +334,30 @@ func (n network) pair(ctx context.Context, h *hostNet, l driver.Link) error {
 			return err
 		}
 	}
+
 	if err := n.set(ctx, outer, "ether", l.MACs[0].String()); err != nil {
 		return err
 	}
+
 	return n.set(ctx, outer, "name", l.Name+"a")
 }
 
 // connect connects a pair to the bridge and the jail. member reports that the host's end is
 // on the bridge already, and outside that the other end is not in the jail yet.
 func (n network) connect(ctx context.Context, l driver.Link, m mark, member, outside bool) error {
-	outer, inner := l.Name+"a", l.Name+"b"
+	outer := l.Name + "a"
+	inner := l.Name + "b"
+
 	var steps [][]string
 	if !member {
 		steps = append(steps, []string{ifconfigPath, l.Bridge, "addm", outer})
 	}
+
 	steps = append(steps, []string{ifconfigPath, outer, "up"})
 	if outside {
 		steps = append(steps, []string{ifconfigPath, inner, "vnet", l.Jail})
 	}
+
 	steps = append(steps,
 		[]string{ifconfigPath, "-j", l.Jail, "lo0", "inet", "127.0.0.1/8", "up"},
 		[]string{ifconfigPath, "-j", l.Jail, inner, "inet", l.Address.String(), "up"},
@@ -310,6 +368,7 @@ func (n network) connect(ctx context.Context, l driver.Link, m mark, member, out
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -322,8 +381,10 @@ func (n network) Detach(ctx context.Context, link string) error {
 			err = unless(n.set(ctx, i.name, "destroy"), "does not exist")
 		}
 	}
+
 	if err != nil {
 		return fmt.Errorf("detach %s: %w", link, err)
 	}
+
 	return nil
 }

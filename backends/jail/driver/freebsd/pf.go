@@ -38,12 +38,15 @@ func (r redirects) rules() (text []byte) {
 		for _, p := range r.Links[link].Ports {
 			if p.HostIP == "" {
 				// (self) includes the virtual IPs on the bridge, whose services may have the same port.
-				text = fmt.Appendf(text, "no rdr inet proto %s from any to (%s) port %d\n", p.Network(), apijail.DefaultBridge, p.HostPort)
+				text = fmt.Appendf(text, "no rdr inet proto %s from any to (%s) port %d\n",
+					p.Network(), apijail.DefaultBridge, p.HostPort)
 			}
+
 			text = fmt.Appendf(text, "rdr pass inet proto %s from any to %s port %d -> %s port %d\n",
 				p.Network(), cmp.Or(p.HostIP, "(self)"), p.HostPort, r.Links[link].Address, p.ContainerPort)
 		}
 	}
+
 	return text
 }
 
@@ -74,8 +77,14 @@ func unlessNoPF(err error) error {
 // anchorRules returns the anchor as pfctl prints it.
 func (n network) anchorRules(ctx context.Context) (string, error) {
 	out, err := n.query(ctx, pfctlPath, "-a", anchor, "-s", "nat")
+
 	// These are the errors for an anchor that nothing references or has loaded.
-	return out, unless(unlessNoPF(err), "DIOCGETRULES: Invalid argument", "DIOCGETRULES: No such file", "Anchor does not exist")
+	return out, unless(
+		unlessNoPF(err),
+		"DIOCGETRULES: Invalid argument",
+		"DIOCGETRULES: No such file",
+		"Anchor does not exist",
+	)
 }
 
 // anchorActive reports whether pf is enabled and evaluates the anchor.
@@ -84,6 +93,7 @@ func (n network) anchorActive(ctx context.Context) (bool, error) {
 	if err != nil || !strings.Contains(info, "Status: Enabled") {
 		return false, unlessNoPF(err)
 	}
+
 	main, err := n.query(ctx, pfctlPath, "-s", "nat")
 	return strings.Contains(main, `rdr-anchor "`+anchor+`"`), err
 }
@@ -94,31 +104,39 @@ func (n network) listPorts(ctx context.Context, net *driver.Net) error {
 	if !exists || err != nil {
 		return err
 	}
+
 	loaded, err := n.anchorRules(ctx)
 	if loaded == "" || err != nil {
 		return err
 	}
+
 	net.FirewallModified = loaded != r.Loaded
 	if active, err := n.anchorActive(ctx); !active || net.FirewallModified {
 		return err
 	}
+
 	net.Ports = map[string][]apijail.Port{}
 	for link, to := range r.Links {
 		if net.Links[link].Address.Addr() == to.Address {
 			net.Ports[link] = to.Ports
 		}
 	}
+
 	return nil
 }
 
 func (n network) Publish(ctx context.Context, l driver.Link, ports []apijail.Port) error {
 	if len(ports) > 0 {
 		if active, err := n.anchorActive(ctx); !active {
-			return cmp.Or(err, fmt.Errorf("pf is disabled or lacks rdr-anchor %q, so the ports of %s cannot be published: run keel jail-agent preflight", anchor, l.Jail))
+			return cmp.Or(err, fmt.Errorf(
+				"pf is disabled or lacks rdr-anchor %q, so the ports of %s cannot be published: run keel jail-agent preflight",
+				anchor, l.Jail))
 		}
 	}
+
 	return n.updateAnchor(ctx, func(links map[string]redirect) {
-		if delete(links, l.Name); len(ports) > 0 {
+		delete(links, l.Name)
+		if len(ports) > 0 {
 			links[l.Name] = redirect{l.Address.Addr(), ports}
 		}
 	})
@@ -127,23 +145,35 @@ func (n network) Publish(ctx context.Context, l driver.Link, ports []apijail.Por
 // updateAnchor stores the changed redirects first, so that an interrupted load shows as drift.
 func (n network) updateAnchor(ctx context.Context, change func(map[string]redirect)) error {
 	r, exists, err := n.readRedirects()
-	if change(r.Links); err != nil || !exists && len(r.Links) == 0 {
+	change(r.Links)
+
+	if err != nil || (!exists && len(r.Links) == 0) {
 		return err
 	}
+
 	r.Loaded = ""
 	if err := saveState(ctx, n.redirectsFile(), r); err != nil {
 		return err
 	}
+
 	// pfctl replaces the anchor in one transaction.
-	_, err = n.Run.Run(ctx, command.Cmd{Argv: []string{pfctlPath, "-a", anchor, "-f", "-"}, Stdin: r.rules(), Timeout: timeout})
+	_, err = n.Run.Run(ctx, command.Cmd{
+		Argv:    []string{pfctlPath, "-a", anchor, "-f", "-"},
+		Stdin:   r.rules(),
+		Timeout: timeout,
+	})
 	if unlessNoPF(err) != nil {
 		return fmt.Errorf("load pf anchor %s: %w", anchor, err)
 	}
+
 	if len(r.Links) == 0 {
 		return os.Remove(n.redirectsFile())
 	}
-	if r.Loaded, err = n.anchorRules(ctx); err != nil {
+
+	r.Loaded, err = n.anchorRules(ctx)
+	if err != nil {
 		return err
 	}
+
 	return saveState(ctx, n.redirectsFile(), r)
 }

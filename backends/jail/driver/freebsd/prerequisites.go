@@ -19,7 +19,10 @@ const (
 )
 
 // The supported releases. ifconfig and route have -j since 14.0.
-const oldestRelease, newestRelease = 14, 15
+const (
+	oldestRelease = 14
+	newestRelease = 15
+)
 
 // Prerequisites returns the checks for a host, in the order in which an operator sets it up.
 func Prerequisites(o Options) []driver.Prerequisite {
@@ -27,11 +30,20 @@ func Prerequisites(o Options) []driver.Prerequisite {
 	return []driver.Prerequisite{
 		{Name: "FreeBSD release", Check: m.release},
 		{Name: "programs", Check: m.programs},
-		{Name: "network stacks for jails", Check: m.isSet("kern.features.vimage", "boot the kernel GENERIC, or build one with options VIMAGE")},
+		{
+			Name:  "network stacks for jails",
+			Check: m.isSet("kern.features.vimage", "boot the kernel GENERIC, or build one with options VIMAGE"),
+		},
 		{Name: "module if_bridge", Check: m.module("if_bridge")},
 		{Name: "module if_epair", Check: m.module("if_epair")},
-		{Name: "resource limits in the kernel", Check: m.isSet("kern.features.rctl", "boot the kernel GENERIC, or build one with options RACCT and RCTL")},
-		{Name: "resource limits enabled", Check: m.isSet("kern.racct.enable", "add kern.racct.enable=1 to /boot/loader.conf, and restart the host")},
+		{
+			Name:  "resource limits in the kernel",
+			Check: m.isSet("kern.features.rctl", "boot the kernel GENERIC, or build one with options RACCT and RCTL"),
+		},
+		{
+			Name:  "resource limits enabled",
+			Check: m.isSet("kern.racct.enable", "add kern.racct.enable=1 to /boot/loader.conf, and restart the host"),
+		},
 		{Name: "device rules for jails", Check: m.deviceRules},
 		{Name: "pool", Check: m.pool},
 		{Name: "dataset", Check: m.dataset},
@@ -52,6 +64,7 @@ func (m *system) isSet(name, do string) driver.Check {
 		if err != nil || value == "1" {
 			return "", err
 		}
+
 		return do, nil
 	}
 }
@@ -61,13 +74,17 @@ func (m *system) release(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	date, err := strconv.Atoi(value)
 	if err != nil {
 		return "", fmt.Errorf("kern.osreldate: %w", err)
 	}
+
 	if is := date / 100_000; is < oldestRelease || is > newestRelease {
-		return fmt.Sprintf("install FreeBSD %d or %d: this is FreeBSD %d, and Keel may misread its commands", oldestRelease, newestRelease, is), nil
+		return fmt.Sprintf("install FreeBSD %d or %d: this is FreeBSD %d, and Keel may misread its commands",
+			oldestRelease, newestRelease, is), nil
 	}
+
 	return "", nil
 }
 
@@ -79,19 +96,26 @@ func (m *system) programs(context.Context) (string, error) {
 		return "", err
 	}
 	defer view.Close() //nolint:errcheck // nothing was written
+
 	var absent []string
-	for _, path := range []string{
-		daemonPath, ifconfigPath, jailPath, jlsPath, killPath, mountPath, pkillPath, psPath, rctlPath, routePath, umountPath, zfsPath,
-	} {
-		if _, err := view.Stat(path); host.IsMissing(err) {
+
+	paths := []string{
+		daemonPath, ifconfigPath, jailPath, jlsPath, killPath, mountPath, pkillPath, psPath, rctlPath,
+		routePath, umountPath, zfsPath,
+	}
+	for _, path := range paths {
+		_, err := view.Stat(path)
+		if host.IsMissing(err) {
 			absent = append(absent, path)
 		} else if err != nil {
 			return "", err
 		}
 	}
+
 	if len(absent) == 0 {
 		return "", nil
 	}
+
 	return "run pkg install FreeBSD-set-base, which has " + strings.Join(absent, ", "), nil
 }
 
@@ -101,6 +125,7 @@ func (m *system) module(name string) driver.Check {
 		if failed(err, "can't find module") {
 			return fmt.Sprintf(`add %s_load="YES" to /boot/loader.conf, and run kldload %[1]s`, name), nil
 		}
+
 		return "", err
 	}
 }
@@ -112,6 +137,7 @@ func (m *system) deviceRules(ctx context.Context) (string, error) {
 	if err != nil || regexp.MustCompile(`(?m)^\d+ include 1$`).MatchString(out) {
 		return "", err
 	}
+
 	return "run sysrc devfs_load_rulesets=YES && service devfs restart", nil
 }
 
@@ -120,6 +146,7 @@ func (m *system) pool(ctx context.Context) (string, error) {
 	if failed(err, noDataset) {
 		return fmt.Sprintf("run zpool import %s, or name another pool with --pool", m.Pool), nil
 	}
+
 	return "", err
 }
 
@@ -134,19 +161,26 @@ func (m *system) dataset(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	switch mountpoint, mounted, _ := strings.Cut(strings.TrimSpace(out), "\n"); {
+
+	mountpoint, mounted, _ := strings.Cut(strings.TrimSpace(out), "\n")
+	switch {
 	case mountpoint != "/"+name:
 		return fmt.Sprintf("run zfs set mountpoint=/%s %[1]s", name), nil
 	case mounted != "yes":
 		return "run zfs mount " + name, nil
 	}
+
 	return "", nil
 }
 
 // createTop returns the command that creates the parent of all datasets of Keel.
-func createTop(name string) string { return fmt.Sprintf("zfs create -o mountpoint=/%s %[1]s", name) }
+func createTop(name string) string {
+	return fmt.Sprintf("zfs create -o mountpoint=/%s %[1]s", name)
+}
 
-func newImage(image, _ string) string { return "run keel image import " + image + " base.txz" }
+func newImage(image, _ string) string {
+	return "run keel image import " + image + " base.txz"
+}
 
 // forwarding checks it for now and for the next boot.
 func (m *system) forwarding(ctx context.Context) (string, error) {
@@ -154,10 +188,12 @@ func (m *system) forwarding(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	boot, err := m.query(ctx, sysrcPath, "-n", "gateway_enable")
-	if err != nil || now == "1" && regexp.MustCompile(`^(?i:yes|true|on|1)\s*$`).MatchString(boot) {
+	if err != nil || (now == "1" && regexp.MustCompile(`^(?i:yes|true|on|1)\s*$`).MatchString(boot)) {
 		return "", err
 	}
+
 	return "run sysrc gateway_enable=YES && sysctl net.inet.ip.forwarding=1", nil
 }
 
@@ -170,12 +206,19 @@ func (m *system) firewall(ctx context.Context) (string, error) {
 	if !strings.Contains(info, "Status: Enabled") {
 		return "run kldload -n pf, add the lines of /usr/local/share/examples/keel/pf.conf to /etc/pf.conf, and run sysrc pf_enable=YES && service pf start", nil
 	}
+
 	var absent []string
-	for _, rule := range []struct{ list, shown, line string }{
+
+	rules := []struct {
+		list  string
+		shown string
+		line  string
+	}{
 		{"nat", `(?m)^rdr-anchor "keel-ingress"`, `rdr-anchor "keel-ingress"`},
 		{"rules", `(?m)^anchor "keel-ingress"`, `anchor "keel-ingress"`},
 		{"rules", `(?m)^pass .*\bon keel0\b`, "pass quick on keel0"},
-	} {
+	}
+	for _, rule := range rules {
 		out, err := m.query(ctx, pfctlPath, "-s", rule.list)
 		if err != nil {
 			return "", err
@@ -184,8 +227,10 @@ func (m *system) firewall(ctx context.Context) (string, error) {
 			absent = append(absent, rule.line)
 		}
 	}
+
 	if len(absent) == 0 {
 		return "", nil
 	}
+
 	return "add to /etc/pf.conf, and run service pf reload: " + strings.Join(absent, "; "), nil
 }

@@ -33,20 +33,26 @@ func (j jails) start(ctx context.Context, name string, c driver.Command) error {
 	if err != nil {
 		return err
 	}
+
 	err = j.waitFor(ctx, "its earlier processes have not exited", func() (bool, error) {
 		_, err := j.do(ctx, pkillPath, "-KILL", "-j", strconv.Itoa(there.id))
-		if exit := new(command.ExitError); err != nil && (!errors.As(err, &exit) || exit.Code != 1) { // 1: no match
+
+		exit := new(command.ExitError)
+		if err != nil && (!errors.As(err, &exit) || exit.Code != 1) { // 1: no match
 			return false, err
 		}
+
 		return j.empty(ctx, there)
 	})
 	if err != nil {
 		return err
 	}
+
 	argv, err := j.prepare(ctx, j.jailDir(name)+commandFile, there, c)
 	if err != nil {
 		return err
 	}
+
 	err = j.Runs.Start(ctx, name, argv, func(ctx context.Context, argv []string) error {
 		_, err := j.do(ctx, append([]string{daemonPath, "-f"}, argv...)...)
 		return err
@@ -54,6 +60,7 @@ func (j jails) start(ctx context.Context, name string, c driver.Command) error {
 	if err == nil {
 		_, err = j.List(ctx) // waits until it is in the jail, where the next start finds it
 	}
+
 	return err
 }
 
@@ -66,27 +73,38 @@ func (j jails) prepare(ctx context.Context, file string, in jailInfo, c driver.C
 	if err != nil {
 		return nil, err
 	}
+
 	p := processSpec{
-		JailID: in.id, Argv: c.Argv, Env: rootfs.Environment(c, u), Dir: cmp.Or(c.Dir, "/"),
-		UID: u.Uid, GID: u.Gid, Groups: u.Sgids, StopSignal: c.StopSignal,
+		JailID:     in.id,
+		Argv:       c.Argv,
+		Env:        rootfs.Environment(c, u),
+		Dir:        cmp.Or(c.Dir, "/"),
+		UID:        u.Uid,
+		GID:        u.Gid,
+		Groups:     u.Sgids,
+		StopSignal: c.StopSignal,
 	}
+
 	return append(slices.Clone(j.Enter), file), saveState(ctx, file, p)
 }
 
 func (j jails) Exec(ctx context.Context, name string, c driver.Command, s command.Streams) (status int, err error) {
 	var argv []string
+
 	in, err := j.find(ctx, name)
 	if err == nil {
 		file := j.jailDir(name) + "/exec-" + rand.Text()
 		defer os.Remove(file) //nolint:errcheck // it is also removed with the jail
 		argv, err = j.prepare(ctx, file, in, c)
 	}
+
 	if err == nil {
 		status, err = j.Run.Attach(ctx, command.Cmd{Argv: argv}, s)
 	}
 	if err != nil {
 		return 0, fmt.Errorf("run %s in jail %s: %w", c.Argv[0], name, err)
 	}
+
 	return status, nil
 }
 
@@ -99,21 +117,25 @@ func (j jails) Stop(ctx context.Context, name string) error {
 	if !stopSignal.MatchString(signal) {
 		signal = "TERM"
 	}
+
 	if err := j.signal(ctx, name, signal); err != nil {
 		return fmt.Errorf("stop the command in jail %s: %w", name, err)
 	}
+
 	return nil
 }
 
 // signal sends a signal to the jail's command, if that is running.
 func (j jails) signal(ctx context.Context, name, signal string) error {
 	list, err := j.List(ctx)
-	switch r, ok := list[name]; {
+	r, ok := list[name]
+	switch {
 	case err == nil && !ok:
 		return driver.ErrNotFound
 	case r.Alive:
 		_, err = j.do(ctx, killPath, "-"+signal, strconv.Itoa(r.PID))
 	}
+
 	return unless(err, "No such process")
 }
 

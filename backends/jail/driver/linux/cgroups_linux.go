@@ -38,10 +38,12 @@ func detectCgroups() cgroups {
 	c := cgroups{v2: hasType(cgroupMount, unix.CGROUP2_SUPER_MAGIC)}
 	available, _ := os.ReadFile(cgroupMount + "/cgroup.controllers")
 	for _, name := range controllers() {
-		if !slices.Contains(strings.Fields(string(available)), name) && !hasType(cgroupMount+"/"+name, unix.CGROUP_SUPER_MAGIC) {
+		if !slices.Contains(strings.Fields(string(available)), name) &&
+			!hasType(cgroupMount+"/"+name, unix.CGROUP_SUPER_MAGIC) {
 			c.missing = "enable the " + name + " cgroup controller"
 		}
 	}
+
 	return c
 }
 
@@ -65,6 +67,7 @@ func (c cgroups) file(group, v1, v2 string) string {
 	if c.v2 {
 		return c.dir(controller, group) + "/" + v2
 	}
+
 	return c.dir(controller, group) + "/" + v1
 }
 
@@ -74,6 +77,7 @@ func readFields(path string) ([]string, error) {
 	if host.IsMissing(err) || errors.Is(err, unix.ENODEV) {
 		return nil, nil
 	}
+
 	return strings.Fields(string(data)), err
 }
 
@@ -87,6 +91,7 @@ func (c cgroups) oomKills(group string) (n int) {
 	if i := slices.Index(words, "oom_kill"); i >= 0 && i+1 < len(words) {
 		n, _ = strconv.Atoi(words[i+1])
 	}
+
 	return n
 }
 
@@ -109,10 +114,12 @@ func (j jails) Limits(context.Context) (map[string]driver.Limits, error) {
 	if err := j.cgroups.check(); err != nil {
 		return nil, err
 	}
+
 	entries, err := os.ReadDir(j.cgroups.dir("pids", ""))
 	if err != nil && !host.IsMissing(err) {
 		return nil, err
 	}
+
 	list := map[string]driver.Limits{}
 	for _, e := range entries {
 		var l driver.Limits
@@ -121,21 +128,26 @@ func (j jails) Limits(context.Context) (map[string]driver.Limits, error) {
 			if err != nil {
 				return nil, err
 			}
+
 			// No limit reads as "max", -1, or nearly the largest integer.
 			if n, _ := strconv.ParseInt(append(words, "")[0], 10, 64); n > 0 && n < 1<<62 {
 				*f.value = n / f.scale
 			}
 		}
+
 		if l != (driver.Limits{}) {
 			list[e.Name()] = l
 		}
 	}
+
 	return list, nil
 }
 
 func (j jails) SetLimits(_ context.Context, name string, l driver.Limits) (err error) {
 	defer wrap(&err, "set limits of jail", name)
+
 	c := j.cgroups
+
 	if _, err := j.load(name); err != nil {
 		return err
 	}
@@ -152,13 +164,16 @@ func (j jails) SetLimits(_ context.Context, name string, l driver.Limits) (err e
 			return err
 		}
 	}
+
 	if c.v2 {
 		for _, dir := range []string{cgroupMount, cgroupMount + cgroupParent} {
-			if err := os.WriteFile(dir+"/cgroup.subtree_control", []byte("+cpu +memory +pids"), 0); err != nil {
+			err := os.WriteFile(dir+"/cgroup.subtree_control", []byte("+cpu +memory +pids"), 0)
+			if err != nil {
 				return err
 			}
 		}
 	}
+
 	// Swapping would let a jail exceed its memory limit. A kernel without swap has no such file.
 	_ = os.WriteFile(c.file(name, "memory.swappiness", "memory.swap.max"), []byte("0"), 0)
 	for _, f := range c.limitFiles(name, &l) {
@@ -166,10 +181,12 @@ func (j jails) SetLimits(_ context.Context, name string, l driver.Limits) (err e
 		if text == "-1" && strings.HasSuffix(f.path, ".max") {
 			text = "max"
 		}
+
 		if err := os.WriteFile(f.path, []byte(text), 0); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -180,11 +197,13 @@ func (j jails) RemoveLimits(ctx context.Context, name string) error {
 			return err
 		}
 	}
+
 	dirs, err := filepath.Glob(j.cgroups.dir("*", name))
 	for _, dir := range dirs {
 		err = errors.Join(err, removeCgroup(dir))
 		j.cgroupParent.removeIfEmpty(filepath.Dir(dir))
 	}
+
 	return err
 }
 
@@ -226,8 +245,10 @@ func removeCgroup(dir string) error {
 			_ = removeCgroup(dir + "/" + e.Name()) // the parent's removal reports a failure
 		}
 	}
+
 	if err := os.Remove(dir); !host.IsMissing(err) {
 		return err
 	}
+
 	return nil
 }

@@ -45,6 +45,7 @@ func (d datasets) Path(name string) string { return d.dir(name) + contentDir }
 
 func (d datasets) List(context.Context) (_ map[string]driver.Dataset, err error) {
 	defer wrap(&err, "list", "datasets")
+
 	entries, err := os.ReadDir(d.DataDir)
 	list := map[string]driver.Dataset{}
 	for _, e := range entries {
@@ -63,6 +64,7 @@ func (d datasets) List(context.Context) (_ map[string]driver.Dataset, err error)
 
 		list[name] = driver.Dataset{Quota: set.Quota, Origin: set.Origin}
 	}
+
 	return list, err
 }
 
@@ -71,6 +73,7 @@ func (d datasets) exists(name string) error {
 	if host.IsMissing(err) {
 		return driver.ErrNotFound
 	}
+
 	return err
 }
 
@@ -85,23 +88,29 @@ func (d datasets) create(ctx context.Context, name string, set datasetProperties
 	if err := d.exists(name); !errors.Is(err, driver.ErrNotFound) {
 		return cmp.Or(err, driver.ErrExists)
 	}
+
 	tmp, err := os.MkdirTemp(d.DataDir+tmpDir, "")
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(tmp) //nolint:errcheck // New removes what is left
+
 	if err := makePublicDir(tmp + contentDir); err != nil {
 		return err
 	}
+
 	if err := build(tmp); err != nil {
 		return err
 	}
+
 	if err := saveState(ctx, tmp+metaFile, set); err != nil {
 		return err
 	}
+
 	if err := os.Rename(tmp, d.dir(name)); err != nil {
 		return err
 	}
+
 	return syncPath(d.DataDir, unix.Fsync)
 }
 
@@ -119,6 +128,7 @@ func syncPath(path string, sync func(fd int) error) error {
 	if err != nil {
 		return err
 	}
+
 	return errors.Join(sync(int(f.Fd())), f.Close())
 }
 
@@ -126,22 +136,27 @@ func (d datasets) Create(ctx context.Context, name string, quota int64, fill fun
 	if err := d.exists(name); !errors.Is(err, driver.ErrNotFound) {
 		return err
 	}
+
 	return d.create(ctx, name, datasetProperties{Quota: quota}, func(dir string) error {
 		if fill == nil {
 			return nil
 		}
+
 		if err := fill(dir + contentDir); err != nil {
 			return err
 		}
+
 		return syncPath(dir, unix.Syncfs)
 	})
 }
 
 func (d datasets) Clone(ctx context.Context, image, target string, quota int64) (err error) {
 	defer wrap(&err, "clone", image+" to "+target)
+
 	if err := d.exists(image); err != nil {
 		return err
 	}
+
 	return d.create(ctx, target, datasetProperties{Quota: quota, Origin: image}, func(dir string) error {
 		return errors.Join(makePublicDir(dir+"/upper"), os.Mkdir(dir+"/work", 0o700))
 	})
@@ -154,22 +169,27 @@ func (s *system) mountRoot(root string) error {
 	if err := loadState(dir+metaFile, &set); err != nil {
 		return err
 	}
+
 	if mounted, err := mountinfo.Mounted(root); mounted || err != nil {
 		return err
 	}
+
 	options := fmt.Sprintf("lowerdir=%s,upperdir=%s/upper,workdir=%[2]s/work", datasets{s}.Path(set.Origin), dir)
 	if err := unix.Mount("overlay", root, "overlay", unix.MS_NODEV, options); err != nil {
 		return fmt.Errorf("mount the overlay of %s: %w: see keel jail-agent preflight and dmesg", set.Origin, err)
 	}
+
 	return nil
 }
 
 func (d datasets) SetQuota(ctx context.Context, name string, quota int64) (err error) {
 	defer wrap(&err, "set quota of", name)
+
 	var set datasetProperties
 	if err := loadState(d.dir(name)+metaFile, &set); err != nil {
 		return err
 	}
+
 	set.Quota = quota
 	return saveState(ctx, d.dir(name)+metaFile, set)
 }
@@ -188,6 +208,7 @@ func (d datasets) CanDestroy(ctx context.Context, name string) error {
 			return fmt.Errorf("%s may be a clone of it: %s: %w", other, set.Unknown, driver.ErrBusy)
 		}
 	}
+
 	return err
 }
 
@@ -205,23 +226,28 @@ func (d datasets) Destroy(ctx context.Context, name string) (err error) {
 	if err := d.checkUnused(ctx, name); err != nil {
 		return err
 	}
+
 	if err := unmount(d.Path(name)); err != nil && !errors.Is(err, driver.ErrNotMounted) {
 		return err
 	}
+
 	trash := d.DataDir + tmpDir + "/" + rand.Text()
 	if err := os.Rename(d.dir(name), trash); err != nil {
 		return err
 	}
+
 	return os.RemoveAll(trash)
 }
 
 // checkUnused keeps Destroy from deleting the files of a jail, or through a mount point.
 func (d datasets) checkUnused(ctx context.Context, name string) error {
 	path := d.Path(name)
+
 	mounted, err := mounts(d).List(ctx)
 	if err != nil {
 		return err
 	}
+
 	own := 0
 	for _, m := range mounted {
 		if m.Target == path && m.Source == "overlay" && own == 0 {
@@ -230,5 +256,6 @@ func (d datasets) checkUnused(ctx context.Context, name string) error {
 			return fmt.Errorf("%s is mounted at %s: %w", m.Source, m.Target, driver.ErrBusy)
 		}
 	}
+
 	return jails(d).checkRootUnused(path)
 }

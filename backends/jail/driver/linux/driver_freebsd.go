@@ -14,5 +14,8 @@ func New(Options) (driver.Driver, error) { return driver.Driver{}, errNotLinux }
 
 // Prerequisites reports that this is not Linux.
 func Prerequisites(string) []driver.Prerequisite {
-	return []driver.Prerequisite{{Name: "Linux", Check: func(context.Context) (string, error) { return errNotLinux.Error(), nil }}}
+	return []driver.Prerequisite{{
+		Name:  "Linux",
+		Check: func(context.Context) (string, error) { return errNotLinux.Error(), nil },
+	}}
 }

@@ -37,17 +37,28 @@ func New(o Options) (driver.Driver, error) {
 	if err != nil {
 		return driver.Driver{}, err
 	}
+
 	// The kernel lists mounts by their real paths.
-	if o.DataDir, err = filepath.EvalSymlinks(o.DataDir); err != nil {
+	o.DataDir, err = filepath.EvalSymlinks(o.DataDir)
+	if err != nil {
 		return driver.Driver{}, err
 	}
+
 	if strings.ContainsAny(o.DataDir, `,:\`) {
-		return driver.Driver{}, fmt.Errorf("overlayfs cannot use %s: choose a path without commas, colons and backslashes", o.DataDir)
+		return driver.Driver{}, fmt.Errorf(
+			"overlayfs cannot use %s: choose a path without commas, colons and backslashes",
+			o.DataDir)
 	}
+
 	s := &system{Options: o, cgroups: detectCgroups()}
 	return driver.Driver{
-		OS: "linux", QuotaNotEnforced: "the linux driver does not enforce disk quotas",
-		Jails: jails{s}, Datasets: datasets{s}, Mounts: mounts{s}, Network: network{s}, ConfigureCluster: network{s}.configureCluster,
+		OS:               "linux",
+		QuotaNotEnforced: "the linux driver does not enforce disk quotas",
+		Jails:            jails{s},
+		Datasets:         datasets{s},
+		Mounts:           mounts{s},
+		Network:          network{s},
+		ConfigureCluster: network{s}.configureCluster,
 		NewImage: func(image, _ string) string {
 			return "run keel image import " + image + " FILE with a tarball of its root file system"
 		},
@@ -62,7 +73,9 @@ func wrap(err *error, op, object string) {
 }
 
 // stateFormat is the format of the driver's own files: datasetProperties, bundle and firewall.
-func stateFormat() statefile.Format { return statefile.Format{Version: 1, MaxSize: 16 << 20} }
+func stateFormat() statefile.Format {
+	return statefile.Format{Version: 1, MaxSize: 16 << 20}
+}
 
 // privateFiles opens files below the driver's own directories, where nobody else can plant a
 // symlink. Each listing reads hundreds of them.
@@ -90,10 +103,12 @@ func writeForRunc(ctx context.Context, path string, v any) error {
 	if err != nil {
 		return err
 	}
+
 	dir, err := host.OpenTree(filepath.Dir(path))
 	if err != nil {
 		return err
 	}
+
 	_, err = dir.Put(ctx, filepath.Base(path), bytes.NewReader(data), host.Attr{Private: true})
 	return errors.Join(err, dir.Close())
 }

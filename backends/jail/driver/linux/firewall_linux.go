@@ -40,7 +40,10 @@ type portTarget struct {
 	Ports   []apijail.Port `json:"ports"`
 }
 
-const firewallFile, forwardingFile = "/firewall.json", "/proc/sys/net/ipv4/ip_forward"
+const (
+	firewallFile   = "/firewall.json"
+	forwardingFile = "/proc/sys/net/ipv4/ip_forward"
+)
 
 func table() *nftables.Table {
 	return &nftables.Table{Family: nftables.TableFamilyIPv4, Name: "keel-jails"}
@@ -61,28 +64,34 @@ func tableDigest() (string, error) {
 		return "", err
 	}
 	defer conn.CloseLasting() //nolint:errcheck // read-only
+
 	chains, err := conn.ListChainsOfTableFamily(table().Family)
 	sum := sha256.New()
 	for _, chain := range chains {
 		if chain.Table.Name != table().Name {
 			continue
 		}
+
 		rules, err := conn.GetRules(chain.Table, chain)
 		if err := errors.Join(err, json.NewEncoder(sum).Encode([]any{chain, rules})); err != nil {
 			return "", err
 		}
 	}
+
 	return hex.EncodeToString(sum.Sum(nil)), err
 }
 
 // readFirewall returns the saved input, and whether the kernel still has its rules and forwards.
 func (n network) readFirewall() (f firewall, intact bool, err error) {
 	f.Targets = map[string]portTarget{}
-	if err := loadState(n.RunDir+firewallFile, &f); errors.Is(err, driver.ErrNotFound) {
+	err = loadState(n.RunDir+firewallFile, &f)
+	if errors.Is(err, driver.ErrNotFound) {
 		return f, false, nil
-	} else if err != nil {
+	}
+	if err != nil {
 		return f, false, err
 	}
+
 	digest, err := tableDigest()
 	forwarding, readErr := os.ReadFile(forwardingFile)
 	return f, digest == f.Digest && string(forwarding) == "1\n", errors.Join(err, readErr)
@@ -90,17 +99,24 @@ func (n network) readFirewall() (f firewall, intact bool, err error) {
 
 func (n network) updateFirewall(ctx context.Context, change func(*firewall)) (err error) {
 	defer wrap(&err, "update nftables table", table().Name)
+
 	f, intact, err := n.readFirewall()
 	if err != nil {
 		return err
 	}
-	before, old := fmt.Sprint(f), maps.Clone(f.Targets)
-	if change(&f); intact && fmt.Sprint(f) == before {
+
+	before := fmt.Sprint(f)
+	old := maps.Clone(f.Targets)
+	change(&f)
+
+	if intact && fmt.Sprint(f) == before {
 		return nil
 	}
+
 	if err := f.load(); err != nil {
 		return err
 	}
+
 	for _, targets := range [][2]map[string]portTarget{{old, f.Targets}, {f.Targets, old}} {
 		for link, target := range targets[0] {
 			if !intact || fmt.Sprint(target) != fmt.Sprint(targets[1][link]) {
@@ -108,12 +124,16 @@ func (n network) updateFirewall(ctx context.Context, change func(*firewall)) (er
 			}
 		}
 	}
+
 	if err := os.WriteFile(forwardingFile, []byte("1"), 0); err != nil {
 		return err
 	}
-	if f.Digest, err = tableDigest(); err != nil {
+
+	f.Digest, err = tableDigest()
+	if err != nil {
 		return err
 	}
+
 	return saveState(ctx, n.RunDir+firewallFile, f)
 }
 
@@ -122,7 +142,8 @@ func (n network) updateFirewall(ctx context.Context, change func(*firewall)) (er
 func forgetUDPFlows(ports []apijail.Port) {
 	for _, p := range ports {
 		var filter netlink.ConntrackFilter
-		if p.Network() == "udp" && errors.Join(filter.AddProtocol(unix.IPPROTO_UDP), filter.AddPort(netlink.ConntrackOrigDstPort, uint16(p.HostPort))) == nil {
+		if p.Network() == "udp" &&
+			errors.Join(filter.AddProtocol(unix.IPPROTO_UDP), filter.AddPort(netlink.ConntrackOrigDstPort, uint16(p.HostPort))) == nil {
 			_, _ = netlink.ConntrackDeleteFilters(netlink.ConntrackTable, unix.AF_INET, &filter)
 		}
 	}
@@ -136,73 +157,129 @@ func (f firewall) load() error {
 		return err
 	}
 	defer conn.CloseLasting() //nolint:errcheck // Flush reports errors
+
 	t := table()
 	conn.DelTable(conn.AddTable(t))
 	conn.AddTable(t)
+
 	chain := func(name string, kind nftables.ChainType, hook *nftables.ChainHook, priority *nftables.ChainPriority) func(...[]expr.Any) {
-		c := conn.AddChain(&nftables.Chain{Table: t, Name: name, Type: kind, Hooknum: hook, Priority: priority})
+		c := conn.AddChain(&nftables.Chain{
+			Table:    t,
+			Name:     name,
+			Type:     kind,
+			Hooknum:  hook,
+			Priority: priority,
+		})
+
 		return func(parts ...[]expr.Any) {
 			conn.AddRule(&nftables.Rule{Table: t, Chain: c, Exprs: slices.Concat(parts...)})
 		}
 	}
+
 	const dstNAT = 1 << 5 // IPS_DST_NAT
-	fromJail, toJail := matchMeta(expr.MetaKeyIIFNAME, []byte(bridgePrefix)), matchMeta(expr.MetaKeyOIFNAME, []byte(bridgePrefix))
-	accept, published := verdict(expr.VerdictAccept, ""), matchConntrack(expr.CtKeySTATUS, dstNAT)
+	fromJail := matchMeta(expr.MetaKeyIIFNAME, []byte(bridgePrefix))
+	toJail := matchMeta(expr.MetaKeyOIFNAME, []byte(bridgePrefix))
+	accept := verdict(expr.VerdictAccept, "")
+	published := matchConntrack(expr.CtKeySTATUS, dstNAT)
 
 	forward := chain("forward", nftables.ChainTypeFilter, nftables.ChainHookForward, nftables.ChainPriorityFilter)
 	forward(matchConntrack(expr.CtKeySTATE, expr.CtStateBitESTABLISHED|expr.CtStateBitRELATED), accept)
 	forward(published, accept)
+
 	for _, bridge := range f.Bridges {
 		name := make([]byte, unix.IFNAMSIZ)
 		copy(name, bridge)
 		forward(matchMeta(expr.MetaKeyIIFNAME, name), matchMeta(expr.MetaKeyOIFNAME, name), accept)
 	}
+
 	if f.Cluster.IsValid() {
 		// The source must be routed through the interface that the packet came from.
-		reversePath := matchFrom(&expr.Fib{Register: 1, FlagSADDR: true, FlagIIF: true, ResultOIF: true, FlagPRESENT: true}, []byte{1})
+		reversePath := matchFrom(&expr.Fib{
+			Register:    1,
+			FlagSADDR:   true,
+			FlagIIF:     true,
+			ResultOIF:   true,
+			FlagPRESENT: true,
+		}, []byte{1})
+
 		forward(matchSource(f.Cluster), matchSubnet(destinationOffset, f.Cluster), reversePath, accept)
 		input := chain("input", nftables.ChainTypeFilter, nftables.ChainHookInput, nftables.ChainPriorityFilter)
 		input(matchMeta(expr.MetaKeyIIFNAME, []byte(apijail.DefaultBridge+"\x00")), accept)
 		input(matchMeta(expr.MetaKeyIIFNAME, []byte("lo\x00")), accept)
 		input(matchSubnet(destinationOffset, f.Services), verdict(expr.VerdictDrop, ""))
 	}
+
 	forward(toJail, verdict(expr.VerdictDrop, ""))
+
 	// A neighbour that uses a published port is masqueraded too, so that the reply passes the host.
-	postrouting := chain("postrouting", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, nftables.ChainPriorityNATSource)
+	postrouting := chain(
+		"postrouting",
+		nftables.ChainTypeNAT,
+		nftables.ChainHookPostrouting,
+		nftables.ChainPriorityNATSource,
+	)
+
 	masquerade := []expr.Any{&expr.Masq{}}
 	for _, link := range slices.Sorted(maps.Keys(f.Targets)) {
 		target := f.Targets[link].Address
 		postrouting(published, matchSource(target), matchDestination(target.Addr().AsSlice()), masquerade)
 	}
+
 	postrouting(toJail, accept)
+
 	if f.Cluster.IsValid() {
 		postrouting(matchSubnet(destinationOffset, f.Cluster), accept)
 	}
+
 	postrouting(fromJail, masquerade)
 
 	ports := chain("ports", "", nil, nil)
 	ports(matchDestination([]byte{127}), verdict(expr.VerdictReturn, "")) // loopback cannot be routed
+
 	if f.Services.IsValid() {
 		ports(matchSubnet(destinationOffset, f.Services), verdict(expr.VerdictReturn, ""))
 	}
+
 	for _, link := range slices.Sorted(maps.Keys(f.Targets)) {
 		for _, p := range f.Targets[link].Ports {
 			ports(forwardPort(p, f.Targets[link].Address.Addr()))
 		}
 	}
-	toHost := matchFrom(&expr.Fib{Register: 1, FlagDADDR: true, ResultADDRTYPE: true}, binaryutil.NativeEndian.PutUint32(unix.RTN_LOCAL))
-	chain("prerouting", nftables.ChainTypeNAT, nftables.ChainHookPrerouting, nftables.ChainPriorityNATDest)(toHost, verdict(expr.VerdictJump, "ports"))
-	chain("output", nftables.ChainTypeNAT, nftables.ChainHookOutput, nftables.ChainPriorityNATDest)(toHost, verdict(expr.VerdictJump, "ports"))
+
+	toHost := matchFrom(
+		&expr.Fib{Register: 1, FlagDADDR: true, ResultADDRTYPE: true},
+		binaryutil.NativeEndian.PutUint32(unix.RTN_LOCAL),
+	)
+
+	chain(
+		"prerouting",
+		nftables.ChainTypeNAT,
+		nftables.ChainHookPrerouting,
+		nftables.ChainPriorityNATDest,
+	)(toHost, verdict(expr.VerdictJump, "ports"))
+
+	chain(
+		"output",
+		nftables.ChainTypeNAT,
+		nftables.ChainHookOutput,
+		nftables.ChainPriorityNATDest,
+	)(toHost, verdict(expr.VerdictJump, "ports"))
+
 	return conn.Flush()
 }
 
 func forwardPort(p apijail.Port, to netip.Addr) []expr.Any {
 	protocol := map[string]byte{"tcp": unix.IPPROTO_TCP, "udp": unix.IPPROTO_UDP}[p.Network()]
 	rule := slices.Concat(matchMeta(expr.MetaKeyL4PROTO, []byte{protocol}),
-		matchFrom(&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: 2, Len: 2}, binaryutil.BigEndian.PutUint16(uint16(p.HostPort))))
+		matchFrom(
+			&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: 2, Len: 2},
+			binaryutil.BigEndian.PutUint16(uint16(p.HostPort)),
+		))
+
 	if ip, err := netip.ParseAddr(p.HostIP); err == nil {
 		rule = append(rule, matchDestination(ip.AsSlice())...)
 	}
+
 	return append(rule,
 		&expr.Immediate{Register: 1, Data: to.AsSlice()},
 		&expr.Immediate{Register: 2, Data: binaryutil.BigEndian.PutUint16(uint16(p.ContainerPort))},
@@ -219,24 +296,51 @@ func matchMeta(key expr.MetaKey, prefix []byte) []expr.Any {
 }
 
 func matchDestination(prefix []byte) []expr.Any {
-	return matchFrom(&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: destinationOffset, Len: uint32(len(prefix))}, prefix)
+	return matchFrom(&expr.Payload{
+		DestRegister: 1,
+		Base:         expr.PayloadBaseNetworkHeader,
+		Offset:       destinationOffset,
+		Len:          uint32(len(prefix)),
+	}, prefix)
 }
 
 // Offsets of the addresses in an IPv4 header.
-const sourceOffset, destinationOffset = 12, 16
+const (
+	sourceOffset      = 12
+	destinationOffset = 16
+)
 
-func matchSource(subnet netip.Prefix) []expr.Any { return matchSubnet(sourceOffset, subnet) }
+func matchSource(subnet netip.Prefix) []expr.Any {
+	return matchSubnet(sourceOffset, subnet)
+}
 
 func matchSubnet(offset uint32, subnet netip.Prefix) []expr.Any {
-	return append([]expr.Any{&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: offset, Len: 4}},
-		matchFrom(&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 4, Mask: net.CIDRMask(subnet.Bits(), 32), Xor: make([]byte, 4)}, subnet.Masked().Addr().AsSlice())...)
+	return append([]expr.Any{&expr.Payload{
+		DestRegister: 1,
+		Base:         expr.PayloadBaseNetworkHeader,
+		Offset:       offset,
+		Len:          4,
+	}},
+		matchFrom(&expr.Bitwise{
+			SourceRegister: 1,
+			DestRegister:   1,
+			Len:            4,
+			Mask:           net.CIDRMask(subnet.Bits(), 32),
+			Xor:            make([]byte, 4),
+		}, subnet.Masked().Addr().AsSlice())...)
 }
 
 func matchConntrack(key expr.CtKey, bits uint32) []expr.Any {
 	zero := make([]byte, 4)
 	return []expr.Any{
 		&expr.Ct{Register: 1, Key: key},
-		&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 4, Mask: binaryutil.NativeEndian.PutUint32(bits), Xor: zero},
+		&expr.Bitwise{
+			SourceRegister: 1,
+			DestRegister:   1,
+			Len:            4,
+			Mask:           binaryutil.NativeEndian.PutUint32(bits),
+			Xor:            zero,
+		},
 		&expr.Cmp{Op: expr.CmpOpNeq, Register: 1, Data: zero},
 	}
 }

@@ -42,7 +42,9 @@ func (j jails) dir(name string) string { return j.RunDir + "/jails/" + name }
 
 func (j jails) netns(name string) string { return j.dir(name) + "/netns" }
 
-func (j jails) file(name string, i int) string { return j.dir(name) + "/file" + strconv.Itoa(i) }
+func (j jails) file(name string, i int) string {
+	return j.dir(name) + "/file" + strconv.Itoa(i)
+}
 
 func (j jails) load(name string) (b bundle, err error) {
 	err = loadState(j.dir(name)+bundleFile, &b)
@@ -58,7 +60,8 @@ func (j jails) List(context.Context) (map[string]driver.Running, error) {
 	entries, err := os.ReadDir(j.dir(""))
 	list := make(map[string]driver.Running, len(entries))
 	for _, e := range entries {
-		switch b, err := j.load(e.Name()); {
+		b, err := j.load(e.Name())
+		switch {
 		case errors.Is(err, driver.ErrNotFound):
 		case err != nil:
 			list[e.Name()] = driver.Running{Unknown: err.Error()}
@@ -68,6 +71,7 @@ func (j jails) List(context.Context) (map[string]driver.Running, error) {
 			list[e.Name()] = state
 		}
 	}
+
 	return list, err
 }
 
@@ -77,17 +81,28 @@ func (j jails) List(context.Context) (map[string]driver.Running, error) {
 func (j jails) state(name string) driver.Running {
 	run, runErr := j.Runs.Last(name)
 	pids, err := j.cgroups.processes(name + "/" + mainContainer)
-	alive := len(pids) > 0 || run.Exit == nil && supervises(run.Parent, name)
+
+	alive := len(pids) > 0 || (run.Exit == nil && supervises(run.Parent, name))
 	if !alive && run.Exit == nil {
 		run, runErr = j.Runs.Last(name) // the supervisor may have finished just now
 	}
+
 	if err := errors.Join(runErr, err); err != nil {
 		return driver.Running{Unknown: err.Error()}
 	}
-	state := driver.Running{Alive: alive, Started: run.Started, Exit: run.Exit, OOMKills: j.cgroups.oomKills(name + "/" + mainContainer)}
-	if alive {
-		state.PID, state.Exit = cmp.Or(readPID(j.dir(name)), run.PID), nil
+
+	state := driver.Running{
+		Alive:    alive,
+		Started:  run.Started,
+		Exit:     run.Exit,
+		OOMKills: j.cgroups.oomKills(name + "/" + mainContainer),
 	}
+
+	if alive {
+		state.PID = cmp.Or(readPID(j.dir(name)), run.PID)
+		state.Exit = nil
+	}
+
 	return state
 }
 
@@ -111,30 +126,38 @@ func (j jails) checkRootUnused(root string) error {
 			return fmt.Errorf("jail %s has this root: %w", e.Name(), driver.ErrBusy)
 		}
 	}
+
 	return err
 }
 
 func (j jails) Create(ctx context.Context, c driver.Config) (err error) {
 	defer wrap(&err, "create jail", c.Name)
+
 	if _, err := j.load(c.Name); !errors.Is(err, driver.ErrNotFound) {
 		return cmp.Or(err, driver.ErrExists)
 	}
+
 	if err := j.mountRoot(c.Root); err != nil {
 		return err
 	}
+
 	if err := errors.Join(j.removeDir(c.Name), os.Mkdir(j.dir(c.Name), 0o700), j.Runs.Clear(c.Name)); err != nil {
 		return err
 	}
+
 	b := bundle{Hostname: c.Hostname, Root: c.Root}
 	for i, f := range c.Files {
 		if err := writeFile(j.file(c.Name, i), c.Root, f); err != nil {
 			return fmt.Errorf("file %s: %w", f.Path, err)
 		}
+
 		b.Files = append(b.Files, f.Path)
 	}
+
 	if err := createNetns(j.netns(c.Name)); err != nil {
 		return fmt.Errorf("create network namespace: %w", err)
 	}
+
 	return saveState(ctx, j.dir(c.Name)+bundleFile, b)
 }
 
@@ -161,25 +184,33 @@ func createNetns(path string) error {
 	if err := os.WriteFile(path, nil, 0o600); err != nil {
 		return err
 	}
+
 	const current = "/proc/thread-self/ns/net"
 	done := make(chan error)
+
 	go func() {
 		runtime.LockOSThread()
+
 		original, err := os.Open(current)
 		if err != nil {
 			done <- err
 			return
 		}
 		defer original.Close() //nolint:errcheck // read-only
-		if err = unix.Unshare(unix.CLONE_NEWNET); err == nil {
+
+		err = unix.Unshare(unix.CLONE_NEWNET)
+		if err == nil {
 			err = unix.Mount(current, path, "", unix.MS_BIND, "")
 		}
+
 		// A thread that cannot return stays locked, and exits with this goroutine.
 		if unix.Setns(int(original.Fd()), unix.CLONE_NEWNET) == nil {
 			runtime.UnlockOSThread()
 		}
+
 		done <- err
 	}()
+
 	return <-done
 }
 
@@ -191,6 +222,7 @@ func (j jails) removeDir(name string) error {
 	if err := os.RemoveAll(j.dir(name) + bundleFile); err != nil {
 		return err
 	}
+
 	_ = unix.Unmount(j.netns(name), unix.MNT_DETACH) // RemoveAll fails if it is still mounted
 	return os.RemoveAll(j.dir(name))
 }
@@ -205,12 +237,15 @@ func (j jails) kill(ctx context.Context, name string) (err error) {
 		if err != nil && !host.IsMissing(err) {
 			return false, err
 		}
+
 		_ = j.signal(name, mainContainer, readPID(j.dir(name)), unix.SIGKILL) // in case runc lost its state
 		for _, c := range containers {
-			if _, err := j.run.Run(ctx, command.Cmd{Argv: j.runc(name, "delete", "--force", c.Name())}); err != nil {
+			_, err := j.run.Run(ctx, command.Cmd{Argv: j.runc(name, "delete", "--force", c.Name())})
+			if err != nil {
 				return false, err
 			}
 		}
+
 		return !j.state(name).Alive, nil
 	})
 }
@@ -221,22 +256,32 @@ func (j jails) signal(name, container string, pid int, signal unix.Signal) error
 	if pid == 0 || !slices.Contains(pids, strconv.Itoa(max(pid, -pid))) {
 		return err
 	}
+
 	if err := unix.Kill(pid, signal); !errors.Is(err, unix.ESRCH) {
 		return err
 	}
+
 	return nil
 }
 
 // writeConfig writes the config.json of a container to dir.
-func (j jails) writeConfig(ctx context.Context, name, container, dir string, b bundle, c driver.Command, terminal bool) error {
+func (j jails) writeConfig(
+	ctx context.Context,
+	name, container, dir string,
+	b bundle,
+	c driver.Command,
+	terminal bool,
+) error {
 	p, err := process(b.Root, c, terminal)
 	if err != nil {
 		return err
 	}
+
 	spec, err := j.runtimeSpec(name, container, b, p)
 	if err != nil {
 		return err
 	}
+
 	return writeForRunc(ctx, dir+"/config.json", spec)
 }
 
@@ -245,19 +290,27 @@ func (j jails) Start(ctx context.Context, name string, c driver.Command) error {
 	if err != nil {
 		return err
 	}
+
 	if _, err := findProgram("runc", "runc"); err != nil {
 		return err
 	}
+
 	if err := j.kill(ctx, name); err != nil {
 		return err
 	}
 
 	number, _ := strconv.Atoi(c.StopSignal)
-	b.StopSignal = cmp.Or(unix.Signal(number), unix.SignalNum("SIG"+strings.TrimPrefix(c.StopSignal, "SIG")), unix.SIGTERM)
+	b.StopSignal = cmp.Or(
+		unix.Signal(number),
+		unix.SignalNum("SIG"+strings.TrimPrefix(c.StopSignal, "SIG")),
+		unix.SIGTERM,
+	)
+
 	dir := j.dir(name)
 	if err := errors.Join(os.RemoveAll(dir+"/pid"), saveState(ctx, dir+bundleFile, b), j.writeConfig(ctx, name, mainContainer, dir, b, c, false)); err != nil {
 		return err
 	}
+
 	release := j.cgroupParent.use()
 	defer release()
 
@@ -295,24 +348,29 @@ func (j jails) Stop(_ context.Context, name string) error {
 	if err != nil {
 		return err
 	}
+
 	return j.signal(name, mainContainer, readPID(j.dir(name)), b.StopSignal)
 }
 
 func (j jails) Exec(ctx context.Context, name string, c driver.Command, s command.Streams) (status int, err error) {
 	defer wrap(&err, "run", c.Argv[0]+" in jail "+name)
+
 	b, err := j.load(name)
 	if err != nil {
 		return 0, err
 	}
+
 	dir, err := os.MkdirTemp(j.dir(name), "exec")
 	if err != nil {
 		return 0, err
 	}
 	defer os.RemoveAll(dir) //nolint:errcheck // Destroy removes what is left
-	s.Raw = true            // runc allocates the terminal that the command sees
+
+	s.Raw = true // runc allocates the terminal that the command sees
 	if !j.state(name).Alive {
 		return j.runAlone(ctx, name, dir, b, c, s)
 	}
+
 	p, err := process(b.Root, c, s.Terminal != nil)
 	if err == nil {
 		err = writeForRunc(ctx, dir+"/process.json", p)
@@ -320,15 +378,19 @@ func (j jails) Exec(ctx context.Context, name string, c driver.Command, s comman
 	if err != nil {
 		return 0, err
 	}
+
 	// Killing runc would leave the process running, so kill the process and let runc reap it.
 	running, stop := context.WithCancel(context.WithoutCancel(ctx))
 	defer stop()
+
 	defer context.AfterFunc(ctx, func() {
 		defer stop()
+
 		_ = startStopPoll().Until(running, func() (bool, error) {
 			return false, j.signal(name, mainContainer, -readPID(dir), unix.SIGKILL)
 		})
 	})()
+
 	argv := j.runc(name, "exec", "--pid-file", dir+"/pid", "--process", dir+"/process.json", mainContainer)
 	status, err = j.run.Attach(running, command.Cmd{Argv: argv}, s)
 	return status, cmp.Or(ctx.Err(), err)
@@ -340,29 +402,36 @@ func (j jails) runAlone(ctx context.Context, name, dir string, b bundle, c drive
 	if err := j.writeConfig(ctx, name, container, dir, b, c, s.Terminal != nil); err != nil {
 		return 0, err
 	}
+
 	status, err := j.run.Attach(ctx, command.Cmd{Argv: j.runc(name, "run", "--bundle", dir, container)}, s)
 	if err != nil {
 		_, _ = j.run.Run(context.WithoutCancel(ctx), command.Cmd{Argv: j.runc(name, "delete", "--force", container)}) // Destroy tries again
 	}
+
 	return status, err
 }
 
 func (j jails) Destroy(ctx context.Context, name string) (err error) {
 	defer wrap(&err, "destroy jail", name)
+
 	b, err := j.load(name)
 	if err != nil {
 		return err
 	}
+
 	if err := j.kill(ctx, name); err != nil {
 		return err
 	}
+
 	for _, file := range b.Files {
 		_ = j.removeFileMountPoint(b.Root, file) // a damaged root must not prevent the stop
 	}
+
 	// The kernel would remove the veth pair with the namespace, but only some time later.
 	if err := detachJail(name); err != nil {
 		return err
 	}
+
 	return j.removeDir(name)
 }
 

@@ -29,14 +29,18 @@ func (m mounts) sourceLink(target string) string {
 
 func (m mounts) List(context.Context) (list []driver.Mounted, err error) {
 	defer wrap(&err, "list", "mounts")
+
 	all, err := mountinfo.GetMounts(mountinfo.PrefixFilter(m.DataDir))
 	for _, info := range all {
 		one := driver.Mounted{Source: info.Source, Target: info.Mountpoint}
-		if source, err := os.Readlink(m.sourceLink(one.Target)); err == nil && sameFile(source, one.Target) {
+		source, err := os.Readlink(m.sourceLink(one.Target))
+		if err == nil && sameFile(source, one.Target) {
 			one.Source = source
 		}
+
 		list = append(list, one)
 	}
+
 	return list, err
 }
 
@@ -46,47 +50,60 @@ func sameFile(a, b string) bool {
 	return errA == nil && errB == nil && os.SameFile(x, y)
 }
 
-func (mounts) Place(root, path string) (string, error) { return securejoin.SecureJoin(root, path) }
+func (mounts) Place(root, path string) (string, error) {
+	return securejoin.SecureJoin(root, path)
+}
 
 func (m mounts) Mount(ctx context.Context, source, root, path string, readOnly bool) (err error) {
 	defer wrap(&err, "mount", source+" at "+path)
+
 	from, err := openDir(source)
 	if err != nil {
 		return err
 	}
 	defer unix.Close(from) //nolint:errcheck // O_PATH
+
 	if err := m.mountRoot(root); err != nil {
 		return err
 	}
+
 	target, err := m.Place(root, path)
 	if err != nil {
 		return err
 	}
+
 	inside := strings.TrimPrefix(target, root)
 	if err := apijail.CheckMountPath(inside); err != nil {
 		return fmt.Errorf("leads to %s, which %w", inside, err)
 	}
+
 	for _, dir := range []string{"/proc", "/sys"} {
 		if strings.HasPrefix(inside+"/", dir+"/") {
 			return fmt.Errorf("the jail's %s would hide the volume: choose another mountPath", dir)
 		}
 	}
+
 	list, err := m.List(ctx)
 	if err != nil {
 		return err
 	}
+
 	if mounted, err := driver.CheckMount(list, source, root, target); mounted || err != nil {
 		return err
 	}
+
 	if err := jails(m).checkRootUnused(root); err != nil {
 		return err
 	}
+
 	if err := makeMountPoint(root, inside); err != nil {
 		return err
 	}
+
 	if err := errors.Join(os.RemoveAll(m.sourceLink(target)), os.Symlink(source, m.sourceLink(target))); err != nil {
 		return err
 	}
+
 	return bind(from, target, readOnly)
 }
 
@@ -95,6 +112,7 @@ func makeMountPoint(root, path string) error {
 	if err != nil {
 		return err
 	}
+
 	return errors.Join(dir.MkdirAll("."+path, 0o755), dir.Close())
 }
 
@@ -105,33 +123,45 @@ func (s *system) removeFileMountPoint(root, path string) error {
 	if err != nil {
 		return err
 	}
+
 	var set datasetProperties
-	dataset, inside := filepath.Dir(root), strings.TrimPrefix(target, root)
+	dataset := filepath.Dir(root)
+	inside := strings.TrimPrefix(target, root)
+
 	if err := loadState(dataset+metaFile, &set); err != nil {
 		return err
 	}
+
 	if _, err := os.Lstat(datasets{s}.Path(set.Origin) + inside); !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
+
 	// A file in a volume is not in the overlay's upper directory.
 	for _, file := range []string{target, dataset + "/upper" + inside} {
-		if info, err := os.Lstat(file); err != nil || !info.Mode().IsRegular() || info.Size() > 0 {
+		info, err := os.Lstat(file)
+		if err != nil || !info.Mode().IsRegular() || info.Size() > 0 {
 			return err
 		}
 	}
+
 	dir, err := os.OpenRoot(root)
 	if err != nil {
 		return err
 	}
+
 	return errors.Join(dir.Remove("."+inside), dir.Close())
 }
 
 // openDir fails on any symlink, which a jail that shares a host directory could have planted.
 func openDir(path string) (int, error) {
-	fd, err := unix.Openat2(unix.AT_FDCWD, path, &unix.OpenHow{Flags: unix.O_PATH | unix.O_DIRECTORY | unix.O_CLOEXEC, Resolve: unix.RESOLVE_NO_SYMLINKS})
+	fd, err := unix.Openat2(unix.AT_FDCWD, path, &unix.OpenHow{
+		Flags:   unix.O_PATH | unix.O_DIRECTORY | unix.O_CLOEXEC,
+		Resolve: unix.RESOLVE_NO_SYMLINKS,
+	})
 	if errors.Is(err, unix.ENOENT) {
 		err = driver.ErrNotFound
 	}
+
 	return fd, err
 }
 
@@ -143,36 +173,47 @@ func bind(from int, target string, readOnly bool) error {
 		return err
 	}
 	defer unix.Close(to) //nolint:errcheck // O_PATH
+
 	tree, err := unix.OpenTree(from, "", unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC|unix.AT_EMPTY_PATH)
 	if err != nil {
 		return os.NewSyscallError("open_tree", err)
 	}
 	defer unix.Close(tree) //nolint:errcheck // O_PATH
+
 	attr := unix.MountAttr{Attr_set: unix.MOUNT_ATTR_NODEV, Propagation: unix.MS_PRIVATE}
 	if readOnly {
 		attr.Attr_set |= unix.MOUNT_ATTR_RDONLY
 	}
+
 	if err := unix.MountSetattr(tree, "", unix.AT_EMPTY_PATH, &attr); err != nil {
 		return os.NewSyscallError("mount_setattr", err)
 	}
-	return os.NewSyscallError("move_mount", unix.MoveMount(tree, "", to, "", unix.MOVE_MOUNT_F_EMPTY_PATH|unix.MOVE_MOUNT_T_EMPTY_PATH))
+
+	return os.NewSyscallError(
+		"move_mount",
+		unix.MoveMount(tree, "", to, "", unix.MOVE_MOUNT_F_EMPTY_PATH|unix.MOVE_MOUNT_T_EMPTY_PATH),
+	)
 }
 
 // Unmount only unmounts what is listed, because a symlink in the path may lead to the host.
 func (m mounts) Unmount(ctx context.Context, target string) (err error) {
 	defer wrap(&err, "unmount", target)
+
 	list, err := m.List(ctx)
 	if !slices.ContainsFunc(list, func(one driver.Mounted) bool { return one.Target == target }) {
 		return cmp.Or(err, driver.ErrNotMounted)
 	}
+
 	if err := unmount(target); err != nil {
 		return err
 	}
+
 	return os.RemoveAll(m.sourceLink(target))
 }
 
 func unmount(target string) error {
-	switch err := unix.Unmount(target, unix.UMOUNT_NOFOLLOW); {
+	err := unix.Unmount(target, unix.UMOUNT_NOFOLLOW)
+	switch {
 	case errors.Is(err, unix.EBUSY):
 		return fmt.Errorf("a process of the host is using %s: %w", target, driver.ErrBusy)
 	case errors.Is(err, unix.EINVAL), errors.Is(err, unix.ENOENT):

@@ -36,10 +36,12 @@ const (
 // dump repeats a netlink listing that a concurrent change interrupted.
 func dump[T any](list func() ([]T, error)) (all []T, err error) {
 	for range 10 {
-		if all, err = list(); !errors.Is(err, netlink.ErrDumpInterrupted) {
+		all, err = list()
+		if !errors.Is(err, netlink.ErrDumpInterrupted) {
 			break
 		}
 	}
+
 	return all, err
 }
 
@@ -49,6 +51,7 @@ func findLink(name string) (netlink.Link, error) {
 	if errors.As(err, new(netlink.LinkNotFoundError)) {
 		return nil, nil
 	}
+
 	return link, err
 }
 
@@ -57,11 +60,13 @@ func findLink(name string) (netlink.Link, error) {
 func describe(a *netlink.LinkAttrs) (l driver.Link) {
 	if f := strings.Fields(a.Alias); a.Group == linkGroup && len(f) == 3 {
 		inner, _ := net.ParseMAC(f[1])
-		l.Name, l.Jail = strings.TrimSuffix(a.Name, "a"), f[0]
+		l.Name = strings.TrimSuffix(a.Name, "a")
+		l.Jail = f[0]
 		l.Address, _ = netip.ParsePrefix(f[2])
 		copy(l.MACs[0][:], a.HardwareAddr)
 		copy(l.MACs[1][:], inner)
 	}
+
 	return l
 }
 
@@ -70,29 +75,41 @@ func toAddr(p netip.Prefix) *netlink.Addr {
 }
 
 func interfaces() (driver.Net, error) {
-	out := driver.Net{Bridges: map[string][]netip.Prefix{}, Host: map[string][]netip.Prefix{}, Links: map[string]driver.Link{}}
+	out := driver.Net{
+		Bridges: map[string][]netip.Prefix{},
+		Host:    map[string][]netip.Prefix{},
+		Links:   map[string]driver.Link{},
+	}
+
 	links, err := dump(netlink.LinkList)
 	if err != nil {
 		return out, err
 	}
+
 	addresses, err := dump(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_V4) })
-	prefixes, up := map[int][]netip.Prefix{}, map[int]string{}
+	prefixes := map[int][]netip.Prefix{}
+	up := map[int]string{}
+
 	for _, a := range addresses {
 		p, _ := netip.ParsePrefix(a.IPNet.String())
 		prefixes[a.LinkIndex] = append(prefixes[a.LinkIndex], p)
 	}
+
 	for _, link := range links {
 		if a := link.Attrs(); a.Flags&net.FlagUp != 0 {
 			up[a.Index] = a.Name
 		}
 	}
+
 	for _, link := range links {
 		a := link.Attrs()
-		switch l := describe(a); {
+		l := describe(a)
+		switch {
 		case l.Jail != "":
 			if up[a.Index] != "" { // an interface that is down connects nothing
 				l.Bridge = up[a.MasterIndex]
 			}
+
 			out.Links[l.Name] = l
 		case link.Type() == "bridge" && strings.HasPrefix(a.Name, bridgePrefix):
 			out.Bridges[a.Name] = prefixes[a.Index]
@@ -100,40 +117,53 @@ func interfaces() (driver.Net, error) {
 			out.Host[a.Name] = prefixes[a.Index]
 		}
 	}
+
 	return out, err
 }
 
 func (n network) List(context.Context) (out driver.Net, err error) {
 	defer wrap(&err, "list", "network")
-	if out, err = interfaces(); err != nil {
+
+	out, err = interfaces()
+	if err != nil {
 		return out, err
 	}
+
 	state, intact, err := n.readFirewall()
-	out.Ports, out.FirewallModified = map[string][]apijail.Port{}, !intact && len(out.Links) > 0
+	out.Ports = map[string][]apijail.Port{}
+	out.FirewallModified = !intact && len(out.Links) > 0
+
 	for link, target := range state.Targets {
 		if intact && out.Links[link].Address == target.Address {
 			out.Ports[link] = target.Ports
 		}
 	}
+
 	return out, err
 }
 
 func (n network) EnsureBridge(ctx context.Context, name string) (err error) {
 	defer wrap(&err, "ensure bridge", name)
+
 	bridge, err := findLink(name)
 	if bridge == nil && err == nil {
 		// Without a fixed MAC, the gateway's would change as jails come and go.
-		attrs, sum := netlink.NewLinkAttrs(), sha256.Sum256([]byte(name))
-		attrs.Name, attrs.HardwareAddr = name, append([]byte{2}, sum[:5]...)
+		attrs := netlink.NewLinkAttrs()
+		sum := sha256.Sum256([]byte(name))
+		attrs.Name = name
+		attrs.HardwareAddr = append([]byte{2}, sum[:5]...)
 		bridge = &netlink.Bridge{LinkAttrs: attrs}
 		err = netlink.LinkAdd(bridge)
 	}
+
 	if err != nil {
 		return err
 	}
+
 	if bridge.Type() != "bridge" {
 		return fmt.Errorf("an interface that is not a bridge has this name: %w", driver.ErrExists)
 	}
+
 	err = n.updateFirewall(ctx, func(f *firewall) {
 		if !slices.Contains(f.Bridges, name) {
 			f.Bridges = append(f.Bridges, name)
@@ -142,46 +172,57 @@ func (n network) EnsureBridge(ctx context.Context, name string) (err error) {
 	if err != nil {
 		return err
 	}
+
 	return netlink.LinkSetUp(bridge)
 }
 
 func (n network) Attach(_ context.Context, l driver.Link) (err error) {
 	defer wrap(&err, "attach", l.Jail+" to "+l.Bridge)
+
 	bridge, err := findLink(l.Bridge)
 	if bridge == nil {
 		return cmp.Or(err, driver.ErrNotFound)
 	}
+
 	if _, err := jails(n).load(l.Jail); err != nil {
 		return err
 	}
+
 	outer, err := findLink(l.Name + "a")
 	if err != nil {
 		return err
 	}
+
 	if outer != nil {
 		a := outer.Attrs()
-		switch have := describe(a); {
+		have := describe(a)
+		switch {
 		case a.Group != linkGroup:
 			return fmt.Errorf("interface %s is not Keel's: %w", a.Name, driver.ErrExists)
 		case have.Jail != "" && have.Jail != l.Jail, a.MasterIndex != 0 && a.MasterIndex != bridge.Attrs().Index:
 			return fmt.Errorf("interface %s belongs to another jail or bridge: %w", a.Name, driver.ErrExists)
 		case have.Address != l.Address: // an earlier call was interrupted
-			outer, err = nil, netlink.LinkDel(outer)
+			err = netlink.LinkDel(outer)
+			outer = nil
 		}
 	}
+
 	if outer == nil && err == nil {
 		outer, err = n.createPair(l)
 	}
 	if err != nil {
 		return err
 	}
+
 	if err := netlink.AddrReplace(bridge, toAddr(l.Gateway)); err != nil {
 		return err
 	}
+
 	// Hairpin mode lets a jail reach its own published port.
 	if err := cmp.Or(netlink.LinkSetMaster(outer, bridge), netlink.LinkSetHairpin(outer, true)); err != nil {
 		return err
 	}
+
 	// The address may have belonged to another jail a moment ago.
 	_ = netlink.NeighDel(&netlink.Neigh{LinkIndex: bridge.Attrs().Index, IP: l.Address.Addr().AsSlice()})
 	return netlink.LinkSetUp(outer)
@@ -194,31 +235,43 @@ func (n network) createPair(l driver.Link) (netlink.Link, error) {
 		return nil, err
 	}
 	defer ns.Close() //nolint:errcheck // read-only
+
 	attrs := netlink.NewLinkAttrs()
-	attrs.Name, attrs.HardwareAddr, attrs.Group = l.Name+"a", l.MACs[0][:], linkGroup
-	attrs.NumTxQueues, attrs.NumRxQueues = 1, 1
+	attrs.Name = l.Name + "a"
+	attrs.HardwareAddr = l.MACs[0][:]
+	attrs.Group = linkGroup
+	attrs.NumTxQueues = 1
+	attrs.NumRxQueues = 1
 	outer := netlink.NewVeth(attrs)
-	outer.PeerName, outer.PeerHardwareAddr, outer.PeerNamespace = "eth0", l.MACs[1][:], netlink.NsFd(ns)
+	outer.PeerName = "eth0"
+	outer.PeerHardwareAddr = l.MACs[1][:]
+	outer.PeerNamespace = netlink.NsFd(ns)
+
 	if err := netlink.LinkAdd(outer); err != nil {
 		return nil, err
 	}
+
 	inside, err := netlink.NewHandleAt(ns, unix.NETLINK_ROUTE)
 	if err != nil {
 		return nil, err
 	}
 	defer inside.Close()
+
 	eth0, err := inside.LinkByName("eth0")
 	if err != nil {
 		return nil, err
 	}
-	if err := cmp.Or(
+
+	err = cmp.Or(
 		inside.LinkSetUp(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Name: "lo"}}),
 		inside.AddrAdd(eth0, toAddr(l.Address)),
 		inside.LinkSetUp(eth0),
 		inside.RouteAdd(&netlink.Route{LinkIndex: eth0.Attrs().Index, Gw: l.Gateway.Addr().AsSlice()}),
-	); err != nil {
+	)
+	if err != nil {
 		return nil, err
 	}
+
 	return outer, netlink.LinkSetAlias(outer, fmt.Sprint(l.Jail, " ", l.MACs[1], " ", l.Address))
 }
 
@@ -226,10 +279,12 @@ func (network) Detach(_ context.Context, name string) error { return detach(name
 
 func detach(name string) (err error) {
 	defer wrap(&err, "detach", name)
+
 	link, err := findLink(name + "a")
 	if link == nil || link.Attrs().Group != linkGroup {
 		return err
 	}
+
 	return netlink.LinkDel(link)
 }
 
@@ -240,12 +295,14 @@ func detachJail(name string) error {
 			err = errors.Join(err, detach(l.Name))
 		}
 	}
+
 	return err
 }
 
 func (n network) Publish(ctx context.Context, l driver.Link, ports []apijail.Port) error {
 	return n.updateFirewall(ctx, func(f *firewall) {
-		if f.Targets[l.Name] = (portTarget{l.Address, ports}); len(ports) == 0 {
+		f.Targets[l.Name] = (portTarget{l.Address, ports})
+		if len(ports) == 0 {
 			delete(f.Targets, l.Name)
 		}
 	})
@@ -253,17 +310,21 @@ func (n network) Publish(ctx context.Context, l driver.Link, ports []apijail.Por
 
 func (n network) Prune(ctx context.Context) (err error) {
 	defer wrap(&err, "prune", "network")
+
 	all, err := interfaces()
 	if err != nil || len(all.Bridges) == 0 {
 		return err
 	}
+
 	for name := range all.Bridges {
 		for _, gateway := range all.UnusedGateways(name) {
-			if err := netlink.AddrDel(&netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: name}}, toAddr(gateway)); err != nil {
+			err := netlink.AddrDel(&netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: name}}, toAddr(gateway))
+			if err != nil {
 				return err
 			}
 		}
 	}
+
 	return n.updateFirewall(ctx, func(f *firewall) {
 		maps.DeleteFunc(f.Targets, func(link string, _ portTarget) bool { return all.Links[link].Name == "" })
 	})

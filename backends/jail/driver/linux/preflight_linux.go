@@ -18,34 +18,56 @@ import (
 
 // findProgram searches the system directories, and those where distributions put catatonit.
 func findProgram(name, pkg string) (string, error) {
-	for _, dir := range []string{"/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin", "/usr/libexec/catatonit"} {
+	dirs := []string{
+		"/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin",
+		"/usr/libexec/catatonit",
+	}
+	for _, dir := range dirs {
 		if _, err := os.Stat(dir + "/" + name); err == nil {
 			return dir + "/" + name, nil
 		}
 	}
+
 	return "", fmt.Errorf("%s is not installed: install the package %s", name, pkg)
 }
 
 // Prerequisites returns the checks for a host whose agent keeps its state in stateDir.
 func Prerequisites(stateDir string) []driver.Prerequisite {
 	program := func(name, pkg string) driver.Prerequisite {
-		return driver.Prerequisite{Name: name, Check: func(context.Context) (string, error) {
-			_, err := findProgram(name, pkg)
-			return report.OneLine(err), nil
-		}}
+		return driver.Prerequisite{
+			Name: name,
+			Check: func(context.Context) (string, error) {
+				_, err := findProgram(name, pkg)
+				return report.OneLine(err), nil
+			},
+		}
 	}
+
 	return []driver.Prerequisite{
 		program("runc", "runc"),
 		{Name: "catatonit", Check: checkInit},
 		program("setsid", "util-linux"),
-		{Name: "kernel", Check: func(context.Context) (string, error) {
-			if errors.Is(unix.MountSetattr(-1, "", 0, &unix.MountAttr{}), unix.ENOSYS) {
-				return "install Linux 5.12 or later", nil
-			}
-			return "", nil
-		}},
-		{Name: "cgroups", Check: func(context.Context) (string, error) { return detectCgroups().missing, nil }},
-		{Name: "state directory", Check: func(context.Context) (string, error) { return checkFileSystem(stateDir) }},
+		{
+			Name: "kernel",
+			Check: func(context.Context) (string, error) {
+				if errors.Is(unix.MountSetattr(-1, "", 0, &unix.MountAttr{}), unix.ENOSYS) {
+					return "install Linux 5.12 or later", nil
+				}
+				return "", nil
+			},
+		},
+		{
+			Name: "cgroups",
+			Check: func(context.Context) (string, error) {
+				return detectCgroups().missing, nil
+			},
+		},
+		{
+			Name: "state directory",
+			Check: func(context.Context) (string, error) {
+				return checkFileSystem(stateDir)
+			},
+		},
 		{Name: "firewall", Check: checkFirewall},
 	}
 }
@@ -55,26 +77,33 @@ func checkInit(context.Context) (string, error) {
 	if err != nil {
 		return err.Error(), nil
 	}
+
 	file, err := elf.Open(path)
 	if err != nil {
 		return "", err
 	}
 	defer file.Close() //nolint:errcheck // read-only
+
 	if file.Section(".interp") != nil {
 		return "install a statically linked catatonit, because it runs inside the images", nil
 	}
+
 	return "", nil
 }
 
 func checkFileSystem(dir string) (string, error) {
-	if _, err := os.Stat(dir); host.IsMissing(err) && dir != filepath.Dir(dir) {
+	_, err := os.Stat(dir)
+	if host.IsMissing(err) && dir != filepath.Dir(dir) {
 		return checkFileSystem(filepath.Dir(dir))
-	} else if err != nil {
+	}
+	if err != nil {
 		return "", err
 	}
+
 	if hasType(dir, unix.OVERLAYFS_SUPER_MAGIC) || hasType(dir, unix.NFS_SUPER_MAGIC) {
 		return "put --state-dir on a local file system such as ext4 or XFS, which overlayfs needs", nil
 	}
+
 	return "", nil
 }
 
@@ -84,9 +113,16 @@ func checkFirewall(context.Context) (string, error) {
 	chains, err := new(nftables.Conn).ListChains()
 	for _, c := range chains {
 		ipv4 := c.Table.Family == nftables.TableFamilyIPv4 || c.Table.Family == nftables.TableFamilyINet
-		if ipv4 && c.Hooknum != nil && *c.Hooknum == *nftables.ChainHookForward && c.Policy != nil && *c.Policy == nftables.ChainPolicyDrop {
-			return "", fmt.Errorf("chain %s of table %s drops forwarded packets by default: make sure that it accepts traffic to and from keel*", c.Name, c.Table.Name)
+		if ipv4 &&
+			c.Hooknum != nil &&
+			*c.Hooknum == *nftables.ChainHookForward &&
+			c.Policy != nil &&
+			*c.Policy == nftables.ChainPolicyDrop {
+			return "", fmt.Errorf(
+				"chain %s of table %s drops forwarded packets by default: make sure that it accepts traffic to and from keel*",
+				c.Name, c.Table.Name)
 		}
 	}
+
 	return "", err
 }

@@ -26,8 +26,11 @@ func (n network) configureCluster(ctx context.Context, c driver.Cluster, address
 		if !ok {
 			return driver.ErrNotFound
 		}
+
 		bridge = slices.DeleteFunc(bridge, func(p netip.Prefix) bool { return slices.Contains(remove, p) })
-		s.Cluster, s.Bridges[apijail.DefaultBridge] = c, append(bridge, add...)
+		s.Cluster = c
+		s.Bridges[apijail.DefaultBridge] = append(bridge, add...)
+
 		return nil
 	})
 }
@@ -46,36 +49,44 @@ func (n network) Listen(address netip.AddrPort) (*net.TCPListener, error) {
 	if !slices.Contains(n.cluster().VIPs, address.Addr()) {
 		return nil, fmt.Errorf("listen on %s: the host lacks this address", address)
 	}
+
 	l, err := listenLoopback()
 	if err == nil {
 		n.m.listeners.Store(address, l.Addr().String())
 	}
+
 	return l, err
 }
 
 func (n network) Dial(address netip.AddrPort) (*net.TCPConn, error) {
 	c := n.cluster()
-	if subnet, _ := address.Addr().Prefix(c.Subnet.Bits()); subnet != c.Subnet && !c.Routes[subnet].IsValid() {
+	subnet, _ := address.Addr().Prefix(c.Subnet.Bits())
+	if subnet != c.Subnet && !c.Routes[subnet].IsValid() {
 		return nil, fmt.Errorf("connect to %s: no route to host", address)
 	}
+
 	l, err := listenLoopback()
 	if err != nil {
 		return nil, err
 	}
 	defer l.Close() //nolint:errcheck // it serves one connection
+
 	conn, err := net.DialTCP("tcp4", nil, l.Addr().(*net.TCPAddr))
 	if err != nil {
 		return nil, err
 	}
+
 	replica, err := l.Accept()
 	if err != nil {
 		return nil, errors.Join(err, conn.Close())
 	}
+
 	go func() {
 		_, _ = io.Copy(io.Discard, replica)
 		_, _ = fmt.Fprintln(replica, address)
 		_ = replica.Close()
 	}()
+
 	return conn, nil
 }
 
@@ -84,6 +95,7 @@ func (n network) dialVIP(ctx context.Context, protocol string, address netip.Add
 	if !ok {
 		return nil, fmt.Errorf("connect to %s: connection refused", address)
 	}
+
 	return new(net.Dialer).DialContext(ctx, protocol, loopback.(string))
 }
 
@@ -94,22 +106,31 @@ func (n network) connect(ctx context.Context, target string, out io.Writer) erro
 	if err != nil {
 		return fmt.Errorf("%q is not SERVICE:PORT", target)
 	}
-	resolver := net.Resolver{PreferGo: true, Dial: func(ctx context.Context, protocol, _ string) (net.Conn, error) {
-		return n.dialVIP(ctx, protocol, netip.AddrPortFrom(clusterapi.DNSAddress(n.cluster().Services), 53))
-	}}
+
+	resolver := net.Resolver{
+		PreferGo: true,
+		Dial: func(ctx context.Context, protocol, _ string) (net.Conn, error) {
+			return n.dialVIP(ctx, protocol, netip.AddrPortFrom(clusterapi.DNSAddress(n.cluster().Services), 53))
+		},
+	}
+
 	vips, err := resolver.LookupNetIP(ctx, "ip4", name+"."+clusterapi.Domain+".")
 	if err != nil {
 		return err
 	}
+
 	conn, err := n.dialVIP(ctx, "tcp", netip.AddrPortFrom(vips[0].Unmap(), uint16(port)))
 	if err != nil {
 		return err
 	}
 	defer conn.Close() //nolint:errcheck // nothing was written
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
+
 	_ = conn.(*net.TCPConn).CloseWrite() // a failure shows in the response
+
 	if size, err := io.Copy(out, conn); size > 0 {
 		return err
 	}
+
 	return fmt.Errorf("service %s has no reachable replica", name)
 }

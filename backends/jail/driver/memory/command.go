@@ -26,7 +26,11 @@ type jailState struct {
 }
 
 // end terminates the command.
-func (c *jailState) end(status int) { c.Alive, c.PID, c.Exit = false, 0, &status }
+func (c *jailState) end(status int) {
+	c.Alive = false
+	c.PID = 0
+	c.Exit = &status
+}
 
 // exits parses the command that exits by itself:
 //
@@ -37,10 +41,12 @@ func exits(argv []string) (status int, after time.Duration, ok bool) {
 	if len(argv) < 2 || argv[0] != "/exit" {
 		return 0, 0, false
 	}
+
 	status, err := strconv.Atoi(argv[1])
 	if err == nil && len(argv) == 4 && argv[2] == "after" {
 		after, err = time.ParseDuration(argv[3])
 	}
+
 	return status, after, err == nil && (len(argv) == 2 || len(argv) == 4)
 }
 
@@ -50,11 +56,21 @@ func (j jails) Start(ctx context.Context, name string, c driver.Command) error {
 		if !ok {
 			return driver.ErrNotFound
 		}
+
 		s.Serial++
-		*there = jailState{Root: there.Root, Alive: true, PID: s.Serial, Started: j.m.now(), Starts: there.Starts + 1}
-		if status, after, ok := exits(c.Argv); ok {
-			there.Status, there.Ends = status, there.Started.Add(after)
+		*there = jailState{
+			Root:    there.Root,
+			Alive:   true,
+			PID:     s.Serial,
+			Started: j.m.now(),
+			Starts:  there.Starts + 1,
 		}
+
+		if status, after, ok := exits(c.Argv); ok {
+			there.Status = status
+			there.Ends = there.Started.Add(after)
+		}
+
 		j.m.disk.print(name, strings.Join(c.Argv, " ")+" was started, as a simulation")
 		return nil
 	})
@@ -69,6 +85,7 @@ func (j jails) Stop(ctx context.Context, name string) error {
 		if c.Alive {
 			c.end(terminated)
 		}
+
 		return nil
 	})
 }
@@ -89,32 +106,40 @@ func (j jails) Exec(ctx context.Context, name string, c driver.Command, s comman
 	if err != nil {
 		return 0, err
 	}
+
 	if s.Terminal != nil {
 		s.Err = s.Out
 	}
+
 	if len(c.Argv) == 2 && c.Argv[0] == "/connect" {
 		if failed := (network(j)).connect(ctx, c.Argv[1], s.Out); failed != nil {
 			_, err = fmt.Fprintln(s.Err, failed)
 			return 1, err
 		}
+
 		return 0, nil
 	}
+
 	if s.In != nil {
 		if _, err := io.Copy(s.Out, s.In); err != nil {
 			return 0, fmt.Errorf("exec %s in %s: %w", c.Argv[0], name, err)
 		}
 	}
+
 	user := c.User
 	if user == "" {
 		user = "root"
 	}
+
 	if _, err := fmt.Fprintln(s.Err, user); err != nil {
 		return 0, fmt.Errorf("exec %s in %s: %w", c.Argv[0], name, err)
 	}
+
 	status, after, _ := exits(c.Argv)
 	if err := wait.Sleep(ctx, after); err != nil {
 		return 0, fmt.Errorf("exec %s in %s: %w", c.Argv[0], name, err)
 	}
+
 	return status, nil
 }
 

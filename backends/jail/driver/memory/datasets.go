@@ -16,13 +16,19 @@ func (d datasets) List(ctx context.Context) (list map[string]driver.Dataset, err
 		for name, set := range s.Datasets {
 			list[name] = driver.Dataset{Quota: set.Quota, Origin: set.Origin}
 		}
+
 		return nil
 	})
+
 	return list, err
 }
 
 func (d datasets) Free(ctx context.Context) (free int64, err error) {
-	err = d.m.read(ctx, "get free space", func(s *state) error { free = s.Space; return nil })
+	err = d.m.read(ctx, "get free space", func(s *state) error {
+		free = s.Space
+		return nil
+	})
+
 	return free, err
 }
 
@@ -36,6 +42,7 @@ func (d datasets) Clone(ctx context.Context, image, target string, quota int64) 
 		if _, ok := s.Datasets[target]; ok {
 			return driver.ErrExists
 		}
+
 		s.add(target, quota, image)
 		return nil
 	})
@@ -61,6 +68,7 @@ func (d datasets) SetQuota(ctx context.Context, name string, quota int64) error 
 		if !ok {
 			return driver.ErrNotFound
 		}
+
 		set.Quota = quota
 		return nil
 	})
@@ -77,6 +85,7 @@ func (d datasets) Destroy(ctx context.Context, name string) error {
 		case set.Busy || s.used("/"+name):
 			return driver.ErrBusy
 		}
+
 		delete(s.Datasets, name)
 		return nil
 	})
@@ -101,5 +110,7 @@ func (s *state) used(path string) bool {
 			return true
 		}
 	}
-	return s.mountedBelow(path) || slices.ContainsFunc(s.Mounts, func(m driver.Mounted) bool { return m.Source == path })
+
+	return s.mountedBelow(path) ||
+		slices.ContainsFunc(s.Mounts, func(m driver.Mounted) bool { return m.Source == path })
 }

@@ -33,7 +33,9 @@ const (
 	eventsFile = "/memory.events"
 )
 
-func stateFormat() statefile.Format { return statefile.Format{Version: 1, MaxSize: 256 << 20} }
+func stateFormat() statefile.Format {
+	return statefile.Format{Version: 1, MaxSize: 256 << 20}
+}
 
 // Open returns the machine on a disk, or an empty one.
 func Open(d Disk, now func() time.Time) (*Host, error) {
@@ -51,7 +53,8 @@ func (d *Disk) load(s *state) error {
 	case statefile.IsNewer(err):
 		return fmt.Errorf("read the simulated host: %w", err)
 	default:
-		return fmt.Errorf("read the simulated host from memory.json: %w: remove the file to begin with an empty one", err)
+		return fmt.Errorf("read the simulated host from memory.json: %w: remove the file to begin with an empty one",
+			err)
 	}
 }
 
@@ -61,10 +64,12 @@ func (d *Disk) save(ctx context.Context, s *state) error {
 	if d == nil {
 		return nil
 	}
+
 	err := stateFormat().Save(context.WithoutCancel(ctx), d.Files, stateFile, s, host.Attr{Unsynced: true})
 	if err != nil {
 		return fmt.Errorf("save the simulated host: %w", err)
 	}
+
 	return nil
 }
 
@@ -74,17 +79,22 @@ func (d *Disk) Crash(name string) error {
 	if err := d.load(&s); err != nil {
 		return err
 	}
+
 	c, ok := s.Jails[jail.HostName(name)]
 	if !ok {
 		var known []string
 		for _, other := range slices.Sorted(maps.Keys(s.Jails)) {
 			known = append(known, strings.TrimPrefix(other, jail.HostName("")))
 		}
-		return fmt.Errorf("crash %s: %w: the simulated host has the jails [%s]", name, driver.ErrNotFound, strings.Join(known, " "))
+
+		return fmt.Errorf("crash %s: %w: the simulated host has the jails [%s]",
+			name, driver.ErrNotFound, strings.Join(known, " "))
 	}
+
 	if !c.Alive {
 		return fmt.Errorf("crash %s: its command is not running: see keel get jails %[1]s", name)
 	}
+
 	return d.Files.Append(eventsFile, []byte("crash "+name+"\n"))
 }
 
@@ -93,9 +103,11 @@ func (d *Disk) Image(name string) error {
 	if err := apijail.CheckImage(name); err != nil {
 		return fmt.Errorf("image %q %w", name, err)
 	}
+
 	if !apijail.IsBaseImage(name) {
 		return fmt.Errorf("image %q must begin with base/, such as base/15.0-web", name)
 	}
+
 	return d.Files.Append(eventsFile, []byte("image "+name+"\n"))
 }
 
@@ -104,6 +116,7 @@ func (d *Disk) events(s *state) (happened bool, err error) {
 	if d == nil {
 		return false, nil
 	}
+
 	data, next, err := d.Files.Tail(eventsFile, s.Events, 1<<20)
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
@@ -111,6 +124,7 @@ func (d *Disk) events(s *state) (happened bool, err error) {
 	if err != nil {
 		return false, fmt.Errorf("read the events of the simulated host: %w", err)
 	}
+
 	whole := bytes.LastIndexByte(data, '\n') + 1
 	s.Events = next - int64(len(data)-whole)
 	for line := range strings.Lines(string(data[:whole])) {
@@ -127,6 +141,7 @@ func (d *Disk) events(s *state) (happened bool, err error) {
 			}
 		}
 	}
+
 	return whole > 0, nil
 }
 

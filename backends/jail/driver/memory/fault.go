@@ -38,9 +38,11 @@ func (m *Host) Fail(op, object string, err error) {
 func (m *Host) fault(op, object string) Fault {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if err := m.failed[[2]string{op, object}]; err != nil || m.faults == nil {
 		return Fault{Err: err}
 	}
+
 	return m.faults(op, object)
 }
 
@@ -50,7 +52,9 @@ func (f Fault) wait(ctx context.Context) error {
 	if f.Delay == 0 {
 		return nil
 	}
+
 	limit, cancel := context.WithTimeout(ctx, operationTimeout)
 	defer cancel()
+
 	return wait.Sleep(limit, f.Delay)
 }

@@ -14,10 +14,18 @@ func (j jails) List(ctx context.Context) (list map[string]driver.Running, err er
 	err = j.m.read(ctx, "list jails", func(s *state) error {
 		list = make(map[string]driver.Running, len(s.Jails))
 		for name, c := range s.Jails {
-			list[name] = driver.Running{Root: c.Root, Alive: c.Alive, PID: c.PID, Started: c.Started, Exit: c.Exit}
+			list[name] = driver.Running{
+				Root:    c.Root,
+				Alive:   c.Alive,
+				PID:     c.PID,
+				Started: c.Started,
+				Exit:    c.Exit,
+			}
 		}
+
 		return nil
 	})
+
 	return list, err
 }
 
@@ -26,6 +34,7 @@ func (j jails) Limits(ctx context.Context) (list map[string]driver.Limits, err e
 		list = maps.Clone(s.Limits)
 		return s.unlimited()
 	})
+
 	return list, err
 }
 
@@ -37,6 +46,7 @@ func (j jails) Create(ctx context.Context, c driver.Config) error {
 		if _, ok := s.at(c.Root); !ok {
 			return driver.ErrNotFound
 		}
+
 		s.Jails[c.Name] = &jailState{Root: c.Root}
 		return nil
 	})
@@ -48,15 +58,19 @@ func (j jails) Destroy(ctx context.Context, name string) error {
 		if _, ok := s.Jails[name]; !ok {
 			return driver.ErrNotFound
 		}
+
 		if root, ok := s.at(s.Jails[name].Root); ok && s.Dying > 0 {
 			root.DyingUntil = j.m.now().Add(s.Dying)
 		}
+
 		delete(s.Jails, name)
+
 		for key, l := range s.Links {
 			if l.Jail == name {
 				s.Links[key] = driver.Link{Name: l.Name, Jail: l.Jail, Bridge: l.Bridge, MACs: l.MACs}
 			}
 		}
+
 		return nil
 	})
 }
@@ -69,6 +83,7 @@ func (j jails) SetLimits(ctx context.Context, name string, l driver.Limits) erro
 		if err := s.unlimited(); err != nil {
 			return err
 		}
+
 		s.Limits[name] = l
 		return nil
 	})

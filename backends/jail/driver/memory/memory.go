@@ -57,22 +57,31 @@ type dataset struct {
 
 // New returns an empty machine. Commands that end by the clock read it from now.
 func New(now func() time.Time) *Host {
-	return &Host{now: now, failed: map[[2]string]error{}, state: state{
-		Space:    1 << 40,
-		Jails:    map[string]*jailState{},
-		Limits:   map[string]driver.Limits{},
-		Datasets: map[string]*dataset{},
-		Bridges:  map[string][]netip.Prefix{},
-		Ports:    map[string][]apijail.Port{},
-		Host:     map[string][]netip.Prefix{},
-		Links:    map[string]driver.Link{},
-	}}
+	return &Host{
+		now:    now,
+		failed: map[[2]string]error{},
+		state: state{
+			Space:    1 << 40,
+			Jails:    map[string]*jailState{},
+			Limits:   map[string]driver.Limits{},
+			Datasets: map[string]*dataset{},
+			Bridges:  map[string][]netip.Prefix{},
+			Ports:    map[string][]apijail.Port{},
+			Host:     map[string][]netip.Prefix{},
+			Links:    map[string]driver.Link{},
+		},
+	}
 }
 
 // Driver returns the facilities of the machine.
 func (m *Host) Driver() driver.Driver {
 	return driver.Driver{
-		Jails: jails{m}, Datasets: datasets{m}, Mounts: mounts{m}, Network: network{m}, Sockets: network{m}, ConfigureCluster: network{m}.configureCluster,
+		Jails:            jails{m},
+		Datasets:         datasets{m},
+		Mounts:           mounts{m},
+		Network:          network{m},
+		Sockets:          network{m},
+		ConfigureCluster: network{m}.configureCluster,
 		NewImage: func(image, _ string) string {
 			return "run keel jail-agent memory image " + image + ", with the --state-dir of the agent"
 		},
@@ -92,6 +101,7 @@ func (m *Host) change(ctx context.Context, op, object string, f func(*state) err
 		if failed := m.disk.save(ctx, s); failed != nil {
 			return failed
 		}
+
 		return err
 	})
 }
@@ -109,6 +119,7 @@ func (m *Host) do(ctx context.Context, op, object string, f func(*state) error) 
 	if err != nil && object != "" {
 		return fmt.Errorf("%s %s: %w", op, object, err)
 	}
+
 	return err
 }
 
@@ -116,10 +127,12 @@ func (m *Host) do(ctx context.Context, op, object string, f func(*state) error) 
 func (m *Host) locked(ctx context.Context, f func(*state) error) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	happened, err := m.disk.events(&m.state)
 	if err != nil {
 		return err
 	}
+
 	for name, c := range m.state.Jails {
 		if c.Alive && !c.Ends.IsZero() && !m.now().Before(c.Ends) {
 			c.end(c.Status)
@@ -127,11 +140,13 @@ func (m *Host) locked(ctx context.Context, f func(*state) error) error {
 			happened = true
 		}
 	}
+
 	if happened {
 		if err := m.disk.save(ctx, &m.state); err != nil {
 			return err
 		}
 	}
+
 	return f(&m.state)
 }
 
@@ -158,6 +173,7 @@ func (m *Host) MarkExited(ctx context.Context, name string, status int) error {
 		if !ok {
 			return driver.ErrNotFound
 		}
+
 		c.end(status)
 		return nil
 	})
@@ -170,6 +186,7 @@ func (m *Host) MarkBusy(ctx context.Context, name string, busy bool) error {
 		if !ok {
 			return driver.ErrNotFound
 		}
+
 		d.Busy = busy
 		return nil
 	})
@@ -186,17 +203,26 @@ func (m *Host) WithoutLimits(ctx context.Context, why string) error {
 
 // SetDyingTime sets how long a destroyed jail holds its root, as on FreeBSD.
 func (m *Host) SetDyingTime(ctx context.Context, d time.Duration) error {
-	return m.change(ctx, "set", "dying time", func(s *state) error { s.Dying = d; return nil })
+	return m.change(ctx, "set", "dying time", func(s *state) error {
+		s.Dying = d
+		return nil
+	})
 }
 
 // AddInterface adds an interface of the host itself.
 func (m *Host) AddInterface(ctx context.Context, name string, address netip.Prefix) error {
-	return m.change(ctx, "add interface", name, func(s *state) error { s.Host[name] = []netip.Prefix{address}; return nil })
+	return m.change(ctx, "add interface", name, func(s *state) error {
+		s.Host[name] = []netip.Prefix{address}
+		return nil
+	})
 }
 
 // SetSpace sets the free space in bytes.
 func (m *Host) SetSpace(ctx context.Context, free int64) error {
-	return m.change(ctx, "set", "space", func(s *state) error { s.Space = free; return nil })
+	return m.change(ctx, "set", "space", func(s *state) error {
+		s.Space = free
+		return nil
+	})
 }
 
 // ForgetExits simulates the death of the processes that waited for the commands: their
@@ -218,10 +244,14 @@ func (m *Host) Reboot(ctx context.Context) error {
 		clear(s.Bridges)
 		clear(s.Links)
 		clear(s.Ports)
-		s.Mounts, s.Foreign, s.Cluster = nil, nil, driver.Cluster{}
+		s.Mounts = nil
+		s.Foreign = nil
+		s.Cluster = driver.Cluster{}
+
 		for _, d := range s.Datasets {
 			d.Busy = false
 		}
+
 		return nil
 	})
 }
@@ -231,9 +261,11 @@ func (m *Host) Reboot(ctx context.Context) error {
 func (m *Host) Serial(name string) int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if d, ok := m.state.Datasets[name]; ok {
 		return d.Serial
 	}
+
 	return 0
 }
 
@@ -241,9 +273,11 @@ func (m *Host) Serial(name string) int {
 func (m *Host) Starts(name string) int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if c, ok := m.state.Jails[name]; ok {
 		return c.Starts
 	}
+
 	return 0
 }
 
@@ -252,29 +286,37 @@ func (m *Host) Starts(name string) int {
 func (m *Host) Contents() []string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	var lines []string
 	add := func(format string, args ...any) { lines = append(lines, fmt.Sprintf(format, args...)) }
 	for name, c := range m.state.Jails {
 		add("jail %s alive=%v", name, c.Alive)
 	}
+
 	for name, l := range m.state.Limits {
 		add("limits %s cpu=%d memory=%d", name, l.CPU, l.Memory)
 	}
+
 	for name, d := range m.state.Datasets {
 		add("dataset %s quota=%d", name, d.Quota)
 	}
+
 	for _, mounted := range m.state.Mounts {
 		add("mount %s on %s", mounted.Source, mounted.Target)
 	}
+
 	for name, l := range m.state.Links {
 		add("link %s of %s on %s address=%s", name, l.Jail, l.Bridge, l.Address)
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(m.state.Bridges)) {
 		add("bridge %s %v", name, m.state.Bridges[name])
 	}
+
 	for link, ports := range m.state.Ports {
 		add("ports %v of %s", ports, link)
 	}
+
 	slices.Sort(lines)
 	return lines
 }

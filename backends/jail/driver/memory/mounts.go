@@ -12,7 +12,11 @@ import (
 type mounts struct{ m *Host }
 
 func (n mounts) List(ctx context.Context) (list []driver.Mounted, err error) {
-	err = n.m.read(ctx, "list mounts", func(s *state) error { list = slices.Clone(s.Mounts); return nil })
+	err = n.m.read(ctx, "list mounts", func(s *state) error {
+		list = slices.Clone(s.Mounts)
+		return nil
+	})
+
 	return list, err
 }
 
@@ -31,16 +35,19 @@ func (n mounts) Mount(ctx context.Context, source, root, path string, _ bool) er
 				return driver.ErrExists
 			}
 		}
+
 		for _, dir := range []string{source, root} {
 			if _, ok := s.at(dir); !ok && !isHostDirectory(dir) {
 				return driver.ErrNotFound
 			}
 		}
+
 		for _, c := range s.Jails {
 			if c.Root == root {
 				return driver.ErrBusy
 			}
 		}
+
 		s.Mounts = append(s.Mounts, driver.Mounted{Source: source, Target: target})
 		return nil
 	})
@@ -55,6 +62,7 @@ func (n mounts) Unmount(ctx context.Context, target string) error {
 		case s.mountedBelow(target):
 			return driver.ErrBusy
 		}
+
 		s.Mounts = slices.Delete(s.Mounts, i, i+1)
 		return nil
 	})
@@ -62,7 +70,9 @@ func (n mounts) Unmount(ctx context.Context, target string) error {
 
 // mountedBelow reports whether something is mounted inside path.
 func (s *state) mountedBelow(path string) bool {
-	return slices.ContainsFunc(s.Mounts, func(m driver.Mounted) bool { return strings.HasPrefix(m.Target, path+"/") })
+	return slices.ContainsFunc(s.Mounts, func(m driver.Mounted) bool {
+		return strings.HasPrefix(m.Target, path+"/")
+	})
 }
 
 func isHostDirectory(path string) bool {

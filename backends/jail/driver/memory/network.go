@@ -14,12 +14,19 @@ type network struct{ m *Host }
 
 func (n network) List(ctx context.Context) (net driver.Net, err error) {
 	err = n.m.read(ctx, "list network", func(s *state) error {
-		net = driver.Net{Bridges: map[string][]netip.Prefix{}, Links: maps.Clone(s.Links), Host: maps.Clone(s.Host), Ports: maps.Clone(s.Ports)}
+		net = driver.Net{
+			Bridges: map[string][]netip.Prefix{},
+			Links:   maps.Clone(s.Links),
+			Host:    maps.Clone(s.Host),
+			Ports:   maps.Clone(s.Ports),
+		}
 		for name, addresses := range s.Bridges {
 			net.Bridges[name] = slices.Clone(addresses)
 		}
+
 		return nil
 	})
+
 	return net, err
 }
 
@@ -38,19 +45,25 @@ func (n network) Attach(ctx context.Context, l driver.Link) error {
 		if !ok {
 			return driver.ErrNotFound
 		}
+
 		if _, ok := s.Jails[l.Jail]; !ok {
 			return driver.ErrNotFound
 		}
+
 		there, ok := s.Links[l.Name]
-		if slices.Contains(s.Foreign, l.Name) || ok && (there.Jail != l.Jail || there.Bridge != "" && there.Bridge != l.Bridge) {
+		if slices.Contains(s.Foreign, l.Name) ||
+			(ok && (there.Jail != l.Jail || (there.Bridge != "" && there.Bridge != l.Bridge))) {
 			return driver.ErrExists
 		}
+
 		if !slices.Contains(addresses, l.Gateway) {
 			s.Bridges[l.Bridge] = append(addresses, l.Gateway)
 		}
+
 		if ok {
 			l.MACs = there.MACs
 		}
+
 		s.Links[l.Name] = l
 		return nil
 	})
@@ -65,9 +78,11 @@ func (n network) Detach(ctx context.Context, link string) error {
 
 func (n network) Publish(ctx context.Context, l driver.Link, ports []apijail.Port) error {
 	return n.m.change(ctx, "publish", l.Name, func(s *state) error {
-		if s.Ports[l.Name] = ports; len(ports) == 0 {
+		s.Ports[l.Name] = ports
+		if len(ports) == 0 {
 			delete(s.Ports, l.Name)
 		}
+
 		return nil
 	})
 }
@@ -76,8 +91,11 @@ func (n network) Prune(ctx context.Context) error {
 	return n.m.change(ctx, "prune", "network", func(s *state) error {
 		for bridge, addresses := range s.Bridges {
 			unused := driver.Net{Bridges: s.Bridges, Links: s.Links}.UnusedGateways(bridge)
-			s.Bridges[bridge] = slices.DeleteFunc(addresses, func(p netip.Prefix) bool { return slices.Contains(unused, p) })
+			s.Bridges[bridge] = slices.DeleteFunc(addresses, func(p netip.Prefix) bool {
+				return slices.Contains(unused, p)
+			})
 		}
+
 		maps.DeleteFunc(s.Ports, func(link string, _ []apijail.Port) bool { return s.Links[link].Name == "" })
 		return nil
 	})
