@@ -227,22 +227,7 @@ func (i *Ingress) Validate() document.Problems {
 	c.backend(at("backend"), s.Backend)
 
 	for n, r := range s.Paths {
-		at := at("paths").Item(n).Key
-		c.require(len(r.Prefix) <= maxPrefix &&
-			matches(prefixPattern, r.Prefix) &&
-			path.Clean(r.Prefix) == r.Prefix, at("prefix"), r.Prefix,
-			fmt.Sprintf(
-				"must be a clean path such as /api, without a trailing slash, of at most %d letters, digits and /._~@:+-",
-				maxPrefix))
-
-		c.require(
-			!slices.ContainsFunc(s.Paths[:n], func(o Route) bool { return o.Prefix == r.Prefix }),
-			at("prefix"),
-			r.Prefix,
-			"is declared twice",
-		)
-
-		c.backend(at("backend"), r.Backend)
+		c.route(at("paths").Item(n), r, s.Paths[:n])
 	}
 
 	if s.Node != "" {
@@ -251,6 +236,18 @@ func (i *Ingress) Validate() document.Problems {
 
 	c.tls(at("tls"), s.TLS, hosts)
 	return c.problems
+}
+
+func (c *validator) route(at document.Path, r Route, earlier []Route) {
+	const clean = "must be a clean path such as /api, without a trailing slash, of at most %d letters, digits and /._~@:+-"
+
+	valid := len(r.Prefix) <= maxPrefix && matches(prefixPattern, r.Prefix) && path.Clean(r.Prefix) == r.Prefix
+	c.require(valid, at.Key("prefix"), r.Prefix, fmt.Sprintf(clean, maxPrefix))
+
+	repeated := slices.ContainsFunc(earlier, func(other Route) bool { return other.Prefix == r.Prefix })
+	c.require(!repeated, at.Key("prefix"), r.Prefix, "is declared twice")
+
+	c.backend(at.Key("backend"), r.Backend)
 }
 
 func (c *validator) backend(at document.Path, b Backend) {
@@ -263,22 +260,29 @@ func (c *validator) tls(at document.Path, t TLS, hosts []string) {
 	case t.Email != "" && t.Certificate == "" && t.Key == "":
 		c.check(BadEmail, at.Key("email"), t.Email, checkEmail(t.Email))
 	case t.Email == "" && t.Certificate != "" && t.Key != "":
-		leaf, err := t.Leaf()
-		if err != nil {
-			c.fail(document.Invalid, at, "",
-				"must have a certificate and its key in PEM: "+strings.TrimPrefix(err.Error(), "tls: "))
-		} else if i := slices.IndexFunc(hosts, func(host string) bool {
-			return !Covers(leaf, host)
-		}); i >= 0 {
-			c.fail(
-				document.Invalid,
-				at.Key("certificate"),
-				"",
-				fmt.Sprintf("is not valid for %q, only for %q", hosts[i], leaf.DNSNames),
-			)
-		}
+		c.certificate(at, t, hosts)
 	default:
 		c.fail(document.Invalid, at, "", "must have either email, or certificate and key")
+	}
+}
+
+// certificate validates a supplied certificate, which must be for all hosts.
+func (c *validator) certificate(at document.Path, t TLS, hosts []string) {
+	leaf, err := t.Leaf()
+	if err != nil {
+		cause := strings.TrimPrefix(err.Error(), "tls: ")
+		c.fail(document.Invalid, at, "", "must have a certificate and its key in PEM: "+cause)
+
+		return
+	}
+
+	for _, host := range hosts {
+		if !Covers(leaf, host) {
+			reason := fmt.Sprintf("is not valid for %q, only for %q", host, leaf.DNSNames)
+			c.fail(document.Invalid, at.Key("certificate"), "", reason)
+
+			return
+		}
 	}
 }
 
@@ -301,10 +305,8 @@ func checkHost(host string) error {
 
 func checkEmail(email string) error {
 	user, domain, _ := strings.Cut(email, "@")
-	if user == "" ||
-		!strings.Contains(domain, ".") ||
-		strings.Contains(domain, "@") ||
-		strings.ContainsFunc(email, unicode.IsSpace) {
+	validDomain := strings.Contains(domain, ".") && !strings.Contains(domain, "@")
+	if user == "" || !validDomain || strings.ContainsFunc(email, unicode.IsSpace) {
 		return fmt.Errorf("must be an email address, such as ops@example.net")
 	}
 

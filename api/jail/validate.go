@@ -108,10 +108,8 @@ func CheckImage(image string) error {
 	}
 
 	for segment := range strings.SplitSeq(rest, "/") {
-		if segment == "" ||
-			segment == "." ||
-			segment == ".." ||
-			!only(segment, lower+strings.ToUpper(lower)+digits+"-.") {
+		special := segment == "" || segment == "." || segment == ".."
+		if special || !only(segment, lower+strings.ToUpper(lower)+digits+"-.") {
 			return fmt.Errorf("may only contain letters, digits, hyphens and dots between its slashes")
 		}
 	}

@@ -79,23 +79,7 @@ func (c *validator) volumes(volumes document.Path, list []Volume) {
 			}
 		}
 
-		if v.HostPath == "" && v.Size == "" {
-			c.fail(document.Missing, at("size"), "", "is missing")
-		} else if v.HostPath == "" {
-			_, err := v.Size.Bytes()
-			c.check(BadMemory, at("size"), string(v.Size), err)
-		} else {
-			c.require(v.Size == "", at("size"), "", "does not apply to a hostPath: remove it")
-			c.require(CheckMountPath(v.HostPath) == nil, at("hostPath"), v.HostPath,
-				"must be a clean absolute path of letters, digits and /-._, other than / and /dev")
-
-			c.require(
-				!slices.ContainsFunc(list[:i], func(o Volume) bool { return o.HostPath == v.HostPath }),
-				at("hostPath"),
-				v.HostPath,
-				"is mounted twice",
-			)
-		}
+		c.volumeSource(volumes.Item(i), v, list[:i])
 
 		if err := CheckMountPath(v.MountPath); err != nil {
 			c.fail(BadMountPath, at("mountPath"), v.MountPath, err.Error())
@@ -109,5 +93,28 @@ func (c *validator) volumes(volumes document.Path, list []Volume) {
 				break
 			}
 		}
+	}
+}
+
+// volumeSource checks that a volume has either a size or a directory of the host.
+func (c *validator) volumeSource(at document.Path, v Volume, earlier []Volume) {
+	switch {
+	case v.HostPath != "":
+		c.require(v.Size == "", at.Key("size"), "", "does not apply to a hostPath: remove it")
+		c.require(CheckMountPath(v.HostPath) == nil, at.Key("hostPath"), v.HostPath,
+			"must be a clean absolute path of letters, digits and /-._, other than / and /dev")
+
+		repeated := slices.ContainsFunc(earlier, func(other Volume) bool {
+			return other.HostPath == v.HostPath
+		})
+
+		c.require(!repeated, at.Key("hostPath"), v.HostPath, "is mounted twice")
+
+	case v.Size == "":
+		c.fail(document.Missing, at.Key("size"), "", "is missing")
+
+	default:
+		_, err := v.Size.Bytes()
+		c.check(BadMemory, at.Key("size"), string(v.Size), err)
 	}
 }

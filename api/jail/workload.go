@@ -160,9 +160,10 @@ func (p Port) Network() string { return strings.ToLower(cmp.Or(p.Protocol, "TCP"
 
 // Conflicts reports whether both ports need the same port of the host.
 func (p Port) Conflicts(q Port) bool {
-	return p.HostPort == q.HostPort &&
-		p.Network() == q.Network() &&
-		(p.HostIP == q.HostIP || p.HostIP == "" || q.HostIP == "")
+	samePort := p.HostPort == q.HostPort && p.Network() == q.Network()
+	sameAddress := p.HostIP == q.HostIP || p.HostIP == "" || q.HostIP == ""
+
+	return samePort && sameAddress
 }
 
 // String formats the port as [HOSTIP:]HOSTPORT:CONTAINERPORT/PROTOCOL.
@@ -393,121 +394,107 @@ const (
 func (c *validator) process(at document.Path, s *Spec) {
 	c.require(s.User == "" || matches(userPattern, s.User), at.Key("user"), s.User, badUser)
 
-	c.require(
-		s.WorkingDir == "" || (path.IsAbs(s.WorkingDir) && !strings.ContainsRune(s.WorkingDir, 0)),
-		at.Key("workingDir"),
-		s.WorkingDir,
-		"must be an absolute path inside the jail",
-	)
+	if dir := s.WorkingDir; dir != "" {
+		valid := path.IsAbs(dir) && !strings.ContainsRune(dir, 0)
+		c.require(valid, at.Key("workingDir"), dir, "must be an absolute path inside the jail")
+	}
 
 	size := 0
-	for i, e := range s.Env {
-		at := at.Key("env").Item(i).Key
-		size += len(e.Name) + len(e.Value)
-		c.require(matches(envPattern, e.Name), at("name"), "", "must be a variable name, such as PGDATA") // it may be NAME=secret
-
-		c.require(
-			!slices.ContainsFunc(s.Env[:i], func(o EnvVar) bool { return o.Name == e.Name }),
-			at("name"),
-			"",
-			"is declared twice",
-		)
-
-		c.require(!strings.ContainsRune(e.Value, 0), at("value"), "", "must not contain a NUL character")
-		c.require(!e.Sensitive || e.Value != Withheld, at("value"), "", stillRedacted)
+	for i, variable := range s.Env {
+		size += len(variable.Name) + len(variable.Value)
+		c.envVar(at.Key("env").Item(i), variable, s.Env[:i])
 	}
 
-	for i, f := range s.Files {
-		at := at.Key("files").Item(i).Key
-		size += len(f.Path) + len(f.Content)
-		_, err := f.Perm()
-		c.check(document.Invalid, at("mode"), f.Mode, err)
-		c.check(BadMountPath, at("path"), f.Path, CheckMountPath(f.Path))
-
-		c.require(
-			!slices.ContainsFunc(s.Files[:i], func(o File) bool {
-				return within(o.Path, f.Path) || within(f.Path, o.Path)
-			}),
-			at("path"),
-			f.Path,
-			"overlaps an earlier file",
-		)
-
-		c.require(
-			!slices.ContainsFunc(s.Volumes, func(v Volume) bool {
-				return within(v.MountPath, f.Path) || within(f.Path, v.MountPath)
-			}),
-			at("path"),
-			f.Path,
-			"overlaps a volume: choose a path outside all volumes",
-		)
-
-		c.require(f.Owner == "" || matches(userPattern, f.Owner), at("owner"), f.Owner, badUser)
-		c.require(!f.Sensitive || f.Content != Withheld, at("content"), "", stillRedacted)
+	for i, file := range s.Files {
+		size += len(file.Path) + len(file.Content)
+		c.file(at.Key("files").Item(i), file, s.Files[:i], s.Volumes)
 	}
 
-	c.require(
-		size <= maxInline,
-		at,
-		"",
-		fmt.Sprintf("has more than %d KiB in env and files: move large files to a volume", maxInline>>10),
-	)
+	tooLarge := fmt.Sprintf("has more than %d KiB in env and files: move large files to a volume", maxInline>>10)
+	c.require(size <= maxInline, at, "", tooLarge)
 
-	for _, key := range slices.Sorted(maps.Keys(s.Parameters)) {
+	c.parameters(at.Key("parameters"), s.Parameters)
+}
+
+// envVar quotes nothing, because even the name may be NAME=secret.
+func (c *validator) envVar(at document.Path, e EnvVar, earlier []EnvVar) {
+	c.require(matches(envPattern, e.Name), at.Key("name"), "", "must be a variable name, such as PGDATA")
+
+	repeated := slices.ContainsFunc(earlier, func(other EnvVar) bool { return other.Name == e.Name })
+	c.require(!repeated, at.Key("name"), "", "is declared twice")
+
+	c.require(!strings.ContainsRune(e.Value, 0), at.Key("value"), "", "must not contain a NUL character")
+	c.require(!e.Sensitive || e.Value != Withheld, at.Key("value"), "", stillRedacted)
+}
+
+func (c *validator) file(at document.Path, f File, earlier []File, volumes []Volume) {
+	_, err := f.Perm()
+	c.check(document.Invalid, at.Key("mode"), f.Mode, err)
+	c.check(BadMountPath, at.Key("path"), f.Path, CheckMountPath(f.Path))
+
+	overlaps := func(other string) bool { return within(other, f.Path) || within(f.Path, other) }
+
+	overlapsFile := slices.ContainsFunc(earlier, func(other File) bool { return overlaps(other.Path) })
+	c.require(!overlapsFile, at.Key("path"), f.Path, "overlaps an earlier file")
+
+	overlapsVolume := slices.ContainsFunc(volumes, func(v Volume) bool { return overlaps(v.MountPath) })
+	c.require(!overlapsVolume, at.Key("path"), f.Path, "overlaps a volume: choose a path outside all volumes")
+
+	c.require(f.Owner == "" || matches(userPattern, f.Owner), at.Key("owner"), f.Owner, badUser)
+	c.require(!f.Sensitive || f.Content != Withheld, at.Key("content"), "", stillRedacted)
+}
+
+func (c *validator) parameters(at document.Path, declared map[string]string) {
+	for _, key := range slices.Sorted(maps.Keys(declared)) {
 		allowed, known := parameters()[key]
-		pattern := allowed.pattern
-		at := at.Key("parameters").Key(key)
-		c.require(known, at, "", "is not allowed: use "+strings.Join(slices.Sorted(maps.Keys(parameters())), ", "))
-		c.require(!known || matches(pattern, s.Parameters[key]), at, s.Parameters[key], "must match "+pattern)
+		if !known {
+			names := slices.Sorted(maps.Keys(parameters()))
+			c.fail(document.Invalid, at.Key(key), "", "is not allowed: use "+strings.Join(names, ", "))
+
+			continue
+		}
+
+		value := declared[key]
+		c.require(matches(allowed.pattern, value), at.Key(key), value, "must match "+allowed.pattern)
 	}
 }
 
 // connectivity validates published ports and DNS settings.
 func (c *validator) connectivity(at document.Path, s *Spec) {
-	for i, p := range s.Ports {
-		at := at.Key("ports").Item(i).Key
-		c.port(at("containerPort"), p.ContainerPort)
-		c.port(at("hostPort"), p.HostPort)
-
-		c.require(
-			p.HostIP == "" || isUnicast(p.HostIP),
-			at("hostIP"),
-			p.HostIP,
-			"must be an IPv4 address of the host other than loopback",
-		)
-
-		c.require(
-			p.Protocol == "" || p.Protocol == "TCP" || p.Protocol == "UDP",
-			at("protocol"),
-			p.Protocol,
-			"must be TCP or UDP",
-		)
-
-		c.require(
-			!slices.ContainsFunc(s.Ports[:i], p.Conflicts),
-			at("hostPort"),
-			strconv.Itoa(p.HostPort),
-			"is published twice",
-		)
+	for i, port := range s.Ports {
+		c.publishedPort(at.Key("ports").Item(i), port, s.Ports[:i])
 	}
 
-	if dns := s.DNSConfig; dns != nil {
-		at := at.Key("dnsConfig").Key
-		c.require(
-			len(dns.Nameservers) > 0 && len(dns.Nameservers) <= 3,
-			at("nameservers"),
-			"",
-			"must list one to three addresses",
-		)
+	if s.DNSConfig != nil {
+		c.dnsConfig(at.Key("dnsConfig"), s.DNSConfig)
+	}
+}
 
-		for i, server := range dns.Nameservers {
-			addr, _ := netip.ParseAddr(server)
-			c.require(addr.Is4(), at("nameservers").Item(i), server, "must be an IPv4 address")
-		}
+func (c *validator) publishedPort(at document.Path, p Port, earlier []Port) {
+	c.port(at.Key("containerPort"), p.ContainerPort)
+	c.port(at.Key("hostPort"), p.HostPort)
 
-		for i, domain := range dns.Searches {
-			c.require(matches(domainPattern, domain), at("searches").Item(i), domain, "must be a domain name")
-		}
+	validIP := p.HostIP == "" || isUnicast(p.HostIP)
+	c.require(validIP, at.Key("hostIP"), p.HostIP, "must be an IPv4 address of the host other than loopback")
+
+	validProtocol := p.Protocol == "" || p.Protocol == "TCP" || p.Protocol == "UDP"
+	c.require(validProtocol, at.Key("protocol"), p.Protocol, "must be TCP or UDP")
+
+	repeated := slices.ContainsFunc(earlier, p.Conflicts)
+	c.require(!repeated, at.Key("hostPort"), strconv.Itoa(p.HostPort), "is published twice")
+}
+
+func (c *validator) dnsConfig(at document.Path, dns *DNSConfig) {
+	count := len(dns.Nameservers)
+	c.require(count >= 1 && count <= 3, at.Key("nameservers"), "", "must list one to three addresses")
+
+	for i, server := range dns.Nameservers {
+		addr, _ := netip.ParseAddr(server)
+		c.require(addr.Is4(), at.Key("nameservers").Item(i), server, "must be an IPv4 address")
+	}
+
+	for i, domain := range dns.Searches {
+		c.require(matches(domainPattern, domain), at.Key("searches").Item(i), domain, "must be a domain name")
 	}
 }
 
@@ -533,40 +520,26 @@ func (c *validator) probe(at document.Path, p *Probe) {
 		actions++
 		c.port(at.Key("httpGet").Key("port"), get.Port)
 
-		c.require(
-			matches(`(/\S*)?`, get.Path),
-			at.Key("httpGet").Key("path"),
-			get.Path,
-			"must start with a slash and contain no spaces",
-		)
+		validPath := matches(`(/\S*)?`, get.Path)
+		c.require(validPath, at.Key("httpGet").Key("path"), get.Path, "must start with a slash and contain no spaces")
 	}
 
 	if p.Exec != nil {
 		actions++
 
-		c.require(
-			len(p.Exec.Command) > 0 && p.Exec.Command[0] != "",
-			at.Key("exec").Key("command"),
-			"",
-			"must name a program",
-		)
-
-		c.arguments(at.Key("exec").Key("command"), p.Exec.Command)
+		argv := p.Exec.Command
+		c.require(len(argv) > 0 && argv[0] != "", at.Key("exec").Key("command"), "", "must name a program")
+		c.arguments(at.Key("exec").Key("command"), argv)
 	}
 
 	c.require(actions == 1, at, "", "must have exactly one of tcpSocket, httpGet and exec")
 
-	for key, n := range map[string]int{
-		"initialDelaySeconds": p.InitialDelaySeconds,
-		"periodSeconds":       p.PeriodSeconds,
-		"timeoutSeconds":      p.TimeoutSeconds,
-		"failureThreshold":    p.FailureThreshold,
-	} {
-		c.require(
-			n >= 0 && n <= maxProbeValue,
-			at.Key(key),
-			strconv.Itoa(n),
-			fmt.Sprintf("must be from 0 to %d", maxProbeValue),
-		)
-	}
+	c.probeValue(at.Key("initialDelaySeconds"), p.InitialDelaySeconds)
+	c.probeValue(at.Key("periodSeconds"), p.PeriodSeconds)
+	c.probeValue(at.Key("timeoutSeconds"), p.TimeoutSeconds)
+	c.probeValue(at.Key("failureThreshold"), p.FailureThreshold)
+}
+
+func (c *validator) probeValue(at document.Path, n int) {
+	c.require(n >= 0 && n <= maxProbeValue, at, strconv.Itoa(n), fmt.Sprintf("must be from 0 to %d", maxProbeValue))
 }

@@ -150,14 +150,18 @@ func (s *sides) immutable(err error) {
 	}
 
 	for _, err := range joined.Unwrap() {
-		if e := (*apijail.ImmutableError)(nil); errors.As(err, &e) {
-			path := strings.Split(strings.TrimPrefix(e.Path, "spec."), ".")
-			same := func(l drift.Field) bool { return slices.Equal(l.Path, path) }
-			s.declared = slices.DeleteFunc(s.declared, same)
-			s.observed = slices.DeleteFunc(s.observed, same)
-			s.field(e.New, e.Old, path...)
-			s.observed[len(s.observed)-1].Note = "cannot change: " + apijail.RecreateHint
+		change, ok := errors.AsType[*apijail.ImmutableError](err)
+		if !ok {
+			continue
 		}
+
+		path := strings.Split(strings.TrimPrefix(change.Path, "spec."), ".")
+		same := func(f drift.Field) bool { return slices.Equal(f.Path, path) }
+		s.declared = slices.DeleteFunc(s.declared, same)
+		s.observed = slices.DeleteFunc(s.observed, same)
+
+		s.field(change.New, change.Old, path...)
+		s.observed[len(s.observed)-1].Note = "cannot change: " + apijail.RecreateHint
 	}
 }
 

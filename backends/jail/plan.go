@@ -154,9 +154,9 @@ func (p *plan) refuseLostVolume() bool {
 	for _, v := range p.spec.Volumes {
 		at := []string{"volumes", v.Name, "size"}
 		if p.observed(at...) == nil && v.HostPath == "" && p.t.rec.hasUsed(v.Name) {
-			p.refuse("create volume "+volumeDataset(p.t.Pool, v.Name),
-				p.t.name()+
-					" had this volume, and it is gone: restore it, or import its pool. For an empty one, delete the jail and apply it again")
+			const lost = " had this volume, and it is gone: restore it, or import its pool. " +
+				"For an empty one, delete the jail and apply it again"
+			p.refuse("create volume "+volumeDataset(p.t.Pool, v.Name), p.t.name()+lost)
 
 			return true
 		}

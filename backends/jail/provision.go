@@ -20,43 +20,49 @@ const up = "jail"
 // system, as after a reboot of the host, is used and never removed. A failed step
 // undoes all others, but volumes stay.
 func (p *plan) provision() {
-	d := p.t.Driver
-	t := p.t
-	dataset := t.rootDataset()
-
-	if t.rec.Phase != Creating {
+	if p.t.rec.Phase != Creating {
 		p.provisioning()
 	}
 
 	if p.drifts("dataset") {
-		image := imageDataset(t.Pool, t.rec.imageID())
-		quota, _ := cmp.Or(p.spec.Resources.EphemeralStorage, apijail.DefaultEphemeralStorage).Bytes()
-
-		p.try(up, fmt.Sprintf("clone %s to %s", image, dataset), []drift.Path{{"dataset"}, {"image"}, {"quota"}},
-			func(ctx context.Context) error { return d.Datasets.Clone(ctx, image, dataset, quota) },
-			func(ctx context.Context) error {
-				return ignore(d.Datasets.Destroy(ctx, dataset), driver.ErrNotFound)
-			})
+		p.cloneRoot()
 	}
 
 	p.volumes()
-
-	p.try(up, "create jail "+p.host, writes("root"),
-		func(ctx context.Context) error {
-			c, err := t.config()
-			if err != nil {
-				return err
-			}
-
-			return d.Jails.Create(ctx, c)
-		},
-		func(ctx context.Context) error {
-			err := p.destroy(ctx)
-			p.stuck = err != nil
-			return err
-		})
-
+	p.createJail()
 	p.bringUp(true)
+}
+
+func (p *plan) cloneRoot() {
+	datasets := p.t.Driver.Datasets
+	root := p.t.rootDataset()
+	image := imageDataset(p.t.Pool, p.t.rec.imageID())
+	quota, _ := cmp.Or(p.spec.Resources.EphemeralStorage, apijail.DefaultEphemeralStorage).Bytes()
+
+	clone := func(ctx context.Context) error { return datasets.Clone(ctx, image, root, quota) }
+	undo := func(ctx context.Context) error { return ignore(datasets.Destroy(ctx, root), driver.ErrNotFound) }
+
+	p.try(up, fmt.Sprintf("clone %s to %s", image, root), []drift.Path{{"dataset"}, {"image"}, {"quota"}}, clone, undo)
+}
+
+func (p *plan) createJail() {
+	create := func(ctx context.Context) error {
+		config, err := p.t.config()
+		if err != nil {
+			return err
+		}
+
+		return p.t.Driver.Jails.Create(ctx, config)
+	}
+
+	undo := func(ctx context.Context) error {
+		err := p.destroy(ctx)
+		p.stuck = err != nil
+
+		return err
+	}
+
+	p.try(up, "create jail "+p.host, writes("root"), create, undo)
 }
 
 // provisioning records that the declared command has not been started yet.
@@ -88,13 +94,8 @@ func (p *plan) unmount(ctx context.Context, v apijail.Volume) error {
 func (p *plan) restart() {
 	for _, v := range p.spec.Volumes {
 		if p.drifts("volumes", v.Name, "mounted") {
-			p.do(
-				up,
-				fmt.Sprintf("destroy jail %s, to mount %s before it is created again", p.host, v.Name),
-				[]drift.Path{{}},
-				p.destroy,
-				nil,
-			)
+			text := fmt.Sprintf("destroy jail %s, to mount %s before it is created again", p.host, v.Name)
+			p.do(up, text, everything(), p.destroy, nil)
 
 			return // the next round provisions it
 		}
@@ -104,52 +105,59 @@ func (p *plan) restart() {
 	p.bringUp(false)
 }
 
-// bringUp adds what an existing jail lacks, and starts its command last.
-func (p *plan) bringUp(undo bool) {
-	d := p.t.Driver
-	t := p.t
+// bringUp adds what an existing jail lacks, and starts its command last. In a jail that this plan
+// has created, a failure undoes the steps.
+func (p *plan) bringUp(created bool) {
+	drv := p.t.Driver
+	link := p.t.link()
+	detach := func(ctx context.Context) error { return drv.Network.Detach(ctx, link.Name) }
 
-	back := func(a action) action {
-		if undo {
-			return a
-		}
-		return nil
+	var undoAttach, undoLimit action
+	if created {
+		undoAttach = detach
+		undoLimit = func(ctx context.Context) error { return drv.Jails.RemoveLimits(ctx, p.host) }
 	}
 
-	link := t.link()
 	if bridge, other := p.otherLink(link); other {
-		p.try(up, fmt.Sprintf("detach %s from %v", p.host, bridge), nil,
-			func(ctx context.Context) error { return d.Network.Detach(ctx, link.Name) }, nil)
+		p.try(up, fmt.Sprintf("detach %s from %v", p.host, bridge), nil, detach, nil)
 	}
 
 	if p.drifts("network") {
-		p.try(up, attachText(link), writes("network"), p.attach(link),
-			back(func(ctx context.Context) error { return d.Network.Detach(ctx, link.Name) }))
+		p.try(up, attachText(link), writes("network"), p.attach(link), undoAttach)
 	}
 
 	if p.drifts("resources") {
-		p.try(up, p.limitText(), writes("resources"), p.limit,
-			back(func(ctx context.Context) error { return d.Jails.RemoveLimits(ctx, p.host) }))
+		p.try(up, p.limitText(), writes("resources"), p.limit, undoLimit)
 	}
 
 	p.publish(up)
-	started := false
+	p.start(!created)
+}
+
+// start starts the command, and then records that.
+func (p *plan) start(isRestart bool) {
+	t := p.t
 	cmd := t.rec.command()
+	started := false
 
 	p.try(up, fmt.Sprintf("start %s in %s", cmd.Argv[0], p.host), writes("running"), func(ctx context.Context) error {
-		if d.QuotaNotEnforced != "" {
+		if t.Driver.QuotaNotEnforced != "" {
 			_ = t.Store.reserve(ctx) // the next start tries again
 		}
 
 		t.stopping = stopProgress{}
-		err := d.Jails.Start(ctx, p.host, cmd)
 
-		started = err == nil
-		if started && !undo {
+		if err := t.Driver.Jails.Start(ctx, p.host, cmd); err != nil {
+			return err
+		}
+
+		started = true
+
+		if isRestart {
 			t.history.restarts++
 		}
 
-		return err
+		return nil
 	}, nil)
 
 	p.provisioned(&started)
@@ -255,7 +263,8 @@ func (p *plan) publish(field string) {
 		return
 	}
 
-	p.do(field, "update the firewall rules of "+p.host, []drift.Path{{"ports"}, {"firewall"}}, func(ctx context.Context) error {
+	affected := []drift.Path{{"ports"}, {"firewall"}}
+	p.do(field, "update the firewall rules of "+p.host, affected, func(ctx context.Context) error {
 		if err := p.t.checkPorts(p.spec.Ports); err != nil {
 			// The firewall is still repaired, but must not divert the host's own traffic.
 			return errors.Join(err, p.t.Driver.Network.Publish(ctx, p.t.link(), nil))
@@ -269,7 +278,10 @@ func (p *plan) publish(field string) {
 // to another bridge or has other MACs.
 func (p *plan) otherLink(want driver.Link) (bridge any, other bool) {
 	bridge = p.observed("network", "bridge")
-	return bridge, bridge != nil && bridge != "" && (bridge != want.Bridge || p.drifts("network", "macs"))
+	attached := bridge != nil && bridge != ""
+	differs := bridge != want.Bridge || p.drifts("network", "macs")
+
+	return bridge, attached && differs
 }
 
 func attachText(l driver.Link) string {

@@ -118,6 +118,15 @@ func (r Record) staysStopped(exitCode *int) bool {
 	return policy == apijail.Never || (policy == apijail.OnFailure && succeeded)
 }
 
+// stoppedByOperator reports whether keel stop is in effect. It outlasts a replacement.
+func (r Record) stoppedByOperator() bool {
+	if r.Phase == Replacing {
+		return r.Next.Phase == Stopped
+	}
+
+	return r.Phase == Stopped
+}
+
 // withNext returns the record and its replacement, which both reserve addresses, ports,
 // volumes and images. It returns nothing for the zero Record.
 func (r Record) withNext() []Record {

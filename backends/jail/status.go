@@ -122,7 +122,7 @@ func (t *target) status() jailapi.JailStatus {
 	s := jailapi.JailStatus{
 		Record: jailapi.Record{
 			Spec:     t.rec.Spec.Redacted(),
-			Stopped:  t.rec.Phase == Stopped || (t.rec.Phase == Replacing && t.rec.Next.Phase == Stopped),
+			Stopped:  t.rec.stoppedByOperator(),
 			Deleting: t.rec.Phase == Deleting,
 		},
 		Phase:      t.statusPhase(),

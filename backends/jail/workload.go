@@ -55,11 +55,13 @@ func (t *target) config() (driver.Config, error) {
 		c.Files = append(c.Files, driver.File{Path: f.Path, Content: f.Content, Mode: mode, Owner: f.Owner})
 	}
 
+	etcIsVolume := slices.ContainsFunc(spec.Volumes, func(v apijail.Volume) bool {
+		return v.MountPath == "/etc"
+	})
+
 	addDefault := func(path, content string) {
 		declared := slices.ContainsFunc(c.Files, func(f driver.File) bool { return f.Path == path })
-		if content != "" &&
-			!declared &&
-			!slices.ContainsFunc(spec.Volumes, func(v apijail.Volume) bool { return v.MountPath == "/etc" }) {
+		if content != "" && !declared && !etcIsVolume {
 			c.Files = append(c.Files, driver.File{Path: path, Content: content, Mode: 0o644})
 		}
 	}
@@ -92,26 +94,34 @@ func resolvConf(dns *apijail.DNSConfig, hostFiles []string) (string, error) {
 			return "", err
 		}
 
-		var servers, options string
-		for line := range strings.Lines(string(data)) {
-			f := strings.Fields(line)
-			switch {
-			case len(f) < 2:
-			case f[0] == "nameserver":
-				if addr, _ := netip.ParseAddr(f[1]); addr.Is4() && !addr.IsLoopback() {
-					servers += "nameserver " + f[1] + "\n"
-				}
-			case f[0] == "search", f[0] == "domain", f[0] == "options":
-				options += strings.Join(f, " ") + "\n"
-			}
-		}
-
+		servers, options := usableResolvConf(string(data))
 		if servers != "" {
 			return servers + options, nil
 		}
 	}
 
 	return "", nil
+}
+
+// usableResolvConf returns the lines of a host's resolv.conf that also work in a jail.
+func usableResolvConf(text string) (servers, options string) {
+	for line := range strings.Lines(text) {
+		words := strings.Fields(line)
+		if len(words) < 2 {
+			continue
+		}
+
+		switch words[0] {
+		case "nameserver":
+			if addr, _ := netip.ParseAddr(words[1]); addr.Is4() && !addr.IsLoopback() {
+				servers += "nameserver " + words[1] + "\n"
+			}
+		case "search", "domain", "options":
+			options += strings.Join(words, " ") + "\n"
+		}
+	}
+
+	return servers, options
 }
 
 // Command returns the user, environment and directory of a jail's command, for running

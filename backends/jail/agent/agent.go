@@ -109,14 +109,23 @@ func (a *agent) release() {
 
 func parseSubnet(text string) (netip.Prefix, error) {
 	subnet, err := netip.ParsePrefix(text)
-	if err != nil ||
-		!subnet.Addr().Is4() ||
-		apijail.CheckAddress(netip.PrefixFrom(apijail.Gateway(subnet).Addr().Next(), subnet.Bits()).String()) != nil {
+	if err != nil || !hasRoomForJails(subnet) {
 		return subnet, report.Invalid(fmt.Errorf("subnet %q: must be an IPv4 subnet with room for jails, such as %s",
 			text, defaultSubnet))
 	}
 
 	return subnet, nil
+}
+
+// hasRoomForJails reports whether a jail could have the address after the gateway.
+func hasRoomForJails(subnet netip.Prefix) bool {
+	if !subnet.Addr().Is4() {
+		return false
+	}
+
+	first := netip.PrefixFrom(apijail.Gateway(subnet).Addr().Next(), subnet.Bits())
+
+	return apijail.CheckAddress(first.String()) == nil
 }
 
 // openHost opens the state directory, the driver and the records.
@@ -156,26 +165,11 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 		s.Pool = linux.Pool
 	}
 
-	dir, state, unlock, err := openState(ctx, s.StateDir)
-	if errors.Is(err, fs.ErrPermission) {
-		err = &report.ExitError{
-			Code: report.ExitNeedsRoot,
-			Err:  fmt.Errorf("%w: run keel as root, or specify a directory that you own", err),
-		}
-	}
-
+	dir, state, err := a.openStateDir(ctx, s.StateDir)
 	if err != nil {
 		return fmt.Errorf("state-dir: %w", err)
 	}
 
-	a.close = append(a.close, unlock, func() { _ = state.Close() }) // writes were synced
-
-	a.runs, err = supervisor.Open(ctx, dir+"/run")
-	if err != nil {
-		return fmt.Errorf("state-dir: %w", err)
-	}
-
-	a.close = append(a.close, func() { _ = a.runs.Close() })
 	node := s.NodeID
 	if node == "" {
 		node, err = hostID("/")
@@ -184,22 +178,8 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 		}
 	}
 
-	a.drv, err = open(driverOptions{
-		Run:   command.Exec{},
-		Root:  "/",
-		Pool:  s.Pool,
-		Runs:  a.runs,
-		State: state,
-		Dir:   dir,
-		Now:   a.env.Now,
-	})
-	if err != nil {
+	if err := a.openDriver(ctx, open, s, state, dir); err != nil {
 		return err
-	}
-
-	if _, err := a.drv.Jails.List(ctx); errors.Is(err, fs.ErrNotExist) { // after other errors the agent retries
-		return fmt.Errorf("driver %s does not work on this system: %w: simulate a host with --driver memory",
-			s.Driver, err)
 	}
 
 	if err := a.openImages(s, dir); err != nil {
@@ -230,19 +210,75 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 		Begin:       a.begin,
 		Options:     drift.Options{Hook: s.hook},
 	})
-	if err == nil && membership != nil {
-		membership.Manager = a.manager
-
-		membership.Ingress, err = a.openIngress(ctx, s.ingressSettings, dir)
-		if err != nil {
-			return err
-		}
-
-		a.member, err = member.New(*membership)
+	if err != nil {
+		return err
 	}
 
 	a.metrics = newMetrics(a.manager)
+
+	if membership == nil {
+		return nil
+	}
+
+	membership.Manager = a.manager
+
+	membership.Ingress, err = a.openIngress(ctx, s.ingressSettings, dir)
+	if err != nil {
+		return err
+	}
+
+	a.member, err = member.New(*membership)
+
 	return err
+}
+
+// openStateDir locks the state directory, and opens the supervisor in it. dir is its absolute path.
+func (a *agent) openStateDir(ctx context.Context, path string) (dir string, state *host.Tree, err error) {
+	dir, state, unlock, err := openState(ctx, path)
+	if errors.Is(err, fs.ErrPermission) {
+		err = &report.ExitError{
+			Code: report.ExitNeedsRoot,
+			Err:  fmt.Errorf("%w: run keel as root, or specify a directory that you own", err),
+		}
+	}
+
+	if err != nil {
+		return "", nil, err
+	}
+
+	a.close = append(a.close, unlock, func() { _ = state.Close() }) // writes were synced
+
+	a.runs, err = supervisor.Open(ctx, dir+"/run")
+	if err != nil {
+		return "", nil, err
+	}
+
+	a.close = append(a.close, func() { _ = a.runs.Close() })
+
+	return dir, state, nil
+}
+
+// openDriver opens the driver, and checks that this system has its programs.
+func (a *agent) openDriver(ctx context.Context, open driverFactory, s settings, state *host.Tree, dir string) (err error) {
+	a.drv, err = open(driverOptions{
+		Run:   command.Exec{},
+		Root:  "/",
+		Pool:  s.Pool,
+		Runs:  a.runs,
+		State: state,
+		Dir:   dir,
+		Now:   a.env.Now,
+	})
+	if err != nil {
+		return err
+	}
+
+	if _, err := a.drv.Jails.List(ctx); errors.Is(err, fs.ErrNotExist) { // after other errors the agent retries
+		return fmt.Errorf("driver %s does not work on this system: %w: simulate a host with --driver memory",
+			s.Driver, err)
+	}
+
+	return nil
 }
 
 func (a *agent) openImages(s settings, dir string) error {

@@ -49,8 +49,7 @@ type endpoint func(ctx context.Context, r request) (status int, response any, er
 
 // shared returns the endpoints that neither stream nor destroy data.
 func (a *api) shared() *http.ServeMux {
-	mux := http.NewServeMux()
-	for pattern, e := range map[string]endpoint{
+	endpoints := map[string]endpoint{
 		jailapi.PutJail:     a.put,
 		jailapi.GetJails:    a.list,
 		jailapi.GetJail:     a.get,
@@ -62,7 +61,10 @@ func (a *api) shared() *http.ServeMux {
 		jailapi.StopJail:    a.control(a.manager.Stop),
 		jailapi.StartJail:   a.control(a.manager.Start),
 		jailapi.RestartJail: a.control(a.manager.Restart),
-	} {
+	}
+
+	mux := http.NewServeMux()
+	for pattern, e := range endpoints {
 		mux.HandleFunc(pattern, a.handle(e))
 	}
 
@@ -168,7 +170,10 @@ func statusOf(err error) int {
 		return http.StatusNotFound
 	case errors.Is(err, driver.ErrNoSpace):
 		return http.StatusInsufficientStorage
-	case errors.As(err, &immutable), errors.Is(err, driver.ErrExists), errors.Is(err, driver.ErrBusy), errors.Is(err, jail.ErrUnreadable):
+	case errors.As(err, &immutable),
+		errors.Is(err, driver.ErrExists),
+		errors.Is(err, driver.ErrBusy),
+		errors.Is(err, jail.ErrUnreadable):
 		return http.StatusConflict
 	}
 

@@ -47,11 +47,15 @@ func (s clusterSettings) capacity() (r clusterapi.Resources, err error) {
 
 	if s.CapacityMemory == "" {
 		r.Memory, err = physicalMemory()
-	} else if r.Memory, err = apijail.Memory(s.CapacityMemory).Bytes(); err != nil {
-		err = report.Invalid(fmt.Errorf("capacity-memory %q %w", s.CapacityMemory, err))
+		return r, err
 	}
 
-	return r, err
+	r.Memory, err = apijail.Memory(s.CapacityMemory).Bytes()
+	if err != nil {
+		return r, report.Invalid(fmt.Errorf("capacity-memory %q %w", s.CapacityMemory, err))
+	}
+
+	return r, nil
 }
 
 // address returns the node's address. The default is the source address of a route to a server.

@@ -1,7 +1,6 @@
 package agent
 
 import (
-	"cmp"
 	"context"
 	"crypto/x509"
 	"errors"
@@ -62,9 +61,13 @@ func (s ingressSettings) acmeOptions(ctx context.Context) (o acme.Options, err e
 
 	if s.ACMECA != "" {
 		data, err := localfile.ReadFile(ctx, s.ACMECA)
+		if err != nil {
+			return o, fmt.Errorf("acme-ca %s: %w", s.ACMECA, err)
+		}
+
 		o.Roots = x509.NewCertPool()
 		if !o.Roots.AppendCertsFromPEM(data) {
-			return o, fmt.Errorf("acme-ca %s: %w", s.ACMECA, cmp.Or(err, errors.New("contains no PEM certificate")))
+			return o, fmt.Errorf("acme-ca %s: contains no PEM certificate", s.ACMECA)
 		}
 	}
 

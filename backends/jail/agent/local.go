@@ -16,6 +16,7 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail"
 	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/wait"
 )
 
 // logs sends the output of a jail, at the client's speed.
@@ -205,17 +206,9 @@ const keepAliveInterval = 2 * time.Second
 // keepAlive sends keep-alive frames until ctx is done or the client disconnects. receive
 // cannot notice a disconnect while the command is not reading its input.
 func keepAlive(ctx context.Context, frames *jailapi.Frames) {
-	tick := time.NewTicker(keepAliveInterval)
-	defer tick.Stop()
-
-	for {
-		select {
-		case <-ctx.Done():
+	for wait.Sleep(ctx, keepAliveInterval) == nil {
+		if frames.Send(jailapi.Stdout, nil) != nil {
 			return
-		case <-tick.C:
-			if frames.Send(jailapi.Stdout, nil) != nil {
-				return
-			}
 		}
 	}
 }

@@ -1,7 +1,6 @@
 package agent
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"net"
@@ -50,7 +49,11 @@ func (a *agent) openProxy(ctx context.Context, stateDir string) (member.Proxy, e
 	}
 
 	self, err := os.Executable()
-	if err := cmp.Or(err, makeDir(stateDir+proxyDir)); err != nil {
+	if err != nil {
+		return nil, err
+	}
+
+	if err := makeDir(stateDir + proxyDir); err != nil {
 		return nil, err
 	}
 

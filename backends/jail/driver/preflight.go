@@ -26,28 +26,33 @@ type Check func(context.Context) (remedy string, err error)
 // whose network overlaps subnet. The agent would refuse every jail in that subnet.
 func UnusedSubnet(subnet netip.Prefix) Prerequisite {
 	return Prerequisite{
-		Name: "subnet",
-		Check: func(context.Context) (string, error) {
-			interfaces, err := net.Interfaces()
-			for _, i := range interfaces {
-				addresses, err := i.Addrs()
-				if err != nil {
-					return "", err
-				}
-
-				for _, a := range addresses {
-					p, err := netip.ParsePrefix(a.String())
-					if err == nil && p.Overlaps(subnet) && !strings.HasPrefix(i.Name, "keel") {
-						return fmt.Sprintf(
-							"%s overlaps %s of interface %s: set an unused subnet in the section jail-agent of /etc/keel/keel.yaml, and check it with --subnet",
-							subnet, p, i.Name), nil
-					}
-				}
-			}
-
-			return "", err
-		},
+		Name:  "subnet",
+		Check: func(context.Context) (string, error) { return checkSubnet(subnet) },
 	}
+}
+
+func checkSubnet(subnet netip.Prefix) (remedy string, err error) {
+	interfaces, err := net.Interfaces()
+	if err != nil {
+		return "", err
+	}
+
+	for _, iface := range interfaces {
+		addresses, err := iface.Addrs()
+		if err != nil {
+			return "", err
+		}
+
+		for _, address := range addresses {
+			prefix, err := netip.ParsePrefix(address.String())
+			if err == nil && prefix.Overlaps(subnet) && !strings.HasPrefix(iface.Name, "keel") {
+				return fmt.Sprintf("%s overlaps %s of interface %s: set an unused subnet in the section jail-agent of "+
+					"/etc/keel/keel.yaml, and check it with --subnet", subnet, prefix, iface.Name), nil
+			}
+		}
+	}
+
+	return "", nil
 }
 
 // Results of a Check.
@@ -92,7 +97,8 @@ func Preflight(ctx context.Context, out io.Writer, asJSON bool, all []Prerequisi
 		results = append(results, r)
 
 		if !asJSON {
-			_, _ = fmt.Fprintln(out, strings.TrimSuffix(fmt.Sprintf("%-7s %s: %s", r.Result, r.Name, r.Do), ": ")) // Env.Out records the error
+			line := fmt.Sprintf("%-7s %s: %s", r.Result, r.Name, r.Do)
+			_, _ = fmt.Fprintln(out, strings.TrimSuffix(line, ": ")) // Env.Out records the error
 		}
 	}
 

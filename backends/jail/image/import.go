@@ -1,7 +1,6 @@
 package image
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -33,19 +32,29 @@ func (s *Store) Import(ctx context.Context, ref string, r io.Reader) error {
 }
 
 func (s *Store) importRoot(ctx context.Context, ref string, r io.Reader) error {
-	if exists, err := s.exists(ctx, ref); exists || err != nil {
-		return cmp.Or(err, fmt.Errorf("%w: choose another name, or remove it with keel image rm", driver.ErrExists))
+	exists, err := s.exists(ctx, ref)
+	if err != nil {
+		return err
+	}
+	if exists {
+		return fmt.Errorf("%w: choose another name, or remove it with keel image rm", driver.ErrExists)
 	}
 
 	return s.create(ctx, ref, func(u *unpacker) error {
 		if err := u.archive(r); err != nil {
 			return err
 		}
+
 		if _, err := os.Lstat(u.dir + "/oci-layout"); err == nil {
 			return errors.New("the archive is an OCI image: import it under a reference such as localhost/app:1")
 		}
-		if entries, err := os.ReadDir(u.dir); len(entries) == 0 {
-			return cmp.Or(err, errors.New("the archive is empty"))
+
+		entries, err := os.ReadDir(u.dir)
+		if err != nil {
+			return err
+		}
+		if len(entries) == 0 {
+			return errors.New("the archive is empty")
 		}
 
 		return nil

@@ -1,7 +1,6 @@
 package image
 
 import (
-	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -27,6 +26,15 @@ import (
 type PullError struct {
 	Ref string
 	Err error
+}
+
+// newPullError prefers the reason why ctx has ended, such as a stalled registry, to its effect.
+func newPullError(ctx context.Context, ref string, err error) *PullError {
+	if cause := context.Cause(ctx); cause != nil {
+		err = cause
+	}
+
+	return &PullError{Ref: ref, Err: err}
 }
 
 func (e *PullError) Error() string {
@@ -124,7 +132,7 @@ func (s *Store) Resolve(ctx context.Context, ref string, refresh bool) (*Image, 
 
 	_, img, err := s.fetch(ctx, ref)
 	if err != nil {
-		return nil, &PullError{ref, cmp.Or(context.Cause(ctx), err)}
+		return nil, newPullError(ctx, ref, err)
 	}
 
 	return img, nil
@@ -232,7 +240,7 @@ func (s *Store) start(ctx context.Context, ref string, img *Image) *pull {
 
 		keep := time.Duration(0)
 		if err := s.download(ctx, ref, img, p); err != nil {
-			p.err = &PullError{ref, cmp.Or(context.Cause(ctx), err)}
+			p.err = newPullError(ctx, ref, err)
 			keep = retryInterval
 		}
 

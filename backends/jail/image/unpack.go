@@ -2,7 +2,6 @@ package image
 
 import (
 	"archive/tar"
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -155,7 +154,13 @@ func (u *unpacker) archive(r io.Reader) error {
 	}
 
 	_ = pw.CloseWithError(err)
-	return cmp.Or(err, <-unpacked)
+	unpackErr := <-unpacked
+
+	if err != nil {
+		return err
+	}
+
+	return unpackErr
 }
 
 // filter copies an archive within the size budget. It drops device nodes, and extended

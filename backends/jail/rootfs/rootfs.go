@@ -103,5 +103,9 @@ func CopyDirectory(root, path, to, owner string) error {
 		return fmt.Errorf("copy %s from the image: %w", path, err)
 	}
 
-	return errors.Join(os.Chown(to, info.UID, info.GID), os.Chmod(to, info.Mode()))
+	if err := os.Chown(to, info.UID, info.GID); err != nil {
+		return err
+	}
+
+	return os.Chmod(to, info.Mode())
 }

@@ -110,10 +110,12 @@ func (r *Supervisor) copy(ctx context.Context, w io.Writer, file string, offset 
 func (r *Supervisor) seekLines(file string, n int) (offset int64, missing int, err error) {
 	info, err := r.files.Lstat(file)
 	switch {
-	case n < 0 || host.IsMissing(err) || (err == nil && info.Size() == 0):
+	case n < 0 || host.IsMissing(err):
 		return 0, n, nil
-	case err != nil || n == 0:
-		return info.Size(), 0, err
+	case err != nil:
+		return 0, 0, err
+	case n == 0 || info.Size() == 0:
+		return info.Size(), n, nil
 	}
 
 	for end := info.Size() - 1; end > 0; end = offset {

@@ -1,7 +1,6 @@
 package freebsd
 
 import (
-	"cmp"
 	"syscall"
 )
 
@@ -12,5 +11,13 @@ func attach(p processSpec) error {
 	}
 
 	// Before FreeBSD 15, setgroups(2) takes the first entry as the effective group.
-	return cmp.Or(syscall.Setgroups(append([]int{p.GID}, p.Groups...)), syscall.Setgid(p.GID), syscall.Setuid(p.UID))
+	if err := syscall.Setgroups(append([]int{p.GID}, p.Groups...)); err != nil {
+		return err
+	}
+
+	if err := syscall.Setgid(p.GID); err != nil {
+		return err
+	}
+
+	return syscall.Setuid(p.UID)
 }

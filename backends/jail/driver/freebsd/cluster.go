@@ -1,7 +1,6 @@
 package freebsd
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -25,7 +24,9 @@ func (n network) configureCluster(ctx context.Context, c driver.Cluster, address
 	commands, err := clusterCommands(c, addresses, table)
 	for _, argv := range commands {
 		_, failed := n.do(ctx, argv...)
-		err = cmp.Or(err, failed)
+		if err == nil {
+			err = failed // the other nodes still get their routes
+		}
 	}
 
 	return err

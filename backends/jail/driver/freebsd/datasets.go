@@ -123,7 +123,8 @@ func (d datasets) clone(ctx context.Context, snapshot, target string, quota int6
 	}
 
 	if err != nil {
-		return classify(classify(err, driver.ErrNotFound, noDataset), driver.ErrExists, datasetExists) // with the clone that uses it
+		err = classify(err, driver.ErrNotFound, noDataset)
+		return classify(err, driver.ErrExists, datasetExists) // with the clone that uses it
 	}
 
 	err = d.createParent(ctx, target)
@@ -131,8 +132,10 @@ func (d datasets) clone(ctx context.Context, snapshot, target string, quota int6
 		_, err = d.do(ctx, zfsPath, "clone", "-o", quotaOf(quota), snapshot, target)
 	}
 
-	if _, late := d.do(ctx, zfsPath, "destroy", "-d", snapshot); err == nil { // once it has no clone
-		err = late
+	// ZFS destroys the snapshot once it has no clone.
+	_, destroyErr := d.do(ctx, zfsPath, "destroy", "-d", snapshot)
+	if err == nil {
+		err = destroyErr
 	}
 
 	return classify(err, driver.ErrExists, datasetExists)
@@ -261,9 +264,9 @@ func (d datasets) CanDestroy(ctx context.Context, name string) error {
 // image. Those of volumes and base images may be the only copy of something, so they stay.
 func (d datasets) destroy(ctx context.Context, name string) error {
 	_, err := d.do(ctx, zfsPath, "destroy", name)
-	if !failed(err, "has children") ||
-		strings.HasPrefix(name, d.Pool+"/keel/volumes/") ||
-		strings.HasPrefix(name, d.Pool+"/keel/base/") {
+
+	keepsSnapshots := strings.HasPrefix(name, d.Pool+"/keel/volumes/") || strings.HasPrefix(name, d.Pool+"/keel/base/")
+	if !failed(err, "has children") || keepsSnapshots {
 		return err
 	}
 

@@ -97,8 +97,8 @@ func (m mounts) mountFile(ctx context.Context, source, root string, f driver.Fil
 func (m *system) unmountRuntime(ctx context.Context, root string) error {
 	list, err := mounts{m}.List(ctx)
 	for _, one := range slices.Backward(list) {
-		if one.Target == root+"/dev" ||
-			(strings.HasPrefix(one.Source, m.jailDir("")) && strings.HasPrefix(one.Target, root+"/")) {
+		isFile := strings.HasPrefix(one.Source, m.jailDir("")) && strings.HasPrefix(one.Target, root+"/")
+		if isFile || one.Target == root+"/dev" {
 			err := (mounts{m}).Unmount(ctx, one.Target)
 			if err != nil && !errors.Is(err, driver.ErrNotMounted) {
 				return err

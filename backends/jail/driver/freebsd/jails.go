@@ -286,7 +286,8 @@ func (j jails) create(ctx context.Context, c driver.Config) error {
 // checkDevfs rejects a ruleset that hides no devices. The kernel treats a ruleset that was never
 // loaded as empty, and gives the jail all disks of the host.
 func (j jails) checkDevfs(ctx context.Context, ruleset string) error {
-	for seen, todo := map[string]bool{}, []string{ruleset}; len(todo) > 0; todo = todo[1:] {
+	seen := map[string]bool{}
+	for todo := []string{ruleset}; len(todo) > 0; todo = todo[1:] {
 		out, err := j.query(ctx, devfsPath, "rule", "-s", todo[0], "show")
 		if err != nil {
 			return err

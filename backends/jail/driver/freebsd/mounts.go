@@ -1,7 +1,6 @@
 package freebsd
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"regexp"
@@ -99,7 +98,11 @@ func (m mounts) mount(ctx context.Context, source, root, path string, readOnly b
 		}
 	}
 
-	if err := cmp.Or(m.prepareSource(ctx, source), m.mountDataset(ctx, root)); err != nil {
+	if err := m.prepareSource(ctx, source); err != nil {
+		return err
+	}
+
+	if err := m.mountDataset(ctx, root); err != nil {
 		return err
 	}
 
@@ -117,7 +120,11 @@ func (m mounts) mount(ctx context.Context, source, root, path string, readOnly b
 // prepareSource mounts a volume, or checks that a host directory has not been replaced by a symlink.
 func (m mounts) prepareSource(ctx context.Context, source string) error {
 	if strings.HasPrefix(source, "/"+m.Pool+"/keel/") {
-		return cmp.Or(m.mountDataset(ctx, source), m.hideParent(source))
+		if err := m.mountDataset(ctx, source); err != nil {
+			return err
+		}
+
+		return m.hideParent(source)
 	}
 
 	return m.inRoot("/", func(tree *host.Tree) error {
@@ -172,9 +179,8 @@ func (m mounts) nullfs(ctx context.Context, source, root, path string, readOnly 
 // lead to a file system of the host.
 func (m mounts) Unmount(ctx context.Context, target string) error {
 	list, err := m.List(ctx)
-	if err == nil && !slices.ContainsFunc(list, func(one driver.Mounted) bool {
-		return one.Target == target
-	}) {
+	listed := slices.ContainsFunc(list, func(one driver.Mounted) bool { return one.Target == target })
+	if err == nil && !listed {
 		err = driver.ErrNotMounted
 	}
 

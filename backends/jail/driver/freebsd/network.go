@@ -1,8 +1,8 @@
 package freebsd
 
 import (
-	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -183,7 +183,7 @@ func (n network) detachJail(ctx context.Context, jail string) error {
 
 	for _, m := range h.marks {
 		if m.jail == jail {
-			err = cmp.Or(err, n.Detach(ctx, m.name))
+			err = errors.Join(err, n.Detach(ctx, m.name))
 		}
 	}
 
@@ -238,7 +238,9 @@ func (n network) create(ctx context.Context, h *hostNet, kind string, m mark) (s
 
 	out, err := n.do(ctx, ifconfigPath, kind, "create", "description", m.String())
 	name := strings.TrimSpace(out)
-	if err == nil && (!strings.HasPrefix(name, kind) || strings.ContainsAny(name, " \t\n")) {
+
+	isName := strings.HasPrefix(name, kind) && !strings.ContainsAny(name, " \t\n")
+	if err == nil && !isName {
 		err = fmt.Errorf("ifconfig %s create prints %q, not the name of an interface", kind, out)
 	}
 

@@ -127,10 +127,14 @@ func (n network) listPorts(ctx context.Context, net *driver.Net) error {
 
 func (n network) Publish(ctx context.Context, l driver.Link, ports []apijail.Port) error {
 	if len(ports) > 0 {
-		if active, err := n.anchorActive(ctx); !active {
-			return cmp.Or(err, fmt.Errorf(
-				"pf is disabled or lacks rdr-anchor %q, so the ports of %s cannot be published: run keel jail-agent preflight",
-				anchor, l.Jail))
+		active, err := n.anchorActive(ctx)
+		if err != nil {
+			return err
+		}
+
+		if !active {
+			return fmt.Errorf("pf is disabled or lacks rdr-anchor %q, so the ports of %s cannot be published: "+
+				"run keel jail-agent preflight", anchor, l.Jail)
 		}
 	}
 

@@ -190,8 +190,13 @@ func (m *system) forwarding(ctx context.Context) (string, error) {
 	}
 
 	boot, err := m.query(ctx, sysrcPath, "-n", "gateway_enable")
-	if err != nil || (now == "1" && regexp.MustCompile(`^(?i:yes|true|on|1)\s*$`).MatchString(boot)) {
+	if err != nil {
 		return "", err
+	}
+
+	enabledAtBoot := regexp.MustCompile(`^(?i:yes|true|on|1)\s*$`).MatchString(boot)
+	if now == "1" && enabledAtBoot {
+		return "", nil
 	}
 
 	return "run sysrc gateway_enable=YES && sysctl net.inet.ip.forwarding=1", nil

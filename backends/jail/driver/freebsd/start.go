@@ -140,7 +140,7 @@ func (j jails) signal(ctx context.Context, name, signal string) error {
 }
 
 func (j jails) Forget(_ context.Context, name string) error {
-	if err := cmp.Or(j.Runs.Forget(name), os.RemoveAll(j.jailDir(name))); err != nil {
+	if err := errors.Join(j.Runs.Forget(name), os.RemoveAll(j.jailDir(name))); err != nil {
 		return fmt.Errorf("forget jail %s: %w", name, err)
 	}
 	return nil

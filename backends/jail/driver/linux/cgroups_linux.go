@@ -38,8 +38,9 @@ func detectCgroups() cgroups {
 	c := cgroups{v2: hasType(cgroupMount, unix.CGROUP2_SUPER_MAGIC)}
 	available, _ := os.ReadFile(cgroupMount + "/cgroup.controllers")
 	for _, name := range controllers() {
-		if !slices.Contains(strings.Fields(string(available)), name) &&
-			!hasType(cgroupMount+"/"+name, unix.CGROUP_SUPER_MAGIC) {
+		inV2 := slices.Contains(strings.Fields(string(available)), name)
+		inV1 := hasType(cgroupMount+"/"+name, unix.CGROUP_SUPER_MAGIC)
+		if !inV2 && !inV1 {
 			c.missing = "enable the " + name + " cgroup controller"
 		}
 	}

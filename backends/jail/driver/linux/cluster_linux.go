@@ -1,7 +1,6 @@
 package linux
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -28,29 +27,50 @@ func (n network) configureCluster(ctx context.Context, c driver.Cluster, address
 		return err
 	}
 
-	bridge, err := netlink.LinkByName(apijail.DefaultBridge)
-	if err != nil {
-		return err
-	}
-
 	// Peers only accept traffic from the cluster's range, so the host needs an address there
 	// even while it has no jail.
 	source := apijail.Gateway(c.Subnet).Addr()
 	c.VIPs = append(slices.Clip(c.VIPs), source)
 
-	add, remove := c.AliasChanges(addresses)
-	for _, alias := range remove {
-		err = cmp.Or(err, netlink.AddrDel(bridge, toAddr(alias)))
-	}
-
-	for _, alias := range add {
-		err = cmp.Or(err, netlink.AddrReplace(bridge, toAddr(alias)))
-	}
-
-	if err != nil {
+	if err := setVirtualIPs(c, addresses); err != nil {
 		return fmt.Errorf("set virtual IPs: %w", err)
 	}
 
+	return setRoutes(c, source)
+}
+
+// setVirtualIPs tries every change, and returns the first error. The bridge has the given addresses.
+func setVirtualIPs(c driver.Cluster, addresses []netip.Prefix) error {
+	bridge, err := netlink.LinkByName(apijail.DefaultBridge)
+	if err != nil {
+		return err
+	}
+
+	var first firstError
+
+	add, remove := c.AliasChanges(addresses)
+	for _, alias := range remove {
+		first.keep(netlink.AddrDel(bridge, toAddr(alias)))
+	}
+
+	for _, alias := range add {
+		first.keep(netlink.AddrReplace(bridge, toAddr(alias)))
+	}
+
+	return first.err
+}
+
+// firstError keeps one of many errors, which usually have the same cause.
+type firstError struct{ err error }
+
+func (f *firstError) keep(err error) {
+	if f.err == nil {
+		f.err = err
+	}
+}
+
+// setRoutes tries every change of the routes to other nodes, and returns the first error.
+func setRoutes(c driver.Cluster, source netip.Addr) error {
 	// Subnets without a live node must not follow the default route, in either direction.
 	fallback := &netlink.Route{
 		Dst:      toAddr(c.Jails).IPNet,
@@ -74,13 +94,15 @@ func (n network) configureCluster(ctx context.Context, c driver.Cluster, address
 		return fmt.Errorf("list routes: %w", err)
 	}
 
+	var first firstError
+
 	missing := maps.Clone(c.Routes)
 	for _, r := range routes {
 		subnet, _ := netip.ParsePrefix(r.Dst.String())
 		if missing[subnet].String() == r.Gw.String() {
 			delete(missing, subnet)
 		} else if c.Jails.Contains(subnet.Addr()) && r.Type != fallback.Type {
-			err = cmp.Or(err, netlink.RouteDel(&r))
+			first.keep(netlink.RouteDel(&r))
 		}
 	}
 
@@ -93,10 +115,10 @@ func (n network) configureCluster(ctx context.Context, c driver.Cluster, address
 		}
 
 		if failed := netlink.RouteAdd(route); failed != nil {
-			err = cmp.Or(err, fmt.Errorf("add route to %s via %s: %w: nodes must share a network segment",
+			first.keep(fmt.Errorf("add route to %s via %s: %w: nodes must share a network segment",
 				subnet, missing[subnet], failed))
 		}
 	}
 
-	return err
+	return first.err
 }

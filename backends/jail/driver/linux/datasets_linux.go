@@ -1,7 +1,6 @@
 package linux
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -85,8 +84,8 @@ func (d datasets) Free(context.Context) (int64, error) {
 
 // create builds a dataset and then publishes it. It returns ErrExists if the name is taken.
 func (d datasets) create(ctx context.Context, name string, set datasetProperties, build func(dir string) error) error {
-	if err := d.exists(name); !errors.Is(err, driver.ErrNotFound) {
-		return cmp.Or(err, driver.ErrExists)
+	if err := checkAbsent(d.exists(name)); err != nil {
+		return err
 	}
 
 	tmp, err := os.MkdirTemp(d.DataDir+tmpDir, "")
@@ -158,7 +157,11 @@ func (d datasets) Clone(ctx context.Context, image, target string, quota int64) 
 	}
 
 	return d.create(ctx, target, datasetProperties{Quota: quota, Origin: image}, func(dir string) error {
-		return errors.Join(makePublicDir(dir+"/upper"), os.Mkdir(dir+"/work", 0o700))
+		if err := makePublicDir(dir + "/upper"); err != nil {
+			return err
+		}
+
+		return os.Mkdir(dir+"/work", 0o700)
 	})
 }
 

@@ -32,13 +32,18 @@ type system struct {
 // New returns the driver, and removes what interrupted operations left behind. Only one agent
 // may use the directories at a time.
 func New(o Options) (driver.Driver, error) {
-	err := errors.Join(os.MkdirAll(o.DataDir, 0o700), os.MkdirAll(o.RunDir+"/jails", 0o700), os.MkdirAll(o.RunDir+"/mounts", 0o700),
-		os.RemoveAll(o.DataDir+tmpDir), os.Mkdir(o.DataDir+tmpDir, 0o700))
-	if err != nil {
+	if err := os.RemoveAll(o.DataDir + tmpDir); err != nil {
 		return driver.Driver{}, err
 	}
 
+	for _, dir := range []string{o.DataDir + tmpDir, o.RunDir + "/jails", o.RunDir + "/mounts"} {
+		if err := os.MkdirAll(dir, 0o700); err != nil {
+			return driver.Driver{}, err
+		}
+	}
+
 	// The kernel lists mounts by their real paths.
+	var err error
 	o.DataDir, err = filepath.EvalSymlinks(o.DataDir)
 	if err != nil {
 		return driver.Driver{}, err
@@ -69,6 +74,19 @@ func New(o Options) (driver.Driver, error) {
 func wrap(err *error, op, object string) {
 	if *err != nil {
 		*err = fmt.Errorf("%s %s: %w", op, object, *err)
+	}
+}
+
+// checkAbsent turns the error of a lookup into nil if the object is missing, and into ErrExists if it
+// was found.
+func checkAbsent(lookup error) error {
+	switch {
+	case lookup == nil:
+		return driver.ErrExists
+	case errors.Is(lookup, driver.ErrNotFound):
+		return nil
+	default:
+		return lookup
 	}
 }
 

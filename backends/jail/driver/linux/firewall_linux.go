@@ -73,7 +73,11 @@ func tableDigest() (string, error) {
 		}
 
 		rules, err := conn.GetRules(chain.Table, chain)
-		if err := errors.Join(err, json.NewEncoder(sum).Encode([]any{chain, rules})); err != nil {
+		if err != nil {
+			return "", err
+		}
+
+		if err := json.NewEncoder(sum).Encode([]any{chain, rules}); err != nil {
 			return "", err
 		}
 	}
@@ -117,13 +121,8 @@ func (n network) updateFirewall(ctx context.Context, change func(*firewall)) (er
 		return err
 	}
 
-	for _, targets := range [][2]map[string]portTarget{{old, f.Targets}, {f.Targets, old}} {
-		for link, target := range targets[0] {
-			if !intact || fmt.Sprint(target) != fmt.Sprint(targets[1][link]) {
-				forgetUDPFlows(target.Ports)
-			}
-		}
-	}
+	forgetChangedFlows(old, f.Targets, !intact)
+	forgetChangedFlows(f.Targets, old, !intact)
 
 	if err := os.WriteFile(forwardingFile, []byte("1"), 0); err != nil {
 		return err
@@ -137,13 +136,28 @@ func (n network) updateFirewall(ctx context.Context, change func(*firewall)) (er
 	return saveState(ctx, n.RunDir+firewallFile, f)
 }
 
+// forgetChangedFlows forgets the flows of the targets that are not the same in others, or of all.
+func forgetChangedFlows(targets, others map[string]portTarget, all bool) {
+	for link, target := range targets {
+		if all || fmt.Sprint(target) != fmt.Sprint(others[link]) {
+			forgetUDPFlows(target.Ports)
+		}
+	}
+}
+
 // forgetUDPFlows makes a client that keeps sending use the new rules. It is best effort, because
 // the kernel may lack the conntrack netlink interface.
 func forgetUDPFlows(ports []apijail.Port) {
 	for _, p := range ports {
+		if p.Network() != "udp" {
+			continue
+		}
+
 		var filter netlink.ConntrackFilter
-		if p.Network() == "udp" &&
-			errors.Join(filter.AddProtocol(unix.IPPROTO_UDP), filter.AddPort(netlink.ConntrackOrigDstPort, uint16(p.HostPort))) == nil {
+		protocolErr := filter.AddProtocol(unix.IPPROTO_UDP)
+		portErr := filter.AddPort(netlink.ConntrackOrigDstPort, uint16(p.HostPort))
+
+		if protocolErr == nil && portErr == nil {
 			_, _ = netlink.ConntrackDeleteFilters(netlink.ConntrackTable, unix.AF_INET, &filter)
 		}
 	}
@@ -158,61 +172,89 @@ func (f firewall) load() error {
 	}
 	defer conn.CloseLasting() //nolint:errcheck // Flush reports errors
 
-	t := table()
-	conn.DelTable(conn.AddTable(t))
-	conn.AddTable(t)
+	rules := ruleset{conn: conn, table: table()}
+	conn.DelTable(conn.AddTable(rules.table))
+	conn.AddTable(rules.table)
 
-	chain := func(name string, kind nftables.ChainType, hook *nftables.ChainHook, priority *nftables.ChainPriority) func(...[]expr.Any) {
-		c := conn.AddChain(&nftables.Chain{
-			Table:    t,
-			Name:     name,
-			Type:     kind,
-			Hooknum:  hook,
-			Priority: priority,
-		})
+	f.addForwardChain(rules)
 
-		return func(parts ...[]expr.Any) {
-			conn.AddRule(&nftables.Rule{Table: t, Chain: c, Exprs: slices.Concat(parts...)})
-		}
+	if f.Cluster.IsValid() {
+		f.addInputChain(rules)
 	}
 
-	const dstNAT = 1 << 5 // IPS_DST_NAT
-	fromJail := matchMeta(expr.MetaKeyIIFNAME, []byte(bridgePrefix))
-	toJail := matchMeta(expr.MetaKeyOIFNAME, []byte(bridgePrefix))
-	accept := verdict(expr.VerdictAccept, "")
-	published := matchConntrack(expr.CtKeySTATUS, dstNAT)
+	f.addMasquerading(rules)
+	f.addPublishedPorts(rules)
 
-	forward := chain("forward", nftables.ChainTypeFilter, nftables.ChainHookForward, nftables.ChainPriorityFilter)
-	forward(matchConntrack(expr.CtKeySTATE, expr.CtStateBitESTABLISHED|expr.CtStateBitRELATED), accept)
-	forward(published, accept)
+	return conn.Flush()
+}
+
+// A ruleset is a table that is being built.
+type ruleset struct {
+	conn  *nftables.Conn
+	table *nftables.Table
+}
+
+// addRule appends a rule, which consists of matches and an action, to its chain.
+type addRule func(parts ...[]expr.Any)
+
+func (r ruleset) chain(
+	name string,
+	kind nftables.ChainType,
+	hook *nftables.ChainHook,
+	priority *nftables.ChainPriority,
+) addRule {
+	chain := r.conn.AddChain(&nftables.Chain{
+		Table:    r.table,
+		Name:     name,
+		Type:     kind,
+		Hooknum:  hook,
+		Priority: priority,
+	})
+
+	return func(parts ...[]expr.Any) {
+		r.conn.AddRule(&nftables.Rule{Table: r.table, Chain: chain, Exprs: slices.Concat(parts...)})
+	}
+}
+
+func (f firewall) addForwardChain(r ruleset) {
+	forward := r.chain("forward", nftables.ChainTypeFilter, nftables.ChainHookForward, nftables.ChainPriorityFilter)
+	forward(matchConntrack(expr.CtKeySTATE, expr.CtStateBitESTABLISHED|expr.CtStateBitRELATED), accept())
+	forward(matchPublished(), accept())
 
 	for _, bridge := range f.Bridges {
 		name := make([]byte, unix.IFNAMSIZ)
 		copy(name, bridge)
-		forward(matchMeta(expr.MetaKeyIIFNAME, name), matchMeta(expr.MetaKeyOIFNAME, name), accept)
+		forward(matchMeta(expr.MetaKeyIIFNAME, name), matchMeta(expr.MetaKeyOIFNAME, name), accept())
 	}
 
 	if f.Cluster.IsValid() {
 		// The source must be routed through the interface that the packet came from.
-		reversePath := matchFrom(&expr.Fib{
+		route := &expr.Fib{
 			Register:    1,
 			FlagSADDR:   true,
 			FlagIIF:     true,
 			ResultOIF:   true,
 			FlagPRESENT: true,
-		}, []byte{1})
+		}
 
-		forward(matchSource(f.Cluster), matchSubnet(destinationOffset, f.Cluster), reversePath, accept)
-		input := chain("input", nftables.ChainTypeFilter, nftables.ChainHookInput, nftables.ChainPriorityFilter)
-		input(matchMeta(expr.MetaKeyIIFNAME, []byte(apijail.DefaultBridge+"\x00")), accept)
-		input(matchMeta(expr.MetaKeyIIFNAME, []byte("lo\x00")), accept)
-		input(matchSubnet(destinationOffset, f.Services), verdict(expr.VerdictDrop, ""))
+		reversePath := matchFrom(route, []byte{1})
+
+		forward(matchSource(f.Cluster), matchSubnet(destinationOffset, f.Cluster), reversePath, accept())
 	}
 
-	forward(toJail, verdict(expr.VerdictDrop, ""))
+	forward(matchToJail(), verdict(expr.VerdictDrop, ""))
+}
 
-	// A neighbour that uses a published port is masqueraded too, so that the reply passes the host.
-	postrouting := chain(
+// addInputChain keeps everything but the host and its default bridge away from the virtual IPs.
+func (f firewall) addInputChain(r ruleset) {
+	input := r.chain("input", nftables.ChainTypeFilter, nftables.ChainHookInput, nftables.ChainPriorityFilter)
+	input(matchMeta(expr.MetaKeyIIFNAME, []byte(apijail.DefaultBridge+"\x00")), accept())
+	input(matchMeta(expr.MetaKeyIIFNAME, []byte("lo\x00")), accept())
+	input(matchSubnet(destinationOffset, f.Services), verdict(expr.VerdictDrop, ""))
+}
+
+func (f firewall) addMasquerading(r ruleset) {
+	postrouting := r.chain(
 		"postrouting",
 		nftables.ChainTypeNAT,
 		nftables.ChainHookPostrouting,
@@ -220,20 +262,24 @@ func (f firewall) load() error {
 	)
 
 	masquerade := []expr.Any{&expr.Masq{}}
+
+	// A neighbour that uses a published port is masqueraded too, so that the reply passes the host.
 	for _, link := range slices.Sorted(maps.Keys(f.Targets)) {
 		target := f.Targets[link].Address
-		postrouting(published, matchSource(target), matchDestination(target.Addr().AsSlice()), masquerade)
+		postrouting(matchPublished(), matchSource(target), matchDestination(target.Addr().AsSlice()), masquerade)
 	}
 
-	postrouting(toJail, accept)
+	postrouting(matchToJail(), accept())
 
 	if f.Cluster.IsValid() {
-		postrouting(matchSubnet(destinationOffset, f.Cluster), accept)
+		postrouting(matchSubnet(destinationOffset, f.Cluster), accept())
 	}
 
-	postrouting(fromJail, masquerade)
+	postrouting(matchFromJail(), masquerade)
+}
 
-	ports := chain("ports", "", nil, nil)
+func (f firewall) addPublishedPorts(r ruleset) {
+	ports := r.chain("ports", "", nil, nil)
 	ports(matchDestination([]byte{127}), verdict(expr.VerdictReturn, "")) // loopback cannot be routed
 
 	if f.Services.IsValid() {
@@ -246,26 +292,37 @@ func (f firewall) load() error {
 		}
 	}
 
-	toHost := matchFrom(
-		&expr.Fib{Register: 1, FlagDADDR: true, ResultADDRTYPE: true},
-		binaryutil.NativeEndian.PutUint32(unix.RTN_LOCAL),
-	)
+	addressType := &expr.Fib{Register: 1, FlagDADDR: true, ResultADDRTYPE: true}
+	toHost := matchFrom(addressType, binaryutil.NativeEndian.PutUint32(unix.RTN_LOCAL))
 
-	chain(
+	prerouting := r.chain(
 		"prerouting",
 		nftables.ChainTypeNAT,
 		nftables.ChainHookPrerouting,
 		nftables.ChainPriorityNATDest,
-	)(toHost, verdict(expr.VerdictJump, "ports"))
+	)
 
-	chain(
-		"output",
-		nftables.ChainTypeNAT,
-		nftables.ChainHookOutput,
-		nftables.ChainPriorityNATDest,
-	)(toHost, verdict(expr.VerdictJump, "ports"))
+	prerouting(toHost, verdict(expr.VerdictJump, "ports"))
 
-	return conn.Flush()
+	output := r.chain("output", nftables.ChainTypeNAT, nftables.ChainHookOutput, nftables.ChainPriorityNATDest)
+	output(toHost, verdict(expr.VerdictJump, "ports"))
+}
+
+func accept() []expr.Any { return verdict(expr.VerdictAccept, "") }
+
+func matchFromJail() []expr.Any {
+	return matchMeta(expr.MetaKeyIIFNAME, []byte(bridgePrefix))
+}
+
+func matchToJail() []expr.Any {
+	return matchMeta(expr.MetaKeyOIFNAME, []byte(bridgePrefix))
+}
+
+// matchPublished matches the connections to a published port.
+func matchPublished() []expr.Any {
+	const dstNAT = 1 << 5 // IPS_DST_NAT
+
+	return matchConntrack(expr.CtKeySTATUS, dstNAT)
 }
 
 func forwardPort(p apijail.Port, to netip.Addr) []expr.Any {

@@ -133,15 +133,24 @@ func (j jails) checkRootUnused(root string) error {
 func (j jails) Create(ctx context.Context, c driver.Config) (err error) {
 	defer wrap(&err, "create jail", c.Name)
 
-	if _, err := j.load(c.Name); !errors.Is(err, driver.ErrNotFound) {
-		return cmp.Or(err, driver.ErrExists)
+	_, err = j.load(c.Name)
+	if err := checkAbsent(err); err != nil {
+		return err
 	}
 
 	if err := j.mountRoot(c.Root); err != nil {
 		return err
 	}
 
-	if err := errors.Join(j.removeDir(c.Name), os.Mkdir(j.dir(c.Name), 0o700), j.Runs.Clear(c.Name)); err != nil {
+	if err := j.removeDir(c.Name); err != nil {
+		return err
+	}
+
+	if err := os.Mkdir(j.dir(c.Name), 0o700); err != nil {
+		return err
+	}
+
+	if err := j.Runs.Clear(c.Name); err != nil {
 		return err
 	}
 
@@ -299,15 +308,17 @@ func (j jails) Start(ctx context.Context, name string, c driver.Command) error {
 		return err
 	}
 
-	number, _ := strconv.Atoi(c.StopSignal)
-	b.StopSignal = cmp.Or(
-		unix.Signal(number),
-		unix.SignalNum("SIG"+strings.TrimPrefix(c.StopSignal, "SIG")),
-		unix.SIGTERM,
-	)
-
 	dir := j.dir(name)
-	if err := errors.Join(os.RemoveAll(dir+"/pid"), saveState(ctx, dir+bundleFile, b), j.writeConfig(ctx, name, mainContainer, dir, b, c, false)); err != nil {
+	if err := os.RemoveAll(dir + "/pid"); err != nil {
+		return err
+	}
+
+	b.StopSignal = stopSignal(c.StopSignal)
+	if err := saveState(ctx, dir+bundleFile, b); err != nil {
+		return err
+	}
+
+	if err := j.writeConfig(ctx, name, mainContainer, dir, b, c, false); err != nil {
 		return err
 	}
 
@@ -325,6 +336,14 @@ func (j jails) Start(ctx context.Context, name string, c driver.Command) error {
 	}
 
 	return j.waitUntilForked(ctx, name)
+}
+
+// stopSignal parses a number or a name such as SIGINT. The default is SIGTERM.
+func stopSignal(text string) unix.Signal {
+	number, _ := strconv.Atoi(text)
+	named := unix.SignalNum("SIG" + strings.TrimPrefix(text, "SIG"))
+
+	return cmp.Or(unix.Signal(number), named, unix.SIGTERM)
 }
 
 // waitUntilForked waits until catatonit has forked the workload, or the command has exited. Before
@@ -383,17 +402,22 @@ func (j jails) Exec(ctx context.Context, name string, c driver.Command, s comman
 	running, stop := context.WithCancel(context.WithoutCancel(ctx))
 	defer stop()
 
-	defer context.AfterFunc(ctx, func() {
+	unregister := context.AfterFunc(ctx, func() {
 		defer stop()
 
 		_ = startStopPoll().Until(running, func() (bool, error) {
 			return false, j.signal(name, mainContainer, -readPID(dir), unix.SIGKILL)
 		})
-	})()
+	})
+	defer unregister()
 
 	argv := j.runc(name, "exec", "--pid-file", dir+"/pid", "--process", dir+"/process.json", mainContainer)
 	status, err = j.run.Attach(running, command.Cmd{Argv: argv}, s)
-	return status, cmp.Or(ctx.Err(), err)
+	if ctx.Err() != nil {
+		return status, ctx.Err()
+	}
+
+	return status, err
 }
 
 // runAlone runs a command in its own container, for a jail whose command is not running.
@@ -405,7 +429,8 @@ func (j jails) runAlone(ctx context.Context, name, dir string, b bundle, c drive
 
 	status, err := j.run.Attach(ctx, command.Cmd{Argv: j.runc(name, "run", "--bundle", dir, container)}, s)
 	if err != nil {
-		_, _ = j.run.Run(context.WithoutCancel(ctx), command.Cmd{Argv: j.runc(name, "delete", "--force", container)}) // Destroy tries again
+		remove := command.Cmd{Argv: j.runc(name, "delete", "--force", container)}
+		_, _ = j.run.Run(context.WithoutCancel(ctx), remove) // Destroy tries again
 	}
 
 	return status, err

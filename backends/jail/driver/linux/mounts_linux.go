@@ -1,7 +1,6 @@
 package linux
 
 import (
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -100,7 +99,11 @@ func (m mounts) Mount(ctx context.Context, source, root, path string, readOnly b
 		return err
 	}
 
-	if err := errors.Join(os.RemoveAll(m.sourceLink(target)), os.Symlink(source, m.sourceLink(target))); err != nil {
+	if err := os.RemoveAll(m.sourceLink(target)); err != nil {
+		return err
+	}
+
+	if err := os.Symlink(source, m.sourceLink(target)); err != nil {
 		return err
 	}
 
@@ -200,8 +203,12 @@ func (m mounts) Unmount(ctx context.Context, target string) (err error) {
 	defer wrap(&err, "unmount", target)
 
 	list, err := m.List(ctx)
+	if err != nil {
+		return err
+	}
+
 	if !slices.ContainsFunc(list, func(one driver.Mounted) bool { return one.Target == target }) {
-		return cmp.Or(err, driver.ErrNotMounted)
+		return driver.ErrNotMounted
 	}
 
 	if err := unmount(target); err != nil {

@@ -1,7 +1,6 @@
 package linux
 
 import (
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -180,8 +179,11 @@ func (n network) Attach(_ context.Context, l driver.Link) (err error) {
 	defer wrap(&err, "attach", l.Jail+" to "+l.Bridge)
 
 	bridge, err := findLink(l.Bridge)
+	if err != nil {
+		return err
+	}
 	if bridge == nil {
-		return cmp.Or(err, driver.ErrNotFound)
+		return driver.ErrNotFound
 	}
 
 	if _, err := jails(n).load(l.Jail); err != nil {
@@ -218,8 +220,12 @@ func (n network) Attach(_ context.Context, l driver.Link) (err error) {
 		return err
 	}
 
+	if err := netlink.LinkSetMaster(outer, bridge); err != nil {
+		return err
+	}
+
 	// Hairpin mode lets a jail reach its own published port.
-	if err := cmp.Or(netlink.LinkSetMaster(outer, bridge), netlink.LinkSetHairpin(outer, true)); err != nil {
+	if err := netlink.LinkSetHairpin(outer, true); err != nil {
 		return err
 	}
 
@@ -251,28 +257,39 @@ func (n network) createPair(l driver.Link) (netlink.Link, error) {
 		return nil, err
 	}
 
+	if err := configureJailEnd(ns, l); err != nil {
+		return nil, err
+	}
+
+	return outer, netlink.LinkSetAlias(outer, fmt.Sprint(l.Jail, " ", l.MACs[1], " ", l.Address))
+}
+
+// configureJailEnd gives the jail its address and default route.
+func configureJailEnd(ns netns.NsHandle, l driver.Link) error {
 	inside, err := netlink.NewHandleAt(ns, unix.NETLINK_ROUTE)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer inside.Close()
 
 	eth0, err := inside.LinkByName("eth0")
 	if err != nil {
-		return nil, err
+		return err
 	}
 
-	err = cmp.Or(
-		inside.LinkSetUp(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Name: "lo"}}),
-		inside.AddrAdd(eth0, toAddr(l.Address)),
-		inside.LinkSetUp(eth0),
-		inside.RouteAdd(&netlink.Route{LinkIndex: eth0.Attrs().Index, Gw: l.Gateway.Addr().AsSlice()}),
-	)
-	if err != nil {
-		return nil, err
+	if err := inside.LinkSetUp(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Name: "lo"}}); err != nil {
+		return err
 	}
 
-	return outer, netlink.LinkSetAlias(outer, fmt.Sprint(l.Jail, " ", l.MACs[1], " ", l.Address))
+	if err := inside.AddrAdd(eth0, toAddr(l.Address)); err != nil {
+		return err
+	}
+
+	if err := inside.LinkSetUp(eth0); err != nil {
+		return err
+	}
+
+	return inside.RouteAdd(&netlink.Route{LinkIndex: eth0.Attrs().Index, Gw: l.Gateway.Addr().AsSlice()})
 }
 
 func (network) Detach(_ context.Context, name string) error { return detach(name) }

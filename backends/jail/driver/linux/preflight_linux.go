@@ -113,11 +113,10 @@ func checkFirewall(context.Context) (string, error) {
 	chains, err := new(nftables.Conn).ListChains()
 	for _, c := range chains {
 		ipv4 := c.Table.Family == nftables.TableFamilyIPv4 || c.Table.Family == nftables.TableFamilyINet
-		if ipv4 &&
-			c.Hooknum != nil &&
-			*c.Hooknum == *nftables.ChainHookForward &&
-			c.Policy != nil &&
-			*c.Policy == nftables.ChainPolicyDrop {
+		forwards := c.Hooknum != nil && *c.Hooknum == *nftables.ChainHookForward
+		drops := c.Policy != nil && *c.Policy == nftables.ChainPolicyDrop
+
+		if ipv4 && forwards && drops {
 			return "", fmt.Errorf(
 				"chain %s of table %s drops forwarded packets by default: make sure that it accepts traffic to and from keel*",
 				c.Name, c.Table.Name)

@@ -51,8 +51,10 @@ func (n network) Attach(ctx context.Context, l driver.Link) error {
 		}
 
 		there, ok := s.Links[l.Name]
-		if slices.Contains(s.Foreign, l.Name) ||
-			(ok && (there.Jail != l.Jail || (there.Bridge != "" && there.Bridge != l.Bridge))) {
+		otherJail := ok && there.Jail != l.Jail
+		otherBridge := there.Bridge != "" && there.Bridge != l.Bridge
+
+		if otherJail || otherBridge || slices.Contains(s.Foreign, l.Name) {
 			return driver.ErrExists
 		}
 
