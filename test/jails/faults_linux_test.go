@@ -1,6 +1,11 @@
 package jails
 
-import "testing"
+import (
+	"fmt"
+	"testing"
+
+	"github.com/tlspu/keel/test/machine"
+)
 
 // TestFaults runs its cases on one host, whose state directory is small enough to fill.
 func TestFaults(t *testing.T) {
@@ -13,6 +18,24 @@ func TestFaults(t *testing.T) {
 		t.Run(name, func(t *testing.T) { test(host{t, node.Host}) })
 	}
 
+	run("jails that start and end together share the network and leave nothing behind", func(node host) {
+		const jails = 16
+		together := func(command string) {
+			node.sh(fmt.Sprintf("seq %d | xargs -P %[1]d -I N %s", jails, command))
+		}
+
+		for i := 1; i <= jails; i++ {
+			port := fmt.Sprintf("ports: [{containerPort: 80, hostPort: %d}]", 8000+i)
+			node.declare(fmt.Sprint("many", i), "exec sleep 1d", port, "volumes: [{name: common, mountPath: /data, size: 1M}]")
+		}
+
+		together("keel apply -f manyN.yaml --wait")
+		together("keel restart manyN")
+		together("keel diff -f manyN.yaml")
+		together("keel delete jail/manyN --wait")
+		node.prints("keel volume rm common --yes >/dev/null; "+machine.JailLeaks, "^$")
+		node.fails("journalctl -u keel-jail-agent | grep 'run failed'", "^$")
+	})
 	run("a liveness failure under Never stays a failure until it is corrected", func(node host) {
 		apply := node.declare("sick", "sleep 1d", "restartPolicy: Never", "livenessProbe: {tcpSocket: {port: 1}, failureThreshold: 1}", "readinessProbe: {tcpSocket: {port: 1}}")
 		node.fails(apply+" --wait", "liveness probe failed")

@@ -20,6 +20,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/core/wait"
 )
 
 // A PullError is a failure to resolve, download or unpack an image.
@@ -193,15 +194,9 @@ func (s *Store) Pull(ctx context.Context, ref string, img *Image, report func(ja
 	s.Retry(img)
 	p := s.start(ctx, ref, img)
 
-	tick := time.NewTicker(time.Second)
-	defer tick.Stop()
-
 	for {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-tick.C:
-		case <-p.done:
+		if err := wait.Signal(p.done).Wait(ctx, time.Second); err != nil {
+			return err
 		}
 
 		progress, err := p.progress(img)
