@@ -253,10 +253,18 @@ func TestParse_refuses(t *testing.T) {
 func TestParse_allAtOnce(t *testing.T) {
 	text := strings.NewReplacer("keel0", "br0", "1.5", "none", "restartPolicy", "restartpolicy", "8G", "8P").Replace(relay)
 	_, err := parse([]byte(text))
+
+	var keys []string
+	for _, doc := range SpecFields() {
+		if !strings.Contains(doc.Path, ".") {
+			keys = append(keys, strings.TrimSuffix(doc.Path, "[]"))
+		}
+	}
+
 	want := `line 6: spec.restartPolicy: is missing
 line 10: spec.network.bridge: "br0" must be keel and one to four digits, such as keel0
 line 13: spec.resources.cpu: "none" is not a decimal number of cores, such as 2 or 0.5
-line 15: spec.restartpolicy: unknown key, is restartPolicy meant? valid keys are image, command, args, env, user, workingDir, files, network, ports, dnsConfig, resources, restartPolicy, stopGracePeriod, volumes, parameters, readinessProbe, livenessProbe
+line 15: spec.restartpolicy: unknown key, is restartPolicy meant? valid keys are ` + strings.Join(keys, ", ") + `
 line 19: spec.volumes[0].size: "8P" is not a whole number with an optional K, M, G or T, such as 512M`
 	if err == nil || err.Error() != want {
 		t.Errorf("got\n%v\nwant\n%s", err, want)

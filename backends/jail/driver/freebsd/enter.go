@@ -1,11 +1,16 @@
 package freebsd
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
 	"os/signal"
+	"path"
+	"slices"
 
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/rootfs"
 	"github.com/tlspu/keel/core/command"
 )
 
@@ -21,6 +26,27 @@ type processSpec struct {
 	GID        int      `json:"gid"`
 	Groups     []int    `json:"groups"`
 	StopSignal string   `json:"stopSignal"`
+}
+
+// prepare writes a processSpec and returns the command line that runs it.
+func (j jails) prepare(ctx context.Context, file string, in jailInfo, c driver.Command) ([]string, error) {
+	u, err := rootfs.LookupUser(path.Join(j.Root, in.root), c.User)
+	if err != nil {
+		return nil, err
+	}
+
+	p := processSpec{
+		JailID:     in.id,
+		Argv:       c.Argv,
+		Env:        rootfs.Environment(c, u),
+		Dir:        cmp.Or(c.Dir, "/"),
+		UID:        u.Uid,
+		GID:        u.Gid,
+		Groups:     u.Sgids,
+		StopSignal: c.StopSignal,
+	}
+
+	return append(slices.Clone(j.Enter), file), saveState(ctx, file, p)
 }
 
 func readProcessSpec(file string) (p processSpec, err error) {

@@ -1,20 +1,16 @@
 package freebsd
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
 	"os"
-	"path"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/tlspu/keel/backends/jail/driver"
-	"github.com/tlspu/keel/backends/jail/rootfs"
 	"github.com/tlspu/keel/core/command"
 )
 
@@ -66,27 +62,6 @@ func (j jails) start(ctx context.Context, name string, c driver.Command) error {
 
 // commandFile has the processSpec of the last Start, in the jail's directory.
 const commandFile = "/command.json"
-
-// prepare writes a processSpec and returns the command line that runs it.
-func (j jails) prepare(ctx context.Context, file string, in jailInfo, c driver.Command) ([]string, error) {
-	u, err := rootfs.LookupUser(path.Join(j.Root, in.root), c.User)
-	if err != nil {
-		return nil, err
-	}
-
-	p := processSpec{
-		JailID:     in.id,
-		Argv:       c.Argv,
-		Env:        rootfs.Environment(c, u),
-		Dir:        cmp.Or(c.Dir, "/"),
-		UID:        u.Uid,
-		GID:        u.Gid,
-		Groups:     u.Sgids,
-		StopSignal: c.StopSignal,
-	}
-
-	return append(slices.Clone(j.Enter), file), saveState(ctx, file, p)
-}
 
 func (j jails) Exec(ctx context.Context, name string, c driver.Command, s command.Streams) (status int, err error) {
 	var argv []string

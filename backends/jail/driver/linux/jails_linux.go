@@ -24,14 +24,6 @@ import (
 
 type jails struct{ *system }
 
-// A bundle describes a jail. Its file is written last and removed first, so it marks a complete jail.
-type bundle struct {
-	Hostname   string      `json:"hostname"`
-	Root       string      `json:"root"`
-	Files      []string    `json:"files"`      // paths in the jail
-	StopSignal unix.Signal `json:"stopSignal"` // of the last start
-}
-
 const (
 	bundleFile = "/jail.json"
 	// mainContainer is the runc container of the jail's own command.
@@ -154,20 +146,17 @@ func (j jails) Create(ctx context.Context, c driver.Config) (err error) {
 		return err
 	}
 
-	b := bundle{Hostname: c.Hostname, Root: c.Root}
 	for i, f := range c.Files {
 		if err := writeFile(j.file(c.Name, i), c.Root, f); err != nil {
 			return fmt.Errorf("file %s: %w", f.Path, err)
 		}
-
-		b.Files = append(b.Files, f.Path)
 	}
 
 	if err := createNetns(j.netns(c.Name)); err != nil {
 		return fmt.Errorf("create network namespace: %w", err)
 	}
 
-	return saveState(ctx, j.dir(c.Name)+bundleFile, b)
+	return saveState(ctx, j.dir(c.Name)+bundleFile, newBundle(c))
 }
 
 // writeFile stores a file of a jail at path. Its owner is an account in root.

@@ -6,6 +6,7 @@ import (
 
 	"github.com/moby/profiles/seccomp"
 	specs "github.com/opencontainers/runtime-spec/specs-go"
+	"golang.org/x/sys/unix"
 
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/rootfs"
@@ -13,6 +14,23 @@ import (
 
 // initPath is where catatonit is mounted. /dev is a tmpfs, so the image cannot replace it.
 const initPath = "/dev/init"
+
+// A bundle describes a jail. Its file is written last and removed first, so it marks a complete jail.
+type bundle struct {
+	Hostname   string      `json:"hostname"`
+	Root       string      `json:"root"`
+	Files      []string    `json:"files"`      // paths in the jail
+	StopSignal unix.Signal `json:"stopSignal"` // of the last start
+}
+
+func newBundle(c driver.Config) bundle {
+	b := bundle{Hostname: c.Hostname, Root: c.Root}
+	for _, f := range c.Files {
+		b.Files = append(b.Files, f.Path)
+	}
+
+	return b
+}
 
 // process returns the OCI process of a command.
 func process(root string, c driver.Command, terminal bool) (*specs.Process, error) {
