@@ -37,51 +37,58 @@ func (n *node) schema(descriptions map[string]string) schema {
 		return schema{"type": "array", "items": k.item.schema}
 	case k.check != nil:
 		return maps.Clone(k.schema)
+	default:
+		return n.objectSchema(descriptions)
 	}
+}
 
-	s := schema{"type": "object", "additionalProperties": false}
-	keys := schema{}
-	missing := []string{}
+// objectSchema describes a mapping. A child named "*" stands for any key.
+func (n *node) objectSchema(descriptions map[string]string) schema {
+	object := schema{"type": "object", "additionalProperties": false}
+	properties := schema{}
+	var required []string
 
 	for _, name := range n.names {
-		sub := n.children[name]
-		value := sub.schema(descriptions)
-		if sub.kind.required != "" {
-			missing = append(missing, name)
+		child := n.children[name]
+		value := child.schema(descriptions)
+
+		if child.kind.required != "" {
+			required = append(required, name)
 		} else if len(value) > 0 {
 			value = orNull(value)
 		}
 
-		if name != "*" {
-			value["description"] = descriptions[strings.Join(sub.path, ".")]
-		}
-		if sub.kind.defaultValue != nil {
-			value["default"] = sub.kind.defaultValue
+		if child.kind.defaultValue != nil {
+			value["default"] = child.kind.defaultValue
 		}
 
-		if old := sub.kind.deprecatedName; old != "" {
-			keys[old] = maps.Clone(value)
-			keys[old].(schema)["deprecated"] = true
-			keys[old].(schema)["description"] = "A deprecated name for " + name + "."
+		if old := child.kind.deprecatedName; old != "" {
+			alias := maps.Clone(value)
+			alias["deprecated"] = true
+			alias["description"] = "A deprecated name for " + name + "."
+			properties[old] = alias
 		}
 
-		if name != "*" {
-			keys[name] = value
-		} else if sub.kind.name != nil {
-			s["patternProperties"] = schema{sub.kind.name.schema["pattern"].(string): value}
-		} else {
-			s["additionalProperties"] = value
+		switch {
+		case name != "*":
+			value["description"] = descriptions[strings.Join(child.path, ".")]
+			properties[name] = value
+		case child.kind.name != nil:
+			pattern := child.kind.name.schema["pattern"].(string)
+			object["patternProperties"] = schema{pattern: value}
+		default:
+			object["additionalProperties"] = value
 		}
 	}
 
-	if len(keys) > 0 {
-		s["properties"] = keys
+	if len(properties) > 0 {
+		object["properties"] = properties
 	}
-	if len(missing) > 0 {
-		s["required"] = missing
+	if len(required) > 0 {
+		object["required"] = required
 	}
 
-	return s
+	return object
 }
 
 // orNull returns a schema that also accepts null, which declares nothing.

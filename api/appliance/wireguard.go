@@ -53,12 +53,12 @@ func (c *validator) wireguard() {
 		c.conflict(at.Key("interface"), "%s is an interface in network.interfaces", c.device())
 	}
 
-	outside := c.uplinks()
 	var peers []*document.Value
 	if list := c.spec.Get(at.Key("peers")...); list != nil {
 		peers = list.Items
 	}
 
+	outside := c.uplinks()
 	for i, peer := range peers {
 		if host, _, ok := splitEndpoint(textOf(peer.Get("endpoint"))); ok {
 			outside.add(host, at.Key("peers").Item(i).Key("endpoint"))
@@ -70,17 +70,23 @@ func (c *validator) wireguard() {
 	}
 
 	c.vip(at, peers)
+	c.checkPeers(at.Key("peers"), peers, outside)
+}
 
-	keys := map[string]int{}
-	routes := map[string]int{}
+// checkPeers validates the routes of the peers, and that no two share a key or a route.
+func (c *validator) checkPeers(at document.Path, peers []*document.Value, outside networks) {
+	peerOfKey := map[string]int{}
+	peerOfRoute := map[string]int{}
+
 	for i, peer := range peers {
-		path := at.Key("peers").Item(i)
-		key := peer.Get("public_key")
-		if first, twice := keys[textOf(key)]; twice && !null(key) {
-			c.fail(path.Key("public_key"), key, "is also the key of peers[%d]", first)
-		}
+		path := at.Item(i)
 
-		keys[textOf(key)] = i
+		key := peer.Get("public_key")
+		if other, taken := peerOfKey[textOf(key)]; taken && !null(key) {
+			c.fail(path.Key("public_key"), key, "is also the key of peers[%d]", other)
+		}
+		peerOfKey[textOf(key)] = i
+
 		allowed := peer.Get("allowed_ips")
 		if null(allowed) {
 			continue
@@ -92,11 +98,11 @@ func (c *validator) wireguard() {
 			}
 
 			route := canonical(item.Text)
-			if first, twice := routes[route]; twice && first != i {
-				c.fail(path.Key("allowed_ips"), item, "%s is also in peers[%d]", route, first)
+			if other, taken := peerOfRoute[route]; taken && other != i {
+				c.fail(path.Key("allowed_ips"), item, "%s is also in peers[%d]", route, other)
 			}
+			peerOfRoute[route] = i
 
-			routes[route] = i
 			c.checkOverlayPrefix(path.Key("allowed_ips"), item, outside)
 		}
 	}

@@ -164,73 +164,65 @@ func (b *bootSettings) set(variable, value string) {
 // last block of each address family wins.
 func (b *bootSettings) network() {
 	values := map[string]string{}
-	four := ""
-	six := ""
 
-	for _, key := range b.spec.Keys("network", "interfaces") {
-		at := func(keys ...string) string {
-			return b.spec.Text(append([]string{"network", "interfaces", key}, keys...)...)
-		}
+	method4, block4 := b.lastBlock("ipv4")
+	values["IP_CONFIG"] = method4
 
-		if method := at("ipv4", "method"); method != "" && method != "none" {
-			four = method
+	if address, err := netip.ParsePrefix(b.spec.Text(block4.Key("address")...)); err == nil && method4 == "static" {
+		values["IP_ADDRESS"] = address.Addr().String()
+		values["IP_NETMASK"] = net.IP(net.CIDRMask(address.Bits(), 32)).String()
+		values["IP_GW"] = b.spec.Text(block4.Key("gateway")...)
+	}
 
-			for _, name := range []string{"IP_ADDRESS", "IP_NETMASK", "IP_GW"} {
-				delete(values, name)
-			}
+	method6, block6 := b.lastBlock("ipv6")
+	values["IP6_CONFIG"] = method6
 
-			values["IP_CONFIG"] = method
-			if p, err := netip.ParsePrefix(at("ipv4", "address")); err == nil && method == "static" {
-				values["IP_ADDRESS"] = p.Addr().String()
-				values["IP_NETMASK"] = net.IP(net.CIDRMask(p.Bits(), 32)).String()
-				if gateway := at("ipv4", "gateway"); gateway != "" {
-					values["IP_GW"] = gateway
-				}
-			}
-		}
+	switch method6 {
+	case "auto":
+		values["IP6_CONFIG"] = "dhcp" // inithooks uses dhcp for both
+	case "static":
+		values["IP6_ADDRESS"] = b.spec.Text(block6.Key("address")...)
+		values["IP6_GW"] = b.spec.Text(block6.Key("gateway")...)
 
-		if method := at("ipv6", "method"); method != "" && method != "none" {
-			six = method
-
-			for _, name := range []string{"IP6_ADDRESS", "IP6_GW", "IP6_SLAAC"} {
-				delete(values, name)
-			}
-
-			values["IP6_CONFIG"] = method
-			switch method {
-			case "auto":
-				values["IP6_CONFIG"] = "dhcp" // inithooks uses dhcp for both
-			case "static":
-				values["IP6_ADDRESS"] = at("ipv6", "address")
-				values["IP6_GW"] = at("ipv6", "gateway")
-				if strings.EqualFold(at("ipv6", "slaac"), "false") {
-					values["IP6_SLAAC"] = "no"
-				}
-			}
+		if strings.EqualFold(b.spec.Text(block6.Key("slaac")...), "false") {
+			values["IP6_SLAAC"] = "no"
 		}
 	}
 
-	b.servers(values, four, six)
+	b.servers(values, method4, method6)
 
-	for _, name := range strings.Fields("IP_CONFIG IP_ADDRESS IP_NETMASK IP_GW IP_DNS1 IP_DNS2 IP6_CONFIG IP6_ADDRESS IP6_GW IP6_SLAAC IP6_DNS1 IP6_DNS2") {
+	names := []string{
+		"IP_CONFIG", "IP_ADDRESS", "IP_NETMASK", "IP_GW", "IP_DNS1", "IP_DNS2",
+		"IP6_CONFIG", "IP6_ADDRESS", "IP6_GW", "IP6_SLAAC", "IP6_DNS1", "IP6_DNS2",
+	}
+	for _, name := range names {
 		if values[name] != "" {
 			b.set(name, values[name])
 		}
 	}
 }
 
-// servers sets two name servers for each family. If only one family is static, only its
-// two are read: they get the first server of each family.
-func (b *bootSettings) servers(values map[string]string, four, six string) {
-	var all, of4, of6 []string
-	if list := b.spec.Get("network", "nameservers"); list != nil {
-		for _, item := range list.Items {
-			if !slices.Contains(all, item.Text) {
-				all = append(all, item.Text)
-			}
+// lastBlock returns the method and path of the last block that configures a family, which is
+// "ipv4" or "ipv6". The method is "" if there is none.
+func (b *bootSettings) lastBlock(family string) (method string, block document.Path) {
+	for _, name := range slices.Backward(b.spec.Keys("network", "interfaces")) {
+		block = document.Path{"network", "interfaces", name, family}
+
+		method = b.spec.Text(block.Key("method")...)
+		if method != "" && method != "none" {
+			return method, block
 		}
 	}
 
+	return "", nil
+}
+
+// servers sets two name servers for each family, given the method of each. If only one
+// family is static, only its two are read: they get the first server of each family.
+func (b *bootSettings) servers(values map[string]string, method4, method6 string) {
+	all := b.nameservers()
+
+	var of4, of6 []string
 	for _, server := range all {
 		if strings.Contains(server, ":") {
 			of6 = append(of6, server)
@@ -239,23 +231,14 @@ func (b *bootSettings) servers(values map[string]string, four, six string) {
 		}
 	}
 
-	if (four == "static") != (six == "static") {
-		first := slices.Concat(of4[:min(1, len(of4))], of6[:min(1, len(of6))])
-		slices.SortFunc(first, func(a, b string) int { return slices.Index(all, a) - slices.Index(all, b) })
-
-		for _, server := range all {
-			if !slices.Contains(first, server) {
-				first = append(first, server)
-			}
-		}
-
-		of4 = first
+	switch {
+	case method4 == "static" && method6 != "static":
+		of4 = bothFamiliesFirst(all, of4, of6)
 		of6 = nil
-		if six == "static" {
-			of4 = nil
-			of6 = first
-		}
-	} else if six == "" {
+	case method6 == "static" && method4 != "static":
+		of6 = bothFamiliesFirst(all, of4, of6)
+		of4 = nil
+	case method6 == "":
 		of6 = nil
 	}
 
@@ -272,4 +255,34 @@ func (b *bootSettings) servers(values map[string]string, four, six string) {
 			b.notes = append(b.notes, "inithooks.conf cannot hold the name server "+server)
 		}
 	}
+}
+
+// nameservers returns the declared name servers without duplicates.
+func (b *bootSettings) nameservers() (servers []string) {
+	list := b.spec.Get("network", "nameservers")
+	if list == nil {
+		return nil
+	}
+
+	for _, item := range list.Items {
+		if !slices.Contains(servers, item.Text) {
+			servers = append(servers, item.Text)
+		}
+	}
+
+	return servers
+}
+
+// bothFamiliesFirst moves the first server of each family to the front, and keeps the order otherwise.
+func bothFamiliesFirst(all, of4, of6 []string) []string {
+	var first, rest []string
+	for _, server := range all {
+		if slices.Index(of4, server) == 0 || slices.Index(of6, server) == 0 {
+			first = append(first, server)
+		} else {
+			rest = append(rest, server)
+		}
+	}
+
+	return append(first, rest...)
 }

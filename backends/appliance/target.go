@@ -171,46 +171,53 @@ func (t *target) observe(r observe.Reader, found []observe.Reading) (observed dr
 	for _, reading := range found {
 		_, skip := reading.Value.(drift.Skip)
 		irrelevant := reading.Unlisted && !t.declares(reading.Path) && !t.expects(reading)
-		if skip || irrelevant {
-			continue
+		if !skip && !irrelevant {
+			observed = append(observed, t.observedField(reading))
 		}
-		if reading.Running != nil && t.matches(reading) {
-			reading = *reading.Running
-		}
-
-		field := t.spec.Field(reading.Path)
-		entry := reading.Field
-		if reading.Secret != "" {
-			entry.Value = drift.NewSecret(nil) // never equal to a declared value, and never printed
-		}
-
-		if _, unknown := entry.Value.(drift.Unknown); field.Withhold && !unknown {
-			entry.Value = drift.Skip{Reason: field.Reason, Withhold: true}
-		}
-
-		entry = normalize(field, entry)
-		if !isText(entry.Value) {
-			entry.Value = drift.Unknown{
-				Kind:   drift.Malformed,
-				Reason: reading.Source + " has a value that is not UTF-8 text",
-			}
-		}
-
-		observed = append(observed, entry)
 	}
 
 	for _, entry := range t.declared {
-		mentioned := slices.ContainsFunc(found, func(f observe.Reading) bool {
-			_, unknown := f.Value.(drift.Unknown)
-			return slices.Equal(f.Path, entry.Path) || (unknown && f.Path.Covers(entry.Path))
-		})
-
-		if r.Covers(entry.Path) && !mentioned {
+		if r.Covers(entry.Path) && !mentions(found, entry.Path) {
 			observed = append(observed, drift.Field{Path: entry.Path})
 		}
 	}
 
 	return observed
+}
+
+// observedField returns the field to compare for a reading. Once the configured value is as
+// declared, that is the running one.
+func (t *target) observedField(reading observe.Reading) drift.Field {
+	if reading.Running != nil && t.matches(reading) {
+		reading = *reading.Running
+	}
+
+	field := reading.Field
+	if reading.Secret != "" {
+		field.Value = drift.NewSecret(nil) // never equal to a declared value, and never printed
+	}
+
+	definition := t.spec.Field(reading.Path)
+	if _, unknown := field.Value.(drift.Unknown); definition.Withhold && !unknown {
+		field.Value = drift.Skip{Reason: definition.Reason, Withhold: true}
+	}
+
+	field = normalize(definition, field)
+	if !isText(field.Value) {
+		field.Value = *observe.Unknownf(drift.Malformed, "%s has a value that is not UTF-8 text", reading.Source)
+	}
+
+	return field
+}
+
+// mentions reports whether a reading has the path, or says that it is unknown.
+func mentions(readings []observe.Reading, path drift.Path) bool {
+	return slices.ContainsFunc(readings, func(r observe.Reading) bool {
+		if _, unknown := r.Value.(drift.Unknown); unknown {
+			return r.Path.Covers(path)
+		}
+		return slices.Equal(r.Path, path)
+	})
 }
 
 // isText reports whether a string or a list of texts is valid UTF-8. Reading a file replaces

@@ -25,26 +25,11 @@ var keyKind = regexp.MustCompile(`^(ssh|rsa-sha2|ecdsa|sk-ssh|sk-ecdsa|webauthn-
 // ParseKey splits a line as sshd does: options may contain whitespace in quotes.
 func ParseKey(line string) (k Key, ok bool) {
 	k.Line = strings.TrimLeft(strings.TrimRight(line, " \t\r\n"), " \t")
+
 	rest := k.Line
-	if word, _, _ := strings.Cut(strings.ReplaceAll(rest, "\t", " "), " "); !keyKind.MatchString(word) {
-		end := 0
-		quoted := false
-		for ; end < len(rest); end++ {
-			isSpace := rest[end] == ' ' || rest[end] == '\t'
-			if isSpace && !quoted {
-				break
-			}
-
-			if strings.HasPrefix(rest[end:], `\"`) {
-				end++
-			} else if rest[end] == '"' {
-				quoted = !quoted
-			}
-		}
-
-		end = min(end, len(rest))
-		k.Options = rest[:end]
-		rest = rest[end:]
+	firstWord, _, _ := strings.Cut(strings.ReplaceAll(rest, "\t", " "), " ")
+	if !keyKind.MatchString(firstWord) {
+		k.Options, rest = cutOptions(rest)
 	}
 
 	words := strings.FieldsFunc(rest, func(r rune) bool { return r == ' ' || r == '\t' })
@@ -54,12 +39,30 @@ func ParseKey(line string) (k Key, ok bool) {
 
 	k.Kind = strings.TrimPrefix(words[0], "webauthn-")
 	k.Blob = words[1]
-
 	if k.Kind == "rsa-sha2-256" || k.Kind == "rsa-sha2-512" {
 		k.Kind = "ssh-rsa" // sshd accepts signature algorithms as key types
 	}
 
 	return k, true
+}
+
+// cutOptions splits a line at its first whitespace outside quotes.
+func cutOptions(line string) (options, rest string) {
+	quoted := false
+	for i := 0; i < len(line); i++ {
+		isSpace := line[i] == ' ' || line[i] == '\t'
+
+		switch {
+		case isSpace && !quoted:
+			return line[:i], line[i:]
+		case strings.HasPrefix(line[i:], `\"`):
+			i++
+		case line[i] == '"':
+			quoted = !quoted
+		}
+	}
+
+	return line, ""
 }
 
 // Complete reports whether the blob is a well-formed key of the stated type (RFC 4253,

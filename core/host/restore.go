@@ -120,56 +120,40 @@ func (l *UndoLog) restoreShared(ctx context.Context, r *UndoRecord, backup io.Re
 // It removes a line only while current has more copies of it than before, and inserts one
 // only while it has fewer, which makes it idempotent.
 func revertEdit(before, after, current string) string {
-	lines := func(text string) (all []string) {
-		for line := range strings.Lines(text) {
-			all = append(all, strings.TrimSuffix(line, "\n")+"\n")
-		}
-		return all
-	}
+	original := terminatedLines(before)
+	edited := terminatedLines(after)
+	now := terminatedLines(current)
 
-	original := lines(before)
-	edited := lines(after)
-	now := lines(current)
-	surplus := map[string]int{}
-
-	for _, line := range now {
-		surplus[line]++
-	}
-
-	for _, line := range original {
-		surplus[line]--
-	}
-
-	position := make([]int, len(edited)+1) // of each edited line in now, or where it would be
-	for _, op := range difflib.NewMatcher(edited, now).GetOpCodes() {
-		for i := op.I1; i <= op.I2; i++ {
-			position[i] = min(op.J1+i-op.I1, op.J2)
-		}
-	}
-
-	inserted := make([]string, len(now)+1)
+	surplus := surplusLines(now, original)
+	position := positionsIn(now, edited)
+	inserted := make([]string, len(now)+1) // before each line of now, and at the end
 	changed := false
+
 	for _, op := range difflib.NewMatcher(edited, original).GetOpCodes() {
-		if op.Tag == 'e' {
+		if op.Tag == 'e' { // equal
 			continue
 		}
 
 		for i := op.I1; i < op.I2; i++ {
-			if at := position[i]; surplus[edited[i]] > 0 {
-				if at == len(now) || now[at] != edited[i] { // it was moved
-					at = slices.Index(now, edited[i])
-				}
-
-				now[at] = ""
-				changed = true
-				surplus[edited[i]]--
+			line := edited[i]
+			if surplus[line] <= 0 {
+				continue
 			}
+
+			at := position[i]
+			if at == len(now) || now[at] != line { // it was moved
+				at = slices.Index(now, line)
+			}
+
+			now[at] = ""
+			surplus[line]--
+			changed = true
 		}
 
 		for _, line := range original[op.J1:op.J2] {
 			if surplus[line] < 0 {
 				inserted[position[op.I1]] += line
-				surplus[line] = surplus[line] + 1
+				surplus[line]++
 				changed = true
 			}
 		}
@@ -184,6 +168,40 @@ func revertEdit(before, after, current string) string {
 	}
 
 	return strings.Join(inserted, "")
+}
+
+// terminatedLines splits a text into lines that all end with a newline.
+func terminatedLines(text string) (lines []string) {
+	for line := range strings.Lines(text) {
+		lines = append(lines, strings.TrimSuffix(line, "\n")+"\n")
+	}
+	return lines
+}
+
+// surplusLines returns how many more copies of each line there are in lines than in base.
+func surplusLines(lines, base []string) map[string]int {
+	surplus := map[string]int{}
+	for _, line := range lines {
+		surplus[line]++
+	}
+	for _, line := range base {
+		surplus[line]--
+	}
+
+	return surplus
+}
+
+// positionsIn returns the index in now of each line of earlier, and of its end. For a line
+// that is gone, it is where that line would be.
+func positionsIn(now, earlier []string) []int {
+	position := make([]int, len(earlier)+1)
+	for _, op := range difflib.NewMatcher(earlier, now).GetOpCodes() {
+		for i := op.I1; i <= op.I2; i++ {
+			position[i] = min(op.J1+i-op.I1, op.J2)
+		}
+	}
+
+	return position
 }
 
 func (t *Tree) restoreMetadata(s *FileState) error {

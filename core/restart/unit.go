@@ -138,18 +138,49 @@ func (p *restarter) restart(ctx context.Context, name string) error {
 	}
 
 	failed := p.requestRestart(ctx, name, service)
-	if exit := new(command.ExitError); failed != nil && !errors.As(failed, &exit) {
+	if failed != nil && !errors.As(failed, new(*command.ExitError)) {
 		return failed // the next check shows whether it was restarted
 	}
 
-	old := p.rec.Units[name]
 	s, err := p.systemd().State(ctx, name)
-	serviceFailed := failed != nil && service != ""
+	if err != nil {
+		return errors.Join(failed, err)
+	}
+
+	if failed != nil {
+		return p.afterFailedRestart(ctx, name, service, s, failed)
+	}
+	return p.afterRestart(ctx, name, s)
+}
+
+// afterRestart checks a unit whose restart systemctl has reported as a success.
+func (p *restarter) afterRestart(ctx context.Context, name string, s systemd.State) error {
+	old := p.rec.Units[name]
 
 	switch {
-	case err != nil:
-		return errors.Join(failed, err)
-	case serviceFailed && s.StartedSince(old) && s.ActiveState == "active":
+	case s.StartedSince(old):
+		return p.track(ctx, name, s, nil)
+	case s.InvocationID == "" && s.Succeeded():
+		// No InvocationID will verify it to the next Verify, so drop it now.
+		return p.drop(ctx, name, nil)
+	case s.Skipped():
+		return p.drop(ctx, name, skipReason(inactiveAfterRestart))
+	case s.InvocationID == "" && s.ActiveState == "inactive":
+		return p.unloaded(ctx, name, s)
+	}
+
+	return fmt.Errorf("systemctl reported success, but the unit, %s, still has InvocationID %q: it was not restarted",
+		s.ActiveState, old)
+}
+
+// afterFailedRestart explains why systemctl failed, and records what is left to do. service
+// is the unit that had to be stopped for the restart, if any.
+func (p *restarter) afterFailedRestart(ctx context.Context, name, service string, s systemd.State, failed error) error {
+	started := s.StartedSince(p.rec.Units[name])
+	refusal := refused(failed)
+
+	switch {
+	case started && service != "" && s.ActiveState == "active":
 		p.rec.Units[name] = s.InvocationID // so that the next Verify restarts both again
 		if err := p.save(ctx); err != nil {
 			return err
@@ -157,39 +188,25 @@ func (p *restarter) restart(ctx context.Context, name string) error {
 
 		return fmt.Errorf("it was restarted, and %s, which had to be stopped for that, did not start: %w",
 			service, failed)
-	case failed != nil && s.Stopped() && refused(failed) == "": // for example, a dependency failed
+	case s.Stopped() && refusal == "": // for example, a dependency failed
 		if err := p.recordDown(ctx, name, s); err != nil {
 			return err
 		}
 
 		return failed
-	case s.StartedSince(old):
+	case started:
 		return p.track(ctx, name, s, failed)
-	case failed != nil:
-		why := refused(failed)
-		switch {
-		case why == "" && s.Result == "start-limit-hit":
-			return fmt.Errorf(
-				"the unit hit its start limit and is stopped: the next attempt restarts it; to start it now, run systemctl reset-failed -- %[1]s and systemctl start -- %[1]s: %[2]w",
-				name, failed)
-		case why == "":
-			return failed
-		case s.ActiveState == "inactive" || s.ActiveState == "failed":
-			return p.drop(ctx, name, skipReason(notRunning(false)))
-		}
-
-		return p.withDropHint(errors.New(why + ", or " + p.removeHint()))
-	case s.InvocationID == "" && s.Succeeded():
-		// No InvocationID will verify it to the next Verify, so drop it now.
-		return p.drop(ctx, name, nil)
-	case s.InvocationID == "" && s.ActiveState == "inactive" && !s.Skipped():
-		return p.unloaded(ctx, name, s)
-	case s.Skipped():
-		return p.drop(ctx, name, skipReason(inactiveAfterRestart))
+	case refusal == "" && s.Result == "start-limit-hit":
+		return fmt.Errorf("the unit hit its start limit and is stopped: the next attempt restarts it; "+
+			"to start it now, run systemctl reset-failed -- %[1]s and systemctl start -- %[1]s: %[2]w",
+			name, failed)
+	case refusal == "":
+		return failed
+	case s.ActiveState == "inactive" || s.ActiveState == "failed":
+		return p.drop(ctx, name, skipReason(notRunning(false)))
 	}
 
-	return fmt.Errorf("systemctl reported success, but the unit, %s, still has InvocationID %q: it was not restarted",
-		s.ActiveState, old)
+	return p.withDropHint(errors.New(refusal + ", or " + p.removeHint()))
 }
 
 // requestRestart makes systemd restart a unit. It resets the unit's start count first, unless Plain

@@ -277,63 +277,91 @@ func (d Directory) unmanaged(ctx context.Context, l handler.Request, dir string)
 		return nil, err
 	}
 
-	paths, err := l.Files.Paths(dir)
+	aliases, err := l.Files.Paths(dir)
 	if err != nil {
 		return nil, fmt.Errorf("purge %s: %w", dir, err)
 	}
-
-	if i := slices.IndexFunc(paths, purgeUnsafe); i >= 0 {
-		return nil, errors.New("purge " + purgeUnsafeReason(paths[i]))
+	if i := slices.IndexFunc(aliases, purgeUnsafe); i >= 0 {
+		return nil, errors.New("purge " + purgeUnsafeReason(aliases[i]))
 	}
 
-	found := map[string]host.Info{}
-	files := []string{}
-	for _, name := range names {
-		info, err := l.Files.Lstat(path.Join(dir, name))
-		if err != nil && !host.IsMissing(err) {
-			return nil, err
-		}
-
-		if err == nil && (info.Mode().IsRegular() || info.Mode().Type() == fs.ModeSymlink) {
-			found[name] = info
-			files = append(files, path.Join(dir, name))
-		}
-	}
-
-	files, unknown := l.Unclaimed(files)
-	for _, at := range paths { // a package knows its files by one of them
-		for i, file := range files {
-			files[i] = path.Join(at, path.Base(file))
-		}
-
-		if err == nil && len(files) > 0 {
-			files, err = d.unowned(ctx, l, files)
-		}
-	}
-
+	files, infos, err := filesAndSymlinks(l.Files, dir, names)
 	if err != nil {
-		return nil, fmt.Errorf("purge %s: %w", dir, cmp.Or(unknown, err))
+		return nil, err
 	}
 
-	names = nil
+	files, claimsErr := l.Unclaimed(files)
+	files, err = d.unownedByAnyPath(ctx, l, files, aliases)
+	if err != nil {
+		return nil, fmt.Errorf("purge %s: %w", dir, cmp.Or(claimsErr, err))
+	}
+
+	var strayNames []string
 	for _, file := range files {
 		name := path.Base(file)
+
 		err := l.Files.CanRemove(path.Join(dir, name))
-		switch {
-		case host.IsBusy(err): // a mount
-		case err != nil:
-			return nil, err
-		default:
-			strays = append(strays, unmanagedFile{path.Join(dir, name), found[name]})
-			names = append(names, name)
+		if host.IsBusy(err) { // a mount
+			continue
 		}
+		if err != nil {
+			return nil, err
+		}
+
+		strays = append(strays, unmanagedFile{path.Join(dir, name), infos[name]})
+		strayNames = append(strayNames, name)
 	}
 
-	if unknown != nil && len(strays) > 0 { // it makes no difference where nothing would be removed
-		return nil, fmt.Errorf("purge %s of %s: %w", dir, handler.Listed(names), unknown)
+	if claimsErr != nil && len(strays) > 0 { // it makes no difference where nothing would be removed
+		return nil, fmt.Errorf("purge %s of %s: %w", dir, handler.Listed(strayNames), claimsErr)
 	}
 
 	return strays, nil
+}
+
+// filesAndSymlinks returns the paths of the regular files and symlinks among the entries of
+// dir, and their descriptions by name.
+func filesAndSymlinks(view *host.View, dir string, names []string) ([]string, map[string]host.Info, error) {
+	paths := []string{}
+	infos := map[string]host.Info{}
+
+	for _, name := range names {
+		info, err := view.Lstat(path.Join(dir, name))
+		if host.IsMissing(err) {
+			continue
+		}
+		if err != nil {
+			return nil, nil, err
+		}
+
+		if info.Mode().IsRegular() || info.Mode().Type() == fs.ModeSymlink {
+			paths = append(paths, path.Join(dir, name))
+			infos[name] = info
+		}
+	}
+
+	return paths, infos, nil
+}
+
+// unownedByAnyPath returns the files that no package owns. A package may know their
+// directory by any of its aliases.
+func (d Directory) unownedByAnyPath(ctx context.Context, l handler.Request, files, aliases []string) (_ []string, err error) {
+	for _, alias := range aliases {
+		if len(files) == 0 {
+			break
+		}
+
+		for i, file := range files {
+			files[i] = path.Join(alias, path.Base(file))
+		}
+
+		files, err = d.unowned(ctx, l, files)
+		if err != nil {
+			return nil, err
+		}
+	}
+
+	return files, nil
 }
 
 // Ensure creates or removes the directory, or fixes its mode and owner. With purge it

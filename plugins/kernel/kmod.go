@@ -211,36 +211,48 @@ func (m module) override(files *host.View) (file string, err error) {
 	}
 
 	own := path.Base(m.options(false).path)
-	want := parseParameters(m.parameters)
-	include := func(name string) bool {
+	takesPrecedence := func(name string) bool {
 		if m.absent {
 			return name < own
 		}
 		return name > own
 	}
 
-	err = eachConfigFile(files, "modprobe", include, func(name, text string) {
-		for line := range strings.Lines(strings.ReplaceAll(text, "\\\n", "")) {
-			f := strings.Fields(line)
-			if len(f) < 3 || !matchesModule(f[1], m.name) {
-				continue
-			}
-
-			doesNothing := len(f) == 3 && slices.Contains([]string{"true", "false"}, path.Base(f[2]))
-			if m.absent && f[0] == "install" && !doesNothing {
+	err = eachConfigFile(files, "modprobe", takesPrecedence, func(name, text string) {
+		unfolded := strings.ReplaceAll(text, "\\\n", "")
+		for line := range strings.Lines(unfolded) {
+			if m.contradictedBy(line) {
 				file = name
-			}
-
-			for key, value := range parseParameters(strings.Join(f[2:], " ")) {
-				declared, ok := want[key]
-				if ok && f[0] == "options" && value != declared {
-					file = name
-				}
 			}
 		}
 	})
 
 	return file, err
+}
+
+// contradictedBy reports whether a line of modprobe.d(5) loads an absent module, or gives a
+// declared parameter another value.
+func (m module) contradictedBy(line string) bool {
+	words := strings.Fields(line)
+	if len(words) < 3 || !matchesModule(words[1], m.name) {
+		return false
+	}
+
+	args := words[2:]
+	switch words[0] {
+	case "install":
+		doesNothing := len(args) == 1 && slices.Contains([]string{"true", "false"}, path.Base(args[0]))
+		return m.absent && !doesNothing
+	case "options":
+		want := parseParameters(m.parameters)
+		for key, value := range parseParameters(strings.Join(args, " ")) {
+			if declared, ok := want[key]; ok && value != declared {
+				return true
+			}
+		}
+	}
+
+	return false
 }
 
 func matchesModule(pattern, name string) bool {
@@ -367,60 +379,69 @@ func (Kmod) Ensure(ctx context.Context, c handler.Call) (changed bool, err error
 	if err != nil {
 		return false, err
 	}
-	if err := drift.Compare(declared, observed).Refusal(); err != nil {
+
+	report := drift.Compare(declared, observed)
+	if err := report.Refusal(); err != nil {
 		return false, err
 	}
 
-	report := drift.Compare(declared, observed)
 	loaded, _ := report.At(drift.Path{"loaded"})
 	options, _ := report.At(drift.Path{"options"})
-	act := loaded.Verdict == drift.Drift && loaded.Observed != staleParameters
-	var reboot error
+	wrongState := loaded.Verdict == drift.Drift && loaded.Observed != staleParameters
+	newParameters := loaded.Observed == true && options.Verdict == drift.Drift
 
+	var reboot error
 	switch {
-	case m.absent && act:
+	case wrongState && m.absent:
 		// modprobe -r would also unload the modules that this one used.
 		changed, err = m.probe(ctx, c, "rmmod")
-		exit, ok := errors.AsType[*command.ExitError](err)
-		inUse := ok && (strings.Contains(exit.Stderr, "is in use") || strings.Contains(exit.Stderr, "resource busy"))
-		if inUse {
+		if isInUse(err) {
 			err = nil
 			reboot = &handler.RebootRequiredError{Reason: "module " + m.name + " is in use"}
 		}
-	case act:
+	case wrongState:
 		_, err = c.Tree.Remove(m.marker())
-	case loaded.Observed == staleParameters, loaded.Observed == true &&
-		options.Verdict == drift.Drift &&
-		!m.parametersActive(c.Files):
+	case loaded.Observed == staleParameters, newParameters && !m.parametersActive(c.Files):
 		_, err = c.Tree.Put(ctx, m.marker(), strings.NewReader(""), host.Attr{Parents: 0o755})
 		reboot = &handler.RebootRequiredError{Reason: "module " + m.name + " is loaded " + staleParameters}
 	}
-
 	if err != nil {
 		return changed, err
 	}
 
-	wrote, err := m.options(c.Sensitive).write(ctx, c.Tree, nil)
-	changed = changed || wrote
+	wroteOptions, err := m.options(c.Sensitive).write(ctx, c.Tree, nil)
+	changed = changed || wroteOptions
 	if err != nil {
 		return changed, err
 	}
 
-	if !m.absent && act {
-		did, err := m.probe(ctx, c, "modprobe")
-		if err != nil && !did && wrote && options.Observed == nil {
-			_, e := c.Tree.Remove(m.options(c.Sensitive).path)
-			return e != nil, errors.Join(err, e)
+	if wrongState && !m.absent {
+		createdOptions := wroteOptions && options.Observed == nil
+
+		didLoad, err := m.probe(ctx, c, "modprobe")
+		if err != nil && !didLoad && createdOptions {
+			_, removeErr := c.Tree.Remove(m.options(c.Sensitive).path)
+			return removeErr != nil, errors.Join(err, removeErr)
 		}
 
-		changed = changed || did
+		changed = changed || didLoad
 		if err != nil {
 			return changed, err
 		}
 	}
 
-	wrote, err = m.boot(c.Sensitive).write(ctx, c.Tree, nil)
-	return changed || wrote, cmp.Or(err, reboot)
+	wroteBoot, err := m.boot(c.Sensitive).write(ctx, c.Tree, nil)
+	return changed || wroteBoot, cmp.Or(err, reboot)
+}
+
+// isInUse reports whether rmmod failed because something uses the module.
+func isInUse(err error) bool {
+	exit, ok := errors.AsType[*command.ExitError](err)
+	if !ok {
+		return false
+	}
+
+	return strings.Contains(exit.Stderr, "is in use") || strings.Contains(exit.Stderr, "resource busy")
 }
 
 // probe loads or unloads the module with a program, and checks the result.

@@ -34,7 +34,6 @@ func (h Handler) Unowned(ctx context.Context, l handler.Request, files []string)
 	}
 
 	changing := holder(l.Files, m) // before the query: the files are older than a later run
-
 	state, err := m.Installed(ctx, l, "")
 	if err != nil { // a lost database owns nothing
 		return nil, err
@@ -48,22 +47,15 @@ func (h Handler) Unowned(ctx context.Context, l handler.Request, files []string)
 	}
 
 	for len(files) > 0 {
-		n := 0
-		for message := 0; n < len(files) && message < maxUnowned; n++ {
-			for _, name := range aliases(files[n]) {
-				message += len(name) + 50
-			}
-		}
+		var batch []string
+		batch, files = cutBatch(files)
 
-		some := files[:n]
-		files = files[n:]
-
-		owned, err := m.Owned(ctx, l, some)
+		owned, err := m.Owned(ctx, l, batch)
 		if err != nil {
 			return nil, err
 		}
 
-		for _, file := range some {
+		for _, file := range batch {
 			if !slices.Contains(owned, file) {
 				unowned = append(unowned, file)
 			}
@@ -79,6 +71,23 @@ func (h Handler) Unowned(ctx context.Context, l handler.Request, files []string)
 	}
 
 	return unowned, nil
+}
+
+// cutBatch returns as many files as one query can take. The package manager prints a message
+// for each name that it does not know, and these must stay within maxUnowned bytes.
+func cutBatch(files []string) (batch, rest []string) {
+	const messageSize = 50 // besides the name
+
+	count := 0
+	size := 0
+	for count < len(files) && size < maxUnowned {
+		for _, name := range aliases(files[count]) {
+			size += len(name) + messageSize
+		}
+		count++
+	}
+
+	return files[:count], files[count:]
 }
 
 // Owned queries dpkg, which knows files by the path in their package: for /usr/lib/x that can

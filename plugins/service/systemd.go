@@ -281,43 +281,52 @@ const unitTimeout = 2 * time.Minute
 
 // set runs the systemctl verb for one setting.
 func (s *systemdManager) set(ctx context.Context, c handler.Call, w desired, setting string, now fields) error {
-	verbs := map[string]map[bool]string{
-		enabled: {true: "enable", false: "disable"},
-		masked:  {true: "mask", false: "unmask"},
-		active:  {false: "stop"},
-	}
-
 	to := w.settings[setting]
-	client := command.Systemd(c.Run).WithTimeout(unitTimeout)
-
-	var err error
-	switch {
-	case setting == active && !to:
-		err = c.AfterRollback(ctx, "systemctl", "start", "--", w.unit)
-	case setting == active: // after a boot, a new unit is already gone
-		err = c.OnRollback(ctx, "sh", "-c", `systemctl stop -- "$0" || ! systemctl --quiet is-active -- "$0"`, w.unit)
-	default:
-		err = c.OnRollback(ctx, "systemctl", verbs[setting][!to], "--", w.unit)
+	if err := recordUndo(ctx, c, w.unit, setting, to); err != nil {
+		return err
 	}
 
-	if err != nil {
-		return err
+	client := command.Systemd(c.Run).WithTimeout(unitTimeout)
+	if setting == active && to {
+		return s.start(ctx, c.Verifier, client, w.unit, now[active].Value == crashLooping)
 	}
 
 	var flags []string
 	switch {
-	case setting == active && to:
-		return s.start(ctx, c.Verifier, client, w.unit, now[active].Value == crashLooping)
 	case setting == active:
 	case !to && now[setting].Value == runtimeOnly:
-		flags = append(flags, "--runtime")
-	case w.wants(masked, true) && setting == enabled:
-		flags = append(flags, "--no-reload") // the mask that follows does it
+		flags = []string{"--runtime"}
+	case setting == enabled && w.wants(masked, true):
+		flags = []string{"--no-reload"} // the mask that follows does it
 	}
 
-	err = client.Do(ctx, verbs[setting][to], w.unit, flags...)
+	err := client.Do(ctx, verbFor(setting, to), w.unit, flags...)
 	s.reloaded = err == nil
+
 	return err
+}
+
+// verbFor returns the systemctl verb that gives a setting the value to.
+func verbFor(setting string, to bool) string {
+	verbs := map[string]map[bool]string{
+		enabled: {true: "enable", false: "disable"},
+		masked:  {true: "mask", false: "unmask"},
+		active:  {true: "start", false: "stop"},
+	}
+
+	return verbs[setting][to]
+}
+
+// recordUndo tells a rollback how to take back the change of a setting.
+func recordUndo(ctx context.Context, c handler.Call, unit, setting string, to bool) error {
+	switch {
+	case setting != active:
+		return c.OnRollback(ctx, "systemctl", verbFor(setting, !to), "--", unit)
+	case to: // after a boot, a new unit is already gone
+		return c.OnRollback(ctx, "sh", "-c", `systemctl stop -- "$0" || ! systemctl --quiet is-active -- "$0"`, unit)
+	default:
+		return c.AfterRollback(ctx, "systemctl", "start", "--", unit)
+	}
 }
 
 // start starts a unit with its current unit files and waits for the stability window. A

@@ -143,85 +143,115 @@ func (k keyFile) attr(mode fs.FileMode) host.Attr {
 }
 
 // readKeys compares the authorized_keys file of a user with the keys in want.
-func readKeys(files *host.View, entry []string, want []accounts.Key) (k keyFile) {
-	k.path = keysOf(entry[homeField])
-	k.modes = strict
-	k.uid, k.err = accounts.Number(entry[uidField])
+func readKeys(files *host.View, entry []string, want []accounts.Key) keyFile {
+	k := keyFile{path: keysOf(entry[homeField]), modes: strict}
+	k.err = k.read(files, entry, want)
 
-	if k.err != nil {
-		return k
+	return k
+}
+
+func (k *keyFile) read(files *host.View, entry []string, want []accounts.Key) (err error) {
+	k.uid, err = accounts.Number(entry[uidField])
+	if err != nil {
+		return err
 	}
 
-	k.gid, k.err = accounts.Number(entry[gidField])
-	if k.err != nil {
-		return k
+	k.gid, err = accounts.Number(entry[gidField])
+	if err != nil {
+		return err
 	}
 
-	k.command, k.err = checkSSHD(files, entry, k.uid)
-	if k.err != nil {
-		return k
+	k.command, err = checkSSHD(files, entry, k.uid)
+	if err != nil {
+		return err
 	}
 
 	text, err := files.Read(k.path, maxKeys)
-	if err != nil && !host.IsMissing(err) {
-		k.err = err
-		return k
+	missing := host.IsMissing(err)
+	if err != nil && !missing {
+		return err
 	}
 
 	k.next, k.found = merge(string(text), want)
-	other, readErr := files.Read(k.path+"2", maxKeys)
-	_, others := merge(string(other), nil)
-
-	if readErr != nil && !host.IsMissing(readErr) { // the user must not stop Keel with it
-		others = []string{"authorized_keys2, which Keel cannot read"}
-	}
-
-	if len(others) > 0 {
-		k.second = k.path + "2"
-		k.found = append(k.found, others...)
-	}
+	k.readSecondFile(files)
 
 	k.same = k.next == string(text) && k.second == ""
-	if k.same && host.IsMissing(err) {
-		return k // there are no keys, and none are wanted
+	if k.same && missing {
+		return nil // there are no keys, and none are wanted
 	}
 
-	home := path.Clean(entry[homeField])
+	if err := k.checkModes(files, path.Clean(entry[homeField])); err != nil || k.refusal != "" {
+		return err
+	}
+
+	k.checkWritable(files)
+	return nil
+}
+
+// readSecondFile adds the keys of authorized_keys2, which sshd reads too.
+func (k *keyFile) readSecondFile(files *host.View) {
+	text, err := files.Read(k.path+"2", maxKeys)
+	_, keys := merge(string(text), nil)
+
+	if err != nil && !host.IsMissing(err) { // the user must not stop Keel with it
+		keys = []string{"authorized_keys2, which Keel cannot read"}
+	}
+
+	if len(keys) > 0 {
+		k.second = k.path + "2"
+		k.found = append(k.found, keys...)
+	}
+}
+
+// checkModes notes what would make sshd ignore the file. Keel does not correct the home directory.
+func (k *keyFile) checkModes(files *host.View, home string) error {
 	for _, name := range []string{home, path.Dir(k.path), k.path} {
 		info, err := files.Stat(name)
-
-		readers := fs.FileMode(0o005) // sshd reads it as the user
-		if err == nil && (info.GID == k.gid || name == home) {
-			readers = 0o055
-		}
-
 		switch {
 		case host.IsMissing(err) && name == home:
 			k.refusal = "the home directory " + home + " does not exist: create it first"
-			return k
+			return nil
 		case host.IsMissing(err):
 			continue
 		case err != nil:
-			k.err = err
-			return k
-		case info.Mode()&0o022 != 0, info.UID != k.uid && (info.UID != 0 || info.Mode()&readers == 0):
-			k.modes = fmt.Sprintf("%s has mode %04o and belongs to user %d", name, info.Mode().Perm(), info.UID)
-			if name == home {
-				k.refusal = "sshd ignores the keys, since " + k.modes + ": correct its owner, or run chmod go-w on it"
-				return k
-			}
+			return err
+		case k.acceptable(info, name == home):
+			continue
+		}
+
+		k.modes = fmt.Sprintf("%s has mode %04o and belongs to user %d", name, info.Mode().Perm(), info.UID)
+		if name == home {
+			k.refusal = "sshd ignores the keys, since " + k.modes + ": correct its owner, or run chmod go-w on it"
+			return nil
 		}
 	}
 
-	err = files.CanPut(k.path, []byte(k.next), k.putAttr())
+	return nil
+}
+
+// acceptable reports whether sshd, which reads as the user, can read and will trust a file or directory.
+func (k *keyFile) acceptable(info host.Info, isHome bool) bool {
+	readers := fs.FileMode(0o005)
+	if info.GID == k.gid || isHome {
+		readers = 0o055
+	}
+
+	writableByOthers := info.Mode()&0o022 != 0
+	readableOfRoot := info.UID == 0 && info.Mode()&readers != 0
+
+	return !writableByOthers && (info.UID == k.uid || readableOfRoot)
+}
+
+// checkWritable notes why the keys could not be replaced.
+func (k *keyFile) checkWritable(files *host.View) {
+	err := files.CanPut(k.path, []byte(k.next), k.putAttr())
 	if err == nil && k.second != "" {
 		err = files.CanRemove(k.second)
 	}
+
 	if err != nil {
 		k.refusal = err.Error()
 	}
-
-	return k
 }
 
 // commandWarning is reported instead of an error, because cloud images set the command by

@@ -275,13 +275,7 @@ func (Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err er
 
 	now := before
 	if before.partial != nil {
-		if before.partial[noteField] == homeless && homeIncomplete(c.Files, before.partial) {
-			changed, err = c.Tree.Remove(before.partial[homeField])
-		}
-
-		if err == nil {
-			err = transaction(ctx, c, "userdel", "--", w.name)
-		}
+		changed, err = w.removePartial(ctx, c, before.partial)
 		if err != nil {
 			return changed, err
 		}
@@ -290,32 +284,18 @@ func (Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err er
 		if err != nil {
 			return true, err
 		}
-
 		now.partial = before.partial
 	}
 
 	if argv := w.command(now, report); argv != nil {
-		failed := transaction(ctx, c, argv...)
-		if failed == nil && argv[0] == "useradd" {
-			failed = transaction(ctx, c, "usermod", "-c", "", "--", w.name)
-		}
-
-		exit := new(command.ExitError)
-		if before.entry == nil && errors.As(failed, &exit) && exit.Code == noHome {
-			if err := transaction(context.WithoutCancel(ctx), c, "userdel", "--", w.name); err != nil {
-				failed = fmt.Errorf("%w; remove the user without a home: %w", failed, err)
-			}
-		}
+		failed := w.run(ctx, c, argv, before.entry == nil)
 
 		now, err = w.observe(ctx, c.Request)
 		if err != nil {
 			return failed == nil, cmp.Or(failed, err)
 		}
 
-		changed = !slices.Equal(slices.Concat(now.entry, now.partial), slices.Concat(before.entry, before.partial)) ||
-			!slices.Equal(now.member, before.member) ||
-			now.locked != before.locked
-
+		changed = !now.sameAccount(before)
 		if failed != nil || w.absent {
 			return changed, failed
 		}
@@ -336,15 +316,65 @@ func (Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err er
 	return changed || wrote, err
 }
 
+// removePartial removes the entry that an interrupted useradd left, and its incomplete home.
+func (w desired) removePartial(ctx context.Context, c handler.Call, entry []string) (removedHome bool, err error) {
+	if entry[noteField] == homeless && homeIncomplete(c.Files, entry) {
+		removedHome, err = c.Tree.Remove(entry[homeField])
+		if err != nil {
+			return removedHome, err
+		}
+	}
+
+	return removedHome, transaction(ctx, c, "userdel", "--", w.name)
+}
+
+// run runs the result of command. A new user is then marked as finished, or removed again if
+// its home could not be created.
+func (w desired) run(ctx context.Context, c handler.Call, argv []string, isNew bool) error {
+	failed := transaction(ctx, c, argv...)
+	if failed == nil && argv[0] == "useradd" {
+		failed = transaction(ctx, c, "usermod", "-c", "", "--", w.name)
+	}
+
+	exit, exited := errors.AsType[*command.ExitError](failed)
+	if isNew && exited && exit.Code == noHome {
+		if err := transaction(context.WithoutCancel(ctx), c, "userdel", "--", w.name); err != nil {
+			return fmt.Errorf("%w; remove the user without a home: %w", failed, err)
+		}
+	}
+
+	return failed
+}
+
+// sameAccount reports whether two observations found the same entry, groups and lock.
+func (o *observation) sameAccount(other *observation) bool {
+	sameEntry := slices.Equal(slices.Concat(o.entry, o.partial), slices.Concat(other.entry, other.partial))
+	return sameEntry && slices.Equal(o.member, other.member) && o.locked == other.locked
+}
+
 // command returns the command that makes the user as declared, or nil.
 func (w desired) command(is *observation, report drift.Report) []string {
 	if w.absent {
 		return []string{"userdel", "--", w.name}
 	}
 
-	argv := []string{"usermod"}
+	options := w.options(is, report)
+	if is.entry == nil {
+		return slices.Concat(w.useradd(is), options, []string{"--", w.name})
+	}
+
+	options = append(w.lockOption(is), options...)
+	if len(options) == 0 {
+		return nil
+	}
+
+	return slices.Concat([]string{"usermod"}, options, []string{"--", w.name})
+}
+
+// useradd returns the start of the command that creates the user, locked.
+func (w desired) useradd(is *observation) []string {
+	var argv []string
 	switch {
-	case is.entry != nil:
 	case w.home == "/nonexistent": // by convention the home of a user that has none
 		argv = []string{"useradd", "-M", "-c", unfinished}
 	case w.system && w.home == "" && w.keys == nil:
@@ -355,51 +385,59 @@ func (w desired) command(is *observation, report drift.Report) []string {
 		argv = []string{"useradd", "-m", "-c", homeless}
 	}
 
-	if is.entry == nil && w.system {
+	if w.system {
 		argv = append(argv, "-r")
 	}
-	if is.entry != nil && w.locked != nil && *w.locked != is.locked { // useradd locks a new user
-		argv = append(argv, map[bool]string{true: "-L", false: "-U"}[*w.locked])
+
+	return argv
+}
+
+// lockOption returns the option of usermod that locks or unlocks the password, if one is needed.
+func (w desired) lockOption(is *observation) []string {
+	switch {
+	case w.locked == nil || *w.locked == is.locked:
+		return nil
+	case *w.locked:
+		return []string{"-L"}
+	default:
+		return []string{"-U"}
 	}
+}
+
+// options returns the options that useradd and usermod share, for the fields that have drifted.
+func (w desired) options(is *observation, report drift.Report) (options []string) {
+	drifted := func(field string) bool {
+		finding, _ := report.At(drift.Path{field})
+		return finding.Verdict == drift.Drift
+	}
+
 	if is.joins {
-		argv = append(argv, "-g", w.name)
+		options = append(options, "-g", w.name)
 	}
 	if is.partial != nil && w.uid == nil {
-		argv = append(argv, "-u", is.partial[uidField]) // files in its home have that owner
+		options = append(options, "-u", is.partial[uidField]) // files in its home have that owner
 	}
 
-	options := []struct {
-		field string
-		flag  string
-		value string
-	}{
-		{"uid", "-u", ""},
-		{"group", "-g", w.group},
-		{"groups", "-G", ""},
-		{"shell", "-s", w.shell},
-		{"home", "-d", w.home},
+	if drifted("uid") {
+		options = append(options, "-u", fmt.Sprint(*w.uid))
 	}
-	for _, option := range options {
-		if f, _ := report.At(drift.Path{option.field}); f.Verdict != drift.Drift {
-			continue
+	if drifted("group") {
+		options = append(options, "-g", w.group)
+	}
+
+	if drifted("groups") {
+		if w.append && is.entry != nil {
+			options = append(options, "-a")
 		}
-
-		switch option.field {
-		case "uid":
-			option.value = fmt.Sprint(*w.uid)
-		case "groups":
-			option.value = strings.Join(*w.groups, ",")
-			if w.append && is.entry != nil {
-				argv = append(argv, "-a")
-			}
-		}
-
-		argv = append(argv, option.flag, option.value)
+		options = append(options, "-G", strings.Join(*w.groups, ","))
 	}
 
-	if is.entry != nil && len(argv) == 1 {
-		return nil
+	if drifted("shell") {
+		options = append(options, "-s", w.shell)
+	}
+	if drifted("home") {
+		options = append(options, "-d", w.home)
 	}
 
-	return append(argv, "--", w.name)
+	return options
 }

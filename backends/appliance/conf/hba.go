@@ -73,75 +73,125 @@ func ParseHBA(text string) ([]HBARule, error) {
 }
 
 // hbaFields splits a line into fields, each a list of names with commas. "#" begins a
-// comment, and "" in quotes is a quote.
+// comment. It returns false if a quote is not closed.
 func hbaFields(line string) (fields [][]HBAName, ok bool) {
-	more := false // a trailing comma continues the field
+	afterComma := false // a trailing comma continues the field
 	for {
 		line = strings.TrimLeft(line, " \t\r\n,")
 		if line == "" || line[0] == '#' {
 			return fields, true
 		}
 
-		var b strings.Builder
-		i := 0
-		in := false
-
-		for ; i < len(line); i++ {
-			if !in && strings.ContainsRune(" \t\r\n,#", rune(line[i])) {
-				break
-			}
-
-			switch {
-			case line[i] != '"':
-				b.WriteByte(line[i])
-			case in && strings.HasPrefix(line[i:], `""`):
-				b.WriteByte('"')
-				i++
-			default:
-				in = !in
-			}
-		}
-
-		if in {
+		name, rest, ok := cutHBAName(line)
+		if !ok {
 			return nil, false
 		}
 
-		name := HBAName{b.String(), line[0] == '"'}
-		if more {
+		if afterComma {
 			fields[len(fields)-1] = append(fields[len(fields)-1], name)
 		} else {
 			fields = append(fields, []HBAName{name})
 		}
 
-		more = strings.HasPrefix(line[i:], ",")
-		line = line[i:]
+		afterComma = strings.HasPrefix(rest, ",")
+		line = rest
 	}
 }
 
-// hbaRule parses one record. what describes the error if it is invalid.
-func hbaRule(fields [][]HBAName) (rule HBARule, what string) {
-	one := func() (word string) { // the next field, if it is a single word
-		if len(fields) > 0 && len(fields[0]) == 1 {
-			word = fields[0][0].Text
+// cutHBAName returns the name at the start of text, in which "" in quotes is a quote. It
+// returns false if a quote is not closed.
+func cutHBAName(text string) (name HBAName, rest string, ok bool) {
+	var unquoted strings.Builder
+	inQuotes := false
+
+	end := 0
+	for ; end < len(text); end++ {
+		c := text[end]
+		if !inQuotes && strings.ContainsRune(" \t\r\n,#", rune(c)) {
+			break
 		}
 
-		fields = fields[min(1, len(fields)):]
-		return word
+		switch {
+		case c != '"':
+			unquoted.WriteByte(c)
+		case inQuotes && strings.HasPrefix(text[end:], `""`):
+			unquoted.WriteByte('"')
+			end++
+		default:
+			inQuotes = !inQuotes
+		}
 	}
 
-	rule.Type = one()
-	if slices.Contains([]string{Include, IncludeIfExists, IncludeDir}, rule.Type) {
-		rule.Path = one()
+	return HBAName{Text: unquoted.String(), Quoted: text[0] == '"'}, text[end:], !inQuotes
+}
+
+// An hbaRecord holds the fields that have not been parsed yet.
+type hbaRecord [][]HBAName
+
+// word consumes the next field. It returns "" unless that is a single word.
+func (f *hbaRecord) word() string {
+	if len(*f) == 0 {
+		return ""
+	}
+
+	field := (*f)[0]
+	*f = (*f)[1:]
+
+	if len(field) != 1 {
+		return ""
+	}
+	return field[0].Text
+}
+
+// address consumes an address, and its netmask if that is a field of its own. problem
+// describes an invalid one.
+func (f *hbaRecord) address() (address, problem string) {
+	quoted := len(*f) > 0 && (*f)[0][0].Quoted
+	address = f.word()
+	if address == "" {
+		return "", "no address"
+	}
+
+	if ip, err := netip.ParseAddr(address); err == nil {
+		mask := f.word()
+		prefix, ok := Prefix(address, mask)
+		if !ok || !strings.ContainsAny(mask, ".:") || prefix.Addr().Is4() != ip.Is4() {
+			return address, "an address without a netmask"
+		}
+
+		return prefix.String(), ""
+	}
+
+	if prefix, err := netip.ParsePrefix(address); err == nil {
+		return prefix.Masked().String(), ""
+	}
+
+	switch {
+	case strings.Contains(address, "/"):
+		return address, "a host name with a prefix length, or an invalid prefix"
+	case quoted && slices.Contains([]string{"all", "samehost", "samenet"}, address):
+		return `"` + address + `"`, "" // a host with that name
+	}
+
+	return address, ""
+}
+
+// hbaRule parses one record. problem describes an invalid one.
+func hbaRule(fields hbaRecord) (rule HBARule, problem string) {
+	rule.Type = fields.word()
+	switch rule.Type {
+	case Include, IncludeIfExists, IncludeDir:
+		rule.Path = fields.word()
 		if rule.Path == "" || len(fields) > 0 {
 			return rule, "an include without a single path"
 		}
 
 		return rule, ""
-	}
-
-	if !slices.Contains([]string{"local", "host", "hostssl", "hostnossl", "hostgssenc", "hostnogssenc"}, rule.Type) {
+	case "local", "host", "hostssl", "hostnossl", "hostgssenc", "hostnogssenc":
+	default:
 		return rule, "not a connection type"
 	}
+
 	if len(fields) < 2 {
 		return rule, "no database or no user"
 	}
@@ -151,33 +201,14 @@ func hbaRule(fields [][]HBAName) (rule HBARule, what string) {
 	fields = fields[2:]
 
 	if rule.Type != "local" {
-		quoted := len(fields) > 0 && fields[0][0].Quoted
-		rule.Address = one()
-		if rule.Address == "" {
-			return rule, "no address"
-		}
-
-		a, err := netip.ParseAddr(rule.Address)
-		if err == nil {
-			mask := one()
-			p, ok := Prefix(rule.Address, mask)
-			if !ok || !strings.ContainsAny(mask, ".:") || p.Addr().Is4() != a.Is4() {
-				return rule, "an address without a netmask"
-			}
-
-			rule.Address = p.String()
-		} else if p, err := netip.ParsePrefix(rule.Address); err == nil {
-			rule.Address = p.Masked().String()
-		} else if strings.Contains(rule.Address, "/") {
-			return rule, "a host name with a prefix length, or an invalid prefix"
-		} else if quoted && slices.Contains([]string{"all", "samehost", "samenet"}, rule.Address) {
-			rule.Address = `"` + rule.Address + `"` // a host with that name
+		rule.Address, problem = fields.address()
+		if problem != "" {
+			return rule, problem
 		}
 	}
 
-	rule.Method = one()
-	wrongType := (rule.Method == "peer" && rule.Type != "local") || (rule.Method == "cert" && rule.Type != "hostssl")
-	if !slices.Contains(hbaMethods(), rule.Method) || wrongType {
+	rule.Method = fields.word()
+	if !supportsMethod(rule.Type, rule.Method) {
 		return rule, "not an authentication method"
 	}
 
@@ -188,6 +219,18 @@ func hbaRule(fields [][]HBAName) (rule HBARule, what string) {
 	}
 
 	return rule, ""
+}
+
+// supportsMethod reports whether a connection type can use an authentication method.
+func supportsMethod(connectionType, method string) bool {
+	switch method {
+	case "peer":
+		return connectionType == "local"
+	case "cert":
+		return connectionType == "hostssl"
+	default:
+		return slices.Contains(hbaMethods(), method)
+	}
 }
 
 func hbaMethods() []string {

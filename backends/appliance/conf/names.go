@@ -17,63 +17,77 @@ type names struct {
 
 func readNames(stanzas []Stanza) names {
 	n := names{of: map[string][]string{}, start: map[string]string{"lo": "auto"}}
-	logical := map[string]bool{}   // names used only as logical names
+	logical := logicalNames(stanzas)
 	elsewhere := map[string]bool{} // interfaces with a stanza of another name
 
 	for _, s := range stanzas {
-		for _, o := range s.Options {
-			if s.Words[0] == "mapping" && o[0] == "map" {
-				logical[o[len(o)-1]] = true
-			}
-		}
-
-		if k := len(s.Words); k > 2 && s.Words[k-2] == "inherits" {
-			logical[s.Words[k-1]] = true
-		}
-
-		class, ok := strings.CutPrefix(s.Words[0], "allow-")
-		if !ok && s.Words[0] != "auto" {
+		class, isAllow := strings.CutPrefix(s.Words[0], "allow-")
+		if !isAllow && s.Words[0] != "auto" {
 			continue
 		}
 
 		for _, word := range s.Words[1:] {
 			name, to, renamed := strings.Cut(word, "=")
-			switch {
-			case strings.Contains(name, "/") && renamed:
-				n.problems = append(n.problems, Interface{
-					Source: s.Source,
-					Problem: fmt.Sprintf(
-						"%s: which interfaces %q stands for is known only to the kernel", s.Source, name),
-				})
+			isPattern := strings.Contains(name, "/")
 
+			switch {
+			case isPattern && renamed:
+				problem := fmt.Sprintf("%s: which interfaces %q stands for is known only to the kernel", s.Source, name)
+				n.problems = append(n.problems, Interface{Source: s.Source, Problem: problem})
 				logical[to] = true
-			case strings.Contains(name, "/"):
+			case isPattern:
 				n.match(stanzas, name, class)
+			case renamed && to != name:
+				n.begin(name, class)
+				n.of[to] = append(n.of[to], name)
+				logical[to] = true
+				elsewhere[name] = true
 			default:
 				n.begin(name, class)
-				if renamed && to != name {
-					n.of[to] = append(n.of[to], name)
-					logical[to] = true
-					elsewhere[name] = true
-				}
 			}
 		}
 	}
 
+	n.addOwnStanzas(stanzas, logical, elsewhere)
+	n.dropMapped(stanzas)
+
+	return n
+}
+
+// logicalNames returns the names that a mapping chooses from or that a stanza inherits.
+func logicalNames(stanzas []Stanza) map[string]bool {
+	logical := map[string]bool{}
 	for _, s := range stanzas {
-		if s.Words[0] != "iface" || len(s.Words) < 2 || slices.Contains(n.of[s.Words[1]], s.Words[1]) {
+		for _, option := range s.Options {
+			if s.Words[0] == "mapping" && option[0] == "map" {
+				logical[option[len(option)-1]] = true
+			}
+		}
+
+		if n := len(s.Words); n > 2 && s.Words[n-2] == "inherits" {
+			logical[s.Words[n-1]] = true
+		}
+	}
+
+	return logical
+}
+
+// addOwnStanzas gives each interface the stanza of its own name, unless it uses another one.
+func (n *names) addOwnStanzas(stanzas []Stanza, logical, elsewhere map[string]bool) {
+	for _, s := range stanzas {
+		if s.Words[0] != "iface" || len(s.Words) < 2 {
 			continue
 		}
 
 		name := s.Words[1]
-		isInterface := !logical[name] || n.start[name] != ""
-		if name != "lo" && !elsewhere[name] && isInterface {
+		if name == "lo" || elsewhere[name] || slices.Contains(n.of[name], name) {
+			continue
+		}
+
+		if !logical[name] || n.start[name] != "" {
 			n.of[name] = append(n.of[name], name)
 		}
 	}
-
-	n.dropMapped(stanzas)
-	return n
 }
 
 // begin records that an interface is brought up. Booting takes precedence.

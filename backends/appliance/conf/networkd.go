@@ -136,57 +136,7 @@ func (n Network) Interfaces(source, name string) []Interface {
 	var found []Interface
 	for _, family := range []string{"inet6", "inet"} {
 		i := Interface{Name: name, Family: family, Start: "auto", Source: source}
-		version := map[string]string{"inet": "ipv4", "inet6": "ipv6"}[family]
-		if n.dhcp == "yes" || n.dhcp == version {
-			i.Method = "dhcp"
-		}
-
-		for _, text := range n.addresses {
-			if strings.Contains(text, ":") != (family == "inet6") {
-				continue
-			}
-
-			p, err := netip.ParsePrefix(text)
-			switch {
-			case err != nil || p.Addr().IsUnspecified():
-				i.problem("has an address that networkd completes at run time")
-			case (i.Address.IsValid() && i.Address != p) || i.Method == "dhcp":
-				i.problem("configures more than one address")
-			}
-
-			i.Method = "static"
-			i.Address = p
-		}
-
-		for _, text := range n.gateways {
-			a, err := netip.ParseAddr(text)
-			if err == nil && a.Is6() == (family == "inet6") {
-				if i.Gateway.IsValid() && i.Gateway != a {
-					i.problem("has more than one gateway")
-				}
-
-				i.Gateway = a
-			}
-		}
-
-		hasLinkLocal := n.linkLocal == "" || n.linkLocal == "yes" || n.linkLocal == "ipv6"
-		raByDefault := n.acceptRA != "no" && !n.member && hasLinkLocal
-		ra := n.acceptRA == "yes" || raByDefault
-
-		switch {
-		case n.unmanaged:
-			i = Interface{
-				Name:   name,
-				Family: family,
-				Method: "manual",
-				Start:  "auto",
-				Source: source,
-			}
-		case family == "inet6" && i.Method == "" && ra:
-			i.Method = "auto"
-		case family == "inet6" && i.Method == "static":
-			i.NoSLAAC = !ra
-		}
+		n.configure(&i)
 
 		if i.Method != "" {
 			found = append(found, i)
@@ -194,6 +144,84 @@ func (n Network) Interfaces(source, name string) []Interface {
 	}
 
 	return found
+}
+
+// configure sets the method, address and gateway for the family of i.
+func (n Network) configure(i *Interface) {
+	if n.unmanaged {
+		i.Method = "manual"
+		return
+	}
+
+	version := "ipv4"
+	if i.Family == "inet6" {
+		version = "ipv6"
+	}
+	if n.dhcp == "yes" || n.dhcp == version {
+		i.Method = "dhcp"
+	}
+
+	n.setAddress(i)
+	n.setGateway(i)
+
+	if i.Family != "inet6" {
+		return
+	}
+
+	switch {
+	case i.Method == "" && n.acceptsRouterAdvertisements():
+		i.Method = "auto"
+	case i.Method == "static":
+		i.NoSLAAC = !n.acceptsRouterAdvertisements()
+	}
+}
+
+func (n Network) setAddress(i *Interface) {
+	for _, text := range n.addresses {
+		if strings.Contains(text, ":") != (i.Family == "inet6") {
+			continue
+		}
+
+		address, err := netip.ParsePrefix(text)
+		hasOther := i.Address.IsValid() && i.Address != address
+
+		switch {
+		case err != nil || address.Addr().IsUnspecified():
+			i.problem("has an address that networkd completes at run time")
+		case hasOther || i.Method == "dhcp":
+			i.problem("configures more than one address")
+		}
+
+		i.Method = "static"
+		i.Address = address
+	}
+}
+
+func (n Network) setGateway(i *Interface) {
+	for _, text := range n.gateways {
+		gateway, err := netip.ParseAddr(text)
+		if err != nil || gateway.Is6() != (i.Family == "inet6") {
+			continue
+		}
+
+		if i.Gateway.IsValid() && i.Gateway != gateway {
+			i.problem("has more than one gateway")
+		}
+		i.Gateway = gateway
+	}
+}
+
+// acceptsRouterAdvertisements evaluates IPv6AcceptRA= and its default.
+func (n Network) acceptsRouterAdvertisements() bool {
+	switch n.acceptRA {
+	case "yes":
+		return true
+	case "no":
+		return false
+	}
+
+	hasLinkLocal := n.linkLocal == "" || n.linkLocal == "yes" || n.linkLocal == "ipv6"
+	return hasLinkLocal && !n.member
 }
 
 // Matches reports whether Name= matches the interface. It ignores other conditions.

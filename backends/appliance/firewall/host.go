@@ -23,11 +23,11 @@ var (
 	trailingPort = regexp.MustCompile(`^(?:\[.*\]:|[^:]*:)?([0-9]+)$`)
 )
 
+const sysfs = "/sys/class/net/"
+
 // GuestBridges returns the bridges that connect only local containers and virtual machines:
 // those without a default route whose ports are all veth or tap devices.
 func GuestBridges(h observe.Host) (bridges []string, problem *drift.Unknown) {
-	const sysfs = "/sys/class/net/"
-
 	if !h.Live {
 		return nil, nil
 	}
@@ -37,13 +37,39 @@ func GuestBridges(h observe.Host) (bridges []string, problem *drift.Unknown) {
 		return nil, problem
 	}
 
-	uplinks := map[string]bool{}
+	uplinks, problem := defaultRouteDevices(h)
+	if problem != nil {
+		return nil, problem
+	}
 
+	for _, dir := range dirs {
+		name := path.Base(path.Dir(dir))
+		ports, problem := h.List(sysfs + name + "/brif")
+		if problem != nil {
+			return nil, problem
+		}
+
+		external := slices.ContainsFunc(ports, func(port string) bool { return mayLeadOutside(h, port) })
+		if deviceName.MatchString(name) && !uplinks[name] && !external {
+			bridges = append(bridges, name)
+		}
+	}
+
+	return bridges, nil
+}
+
+// defaultRouteDevices returns the interfaces that have a default route of either family.
+func defaultRouteDevices(h observe.Host) (map[string]bool, *drift.Unknown) {
 	tables := []struct {
-		file   string
-		device int
-		mask   int
-	}{{"/proc/net/route", 0, 7}, {"/proc/net/ipv6_route", 9, 1}}
+		file         string
+		deviceColumn int
+		maskColumn   int
+	}{
+		{"/proc/net/route", 0, 7},
+		{"/proc/net/ipv6_route", 9, 1},
+	}
+
+	devices := map[string]bool{}
 	for _, table := range tables {
 		routes := h.ReadFile(table.file)
 		if routes.Failed() {
@@ -51,32 +77,26 @@ func GuestBridges(h observe.Host) (bridges []string, problem *drift.Unknown) {
 		}
 
 		for _, line := range conf.Lines(routes.Text) {
-			if f := conf.Words(line); len(f) > 9 && strings.Trim(f[table.mask], "0") == "" {
-				uplinks[f[table.device]] = true
+			columns := conf.Words(line)
+			if len(columns) > 9 && strings.Trim(columns[table.maskColumn], "0") == "" {
+				devices[columns[table.deviceColumn]] = true
 			}
 		}
 	}
 
-	external := func(port string) bool {
-		tap, _ := h.Exists(sysfs + port + "/tun_flags")
-		physical, _ := h.Exists(sysfs + port + "/device")
-		uevent := h.ReadFile(sysfs + port + "/uevent")
+	return devices, nil
+}
 
-		mayLeadOutside := physical || !uevent.OK() || strings.Contains(uevent.Text, "DEVTYPE=")
-		return !tap && mayLeadOutside
-	}
-	for _, dir := range dirs {
-		name := path.Base(path.Dir(dir))
-		ports, problem := h.List(sysfs + name + "/brif")
-		if problem != nil {
-			return nil, problem
-		}
-		if deviceName.MatchString(name) && !uplinks[name] && !slices.ContainsFunc(ports, external) {
-			bridges = append(bridges, name)
-		}
+// mayLeadOutside reports whether a bridge's port may be anything but a veth or tap device.
+func mayLeadOutside(h observe.Host, port string) bool {
+	if tap, _ := h.Exists(sysfs + port + "/tun_flags"); tap {
+		return false
 	}
 
-	return bridges, nil
+	physical, _ := h.Exists(sysfs + port + "/device")
+	uevent := h.ReadFile(sysfs + port + "/uevent")
+
+	return physical || !uevent.OK() || strings.Contains(uevent.Text, "DEVTYPE=")
 }
 
 // CheckSSH returns an error unless every port that sshd uses, now or after a restart, is open.

@@ -78,13 +78,23 @@ func (c *Chain) SelectDefaults(mode string) *Selection {
 
 // Select validates the overlays, secrets and options of h.Spec against the chain.
 func (c *Chain) Select(h observe.Host) (*Selection, error) {
-	spec := h.Spec
-	v := validator{}
-
 	last, err := readRecord(h, c.Top().Name)
 	if err != nil {
 		return nil, err
 	}
+
+	v := &validator{}
+	s := c.selectOverlays(v, h, last.Overlays)
+	c.checkSecrets(v, h)
+	c.checkOptions(v, h)
+
+	problems := h.Spec.Get().Locate(nil, v.problems)
+	return s, report.Invalid(problems.Err())
+}
+
+// selectOverlays gives each overlay its state. declaredBefore are those of the last apply.
+func (c *Chain) selectOverlays(v *validator, h observe.Host, declaredBefore []string) *Selection {
+	spec := h.Spec
 
 	s := c.SelectDefaults(spec.Text("installation", "mode"))
 	for _, name := range spec.Keys("overlays") {
@@ -92,13 +102,14 @@ func (c *Chain) Select(h observe.Host) (*Selection, error) {
 		v.require(known, key("overlays", name), "appliance %s has no such overlay", c.Top().Name)
 	}
 
-	for _, o := range c.Overlays {
-		at := key("overlays", o.Name)
-		state := s.States[o.Name]
+	for _, overlay := range c.Overlays {
+		at := key("overlays", overlay.Name)
+		state := s.States[overlay.Name]
+
 		switch {
 		case spec.Has(at...):
-			s.States[o.Name] = spec.Text(at...)
-		case slices.Contains(last.Overlays, o.Name):
+			s.States[overlay.Name] = spec.Text(at...)
+		case slices.Contains(declaredBefore, overlay.Name):
 			v.problems.Add(at, "was declared at the last apply and is now missing: set it to enabled or disabled")
 		case state == "" || state == Ask:
 			v.problems.Add(at, "is missing and has no default in this installation.mode: set it to enabled or disabled")
@@ -106,50 +117,52 @@ func (c *Chain) Select(h observe.Host) (*Selection, error) {
 			s.Warnings = append(s.Warnings, fmt.Sprintf("%s: not declared (default: %s)", at, state))
 		}
 
-		for _, name := range o.Requires {
-			v.require(s.States[o.Name] != Enabled || s.States[name] == Enabled, key("overlays", o.Name),
-				"requires overlay %s to be enabled",
-				name)
+		if s.States[overlay.Name] != Enabled {
+			continue
+		}
+		for _, name := range overlay.Requires {
+			v.require(s.States[name] == Enabled, at, "requires overlay %s to be enabled", name)
 		}
 	}
 
-	for _, name := range spec.Keys("secrets") {
+	return s
+}
+
+func (c *Chain) checkSecrets(v *validator, h observe.Host) {
+	for _, name := range h.Spec.Keys("secrets") {
 		at := key("secrets", name)
-		secret, known := c.secret(name)
 
-		v.require(
-			known || slices.Contains([]string{"root_password", "db_password", "app_password"}, name),
-			at,
-			"unknown secret: no manifest declares it",
-		)
+		secret, declared := c.secret(name)
+		builtIn := slices.Contains([]string{"root_password", "db_password", "app_password"}, name)
+		v.require(declared || builtIn, at, "unknown secret: no manifest declares it")
 
-		v.require(secret.Generate != "never" || !spec.Has(at.Key("generate")...), at, "cannot be generated: use file")
-
-		v.require(
-			secret.Generate != "required" || !spec.Has(at.Key("file")...),
-			at,
-			"must be generated: use generate: true",
-		)
+		switch secret.Generate {
+		case "never":
+			v.require(!h.Spec.Has(at.Key("generate")...), at, "cannot be generated: use file")
+		case "required":
+			v.require(!h.Spec.Has(at.Key("file")...), at, "must be generated: use generate: true")
+		}
 	}
+}
 
-	options := map[string]bool{}
-	for _, m := range c.Appliances {
-		for _, o := range m.Options {
-			options[o.Name] = true
-			at := key("app", "options", o.Name)
-			if spec.Has(at...) {
-				v.problems.Check(at, o.check(spec.Get(at...)))
+func (c *Chain) checkOptions(v *validator, h observe.Host) {
+	known := map[string]bool{}
+	for _, appliance := range c.Appliances {
+		for _, option := range appliance.Options {
+			known[option.Name] = true
+
+			at := key("app", "options", option.Name)
+			if h.Spec.Has(at...) {
+				v.problems.Check(at, option.check(h.Spec.Get(at...)))
 			} else {
-				v.require(o.Default != nil, at, "is required by appliance %s", m.Name)
+				v.require(option.Default != nil, at, "is required by appliance %s", appliance.Name)
 			}
 		}
 	}
 
-	for _, name := range spec.Keys("app", "options") {
-		v.require(options[name], key("app", "options", name), "unknown option: no manifest declares it")
+	for _, name := range h.Spec.Keys("app", "options") {
+		v.require(known[name], key("app", "options", name), "unknown option: no manifest declares it")
 	}
-
-	return s, report.Invalid(spec.Get().Locate(nil, v.problems).Err())
 }
 
 // Active returns the appliances and the enabled overlays.

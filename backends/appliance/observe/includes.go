@@ -1,7 +1,6 @@
 package observe
 
 import (
-	"fmt"
 	"path"
 
 	"github.com/tlspu/keel/backends/appliance/conf"
@@ -36,6 +35,7 @@ type includes struct {
 	found  []conf.Directive
 }
 
+// file collects the directives of a file, and of those that it includes.
 func (r *includes) file(name string, depth int, optional bool) *drift.Unknown {
 	file := r.h.ReadFile(name)
 	switch {
@@ -47,50 +47,56 @@ func (r *includes) file(name string, depth int, optional bool) *drift.Unknown {
 
 	r.files++
 	if depth > MaxIncludeDepth || r.files > MaxIncludedFiles {
-		return &drift.Unknown{
-			Kind:   drift.Malformed,
-			Reason: file.Source + " is part of an include loop, or too many files are included",
-		}
+		return Unknownf(drift.Malformed, "%s is part of an include loop, or too many files are included", file.Source)
 	}
 
-	all, err := r.parse(file.Text)
+	directives, err := r.parse(file.Text)
 	if err != nil {
-		return &drift.Unknown{Kind: drift.Malformed, Reason: file.Source + " " + err.Error()}
+		return Unknownf(drift.Malformed, "%s %v", file.Source, err)
 	}
 
-	for _, d := range all {
-		if d.Name != conf.Include && d.Name != conf.IncludeIfExists && d.Name != conf.IncludeDir {
+	for _, d := range directives {
+		isInclude := d.Name == conf.Include || d.Name == conf.IncludeIfExists || d.Name == conf.IncludeDir
+		if !isInclude {
 			r.found = append(r.found, d)
 			continue
 		}
 
 		if len(d.Args) != 1 || d.Args[0] == "" {
-			return &drift.Unknown{
-				Kind:   drift.Malformed,
-				Reason: fmt.Sprintf("%s line %d must include exactly one path", file.Source, d.Line),
-			}
+			return Unknownf(drift.Malformed, "%s line %d must include exactly one path", file.Source, d.Line)
 		}
 
-		to := d.Args[0]
-		if !path.IsAbs(to) {
-			to = path.Join(path.Dir(name), to)
-		}
-		if d.Name == conf.IncludeDir {
-			to = path.Join(to, "*"+r.suffix)
-		}
-
-		names, problem := r.h.Glob(to)
-		if problem != nil {
+		if problem := r.include(d, path.Dir(name), depth+1); problem != nil {
 			return problem
 		}
+	}
 
-		for _, name := range names {
-			if info, err := r.h.Files.Stat(name); err == nil && info.IsDir() {
-				continue
-			}
-			if problem := r.file(name, depth+1, d.Name != conf.Include); problem != nil {
-				return problem
-			}
+	return nil
+}
+
+// include reads the files that a directive names. A relative path starts at dir.
+func (r *includes) include(d conf.Directive, dir string, depth int) *drift.Unknown {
+	pattern := d.Args[0]
+	if !path.IsAbs(pattern) {
+		pattern = path.Join(dir, pattern)
+	}
+	if d.Name == conf.IncludeDir {
+		pattern = path.Join(pattern, "*"+r.suffix)
+	}
+
+	names, problem := r.h.Glob(pattern)
+	if problem != nil {
+		return problem
+	}
+
+	optional := d.Name != conf.Include
+	for _, name := range names {
+		if info, err := r.h.Files.Stat(name); err == nil && info.IsDir() {
+			continue
+		}
+
+		if problem := r.file(name, depth, optional); problem != nil {
+			return problem
 		}
 	}
 

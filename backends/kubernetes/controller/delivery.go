@@ -146,44 +146,56 @@ func deliveryState(n *nodeInfo, c, oldest *claim, timedOut bool) (reason, messag
 	if oldest.owner != c.owner {
 		return reasonConflict, "owned by " + oldest.owner.String() + ", which is older"
 	}
-
 	if message := conflict(n, c); message != "" {
 		return reasonConflict, message
 	}
 
-	f, err := kata.ParseFailure(n.failure)
-	if err == nil && f.Hash == c.source.hash && f.Unit == c.ref.RestartService {
-		return f.Reason, f.Message
+	failure, err := kata.ParseFailure(n.failure)
+	if err == nil && failure.Hash == c.source.hash && failure.Unit == c.ref.RestartService {
+		return failure.Reason, failure.Message
 	}
+
+	assigned := n.labels[kata.Label] == kata.Enabled && n.ref == c.refAnnotation(n) && n.ownership().ownerRef == c.owner
+	hadItsTurn := n.approved == c.source.hash || n.applied == c.source.hash
 
 	switch {
 	case c.source.reason == reasonInvalidContent:
 		return reasonInvalidContent, c.source.message
 	case !n.ready && n.applied != "" && timedOut:
-		return reasonNodeDown, "timed out waiting for the Node to become Ready: containerd may not start with the delivered content"
+		return reasonNodeDown, "timed out waiting for the Node to become Ready: " +
+			"containerd may not start with the delivered content"
 	case !n.ready:
 		return reasonPending, "the Node is not Ready"
-	case n.labels[kata.Label] != kata.Enabled || n.ref != c.refAnnotation(n) || n.ownership().ownerRef != c.owner:
+	case !assigned:
 		return reasonPending, "the Node is not labelled yet"
 	case !c.source.available():
 		return reasonPending, "the source is unavailable"
-	case c.rollout != nil && n.approved != c.source.hash && n.applied != c.source.hash:
+	case c.rollout != nil && !hadItsTurn:
 		return reasonPending, "waiting for its turn; spec.rollout.maxUnavailable counts updating and NotReady nodes"
 	}
 
-	r, err := kata.ParseRestarted(n.restarted)
+	return agentState(n, c.source.hash, timedOut)
+}
+
+// agentState reports how far the agent has got with the content that has the given hash.
+func agentState(n *nodeInfo, hash string, timedOut bool) (reason, message string) {
 	switch {
-	case n.applied != c.source.hash && timedOut:
+	case n.applied != hash && timedOut:
 		return reasonWriteFailed, "timed out waiting for the agent to write the content: see the Node's Events"
-	case n.applied != c.source.hash:
+	case n.applied != hash:
 		return reasonPending, "the agent has not written the content yet"
 	case n.restarted == "": // 5-Spot's agent does not record restarts
+		return reasonReady, ""
+	}
+
+	restart, err := kata.ParseRestarted(n.restarted)
+	switch {
 	case err != nil:
 		return reasonPending, err.Error()
-	case r.State == kata.Pending && timedOut:
-		return reasonRestartFailed, "timed out waiting for " + r.Unit + " to restart: see the Node's Events"
-	case r.State == kata.Pending:
-		return reasonPending, "the restart of " + r.Unit + " is pending"
+	case restart.State == kata.Pending && timedOut:
+		return reasonRestartFailed, "timed out waiting for " + restart.Unit + " to restart: see the Node's Events"
+	case restart.State == kata.Pending:
+		return reasonPending, "the restart of " + restart.Unit + " is pending"
 	case n.boot != "" && n.boot != n.bootID:
 		return reasonPending, "the agent has not checked the file since the Node booted"
 	}

@@ -105,36 +105,23 @@ func newCatalog(env plugin.Env, src source.Source, factsInterval time.Duration) 
 func (c *catalog) sync(ctx context.Context, h *nodeconfig.Host, hostAvailable bool) (changed, deleted []string) {
 	wasReady := c.ready()
 	changes, err := c.source.Changes(ctx)
-
 	if ctx.Err() != nil {
 		return nil, nil
 	}
 
 	c.sourceErr = err
-	c.synced = c.synced || (err == nil && !changes.Partial)
+	if err == nil && !changes.Partial {
+		c.synced = true
+	}
 
-	dirty := map[string]bool{}
+	dirty := map[string]bool{} // the entries to resolve again
 	for _, config := range changes.Updated {
 		c.entries[config.Name] = entry{config: config}
 		dirty[config.Name] = true
 	}
 
-	for _, name := range changes.Deleted {
-		if _, ok := c.entries[name]; ok {
-			delete(c.entries, name)
-			c.refs.set(name, nil)
-			h.Claims.Remove(name)
-			deleted = append(deleted, name)
-		}
-	}
-
-	for _, name := range c.stale {
-		if _, ok := c.entries[name]; ok {
-			dirty[name] = true
-		}
-	}
-
-	c.stale = nil
+	deleted = c.remove(changes.Deleted, h)
+	c.takeStale(dirty)
 
 	for _, key := range changes.Data {
 		maps.Copy(dirty, c.refs.users[key])
@@ -143,18 +130,9 @@ func (c *catalog) sync(ctx context.Context, h *nodeconfig.Host, hostAvailable bo
 	if changes.Facts {
 		c.facts.invalidate()
 	}
-
-	previous := c.facts.current
-	if hostAvailable && c.facts.refresh(ctx, c.source, &h.Tree.View, c.env.Now()) {
-		newBoot := previous == nil || previous.Node.BootID != c.facts.current.Node.BootID
-		for name, e := range c.entries {
-			usesFacts := e.resolved != nil && e.resolved.Depends()
-			if newBoot || usesFacts {
-				dirty[name] = true
-			}
-		}
+	if hostAvailable {
+		c.refreshFacts(ctx, h, dirty)
 	}
-
 	if c.facts.current != nil {
 		c.resolve(dirty, h.Claims)
 	}
@@ -167,6 +145,49 @@ func (c *catalog) sync(ctx context.Context, h *nodeconfig.Host, hostAvailable bo
 	}
 
 	return changed, deleted
+}
+
+// remove deletes entries with their claims, and returns the names that existed.
+func (c *catalog) remove(names []string, h *nodeconfig.Host) (removed []string) {
+	for _, name := range names {
+		if _, ok := c.entries[name]; !ok {
+			continue
+		}
+
+		delete(c.entries, name)
+		c.refs.set(name, nil)
+		h.Claims.Remove(name)
+		removed = append(removed, name)
+	}
+
+	return removed
+}
+
+// takeStale moves the invalidated entries to dirty.
+func (c *catalog) takeStale(dirty map[string]bool) {
+	for _, name := range c.stale {
+		if _, ok := c.entries[name]; ok {
+			dirty[name] = true
+		}
+	}
+
+	c.stale = nil
+}
+
+// refreshFacts collects the facts if they are due, and adds the entries that a change affects to dirty.
+func (c *catalog) refreshFacts(ctx context.Context, h *nodeconfig.Host, dirty map[string]bool) {
+	previous := c.facts.current
+	if !c.facts.refresh(ctx, c.source, &h.Tree.View, c.env.Now()) {
+		return
+	}
+
+	newBoot := previous == nil || previous.Node.BootID != c.facts.current.Node.BootID
+	for name, e := range c.entries {
+		usesFacts := e.resolved != nil && e.resolved.Depends()
+		if newBoot || usesFacts {
+			dirty[name] = true
+		}
+	}
 }
 
 // resolve updates the dirty entries, their claims and the watched data. It adds the

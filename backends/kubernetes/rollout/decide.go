@@ -121,56 +121,72 @@ func (d *decider) collectRevisions() {
 	configs := slices.DeleteFunc(slices.Clone(d.Configs), func(nc v1alpha1.NodeConfig) bool {
 		return !Enabled(&nc)
 	})
-
 	slices.SortFunc(configs, func(a, b v1alpha1.NodeConfig) int { return cmp.Compare(a.Name, b.Name) })
 
-	for _, p := range d.Policy.Status.Rollouts {
-		i := slices.IndexFunc(configs, func(nc v1alpha1.NodeConfig) bool { return nc.UID == p.UID })
-		if i >= 0 {
-			d.revisions = append(d.revisions, &revision{RolloutProgress: *p.DeepCopy(), config: &configs[i]})
-			continue
-		}
-
-		stillHasRollout := slices.ContainsFunc(d.Configs, func(nc v1alpha1.NodeConfig) bool {
-			return nc.UID == p.UID && nc.Spec.Rollout != nil
-		})
-		if p.State == v1alpha1.RolloutHalted && stillHasRollout {
-			d.Status.Rollouts = append(d.Status.Rollouts, p) // a spell in Audit mode does not lift a halt
-		}
+	for _, recorded := range d.Policy.Status.Rollouts {
+		d.resume(recorded, configs)
 	}
 
 	for i := range configs {
-		nc := &configs[i]
-		selector := Selector(&configs[i])
-		var r *revision
-
-		for _, n := range d.Nodes {
-			report := n.Report(nc)
-			if report.UpdateRevision == "" {
-				continue
-			}
-			if r == nil || r.Revision != report.UpdateRevision {
-				r = d.revision(nc.Name, report.UpdateRevision)
-			}
-
-			if r == nil {
-				r = &revision{
-					config: nc,
-					RolloutProgress: v1alpha1.RolloutProgress{
-						NodeConfig:   nc.Name,
-						UID:          nc.UID,
-						Revision:     report.UpdateRevision,
-						StartTime:    metav1.NewTime(d.Now),
-						FirstGrantID: d.Status.LastGrantID + 1,
-					},
-				}
-
-				d.revisions = append(d.revisions, r)
-			}
-
-			r.observe(n, report, selector.Matches(n.Labels), d.Now)
-		}
+		d.observeReports(&configs[i])
 	}
+}
+
+// resume continues a recorded rollout if its NodeConfig is among the enabled ones.
+func (d *decider) resume(recorded v1alpha1.RolloutProgress, enabled []v1alpha1.NodeConfig) {
+	i := slices.IndexFunc(enabled, func(nc v1alpha1.NodeConfig) bool { return nc.UID == recorded.UID })
+	if i >= 0 {
+		d.revisions = append(d.revisions, &revision{RolloutProgress: *recorded.DeepCopy(), config: &enabled[i]})
+		return
+	}
+
+	// A spell in Audit mode does not lift a halt.
+	stillHasRollout := slices.ContainsFunc(d.Configs, func(nc v1alpha1.NodeConfig) bool {
+		return nc.UID == recorded.UID && nc.Spec.Rollout != nil
+	})
+	if recorded.State == v1alpha1.RolloutHalted && stillHasRollout {
+		d.Status.Rollouts = append(d.Status.Rollouts, recorded)
+	}
+}
+
+// observeReports adds each node to the revision of nc that it reports.
+func (d *decider) observeReports(nc *v1alpha1.NodeConfig) {
+	selector := Selector(nc)
+
+	var r *revision // of the previous node, which is usually the same
+	for _, n := range d.Nodes {
+		report := n.Report(nc)
+		if report.UpdateRevision == "" {
+			continue
+		}
+
+		if r == nil || r.Revision != report.UpdateRevision {
+			r = d.findOrStart(nc, report.UpdateRevision)
+		}
+
+		r.observe(n, report, selector.Matches(n.Labels), d.Now)
+	}
+}
+
+// findOrStart returns the rollout of a revision, which begins with its first report.
+func (d *decider) findOrStart(nc *v1alpha1.NodeConfig, id string) *revision {
+	if r := d.revision(nc.Name, id); r != nil {
+		return r
+	}
+
+	r := &revision{
+		config: nc,
+		RolloutProgress: v1alpha1.RolloutProgress{
+			NodeConfig:   nc.Name,
+			UID:          nc.UID,
+			Revision:     id,
+			StartTime:    metav1.NewTime(d.Now),
+			FirstGrantID: d.Status.LastGrantID + 1,
+		},
+	}
+	d.revisions = append(d.revisions, r)
+
+	return r
 }
 
 // releaseSlots returns the slots that are still needed. A node that is unhealthy after its

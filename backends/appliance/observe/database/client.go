@@ -22,13 +22,14 @@ type client struct {
 	user   string
 }
 
+// A clientParser reads an application's settings. invalid says why they cannot be declared.
+type clientParser func(text string) (c client, invalid string)
+
 // ReadClient reads the database settings of the first supported application it finds.
 func ReadClient(_ context.Context, h observe.Host) []observe.Reading {
-	base := []string{"database", "client"}
-
 	apps := []struct {
 		files string
-		read  func(text string) (client, string)
+		parse clientParser
 	}{
 		{"/var/www/*/wp-config.php", wordPress},
 		{"/var/www/wp-config.php", wordPress},
@@ -38,42 +39,44 @@ func ReadClient(_ context.Context, h observe.Host) []observe.Reading {
 	for _, app := range apps {
 		names, problem := h.Glob(app.files)
 		if problem != nil {
-			return []observe.Reading{observe.Unreadable(problem, base...)}
+			return unreadableClient(problem)
 		}
 
 		for _, name := range names {
-			file := h.ReadFile(name)
-			if file.Absent() {
-				continue
+			if file := h.ReadFile(name); !file.Absent() {
+				return readClientFile(h, file, app.parse)
 			}
-			if !file.OK() {
-				return []observe.Reading{observe.Unreadable(file.Problem, base...)}
-			}
-
-			c, invalid := app.read(file.Text)
-			if c.host == "localhost" { // matches either loopback address
-				c.host = "127.0.0.1"
-				if h.Spec.Text("database", "client", "primary", "host") == "::1" {
-					c.host = "::1"
-				}
-			}
-
-			if _, err := netip.ParseAddr(c.host); invalid == "" && err != nil {
-				invalid = fmt.Sprintf("names the database host %q, but the spec requires an address", c.host)
-			}
-
-			if invalid != "" {
-				return []observe.Reading{observe.Unreadable(&drift.Unknown{
-					Kind:   drift.Unsupported,
-					Reason: file.Source + " " + invalid,
-				}, base...)}
-			}
-
-			return c.readings(file.Source)
 		}
 	}
 
 	return []observe.Reading{noReplicas()}
+}
+
+func readClientFile(h observe.Host, file observe.Content, parse clientParser) []observe.Reading {
+	if !file.OK() {
+		return unreadableClient(file.Problem)
+	}
+
+	c, invalid := parse(file.Text)
+	if c.host == "localhost" { // matches either loopback address
+		c.host = "127.0.0.1"
+		if h.Spec.Text("database", "client", "primary", "host") == "::1" {
+			c.host = "::1"
+		}
+	}
+
+	if _, err := netip.ParseAddr(c.host); invalid == "" && err != nil {
+		invalid = fmt.Sprintf("names the database host %q, but the spec requires an address", c.host)
+	}
+	if invalid != "" {
+		return unreadableClient(observe.Unknownf(drift.Unsupported, "%s %s", file.Source, invalid))
+	}
+
+	return c.readings(file.Source)
+}
+
+func unreadableClient(problem *drift.Unknown) []observe.Reading {
+	return []observe.Reading{observe.Unreadable(problem, "database", "client")}
 }
 
 func (c client) readings(source string) []observe.Reading {

@@ -80,11 +80,9 @@ func interfaceReadings(ctx context.Context, h observe.Host, i conf.Interface) []
 
 	if i.Start == "hotplug" && h.Live {
 		if exists, problem := h.Exists("/sys/class/net/" + i.Name); problem == nil && !exists {
-			return []observe.Reading{observe.Unreadable(
-				observe.Unknownf(drift.Absent, "%s configures %s when it appears, and it is not present",
-					i.Source, i.Name),
-				at...,
-			)}
+			absent := observe.Unknownf(drift.Absent, "%s configures %s when it appears, and it is not present",
+				i.Source, i.Name)
+			return []observe.Reading{observe.Unreadable(absent, at...)}
 		}
 	}
 
@@ -95,47 +93,49 @@ func interfaceReadings(ctx context.Context, h observe.Host, i conf.Interface) []
 		at = append(at, "ipv6")
 	}
 
-	if i.Problem != "" {
-		return []observe.Reading{observe.Unreadable(&drift.Unknown{Kind: drift.Unsupported, Reason: i.Problem}, at...)}
+	if problem := undeclarable(i); problem != nil {
+		return []observe.Reading{observe.Unreadable(problem, at...)}
 	}
 
-	if !i.Supported() {
-		return []observe.Reading{observe.Unreadable(
-			observe.Unknownf(drift.Unsupported, "method %s in %s has no spec equivalent", i.Method, i.Source),
-			at...,
-		)}
+	field := func(name string, value any) observe.Reading {
+		return observe.Found(value, i.Source, append(slices.Clone(at), name)...)
 	}
 
-	if i.Start != "auto" && i.Start != "hotplug" && i.Method != "manual" {
-		return []observe.Reading{observe.Unreadable(
-			observe.Unknownf(drift.Unsupported,
-				"%s configures %s, but does not bring it up at boot: add the line auto %s",
-				i.Source, i.Name, i.Name),
-			at...,
-		)}
-	}
-
-	value := func(v any, name string) observe.Reading {
-		return observe.Found(v, i.Source, append(slices.Clone(at), name)...)
-	}
-
-	method := value(i.Method, "method")
+	method := field("method", i.Method)
 	if i.Family == "inet6" && i.Method == "dhcp" {
 		method = dhcpOrAuto(ctx, h, i, method)
 	}
 
 	all := []observe.Reading{method}
 	if i.Address.IsValid() {
-		all = append(all, runningAddress(ctx, h, i, value(i.Address.String(), "address")))
+		all = append(all, runningAddress(ctx, h, i, field("address", i.Address.String())))
 	}
 	if i.Gateway.IsValid() {
-		all = append(all, runningGateway(ctx, h, i, value(i.Gateway.String(), "gateway")))
+		all = append(all, runningGateway(ctx, h, i, field("gateway", i.Gateway.String())))
 	}
 	if i.Family == "inet6" && i.Method == "static" {
-		all = append(all, value(!i.NoSLAAC, "slaac"))
+		all = append(all, field("slaac", !i.NoSLAAC))
 	}
 
 	return all
+}
+
+// undeclarable returns why no spec can describe an interface, or nil.
+func undeclarable(i conf.Interface) *drift.Unknown {
+	startsAtBoot := i.Start == "auto" || i.Start == "hotplug"
+
+	switch {
+	case i.Problem != "":
+		return &drift.Unknown{Kind: drift.Unsupported, Reason: i.Problem}
+	case !i.Supported():
+		return observe.Unknownf(drift.Unsupported, "method %s in %s has no spec equivalent", i.Method, i.Source)
+	case !startsAtBoot && i.Method != "manual":
+		return observe.Unknownf(drift.Unsupported,
+			"%s configures %s, but does not bring it up at boot: add the line auto %s",
+			i.Source, i.Name, i.Name)
+	}
+
+	return nil
 }
 
 // dhcpOrAuto finds out what "inet6 dhcp" of interfaces(5) means: it is also written for

@@ -33,43 +33,50 @@ func networkdInterfaces(h observe.Host) ([]conf.Interface, *drift.Unknown) {
 		}
 	}
 
+	named, incomplete := matchedNames(files, h.Live)
+	names = append(names, named...)
+	slices.Sort(names)
+
+	var found []conf.Interface
+	for _, name := range slices.Compact(names) {
+		first := slices.IndexFunc(files, func(f networkFile) bool { return f.Conditions || f.Matches(name) })
+		if first < 0 || name == "lo" {
+			continue
+		}
+
+		file := files[first]
+		if file.Conditions {
+			found = append(found, conf.Interface{Name: name, Source: file.source, Problem: file.source + otherConditions})
+		} else {
+			found = append(found, file.Interfaces(file.source, name)...)
+		}
+	}
+
+	return found, incomplete
+}
+
+const otherConditions = " has [Match] conditions other than Name="
+
+// matchedNames returns the interfaces that the files name literally, and the first reason why
+// the files may match others. On a live system, the kernel's list covers the patterns.
+func matchedNames(files []networkFile, live bool) (names []string, incomplete *drift.Unknown) {
 	for _, f := range files {
 		for _, name := range f.Names {
 			if !strings.ContainsAny(name, "*?[!") {
 				names = append(names, name)
-			} else if !h.Live && problem == nil {
-				problem = observe.Unknownf(drift.Offline,
+			} else if !live && incomplete == nil {
+				incomplete = observe.Unknownf(drift.Offline,
 					"%s configures the interfaces that match %s, which can only be determined on the live system",
 					f.source, name)
 			}
 		}
 
-		if f.Conditions && problem == nil {
-			problem = &drift.Unknown{
-				Kind:   drift.Unsupported,
-				Reason: f.source + " has [Match] conditions other than Name=",
-			}
+		if f.Conditions && incomplete == nil {
+			incomplete = &drift.Unknown{Kind: drift.Unsupported, Reason: f.source + otherConditions}
 		}
 	}
 
-	slices.Sort(names)
-	var found []conf.Interface
-	for _, name := range slices.Compact(names) {
-		at := slices.IndexFunc(files, func(f networkFile) bool { return f.Conditions || f.Matches(name) })
-		switch {
-		case at < 0 || name == "lo":
-		case files[at].Conditions:
-			found = append(found, conf.Interface{
-				Name:    name,
-				Source:  files[at].source,
-				Problem: files[at].source + " has [Match] conditions other than Name=",
-			})
-		default:
-			found = append(found, files[at].Interfaces(files[at].source, name)...)
-		}
-	}
-
-	return found, problem
+	return names, incomplete
 }
 
 // networkFiles returns the files in the order in which systemd-networkd tries them.

@@ -96,29 +96,18 @@ func runningWireGuard(
 	ctx context.Context,
 	h observe.Host,
 	device string,
-	w conf.WireGuard,
+	config conf.WireGuard,
 	all []observe.Reading,
 ) []observe.Reading {
 	if !h.Live {
 		return all
 	}
 
-	at := func(names ...string) []string {
-		return append([]string{"network", "overlay", "wireguard"}, names...)
-	}
-
-	status := func(value string, names ...string) {
-		r := observe.Found(value, "wg show", at(names...)...)
-		r.Status = true
-		all = append(all, r)
-	}
-
 	if up, problem := h.Exists("/sys/class/net/" + device); !up && problem == nil {
-		status("down", "state")
-		return all
+		return append(all, wireGuardStatus("down", "state"))
 	}
 
-	allowed, out := peerTable(ctx, h, device, "allowed-ips")
+	allowedIPs, out := peerTable(ctx, h, device, "allowed-ips")
 	for i, r := range all {
 		switch r.Path[len(r.Path)-1] {
 		case "address":
@@ -126,39 +115,25 @@ func runningWireGuard(
 		case "ipv4_address":
 			all[i] = runningAddress(ctx, h, conf.Interface{Name: device, Family: "inet"}, r)
 		case "listen_port":
-			port := h.Query(ctx, "wg", "show", device, "listen-port")
-			if _, err := strconv.Atoi(strings.TrimSpace(port.Text)); err != nil && port.OK() {
-				port.Problem = observe.UnexpectedOutput(port)
-			}
-
-			all[i] = requireRunning(r, conf.Words(port.Text), port)
+			all[i] = runningListenPort(ctx, h, device, r)
 		case "allowed_ips":
-			all[i] = r.WithRunning(allowed[r.Path[len(r.Path)-2]], out.Source)
-			if !out.OK() {
+			publicKey := r.Path[len(r.Path)-2]
+			if out.OK() {
+				all[i] = r.WithRunning(allowedIPs[publicKey], out.Source)
+			} else {
 				all[i] = r.WithRunning(*out.Problem, out.Source)
 			}
 		}
 	}
 
-	handshakes, _ := peerTable(ctx, h, device, "latest-handshakes")
-	for _, p := range w.Peers {
-		delete(allowed, p.PublicKey)
+	all = append(all, handshakes(ctx, h, device, config.Peers)...)
 
-		seconds, err := strconv.ParseInt(strings.Join(handshakes[p.PublicKey], ""), 10, 64)
-		if err == nil && seconds == 0 {
-			status("none", "peers", p.PublicKey, "handshake")
-		} else if err == nil {
-			status(
-				h.Now().Sub(time.Unix(seconds, 0)).Round(time.Second).String()+" ago",
-				"peers",
-				p.PublicKey,
-				"handshake",
-			)
-		}
+	for _, peer := range config.Peers {
+		delete(allowedIPs, peer.PublicKey)
 	}
 
-	if len(allowed) > 0 && !w.Commands {
-		r := observe.Found(slices.Sorted(maps.Keys(allowed)), out.Source, at("unconfigured_peers")...)
+	if len(allowedIPs) > 0 && !config.Commands {
+		r := observe.Found(slices.Sorted(maps.Keys(allowedIPs)), out.Source, wireGuardPath("unconfigured_peers")...)
 		r.Unlisted = true
 		r.Expected = "none"
 		r.Hint = "the running interface has peers that are not in its file"
@@ -166,6 +141,43 @@ func runningWireGuard(
 	}
 
 	return all
+}
+
+// wireGuardStatus returns a reading that is listed, but never compared.
+func wireGuardStatus(value string, keys ...string) observe.Reading {
+	r := observe.Found(value, "wg show", wireGuardPath(keys...)...)
+	r.Status = true
+
+	return r
+}
+
+func runningListenPort(ctx context.Context, h observe.Host, device string, r observe.Reading) observe.Reading {
+	port := h.Query(ctx, "wg", "show", device, "listen-port")
+	if _, err := strconv.Atoi(strings.TrimSpace(port.Text)); err != nil && port.OK() {
+		port.Problem = observe.UnexpectedOutput(port)
+	}
+
+	return requireRunning(r, conf.Words(port.Text), port)
+}
+
+// handshakes returns the age of the latest handshake with each peer.
+func handshakes(ctx context.Context, h observe.Host, device string, peers []conf.Peer) (found []observe.Reading) {
+	latest, _ := peerTable(ctx, h, device, "latest-handshakes")
+	for _, peer := range peers {
+		seconds, err := strconv.ParseInt(strings.Join(latest[peer.PublicKey], ""), 10, 64)
+		if err != nil {
+			continue
+		}
+
+		age := "none"
+		if seconds != 0 {
+			age = h.Now().Sub(time.Unix(seconds, 0)).Round(time.Second).String() + " ago"
+		}
+
+		found = append(found, wireGuardStatus(age, "peers", peer.PublicKey, "handshake"))
+	}
+
+	return found
 }
 
 // peerTable returns one column of "wg show" by public key. It avoids "wg show dump", which

@@ -16,17 +16,16 @@ import (
 // ReadWireGuard reads the wg-quick file of the declared interface, or else wg0.conf, or else
 // the first file. The private key is never read.
 func ReadWireGuard(ctx context.Context, h observe.Host) []observe.Reading {
-	overlay := []string{"network", "overlay", "wireguard"}
 	names, problem := h.Glob("/etc/wireguard/*.conf")
 	if problem != nil {
-		return []observe.Reading{observe.Unreadable(problem, overlay...)}
+		return []observe.Reading{observe.Unreadable(problem, wireGuardPath()...)}
 	}
 	if len(names) == 0 {
 		return nil
 	}
 
 	name := names[0]
-	for _, device := range []string{"wg0", h.Spec.Text(append(overlay, "interface")...)} {
+	for _, device := range []string{"wg0", h.Spec.Text(wireGuardPath("interface")...)} {
 		if file := "/etc/wireguard/" + device + ".conf"; slices.Contains(names, file) {
 			name = file
 		}
@@ -34,86 +33,103 @@ func ReadWireGuard(ctx context.Context, h observe.Host) []observe.Reading {
 
 	file := h.ReadFile(name)
 	if !file.OK() {
-		return []observe.Reading{observe.Unreadable(file.Problem, overlay...)}
+		return []observe.Reading{observe.Unreadable(file.Problem, wireGuardPath()...)}
 	}
 
-	w, err := conf.ParseWireGuard(file.Text)
+	config, err := conf.ParseWireGuard(file.Text)
 	if err != nil {
-		return []observe.Reading{observe.Unreadable(&drift.Unknown{
-			Kind:   drift.Malformed,
-			Reason: file.Source + " " + err.Error(),
-		}, overlay...)}
-	}
-
-	var all []observe.Reading
-	add := func(value any, path ...string) {
-		all = append(all, observe.Found(value, file.Source, append(slices.Clone(overlay), path...)...))
+		problem := observe.Unknownf(drift.Malformed, "%s %v", file.Source, err)
+		return []observe.Reading{observe.Unreadable(problem, wireGuardPath()...)}
 	}
 
 	device := strings.TrimSuffix(path.Base(name), ".conf")
-	add(device, "interface")
+	found := wireGuardReadings{source: file.Source}
 
+	reading := found.add(device, "interface")
 	if len(names) > 1 {
-		all[0].Hint = fmt.Sprintf("%s configures several interfaces, but the spec describes one",
-			h.DisplayPath("/etc/wireguard"))
+		reading.Hint = h.DisplayPath("/etc/wireguard") + " configures several interfaces, but the spec describes one"
 	}
 
-	families := []struct {
-		name string
-		is4  bool
-	}{{"address", false}, {"ipv4_address", true}}
-	for _, family := range families {
-		of := slices.DeleteFunc(slices.Clone(w.Addresses), func(p netip.Prefix) bool {
-			return p.Addr().Is4() != family.is4
-		})
+	found.addAddress(config, "address", netip.Addr.Is6)
+	found.addAddress(config, "ipv4_address", netip.Addr.Is4)
+	found.addPort(h, config)
+	found.addKey(config, device)
+	found.addPeers(config)
 
-		if len(of) > 0 {
-			add(of[0].String(), family.name)
-		}
-		if len(of) > 1 {
-			all[len(all)-1].Hint = fmt.Sprintf("%s also has %s", file.Source, of[1])
-		}
+	return runningWireGuard(ctx, h, device, config, found.all)
+}
+
+// wireGuardPath returns the path of a field of the overlay in the spec.
+func wireGuardPath(keys ...string) []string {
+	return append([]string{"network", "overlay", "wireguard"}, keys...)
+}
+
+// wireGuardReadings collects the fields of a wg-quick file.
+type wireGuardReadings struct {
+	source string
+	all    []observe.Reading
+}
+
+// add returns the new reading, which may be changed until the next call.
+func (r *wireGuardReadings) add(value any, keys ...string) *observe.Reading {
+	r.all = append(r.all, observe.Found(value, r.source, wireGuardPath(keys...)...))
+	return &r.all[len(r.all)-1]
+}
+
+func (r *wireGuardReadings) addAddress(config conf.WireGuard, key string, inFamily func(netip.Addr) bool) {
+	addresses := slices.DeleteFunc(slices.Clone(config.Addresses), func(p netip.Prefix) bool {
+		return !inFamily(p.Addr())
+	})
+	if len(addresses) == 0 {
+		return
 	}
 
-	if w.ListenPort > 0 {
-		add(int64(w.ListenPort), "listen_port")
-	} else if !h.Spec.Has(append(overlay, "listen_port")...) && h.Spec.Has(overlay...) {
-		add(drift.Skip{Reason: "neither the spec nor " + file.Source + " sets a port"}, "listen_port")
+	reading := r.add(addresses[0].String(), key)
+	if len(addresses) > 1 {
+		reading.Hint = fmt.Sprintf("%s also has %s", r.source, addresses[1])
 	}
+}
 
+func (r *wireGuardReadings) addPort(h observe.Host, config conf.WireGuard) {
 	switch {
-	case w.InlineKey:
-		add(nil, "private_key")
-		all[len(all)-1].Secret = "wireguard_" + device
-	case w.KeyFile != "":
-		add(strings.ReplaceAll(w.KeyFile, "%i", device), "private_key", "file")
+	case config.ListenPort > 0:
+		r.add(int64(config.ListenPort), "listen_port")
+	case h.Spec.Has(wireGuardPath()...) && !h.Spec.Has(wireGuardPath("listen_port")...):
+		r.add(drift.Skip{Reason: "neither the spec nor " + r.source + " sets a port"}, "listen_port")
+	}
+}
+
+func (r *wireGuardReadings) addKey(config conf.WireGuard, device string) {
+	switch {
+	case config.InlineKey:
+		reading := r.add(nil, "private_key")
+		reading.Secret = "wireguard_" + device
+	case config.KeyFile != "":
+		r.add(strings.ReplaceAll(config.KeyFile, "%i", device), "private_key", "file")
+	}
+}
+
+func (r *wireGuardReadings) addPeers(config conf.WireGuard) {
+	if config.Commands {
+		problem := observe.Unknownf(drift.Unsupported, "%s runs commands, which may add peers", r.source)
+		r.all = append(r.all, observe.Unreadable(problem, wireGuardPath("peers")...))
 	}
 
-	if w.Commands {
-		all = append(all, observe.Unreadable(&drift.Unknown{
-			Kind:   drift.Unsupported,
-			Reason: file.Source + " runs commands, which may add peers",
-		}, append(overlay, "peers")...))
-	}
-
-	for _, p := range w.Peers {
-		if p.Endpoint != "" {
-			add(p.Endpoint, "peers", p.PublicKey, "endpoint")
+	for _, peer := range config.Peers {
+		if peer.Endpoint != "" {
+			r.add(peer.Endpoint, "peers", peer.PublicKey, "endpoint")
 		}
 
-		if len(p.AllowedIPs) > 0 {
-			allowed := make([]string, len(p.AllowedIPs))
-			for i, prefix := range p.AllowedIPs {
-				allowed[i] = prefix.Masked().String()
-			}
-
-			add(allowed, "peers", p.PublicKey, "allowed_ips")
+		var allowed []string
+		for _, prefix := range peer.AllowedIPs {
+			allowed = append(allowed, prefix.Masked().String())
+		}
+		if allowed != nil {
+			r.add(allowed, "peers", peer.PublicKey, "allowed_ips")
 		}
 
-		if p.Keepalive > 0 {
-			add(int64(p.Keepalive), "peers", p.PublicKey, "persistent_keepalive")
+		if peer.Keepalive > 0 {
+			r.add(int64(peer.Keepalive), "peers", peer.PublicKey, "persistent_keepalive")
 		}
 	}
-
-	return runningWireGuard(ctx, h, device, w, all)
 }

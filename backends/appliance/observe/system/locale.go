@@ -16,65 +16,75 @@ import (
 // ZoneInfo is the time zone database.
 const ZoneInfo = "/usr/share/zoneinfo"
 
+// maxZoneFile is the size limit of a TZif file in bytes.
+const maxZoneFile = 1 << 20
+
 // ReadTimezone reads the time zone that libc uses: that of /etc/localtime, or UTC without it.
 func ReadTimezone(_ context.Context, h observe.Host) []observe.Reading {
-	const (
-		link    = "/etc/localtime"
-		maxZone = 1 << 20
-	)
+	const link = "/etc/localtime"
 
-	r := observe.Found("UTC", h.DisplayPath(link), "locale", "timezone")
-	file := h.ReadFile("/etc/timezone")
-	named := conf.FirstWord(strings.Join(conf.Lines(file.Text), "\n"))
+	timezoneFile := h.ReadFile("/etc/timezone")
+	named := conf.FirstWord(strings.Join(conf.Lines(timezoneFile.Text), "\n"))
+
 	target, _ := h.Files.Readlink(link)
 	_, zone, linked := strings.Cut(target, "zoneinfo/")
-	_, content, err := h.Files.Load(link, true, maxZone)
-	installed, _ := h.Exists(ZoneInfo)
+	_, content, err := h.Files.Load(link, true, maxZoneFile)
+	missing := host.IsMissing(err)
 
+	installed, _ := h.Exists(ZoneInfo)
 	isCopy := !installed && !h.Live // a copy of /etc has no zoneinfo
 
+	r := observe.Found("UTC", h.DisplayPath(link), "locale", "timezone")
 	switch {
-	case err != nil && !host.IsMissing(err):
+	case err != nil && !missing:
 		r.Value = *observe.ReadError(r.Source, err)
-	case linked && (err == nil || isCopy):
-		r.Value = strings.TrimPrefix(strings.TrimPrefix(strings.TrimLeft(zone, "/"), "posix/"), "right/")
-	case err != nil && isCopy && target == "":
-		r = observe.Found(named, file.Source, r.Path...)
-		if file.Failed() {
-			r.Value = *file.Problem
+	case linked && (!missing || isCopy):
+		zone = strings.TrimLeft(zone, "/")
+		zone = strings.TrimPrefix(zone, "posix/")
+		r.Value = strings.TrimPrefix(zone, "right/")
+	case missing && isCopy && target == "":
+		r = observe.Found(named, timezoneFile.Source, r.Path...)
+		if timezoneFile.Failed() {
+			r.Value = *timezoneFile.Problem
 		} else if named == "" {
 			r.Value = *observe.Unknownf(drift.Unset, "neither %s nor %s specifies a zone",
-				h.DisplayPath(link), file.Source)
+				h.DisplayPath(link), timezoneFile.Source)
 		}
-	case err != nil:
+	case missing:
 		r.Unlisted = true
 		r.Hint = r.Source + " is missing or a dangling symlink, so libc uses UTC"
 		return []observe.Reading{r}
 	default:
-		r.Value = *observe.Unknownf(drift.Unsupported,
-			"%s is not a symlink into %s, and there is no zone to compare its content with",
-			r.Source, ZoneInfo)
-		for _, name := range []string{h.Spec.Text(r.Path...), named} {
-			_, want, _ := h.Files.Load(path.Join(ZoneInfo, name), true, maxZone)
-			if want == nil || content == nil {
-				continue
-			}
-
-			if bytes.Equal(content, want) {
-				r.Value = name
-				r.Remark = "a copy of that zone"
-				break
-			}
-
-			r.Value = "a copy of another zone"
-		}
+		identifyZone(h, &r, content, h.Spec.Text(r.Path...), named)
 	}
 
 	if zone, ok := r.Value.(string); ok && named != "" && named != zone {
-		r.Hint = fmt.Sprintf("%s specifies %s, but libc ignores that file", file.Source, named)
+		r.Hint = fmt.Sprintf("%s specifies %s, but libc ignores that file", timezoneFile.Source, named)
 	}
 
 	return []observe.Reading{r}
+}
+
+// identifyZone sets r to the first of the candidate zones whose file has the given content.
+func identifyZone(h observe.Host, r *observe.Reading, content []byte, candidates ...string) {
+	r.Value = *observe.Unknownf(drift.Unsupported,
+		"%s is not a symlink into %s, and there is no zone to compare its content with",
+		r.Source, ZoneInfo)
+
+	for _, name := range candidates {
+		_, want, _ := h.Files.Load(path.Join(ZoneInfo, name), true, maxZoneFile)
+		if want == nil || content == nil {
+			continue
+		}
+
+		if bytes.Equal(content, want) {
+			r.Value = name
+			r.Remark = "a copy of that zone"
+			return
+		}
+
+		r.Value = "a copy of another zone"
+	}
 }
 
 // ReadLang reads the locale of new sessions. systemd and newer Debian releases have it in

@@ -12,6 +12,7 @@ import (
 	"github.com/tlspu/keel/backends/appliance/observe"
 	"github.com/tlspu/keel/core/accounts"
 	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/host"
 )
 
 // keyPolicy describes how sshd finds authorized keys.
@@ -126,31 +127,55 @@ func (p keyPolicy) rejects(h observe.Host, user account, file string) string {
 			return observe.ReadError(h.DisplayPath(name), err).Reason
 		}
 
-		mode := info.Mode().Perm()
-		access := fs.FileMode(0o4)
-		if info.IsDir() {
-			access = 0o1
+		unsafe := p.strictModes && p.writableByOthers(user, info)
+		unreadable := p.owners && !user.mayRead(info)
+		if unsafe || unreadable {
+			return fmt.Sprintf("%s has mode %04o and owner %d", h.DisplayPath(name), info.Mode().Perm(), info.UID)
 		}
 
-		if info.UID == user.uid {
-			access <<= 6
-		} else if info.GID == user.gid {
-			access <<= 3
-		}
-
-		groupWrites := mode&0o020 != 0 && (info.GID != user.gid || !user.privateGroup)
-		ownedByOther := info.UID != 0 && info.UID != user.uid
-		unsafe := mode&0o002 != 0 || (p.owners && (groupWrites || ownedByOther))
-		inaccessible := p.owners && user.uid != 0 && mode&access == 0 && !info.ACL
-		if (p.strictModes && unsafe) || inaccessible {
-			return fmt.Sprintf("%s has mode %04o and owner %d", h.DisplayPath(name), mode, info.UID)
-		}
 		if name == user.home {
 			break
 		}
 	}
 
 	return ""
+}
+
+// writableByOthers reports whether anyone but the user and root can change a file.
+func (p keyPolicy) writableByOthers(user account, info host.Info) bool {
+	if info.Mode()&0o002 != 0 {
+		return true
+	}
+	if !p.owners {
+		return false
+	}
+
+	ownGroup := info.GID == user.gid && user.privateGroup
+	groupWrites := info.Mode()&0o020 != 0 && !ownGroup
+	ownedByOther := info.UID != 0 && info.UID != user.uid
+
+	return groupWrites || ownedByOther
+}
+
+// mayRead reports whether the user may be able to read a file, or to search a directory.
+func (user account) mayRead(info host.Info) bool {
+	if user.uid == 0 || info.ACL {
+		return true
+	}
+
+	permission := fs.FileMode(0o4)
+	if info.IsDir() {
+		permission = 0o1
+	}
+
+	switch {
+	case info.UID == user.uid:
+		permission <<= 6
+	case info.GID == user.gid:
+		permission <<= 3
+	}
+
+	return info.Mode()&permission != 0
 }
 
 // keyOption is one option of authorized_keys. As for sshd, only \" is special in quotes.

@@ -19,9 +19,8 @@ const maxUsers = 10000
 // ReadUsers reads the accounts of passwd(5). An account without SSH keys is compared with
 // a document that declares it, but not listed.
 func ReadUsers(ctx context.Context, h observe.Host) []observe.Reading {
-	users, err := accounts.Users().Load(h.Files)
-
 	source := h.DisplayPath("/etc/passwd")
+	users, err := accounts.Users().Load(h.Files)
 	if err != nil {
 		return []observe.Reading{observe.Unreadable(observe.ReadError(source, err), "users")}
 	}
@@ -32,18 +31,13 @@ func ReadUsers(ctx context.Context, h observe.Host) []observe.Reading {
 	}
 
 	policy := readKeyPolicy(ctx, h)
-	groups, groupsErr := accounts.Groups().Load(h.Files)
-	lists, primary := memberships(groups)
-	seen := users.Irregular()
-	irregularMembers := groups.Irregular()
+	groups := readGroupFile(h)
 
+	seen := users.Irregular()
 	for _, name := range h.Spec.Keys("users") {
 		if seen[name] {
-			all = append(all, observe.Unreadable(
-				observe.Unknownf(drift.Malformed, "%s has a malformed line for %s: run pwck", source, name),
-				"users",
-				name,
-			))
+			problem := observe.Unknownf(drift.Malformed, "%s has a malformed line for %s: run pwck", source, name)
+			all = append(all, observe.Unreadable(problem, "users", name))
 		}
 	}
 
@@ -55,46 +49,87 @@ func ReadUsers(ctx context.Context, h observe.Host) []observe.Reading {
 
 		seen[name] = true
 		if len(seen) > maxUsers {
-			return []observe.Reading{observe.Unreadable(
-				observe.Unknownf(drift.Unsupported, "%s has more than %d accounts", source, maxUsers),
-				"users",
-			)}
+			problem := observe.Unknownf(drift.Unsupported, "%s has more than %d accounts", source, maxUsers)
+			return []observe.Reading{observe.Unreadable(problem, "users")}
 		}
 
-		user := account{name: name, home: path.Join("/", entry[5]), privateGroup: primary[entry[3]] == name}
-		user.uid, _ = accounts.Number(entry[2]) // validated by Irregular
-		user.gid, _ = accounts.Number(entry[3])
-		user.groups = append(slices.Clone(lists[name]), primary[entry[3]])
-		keys := policy.authorizedKeys(h, user)
+		keys := policy.authorizedKeys(h, groups.account(entry))
+		shell := shellReading(source, name, entry[6])
+		member := groups.membership(name, entry[3])
+
 		_, unknown := keys.Value.(drift.Unknown)
-
-		shell := observe.Found(entry[6], source, "users", name, "shell")
-		if entry[6] == "" {
-			shell.Value = "/bin/sh"
-			shell.Remark = "the default for an empty shell field"
-		}
-
-		member := observe.Found(nil, h.DisplayPath("/etc/group"), "users", name, "groups")
-		if groupsErr != nil {
-			member.Value = *observe.ReadError(h.DisplayPath("/etc/group"), groupsErr)
-		} else if irregularMembers[name] {
-			member.Value = *observe.Unknownf(drift.Malformed,
-				"%s lists %s in a malformed or commented-out line: run grpck",
-				member.Source, name)
-		} else if len(lists[name]) > 0 {
-			member.Value = lists[name]
-		}
-
-		if group := primary[entry[3]]; group != "" {
-			member.Hint = "its primary group is " + group
-		}
-
 		shell.Unlisted = keys.Value == nil || unknown
 		member.Unlisted = shell.Unlisted
+
 		all = append(all, keys, shell, member)
 	}
 
 	return all
+}
+
+func shellReading(source, user, shell string) observe.Reading {
+	r := observe.Found(shell, source, "users", user, "shell")
+	if shell == "" {
+		r.Value = "/bin/sh"
+		r.Remark = "the default for an empty shell field"
+	}
+
+	return r
+}
+
+// groupFile is what group(5) says about users.
+type groupFile struct {
+	source    string
+	err       error               // from reading it
+	groupsOf  map[string][]string // supplementary groups by user
+	nameOf    map[string]string   // by GID
+	irregular map[string]bool     // users in malformed lines
+}
+
+func readGroupFile(h observe.Host) groupFile {
+	groups, err := accounts.Groups().Load(h.Files)
+	groupsOf, nameOf := memberships(groups)
+
+	return groupFile{
+		source:    h.DisplayPath("/etc/group"),
+		err:       err,
+		groupsOf:  groupsOf,
+		nameOf:    nameOf,
+		irregular: groups.Irregular(),
+	}
+}
+
+// account returns the user of a regular entry of passwd(5).
+func (g groupFile) account(entry []string) account {
+	name := entry[0]
+	primary := g.nameOf[entry[3]]
+
+	user := account{name: name, home: path.Join("/", entry[5]), privateGroup: primary == name}
+	user.uid, _ = accounts.Number(entry[2]) // validated by Irregular
+	user.gid, _ = accounts.Number(entry[3])
+	user.groups = append(slices.Clone(g.groupsOf[name]), primary)
+
+	return user
+}
+
+// membership returns the supplementary groups of a user whose primary group is gid.
+func (g groupFile) membership(user, gid string) observe.Reading {
+	r := observe.Found(nil, g.source, "users", user, "groups")
+	switch {
+	case g.err != nil:
+		r.Value = *observe.ReadError(g.source, g.err)
+	case g.irregular[user]:
+		r.Value = *observe.Unknownf(drift.Malformed, "%s lists %s in a malformed or commented-out line: run grpck",
+			g.source, user)
+	case len(g.groupsOf[user]) > 0:
+		r.Value = g.groupsOf[user]
+	}
+
+	if primary := g.nameOf[gid]; primary != "" {
+		r.Hint = "its primary group is " + primary
+	}
+
+	return r
 }
 
 // memberships returns the groups that list each user, in file order, and the name of the

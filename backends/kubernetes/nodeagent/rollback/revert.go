@@ -258,36 +258,58 @@ func (r *reverter) undoReboot(ctx context.Context) error {
 // restoreUnits makes the listed units read the restored files, and then starts those that
 // went down with them.
 func (r *reverter) restoreUnits(ctx context.Context) {
-	client := r.systemd()
+	touched := r.restartListedUnits(ctx)
+	started := r.startActiveUnits(ctx, touched)
+
 	verifier := r.update.verifier()
+	for _, invocation := range started {
+		if err := verifier.Await(ctx, r.systemd(), invocation); err != nil {
+			r.note(fmt.Errorf("%s: %w", invocation.Unit, err))
+		}
+	}
+}
+
+// restartListedUnits restarts or reloads the units of the update, and returns their full names.
+// It leaves out those that were stopped on purpose.
+func (r *reverter) restartListedUnits(ctx context.Context) (touched []string) {
+	client := r.systemd()
 	units := r.update.Units
-	var touched []string
 
 	for i, unit := range slices.Concat(units.Restart, units.Reload) {
 		s, err := client.State(ctx, unit)
-		r.note(err)
+		if err != nil {
+			r.note(err)
+			continue
+		}
 
-		nothingToReload := i >= len(units.Restart) && s.Down()
-		if err != nil || s.LoadState != "loaded" || s.Stopped() || nothingToReload {
+		reload := i >= len(units.Restart)
+		nothingToReload := reload && s.Down()
+		if s.LoadState != "loaded" || s.Stopped() || nothingToReload {
 			continue
 		}
 
 		r.note(client.ResetFailed(ctx, unit))
-
-		if i < len(units.Restart) {
-			err = r.restart(ctx, unit)
-		} else {
+		if reload {
 			err = client.Do(ctx, "reload-or-restart", unit)
+		} else {
+			err = r.restart(ctx, unit)
 		}
 
 		touched = append(touched, systemd.FullName(unit))
-
 		if slices.Contains(r.update.Active, systemd.FullName(unit)) || s.Type == "oneshot" {
 			r.note(err) // any other unit was already broken
 		}
 	}
 
-	var started []*systemd.Invocation
+	return touched
+}
+
+// startActiveUnits starts the units that ran before the update and no longer do. It returns
+// the invocations to verify, which include those of the touched units.
+func (r *reverter) startActiveUnits(ctx context.Context, touched []string) (started []*systemd.Invocation) {
+	client := r.systemd()
+	verifier := r.update.verifier()
+
 	for _, unit := range r.update.Active {
 		s, err := client.State(ctx, unit)
 		switch {
@@ -310,11 +332,7 @@ func (r *reverter) restoreUnits(ctx context.Context) {
 		}
 	}
 
-	for _, invocation := range started {
-		if err := verifier.Await(ctx, client, invocation); err != nil {
-			r.note(fmt.Errorf("%s: %w", invocation.Unit, err))
-		}
-	}
+	return started
 }
 
 func (r *reverter) restart(ctx context.Context, unit string) error {

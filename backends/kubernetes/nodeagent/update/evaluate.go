@@ -22,6 +22,7 @@ type evaluation struct {
 	report   v1alpha1.NodeRollout
 }
 
+// evaluate decides which revision of a NodeConfig the node enforces now, and what it reports.
 func (m *Manager) evaluate(ctx context.Context, c *nodeconfig.Config) evaluation {
 	s := m.stateOf(c)
 	revision, err := m.revisionOf(c)
@@ -29,68 +30,97 @@ func (m *Manager) evaluate(ctx context.Context, c *nodeconfig.Config) evaluation
 		return m.idle(ctx, c, s, err)
 	}
 
-	e := evaluation{state: s, revision: revision}
-	hold := func(phase v1alpha1.Phase, message string) evaluation {
-		e.Enforce = m.current(c, s)
-
-		if s.lost != nil {
-			message += "; the current revision is lost and not enforced: " + report.OneLine(s.lost)
-		} else if s.Current == nil && phase == v1alpha1.PhaseWaiting {
-			message += "; no earlier revision is stored, so none is enforced"
-		}
-
-		e.Held = &HeldError{phase, message, s.LastFailed}
-		e.report = s.report(c.Generation, revision.ID, phase, message)
-		return e
-	}
 	for _, f := range slices.Backward(s.Failures) {
 		sameContent := f.Retry == c.Rollout.Retry && f.Checksum == revision.Checksum
 
 		// In a directory, a Secret has no version, so its ID says nothing about the content.
 		sameRevision := m.Coordinator != nil && f.Revision == revision.ID
 		if sameContent || sameRevision {
-			return hold(f.Phase, f.Message)
+			return m.hold(c, s, revision, f.Phase, f.Message)
 		}
 	}
 
-	committed := s.Current != nil && s.Current.Checksum == revision.Checksum
-	repairNeedsDrain := c.Rollout.Disruption.Drains() && !c.IsReadOnly()
-	if !committed || s.Damage != nil || repairNeedsDrain {
-		res := drift.Ensure(ctx, m.host.Target(c.Name, c), drift.Options{DryRun: true})
-		m.pruneRebootFields(ctx, s, res.Before)
-
-		findings := slices.DeleteFunc(res.Before, func(f drift.Finding) bool {
-			stuck := committed &&
-				c.Rollout.Disruption != v1alpha1.DisruptionReboot &&
-				slices.Contains(s.RebootFields, f.Path.String())
-
-			return stuck || f.Path[0] == restart.HealthField // another drain would not correct these
-		})
-
-		unknown := res.Before == nil || !findings.InSync()
-		drifted := findings.Count(drift.Drift) > 0
-		if drifted || (unknown && !committed) || s.Damage != nil {
-			message := "waiting for its turn to apply revision " + revision.ID
-			if c.Rollout.Paused {
-				message = "revision " + revision.ID + " is held back by spec.rollout.paused"
-			}
-
-			e = hold(v1alpha1.PhaseWaiting, message)
-			e.report.Plan = plan(res)
-			if len(e.report.Plan) == 0 && s.Damage != nil {
-				e.report.Plan = []string{"verify the node's health after an incomplete rollback"}
-			}
-
-			return e
+	if steps, needed := m.needsGrant(ctx, c, s, revision); needed {
+		message := "waiting for its turn to apply revision " + revision.ID
+		if c.Rollout.Paused {
+			message = "revision " + revision.ID + " is held back by spec.rollout.paused"
 		}
+
+		e := m.hold(c, s, revision, v1alpha1.PhaseWaiting, message)
+		e.report.Plan = steps
+		return e
 	}
 
 	m.adopt(ctx, c, s, revision)
+
+	e := evaluation{state: s, revision: revision}
 	e.Enforce = c
 	e.Note = s.Note
 	e.report = s.report(c.Generation, revision.ID, v1alpha1.PhaseUpdated, s.Note)
 
 	return e
+}
+
+// hold keeps the node on its current revision instead of the given one.
+func (m *Manager) hold(
+	c *nodeconfig.Config,
+	s *state,
+	revision *nodeconfig.Revision,
+	phase v1alpha1.Phase,
+	message string,
+) evaluation {
+	e := evaluation{state: s, revision: revision}
+	e.Enforce = m.current(c, s)
+
+	if s.lost != nil {
+		message += "; the current revision is lost and not enforced: " + report.OneLine(s.lost)
+	} else if s.Current == nil && phase == v1alpha1.PhaseWaiting {
+		message += "; no earlier revision is stored, so none is enforced"
+	}
+
+	e.Held = &HeldError{phase, message, s.LastFailed}
+	e.report = s.report(c.Generation, revision.ID, phase, message)
+
+	return e
+}
+
+// needsGrant reports whether the node must wait for its turn to reach a revision, and returns
+// what it would then do.
+func (m *Manager) needsGrant(
+	ctx context.Context,
+	c *nodeconfig.Config,
+	s *state,
+	revision *nodeconfig.Revision,
+) (steps []string, needed bool) {
+	committed := s.Current != nil && s.Current.Checksum == revision.Checksum
+	damaged := s.Damage != nil
+	repairNeedsDrain := c.Rollout.Disruption.Drains() && !c.IsReadOnly()
+	if committed && !damaged && !repairNeedsDrain {
+		return nil, false
+	}
+
+	dryRun := drift.Ensure(ctx, m.host.Target(c.Name, c), drift.Options{DryRun: true})
+	m.pruneRebootFields(ctx, s, dryRun.Before)
+
+	// Another drain would not correct these.
+	mayReboot := c.Rollout.Disruption == v1alpha1.DisruptionReboot
+	findings := slices.DeleteFunc(dryRun.Before, func(f drift.Finding) bool {
+		stuck := committed && !mayReboot && slices.Contains(s.RebootFields, f.Path.String())
+		return stuck || f.Path[0] == restart.HealthField
+	})
+
+	drifted := findings.Count(drift.Drift) > 0
+	unproven := !committed && (dryRun.Before == nil || !findings.InSync())
+	if !drifted && !unproven && !damaged {
+		return nil, false
+	}
+
+	steps = plan(dryRun)
+	if len(steps) == 0 && damaged {
+		steps = []string{"verify the node's health after an incomplete rollback"}
+	}
+
+	return steps, true
 }
 
 func driftedFields(r drift.Report) (fields []string) {

@@ -250,34 +250,23 @@ func (r *Run) printf(format string, values ...any) (string, error) {
 	}
 
 	rest := values
-	size := len(format)
-	for _, m := range verb.FindAllStringSubmatch(format, -1) {
-		if m[1] == "" {
+	size := len(format) // an upper bound of the result
+
+	for _, match := range verb.FindAllStringSubmatch(format, -1) {
+		letter := match[1]
+		if letter == "" { // %%
 			continue
 		}
 		if len(rest) == 0 {
 			return "", failure("printf", "too few arguments for the format")
 		}
 
-		_, isText := rest[0].(string)
-		_, isInt := rest[0].(int)
-
-		s, ok := scalar(rest[0])
-
-		switch m[1] {
-		case "d":
-			ok = ok && isInt
-		case "s", "q":
-			ok = ok && isText
-		case "x":
-			ok = ok && (isText || isInt)
+		text, isScalar := scalar(rest[0])
+		if !isScalar || !verbTakes(letter, rest[0]) {
+			return "", failure("printf", "%%%s does not take %s", letter, kind(rest[0]))
 		}
 
-		if !ok {
-			return "", failure("printf", "%%%s does not take %s", m[1], kind(rest[0]))
-		}
-
-		size = add(size, 100+4*len(s))
+		size = add(size, 100+4*len(text))
 		rest = rest[1:]
 	}
 
@@ -295,4 +284,21 @@ func (r *Run) printf(format string, values ...any) (string, error) {
 	}
 
 	return r.result("printf", fmt.Sprintf(format, values...))
+}
+
+// verbTakes reports whether the verb with the given letter formats a scalar of this type.
+func verbTakes(letter string, value any) bool {
+	_, isText := value.(string)
+	_, isInt := value.(int)
+
+	switch letter {
+	case "d":
+		return isInt
+	case "s", "q":
+		return isText
+	case "x":
+		return isText || isInt
+	default:
+		return true
+	}
 }
