@@ -309,25 +309,34 @@ func (s sysctl) observe(ctx context.Context, l handler.Request, snap snapshot) (
 		return drift.State{boot, live}, drift.State{found}
 	}
 
+	declared = drift.State{boot, live}
 	now := drift.Field{Path: live.Path}
+
 	if value := snap.live[s.key.String()]; value != "" {
 		now.Value = displayValue(value, l.Sensitive)
-	} else if info, err := l.Files.Stat("/proc/sys/" + strings.Join(s.key, "/")); err == nil && info.IsDir() {
-		now.Value = drift.UnknownFrom(fmt.Errorf("%s is a group of settings: name one of them", s.key))
-	} else if value, err := s.live(ctx, l.Query); s.ignoreMissing && isUnknownKey(err) {
-		skip := drift.Skip{Reason: "the kernel has no such key", Value: boot.Value}
-		return drift.State{{Path: boot.Path, Value: skip}, {Path: live.Path, Value: skip}}, nil
-	} else if err != nil {
-		if s.ignoreMissing { // the file is needed only if the key exists
-			found.Value = drift.UnknownFrom(err)
-		}
-
-		now.Value = drift.UnknownFrom(err)
-	} else {
-		now.Value = cmp.Or(displayValue(value, l.Sensitive), any("(empty)"))
+		return declared, drift.State{found, now}
 	}
 
-	return drift.State{boot, live}, drift.State{found, now}
+	if info, err := l.Files.Stat("/proc/sys/" + strings.Join(s.key, "/")); err == nil && info.IsDir() {
+		now.Value = drift.UnknownFrom(fmt.Errorf("%s is a group of settings: name one of them", s.key))
+		return declared, drift.State{found, now}
+	}
+
+	value, err := s.live(ctx, l.Query)
+	switch {
+	case err == nil:
+		now.Value = cmp.Or(displayValue(value, l.Sensitive), any("(empty)"))
+	case s.ignoreMissing && isUnknownKey(err):
+		skip := drift.Skip{Reason: "the kernel has no such key", Value: boot.Value}
+		return drift.State{{Path: boot.Path, Value: skip}, {Path: live.Path, Value: skip}}, nil
+	case s.ignoreMissing: // the file is needed only if the key exists
+		found.Value = drift.UnknownFrom(err)
+		now.Value = drift.UnknownFrom(err)
+	default:
+		now.Value = drift.UnknownFrom(err)
+	}
+
+	return declared, drift.State{found, now}
 }
 
 // isUnknownKey recognises the messages of procps and BusyBox.

@@ -190,11 +190,14 @@ func (b *jailFixture) equal(what string, got, want any) {
 func (b *jailFixture) absentJail() {
 	ctx := b.Context()
 	j := b.d.Jails
+
 	b.is(j.Destroy(ctx, "ka"), driver.ErrNotFound)
 	b.is(j.Start(ctx, "ka", driver.Command{Argv: b.h.Sleep}), driver.ErrNotFound)
 	b.is(j.Stop(ctx, "ka"), driver.ErrNotFound)
+
 	_, err := j.Exec(ctx, "ka", driver.Command{Argv: b.h.Talk}, command.Streams{Out: io.Discard, Err: io.Discard})
 	b.is(err, driver.ErrNotFound)
+
 	b.is(j.Forget(ctx, "ka"), nil)
 	b.is(j.SetLimits(ctx, "ka", driver.Limits{CPU: 100, Memory: 1 << 30}), driver.ErrNotFound)
 	b.is(j.RemoveLimits(ctx, "ka"), nil)

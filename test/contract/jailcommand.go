@@ -72,6 +72,7 @@ func (b *jailFixture) jailLives() {
 func (b *jailFixture) neighbour() {
 	ctx := b.Context()
 	j := b.d.Jails
+
 	for _, name := range []string{"ka", "ka-b"} {
 		b.jail(name)
 		b.do(j.SetLimits(ctx, name, driver.Limits{CPU: 50, Memory: 1 << 28}))
@@ -80,12 +81,14 @@ func (b *jailFixture) neighbour() {
 
 	before := b.jails()["ka-b"]
 	b.start("ka")
+
 	b.do(j.Stop(ctx, "ka"))
 	b.do(j.Destroy(ctx, "ka"))
 	b.do(j.RemoveLimits(ctx, "ka"))
 	b.do(j.Forget(ctx, "ka"))
 	b.do(b.d.Datasets.Destroy(ctx, b.dataset("ka")))
 	b.equal("jail", b.jails()["ka-b"], before)
+
 	limits, err := j.Limits(ctx)
 	b.do(err)
 	b.equal("limits", limits["ka-b"], driver.Limits{CPU: 50, Memory: 1 << 28})

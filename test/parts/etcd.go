@@ -26,12 +26,17 @@ func StartEtcd(t testing.TB) string {
 	}
 
 	t.Cleanup(func() { _ = cmd.Wait() })
+
 	client := http.Client{Timeout: 10 * time.Second}
-	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); <-time.After(50 * time.Millisecond) {
+	deadline := time.Now().Add(time.Minute)
+
+	for time.Now().Before(deadline) {
 		res, err := client.Get(endpoint + "/health")
 		if err == nil && res.Body.Close() == nil && res.StatusCode == http.StatusOK {
 			return endpoint
 		}
+
+		<-time.After(50 * time.Millisecond)
 	}
 
 	t.Fatal("etcd did not become healthy")

@@ -166,15 +166,18 @@ func (a *agent) heartbeat() {
 // prepare configures and returns the loop.
 func (a *agent) prepare(ctx context.Context) *drift.Loop {
 	l := &a.loop
-	l.Schedule.Backoff = drift.Backoff{Min: time.Second, Max: 5 * time.Minute}
-	l.Refresh = a.refresh
-	l.Begin = a.beginPass
-	l.Final = isFinal
+
 	l.Now = a.env.Now
 	l.Poll = pollInterval
-	l.Wakeups = a.backend.source.Notify()
 	l.Deadline = runTimeout
+	l.Wakeups = a.backend.source.Notify()
+	l.Schedule.Backoff = drift.Backoff{Min: time.Second, Max: 5 * time.Minute}
+	l.Final = isFinal
+
+	l.Refresh = a.refresh
+	l.Begin = a.beginPass
 	l.Exclusive = a.advanceUpdates
+
 	l.Options = drift.Options{DryRun: a.settings.DryRun, Lock: a.runner.lock, Hook: a.onStep}
 	a.scheduler.target = func(id string) drift.Target { return a.startRun(ctx, id) }
 	l.Done = func(res drift.Result) { a.finishRun(ctx, res) }
@@ -344,13 +347,14 @@ func (a *agent) adoptOrphans(ctx context.Context) {
 		id := nodeconfig.OrphanPrefix + name
 		owner := owners[file]
 		adopted := a.scheduler.has(id)
+		ownerMayTurnUp := !a.catalog.ready() || owner.awaitingData()
 
 		switch {
 		case owner.managed() && adopted:
 			a.forget(id)
 		case owner.managed(), adopted:
-		case (!a.catalog.ready() || owner.awaitingData()) && !a.runner.changeCommitted(ctx, file):
-			// The owner may still turn up and finish its change first.
+		case ownerMayTurnUp && !a.runner.changeCommitted(ctx, file):
+			// The owner should finish its change first.
 		default:
 			a.env.Log.Info("resuming pending restarts of an unmanaged NodeConfig", "target", name)
 			a.scheduler.addOrphan(id, a.env.Now())

@@ -59,15 +59,20 @@ func ReadMonitor(ctx context.Context, h observe.Host) []observe.Reading {
 		running, err := monit.Running(ctx, h)
 		if err != nil {
 			enabled.Value = drift.UnknownFrom(err)
-		} else if !running {
+			break
+		}
+		if !running {
 			enabled = enabled.WithRunning(false, "pidof monit")
-		} else if syntax := h.Query(ctx, "monit", "-t"); !syntax.OK() { // only now: its first run creates files
+			break
+		}
+
+		if syntax := h.Query(ctx, "monit", "-t"); !syntax.OK() { // only now: its first run creates files
 			return []observe.Reading{observe.Unreadable(syntax.Problem, "monitor")}
-		} else if pending, _ := h.Exists(observe.PendingFile("monitor")); pending {
-			enabled = enabled.WithRunning(
-				"true, but an interrupted apply did not reload Monit",
-				observe.PendingFile("monitor"),
-			)
+		}
+
+		marker := observe.PendingFile("monitor")
+		if pending, _ := h.Exists(marker); pending {
+			enabled = enabled.WithRunning("true, but an interrupted apply did not reload Monit", marker)
 		}
 	}
 

@@ -1,7 +1,6 @@
 package rolloutcmd
 
 import (
-	"cmp"
 	"context"
 	"strings"
 
@@ -30,12 +29,14 @@ func (s *session) latestRevision(ctx context.Context, nc *v1alpha1.NodeConfig) (
 	var readErr error
 	id, err := nodeconfig.RevisionID(nc, func(key string) (*v1alpha1.Data, error) {
 		data, err := s.readData(ctx, key)
-		if err != nil {
-			data = nil
-			readErr = cmp.Or(readErr, client.IgnoreNotFound(err))
+		if err == nil {
+			return data, readErr
 		}
 
-		return data, readErr
+		if readErr == nil {
+			readErr = client.IgnoreNotFound(err)
+		}
+		return nil, readErr
 	})
 
 	switch {
