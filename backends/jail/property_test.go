@@ -27,7 +27,7 @@ import (
 )
 
 // A chaos is a host with random faults, and an agent that is killed and restarted. Its seed
-// determines all events.
+// determines the events, except for the order of workers that run at the same time.
 type chaos struct {
 	*testing.T
 	dir     string
@@ -111,7 +111,7 @@ func (c *chaos) run() {
 	c.machine.InjectFaults(c.fault)
 	c.start()
 	for range 25 {
-		synctest.Wait() // one thing at a time, so that a seed always does the same
+		synctest.Wait() // the agent reacts to each event before the next
 		if c.dead {
 			c.restart()
 		}
@@ -154,8 +154,7 @@ func (c *chaos) fault(op, object string) memory.Fault {
 	case c.life == 0:
 		c.note("the agent is killed at %s %s", op, object)
 		c.dead = true
-		c.stop()
-		_ = c.files.Close()
+		c.stop() // no worker begins another step, and a step that has begun gets no further than the host
 		return memory.Fault{Err: errKilled, Lost: c.random.IntN(2) == 0}
 	}
 	switch c.random.IntN(30) {

@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -276,6 +277,7 @@ func TestWorkers_passAtRestListsTheHostOnce(t *testing.T) {
 			return memory.Fault{Delay: time.Millisecond}
 		})
 		b.elapse(50 * time.Second)
+		b.machine.InjectFaults(nil)
 
 		want := map[string]int{"list jails": 10, "list limits": 10, "list datasets": 10, "list mounts": 10, "list network": 10}
 		b.equal("operations in ten passes", operations, want)
@@ -287,22 +289,22 @@ func TestWorkers_startsAreSpreadOut(t *testing.T) {
 	const jails = 24
 
 	runLive(t, func(b *live) {
-		var starting int
+		var starting atomic.Int32
 		b.machine.InjectFaults(func(op, _ string) memory.Fault {
 			if op != "start" {
 				return memory.Fault{}
 			}
-			starting++
+			starting.Add(1)
 			return memory.Fault{Delay: slow}
 		})
 
 		for i := range jails {
 			b.begin(func() { _, _ = b.manager.Apply(b.Context(), spec(fmt.Sprint("j", i), assigned), false) })
 		}
-		b.equal("starts at once", starting, 8)
+		b.equal("starts at once", int(starting.Load()), 8)
 
 		b.elapse(3 * time.Second)
-		b.equal("starts after three seconds", starting, jails)
+		b.equal("starts after three seconds", int(starting.Load()), jails)
 	})
 }
 
