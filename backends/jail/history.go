@@ -22,7 +22,7 @@ type history struct {
 func (h *history) observe(j driver.Running, now time.Time, output func() string) {
 	switch {
 	case !exited(j):
-	case !h.exitedRun.Equal(j.Started):
+	case h.lastExit == nil || !h.exitedRun.Equal(j.Started):
 		h.lastExit = &jailapi.Exit{Code: j.Exit}
 		h.exitedRun = j.Started
 

@@ -138,3 +138,22 @@ func TestDelete_grace(t *testing.T) {
 	b.ok("web")
 	b.equal("records", b.records(), []string(nil))
 }
+
+// A coarse clock can give two starts the same time.
+func TestStatus_exitOfARestartWithTheSameStartTime(t *testing.T) {
+	b := newFixture(t)
+	b.up("web", nil)
+	b.do(b.machine.MarkExited(t.Context(), "keel-web", 1))
+
+	b.do(b.manager.Record(t.Context(), spec("web", func(s *apijail.Spec) { s.Args = []string{"new"} })))
+	b.pass(0)
+	b.pass(0)
+	b.running("web", true)
+
+	b.do(b.machine.MarkExited(t.Context(), "keel-web", 2))
+	b.pass(0)
+	b.equal("error", b.status().LastError, "")
+	if exit := b.status().LastExit; exit == nil || *exit.Code != 2 {
+		t.Errorf("last exit: %v", exit)
+	}
+}
