@@ -56,7 +56,7 @@ func TestCapability_withholdsAJailUntilAnUpgrade(t *testing.T) {
 	contains(t, fmt.Sprint(status.Phase, status.Ready, status.Progressing), "Pendingfalse false")
 	contains(t, status.Message, node1TooOld+"workingDir")
 	contains(t, s.running(), "app:node-1")
-	contains(t, host.received.Jails["app"].Jail, "<nil>")
+	contains(t, host.received.Jails["app"].Jail == nil, "true")
 
 	host.heartbeat.Capability = 2
 	s.run(4)
@@ -76,7 +76,7 @@ func TestCapability_aDowngradedAgentGetsNothingThatWasPreparedBefore(t *testing.
 
 	for range 3 {
 		s.beat(host, false)
-		contains(t, host.received.Jails["app"].Jail, "<nil>")
+		contains(t, host.received.Jails["app"].Jail == nil, "true")
 		s.reconcile()
 	}
 
@@ -102,5 +102,5 @@ func TestCapability_ofAnIngress(t *testing.T) {
 	}
 
 	withheld := s.hosts[0].received.Ingresses["pinned"]
-	contains(t, fmt.Sprint(withheld.Ingress, withheld.Withheld), "<nil>"+node1TooOld)
+	contains(t, fmt.Sprint(withheld.Ingress == nil, withheld.Withheld), "true"+node1TooOld)
 }
