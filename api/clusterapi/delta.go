@@ -36,7 +36,7 @@ func (r Report) Merge(base *Report) *Report {
 // Since returns the delta from base to a.
 func (a Assignments) Since(base *Assignments) *Assignments {
 	a.Delta = new(Delta)
-	a.Jails, a.Delta.Removed = diff(base.Jails, a.Jails, deepEqual)
+	a.Jails, a.Delta.Removed = diff(base.Jails, a.Jails, sameAssignment)
 	return &a
 }
 
@@ -113,6 +113,9 @@ func subtract(a, b []netip.AddrPort) (rest []netip.AddrPort) {
 
 	return rest
 }
+
+// sameAssignment needs no reflection for the many that share their document between two versions.
+func sameAssignment(a, b Assignment) bool { return a == b || deepEqual(a, b) }
 
 func deepEqual[V any](a, b V) bool { return reflect.DeepEqual(a, b) }
 

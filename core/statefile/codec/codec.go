@@ -10,10 +10,14 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"strconv"
 )
 
 // VersionKey is the key that holds the version of a record's format.
 const VersionKey = "formatVersion"
+
+// versionPrefix is how an encoded record begins.
+const versionPrefix = `{"` + VersionKey + `":`
 
 // A NewerError reports a record that a later release of Keel wrote.
 type NewerError struct {
@@ -54,7 +58,12 @@ func Encode(version int, value any) ([]byte, error) {
 		return nil, fmt.Errorf("%T is not encoded as a JSON object", value)
 	}
 
-	data := fmt.Appendf(nil, "{%q:%d", VersionKey, version)
+	const maxDigits = 20
+
+	data := make([]byte, 0, len(versionPrefix)+maxDigits+len(object))
+	data = append(data, versionPrefix...)
+	data = strconv.AppendInt(data, int64(version), 10)
+
 	if string(members) != "}" {
 		data = append(data, ',')
 	}
@@ -142,7 +151,7 @@ func unmarshalStrict(data []byte, into any) error {
 // withoutVersion removes the version from a record.
 func withoutVersion(data []byte) ([]byte, error) {
 	// Encode puts it first. That spares a store with many records two passes over each.
-	if rest, found := bytes.CutPrefix(data, []byte(`{"`+VersionKey+`":`)); found && json.Valid(data) {
+	if rest, found := bytes.CutPrefix(data, []byte(versionPrefix)); found && json.Valid(data) {
 		if members, found := bytes.CutPrefix(bytes.TrimLeft(rest, "0123456789"), []byte(",")); found {
 			return append([]byte("{"), members...), nil
 		}

@@ -28,15 +28,17 @@ func unschedulable(node *state.Node) string {
 }
 
 // misfit is [Misfit] for a jail whose volumes are on the nodes in homes.
-func misfit(node *state.Node, jail *state.Jail, homes [][]string) string {
+func misfit(target host, jail *state.Jail, homes [][]string) string {
+	node := target.node
+
 	for _, nodes := range homes {
 		if !slices.Contains(nodes, node.Name) {
 			return "its volume is on " + strings.Join(nodes, ", ")
 		}
 	}
 
-	free := node.Free()
-	older := node.Jails[jail.Name()]
+	free := target.free
+	older := target.jail(jail.Name())
 	if older != nil {
 		free = free.Plus(older.Resources)
 	}
@@ -54,9 +56,9 @@ func misfit(node *state.Node, jail *state.Jail, homes [][]string) string {
 		return "insufficient cpu"
 	case jail.Resources.Memory > free.Memory:
 		return "insufficient memory"
-	case older == nil && max(len(node.Jails), len(node.Report.Jails)) >= MaxJailsPerNode:
+	case older == nil && max(target.jailCount, len(node.Report.Jails)) >= MaxJailsPerNode:
 		return "no free address"
-	case anyPortTaken(node, jail.Document.Spec.Ports, jail.Name()):
+	case target.anyPortTaken(jail.Document.Spec.Ports, jail.Name()):
 		return "host port in use"
 	default:
 		return ""
@@ -100,23 +102,23 @@ func hasImage(node *state.Node, jail, older *state.Jail) bool {
 }
 
 // anyPortTaken reports whether a jail with another name than owner needs one of the host ports.
-func anyPortTaken(node *state.Node, ports []apijail.Port, owner string) bool {
-	return slices.ContainsFunc(ports, func(port apijail.Port) bool { return portTaken(node, port, owner) })
+func (h *host) anyPortTaken(ports []apijail.Port, owner string) bool {
+	return slices.ContainsFunc(ports, func(port apijail.Port) bool { return h.portTaken(port, owner) })
 }
 
-func portTaken(node *state.Node, port apijail.Port, owner string) bool {
-	servesIngresses := len(node.Ingresses) > 0 && owner != apijail.IngressJail
+func (h *host) portTaken(port apijail.Port, owner string) bool {
+	servesIngresses := h.ingressCount > 0 && owner != apijail.IngressJail
 	if servesIngresses && slices.ContainsFunc(apijail.IngressPorts(), port.Conflicts) {
 		return true
 	}
 
-	for name, assigned := range node.Jails {
-		if name != owner && slices.ContainsFunc(assigned.Document.Spec.Ports, port.Conflicts) {
+	for assigned := range h.jails {
+		if assigned.Name() != owner && slices.ContainsFunc(assigned.Document.Spec.Ports, port.Conflicts) {
 			return true
 		}
 	}
 
-	for name, reported := range node.Report.Jails {
+	for name, reported := range h.node.Report.Jails {
 		if name != owner && slices.ContainsFunc(reported.Ports, port.Conflicts) {
 			return true
 		}

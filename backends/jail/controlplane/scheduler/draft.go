@@ -7,20 +7,20 @@ import (
 )
 
 // A draft is a plan in the making, together with the cluster as it will be after that plan. It
-// copies what it changes, so the state itself stays as it is.
+// keeps the changes to itself, so the state stays as it is.
 type draft struct {
 	cluster *state.State
 	plan    Plan
 
-	nodes   map[string]*state.Node // clones of those that the plan changes
-	ranking state.Ranking          // of the clones and the unchanged nodes
-	volumes map[string]string      // the nodes of the volumes that the plan creates
+	hosts   map[*state.Node]*host // the nodes that the plan changes
+	ranking state.Ranking
+	volumes map[string]string // the nodes of the volumes that the plan creates
 }
 
 func newDraft(cluster *state.State) *draft {
 	return &draft{
 		cluster: cluster,
-		nodes:   map[string]*state.Node{},
+		hosts:   map[*state.Node]*host{},
 		ranking: cluster.Ranking,
 		volumes: map[string]string{},
 	}
@@ -30,33 +30,35 @@ func (d *draft) add(step Step) {
 	d.plan = append(d.plan, step)
 }
 
-// node returns nil for the empty name.
-func (d *draft) node(name string) *state.Node {
-	if clone := d.nodes[name]; clone != nil {
-		return clone
+// host returns a node as it will be after the plan.
+func (d *draft) host(node *state.Node) host {
+	if changed := d.hosts[node]; changed != nil {
+		return *changed
 	}
 
-	return d.cluster.Nodes[name]
+	return newHost(node)
 }
 
-// editNode changes the clone of a node. It does nothing for the empty name.
-func (d *draft) editNode(name string, edit func(*state.Node)) {
-	if name == "" {
+// editHost plans a change of the node with a name. It does nothing for the empty name.
+func (d *draft) editHost(name string, edit func(*host)) {
+	node := d.cluster.Nodes[name]
+	if node == nil {
 		return
 	}
 
-	if len(d.nodes) == 0 {
+	if len(d.hosts) == 0 {
 		d.ranking = d.ranking.Clone()
 	}
 
-	clone := d.nodes[name]
-	if clone == nil {
-		clone = d.cluster.Nodes[name].Clone()
-		d.nodes[name] = clone
+	changed := d.hosts[node]
+	if changed == nil {
+		changed = new(newHost(node))
+		d.hosts[node] = changed
 	}
 
-	edit(clone)
-	d.ranking.Update(clone)
+	freeBefore := changed.free
+	edit(changed)
+	d.ranking.Move(node, freeBefore, changed.free)
 }
 
 // save plans the next generation of a jail. previous is nil for a new one.
@@ -70,10 +72,10 @@ func (d *draft) save(action Action, previous, next *state.Jail) {
 	})
 
 	if previous != nil {
-		d.editNode(previous.Node, func(node *state.Node) { node.Unassign(previous) })
+		d.editHost(previous.Node, func(h *host) { h.unassign(previous) })
 	}
 
-	d.editNode(next.Node, func(node *state.Node) { node.Assign(next) })
+	d.editHost(next.Node, func(h *host) { h.assign(next) })
 
 	for volume := range next.BoundVolumes {
 		if next.Node != "" && d.cluster.Volumes.Recorded[volume] == "" {
@@ -118,7 +120,7 @@ func (d *draft) pick(jail *state.Jail, siblings map[string]int) (best string, re
 
 		reason := unschedulable(node)
 		if reason == "" {
-			reason = misfit(node, jail, homes)
+			reason = misfit(d.host(node), jail, homes)
 		}
 		if !rejected.admit(node, reason) {
 			continue

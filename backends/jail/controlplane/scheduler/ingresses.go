@@ -19,7 +19,7 @@ func (d *draft) decideIngresses() {
 
 // removeIngress waits until the node confirms that it no longer serves the Ingress.
 func (d *draft) removeIngress(ingress *state.Ingress) {
-	if node := d.node(ingress.Node); node != nil {
+	if node := d.cluster.Nodes[ingress.Node]; node != nil {
 		report := &node.Report.Ingress
 		_, served := report.States[ingress.Name()]
 		if served || !d.cluster.Reached(report.Synced, ingress.Revision) {
@@ -28,7 +28,7 @@ func (d *draft) removeIngress(ingress *state.Ingress) {
 	}
 
 	d.add(Step{Action: ForgetIngress, Name: ingress.Name()})
-	d.editNode(ingress.Node, func(node *state.Node) { delete(node.Ingresses, ingress.Name()) })
+	d.editHost(ingress.Node, func(h *host) { h.ingressCount-- })
 }
 
 // placeIngress prefers the node with the most Ingresses, so that a cluster needs few public
@@ -36,18 +36,19 @@ func (d *draft) removeIngress(ingress *state.Ingress) {
 func (d *draft) placeIngress(ingress *state.Ingress) {
 	rejected := rejections{needs: ingress.Needs}
 
-	var best *state.Node
+	var best host
 	for node := range d.ranking.All {
-		if !rejected.admit(node, ingressMisfit(node, &ingress.Document.Spec)) {
+		candidate := d.host(node)
+		if !rejected.admit(node, ingressMisfit(candidate, &ingress.Document.Spec)) {
 			continue
 		}
 
-		if best == nil || len(node.Ingresses) > len(best.Ingresses) {
-			best = node
+		if best.node == nil || candidate.ingressCount > best.ingressCount {
+			best = candidate
 		}
 	}
 
-	if best == nil {
+	if best.node == nil {
 		if reason := rejected.String(); reason != ingress.Reason {
 			d.add(Step{Action: ExplainIngress, Name: ingress.Name(), Reason: reason})
 		}
@@ -55,12 +56,13 @@ func (d *draft) placeIngress(ingress *state.Ingress) {
 		return
 	}
 
-	d.add(Step{Action: PlaceIngress, Name: ingress.Name(), Node: best.Name})
-	d.editNode(best.Name, func(node *state.Node) { node.Ingresses[ingress.Name()] = ingress })
+	d.add(Step{Action: PlaceIngress, Name: ingress.Name(), Node: best.node.Name})
+	d.editHost(best.node.Name, func(h *host) { h.ingressCount++ })
 }
 
 // ingressMisfit returns why a node cannot serve an Ingress, or "".
-func ingressMisfit(node *state.Node, spec *apijail.IngressSpec) string {
+func ingressMisfit(target host, spec *apijail.IngressSpec) string {
+	node := target.node
 	if spec.Node != "" && spec.Node != node.Name {
 		return "not spec.node"
 	}
@@ -72,7 +74,7 @@ func ingressMisfit(node *state.Node, spec *apijail.IngressSpec) string {
 	switch {
 	case spec.TLS.Email != "" && !node.Report.Ingress.ACME:
 		return "no ACME settings: set dns-provider and dns-credentials on an agent"
-	case anyPortTaken(node, apijail.IngressPorts(), apijail.IngressJail):
+	case target.anyPortTaken(apijail.IngressPorts(), apijail.IngressJail):
 		return "host port 80 or 443 in use"
 	default:
 		return ""

@@ -56,7 +56,7 @@ func (d *draft) move(jail *state.Jail, node string) *state.Jail {
 func (d *draft) remove(jail *state.Jail) *state.Jail {
 	if d.canForget(jail) {
 		d.add(Step{Action: Forget, Name: jail.Name()})
-		d.editNode(jail.Node, func(node *state.Node) { node.Unassign(jail) })
+		d.editHost(jail.Node, func(h *host) { h.unassign(jail) })
 
 		return nil
 	}
@@ -75,7 +75,7 @@ func (d *draft) remove(jail *state.Jail) *state.Jail {
 
 // canForget reports whether no node needs to be told any longer to delete a jail.
 func (d *draft) canForget(jail *state.Jail) bool {
-	node := d.node(jail.Node)
+	node := d.cluster.Nodes[jail.Node]
 	if node == nil {
 		return true
 	}

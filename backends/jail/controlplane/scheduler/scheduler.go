@@ -5,6 +5,7 @@
 package scheduler
 
 import (
+	"slices"
 	"time"
 
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
@@ -64,10 +65,16 @@ func Decide(snapshot Snapshot) Plan {
 	draft.decideIngresses()
 	draft.decideStandaloneJails()
 
-	for _, name := range state.SortedKeys(snapshot.State.Services) {
-		if service := snapshot.State.Services[name]; !service.Settled {
-			newServiceDraft(draft, snapshot, service).decide()
+	var unsettled []string
+	for name, service := range snapshot.State.Services {
+		if !service.Settled {
+			unsettled = append(unsettled, name)
 		}
+	}
+	slices.Sort(unsettled)
+
+	for _, name := range unsettled {
+		newServiceDraft(draft, snapshot, snapshot.State.Services[name]).decide()
 	}
 
 	return draft.plan
@@ -94,5 +101,5 @@ func Pick(cluster *state.State, jail *state.Jail) (node, reason string) {
 // Misfit returns why a node lacks the room or the means to run a jail, or "". The jail may replace
 // its own older version there. Whether the agent understands the jail is not considered.
 func Misfit(cluster *state.State, node *state.Node, jail *state.Jail) string {
-	return misfit(node, jail, newDraft(cluster).homes(jail))
+	return misfit(newHost(node), jail, newDraft(cluster).homes(jail))
 }

@@ -1,7 +1,7 @@
 package scheduler
 
 import (
-	"maps"
+	"slices"
 
 	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
@@ -41,11 +41,15 @@ type serviceDraft struct {
 }
 
 func newServiceDraft(cluster *draft, snapshot Snapshot, service *state.Service) *serviceDraft {
-	d := &serviceDraft{draft: cluster, snapshot: snapshot, service: *service, siblings: map[string]int{}}
-	d.service.Replicas = maps.Clone(service.Replicas)
+	size := max(len(service.Replicas), service.Document.Spec.Replicas)
 
-	for _, replica := range service.Replicas {
-		d.siblings[replica.Node]++
+	d := &serviceDraft{draft: cluster, snapshot: snapshot, service: *service}
+	d.service.Replicas = make(map[int]*state.Jail, size)
+	d.siblings = make(map[string]int, min(size, len(snapshot.State.Nodes)))
+	d.plan = slices.Grow(d.plan, size-len(service.Replicas))
+
+	for index, replica := range service.Replicas {
+		d.setReplica(index, replica)
 	}
 
 	return d
@@ -123,7 +127,7 @@ func (d *serviceDraft) placeMissing(wanted int) {
 			d.create(index)
 		case replica.Deleting:
 			// Its successor has to wait for the name.
-		case replica.Node == "", replica.Movable() && d.node(replica.Node).Status == clusterapi.Dead:
+		case replica.Node == "", replica.Movable() && d.cluster.Nodes[replica.Node].Status == clusterapi.Dead:
 			node, reason := d.pickReplica(replica)
 			if node != "" {
 				d.setReplica(index, d.move(replica, node))

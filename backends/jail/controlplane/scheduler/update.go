@@ -40,7 +40,7 @@ func (d *serviceDraft) progress(wanted int) (update progress) {
 		switch {
 		case replica.Node == "":
 			update.pending = true
-		case replica.Deleting || !d.node(replica.Node).Alive():
+		case replica.Deleting || !d.cluster.Nodes[replica.Node].Alive():
 			update.halted = true
 		case !d.outdated(replica):
 			update.halted = update.halted || !d.cluster.Ready(replica)
@@ -56,10 +56,10 @@ func (d *serviceDraft) progress(wanted int) (update progress) {
 func (d *serviceDraft) successor(update progress) *state.Jail {
 	old := update.next
 	next := d.service.Replica(old.Index)
-	node := d.node(old.Node)
+	node := d.cluster.Nodes[old.Node]
 	mustLeave := evicting(d.cluster, old)
 
-	obstacle := misfit(node, next, nil)
+	obstacle := misfit(d.host(node), next, nil)
 	agentTooOld := !node.Understands(next.Needs)
 	if obstacle == "" && agentTooOld {
 		obstacle = next.Needs.Unmet(node.Name)

@@ -127,9 +127,10 @@ func (s *State) indexJail(jail *Jail) {
 	s.Jails[jail.Name()] = jail
 
 	if node := s.Nodes[jail.Node]; node != nil {
-		node.Assign(jail)
+		node.Jails[jail.Name()] = jail
+		node.placed = node.placed.Plus(jail.Resources)
 		node.Changed = s.journal.Revision()
-		s.Ranking.Update(node)
+		s.Ranking.update(node)
 	}
 
 	service := s.Services[jail.Service]
@@ -146,9 +147,10 @@ func (s *State) unindexJail(jail *Jail) {
 	delete(s.Standalone, jail.Name())
 
 	if node := s.Nodes[jail.Node]; node != nil {
-		node.Unassign(jail)
+		delete(node.Jails, jail.Name())
+		node.placed = node.placed.Minus(jail.Resources)
 		node.Changed = s.journal.Revision()
-		s.Ranking.Update(node)
+		s.Ranking.update(node)
 	}
 
 	if service := s.Services[jail.Service]; service != nil {

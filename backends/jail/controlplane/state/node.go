@@ -1,8 +1,6 @@
 package state
 
 import (
-	"maps"
-
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 )
@@ -21,7 +19,7 @@ type Node struct {
 
 	placed    clusterapi.Resources // of Jails
 	unmanaged clusterapi.Resources // of the jails that the cluster does not own
-	headroom  float64              // its key in the Ranking
+	rank      rank                 // its entry in the Ranking
 }
 
 // Alive reports whether the node sends heartbeats and follows this store.
@@ -33,27 +31,6 @@ func (n *Node) Committed() clusterapi.Resources { return n.placed.Plus(n.unmanag
 // Free returns the capacity that is not committed. It is negative if the node is overcommitted.
 func (n *Node) Free() clusterapi.Resources {
 	return n.Report.Capacity.Minus(n.Committed())
-}
-
-// Clone returns a copy on which assignments can be tried out.
-func (n *Node) Clone() *Node {
-	clone := *n
-	clone.Jails = maps.Clone(n.Jails)
-	clone.Ingresses = maps.Clone(n.Ingresses)
-
-	return &clone
-}
-
-// Assign adds a jail. Use it on a clone, and then update the [Ranking].
-func (n *Node) Assign(jail *Jail) {
-	n.Jails[jail.Name()] = jail
-	n.placed = n.placed.Plus(jail.Resources)
-}
-
-// Unassign undoes Assign.
-func (n *Node) Unassign(jail *Jail) {
-	delete(n.Jails, jail.Name())
-	n.placed = n.placed.Minus(jail.Resources)
 }
 
 func resourcesOf(cpu apijail.CPU, memory apijail.Memory) clusterapi.Resources {
@@ -74,7 +51,7 @@ func (s *State) indexNode(record NodeRecord) *Node {
 
 	s.Nodes[node.Name] = node
 	s.subnets[node.Subnet] = true
-	s.Ranking.Update(node)
+	s.Ranking.add(node)
 
 	return node
 }
@@ -144,7 +121,7 @@ func (s *State) SetReport(node *Node, report *clusterapi.Report) {
 		}
 	}
 
-	s.Ranking.Update(node)
+	s.Ranking.update(node)
 	s.touched = true
 }
 

@@ -1,50 +1,77 @@
 package state
 
-import "github.com/google/btree"
+import (
+	"github.com/google/btree"
+
+	"github.com/tlspu/keel/api/clusterapi"
+)
 
 // A Ranking orders all nodes by headroom in their scarcer resource, then by name, so that a
 // placement usually examines only the first few.
 type Ranking struct {
-	tree *btree.BTreeG[*Node]
+	tree *btree.BTreeG[rank]
+}
+
+type rank struct {
+	headroom float64 // the free share
+	node     *Node
 }
 
 func newRanking() Ranking {
 	const degree = 16
 
-	return Ranking{tree: btree.NewG(degree, ranksBefore)}
+	return Ranking{tree: btree.NewG(degree, rank.before)}
 }
 
-func ranksBefore(a, b *Node) bool {
-	if a.headroom != b.headroom {
-		return a.headroom > b.headroom
+func rankOf(node *Node, free clusterapi.Resources) rank {
+	result := rank{node: node}
+
+	total := node.Report.Capacity
+	if total.CPU > 0 && total.Memory > 0 {
+		result.headroom = min(float64(free.CPU)/float64(total.CPU), float64(free.Memory)/float64(total.Memory))
 	}
 
-	return a.Name < b.Name
+	return result
+}
+
+func (r rank) before(other rank) bool {
+	if r.headroom != other.headroom {
+		return r.headroom > other.headroom
+	}
+
+	return r.node.Name < other.node.Name
 }
 
 // All yields the best node first. The ranking must not change meanwhile.
-func (r Ranking) All(yield func(*Node) bool) { r.tree.Ascend(yield) }
+func (r Ranking) All(yield func(*Node) bool) {
+	r.tree.Ascend(func(next rank) bool { return yield(next.node) })
+}
 
 // Clone returns an independent ranking of the same nodes, in constant time.
 func (r Ranking) Clone() Ranking { return Ranking{tree: r.tree.Clone()} }
 
-// Update inserts a node, or moves it after its free resources have changed. A clone of a node takes
-// the place of the original.
-func (r Ranking) Update(node *Node) {
-	free := node.Free()
-	total := node.Report.Capacity
-
-	headroom := 0.0
-	if total.CPU > 0 && total.Memory > 0 {
-		headroom = min(float64(free.CPU)/float64(total.CPU), float64(free.Memory)/float64(total.Memory))
-	}
-
-	if headroom != node.headroom {
-		r.remove(node)
-		node.headroom = headroom
-	}
-
-	r.tree.ReplaceOrInsert(node)
+// Move ranks a node as if its free resources had changed. Use it on a clone.
+func (r Ranking) Move(node *Node, before, after clusterapi.Resources) {
+	r.replace(rankOf(node, before), rankOf(node, after))
 }
 
-func (r Ranking) remove(node *Node) { r.tree.Delete(node) }
+// update moves a node after its capacity or its free resources have changed.
+func (r Ranking) update(node *Node) {
+	before := node.rank
+	node.rank = rankOf(node, node.Free())
+	r.replace(before, node.rank)
+}
+
+func (r Ranking) add(node *Node) {
+	node.rank = rankOf(node, node.Free())
+	r.tree.ReplaceOrInsert(node.rank)
+}
+
+func (r Ranking) replace(before, after rank) {
+	if before != after {
+		r.tree.Delete(before)
+		r.tree.ReplaceOrInsert(after)
+	}
+}
+
+func (r Ranking) remove(node *Node) { r.tree.Delete(node.rank) }

@@ -1,10 +1,10 @@
 package store
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"runtime/debug"
 	"slices"
 	"time"
@@ -121,25 +121,29 @@ func (s boltStore) Lead(ctx context.Context, lead func(context.Context, map[stri
 }
 
 func (s boltStore) commit(writes []Write) error {
-	// The transaction is atomic, and bbolt inserts sorted keys in linear time.
-	writes = slices.SortedStableFunc(slices.Values(writes), func(a, b Write) int {
-		return cmp.Compare(a.Key, b.Key)
-	})
+	// The transaction is atomic, so only the last write of each key counts.
+	values := make(map[string][]byte, len(writes))
+	for _, write := range writes {
+		values[write.Key] = write.Value
+	}
 
 	return s.update(func(records *bbolt.Bucket) error {
-		for _, write := range writes {
-			var err error
-			if write.Value == nil {
-				err = records.Delete([]byte(write.Key))
-			} else {
-				err = records.Put([]byte(write.Key), seal(write.Key, write.Value))
-			}
-
-			if err != nil {
+		// bbolt inserts sorted keys in linear time.
+		for _, key := range slices.Sorted(maps.Keys(values)) {
+			if err := put(records, key, values[key]); err != nil {
 				return err
 			}
 		}
 
 		return nil
 	})
+}
+
+// put deletes the key if value is nil.
+func put(records *bbolt.Bucket, key string, value []byte) error {
+	if value == nil {
+		return records.Delete([]byte(key))
+	}
+
+	return records.Put([]byte(key), seal(key, value))
 }

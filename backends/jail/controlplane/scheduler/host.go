@@ -1,0 +1,64 @@
+package scheduler
+
+import (
+	"slices"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/backends/jail/controlplane/state"
+)
+
+// A host is a node as it will be after the plan. It only holds the differences, because copying
+// the jails of a node would cost more than placing one.
+type host struct {
+	node *state.Node
+
+	free         clusterapi.Resources
+	jailCount    int
+	ingressCount int
+
+	added   []*state.Jail
+	removed []string // hides these of node.Jails
+}
+
+func newHost(node *state.Node) host {
+	return host{node: node, free: node.Free(), jailCount: len(node.Jails), ingressCount: len(node.Ingresses)}
+}
+
+// jail returns the assigned jail with a name, or nil.
+func (h *host) jail(name string) *state.Jail {
+	for _, jail := range h.added {
+		if jail.Name() == name {
+			return jail
+		}
+	}
+
+	if slices.Contains(h.removed, name) {
+		return nil
+	}
+
+	return h.node.Jails[name]
+}
+
+// jails yields all assigned jails.
+func (h *host) jails(yield func(*state.Jail) bool) {
+	for name, jail := range h.node.Jails {
+		if !slices.Contains(h.removed, name) && !yield(jail) {
+			return
+		}
+	}
+
+	slices.Values(h.added)(yield)
+}
+
+func (h *host) assign(jail *state.Jail) {
+	h.added = append(h.added, jail)
+	h.free = h.free.Minus(jail.Resources)
+	h.jailCount++
+}
+
+func (h *host) unassign(jail *state.Jail) {
+	h.added = slices.DeleteFunc(h.added, func(other *state.Jail) bool { return other.Name() == jail.Name() })
+	h.removed = append(h.removed, jail.Name())
+	h.free = h.free.Plus(jail.Resources)
+	h.jailCount--
+}
