@@ -45,7 +45,8 @@ func (p acmeDNS) Add(ctx context.Context, r dns01.Record) error {
 		}
 
 		if err := p.client.UpdateTXTRecord(ctx, account, r.Value); err != nil {
-			return errors.New(dns01.Settings{"password": account.Password}.Redact(err.Error()))
+			secrets := dns01.Settings{"password": account.Password}
+			return errors.New(secrets.Redact(err.Error()))
 		}
 
 		return nil

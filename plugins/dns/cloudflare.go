@@ -19,7 +19,8 @@ type cloudflareProvider struct {
 }
 
 func newCloudflare(_ context.Context, s dns01.Settings) (dns01.Provider, error) {
-	return cloudflareProvider{s["CLOUDFLARE_DNS_API_TOKEN"], http.DefaultClient}, s.Require("CLOUDFLARE_DNS_API_TOKEN")
+	provider := cloudflareProvider{token: s["CLOUDFLARE_DNS_API_TOKEN"], client: http.DefaultClient}
+	return provider, s.Require("CLOUDFLARE_DNS_API_TOKEN")
 }
 
 func (p cloudflareProvider) Add(ctx context.Context, r dns01.Record) error {
@@ -50,12 +51,9 @@ func (p cloudflareProvider) change(
 		}),
 	}
 
-	_, err := method(
-		api,
-		ctx,
-		strings.TrimSuffix(r.Zone, "."),
-		[]libdns.Record{libdns.TXT{Name: cmp.Or(r.Relative(), "@"), TTL: dns01.TTL, Text: r.Value}},
-	)
+	zone := strings.TrimSuffix(r.Zone, ".")
+	record := libdns.TXT{Name: cmp.Or(r.Relative(), "@"), TTL: dns01.TTL, Text: r.Value}
+	_, err := method(api, ctx, zone, []libdns.Record{record})
 
 	return cmp.Or(err, failed)
 }

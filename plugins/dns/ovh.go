@@ -49,13 +49,13 @@ func ovhZone(r dns01.Record) string {
 }
 
 func (p ovhProvider) Add(ctx context.Context, r dns01.Record) error {
-	err := p.client.PostWithContext(
-		ctx,
-		ovhZone(r)+"/record",
-		ovhRecord{"TXT", r.Relative(), r.Value, int(dns01.TTL.Seconds())},
-		nil,
-	)
-	if err != nil {
+	record := ovhRecord{
+		FieldType: "TXT",
+		SubDomain: r.Relative(),
+		Target:    r.Value,
+		TTL:       int(dns01.TTL.Seconds()),
+	}
+	if err := p.client.PostWithContext(ctx, ovhZone(r)+"/record", record, nil); err != nil {
 		return err
 	}
 
@@ -63,13 +63,10 @@ func (p ovhProvider) Add(ctx context.Context, r dns01.Record) error {
 }
 
 func (p ovhProvider) Remove(ctx context.Context, r dns01.Record) error {
+	search := ovhZone(r) + "/record?fieldType=TXT&subDomain=" + url.QueryEscape(r.Relative())
+
 	var ids []int64
-	err := p.client.GetWithContext(
-		ctx,
-		ovhZone(r)+"/record?fieldType=TXT&subDomain="+url.QueryEscape(r.Relative()),
-		&ids,
-	)
-	if err != nil {
+	if err := p.client.GetWithContext(ctx, search, &ids); err != nil {
 		return err
 	}
 
@@ -82,8 +79,9 @@ func (p ovhProvider) Remove(ctx context.Context, r dns01.Record) error {
 			err = p.client.DeleteWithContext(ctx, path, nil)
 		}
 
-		api, ok := errors.AsType[*ovh.APIError](err)
-		if err != nil && (!ok || api.Code != http.StatusNotFound) {
+		apiErr, ok := errors.AsType[*ovh.APIError](err)
+		alreadyGone := ok && apiErr.Code == http.StatusNotFound
+		if err != nil && !alreadyGone {
 			return err
 		}
 	}

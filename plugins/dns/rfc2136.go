@@ -51,20 +51,18 @@ func (p rfc2136) Remove(ctx context.Context, r dns01.Record) error {
 
 func (p rfc2136) update(ctx context.Context, r dns01.Record, change func(*dns.Msg, []dns.RR)) error {
 	const fudgeSeconds = 300
-	m := new(dns.Msg).SetUpdate(r.Zone)
 
-	change(
-		m,
-		[]dns.RR{&dns.TXT{
-			Hdr: dns.RR_Header{Name: r.Name, Rrtype: dns.TypeTXT, Ttl: uint32(dns01.TTL.Seconds())},
-			Txt: []string{r.Value},
-		}},
-	)
+	record := &dns.TXT{
+		Hdr: dns.RR_Header{Name: r.Name, Rrtype: dns.TypeTXT, Ttl: uint32(dns01.TTL.Seconds())},
+		Txt: []string{r.Value},
+	}
 
-	m.SetTsig(p.key, p.algorithm, fudgeSeconds, 0) // 0: the time of sending
+	msg := new(dns.Msg).SetUpdate(r.Zone)
+	change(msg, []dns.RR{record})
+	msg.SetTsig(p.key, p.algorithm, fudgeSeconds, 0) // 0: the time of sending
+
 	client := dns.Client{Net: "tcp", Timeout: 15 * time.Second, TsigSecret: map[string]string{p.key: p.secret}}
-
-	res, _, err := client.ExchangeContext(ctx, m, p.server)
+	res, _, err := client.ExchangeContext(ctx, msg, p.server)
 	if res != nil && res.Rcode != dns.RcodeSuccess {
 		return fmt.Errorf(
 			"%s rejected the update with %s: check the TSIG key, its permissions for zone %s and the clocks",

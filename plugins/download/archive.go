@@ -75,7 +75,14 @@ func walkTar(r *tar.Reader, visit func(member) error) error {
 			continue
 		}
 
-		if err := visit(member{h.Name, h.FileInfo().Mode(), h.Size, h.Linkname, r}); err != nil {
+		entry := member{
+			name:    h.Name,
+			mode:    h.FileInfo().Mode(),
+			size:    h.Size,
+			link:    h.Linkname,
+			content: r,
+		}
+		if err := visit(entry); err != nil {
 			return err
 		}
 	}
@@ -98,7 +105,13 @@ func walkZip(f io.ReaderAt, size int64, visit func(member) error) error {
 			target, err = io.ReadAll(io.LimitReader(r, maxName))
 		}
 		if err == nil {
-			err = visit(member{zipped.Name, zipped.Mode(), zipped.FileInfo().Size(), string(target), r})
+			err = visit(member{
+				name:    zipped.Name,
+				mode:    zipped.Mode(),
+				size:    zipped.FileInfo().Size(),
+				link:    string(target),
+				content: r,
+			})
 		}
 
 		if err := errors.Join(err, r.Close()); err != nil {

@@ -58,10 +58,9 @@ func (Handler) Observe(ctx context.Context, l handler.Request) (declared, observ
 	}
 
 	if w.unpack {
-		return drift.State{{Path: drift.Path{"files"}, Value: unpacked}}, drift.State{{
-			Path:  drift.Path{"files"},
-			Value: w.observeArchive(ctx, l.Files),
-		}}, nil
+		declared = drift.State{{Path: drift.Path{"files"}, Value: unpacked}}
+		observed = drift.State{{Path: drift.Path{"files"}, Value: w.observeArchive(ctx, l.Files)}}
+		return declared, observed, nil
 	}
 
 	state := func(sum, mode any) drift.State {
@@ -102,11 +101,11 @@ func (h Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err 
 		return false, err
 	}
 
-	w, _ := read(c.Values())
-	switch { // Observe has validated them
+	w, _ := read(c.Values()) // Observe has validated them
+	switch {
 	case w.unpack:
 		return h.ensureArchive(ctx, w, c.Tree)
-	case report[0].Verdict == drift.Same:
+	case report[0].Verdict == drift.Same: // the checksum is right, so only the mode differs
 		return c.Tree.Chattr(w.path, attr(w.mode))
 	default:
 		return h.fetch(ctx, w.source, c.Tree, w.path, attr(w.mode))

@@ -37,11 +37,8 @@ func (h Handler) fetch(
 	path string,
 	attr host.Attr,
 ) (changed bool, err error) {
-	ctx, stop := context.WithTimeoutCause(
-		ctx,
-		s.timeout,
-		fmt.Errorf("not complete after %s: check the server, or raise timeout", s.timeout),
-	)
+	timedOut := fmt.Errorf("not complete after %s: check the server, or raise timeout", s.timeout)
+	ctx, stop := context.WithTimeoutCause(ctx, s.timeout, timedOut)
 	defer stop()
 
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -100,7 +97,8 @@ func (s source) get(ctx context.Context, files *host.View) (io.ReadCloser, error
 		return nil, errors.New("invalid url")
 	}
 
-	response, err := (&http.Client{Transport: transport, CheckRedirect: checkRedirect}).Do(request)
+	client := &http.Client{Transport: transport, CheckRedirect: checkRedirect}
+	response, err := client.Do(request)
 	if err != nil {
 		return nil, errors.Unwrap(err) // a *url.Error shows the URL with its query
 	}

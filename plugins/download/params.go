@@ -136,9 +136,10 @@ func read(v *handler.Values) (desired, error) {
 		}
 	}
 
+	unpack := v.Params["unpack"]
+	singleFile := unpack == "" || unpack == "false"
 	for _, key := range []string{"include", "stripComponents"} {
-		unpack := v.Params["unpack"]
-		if v.Params[key] != "" && (unpack == "" || unpack == "false") {
+		if singleFile && v.Params[key] != "" {
 			v.Fail(key, `requires unpack: "true"`)
 		}
 	}

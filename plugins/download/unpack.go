@@ -41,11 +41,8 @@ type manifestRecord struct {
 }
 
 func (w desired) manifestFile() string {
-	return fmt.Sprintf(
-		"%s/%x.json",
-		stateDir,
-		sha256.Sum256(fmt.Appendf(nil, "%q %s %d %q", w.path, w.sha256, w.strip, w.include)),
-	)
+	identity := fmt.Appendf(nil, "%q %s %d %q", w.path, w.sha256, w.strip, w.include)
+	return fmt.Sprintf("%s/%x.json", stateDir, sha256.Sum256(identity))
 }
 
 // observeArchive returns the observed value of the field "files".
@@ -188,8 +185,9 @@ func (w desired) scan(ctx context.Context, archive *os.File) (manifest, error) {
 			return fmt.Errorf("member %q has a name or target that is not UTF-8: leave it out with include", name)
 		}
 
-		old, twice := m[name]
-		if twice && (!old.Mode.IsDir() || !e.mode.IsDir()) {
+		earlier, twice := m[name]
+		bothDirectories := earlier.Mode.IsDir() && e.mode.IsDir()
+		if twice && !bothDirectories {
 			return fmt.Errorf("member %q occurs twice: check stripComponents", name)
 		}
 

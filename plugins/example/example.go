@@ -64,7 +64,8 @@ func (Handler) Observe(_ context.Context, l handler.Request) (declared, observed
 	switch {
 	case err == nil:
 		found = text
-	case errors.Is(statErr, fs.ErrNotExist): // nil means absent
+	case errors.Is(statErr, fs.ErrNotExist):
+		found = nil // absent
 	case statErr == nil && info.Mode().Type() != fs.ModeSymlink:
 		found = "no link"
 	default:
@@ -72,7 +73,10 @@ func (Handler) Observe(_ context.Context, l handler.Request) (declared, observed
 	}
 
 	field := drift.Path{"target"}
-	return drift.State{{Path: field, Value: l.Params["target"]}}, drift.State{{Path: field, Value: found}}, nil
+	declared = drift.State{{Path: field, Value: l.Params["target"]}}
+	observed = drift.State{{Path: field, Value: found}}
+
+	return declared, observed, nil
 }
 
 // Ensure creates or replaces the symlink if it differs, and reports whether it did.

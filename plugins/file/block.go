@@ -83,19 +83,22 @@ func readBlock(p *params) (filePart, error) {
 		}
 	}
 
-	b := block{absent: w.absent, position: p.position(), lines: []string{strings.ReplaceAll(marker, "{mark}", "BEGIN")}}
+	begin := strings.ReplaceAll(marker, "{mark}", "BEGIN")
 	end := strings.ReplaceAll(marker, "{mark}", "END")
-	for l := range strings.Lines(content) {
-		l = strings.TrimSuffix(l, "\n")
-		if l == end || l == b.lines[0] {
+	b := block{absent: w.absent, position: p.position(), lines: []string{begin}}
+
+	for line := range strings.Lines(content) {
+		line = strings.TrimSuffix(line, "\n")
+		if line == begin || line == end {
 			p.Fail("content", "contains one of the block's markers: choose another marker")
 			break
 		}
 
-		b.lines = append(b.lines, l)
+		b.lines = append(b.lines, line)
 	}
 
 	b.lines = append(b.lines, end)
+
 	p.validate(&w)
 	return filePart{desired: w, part: b, sensitive: p.Sensitive, create: p.Flag("create")}, p.Err()
 }

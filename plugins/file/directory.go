@@ -100,8 +100,6 @@ func readDirectory(p *params) (w desired, purge bool, err error) {
 // purgeUnsafe reports whether a directory holds essential files that belong to no package, so
 // that purging it would break the system.
 func purgeUnsafe(dir string) bool {
-	parent := path.Dir(dir)
-
 	if dir == "" {
 		return false // a template
 	}
@@ -117,9 +115,10 @@ func purgeUnsafe(dir string) bool {
 	}
 
 	switch dir {
-	case "/etc/alternatives", "/etc/apt", "/etc/default", "/etc/netplan", "/etc/network", "/etc/pam.d", "/etc/security", "/etc/ssh",
-		"/etc/ssl/certs", "/etc/ssl/private", "/etc/sysconfig", "/etc/systemd/system",
-		"/etc/cni/net.d", "/etc/containerd", "/opt/bin", "/opt/cni/bin": // of a node
+	case "/etc/alternatives", "/etc/apt", "/etc/default", "/etc/netplan", "/etc/network", "/etc/pam.d",
+		"/etc/security", "/etc/ssh", "/etc/ssl/certs", "/etc/ssl/private", "/etc/sysconfig", "/etc/systemd/system":
+		return true
+	case "/etc/cni/net.d", "/etc/containerd", "/opt/bin", "/opt/cni/bin": // of a node
 		return true
 	}
 
@@ -131,7 +130,7 @@ func purgeUnsafe(dir string) bool {
 		return true // what systemctl enabled, also for the handler service
 	}
 
-	return slices.Contains([]string{"/", "/usr", "/usr/local", "/var"}, parent)
+	return slices.Contains([]string{"/", "/usr", "/usr/local", "/var"}, path.Dir(dir))
 }
 
 func purgeUnsafeReason(dir string) string {
@@ -183,24 +182,28 @@ func (d Directory) Observe(ctx context.Context, c handler.Request) (declared, ob
 	l.predictRefusal(func() error { return w.directoryRefusal(c.Files) })
 
 	if purge {
-		l.field("unmanaged", []string{}, []string{})
-		last := len(l.observed) - 1
-		strays, err := d.unmanaged(ctx, c, w.path)
-		files := make([]string, len(strays))
-
-		for i, s := range strays {
-			files[i] = s.path
-		}
-
-		if err != nil {
-			l.observed[last].Value = drift.UnknownFrom(err)
-		} else if len(files) > 0 {
-			l.observed[last].Value = files
-			l.declared[last].Display = "nothing" // so that a plan lists them
-		}
+		l.unmanaged(d.unmanaged(ctx, c, w.path))
 	}
 
 	return l.declared, l.observed, nil
+}
+
+// unmanaged adds the field that lists what a purge would remove. err is why that is unknown.
+func (l *observation) unmanaged(strays []unmanagedFile, err error) {
+	if err != nil {
+		l.field("unmanaged", []string{}, drift.UnknownFrom(err))
+		return
+	}
+
+	paths := make([]string, len(strays))
+	for i, stray := range strays {
+		paths[i] = stray.path
+	}
+
+	l.field("unmanaged", []string{}, paths)
+	if len(paths) > 0 {
+		l.declared[len(l.declared)-1].Display = "nothing" // so that a plan lists them
+	}
 }
 
 // directory describes what is at the path.
@@ -395,32 +398,42 @@ func (d Directory) Ensure(ctx context.Context, c handler.Call) (changed bool, er
 	}
 
 	changed, err = w.makeDirectory(c)
-	if err == nil && len(strays) > 0 {
-		err = c.Settled()
+	if err != nil || len(strays) == 0 {
+		return changed, err
 	}
 
-	for _, s := range strays {
-		if err == nil {
-			err = ctx.Err()
-		}
-		if err != nil {
-			break
+	if err := c.Settled(); err != nil {
+		return changed, err
+	}
+
+	removed, err := removeStrays(ctx, c, strays)
+	return changed || removed, err
+}
+
+// removeStrays removes the files that have not changed since they were listed.
+func removeStrays(ctx context.Context, c handler.Call, strays []unmanagedFile) (changed bool, err error) {
+	for _, stray := range strays {
+		if err := ctx.Err(); err != nil {
+			return changed, err
 		}
 
-		now, statErr := c.Files.Lstat(s.path)
-		if statErr != nil || now.Inode() != s.Inode() || !now.ModTime().Equal(s.ModTime()) {
+		now, err := c.Files.Lstat(stray.path)
+		untouched := err == nil && now.Inode() == stray.Inode() && now.ModTime().Equal(stray.ModTime())
+		if !untouched {
 			continue // someone has just replaced it, such as a package manager
 		}
 
-		var gone bool
-		gone, err = c.Tree.Remove(s.path)
+		gone, err := c.Tree.Remove(stray.path)
 		if gone {
 			changed = true
-			c.Note("removed " + s.path + ", which no NodeConfig manages and no package owns")
+			c.Note("removed " + stray.path + ", which no NodeConfig manages and no package owns")
+		}
+		if err != nil {
+			return changed, err
 		}
 	}
 
-	return changed, err
+	return changed, nil
 }
 
 func (w desired) makeDirectory(c handler.Call) (changed bool, err error) {
@@ -434,16 +447,15 @@ func (w desired) makeDirectory(c handler.Call) (changed bool, err error) {
 		mode = *w.mode
 	}
 
-	dirs := []struct {
-		path string
-		mode fs.FileMode
-	}{{path.Dir(w.path), parentMode}, {w.path, mode}}
-	for _, dir := range dirs {
-		made, err := c.Tree.Mkdir(dir.path, dir.mode)
-		changed = changed || made
-		if err != nil {
-			return changed, err
-		}
+	changed, err = c.Tree.Mkdir(path.Dir(w.path), parentMode)
+	if err != nil {
+		return changed, err
+	}
+
+	made, err := c.Tree.Mkdir(w.path, mode)
+	changed = changed || made
+	if err != nil {
+		return changed, err
 	}
 
 	if !w.attributes() {

@@ -106,10 +106,10 @@ func (Handler) Validate(values map[string]string) error {
 // previous file is intact.
 func (Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
 	w, err := parse(c.Request)
-	if err == nil {
-		err = ctx.Err()
-	}
 	if err != nil {
+		return false, err
+	}
+	if err := ctx.Err(); err != nil {
 		return false, err
 	}
 
@@ -149,7 +149,7 @@ func (w desired) advise(files *host.View, err error) error {
 		return err
 	}
 
-	if info, e := files.Lstat(w.path); e == nil && info.Mode().Type() == fs.ModeSymlink {
+	if info, statErr := files.Lstat(w.path); statErr == nil && info.Mode().Type() == fs.ModeSymlink {
 		return fmt.Errorf("%w, or write link: replace to put a file in the symlink's place", err)
 	}
 

@@ -75,27 +75,30 @@ type line struct {
 }
 
 func readLine(p *params) (filePart, error) {
-	w := desired{}
-	l := line{}
+	var w desired
 	p.path(&w)
 	w.absent = p.Absent()
-	l.absent = w.absent
-	l.text = p.text("line")
-	l.match = p.pattern("match")
-	l.position = p.position()
+
+	l := line{
+		absent:   w.absent,
+		text:     p.text("line"),
+		match:    p.pattern("match"),
+		position: p.position(),
+	}
 	_, l.replace = p.Params["replace"]
 
 	allByDefault := l.absent || l.replace
 	l.all = p.Flag("all") || (p.Params["all"] == "" && allByDefault)
 
-	_, text := p.Params["line"]
-	_, match := p.Params["match"]
+	_, hasLine := p.Params["line"]
+	_, hasMatch := p.Params["match"]
+	needsLine := !hasMatch || p.present()
 	value, known := p.Get("line")
 
 	switch {
 	case l.replace:
 		l.text = p.replacement(l)
-	case !text && (!match || p.present()):
+	case needsLine && !hasLine:
 		p.Fail("line", `is missing: write the whole line, as in line: "Port 22"`)
 	case known && value == "":
 		p.Fail("line", "is empty: write the whole line")

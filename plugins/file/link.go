@@ -62,26 +62,26 @@ type symlink struct {
 }
 
 func readLink(p *params) (symlink, error) {
-	w := desired{}
-	l := symlink{}
+	var w desired
 	p.path(&w)
-	l.path = w.path
-	l.force = p.Flag("force")
-	target, ok := p.Get("target")
-	l.target = target
+	force := p.Flag("force")
 
 	_, set := p.Params["target"]
+	target, known := p.Get("target")
+
+	bothKnown := known && w.path != ""
+	loops := path.Clean(target) == w.path || path.Join(path.Dir(w.path), target) == w.path
+
 	switch {
-	case !set, ok && target == "":
+	case !set, known && target == "":
 		p.Fail("target", `is missing: specify the symlink's target, as in target: "/usr/share/zoneinfo/UTC"`)
 	case strings.ContainsRune(target, 0), len(target) >= maxPath:
 		p.Fail("target", "contains a NUL byte, or is longer than %d bytes", maxPath-1)
-	case !ok || l.path == "":
-	case path.Clean(target) == l.path, path.Join(path.Dir(l.path), target) == l.path:
+	case bothKnown && loops:
 		p.Fail("target", "equals path, so the symlink would point to itself")
 	}
 
-	return l, p.Err()
+	return symlink{path: w.path, target: target, force: force}, p.Err()
 }
 
 // Observe returns the field "target", which is nil if nothing is at the path.
@@ -136,12 +136,13 @@ func (l symlink) observe(files *host.View) (field drift.Field, err error) {
 	info, err := files.Lstat(l.path)
 	switch {
 	case host.IsMissing(err):
-		err = nil
+		return field, nil
 	case err != nil:
+		return field, err
 	case info.Mode().Type() == fs.ModeSymlink:
 		field.Value, err = files.Readlink(l.path)
 	default:
-		field.Value = false
+		field.Value = false // equals no target
 		field.Display = info.Kind()
 	}
 
@@ -153,6 +154,7 @@ func (l symlink) refusal(files *host.View) error {
 	info, err := files.Lstat(l.path)
 	switch {
 	case err != nil, info.Mode().Type() == fs.ModeSymlink:
+		// Nothing is known to be in the way.
 	case !info.Mode().IsRegular():
 		return fmt.Errorf("link %s: it is %s, which is never replaced: remove it by hand, or name another path",
 			l.path, info.Kind())

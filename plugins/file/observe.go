@@ -23,10 +23,10 @@ const maxRead = 64 << 20
 // the change, the first field that differs has the reason as its Note.
 func (Handler) Observe(ctx context.Context, c handler.Request) (declared, observed drift.State, err error) {
 	w, err := parse(c)
-	if err == nil {
-		err = ctx.Err()
-	}
 	if err != nil {
+		return nil, nil, err
+	}
+	if err := ctx.Err(); err != nil {
 		return nil, nil, err
 	}
 
@@ -130,26 +130,27 @@ func (l *observation) other(declared any, info host.Info) {
 	what := info.Kind()
 	note := fmt.Sprintf("%s is %s, not a regular file: name another path, or remove it by hand", l.want.path, what)
 	own, err := l.files.Lstat(l.want.path)
-
-	switch {
-	case err != nil:
+	if err != nil {
 		l.field("content", declared, drift.UnknownFrom(err))
 		return
-	case own.Mode().Type() == fs.ModeSymlink:
-		text, err := l.files.Readlink(l.want.path)
+	}
+
+	if own.Mode().Type() == fs.ModeSymlink {
+		target, err := l.files.Readlink(l.want.path)
 		if err != nil {
 			l.field("content", declared, drift.UnknownFrom(err))
 			return
 		}
 
-		what = "a symlink to " + text
-		note = ""
+		what = "a symlink to " + target
 		switch {
 		case l.want.link == host.Refuse:
 			note = "it is a symlink, and link is set to refuse"
 		case info.Mode().Type() != fs.ModeSymlink:
 			what += ", " + info.Kind()
 			note = "what the symlink leads to is not a regular file: write link: replace to put a file in the symlink's place"
+		default:
+			note = ""
 		}
 	}
 
@@ -204,6 +205,14 @@ func (l *observation) present() {
 	if errors.Is(err, fs.ErrPermission) { // mode and owner are still readable
 		info, err = l.stat(follow)
 	}
+
+	l.permissions(info, err, replaced)
+}
+
+// permissions adds the fields for the mode, owner, group and ACL of a file with declared
+// content. err is why info is missing, and replaced is set if the content will be replaced.
+func (l *observation) permissions(info host.Info, err error, replaced bool) {
+	w := l.want
 
 	attribute := func(name string, declared any, value func() any) {
 		switch {

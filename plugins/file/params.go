@@ -48,8 +48,7 @@ func parse(l handler.Request) (desired, error) {
 
 func (w *desired) private() {
 	if w.mode == nil {
-		m := privateMode
-		w.mode = &m
+		w.mode = new(privateMode)
 	}
 
 	if !w.owner.named() {
@@ -126,15 +125,14 @@ func (p *params) present() bool {
 }
 
 func (p *params) content(w *desired) {
-	_, text := p.Params["content"]
-	_, coded := p.Params["contentBase64"]
-	ensure, literal := p.Get("ensure")
-	_, set := p.Params["ensure"]
+	_, hasText := p.Params["content"]
+	_, hasBase64 := p.Params["contentBase64"]
 
-	if set && !literal {
-		ensure = "" // invalid: neither present nor absent
-	} else if !set {
+	ensure, known := p.Get("ensure")
+	if _, set := p.Params["ensure"]; !set {
 		ensure = "present"
+	} else if !known {
+		ensure = "" // invalid: neither present nor absent
 	}
 
 	w.keepContent = attributesOnly(p.Params)
@@ -145,13 +143,13 @@ func (p *params) content(w *desired) {
 				p.Fail("content", "is missing, although %s is set", key)
 			}
 		}
-	case text && coded:
+	case hasText && hasBase64:
 		p.Fail("contentBase64", "content is set too: set only one of them")
-	case ensure == "absent" && text:
+	case ensure == "absent" && hasText:
 		p.Fail("content", "an absent file has no content: remove content, or write ensure: present")
-	case ensure == "absent" && coded:
+	case ensure == "absent" && hasBase64:
 		p.Fail("contentBase64", "an absent file has no content: remove contentBase64, or write ensure: present")
-	case ensure == "present" && !text && !coded:
+	case ensure == "present" && !hasText && !hasBase64:
 		p.Fail("content",
 			`is missing: set content or contentBase64 (content: "" makes an empty file), or write ensure: absent`)
 	}
@@ -187,8 +185,14 @@ func (p *params) mode(w *desired, allowed fs.FileMode) {
 		return
 	}
 
+	specialBits := map[uint64]fs.FileMode{
+		0o4000: fs.ModeSetuid,
+		0o2000: fs.ModeSetgid,
+		0o1000: fs.ModeSticky,
+	}
+
 	m := fs.FileMode(n).Perm()
-	for bit, flag := range map[uint64]fs.FileMode{0o4000: fs.ModeSetuid, 0o2000: fs.ModeSetgid, 0o1000: fs.ModeSticky} {
+	for bit, flag := range specialBits {
 		if n&bit != 0 {
 			m |= flag
 		}
@@ -232,15 +236,16 @@ func (p *params) account(key string, from accounts.Source) account {
 }
 
 func (p *params) link(w *desired) {
-	w.link = host.Follow
 	v, ok := p.Get("link")
 	switch {
 	case !ok, v == "follow":
+		w.link = host.Follow
 	case v == "replace":
 		w.link = host.Replace
 	case v == "refuse":
 		w.link = host.Refuse
 	default:
+		w.link = host.Follow
 		p.Fail("link", `%s is not known: write "follow", "replace" or "refuse"`, p.Show(v))
 	}
 }

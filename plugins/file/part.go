@@ -104,6 +104,7 @@ func (p filePart) load(files *host.View) (*editResult, error) {
 	case host.IsMissing(err) && p.absent:
 		return &editResult{same: true}, nil
 	case host.IsMissing(err) && p.create:
+		// The edit starts from an empty text.
 	case host.IsMissing(err):
 		return &editResult{}, fmt.Errorf("change %s: it does not exist: set create to true, or manage the whole file",
 			p.path)
@@ -119,17 +120,17 @@ func (p filePart) load(files *host.View) (*editResult, error) {
 		return nil, fmt.Errorf("change %s: it is binary, not text: it contains a NUL byte", p.path)
 	}
 
-	e := &editResult{info: info, content: content}
 	next, at, err := p.edit(split(content))
-
-	e.at = at
+	e := &editResult{info: info, content: content, at: at}
 	if err != nil {
 		return e, fmt.Errorf("change %s: %w", p.path, err)
 	}
 
 	e.next = next.join()
 	e.same = bytes.Equal(e.next, content)
-	if !e.same && p.sensitive && !p.absent && info.Mode()&0o007 != 0 {
+
+	writesSecret := !e.same && p.sensitive && !p.absent
+	if writesSecret && info.Mode()&0o007 != 0 {
 		return e, fmt.Errorf(
 			"change %s: its mode %04o is open to every user, and the new text is secret: restrict the mode first",
 			p.path, info.Mode().Perm())
@@ -160,6 +161,7 @@ func (p filePart) observe(files *host.View) (declared, observed drift.State) {
 	var value any
 	switch {
 	case p.absent:
+		value = nil
 	case p.sensitive:
 		value = drift.NewSecret([]byte(text))
 	default:
@@ -182,8 +184,7 @@ func (p filePart) observe(files *host.View) (declared, observed drift.State) {
 		field := &l.observed[0]
 		field.Value = nil
 		if len(e.at) > 0 {
-			// false equals no text
-			field.Value = false
+			field.Value = false // equals no text
 			field.Display = lineNumbers(e.at)
 			if !p.absent {
 				field.Display = "other text in " + lineNumbers(e.at)

@@ -36,7 +36,7 @@ type position struct {
 }
 
 func (p *params) position() position {
-	at := position{p.pattern("after"), p.pattern("before")}
+	at := position{after: p.pattern("after"), before: p.pattern("before")}
 	if at.after != nil && at.before != nil {
 		p.Fail("before", "after is set too: set only one of them")
 	}
@@ -46,7 +46,11 @@ func (p *params) position() position {
 
 func (p position) index(t text) int {
 	if p.before != nil {
-		return append(t.find(p.before.MatchString), len(t))[0]
+		if at := t.find(p.before.MatchString); len(at) > 0 {
+			return at[0]
+		}
+
+		return len(t)
 	}
 
 	if p.after != nil {

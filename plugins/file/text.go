@@ -20,10 +20,10 @@ type textLine struct {
 func split(content []byte) (t text) {
 	for line := range strings.Lines(string(content)) {
 		end := ""
-		for _, e := range []string{"\r\n", "\n"} {
-			if end == "" && strings.HasSuffix(line, e) {
-				end = e
-			}
+		if strings.HasSuffix(line, "\r\n") {
+			end = "\r\n"
+		} else if strings.HasSuffix(line, "\n") {
+			end = "\n"
 		}
 
 		t = append(t, textLine{strings.TrimSuffix(line, end), end})
@@ -72,7 +72,8 @@ func (t text) insert(i int, texts ...string) text {
 	t = slices.Clone(t)
 	last := len(t) - 1
 
-	if i > last && last >= 0 && t[last].end == "" {
+	followsUnterminatedLine := i > last && last >= 0 && t[last].end == ""
+	if followsUnterminatedLine {
 		t[last].end = fresh[0].end
 		if strings.HasSuffix(t[last].text, "\r") {
 			t[last].end = "\r\n" // with "\n" alone the "\r" would become a part of the end

@@ -30,7 +30,8 @@ func (Handler) Texts(_ context.Context, l handler.Request) drift.Texts {
 		shown = texts(l.Files, w.path, info, content, shown.Declared, err)
 	}
 
-	if shown.Name != "" && w.mode != nil && *w.mode&0o004 == 0 {
+	declaredPrivate := w.mode != nil && *w.mode&0o004 == 0
+	if shown.Name != "" && declaredPrivate {
 		return drift.Texts{
 			Withheld: fmt.Sprintf("not every user may read %s (declared mode %s)", w.path, octal(*w.mode)),
 		}
@@ -64,6 +65,7 @@ func (read partHandler) Texts(_ context.Context, l handler.Request) drift.Texts 
 func texts(files *host.View, name string, info host.Info, observed, declared []byte, err error) drift.Texts {
 	switch {
 	case err != nil:
+		return drift.Texts{Withheld: err.Error()}
 	case !info.Mode().IsRegular():
 		err = fmt.Errorf("%s is %s", name, info.Kind())
 	case observed == nil:
@@ -86,15 +88,21 @@ func texts(files *host.View, name string, info host.Info, observed, declared []b
 // checkWorldSearchable returns an error unless all parent directories are world-searchable.
 func checkWorldSearchable(files *host.View, name string) error {
 	dir, err := files.Resolve(name)
-	for err == nil && dir != "/" {
-		dir = path.Dir(dir)
-		var info host.Info
+	if err != nil {
+		return err
+	}
 
-		info, err = files.Stat(dir)
-		if err == nil && dir != "/" && info.Mode()&0o001 == 0 {
-			err = fmt.Errorf("not every user may enter %s (mode %s)", dir, octal(info.Mode()))
+	for dir != "/" {
+		dir = path.Dir(dir)
+
+		info, err := files.Stat(dir)
+		if err != nil {
+			return err
+		}
+		if dir != "/" && info.Mode()&0o001 == 0 {
+			return fmt.Errorf("not every user may enter %s (mode %s)", dir, octal(info.Mode()))
 		}
 	}
 
-	return err
+	return nil
 }

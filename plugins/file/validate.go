@@ -54,8 +54,7 @@ func (w desired) check(ctx context.Context, c handler.Call, path string) error {
 	}
 
 	out, err := c.Run.Run(ctx, command.Cmd{Argv: argv})
-	exit := new(command.ExitError)
-	exited := errors.As(err, &exit)
+	exit, exited := errors.AsType[*command.ExitError](err)
 
 	switch {
 	case err == nil || ctx.Err() != nil:
@@ -68,12 +67,11 @@ func (w desired) check(ctx context.Context, c handler.Call, path string) error {
 		return errors.New("validate: the command did not complete, and its error is withheld: run it by hand")
 	case exited:
 		// The copy is in a different temporary directory on every attempt.
-		output := strings.ReplaceAll(cmp.Or(strings.TrimSpace(exit.Stderr), string(out)), filepath.Dir(path)+"/", "")
-		return command.Diagnosed(
-			err,
-			output,
-			fmt.Sprintf("validate: %s failed with exit status %d", filepath.Base(argv[0]), exit.Code),
-		)
+		output := cmp.Or(strings.TrimSpace(exit.Stderr), string(out))
+		output = strings.ReplaceAll(output, filepath.Dir(path)+"/", "")
+
+		summary := fmt.Sprintf("validate: %s failed with exit status %d", filepath.Base(argv[0]), exit.Code)
+		return command.Diagnosed(err, output, summary)
 	}
 
 	return fmt.Errorf("validate: %w", err)

@@ -79,6 +79,7 @@ func (c config) observe(files *host.View, value string) (declared, observed drif
 
 	switch {
 	case host.IsMissing(err):
+		observed.Value = nil
 	case err != nil:
 		observed.Value = drift.UnknownFrom(err)
 		return declared, observed

@@ -141,20 +141,21 @@ func (m module) observe(l handler.Request) (declared, observed drift.State, err 
 		return nil, nil, err
 	}
 
-	file, err := m.blacklist(l.Files)
-	override, overrideErr := m.override(l.Files)
-	err = cmp.Or(err, overrideErr)
+	blacklistFile, blacklistErr := m.blacklist(l.Files)
+	overrideFile, overrideErr := m.override(l.Files)
+	configErr := cmp.Or(blacklistErr, overrideErr)
 
-	for _, c := range []config{m.options(l.Sensitive), m.boot(l.Sensitive)} {
-		want, found := c.observe(l.Files, c.text)
-		if err != nil {
-			found.Value = drift.UnknownFrom(err)
-		} else if override != "" && c.field == "options" {
+	for _, file := range []config{m.options(l.Sensitive), m.boot(l.Sensitive)} {
+		want, found := file.observe(l.Files, file.text)
+		switch {
+		case configErr != nil:
+			found.Value = drift.UnknownFrom(configErr)
+		case overrideFile != "" && file.field == "options":
 			found.Value = "overridden"
-			found.Note = override + " overrides this configuration: remove the module's line there"
-		} else if file != "" && c.field == "boot" {
+			found.Note = overrideFile + " overrides this configuration: remove the module's line there"
+		case blacklistFile != "" && file.field == "boot":
 			found.Value = "blacklisted"
-			found.Note = file +
+			found.Note = blacklistFile +
 				" blacklists it, so it is not loaded at boot: remove the line, or hide the file with an empty one of its name in /etc/modprobe.d"
 		}
 
@@ -191,10 +192,11 @@ func (m module) blacklist(files *host.View) (file string, err error) {
 		return "", nil
 	}
 
-	err = eachConfigFile(files, "modprobe", func(string) bool { return true }, func(name, text string) {
+	everyFile := func(string) bool { return true }
+	err = eachConfigFile(files, "modprobe", everyFile, func(name, text string) {
 		for line := range strings.Lines(text) {
-			f := strings.Fields(line)
-			if len(f) == 2 && f[0] == "blacklist" && normalizeName(f[1]) == m.name {
+			words := strings.Fields(line)
+			if len(words) == 2 && words[0] == "blacklist" && normalizeName(words[1]) == m.name {
 				file = name
 			}
 		}
@@ -272,7 +274,14 @@ func parseParameters(text string) map[string]string {
 }
 
 func normalizeBool(value string) string {
-	return cmp.Or(map[string]string{"": "1", "Y": "1", "y": "1", "N": "0", "n": "0"}[value], value)
+	switch value {
+	case "", "Y", "y":
+		return "1"
+	case "N", "n":
+		return "0"
+	default:
+		return value
+	}
 }
 
 // staleParameters is the observed value of "loaded" until the module is loaded again.
@@ -321,17 +330,17 @@ func (m module) loaded(files *host.View) drift.Field {
 		}
 	}
 
-	within, err := m.builtIn(files)
+	builtIn, err := m.builtIn(files)
 	switch {
 	case err != nil:
 		return drift.Field{Value: drift.UnknownFrom(err)}
-	case within && !m.parametersActive(files):
+	case builtIn && !m.parametersActive(files):
 		return drift.Field{
 			Value: "built in",
 			Note: "modprobe.d does not apply to built-in modules: set " + m.name +
 				".PARAMETER on the kernel command line",
 		}
-	case within:
+	case builtIn:
 		return drift.Field{Value: true, Note: "it is built into the kernel, so it cannot be unloaded"}
 	case !modular:
 		return drift.Field{Value: drift.Unknown{

@@ -271,10 +271,9 @@ func takeSnapshot(ctx context.Context, l handler.Request, list []sysctl) (snap s
 		argv = append(argv, s.key.String())
 	}
 
-	snap.filesErr = eachConfigFile(l.Files, "sysctl", func(name string) bool {
-		return name > path.Base(first)
-	}, func(name, text string) {
-		snap.files = append(snap.files, configFile{name, text})
+	readLater := func(name string) bool { return name > path.Base(first) }
+	snap.filesErr = eachConfigFile(l.Files, "sysctl", readLater, func(name, text string) {
+		snap.files = append(snap.files, configFile{name: name, text: text})
 	})
 
 	if !snap.running || len(list) == 1 {
@@ -354,7 +353,7 @@ func isUnknownKey(err error) bool {
 // sees its network settings.
 func (s sysctl) live(ctx context.Context, run command.Runner) (string, error) {
 	out, err := run.Run(ctx, command.Cmd{Argv: []string{"sysctl", "-n", s.key.String()}, Query: true, Live: true})
-	if exit := new(command.ExitError); errors.As(err, &exit) {
+	if _, exited := errors.AsType[*command.ExitError](err); exited {
 		return "", fmt.Errorf("%w: correct the key, or load the module that it belongs to", err)
 	}
 
@@ -427,10 +426,8 @@ func (s sysctl) ensure(ctx context.Context, c handler.Call) (changed bool, err e
 		return false, err
 	}
 
-	loaded := true
-	if f, _ := report.At(drift.Path{"live"}); f.Verdict == drift.Drift {
-		loaded = false
-	}
+	live, _ := report.At(drift.Path{"live"})
+	loaded := live.Verdict != drift.Drift
 
 	if !loaded && s.lockedUntilReboot(ctx, c.Run) {
 		changed, err = s.config(c.Sensitive).write(ctx, c.Tree, nil)
@@ -474,22 +471,27 @@ test "$(tr '\t' ' ' <"$0")" = "$value" || printf '%s\n' "$value" >"$0"`
 // and the declared value is valid at boot. The kernel's error cannot tell, because it is the
 // same for an invalid value. See Documentation/admin-guide/sysctl/kernel.rst and LSM/Yama.rst.
 func (s sysctl) lockedUntilReboot(ctx context.Context, run command.Runner) bool {
-	oneWay := map[string]struct {
-		locked string
-		others []string
-	}{
-		"kernel.modules_disabled":          {"1", []string{"0"}},
-		"kernel.kexec_load_disabled":       {"1", []string{"0"}},
-		"kernel.unprivileged_bpf_disabled": {"1", []string{"0", "2"}},
-		"kernel.yama.ptrace_scope":         {"3", []string{"0", "1", "2"}},
-	}[s.key.String()]
+	var locked string
+	var unreachable []string
 
-	if !slices.Contains(oneWay.others, s.value) {
+	switch s.key.String() {
+	case "kernel.modules_disabled", "kernel.kexec_load_disabled":
+		locked = "1"
+		unreachable = []string{"0"}
+	case "kernel.unprivileged_bpf_disabled":
+		locked = "1"
+		unreachable = []string{"0", "2"}
+	case "kernel.yama.ptrace_scope":
+		locked = "3"
+		unreachable = []string{"0", "1", "2"}
+	}
+
+	if !slices.Contains(unreachable, s.value) {
 		return false
 	}
 
 	value, err := s.live(ctx, run)
-	return err == nil && value == oneWay.locked
+	return err == nil && value == locked
 }
 
 // load sets the value from a file, so that it is in no argument, and checks it. After an
@@ -513,6 +515,7 @@ func (s sysctl) load(ctx context.Context, c handler.Call, file string) (changed 
 	case readErr != nil:
 		return err == nil, cmp.Or(err, readErr)
 	case err != nil:
+		// The failed command may still have changed the value.
 	case now == s.value:
 		return now != before, nil
 	case c.Sensitive:
@@ -527,18 +530,25 @@ func (s sysctl) load(ctx context.Context, c handler.Call, file string) (changed 
 		return false, err
 	}
 
-	old := command.Cmd{
-		Argv:  []string{"sysctl", "-p", "-"},
-		Stdin: []byte(s.key.String() + " = " + before + "\n"),
-		Live:  true,
-	}
-
-	_, failed := c.Run.Run(ctx, old)
-	now, readErr = s.live(ctx, c.Run)
-	if now != before || readErr != nil {
-		return true, fmt.Errorf("%w; the old value could not be restored: %w",
-			err, cmp.Or(failed, readErr, errors.New("the kernel reports a different value")))
+	if restoreErr := s.restore(ctx, c.Run, before); restoreErr != nil {
+		return true, fmt.Errorf("%w; the old value could not be restored: %w", err, restoreErr)
 	}
 
 	return false, err
+}
+
+// restore sets the live value back, and fails unless the kernel reports it afterwards.
+func (s sysctl) restore(ctx context.Context, run command.Runner, value string) error {
+	_, setErr := run.Run(ctx, command.Cmd{
+		Argv:  []string{"sysctl", "-p", "-"},
+		Stdin: []byte(s.key.String() + " = " + value + "\n"),
+		Live:  true,
+	})
+
+	now, readErr := s.live(ctx, run)
+	if readErr == nil && now == value {
+		return nil
+	}
+
+	return cmp.Or(setErr, readErr, errors.New("the kernel reports a different value"))
 }

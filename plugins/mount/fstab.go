@@ -62,24 +62,34 @@ func parseFstab(content []byte) (*fstab, error) {
 		_, err := strconv.Atoi(s)
 		return err != nil
 	}
+
 	for text := range strings.Lines(string(content)) {
-		l := line{text: text}
-		f := strings.Fields(text)
-		if len(f) == 3 {
-			f = append(f, "defaults")
+		fields := strings.Fields(text)
+		if len(fields) == 0 || strings.HasPrefix(fields[0], "#") {
+			t.lines = append(t.lines, line{text: text})
+			continue
 		}
 
-		switch {
-		case len(f) == 0 || f[0][0] == '#':
-		case len(f) < 4 || slices.ContainsFunc(f[4:min(6, len(f))], notNumber):
+		if len(fields) == 3 {
+			fields = append(fields, "defaults")
+		}
+
+		// The fifth and sixth fields, dump and pass, are optional numbers.
+		if len(fields) < 4 || slices.ContainsFunc(fields[4:min(6, len(fields))], notNumber) {
 			return nil, fmt.Errorf("%s: line %d is not a valid entry: correct it; findmnt --verify checks the file",
 				fstabPath, len(t.lines)+1)
-		default:
-			l.entry = entry{unescape(f[0]), unescape(f[1]), f[2], f[3]}
-			l.tail = strings.Join(f[4:], " ")
 		}
 
-		t.lines = append(t.lines, l)
+		t.lines = append(t.lines, line{
+			text: text,
+			entry: entry{
+				source:  unescape(fields[0]),
+				path:    unescape(fields[1]),
+				fstype:  fields[2],
+				options: fields[3],
+			},
+			tail: strings.Join(fields[4:], " "),
+		})
 	}
 
 	return t, nil
@@ -170,7 +180,7 @@ func observeFstab(files *host.View, t *fstab, match func(entry) bool, want *entr
 		observed.Note = err.Error()
 	}
 
-	return observation{t, drift.State{declared}, drift.State{observed}}
+	return observation{fstab: t, declared: drift.State{declared}, observed: drift.State{observed}}
 }
 
 // addLive adds the field "live".

@@ -164,12 +164,16 @@ func (m mount) observe(ctx context.Context, l handler.Request) (o observation, e
 	}
 
 	o = observeFstab(l.Files, t, func(e entry) bool { return path.Clean(e.path) == m.path }, want)
+
 	var live drift.Field
 	if booted {
 		live, err = m.live(ctx, l)
+		isMounted := live.Value != nil
+		mountsOrUnmounts := m.absent == isMounted
+
 		if err != nil {
 			live.Value = drift.UnknownFrom(err)
-		} else if m.absent == (live.Value != nil) && m.holdsState(l.Files) {
+		} else if mountsOrUnmounts && m.holdsState(l.Files) {
 			live.Note = "that would hide " + fstabPath +
 				" or Keel's own state while they are in use: edit fstab with the line handler, and reboot"
 		}
@@ -216,9 +220,8 @@ func (m mount) live(ctx context.Context, l handler.Request) (drift.Field, error)
 
 // find returns the topmost mount at the path that passes the filter, or the zero entry.
 func (m mount) find(ctx context.Context, r command.Runner, filter ...string) (entry, error) {
-	out, err := query(ctx, r, append([]string{
-		"findmnt", "--json", "--list", "--output", "SOURCE,FSTYPE,OPTIONS", "--mountpoint", m.path,
-	}, filter...)...)
+	argv := []string{"findmnt", "--json", "--list", "--output", "SOURCE,FSTYPE,OPTIONS", "--mountpoint", m.path}
+	out, err := query(ctx, r, append(argv, filter...)...)
 
 	exit, ok := errors.AsType[*command.ExitError](err)
 	if ok && exit.Code == 1 && exit.Stderr == "" {
@@ -241,10 +244,14 @@ func (m mount) find(ctx context.Context, r command.Runner, filter ...string) (en
 	}
 
 	top := list.Filesystems[len(list.Filesystems)-1]
-	return entry{top.Source, m.path, top.FSType, top.Options}, nil
+	return entry{source: top.Source, path: m.path, fstype: top.FSType, options: top.Options}, nil
 }
 
 func (m mount) sameSource(ctx context.Context, l handler.Request, top entry) (bool, error) {
+	virtual := slices.Contains([]string{"tmpfs", "bpf", "hugetlbfs", "proc"}, m.fstype)
+	namesDevice := strings.ContainsAny(m.source+top.source, "/=")
+	isImageFile := path.IsAbs(m.source) && !strings.HasPrefix(m.source, "/dev/")
+
 	switch {
 	case m.has("bind", "rbind"):
 		out, err := query(ctx, l.Query, "stat", "-L", "-c", "%d:%i", "--", m.source, m.path)
@@ -252,10 +259,9 @@ func (m mount) sameSource(ctx context.Context, l handler.Request, top entry) (bo
 		return source == target, err
 	case !m.acceptsType(top.fstype):
 		return false, nil
-	case !strings.ContainsAny(m.source+top.source, "/=") &&
-		slices.Contains([]string{"tmpfs", "bpf", "hugetlbfs", "proc"}, m.fstype):
+	case virtual && !namesDevice:
 		return true, nil // the source is only a label
-	case strings.HasPrefix(top.source, "/dev/loop") && path.IsAbs(m.source) && !strings.HasPrefix(m.source, "/dev/"):
+	case isImageFile && strings.HasPrefix(top.source, "/dev/loop"):
 		out, err := query(ctx, l.Query, "losetup", "--noheadings", "--output", "NAME", "--associated", m.source)
 		return slices.Contains(strings.Fields(out), top.source), err
 	}
@@ -280,7 +286,13 @@ func (m mount) missingFlags(top entry) (missing []string) {
 	}
 	for _, pair := range pairs {
 		i := slices.IndexFunc(options, func(o string) bool { return slices.Contains(pair, o) })
-		if i >= 0 && top.has(pair[0]) != (options[i] == pair[0]) {
+		if i < 0 {
+			continue
+		}
+
+		restriction := pair[0]
+		wanted := options[i] == restriction
+		if top.has(restriction) != wanted {
 			missing = append(missing, options[i])
 		}
 	}

@@ -64,7 +64,7 @@ type swap struct {
 }
 
 func readSwap(v *handler.Values) (swap, error) {
-	s := swap{v.Path("path"), v.Absent()}
+	s := swap{path: v.Path("path"), absent: v.Absent()}
 	if cmp.Or(v.Params["ensure"], "present") == "present" {
 		v.Required("path", "/swapfile")
 	}
@@ -113,7 +113,7 @@ func (s swap) observe(ctx context.Context, l handler.Request) (o observation, ac
 		}
 	}
 
-	want := &entry{s.path, "none", "swap", "defaults"}
+	want := &entry{source: s.path, path: "none", fstype: "swap", options: "defaults"}
 	state := any("active")
 	if s.absent {
 		want = nil
@@ -159,13 +159,13 @@ func (s swap) covers(ctx context.Context, l handler.Request, source string) (_ b
 		}
 	}
 
-	a, errA := l.Files.Resolve(source)
-	b, errB := l.Files.Resolve(s.path)
-	if host.IsMissing(errA) || host.IsMissing(errB) {
+	realSource, sourceErr := l.Files.Resolve(source)
+	realPath, pathErr := l.Files.Resolve(s.path)
+	if host.IsMissing(sourceErr) || host.IsMissing(pathErr) {
 		return false, nil
 	}
 
-	return a == b, cmp.Or(errA, errB)
+	return realSource == realPath, cmp.Or(sourceErr, pathErr)
 }
 
 func (s swap) active(ctx context.Context, l handler.Request) (areas map[string]string, err error) {

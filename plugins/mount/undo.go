@@ -39,7 +39,9 @@ func (Handler) Reversible(params map[string]string, r drift.Report) bool {
 	}
 
 	boot, _ := r.At(drift.Path{"fstab"})
-	return boot.Observed != nil && !strings.HasSuffix(fmt.Sprint(live.Observed), entry{fstype: "tmpfs"}.summary())
+	isTmpfs := strings.HasSuffix(fmt.Sprint(live.Observed), entry{fstype: "tmpfs"}.summary())
+
+	return boot.Observed != nil && !isTmpfs
 }
 
 // recordUndo records how to revert the command for live.

@@ -40,9 +40,10 @@ func (apk) Installed(ctx context.Context, l handler.Request, name string) (State
 	}
 
 	s := State{All: out}
-	whole := false
+	listsItself := false
 	for line := range strings.Lines(out) {
-		whole = whole || strings.HasPrefix(line, "apk-tools-")
+		listsItself = listsItself || strings.HasPrefix(line, "apk-tools-")
+
 		found := apkInstalled.FindStringSubmatch(strings.TrimSpace(line))
 		if found == nil && strings.HasPrefix(line, name+"-") {
 			return s, fmt.Errorf("unexpected apk output %q: want a name and a version", line)
@@ -66,17 +67,19 @@ func (apk) Installed(ctx context.Context, l handler.Request, name string) (State
 		rest, ok := strings.CutPrefix(word, name)
 		otherPackage := !ok || (rest != "" && !strings.Contains("=<>~@", rest[:1]))
 
-		switch {
-		case !s.Present || otherPackage:
-		case begun != "" && rest == "="+begun:
+		if !s.Present || otherPackage {
+			continue
+		}
+
+		if begun != "" && rest == "="+begun {
 			s.Broken = "pinned by an interrupted run"
-		default:
+		} else {
 			s.Broken = ""
 			s.Held = strings.HasPrefix(rest, "=")
 		}
 	}
 
-	if !whole {
+	if !listsItself {
 		return s, corruptDatabase("apk-tools")
 	}
 
@@ -85,12 +88,17 @@ func (apk) Installed(ctx context.Context, l handler.Request, name string) (State
 
 func (apk) Newer(ctx context.Context, l handler.Request) (map[string]string, error) {
 	out, err := query(ctx, l, "apk", "version", "-l", "<")
+
 	newer := map[string]string{}
 	for line := range strings.Lines(out) {
-		if f := strings.Fields(line); len(f) > 2 && f[1] == "<" {
-			if found := apkInstalled.FindStringSubmatch(f[0]); found != nil {
-				newer[found[1]] = f[2]
-			}
+		// curl-8.9.0-r0 < 8.9.1-r0
+		fields := strings.Fields(line)
+		if len(fields) < 3 || fields[1] != "<" {
+			continue
+		}
+
+		if found := apkInstalled.FindStringSubmatch(fields[0]); found != nil {
+			newer[found[1]] = fields[2]
 		}
 	}
 
@@ -121,21 +129,12 @@ func (apk) Offer(ctx context.Context, l handler.Request, name string) (o Offer, 
 	}
 
 	plan, err := query(ctx, l, "apk", "add", "--simulate", "--upgrade", name)
-	if exit := new(command.ExitError); errors.As(err, &exit) && exit.Code == 1 {
+	if exit, ok := errors.AsType[*command.ExitError](err); ok && exit.Code == 1 {
 		if len(o.Versions) > 0 { // the package exists but has a conflict
 			o.Candidate = o.Versions[0]
 		}
 
-		_, providers, _ := strings.Cut(exit.Stderr, "provided by:")
-		providers, _, _ = strings.Cut(providers, "required by:")
-		for _, word := range strings.Fields(providers) {
-			if found := apkInstalled.FindStringSubmatch(word); found != nil {
-				word = found[1]
-			}
-
-			o.Providers = unique(o.Providers, word)
-		}
-
+		o.Providers = apkProviders(exit.Stderr)
 		return o, nil
 	}
 
@@ -147,6 +146,22 @@ func (apk) Offer(ctx context.Context, l handler.Request, name string) (o Offer, 
 	}
 
 	return o, err
+}
+
+// apkProviders returns the packages that an error of apk add suggests for a virtual name.
+func apkProviders(stderr string) (names []string) {
+	_, list, _ := strings.Cut(stderr, "provided by:")
+	list, _, _ = strings.Cut(list, "required by:")
+
+	for _, word := range strings.Fields(list) {
+		if found := apkInstalled.FindStringSubmatch(word); found != nil {
+			word = found[1]
+		}
+
+		names = unique(names, word)
+	}
+
+	return names
 }
 
 func (a apk) Do(ctx context.Context, c handler.Call, change Change) error {

@@ -47,8 +47,10 @@ func (apt) Installed(ctx context.Context, l handler.Request, name string) (State
 
 	rows, err := rowsOf(name, "dpkg", out)
 	for _, row := range rows {
+		// The three letters of status are the selection, the state and an error flag: see dpkg-query(1).
 		status, version, _ := strings.Cut(row, "\t")
-		if strings.Contains("nc", status[1:2]) {
+		state := status[1]
+		if state == 'n' || state == 'c' { // not installed, or only its configuration files
 			continue
 		}
 
@@ -56,9 +58,9 @@ func (apt) Installed(ctx context.Context, l handler.Request, name string) (State
 		s.Present = true
 
 		switch {
-		case status[1] == 'H', status[2] == 'R':
+		case state == 'H', status[2] == 'R':
 			s.Broken = halfInstalled
-		case status[1] == 'U', status[1] == 'F':
+		case state == 'U', state == 'F':
 			s.Broken = "half-configured"
 		case !s.Held:
 			s.Broken, err = aptAutomatic(l.Files, name, native(out, "dpkg"))
@@ -77,7 +79,9 @@ func dpkgInterrupted(files *host.View, list string) (string, error) {
 		if len(status) < 4 || status[3] != '\t' {
 			return "", fmt.Errorf("unexpected dpkg-query output %q: want name, architecture, status and version", line)
 		}
-		if !strings.Contains("inc", status[1:2]) { // or triggers must still run
+
+		settled := strings.Contains("inc", status[1:2]) // installed, not installed, or only configuration files
+		if !settled {
 			broken = append(broken, name)
 		}
 	}
@@ -104,7 +108,8 @@ func aptAutomatic(files *host.View, name, arch string) (string, error) {
 		return "", err
 	}
 
-	_, stanza, _ := bytes.Cut(append([]byte("\n"), text...), []byte("\nPackage: "+name+"\nArchitecture: "+arch+"\n"))
+	header := "\nPackage: " + name + "\nArchitecture: " + arch + "\n"
+	_, stanza, _ := bytes.Cut(append([]byte("\n"), text...), []byte(header))
 	stanza, _, _ = bytes.Cut(stanza, []byte("\n\n"))
 	if bytes.Contains(stanza, []byte("Auto-Installed: 1")) {
 		return dependency, nil
@@ -120,9 +125,9 @@ func (apt) Newer(ctx context.Context, l handler.Request) (map[string]string, err
 	for line := range strings.Lines(out) {
 		// curl/stable-security 7.88.1-10+deb12u8 amd64 [upgradable from: 7.88.1-10+deb12u7]
 		name, rest, ok := strings.Cut(line, "/")
-		f := strings.Fields(rest)
-		if ok && len(f) > 3 && newer[name] == "" {
-			newer[name] = f[1]
+		fields := strings.Fields(rest)
+		if ok && len(fields) > 3 && newer[name] == "" {
+			newer[name] = fields[1]
 		}
 	}
 
@@ -148,9 +153,10 @@ func (apt) Offer(ctx context.Context, l handler.Request, name string) (o Offer, 
 		}
 
 		// " *** 7.88.1-10 500", or five spaces for one that is not installed.
-		f := strings.Fields(strings.TrimPrefix(line, " ***"))
-		if len(f) == 2 && len(line) > 5 && line[4] == ' ' && line[5] != ' ' {
-			o.Versions = append(o.Versions, f[0])
+		fields := strings.Fields(strings.TrimPrefix(line, " ***"))
+		startsInColumn6 := len(line) > 5 && line[4] == ' ' && line[5] != ' '
+		if len(fields) == 2 && startsInColumn6 {
+			o.Versions = append(o.Versions, fields[0])
 		}
 	}
 
@@ -158,18 +164,25 @@ func (apt) Offer(ctx context.Context, l handler.Request, name string) (o Offer, 
 		return o, nil
 	}
 
-	out, err = query(ctx, l, "apt-cache", "showpkg", "--", name)
-	_, out, _ = strings.Cut("\n"+out, "\nPackage: "+name+"\n")
-	out, _, _ = strings.Cut(out, "\nPackage: ")
+	o.Providers, err = aptProviders(ctx, l, name)
+	return o, err
+}
 
-	_, providers, _ := strings.Cut(out, "\nReverse Provides: \n")
+// aptProviders returns the packages that provide a virtual name.
+func aptProviders(ctx context.Context, l handler.Request, name string) (names []string, err error) {
+	out, err := query(ctx, l, "apt-cache", "showpkg", "--", name)
+
+	_, section, _ := strings.Cut("\n"+out, "\nPackage: "+name+"\n")
+	section, _, _ = strings.Cut(section, "\nPackage: ")
+	_, providers, _ := strings.Cut(section, "\nReverse Provides: \n")
+
 	for line := range strings.Lines(providers) {
-		if f := strings.Fields(line); len(f) > 0 && !slices.Contains(o.Providers, f[0]) {
-			o.Providers = append(o.Providers, f[0])
+		if fields := strings.Fields(line); len(fields) > 0 {
+			names = unique(names, fields[0])
 		}
 	}
 
-	return o, err
+	return names, err
 }
 
 // aptFailed matches a mirror that failed. The exit code can be 0 if there are old lists.
@@ -193,10 +206,12 @@ func (apt) Do(ctx context.Context, c handler.Call, change Change) error {
 	}
 
 	install := []string{
-		"apt-get", "-q", "-y", "--allow-downgrades", "--no-remove", "-o", "Acquire::Retries=0", "-o",
-		"DPkg::Lock::Timeout=5",
-		"-o", "DPkg::Options::=--force-confdef", "-o",
-		"DPkg::Options::=--force-confold", "install",
+		"apt-get", "-q", "-y", "--allow-downgrades", "--no-remove",
+		"-o", "Acquire::Retries=0",
+		"-o", "DPkg::Lock::Timeout=5",
+		"-o", "DPkg::Options::=--force-confdef",
+		"-o", "DPkg::Options::=--force-confold",
+		"install",
 	}
 
 	switch change.Action {
@@ -205,8 +220,8 @@ func (apt) Do(ctx context.Context, c handler.Call, change Change) error {
 	case Repair:
 		err := do("dpkg", "--force-confdef", "--force-confold", "--configure", "-a")
 
-		exit := new(command.ExitError)
-		if errors.As(err, &exit) && strings.Contains(exit.Stderr, "dependency problems") {
+		exit, exited := errors.AsType[*command.ExitError](err)
+		if exited && strings.Contains(exit.Stderr, "dependency problems") {
 			return do(append(install, "--fix-broken")...) // what a package needs was not unpacked yet
 		}
 
@@ -225,7 +240,8 @@ func (apt) Do(ctx context.Context, c handler.Call, change Change) error {
 			change.Items = slices.Concat(change.Items, change.Keep)
 		}
 
-		return do(change.specs("=", append(install, "--")...)...)
+		install = append(install, "--")
+		return do(change.specs("=", install...)...)
 	case Remove:
 		// A failed removal leaves a mark in dpkg's database, so try it without one first.
 		_, err := query(ctx, c.Request, change.names("dpkg", "--no-act", "--remove", "--")...)
@@ -241,7 +257,7 @@ func (apt) Do(ctx context.Context, c handler.Call, change Change) error {
 
 // conflict adds the names of the packages that an installation would remove to its error.
 func conflict(change Change, out string, err error) error {
-	if exit := new(command.ExitError); errors.As(err, &exit) {
+	if exit, ok := errors.AsType[*command.ExitError](err); ok {
 		out += exit.Stderr // a transient unit reports all output as stderr
 	}
 
@@ -259,7 +275,8 @@ func conflict(change Change, out string, err error) error {
 		others = append(others, strings.Fields(line)...)
 	}
 
-	return fmt.Errorf("%w: %w", conflictsWith(change, others, change.specs("=", "apt-get", "install")...), err)
+	byHand := change.specs("=", "apt-get", "install")
+	return fmt.Errorf("%w: %w", conflictsWith(change, others, byHand...), err)
 }
 
 // scriptFailure matches dpkg's report of a failed maintainer script and the line before it.

@@ -69,12 +69,8 @@ func (d dnf) Installed(ctx context.Context, l handler.Request, name string) (Sta
 // query runs a query that does not refresh the lists. A repository whose lists were never
 // fetched has no packages yet.
 func (d dnf) query(ctx context.Context, l handler.Request, args ...string) (string, error) {
-	return query(ctx, l, append([]string{
-		d.program(l.Files),
-		"-C",
-		"--setopt=exit_on_lock=True",
-		"--setopt=*.skip_if_unavailable=True",
-	}, args...)...)
+	argv := []string{d.program(l.Files), "-C", "--setopt=exit_on_lock=True", "--setopt=*.skip_if_unavailable=True"}
+	return query(ctx, l, append(argv, args...)...)
 }
 
 // list returns name with architecture, version and repository of packages, the oldest
@@ -86,14 +82,19 @@ func (d dnf) list(ctx context.Context, l handler.Request, args ...string) (rows 
 	}
 
 	for line := range strings.Lines(out) {
-		f := strings.Fields(line)
+		fields := strings.Fields(line)
+		if len(fields) == 0 {
+			continue
+		}
+
+		indented := line[0] == ' '
 		last := len(rows) - 1
+
 		switch {
-		case len(f) == 0:
-		case line[0] != ' ' && strings.Contains(f[0], "."): // or it is a heading
-			rows = append(rows, f)
-		case line[0] == ' ' && last >= 0 && len(rows[last]) < 3: // a long name has a line of its own
-			rows[last] = append(rows[last], f...)
+		case !indented && strings.Contains(fields[0], "."): // or it is a heading
+			rows = append(rows, fields)
+		case indented && last >= 0 && len(rows[last]) < 3: // a long name has a line of its own
+			rows[last] = append(rows[last], fields...)
 		}
 	}
 
@@ -109,7 +110,8 @@ func (d dnf) Newer(ctx context.Context, l handler.Request) (map[string]string, e
 	rows, err := d.list(ctx, l, which)
 	newer := map[string]string{}
 	for _, row := range rows {
-		newer[row[0][:strings.LastIndexByte(row[0], '.')]] = row[1]
+		name := row[0][:strings.LastIndexByte(row[0], '.')] // without the architecture
+		newer[name] = row[1]
 	}
 
 	return newer, err
@@ -161,7 +163,13 @@ func (d dnf) Do(ctx context.Context, c handler.Call, change Change) error {
 		if program == "yum" {
 			return errors.New("hold: Keel holds packages with dnf, and this machine has only yum: leave hold out")
 		}
-		return dnf(change.names("versionlock", map[Action]string{Hold: "add", Unhold: "delete"}[change.Action])...)
+
+		verb := "add"
+		if change.Action == Unhold {
+			verb = "delete"
+		}
+
+		return dnf(change.names("versionlock", verb)...)
 	}
 
 	return nil // rpm leaves nothing to repair
@@ -174,7 +182,7 @@ func (d dnf) install(ctx context.Context, l handler.Request, change Change, run 
 	byVerb := map[string][]Item{}
 	for _, item := range change.Items {
 		verb := "install"
-		err := error(nil)
+		var err error
 		if item.Current.Broken == halfInstalled && item.Current.Version == item.Version {
 			verb = "reinstall"
 		} else if program == "yum" && item.Current.Version != "" {
@@ -215,21 +223,24 @@ func (d dnf) install(ctx context.Context, l handler.Request, change Change, run 
 // dnfReplaces returns the packages that an installation would remove, because others have
 // replaced them. No option forbids it. dnf 5 also lists older versions of the same package.
 func dnfReplaces(plan string) (others []string) {
-	by := ""
+	incoming := ""
 	for line := range strings.Lines(plan) {
-		f := strings.Fields(line)
-		switch {
-		case len(f) < 2 || line[0] != ' ':
-		case f[0] != "replacing":
-			by = f[0]
-		default:
-			other := f[1]
-			if len(f) == 3 { // dnf 4 writes name.noarch
-				other = strings.TrimSuffix(other, path.Ext(other))
-			}
-			if other != by {
-				others = unique(others, other)
-			}
+		fields := strings.Fields(line)
+		if len(fields) < 2 || line[0] != ' ' {
+			continue
+		}
+
+		if fields[0] != "replacing" {
+			incoming = fields[0]
+			continue
+		}
+
+		replaced := fields[1]
+		if len(fields) == 3 { // dnf 4 writes name.noarch
+			replaced = strings.TrimSuffix(replaced, path.Ext(replaced))
+		}
+		if replaced != incoming {
+			others = unique(others, replaced)
 		}
 	}
 

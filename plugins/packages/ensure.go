@@ -31,10 +31,10 @@ func (h Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err 
 	before := j.found
 	err = j.run(ctx)
 
-	return j.stateUnknown ||
-		!slices.EqualFunc(before, j.found, func(a, b packageState) bool {
-			return reflect.DeepEqual(a.State, b.State)
-		}), err
+	sameState := func(a, b packageState) bool { return reflect.DeepEqual(a.State, b.State) }
+	changed = j.stateUnknown || !slices.EqualFunc(before, j.found, sameState)
+
+	return changed, err
 }
 
 // job is one Ensure.
@@ -56,14 +56,17 @@ func (j *job) run(ctx context.Context) error {
 
 	held := j.selection(Hold, func(f packageState) bool { return f.Held }).names()
 	err := j.change(ctx)
-	hold := j.want.hold
 
+	hold := j.want.hold
 	if hold == nil {
 		return err
 	}
 
 	// A package that was released for the change is held again, also after an error.
-	action := map[bool]Action{true: Hold, false: Unhold}[*hold]
+	action := Unhold
+	if *hold {
+		action = Hold
+	}
 
 	wrong := func(f packageState) bool {
 		wanted := err == nil || slices.Contains(held, f.pin.name)
@@ -106,7 +109,8 @@ func (j *job) transaction(ctx context.Context) (Change, error) {
 	refreshed := j.refreshed
 	for _, f := range j.found {
 		version, err := j.choose(ctx, f)
-		item := (Item{f.pin.name, version, f.Package})
+		item := Item{Name: f.pin.name, Version: version, Current: f.Package}
+
 		switch {
 		case err != nil:
 			return change, err
@@ -137,13 +141,13 @@ func (j *job) change(ctx context.Context) error {
 	}
 
 	// If the repair fails, the change may still succeed.
-	broken := j.repair(ctx)
-	if wait := (*drift.Wait)(nil); j.stateUnknown || errors.As(broken, &wait) {
-		return broken
+	repairErr := j.repair(ctx)
+	if j.stateUnknown || mustWait(repairErr) {
+		return repairErr
 	}
 
 	if !slices.ContainsFunc(j.found, unmet) {
-		return broken
+		return repairErr
 	}
 
 	change, err := j.transaction(ctx)
@@ -184,10 +188,16 @@ func (j *job) change(ctx context.Context) error {
 	}
 
 	if j.found[0].Interrupted != "" {
-		return broken
+		return repairErr
 	}
 
 	return nil
+}
+
+// mustWait reports whether err asks for a later run, as when the package manager is locked.
+func mustWait(err error) bool {
+	_, ok := errors.AsType[*drift.Wait](err)
+	return ok
 }
 
 // downloadError matches how apt, dnf, zypper and apk report a package file that is missing
@@ -222,7 +232,7 @@ func (j *job) choose(ctx context.Context, f packageState) (string, error) {
 		return f.Version, nil
 	}
 
-	var refresh error
+	var refreshErr error
 	for {
 		offer, err := j.offer(ctx, f.pin.name)
 		if err != nil {
@@ -239,13 +249,13 @@ func (j *job) choose(ctx context.Context, f packageState) (string, error) {
 			return offer.Versions[i], nil
 		}
 
-		if j.refreshed || refresh != nil {
-			return "", joinErrors(f.pin.missing(offer), refresh)
+		if j.refreshed || refreshErr != nil {
+			return "", joinErrors(f.pin.missing(offer), refreshErr)
 		}
 
-		refresh = j.refresh(ctx)
-		if wait := (*drift.Wait)(nil); errors.As(refresh, &wait) {
-			return "", refresh
+		refreshErr = j.refresh(ctx)
+		if mustWait(refreshErr) {
+			return "", refreshErr
 		}
 	}
 }

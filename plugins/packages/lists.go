@@ -2,11 +2,9 @@ package packages
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
-	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/statefile"
 )
@@ -74,7 +72,7 @@ func (j *job) refresh(ctx context.Context) error {
 	err = j.act(ctx, Change{Action: Refresh})
 	if err != nil {
 		err = fmt.Errorf("refresh the package index: %w", err)
-		if wait := (*drift.Wait)(nil); ctx.Err() != nil || errors.As(err, &wait) {
+		if ctx.Err() != nil || mustWait(err) {
 			return err
 		}
 

@@ -56,13 +56,13 @@ type retryingRunner struct {
 // Run runs a command. Changes continue even if Keel or its pod is stopped. Some package
 // managers report failures on standard output.
 func (p retryingRunner) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
-	switch {
-	case c.Query:
-	case p.action == Refresh:
-		c.Timeout = refreshTimeout
-	default:
-		c.Finish = true
-		c.Unit = unit
+	if !c.Query {
+		if p.action == Refresh {
+			c.Timeout = refreshTimeout
+		} else {
+			c.Finish = true
+			c.Unit = unit
+		}
 	}
 
 	var (
@@ -105,7 +105,7 @@ func (p retryingRunner) wait(who string, pause time.Duration) error {
 
 // busy returns who has locked the package manager, if a command failed because of that.
 func (p retryingRunner) busy(err error, exit *command.ExitError) string {
-	running := (*command.RunningError)(nil)
+	var running *command.RunningError
 	switch {
 	case errors.As(err, &running):
 		return "unit " + running.Unit + " still runs"
@@ -135,8 +135,9 @@ func (p retryingRunner) busy(err error, exit *command.ExitError) string {
 // one with the first of the lock files, because a program's helpers lock the others. It
 // returns "" if there is none, or if /proc does not show it.
 func holder(files *host.View, m Manager) (who string) {
-	locks := append(m.Locks[:len(m.Locks):len(m.Locks)], m.LockFile)
-	first := len(locks)
+	locks := append(slices.Clone(m.Locks), m.LockFile)
+	first := len(locks) // the index of the first lock that is known to be open
+
 	for _, pid := range lockers(files, m) {
 		open, readErr := files.List("/proc/" + pid + "/fd")
 		name, _ := files.Read("/proc/"+pid+"/comm", 1<<10)
@@ -147,8 +148,8 @@ func holder(files *host.View, m Manager) (who string) {
 			readErr = cmp.Or(readErr, err)
 
 			i := slices.IndexFunc(locks, func(lock string) bool {
-				return lock != "" && strings.HasSuffix(to, lock)
-			}) // in a chroot the path is longer
+				return lock != "" && strings.HasSuffix(to, lock) // in a chroot the path is longer
+			})
 			if err == nil && i >= 0 && i < first {
 				first = i
 				who = fmt.Sprintf("process %s (%s)", pid, name)
@@ -183,14 +184,16 @@ func lockers(files *host.View, m Manager) (processes []string) {
 	list, _ := files.Read("/proc/locks", maxLocks)
 	for line := range strings.Lines(string(list)) {
 		// 1: POSIX  ADVISORY  WRITE 1234 08:01:131 0 EOF
-		f := strings.Fields(line)
-		if len(f) < 8 || f[1] == "->" { // an arrow marks a process that waits
+		fields := strings.Fields(line)
+		if len(fields) < 8 || fields[1] == "->" { // an arrow marks a process that waits
 			continue
 		}
 
-		inode := f[5][strings.LastIndexByte(f[5], ':')+1:]
-		if inodes[inode] && !slices.Contains(processes, f[4]) {
-			processes = append(processes, f[4])
+		pid := fields[4]
+		file := fields[5]
+		inode := file[strings.LastIndexByte(file, ':')+1:]
+		if inodes[inode] {
+			processes = unique(processes, pid)
 		}
 	}
 

@@ -200,6 +200,6 @@ func conflictsWith(change Change, others []string, command ...string) error {
 
 // exited reports whether a command ran and exited with one of the codes.
 func exited(err error, codes ...int) bool {
-	exit := new(command.ExitError)
-	return errors.As(err, &exit) && slices.Contains(codes, exit.Code)
+	exit, ok := errors.AsType[*command.ExitError](err)
+	return ok && slices.Contains(codes, exit.Code)
 }

@@ -64,6 +64,7 @@ func (h Handler) Unowned(ctx context.Context, l handler.Request, files []string)
 
 	switch {
 	case len(unowned) == 0:
+		return nil, nil
 	case changing != "":
 		return nil, fmt.Errorf("packages are changing, so %s may belong to one: wait for %s", unowned[0], changing)
 	case state.Interrupted != "":
@@ -158,8 +159,9 @@ func rpmOwned(ctx context.Context, l handler.Request, files []string) ([]string,
 		return strings.Contains("\n"+out, "\nfile "+file+" is not owned by any package\n")
 	})
 
-	none := len(files) - len(owned)
-	if none > 0 && exited(err, none) && !strings.Contains(err.Error(), "error: ") {
+	// The exit status counts the files without an owner.
+	unowned := len(files) - len(owned)
+	if unowned > 0 && exited(err, unowned) && !strings.Contains(err.Error(), "error: ") {
 		err = nil
 	}
 
@@ -202,8 +204,9 @@ func ownedBy(ctx context.Context, l handler.Request, files []string, argv ...str
 // mean that it does not know all files of packages.
 func queryOwners(ctx context.Context, l handler.Request, argv ...string) (string, error) {
 	out, err := query(ctx, l, argv...)
-	if exit := new(command.ExitError); errors.As(err, &exit) && exit.Stderr != "" {
-		other, _, _ := strings.Cut(strings.TrimSpace(noOwner.ReplaceAllString(exit.Stderr, "")), "\n")
+	if exit, ok := errors.AsType[*command.ExitError](err); ok && exit.Stderr != "" {
+		unexpected := strings.TrimSpace(noOwner.ReplaceAllString(exit.Stderr, ""))
+		other, _, _ := strings.Cut(unexpected, "\n")
 		if other == "" {
 			return out, nil
 		}

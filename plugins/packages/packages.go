@@ -107,18 +107,19 @@ func (h Handler) client(ctx context.Context, l handler.Request) (c client, err e
 	c.Handler = h
 
 	c.want, err = h.read(l.Values())
-	if err == nil && l.Sensitive {
-		err = errors.New("name: the name and version of a package appear in the process list: do not take them from a Secret or mark them sensitive")
+	if err != nil {
+		return c, err
 	}
-	if err == nil {
-		err = ctx.Err()
+	if l.Sensitive {
+		return c, errors.New("name: the name and version of a package appear in the process list: do not take them from a Secret or mark them sensitive")
+	}
+	if err := ctx.Err(); err != nil {
+		return c, err
 	}
 
-	if err == nil {
-		c.Manager, err = h.manager(l, c.want.manager)
-		if err != nil && c.want.manager == "" {
-			err = fmt.Errorf("%w; or name it with the parameter manager", err)
-		}
+	c.Manager, err = h.manager(l, c.want.manager)
+	if err != nil && c.want.manager == "" {
+		return c, fmt.Errorf("%w; or name it with the parameter manager", err)
 	}
 
 	return c, err
@@ -223,7 +224,12 @@ func (f packageState) states() (declared, observed drift.State) {
 		field("hold", *f.want.hold, f.Present && f.Held)
 	}
 	if f.want.latest {
-		field("lists", "fresh", map[bool]string{false: "fresh", true: "stale"}[f.stale])
+		lists := "fresh"
+		if f.stale {
+			lists = "stale"
+		}
+
+		field("lists", "fresh", lists)
 	}
 
 	return declared, observed
@@ -240,10 +246,11 @@ type packageState struct {
 
 // met reports whether the package is as wanted, apart from hold.
 func (f packageState) met() bool {
-	if f.want.absent || !f.Present {
-		return f.want.absent && !f.Present
+	if f.want.absent {
+		return !f.Present
 	}
-	return f.Broken == "" && f.newer == "" && f.pin.accepts(f.Version)
+
+	return f.Present && f.Broken == "" && f.newer == "" && f.pin.accepts(f.Version)
 }
 
 func (f packageState) observed() any {

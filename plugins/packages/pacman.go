@@ -46,10 +46,10 @@ func (p pacman) Installed(ctx context.Context, l handler.Request, name string) (
 	}
 
 	s := State{All: out}
-	whole := false
+	listsItself := false
 	for line := range strings.Lines(out) {
 		found, version, _ := strings.Cut(strings.TrimSuffix(line, "\n"), " ")
-		whole = whole || found == "pacman"
+		listsItself = listsItself || found == "pacman"
 
 		if found == name {
 			s.Package = Package{Version: version, Held: slices.Contains(strings.Fields(ignored), name)}
@@ -57,7 +57,7 @@ func (p pacman) Installed(ctx context.Context, l handler.Request, name string) (
 		}
 	}
 
-	if !whole {
+	if !listsItself {
 		return s, corruptDatabase("pacman")
 	}
 
@@ -93,10 +93,11 @@ func (pacman) killed(files *host.View) (name string, stale bool, err error) {
 	}
 
 	log, err := files.Read(pacmanLog, maxConfig)
-	last := string(log[strings.LastIndex(string(log), "[ALPM] transaction started")+1:])
-	done := pacmanDone.FindAllStringSubmatch(last, -1)
+	start := strings.LastIndex(string(log), "[ALPM] transaction started")
+	lastTransaction := string(log[start+1:])
 
-	if len(done) > 0 && !strings.Contains(last, "[ALPM] transaction completed") {
+	done := pacmanDone.FindAllStringSubmatch(lastTransaction, -1)
+	if len(done) > 0 && !strings.Contains(lastTransaction, "[ALPM] transaction completed") {
 		name = done[len(done)-1][1]
 	}
 
@@ -134,29 +135,34 @@ func (p pacman) Offer(ctx context.Context, l handler.Request, name string) (o Of
 	}
 
 	if o.Candidate == "" {
-		out, err := query(ctx, l, "pacman", "-Sg", "--", name)
-		for line := range strings.Lines(out) {
-			if _, real, ok := strings.Cut(strings.TrimSpace(line), " "); ok {
-				o.Providers = append(o.Providers, real)
-			}
-		}
-
-		if !exited(err, 1) {
-			return o, err
-		}
-
-		out, err = query(ctx, l, "pacman", "-Sddp", "--print-format", "%n", "--", name)
-		if exited(err, 1) {
-			return o, nil
-		}
-
-		o.Providers = strings.Fields(out)
+		o.Providers, err = p.providers(ctx, l, name)
 		return o, err
 	}
 
 	cached, _, err := p.cached(ctx, l, name)
 	o.Versions = unique([]string{o.Candidate}, cached...)
 	return o, err
+}
+
+// providers returns the members of the group with this name, or else the packages that provide it.
+func (pacman) providers(ctx context.Context, l handler.Request, name string) (names []string, err error) {
+	out, err := query(ctx, l, "pacman", "-Sg", "--", name)
+	for line := range strings.Lines(out) {
+		if _, member, ok := strings.Cut(strings.TrimSpace(line), " "); ok {
+			names = append(names, member)
+		}
+	}
+
+	if !exited(err, 1) { // which reports that there is no such group
+		return names, err
+	}
+
+	out, err = query(ctx, l, "pacman", "-Sddp", "--print-format", "%n", "--", name)
+	if exited(err, 1) {
+		return names, nil
+	}
+
+	return strings.Fields(out), err
 }
 
 // candidate returns the version in the lists, or "".
@@ -240,10 +246,8 @@ func (p pacman) install(ctx context.Context, c handler.Call, change Change) erro
 		versions, files, err := p.cached(ctx, c.Request, item.Name)
 		i := slices.Index(versions, item.Version)
 		if i < 0 {
-			return joinErrors(
-				fmt.Errorf("version %s of package %s is not in the cache of pacman", item.Version, item.Name),
-				err,
-			)
+			notCached := fmt.Errorf("version %s of package %s is not in the cache of pacman", item.Version, item.Name)
+			return joinErrors(notCached, err)
 		}
 
 		older = append(older, files[i])

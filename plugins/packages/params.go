@@ -41,9 +41,9 @@ type desired struct {
 // read names every missing or invalid parameter.
 func (h Handler) read(v *handler.Values) (w desired, err error) {
 	w.packages = readPins(v)
+
 	ensure, ok := v.Get("ensure")
 	w.absent = ensure == "absent"
-
 	w.latest = ensure == "latest"
 	if ok && !w.absent && !w.latest && ensure != "present" {
 		v.Fail("ensure", `%s is not known: write "present", "absent" or "latest"`, v.Show(ensure))
@@ -99,7 +99,7 @@ func readPins(v *handler.Values) (pins []pin) {
 			v.Fail("names", "must list at least one package, and cannot be combined with name")
 		}
 	} else if name, ok := v.Required("name", "curl"); ok {
-		pins = []pin{{name, v.Params["version"]}}
+		pins = []pin{{name: name, version: v.Params["version"]}}
 		if !validName(name) {
 			v.Fail("name",
 				"%s is not the name of a package: write one name of letters, digits and + . _ -, or list several in names",
@@ -122,7 +122,7 @@ func readPins(v *handler.Values) (pins []pin) {
 			v.Fail("names", "%s is listed twice", v.Show(name))
 		}
 
-		pins = append(pins, pin{name, cmp.Or(own, version)})
+		pins = append(pins, pin{name: name, version: cmp.Or(own, version)})
 	}
 
 	return pins

@@ -2,12 +2,10 @@ package packages
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
 
-	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/handler"
 )
 
@@ -22,7 +20,7 @@ func rpmInstalled(ctx context.Context, l handler.Request, name string, held bool
 	// rpm leaves out a package that it cannot read. It reports it on standard error, and succeeds.
 	out, err := query(ctx, l, "sh", "-c", `exec rpm -qa --qf "$0" 2>&1`,
 		`%{NAME}\t%{ARCH}\t%{INSTALLTIME}\t%|EPOCH?{%{EPOCH}:}:{}|%{VERSION}-%{RELEASE}\n`)
-	if exit := new(command.ExitError); errors.As(err, &exit) && exit.Code == 127 { // of the shell
+	if exited(err, 127) { // of the shell
 		err = missing("rpm")
 	}
 

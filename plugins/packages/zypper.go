@@ -52,7 +52,7 @@ func (zypper) Installed(ctx context.Context, l handler.Request, name string) (St
 // 104 means no rows, and 106 that a repository was skipped.
 func (zypper) table(ctx context.Context, l handler.Request, args ...string) (rows [][]string, err error) {
 	out, err := query(ctx, l, append([]string{"zypper", "--non-interactive", "--quiet", "--no-refresh"}, args...)...)
-	if exited(err, 104, 106) {
+	if exited(err, 104, 106) { // nothing was found, or a repository was skipped
 		err = nil
 	}
 
@@ -123,15 +123,15 @@ func (zypper) Do(ctx context.Context, c handler.Call, change Change) error {
 	case Refresh:
 		return zypper("refresh")
 	case Install:
-		argv := []string{"install", "--oldpackage", "--auto-agree-with-licenses"}
+		options := []string{"--oldpackage", "--auto-agree-with-licenses"}
 		if change.reinstalls() {
-			argv = append(argv, "--force")
+			options = append(options, "--force")
 		}
 
-		argv = change.specs("=", append(argv, "--")...)
-		out, err := query(ctx, c.Request, append([]string{
-			"zypper", "--non-interactive", "--no-refresh", "install", "--dry-run",
-		}, argv[1:]...)...)
+		args := change.specs("=", append(options, "--")...)
+		dryRun := []string{"zypper", "--non-interactive", "--no-refresh", "install", "--dry-run"}
+
+		out, err := query(ctx, c.Request, append(dryRun, args...)...)
 		if err != nil && !exited(err, 100, 101, 102, 103, 106, 107) {
 			return err
 		}
@@ -146,7 +146,7 @@ func (zypper) Do(ctx context.Context, c handler.Call, change Change) error {
 			}
 		}
 
-		return zypper(argv...)
+		return zypper(append([]string{"install"}, args...)...)
 	case Remove:
 		return rpmRemove(ctx, c, change)
 	case Hold:

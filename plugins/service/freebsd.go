@@ -53,23 +53,25 @@ func (freebsd) enabled(ctx context.Context, l handler.Request, scripts []string)
 		return drift.Field{Value: drift.UnknownFrom(err)}
 	}
 
-	return drift.Field{Value: slices.ContainsFunc(strings.Fields(string(out)), func(script string) bool {
+	isEnabled := slices.ContainsFunc(strings.Fields(string(out)), func(script string) bool {
 		return slices.Contains(scripts, path.Clean(script))
-	})}
+	})
+
+	return drift.Field{Value: isEnabled}
 }
 
 // active queries one service, because FreeBSD cannot list the running ones.
 func (freebsd) active(ctx context.Context, l handler.Request, name string) drift.Field {
 	out, err := l.Query.Run(ctx, command.Cmd{Argv: []string{"service", name, "onestatus"}, Query: true, Live: true})
-	exit := new(command.ExitError)
-	elsewhere := new(command.EntryError)
+	_, exited := errors.AsType[*command.ExitError](err)
+	entryErr, cannotEnter := errors.AsType[*command.EntryError](err)
 
 	switch {
 	case err == nil:
 		return drift.Field{Value: true}
-	case errors.As(err, &elsewhere):
-		return drift.Field{Value: drift.Skip{Reason: elsewhere.Error()}}
-	case errors.As(err, &exit) && strings.Contains(string(out), " is not running"):
+	case cannotEnter:
+		return drift.Field{Value: drift.Skip{Reason: entryErr.Error()}}
+	case exited && strings.Contains(string(out), " is not running"):
 		return drift.Field{Value: false}
 	}
 

@@ -26,7 +26,7 @@ func detectManager(files *host.View) (manager, error) {
 		openrcRuns  = "/run/openrc/softlevel"
 	)
 
-	knowns := []struct {
+	signs := []struct {
 		path    string
 		manager manager
 	}{
@@ -36,11 +36,11 @@ func detectManager(files *host.View) (manager, error) {
 		{"/sbin/openrc-run", openrc{}},
 		{"/etc/rc.subr", freebsd{}},
 	}
-	for _, known := range knowns {
-		_, err := files.Stat(known.path)
+	for _, sign := range signs {
+		_, err := files.Stat(sign.path)
 		switch {
 		case err == nil:
-			return known.manager, nil
+			return sign.manager, nil
 		case !host.IsMissing(err):
 			return nil, err
 		}

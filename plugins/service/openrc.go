@@ -64,12 +64,12 @@ func (o openrc) active(ctx context.Context, l handler.Request, name string) drif
 	}
 
 	for line := range strings.Lines(string(out)) {
-		f := strings.Fields(line)
-		if len(f) < 3 || f[0] != name {
+		words := strings.Fields(line) // sshd = started
+		if len(words) < 3 || words[0] != name {
 			continue
 		}
 
-		switch state := f[2]; state {
+		switch state := words[2]; state {
 		case "started":
 			return drift.Field{Value: true}
 		case "stopped":
@@ -98,7 +98,8 @@ func (openrc) set(ctx context.Context, c handler.Call, w desired, setting string
 	case setting == active:
 		return live(ctx, c, "rc-service", "--", name, "stop")
 	case to:
-		_, err := c.Tree.Symlink("/etc/init.d/"+name, path.Join(levels()[2], name))
+		defaultLevel := levels()[2]
+		_, err := c.Tree.Symlink("/etc/init.d/"+name, path.Join(defaultLevel, name))
 		return err
 	}
 

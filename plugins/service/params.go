@@ -172,8 +172,12 @@ const (
 // inProgress returns a Wait if the unit is already starting or stopping as declared: a second
 // command would block until it has done so, and other targets with it.
 func (w desired) inProgress(setting string, now fields, at time.Time) error {
-	states := map[bool][]any{true: {"activating", "starting"}, false: {"deactivating", "stopping"}}
-	if setting == active && slices.Contains(states[w.settings[active]], now[active].Value) {
+	underway := []any{"deactivating", "stopping"}
+	if w.settings[active] {
+		underway = []any{"activating", "starting"}
+	}
+
+	if setting == active && slices.Contains(underway, now[active].Value) {
 		return &drift.Wait{
 			Until:  at.Add(retryAfter),
 			Reason: fmt.Sprintf("%s is %v", w.unit, now[active].Value),

@@ -164,7 +164,9 @@ func (h Handler) ensure(ctx context.Context, c handler.Call, w desired) (changed
 
 		before := now
 		failed := m.set(ctx, c, w, setting, now)
-		if failed == nil && (setting != masked || w.settings[masked]) {
+
+		unmasks := setting == masked && !w.settings[masked] // which reveals the unit's other settings
+		if failed == nil && !unmasks {
 			changed = true
 			continue
 		}

@@ -171,12 +171,12 @@ func fileState(ctx context.Context, l handler.Request, unit string) (string, err
 	}
 
 	name, instance, _ := strings.Cut(unit, "@")
-	of := states[name+"@"+path.Ext(unit)]
+	templateState := states[name+"@"+path.Ext(unit)]
 	state := states[unit]
 
-	templateDecides := of == "" || of == "static" || strings.HasPrefix(of, "masked")
+	templateDecides := templateState == "" || templateState == "static" || strings.HasPrefix(templateState, "masked")
 	if state != "" || instance == "" || templateDecides {
-		return cmp.Or(state, of), nil
+		return cmp.Or(state, templateState), nil
 	}
 
 	return instanceState(l.Files, unit)
@@ -196,7 +196,9 @@ func isAlias(files *host.View, unit string, states map[string]string) (bool, err
 
 		target, err := files.Readlink(path.Join(directory, unit))
 		other := path.Base(target)
-		return other != unit && states[other] != "" && !strings.Contains(other, "@."), err
+		isTemplate := strings.Contains(other, "@.")
+
+		return other != unit && states[other] != "" && !isTemplate, err
 	}
 
 	return false, nil
@@ -245,13 +247,16 @@ func (s *systemdManager) active(ctx context.Context, l handler.Request, w desire
 	}
 
 	unit, loaded := units[w.unit]
-	field := drift.Field{Value: false}
+
+	var field drift.Field
 	switch state := unit["ActiveState"]; state {
 	case "active", "reloading", "refreshing":
 		field.Value = true
 	case "failed":
+		field.Value = false
 		field.Display = "failed, see journalctl -u " + w.unit
 	case "inactive", "":
+		field.Value = false
 	default:
 		field.Value = state // starting or stopping
 	}
@@ -266,7 +271,8 @@ func (s *systemdManager) active(ctx context.Context, l handler.Request, w desire
 	}
 
 	// Only needed for a unit that must be started.
-	switch units, err := command.Systemd(l.Query).Show(ctx, "Type,RemainAfterExit", w.unit); {
+	units, err = client.Show(ctx, "Type,RemainAfterExit", w.unit)
+	switch {
 	case err != nil:
 		field.Value = drift.UnknownFrom(err)
 	case units[w.unit]["Type"] == "oneshot" && units[w.unit]["RemainAfterExit"] == "no":
@@ -293,8 +299,7 @@ func (s *systemdManager) set(ctx context.Context, c handler.Call, w desired, set
 
 	var flags []string
 	switch {
-	case setting == active:
-	case !to && now[setting].Value == runtimeOnly:
+	case setting != active && !to && now[setting].Value == runtimeOnly:
 		flags = []string{"--runtime"}
 	case setting == enabled && w.wants(masked, true):
 		flags = []string{"--no-reload"} // the mask that follows does it

@@ -174,8 +174,8 @@ func (h Handler) Observe(ctx context.Context, l handler.Request) (declared, obse
 		got.Hint = reason
 	} else if _, err := l.Files.Lstat(w.failureMarker(l)); err == nil {
 		got.Value = "failed"
-		got.Note = "the command failed or was interrupted after satisfying its guard: undo its partial result, or accept it by removing " +
-			w.failureMarker(l)
+		got.Note = "the command failed or was interrupted after satisfying its guard: " +
+			"undo its partial result, or accept it by removing " + w.failureMarker(l)
 	} else if !host.IsMissing(err) {
 		got.Value = drift.UnknownFrom(err)
 	}
@@ -261,6 +261,7 @@ func (h Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err 
 
 	argv := []string{"sh", "-ec", wrapper, "sh", w.script, "." + marker} // it runs in the host's root
 	out, err := c.Run.Run(ctx, command.Cmd{Argv: argv, Timeout: w.timeout, Finish: true, Unit: unit})
+
 	ran := err == nil || errors.As(err, new(*command.ExitError)) || errors.Is(err, context.DeadlineExceeded)
 	err = explain("command", out, err, w.timeout, c.Sensitive)
 
@@ -293,13 +294,12 @@ func explain(param string, stdout []byte, err error, timeout time.Duration, sens
 		return fmt.Errorf("%s: %w", param, err)
 	case sensitive:
 		return fmt.Errorf("%s failed with exit status %d; its output is withheld", param, exit.Code)
-	case strings.Contains(exit.Stderr, "Finished with result: exit-code"): // only systemd-run's summary
-		return command.Diagnosed(err, "", fmt.Sprintf("%s failed with exit status %d", param, exit.Code))
 	}
 
-	return command.Diagnosed(
-		err,
-		cmp.Or(exit.Stderr, string(stdout)),
-		fmt.Sprintf("%s failed with exit status %d", param, exit.Code),
-	)
+	output := cmp.Or(exit.Stderr, string(stdout))
+	if strings.Contains(exit.Stderr, "Finished with result: exit-code") { // only systemd-run's summary
+		output = ""
+	}
+
+	return command.Diagnosed(err, output, fmt.Sprintf("%s failed with exit status %d", param, exit.Code))
 }

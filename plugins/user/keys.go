@@ -24,26 +24,31 @@ func parseKeys(text string) ([]accounts.Key, error) {
 			continue
 		}
 
-		k, ok := accounts.ParseKey(line)
+		key, ok := accounts.ParseKey(line)
 		switch {
-		case !ok || !k.Complete():
+		case !ok || !key.Complete():
 			return keys, fmt.Errorf(
 				"line %d is not a public key: copy the whole line from a file such as id_ed25519.pub",
 				n)
-		case !k.ValidOptions():
+		case !key.ValidOptions():
 			return keys, fmt.Errorf(
 				`line %d has options that sshd rejects: check their names and values; values need quotes and networks must have no host bits, as in from="192.0.2.0/24"`,
 				n)
-		case slices.ContainsFunc(keys, func(o accounts.Key) bool {
-			return o.Kind == k.Kind && o.Blob == k.Blob
-		}):
+		case indexOfKey(keys, key) >= 0:
 			return keys, fmt.Errorf("line %d repeats an earlier key: remove one of them", n)
 		}
 
-		keys = append(keys, k)
+		keys = append(keys, key)
 	}
 
 	return keys, nil
+}
+
+// indexOfKey finds a public key whatever its options and comment are, or returns -1.
+func indexOfKey(keys []accounts.Key, key accounts.Key) int {
+	return slices.IndexFunc(keys, func(other accounts.Key) bool {
+		return other.Kind == key.Kind && other.Blob == key.Blob
+	})
 }
 
 func blank(line string) bool {
@@ -82,9 +87,7 @@ func merge(text string, want []accounts.Key) (next string, found []string) {
 		}
 
 		k, _ := accounts.ParseKey(line)
-		i := slices.IndexFunc(missing, func(w accounts.Key) bool {
-			return w.Kind == k.Kind && w.Blob == k.Blob
-		})
+		i := indexOfKey(missing, k)
 
 		switch {
 		case i < 0:

@@ -57,7 +57,7 @@ func (w desired) observe(ctx context.Context, l handler.Request) (*observation, 
 		return nil, err
 	}
 
-	o := &observation{}
+	o := &observation{member: groupsOf(w.name, groups)}
 	for entry := range users.Entries() {
 		if entry[0] == w.name && o.entry == nil {
 			o.entry = entry
@@ -68,15 +68,6 @@ func (w desired) observe(ctx context.Context, l handler.Request) (*observation, 
 		return nil, fmt.Errorf("read /etc/passwd: the line of user %s has %d fields instead of 7: correct it",
 			w.name, len(o.entry))
 	}
-
-	for group := range groups.Entries() {
-		if slices.Contains(accounts.Members(group), w.name) {
-			o.member = append(o.member, group[0])
-		}
-	}
-
-	slices.Sort(o.member)
-	o.member = slices.Compact(o.member)
 
 	var name any
 	if o.entry != nil {
@@ -107,6 +98,18 @@ func (w desired) observe(ctx context.Context, l handler.Request) (*observation, 
 	}
 
 	return o, nil
+}
+
+// groupsOf returns the supplementary groups of a user, sorted.
+func groupsOf(user string, groups accounts.List) (names []string) {
+	for group := range groups.Entries() {
+		if slices.Contains(accounts.Members(group), user) {
+			names = append(names, group[0])
+		}
+	}
+
+	slices.Sort(names)
+	return slices.Compact(names)
 }
 
 // firstGroup is the lowest number of a group that belongs to a person.
@@ -165,59 +168,58 @@ func (o *observation) uid(w desired, users accounts.List) {
 
 // group adds the fields for the primary group and the others.
 func (o *observation) group(w desired, groups accounts.List) {
-	missing := func(name string) string {
-		if _, err := groups.ID(name); err != nil {
-			return fmt.Sprintf("%s %v", name, err)
-		}
-		return ""
-	}
-
 	if w.group != "" {
-		var is any
-		if o.entry != nil {
-			gid, err := accounts.Number(o.entry[gidField])
-			is = groups.Name(gid)
-			if err != nil {
-				is = o.entry[gidField]
-			}
-
-			id, e := groups.ID(w.group)
-			if e == nil && err == nil && id == gid {
-				is = w.group
-			}
-		}
-
-		o.field("group", w.group, is, missing(w.group))
+		o.field("group", w.group, o.primaryGroup(w, groups), missingGroup(groups, w.group))
 	}
 
 	if w.groups == nil {
 		return
 	}
 
-	var is any
+	var observed any
 	if o.entry != nil {
-		is = slices.DeleteFunc(append([]string{}, o.member...), func(g string) bool {
-			return w.append && !slices.Contains(*w.groups, g)
-		})
+		ignored := func(name string) bool { return w.append && !slices.Contains(*w.groups, name) }
+		member := append([]string{}, o.member...) // never nil
+		observed = slices.DeleteFunc(member, ignored)
 	}
 
-	note := ""
-	for _, name := range *w.groups {
-		if note == "" {
-			note = missing(name)
+	o.field("groups", *w.groups, observed, missingGroup(groups, *w.groups...))
+}
+
+// primaryGroup returns the user's group, spelled as declared if it is the declared one.
+// It returns nil if there is no such user.
+func (o *observation) primaryGroup(w desired, groups accounts.List) any {
+	if o.entry == nil {
+		return nil
+	}
+
+	gid, err := accounts.Number(o.entry[gidField])
+	if err != nil {
+		return o.entry[gidField]
+	}
+
+	if declared, err := groups.ID(w.group); err == nil && declared == gid {
+		return w.group
+	}
+
+	return groups.Name(gid)
+}
+
+// missingGroup describes the first of the names that cannot be looked up, or returns "".
+func missingGroup(groups accounts.List, names ...string) string {
+	for _, name := range names {
+		if _, err := groups.ID(name); err != nil {
+			return fmt.Sprintf("%s %v", name, err)
 		}
 	}
 
-	o.field("groups", *w.groups, is, note)
+	return ""
 }
 
 // passwordLock adds the field for passwordLocked. It never shows the hash.
 func (o *observation) passwordLock(w desired, files *host.View) {
 	var is any
-
-	// As useradd sets it.
-	hash := "!"
-	note := ""
+	hash := "!" // as useradd sets it
 
 	if o.entry != nil {
 		var err error
@@ -230,6 +232,7 @@ func (o *observation) passwordLock(w desired, files *host.View) {
 		}
 	}
 
+	note := ""
 	if !*w.locked && strings.Trim(hash, "!*") == "" {
 		note = "the user has no password to unlock: set one with passwd, or omit passwordLocked"
 	}

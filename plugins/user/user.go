@@ -103,9 +103,12 @@ func (Handler) Claims(params map[string]string) []string {
 
 // Reversible implements handler.Reverter. SSH keys are restored, but not the account itself.
 func (Handler) Reversible(_ map[string]string, r drift.Report) bool {
-	return slices.DeleteFunc(slices.Clone(r), func(f drift.Finding) bool {
+	concernsKeys := func(f drift.Finding) bool {
 		return f.Path.String() == "authorizedKeys" || f.Path.String() == "strictModes"
-	}).InSync()
+	}
+
+	account := slices.DeleteFunc(slices.Clone(r), concernsKeys)
+	return account.InSync()
 }
 
 // Validate names every missing or invalid parameter.
@@ -166,17 +169,7 @@ func read(v *handler.Values) (desired, error) {
 	w.shell = text("shell", isPath, `write an absolute path, as in "/bin/bash"`)
 	w.home = text("home", isPath, `write an absolute path, as in "/home/deploy"`)
 
-	if value, ok := v.Get("groups"); ok {
-		groups := strings.FieldsFunc(value, func(r rune) bool { return strings.ContainsRune(", \t\n", r) })
-		slices.Sort(groups)
-		groups = slices.Compact(groups)
-		w.groups = &groups
-
-		if slices.ContainsFunc(groups, func(g string) bool { return !userName.MatchString(g) }) {
-			v.Fail("groups", `%s is not valid: write names of groups, as in "sudo,adm"`, v.Show(value))
-		}
-	}
-
+	w.groups = readGroups(v)
 	if _, ok := v.Params["groups"]; w.append && !ok {
 		v.Fail("append", "requires groups")
 	}
@@ -195,18 +188,41 @@ func read(v *handler.Values) (desired, error) {
 	}
 
 	if w.absent {
-		for _, key := range []string{"uid", "group", "groups", "shell", "home", "authorizedKeys", "passwordLocked"} {
-			if _, ok := v.Params[key]; ok {
-				v.Fail(key, "not allowed for an absent user: remove %s, or write ensure: present", key)
-			}
-		}
-
-		if w.name == "root" {
-			v.Fail("name", "root cannot be removed: name another user")
-		}
+		checkAbsentUser(v, w.name)
 	}
 
 	return w, v.Err()
+}
+
+// readGroups returns the supplementary groups, sorted, or nil if they are not declared.
+func readGroups(v *handler.Values) *[]string {
+	value, ok := v.Get("groups")
+	if !ok {
+		return nil
+	}
+
+	groups := strings.FieldsFunc(value, func(r rune) bool { return strings.ContainsRune(", \t\n", r) })
+	slices.Sort(groups)
+	groups = slices.Compact(groups)
+
+	if slices.ContainsFunc(groups, func(g string) bool { return !userName.MatchString(g) }) {
+		v.Fail("groups", `%s is not valid: write names of groups, as in "sudo,adm"`, v.Show(value))
+	}
+
+	return &groups
+}
+
+// checkAbsentUser rejects what cannot be combined with ensure: absent.
+func checkAbsentUser(v *handler.Values, name string) {
+	for _, key := range []string{"uid", "group", "groups", "shell", "home", "authorizedKeys", "passwordLocked"} {
+		if _, ok := v.Params[key]; ok {
+			v.Fail(key, "not allowed for an absent user: remove %s, or write ensure: present", key)
+		}
+	}
+
+	if name == "root" {
+		v.Fail("name", "root cannot be removed: name another user")
+	}
 }
 
 // Observe returns the field "user", and one for each declared property.
