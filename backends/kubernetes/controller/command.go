@@ -71,15 +71,12 @@ func run(ctx context.Context, env plugin.Env, s settings) error {
 	log := logr.FromSlogHandler(env.Log.Handler())
 	ctrl.SetLogger(log)
 	klog.SetLogger(log)
+
 	gauge := newKataNodesGauge()
 	metrics.Registry.MustRegister(gauge, newBuildInfo(env.Version))
 
-	mgr, err := newManager(
-		config,
-		managerOptions(s),
-		Timing{Now: env.Now, PollInterval: pollInterval, AgentTimeout: agentTimeout},
-		gauge,
-	)
+	timing := Timing{Now: env.Now, PollInterval: pollInterval, AgentTimeout: agentTimeout}
+	mgr, err := newManager(config, managerOptions(s), timing, gauge)
 	if err != nil {
 		return err
 	}

@@ -64,13 +64,8 @@ func recordEvent(recorder events.EventRecorder, obj runtime.Object, action, reas
 		eventType = corev1.EventTypeNormal
 	}
 
-	recorder.Eventf(
-		obj,
-		nil,
-		eventType,
-		reason,
-		action,
-		"%s",
-		strings.ToValidUTF8(message[:min(len(message), maxNoteBytes)], ""),
-	)
+	note := message[:min(len(message), maxNoteBytes)]
+	note = strings.ToValidUTF8(note, "") // the cut may have split a character
+
+	recorder.Eventf(obj, nil, eventType, reason, action, "%s", note)
 }

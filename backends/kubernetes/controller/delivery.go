@@ -43,7 +43,7 @@ type assignment struct {
 }
 
 func (n *nodeInfo) assignment() assignment {
-	return assignment{n.labels[kata.Label], n.ref, n.owner, n.approved}
+	return assignment{label: n.labels[kata.Label], ref: n.ref, owner: n.owner, approved: n.approved}
 }
 
 // desiredAssignment returns the assignment that a Node should have. c is the oldest claim on
@@ -71,11 +71,13 @@ func desiredAssignment(n *nodeInfo, c *claim, scope ownerScope) assignment {
 }
 
 func assign(n *nodeInfo, c *claim) assignment {
-	if a := n.assignment(); !n.ready || conflict(n, c) != "" {
+	if !n.ready || conflict(n, c) != "" {
+		kept := n.assignment()
 		if n.ownership().ownerRef == c.owner && n.ref != "" {
-			a.approved = c.approval(n) // a fix must reach the Node that the last content took down
+			kept.approved = c.approval(n) // a fix must reach the Node that the last content took down
 		}
-		return a
+
+		return kept
 	}
 
 	current := n.ownership()
@@ -88,7 +90,7 @@ func assign(n *nodeInfo, c *claim) assignment {
 		next.Restored = digest
 	}
 
-	return assignment{kata.Enabled, ref, next.encode(), c.approval(n)}
+	return assignment{label: kata.Enabled, ref: ref, owner: next.encode(), approved: c.approval(n)}
 }
 
 // release removes the reference but keeps the label, because the label keeps the agent's pod
@@ -106,8 +108,10 @@ func release(n *nodeInfo) assignment {
 
 	a.ref = ""
 	a.owner = ownership{ownerRef: current.ownerRef, Released: true}.encode()
+
 	switch {
 	case a.label != "":
+		// The agent is still there, and tears the file down.
 	case n.applied == "":
 		a.owner = ""
 	case n.applied != kata.Absent: // the label was removed too early; bring the agent back
@@ -129,6 +133,7 @@ func conflict(n *nodeInfo, c *claim) string {
 	case n.owner != "" && current.ownerScope != c.owner.ownerScope:
 		return "owned by " + current.String()
 	case c.exclusive, n.ref == c.refAnnotation(n):
+		return ""
 	case n.owner == "" && n.ref != "":
 		return "another program has set annotation " + kata.RefAnnotation + ": remove it in that program or on the Node"
 	case current.ownerRef == c.owner && current.Restored == refDigest(c.ref.String()):

@@ -135,5 +135,6 @@ func evictPods(ctx context.Context, clientset kubernetes.Interface, node string)
 
 // shortError fits a message into a status, without kubectl's advice on its own flags.
 func shortError(message string) error {
-	return errors.New(document.Cut(strings.Replace(message, " (use --force to override)", "", 1), v1alpha1.MaxMessage))
+	message = strings.Replace(message, " (use --force to override)", "", 1)
+	return errors.New(document.Cut(message, v1alpha1.MaxMessage))
 }

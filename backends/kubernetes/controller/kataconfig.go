@@ -28,7 +28,12 @@ type kataClaim struct {
 // newKataClaim takes the state of the source from the KataConfig's status. The source counts
 // as unresolved while that status is outdated, or while no finalizer guarantees the teardown.
 func newKataClaim(kc *v1alpha1.KataConfig) *kataClaim {
-	c := &kataClaim{claim{owner: ownerRef{kataScope(), kc.Name}, ref: kc.Ref()}, labels.Nothing()}
+	owner := ownerRef{kataScope(), kc.Name}
+	c := &kataClaim{
+		claim:    claim{owner: owner, ref: kc.Ref()},
+		selector: labels.Nothing(),
+	}
+
 	if selector, err := metav1.LabelSelectorAsSelector(&kc.Spec.NodeSelector); err == nil {
 		c.selector = selector
 	}
@@ -40,7 +45,7 @@ func newKataClaim(kc *v1alpha1.KataConfig) *kataClaim {
 	source := meta.FindStatusCondition(kc.Status.Conditions, v1alpha1.SourceReadyCondition)
 	isCurrent := source != nil && source.ObservedGeneration == kc.Generation
 	if isCurrent && controllerutil.ContainsFinalizer(kc, kataFinalizer) {
-		c.source = sourceStatus{source.Reason, source.Message, kc.Status.ContentHash}
+		c.source = sourceStatus{reason: source.Reason, message: source.Message, hash: kc.Status.ContentHash}
 		c.paused = source.Reason == reasonInvalidReference
 	}
 
@@ -105,7 +110,9 @@ func summarizeDelivery(c *kataClaim, all kataClaims, nodes map[string]*nodeInfo,
 		}
 
 		counts.Matched++
-		reason, message := deliveryState(n, &c.claim, cmp.Or(all.oldest(n), &c.claim), timedOut(n))
+
+		oldest := cmp.Or(all.oldest(n), &c.claim)
+		reason, message := deliveryState(n, &c.claim, oldest, timedOut(n))
 		switch reason {
 		case reasonReady:
 			counts.Ready++
@@ -120,30 +127,32 @@ func summarizeDelivery(c *kataClaim, all kataClaims, nodes map[string]*nodeInfo,
 		}
 	}
 
+	reason, message := c.summaryReason(counts, examples)
+	return kataSummary{counts: counts, reason: reason, message: message}
+}
+
+// summaryReason picks the most important reason. examples describes one Node for each reason.
+func (c *kataClaim) summaryReason(counts v1alpha1.NodeCounts, examples map[string]string) (reason, message string) {
 	if !c.source.available() {
-		return kataSummary{counts, c.source.reason, c.source.message}
+		return c.source.reason, c.source.message
 	}
 	if counts.Matched == 0 {
-		return kataSummary{counts, reasonNoNodes, "spec.nodeSelector matches no node"}
-	}
-	if c.rollout != nil && c.rollout.Failure != nil && counts.Ready < counts.Matched {
-		return kataSummary{counts, reasonRolloutHalted, c.rollout.Failure.Node + ": " + c.rollout.Failure.Message}
+		return reasonNoNodes, "spec.nodeSelector matches no node"
 	}
 
-	reasons := []string{
-		reasonNodeDown, reasonConflict, reasonWriteFailed, reasonRestartFailed, reasonPending,
+	halted := c.rollout != nil && c.rollout.Failure != nil
+	if halted && counts.Ready < counts.Matched {
+		return reasonRolloutHalted, c.rollout.Failure.Node + ": " + c.rollout.Failure.Message
 	}
-	for _, reason := range reasons {
+
+	byImportance := []string{reasonNodeDown, reasonConflict, reasonWriteFailed, reasonRestartFailed, reasonPending}
+	for _, reason := range byImportance {
 		if example := examples[reason]; example != "" {
-			return kataSummary{
-				counts,
-				reason,
-				fmt.Sprintf("%d of %d nodes are ready; %s", counts.Ready, counts.Matched, example),
-			}
+			return reason, fmt.Sprintf("%d of %d nodes are ready; %s", counts.Ready, counts.Matched, example)
 		}
 	}
 
-	return kataSummary{counts, reasonReady, fmt.Sprintf("all %d nodes have the content", counts.Matched)}
+	return reasonReady, fmt.Sprintf("all %d nodes have the content", counts.Matched)
 }
 
 // awaitingTeardown returns the names of a KataConfig's Nodes that may still have its file.

@@ -91,7 +91,8 @@ func (r *KataConfigReconciler) reconcileNormal(
 	nodes map[string]*nodeInfo,
 	timers *kataTimers,
 ) error {
-	if base := kc.DeepCopy(); controllerutil.AddFinalizer(kc, kataFinalizer) {
+	base := kc.DeepCopy()
+	if controllerutil.AddFinalizer(kc, kataFinalizer) {
 		if err := r.Patch(ctx, kc, lockedMergeFrom(base)); err != nil {
 			return fmt.Errorf("add finalizer: %w", err)
 		}
@@ -103,21 +104,16 @@ func (r *KataConfigReconciler) reconcileNormal(
 	}
 
 	var source sourceStatus
-
-	err = kc.Validate().Err()
-	if err != nil {
+	if err := kc.Validate().Err(); err != nil {
 		source = sourceStatus{reason: reasonInvalidReference, message: err.Error()}
 	} else {
 		source = resolveSource(ctx, r.APIReader, kc.Ref())
 	}
 
-	base := kc.DeepCopy()
+	base = kc.DeepCopy()
 	kc.Status.ContentHash = source.hash
-
-	meta.SetStatusCondition(
-		&kc.Status.Conditions,
-		newKataCondition(kc, v1alpha1.SourceReadyCondition, source.reason, source.message),
-	)
+	sourceReady := newKataCondition(kc, v1alpha1.SourceReadyCondition, source.reason, source.message)
+	meta.SetStatusCondition(&kc.Status.Conditions, sourceReady)
 
 	timers.progress.prune(nodes)
 
@@ -126,7 +122,9 @@ func (r *KataConfigReconciler) reconcileNormal(
 	}
 
 	kc.Status.Rollout = advanceKataRollout(kc, claims, nodes, timedOut, r.Now())
-	return r.patchStatus(ctx, kc, base, summarizeDelivery(newKataClaim(kc), claims, nodes, timedOut))
+	delivery := summarizeDelivery(newKataClaim(kc), claims, nodes, timedOut)
+
+	return r.patchStatus(ctx, kc, base, delivery)
 }
 
 // reconcileDelete removes the finalizer once all Nodes are torn down or the timeout expires.
@@ -154,13 +152,15 @@ func (r *KataConfigReconciler) reconcileDelete(
 	}
 
 	base := kc.DeepCopy()
-	if count := int32(len(remaining)); count > 0 && r.Now().Sub(timers.teardownStart) < r.AgentTimeout {
+	count := int32(len(remaining))
+
+	if count > 0 && r.Now().Sub(timers.teardownStart) < r.AgentTimeout {
 		message := fmt.Sprintf("waiting up to %s for the file to be removed from %s",
 			r.AgentTimeout, describeNodes(remaining))
 		return r.patchStatus(ctx, kc, base, kataSummary{
-			v1alpha1.NodeCounts{Matched: count, Pending: count},
-			reasonPending,
-			message,
+			counts:  v1alpha1.NodeCounts{Matched: count, Pending: count},
+			reason:  reasonPending,
+			message: message,
 		})
 	}
 
@@ -171,9 +171,9 @@ func (r *KataConfigReconciler) reconcileDelete(
 	}
 
 	if len(remaining) > 0 {
-		recordEvent(r.Recorder, kc, "TearDown", reasonTearDownIncomplete,
-			fmt.Sprintf("teardown timed out after %s on %s; the agent will remove the file when it runs again",
-				r.AgentTimeout, describeNodes(remaining)))
+		message := fmt.Sprintf("teardown timed out after %s on %s; the agent will remove the file when it runs again",
+			r.AgentTimeout, describeNodes(remaining))
+		recordEvent(r.Recorder, kc, "TearDown", reasonTearDownIncomplete, message)
 	}
 
 	return nil

@@ -45,24 +45,26 @@ func advanceKataRollout(
 		next.Failure = previous.Failure
 	}
 
+	maxUnavailable := int(ptr.Deref(kc.Spec.Rollout.MaxUnavailable, 1))
+	limit := 1 // until one node has shown that the content works
+	unavailable := 0
 	var waiting []string
 
-	// Until one node has shown that the content works.
-	limit := 1
-	unavailable := 0
 	for _, name := range slices.Sorted(maps.Keys(nodes)) {
 		n := nodes[name]
 		if !c.selector.Matches(n.labels) {
 			continue
 		}
 
-		reason, message := deliveryState(n, &c.claim, cmp.Or(all.oldest(n), &c.claim), timedOut(n))
+		oldest := cmp.Or(all.oldest(n), &c.claim)
+		reason, message := deliveryState(n, &c.claim, oldest, timedOut(n))
 		failedHere := next.Failure != nil && next.Failure.Node == name
+
 		switch {
 		case reason == reasonConflict:
 			continue
 		case reason == reasonReady:
-			limit = int(ptr.Deref(kc.Spec.Rollout.MaxUnavailable, 1))
+			limit = maxUnavailable
 			if failedHere {
 				next.Failure = nil
 			}
@@ -85,9 +87,11 @@ func advanceKataRollout(
 		}
 	}
 
-	room := min(limit, int(ptr.Deref(kc.Spec.Rollout.MaxUnavailable, 1))-unavailable) - len(next.Updating)
+	room := min(limit, maxUnavailable-unavailable) - len(next.Updating)
 	if next.Failure == nil && room > 0 {
-		next.Updating = slices.Sorted(slices.Values(append(next.Updating, waiting[:min(room, len(waiting))]...)))
+		admitted := waiting[:min(room, len(waiting))]
+		next.Updating = append(next.Updating, admitted...)
+		slices.Sort(next.Updating)
 	}
 
 	return next

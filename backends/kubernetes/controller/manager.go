@@ -81,29 +81,37 @@ func newManager(
 	apiReader := mgr.GetAPIReader()
 	recorder := mgr.GetEventRecorder(component)
 
+	kataConfigs := &KataConfigReconciler{
+		Client:     c,
+		APIReader:  apiReader,
+		Recorder:   recorder,
+		Timing:     timing,
+		NodesGauge: kataNodes,
+	}
+	rollouts := &RolloutReconciler{
+		Client:    c,
+		APIReader: apiReader,
+		Clientset: clientset,
+		Recorder:  recorder,
+		Timing:    timing,
+	}
+	nodes := &NodeReconciler{Client: c, APIReader: apiReader}
+	nodeConfigs := &NodeConfigReconciler{Client: c, APIReader: apiReader, Timing: timing}
+	machines := &ScheduledMachineReconciler{APIReader: apiReader, Recorder: recorder, Timing: timing}
+
+	// Detects an unreachable API server, missing CRDs and missing RBAC, on standby replicas too.
+	checkAPIServer := func(req *http.Request) error {
+		return apiReader.List(req.Context(), &v1alpha1.KataConfigList{}, client.Limit(1))
+	}
+
 	err = errors.Join(
-		(&KataConfigReconciler{
-			Client:     c,
-			APIReader:  apiReader,
-			Recorder:   recorder,
-			Timing:     timing,
-			NodesGauge: kataNodes,
-		}).SetupWithManager(mgr),
-		(&NodeReconciler{Client: c, APIReader: apiReader}).SetupWithManager(mgr),
-		(&NodeConfigReconciler{Client: c, APIReader: apiReader, Timing: timing}).SetupWithManager(mgr),
-		(&RolloutReconciler{
-			Client:    c,
-			APIReader: apiReader,
-			Clientset: clientset,
-			Recorder:  recorder,
-			Timing:    timing,
-		}).SetupWithManager(mgr),
-		(&ScheduledMachineReconciler{APIReader: apiReader, Recorder: recorder, Timing: timing}).SetupWithManager(mgr),
+		kataConfigs.SetupWithManager(mgr),
+		nodes.SetupWithManager(mgr),
+		nodeConfigs.SetupWithManager(mgr),
+		rollouts.SetupWithManager(mgr),
+		machines.SetupWithManager(mgr),
 		mgr.AddHealthzCheck("ping", healthz.Ping),
-		// Detects an unreachable API server, missing CRDs and missing RBAC, on standby replicas too.
-		mgr.AddReadyzCheck("apiserver", func(req *http.Request) error {
-			return apiReader.List(req.Context(), &v1alpha1.KataConfigList{}, client.Limit(1))
-		}),
+		mgr.AddReadyzCheck("apiserver", checkAPIServer),
 	)
 	if err != nil {
 		return nil, fmt.Errorf("set up manager: %w", err)
@@ -139,10 +147,8 @@ func stripUnusedFields(obj any) (any, error) {
 
 // controllerOptions caps the retry delay, which by default grows to 16 minutes.
 func controllerOptions(workers int) controller.Options {
-	return controller.Options{
-		MaxConcurrentReconciles: workers,
-		RateLimiter:             workqueue.NewTypedItemExponentialFailureRateLimiter[ctrl.Request](100*time.Millisecond, pollInterval),
-	}
+	backoff := workqueue.NewTypedItemExponentialFailureRateLimiter[ctrl.Request](100*time.Millisecond, pollInterval)
+	return controller.Options{MaxConcurrentReconciles: workers, RateLimiter: backoff}
 }
 
 // enqueueAll returns a handler that enqueues every cached object of the list's kind.
@@ -152,7 +158,8 @@ func enqueueAll(c client.Reader, emptyList client.ObjectList) handler.EventHandl
 		err := c.List(ctx, list, client.UnsafeDisableDeepCopy)
 		if err == nil {
 			err = meta.EachListItem(list, func(o runtime.Object) error {
-				requests = append(requests, ctrl.Request{NamespacedName: client.ObjectKeyFromObject(o.(client.Object))})
+				key := client.ObjectKeyFromObject(o.(client.Object))
+				requests = append(requests, ctrl.Request{NamespacedName: key})
 				return nil
 			})
 		}

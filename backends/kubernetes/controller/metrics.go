@@ -30,13 +30,18 @@ func newKataNodesGauge() *prometheus.GaugeVec {
 
 // newRolloutCollector exports the unfinished rollouts from the leader's cache.
 func newRolloutCollector(ctx context.Context, mgr ctrl.Manager) prometheus.Collector {
-	desc := prometheus.NewDesc("keel_rollout_start_time_seconds",
-		"When nodes began to wait for a revision, by the state of its rollout. Absent once all nodes have it.", []string{"nodeconfig", "state"}, nil)
+	desc := prometheus.NewDesc(
+		"keel_rollout_start_time_seconds",
+		"When nodes began to wait for a revision, by the state of its rollout. Absent once all nodes have it.",
+		[]string{"nodeconfig", "state"},
+		nil,
+	)
+
 	return prometheus.CollectorFunc(func(metrics chan<- prometheus.Metric) {
 		select {
 		case <-mgr.Elected():
 		default:
-			return
+			return // only the leader reports
 		}
 
 		ctx, cancel := context.WithTimeout(ctx, time.Second)
@@ -55,13 +60,8 @@ func newRolloutCollector(ctx context.Context, mgr ctrl.Manager) prometheus.Colle
 
 		for _, nc := range configs.Items {
 			if p := rollout.Progress(&policy, &nc); p != nil {
-				metrics <- prometheus.MustNewConstMetric(
-					desc,
-					prometheus.GaugeValue,
-					float64(p.StartTime.Unix()),
-					nc.Name,
-					string(p.State),
-				)
+				start := float64(p.StartTime.Unix())
+				metrics <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, start, nc.Name, string(p.State))
 			}
 		}
 	})

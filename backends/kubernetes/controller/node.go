@@ -45,6 +45,10 @@ type kataAnnotations struct {
 }
 
 func newNodeInfo(n *corev1.Node) *nodeInfo {
+	ready := slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool {
+		return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
+	})
+
 	return &nodeInfo{
 		name:            n.Name,
 		uid:             n.UID,
@@ -52,9 +56,7 @@ func newNodeInfo(n *corev1.Node) *nodeInfo {
 		created:         n.CreationTimestamp.Time,
 		labels:          n.Labels,
 		bootID:          n.Status.NodeInfo.BootID,
-		ready: slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool {
-			return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
-		}),
+		ready:           ready,
 		kataAnnotations: kataAnnotations{
 			ref:       n.Annotations[kata.RefAnnotation],
 			owner:     n.Annotations[kata.OwnerAnnotation],
@@ -146,12 +148,8 @@ func patchAssignment(ctx context.Context, c client.Writer, n *nodeInfo, desired 
 		return err
 	}
 
-	err = c.Patch(
-		ctx,
-		&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: n.name}},
-		client.RawPatch(types.MergePatchType, patch),
-	)
-	if err != nil {
+	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: n.name}}
+	if err := c.Patch(ctx, node, client.RawPatch(types.MergePatchType, patch)); err != nil {
 		return fmt.Errorf("patch Node %s: %w", n.name, err)
 	}
 

@@ -78,11 +78,8 @@ func (r *NodeConfigReconciler) Reconcile(ctx context.Context, req ctrl.Request) 
 		return ctrl.Result{}, client.IgnoreNotFound(err)
 	}
 
-	return requeueOnConflict(r.patchSummary(
-		ctx,
-		nc,
-		summarize(nc, nodes, states, rollout.Progress(&policy, nc), r.Now()),
-	))
+	s := summarize(nc, nodes, states, rollout.Progress(&policy, nc), r.Now())
+	return requeueOnConflict(r.patchSummary(ctx, nc, s))
 }
 
 // cacheIsCurrent confirms that those of the named Nodes that the cache lacks do not exist.
@@ -145,10 +142,10 @@ func (r *NodeConfigReconciler) pruneResults(ctx context.Context, nc *v1alpha1.No
 // controller during a rollout. JSON Patch tests lock the spec and the previous summary instead.
 func (r *NodeConfigReconciler) patchSummary(ctx context.Context, nc *v1alpha1.NodeConfig, s summary) error {
 	stored := summary{
-		nc.Status.ObservedGeneration,
-		nc.Status.Counts,
-		nc.Status.Conditions,
-		nc.Status.Types,
+		ObservedGeneration: nc.Status.ObservedGeneration,
+		Counts:             nc.Status.Counts,
+		Conditions:         nc.Status.Conditions,
+		Types:              nc.Status.Types,
 	}
 	if equality.Semantic.DeepEqual(s, stored) {
 		return nil
@@ -182,10 +179,11 @@ func (r *NodeConfigReconciler) patchSummary(ctx context.Context, nc *v1alpha1.No
 	err = r.Status().Patch(ctx, nc, client.RawPatch(types.JSONPatchType, patch))
 
 	// The API server reports a failed test as Invalid, but without the causes of a validation error.
-	e, ok := errors.AsType[*apierrors.StatusError](err)
-	hasCauses := ok && e.ErrStatus.Details != nil && len(e.ErrStatus.Details.Causes) > 0
-	if ok && apierrors.IsInvalid(e) && !hasCauses {
-		return apierrors.NewConflict(v1alpha1.GroupVersion.WithResource("nodeconfigs").GroupResource(), nc.Name, err)
+	status, ok := errors.AsType[*apierrors.StatusError](err)
+	hasCauses := ok && status.ErrStatus.Details != nil && len(status.ErrStatus.Details.Causes) > 0
+	if ok && apierrors.IsInvalid(status) && !hasCauses {
+		resource := v1alpha1.GroupVersion.WithResource("nodeconfigs").GroupResource()
+		return apierrors.NewConflict(resource, nc.Name, err)
 	}
 
 	return err

@@ -167,10 +167,35 @@ func summarize(
 	progress *v1alpha1.RolloutProgress,
 	now time.Time,
 ) summary {
-	results := selectedResults(nc, nodes, states)
+	counts, examples := countResults(selectedResults(nc, nodes, states), nc.Spec.Suspend)
+
+	ready := readyCondition(nc, counts, examples, progress)
+	ready.LastTransitionTime = metav1.Time{Time: now}
+
+	s := summary{
+		ObservedGeneration: max(nc.Generation, nc.Status.ObservedGeneration),
+		Counts:             counts,
+		Conditions:         slices.Clone(nc.Status.Conditions),
+		Types:              handlerTypes(nc.Spec),
+	}
+
+	setReadiness(&s.Conditions, ready, isHalted(progress) || counts.Failed > 0)
+	if nc.Spec.Suspend {
+		meta.RemoveStatusCondition(&s.Conditions, v1alpha1.ReconcilingCondition)
+	}
+
+	return s
+}
+
+func isHalted(progress *v1alpha1.RolloutProgress) bool {
+	return progress != nil && progress.State == v1alpha1.RolloutHalted
+}
+
+// countResults counts the nodes by state, and describes the first node for each reason.
+func countResults(results []nodeResult, suspended bool) (*v1alpha1.NodeCounts, map[v1alpha1.Reason]string) {
 	digest := newestDigest(results)
 	counts := new(v1alpha1.NodeCounts)
-	examples := map[v1alpha1.Reason]string{} // the first node for each reason
+	examples := map[v1alpha1.Reason]string{}
 
 	for _, r := range results {
 		reason, detail := r.classify(digest)
@@ -183,7 +208,7 @@ func summarize(
 		switch {
 		case reason == v1alpha1.ReasonFailed:
 			counts.Failed++
-		case reason == v1alpha1.ReasonApplied && !nc.Spec.Suspend:
+		case reason == v1alpha1.ReasonApplied && !suspended:
 			counts.Ready++
 		case reason == v1alpha1.ReasonRebootRequired:
 			counts.RebootRequired++
@@ -193,24 +218,29 @@ func summarize(
 		}
 	}
 
-	ready := metav1.Condition{
-		Status:             metav1.ConditionFalse,
-		ObservedGeneration: nc.Generation,
-		LastTransitionTime: metav1.Time{Time: now},
-	}
+	return counts, examples
+}
+
+// readyCondition reports the most important reason why a NodeConfig is not ready, if there is one.
+func readyCondition(
+	nc *v1alpha1.NodeConfig,
+	counts *v1alpha1.NodeCounts,
+	examples map[v1alpha1.Reason]string,
+	progress *v1alpha1.RolloutProgress,
+) metav1.Condition {
+	ready := metav1.Condition{Status: metav1.ConditionFalse, ObservedGeneration: nc.Generation}
 
 	blockedBy := func(reason v1alpha1.Reason, n int32, state string) {
 		ready.Reason = string(reason)
 		ready.Message = fmt.Sprintf("%d of %d nodes %s, such as %s", n, counts.Matched, state, examples[reason])
 	}
 
-	halted := progress != nil && progress.State == v1alpha1.RolloutHalted
 	switch {
 	case counts.Matched == 0:
 		ready.Status = metav1.ConditionTrue
 		ready.Reason = reasonNoNodes
 		ready.Message = "spec.nodeSelector matches no node"
-	case halted:
+	case isHalted(progress):
 		ready.Reason = reasonRolloutHalted
 		ready.Message = progress.Message
 	case counts.Failed > 0 && nc.Spec.Mode == v1alpha1.ModeAudit:
@@ -233,18 +263,5 @@ func summarize(
 		ready.Message = fmt.Sprintf("all %d nodes have applied generation %d", counts.Matched, nc.Generation)
 	}
 
-	s := summary{
-		max(nc.Generation, nc.Status.ObservedGeneration),
-		counts,
-		slices.Clone(nc.Status.Conditions),
-		handlerTypes(nc.Spec),
-	}
-
-	setReadiness(&s.Conditions, ready, halted || counts.Failed > 0)
-
-	if nc.Spec.Suspend {
-		meta.RemoveStatusCondition(&s.Conditions, v1alpha1.ReconcilingCondition)
-	}
-
-	return s
+	return ready
 }

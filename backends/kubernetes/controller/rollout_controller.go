@@ -75,7 +75,8 @@ func (r *RolloutReconciler) Reconcile(ctx context.Context, req ctrl.Request) (ct
 		return ctrl.Result{}, err
 	}
 	defer func() {
-		r.notBefore = r.Now().Add(min(time.Duration(len(in.Nodes))*time.Millisecond, time.Second))
+		pause := min(time.Duration(len(in.Nodes))*time.Millisecond, time.Second)
+		r.notBefore = r.Now().Add(pause)
 	}()
 
 	decision := rollout.Decide(in.Cluster)
@@ -93,7 +94,8 @@ func (r *RolloutReconciler) Reconcile(ctx context.Context, req ctrl.Request) (ct
 		return ctrl.Result{}, err
 	}
 
-	if decision.Acts() || len(decision.Status.Slots)+len(decision.Status.Rollouts) > 0 {
+	inProgress := len(decision.Status.Slots) > 0 || len(decision.Status.Rollouts) > 0
+	if decision.Acts() || inProgress {
 		return ctrl.Result{RequeueAfter: rolloutTick}, nil
 	}
 
@@ -132,7 +134,9 @@ func (r *RolloutReconciler) read(ctx context.Context, name string) (rolloutInput
 	in.DeletedGrants = map[int64]bool{}
 	for id, accepted := range r.deletedGrants.Range {
 		in.DeletedGrants[id.(int64)] = accepted.(bool)
-		if !slices.ContainsFunc(policy.Status.Slots, func(s v1alpha1.Slot) bool { return s.Grant.ID == id }) {
+
+		hasSlot := slices.ContainsFunc(policy.Status.Slots, func(s v1alpha1.Slot) bool { return s.Grant.ID == id })
+		if !hasSlot {
 			r.deletedGrants.Delete(id)
 		}
 	}
@@ -142,9 +146,12 @@ func (r *RolloutReconciler) read(ctx context.Context, name string) (rolloutInput
 
 // recordDeletion remembers whether the agent had accepted the grant of a deleted NodeState.
 func (r *RolloutReconciler) recordDeletion(e event.DeleteEvent) bool {
-	if s := e.Object.(*v1alpha1.NodeState); s.Spec.Grant != nil && !e.DeleteStateUnknown {
-		r.deletedGrants.Store(s.Spec.Grant.ID, s.Status.AcceptedGrantID >= s.Spec.Grant.ID)
+	state := e.Object.(*v1alpha1.NodeState)
+	if grant := state.Spec.Grant; grant != nil && !e.DeleteStateUnknown {
+		accepted := state.Status.AcceptedGrantID >= grant.ID
+		r.deletedGrants.Store(grant.ID, accepted)
 	}
+
 	return true
 }
 
@@ -196,50 +203,17 @@ func (r *RolloutReconciler) confirmDeletions(ctx context.Context, in rolloutInpu
 }
 
 func (r *RolloutReconciler) recordHalts(in rolloutInput, stored *v1alpha1.RolloutPolicy) {
-	halted := func(p *v1alpha1.RolloutProgress) bool { return p != nil && p.State == v1alpha1.RolloutHalted }
 	for _, nc := range in.Configs {
-		if p := rollout.Progress(stored, &nc); halted(p) && !halted(rollout.Progress(in.Policy, &nc)) {
-			recordEvent(r.Recorder, &nc, "RollOut", reasonRolloutHalted, p.Message)
+		progress := rollout.Progress(stored, &nc)
+		if isHalted(progress) && !isHalted(rollout.Progress(in.Policy, &nc)) {
+			recordEvent(r.Recorder, &nc, "RollOut", reasonRolloutHalted, progress.Message)
 		}
 	}
 }
 
 // act patches the Nodes and NodeStates. A conflict is no error: the next reconcile decides again.
 func (r *RolloutReconciler) act(ctx context.Context, in rolloutInput, d rollout.Decision) error {
-	type change struct {
-		base client.Object
-		next client.Object
-	}
-
-	changes := map[string]change{} // by description
-	for name, grant := range d.Grants {
-		next := in.states[name].DeepCopy()
-		next.Spec.Grant = &grant
-		changes["update grant of "+name] = change{in.states[name], next}
-	}
-
-	for name, id := range d.Cordon {
-		next := in.nodes[name].DeepCopy()
-		next.Spec.Unschedulable = true
-		metav1.SetMetaDataAnnotation(&next.ObjectMeta, v1alpha1.CordonAnnotation, strconv.FormatInt(id, 10))
-		changes["cordon "+name] = change{in.nodes[name], next}
-	}
-
-	for _, name := range d.Uncordon {
-		next := in.nodes[name].DeepCopy()
-		next.Spec.Unschedulable = false
-		delete(next.Annotations, v1alpha1.CordonAnnotation)
-		changes["uncordon "+name] = change{in.nodes[name], next}
-	}
-
-	for _, n := range in.Nodes {
-		if n.Starting && configured(n, in) {
-			next := in.nodes[n.Name].DeepCopy()
-			next.Spec.Taints = slices.DeleteFunc(next.Spec.Taints, rollout.IsStartupTaint)
-			changes["remove startup taint of "+n.Name] = change{in.nodes[n.Name], next}
-		}
-	}
-
+	changes := plannedChanges(in, d)
 	actions := slices.Sorted(maps.Keys(changes))
 	errs := make([]error, len(actions))
 
@@ -256,24 +230,70 @@ func (r *RolloutReconciler) act(ctx context.Context, in rolloutInput, d rollout.
 	return errors.Join(errs...)
 }
 
+// objectChange is an object before and after a patch.
+type objectChange struct {
+	base client.Object
+	next client.Object
+}
+
+// plannedChanges returns the patches to Nodes and NodeStates that are due, by description.
+func plannedChanges(in rolloutInput, d rollout.Decision) map[string]objectChange {
+	changes := map[string]objectChange{}
+
+	for name, grant := range d.Grants {
+		next := in.states[name].DeepCopy()
+		next.Spec.Grant = &grant
+		changes["update grant of "+name] = objectChange{base: in.states[name], next: next}
+	}
+
+	for name, id := range d.Cordon {
+		next := in.nodes[name].DeepCopy()
+		next.Spec.Unschedulable = true
+		metav1.SetMetaDataAnnotation(&next.ObjectMeta, v1alpha1.CordonAnnotation, strconv.FormatInt(id, 10))
+		changes["cordon "+name] = objectChange{base: in.nodes[name], next: next}
+	}
+
+	for _, name := range d.Uncordon {
+		next := in.nodes[name].DeepCopy()
+		next.Spec.Unschedulable = false
+		delete(next.Annotations, v1alpha1.CordonAnnotation)
+		changes["uncordon "+name] = objectChange{base: in.nodes[name], next: next}
+	}
+
+	for _, n := range in.Nodes {
+		if n.Starting && configured(n, in) {
+			next := in.nodes[n.Name].DeepCopy()
+			next.Spec.Taints = slices.DeleteFunc(next.Spec.Taints, rollout.IsStartupTaint)
+			changes["remove startup taint of "+n.Name] = objectChange{base: in.nodes[n.Name], next: next}
+		}
+	}
+
+	return changes
+}
+
 // configured reports whether a node has applied every NodeConfig that is enforced on it.
 func configured(n *rollout.Node, in rolloutInput) bool {
 	info := newNodeInfo(in.nodes[n.Name])
 	state := &nodeState{owner: n.UID, results: n.State.Status.Configs}
 
-	return !slices.ContainsFunc(in.Configs, func(nc v1alpha1.NodeConfig) bool {
-		if nc.Spec.Suspend || nc.Spec.Mode == v1alpha1.ModeAudit || !rollout.Selector(&nc).Matches(n.Labels) {
+	for _, nc := range in.Configs {
+		enforced := !nc.Spec.Suspend && nc.Spec.Mode != v1alpha1.ModeAudit
+		if !enforced || !rollout.Selector(&nc).Matches(n.Labels) {
+			continue
+		}
+
+		status, ok := latestResult(&nc, n.Name, info, state)
+		if !ok || status.ObservedGeneration != nc.Generation || status.Reason != v1alpha1.ReasonApplied {
 			return false
 		}
 
-		result, ok := latestResult(&nc, n.Name, info, state)
-		reason, _ := nodeResult{result, n.Name, info}.classify(result.TriggerDigest)
+		result := nodeResult{NodeStatus: status, name: n.Name, node: info}
+		if reason, _ := result.classify(status.TriggerDigest); reason != v1alpha1.ReasonApplied {
+			return false
+		}
+	}
 
-		return !ok ||
-			result.ObservedGeneration != nc.Generation ||
-			result.Reason != v1alpha1.ReasonApplied ||
-			reason != v1alpha1.ReasonApplied
-	})
+	return true
 }
 
 // SetupWithManager registers the reconciler with the manager.

@@ -141,12 +141,9 @@ func (r *ScheduledMachineReconciler) deliver(
 	result := ctrl.Result{RequeueAfter: r.PollInterval}
 	var errs []error
 	for _, n := range nodes {
-		err := patchAssignment(
-			ctx,
-			cluster.client,
-			n,
-			desiredAssignment(n, oldestMachineClaim(machines, n), machineScope(cluster.key)),
-		)
+		desired := desiredAssignment(n, oldestMachineClaim(machines, n), machineScope(cluster.key))
+
+		err := patchAssignment(ctx, cluster.client, n, desired)
 		if apierrors.IsConflict(err) {
 			result.RequeueAfter = retryInterval
 		} else if client.IgnoreNotFound(err) != nil {
@@ -244,7 +241,9 @@ func machineChanged() builder.Predicates {
 	return builder.WithPredicates(predicate.Funcs{UpdateFunc: func(e event.UpdateEvent) bool {
 		before := e.ObjectOld.(*unstructured.Unstructured)
 		after := e.ObjectNew.(*unstructured.Unstructured)
-		return before.GetUID() != after.GetUID() || before.GetGeneration() != after.GetGeneration() ||
+
+		return before.GetUID() != after.GetUID() ||
+			before.GetGeneration() != after.GetGeneration() ||
 			newScheduledMachine(before).Status != newScheduledMachine(after).Status
 	}})
 }

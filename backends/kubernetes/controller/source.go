@@ -35,7 +35,8 @@ func resolveSource(ctx context.Context, apiReader client.Reader, ref kata.Ref) s
 	obj := katasource.NewObject(ref)
 	err := apiReader.Get(ctx, client.ObjectKeyFromObject(obj), obj)
 	if kubeclient.IsObjectNotFound(err) {
-		if kubeclient.IsObjectNotFound(apiReader.Get(ctx, client.ObjectKey{Name: ref.Namespace}, &corev1.Namespace{})) {
+		namespaceErr := apiReader.Get(ctx, client.ObjectKey{Name: ref.Namespace}, &corev1.Namespace{})
+		if kubeclient.IsObjectNotFound(namespaceErr) {
 			return sourceStatus{reason: reasonNamespaceMissing, message: "namespace " + ref.Namespace + " not found"}
 		}
 

@@ -50,8 +50,7 @@ func Survey(ctx context.Context, c client.Reader, policy *v1alpha1.RolloutPolicy
 	}
 
 	var configs v1alpha1.NodeConfigList
-	err = c.List(ctx, &configs, client.UnsafeDisableDeepCopy)
-	if err != nil {
+	if err := c.List(ctx, &configs, client.UnsafeDisableDeepCopy); err != nil {
 		return nil, err
 	}
 
@@ -76,7 +75,7 @@ func Survey(ctx context.Context, c client.Reader, policy *v1alpha1.RolloutPolicy
 				reason = v1alpha1.ReasonSuspended
 			}
 
-			surveys[i].Nodes[r.name] = NodeSurvey{reason, cmp.Or(detail, string(reason))}
+			surveys[i].Nodes[r.name] = NodeSurvey{Reason: reason, Message: cmp.Or(detail, string(reason))}
 		}
 	}
 

@@ -39,7 +39,8 @@ func newStatusThrottle(obj client.Object, nodes int, now time.Time) statusThrott
 		maxInterval = 10 * time.Second
 	)
 
-	return statusThrottle{obj.GetUID(), obj.GetGeneration(), now.Add(min(time.Duration(nodes)*perNode, maxInterval))}
+	interval := min(time.Duration(nodes)*perNode, maxInterval)
+	return statusThrottle{uid: obj.GetUID(), generation: obj.GetGeneration(), until: now.Add(interval)}
 }
 
 // remaining returns the time left to wait. A new object or generation never waits.
@@ -66,7 +67,7 @@ func (t progressTracker) idleTime(n *nodeInfo, contentHash string, now time.Time
 	p, ok := t[n.name]
 	progressed := p.annotations != n.kataAnnotations || p.ready != n.ready || p.contentHash != contentHash
 	if !ok || progressed {
-		p = progress{n.kataAnnotations, n.ready, contentHash, now}
+		p = progress{annotations: n.kataAnnotations, ready: n.ready, contentHash: contentHash, since: now}
 		t[n.name] = p
 	}
 

@@ -44,12 +44,15 @@ func kubeconfigSecrets(cluster string, machines []*scheduledMachine) []secretKey
 	const defaultKey = "value"
 	for _, m := range machines {
 		if ref := m.Spec.KubeconfigSecretRef; ref.Name != "" {
-			return []secretKeyRef{{ref.Name, cmp.Or(ref.Key, defaultKey)}}
+			return []secretKeyRef{{Name: ref.Name, Key: cmp.Or(ref.Key, defaultKey)}}
 		}
 	}
 
 	// 5-Spot documents the first name; Cluster API creates the second.
-	return []secretKeyRef{{"kubeconfig-" + cluster, defaultKey}, {cluster + "-kubeconfig", defaultKey}}
+	return []secretKeyRef{
+		{Name: "kubeconfig-" + cluster, Key: defaultKey},
+		{Name: cluster + "-kubeconfig", Key: defaultKey},
+	}
 }
 
 // connect creates the client, or replaces it if the kubeconfig has changed.

@@ -101,10 +101,8 @@ func newAgent(env plugin.Env, s settings, run command.Runner) (*agent, error) {
 		metrics:  newMetrics(),
 	}
 
-	a.events = kubeclient.NewEventRecorder(api.client, corev1.EventSource{
-		Component: component,
-		Host:      s.NodeName,
-	}, func(kubeclient.Outcome) {})
+	source := corev1.EventSource{Component: component, Host: s.NodeName}
+	a.events = kubeclient.NewEventRecorder(api.client, source, func(kubeclient.Outcome) {})
 
 	a.loop = drift.Loop{
 		Refresh:  a.refresh,
@@ -164,10 +162,18 @@ func (a *agent) start(ctx context.Context) (err error) {
 		return a.once(ctx)
 	}
 
+	return a.serve(ctx)
+}
+
+// serve runs the loop, and the metrics and health endpoints, until ctx is done.
+func (a *agent) serve(ctx context.Context) error {
 	a.health.Heartbeat(a.env.Now(), runTimeout+checkInterval)
 
+	metricsHandler := daemon.MetricsHandler(a.metrics.registry, a.env.Log)
+	healthHandler := a.health.Handler(a.env.Now)
+
 	server, err := daemon.Monitor(ctx, a.settings.metricsAddr(), a.settings.HealthAddr,
-		daemon.MetricsHandler(a.metrics.registry, a.env.Log), a.health.Handler(a.env.Now), a.env.Log)
+		metricsHandler, healthHandler, a.env.Log)
 	if err != nil {
 		return err
 	}
@@ -281,7 +287,7 @@ func (a *agent) lock(ctx context.Context) (func(), error) {
 	defer cancel()
 
 	unlock, err := a.tree.LockDirectory(lockCtx)
-	if held := (*host.LockedError)(nil); errors.As(err, &held) && ctx.Err() == nil {
+	if errors.As(err, new(*host.LockedError)) && ctx.Err() == nil {
 		return nil, fmt.Errorf("%w: another agent is running on this node, so remove one of their DaemonSets", err)
 	}
 

@@ -123,11 +123,10 @@ func (c *cachedAPI) onNode(ctx context.Context, n *corev1.Node) {
 
 	before := c.cachedNode
 	c.cachedNode = after
+	differs := func(key string) bool { return before.keys[key] != after.keys[key] }
+
 	switch {
-	case before == nil || after == nil || before.keys[kata.RefAnnotation] != after.keys[kata.RefAnnotation]:
-		c.watchSource(ctx)
-		c.wake()
-	case before.keys[kata.ApprovedAnnotation] != after.keys[kata.ApprovedAnnotation]:
+	case before == nil, after == nil, differs(kata.RefAnnotation), differs(kata.ApprovedAnnotation):
 		c.watchSource(ctx)
 		c.wake()
 	case !maps.Equal(before.keys, after.keys) && c.cachedSource != nil && !c.cachedSource.watched:
@@ -219,12 +218,13 @@ func (c *cachedAPI) node(ctx context.Context, fresh bool) (node, error) {
 	watchErr := c.watchErr
 	c.mu.Unlock()
 
-	switch {
-	case fresh, apierrors.IsForbidden(watchErr):
-	case watchErr != nil:
-		return node{}, watchErr
-	case cached != nil:
-		return *cached, nil
+	if !fresh && !apierrors.IsForbidden(watchErr) {
+		if watchErr != nil {
+			return node{}, watchErr
+		}
+		if cached != nil {
+			return *cached, nil
+		}
 	}
 
 	obj := c.nodeMetadata()
@@ -286,8 +286,8 @@ func (c *cachedAPI) patch(ctx context.Context, n node, changes map[string]any) (
 // source returns nil only if the API server confirms that the object or key does not exist.
 func (c *cachedAPI) source(ctx context.Context, ref kata.Ref, fresh bool) ([]byte, error) {
 	var options metav1.GetOptions
-	c.mu.Lock()
 
+	c.mu.Lock()
 	cached := c.cachedSource
 	if !fresh && cached != nil && cached.ref == ref {
 		upToDate := cached.watched || c.now().Sub(cached.readAt) < c.pollInterval
@@ -298,7 +298,6 @@ func (c *cachedAPI) source(ctx context.Context, ref kata.Ref, fresh bool) ([]byt
 
 		options.ResourceVersion = "0" // polls may be stale; a fresh read precedes every change
 	}
-
 	c.mu.Unlock()
 
 	obj := katasource.NewObject(ref)

@@ -46,6 +46,8 @@ func (t *target) publishResult(ctx context.Context, runErr error) error {
 	}
 
 	message := report.OneLine(runErr)
-	failure.Message = strings.ToValidUTF8(message[:min(len(message), kata.MaxFailureMessage)], "")
+	message = message[:min(len(message), kata.MaxFailureMessage)]
+	failure.Message = strings.ToValidUTF8(message, "") // the cut may have split a character
+
 	return t.patchNode(ctx, map[string]any{kata.FailureAnnotation: failure.String()})
 }

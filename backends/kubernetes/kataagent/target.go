@@ -99,10 +99,8 @@ func (t *target) Observe(ctx context.Context) (declared, observed drift.State, e
 	}
 
 	if t.awaitingApproval() {
-		return drift.State{{
-			Path:  drift.Path{contentField},
-			Value: drift.Skip{Reason: "waiting for this node's turn in the rollout"},
-		}}, nil, nil
+		skip := drift.Skip{Reason: "waiting for this node's turn in the rollout"}
+		return drift.State{{Path: drift.Path{contentField}, Value: skip}}, nil, nil
 	}
 
 	t.file, err = readFile(t.tree)
@@ -278,17 +276,16 @@ func (t *target) Plan(_ context.Context, r drift.Report) ([]drift.Step, error) {
 	case t.desired.release && drifts(recordField):
 		add("remove the Node's kata label and annotations", t.release, recordField)
 	case drifts(recordField):
-		add(
-			"record that "+t.desired.ref.RestartService+" uses the file",
-			t.record(t.desired.hash(), kata.Done),
-			recordField,
-		)
+		text := "record that " + t.desired.ref.RestartService + " uses the file"
+		add(text, t.record(t.desired.hash(), kata.Done), recordField)
 	}
 
 	if drifts(bootField) {
-		add("record the boot ID", func(ctx context.Context) (bool, error) {
+		recordBoot := func(ctx context.Context) (bool, error) {
 			return true, t.patchNode(ctx, map[string]any{kata.BootAnnotation: t.bootID})
-		}, bootField)
+		}
+
+		add("record the boot ID", recordBoot, bootField)
 	}
 
 	return steps, nil

@@ -72,10 +72,12 @@ func newAgent(ctx context.Context, env plugin.Env, s settings) (*agent, error) {
 		a.runner.interrupt = func() error { return a.yieldToCorrection(ctx) }
 	}
 
-	err := a.runner.checkPrivileges()
-	if err == nil {
-		a.backend, err = openBackend(ctx, env, s, a.metrics)
+	if err := a.runner.checkPrivileges(); err != nil {
+		return nil, err
 	}
+
+	var err error
+	a.backend, err = openBackend(ctx, env, s, a.metrics)
 	if err != nil {
 		return nil, err
 	}
@@ -215,9 +217,13 @@ func (a *agent) refresh(ctx context.Context) error {
 // running or failing NodeConfig has been edited, so that a fix never queues behind the
 // problem that it fixes. The restart journal lets the deferred run resume.
 func (a *agent) yieldToCorrection(ctx context.Context) error {
-	if shuttingDown := a.sync(ctx) != nil; shuttingDown || !a.scheduler.corrected {
-		return nil // a shutdown lets the step finish
+	if a.sync(ctx) != nil {
+		return nil //nolint:nilerr // a shutdown lets the step finish
 	}
+	if !a.scheduler.corrected {
+		return nil
+	}
+
 	return &drift.Wait{Until: a.env.Now(), Reason: "interrupted by an edited NodeConfig"}
 }
 
@@ -353,6 +359,7 @@ func (a *agent) adoptOrphans(ctx context.Context) {
 		case owner.managed() && adopted:
 			a.forget(id)
 		case owner.managed(), adopted:
+		// The restarts are taken care of.
 		case ownerMayTurnUp && !a.runner.changeCommitted(ctx, file):
 			// The owner should finish its change first.
 		default:

@@ -146,8 +146,8 @@ func (b *backend) openKube(ctx context.Context, env plugin.Env, s settings, m *m
 			return 0 // the change may be the fix
 		}
 
-		if m, _ := cache.Metadata(name); m.Counts != nil {
-			return time.Duration(m.Counts.Matched) * spreadPerNode
+		if metadata, _ := cache.Metadata(name); metadata.Counts != nil {
+			return time.Duration(metadata.Counts.Matched) * spreadPerNode
 		}
 
 		return maxSpread

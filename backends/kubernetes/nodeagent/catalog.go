@@ -240,10 +240,8 @@ func (c *catalog) resolve(dirty map[string]bool, registry *claims.Registry) {
 func (c *catalog) render(e entry) *nodeconfig.Config {
 	config := e.config
 	if config != nil && config.Effective() != nil {
-		config = config.Effective().Resolve(
-			nodeconfig.Inputs{Facts: *c.facts.current, Find: c.source.Data},
-			c.env.Handlers,
-		)
+		inputs := nodeconfig.Inputs{Facts: *c.facts.current, Find: c.source.Data}
+		config = config.Effective().Resolve(inputs, c.env.Handlers)
 	}
 
 	if config != nil && c.retained != nil {

@@ -79,7 +79,8 @@ func (l *changeLog) open(tree *host.Tree) {
 
 // mark records that a NodeConfig is about to change the host.
 func (l *changeLog) mark(ctx context.Context, name string, r revision, now time.Time) {
-	if m := l.marks[name]; m != nil && (m.state == markRunning || m.state == markDeferred) {
+	earlier := l.marks[name]
+	if earlier != nil && (earlier.state == markRunning || earlier.state == markDeferred) {
 		return
 	}
 
@@ -91,7 +92,6 @@ func (l *changeLog) mark(ctx context.Context, name string, r revision, now time.
 		state:  markRunning,
 	}
 
-	earlier := l.marks[name]
 	inherited := earlier != nil && earlier.state == markInherited && earlier.UID == r.uid
 	if inherited && !l.reported(earlier) {
 		m.state = markDeferred
@@ -106,9 +106,15 @@ func (l *changeLog) mark(ctx context.Context, name string, r revision, now time.
 // finish reports whether an outcome must also account for an earlier run's change.
 func (l *changeLog) finish(o outcome) (resumed bool) {
 	m := l.marks[o.Target]
+	if m == nil || m.state == markQueued {
+		return false
+	}
+
+	unchanged := m.state == markRunning && !o.Changed
+	obsolete := m.state == markInherited && (m.UID != o.config.UID || l.reported(m))
+
 	switch {
-	case m == nil || m.state == markQueued:
-	case m.state == markRunning && !o.Changed, m.state == markInherited && (m.UID != o.config.UID || l.reported(m)):
+	case unchanged, obsolete:
 		l.remove(o.Target)
 	case o.deferred():
 		m.state = markDeferred

@@ -40,7 +40,8 @@ func (c *factCache) refresh(ctx context.Context, src source.Source, files *host.
 	switch {
 	case ctx.Err() != nil:
 		return false
-	case errors.Is(cmp.Or(err, c.err), source.ErrNotSynced): // the source logs why
+	case errors.Is(cmp.Or(err, c.err), source.ErrNotSynced):
+		// The source logs why.
 	case err != nil && err.Error() != nodeconfig.ErrorText(c.err):
 		c.log.Error("failed to collect facts; using cached facts if available", "err", report.OneLine(err))
 	case err == nil && c.err != nil:

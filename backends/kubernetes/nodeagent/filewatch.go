@@ -110,7 +110,10 @@ func (w *fileWatch) changed(view *host.View, now time.Time) (names []string) {
 	armed := map[string]bool{}
 	for name, f := range w.configs {
 		w.arm(view, f.paths, armed)
-		if reported := f.edited && now.Before(f.heldUntil); f.refresh(view, now) && !reported {
+
+		reported := f.edited && now.Before(f.heldUntil)
+		edited := f.refresh(view, now)
+		if edited && !reported {
 			names = append(names, name)
 		}
 	}
@@ -157,10 +160,11 @@ func (w *fileWatch) finished(o outcome) {
 		return
 	}
 
-	f.repairs = f.repairs + 1
+	f.repairs++
 	f.lastRepair = o.finished
 
 	if f.repairs >= maxRepairs {
-		f.heldUntil = o.finished.Add(min(minRepairBackoff<<min(f.repairs-maxRepairs, 10), maxRepairBackoff))
+		doublings := min(f.repairs-maxRepairs, 10)
+		f.heldUntil = o.finished.Add(min(minRepairBackoff<<doublings, maxRepairBackoff))
 	}
 }

@@ -60,11 +60,11 @@ func isFinal(err error) bool {
 // mergeSelection adds what happened outside the run: an update, or the reason for none.
 func (o *outcome) mergeSelection() {
 	s := o.selection
-	if a := s.Applied; a != nil {
+	if applied := s.Applied; applied != nil {
 		o.Changed = true
-		o.Before = a.Before
-		o.Steps = slices.Concat(a.Steps, o.Steps)
-		o.restarts = o.restarts + a.Restarts
+		o.Before = applied.Before
+		o.Steps = slices.Concat(applied.Steps, o.Steps)
+		o.restarts += applied.Restarts
 	}
 
 	if s.Note != "" {
@@ -119,17 +119,21 @@ func (o outcome) errorText() string {
 // errorMessage formats the error for statuses and Events, which have little room. It leaves
 // out the context that the log has if that would crowd out the cause.
 func (o outcome) errorMessage() string {
-	e, ok := errors.AsType[*command.DiagnosedError](o.Err)
+	diagnosed, ok := errors.AsType[*command.DiagnosedError](o.Err)
 	if ok && !isInvalid(o.Err) && o.selection.Held == nil {
-		if r, ok := errors.AsType[*nodeconfig.ResourceError](o.Err); ok {
-			return r.Name + ": " + e.Error()
+		if resource, ok := errors.AsType[*nodeconfig.ResourceError](o.Err); ok {
+			return resource.Name + ": " + diagnosed.Error()
 		}
-		return e.Error()
+
+		return diagnosed.Error()
 	}
 
 	text := o.errorText()
-	if e, ok := errors.AsType[*command.ExitError](o.Err); ok && len(text) > v1alpha1.MaxMessage && len(e.Cmd.Argv) > 0 {
-		return strings.Replace(text, e.Cmd.String(), e.Cmd.Argv[0], 1)
+	tooLong := len(text) > v1alpha1.MaxMessage
+
+	exit, ok := errors.AsType[*command.ExitError](o.Err)
+	if tooLong && ok && len(exit.Cmd.Argv) > 0 {
+		return strings.Replace(text, exit.Cmd.String(), exit.Cmd.Argv[0], 1)
 	}
 
 	return text
@@ -182,7 +186,8 @@ func (o outcome) status(cause string) v1alpha1.NodeStatus {
 		s.LastResult = v1alpha1.Error
 		s.Message = o.errorMessage()
 	} else {
-		s.Message = cmp.Or(o.resolved.Idle(), strings.Join(append([]string{o.summary(cause)}, o.notes...), "; "))
+		parts := append([]string{o.summary(cause)}, o.notes...)
+		s.Message = cmp.Or(o.resolved.Idle(), strings.Join(parts, "; "))
 	}
 
 	if len(o.config.Ignored) > 0 {
@@ -258,9 +263,16 @@ func (o outcome) summary(cause string) string {
 // empty action selects the handler's own steps.
 func (o outcome) performed(action string) bool {
 	return slices.ContainsFunc(o.Steps, func(s drift.Outcome) bool {
-		if w := s.Step.Writes; len(w) == 1 && w[0][0] == restart.Field {
-			return s.Changed && action == w[0][len(w[0])-1]
-		}
-		return s.Changed && action == ""
+		return s.Changed && restartAction(s.Step) == action
 	})
+}
+
+// restartAction returns the kind of restart or reload that a step performs, or "" for any other step.
+func restartAction(step drift.Step) string {
+	if len(step.Writes) != 1 || step.Writes[0][0] != restart.Field {
+		return ""
+	}
+
+	field := step.Writes[0]
+	return field[len(field)-1]
 }

@@ -115,7 +115,8 @@ func (r *reporter) report(ctx context.Context, o outcome) {
 // interrupted handles a run that a signal cut short. It gets no status, because the next
 // agent completes it; --once prints how far it got.
 func (r *reporter) interrupted(res drift.Result) {
-	if r.results != nil && slices.ContainsFunc(res.Steps, func(s drift.Outcome) bool { return !s.Skipped }) {
+	started := slices.ContainsFunc(res.Steps, func(s drift.Outcome) bool { return !s.Skipped })
+	if r.results != nil && started {
 		r.results.Add(res)
 	}
 }
@@ -182,20 +183,19 @@ func (r *reporter) recordEvents(o outcome, cause string, prev history) {
 	}
 
 	err := o.errorMessage()
-	switch {
-	case err == prev.lastErr, o.waiting():
-	case o.Err == nil:
-		event(corev1.EventTypeNormal, eventRecovered, "recovered")
-	case needsReboot(o.Err):
-		event(corev1.EventTypeWarning, eventRebootRequired, err)
-	case slices.Contains([]v1alpha1.Reason{
-		v1alpha1.ReasonConflict,
-		v1alpha1.ReasonDrifted,
-		v1alpha1.ReasonRolledBack,
-	}, o.reason()):
-		event(corev1.EventTypeWarning, string(o.reason()), err)
-	default:
-		event(corev1.EventTypeWarning, eventFailed, err)
+	ownReasons := []v1alpha1.Reason{v1alpha1.ReasonConflict, v1alpha1.ReasonDrifted, v1alpha1.ReasonRolledBack}
+
+	if err != prev.lastErr && !o.waiting() {
+		switch {
+		case o.Err == nil:
+			event(corev1.EventTypeNormal, eventRecovered, "recovered")
+		case needsReboot(o.Err):
+			event(corev1.EventTypeWarning, eventRebootRequired, err)
+		case slices.Contains(ownReasons, o.reason()):
+			event(corev1.EventTypeWarning, string(o.reason()), err)
+		default:
+			event(corev1.EventTypeWarning, eventFailed, err)
+		}
 	}
 
 	if o.restartPending && !prev.restartPending {

@@ -59,7 +59,8 @@ func (a *agent) openUpdates() {
 
 // advanceUpdates performs the updates that may start, and schedules the runs that report them.
 func (a *agent) advanceUpdates(ctx context.Context) {
-	candidates := slices.Compact(slices.Sorted(slices.Values(a.candidates)))
+	slices.Sort(a.candidates)
+	candidates := slices.Compact(a.candidates)
 	a.candidates = nil
 
 	if a.updates == nil || a.runner.rootErr != nil {

@@ -220,9 +220,10 @@ func (r *runner) finish(ctx context.Context, res drift.Result) (outcome, bool) {
 	}
 
 	o.Changed = o.Changed || o.resumed
-	c := o.config
-	if c != nil && c.Err != nil && c.Last != nil {
-		o.Err = errors.Join(report.Invalid(fmt.Errorf("%w; using the last valid version", c.SourceErr())), o.Err)
+
+	if c := o.config; c != nil && c.Err != nil && c.Last != nil {
+		invalidEdit := report.Invalid(fmt.Errorf("%w; using the last valid version", c.SourceErr()))
+		o.Err = errors.Join(invalidEdit, o.Err)
 	}
 
 	return *o, true

@@ -78,21 +78,21 @@ func (s *scheduler) update(name string, e entry, now time.Time) {
 		return
 	}
 
+	err := errors.Join(e.config.Err, cmp.Or(e.resolved, e.config).Err, e.conflict)
 	t := trigger{
 		revision: e.revision(),
 		bootID:   e.bootID,
 		interval: cmp.Or(e.config.Interval, s.defaultInterval),
-		errs:     nodeconfig.ErrorText(errors.Join(e.config.Err, cmp.Or(e.resolved, e.config).Err, e.conflict)),
+		errs:     nodeconfig.ErrorText(err),
 	}
-
 	if t == state.scheduled {
 		return
 	}
 
 	state.scheduled = t
 	s.corrected = s.corrected || (state.urgent && state.hasRun)
-	var delay time.Duration
 
+	var delay time.Duration
 	if !state.urgent && isClusterWide(state.lastRun, t.revision) {
 		delay = s.spread(name, t)
 		s.delayed[name] = now
@@ -109,7 +109,10 @@ func (s *scheduler) update(name string, e entry, now time.Time) {
 // that a new NodeConfig selects is known only once the controller has counted them.
 func (s *scheduler) shortenDelays(now time.Time) {
 	for name, arrived := range s.delayed {
-		if t := s.states[name].scheduled; !arrived.Add(s.spread(name, t)).After(now) {
+		t := s.states[name].scheduled
+		due := arrived.Add(s.spread(name, t))
+
+		if !due.After(now) {
 			s.schedule.Put(s.item(name, nodeConfigRank, t.interval), now, 0)
 			delete(s.delayed, name)
 		}
@@ -230,13 +233,8 @@ func noSpread(string, trigger) time.Duration { return 0 }
 // spreadByNode spreads the nodes over a tenth of the interval, up to maxSpread and limit.
 func spreadByNode(node string, limit func(name string) time.Duration) spreadFunc {
 	return func(name string, t trigger) time.Duration {
-		return jitter(
-			min(t.interval/10, maxSpread, limit(name)),
-			node,
-			name,
-			strconv.FormatInt(t.generation, 10),
-			t.digest,
-		)
+		window := min(t.interval/10, maxSpread, limit(name))
+		return jitter(window, node, name, strconv.FormatInt(t.generation, 10), t.digest)
 	}
 }
 

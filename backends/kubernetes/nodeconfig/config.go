@@ -125,8 +125,8 @@ func newConfig(source string, doc v1alpha1.Document, handlers *plugin.Registry[h
 	c.depends = c.marked || depends(nc.Spec)
 	c.DataKeys = dataKeys(nc.Spec)
 
-	if i := nc.Spec.Interval; i != nil && i.Duration >= v1alpha1.MinInterval {
-		c.Interval = nc.Spec.Interval.Duration
+	if interval := nc.Spec.Interval; interval != nil && interval.Duration >= v1alpha1.MinInterval {
+		c.Interval = interval.Duration
 	}
 
 	if c.Err == nil {
@@ -157,15 +157,17 @@ func (c *Config) Pack() {
 	}
 
 	c.packed, c.Err = json.Marshal(spec)
-	if c.Err == nil {
-		content := c.packed
-		if c.marked {
-			content = append(slices.Clone(content), " sensitive"...)
-		}
-
-		sum := sha256.Sum256(content)
-		c.Digest = "sha256:" + hex.EncodeToString(sum[:])
+	if c.Err != nil {
+		return
 	}
+
+	content := c.packed
+	if c.marked {
+		content = append(slices.Clone(content), " sensitive"...)
+	}
+
+	sum := sha256.Sum256(content)
+	c.Digest = "sha256:" + hex.EncodeToString(sum[:])
 }
 
 // depends reports whether a spec may differ between nodes.
@@ -231,9 +233,6 @@ func validateSpec(problems *document.Problems, spec v1alpha1.NodeConfigSpec, han
 // checkParams adds the errors of a handler, each at its parameter if it is a
 // handler.ParamError.
 func checkParams(problems *document.Problems, at document.Path, err error) {
-	path := at.Key("params")
-	param := new(handler.ParamError)
-
 	if several, ok := err.(interface{ Unwrap() []error }); ok {
 		for _, err := range several.Unwrap() {
 			checkParams(problems, at, err)
@@ -241,7 +240,8 @@ func checkParams(problems *document.Problems, at document.Path, err error) {
 		return
 	}
 
-	if errors.As(err, &param) {
+	path := at.Key("params")
+	if param, ok := errors.AsType[*handler.ParamError](err); ok {
 		path = path.Key(param.Key)
 		err = param.Err
 	}
@@ -323,8 +323,11 @@ func checkTypos(problems *document.Problems, spec v1alpha1.NodeConfigSpec, unkno
 		_, given := spec.Params[name]
 		return given
 	})
+
 	for _, key := range unknown {
 		near := document.Typo(key, known)
+
+		// Other tools call these parameters state.
 		i := slices.IndexFunc(known, func(name string) bool { return name == "ensure" || name == "active" })
 		if key == "state" && i >= 0 {
 			near = known[i]
@@ -339,11 +342,8 @@ func checkTypos(problems *document.Problems, spec v1alpha1.NodeConfigSpec, unkno
 func rejectUnknown(problems *document.Problems, at document.Path, h handler.Handler, params map[string]string) {
 	unknown, known := unknownParams(h, params)
 	for _, key := range unknown {
-		problems.Add(
-			at.Key("params").Key(key),
-			typo,
-			cmp.Or(document.Typo(key, known), "one of "+strings.Join(known, ", ")),
-		)
+		suggestion := cmp.Or(document.Typo(key, known), "one of "+strings.Join(known, ", "))
+		problems.Add(at.Key("params").Key(key), typo, suggestion)
 	}
 }
 
@@ -358,9 +358,8 @@ func unknownParams(h handler.Handler, params map[string]string) (unknown, known 
 		known = append(known, p.Name)
 	}
 
-	unknown = slices.DeleteFunc(slices.Sorted(maps.Keys(params)), func(key string) bool {
-		return slices.Contains(known, key)
-	})
+	given := slices.Sorted(maps.Keys(params))
+	unknown = slices.DeleteFunc(given, func(key string) bool { return slices.Contains(known, key) })
 
 	return unknown, known
 }

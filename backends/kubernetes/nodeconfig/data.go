@@ -38,7 +38,9 @@ func (d *DataDocument) Same(other *DataDocument) bool {
 		d.Data.Key() == other.Data.Key() &&
 		d.Valid == other.Valid &&
 		d.Sum == other.Sum &&
-		d.Data.UID == other.Data.UID && d.Data.ResourceVersion == other.Data.ResourceVersion && ErrorText(d.Err) == ErrorText(other.Err)
+		d.Data.UID == other.Data.UID &&
+		d.Data.ResourceVersion == other.Data.ResourceVersion &&
+		ErrorText(d.Err) == ErrorText(other.Err)
 }
 
 // SourceErr returns Err with the name of the document.
@@ -55,6 +57,7 @@ func Index(data []*DataDocument) Dataset {
 	for _, d := range data {
 		switch {
 		case d == nil:
+			continue
 		case !d.Named():
 			set[""] = append(set[""], d)
 		default:
@@ -67,11 +70,14 @@ func Index(data []*DataDocument) Dataset {
 
 // markDuplicates invalidates every object that is defined more than once.
 func (s Dataset) markDuplicates() {
-	for key := range s {
-		if _, err := s.Find(key); len(s[key]) > 1 && key != "" {
-			for _, d := range s[key] {
-				d.Err = errors.Join(d.Err, err)
-			}
+	for key, docs := range s {
+		if key == "" || len(docs) < 2 {
+			continue
+		}
+
+		_, err := s.Find(key)
+		for _, d := range docs {
+			d.Err = errors.Join(d.Err, err)
 		}
 	}
 }
@@ -150,7 +156,8 @@ func collect(spec v1alpha1.NodeConfigSpec, find func(key string) (*v1alpha1.Data
 
 				if kind == v1alpha1.SecretKind {
 					sum.Write(packed([]string{string(data.UID), data.ResourceVersion}))
-					contents = append(append(contents, o.Key...), packed(data.Values)...)
+					contents = append(contents, o.Key...)
+					contents = append(contents, packed(data.Values)...)
 				} else {
 					sum.Write(packed(data.Values))
 				}

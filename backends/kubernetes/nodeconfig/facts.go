@@ -72,38 +72,40 @@ func FactsCommand() plugin.Command {
 			"  keel node facts .OS.ID .Node.Labels -o json",
 		Settings: func() any { return &factSettings{Root: "/", Output: "text"} },
 		Run: func(ctx context.Context, env plugin.Env, settings any) error {
-			s := settings.(*factSettings)
-
-			names, err := factNames(env.Args)
-			if err != nil {
-				return &report.ExitError{Code: report.ExitUsage, Err: err}
-			}
-
-			files, err := host.OpenView(env.Root)
-			if err != nil {
-				return &report.ExitError{Code: report.ExitUnreadable, Err: err}
-			}
-
-			f, overridden, err := CollectFacts(ctx, files, s.Facts)
-			WarnOverridden(env.Log, overridden, s.Facts)
-
-			if err := errors.Join(err, files.Close()); err != nil {
-				return err
-			}
-
-			list := lines(f, names)
-			if s.Output == "json" {
-				return report.WriteJSON(env.Out, map[string]any{"facts": list})
-			}
-
-			var rows [][]string
-			for _, fact := range list {
-				rows = append(rows, fact.row())
-			}
-
-			return report.WriteTable(env.Out, rows)
+			return printFacts(ctx, env, settings.(*factSettings))
 		},
 	}
+}
+
+func printFacts(ctx context.Context, env plugin.Env, s *factSettings) error {
+	names, err := factNames(env.Args)
+	if err != nil {
+		return &report.ExitError{Code: report.ExitUsage, Err: err}
+	}
+
+	files, err := host.OpenView(env.Root)
+	if err != nil {
+		return &report.ExitError{Code: report.ExitUnreadable, Err: err}
+	}
+
+	collected, overridden, err := CollectFacts(ctx, files, s.Facts)
+	WarnOverridden(env.Log, overridden, s.Facts)
+
+	if err := errors.Join(err, files.Close()); err != nil {
+		return err
+	}
+
+	list := lines(collected, names)
+	if s.Output == "json" {
+		return report.WriteJSON(env.Out, map[string]any{"facts": list})
+	}
+
+	var rows [][]string
+	for _, fact := range list {
+		rows = append(rows, fact.row())
+	}
+
+	return report.WriteTable(env.Out, rows)
 }
 
 // A fact is one line of output.
@@ -139,14 +141,14 @@ func lines(f facts.Facts, names []string) []fact {
 	for _, name := range names {
 		line := fact{Name: "." + name, State: "known"}
 		value, err := f.Lookup(name)
-		missing := (*facts.MissingError)(nil)
+		missing, isMissing := errors.AsType[*facts.MissingError](err)
 
 		switch {
 		case err == nil:
 			line.Value = value
-		case errors.As(err, &missing) && missing.Reason == "":
+		case isMissing && missing.Reason == "":
 			line.State = "none"
-		case errors.As(err, &missing):
+		case isMissing:
 			line.State = "unknown"
 			line.Reason = missing.Reason
 		default:

@@ -122,6 +122,7 @@ func (m *Host) change(id string, c *Config, spec v1alpha1.NodeConfigSpec) (_ dri
 		triggers: newTriggers(m.Tree, c.Name),
 		note:     func(note string) { m.env.Note(id, hidden.text(note)) },
 	}
+
 	for at, r := range spec.AllResources() {
 		h, err := m.env.Handlers.Lookup(r.Type)
 		if err != nil {

@@ -49,12 +49,13 @@ func settings(env plugin.Env) Settings {
 // symlinks. With --facts it also validates the rendered templates.
 func validate(ctx context.Context, env plugin.Env, docs []plugin.Doc) []error {
 	set := read(env, docs)
-	var unknown error
+
+	var factsErr error
 	if file := settings(env).Facts; file != "" {
-		var f facts.Facts
-		f, _, unknown = CollectFacts(ctx, nil, file)
-		if unknown == nil {
-			set.resolve(Inputs{Facts: f, Find: set.find}, env)
+		var given facts.Facts
+		given, _, factsErr = CollectFacts(ctx, nil, file)
+		if factsErr == nil {
+			set.resolve(Inputs{Facts: given, Find: set.find}, env)
 		}
 	}
 
@@ -70,7 +71,7 @@ func validate(ctx context.Context, env plugin.Env, docs []plugin.Doc) []error {
 
 		errs[i] = report.Invalid(errors.Join(c.Err, registry.Conflict(set.id(i))))
 		if errs[i] == nil {
-			errs[i] = unknown
+			errs[i] = factsErr
 		}
 	}
 
@@ -165,13 +166,15 @@ func targets(ctx context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Ta
 	}
 
 	WarnOverridden(env.Log, overridden, file)
+
 	set := read(env, docs)
 	set.resolve(Inputs{Facts: f, Find: set.find}, env)
 	set.claim(m.Claims)
+
 	m.cli = true
 	m.Verifier.Window = settings(env).StabilityWindow
-	var list []drift.Target
 
+	var list []drift.Target
 	for i, c := range set.configs {
 		switch {
 		case c != nil:

@@ -20,8 +20,8 @@ func ErrorText(err error) string {
 // Truncate returns s as one printable line of at most limit bytes, with an ellipsis if it
 // was shortened.
 func Truncate(s string, limit int) string {
-	return document.Cut(
-		document.Printable(strings.NewReplacer("\n", " ", "\t", " ").Replace(strings.ToValidUTF8(s, "\uFFFD"))),
-		limit,
-	)
+	s = strings.ToValidUTF8(s, "\uFFFD")
+	s = strings.NewReplacer("\n", " ", "\t", " ").Replace(s)
+
+	return document.Cut(document.Printable(s), limit)
 }

@@ -34,24 +34,26 @@ func (c *Config) Resolve(in Inputs, handlers *plugin.Registry[handler.Handler]) 
 		return c
 	}
 
-	r := *c
+	resolved := *c
 
 	spec, err := c.Unpack()
-	if err == nil {
-		r.Excluded, err = Excludes(spec.NodeSelector, in.Facts)
+	if err != nil {
+		resolved.Err = err
+		return &resolved
 	}
 
+	resolved.Excluded, err = Excludes(spec.NodeSelector, in.Facts)
 	switch {
 	case err != nil:
-	case r.Excluded:
-		r.claims = nil
-		r.partial = false
+		resolved.Err = err
+	case resolved.Excluded:
+		resolved.claims = nil
+		resolved.partial = false
 	default:
-		err = r.render(&spec, in, handlers)
+		resolved.Err = resolved.render(&spec, in, handlers)
 	}
 
-	r.Err = err
-	return &r
+	return &resolved
 }
 
 // Excludes reports whether a selector does not match this node.
@@ -133,11 +135,15 @@ func (c *Config) render(spec *v1alpha1.NodeConfigSpec, in Inputs, handlers *plug
 
 	shown := withResources(*spec, public)
 	c.setClaims(shown, handlers)
+
 	var problems document.Problems
 	checkRelations(&problems, shown, handlers)
 	checkRollout(&problems, shown)
+
 	*spec = withResources(*spec, rendered)
-	errs = append(errs, problems.Err(), renderUnits(spec, run))
+	unitsErr := renderUnits(spec, run)
+	errs = append(errs, problems.Err(), unitsErr)
+
 	c.Spec = *spec
 	c.packed = nil
 
@@ -169,6 +175,7 @@ func (f *renderer) condition(run *template.Run) bool {
 	value = strings.TrimSpace(value)
 	switch {
 	case err != nil:
+		// Reported below.
 	case secret:
 		err = errors.New("must not depend on a Secret: the result appears in messages")
 	case value != "true" && value != "false":
@@ -204,11 +211,10 @@ func renderUnits(spec *v1alpha1.NodeConfigSpec, run *template.Run) error {
 		filled := slices.Clone(*units)
 		for i, unit := range filled {
 			value, secret, err := run.Value(unit)
-			switch {
-			case err != nil:
-			case secret:
+			if err == nil && secret {
 				err = errors.New("must not come from a Secret: unit names appear in messages")
-			default:
+			}
+			if err == nil {
 				filled[i] = value
 				err = v1alpha1.CheckUnit(value)
 			}
@@ -268,33 +274,10 @@ func textParams(h handler.Handler, params map[string]string) (list []string) {
 // validate checks the rendered parameters. Secret data is
 // allowed only in text parameters, which handlers never print.
 func (f *renderer) validate(h handler.Handler) {
-	d, described := h.(handler.Describer)
-	var known []handler.Param
-	if described {
-		known = d.Params()
-	}
-
-	for _, p := range known {
-		if f.secret[p.Name] && p.Kind != "text" {
-			f.fail(fmt.Errorf("%s.params.%s: must not come from a Secret: it is shown in plans and messages",
-				f.at, p.Name))
-		}
-	}
-
 	shown := f.public().Params
-	var hidden []string
-	for key, secret := range f.secret {
-		if secret {
-			hidden = append(hidden, key)
-		}
-	}
 
-	if described {
-		if !slices.Equal(d.Claims(shown), d.Claims(f.Params)) {
-			f.fail(fmt.Errorf(
-				"%s.params: the name of the managed resource must not come from a Secret: it is shown in plans and messages",
-				f.at))
-		}
+	if d, described := h.(handler.Describer); described {
+		f.checkExposure(d, shown)
 	}
 
 	if len(f.errs) > 0 {
@@ -307,9 +290,33 @@ func (f *renderer) validate(h handler.Handler) {
 	if problems != nil {
 		f.fail(problems.Err())
 	} else if h.Validate(f.Params) != nil {
+		var hidden []string
+		for key, secret := range f.secret {
+			if secret {
+				hidden = append(hidden, key)
+			}
+		}
+
 		slices.Sort(hidden)
 		f.fail(fmt.Errorf("%s.params: a value that came from a Secret is not valid; it is not shown: check %s",
 			f.at, strings.Join(hidden, ", ")))
+	}
+}
+
+// checkExposure rejects Secrets in the parameters that plans and messages show. shown has the
+// parameters with the templates in the place of secret values.
+func (f *renderer) checkExposure(d handler.Describer, shown map[string]string) {
+	for _, p := range d.Params() {
+		if f.secret[p.Name] && p.Kind != "text" {
+			f.fail(fmt.Errorf("%s.params.%s: must not come from a Secret: it is shown in plans and messages",
+				f.at, p.Name))
+		}
+	}
+
+	if !slices.Equal(d.Claims(shown), d.Claims(f.Params)) {
+		f.fail(fmt.Errorf(
+			"%s.params: the name of the managed resource must not come from a Secret: it is shown in plans and messages",
+			f.at))
 	}
 }
 

@@ -246,6 +246,7 @@ func named(list []restart.Entry, names []string) (chosen []restart.Entry, err er
 		at := slices.Index(all, name)
 		switch {
 		case slices.Contains(names[:i], name):
+			continue // given twice
 		case at >= 0:
 			chosen = append(chosen, list[at])
 		default:

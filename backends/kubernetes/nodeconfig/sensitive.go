@@ -138,7 +138,9 @@ func (h redactor) leaks(text string) bool {
 	has := func(part string) bool { return len(part) >= minSecretLength && strings.Contains(text, part) }
 	for _, value := range h.values {
 		quoted := strconv.Quote(value)
-		if has(value) || has(quoted[1:len(quoted)-1]) || has(base64.RawStdEncoding.EncodeToString([]byte(value))) {
+		escaped := quoted[1 : len(quoted)-1]
+		encoded := base64.RawStdEncoding.EncodeToString([]byte(value))
+		if has(value) || has(escaped) || has(encoded) {
 			return true
 		}
 
@@ -165,7 +167,7 @@ func (h redactor) err(err error) error {
 		return err
 	}
 
-	if wait := (*drift.Wait)(nil); errors.As(err, &wait) {
+	if wait, ok := errors.AsType[*drift.Wait](err); ok {
 		return &drift.Wait{Until: wait.Until, GiveUp: wait.GiveUp, Reason: redactedText}
 	}
 

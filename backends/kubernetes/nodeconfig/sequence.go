@@ -55,7 +55,9 @@ func (s *sequence) Observe(ctx context.Context) (declared, observed drift.State,
 
 	drifted := false
 	for _, r := range s.resources {
-		want, got, err := r.target(slices.Contains(pending, r.name)).Observe(ctx)
+		triggered := slices.Contains(pending, r.name)
+
+		want, got, err := r.target(triggered).Observe(ctx)
 		switch {
 		case err != nil && !drifted:
 			return nil, nil, fmt.Errorf("%s: %w", r.name, &ResourceError{r.name, err})
@@ -167,17 +169,18 @@ func (s *sequence) Plan(ctx context.Context, report drift.Report) ([]drift.Step,
 		})
 	}
 
-	steps = append(steps,
-		drift.Step{Text: "verify resources", Writes: all, Recheck: true, Do: run.verify},
-		// A required reboot is reported last, so that it holds back neither resources nor restarts.
-		drift.Step{
-			Text:     "apply resources",
-			Writes:   all,
-			Recheck:  true,
-			Deferred: true,
-			Do:       run.restate,
-			Verify:   func(context.Context) error { return run.reboot },
-		})
+	steps = append(steps, drift.Step{Text: "verify resources", Writes: all, Recheck: true, Do: run.verify})
+
+	// A required reboot is reported last, so that it holds back neither resources nor restarts.
+	steps = append(steps, drift.Step{
+		Text:     "apply resources",
+		Writes:   all,
+		Recheck:  true,
+		Deferred: true,
+		Do:       run.restate,
+		Verify:   func(context.Context) error { return run.reboot },
+	})
+
 	for i := range steps {
 		steps[i].Field = "resources"
 		steps[i].AllowUnknown = plain
@@ -225,8 +228,11 @@ func (s *sequence) ensure(ctx context.Context, r *resource) (changed bool, err e
 
 	triggered := slices.Contains(pending, r.name)
 	followers := s.followers(r)
-	extended := slices.Compact(slices.Sorted(slices.Values(slices.Concat(pending, followers))))
 	dirty := triggered
+
+	extended := slices.Concat(pending, followers)
+	slices.Sort(extended)
+	extended = slices.Compact(extended)
 
 	res := drift.Ensure(ctx, r.target(triggered), drift.Options{
 		Hook: func(ctx context.Context, _ int, _ drift.Step, done *drift.Outcome) error {

@@ -40,12 +40,10 @@ func mayWatchPods(ctx context.Context, c client.WithWatch) (bool, error) {
 	var pods corev1.PodList
 	err := c.List(ctx, &pods, client.Limit(1))
 	if err == nil {
+		options := &client.ListOptions{Raw: &metav1.ListOptions{ResourceVersion: pods.ResourceVersion}}
+
 		var w watch.Interface
-		w, err = c.Watch(
-			ctx,
-			&pods,
-			&client.ListOptions{Raw: &metav1.ListOptions{ResourceVersion: pods.ResourceVersion}},
-		)
+		w, err = c.Watch(ctx, &pods, options)
 		if err == nil {
 			w.Stop()
 		}
@@ -68,9 +66,10 @@ func newAgents(pods []corev1.Pod) agents {
 			continue
 		}
 
-		a[pod.Spec.NodeName] = a[pod.Spec.NodeName] || slices.ContainsFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool {
+		ready := slices.ContainsFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool {
 			return c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
 		})
+		a[pod.Spec.NodeName] = a[pod.Spec.NodeName] || ready
 	}
 
 	return a

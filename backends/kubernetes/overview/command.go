@@ -35,40 +35,44 @@ type settings struct {
 
 // Command returns keel ui.
 func Command() plugin.Command {
-	return ui.Command(func() any {
-		return &settings{}
-	}, func(ctx context.Context, env plugin.Env, flags any) error {
-		s := flags.(*settings)
-		config, err := s.Config()
-		if err != nil {
-			return &report.ExitError{
-				Code: report.ExitUnreadable,
-				Err:  fmt.Errorf("%w; for jails, use --backend jail", err),
+	return ui.Command(func() any { return &settings{} }, serve)
+}
+
+// serve shows the cluster until ctx is done.
+func serve(ctx context.Context, env plugin.Env, flags any) error {
+	s := flags.(*settings)
+
+	config, err := s.Config()
+	if err != nil {
+		return &report.ExitError{
+			Code: report.ExitUnreadable,
+			Err:  fmt.Errorf("%w; for jails, use --backend jail", err),
+		}
+	}
+
+	klog.SetLogger(logr.Discard()) // the page shows the errors
+	log.SetLogger(logr.Discard())
+
+	var conn *connection
+	defer func() { conn.close() }()
+
+	readTables := func(ctx context.Context) (_ []ui.Table, err error) {
+		// After an outage, informers back off for up to a minute and serve outdated
+		// objects without an error. A new cache is current once it has synced.
+		if conn == nil || conn.broken.Load() != nil {
+			conn.close()
+
+			conn, err = connect(ctx, config)
+			if err != nil {
+				return nil, kubeclient.ExitError(err)
 			}
 		}
 
-		klog.SetLogger(logr.Discard()) // the page shows the errors
-		log.SetLogger(logr.Discard())
+		tables, err := conn.read(ctx, env.Now())
+		return tables, kubeclient.ExitError(err)
+	}
 
-		var conn *connection
-		defer func() { conn.close() }()
-
-		return ui.Serve(ctx, env, s.Options, serverName(config.Host), func(ctx context.Context) (_ []ui.Table, err error) {
-			// After an outage, informers back off for up to a minute and serve outdated
-			// objects without an error. A new cache is current once it has synced.
-			if conn == nil || conn.broken.Load() != nil {
-				conn.close()
-
-				conn, err = connect(ctx, config)
-				if err != nil {
-					return nil, kubeclient.ExitError(err)
-				}
-			}
-
-			tables, err := conn.read(ctx, env.Now())
-			return tables, kubeclient.ExitError(err)
-		})
-	})
+	return ui.Serve(ctx, env, s.Options, serverName(config.Host), readTables)
 }
 
 // serverName removes any credentials from a server's URL.
@@ -95,6 +99,7 @@ func connect(ctx context.Context, config *rest.Config) (_ *connection, err error
 	config = rest.CopyConfig(config)
 	config.WarningHandler = rest.NoWarnings{}
 	config.Wrap(func(next http.RoundTripper) http.RoundTripper { return failureDetector{next, c} })
+
 	limited := rest.CopyConfig(config)
 	limited.Timeout = requestTimeout
 
@@ -187,12 +192,15 @@ type failureDetector struct {
 
 func (d failureDetector) RoundTrip(req *http.Request) (*http.Response, error) {
 	res, err := d.next.RoundTrip(req)
+
+	// If a server rejects a streaming list, the reflector falls back to a plain one.
 	query := req.URL.Query()
+	isPlainWatch := query.Has("watch") && !query.Has("sendInitialEvents")
+
 	switch {
 	case err != nil:
 		d.conn.broken.Store(&err)
-	// If a server rejects a streaming list, the reflector falls back to a plain one.
-	case res.StatusCode >= http.StatusBadRequest && query.Has("watch") && !query.Has("sendInitialEvents"):
+	case isPlainWatch && res.StatusCode >= http.StatusBadRequest:
 		d.conn.broken.Store(new(fmt.Errorf("watch %s: %s", req.URL.Path, res.Status)))
 	}
 

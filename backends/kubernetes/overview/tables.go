@@ -79,17 +79,13 @@ func configTable(configs []controller.ConfigSurvey) ui.Table {
 			Bar:  &ui.Bar{Value: int64(c.Counts.Ready), Max: int64(c.Counts.Matched)},
 		}
 
-		t.Rows = append(
-			t.Rows,
-			ui.Row{
-				Cells: []ui.Cell{
-					{Text: c.Name},
-					{Text: c.Ready.Reason, State: configState(c)},
-					progress,
-					{Text: c.Ready.Message},
-				},
-			},
-		)
+		cells := []ui.Cell{
+			{Text: c.Name},
+			{Text: c.Ready.Reason, State: configState(c)},
+			progress,
+			{Text: c.Ready.Message},
+		}
+		t.Rows = append(t.Rows, ui.Row{Cells: cells})
 	}
 
 	return t
@@ -117,12 +113,8 @@ func nodeTable(
 			return c.Nodes[n.Name].Reason != ""
 		})
 
-		cells := append(
-			make([]ui.Cell, 0, len(t.Columns)),
-			ui.Cell{Text: n.Name},
-			nodeStatus(n, slots[n.Name]),
-			agents.status(n.Name, selected),
-		)
+		cells := make([]ui.Cell, 0, len(t.Columns))
+		cells = append(cells, ui.Cell{Text: n.Name}, nodeStatus(n, slots[n.Name]), agents.status(n.Name, selected))
 		for _, c := range configs {
 			cells = append(cells, resultCell(c.Nodes[n.Name]))
 		}

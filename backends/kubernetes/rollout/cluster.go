@@ -79,7 +79,9 @@ func NewNode(node *corev1.Node) *Node {
 		State:    &v1alpha1.NodeState{},
 	}
 
-	n.CordonedFor, _ = strconv.ParseInt(node.Annotations[v1alpha1.CordonAnnotation], 10, 64) // anything else is not ours
+	// Any other value is not ours.
+	n.CordonedFor, _ = strconv.ParseInt(node.Annotations[v1alpha1.CordonAnnotation], 10, 64)
+
 	for _, c := range node.Status.Conditions {
 		if c.Type == corev1.NodeReady {
 			n.Ready = c.Status == corev1.ConditionTrue

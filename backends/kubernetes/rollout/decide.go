@@ -41,9 +41,8 @@ func (d Decision) Acts() bool {
 func Decide(c Cluster) Decision {
 	c.Now = c.Now.Truncate(time.Second) // as the API stores it
 
-	c.Nodes = slices.SortedFunc(slices.Values(c.Nodes), func(a, b *Node) int {
-		return cmp.Compare(a.Name, b.Name)
-	})
+	c.Nodes = slices.Clone(c.Nodes)
+	slices.SortFunc(c.Nodes, func(a, b *Node) int { return cmp.Compare(a.Name, b.Name) })
 
 	d := decider{
 		Cluster:  c,
@@ -195,6 +194,8 @@ func (d *decider) releaseSlots() (kept []v1alpha1.Slot) {
 	for _, slot := range d.Policy.Status.Slots {
 		n := d.node(slot.Node)
 		r := d.revision(slot.Grant.NodeConfig, slot.Grant.Revision)
+		age := d.Now.Sub(slot.Since.Time)
+
 		switch {
 		case n == nil || n.UID != slot.NodeUID:
 			if r != nil && !slot.Draining { // the agent may have accepted, even just before a revocation
@@ -203,7 +204,7 @@ func (d *decider) releaseSlots() (kept []v1alpha1.Slot) {
 
 			continue
 		case n.State.Updating():
-			if r != nil && d.Now.Sub(slot.Since.Time) > r.spec().ProgressDeadline() {
+			if r != nil && age > r.spec().ProgressDeadline() {
 				r.fail(n.Name, fmt.Sprintf("the update did not finish within %s", r.spec().ProgressDeadline()), d.Now)
 			}
 		case n.State.Status.AcceptedGrantID >= slot.Grant.ID:
@@ -214,7 +215,7 @@ func (d *decider) releaseSlots() (kept []v1alpha1.Slot) {
 			continue
 		case revoked(n, slot.Grant), slot.Grant.Revoked && slot.Draining: // the latter was never delivered
 			continue
-		case slot.Grant.Revoked && n.State.Name == "" && d.Now.Sub(slot.Since.Time) > time.Hour: // no agent recreates the NodeState
+		case slot.Grant.Revoked && n.State.Name == "" && age > time.Hour: // no agent recreates the NodeState
 			continue
 		}
 
@@ -291,6 +292,7 @@ func (d *decider) advance(slot v1alpha1.Slot) {
 		// The cordon for another grant may be a stale view, or about to be lifted.
 		d.Cordon[n.Name] = slot.Grant.ID
 	case !slot.Draining:
+		// It is up to the agent now.
 	case attempted && remaining == nil:
 		slot.Draining = false
 		slot.Since = metav1.NewTime(d.Now)
@@ -302,8 +304,8 @@ func (d *decider) advance(slot v1alpha1.Slot) {
 		}
 	}
 
-	g := n.State.Spec.Grant
-	delivered := g != nil && *g == slot.Grant
+	current := n.State.Spec.Grant
+	delivered := current != nil && *current == slot.Grant
 	if !slot.Draining && !accepted && n.State.Name != "" && !delivered {
 		d.Grants[n.Name] = slot.Grant
 	}
@@ -321,23 +323,31 @@ func (d *decider) advance(slot v1alpha1.Slot) {
 
 // stillWanted reports whether a grant that the agent has not accepted should stand.
 func (d *decider) stillWanted(slot v1alpha1.Slot, n *Node, r *revision) bool {
-	g := slot.Grant
+	if r == nil {
+		return false
+	}
+
+	grant := slot.Grant
+	outdated := grant.Rollback != r.reverting() || grant.Disruption != r.spec().Disruption
 	waited := d.Now.Sub(slot.Since.Time)
+
 	switch {
-	case r == nil, g.Rollback != r.reverting(), g.Disruption != r.spec().Disruption, !slices.Contains(r.candidates(), n):
+	case outdated, !slices.Contains(r.candidates(), n):
+		return false
 	case slot.Draining && waited > r.spec().ProgressDeadline():
-		cause := cmp.Or(d.Drains[g.ID], errors.New("see the controller's log"))
+		cause := cmp.Or(d.Drains[grant.ID], errors.New("see the controller's log"))
 		r.postpone(n.Name, "its drain timed out: "+cause.Error(), d.Now)
+		return false
 	case slot.Draining:
 		return true
-	case g.Disruption.Drains() && !n.Cordoned: // pods may have returned
+	case grant.Disruption.Drains() && !n.Cordoned:
+		return false // pods may have returned
 	case waited > acceptTimeout:
 		r.postpone(n.Name, "its agent did not respond", d.Now)
+		return false
 	default:
 		return true
 	}
-
-	return false
 }
 
 // busy reports whether a node is updating or may begin to. It does not rely on the slots
@@ -377,7 +387,9 @@ func (d *decider) assignSlots(r *revision, l limits) {
 	}
 
 	for _, n := range r.queue() {
-		if exempt := r.reverting() || (n.Starting && r.proven); !exempt && len(r.active) >= remaining {
+		exempt := r.reverting() || (n.Starting && r.proven)
+		waveIsFull := len(r.active) >= remaining
+		if waveIsFull && !exempt {
 			continue
 		}
 

@@ -65,6 +65,7 @@ func (r *revision) observe(n *Node, report v1alpha1.NodeRollout, selected bool, 
 	case report.Phase == v1alpha1.PhaseUpdating:
 		r.updating = append(r.updating, n)
 	case !selected:
+		return
 	case report.Phase == v1alpha1.PhaseWaiting:
 		r.waiting = append(r.waiting, n)
 	case report.Phase == v1alpha1.PhaseUpdated:
@@ -142,8 +143,9 @@ func (r *revision) wave() (number, remaining int) {
 		}
 	}
 
+	// Each wave is twice as large as the one before, so waves 1 to n have 2^n - 1 nodes.
 	number = bits.Len(uint(passed + 1))
-	return number, 1<<number - 1 - passed
+	return number, (1 << number) - 1 - passed
 }
 
 // summarize sets State and Message.

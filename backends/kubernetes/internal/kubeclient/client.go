@@ -146,14 +146,15 @@ func New(config *rest.Config, namespace string, o Options) (*Client, error) {
 		epoch:     make(chan struct{}),
 		errs:      map[string]error{},
 	}
-
 	c.probe = c.ready
+
 	config.UserAgent = o.Agent
 	if file := config.BearerTokenFile; file != "" {
 		// The kubelet rotates this file. Reload it after a 401, and otherwise once a minute.
 		config.BearerToken = ""
 		config.BearerTokenFile = ""
-		config.Wrap(transport.ResettableTokenSourceWrapTransport(transport.NewCachedFileTokenSource(file)))
+		token := transport.NewCachedFileTokenSource(file)
+		config.Wrap(transport.ResettableTokenSourceWrapTransport(token))
 	}
 
 	config.QPS = cmp.Or(o.Rate, 20)
@@ -178,23 +179,26 @@ func New(config *rest.Config, namespace string, o Options) (*Client, error) {
 
 	config.NegotiatedSerializer = serializer.NewCodecFactory(o.Scheme).WithoutConversion()
 	for _, gv := range o.Scheme.PrioritizedVersionsAllGroups() {
-		spec := rest.CopyConfig(config)
-		spec.GroupVersion = &gv
-
-		spec.APIPath = "/apis"
-		if gv.Group == "" {
-			spec.APIPath = "/api"
-		}
-
-		group, err := rest.RESTClientForConfigAndClient(spec, httpClient)
+		c.groups[gv], err = groupClient(config, httpClient, gv)
 		if err != nil {
 			return nil, err
 		}
-
-		c.groups[gv] = group
 	}
 
 	return c, nil
+}
+
+// groupClient returns a REST client for one group version.
+func groupClient(config *rest.Config, httpClient *http.Client, gv schema.GroupVersion) (*rest.RESTClient, error) {
+	config = rest.CopyConfig(config)
+	config.GroupVersion = &gv
+
+	config.APIPath = "/apis"
+	if gv.Group == "" {
+		config.APIPath = "/api"
+	}
+
+	return rest.RESTClientForConfigAndClient(config, httpClient)
 }
 
 // CheckNode returns an error if the token is bound to a different Node, which would make

@@ -60,9 +60,7 @@ func (c *Client) ready(ctx context.Context) error {
 
 // isUnreachable reports whether a request failed without any HTTP response.
 func isUnreachable(err error) bool {
-	request := (*url.Error)(nil)
-	unreachable := unreachableError{}
-	return errors.As(err, &request) || errors.As(err, &unreachable)
+	return errors.As(err, new(*url.Error)) || errors.As(err, new(unreachableError))
 }
 
 // unreachableError marks a request that got no response.
@@ -100,7 +98,6 @@ func (c *Client) WaitReady(ctx context.Context) (down bool) {
 		c.outage = o
 		go c.probeUntilReady(ctx, o) // if ctx is cancelled, the next caller takes over
 	}
-
 	c.mu.Unlock()
 
 	select {
@@ -138,9 +135,11 @@ func (c *Client) probeUntilReady(ctx context.Context, o *outage) {
 	}
 
 	o.cancelled = ctx.Err() != nil
+
 	c.mu.Lock()
 	c.outage = nil
 	c.mu.Unlock()
+
 	close(o.done)
 }
 

@@ -20,14 +20,13 @@ import (
 func (c *Client) RecordResult(resource string, err error) {
 	c.mu.Lock()
 	before := c.errs[resource]
-
 	if err == nil {
 		delete(c.errs, resource)
 	} else {
 		c.errs[resource] = err
 	}
-
 	c.mu.Unlock()
+
 	LogChange(c.log, resource, before, err)
 }
 
@@ -64,8 +63,6 @@ func LogChange(log *slog.Logger, resource string, before, err error) {
 // explain adds advice to an error.
 func (f watcher) explain(err error) error {
 	err = StripURL(err)
-	wrong := (*x509.UnknownAuthorityError)(nil)
-	unknown := x509.UnknownAuthorityError{}
 
 	switch {
 	case err == nil:
@@ -73,15 +70,13 @@ func (f watcher) explain(err error) error {
 	case apierrors.IsForbidden(err):
 		// The reflector alternates between list and watch; keep the message stable.
 		reason := strings.NewReplacer(
-			" cannot list ",
-			" cannot read ",
-			" cannot watch ",
-			" cannot read ",
+			" cannot list ", " cannot read ",
+			" cannot watch ", " cannot read ",
 		).Replace(err.Error())
 
 		return &ForbiddenError{
-			fmt.Sprintf("give the agent's ServiceAccount get, list and watch on %s: %s", f, reason),
-			err,
+			Text: fmt.Sprintf("give the agent's ServiceAccount get, list and watch on %s: %s", f, reason),
+			Err:  err,
 		}
 	case apierrors.IsUnauthorized(err):
 		return fmt.Errorf(
@@ -89,12 +84,12 @@ func (f watcher) explain(err error) error {
 			f, err)
 	case apierrors.IsNotFound(err) && f.Namespace == "":
 		return fmt.Errorf("read %s: resource not found; install the CRDs of this Keel version: %w", f, err)
-	case errors.As(err, &unknown), errors.As(err, &wrong):
+	case errors.As(err, new(x509.UnknownAuthorityError)), errors.As(err, new(*x509.UnknownAuthorityError)):
 		return fmt.Errorf("read %s: the API server's certificate is not signed by the agent's configured CA: %w",
 			f, err)
 	}
 
-	status := apierrors.APIStatus(nil)
+	var status apierrors.APIStatus
 	if errors.As(err, &status) && status.Status().Code == http.StatusInternalServerError {
 		return fmt.Errorf("read %s: API server error: %w", f, err)
 	}
@@ -107,7 +102,7 @@ func StripURL(err error) error {
 	if status, ok := errors.AsType[*apierrors.StatusError](err); ok {
 		return status
 	}
-	if request := (*url.Error)(nil); errors.As(err, &request) {
+	if request, ok := errors.AsType[*url.Error](err); ok {
 		return unreachableError{request.Err}
 	}
 
@@ -117,20 +112,18 @@ func StripURL(err error) error {
 // ErrorClass groups errors that have the same cause but different texts, so that each
 // cause is logged once.
 func ErrorClass(err error) string {
-	if status := apierrors.APIStatus(nil); errors.As(err, &status) {
-		return fmt.Sprint(status.Status().Code)
-	}
+	var status apierrors.APIStatus
 
-	unknown := x509.UnknownAuthorityError{}
-	invalid := x509.CertificateInvalidError{}
 	switch {
 	case err == nil:
 		return ""
-	case errors.As(err, &unknown), errors.As(err, &invalid):
+	case errors.As(err, &status):
+		return fmt.Sprint(status.Status().Code)
+	case errors.As(err, new(x509.UnknownAuthorityError)), errors.As(err, new(x509.CertificateInvalidError)):
 		return "certificate"
+	default:
+		return "unreachable"
 	}
-
-	return "unreachable"
 }
 
 // ForbiddenError means that RBAC denies a watch.
@@ -157,7 +150,7 @@ func IsObjectNotFound(err error) bool {
 
 // IsSystemic reports whether requests for other objects would fail in the same way.
 func IsSystemic(err error) bool {
-	status := apierrors.APIStatus(nil)
+	var status apierrors.APIStatus
 	if !errors.As(err, &status) {
 		return true
 	}

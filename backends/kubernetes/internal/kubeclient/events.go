@@ -124,14 +124,11 @@ func (e *EventRecorder) Flush(ctx context.Context) error {
 		err := e.err
 		e.mu.Unlock()
 
-		switch {
-		case left == 0:
+		if left == 0 {
 			return nil
-		case ctx.Err() != nil && err == nil:
-			err = ctx.Err()
-			fallthrough
-		case ctx.Err() != nil:
-			return fmt.Errorf("%d Events not sent: %w", left, err)
+		}
+		if ctx.Err() != nil {
+			return fmt.Errorf("%d Events not sent: %w", left, cmp.Or(err, ctx.Err()))
 		}
 
 		_ = wait.Sleep(ctx, flushInterval) // the next round counts what is unsent

@@ -19,8 +19,9 @@ type Flags struct {
 // Config loads the configuration by kubectl's rules.
 func (f Flags) Config() (*rest.Config, error) {
 	rules := clientcmd.NewDefaultClientConfigLoadingRules()
-	overrides := &clientcmd.ConfigOverrides{CurrentContext: f.Context}
 	rules.ExplicitPath = f.Kubeconfig
+
+	overrides := &clientcmd.ConfigOverrides{CurrentContext: f.Context}
 	overrides.Context.Cluster = f.Cluster
 	overrides.Context.AuthInfo = f.User
 	overrides.AuthInfo.Impersonate = f.As

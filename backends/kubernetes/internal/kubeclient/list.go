@@ -22,7 +22,8 @@ func (l *List[T, P]) DeepCopyObject() runtime.Object {
 	l.DeepCopyInto(&c.ListMeta)
 
 	for i := range l.Items {
-		c.Items[i] = *P(&l.Items[i]).DeepCopyObject().(P)
+		item := P(&l.Items[i])
+		c.Items[i] = *item.DeepCopyObject().(P)
 	}
 
 	return c

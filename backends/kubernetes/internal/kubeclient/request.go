@@ -148,11 +148,13 @@ func (c *Client) Dial(ctx context.Context) error {
 		return err
 	}
 
-	response, err := utilnet.SetOldTransportDefaults(&http.Transport{
+	transport := utilnet.SetOldTransportDefaults(&http.Transport{
 		TLSClientConfig:   tlsConfig,
 		Proxy:             c.config.Proxy,
 		DisableKeepAlives: true,
-	}).RoundTrip(request)
+	})
+
+	response, err := transport.RoundTrip(request)
 	if err != nil {
 		return err
 	}

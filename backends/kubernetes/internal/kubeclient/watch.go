@@ -99,12 +99,11 @@ func (f watcher) run(ctx context.Context) {
 			}
 		}()
 
-		r := cache.NewReflectorWithOptions(f.listWatch(round), f.Example, &rollbackGuard{
-			ReflectorStore: f.Store,
-			watcher:        f,
-		}, cache.ReflectorOptions{Name: f.String(), Logger: &quiet})
+		store := &rollbackGuard{ReflectorStore: f.Store, watcher: f}
+		options := cache.ReflectorOptions{Name: f.String(), Logger: &quiet}
+		reflector := cache.NewReflectorWithOptions(f.listWatch(round), f.Example, store, options)
 
-		r.RunWithContext(round)
+		reflector.RunWithContext(round)
 		end()
 	}
 }
@@ -130,7 +129,9 @@ func (f watcher) listWatch(round context.Context) *cache.ListWatch {
 			options.FieldSelector = fields.OneTermEqualSelector(metav1.ObjectNameField, f.Name).String()
 		}
 
-		r := f.client.groups[f.Group].Get().Resource(f.Resource).SpecificallyVersionedParams(options, metav1.ParameterCodec, metav1.SchemeGroupVersion)
+		r := f.client.groups[f.Group].Get().
+			Resource(f.Resource).
+			SpecificallyVersionedParams(options, metav1.ParameterCodec, metav1.SchemeGroupVersion)
 		if f.Namespace != "" {
 			r.Namespace(f.Namespace)
 		}
@@ -166,7 +167,9 @@ func (f watcher) listWatch(round context.Context) *cache.ListWatch {
 				return err
 			})
 
-			f.expires = f.client.now().Add(time.Duration(ptr.Deref(options.TimeoutSeconds, 0))*time.Second - slack)
+			timeout := time.Duration(ptr.Deref(options.TimeoutSeconds, 0)) * time.Second
+			f.expires = f.client.now().Add(timeout - slack)
+
 			return w, err
 		},
 	}
@@ -180,7 +183,8 @@ func (f *watcher) retry(ctx context.Context, request func() error) error {
 		err := request()
 		f.notify(ctx, err)
 
-		if ctx.Err() != nil || (!isUnreachable(err) && !serverError(err)) {
+		isOutage := isUnreachable(err) || serverError(err)
+		if ctx.Err() != nil || !isOutage {
 			return err
 		}
 

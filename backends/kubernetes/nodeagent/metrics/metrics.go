@@ -151,12 +151,17 @@ func New(version string, handlers []string) *Metrics {
 		"1 if the API server is reachable and accepts writes, otherwise 0.")
 	m.sourceErrors = gauges("keel_source_errors", "Unreadable files and invalid documents in the config directory.")
 
-	registered.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "go_goroutines",
-		Help: "Number of goroutines that currently exist.",
-	},
-		func() float64 { return float64(runtime.NumGoroutine()) })
+	registered.NewGaugeFunc(
+		prometheus.GaugeOpts{Name: "go_goroutines", Help: "Number of goroutines that currently exist."},
+		func() float64 { return float64(runtime.NumGoroutine()) },
+	)
 
+	m.initCounters()
+	return m
+}
+
+// initCounters exports each series as 0, so that its first increase can be seen.
+func (m *Metrics) initCounters() {
 	for _, h := range append(m.handlers, NoHandler) {
 		for _, c := range []*prometheus.CounterVec{m.runs, m.failures, m.waits, m.changes, m.restarts} {
 			c.WithLabelValues(h)
@@ -168,8 +173,6 @@ func New(version string, handlers []string) *Metrics {
 			m.writes.WithLabelValues(string(kind), string(o))
 		}
 	}
-
-	return m
 }
 
 // Handler serves /metrics.
@@ -265,12 +268,12 @@ func (m *Metrics) CountWrite(k Kind, o Outcome) {
 // Withheld registers a function that returns the number of withheld statuses. Call it
 // once.
 func (m *Metrics) Withheld(held func() int) {
-	promauto.With(m.registry).NewGaugeFunc(
-		prometheus.GaugeOpts{
-			Name: "keel_statuses_withheld",
-			Help: "Statuses not written because the object would be too large.",
-		},
-		func() float64 { return float64(held()) })
+	opts := prometheus.GaugeOpts{
+		Name: "keel_statuses_withheld",
+		Help: "Statuses not written because the object would be too large.",
+	}
+
+	promauto.With(m.registry).NewGaugeFunc(opts, func() float64 { return float64(held()) })
 }
 
 // SourceErrors sets the number of unreadable files and invalid documents.

@@ -32,14 +32,9 @@ const (
 
 // snapshot records the state that a rollback has to restore besides the undo log.
 func (t *Transaction) snapshot(ctx context.Context, u *Update) error {
-	units, err := t.systemd().Show(
-		ctx,
-		"ActiveState,UnitFileState,Transient,PartOf,BindsTo,Requires",
-		"*.service",
-		"*.socket",
-		"*.timer",
-		"*.path",
-	)
+	const properties = "ActiveState,UnitFileState,Transient,PartOf,BindsTo,Requires"
+
+	units, err := t.systemd().Show(ctx, properties, "*.service", "*.socket", "*.timer", "*.path")
 	if err != nil {
 		return systemd.WithHint(err, "a rollout needs a host that runs systemd")
 	}
@@ -47,10 +42,10 @@ func (t *Transaction) snapshot(ctx context.Context, u *Update) error {
 	u.Active = nil
 	for _, name := range slices.Sorted(maps.Keys(units)) {
 		// Other units are started on demand, and may stop by themselves.
-		p := units[name]
-		persistent := p["UnitFileState"] == "enabled" ||
-			slices.ContainsFunc(strings.Fields(p["PartOf"]+" "+p["BindsTo"]+" "+p["Requires"]), u.lists)
-		running := p["ActiveState"] == "active" && p["Transient"] != "yes"
+		unit := units[name]
+		dependencies := strings.Fields(unit["PartOf"] + " " + unit["BindsTo"] + " " + unit["Requires"])
+		persistent := unit["UnitFileState"] == "enabled" || slices.ContainsFunc(dependencies, u.lists)
+		running := unit["ActiveState"] == "active" && unit["Transient"] != "yes"
 
 		if running && persistent && name != Unit {
 			u.Active = append(u.Active, name)
@@ -62,7 +57,9 @@ func (t *Transaction) snapshot(ctx context.Context, u *Update) error {
 		if err != nil {
 			return err
 		}
-		if s.Active() && !u.verifier().CrashLooping(s) && !slices.Contains(u.Active, systemd.FullName(name)) {
+
+		healthy := s.Active() && !u.verifier().CrashLooping(s)
+		if healthy && !slices.Contains(u.Active, systemd.FullName(name)) {
 			u.Active = append(u.Active, systemd.FullName(name))
 		}
 	}
@@ -100,8 +97,10 @@ func (t *Transaction) revert(ctx context.Context, early bool) error {
 
 	r := reverter{Transaction: t, log: t.Log(), update: Update{Sensitive: true}}
 	r.note(t.Load(string(Aborted), &r.update))
+
 	_, err = t.tree.Lstat(t.path("undo"))
 	r.note(err)
+
 	records, err := r.log.Records()
 	r.note(err)
 
@@ -115,7 +114,10 @@ func (t *Transaction) revert(ctx context.Context, early bool) error {
 
 	if len(records)+len(r.problems) > 0 { // otherwise nothing was changed, and nothing restarted
 		r.note(t.systemd().DaemonReload(ctx))
-		r.note(r.undo(ctx, records, func(*host.UndoRecord) bool { return true })...) // also retries failures
+
+		errs := r.undo(ctx, records, func(*host.UndoRecord) bool { return true }) // also retries failures
+		r.note(errs...)
+
 		r.note(r.undoReboot(ctx))
 		r.restoreUnits(ctx)
 	}
@@ -162,8 +164,9 @@ func (t *Transaction) lock(ctx context.Context) (unlock func(), err error) {
 func (t *Transaction) awaitTransactions(ctx context.Context) error {
 	return wait.Poll{Interval: time.Second}.Until(ctx, func() (bool, error) {
 		units, err := t.systemd().Show(ctx, "ActiveState,Transient,RuntimeMaxUSec", "keel-*.service")
-		for _, p := range units {
-			if p["Transient"] == "yes" && p["ActiveState"] != "failed" && p["RuntimeMaxUSec"] != "infinity" {
+		for _, unit := range units {
+			running := unit["Transient"] == "yes" && unit["ActiveState"] != "failed"
+			if running && unit["RuntimeMaxUSec"] != "infinity" {
 				return false, nil
 			}
 		}
@@ -198,10 +201,13 @@ func (r *reverter) undo(
 ) (errs []error) {
 	failed := map[string]bool{}
 	for _, record := range slices.Backward(records) {
+		blocked := record.File != nil && failed[string(record.File.Path)]
+		if record.Done || !selected(record) || ctx.Err() != nil || blocked {
+			continue
+		}
+
 		var err error
 		switch {
-		case record.Done, !selected(record), ctx.Err() != nil, record.File != nil && failed[string(record.File.Path)]:
-			continue
 		case record.File != nil:
 			err = r.log.Restore(ctx, record)
 			for p := string(record.File.Path); err != nil && !failed[p]; p = path.Dir(p) {
@@ -314,6 +320,7 @@ func (r *reverter) startActiveUnits(ctx context.Context, touched []string) (star
 		s, err := client.State(ctx, unit)
 		switch {
 		case err != nil:
+			// Noted below.
 		case !s.Active() || verifier.CrashLooping(s):
 			r.note(client.ResetFailed(ctx, unit))
 			if s.AutoRestarting() { // a start would wait for RestartSec

@@ -115,14 +115,11 @@ func (t *Transaction) expired(ctx context.Context) error {
 	case err != nil:
 		return err
 	case now-h.Started > u.Deadline:
-		return fmt.Errorf("%s (deadline of %s exceeded)",
-			cmp.Or(t.diagnose(ctx, u), h.Failure, "the update was not confirmed"), u.Deadline)
+		cause := cmp.Or(t.diagnose(ctx, u), h.Failure, "the update was not confirmed")
+		return fmt.Errorf("%s (deadline of %s exceeded)", cause, u.Deadline)
 	case !rebooting && h.Healthy > 0 && now-h.Healthy > u.UnhealthyTimeout:
-		return fmt.Errorf(
-			"%s (unhealthy for %s)",
-			cmp.Or(t.diagnose(ctx, u), h.Failure, "the node agent or a health check stopped responding"),
-			u.UnhealthyTimeout,
-		)
+		cause := cmp.Or(t.diagnose(ctx, u), h.Failure, "the node agent or a health check stopped responding")
+		return fmt.Errorf("%s (unhealthy for %s)", cause, u.UnhealthyTimeout)
 	}
 
 	return nil

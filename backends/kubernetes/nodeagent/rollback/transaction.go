@@ -99,7 +99,7 @@ type Transaction struct {
 
 // Open returns the transaction in the subdirectory name of Dir.
 func Open(tree *host.Tree, run command.Runner, name string) *Transaction {
-	return &Transaction{tree.Own(), run, name}
+	return &Transaction{tree: tree.Own(), run: run, name: name}
 }
 
 func (t *Transaction) path(file string) string { return path.Join(Dir, t.name, file) }

@@ -153,29 +153,33 @@ command as keel-rollback.service during each update of a NodeConfig with spec.ro
 It removes that unit when it is done. You do not need to run it yourself.`,
 		Example:  "  keel rollback-watchdog kubelet",
 		Settings: func() any { return &watchdogSettings{} },
-		Run: func(ctx context.Context, env plugin.Env, s any) error {
-			if len(env.Args) != 1 || !fs.ValidPath(env.Args[0]) || strings.Contains(env.Args[0], "/") {
-				return &report.ExitError{Code: report.ExitUsage, Err: errors.New("specify the name of one NodeConfig")}
-			}
-
-			if err := env.RequireRoot("root"); err != nil {
-				return err
-			}
-
-			tree, err := host.OpenTree(env.Root)
-			if err != nil {
-				return err
-			}
-			defer tree.Close() //nolint:errcheck // all writes are synced
-
-			err = Open(tree, env.Run, env.Args[0]).watch(ctx, s.(*watchdogSettings).Early, env.Log)
-			if ctx.Err() == nil {
-				return err
-			}
-
-			return nil
-		},
+		Run:      runWatchdog,
 	}
+}
+
+func runWatchdog(ctx context.Context, env plugin.Env, settings any) error {
+	if len(env.Args) != 1 || !fs.ValidPath(env.Args[0]) || strings.Contains(env.Args[0], "/") {
+		return &report.ExitError{Code: report.ExitUsage, Err: errors.New("specify the name of one NodeConfig")}
+	}
+
+	if err := env.RequireRoot("root"); err != nil {
+		return err
+	}
+
+	tree, err := host.OpenTree(env.Root)
+	if err != nil {
+		return err
+	}
+	defer tree.Close() //nolint:errcheck // all writes are synced
+
+	tx := Open(tree, env.Run, env.Args[0])
+
+	err = tx.watch(ctx, settings.(*watchdogSettings).Early, env.Log)
+	if ctx.Err() == nil {
+		return err
+	}
+
+	return nil
 }
 
 // watch supervises the transaction until it is committed or rolled back.

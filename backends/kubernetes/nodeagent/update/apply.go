@@ -42,8 +42,9 @@ func (m *Manager) begin(ctx context.Context, s *state, c *nodeconfig.Config) (er
 	tx := m.transaction(s.Name)
 	units := unitsOf(c)
 
-	a.Sensitive = c.Sensitive() ||
-		slices.ContainsFunc(slices.Concat(units.Restart, units.Reload), m.host.Claims.SensitiveUnit)
+	allUnits := slices.Concat(units.Restart, units.Reload)
+	a.Sensitive = c.Sensitive() || slices.ContainsFunc(allUnits, m.host.Claims.SensitiveUnit)
+
 	for _, r := range []*nodeconfig.Revision{s.Current, s.Previous} { // a rollback brings their secrets back
 		if r != nil {
 			old, err := c.At(r)
@@ -100,6 +101,7 @@ func (m *Manager) complete(ctx context.Context, s *state) {
 		phase, err := tx.Phase()
 		switch {
 		case err != nil:
+			// Logged below, and retried.
 		case phase == rollback.Pending:
 			if cause := m.attempt(ctx, s, tx); cause != nil && ctx.Err() == nil {
 				err = tx.Abort(ctx, describe(cause))
@@ -143,37 +145,45 @@ func describe(err error) string {
 // record transfers the outcome of a transaction to the state. unhealthy is a check that
 // still fails after a rollback.
 func (m *Manager) record(s *state, tx *rollback.Transaction, phase rollback.Phase, unhealthy error) {
-	switch {
-	case s.Attempt == nil, phase == rollback.Idle: // already recorded, or never begun
-	case phase == rollback.Committed:
-		s.commit()
-		m.applied[s.Name] = cmp.Or(m.applied[s.Name], &Applied{})
-		m.Env.Log.Info("update committed", "target", s.Name, "revision", s.Current.ID)
-	default:
-		if s.Attempt.Grant.Rollback {
-			s.Current = s.Previous
-			s.Previous = nil
-			s.RebootFields = nil
-			s.Note = ""
-		}
-
-		r := tx.Result()
-		if unhealthy != nil {
-			r.Problems = append(r.Problems, "still failing: "+report.OneLine(unhealthy))
-		}
-		if len(r.Problems) == 0 && s.Damage != nil {
-			r.Problems = []string{"an earlier update was not undone"}
-		}
-
-		if len(r.Problems) == 0 {
-			s.fail(v1alpha1.PhaseRolledBack, "rolled back: "+r.Cause)
-		} else {
-			s.Damage = cmp.Or(s.Damage, &s.Attempt.baseline)
-			s.fail(v1alpha1.PhaseFailed,
-				"rollback incomplete ("+nodeconfig.Truncate(strings.Join(r.Problems, "; "), maxMessage/2)+
-					") after: "+r.Cause)
-		}
+	if s.Attempt == nil || phase == rollback.Idle { // already recorded, or never begun
+		return
 	}
+
+	if phase != rollback.Committed {
+		s.recordRollback(tx.Result(), unhealthy)
+		return
+	}
+
+	s.commit()
+	m.applied[s.Name] = cmp.Or(m.applied[s.Name], &Applied{})
+	m.Env.Log.Info("update committed", "target", s.Name, "revision", s.Current.ID)
+}
+
+// recordRollback records how the attempt was undone. unhealthy is the check that still fails, if any.
+func (s *state) recordRollback(result rollback.Result, unhealthy error) {
+	if s.Attempt.Grant.Rollback {
+		s.Current = s.Previous
+		s.Previous = nil
+		s.RebootFields = nil
+		s.Note = ""
+	}
+
+	problems := result.Problems
+	if unhealthy != nil {
+		problems = append(problems, "still failing: "+report.OneLine(unhealthy))
+	}
+	if len(problems) == 0 && s.Damage != nil {
+		problems = []string{"an earlier update was not undone"}
+	}
+
+	if len(problems) == 0 {
+		s.fail(v1alpha1.PhaseRolledBack, "rolled back: "+result.Cause)
+		return
+	}
+
+	s.Damage = cmp.Or(s.Damage, &s.Attempt.baseline)
+	list := nodeconfig.Truncate(strings.Join(problems, "; "), maxMessage/2)
+	s.fail(v1alpha1.PhaseFailed, "rollback incomplete ("+list+") after: "+result.Cause)
 }
 
 // conclude stores the outcome and removes the watchdog.
@@ -221,12 +231,13 @@ func (m *Manager) attempt(ctx context.Context, s *state, tx *rollback.Transactio
 	}
 
 	sentinel := m.sentinelTime()
-	required := applied.Err != nil || (!sentinel.IsZero() && !sentinel.Equal(s.Attempt.Sentinel))
-	if required && s.Attempt.Grant.Disruption == v1alpha1.DisruptionReboot {
-		return errors.Join(applied.Err, r.reboot(ctx))
-	}
+	sentinelTouched := !sentinel.IsZero() && !sentinel.Equal(s.Attempt.Sentinel)
 
-	if required {
+	if applied.Err != nil || sentinelTouched { // the change needs a reboot
+		if s.Attempt.Grant.Disruption == v1alpha1.DisruptionReboot {
+			return errors.Join(applied.Err, r.reboot(ctx))
+		}
+
 		s.Attempt.AwaitingReboot = true
 		s.Attempt.RebootFields = driftedFields(applied.Last())
 		_ = m.save(ctx, s) // logged
@@ -348,7 +359,10 @@ func (r *run) apply(ctx context.Context) (*Applied, error) {
 	}
 
 	units, err := r.activeUnits(ctx, unitsOf(c))
-	for _, unit := range slices.Compact(slices.Sorted(slices.Values(append(units, r.state.Attempt.Running...)))) {
+	units = slices.Concat(units, r.state.Attempt.Running)
+	slices.Sort(units)
+
+	for _, unit := range slices.Compact(units) {
 		r.checks = append([]Check{r.unitCheck(unit, h.Verifier)}, r.checks...) // first, because it knows the cause
 	}
 
@@ -357,10 +371,9 @@ func (r *run) apply(ctx context.Context) (*Applied, error) {
 
 func onlyNeedsReboot(res drift.Result) bool {
 	needsReboot := func(err error) bool { return errors.As(err, new(*handler.RebootRequiredError)) }
-	return needsReboot(res.Err) &&
-		!slices.ContainsFunc(res.Steps, func(o drift.Outcome) bool {
-			return o.Failed() && !needsReboot(o.Err)
-		})
+	failedOtherwise := func(o drift.Outcome) bool { return o.Failed() && !needsReboot(o.Err) }
+
+	return needsReboot(res.Err) && !slices.ContainsFunc(res.Steps, failedOtherwise)
 }
 
 // reboot restarts the host, and waits for that to end this process.

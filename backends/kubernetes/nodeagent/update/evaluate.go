@@ -78,7 +78,7 @@ func (m *Manager) hold(
 		message += "; no earlier revision is stored, so none is enforced"
 	}
 
-	e.Held = &HeldError{phase, message, s.LastFailed}
+	e.Held = &HeldError{Phase: phase, Message: message, FailedBefore: s.LastFailed}
 	e.report = s.report(c.Generation, revision.ID, phase, message)
 
 	return e
@@ -135,12 +135,13 @@ func driftedFields(r drift.Report) (fields []string) {
 
 // pruneRebootFields forgets the fields that a reboot has corrected meanwhile.
 func (m *Manager) pruneRebootFields(ctx context.Context, s *state, r drift.Report) {
-	left := slices.DeleteFunc(slices.Clone(s.RebootFields), func(field string) bool {
+	corrected := func(field string) bool {
 		return slices.ContainsFunc(r, func(f drift.Finding) bool {
 			return f.Verdict == drift.Same && f.Path.String() == field
 		})
-	})
+	}
 
+	left := slices.DeleteFunc(slices.Clone(s.RebootFields), corrected)
 	if len(left) < len(s.RebootFields) {
 		s.RebootFields = left
 		_ = m.save(ctx, s) // logged
@@ -236,6 +237,7 @@ func plan(res drift.Result) (steps []string) {
 	for _, o := range res.Steps {
 		switch {
 		case o.Step.Internal:
+			continue
 		case o.Step.Irreversible:
 			steps = append(steps, "[no rollback] "+o.Step.Text)
 		default:

@@ -47,24 +47,10 @@ func (m *Manager) checks(a *attempt) (checks []Check) {
 	}
 
 	for i, script := range a.Rollout.HealthChecks {
-		checks = append(checks, Check{fmt.Sprintf("healthChecks[%d]", i), func(ctx context.Context, _ bool) error {
-			_, err := m.Env.Run.Run(ctx, command.Cmd{
-				Argv:  []string{"sh", "-c", "exec >/dev/null\n" + script},
-				Query: true,
-			})
-
-			exit, ok := errors.AsType[*command.ExitError](err)
-			switch {
-			case !ok:
-				return err
-			case exit.Code == 126, exit.Code == 127: // see "Exit Status for Commands" in POSIX
-				return errCannotRun
-			case a.Sensitive:
-				return fmt.Errorf("exit status %d", exit.Code)
-			}
-
-			return command.Diagnosed(err, exit.Stderr, fmt.Sprintf("exit status %d", exit.Code))
-		}})
+		checks = append(checks, Check{
+			Name: fmt.Sprintf("healthChecks[%d]", i),
+			Run:  func(ctx context.Context, _ bool) error { return m.runScript(ctx, script, a.Sensitive) },
+		})
 	}
 
 	for i, c := range checks {
@@ -81,12 +67,32 @@ func (m *Manager) checks(a *attempt) (checks []Check) {
 	return slices.DeleteFunc(checks, func(c Check) bool { return slices.Contains(a.Skipped, c.Name) })
 }
 
+// runScript runs one of spec.rollout.healthChecks. If sensitive is set, the error omits its output.
+func (m *Manager) runScript(ctx context.Context, script string, sensitive bool) error {
+	_, err := m.Env.Run.Run(ctx, command.Cmd{
+		Argv:  []string{"sh", "-c", "exec >/dev/null\n" + script},
+		Query: true,
+	})
+
+	exit, ok := errors.AsType[*command.ExitError](err)
+	switch {
+	case !ok:
+		return err
+	case exit.Code == 126, exit.Code == 127: // see "Exit Status for Commands" in POSIX
+		return errCannotRun
+	case sensitive:
+		return fmt.Errorf("exit status %d", exit.Code)
+	}
+
+	return command.Diagnosed(err, exit.Stderr, fmt.Sprintf("exit status %d", exit.Code))
+}
+
 // unitCheck fails while a unit is down, and each time that systemd has had to restart it.
 func (m *Manager) unitCheck(unit string, verifier systemd.Verifier) Check {
 	client := command.Systemd(m.Env.Run)
 	restarts := math.MaxInt
 
-	return Check{unit, func(ctx context.Context, _ bool) error {
+	run := func(ctx context.Context, _ bool) error {
 		s, err := client.State(ctx, unit)
 		if err != nil {
 			return err
@@ -103,7 +109,9 @@ func (m *Manager) unitCheck(unit string, verifier systemd.Verifier) Check {
 		}
 
 		return nil
-	}}
+	}
+
+	return Check{Name: unit, Run: run}
 }
 
 // activeUnits returns the listed units that are running.
@@ -146,10 +154,15 @@ func (m *Manager) takeBaseline(ctx context.Context, s *state, units restart.Unit
 	for attempt := 1; len(checks) > 0; attempt++ {
 		var retry []Check
 		for i, err := range runChecks(ctx, checks, false) {
+			if err == nil {
+				continue
+			}
+
 			name := checks[i].Name
+			brokenByEarlierUpdate := s.Damage != nil && !slices.Contains(s.Damage.Skipped, name)
+
 			switch {
-			case err == nil:
-			case errors.Is(err, errCannotRun), s.Damage != nil && !slices.Contains(s.Damage.Skipped, name):
+			case errors.Is(err, errCannotRun), brokenByEarlierUpdate:
 				b.Deferred = append(b.Deferred, name)
 			case attempt < baselineAttempts:
 				retry = append(retry, checks[i])

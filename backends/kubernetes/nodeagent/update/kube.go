@@ -20,11 +20,13 @@ import (
 
 // KubeChecks returns the checks for a Kubernetes node whose file system is at root.
 func KubeChecks(client *kubeclient.Client, node, root string, now func() time.Time) []Check {
+	lease := &leaseCheck{client: client, node: node, now: now}
+
 	return []Check{
-		{"API server", func(ctx context.Context, _ bool) error { return client.Dial(ctx) }},
-		{"Node", func(ctx context.Context, _ bool) error { return nodeReady(ctx, client, node) }},
-		{"kubelet Lease", (&leaseCheck{client: client, node: node, now: now}).run},
-		{"container runtime", func(ctx context.Context, _ bool) error { return runtimeServes(ctx, root) }},
+		{Name: "API server", Run: func(ctx context.Context, _ bool) error { return client.Dial(ctx) }},
+		{Name: "Node", Run: func(ctx context.Context, _ bool) error { return nodeReady(ctx, client, node) }},
+		{Name: "kubelet Lease", Run: lease.run},
+		{Name: "container runtime", Run: func(ctx context.Context, _ bool) error { return runtimeServes(ctx, root) }},
 	}
 }
 

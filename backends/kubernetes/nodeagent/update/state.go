@@ -129,11 +129,11 @@ func (s *state) commit() {
 func (s *state) fail(phase v1alpha1.Phase, message string) {
 	a := s.Attempt
 	s.Failures = append(s.Failures, failure{
-		a.Revision.ID,
-		a.Revision.Checksum,
-		a.Rollout.Retry,
-		phase,
-		nodeconfig.Truncate(message, maxMessage),
+		Revision: a.Revision.ID,
+		Checksum: a.Revision.Checksum,
+		Retry:    a.Rollout.Retry,
+		Phase:    phase,
+		Message:  nodeconfig.Truncate(message, maxMessage),
 	})
 
 	s.Failures = s.Failures[max(0, len(s.Failures)-maxFailures):]

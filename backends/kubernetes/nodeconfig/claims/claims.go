@@ -74,11 +74,11 @@ func staticClaims(d handler.Describer, params map[string]string) []string {
 	fileUnknown := false
 	return slices.DeleteFunc(d.Claims(params), func(claim string) bool {
 		_, what, _ := strings.Cut(claim, ":")
-		file, is := CutFile(claim)
-		_, _, home := accounts.InHome(file)
+		file, isFile := CutFile(claim)
+		_, _, inHome := accounts.InHome(file)
 
-		rooted := path.IsAbs(file) || home
-		badPath := is && (!rooted || len(file) > maxPath)
+		rooted := path.IsAbs(file) || inHome
+		badPath := isFile && (!rooted || len(file) > maxPath)
 		drop := fileUnknown || v1alpha1.IsTemplate(claim) || what == "" || badPath
 
 		fileUnknown = fileUnknown || (drop && strings.HasPrefix(claim, partClaim))

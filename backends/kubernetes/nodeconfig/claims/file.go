@@ -108,7 +108,7 @@ func (c *Registry) changedRecord(missing bool) []record {
 	list := []record{}
 	for _, m := range c.members {
 		if len(m.known) > 0 {
-			list = append(list, record{m.config.Name, m.config.Created, m.known})
+			list = append(list, record{Name: m.config.Name, Created: m.config.Created, Claims: m.known})
 		}
 	}
 

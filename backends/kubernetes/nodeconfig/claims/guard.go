@@ -9,7 +9,7 @@ import (
 
 // Guard wraps a target so that it fails while an older NodeConfig owns one of its claims.
 func (c *Registry) Guard(target drift.Planner, id string, config *Claimant) drift.Planner {
-	return exclusive{target, c, id, config}
+	return exclusive{Planner: target, claims: c, id: id, config: config}
 }
 
 // exclusive resolves its claims again under the host lock and after any target has
@@ -70,11 +70,10 @@ func (c *Registry) hostChanged(id string, config *Claimant) {
 // has changed.
 func (c *Registry) recheck(id string) error {
 	c.mu.Lock()
-
 	if m := c.members[id]; m != nil && m.seen != c.changes {
 		c.set(id, m.config)
 	}
-
 	c.mu.Unlock()
+
 	return c.Conflict(id)
 }

@@ -46,10 +46,16 @@ func (t resolver) withoutListed(files, claims []string) []string {
 // below reports whether a file is in dir or one of its subdirectories, or may be.
 func (t resolver) below(dir, file string) bool {
 	parent, err := t.view.Resolve(path.Dir(file))
-	for ; err == nil && t.directory(parent) != t.directory(dir); parent = path.Dir(parent) {
+	if err != nil {
+		return true
+	}
+
+	for t.directory(parent) != t.directory(dir) {
 		if parent == "/" {
 			return false
 		}
+
+		parent = path.Dir(parent)
 	}
 
 	return true

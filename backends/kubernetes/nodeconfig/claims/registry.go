@@ -201,31 +201,7 @@ func (c *Registry) resolveConflicts() {
 		return
 	}
 
-	var affected []*member
-	seen := map[resource]bool{}
-	known := map[*member]bool{}
-
-	for next := c.dirty; len(next) > 0; {
-		on := next[len(next)-1]
-		next = next[:len(next)-1]
-
-		if seen[on] {
-			continue
-		}
-
-		seen[on] = true
-
-		for m := range c.byResource[on] {
-			if !known[m] {
-				known[m] = true
-				affected = append(affected, m)
-
-				for _, also := range m.claims {
-					next = append(next, also.resource)
-				}
-			}
-		}
-	}
+	affected := c.affectedMembers()
 
 	c.dirty = nil
 	clear(c.directories)
@@ -241,6 +217,38 @@ func (c *Registry) resolveConflicts() {
 	}
 }
 
+// affectedMembers returns the members that claim a dirty resource, and those that are connected
+// to them through other claims.
+func (c *Registry) affectedMembers() (affected []*member) {
+	seen := map[resource]bool{}
+	known := map[*member]bool{}
+
+	stack := c.dirty
+	for len(stack) > 0 {
+		on := stack[len(stack)-1]
+		stack = stack[:len(stack)-1]
+
+		if seen[on] {
+			continue
+		}
+		seen[on] = true
+
+		for m := range c.byResource[on] {
+			if known[m] {
+				continue
+			}
+			known[m] = true
+
+			affected = append(affected, m)
+			for _, also := range m.claims {
+				stack = append(stack, also.resource)
+			}
+		}
+	}
+
+	return affected
+}
+
 // compare orders claimants; the first one is the owner.
 func (m *member) compare(other *member) int {
 	switch {
@@ -250,7 +258,8 @@ func (m *member) compare(other *member) int {
 		return 1
 	}
 
-	return cmp.Or(cmp.Compare(m.config.Source, other.config.Source), cmp.Compare(m.id, other.id)) // same name in two documents
+	// Two documents have the same name.
+	return cmp.Or(cmp.Compare(m.config.Source, other.config.Source), cmp.Compare(m.id, other.id))
 }
 
 // acquire takes ownership of all of the member's resources, or of none if one is taken.

@@ -35,19 +35,24 @@ func (t resolver) cut(claim string) (file string, ok bool) {
 func (t resolver) of(texts []string) (claims []claim) {
 	within := resource{}
 	for _, text := range texts {
-		file, ok := t.cut(text)
+		file, isFile := t.cut(text)
 		switch {
-		case strings.HasPrefix(text, manifestClaim): // conflicts with nothing
-		case !ok:
-			claims = append(claims, claim{resource{within.directory, within.rest + text}, text, false})
+		case strings.HasPrefix(text, manifestClaim):
+			continue // conflicts with nothing
+		case !isFile:
+			named := resource{directory: within.directory, rest: within.rest + text}
+			claims = append(claims, claim{resource: named, text: text})
 		case strings.HasPrefix(text, partClaim):
 			within = t.file(file)
-			claims = append(claims, claim{t.path(file), text, true}, claim{within, text, true})
+			claims = append(claims,
+				claim{resource: t.path(file), text: text, shares: true},
+				claim{resource: within, text: text, shares: true},
+			)
 			within.rest += "\x00" // cannot occur in a path
 		case strings.HasPrefix(text, fileClaim):
-			claims = append(claims, claim{t.file(file), text, false})
+			claims = append(claims, claim{resource: t.file(file), text: text})
 		default:
-			claims = append(claims, claim{t.path(file), text, false})
+			claims = append(claims, claim{resource: t.path(file), text: text})
 		}
 	}
 

@@ -137,11 +137,11 @@ func (c *Registry) sameFile(file, spelled string) bool {
 		return false
 	}
 
-	other, err := c.view.Lstat(path.Dir(file) + spelled)
-	if host.IsMissing(err) {
+	other, otherErr := c.view.Lstat(path.Dir(file) + spelled)
+	if host.IsMissing(otherErr) {
 		return false
 	}
 
-	this, unknown := c.view.Lstat(file)
-	return err != nil || unknown != nil || this.Inode() == other.Inode()
+	this, thisErr := c.view.Lstat(file)
+	return otherErr != nil || thisErr != nil || this.Inode() == other.Inode()
 }

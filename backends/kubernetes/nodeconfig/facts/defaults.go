@@ -46,11 +46,11 @@ func (f *Facts) AddHostDefaults(files *host.View) {
 // hostname returns the kernel's host name, or /etc/hostname in a container or an offline
 // root.
 func hostname(files *host.View) string {
-	own, err := files.Readlink("/proc/self/ns/uts")
-	machines, other := files.Readlink("/proc/1/ns/uts")
+	ownNamespace, ownErr := files.Readlink("/proc/self/ns/uts")
+	hostNamespace, hostErr := files.Readlink("/proc/1/ns/uts")
 
 	name := ""
-	if err == nil && other == nil && own == machines {
+	if ownErr == nil && hostErr == nil && ownNamespace == hostNamespace {
 		name = oneWord(files, "/proc/sys/kernel/hostname")
 	}
 	if name == "" || name == "(none)" {
@@ -101,15 +101,14 @@ func capacity(files *host.View) map[string]string {
 // count returns how many numbers a list such as 0-3,6 has.
 func count(list string) (n int, ok bool) {
 	for part := range strings.SplitSeq(list, ",") {
-		from, to, more := strings.Cut(part, "-")
-		if !more {
+		from, to, isRange := strings.Cut(part, "-")
+		if !isRange {
 			to = from
 		}
 
-		first, err := strconv.ParseUint(from, 10, 16)
-
-		last, wrong := strconv.ParseUint(to, 10, 16)
-		if err != nil || wrong != nil || last < first {
+		first, firstErr := strconv.ParseUint(from, 10, 16)
+		last, lastErr := strconv.ParseUint(to, 10, 16)
+		if firstErr != nil || lastErr != nil || last < first {
 			return 0, false
 		}
 

@@ -100,7 +100,11 @@ func each(f *Facts, do func(group, field reflect.StructField, value reflect.Valu
 	all := reflect.ValueOf(f).Elem()
 	for i := range all.NumField() {
 		group := all.Type().Field(i)
-		for j := 0; group.Type.Kind() == reflect.Struct && j < group.Type.NumField(); j++ {
+		if group.Type.Kind() != reflect.Struct {
+			continue
+		}
+
+		for j := range group.Type.NumField() {
 			do(group, group.Type.Field(j), all.Field(i).Field(j))
 		}
 	}

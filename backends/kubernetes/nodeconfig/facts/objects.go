@@ -38,12 +38,13 @@ func (f *Facts) SetNode(n *corev1.Node) {
 		SystemUUID:       info.SystemUUID,
 		Architecture:     info.Architecture,
 	}
+
 	for _, c := range n.Status.Conditions {
 		f.Node.Conditions[string(c.Type)] = string(c.Status)
 	}
 
 	for _, t := range n.Spec.Taints {
-		f.Node.Taints = append(f.Node.Taints, Taint{t.Key, t.Value, string(t.Effect)})
+		f.Node.Taints = append(f.Node.Taints, Taint{Key: t.Key, Value: t.Value, Effect: string(t.Effect)})
 	}
 
 	first := map[corev1.NodeAddressType]*string{
@@ -100,12 +101,13 @@ func (f *Facts) setObject(kind string, v *document.Value) document.Problems {
 	}
 
 	data, err := json.Marshal(merged.Plain())
-	switch {
-	case err != nil:
-	case kind == "Node":
-		err = json.Unmarshal(data, &node)
-	default:
-		err = json.Unmarshal(data, &ns)
+	if err == nil {
+		var target any = &ns
+		if kind == "Node" {
+			target = &node
+		}
+
+		err = json.Unmarshal(data, target)
 	}
 
 	switch {

@@ -117,11 +117,8 @@ func (c *compiler) list(l *parse.ListNode) {
 		Text:     strconv.Itoa(n),
 	})
 
-	l.Nodes = slices.Insert(
-		l.Nodes,
-		0,
-		parse.Node(&parse.ActionNode{NodeType: parse.NodeAction, Pos: l.Pos, Pipe: pipe(count)}),
-	)
+	var action parse.Node = &parse.ActionNode{NodeType: parse.NodeAction, Pos: l.Pos, Pipe: pipe(count)}
+	l.Nodes = slices.Insert(l.Nodes, 0, action)
 }
 
 func (c *compiler) node(n parse.Node) {
@@ -153,6 +150,7 @@ func (c *compiler) node(n parse.Node) {
 			c.fail(n, "template %q calls itself", n.Name)
 		}
 	case *parse.TextNode, *parse.CommentNode, *parse.BreakNode, *parse.ContinueNode:
+		// These evaluate nothing.
 	default:
 		c.fail(n, "%s is not known here", n)
 	}
@@ -243,6 +241,7 @@ func (c *compiler) path(n parse.Node) (args []parse.Node) {
 		base = c.arg(n.Node)
 		names = n.Field
 	case *parse.DotNode, *parse.NilNode, *parse.BoolNode, *parse.NumberNode, *parse.StringNode, *parse.IdentifierNode:
+		return nil
 	default:
 		c.fail(n, "%s is not known here", n)
 	}

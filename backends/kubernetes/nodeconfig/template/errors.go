@@ -59,11 +59,11 @@ func explain(err error, withhold bool) error {
 		}
 	}
 
-	own := (*funcError)(nil)
+	own, isOwn := errors.AsType[*funcError](err)
 	switch {
-	case errors.As(err, &own) && (own.safe || !withhold):
+	case isOwn && (own.safe || !withhold):
 		text = own.Error()
-	case withhold && (own != nil || !harmless.MatchString(text)):
+	case withhold && (isOwn || !harmless.MatchString(text)):
 		text = function + withheld
 	case strings.HasPrefix(text, "bad character "):
 		text += `: a key with other signs than letters, digits and _ is read by index, as in index .Node.Labels "example.com/pool"`

@@ -96,8 +96,9 @@ func (r *Run) replace(old, with, s string) (string, error) {
 		return "", failure("replace", "the text to replace is empty")
 	}
 
-	n := strings.Count(s, old)
-	if add(len(s)-n*len(old), times(n, len(with))) > MaxOutput {
+	count := strings.Count(s, old)
+	size := add(len(s)-count*len(old), times(count, len(with)))
+	if size > MaxOutput {
 		return "", tooLong("replace")
 	}
 
@@ -122,7 +123,10 @@ func (r *Run) indented(name, start string, n int, s string) (string, error) {
 	if n < 0 {
 		return "", failure(name, "the number of spaces must not be negative")
 	}
-	if add(len(start)+len(s), times(n, 1+strings.Count(s, "\n"))) > MaxOutput {
+
+	lines := 1 + strings.Count(s, "\n")
+	size := add(len(start)+len(s), times(n, lines))
+	if size > MaxOutput {
 		return "", tooLong(name)
 	}
 
@@ -158,7 +162,8 @@ func (r *Run) split(separator, s string) ([]string, error) {
 		return nil, failure("split", "the separator is empty")
 	}
 
-	if err := r.spend(add(len(s), times(16, strings.Count(s, separator)))); err != nil {
+	overhead := times(16, strings.Count(s, separator))
+	if err := r.spend(add(len(s), overhead)); err != nil {
 		return nil, err
 	}
 

@@ -28,7 +28,8 @@ func (c *compiler) staticPath(n parse.Node) []string {
 		return nil
 	}
 
-	return append(append([]string{}, base...), names...)
+	path := append([]string{}, base...) // never nil
+	return append(path, names...)
 }
 
 // pipePath returns the path of a pipeline that consists only of a path.
@@ -88,10 +89,9 @@ func (d *root) checkPath(path []string) error {
 		}
 
 		found, err := in.get(name)
-		if missing := (*facts.MissingError)(nil); errors.As(err, &missing) {
+		if errors.As(err, new(*facts.MissingError)) {
 			return nil
 		}
-
 		if err != nil {
 			return err
 		}

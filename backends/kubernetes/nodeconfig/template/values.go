@@ -32,6 +32,8 @@ func (r *Run) field(from any, names ...string) (any, error) {
 	}
 
 	for i, name := range names {
+		walked := func() string { return path + strings.Join(names[:i], ".") }
+
 		var err error
 		switch v := from.(type) {
 		case *object:
@@ -39,7 +41,7 @@ func (r *Run) field(from any, names ...string) (any, error) {
 				return nil, &funcError{
 					safe: true,
 					text: fmt.Sprintf("%s is optional and missing, so it has no %q: check first, as in {{ with … }}",
-						path+strings.Join(names[:i], "."), name),
+						walked(), name),
 				}
 			}
 
@@ -49,18 +51,17 @@ func (r *Run) field(from any, names ...string) (any, error) {
 		case map[string]string:
 			text, ok := v[name]
 			if !ok {
-				err = fmt.Errorf("%s has no key %q", orThis(path+strings.Join(names[:i], ".")), name)
+				err = fmt.Errorf("%s has no key %q", orThis(walked()), name)
 			}
 
 			from = text
 		default:
-			err = fmt.Errorf("%s is %s and has no %q", orThis(path+strings.Join(names[:i], ".")), kind(v), name)
+			err = fmt.Errorf("%s is %s and has no %q", orThis(walked()), kind(v), name)
 		}
 
-		if own := (*funcError)(nil); err != nil && !errors.As(err, &own) {
-			err = &funcError{text: err.Error(), safe: true}
+		if err != nil && !errors.As(err, new(*funcError)) {
+			return nil, &funcError{text: err.Error(), safe: true}
 		}
-
 		if err != nil {
 			return nil, err
 		}
@@ -159,10 +160,10 @@ func (d *root) get(name string) (any, error) {
 	case "Node", "OS", "Kernel", "Cluster":
 		return section{&d.run.data.Facts, name}, nil
 	case "ConfigMaps":
-		return group{name, "spec.configMaps", d.run.data.ConfigMaps}, nil
+		return group{name: name, list: "spec.configMaps", objects: d.run.data.ConfigMaps}, nil
 	case "Secrets":
 		d.run.secret = true
-		return group{name, "spec.secrets", d.run.data.Secrets}, nil
+		return group{name: name, list: "spec.secrets", objects: d.run.data.Secrets}, nil
 	}
 
 	return nil, fmt.Errorf("there is no .%s: use .Node, .OS, .Kernel, .Cluster, .ConfigMaps or .Secrets", name)
@@ -200,10 +201,9 @@ func (s section) get(name string) (any, error) {
 
 func (s section) has(name string) (bool, error) {
 	_, err := s.facts.Lookup(s.name + "." + name)
-	if missing := (*facts.MissingError)(nil); errors.As(err, &missing) && missing.Reason == "" {
+	if missing, ok := errors.AsType[*facts.MissingError](err); ok && missing.Reason == "" {
 		return false, nil // known not to exist
 	}
-
 	if err != nil {
 		return false, failure("hasKey", "%v", err)
 	}

@@ -58,32 +58,46 @@ func editCommand(verb, summary, done string, edit func(*v1alpha1.Rollout)) plugi
 				return err
 			}
 
-			nc, err := s.nodeConfig(ctx)
+			nc, err := s.editRollout(ctx, verb, edit)
 			if err != nil {
 				return err
-			}
-			if !rollout.Enabled(nc) {
-				return noRollout(nc)
-			}
-
-			base := nc.DeepCopy()
-			edit(nc.Spec.Rollout)
-
-			if err := s.Patch(ctx, nc, client.MergeFrom(base)); err != nil { // no lock: agents keep writing the status
-				return kubeclient.ExitError(err)
-			}
-
-			stalled := meta.IsStatusConditionTrue(base.Status.Conditions, v1alpha1.StalledCondition)
-			if nc.Spec.Suspend {
-				s.warn("no node updates while spec.suspend is true")
-			} else if verb == "resume" && stalled {
-				s.warn("resuming does not retry failed nodes: see keel rollout status " + nc.Name)
 			}
 
 			_, err = fmt.Fprintf(env.Out, "rollout of %s %s\n", nc.Name, done)
 			return err
 		},
 	}
+}
+
+// editRollout patches spec.rollout, and warns if that is not enough to update nodes.
+func (s *session) editRollout(
+	ctx context.Context,
+	verb string,
+	edit func(*v1alpha1.Rollout),
+) (*v1alpha1.NodeConfig, error) {
+	nc, err := s.nodeConfig(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if !rollout.Enabled(nc) {
+		return nil, noRollout(nc)
+	}
+
+	base := nc.DeepCopy()
+	edit(nc.Spec.Rollout)
+
+	if err := s.Patch(ctx, nc, client.MergeFrom(base)); err != nil { // no lock: agents keep writing the status
+		return nil, kubeclient.ExitError(err)
+	}
+
+	stalled := meta.IsStatusConditionTrue(base.Status.Conditions, v1alpha1.StalledCondition)
+	if nc.Spec.Suspend {
+		s.warn("no node updates while spec.suspend is true")
+	} else if verb == "resume" && stalled {
+		s.warn("resuming does not retry failed nodes: see keel rollout status " + nc.Name)
+	}
+
+	return nc, nil
 }
 
 func noRollout(nc *v1alpha1.NodeConfig) error {
@@ -101,16 +115,13 @@ type session struct {
 
 // warn prints each warning once.
 func (s *session) warn(text string) {
-	if !s.warned[text] {
-		s.warned[text] = true
-
-		_, _ = fmt.Fprintf(
-			s.stderr,
-			"%s: %s\n",
-			report.PainterFor(s.stderr).Paint(report.Yellow, "Warning"),
-			document.Printable(text),
-		)
+	if s.warned[text] {
+		return
 	}
+	s.warned[text] = true
+
+	label := report.PainterFor(s.stderr).Paint(report.Yellow, "Warning")
+	_, _ = fmt.Fprintf(s.stderr, "%s: %s\n", label, document.Printable(text))
 }
 
 func connect(env plugin.Env, flags kubeclient.Flags) (*session, error) {
@@ -141,7 +152,7 @@ func connect(env plugin.Env, flags kubeclient.Flags) (*session, error) {
 	}
 
 	c, err := client.New(config, client.Options{Scheme: scheme})
-	return &session{c, name, env.Err, map[string]bool{}}, err
+	return &session{Client: c, name: name, stderr: env.Err, warned: map[string]bool{}}, err
 }
 
 func (s *session) nodeConfig(ctx context.Context) (*v1alpha1.NodeConfig, error) {

@@ -62,17 +62,18 @@ func (s *session) status(ctx context.Context, out io.Writer, flags *statusSettin
 	last := ""
 	err := wait.Poll{Interval: pollInterval, Timeout: flags.Timeout}.Until(ctx, func() (bool, error) {
 		line, done, err := s.progress(ctx)
-		exit, ok := errors.AsType[*report.ExitError](err)
-		unreachable := ok && exit.Code == report.ExitUnreachable
+		if err != nil {
+			exit, ok := errors.AsType[*report.ExitError](err)
+			unreachable := ok && exit.Code == report.ExitUnreachable
 
-		switch {
-		case err == nil:
-		case ctx.Err() != nil:
-			return false, ctx.Err()
-		case unreachable && last != "":
-			line = "the API server is unreachable; retrying" // the rollout may be updating its node
-		default:
-			return false, err
+			switch {
+			case ctx.Err() != nil:
+				return false, ctx.Err()
+			case unreachable && last != "":
+				line = "the API server is unreachable; retrying" // the rollout may be updating its node
+			default:
+				return false, err
+			}
 		}
 
 		if line != last {
@@ -115,6 +116,7 @@ func (s *session) progress(ctx context.Context) (line string, done bool, err err
 	p := rollout.Progress(&policy, nc)
 	switch {
 	case counts.Matched == 0, p != nil && p.State == v1alpha1.RolloutHalted:
+		return s.outcome(ctx, nc, &policy)
 	case p != nil && p.State != v1alpha1.RolloutFinished:
 		return fmt.Sprintf("%d of %d nodes are updated; %s", counts.Ready, counts.Matched, p.Message), false, nil
 	case counts.Pending > 0:
@@ -158,6 +160,9 @@ func (s *session) outcome(
 	})
 
 	concernsLatest := halted && (latest == "" || p.Revision == latest)
+	onlyFailuresLeft := current.Counts.Failed > 0 &&
+		current.Counts.Pending == 0 &&
+		inPhase(groups, v1alpha1.PhaseWaiting, v1alpha1.PhaseUpdating) == nil
 
 	switch {
 	case concernsLatest, halted && inPhase(groups, v1alpha1.PhaseIdle) != nil:
@@ -165,9 +170,7 @@ func (s *session) outcome(
 			p.Message, s.name)
 	case halted, slices.ContainsFunc(groups, func(g *planGroup) bool { return g.outdatedData }):
 		return "waiting for the agents to see the latest ConfigMaps and Secrets", false, nil
-	case current.Counts.Failed > 0 &&
-		current.Counts.Pending == 0 &&
-		inPhase(groups, v1alpha1.PhaseWaiting, v1alpha1.PhaseUpdating) == nil:
+	case onlyFailuresLeft:
 		err = errors.New(current.Ready.Message)
 	case current.Ready.Status != metav1.ConditionTrue:
 		return current.Ready.Message, false, nil

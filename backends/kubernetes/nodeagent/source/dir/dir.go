@@ -95,12 +95,14 @@ type file struct {
 // stable for settleDelay, because a half-written YAML document may still be valid.
 func (f *Source) Changes(ctx context.Context) (c source.Changes, err error) {
 	changed, err := f.scan(ctx, f.Eager)
-	switch {
-	case ctx.Err() != nil, nodeconfig.ErrorText(err) == nodeconfig.ErrorText(f.scanErr):
-	case err != nil:
-		f.log.Error("cannot read directory; keeping the last valid content of every file", "err", err)
-	default:
-		f.log.Info("directory is readable again", "config-dir", f.Dir)
+
+	isNews := nodeconfig.ErrorText(err) != nodeconfig.ErrorText(f.scanErr)
+	if ctx.Err() == nil && isNews {
+		if err != nil {
+			f.log.Error("cannot read directory; keeping the last valid content of every file", "err", err)
+		} else {
+			f.log.Info("directory is readable again", "config-dir", f.Dir)
+		}
 	}
 
 	f.scanErr = err
@@ -166,6 +168,7 @@ func (f *Source) unloadedErr() (err error) {
 		cached := f.files[name]
 		switch {
 		case len(cached.configs)+len(cached.data) > 0:
+			continue
 		case cached.err == nil:
 			return fmt.Errorf("%s: %w", cached.path, source.ErrNotSynced)
 		case err == nil:
@@ -242,7 +245,10 @@ func (f *Source) scan(ctx context.Context, eager bool) (changed bool, err error)
 		if cached.round != f.round {
 			delete(f.files, name)
 			changed = true
-			f.dataVersion += min(1, len(cached.data))
+
+			if len(cached.data) > 0 {
+				f.dataVersion++
+			}
 		}
 	}
 
@@ -292,7 +298,10 @@ func (f *Source) read(ctx context.Context, cached *file, found dirEntry, eager b
 
 // sameFile reports whether a file looks unchanged.
 func sameFile(a, b fs.FileInfo) bool {
-	return os.SameFile(a, b) && a.Size() == b.Size() && a.ModTime().Equal(b.ModTime()) && a.Mode() == b.Mode() &&
+	return os.SameFile(a, b) &&
+		a.Size() == b.Size() &&
+		a.ModTime().Equal(b.ModTime()) &&
+		a.Mode() == b.Mode() &&
 		host.ChangeTime(a).Equal(host.ChangeTime(b))
 }
 
@@ -355,8 +364,12 @@ func (f *Source) parse(ctx context.Context, cached *file, data []byte) (changed 
 
 // same reports whether two configs have equal content.
 func same(a, b *nodeconfig.Config) bool {
-	return a.Name == b.Name && a.Digest == b.Digest && a.Generation == b.Generation &&
-		a.Created.Equal(b.Created) && a.Source == b.Source && nodeconfig.ErrorText(a.Err) == nodeconfig.ErrorText(b.Err)
+	return a.Name == b.Name &&
+		a.Digest == b.Digest &&
+		a.Generation == b.Generation &&
+		a.Created.Equal(b.Created) &&
+		a.Source == b.Source &&
+		nodeconfig.ErrorText(a.Err) == nodeconfig.ErrorText(b.Err)
 }
 
 // source names a document for messages.

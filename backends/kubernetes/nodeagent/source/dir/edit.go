@@ -64,16 +64,19 @@ func (e *edit) lastValid(name string) *nodeconfig.Config {
 // use.
 func (e *edit) addData(origin string, doc v1alpha1.Document) {
 	d := nodeconfig.NewDataDocument(origin, doc)
-	for _, k := range e.cached.data {
-		if d.Err != nil && d.Named() && k.Valid && k.Data.Key() == d.Data.Key() {
-			d.Data = k.Data
-			d.Sum = k.Sum
-			d.Valid = true
+	if d.Err != nil && d.Named() {
+		for _, old := range e.cached.data {
+			if old.Valid && old.Data.Key() == d.Data.Key() {
+				d.Data = old.Data
+				d.Sum = old.Sum
+				d.Valid = true
+			}
 		}
 	}
 
 	i := len(e.data)
-	if d.Err != nil && (i >= len(e.cached.data) || !d.Same(e.cached.data[i])) {
+	alreadyLogged := i < len(e.cached.data) && d.Same(e.cached.data[i])
+	if d.Err != nil && !alreadyLogged {
 		if d.Valid {
 			e.directory.log.Error("document is invalid; using its last valid content", "err", logText(d.SourceErr()))
 		} else {

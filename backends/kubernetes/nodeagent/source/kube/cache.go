@@ -46,11 +46,19 @@ func Connect(kubeconfig, node, agent string, log *slog.Logger) (*kubeclient.Clie
 // Scheme returns the types that the node agent uses.
 func Scheme() *runtime.Scheme {
 	s := runtime.NewScheme()
+
 	metav1.AddToGroupVersion(s, corev1.SchemeGroupVersion)
-	s.AddKnownTypes(corev1.SchemeGroupVersion, &corev1.Node{}, &corev1.NodeList{}, &corev1.ConfigMap{}, &corev1.ConfigMapList{},
-		&corev1.Secret{}, &corev1.SecretList{}, &corev1.Namespace{}, &corev1.Event{})
+	s.AddKnownTypes(corev1.SchemeGroupVersion,
+		&corev1.Node{}, &corev1.NodeList{},
+		&corev1.ConfigMap{}, &corev1.ConfigMapList{},
+		&corev1.Secret{}, &corev1.SecretList{},
+		&corev1.Namespace{},
+		&corev1.Event{},
+	)
+
 	metav1.AddToGroupVersion(s, coordinationv1.SchemeGroupVersion)
 	s.AddKnownTypes(coordinationv1.SchemeGroupVersion, &coordinationv1.Lease{})
+
 	metav1.AddToGroupVersion(s, v1alpha1.GroupVersion)
 	s.AddKnownTypes(v1alpha1.GroupVersion, &v1alpha1.NodeState{}, &v1alpha1.NodeStateList{})
 	s.AddKnownTypeWithName(v1alpha1.GroupVersion.WithKind(v1alpha1.Kind), &object{})
@@ -189,8 +197,12 @@ func (c *Cache) NodeUnready() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	return c.nodeObject != nil && slices.ContainsFunc(c.nodeObject.Status.Conditions, func(c corev1.NodeCondition) bool {
-		return c.Type == corev1.NodeReady && c.Status != corev1.ConditionTrue
+	if c.nodeObject == nil {
+		return false
+	}
+
+	return slices.ContainsFunc(c.nodeObject.Status.Conditions, func(condition corev1.NodeCondition) bool {
+		return condition.Type == corev1.NodeReady && condition.Status != corev1.ConditionTrue
 	})
 }
 
@@ -245,9 +257,10 @@ func (c *Cache) setNode(n *corev1.Node, synced bool) {
 	c.mu.Lock()
 
 	if n != nil {
-		// large and unused
+		// These fields are large and unused.
 		n.ManagedFields = nil
 		n.Status.Images = nil
+
 		c.nodeObject = n
 	}
 
@@ -278,9 +291,10 @@ func (c *Cache) loadClusterFacts(ctx context.Context) {
 		Cap:      30 * time.Second,
 	}
 
-	_ = backoff.DelayWithReset(clock.RealClock{}, 5*time.Minute).Until(ctx, true, true, func(ctx context.Context) (bool, error) {
-		ns, v, err := c.read(ctx)
+	delay := backoff.DelayWithReset(clock.RealClock{}, 5*time.Minute)
 
+	_ = delay.Until(ctx, true, true, func(ctx context.Context) (bool, error) {
+		system, serverVersion, err := c.read(ctx)
 		if ctx.Err() != nil {
 			return true, nil
 		}
@@ -293,8 +307,8 @@ func (c *Cache) loadClusterFacts(ctx context.Context) {
 		}
 
 		c.mu.Lock()
-		c.system = ns
-		c.version = v
+		c.system = system
+		c.version = serverVersion
 		c.factsVersion++
 		c.mu.Unlock()
 		c.Wake()

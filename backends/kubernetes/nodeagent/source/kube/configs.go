@@ -216,8 +216,8 @@ func (s *configStore) put(o *object) (changes bool) {
 func (o *object) document() (doc v1alpha1.Document) {
 	var spec v1alpha1.NodeConfigSpec
 	strict, err := kjson.UnmarshalStrict(o.Spec, &spec)
-	var unknown []string
 
+	var unknown []string
 	for _, e := range strict {
 		if field, ok := errors.AsType[kjson.FieldError](e); ok {
 			unknown = append(unknown, "spec."+field.FieldPath())

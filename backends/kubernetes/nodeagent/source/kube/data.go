@@ -155,12 +155,11 @@ func (d *dataStore) newWatch(key string, w *dataWatch) kubeclient.Watch {
 func (d *dataStore) store(key string, w *dataWatch, data *v1alpha1.Data, synced bool) {
 	w.mu.Lock()
 	w.data = data
-
 	if synced || data != nil {
 		w.err = nil
 	}
-
 	w.mu.Unlock()
+
 	d.markChanged(key)
 }
 
@@ -170,32 +169,11 @@ func (d *dataStore) store(key string, w *dataWatch, data *v1alpha1.Data, synced 
 func (d *dataStore) onResult(key string, w *dataWatch, err error) {
 	w.mu.Lock()
 	before := w.last
-	was := fmt.Sprint(w.err)
-	w.last = err
-	forbidden := (*kubeclient.ForbiddenError)(nil)
-	response := apierrors.APIStatus(nil)
-
-	if errors.As(err, &forbidden) {
-		w.denials++
-	} else {
-		w.denials = 0
-	}
-
-	switch {
-	case err == nil:
-	case w.denials > 0 && w.denials < maxDenials && w.err == nil:
-	case w.denials > 0:
-		w.data = nil
-		w.err = err
-	case w.err == nil:
-	case errors.As(err, &response):
-		w.err = err
-	default:
-		w.err = fmt.Errorf("%s %w: %w", key, source.ErrNotSynced, err)
-	}
-
-	modified := fmt.Sprint(w.err) != was
+	previousState := fmt.Sprint(w.err)
+	w.recordResult(key, err)
+	modified := fmt.Sprint(w.err) != previousState
 	w.mu.Unlock()
+
 	kubeclient.LogChange(d.log, key, before, err)
 
 	if modified {
@@ -203,15 +181,41 @@ func (d *dataStore) onResult(key string, w *dataWatch, err error) {
 	}
 }
 
+// recordResult decides what the result of a request means for the data. The caller holds w.mu.
+func (w *dataWatch) recordResult(key string, err error) {
+	w.last = err
+	known := w.err == nil
+
+	if errors.As(err, new(*kubeclient.ForbiddenError)) {
+		w.denials++
+		if !known || w.denials >= maxDenials {
+			w.data = nil
+			w.err = err
+		}
+
+		return
+	}
+
+	w.denials = 0
+	if err == nil || known { // known data stays valid during an outage
+		return
+	}
+
+	if errors.As(err, new(apierrors.APIStatus)) {
+		w.err = err
+	} else {
+		w.err = fmt.Errorf("%s %w: %w", key, source.ErrNotSynced, err)
+	}
+}
+
 // markChanged records that an object has changed.
 func (d *dataStore) markChanged(key string) {
 	d.mu.Lock()
-
 	if d.watches[key] != nil {
 		d.modified[key] = true
 	}
-
 	d.mu.Unlock()
+
 	d.changed()
 }
 

@@ -58,18 +58,27 @@ func Open(dir, configDir string, log *slog.Logger) (*Store, error) {
 		return nil, errors.Join(fmt.Errorf("state-dir: %w", err), root.Close())
 	}
 
-	if state, err := os.Stat(path); err == nil {
-		if configs, err := os.Stat(configDir); err == nil && os.SameFile(state, configs) {
-			err := &report.ExitError{
-				Code: report.ExitInvalid,
-				Err:  fmt.Errorf("state-dir %s: must differ from config-dir", dir),
-			}
-
-			return nil, errors.Join(err, root.Close())
+	if sameDirectory(path, configDir) {
+		err := &report.ExitError{
+			Code: report.ExitInvalid,
+			Err:  fmt.Errorf("state-dir %s: must differ from config-dir", dir),
 		}
+
+		return nil, errors.Join(err, root.Close())
 	}
 
 	return w, nil
+}
+
+// sameDirectory reports whether both paths exist and lead to the same place.
+func sameDirectory(a, b string) bool {
+	infoA, err := os.Stat(a)
+	if err != nil {
+		return false
+	}
+
+	infoB, err := os.Stat(b)
+	return err == nil && os.SameFile(infoA, infoB)
 }
 
 // ensureDir creates the directory, which may have been removed in the meantime.

@@ -18,12 +18,13 @@ func isTooLarge(err error) bool {
 	return errors.Is(err, errTooLarge) ||
 		hasCause(err, "status.nodes", metav1.CauseTypeTooMany) ||
 		apierrors.IsRequestEntityTooLargeError(err) ||
-		strings.Contains(err.Error(), "request is too large") || strings.Contains(err.Error(), "message larger than max")
+		strings.Contains(err.Error(), "request is too large") ||
+		strings.Contains(err.Error(), "message larger than max")
 }
 
 // hasCause reports whether err is a validation error with the given field and cause.
 func hasCause(err error, field string, reason metav1.CauseType) bool {
-	status := apierrors.APIStatus(nil)
+	var status apierrors.APIStatus
 	if !apierrors.IsInvalid(err) || !errors.As(err, &status) || status.Status().Details == nil {
 		return false
 	}

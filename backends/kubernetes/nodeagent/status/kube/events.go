@@ -16,10 +16,8 @@ type Events struct {
 
 // NewEvents returns the recorder for a node. Call Run to start it.
 func NewEvents(c *kubeclient.Client, node string, onWrite func(kubeclient.Outcome)) Events {
-	return Events{
-		kubeclient.NewEventRecorder(c, corev1.EventSource{Component: "keel-node-agent", Host: node}, onWrite),
-		node,
-	}
+	source := corev1.EventSource{Component: "keel-node-agent", Host: node}
+	return Events{EventRecorder: kubeclient.NewEventRecorder(c, source, onWrite), node: node}
 }
 
 // Event queues an Event for a NodeConfig.

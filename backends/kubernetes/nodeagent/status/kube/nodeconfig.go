@@ -31,17 +31,19 @@ func (r *Store) next() (name string, s *update, rest time.Duration) {
 
 	r.checkEpoch()
 
-	for n, other := range r.updates {
-		k, ok := r.opts.Cache.Metadata(n)
-		replaced := !ok || k.UID != other.uid
-		seenInWatch := other.sent && !kubeclient.Newer(other.version, k.ResourceVersion)
+	for otherName, other := range r.updates {
+		cached, ok := r.opts.Cache.Metadata(otherName)
+		replaced := !ok || cached.UID != other.uid
+		seenInWatch := other.sent && !kubeclient.Newer(other.version, cached.ResourceVersion)
 
-		switch {
-		case replaced, seenInWatch:
-			delete(r.updates, n)
-		case other.sent:
-		case s == nil, other.due.Before(s.due), other.due.Equal(s.due) && n < name:
-			name = n
+		if replaced || seenInWatch {
+			delete(r.updates, otherName)
+			continue
+		}
+
+		comesFirst := s == nil || other.due.Before(s.due) || (other.due.Equal(s.due) && otherName < name)
+		if !other.sent && comesFirst {
+			name = otherName
 			s = other
 		}
 	}
@@ -60,8 +62,8 @@ func (r *Store) sendEntry(ctx context.Context) (rest time.Duration, err error) {
 		return rest, nil
 	}
 
-	k, _ := r.opts.Cache.Metadata(name)
-	version, err := r.patchEntry(ctx, name, s.status, k)
+	cached, _ := r.opts.Cache.Metadata(name)
+	version, err := r.patchEntry(ctx, name, s.status, cached)
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -76,7 +78,7 @@ func (r *Store) sendEntry(ctx context.Context) (rest time.Duration, err error) {
 		s.version = version
 		s.err = nil
 
-		if kubeclient.Newer(k.ResourceVersion, version) {
+		if kubeclient.Newer(cached.ResourceVersion, version) {
 			r.opts.Client.Relist()
 		}
 	case isTooLarge(err):
@@ -109,7 +111,7 @@ func (r *Store) patchEntry(
 	ctx context.Context,
 	name string,
 	s v1alpha1.NodeStatus,
-	k kubesource.Metadata,
+	cached kubesource.Metadata,
 ) (version string, err error) {
 	status := map[string]any{"nodes": map[string]v1alpha1.NodeStatus{r.opts.Node: s}}
 
@@ -117,9 +119,10 @@ func (r *Store) patchEntry(
 	// backup.
 	// If there is a controller, it advances the field together with the conditions: otherwise
 	// kstatus would read the old Ready condition as current.
-	g := s.ObservedGeneration
-	if k.Counts == nil && g > k.Observed && g <= k.Generation {
-		status["observedGeneration"] = g
+	hasController := cached.Counts != nil
+	advances := s.ObservedGeneration > cached.Observed && s.ObservedGeneration <= cached.Generation
+	if !hasController && advances {
+		status["observedGeneration"] = s.ObservedGeneration
 	}
 
 	body, err := json.Marshal(map[string]any{"status": status})
@@ -128,23 +131,24 @@ func (r *Store) patchEntry(
 	}
 
 	limit := maxSize
-	if k.Status != nil {
+	if cached.Status != nil {
 		limit = maxReplaced
 	}
-	if k.Size+len(body) > limit {
+	if cached.Size+len(body) > limit {
 		return "", errTooLarge
 	}
 
 	// Request only metadata: the full response has the status of every node.
 	obj := &metav1.PartialObjectMetadata{ObjectMeta: metav1.ObjectMeta{Name: name}}
 	obj.SetGroupVersionKind(v1alpha1.GroupVersion.WithKind(v1alpha1.Kind))
+
 	err = r.opts.Client.PatchStatus(ctx, obj, client.RawPatch(types.MergePatchType, body))
 	r.opts.OnWrite(kubeclient.OutcomeOf(err))
 
 	generationRefused := hasCause(err, "status.observedGeneration", metav1.CauseTypeFieldValueInvalid)
 	if status["observedGeneration"] != nil && generationRefused {
-		k.Observed = s.ObservedGeneration // another agent has seen a newer one
-		return r.patchEntry(ctx, name, s, k)
+		cached.Observed = s.ObservedGeneration // another agent has seen a newer one
+		return r.patchEntry(ctx, name, s, cached)
 	}
 
 	return obj.ResourceVersion, err

@@ -85,9 +85,12 @@ func (r *Store) invalidate() {
 // whose entries no longer apply.
 func (r *Store) staleOwner() bool {
 	uid := r.opts.Cache.NodeUID()
-	return uid != "" && r.state.object != nil && !slices.ContainsFunc(r.state.object.OwnerReferences, func(o metav1.OwnerReference) bool {
-		return o.Kind == "Node" && o.UID == uid
-	})
+	if uid == "" || r.state.object == nil {
+		return false
+	}
+
+	isThisNode := func(o metav1.OwnerReference) bool { return o.Kind == "Node" && o.UID == uid }
+	return !slices.ContainsFunc(r.state.object.OwnerReferences, isThisNode)
 }
 
 // changes returns the entries to write, and nil for the entries to remove.
@@ -114,17 +117,20 @@ func (r *Store) changes() map[string]*v1alpha1.NodeStatus {
 	})
 	for _, name := range oldestFirst {
 		s := r.updates[name]
-		_, has := existing[name]
+		_, replaces := existing[name]
+		cached, ok := r.opts.Cache.Metadata(name)
 
-		k, ok := r.opts.Cache.Metadata(name)
-		if !ok || k.UID != s.uid {
+		switch {
+		case !ok || cached.UID != s.uid:
 			delete(r.updates, name) // it was deleted or recreated
-		} else if !s.sent && (has || room > 0) {
+		case s.sent:
+			continue
+		case replaces:
 			changes[name] = &s.status
-			if !has {
-				room--
-			}
-		} else if !s.sent {
+		case room > 0:
+			changes[name] = &s.status
+			room--
+		default:
 			r.withhold(name, s)
 		}
 	}

@@ -31,7 +31,9 @@ func (r *Store) SetRollout(name string, report *v1alpha1.NodeRollout) {
 func (r *Store) Rollouts() []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return slices.AppendSeq(slices.Collect(maps.Keys(r.state.rollouts())), maps.Keys(r.rollouts))
+
+	published := slices.Collect(maps.Keys(r.state.rollouts()))
+	return slices.AppendSeq(published, maps.Keys(r.rollouts))
 }
 
 // Grant returns the grant that this node can accept, if any.
@@ -67,9 +69,10 @@ func (r *Store) Accept(ctx context.Context, g v1alpha1.Grant, report v1alpha1.No
 
 	next.Status.AcceptedGrantID = g.ID
 	next.Status.Rollouts[g.NodeConfig] = report
-	err := r.opts.Client.PatchStatus(ctx, next, client.MergeFromWithOptions(base, client.MergeFromWithOptimisticLock{}))
-	r.opts.OnWrite(kubeclient.OutcomeOf(err))
 
+	patch := client.MergeFromWithOptions(base, client.MergeFromWithOptimisticLock{})
+	err := r.opts.Client.PatchStatus(ctx, next, patch)
+	r.opts.OnWrite(kubeclient.OutcomeOf(err))
 	if err != nil {
 		return err
 	}
@@ -99,10 +102,13 @@ func (r *Store) rolloutChanges() map[string]*v1alpha1.NodeRollout {
 		}
 	}
 
+	if !r.state.synced {
+		return changes
+	}
+
 	for name, wanted := range r.rollouts {
 		published, exists := r.state.rollouts()[name]
 		switch {
-		case !r.state.synced:
 		case wanted == nil && !exists:
 			delete(r.rollouts, name)
 		case wanted == nil, !equality.Semantic.DeepEqual(published, *wanted):

@@ -143,27 +143,28 @@ func (r *Store) Enqueue(name string, uid types.UID, s v1alpha1.NodeStatus) {
 // Current returns the latest status of a NodeConfig, including a write that the watch has
 // not delivered yet.
 func (r *Store) Current(name string) (s v1alpha1.NodeStatus, ok bool) {
-	k, known := r.opts.Cache.Metadata(name)
+	cached, known := r.opts.Cache.Metadata(name)
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
 	r.checkEpoch()
+
 	own := r.updates[name]
-	if own != nil && own.uid != k.UID {
+	if own != nil && own.uid != cached.UID {
 		own = nil
 	}
 
 	switch {
 	case !known:
 		return s, false
-	case own != nil && (!own.sent || kubeclient.Newer(own.version, k.ResourceVersion)):
+	case own != nil && (!own.sent || kubeclient.Newer(own.version, cached.ResourceVersion)):
 		return own.status, true
 	case r.opts.Mode == ModeNode && !r.staleOwner():
 		s, ok = r.state.configs()[name]
 		return s, ok
-	case r.opts.Mode == ModeMap && k.Status != nil:
-		return *k.Status, true
+	case r.opts.Mode == ModeMap && cached.Status != nil:
+		return *cached.Status, true
 	}
 
 	return s, false
@@ -212,29 +213,34 @@ func (r *Store) Withheld() (n int) {
 // Run sends queued statuses, one request at a time, until ctx is cancelled. Call it once.
 func (r *Store) Run(ctx context.Context) {
 	if r.opts.Mode == ModeNode || r.opts.OnGrant != nil {
-		var onResult func(error)
-		if r.opts.Mode == ModeMap { // only rollouts need the watch, so it must not block other NodeConfigs
-			var last error
-			onResult = func(err error) {
-				r.mu.Lock()
-				defer r.mu.Unlock()
-
-				kubeclient.LogChange(r.opts.Log, "nodestates "+r.opts.Node, last, err)
-				last = err
-			}
-		}
-
-		r.opts.Client.StartWatch(ctx, kubeclient.Watch{
-			Group:    v1alpha1.GroupVersion,
-			Resource: "nodestates",
-			Name:     r.opts.Node,
-			Example:  &v1alpha1.NodeState{},
-			Store:    &kubeclient.ObjectStore[v1alpha1.NodeState]{OnChange: r.onNodeState},
-			OnResult: onResult,
-		})
+		r.watchNodeState(ctx)
 	}
 
 	r.run(ctx, r.send)
+}
+
+// watchNodeState starts the watch on this node's NodeState.
+func (r *Store) watchNodeState(ctx context.Context) {
+	watch := kubeclient.Watch{
+		Group:    v1alpha1.GroupVersion,
+		Resource: "nodestates",
+		Name:     r.opts.Node,
+		Example:  &v1alpha1.NodeState{},
+		Store:    &kubeclient.ObjectStore[v1alpha1.NodeState]{OnChange: r.onNodeState},
+	}
+
+	if r.opts.Mode == ModeMap { // only rollouts need the watch, so it must not block other NodeConfigs
+		var last error
+		watch.OnResult = func(err error) {
+			r.mu.Lock()
+			defer r.mu.Unlock()
+
+			kubeclient.LogChange(r.opts.Log, "nodestates "+r.opts.Node, last, err)
+			last = err
+		}
+	}
+
+	r.opts.Client.StartWatch(ctx, watch)
 }
 
 // send makes at most one request for each kind of object.
@@ -251,7 +257,8 @@ func (r *Store) send(ctx context.Context) (rest time.Duration, err error) {
 // run calls step repeatedly. step returns how long to idle, or an error that affects all
 // writes.
 func (r *Store) run(ctx context.Context, step func(context.Context) (rest time.Duration, err error)) {
-	for backoff := r.backoff; ctx.Err() == nil; {
+	backoff := r.backoff
+	for ctx.Err() == nil {
 		rest, err := step(ctx)
 		r.recordResult(rest, err)
 
@@ -347,6 +354,6 @@ func (r *Store) unsent() (final bool, err error) {
 		names = append(names[:limit], fmt.Sprintf("%d more", len(names)-limit))
 	}
 
-	return final, fmt.Errorf("status not sent for %s: %w",
-		strings.Join(names, ", "), cmp.Or(why, r.opts.Cache.Err(), errors.New("timed out")))
+	why = cmp.Or(why, r.opts.Cache.Err(), errors.New("timed out"))
+	return final, fmt.Errorf("status not sent for %s: %w", strings.Join(names, ", "), why)
 }
