@@ -33,8 +33,8 @@ func (Handler) Reversible(map[string]string, drift.Report) bool { return true }
 func (Handler) Claims(params map[string]string) []string {
 	if unpack := params["unpack"]; unpack != "" && unpack != "false" {
 		// Invalid or unrendered parameters name a manifest that does not exist.
-		w, _ := read(&handler.Values{Params: params})
-		return []string{"part:" + params["path"], "manifest:" + w.manifestFile()}
+		want, _ := read(&handler.Values{Params: params})
+		return []string{"part:" + params["path"], "manifest:" + want.manifestFile()}
 	}
 
 	return []string{"path:" + params["path"]}
@@ -48,8 +48,8 @@ func (Handler) Validate(params map[string]string) error {
 
 // Observe returns the fields "sha256" and "mode" for a file, and "files" for an archive. It
 // makes no request.
-func (Handler) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
-	w, err := read(l.Values())
+func (Handler) Observe(ctx context.Context, req handler.Request) (declared, observed drift.State, err error) {
+	want, err := read(req.Values())
 	if err != nil {
 		return nil, nil, err
 	}
@@ -57,9 +57,9 @@ func (Handler) Observe(ctx context.Context, l handler.Request) (declared, observ
 		return nil, nil, err
 	}
 
-	if w.unpack {
+	if want.unpack {
 		declared = drift.State{{Path: drift.Path{"files"}, Value: unpacked}}
-		observed = drift.State{{Path: drift.Path{"files"}, Value: w.observeArchive(ctx, l.Files)}}
+		observed = drift.State{{Path: drift.Path{"files"}, Value: want.observeArchive(ctx, req.Files)}}
 		return declared, observed, nil
 	}
 
@@ -67,21 +67,21 @@ func (Handler) Observe(ctx context.Context, l handler.Request) (declared, observ
 		return drift.State{{Path: drift.Path{"sha256"}, Value: sum}, {Path: drift.Path{"mode"}, Value: mode}}
 	}
 
-	declared = state(w.sha256, w.mode.String())
-	found, err := inspect(l.Files, w.path)
+	declared = state(want.sha256, want.mode.String())
+	found, err := inspect(req.Files, want.path)
 	switch {
 	case host.IsMissing(err):
 		observed = state(nil, nil)
 	case err != nil:
 		return declared, state(drift.UnknownFrom(err), drift.UnknownFrom(err)), nil
-	case l.Sensitive && found.SHA256 != w.sha256:
+	case req.Sensitive && found.SHA256 != want.sha256:
 		observed = state("other content", found.Mode.String())
 	default:
 		observed = state(cmp.Or(found.SHA256, "not a regular file"), found.Mode.String())
 	}
 
-	if observed[0].Value != w.sha256 {
-		if err := l.Files.CanPut(w.path, nil, attr(w.mode)); err != nil {
+	if observed[0].Value != want.sha256 {
+		if err := req.Files.CanPut(want.path, nil, attr(want.mode)); err != nil {
 			observed[0].Note = err.Error()
 		}
 	}
@@ -101,14 +101,14 @@ func (h Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err 
 		return false, err
 	}
 
-	w, _ := read(c.Values()) // Observe has validated them
+	want, _ := read(c.Values()) // Observe has validated them
 	switch {
-	case w.unpack:
-		return h.ensureArchive(ctx, w, c.Tree)
+	case want.unpack:
+		return h.ensureArchive(ctx, want, c.Tree)
 	case report[0].Verdict == drift.Same: // the checksum is right, so only the mode differs
-		return c.Tree.Chattr(w.path, attr(w.mode))
+		return c.Tree.Chattr(want.path, attr(want.mode))
 	default:
-		return h.fetch(ctx, w.source, c.Tree, w.path, attr(w.mode))
+		return h.fetch(ctx, want.source, c.Tree, want.path, attr(want.mode))
 	}
 }
 

@@ -99,7 +99,7 @@ type desired struct {
 }
 
 func read(v *handler.Values) (desired, error) {
-	w := desired{
+	want := desired{
 		source: readSource(v),
 		mode:   0o644,
 		unpack: v.Flag("unpack"),
@@ -107,31 +107,31 @@ func read(v *handler.Values) (desired, error) {
 	}
 
 	if _, ok := v.Required("path", "/usr/local/bin/crun"); ok {
-		w.path = v.Path("path")
+		want.path = v.Path("path")
 	}
 
 	if v.Sensitive {
-		w.mode = 0o600
+		want.mode = 0o600
 	}
 
 	if value, ok := v.Get("mode"); ok {
 		mode, err := strconv.ParseUint(value, 8, 9)
-		w.mode = fs.FileMode(mode)
+		want.mode = fs.FileMode(mode)
 
 		if err != nil {
 			v.Fail("mode", `%s is not a mode without special bits, such as "0755"`, v.Show(value))
-		} else if w.unpack {
+		} else if want.unpack {
 			v.Fail("mode", "cannot be combined with unpack: the archive sets the modes")
 		}
 	}
 
 	if value, ok := v.Get("include"); ok {
-		w.include = handler.List(value)
-		hasBadPattern := slices.ContainsFunc(w.include, func(pattern string) bool {
+		want.include = handler.List(value)
+		hasBadPattern := slices.ContainsFunc(want.include, func(pattern string) bool {
 			_, err := path.Match(pattern, "")
 			return err != nil
 		})
-		if len(w.include) == 0 || hasBadPattern {
+		if len(want.include) == 0 || hasBadPattern {
 			v.Fail("include", `%s is not a list of glob patterns, such as "bin/*"`, v.Show(value))
 		}
 	}
@@ -144,7 +144,7 @@ func read(v *handler.Values) (desired, error) {
 		}
 	}
 
-	return w, v.Err()
+	return want, v.Err()
 }
 
 func readSource(v *handler.Values) source {

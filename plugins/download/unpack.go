@@ -40,29 +40,29 @@ type manifestRecord struct {
 	Files manifest `json:"files"`
 }
 
-func (w desired) manifestFile() string {
-	identity := fmt.Appendf(nil, "%q %s %d %q", w.path, w.sha256, w.strip, w.include)
+func (d desired) manifestFile() string {
+	identity := fmt.Appendf(nil, "%q %s %d %q", d.path, d.sha256, d.strip, d.include)
 	return fmt.Sprintf("%s/%x.json", stateDir, sha256.Sum256(identity))
 }
 
 // observeArchive returns the observed value of the field "files".
-func (w desired) observeArchive(ctx context.Context, files *host.View) any {
+func (d desired) observeArchive(ctx context.Context, files *host.View) any {
 	var record manifestRecord
 
-	err := handler.ManifestFormat().Load(files, w.manifestFile(), &record)
+	err := handler.ManifestFormat().Load(files, d.manifestFile(), &record)
 	rebuild := statefile.IsMissing(err) || statefile.IsCorrupt(err)
 	if err != nil && !rebuild {
 		return drift.UnknownFrom(err)
 	}
 
-	m := record.Files
-	if rebuild || len(m) == 0 {
+	members := record.Files
+	if rebuild || len(members) == 0 {
 		return nil // unpacking rebuilds the manifest
 	}
 
 	var differ []string
-	for _, name := range slices.Sorted(maps.Keys(m)) {
-		same, err := m[name].matches(files, path.Join(w.path, name))
+	for _, name := range slices.Sorted(maps.Keys(members)) {
+		same, err := members[name].matches(files, path.Join(d.path, name))
 		if err := errors.Join(err, ctx.Err()); err != nil {
 			return drift.UnknownFrom(err)
 		}
@@ -93,8 +93,8 @@ func (f fingerprint) matches(files *host.View, name string) (bool, error) {
 }
 
 // ensureArchive downloads and checks the whole archive before it writes the first member.
-func (h Handler) ensureArchive(ctx context.Context, w desired, tree *host.Tree) (changed bool, err error) {
-	_, err = h.fetch(ctx, w.source, tree.Own(), spoolFile, host.Attr{Parents: 0o755, Unsynced: true})
+func (h Handler) ensureArchive(ctx context.Context, want desired, tree *host.Tree) (changed bool, err error) {
+	_, err = h.fetch(ctx, want.source, tree.Own(), spoolFile, host.Attr{Parents: 0o755, Unsynced: true})
 	if err != nil {
 		return false, err
 	}
@@ -109,26 +109,26 @@ func (h Handler) ensureArchive(ctx context.Context, w desired, tree *host.Tree) 
 		return false, err
 	}
 
-	m, err := w.scan(ctx, archive)
+	members, err := want.scan(ctx, archive)
 	if err == nil {
-		err = w.checkDestinations(&tree.View, m)
+		err = want.checkDestinations(&tree.View, members)
 	}
 	if err != nil {
 		return false, fmt.Errorf("unpack: %w", err)
 	}
 
-	err = handler.ManifestFormat().Save(ctx, tree.Own(), w.manifestFile(), manifestRecord{Files: m}, attr(0o644))
+	err = handler.ManifestFormat().Save(ctx, tree.Own(), want.manifestFile(), manifestRecord{Files: members}, attr(0o644))
 	if err != nil {
 		return false, err
 	}
 
-	err = walkArchive(archive, func(e member) error {
-		name := w.selected(e.name)
+	err = walkArchive(archive, func(entry member) error {
+		name := want.selected(entry.name)
 		if name == "" {
 			return nil
 		}
 
-		wrote, err := w.write(ctx, tree, path.Join(w.path, name), m[name], e)
+		wrote, err := want.write(ctx, tree, path.Join(want.path, name), members[name], entry)
 		changed = changed || wrote
 		return err
 	})
@@ -137,12 +137,12 @@ func (h Handler) ensureArchive(ctx context.Context, w desired, tree *host.Tree) 
 }
 
 // selected returns a member's path relative to the destination, or "" if it is left out.
-func (w desired) selected(name string) string {
+func (d desired) selected(name string) string {
 	parts := strings.Split(path.Clean(name), "/")
-	name = path.Join(parts[min(w.strip, len(parts)):]...)
+	name = path.Join(parts[min(d.strip, len(parts)):]...)
 
-	excluded := w.include != nil &&
-		!slices.ContainsFunc(w.include, func(pattern string) bool { return includes(pattern, name) })
+	excluded := d.include != nil &&
+		!slices.ContainsFunc(d.include, func(pattern string) bool { return includes(pattern, name) })
 	if name == "." || excluded {
 		return ""
 	}
@@ -162,75 +162,75 @@ func includes(pattern, name string) bool {
 }
 
 // scan validates an archive and returns its manifest.
-func (w desired) scan(ctx context.Context, archive *os.File) (manifest, error) {
-	m := manifest{}
-	room := w.maxBytes
+func (d desired) scan(ctx context.Context, archive *os.File) (manifest, error) {
+	members := manifest{}
+	room := d.maxBytes
 
-	err := walkArchive(archive, func(e member) (err error) {
-		room -= e.size
+	err := walkArchive(archive, func(entry member) (err error) {
+		room -= entry.size
 		switch {
-		case !filepath.IsLocal(e.name) || len(e.name) > maxName:
-			return fmt.Errorf("member %.200q escapes the directory", e.name)
-		case e.size < 0 || room < 0:
-			return fmt.Errorf("the content is larger than %d MiB: raise maxMiB", w.maxBytes>>20)
-		case len(m) >= maxMembers:
+		case !filepath.IsLocal(entry.name) || len(entry.name) > maxName:
+			return fmt.Errorf("member %.200q escapes the directory", entry.name)
+		case entry.size < 0 || room < 0:
+			return fmt.Errorf("the content is larger than %d MiB: raise maxMiB", d.maxBytes>>20)
+		case len(members) >= maxMembers:
 			return fmt.Errorf("more than %d members: select fewer with include", maxMembers)
 		}
 
-		name := w.selected(e.name)
+		name := d.selected(entry.name)
 		if name == "" {
 			return ctx.Err()
 		}
-		if !utf8.ValidString(name + e.link) { // the manifest is JSON
+		if !utf8.ValidString(name + entry.link) { // the manifest is JSON
 			return fmt.Errorf("member %q has a name or target that is not UTF-8: leave it out with include", name)
 		}
 
-		earlier, twice := m[name]
-		bothDirectories := earlier.Mode.IsDir() && e.mode.IsDir()
+		earlier, twice := members[name]
+		bothDirectories := earlier.Mode.IsDir() && entry.mode.IsDir()
 		if twice && !bothDirectories {
 			return fmt.Errorf("member %q occurs twice: check stripComponents", name)
 		}
 
-		m[name], err = w.describe(name, e, m)
+		members[name], err = d.describe(name, entry, members)
 		return errors.Join(err, ctx.Err())
 	})
 	if err != nil {
 		return nil, err
 	}
 
-	names := slices.Collect(maps.Keys(m))
-	for _, pattern := range w.include {
+	names := slices.Collect(maps.Keys(members))
+	for _, pattern := range d.include {
 		if !slices.ContainsFunc(names, func(name string) bool { return includes(pattern, name) }) {
 			return nil, fmt.Errorf("no member matches %q: check include and stripComponents", pattern)
 		}
 	}
 
-	if len(m) == 0 {
+	if len(members) == 0 {
 		return nil, errors.New("nothing to unpack: check stripComponents")
 	}
 
-	return m, nil
+	return members, nil
 }
 
 // describe returns what a member becomes on the host.
-func (w desired) describe(name string, e member, earlier manifest) (fingerprint, error) {
+func (d desired) describe(name string, entry member, earlier manifest) (fingerprint, error) {
 	switch {
-	case e.mode.IsDir():
+	case entry.mode.IsDir():
 		return fingerprint{Mode: fs.ModeDir}, nil
-	case e.mode.Type() == fs.ModeSymlink:
+	case entry.mode.Type() == fs.ModeSymlink:
 		// Cleaning keeps ".." from following another symlink.
-		if path.IsAbs(e.link) || !filepath.IsLocal(path.Join(path.Dir(name), e.link)) {
+		if path.IsAbs(entry.link) || !filepath.IsLocal(path.Join(path.Dir(name), entry.link)) {
 			return fingerprint{}, fmt.Errorf("symlink %q escapes the directory: leave it out with include", name)
 		}
-		return fingerprint{Mode: fs.ModeSymlink, Target: path.Clean(e.link)}, nil
-	case !e.mode.IsRegular():
+		return fingerprint{Mode: fs.ModeSymlink, Target: path.Clean(entry.link)}, nil
+	case !entry.mode.IsRegular():
 		return fingerprint{}, fmt.Errorf("member %q is a device or a pipe: leave it out with include", name)
-	case e.link == "":
-		sum, err := checksum(e.content)
-		return fingerprint{Mode: e.mode & 0o755, SHA256: sum}, err
+	case entry.link == "":
+		sum, err := checksum(entry.content)
+		return fingerprint{Mode: entry.mode & 0o755, SHA256: sum}, err
 	}
 
-	original := earlier[w.selected(e.link)]
+	original := earlier[d.selected(entry.link)]
 	if original.SHA256 == "" {
 		return original, fmt.Errorf("hard link %q does not refer to an unpacked file", name)
 	}
@@ -240,8 +240,8 @@ func (w desired) describe(name string, e member, earlier manifest) (fingerprint,
 
 // checkDestinations returns an error if a member cannot be written, or would be written
 // through a symlink that comes from the archive or leaves the directory.
-func (w desired) checkDestinations(files *host.View, m manifest) error {
-	top, err := files.Resolve(w.path)
+func (d desired) checkDestinations(files *host.View, m manifest) error {
+	top, err := files.Resolve(d.path)
 	if err != nil && !host.IsMissing(err) {
 		return err
 	}
@@ -259,13 +259,13 @@ func (w desired) checkDestinations(files *host.View, m manifest) error {
 				return fmt.Errorf("member %q has members below it but is not a directory", dir)
 			}
 
-			real, err := files.Resolve(path.Join(w.path, dir))
+			real, err := files.Resolve(path.Join(d.path, dir))
 			if err == nil && !strings.HasPrefix(real+"/", top+"/") {
-				return fmt.Errorf("%s escapes the directory: it leads to %s", path.Join(w.path, dir), real)
+				return fmt.Errorf("%s escapes the directory: it leads to %s", path.Join(d.path, dir), real)
 			}
 		}
 
-		if err := files.CanPut(path.Join(w.path, name), nil, attr(0o644)); err != nil {
+		if err := files.CanPut(path.Join(d.path, name), nil, attr(0o644)); err != nil {
 			return err
 		}
 	}
@@ -273,12 +273,12 @@ func (w desired) checkDestinations(files *host.View, m manifest) error {
 	return nil
 }
 
-func (w desired) write(
+func (d desired) write(
 	ctx context.Context,
 	tree *host.Tree,
 	to string,
 	want fingerprint,
-	e member,
+	entry member,
 ) (changed bool, err error) {
 	switch {
 	case want.Mode.IsDir():
@@ -287,7 +287,7 @@ func (w desired) write(
 			return changed, err
 		}
 
-		made, err := tree.Mkdir(to, e.mode&0o755|0o700)
+		made, err := tree.Mkdir(to, entry.mode&0o755|0o700)
 		return changed || made, err
 	case want.Mode == fs.ModeSymlink:
 		changed, err = tree.Mkdir(path.Dir(to), 0o755)
@@ -297,15 +297,15 @@ func (w desired) write(
 
 		linked, err := tree.Symlink(want.Target, to)
 		return changed || linked, err
-	case e.link != "":
-		original, err := tree.Open(path.Join(w.path, w.selected(e.link)))
+	case entry.link != "":
+		original, err := tree.Open(path.Join(d.path, d.selected(entry.link)))
 		if err != nil {
 			return false, err
 		}
 		defer original.Close() //nolint:errcheck // only read
 
-		e.content = original
+		entry.content = original
 	}
 
-	return tree.Put(ctx, to, e.content, attr(want.Mode))
+	return tree.Put(ctx, to, entry.content, attr(want.Mode))
 }

@@ -52,14 +52,14 @@ func read(v *handler.Values) error {
 
 // Observe reads the symlink and changes nothing. What cannot be read is unknown, not
 // absent.
-func (Handler) Observe(_ context.Context, l handler.Request) (declared, observed drift.State, err error) {
-	if err := read(l.Values()); err != nil {
+func (Handler) Observe(_ context.Context, req handler.Request) (declared, observed drift.State, err error) {
+	if err := read(req.Values()); err != nil {
 		return nil, nil, err
 	}
 
 	var found any
-	text, err := l.Files.Readlink(l.Params["path"])
-	info, statErr := l.Files.Lstat(l.Params["path"])
+	text, err := req.Files.Readlink(req.Params["path"])
+	info, statErr := req.Files.Lstat(req.Params["path"])
 
 	switch {
 	case err == nil:
@@ -73,7 +73,7 @@ func (Handler) Observe(_ context.Context, l handler.Request) (declared, observed
 	}
 
 	field := drift.Path{"target"}
-	declared = drift.State{{Path: field, Value: l.Params["target"]}}
+	declared = drift.State{{Path: field, Value: req.Params["target"]}}
 	observed = drift.State{{Path: field, Value: found}}
 
 	return declared, observed, nil

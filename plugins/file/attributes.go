@@ -22,9 +22,9 @@ func attributesOnly(params map[string]string) bool {
 }
 
 // attributes adds the fields of a file whose content is not managed.
-func (l *observation) attributes() {
-	w := l.want
-	info, err := l.stat(w.link == host.Follow)
+func (o *observation) attributes() {
+	want := o.want
+	info, err := o.stat(want.link == host.Follow)
 
 	field := func(name string, declared, observed any) {
 		if host.IsMissing(err) {
@@ -33,47 +33,47 @@ func (l *observation) attributes() {
 			observed = drift.UnknownFrom(err)
 		}
 
-		l.field(name, declared, observed)
+		o.field(name, declared, observed)
 	}
 
 	field("type", "a regular file", info.Kind())
 
-	if w.mode != nil {
-		field("mode", octal(*w.mode), octal(info.Mode()))
+	if want.mode != nil {
+		field("mode", octal(*want.mode), octal(info.Mode()))
 	}
-	if w.owner.named() {
-		field("owner", w.owner.text, w.owner.observed(l.files, info.UID))
+	if want.owner.named() {
+		field("owner", want.owner.text, want.owner.observed(o.files, info.UID))
 	}
-	if w.group.named() {
-		field("group", w.group.text, w.group.observed(l.files, info.GID))
+	if want.group.named() {
+		field("group", want.group.text, want.group.observed(o.files, info.GID))
 	}
 
-	l.predictRefusal(func() error {
+	o.predictRefusal(func() error {
 		if err != nil || !info.Mode().IsRegular() {
-			return fmt.Errorf("%s does not exist as a regular file: create it first, or set content", w.path)
+			return fmt.Errorf("%s does not exist as a regular file: create it first, or set content", want.path)
 		}
 
-		a, err := w.attr(l.files, false)
+		attr, err := want.attr(o.files, false)
 		if err != nil {
 			return err
 		}
 
-		return l.files.CanChattr(w.path, a)
+		return o.files.CanChattr(want.path, attr)
 	})
 }
 
-func (w desired) ensureAttributes(c handler.Call) (changed bool, err error) {
-	l := observation{files: c.Files, want: w}
-	l.attributes()
+func (d desired) ensureAttributes(c handler.Call) (changed bool, err error) {
+	seen := observation{files: c.Files, want: d}
+	seen.attributes()
 
-	if err := drift.Compare(l.declared, l.observed).Refusal(); err != nil {
+	if err := drift.Compare(seen.declared, seen.observed).Refusal(); err != nil {
 		return false, err
 	}
 
-	a, err := w.attr(c.Files, false)
+	attr, err := d.attr(c.Files, false)
 	if err != nil {
 		return false, err
 	}
 
-	return c.Tree.Chattr(w.path, a)
+	return c.Tree.Chattr(d.path, attr)
 }

@@ -63,9 +63,9 @@ type block struct {
 }
 
 func readBlock(p *params) (filePart, error) {
-	w := desired{}
-	p.path(&w)
-	w.absent = p.Absent()
+	want := desired{}
+	p.path(&want)
+	want.absent = p.Absent()
 	content := p.text("content")
 
 	if _, ok := p.Params["content"]; !ok && p.present() {
@@ -85,7 +85,7 @@ func readBlock(p *params) (filePart, error) {
 
 	begin := strings.ReplaceAll(marker, "{mark}", "BEGIN")
 	end := strings.ReplaceAll(marker, "{mark}", "END")
-	b := block{absent: w.absent, position: p.position(), lines: []string{begin}}
+	b := block{absent: want.absent, position: p.position(), lines: []string{begin}}
 
 	for line := range strings.Lines(content) {
 		line = strings.TrimSuffix(line, "\n")
@@ -99,8 +99,8 @@ func readBlock(p *params) (filePart, error) {
 
 	b.lines = append(b.lines, end)
 
-	p.validate(&w)
-	return filePart{desired: w, part: b, sensitive: p.Sensitive, create: p.Flag("create")}, p.Err()
+	p.validate(&want)
+	return filePart{desired: want, part: b, sensitive: p.Sensitive, create: p.Flag("create")}, p.Err()
 }
 
 func (b block) declared() (name, value string) {

@@ -21,7 +21,7 @@ import (
 type Directory struct{ unowned Unowned }
 
 // Unowned returns those of the files that no package owns.
-type Unowned func(ctx context.Context, l handler.Request, files []string) ([]string, error)
+type Unowned func(ctx context.Context, req handler.Request, files []string) ([]string, error)
 
 // NewDirectory returns the handler. It queries unowned before it removes a file.
 func NewDirectory(unowned Unowned) Directory { return Directory{unowned} }
@@ -79,22 +79,22 @@ func (Directory) Validate(values map[string]string) error {
 	return err
 }
 
-func readDirectory(p *params) (w desired, purge bool, err error) {
-	p.path(&w)
-	w.absent = p.Absent()
-	p.mode(&w, fs.ModeSetgid|fs.ModeSticky)
-	w.owner = p.account("owner", accounts.Users())
-	w.group = p.account("group", accounts.Groups())
-	w.link = host.Follow
+func readDirectory(p *params) (want desired, purge bool, err error) {
+	p.path(&want)
+	want.absent = p.Absent()
+	p.mode(&want, fs.ModeSetgid|fs.ModeSticky)
+	want.owner = p.account("owner", accounts.Users())
+	want.group = p.account("group", accounts.Groups())
+	want.link = host.Follow
 
 	purge = p.Flag("purge")
-	if purge && w.absent {
+	if purge && want.absent {
 		p.Fail("purge", "cannot purge an absent directory: remove purge, or write ensure: present")
-	} else if purge && purgeUnsafe(w.path) {
-		p.Fail("purge", "%s", purgeUnsafeReason(p.Show(w.path)))
+	} else if purge && purgeUnsafe(want.path) {
+		p.Fail("purge", "%s", purgeUnsafeReason(p.Show(want.path)))
 	}
 
-	return w, purge, p.Err()
+	return want, purge, p.Err()
 }
 
 // purgeUnsafe reports whether a directory holds essential files that belong to no package, so
@@ -139,8 +139,8 @@ func purgeUnsafeReason(dir string) string {
 
 // Observe returns the field "type", and "mode", "owner" and "group" if they are declared.
 // With purge, "unmanaged" lists what would be removed.
-func (d Directory) Observe(ctx context.Context, c handler.Request) (declared, observed drift.State, err error) {
-	w, purge, err := readDirectory(&params{c.Values()})
+func (d Directory) Observe(ctx context.Context, req handler.Request) (declared, observed drift.State, err error) {
+	w, purge, err := readDirectory(&params{req.Values()})
 	if err != nil {
 		return nil, nil, err
 	}
@@ -148,17 +148,17 @@ func (d Directory) Observe(ctx context.Context, c handler.Request) (declared, ob
 		return nil, nil, err
 	}
 
-	l := observation{files: c.Files, want: w}
-	info, err := w.directory(c.Files)
+	seen := observation{files: req.Files, want: w}
+	info, err := w.directory(req.Files)
 
 	attribute := func(name string, want any, value func() any) {
 		switch {
 		case host.IsMissing(err):
-			l.field(name, want, nil)
+			seen.field(name, want, nil)
 		case err != nil:
-			l.field(name, want, drift.UnknownFrom(err))
+			seen.field(name, want, drift.UnknownFrom(err))
 		default:
-			l.field(name, want, value())
+			seen.field(name, want, value())
 		}
 	}
 
@@ -173,25 +173,25 @@ func (d Directory) Observe(ctx context.Context, c handler.Request) (declared, ob
 		attribute("mode", octal(*w.mode), func() any { return octal(info.Mode() & (fs.ModePerm | *w.mode)) })
 	}
 	if w.owner.named() && !w.absent {
-		attribute("owner", w.owner.text, func() any { return w.owner.observed(c.Files, info.UID) })
+		attribute("owner", w.owner.text, func() any { return w.owner.observed(req.Files, info.UID) })
 	}
 	if w.group.named() && !w.absent {
-		attribute("group", w.group.text, func() any { return w.group.observed(c.Files, info.GID) })
+		attribute("group", w.group.text, func() any { return w.group.observed(req.Files, info.GID) })
 	}
 
-	l.predictRefusal(func() error { return w.directoryRefusal(c.Files) })
+	seen.predictRefusal(func() error { return w.directoryRefusal(req.Files) })
 
 	if purge {
-		l.unmanaged(d.unmanaged(ctx, c, w.path))
+		seen.unmanaged(d.unmanaged(ctx, req, w.path))
 	}
 
-	return l.declared, l.observed, nil
+	return seen.declared, seen.observed, nil
 }
 
 // unmanaged adds the field that lists what a purge would remove. err is why that is unknown.
-func (l *observation) unmanaged(strays []unmanagedFile, err error) {
+func (o *observation) unmanaged(strays []unmanagedFile, err error) {
 	if err != nil {
-		l.field("unmanaged", []string{}, drift.UnknownFrom(err))
+		o.field("unmanaged", []string{}, drift.UnknownFrom(err))
 		return
 	}
 
@@ -200,59 +200,59 @@ func (l *observation) unmanaged(strays []unmanagedFile, err error) {
 		paths[i] = stray.path
 	}
 
-	l.field("unmanaged", []string{}, paths)
+	o.field("unmanaged", []string{}, paths)
 	if len(paths) > 0 {
-		l.declared[len(l.declared)-1].Display = "nothing" // so that a plan lists them
+		o.declared[len(o.declared)-1].Display = "nothing" // so that a plan lists them
 	}
 }
 
 // directory describes what is at the path.
-func (w desired) directory(files *host.View) (host.Info, error) {
-	if w.absent {
-		return files.Lstat(w.path)
+func (d desired) directory(files *host.View) (host.Info, error) {
+	if d.absent {
+		return files.Lstat(d.path)
 	}
-	return files.Stat(w.path)
+	return files.Stat(d.path)
 }
 
 // attributes reports whether any is declared.
-func (w desired) attributes() bool {
-	return w.mode != nil || w.owner.named() || w.group.named()
+func (d desired) attributes() bool {
+	return d.mode != nil || d.owner.named() || d.group.named()
 }
 
 // directoryRefusal returns the reason why the directory cannot be created, changed or removed.
-func (w desired) directoryRefusal(files *host.View) error {
-	info, err := w.directory(files)
+func (d desired) directoryRefusal(files *host.View) error {
+	info, err := d.directory(files)
 	switch {
-	case host.IsMissing(err) && w.absent:
+	case host.IsMissing(err) && d.absent:
 		return nil
 	case host.IsMissing(err):
-		if _, err := w.attr(files, false); err != nil {
+		if _, err := d.attr(files, false); err != nil {
 			return err
 		}
-		return files.CanPut(w.path, nil, host.Attr{Parents: parentMode})
+		return files.CanPut(d.path, nil, host.Attr{Parents: parentMode})
 	case err != nil:
 		return err
 	case !info.IsDir():
-		return fmt.Errorf("%s is %s, not a directory: remove it by hand, or name another path", w.path, info.Kind())
-	case w.absent:
-		names, err := files.List(w.path)
+		return fmt.Errorf("%s is %s, not a directory: remove it by hand, or name another path", d.path, info.Kind())
+	case d.absent:
+		names, err := files.List(d.path)
 		if len(names) > 0 {
-			return fmt.Errorf("remove %s: it is not empty: remove its contents first, such as %s", w.path, names[0])
+			return fmt.Errorf("remove %s: it is not empty: remove its contents first, such as %s", d.path, names[0])
 		}
 
 		if err != nil {
 			return err
 		}
 
-		return files.CanRemove(w.path)
+		return files.CanRemove(d.path)
 	}
 
-	a, err := w.attr(files, false)
-	if err != nil || !w.attributes() {
+	attr, err := d.attr(files, false)
+	if err != nil || !d.attributes() {
 		return err
 	}
 
-	return files.CanChattr(w.path, a)
+	return files.CanChattr(d.path, attr)
 }
 
 // An unmanagedFile is an unmanaged file, with its metadata from before the ownership query.
@@ -263,8 +263,8 @@ type unmanagedFile struct {
 
 // unmanaged returns the regular files and symlinks directly in a directory that no
 // NodeConfig claims and no package owns. Mounts are not among them.
-func (d Directory) unmanaged(ctx context.Context, l handler.Request, dir string) (strays []unmanagedFile, err error) {
-	dir, err = l.Files.Resolve(dir)
+func (d Directory) unmanaged(ctx context.Context, req handler.Request, dir string) (strays []unmanagedFile, err error) {
+	dir, err = req.Files.Resolve(dir)
 	if host.IsMissing(err) {
 		return nil, nil
 	}
@@ -272,7 +272,7 @@ func (d Directory) unmanaged(ctx context.Context, l handler.Request, dir string)
 		return nil, err
 	}
 
-	names, err := l.Files.List(dir)
+	names, err := req.Files.List(dir)
 	if host.IsMissing(err) {
 		return nil, nil
 	}
@@ -280,7 +280,7 @@ func (d Directory) unmanaged(ctx context.Context, l handler.Request, dir string)
 		return nil, err
 	}
 
-	aliases, err := l.Files.Paths(dir)
+	aliases, err := req.Files.Paths(dir)
 	if err != nil {
 		return nil, fmt.Errorf("purge %s: %w", dir, err)
 	}
@@ -288,13 +288,13 @@ func (d Directory) unmanaged(ctx context.Context, l handler.Request, dir string)
 		return nil, errors.New("purge " + purgeUnsafeReason(aliases[i]))
 	}
 
-	files, infos, err := filesAndSymlinks(l.Files, dir, names)
+	files, infos, err := filesAndSymlinks(req.Files, dir, names)
 	if err != nil {
 		return nil, err
 	}
 
-	files, claimsErr := l.Unclaimed(files)
-	files, err = d.unownedByAnyPath(ctx, l, files, aliases)
+	files, claimsErr := req.Unclaimed(files)
+	files, err = d.unownedByAnyPath(ctx, req, files, aliases)
 	if err != nil {
 		return nil, fmt.Errorf("purge %s: %w", dir, cmp.Or(claimsErr, err))
 	}
@@ -303,7 +303,7 @@ func (d Directory) unmanaged(ctx context.Context, l handler.Request, dir string)
 	for _, file := range files {
 		name := path.Base(file)
 
-		err := l.Files.CanRemove(path.Join(dir, name))
+		err := req.Files.CanRemove(path.Join(dir, name))
 		if host.IsBusy(err) { // a mount
 			continue
 		}
@@ -348,7 +348,11 @@ func filesAndSymlinks(view *host.View, dir string, names []string) ([]string, ma
 
 // unownedByAnyPath returns the files that no package owns. A package may know their
 // directory by any of its aliases.
-func (d Directory) unownedByAnyPath(ctx context.Context, l handler.Request, files, aliases []string) (_ []string, err error) {
+func (d Directory) unownedByAnyPath(
+	ctx context.Context,
+	req handler.Request,
+	files, aliases []string,
+) (_ []string, err error) {
 	for _, alias := range aliases {
 		if len(files) == 0 {
 			break
@@ -358,7 +362,7 @@ func (d Directory) unownedByAnyPath(ctx context.Context, l handler.Request, file
 			files[i] = path.Join(alias, path.Base(file))
 		}
 
-		files, err = d.unowned(ctx, l, files)
+		files, err = d.unowned(ctx, req, files)
 		if err != nil {
 			return nil, err
 		}
@@ -370,7 +374,7 @@ func (d Directory) unownedByAnyPath(ctx context.Context, l handler.Request, file
 // Ensure creates or removes the directory, or fixes its mode and owner. With purge it
 // then removes unmanaged files, and names them in a note.
 func (d Directory) Ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
-	w, purge, err := readDirectory(&params{c.Values()})
+	want, purge, err := readDirectory(&params{c.Values()})
 	if err != nil {
 		return false, err
 	}
@@ -378,26 +382,26 @@ func (d Directory) Ensure(ctx context.Context, c handler.Call) (changed bool, er
 		return false, err
 	}
 
-	if err := w.directoryRefusal(c.Files); err != nil {
+	if err := want.directoryRefusal(c.Files); err != nil {
 		return false, err
 	}
 
-	if w.absent {
-		return c.Tree.Remove(w.path)
+	if want.absent {
+		return c.Tree.Remove(want.path)
 	}
 
 	var strays []unmanagedFile
 	if purge {
-		l := c.Request
-		l.Query = c.Run // without a cache
+		req := c.Request
+		req.Query = c.Run // without a cache
 
-		strays, err = d.unmanaged(ctx, l, w.path)
+		strays, err = d.unmanaged(ctx, req, want.path)
 		if err != nil {
 			return false, err
 		}
 	}
 
-	changed, err = w.makeDirectory(c)
+	changed, err = want.makeDirectory(c)
 	if err != nil || len(strays) == 0 {
 		return changed, err
 	}
@@ -436,33 +440,33 @@ func removeStrays(ctx context.Context, c handler.Call, strays []unmanagedFile) (
 	return changed, nil
 }
 
-func (w desired) makeDirectory(c handler.Call) (changed bool, err error) {
-	a, err := w.attr(c.Files, false)
+func (d desired) makeDirectory(c handler.Call) (changed bool, err error) {
+	attr, err := d.attr(c.Files, false)
 	if err != nil {
 		return false, err
 	}
 
 	mode := parentMode
-	if w.mode != nil {
-		mode = *w.mode
+	if d.mode != nil {
+		mode = *d.mode
 	}
 
-	changed, err = c.Tree.Mkdir(path.Dir(w.path), parentMode)
+	changed, err = c.Tree.Mkdir(path.Dir(d.path), parentMode)
 	if err != nil {
 		return changed, err
 	}
 
-	made, err := c.Tree.Mkdir(w.path, mode)
+	made, err := c.Tree.Mkdir(d.path, mode)
 	changed = changed || made
 	if err != nil {
 		return changed, err
 	}
 
-	if !w.attributes() {
+	if !d.attributes() {
 		return changed, nil
 	}
 
-	fixed, err := c.Tree.Chattr(w.path, a)
+	fixed, err := c.Tree.Chattr(d.path, attr)
 	return changed || fixed, err
 }
 

@@ -105,7 +105,7 @@ func (Handler) Validate(values map[string]string) error {
 // temporary files of killed runs, which does not count as a change. After an error the
 // previous file is intact.
 func (Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
-	w, err := parse(c.Request)
+	want, err := parse(c.Request)
 	if err != nil {
 		return false, err
 	}
@@ -113,43 +113,43 @@ func (Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err er
 		return false, err
 	}
 
-	if w.keepContent {
-		return w.ensureAttributes(c)
+	if want.keepContent {
+		return want.ensureAttributes(c)
 	}
 
-	if w.absent {
-		changed, err = remove(c.Tree, w)
+	if want.absent {
+		changed, err = remove(c.Tree, want)
 	} else {
-		changed, err = put(ctx, c, w)
+		changed, err = put(ctx, c, want)
 	}
 
 	if err == nil {
-		err = c.Tree.Sweep(w.path, w.last())
+		err = c.Tree.Sweep(want.path, want.last())
 	}
 
 	return changed, err
 }
 
-func put(ctx context.Context, c handler.Call, w desired) (changed bool, err error) {
-	a, err := w.attr(c.Files, c.Sensitive)
+func put(ctx context.Context, c handler.Call, want desired) (changed bool, err error) {
+	attr, err := want.attr(c.Files, c.Sensitive)
 	if err != nil {
 		return false, err
 	}
-	if w.validate != nil {
-		a.Check = func(ctx context.Context, path string) error { return w.check(ctx, c, path) }
+	if want.validate != nil {
+		attr.Check = func(ctx context.Context, path string) error { return want.check(ctx, c, path) }
 	}
 
-	changed, err = c.Tree.Put(ctx, w.path, strings.NewReader(w.content), a)
-	return changed, w.advise(c.Files, err)
+	changed, err = c.Tree.Put(ctx, want.path, strings.NewReader(want.content), attr)
+	return changed, want.advise(c.Files, err)
 }
 
 // advise adds to an error which parameter can help.
-func (w desired) advise(files *host.View, err error) error {
-	if !host.IsReadOnly(err) || w.link != host.Follow {
+func (d desired) advise(files *host.View, err error) error {
+	if !host.IsReadOnly(err) || d.link != host.Follow {
 		return err
 	}
 
-	if info, statErr := files.Lstat(w.path); statErr == nil && info.Mode().Type() == fs.ModeSymlink {
+	if info, statErr := files.Lstat(d.path); statErr == nil && info.Mode().Type() == fs.ModeSymlink {
 		return fmt.Errorf("%w, or write link: replace to put a file in the symlink's place", err)
 	}
 
@@ -157,49 +157,49 @@ func (w desired) advise(files *host.View, err error) error {
 }
 
 // attr returns the attributes for writing the file.
-func (w desired) attr(files *host.View, sensitive bool) (a host.Attr, err error) {
+func (d desired) attr(files *host.View, sensitive bool) (a host.Attr, err error) {
 	a = host.Attr{
-		Mode:    w.mode,
+		Mode:    d.mode,
 		Fresh:   defaultMode,
-		Last:    w.link,
+		Last:    d.link,
 		Parents: parentMode,
 		Private: sensitive,
 	}
 
-	a.UID, err = w.owner.id(files)
+	a.UID, err = d.owner.id(files)
 	if err != nil {
 		return a, err
 	}
 
-	a.GID, err = w.group.id(files)
+	a.GID, err = d.group.id(files)
 	return a, err
 }
 
 // last returns how to treat a symlink as last path component. For ensure: absent it is
 // never followed.
-func (w desired) last() host.Link {
-	if w.absent {
+func (d desired) last() host.Link {
+	if d.absent {
 		return host.Replace
 	}
-	return w.link
+	return d.link
 }
 
 // remove removes a regular file or a symlink, nothing else.
-func remove(tree *host.Tree, w desired) (changed bool, err error) {
-	info, err := tree.Lstat(w.path)
+func remove(tree *host.Tree, want desired) (changed bool, err error) {
+	info, err := tree.Lstat(want.path)
 	switch {
 	case host.IsMissing(err):
 		return false, nil
 	case err != nil:
 		return false, err
-	case info.Mode().Type() == fs.ModeSymlink && w.link == host.Refuse:
-		return false, fmt.Errorf("remove %s: it is a symlink, and link is set to refuse", w.path)
+	case info.Mode().Type() == fs.ModeSymlink && want.link == host.Refuse:
+		return false, fmt.Errorf("remove %s: it is a symlink, and link is set to refuse", want.path)
 	case info.Mode().Type() != fs.ModeSymlink && !info.Mode().IsRegular():
 		return false, fmt.Errorf("remove %s: it is %s, and only files and symlinks are removed: remove it by hand, or name another path",
-			w.path, info.Kind())
+			want.path, info.Kind())
 	}
 
-	return tree.Remove(w.path)
+	return tree.Remove(want.path)
 }
 
 // IgnoresUnknownParams implements handler.Lenient.

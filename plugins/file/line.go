@@ -75,12 +75,12 @@ type line struct {
 }
 
 func readLine(p *params) (filePart, error) {
-	var w desired
-	p.path(&w)
-	w.absent = p.Absent()
+	var want desired
+	p.path(&want)
+	want.absent = p.Absent()
 
 	l := line{
-		absent:   w.absent,
+		absent:   want.absent,
 		text:     p.text("line"),
 		match:    p.pattern("match"),
 		position: p.position(),
@@ -106,8 +106,8 @@ func readLine(p *params) (filePart, error) {
 		p.Fail("match", "does not match line, so that the next run would add it again: extend the expression")
 	}
 
-	p.validate(&w)
-	return filePart{desired: w, part: l, sensitive: p.Sensitive, create: p.Flag("create")}, p.Err()
+	p.validate(&want)
+	return filePart{desired: want, part: l, sensitive: p.Sensitive, create: p.Flag("create")}, p.Err()
 }
 
 // groupReference matches $$, $1 and ${name} in a replacement.

@@ -62,15 +62,15 @@ type symlink struct {
 }
 
 func readLink(p *params) (symlink, error) {
-	var w desired
-	p.path(&w)
+	var want desired
+	p.path(&want)
 	force := p.Flag("force")
 
 	_, set := p.Params["target"]
 	target, known := p.Get("target")
 
-	bothKnown := known && w.path != ""
-	loops := path.Clean(target) == w.path || path.Join(path.Dir(w.path), target) == w.path
+	bothKnown := known && want.path != ""
+	loops := path.Clean(target) == want.path || path.Join(path.Dir(want.path), target) == want.path
 
 	switch {
 	case !set, known && target == "":
@@ -81,22 +81,22 @@ func readLink(p *params) (symlink, error) {
 		p.Fail("target", "equals path, so the symlink would point to itself")
 	}
 
-	return symlink{path: w.path, target: target, force: force}, p.Err()
+	return symlink{path: want.path, target: target, force: force}, p.Err()
 }
 
 // Observe returns the field "target", which is nil if nothing is at the path.
-func (Link) Observe(ctx context.Context, c handler.Request) (declared, observed drift.State, err error) {
-	want, err := readLink(&params{c.Values()})
+func (Link) Observe(ctx context.Context, req handler.Request) (declared, observed drift.State, err error) {
+	want, err := readLink(&params{req.Values()})
 	err = errors.Join(err, ctx.Err())
 	if err != nil {
 		return nil, nil, err
 	}
 
-	found, err := want.observe(c.Files)
+	found, err := want.observe(req.Files)
 	if err != nil {
 		found.Value = drift.UnknownFrom(err)
 	} else if found.Value != want.target {
-		if err := want.refusal(c.Files); err != nil {
+		if err := want.refusal(req.Files); err != nil {
 			found.Note = err.Error()
 		}
 	}

@@ -21,8 +21,8 @@ const maxRead = 64 << 20
 // mode, "mode" appears if replacing the content will change it. Content is shown as
 // digest and size, or withheld if sensitive. nil means absent. If Ensure would refuse
 // the change, the first field that differs has the reason as its Note.
-func (Handler) Observe(ctx context.Context, c handler.Request) (declared, observed drift.State, err error) {
-	w, err := parse(c)
+func (Handler) Observe(ctx context.Context, req handler.Request) (declared, observed drift.State, err error) {
+	want, err := parse(req)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -30,21 +30,21 @@ func (Handler) Observe(ctx context.Context, c handler.Request) (declared, observ
 		return nil, nil, err
 	}
 
-	l := observation{files: c.Files, want: w, sensitive: c.Sensitive}
-	if w.keepContent {
-		l.attributes()
-		return l.declared, l.observed, nil
+	seen := observation{files: req.Files, want: want, sensitive: req.Sensitive}
+	if want.keepContent {
+		seen.attributes()
+		return seen.declared, seen.observed, nil
 	}
 
-	if w.absent {
-		l.absent()
+	if want.absent {
+		seen.absent()
 	} else {
-		l.present()
+		seen.present()
 	}
 
-	l.predictRefusal(l.refusal)
-	l.leftovers()
-	return l.declared, l.observed, nil
+	seen.predictRefusal(seen.refusal)
+	seen.leftovers()
+	return seen.declared, seen.observed, nil
 }
 
 // observation collects both sides.
@@ -58,8 +58,8 @@ type observation struct {
 }
 
 // content returns the value for content, to show and to compare.
-func (l *observation) content(b []byte) any {
-	if l.sensitive {
+func (o *observation) content(b []byte) any {
+	if o.sensitive {
 		return drift.NewSecret(b)
 	}
 	return digest(b)
@@ -69,41 +69,41 @@ func digest(b []byte) string {
 	return fmt.Sprintf("sha256:%x (%d bytes)", sha256.Sum256(b), len(b))
 }
 
-func (l *observation) field(name string, declared, observed any) {
+func (o *observation) field(name string, declared, observed any) {
 	p := drift.Path{name}
-	l.declared = append(l.declared, drift.Field{Path: p, Value: declared})
-	l.observed = append(l.observed, drift.Field{Path: p, Value: observed})
+	o.declared = append(o.declared, drift.Field{Path: p, Value: declared})
+	o.observed = append(o.observed, drift.Field{Path: p, Value: observed})
 }
 
 // leftovers adds a field if temporary files of a killed run exist. They may contain a
 // secret, so they must be removed even if the file itself is unchanged.
-func (l *observation) leftovers() {
-	if _, unknown := l.observed[0].Value.(drift.Unknown); unknown {
+func (o *observation) leftovers() {
+	if _, unknown := o.observed[0].Value.(drift.Unknown); unknown {
 		return // other fields will report the cause; nothing is written then
 	}
 
-	n, err := l.files.Leftovers(l.want.path, l.want.last(), l.info)
+	n, err := o.files.Leftovers(o.want.path, o.want.last(), o.info)
 	if err != nil {
-		l.field("leftovers", nil, drift.UnknownFrom(err))
+		o.field("leftovers", nil, drift.UnknownFrom(err))
 	} else if n > 0 {
-		l.field("leftovers", nil, fmt.Sprintf("%d temporary file(s) of a killed run", n))
+		o.field("leftovers", nil, fmt.Sprintf("%d temporary file(s) of a killed run", n))
 	}
 }
 
 // predictRefusal adds the reason to the first field that differs if Ensure would refuse
 // the change.
-func (l *observation) predictRefusal(refusal func() error) {
-	for i, field := range l.observed {
+func (o *observation) predictRefusal(refusal func() error) {
+	for i, field := range o.observed {
 		_, unknown := field.Value.(drift.Unknown)
 		if field.Note != "" || unknown {
 			return // already has the reason
 		}
-		if field.Value == l.declared[i].Value {
+		if field.Value == o.declared[i].Value {
 			continue
 		}
 
 		if err := refusal(); err != nil {
-			l.observed[i].Note = err.Error()
+			o.observed[i].Note = err.Error()
 		}
 
 		return
@@ -111,40 +111,40 @@ func (l *observation) predictRefusal(refusal func() error) {
 }
 
 // refusal returns the error that Ensure would return before it writes anything.
-func (l *observation) refusal() error {
-	if l.want.absent {
-		return l.files.CanRemove(l.want.path)
+func (o *observation) refusal() error {
+	if o.want.absent {
+		return o.files.CanRemove(o.want.path)
 	}
 
-	a, err := l.want.attr(l.files, l.sensitive)
+	attr, err := o.want.attr(o.files, o.sensitive)
 	if err != nil {
 		return err
 	}
 
-	return l.want.advise(l.files, l.files.CanPut(l.want.path, []byte(l.want.content), a))
+	return o.want.advise(o.files, o.files.CanPut(o.want.path, []byte(o.want.content), attr))
 }
 
 // other adds the field for anything but a regular file. It has a note with the reason
 // why it stays, unless it is a symlink that may be removed or replaced.
-func (l *observation) other(declared any, info host.Info) {
+func (o *observation) other(declared any, info host.Info) {
 	what := info.Kind()
-	note := fmt.Sprintf("%s is %s, not a regular file: name another path, or remove it by hand", l.want.path, what)
-	own, err := l.files.Lstat(l.want.path)
+	note := fmt.Sprintf("%s is %s, not a regular file: name another path, or remove it by hand", o.want.path, what)
+	own, err := o.files.Lstat(o.want.path)
 	if err != nil {
-		l.field("content", declared, drift.UnknownFrom(err))
+		o.field("content", declared, drift.UnknownFrom(err))
 		return
 	}
 
 	if own.Mode().Type() == fs.ModeSymlink {
-		target, err := l.files.Readlink(l.want.path)
+		target, err := o.files.Readlink(o.want.path)
 		if err != nil {
-			l.field("content", declared, drift.UnknownFrom(err))
+			o.field("content", declared, drift.UnknownFrom(err))
 			return
 		}
 
 		what = "a symlink to " + target
 		switch {
-		case l.want.link == host.Refuse:
+		case o.want.link == host.Refuse:
 			note = "it is a symlink, and link is set to refuse"
 		case info.Mode().Type() != fs.ModeSymlink:
 			what += ", " + info.Kind()
@@ -154,117 +154,117 @@ func (l *observation) other(declared any, info host.Info) {
 		}
 	}
 
-	l.field("content", declared, what)
-	l.observed[len(l.observed)-1].Note = note
+	o.field("content", declared, what)
+	o.observed[len(o.observed)-1].Note = note
 }
 
 // absent adds the field for ensure: absent, without reading content.
-func (l *observation) absent() {
-	info, err := l.files.Lstat(l.want.path)
-	l.info = info
+func (o *observation) absent() {
+	info, err := o.files.Lstat(o.want.path)
+	o.info = info
 	switch {
 	case host.IsMissing(err):
-		l.field("content", nil, nil)
+		o.field("content", nil, nil)
 	case err != nil:
-		l.field("content", nil, drift.UnknownFrom(err))
+		o.field("content", nil, drift.UnknownFrom(err))
 	case info.Mode().IsRegular():
-		l.field("content", nil, fmt.Sprintf("a file (%d bytes)", info.Size()))
+		o.field("content", nil, fmt.Sprintf("a file (%d bytes)", info.Size()))
 	default:
-		l.other(nil, info)
+		o.other(nil, info)
 	}
 }
 
-func (l *observation) present() {
-	w := l.want
-	follow := l.want.link == host.Follow
-	info, data, err := l.files.Load(w.path, follow, max(maxRead, int64(len(w.content))))
-	l.info = info
-	same := data != nil && string(data) == w.content
-	found := l.content(data)
+func (o *observation) present() {
+	want := o.want
+	follow := o.want.link == host.Follow
+	info, data, err := o.files.Load(want.path, follow, max(maxRead, int64(len(want.content))))
+	o.info = info
+	same := data != nil && string(data) == want.content
+	found := o.content(data)
 
 	expected := found
 	if !same {
-		expected = l.content([]byte(w.content))
+		expected = o.content([]byte(want.content))
 	}
 
 	switch {
 	case host.IsMissing(err):
-		l.field("content", expected, nil)
+		o.field("content", expected, nil)
 	case err != nil:
-		l.field("content", expected, drift.UnknownFrom(err))
+		o.field("content", expected, drift.UnknownFrom(err))
 	case data != nil:
-		l.field("content", expected, found)
+		o.field("content", expected, found)
 	case info.Mode().IsRegular():
-		l.field("content", expected, fmt.Sprintf("other content (%d bytes)", info.Size()))
+		o.field("content", expected, fmt.Sprintf("other content (%d bytes)", info.Size()))
 	default:
-		l.other(expected, info)
+		o.other(expected, info)
 	}
 
 	replaced := err == nil && info.Mode().IsRegular() && !same
 
 	if errors.Is(err, fs.ErrPermission) { // mode and owner are still readable
-		info, err = l.stat(follow)
+		info, err = o.stat(follow)
 	}
 
-	l.permissions(info, err, replaced)
+	o.permissions(info, err, replaced)
 }
 
 // permissions adds the fields for the mode, owner, group and ACL of a file with declared
 // content. err is why info is missing, and replaced is set if the content will be replaced.
-func (l *observation) permissions(info host.Info, err error, replaced bool) {
-	w := l.want
+func (o *observation) permissions(info host.Info, err error, replaced bool) {
+	want := o.want
 
 	attribute := func(name string, declared any, value func() any) {
 		switch {
 		case host.IsMissing(err):
-			l.field(name, declared, nil)
+			o.field(name, declared, nil)
 		case err != nil:
-			l.field(name, declared, drift.UnknownFrom(err))
+			o.field(name, declared, drift.UnknownFrom(err))
 		default:
-			l.field(name, declared, value())
-			l.explain(info)
+			o.field(name, declared, value())
+			o.explain(info)
 		}
 	}
 
 	switch {
-	case w.mode != nil:
-		attribute("mode", octal(*w.mode), func() any { return octal(info.Mode()) })
+	case want.mode != nil:
+		attribute("mode", octal(*want.mode), func() any { return octal(info.Mode()) })
 	case replaced && info.Mode() != defaultMode:
-		l.field("mode", octal(defaultMode), octal(info.Mode()))
-		l.declared[len(l.declared)-1].Display = fmt.Sprintf("%s (no mode is given; to keep the file's, write mode: %q)",
+		o.field("mode", octal(defaultMode), octal(info.Mode()))
+		o.declared[len(o.declared)-1].Display = fmt.Sprintf("%s (no mode is given; to keep the file's, write mode: %q)",
 			octal(defaultMode), octal(info.Mode().Perm()))
 	}
 
-	if w.owner.named() {
-		attribute("owner", w.owner.text, func() any { return w.owner.observed(l.files, info.UID) })
+	if want.owner.named() {
+		attribute("owner", want.owner.text, func() any { return want.owner.observed(o.files, info.UID) })
 	}
-	if w.group.named() {
-		attribute("group", w.group.text, func() any { return w.group.observed(l.files, info.GID) })
+	if want.group.named() {
+		attribute("group", want.group.text, func() any { return want.group.observed(o.files, info.GID) })
 	}
-	if l.sensitive {
+	if o.sensitive {
 		attribute("acl", nil, func() any { return shared(info) })
 	}
 }
 
 // explain adds to the last field, if it differs, that the file system may be the cause.
-func (l *observation) explain(info host.Info) {
-	last := len(l.observed) - 1
-	if l.observed[last].Value == l.declared[last].Value {
+func (o *observation) explain(info host.Info) {
+	last := len(o.observed) - 1
+	if o.observed[last].Value == o.declared[last].Value {
 		return
 	}
 
 	if kind := info.ModelessFS(); kind != "" {
-		l.observed[last].Display = fmt.Sprintf(
+		o.observed[last].Display = fmt.Sprintf(
 			"%v (%s may not store another: declare this one, or mount it with other options)",
-			l.observed[last].Value, kind)
+			o.observed[last].Value, kind)
 	}
 }
 
-func (l *observation) stat(follow bool) (host.Info, error) {
+func (o *observation) stat(follow bool) (host.Info, error) {
 	if follow {
-		return l.files.Stat(l.want.path)
+		return o.files.Stat(o.want.path)
 	}
-	return l.files.Lstat(l.want.path)
+	return o.files.Lstat(o.want.path)
 }
 
 // shared returns the field for a file's ACL. A secret file must not have one.

@@ -36,26 +36,26 @@ type desired struct {
 // parse reads rendered parameters. The error names each invalid key, and shows no value
 // if the call is sensitive. Sensitive files get mode 0600 and Keel's own user and
 // group, unless others are declared.
-func parse(l handler.Request) (desired, error) {
-	p := &params{l.Values()}
-	w := p.read()
-	if l.Sensitive && !w.keepContent {
-		w.private()
+func parse(req handler.Request) (desired, error) {
+	p := &params{req.Values()}
+	want := p.read()
+	if req.Sensitive && !want.keepContent {
+		want.private()
 	}
 
-	return w, p.Err()
+	return want, p.Err()
 }
 
-func (w *desired) private() {
-	if w.mode == nil {
-		w.mode = new(privateMode)
+func (d *desired) private() {
+	if d.mode == nil {
+		d.mode = new(privateMode)
 	}
 
-	if !w.owner.named() {
-		w.owner.text = strconv.Itoa(os.Geteuid())
+	if !d.owner.named() {
+		d.owner.text = strconv.Itoa(os.Geteuid())
 	}
-	if !w.group.named() {
-		w.group.text = strconv.Itoa(os.Getegid())
+	if !d.group.named() {
+		d.group.text = strconv.Itoa(os.Getegid())
 	}
 }
 
@@ -63,24 +63,24 @@ func (w *desired) private() {
 type params struct{ *handler.Values }
 
 func (p *params) read() desired {
-	w := desired{}
-	p.path(&w)
-	w.absent = p.Absent()
-	p.content(&w)
-	p.mode(&w, 0)
-	w.owner = p.account("owner", accounts.Users())
-	w.group = p.account("group", accounts.Groups())
-	p.link(&w)
-	p.validate(&w)
+	want := desired{}
+	p.path(&want)
+	want.absent = p.Absent()
+	p.content(&want)
+	p.mode(&want, 0)
+	want.owner = p.account("owner", accounts.Users())
+	want.group = p.account("group", accounts.Groups())
+	p.link(&want)
+	p.validate(&want)
 
-	if ensure, _ := p.Get("ensure"); ensure == "absent" && w.validate != nil {
+	if ensure, _ := p.Get("ensure"); ensure == "absent" && want.validate != nil {
 		p.Fail("validate", "an absent file has no content to check: remove validate, or write ensure: present")
 	}
 
-	return w
+	return want
 }
 
-func (p *params) path(w *desired) {
+func (p *params) path(want *desired) {
 	if _, set := p.Params["path"]; !set {
 		p.Fail("path", `is missing: name the file, as in path: "/etc/motd"`)
 		return
@@ -91,7 +91,7 @@ func (p *params) path(w *desired) {
 		return
 	}
 
-	w.path = v
+	want.path = v
 
 	switch {
 	case v == "":
@@ -124,7 +124,7 @@ func (p *params) present() bool {
 	return !set || value == "present"
 }
 
-func (p *params) content(w *desired) {
+func (p *params) content(want *desired) {
 	_, hasText := p.Params["content"]
 	_, hasBase64 := p.Params["contentBase64"]
 
@@ -135,9 +135,9 @@ func (p *params) content(w *desired) {
 		ensure = "" // invalid: neither present nor absent
 	}
 
-	w.keepContent = attributesOnly(p.Params)
+	want.keepContent = attributesOnly(p.Params)
 	switch {
-	case w.keepContent:
+	case want.keepContent:
 		for _, key := range []string{"validate", "src", "source"} { // signs of forgotten content
 			if _, set := p.Params[key]; set {
 				p.Fail("content", "is missing, although %s is set", key)
@@ -155,7 +155,7 @@ func (p *params) content(w *desired) {
 	}
 
 	if v, ok := p.Get("content"); ok {
-		w.content = v
+		want.content = v
 	}
 
 	if v, ok := p.Get("contentBase64"); ok {
@@ -168,12 +168,12 @@ func (p *params) content(w *desired) {
 				int64(at))
 		}
 
-		w.content = string(b)
+		want.content = string(b)
 	}
 }
 
 // mode reads the mode. Of the special bits, only those in allowed may be set.
-func (p *params) mode(w *desired, allowed fs.FileMode) {
+func (p *params) mode(want *desired, allowed fs.FileMode) {
 	v, ok := p.Get("mode")
 	if !ok {
 		return
@@ -204,7 +204,7 @@ func (p *params) mode(w *desired, allowed fs.FileMode) {
 		return
 	}
 
-	w.mode = &m
+	want.mode = &m
 }
 
 // account checks the form of an owner or group. Only the machine knows whether it
@@ -235,17 +235,17 @@ func (p *params) account(key string, from accounts.Source) account {
 	return a
 }
 
-func (p *params) link(w *desired) {
+func (p *params) link(want *desired) {
 	v, ok := p.Get("link")
 	switch {
 	case !ok, v == "follow":
-		w.link = host.Follow
+		want.link = host.Follow
 	case v == "replace":
-		w.link = host.Replace
+		want.link = host.Replace
 	case v == "refuse":
-		w.link = host.Refuse
+		want.link = host.Refuse
 	default:
-		w.link = host.Follow
+		want.link = host.Follow
 		p.Fail("link", `%s is not known: write "follow", "replace" or "refuse"`, p.Show(v))
 	}
 }

@@ -33,8 +33,8 @@ func (read partHandler) Validate(values map[string]string) error {
 }
 
 // Observe returns one field for the part, nil if the file does not contain it.
-func (read partHandler) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
-	p, err := read(&params{l.Values()})
+func (read partHandler) Observe(ctx context.Context, req handler.Request) (declared, observed drift.State, err error) {
+	p, err := read(&params{req.Values()})
 	if err != nil {
 		return nil, nil, err
 	}
@@ -42,7 +42,7 @@ func (read partHandler) Observe(ctx context.Context, l handler.Request) (declare
 		return nil, nil, err
 	}
 
-	declared, observed = p.observe(l.Files)
+	declared, observed = p.observe(req.Files)
 	return declared, observed, nil
 }
 
@@ -57,18 +57,18 @@ func (read partHandler) Ensure(ctx context.Context, c handler.Call) (changed boo
 		return false, err
 	}
 
-	e, err := p.load(c.Files)
+	edit, err := p.load(c.Files)
 	if err != nil {
 		return false, err
 	}
 
-	if !e.same {
-		attr := p.writeAttr(e)
+	if !edit.same {
+		attr := p.writeAttr(edit)
 		if p.validate != nil {
 			attr.Check = func(ctx context.Context, path string) error { return p.check(ctx, c, path) }
 		}
 
-		changed, err = c.Tree.Put(ctx, p.path, bytes.NewReader(e.next), attr)
+		changed, err = c.Tree.Put(ctx, p.path, bytes.NewReader(edit.next), attr)
 	}
 
 	if err == nil {
@@ -156,7 +156,7 @@ func (p filePart) writeAttr(e *editResult) host.Attr {
 
 func (p filePart) observe(files *host.View) (declared, observed drift.State) {
 	name, text := p.declared()
-	l := observation{files: files, want: desired{path: p.path}, sensitive: p.sensitive}
+	seen := observation{files: files, want: desired{path: p.path}, sensitive: p.sensitive}
 
 	var value any
 	switch {
@@ -168,26 +168,26 @@ func (p filePart) observe(files *host.View) (declared, observed drift.State) {
 		value = text
 	}
 
-	e, err := p.load(files)
-	if e == nil {
-		l.field(name, value, drift.UnknownFrom(err))
-		return l.declared, l.observed
+	edit, err := p.load(files)
+	if edit == nil {
+		seen.field(name, value, drift.UnknownFrom(err))
+		return seen.declared, seen.observed
 	}
 
-	l.field(name, value, value)
+	seen.field(name, value, value)
 
-	if !e.same {
+	if !edit.same {
 		if err == nil {
-			err = files.CanPut(p.path, e.next, p.writeAttr(e))
+			err = files.CanPut(p.path, edit.next, p.writeAttr(edit))
 		}
 
-		field := &l.observed[0]
+		field := &seen.observed[0]
 		field.Value = nil
-		if len(e.at) > 0 {
+		if len(edit.at) > 0 {
 			field.Value = false // equals no text
-			field.Display = lineNumbers(e.at)
+			field.Display = lineNumbers(edit.at)
 			if !p.absent {
-				field.Display = "other text in " + lineNumbers(e.at)
+				field.Display = "other text in " + lineNumbers(edit.at)
 			}
 		}
 
@@ -196,9 +196,9 @@ func (p filePart) observe(files *host.View) (declared, observed drift.State) {
 		}
 	}
 
-	l.info = e.info
-	l.leftovers()
-	return l.declared, l.observed
+	seen.info = edit.info
+	seen.leftovers()
+	return seen.declared, seen.observed
 }
 
 // Reversible returns true.

@@ -12,28 +12,28 @@ import (
 )
 
 // Texts returns the content of the file.
-func (Handler) Texts(_ context.Context, l handler.Request) drift.Texts {
-	w, err := parse(l)
+func (Handler) Texts(_ context.Context, req handler.Request) drift.Texts {
+	want, err := parse(req)
 	if err != nil {
 		return drift.Texts{Withheld: err.Error()}
 	}
-	if w.keepContent {
+	if want.keepContent {
 		return drift.Texts{}
 	}
 
-	info, content, err := l.Files.Load(w.path, w.last() == host.Follow, maxText)
-	shown := drift.Texts{Name: w.path}
-	if !w.absent {
-		shown.Declared = []byte(w.content)
+	info, content, err := req.Files.Load(want.path, want.last() == host.Follow, maxText)
+	shown := drift.Texts{Name: want.path}
+	if !want.absent {
+		shown.Declared = []byte(want.content)
 	}
 	if !host.IsMissing(err) {
-		shown = texts(l.Files, w.path, info, content, shown.Declared, err)
+		shown = texts(req.Files, want.path, info, content, shown.Declared, err)
 	}
 
-	declaredPrivate := w.mode != nil && *w.mode&0o004 == 0
+	declaredPrivate := want.mode != nil && *want.mode&0o004 == 0
 	if shown.Name != "" && declaredPrivate {
 		return drift.Texts{
-			Withheld: fmt.Sprintf("not every user may read %s (declared mode %s)", w.path, octal(*w.mode)),
+			Withheld: fmt.Sprintf("not every user may read %s (declared mode %s)", want.path, octal(*want.mode)),
 		}
 	}
 
@@ -41,23 +41,23 @@ func (Handler) Texts(_ context.Context, l handler.Request) drift.Texts {
 }
 
 // Texts returns the content of the whole file.
-func (read partHandler) Texts(_ context.Context, l handler.Request) drift.Texts {
-	p, err := read(&params{l.Values()})
+func (read partHandler) Texts(_ context.Context, req handler.Request) drift.Texts {
+	p, err := read(&params{req.Values()})
 	if err != nil {
 		return drift.Texts{Withheld: err.Error()}
 	}
 
-	e, err := p.load(l.Files)
+	edit, err := p.load(req.Files)
 	switch {
 	case err != nil:
 		return drift.Texts{Withheld: err.Error()}
-	case e.same:
+	case edit.same:
 		return drift.Texts{}
-	case e.content == nil:
-		return drift.Texts{Name: p.path, Declared: e.next}
+	case edit.content == nil:
+		return drift.Texts{Name: p.path, Declared: edit.next}
 	}
 
-	return texts(l.Files, p.path, e.info, e.content, e.next, nil)
+	return texts(req.Files, p.path, edit.info, edit.content, edit.next, nil)
 }
 
 // texts withholds the content of a file that is not world-readable, because it may

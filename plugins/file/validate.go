@@ -24,7 +24,7 @@ func validateParam() handler.Param {
 	}
 }
 
-func (p *params) validate(w *desired) {
+func (p *params) validate(want *desired) {
 	v, ok := p.Get("validate")
 	if !ok {
 		return
@@ -42,14 +42,14 @@ func (p *params) validate(w *desired) {
 			p.Show(v))
 	}
 
-	w.validate = words
+	want.validate = words
 }
 
 // check runs the validate command on a copy of the new content. Its error contains the
 // command's output, unless the call is sensitive.
-func (w desired) check(ctx context.Context, c handler.Call, path string) error {
-	argv := make([]string, len(w.validate))
-	for i, word := range w.validate {
+func (d desired) check(ctx context.Context, c handler.Call, path string) error {
+	argv := make([]string, len(d.validate))
+	for i, word := range d.validate {
 		argv[i] = strings.ReplaceAll(word, pathPlaceholder, path)
 	}
 

@@ -116,9 +116,9 @@ func (c config) write(
 		return tree.Remove(c.path)
 	}
 
-	a := c.attr()
-	a.Check = check
-	return tree.Put(ctx, c.path, strings.NewReader(c.content()), a)
+	attr := c.attr()
+	attr.Check = check
+	return tree.Put(ctx, c.path, strings.NewReader(c.content()), attr)
 }
 
 // lastSysctl is read after all others.

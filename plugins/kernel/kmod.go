@@ -123,8 +123,8 @@ func (m module) options(sensitive bool) config {
 }
 
 // Observe returns the fields "options" and "boot" for the two files, and "loaded".
-func (Kmod) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
-	m, err := readModule(l.Values())
+func (Kmod) Observe(ctx context.Context, req handler.Request) (declared, observed drift.State, err error) {
+	m, err := readModule(req.Values())
 	if err != nil {
 		return nil, nil, err
 	}
@@ -132,21 +132,21 @@ func (Kmod) Observe(ctx context.Context, l handler.Request) (declared, observed 
 		return nil, nil, err
 	}
 
-	return m.observe(l)
+	return m.observe(req)
 }
 
-func (m module) observe(l handler.Request) (declared, observed drift.State, err error) {
-	runs, err := running(l.Files)
+func (m module) observe(req handler.Request) (declared, observed drift.State, err error) {
+	runs, err := running(req.Files)
 	if err != nil {
 		return nil, nil, err
 	}
 
-	blacklistFile, blacklistErr := m.blacklist(l.Files)
-	overrideFile, overrideErr := m.override(l.Files)
+	blacklistFile, blacklistErr := m.blacklist(req.Files)
+	overrideFile, overrideErr := m.override(req.Files)
 	configErr := cmp.Or(blacklistErr, overrideErr)
 
-	for _, file := range []config{m.options(l.Sensitive), m.boot(l.Sensitive)} {
-		want, found := file.observe(l.Files, file.text)
+	for _, file := range []config{m.options(req.Sensitive), m.boot(req.Sensitive)} {
+		want, found := file.observe(req.Files, file.text)
 		switch {
 		case configErr != nil:
 			found.Value = drift.UnknownFrom(configErr)
@@ -169,11 +169,11 @@ func (m module) observe(l handler.Request) (declared, observed drift.State, err 
 		return append(declared, loaded), observed, nil
 	}
 
-	found := m.loaded(l.Files)
+	found := m.loaded(req.Files)
 	found.Path = loaded.Path
 
 	if found.Value == true && !m.absent {
-		stale, err := m.hasStaleParameters(l.Files)
+		stale, err := m.hasStaleParameters(req.Files)
 		if err != nil {
 			found.Value = drift.UnknownFrom(err)
 		} else if stale {

@@ -222,8 +222,8 @@ func (s sysctl) config(sensitive bool) config {
 
 // Observe returns the fields "boot" and "live": the value in the files, and that of the
 // running kernel. With values they are below each key.
-func (Sysctl) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
-	list, err := readSysctls(l.Values())
+func (Sysctl) Observe(ctx context.Context, req handler.Request) (declared, observed drift.State, err error) {
+	list, err := readSysctls(req.Values())
 	if err != nil {
 		return nil, nil, err
 	}
@@ -231,13 +231,13 @@ func (Sysctl) Observe(ctx context.Context, l handler.Request) (declared, observe
 		return nil, nil, err
 	}
 
-	snap, err := takeSnapshot(ctx, l, list)
+	snap, err := takeSnapshot(ctx, req, list)
 	if err != nil {
 		return nil, nil, err
 	}
 
 	for _, s := range list {
-		want, got := s.observe(ctx, l, snap)
+		want, got := s.observe(ctx, req, snap)
 		declared = append(declared, handler.Below(s.label, want)...)
 		observed = append(observed, handler.Below(s.label, got)...)
 	}
@@ -258,8 +258,8 @@ type configFile struct {
 	text string
 }
 
-func takeSnapshot(ctx context.Context, l handler.Request, list []sysctl) (snap snapshot, err error) {
-	snap.running, err = running(l.Files)
+func takeSnapshot(ctx context.Context, req handler.Request, list []sysctl) (snap snapshot, err error) {
+	snap.running, err = running(req.Files)
 	if err != nil {
 		return snap, err
 	}
@@ -272,7 +272,7 @@ func takeSnapshot(ctx context.Context, l handler.Request, list []sysctl) (snap s
 	}
 
 	readLater := func(name string) bool { return name > path.Base(first) }
-	snap.filesErr = eachConfigFile(l.Files, "sysctl", readLater, func(name, text string) {
+	snap.filesErr = eachConfigFile(req.Files, "sysctl", readLater, func(name, text string) {
 		snap.files = append(snap.files, configFile{name: name, text: text})
 	})
 
@@ -281,7 +281,7 @@ func takeSnapshot(ctx context.Context, l handler.Request, list []sysctl) (snap s
 	}
 
 	// A key that this query fails to read is queried on its own, for a precise error.
-	out, _ := l.Query.Run(ctx, command.Cmd{Argv: argv, Query: true, Live: true})
+	out, _ := req.Query.Run(ctx, command.Cmd{Argv: argv, Query: true, Live: true})
 	snap.live = map[string]string{}
 	for line := range strings.Lines(string(out)) {
 		if key, value, ok := strings.Cut(line, " = "); ok {
@@ -292,13 +292,13 @@ func takeSnapshot(ctx context.Context, l handler.Request, list []sysctl) (snap s
 	return snap, nil
 }
 
-func (s sysctl) observe(ctx context.Context, l handler.Request, snap snapshot) (declared, observed drift.State) {
-	boot, found := s.config(l.Sensitive).observe(l.Files, s.value)
+func (s sysctl) observe(ctx context.Context, req handler.Request, snap snapshot) (declared, observed drift.State) {
+	boot, found := s.config(req.Sensitive).observe(req.Files, s.value)
 	file, value := s.override(snap.files)
 	if snap.filesErr != nil {
 		found = drift.Field{Path: boot.Path, Value: drift.UnknownFrom(snap.filesErr)}
 	} else if file != "" {
-		found.Value = displayValue("overridden with "+value, l.Sensitive)
+		found.Value = displayValue("overridden with "+value, req.Sensitive)
 		found.Note = file + " is read later and sets another value: remove the line there"
 	}
 
@@ -312,19 +312,19 @@ func (s sysctl) observe(ctx context.Context, l handler.Request, snap snapshot) (
 	now := drift.Field{Path: live.Path}
 
 	if value := snap.live[s.key.String()]; value != "" {
-		now.Value = displayValue(value, l.Sensitive)
+		now.Value = displayValue(value, req.Sensitive)
 		return declared, drift.State{found, now}
 	}
 
-	if info, err := l.Files.Stat("/proc/sys/" + strings.Join(s.key, "/")); err == nil && info.IsDir() {
+	if info, err := req.Files.Stat("/proc/sys/" + strings.Join(s.key, "/")); err == nil && info.IsDir() {
 		now.Value = drift.UnknownFrom(fmt.Errorf("%s is a group of settings: name one of them", s.key))
 		return declared, drift.State{found, now}
 	}
 
-	value, err := s.live(ctx, l.Query)
+	value, err := s.live(ctx, req.Query)
 	switch {
 	case err == nil:
-		now.Value = cmp.Or(displayValue(value, l.Sensitive), any("(empty)"))
+		now.Value = cmp.Or(displayValue(value, req.Sensitive), any("(empty)"))
 	case s.ignoreMissing && isUnknownKey(err):
 		skip := drift.Skip{Reason: "the kernel has no such key", Value: boot.Value}
 		return drift.State{{Path: boot.Path, Value: skip}, {Path: live.Path, Value: skip}}, nil

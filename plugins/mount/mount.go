@@ -132,8 +132,8 @@ func (e entry) has(options ...string) bool {
 }
 
 // Observe returns the fields "fstab" and "live".
-func (Handler) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
-	m, err := readMount(l.Values())
+func (Handler) Observe(ctx context.Context, req handler.Request) (declared, observed drift.State, err error) {
+	m, err := readMount(req.Values())
 	if err != nil {
 		return nil, nil, err
 	}
@@ -141,17 +141,17 @@ func (Handler) Observe(ctx context.Context, l handler.Request) (declared, observ
 		return nil, nil, err
 	}
 
-	o, err := m.observe(ctx, l)
+	o, err := m.observe(ctx, req)
 	return o.declared, o.observed, err
 }
 
-func (m mount) observe(ctx context.Context, l handler.Request) (o observation, err error) {
-	booted, err := isBooted(l.Files)
+func (m mount) observe(ctx context.Context, req handler.Request) (o observation, err error) {
+	booted, err := isBooted(req.Files)
 	if err != nil {
 		return o, err
 	}
 
-	t, err := readFstab(l.Files)
+	table, err := readFstab(req.Files)
 	if err != nil {
 		return o, err
 	}
@@ -163,17 +163,17 @@ func (m mount) observe(ctx context.Context, l handler.Request) (o observation, e
 		state = nil
 	}
 
-	o = observeFstab(l.Files, t, func(e entry) bool { return path.Clean(e.path) == m.path }, want)
+	o = observeFstab(req.Files, table, func(e entry) bool { return path.Clean(e.path) == m.path }, want)
 
 	var live drift.Field
 	if booted {
-		live, err = m.live(ctx, l)
+		live, err = m.live(ctx, req)
 		isMounted := live.Value != nil
 		mountsOrUnmounts := m.absent == isMounted
 
 		if err != nil {
 			live.Value = drift.UnknownFrom(err)
-		} else if mountsOrUnmounts && m.holdsState(l.Files) {
+		} else if mountsOrUnmounts && m.holdsState(req.Files) {
 			live.Note = "that would hide " + fstabPath +
 				" or Keel's own state while they are in use: edit fstab with the line handler, and reboot"
 		}
@@ -195,8 +195,8 @@ func (m mount) holdsState(files *host.View) bool {
 }
 
 // live compares the topmost mount at the path with the declaration.
-func (m mount) live(ctx context.Context, l handler.Request) (drift.Field, error) {
-	top, err := m.find(ctx, l.Query)
+func (m mount) live(ctx context.Context, req handler.Request) (drift.Field, error) {
+	top, err := m.find(ctx, req.Query)
 	if err != nil || top == (entry{}) {
 		return drift.Field{}, err
 	}
@@ -206,7 +206,7 @@ func (m mount) live(ctx context.Context, l handler.Request) (drift.Field, error)
 		return other, nil
 	}
 
-	if same, err := m.sameSource(ctx, l, top); err != nil || !same {
+	if same, err := m.sameSource(ctx, req, top); err != nil || !same {
 		other.Note = "another file system is mounted there: unmount it first, or correct source and fstype"
 		return other, err
 	}
@@ -247,14 +247,14 @@ func (m mount) find(ctx context.Context, r command.Runner, filter ...string) (en
 	return entry{source: top.Source, path: m.path, fstype: top.FSType, options: top.Options}, nil
 }
 
-func (m mount) sameSource(ctx context.Context, l handler.Request, top entry) (bool, error) {
+func (m mount) sameSource(ctx context.Context, req handler.Request, top entry) (bool, error) {
 	virtual := slices.Contains([]string{"tmpfs", "bpf", "hugetlbfs", "proc"}, m.fstype)
 	namesDevice := strings.ContainsAny(m.source+top.source, "/=")
 	isImageFile := path.IsAbs(m.source) && !strings.HasPrefix(m.source, "/dev/")
 
 	switch {
 	case m.has("bind", "rbind"):
-		out, err := query(ctx, l.Query, "stat", "-L", "-c", "%d:%i", "--", m.source, m.path)
+		out, err := query(ctx, req.Query, "stat", "-L", "-c", "%d:%i", "--", m.source, m.path)
 		source, target, _ := strings.Cut(out, "\n")
 		return source == target, err
 	case !m.acceptsType(top.fstype):
@@ -262,11 +262,11 @@ func (m mount) sameSource(ctx context.Context, l handler.Request, top entry) (bo
 	case virtual && !namesDevice:
 		return true, nil // the source is only a label
 	case isImageFile && strings.HasPrefix(top.source, "/dev/loop"):
-		out, err := query(ctx, l.Query, "losetup", "--noheadings", "--output", "NAME", "--associated", m.source)
+		out, err := query(ctx, req.Query, "losetup", "--noheadings", "--output", "NAME", "--associated", m.source)
 		return slices.Contains(strings.Fields(out), top.source), err
 	}
 
-	match, err := m.find(ctx, l.Query, "--source", m.source) // resolves tags and symlinks
+	match, err := m.find(ctx, req.Query, "--source", m.source) // resolves tags and symlinks
 	return match == top, err
 }
 

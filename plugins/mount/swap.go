@@ -73,8 +73,8 @@ func readSwap(v *handler.Values) (swap, error) {
 }
 
 // Observe returns the fields "fstab" and "live".
-func (Swap) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
-	s, err := readSwap(l.Values())
+func (Swap) Observe(ctx context.Context, req handler.Request) (declared, observed drift.State, err error) {
+	s, err := readSwap(req.Values())
 	if err != nil {
 		return nil, nil, err
 	}
@@ -82,29 +82,29 @@ func (Swap) Observe(ctx context.Context, l handler.Request) (declared, observed 
 		return nil, nil, err
 	}
 
-	o, _, err := s.observe(ctx, l)
+	o, _, err := s.observe(ctx, req)
 	return o.declared, o.observed, err
 }
 
 // observe also returns the declared areas that are active, with their priorities.
-func (s swap) observe(ctx context.Context, l handler.Request) (o observation, active map[string]string, err error) {
-	booted, err := isBooted(l.Files)
+func (s swap) observe(ctx context.Context, req handler.Request) (o observation, active map[string]string, err error) {
+	booted, err := isBooted(req.Files)
 	if err != nil {
 		return o, nil, err
 	}
 
-	t, err := readFstab(l.Files)
+	table, err := readFstab(req.Files)
 	if err != nil {
 		return o, nil, err
 	}
 
 	var own []entry
-	for _, line := range t.lines {
+	for _, line := range table.lines {
 		if line.entry.fstype != "swap" {
 			continue
 		}
 
-		ok, err := s.covers(ctx, l, line.entry.source)
+		ok, err := s.covers(ctx, req, line.entry.source)
 		if err != nil {
 			return o, nil, err
 		}
@@ -122,10 +122,10 @@ func (s swap) observe(ctx context.Context, l handler.Request) (o observation, ac
 		want = &own[0] // keeps its spelling and priority
 	}
 
-	o = observeFstab(l.Files, t, func(e entry) bool { return slices.Contains(own, e) }, want)
+	o = observeFstab(req.Files, table, func(e entry) bool { return slices.Contains(own, e) }, want)
 	var live drift.Field
 	if booted {
-		active, err = s.active(ctx, l)
+		active, err = s.active(ctx, req)
 		if err != nil {
 			live.Value = drift.UnknownFrom(err)
 		} else if len(active) > 0 {
@@ -139,7 +139,7 @@ func (s swap) observe(ctx context.Context, l handler.Request) (o observation, ac
 }
 
 // covers reports whether a path, or a tag such as UUID=…, names the declared area.
-func (s swap) covers(ctx context.Context, l handler.Request, source string) (_ bool, err error) {
+func (s swap) covers(ctx context.Context, req handler.Request, source string) (_ bool, err error) {
 	if s.path == "" || source == s.path {
 		return true, nil
 	}
@@ -149,7 +149,7 @@ func (s swap) covers(ctx context.Context, l handler.Request, source string) (_ b
 			return false, nil
 		}
 
-		source, err = query(ctx, l.Query, "findfs", source)
+		source, err = query(ctx, req.Query, "findfs", source)
 		if exit, ok := errors.AsType[*command.ExitError](err); ok && exit.Code == 1 {
 			return false, nil // no device has the tag
 		}
@@ -159,8 +159,8 @@ func (s swap) covers(ctx context.Context, l handler.Request, source string) (_ b
 		}
 	}
 
-	realSource, sourceErr := l.Files.Resolve(source)
-	realPath, pathErr := l.Files.Resolve(s.path)
+	realSource, sourceErr := req.Files.Resolve(source)
+	realPath, pathErr := req.Files.Resolve(s.path)
 	if host.IsMissing(sourceErr) || host.IsMissing(pathErr) {
 		return false, nil
 	}
@@ -168,8 +168,8 @@ func (s swap) covers(ctx context.Context, l handler.Request, source string) (_ b
 	return realSource == realPath, cmp.Or(sourceErr, pathErr)
 }
 
-func (s swap) active(ctx context.Context, l handler.Request) (areas map[string]string, err error) {
-	out, err := query(ctx, l.Query, "swapon", "--show=NAME,PRIO", "--noheadings", "--raw")
+func (s swap) active(ctx context.Context, req handler.Request) (areas map[string]string, err error) {
+	out, err := query(ctx, req.Query, "swapon", "--show=NAME,PRIO", "--noheadings", "--raw")
 	if err != nil {
 		return nil, err
 	}
@@ -182,7 +182,7 @@ func (s swap) active(ctx context.Context, l handler.Request) (areas map[string]s
 			return nil, fmt.Errorf("unexpected output of swapon: %.100q", escaped)
 		}
 
-		ok, err := s.covers(ctx, l, name)
+		ok, err := s.covers(ctx, req, name)
 		if err != nil {
 			return nil, err
 		}

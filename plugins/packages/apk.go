@@ -28,13 +28,13 @@ type apk struct{}
 // apkInstalled matches a name and a version.
 var apkInstalled = regexp.MustCompile(`^(.+)-([^-]+-r\d+)$`)
 
-func (apk) Installed(ctx context.Context, l handler.Request, name string) (State, error) {
-	world, err := l.Files.Read("/etc/apk/world", maxConfig)
+func (apk) Installed(ctx context.Context, req handler.Request, name string) (State, error) {
+	world, err := req.Files.Read("/etc/apk/world", maxConfig)
 	if err != nil && !host.IsMissing(err) {
 		return State{}, err
 	}
 
-	out, err := query(ctx, l, "apk", "info", "-v")
+	out, err := query(ctx, req, "apk", "info", "-v")
 	if err != nil {
 		return State{}, err
 	}
@@ -58,7 +58,7 @@ func (apk) Installed(ctx context.Context, l handler.Request, name string) (State
 		}
 	}
 
-	begun, err := unfinishedVersion(l.Files, name)
+	begun, err := unfinishedVersion(req.Files, name)
 	if err != nil {
 		return s, err
 	}
@@ -86,8 +86,8 @@ func (apk) Installed(ctx context.Context, l handler.Request, name string) (State
 	return s, nil
 }
 
-func (apk) Newer(ctx context.Context, l handler.Request) (map[string]string, error) {
-	out, err := query(ctx, l, "apk", "version", "-l", "<")
+func (apk) Newer(ctx context.Context, req handler.Request) (map[string]string, error) {
+	out, err := query(ctx, req, "apk", "version", "-l", "<")
 
 	newer := map[string]string{}
 	for line := range strings.Lines(out) {
@@ -109,8 +109,8 @@ func (apk) Newer(ctx context.Context, l handler.Request) (map[string]string, err
 var apkPlan = regexp.MustCompile(`(?m)^\(\d+/\d+\) [A-Z]\w+ (\S+) \((?:\S+ -> )?(\S+)\)$`)
 
 // Offer simulates an installation, because apk does not always choose the newest version.
-func (apk) Offer(ctx context.Context, l handler.Request, name string) (o Offer, err error) {
-	out, err := query(ctx, l, "apk", "policy", name)
+func (apk) Offer(ctx context.Context, req handler.Request, name string) (o Offer, err error) {
+	out, err := query(ctx, req, "apk", "policy", name)
 	if err != nil {
 		return o, err
 	}
@@ -128,7 +128,7 @@ func (apk) Offer(ctx context.Context, l handler.Request, name string) (o Offer, 
 		}
 	}
 
-	plan, err := query(ctx, l, "apk", "add", "--simulate", "--upgrade", name)
+	plan, err := query(ctx, req, "apk", "add", "--simulate", "--upgrade", name)
 	if exit, ok := errors.AsType[*command.ExitError](err); ok && exit.Code == 1 {
 		if len(o.Versions) > 0 { // the package exists but has a conflict
 			o.Candidate = o.Versions[0]

@@ -32,15 +32,15 @@ type apt struct{}
 
 // Installed queries dpkg. A removed package whose configuration files are left is not
 // installed.
-func (apt) Installed(ctx context.Context, l handler.Request, name string) (State, error) {
-	out, err := query(ctx, l, "dpkg-query", "-W", "-f",
+func (apt) Installed(ctx context.Context, req handler.Request, name string) (State, error) {
+	out, err := query(ctx, req, "dpkg-query", "-W", "-f",
 		`${Package}\t${Architecture}\t${db:Status-Abbrev}\t${Version}\n`)
 	if err != nil {
 		return State{}, err
 	}
 
 	s := State{All: out}
-	s.Interrupted, err = dpkgInterrupted(l.Files, out)
+	s.Interrupted, err = dpkgInterrupted(req.Files, out)
 	if err != nil {
 		return s, err
 	}
@@ -63,7 +63,7 @@ func (apt) Installed(ctx context.Context, l handler.Request, name string) (State
 		case state == 'U', state == 'F':
 			s.Broken = "half-configured"
 		case !s.Held:
-			s.Broken, err = aptAutomatic(l.Files, name, native(out, "dpkg"))
+			s.Broken, err = aptAutomatic(req.Files, name, native(out, "dpkg"))
 		}
 	}
 
@@ -119,8 +119,8 @@ func aptAutomatic(files *host.View, name, arch string) (string, error) {
 }
 
 // Newer lists the packages that can be upgraded.
-func (apt) Newer(ctx context.Context, l handler.Request) (map[string]string, error) {
-	out, err := query(ctx, l, "apt", "list", "--upgradable")
+func (apt) Newer(ctx context.Context, req handler.Request) (map[string]string, error) {
+	out, err := query(ctx, req, "apt", "list", "--upgradable")
 	newer := map[string]string{}
 	for line := range strings.Lines(out) {
 		// curl/stable-security 7.88.1-10+deb12u8 amd64 [upgradable from: 7.88.1-10+deb12u7]
@@ -136,8 +136,8 @@ func (apt) Newer(ctx context.Context, l handler.Request) (map[string]string, err
 
 // Offer respects the host's apt preferences. apt treats an unknown name as a regular
 // expression, so results for other packages are ignored.
-func (apt) Offer(ctx context.Context, l handler.Request, name string) (o Offer, err error) {
-	out, err := query(ctx, l, "apt-cache", "policy", "--", name)
+func (apt) Offer(ctx context.Context, req handler.Request, name string) (o Offer, err error) {
+	out, err := query(ctx, req, "apt-cache", "policy", "--", name)
 	if err != nil {
 		return o, err
 	}
@@ -164,13 +164,13 @@ func (apt) Offer(ctx context.Context, l handler.Request, name string) (o Offer, 
 		return o, nil
 	}
 
-	o.Providers, err = aptProviders(ctx, l, name)
+	o.Providers, err = aptProviders(ctx, req, name)
 	return o, err
 }
 
 // aptProviders returns the packages that provide a virtual name.
-func aptProviders(ctx context.Context, l handler.Request, name string) (names []string, err error) {
-	out, err := query(ctx, l, "apt-cache", "showpkg", "--", name)
+func aptProviders(ctx context.Context, req handler.Request, name string) (names []string, err error) {
+	out, err := query(ctx, req, "apt-cache", "showpkg", "--", name)
 
 	_, section, _ := strings.Cut("\n"+out, "\nPackage: "+name+"\n")
 	section, _, _ = strings.Cut(section, "\nPackage: ")

@@ -39,10 +39,10 @@ func (dnf) program(files *host.View) string {
 // dnfHeld matches the name of a held package, in the files of dnf 4 and dnf 5.
 var dnfHeld = regexp.MustCompile(`(?m)^(?:([^#!\s]+)-\d+:[^-\s]+-[^-\s]+|name *= *"([^"]+)")$`)
 
-func (d dnf) Installed(ctx context.Context, l handler.Request, name string) (State, error) {
+func (d dnf) Installed(ctx context.Context, req handler.Request, name string) (State, error) {
 	held := false
 	for _, file := range []string{"/etc/dnf/plugins/versionlock.list", "/etc/dnf/versionlock.toml"} {
-		text, err := l.Files.Read(file, maxConfig)
+		text, err := req.Files.Read(file, maxConfig)
 		if err != nil && !host.IsMissing(err) {
 			return State{}, err
 		}
@@ -52,13 +52,13 @@ func (d dnf) Installed(ctx context.Context, l handler.Request, name string) (Sta
 		}
 	}
 
-	s, err := rpmInstalled(ctx, l, name, held)
-	if err != nil || len(s.Also) == 0 || d.program(l.Files) == "yum" {
+	s, err := rpmInstalled(ctx, req, name, held)
+	if err != nil || len(s.Also) == 0 || d.program(req.Files) == "yum" {
 		return s, err
 	}
 
 	// An interrupted upgrade leaves two versions. The result excludes kernels and the like.
-	out, err := d.query(ctx, l, "-q", "repoquery", "--duplicates", "--qf", `%{name}\n`)
+	out, err := d.query(ctx, req, "-q", "repoquery", "--duplicates", "--qf", `%{name}\n`)
 	if slices.Contains(strings.Fields(out), name) {
 		s.Broken = halfInstalled
 	}
@@ -68,15 +68,15 @@ func (d dnf) Installed(ctx context.Context, l handler.Request, name string) (Sta
 
 // query runs a query that does not refresh the lists. A repository whose lists were never
 // fetched has no packages yet.
-func (d dnf) query(ctx context.Context, l handler.Request, args ...string) (string, error) {
-	argv := []string{d.program(l.Files), "-C", "--setopt=exit_on_lock=True", "--setopt=*.skip_if_unavailable=True"}
-	return query(ctx, l, append(argv, args...)...)
+func (d dnf) query(ctx context.Context, req handler.Request, args ...string) (string, error) {
+	argv := []string{d.program(req.Files), "-C", "--setopt=exit_on_lock=True", "--setopt=*.skip_if_unavailable=True"}
+	return query(ctx, req, append(argv, args...)...)
 }
 
 // list returns name with architecture, version and repository of packages, the oldest
 // version first. It does not refresh the lists.
-func (d dnf) list(ctx context.Context, l handler.Request, args ...string) (rows [][]string, err error) {
-	out, err := d.query(ctx, l, append([]string{"-q", "list"}, args...)...)
+func (d dnf) list(ctx context.Context, req handler.Request, args ...string) (rows [][]string, err error) {
+	out, err := d.query(ctx, req, append([]string{"-q", "list"}, args...)...)
 	if exited(err, 1) && strings.Contains(strings.ToLower(err.Error()), "no matching packages to list") {
 		return nil, nil
 	}
@@ -101,13 +101,13 @@ func (d dnf) list(ctx context.Context, l handler.Request, args ...string) (rows 
 	return slices.DeleteFunc(rows, func(row []string) bool { return len(row) < 3 }), err
 }
 
-func (d dnf) Newer(ctx context.Context, l handler.Request) (map[string]string, error) {
+func (d dnf) Newer(ctx context.Context, req handler.Request) (map[string]string, error) {
 	which := "--upgrades"
-	if d.program(l.Files) == "yum" {
+	if d.program(req.Files) == "yum" {
 		which = "updates"
 	}
 
-	rows, err := d.list(ctx, l, which)
+	rows, err := d.list(ctx, req, which)
 	newer := map[string]string{}
 	for _, row := range rows {
 		name := row[0][:strings.LastIndexByte(row[0], '.')] // without the architecture
@@ -117,8 +117,8 @@ func (d dnf) Newer(ctx context.Context, l handler.Request) (map[string]string, e
 	return newer, err
 }
 
-func (d dnf) Offer(ctx context.Context, l handler.Request, name string) (o Offer, err error) {
-	rows, err := d.list(ctx, l, "--showduplicates", name)
+func (d dnf) Offer(ctx context.Context, req handler.Request, name string) (o Offer, err error) {
+	rows, err := d.list(ctx, req, "--showduplicates", name)
 	if err != nil {
 		return o, err
 	}
@@ -134,11 +134,11 @@ func (d dnf) Offer(ctx context.Context, l handler.Request, name string) (o Offer
 		return o, nil
 	}
 
-	if d.program(l.Files) == "yum" {
+	if d.program(req.Files) == "yum" {
 		return o, nil // it has no such query
 	}
 
-	out, err := d.query(ctx, l, "-q", "repoquery", "--whatprovides", name, "--qf", `%{name}\n`)
+	out, err := d.query(ctx, req, "-q", "repoquery", "--whatprovides", name, "--qf", `%{name}\n`)
 	o.Providers = unique(nil, strings.Fields(out)...)
 	return o, err
 }
@@ -177,8 +177,8 @@ func (d dnf) Do(ctx context.Context, c handler.Call, change Change) error {
 
 // install needs more than one transaction only to repair packages, and for yum to move them in
 // both directions.
-func (d dnf) install(ctx context.Context, l handler.Request, change Change, run func(...string) error) error {
-	program := d.program(l.Files)
+func (d dnf) install(ctx context.Context, req handler.Request, change Change, run func(...string) error) error {
+	program := d.program(req.Files)
 	byVerb := map[string][]Item{}
 	for _, item := range change.Items {
 		verb := "install"
@@ -186,7 +186,7 @@ func (d dnf) install(ctx context.Context, l handler.Request, change Change, run 
 		if item.Current.Broken == halfInstalled && item.Current.Version == item.Version {
 			verb = "reinstall"
 		} else if program == "yum" && item.Current.Version != "" {
-			verb, err = d.direction(ctx, l, item)
+			verb, err = d.direction(ctx, req, item)
 		}
 
 		if err != nil {
@@ -202,7 +202,7 @@ func (d dnf) install(ctx context.Context, l handler.Request, change Change, run 
 			continue
 		}
 
-		plan, err := d.query(ctx, l, change.specs("-", "--assumeno", verb, "--")...)
+		plan, err := d.query(ctx, req, change.specs("-", "--assumeno", verb, "--")...)
 		declined := exited(err, 1) && strings.Contains(plan, "Transaction Summary")
 		if err != nil && !declined {
 			return err
@@ -248,8 +248,8 @@ func dnfReplaces(plan string) (others []string) {
 }
 
 // direction returns the verb with which yum changes a version: its install ignores older ones.
-func (d dnf) direction(ctx context.Context, l handler.Request, item Item) (verb string, err error) {
-	rows, err := d.list(ctx, l, "--showduplicates", item.Name)
+func (d dnf) direction(ctx context.Context, req handler.Request, item Item) (verb string, err error) {
+	rows, err := d.list(ctx, req, "--showduplicates", item.Name)
 	older := false
 	for _, row := range rows {
 		switch {

@@ -54,7 +54,7 @@ func (j *job) run(ctx context.Context) error {
 		}
 	}
 
-	held := j.selection(Hold, func(f packageState) bool { return f.Held }).names()
+	held := j.selection(Hold, func(state packageState) bool { return state.Held }).names()
 	err := j.change(ctx)
 
 	hold := j.want.hold
@@ -97,7 +97,7 @@ func (j *job) selection(a Action, match func(packageState) bool) Change {
 	return change
 }
 
-func unmet(f packageState) bool { return !f.met() }
+func unmet(state packageState) bool { return !state.met() }
 
 // transaction returns the change that makes all packages as wanted.
 func (j *job) transaction(ctx context.Context) (Change, error) {
@@ -133,7 +133,7 @@ func (j *job) change(ctx context.Context) error {
 		return nil
 	}
 
-	blocked := func(f packageState) bool { return f.Held && !f.met() }
+	blocked := func(state packageState) bool { return state.Held && !state.met() }
 	if i := slices.IndexFunc(j.found, blocked); i >= 0 && j.want.hold == nil {
 		return fmt.Errorf(
 			"package %s is held at %s: set the parameter hold, so that Keel may change the package and knows whether to hold it afterwards",
@@ -226,31 +226,31 @@ func (j *job) repair(ctx context.Context) error {
 
 // choose returns the version to install: the present one if only its installation is not
 // complete. It refreshes the lists once if they lack it.
-func (j *job) choose(ctx context.Context, f packageState) (string, error) {
-	present := f.Present && f.newer == "" && f.pin.accepts(f.Version)
-	if present && f.Broken != halfInstalled {
-		return f.Version, nil
+func (j *job) choose(ctx context.Context, state packageState) (string, error) {
+	present := state.Present && state.newer == "" && state.pin.accepts(state.Version)
+	if present && state.Broken != halfInstalled {
+		return state.Version, nil
 	}
 
 	var refreshErr error
 	for {
-		offer, err := j.offer(ctx, f.pin.name)
+		offer, err := j.offer(ctx, state.pin.name)
 		if err != nil {
 			return "", err
 		}
-		if present && slices.Contains(offer.Versions, f.Version) {
-			return f.Version, nil
+		if present && slices.Contains(offer.Versions, state.Version) {
+			return state.Version, nil
 		}
-		if offer.Candidate != "" && f.pin.accepts(offer.Candidate) {
+		if offer.Candidate != "" && state.pin.accepts(offer.Candidate) {
 			return offer.Candidate, nil
 		}
 
-		if i := slices.IndexFunc(offer.Versions, f.pin.accepts); i >= 0 && f.pin.version != "" {
+		if i := slices.IndexFunc(offer.Versions, state.pin.accepts); i >= 0 && state.pin.version != "" {
 			return offer.Versions[i], nil
 		}
 
 		if j.refreshed || refreshErr != nil {
-			return "", joinErrors(f.pin.missing(offer), refreshErr)
+			return "", joinErrors(state.pin.missing(offer), refreshErr)
 		}
 
 		refreshErr = j.refresh(ctx)
@@ -261,22 +261,22 @@ func (j *job) choose(ctx context.Context, f packageState) (string, error) {
 }
 
 func (j *job) offer(ctx context.Context, name string) (Offer, error) {
-	l := j.call.Request
-	l.Query = retryingRunner{client: j.client, files: l.Files, next: l.Query}
-	return j.Offer(ctx, l, name)
+	req := j.call.Request
+	req.Query = retryingRunner{client: j.client, files: req.Files, next: req.Query}
+	return j.Offer(ctx, req, name)
 }
 
 // missing returns the error for a package or version that the lists lack.
-func (w pin) missing(o Offer) error {
-	name := w.name
+func (p pin) missing(o Offer) error {
+	name := p.name
 	switch {
-	case len(o.Versions) > 0 && w.version == "":
+	case len(o.Versions) > 0 && p.version == "":
 		return fmt.Errorf(
 			"name: the preferences of this machine allow no version of package %s: change them, or set the parameter version to one of %s",
 			name, handler.Listed(o.Versions))
 	case len(o.Versions) > 0:
 		return fmt.Errorf("version: the package index has no version %s of package %s: use one of %s",
-			w.version, name, handler.Listed(o.Versions))
+			p.version, name, handler.Listed(o.Versions))
 	case len(o.Providers) > 0:
 		return fmt.Errorf("name: %s is a virtual package: use one of %s", name, handler.Listed(o.Providers))
 	}

@@ -55,9 +55,9 @@ type retryingRunner struct {
 
 // Run runs a command. Changes continue even if Keel or its pod is stopped. Some package
 // managers report failures on standard output.
-func (p retryingRunner) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
+func (r retryingRunner) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 	if !c.Query {
-		if p.action == Refresh {
+		if r.action == Refresh {
 			c.Timeout = refreshTimeout
 		} else {
 			c.Finish = true
@@ -73,21 +73,21 @@ func (p retryingRunner) Run(ctx context.Context, c command.Cmd) ([]byte, error) 
 
 	retry := wait.Poll{Interval: lockPoll, Timeout: lockRetryTimeout}
 	err := retry.Until(ctx, func() (bool, error) {
-		out, runErr = p.next.Run(ctx, c)
+		out, runErr = r.next.Run(ctx, c)
 
 		exit := new(command.ExitError)
 		if errors.As(runErr, &exit) {
 			exit.Stderr = credentials.ReplaceAllString(cmp.Or(exit.Stderr, string(out)), "://")
 		}
 
-		holder = p.busy(runErr, exit)
+		holder = r.busy(runErr, exit)
 
 		return holder == "", nil
 	})
 
 	switch {
 	case errors.Is(err, wait.ErrTimeout):
-		return nil, p.wait(holder, lockPause)
+		return nil, r.wait(holder, lockPause)
 	case err != nil:
 		return nil, fmt.Errorf("run %s: %w", c, err)
 	default:
@@ -95,23 +95,23 @@ func (p retryingRunner) Run(ctx context.Context, c command.Cmd) ([]byte, error) 
 	}
 }
 
-func (p retryingRunner) wait(who string, pause time.Duration) error {
+func (r retryingRunner) wait(who string, pause time.Duration) error {
 	return &drift.Wait{
-		Until:  p.now().Add(pause),
+		Until:  r.now().Add(pause),
 		Reason: "the package manager is locked: " + who,
-		GiveUp: p.want.lockTimeout,
+		GiveUp: r.want.lockTimeout,
 	}
 }
 
 // busy returns who has locked the package manager, if a command failed because of that.
-func (p retryingRunner) busy(err error, exit *command.ExitError) string {
+func (r retryingRunner) busy(err error, exit *command.ExitError) string {
 	var running *command.RunningError
 	switch {
 	case errors.As(err, &running):
 		return "unit " + running.Unit + " still runs"
 	case !errors.As(err, &exit):
 		return ""
-	case exit.Code == p.LockedCode:
+	case exit.Code == r.LockedCode:
 		message := "another program runs"
 		for line := range strings.Lines(exit.Stderr) {
 			if strings.Contains(line, "locked") {
@@ -123,12 +123,12 @@ func (p retryingRunner) busy(err error, exit *command.ExitError) string {
 			return message
 		}
 
-		return cmp.Or(holder(p.files, p.Manager), message)
+		return cmp.Or(holder(r.files, r.Manager), message)
 	case !mayBeLocked.MatchString(exit.Stderr): // it failed for another reason
 		return ""
 	}
 
-	return holder(p.files, p.Manager)
+	return holder(r.files, r.Manager)
 }
 
 // holder names the process that has locked a package manager, according to /proc: the

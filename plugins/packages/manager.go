@@ -29,14 +29,14 @@ type Manager struct {
 type Tool interface {
 	// Installed lists all packages, and returns one of them. The queries are the same for
 	// every name, unless that package is installed in several versions.
-	Installed(ctx context.Context, l handler.Request, name string) (State, error)
+	Installed(ctx context.Context, req handler.Request, name string) (State, error)
 	// Newer returns the newest version of each package for which the lists have a newer
 	// one than is installed.
-	Newer(ctx context.Context, l handler.Request) (map[string]string, error)
+	Newer(ctx context.Context, req handler.Request) (map[string]string, error)
 	// Offer returns what the lists contain for a name, without refreshing them.
-	Offer(ctx context.Context, l handler.Request, name string) (Offer, error)
+	Offer(ctx context.Context, req handler.Request, name string) (Offer, error)
 	// Owned returns those of the files that belong to a package, in one query.
-	Owned(ctx context.Context, l handler.Request, files []string) ([]string, error)
+	Owned(ctx context.Context, req handler.Request, files []string) ([]string, error)
 	// Do makes one change.
 	Do(ctx context.Context, c handler.Call, change Change) error
 }
@@ -134,7 +134,7 @@ const (
 
 // manager returns the package manager of a machine, by name or by the exact ID in os-release.
 // ID_LIKE does not determine how packages are managed.
-func (h Handler) manager(l handler.Request, name string) (Manager, error) {
+func (h Handler) manager(req handler.Request, name string) (Manager, error) {
 	if name != "" {
 		m, err := h.managers.Lookup(name)
 		if err != nil {
@@ -144,7 +144,7 @@ func (h Handler) manager(l handler.Request, name string) (Manager, error) {
 		return m, nil
 	}
 
-	release, err := l.Files.Release()
+	release, err := req.Files.Release()
 	if err != nil {
 		return Manager{}, fmt.Errorf("find the package manager: %w", err)
 	}
@@ -172,8 +172,8 @@ func (h Handler) manager(l handler.Request, name string) (Manager, error) {
 }
 
 // query runs one query.
-func query(ctx context.Context, l handler.Request, argv ...string) (string, error) {
-	out, err := l.Query.Run(ctx, command.Cmd{Argv: argv, Query: true})
+func query(ctx context.Context, req handler.Request, argv ...string) (string, error) {
+	out, err := req.Query.Run(ctx, command.Cmd{Argv: argv, Query: true})
 	if errors.Is(err, fs.ErrNotExist) {
 		err = missing(argv[0])
 	}

@@ -23,18 +23,18 @@ var noOwner = regexp.MustCompile(`(?m)^(dpkg-query: no path found matching patte
 // Unowned returns those of the files that no package owns, according to the machine's own
 // package manager. Their paths must have no symlinks but the last name. It returns an error
 // while packages change: a new file belongs to its package only at the end.
-func (h Handler) Unowned(ctx context.Context, l handler.Request, files []string) (unowned []string, err error) {
+func (h Handler) Unowned(ctx context.Context, req handler.Request, files []string) (unowned []string, err error) {
 	if len(files) == 0 {
 		return nil, nil
 	}
 
-	m, err := h.manager(l, "")
+	m, err := h.manager(req, "")
 	if err != nil {
 		return nil, err
 	}
 
-	changing := holder(l.Files, m) // before the query: the files are older than a later run
-	state, err := m.Installed(ctx, l, "")
+	changing := holder(req.Files, m) // before the query: the files are older than a later run
+	state, err := m.Installed(ctx, req, "")
 	if err != nil { // a lost database owns nothing
 		return nil, err
 	}
@@ -50,7 +50,7 @@ func (h Handler) Unowned(ctx context.Context, l handler.Request, files []string)
 		var batch []string
 		batch, files = cutBatch(files)
 
-		owned, err := m.Owned(ctx, l, batch)
+		owned, err := m.Owned(ctx, req, batch)
 		if err != nil {
 			return nil, err
 		}
@@ -93,7 +93,7 @@ func cutBatch(files []string) (batch, rest []string) {
 
 // Owned queries dpkg, which knows files by the path in their package: for /usr/lib/x that can
 // be /lib/x.
-func (apt) Owned(ctx context.Context, l handler.Request, files []string) (owned []string, err error) {
+func (apt) Owned(ctx context.Context, req handler.Request, files []string) (owned []string, err error) {
 	literal := strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`)
 	const itself = "/usr/bin/dpkg"
 
@@ -104,7 +104,7 @@ func (apt) Owned(ctx context.Context, l handler.Request, files []string) (owned 
 		}
 	}
 
-	out, err := queryOwners(ctx, l, argv...)
+	out, err := queryOwners(ctx, req, argv...)
 	if err != nil {
 		return nil, err
 	}
@@ -143,18 +143,18 @@ func anyOf(files []string, known map[string]bool) (owned []string) {
 	return owned
 }
 
-func (dnf) Owned(ctx context.Context, l handler.Request, files []string) ([]string, error) {
-	return rpmOwned(ctx, l, files)
+func (dnf) Owned(ctx context.Context, req handler.Request, files []string) ([]string, error) {
+	return rpmOwned(ctx, req, files)
 }
 
-func (zypper) Owned(ctx context.Context, l handler.Request, files []string) ([]string, error) {
-	return rpmOwned(ctx, l, files)
+func (zypper) Owned(ctx context.Context, req handler.Request, files []string) ([]string, error) {
+	return rpmOwned(ctx, req, files)
 }
 
 // rpmOwned queries rpm, which names the files that belong to no package, and counts them in
 // its exit code.
-func rpmOwned(ctx context.Context, l handler.Request, files []string) ([]string, error) {
-	out, err := query(ctx, l, append([]string{"rpm", "-qf", "--qf", `%{NAME}\n`}, files...)...)
+func rpmOwned(ctx context.Context, req handler.Request, files []string) ([]string, error) {
+	out, err := query(ctx, req, append([]string{"rpm", "-qf", "--qf", `%{NAME}\n`}, files...)...)
 	owned := slices.DeleteFunc(slices.Clone(files), func(file string) bool {
 		return strings.Contains("\n"+out, "\nfile "+file+" is not owned by any package\n")
 	})
@@ -169,23 +169,23 @@ func rpmOwned(ctx context.Context, l handler.Request, files []string) ([]string,
 }
 
 // Owned queries pacman.
-func (pacman) Owned(ctx context.Context, l handler.Request, files []string) ([]string, error) {
-	return ownedBy(ctx, l, files, append([]string{"pacman", "-Qo"}, files...)...)
+func (pacman) Owned(ctx context.Context, req handler.Request, files []string) ([]string, error) {
+	return ownedBy(ctx, req, files, append([]string{"pacman", "-Qo"}, files...)...)
 }
 
 // Owned queries apk, which knows files as dpkg does.
-func (apk) Owned(ctx context.Context, l handler.Request, files []string) ([]string, error) {
+func (apk) Owned(ctx context.Context, req handler.Request, files []string) ([]string, error) {
 	argv := []string{"apk", "info", "--who-owns"}
 	for _, file := range files {
 		argv = append(argv, aliases(file)...)
 	}
 
-	return ownedBy(ctx, l, files, argv...)
+	return ownedBy(ctx, req, files, argv...)
 }
 
 // ownedBy runs a query that responds "FILE is owned by PACKAGE".
-func ownedBy(ctx context.Context, l handler.Request, files []string, argv ...string) ([]string, error) {
-	out, err := queryOwners(ctx, l, argv...)
+func ownedBy(ctx context.Context, req handler.Request, files []string, argv ...string) ([]string, error) {
+	out, err := queryOwners(ctx, req, argv...)
 	if err != nil {
 		return nil, err
 	}
@@ -202,8 +202,8 @@ func ownedBy(ctx context.Context, l handler.Request, files []string, argv ...str
 
 // queryOwners runs a query that fails if a file belongs to no package. Any other error may
 // mean that it does not know all files of packages.
-func queryOwners(ctx context.Context, l handler.Request, argv ...string) (string, error) {
-	out, err := query(ctx, l, argv...)
+func queryOwners(ctx context.Context, req handler.Request, argv ...string) (string, error) {
+	out, err := query(ctx, req, argv...)
 	if exit, ok := errors.AsType[*command.ExitError](err); ok && exit.Stderr != "" {
 		unexpected := strings.TrimSpace(noOwner.ReplaceAllString(exit.Stderr, ""))
 		other, _, _ := strings.Cut(unexpected, "\n")

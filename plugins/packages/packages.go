@@ -103,21 +103,21 @@ type client struct {
 }
 
 // client reads the parameters and finds the package manager.
-func (h Handler) client(ctx context.Context, l handler.Request) (c client, err error) {
+func (h Handler) client(ctx context.Context, req handler.Request) (c client, err error) {
 	c.Handler = h
 
-	c.want, err = h.read(l.Values())
+	c.want, err = h.read(req.Values())
 	if err != nil {
 		return c, err
 	}
-	if l.Sensitive {
+	if req.Sensitive {
 		return c, errors.New("name: the name and version of a package appear in the process list: do not take them from a Secret or mark them sensitive")
 	}
 	if err := ctx.Err(); err != nil {
 		return c, err
 	}
 
-	c.Manager, err = h.manager(l, c.want.manager)
+	c.Manager, err = h.manager(req, c.want.manager)
 	if err != nil && c.want.manager == "" {
 		return c, fmt.Errorf("%w; or name it with the parameter manager", err)
 	}
@@ -126,24 +126,24 @@ func (h Handler) client(ctx context.Context, l handler.Request) (c client, err e
 }
 
 // observe queries the packages. With ensure: latest, a stale index makes it unknown.
-func (c client) observe(ctx context.Context, l handler.Request) (found []packageState, err error) {
-	p := retryingRunner{client: c, files: l.Files, next: l.Query}
+func (c client) observe(ctx context.Context, req handler.Request) (found []packageState, err error) {
+	runner := retryingRunner{client: c, files: req.Files, next: req.Query}
 
-	err = l.CheckIdle(ctx, unit)
+	err = req.CheckIdle(ctx, unit)
 	if errors.As(err, new(*command.RunningError)) {
-		err = p.wait(p.busy(err, nil), unitPause)
+		err = runner.wait(runner.busy(err, nil), unitPause)
 	}
 	if err != nil {
 		return nil, err
 	}
 
-	l.Query = p
+	req.Query = runner
 	if len(c.want.packages) > 1 {
-		l.Query = command.NewCache(p) // one listing serves all
+		req.Query = command.NewCache(runner) // one listing serves all
 	}
 
 	for _, pkg := range c.want.packages {
-		f, err := c.observeOne(ctx, l, pkg)
+		f, err := c.observeOne(ctx, req, pkg)
 		if err != nil {
 			return nil, err
 		}
@@ -154,50 +154,50 @@ func (c client) observe(ctx context.Context, l handler.Request) (found []package
 	return found, nil
 }
 
-func (c client) observeOne(ctx context.Context, l handler.Request, pkg pin) (f packageState, err error) {
-	f.want = c.want
-	f.pin = pkg
+func (c client) observeOne(ctx context.Context, req handler.Request, pkg pin) (state packageState, err error) {
+	state.want = c.want
+	state.pin = pkg
 
-	f.State, err = c.Installed(ctx, l, f.pin.name)
+	state.State, err = c.Installed(ctx, req, state.pin.name)
 	if err != nil {
-		return f, err
+		return state, err
 	}
 
-	if i := slices.IndexFunc(f.Also, f.pin.accepts); i >= 0 && !f.pin.accepts(f.Version) {
-		f.Version = f.Also[i]
+	if i := slices.IndexFunc(state.Also, state.pin.accepts); i >= 0 && !state.pin.accepts(state.Version) {
+		state.Version = state.Also[i]
 	}
 
-	if !f.want.latest {
-		return f, nil
+	if !state.want.latest {
+		return state, nil
 	}
 
-	f.stale, err = c.stale(l.Files)
-	if err != nil || f.stale {
-		return f, err
+	state.stale, err = c.stale(req.Files)
+	if err != nil || state.stale {
+		return state, err
 	}
 
-	newer, err := c.Newer(ctx, l)
-	f.newer = newer[f.pin.name]
-	return f, err
+	newer, err := c.Newer(ctx, req)
+	state.newer = newer[state.pin.name]
+	return state, err
 }
 
 // Observe returns the field "version", which is nil if the package is not installed, and
 // "hold" if it is declared. With latest, "lists" reports whether they are too old to know
 // the latest version. With names, the fields are below each package.
-func (h Handler) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
-	c, err := h.client(ctx, l)
+func (h Handler) Observe(ctx context.Context, req handler.Request) (declared, observed drift.State, err error) {
+	c, err := h.client(ctx, req)
 	if err != nil {
 		return nil, nil, err
 	}
 
-	found, err := c.observe(ctx, l)
+	found, err := c.observe(ctx, req)
 	if err != nil {
 		return nil, nil, err
 	}
 
 	for _, f := range found {
 		want, got := f.states()
-		if _, several := l.Params["names"]; several {
+		if _, several := req.Params["names"]; several {
 			want = handler.Below(f.pin.name, want)
 			got = handler.Below(f.pin.name, got)
 		}
@@ -209,23 +209,23 @@ func (h Handler) Observe(ctx context.Context, l handler.Request) (declared, obse
 	return declared, observed, nil
 }
 
-func (f packageState) states() (declared, observed drift.State) {
+func (s packageState) states() (declared, observed drift.State) {
 	field := func(name string, want, is any) {
 		declared = append(declared, drift.Field{Path: drift.Path{name}, Value: want})
 		observed = append(observed, drift.Field{Path: drift.Path{name}, Value: is})
 	}
 
-	field("version", f.declared(), f.observed())
+	field("version", s.declared(), s.observed())
 
-	if f.Present && !f.met() && !f.want.absent {
-		declared[0].Display = f.declared() // so that the plan shows both versions
+	if s.Present && !s.met() && !s.want.absent {
+		declared[0].Display = s.declared() // so that the plan shows both versions
 	}
-	if f.want.hold != nil {
-		field("hold", *f.want.hold, f.Present && f.Held)
+	if s.want.hold != nil {
+		field("hold", *s.want.hold, s.Present && s.Held)
 	}
-	if f.want.latest {
+	if s.want.latest {
 		lists := "fresh"
-		if f.stale {
+		if s.stale {
 			lists = "stale"
 		}
 
@@ -245,36 +245,36 @@ type packageState struct {
 }
 
 // met reports whether the package is as wanted, apart from hold.
-func (f packageState) met() bool {
-	if f.want.absent {
-		return !f.Present
+func (s packageState) met() bool {
+	if s.want.absent {
+		return !s.Present
 	}
 
-	return f.Present && f.Broken == "" && f.newer == "" && f.pin.accepts(f.Version)
+	return s.Present && s.Broken == "" && s.newer == "" && s.pin.accepts(s.Version)
 }
 
-func (f packageState) observed() any {
-	if !f.Present {
+func (s packageState) observed() any {
+	if !s.Present {
 		return nil
 	}
-	return f.String()
+	return s.String()
 }
 
 // declared returns what should be observed. Of several versions that match it is the
 // installed one.
-func (f packageState) declared() any {
+func (s packageState) declared() any {
 	switch {
-	case f.met():
-		return f.observed()
-	case f.want.absent:
+	case s.met():
+		return s.observed()
+	case s.want.absent:
 		return nil
-	case f.pin.version != "":
-		return f.pin.version
-	case f.newer != "":
-		return f.newer
-	case f.Present:
-		return f.Version // without what is broken
-	case f.want.latest:
+	case s.pin.version != "":
+		return s.pin.version
+	case s.newer != "":
+		return s.newer
+	case s.Present:
+		return s.Version // without what is broken
+	case s.want.latest:
 		return "latest"
 	}
 

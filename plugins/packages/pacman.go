@@ -34,13 +34,13 @@ const (
 
 var errPartialUpgrade = errors.New("pacman upgrades the whole system or nothing: run pacman -Syu by hand")
 
-func (p pacman) Installed(ctx context.Context, l handler.Request, name string) (State, error) {
-	out, err := query(ctx, l, "pacman", "-Q")
+func (p pacman) Installed(ctx context.Context, req handler.Request, name string) (State, error) {
+	out, err := query(ctx, req, "pacman", "-Q")
 	if err != nil {
 		return State{}, err
 	}
 
-	ignored, err := query(ctx, l, "pacman-conf", "IgnorePkg")
+	ignored, err := query(ctx, req, "pacman-conf", "IgnorePkg")
 	if err != nil {
 		return State{}, err
 	}
@@ -61,7 +61,7 @@ func (p pacman) Installed(ctx context.Context, l handler.Request, name string) (
 		return s, corruptDatabase("pacman")
 	}
 
-	killed, stale, err := p.killed(l.Files)
+	killed, stale, err := p.killed(req.Files)
 	if stale {
 		s.Interrupted = "pacman was killed"
 	}
@@ -69,7 +69,7 @@ func (p pacman) Installed(ctx context.Context, l handler.Request, name string) (
 		s.Interrupted += " while it installed " + killed
 	}
 
-	begun, readErr := unfinishedVersion(l.Files, name)
+	begun, readErr := unfinishedVersion(req.Files, name)
 	if s.Present && (killed == name || begun == s.Version) {
 		s.Broken = halfInstalled
 	}
@@ -110,8 +110,8 @@ func (pacman) Newer(context.Context, handler.Request) (map[string]string, error)
 
 // cached returns the versions of a package in the cache and their files, the newest file
 // first.
-func (pacman) cached(ctx context.Context, l handler.Request, name string) (versions, files []string, err error) {
-	out, err := query(ctx, l, "ls", "-t", pacmanCache)
+func (pacman) cached(ctx context.Context, req handler.Request, name string) (versions, files []string, err error) {
+	out, err := query(ctx, req, "ls", "-t", pacmanCache)
 	if exited(err, 2) { // there is none
 		return nil, nil, nil
 	}
@@ -128,25 +128,25 @@ func (pacman) cached(ctx context.Context, l handler.Request, name string) (versi
 	return versions, files, err
 }
 
-func (p pacman) Offer(ctx context.Context, l handler.Request, name string) (o Offer, err error) {
-	o.Candidate, err = p.candidate(ctx, l, name)
+func (p pacman) Offer(ctx context.Context, req handler.Request, name string) (o Offer, err error) {
+	o.Candidate, err = p.candidate(ctx, req, name)
 	if err != nil {
 		return o, err
 	}
 
 	if o.Candidate == "" {
-		o.Providers, err = p.providers(ctx, l, name)
+		o.Providers, err = p.providers(ctx, req, name)
 		return o, err
 	}
 
-	cached, _, err := p.cached(ctx, l, name)
+	cached, _, err := p.cached(ctx, req, name)
 	o.Versions = unique([]string{o.Candidate}, cached...)
 	return o, err
 }
 
 // providers returns the members of the group with this name, or else the packages that provide it.
-func (pacman) providers(ctx context.Context, l handler.Request, name string) (names []string, err error) {
-	out, err := query(ctx, l, "pacman", "-Sg", "--", name)
+func (pacman) providers(ctx context.Context, req handler.Request, name string) (names []string, err error) {
+	out, err := query(ctx, req, "pacman", "-Sg", "--", name)
 	for line := range strings.Lines(out) {
 		if _, member, ok := strings.Cut(strings.TrimSpace(line), " "); ok {
 			names = append(names, member)
@@ -157,7 +157,7 @@ func (pacman) providers(ctx context.Context, l handler.Request, name string) (na
 		return names, err
 	}
 
-	out, err = query(ctx, l, "pacman", "-Sddp", "--print-format", "%n", "--", name)
+	out, err = query(ctx, req, "pacman", "-Sddp", "--print-format", "%n", "--", name)
 	if exited(err, 1) {
 		return names, nil
 	}
@@ -166,8 +166,8 @@ func (pacman) providers(ctx context.Context, l handler.Request, name string) (na
 }
 
 // candidate returns the version in the lists, or "".
-func (pacman) candidate(ctx context.Context, l handler.Request, name string) (string, error) {
-	out, err := query(ctx, l, "pacman", "-Si", "--", name)
+func (pacman) candidate(ctx context.Context, req handler.Request, name string) (string, error) {
+	out, err := query(ctx, req, "pacman", "-Si", "--", name)
 	if exited(err, 1) && strings.Contains(err.Error(), "was not found") {
 		return "", nil
 	}

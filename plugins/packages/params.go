@@ -39,38 +39,38 @@ type desired struct {
 }
 
 // read names every missing or invalid parameter.
-func (h Handler) read(v *handler.Values) (w desired, err error) {
-	w.packages = readPins(v)
+func (h Handler) read(v *handler.Values) (want desired, err error) {
+	want.packages = readPins(v)
 
 	ensure, ok := v.Get("ensure")
-	w.absent = ensure == "absent"
-	w.latest = ensure == "latest"
-	if ok && !w.absent && !w.latest && ensure != "present" {
+	want.absent = ensure == "absent"
+	want.latest = ensure == "latest"
+	if ok && !want.absent && !want.latest && ensure != "present" {
 		v.Fail("ensure", `%s is not known: write "present", "absent" or "latest"`, v.Show(ensure))
 	}
 
 	names, _ := v.Get("names")
-	if strings.Contains(names, "=") && (w.absent || w.latest) {
+	if strings.Contains(names, "=") && (want.absent || want.latest) {
 		v.Fail("names", "a version requires ensure: present")
 	}
 
 	_, set := v.Params["version"]
-	if set && (w.absent || w.latest) {
+	if set && (want.absent || want.latest) {
 		v.Fail("version", "requires ensure: present: remove version, or write ensure: present")
 	}
 
 	if _, ok := v.Get("hold"); ok {
 		held := v.Flag("hold")
-		w.hold = &held
+		want.hold = &held
 
-		if held && w.absent {
+		if held && want.absent {
 			v.Fail("hold", `an absent package cannot be held: write hold: "false", or leave hold out`)
 		}
 	}
 
-	w.manager, _ = v.Get("manager")
-	if w.manager != "" {
-		if _, err := h.managers.Lookup(w.manager); err != nil {
+	want.manager, _ = v.Get("manager")
+	if want.manager != "" {
+		if _, err := h.managers.Lookup(want.manager); err != nil {
 			v.Fail("manager", "%w", err)
 		}
 	}
@@ -80,12 +80,12 @@ func (h Handler) read(v *handler.Values) (w desired, err error) {
 		timeout = defaultLockTimeout
 	}
 
-	w.lockTimeout, err = time.ParseDuration(timeout)
-	if err != nil || w.lockTimeout <= 0 {
+	want.lockTimeout, err = time.ParseDuration(timeout)
+	if err != nil || want.lockTimeout <= 0 {
 		v.Fail("lockTimeout", `%s is not a duration: write one such as "10m"`, v.Show(timeout))
 	}
 
-	return w, v.Err()
+	return want, v.Err()
 }
 
 // readPins reads name or names, and version.
@@ -130,13 +130,13 @@ func readPins(v *handler.Values) (pins []pin) {
 
 // accepts reports whether a version is as requested. An epoch that is left out matches
 // any, since not all that print versions print it.
-func (w pin) accepts(version string) bool {
+func (p pin) accepts(version string) bool {
 	_, bare, hasEpoch := strings.Cut(version, ":")
-	ignoresEpoch := hasEpoch && !strings.Contains(w.version, ":")
-	return w.matches(version) || (ignoresEpoch && w.matches(bare))
+	ignoresEpoch := hasEpoch && !strings.Contains(p.version, ":")
+	return p.matches(version) || (ignoresEpoch && p.matches(bare))
 }
 
-func (w pin) matches(version string) bool {
-	ok, err := path.Match(cmp.Or(w.version, "*"), version)
+func (p pin) matches(version string) bool {
+	ok, err := path.Match(cmp.Or(p.version, "*"), version)
 	return ok && err == nil
 }

@@ -16,9 +16,9 @@ func rpmLocks() []string {
 
 // rpmInstalled queries rpm. If a package is installed in several versions, such as a kernel,
 // Version is the one that was installed last.
-func rpmInstalled(ctx context.Context, l handler.Request, name string, held bool) (State, error) {
+func rpmInstalled(ctx context.Context, req handler.Request, name string, held bool) (State, error) {
 	// rpm leaves out a package that it cannot read. It reports it on standard error, and succeeds.
-	out, err := query(ctx, l, "sh", "-c", `exec rpm -qa --qf "$0" 2>&1`,
+	out, err := query(ctx, req, "sh", "-c", `exec rpm -qa --qf "$0" 2>&1`,
 		`%{NAME}\t%{ARCH}\t%{INSTALLTIME}\t%|EPOCH?{%{EPOCH}:}:{}|%{VERSION}-%{RELEASE}\n`)
 	if exited(err, 127) { // of the shell
 		err = missing("rpm")

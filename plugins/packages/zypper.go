@@ -22,8 +22,8 @@ func Zypper() Manager {
 
 type zypper struct{}
 
-func (zypper) Installed(ctx context.Context, l handler.Request, name string) (State, error) {
-	text, err := l.Files.Read("/etc/zypp/locks", maxConfig)
+func (zypper) Installed(ctx context.Context, req handler.Request, name string) (State, error) {
+	text, err := req.Files.Read("/etc/zypp/locks", maxConfig)
 	if err != nil && !host.IsMissing(err) {
 		return State{}, err
 	}
@@ -34,13 +34,13 @@ func (zypper) Installed(ctx context.Context, l handler.Request, name string) (St
 		held = held || (ok && strings.TrimSpace(locked) == name)
 	}
 
-	s, err := rpmInstalled(ctx, l, name, held)
+	s, err := rpmInstalled(ctx, req, name, held)
 	if err != nil || len(s.Also) == 0 {
 		return s, err
 	}
 
 	// An interrupted upgrade leaves two versions. Kernels may have several, and provide this.
-	out, err := query(ctx, l, "rpm", "-q", "--provides", "--", name)
+	out, err := query(ctx, req, "rpm", "-q", "--provides", "--", name)
 	if !strings.Contains(out, "multiversion(") {
 		s.Broken = halfInstalled
 	}
@@ -50,8 +50,8 @@ func (zypper) Installed(ctx context.Context, l handler.Request, name string) (St
 
 // table returns the rows of a table that zypper prints, the newest version first. Exit code
 // 104 means no rows, and 106 that a repository was skipped.
-func (zypper) table(ctx context.Context, l handler.Request, args ...string) (rows [][]string, err error) {
-	out, err := query(ctx, l, append([]string{"zypper", "--non-interactive", "--quiet", "--no-refresh"}, args...)...)
+func (zypper) table(ctx context.Context, req handler.Request, args ...string) (rows [][]string, err error) {
+	out, err := query(ctx, req, append([]string{"zypper", "--non-interactive", "--quiet", "--no-refresh"}, args...)...)
 	if exited(err, 104, 106) { // nothing was found, or a repository was skipped
 		err = nil
 	}
@@ -71,8 +71,8 @@ func (zypper) table(ctx context.Context, l handler.Request, args ...string) (row
 	return rows, err
 }
 
-func (z zypper) Newer(ctx context.Context, l handler.Request) (map[string]string, error) {
-	rows, err := z.table(ctx, l, "list-updates", "--all") // those that are held too
+func (z zypper) Newer(ctx context.Context, req handler.Request) (map[string]string, error) {
+	rows, err := z.table(ctx, req, "list-updates", "--all") // those that are held too
 	newer := map[string]string{}
 	for _, row := range rows {
 		newer[row[2]] = row[4]
@@ -81,8 +81,8 @@ func (z zypper) Newer(ctx context.Context, l handler.Request) (map[string]string
 	return newer, err
 }
 
-func (z zypper) Offer(ctx context.Context, l handler.Request, name string) (o Offer, err error) {
-	rows, err := z.table(ctx, l, "search", "--details", "--match-exact", "--type", "package", "--", name)
+func (z zypper) Offer(ctx context.Context, req handler.Request, name string) (o Offer, err error) {
+	rows, err := z.table(ctx, req, "search", "--details", "--match-exact", "--type", "package", "--", name)
 	if err != nil {
 		return o, err
 	}
@@ -98,7 +98,7 @@ func (z zypper) Offer(ctx context.Context, l handler.Request, name string) (o Of
 		return o, nil
 	}
 
-	rows, err = z.table(ctx, l, "search", "--details", "--provides", "--match-exact", "--type", "package", "--", name)
+	rows, err = z.table(ctx, req, "search", "--details", "--provides", "--match-exact", "--type", "package", "--", name)
 	for _, row := range rows {
 		o.Providers = unique(o.Providers, row[1])
 	}

@@ -16,36 +16,36 @@ import (
 // freebsd uses service(8), which reads and writes rc.conf like rc does.
 type freebsd struct{}
 
-func (f freebsd) observe(ctx context.Context, l handler.Request, w desired) fields {
-	name := strings.TrimSuffix(w.unit, ".service")
+func (f freebsd) observe(ctx context.Context, req handler.Request, want desired) fields {
+	name := strings.TrimSuffix(want.unit, ".service")
 	scripts := []string{"/etc/rc.d/" + name, "/usr/local/etc/rc.d/" + name}
 	for i, script := range scripts {
-		_, err := l.Files.Stat(script)
+		_, err := req.Files.Stat(script)
 		if err == nil {
 			break
 		}
 		if !host.IsMissing(err) {
-			return w.all(drift.UnknownFrom(err))
+			return want.all(drift.UnknownFrom(err))
 		}
 
 		if i == len(scripts)-1 {
-			return w.missing(noScript(name, "/etc/rc.d and /usr/local/etc/rc.d"))
+			return want.missing(noScript(name, "/etc/rc.d and /usr/local/etc/rc.d"))
 		}
 	}
 
 	found := fields{masked: unmaskable()}
-	if _, declared := w.settings[enabled]; declared {
-		found[enabled] = f.enabled(ctx, l, scripts)
+	if _, declared := want.settings[enabled]; declared {
+		found[enabled] = f.enabled(ctx, req, scripts)
 	}
-	if _, declared := w.settings[active]; declared {
-		found[active] = f.active(ctx, l, name)
+	if _, declared := want.settings[active]; declared {
+		found[active] = f.active(ctx, req, name)
 	}
 
 	return found
 }
 
-func (freebsd) enabled(ctx context.Context, l handler.Request, scripts []string) drift.Field {
-	out, err := l.Query.Run(ctx, command.Cmd{Argv: []string{"service", "-e"}, Query: true})
+func (freebsd) enabled(ctx context.Context, req handler.Request, scripts []string) drift.Field {
+	out, err := req.Query.Run(ctx, command.Cmd{Argv: []string{"service", "-e"}, Query: true})
 	if err == nil && len(out) == 0 {
 		err = errors.New("service -e returned an empty list, which is not plausible")
 	}
@@ -61,8 +61,8 @@ func (freebsd) enabled(ctx context.Context, l handler.Request, scripts []string)
 }
 
 // active queries one service, because FreeBSD cannot list the running ones.
-func (freebsd) active(ctx context.Context, l handler.Request, name string) drift.Field {
-	out, err := l.Query.Run(ctx, command.Cmd{Argv: []string{"service", name, "onestatus"}, Query: true, Live: true})
+func (freebsd) active(ctx context.Context, req handler.Request, name string) drift.Field {
+	out, err := req.Query.Run(ctx, command.Cmd{Argv: []string{"service", name, "onestatus"}, Query: true, Live: true})
 	_, exited := errors.AsType[*command.ExitError](err)
 	entryErr, cannotEnter := errors.AsType[*command.EntryError](err)
 
@@ -78,9 +78,9 @@ func (freebsd) active(ctx context.Context, l handler.Request, name string) drift
 	return drift.Field{Value: drift.UnknownFrom(err)}
 }
 
-func (freebsd) set(ctx context.Context, c handler.Call, w desired, setting string, _ fields) error {
-	name := strings.TrimSuffix(w.unit, ".service")
-	to := w.settings[setting]
+func (freebsd) set(ctx context.Context, c handler.Call, want desired, setting string, _ fields) error {
+	name := strings.TrimSuffix(want.unit, ".service")
+	to := want.settings[setting]
 	switch {
 	case setting == active && to:
 		return live(ctx, c, "service", name, "onestart")

@@ -13,9 +13,9 @@ type manager interface {
 	// observe returns a field for each declared setting. The value is a bool, a string for any
 	// other state, Unknown, or Skip if the setting does not apply to this root. Note
 	// explains why Keel cannot change it.
-	observe(ctx context.Context, l handler.Request, w desired) fields
-	// set changes one setting of a unit to that in w.
-	set(ctx context.Context, c handler.Call, w desired, setting string, now fields) error
+	observe(ctx context.Context, req handler.Request, want desired) fields
+	// set changes one setting of a unit to that in want.
+	set(ctx context.Context, c handler.Call, want desired, setting string, now fields) error
 }
 
 // detectManager returns the init system that is running in the root, or else the one that is

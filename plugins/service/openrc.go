@@ -20,41 +20,41 @@ func levels() []string {
 	return []string{"/etc/runlevels/sysinit", "/etc/runlevels/boot", "/etc/runlevels/default"}
 }
 
-func (o openrc) observe(ctx context.Context, l handler.Request, w desired) fields {
-	name := strings.TrimSuffix(w.unit, ".service")
-	_, err := l.Files.Stat("/etc/init.d/" + name)
+func (o openrc) observe(ctx context.Context, req handler.Request, want desired) fields {
+	name := strings.TrimSuffix(want.unit, ".service")
+	_, err := req.Files.Stat("/etc/init.d/" + name)
 	switch {
 	case host.IsMissing(err):
-		return w.missing(noScript(name, "/etc/init.d"))
+		return want.missing(noScript(name, "/etc/init.d"))
 	case err != nil:
-		return w.all(drift.UnknownFrom(err))
+		return want.all(drift.UnknownFrom(err))
 	}
 
 	found := fields{enabled: {Value: false}, masked: unmaskable()}
 	for _, level := range levels() {
-		_, err := l.Files.Lstat(path.Join(level, name))
+		_, err := req.Files.Lstat(path.Join(level, name))
 		switch {
 		case err == nil:
 			found[enabled] = drift.Field{Value: true}
 		case !host.IsMissing(err):
-			return w.all(drift.UnknownFrom(err))
+			return want.all(drift.UnknownFrom(err))
 		}
 	}
 
-	if _, declared := w.settings[active]; declared {
-		found[active] = o.active(ctx, l, name)
+	if _, declared := want.settings[active]; declared {
+		found[active] = o.active(ctx, req, name)
 	}
 
 	return found
 }
 
 // active reads the state of all services from rc-status.
-func (o openrc) active(ctx context.Context, l handler.Request, name string) drift.Field {
+func (o openrc) active(ctx context.Context, req handler.Request, name string) drift.Field {
 	if !o.running {
 		return drift.Field{Value: drift.Skip{Reason: stopped}}
 	}
 
-	out, err := l.Query.Run(ctx, command.Cmd{
+	out, err := req.Query.Run(ctx, command.Cmd{
 		Argv:  []string{"rc-status", "--format", "ini", "--servicelist"},
 		Query: true,
 		Live:  true,
@@ -89,9 +89,9 @@ func (o openrc) active(ctx context.Context, l handler.Request, name string) drif
 	}
 }
 
-func (openrc) set(ctx context.Context, c handler.Call, w desired, setting string, _ fields) error {
-	name := strings.TrimSuffix(w.unit, ".service")
-	to := w.settings[setting]
+func (openrc) set(ctx context.Context, c handler.Call, want desired, setting string, _ fields) error {
+	name := strings.TrimSuffix(want.unit, ".service")
+	to := want.settings[setting]
 	switch {
 	case setting == active && to:
 		return live(ctx, c, "rc-service", "--", name, "start")

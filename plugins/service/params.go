@@ -29,45 +29,45 @@ type desired struct {
 }
 
 // wants reports whether a setting is declared with that value.
-func (w desired) wants(setting string, to bool) bool {
-	value, declared := w.settings[setting]
+func (d desired) wants(setting string, to bool) bool {
+	value, declared := d.settings[setting]
 	return declared && value == to
 }
 
 // order returns the settings in the order of changes: a masked unit can be neither
 // enabled nor disabled.
-func (w desired) order() []string {
+func (d desired) order() []string {
 	order := []string{masked, enabled, active}
-	if w.wants(masked, true) {
+	if d.wants(masked, true) {
 		order = []string{active, enabled, masked}
 	}
 
 	return slices.DeleteFunc(order, func(setting string) bool {
-		_, declared := w.settings[setting]
+		_, declared := d.settings[setting]
 		return !declared
 	})
 }
 
 // read names every missing or invalid parameter.
 func read(v *handler.Values) (list []desired, err error) {
-	w := desired{settings: map[string]bool{}, ignoreMissing: v.Flag("ignoreMissing")}
+	want := desired{settings: map[string]bool{}, ignoreMissing: v.Flag("ignoreMissing")}
 	key, units := readUnits(v)
 	for _, unit := range units {
-		w.unit = systemd.FullName(unit)
+		want.unit = systemd.FullName(unit)
 		if key == "units" {
-			w.label = w.unit
+			want.label = want.unit
 		}
 
-		if err := systemd.ValidUnit(w.unit); err != nil {
+		if err := systemd.ValidUnit(want.unit); err != nil {
 			v.Fail(key, "%w", err)
 		}
 
-		if strings.Contains(w.unit, "@.") && v.Params[active] != "" {
+		if strings.Contains(want.unit, "@.") && v.Params[active] != "" {
 			v.Fail(active, "%s is a template, which never runs: name an instance, as in %q",
-				w.unit, strings.Replace(w.unit, "@.", "@NAME.", 1))
+				want.unit, strings.Replace(want.unit, "@.", "@NAME.", 1))
 		}
 
-		list = append(list, w) // they share the settings
+		list = append(list, want) // they share the settings
 	}
 
 	managed := false
@@ -76,14 +76,14 @@ func read(v *handler.Values) (list []desired, err error) {
 		managed = managed || set
 
 		if _, ok := v.Get(setting); ok {
-			w.settings[setting] = v.Flag(setting)
+			want.settings[setting] = v.Flag(setting)
 		}
 	}
 
 	switch {
 	case !managed:
 		v.Fail(enabled, "at least one of enabled, active and masked is required")
-	case w.wants(masked, true) && (w.wants(enabled, true) || w.wants(active, true)):
+	case want.wants(masked, true) && (want.wants(enabled, true) || want.wants(active, true)):
 		v.Fail(masked, "a masked unit cannot start: remove masked, or set enabled and active to false")
 	}
 
@@ -108,20 +108,20 @@ func readUnits(v *handler.Values) (key string, units []string) {
 }
 
 // missing returns the fields of a unit that does not exist.
-func (w desired) missing(why drift.Unknown) fields {
-	if w.ignoreMissing {
-		return w.all(drift.Skip{Reason: "the unit does not exist"})
+func (d desired) missing(why drift.Unknown) fields {
+	if d.ignoreMissing {
+		return d.all(drift.Skip{Reason: "the unit does not exist"})
 	}
-	return w.all(why)
+	return d.all(why)
 }
 
 // fields are the observed settings.
 type fields map[string]drift.Field
 
 // all returns the same value for each declared setting.
-func (w desired) all(value any) fields {
+func (d desired) all(value any) fields {
 	found := fields{}
-	for setting := range w.settings {
+	for setting := range d.settings {
 		found[setting] = drift.Field{Value: value}
 	}
 
@@ -129,8 +129,8 @@ func (w desired) all(value any) fields {
 }
 
 // differs reports whether a setting certainly changed.
-func (l fields) differs(before fields) bool {
-	for setting, field := range l {
+func (f fields) differs(before fields) bool {
+	for setting, field := range f {
 		_, unknown := field.Value.(drift.Unknown)
 		differs := field.Value != before[setting].Value || field.Display != before[setting].Display
 		if !unknown && differs {
@@ -142,22 +142,22 @@ func (l fields) differs(before fields) bool {
 }
 
 // met reports whether a setting is as declared, or does not apply to this root.
-func (w desired) met(setting string, now fields) bool {
+func (d desired) met(setting string, now fields) bool {
 	_, skipped := now[setting].Value.(drift.Skip)
-	return skipped || now[setting].Value == w.settings[setting]
+	return skipped || now[setting].Value == d.settings[setting]
 }
 
 // refusal returns the reason why a setting is unknown or cannot be changed, or nil.
-func (w desired) refusal(now fields) error {
+func (d desired) refusal(now fields) error {
 	var errs []error
-	for _, setting := range w.order() {
+	for _, setting := range d.order() {
 		why := now[setting].Note
 		if unknown, ok := now[setting].Value.(drift.Unknown); ok {
 			why = unknown.Reason
 		}
 
-		if why != "" && !w.met(setting, now) {
-			errs = append(errs, fmt.Errorf("%s %s: %s", setting, w.unit, why))
+		if why != "" && !d.met(setting, now) {
+			errs = append(errs, fmt.Errorf("%s %s: %s", setting, d.unit, why))
 		}
 	}
 
@@ -171,16 +171,16 @@ const (
 
 // inProgress returns a Wait if the unit is already starting or stopping as declared: a second
 // command would block until it has done so, and other targets with it.
-func (w desired) inProgress(setting string, now fields, at time.Time) error {
+func (d desired) inProgress(setting string, now fields, at time.Time) error {
 	underway := []any{"deactivating", "stopping"}
-	if w.settings[active] {
+	if d.settings[active] {
 		underway = []any{"activating", "starting"}
 	}
 
 	if setting == active && slices.Contains(underway, now[active].Value) {
 		return &drift.Wait{
 			Until:  at.Add(retryAfter),
-			Reason: fmt.Sprintf("%s is %v", w.unit, now[active].Value),
+			Reason: fmt.Sprintf("%s is %v", d.unit, now[active].Value),
 			GiveUp: transitionTimeout,
 		}
 	}
@@ -189,15 +189,15 @@ func (w desired) inProgress(setting string, now fields, at time.Time) error {
 }
 
 // outcome returns the result of a command according to the state after it.
-func (w desired) outcome(setting string, now fields, failed error, at time.Time) error {
+func (d desired) outcome(setting string, now fields, failed error, at time.Time) error {
 	if !errors.Is(failed, context.DeadlineExceeded) {
 		return failed
 	}
-	if w.met(setting, now) {
+	if d.met(setting, now) {
 		return nil
 	}
 
-	if err := w.inProgress(setting, now, at); err != nil {
+	if err := d.inProgress(setting, now, at); err != nil {
 		return err
 	}
 

@@ -79,19 +79,19 @@ func (Handler) Validate(params map[string]string) error {
 }
 
 // Observe returns a field for each declared setting. With units they are below each unit.
-func (Handler) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
-	list, err := read(l.Values())
+func (Handler) Observe(ctx context.Context, req handler.Request) (declared, observed drift.State, err error) {
+	list, err := read(req.Values())
 	if err != nil {
 		return nil, nil, err
 	}
 
-	m, err := detectManager(l.Files)
+	m, err := detectManager(req.Files)
 	if err != nil {
 		return nil, nil, err
 	}
 
 	for _, w := range list {
-		want, got := w.states(m.observe(ctx, l, w))
+		want, got := w.states(m.observe(ctx, req, w))
 		declared = append(declared, handler.Below(w.label, want)...)
 		observed = append(observed, handler.Below(w.label, got)...)
 	}
@@ -99,11 +99,11 @@ func (Handler) Observe(ctx context.Context, l handler.Request) (declared, observ
 	return declared, observed, nil
 }
 
-func (w desired) states(found fields) (declared, observed drift.State) {
-	for _, setting := range w.order() {
+func (d desired) states(found fields) (declared, observed drift.State) {
+	for _, setting := range d.order() {
 		field := found[setting]
 		path := drift.Path{setting}
-		var to any = w.settings[setting]
+		var to any = d.settings[setting]
 
 		skip, ok := field.Value.(drift.Skip)
 		if ok {
@@ -129,8 +129,8 @@ func (h Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err 
 		return false, err
 	}
 
-	return handler.EnsureEach(list, func(w desired) (bool, error) {
-		changed, err := h.ensure(ctx, c, w)
+	return handler.EnsureEach(list, func(want desired) (bool, error) {
+		changed, err := h.ensure(ctx, c, want)
 		if changed {
 			c.Query = c.Run // one unit can affect the next
 		}
@@ -139,46 +139,46 @@ func (h Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err 
 	})
 }
 
-func (h Handler) ensure(ctx context.Context, c handler.Call, w desired) (changed bool, err error) {
+func (h Handler) ensure(ctx context.Context, c handler.Call, want desired) (changed bool, err error) {
 	m, err := detectManager(c.Files)
 	if err != nil {
 		return false, err
 	}
 
-	l := c.Request
-	now := m.observe(ctx, l, w)
-	l.Query = c.Run // without a cache
+	req := c.Request
+	now := m.observe(ctx, req, want)
+	req.Query = c.Run // without a cache
 
-	for _, setting := range w.order() {
-		if err := errors.Join(ctx.Err(), w.refusal(now)); err != nil {
+	for _, setting := range want.order() {
+		if err := errors.Join(ctx.Err(), want.refusal(now)); err != nil {
 			return changed, err
 		}
 
-		if w.met(setting, now) {
+		if want.met(setting, now) {
 			continue
 		}
 
-		if wait := w.inProgress(setting, now, h.now()); wait != nil {
+		if wait := want.inProgress(setting, now, h.now()); wait != nil {
 			return changed, wait
 		}
 
 		before := now
-		failed := m.set(ctx, c, w, setting, now)
+		failed := m.set(ctx, c, want, setting, now)
 
-		unmasks := setting == masked && !w.settings[masked] // which reveals the unit's other settings
+		unmasks := setting == masked && !want.settings[masked] // which reveals the unit's other settings
 		if failed == nil && !unmasks {
 			changed = true
 			continue
 		}
 
-		now = m.observe(ctx, l, w)
+		now = m.observe(ctx, req, want)
 		changed = changed || failed == nil || now.differs(before)
-		if err := w.outcome(setting, now, failed, h.now()); err != nil {
+		if err := want.outcome(setting, now, failed, h.now()); err != nil {
 			return changed, err
 		}
 	}
 
-	return changed, w.refusal(now)
+	return changed, want.refusal(now)
 }
 
 // Reversible implements handler.Reverter. A runtime-only state is not restored.

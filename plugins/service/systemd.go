@@ -36,34 +36,34 @@ const crashLooping = "crash-looping"
 // runtimeOnly is the value of a setting that is true only until the next boot.
 const runtimeOnly = "true until the next boot"
 
-func (s *systemdManager) observe(ctx context.Context, l handler.Request, w desired) fields {
-	state, err := fileState(ctx, l, w.unit)
+func (s *systemdManager) observe(ctx context.Context, req handler.Request, want desired) fields {
+	state, err := fileState(ctx, req, want.unit)
 	if err != nil {
-		return w.all(drift.UnknownFrom(err))
+		return want.all(drift.UnknownFrom(err))
 	}
 
 	found := fields{}
 	loaded := false
-	if _, declared := w.settings[active]; declared {
-		found[active], loaded = s.active(ctx, l, w, state)
+	if _, declared := want.settings[active]; declared {
+		found[active], loaded = s.active(ctx, req, want, state)
 		unknown, ok := found[active].Value.(drift.Unknown)
-		if ok && state == "" && w.ignoreMissing {
-			return w.all(unknown) // it may run without a unit file
+		if ok && state == "" && want.ignoreMissing {
+			return want.all(unknown) // it may run without a unit file
 		}
 	}
 
 	switch {
-	case state == "alias" && !slices.Equal(w.order(), []string{masked}): // an alias can be masked on its own
-		return w.all(drift.Unknown{
+	case state == "alias" && !slices.Equal(want.order(), []string{masked}): // an alias can be masked on its own
+		return want.all(drift.Unknown{
 			Kind:   drift.Unsupported,
 			Reason: "it is an alias of another unit: use the name that systemctl status shows, or declare only masked to mask the alias itself",
 		})
-	case state == "" && w.wants(masked, true): // before its installation, or after its removal
-		missing := w.all(false)
+	case state == "" && want.wants(masked, true): // before its installation, or after its removal
+		missing := want.all(false)
 		maps.Copy(missing, found) // it may still run
 		return missing
 	case state == "" && !loaded:
-		return w.missing(drift.Unknown{
+		return want.missing(drift.Unknown{
 			Kind:   drift.Absent,
 			Reason: "systemd has no such unit: install its package first, or correct the name",
 		})
@@ -75,8 +75,8 @@ func (s *systemdManager) observe(ctx context.Context, l handler.Request, w desir
 		found[masked] = drift.Field{Value: runtimeOnly}
 	}
 
-	if err := noteObstacles(l.Files, w, found); err != nil {
-		return w.all(drift.UnknownFrom(err))
+	if err := noteObstacles(req.Files, want, found); err != nil {
+		return want.all(drift.UnknownFrom(err))
 	}
 
 	return found
@@ -119,16 +119,16 @@ func enabledAs(state string) drift.Field {
 }
 
 // noteObstacles adds notes for what systemctl would refuse, or would change in addition.
-func noteObstacles(files *host.View, w desired, found fields) error {
+func noteObstacles(files *host.View, want desired, found fields) error {
 	note := func(setting, text string) {
 		field := found[setting]
 		field.Note = text
 		found[setting] = field
 	}
 
-	if found[masked].Value != false && !w.wants(masked, false) {
+	if found[masked].Value != false && !want.wants(masked, false) {
 		for _, setting := range []string{enabled, active} {
-			if !w.wants(setting, true) {
+			if !want.wants(setting, true) {
 				continue // a masked unit can still run, and be stopped
 			}
 
@@ -136,11 +136,11 @@ func noteObstacles(files *host.View, w desired, found fields) error {
 		}
 	}
 
-	own := path.Join(persistent, w.unit)
+	own := path.Join(persistent, want.unit)
 	info, err := files.Lstat(own)
 	switch {
 	case host.IsMissing(err):
-		_, err := files.Lstat(path.Join(transient, w.unit))
+		_, err := files.Lstat(path.Join(transient, want.unit))
 		if host.IsMissing(err) && found[masked].Value == true {
 			note(masked, "its package masks it: a unit file "+own+" takes the place of the package's")
 		} else if err != nil && !host.IsMissing(err) {
@@ -148,9 +148,9 @@ func noteObstacles(files *host.View, w desired, found fields) error {
 		}
 	case err != nil:
 		return err
-	case w.wants(masked, true):
+	case want.wants(masked, true):
 		note(masked, own+" is in the way of the symlink that masks it: remove that file first")
-	case w.wants(enabled, false) && info.Mode().Type() == fs.ModeSymlink && found[masked].Value == false:
+	case want.wants(enabled, false) && info.Mode().Type() == fs.ModeSymlink && found[masked].Value == false:
 		note(enabled,
 			own+" is a symlink to its unit file, which systemctl disable removes too: put the file itself there")
 	}
@@ -160,13 +160,13 @@ func noteObstacles(files *host.View, w desired, found fields) error {
 
 // fileState returns the state of a unit file, as in systemctl list-unit-files, or "" if
 // there is none.
-func fileState(ctx context.Context, l handler.Request, unit string) (string, error) {
-	states, err := command.Systemd(l.Query).UnitFiles(ctx, path.Ext(unit))
+func fileState(ctx context.Context, req handler.Request, unit string) (string, error) {
+	states, err := command.Systemd(req.Query).UnitFiles(ctx, path.Ext(unit))
 	if err != nil {
 		return "", err
 	}
 
-	if alias, err := isAlias(l.Files, unit, states); alias || err != nil {
+	if alias, err := isAlias(req.Files, unit, states); alias || err != nil {
 		return "alias", err
 	}
 
@@ -179,7 +179,7 @@ func fileState(ctx context.Context, l handler.Request, unit string) (string, err
 		return cmp.Or(state, templateState), nil
 	}
 
-	return instanceState(l.Files, unit)
+	return instanceState(req.Files, unit)
 }
 
 // isAlias reports whether a unit file is a symlink to that of another unit. Old versions
@@ -235,18 +235,18 @@ func instanceState(files *host.View, unit string) (string, error) {
 }
 
 // active returns the field for active, and whether systemd has loaded the unit.
-func (s *systemdManager) active(ctx context.Context, l handler.Request, w desired, file string) (drift.Field, bool) {
+func (s *systemdManager) active(ctx context.Context, req handler.Request, want desired, file string) (drift.Field, bool) {
 	if !s.running {
 		return drift.Field{Value: drift.Skip{Reason: stopped}}, false
 	}
 
-	client := command.Systemd(l.Query)
-	units, err := client.Show(ctx, systemd.StateProperties, "*"+path.Ext(w.unit))
+	client := command.Systemd(req.Query)
+	units, err := client.Show(ctx, systemd.StateProperties, "*"+path.Ext(want.unit))
 	if err != nil {
 		return drift.Field{Value: drift.UnknownFrom(systemd.WithHint(err, systemd.ExecModeHint))}, false
 	}
 
-	unit, loaded := units[w.unit]
+	unit, loaded := units[want.unit]
 
 	var field drift.Field
 	switch state := unit["ActiveState"]; state {
@@ -254,28 +254,28 @@ func (s *systemdManager) active(ctx context.Context, l handler.Request, w desire
 		field.Value = true
 	case "failed":
 		field.Value = false
-		field.Display = "failed, see journalctl -u " + w.unit
+		field.Display = "failed, see journalctl -u " + want.unit
 	case "inactive", "":
 		field.Value = false
 	default:
 		field.Value = state // starting or stopping
 	}
 
-	if l.Verifier.CrashLooping(client.ParseState(unit)) {
+	if req.Verifier.CrashLooping(client.ParseState(unit)) {
 		field.Value = crashLooping
 	}
 
 	missing := !loaded && file == ""
-	if field.Value != false || !w.wants(active, true) || missing {
+	if field.Value != false || !want.wants(active, true) || missing {
 		return field, loaded
 	}
 
 	// Only needed for a unit that must be started.
-	units, err = client.Show(ctx, "Type,RemainAfterExit", w.unit)
+	units, err = client.Show(ctx, "Type,RemainAfterExit", want.unit)
 	switch {
 	case err != nil:
 		field.Value = drift.UnknownFrom(err)
-	case units[w.unit]["Type"] == "oneshot" && units[w.unit]["RemainAfterExit"] == "no":
+	case units[want.unit]["Type"] == "oneshot" && units[want.unit]["RemainAfterExit"] == "no":
 		field.Note = "a oneshot unit does not stay active: omit active, or set RemainAfterExit=yes in the unit"
 	}
 
@@ -286,26 +286,26 @@ func (s *systemdManager) active(ctx context.Context, l handler.Request, w desire
 const unitTimeout = 2 * time.Minute
 
 // set runs the systemctl verb for one setting.
-func (s *systemdManager) set(ctx context.Context, c handler.Call, w desired, setting string, now fields) error {
-	to := w.settings[setting]
-	if err := recordUndo(ctx, c, w.unit, setting, to); err != nil {
+func (s *systemdManager) set(ctx context.Context, c handler.Call, want desired, setting string, now fields) error {
+	to := want.settings[setting]
+	if err := recordUndo(ctx, c, want.unit, setting, to); err != nil {
 		return err
 	}
 
 	client := command.Systemd(c.Run).WithTimeout(unitTimeout)
 	if setting == active && to {
-		return s.start(ctx, c.Verifier, client, w.unit, now[active].Value == crashLooping)
+		return s.start(ctx, c.Verifier, client, want.unit, now[active].Value == crashLooping)
 	}
 
 	var flags []string
 	switch {
 	case setting != active && !to && now[setting].Value == runtimeOnly:
 		flags = []string{"--runtime"}
-	case setting == enabled && w.wants(masked, true):
+	case setting == enabled && want.wants(masked, true):
 		flags = []string{"--no-reload"} // the mask that follows does it
 	}
 
-	err := client.Do(ctx, verbFor(setting, to), w.unit, flags...)
+	err := client.Do(ctx, verbFor(setting, to), want.unit, flags...)
 	s.reloaded = err == nil
 
 	return err

@@ -117,10 +117,10 @@ type desired struct {
 }
 
 func read(v *handler.Values) (desired, error) {
-	w := desired{creates: v.Path("creates"), timeout: v.Duration("timeout", defaultTimeout, maxTimeout)}
-	w.script, _ = v.Required("command", "update-ca-certificates")
-	w.unless, _ = v.Get("unless")
-	_, w.onChange = v.Params["onChange"]
+	want := desired{creates: v.Path("creates"), timeout: v.Duration("timeout", defaultTimeout, maxTimeout)}
+	want.script, _ = v.Required("command", "update-ca-certificates")
+	want.unless, _ = v.Get("unless")
+	_, want.onChange = v.Params["onChange"]
 
 	for _, key := range []string{"command", "unless", "onChange", "undo"} {
 		value, ok := v.Get(key)
@@ -134,12 +134,12 @@ func read(v *handler.Values) (desired, error) {
 		v.Fail("command", "needs a guard, or it would run on every pass: set creates, unless or onChange")
 	}
 
-	return w, v.Err()
+	return want, v.Err()
 }
 
 // Observe returns the field "state", which is "done" unless the command has to run.
-func (h Handler) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
-	w, err := read(l.Values())
+func (h Handler) Observe(ctx context.Context, req handler.Request) (declared, observed drift.State, err error) {
+	w, err := read(req.Values())
 	if err != nil {
 		return nil, nil, err
 	}
@@ -147,7 +147,7 @@ func (h Handler) Observe(ctx context.Context, l handler.Request) (declared, obse
 		return nil, nil, err
 	}
 
-	err = l.CheckIdle(ctx, unit)
+	err = req.CheckIdle(ctx, unit)
 	if errors.As(err, new(*command.RunningError)) {
 		return nil, nil, &drift.Wait{
 			Until:  h.now().Add(2 * time.Second),
@@ -162,20 +162,20 @@ func (h Handler) Observe(ctx context.Context, l handler.Request) (declared, obse
 
 	want := drift.Field{Path: drift.Path{"state"}, Value: "done"}
 	got := want
-	if w.onChange && !l.Triggered {
+	if w.onChange && !req.Triggered {
 		return drift.State{want}, drift.State{got}, nil
 	}
 
-	reason, err := w.due(ctx, l)
+	reason, err := w.due(ctx, req)
 	if err != nil {
 		got.Value = drift.UnknownFrom(err)
 	} else if reason != "" {
 		got.Value = "pending"
 		got.Hint = reason
-	} else if _, err := l.Files.Lstat(w.failureMarker(l)); err == nil {
+	} else if _, err := req.Files.Lstat(w.failureMarker(req)); err == nil {
 		got.Value = "failed"
 		got.Note = "the command failed or was interrupted after satisfying its guard: " +
-			"undo its partial result, or accept it by removing " + w.failureMarker(l)
+			"undo its partial result, or accept it by removing " + w.failureMarker(req)
 	} else if !host.IsMissing(err) {
 		got.Value = drift.UnknownFrom(err)
 	}
@@ -186,8 +186,8 @@ func (h Handler) Observe(ctx context.Context, l handler.Request) (declared, obse
 // failureMarker exists from the start of a run until its success. Without it, a half-written
 // file would pass for success on the next run. It belongs to the guard, so that editing the
 // script does not clear it.
-func (w desired) failureMarker(l handler.Request) string {
-	sum := sha256.Sum256([]byte(l.ID + "\x00" + cmp.Or(w.creates, w.unless)))
+func (d desired) failureMarker(req handler.Request) string {
+	sum := sha256.Sum256([]byte(req.ID + "\x00" + cmp.Or(d.creates, d.unless)))
 	return fmt.Sprintf("/var/lib/keel/failed-commands/%x", sum[:8])
 }
 
@@ -195,25 +195,25 @@ func (w desired) failureMarker(l handler.Request) string {
 var notFound = regexp.MustCompile(`(?m)^sh: .*not found$`)
 
 // due returns why creates and unless allow a run, or "" if they do not.
-func (w desired) due(ctx context.Context, l handler.Request) (reason string, err error) {
+func (d desired) due(ctx context.Context, req handler.Request) (reason string, err error) {
 	reason = "a watched resource changes"
-	if w.creates != "" {
-		if _, err := l.Files.Stat(w.creates); !host.IsMissing(err) {
+	if d.creates != "" {
+		if _, err := req.Files.Stat(d.creates); !host.IsMissing(err) {
 			return "", err
 		}
 
-		reason = w.creates + " does not exist"
+		reason = d.creates + " does not exist"
 	}
 
-	if w.unless == "" {
+	if d.unless == "" {
 		return reason, nil
 	}
 
-	timeout := min(w.timeout, guardTimeout)
+	timeout := min(d.timeout, guardTimeout)
 
 	// A Runner returns standard error only after a failure, so it is read as standard output.
-	out, err := l.Query.Run(ctx, command.Cmd{
-		Argv:    []string{"sh", "-ec", "exec 2>&1 >/dev/null; " + w.unless},
+	out, err := req.Query.Run(ctx, command.Cmd{
+		Argv:    []string{"sh", "-ec", "exec 2>&1 >/dev/null; " + d.unless},
 		Query:   true,
 		Timeout: timeout,
 	})
@@ -226,7 +226,7 @@ func (w desired) due(ctx context.Context, l handler.Request) (reason string, err
 		return "unless exits with status 1", nil
 	}
 
-	return "", explain("unless", out, err, timeout, l.Sensitive)
+	return "", explain("unless", out, err, timeout, req.Sensitive)
 }
 
 // Ensure runs the command if it is due, and checks that it has satisfied its guard.
@@ -242,7 +242,7 @@ func (h Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err 
 		return false, err
 	}
 
-	w, _ := read(c.Values()) // Observe has validated them
+	want, _ := read(c.Values()) // Observe has validated them
 
 	if undo := c.Params["undo"]; undo != "" {
 		if err := c.AfterRollback(ctx, "sh", "-ec", undo); err != nil {
@@ -250,8 +250,8 @@ func (h Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err 
 		}
 	}
 
-	marker := w.failureMarker(c.Request)
-	guarded := w.creates+w.unless != ""
+	marker := want.failureMarker(c.Request)
+	guarded := want.creates+want.unless != ""
 	if guarded {
 		_, err := c.Tree.Own().Put(ctx, marker, strings.NewReader(c.ID+"\n"), host.Attr{Parents: 0o755})
 		if err != nil {
@@ -259,17 +259,17 @@ func (h Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err 
 		}
 	}
 
-	argv := []string{"sh", "-ec", wrapper, "sh", w.script, "." + marker} // it runs in the host's root
-	out, err := c.Run.Run(ctx, command.Cmd{Argv: argv, Timeout: w.timeout, Finish: true, Unit: unit})
+	argv := []string{"sh", "-ec", wrapper, "sh", want.script, "." + marker} // it runs in the host's root
+	out, err := c.Run.Run(ctx, command.Cmd{Argv: argv, Timeout: want.timeout, Finish: true, Unit: unit})
 
 	ran := err == nil || errors.As(err, new(*command.ExitError)) || errors.Is(err, context.DeadlineExceeded)
-	err = explain("command", out, err, w.timeout, c.Sensitive)
+	err = explain("command", out, err, want.timeout, c.Sensitive)
 
 	if !ran || !guarded {
 		return ran, err
 	}
 
-	reason, guardErr := w.due(ctx, c.Request)
+	reason, guardErr := want.due(ctx, c.Request)
 	if err == nil || reason != "" { // no partial result can pass for success
 		_, removeErr := c.Tree.Own().Remove(marker)
 		guardErr = cmp.Or(guardErr, removeErr)

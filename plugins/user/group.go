@@ -87,8 +87,8 @@ func readGroup(v *handler.Values) (desiredGroup, error) {
 }
 
 // Observe returns the field "group", and "gid" if it is declared.
-func (Group) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
-	g, err := readGroup(l.Values())
+func (Group) Observe(ctx context.Context, req handler.Request) (declared, observed drift.State, err error) {
+	g, err := readGroup(req.Values())
 	if err != nil {
 		return nil, nil, err
 	}
@@ -96,11 +96,11 @@ func (Group) Observe(ctx context.Context, l handler.Request) (declared, observed
 		return nil, nil, err
 	}
 
-	if err := l.CheckIdle(ctx, unit); err != nil {
+	if err := req.CheckIdle(ctx, unit); err != nil {
 		return nil, nil, err
 	}
 
-	groups, err := accounts.Groups().Load(l.Files)
+	groups, err := accounts.Groups().Load(req.Files)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -301,9 +301,9 @@ func checkSSHD(files *host.View, entry []string, uid int) (hasCommand bool, err 
 }
 
 func (k keyFile) putAttr() host.Attr {
-	a := k.attr(fileMode)
-	a.Parents = dirMode
-	return a
+	attr := k.attr(fileMode)
+	attr.Parents = dirMode
+	return attr
 }
 
 // write makes the file and its directory as sshd's StrictModes requires.

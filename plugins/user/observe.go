@@ -42,59 +42,59 @@ const (
 )
 
 // observe reads the user. An unreadable list of users or groups is an error.
-func (w desired) observe(ctx context.Context, l handler.Request) (*observation, error) {
-	if err := l.CheckIdle(ctx, unit); err != nil {
+func (d desired) observe(ctx context.Context, req handler.Request) (*observation, error) {
+	if err := req.CheckIdle(ctx, unit); err != nil {
 		return nil, err
 	}
 
-	users, err := accounts.Users().Load(l.Files)
+	users, err := accounts.Users().Load(req.Files)
 	if err != nil {
 		return nil, err
 	}
 
-	groups, err := accounts.Groups().Load(l.Files)
+	groups, err := accounts.Groups().Load(req.Files)
 	if err != nil {
 		return nil, err
 	}
 
-	o := &observation{member: groupsOf(w.name, groups)}
+	o := &observation{member: groupsOf(d.name, groups)}
 	for entry := range users.Entries() {
-		if entry[0] == w.name && o.entry == nil {
+		if entry[0] == d.name && o.entry == nil {
 			o.entry = entry
 		}
 	}
 
 	if o.entry != nil && len(o.entry) <= shellField {
 		return nil, fmt.Errorf("read /etc/passwd: the line of user %s has %d fields instead of 7: correct it",
-			w.name, len(o.entry))
+			d.name, len(o.entry))
 	}
 
 	var name any
 	if o.entry != nil {
-		name = w.name
+		name = d.name
 	}
 
-	if o.entry != nil && strings.HasPrefix(o.entry[noteField], unfinished) && !w.absent {
-		name = w.name + ", not finished"
+	if o.entry != nil && strings.HasPrefix(o.entry[noteField], unfinished) && !d.absent {
+		name = d.name + ", not finished"
 		o.partial = o.entry
 		o.entry = nil
 	}
 
-	if w.absent {
+	if d.absent {
 		o.field("user", nil, name, "")
 		return o, nil
 	}
 
-	o.field("user", w.name, name, o.checkSameNameGroup(w, groups))
-	o.uid(w, users)
-	o.group(w, groups)
-	o.paths(w, l.Files)
+	o.field("user", d.name, name, o.checkSameNameGroup(d, groups))
+	o.uid(d, users)
+	o.group(d, groups)
+	o.paths(d, req.Files)
 
-	if w.locked != nil {
-		o.passwordLock(w, l.Files)
+	if d.locked != nil {
+		o.passwordLock(d, req.Files)
 	}
-	if w.keys != nil {
-		o.authorizedKeys(w, l)
+	if d.keys != nil {
+		o.authorizedKeys(d, req)
 	}
 
 	return o, nil
@@ -117,18 +117,18 @@ const firstGroup = 1000
 
 // checkSameNameGroup looks for a group with the name of a new user, which useradd would refuse to
 // create. It returns the reason why the user must not join it.
-func (o *observation) checkSameNameGroup(w desired, groups accounts.List) (refusal string) {
-	if o.entry != nil || o.partial != nil || w.group != "" {
+func (o *observation) checkSameNameGroup(want desired, groups accounts.List) (refusal string) {
+	if o.entry != nil || o.partial != nil || want.group != "" {
 		return ""
 	}
 
-	gid, err := groups.ID(w.name)
+	gid, err := groups.ID(want.name)
 	o.joins = err == nil && gid >= firstGroup
 	if err != nil || o.joins {
 		return ""
 	}
 
-	return "the system has a group " + w.name + ": declare the primary group of the user"
+	return "the system has a group " + want.name + ": declare the primary group of the user"
 }
 
 // homeIncomplete reports whether a killed useradd has created the home of a user and nothing in it. It
@@ -149,8 +149,8 @@ func homeIncomplete(files *host.View, entry []string) bool {
 }
 
 // uid adds the field for a declared number.
-func (o *observation) uid(w desired, users accounts.List) {
-	if w.uid == nil {
+func (o *observation) uid(want desired, users accounts.List) {
+	if want.uid == nil {
 		return
 	}
 
@@ -159,36 +159,36 @@ func (o *observation) uid(w desired, users accounts.List) {
 	if o.entry != nil {
 		is = o.entry[uidField]
 		note = "the UID of an existing user is not changed, because files would keep the old one: declare the current UID, or remove the user first"
-	} else if owner := users.Name(*w.uid); owner != strconv.Itoa(*w.uid) && owner != w.name {
+	} else if owner := users.Name(*want.uid); owner != strconv.Itoa(*want.uid) && owner != want.name {
 		note = fmt.Sprintf("it belongs to user %s: choose another", owner)
 	}
 
-	o.field("uid", strconv.Itoa(*w.uid), is, note)
+	o.field("uid", strconv.Itoa(*want.uid), is, note)
 }
 
 // group adds the fields for the primary group and the others.
-func (o *observation) group(w desired, groups accounts.List) {
-	if w.group != "" {
-		o.field("group", w.group, o.primaryGroup(w, groups), missingGroup(groups, w.group))
+func (o *observation) group(want desired, groups accounts.List) {
+	if want.group != "" {
+		o.field("group", want.group, o.primaryGroup(want, groups), missingGroup(groups, want.group))
 	}
 
-	if w.groups == nil {
+	if want.groups == nil {
 		return
 	}
 
 	var observed any
 	if o.entry != nil {
-		ignored := func(name string) bool { return w.append && !slices.Contains(*w.groups, name) }
+		ignored := func(name string) bool { return want.append && !slices.Contains(*want.groups, name) }
 		member := append([]string{}, o.member...) // never nil
 		observed = slices.DeleteFunc(member, ignored)
 	}
 
-	o.field("groups", *w.groups, observed, missingGroup(groups, *w.groups...))
+	o.field("groups", *want.groups, observed, missingGroup(groups, *want.groups...))
 }
 
 // primaryGroup returns the user's group, spelled as declared if it is the declared one.
 // It returns nil if there is no such user.
-func (o *observation) primaryGroup(w desired, groups accounts.List) any {
+func (o *observation) primaryGroup(want desired, groups accounts.List) any {
 	if o.entry == nil {
 		return nil
 	}
@@ -198,8 +198,8 @@ func (o *observation) primaryGroup(w desired, groups accounts.List) any {
 		return o.entry[gidField]
 	}
 
-	if declared, err := groups.ID(w.group); err == nil && declared == gid {
-		return w.group
+	if declared, err := groups.ID(want.group); err == nil && declared == gid {
+		return want.group
 	}
 
 	return groups.Name(gid)
@@ -217,7 +217,7 @@ func missingGroup(groups accounts.List, names ...string) string {
 }
 
 // passwordLock adds the field for passwordLocked. It never shows the hash.
-func (o *observation) passwordLock(w desired, files *host.View) {
+func (o *observation) passwordLock(want desired, files *host.View) {
 	var is any
 	hash := "!" // as useradd sets it
 
@@ -233,11 +233,11 @@ func (o *observation) passwordLock(w desired, files *host.View) {
 	}
 
 	note := ""
-	if !*w.locked && strings.Trim(hash, "!*") == "" {
+	if !*want.locked && strings.Trim(hash, "!*") == "" {
 		note = "the user has no password to unlock: set one with passwd, or omit passwordLocked"
 	}
 
-	o.field("passwordLocked", *w.locked, is, note)
+	o.field("passwordLocked", *want.locked, is, note)
 }
 
 func passwordHash(files *host.View, entry []string) (string, error) {
@@ -260,7 +260,7 @@ func passwordHash(files *host.View, entry []string) (string, error) {
 }
 
 // paths adds the fields for shell and home.
-func (o *observation) paths(w desired, files *host.View) {
+func (o *observation) paths(want desired, files *host.View) {
 	field := func(i int) any {
 		if o.entry == nil {
 			return nil
@@ -268,45 +268,45 @@ func (o *observation) paths(w desired, files *host.View) {
 		return o.entry[i]
 	}
 
-	if w.shell != "" {
+	if want.shell != "" {
 		note := ""
-		if _, err := files.Stat(w.shell); err != nil {
+		if _, err := files.Stat(want.shell); err != nil {
 			note = fmt.Sprintf("the user could not log in: %v: install the shell first", err)
 		}
 
-		o.field("shell", w.shell, field(shellField), note)
+		o.field("shell", want.shell, field(shellField), note)
 	}
 
-	if w.home != "" {
+	if want.home != "" {
 		note := ""
 		if o.entry != nil {
 			note = "the home of an existing user is not moved: run usermod -m -d, or declare it as it is"
 		} else {
-			_, err := files.Lstat(w.home)
+			_, err := files.Lstat(want.home)
 			o.found = !host.IsMissing(err)
 		}
 
-		o.field("home", w.home, field(homeField), note)
+		o.field("home", want.home, field(homeField), note)
 	}
 }
 
 // authorizedKeys adds the fields for the SSH keys, and for whether sshd accepts the
 // file.
-func (o *observation) authorizedKeys(w desired, l handler.Request) {
-	want := show(*w.keys, l.Sensitive)
+func (o *observation) authorizedKeys(w desired, req handler.Request) {
+	want := show(*w.keys, req.Sensitive)
 	if o.entry == nil {
 		o.field("authorizedKeys", want, nil, "")
 		return
 	}
 
-	o.keys = readKeys(l.Files, o.entry, *w.keys)
+	o.keys = readKeys(req.Files, o.entry, *w.keys)
 	switch {
 	case o.keys.err != nil:
 		o.field("authorizedKeys", want, drift.UnknownFrom(o.keys.err), "")
 		return
 	case o.keys.same:
 		o.field("authorizedKeys", want, want, "")
-	case l.Sensitive:
+	case req.Sensitive:
 		o.field("authorizedKeys", want, "other keys", o.keys.refusal)
 	default:
 		o.field("authorizedKeys", want, o.keys.found, o.keys.refusal)

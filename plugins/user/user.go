@@ -135,7 +135,7 @@ type desired struct {
 var userName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_.-]{0,31}$`)
 
 func read(v *handler.Values) (desired, error) {
-	w := desired{absent: v.Absent(), append: v.Flag("append"), system: v.Flag("system")}
+	want := desired{absent: v.Absent(), append: v.Flag("append"), system: v.Flag("system")}
 
 	text := func(key string, valid func(string) bool, hint string) string {
 		value, ok := v.Get(key)
@@ -153,45 +153,45 @@ func read(v *handler.Values) (desired, error) {
 	}
 
 	if _, ok := v.Required("name", "deploy"); ok {
-		w.name = text("name", userName.MatchString, "begin with a letter, and use at most 32 letters, digits and _.-")
+		want.name = text("name", userName.MatchString, "begin with a letter, and use at most 32 letters, digits and _.-")
 	}
 
 	if value, ok := v.Get("uid"); ok {
 		uid, err := accounts.Number(value)
-		w.uid = &uid
+		want.uid = &uid
 
 		if err != nil {
 			v.Fail("uid", "%s is not a UID: write digits, as in \"1200\"", v.Show(value))
 		}
 	}
 
-	w.group = text("group", isGroup, "name one group")
-	w.shell = text("shell", isPath, `write an absolute path, as in "/bin/bash"`)
-	w.home = text("home", isPath, `write an absolute path, as in "/home/deploy"`)
+	want.group = text("group", isGroup, "name one group")
+	want.shell = text("shell", isPath, `write an absolute path, as in "/bin/bash"`)
+	want.home = text("home", isPath, `write an absolute path, as in "/home/deploy"`)
 
-	w.groups = readGroups(v)
-	if _, ok := v.Params["groups"]; w.append && !ok {
+	want.groups = readGroups(v)
+	if _, ok := v.Params["groups"]; want.append && !ok {
 		v.Fail("append", "requires groups")
 	}
 
 	if _, ok := v.Get("passwordLocked"); ok {
-		w.locked = new(v.Flag("passwordLocked"))
+		want.locked = new(v.Flag("passwordLocked"))
 	}
 
 	if value, ok := v.Get("authorizedKeys"); ok {
 		keys, err := parseKeys(value)
-		w.keys = &keys
+		want.keys = &keys
 
 		if err != nil {
 			v.Fail("authorizedKeys", "%w", err)
 		}
 	}
 
-	if w.absent {
-		checkAbsentUser(v, w.name)
+	if want.absent {
+		checkAbsentUser(v, want.name)
 	}
 
-	return w, v.Err()
+	return want, v.Err()
 }
 
 // readGroups returns the supplementary groups, sorted, or nil if they are not declared.
@@ -226,8 +226,8 @@ func checkAbsentUser(v *handler.Values, name string) {
 }
 
 // Observe returns the field "user", and one for each declared property.
-func (Handler) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
-	w, err := read(l.Values())
+func (Handler) Observe(ctx context.Context, req handler.Request) (declared, observed drift.State, err error) {
+	want, err := read(req.Values())
 	if err != nil {
 		return nil, nil, err
 	}
@@ -235,7 +235,7 @@ func (Handler) Observe(ctx context.Context, l handler.Request) (declared, observ
 		return nil, nil, err
 	}
 
-	o, err := w.observe(ctx, l)
+	o, err := want.observe(ctx, req)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -271,7 +271,7 @@ const noHome = 12
 
 // Ensure creates, changes or removes the user, and writes the SSH keys.
 func (Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
-	w, err := read(c.Values())
+	want, err := read(c.Values())
 	if err != nil {
 		return false, err
 	}
@@ -279,7 +279,7 @@ func (Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err er
 		return false, err
 	}
 
-	before, err := w.observe(ctx, c.Request)
+	before, err := want.observe(ctx, c.Request)
 	if err != nil {
 		return false, err
 	}
@@ -291,28 +291,28 @@ func (Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err er
 
 	now := before
 	if before.partial != nil {
-		changed, err = w.removePartial(ctx, c, before.partial)
+		changed, err = want.removePartial(ctx, c, before.partial)
 		if err != nil {
 			return changed, err
 		}
 
-		now, err = w.observe(ctx, c.Request)
+		now, err = want.observe(ctx, c.Request)
 		if err != nil {
 			return true, err
 		}
 		now.partial = before.partial
 	}
 
-	if argv := w.command(now, report); argv != nil {
-		failed := w.run(ctx, c, argv, before.entry == nil)
+	if argv := want.command(now, report); argv != nil {
+		failed := want.run(ctx, c, argv, before.entry == nil)
 
-		now, err = w.observe(ctx, c.Request)
+		now, err = want.observe(ctx, c.Request)
 		if err != nil {
 			return failed == nil, cmp.Or(failed, err)
 		}
 
 		changed = !now.sameAccount(before)
-		if failed != nil || w.absent {
+		if failed != nil || want.absent {
 			return changed, failed
 		}
 
@@ -321,7 +321,7 @@ func (Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err er
 		}
 	}
 
-	if w.keys == nil {
+	if want.keys == nil {
 		return changed, nil
 	}
 	if now.keys.command {
@@ -333,7 +333,7 @@ func (Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err er
 }
 
 // removePartial removes the entry that an interrupted useradd left, and its incomplete home.
-func (w desired) removePartial(ctx context.Context, c handler.Call, entry []string) (removedHome bool, err error) {
+func (d desired) removePartial(ctx context.Context, c handler.Call, entry []string) (removedHome bool, err error) {
 	if entry[noteField] == homeless && homeIncomplete(c.Files, entry) {
 		removedHome, err = c.Tree.Remove(entry[homeField])
 		if err != nil {
@@ -341,20 +341,20 @@ func (w desired) removePartial(ctx context.Context, c handler.Call, entry []stri
 		}
 	}
 
-	return removedHome, transaction(ctx, c, "userdel", "--", w.name)
+	return removedHome, transaction(ctx, c, "userdel", "--", d.name)
 }
 
 // run runs the result of command. A new user is then marked as finished, or removed again if
 // its home could not be created.
-func (w desired) run(ctx context.Context, c handler.Call, argv []string, isNew bool) error {
+func (d desired) run(ctx context.Context, c handler.Call, argv []string, isNew bool) error {
 	failed := transaction(ctx, c, argv...)
 	if failed == nil && argv[0] == "useradd" {
-		failed = transaction(ctx, c, "usermod", "-c", "", "--", w.name)
+		failed = transaction(ctx, c, "usermod", "-c", "", "--", d.name)
 	}
 
 	exit, exited := errors.AsType[*command.ExitError](failed)
 	if isNew && exited && exit.Code == noHome {
-		if err := transaction(context.WithoutCancel(ctx), c, "userdel", "--", w.name); err != nil {
+		if err := transaction(context.WithoutCancel(ctx), c, "userdel", "--", d.name); err != nil {
 			return fmt.Errorf("%w; remove the user without a home: %w", failed, err)
 		}
 	}
@@ -369,31 +369,31 @@ func (o *observation) sameAccount(other *observation) bool {
 }
 
 // command returns the command that makes the user as declared, or nil.
-func (w desired) command(is *observation, report drift.Report) []string {
-	if w.absent {
-		return []string{"userdel", "--", w.name}
+func (d desired) command(is *observation, report drift.Report) []string {
+	if d.absent {
+		return []string{"userdel", "--", d.name}
 	}
 
-	options := w.options(is, report)
+	options := d.options(is, report)
 	if is.entry == nil {
-		return slices.Concat(w.useradd(is), options, []string{"--", w.name})
+		return slices.Concat(d.useradd(is), options, []string{"--", d.name})
 	}
 
-	options = append(w.lockOption(is), options...)
+	options = append(d.lockOption(is), options...)
 	if len(options) == 0 {
 		return nil
 	}
 
-	return slices.Concat([]string{"usermod"}, options, []string{"--", w.name})
+	return slices.Concat([]string{"usermod"}, options, []string{"--", d.name})
 }
 
 // useradd returns the start of the command that creates the user, locked.
-func (w desired) useradd(is *observation) []string {
+func (d desired) useradd(is *observation) []string {
 	var argv []string
 	switch {
-	case w.home == "/nonexistent": // by convention the home of a user that has none
+	case d.home == "/nonexistent": // by convention the home of a user that has none
 		argv = []string{"useradd", "-M", "-c", unfinished}
-	case w.system && w.home == "" && w.keys == nil:
+	case d.system && d.home == "" && d.keys == nil:
 		argv = []string{"useradd", "-M", "-c", unfinished}
 	case is.found:
 		argv = []string{"useradd", "-m", "-c", unfinished}
@@ -401,7 +401,7 @@ func (w desired) useradd(is *observation) []string {
 		argv = []string{"useradd", "-m", "-c", homeless}
 	}
 
-	if w.system {
+	if d.system {
 		argv = append(argv, "-r")
 	}
 
@@ -409,11 +409,11 @@ func (w desired) useradd(is *observation) []string {
 }
 
 // lockOption returns the option of usermod that locks or unlocks the password, if one is needed.
-func (w desired) lockOption(is *observation) []string {
+func (d desired) lockOption(is *observation) []string {
 	switch {
-	case w.locked == nil || *w.locked == is.locked:
+	case d.locked == nil || *d.locked == is.locked:
 		return nil
-	case *w.locked:
+	case *d.locked:
 		return []string{"-L"}
 	default:
 		return []string{"-U"}
@@ -421,38 +421,38 @@ func (w desired) lockOption(is *observation) []string {
 }
 
 // options returns the options that useradd and usermod share, for the fields that have drifted.
-func (w desired) options(is *observation, report drift.Report) (options []string) {
+func (d desired) options(is *observation, report drift.Report) (options []string) {
 	drifted := func(field string) bool {
 		finding, _ := report.At(drift.Path{field})
 		return finding.Verdict == drift.Drift
 	}
 
 	if is.joins {
-		options = append(options, "-g", w.name)
+		options = append(options, "-g", d.name)
 	}
-	if is.partial != nil && w.uid == nil {
+	if is.partial != nil && d.uid == nil {
 		options = append(options, "-u", is.partial[uidField]) // files in its home have that owner
 	}
 
 	if drifted("uid") {
-		options = append(options, "-u", fmt.Sprint(*w.uid))
+		options = append(options, "-u", fmt.Sprint(*d.uid))
 	}
 	if drifted("group") {
-		options = append(options, "-g", w.group)
+		options = append(options, "-g", d.group)
 	}
 
 	if drifted("groups") {
-		if w.append && is.entry != nil {
+		if d.append && is.entry != nil {
 			options = append(options, "-a")
 		}
-		options = append(options, "-G", strings.Join(*w.groups, ","))
+		options = append(options, "-G", strings.Join(*d.groups, ","))
 	}
 
 	if drifted("shell") {
-		options = append(options, "-s", w.shell)
+		options = append(options, "-s", d.shell)
 	}
 	if drifted("home") {
-		options = append(options, "-d", w.home)
+		options = append(options, "-d", d.home)
 	}
 
 	return options

@@ -59,9 +59,10 @@ func newRolloutCollector(ctx context.Context, mgr ctrl.Manager) prometheus.Colle
 		}
 
 		for _, nc := range configs.Items {
-			if p := rollout.Progress(&policy, &nc); p != nil {
-				start := float64(p.StartTime.Unix())
-				metrics <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, start, nc.Name, string(p.State))
+			if progress := rollout.Progress(&policy, &nc); progress != nil {
+				start := float64(progress.StartTime.Unix())
+				state := string(progress.State)
+				metrics <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, start, nc.Name, state)
 			}
 		}
 	})

@@ -92,9 +92,9 @@ func perm(ref kata.Ref) fs.FileMode {
 
 // writeFile atomically replaces the drop-in. k0s restarts containerd whenever a file
 // appears in containerd.d, so the temporary file goes in the parent directory.
-func writeFile(ctx context.Context, tree *host.Tree, w desiredState, uid, gid int) (changed bool, err error) {
-	mode := perm(w.ref)
-	changed, err = tree.Put(ctx, name, bytes.NewReader(w.content), host.Attr{
+func writeFile(ctx context.Context, tree *host.Tree, want desiredState, uid, gid int) (changed bool, err error) {
+	mode := perm(want.ref)
+	changed, err = tree.Put(ctx, name, bytes.NewReader(want.content), host.Attr{
 		Mode:    &mode,
 		UID:     &uid,
 		GID:     &gid,
@@ -102,7 +102,7 @@ func writeFile(ctx context.Context, tree *host.Tree, w desiredState, uid, gid in
 		NoLinks: true,
 		Parents: 0o755,
 		Temp:    "/",
-		Private: w.ref.Kind == kata.Secret,
+		Private: want.ref.Kind == kata.Secret,
 	})
 
 	return changed, inDirectory(err)

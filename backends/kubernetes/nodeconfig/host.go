@@ -59,19 +59,19 @@ func OpenHost(env plugin.Env) (*Host, error) {
 	return h, nil
 }
 
-// Recording returns a copy of m whose targets record their changes in log.
-func (m *Host) Recording(log *host.UndoLog) *Host {
-	with := *m
-	with.Handlers = m.Handlers.WithUndo(log)
+// Recording returns a copy of h whose targets record their changes in log.
+func (h *Host) Recording(log *host.UndoLog) *Host {
+	with := *h
+	with.Handlers = h.Handlers.WithUndo(log)
 	with.Restarted = 0
 
 	return &with
 }
 
 // Target returns the target for a NodeConfig with content c. If c is invalid or in
-// conflict according to m.Claims, every run fails.
-func (m *Host) Target(id string, c *Config) drift.Planner {
-	err := m.Claims.Conflict(id)
+// conflict according to h.Claims, every run fails.
+func (h *Host) Target(id string, c *Config) drift.Planner {
+	err := h.Claims.Conflict(id)
 	if c.Err != nil && id != c.Source {
 		err = errors.Join(c.SourceErr(), err)
 	} else {
@@ -91,12 +91,12 @@ func (m *Host) Target(id string, c *Config) drift.Planner {
 		return drift.Refused(id, err)
 	}
 
-	change, files, err := m.change(id, c, spec)
+	change, files, err := h.change(id, c, spec)
 	if err != nil {
 		return drift.Refused(id, err)
 	}
 
-	inner := m.Claims.Guard(change, id, c.Claimant())
+	inner := h.Claims.Guard(change, id, c.Claimant())
 	if c.IsReadOnly() {
 		inner = readOnly{inner, c.readOnly}
 	}
@@ -105,26 +105,26 @@ func (m *Host) Target(id string, c *Config) drift.Planner {
 	}
 
 	units := restart.Units{Restart: spec.Services, Reload: spec.Reload}
-	if settings(m.env).NoRestart {
+	if settings(h.env).NoRestart {
 		units = restart.Units{}
 		files = nil
 	}
 
-	return m.pending(id, FileName(c.Name), c.sensitive).After(inner, units, files)
+	return h.pending(id, FileName(c.Name), c.sensitive).After(inner, units, files)
 }
 
 // change returns the target that applies the resources of a rendered spec, and the files
 // that it writes.
-func (m *Host) change(id string, c *Config, spec v1alpha1.NodeConfigSpec) (_ drift.Planner, files []string, _ error) {
+func (h *Host) change(id string, c *Config, spec v1alpha1.NodeConfigSpec) (_ drift.Planner, files []string, _ error) {
 	hidden := redactor{values: c.Hidden}
 	s := &sequence{
 		id:       id,
-		triggers: newTriggers(m.Tree, c.Name),
-		note:     func(note string) { m.env.Note(id, hidden.text(note)) },
+		triggers: newTriggers(h.Tree, c.Name),
+		note:     func(note string) { h.env.Note(id, hidden.text(note)) },
 	}
 
 	for at, r := range spec.AllResources() {
-		h, err := m.env.Handlers.Lookup(r.Type)
+		resourceHandler, err := h.env.Handlers.Lookup(r.Type)
 		if err != nil {
 			return nil, nil, fmt.Errorf("%s.type: %w", at, err)
 		}
@@ -139,16 +139,16 @@ func (m *Host) change(id string, c *Config, spec v1alpha1.NodeConfigSpec) (_ dri
 		}
 
 		target := func(triggered bool) drift.Planner {
-			t := m.Handlers.Target(handler.Spec{
+			t := h.Handlers.Target(handler.Spec{
 				ID:        id,
-				Handler:   h,
+				Handler:   resourceHandler,
 				Params:    r.Params,
 				Sensitive: c.secretResources[r.Name],
 				Triggered: triggered,
-				Verifier:  m.verifier(c.sensitive),
-				Unclaimed: m.unclaimed,
+				Verifier:  h.verifier(c.sensitive),
+				Unclaimed: h.unclaimed,
 				Note:      s.note,
-				Settled:   func() error { return m.Claims.Settled(m.env.Now()) },
+				Settled:   func() error { return h.Claims.Settled(h.env.Now()) },
 			})
 
 			if c.sensitive {
@@ -161,11 +161,11 @@ func (m *Host) change(id string, c *Config, spec v1alpha1.NodeConfigSpec) (_ dri
 		s.resources = append(s.resources, &resource{
 			name:    r.Name,
 			target:  target,
-			watches: watches(h, r.Params),
-			plain:   handler.IsPlain(h),
+			watches: watches(resourceHandler, r.Params),
+			plain:   handler.IsPlain(resourceHandler),
 		})
 
-		files = append(files, claims.Files(h, r.Params)...)
+		files = append(files, claims.Files(resourceHandler, r.Params)...)
 	}
 
 	if len(spec.Resources) == 0 { // the short form has nothing to order or to name
@@ -210,8 +210,8 @@ func FileName(name string) string {
 }
 
 // Journal returns the restart journal in a file of JournalDir.
-func (m *Host) Journal(file string) restart.Journal {
-	return restart.NewFile(m.Tree, path.Join(JournalDir, file))
+func (h *Host) Journal(file string) restart.Journal {
+	return restart.NewFile(h.Tree, path.Join(JournalDir, file))
 }
 
 // OrphanPrefix starts the ID of an OrphanTarget. It cannot collide with a NodeConfig
@@ -220,31 +220,31 @@ const OrphanPrefix = "restart/"
 
 // OrphanTarget returns a target that completes the restarts of a deleted or unreadable
 // NodeConfig. name is the journal's file name without Suffix.
-func (m *Host) OrphanTarget(name string) drift.Planner {
+func (h *Host) OrphanTarget(name string) drift.Planner {
 	id := OrphanPrefix + name
-	return m.pending(id, name+Suffix, true).Leftover(id) // its NodeConfig may have been sensitive
+	return h.pending(id, name+Suffix, true).Leftover(id) // its NodeConfig may have been sensitive
 }
 
 // pending returns the restarts recorded in a file of JournalDir, for the target with
 // that ID.
-func (m *Host) pending(id, file string, sensitive bool) restart.Pending {
+func (h *Host) pending(id, file string, sensitive bool) restart.Pending {
 	return restart.Pending{
-		Verifier:   m.verifier(sensitive),
+		Verifier:   h.verifier(sensitive),
 		Name:       strings.TrimSuffix(file, Suffix),
-		Journal:    m.Journal(file),
-		Run:        m.env.Run,
-		Query:      m.Handlers.Query(),
-		View:       &m.Tree.View,
-		Root:       m.env.Root,
-		Forget:     m.Handlers.ForgetQueries,
-		OnVerified: func(units int) { m.Restarted += units },
-		Note:       func(note string) { m.env.Note(id, note) },
+		Journal:    h.Journal(file),
+		Run:        h.env.Run,
+		Query:      h.Handlers.Query(),
+		View:       &h.Tree.View,
+		Root:       h.env.Root,
+		Forget:     h.Handlers.ForgetQueries,
+		OnVerified: func(units int) { h.Restarted += units },
+		Note:       func(note string) { h.env.Note(id, note) },
 	}
 }
 
 // verifier returns the Verifier for a target. A sensitive one shows no unit's log.
-func (m *Host) verifier(sensitive bool) systemd.Verifier {
-	v := m.Verifier
+func (h *Host) verifier(sensitive bool) systemd.Verifier {
+	v := h.Verifier
 	if sensitive {
 		v.Sensitive = func(string) bool { return true }
 	}
@@ -257,14 +257,14 @@ const AgentState = "/var/lib/keel/node-agent"
 
 // unclaimed wraps claims.Registry.Unclaimed. The CLI also excludes the files that an
 // agent has claimed, so that its error lists only removable files.
-func (m *Host) unclaimed(files []string) (free []string, unknown error) {
-	if !m.cli {
-		return m.Claims.Unclaimed(files)
+func (h *Host) unclaimed(files []string) (free []string, unknown error) {
+	if !h.cli {
+		return h.Claims.Unclaimed(files)
 	}
 
-	m.Claims.Complete(m.checkSoleManager(), time.Time{})
-	free, unknown = m.Claims.Unclaimed(files)
-	agent := claims.NewRegistry(&m.Tree.View)
+	h.Claims.Complete(h.checkSoleManager(), time.Time{})
+	free, unknown = h.Claims.Unclaimed(files)
+	agent := claims.NewRegistry(&h.Tree.View)
 
 	if unknown != nil && agent.Load() == nil {
 		free, _ = agent.Unclaimed(free) // already failing
@@ -275,11 +275,11 @@ func (m *Host) unclaimed(files []string) (free []string, unknown error) {
 
 // checkSoleManager returns an error if the host may have NodeConfigs besides the CLI's
 // documents.
-func (m *Host) checkSoleManager() error {
-	_, err := m.Tree.Lstat(claims.File)
+func (h *Host) checkSoleManager() error {
+	_, err := h.Tree.Lstat(claims.File)
 	switch {
-	case m.env.ReadErr != nil:
-		return m.env.ReadErr
+	case h.env.ReadErr != nil:
+		return h.env.ReadErr
 	case err == nil:
 		return fmt.Errorf("an agent manages this host: purge through the agent, or remove %s if no agent will run here",
 			claims.File)

@@ -150,17 +150,17 @@ func (s documents) resolve(in Inputs, env plugin.Env) {
 // targets returns a target for every NodeConfig and every invalid ConfigMap or Secret.
 // They share the host's cache. The host stays open while the targets are in use.
 func targets(ctx context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Target, error) {
-	m, err := OpenHost(env)
+	h, err := OpenHost(env)
 	if err != nil {
 		return nil, err
 	}
 
 	if env.ReadOnly {
-		m.Tree.RememberRoutes()
+		h.Tree.RememberRoutes()
 	}
 
 	file := settings(env).Facts
-	f, overridden, err := CollectFacts(ctx, &m.Tree.View, file)
+	f, overridden, err := CollectFacts(ctx, &h.Tree.View, file)
 	if err != nil {
 		return nil, err
 	}
@@ -169,16 +169,16 @@ func targets(ctx context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Ta
 
 	set := read(env, docs)
 	set.resolve(Inputs{Facts: f, Find: set.find}, env)
-	set.claim(m.Claims)
+	set.claim(h.Claims)
 
-	m.cli = true
-	m.Verifier.Window = settings(env).StabilityWindow
+	h.cli = true
+	h.Verifier.Window = settings(env).StabilityWindow
 
 	var list []drift.Target
 	for i, c := range set.configs {
 		switch {
 		case c != nil:
-			list = append(list, m.Target(set.id(i), c))
+			list = append(list, h.Target(set.id(i), c))
 		case set.data[i].Err != nil:
 			list = append(list, drift.Refused(set.data[i].source, report.Invalid(set.data[i].Err)))
 		}

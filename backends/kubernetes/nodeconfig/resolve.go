@@ -113,24 +113,24 @@ func (c *Config) render(spec *v1alpha1.NodeConfigSpec, in Inputs, handlers *plug
 			return fmt.Errorf("%s.type: %w", at, err)
 		}
 
-		f := renderer{Resource: r, at: at, raw: r.Params, secret: map[string]bool{}}
-		if f.condition(run) {
-			f.render(run)
-			f.validate(h)
+		res := renderer{Resource: r, at: at, raw: r.Params, secret: map[string]bool{}}
+		if res.condition(run) {
+			res.render(run)
+			res.validate(h)
 		}
 
-		hidden := f.hidden()
+		hidden := res.hidden()
 		isOnlyResource := len(spec.Resources) == 0
 		c.secretResources[r.Name] = c.marked || len(hidden) > 0 || (c.sensitive && isOnlyResource)
 
 		c.Hidden = append(c.Hidden, hidden...)
 		if c.marked {
-			c.Hidden = append(c.Hidden, textParams(h, f.Params)...)
+			c.Hidden = append(c.Hidden, textParams(h, res.Params)...)
 		}
 
-		rendered = append(rendered, f.Resource)
-		public = append(public, f.public())
-		errs = append(errs, f.errs...)
+		rendered = append(rendered, res.Resource)
+		public = append(public, res.public())
+		errs = append(errs, res.errs...)
 	}
 
 	shown := withResources(*spec, public)

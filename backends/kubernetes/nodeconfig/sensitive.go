@@ -130,13 +130,13 @@ const (
 type redactor struct{ values []string }
 
 // leaks reports whether a text must be withheld.
-func (h redactor) leaks(text string) bool {
+func (r redactor) leaks(text string) bool {
 	if len(text) > maxScanLength {
 		return true
 	}
 
 	has := func(part string) bool { return len(part) >= minSecretLength && strings.Contains(text, part) }
-	for _, value := range h.values {
+	for _, value := range r.values {
 		quoted := strconv.Quote(value)
 		escaped := quoted[1 : len(quoted)-1]
 		encoded := base64.RawStdEncoding.EncodeToString([]byte(value))
@@ -154,16 +154,16 @@ func (h redactor) leaks(text string) bool {
 	return false
 }
 
-func (h redactor) text(text string) string {
-	if h.leaks(text) {
+func (r redactor) text(text string) string {
+	if r.leaks(text) {
 		return redactedText
 	}
 	return text
 }
 
 // err returns err without secrets. A Wait stays a Wait.
-func (h redactor) err(err error) error {
-	if err == nil || !h.leaks(err.Error()) {
+func (r redactor) err(err error) error {
+	if err == nil || !r.leaks(err.Error()) {
 		return err
 	}
 

@@ -66,7 +66,7 @@ func isUnreachable(err error) bool {
 // unreachableError marks a request that got no response.
 type unreachableError struct{ error }
 
-func (s unreachableError) Unwrap() error { return s.error }
+func (e unreachableError) Unwrap() error { return e.error }
 
 // serverError reports whether err is a 5xx or 429 response.
 func serverError(err error) bool {

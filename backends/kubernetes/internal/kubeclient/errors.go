@@ -61,7 +61,7 @@ func LogChange(log *slog.Logger, resource string, before, err error) {
 }
 
 // explain adds advice to an error.
-func (f watcher) explain(err error) error {
+func (w watcher) explain(err error) error {
 	err = StripURL(err)
 
 	switch {
@@ -75,26 +75,26 @@ func (f watcher) explain(err error) error {
 		).Replace(err.Error())
 
 		return &ForbiddenError{
-			Text: fmt.Sprintf("give the agent's ServiceAccount get, list and watch on %s: %s", f, reason),
+			Text: fmt.Sprintf("give the agent's ServiceAccount get, list and watch on %s: %s", w, reason),
 			Err:  err,
 		}
 	case apierrors.IsUnauthorized(err):
 		return fmt.Errorf(
 			"read %s: the API server does not accept the agent's token, which has expired or belongs to another cluster: %w",
-			f, err)
-	case apierrors.IsNotFound(err) && f.Namespace == "":
-		return fmt.Errorf("read %s: resource not found; install the CRDs of this Keel version: %w", f, err)
+			w, err)
+	case apierrors.IsNotFound(err) && w.Namespace == "":
+		return fmt.Errorf("read %s: resource not found; install the CRDs of this Keel version: %w", w, err)
 	case errors.As(err, new(x509.UnknownAuthorityError)), errors.As(err, new(*x509.UnknownAuthorityError)):
 		return fmt.Errorf("read %s: the API server's certificate is not signed by the agent's configured CA: %w",
-			f, err)
+			w, err)
 	}
 
 	var status apierrors.APIStatus
 	if errors.As(err, &status) && status.Status().Code == http.StatusInternalServerError {
-		return fmt.Errorf("read %s: API server error: %w", f, err)
+		return fmt.Errorf("read %s: API server error: %w", w, err)
 	}
 
-	return fmt.Errorf("read %s: %w", f, err)
+	return fmt.Errorf("read %s: %w", w, err)
 }
 
 // StripURL removes the request URL, which varies between retries, from an error.

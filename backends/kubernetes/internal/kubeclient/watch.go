@@ -85,11 +85,11 @@ func (c *Client) StartWatch(ctx context.Context, spec Watch) (stop func()) {
 // Wait blocks until all watches have exited. Cancel their contexts first.
 func (c *Client) Wait() { c.running.Wait() }
 
-func (f watcher) run(ctx context.Context) {
+func (w watcher) run(ctx context.Context) {
 	quiet := klog.New(logr.Discard().GetSink()) // errors go to OnResult
 	for ctx.Err() == nil {
 		round, end := context.WithCancel(klog.NewContext(ctx, quiet))
-		epoch := f.client.Epoch()
+		epoch := w.client.Epoch()
 
 		go func() {
 			select {
@@ -99,9 +99,9 @@ func (f watcher) run(ctx context.Context) {
 			}
 		}()
 
-		store := &rollbackGuard{ReflectorStore: f.Store, watcher: f}
-		options := cache.ReflectorOptions{Name: f.String(), Logger: &quiet}
-		reflector := cache.NewReflectorWithOptions(f.listWatch(round), f.Example, store, options)
+		store := &rollbackGuard{ReflectorStore: w.Store, watcher: w}
+		options := cache.ReflectorOptions{Name: w.String(), Logger: &quiet}
+		reflector := cache.NewReflectorWithOptions(w.listWatch(round), w.Example, store, options)
 
 		reflector.RunWithContext(round)
 		end()
@@ -109,13 +109,13 @@ func (f watcher) run(ctx context.Context) {
 }
 
 // String names the resource for messages.
-func (f Watch) String() string {
-	s := f.Resource
+func (w Watch) String() string {
+	s := w.Resource
 	switch {
-	case f.Namespace != "" && f.Name != "":
-		s += " " + f.Namespace + "/" + f.Name
-	case f.Namespace != "" || f.Name != "":
-		s += " " + f.Namespace + f.Name
+	case w.Namespace != "" && w.Name != "":
+		s += " " + w.Namespace + "/" + w.Name
+	case w.Namespace != "" || w.Name != "":
+		s += " " + w.Namespace + w.Name
 	}
 
 	return s
@@ -123,44 +123,44 @@ func (f Watch) String() string {
 
 // listWatch returns the reflector's requests. Lists use round, because the reflector
 // passes a context that is never cancelled.
-func (f watcher) listWatch(round context.Context) *cache.ListWatch {
+func (w watcher) listWatch(round context.Context) *cache.ListWatch {
 	request := func(options *metav1.ListOptions) *rest.Request {
-		if f.Name != "" {
-			options.FieldSelector = fields.OneTermEqualSelector(metav1.ObjectNameField, f.Name).String()
+		if w.Name != "" {
+			options.FieldSelector = fields.OneTermEqualSelector(metav1.ObjectNameField, w.Name).String()
 		}
 
-		r := f.client.groups[f.Group].Get().
-			Resource(f.Resource).
+		req := w.client.groups[w.Group].Get().
+			Resource(w.Resource).
 			SpecificallyVersionedParams(options, metav1.ParameterCodec, metav1.SchemeGroupVersion)
-		if f.Namespace != "" {
-			r.Namespace(f.Namespace)
+		if w.Namespace != "" {
+			req.Namespace(w.Namespace)
 		}
 
-		return r.MaxRetries(0) // the reflector retries; built-in retries would hide the error for minutes
+		return req.MaxRetries(0) // the reflector retries; built-in retries would hide the error for minutes
 	}
 
 	return &cache.ListWatch{
 		ListWithContextFunc: func(_ context.Context, options metav1.ListOptions) (list runtime.Object, err error) {
-			err = f.retry(round, func() error {
+			err = w.retry(round, func() error {
 				list, err = request(&options).Do(round).Get()
 				return err
 			})
 
 			return list, err
 		},
-		WatchFuncWithContext: func(ctx context.Context, options metav1.ListOptions) (w watch.Interface, err error) {
+		WatchFuncWithContext: func(ctx context.Context, options metav1.ListOptions) (stream watch.Interface, err error) {
 			options.Watch = true
-			f.disconnected = f.disconnected || f.client.now().Before(f.expires)
+			w.disconnected = w.disconnected || w.client.now().Before(w.expires)
 
-			err = f.retry(ctx, func() error {
-				if err := f.checkRollback(ctx, options.ResourceVersion, request); err != nil {
+			err = w.retry(ctx, func() error {
+				if err := w.checkRollback(ctx, options.ResourceVersion, request); err != nil {
 					return err
 				}
 
-				w, err = request(&options).Watch(ctx)
-				if err == nil && reflect.TypeOf(w) == reflect.TypeOf(watch.NewEmptyWatch()) {
+				stream, err = request(&options).Watch(ctx)
+				if err == nil && reflect.TypeOf(stream) == reflect.TypeOf(watch.NewEmptyWatch()) {
 					// client-go hides connection errors behind an empty watch
-					w = nil
+					stream = nil
 					err = errNoResponse
 				}
 
@@ -168,9 +168,9 @@ func (f watcher) listWatch(round context.Context) *cache.ListWatch {
 			})
 
 			timeout := time.Duration(ptr.Deref(options.TimeoutSeconds, 0)) * time.Second
-			f.expires = f.client.now().Add(timeout - slack)
+			w.expires = w.client.now().Add(timeout - slack)
 
-			return w, err
+			return stream, err
 		},
 	}
 }
@@ -178,20 +178,20 @@ func (f watcher) listWatch(round context.Context) *cache.ListWatch {
 // retry repeats a request as soon as an unreachable server is back, honouring
 // Retry-After. The reflector would instead relist after a backoff that grows with the
 // outage.
-func (f *watcher) retry(ctx context.Context, request func() error) error {
+func (w *watcher) retry(ctx context.Context, request func() error) error {
 	for {
 		err := request()
-		f.notify(ctx, err)
+		w.notify(ctx, err)
 
 		isOutage := isUnreachable(err) || serverError(err)
 		if ctx.Err() != nil || !isOutage {
 			return err
 		}
 
-		f.disconnected = f.disconnected || isUnreachable(err)
+		w.disconnected = w.disconnected || isUnreachable(err)
 		_ = wait.Sleep(ctx, RetryAfter(err)) // the caller checks ctx
 
-		down := f.client.WaitReady(ctx)
+		down := w.client.WaitReady(ctx)
 		if ctx.Err() != nil || (!down && !isUnreachable(err)) {
 			return err
 		}
@@ -201,8 +201,8 @@ func (f *watcher) retry(ctx context.Context, request func() error) error {
 // checkRollback detects whether etcd was restored to an earlier version during an outage.
 // Such a server accepts a watch from the known version but sends nothing until it has
 // caught up.
-func (f *watcher) checkRollback(ctx context.Context, known string, request func(*metav1.ListOptions) *rest.Request) error {
-	if !f.disconnected || known == "" || known == "0" {
+func (w *watcher) checkRollback(ctx context.Context, known string, request func(*metav1.ListOptions) *rest.Request) error {
+	if !w.disconnected || known == "" || known == "0" {
 		return nil
 	}
 
@@ -216,10 +216,10 @@ func (f *watcher) checkRollback(ctx context.Context, known string, request func(
 		return fmt.Errorf("read the version of the list: %w", err)
 	}
 
-	f.disconnected = false
+	w.disconnected = false
 
 	if Newer(known, list.ResourceVersion) {
-		f.client.Relist()
+		w.client.Relist()
 	}
 
 	return nil
@@ -227,12 +227,12 @@ func (f *watcher) checkRollback(ctx context.Context, known string, request func(
 
 // notify reports the result of a request. Cancellations and expired versions are not
 // connection problems.
-func (f watcher) notify(ctx context.Context, err error) {
+func (w watcher) notify(ctx context.Context, err error) {
 	if ctx.Err() != nil || apierrors.IsResourceExpired(err) || apierrors.IsGone(err) {
 		return
 	}
 
-	f.OnResult(f.explain(err))
+	w.OnResult(w.explain(err))
 }
 
 // rollbackGuard wraps a store and triggers a Relist when a resourceVersion goes

@@ -134,10 +134,10 @@ func Overlap(lists [][]string) (text string, first, second int) {
 		shares bool
 	}
 
-	t := resolver{directories: map[string]resource{}}
+	paths := resolver{directories: map[string]resource{}}
 	held := map[resource]holder{}
 	for i, list := range lists {
-		for _, on := range t.of(list) {
+		for _, on := range paths.of(list) {
 			by, ok := held[on.resource]
 			shared := by.shares && on.shares
 			if ok && by.list != i && !shared {

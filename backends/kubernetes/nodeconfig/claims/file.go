@@ -37,10 +37,10 @@ var errNotLoaded = errors.New("not loaded since the agent started")
 
 // Load restores the claims from File, so that a NodeConfig that has become unreadable
 // keeps its resources across a restart.
-func (c *Registry) Load() error {
+func (r *Registry) Load() error {
 	var content fileContent
 
-	err := fileFormat().Load(c.view, File, &content)
+	err := fileFormat().Load(r.view, File, &content)
 	if statefile.IsMissing(err) {
 		return nil
 	}
@@ -48,37 +48,37 @@ func (c *Registry) Load() error {
 		return err
 	}
 
-	for _, r := range content.NodeConfigs {
-		c.Set(r.Name, &Claimant{
-			Name:    r.Name,
-			Source:  r.Name,
-			Created: r.Created,
-			Claims:  r.Claims,
+	for _, stored := range content.NodeConfigs {
+		r.Set(stored.Name, &Claimant{
+			Name:    stored.Name,
+			Source:  stored.Name,
+			Created: stored.Created,
+			Claims:  stored.Claims,
 			Err:     errNotLoaded,
 		})
 	}
 
-	c.mu.Lock()
-	defer c.mu.Unlock()
+	r.mu.Lock()
+	defer r.mu.Unlock()
 
-	c.unsaved = false
+	r.unsaved = false
 	return nil
 }
 
 // dropRestored removes the claimants that are known only from File.
-func (c *Registry) dropRestored() {
-	for id, m := range c.members {
+func (r *Registry) dropRestored() {
+	for id, m := range r.members {
 		if errors.Is(m.config.Err, errNotLoaded) {
-			c.remove(id)
+			r.remove(id)
 		}
 	}
 }
 
 // Save writes File if claims have changed or the file is missing. An agent
 // calls it before it runs NodeConfigs.
-func (c *Registry) Save(ctx context.Context, tree *host.Tree) error {
+func (r *Registry) Save(ctx context.Context, tree *host.Tree) error {
 	_, err := tree.Lstat(File)
-	list := c.changedRecord(host.IsMissing(err))
+	list := r.changedRecord(host.IsMissing(err))
 	if list == nil {
 		return nil
 	}
@@ -87,26 +87,26 @@ func (c *Registry) Save(ctx context.Context, tree *host.Tree) error {
 
 	err = fileFormat().Save(ctx, tree.Own(), File, fileContent{NodeConfigs: list}, attr)
 	if err != nil {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		c.unsaved = true
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.unsaved = true
 	}
 
 	return err
 }
 
 // changedRecord returns the new content of File, or nil if it is up to date.
-func (c *Registry) changedRecord(missing bool) []record {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+func (r *Registry) changedRecord(missing bool) []record {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 
-	if !c.unsaved && !missing {
+	if !r.unsaved && !missing {
 		return nil
 	}
 
-	c.unsaved = false
+	r.unsaved = false
 	list := []record{}
-	for _, m := range c.members {
+	for _, m := range r.members {
 		if len(m.known) > 0 {
 			list = append(list, record{Name: m.config.Name, Created: m.config.Created, Claims: m.known})
 		}

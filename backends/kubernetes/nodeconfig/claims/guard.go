@@ -8,8 +8,8 @@ import (
 )
 
 // Guard wraps a target so that it fails while an older NodeConfig owns one of its claims.
-func (c *Registry) Guard(target drift.Planner, id string, config *Claimant) drift.Planner {
-	return exclusive{Planner: target, claims: c, id: id, config: config}
+func (r *Registry) Guard(target drift.Planner, id string, config *Claimant) drift.Planner {
+	return exclusive{Planner: target, claims: r, id: id, config: config}
 }
 
 // exclusive resolves its claims again under the host lock and after any target has
@@ -58,22 +58,22 @@ func (e exclusive) Plan(ctx context.Context, r drift.Report) ([]drift.Step, erro
 }
 
 // hostChanged invalidates the resolved claims after a NodeConfig has modified the host.
-func (c *Registry) hostChanged(id string, config *Claimant) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+func (r *Registry) hostChanged(id string, config *Claimant) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 
-	c.changes++
-	c.set(id, config)
+	r.changes++
+	r.set(id, config)
 }
 
 // recheck returns the conflict of a NodeConfig, resolving its claims again if the host
 // has changed.
-func (c *Registry) recheck(id string) error {
-	c.mu.Lock()
-	if m := c.members[id]; m != nil && m.seen != c.changes {
-		c.set(id, m.config)
+func (r *Registry) recheck(id string) error {
+	r.mu.Lock()
+	if m := r.members[id]; m != nil && m.seen != r.changes {
+		r.set(id, m.config)
 	}
-	c.mu.Unlock()
+	r.mu.Unlock()
 
-	return c.Conflict(id)
+	return r.Conflict(id)
 }

@@ -13,7 +13,7 @@ import (
 const manifestClaim = "manifest:"
 
 // withoutListed removes from files those that the manifests among claims protect.
-func (t resolver) withoutListed(files, claims []string) []string {
+func (r resolver) withoutListed(files, claims []string) []string {
 	dir := ""
 	for _, claim := range claims {
 		manifest, ok := strings.CutPrefix(claim, manifestClaim)
@@ -26,31 +26,31 @@ func (t resolver) withoutListed(files, claims []string) []string {
 			Files map[string]struct{} `json:"files"`
 		}
 
-		err := handler.ManifestFormat().Load(t.view, manifest, &content)
+		err := handler.ManifestFormat().Load(r.view, manifest, &content)
 		if err != nil || len(content.Files) == 0 {
-			files = slices.DeleteFunc(files, func(file string) bool { return t.below(dir, file) })
+			files = slices.DeleteFunc(files, func(file string) bool { return r.below(dir, file) })
 			continue
 		}
 
 		listed := map[resource]bool{}
 		for name := range content.Files {
-			listed[t.path(path.Join(dir, name))] = true
+			listed[r.path(path.Join(dir, name))] = true
 		}
 
-		files = slices.DeleteFunc(files, func(file string) bool { return listed[t.path(file)] })
+		files = slices.DeleteFunc(files, func(file string) bool { return listed[r.path(file)] })
 	}
 
 	return files
 }
 
 // below reports whether a file is in dir or one of its subdirectories, or may be.
-func (t resolver) below(dir, file string) bool {
-	parent, err := t.view.Resolve(path.Dir(file))
+func (r resolver) below(dir, file string) bool {
+	parent, err := r.view.Resolve(path.Dir(file))
 	if err != nil {
 		return true
 	}
 
-	for t.directory(parent) != t.directory(dir) {
+	for r.directory(parent) != r.directory(dir) {
 		if parent == "/" {
 			return false
 		}

@@ -77,89 +77,89 @@ func NewRegistry(view *host.View) *Registry {
 }
 
 // Set adds or replaces a claimant.
-func (c *Registry) Set(id string, config *Claimant) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.set(id, config)
+func (r *Registry) Set(id string, config *Claimant) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.set(id, config)
 }
 
-func (c *Registry) set(id string, config *Claimant) {
-	m := c.members[id]
+func (r *Registry) set(id string, config *Claimant) {
+	m := r.members[id]
 	if m == nil {
 		m = &member{id: id, config: new(Claimant)}
-		c.members[id] = m
+		r.members[id] = m
 	}
 
-	c.release(m)
-	c.edited = c.edited || !config.equivalent(m.config)
+	r.release(m)
+	r.edited = r.edited || !config.equivalent(m.config)
 
 	recreated := !config.Created.Equal(m.config.Created)
 	claimsChanged := !config.Partial && !slices.Equal(config.Claims, m.known)
-	c.unsaved = c.unsaved || recreated || claimsChanged
+	r.unsaved = r.unsaved || recreated || claimsChanged
 
-	t := resolver{view: c.view, directories: c.directories}
+	paths := resolver{view: r.view, directories: r.directories}
 	m.config = config
-	m.claims = t.of(config.Claims)
-	m.seen = c.changes
+	m.claims = paths.of(config.Claims)
+	m.seen = r.changes
 
 	if config.Partial {
-		m.claims = append(m.claims, t.of(m.known)...)
+		m.claims = append(m.claims, paths.of(m.known)...)
 	} else {
 		m.known = config.Claims
 	}
 
 	for _, on := range m.claims {
-		if c.byResource[on.resource] == nil {
-			c.byResource[on.resource] = map[*member]bool{}
+		if r.byResource[on.resource] == nil {
+			r.byResource[on.resource] = map[*member]bool{}
 		}
 
-		c.byResource[on.resource][m] = true
-		c.dirty = append(c.dirty, on.resource)
+		r.byResource[on.resource][m] = true
+		r.dirty = append(r.dirty, on.resource)
 	}
 
 	if len(m.claims) == 0 && m.conflict != nil {
 		m.conflict = nil
-		c.changed[id] = true
+		r.changed[id] = true
 	}
 }
 
 // Remove removes the claims of a NodeConfig.
-func (c *Registry) Remove(id string) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.remove(id)
+func (r *Registry) Remove(id string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.remove(id)
 }
 
-func (c *Registry) remove(id string) {
-	if m := c.members[id]; m != nil {
-		c.release(m)
-		delete(c.members, id)
-		delete(c.changed, id)
-		c.edited = c.edited || !m.config.equivalent(new(Claimant))
-		c.unsaved = true
+func (r *Registry) remove(id string) {
+	if m := r.members[id]; m != nil {
+		r.release(m)
+		delete(r.members, id)
+		delete(r.changed, id)
+		r.edited = r.edited || !m.config.equivalent(new(Claimant))
+		r.unsaved = true
 	}
 }
 
 // release removes a member from the resource index.
-func (c *Registry) release(m *member) {
+func (r *Registry) release(m *member) {
 	for _, on := range m.claims {
-		delete(c.byResource[on.resource], m)
-		if len(c.byResource[on.resource]) == 0 {
-			delete(c.byResource, on.resource)
+		delete(r.byResource[on.resource], m)
+		if len(r.byResource[on.resource]) == 0 {
+			delete(r.byResource, on.resource)
 		}
 
-		c.dirty = append(c.dirty, on.resource)
+		r.dirty = append(r.dirty, on.resource)
 	}
 }
 
 // Conflict returns an error if an older NodeConfig owns one of the claims of id.
-func (c *Registry) Conflict(id string) error {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+func (r *Registry) Conflict(id string) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 
-	c.resolveConflicts()
+	r.resolveConflicts()
 
-	if m := c.members[id]; m != nil {
+	if m := r.members[id]; m != nil {
 		return m.conflict
 	}
 
@@ -168,12 +168,12 @@ func (c *Registry) Conflict(id string) error {
 
 // SensitiveUnit reports whether a sensitive NodeConfig configures a unit. Its log must then
 // stay out of the errors of all NodeConfigs.
-func (c *Registry) SensitiveUnit(unit string) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+func (r *Registry) SensitiveUnit(unit string) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 
 	isUnit := func(name string) bool { return systemd.FullName(name) == systemd.FullName(unit) }
-	for _, m := range c.members {
+	for _, m := range r.members {
 		if slices.ContainsFunc(m.config.SensitiveUnits, isUnit) {
 			return true
 		}
@@ -183,28 +183,28 @@ func (c *Registry) SensitiveUnit(unit string) bool {
 }
 
 // Changed returns the IDs whose Conflict has changed since the last call.
-func (c *Registry) Changed() []string {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+func (r *Registry) Changed() []string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 
-	c.resolveConflicts()
-	ids := slices.Sorted(maps.Keys(c.changed))
-	clear(c.changed)
+	r.resolveConflicts()
+	ids := slices.Sorted(maps.Keys(r.changed))
+	clear(r.changed)
 
 	return ids
 }
 
 // resolveConflicts recomputes the owners of the dirty resources and of all resources
 // connected to them.
-func (c *Registry) resolveConflicts() {
-	if len(c.dirty) == 0 {
+func (r *Registry) resolveConflicts() {
+	if len(r.dirty) == 0 {
 		return
 	}
 
-	affected := c.affectedMembers()
+	affected := r.affectedMembers()
 
-	c.dirty = nil
-	clear(c.directories)
+	r.dirty = nil
+	clear(r.directories)
 	slices.SortFunc(affected, (*member).compare)
 
 	owners := make(map[resource]owner, len(affected))
@@ -212,18 +212,18 @@ func (c *Registry) resolveConflicts() {
 		before := fmt.Sprint(m.conflict)
 		m.conflict = m.acquire(owners)
 		if fmt.Sprint(m.conflict) != before {
-			c.changed[m.id] = true
+			r.changed[m.id] = true
 		}
 	}
 }
 
 // affectedMembers returns the members that claim a dirty resource, and those that are connected
 // to them through other claims.
-func (c *Registry) affectedMembers() (affected []*member) {
+func (r *Registry) affectedMembers() (affected []*member) {
 	seen := map[resource]bool{}
 	known := map[*member]bool{}
 
-	stack := c.dirty
+	stack := r.dirty
 	for len(stack) > 0 {
 		on := stack[len(stack)-1]
 		stack = stack[:len(stack)-1]
@@ -233,7 +233,7 @@ func (c *Registry) affectedMembers() (affected []*member) {
 		}
 		seen[on] = true
 
-		for m := range c.byResource[on] {
+		for m := range r.byResource[on] {
 			if known[m] {
 				continue
 			}

@@ -22,20 +22,20 @@ type resolver struct {
 }
 
 // cut returns the path of a file claim, with ~user expanded.
-func (t resolver) cut(claim string) (file string, ok bool) {
+func (r resolver) cut(claim string) (file string, ok bool) {
 	file, ok = CutFile(claim)
 	if user, rest, is := accounts.InHome(file); is {
-		home, _ := accounts.Home(t.view, user) // Unclaimed reports an error
+		home, _ := accounts.Home(r.view, user) // Unclaimed reports an error
 		file = home + "/" + rest
 	}
 
 	return file, ok
 }
 
-func (t resolver) of(texts []string) (claims []claim) {
+func (r resolver) of(texts []string) (claims []claim) {
 	within := resource{}
 	for _, text := range texts {
-		file, isFile := t.cut(text)
+		file, isFile := r.cut(text)
 		switch {
 		case strings.HasPrefix(text, manifestClaim):
 			continue // conflicts with nothing
@@ -43,16 +43,16 @@ func (t resolver) of(texts []string) (claims []claim) {
 			named := resource{directory: within.directory, rest: within.rest + text}
 			claims = append(claims, claim{resource: named, text: text})
 		case strings.HasPrefix(text, partClaim):
-			within = t.file(file)
+			within = r.file(file)
 			claims = append(claims,
-				claim{resource: t.path(file), text: text, shares: true},
+				claim{resource: r.path(file), text: text, shares: true},
 				claim{resource: within, text: text, shares: true},
 			)
 			within.rest += "\x00" // cannot occur in a path
 		case strings.HasPrefix(text, fileClaim):
-			claims = append(claims, claim{resource: t.file(file), text: text})
+			claims = append(claims, claim{resource: r.file(file), text: text})
 		default:
-			claims = append(claims, claim{resource: t.path(file), text: text})
+			claims = append(claims, claim{resource: r.path(file), text: text})
 		}
 	}
 
@@ -60,43 +60,43 @@ func (t resolver) of(texts []string) (claims []claim) {
 }
 
 // file resolves symlinks in name, falling back to the path itself.
-func (t resolver) file(name string) resource {
-	if t.view != nil {
-		if at, err := t.view.Place(name); err == nil {
+func (r resolver) file(name string) resource {
+	if r.view != nil {
+		if at, err := r.view.Place(name); err == nil {
 			return resource{at.Directory, "/" + at.Name}
 		}
 	}
 
-	return t.path(name)
+	return r.path(name)
 }
 
-func (t resolver) path(name string) resource {
+func (r resolver) path(name string) resource {
 	dir, name := path.Split(path.Clean(name))
-	at := t.directory(path.Clean(dir))
+	at := r.directory(path.Clean(dir))
 	at.rest += "/" + name
 
 	return at
 }
 
 // directory identifies a directory by its nearest existing parent that is readable.
-func (t resolver) directory(name string) resource {
-	if at, ok := t.directories[name]; ok {
+func (r resolver) directory(name string) resource {
+	if at, ok := r.directories[name]; ok {
 		return at
 	}
 
 	at := resource{}
 	found := false
-	if t.view != nil {
-		place, err := t.view.Place(name + "/")
+	if r.view != nil {
+		place, err := r.view.Place(name + "/")
 		at.directory = place.Directory
 		found = err == nil
 	}
 
 	if !found && name != "/" {
-		at = t.directory(path.Dir(name))
+		at = r.directory(path.Dir(name))
 		at.rest += "/" + path.Base(name)
 	}
 
-	t.directories[name] = at
+	r.directories[name] = at
 	return at
 }

@@ -15,11 +15,11 @@ type funcError struct {
 	safe     bool // text cannot contain Secret data
 }
 
-func (p *funcError) Error() string {
-	if p.function == "" {
-		return p.text
+func (e *funcError) Error() string {
+	if e.function == "" {
+		return e.text
 	}
-	return p.function + ": " + p.text
+	return e.function + ": " + e.text
 }
 
 // failure returns an error whose text may contain a value.

@@ -113,12 +113,12 @@ func (s *session) progress(ctx context.Context) (line string, done bool, err err
 		return "", false, kubeclient.ExitError(err)
 	}
 
-	p := rollout.Progress(&policy, nc)
+	progress := rollout.Progress(&policy, nc)
 	switch {
-	case counts.Matched == 0, p != nil && p.State == v1alpha1.RolloutHalted:
+	case counts.Matched == 0, progress != nil && progress.State == v1alpha1.RolloutHalted:
 		return s.outcome(ctx, nc, &policy)
-	case p != nil && p.State != v1alpha1.RolloutFinished:
-		return fmt.Sprintf("%d of %d nodes are updated; %s", counts.Ready, counts.Matched, p.Message), false, nil
+	case progress != nil && progress.State != v1alpha1.RolloutFinished:
+		return fmt.Sprintf("%d of %d nodes are updated; %s", counts.Ready, counts.Matched, progress.Message), false, nil
 	case counts.Pending > 0:
 		return ready.Message, false, nil
 	}
@@ -152,14 +152,14 @@ func (s *session) outcome(
 	}
 
 	current := surveys[i]
-	p := rollout.Progress(policy, nc)
-	halted := p != nil && p.State == v1alpha1.RolloutHalted && current.Counts.Matched > 0
+	progress := rollout.Progress(policy, nc)
+	halted := progress != nil && progress.State == v1alpha1.RolloutHalted && current.Counts.Matched > 0
 
 	unfinished := slices.IndexFunc(groups, func(g *planGroup) bool {
 		return g.Phase != v1alpha1.PhaseUpdated
 	})
 
-	concernsLatest := halted && (latest == "" || p.Revision == latest)
+	concernsLatest := halted && (latest == "" || progress.Revision == latest)
 	onlyFailuresLeft := current.Counts.Failed > 0 &&
 		current.Counts.Pending == 0 &&
 		inPhase(groups, v1alpha1.PhaseWaiting, v1alpha1.PhaseUpdating) == nil
@@ -167,7 +167,7 @@ func (s *session) outcome(
 	switch {
 	case concernsLatest, halted && inPhase(groups, v1alpha1.PhaseIdle) != nil:
 		err = fmt.Errorf("the rollout halted: %s; correct the NodeConfig, or run: keel rollout retry %s",
-			p.Message, s.name)
+			progress.Message, s.name)
 	case halted, slices.ContainsFunc(groups, func(g *planGroup) bool { return g.outdatedData }):
 		return "waiting for the agents to see the latest ConfigMaps and Secrets", false, nil
 	case onlyFailuresLeft:

@@ -93,44 +93,44 @@ type file struct {
 
 // Changes scans the directory. Unless Eager is set, a file is read only after it has been
 // stable for settleDelay, because a half-written YAML document may still be valid.
-func (f *Source) Changes(ctx context.Context) (c source.Changes, err error) {
-	changed, err := f.scan(ctx, f.Eager)
+func (s *Source) Changes(ctx context.Context) (c source.Changes, err error) {
+	changed, err := s.scan(ctx, s.Eager)
 
-	isNews := nodeconfig.ErrorText(err) != nodeconfig.ErrorText(f.scanErr)
+	isNews := nodeconfig.ErrorText(err) != nodeconfig.ErrorText(s.scanErr)
 	if ctx.Err() == nil && isNews {
 		if err != nil {
-			f.log.Error("cannot read directory; keeping the last valid content of every file", "err", err)
+			s.log.Error("cannot read directory; keeping the last valid content of every file", "err", err)
 		} else {
-			f.log.Info("directory is readable again", "config-dir", f.Dir)
+			s.log.Info("directory is readable again", "config-dir", s.Dir)
 		}
 	}
 
-	f.scanErr = err
+	s.scanErr = err
 	if changed {
-		c = f.compare()
+		c = s.compare()
 	}
 
-	c.Partial = f.startingUp()
+	c.Partial = s.startingUp()
 	return c, err
 }
 
 // startingUp reports whether the agent has just started and a file is still too new to be
 // read.
-func (f *Source) startingUp() bool {
-	since := f.now().Sub(f.started)
-	return since >= 0 && since < startupTimeout && errors.Is(f.unloadedErr(), source.ErrNotSynced)
+func (s *Source) startingUp() bool {
+	since := s.now().Sub(s.started)
+	return since >= 0 && since < startupTimeout && errors.Is(s.unloadedErr(), source.ErrNotSynced)
 }
 
 // compare returns the difference from the last result.
-func (f *Source) compare() (c source.Changes) {
-	before := f.current
-	f.current = map[string]*nodeconfig.Config{}
-	for _, config := range f.configs() {
-		if config.Name == "" || f.current[config.Name] != nil {
+func (s *Source) compare() (c source.Changes) {
+	before := s.current
+	s.current = map[string]*nodeconfig.Config{}
+	for _, config := range s.configs() {
+		if config.Name == "" || s.current[config.Name] != nil {
 			continue
 		}
 
-		f.current[config.Name] = config
+		s.current[config.Name] = config
 
 		if config != before[config.Name] {
 			c.Updated = append(c.Updated, config)
@@ -138,24 +138,24 @@ func (f *Source) compare() (c source.Changes) {
 	}
 
 	for name := range before {
-		if f.current[name] == nil {
+		if s.current[name] == nil {
 			c.Deleted = append(c.Deleted, name)
 		}
 	}
 
-	if f.dataVersion != f.indexed || f.data == nil {
+	if s.dataVersion != s.indexed || s.data == nil {
 		keys := nodeconfig.Dataset{}
-		maps.Copy(keys, f.data)
-		f.data = f.index()
-		f.indexed = f.dataVersion
-		maps.Copy(keys, f.data)
+		maps.Copy(keys, s.data)
+		s.data = s.index()
+		s.indexed = s.dataVersion
+		maps.Copy(keys, s.data)
 		c.Data = slices.Collect(maps.Keys(keys))
 	}
 
-	unreadable := f.unloadedErr()
-	if nodeconfig.ErrorText(unreadable) != nodeconfig.ErrorText(f.readErr) {
-		f.readErr = unreadable
-		c.Data = append(c.Data, f.watched...)
+	unreadable := s.unloadedErr()
+	if nodeconfig.ErrorText(unreadable) != nodeconfig.ErrorText(s.readErr) {
+		s.readErr = unreadable
+		c.Data = append(c.Data, s.watched...)
 	}
 
 	return c
@@ -163,9 +163,9 @@ func (f *Source) compare() (c source.Changes) {
 
 // unloadedErr returns an error if some file has never been loaded: source.ErrNotSynced
 // for a new file, otherwise its read error.
-func (f *Source) unloadedErr() (err error) {
-	for _, name := range slices.Sorted(maps.Keys(f.files)) {
-		cached := f.files[name]
+func (s *Source) unloadedErr() (err error) {
+	for _, name := range slices.Sorted(maps.Keys(s.files)) {
+		cached := s.files[name]
 		switch {
 		case len(cached.configs)+len(cached.data) > 0:
 			continue
@@ -212,28 +212,28 @@ func list(ctx context.Context, dir string) ([]dirEntry, error) {
 }
 
 // scan reads files that changed. It reports whether any content changed.
-func (f *Source) scan(ctx context.Context, eager bool) (changed bool, err error) {
-	files, err := list(ctx, f.Dir)
+func (s *Source) scan(ctx context.Context, eager bool) (changed bool, err error) {
+	files, err := list(ctx, s.Dir)
 	if err != nil {
-		return false, fmt.Errorf("read directory %s: %w", f.Dir, localfile.Cause(err))
+		return false, fmt.Errorf("read directory %s: %w", s.Dir, localfile.Cause(err))
 	}
 
-	if f.files == nil {
-		f.started = f.now()
-		f.files = map[string]*file{}
+	if s.files == nil {
+		s.started = s.now()
+		s.files = map[string]*file{}
 	}
 
-	f.round++
+	s.round++
 	for _, found := range files {
 		name := filepath.Base(found.path)
-		cached := f.files[name]
+		cached := s.files[name]
 		if cached == nil {
 			cached = &file{path: found.path}
-			f.files[name] = cached
+			s.files[name] = cached
 		}
 
-		cached.round = f.round
-		if f.read(ctx, cached, found, eager) {
+		cached.round = s.round
+		if s.read(ctx, cached, found, eager) {
 			changed = true
 		}
 		if ctx.Err() != nil {
@@ -241,13 +241,13 @@ func (f *Source) scan(ctx context.Context, eager bool) (changed bool, err error)
 		}
 	}
 
-	for name, cached := range f.files {
-		if cached.round != f.round {
-			delete(f.files, name)
+	for name, cached := range s.files {
+		if cached.round != s.round {
+			delete(s.files, name)
 			changed = true
 
 			if len(cached.data) > 0 {
-				f.dataVersion++
+				s.dataVersion++
 			}
 		}
 	}
@@ -256,14 +256,14 @@ func (f *Source) scan(ctx context.Context, eager bool) (changed bool, err error)
 }
 
 // read reads a file if necessary. It reports whether its content changed.
-func (f *Source) read(ctx context.Context, cached *file, found dirEntry, eager bool) (changed bool) {
+func (s *Source) read(ctx context.Context, cached *file, found dirEntry, eager bool) (changed bool) {
 	info := found.info
 	if info == nil {
 		cached.info = nil
-		return found.err != nil && f.markUnreadable(cached, localfile.Cause(found.err))
+		return found.err != nil && s.markUnreadable(cached, localfile.Cause(found.err))
 	}
 
-	now := f.now()
+	now := s.now()
 	if cached.info == nil || !sameFile(cached.info, info) {
 		cached.info = info
 		cached.since = now
@@ -288,12 +288,12 @@ func (f *Source) read(ctx context.Context, cached *file, found dirEntry, eager b
 
 	if err != nil {
 		cached.info = nil
-		return f.markUnreadable(cached, err)
+		return s.markUnreadable(cached, err)
 	}
 
 	cached.read = true
 	cached.fresh = cached.fresh && now.Sub(cached.since) < settleDelay
-	return f.parse(ctx, cached, data)
+	return s.parse(ctx, cached, data)
 }
 
 // sameFile reports whether a file looks unchanged.
@@ -306,7 +306,7 @@ func sameFile(a, b fs.FileInfo) bool {
 }
 
 // markUnreadable records that a whole file is unreadable.
-func (f *Source) markUnreadable(cached *file, err error) (changed bool) {
+func (s *Source) markUnreadable(cached *file, err error) (changed bool) {
 	if cached.err != nil && cached.err.Error() == err.Error() {
 		return false
 	}
@@ -327,25 +327,25 @@ func (f *Source) markUnreadable(cached *file, err error) (changed bool) {
 	}
 
 	if kept == 0 {
-		f.log.Error("cannot read file; nothing in it is managed until it is fixed", "file", cached.path, "err", err)
+		s.log.Error("cannot read file; nothing in it is managed until it is fixed", "file", cached.path, "err", err)
 	} else {
-		f.log.Error("cannot read file; keeping its last valid content", "file", cached.path, "err", err, "kept", kept)
+		s.log.Error("cannot read file; keeping its last valid content", "file", cached.path, "err", err, "kept", kept)
 	}
 
 	return true
 }
 
 // parse parses the documents of a file.
-func (f *Source) parse(ctx context.Context, cached *file, data []byte) (changed bool) {
+func (s *Source) parse(ctx context.Context, cached *file, data []byte) (changed bool) {
 	docs, err := v1alpha1.Parse(data)
 	if err == nil && len(docs) == 0 {
 		err = errors.New("contains no documents; delete the file to stop managing its NodeConfigs")
 	}
 	if err != nil {
-		return f.markUnreadable(cached, err)
+		return s.markUnreadable(cached, err)
 	}
 
-	e := edit{directory: f, cached: cached, names: map[string]bool{}, changed: cached.err != nil}
+	e := edit{directory: s, cached: cached, names: map[string]bool{}, changed: cached.err != nil}
 	for i, doc := range docs {
 		if ctx.Err() != nil {
 			return false
@@ -382,10 +382,10 @@ func (cached *file) source(i, of int) string {
 
 // configs returns the NodeConfigs of all files, ordered by file name. Duplicates are
 // marked invalid.
-func (f *Source) configs() []*nodeconfig.Config {
+func (s *Source) configs() []*nodeconfig.Config {
 	var configs []*nodeconfig.Config
-	for _, name := range slices.Sorted(maps.Keys(f.files)) {
-		configs = append(configs, f.files[name].configs...)
+	for _, name := range slices.Sorted(maps.Keys(s.files)) {
+		configs = append(configs, s.files[name].configs...)
 	}
 
 	nodeconfig.MarkDuplicates(configs)
@@ -393,10 +393,10 @@ func (f *Source) configs() []*nodeconfig.Config {
 }
 
 // index returns the ConfigMaps and Secrets of all files.
-func (f *Source) index() nodeconfig.Dataset {
+func (s *Source) index() nodeconfig.Dataset {
 	var data []*nodeconfig.DataDocument
-	for _, name := range slices.Sorted(maps.Keys(f.files)) {
-		data = append(data, f.files[name].data...)
+	for _, name := range slices.Sorted(maps.Keys(s.files)) {
+		data = append(data, s.files[name].data...)
 	}
 
 	return nodeconfig.Index(data)
@@ -406,28 +406,28 @@ func (f *Source) index() nodeconfig.Dataset {
 func (*Source) Notify() <-chan struct{} { return nil }
 
 // Facts combines the facts of the host with those in the facts file.
-func (f *Source) Facts(ctx context.Context, files *host.View) (facts.Facts, error) {
-	collected, overridden, err := nodeconfig.CollectFacts(ctx, files, f.FactsFile)
-	if err == nil && !slices.Equal(overridden, f.overridden) {
-		f.overridden = overridden
-		nodeconfig.WarnOverridden(f.log, overridden, f.FactsFile)
+func (s *Source) Facts(ctx context.Context, files *host.View) (facts.Facts, error) {
+	collected, overridden, err := nodeconfig.CollectFacts(ctx, files, s.FactsFile)
+	if err == nil && !slices.Equal(overridden, s.overridden) {
+		s.overridden = overridden
+		nodeconfig.WarnOverridden(s.log, overridden, s.FactsFile)
 	}
 
 	return collected, err
 }
 
 // Data returns a ConfigMap or Secret, or nil if no file contains it.
-func (f *Source) Data(key string) (*v1alpha1.Data, error) {
-	return f.data.FindIn(key, f.readErr)
+func (s *Source) Data(key string) (*v1alpha1.Data, error) {
+	return s.data.FindIn(key, s.readErr)
 }
 
 // WatchData records which keys are referenced.
-func (f *Source) WatchData(keys []string) { f.watched = keys }
+func (s *Source) WatchData(keys []string) { s.watched = keys }
 
 // Errors returns the errors that cannot be attributed to a named NodeConfig.
-func (f *Source) Errors() (unreadable, invalid []error) {
-	for _, name := range slices.Sorted(maps.Keys(f.files)) {
-		cached := f.files[name]
+func (s *Source) Errors() (unreadable, invalid []error) {
+	for _, name := range slices.Sorted(maps.Keys(s.files)) {
+		cached := s.files[name]
 		if cached.err != nil {
 			unreadable = append(unreadable, fmt.Errorf("%s: %w", cached.path, cached.err))
 		}
@@ -449,9 +449,9 @@ func (f *Source) Errors() (unreadable, invalid []error) {
 }
 
 // Incomplete returns an error if any file or document could not be loaded.
-func (f *Source) Incomplete() (why error) {
+func (s *Source) Incomplete() (why error) {
 	first := ""
-	for name, cached := range f.files {
+	for name, cached := range s.files {
 		err := cached.incomplete()
 		if err != nil && (why == nil || name < first) {
 			first = name

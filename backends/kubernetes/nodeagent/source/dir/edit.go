@@ -120,12 +120,12 @@ func (e *edit) commit() (changed bool) {
 
 // logDocument logs the problems of a new or changed document. Errors of a named
 // NodeConfig are reported by its run instead.
-func (f *Source) logDocument(doc v1alpha1.Document, c *nodeconfig.Config) {
+func (s *Source) logDocument(doc v1alpha1.Document, c *nodeconfig.Config) {
 	switch {
 	case c.Err == nil:
-		nodeconfig.Warn(f.log, c.Source, doc, f.handlers)
+		nodeconfig.Warn(s.log, c.Source, doc, s.handlers)
 	case c.Name == "":
-		f.log.Error("document is invalid", "err", logText(c.SourceErr()))
+		s.log.Error("document is invalid", "err", logText(c.SourceErr()))
 	}
 }
 

@@ -123,7 +123,7 @@ func split(key string) (kind, namespace, name string) {
 
 func (d *dataStore) newWatch(key string, w *dataWatch) kubeclient.Watch {
 	kind, namespace, name := split(key)
-	f := kubeclient.Watch{
+	watch := kubeclient.Watch{
 		Group:     corev1.SchemeGroupVersion,
 		Namespace: namespace,
 		Name:      name,
@@ -131,24 +131,24 @@ func (d *dataStore) newWatch(key string, w *dataWatch) kubeclient.Watch {
 	}
 
 	if kind == v1alpha1.SecretKind {
-		f.Resource = "secrets"
-		f.Example = &corev1.Secret{}
+		watch.Resource = "secrets"
+		watch.Example = &corev1.Secret{}
 
-		f.Store = &kubeclient.ObjectStore[corev1.Secret]{
+		watch.Store = &kubeclient.ObjectStore[corev1.Secret]{
 			OnChange: func(s *corev1.Secret, synced bool) { d.store(key, w, fromSecret(s), synced) },
 		}
 
-		return f
+		return watch
 	}
 
-	f.Resource = "configmaps"
-	f.Example = &corev1.ConfigMap{}
+	watch.Resource = "configmaps"
+	watch.Example = &corev1.ConfigMap{}
 
-	f.Store = &kubeclient.ObjectStore[corev1.ConfigMap]{
+	watch.Store = &kubeclient.ObjectStore[corev1.ConfigMap]{
 		OnChange: func(c *corev1.ConfigMap, synced bool) { d.store(key, w, FromConfigMap(c), synced) },
 	}
 
-	return f
+	return watch
 }
 
 // store caches an object.

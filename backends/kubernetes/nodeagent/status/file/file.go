@@ -82,101 +82,101 @@ func sameDirectory(a, b string) bool {
 }
 
 // ensureDir creates the directory, which may have been removed in the meantime.
-func (w *Store) ensureDir() error {
-	if _, err := w.tree.Mkdir(filepath.Dir(w.dir), 0o755); err != nil {
+func (st *Store) ensureDir() error {
+	if _, err := st.tree.Mkdir(filepath.Dir(st.dir), 0o755); err != nil {
 		return err
 	}
 
-	_, err := w.tree.Mkdir(w.dir, 0o700) // messages and digests are for root only
+	_, err := st.tree.Mkdir(st.dir, 0o700) // messages and digests are for root only
 	return err
 }
 
 // path returns the path of a status file.
-func (w *Store) path(file string) string { return filepath.Join(w.dir, file) }
+func (st *Store) path(file string) string { return filepath.Join(st.dir, file) }
 
 // Save writes a status if it changed. An error is logged, and the next run retries.
-func (w *Store) Save(ctx context.Context, name string, _ types.UID, s v1alpha1.NodeStatus) {
+func (st *Store) Save(ctx context.Context, name string, _ types.UID, s v1alpha1.NodeStatus) {
 	file := nodeconfig.FileName(name)
 
-	before, exists, err := w.load(file)
+	before, exists, err := st.load(file)
 	if exists && err == nil && !status.NeedsUpdate(before, s) {
 		return
 	}
 
 	if statefile.IsCorrupt(err) {
-		w.backUp(ctx, file, err)
+		st.backUp(ctx, file, err)
 	}
 
-	if err := w.save(ctx, file, s); err != nil {
-		w.log.Error("failed to write status", "target", name, "err", err)
+	if err := st.save(ctx, file, s); err != nil {
+		st.log.Error("failed to write status", "target", name, "err", err)
 	}
 }
 
-func (w *Store) save(ctx context.Context, file string, s v1alpha1.NodeStatus) error {
-	if err := w.ensureDir(); err != nil {
+func (st *Store) save(ctx context.Context, file string, s v1alpha1.NodeStatus) error {
+	if err := st.ensureDir(); err != nil {
 		return err
 	}
 
-	return Format().Save(ctx, w.tree, w.path(file), s, host.Attr{Mode: new(fs.FileMode(0o600))})
+	return Format().Save(ctx, st.tree, st.path(file), s, host.Attr{Mode: new(fs.FileMode(0o600))})
 }
 
 // load reads a status file.
-func (w *Store) load(file string) (s v1alpha1.NodeStatus, exists bool, err error) {
-	err = Format().Load(w.tree, w.path(file), &s)
+func (st *Store) load(file string) (s v1alpha1.NodeStatus, exists bool, err error) {
+	err = Format().Load(st.tree, st.path(file), &s)
 	if err != nil {
 		return s, !statefile.IsMissing(err), err
 	}
 
 	knownResult := s.LastResult == v1alpha1.Success || s.LastResult == v1alpha1.Error
 	if s.LastRunTime.IsZero() || !knownResult {
-		return s, true, &statefile.CorruptError{Name: w.path(file), Reason: "not a valid status"}
+		return s, true, &statefile.CorruptError{Name: st.path(file), Reason: "not a valid status"}
 	}
 
 	return s, true, nil
 }
 
 // backUp keeps a copy of a corrupt status file for inspection.
-func (w *Store) backUp(ctx context.Context, file string, why error) {
-	data, err := w.tree.Read(w.path(file), maxStatus)
+func (st *Store) backUp(ctx context.Context, file string, why error) {
+	data, err := st.tree.Read(st.path(file), maxStatus)
 	if err == nil {
-		_, err = w.tree.Put(ctx, w.path(file+corruptSuffix), bytes.NewReader(data), host.Attr{Private: true})
+		_, err = st.tree.Put(ctx, st.path(file+corruptSuffix), bytes.NewReader(data), host.Attr{Private: true})
 	}
 
 	if err != nil {
-		w.log.Error("replacing corrupt status file", "file", w.path(file), "err", why)
+		st.log.Error("replacing corrupt status file", "file", st.path(file), "err", why)
 		return
 	}
 
-	w.log.Error("replacing corrupt status file after backing it up",
-		"file", w.path(file),
-		"backup", w.path(file+corruptSuffix),
+	st.log.Error("replacing corrupt status file after backing it up",
+		"file", st.path(file),
+		"backup", st.path(file+corruptSuffix),
 		"err", why,
 	)
 }
 
 // Current reads the status of a NodeConfig.
-func (w *Store) Current(name string) (v1alpha1.NodeStatus, bool) {
-	s, exists, err := w.load(nodeconfig.FileName(name))
+func (st *Store) Current(name string) (v1alpha1.NodeStatus, bool) {
+	s, exists, err := st.load(nodeconfig.FileName(name))
 	return s, exists && err == nil
 }
 
 // Stored returns true, because Save is synchronous.
-func (w *Store) Stored(string) bool { return true }
+func (st *Store) Stored(string) bool { return true }
 
 // Err returns nil: write errors are logged.
-func (w *Store) Err() error { return nil }
+func (st *Store) Err() error { return nil }
 
 // Close closes the directory. All statuses are already on disk.
-func (w *Store) Close(context.Context) error { return w.tree.Close() }
+func (st *Store) Close(context.Context) error { return st.tree.Close() }
 
 // Names returns the NodeConfigs that selected this host according to the stored statuses.
 // Names that FileName shortens are omitted.
-func (w *Store) Names() map[string]bool {
+func (st *Store) Names() map[string]bool {
 	names := map[string]bool{}
 
-	files, err := w.tree.List(w.dir)
+	files, err := st.tree.List(st.dir)
 	if err != nil && !host.IsMissing(err) {
-		w.log.Error("failed to list status files", "err", err)
+		st.log.Error("failed to list status files", "err", err)
 	}
 
 	for _, file := range files {
@@ -185,7 +185,7 @@ func (w *Store) Names() map[string]bool {
 			continue
 		}
 
-		s, exists, err := w.load(file)
+		s, exists, err := st.load(file)
 		if err == nil && exists && s.Reason != v1alpha1.ReasonNotSelected {
 			names[name] = true
 		}
@@ -195,19 +195,19 @@ func (w *Store) Names() map[string]bool {
 }
 
 // Prune removes the statuses of deleted NodeConfigs. Files that are not statuses stay.
-func (w *Store) Prune(keep []string) {
+func (st *Store) Prune(keep []string) {
 	kept := make(map[string]bool, len(keep))
 	for _, name := range keep {
 		kept[nodeconfig.FileName(name)] = true
 	}
 
-	files, err := w.tree.List(w.dir)
+	files, err := st.tree.List(st.dir)
 	if host.IsMissing(err) {
 		return
 	}
 
 	if err != nil {
-		w.log.Error("failed to list status files", "err", err)
+		st.log.Error("failed to list status files", "err", err)
 		return
 	}
 
@@ -216,11 +216,11 @@ func (w *Store) Prune(keep []string) {
 			continue
 		}
 
-		if _, exists, err := w.load(file); err != nil || !exists {
+		if _, exists, err := st.load(file); err != nil || !exists {
 			continue
 		}
-		if _, err := w.tree.Remove(w.path(file)); err != nil {
-			w.log.Error("failed to remove the status of a deleted NodeConfig", "file", w.path(file), "err", err)
+		if _, err := st.tree.Remove(st.path(file)); err != nil {
+			st.log.Error("failed to remove the status of a deleted NodeConfig", "file", st.path(file), "err", err)
 		}
 	}
 }
