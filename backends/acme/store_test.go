@@ -6,12 +6,12 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tlspu/keel/test/formattest"
+	"github.com/tlspu/keel/test/statetest"
 )
 
 // The keys in the checked-in directories were made for them, and protect nothing.
 func TestCheckedInStates_loseNothing(t *testing.T) {
-	formattest.Check[state](t, stateFormat(), "testdata/state-*/site.json")
+	statetest.CheckFiles[state](t, stateFormat(), "testdata/state-*/site.json")
 
 	for _, dir := range must(filepath.Glob("testdata/state-*")) {
 		copied := setup{Dir: t.TempDir(), Directory: "https://ca.example.test/directory"}

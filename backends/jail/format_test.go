@@ -28,7 +28,7 @@ import (
 	jailimage "github.com/tlspu/keel/backends/jail/image"
 	"github.com/tlspu/keel/backends/jail/supervisor"
 	"github.com/tlspu/keel/core/host"
-	"github.com/tlspu/keel/test/formattest"
+	"github.com/tlspu/keel/test/statetest"
 )
 
 // The directories testdata/state-* are state directories of earlier builds. Never edit them.
@@ -37,8 +37,8 @@ func TestState_keepsItsKeys(t *testing.T) {
 	// The tests of package api/jail guard the keys of fields that a spec has gained since.
 	spec := reflect.TypeFor[apijail.Spec]()
 
-	formattest.Check[jail.StoredRecord](t, jail.RecordFormat(), "testdata/state-*/*.jail.json", spec)
-	formattest.Check[jail.RetiredRoot](t, jail.RetiredFormat(), "testdata/state-*/*.retired.json")
+	statetest.CheckFiles[jail.StoredRecord](t, jail.RecordFormat(), "testdata/state-*/*.jail.json", spec)
+	statetest.CheckFiles[jail.RetiredRoot](t, jail.RetiredFormat(), "testdata/state-*/*.retired.json")
 }
 
 // openState opens a state directory as the agent does, with the simulated host in it.

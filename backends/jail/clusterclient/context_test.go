@@ -6,12 +6,12 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/core/statefile"
-	"github.com/tlspu/keel/test/formattest"
+	"github.com/tlspu/keel/test/statetest"
 )
 
 // The key in the checked-in credentials was made for them, and protects nothing.
 func TestCheckedInCredentials_loseNothing(t *testing.T) {
-	formattest.Check[Context](t, contextFormat(), "testdata/state-*/cluster-credentials.json")
+	statetest.CheckFiles[Context](t, contextFormat(), "testdata/state-*/cluster-credentials.json")
 
 	loaded, err := Load("testdata/state-v1/cluster-credentials.json")
 	if err != nil || loaded.Name != "a" {

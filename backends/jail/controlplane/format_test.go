@@ -27,8 +27,8 @@ import (
 	"github.com/tlspu/keel/core/pki"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/statefile"
-	"github.com/tlspu/keel/test/formattest"
 	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/statetest"
 )
 
 // Each directory testdata/state-vN is the state directory of a control plane, with a backup of it.
@@ -89,16 +89,16 @@ func TestCheckedInStores_loseNothing(t *testing.T) {
 	documents := []reflect.Type{reflect.TypeFor[apijail.Spec](), reflect.TypeFor[apijail.IngressSpec]()}
 	format := statefile.Format{Version: 1}
 
-	formattest.Check[state.Meta](t, format, files+"/meta-*")
-	formattest.Check[clusterapi.Position](t, format, files+"/position-*")
-	formattest.Check[pki.Credentials](t, format, files+"/ca-*")
-	formattest.Check[state.NodeRecord](t, format, files+"/node-*")
-	formattest.Check[state.JailRecord](t, format, files+"/jail-*", documents...)
-	formattest.Check[state.ServiceRecord](t, format, files+"/service-*", documents...)
-	formattest.Check[state.IngressRecord](t, format, files+"/ingress-*", documents...)
-	formattest.Check[state.VolumeRecord](t, format, files+"/volume-*")
-	formattest.Check[clusterapi.Identity](t, format, files+"/identity-*")
-	formattest.Check[state.TokenRecord](t, format, files+"/token-*")
+	statetest.CheckFiles[state.Meta](t, format, files+"/meta-*")
+	statetest.CheckFiles[clusterapi.Position](t, format, files+"/position-*")
+	statetest.CheckFiles[pki.Credentials](t, format, files+"/ca-*")
+	statetest.CheckFiles[state.NodeRecord](t, format, files+"/node-*")
+	statetest.CheckFiles[state.JailRecord](t, format, files+"/jail-*", documents...)
+	statetest.CheckFiles[state.ServiceRecord](t, format, files+"/service-*", documents...)
+	statetest.CheckFiles[state.IngressRecord](t, format, files+"/ingress-*", documents...)
+	statetest.CheckFiles[state.VolumeRecord](t, format, files+"/volume-*")
+	statetest.CheckFiles[clusterapi.Identity](t, format, files+"/identity-*")
+	statetest.CheckFiles[state.TokenRecord](t, format, files+"/token-*")
 }
 
 func TestCheckedInStates_areServed(t *testing.T) {

@@ -5,11 +5,11 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/core/statefile"
-	"github.com/tlspu/keel/test/formattest"
+	"github.com/tlspu/keel/test/statetest"
 )
 
 func TestIndex_keepsItsKeys(t *testing.T) {
-	formattest.Check[index](t, indexFormat(), "../testdata/state-*/images/index.json")
+	statetest.CheckFiles[index](t, indexFormat(), "../testdata/state-*/images/index.json")
 }
 
 func TestOpen_refusesANewerIndex(t *testing.T) {

@@ -19,14 +19,14 @@ import (
 	"github.com/tlspu/keel/backends/jail/clusterclient"
 	"github.com/tlspu/keel/core/pki"
 	"github.com/tlspu/keel/core/statefile"
-	"github.com/tlspu/keel/test/formattest"
+	"github.com/tlspu/keel/test/statetest"
 )
 
 func TestCheckedInStates_loseNothing(t *testing.T) {
 	const pattern = "testdata/state-*/cluster-state.json"
 
 	// Specs gain fields without a new state, and deltas are merged before they are saved.
-	formattest.Check[state](t, stateFormat(), pattern,
+	statetest.CheckFiles[state](t, stateFormat(), pattern,
 		reflect.TypeFor[apijail.Spec](), reflect.TypeFor[apijail.IngressSpec](), reflect.TypeFor[*clusterapi.Delta]())
 
 	for _, file := range must(filepath.Glob(pattern)) {

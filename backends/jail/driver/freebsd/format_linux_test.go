@@ -7,12 +7,12 @@ import (
 
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/statefile"
-	"github.com/tlspu/keel/test/formattest"
+	"github.com/tlspu/keel/test/statetest"
 )
 
 func TestState_keepsItsKeys(t *testing.T) {
-	formattest.Check[processSpec](t, stateFormat(), "testdata/state-*/command.json")
-	formattest.Check[redirects](t, stateFormat(), "testdata/state-*/ports.json")
+	statetest.CheckFiles[processSpec](t, stateFormat(), "testdata/state-*/command.json")
+	statetest.CheckFiles[redirects](t, stateFormat(), "testdata/state-*/ports.json")
 }
 
 const newerState = `{"formatVersion":2}`

@@ -3,11 +3,11 @@ package linux
 import (
 	"testing"
 
-	"github.com/tlspu/keel/test/formattest"
+	"github.com/tlspu/keel/test/statetest"
 )
 
 func TestState_keepsItsKeys(t *testing.T) {
-	formattest.Check[datasetProperties](t, stateFormat(), "testdata/state-*/meta.json")
-	formattest.Check[bundle](t, stateFormat(), "testdata/state-*/jail.json")
-	formattest.Check[firewall](t, stateFormat(), "testdata/state-*/firewall.json")
+	statetest.CheckFiles[datasetProperties](t, stateFormat(), "testdata/state-*/meta.json")
+	statetest.CheckFiles[bundle](t, stateFormat(), "testdata/state-*/jail.json")
+	statetest.CheckFiles[firewall](t, stateFormat(), "testdata/state-*/firewall.json")
 }

@@ -3,9 +3,9 @@ package memory
 import (
 	"testing"
 
-	"github.com/tlspu/keel/test/formattest"
+	"github.com/tlspu/keel/test/statetest"
 )
 
 func TestState_keepsItsKeys(t *testing.T) {
-	formattest.Check[state](t, stateFormat(), "../../testdata/state-*/memory.json")
+	statetest.CheckFiles[state](t, stateFormat(), "../../testdata/state-*/memory.json")
 }

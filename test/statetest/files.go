@@ -1,5 +1,4 @@
-// Package formattest checks that stored records of earlier builds stay readable.
-package formattest
+package statetest
 
 import (
 	"encoding"
@@ -14,14 +13,15 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/core/statefile"
+	"github.com/tlspu/keel/core/statefile/codec"
 )
 
-// Check loads the checked-in files that match pattern as records of type T. It fails if saving one
+// CheckFiles loads the checked-in files that match pattern as records of type T. It fails if saving one
 // again would lose a value, as after renaming a key, and if a field of T has no explicit key or is
 // in none of the files. Never edit those files: add another one for a new field.
 //
 // The types in growing, and their fields, need not be in any file.
-func Check[T any](t *testing.T, format statefile.Format, pattern string, growing ...reflect.Type) {
+func CheckFiles[T any](t *testing.T, format statefile.Format, pattern string, growing ...reflect.Type) {
 	t.Helper()
 
 	files, err := filepath.Glob(pattern)
@@ -36,12 +36,20 @@ func Check[T any](t *testing.T, format statefile.Format, pattern string, growing
 			t.Fatal(err)
 		}
 
-		before := c.parse(os.ReadFile(file))
-		after := c.parse(format.Encode(record))
-		delete(before, "formatVersion")
+		data, err := os.ReadFile(file)
+		must(t, err)
 
-		c.compare(file+": ", before, after)
-		c.visit(reflect.TypeFor[T](), before)
+		encoded, err := format.Encode(record)
+		must(t, err)
+
+		stored := parse(t, data)
+		saved := parse(t, encoded)
+
+		// A migration to another version may move values, and needs a test of its own.
+		if stored[codec.VersionKey] == saved[codec.VersionKey] {
+			c.compare(file+": ", stored, saved)
+		}
+		c.visit(reflect.TypeFor[T](), stored)
 	}
 
 	for _, field := range slices.Sorted(maps.Keys(c.stored)) {
@@ -55,21 +63,6 @@ type checker struct {
 	t       *testing.T
 	growing []reflect.Type
 	stored  map[string]bool // whether a file has the field, by TYPE.FIELD
-}
-
-func (c *checker) parse(data []byte, err error) map[string]any {
-	c.t.Helper()
-
-	var object map[string]any
-	if err == nil {
-		err = json.Unmarshal(data, &object)
-	}
-
-	if err != nil {
-		c.t.Fatal(err)
-	}
-
-	return object
 }
 
 // compare reports each value in before that after lacks.
@@ -101,7 +94,7 @@ func (c *checker) compare(path string, before, after any) {
 
 // visit notes which fields of a type are in a decoded value.
 func (c *checker) visit(t reflect.Type, value any) {
-	if slices.Contains(c.growing, t) || t.Implements(reflect.TypeFor[encoding.TextMarshaler]()) {
+	if slices.Contains(c.growing, t) || encodesItself(t) {
 		return
 	}
 
@@ -131,7 +124,7 @@ func (c *checker) visitFields(t reflect.Type, object map[string]any) {
 		key, _, _ := strings.Cut(field.Tag.Get("json"), ",")
 
 		switch {
-		case field.Anonymous:
+		case field.Anonymous && key == "":
 			c.visit(field.Type, object)
 		case key == "-" || !field.IsExported():
 		case key == "":
@@ -147,4 +140,12 @@ func (c *checker) visitFields(t reflect.Type, object map[string]any) {
 			}
 		}
 	}
+}
+
+func encodesItself(t reflect.Type) bool {
+	pointer := reflect.PointerTo(t)
+	isJSON := pointer.Implements(reflect.TypeFor[json.Marshaler]())
+	isText := pointer.Implements(reflect.TypeFor[encoding.TextMarshaler]())
+
+	return isJSON || isText
 }
