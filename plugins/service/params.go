@@ -80,10 +80,11 @@ func read(v *handler.Values) (list []desired, err error) {
 		}
 	}
 
+	starts := want.wants(enabled, true) || want.wants(active, true)
 	switch {
 	case !managed:
 		v.Fail(enabled, "at least one of enabled, active and masked is required")
-	case want.wants(masked, true) && (want.wants(enabled, true) || want.wants(active, true)):
+	case want.wants(masked, true) && starts:
 		v.Fail(masked, "a masked unit cannot start: remove masked, or set enabled and active to false")
 	}
 

@@ -174,8 +174,8 @@ func (h Handler) Observe(ctx context.Context, req handler.Request) (declared, ob
 		got.Hint = reason
 	} else if _, err := req.Files.Lstat(w.failureMarker(req)); err == nil {
 		got.Value = "failed"
-		got.Note = "the command failed or was interrupted after satisfying its guard: " +
-			"undo its partial result, or accept it by removing " + w.failureMarker(req)
+		got.Note = "the command failed or was interrupted after satisfying its guard: undo its partial result, or accept it by removing " +
+			w.failureMarker(req)
 	} else if !host.IsMissing(err) {
 		got.Value = drift.UnknownFrom(err)
 	}

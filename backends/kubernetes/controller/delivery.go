@@ -85,8 +85,9 @@ func assign(n *nodeInfo, c *claim) assignment {
 	ref := c.refAnnotation(n)
 	digest := refDigest(c.ref.String())
 	overwrites := !current.Released && n.ref != ref && !c.exclusive
+	restored := overwrites || current.Restored == digest
 
-	if current.ownerRef == c.owner && (overwrites || current.Restored == digest) {
+	if current.ownerRef == c.owner && restored {
 		next.Restored = digest
 	}
 

@@ -54,7 +54,9 @@ func newScheduledMachine(obj *unstructured.Unstructured) *scheduledMachine {
 	if err == nil {
 		err = json.Unmarshal(data, m)
 	}
-	if err == nil && (m.Spec.Kata == nil || obj.GetDeletionTimestamp() != nil) {
+
+	wantsDelivery := m.Spec.Kata != nil && obj.GetDeletionTimestamp() == nil
+	if err == nil && !wantsDelivery {
 		return m
 	}
 

@@ -120,8 +120,8 @@ func (c *Config) render(spec *v1alpha1.NodeConfigSpec, in Inputs, handlers *plug
 		}
 
 		hidden := res.hidden()
-		isOnlyResource := len(spec.Resources) == 0
-		c.secretResources[r.Name] = c.marked || len(hidden) > 0 || (c.sensitive && isOnlyResource)
+		onlyResourceIsSensitive := c.sensitive && len(spec.Resources) == 0
+		c.secretResources[r.Name] = c.marked || len(hidden) > 0 || onlyResourceIsSensitive
 
 		c.Hidden = append(c.Hidden, hidden...)
 		if c.marked {

@@ -284,11 +284,12 @@ func (d *decider) advance(slot v1alpha1.Slot) {
 
 	remaining, attempted := d.Drains[slot.Grant.ID]
 	cordonedForOtherGrant := n.CordonedFor != 0 && n.CordonedFor != slot.Grant.ID
+	lacksCordon := !n.Cordoned || cordonedForOtherGrant
 
 	switch {
 	case slot.Grant.Revoked:
 		activity = "releasing " + n.Name
-	case slot.Grant.Disruption.Drains() && (!n.Cordoned || cordonedForOtherGrant):
+	case slot.Grant.Disruption.Drains() && lacksCordon:
 		// The cordon for another grant may be a stale view, or about to be lifted.
 		d.Cordon[n.Name] = slot.Grant.ID
 	case !slot.Draining:
