@@ -76,7 +76,7 @@ type Poll struct {
 // It returns nil, the error of check, ctx.Err() or [ErrTimeout]. The condition is checked a last
 // time when the timeout expires, so a process that was suspended does not time out needlessly.
 func (p Poll) Until(ctx context.Context, check func() (done bool, err error)) error {
-	start := time.Now()
+	start := time.Now() //nolint:forbidigo // the pauses use this clock too, and tests replace it with synctest
 	interval := p.Interval
 
 	for {
