@@ -94,21 +94,21 @@ func (a List) ID(who string) (int, error) {
 		return Number(who)
 	}
 
-	err := error(&notFoundError{a.source.noun, a.files})
+	var problem error = &notFoundError{noun: a.source.noun, files: a.files}
 	for entry := range a.Entries() {
 		if entry[0] != who {
 			continue
 		}
 
-		id, e := Number(entry[2])
-		if e == nil {
+		id, err := Number(entry[2])
+		if err == nil {
 			return id, nil
 		}
 
-		err = fmt.Errorf("has a broken line in %s, whose number %w: correct it, or give the number", a.files, e)
+		problem = fmt.Errorf("has a broken line in %s, whose number %w: correct it, or give the number", a.files, err)
 	}
 
-	return 0, err
+	return 0, problem
 }
 
 // notFoundError is the error for a missing account.
@@ -158,8 +158,9 @@ func (a List) Entries() iter.Seq[[]string] {
 				continue
 			}
 
-			f := strings.Split(line, ":")
-			if len(f) >= 3 && f[0] != "" && !yield(f) {
+			fields := strings.Split(line, ":")
+			complete := len(fields) >= 3 && fields[0] != ""
+			if complete && !yield(fields) {
 				return
 			}
 		}

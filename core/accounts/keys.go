@@ -69,18 +69,27 @@ func cutOptions(line string) (options, rest string) {
 // section 6.6).
 func (k Key) Complete() bool {
 	blob, err := base64.StdEncoding.DecodeString(k.Blob)
+	if err != nil {
+		return false
+	}
+
+	// Each field is a length of four bytes and its data. The first names the key type.
 	fields := 0
-	for ; err == nil && len(blob) >= 4; fields++ {
-		n := uint64(binary.BigEndian.Uint32(blob))
+	for len(blob) >= 4 {
+		length := uint64(binary.BigEndian.Uint32(blob))
 		blob = blob[4:]
-		if n > uint64(len(blob)) || (fields == 0 && string(blob[:n]) != k.Kind) {
+		if length > uint64(len(blob)) {
+			return false
+		}
+		if fields == 0 && string(blob[:length]) != k.Kind {
 			return false
 		}
 
-		blob = blob[n:]
+		blob = blob[length:]
+		fields++
 	}
 
-	return err == nil && fields > 1 && len(blob) == 0
+	return fields > 1 && len(blob) == 0
 }
 
 // String returns kind and fingerprint, as ssh-keygen -l prints it.
@@ -103,18 +112,24 @@ var keyOption = regexp.MustCompile(`(?i)^(?:restrict|cert-authority|(?:no-)?(?:(
 func (k Key) ValidOptions() bool {
 	seen := map[string]bool{}
 	for rest := k.Options; rest != ""; {
-		m := keyOption.FindStringSubmatch(rest)
-		if m == nil || (m[1] != "" && seen[strings.ToLower(m[1])]) {
+		match := keyOption.FindStringSubmatch(rest)
+		if match == nil {
 			return false
 		}
 
-		name, value, _ := strings.Cut(strings.ToLower(strings.TrimSuffix(m[0], ",")), "=")
+		unrepeatable := strings.ToLower(match[1])
+		if unrepeatable != "" && seen[unrepeatable] {
+			return false
+		}
+
+		option := strings.ToLower(strings.TrimSuffix(match[0], ","))
+		name, value, _ := strings.Cut(option, "=")
 		if !validOptionValue(name, strings.Trim(value, `"`)) {
 			return false
 		}
 
 		seen[name] = true
-		rest = rest[len(m[0]):]
+		rest = rest[len(match[0]):]
 	}
 
 	return !seen["principals"] || seen["cert-authority"]

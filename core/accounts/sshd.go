@@ -111,11 +111,16 @@ func (c *SSHDConfig) include(files DirFiles, pattern string, match []string) err
 	}
 
 	for _, name := range names {
-		ok, _ := path.Match(strings.ReplaceAll(base, "[!", "[^"), name)
-		if ok && (name[0] != '.' || base[0] == '.') {
-			if err := c.load(files, path.Join(dir, name), match); err != nil {
-				return err
-			}
+		matches, _ := path.Match(strings.ReplaceAll(base, "[!", "[^"), name)
+		if !matches {
+			continue
+		}
+		if name[0] == '.' && base[0] != '.' {
+			continue // a wildcard does not match hidden files
+		}
+
+		if err := c.load(files, path.Join(dir, name), match); err != nil {
+			return err
 		}
 	}
 
@@ -149,7 +154,7 @@ func (s sshdSetting) applies(user string) (possibly, certainly bool) {
 			continue
 		}
 
-		i++
+		i++ // to the argument of the criterion
 		switch {
 		case criterion != "user" || i == len(s.match) || strings.ContainsAny(s.match[i], "!["):
 			certainly = false
@@ -181,7 +186,11 @@ func (c SSHDConfig) effective(user, keyword string, fallback ...string) ([]strin
 		}
 	}
 
-	value := append(global, fallback)[0]
+	value := fallback
+	if len(global) > 0 {
+		value = global[0]
+	}
+
 	ambiguous := slices.ContainsFunc(conditional, func(args []string) bool { return !slices.Equal(args, value) })
 	if value == nil || ambiguous {
 		return nil, fmt.Errorf("keel cannot evaluate sshd's %s for %s: check it with sshd -T -C user=%[2]s",

@@ -25,6 +25,14 @@ func (c SSHDConfig) CheckLogin(user string, uid int, groups []string) error {
 		})
 	}
 
+	forbidsRoot := func(args []string) bool {
+		return uid == 0 && strings.EqualFold(args[0], "no")
+	}
+
+	excludesKeys := func(args []string) bool {
+		return args[0] != "any" && !matchesAny("*publickey*", args...)
+	}
+
 	rules := []struct {
 		keyword    string
 		cumulative bool
@@ -34,14 +42,8 @@ func (c SSHDConfig) CheckLogin(user string, uid int, groups []string) error {
 		{"AllowUsers", true, func(args []string) bool { return !listsUser(args) }},
 		{"DenyGroups", true, listsGroup},
 		{"AllowGroups", true, func(args []string) bool { return !listsGroup(args) }},
-		{"PermitRootLogin", false, func(args []string) bool {
-			return uid == 0 && strings.EqualFold(args[0], "no")
-		}},
-		{
-			"AuthenticationMethods",
-			false,
-			func(args []string) bool { return args[0] != "any" && !matchesAny("*publickey*", args...) },
-		},
+		{"PermitRootLogin", false, forbidsRoot},
+		{"AuthenticationMethods", false, excludesKeys},
 	}
 	for _, rule := range rules {
 		for _, args := range c.candidates(user, rule.keyword, rule.cumulative) {
@@ -66,10 +68,14 @@ func (c SSHDConfig) candidates(user, keyword string, cumulative bool) (values []
 			*list = append(*list, args...)
 		}
 	}
+
 	for _, s := range c.settings {
 		possibly, certainly := s.applies(user)
+		if !possibly || !strings.EqualFold(s.name, keyword) {
+			continue
+		}
+
 		switch {
-		case !possibly || !strings.EqualFold(s.name, keyword):
 		case !certainly || s.args == nil:
 			values = append(values, s.args)
 		case s.match == nil:

@@ -43,13 +43,15 @@ var (
 func splitSSHD(line string) (name string, args []string) {
 	match := sshdLine.FindStringSubmatch(line)
 	if match == nil {
-		name, _, _ = strings.Cut(strings.NewReplacer(`"`, "", "=", " ", "\t", " ").Replace(line), " ")
+		separated := strings.NewReplacer(`"`, "", "=", " ", "\t", " ").Replace(line)
+		name, _, _ = strings.Cut(separated, " ")
 		return strings.ToLower(name), nil
 	}
 
 	for _, word := range sshdWord.FindAllString(match[2], -1) {
 		n := len(word)
-		if n > 1 && word[0] == word[n-1] && strings.Contains(`"'`, word[:1]) {
+		quoted := n > 1 && word[0] == word[n-1] && strings.Contains(`"'`, word[:1])
+		if quoted {
 			word = word[1 : n-1]
 		}
 

@@ -55,20 +55,20 @@ func (e Exec) Attach(ctx context.Context, c Cmd, s Streams) (status int, err err
 
 	child := prepare(c)
 
-	var l stdio
-	defer func() { closeAll(l.in, l.out, l.err) }()
+	var files stdio
+	defer func() { closeAll(files.in, files.out, files.err) }()
 
 	if s.Terminal == nil {
-		err = l.pipes(child)
+		err = files.pipes(child)
 	} else {
-		err = l.terminal(child, s)
+		err = files.terminal(child, s)
 	}
 
 	if err == nil {
 		err = e.start(child)
 	}
 
-	closeAll(l.child...) // the child has its own
+	closeAll(files.child...) // the child has its own
 
 	if err != nil {
 		return 0, fmt.Errorf("run %s: %w", c, err)
@@ -77,31 +77,31 @@ func (e Exec) Attach(ctx context.Context, c Cmd, s Streams) (status int, err err
 	exited := make(chan struct{})
 
 	go func() {
-		_, _ = io.Copy(l.in, s.In) // a command need not read its input
+		_, _ = io.Copy(files.in, s.In) // a command need not read its input
 		if s.Terminal == nil {
-			_ = l.in.Close()
+			_ = files.in.Close()
 		}
 	}()
 
 	if s.Terminal != nil {
-		go forwardResizes(s.Terminal, l.in, exited)
+		go forwardResizes(s.Terminal, files.in, exited)
 	}
 
-	shown := l.copyOutputs(s)
+	shown := files.copyOutputs(s)
 	killed := killWhenDone(ctx, child.Process.Pid, 0, exited)
 	err = child.Wait()
 	close(exited)
-	cut := <-killed
-	l.stopCopying()
+	interrupted := <-killed
+	files.stopCopying()
 
 	select {
 	case <-shown:
 	case <-ctx.Done():
-		cut = true
+		interrupted = true
 	}
 
 	switch {
-	case cut:
+	case interrupted:
 		return 0, fmt.Errorf("run %s: %w", c, ctx.Err())
 	case child.ProcessState == nil:
 		return 0, fmt.Errorf("run %s: %w", c, err)
@@ -120,15 +120,16 @@ type stdio struct {
 }
 
 func (l *stdio) pipes(child *exec.Cmd) error {
-	stdin, in, err1 := os.Pipe()
-	out, stdout, err2 := os.Pipe()
-	output, stderr, err3 := os.Pipe()
-	*l = stdio{in, out, output, []*os.File{stdin, stdout, stderr}}
-	child.Stdin = stdin
-	child.Stdout = stdout
-	child.Stderr = stderr
+	childIn, in, inErr := os.Pipe()
+	out, childOut, outErr := os.Pipe()
+	stderr, childErr, stderrErr := os.Pipe()
 
-	return errors.Join(err1, err2, err3)
+	*l = stdio{in: in, out: out, err: stderr, child: []*os.File{childIn, childOut, childErr}}
+	child.Stdin = childIn
+	child.Stdout = childOut
+	child.Stderr = childErr
+
+	return errors.Join(inErr, outErr, stderrErr)
 }
 
 func (l *stdio) terminal(child *exec.Cmd, s Streams) error {

@@ -17,7 +17,7 @@ type Cache struct {
 	entries map[string]*cacheEntry // by query
 }
 
-// An cacheEntry is the output of one query, once known.
+// A cacheEntry is the output of one query, once known.
 type cacheEntry struct {
 	lock  chan struct{} // semaphore that guards the other fields
 	known bool
@@ -46,20 +46,11 @@ func (p *Cache) Run(ctx context.Context, c Cmd) ([]byte, error) {
 		return p.next.Run(ctx, c)
 	}
 
-	key := fmt.Sprintf("%q %q %q", c.Argv, c.Env, c.Stdin)
-	p.mu.Lock()
-
-	a := p.entries[key]
-	if a == nil {
-		a = &cacheEntry{lock: make(chan struct{}, 1)}
-		p.entries[key] = a
-	}
-
-	p.mu.Unlock()
+	entry := p.entryFor(c)
 
 	select {
-	case a.lock <- struct{}{}:
-		defer func() { <-a.lock }()
+	case entry.lock <- struct{}{}:
+		defer func() { <-entry.lock }()
 	case <-ctx.Done():
 	}
 
@@ -67,15 +58,31 @@ func (p *Cache) Run(ctx context.Context, c Cmd) ([]byte, error) {
 		return nil, fmt.Errorf("run %s: %w", c, err)
 	}
 
-	if !a.known {
+	if !entry.known {
 		out, err := p.next.Run(ctx, c)
 		if err != nil {
 			return out, err
 		}
 
-		a.out = out
-		a.known = true
+		entry.out = out
+		entry.known = true
 	}
 
-	return bytes.Clone(a.out), nil
+	return bytes.Clone(entry.out), nil
+}
+
+// entryFor returns the entry of a query, and adds it if it is missing.
+func (p *Cache) entryFor(c Cmd) *cacheEntry {
+	key := fmt.Sprintf("%q %q %q", c.Argv, c.Env, c.Stdin)
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	entry := p.entries[key]
+	if entry == nil {
+		entry = &cacheEntry{lock: make(chan struct{}, 1)}
+		p.entries[key] = entry
+	}
+
+	return entry
 }

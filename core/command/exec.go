@@ -134,13 +134,13 @@ func (e Exec) runUntil(ctx, deadline context.Context, c Cmd) ([]byte, error) {
 	err = child.Wait()
 	close(exited)
 
-	cut := <-killed
+	interrupted := <-killed
 	switch {
 	case c.Query && stdout.over:
 		return nil, fmt.Errorf("run %s: output exceeds %d bytes", c, maxStdout)
-	case cut && ctx.Err() != nil:
+	case interrupted && ctx.Err() != nil:
 		return nil, fmt.Errorf("run %s: %w", c, ctx.Err())
-	case cut:
+	case interrupted:
 		return nil, timeoutError(c)
 	}
 
@@ -159,11 +159,12 @@ func (e Exec) result(c Cmd, err error, stdout *head, stderr *tail) ([]byte, erro
 		err = nil
 	}
 
-	exit := new(exec.ExitError)
-	switch {
-	case err == nil:
+	if err == nil {
 		return stdout.kept.Bytes(), nil
-	case !errors.As(err, &exit):
+	}
+
+	exit, exited := errors.AsType[*exec.ExitError](err)
+	if !exited {
 		return nil, fmt.Errorf("run %s: %w", c, err)
 	}
 
@@ -219,14 +220,14 @@ func (e Exec) startInRoot(child *exec.Cmd) error {
 		return &EntryError{Into: "root " + e.root, Reason: why}
 	}
 
-	switch info, err := os.Stat(e.root); {
+	info, err := os.Stat(e.root)
+	switch {
 	case err != nil:
 		return refused(err.Error() + ": mount the machine's root there, or name another")
 	case !info.IsDir():
 		return refused("it is not a directory: name the root of a machine")
 	}
 
-	var err error
 	child.Path, err = lookPath(e.root, child.Args[0], searchPath(child.Env))
 	if err != nil {
 		return err
@@ -296,5 +297,6 @@ func waitGone(ctx context.Context, group int, limit time.Duration) {
 	gone := func() (bool, error) { return syscall.Kill(-group, 0) != nil, nil }
 
 	// ctx is why the group is being stopped. The caller kills what is left after the limit.
-	_ = wait.Poll{Interval: 50 * time.Millisecond, Timeout: limit}.Until(context.WithoutCancel(ctx), gone)
+	poll := wait.Poll{Interval: 50 * time.Millisecond, Timeout: limit}
+	_ = poll.Until(context.WithoutCancel(ctx), gone)
 }

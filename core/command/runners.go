@@ -26,19 +26,23 @@ const (
 // without root, is an *EntryError of each command, so a caller without commands needs no
 // working mode. Each command is checked again, because roots are mounted and unmounted.
 func At(root, mode string) (Runner, error) {
-	return platform{pid1: "/proc/1", namespaces: canEnter, isRoot: os.Geteuid() == 0}.at(root, mode)
+	return localPlatform().at(root, mode)
 }
 
 // Host returns the Runner for the machine of PID 1, whatever root this process has: for a pod
 // with hostPID that is its host. Commands enter PID 1's namespaces, which requires root, or
 // run directly if this process is in them.
 func Host() Runner {
-	const pid1 = "/proc/1"
-	if isIn(pid1) {
+	local := localPlatform()
+	if isIn(local.pid1) {
 		return Exec{}
 	}
 
-	return rootRunner{platform{pid1: pid1, namespaces: canEnter, isRoot: os.Geteuid() == 0}, pid1 + "/root", Nsenter}
+	return rootRunner{reach: local, root: local.pid1 + "/root", mode: Nsenter}
+}
+
+func localPlatform() platform {
+	return platform{pid1: "/proc/1", namespaces: canEnter, isRoot: os.Geteuid() == 0}
 }
 
 // platform describes which exec modes the local system supports.
@@ -62,7 +66,7 @@ func (w platform) at(root, mode string) (Runner, error) {
 		return nil, fmt.Errorf("exec mode %s: root %s: %w", mode, root, err)
 	}
 
-	return rootRunner{w, path, mode}, nil
+	return rootRunner{reach: w, root: path, mode: mode}, nil
 }
 
 // A rootRunner runs commands in a root.

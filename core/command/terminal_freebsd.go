@@ -8,9 +8,9 @@ import (
 
 // openTerminal returns both ends of a new terminal: the user's and the program's.
 func openTerminal() (user, program *os.File, err error) {
-	fd, _, no := unix.Syscall(unix.SYS_POSIX_OPENPT, unix.O_RDWR|unix.O_NOCTTY|unix.O_CLOEXEC, 0, 0)
-	if no != 0 {
-		return nil, nil, no
+	fd, _, errno := unix.Syscall(unix.SYS_POSIX_OPENPT, unix.O_RDWR|unix.O_NOCTTY|unix.O_CLOEXEC, 0, 0)
+	if errno != 0 {
+		return nil, nil, errno
 	}
 
 	return terminalFiles(int(fd))

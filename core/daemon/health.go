@@ -48,8 +48,10 @@ func (h *Health) Handler(now func() time.Time) http.Handler {
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) {
 		writeProbe(w, h.Alive(now()))
 	})
+	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {
+		writeProbe(w, h.Ready())
+	})
 
-	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) { writeProbe(w, h.Ready()) })
 	return mux
 }
 

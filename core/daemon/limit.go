@@ -30,13 +30,12 @@ func (l *limitListener) Accept() (net.Conn, error) {
 
 	c := &limitConn{Conn: conn, listener: l, queue: &l.anonymous}
 	var oldest *limitConn
+
 	l.mu.Lock()
 	c.element = l.anonymous.PushBack(c)
-
 	if l.anonymous.Len()+l.authenticated.Len() > l.maxConns {
 		oldest = l.anonymous.Front().Value.(*limitConn)
 	}
-
 	l.mu.Unlock()
 
 	if oldest != nil {
@@ -56,13 +55,12 @@ type limitConn struct {
 
 func (c *limitConn) Close() error {
 	c.listener.mu.Lock()
-
 	if c.queue != nil {
 		c.queue.Remove(c.element)
 		c.queue = nil
 	}
-
 	c.listener.mu.Unlock()
+
 	return c.Conn.Close()
 }
 

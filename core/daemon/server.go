@@ -70,12 +70,13 @@ func New(log *slog.Logger) *Server { return &Server{log: log, limits: defaults()
 // Add serves h on l and takes ownership of l. setting names the listener in logs and
 // errors. Connections are not limited, so only trusted clients may be able to reach it.
 func (s *Server) Add(setting string, l net.Listener, h http.Handler) {
-	s.endpoints = append(s.endpoints, endpoint{setting, l, h, false})
+	s.endpoints = append(s.endpoints, endpoint{setting: setting, listener: l, handler: h})
 }
 
 // AddTLS is like Add for a listener that untrusted clients can reach. Its connections are limited.
 func (s *Server) AddTLS(setting string, l net.Listener, config *tls.Config, h http.Handler) {
-	s.Add(setting, tls.NewListener(&limitListener{Listener: l, maxConns: s.limits.conns}, config), h)
+	limited := &limitListener{Listener: l, maxConns: s.limits.conns}
+	s.Add(setting, tls.NewListener(limited, config), h)
 }
 
 // SetMaxConnections applies the setting max-connections to each address of Listen and AddTLS.
@@ -96,7 +97,8 @@ func ValidateAddress(setting, addr string) error {
 	}
 
 	_, port, err := net.SplitHostPort(addr)
-	if _, portErr := strconv.ParseUint(port, 10, 16); err != nil || portErr != nil {
+	_, portErr := strconv.ParseUint(port, 10, 16)
+	if err != nil || portErr != nil {
 		return report.Invalid(fmt.Errorf("%s %q: %w", setting, addr, ErrAddress))
 	}
 
@@ -120,7 +122,7 @@ func (s *Server) Listen(ctx context.Context, setting, addr string, h http.Handle
 		return fmt.Errorf("%s %s: %w: give another address, or 0 for none", setting, addr, err)
 	}
 
-	s.endpoints = append(s.endpoints, endpoint{setting, l, h, true})
+	s.endpoints = append(s.endpoints, endpoint{setting: setting, listener: l, handler: h, public: true})
 	return nil
 }
 
@@ -156,8 +158,8 @@ func Monitor(
 
 // Close closes the addresses of a Server without serving.
 func (s *Server) Close() {
-	for _, a := range s.endpoints {
-		_ = a.listener.Close() // nothing was accepted
+	for _, endpoint := range s.endpoints {
+		_ = endpoint.listener.Close() // nothing was accepted
 	}
 }
 
@@ -166,19 +168,19 @@ func (s *Server) Close() {
 func (s *Server) Serve(ctx context.Context) error {
 	stopped := make(chan error, len(s.endpoints))
 	servers := make([]*http.Server, 0, len(s.endpoints))
-	for _, a := range s.endpoints {
-		server := s.server(a.handler)
+	for _, endpoint := range s.endpoints {
+		server := s.server(endpoint.handler)
 		servers = append(servers, server)
-		s.log.Info("serving", "settings", a.setting, "addr", a.listener.Addr().String())
+		s.log.Info("serving", "settings", endpoint.setting, "addr", endpoint.listener.Addr().String())
 
-		l := a.listener
-		if a.public {
+		l := endpoint.listener
+		if endpoint.public {
 			l = &limitListener{Listener: l, maxConns: s.limits.conns}
 		}
 
 		go func() {
 			err := server.Serve(l)
-			stopped <- fmt.Errorf("%s: %w", a.setting, err)
+			stopped <- fmt.Errorf("%s: %w", endpoint.setting, err)
 		}()
 	}
 
@@ -188,20 +190,25 @@ func (s *Server) Serve(ctx context.Context) error {
 	case failed = <-stopped: // a server stops by itself only if it cannot accept
 	}
 
-	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.limits.grace)
+	s.shutDown(ctx, servers)
+	return failed
+}
+
+// shutDown stops the servers concurrently, and gives their requests the grace period to finish.
+func (s *Server) shutDown(ctx context.Context, servers []*http.Server) {
+	grace, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.limits.grace)
 	defer cancel()
 
 	var stopping sync.WaitGroup
 	for _, server := range servers {
 		stopping.Go(func() {
-			if server.Shutdown(last) != nil {
+			if server.Shutdown(grace) != nil {
 				_ = server.Close() // closes the remaining connections
 			}
 		})
 	}
 
 	stopping.Wait()
-	return failed
 }
 
 // Run serves requests while work runs. The context of work is cancelled when ctx is, or
@@ -223,6 +230,8 @@ func (s *Server) Run(ctx context.Context, work func(context.Context) error) erro
 }
 
 func (s *Server) server(h http.Handler) *http.Server {
+	errorLog := throttled{Handler: s.log.Handler(), limit: rate.NewLimiter(1, 50)}
+
 	return &http.Server{
 		Handler:           h,
 		ConnContext:       withConn,
@@ -231,7 +240,7 @@ func (s *Server) server(h http.Handler) *http.Server {
 		WriteTimeout:      s.limits.write,
 		IdleTimeout:       s.limits.idle,
 		MaxHeaderBytes:    s.limits.headers,
-		ErrorLog:          slog.NewLogLogger(throttled{s.log.Handler(), rate.NewLimiter(1, 50)}, slog.LevelWarn),
+		ErrorLog:          slog.NewLogLogger(errorLog, slog.LevelWarn),
 	}
 }
 

@@ -48,16 +48,16 @@ type Settings map[string]string
 // Load returns the environment variables that start with the provider's name, such as ACME_DNS_
 // for acme-dns. If file is not empty, its NAME=VALUE lines are added and take precedence.
 func Load(ctx context.Context, provider, file string) (Settings, error) {
-	s := Settings{}
+	settings := Settings{}
 	prefix := strings.ToUpper(strings.ReplaceAll(provider, "-", "_")) + "_"
 	for _, entry := range os.Environ() {
 		if name, value, _ := strings.Cut(entry, "="); strings.HasPrefix(name, prefix) {
-			s[name] = value
+			settings[name] = value
 		}
 	}
 
 	if file == "" {
-		return s, nil
+		return settings, nil
 	}
 
 	data, err := ReadSecret(ctx, file)
@@ -70,15 +70,16 @@ func Load(ctx context.Context, provider, file string) (Settings, error) {
 			continue
 		}
 
-		m := assignment.FindStringSubmatch(line)
-		if m == nil {
+		match := assignment.FindStringSubmatch(line)
+		if match == nil {
 			return nil, fmt.Errorf("%s: line %d must have the form NAME=VALUE", file, i+1)
 		}
 
-		s[m[1]] = m[2] + m[3] + m[4]
+		name := match[1]
+		settings[name] = match[2] + match[3] + match[4] // only one way of quoting has matched
 	}
 
-	return s, err
+	return settings, err
 }
 
 // ReadSecret reads a file, and fails if anyone but its owner has access to it.

@@ -102,29 +102,29 @@ func Compare(declared, observed State) Report {
 
 // compareField returns the verdict on one declared field.
 func compareField(field Field, seen map[string]Field) Finding {
-	f := Finding{Path: field.Path, Declared: field.display(), Explained: field.Display != nil}
+	finding := Finding{Path: field.Path, Declared: field.display(), Explained: field.Display != nil}
 	actual, ok := seen[field.Path.key()]
 	value := Canon(field.Value)
 
 	switch declared := value.(type) {
 	case Skip:
-		f.Verdict = NotCompared
-		f.Reason = declared.Reason
-		f.Declared = Canon(declared.Value)
+		finding.Verdict = NotCompared
+		finding.Reason = declared.Reason
+		finding.Declared = Canon(declared.Value)
 
 		if _, unknown := actual.Value.(Unknown); !unknown {
-			f.Observed = actual.display()
+			finding.Observed = actual.display()
 		}
 
 		if declared.Withhold {
-			f.Declared = nil
-			f.Observed = nil
+			finding.Declared = nil
+			finding.Observed = nil
 		}
 
-		return f
+		return finding
 	case Unknown:
-		f.Declared = nil
-		return f.unknown(declared)
+		finding.Declared = nil
+		return finding.unknown(declared)
 	}
 
 	if !ok {
@@ -133,22 +133,22 @@ func compareField(field Field, seen map[string]Field) Finding {
 
 	switch observed := actual.Value.(type) {
 	case Unknown:
-		return f.unknown(observed)
+		return finding.unknown(observed)
 	case Skip:
-		return f.unknown(Unknown{Bug, "the reader skipped it: " + observed.Reason})
+		return finding.unknown(Unknown{Bug, "the reader skipped it: " + observed.Reason})
 	}
 
-	f.Observed = actual.display()
+	finding.Observed = actual.display()
 	if equal(value, actual.Value) {
-		f.Verdict = Same
-		return f
+		finding.Verdict = Same
+		return finding
 	}
 
-	f.Verdict = Drift
-	f.Note = actual.Note
-	f.Hint = actual.Hint
+	finding.Verdict = Drift
+	finding.Note = actual.Note
+	finding.Hint = actual.Hint
 
-	return f
+	return finding
 }
 
 func (f Finding) unknown(u Unknown) Finding {
@@ -179,8 +179,8 @@ func undeclared(field Field) (f Finding, ok bool) {
 	case Skip:
 		f.Verdict = NotCompared
 		f.Reason = observed.Reason
-
 		f.Observed = Canon(observed.Value)
+
 		if observed.Withhold {
 			f.Observed = nil
 		}
@@ -203,34 +203,40 @@ func covered(prefixes []Path, p Path) bool {
 // precedence over an Unknown at the same path. Reasons of several Unknowns are joined.
 // Two different values become an Unknown: the reader contradicts itself.
 func index(observed State) map[string]Field {
-	contradiction := Unknown{Bug, "observed twice, with different values"}
 	seen := make(map[string]Field, len(observed))
 	for _, field := range observed {
 		field.Value = Canon(field.Value)
 		key := field.Path.key()
-		before, again := seen[key]
 
-		if !again {
-			seen[key] = field
-			continue
+		if before, again := seen[key]; again {
+			field = mergeObservations(before, field)
 		}
 
-		was, wasUnknown := before.Value.(Unknown)
-		is, isUnknown := field.Value.(Unknown)
-		switch {
-		case wasUnknown && was == contradiction: // a third value does not resolve it
-		case wasUnknown && isUnknown:
-			if is.Reason != was.Reason {
-				before.Value = Unknown{was.Kind, was.Reason + "; " + is.Reason}
-				seen[key] = before
-			}
-		case wasUnknown:
-			seen[key] = field
-		case isUnknown, equal(before.Value, field.Value):
-		default:
-			seen[key] = Field{Path: field.Path, Value: contradiction}
-		}
+		seen[key] = field
 	}
 
 	return seen
+}
+
+// mergeObservations returns the field for a path that was observed twice.
+func mergeObservations(first, second Field) Field {
+	contradiction := Unknown{Bug, "observed twice, with different values"}
+	was, wasUnknown := first.Value.(Unknown)
+	is, isUnknown := second.Value.(Unknown)
+
+	switch {
+	case wasUnknown && was == contradiction:
+		return first // a third value does not resolve it
+	case wasUnknown && isUnknown:
+		if is.Reason != was.Reason {
+			first.Value = Unknown{was.Kind, was.Reason + "; " + is.Reason}
+		}
+		return first
+	case wasUnknown:
+		return second
+	case isUnknown || equal(first.Value, second.Value):
+		return first
+	}
+
+	return Field{Path: second.Path, Value: contradiction}
 }

@@ -14,9 +14,8 @@ import (
 // a step failed, if drift remains that a step should have fixed, or if a declared field
 // is unknown: an unreadable target is not a success.
 type Result struct {
-	Target string
-	// nil: nothing could be observed
-	Before  Report
+	Target  string
+	Before  Report // nil: nothing could be observed
 	After   Report
 	Steps   []Outcome
 	Changed bool // something was changed and not undone
@@ -70,12 +69,15 @@ func Undone(ctx context.Context, succeeded []Target) (failed []Result) {
 	}
 
 	for _, r := range CheckAll(ctx, succeeded, runtime.GOMAXPROCS(0)) {
-		if i := slices.IndexFunc(r.Before, func(f Finding) bool { return f.Verdict == Drift }); i >= 0 {
-			f := r.Before[i]
-			r.Err = fmt.Errorf("%s was undone by a later document or another program: declared %s, observed %s",
-				f.Path, Text(f.Declared), Text(f.Observed))
-			failed = append(failed, r)
+		first := slices.IndexFunc(r.Before, func(f Finding) bool { return f.Verdict == Drift })
+		if first < 0 {
+			continue
 		}
+
+		drifted := r.Before[first]
+		r.Err = fmt.Errorf("%s was undone by a later document or another program: declared %s, observed %s",
+			drifted.Path, Text(drifted.Declared), Text(drifted.Observed))
+		failed = append(failed, r)
 	}
 
 	return failed
@@ -84,11 +86,13 @@ func Undone(ctx context.Context, succeeded []Target) (failed []Result) {
 // Parallel calls f(0) to f(n-1) on up to parallel goroutines, but at least one. It
 // returns after the last call.
 func Parallel(n, parallel int, f func(i int)) {
-	var next atomic.Int64
+	var taken atomic.Int64
+	takeIndex := func() int { return int(taken.Add(1)) - 1 }
+
 	var calls sync.WaitGroup
 	for range min(n, max(parallel, 1)) {
 		calls.Go(func() {
-			for i := int(next.Add(1)) - 1; i < n; i = int(next.Add(1)) - 1 {
+			for i := takeIndex(); i < n; i = takeIndex() {
 				f(i)
 			}
 		})
@@ -111,9 +115,8 @@ func observe(ctx context.Context, t Target) (r Report, err error) {
 			return err
 		}
 
-		c, ok := t.(Comparer)
-		if ok {
-			r = c.Compare(declared, observed)
+		if comparer, ok := t.(Comparer); ok {
+			r = comparer.Compare(declared, observed)
 		} else {
 			r = Compare(declared, observed)
 		}

@@ -81,7 +81,7 @@ func runError(r Report, outcomes []Outcome) error {
 // remainingDrift returns the error for a field that still differs after the steps, or nil if a
 // failed step or a note already explains it.
 func remainingDrift(f Finding, outcomes []Outcome) error {
-	var by *Outcome
+	var lastWrite *Outcome
 	for i, o := range outcomes {
 		if !touches(o.Step, f.Path) {
 			continue
@@ -92,18 +92,18 @@ func remainingDrift(f Finding, outcomes []Outcome) error {
 			return nil
 		}
 
-		by = &outcomes[i]
+		lastWrite = &outcomes[i]
 	}
 
 	switch {
 	case f.Verdict == Unreadable:
 		return unknownError(f)
-	case by == nil:
+	case lastWrite == nil:
 		return fmt.Errorf("%s differs and cannot be corrected automatically: declared %s, observed %s",
 			f.Path, Text(f.Declared), Text(f.Observed))
-	case by.Step.Do != nil:
+	case lastWrite.Step.Do != nil:
 		return fmt.Errorf("%s still differs after %q: declared %s, observed %s",
-			f.Path, by.Step.Text, Text(f.Declared), Text(f.Observed))
+			f.Path, lastWrite.Step.Text, Text(f.Declared), Text(f.Observed))
 	}
 
 	return nil

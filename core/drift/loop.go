@@ -76,12 +76,11 @@ func (l *Loop) init() {
 // for concurrent use.
 func (l *Loop) Wake(ids ...string) {
 	l.init()
-	l.mu.Lock()
 
+	l.mu.Lock()
 	for _, id := range ids {
 		l.named[id] = true
 	}
-
 	l.mu.Unlock()
 
 	l.woken.Notify()
@@ -96,23 +95,31 @@ func (l *Loop) Run(ctx context.Context) error {
 	for {
 		l.pass(ctx)
 		l.passed = l.Now()
-		timer := time.NewTimer(l.untilNextPass())
 
-		for waiting := true; waiting; {
-			select {
-			case <-ctx.Done():
-				timer.Stop()
-				return ctx.Err()
-			case f := <-l.calls:
-				f(ctx)
-				timer.Reset(l.untilNextPass())
-			case <-l.woken:
-				timer.Reset(l.gap())
-			case <-l.Wakeups:
-				timer.Reset(l.gap())
-			case <-timer.C:
-				waiting = false
-			}
+		if err := l.awaitNextPass(ctx); err != nil {
+			return err
+		}
+	}
+}
+
+// awaitNextPass serves calls until it is time for a pass, or until ctx is done.
+func (l *Loop) awaitNextPass(ctx context.Context) error {
+	timer := time.NewTimer(l.untilNextPass())
+	defer timer.Stop()
+
+	for {
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case call := <-l.calls:
+			call(ctx)
+			timer.Reset(l.untilNextPass())
+		case <-l.woken:
+			timer.Reset(l.gap())
+		case <-l.Wakeups:
+			timer.Reset(l.gap())
+		case <-timer.C:
+			return nil
 		}
 	}
 }
@@ -134,7 +141,8 @@ func (l *Loop) untilNextPass() time.Duration {
 
 // gap returns the rest of the pause after the last pass.
 func (l *Loop) gap() time.Duration {
-	return min(max(pause-l.Now().Sub(l.passed), 0), pause)
+	sincePass := l.Now().Sub(l.passed)
+	return min(max(pause-sincePass, 0), pause)
 }
 
 // Pass makes one pass over the due targets, without a loop. Do not use it together with
@@ -161,6 +169,7 @@ func (l *Loop) stale() bool {
 // refresh updates the schedule and reports whether that succeeded.
 func (l *Loop) refresh(ctx context.Context) bool {
 	l.refreshed = l.Now()
+
 	l.mu.Lock()
 	named := slices.Collect(maps.Keys(l.named)) // a later one may be newer than what Refresh reads
 	l.mu.Unlock()
@@ -274,9 +283,8 @@ func (l *Loop) begin(ctx context.Context, e *entry) *run {
 			return nil
 		})
 
-		p, ok := t.(Planner)
-		if ok {
-			r.reconciliation = Begin(ctx, p, l.Options)
+		if planner, ok := t.(Planner); ok {
+			r.reconciliation = Begin(ctx, planner, l.Options)
 		} else if t != nil {
 			r.res = Check(ctx, t)
 		}

@@ -163,8 +163,15 @@ func (v *Reconciliation) round(ctx context.Context) (more bool) {
 		v.deferred = deferred
 	}
 
-	changed := v.record(ctx, Run(ctx, before, filter(steps, false), v.options.Hook))
-	return changed && len(failures(v.outcomes)) == 0 && !v.done() && !reflect.DeepEqual(before, v.res.Last())
+	immediate := filter(steps, false)
+	outcomes := Run(ctx, before, immediate, v.options.Hook)
+
+	changed := v.record(ctx, outcomes)
+	if !changed || len(failures(v.outcomes)) > 0 || v.done() {
+		return false
+	}
+
+	return !reflect.DeepEqual(before, v.res.Last())
 }
 
 // record adds outcomes to the Result, observes again if a step ran, and reports whether

@@ -141,14 +141,15 @@ func (r *runner) fail(field string, cause error) {
 		first = 0
 	}
 
-	if p := (*Panic)(nil); errors.As(cause, &p) {
+	if _, panicked := errors.AsType[*Panic](cause); panicked {
 		return
 	}
 
 	ctx := context.WithoutCancel(r.ctx)
 	for i := last; i >= first; i-- {
 		o := &r.outcomes[i]
-		if o.Step.Field != field || !o.Changed || o.Undone || o.Step.Undo == nil {
+		undoable := o.Changed && !o.Undone && o.Step.Undo != nil
+		if o.Step.Field != field || !undoable {
 			continue
 		}
 

@@ -72,14 +72,16 @@ type entry struct {
 // its backoff. A target that is running becomes due again.
 func (s *Schedule) Put(i Item, now time.Time, delay time.Duration) {
 	s.tick(now)
+
+	if s.entries == nil {
+		s.entries = map[string]*entry{}
+	}
+
 	e := s.entries[i.ID]
 	trigger := Changed
 	due := now.Add(delay)
 
 	switch {
-	case s.entries == nil:
-		s.entries = map[string]*entry{}
-		fallthrough
 	case e == nil:
 		e = &entry{index: -1}
 		trigger = New
@@ -96,25 +98,30 @@ func (s *Schedule) Put(i Item, now time.Time, delay time.Duration) {
 
 // Remove removes a target. If it is running, it finishes and is not due again.
 func (s *Schedule) Remove(id string) {
-	if e := s.entries[id]; e != nil {
-		if e.index >= 0 {
-			heap.Remove(&s.queue, e.index)
-		}
-
-		delete(s.entries, id)
+	e := s.entries[id]
+	if e == nil {
+		return
 	}
+
+	if e.index >= 0 {
+		heap.Remove(&s.queue, e.index)
+	}
+
+	delete(s.entries, id)
 }
 
 // Request makes a target due at once. It reports whether the schedule has the target.
 func (s *Schedule) Request(id string, now time.Time) bool {
 	s.tick(now)
+
 	e := s.entries[id]
-	if e != nil {
-		e.waited = time.Time{}
-		s.set(e, Requested, now)
+	if e == nil {
+		return false
 	}
 
-	return e != nil
+	e.waited = time.Time{}
+	s.set(e, Requested, now)
+	return true
 }
 
 // All makes every target due at once, as if new. Use it after the machine was replaced.
@@ -239,23 +246,23 @@ func (s *Schedule) complete(e *entry, err error, final func(error) bool, now tim
 	waited := time.Time{}
 	retry := BackoffState{}
 
-	var w *Wait
-	if errors.As(err, &w) {
+	var waiting *Wait
+	if errors.As(err, &waiting) {
 		waited = e.waited
 		if waited.IsZero() {
 			waited = now
 		}
 
-		if w.GiveUp > 0 && now.Sub(waited) >= w.GiveUp {
-			err = fmt.Errorf("gave up after %s: %s", w.GiveUp, w.Reason)
-			w = nil
+		if waiting.GiveUp > 0 && now.Sub(waited) >= waiting.GiveUp {
+			err = fmt.Errorf("gave up after %s: %s", waiting.GiveUp, waiting.Reason)
+			waiting = nil
 		}
 	}
 
 	switch {
-	case w != nil:
+	case waiting != nil:
 		trigger = Waited
-		due = w.Until
+		due = waiting.Until
 		retry = e.retry
 	case err != nil && s.Backoff.Max > 0 && (final == nil || !final(err)):
 		retry = s.Backoff.Started(e.retry, now)

@@ -22,13 +22,13 @@ type Texter interface {
 
 // TextsOf returns the texts of t, or the zero value if t is not a Texter.
 func TextsOf(ctx context.Context, t Target) (texts Texts) {
-	x, ok := t.(Texter)
+	texter, ok := t.(Texter)
 	if !ok {
 		return Texts{}
 	}
 
 	err := recoverPanic(func() error {
-		texts = x.Texts(ctx)
+		texts = texter.Texts(ctx)
 		return nil
 	})
 	if err != nil {

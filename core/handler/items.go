@@ -28,8 +28,9 @@ func Below(name string, state drift.State) drift.State {
 func EnsureEach[T any](items []T, ensure func(T) (bool, error)) (changed bool, err error) {
 	var reboot error
 	for _, item := range items {
-		did, err := ensure(item)
-		changed = changed || did
+		itemChanged, err := ensure(item)
+		changed = changed || itemChanged
+
 		if errors.As(err, new(*RebootRequiredError)) {
 			reboot = cmp.Or(reboot, err)
 		} else if err != nil {

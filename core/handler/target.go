@@ -144,38 +144,46 @@ func (t *target) Plan(_ context.Context, r drift.Report) ([]drift.Step, error) {
 	step.Irreversible = !ok || !reverter.Reversible(t.spec.Params, r)
 
 	step.Do = func(ctx context.Context) (bool, error) {
-		defer t.Forget()
-
-		record := &host.UndoRecord{Irreversible: subject(t.spec)}
-		if step.Irreversible {
-			if err := t.host.undo.Add(ctx, record); err != nil {
-				return false, err
-			}
-		}
-
-		changed, err := t.spec.Handler.Ensure(ctx, Call{
-			Request: t.request(),
-			Tree:    t.host.tree.WithNotes(t.spec.Note).WithLabels(t.labels(ctx)).WithUndo(ctx, t.host.undo),
-			Run:     t.host.run,
-			Settled: t.spec.Settled,
-			Note:    t.spec.Note,
-			root:    t.host.root,
-			undo:    t.host.undo,
-		})
-
-		if step.Irreversible && !changed {
-			markErr := t.host.undo.MarkDone(record)
-			if err == nil {
-				err = markErr
-			}
-		}
-
-		t.spec.Triggered = t.spec.Triggered && err != nil
-		t.ensured = err == nil && step.AllowUnknown
-		return changed, err
+		return t.ensure(ctx, step.Irreversible)
 	}
 
 	return []drift.Step{step}, nil
+}
+
+// ensure calls the handler's Ensure. An irreversible change is recorded in the undo log first.
+func (t *target) ensure(ctx context.Context, irreversible bool) (bool, error) {
+	defer t.Forget()
+
+	record := &host.UndoRecord{Irreversible: subject(t.spec)}
+	if irreversible {
+		if err := t.host.undo.Add(ctx, record); err != nil {
+			return false, err
+		}
+	}
+
+	changed, err := t.spec.Handler.Ensure(ctx, Call{
+		Request: t.request(),
+		Tree:    t.host.tree.WithNotes(t.spec.Note).WithLabels(t.labels(ctx)).WithUndo(ctx, t.host.undo),
+		Run:     t.host.run,
+		Settled: t.spec.Settled,
+		Note:    t.spec.Note,
+		root:    t.host.root,
+		undo:    t.host.undo,
+	})
+
+	if irreversible && !changed {
+		markErr := t.host.undo.MarkDone(record)
+		if err == nil {
+			err = markErr
+		}
+	}
+
+	if err == nil {
+		t.spec.Triggered = false
+	}
+
+	t.ensured = err == nil && IsPlain(t.spec.Handler)
+	return changed, err
 }
 
 // subject returns the first claim, or else the name of the handler.

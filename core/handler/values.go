@@ -88,11 +88,14 @@ func List(value string) []string {
 // Path reads a clean absolute path below the root directory. It is "" if it is not set.
 func (v *Values) Path(key string) string {
 	value, ok := v.Get(key)
+	if !ok {
+		return value
+	}
+
 	isClean := path.IsAbs(value) && path.Clean(value) == value
 	hasControl := strings.ContainsFunc(value, unicode.IsControl)
 
 	switch {
-	case !ok:
 	case !isClean || value == "/" || hasControl:
 		v.Fail(key, `%s is not a clean absolute path, such as "/opt/data"`, v.Show(value))
 	case host.OwnPath(value):

@@ -114,8 +114,9 @@ func (a acl) with(perm fs.FileMode) acl {
 		}
 	}
 
-	if i := slices.IndexFunc(out, func(e aclEntry) bool { return e.tag == aclMask }); i >= 0 && grows {
-		out[i].perm = mask
+	maskIndex := slices.IndexFunc(out, func(e aclEntry) bool { return e.tag == aclMask })
+	if grows && maskIndex >= 0 {
+		out[maskIndex].perm = mask
 	}
 
 	return out

@@ -21,11 +21,10 @@ const (
 
 // Attr holds the attributes of a file besides its content.
 type Attr struct {
-	Mode  *fs.FileMode // setgid and sticky only for directories; nil: see Fresh
-	Fresh fs.FileMode  // mode of new or replaced content if Mode is nil; 0: keep the old one, or 0600 for a new file
-	// nil: keep
-	UID     *int
-	GID     *int
+	Mode    *fs.FileMode // setgid and sticky only for directories; nil: see Fresh
+	Fresh   fs.FileMode  // mode of new or replaced content if Mode is nil; 0: keep the old one, or 0600 for a new file
+	UID     *int         // nil: keep
+	GID     *int         // nil: keep
 	Last    Link
 	NoLinks bool        // refuse symlinks everywhere in the path
 	Parents fs.FileMode // mode of missing parent directories to create; 0: they are an error
@@ -92,24 +91,24 @@ type resolvedAttr struct {
 
 // resolveAttr resolves a for the existing file old, or for a new file if old is nil.
 func (v *View) resolveAttr(a Attr, old *file) resolvedAttr {
-	m := resolvedAttr{uid: -1, gid: -1, mode: a.Mode}
+	resolved := resolvedAttr{uid: -1, gid: -1, mode: a.Mode}
 	switch {
 	case a.Private:
-		m.uid = v.uid
-		m.gid = os.Getegid()
+		resolved.uid = v.uid
+		resolved.gid = os.Getegid()
 	case old != nil:
-		m.uid = old.info.UID
-		m.gid = old.info.GID
+		resolved.uid = old.info.UID
+		resolved.gid = old.info.GID
 	}
 
 	if a.UID != nil {
-		m.uid = *a.UID
+		resolved.uid = *a.UID
 	}
 	if a.GID != nil {
-		m.gid = *a.GID
+		resolved.gid = *a.GID
 	}
 
-	return m
+	return resolved
 }
 
 // differs reports whether a file does not have these attributes yet.
@@ -119,10 +118,10 @@ func (m resolvedAttr) differs(f *file) bool {
 		mode &= fs.ModePerm | *m.mode // like chmod(1), keep special bits that are not mentioned
 	}
 
-	return m.owner(f) || (m.mode != nil && *m.mode != mode)
+	return m.ownerDiffers(f) || (m.mode != nil && *m.mode != mode)
 }
 
-func (m resolvedAttr) owner(f *file) bool {
+func (m resolvedAttr) ownerDiffers(f *file) bool {
 	otherUser := m.uid >= 0 && m.uid != f.info.UID
 	otherGroup := m.gid >= 0 && m.gid != f.info.GID
 	return otherUser || otherGroup
@@ -132,9 +131,9 @@ func (m resolvedAttr) owner(f *file) bool {
 // set-id bits, which not every system does.
 func (m resolvedAttr) apply(f *file) (changed bool, err error) {
 	mode := m.mode
-	if m.owner(f) {
-		if err := ownerError(m.uid, m.gid, unix.Fchown(f.fd, m.uid, m.gid)); err != nil {
-			return false, err
+	if m.ownerDiffers(f) {
+		if err := unix.Fchown(f.fd, m.uid, m.gid); err != nil {
+			return false, ownerError(m.uid, m.gid, err)
 		}
 
 		changed = true
@@ -147,16 +146,16 @@ func (m resolvedAttr) apply(f *file) (changed bool, err error) {
 
 	if mode != nil {
 		bits := *mode
-		a := f.acl
+		access := f.acl
 
 		if f.info.IsDir() {
 			bits |= f.info.mode & special
 		}
-		if a != nil {
-			a = a.with(bits & fs.ModePerm)
+		if access != nil {
+			access = access.with(bits & fs.ModePerm)
 		}
 
-		if err := setAccess(f.fd, a, bits); err != nil {
+		if err := setAccess(f.fd, access, bits); err != nil {
 			return changed, err
 		}
 	}

@@ -91,6 +91,9 @@ func copyTo(ctx context.Context, dir int, name string, from int) error {
 		return err
 	}
 
-	err = unix.Fchmod(to, 0o600) // the umask may have reduced it
-	return errors.Join(err, copyAll(ctx, to, all(from)), unix.Close(to))
+	chmodErr := unix.Fchmod(to, 0o600) // the umask may have reduced it
+	copyErr := copyAll(ctx, to, all(from))
+	closeErr := unix.Close(to)
+
+	return errors.Join(chmodErr, copyErr, closeErr)
 }

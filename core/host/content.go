@@ -83,20 +83,20 @@ type readerAt int
 
 func (fd readerAt) ReadAt(b []byte, off int64) (n int, err error) {
 	for n < len(b) {
-		k := 0
+		read := 0
 		err := retryEINTR(func() (err error) {
-			k, err = unix.Pread(int(fd), b[n:], off+int64(n))
+			read, err = unix.Pread(int(fd), b[n:], off+int64(n))
 			return err
 		})
 		if err != nil {
 			return n, err
 		}
 
-		if k == 0 {
+		if read == 0 {
 			return n, io.EOF
 		}
 
-		n += k
+		n += read
 	}
 
 	return n, nil

@@ -24,12 +24,15 @@ func IsBusy(err error) bool {
 // pathError wraps err with the action, the path and advice, unless err has advice already.
 // It returns nil for nil.
 func pathError(verb, path string, err error) error {
-	var advice string
-	hinted := (*hintedError)(nil)
-	switch {
-	case err == nil:
+	if err == nil {
 		return nil
-	case errors.As(err, &hinted):
+	}
+
+	var advice string
+	_, hasAdvice := errors.AsType[*hintedError](err)
+
+	switch {
+	case hasAdvice: // once is enough
 	case IsNoSpace(err):
 		advice = "free some space, then run again"
 	case IsReadOnly(err):

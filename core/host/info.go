@@ -74,7 +74,7 @@ func (i Info) Kind() string {
 func infoOf(name string, st *unix.Stat_t) Info {
 	mode := fs.FileMode(st.Mode) & fs.ModePerm
 	switch st.Mode & unix.S_IFMT {
-	case unix.S_IFREG:
+	case unix.S_IFREG: // has no type bit
 	case unix.S_IFDIR:
 		mode |= fs.ModeDir
 	case unix.S_IFLNK:
@@ -137,15 +137,22 @@ func (v *View) Versions(paths []string) []Version {
 			continue
 		}
 
-		i := p.info
+		info := p.info
 		p.close()
 
-		if i.IsDir() {
-			i.size = 0
-			i.changed = 0
+		if info.IsDir() {
+			info.size = 0
+			info.changed = 0
 		}
 
-		versions[n] = Version{i.id, i.size, i.changed, i.mode, i.UID, i.GID}
+		versions[n] = Version{
+			id:      info.id,
+			size:    info.size,
+			changed: info.changed,
+			mode:    info.mode,
+			uid:     info.UID,
+			gid:     info.GID,
+		}
 	}
 
 	return versions

@@ -70,7 +70,8 @@ func (f *file) content(max int64) ([]byte, error) {
 
 	data := make([]byte, 0, min(size, max)+1)
 	for {
-		n, err := readFD(f.fd, data[len(data):min(int64(cap(data)), max+1)])
+		end := min(int64(cap(data)), max+1)
+		n, err := readFD(f.fd, data[len(data):end])
 		if err != nil {
 			return nil, err
 		}

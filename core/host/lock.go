@@ -71,7 +71,9 @@ func (t *Tree) lock(ctx context.Context, who string) (func(), error) {
 	text := fmt.Sprintf("%d %s\n", os.Getpid(), strings.ReplaceAll(who, "\n", " "))
 	t.recoverLock(ctx, p.dir, fd, text)
 
-	if err := errors.Join(unix.Ftruncate(fd, 0), writeFD(fd, []byte(text))); err != nil {
+	truncateErr := unix.Ftruncate(fd, 0)
+	writeErr := writeFD(fd, []byte(text))
+	if err := errors.Join(truncateErr, writeErr); err != nil {
 		closeFD(fd) // releases the lock
 		return nil, err
 	}

@@ -45,7 +45,8 @@ func (t *Tree) Rotate(ctx context.Context, path, older string, max int64) error 
 		return pathError("cut", path, err)
 	}
 
-	return pathError("cut", path, errors.Join(err, retryEINTR(func() error { return unix.Ftruncate(fd, 0) })))
+	truncateErr := retryEINTR(func() error { return unix.Ftruncate(fd, 0) })
+	return pathError("cut", path, errors.Join(err, truncateErr))
 }
 
 // openLog opens a regular file for writing.
@@ -69,22 +70,27 @@ func (t *Tree) openLog(path string, flags int) (fd int, err error) {
 		return -1, err
 	}
 
+	if err := p.checkLog(fd); err != nil {
+		closeFD(fd)
+		return -1, err
+	}
+
+	return fd, nil
+}
+
+// checkLog returns an error if the file that was opened for the entry must not be written in place.
+func (p *dirEntry) checkLog(fd int) error {
 	info, err := fstat(fd, p.name)
 	switch {
 	case err != nil:
+		return err
 	case !info.mode.IsRegular():
-		err = p.wrongKind(info, "a regular file")
+		return p.wrongKind(info, "a regular file")
 	case info.Links > 1:
-		err = fmt.Errorf("has %d hard links, which would all change", info.Links)
-	default:
-		err = p.checkOwner(info)
-		if err == nil {
-			return fd, nil
-		}
+		return fmt.Errorf("has %d hard links, which would all change", info.Links)
 	}
 
-	closeFD(fd)
-	return -1, err
+	return p.checkOwner(info)
 }
 
 // Tail returns up to max bytes of a growing file from offset, and the offset of what

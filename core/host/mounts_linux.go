@@ -32,10 +32,10 @@ func staleBindMounts(ctx context.Context, f directory, name string) string {
 
 	for pid, mounts := range namespaces(ctx) {
 		for line := range strings.Lines(mounts) {
-			m := strings.Fields(line)
-			if len(m) > 4 && m[2] == dev && m[3] == gone {
+			mount, ok := parseMount(line)
+			if ok && mount.device == dev && mount.root == gone {
 				n++
-				where = fmt.Sprintf("%s of process %s", m[4], pid)
+				where = fmt.Sprintf("%s of process %s", mount.point, pid)
 			}
 		}
 	}
@@ -45,6 +45,23 @@ func staleBindMounts(ctx context.Context, f directory, name string) string {
 	}
 
 	return fmt.Sprintf("%d mount(s) of it, such as %s", n, where)
+}
+
+// A mountEntry is the start of a line of mountinfo. Its paths are escaped.
+type mountEntry struct {
+	id     string
+	device string // major:minor
+	root   string // the directory of the file system that is mounted
+	point  string // where it is mounted
+}
+
+func parseMount(line string) (mount mountEntry, ok bool) {
+	fields := strings.Fields(line)
+	if len(fields) < 5 {
+		return mountEntry{}, false
+	}
+
+	return mountEntry{id: fields[0], device: fields[2], root: fields[3], point: fields[4]}, true
 }
 
 // escaped returns a path as mountinfo writes it.
@@ -99,7 +116,7 @@ func (i Info) ModelessFS() string {
 	device := fmt.Sprintf("%d:%d", unix.Major(i.id.dev), unix.Minor(i.id.dev))
 	for line := range strings.Lines(string(mounts)) {
 		place, system, _ := strings.Cut(line, " - ")
-		if m := strings.Fields(place); len(m) < 3 || m[2] != device {
+		if fields := strings.Fields(place); len(fields) < 3 || fields[2] != device {
 			continue
 		}
 

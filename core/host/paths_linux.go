@@ -46,13 +46,13 @@ func (v *View) paths(p *dirEntry) (paths []string, err error) {
 
 	dev, root := origin(mounts, dir)
 	for line := range strings.Lines(mounts) {
-		m := strings.Fields(line)
-		if len(m) < 5 || m[2] != dev {
+		mount, ok := parseMount(line)
+		if !ok || mount.device != dev {
 			continue
 		}
 
-		rest, shown := below(root, m[3])
-		path, inside := below(strings.TrimSuffix(m[4], "/")+rest, pathOf(top))
+		rest, shown := below(root, mount.root)
+		path, inside := below(strings.TrimSuffix(mount.point, "/")+rest, pathOf(top))
 		if !shown || !inside {
 			continue
 		}
@@ -76,13 +76,13 @@ func (v *View) paths(p *dirEntry) (paths []string, err error) {
 func origin(mounts string, fd int) (dev, root string) {
 	id := strconv.FormatUint(mountOf(fd), 10)
 	for line := range strings.Lines(mounts) {
-		m := strings.Fields(line)
-		if len(m) < 5 || m[0] != id {
+		mount, ok := parseMount(line)
+		if !ok || mount.id != id {
 			continue
 		}
 
-		if rest, ok := below(pathOf(fd), m[4]); ok {
-			return m[2], strings.TrimSuffix(m[3], "/") + rest
+		if rest, ok := below(pathOf(fd), mount.point); ok {
+			return mount.device, strings.TrimSuffix(mount.root, "/") + rest
 		}
 	}
 

@@ -78,7 +78,7 @@ func (v *View) CanChattr(path string, a Attr) error {
 
 // fixable opens the file and resolves a for it. It returns nil if the attributes already
 // match.
-func (v *View) fixable(path string, a Attr) (f *file, m resolvedAttr, err error) {
+func (v *View) fixable(path string, a Attr) (f *file, wanted resolvedAttr, err error) {
 	a = Attr{
 		Mode:    a.Mode,
 		UID:     a.UID,
@@ -91,37 +91,36 @@ func (v *View) fixable(path string, a Attr) (f *file, m resolvedAttr, err error)
 
 	p, err := v.locate(path, a, nil)
 	if err != nil {
-		return nil, m, err
+		return nil, wanted, err
 	}
 	defer p.close()
 
 	if err := a.valid(p.there && p.info.IsDir()); err != nil {
-		return nil, m, err
+		return nil, wanted, err
 	}
 
-	if p.there && p.info.IsDir() {
-		f, err = p.openDirectory()
-	} else {
-		f, err = p.open()
-	}
-
+	f, err = p.openEither()
 	if err != nil {
-		return nil, m, err
+		return nil, wanted, err
 	}
 
-	err = f.readACL()
-	if err == nil {
-		m = v.resolveAttr(a, f)
-		if m.differs(f) {
-			err = p.mayChattr(f)
-			if err == nil {
-				return f, m, nil
-			}
-		}
+	if err := f.readACL(); err != nil {
+		f.close()
+		return nil, wanted, err
 	}
 
-	f.close()
-	return nil, m, err
+	wanted = v.resolveAttr(a, f)
+	if !wanted.differs(f) {
+		f.close()
+		return nil, wanted, nil
+	}
+
+	if err := p.mayChattr(f); err != nil {
+		f.close()
+		return nil, wanted, err
+	}
+
+	return f, wanted, nil
 }
 
 // mayChattr returns an error if the attributes of the open file cannot be changed.
@@ -162,15 +161,17 @@ func (v *View) removable(path string, own bool) (p *dirEntry, err error) {
 		return nil, err
 	}
 
-	switch {
-	case !p.there:
-	case p.info.mode&fs.ModeDevice != 0:
-		err = errors.New("is a device")
-	default:
-		err = p.mayReplace()
+	if !p.there {
+		p.close()
+		return nil, nil
 	}
 
-	if !p.there || err != nil {
+	if p.info.mode&fs.ModeDevice != 0 {
+		p.close()
+		return nil, errors.New("is a device")
+	}
+
+	if err := p.mayReplace(); err != nil {
 		p.close()
 		return nil, err
 	}
@@ -181,9 +182,9 @@ func (v *View) removable(path string, own bool) (p *dirEntry, err error) {
 // locate resolves the entry to change and rejects protected ones. If a.Parents is set, it
 // calls mkdir for each missing parent.
 func (v *View) locate(path string, a Attr, mkdir func(f directory, name, path string) error) (*dirEntry, error) {
-	o := walkOptions{follow: a.Last == Follow, noLinks: a.NoLinks}
+	options := walkOptions{follow: a.Last == Follow, noLinks: a.NoLinks}
 	if a.Parents != 0 {
-		o.mkdir = func(w *walk, name string) (err error) {
+		options.mkdir = func(w *walk, name string) (err error) {
 			path := w.join(name)
 
 			if !a.own {
@@ -200,7 +201,7 @@ func (v *View) locate(path string, a Attr, mkdir func(f directory, name, path st
 		}
 	}
 
-	p, err := v.walk(path, o)
+	p, err := v.walk(path, options)
 	if err != nil {
 		return nil, err
 	}

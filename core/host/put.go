@@ -66,7 +66,8 @@ func (t *Tree) put(ctx context.Context, path string, r io.Reader, a Attr) (bool,
 
 	changed, err := w.run(ctx, t, r)
 	if err != nil {
-		return made.undo(&t.View) || changed, err
+		dirsStay := made.undo(&t.View)
+		return dirsStay || changed, err
 	}
 
 	return len(made) > 0 || changed, nil
@@ -115,9 +116,9 @@ func (w *write) close() {
 }
 
 func (w *write) run(ctx context.Context, t *Tree, r io.Reader) (changed bool, err error) {
-	s, start, ok := seekable(r)
-	if w.old != nil && ok {
-		same, err := w.sameAs(s, start)
+	seeker, start, canSeek := seekable(r)
+	if w.old != nil && canSeek {
+		same, err := w.sameAs(seeker, start)
 		if err != nil {
 			return false, err
 		}
@@ -145,7 +146,8 @@ func (w *write) run(ctx context.Context, t *Tree, r io.Reader) (changed bool, er
 		return false, err
 	}
 
-	if w.old != nil && !ok {
+	// Content that can be read only once is compared after it was copied.
+	if w.old != nil && !canSeek {
 		same, err := equal(w.old, all(tmp.fd))
 		if err != nil {
 			return false, err
@@ -205,7 +207,7 @@ func (w *write) fix(t *Tree) (done, changed bool, err error) {
 // fixInPlace sets owner and mode, and notes the privileges that the kernel drops with that.
 func (t *Tree) fixInPlace(f *file, m resolvedAttr, path string) (changed bool, err error) {
 	// chown clears these, unless the mode is set again.
-	chowns := !f.info.IsDir() && m.owner(f) && m.mode == nil
+	chowns := !f.info.IsDir() && m.ownerDiffers(f) && m.mode == nil
 	lost := chowns && (f.info.mode&special != 0 || hasCapabilities(f.fd))
 
 	changed, err = m.apply(f)
@@ -230,7 +232,8 @@ func (w *write) tempDir() (f directory, done func(), err error) {
 
 	// Anyone who may rename files there could exchange the temporary file.
 	shared := p.info.mode&0o002 != 0 && p.info.mode&fs.ModeSticky == 0
-	if shared || (!w.view.trusts(p.dir.uid) && p.dir.uid != w.entry.dir.uid) {
+	foreignOwner := !w.view.trusts(p.dir.uid) && p.dir.uid != w.entry.dir.uid
+	if shared || foreignOwner {
 		p.close()
 		return directory{}, nil, fmt.Errorf("temporary directory %s: others may replace files in it", name)
 	}
@@ -284,6 +287,20 @@ func (w *write) replace(ctx context.Context, t *Tree, tmp *temp) (changed bool, 
 		}
 	}
 
+	if renamed, err := w.moveIntoPlace(tmp); err != nil {
+		return renamed, err
+	}
+
+	if err := w.sync(dir); err != nil {
+		return true, err
+	}
+
+	w.noteLosses(ctx, t, left)
+	return true, nil
+}
+
+// moveIntoPlace renames the temporary file, and checks that the name then leads to it.
+func (w *write) moveIntoPlace(tmp *temp) (renamed bool, err error) {
 	mine, err := fstat(tmp.fd, tmp.name)
 	if err != nil {
 		return false, err
@@ -302,11 +319,6 @@ func (w *write) replace(ctx context.Context, t *Tree, tmp *temp) (changed bool, 
 		return true, errors.New("another process replaced it concurrently")
 	}
 
-	if err := w.sync(dir); err != nil {
-		return true, err
-	}
-
-	w.noteLosses(ctx, t, left)
 	return true, nil
 }
 
@@ -347,8 +359,8 @@ func (w *write) setMetadata(t *Tree, fd int) (left []string, err error) {
 	}
 
 	if m := w.meaning; m.uid >= 0 || m.gid >= 0 {
-		if err := ownerError(m.uid, m.gid, unix.Fchown(fd, m.uid, m.gid)); err != nil {
-			return nil, err
+		if err := unix.Fchown(fd, m.uid, m.gid); err != nil {
+			return nil, ownerError(m.uid, m.gid, err)
 		}
 	}
 

@@ -81,7 +81,7 @@ func unquote(raw string) (string, error) {
 	case '"':
 		escapable = "$\"`\\"
 		stop = "$`"
-	case '\'':
+	case '\'': // everything is literal
 	default:
 		quote = 0
 		start = 0
@@ -122,12 +122,12 @@ func unquote(raw string) (string, error) {
 
 // ValidateLine returns an error unless text is a single printable line.
 func ValidateLine(text string) error {
+	unprintable := func(r rune) bool { return !unicode.IsPrint(r) || r == unicode.ReplacementChar }
+
 	switch {
 	case text == "":
 		return errors.New("is empty")
-	case strings.ContainsFunc(text, func(r rune) bool {
-		return !unicode.IsPrint(r) || r == unicode.ReplacementChar
-	}):
+	case strings.ContainsFunc(text, unprintable):
 		return errors.New("contains unprintable characters")
 	}
 

@@ -22,12 +22,12 @@ func (l *UndoLog) Restore(ctx context.Context, r *UndoRecord) error {
 }
 
 func (l *UndoLog) restore(ctx context.Context, r *UndoRecord) error {
-	t := l.tree
-	s := r.File
+	tree := l.tree
+	state := r.File
 	path := string(r.File.Path)
 
 	content := io.Reader(strings.NewReader(""))
-	if s.SHA256 != "" {
+	if state.SHA256 != "" {
 		backup, err := l.openBackup(r)
 		if err != nil {
 			return err
@@ -37,33 +37,33 @@ func (l *UndoLog) restore(ctx context.Context, r *UndoRecord) error {
 		content = all(backup.fd)
 	}
 
-	if s.Shared {
+	if state.Shared {
 		if merged, err := l.restoreShared(ctx, r, content); merged || err != nil {
 			return err
 		}
 	}
 
 	switch {
-	case s.Absent:
-		if _, err := t.remove(path); !errors.Is(err, errNotEmpty) {
+	case state.Absent:
+		if _, err := tree.remove(path); !errors.Is(err, errNotEmpty) {
 			return err
 		}
 		return nil
-	case s.Mode.Type() == linkType:
-		if _, err := t.symlink(string(s.Link), path); err != nil {
+	case state.Mode.Type() == linkType:
+		if _, err := tree.symlink(string(state.Link), path); err != nil {
 			return err
 		}
-	case s.Mode.IsDir():
-		if _, err := t.mkdir(path, 0o700); err != nil {
+	case state.Mode.IsDir():
+		if _, err := tree.mkdir(path, 0o700); err != nil {
 			return err
 		}
-	case s.SHA256 != "":
-		if _, err := t.put(ctx, path, content, Attr{restore: s}); err != nil {
+	case state.SHA256 != "":
+		if _, err := tree.put(ctx, path, content, Attr{restore: state}); err != nil {
 			return err
 		}
 	}
 
-	return t.restoreMetadata(s)
+	return tree.restoreMetadata(state)
 }
 
 func (l *UndoLog) openBackup(r *UndoRecord) (*file, error) {

@@ -166,9 +166,9 @@ func (f directory) leftover(name string, remove, deep bool) bool {
 	case linkType: // exists for two system calls only, and holds no data
 		return !remove || unix.Unlinkat(f.fd, name, 0) == nil
 	case fs.ModeDir:
-		flags = flags | unix.O_DIRECTORY
+		flags |= unix.O_DIRECTORY
 		unlink = unix.AT_REMOVEDIR
-	case 0:
+	case 0: // a regular file
 	default:
 		return false
 	}
@@ -231,7 +231,11 @@ func empty(dir int) {
 
 // sameMount reports whether two open directories are certainly on one mount.
 func sameMount(a, b int) bool {
-	x, err := fstat(a, "")
-	y, err2 := fstat(b, "")
-	return errors.Join(err, err2) == nil && x.id.dev == y.id.dev && mountOf(a) == mountOf(b)
+	first, firstErr := fstat(a, "")
+	second, secondErr := fstat(b, "")
+	if firstErr != nil || secondErr != nil {
+		return false
+	}
+
+	return first.id.dev == second.id.dev && mountOf(a) == mountOf(b)
 }

@@ -76,16 +76,18 @@ const (
 
 // isTemp reports whether Keel made a name for a temporary file.
 func isTemp(name string) bool {
-	hex, ok := strings.CutPrefix(name, tempPrefix)
-	hex, ok2 := strings.CutSuffix(hex, tempSuffix)
-	return ok && ok2 && len(hex) == tempDigits && strings.Trim(hex, "0123456789abcdef") == ""
+	digits, hasPrefix := strings.CutPrefix(name, tempPrefix)
+	digits, hasSuffix := strings.CutSuffix(digits, tempSuffix)
+	isHex := strings.Trim(digits, "0123456789abcdef") == ""
+
+	return hasPrefix && hasSuffix && isHex && len(digits) == tempDigits
 }
 
 // newTemp creates something under a temporary name in a directory, after removing
 // leftovers there. If the name is taken, or a concurrent sweep removes it, newTemp
 // tries another.
-func (t *Tree) newTemp(f directory, flag int, create func(name string) (fd int, err error)) (*temp, error) {
-	if err := t.sweeper.sweep(f, false); err != nil {
+func (t *Tree) newTemp(parent directory, flag int, create func(name string) (fd int, err error)) (*temp, error) {
+	if err := t.sweeper.sweep(parent, false); err != nil {
 		return nil, err
 	}
 
@@ -108,7 +110,7 @@ func (t *Tree) newTemp(f directory, flag int, create func(name string) (fd int, 
 			return nil, err
 		}
 
-		tmp := &temp{fd: fd, dir: f, name: name, flag: flag}
+		tmp := &temp{fd: fd, dir: parent, name: name, flag: flag}
 		if fd < 0 || tmp.claim() {
 			return tmp, nil
 		}
@@ -136,32 +138,32 @@ func lockFD(fd int) error {
 }
 
 // tempFile creates an empty file that only its owner may read.
-func (t *Tree) tempFile(f directory) (*temp, error) {
-	return t.newTemp(f, 0, func(name string) (int, error) {
-		return openat(f.fd, name, unix.O_RDWR|unix.O_CREAT|unix.O_EXCL|unix.O_NOFOLLOW, 0o600)
+func (t *Tree) tempFile(parent directory) (*temp, error) {
+	return t.newTemp(parent, 0, func(name string) (int, error) {
+		return openat(parent.fd, name, unix.O_RDWR|unix.O_CREAT|unix.O_EXCL|unix.O_NOFOLLOW, 0o600)
 	})
 }
 
 // tempDir creates an empty directory that only its owner may enter.
-func (t *Tree) tempDir(f directory) (*temp, error) {
-	return t.newTemp(f, unix.AT_REMOVEDIR, func(name string) (int, error) {
-		if err := unix.Mkdirat(f.fd, name, 0o700); err != nil {
+func (t *Tree) tempDir(parent directory) (*temp, error) {
+	return t.newTemp(parent, unix.AT_REMOVEDIR, func(name string) (int, error) {
+		if err := unix.Mkdirat(parent.fd, name, 0o700); err != nil {
 			return -1, err
 		}
 
 		open := func() (int, error) {
-			return openat(f.fd, name, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW, 0)
+			return openat(parent.fd, name, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW, 0)
 		}
 
 		fd, err := open()
-		if errors.Is(err, unix.EACCES) && unix.Fchmodat(f.fd, name, 0o700, 0) == nil { // because of the umask
+		if errors.Is(err, unix.EACCES) && unix.Fchmodat(parent.fd, name, 0o700, 0) == nil { // because of the umask
 			fd, err = open()
 		}
 		if errors.Is(err, unix.ENOENT) {
 			return -1, unix.EEXIST // removed by a sweep: try another name
 		}
 		if err != nil {
-			_ = unix.Unlinkat(f.fd, name, unix.AT_REMOVEDIR) // the next sweep removes what is left
+			_ = unix.Unlinkat(parent.fd, name, unix.AT_REMOVEDIR) // the next sweep removes what is left
 		}
 
 		return fd, err
@@ -169,8 +171,8 @@ func (t *Tree) tempDir(f directory) (*temp, error) {
 }
 
 // tempLink creates a symlink.
-func (t *Tree) tempLink(f directory, text string) (*temp, error) {
-	return t.newTemp(f, 0, func(name string) (int, error) {
-		return -1, unix.Symlinkat(text, f.fd, name)
+func (t *Tree) tempLink(parent directory, text string) (*temp, error) {
+	return t.newTemp(parent, 0, func(name string) (int, error) {
+		return -1, unix.Symlinkat(text, parent.fd, name)
 	})
 }

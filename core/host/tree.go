@@ -197,7 +197,7 @@ func (t *Tree) mkdir(path string, mode fs.FileMode) (made bool, err error) {
 	}
 
 	var fresh newDirs
-	p, err := t.walk(path+"/", walkOptions{mkdir: func(w *walk, name string) error {
+	makeMissing := func(w *walk, name string) error {
 		if !t.own {
 			if err := w.notOwn(name, fileID{}); err != nil {
 				return err
@@ -205,7 +205,9 @@ func (t *Tree) mkdir(path string, mode fs.FileMode) (made bool, err error) {
 		}
 
 		return t.makeDir(&fresh, w.at, name, w.join(name), mode)
-	}})
+	}
+
+	p, err := t.walk(path+"/", walkOptions{mkdir: makeMissing})
 	if err != nil {
 		return fresh.undo(&t.View), err
 	}
@@ -246,12 +248,12 @@ func (n newDirs) undo(v *View) (stays bool) {
 
 // makeDir creates one directory and adds it to made. It sets owner and mode before the
 // final name.
-func (t *Tree) makeDir(made *newDirs, f directory, name, path string, mode fs.FileMode) error {
-	if err := f.checkCreate(); err != nil {
+func (t *Tree) makeDir(made *newDirs, parent directory, name, path string, mode fs.FileMode) error {
+	if err := parent.checkCreate(); err != nil {
 		return err
 	}
 
-	dir, err := f.reopen()
+	dir, err := parent.reopen()
 	if err != nil {
 		return err
 	}
@@ -261,14 +263,14 @@ func (t *Tree) makeDir(made *newDirs, f directory, name, path string, mode fs.Fi
 		return err
 	}
 
-	tmp, err := t.tempDir(f)
+	tmp, err := t.tempDir(parent)
 	if err != nil {
 		return err
 	}
 	defer tmp.discard()
 
-	if !t.trusts(f.uid) {
-		if err := tmp.chownDir(f.uid, f.gid); err != nil {
+	if !t.trusts(parent.uid) {
+		if err := tmp.chownDir(parent.uid, parent.gid); err != nil {
 			return err
 		}
 	}
@@ -291,7 +293,7 @@ func (t *Tree) makeDir(made *newDirs, f directory, name, path string, mode fs.Fi
 		return err
 	}
 
-	err = tmp.renameNew(f, name)
+	err = tmp.renameNew(parent, name)
 	switch {
 	case errors.Is(err, unix.EEXIST):
 		return nil // someone else created it first; the walk checks it

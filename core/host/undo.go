@@ -121,24 +121,30 @@ func (l *UndoLog) add(ctx context.Context, r *UndoRecord, attachments map[string
 		r.Command = append(slices.Clip(r.Command), l.path(r.number, ".input"))
 	}
 
-	data, err := codec.Encode(UndoVersion, r)
-	put := func(suffix string, content io.Reader) {
-		if err == nil {
-			_, err = l.tree.Put(ctx, l.path(r.number, suffix), content, Attr{Private: true, Parents: 0o700})
-		}
-	}
-	for suffix, content := range attachments {
-		put(suffix, content)
-	}
-
-	put(".json", bytes.NewReader(data))
-
-	if err != nil {
+	if err := l.write(ctx, r, attachments); err != nil {
 		return fmt.Errorf("save undo record: %w", err)
 	}
 
 	l.last++
 	return nil
+}
+
+// write stores the files of a numbered record. The record itself comes last.
+func (l *UndoLog) write(ctx context.Context, r *UndoRecord, attachments map[string]io.Reader) error {
+	data, err := codec.Encode(UndoVersion, r)
+	if err != nil {
+		return err
+	}
+
+	attr := Attr{Private: true, Parents: 0o700}
+	for suffix, content := range attachments {
+		if _, err := l.tree.Put(ctx, l.path(r.number, suffix), content, attr); err != nil {
+			return err
+		}
+	}
+
+	_, err = l.tree.Put(ctx, l.path(r.number, ".json"), bytes.NewReader(data), attr)
+	return err
 }
 
 // Records returns the readable records, oldest first, and an error for all others. That error
@@ -222,25 +228,29 @@ func (t *Tree) record(p *dirEntry, c change) error {
 		return nil
 	}
 
-	s := &FileState{Path: []byte(p.path), Absent: !p.there, Shared: c.edited != nil}
+	state := &FileState{
+		Path:   []byte(p.path),
+		Absent: !p.there,
+		Mode:   p.info.mode,
+		UID:    p.info.UID,
+		GID:    p.info.GID,
+		Shared: c.edited != nil,
+	}
+
 	attachments := map[string]io.Reader{}
-	if s.Shared {
+	if state.Shared {
 		attachments[".new"] = c.edited
 	}
 
-	s.Mode = p.info.mode
-	s.UID = p.info.UID
-	s.GID = p.info.GID
-
 	switch {
-	case s.Absent:
-	case s.Mode.Type() == linkType:
+	case state.Absent: // there is nothing more to save
+	case state.Mode.Type() == linkType:
 		text, _, err := readLink(p.dir.fd, p.name)
-		s.Link = []byte(text)
-
 		if err != nil {
 			return err
 		}
+
+		state.Link = []byte(text)
 	default:
 		f, err := p.openEither()
 		if err != nil {
@@ -248,10 +258,10 @@ func (t *Tree) record(p *dirEntry, c change) error {
 		}
 		defer f.close()
 
-		s.Xattrs, err = readXattrs(f.fd)
-		if err == nil && s.Mode.IsRegular() && !c.metadataOnly {
+		state.Xattrs, err = readXattrs(f.fd)
+		if err == nil && state.Mode.IsRegular() && !c.metadataOnly {
 			attachments[".old"] = all(f.fd)
-			s.SHA256, err = checksum(f.fd)
+			state.SHA256, err = checksum(f.fd)
 		}
 
 		if err != nil {
@@ -259,7 +269,7 @@ func (t *Tree) record(p *dirEntry, c change) error {
 		}
 	}
 
-	return t.undo(s, attachments)
+	return t.undo(state, attachments)
 }
 
 // recordMetadata saves the owner and mode of path.

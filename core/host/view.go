@@ -178,16 +178,13 @@ func (v *View) Lstat(path string) (Info, error) { return v.stat(path, false) }
 
 func (v *View) stat(name string, follow bool) (Info, error) {
 	p, err := v.walk(name, walkOptions{follow: follow})
-	if err == nil {
-		defer p.close()
-
-		if !p.there {
-			err = fs.ErrNotExist
-		}
-	}
-
 	if err != nil {
 		return Info{}, fmt.Errorf("stat %s: %w", name, err)
+	}
+	defer p.close()
+
+	if !p.there {
+		return Info{}, fmt.Errorf("stat %s: %w", name, fs.ErrNotExist)
 	}
 
 	if err := p.ownGroup(); err != nil {
@@ -201,8 +198,8 @@ func (v *View) stat(name string, follow bool) (Info, error) {
 
 // ownGroup replaces the ACL mask in a mode with the permissions of the owning group.
 func (p *dirEntry) ownGroup() error {
-	t := p.info.mode.Type()
-	if (t != 0 && t != fs.ModeDir) || p.info.mode&0o070 == 0 {
+	canHaveACL := p.info.mode.IsRegular() || p.info.mode.Type() == fs.ModeDir
+	if !canHaveACL || p.info.mode&0o070 == 0 {
 		return nil
 	}
 

@@ -171,7 +171,7 @@ func (w *walk) run() (*dirEntry, error) {
 		switch {
 		case s.end != nil:
 			err = s.end.checkOwner(w.path(), w.at.uid)
-		case s.name == ".":
+		case s.name == ".": // stays in the directory
 		case s.name == "..":
 			err = w.up()
 		case w.last():
@@ -223,7 +223,8 @@ func (w *walk) join(name string) string {
 
 // enter enters the named directory, or adds a symlink's text.
 func (w *walk) enter(s step) error {
-	for made := false; ; { // the name may change between two calls
+	made := false
+	for { // the name may change between two calls
 		fd, err := openDir(w.at.fd, s.name)
 		if err == nil {
 			return w.into(fd, s.name)
@@ -242,7 +243,8 @@ func (w *walk) enter(s step) error {
 		if errors.Is(err, unix.ENOENT) && s.linked {
 			return fmt.Errorf("a symlink leads to %s, which is not there: %w", w.join(s.name), err)
 		}
-		if !errors.Is(err, unix.ENOTDIR) && !errors.Is(err, unix.ELOOP) && !errors.Is(err, unix.EMLINK) {
+		mayBeSymlink := errors.Is(err, unix.ENOTDIR) || errors.Is(err, unix.ELOOP) || errors.Is(err, unix.EMLINK)
+		if !mayBeSymlink {
 			return err
 		}
 
@@ -254,13 +256,15 @@ func (w *walk) enter(s step) error {
 			return err
 		}
 
-		if info, err := lstatat(w.at.fd, s.name); err != nil || !info.IsDir() {
-			if err == nil {
-				err = fmt.Errorf("%s is %s, not a directory: %w", w.join(s.name), info.Kind(), unix.ENOTDIR)
-			}
+		info, err = lstatat(w.at.fd, s.name)
+		if err != nil {
 			return err
 		}
+		if !info.IsDir() {
+			return fmt.Errorf("%s is %s, not a directory: %w", w.join(s.name), info.Kind(), unix.ENOTDIR)
+		}
 
+		// It has become a directory in the meantime, so try again.
 		if err := w.count(s.name); err != nil {
 			return err
 		}

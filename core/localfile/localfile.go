@@ -57,16 +57,8 @@ func readFile(path string, pipes bool) ([]byte, error) {
 		return nil, Cause(err)
 	}
 
-	mode := info.Mode()
-	switch {
-	case mode.IsRegular():
-	case mode&fs.ModeNamedPipe != 0 && pipes:
-	case mode&fs.ModeNamedPipe != 0:
-		return nil, errors.New("is a pipe, not a regular file")
-	case mode.IsDir():
-		return nil, errors.New("is a directory, not a file")
-	default:
-		return nil, errors.New("is neither a regular file nor a pipe")
+	if err := checkKind(info.Mode(), pipes); err != nil {
+		return nil, err
 	}
 
 	switch {
@@ -90,10 +82,28 @@ func readFile(path string, pipes bool) ([]byte, error) {
 	return ReadAll(f, info.Size())
 }
 
+// checkKind returns an error unless mode is that of a regular file, or of a pipe if pipes are allowed.
+func checkKind(mode fs.FileMode, pipes bool) error {
+	isPipe := mode&fs.ModeNamedPipe != 0
+
+	switch {
+	case mode.IsRegular() || (isPipe && pipes):
+		return nil
+	case isPipe:
+		return errors.New("is a pipe, not a regular file")
+	case mode.IsDir():
+		return errors.New("is a directory, not a file")
+	}
+
+	return errors.New("is neither a regular file nor a pipe")
+}
+
 // ReadAll reads r to its end, but at most MaxFile bytes. size is the expected size.
 func ReadAll(r io.Reader, size int64) ([]byte, error) {
+	expected := min(max(size, 0), MaxFile)
+
 	var buf bytes.Buffer
-	buf.Grow(int(min(max(size, 0), MaxFile)) + bytes.MinRead)
+	buf.Grow(int(expected) + bytes.MinRead)
 
 	if _, err := buf.ReadFrom(io.LimitReader(r, MaxFile+1)); err != nil {
 		return nil, Cause(err)
@@ -143,8 +153,8 @@ func IsDocument(name string) bool {
 // Cause returns an error without its path and system call, for messages that already
 // name the file.
 func Cause(err error) error {
-	if p := (*fs.PathError)(nil); errors.As(err, &p) {
-		return p.Err
+	if pathErr, ok := errors.AsType[*fs.PathError](err); ok {
+		return pathErr.Err
 	}
 	return err
 }

@@ -50,7 +50,7 @@ func NewCA(now time.Time) (Credentials, error) {
 	}
 
 	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
-	return Credentials{der, der, key}, err
+	return Credentials{CA: der, Certificate: der, Key: key}, err
 }
 
 // Sign issues a certificate for a public key. c must be a certificate authority.
@@ -60,14 +60,16 @@ func (c Credentials) Sign(key ed25519.PublicKey, role, name string, now time.Tim
 		return nil, err
 	}
 
-	return x509.CreateCertificate(rand.Reader, &x509.Certificate{
+	template := &x509.Certificate{
 		Subject:     pkix.Name{CommonName: name, Organization: []string{role}},
 		DNSNames:    []string{hostname(role, name)},
 		NotBefore:   now.Add(-clockSkew),
 		NotAfter:    now.Add(Lifetime),
 		KeyUsage:    x509.KeyUsageDigitalSignature,
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth, x509.ExtKeyUsageServerAuth},
-	}, ca, key, c.Key)
+	}
+
+	return x509.CreateCertificate(rand.Reader, template, ca, key, c.Key)
 }
 
 // Issue is like Sign with a new key.
@@ -185,5 +187,5 @@ func PeerOf(state *tls.ConnectionState, now time.Time) Peer {
 		return Peer{}
 	}
 
-	return Peer{cert.Subject.Organization[0], cert.Subject.CommonName, key}
+	return Peer{Role: cert.Subject.Organization[0], Name: cert.Subject.CommonName, Key: key}
 }

@@ -46,7 +46,7 @@ func (e Env) Lock(ctx context.Context, tree *host.Tree, who string) (unlock func
 	defer cancel()
 
 	unlock, err = tree.Lock(waiting, who)
-	if held := (*host.LockedError)(nil); errors.As(err, &held) && ctx.Err() == nil {
+	if held, ok := errors.AsType[*host.LockedError](err); ok && ctx.Err() == nil {
 		return nil, fmt.Errorf("the lock of root %s is held by %s, waited %s for it: retry when it is released, or wait longer with --lock-timeout",
 			e.Root, held.By, e.LockTimeout)
 	}

@@ -51,7 +51,8 @@ func (p Painter) Diff(text string) string {
 	colors := map[byte]Color{'-': Red, '+': Green, '@': Cyan}
 	var b strings.Builder
 	for line := range strings.Lines(text) {
-		b.WriteString("  " + p.Paint(colors[line[0]], strings.TrimSuffix(line, "\n")) + "\n")
+		painted := p.Paint(colors[line[0]], strings.TrimSuffix(line, "\n"))
+		b.WriteString("  " + painted + "\n")
 	}
 
 	return b.String()

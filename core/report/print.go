@@ -58,7 +58,8 @@ func WriteTable(w io.Writer, rows [][]string) error {
 			row[i] = document.Printable(cell)
 		}
 
-		if _, err := fmt.Fprintln(t, strings.TrimRight(strings.Join(row, "\t"), "\t")); err != nil {
+		line := strings.TrimRight(strings.Join(row, "\t"), "\t")
+		if _, err := fmt.Fprintln(t, line); err != nil {
 			return err
 		}
 	}

@@ -154,35 +154,35 @@ func (r *Results) Code() int {
 
 // failedCode returns the exit code for the error of one target.
 func failedCode(err error) int {
-	if exit := (*ExitError)(nil); errors.As(err, &exit) && slices.Contains(failedCodes(), exit.Code) {
+	if exit, ok := errors.AsType[*ExitError](err); ok && slices.Contains(failedCodes(), exit.Code) {
 		return exit.Code
 	}
 	return ExitFailed
 }
 
 func resultOf(r drift.Result, dryRun bool) Result {
-	a := Result{Target: r.Target, Changed: r.Changed, Steps: []Step{}}
+	result := Result{Target: r.Target, Changed: r.Changed, Steps: []Step{}}
 	would := false
 	for _, o := range r.Steps {
 		s := stepOf(o, dryRun)
 		would = would || s.Result == WouldChange
-		a.Steps = append(a.Steps, s)
+		result.Steps = append(result.Steps, s)
 	}
 
 	switch {
 	case r.Err != nil:
-		a.Result = Failed
-		a.Error = OneLine(r.Err)
+		result.Result = Failed
+		result.Error = OneLine(r.Err)
 	case would:
-		a.Result = WouldChange
+		result.Result = WouldChange
 	case r.Changed:
-		a.Result = Changed
+		result.Result = Changed
 	default:
-		a.Result = Unchanged
-		a.Reason = notCompared(r.Last())
+		result.Result = Unchanged
+		result.Reason = notCompared(r.Last())
 	}
 
-	return a
+	return result
 }
 
 // notCompared returns the reason why no declared field was compared, or "" if one was.
@@ -191,6 +191,7 @@ func notCompared(r drift.Report) string {
 	for _, f := range r {
 		switch f.Verdict {
 		case drift.NotDeclared:
+			continue
 		case drift.NotCompared:
 			if !slices.Contains(reasons, f.Reason) {
 				reasons = append(reasons, f.Reason)
@@ -204,30 +205,30 @@ func notCompared(r drift.Report) string {
 }
 
 func stepOf(o drift.Outcome, dryRun bool) Step {
-	s := Step{Text: o.Step.Text}
+	step := Step{Text: o.Step.Text}
 	switch {
 	case o.Refused != "":
-		s.Result = "refused"
-		s.Error = o.Refused
+		step.Result = "refused"
+		step.Error = o.Refused
 	case o.Err != nil && !o.Skipped:
-		s.Result = "failed"
-		s.Error = OneLine(o.Err)
+		step.Result = "failed"
+		step.Error = OneLine(o.Err)
 	case o.Step.Note != "":
-		s.Result = "noted"
-		s.Error = o.Step.Note
+		step.Result = "noted"
+		step.Error = o.Step.Note
 	case dryRun:
-		s.Result = WouldChange
+		step.Result = WouldChange
 	case o.Skipped:
-		s.Result = "skipped"
+		step.Result = "skipped"
 	case o.Undone:
-		s.Result = "undone"
+		step.Result = "undone"
 	case o.Changed:
-		s.Result = Changed
+		step.Result = Changed
 	default:
-		s.Result = Unchanged
+		step.Result = Unchanged
 	}
 
-	return s
+	return step
 }
 
 // lines formats the result as text: one line, one more for each note, and in a dry run for
@@ -241,11 +242,12 @@ func (a Result) lines(p Painter) string {
 		Failed:      Red,
 	}
 
-	var b strings.Builder
-	b.WriteString(p.Paint(colors[a.Result], fmt.Sprintf("%-9s", a.Result)) + " ")
 	about := []string{a.Target, cmp.Or(a.Error, a.Reason)} // a target without a name has an error
 	about = slices.DeleteFunc(about, func(s string) bool { return s == "" })
-	b.WriteString(document.Printable(strings.Join(about, ": ")) + "\n")
+	verdict := p.Paint(colors[a.Result], fmt.Sprintf("%-9s", a.Result))
+
+	var b strings.Builder
+	fmt.Fprintf(&b, "%s %s\n", verdict, document.Printable(strings.Join(about, ": ")))
 
 	for _, s := range a.Steps {
 		switch {

@@ -53,23 +53,23 @@ func (p *restarter) recordDependents(ctx context.Context, s systemd.State) error
 func (p *restarter) startDependents(ctx context.Context) error {
 	var started []*systemd.Invocation
 	for _, name := range p.rec.Dependents {
-		s, err := p.systemd().State(ctx, name)
+		state, err := p.systemd().State(ctx, name)
 		if err != nil {
 			return err
 		}
-		if s.Active() && p.Verifier.CrashLooping(s) {
-			started = append(started, p.Verifier.Track(name, s))
+		if state.Active() && p.Verifier.CrashLooping(state) {
+			started = append(started, p.Verifier.Track(name, state))
 		}
-		if s.LoadState != "loaded" || s.Active() || s.Skipped() {
+		if state.LoadState != "loaded" || state.Active() || state.Skipped() {
 			continue
 		}
 
-		s, err = p.Verifier.Start(ctx, p.systemd(), name)
+		state, err = p.Verifier.Start(ctx, p.systemd(), name)
 		if err != nil {
 			return p.withDropHint(fmt.Errorf("start dependent unit %s: %w", name, err))
 		}
 
-		started = append(started, p.Verifier.Track(name, s))
+		started = append(started, p.Verifier.Track(name, state))
 	}
 
 	err := p.Verifier.Await(ctx, p.systemd(), started...)

@@ -10,7 +10,7 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// A Entry is one journal in a directory. If Err is set, the journal is unreadable and
+// An Entry is one journal in a directory. If Err is set, the journal is unreadable and
 // Record is empty.
 type Entry struct {
 	Name   string // file name without the suffix
@@ -38,15 +38,13 @@ func List(ctx context.Context, tree *host.Tree, dir, suffix string) ([]Entry, er
 			continue
 		}
 
-		one := Entry{Name: name, Path: path.Join(dir, file)}
-		rec, open, err := NewFile(tree, one.Path).Load(ctx)
+		journalPath := path.Join(dir, file)
+		rec, open, err := NewFile(tree, journalPath).Load(ctx)
 		if err == nil && !open {
 			continue // removed in the meantime
 		}
 
-		one.Record = rec
-		one.Err = err
-		list = append(list, one)
+		list = append(list, Entry{Name: name, Path: journalPath, Record: rec, Err: err})
 	}
 
 	return list, nil

@@ -114,7 +114,8 @@ func (l leftover) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error
 	case err != nil:
 		return []drift.Step{l.pending.refuse(r, err)}, nil
 	case open:
-		return []drift.Step{l.pending.resuming(rec).step(rec.units(), l.dropUnknownUnits)}, nil
+		step := l.pending.resuming(rec).step(rec.units(), l.dropUnknownUnits)
+		return []drift.Step{step}, nil
 	}
 
 	return nil, nil
@@ -178,58 +179,77 @@ func (p Pending) step(units Units, update func(context.Context, *Record) error) 
 		step.Writes = []drift.Path{{Field, ReloadUnits}}
 	}
 
-	var started *restarter
-	var saved Record
+	run := &restartRun{pending: p, update: update, onlyDaemonReload: none}
+	step.Do = run.do
+	step.Verify = run.verify
 
-	step.Do = func(ctx context.Context) (bool, error) {
-		rec, open, err := load(ctx, p.Journal)
-		if err != nil || !open {
-			return false, err
-		}
-		defer p.Forget()
+	return step
+}
 
-		if err := update(ctx, &rec); err != nil {
-			return false, p.withRemedy(err)
-		}
+// A restartRun carries the state of a restart step from its Do to its Verify.
+type restartRun struct {
+	pending          Pending
+	update           func(context.Context, *Record) error
+	onlyDaemonReload bool
 
-		if rec.reloads() && !booted(p.View) {
-			p.Note(notBooted)
-			return true, p.Journal.Clear(ctx)
-		}
+	started *restarter // nil: there is nothing to verify
+	saved   Record     // the journal as do left it
+}
 
-		started, err = p.start(ctx, rec)
-		if err == nil {
-			saved, _, err = load(ctx, p.Journal)
-		}
+func (r *restartRun) do(ctx context.Context) (changed bool, err error) {
+	p := r.pending
 
-		return err == nil && (started.count > 0 || none), err
+	rec, open, err := load(ctx, p.Journal)
+	if err != nil || !open {
+		return false, err
+	}
+	defer p.Forget()
+
+	if err := r.update(ctx, &rec); err != nil {
+		return false, p.withRemedy(err)
 	}
 
-	step.Verify = func(ctx context.Context) error {
-		if started == nil {
-			return nil
-		}
+	if rec.reloads() && !booted(p.View) {
+		p.Note(notBooted)
+		return true, p.Journal.Clear(ctx)
+	}
 
-		defer p.Forget()
+	r.started, err = p.start(ctx, rec)
+	if err != nil {
+		return false, err
+	}
 
-		// The host lock was released after Do, so another process may have recorded a new change.
-		now, open, err := load(ctx, p.Journal)
-		if err != nil {
-			return err
-		}
-		if open && !reflect.DeepEqual(now, saved) {
-			return errors.New("another keel process modified the restart journal; run again")
-		}
+	r.saved, _, err = load(ctx, p.Journal)
+	if err != nil {
+		return false, err
+	}
 
-		if err := started.finish(ctx); err != nil {
-			return err
-		}
+	return r.started.count > 0 || r.onlyDaemonReload, nil
+}
 
-		p.OnVerified(started.count)
+func (r *restartRun) verify(ctx context.Context) error {
+	if r.started == nil {
 		return nil
 	}
 
-	return step
+	p := r.pending
+	defer p.Forget()
+
+	// The host lock was released after do, so another process may have recorded a new change.
+	now, open, err := load(ctx, p.Journal)
+	if err != nil {
+		return err
+	}
+	if open && !reflect.DeepEqual(now, r.saved) {
+		return errors.New("another keel process modified the restart journal; run again")
+	}
+
+	if err := r.started.finish(ctx); err != nil {
+		return err
+	}
+
+	p.OnVerified(r.started.count)
+	return nil
 }
 
 // dryRun checks, for a dry run, that systemd is reachable. It adds a note for each unit
@@ -308,10 +328,12 @@ func (p Pending) refuse(report drift.Report, err error) drift.Step {
 
 // systemd returns a client that bypasses cached results, because unit state changes on its own.
 func (p Pending) systemd() systemd.Client {
-	return command.Systemd(command.RunnerFunc(func(ctx context.Context, c command.Cmd) ([]byte, error) {
+	uncached := func(ctx context.Context, c command.Cmd) ([]byte, error) {
 		if cache, ok := p.Run.(*command.Cache); ok {
 			cache.Forget()
 		}
 		return p.Run.Run(ctx, c)
-	})).WithTimeout(unitTimeout)
+	}
+
+	return command.Systemd(command.RunnerFunc(uncached)).WithTimeout(unitTimeout)
 }

@@ -95,12 +95,14 @@ func isUnitFile(name string) bool {
 		return true
 	}
 
+	read := []string{
+		"system", "system.control", "system.attached", "system-generators", "system.conf", "system.conf.d",
+	}
+
 	for _, directory := range []string{"/etc", "/run", "/usr/local/lib", "/usr/lib", "/lib"} {
 		if rest, below := strings.CutPrefix(name, directory+"/systemd/"); below {
 			first, _, _ := strings.Cut(rest, "/")
-			return slices.Contains([]string{
-				"system", "system.control", "system.attached", "system-generators", "system.conf", "system.conf.d",
-			}, first)
+			return slices.Contains(read, first)
 		}
 	}
 

@@ -57,16 +57,17 @@ func (p *restarter) reloadUnit(ctx context.Context, name string) error {
 	defer cancel()
 
 	s, err := p.systemd().State(ctx, name)
-	before := p.rec.ReloadUnits[name]
-	switch {
-	case err != nil:
+	if err != nil {
 		return err
-	case s.Down():
+	}
+	if s.Down() {
 		return p.drop(ctx, name, skipReason(notRunning(true)))
-	case s.ActiveSince == "":
-	case s.StartedSince(p.rec.Units[name]):
-		return nil
-	case before != "" && before != s.ActiveSince && s.ReloadResult == "success":
+	}
+
+	before := p.rec.ReloadUnits[name]
+	started := s.StartedSince(p.rec.Units[name])
+	reloaded := before != "" && before != s.ActiveSince && s.ReloadResult == "success"
+	if s.ActiveSince != "" && (started || reloaded) {
 		return nil
 	}
 

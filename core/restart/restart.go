@@ -82,37 +82,37 @@ func (p Pending) Verify(ctx context.Context) error {
 		return err
 	}
 
-	u, err := p.start(ctx, rec)
+	run, err := p.start(ctx, rec)
 	if err != nil {
 		return err
 	}
 
-	return u.finish(ctx)
+	return run.finish(ctx)
 }
 
 // start restarts and reloads the units of a record. Call finish on the result to verify them.
-func (p Pending) start(ctx context.Context, rec Record) (u *restarter, err error) {
+func (p Pending) start(ctx context.Context, rec Record) (run *restarter, err error) {
 	if rec.Phase == Ensuring {
 		if err := p.recordChange(ctx, &rec, rec.Names()); err != nil {
 			return nil, err
 		}
 	}
 
-	u = &restarter{Pending: p, rec: &rec}
+	run = &restarter{Pending: p, rec: &rec}
 	var failed []error
 	for _, name := range rec.Names() {
 		verb := "restart"
-		verify := u.unit
+		verify := run.unit
 		if rec.reloadsUnit(name) {
 			verb = "reload"
-			verify = u.reloadUnit
+			verify = run.reloadUnit
 		}
 
 		err := verify(ctx, name)
 		note := skipReason("")
 		switch {
 		case err == nil:
-			u.count++
+			run.count++
 			continue
 		case errors.As(err, &note):
 			p.Note(name + " " + string(note))
@@ -127,15 +127,15 @@ func (p Pending) start(ctx context.Context, rec Record) (u *restarter, err error
 	}
 
 	if len(failed) == 0 {
-		_, err = u.reload(ctx)
+		_, err = run.reload(ctx)
 		failed = append(failed, err)
 	}
 
 	if err := p.withRemedy(errors.Join(failed...)); err != nil {
-		return nil, u.close(ctx, err)
+		return nil, run.close(ctx, err)
 	}
 
-	return u, nil
+	return run, nil
 }
 
 // finish waits for the stability window, starts stopped dependents and clears the journal.

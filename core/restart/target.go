@@ -65,7 +65,9 @@ func (t *target) Observe(ctx context.Context) (declared, observed drift.State, e
 		healthy, health = t.pending.health(ctx, t.units)
 	}
 
-	return slices.Concat(declared, drift.State{none}, healthy), slices.Concat(observed, drift.State{units}, health), nil
+	declared = slices.Concat(declared, drift.State{none}, healthy)
+	observed = slices.Concat(observed, drift.State{units}, health)
+	return declared, observed, nil
 }
 
 // Texts returns the texts of the change.
@@ -174,24 +176,11 @@ func (t *target) withJournal(
 	open bool,
 	checks []drift.Step,
 ) []drift.Step {
-	all := t.units.all()
-	rec := Record{
-		Phase:      Ensuring,
-		Units:      map[string]string{},
-		Order:      all,
-		Reload:     true,
-		Dependents: before.Dependents,
-	}
-	for _, unit := range all {
-		was, _ := before.name(unit)
-		rec.Units[unit] = before.Units[was] // a restart that began may have stopped it
-		rec.setDown(unit, before.IsDown(unit))
-	}
+	rec := t.newRecord(before)
 
-	t.setReloads(&rec)
-	needed := strings.Join(all, ", ") + " may need a restart"
-	if len(all) == 0 {
-		needed = "systemd may need a daemon-reload"
+	needed := "systemd may need a daemon-reload"
+	if all := t.units.all(); len(all) > 0 {
+		needed = strings.Join(all, ", ") + " may need a restart"
 	}
 
 	const field = "change and restarts"
@@ -228,15 +217,14 @@ func (t *target) withJournal(
 		Text:     "record what must be restarted",
 		Internal: true,
 		Do: func(ctx context.Context) (bool, error) {
-			same := made && !save.AllowUnknown && t.hadNoEffect(ctx, r)
+			ineffective := made && !save.AllowUnknown && t.hadNoEffect(ctx, r)
 
-			err := ctx.Err()
-			if err != nil {
+			if err := ctx.Err(); err != nil {
 				return false, err
 			}
 
 			interrupted := open && before.Phase == Ensuring
-			if (made && !same) || interrupted {
+			if (made && !ineffective) || interrupted {
 				return false, t.pending.recordChange(ctx, &rec, rec.Names())
 			}
 
@@ -252,17 +240,46 @@ func (t *target) withJournal(
 	verify := first.step(t.units, t.syncRecord)
 	verify.Field = field
 
-	if do := verify.Do; save.AllowUnknown {
-		verify.Do = func(ctx context.Context) (bool, error) {
-			t.mu.Lock()
-			t.again = true
-			t.mu.Unlock()
-
-			return do(ctx)
-		}
+	if save.AllowUnknown {
+		verify = t.repeatingObservation(verify)
 	}
 
 	return slices.Concat([]drift.Step{save}, ensure, []drift.Step{settle, verify})
+}
+
+// newRecord returns the record that precedes a change. It takes over what the existing one,
+// before, knows about the units.
+func (t *target) newRecord(before Record) Record {
+	rec := Record{
+		Phase:      Ensuring,
+		Units:      map[string]string{},
+		Order:      t.units.all(),
+		Reload:     true,
+		Dependents: before.Dependents,
+	}
+
+	for _, unit := range rec.Order {
+		was, _ := before.name(unit)
+		rec.Units[unit] = before.Units[was] // a restart that began may have stopped it
+		rec.setDown(unit, before.IsDown(unit))
+	}
+
+	t.setReloads(&rec)
+	return rec
+}
+
+// repeatingObservation returns a step after which Observe repeats the last observation.
+func (t *target) repeatingObservation(step drift.Step) drift.Step {
+	do := step.Do
+	step.Do = func(ctx context.Context) (bool, error) {
+		t.mu.Lock()
+		t.again = true
+		t.mu.Unlock()
+
+		return do(ctx)
+	}
+
+	return step
 }
 
 // syncRecord updates the record to the units that are declared now.
@@ -338,18 +355,23 @@ func (t *target) hadNoEffect(ctx context.Context, before drift.Report) bool {
 func tracked(s drift.Step, field string, made *bool, restore func(context.Context) error) drift.Step {
 	s.Field = field
 
-	if do := s.Do; do != nil {
-		s.Do = func(ctx context.Context) (bool, error) {
-			changed, err := do(ctx)
-			*made = *made || changed
-			if wait := new(drift.Wait); errors.As(err, &wait) && !*made {
-				if err := restore(ctx); err != nil {
-					return false, fmt.Errorf("restore the restart journal while waiting (%s): %w", wait.Reason, err)
-				}
-			}
+	do := s.Do
+	if do == nil {
+		return s
+	}
 
-			return changed, err
+	s.Do = func(ctx context.Context) (bool, error) {
+		changed, err := do(ctx)
+		*made = *made || changed
+
+		wait, mustWait := errors.AsType[*drift.Wait](err)
+		if mustWait && !*made {
+			if err := restore(ctx); err != nil {
+				return false, fmt.Errorf("restore the restart journal while waiting (%s): %w", wait.Reason, err)
+			}
 		}
+
+		return changed, err
 	}
 
 	return s

@@ -80,6 +80,8 @@ func (p *restarter) unit(ctx context.Context, name string) error {
 		p.rec.Units[name] = s.InvocationID
 	}
 
+	exited := s.ActiveState == "inactive" && !s.Succeeded()
+
 	switch {
 	case err != nil:
 		return err
@@ -87,7 +89,7 @@ func (p *restarter) unit(ctx context.Context, name string) error {
 		return p.drop(ctx, name, skipReason("does not exist, so it is not restarted"))
 	case s.Stopped() && !restartsInTwoSteps(name) && !p.rec.IsDown(name):
 		return p.drop(ctx, name, skipReason(notRunning(false)))
-	case !s.StartedSince(p.rec.Units[name]), s.ActiveState == "inactive" && !s.Succeeded():
+	case !s.StartedSince(p.rec.Units[name]) || exited:
 		if err := p.recordDependents(ctx, s); err != nil {
 			return err
 		}
@@ -104,11 +106,10 @@ func (p *restarter) unit(ctx context.Context, name string) error {
 // outOfOrder reports whether a unit was last started before its predecessor in the record.
 // That is unavoidable if systemd restarts the predecessor along with it.
 func (p *restarter) outOfOrder(s systemd.State) bool {
-	return p.ordered &&
-		s.Active() &&
-		0 < s.StartedAt &&
-		s.StartedAt < p.previousAt &&
-		!slices.Contains(s.Dependents, systemd.FullName(p.previous))
+	startedEarlier := 0 < s.StartedAt && s.StartedAt < p.previousAt
+	restartsPrevious := slices.Contains(s.Dependents, systemd.FullName(p.previous))
+
+	return p.ordered && s.Active() && startedEarlier && !restartsPrevious
 }
 
 // restartsInTwoSteps reports whether an interrupted restart can leave the unit stopped. That is true
@@ -261,11 +262,15 @@ func (p *restarter) activated(ctx context.Context, name string) (service string,
 
 // track starts the stability window of a restarted unit. jobErr is the error of its restart.
 func (p *restarter) track(ctx context.Context, name string, s systemd.State, jobErr error) error {
-	switch {
-	case s.Skipped() && !s.Succeeded():
+	if s.Skipped() && !s.Succeeded() {
 		return p.drop(ctx, name, skipReason(inactiveAfterRestart))
-	case s.ActiveState == "failed", s.ActiveState == "inactive" && !s.Succeeded() && !s.HasJob, jobErr != nil && p.Verifier.CrashLooping(s):
-		return p.recordFailure(ctx, p.Verifier.Diagnose(ctx, p.systemd(), name, s))
+	}
+
+	exited := s.ActiveState == "inactive" && !s.Succeeded() && !s.HasJob
+	crashLooping := jobErr != nil && p.Verifier.CrashLooping(s)
+	if s.ActiveState == "failed" || exited || crashLooping {
+		failure := p.Verifier.Diagnose(ctx, p.systemd(), name, s)
+		return p.recordFailure(ctx, failure)
 	}
 
 	p.started = append(p.started, p.Verifier.Track(name, s))
@@ -283,7 +288,11 @@ func (p *restarter) track(ctx context.Context, name string, s systemd.State, job
 func (p *restarter) recordFailure(ctx context.Context, failure *systemd.UnitError) error {
 	s := failure.State
 	if s.ActiveState != "inactive" || s.HasJob {
-		return cmp.Or[error](p.recordDown(ctx, failure.Unit, s), failure)
+		if err := p.recordDown(ctx, failure.Unit, s); err != nil {
+			return err
+		}
+
+		return failure
 	}
 
 	failure.Cause = "exited and is inactive"

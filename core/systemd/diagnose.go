@@ -41,11 +41,11 @@ func (e *UnitError) Error() string {
 // Diagnose explains the latest failure of a unit whose current state is s. The journal is
 // optional: without it, the error has only what systemd reports.
 func (v Verifier) Diagnose(ctx context.Context, c Client, unit string, s State) *UnitError {
-	e := &UnitError{Unit: unit, State: s, Cause: cmp.Or(s.Exit, s.Result)}
+	failure := &UnitError{Unit: unit, State: s, Cause: cmp.Or(s.Exit, s.Result)}
 	invocation := s.InvocationID
 	if !s.Down() && !s.AutoRestarting() {
 		// s describes the next attempt
-		e.Cause = "restarted by systemd"
+		failure.Cause = "restarted by systemd"
 		invocation = ""
 	}
 
@@ -55,21 +55,25 @@ func (v Verifier) Diagnose(ctx context.Context, c Client, unit string, s State) 
 			break
 		}
 
-		e.addJournal(entries, invocation)
+		failure.addJournal(entries, invocation)
 
-		if len(e.Log) == 0 && invocation == "" {
-			e.addJournal(entries, s.InvocationID) // after an instant restart, journald may attribute the lines to the next attempt
+		if len(failure.Log) == 0 && invocation == "" {
+			failure.addJournal(entries, s.InvocationID) // after an instant restart, journald may attribute the lines to the next attempt
 		}
-		if len(e.Log) > 0 || (Verifier{}).Pause(ctx) != nil {
+		if len(failure.Log) > 0 {
+			break
+		}
+
+		if err := (Verifier{}).Pause(ctx); err != nil {
 			break
 		}
 	}
 
 	if v.Sensitive != nil && v.Sensitive(unit) {
-		e.Log = nil
+		failure.Log = nil
 	}
 
-	return e
+	return failure
 }
 
 // journalEntry is one record of journalctl --output=json; see systemd.journal-fields(7).
@@ -143,9 +147,8 @@ var timestamp = regexp.MustCompile(`^[IWEF]\d{4} [\d:.]+ +\d+ \S+\] |(time=)?"?\
 
 // logLine removes timestamps and control characters from a message, and shortens it.
 func logLine(message string) string {
-	words := strings.FieldsFunc(timestamp.ReplaceAllString(message, ""), func(r rune) bool {
-		return r == ' ' || !unicode.IsPrint(r)
-	})
+	message = timestamp.ReplaceAllString(message, "")
+	words := strings.FieldsFunc(message, func(r rune) bool { return r == ' ' || !unicode.IsPrint(r) })
 
 	line := strings.Join(words, " ")
 	if len(line) > lineHead+lineTail {

@@ -42,7 +42,8 @@ func FullName(unit string) string {
 		"service", "socket", "timer", "path", "target", "mount", "automount", "swap", "slice", "scope", "device",
 	}
 
-	if unit == "" || slices.Contains(types, unit[strings.LastIndexByte(unit, '.')+1:]) {
+	suffix := unit[strings.LastIndexByte(unit, '.')+1:]
+	if unit == "" || slices.Contains(types, suffix) {
 		return unit
 	}
 

@@ -155,7 +155,8 @@ func (c Client) UnitsLoadedAt(ctx context.Context) (string, error) {
 // only units that are not inactive.
 func (c Client) Show(ctx context.Context, properties string, patterns ...string) (map[string]map[string]string, error) {
 	const rootSlice = "-.slice" // always active, so an empty list is never mistaken for a result
-	out, err := c.query(ctx, append([]string{"show", "-p", "Id," + properties, "--", rootSlice}, patterns...)...)
+	args := append([]string{"show", "-p", "Id," + properties, "--", rootSlice}, patterns...)
+	out, err := c.query(ctx, args...)
 	if err != nil {
 		return nil, err
 	}
