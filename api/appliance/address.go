@@ -16,11 +16,12 @@ import (
 
 func domain() kind {
 	const label = "[A-Za-z0-9](?:[A-Za-z0-9-]{0,61}[A-Za-z0-9])?"
-	k := text(schema{
+	shape := schema{
 		"type":      "string",
 		"maxLength": 253,
 		"pattern":   "^\\s*" + label + "(?:\\." + label + ")*\\.*\\s*$",
-	}, "must be a domain name", IsDomain)
+	}
+	k := text(shape, "must be a domain name", IsDomain)
 
 	quoted := k.check
 	k.check = func(v *document.Value) string {
@@ -96,20 +97,23 @@ func address() kind {
 				return ""
 			}
 
-			switch {
-			case v.Kind == document.List:
-				s = "a list"
-			case v.Kind == document.Mapping:
-				s = "a mapping"
-			case v.IsNull():
-				s = "nothing"
-			default:
-				s = document.Printable(redactURL(v.Text))
-			}
-
-			return s + " is not an address"
+			return describeNonAddress(v) + " is not an address"
 		},
 	}
+}
+
+// describeNonAddress names a value in the error for an invalid address.
+func describeNonAddress(v *document.Value) string {
+	switch {
+	case v.Kind == document.List:
+		return "a list"
+	case v.Kind == document.Mapping:
+		return "a mapping"
+	case v.IsNull():
+		return "nothing"
+	}
+
+	return document.Printable(redactURL(v.Text))
 }
 
 // ParseAddress parses an IPv4 or IPv6 address. An IPv6 address may have a zone, the
@@ -150,10 +154,8 @@ func isLocalhost(name string) bool {
 
 // addressIn accepts an address of the given family, "IPv4" or "IPv6".
 func addressIn(family string) kind {
-	k := text(schema{
-		"type":   "string",
-		"format": strings.ToLower(family),
-	}, "must be an "+family+" address", func(s string) bool {
+	shape := schema{"type": "string", "format": strings.ToLower(family)}
+	k := text(shape, "must be an "+family+" address", func(s string) bool {
 		a, err := netip.ParseAddr(s)
 		return err == nil && a.Zone() == "" && familyOf(a) == family
 	})
@@ -171,7 +173,8 @@ func familyOf(a netip.Addr) string {
 
 // interfaceIn accepts an interface address in CIDR notation.
 func interfaceIn(family string) kind {
-	k := text(prefixes(), "must be an "+family+" address with a prefix length, which other hosts can reach", func(s string) bool {
+	message := "must be an " + family + " address with a prefix length, which other hosts can reach"
+	k := text(prefixes(), message, func(s string) bool {
 		p, err := netip.ParsePrefix(s)
 		a := p.Addr()
 		if err != nil || familyOf(a) != family {
@@ -216,11 +219,11 @@ func canonical(s string) string {
 
 // endpoint accepts host:port.
 func endpoint() kind {
-	k := text(schema{"type": "string", "pattern": "^(?:\\[[0-9A-Fa-f:.]+\\]|[^\\[\\]:/@\\s]+):[0-9]{1,5}$"},
-		"must be host:port or [address]:port", func(s string) bool {
-			_, _, ok := splitEndpoint(s)
-			return ok
-		})
+	shape := schema{"type": "string", "pattern": "^(?:\\[[0-9A-Fa-f:.]+\\]|[^\\[\\]:/@\\s]+):[0-9]{1,5}$"}
+	k := text(shape, "must be host:port or [address]:port", func(s string) bool {
+		_, _, ok := splitEndpoint(s)
+		return ok
+	})
 
 	k.normalize = func(s string) string {
 		host, port, ok := splitEndpoint(strings.TrimSpace(s))
@@ -236,8 +239,8 @@ func endpoint() kind {
 
 func splitEndpoint(s string) (host, port string, ok bool) {
 	host, port, err := net.SplitHostPort(s)
-	n, bad := strconv.ParseUint(port, 10, 16)
-	if err != nil || bad != nil || n == 0 {
+	n, portErr := strconv.ParseUint(port, 10, 16)
+	if err != nil || portErr != nil || n == 0 {
 		return "", "", false
 	}
 

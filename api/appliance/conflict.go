@@ -95,6 +95,12 @@ func (c *validator) database() {
 }
 
 func (c *validator) monitor() {
+	c.diskLevels()
+	c.monitoredLinks()
+	c.channels()
+}
+
+func (c *validator) diskLevels() {
 	disk := document.Path{"monitor", "checks", "disk"}
 	levels := map[string]float64{"warn": 80, "critical": 90}
 	for name := range levels {
@@ -106,22 +112,27 @@ func (c *validator) monitor() {
 	if c.has(disk...) && levels["warn"] >= levels["critical"] {
 		c.conflict(disk, "warn (%v) must be below critical (%v)", levels["warn"], levels["critical"])
 	}
+}
 
+func (c *validator) monitoredLinks() {
 	links := document.Path{"monitor", "checks", "network"}
 	services := map[string]string{}
 	for _, name := range c.spec.Keys(links...) {
-		if !c.spec.Bool(links.Key(name).Key("link")...) && !c.has(links.Key(name).Key("max_mbit")...) {
-			c.conflict(links.Key(name), "link: true or max_mbit is required")
+		at := links.Key(name)
+		if !c.spec.Bool(at.Key("link")...) && !c.has(at.Key("max_mbit")...) {
+			c.conflict(at, "link: true or max_mbit is required")
 		}
 
 		service := strings.NewReplacer(".", "_", "-", "_").Replace(name)
 		if other := services[service]; other != "" {
-			c.conflict(links.Key(name), "differs from %s only in characters that Monit does not accept", other)
+			c.conflict(at, "differs from %s only in characters that Monit does not accept", other)
 		}
 
 		services[service] = name
 	}
+}
 
+func (c *validator) channels() {
 	notify := document.Path{"monitor", "notify"}
 	email := c.spec.Bool(notify.Key("email")...)
 	if email && !strings.Contains(c.spec.Text("security", "alerts"), "@") {

@@ -182,10 +182,9 @@ func matching(expression, msg string) kind {
 	expression = "^(?:" + expression + ")$"
 	compiled := sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(expression) })
 
-	return text(schema{
-		"type":    "string",
-		"pattern": expression,
-	}, msg, func(s string) bool { return compiled().MatchString(s) })
+	shape := schema{"type": "string", "pattern": expression}
+
+	return text(shape, msg, func(s string) bool { return compiled().MatchString(s) })
 }
 
 // sshKey accepts an authorized_keys line. Options are compared, the comment is not. The
@@ -276,16 +275,20 @@ func secret(file kind, generate bool) kind {
 			"maxProperties":        1,
 		},
 		check: func(v *document.Value) string {
-			switch {
-			case v.Kind != document.Mapping:
+			if v.Kind != document.Mapping {
 				return "must be a mapping: use a file reference instead of a literal secret"
-			case len(v.Entries) != 1 || keys[v.Entries[0].Key.Text] == nil:
+			}
+			if len(v.Entries) != 1 || keys[v.Entries[0].Key.Text] == nil {
 				return msg
-			case v.Entries[0].Key.Text == "generate":
-				return unless(scalar(v.Entries[0].Value) == true, "generate must be true")
 			}
 
-			return unless(file.check(v.Entries[0].Value) == "", "file "+file.check(v.Entries[0].Value))
+			entry := v.Entries[0]
+			if entry.Key.Text == "generate" {
+				return unless(scalar(entry.Value) == true, "generate must be true")
+			}
+
+			problem := file.check(entry.Value)
+			return unless(problem == "", "file "+problem)
 		},
 	}
 }

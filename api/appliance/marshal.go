@@ -32,15 +32,16 @@ func Marshal(entries []Entry) ([]byte, error) {
 	}
 
 	escapeBreaks(top)
-	var text bytes.Buffer
-	to := yaml.NewEncoder(&text)
-	to.SetIndent(2)
 
-	if err := to.Encode(top); err != nil {
+	var text bytes.Buffer
+	encoder := yaml.NewEncoder(&text)
+	encoder.SetIndent(2)
+
+	if err := encoder.Encode(top); err != nil {
 		return nil, err
 	}
 
-	return text.Bytes(), to.Close()
+	return text.Bytes(), encoder.Close()
 }
 
 // escapeBreaks double-quotes strings with Unicode line separators, which the encoder
@@ -58,18 +59,19 @@ func escapeBreaks(n *yaml.Node) {
 // put adds a value at a path below the mapping or the list of mappings at.
 func put(at *yaml.Node, n *node, path []string, value any) error {
 	sub := child(at, n, path[0])
-	if len(path) > 1 {
-		if sub.Kind == 0 {
-			sub.Kind = yaml.MappingNode
-			if next := n.get(path[0]); next != nil && next.kind.records {
-				sub.Kind = yaml.SequenceNode
-			}
-		}
-
-		return put(sub, n.get(path[0]), path[1:], value)
+	if len(path) == 1 {
+		return sub.Encode(value)
 	}
 
-	return sub.Encode(value)
+	next := n.get(path[0])
+	if sub.Kind == 0 {
+		sub.Kind = yaml.MappingNode
+		if next != nil && next.kind.records {
+			sub.Kind = yaml.SequenceNode
+		}
+	}
+
+	return put(sub, next, path[1:], value)
 }
 
 // child returns the value of a key in a mapping, or the mapping with that name in a list.

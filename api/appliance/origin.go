@@ -12,16 +12,19 @@ const originCharacters = "0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqr
 // origin accepts a replication client: an address, a network, a MariaDB host pattern or a
 // name.
 func origin() kind {
-	k := text(schema{"type": "string", "pattern": "^[0-9A-Za-z:._%/-]+$"},
-		"must be an address, a network, a host pattern or a domain name; write ::1 or 127.0.0.1 for localhost", func(s string) bool {
-			_, noAddress := netip.ParseAddr(s)
-			_, noPrefix := netip.ParsePrefix(s)
-			isDomain := IsDomain(s) && !isLocalhost(s)
-			return noAddress == nil || noPrefix == nil || isPattern(s) || isDomain
-		})
+	const message = "must be an address, a network, a host pattern or a domain name; write ::1 or 127.0.0.1 for localhost"
 
+	k := text(schema{"type": "string", "pattern": "^[0-9A-Za-z:._%/-]+$"}, message, isOrigin)
 	k.normalize = normalizeOrigin
 	return k
+}
+
+func isOrigin(s string) bool {
+	_, addressErr := netip.ParseAddr(s)
+	_, prefixErr := netip.ParsePrefix(s)
+	isDomain := IsDomain(s) && !isLocalhost(s)
+
+	return addressErr == nil || prefixErr == nil || isPattern(s) || isDomain
 }
 
 func isPattern(s string) bool {
@@ -103,10 +106,17 @@ func checkMariaDBOrigin(s string) string {
 		return ""
 	}
 
+	return checkCommonPrefix(p)
+}
+
+// checkCommonPrefix returns a message unless all addresses of an IPv6 network, which ends on a
+// group boundary, are written with the same beginning.
+func checkCommonPrefix(p netip.Prefix) string {
 	begin := ""
 	bytes := p.Addr().As16()
 	for i := 0; i < p.Bits()/8; i += 2 {
-		begin += strconv.FormatUint(uint64(bytes[i])<<8|uint64(bytes[i+1]), 16) + ":"
+		group := uint64(bytes[i])<<8 | uint64(bytes[i+1])
+		begin += strconv.FormatUint(group, 16) + ":"
 	}
 
 	for _, host := range []byte{0, 1} { // short and long addresses

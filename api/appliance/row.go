@@ -16,7 +16,7 @@ type row struct {
 
 // field returns a row. The path has dots between its keys.
 func field(path string, k kind, reasons ...reason) row {
-	return row{strings.Split(path, "."), k, reasons}
+	return row{path: strings.Split(path, "."), kind: k, reasons: reasons}
 }
 
 // A reason explains why a field is not compared.

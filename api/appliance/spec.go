@@ -230,7 +230,8 @@ func (n *node) records(to []Entry, path document.Path, v *document.Value) []Entr
 			case n.kind.key == "":
 				words = append(words, name, e.Value.Text)
 			case name != n.kind.key:
-				to = n.get("*").get(name).entries(to, path.Key(item.Get(n.kind.key).Text).Key(name), e.Value)
+				itemPath := path.Key(item.Get(n.kind.key).Text)
+				to = n.get("*").get(name).entries(to, itemPath.Key(name), e.Value)
 			}
 		}
 
@@ -248,7 +249,7 @@ func (n *node) records(to []Entry, path document.Path, v *document.Value) []Entr
 // its prefix length. It returns "" if there is none.
 func (s *Spec) StaticAddress(family string) string {
 	for _, name := range s.Keys("network", "interfaces") {
-		at := (document.Path{"network", "interfaces", name, family})
+		at := document.Path{"network", "interfaces", name, family}
 		if s.Text(at.Key("method")...) == "static" {
 			address, _, _ := strings.Cut(s.Text(at.Key("address")...), "/")
 			return address

@@ -57,7 +57,8 @@ func (c *validator) value(n *node, path document.Path, v *document.Value) {
 	switch {
 	case k.item != nil || k.records:
 		c.list(n, path, v)
-	case k.check == nil && isEmptyMapping && k.required == "": // declares nothing
+	case k.check == nil && isEmptyMapping && k.required == "":
+		return // it declares nothing
 	case k.check == nil:
 		c.mapping(n, path, v)
 	case c.file != nil:

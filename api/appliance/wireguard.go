@@ -11,31 +11,30 @@ import (
 // privateRanges returns the address ranges that an overlay may use.
 func privateRanges() []netip.Prefix {
 	return []netip.Prefix{
-		netip.MustParsePrefix("fc00::/7"), netip.MustParsePrefix("10.0.0.0/8"), netip.MustParsePrefix("172.16.0.0/12"),
-		netip.MustParsePrefix("192.168.0.0/16"), netip.MustParsePrefix("100.64.0.0/10"),
+		netip.MustParsePrefix("fc00::/7"),
+		netip.MustParsePrefix("10.0.0.0/8"),
+		netip.MustParsePrefix("172.16.0.0/12"),
+		netip.MustParsePrefix("192.168.0.0/16"),
+		netip.MustParsePrefix("100.64.0.0/10"),
 	}
 }
 
-// networks lists prefixes together with the fields that declare them.
-type networks []struct {
+// A declaredNetwork is a prefix together with the field that declares it.
+type declaredNetwork struct {
 	netip.Prefix
 	path document.Path
 }
 
+type networks []declaredNetwork
+
 // add adds the network of an address, with or without a prefix length. It ignores other
 // texts, such as names.
 func (all *networks) add(s string, path document.Path) {
-	p, err := netip.ParsePrefix(s)
-	if a, single := netip.ParseAddr(s); single == nil {
-		p = netip.PrefixFrom(a.WithZone(""), a.BitLen())
-		err = nil
-	}
-
-	if err == nil {
-		*all = append(*all, struct {
-			netip.Prefix
-			path document.Path
-		}{p.Masked(), path})
+	if address, err := netip.ParseAddr(s); err == nil {
+		single := netip.PrefixFrom(address.WithZone(""), address.BitLen())
+		*all = append(*all, declaredNetwork{Prefix: single, path: path})
+	} else if network, err := netip.ParsePrefix(s); err == nil {
+		*all = append(*all, declaredNetwork{Prefix: network.Masked(), path: path})
 	}
 }
 
@@ -154,9 +153,12 @@ func (c *validator) uplinks() (all networks) {
 func (c *validator) vip(at document.Path, peers []*document.Value) {
 	path := document.Path{"appliance", "vip"}
 	vip, err := netip.ParseAddr(c.spec.Text(path...))
+	if err != nil {
+		return
+	}
 
-	own, bad := netip.ParsePrefix(c.spec.Text(at.Key("address")...))
-	if err != nil || bad != nil {
+	own, err := netip.ParsePrefix(c.spec.Text(at.Key("address")...))
+	if err != nil {
 		return
 	}
 
@@ -167,18 +169,21 @@ func (c *validator) vip(at document.Path, peers []*document.Value) {
 
 	switch {
 	case !inOwnNetwork || !inVIPRange:
-		c.conflict(path, "must be an address such as %v",
-			netip.AddrFrom16([16]byte(append(given[:12:12], 0xff, 0xff, 0, 1))))
+		example := [16]byte(append(given[:12:12], 0xff, 0xff, 0, 1))
+		c.conflict(path, "must be an address such as %v", netip.AddrFrom16(example))
 	case vip == own.Addr():
 		c.conflict(path, "is the address of this node")
 	}
 
 	for i, peer := range peers {
-		if allowed := peer.Get("allowed_ips"); allowed != nil {
-			for _, item := range allowed.Items {
-				if p, err := netip.ParsePrefix(item.Text); err == nil && p.Contains(vip) {
-					c.conflict(path, "is in allowed_ips of peers[%d]", i)
-				}
+		allowed := peer.Get("allowed_ips")
+		if allowed == nil {
+			continue
+		}
+
+		for _, item := range allowed.Items {
+			if p, err := netip.ParsePrefix(item.Text); err == nil && p.Contains(vip) {
+				c.conflict(path, "is in allowed_ips of peers[%d]", i)
 			}
 		}
 	}

@@ -194,7 +194,8 @@ func fieldsOf(t reflect.Type) []field {
 		name, options, _ := strings.Cut(cmp.Or(f.Tag.Get("yaml"), f.Tag.Get("json")), ",")
 		switch {
 		case name != "" && name != "-":
-			fields = append(fields, field{name, !strings.Contains(options, "omitempty"), f.Index, f.Type})
+			required := !strings.Contains(options, "omitempty")
+			fields = append(fields, field{name: name, required: required, index: f.Index, of: f.Type})
 		case f.Anonymous:
 			for _, inner := range fieldsOf(f.Type) {
 				inner.index = slices.Concat(f.Index, inner.index)
@@ -230,6 +231,7 @@ func (r *reader) fields(v *Value, to reflect.Value, path Path) {
 
 		r.fail(k, Unknown, path.Key(k.Text), "unknown key"+r.known(k.Text, fields))
 	})
+
 	for _, f := range fields {
 		if isMapping && f.required && !r.Optional && !given[f.name] {
 			r.fail(v, Missing, path.Key(f.name), "is missing")
@@ -242,6 +244,7 @@ func (r *reader) field(k, value *Value, to reflect.Value, f field, path Path) {
 	case f.of == reflect.TypeFor[Refused]():
 		r.fail(k, Invalid, path, to.Type().FieldByIndex(f.index).Tag.Get("refuse"))
 	case f.of == reflect.TypeFor[Ignored](), value.IsNull():
+		return
 	default:
 		r.value(value, to.FieldByIndex(f.index), path)
 	}
@@ -290,28 +293,22 @@ func (r *reader) keys(v *Value, path Path, each func(k, value *Value)) bool {
 // eachKey calls each for the keys of a mapping in order. It calls fail, if set, for a
 // repeated key and for a key that is not a scalar.
 func eachKey(v *Value, path Path, fail func(*Value, Code, Path, string), each func(k, value *Value)) {
+	if fail == nil {
+		fail = func(*Value, Code, Path, string) {}
+	}
+
 	lines := map[string]int{}
 	for _, e := range v.Entries {
 		first, repeated := lines[e.Key.Text]
-		reason := ""
-		code := WrongType
-		at := path
 
 		switch {
 		case e.Key.Kind != Scalar:
-			reason = "a key must be a string; put it in quotes"
+			fail(e.Key, WrongType, path, "a key must be a string; put it in quotes")
 		case repeated:
-			reason = fmt.Sprintf("is duplicated, first in line %d", first)
-			code = Repeated
-			at = path.Key(e.Key.Text)
+			fail(e.Key, Repeated, path.Key(e.Key.Text), fmt.Sprintf("is duplicated, first in line %d", first))
 		default:
 			lines[e.Key.Text] = e.Key.Line
 			each(e.Key, e.Value)
-			continue
-		}
-
-		if fail != nil {
-			fail(e.Key, code, at, reason)
 		}
 	}
 }

@@ -32,9 +32,11 @@ func Read(text []byte) (docs []*Value, err error) {
 	}
 
 	crs := endsInCR(text)
-	for dec := yaml.NewDecoder(bytes.NewReader(text)); ; {
+	decoder := yaml.NewDecoder(bytes.NewReader(text))
+
+	for {
 		top := new(yaml.Node)
-		err := dec.Decode(top)
+		err := decoder.Decode(top)
 		if errors.Is(err, io.EOF) {
 			return docs, nil
 		}
@@ -42,7 +44,8 @@ func Read(text []byte) (docs []*Value, err error) {
 			return nil, explain(err, text)
 		}
 
-		if err := (&measure{from: top.Line, sizes: map[*yaml.Node]int{}}).check(top); err != nil {
+		limits := measure{from: top.Line, sizes: map[*yaml.Node]int{}}
+		if err := limits.check(top); err != nil {
 			return nil, err
 		}
 
@@ -50,8 +53,8 @@ func Read(text []byte) (docs []*Value, err error) {
 			return nil, err
 		}
 
-		v := (&builder{made: map[*yaml.Node]*Value{}}).value(top.Content[0], false)
-		items, err := v.items()
+		values := builder{made: map[*yaml.Node]*Value{}}
+		items, err := values.value(top.Content[0], false).items()
 		if err != nil {
 			return nil, err
 		}
@@ -136,7 +139,9 @@ func (b *builder) value(n *yaml.Node, flow bool) *Value {
 	case yaml.MappingNode:
 		v.Kind = Mapping
 		for i := 0; i+1 < len(n.Content); i += 2 {
-			v.Entries = append(v.Entries, Entry{b.value(n.Content[i], inside), b.value(n.Content[i+1], inside)})
+			key := b.value(n.Content[i], inside)
+			value := b.value(n.Content[i+1], inside)
+			v.Entries = append(v.Entries, Entry{Key: key, Value: value})
 		}
 	default:
 		v.Text = n.Value

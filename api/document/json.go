@@ -29,7 +29,9 @@ func plainJSON(text []byte) []byte {
 // plainDocument is plainJSON for one document and the marker after it.
 func plainDocument(part []byte) []byte {
 	body := bytes.TrimPrefix(part, []byte("---"))
-	body = bytes.TrimSuffix(bytes.TrimRight(bytes.TrimSuffix(body, []byte("\n---")), " \t\r\n"), []byte("\n..."))
+	body = bytes.TrimSuffix(body, []byte("\n---"))
+	body = bytes.TrimRight(body, " \t\r\n")
+	body = bytes.TrimSuffix(body, []byte("\n..."))
 
 	start := bytes.TrimLeft(body, " \t\r\n")
 	isCollection := bytes.HasPrefix(start, []byte("{")) || bytes.HasPrefix(start, []byte("["))
@@ -58,8 +60,10 @@ func escapeJSON(text []byte) []byte {
 			continue
 		}
 
-		if r := utf16.DecodeRune(escaped(text), escaped(text[min(6, len(text)):])); r != utf8.RuneError {
-			plain = utf8.AppendRune(plain, r)
+		high := escaped(text)
+		low := escaped(text[min(6, len(text)):])
+		if pair := utf16.DecodeRune(high, low); pair != utf8.RuneError {
+			plain = utf8.AppendRune(plain, pair)
 			text = text[12:]
 			continue
 		}

@@ -39,7 +39,8 @@ func (m *merger) value(v *Value, path Path) *Value {
 		return v
 	}
 
-	if tag := map[Kind]string{List: "!!seq", Mapping: "!!map"}[v.Kind]; v.Tag != tag {
+	standardTags := map[Kind]string{List: "!!seq", Mapping: "!!map"}
+	if v.Tag != standardTags[v.Kind] {
 		m.fail(v, WrongType, path, "has an unknown tag")
 	}
 
@@ -56,18 +57,18 @@ func (m *merger) entries(v *Value, path Path) (entries []Entry) {
 			return
 		}
 
-		from := []*Value{value}
+		sources := []*Value{value}
 		if value.Kind == List {
-			from = value.Items
+			sources = value.Items
 		}
 
-		for _, f := range from {
-			if f.Kind != Mapping {
+		for _, source := range sources {
+			if source.Kind != Mapping {
 				m.fail(k, WrongType, path, "<< takes a mapping or a list of mappings")
 				continue
 			}
 
-			for _, e := range m.entries(f, path) {
+			for _, e := range m.entries(source, path) {
 				if !taken[e.Key.Text] {
 					taken[e.Key.Text] = true
 					entries = append(entries, e)

@@ -49,7 +49,8 @@ func distance(a, b string) int {
 			}
 
 			row[j] = min(change, last[j]+1, row[j-1]+1)
-			if i > 1 && j > 1 && a[i-1] == b[j-2] && a[i-2] == b[j-1] {
+			swapped := i > 1 && j > 1 && a[i-1] == b[j-2] && a[i-2] == b[j-1]
+			if swapped {
 				row[j] = min(row[j], before[j-2]+1)
 			}
 		}

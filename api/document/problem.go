@@ -25,11 +25,10 @@ func (c Code) Error() string { return string(c) }
 
 // A Problem is one error in a document.
 type Problem struct {
-	Code Code
-	Path Path // empty for the whole document
-	// In the file, from 1; 0 if unknown or not needed.
-	Line   int
-	Column int
+	Code   Code
+	Path   Path   // empty for the whole document
+	Line   int    // in the file, from 1; 0 if unknown
+	Column int    // from 1; 0 if unknown or not needed
 	Value  string // as written; empty if it must not be shown
 	Reason string // what is wrong, and what is valid
 }
@@ -107,7 +106,6 @@ func (v *Value) Locate(read, problems Problems) Problems {
 		failed := slices.ContainsFunc(read[:min(limit, len(read))], func(r Problem) bool {
 			return (r.Code == WrongType || r.Code == Missing) && p.Path.below(r.Path)
 		})
-
 		if failed {
 			continue
 		}

@@ -17,7 +17,7 @@ func Quote(s string) string {
 	return fmt.Sprintf("%q", s)
 }
 
-// Cut shortens s to at most most bytes, between two characters, and marks the cut.
+// Cut shortens s to at most limit bytes, between two characters, and marks the cut.
 func Cut(s string, limit int) string {
 	const mark = "…"
 
@@ -47,7 +47,8 @@ func Printable(s string) string {
 		if safe(r) || (r == utf8.RuneError && size > 1) {
 			b.WriteString(s[:size])
 		} else {
-			b.WriteString(strings.Trim(fmt.Sprintf("%q", s[:size]), `"`))
+			quoted := fmt.Sprintf("%q", s[:size])
+			b.WriteString(strings.Trim(quoted, `"`))
 		}
 
 		s = s[size:]

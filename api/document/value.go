@@ -63,7 +63,9 @@ func (v *Value) IsString() bool {
 	if v.Kind != Scalar || v.Tag != "!!str" {
 		return false
 	}
-	return !v.plain || !slices.Contains([]string{"y", "n", "yes", "no", "on", "off"}, strings.ToLower(v.Text))
+
+	isOldBoolean := slices.Contains([]string{"y", "n", "yes", "no", "on", "off"}, strings.ToLower(v.Text))
+	return !v.plain || !isOldBoolean
 }
 
 // Scalar returns the value of a scalar under the core schema of YAML 1.2: nil, string,

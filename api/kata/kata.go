@@ -99,26 +99,32 @@ func (r Ref) String() string { return compact(r) }
 func (r *Ref) fields() []field {
 	return []field{
 		{
-			"namespace",
-			&r.Namespace,
-			63,
-			`^[a-z0-9]([-a-z0-9]*[a-z0-9])?$`,
-			"is not a valid namespace: use lower case letters, digits and '-', at most 63",
-		},
-		{"kind", &r.Kind, 9, `^(ConfigMap|Secret)$`, "must be ConfigMap or Secret"},
-		{
-			"name",
-			&r.Name,
-			253,
-			`^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$`,
-			"is not a valid name: use lower case letters, digits, '-' and '.', at most 253",
+			name:    "namespace",
+			value:   &r.Namespace,
+			maxLen:  63,
+			pattern: `^[a-z0-9]([-a-z0-9]*[a-z0-9])?$`,
+			message: "is not a valid namespace: use lower case letters, digits and '-', at most 63",
 		},
 		{
-			"key",
-			&r.Key,
-			253,
-			`^\.?[A-Za-z0-9_-][A-Za-z0-9._-]*$`,
-			"is not a valid key: use letters, digits, '-', '_' and '.', at most 253, and begin with at most one '.'",
+			name:    "kind",
+			value:   &r.Kind,
+			maxLen:  9,
+			pattern: `^(ConfigMap|Secret)$`,
+			message: "must be ConfigMap or Secret",
+		},
+		{
+			name:    "name",
+			value:   &r.Name,
+			maxLen:  253,
+			pattern: `^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$`,
+			message: "is not a valid name: use lower case letters, digits, '-' and '.', at most 253",
+		},
+		{
+			name:    "key",
+			value:   &r.Key,
+			maxLen:  253,
+			pattern: `^\.?[A-Za-z0-9_-][A-Za-z0-9._-]*$`,
+			message: "is not a valid key: use letters, digits, '-', '_' and '.', at most 253, and begin with at most one '.'",
 		},
 		unit("restartService", &r.RestartService),
 	}
@@ -145,8 +151,20 @@ func ParseRestarted(text string) (Restarted, error) {
 	fields := []field{
 		hashField(&r.Hash),
 		unit("unit", &r.Unit),
-		{"before", &r.Before, 32, `^([0-9a-f]{32})?$`, "must be an InvocationID or empty"},
-		{"state", &r.State, 7, `^(pending|done)$`, "must be pending or done"},
+		{
+			name:    "before",
+			value:   &r.Before,
+			maxLen:  32,
+			pattern: `^([0-9a-f]{32})?$`,
+			message: "must be an InvocationID or empty",
+		},
+		{
+			name:    "state",
+			value:   &r.State,
+			maxLen:  7,
+			pattern: `^(pending|done)$`,
+			message: "must be pending or done",
+		},
 	}
 
 	if err := parseRecord(text, fields); err != nil {
@@ -183,13 +201,18 @@ func ParseFailure(text string) (Failure, error) {
 		hashField(&f.Hash),
 		unit("unit", &f.Unit),
 		{
-			"reason",
-			&f.Reason,
-			len(RestartFailed),
-			`^(WriteFailed|RestartFailed)$`,
-			"must be WriteFailed or RestartFailed",
+			name:    "reason",
+			value:   &f.Reason,
+			maxLen:  len(RestartFailed),
+			pattern: `^(WriteFailed|RestartFailed)$`,
+			message: "must be WriteFailed or RestartFailed",
 		},
-		{"message", &f.Message, MaxFailureMessage, ``, "is too long"},
+		{
+			name:    "message",
+			value:   &f.Message,
+			maxLen:  MaxFailureMessage,
+			message: "is too long",
+		},
 	}
 
 	if err := parseRecord(text, fields); err != nil {
@@ -203,7 +226,13 @@ func ParseFailure(text string) (Failure, error) {
 func (f Failure) String() string { return compactRecord(f) }
 
 func hashField(value *string) field {
-	return field{"hash", value, 64, `^([0-9a-f]{64}|absent)$`, "must be a SHA-256 in lower case or absent"}
+	return field{
+		name:    "hash",
+		value:   value,
+		maxLen:  64,
+		pattern: `^([0-9a-f]{64}|absent)$`,
+		message: "must be a SHA-256 in lower case or absent",
+	}
 }
 
 // compactRecord is compact with FormatVersion as the first key.

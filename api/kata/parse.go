@@ -30,8 +30,13 @@ type field struct {
 // unit returns the rule for a systemd service name. A bare template such as a@.service
 // cannot be started.
 func unit(name string, value *string) field {
-	return field{name, value, 255, `^[A-Za-z0-9._][A-Za-z0-9._-]*(@[A-Za-z0-9@._-]+)?\.service$`,
-		"is not a systemd service name such as k0sworker.service: use letters, digits and @ . _ -, and do not begin with -, at most 255 characters"}
+	return field{
+		name:    name,
+		value:   value,
+		maxLen:  255,
+		pattern: `^[A-Za-z0-9._][A-Za-z0-9._-]*(@[A-Za-z0-9@._-]+)?\.service$`,
+		message: "is not a systemd service name such as k0sworker.service: use letters, digits and @ . _ -, and do not begin with -, at most 255 characters",
+	}
 }
 
 // invalid returns an error for each field that breaks its rule.
@@ -61,8 +66,8 @@ func compiled(pattern string) *regexp.Regexp {
 // join returns the errors as one, or nil.
 func join(errs []*FieldError) error {
 	all := make([]error, len(errs))
-	for i, w := range errs {
-		all[i] = w
+	for i, err := range errs {
+		all[i] = err
 	}
 
 	return errors.Join(all...)
@@ -110,35 +115,9 @@ func parseRecord(text string, fields []field) error {
 // parse reads a JSON object into fields, which are required strings, and checks their rules.
 // Names must match exactly. Other fields of the object are ignored.
 func parse(text string, fields []field) error {
-	if len(text) > maxText {
-		return fmt.Errorf("has %d bytes, at most %d are read", len(text), maxText)
-	}
-	if !json.Valid([]byte(text)) {
-		return errors.New("is not JSON, or has text after it")
-	}
-
-	d := json.NewDecoder(strings.NewReader(text))
-	if start, err := d.Token(); err != nil || start != json.Delim('{') {
-		return errors.Join(errors.New("is not a JSON object"), err)
-	}
-
-	given := map[any]any{}
-	for d.More() {
-		name, err := d.Token()
-		if err != nil {
-			return err
-		}
-
-		if _, repeated := given[name]; repeated {
-			return &FieldError{quote(fmt.Sprint(name)), "is duplicated"}
-		}
-
-		var value any
-		if err := d.Decode(&value); err != nil {
-			return err
-		}
-
-		given[name] = value
+	given, err := readObject(text)
+	if err != nil {
+		return err
 	}
 
 	var errs []*FieldError
@@ -160,4 +139,40 @@ func parse(text string, fields []field) error {
 	}
 
 	return join(errs)
+}
+
+// readObject returns the members of a JSON object. Unlike json.Unmarshal, it rejects a repeated name.
+func readObject(text string) (map[any]any, error) {
+	if len(text) > maxText {
+		return nil, fmt.Errorf("has %d bytes, at most %d are read", len(text), maxText)
+	}
+	if !json.Valid([]byte(text)) {
+		return nil, errors.New("is not JSON, or has text after it")
+	}
+
+	decoder := json.NewDecoder(strings.NewReader(text))
+	if start, err := decoder.Token(); err != nil || start != json.Delim('{') {
+		return nil, errors.Join(errors.New("is not a JSON object"), err)
+	}
+
+	members := map[any]any{}
+	for decoder.More() {
+		name, err := decoder.Token()
+		if err != nil {
+			return nil, err
+		}
+
+		if _, repeated := members[name]; repeated {
+			return nil, &FieldError{quote(fmt.Sprint(name)), "is duplicated"}
+		}
+
+		var value any
+		if err := decoder.Decode(&value); err != nil {
+			return nil, err
+		}
+
+		members[name] = value
+	}
+
+	return members, nil
 }

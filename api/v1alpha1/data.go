@@ -107,7 +107,7 @@ func (d *dataReader) metadata(f dataFile) {
 		d.problems.Add(document.Path{"apiVersion"}, "must be v1")
 	}
 
-	at := (document.Path{"metadata", "name"})
+	at := document.Path{"metadata", "name"}
 	switch {
 	case CheckName(m.Name) == nil:
 		d.Name = m.Name

@@ -167,17 +167,18 @@ func (c *KataConfig) Ref() kata.Ref {
 func (c *KataConfig) Validate() document.Problems {
 	var ps document.Problems
 	ps.Check(document.Path{"metadata", "name"}, CheckName(c.Name))
-	at := document.Path{"spec", "nodeSelector"}
-	s := c.Spec.NodeSelector
 
-	if len(s.MatchLabels)+len(s.MatchExpressions) == 0 {
+	at := document.Path{"spec", "nodeSelector"}
+	selector := c.Spec.NodeSelector
+
+	if len(selector.MatchLabels)+len(selector.MatchExpressions) == 0 {
 		ps.Add(at, "names no label; for every node write matchLabels: {kubernetes.io/os: linux}")
 	}
 
 	ps.Check(at, CheckSelector(&c.Spec.NodeSelector))
 
-	_, inLabels := s.MatchLabels[kata.Label]
-	inExpressions := slices.ContainsFunc(s.MatchExpressions, func(r metav1.LabelSelectorRequirement) bool {
+	_, inLabels := selector.MatchLabels[kata.Label]
+	inExpressions := slices.ContainsFunc(selector.MatchExpressions, func(r metav1.LabelSelectorRequirement) bool {
 		return r.Key == kata.Label
 	})
 	if inLabels || inExpressions {

@@ -153,7 +153,9 @@ type NodeConfigSpec struct {
 // Units returns the lists of systemd units by field name.
 func (s *NodeConfigSpec) Units() iter.Seq2[string, *[]string] {
 	return func(yield func(string, *[]string) bool) {
-		_ = yield("services", &s.Services) && yield("reload", &s.Reload)
+		if yield("services", &s.Services) {
+			yield("reload", &s.Reload)
+		}
 	}
 }
 

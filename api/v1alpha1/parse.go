@@ -46,7 +46,7 @@ func Parse(file []byte) ([]Document, error) {
 func Read(v *document.Value) Document {
 	kind := v.Get("kind")
 	switch {
-	case kind == nil, !kind.IsString():
+	case kind == nil, !kind.IsString(): // decoding it as a NodeConfig reports that
 	case kind.Text == ConfigMapKind, kind.Text == SecretKind:
 		data, problems := readData(v, kind.Text)
 		return Document{Data: data, Err: problems.Err()}

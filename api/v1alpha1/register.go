@@ -20,9 +20,11 @@ var GroupVersion = schema.GroupVersion{Group: "keel.tlspu.io", Version: "v1alpha
 
 // AddToScheme registers the types of this package in s.
 func AddToScheme(s *runtime.Scheme) error {
-	s.AddKnownTypes(
-		GroupVersion, &KataConfig{}, &KataConfigList{}, &NodeConfig{}, &NodeConfigList{}, &NodeState{},
-		&NodeStateList{}, &RolloutPolicy{}, &RolloutPolicyList{},
+	s.AddKnownTypes(GroupVersion,
+		&KataConfig{}, &KataConfigList{},
+		&NodeConfig{}, &NodeConfigList{},
+		&NodeState{}, &NodeStateList{},
+		&RolloutPolicy{}, &RolloutPolicyList{},
 	)
 
 	metav1.AddToGroupVersion(s, GroupVersion)

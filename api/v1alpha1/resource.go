@@ -76,9 +76,12 @@ func checkResources(ps *document.Problems, spec *NodeConfigSpec) {
 
 	seen := map[string]bool{}
 	for i, r := range spec.Resources {
+		if r.Name == "" {
+			continue
+		}
+
 		at := list.Item(i).Key("name")
 		switch {
-		case r.Name == "":
 		case len(validation.IsDNS1123Label(r.Name)) > 0:
 			ps.Add(at, "%s is not a valid name: use lower case letters, digits and '-', at most 63 characters",
 				document.Quote(r.Name))

@@ -146,13 +146,13 @@ func (r *Rollout) validate(ps *document.Problems, at document.Path) {
 		ps.Add(at, "minReadySeconds must be less than progressDeadlineSeconds")
 	}
 
-	d := r.Disruption
-	if d != "" && d != DisruptionNone && !d.Drains() {
+	disruption := r.Disruption
+	if disruption != "" && disruption != DisruptionNone && !disruption.Drains() {
 		ps.Add(at.Key("disruption"), "must be None, Drain or Reboot")
 	}
 
-	f := r.OnFailure
-	if f != "" && f != OnFailureHalt && f != OnFailureRollback {
+	policy := r.OnFailure
+	if policy != "" && policy != OnFailureHalt && policy != OnFailureRollback {
 		ps.Add(at.Key("onFailure"), "must be Halt or Rollback")
 	}
 

@@ -14,10 +14,8 @@ func (nc *NodeConfig) Validate() document.Problems {
 	}
 
 	if value, ok := nc.Annotations[SensitiveAnnotation]; ok && value != "true" {
-		ps.Add(
-			document.Path{"metadata", "annotations", SensitiveAnnotation},
-			`must be "true"; remove it if the NodeConfig is not sensitive`,
-		)
+		at := document.Path{"metadata", "annotations", SensitiveAnnotation}
+		ps.Add(at, `must be "true"; remove it if the NodeConfig is not sensitive`)
 	}
 
 	spec := &nc.Spec

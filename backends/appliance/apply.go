@@ -32,10 +32,8 @@ type convergeSettings struct {
 // targets returns the targets of the system phase.
 func (s *convergeSettings) targets(env plugin.Env, spec *apispec.Spec) ([]drift.Planner, error) {
 	h := observe.NewHost(env)
-
-	// uncached, to see the effect of each change
 	h.Spec = spec
-	h.Run = command.NewReadOnly(env.Run)
+	h.Run = command.NewReadOnly(env.Run) // uncached, to see the effect of each change
 
 	selection, err := selectOverlays(h)
 	if err != nil {
@@ -48,7 +46,7 @@ func (s *convergeSettings) targets(env plugin.Env, spec *apispec.Spec) ([]drift.
 		}
 	}
 
-	o := converge.Options{
+	options := converge.Options{
 		Env:             env,
 		Host:            h,
 		Selection:       selection,
@@ -57,13 +55,13 @@ func (s *convergeSettings) targets(env plugin.Env, spec *apispec.Spec) ([]drift.
 	}
 
 	if s.SkipNetwork {
-		o.Skip = append(o.Skip, "network")
+		options.Skip = append(options.Skip, "network")
 	}
 	if s.DeferCertificate {
-		o.Skip = append(o.Skip, "tls")
+		options.Skip = append(options.Skip, "tls")
 	}
 
-	return converge.Targets(o), nil
+	return converge.Targets(options), nil
 }
 
 type applySettings struct {
@@ -100,23 +98,29 @@ in other fields is listed as not corrected and makes the command fail.`,
 			}
 		},
 		Run: func(ctx context.Context, env plugin.Env, settings any) error {
-			s := settings.(*applySettings)
-			changesSystem := s.System || s.SystemOnly
-			hasSystemFlags := s.DryRun || s.SkipNetwork || s.DeferCertificate
-
-			switch {
-			case s.System && s.SystemOnly:
-				return exitf(report.ExitUsage, "--system and --system-only are mutually exclusive")
-			case hasSystemFlags && !changesSystem:
-				return exitf(report.ExitUsage,
-					"--dry-run, --skip-network and --defer-certificate require --system or --system-only")
-			}
-
-			return s.withSpec(ctx, env, !s.DryRun && !s.SystemOnly, func(spec *apispec.Spec, files *host.View) error {
-				return (&applyRun{applySettings: s, env: env, spec: spec}).run(ctx, files)
-			})
+			return settings.(*applySettings).apply(ctx, env)
 		},
 	}
+}
+
+func (s *applySettings) apply(ctx context.Context, env plugin.Env) error {
+	changesSystem := s.System || s.SystemOnly
+	hasSystemFlags := s.DryRun || s.SkipNetwork || s.DeferCertificate
+
+	switch {
+	case s.System && s.SystemOnly:
+		return exitf(report.ExitUsage, "--system and --system-only are mutually exclusive")
+	case hasSystemFlags && !changesSystem:
+		return exitf(report.ExitUsage,
+			"--dry-run, --skip-network and --defer-certificate require --system or --system-only")
+	}
+
+	needsSecrets := !s.DryRun && !s.SystemOnly
+
+	return s.withSpec(ctx, env, needsSecrets, func(spec *apispec.Spec, files *host.View) error {
+		apply := &applyRun{applySettings: s, env: env, spec: spec}
+		return apply.run(ctx, files)
+	})
 }
 
 // applyReport is the output of spec apply -o json.
@@ -199,11 +203,13 @@ func (a *applyRun) run(ctx context.Context, files *host.View) error {
 	}
 
 	if a.Output == "json" {
-		err = report.WriteJSON(a.env.Out, a.report)
+		if err := report.WriteJSON(a.env.Out, a.report); err != nil {
+			return err
+		}
 	}
 
-	if err != nil || a.report.ExitCode == 0 {
-		return err
+	if a.report.ExitCode == 0 {
+		return nil
 	}
 
 	return &report.ExitError{Code: a.report.ExitCode}

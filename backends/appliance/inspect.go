@@ -161,79 +161,83 @@ type inspection struct {
 
 // inspect runs all readers and builds a valid spec from their readings.
 func inspect(ctx context.Context, h observe.Host, secrets string) (i inspection, err error) {
-	found, err := h.ReadAll(ctx, slices.Concat(
-		readers(),
-		inspectOnlyReaders(),
-		[]observe.Reader{{Path: "identity", Read: system.ReadIdentity}},
-	))
+	identityReader := observe.Reader{Path: "identity", Read: system.ReadIdentity}
+	found, err := h.ReadAll(ctx, slices.Concat(readers(), inspectOnlyReaders(), []observe.Reader{identityReader}))
 	if err != nil {
 		return i, err
 	}
 
-	i.secrets = secrets
 	last := len(found) - 1
+	identity := found[last][0]
+	header := fmt.Sprintf(
+		"# The appliance at %s: %s.\n# Add the values that the keel inspect report lists as not inferred.\n",
+		h.Root, drift.Text(identity.Value))
 
+	i.secrets = secrets
 	i.readings = slices.DeleteFunc(slices.Concat(found[:last]...), func(r observe.Reading) bool {
 		return r.Unlisted || r.Status
 	})
 
-	header := fmt.Sprintf(
-		"# The appliance at %s: %s.\n# Add the values that the keel inspect report lists as not inferred.\n",
-		h.Root, drift.Text(found[last][0].Value))
-
+	// Each round drops readings, until the rest make a valid spec.
 	for {
-		var fields []apispec.Entry
-		for _, r := range i.readings {
-			_, unknown := r.Value.(drift.Unknown)
-			switch {
-			case r.Secret != "":
-				fields = append(fields, apispec.Entry{
-					Path:  append(slices.Clip(r.Path), "file"),
-					Value: path.Join(secrets, r.Secret),
-				})
-			case r.Value != nil && !unknown:
-				fields = append(fields, apispec.Entry{Path: r.Path, Value: r.Value})
-			}
-		}
-
-		text, err := apispec.Marshal(fields)
+		text, err := i.generate()
 		if err != nil {
 			return i, err
 		}
 
-		v, err := document.ReadOne(text)
-		if err != nil {
-			return i, err
-		}
-
-		i.spec, err = apispec.Read(v)
-		if err != nil {
-			return i, err
-		}
-
-		problems := i.spec.Validate()
-		if len(problems) == 0 {
-			// Without the switch, a monitor section would declare that monitoring is off.
-			lacksSwitch := i.spec.Has("monitor") && !i.spec.Has("monitor", "enabled")
-			problem := document.Problem{Path: document.Path{"monitor"}, Reason: "monitor.enabled is not inferred"}
-			if lacksSwitch && i.drop(problem) {
-				continue
+		if problems := i.spec.Validate(); len(problems) > 0 {
+			if !i.drop(problems[0]) {
+				return i, fmt.Errorf("the document is invalid (a bug in Keel; please report it): %w", problems[0])
 			}
-
-			h.Spec = i.spec
-			if err := checkDerived(ctx, h); err != nil {
-				i.omit(err, "appliance", "installation", "overlays", "firewall")
-				continue
-			}
-
-			i.document = append([]byte(header), text...)
-			return i, nil
+			continue
 		}
 
-		if !i.drop(problems[0]) {
-			return i, fmt.Errorf("the document is invalid (a bug in Keel; please report it): %w", problems[0])
+		// Without the switch, a monitor section would declare that monitoring is off.
+		lacksSwitch := i.spec.Has("monitor") && !i.spec.Has("monitor", "enabled")
+		problem := document.Problem{Path: document.Path{"monitor"}, Reason: "monitor.enabled is not inferred"}
+		if lacksSwitch && i.drop(problem) {
+			continue
+		}
+
+		h.Spec = i.spec
+		if err := checkDerived(ctx, h); err != nil {
+			i.omit(err, "appliance", "installation", "overlays", "firewall")
+			continue
+		}
+
+		i.document = append([]byte(header), text...)
+		return i, nil
+	}
+}
+
+// generate sets the spec that the readings make, which may be invalid, and returns its text.
+func (i *inspection) generate() ([]byte, error) {
+	var fields []apispec.Entry
+	for _, r := range i.readings {
+		_, unknown := r.Value.(drift.Unknown)
+		switch {
+		case r.Secret != "":
+			fields = append(fields, apispec.Entry{
+				Path:  append(slices.Clip(r.Path), "file"),
+				Value: path.Join(i.secrets, r.Secret),
+			})
+		case r.Value != nil && !unknown:
+			fields = append(fields, apispec.Entry{Path: r.Path, Value: r.Value})
 		}
 	}
+
+	text, err := apispec.Marshal(fields)
+	if err != nil {
+		return nil, err
+	}
+
+	value, err := document.ReadOne(text)
+	if err != nil {
+		return nil, err
+	}
+
+	i.spec, err = apispec.Read(value)
+	return text, err
 }
 
 // checkDerived returns an error unless the host matches what follows from a generated spec.
@@ -264,10 +268,8 @@ func (i *inspection) omit(cause error, sections ...string) {
 		return slices.Contains(sections, r.Path[0])
 	})
 
-	i.readings = append(i.readings, observe.Unreadable(
-		observe.Unknownf(drift.Unsupported, "%s", report.OneLine(cause)),
-		sections[0],
-	))
+	problem := observe.Unknownf(drift.Unsupported, "%s", report.OneLine(cause))
+	i.readings = append(i.readings, observe.Unreadable(problem, sections[0]))
 }
 
 // drop marks the readings behind a validation problem as not inferred, for example a host
@@ -287,11 +289,8 @@ func (i *inspection) drop(p document.Problem) bool {
 		})
 
 		if len(kept) < len(i.readings) {
-			i.readings = append(kept, observe.Unreadable(&drift.Unknown{
-				Kind:   drift.Unsupported,
-				Reason: "not valid in a spec: " + p.Reason,
-			}, at...))
-
+			problem := observe.Unknownf(drift.Unsupported, "not valid in a spec: %s", p.Reason)
+			i.readings = append(kept, observe.Unreadable(problem, at...))
 			return true
 		}
 	}
@@ -325,7 +324,7 @@ func (i inspection) missing() (names []string) {
 func (i inspection) report() []byte {
 	var b bytes.Buffer
 	inferred := 0
-	not := 0
+	notInferred := 0
 	secrets := 0
 
 	for _, r := range i.readings {
@@ -344,7 +343,7 @@ func (i inspection) report() []byte {
 		line := ""
 		switch {
 		case unknown:
-			not++
+			notInferred++
 			line = "not inferred: " + value
 		case r.Secret != "":
 			secrets++
@@ -367,6 +366,6 @@ func (i inspection) report() []byte {
 	}
 
 	fmt.Fprintf(&b, "inspect: %d inferred, %d not inferred (%d required), %d secrets to provide; spec %s\n",
-		inferred, not, missing, secrets, state)
+		inferred, notInferred, missing, secrets, state)
 	return b.Bytes()
 }

@@ -25,19 +25,23 @@ func Kind() plugin.Kind {
 		Validate: validate,
 		Settings: func() any { return &convergeSettings{StabilityWindow: systemd.DefaultWindow} },
 		Targets: func(_ context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Target, error) {
-			return instanceTargets(env, docs, func(spec *apispec.Spec) ([]drift.Target, error) {
+			build := func(spec *apispec.Spec) ([]drift.Target, error) {
 				return diffTargets(spec, observe.NewHost(env))
-			}), nil
+			}
+
+			return instanceTargets(env, docs, build), nil
 		},
 		ApplyTargets: func(_ context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Target, error) {
-			return instanceTargets(env, docs, func(spec *apispec.Spec) (all []drift.Target, err error) {
+			build := func(spec *apispec.Spec) (all []drift.Target, err error) {
 				planners, err := env.Settings.(*convergeSettings).targets(env, spec)
 				for _, p := range planners {
 					all = append(all, p)
 				}
 
 				return all, err
-			}), nil
+			}
+
+			return instanceTargets(env, docs, build), nil
 		},
 	}
 }
@@ -57,13 +61,15 @@ func Schemas() []plugin.Schema {
 
 // Commands returns the backend's commands.
 func Commands() []plugin.Command {
-	return append([]plugin.Command{
+	commands := []plugin.Command{
 		inspectCommand(),
 		validateCommand(),
 		renderCommand(),
 		applyCommand(),
 		notifyCommand(),
-	}, manifestCommands()...)
+	}
+
+	return append(commands, manifestCommands()...)
 }
 
 // validate checks each document without access to a host or to the secret files.

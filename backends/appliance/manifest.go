@@ -32,24 +32,29 @@ type manifestSettings struct {
 // Host implements plugin.HostSettings.
 func (s *manifestSettings) Host() (root, execMode string) { return s.Root, "" }
 
+// A manifestAction is the work of a manifest subcommand.
+type manifestAction func(*manifestSettings, context.Context, plugin.Env, manifest.Catalog) error
+
+// withCatalog returns the Run function of a command that calls action with the host's manifests.
+func withCatalog(action manifestAction) func(context.Context, plugin.Env, any) error {
+	return func(ctx context.Context, env plugin.Env, settings any) error {
+		if len(env.Args) > 1 {
+			return exitf(report.ExitUsage, "specify at most one manifest")
+		}
+
+		h, release, err := observe.NewHost(env).Open()
+		if err != nil {
+			return err
+		}
+		defer release()
+
+		return action(settings.(*manifestSettings), ctx, env, manifest.Catalog{Host: h})
+	}
+}
+
 // manifestCommands returns the manifest subcommands.
 func manifestCommands() []plugin.Command {
 	settings := func() any { return &manifestSettings{Root: "/", Spec: apispec.DefaultPath} }
-	withCatalog := func(run func(*manifestSettings, context.Context, plugin.Env, manifest.Catalog) error) func(context.Context, plugin.Env, any) error {
-		return func(ctx context.Context, env plugin.Env, settings any) error {
-			if len(env.Args) > 1 {
-				return exitf(report.ExitUsage, "specify at most one manifest")
-			}
-
-			h, release, err := observe.NewHost(env).Open()
-			if err != nil {
-				return err
-			}
-			defer release()
-
-			return run(settings.(*manifestSettings), ctx, env, manifest.Catalog{Host: h})
-		}
-	}
 
 	return []plugin.Command{{
 		Name:    "manifest validate",
@@ -104,7 +109,9 @@ func (s *manifestSettings) load(
 		}
 
 		for _, name := range names {
-			if cmp.Or(s.Kind, kind) == kind && cmp.Or(arg, name) == name {
+			wantsKind := s.Kind == "" || s.Kind == kind
+			wantsName := arg == "" || arg == name
+			if wantsKind && wantsName {
 				add(c.Load(kind, name))
 			}
 		}
@@ -227,15 +234,12 @@ func printChain(w io.Writer, chain *manifest.Chain) error {
 	for _, m := range chain.Members {
 		from := appliance + " (" + m.Name + ")"
 		add := func(kind, name, details string) { rows = append(rows, []string{kind, name, from, details}) }
-		d := chain.Defaults[m.Name]
 
 		if m.Kind == manifest.Overlay {
-			add(
-				"overlay",
-				m.Name,
-				fmt.Sprintf("simple: %s, cloud_simple: %s, cloud_advanced: %s",
-					d.Simple, d.CloudSimple, d.CloudAdvanced),
-			)
+			defaults := chain.Defaults[m.Name]
+			details := fmt.Sprintf("simple: %s, cloud_simple: %s, cloud_advanced: %s",
+				defaults.Simple, defaults.CloudSimple, defaults.CloudAdvanced)
+			add("overlay", m.Name, details)
 		} else {
 			appliance = m.Name
 			from = m.Name

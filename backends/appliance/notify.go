@@ -79,18 +79,23 @@ func (s *notifySettings) run(ctx context.Context, env plugin.Env) error {
 	}
 
 	results := sender.Send(ctx, to, s.message(to))
-	err = exitf(report.ExitNotify, "no channel accepted the message")
+
+	accepted := false
 	for _, name := range slices.Sorted(maps.Keys(results)) {
 		if results[name] != nil {
 			warn(env, name, results[name].Error())
 			continue
 		}
 
-		err = nil
+		accepted = true
 		_, _ = fmt.Fprintf(env.Out, "%s: sent\n", name)
 	}
 
-	return err
+	if !accepted {
+		return exitf(report.ExitNotify, "no channel accepted the message")
+	}
+
+	return nil
 }
 
 func (s *notifySettings) message(to notify.Settings) notify.Message {
@@ -104,7 +109,7 @@ func (s *notifySettings) message(to notify.Settings) notify.Message {
 		return "is above " + s.Threshold + unit
 	}
 
-	wording := map[string]struct {
+	wordings := map[string]struct {
 		subject string
 		state   string
 	}{
@@ -118,8 +123,9 @@ func (s *notifySettings) message(to notify.Settings) notify.Message {
 		"throughput": {s.Direction + " rate on " + s.Interface, above(" Mbit/s")},
 		"service":    {"service " + s.Name, "is failing"},
 		"restarts":   {"service " + s.Name, "reached its restart limit and is no longer monitored"},
-	}[s.Check]
+	}
 
+	wording := wordings[s.Check]
 	if s.Level == "recovery" {
 		wording.state = "has recovered"
 	}

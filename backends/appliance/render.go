@@ -54,17 +54,18 @@ type resolver func(reference *document.Value) (string, error)
 
 // renderConf returns the content of inithooks.conf. Without a resolver, secrets are masked.
 func (s *specSettings) renderConf(env plugin.Env, spec *apispec.Spec, files *host.View, resolve resolver) (string, error) {
-	container, problem := observe.Host{Root: env.Root, Files: files}.Exists(network.ContainerMarker)
+	h := observe.Host{Root: env.Root, Files: files}
+	container, problem := h.Exists(network.ContainerMarker)
 	if problem != nil {
 		return "", exitf(report.ExitUnreadable, "%s", problem.Reason)
 	}
 
-	b := firstBoot(spec, container, resolve)
-	for _, note := range b.notes {
+	boot := firstBoot(spec, container, resolve)
+	for _, note := range boot.notes {
 		warn(env, s.Spec, note)
 	}
 
-	return strings.Join(append(b.lines, ""), "\n"), b.err
+	return strings.Join(append(boot.lines, ""), "\n"), boot.err
 }
 
 // bootSettings are the variables of inithooks.conf, which the first boot reads.
@@ -108,8 +109,8 @@ func firstBoot(spec *apispec.Spec, container bool, resolve resolver) *bootSettin
 		b.set("AUTO_RUN", "TRUE")
 	}
 
-	by := b.spec.Text("network", "managed_by")
-	if by == "file" || (by == "" && !container) {
+	managedBy := b.spec.Text("network", "managed_by")
+	if managedBy == "file" || (managedBy == "" && !container) {
 		b.network()
 	}
 
@@ -135,18 +136,19 @@ func (b *bootSettings) copy(variable string, path ...string) {
 		text = strings.ToUpper(text)
 	}
 
-	if b.resolve != nil {
-		if v.Kind != document.Scalar {
-			var err error
-			text, err = b.resolve(v)
-			if err != nil {
-				b.err = exitf(report.ExitSecret, "%s: %w", document.Path(path), err)
-			}
+	isReference := v.Kind != document.Scalar
+	isKeyword := slices.Contains([]string{"SKIP", "FORCE", "TRUE", "FALSE"}, text)
+	mayBeSecret := system.MayBeSecret(variable, v.Text) && !isKeyword
+
+	switch {
+	case b.resolve == nil && (isReference || mayBeSecret):
+		text = masked
+	case isReference:
+		var err error
+		text, err = b.resolve(v)
+		if err != nil {
+			b.err = exitf(report.ExitSecret, "%s: %w", document.Path(path), err)
 		}
-	} else if v.Kind != document.Scalar {
-		text = masked
-	} else if system.MayBeSecret(variable, v.Text) && !slices.Contains([]string{"SKIP", "FORCE", "TRUE", "FALSE"}, text) {
-		text = masked
 	}
 
 	b.set(variable, text)
@@ -168,7 +170,8 @@ func (b *bootSettings) network() {
 	method4, block4 := b.lastBlock("ipv4")
 	values["IP_CONFIG"] = method4
 
-	if address, err := netip.ParsePrefix(b.spec.Text(block4.Key("address")...)); err == nil && method4 == "static" {
+	address, err := netip.ParsePrefix(b.spec.Text(block4.Key("address")...))
+	if err == nil && method4 == "static" {
 		values["IP_ADDRESS"] = address.Addr().String()
 		values["IP_NETMASK"] = net.IP(net.CIDRMask(address.Bits(), 32)).String()
 		values["IP_GW"] = b.spec.Text(block4.Key("gateway")...)
@@ -243,12 +246,15 @@ func (b *bootSettings) servers(values map[string]string, method4, method6 string
 	}
 
 	written := map[string]bool{}
-	for variable, servers := range map[string][]string{"IP_DNS": of4, "IP6_DNS": of6} {
+	write := func(variable string, servers []string) {
 		for i, server := range servers[:min(2, len(servers))] {
 			values[fmt.Sprintf("%s%d", variable, i+1)] = server
 			written[server] = true
 		}
 	}
+
+	write("IP_DNS", of4)
+	write("IP6_DNS", of6)
 
 	for _, server := range all {
 		if !written[server] {

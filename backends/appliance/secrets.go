@@ -19,7 +19,7 @@ import (
 
 // checkSecrets validates all secret files that a spec references.
 func checkSecrets(spec *apispec.Spec, files *host.View, uid int) error {
-	return report.Invalid(spec.ValidateFiles(func(path document.Path, file string) error {
+	problems := spec.ValidateFiles(func(path document.Path, file string) error {
 		if path[len(path)-1] != "private_key" {
 			return checkSecret(files, uid, file)
 		}
@@ -33,7 +33,9 @@ func checkSecrets(spec *apispec.Spec, files *host.View, uid int) error {
 		}
 
 		return checkPeers(spec, files, file)
-	}).Err())
+	})
+
+	return report.Invalid(problems.Err())
 }
 
 // readSecret returns the content of a well-protected file, without one trailing newline.
@@ -97,9 +99,12 @@ func checkPeers(spec *apispec.Spec, files *host.View, file string) error {
 	}
 
 	private, err := ecdh.X25519().NewPrivateKey(secret)
+	if err != nil {
+		return nil
+	}
 
 	peers := spec.Get("network", "overlay", "wireguard", "peers")
-	if err != nil || peers == nil {
+	if peers == nil {
 		return nil
 	}
 

@@ -87,8 +87,8 @@ func readSpec(ctx context.Context, env plugin.Env, file string) (*apispec.Spec, 
 func readDocument(ctx context.Context, file string, stdin io.Reader) (*document.Value, error) {
 	data, err := localfile.ReadInput(ctx, file, stdin)
 
-	_, missing := os.Lstat(file)
-	if errors.Is(err, fs.ErrNotExist) && errors.Is(missing, fs.ErrNotExist) {
+	_, lstatErr := os.Lstat(file)
+	if errors.Is(err, fs.ErrNotExist) && errors.Is(lstatErr, fs.ErrNotExist) {
 		return nil, nil
 	}
 	if err != nil {
@@ -112,7 +112,7 @@ func exitf(code int, format string, args ...any) error {
 }
 
 func exitCode(err error) int {
-	if exit := new(report.ExitError); errors.As(err, &exit) {
+	if exit, ok := errors.AsType[*report.ExitError](err); ok {
 		return exit.Code
 	}
 	return report.ExitFailed
@@ -120,5 +120,6 @@ func exitCode(err error) int {
 
 // inFile prefixes each line of err with a file name and keeps its exit code.
 func inFile(file string, err error) error {
-	return exitf(exitCode(err), "%w", report.Named(document.Printable(localfile.InputName(file)), err))
+	name := document.Printable(localfile.InputName(file))
+	return exitf(exitCode(err), "%w", report.Named(name, err))
 }

@@ -74,7 +74,7 @@ func targets(spec *apispec.Spec, h observe.Host) []drift.Target {
 			continue // see package derived
 		}
 		if len(declared[section]) > 0 || len(readersOf(section)) > 0 {
-			all = append(all, &target{section, spec, declared[section], h})
+			all = append(all, &target{section: section, spec: spec, declared: declared[section], host: h})
 		}
 	}
 
@@ -90,21 +90,22 @@ func readersOf(section string) []observe.Reader {
 // declare returns a declared field with its value, or with the reason why it is not
 // compared.
 func declare(field apispec.Field, entry apispec.Entry) drift.Field {
-	to := drift.Field{Path: entry.Path, Value: entry.Value}
-	hasReader := slices.ContainsFunc(readers(), func(r observe.Reader) bool { return r.Covers(to.Path) })
+	declared := drift.Field{Path: entry.Path, Value: entry.Value}
+	hasReader := slices.ContainsFunc(readers(), func(r observe.Reader) bool { return r.Covers(declared.Path) })
 	if field.Reason == "" && !hasReader {
 		field.Reason = reasonUnsupported
 	}
 
-	switch {
-	case field.Reason == "":
-		return normalize(field, to)
-	case field.Withhold:
-		to.Value = nil
+	if field.Reason == "" {
+		return normalize(field, declared)
 	}
 
-	to.Value = drift.Skip{Value: drift.Canon(to.Value), Reason: field.Reason, Withhold: field.Withhold}
-	return to
+	if field.Withhold {
+		declared.Value = nil
+	}
+
+	declared.Value = drift.Skip{Value: drift.Canon(declared.Value), Reason: field.Reason, Withhold: field.Withhold}
+	return declared
 }
 
 // ID returns the name of the section.
@@ -125,27 +126,33 @@ func (t *target) Observe(ctx context.Context) (declared, observed drift.State, e
 
 	declared = slices.Clone(t.declared)
 	for i, r := range sectionReaders {
-		for _, f := range found[i] {
-			if skip, ok := f.Value.(drift.Skip); ok { // the reader waives a default
-				for j := range declared {
-					if slices.Equal(declared[j].Path, f.Path) {
-						declared[j] = drift.Field{Path: f.Path, Value: skip}
-					}
-				}
-			}
-
-			if t.expects(f) {
-				declared = append(declared, normalize(
-					t.spec.Field(f.Path),
-					drift.Field{Path: f.Path, Value: f.Expected},
-				))
-			}
-		}
+		declared = t.amend(declared, found[i])
 
 		observed = append(observed, t.observe(r, found[i])...)
 	}
 
 	return declared, observed, nil
+}
+
+// amend applies what a reader says about the declared side: it may waive a default, or expect
+// a derived field.
+func (t *target) amend(declared drift.State, readings []observe.Reading) drift.State {
+	for _, r := range readings {
+		if skip, waived := r.Value.(drift.Skip); waived {
+			for i := range declared {
+				if slices.Equal(declared[i].Path, r.Path) {
+					declared[i] = drift.Field{Path: r.Path, Value: skip}
+				}
+			}
+		}
+
+		if t.expects(r) {
+			expected := drift.Field{Path: r.Path, Value: r.Expected}
+			declared = append(declared, normalize(t.spec.Field(r.Path), expected))
+		}
+	}
+
+	return declared
 }
 
 // declares reports whether the document declares a value at or below a path.
@@ -155,8 +162,10 @@ func (t *target) declares(p drift.Path) bool {
 
 // matches reports whether a reading equals the declared value.
 func (t *target) matches(r observe.Reading) bool {
-	f, _ := drift.Compare(t.declared, drift.State{normalize(t.spec.Field(r.Path), r.Field)}).At(r.Path)
-	return f.Verdict == drift.Same
+	observed := drift.State{normalize(t.spec.Field(r.Path), r.Field)}
+	finding, _ := drift.Compare(t.declared, observed).At(r.Path)
+
+	return finding.Verdict == drift.Same
 }
 
 // expects reports whether a derived field applies, which it does if the spec declares one

@@ -90,7 +90,8 @@ func (c Client) query(ctx context.Context, args ...string) (string, error) {
 
 // Do runs a verb such as "restart" or "enable" on a unit and waits for its job.
 func (c Client) Do(ctx context.Context, verb, unit string, flags ...string) error {
-	return classify(c.Change(ctx, slices.Concat([]string{"systemctl", verb}, flags, []string{"--", unit}), c.Timeout))
+	argv := slices.Concat([]string{"systemctl", verb}, flags, []string{"--", unit})
+	return classify(c.Change(ctx, argv, c.Timeout))
 }
 
 // DaemonReload makes systemd read its unit files again.

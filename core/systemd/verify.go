@@ -64,12 +64,14 @@ type Invocation struct {
 // Track starts the window of a unit whose current state is s. The windows of several
 // units run concurrently.
 func (v Verifier) Track(unit string, s State) *Invocation {
-	i := &Invocation{Unit: unit, state: s, stable: s.Succeeded() || (s.Active() && v.Window == 0)}
+	stable := s.Succeeded() || (s.Active() && v.Window == 0)
+
+	invocation := &Invocation{Unit: unit, state: s, stable: stable}
 	if s.Active() {
-		i.elapsed = time.After(v.Window)
+		invocation.elapsed = time.After(v.Window)
 	}
 
-	return i
+	return invocation
 }
 
 // Await blocks until all units have stayed active for the window. It returns a *UnitError

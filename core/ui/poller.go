@@ -67,7 +67,9 @@ func (p *poller) get() (s *snapshot, stale bool) {
 	s = p.latest.Load()
 
 	// Round drops the monotonic clock, which stands still while a laptop is suspended.
-	return s, s.Error != "" || p.now().Sub(s.Time.Round(0)) > staleAfter
+	age := p.now().Sub(s.Time.Round(0))
+
+	return s, s.Error != "" || age > staleAfter
 }
 
 func (p *poller) run(ctx context.Context) error {

@@ -81,9 +81,12 @@ func protect(token string, next http.Handler) http.Handler {
 		w.Header().Set("X-Content-Type-Options", "nosniff")
 		w.Header().Set("Cache-Control", "no-store")
 
+		hostname := (&url.URL{Host: r.Host}).Hostname() // with any port, for SSH tunnels
+		isLoopback := slices.Contains([]string{"127.0.0.1", "localhost", "::1"}, hostname)
 		given, _, hasSlash := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")
+
 		switch {
-		case !slices.Contains([]string{"127.0.0.1", "localhost", "::1"}, (&url.URL{Host: r.Host}).Hostname()): // any port, for SSH tunnels
+		case !isLoopback:
 			http.Error(w, "Unexpected Host header: use 127.0.0.1 or localhost.", http.StatusForbidden)
 		case subtle.ConstantTimeCompare([]byte(given), []byte(token)) != 1:
 			http.Error(w, "Missing or wrong token: open the URL that keel ui printed.", http.StatusForbidden)

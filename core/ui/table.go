@@ -92,16 +92,16 @@ func (t Table) matches(r Row, words []string) bool {
 type section struct {
 	Table
 	ID string
-	// regardless of the filter
-	Total   int
+
+	Total   int // regardless of the filter, like Failed and Pending
 	Failed  int
 	Pending int
-	// row numbers, from 1
-	First   int
+
+	First   int // row number, from 1
 	Last    int
 	Matched int
-	// relative URLs
-	Previous string
+
+	Previous string // relative URL, like Next
 	Next     string
 }
 
@@ -116,7 +116,8 @@ func newSection(t Table, query url.Values) section {
 		state := cmp.Or(r.state(), OK)
 		counts[state]++
 
-		if (state != OK || !query.Has("problems")) && t.matches(r, words) {
+		hidden := state == OK && query.Has("problems")
+		if !hidden && t.matches(r, words) {
 			byState[state] = append(byState[state], r)
 		}
 	}

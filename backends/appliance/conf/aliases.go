@@ -34,33 +34,29 @@ func ParseAliases(text string) map[string]Alias {
 	var entries []entry
 	for number, line := range rawLines(text) {
 		trimmed := strings.Trim(line, Whitespace)
+		if trimmed == "" || trimmed[0] == '#' {
+			continue
+		}
+
+		indented := line[0] != trimmed[0]
 		switch {
-		case trimmed == "" || trimmed[0] == '#':
-		case line[0] == trimmed[0]:
-			entries = append(entries, entry{line, number, number})
-		case len(entries) == 0: // postalias skips a leading continuation line
-		default:
-			e := &entries[len(entries)-1]
-			e.text = e.text + line
-			e.last = number
+		case !indented:
+			entries = append(entries, entry{text: line, first: number, last: number})
+		case len(entries) > 0: // postalias skips a leading continuation line
+			continued := &entries[len(entries)-1]
+			continued.text += line
+			continued.last = number
 		}
 	}
 
 	all := map[string]Alias{}
 	for _, e := range entries {
-		m := aliasName.FindStringSubmatch(e.text)
-		if m == nil {
-			// Postfix may still read it as a name, without quotes, escapes and comments.
-			before, _, _ := strings.Cut(aliasDecoration.ReplaceAllString(e.text, ""), ":")
-			m = []string{"", before, "", ""}
-		}
-
-		name := strings.ToLower(m[1] + m[2])
+		name, recipients := splitAlias(e.text)
 		if _, seen := all[name]; seen {
 			continue
 		}
 
-		a := Alias{First: e.first, Last: e.last, Recipients: splitRecipients(m[3])}
+		a := Alias{First: e.first, Last: e.last, Recipients: splitRecipients(recipients)}
 		if a.Recipients == nil {
 			a.Err = syntaxError(e.first, "expected NAME: RECIPIENT, ...")
 		}
@@ -69,6 +65,18 @@ func ParseAliases(text string) map[string]Alias {
 	}
 
 	return all
+}
+
+// splitAlias returns the lower-case name of an entry and its list of recipients, which is empty
+// if the entry is not understood.
+func splitAlias(entry string) (name, recipients string) {
+	if match := aliasName.FindStringSubmatch(entry); match != nil {
+		return strings.ToLower(match[1] + match[2]), match[3]
+	}
+
+	// Postfix may still read it as a name, without quotes, escapes and comments.
+	name, _, _ = strings.Cut(aliasDecoration.ReplaceAllString(entry, ""), ":")
+	return strings.ToLower(name), ""
 }
 
 // splitRecipients returns nil unless it understands the whole list.

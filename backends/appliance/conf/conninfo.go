@@ -78,27 +78,13 @@ func conninfoURI(text string) (host, port string, err error) {
 
 	var hosts, ports []string
 	for part := range strings.SplitSeq(text, ",") {
-		var h, p string
-
-		inner, ok := strings.CutPrefix(part, "[")
-		if ok {
-			h, p, ok = strings.Cut(inner, "]")
-			if !ok || (p != "" && p[0] != ':') {
-				return "", "", errConninfo
-			}
-
-			p = strings.TrimPrefix(p, ":")
-		} else {
-			h, p, _ = strings.Cut(part, ":")
-		}
-
-		h, err = url.PathUnescape(h)
+		host, port, err := conninfoServer(part)
 		if err != nil {
-			return "", "", errConninfo
+			return "", "", err
 		}
 
-		hosts = append(hosts, h)
-		ports = append(ports, p)
+		hosts = append(hosts, host)
+		ports = append(ports, port)
 	}
 
 	values := map[string]string{"host": strings.Join(hosts, ",")}
@@ -119,4 +105,26 @@ func conninfoURI(text string) (host, port string, err error) {
 	}
 
 	return conninfoHost(values), values["port"], nil
+}
+
+// conninfoServer reads one host:port or [address]:port of a URI. The port is optional.
+func conninfoServer(text string) (host, port string, err error) {
+	if inner, bracketed := strings.CutPrefix(text, "["); bracketed {
+		address, rest, closed := strings.Cut(inner, "]")
+		if !closed || (rest != "" && rest[0] != ':') {
+			return "", "", errConninfo
+		}
+
+		host = address
+		port = strings.TrimPrefix(rest, ":")
+	} else {
+		host, port, _ = strings.Cut(text, ":")
+	}
+
+	host, err = url.PathUnescape(host)
+	if err != nil {
+		return "", "", errConninfo
+	}
+
+	return host, port, nil
 }

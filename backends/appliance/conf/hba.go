@@ -56,9 +56,9 @@ func ParseHBA(text string) ([]HBARule, error) {
 			continue
 		}
 
-		rule, what := hbaRule(fields)
-		if what != "" {
-			return nil, syntaxError(start, what)
+		rule, problem := hbaRule(fields)
+		if problem != "" {
+			return nil, syntaxError(start, problem)
 		}
 
 		rule.Line = start
@@ -187,7 +187,7 @@ func hbaRule(fields hbaRecord) (rule HBARule, problem string) {
 		}
 
 		return rule, ""
-	case "local", "host", "hostssl", "hostnossl", "hostgssenc", "hostnogssenc":
+	case "local", "host", "hostssl", "hostnossl", "hostgssenc", "hostnogssenc": // a rule follows
 	default:
 		return rule, "not a connection type"
 	}

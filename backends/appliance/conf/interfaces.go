@@ -31,9 +31,13 @@ func Stanzas(source, text string) []Stanza {
 
 		s := &found[len(found)-1]
 		s.Options = append(s.Options, words)
+
+		mappingOption := s.Words[0] == "mapping" && (words[0] == "script" || words[0] == "map")
+		if s.Err != nil || mappingOption {
+			continue
+		}
+
 		switch {
-		case s.Err != nil:
-		case s.Words[0] == "mapping" && (words[0] == "script" || words[0] == "map"):
 		case !defines(*s):
 			s.Err = syntaxError(number, "misplaced option")
 		case len(words) == 1:
@@ -56,7 +60,10 @@ func checkStatement(number int, words []string) error {
 	switch {
 	case !startsStanza(words[0]):
 		return syntaxError(number, "misplaced option")
-	case words[0] != "iface", len(words) == 4 && words[2] == "inherits":
+	case words[0] != "iface":
+		return nil
+	case len(words) == 4 && words[2] == "inherits":
+		return nil
 	case len(words) < 4:
 		return syntaxError(number, `expected "iface NAME FAMILY METHOD"`)
 	case !slices.Contains(Words(methods[words[2]]), words[3]):
@@ -155,36 +162,44 @@ func Interfaces(stanzas []Stanza) []Interface {
 		return []Interface{{Problem: fmt.Sprintf("%s has more than %d stanzas", stanzas[0].Source, maxStanzas)}}
 	}
 
-	n := readNames(stanzas)
-	found := n.problems
+	names := readNames(stanzas)
+	found := names.problems
 	for _, s := range stanzas {
 		if s.Words[0] != "iface" || len(s.Words) < 2 {
 			continue
 		}
 
-		for _, name := range n.of[s.Words[1]] {
-			i := Interface{Name: name, Start: n.start[name], Source: s.Source}
-			options := i.resolve(stanzas, s, 0)
-			if i.Problem == "" {
-				if i.Family != "inet" && i.Family != "inet6" {
+		for _, name := range names.of[s.Words[1]] {
+			iface := Interface{Name: name, Start: names.start[name], Source: s.Source}
+			options := iface.resolve(stanzas, s, 0)
+			if iface.Problem == "" {
+				if iface.Family != "inet" && iface.Family != "inet6" {
 					continue // ipx, can
 				}
 
-				i.read(options)
+				iface.read(options)
 			}
 
-			same := func(o Interface) bool {
-				return o.Name == name && o.Family == i.Family && o.Supported() == i.Supported()
-			}
-
-			at := slices.IndexFunc(found, same)
-			if at < 0 {
-				found = append(found, i)
-			} else if found[at] != i && found[at].Problem == "" {
-				found[at].Problem = fmt.Sprintf("%s configures %s more than once for one address family",
-					s.Source, name)
-			}
+			found = addInterface(found, iface)
 		}
+	}
+
+	return found
+}
+
+// addInterface appends iface. If its address family is configured differently already, that
+// entry gets a problem instead.
+func addInterface(found []Interface, iface Interface) []Interface {
+	at := slices.IndexFunc(found, func(other Interface) bool {
+		return other.Name == iface.Name && other.Family == iface.Family && other.Supported() == iface.Supported()
+	})
+	if at < 0 {
+		return append(found, iface)
+	}
+
+	if found[at] != iface && found[at].Problem == "" {
+		found[at].Problem = fmt.Sprintf("%s configures %s more than once for one address family",
+			iface.Source, iface.Name)
 	}
 
 	return found
@@ -250,10 +265,11 @@ func (i *Interface) read(options [][]string) {
 	}
 
 	i.NoSLAAC = i.Family == "inet6" && i.Method == "static" && values["autoconf"] != "1" // ifupdown defaults to 0
-	if g, ok := values["gateway"]; ok {
-		a, err := netip.ParseAddr(g)
-		i.Gateway = a
-		if err != nil || a.Is6() != (i.Family == "inet6") {
+
+	if text, ok := values["gateway"]; ok {
+		gateway, err := netip.ParseAddr(text)
+		i.Gateway = gateway
+		if err != nil || gateway.Is6() != (i.Family == "inet6") {
 			i.problem("has a gateway that is not an address of its family")
 		}
 	}
@@ -272,15 +288,15 @@ func (i *Interface) address(text, mask string) {
 	}
 
 	bare, length, given := strings.Cut(text, "/")
-	a, err := netip.ParseAddr(bare)
-	if err != nil || a.Is6() != (i.Family == "inet6") || a.Zone() != "" {
+	address, err := netip.ParseAddr(bare)
+	if err != nil || address.Is6() != (i.Family == "inet6") || address.Zone() != "" {
 		i.problem("has an address that is not valid for its family")
 		return
 	}
 
-	bits, ok := maskBits(a, length)
+	bits, ok := maskBits(address, length)
 	if mask != "" {
-		other, valid := maskBits(a, mask)
+		other, valid := maskBits(address, mask)
 		if given && other != bits {
 			i.problem(fmt.Sprintf("has the prefix length /%s and the netmask %s, which contradict each other",
 				length, mask))
@@ -298,7 +314,7 @@ func (i *Interface) address(text, mask string) {
 	case !ok:
 		i.problem("has a netmask that is not valid")
 	default:
-		i.Address = netip.PrefixFrom(a, bits)
+		i.Address = netip.PrefixFrom(address, bits)
 	}
 }
 

@@ -76,14 +76,14 @@ func ParseMonitChecks(text string) (services []MonitService, err error) {
 
 	for p.offset < len(p.text) {
 		line := p.lines[p.offset]
-		if m := p.accept(monitCheck); m != nil {
-			s := MonitService{Type: strings.ToLower(m[0]), Name: m[1]}
-			if len(m) > 2 {
-				s.Target = strings.Trim(m[2], `"`)
+		if groups := p.accept(monitCheck); groups != nil {
+			s := MonitService{Type: strings.ToLower(groups[0]), Name: groups[1]}
+			if len(groups) > 2 {
+				s.Target = strings.Trim(groups[2], `"`)
 			}
 
-			duplicate := slices.ContainsFunc(services, func(o MonitService) bool { return strings.EqualFold(o.Name, s.Name) })
-			if duplicate {
+			sameName := func(other MonitService) bool { return strings.EqualFold(other.Name, s.Name) }
+			if slices.ContainsFunc(services, sameName) {
 				return nil, syntaxError(line, "duplicate service name")
 			}
 
@@ -157,7 +157,6 @@ func (p *monitParser) test() (t MonitTest, ok bool) {
 	t = MonitTest{Cycles: 1, Minutes: p.minutes[p.offset]}
 	condition := p.accept(monitIf)
 	cycles := p.accept(monitFor)
-
 	action := p.accept(monitThen)
 	if condition == nil || action == nil {
 		return t, false
@@ -168,29 +167,36 @@ func (p *monitParser) test() (t MonitTest, ok bool) {
 	t.Resource = strings.ToLower(condition[0])
 
 	if len(condition) > 2 {
-		symbols := map[string]string{
-			"gt":      ">",
-			"greater": ">",
-			"ge":      ">=",
-			"lt":      "<",
-			"less":    "<",
-			"le":      "<=",
-			"eq":      "=",
-			"==":      "=",
-			"ne":      "!=",
-		}
-
-		t.Operator = cmp.Or(symbols[strings.ToLower(condition[1])], condition[1])
+		t.Operator = normalizeOperator(condition[1])
 		t.Limit, _ = strconv.ParseFloat(condition[2], 64)
 	}
 
 	if len(condition) > 3 {
-		t.Limit *= map[string]float64{"k": 1 << 10, "m": 1 << 20}[strings.ToLower(condition[3])]
+		unitBytes := map[string]float64{"k": 1 << 10, "m": 1 << 20}
+		t.Limit *= unitBytes[strings.ToLower(condition[3])]
 	}
+
 	if cycles == nil {
 		return t, true
 	}
 
 	t.Cycles, ok = number(cycles[0], 64)
 	return t, ok && t.Cycles > 0
+}
+
+// normalizeOperator returns the symbol for any spelling of a comparison.
+func normalizeOperator(operator string) string {
+	symbols := map[string]string{
+		"gt":      ">",
+		"greater": ">",
+		"ge":      ">=",
+		"lt":      "<",
+		"less":    "<",
+		"le":      "<=",
+		"eq":      "=",
+		"==":      "=",
+		"ne":      "!=",
+	}
+
+	return cmp.Or(symbols[strings.ToLower(operator)], operator)
 }

@@ -134,17 +134,15 @@ func (n *names) dropMapped(stanzas []Stanza) {
 		}
 
 		add := func(name string) {
-			if mapped(name) && !done[name] && name != "lo" {
-				done[name] = true
-
-				n.problems = append(n.problems, Interface{
-					Name:   name,
-					Source: s.Source,
-					Problem: fmt.Sprintf(
-						"%s: a mapping script chooses the stanza of %s, and was not run", s.Source, name),
-				})
+			if !mapped(name) || done[name] || name == "lo" {
+				return
 			}
+
+			done[name] = true
+			problem := fmt.Sprintf("%s: a mapping script chooses the stanza of %s, and was not run", s.Source, name)
+			n.problems = append(n.problems, Interface{Name: name, Source: s.Source, Problem: problem})
 		}
+
 		for _, name := range sortedKeys(n.start) {
 			add(name)
 		}

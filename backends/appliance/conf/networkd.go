@@ -15,11 +15,10 @@ type Network struct {
 	Names      []string
 	Conditions bool
 
-	dhcp      string // yes, no, ipv4 or ipv6
-	acceptRA  string
-	linkLocal string
-	// It belongs to a bridge or bond; networkd leaves it alone.
-	member      bool
+	dhcp        string // yes, no, ipv4 or ipv6
+	acceptRA    string
+	linkLocal   string
+	member      bool // of a bridge or bond, so networkd leaves it alone
 	unmanaged   bool
 	addresses   []string
 	gateways    []string
@@ -226,8 +225,13 @@ func (n Network) acceptsRouterAdvertisements() bool {
 
 // Matches reports whether Name= matches the interface. It ignores other conditions.
 func (n Network) Matches(name string) bool {
-	not := len(n.Names) > 0 && strings.HasPrefix(n.Names[0], "!")
-	return not != slices.ContainsFunc(n.Names, func(pattern string) bool {
+	negated := len(n.Names) > 0 && strings.HasPrefix(n.Names[0], "!")
+	listed := slices.ContainsFunc(n.Names, func(pattern string) bool {
 		return globMatch(strings.TrimPrefix(pattern, "!"), name)
 	})
+
+	if negated {
+		return !listed
+	}
+	return listed
 }

@@ -27,11 +27,10 @@ func sections(lines iter.Seq2[int, string]) iter.Seq[setting] {
 
 			s := setting{line: number}
 
-			name, ok := strings.CutPrefix(line, "[")
-			if ok {
-				section, _, ok = strings.Cut(name, "]")
-				section = strings.Trim(section, Whitespace)
-				if !ok {
+			if name, isHeader := strings.CutPrefix(line, "["); isHeader {
+				name, _, closed := strings.Cut(name, "]")
+				section = strings.Trim(name, Whitespace)
+				if !closed {
 					section = ""
 				}
 			} else {

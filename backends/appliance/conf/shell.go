@@ -11,7 +11,8 @@ import (
 func Assignments(text string, names ...string) map[string]string {
 	values := map[string]string{}
 	for _, line := range Lines(text) {
-		name, rest, ok := strings.Cut(strings.TrimLeft(strings.TrimPrefix(line, "export "), Whitespace), "=")
+		assignment := strings.TrimLeft(strings.TrimPrefix(line, "export "), Whitespace)
+		name, rest, ok := strings.Cut(assignment, "=")
 		if !ok || !slices.Contains(names, name) {
 			continue
 		}

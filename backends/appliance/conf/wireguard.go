@@ -32,35 +32,13 @@ type Peer struct {
 
 // ParseWireGuard parses a file of wg-quick(8). An error means that wg rejects the file.
 func ParseWireGuard(text string) (w WireGuard, err error) {
-	comment := func(line string) string {
+	withoutComment := func(line string) string {
 		before, _, _ := strings.Cut(line, "#")
 		return before
 	}
-	for s := range sections(stripped(text, comment)) {
-		var p *Peer
-		if n := len(w.Peers); n > 0 {
-			p = &w.Peers[n-1]
-		}
 
-		section := strings.ToLower(s.section)
-		key := strings.ToLower(s.key)
-		ok := true
-
-		switch {
-		case key == "" && !s.assigned && section == "peer":
-			w.Peers = append(w.Peers, Peer{})
-		case key == "" && !s.assigned && section == "interface":
-		case strings.HasPrefix(key, "pre") && key != "presharedkey", strings.HasPrefix(key, "post"):
-			w.command(s.value)
-		case section == "interface":
-			ok = w.set(key, s.value)
-		case section == "peer":
-			ok = p.set(key, s.value)
-		default:
-			ok = false
-		}
-
-		if !ok {
+	for s := range sections(stripped(text, withoutComment)) {
+		if ok := w.apply(s); !ok {
 			return WireGuard{}, syntaxError(s.line, "not a valid setting of wg-quick")
 		}
 	}
@@ -78,6 +56,32 @@ func ParseWireGuard(text string) (w WireGuard, err error) {
 	}
 
 	return w, nil
+}
+
+// apply reads one line of the file, and reports whether it is valid.
+func (w *WireGuard) apply(s setting) (ok bool) {
+	section := strings.ToLower(s.section)
+	key := strings.ToLower(s.key)
+
+	isHeader := key == "" && !s.assigned
+	isHook := (strings.HasPrefix(key, "pre") && key != "presharedkey") || strings.HasPrefix(key, "post")
+
+	switch {
+	case isHeader && section == "peer":
+		w.Peers = append(w.Peers, Peer{})
+		return true
+	case isHeader && section == "interface":
+		return true
+	case isHook:
+		w.command(s.value)
+		return true
+	case section == "interface":
+		return w.set(key, s.value)
+	case section == "peer":
+		return w.Peers[len(w.Peers)-1].set(key, s.value)
+	}
+
+	return false
 }
 
 func (w *WireGuard) set(key, value string) (ok bool) {
@@ -147,11 +151,10 @@ func isEndpoint(s string) bool {
 	}
 
 	host := s[:at]
-	inner, ok := strings.CutPrefix(host, "[")
-	if ok {
-		a, err := netip.ParseAddr(strings.TrimSuffix(inner, "]"))
-		ok = err == nil && a.Is6() && strings.HasSuffix(inner, "]")
-		if !ok {
+	if inner, bracketed := strings.CutPrefix(host, "["); bracketed {
+		inner, closed := strings.CutSuffix(inner, "]")
+		address, err := netip.ParseAddr(inner)
+		if !closed || err != nil || !address.Is6() {
 			return false
 		}
 	} else if strings.Contains(host, ":") {
@@ -171,8 +174,8 @@ func prefixes(list string) (found []netip.Prefix, ok bool) {
 		}
 
 		p, err := netip.ParsePrefix(word)
-		if a, bare := netip.ParseAddr(word); bare == nil && a.Zone() == "" {
-			p = netip.PrefixFrom(a, a.BitLen())
+		if address, addressErr := netip.ParseAddr(word); addressErr == nil && address.Zone() == "" {
+			p = netip.PrefixFrom(address, address.BitLen())
 			err = nil
 		}
 

@@ -60,11 +60,8 @@ func Targets(o Options) (all []drift.Planner) {
 	add(spec.Has("locale", "lang"), "locale.lang", planLang)
 	add(spec.Has("security", "alerts"), "security.alerts", planAlerts)
 
-	add(
-		spec.Text("database", "server", "engine") == "mariadb" && o.Host.Live,
-		"database.server.read_only",
-		planReadOnly,
-	)
+	runsMariaDB := spec.Text("database", "server", "engine") == "mariadb" && o.Host.Live
+	add(runsMariaDB, "database.server.read_only", planReadOnly)
 
 	// Monit validates and reloads its files together, so one task owns them all.
 	monitor := add(spec.Has("monitor") || o.Selection != nil, "monitor", planMonitor)
@@ -107,23 +104,27 @@ type ReportOnly struct {
 // Observe omits the fields that other targets correct.
 func (t ReportOnly) Observe(ctx context.Context) (declared, observed drift.State, err error) {
 	declared, observed, err = t.Target.Observe(ctx)
-	return slices.DeleteFunc(slices.Clone(declared), func(f drift.Field) bool {
+	declared = slices.DeleteFunc(slices.Clone(declared), func(f drift.Field) bool {
 		return covers(t.except, f.Path)
-	}), observed, err
+	})
+
+	return declared, observed, err
 }
 
 // Plan refuses each field that drifted.
 func (ReportOnly) Plan(_ context.Context, r drift.Report) (steps []drift.Step, err error) {
 	for _, f := range r {
-		if f.Verdict == drift.Drift {
-			steps = append(steps, drift.Step{
-				Text:   f.Path.String(),
-				Writes: []drift.Path{f.Path},
-				Refuse: fmt.Sprintf("not corrected (declared %s, observed %s): %s",
-					drift.Text(f.Declared), drift.Text(f.Observed), cmp.Or(f.Note,
-						"apply does not change this; fix the host or the spec")),
-			})
+		if f.Verdict != drift.Drift {
+			continue
 		}
+
+		advice := cmp.Or(f.Note, "apply does not change this; fix the host or the spec")
+		steps = append(steps, drift.Step{
+			Text:   f.Path.String(),
+			Writes: []drift.Path{f.Path},
+			Refuse: fmt.Sprintf("not corrected (declared %s, observed %s): %s",
+				drift.Text(f.Declared), drift.Text(f.Observed), advice),
+		})
 	}
 
 	return steps, nil
@@ -145,7 +146,8 @@ type task struct {
 
 func (t *task) ID() string { return t.id }
 
-func (t *task) Observe(ctx context.Context) (declared, observed drift.State, err error) {
+// observeFields returns what keel diff sees of the task's fields.
+func (t *task) observeFields(ctx context.Context) (declared, observed drift.State, err error) {
 	for _, source := range t.Diff {
 		id := drift.Path(strings.Split(source.ID(), "."))
 		if !covers(t.fields, id) && !slices.ContainsFunc(t.fields, id.Covers) {
@@ -162,6 +164,14 @@ func (t *task) Observe(ctx context.Context) (declared, observed drift.State, err
 	}
 
 	declared = slices.DeleteFunc(declared, func(f drift.Field) bool { return !covers(t.fields, f.Path) })
+	return declared, observed, nil
+}
+
+func (t *task) Observe(ctx context.Context) (declared, observed drift.State, err error) {
+	declared, observed, err = t.observeFields(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
 
 	h, release, err := t.Host.Open()
 	if err != nil {
@@ -170,10 +180,10 @@ func (t *task) Observe(ctx context.Context) (declared, observed drift.State, err
 	defer release()
 
 	p := &plan{task: t, host: h, spec: h.Spec, report: drift.Compare(declared, observed)}
-	pending := drift.Path{t.id, "pending_steps"}
 	steps := p.finish(t.plan(ctx, p))
-	var texts []string
 
+	pending := drift.Path{t.id, "pending_steps"}
+	texts := []string{}
 	for i := range steps {
 		steps[i].Field = t.id
 		steps[i].Writes = append(slices.Clip(t.fields), pending)
@@ -185,10 +195,9 @@ func (t *task) Observe(ctx context.Context) (declared, observed drift.State, err
 
 	t.steps = steps
 
-	return append(declared, drift.Field{
-		Path:  pending,
-		Value: []string{},
-	}), append(observed, drift.Field{Path: pending, Value: append([]string{}, texts...)}), nil
+	declared = append(declared, drift.Field{Path: pending, Value: []string{}})
+	observed = append(observed, drift.Field{Path: pending, Value: texts})
+	return declared, observed, nil
 }
 
 func (t *task) Plan(context.Context, drift.Report) ([]drift.Step, error) {

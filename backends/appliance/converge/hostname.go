@@ -131,9 +131,8 @@ func planFQDN(ctx context.Context, p *plan) error {
 		return fmt.Errorf("%s has no domain: declare a name such as %[1]s.example.org", fqdn)
 	}
 
-	p.edit(ctx, observe.HostsFile, func(text string) string {
-		return setFQDN(text, cmp.Or(p.spec.StaticAddress("ipv6"), "127.0.1.1"), fqdn, short)
-	})
+	address := cmp.Or(p.spec.StaticAddress("ipv6"), "127.0.1.1")
+	p.edit(ctx, observe.HostsFile, func(text string) string { return setFQDN(text, address, fqdn, short) })
 
 	return nil
 }
@@ -143,13 +142,14 @@ func planFQDN(ctx context.Context, p *plan) error {
 func setFQDN(text, address, fqdn, short string) string {
 	want := slices.Compact([]string{fqdn, short})
 	lines := strings.SplitAfter(text, "\n")
+	newLine := address + " " + strings.Join(want, " ")
 
 	i := slices.IndexFunc(lines, listsHost(short))
 	if i < 0 {
-		return appendLine(text, address+" "+strings.Join(want, " "))
+		return appendLine(text, newLine)
 	}
 	if listsHost("localhost")(lines[i]) { // localhost must stay canonical there
-		return strings.Join(slices.Insert(lines, i, address+" "+strings.Join(want, " ")+"\n"), "")
+		return strings.Join(slices.Insert(lines, i, newLine+"\n"), "")
 	}
 
 	current, names := hostsEntry(lines[i])

@@ -57,6 +57,11 @@ func planMonitor(ctx context.Context, p *plan) error {
 		return nil
 	}
 
+	return planMonitReload(ctx, p, enabled)
+}
+
+// planMonitReload makes a running Monit read its files, or starts it if monitoring is enabled.
+func planMonitReload(ctx context.Context, p *plan, enabled bool) error {
 	running, err := monit.Running(ctx, p.host)
 	check := p.command("check the configuration", time.Minute, "monit", "-t")
 	if running {
@@ -64,12 +69,9 @@ func planMonitor(ctx context.Context, p *plan) error {
 	} else if enabled {
 		// Restart, because systemd may still consider the init script active. Debian orders
 		// Monit after all other services, which would deadlock with a first-boot hook.
-		p.changes = append(
-			p.changes,
-			check,
-			p.systemctl("enable", monit.Unit),
-			p.systemctl("restart", monit.Unit, "--job-mode=ignore-dependencies"),
-		)
+		enable := p.systemctl("enable", monit.Unit)
+		restart := p.systemctl("restart", monit.Unit, "--job-mode=ignore-dependencies")
+		p.changes = append(p.changes, check, enable, restart)
 	}
 
 	return err
@@ -93,6 +95,7 @@ func planChecks(ctx context.Context, p *plan, settings monit.Settings) error {
 
 	mounts, warnings := monit.Mounts(mountinfo)
 	p.warn(warnings...)
+
 	checks, err := settings.RenderChecks(p.spec, mounts)
 	p.claim(monit.ChecksFile, monit.Header)
 	p.claim(notify.SettingsFile, notify.Marker)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/tlspu/keel/backends/appliance/derived"
 	"github.com/tlspu/keel/backends/appliance/manifest"
+	"github.com/tlspu/keel/backends/appliance/observe"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/statefile"
@@ -90,7 +91,8 @@ func planOverlay(ctx context.Context, p *plan, overlay *manifest.Manifest) error
 			values["active"] = strconv.FormatBool(enable)
 		}
 
-		p.ensure(ctx, strings.TrimSuffix(state, "d")+" "+u.Name, "service", values)
+		verb := strings.TrimSuffix(state, "d") // enable or disable
+		p.ensure(ctx, verb+" "+u.Name, "service", values)
 	}
 
 	if enable {
@@ -126,22 +128,13 @@ func planHooks(p *plan, overlay *manifest.Manifest, state string) error {
 		}
 	}
 
-	digest := sha256.New()
-	for _, hook := range hooks {
-		if err := manifest.CheckHook(p.host, overlay.HookDir(), hook); err != nil {
-			return err
-		}
-
-		info, content, err := p.host.Files.Load(hook, true, 64<<20)
-		if err != nil {
-			return err
-		}
-
-		_, _ = fmt.Fprintf(digest, "%s %d\n%s", hook, info.Size(), content)
-	}
-
 	if len(hooks) == 0 {
 		return nil
+	}
+
+	digest, err := digestHooks(p.host, overlay.HookDir(), hooks)
+	if err != nil {
+		return err
 	}
 
 	var runs []drift.Step
@@ -149,9 +142,26 @@ func planHooks(p *plan, overlay *manifest.Manifest, state string) error {
 		runs = append(runs, p.command("run the state hook", timeout, hook, state))
 	}
 
-	record := hookRecord{State: state, Digest: fmt.Sprintf("sha256:%x", digest.Sum(nil))}
+	return planHookRuns(p, hookRecords+overlay.Name, hookRecord{State: state, Digest: digest}, runs)
+}
 
-	return planHookRuns(p, hookRecords+overlay.Name, record, runs)
+// digestHooks checks that the hooks are safe to run, and returns a digest of their names and contents.
+func digestHooks(h observe.Host, dir string, hooks []string) (string, error) {
+	digest := sha256.New()
+	for _, hook := range hooks {
+		if err := manifest.CheckHook(h, dir, hook); err != nil {
+			return "", err
+		}
+
+		info, content, err := h.Files.Load(hook, true, 64<<20)
+		if err != nil {
+			return "", err
+		}
+
+		_, _ = fmt.Fprintf(digest, "%s %d\n%s", hook, info.Size(), content)
+	}
+
+	return fmt.Sprintf("sha256:%x", digest.Sum(nil)), nil
 }
 
 // A hookRecord describes the last successful run of an overlay's state hooks.

@@ -64,15 +64,15 @@ func (p *plan) finish(err error) []drift.Step {
 		}
 	}
 
-	marker := observe.PendingFile(p.id)
-
 	err = cmp.Or(p.err, err)
 	if err != nil {
 		return []drift.Step{{Text: p.id, Refuse: report.OneLine(err)}}
 	}
 
+	marker := observe.PendingFile(p.id)
 	interrupted, _ := p.host.Exists(marker)
-	if len(p.changes) == 0 && (!interrupted || len(p.reloads) == 0) {
+	owesReloads := interrupted && len(p.reloads) > 0
+	if len(p.changes) == 0 && !owesReloads {
 		return nil
 	}
 
@@ -87,7 +87,8 @@ func (p *plan) finish(err error) []drift.Step {
 			}
 
 			changed, err = step.Do(ctx)
-			if err != nil || i < len(steps)-1 || len(p.reloads) == 0 {
+			isLastReload := i == len(steps)-1 && len(p.reloads) > 0
+			if err != nil || !isLastReload {
 				return changed, err
 			}
 
@@ -140,7 +141,8 @@ func (t *task) runHandler(ctx context.Context, name string, values params, o dri
 	}
 
 	err = withTree(t.Env.Root, func(tree *host.Tree) error {
-		r = drift.Ensure(ctx, handler.NewHost(t.Env.Root, tree, t.Env.Run).Target(spec), o)
+		target := handler.NewHost(t.Env.Root, tree, t.Env.Run).Target(spec)
+		r = drift.Ensure(ctx, target, o)
 		if refusal := r.Before.Refusal(); refusal != nil {
 			return refusal
 		}
@@ -226,11 +228,8 @@ func (p *plan) mode(name string) string {
 }
 
 func (p *plan) write(ctx context.Context, name, content, mode string) bool {
-	return p.ensurePath(ctx, fmt.Sprintf("write %s (mode %s)", name, mode), "file", params{
-		"path":    name,
-		"content": content,
-		"mode":    mode,
-	})
+	text := fmt.Sprintf("write %s (mode %s)", name, mode)
+	return p.ensurePath(ctx, text, "file", params{"path": name, "content": content, "mode": mode})
 }
 
 // edit rewrites a file that Keel shares with others. A missing file is empty.
@@ -241,11 +240,8 @@ func (p *plan) edit(ctx context.Context, name string, change func(string) string
 }
 
 func (p *plan) link(ctx context.Context, name, target string) {
-	p.ensurePath(ctx, fmt.Sprintf("link %s (-> %s)", name, target), "link", params{
-		"path":   name,
-		"target": target,
-		"force":  "true",
-	})
+	text := fmt.Sprintf("link %s (-> %s)", name, target)
+	p.ensurePath(ctx, text, "link", params{"path": name, "target": target, "force": "true"})
 }
 
 func (p *plan) remove(ctx context.Context, name string) {

@@ -23,7 +23,9 @@ func planUser(ctx context.Context, p *plan) error {
 	values := params{"name": name}
 
 	// Without parameters, the handler only checks that the account exists and is complete.
-	create := !p.runHandler(ctx, "user", values, drift.Options{DryRun: true}).Before.InSync()
+	account := p.runHandler(ctx, "user", values, drift.Options{DryRun: true})
+	create := !account.Before.InSync()
+
 	keys := ""
 	for _, key := range p.spec.Strings(at.Key("authorized_keys")...) {
 		if !strings.Contains("\n"+keys, "\n"+key+"\n") {
@@ -54,7 +56,9 @@ func planUser(ctx context.Context, p *plan) error {
 	if create {
 		text = "create user " + name
 	}
-	if p.ensure(ctx, text, "user", values) || !p.drifted(at.Key("authorized_keys")...) {
+
+	planned := p.ensure(ctx, text, "user", values)
+	if planned || !p.drifted(at.Key("authorized_keys")...) {
 		return nil
 	}
 
@@ -153,7 +157,8 @@ func planAlerts(ctx context.Context, p *plan) error {
 
 		if file := "/etc/cron-apt/config"; p.exists(file) {
 			p.edit(ctx, file, func(text string) string {
-				return setVariable(setVariable(text, "MAILON", "output"), "MAILTO", "root")
+				text = setVariable(text, "MAILON", "output")
+				return setVariable(text, "MAILTO", "root")
 			})
 		}
 	}
@@ -193,16 +198,19 @@ func planReadOnly(ctx context.Context, p *plan) error {
 		marker = "# written by keel"
 	)
 
-	f, observed := p.report.At(p.fields[0])
-	replica := f.Declared == true
+	finding, observed := p.report.At(p.fields[0])
+	if !observed {
+		return nil // the database section reports why
+	}
+
+	replica := finding.Declared == true
 	switch {
-	case !observed: // the database section reports why
 	case replica && p.drifted():
 		p.claim(dropIn, marker)
 		p.write(ctx, dropIn, marker+" because this server is a replica\n[mysqld]\nread_only = ON\n", "0644")
 		p.run("reject writes on the replica", "mariadb", "--execute", "SET GLOBAL read_only = ON")
 	case p.drifted():
-		return errors.New("not corrected: " + f.Hint)
+		return errors.New("not corrected: " + finding.Hint)
 	case !replica && !p.foreign(dropIn, marker):
 		p.remove(ctx, dropIn)
 	}

@@ -18,7 +18,7 @@ import (
 // nil if the spec names no appliance.
 func Targets(h observe.Host, selection *manifest.Selection) (all []drift.Target) {
 	add := func(id string, compare func(observe.Host, *manifest.Selection) comparison) {
-		all = append(all, &target{id, h, selection, compare})
+		all = append(all, &target{id: id, host: h, selection: selection, compare: compare})
 	}
 
 	if selection != nil {

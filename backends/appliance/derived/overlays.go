@@ -39,42 +39,14 @@ func (u Unit) In(state string) bool {
 		return enabled && slices.Contains([]string{"", "active", "reloading", "refreshing"}, u.Active)
 	}
 
-	return !strings.HasPrefix(u.FileState, "enabled") && slices.Contains([]string{"", "inactive", "failed"}, u.Active)
+	stopped := slices.Contains([]string{"", "inactive", "failed"}, u.Active)
+	return stopped && !strings.HasPrefix(u.FileState, "enabled")
 }
 
 // ReadUnits queries systemd on a booted host, and reads the .wants links otherwise.
 func ReadUnits(ctx context.Context, h observe.Host, names []string) (units []Unit, err error) {
 	if len(names) > 0 && h.Booted() {
-		client := command.Systemd(h.Run)
-		states, err := client.Show(ctx, "UnitFileState,"+systemd.StateProperties, names...)
-		if err != nil {
-			return nil, err
-		}
-
-		for _, name := range names {
-			u := Unit{name, cmp.Or(states[name]["UnitFileState"], "not-found"), states[name]["ActiveState"]}
-			if u.Active == "" {
-				return nil, fmt.Errorf(
-					"systemd does not list %s: if it is an alias, use the unit's own name in the manifest",
-					name)
-			}
-
-			if (systemd.Verifier{Window: systemd.DefaultWindow}).CrashLooping(client.ParseState(states[name])) {
-				u.Active = "crash-looping"
-			}
-
-			// systemd caches UnitFileState, so it misses links that were changed by hand.
-			if u.FileState == "enabled" || u.FileState == "disabled" {
-				u.FileState, err = linkState(h, name)
-				if err != nil {
-					return nil, err
-				}
-			}
-
-			units = append(units, u)
-		}
-
-		return units, nil
+		return queryUnits(ctx, h, names)
 	}
 
 	for _, name := range names {
@@ -84,6 +56,46 @@ func ReadUnits(ctx context.Context, h observe.Host, names []string) (units []Uni
 		}
 
 		units = append(units, Unit{Name: name, FileState: state})
+	}
+
+	return units, nil
+}
+
+// queryUnits asks systemd for the state of units.
+func queryUnits(ctx context.Context, h observe.Host, names []string) (units []Unit, err error) {
+	client := command.Systemd(h.Run)
+	states, err := client.Show(ctx, "UnitFileState,"+systemd.StateProperties, names...)
+	if err != nil {
+		return nil, err
+	}
+
+	verifier := systemd.Verifier{Window: systemd.DefaultWindow}
+	for _, name := range names {
+		properties := states[name]
+		unit := Unit{
+			Name:      name,
+			FileState: cmp.Or(properties["UnitFileState"], "not-found"),
+			Active:    properties["ActiveState"],
+		}
+		if unit.Active == "" {
+			return nil, fmt.Errorf(
+				"systemd does not list %s: if it is an alias, use the unit's own name in the manifest",
+				name)
+		}
+
+		if verifier.CrashLooping(client.ParseState(properties)) {
+			unit.Active = "crash-looping"
+		}
+
+		// systemd caches UnitFileState, so it misses links that were changed by hand.
+		if unit.FileState == "enabled" || unit.FileState == "disabled" {
+			unit.FileState, err = linkState(h, name)
+			if err != nil {
+				return nil, err
+			}
+		}
+
+		units = append(units, unit)
 	}
 
 	return units, nil
@@ -148,14 +160,8 @@ func (t *overlays) Observe(ctx context.Context) (declared, observed drift.State,
 		path := drift.Path{"overlays", o.Name}
 		want := t.selection.States[o.Name]
 		if len(o.Processes) == 0 {
-			declared = append(declared, drift.Field{
-				Path: path,
-				Value: drift.Skip{
-					Value:  want,
-					Reason: "the overlay runs no unit, so systemd does not record its state",
-				},
-			})
-
+			skip := drift.Skip{Value: want, Reason: "the overlay runs no unit, so systemd does not record its state"}
+			declared = append(declared, drift.Field{Path: path, Value: skip})
 			continue
 		}
 
@@ -178,18 +184,11 @@ func ReadName(_ context.Context, h observe.Host) []observe.Reading {
 	name, err := (manifest.Catalog{Host: h}).Top()
 	switch {
 	case err != nil:
-		return []observe.Reading{observe.Unreadable(
-			observe.Unknownf(drift.Malformed, "%s", report.OneLine(err)),
-			"appliance",
-			"name",
-		)}
+		problem := observe.Unknownf(drift.Malformed, "%s", report.OneLine(err))
+		return []observe.Reading{observe.Unreadable(problem, "appliance", "name")}
 	case name != "":
-		return []observe.Reading{observe.Found(
-			name,
-			h.DisplayPath(manifest.Path(manifest.Appliance, name)),
-			"appliance",
-			"name",
-		)}
+		source := h.DisplayPath(manifest.Path(manifest.Appliance, name))
+		return []observe.Reading{observe.Found(name, source, "appliance", "name")}
 	}
 
 	return nil
@@ -231,10 +230,6 @@ func ReadSelection(ctx context.Context, h observe.Host) (all []observe.Reading) 
 		return append(all, observe.Unreadable(ruleset.Problem, "firewall"))
 	}
 
-	return append(all, observe.Found(
-		strings.HasPrefix(ruleset.Text, firewall.Header),
-		ruleset.Source,
-		"firewall",
-		"enabled",
-	))
+	enabled := strings.HasPrefix(ruleset.Text, firewall.Header)
+	return append(all, observe.Found(enabled, ruleset.Source, "firewall", "enabled"))
 }

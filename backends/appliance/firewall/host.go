@@ -130,25 +130,7 @@ func sshAddresses(ctx context.Context, h observe.Host) ([]string, error) {
 		return nil, err
 	}
 
-	var addresses []string
-	ports := config.Values("Port")
-
-	usesPort := false
-	for _, address := range config.Values("ListenAddress") {
-		_, _, err := net.SplitHostPort(address)
-		if err == nil || address == "" {
-			addresses = append(addresses, address)
-		} else {
-			usesPort = true
-		}
-	}
-
-	if ports == nil {
-		ports = []string{"22"}
-	}
-	if usesPort || addresses == nil {
-		addresses = append(addresses, ports...)
-	}
+	addresses := configuredSSHAddresses(config)
 	if !h.Live {
 		return addresses, nil
 	}
@@ -159,13 +141,15 @@ func sshAddresses(ctx context.Context, h observe.Host) ([]string, error) {
 	}
 
 	for _, line := range conf.Lines(sockets.Text) {
-		f := conf.Words(line)
-		if len(f) <= 5 {
+		columns := conf.Words(line)
+		if len(columns) <= 5 {
 			continue
 		}
 
-		if process := f[5]; strings.Contains(process, `"sshd"`) || strings.Contains(process, `"dropbear"`) {
-			addresses = append(addresses, f[3])
+		local := columns[3]
+		process := columns[5]
+		if strings.Contains(process, `"sshd"`) || strings.Contains(process, `"dropbear"`) {
+			addresses = append(addresses, local)
 		}
 	}
 
@@ -175,4 +159,27 @@ func sshAddresses(ctx context.Context, h observe.Host) ([]string, error) {
 
 	activated, err := command.Systemd(h.Run).Listeners(ctx, "ssh.socket")
 	return append(addresses, activated...), err
+}
+
+// configuredSSHAddresses returns where sshd listens after a restart.
+func configuredSSHAddresses(config accounts.SSHDConfig) (addresses []string) {
+	usesPort := false
+	for _, address := range config.Values("ListenAddress") {
+		_, _, err := net.SplitHostPort(address)
+		if err == nil || address == "" {
+			addresses = append(addresses, address)
+		} else {
+			usesPort = true
+		}
+	}
+
+	ports := config.Values("Port")
+	if ports == nil {
+		ports = []string{"22"}
+	}
+	if usesPort || addresses == nil {
+		addresses = append(addresses, ports...)
+	}
+
+	return addresses
 }

@@ -30,9 +30,9 @@ func Loaded() (Ruleset, error) {
 	}
 
 	table := tables[i]
-	r := Ruleset{}
+	ruleset := Ruleset{}
 	if table.Flags != 0 {
-		r = append(r, "# the table has flags, such as dormant")
+		ruleset = append(ruleset, "# the table has flags, such as dormant")
 	}
 
 	chains, err := conn.ListChainsOfTableFamily(table.Family)
@@ -50,18 +50,18 @@ func Loaded() (Ruleset, error) {
 			return nil, err
 		}
 
-		r = append(r, describeChain(chain))
+		ruleset = append(ruleset, describeChain(chain))
 		for _, rule := range rules {
 			statement, err := describeRule(conn, rule)
 			if err != nil {
 				return nil, err
 			}
 
-			r = append(r, statement)
+			ruleset = append(ruleset, statement)
 		}
 	}
 
-	return r, nil
+	return ruleset, nil
 }
 
 func describeChain(c *nftables.Chain) string {
@@ -105,7 +105,8 @@ func describeRule(conn *nftables.Conn, rule *nftables.Rule) (string, error) {
 		case *expr.Bitwise:
 			token = fmt.Sprintf("& %s ^ %s", describeValue(previous, e.Mask), describeValue(previous, e.Xor))
 		case *expr.Cmp:
-			if operator, ok := map[expr.CmpOp]string{expr.CmpOpEq: "", expr.CmpOpNeq: "!= "}[e.Op]; ok {
+			operators := map[expr.CmpOp]string{expr.CmpOpEq: "", expr.CmpOpNeq: "!= "}
+			if operator, ok := operators[e.Op]; ok {
 				token = operator + describeValue(previous, e.Data)
 			}
 		case *expr.Lookup:
@@ -117,17 +118,15 @@ func describeRule(conn *nftables.Conn, rule *nftables.Rule) (string, error) {
 				token = portSet(ports)
 			}
 		case *expr.Verdict:
-			token = cmp.Or(
-				map[expr.VerdictKind]string{expr.VerdictAccept: "accept", expr.VerdictDrop: "drop"}[e.Kind],
-				token,
-			)
+			verdicts := map[expr.VerdictKind]string{expr.VerdictAccept: "accept", expr.VerdictDrop: "drop"}
+			token = cmp.Or(verdicts[e.Kind], token)
 		}
 
 		tokens = append(tokens, token)
 		previous = token
 	}
 
-	return strings.NewReplacer(
+	sourceForms := strings.NewReplacer(
 		"iif 1 ", `iif "lo" `,
 		"ct state & 6 ^ 0 != 0x00000000 ", "ct state established,related ",
 		"ct state & 1 ^ 0 != 0x00000000 ", "ct state invalid ",
@@ -136,7 +135,9 @@ func describeRule(conn *nftables.Conn, rule *nftables.Rule) (string, error) {
 		"nfproto 10 @1,8,16 & ffc0:: ^ :: fe80:: ", "ip6 saddr fe80::/10 ",
 		"l4proto 6 @2,2,2 ", "tcp dport ",
 		"l4proto 17 @2,2,2 ", "udp dport ",
-	).Replace(strings.Join(tokens, " ")), nil
+	)
+
+	return sourceForms.Replace(strings.Join(tokens, " ")), nil
 }
 
 // describeValue formats an operand, given the token that loaded the other one.

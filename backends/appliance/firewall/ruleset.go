@@ -76,7 +76,8 @@ func Render(spec *apispec.Spec, s *manifest.Selection, bridges []string) (r Rule
 	wireguard := document.Path{"network", "overlay", "wireguard"}
 	udp := s.Ports(manifest.Public, "udp")
 	if spec.Has(wireguard...) {
-		udp = append(udp, int(spec.Number(51820, wireguard.Key("listen_port")...)))
+		port := spec.Number(51820, wireguard.Key("listen_port")...)
+		udp = append(udp, int(port))
 	}
 
 	allow("", "tcp", s.Ports(manifest.Public, "tcp")...)
@@ -85,7 +86,8 @@ func Render(spec *apispec.Spec, s *manifest.Selection, bridges []string) (r Rule
 	for _, protocol := range []string{"tcp", "udp"} {
 		ports := s.Ports(manifest.Mesh, protocol)
 		if spec.Has(wireguard...) {
-			allow(cmp.Or(spec.Text(wireguard.Key("interface")...), "wg0"), protocol, ports...)
+			device := cmp.Or(spec.Text(wireguard.Key("interface")...), "wg0")
+			allow(device, protocol, ports...)
 		} else if len(ports) > 0 {
 			warnings = append(warnings, fmt.Sprintf("mesh ports %s/%s stay closed: they need network.overlay.wireguard",
 				portSet(ports), protocol))

@@ -106,27 +106,7 @@ var (
 
 func (v *validator) application() {
 	for name, s := range v.Services {
-		at := key("services", name)
-		for _, engine := range s.engines() {
-			v.oneOf(at.Key("engine"), engine, engines)
-		}
-
-		v.match(at.Key("version"), s.Version, constraint)
-
-		for _, mode := range Modes() {
-			v.oneOf(at.Key("placement").Key(mode), s.Placement.In(mode), "embedded discovered none")
-
-			v.require(
-				!s.Required || s.Placement.In(mode) != "none",
-				at.Key("placement").Key(mode),
-				"must not be none for a required service",
-			)
-		}
-
-		if s.Rebuild != nil {
-			v.command(at.Key("rebuild"), s.Rebuild)
-			v.require(s.Durable != nil && !*s.Durable, at.Key("rebuild"), "requires durable: false")
-		}
+		v.backingService(key("services", name), s)
 	}
 
 	if migrate := v.Hooks.Migrate; migrate != nil {
@@ -137,18 +117,43 @@ func (v *validator) application() {
 	}
 
 	for i, w := range v.Workers {
-		at := key("workers").Item(i)
-		limit := max(w.Scaling.Max, 1)
-		v.match(at.Key("name"), w.Name, itemName)
-		v.match(at.Key("unit"), strings.Replace(w.Unit, "@.", ".", 1), unitName)
-		v.match(at.Key("every"), w.Every, timeSpan)
-		v.service(at.Key("queue"), w.Queue)
-		v.between(at.Key("scaling").Key("default"), w.Scaling.Default, 0, limit)
-		v.require(!w.Scaling.Singleton || limit == 1, at.Key("scaling").Key("max"), "must be 1 for a singleton")
+		v.worker(key("workers").Item(i), w)
 	}
 
 	v.state()
 	v.web()
+}
+
+func (v *validator) backingService(at document.Path, s Service) {
+	for _, engine := range s.engines() {
+		v.oneOf(at.Key("engine"), engine, engines)
+	}
+
+	v.match(at.Key("version"), s.Version, constraint)
+
+	for _, mode := range Modes() {
+		at := at.Key("placement").Key(mode)
+		placement := s.Placement.In(mode)
+
+		v.oneOf(at, placement, "embedded discovered none")
+		v.require(!s.Required || placement != "none", at, "must not be none for a required service")
+	}
+
+	if s.Rebuild != nil {
+		v.command(at.Key("rebuild"), s.Rebuild)
+		v.require(s.Durable != nil && !*s.Durable, at.Key("rebuild"), "requires durable: false")
+	}
+}
+
+func (v *validator) worker(at document.Path, w Worker) {
+	v.match(at.Key("name"), w.Name, itemName)
+	v.match(at.Key("unit"), strings.Replace(w.Unit, "@.", ".", 1), unitName)
+	v.match(at.Key("every"), w.Every, timeSpan)
+	v.service(at.Key("queue"), w.Queue)
+
+	limit := max(w.Scaling.Max, 1)
+	v.between(at.Key("scaling").Key("default"), w.Scaling.Default, 0, limit)
+	v.require(!w.Scaling.Singleton || limit == 1, at.Key("scaling").Key("max"), "must be 1 for a singleton")
 }
 
 // service requires an optional reference to name a service of this manifest.
@@ -169,7 +174,8 @@ func (v *validator) state() {
 		v.service(at.Key("unless"), entry.Unless)
 		v.require(!v.Services[entry.Unless].Required, at.Key("unless"), "must name an optional service")
 
-		for _, dir := range append(strings.Fields("/etc /usr /tmp /var/tmp /var/cache /var/log /run"), v.replicated...) {
+		systemDirs := strings.Fields("/etc /usr /tmp /var/tmp /var/cache /var/log /run")
+		for _, dir := range append(systemDirs, v.replicated...) {
 			v.require(!nested(entry.Path, dir), at, "overlaps %s", dir)
 		}
 
@@ -180,11 +186,8 @@ func (v *validator) state() {
 		at := key("state", "exclude").Item(i)
 		v.absolute(at, name)
 
-		v.require(
-			slices.ContainsFunc(v.replicated, func(dir string) bool { return within(name, dir) }),
-			at,
-			"must be inside a replicated path",
-		)
+		replicated := slices.ContainsFunc(v.replicated, func(dir string) bool { return within(name, dir) })
+		v.require(replicated, at, "must be inside a replicated path")
 	}
 }
 

@@ -176,9 +176,11 @@ func (c Catalog) addAppliance(chain *Chain, m *Manifest, trail []string) error {
 
 	chain.Appliances = append(chain.Appliances, m)
 	chain.Members = append(chain.Members, m)
-	for _, entry := range cmp.Or(m.value.Get("overlays"), &document.Value{}).Entries {
+
+	listed := cmp.Or(m.value.Get("overlays"), &document.Value{}) // in the order of the file
+	for _, entry := range listed.Entries {
 		name := entry.Key.Text
-		if _, listed := chain.Defaults[name]; listed {
+		if _, inherited := chain.Defaults[name]; inherited {
 			return fmt.Errorf("overlays.%s: listed by %s and by one of its bases", name, m.Name)
 		}
 
@@ -255,6 +257,7 @@ func checkUnique(members []*Manifest) error {
 
 			owners[item] = m.Name
 		}
+
 		for _, p := range m.Processes {
 			claim("process " + p.Name)
 			claim("unit " + p.Unit) // or disabling one overlay would stop another's process

@@ -25,13 +25,15 @@ func Schema() map[string]any {
 func alternatives(path string) []reflect.Type {
 	text := reflect.TypeFor[string]()
 
-	return map[string][]reflect.Type{
+	byPath := map[string][]reflect.Type{
 		"processes.restart": {text, reflect.TypeFor[RestartLimit]()},
 		"options.default":   {text, reflect.TypeFor[int](), reflect.TypeFor[bool]()},
 		"services.engine":   {text, reflect.TypeFor[[]string]()},
 		"state.replicate":   {text, reflect.TypeFor[replicatedPath]()},
 		"web.routes.to":     {text, reflect.TypeFor[routeTarget]()},
-	}[path]
+	}
+
+	return byPath[path]
 }
 
 type schemaBuilder struct {

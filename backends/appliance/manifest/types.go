@@ -72,7 +72,16 @@ type PerMode struct {
 
 // In returns the value for a mode, or "" for an unknown mode.
 func (p PerMode) In(mode string) string {
-	return map[string]string{"simple": p.Simple, "cloud_simple": p.CloudSimple, "cloud_advanced": p.CloudAdvanced}[mode]
+	switch mode {
+	case "simple":
+		return p.Simple
+	case "cloud_simple":
+		return p.CloudSimple
+	case "cloud_advanced":
+		return p.CloudAdvanced
+	}
+
+	return ""
 }
 
 // An OverlayRef adds an overlay to an appliance, with its default state in each mode.

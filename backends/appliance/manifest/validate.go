@@ -50,12 +50,8 @@ func (v *validator) match(at document.Path, value string, pattern *regexp.Regexp
 
 // oneOf requires one of the space-separated choices.
 func (v *validator) oneOf(at document.Path, value, choices string) {
-	v.require(
-		slices.Contains(strings.Fields(choices), value),
-		at,
-		"must be one of %s",
-		strings.ReplaceAll(choices, " ", ", "),
-	)
+	valid := strings.Fields(choices)
+	v.require(slices.Contains(valid, value), at, "must be one of %s", strings.Join(valid, ", "))
 }
 
 func (v *validator) between(at document.Path, n, low, high int) {
@@ -144,11 +140,9 @@ func (v *validator) overlay() {
 		v.oneOf(at.Key("replication"), d.Replication, "native none")
 		v.oneOf(at.Key("backup"), d.Backup, "dump files none")
 
-		v.require(
-			d.Backup != "dump" || v.Provides.Engine == "mariadb" || v.Provides.Engine == "postgresql",
-			at.Key("backup"),
-			"dump requires provides.engine mariadb or postgresql",
-		)
+		canDump := v.Provides.Engine == "mariadb" || v.Provides.Engine == "postgresql"
+		v.require(d.Backup != "dump" || canDump, at.Key("backup"),
+			"dump requires provides.engine mariadb or postgresql")
 
 		for _, other := range v.Data[:i] {
 			v.require(!nested(d.Path, other.Path), at.Key("path"), "overlaps %s", other.Path)
@@ -169,52 +163,46 @@ func (v *validator) overlay() {
 }
 
 func (v *validator) appliance() {
-	v.require(
-		v.Base != "" && (v.Base == "none") == (v.Name == "core"),
-		key("base"),
-		"must be none for core, and an installed appliance for all others",
-	)
+	isCore := v.Name == "core"
+	validBase := v.Base != "" && (v.Base == "none") == isCore
+	v.require(validBase, key("base"), "must be none for core, and an installed appliance for all others")
 
 	for name, ref := range v.Overlays {
 		for _, mode := range Modes() {
 			v.oneOf(key("overlays", name, mode), ref.In(mode), "enabled disabled ask")
 		}
 
-		v.require(
-			constraint.MatchString(ref.Version),
-			key("overlays", name, "version"),
-			"must be a Debian version constraint such as >= 1.2",
-		)
+		v.require(constraint.MatchString(ref.Version), key("overlays", name, "version"),
+			"must be a Debian version constraint such as >= 1.2")
 	}
 
 	for i, o := range v.Options {
-		at := key("options").Item(i)
-		v.match(at.Key("name"), o.Name, variableName)
-		v.oneOf(at.Key("type"), o.Type, "string integer boolean enum")
-		_, err := regexp.Compile(o.Pattern)
-		v.problems.Check(at.Key("pattern"), err)
-		v.require(o.Pattern == "" || o.Type == "string", at.Key("pattern"), "requires type string")
-
-		v.require(
-			(len(o.Values) > 0) == (o.Type == "enum"),
-			at.Key("values"),
-			"is required for type enum and invalid otherwise",
-		)
-
-		for j, value := range o.Values {
-			v.require(
-				value != "" && slices.Index(o.Values, value) == j,
-				at.Key("values").Item(j),
-				"must be non-empty and unique",
-			)
-		}
-
-		if o.Default != nil {
-			v.problems.Check(at.Key("default"), o.check(o.Default))
-		}
+		v.option(key("options").Item(i), o)
 	}
 
 	v.application()
+}
+
+func (v *validator) option(at document.Path, o Option) {
+	v.match(at.Key("name"), o.Name, variableName)
+	v.oneOf(at.Key("type"), o.Type, "string integer boolean enum")
+
+	_, err := regexp.Compile(o.Pattern)
+	v.problems.Check(at.Key("pattern"), err)
+	v.require(o.Pattern == "" || o.Type == "string", at.Key("pattern"), "requires type string")
+
+	hasValues := len(o.Values) > 0
+	isEnum := o.Type == "enum"
+	v.require(hasValues == isEnum, at.Key("values"), "is required for type enum and invalid otherwise")
+
+	for i, value := range o.Values {
+		unique := slices.Index(o.Values, value) == i
+		v.require(value != "" && unique, at.Key("values").Item(i), "must be non-empty and unique")
+	}
+
+	if o.Default != nil {
+		v.problems.Check(at.Key("default"), o.check(o.Default))
+	}
 }
 
 // check validates a value of the option.
@@ -252,16 +240,24 @@ func (v *validator) process(at document.Path, p *Process) {
 		}
 	}
 
+	v.restart(at.Key("restart"), p)
+}
+
+// restart validates the restart setting of a process, and sets its Limit.
+func (v *validator) restart(at document.Path, p *Process) {
 	p.Limit = &RestartLimit{Attempts: 3, WithinCycles: 5}
-	switch at := at.Key("restart"); {
-	case p.Restart == nil:
-	case p.Restart.Text == "never":
-		p.Limit = nil
-	default:
-		v.decode(at, p.Restart, p.Limit)
-		v.between(at.Key("within_cycles"), p.Limit.WithinCycles, 1, MaxCycles)
-		v.between(at.Key("attempts"), p.Limit.Attempts, 1, p.Limit.WithinCycles)
+	if p.Restart == nil {
+		return
 	}
+
+	if p.Restart.Text == "never" {
+		p.Limit = nil
+		return
+	}
+
+	v.decode(at, p.Restart, p.Limit)
+	v.between(at.Key("within_cycles"), p.Limit.WithinCycles, 1, MaxCycles)
+	v.between(at.Key("attempts"), p.Limit.Attempts, 1, p.Limit.WithinCycles)
 }
 
 // unit requires a unit file, its template, or an init script.
@@ -284,7 +280,8 @@ func (v *validator) unit(at document.Path, unit string) {
 	}
 
 	script, err := v.host.Files.Stat("/etc/init.d/" + strings.TrimSuffix(unit, ".service"))
-	v.require(err == nil && script.Mode().IsRegular() && script.Mode()&0o100 != 0, at, "%s is not installed", unit)
+	executable := err == nil && script.Mode().IsRegular() && script.Mode()&0o100 != 0
+	v.require(executable, at, "%s is not installed", unit)
 }
 
 func (v *validator) check(at document.Path, c Check) {
@@ -333,12 +330,18 @@ func CheckHook(h observe.Host, dir, file string) error {
 
 	for name := target; name != "/" && within(name, base); name = path.Dir(name) {
 		info, err := h.Files.Stat(name)
-		switch {
-		case err != nil:
+		if err != nil {
 			return err
-		case name == target && (!info.Mode().IsRegular() || info.Mode()&0o100 == 0):
+		}
+
+		executable := info.Mode().IsRegular() && info.Mode()&0o100 != 0
+		ownedByRoot := info.UID == 0 || info.UID == root.UID
+		writableByOthers := info.Mode()&0o022 != 0 || info.ACL
+
+		switch {
+		case name == target && !executable:
 			return fmt.Errorf("hook %s must be an executable file", file)
-		case info.UID != 0 && info.UID != root.UID, info.Mode()&0o022 != 0, info.ACL:
+		case !ownedByRoot || writableByOthers:
 			return fmt.Errorf("%s must be owned by root and not writable by others", name)
 		}
 	}

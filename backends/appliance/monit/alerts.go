@@ -32,8 +32,10 @@ func (s Settings) Notifies(service conf.MonitService, t conf.MonitTest) bool {
 		check = "throughput --iface " + service.Target + " --direction " + t.Resource
 	}
 
-	return thresholdFlag.ReplaceAllString(t.OnFailure, "") == s.notifyCommand(level, check) &&
-		thresholdFlag.ReplaceAllString(t.OnRecovery, "") == s.notifyCommand("recovery", check)
+	onFailure := thresholdFlag.ReplaceAllString(t.OnFailure, "")
+	onRecovery := thresholdFlag.ReplaceAllString(t.OnRecovery, "")
+
+	return onFailure == s.notifyCommand(level, check) && onRecovery == s.notifyCommand("recovery", check)
 }
 
 func (s Settings) notifyCommand(level, check string) string {

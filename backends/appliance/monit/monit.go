@@ -88,7 +88,7 @@ func Running(ctx context.Context, h observe.Host) (bool, error) {
 		Timeout: observe.DefaultTimeout,
 	})
 
-	if exit := new(command.ExitError); errors.As(err, &exit) && exit.Code == 1 {
+	if exit, ok := errors.AsType[*command.ExitError](err); ok && exit.Code == 1 {
 		return false, nil
 	}
 

@@ -63,25 +63,39 @@ var nonAlphanumeric = regexp.MustCompile(`[^A-Za-z0-9]`)
 
 // RenderChecks returns the content of ChecksFile for a spec and the host's mount points.
 func (s Settings) RenderChecks(spec *apispec.Spec, mounts []string) (string, error) {
-	setting := func(fallback float64, path ...string) float64 {
-		return spec.Number(fallback, append([]string{"monitor", "checks"}, path...)...)
-	}
-
-	taken := map[string]bool{}
-	slug := func(name string) string {
-		base := cmp.Or(strings.Trim(nonAlphanumeric.ReplaceAllString(name, "_"), "_"), "root")
-		name = base
-		for n := 2; taken[strings.ToLower(name)]; n++ {
-			name = fmt.Sprintf("%s_%d", base, n)
-		}
-
-		taken[strings.ToLower(name)] = true
-		return name
-	}
-
 	w := s.newWriter("the monitor section of the instance spec")
 	w.line("\nset httpd unixsocket /run/monit.sock uid root gid root permission 0600\n    allow localhost")
 
+	names := slugs{}
+	w.diskChecks(spec, mounts, names)
+	w.systemChecks(spec)
+	w.networkChecks(spec, names)
+
+	return w.String(), errors.Join(w.errs...)
+}
+
+// checkSetting returns a number below monitor.checks.
+func checkSetting(spec *apispec.Spec, fallback float64, path ...string) float64 {
+	return spec.Number(fallback, append([]string{"monitor", "checks"}, path...)...)
+}
+
+// slugs holds the lower-case names that are taken in a control file.
+type slugs map[string]bool
+
+// add returns a form of name that Monit accepts and that is not taken yet.
+func (taken slugs) add(name string) string {
+	base := cmp.Or(strings.Trim(nonAlphanumeric.ReplaceAllString(name, "_"), "_"), "root")
+
+	slug := base
+	for n := 2; taken[strings.ToLower(slug)]; n++ {
+		slug = fmt.Sprintf("%s_%d", base, n)
+	}
+
+	taken[strings.ToLower(slug)] = true
+	return slug
+}
+
+func (w *writer) diskChecks(spec *apispec.Spec, mounts []string, names slugs) {
 	diskChecks := []struct {
 		check    string
 		level    string
@@ -93,14 +107,16 @@ func (s Settings) RenderChecks(spec *apispec.Spec, mounts []string) (string, err
 		{"inodes", "critical", "inode", 90},
 	}
 	for _, mount := range mounts {
-		name := slug(mount)
+		name := names.add(mount)
 		for _, c := range diskChecks {
-			limit := decimal(setting(c.limit, c.check, c.level))
+			limit := decimal(checkSetting(spec, c.limit, c.check, c.level))
 			w.line("\ncheck filesystem keel_%s_%s_%s with path %q", c.check, c.level, name, mount)
 			w.alert(c.resource+" usage > "+limit+"%", c.level, c.check+" --path "+mount+" --threshold "+limit)
 		}
 	}
+}
 
+func (w *writer) systemChecks(spec *apispec.Spec) {
 	systemChecks := []struct {
 		key     string
 		check   string
@@ -114,36 +130,32 @@ func (s Settings) RenderChecks(spec *apispec.Spec, mounts []string) (string, err
 		{"load_per_core", "load", "loadavg (1min) per core > %s", 2, 10},
 	}
 	for _, c := range systemChecks {
-		limit := decimal(setting(c.limit, c.key, "warn"))
+		limit := decimal(checkSetting(spec, c.limit, c.key, "warn"))
+		minutes := checkSetting(spec, c.minutes, c.key, "for_minutes")
+
 		w.line("\ncheck system keel_%s", c.check)
-
-		w.sustained(
-			c.key,
-			setting(c.minutes, c.key, "for_minutes"),
-			fmt.Sprintf(c.test, limit),
-			"warn",
-			c.check+" --threshold "+limit,
-		)
+		w.sustained(c.key, minutes, fmt.Sprintf(c.test, limit), "warn", c.check+" --threshold "+limit)
 	}
+}
 
+func (w *writer) networkChecks(spec *apispec.Spec, names slugs) {
 	for _, device := range spec.Keys("monitor", "checks", "network") {
 		key := "network." + device
-		minutes := setting(5, "network", device, "for_minutes")
-		w.line("\ncheck network keel_network_%s with interface %q", slug(device), device)
+		minutes := checkSetting(spec, 5, "network", device, "for_minutes")
+		w.line("\ncheck network keel_network_%s with interface %q", names.add(device), device)
 
 		if spec.Bool("monitor", "checks", "network", device, "link") {
 			w.sustained(key, minutes, "failed link", "critical", "link --iface "+device)
 		}
 
-		if mbit := setting(0, "network", device, "max_mbit"); mbit > 0 {
+		if mbit := checkSetting(spec, 0, "network", device, "max_mbit"); mbit > 0 {
 			for _, direction := range []string{"upload", "download"} {
-				w.sustained(key, minutes, fmt.Sprintf("%s > %.0f B/s", direction, mbit*1e6/8), "warn",
-					"throughput --iface "+device+" --direction "+direction+" --threshold "+decimal(mbit))
+				test := fmt.Sprintf("%s > %.0f B/s", direction, mbit*1e6/8)
+				args := "throughput --iface " + device + " --direction " + direction + " --threshold " + decimal(mbit)
+				w.sustained(key, minutes, test, "warn", args)
 			}
 		}
 	}
-
-	return w.String(), errors.Join(w.errs...)
 }
 
 // RenderManifest returns the content of ManifestFile, and a warning for each check it omits.
@@ -167,14 +179,15 @@ func (s Settings) RenderManifest(spec *apispec.Spec, selection *manifest.Selecti
 	for _, m := range selection.Active() {
 		for _, c := range m.Checks {
 			process, running := processes[c.Process]
+			if c.Process != "" && !running {
+				continue // its overlay is disabled
+			}
+
 			switch {
-			case c.Process != "" && !running: // its overlay is disabled
 			case c.Address == manifest.Mesh && mesh == "":
 				warnings = append(warnings, fmt.Sprintf("check %s is omitted: it needs network.overlay.wireguard",
 					c.Name))
-			case slices.ContainsFunc(c.Command, func(arg string) bool {
-				return arg == "" || strings.ContainsAny(arg, " \t\r\n\"'\\")
-			}):
+			case slices.ContainsFunc(c.Command, needsQuotes):
 				warnings = append(warnings, fmt.Sprintf(
 					"check %s is omitted: Monit cannot pass arguments with white space or quotes",
 					c.Name))
@@ -187,6 +200,11 @@ func (s Settings) RenderManifest(spec *apispec.Spec, selection *manifest.Selecti
 	}
 
 	return w.String(), warnings
+}
+
+// needsQuotes reports whether an argument would need quotes, which Monit does not support.
+func needsQuotes(arg string) bool {
+	return arg == "" || strings.ContainsAny(arg, " \t\r\n\"'\\")
 }
 
 func (w *writer) probe(c manifest.Check, address string, p manifest.Process) {
@@ -241,6 +259,7 @@ func (w *writer) supervise(test, name string, p manifest.Process) {
 	w.line(`    restart program = "%s restart %s"`, systemctl, p.Unit)
 	w.line("    if %s then restart", test)
 	w.alert(test, "critical", "service"+args)
+
 	exhausted := fmt.Sprintf("    if %d restarts within %d cycles then", p.Limit.Attempts, p.Limit.WithinCycles)
 	w.line("%s unmonitor", exhausted)
 	w.line(`%s exec "%s notify --level critical --check restarts%s"`, exhausted, w.Keel, args)
@@ -269,9 +288,12 @@ func Mounts(mountinfo string) (mounts, warnings []string) {
 		root := fields[3]
 		point := fields[4]
 
+		isDisk := diskFilesystem.MatchString(kind) && !runtimeMount.MatchString(point)
+		isBindMount := root != "/" && kind != "btrfs"
+
 		switch {
-		case slices.Contains(mounts, point):
-		case devices[device], !diskFilesystem.MatchString(kind), runtimeMount.MatchString(point), root != "/" && kind != "btrfs":
+		case slices.Contains(mounts, point): // only its device is new
+		case devices[device] || !isDisk || isBindMount:
 			continue
 		case !plainPath.MatchString(point):
 			warnings = append(warnings, point+" is not monitored: its name has characters that Monit cannot pass on")

@@ -67,7 +67,7 @@ func Render(spec *apispec.Spec) string {
 		}
 	}
 
-	text, _ := json.MarshalIndent(Settings{ // strings and booleans always encode
+	settings := Settings{
 		Address:   cmp.Or(spec.StaticAddress("ipv6"), spec.StaticAddress("ipv4")),
 		Details:   spec.Bool("monitor", "notify", "details"),
 		Email:     spec.Bool("monitor", "notify", "email"),
@@ -76,8 +76,9 @@ func Render(spec *apispec.Spec) string {
 		Telegram:  channel("telegram"),
 		Webhook:   channel("webhook"),
 		WrittenBy: "keel",
-	}, "", "  ")
+	}
 
+	text, _ := json.MarshalIndent(settings, "", "  ") // strings and booleans always encode
 	return string(text) + "\n"
 }
 
@@ -161,10 +162,10 @@ func (s Sender) post(ctx context.Context, name string, c Channel, m Message) (er
 		c.URL = "https://api.telegram.org/bot" + token + "/sendMessage"
 		body, _ = json.Marshal(map[string]string{"chat_id": c.ChatID, "text": m.Text})
 	case "ntfy":
-		priority := map[string]string{"critical": "urgent", "warn": "high", "recovery": "default"}[m.Level]
+		priorities := map[string]string{"critical": "urgent", "warn": "high", "recovery": "default"}
 		body = []byte(m.Text)
 
-		header = http.Header{"Title": {m.Title}, "Priority": {priority}}
+		header = http.Header{"Title": {m.Title}, "Priority": {priorities[m.Level]}}
 		if token != "" {
 			header.Set("Authorization", "Bearer "+token)
 		}
@@ -172,7 +173,12 @@ func (s Sender) post(ctx context.Context, name string, c Channel, m Message) (er
 		body, _ = json.Marshal(m)
 	}
 
-	request, err := http.NewRequestWithContext(ctx, http.MethodPost, c.URL, bytes.NewReader(body))
+	return s.deliver(ctx, c.URL, header, body)
+}
+
+// deliver sends a POST request. Its errors do not contain the URL, which may be a credential.
+func (s Sender) deliver(ctx context.Context, url string, header http.Header, body []byte) error {
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, url, bytes.NewReader(body))
 	confidential := err == nil && (request.URL.Scheme == "https" || net.ParseIP(request.URL.Hostname()).IsLoopback())
 	if !confidential {
 		return errors.New("the URL must be a valid https URL, or an http URL with a loopback address")
@@ -183,7 +189,8 @@ func (s Sender) post(ctx context.Context, name string, c Channel, m Message) (er
 	// Unlike a Client, a transport follows no redirects and keeps the URL out of its errors.
 	response, err := s.Transport.RoundTrip(request)
 	if err != nil {
-		return errors.New(strings.ReplaceAll(err.Error(), cmp.Or(request.URL.Hostname(), c.URL), "HOST"))
+		hostname := cmp.Or(request.URL.Hostname(), url)
+		return errors.New(strings.ReplaceAll(err.Error(), hostname, "HOST"))
 	}
 
 	_ = response.Body.Close()

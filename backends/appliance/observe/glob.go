@@ -1,7 +1,6 @@
 package observe
 
 import (
-	"fmt"
 	"path"
 	"strings"
 
@@ -26,38 +25,49 @@ func (h Host) List(dir string) ([]string, *drift.Unknown) {
 // leading dot, and a word without special characters is returned unchanged.
 func (h Host) Glob(pattern string) ([]string, *drift.Unknown) {
 	found := []string{"/"}
-	for part := range strings.SplitSeq(strings.Trim(path.Clean(pattern), "/"), "/") {
+	parts := strings.Split(strings.Trim(path.Clean(pattern), "/"), "/")
+
+	for _, part := range parts {
 		var next []string
 		for _, dir := range found {
-			if !strings.ContainsAny(part, "*?[") {
-				next = append(next, path.Join(dir, part))
-				continue
-			}
-
-			names, problem := h.List(dir)
+			matches, problem := h.globIn(dir, part)
 			if problem != nil {
 				return nil, problem
 			}
 
-			for _, name := range names {
-				ok, err := path.Match(part, name)
-				if err != nil {
-					return nil, &drift.Unknown{
-						Kind:   drift.Malformed,
-						Reason: fmt.Sprintf("%s: bad pattern %q", h.DisplayPath(dir), part),
-					}
-				}
-
-				if ok && (name[0] != '.' || part[0] == '.') {
-					next = append(next, path.Join(dir, name))
-				}
-			}
+			next = append(next, matches...)
 		}
 
 		found = next
 	}
 
 	return found, nil
+}
+
+// globIn returns the paths in dir that match one component of a pattern.
+func (h Host) globIn(dir, part string) (matches []string, problem *drift.Unknown) {
+	if !strings.ContainsAny(part, "*?[") {
+		return []string{path.Join(dir, part)}, nil
+	}
+
+	names, problem := h.List(dir)
+	if problem != nil {
+		return nil, problem
+	}
+
+	for _, name := range names {
+		ok, err := path.Match(part, name)
+		if err != nil {
+			return nil, Unknownf(drift.Malformed, "%s: bad pattern %q", h.DisplayPath(dir), part)
+		}
+
+		hidden := name[0] == '.' && part[0] != '.'
+		if ok && !hidden {
+			matches = append(matches, path.Join(dir, name))
+		}
+	}
+
+	return matches, nil
 }
 
 // GlobExisting is like Glob but omits paths that do not exist.

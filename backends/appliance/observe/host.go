@@ -62,19 +62,21 @@ func (t TextFS) Read(path string, max int64) ([]byte, error) {
 
 // hasText reports whether a line that is no comment is UTF-8, or all lines are comments.
 func hasText(data []byte) bool {
-	all := true
+	onlyComments := true
 	for line := range bytes.Lines(data) {
 		line = bytes.Trim(line, conf.Whitespace)
-		switch {
-		case len(line) == 0 || line[0] == '#' || line[0] == ';':
-		case utf8.Valid(line):
-			return true
-		default:
-			all = false
+		if len(line) == 0 || line[0] == '#' || line[0] == ';' {
+			continue
 		}
+
+		if utf8.Valid(line) {
+			return true
+		}
+
+		onlyComments = false
 	}
 
-	return all
+	return onlyComments
 }
 
 // A Host gives readers access to the files below root and, on a running system, to
@@ -122,7 +124,7 @@ func (h Host) DisplayPath(name string) string { return path.Join(h.Root, name) }
 
 // ReadFile reads a file of the host. Invalid UTF-8 becomes the replacement character.
 func (h Host) ReadFile(name string) Content {
-	a := Content{Source: h.DisplayPath(name)}
+	file := Content{Source: h.DisplayPath(name)}
 	limit := int64(maxFile)
 	if name == HostsFile {
 		limit = maxHosts
@@ -131,14 +133,14 @@ func (h Host) ReadFile(name string) Content {
 	data, err := h.Files.Read(name, limit)
 	switch {
 	case err == nil:
-		a.Text = strings.ToValidUTF8(string(data), "\uFFFD")
+		file.Text = strings.ToValidUTF8(string(data), "\uFFFD")
 	case host.IsMissing(err):
-		a.Problem = h.missing(name)
+		file.Problem = h.missing(name)
 	default:
-		a.Problem = ReadError(a.Source, err)
+		file.Problem = ReadError(file.Source, err)
 	}
 
-	return a
+	return file
 }
 
 // Exists reports whether one of several paths exists. A dangling symlink exists. The file
@@ -165,16 +167,11 @@ func (h Host) missing(name string) *drift.Unknown {
 	case target == name:
 		return &drift.Unknown{Kind: drift.Absent, Reason: h.DisplayPath(name) + " not present"}
 	case h.Live || !strings.HasPrefix(target, "/run/"):
-		return &drift.Unknown{
-			Kind:   drift.Absent,
-			Reason: fmt.Sprintf("%s links to %s: not present", h.DisplayPath(name), target),
-		}
+		return Unknownf(drift.Absent, "%s links to %s: not present", h.DisplayPath(name), target)
 	}
 
-	return &drift.Unknown{
-		Kind:   drift.Offline,
-		Reason: fmt.Sprintf("%s links to %s, which is written at run time: not present", h.DisplayPath(name), target),
-	}
+	return Unknownf(drift.Offline, "%s links to %s, which is written at run time: not present",
+		h.DisplayPath(name), target)
 }
 
 // ResolveLinks follows the symlinks in name as far as possible. The result need not
@@ -210,29 +207,27 @@ func (h Host) Query(ctx context.Context, argv ...string) Content {
 
 // QueryTimeout is Query with a custom timeout.
 func (h Host) QueryTimeout(ctx context.Context, limit time.Duration, argv ...string) Content {
-	a := Content{Source: strings.Join(argv, " ")}
+	result := Content{Source: strings.Join(argv, " ")}
 	if !h.Live {
-		a.Problem = &drift.Unknown{Kind: drift.Offline, Reason: a.Source + " not run: the root is not the live system"}
-		return a
+		result.Problem = Unknownf(drift.Offline, "%s not run: the root is not the live system", result.Source)
+		return result
 	}
 
 	out, err := h.Run.Run(ctx, command.Cmd{Argv: argv, Query: true, Timeout: limit})
-	exit := new(command.ExitError)
+	exit, exited := errors.AsType[*command.ExitError](err)
+
 	switch {
 	case err == nil:
-		a.Text = strings.ToValidUTF8(string(out), "\uFFFD")
+		result.Text = strings.ToValidUTF8(string(out), "\uFFFD")
 	case errors.Is(err, context.DeadlineExceeded):
-		a.Problem = &drift.Unknown{Kind: drift.Timeout, Reason: fmt.Sprintf("%s timed out after %v", a.Source, limit)}
-	case errors.As(err, &exit):
-		a.Problem = &drift.Unknown{Kind: drift.Malformed, Reason: fmt.Sprintf("%s exited %d", a.Source, exit.Code)}
+		result.Problem = Unknownf(drift.Timeout, "%s timed out after %v", result.Source, limit)
+	case exited:
+		result.Problem = Unknownf(drift.Malformed, "%s exited %d", result.Source, exit.Code)
 	default:
-		a.Problem = &drift.Unknown{
-			Kind:   drift.UnknownFrom(err).Kind,
-			Reason: fmt.Sprintf("%s failed: %s", a.Source, cause(err)),
-		}
+		result.Problem = Unknownf(drift.UnknownFrom(err).Kind, "%s failed: %s", result.Source, cause(err))
 	}
 
-	return a
+	return result
 }
 
 // ReadError converts an error from reading source to an Unknown.

@@ -90,10 +90,8 @@ func (h Host) ReadAll(ctx context.Context, all []Reader) (found [][]Reading, err
 		path := strings.Split(all[i].Path, ".")
 		defer func() {
 			if recover() != nil {
-				found[i] = []Reading{Unreadable(&drift.Unknown{
-					Kind:   drift.Bug,
-					Reason: "the reader panicked: a bug in Keel; please report it",
-				}, path...)}
+				bug := Unknownf(drift.Bug, "the reader panicked: a bug in Keel; please report it")
+				found[i] = []Reading{Unreadable(bug, path...)}
 			}
 		}()
 

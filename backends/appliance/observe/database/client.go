@@ -84,9 +84,9 @@ func (c client) readings(source string) []observe.Reading {
 	all := []observe.Reading{
 		observe.Found(c.engine, source, at("engine")...),
 		observe.Found(c.host, source, at("primary", "host")...),
+		portReading(c.port, c.engine, source, at("primary", "port")...),
 	}
 
-	all = append(all, portReading(c.port, c.engine, source, at("primary", "port")...))
 	if c.name != "" {
 		all = append(all, observe.Found(c.name, source, at("primary", "name")...))
 	}
@@ -99,12 +99,8 @@ func (c client) readings(source string) []observe.Reading {
 
 // noReplicas reports the replicas as unknown: no supported application configures them.
 func noReplicas() observe.Reading {
-	return observe.Unreadable(
-		&drift.Unknown{Kind: drift.Unsupported, Reason: "no supported application configures read replicas"},
-		"database",
-		"client",
-		"replicas",
-	)
+	problem := observe.Unknownf(drift.Unsupported, "no supported application configures read replicas")
+	return observe.Unreadable(problem, "database", "client", "replicas")
 }
 
 // wordPressDefine is a line such as define( 'DB_NAME', 'blog' ); of wp-config.php.
@@ -123,12 +119,13 @@ func wordPress(text string) (c client, invalid string) {
 
 	values := map[string]string{}
 	for _, match := range wordPressDefine.FindAllStringSubmatch(text, -1) {
+		name := match[1]
 		value := match[2] + match[3]
-		if first, again := values[match[1]]; again && value != first { // the definitions may be conditional
-			return c, "defines " + match[1] + " more than once"
+		if first, again := values[name]; again && value != first { // the definitions may be conditional
+			return c, "defines " + name + " more than once"
 		}
 
-		values[match[1]] = value
+		values[name] = value
 	}
 
 	if values["DB_HOST"] == "" {
@@ -179,10 +176,11 @@ func nodeBB(text string) (c client, invalid string) {
 	c.host = strings.Trim(s.Host, "[]")
 	c.user = s.Username
 
-	for to, value := range map[*string]any{&c.port: s.Port, &c.name: s.Database} {
-		if value != nil {
-			*to = fmt.Sprint(value)
-		}
+	if s.Port != nil {
+		c.port = fmt.Sprint(s.Port)
+	}
+	if s.Database != nil {
+		c.name = fmt.Sprint(s.Database)
 	}
 
 	return c, ""

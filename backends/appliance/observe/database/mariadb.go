@@ -13,29 +13,34 @@ import (
 
 // readMariaDB queries the server for its role, which its option files do not record.
 func readMariaDB(ctx context.Context, h observe.Host) (s server, problem *drift.Unknown) {
-	texts, problem := queryAll(ctx, h, []string{"mariadb", "--batch", "--execute"},
-		`SHOW ALL REPLICAS STATUS\G`, "SHOW REPLICA HOSTS",
+	client := []string{"mariadb", "--batch", "--execute"}
+	texts, problem := queryAll(ctx, h, client,
+		`SHOW ALL REPLICAS STATUS\G`,
+		"SHOW REPLICA HOSTS",
 		"SHOW GLOBAL VARIABLES WHERE Variable_name IN ('wsrep_on', 'port', 'read_only')",
-		"SELECT Host FROM mysql.user WHERE Repl_slave_priv = 'Y' AND Super_priv = 'N'") // administrators are not replicas
-
+		"SELECT Host FROM mysql.user WHERE Repl_slave_priv = 'Y' AND Super_priv = 'N'", // administrators are not replicas
+	)
 	if problem != nil {
 		return s, problem
 	}
 
-	status := parseKeyValues(texts[0])
-	variables := map[string]string{}
-	replicas, ok := column(texts[1], "Server_id")
-	names, named := column(texts[2], "Variable_name")
-	hosts, granted := column(texts[3], "Host")
+	statusText := texts[0]
+	variablesText := texts[2]
+	replicas, hasReplicas := column(texts[1], "Server_id")
+	names, hasNames := column(variablesText, "Variable_name")
+	hosts, hasHosts := column(texts[3], "Host")
 
+	status := parseKeyValues(statusText)
 	host, replica := status["Master_Host"]
-	hasColumns := ok && named && granted && len(names) > 0
-	strayStatus := !replica && strings.Trim(texts[0], conf.Whitespace) != ""
+
+	hasColumns := hasReplicas && hasNames && hasHosts && len(names) > 0
+	strayStatus := !replica && strings.Trim(statusText, conf.Whitespace) != ""
 	if !hasColumns || strayStatus {
 		return s, &drift.Unknown{Kind: drift.Malformed, Reason: "mariadb returned unexpected output"}
 	}
 
-	for _, line := range strings.Split(texts[2], "\n") {
+	variables := map[string]string{}
+	for _, line := range strings.Split(variablesText, "\n") {
 		name, value, _ := strings.Cut(line, "\t")
 		variables[name] = value
 	}
@@ -54,7 +59,7 @@ func readMariaDB(ctx context.Context, h observe.Host) (s server, problem *drift.
 			Kind:   drift.Unsupported,
 			Reason: "it is in a Galera cluster, which the spec does not support",
 		}
-	case strings.Count(texts[0], " Master_Host:") > 1:
+	case strings.Count(statusText, " Master_Host:") > 1:
 		s.role = "replica" // multi-source: there is no single primary
 	case replica:
 		s.role = "replica"

@@ -14,15 +14,13 @@ import (
 
 // readPostgreSQL queries the server for its role.
 func readPostgreSQL(ctx context.Context, h observe.Host) (s server, problem *drift.Unknown) {
-	texts, problem := queryAll(ctx, h, []string{
-		"runuser", "-u", "postgres", "--", "psql", "--no-psqlrc", "-At", "-F", "\t", "-c",
-	},
+	client := []string{"runuser", "-u", "postgres", "--", "psql", "--no-psqlrc", "-At", "-F", "\t", "-c"}
+	texts, problem := queryAll(ctx, h, client,
 		"SELECT pg_is_in_recovery(), (SELECT count(*) FROM pg_stat_replication), current_setting('port')",
 		"SELECT conninfo FROM pg_stat_wal_receiver",
 		"SELECT current_setting('primary_conninfo')",
 		"SELECT f, (SELECT count(error) FROM pg_hba_file_rules), (pg_stat_file(f)).modification > pg_conf_load_time(), "+
 			"(SELECT string_agg(rolname, ',') FROM pg_roles WHERE rolcanlogin AND (rolreplication OR rolsuper)) FROM current_setting('hba_file') f")
-
 	if problem != nil {
 		return s, problem
 	}
@@ -33,8 +31,11 @@ func readPostgreSQL(ctx context.Context, h observe.Host) (s server, problem *dri
 		return s, observe.Unknownf(drift.Malformed, "psql returned unexpected output")
 	}
 
+	inRecovery := state[0] == "t"
+	hasReplicas := state[1] != "0"
+
 	s = server{role: "standalone", source: "psql", port: state[2]}
-	if state[0] == "t" {
+	if inRecovery {
 		s.role = "replica"
 
 		for _, text := range texts[1:3] {
@@ -48,16 +49,21 @@ func readPostgreSQL(ctx context.Context, h observe.Host) (s server, problem *dri
 		return s, nil
 	}
 
+	hbaFile := hba[0]
+	hbaRejected := hba[1] != "0"
+	hbaChanged := hba[2] == "t"
+	roles := strings.Split(hba[3], ",")
+
 	// The rules come from the file because pg_hba_file_rules drops quotes, which distinguish
 	// the keyword replication from a database of that name.
-	file := h.ReadFile(hba[0])
+	file := h.ReadFile(hbaFile)
 	rules, err := conf.ParseHBA(file.Text)
 	switch {
 	case !file.OK():
 		return s, file.Problem
 	case err != nil:
 		return s, observe.Unknownf(drift.Malformed, "%s %v", file.Source, err)
-	case hba[1] != "0":
+	case hbaRejected:
 		return s, observe.Unknownf(drift.Malformed, "the server rejects %s: see the view pg_hba_file_rules",
 			file.Source)
 	case slices.ContainsFunc(rules, includesFile):
@@ -65,11 +71,11 @@ func readPostgreSQL(ctx context.Context, h observe.Host) (s server, problem *dri
 			file.Source)
 	}
 
-	s.allowed, s.allowedUnknown = replicationOrigins(rules, strings.Split(hba[3], ","))
-	if hba[2] == "t" {
+	s.allowed, s.allowedUnknown = replicationOrigins(rules, roles)
+	if hbaChanged {
 		s.allowedUnknown = file.Source + " changed after the server loaded it: run SELECT pg_reload_conf()"
 	}
-	if state[1] != "0" || len(s.allowed) > 0 {
+	if hasReplicas || len(s.allowed) > 0 {
 		s.role = "primary"
 	}
 
@@ -136,5 +142,6 @@ func relate(a, b string) (covers, overlaps bool) {
 		return a == "all" || a == b, true
 	}
 
-	return outer.Overlaps(inner) && outer.Bits() <= inner.Bits(), outer.Overlaps(inner)
+	overlaps = outer.Overlaps(inner)
+	return overlaps && outer.Bits() <= inner.Bits(), overlaps
 }

@@ -53,14 +53,57 @@ func engines() []engine {
 // below database.server exists.
 func ReadServer(ctx context.Context, h observe.Host) []observe.Reading {
 	at := func(names ...string) []string { return append([]string{"database", "server"}, names...) }
-	var installed []engine
-	var binaries []string
 
+	installed, binaries, problem := installedEngines(h)
+	if problem != nil {
+		return []observe.Reading{observe.Unreadable(problem, at()...)}
+	}
+	if len(installed) == 0 {
+		return nil
+	}
+
+	// Prefer the declared engine. Otherwise, Redis beside an SQL server is only its cache.
+	i := slices.IndexFunc(installed, func(e engine) bool { return e.name == h.Spec.Text(at("engine")...) })
+	if i < 0 && len(installed) > 1 && installed[1].name != "redis" {
+		problem := observe.Unknownf(drift.Unsupported, "more than one database server is installed: %s",
+			strings.Join(binaries, ", "))
+		return []observe.Reading{observe.Unreadable(problem, at()...)}
+	}
+
+	e := installed[max(i, 0)]
+	binary := binaries[max(i, 0)]
+
+	s, problem := e.read(ctx, h)
+	if problem != nil {
+		problem = observe.Unknownf(problem.Kind, "%s is installed (%s), but its role is unknown: %s",
+			e.name, binary, problem.Reason)
+		return []observe.Reading{observe.Unreadable(problem, at()...)}
+	}
+
+	role := observe.Found(s.role, s.source, at("role")...)
+	role.Note = roleWarning(h.Spec.Text(at("role")...), s.role)
+
+	all := []observe.Reading{
+		observe.Found(e.name, binary, at("engine")...),
+		role,
+		listenAddresses(ctx, h, e, s.port),
+	}
+	all = append(all, s.replication(e)...)
+
+	if e.name == "mariadb" {
+		all = append(all, s.readOnlyReading())
+	}
+
+	return all
+}
+
+// installedEngines returns the engines on the host, and the binary of each for messages.
+func installedEngines(h observe.Host) (installed []engine, binaries []string, problem *drift.Unknown) {
 	for _, e := range engines() {
 		for _, pattern := range e.binaries {
 			names, problem := h.GlobExisting(pattern)
 			if problem != nil {
-				return []observe.Reading{observe.Unreadable(problem, at()...)}
+				return nil, nil, problem
 			}
 
 			if len(names) > 0 {
@@ -71,42 +114,7 @@ func ReadServer(ctx context.Context, h observe.Host) []observe.Reading {
 		}
 	}
 
-	if len(installed) == 0 {
-		return nil
-	}
-
-	// Prefer the declared engine. Otherwise, Redis beside an SQL server is only its cache.
-	i := slices.IndexFunc(installed, func(e engine) bool { return e.name == h.Spec.Text(at("engine")...) })
-	if i < 0 && len(installed) > 1 && installed[1].name != "redis" {
-		return []observe.Reading{observe.Unreadable(
-			observe.Unknownf(drift.Unsupported, "more than one database server is installed: %s",
-				strings.Join(binaries, ", ")),
-			at()...,
-		)}
-	}
-
-	e := installed[max(i, 0)]
-	binary := binaries[max(i, 0)]
-	s, problem := e.read(ctx, h)
-
-	if problem != nil {
-		return []observe.Reading{observe.Unreadable(
-			observe.Unknownf(problem.Kind, "%s is installed (%s), but its role is unknown: %s",
-				e.name, binary, problem.Reason),
-			at()...,
-		)}
-	}
-
-	role := observe.Found(s.role, s.source, at("role")...)
-	role.Note = roleWarning(h.Spec.Text(at("role")...), s.role)
-	all := []observe.Reading{observe.Found(e.name, binary, at("engine")...), role, listenAddresses(ctx, h, e, s.port)}
-	all = append(all, s.replication(e)...)
-
-	if e.name == "mariadb" {
-		all = append(all, s.readOnlyReading())
-	}
-
-	return all
+	return installed, binaries, nil
 }
 
 // roleWarning returns the note for a role drift whose correction would destroy data.
@@ -142,8 +150,10 @@ func (s server) readOnlyReading() observe.Reading {
 // portReading returns a configured port. An omitted port is the engine's default, which is
 // listed only if the spec declares it.
 func portReading(port, engineName, source string, path ...string) observe.Reading {
-	e := engines()[slices.IndexFunc(engines(), func(e engine) bool { return e.name == engineName })]
-	n, err := strconv.ParseInt(cmp.Or(port, e.port), 10, 32)
+	known := engines()
+	i := slices.IndexFunc(known, func(e engine) bool { return e.name == engineName })
+
+	n, err := strconv.ParseInt(cmp.Or(port, known[i].port), 10, 32)
 	if err != nil {
 		return observe.Unreadable(observe.Unknownf(drift.Malformed, "%s has an invalid port", source), path...)
 	}
@@ -207,21 +217,21 @@ func listenAddresses(ctx context.Context, h observe.Host, e engine, port string)
 			continue
 		}
 
-		end := strings.LastIndex(words[3], ":")
-		if end < 0 || words[3][end+1:] != port {
+		local := words[3]
+		colon := strings.LastIndex(local, ":")
+		if colon < 0 || local[colon+1:] != port {
 			continue
 		}
 
-		if a := anyAddress(strings.Trim(words[3][:end], "[]")); !slices.Contains(listen, a) {
-			listen = append(listen, a)
+		address := anyAddress(strings.Trim(local[:colon], "[]"))
+		if !slices.Contains(listen, address) {
+			listen = append(listen, address)
 		}
 	}
 
 	if len(listen) == 0 {
-		return observe.Unreadable(
-			observe.Unknownf(drift.Absent, "%s lists no socket with port %s", sockets.Source, port),
-			at...,
-		)
+		problem := observe.Unknownf(drift.Absent, "%s lists no socket with port %s", sockets.Source, port)
+		return observe.Unreadable(problem, at...)
 	}
 
 	slices.Sort(listen)
@@ -252,17 +262,18 @@ func queryAll(ctx context.Context, h observe.Host, argv []string, queries ...str
 	results := make([]observe.Content, len(queries))
 	var all sync.WaitGroup
 	for i, query := range queries {
-		all.Go(func() { results[i] = h.QueryTimeout(ctx, Timeout, append(slices.Clone(argv), query)...) })
+		queryArgv := append(slices.Clone(argv), query)
+		all.Go(func() { results[i] = h.QueryTimeout(ctx, Timeout, queryArgv...) })
 	}
-
 	all.Wait()
+
 	texts := make([]string, len(queries))
-	for i, a := range results {
-		if !a.OK() {
-			return nil, a.Problem
+	for i, result := range results {
+		if !result.OK() {
+			return nil, result.Problem
 		}
 
-		texts[i] = a.Text
+		texts[i] = result.Text
 	}
 
 	return texts, nil

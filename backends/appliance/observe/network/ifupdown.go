@@ -76,19 +76,9 @@ func (r *interfacesReader) follow(s conf.Stanza, dir, pattern string, depth int)
 	}
 
 	if s.Words[0] == "source-directory" {
-		dirs := names
-		names = nil
-		for _, dir := range dirs {
-			below, problem := r.h.List(dir)
-			if problem != nil {
-				return problem
-			}
-
-			for _, name := range below {
-				if runParts(name) {
-					names = append(names, path.Join(dir, name))
-				}
-			}
+		names, problem = r.filesIn(names)
+		if problem != nil {
+			return problem
 		}
 	}
 
@@ -102,6 +92,24 @@ func (r *interfacesReader) follow(s conf.Stanza, dir, pattern string, depth int)
 	}
 
 	return nil
+}
+
+// filesIn returns the files that source-directory reads in the directories.
+func (r *interfacesReader) filesIn(dirs []string) (files []string, problem *drift.Unknown) {
+	for _, dir := range dirs {
+		names, problem := r.h.List(dir)
+		if problem != nil {
+			return nil, problem
+		}
+
+		for _, name := range names {
+			if runParts(name) {
+				files = append(files, path.Join(dir, name))
+			}
+		}
+	}
+
+	return files, nil
 }
 
 // runParts reports whether source-directory reads a file with that name.

@@ -3,7 +3,6 @@ package network
 
 import (
 	"context"
-	"fmt"
 	"path"
 	"slices"
 	"strings"
@@ -24,16 +23,15 @@ func ReadManagedBy(_ context.Context, h observe.Host) []observe.Reading {
 		return []observe.Reading{observe.Unreadable(problem, at...)}
 	}
 
-	r := observe.Found("file", uplinks[0].Source, at...)
-	switch exists, problem := h.Exists(ContainerMarker); {
-	case problem != nil:
+	inContainer, problem := h.Exists(ContainerMarker)
+	if problem != nil {
 		return []observe.Reading{observe.Unreadable(problem, at...)}
-	case exists:
-		r.Value = "host"
-		r.Source = h.DisplayPath(ContainerMarker)
+	}
+	if inContainer {
+		return []observe.Reading{observe.Found("host", h.DisplayPath(ContainerMarker), at...)}
 	}
 
-	return []observe.Reading{r}
+	return []observe.Reading{observe.Found("file", uplinks[0].Source, at...)}
 }
 
 // ReadInterfaces reads the network interfaces that ifupdown or systemd-networkd
@@ -180,11 +178,10 @@ func dhcpOrAuto(ctx context.Context, h observe.Host, i conf.Interface, method ob
 		reason = result.Problem.Reason
 	}
 
-	return observe.Unreadable(&drift.Unknown{
-		Kind: drift.Unsupported,
-		Reason: fmt.Sprintf("%s: inet6 dhcp of %s can mean DHCPv6 or SLAAC; %s; no lease in %s or %s",
-			i.Source, i.Name, reason, h.DisplayPath(dhcpcd), h.DisplayPath(dhclient)),
-	}, method.Path...)
+	problem := observe.Unknownf(drift.Unsupported,
+		"%s: inet6 dhcp of %s can mean DHCPv6 or SLAAC; %s; no lease in %s or %s",
+		i.Source, i.Name, reason, h.DisplayPath(dhcpcd), h.DisplayPath(dhclient))
+	return observe.Unreadable(problem, method.Path...)
 }
 
 // advertised returns a global address of an interface that SLAAC made, according to

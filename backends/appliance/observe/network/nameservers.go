@@ -91,11 +91,9 @@ func findNameservers(h observe.Host) (nameservers, *drift.Unknown) {
 		return upstream(h, file.Source, local[0])
 	}
 
-	return nameservers{}, &drift.Unknown{
-		Kind: drift.Unsupported,
-		Reason: fmt.Sprintf("%s names only %s, a local resolver with unknown upstream servers",
-			file.Source, addressStrings(local)[0]),
-	}
+	return nameservers{}, observe.Unknownf(drift.Unsupported,
+		"%s names only %s, a local resolver with unknown upstream servers",
+		file.Source, addressStrings(local)[0])
 }
 
 // upstream reads the servers behind systemd-resolved.
@@ -112,11 +110,9 @@ func upstream(h observe.Host, source string, stub netip.Addr) (nameservers, *dri
 			kind = drift.Offline
 		}
 
-		return nameservers{}, &drift.Unknown{
-			Kind: kind,
-			Reason: fmt.Sprintf(
-				"%s names %v, the address of systemd-resolved; %s, where its servers are written at run time, not present", source, stub, file.Source),
-		}
+		return nameservers{}, observe.Unknownf(kind,
+			"%s names %v, the address of systemd-resolved; %s, where its servers are written at run time, not present",
+			source, stub, file.Source)
 	}
 
 	return nameservers{}, file.Problem

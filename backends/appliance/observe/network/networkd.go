@@ -117,7 +117,7 @@ func networkFiles(h observe.Host) ([]networkFile, *drift.Unknown) {
 // layeredFiles returns the files with a suffix in a directory below several others, sorted by
 // name. A file hides those of the same name in later directories.
 func layeredFiles(h observe.Host, dirs []string, below, suffix string) ([]string, *drift.Unknown) {
-	at := map[string]string{}
+	pathOf := map[string]string{}
 	for _, dir := range dirs {
 		dir = path.Join(dir, below)
 		all, problem := h.List(dir)
@@ -126,15 +126,15 @@ func layeredFiles(h observe.Host, dirs []string, below, suffix string) ([]string
 		}
 
 		for _, name := range all {
-			if strings.HasSuffix(name, suffix) && at[name] == "" {
-				at[name] = path.Join(dir, name)
+			if strings.HasSuffix(name, suffix) && pathOf[name] == "" {
+				pathOf[name] = path.Join(dir, name)
 			}
 		}
 	}
 
 	var paths []string
-	for _, name := range slices.Sorted(maps.Keys(at)) {
-		paths = append(paths, at[name])
+	for _, name := range slices.Sorted(maps.Keys(pathOf)) {
+		paths = append(paths, pathOf[name])
 	}
 
 	return paths, nil

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	apispec "github.com/tlspu/keel/api/appliance"
+	"github.com/tlspu/keel/backends/appliance/observe"
 	"github.com/tlspu/keel/core/drift"
 )
 
@@ -117,11 +118,9 @@ func nameserver(line string) string {
 func ambiguous(servers []server) *drift.Unknown {
 	for _, s := range servers {
 		if _, err := netip.ParseAddr(s.word); err != nil {
-			return &drift.Unknown{
-				Kind: drift.Unsupported,
-				Reason: fmt.Sprintf(
-					"%s names %s, which the resolver reads as %v: write four decimal numbers without leading zeros", s.source, s.word, s.Addr),
-			}
+			return observe.Unknownf(drift.Unsupported,
+				"%s names %s, which the resolver reads as %v: write four decimal numbers without leading zeros",
+				s.source, s.word, s.Addr)
 		}
 	}
 

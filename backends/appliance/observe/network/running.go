@@ -133,7 +133,8 @@ func runningWireGuard(
 	}
 
 	if len(allowedIPs) > 0 && !config.Commands {
-		r := observe.Found(slices.Sorted(maps.Keys(allowedIPs)), out.Source, wireGuardPath("unconfigured_peers")...)
+		unconfigured := slices.Sorted(maps.Keys(allowedIPs))
+		r := observe.Found(unconfigured, out.Source, wireGuardPath("unconfigured_peers")...)
 		r.Unlisted = true
 		r.Expected = "none"
 		r.Hint = "the running interface has peers that are not in its file"
@@ -171,7 +172,8 @@ func handshakes(ctx context.Context, h observe.Host, device string, peers []conf
 
 		age := "none"
 		if seconds != 0 {
-			age = h.Now().Sub(time.Unix(seconds, 0)).Round(time.Second).String() + " ago"
+			elapsed := h.Now().Sub(time.Unix(seconds, 0))
+			age = elapsed.Round(time.Second).String() + " ago"
 		}
 
 		found = append(found, wireGuardStatus(age, "peers", peer.PublicKey, "handshake"))

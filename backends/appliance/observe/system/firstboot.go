@@ -14,7 +14,7 @@ import (
 
 // ReadSecrets names the secrets that the host needs. It reads none of them.
 func ReadSecrets(_ context.Context, h observe.Host) []observe.Reading {
-	first := conf.Assignments(h.ReadFile(inithooksConf).Text, "DB_PASS", "APP_PASS")
+	variables := conf.Assignments(h.ReadFile(inithooksConf).Text, "DB_PASS", "APP_PASS")
 	database, _ := h.Exists("/etc/mysql", "/etc/postgresql")
 	var all []observe.Reading
 
@@ -23,8 +23,8 @@ func ReadSecrets(_ context.Context, h observe.Host) []observe.Reading {
 		needed bool
 	}{
 		{"root_password", true},
-		{"db_password", database || first["DB_PASS"] != ""},
-		{"app_password", first["APP_PASS"] != ""},
+		{"db_password", database || variables["DB_PASS"] != ""},
+		{"app_password", variables["APP_PASS"] != ""},
 	}
 	for _, s := range secrets {
 		if s.needed {
@@ -97,10 +97,10 @@ func ReadChannels(_ context.Context, h observe.Host) []observe.Reading {
 		Webhook  map[string]any
 	}
 
-	from := json.NewDecoder(strings.NewReader(file.Text))
-	from.UseNumber() // a chat_id has up to 52 bits
+	decoder := json.NewDecoder(strings.NewReader(file.Text))
+	decoder.UseNumber() // a chat_id has up to 52 bits
 
-	if file.OK() && from.Decode(&channels) != nil {
+	if file.OK() && decoder.Decode(&channels) != nil {
 		file.Problem = &drift.Unknown{Kind: drift.Malformed, Reason: file.Source + " is not valid JSON"}
 	}
 	if !file.OK() {
@@ -150,10 +150,10 @@ func ReadChannels(_ context.Context, h observe.Host) []observe.Reading {
 func ReadIdentity(_ context.Context, h observe.Host) []observe.Reading {
 	identity := "unknown appliance"
 	name := conf.FirstWord(h.ReadFile("/etc/turnkey_version").Text)
-	for _, made := range []string{"turnkey-", "keel-"} {
-		parts := strings.Split(strings.TrimPrefix(name, made), "-")
+	for _, prefix := range []string{"turnkey-", "keel-"} {
+		parts := strings.Split(strings.TrimPrefix(name, prefix), "-")
 		n := len(parts)
-		if strings.HasPrefix(name, made) && n > 3 && !strings.ContainsFunc(name, unprintable) {
+		if strings.HasPrefix(name, prefix) && n > 3 && !strings.ContainsFunc(name, unprintable) {
 			identity = fmt.Sprintf("%s %s (%s, %s)", strings.Join(parts[:n-3], "-"), parts[n-3], parts[n-2], parts[n-1])
 		}
 	}

@@ -84,10 +84,8 @@ func ReadFQDN(ctx context.Context, h observe.Host) []observe.Reading {
 
 	name, problem := hostname(h)
 	if problem != nil {
-		return []observe.Reading{fqdn(drift.Unknown{
-			Kind:   problem.Kind,
-			Reason: "no hostname to look up: " + problem.Reason,
-		}, "")}
+		problem = observe.Unknownf(problem.Kind, "no hostname to look up: %s", problem.Reason)
+		return []observe.Reading{fqdn(*problem, "")}
 	}
 
 	hosts := h.ReadFile(observe.HostsFile)
@@ -112,17 +110,7 @@ func ReadFQDN(ctx context.Context, h observe.Host) []observe.Reading {
 		return []observe.Reading{full}
 	}
 
-	reasons := make([]string, 0, 3)
-	switch {
-	case hosts.Absent():
-		reasons = append(reasons, hosts.Problem.Reason)
-	case found.full != "":
-		reasons = append(reasons, fmt.Sprintf("%s has no fully qualified name for %s: line %d resolves it to %s, before %s",
-			hosts.Source, name, found.line, found.canonical, found.full))
-	default:
-		reasons = append(reasons, fmt.Sprintf("%s has no fully qualified name for %s", hosts.Source, name))
-	}
-
+	reasons := []string{found.whyUnqualified(hosts, name)}
 	if result.OK() {
 		reasons = append(reasons, fmt.Sprintf("%s returned %q", result.Source, reported))
 	} else {
@@ -130,7 +118,9 @@ func ReadFQDN(ctx context.Context, h observe.Host) []observe.Reading {
 	}
 
 	reasons = append(reasons, "the system phase of apply writes it (spec apply --system-only)")
-	return []observe.Reading{fqdn(drift.Unknown{Kind: drift.Unset, Reason: strings.Join(reasons, "; ")}, "")}
+	unset := drift.Unknown{Kind: drift.Unset, Reason: strings.Join(reasons, "; ")}
+
+	return []observe.Reading{fqdn(unset, "")}
 }
 
 // queryFQDN runs "hostname -f", unless that could send a DNS query.
@@ -138,14 +128,9 @@ func queryFQDN(ctx context.Context, h observe.Host) observe.Content {
 	services, problem := nameServices(h, "hosts")
 	onlyFiles := problem == nil && slices.Equal(services, []string{"files"})
 	if h.Live && !onlyFiles {
-		return observe.Content{
-			Source: "hostname -f",
-			Problem: &drift.Unknown{
-				Kind: drift.Unsupported,
-				Reason: fmt.Sprintf(
-					"hostname -f not run: according to %s it could query DNS", h.DisplayPath(nsswitch)),
-			},
-		}
+		problem := observe.Unknownf(drift.Unsupported, "hostname -f not run: according to %s it could query DNS",
+			h.DisplayPath(nsswitch))
+		return observe.Content{Source: "hostname -f", Problem: problem}
 	}
 
 	result := h.Query(ctx, "hostname", "-f")
@@ -179,6 +164,19 @@ func (e hostsMatch) fqdn() string {
 	}
 
 	return ""
+}
+
+// whyUnqualified explains why the lookup of name in hosts gave no fully qualified name.
+func (e hostsMatch) whyUnqualified(hosts observe.Content, name string) string {
+	switch {
+	case hosts.Absent():
+		return hosts.Problem.Reason
+	case e.full != "":
+		return fmt.Sprintf("%s has no fully qualified name for %s: line %d resolves it to %s, before %s",
+			hosts.Source, name, e.line, e.canonical, e.full)
+	}
+
+	return fmt.Sprintf("%s has no fully qualified name for %s", hosts.Source, name)
 }
 
 // lookup reads /etc/hosts like a resolver: "#" starts a comment, a line without an

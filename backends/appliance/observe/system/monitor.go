@@ -26,18 +26,14 @@ func ReadMonitor(ctx context.Context, h observe.Host) []observe.Reading {
 	}
 
 	if !strings.HasPrefix(file.Text, monit.Header) {
-		return []observe.Reading{observe.Unreadable(&drift.Unknown{
-			Kind:   drift.Unsupported,
-			Reason: file.Source + " was not written by keel",
-		}, "monitor")}
+		problem := observe.Unknownf(drift.Unsupported, "%s was not written by keel", file.Source)
+		return []observe.Reading{observe.Unreadable(problem, "monitor")}
 	}
 
 	services, err := conf.ParseMonitChecks(file.Text)
 	if err != nil {
-		return []observe.Reading{observe.Unreadable(
-			observe.Unknownf(drift.Malformed, "%s %v", file.Source, err),
-			"monitor",
-		)}
+		problem := observe.Unknownf(drift.Malformed, "%s %v", file.Source, err)
+		return []observe.Reading{observe.Unreadable(problem, "monitor")}
 	}
 
 	settings, problem := monit.ReadSettings(h)
@@ -56,23 +52,10 @@ func ReadMonitor(ctx context.Context, h observe.Host) []observe.Reading {
 	case edited >= 0:
 		enabled.Value = "true, but " + services[edited].Name + " has an unexpected alert command"
 	case h.Booted():
-		running, err := monit.Running(ctx, h)
-		if err != nil {
-			enabled.Value = drift.UnknownFrom(err)
-			break
-		}
-		if !running {
-			enabled = enabled.WithRunning(false, "pidof monit")
-			break
-		}
-
-		if syntax := h.Query(ctx, "monit", "-t"); !syntax.OK() { // only now: its first run creates files
-			return []observe.Reading{observe.Unreadable(syntax.Problem, "monitor")}
-		}
-
-		marker := observe.PendingFile("monitor")
-		if pending, _ := h.Exists(marker); pending {
-			enabled = enabled.WithRunning("true, but an interrupted apply did not reload Monit", marker)
+		var invalid *drift.Unknown
+		enabled, invalid = runningMonit(ctx, h, enabled)
+		if invalid != nil {
+			return []observe.Reading{observe.Unreadable(invalid, "monitor")}
 		}
 	}
 
@@ -82,6 +65,30 @@ func ReadMonitor(ctx context.Context, h observe.Host) []observe.Reading {
 	}
 
 	return c.all
+}
+
+// runningMonit adds the daemon's state to the reading of monitor.enabled. It returns a problem
+// if Monit rejects its configuration.
+func runningMonit(ctx context.Context, h observe.Host, enabled observe.Reading) (observe.Reading, *drift.Unknown) {
+	running, err := monit.Running(ctx, h)
+	if err != nil {
+		enabled.Value = drift.UnknownFrom(err)
+		return enabled, nil
+	}
+	if !running {
+		return enabled.WithRunning(false, "pidof monit"), nil
+	}
+
+	if syntax := h.Query(ctx, "monit", "-t"); !syntax.OK() { // only now: its first run creates files
+		return enabled, syntax.Problem
+	}
+
+	marker := observe.PendingFile("monitor")
+	if pending, _ := h.Exists(marker); pending {
+		enabled = enabled.WithRunning("true, but an interrupted apply did not reload Monit", marker)
+	}
+
+	return enabled, nil
 }
 
 // checks collects the readings below monitor.checks.
@@ -95,8 +102,11 @@ type checks struct {
 // service extracts the thresholds of one Monit service. All file systems share theirs.
 func (c *checks) service(s conf.MonitService) {
 	name, ok := strings.CutPrefix(s.Name, "keel_")
+	if !ok {
+		return
+	}
+
 	switch {
-	case !ok:
 	case strings.HasPrefix(name, "disk_warn_"):
 		c.threshold(s, "space", 1, "disk", "warn")
 	case strings.HasPrefix(name, "disk_critical_"):

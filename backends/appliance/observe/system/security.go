@@ -129,21 +129,26 @@ func recipients(aliases map[string]conf.Alias, name string) (addresses, local []
 	for len(todo) > 0 {
 		to := strings.TrimSuffix(todo[0], "@localhost")
 		todo = todo[1:]
-		next, alias := aliases[strings.ToLower(to)]
+
+		key := strings.ToLower(to)
+		if seen[key] {
+			continue
+		}
+		seen[key] = true
+
+		alias, isAlias := aliases[key]
+		isProgramOrFile := strings.HasPrefix(to, "|") || strings.HasPrefix(to, "/")
 
 		switch {
-		case seen[strings.ToLower(to)]:
-		case next.Err != nil:
-			return nil, nil, next.Err
-		case alias:
-			todo = append(slices.Clone(next.Recipients), todo...)
-		case strings.Contains(to, "@") && !strings.HasPrefix(to, "|") && !strings.HasPrefix(to, "/"):
+		case alias.Err != nil:
+			return nil, nil, alias.Err
+		case isAlias:
+			todo = append(slices.Clone(alias.Recipients), todo...)
+		case strings.Contains(to, "@") && !isProgramOrFile:
 			addresses = append(addresses, to)
 		default:
 			local = append(local, to)
 		}
-
-		seen[strings.ToLower(to)] = true
 	}
 
 	return addresses, local, nil
@@ -215,10 +220,9 @@ func ReadHub(_ context.Context, h observe.Host) []observe.Reading {
 	case problem != nil:
 		return []observe.Reading{observe.Unreadable(problem, at...)}
 	case registered:
-		return []observe.Reading{observe.Unreadable(&drift.Unknown{
-			Kind:   drift.Unsupported,
-			Reason: h.DisplayPath(registration) + " shows that the machine is registered; its key is never read",
-		}, at...)}
+		problem = observe.Unknownf(drift.Unsupported, "%s shows that the machine is registered; its key is never read",
+			h.DisplayPath(registration))
+		return []observe.Reading{observe.Unreadable(problem, at...)}
 	}
 
 	r := observe.Found("skip", h.DisplayPath(registration), at...)

@@ -77,18 +77,10 @@ func (p keyPolicy) authorizedKeys(h observe.Host, user account) observe.Reading 
 			continue
 		}
 
-		for i, line := range strings.Split(file.Text, "\n") {
-			line = strings.TrimLeft(strings.TrimRight(line, " \t\r"), " \t")
-			key, ok := accounts.ParseKey(line)
-			switch {
-			case line == "" || line[0] == '#':
-			case ok && key.Complete() && key.ValidOptions():
-				keys = append(keys, withoutCommand(key))
-			case strings.Contains(line, "AAAA"): // every key blob starts with this
-				keys = append(keys, fmt.Sprintf("(an unrecognized key on line %d)", i+1))
-			default:
-				r.Hint = file.Source + " has lines that are not keys"
-			}
+		listed, hasOtherLines := listKeys(file.Text)
+		keys = append(keys, listed...)
+		if hasOtherLines {
+			r.Hint = file.Source + " has lines that are not keys"
 		}
 	}
 
@@ -116,6 +108,29 @@ func (p keyPolicy) authorizedKeys(h observe.Host, user account) observe.Reading 
 	}
 
 	return r
+}
+
+// listKeys returns the keys in an authorized_keys file, with a placeholder for each that sshd
+// does not accept.
+func listKeys(text string) (keys []string, hasOtherLines bool) {
+	for i, line := range strings.Split(text, "\n") {
+		line = strings.TrimLeft(strings.TrimRight(line, " \t\r"), " \t")
+		if line == "" || line[0] == '#' {
+			continue
+		}
+
+		key, ok := accounts.ParseKey(line)
+		switch {
+		case ok && key.Complete() && key.ValidOptions():
+			keys = append(keys, withoutCommand(key))
+		case strings.Contains(line, "AAAA"): // every key blob starts with this
+			keys = append(keys, fmt.Sprintf("(an unrecognized key on line %d)", i+1))
+		default:
+			hasOtherLines = true
+		}
+	}
+
+	return keys, hasOtherLines
 }
 
 // rejects returns why sshd ignores a key file, or "". It reads the file as the user, and with
@@ -184,12 +199,14 @@ var keyOption = regexp.MustCompile(`(?:"(?:[^"\\]|\\+[^\\])*"|\\+"|[^,"])+`)
 // withoutCommand returns the line of a key without commands and variables, which may hold
 // passwords.
 func withoutCommand(key accounts.Key) string {
-	return keyOption.ReplaceAllStringFunc(key.Options, func(option string) string {
+	options := keyOption.ReplaceAllStringFunc(key.Options, func(option string) string {
 		name, _, _ := strings.Cut(option, "=")
 		if strings.EqualFold(name, "command") || strings.EqualFold(name, "environment") {
 			return name + `="(withheld)"`
 		}
 
 		return option
-	}) + strings.TrimPrefix(key.Line, key.Options)
+	})
+
+	return options + strings.TrimPrefix(key.Line, key.Options)
 }

@@ -134,9 +134,9 @@ func (g groupFile) membership(user, gid string) observe.Reading {
 
 // memberships returns the groups that list each user, in file order, and the name of the
 // group for each ID.
-func memberships(groups accounts.List) (of map[string][]string, name map[string]string) {
-	of = map[string][]string{}
-	name = map[string]string{}
+func memberships(groups accounts.List) (groupsOf map[string][]string, nameOf map[string]string) {
+	groupsOf = map[string][]string{}
+	nameOf = map[string]string{}
 	for entry := range groups.Entries() {
 		id, err := accounts.Number(entry[2])
 		if err != nil {
@@ -144,18 +144,18 @@ func memberships(groups accounts.List) (of map[string][]string, name map[string]
 		}
 
 		gid := strconv.Itoa(id)
-		if name[gid] == "" {
-			name[gid] = entry[0]
+		if nameOf[gid] == "" {
+			nameOf[gid] = entry[0]
 		}
 
 		for _, user := range accounts.Members(entry) { // membership is by ID
-			if !slices.Contains(of[user], name[gid]) {
-				of[user] = append(of[user], name[gid])
+			if !slices.Contains(groupsOf[user], nameOf[gid]) {
+				groupsOf[user] = append(groupsOf[user], nameOf[gid])
 			}
 		}
 	}
 
-	return of, name
+	return groupsOf, nameOf
 }
 
 // checkAccountSources returns why an account that passwd does not list may exist: the lines of

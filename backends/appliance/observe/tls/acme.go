@@ -121,14 +121,13 @@ func challenge(h observe.Host) observe.Reading {
 
 		switch kind := conf.Assignments(file.Text, "CHALLENGETYPE")["CHALLENGETYPE"]; kind {
 		case "":
+			continue
 		case "http-01", "dns-01":
 			return observe.Found(kind, file.Source, at...)
 		default:
-			return observe.Unreadable(
-				observe.Unknownf(drift.Unsupported, "%s sets the challenge %q, which the spec does not support",
-					file.Source, kind),
-				at...,
-			)
+			problem := observe.Unknownf(drift.Unsupported, "%s sets the challenge %q, which the spec does not support",
+				file.Source, kind)
+			return observe.Unreadable(problem, at...)
 		}
 	}
 
@@ -153,10 +152,7 @@ func certificate(h observe.Host, domains []string) observe.Reading {
 
 	leaf, err := leafOf([]byte(file.Text))
 	if err != nil {
-		return observe.Unreadable(&drift.Unknown{
-			Kind:   drift.Malformed,
-			Reason: file.Source + " " + err.Error(),
-		}, r.Path...)
+		return observe.Unreadable(observe.Unknownf(drift.Malformed, "%s %v", file.Source, err), r.Path...)
 	}
 
 	now := h.Now()
@@ -169,11 +165,9 @@ func certificate(h observe.Host, domains []string) observe.Reading {
 	case selfSigned(leaf):
 		r.Remark = "the certificate is self-signed"
 	case now.Before(leaf.NotBefore):
-		return observe.Unreadable(
-			observe.Unknownf(drift.Unsupported, "%s is valid from %s on: check the clock",
-				file.Source, leaf.NotBefore.Format("2006-01-02")),
-			r.Path...,
-		)
+		problem := observe.Unknownf(drift.Unsupported, "%s is valid from %s on: check the clock",
+			file.Source, leaf.NotBefore.Format("2006-01-02"))
+		return observe.Unreadable(problem, r.Path...)
 	case !now.Before(leaf.NotAfter):
 		r.Remark = "the certificate expired on " + leaf.NotAfter.Format("2006-01-02")
 	case len(uncovered) > 0:
