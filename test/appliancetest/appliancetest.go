@@ -24,7 +24,7 @@ import (
 // Today is the fake current time.
 var Today = time.Date(2026, 12, 1, 0, 0, 0, 0, time.UTC)
 
-// Tree maps paths of a host to contents; "-> x" is a symlink to x, "folder" a
+// Tree maps paths of a host to contents; "-> x" is a symlink to x, "directory" a
 // directory.
 type Tree map[string]string
 
@@ -33,26 +33,28 @@ func (t Tree) Write(tb testing.TB) string {
 	tb.Helper()
 	root := tb.TempDir()
 	for name, content := range t {
-		file := filepath.Join(root, name)
-		err := os.MkdirAll(filepath.Dir(file), 0o755)
-		target, link := strings.CutPrefix(content, "-> ")
-
-		switch {
-		case err != nil:
-		case link:
-			err = os.Symlink(target, file)
-		case content == "directory":
-			err = os.MkdirAll(file, 0o755)
-		default:
-			err = os.WriteFile(file, []byte(content), 0o644)
-		}
-
-		if err != nil {
+		if err := writeEntry(filepath.Join(root, name), content); err != nil {
 			tb.Fatal(err)
 		}
 	}
 
 	return root
+}
+
+// writeEntry creates one entry of a Tree, with its parent directories.
+func writeEntry(file, content string) error {
+	if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
+		return err
+	}
+
+	if target, isLink := strings.CutPrefix(content, "-> "); isLink {
+		return os.Symlink(target, file)
+	}
+	if content == "directory" {
+		return os.MkdirAll(file, 0o755)
+	}
+
+	return os.WriteFile(file, []byte(content), 0o644)
 }
 
 // HostAt returns the host with that root. It is live if run is not nil.

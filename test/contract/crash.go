@@ -163,8 +163,8 @@ func crashRun(t *testing.T, test, dir string, at int) crashReport {
 
 // waitStatus returns the wait status of a command that a signal terminated.
 func waitStatus(err error) (syscall.WaitStatus, bool) {
-	exit := new(exec.ExitError)
-	if !errors.As(err, &exit) {
+	exit, exited := errors.AsType[*exec.ExitError](err)
+	if !exited {
 		return 0, false
 	}
 
@@ -185,7 +185,7 @@ func crashChild(t *testing.T, c Crashes, text string) {
 	}
 
 	var report crashReport
-	res := c.Run(t.Context(), order.Dir, func(_ context.Context, _ int, s drift.Step, o *drift.Outcome) error {
+	hook := func(_ context.Context, _ int, s drift.Step, o *drift.Outcome) error {
 		when := beforeStep
 		if o != nil {
 			when = afterStep
@@ -198,10 +198,10 @@ func crashChild(t *testing.T, c Crashes, text string) {
 		}
 
 		return nil
-	})
+	}
 
+	res := c.Run(t.Context(), order.Dir, hook)
 	report.Changed = res.Changed
-
 	if res.Err != nil {
 		report.Err = res.Err.Error()
 	}

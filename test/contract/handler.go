@@ -2,7 +2,6 @@ package contract
 
 import (
 	"context"
-	"errors"
 	"maps"
 	"os"
 	"path/filepath"
@@ -266,28 +265,33 @@ func HandlerCrash(t *testing.T, c Handlers) {
 					}
 				},
 				Run: func(ctx context.Context, root string, hook drift.Hook) drift.Result {
-					run := command.RunnerFunc(func(ctx context.Context, cmd command.Cmd) ([]byte, error) {
-						out, err := c.Machine(t, root).Run(ctx, cmd)
-						if !cmd.Query {
-							_ = hook(ctx, 0, drift.Step{Text: cmd.Argv[0]}, &drift.Outcome{})
-						}
-
-						return out, err
-					})
-
-					target := Machine(t, root, run).Target(handler.Spec{
-						ID:        "sample",
-						Handler:   c.New(),
-						Params:    g.Params,
-						Sensitive: g.Sensitive,
-					})
-
-					return drift.Ensure(ctx, target, drift.Options{Hook: hook})
+					return ensureWithHook(ctx, t, c, g, root, hook)
 				},
 				Check: func(testing.TB, string) {}, // Crash has verified that no drift is left
 			})
 		})
 	}
+}
+
+// ensureWithHook runs a good case, and also calls hook after each command that changes something.
+func ensureWithHook(ctx context.Context, t *testing.T, c Handlers, g Good, root string, hook drift.Hook) drift.Result {
+	run := command.RunnerFunc(func(ctx context.Context, cmd command.Cmd) ([]byte, error) {
+		out, err := c.Machine(t, root).Run(ctx, cmd)
+		if !cmd.Query {
+			_ = hook(ctx, 0, drift.Step{Text: cmd.Argv[0]}, &drift.Outcome{})
+		}
+
+		return out, err
+	})
+
+	target := Machine(t, root, run).Target(handler.Spec{
+		ID:        "sample",
+		Handler:   c.New(),
+		Params:    g.Params,
+		Sensitive: g.Sensitive,
+	})
+
+	return drift.Ensure(ctx, target, drift.Options{Hook: hook})
 }
 
 // Files returns a Good.Setup that writes files, given as pairs of a path and a content.
@@ -297,8 +301,10 @@ func Files(pairs ...string) func(testing.TB, string) {
 
 		for pair := range slices.Chunk(pairs, 2) {
 			name := filepath.Join(root, pair[0])
-			err := errors.Join(os.MkdirAll(filepath.Dir(name), 0o755), os.WriteFile(name, []byte(pair[1]), 0o644))
-			if err != nil {
+			if err := os.MkdirAll(filepath.Dir(name), 0o755); err != nil {
+				t.Fatal(err)
+			}
+			if err := os.WriteFile(name, []byte(pair[1]), 0o644); err != nil {
 				t.Fatal(err)
 			}
 		}

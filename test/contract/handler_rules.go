@@ -174,7 +174,8 @@ func (s *handlers) bad(t *testing.T) {
 
 // names reports whether the error contains the key as a whole word.
 func names(err error, key string) bool {
-	return regexp.MustCompile(`(^|[^A-Za-z0-9])` + regexp.QuoteMeta(key) + `($|[^A-Za-z0-9])`).MatchString(err.Error())
+	word := regexp.MustCompile(`(^|[^A-Za-z0-9])` + regexp.QuoteMeta(key) + `($|[^A-Za-z0-9])`)
+	return word.MatchString(err.Error())
 }
 
 func (s *handlers) valid(t *testing.T, g Good) {
@@ -271,15 +272,7 @@ func (s *handlers) claims(t *testing.T, g Good) {
 		}
 
 		if kind, path, _ := strings.Cut(c, ":"); kind == "path" || kind == "part" {
-			if user, rest, is := accounts.InHome(path); is {
-				home, err := accounts.Home(View(t, m.root), user)
-				path = home + "/" + rest
-
-				if err != nil {
-					t.Fatal(err)
-				}
-			}
-
+			path = expandHome(t, m.root, path)
 			owned = append(owned, path, follow(t, m.root, path))
 		}
 	}
@@ -298,6 +291,23 @@ func (s *handlers) claims(t *testing.T, g Good) {
 			t.Errorf("%s changed and is claimed by none of %q", path, claims)
 		}
 	}
+}
+
+// expandHome replaces the ~user at the start of a path with that user's home directory in root.
+func expandHome(t testing.TB, root, path string) string {
+	t.Helper()
+
+	user, rest, inHome := accounts.InHome(path)
+	if !inHome {
+		return path
+	}
+
+	home, err := accounts.Home(View(t, root), user)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	return home + "/" + rest
 }
 
 // covers reports whether path may change for the owner of claimed: the claimed path
@@ -329,11 +339,8 @@ func (s *handlers) target(t *testing.T, g Good, ensured bool) {
 		Root: m.root,
 		Run:  m.run.next,
 		New: func(t testing.TB, run command.Runner) []drift.Target {
-			return []drift.Target{Machine(t, m.root, run).Target(handler.Spec{
-				ID:      "sample",
-				Handler: s.make(t),
-				Params:  m.params,
-			})}
+			spec := handler.Spec{ID: "sample", Handler: s.make(t), Params: m.params}
+			return []drift.Target{Machine(t, m.root, run).Target(spec)}
 		},
 	})
 }
@@ -386,10 +393,11 @@ func (s *handlers) failing(t *testing.T, g Good) {
 		ctx := t.Context()
 		_, was, _ := m.observe(ctx, t)
 		before := Snapshot(t, m.root)
+
 		m.run.at = m.run.attempts() + n
 		m.run.fail = func(command.Cmd) error { return errInjected }
-		changed, err := m.ensure(ctx, t)
 
+		changed, err := m.ensure(ctx, t)
 		if !m.run.hit() {
 			return
 		}
@@ -398,7 +406,8 @@ func (s *handlers) failing(t *testing.T, g Good) {
 		}
 
 		_, is, _ := m.observe(ctx, t)
-		truth := len(before.lasting(Snapshot(t, m.root))) > 0 || fmt.Sprint(was) != fmt.Sprint(is)
+		filesChanged := len(before.lasting(Snapshot(t, m.root))) > 0
+		truth := filesChanged || fmt.Sprint(was) != fmt.Sprint(is)
 		if changed != truth {
 			t.Errorf("command %d failed: changed is %v, want %v", n, changed, truth)
 		}
@@ -470,9 +479,9 @@ func (s *handlers) secret(t *testing.T, g Good) {
 			continue
 		}
 
-		for _, s := range outputs {
-			if strings.Contains(s, text) {
-				t.Errorf("the value of %s shows in: %s", p.Name, s)
+		for _, output := range outputs {
+			if strings.Contains(output, text) {
+				t.Errorf("the value of %s shows in: %s", p.Name, output)
 			}
 		}
 	}

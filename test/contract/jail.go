@@ -189,19 +189,19 @@ func (b *jailFixture) equal(what string, got, want any) {
 
 func (b *jailFixture) absentJail() {
 	ctx := b.Context()
-	j := b.d.Jails
+	jails := b.d.Jails
 
-	b.is(j.Destroy(ctx, "ka"), driver.ErrNotFound)
-	b.is(j.Start(ctx, "ka", driver.Command{Argv: b.h.Sleep}), driver.ErrNotFound)
-	b.is(j.Stop(ctx, "ka"), driver.ErrNotFound)
+	b.is(jails.Destroy(ctx, "ka"), driver.ErrNotFound)
+	b.is(jails.Start(ctx, "ka", driver.Command{Argv: b.h.Sleep}), driver.ErrNotFound)
+	b.is(jails.Stop(ctx, "ka"), driver.ErrNotFound)
 
-	_, err := j.Exec(ctx, "ka", driver.Command{Argv: b.h.Talk}, command.Streams{Out: io.Discard, Err: io.Discard})
+	_, err := jails.Exec(ctx, "ka", driver.Command{Argv: b.h.Talk}, command.Streams{Out: io.Discard, Err: io.Discard})
 	b.is(err, driver.ErrNotFound)
 
-	b.is(j.Forget(ctx, "ka"), nil)
-	b.is(j.SetLimits(ctx, "ka", driver.Limits{CPU: 100, Memory: 1 << 30}), driver.ErrNotFound)
-	b.is(j.RemoveLimits(ctx, "ka"), nil)
-	b.is(j.Create(ctx, driver.Config{Name: "ka", Hostname: "ka", Root: b.path("ka")}), driver.ErrNotFound)
+	b.is(jails.Forget(ctx, "ka"), nil)
+	b.is(jails.SetLimits(ctx, "ka", driver.Limits{CPU: 100, Memory: 1 << 30}), driver.ErrNotFound)
+	b.is(jails.RemoveLimits(ctx, "ka"), nil)
+	b.is(jails.Create(ctx, driver.Config{Name: "ka", Hostname: "ka", Root: b.path("ka")}), driver.ErrNotFound)
 
 	if _, ok := b.jails()["ka"]; ok {
 		b.Error("a jail that was never made is listed")
@@ -222,10 +222,10 @@ func (b *jailFixture) secondJail() {
 
 func (b *jailFixture) limits() {
 	ctx := b.Context()
-	j := b.d.Jails
+	jails := b.d.Jails
 
-	in := func() (l driver.Limits, ok bool) {
-		list, err := j.Limits(ctx)
+	current := func() (l driver.Limits, ok bool) {
+		list, err := jails.Limits(ctx)
 		b.do(err)
 		l, ok = list["ka"]
 
@@ -234,29 +234,29 @@ func (b *jailFixture) limits() {
 
 	b.jail("ka")
 
-	if l, ok := in(); ok {
+	if l, ok := current(); ok {
 		b.Errorf("a new jail has limits: %v", l)
 	}
 
-	b.do(j.SetLimits(ctx, "ka", driver.Limits{CPU: 200, Memory: 1 << 30}))
-	b.do(j.SetLimits(ctx, "ka", driver.Limits{CPU: 50, Memory: 1 << 28, PIDs: 64}))
-	b.do(j.Destroy(ctx, "ka"))
-	l, _ := in()
+	b.do(jails.SetLimits(ctx, "ka", driver.Limits{CPU: 200, Memory: 1 << 30}))
+	b.do(jails.SetLimits(ctx, "ka", driver.Limits{CPU: 50, Memory: 1 << 28, PIDs: 64}))
+	b.do(jails.Destroy(ctx, "ka"))
+	l, _ := current()
 	b.equal("limits", l, driver.Limits{CPU: 50, Memory: 1 << 28, PIDs: 64})
-	b.do(j.RemoveLimits(ctx, "ka"))
-	b.do(j.RemoveLimits(ctx, "ka"))
+	b.do(jails.RemoveLimits(ctx, "ka"))
+	b.do(jails.RemoveLimits(ctx, "ka"))
 
-	if l, ok := in(); ok {
+	if l, ok := current(); ok {
 		b.Errorf("limits after their removal: %v", l)
 	}
 }
 
 func (b *jailFixture) absentDataset() {
 	ctx := b.Context()
-	d := b.d.Datasets
-	b.is(d.Destroy(ctx, b.dataset("ka")), driver.ErrNotFound)
-	b.is(d.SetQuota(ctx, b.dataset("ka"), 1<<20), driver.ErrNotFound)
-	b.is(d.Clone(ctx, b.h.Image+"-none", b.dataset("ka"), 0), driver.ErrNotFound)
+	datasets := b.d.Datasets
+	b.is(datasets.Destroy(ctx, b.dataset("ka")), driver.ErrNotFound)
+	b.is(datasets.SetQuota(ctx, b.dataset("ka"), 1<<20), driver.ErrNotFound)
+	b.is(datasets.Clone(ctx, b.h.Image+"-none", b.dataset("ka"), 0), driver.ErrNotFound)
 
 	if _, ok := b.datasets()[b.dataset("ka")]; ok {
 		b.Error("a clone of nothing is listed")
@@ -265,10 +265,10 @@ func (b *jailFixture) absentDataset() {
 
 func (b *jailFixture) clones() {
 	ctx := b.Context()
-	d := b.d.Datasets
-	b.do(d.Clone(ctx, b.h.Image, b.dataset("ka"), 0))
-	b.do(d.Clone(ctx, b.h.Image, b.dataset("kb"), 0))
-	b.is(d.Clone(ctx, b.h.Image, b.dataset("ka"), 0), driver.ErrExists)
+	datasets := b.d.Datasets
+	b.do(datasets.Clone(ctx, b.h.Image, b.dataset("ka"), 0))
+	b.do(datasets.Clone(ctx, b.h.Image, b.dataset("kb"), 0))
+	b.is(datasets.Clone(ctx, b.h.Image, b.dataset("ka"), 0), driver.ErrExists)
 
 	for _, name := range []string{b.h.Image, b.dataset("ka"), b.dataset("kb")} {
 		if _, ok := b.datasets()[name]; !ok {
@@ -276,30 +276,27 @@ func (b *jailFixture) clones() {
 		}
 	}
 
-	b.equal(
-		"origins",
-		[]string{b.datasets()[b.dataset("ka")].Origin, b.datasets()[b.h.Image].Origin},
-		[]string{b.h.Image, ""},
-	)
+	origins := []string{b.datasets()[b.dataset("ka")].Origin, b.datasets()[b.h.Image].Origin}
+	b.equal("origins", origins, []string{b.h.Image, ""})
 
-	b.do(d.Destroy(ctx, b.dataset("ka")))
-	b.is(d.Destroy(ctx, b.dataset("ka")), driver.ErrNotFound)
+	b.do(datasets.Destroy(ctx, b.dataset("ka")))
+	b.is(datasets.Destroy(ctx, b.dataset("ka")), driver.ErrNotFound)
 }
 
 func (b *jailFixture) volume() {
 	ctx := b.Context()
-	d := b.d.Datasets
+	datasets := b.d.Datasets
 
 	quota := func(want int64) {
 		b.Helper()
 		b.equal("quota", b.datasets()[b.dataset("v")].Quota, want)
 	}
 
-	b.do(d.Create(ctx, b.dataset("v"), 64<<20, nil))
+	b.do(datasets.Create(ctx, b.dataset("v"), 64<<20, nil))
 	quota(64 << 20)
-	b.do(d.Create(ctx, b.dataset("v"), 128<<20, nil))
+	b.do(datasets.Create(ctx, b.dataset("v"), 128<<20, nil))
 	quota(64 << 20)
-	b.do(d.SetQuota(ctx, b.dataset("v"), 128<<20))
+	b.do(datasets.SetQuota(ctx, b.dataset("v"), 128<<20))
 	quota(128 << 20)
 }
 
@@ -319,19 +316,20 @@ func (b *jailFixture) filled() {
 		_, ok := b.datasets()[b.dataset("v")]
 		return ok
 	}
+
 	for _, result := range []error{io.ErrUnexpectedEOF, nil} {
-		b.is(b.d.Datasets.Create(b.Context(), b.dataset("v"), 64<<20, func(dir string) error {
+		fill := func(dir string) error {
 			b.equal("listed while it is filled", listed(), false)
 			b.do(os.Mkdir(dir+"/data", 0o755))
 			return result
-		}), result)
+		}
 
+		b.is(b.d.Datasets.Create(b.Context(), b.dataset("v"), 64<<20, fill), result)
 		b.equal("listed", listed(), result == nil)
 	}
 
-	b.do(b.d.Datasets.Create(b.Context(), b.dataset("v"), 64<<20, func(string) error {
-		return errors.New("filled twice")
-	}))
+	fillAgain := func(string) error { return errors.New("filled twice") }
+	b.do(b.d.Datasets.Create(b.Context(), b.dataset("v"), 64<<20, fillAgain))
 }
 
 func (b *jailFixture) destroyAtOnce() {

@@ -29,10 +29,11 @@ func (b *jailFixture) start(name string) (pid int) {
 // unknown.
 func (b *jailFixture) awaitExit(name string) int {
 	b.Helper()
+
 	late := time.NewTimer(time.Minute)
+	defer late.Stop()
 
 	poll := time.NewTicker(20 * time.Millisecond)
-	defer late.Stop()
 	defer poll.Stop()
 
 	for b.jails()[name].Alive {
@@ -71,25 +72,25 @@ func (b *jailFixture) jailLives() {
 
 func (b *jailFixture) neighbour() {
 	ctx := b.Context()
-	j := b.d.Jails
+	jails := b.d.Jails
 
 	for _, name := range []string{"ka", "ka-b"} {
 		b.jail(name)
-		b.do(j.SetLimits(ctx, name, driver.Limits{CPU: 50, Memory: 1 << 28}))
+		b.do(jails.SetLimits(ctx, name, driver.Limits{CPU: 50, Memory: 1 << 28}))
 		b.start(name)
 	}
 
 	before := b.jails()["ka-b"]
 	b.start("ka")
 
-	b.do(j.Stop(ctx, "ka"))
-	b.do(j.Destroy(ctx, "ka"))
-	b.do(j.RemoveLimits(ctx, "ka"))
-	b.do(j.Forget(ctx, "ka"))
+	b.do(jails.Stop(ctx, "ka"))
+	b.do(jails.Destroy(ctx, "ka"))
+	b.do(jails.RemoveLimits(ctx, "ka"))
+	b.do(jails.Forget(ctx, "ka"))
 	b.do(b.d.Datasets.Destroy(ctx, b.dataset("ka")))
 	b.equal("jail", b.jails()["ka-b"], before)
 
-	limits, err := j.Limits(ctx)
+	limits, err := jails.Limits(ctx)
 	b.do(err)
 	b.equal("limits", limits["ka-b"], driver.Limits{CPU: 50, Memory: 1 << 28})
 }
@@ -124,8 +125,10 @@ func (b *jailFixture) restarted() {
 	b.jail("ka")
 	b.start("ka")
 	before := b.jails()["ka"]
+
 	b.d = b.h.Restart(b.T, b.d)
 	b.equal("jail", b.jails()["ka"], before)
+
 	b.do(b.d.Jails.Stop(b.Context(), "ka"))
 	b.awaitExit("ka")
 	b.d = b.h.Restart(b.T, b.d)
@@ -139,11 +142,8 @@ func (b *jailFixture) exec() {
 		command.Streams{In: strings.NewReader("a\nb"), Out: &out, Err: &stderr})
 	b.do(err)
 
-	b.equal(
-		"exit status, output and error output",
-		[]any{status, out.String(), stderr.String()},
-		[]any{3, "a\nb", "root\n"},
-	)
+	got := []any{status, out.String(), stderr.String()}
+	b.equal("exit status, output and error output", got, []any{3, "a\nb", "root\n"})
 
 	b.equal("a jail in which nothing was started", b.jails()["ka"], driver.Running{Root: b.path("ka")})
 }
@@ -166,11 +166,8 @@ func (b *jailFixture) execCancelled() {
 	ctx, cancel := context.WithTimeout(b.Context(), 100*time.Millisecond)
 	defer cancel()
 
-	_, err := b.d.Jails.Exec(ctx, "ka", driver.Command{Argv: b.h.Sleep}, command.Streams{
-		Out: io.Discard,
-		Err: io.Discard,
-	})
-
+	streams := command.Streams{Out: io.Discard, Err: io.Discard}
+	_, err := b.d.Jails.Exec(ctx, "ka", driver.Command{Argv: b.h.Sleep}, streams)
 	b.is(err, context.DeadlineExceeded)
 }
 

@@ -21,6 +21,11 @@ func link(name, owner, address, gateway string) driver.Link {
 	}
 }
 
+// firstLink returns the link of the jail "ka".
+func firstLink() driver.Link {
+	return link("kl000000000001", "ka", "10.99.1.5/24", "10.99.1.1/24")
+}
+
 func (b *jailFixture) bridge() {
 	b.Helper()
 	b.do(b.d.Network.EnsureBridge(b.Context(), "keel9999"))
@@ -29,22 +34,14 @@ func (b *jailFixture) bridge() {
 func (b *jailFixture) noBridge() {
 	b.jail("ka")
 
-	b.is(
-		b.d.Network.Attach(b.Context(), link("kl000000000001", "ka", "10.99.1.5/24", "10.99.1.1/24")),
-		driver.ErrNotFound,
-	)
-
+	b.is(b.d.Network.Attach(b.Context(), firstLink()), driver.ErrNotFound)
 	b.noLink("kl000000000001")
 }
 
 func (b *jailFixture) noJail() {
 	b.bridge()
 
-	b.is(
-		b.d.Network.Attach(b.Context(), link("kl000000000001", "ka", "10.99.1.5/24", "10.99.1.1/24")),
-		driver.ErrNotFound,
-	)
-
+	b.is(b.d.Network.Attach(b.Context(), firstLink()), driver.ErrNotFound)
 	b.noLink("kl000000000001")
 	b.equal("addresses of the bridge", len(b.net().Bridges["keel9999"]), 0)
 }
@@ -72,15 +69,17 @@ func (b *jailFixture) hasLink(want driver.Link) {
 func (b *jailFixture) bridgeTwice() {
 	b.attached()
 	b.bridge()
-	b.hasLink(link("kl000000000001", "ka", "10.99.1.5/24", "10.99.1.1/24"))
+	b.hasLink(firstLink())
 }
 
 func (b *jailFixture) attached() {
 	b.jail("ka")
 	b.bridge()
-	l := link("kl000000000001", "ka", "10.99.1.5/24", "10.99.1.1/24")
+
+	l := firstLink()
 	b.do(b.d.Network.Attach(b.Context(), l))
 	b.hasLink(l)
+
 	b.do(b.d.Network.Attach(b.Context(), l))
 	b.hasLink(l)
 	b.equal("addresses of the bridge", len(b.net().Bridges["keel9999"]), 1)
@@ -88,9 +87,11 @@ func (b *jailFixture) attached() {
 
 func (b *jailFixture) macs() {
 	b.attached()
-	before := link("kl000000000001", "ka", "10.99.1.5/24", "10.99.1.1/24")
+
+	before := firstLink()
 	other := before
 	other.MACs = [2]driver.MAC{{2, 1}, {2, 2}}
+
 	b.do(b.d.Network.Attach(b.Context(), other))
 	b.hasLink(before)
 }
@@ -99,10 +100,12 @@ func (b *jailFixture) twoJails() {
 	b.jail("ka")
 	b.jail("kb")
 	b.bridge()
-	first := link("kl000000000001", "ka", "10.99.1.5/24", "10.99.1.1/24")
+
+	first := firstLink()
 	second := link("kl000000000002", "kb", "10.99.1.6/24", "10.99.1.1/24")
 	b.do(b.d.Network.Attach(b.Context(), first))
 	b.do(b.d.Network.Attach(b.Context(), second))
+
 	b.hasLink(first)
 	b.hasLink(second)
 }
@@ -111,10 +114,12 @@ func (b *jailFixture) twoSubnets() {
 	b.jail("ka")
 	b.jail("kb")
 	b.bridge()
-	first := link("kl000000000001", "ka", "10.99.1.5/24", "10.99.1.1/24")
+
+	first := firstLink()
 	second := link("kl000000000002", "kb", "10.99.2.5/24", "10.99.2.1/24")
 	b.do(b.d.Network.Attach(b.Context(), first))
 	b.do(b.d.Network.Attach(b.Context(), second))
+
 	b.hasLink(first)
 	b.hasLink(second)
 }
@@ -123,21 +128,19 @@ func (b *jailFixture) othersLink() {
 	b.attached()
 	b.jail("kb")
 
-	b.is(
-		b.d.Network.Attach(b.Context(), link("kl000000000001", "kb", "10.99.1.6/24", "10.99.1.1/24")),
-		driver.ErrExists,
-	)
-
-	b.hasLink(link("kl000000000001", "ka", "10.99.1.5/24", "10.99.1.1/24"))
+	second := link("kl000000000001", "kb", "10.99.1.6/24", "10.99.1.1/24")
+	b.is(b.d.Network.Attach(b.Context(), second), driver.ErrExists)
+	b.hasLink(firstLink())
 }
 
 func (b *jailFixture) otherBridge() {
 	b.attached()
 	b.do(b.d.Network.EnsureBridge(b.Context(), "keel9998"))
-	l := link("kl000000000001", "ka", "10.99.1.5/24", "10.99.1.1/24")
+
+	l := firstLink()
 	l.Bridge = "keel9998"
 	b.is(b.d.Network.Attach(b.Context(), l), driver.ErrExists)
-	b.hasLink(link("kl000000000001", "ka", "10.99.1.5/24", "10.99.1.1/24"))
+	b.hasLink(firstLink())
 }
 
 func (b *jailFixture) foreignLink() {
@@ -146,11 +149,7 @@ func (b *jailFixture) foreignLink() {
 	b.h.Foreign(b.T, b.d, "kl000000000001")
 	b.noLink("kl000000000001")
 
-	b.is(
-		b.d.Network.Attach(b.Context(), link("kl000000000001", "ka", "10.99.1.5/24", "10.99.1.1/24")),
-		driver.ErrExists,
-	)
-
+	b.is(b.d.Network.Attach(b.Context(), firstLink()), driver.ErrExists)
 	b.noLink("kl000000000001")
 }
 
@@ -172,7 +171,7 @@ func (b *jailFixture) orphan() {
 	}
 
 	b.do(b.d.Jails.Create(b.Context(), driver.Config{Name: "ka", Hostname: "ka", Root: b.path("ka")}))
-	l := link("kl000000000001", "ka", "10.99.1.5/24", "10.99.1.1/24")
+	l := firstLink()
 	b.do(b.d.Network.Attach(b.Context(), l))
 	b.hasLink(l)
 }
@@ -195,7 +194,7 @@ func (b *jailFixture) pruned() {
 
 func (b *jailFixture) published() {
 	b.attached()
-	l := link("kl000000000001", "ka", "10.99.1.5/24", "10.99.1.1/24")
+	l := firstLink()
 	ports := []apijail.Port{{ContainerPort: 80, HostPort: 18080}, {ContainerPort: 53, HostPort: 18053, Protocol: "UDP"}}
 
 	for _, want := range [][]apijail.Port{ports, ports[1:]} {

@@ -130,7 +130,7 @@ func (b *apiFixture) applied(change ...string) {
 func (b *apiFixture) fails(err error, code int, text string) {
 	b.Helper()
 	got := report.ExitFailed
-	if exit := (*report.ExitError)(nil); errors.As(err, &exit) {
+	if exit, ok := errors.AsType[*report.ExitError](err); ok {
 		got = exit.Code
 	}
 
@@ -166,9 +166,8 @@ func (b *apiFixture) subcommandWith(ctx context.Context, in io.Reader, flag, nam
 	b.Helper()
 	subcommands := client.Commands()
 
-	subcommand := subcommands[slices.IndexFunc(subcommands, func(r plugin.Command) bool {
-		return r.Name == name
-	})]
+	at := slices.IndexFunc(subcommands, func(c plugin.Command) bool { return c.Name == name })
+	subcommand := subcommands[at]
 
 	settings := subcommand.Settings()
 	b.set(settings, "socket", b.socket)

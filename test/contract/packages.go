@@ -40,7 +40,7 @@ func PackageManager(t *testing.T, p Packages) {
 		held    any
 	}
 
-	is := map[string]state{} // by package
+	installed := map[string]state{} // by package
 
 	steps := []struct {
 		name    string
@@ -137,11 +137,11 @@ func PackageManager(t *testing.T, p Packages) {
 			}
 
 			r := drift.Ensure(t.Context(), target(step.params), drift.Options{})
-			switch {
-			case step.wantErr == "" && r.Err != nil:
-				t.Error(r.Err)
-			case step.wantErr == "":
-			case r.Err == nil, !strings.Contains(r.Err.Error(), step.wantErr):
+			if step.wantErr == "" {
+				if r.Err != nil {
+					t.Error(r.Err)
+				}
+			} else if r.Err == nil || !strings.Contains(r.Err.Error(), step.wantErr) {
 				t.Errorf("got error %v, want %s", r.Err, step.wantErr)
 			}
 
@@ -150,11 +150,11 @@ func PackageManager(t *testing.T, p Packages) {
 				t.Errorf("changed: %t, want %t", r.Changed, change)
 			}
 			if change {
-				is[name] = step.want
+				installed[name] = step.want
 			}
 
 			_, found := observe(t, target(params{"name": name, "hold": "true"}))
-			want := is[name]
+			want := installed[name]
 			if want == (state{}) {
 				want.held = false
 			}

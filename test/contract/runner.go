@@ -16,8 +16,10 @@ import (
 // ignores them. The commands are queries available on every Unix.
 func Runner(t *testing.T, made func(t *testing.T, script []recorded.Exchange) command.Runner) {
 	query := func(argv ...string) command.Cmd { return command.Cmd{Argv: argv, Query: true} }
+
 	cat := query("cat")
 	cat.Stdin = []byte("in\x00put without an end of line")
+
 	variable := query("sh", "-c", "echo $KEEL_TEST")
 	variable.Env = []string{"KEEL_TEST=a b"}
 	exits := func(code int, stderr string) error { return &command.ExitError{Code: code, Stderr: stderr} }
@@ -134,6 +136,5 @@ func sameError(t *testing.T, c command.Cmd, got, want error) {
 }
 
 func isExit(err error) bool {
-	exit := new(command.ExitError)
-	return errors.As(err, &exit)
+	return errors.As(err, new(*command.ExitError))
 }

@@ -31,15 +31,8 @@ func Systemctl(t *testing.T, run command.Runner, u SystemctlUnits) {
 
 		m.restart(u.Running, 0, "")
 
-		want(
-			t,
-			m.show(u.Running),
-			"LoadState=loaded",
-			"ActiveState=active",
-			"Type=simple",
-			"InvocationID!="+before["InvocationID"],
-			"InvocationID!=",
-		)
+		want(t, m.show(u.Running), "LoadState=loaded", "ActiveState=active", "Type=simple",
+			"InvocationID!="+before["InvocationID"], "InvocationID!=")
 	})
 
 	t.Run("stop and start, and a list of all units of a type that are not inactive", func(t *testing.T) {
@@ -70,27 +63,16 @@ func Systemctl(t *testing.T, run command.Runner, u SystemctlUnits) {
 		want(t, m.show(u.Reloads), "StateChangeTimestampMonotonic="+before["StateChangeTimestampMonotonic"])
 		m.act(0, "", "reload", "--", u.Reloads)
 
-		want(
-			t,
-			m.show(u.Reloads),
-			"ActiveState=active",
-			"InvocationID="+before["InvocationID"],
-			"StateChangeTimestampMonotonic!="+before["StateChangeTimestampMonotonic"],
-			"ReloadResult=success",
-		)
+		want(t, m.show(u.Reloads), "ActiveState=active", "InvocationID="+before["InvocationID"],
+			"StateChangeTimestampMonotonic!="+before["StateChangeTimestampMonotonic"], "ReloadResult=success")
 
 		m.act(0, "", "stop", "--", u.Reloads)
 		m.act(1, u.Reloads+" is not active, cannot reload.", "reload", "--", u.Reloads)
 		m.act(0, "", "start", "--", u.Reloads)
 		want(t, m.show(u.Running), "CanReload=no")
 
-		m.act(
-			3,
-			"Failed to reload "+u.Running+": Job type reload is not applicable for unit "+u.Running+".",
-			"reload",
-			"--",
-			u.Running,
-		)
+		refusal := "Failed to reload " + u.Running + ": Job type reload is not applicable for unit " + u.Running + "."
+		m.act(3, refusal, "reload", "--", u.Running)
 	})
 
 	t.Run("a masked unit keeps running, and is neither restarted nor reloaded", func(t *testing.T) {
@@ -101,25 +83,12 @@ func Systemctl(t *testing.T, run command.Runner, u SystemctlUnits) {
 			m.act(1, "Failed to "+verb+" "+u.Reloads+": Unit "+u.Reloads+" is masked.", verb, "--", u.Reloads)
 		}
 
-		want(
-			t,
-			m.show(u.Reloads),
-			"LoadState=masked",
-			"ActiveState=active",
-			"CanReload=no",
-			"InvocationID="+before["InvocationID"],
-		)
+		want(t, m.show(u.Reloads), "LoadState=masked", "ActiveState=active", "CanReload=no",
+			"InvocationID="+before["InvocationID"])
 
 		m.act(0, "", "unmask", "--", u.Reloads)
-
-		want(
-			t,
-			m.show(u.Reloads),
-			"LoadState=loaded",
-			"ActiveState=active",
-			"CanReload=yes",
-			"InvocationID="+before["InvocationID"],
-		)
+		want(t, m.show(u.Reloads), "LoadState=loaded", "ActiveState=active", "CanReload=yes",
+			"InvocationID="+before["InvocationID"])
 	})
 
 	t.Run("a daemon-reload keeps the id, and can be seen", func(t *testing.T) {
@@ -141,51 +110,29 @@ func Systemctl(t *testing.T, run command.Runner, u SystemctlUnits) {
 		before := m.show(u.Oneshot)
 		m.restart(u.Oneshot, 0, "")
 
-		want(
-			t,
-			m.show(u.Oneshot),
-			"LoadState=loaded",
-			"ActiveState=inactive",
-			"Type=oneshot",
-			"Result=success",
-			"InvocationID!="+before["InvocationID"],
-			"InvocationID!=",
-		)
+		want(t, m.show(u.Oneshot), "LoadState=loaded", "ActiveState=inactive", "Type=oneshot", "Result=success",
+			"InvocationID!="+before["InvocationID"], "InvocationID!=")
 	})
 
 	t.Run("a oneshot that is forgotten has no id", func(t *testing.T) {
 		m.restart(u.Forgotten, 0, "")
 
-		want(
-			t, m.show(u.Forgotten), "LoadState=loaded", "ActiveState=inactive", "Type=oneshot",
-			"Result=success", "InvocationID=", "ConditionTimestampMonotonic=0",
-		)
+		want(t, m.show(u.Forgotten), "LoadState=loaded", "ActiveState=inactive", "Type=oneshot", "Result=success",
+			"InvocationID=", "ConditionTimestampMonotonic=0")
 	})
 
 	t.Run("a unit that fails has a new id", func(t *testing.T) {
 		before := m.show(u.Failing)
 		m.restart(u.Failing, 1, "Job for "+u.Failing+" failed because the control process exited with error code.")
 
-		want(
-			t,
-			m.show(u.Failing),
-			"LoadState=loaded",
-			"ActiveState=failed",
-			"Result=exit-code",
-			"InvocationID!="+before["InvocationID"],
-			"InvocationID!=",
-		)
+		want(t, m.show(u.Failing), "LoadState=loaded", "ActiveState=failed", "Result=exit-code",
+			"InvocationID!="+before["InvocationID"], "InvocationID!=")
 	})
 
 	t.Run("a unit may be started again as often as before", func(t *testing.T) {
 		for unit, code := range map[string]int{u.Running: 0, u.Failing: 0, u.Absent: 1} {
-			m.act(
-				code,
-				"Failed to reset failed state of unit "+unit+": Unit "+unit+" not loaded.",
-				"reset-failed",
-				"--",
-				unit,
-			)
+			notLoaded := "Failed to reset failed state of unit " + unit + ": Unit " + unit + " not loaded."
+			m.act(code, notLoaded, "reset-failed", "--", unit)
 		}
 	})
 
@@ -204,11 +151,10 @@ type systemctl struct {
 func (m *systemctl) show(unit string) map[string]string {
 	m.Helper()
 
-	return m.properties(
-		"LoadState,ActiveState,Type,Result,ConditionResult,ConditionTimestampMonotonic,InvocationID,CanReload,StateChangeTimestampMonotonic,ReloadResult",
-		"--",
-		unit,
-	)
+	const names = "LoadState,ActiveState,Type,Result,ConditionResult,ConditionTimestampMonotonic," +
+		"InvocationID,CanReload,StateChangeTimestampMonotonic,ReloadResult"
+
+	return m.properties(names, "--", unit)
 }
 
 // manager returns properties of systemd itself.
@@ -246,13 +192,15 @@ func (m *systemctl) restart(unit string, code int, stderr string) {
 func (m *systemctl) act(code int, stderr string, args ...string) {
 	m.Helper()
 	_, err := m.run.Run(m.Context(), command.Cmd{Argv: append([]string{"systemctl"}, args...)})
-	exit := new(command.ExitError)
+	if code == 0 {
+		if err != nil {
+			m.Errorf("%s: %v", args[0], err)
+		}
+		return
+	}
 
-	switch {
-	case code == 0 && err != nil:
-		m.Errorf("%s: %v", args[0], err)
-	case code == 0:
-	case !errors.As(err, &exit) || exit.Code != code || !strings.HasPrefix(exit.Stderr, stderr):
+	exit, exited := errors.AsType[*command.ExitError](err)
+	if !exited || exit.Code != code || !strings.HasPrefix(exit.Stderr, stderr) {
 		m.Errorf("%s: got %v, want exit code %d and %q", args[0], err, code, stderr)
 	}
 }
@@ -263,8 +211,11 @@ func want(t *testing.T, props map[string]string, properties ...string) {
 
 	for _, p := range properties {
 		key, value, _ := strings.Cut(p, "=")
-		key, not := strings.CutSuffix(key, "!")
-		if got, ok := props[key]; !ok || (got == value) == not {
+		key, negated := strings.CutSuffix(key, "!")
+
+		got, ok := props[key]
+		equal := got == value
+		if !ok || equal == negated {
 			t.Errorf("got %s=%q (there: %t), want %s", key, got, ok, p)
 		}
 	}

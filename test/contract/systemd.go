@@ -116,44 +116,52 @@ func (s Systemd) Run(ctx context.Context, c command.Cmd) (out []byte, err error)
 	}
 
 	err = s.change(func(d *SystemdState) error {
-		argv := c.Argv
-		isShow := len(argv) >= 4 && slices.Equal(argv[:3], []string{"systemctl", "show", "-p"}) && c.Query
-		isUnitVerb := len(argv) == 4 && argv[0] == "systemctl" && argv[2] == "--"
-
-		switch {
-		case d.Chroot && argv[1] == "show":
-			out = []byte("Running in chroot, ignoring command 'show'\n")
-		case d.Chroot:
-		case isShow && len(argv) > 5 && argv[4] == "--":
-			var blocks []string
-			for _, name := range d.match(argv[5:]) {
-				blocks = append(blocks, d.show(name, strings.Split(argv[3], ",")))
-			}
-
-			out = []byte(strings.Join(blocks, "\n"))
-		case isShow && len(argv) == 4:
-			out = fmt.Appendf(nil, "Version=252\nUnitsLoadTimestampMonotonic=%d\n", d.Loads)
-		case isUnitVerb && slices.Contains([]string{"start", "stop", "restart", "reload", "mask", "unmask"}, argv[1]):
-			return d.act(c, argv[1], argv[3])
-		case isUnitVerb && argv[1] == "reset-failed":
-			if d.unit(argv[3]) == nil {
-				return &command.ExitError{
-					Cmd:    c,
-					Code:   1,
-					Stderr: "Failed to reset failed state of unit " + argv[3] + ": Unit " + argv[3] + " not loaded.\n",
-				}
-			}
-		case slices.Equal(argv, []string{"systemctl", "daemon-reload"}):
-			d.Loads++
-			d.Log = append(d.Log, "daemon-reload")
-		default:
-			return fmt.Errorf("run %s: the fake systemd does not know this", c)
-		}
-
-		return nil
+		out, err = d.respond(c)
+		return err
 	})
 
 	return out, err
+}
+
+// respond runs a systemctl command on the state.
+func (d *SystemdState) respond(c command.Cmd) ([]byte, error) {
+	argv := c.Argv
+	isShow := len(argv) >= 4 && slices.Equal(argv[:3], []string{"systemctl", "show", "-p"}) && c.Query
+	isUnitVerb := len(argv) == 4 && argv[0] == "systemctl" && argv[2] == "--"
+
+	switch {
+	case d.Chroot && argv[1] == "show":
+		return []byte("Running in chroot, ignoring command 'show'\n"), nil
+	case d.Chroot:
+		return nil, nil
+	case isShow && len(argv) > 5 && argv[4] == "--":
+		var blocks []string
+		for _, name := range d.match(argv[5:]) {
+			blocks = append(blocks, d.show(name, strings.Split(argv[3], ",")))
+		}
+
+		return []byte(strings.Join(blocks, "\n")), nil
+	case isShow && len(argv) == 4:
+		return fmt.Appendf(nil, "Version=252\nUnitsLoadTimestampMonotonic=%d\n", d.Loads), nil
+	case isUnitVerb && slices.Contains([]string{"start", "stop", "restart", "reload", "mask", "unmask"}, argv[1]):
+		return nil, d.act(c, argv[1], argv[3])
+	case isUnitVerb && argv[1] == "reset-failed":
+		if name := argv[3]; d.unit(name) == nil {
+			return nil, exitWith(c, 1, "Failed to reset failed state of unit %[1]s: Unit %[1]s not loaded.\n", name)
+		}
+		return nil, nil
+	case slices.Equal(argv, []string{"systemctl", "daemon-reload"}):
+		d.Loads++
+		d.Log = append(d.Log, "daemon-reload")
+		return nil, nil
+	}
+
+	return nil, fmt.Errorf("run %s: the fake systemd does not know this", c)
+}
+
+// exitWith returns the error of a command that exits with a code and a message on standard error.
+func exitWith(c command.Cmd, code int, format string, args ...any) error {
+	return &command.ExitError{Cmd: c, Code: code, Stderr: fmt.Sprintf(format, args...)}
 }
 
 // unit returns a unit by its name, which may lack the type.
@@ -242,29 +250,15 @@ func (d *SystemdState) show(name string, properties []string) string {
 // act runs a command that changes one unit.
 func (d *SystemdState) act(c command.Cmd, verb, name string) error {
 	u := d.unit(name)
-	if u == nil {
-		return &command.ExitError{
-			Cmd:    c,
-			Code:   5,
-			Stderr: "Failed to " + verb + " " + name + ": Unit " + name + " not found.\n",
-		}
-	}
-
 	switch {
+	case u == nil:
+		return exitWith(c, 5, "Failed to %s %s: Unit %[2]s not found.\n", verb, name)
 	case u.Masked && verb != "stop" && verb != "mask" && verb != "unmask":
-		return &command.ExitError{
-			Cmd:    c,
-			Code:   1,
-			Stderr: "Failed to " + verb + " " + name + ": Unit " + name + " is masked.\n",
-		}
+		return exitWith(c, 1, "Failed to %s %s: Unit %[2]s is masked.\n", verb, name)
 	case verb == "reload" && !u.Reloads:
-		return &command.ExitError{
-			Cmd:    c,
-			Code:   3,
-			Stderr: "Failed to reload " + name + ": Job type reload is not applicable for unit " + name + ".\n",
-		}
+		return exitWith(c, 3, "Failed to reload %[1]s: Job type reload is not applicable for unit %[1]s.\n", name)
 	case verb == "reload" && u.Active != "active":
-		return &command.ExitError{Cmd: c, Code: 1, Stderr: name + " is not active, cannot reload.\n"}
+		return exitWith(c, 1, "%s is not active, cannot reload.\n", name)
 	}
 
 	d.Log = append(d.Log, verb+" "+name)
@@ -284,12 +278,8 @@ func (d *SystemdState) act(c command.Cmd, verb, name string) error {
 	}
 
 	if u.Active == "failed" {
-		return &command.ExitError{
-			Cmd:  c,
-			Code: 1,
-			Stderr: "Job for " + name + " failed because the control process exited with error code.\n" +
-				"See \"systemctl status " + name + "\" and \"journalctl -xeu " + name + "\" for details.\n",
-		}
+		return exitWith(c, 1, "Job for %[1]s failed because the control process exited with error code.\n"+
+			"See \"systemctl status %[1]s\" and \"journalctl -xeu %[1]s\" for details.\n", name)
 	}
 
 	return nil

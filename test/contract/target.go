@@ -57,39 +57,39 @@ func Target(t *testing.T, c Targets) {
 	}
 }
 
-func targetIDs(t *testing.T, ts []drift.Target) {
-	if len(ts) == 0 {
+func targetIDs(t *testing.T, targets []drift.Target) {
+	if len(targets) == 0 {
 		t.Fatal("New gave no target: nothing is tested")
 	}
 
 	seen := map[string]bool{}
-	for _, x := range ts {
-		if x.ID() == "" {
+	for _, target := range targets {
+		if target.ID() == "" {
 			t.Error("a target has no ID")
 		}
-		if seen[x.ID()] {
-			t.Errorf("two targets have the ID %q", x.ID())
+		if seen[target.ID()] {
+			t.Errorf("two targets have the ID %q", target.ID())
 		}
 
-		seen[x.ID()] = true
+		seen[target.ID()] = true
 	}
 }
 
-func targetFields(t *testing.T, ts []drift.Target) {
-	for _, x := range ts {
-		declared, observed := observe(t, x)
+func targetFields(t *testing.T, targets []drift.Target) {
+	for _, target := range targets {
+		declared, observed := observe(t, target)
 		if err := legal(declared); err != nil {
-			t.Errorf("%s declared: %v", x.ID(), err)
+			t.Errorf("%s declared: %v", target.ID(), err)
 		}
 
 		if err := legal(observed); err != nil {
-			t.Errorf("%s observed: %v", x.ID(), err)
+			t.Errorf("%s observed: %v", target.ID(), err)
 		}
 
-		for i, l := range declared {
-			repeated := slices.ContainsFunc(declared[:i], func(o drift.Field) bool { return slices.Equal(o.Path, l.Path) })
-			if repeated {
-				t.Errorf("%s declares %v twice", x.ID(), l.Path)
+		for i, field := range declared {
+			samePath := func(other drift.Field) bool { return slices.Equal(other.Path, field.Path) }
+			if slices.ContainsFunc(declared[:i], samePath) {
+				t.Errorf("%s declares %v twice", target.ID(), field.Path)
 			}
 		}
 	}
@@ -98,24 +98,24 @@ func targetFields(t *testing.T, ts []drift.Target) {
 // legal checks the values of one side.
 func legal(s drift.State) error {
 	var errs []error
-	for i, l := range s {
-		if len(l.Path) == 0 || slices.Contains(l.Path, "") {
-			errs = append(errs, fmt.Errorf("field %d has no path, or an empty segment in it: %q", i, l.Path))
+	for i, field := range s {
+		if len(field.Path) == 0 || slices.Contains(field.Path, "") {
+			errs = append(errs, fmt.Errorf("field %d has no path, or an empty segment in it: %q", i, field.Path))
 		}
 
-		switch v := l.Value.(type) {
+		switch v := field.Value.(type) {
 		case drift.Unknown:
 			if !slices.Contains(kinds(), v.Kind) || v.Reason == "" {
-				errs = append(errs, fmt.Errorf("%v is unknown without a kind or a reason: %+v", l.Path, v))
+				errs = append(errs, fmt.Errorf("%v is unknown without a kind or a reason: %+v", field.Path, v))
 			}
 		case drift.Skip:
 			if v.Reason == "" {
-				errs = append(errs, fmt.Errorf("%v is skipped without a reason", l.Path))
+				errs = append(errs, fmt.Errorf("%v is skipped without a reason", field.Path))
 			}
 		default:
 			if !reflect.DeepEqual(drift.Canon(v), v) {
 				errs = append(errs, fmt.Errorf("%v holds a %T, which is not a legal form: pass it through drift.Canon",
-					l.Path, v))
+					field.Path, v))
 			}
 		}
 	}
@@ -130,32 +130,32 @@ func kinds() []string {
 	}
 }
 
-func targetTwice(t *testing.T, ts []drift.Target) {
-	for _, x := range ts {
-		declared, observed := observe(t, x)
-		again, seen := observe(t, x)
-		sameState(t, x.ID()+" declared", declared, again)
-		sameState(t, x.ID()+" observed", observed, seen)
+func targetTwice(t *testing.T, targets []drift.Target) {
+	for _, target := range targets {
+		declared, observed := observe(t, target)
+		again, seen := observe(t, target)
+		sameState(t, target.ID()+" declared", declared, again)
+		sameState(t, target.ID()+" observed", observed, seen)
 	}
 }
 
-func targetBeside(t *testing.T, ts []drift.Target) {
-	alone := make([]drift.State, len(ts))
-	for i, x := range ts {
-		_, alone[i] = observe(t, x)
+func targetBeside(t *testing.T, targets []drift.Target) {
+	alone := make([]drift.State, len(targets))
+	for i, target := range targets {
+		_, alone[i] = observe(t, target)
 	}
 
 	var wg sync.WaitGroup
 	for range 4 {
-		for i, x := range ts {
+		for i, target := range targets {
 			wg.Go(func() {
-				_, observed, err := x.Observe(t.Context())
+				_, observed, err := target.Observe(t.Context())
 				if err != nil {
-					t.Errorf("observe %s beside others: %v", x.ID(), err)
+					t.Errorf("observe %s beside others: %v", target.ID(), err)
 					return
 				}
 
-				sameState(t, x.ID()+" beside others", alone[i], observed)
+				sameState(t, target.ID()+" beside others", alone[i], observed)
 			})
 		}
 	}
@@ -174,14 +174,14 @@ func targetReadOnly(t *testing.T, c Targets, run *queries) {
 		state = c.State()
 	}
 
-	ts := c.New(t, run)
-	for _, x := range ts {
-		observe(t, x)
+	targets := c.New(t, run)
+	for _, target := range targets {
+		observe(t, target)
 
-		if r := drift.Check(t.Context(), x); r.Changed || len(r.Steps) > 0 {
-			t.Errorf("check of %s acted: %+v", x.ID(), r.Steps)
+		if r := drift.Check(t.Context(), target); r.Changed || len(r.Steps) > 0 {
+			t.Errorf("check of %s acted: %+v", target.ID(), r.Steps)
 		}
-		if p, ok := x.(drift.Planner); ok {
+		if p, ok := target.(drift.Planner); ok {
 			drift.Ensure(t.Context(), p, drift.Options{DryRun: true})
 		}
 	}
@@ -201,15 +201,15 @@ func targetReadOnly(t *testing.T, c Targets, run *queries) {
 	}
 }
 
-func targetCancelled(t *testing.T, ts []drift.Target) {
+func targetCancelled(t *testing.T, targets []drift.Target) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 
-	for _, x := range ts {
-		within(t, "observe "+x.ID(), func() {
+	for _, target := range targets {
+		within(t, "observe "+target.ID(), func() {
 			// Both are correct: a known result, or the error of the context.
-			if _, _, err := x.Observe(ctx); err != nil && !errors.Is(err, context.Canceled) {
-				t.Errorf("observe %s when cancelled: %v, which hides that it was cancelled", x.ID(), err)
+			if _, _, err := target.Observe(ctx); err != nil && !errors.Is(err, context.Canceled) {
+				t.Errorf("observe %s when cancelled: %v, which hides that it was cancelled", target.ID(), err)
 			}
 		})
 	}
@@ -217,11 +217,11 @@ func targetCancelled(t *testing.T, ts []drift.Target) {
 
 // targetSilence removes the result for each observed path, one at a time. The declared fields
 // there must become unknown, neither same nor drift.
-func targetSilence(t *testing.T, ts []drift.Target) {
-	for _, x := range ts {
-		declared, observed := observe(t, x)
+func targetSilence(t *testing.T, targets []drift.Target) {
+	for _, target := range targets {
+		declared, observed := observe(t, target)
 		compare := drift.Compare
-		if c, ok := x.(drift.Comparer); ok {
+		if c, ok := target.(drift.Comparer); ok {
 			compare = c.Compare
 		}
 
@@ -241,12 +241,12 @@ func targetSilence(t *testing.T, ts []drift.Target) {
 
 				if f.Verdict != drift.Unreadable {
 					t.Errorf("%s: with %v not observed its verdict is %q, want %q",
-						x.ID(), f.Path, f.Verdict, drift.Unreadable)
+						target.ID(), f.Path, f.Verdict, drift.Unreadable)
 				}
 			}
 
 			if !responded {
-				t.Errorf("%s: with %v not observed the report does not hold it", x.ID(), gone.Path)
+				t.Errorf("%s: with %v not observed the report does not hold it", target.ID(), gone.Path)
 			}
 		}
 	}
@@ -254,22 +254,23 @@ func targetSilence(t *testing.T, ts []drift.Target) {
 
 // targetFresh fixes the drift in another process while Ensure waits for the lock.
 func targetFresh(t *testing.T, c Targets) {
-	x, fix := c.Drifted(t)
+	target, fix := c.Drifted(t)
 	locked := false
 
-	r := drift.Ensure(t.Context(), x, drift.Options{Lock: func(context.Context) (func(), error) {
+	lock := func(context.Context) (func(), error) {
 		locked = true
 		fix()
 		return func() {}, nil
-	}})
+	}
 
+	r := drift.Ensure(t.Context(), target, drift.Options{Lock: lock})
 	switch {
 	case !locked:
-		t.Errorf("%s does not drift: nothing is tested: %+v", x.ID(), r)
+		t.Errorf("%s does not drift: nothing is tested: %+v", target.ID(), r)
 	case r.Err != nil:
-		t.Errorf("ensure %s: %v", x.ID(), r.Err)
+		t.Errorf("ensure %s: %v", target.ID(), r.Err)
 	case len(r.Steps) > 0 || r.Changed || !r.Before.InSync():
-		t.Errorf("%s acts on what it saw before the lock: %+v", x.ID(), r)
+		t.Errorf("%s acts on what it saw before the lock: %+v", target.ID(), r)
 	}
 }
 
@@ -281,12 +282,12 @@ func skipped(declared drift.State, p drift.Path) bool {
 	})
 }
 
-func observe(t testing.TB, x drift.Target) (declared, observed drift.State) {
+func observe(t testing.TB, target drift.Target) (declared, observed drift.State) {
 	t.Helper()
 
-	declared, observed, err := x.Observe(t.Context())
+	declared, observed, err := target.Observe(t.Context())
 	if err != nil {
-		t.Fatalf("observe %s: %v", x.ID(), err)
+		t.Fatalf("observe %s: %v", target.ID(), err)
 	}
 
 	return declared, observed

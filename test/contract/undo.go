@@ -42,8 +42,8 @@ func Recorded(t testing.TB, root string, run command.Runner, s handler.Spec) ([]
 	})
 
 	s.Unclaimed = func(files []string) ([]string, error) { return files, nil }
-	err := drift.Ensure(t.Context(), Machine(t, root, checked).WithUndo(log).Target(s), drift.Options{}).Err
-	if err != nil {
+	target := Machine(t, root, checked).WithUndo(log).Target(s)
+	if err := drift.Ensure(t.Context(), target, drift.Options{}).Err; err != nil {
 		t.Fatal(err)
 	}
 

@@ -3,7 +3,6 @@ package kubetest
 import (
 	"bytes"
 	"encoding/json"
-	"fmt"
 	"net/http"
 	"testing"
 )
@@ -52,14 +51,14 @@ func (s *Server) callEtcd(t testing.TB, path string, body, into any) {
 	}
 	defer func() { _ = resp.Body.Close() }()
 
-	err = nil
 	if resp.StatusCode != http.StatusOK {
-		err = fmt.Errorf("it returned %s", resp.Status)
-	} else if into != nil {
-		err = json.NewDecoder(resp.Body).Decode(into)
+		t.Fatalf("call etcd %s: it returned %s", path, resp.Status)
+	}
+	if into == nil {
+		return
 	}
 
-	if err != nil {
+	if err := json.NewDecoder(resp.Body).Decode(into); err != nil {
 		t.Fatalf("call etcd %s: %v", path, err)
 	}
 }

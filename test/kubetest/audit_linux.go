@@ -38,6 +38,25 @@ func (r Request) Writes() bool {
 	return false
 }
 
+// auditEvent is the part of a line of the audit log that a Request needs.
+type auditEvent struct {
+	Stage      string
+	Verb       string
+	RequestURI string
+	UserAgent  string
+	User       struct{ Username string }
+	ObjectRef  struct {
+		APIGroup    string
+		Resource    string
+		Subresource string
+		Namespace   string
+		Name        string
+	}
+	ResponseStatus           struct{ Code int }
+	RequestReceivedTimestamp time.Time
+	StageTimestamp           time.Time
+}
+
 // Requests lists the requests that arrived at or after from, in the order of their responses.
 // A watch is listed once, when it has started.
 func (s *Server) Requests(t testing.TB, from time.Time) []Request {
@@ -54,24 +73,7 @@ func (s *Server) Requests(t testing.TB, from time.Time) []Request {
 	lines.Buffer(nil, 1<<20)
 
 	for lines.Scan() {
-		var e struct {
-			Stage      string
-			Verb       string
-			RequestURI string
-			UserAgent  string
-			User       struct{ Username string }
-			ObjectRef  struct {
-				APIGroup    string
-				Resource    string
-				Subresource string
-				Namespace   string
-				Name        string
-			}
-			ResponseStatus           struct{ Code int }
-			RequestReceivedTimestamp time.Time
-			StageTimestamp           time.Time
-		}
-
+		var e auditEvent
 		if err := json.Unmarshal(lines.Bytes(), &e); err != nil {
 			break // the last line is incomplete
 		}

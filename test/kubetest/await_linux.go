@@ -12,12 +12,16 @@ const awaitTimeout = 3 * time.Minute
 func Await(t testing.TB, what string, ok func() bool) {
 	t.Helper()
 	start := time.Now()
-	for deadline := time.After(awaitTimeout); !ok(); {
+	deadline := time.After(awaitTimeout)
+
+	for !ok() {
+		// Long waits poll less often, or they would take the CPU from what they wait for.
+		pause := min(20*time.Millisecond+time.Since(start)/10, 300*time.Millisecond)
+
 		select {
 		case <-deadline:
 			t.Fatalf("timed out waiting until %s", what)
-		// Long waits poll less often, or they would take the CPU from what they wait for.
-		case <-time.After(min(20*time.Millisecond+time.Since(start)/10, 300*time.Millisecond)):
+		case <-time.After(pause):
 		}
 	}
 }

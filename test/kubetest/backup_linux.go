@@ -16,15 +16,14 @@ func (s *Server) Backup(t testing.TB) (restore func()) {
 		t.Helper()
 		s.stop()
 
-		err := do()
-		for _, d := range []*Daemon{s.Etcd, s.API} {
-			if err == nil {
-				err = d.Start(t.Context())
-			}
+		if err := do(); err != nil {
+			t.Fatal(err)
 		}
 
-		if err != nil {
-			t.Fatal(err)
+		for _, d := range []*Daemon{s.Etcd, s.API} {
+			if err := d.Start(t.Context()); err != nil {
+				t.Fatal(err)
+			}
 		}
 	}
 

@@ -43,7 +43,7 @@ func newAuthority(dir string) (authority, error) {
 		KeyUsage:              x509.KeyUsageCertSign | x509.KeyUsageDigitalSignature,
 	}
 
-	caKey := []byte(nil)
+	var caKey []byte
 	a.pem, caKey, err = a.sign(a.cert, key)
 	if err != nil {
 		return a, err
@@ -119,6 +119,7 @@ func (a authority) sign(c *x509.Certificate, k *ecdsa.PrivateKey) (cert, key []b
 		return nil, nil, err
 	}
 
-	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}),
-		pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: secret}), nil
+	cert = pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
+	key = pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: secret})
+	return cert, key, nil
 }

@@ -73,7 +73,9 @@ func (s *Server) Kubeconfig(t testing.TB, c *rest.Config) string {
 func (s *Server) InCluster(t testing.TB, namespace, token string) (dir string, env []string) {
 	t.Helper()
 	dir = t.TempDir()
-	for name, text := range map[string]string{"token": token, "namespace": namespace, "ca.crt": string(s.ca.pem)} {
+
+	files := map[string]string{"token": token, "namespace": namespace, "ca.crt": string(s.ca.pem)}
+	for name, text := range files {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -93,11 +95,9 @@ func (s *Server) Kubectl(t testing.TB, input string, args ...string) string {
 	t.Helper()
 	parts.Need(t, "kubectl")
 
-	cmd := exec.CommandContext(t.Context(), parts.Path("kubectl"), append([]string{
-		"--kubeconfig",
-		s.Kubeconfig(t, s.Admin()),
-	}, args...)...)
+	argv := append([]string{"--kubeconfig", s.Kubeconfig(t, s.Admin())}, args...)
 
+	cmd := exec.CommandContext(t.Context(), parts.Path("kubectl"), argv...)
 	cmd.Env = append(os.Environ(), "HOME="+s.dir) // for its cache
 	cmd.Stdin = bytes.NewReader([]byte(input))
 	var stderr bytes.Buffer
@@ -122,8 +122,8 @@ func (s *Server) InstallCRDs(t testing.TB, dir string) {
 	for _, resource := range []string{"kataconfigs", "nodeconfigs", "nodestates"} {
 		Await(t, resource+" can be listed", func() bool {
 			err := s.Do(t.Context(), s.Admin(), http.MethodGet, "/apis/keel.tlspu.io/v1alpha1/"+resource, nil, nil)
-			status := (*StatusError)(nil)
-			notInDir := errors.As(err, &status) && status.Code == http.StatusNotFound
+			status, responded := errors.AsType[*StatusError](err)
+			notInDir := responded && status.Code == http.StatusNotFound
 			return err == nil || notInDir
 		})
 	}
@@ -227,12 +227,8 @@ func (s *Server) Node(t testing.TB, n corev1.Node) {
 func (s *Server) ServiceAccount(t testing.TB, namespace, name string) {
 	t.Helper()
 
-	s.create(
-		t,
-		"/api/v1/namespaces/"+namespace+"/serviceaccounts",
-		&corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: name}},
-		nil,
-	)
+	account := &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: name}}
+	s.create(t, "/api/v1/namespaces/"+namespace+"/serviceaccounts", account, nil)
 }
 
 // NodeToken returns the token of a pod of the ServiceAccount on the node, bound to

@@ -57,10 +57,8 @@ type Node struct {
 func StartCluster(t testing.TB, nodes int) *Cluster {
 	t.Helper()
 
-	parts.Need(
-		t, "etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubelet", "kubectl",
-		"node-root",
-	)
+	parts.Need(t, "etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubelet", "kubectl",
+		"node-root")
 
 	c := &Cluster{Switch: machine.NewSwitch(t, ControlPlaneIP+"/24")}
 	c.Switch.IP(t, "addr add "+ServiceIP+"/32 dev br0")
@@ -94,13 +92,10 @@ func (c *Cluster) startControlPlane(t testing.TB) {
 
 	kubeconfig := c.internalKubeconfig(t, "admin", "system:masters")
 	component := func(name string, args ...string) *Daemon {
+		argv := []string{parts.Path(name), "--kubeconfig=" + kubeconfig, "--leader-elect=false", "--secure-port=0"}
+
 		return &Daemon{
-			argv: append([]string{
-				parts.Path(name),
-				"--kubeconfig=" + kubeconfig,
-				"--leader-elect=false",
-				"--secure-port=0",
-			}, args...),
+			argv:  append(argv, args...),
 			log:   s.path(name + ".log"),
 			ready: func(context.Context) error { return nil }, // starts while the nodes boot
 		}
@@ -147,33 +142,12 @@ func (c *Cluster) AddNode(t testing.TB) *Node {
 	index := len(c.Nodes) + 1
 	n := &Node{Name: fmt.Sprint("node-", index), IP: fmt.Sprint("10.77.0.", 10+index)}
 	podCIDR := fmt.Sprintf("10.78.%d.0/24", index)
-	const cni = `{"cniVersion": "0.4.0", "name": "pods", "plugins": [{"type": "ptp",
- "ipam": {"type": "host-local", "dataDir": "/run/cni-ipam", "subnet": %q, "routes": [{"dst": "0.0.0.0/0"}]}}]}`
 
 	n.Host = machine.Boot(t, machine.Options{
 		Name:       n.Name,
 		Root:       "node-root",
 		Containers: true,
-		Prepare: func(root string) error {
-			files, err := fs.Sub(nodeFiles, "node")
-			if err != nil {
-				return err
-			}
-
-			return errors.Join(
-				os.Remove(root+"/etc/containerd/config.toml"),
-				os.CopyFS(root, files),
-				copyFile(parts.Path("kubelet"), root+"/usr/local/bin/kubelet", 0o755),
-				copyFile(
-					c.internalKubeconfig(t, "system:node:"+n.Name, "system:nodes"),
-					root+"/etc/kubernetes/kubelet.conf",
-					0o600,
-				),
-				os.WriteFile(root+"/etc/hosts", fmt.Appendf(nil, "127.0.0.1 localhost\n%s %s\n", n.IP, n.Name), 0o644),
-				os.MkdirAll(root+"/etc/cni/net.d", 0o755),
-				os.WriteFile(root+"/etc/cni/net.d/10-pods.conflist", fmt.Appendf(nil, cni, podCIDR), 0o644),
-			)
-		},
+		Prepare:    func(root string) error { return c.installNode(t, n, podCIDR, root) },
 	})
 
 	c.Switch.Attach(t, n.Host, n.IP+"/24")
@@ -191,6 +165,30 @@ func (c *Cluster) AddNode(t testing.TB) *Node {
 	})
 
 	return n
+}
+
+// installNode writes the kubelet and the configuration of a node into its root.
+func (c *Cluster) installNode(t testing.TB, n *Node, podCIDR, root string) error {
+	const cni = `{"cniVersion": "0.4.0", "name": "pods", "plugins": [{"type": "ptp",
+	 "ipam": {"type": "host-local", "dataDir": "/run/cni-ipam", "subnet": %q, "routes": [{"dst": "0.0.0.0/0"}]}}]}`
+
+	files, err := fs.Sub(nodeFiles, "node")
+	if err != nil {
+		return err
+	}
+
+	kubeconfig := c.internalKubeconfig(t, "system:node:"+n.Name, "system:nodes")
+	hosts := fmt.Appendf(nil, "127.0.0.1 localhost\n%s %s\n", n.IP, n.Name)
+
+	return errors.Join(
+		os.Remove(root+"/etc/containerd/config.toml"),
+		os.CopyFS(root, files),
+		copyFile(parts.Path("kubelet"), root+"/usr/local/bin/kubelet", 0o755),
+		copyFile(kubeconfig, root+"/etc/kubernetes/kubelet.conf", 0o600),
+		os.WriteFile(root+"/etc/hosts", hosts, 0o644),
+		os.MkdirAll(root+"/etc/cni/net.d", 0o755),
+		os.WriteFile(root+"/etc/cni/net.d/10-pods.conflist", fmt.Appendf(nil, cni, podCIDR), 0o644),
+	)
 }
 
 func copyFile(from, to string, mode fs.FileMode) error {

@@ -39,12 +39,12 @@ func ErrorResponse(code int, reason metav1.StatusReason, message, details string
 // InOrder returns the responses one after another, then the last one forever.
 func InOrder(all ...Response) func(string) Response {
 	return func(string) Response {
-		a := all[0]
+		next := all[0]
 		if len(all) > 1 {
 			all = all[1:]
 		}
 
-		return a
+		return next
 	}
 }
 
@@ -75,13 +75,13 @@ func (f *Fake) RoundTrip(r *http.Request) (*http.Response, error) {
 		body, _ = io.ReadAll(r.Body)
 	}
 
-	a := Response{Code: http.StatusOK, Body: "ok"}
+	response := Response{Code: http.StatusOK, Body: "ok"}
 	if !f.Ready || r.URL.Path != "/readyz" {
 		request := strings.TrimSpace(fmt.Sprintf("%s %s %s", r.Method, r.URL.RequestURI(), body))
 		f.Change(func() {
 			f.got = append(f.got, fmt.Sprintf("%v %s", time.Since(f.began), request))
 			f.accepts = append(f.accepts, r.Header.Get("Accept"))
-			a = f.Handler(request)
+			response = f.Handler(request)
 		})
 	}
 
@@ -89,11 +89,11 @@ func (f *Fake) RoundTrip(r *http.Request) (*http.Response, error) {
 		return nil, err
 	}
 
-	if a.Code == 0 {
+	if response.Code == 0 {
 		return nil, errors.New("connection refused")
 	}
 
-	header := a.Header.Clone()
+	header := response.Header.Clone()
 	if header == nil {
 		header = http.Header{}
 	}
@@ -102,9 +102,9 @@ func (f *Fake) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 
 	return &http.Response{
-		StatusCode: a.Code,
+		StatusCode: response.Code,
 		Header:     header,
-		Body:       io.NopCloser(strings.NewReader(a.Body)),
+		Body:       io.NopCloser(strings.NewReader(response.Body)),
 		Request:    r,
 	}, nil
 }
@@ -175,10 +175,12 @@ func (l *Log) Drain() string {
 
 // Logger logs into l without the time.
 func (l *Log) Logger() *slog.Logger {
-	return slog.New(slog.NewTextHandler(l, &slog.HandlerOptions{ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
+	withoutTime := func(_ []string, a slog.Attr) slog.Attr {
 		if a.Key == slog.TimeKey {
 			return slog.Attr{}
 		}
 		return a
-	}}))
+	}
+
+	return slog.New(slog.NewTextHandler(l, &slog.HandlerOptions{ReplaceAttr: withoutTime}))
 }

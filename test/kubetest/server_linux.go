@@ -154,22 +154,36 @@ func newServer(dir string, o Options) (*Server, error) {
 	peer := fmt.Sprintf("http://127.0.0.1:%d", ports[1])
 	s.URL = fmt.Sprintf("https://127.0.0.1:%d", ports[2])
 
-	s.Etcd = &Daemon{
-		argv: append([]string{parts.Path("etcd"),
+	s.Etcd = s.etcdDaemon(peer, o.EtcdArgs)
+	s.API = s.apiDaemon(ports[2], o.APIArgs)
+
+	return s, nil
+}
+
+// etcdDaemon configures a single member. peer is its URL for other members.
+func (s *Server) etcdDaemon(peer string, args []string) *Daemon {
+	return &Daemon{
+		argv: append([]string{
+			parts.Path("etcd"),
 			"--data-dir=" + s.path("etcd"),
-			"--listen-client-urls=" + s.etcd, "--advertise-client-urls=" + s.etcd,
-			"--listen-peer-urls=" + peer, "--initial-advertise-peer-urls=" + peer, "--initial-cluster=default=" + peer,
-		}, o.EtcdArgs...),
+			"--listen-client-urls=" + s.etcd,
+			"--advertise-client-urls=" + s.etcd,
+			"--listen-peer-urls=" + peer,
+			"--initial-advertise-peer-urls=" + peer,
+			"--initial-cluster=default=" + peer,
+		}, args...),
 		log:   s.path("etcd.log"),
 		ready: func(ctx context.Context) error { return get(ctx, http.DefaultClient, s.etcd+"/health") },
 	}
+}
 
-	s.API = &Daemon{
+func (s *Server) apiDaemon(port int, args []string) *Daemon {
+	return &Daemon{
 		argv: append([]string{
 			parts.Path("kube-apiserver"),
 			"--etcd-servers=" + s.etcd,
 			"--bind-address=127.0.0.1",
-			fmt.Sprintf("--secure-port=%d", ports[2]),
+			fmt.Sprintf("--secure-port=%d", port),
 			"--tls-cert-file=" + s.path("server.crt"),
 			"--tls-private-key-file=" + s.path("server.key"),
 			"--client-ca-file=" + s.path("ca.crt"),
@@ -183,7 +197,7 @@ func newServer(dir string, o Options) (*Server, error) {
 			"--audit-policy-file=" + s.path("audit.yaml"),
 			"--audit-log-path=" + s.AuditLog(),
 			"--audit-log-maxsize=100000",
-		}, o.APIArgs...),
+		}, args...),
 		log: s.path("kube-apiserver.log"),
 		ready: func(ctx context.Context) error {
 			client, err := rest.HTTPClientFor(s.Admin())
@@ -195,8 +209,6 @@ func newServer(dir string, o Options) (*Server, error) {
 			return get(ctx, client, s.URL+"/readyz")
 		},
 	}
-
-	return s, nil
 }
 
 func (s *Server) stop() {

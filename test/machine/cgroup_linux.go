@@ -18,8 +18,8 @@ func newCgroup() (string, error) {
 
 	var top string
 	for line := range strings.Lines(string(mounts)) {
-		if f := strings.Fields(line); f[2] == "cgroup2" {
-			top = f[1]
+		if fields := strings.Fields(line); fields[2] == "cgroup2" {
+			top = fields[1]
 			break
 		}
 	}
@@ -54,10 +54,13 @@ func newV1Cgroups() (dirs []string, err error) {
 		dirs = append(dirs, dir)
 
 		for _, name := range []string{"cpuset.cpus", "cpuset.mems"} { // an empty cpuset accepts no processes
-			if value, err := os.ReadFile(filepath.Join(parent, name)); err == nil {
-				if err := os.WriteFile(filepath.Join(dir, name), value, 0); err != nil {
-					return nil, err
-				}
+			value, err := os.ReadFile(filepath.Join(parent, name))
+			if err != nil {
+				continue
+			}
+
+			if err := os.WriteFile(filepath.Join(dir, name), value, 0); err != nil {
+				return nil, err
 			}
 		}
 	}

@@ -45,10 +45,13 @@ func RunGuest(t testing.TB, dir, script string) {
 
 	// With -icount the guest's clock follows its instructions. Otherwise a busy machine leaves it no
 	// time between timer interrupts, and its timeouts expire.
-	run("qemu-system-x86_64", "-accel", "tcg", "-icount", "shift=2", "-m", "1024", "-nodefaults", "-display", "none", "-nic", "none",
+	run("qemu-system-x86_64",
+		"-accel", "tcg", "-icount", "shift=2", "-m", "1024",
+		"-nodefaults", "-display", "none", "-nic", "none",
 		"-kernel", root+"/vmlinuz", "-initrd", root+"/boot/guest.initrd",
 		"-append", "root=/dev/vda rootfstype=ext4 rw console=ttyS0 quiet mitigations=off no_timer_check cryptomgr.notests",
-		"-drive", "file=root.img,format=raw,if=virtio,cache=unsafe", "-drive", "file=test.img,format=raw,if=virtio,cache=unsafe",
+		"-drive", "file=root.img,format=raw,if=virtio,cache=unsafe",
+		"-drive", "file=test.img,format=raw,if=virtio,cache=unsafe",
 		"-serial", "file:console", "-serial", "file:output")
 
 	if out, _ := os.ReadFile(work + "/output"); !bytes.Contains(out, []byte("\nexit status 0\r")) {

@@ -136,7 +136,7 @@ func (l hostRunner) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 	c.Argv = l.host.Argv(c.Argv...)
 
 	out, err := command.Exec{}.Run(ctx, c)
-	if exit := new(command.ExitError); errors.As(err, &exit) {
+	if exit, ok := errors.AsType[*command.ExitError](err); ok {
 		exit.Cmd = original
 	}
 
@@ -188,13 +188,17 @@ func (h *Host) install(prepare func(root string) error) error {
 		return fmt.Errorf("mount an overlay over %s: %w", h.base, err)
 	}
 
+	prepareErr := prepare(root)
+
 	// A child that another goroutine has just forked may still have a prepared file open.
-	return errors.Join(prepare(root), syscall.Unmount(root, syscall.MNT_DETACH))
+	return errors.Join(prepareErr, syscall.Unmount(root, syscall.MNT_DETACH))
 }
 
 func (h *Host) overlay() string {
-	return "lowerdir=" + h.base + ",upperdir=" + filepath.Join(h.disk, "upper") + ",workdir=" +
-		filepath.Join(h.disk, "work")
+	upper := filepath.Join(h.disk, "upper")
+	work := filepath.Join(h.disk, "work")
+
+	return "lowerdir=" + h.base + ",upperdir=" + upper + ",workdir=" + work
 }
 
 // powerOn boots the host.
@@ -219,19 +223,7 @@ func (h *Host) powerOn(ctx context.Context) error {
 		}
 	}
 
-	const enterCgroups = `for dir in $V1_CGROUPS; do echo 0 >"$dir/cgroup.procs"; done; exec unshare --cgroup -- "$@"`
-	cmd := exec.Command("sh", "-ec", enterCgroups, "sh", "sh", "-ec", bootScript, "boot.sh")
-
-	cmd.Env = []string{
-		"PATH=" + os.Getenv("PATH"),
-		"OVERLAY=" + h.overlay(),
-		"ROOT=" + filepath.Join(h.disk, "root"),
-		"NAME=" + h.name,
-		"DISK=" + h.disk,
-		"CONTAINERS=" + strconv.FormatBool(h.containers),
-		"V1_CGROUPS=" + strings.Join(v1Cgroups, " "),
-	}
-
+	cmd := h.bootCommand(v1Cgroups)
 	cmd.Stdout = console
 	cmd.Stderr = console
 
@@ -290,12 +282,31 @@ func (h *Host) powerOn(ctx context.Context) error {
 	return nil
 }
 
+// bootCommand returns the command that enters the cgroups and runs the boot script.
+func (h *Host) bootCommand(v1Cgroups []string) *exec.Cmd {
+	const enterCgroups = `for dir in $V1_CGROUPS; do echo 0 >"$dir/cgroup.procs"; done; exec unshare --cgroup -- "$@"`
+
+	cmd := exec.Command("sh", "-ec", enterCgroups, "sh", "sh", "-ec", bootScript, "boot.sh")
+	cmd.Env = []string{
+		"PATH=" + os.Getenv("PATH"),
+		"OVERLAY=" + h.overlay(),
+		"ROOT=" + filepath.Join(h.disk, "root"),
+		"NAME=" + h.name,
+		"DISK=" + h.disk,
+		"CONTAINERS=" + strconv.FormatBool(h.containers),
+		"V1_CGROUPS=" + strings.Join(v1Cgroups, " "),
+	}
+
+	return cmd
+}
+
 // awaitBoot waits until systemd has finished booting.
 func (h *Host) awaitBoot(ctx context.Context, exited <-chan struct{}) error {
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
 
-	for state := "nothing"; ; {
+	state := "nothing"
+	for {
 		select {
 		case <-exited:
 			return errors.New("it exited")

@@ -87,15 +87,9 @@ var keelImage = sync.OnceValues(func() ([]byte, error) {
 	defer func() { _ = os.RemoveAll(dir) }()
 
 	file := filepath.Join(dir, "image.tar")
-	cmd := exec.Command(
-		"make",
-		"-C",
-		filepath.Dir(strings.TrimSpace(string(work))),
-		"image",
-		"IMAGE_FILE="+file,
-		"IMAGE_ARCH="+runtime.GOARCH,
-	)
+	checkout := filepath.Dir(strings.TrimSpace(string(work)))
 
+	cmd := exec.Command("make", "-C", checkout, "image", "IMAGE_FILE="+file, "IMAGE_ARCH="+runtime.GOARCH)
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0") // the tests themselves may run with cgo
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return nil, fmt.Errorf("make image: %w\n%s", err, out)

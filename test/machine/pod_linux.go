@@ -110,44 +110,60 @@ func (pod Pod) Start(t testing.TB, cmd *exec.Cmd) *Process {
 
 // enter moves this thread into a new pod on the host whose systemd is pid.
 func (pod Pod) enter(pid int) error {
-	type mount struct {
-		at   string
-		tree int
-	}
+	var mounts detachedMounts
+	defer mounts.close()
 
 	// Clone the mounts of the test before leaving its mount namespace.
-	var mounts []mount
-	defer func() {
-		for _, m := range mounts {
-			_ = unix.Close(m.tree)
-		}
-	}()
-
-	take := func(at, path string) error {
-		tree, err := unix.OpenTree(unix.AT_FDCWD, path, unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC|unix.AT_RECURSIVE)
-		if err != nil {
-			return fmt.Errorf("open tree %s: %w", path, err)
-		}
-
-		mounts = append(mounts, mount{at, tree})
-		return nil
+	if err := pod.cloneTestMounts(&mounts); err != nil {
+		return err
 	}
 
+	if err := enterHost(pid); err != nil {
+		return err
+	}
+
+	if err := pod.cloneHostMounts(&mounts); err != nil {
+		return err
+	}
+
+	return pod.switchRoot(mounts)
+}
+
+// A detachedMount is a clone of a mount tree, and its path in the pod.
+type detachedMount struct {
+	at   string
+	tree int
+}
+
+type detachedMounts []detachedMount
+
+// clone adds the mounts at and below path, which will appear in the pod at the path at.
+func (mounts *detachedMounts) clone(at, path string) error {
+	tree, err := unix.OpenTree(unix.AT_FDCWD, path, unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC|unix.AT_RECURSIVE)
+	if err != nil {
+		return fmt.Errorf("open tree %s: %w", path, err)
+	}
+
+	*mounts = append(*mounts, detachedMount{at: at, tree: tree})
+	return nil
+}
+
+func (mounts *detachedMounts) close() {
+	for _, m := range *mounts {
+		_ = unix.Close(m.tree)
+	}
+}
+
+// cloneTestMounts creates the mount points in the image, and clones it and the test's files.
+func (pod Pod) cloneTestMounts(mounts *detachedMounts) error {
 	for _, dir := range []string{"host", "proc", "dev", "tmp"} {
 		if err := os.MkdirAll(filepath.Join(pod.Image, dir), 0o755); err != nil {
 			return err
 		}
 	}
 
-	if err := take("", pod.Image); err != nil {
+	if err := mounts.clone("", pod.Image); err != nil {
 		return err
-	}
-
-	dirs := map[string]string{}
-	maps.Copy(dirs, pod.Mounts)
-
-	if pod.Root != "" {
-		dirs["/host"] = pod.Root
 	}
 
 	for _, dir := range pod.Only {
@@ -156,15 +172,26 @@ func (pod Pod) enter(pid int) error {
 		}
 	}
 
+	dirs := map[string]string{}
+	maps.Copy(dirs, pod.Mounts)
+	if pod.Root != "" {
+		dirs["/host"] = pod.Root
+	}
+
 	for at, path := range dirs {
 		if err := mountPoint(filepath.Join(pod.Image, at), path); err != nil {
 			return err
 		}
-		if err := take(at, path); err != nil {
+		if err := mounts.clone(at, path); err != nil {
 			return err
 		}
 	}
 
+	return nil
+}
+
+// enterHost moves this thread into the PID namespace of pid, and into a copy of its mounts.
+func enterHost(pid int) error {
 	// A thread that shares its working directory cannot change its mount namespace.
 	// Unshare ends the sharing.
 	if err := unix.Unshare(unix.CLONE_NEWNS); err != nil {
@@ -196,27 +223,33 @@ func (pod Pod) enter(pid int) error {
 		return fmt.Errorf("make mounts for the pod: %w", err)
 	}
 
-	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_SLAVE, ""); err != nil {
-		return err
-	}
+	return unix.Mount("", "/", "", unix.MS_REC|unix.MS_SLAVE, "")
+}
 
+// cloneHostMounts clones what the pod sees of the host that this thread has entered.
+func (pod Pod) cloneHostMounts(mounts *detachedMounts) error {
 	only := pod.Only
 	if only == nil && pod.Root == "" {
 		only = []string{""}
 	}
 
 	for _, dir := range only {
-		if err := take("/host"+dir, "/"+dir); err != nil {
+		if err := mounts.clone("/host"+dir, "/"+dir); err != nil {
 			return err
 		}
 	}
 
 	for _, name := range []string{"/proc", "/dev"} {
-		if err := take(name, name); err != nil {
+		if err := mounts.clone(name, name); err != nil {
 			return err
 		}
 	}
 
+	return nil
+}
+
+// switchRoot assembles the pod's file system, and makes it the root of this thread.
+func (pod Pod) switchRoot(mounts detachedMounts) error {
 	const root = "/mnt"
 	for _, m := range mounts {
 		err := unix.MoveMount(m.tree, "", unix.AT_FDCWD, root+m.at, unix.MOVE_MOUNT_F_EMPTY_PATH)

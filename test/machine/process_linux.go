@@ -65,21 +65,22 @@ func start(cmd *exec.Cmd, enter func() error) (*Process, error) {
 	started := make(chan error)
 
 	go inThread(func() {
-		err := enter()
-		if err == nil {
-			err = cmd.Start()
-		}
-		if err == nil {
-			p.PID = cmd.Process.Pid
-		}
+		defer close(p.exited)
 
-		started <- err
-
-		if err == nil {
-			p.err = cmd.Wait()
+		if err := enter(); err != nil {
+			started <- err
+			return
 		}
 
-		close(p.exited)
+		if err := cmd.Start(); err != nil {
+			started <- err
+			return
+		}
+
+		p.PID = cmd.Process.Pid
+		started <- nil
+
+		p.err = cmd.Wait()
 	})
 
 	return p, <-started

@@ -53,8 +53,7 @@ func NewSwitch(t testing.TB, address string) *Switch {
 	s := &Switch{pid: holder.PID, gateway: netip.MustParsePrefix(address).Addr()}
 
 	// Without a fixed MAC address, the bridge's would change whenever a port is added.
-	s.IP(
-		t,
+	s.IP(t,
 		"link set lo up",
 		"link add br0 address "+macAddress(0)+" type bridge",
 		"addr add "+address+" dev br0",
@@ -91,9 +90,7 @@ func (p *port) plug(ctx context.Context, pid int) error {
 		return err
 	}
 
-	return runIP(
-		ctx,
-		pid,
+	return runIP(ctx, pid,
 		"addr add "+p.address+" dev eth0",
 		"link set eth0 up",
 		"route add default via "+p.sw.gateway.String(),

@@ -23,13 +23,13 @@ import (
 func Unpack(archive io.Reader, arch, dir string) (v1.Image, error) {
 	var config v1.Image
 
-	l, err := readLayout(archive)
+	blobs, err := readLayout(archive)
 	if err != nil {
 		return config, err
 	}
 
 	var index v1.Index
-	if err := json.Unmarshal(l[v1.ImageIndexFile], &index); err != nil {
+	if err := json.Unmarshal(blobs[v1.ImageIndexFile], &index); err != nil {
 		return config, fmt.Errorf("%s: %w", v1.ImageIndexFile, err)
 	}
 
@@ -38,24 +38,23 @@ func Unpack(archive io.Reader, arch, dir string) (v1.Image, error) {
 	}
 
 	var platforms v1.Index
-	if err := l.decode(index.Manifests[0], v1.MediaTypeImageIndex, &platforms); err != nil {
+	if err := blobs.decode(index.Manifests[0], v1.MediaTypeImageIndex, &platforms); err != nil {
 		return config, err
 	}
 
 	at := slices.IndexFunc(platforms.Manifests, func(d v1.Descriptor) bool {
 		return d.Platform != nil && d.Platform.OS == "linux" && d.Platform.Architecture == arch
 	})
-
 	if at < 0 {
 		return config, fmt.Errorf("there is no image for linux/%s", arch)
 	}
 
 	var manifest v1.Manifest
-	if err := l.decode(platforms.Manifests[at], v1.MediaTypeImageManifest, &manifest); err != nil {
+	if err := blobs.decode(platforms.Manifests[at], v1.MediaTypeImageManifest, &manifest); err != nil {
 		return config, err
 	}
 
-	if err := l.decode(manifest.Config, v1.MediaTypeImageConfig, &config); err != nil {
+	if err := blobs.decode(manifest.Config, v1.MediaTypeImageConfig, &config); err != nil {
 		return config, err
 	}
 
@@ -64,7 +63,7 @@ func Unpack(archive io.Reader, arch, dir string) (v1.Image, error) {
 	}
 
 	for i, d := range manifest.Layers {
-		if err := l.extract(d, string(config.RootFS.DiffIDs[i]), dir); err != nil {
+		if err := blobs.extract(d, string(config.RootFS.DiffIDs[i]), dir); err != nil {
 			return config, fmt.Errorf("layer %d: %w", i, err)
 		}
 	}
@@ -77,7 +76,9 @@ type layout map[string][]byte
 
 func readLayout(archive io.Reader) (layout, error) {
 	l := layout{}
-	for in := tar.NewReader(archive); ; {
+	in := tar.NewReader(archive)
+
+	for {
 		h, err := in.Next()
 		if errors.Is(err, io.EOF) {
 			break
@@ -169,7 +170,8 @@ func (l layout) extract(d v1.Descriptor, diffID, dir string) error {
 	}
 	defer func() { _ = root.Close() }()
 
-	for in := tar.NewReader(bytes.NewReader(content)); ; {
+	in := tar.NewReader(bytes.NewReader(content))
+	for {
 		h, err := in.Next()
 		if errors.Is(err, io.EOF) {
 			return nil

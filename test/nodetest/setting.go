@@ -23,7 +23,12 @@ type Setting struct {
 
 // NewSetting returns a Setting with zero counts.
 func NewSetting() Setting {
-	return Setting{new(error), new(atomic.Int64), new(atomic.Int64), new(func())}
+	return Setting{
+		Fail:         new(error),
+		Observations: new(atomic.Int64),
+		Calls:        new(atomic.Int64),
+		Hold:         new(func()),
+	}
 }
 
 // Name returns "setting".
@@ -46,13 +51,9 @@ func (s Setting) Ensure(ctx context.Context, c handler.Call) (bool, error) {
 	}
 
 	mode := fs.FileMode(0o644)
-	changed, err := c.Tree.Put(
-		ctx,
-		c.Params["path"],
-		strings.NewReader(c.Params["value"]),
-		host.Attr{Mode: &mode, Parents: 0o755},
-	)
+	content := strings.NewReader(c.Params["value"])
 
+	changed, err := c.Tree.Put(ctx, c.Params["path"], content, host.Attr{Mode: &mode, Parents: 0o755})
 	return changed, errors.Join(err, *s.Fail)
 }
 

@@ -27,8 +27,10 @@ func overlay(t testing.TB, name string) string {
 	}
 
 	root := filepath.Join(dir, "root")
-	options := "lowerdir=" + Dir(name) + ",upperdir=" + filepath.Join(dir, "upper") + ",workdir=" +
-		filepath.Join(dir, "work")
+	upper := filepath.Join(dir, "upper")
+	work := filepath.Join(dir, "work")
+
+	options := "lowerdir=" + Dir(name) + ",upperdir=" + upper + ",workdir=" + work
 	if err := syscall.Mount("overlay", root, "overlay", 0, options); err != nil {
 		t.Fatalf("mount an overlay over %s: %v", Dir(name), err)
 	}

@@ -53,15 +53,15 @@ func (r *Runner) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 		return nil, r.broken
 	}
 
-	x := r.Script[r.next]
-	if err := differs(x.Cmd, c); err != nil {
+	exchange := r.Script[r.next]
+	if err := differs(exchange.Cmd, c); err != nil {
 		r.broken = fmt.Errorf("recorded: command %d of %d: %w", r.next+1, len(r.Script), err)
 		return nil, r.broken
 	}
 
 	r.next++
 
-	for name, text := range x.Files {
+	for name, text := range exchange.Files {
 		file := filepath.Join(r.Root, name)
 		r.broken = errors.Join(os.MkdirAll(filepath.Dir(file), 0o755), os.WriteFile(file, []byte(text), 0o644))
 		if r.broken != nil {
@@ -69,17 +69,17 @@ func (r *Runner) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 		}
 	}
 
-	if exit := new(command.ExitError); errors.As(x.Err, &exit) {
+	if exit, ok := errors.AsType[*command.ExitError](exchange.Err); ok {
 		result := *exit
 		result.Cmd = c
-		return []byte(x.Stdout), &result
+		return []byte(exchange.Stdout), &result
 	}
 
-	if x.Err != nil {
-		return nil, x.Err
+	if exchange.Err != nil {
+		return nil, exchange.Err
 	}
 
-	return []byte(x.Stdout), nil
+	return []byte(exchange.Stdout), nil
 }
 
 // Left returns an error for an unexpected command, or for commands of the script that

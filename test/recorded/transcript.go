@@ -63,8 +63,7 @@ func (r *Recorder) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 	record("$", strings.Join(words, " "))
 	record("|", string(out))
 
-	exit := new(command.ExitError)
-	if errors.As(err, &exit) {
+	if exit, ok := errors.AsType[*command.ExitError](err); ok {
 		record("=", strconv.Itoa(exit.Code))
 		record("!", exit.Stderr)
 	} else if err != nil {
