@@ -63,6 +63,7 @@ type Manager struct {
 	admission *admission
 	workers   *workerPool
 	collector *collector
+	presence  *presenceCheck
 }
 
 // NewManager reads the records. It does not access the host. A jail whose record cannot be
@@ -86,6 +87,7 @@ func NewManager(ctx context.Context, o Options) (*Manager, error) {
 	}
 
 	m.admission = newAdmission(m.options, m.registry)
+	m.presence = &presenceCheck{options: m.options, registry: m.registry}
 	m.workers = newWorkerPool(m.options, m.tasks, m.host, m.registry)
 
 	for name, record := range records {
@@ -113,7 +115,7 @@ func oneAtATime(done func(drift.Result)) func(drift.Result) {
 // Run manages the jails until ctx is done. It returns ctx.Err() once nothing is changing any more.
 // The jails keep running. Call it once.
 func (m *Manager) Run(ctx context.Context) error {
-	m.tasks.run(ctx, m.workers.dispatch, m.collector.run)
+	m.tasks.run(ctx, m.workers.dispatch, m.collector.run, m.presence.run)
 
 	return ctx.Err()
 }

@@ -32,7 +32,8 @@ type watch struct {
 	record  Record
 	started time.Time
 	cancel  context.CancelFunc
-	unready atomic.Pointer[string] // why the readiness probe fails, or ""; nil before the first result
+	unready atomic.Pointer[string]    // why the readiness probe fails, or ""; nil before the first result
+	seen    atomic.Pointer[time.Time] // when the presenceCheck last found it running, or nil
 }
 
 // readiness returns why the command is not ready, or "", and whether its readiness probe has had a

@@ -59,7 +59,7 @@ func (s *snapshot) statusAt(now time.Time, shuttingDown bool) jailapi.JailStatus
 		}
 	}
 
-	age := now.Sub(s.observed)
+	age := now.Sub(s.lastSeen())
 
 	switch {
 	case shuttingDown && !s.shutdown && s.readErr == nil:

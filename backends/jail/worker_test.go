@@ -200,6 +200,35 @@ func TestStatus_anOldObservationIsNotReady(t *testing.T) {
 	})
 }
 
+// A jail that is not ready gets no traffic, so one slow query would take down all services of a host.
+func TestStatus_aRunningJailStaysReadyWhileTheRestOfTheHostIsSlow(t *testing.T) {
+	for _, operation := range []string{"list datasets", "list mounts", "attach"} {
+		t.Run(operation, func(t *testing.T) {
+			runLive(t, func(b *live) {
+				b.apply("web")
+				b.apply("db")
+				b.elapse(time.Minute)
+
+				b.delay(operation, "")
+				b.begin(func() { _, _ = b.manager.Apply(b.Context(), spec("new", assigned), false) })
+				b.elapse(time.Second)
+				b.do(b.machine.MarkExited(b.Context(), "keel-db", 1))
+
+				for second := range 90 {
+					b.elapse(time.Second)
+
+					if s := b.statusOf("web"); !s.Ready {
+						b.Fatalf("after %d seconds: %s", second, s.Message)
+					}
+					if second == 25 {
+						b.equal("the jail that exited is ready", b.statusOf("db").Ready, false)
+					}
+				}
+			})
+		})
+	}
+}
+
 func TestStatus_aJailIsNotReadyDuringItsSlowRestart(t *testing.T) {
 	runLive(t, func(b *live) {
 		b.apply("web")
