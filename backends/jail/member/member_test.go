@@ -20,6 +20,7 @@ import (
 	"github.com/tlspu/keel/backends/jail"
 	"github.com/tlspu/keel/backends/jail/clusterclient"
 	"github.com/tlspu/keel/backends/jail/driver/memory"
+	"github.com/tlspu/keel/backends/jail/image"
 	"github.com/tlspu/keel/backends/jail/ingress"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
@@ -123,7 +124,7 @@ func TestConverge_changesOnlyItsOwnJails(t *testing.T) {
 	o.Manager = must(jail.NewManager(ctx, simulatedHost(t)))
 	background(t, func(ctx context.Context) { _ = o.Manager.Run(ctx) })
 	assign := func(name string) string {
-		return must(New(o)).converge(ctx, map[string]clusterapi.Assignment{name: {Generation: 1, Jail: doc(name)}}, map[string]clusterapi.Assignment{})[name]
+		return must(New(o)).converge(ctx, map[string]clusterapi.Assignment{name: {Generation: 1, Jail: doc(name)}}, newHandover())[name]
 	}
 	must(o.Manager.Apply(ctx, doc("local"), false))
 	assign("foreign")
@@ -159,4 +160,90 @@ func TestUsable(t *testing.T) {
 	if !slices.Equal(got, []string{"new", "base/app"}) {
 		t.Errorf("got %v", got)
 	}
+}
+
+func TestSyncJails_aBusyJailDelaysNoOtherAssignment(t *testing.T) {
+	const slow = 29 * time.Second // just below the timeout of a command
+
+	synctest.Test(t, func(t *testing.T) {
+		machine := memory.New(time.Now)
+		must(0, machine.AddImage(t.Context(), "zroot/keel/base/app"))
+		machine.InjectFaults(func(op, name string) memory.Fault {
+			if op == "start" && name == "keel-busy" {
+				return memory.Fault{Delay: slow}
+			}
+			return memory.Fault{}
+		})
+
+		simulated := simulatedHost(t)
+		simulated.Driver = machine.Driver()
+		simulated.Images = must(image.Open(image.Options{Driver: simulated.Driver, Parent: "zroot/keel", Dir: t.TempDir()}))
+		defer func() { must(0, simulated.Images.Close()) }()
+
+		o := options(t)
+		o.Manager = must(jail.NewManager(t.Context(), simulated))
+		m := must(New(o))
+		defer background(t, func(ctx context.Context) { _ = o.Manager.Run(ctx) })()
+		defer background(t, m.syncJails)()
+
+		assign := func(revision uint64, names ...string) {
+			next := &clusterapi.Assignments{Position: clusterapi.Position{Revision: revision}, Jails: map[string]clusterapi.Assignment{}}
+			for _, name := range names {
+				next.Jails[name] = clusterapi.Assignment{Generation: revision, Jail: doc(name)}
+			}
+			must(0, m.receive(t.Context(), m.current(), clusterapi.Update{Assignments: next}))
+		}
+		expect := func(after time.Duration, want string) {
+			t.Helper()
+			<-time.After(after)
+			synctest.Wait()
+
+			report := m.report(nil)
+			got := fmt.Sprint("synced ", report.Synced.Revision, report.Errors)
+			for _, status := range o.Manager.Status() {
+				got += fmt.Sprint(" ", status.Name, "@", m.generation(status))
+			}
+			if got != want {
+				t.Fatalf("got %q, want %q", got, want)
+			}
+		}
+
+		assign(1, "busy")
+		expect(3*time.Second, "synced 1 map[] busy@1")
+
+		// The control plane takes Synced for a confirmation, so it waits for the busy jail.
+		assign(2, "busy", "web")
+		expect(3*time.Second, "synced 1 map[] busy@1 web@2")
+
+		assign(3, "other")
+		expect(3*time.Second, "synced 1 map[] busy@1 other@3")
+		expect(time.Minute, "synced 3 map[] other@3")
+	})
+}
+
+func TestHandover_reportsALateErrorUntilTheRetrySucceeds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		changes, results := newHandover(), make(chan error)
+		pass := func(generation uint64, want string) {
+			t.Helper()
+			synctest.Wait()
+
+			changes.beginPass(nil)
+			accepted := changes.submit(t.Context(), "web", clusterapi.Assignment{Generation: generation}, func() error { return <-results })
+			if got := fmt.Sprint(accepted, changes.complete(), changes.endPass()); got != want {
+				t.Errorf("accepted, complete and problems: got %q, want %q", got, want)
+			}
+		}
+
+		pass(1, "false false map[]")
+		results <- os.ErrDeadlineExceeded
+		pass(1, "false true map[web:i/o timeout]")
+		pass(1, "false false map[web:i/o timeout]")
+
+		// The success of one generation is not that of the next.
+		results <- nil
+		pass(2, "false false map[web:i/o timeout]")
+		results <- nil
+		pass(2, "true true map[]")
+	})
 }

@@ -125,7 +125,7 @@ func TestHeartbeat_dropsNoUnknownField(t *testing.T) {
 		t.Fatalf("capability %d: %v", beat.Capability, err)
 	}
 
-	problems := m.converge(t.Context(), m.current().Assignments.Jails, map[string]clusterapi.Assignment{})
+	problems := m.converge(t.Context(), m.current().Assignments.Jails, newHandover())
 	if !strings.Contains(problems["app"], "too old for the field later") || len(o.Manager.Status()) > 0 {
 		t.Errorf("got the problems %v and the jails %v", problems, o.Manager.Status())
 	}

@@ -23,12 +23,17 @@ const syncInterval = 5 * time.Second
 
 func (m *Member) syncJails(ctx context.Context) {
 	var inventory clusterapi.Report
-	applied := map[string]clusterapi.Assignment{}
+
+	changes := newHandover()
+	defer changes.running.Wait()
 
 	for {
 		if assignments := m.current().Assignments; assignments != nil {
-			inventory.Errors = m.converge(ctx, assignments.Jails, applied)
-			inventory.Synced = assignments.Position
+			inventory.Errors = m.converge(ctx, assignments.Jails, changes)
+
+			if changes.complete() {
+				inventory.Synced = assignments.Position
+			}
 		}
 
 		err := m.takeInventory(ctx, &inventory)
@@ -81,12 +86,12 @@ func usable(images []jailapi.Image) (ids []string) {
 
 // converge deletes the cluster's jails that are no longer assigned, and applies new assignments.
 // It returns the errors by jail. Once it has accepted a change, the Manager retries by itself.
-func (m *Member) converge(ctx context.Context, assigned, applied map[string]clusterapi.Assignment) map[string]string {
-	maps.DeleteFunc(applied, func(name string, assignment clusterapi.Assignment) bool {
-		return !reflect.DeepEqual(assignment, assigned[name])
-	})
-
-	problems := map[string]string{}
+func (m *Member) converge(
+	ctx context.Context,
+	assigned map[string]clusterapi.Assignment,
+	changes *handover,
+) map[string]string {
+	changes.beginPass(assigned)
 	existing := map[string]*apijail.Jail{}
 
 	for _, status := range m.Manager.Status() {
@@ -97,31 +102,29 @@ func (m *Member) converge(ctx context.Context, assigned, applied map[string]clus
 			continue
 		}
 
-		if err := m.Manager.SubmitDelete(ctx, status.Name); err != nil {
-			problems[status.Name] = report.OneLine(err)
-		}
+		remove := func() error { return m.Manager.SubmitDelete(ctx, status.Name) }
+		changes.submit(ctx, status.Name, clusterapi.Assignment{}, remove)
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(assigned)) {
 		assignment := assigned[name]
 		if assignment.Withheld != "" {
-			problems[name] = assignment.Withheld
+			changes.problems[name] = assignment.Withheld
 			continue
 		}
 
-		if _, done := applied[name]; done && existing[name] != nil {
+		old := existing[name]
+		if _, done := changes.applied[name]; done && old != nil {
 			continue
 		}
 
-		err := m.apply(ctx, assignment, existing[name])
-		if err != nil {
-			problems[name] = report.OneLine(err)
-		} else {
-			applied[name] = assignment
+		apply := func() error { return m.apply(ctx, assignment, old) }
+		if changes.submit(ctx, name, assignment, apply) {
+			changes.applied[name] = assignment
 		}
 	}
 
-	return problems
+	return changes.endPass()
 }
 
 // apply marks a jail as the cluster's, and hands it to the Manager. old is nil for a new jail.

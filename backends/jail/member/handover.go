@@ -1,0 +1,119 @@
+package member
+
+import (
+	"context"
+	"maps"
+	"reflect"
+	"sync"
+	"time"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/wait"
+)
+
+// submitPatience is how long a pass waits for the Manager to accept a change. It is longer than the
+// Manager waits for a run, so that changes normally take effect in the order of the pass.
+const submitPatience = 2 * time.Second
+
+// A handover passes assignments to the Manager, over many passes. A change may have to wait for a
+// busy jail or a slow registry. It then continues in the background, and delays no other jail.
+type handover struct {
+	running sync.WaitGroup
+
+	// All by the name of the jail.
+	applied  map[string]clusterapi.Assignment // accepted by the Manager
+	pending  map[string]*submission           // not finished when this pass last looked
+	late     map[string]*submission           // finished since the previous pass
+	problems map[string]string                // of this pass
+	previous map[string]string                // the problems of the previous pass
+}
+
+// A submission is one attempt to apply or delete a jail.
+type submission struct {
+	assignment clusterapi.Assignment // the zero value for a deletion
+	done       chan struct{}
+	err        error // valid once done is closed
+}
+
+func (s *submission) finished() bool {
+	select {
+	case <-s.done:
+		return true
+	default:
+		return false
+	}
+}
+
+func newHandover() *handover {
+	return &handover{applied: map[string]clusterapi.Assignment{}, pending: map[string]*submission{}}
+}
+
+// beginPass forgets what is no longer assigned, and collects the submissions that have finished.
+func (h *handover) beginPass(assigned map[string]clusterapi.Assignment) {
+	maps.DeleteFunc(h.applied, func(name string, assignment clusterapi.Assignment) bool {
+		return !reflect.DeepEqual(assignment, assigned[name])
+	})
+
+	h.previous = h.problems
+	h.problems = map[string]string{}
+	h.late = map[string]*submission{}
+
+	for name, attempt := range h.pending {
+		if attempt.finished() {
+			h.late[name] = attempt
+			delete(h.pending, name)
+		}
+	}
+}
+
+// endPass returns the errors by jail. That of a pending jail stands until the retry has a result.
+func (h *handover) endPass() map[string]string {
+	for name := range h.pending {
+		if problem := h.previous[name]; problem != "" {
+			h.problems[name] = problem
+		}
+	}
+
+	return h.problems
+}
+
+// complete reports whether the Manager has accepted or rejected every change of this pass.
+func (h *handover) complete() bool { return len(h.pending) == 0 }
+
+// submit calls change, unless an earlier call for the jail is pending or has just finished with the
+// same assignment. It reports whether the change is known to be accepted.
+func (h *handover) submit(ctx context.Context, name string, assignment clusterapi.Assignment, change func() error) bool {
+	if h.pending[name] != nil {
+		return false
+	}
+
+	attempt := h.late[name]
+	if attempt == nil || !reflect.DeepEqual(attempt.assignment, assignment) {
+		attempt = h.start(assignment, change)
+		_ = wait.Signal(attempt.done).Wait(ctx, submitPatience) // the change ends with ctx too
+	}
+
+	if !attempt.finished() {
+		h.pending[name] = attempt
+		return false
+	}
+
+	if attempt.err != nil {
+		h.problems[name] = report.OneLine(attempt.err)
+	}
+
+	return attempt.err == nil
+}
+
+func (h *handover) start(assignment clusterapi.Assignment, change func() error) *submission {
+	attempt := &submission{assignment: assignment, done: make(chan struct{})}
+
+	h.running.Go(func() {
+		defer close(attempt.done)
+
+		attempt.err = change()
+	})
+
+	return attempt
+}
