@@ -168,8 +168,11 @@ func (a *admission) checkUpdate(
 		return true, a.checkUsers(old, wanted)
 	}
 
+	// A jail that waits for its image is in one of these phases. In any other, a missing root may only be
+	// away, as during a restore.
+	awaitsCreation := old.Phase == Creating || old.Phase == Restarting
 	_, hasRoot := l.datasets.value[rootDataset(a.options.Pool, old.rootName())]
-	nothingToLose := !hasRoot && l.datasets.err == nil
+	nothingToLose := awaitsCreation && !hasRoot && l.datasets.err == nil
 
 	switch {
 	case recreate || nothingToLose || old.Next != nil:

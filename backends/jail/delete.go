@@ -126,7 +126,11 @@ func (t *target) promote(ctx context.Context) error {
 
 	next := *t.rec.Next
 	next.Instance = instance
-	next.UsedVolumes = t.rec.UsedVolumes
+
+	// A volume that the successor does not declare may be deleted, and is then not lost.
+	next.UsedVolumes = slices.DeleteFunc(next.managedVolumes(), func(volume string) bool {
+		return !t.rec.hasUsed(volume)
+	})
 
 	if err := t.save(ctx, next); err != nil {
 		return err

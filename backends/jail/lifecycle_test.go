@@ -192,6 +192,37 @@ func TestApply_recreate(t *testing.T) {
 	b.equal("image and volume", []any{b.first().Record.Spec.Spec.Image, b.machine.Serial("tank/keel/volumes/web-data")}, []any{next.Spec.Image, volume})
 }
 
+// The root may only be away, as during a restore. A replacement would destroy it when it is back.
+func TestApply_aMissingRootIsNoConsentToRecreate(t *testing.T) {
+	for _, phase := range []jail.Phase{jail.Started, jail.Stopped} {
+		b := newFixture(t)
+		b.up("web", func(s *apijail.Spec) { s.Volumes = nil })
+		b.do(b.manager.RecordPhase(t.Context(), "web", phase))
+		b.do(b.machine.Reboot(t.Context()))
+		b.do(b.machine.Driver().Datasets.Destroy(t.Context(), "tank/keel/jails/web"))
+
+		err := b.manager.Record(t.Context(), spec("web", nil))
+		b.equal("refused in "+string(phase), errors.As(err, new(*apijail.ImmutableError)), true)
+	}
+}
+
+func TestApply_recreateForgetsAVolumeThatItDrops(t *testing.T) {
+	b := newFixture(t)
+	b.up("web", nil)
+	b.do(b.manager.RecordPhase(t.Context(), "web", jail.Stopped))
+	b.do(b.manager.RecordRecreate(t.Context(), spec("web", func(s *apijail.Spec) { s.Volumes = nil })))
+	b.settle()
+
+	// The operator may now remove it, and declare a new one with its name.
+	b.do(b.machine.Driver().Datasets.Destroy(t.Context(), "tank/keel/volumes/web-data"))
+	b.do(b.manager.RecordRecreate(t.Context(), spec("web", nil)))
+	b.settle()
+	b.do(b.manager.RecordPhase(t.Context(), "web", jail.Restarting))
+	b.settle()
+	b.ok("web")
+	b.running("web", true)
+}
+
 // The agent is replaced after every step of a restart and of a recreation.
 func TestApply_interruptedAtEveryStep(t *testing.T) {
 	for _, edit := range []func(*apijail.Spec){
