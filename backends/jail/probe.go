@@ -50,12 +50,13 @@ func (w *watch) readiness() (unready string, probed bool) {
 
 // covers reports whether the watch is for the current command and probes of a jail.
 func (w *watch) covers(t *target) bool {
-	old := &w.record.Spec.Spec
-	current := &t.rec.Spec.Spec
+	sameLivenessProbe := sameJSON(w.record.Spec.Spec.LivenessProbe, t.rec.Spec.Spec.LivenessProbe)
 
-	return w.started.Equal(t.history.Started) &&
-		sameJSON(old.ReadinessProbe, current.ReadinessProbe) &&
-		sameJSON(old.LivenessProbe, current.LivenessProbe)
+	return w.started.Equal(t.history.Started) && w.hasReadinessProbeOf(t.rec) && sameLivenessProbe
+}
+
+func (w *watch) hasReadinessProbeOf(record Record) bool {
+	return sameJSON(w.record.Spec.Spec.ReadinessProbe, record.Spec.Spec.ReadinessProbe)
 }
 
 // update returns the watch that a jail needs after a run, or nil. It stops the previous one, which

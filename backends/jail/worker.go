@@ -97,7 +97,12 @@ func (w *worker) publish() {
 	}
 
 	current := w.target.snapshot()
-	current.watch = w.watch
+
+	// A changed probe gets its own watch at the end of the run, and has no result until then.
+	if w.watch != nil && w.watch.hasReadinessProbeOf(w.target.rec) {
+		current.watch = w.watch
+	}
+
 	w.pool.registry.put(w.name, current)
 }
 

@@ -229,6 +229,29 @@ func TestStatus_aRunningJailStaysReadyWhileTheRestOfTheHostIsSlow(t *testing.T) 
 	}
 }
 
+// A control plane takes a ready status with the new spec for the success of the update.
+func TestStatus_theOldProbeSaysNothingAboutTheNewOne(t *testing.T) {
+	probing := func(port int) *apijail.Jail {
+		return spec("web", func(s *apijail.Spec) {
+			s.ReadinessProbe = &apijail.Probe{TCPSocket: &apijail.TCPSocketAction{Port: port}}
+			s.Resources.PIDs = int64(port) // so that the run has a step
+		})
+	}
+
+	runLive(t, func(b *live) {
+		b.do(b.manager.Submit(b.Context(), probing(80), false))
+		b.elapse(time.Minute)
+		b.equal("ready", b.statusOf("web").Ready, true)
+
+		b.delay("set limits", "keel-web")
+		b.do(b.manager.Submit(b.Context(), probing(81), false))
+		b.equal("before the new probe has run", b.statusOf("web").Message, "waiting for the readiness probe")
+
+		b.elapse(time.Minute)
+		b.equal("ready afterwards", b.statusOf("web").Ready, true)
+	})
+}
+
 func TestStatus_aJailIsNotReadyDuringItsSlowRestart(t *testing.T) {
 	runLive(t, func(b *live) {
 		b.apply("web")
