@@ -11,7 +11,7 @@
 # shellcheck disable=SC2046,SC2086
 set -eu
 
-suites=$(awk '/^[a-z]/ { print $1 }' test/suites.txt)
+suites=$(awk '/^[a-z]/ { print $1 }' test/suites.txt | uniq)
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 status=0
