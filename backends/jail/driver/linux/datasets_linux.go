@@ -189,12 +189,22 @@ func (d datasets) SetQuota(ctx context.Context, name string, quota int64) (err e
 	defer wrap(&err, "set quota of", name)
 
 	var set datasetProperties
-	if err := loadState(d.dir(name)+metaFile, &set); err != nil {
+	err = loadState(d.dir(name)+metaFile, &set)
+
+	// The quota is all that a volume has. The origin of a clone would be lost.
+	repairable := statefile.IsCorrupt(err) && !d.mayBeClone(name)
+	if err != nil && !repairable {
 		return err
 	}
 
 	set.Quota = quota
 	return saveState(ctx, d.dir(name)+metaFile, set)
+}
+
+func (d datasets) mayBeClone(name string) bool {
+	_, err := os.Lstat(d.dir(name) + "/upper")
+
+	return !host.IsMissing(err)
 }
 
 func (d datasets) CanDestroy(ctx context.Context, name string) error {

@@ -152,6 +152,28 @@ func TestDriver(t *testing.T) {
 			shell(t, "umount "+inside)
 			must(t, d.Datasets.Destroy(t.Context(), volume))
 		})
+		t.Run("damaged properties are repaired, unless they named an origin", func(t *testing.T) {
+			const volume = "local/keel/test/data"
+
+			d := openClean(t)
+			start(t, d, "ka")
+			must(t, d.Datasets.Create(t.Context(), volume, 1<<20, nil))
+
+			ofRoot := dataDir + "/test+ka/meta.json"
+			defer shell(t, "mv /tmp/meta.json "+ofRoot)
+			shell(t, "cp "+ofRoot+" /tmp/meta.json; truncate -s 25 "+ofRoot+" "+dataDir+"/test+data/meta.json")
+
+			must(t, d.Datasets.SetQuota(t.Context(), volume, 2<<20))
+			datasets, err := d.Datasets.List(t.Context())
+			must(t, err)
+			if got := datasets[volume].Quota; got != 2<<20 {
+				t.Errorf("the quota is %d", got)
+			}
+
+			if d.Datasets.SetQuota(t.Context(), "local/keel/test/ka", 2<<20) == nil {
+				t.Error("the root was recorded without its origin")
+			}
+		})
 		t.Run("a jail and a dataset of a newer format are left alone", func(t *testing.T) {
 			d := openClean(t)
 			start(t, d, "ka")
