@@ -11,11 +11,13 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/wait"
 )
 
 const (
@@ -199,6 +201,20 @@ func (j jails) RemoveLimits(ctx context.Context, name string) error {
 		}
 	}
 
+	// A killed process keeps its cgroups busy for a moment.
+	poll := wait.Poll{Interval: 10 * time.Millisecond, Timeout: 2 * time.Second}
+
+	var err error
+	_ = poll.Until(ctx, func() (bool, error) { // err is the better explanation
+		err = j.removeCgroups(name)
+		return !errors.Is(err, unix.EBUSY), nil
+	})
+
+	return err
+}
+
+// removeCgroups removes the cgroups of a jail in all hierarchies.
+func (j jails) removeCgroups(name string) error {
 	dirs, err := filepath.Glob(j.cgroups.dir("*", name))
 	for _, dir := range dirs {
 		err = errors.Join(err, removeCgroup(dir))

@@ -152,6 +152,15 @@ func TestDriver(t *testing.T) {
 			shell(t, "umount "+inside)
 			must(t, d.Datasets.Destroy(t.Context(), volume))
 		})
+		t.Run("removing limits waits for a process that is about to exit", func(t *testing.T) {
+			d := openClean(t)
+			start(t, d, "ka")
+			must(t, d.Jails.Destroy(t.Context(), "ka"))
+
+			shell(t, `cd /sys/fs/cgroup; [ ! -d pids ] || cd pids; mkdir -p keel-jails/ka/late
+				sleep 0.5 >/dev/null 2>&1 & echo $! >keel-jails/ka/late/cgroup.procs`)
+			must(t, d.Jails.RemoveLimits(t.Context(), "ka"))
+		})
 		t.Run("damaged properties are repaired, unless they named an origin", func(t *testing.T) {
 			const volume = "local/keel/test/data"
 
