@@ -261,13 +261,15 @@ const fullSpec = `{
 	"livenessProbe": {"exec": {"command": ["/check"]}}
 }`
 
+// Without -write-state, this checks that what the current build writes can be read and restored.
 func TestWriteState(t *testing.T) {
-	if *writeState == "" {
-		t.Skip("needs -write-state")
+	dir := *writeState
+	if dir == "" {
+		dir = t.TempDir() + "/state"
 	}
 
-	must(0, os.Mkdir(*writeState, 0o755))
-	set := storeSettings{StateDir: *writeState, Store: "bolt"}
+	must(0, os.Mkdir(dir, 0o755))
+	set := storeSettings{StateDir: dir, Store: "bolt"}
 
 	var config cluster.Config
 	t.Run("first start", func(t *testing.T) {
@@ -282,6 +284,17 @@ func TestWriteState(t *testing.T) {
 		populate(second.cluster, must(clusterclient.Load(set.StateDir+"/operator.json")).Name)
 		must(0, os.WriteFile(set.StateDir+"/cluster.backup", must(second.snapshot()), 0o600))
 	})
+
+	restored := storeSettings{StateDir: t.TempDir(), Store: "bolt"}
+	if err := restoreFile(t, dir+"/cluster.backup", restored); err != nil {
+		t.Fatal(err)
+	}
+
+	for _, settings := range []storeSettings{set, restored} {
+		if _, err := state.Decode(readStore(t, settings)); err != nil {
+			t.Error(err)
+		}
+	}
 }
 
 // populate makes a cluster use every stored field.
