@@ -17,9 +17,9 @@ trap 'rm -rf "$work"' EXIT
 status=0
 
 # run passes its arguments to go test. A failure is remembered, so that the rest still runs.
-# make lint runs vet.
+# make lint runs vet. Many tests wait for a real part, so more packages run than there are cores.
 run() {
-	gotestsum --format-hide-empty-pkg --jsonfile "$work/last" -- -vet=off -p 3 -timeout 60m "$@" || status=1
+	gotestsum --format-hide-empty-pkg --jsonfile "$work/last" -- -vet=off -timeout 60m "$@" || status=1
 	cat "$work/last" >>"$work/events"
 }
 
@@ -40,13 +40,13 @@ run_unit_tests() {
 	if has_c_compiler; then
 		# By default, every process with the race detector sleeps before it exits.
 		export CGO_ENABLED=1 GORACE=atexit_sleep_ms=0
-		run -race $packages
+		run -race -p 4 $packages
 		return
 	fi
 
 	echo 'The race detector needs a C compiler: apt-get install gcc libc6-dev' >&2
 	[ "${CI:-}" != true ] || exit 1
-	run $packages
+	run -p 4 $packages
 }
 
 # run_suites PATTERN SUITE... runs the matching tests of system suites. Keel is another
@@ -57,7 +57,7 @@ run_suites() {
 	shift
 
 	export CGO_ENABLED=0
-	run -count=1 -run "$pattern" $(printf './test/%s\n' "$@")
+	run -count=1 -p 3 -run "$pattern" $(printf './test/%s\n' "$@")
 }
 
 mode=${1:-}
