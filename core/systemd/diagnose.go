@@ -115,10 +115,21 @@ func (e *UnitError) addJournal(entries []journalEntry, invocation string) {
 	}
 
 	reached := false
+	later := map[string]bool{} // the invocations that came after it
+
 	for _, entry := range entries {
 		id := cmp.Or(entry.Subject, entry.Invocation)
 		if invocation == "" && id != e.State.InvocationID {
 			invocation = id // systemd itself does not log to the journal
+		}
+
+		if !reached && id != "" {
+			later[id] = true
+		}
+
+		// journald looks up the invocation when it reads a line, which may be after an instant restart.
+		if reached && entry.Unit == "" && later[id] {
+			id = invocation
 		}
 
 		ofOtherInvocation := id != "" && id != invocation
