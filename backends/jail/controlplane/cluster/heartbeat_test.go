@@ -47,7 +47,8 @@ func TestHeartbeat_carriesOnlyChanges(t *testing.T) {
 func TestHeartbeat_limitsMergedReports(t *testing.T) {
 	s := simulate(1)
 	h := s.hosts[0].heartbeat
-	h.ReportHash, h.Report = h.ReportBase, &clusterapi.Report{Delta: new(clusterapi.Delta), Jails: map[string]clusterapi.JailState{strings.Repeat("x", heartbeat.MaxDeltaBytes): {}}}
+	h.ReportHash = h.ReportBase
+	h.Report = &clusterapi.Report{Delta: new(clusterapi.Delta), Jails: map[string]clusterapi.JailState{strings.Repeat("x", heartbeat.MaxDeltaBytes): {}}}
 	for _, want := range []string{"false", "true"} {
 		contains(t, must(s.Heartbeats().Receive("node-1", h)).NeedReport, want)
 	}

@@ -21,7 +21,8 @@ func (s *simulation) serveIngresses() {
 	s.run(8)
 	for _, h := range s.hosts {
 		r := &h.report.Ingress
-		r.Synced, r.States = h.received.Position, map[string]clusterapi.IngressState{}
+		r.Synced = h.received.Position
+		r.States = map[string]clusterapi.IngressState{}
 		for name, a := range h.received.Ingresses {
 			r.States[name] = clusterapi.IngressState{Generation: a.Generation, Ready: true}
 		}
