@@ -9,13 +9,13 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tlspu/keel/backends/kubernetes/nodeagent/rollback"
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent/update"
 	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/core/restart"
+	"github.com/tlspu/keel/core/rollback"
 	"github.com/tlspu/keel/core/statefile"
 )
 

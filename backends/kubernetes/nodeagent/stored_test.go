@@ -10,10 +10,10 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/backends/kubernetes/nodeagent/rollback"
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent/status/file"
 	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
 	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/claims"
+	"github.com/tlspu/keel/core/rollback"
 	"github.com/tlspu/keel/test/nodetest"
 	"github.com/tlspu/keel/test/statetest"
 )

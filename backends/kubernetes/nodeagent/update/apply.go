@@ -10,12 +10,12 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/backends/kubernetes/nodeagent/rollback"
 	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/core/restart"
+	"github.com/tlspu/keel/core/rollback"
 	"github.com/tlspu/keel/core/systemd"
 	"github.com/tlspu/keel/core/wait"
 )

@@ -9,10 +9,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tlspu/keel/backends/kubernetes/nodeagent/rollback"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/restart"
+	"github.com/tlspu/keel/core/rollback"
 	"github.com/tlspu/keel/core/systemd"
 	"github.com/tlspu/keel/core/wait"
 )

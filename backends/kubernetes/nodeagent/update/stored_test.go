@@ -5,10 +5,10 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/backends/kubernetes/nodeagent/rollback"
 	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/rollback"
 	"github.com/tlspu/keel/test/statetest"
 )
 
