@@ -25,12 +25,15 @@ import (
 //	N.old    the previous content of a regular file
 //	N.new    the content that replaced it, if the file is shared with other programs
 //	N.input  the input of a command
+//	N.after  the Fingerprint of the path after the change, if Seal was called
 //
 // The caller must hold the host lock.
 type UndoLog struct {
 	tree *Tree
 	dir  string
 	last int // the highest record number; 0 until the directory has been read
+
+	sealed int // the number of records at the last Seal
 }
 
 // An UndoRecord describes one change. Exactly one of File, Command and Irreversible is set.
@@ -213,6 +216,8 @@ func (l *UndoLog) MarkDone(r *UndoRecord) error {
 // Clear removes the log.
 func (l *UndoLog) Clear() error {
 	l.last = 0
+	l.sealed = 0
+
 	return l.tree.RemoveFlat(l.dir)
 }
 

@@ -47,7 +47,7 @@ func (t *Transaction) snapshot(ctx context.Context, u *Update) error {
 		persistent := unit["UnitFileState"] == "enabled" || slices.ContainsFunc(dependencies, u.lists)
 		running := unit["ActiveState"] == "active" && unit["Transient"] != "yes"
 
-		if running && persistent && name != Unit {
+		if running && persistent && name != Unit && name != SpecUnit {
 			u.Active = append(u.Active, name)
 		}
 	}
@@ -250,7 +250,7 @@ func (r *reverter) undoReboot(ctx context.Context) error {
 		}
 	}
 
-	if _, err := r.tree.Lstat(heartbeatFile); host.IsMissing(err) {
+	if _, err := r.tree.Lstat(r.heartbeatFile()); host.IsMissing(err) {
 		return nil // this is the next boot
 	}
 

@@ -53,6 +53,9 @@ func TestTransaction_storedFormat(t *testing.T) {
 		Failure: "a.service failed",
 	})
 
+	statetest.Check(t, "appliance", SpecDir+"/undo/00000001.after", statefile.Format{Version: host.UndoVersion},
+		host.Fingerprint{Absent: true, Mode: 0o640, UID: 1, GID: 2, Link: []byte("motd.old"), SHA256: "0f"})
+
 	// A real record has only one of File, Command and Irreversible.
 	statetest.Check(t, owner, tx.path("undo/00000001.json"), statefile.Format{Version: host.UndoVersion}, host.UndoRecord{
 		File: &host.FileState{
@@ -95,7 +98,7 @@ func TestTransaction_leavesNewerStateAlone(t *testing.T) {
 	for _, file := range []string{Dir + "/motd/pending", Dir + "/motd/undo/00000001.json", heartbeatFile} {
 		t.Run(file, func(t *testing.T) {
 			root := t.TempDir()
-			contract.Files(unitPath, "ExecStart=keel rollback-watchdog motd\n", Dir+"/motd/cause", "")(t, root)
+			contract.Files("/etc/systemd/system/"+Unit, "ExecStart=keel rollback-watchdog motd\n", Dir+"/motd/cause", "")(t, root)
 			statetest.PutNewer(t, root+file)
 
 			tx := open(t, root)

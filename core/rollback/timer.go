@@ -16,6 +16,14 @@ import (
 
 const heartbeatFile = "/run/keel/rollback-heartbeat"
 
+func (t *Transaction) heartbeatFile() string {
+	if t.name == specName {
+		return "/run/keel/spec-rollback-heartbeat"
+	}
+
+	return heartbeatFile
+}
+
 // heartbeat holds readings of CLOCK_MONOTONIC, which is immune to changes of the wall clock.
 type heartbeat struct {
 	Started time.Duration `json:"started"`
@@ -29,13 +37,13 @@ func (t *Transaction) startTimer(ctx context.Context, booting bool) error {
 		h.Healthy = h.Started
 	}
 
-	return t.save(ctx, heartbeatFile, h)
+	return t.save(ctx, t.heartbeatFile(), h)
 }
 
 // Heartbeat reports the result of the health checks. Only nil resets the watchdog's timer.
 func (t *Transaction) Heartbeat(ctx context.Context, failure error) error {
 	var h heartbeat
-	if err := t.load(heartbeatFile, &h); err != nil {
+	if err := t.load(t.heartbeatFile(), &h); err != nil {
 		return err
 	}
 
@@ -45,7 +53,7 @@ func (t *Transaction) Heartbeat(ctx context.Context, failure error) error {
 		h.Healthy = t.systemd().Monotonic()
 	}
 
-	return t.save(ctx, heartbeatFile, h)
+	return t.save(ctx, t.heartbeatFile(), h)
 }
 
 // Reboot restarts the host without causing a rollback. It fails if this update has already
@@ -101,7 +109,7 @@ func (t *Transaction) expired(ctx context.Context) error {
 		return err
 	}
 
-	err = t.load(heartbeatFile, &h)
+	err = t.load(t.heartbeatFile(), &h)
 	now := t.systemd().Monotonic()
 	switch {
 	case host.IsMissing(err) && rebooting:

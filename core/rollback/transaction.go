@@ -11,6 +11,8 @@
 //	reboot-*    the progress of a reboot
 //
 // The agent's heartbeat is in /run, so its absence reveals a boot.
+//
+// keel spec apply has one more transaction, with a directory and a watchdog of its own. See OpenSpec.
 package rollback
 
 import (
@@ -102,7 +104,13 @@ func Open(tree *host.Tree, run command.Runner, name string) *Transaction {
 	return &Transaction{tree: tree.Own(), run: run, name: name}
 }
 
-func (t *Transaction) path(file string) string { return path.Join(Dir, t.name, file) }
+func (t *Transaction) path(file string) string {
+	if t.name == specName {
+		return path.Join(SpecDir, file)
+	}
+
+	return path.Join(Dir, t.name, file)
+}
 
 func (t *Transaction) systemd() systemd.Client {
 	return command.Systemd(t.run).WithTimeout(unitTimeout)
@@ -146,7 +154,7 @@ func CheckFormats(tree *host.Tree) error {
 
 // checkFormat is CheckFormats for one transaction.
 func (t *Transaction) checkFormat() error {
-	paths := []string{heartbeatFile}
+	paths := []string{t.heartbeatFile()}
 
 	files, _ := t.tree.List(t.path(""))
 	for _, file := range files {
@@ -279,7 +287,7 @@ func (t *Transaction) Result() (r Result) {
 
 // Close removes the watchdog and returns to Idle. Store the outcome first.
 func (t *Transaction) Close(ctx context.Context) error {
-	_ = t.systemd().Do(ctx, "stop", Unit) // fails if it has removed itself
+	_ = t.systemd().Do(ctx, "stop", t.unit()) // fails if it has removed itself
 
 	// The result goes last, or the rollback would appear unfinished.
 	return errors.Join(

@@ -23,9 +23,8 @@ const (
 	// Unit is the watchdog's systemd unit. It exists only during an update.
 	Unit = "keel-rollback.service"
 
-	unitPath   = "/etc/systemd/system/" + Unit
-	wantsPath  = "/etc/systemd/system/sysinit.target.wants/" + Unit
-	binaryPath = "/var/lib/keel/keel-rollback"
+	// SpecUnit is the same for keel spec apply, which may run during a rollout.
+	SpecUnit = "keel-spec-rollback.service"
 
 	// PollInterval is how often the state of a transaction is checked.
 	PollInterval = 250 * time.Millisecond
@@ -33,7 +32,7 @@ const (
 
 // unitTemplate restores files before any service reads them at boot, in ExecStartPre. Units
 // are restarted in ExecStart, because their jobs wait for the rest of the boot.
-const unitTemplate = `# Installed by keel node-agent for the duration of one update.
+const unitTemplate = `# Installed by keel for the duration of one update.
 [Unit]
 Description=Keel rollback watchdog
 DefaultDependencies=no
@@ -53,6 +52,25 @@ RestartSec=2
 OOMScoreAdjust=-900
 `
 
+// unit returns the name of the transaction's watchdog.
+func (t *Transaction) unit() string {
+	if t.name == specName {
+		return SpecUnit
+	}
+
+	return Unit
+}
+
+func (t *Transaction) unitPath() string { return "/etc/systemd/system/" + t.unit() }
+
+func (t *Transaction) wantsPath() string {
+	return "/etc/systemd/system/sysinit.target.wants/" + t.unit()
+}
+
+func (t *Transaction) binaryPath() string {
+	return "/var/lib/keel/" + strings.TrimSuffix(t.unit(), ".service")
+}
+
 func (t *Transaction) install(ctx context.Context) error {
 	self, err := os.Open("/proc/self/exe")
 	if err != nil {
@@ -67,25 +85,25 @@ func (t *Transaction) install(ctx context.Context) error {
 		})
 	}
 
-	if _, err := tree.Put(ctx, binaryPath, self, host.Attr{Mode: new(fs.FileMode(0o700))}); err != nil {
+	if _, err := tree.Put(ctx, t.binaryPath(), self, host.Attr{Mode: new(fs.FileMode(0o700))}); err != nil {
 		return err
 	}
 
-	_, err = t.run.Run(ctx, command.Cmd{Argv: []string{binaryPath, "version"}, Query: true})
+	_, err = t.run.Run(ctx, command.Cmd{Argv: []string{t.binaryPath(), "version"}, Query: true})
 	if err != nil {
-		return fmt.Errorf("programs in %s cannot run; mount it without noexec: %w", path.Dir(binaryPath), err)
+		return fmt.Errorf("programs in %s cannot run; mount it without noexec: %w", path.Dir(t.binaryPath()), err)
 	}
 
-	unit := strings.NewReader(fmt.Sprintf(unitTemplate, binaryPath, t.name))
-	if _, err := t.tree.Put(ctx, unitPath, unit, host.Attr{Mode: new(fs.FileMode(0o644))}); err != nil {
+	unit := strings.NewReader(fmt.Sprintf(unitTemplate, t.binaryPath(), t.name))
+	if _, err := t.tree.Put(ctx, t.unitPath(), unit, host.Attr{Mode: new(fs.FileMode(0o644))}); err != nil {
 		return err
 	}
 
-	if _, err := t.tree.Mkdir(path.Dir(wantsPath), 0o755); err != nil {
+	if _, err := t.tree.Mkdir(path.Dir(t.wantsPath()), 0o755); err != nil {
 		return err
 	}
 
-	if _, err := t.tree.Symlink(unitPath, wantsPath); err != nil {
+	if _, err := t.tree.Symlink(t.unitPath(), t.wantsPath()); err != nil {
 		return err
 	}
 
@@ -93,12 +111,12 @@ func (t *Transaction) install(ctx context.Context) error {
 }
 
 func (t *Transaction) start(ctx context.Context) error {
-	state, err := systemd.Verifier{}.Start(ctx, t.systemd(), Unit)
+	state, err := systemd.Verifier{}.Start(ctx, t.systemd(), t.unit())
 	if err == nil && !state.Active() {
 		err = fmt.Errorf("it is %s", state.ActiveState)
 	}
 	if err != nil {
-		return fmt.Errorf("start %s: %w", Unit, err)
+		return fmt.Errorf("start %s: %w", t.unit(), err)
 	}
 
 	return nil
@@ -106,7 +124,7 @@ func (t *Transaction) start(ctx context.Context) error {
 
 // EnsureWatchdog installs and starts the watchdog unless it is running.
 func (t *Transaction) EnsureWatchdog(ctx context.Context) error {
-	if state, err := t.systemd().State(ctx, Unit); err != nil || state.Active() {
+	if state, err := t.systemd().State(ctx, t.unit()); err != nil || state.Active() {
 		return err
 	}
 	if err := t.install(ctx); err != nil {
@@ -118,7 +136,7 @@ func (t *Transaction) EnsureWatchdog(ctx context.Context) error {
 
 func (t *Transaction) uninstall(ctx context.Context) error {
 	removed := false
-	for _, file := range []string{wantsPath, unitPath, binaryPath, heartbeatFile} {
+	for _, file := range []string{t.wantsPath(), t.unitPath(), t.binaryPath(), t.heartbeatFile()} {
 		changed, err := t.tree.Remove(file)
 		removed = removed || changed
 
@@ -184,7 +202,7 @@ func runWatchdog(ctx context.Context, env plugin.Env, settings any) error {
 
 // watch supervises the transaction until it is committed or rolled back.
 func (t *Transaction) watch(ctx context.Context, early bool, log *slog.Logger) error {
-	unit, err := t.tree.Read(unitPath, maxFileSize)
+	unit, err := t.tree.Read(t.unitPath(), maxFileSize)
 	if err != nil || !strings.Contains(string(unit), " "+t.name+"\n") {
 		log.Info("no update is in progress", "target", t.name)
 		return nil
