@@ -59,6 +59,7 @@ func (a *app) command() *cobra.Command {
 
 	root.AddCommand(a.backendsCommand(), a.versionCommand(), exitCodesTopic())
 	a.addBackendCommands(root)
+	a.addRolloutCommand(root)
 	a.addMovedCommands(root)
 	root.SetHelpCommand(helpCommand())
 	root.InitDefaultHelpCmd()

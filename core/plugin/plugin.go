@@ -146,6 +146,8 @@ type Backend struct {
 	Kinds    []Kind
 	Commands []Command
 	Schemas  []Schema
+	// Rollouts are the kinds that keel rollout addresses.
+	Rollouts []RolloutKind
 	// Groups has the summary of each word that only groups commands, such as "spec" in "spec apply".
 	Groups map[string]string
 }

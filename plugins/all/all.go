@@ -70,13 +70,13 @@ func backends() *plugin.Registry[plugin.Backend] {
 	})
 
 	r.Register("kubernetes", plugin.Backend{
-		Name:    "kubernetes",
-		Title:   "Kubernetes nodes and k0s workers",
-		Summary: "manage the hosts below the nodes of a cluster",
-		Kinds:   []plugin.Kind{nodeconfig.Kind(), controller.Kind()},
-		Schemas: crd.Schemas(),
-		Commands: append(
-			rolloutcmd.Commands(),
+		Name:     "kubernetes",
+		Title:    "Kubernetes nodes and k0s workers",
+		Summary:  "manage the hosts below the nodes of a cluster",
+		Kinds:    []plugin.Kind{nodeconfig.Kind(), controller.Kind()},
+		Schemas:  crd.Schemas(),
+		Rollouts: rolloutcmd.Kinds(),
+		Commands: []plugin.Command{
 			overview.Command(),
 			nodeagent.Command(),
 			rollback.Command(),
@@ -85,10 +85,9 @@ func backends() *plugin.Registry[plugin.Backend] {
 			nodeconfig.FactsCommand(),
 			nodeconfig.RestartsCommand(),
 			nodeconfig.DropCommand(),
-		),
+		},
 		Groups: map[string]string{
-			"node":    "inspect this host as NodeConfigs see it",
-			"rollout": "follow and control the rollout of a NodeConfig",
+			"node": "inspect this host as NodeConfigs see it",
 		},
 	})
 

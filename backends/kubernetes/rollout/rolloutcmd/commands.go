@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -28,32 +27,28 @@ const (
 	pollInterval   = time.Second
 )
 
-// Commands returns the subcommands of keel rollout.
-func Commands() []plugin.Command {
-	return []plugin.Command{
-		statusCommand(),
-		planCommand(),
-		editCommand("pause", "stop a rollout from updating more nodes", "paused", func(r *v1alpha1.Rollout) {
-			r.Paused = true
-		}),
-		editCommand("resume", "continue a paused rollout", "resumed", func(r *v1alpha1.Rollout) {
-			r.Paused = false
-		}),
-		editCommand("retry", "try the content of a failed rollout again", "will be retried", func(r *v1alpha1.Rollout) {
-			r.Retry++
-		}),
-	}
+// Kinds returns the kinds that keel rollout addresses in a Kubernetes cluster.
+func Kinds() []plugin.RolloutKind {
+	return []plugin.RolloutKind{{
+		Name:    "nodeconfig",
+		Aliases: []string{"nodeconfigs", "nc", "nodeconfig.keel.tlspu.io"},
+		Default: true,
+		Actions: map[plugin.RolloutVerb]plugin.RolloutAction{
+			plugin.RolloutStatus: statusAction(),
+			plugin.RolloutPlan:   planAction(),
+			plugin.RolloutPause:  editAction("pause", "paused", func(r *v1alpha1.Rollout) { r.Paused = true }),
+			plugin.RolloutResume: editAction("resume", "resumed", func(r *v1alpha1.Rollout) { r.Paused = false }),
+			plugin.RolloutRetry:  editAction("retry", "will be retried", func(r *v1alpha1.Rollout) { r.Retry++ }),
+		},
+	}}
 }
 
-func editCommand(verb, summary, done string, edit func(*v1alpha1.Rollout)) plugin.Command {
-	return plugin.Command{
-		Name:     "rollout " + verb,
-		Args:     "NODECONFIG",
-		Summary:  summary,
-		Example:  "  keel rollout " + verb + " kubelet",
+func editAction(verb, done string, edit func(*v1alpha1.Rollout)) plugin.RolloutAction {
+	return plugin.RolloutAction{
+		Example:  "  keel rollout " + verb + " nodeconfig/kubelet",
 		Settings: func() any { return &kubeclient.Flags{} },
-		Run: func(ctx context.Context, env plugin.Env, flags any) error {
-			s, err := connect(env, *flags.(*kubeclient.Flags))
+		Run: func(ctx context.Context, env plugin.Env, name string, flags any) error {
+			s, err := connect(env, name, *flags.(*kubeclient.Flags))
 			if err != nil {
 				return err
 			}
@@ -124,16 +119,7 @@ func (s *session) warn(text string) {
 	_, _ = fmt.Fprintf(s.stderr, "%s: %s\n", label, document.Printable(text))
 }
 
-func connect(env plugin.Env, flags kubeclient.Flags) (*session, error) {
-	if len(env.Args) != 1 {
-		return nil, &report.ExitError{Code: report.ExitUsage, Err: errors.New("specify the name of one NodeConfig")}
-	}
-
-	name := env.Args[0]
-	for _, kind := range []string{"nodeconfig/", "nodeconfigs/", "nc/", "nodeconfig.keel.tlspu.io/"} {
-		name = strings.TrimPrefix(name, kind)
-	}
-
+func connect(env plugin.Env, name string, flags kubeclient.Flags) (*session, error) {
 	if err := v1alpha1.CheckName(name); err != nil {
 		return nil, &report.ExitError{Code: report.ExitUsage, Err: err}
 	}

@@ -43,22 +43,18 @@ type planGroup struct {
 	outdatedData bool
 }
 
-func planCommand() plugin.Command {
-	return plugin.Command{
-		Name:    "rollout plan",
-		Args:    "NODECONFIG",
-		Summary: "show what a rollout would change on which nodes",
-		Long: `Show what a rollout would change on which nodes. Each agent makes a dry run of the
-new revision on its own host. Pause the rollout before you edit the NodeConfig to
-review the plan before any node changes.
+func planAction() plugin.RolloutAction {
+	return plugin.RolloutAction{
+		Long: `Each agent makes a dry run of the new revision on its own host. Pause the rollout
+before you edit the object to review the plan before any node changes.
 
 The exit code is 13 if some nodes have not reported when --timeout expires, and
 3 if the NodeConfig is invalid on some nodes.`,
-		Example:  "  keel rollout plan kubelet\n  keel rollout plan kubelet -o json",
+		Example:  "  keel rollout plan nodeconfig/kubelet\n  keel rollout plan nodeconfig/kubelet -o json",
 		Settings: func() any { return &planSettings{Output: "text", Timeout: 90 * time.Second} },
-		Run: func(ctx context.Context, env plugin.Env, settings any) error {
+		Run: func(ctx context.Context, env plugin.Env, name string, settings any) error {
 			flags := settings.(*planSettings)
-			s, err := connect(env, flags.Flags)
+			s, err := connect(env, name, flags.Flags)
 			if err != nil {
 				return err
 			}

@@ -29,21 +29,19 @@ type statusSettings struct {
 	Timeout time.Duration `flag:"timeout" usage:"how long to wait; 0 means no limit"`
 }
 
-func statusCommand() plugin.Command {
-	return plugin.Command{
-		Name:    "rollout status",
-		Args:    "NODECONFIG",
-		Summary: "show the progress of a rollout",
-		Long: `Show the progress of a rollout until it completes or fails, and explain any wait.
+func statusAction() plugin.RolloutAction {
+	return plugin.RolloutAction{
+		Long: `In a Kubernetes cluster, it follows the rollout until it completes or fails, and
+explains any wait.
 
 The exit code is 0 if all selected nodes have the latest revision, 16 if the
 rollout has halted or nodes have failed, and 13 if it is still in progress when
 --timeout expires or with --watch=false. A selector that matches no node gives 0.`,
-		Example:  "  keel rollout status kubelet\n  keel rollout status kubelet --context production --timeout 1h",
+		Example:  "  keel rollout status nodeconfig/kubelet\n  keel rollout status nodeconfig/kubelet --context production --timeout 1h",
 		Settings: func() any { return &statusSettings{Watch: true} },
-		Run: func(ctx context.Context, env plugin.Env, settings any) error {
+		Run: func(ctx context.Context, env plugin.Env, name string, settings any) error {
 			flags := settings.(*statusSettings)
-			s, err := connect(env, flags.Flags)
+			s, err := connect(env, name, flags.Flags)
 			if err != nil {
 				return err
 			}

@@ -1,0 +1,157 @@
+package cli
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/tlspu/keel/core/plugin"
+)
+
+// rolloutSummaries returns the line of help of each subcommand of keel rollout.
+func rolloutSummaries() map[plugin.RolloutVerb]string {
+	return map[plugin.RolloutVerb]string{
+		plugin.RolloutStatus:  "Show the progress of a rollout",
+		plugin.RolloutHistory: "List the revisions of an object",
+		plugin.RolloutUndo:    "Return to an earlier revision",
+		plugin.RolloutRestart: "Replace all replicas, a few at a time",
+		plugin.RolloutPlan:    "Show what a rollout would change on which nodes",
+		plugin.RolloutPause:   "Stop a rollout from updating more nodes",
+		plugin.RolloutResume:  "Continue a paused rollout",
+		plugin.RolloutRetry:   "Try the content of a failed rollout again",
+	}
+}
+
+// rolloutKinds are the kinds of all backends that keel rollout addresses.
+type rolloutKinds []plugin.RolloutKind
+
+// addRolloutCommand adds keel rollout, unless no backend has rollouts.
+func (a *app) addRolloutCommand(root *cobra.Command) {
+	var kinds rolloutKinds
+	for _, backend := range a.backends() {
+		kinds = append(kinds, backend.Rollouts...)
+	}
+
+	if len(kinds) == 0 {
+		return
+	}
+
+	parent := &cobra.Command{
+		Use:                   "rollout COMMAND",
+		Short:                 "Follow, control and undo the rollout of a change",
+		DisableFlagsInUseLine: true,
+	}
+
+	for verb, summary := range rolloutSummaries() {
+		if len(kinds.serving(verb)) > 0 {
+			parent.AddCommand(a.rolloutSubcommand(verb, summary, kinds))
+		}
+	}
+
+	root.AddCommand(parent)
+	setGroup(parent, clustersGroup)
+}
+
+func (a *app) rolloutSubcommand(verb plugin.RolloutVerb, summary string, kinds rolloutKinds) *cobra.Command {
+	serving := kinds.serving(verb)
+	paragraphs := []string{summary + ".", serving.describe()}
+	settings := map[string]any{}
+
+	var examples []string
+	var structs []any
+
+	for _, kind := range serving {
+		action := kind.Actions[verb]
+		examples = append(examples, action.Example)
+
+		if action.Long != "" {
+			paragraphs = append(paragraphs, action.Long)
+		}
+
+		if action.Settings != nil {
+			settings[kind.Name] = action.Settings()
+			structs = append(structs, settings[kind.Name])
+		}
+	}
+
+	cmd := &cobra.Command{
+		Use:                   useLine(string(verb), "KIND/NAME"),
+		Short:                 summary,
+		Long:                  strings.Join(paragraphs, "\n\n"),
+		Example:               strings.Join(examples, "\n"),
+		Args:                  checkArgs("KIND/NAME"),
+		DisableFlagsInUseLine: true,
+	}
+
+	logging := &logSettings{Format: "text", Level: "info"}
+	run := func(cmd *cobra.Command, args []string) error {
+		kind, name, err := kinds.parse(args)
+		if err != nil {
+			return err
+		}
+
+		action, served := kind.Actions[verb]
+		if !served {
+			return usagef("keel rollout %s does not apply to a %s: use it with %s",
+				verb, kind.Name, strings.Join(serving.names(), " or "))
+		}
+
+		env := a.env(logging.logger(a.err))
+		env.Note = a.warn
+
+		return action.Run(cmd.Context(), env, name, settings[kind.Name])
+	}
+
+	return a.withSettings(cmd, section("rollout "+string(verb)), run, append(structs, logging)...)
+}
+
+func (kinds rolloutKinds) serving(verb plugin.RolloutVerb) rolloutKinds {
+	return slices.DeleteFunc(slices.Clone(kinds), func(kind plugin.RolloutKind) bool {
+		_, served := kind.Actions[verb]
+		return !served
+	})
+}
+
+func (kinds rolloutKinds) names() (names []string) {
+	for _, kind := range kinds {
+		names = append(names, kind.Name)
+	}
+
+	return names
+}
+
+// describe explains the argument KIND/NAME.
+func (kinds rolloutKinds) describe() string {
+	text := "KIND is " + strings.Join(kinds.names(), " or ") + "."
+
+	for _, kind := range kinds {
+		if kind.Default {
+			text += "\nA NAME alone stands for " + kind.Name + "/NAME."
+		}
+	}
+
+	return text
+}
+
+// parse reads KIND/NAME, KIND NAME as kubectl allows it, or the NAME of the default kind.
+func (kinds rolloutKinds) parse(args []string) (plugin.RolloutKind, string, error) {
+	words := strings.Split(strings.Join(args, "/"), "/")
+	name := words[len(words)-1]
+
+	for _, kind := range kinds {
+		word := strings.ToLower(words[0])
+		named := len(words) == 2 && (word == kind.Name || slices.Contains(kind.Aliases, word))
+		implied := len(words) == 1 && kind.Default
+
+		if name != "" && (named || implied) {
+			return kind, name, nil
+		}
+	}
+
+	if len(words) == 2 && name != "" {
+		return plugin.RolloutKind{}, "", &usageError{plugin.Unknown("kind", words[0], kinds.names())}
+	}
+
+	return plugin.RolloutKind{}, "", usagef("specify one object as KIND/NAME, such as %s/NAME", kinds[0].Name)
+}

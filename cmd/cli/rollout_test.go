@@ -1,0 +1,45 @@
+package cli
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/tlspu/keel/core/report"
+)
+
+func TestRolloutKinds_parse(t *testing.T) {
+	kinds := rolloutKinds{
+		{Name: "service"},
+		{Name: "nodeconfig", Aliases: []string{"nc"}, Default: true},
+	}
+
+	tests := []struct {
+		args    string
+		want    string
+		wantErr string
+	}{
+		{args: "motd", want: "nodeconfig/motd"},
+		{args: "nc/motd", want: "nodeconfig/motd"},
+		{args: "Service/web", want: "service/web"},
+		{args: "service web", want: "service/web"},
+		{args: "", wantErr: "specify one object"},
+		{args: "service/", wantErr: "specify one object"},
+		{args: "service/web service/db", wantErr: "specify one object"},
+		{args: "servce/web", wantErr: "servce"},
+	}
+
+	for _, test := range tests {
+		kind, name, err := kinds.parse(strings.Fields(test.args))
+		if test.wantErr == "" {
+			if got := kind.Name + "/" + name; err != nil || got != test.want {
+				t.Errorf("%q: got %s, %v; want %s", test.args, got, err, test.want)
+			}
+
+			continue
+		}
+
+		if codeOf(err) != report.ExitUsage || !strings.Contains(err.Error(), test.wantErr) {
+			t.Errorf("%q: got %v, want a usage error with %q", test.args, err, test.wantErr)
+		}
+	}
+}

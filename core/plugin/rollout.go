@@ -1,0 +1,40 @@
+package plugin
+
+import "context"
+
+// A RolloutVerb is a subcommand of keel rollout.
+type RolloutVerb string
+
+// The subcommands of keel rollout. One exists only if some RolloutKind serves it.
+const (
+	RolloutStatus  RolloutVerb = "status"
+	RolloutHistory RolloutVerb = "history"
+	RolloutUndo    RolloutVerb = "undo"
+	RolloutRestart RolloutVerb = "restart"
+	RolloutPlan    RolloutVerb = "plan"
+	RolloutPause   RolloutVerb = "pause"
+	RolloutResume  RolloutVerb = "resume"
+	RolloutRetry   RolloutVerb = "retry"
+)
+
+// A RolloutKind is a kind of object that keel rollout addresses as KIND/NAME.
+type RolloutKind struct {
+	Name    string   // in lower case: "nodeconfig"
+	Aliases []string // "nodeconfigs", "nc"
+	// Default makes this the kind of a NAME that is given alone. At most one kind sets it.
+	Default bool
+	Actions map[RolloutVerb]RolloutAction
+}
+
+// A RolloutAction is what a subcommand of keel rollout does for one kind.
+type RolloutAction struct {
+	// Long is a paragraph of help, with lines of at most 80 characters. It may be empty.
+	Long string
+	// Example has command lines, each indented by two spaces.
+	Example string
+	// Settings is as Command.Settings. The subcommand has the flags of all kinds, which share
+	// those of the same name and type. Its section, for the "for" tag, is "rollout-VERB".
+	Settings func() any
+	// Run acts on the object with the name, which is not empty.
+	Run func(ctx context.Context, env Env, name string, settings any) error
+}
