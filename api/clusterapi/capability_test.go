@@ -28,6 +28,8 @@ func updateFields() map[int][]string {
 		Network.delta Network.hash Network.position Network.clusterCIDR Network.serviceCIDR
 		Network.routes Network.services
 		Endpoints.vip Endpoints.replicas
+	`), Version2: strings.Fields(`
+		Assignments.images Assignment.volumes Endpoints.standby Endpoints.kernel
 	`)}
 }
 

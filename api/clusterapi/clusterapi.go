@@ -70,6 +70,8 @@ func DNSAddress(services netip.Prefix) netip.Addr { return services.Addr().Next(
 type TokenRequest struct {
 	Role string        `json:"role"`
 	TTL  time.Duration `json:"ttl"`
+	// Node limits a node token to this name, and lets it replace the key of an existing node.
+	Node string `json:"node,omitempty"`
 }
 
 // A Token is the status of a join token. Its ID is the start of the SHA-256 of its secret.
@@ -151,8 +153,16 @@ type Report struct {
 	Jails    map[string]JailState `json:"jails"`
 	Errors   map[string]string    `json:"errors"` // rejected assignments, by jail
 	Problem  string               `json:"problem"`
+	Pulls    map[string]Pull      `json:"pulls,omitempty"` // for the Images of the assignments
 
 	Ingress IngressReport `json:"ingress,omitzero"`
+}
+
+// A Pull is the state of an image that a node fetches before an update.
+type Pull struct {
+	Done  bool   `json:"done,omitempty"`
+	Bytes int64  `json:"bytes,omitempty"` // downloaded so far
+	Error string `json:"error,omitempty"`
 }
 
 // JailState describes one jail in a Report. Generation is 0 if the cluster does not own it.
@@ -179,6 +189,9 @@ type Assignments struct {
 	Jails    map[string]Assignment `json:"jails"`
 
 	Ingresses map[string]IngressAssignment `json:"ingresses,omitempty"`
+
+	// Images are references that the node must pull, because an update will need them.
+	Images []string `json:"images,omitempty"`
 }
 
 // An Assignment is one version of a jail. Generations are unique, but not ordered.
@@ -187,7 +200,10 @@ type Assignment struct {
 	Recreate   bool       `json:"recreate"`
 	Jail       *jail.Jail `json:"jail,omitempty"` // nil if it is withheld
 
-	// Withheld says why the agent cannot have this version. It must leave the jail as it is.
+	// Volumes hold data. The agent must not create the jail while one of them is missing.
+	Volumes []string `json:"volumes,omitempty"`
+
+	// Withheld says why the agent gets no document. It must leave the jail as it is.
 	Withheld string `json:"withheld,omitempty"`
 }
 
@@ -202,11 +218,21 @@ type Network struct {
 	Services    map[string]Endpoints        `json:"services"`
 }
 
-// Endpoints are the virtual address of a service and its ready replicas, in ascending order.
+// Endpoints are the virtual address of a service and its replicas, in ascending order.
 type Endpoints struct {
-	VIP      netip.AddrPort   `json:"vip"`
+	VIP netip.AddrPort `json:"vip"`
+	// Replicas are the ready ones. While there is none, those that would be Standby take their place.
 	Replicas []netip.AddrPort `json:"replicas"`
+	// Standby replicas may still work, such as those of a silent node. They keep their connections,
+	// and get new ones while none of the Replicas can be reached.
+	Standby []netip.AddrPort `json:"standby,omitempty"`
+	// Kernel is true if the service's dataPath is [jail.Kernel].
+	Kernel bool `json:"kernel,omitempty"`
 }
+
+// Version2 is the capability version that introduced [Endpoints.Standby], [Endpoints.Kernel],
+// [Assignments.Images], [Assignment.Volumes] and HTTP-01.
+const Version2 = 2
 
 // An Image is a resolved image reference.
 type Image struct {
@@ -218,7 +244,7 @@ type Image struct {
 // States of a node.
 const (
 	Alive   = "Alive"
-	Dead    = "Dead"
+	Dead    = "Dead"    // it is silent or revoked; its jails may still run
 	Unknown = "Unknown" // the control plane is waiting for its first heartbeat
 	Held    = "Held"    // it has seen a newer store than the current one
 )
@@ -249,9 +275,13 @@ type Service struct {
 	Replicas  int      `json:"replicas"`
 	Updated   int      `json:"updated"`
 	Endpoints []string `json:"endpoints"`
-	// Converged is true if exactly the declared replicas are ready, and nodes route to them.
+	// Converged is true if exactly the declared replicas are ready, have proved themselves, and nodes
+	// route to them.
 	Converged bool   `json:"converged"`
 	Message   string `json:"message"`
+	Revision  int    `json:"revision"`
+	// Failure says why the last update has failed. It stays until the service is applied again.
+	Failure string `json:"failure,omitempty"`
 }
 
 // A Change is the response to a write.

@@ -97,7 +97,9 @@ func (e Endpoints) Equal(other Endpoints) bool {
 	b := other.Replicas
 	shared := len(a) > 0 && len(a) == len(b) && &a[0] == &b[0] // as most are between two versions
 
-	return e.VIP == other.VIP && (shared || slices.Equal(a, b))
+	sameReplicas := shared || slices.Equal(a, b)
+
+	return e.VIP == other.VIP && e.Kernel == other.Kernel && sameReplicas && slices.Equal(e.Standby, other.Standby)
 }
 
 // subtract removes one element of a for each equal one in b. Both are sorted.
@@ -115,7 +117,14 @@ func subtract(a, b []netip.AddrPort) (rest []netip.AddrPort) {
 }
 
 // sameAssignment needs no reflection for the many that share their document between two versions.
-func sameAssignment(a, b Assignment) bool { return a == b || deepEqual(a, b) }
+func sameAssignment(a, b Assignment) bool {
+	sameVersion := a.Generation == b.Generation && a.Recreate == b.Recreate && a.Withheld == b.Withheld
+	if !sameVersion || !slices.Equal(a.Volumes, b.Volumes) {
+		return false
+	}
+
+	return a.Jail == b.Jail || deepEqual(a.Jail, b.Jail)
+}
 
 func deepEqual[V any](a, b V) bool { return reflect.DeepEqual(a, b) }
 

@@ -32,9 +32,10 @@ func TestIngressFields_haveACapabilityVersion(t *testing.T) {
 
 // A control plane only checks the capability version of the template.
 func TestServiceFields_doNotReachAgentsUnchecked(t *testing.T) {
-	onlyForTheControlPlane := []string{"replicas", "updateStrategy"}
+	onlyForTheControlPlane := []string{"replicas", "updateStrategy", "minReadySeconds", "progressDeadlineSeconds"}
 	understoodByEveryAgent := []string{"port"}
-	known := slices.Concat(onlyForTheControlPlane, understoodByEveryAgent, []string{"template"})
+	withheldAsEndpoints := []string{"dataPath"}
+	known := slices.Concat(onlyForTheControlPlane, understoodByEveryAgent, withheldAsEndpoints, []string{"template"})
 
 	for _, m := range members(reflect.TypeFor[ServiceSpec](), "") {
 		if !slices.Contains(known, m.Key) {

@@ -37,7 +37,17 @@ type IngressSpec struct {
 	// Node serves the ingress. If it is empty, the control plane chooses one, once.
 	Node string `json:"node,omitempty" yaml:"node,omitempty"`
 	TLS  TLS    `json:"tls" yaml:"tls"`
+
+	MaxBodySize         Memory `json:"maxBodySize,omitempty" yaml:"maxBodySize,omitempty"`
+	ReadTimeoutSeconds  int    `json:"readTimeoutSeconds,omitempty" yaml:"readTimeoutSeconds,omitempty"`
+	WriteTimeoutSeconds int    `json:"writeTimeoutSeconds,omitempty" yaml:"writeTimeoutSeconds,omitempty"`
 }
+
+// The default timeouts of an Ingress, in seconds.
+const (
+	DefaultReadTimeoutSeconds  = 600
+	DefaultWriteTimeoutSeconds = 60
+)
 
 func (IngressSpec) fields() []field {
 	return []field{
@@ -75,11 +85,33 @@ func (IngressSpec) fields() []field {
 			Description: "Either email, or certificate and key.",
 			Since:       1,
 		},
+		{
+			Key:         "maxBodySize",
+			Description: "The largest request body, such as 10M. A larger one gets 413. Default: no limit.",
+			Since:       2,
+			Schema:      sizeSchema(),
+		},
+		{
+			Key:         "readTimeoutSeconds",
+			Description: "How long a backend may send nothing. The client then gets 504, or its stream ends.",
+			Since:       2,
+			Default:     DefaultReadTimeoutSeconds,
+			Schema:      integer(0, maxSeconds),
+		},
+		{
+			Key:         "writeTimeoutSeconds",
+			Description: "How long an upload or a download may stall.",
+			Since:       2,
+			Default:     DefaultWriteTimeoutSeconds,
+			Schema:      integer(0, maxSeconds),
+		},
 	}
 }
 
 // RequiredCapability is like [Spec.RequiredCapability].
-func (s IngressSpec) RequiredCapability() (version int, field string) { return requiredCapability(s) }
+func (s IngressSpec) RequiredCapability() (version int, field string) {
+	return requiredCapability(s)
+}
 
 // Hosts returns Host and Aliases in lower case.
 func (s *IngressSpec) Hosts() []string {
@@ -233,6 +265,14 @@ func (i *Ingress) Validate() document.Problems {
 	if s.Node != "" {
 		c.check(BadName, at("node"), s.Node, CheckName(s.Node))
 	}
+
+	if s.MaxBodySize != "" {
+		_, err := s.MaxBodySize.Bytes()
+		c.check(document.Invalid, at("maxBodySize"), string(s.MaxBodySize), err)
+	}
+
+	c.seconds(at("readTimeoutSeconds"), s.ReadTimeoutSeconds)
+	c.seconds(at("writeTimeoutSeconds"), s.WriteTimeoutSeconds)
 
 	c.tls(at("tls"), s.TLS, hosts)
 	return c.problems

@@ -1,8 +1,10 @@
 package jail
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/tlspu/keel/api/document"
 )
@@ -28,6 +30,40 @@ type ServiceSpec struct {
 	Template Template `json:"template" yaml:"template"`
 	// UpdateStrategy is RollingUpdate, or empty for an immutable template.
 	UpdateStrategy string `json:"updateStrategy,omitempty" yaml:"updateStrategy,omitempty"`
+
+	MinReadySeconds         *int `json:"minReadySeconds,omitempty" yaml:"minReadySeconds,omitempty"`
+	ProgressDeadlineSeconds int  `json:"progressDeadlineSeconds,omitempty" yaml:"progressDeadlineSeconds,omitempty"`
+
+	// DataPath is Relay, Kernel, or empty for Relay.
+	DataPath string `json:"dataPath,omitempty" yaml:"dataPath,omitempty"`
+}
+
+// The ways in which a connection gets from the address of a service to a replica.
+const (
+	Relay  = "Relay"
+	Kernel = "Kernel"
+)
+
+// The defaults and limits of an update, in seconds.
+const (
+	DefaultMinReadySeconds         = 10
+	DefaultProgressDeadlineSeconds = 120
+
+	maxSeconds = 86400
+)
+
+// MinReady returns how long a new replica must stay ready before an update goes on.
+func (s *ServiceSpec) MinReady() time.Duration {
+	if s.MinReadySeconds == nil {
+		return DefaultMinReadySeconds * time.Second
+	}
+
+	return time.Duration(*s.MinReadySeconds) * time.Second
+}
+
+// ProgressDeadline returns how long an update waits for a replica to become ready.
+func (s *ServiceSpec) ProgressDeadline() time.Duration {
+	return time.Duration(cmp.Or(s.ProgressDeadlineSeconds, DefaultProgressDeadlineSeconds)) * time.Second
 }
 
 func (ServiceSpec) fields() []field {
@@ -43,15 +79,37 @@ func (ServiceSpec) fields() []field {
 			Schema:      portSchema(),
 		},
 		{
-			Key:         "template",
-			Description: "The spec of each jail. It has no address: each jail gets one on its node.",
-			Template:    true,
+			Key: "template",
+			Description: "The spec of each jail. It has no address: each jail gets one on its node. Without a " +
+				"readinessProbe, a jail is ready while the Service's port accepts connections.",
+			Template: true,
 		},
 		{
 			Key: "updateStrategy",
 			Description: "RollingUpdate allows changes to the template, except for its volumes. Without it, the " +
 				"template cannot change.",
 			Schema: Schema{"const": RollingUpdate},
+		},
+		{
+			Key: "minReadySeconds",
+			Description: "How long a new replica must stay ready, without a restart, before the next one is " +
+				"replaced and before keel apply --wait succeeds.",
+			Default: DefaultMinReadySeconds,
+			Schema:  integer(0, maxSeconds),
+		},
+		{
+			Key: "progressDeadlineSeconds",
+			Description: "How long an update waits for a new replica to become ready before it fails. The time " +
+				"to pull an image does not count.",
+			Default: DefaultProgressDeadlineSeconds,
+			Schema:  integer(0, maxSeconds),
+		},
+		{
+			Key: "dataPath",
+			Description: "Relay tries another replica if one does not accept a connection. Kernel is faster and " +
+				"keeps the client's address, but a connection fails if its replica has just failed.",
+			Default: Relay,
+			Schema:  Schema{"enum": []string{Relay, Kernel}},
 		},
 	}
 }
@@ -108,6 +166,15 @@ func (s *Service) Validate() document.Problems {
 		"must be RollingUpdate, or omitted",
 	)
 
+	if s.Spec.MinReadySeconds != nil {
+		c.seconds(at.Key("minReadySeconds"), *s.Spec.MinReadySeconds)
+	}
+
+	c.seconds(at.Key("progressDeadlineSeconds"), s.Spec.ProgressDeadlineSeconds)
+
+	knownPath := slices.Contains([]string{"", Relay, Kernel}, s.Spec.DataPath)
+	c.require(knownPath, at.Key("dataPath"), s.Spec.DataPath, "must be Relay or Kernel")
+
 	t := &s.Spec.Template
 	at = at.Key("template")
 	c.template(at, t)
@@ -132,6 +199,11 @@ func (c *validator) template(at document.Path, t *Template) {
 			c.fail(problem.Code, slices.Concat(at, path), "", problem.Reason)
 		}
 	}
+}
+
+func (c *validator) seconds(at document.Path, seconds int) {
+	inRange := seconds >= 0 && seconds <= maxSeconds
+	c.require(inRange, at, fmt.Sprint(seconds), fmt.Sprintf("must be from 0 to %d", maxSeconds))
 }
 
 func (c *validator) port(at document.Path, port int) {

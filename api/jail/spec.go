@@ -14,7 +14,9 @@ import (
 //
 // History:
 //   - 1: 2026-12-26: the first version
-const CapabilityVersion = 1
+//   - 2: 2026-12-26: standby replicas, the kernel path, pulls before an update, required volumes,
+//     HTTP-01, and the limits of an Ingress
+const CapabilityVersion = 2
 
 // Spec is the declared state of a jail. Fields that a Kubernetes container also has use
 // its names and meaning. To add one, see docs/develop/adding-a-jail-field.md.

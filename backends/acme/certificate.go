@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/tlspu/keel/core/dns01"
@@ -107,17 +108,9 @@ func (c *certificate) reconcile(ctx context.Context) error {
 }
 
 // configure creates the provider, and resets the delays that were caused by other inputs.
-func (c *certificate) configure(ctx context.Context) (err error) {
-	if c.Provider == nil {
-		return errors.New("this node has no ACME settings: set dns-provider and dns-credentials on its agent")
-	}
-
-	c.settings, err = c.Settings(ctx)
-	if err == nil {
-		c.provider, err = c.Provider(ctx, c.settings)
-	}
-	if err != nil {
-		return fmt.Errorf("DNS provider: %w", err)
+func (c *certificate) configure(ctx context.Context) error {
+	if err := c.openProvider(ctx); err != nil {
+		return err
 	}
 
 	if order := digest(c.Directory, sorted(c.Hosts)); order != c.state.Order && len(c.Hosts) > 0 {
@@ -130,6 +123,26 @@ func (c *certificate) configure(ctx context.Context) (err error) {
 		c.state.Inputs = inputs
 		c.state.Backoff = drift.BackoffState{}
 		c.cleanup = drift.BackoffState{}
+	}
+
+	return nil
+}
+
+func (c *certificate) openProvider(ctx context.Context) (err error) {
+	if c.Provider == nil {
+		if slices.ContainsFunc(c.Hosts, func(host string) bool { return strings.HasPrefix(host, "*.") }) {
+			return errors.New("a wildcard needs DNS-01: set dns-provider and dns-credentials on this node's agent")
+		}
+
+		return nil
+	}
+
+	c.settings, err = c.Settings(ctx)
+	if err == nil {
+		c.provider, err = c.Provider(ctx, c.settings)
+	}
+	if err != nil {
+		return fmt.Errorf("DNS provider: %w", err)
 	}
 
 	return nil
@@ -249,6 +262,10 @@ func (c *certificate) attempt(ctx context.Context) error {
 // briefly after ctx is done.
 func (c *certificate) removeRecords(ctx context.Context) {
 	const grace = 5 * time.Second
+
+	if c.provider == nil { // they stay until one is configured again
+		return
+	}
 
 	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), providerTimeout)
 	defer cancel()

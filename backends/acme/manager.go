@@ -1,4 +1,4 @@
-// Package acme obtains and renews certificates with DNS-01 challenges (RFC 8555, RFC 9773).
+// Package acme obtains and renews certificates with DNS-01 or HTTP-01 challenges (RFC 8555, RFC 9773).
 //
 // A certificate has two files. NAME.pem holds its key and chain, so that one rename replaces
 // both. NAME.json holds its schedule, and the TXT records that may still exist.
@@ -30,7 +30,7 @@ type Options struct {
 	Files     *host.Tree     // a private directory
 	Directory string         // the URL of the CA
 	Roots     *x509.CertPool // for the CA's API; nil: the system's
-	// Provider is nil if none is configured. Existing certificates are then still returned.
+	// Provider is nil if none is configured. Orders then use HTTP-01: see [Manager.Challenges].
 	Provider dns01.Factory
 	// Settings is called again and again, so that corrected credentials need no restart.
 	Settings           func(context.Context) (dns01.Settings, error)
@@ -64,6 +64,9 @@ type Manager struct {
 	changed   wait.Signal
 	accounts  sync.Mutex
 
+	challengesMu sync.Mutex
+	challenges   map[string][]*Challenge // by certificate
+
 	workers map[string]*worker
 	listed  bool
 	running sync.WaitGroup
@@ -86,11 +89,12 @@ const (
 // NewManager does no I/O.
 func NewManager(o Options) *Manager {
 	return &Manager{
-		Options:  o,
-		resolver: resolver{o.Resolvers, "53"},
-		workers:  map[string]*worker{},
-		orders:   make(chan struct{}, maxOrders),
-		changed:  wait.NewSignal(),
+		Options:    o,
+		resolver:   resolver{o.Resolvers, "53"},
+		workers:    map[string]*worker{},
+		challenges: map[string][]*Challenge{},
+		orders:     make(chan struct{}, maxOrders),
+		changed:    wait.NewSignal(),
 		transport: &http.Transport{
 			Proxy:           http.ProxyFromEnvironment,
 			TLSClientConfig: &tls.Config{RootCAs: o.Roots},

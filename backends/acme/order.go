@@ -89,6 +89,11 @@ func (c *certificate) order(ctx context.Context) (*Pair, error) {
 		ChallengeSolvers: map[string]acmez.Solver{acme.ChallengeTypeDNS01: s},
 	}
 
+	if c.Provider == nil {
+		client.ChallengeSolvers = map[string]acmez.Solver{acme.ChallengeTypeHTTP01: &httpSolver{certificate: c}}
+		defer c.setChallenges(c.name, nil)
+	}
+
 	account, err := c.account(ctx, client.Client)
 	if err != nil {
 		return nil, fmt.Errorf("ACME account: %w", cause(err))

@@ -1,5 +1,5 @@
-# Alerts for the metrics of the jail agent, as a rules file for Prometheus.
-# docs/reference/jail-agent.md describes the metrics.
+# Alerts for the metrics of the jail agent and the jail control plane, as a rules file for Prometheus.
+# docs/reference/jail-agent.md and jail-cluster.md describe the metrics.
 groups:
   - name: keel-jail-agent
     rules:
@@ -58,3 +58,40 @@ groups:
         annotations:
           summary: Ingress {{ $labels.ingress }} on {{ $labels.instance }} has an error, such as a failed renewal
           runbook_url: https://github.com/tlspu/keel/blob/main/docs/guides/ingress.md#troubleshoot
+  - name: keel-jail-cluster
+    rules:
+      - alert: KeelClusterHasNoLeader
+        expr: max by (job) (up{job="keel-controlplane"}) unless max by (job) (keel_cluster_leader) == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: No control plane leads the jail cluster
+          runbook_url: https://github.com/tlspu/keel/blob/main/docs/reference/jail-cluster.md#alerts
+      - alert: KeelClusterNodeDown
+        expr: keel_cluster_nodes{status=~"Dead|Held"} > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} nodes of the jail cluster are {{ $labels.status }}"
+          runbook_url: https://github.com/tlspu/keel/blob/main/docs/reference/jail-cluster.md#alerts
+      - alert: KeelClusterMovesSuspended
+        expr: keel_cluster_moves_suspended == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: Many nodes of the jail cluster are silent
+          runbook_url: https://github.com/tlspu/keel/blob/main/docs/reference/jail-cluster.md#alerts
+      - alert: KeelServiceUpdateFailed
+        expr: keel_cluster_services_failed > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: The last update of {{ $value }} services has failed
+          runbook_url: https://github.com/tlspu/keel/blob/main/docs/reference/jail-cluster.md#alerts
+      - alert: KeelServiceDegraded
+        expr: keel_cluster_services_degraded > 0
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} services have too few ready replicas"
+          runbook_url: https://github.com/tlspu/keel/blob/main/docs/reference/jail-cluster.md#alerts

@@ -9,6 +9,12 @@ components:
                     $ref: jail.schema.json
                 recreate:
                     type: boolean
+                volumes:
+                    items:
+                        type: string
+                    type:
+                        - array
+                        - "null"
                 withheld:
                     type: string
             type: object
@@ -16,6 +22,12 @@ components:
             properties:
                 delta:
                     $ref: '#/components/schemas/Delta'
+                images:
+                    items:
+                        type: string
+                    type:
+                        - array
+                        - "null"
                 ingresses:
                     additionalProperties:
                         $ref: '#/components/schemas/IngressAssignment'
@@ -70,13 +82,35 @@ components:
             type: object
         Endpoints:
             properties:
+                kernel:
+                    type: boolean
                 replicas:
                     items:
                         type: string
                     type:
                         - array
                         - "null"
+                standby:
+                    items:
+                        type: string
+                    type:
+                        - array
+                        - "null"
                 vip:
+                    type: string
+            type: object
+        Event:
+            properties:
+                message:
+                    type: string
+                object:
+                    type: string
+                reason:
+                    type: string
+                sequence:
+                    type: integer
+                time:
+                    format: date-time
                     type: string
             type: object
         Grant:
@@ -308,6 +342,15 @@ components:
                 term:
                     type: string
             type: object
+        Pull:
+            properties:
+                bytes:
+                    type: integer
+                done:
+                    type: boolean
+                error:
+                    type: string
+            type: object
         Report:
             properties:
                 capacity:
@@ -338,6 +381,12 @@ components:
                     type: string
                 problem:
                     type: string
+                pulls:
+                    additionalProperties:
+                        $ref: '#/components/schemas/Pull'
+                    type:
+                        - object
+                        - "null"
                 synced:
                     $ref: '#/components/schemas/Position'
                 volumes:
@@ -353,6 +402,22 @@ components:
                     type: integer
                 memory:
                     type: integer
+            type: object
+        Revision:
+            properties:
+                cause:
+                    type: string
+                created:
+                    format: date-time
+                    type: string
+                current:
+                    type: boolean
+                image:
+                    type: string
+                number:
+                    type: integer
+                state:
+                    type: string
             type: object
         Route:
             properties:
@@ -373,11 +438,15 @@ components:
                     type:
                         - array
                         - "null"
+                failure:
+                    type: string
                 message:
                     type: string
                 name:
                     type: string
                 replicas:
+                    type: integer
+                revision:
                     type: integer
                 updated:
                     type: integer
@@ -398,10 +467,17 @@ components:
             type: object
         TokenRequest:
             properties:
+                node:
+                    type: string
                 role:
                     type: string
                 ttl:
                     description: nanoseconds
+                    type: integer
+            type: object
+        UndoRequest:
+            properties:
+                revision:
                     type: integer
             type: object
         Update:
@@ -432,6 +508,31 @@ info:
     version: "1"
 openapi: 3.1.0
 paths:
+    /events:
+        get:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                items:
+                                    $ref: '#/components/schemas/Event'
+                                type:
+                                    - array
+                                    - "null"
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+                - certificate:
+                    - viewer
+        parameters: []
     /identities:
         get:
             responses:
@@ -741,6 +842,32 @@ paths:
             security:
                 - certificate:
                     - operator
+    /jails/{name}/exec:
+        parameters:
+            - in: path
+              name: name
+              required: true
+              schema:
+                type: string
+        post:
+            requestBody:
+                content:
+                    application/json:
+                        schema:
+                            $ref: jail-agent.openapi.yaml#/components/schemas/Exec
+                description: The request
+            responses:
+                2XX:
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
     /jails/{name}/logs:
         get:
             responses:
@@ -761,6 +888,30 @@ paths:
               required: true
               schema:
                 type: string
+    /jails/{name}/restart:
+        parameters:
+            - in: path
+              name: name
+              required: true
+              schema:
+                type: string
+        post:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Applied
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
     /join:
         parameters: []
         post:
@@ -1140,6 +1291,37 @@ paths:
             security:
                 - certificate:
                     - operator
+    /nodes/{node}/jails/{name}/exec:
+        parameters:
+            - in: path
+              name: node
+              required: true
+              schema:
+                type: string
+            - in: path
+              name: name
+              required: true
+              schema:
+                type: string
+        post:
+            requestBody:
+                content:
+                    application/json:
+                        schema:
+                            $ref: jail-agent.openapi.yaml#/components/schemas/Exec
+                description: The request
+            responses:
+                2XX:
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
     /nodes/{node}/jails/{name}/logs:
         get:
             responses:
@@ -1165,6 +1347,35 @@ paths:
               required: true
               schema:
                 type: string
+    /nodes/{node}/jails/{name}/restart:
+        parameters:
+            - in: path
+              name: node
+              required: true
+              schema:
+                type: string
+            - in: path
+              name: name
+              required: true
+              schema:
+                type: string
+        post:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Applied
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
     /nodes/{node}/volumes:
         get:
             responses:
@@ -1373,6 +1584,90 @@ paths:
                         application/json:
                             schema:
                                 $ref: jail-agent.openapi.yaml#/components/schemas/Comparison
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+    /services/{name}/restart:
+        parameters:
+            - in: path
+              name: name
+              required: true
+              schema:
+                type: string
+        post:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Change'
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+    /services/{name}/revisions:
+        get:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                items:
+                                    $ref: '#/components/schemas/Revision'
+                                type:
+                                    - array
+                                    - "null"
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+                - certificate:
+                    - viewer
+        parameters:
+            - in: path
+              name: name
+              required: true
+              schema:
+                type: string
+    /services/{name}/undo:
+        parameters:
+            - in: path
+              name: name
+              required: true
+              schema:
+                type: string
+        post:
+            requestBody:
+                content:
+                    application/json:
+                        schema:
+                            $ref: '#/components/schemas/UndoRequest'
+                description: The request
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Change'
                     description: Success
                 default:
                     content:

@@ -51,11 +51,12 @@ func backends() *plugin.Registry[plugin.Backend] {
 	})
 
 	r.Register("jail", plugin.Backend{
-		Name:    "jail",
-		Title:   "Jails",
-		Summary: "manage the jails of a host",
-		Kinds:   client.Kinds(),
-		Schemas: client.Schemas(),
+		Name:     "jail",
+		Title:    "Jails",
+		Summary:  "manage the jails of a host",
+		Kinds:    client.Kinds(),
+		Schemas:  client.Schemas(),
+		Rollouts: client.RolloutKinds(),
 		Commands: slices.Concat(
 			agent.Commands(dns.Providers()),
 			client.Commands(),

@@ -221,6 +221,7 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 	}
 
 	membership.Manager = a.manager
+	membership.Images = a.images
 
 	membership.Ingress, err = a.openIngress(ctx, s.ingressSettings, dir)
 	if err != nil {

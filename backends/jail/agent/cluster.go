@@ -140,14 +140,14 @@ func platform(d driver.Driver) string {
 	return cmp.Or(d.OS, "memory") + "/" + runtime.GOARCH
 }
 
-// remote returns the endpoints for the control plane. Jails only change through heartbeats.
+// remote returns the endpoints for the control plane. Specs only change through heartbeats.
 func (a *api) remote(ctx context.Context) http.Handler {
 	mux := http.NewServeMux()
 	local := a.local(ctx)
 
 	patterns := []string{
 		jailapi.GetJails, jailapi.GetJail, jailapi.GetLogs, jailapi.GetImages, jailapi.GetVolumes,
-		jailapi.GetVolume, jailapi.DeleteVolume,
+		jailapi.GetVolume, jailapi.DeleteVolume, jailapi.ExecJail, jailapi.RestartJail,
 	}
 	for _, pattern := range patterns {
 		mux.Handle(pattern, local)

@@ -26,7 +26,7 @@ type ingressSettings struct {
 
 	ACMEDirectory      string        `flag:"acme-directory" usage:"URL of the certificate authority; using it accepts its terms"`
 	ACMECA             string        `flag:"acme-ca" usage:"PEM file with the CA certificates for acme-directory; default: the system's"`
-	DNSProvider        string        `flag:"dns-provider" usage:"enables ACME: acme-dns, cloudflare, exec, ovh or rfc2136"`
+	DNSProvider        string        `flag:"dns-provider" usage:"use DNS-01 in place of HTTP-01: acme-dns, cloudflare, exec, ovh or rfc2136"`
 	DNSCredentials     string        `flag:"dns-credentials" usage:"file with mode 0600 and the provider's NAME=VALUE settings"`
 	DNSResolvers       []string      `flag:"dns-resolver" usage:"HOST[:PORT] of a resolver for finding DNS zones; default: the host's"`
 	PropagationTimeout time.Duration `flag:"dns-propagation-timeout" usage:"how long to wait for a TXT record on all authoritative servers"`
@@ -112,14 +112,15 @@ func (a *agent) openIngress(ctx context.Context, s ingressSettings, dir string) 
 	}
 
 	return ingress.New(ingress.Options{
-		Jail:         ingress.JailSpec(a.drv.OS, s.IngressImage, dir+"/ingress", resources),
-		Files:        files,
-		Manager:      a.manager,
-		Jails:        a.drv.Jails,
-		Certificates: acme.NewManager(certificates),
-		Simulated:    a.drv.OS == "",
-		Log:          a.log,
-		Now:          a.env.Now,
+		Jail:             ingress.JailSpec(a.drv.OS, s.IngressImage, dir+"/ingress", resources),
+		Files:            files,
+		Manager:          a.manager,
+		Jails:            a.drv.Jails,
+		Certificates:     acme.NewManager(certificates),
+		ShortenKeepAlive: a.drv.ShortenKeepAlive,
+		Simulated:        a.drv.OS == "",
+		Log:              a.log,
+		Now:              a.env.Now,
 	}), nil
 }
 

@@ -3,10 +3,12 @@ package agent
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"os"
 	"runtime"
 
+	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/member"
 	"github.com/tlspu/keel/backends/jail/proxy"
 	"github.com/tlspu/keel/backends/jail/supervisor"
@@ -66,16 +68,19 @@ func (a *agent) openProxy(ctx context.Context, stateDir string) (member.Proxy, e
 	const name = "process"
 	socket := stateDir + proxySocket
 
+	// Development builds share one version, but must not share a process that lacks a setting.
+	version := fmt.Sprintf("%s+%d", a.env.Version, apijail.CapabilityVersion)
+
 	return proxy.Process{
 		Socket:  socket,
-		Version: a.env.Version,
+		Version: version,
 		Output:  func() string { return runs.LastLines(name) },
 		Start: func(ctx context.Context) error {
 			a.log.Info("starting the service proxy")
 			_ = runs.Trim(ctx) // best effort
 
 			// The agent names the version, because the file may have been upgraded since it started.
-			return runs.Start(ctx, name, []string{self, "jail-agent", "proxy", socket, a.env.Version}, detach)
+			return runs.Start(ctx, name, []string{self, "jail-agent", "proxy", socket, version}, detach)
 		},
 	}, nil
 }

@@ -21,7 +21,10 @@ type adminSettings struct {
 	TTL   time.Duration `flag:"ttl" for:"cluster-token" usage:"how long the token is valid, at most 168h"`
 	Join  []string      `flag:"join" for:"cluster-login" usage:"HOST:PORT of each control plane"`
 	Token string        `flag:"token" for:"cluster-login" usage:"single-use token from keel cluster token"`
-	Yes   bool          `flag:"yes" for:"cluster-remove-node" usage:"confirm the loss of data; the node's jails and volumes are given up"`
+	Yes   bool          `flag:"yes" for:"cluster-remove-node" usage:"confirm the loss of data; the node's jails are given up"`
+
+	ForNode        string `flag:"node" for:"cluster-token" usage:"let only this node join, with a new key if it exists; it keeps its volumes"`
+	DiscardVolumes bool   `flag:"discard-volumes" for:"cluster-remove-node" usage:"give up the node's volumes; its stateful replicas start elsewhere with empty ones"`
 }
 
 type adminFunc func(context.Context, plugin.Env, *adminSettings) error
@@ -68,13 +71,13 @@ func adminCommands() []plugin.Command {
 	}, {
 		Name:    "cluster remove-node",
 		Args:    "NODE...",
-		Summary: "forget dead nodes with their jails and volumes",
+		Summary: "forget dead nodes with their jails",
 		Example: "  keel cluster remove-node node-1 --yes",
 		Run:     adminFunc(removeNodes).run,
 	}, {
 		Name:    "cluster token",
 		Summary: "print a single-use token for a node or user",
-		Example: "  keel cluster token --role viewer",
+		Example: "  keel cluster token --role viewer\n  keel cluster token --node node-1",
 		Run:     adminFunc(createToken).run,
 	}, {
 		Name:    "cluster login",
@@ -161,8 +164,13 @@ func (s *Settings) awaitDrain(ctx context.Context, env plugin.Env, name string) 
 
 func removeNodes(ctx context.Context, env plugin.Env, s *adminSettings) error {
 	if !s.Yes {
-		return usage("the node's stateful replicas would start elsewhere with empty volumes: confirm with --yes")
+		return usage("the node's standalone jails would be forgotten: confirm with --yes")
 	}
+
+	if s.DiscardVolumes {
+		s.query = "?" + clusterapi.DiscardVolumes + "=true"
+	}
+
 	return changeEach("node", clusterapi.DeleteNode)(ctx, env, s)
 }
 
@@ -170,6 +178,7 @@ func createToken(ctx context.Context, env plugin.Env, s *adminSettings) error {
 	token, err := fetch[string](ctx, &s.Settings, clusterapi.CreateToken, "", clusterapi.TokenRequest{
 		Role: s.Role,
 		TTL:  s.TTL,
+		Node: s.ForNode,
 	})
 	if err == nil {
 		_, _ = fmt.Fprintln(env.Out, token)

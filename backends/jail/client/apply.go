@@ -185,7 +185,9 @@ func (s *Settings) await(
 	done func(*jailapi.JailStatus, error) (bool, error),
 ) error {
 	poller := *s
-	poller.Node = "" // the node itself may still report the previous generation
+	if !s.pollNode {
+		poller.Node = "" // the node itself may still report the previous generation
+	}
 
 	name := now.Name
 	progress := waitPrinter{out: env.Err, target: id(name)}

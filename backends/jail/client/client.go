@@ -29,12 +29,14 @@ import (
 type Settings struct {
 	Socket   string        `flag:"socket" env:"KEEL_SOCKET" for:"ui|apply|diff|get|delete|logs|exec|stop|start|restart|image-*|volume-*|jail-agent-shutdown" usage:"for jails: socket of the jail agent"`
 	Wait     bool          `flag:"wait" for:"apply|delete|start|restart" usage:"for jails: wait until the jail is ready or deleted"`
-	Recreate bool          `flag:"recreate" for:"apply" usage:"for jails: allow a new image, address or volume list; replaces the root, keeps volume data"`
-	Timeout  time.Duration `flag:"timeout" for:"apply|delete|stop|start|restart|cluster-drain|jail-agent-shutdown" usage:"for jails: how long to wait; applies to each object; 0 means no limit"`
-	Context  string        `flag:"context-file" env:"KEEL_CONTEXT" unless:"socket" for:"ui|apply|diff|get|delete|logs|volume-*|cluster-*" usage:"for jails: address and credentials of a jail cluster"`
-	Node     string        `flag:"node" for:"apply|diff|get|delete|logs|volume-*" usage:"for jails: one node of the cluster"`
+	Recreate bool          `flag:"recreate" for:"apply" usage:"for jails: allow a new image, address or volume list; replaces the root, keeps volume data; resolves the tag of a Service again"`
+	Timeout  time.Duration `flag:"timeout" for:"apply|delete|stop|start|restart|cluster-drain|jail-agent-shutdown|rollout-status" usage:"for jails: how long to wait; applies to each object; 0 means no limit"`
+	Context  string        `flag:"context-file" env:"KEEL_CONTEXT" unless:"socket" for:"ui|apply|diff|get|delete|logs|exec|restart|volume-*|cluster-*|rollout-*" usage:"for jails: address and credentials of a jail cluster"`
+	Node     string        `flag:"node" for:"apply|diff|get|delete|logs|exec|restart|volume-*" usage:"for jails: one node of the cluster"`
 
-	cluster *connection
+	cluster  *connection
+	query    string // of every request
+	pollNode bool   // wait for the status that Node has, not for that of the control plane
 }
 
 func settings() Settings {
@@ -83,7 +85,7 @@ func (s *Settings) call(ctx context.Context, pattern, name string, body any) (re
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 
-	query := ""
+	query := s.query
 	if s.Recreate {
 		query = "?recreate=true"
 	}
@@ -150,7 +152,7 @@ func (s *Settings) send(
 
 	method, path := jailapi.Endpoint(pattern, name)
 	if s.Context != "" || s.Node != "" || !nodeResource(path) {
-		return s.sendToCluster(ctx, method, path+query, body)
+		return s.sendToCluster(ctx, method, path+query, body, headers...)
 	}
 
 	req, err := http.NewRequestWithContext(ctx, method, "http://keel"+path+query, content)

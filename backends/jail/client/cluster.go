@@ -1,11 +1,13 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
+	"path"
 	"slices"
 	"strconv"
 	"strings"
@@ -56,7 +58,9 @@ func (c *connection) get(ctx context.Context, path string) (*clusterclient.Clien
 }
 
 // sendToCluster is send for a control plane.
-func (s *Settings) sendToCluster(ctx context.Context, method, path string, body any) (*http.Response, error) {
+func (s *Settings) sendToCluster(
+	ctx context.Context, method, path string, body any, headers ...string,
+) (*http.Response, error) {
 	client, err := s.connect(ctx)
 	if err != nil {
 		return nil, err
@@ -70,7 +74,7 @@ func (s *Settings) sendToCluster(ctx context.Context, method, path string, body 
 		path = "/nodes/" + url.PathEscape(s.Node) + path
 	}
 
-	res, err := client.Do(ctx, method, path, body)
+	res, err := client.Do(ctx, method, path, body, headers...)
 	if err == nil && res.StatusCode >= http.StatusMultipleChoices {
 		defer res.Body.Close() //nolint:errcheck // read-only
 		return nil, responseError(res)
@@ -138,17 +142,46 @@ func (s *Settings) poll(
 
 func serviceKind() plugin.Kind {
 	return clusterKind[apijail.Service, clusterapi.Service]{
-		name:   apijail.ServiceKind,
-		read:   apijail.ReadService,
-		get:    clusterapi.GetService,
-		put:    clusterapi.PutService,
-		diff:   clusterapi.DiffService,
-		delete: clusterapi.DeleteService,
-		progress: func(s clusterapi.Service) (string, bool) {
-			state := fmt.Sprintf("%d/%d ready, %d updated; %s", len(s.Endpoints), s.Replicas, s.Updated, s.Message)
-			return strings.TrimSuffix(state, "; "), s.Converged
-		},
+		name:     apijail.ServiceKind,
+		read:     apijail.ReadService,
+		get:      clusterapi.GetService,
+		put:      clusterapi.PutService,
+		diff:     clusterapi.DiffService,
+		delete:   clusterapi.DeleteService,
+		progress: serviceProgress,
+		failure:  serviceFailure,
 	}.kind("services", getServices)
+}
+
+func serviceProgress(s clusterapi.Service) (state string, converged bool) {
+	state = fmt.Sprintf("%d/%d ready, %d updated; %s", len(s.Endpoints), s.Replicas, s.Updated, s.Message)
+
+	return strings.TrimSuffix(state, "; "), s.Converged
+}
+
+func serviceFailure(s clusterapi.Service) error {
+	if s.Failure == "" {
+		return nil
+	}
+
+	return fmt.Errorf("%s (see keel rollout history service/%s)", s.Failure, s.Name)
+}
+
+func getEvents(ctx context.Context, env plugin.Env, object string) (plugin.Listing, error) {
+	events, err := fetch[[]clusterapi.Event](ctx, settingsOf(env), clusterapi.GetEvents, "", nil)
+
+	events = slices.DeleteFunc(events, func(event clusterapi.Event) bool {
+		return object != "" && event.Object != object && path.Base(event.Object) != object
+	})
+
+	listing := plugin.Listing{Object: events, Rows: [][]string{{"TIME", "OBJECT", "REASON", "MESSAGE"}}}
+	for _, event := range events {
+		listing.Rows = append(listing.Rows, []string{
+			event.Time.Format(time.RFC3339), event.Object, event.Reason, event.Message,
+		})
+	}
+
+	return listing, err
 }
 
 func getServices(ctx context.Context, env plugin.Env, name string) (plugin.Listing, error) {
@@ -166,7 +199,7 @@ func getServices(ctx context.Context, env plugin.Env, name string) (plugin.Listi
 			strconv.Itoa(service.Updated),
 			service.Address,
 			strings.Join(service.Endpoints, ","),
-			service.Message,
+			cmp.Or(service.Failure, service.Message),
 		})
 	}
 

@@ -23,6 +23,8 @@ type clusterKind[Document, Status any] struct {
 	diff     string
 	delete   string
 	progress func(Status) (state string, converged bool)
+	// failure is optional, and returns why waiting for convergence is pointless.
+	failure func(Status) error
 	// after is the kind that documents refer to, and dryRun checks those references. Both are optional.
 	after  string
 	dryRun func(context.Context, plugin.Env, *Document) error
@@ -121,6 +123,10 @@ func (k clusterKind[D, S]) plan(
 func (k clusterKind[D, S]) awaitConvergence(ctx context.Context, env plugin.Env, target clusterTarget) error {
 	return target.cluster.poll(ctx, env, target.id, func(ctx context.Context) (string, bool, error) {
 		now, err := fetch[S](ctx, target.cluster, k.get, target.name, nil)
+
+		if err == nil && k.failure != nil {
+			err = k.failure(now)
+		}
 
 		state, converged := k.progress(now)
 		if err != nil || !converged {

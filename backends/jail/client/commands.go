@@ -37,8 +37,8 @@ func logsCommand() plugin.Command {
 		Name:    "logs",
 		Args:    "NAME",
 		Summary: "print the output of a jail's command",
-		Long:    "Print the output of a jail's command. On a terminal, control characters are escaped;\nin a pipe or a file, the output is unchanged.",
-		Example: "  keel logs web\n  keel logs -f web",
+		Long:    "Print the output of a jail's command. On a terminal, control characters are escaped;\nin a pipe or a file, the output is unchanged.\n\nFor service/NAME, each line starts with the name of its replica.",
+		Example: "  keel logs web\n  keel logs -f web\n  keel logs service/web",
 		Settings: func() any {
 			return &logsSettings{Settings: settings(), Tail: -1}
 		},
@@ -53,7 +53,14 @@ func logsCommand() plugin.Command {
 			}
 
 			query := fmt.Sprintf("?follow=%t&tail=%d", s.Follow, s.Tail)
-			err := s.copy(ctx, env.Out, strings.TrimPrefix(env.Args[0], id("")), query)
+
+			var err error
+			service, isService := strings.CutPrefix(env.Args[0], servicePrefix)
+			if isService {
+				err = s.copyReplicas(ctx, env.Out, service, query)
+			} else {
+				err = s.copy(ctx, env.Out, strings.TrimPrefix(env.Args[0], id("")), query)
+			}
 
 			if s.Follow && ctx.Err() != nil {
 				return nil // following stops in no other way

@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"os"
 	"strconv"
-	"strings"
 	"time"
 
 	"golang.org/x/term"
@@ -33,6 +32,8 @@ func execCommand() plugin.Command {
 of the command. If Keel itself fails, standard error says so. The exit code is then
 30 (no such jail), 31 (it does not run) or 32 (no agent).
 
+In a cluster, service/NAME stands for one of its ready replicas.
+
 In a script that reads its own input, add </dev/null.`,
 		Example: "  keel exec web -- /usr/bin/top -b\n  keel exec -t web -- /bin/sh",
 		Settings: func() any {
@@ -43,11 +44,17 @@ In a script that reads its own input, add </dev/null.`,
 		},
 		Run: func(ctx context.Context, env plugin.Env, settings any) error {
 			s, _ := settings.(*execSettings)
+
 			if len(env.Args) < 2 {
 				return usage("name the jail and the command: keel exec NAME -- COMMAND")
 			}
 
-			return s.run(ctx, env, strings.TrimPrefix(env.Args[0], id("")), env.Args[1:])
+			name, err := s.execTarget(ctx, env.Args[0])
+			if err != nil {
+				return err
+			}
+
+			return s.run(ctx, env, name, env.Args[1:])
 		},
 	}
 }

@@ -61,6 +61,12 @@ func Kinds() []plugin.Kind {
 			Delete:   removeToken,
 		},
 		ingressKind(),
+		{
+			Name:     "Event",
+			Plural:   "events",
+			Settings: kindSettings,
+			Get:      getEvents,
+		},
 	}
 }
 

@@ -25,6 +25,10 @@ func lifecycleCommands() []plugin.Command {
 				return names(ctx, getJails, s.(*Settings))
 			},
 			Run: forEach("jail", false, func(ctx context.Context, env plugin.Env, s *Settings, name string) drift.Result {
+				if pattern == jailapi.RestartJail {
+					return s.restart(ctx, env, name)
+				}
+
 				return s.change(ctx, env, pattern, strings.TrimPrefix(name, id("")), nil)
 			}),
 		}
@@ -33,7 +37,7 @@ func lifecycleCommands() []plugin.Command {
 	return []plugin.Command{
 		control("stop", jailapi.StopJail, "stop jails gracefully and keep them stopped"),
 		control("start", jailapi.StartJail, "start stopped or finished jails"),
-		control("restart", jailapi.RestartJail, "restart jails gracefully"),
+		control("restart", jailapi.RestartJail, "restart jails gracefully, or the replicas of service/NAME in turn"),
 		{
 			Name:     "jail-agent shutdown",
 			Summary:  "stop all jails before the host shuts down",

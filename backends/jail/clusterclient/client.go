@@ -98,8 +98,8 @@ func (c *Client) Renew(ctx context.Context, now time.Time) error {
 }
 
 // Do sends a request with a JSON body to each server in turn, until one is available. The caller
-// closes the response body.
-func (c *Client) Do(ctx context.Context, method, path string, body any) (*http.Response, error) {
+// closes the response body. headers alternate between names and values.
+func (c *Client) Do(ctx context.Context, method, path string, body any, headers ...string) (*http.Response, error) {
 	var data []byte
 	if body != nil {
 		var err error
@@ -118,6 +118,10 @@ func (c *Client) Do(ctx context.Context, method, path string, body any) (*http.R
 		req, err := http.NewRequestWithContext(ctx, method, "https://"+servers[at]+path, bytes.NewReader(data))
 		if err != nil {
 			return nil, err
+		}
+
+		for header := range slices.Chunk(headers, 2) {
+			req.Header.Set(header[0], header[1])
 		}
 
 		res, err := c.transport.Load().RoundTrip(req)

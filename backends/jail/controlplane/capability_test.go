@@ -138,6 +138,7 @@ func TestNewerControlPlane_neitherSendsNorStopsWhatAnAgentDoesNotUnderstand(t *t
 		Metadata:   apijail.Metadata{Name: "web"},
 		Spec:       apijail.ServiceSpec{Replicas: 1, Port: 80, Template: app.Spec, UpdateStrategy: apijail.RollingUpdate},
 	}
+	web.Spec.MinReadySeconds = new(0)
 	f.expect(jailapi.PutJail, "app", app, "<nil>")
 	f.expect(clusterapi.PutService, "web", web, "<nil>")
 	awaitJail("app", "Running, ready true")
@@ -162,7 +163,7 @@ func TestNewerControlPlane_neitherSendsNorStopsWhatAnAgentDoesNotUnderstand(t *t
 	// apply --wait waits for Ready and Converged, and diff compares them too.
 	awaitJail("app", "Pending, ready false: "+tooOld)
 	awaitJail("web-1", "Pending, ready false: no node fits: "+tooOld)
-	awaitService("converged false, 1 serving: web-0: no node fits: " + tooOld)
+	awaitService("converged false, 1 serving: web-1: no node fits: " + tooOld)
 
 	var comparison jailapi.Comparison
 	must(0, f.operator.Call(t.Context(), jailapi.DiffJail, "app", app, &comparison))

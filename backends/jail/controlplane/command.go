@@ -46,6 +46,7 @@ type settings struct {
 	ServiceCIDR       string        `flag:"service-cidr" usage:"IPv4 range for the virtual IPs of services"`
 	HeartbeatInterval time.Duration `flag:"heartbeat-interval" usage:"time between the heartbeats of a node"`
 	NodeTimeout       time.Duration `flag:"node-timeout" usage:"time without a heartbeat after which a node is dead"`
+	OutageTimeout     time.Duration `flag:"outage-timeout" usage:"how long jails stay on dead nodes if more than a third of the nodes are silent"`
 	MaxConnections    int           `flag:"max-connections" usage:"connection limit of each TCP address; each node needs one"`
 	MetricsAddr       string        `flag:"metrics-addr" usage:"address for /metrics; 0 disables it"`
 	HealthAddr        string        `flag:"health-addr" usage:"address for /healthz and /readyz; 0 disables it"`
@@ -59,6 +60,7 @@ func defaultSettings() settings {
 		ServiceCIDR:       "10.79.0.0/16",
 		HeartbeatInterval: 2 * time.Second,
 		NodeTimeout:       15 * time.Second,
+		OutageTimeout:     5 * time.Minute,
 		MaxConnections:    16384,
 		MetricsAddr:       "127.0.0.1:7624",
 		HealthAddr:        "127.0.0.1:7624",
@@ -110,9 +112,19 @@ func (s settings) config() (cluster.Config, error) {
 			"heartbeat-interval must be at least 10ms, and node-timeout at least three times that")
 	}
 
+	if s.OutageTimeout <= 0 {
+		return cluster.Config{}, errors.New("outage-timeout must be greater than 0")
+	}
+
+	timing := heartbeat.Timing{
+		Interval:      s.HeartbeatInterval,
+		NodeTimeout:   s.NodeTimeout,
+		OutageTimeout: s.OutageTimeout,
+	}
+
 	return cluster.Config{
 		Ranges:       state.Ranges{ClusterCIDR: clusterCIDR, ServiceCIDR: serviceCIDR},
-		Timing:       heartbeat.Timing{Interval: s.HeartbeatInterval, NodeTimeout: s.NodeTimeout},
+		Timing:       timing,
 		Requirements: state.CurrentRequirements(),
 	}, nil
 }

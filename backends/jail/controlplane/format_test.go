@@ -8,6 +8,7 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"log/slog"
 	"maps"
 	"net/netip"
 	"os"
@@ -94,11 +95,14 @@ func TestCheckedInStores_loseNothing(t *testing.T) {
 	statetest.CheckFiles[pki.Credentials](t, format, files+"/ca-*")
 	statetest.CheckFiles[state.NodeRecord](t, format, files+"/node-*")
 	statetest.CheckFiles[state.JailRecord](t, format, files+"/jail-*", documents...)
-	statetest.CheckFiles[state.ServiceRecord](t, format, files+"/service-*", documents...)
+	statetest.CheckFiles[state.ServiceRecord](t, format, files+"/service-*", append(documents, reflect.TypeFor[apijail.ServiceSpec]())...)
 	statetest.CheckFiles[state.IngressRecord](t, format, files+"/ingress-*", documents...)
 	statetest.CheckFiles[state.VolumeRecord](t, format, files+"/volume-*")
 	statetest.CheckFiles[clusterapi.Identity](t, format, files+"/identity-*")
 	statetest.CheckFiles[state.TokenRecord](t, format, files+"/token-*")
+	statetest.CheckFiles[state.ServingRecord](t, format, files+"/serving-*")
+	statetest.CheckFiles[state.RevisionRecord](t, format, files+"/revision-*", documents...)
+	statetest.CheckFiles[clusterapi.Event](t, format, files+"/event-*")
 }
 
 func TestCheckedInStates_areServed(t *testing.T) {
@@ -278,8 +282,13 @@ func TestWriteState(t *testing.T) {
 
 	// This term makes no scheduling pass by itself, which would complete the deletions.
 	withStore(t, set, func(records map[string][]byte, commit store.Commit) {
-		second := &term{ctx: t.Context(), commit: commit, records: records}
-		second.cluster = must(cluster.New(config, "second", must(state.Decode(records))))
+		second := &term{ctx: t.Context(), commit: commit, records: records, log: slog.New(slog.DiscardHandler)}
+		config.Clock = time.Now
+		loaded := must(state.Decode(records))
+		loaded.Nodes = map[string]state.NodeRecord{
+			"lost": {Name: "lost", Subnet: netip.MustParsePrefix("10.1.3.0/24"), Restored: true},
+		}
+		second.cluster = must(cluster.New(config, "second", loaded))
 
 		populate(second.cluster, must(clusterclient.Load(set.StateDir+"/operator.json")).Name)
 		must(0, os.WriteFile(set.StateDir+"/cluster.backup", must(second.snapshot()), 0o600))
@@ -302,7 +311,11 @@ func populate(c *cluster.Cluster, operator string) {
 	join := func(role string, request clusterapi.JoinRequest) {
 		request.Secret = request.Name
 		request.PublicKey = pki.Credentials{Key: pki.NewKey()}.PublicKey()
-		must(0, c.Identities().AddToken(request.Secret, operator, clusterapi.TokenRequest{Role: role, TTL: time.Hour}, time.Now()))
+		token := clusterapi.TokenRequest{Role: role, TTL: time.Hour}
+		if role == clusterapi.RoleNode {
+			token.Node = request.Name
+		}
+		must(0, c.Identities().AddToken(request.Secret, operator, token, time.Now()))
 		_, _, err := c.Join(request, time.Now())
 		must(0, err)
 	}
@@ -316,8 +329,10 @@ func populate(c *cluster.Cluster, operator string) {
 		Images:   []string{image.Local},
 		Capacity: clusterapi.Resources{CPU: 1600, Memory: 16 << 30},
 	}}
-	must(c.Heartbeats().Receive("a", beat))
-	c.Tick(0)
+	for range 2 { // until the other node is dead
+		must(c.Heartbeats().Receive("a", beat))
+		c.Tick(time.Hour)
+	}
 
 	full := jailDoc("full", "")
 	full.Metadata.Labels = map[string]string{"team": "web"}
@@ -352,6 +367,20 @@ func populate(c *cluster.Cluster, operator string) {
 		must(c.Ingresses().Apply(&doc))
 	}
 	c.Tick(0)
+
+	// One replica becomes ready, and two restarts of a service fail.
+	c.Stage()()
+
+	assignment := must(c.Heartbeats().Receive("a", beat)).Assignments.Jails["db-0"]
+	ready := jailapi.JailStatus{Ready: true, Address: "10.1.2.2"}
+	beat.Report = new(*beat.Report)
+	beat.Report.Jails = map[string]clusterapi.JailState{"db-0": {Generation: assignment.Generation, Status: ready}}
+
+	for _, name := range []string{"retired", "retired", "db", "db"} {
+		must(c.Services().Restart(name, leaving.Spec.Image, image))
+		must(c.Heartbeats().Receive("a", beat))
+		c.Tick(time.Hour)
+	}
 
 	beat.Store = clusterapi.Position{Term: "lost", Revision: 7}
 	_, _ = c.Heartbeats().Receive("a", beat) // it is held

@@ -1,12 +1,16 @@
 package controlplane
 
 import (
+	"bytes"
+	"cmp"
+	"context"
 	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -17,10 +21,16 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/cluster"
 	"github.com/tlspu/keel/backends/jail/controlplane/reject"
 	"github.com/tlspu/keel/core/pki"
+	"github.com/tlspu/keel/core/wait"
 )
 
 // callNode sends a request to a live node. The caller closes the response body.
 func (s *server) callNode(r *request, name, pattern, object string) (*http.Response, error) {
+	return s.sendToNode(r, name, pattern, object, nil)
+}
+
+// sendToNode is callNode for a request that may have a body.
+func (s *server) sendToNode(r *request, name, pattern, object string, body []byte) (*http.Response, error) {
 	var node clusterapi.Node
 	var err error
 	r.peek(func(c *cluster.Cluster) { node, err = c.Nodes().Get(name) })
@@ -30,7 +40,11 @@ func (s *server) callNode(r *request, name, pattern, object string) (*http.Respo
 	}
 
 	if node.Status == clusterapi.Dead {
-		return nil, reject.NodeUnreachable.Errorf("node %s is Dead: see keel get nodes", name)
+		return nil, reject.NodeUnreachable.Errorf(
+			"node %s is Dead: %s",
+			name,
+			cmp.Or(node.Message, "see keel get nodes"),
+		)
 	}
 
 	config := s.credentials().ClientTLS(clusterapi.RoleNode, name)
@@ -39,20 +53,33 @@ func (s *server) callNode(r *request, name, pattern, object string) (*http.Respo
 	}
 
 	method, path := jailapi.Endpoint(pattern, object)
-	req, err := http.NewRequestWithContext(r.Context(), method, "https://"+node.Address+path+"?"+r.URL.RawQuery, nil)
+	url := "https://" + node.Address + path + "?" + r.URL.RawQuery
+
+	req, err := http.NewRequestWithContext(r.Context(), method, url, bytes.NewReader(body))
 	if err != nil {
 		return nil, err
 	}
 
-	req.Close = true
 	req.Header.Set("Accept", jailapi.JSON)
+
+	req.Close = pattern != jailapi.ExecJail
+
+	expected := []int{http.StatusOK}
+	switch pattern {
+	case jailapi.RestartJail:
+		expected = append(expected, http.StatusAccepted)
+	case jailapi.ExecJail:
+		expected = []int{http.StatusSwitchingProtocols}
+		req.Header.Set("Connection", "Upgrade")
+		req.Header.Set("Upgrade", r.Header.Get("Upgrade"))
+	}
 
 	res, err := clusterclient.NewTransport(config, jailapi.ResponseTimeout).RoundTrip(req)
 	if err != nil {
 		return nil, reject.NodeUnreachable.Errorf("node %s is unreachable: %v", name, err)
 	}
 
-	if res.StatusCode != http.StatusOK {
+	if !slices.Contains(expected, res.StatusCode) {
 		return nil, &nodeError{node: name, status: res.StatusCode, cause: clusterclient.ReadError(res)}
 	}
 
@@ -87,26 +114,93 @@ func (s *server) forward(r *request, pattern string) error {
 	return nil
 }
 
-func (s *server) logs(r *request) (_ any, err error) {
-	if r.node == "" {
-		var status jailapi.JailStatus
-		r.peek(func(c *cluster.Cluster) { status, err = c.Jails().Get(r.name) })
+// locateJail sets the node of a request that names none.
+func (r *request) locateJail() (err error) {
+	if r.node != "" {
+		return nil
+	}
 
-		if err != nil {
+	var status jailapi.JailStatus
+	r.peek(func(c *cluster.Cluster) { status, err = c.Jails().Get(r.name) })
+
+	if err == nil && status.Node == "" {
+		err = reject.Conflict.Errorf("jail %s is pending: %s", r.name, status.Message)
+	}
+
+	r.node = status.Node
+
+	return err
+}
+
+// forwardToJail returns an endpoint that the node of a jail answers.
+func (s *server) forwardToJail(pattern string) endpoint {
+	return func(r *request) (any, error) {
+		if err := r.locateJail(); err != nil {
 			return nil, err
 		}
 
-		if status.Node == "" {
-			return nil, reject.Conflict.Errorf("jail %s is pending: %s", r.name, status.Message)
-		}
+		return nil, s.forward(r, pattern)
+	}
+}
 
-		r.node = status.Node
+// exec connects an operator with a command on a node.
+func (s *server) exec(r *request) (any, error) {
+	if err := r.locateJail(); err != nil {
+		return nil, err
 	}
 
-	return nil, s.forward(r, jailapi.GetLogs)
+	command, err := io.ReadAll(http.MaxBytesReader(r.w, r.Body, maxDocument))
+	if err != nil {
+		return nil, reject.Invalid.Errorf("read the request: %v", err)
+	}
+
+	res, err := s.sendToNode(r, r.node, jailapi.ExecJail, r.name, command)
+	if err != nil {
+		return nil, err
+	}
+	defer res.Body.Close() //nolint:errcheck // it ends the command
+
+	node, upgraded := res.Body.(io.ReadWriter)
+	if !upgraded {
+		return nil, reject.NodeUnreachable.Errorf("node %s did not switch protocols", r.node)
+	}
+
+	operator, buffered, err := http.NewResponseController(r.w).Hijack()
+	if err != nil {
+		return nil, err
+	}
+	defer operator.Close() //nolint:errcheck // everything was sent
+
+	r.status = http.StatusSwitchingProtocols
+	s.env.Log.Info("exec", "user", r.peer.Name, "jail", r.name, "node", r.node) // arguments may be secret
+
+	const switching = "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: " + jailapi.Protocol +
+		"\r\n\r\n"
+
+	session, end := context.WithCancel(r.ctx)
+	defer end()
+
+	relay := func(to io.Writer, from io.Reader) {
+		_, _ = io.Copy(to, from) // the other side sees that the connection ends
+		end()
+	}
+
+	go relay(node, buffered)
+	go relay(operator, io.MultiReader(strings.NewReader(switching), node))
+
+	// The session must not outlast the operator's certificate.
+	for r.cluster.Identities().Authenticate(r.peer) == nil {
+		if wait.Sleep(session, time.Second) != nil {
+			break
+		}
+	}
+
+	return nil, nil
 }
 
 func (s *server) deleteVolume(r *request) (any, error) {
+	var discarded bool
+
 	err := r.do(func(c *cluster.Cluster) error {
 		c.Journal().Fence()
 
@@ -119,10 +213,18 @@ func (s *server) deleteVolume(r *request) (any, error) {
 			r.node = volume.Node
 		}
 
-		return c.Volumes().CheckUnused(r.name, r.node)
+		inUse := c.Volumes().CheckUnused(r.name, r.node)
+
+		discarded = inUse != nil && c.Volumes().Lost(r.name, r.node)
+		if discarded {
+			c.Volumes().Discard(r.name)
+			return nil
+		}
+
+		return inUse
 	})
-	if err != nil {
-		return nil, err
+	if err != nil || discarded {
+		return struct{}{}, err
 	}
 
 	res, nodeErr := s.callNode(r, r.node, jailapi.DeleteVolume, r.name)

@@ -51,7 +51,13 @@ func (s *server) lead(ctx context.Context, stored map[string][]byte, commit stor
 		return err
 	}
 
-	t := &term{cluster: loaded, commit: commit, records: stored, wake: wait.NewSignal()}
+	t := &term{
+		cluster: loaded,
+		commit:  commit,
+		records: stored,
+		log:     s.env.Log,
+		wake:    wait.NewSignal(),
+	}
 
 	t.ctx, t.cancel = context.WithCancelCause(ctx)
 	defer t.cancel(nil)
@@ -90,7 +96,10 @@ func (s *server) load(stored map[string][]byte) (*cluster.Cluster, error) {
 		return nil, errors.New("the store no longer holds this cluster: check the store, or run keel cluster restore")
 	}
 
-	loaded, err := cluster.New(s.config, rand.Text(), records)
+	config := s.config
+	config.Clock = s.env.Now
+
+	loaded, err := cluster.New(config, rand.Text(), records)
 	if err != nil {
 		return nil, report.Invalid(err)
 	}
@@ -114,11 +123,38 @@ func (s *server) schedule(t *term) error {
 			return context.Cause(t.ctx)
 		case <-ticker.C:
 			t.reconcile(interval)
+
+			if err := s.resignIfIsolated(t); err != nil {
+				return err
+			}
 		case <-t.wake:
 			t.reconcile(0)
 			_ = wait.Sleep(t.ctx, t.cluster.Heartbeats().Pause()) // a burst of requests shares the next pass
 		}
 	}
+}
+
+// resignIfIsolated ends the term if another control plane may reach more nodes. If the nodes are
+// really lost, none does, so each control plane resigns only once for an outage.
+func (s *server) resignIfIsolated(t *term) error {
+	hasOthers := s.settings.Store == "etcd" && len(s.settings.Advertise) > 1
+
+	if !hasOthers || s.env.Now().Sub(s.resigned).Abs() < s.config.Timing.OutageTimeout {
+		return nil
+	}
+
+	return t.do(func(c *cluster.Cluster) error {
+		if !c.Isolated() {
+			return nil
+		}
+
+		const reason = "it does not hear from many nodes, and lets another control plane try"
+
+		s.resigned = s.env.Now()
+		c.Events().Record("cluster", clusterapi.LeaderResigned, reason)
+
+		return errors.New("resigned: " + reason)
+	})
 }
 
 // bootstrap creates the operator context if it is missing, and a join token for an empty cluster.

@@ -17,6 +17,9 @@ func (s *server) registry() *prometheus.Registry {
 	leader := prometheus.NewDesc("keel_cluster_leader", "Whether this control plane leads.", nil, nil)
 	nodes := prometheus.NewDesc("keel_cluster_nodes", "Nodes by status.", []string{"status"}, nil)
 	jails := prometheus.NewDesc("keel_cluster_jails", "Jails by readiness.", []string{"ready"}, nil)
+	frozen := prometheus.NewDesc("keel_cluster_moves_suspended", "Whether many nodes are silent.", nil, nil)
+	failed := prometheus.NewDesc("keel_cluster_services_failed", "Services whose last update has failed.", nil, nil)
+	degraded := prometheus.NewDesc("keel_cluster_services_degraded", "Services with too few ready replicas.", nil, nil)
 
 	collect := func(out chan<- prometheus.Metric) {
 		gauge := func(desc *prometheus.Desc, value int, labels ...string) {
@@ -30,16 +33,24 @@ func (s *server) registry() *prometheus.Registry {
 		}
 
 		var nodesByStatus map[string]int
-		var ready, notReady int
+		var ready, notReady, failedServices, degradedServices, suspended int
 
 		current.peek(func(c *cluster.Cluster) {
 			nodesByStatus = c.Nodes().Count()
 			ready, notReady = c.Jails().Count()
+			failedServices, degradedServices = c.Services().CountFailed()
+
+			if c.Frozen() {
+				suspended = 1
+			}
 		})
 
 		gauge(leader, 1)
 		gauge(jails, ready, "true")
 		gauge(jails, notReady, "false")
+		gauge(frozen, suspended)
+		gauge(failed, failedServices)
+		gauge(degraded, degradedServices)
 
 		for _, status := range []string{clusterapi.Alive, clusterapi.Dead, clusterapi.Unknown, clusterapi.Held} {
 			gauge(nodes, nodesByStatus[status], status)

@@ -8,6 +8,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/cluster"
 	"github.com/tlspu/keel/backends/jail/controlplane/identity"
 	"github.com/tlspu/keel/backends/jail/controlplane/reject"
+	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
 // An endpoint returns the response body, or nil if it has written the response itself.
@@ -40,7 +41,7 @@ func (s *server) routes() map[string]route {
 		clusterapi.Uncordon:   {operators, change(nodes, cluster.Nodes.Uncordon)},
 		clusterapi.Drain:      {operators, change(nodes, cluster.Nodes.Drain)},
 		clusterapi.Accept:     {operators, change(nodes, cluster.Nodes.Accept)},
-		clusterapi.DeleteNode: {operators, change(nodes, cluster.Nodes.Remove)},
+		clusterapi.DeleteNode: {operators, removeNode},
 
 		jailapi.GetJails:   {readers, list(jails, cluster.Jails.List)},
 		jailapi.GetJail:    {readers, get(jails, cluster.Jails.Get)},
@@ -53,6 +54,11 @@ func (s *server) routes() map[string]route {
 		clusterapi.DiffService:   {operators, diffService},
 		clusterapi.DeleteService: {operators, change(services, cluster.Services.Delete)},
 
+		clusterapi.GetRevisions:   {readers, get(services, cluster.Services.History)},
+		clusterapi.UndoService:    {operators, undoService},
+		clusterapi.RestartService: {operators, s.restartService},
+		clusterapi.GetEvents:      {readers, list((*cluster.Cluster).Events, (*state.Events).List)},
+
 		clusterapi.GetIngresses:  {readers, list(ingresses, cluster.Ingresses.List)},
 		clusterapi.GetIngress:    {readers, get(ingresses, cluster.Ingresses.Get)},
 		clusterapi.PutIngress:    {operators, s.putIngress},
@@ -61,7 +67,7 @@ func (s *server) routes() map[string]route {
 
 		clusterapi.GetIdentities: {operators, list(identities, (*identity.Registry).List)},
 		clusterapi.GetIdentity:   {operators, get(identities, (*identity.Registry).Get)},
-		clusterapi.Revoke:        {operators, change(identities, (*identity.Registry).Revoke)},
+		clusterapi.Revoke:        {operators, revoke},
 		clusterapi.CreateToken:   {operators, s.createToken},
 		clusterapi.GetTokens:     {operators, list(identities, (*identity.Registry).Tokens)},
 		clusterapi.GetToken:      {operators, get(identities, (*identity.Registry).Token)},
@@ -78,7 +84,9 @@ func (s *server) routes() map[string]route {
 		jailapi.PutJail:      s.putJail,
 		jailapi.DiffJail:     diffJail,
 		jailapi.DeleteJail:   deleteJail,
-		jailapi.GetLogs:      s.logs,
+		jailapi.GetLogs:      s.forwardToJail(jailapi.GetLogs),
+		jailapi.RestartJail:  s.forwardToJail(jailapi.RestartJail),
+		jailapi.ExecJail:     s.exec,
 		jailapi.DeleteVolume: s.deleteVolume,
 	}
 	for pattern, handle := range optionalNode {
@@ -100,6 +108,18 @@ func (s *server) routes() map[string]route {
 // onNode turns "GET /jails" into "GET /nodes/{node}/jails".
 func onNode(pattern string) string {
 	return strings.Replace(pattern, " ", " /nodes/{node}", 1)
+}
+
+func removeNode(r *request) (any, error) {
+	discardVolumes := r.URL.Query().Get(clusterapi.DiscardVolumes) == "true"
+
+	return modify(r, func(c *cluster.Cluster) (bool, error) {
+		return c.Nodes().Remove(r.name, discardVolumes)
+	})
+}
+
+func revoke(r *request) (any, error) {
+	return modify(r, func(c *cluster.Cluster) (bool, error) { return c.Revoke(r.name) })
 }
 
 func noSuchEndpoint(*request) (any, error) {

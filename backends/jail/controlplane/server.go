@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync/atomic"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -33,6 +34,7 @@ type server struct {
 	health   daemon.Health
 	metrics  http.Handler
 	requests *prometheus.HistogramVec
+	resigned time.Time // when it last let another control plane try; only for the leading goroutine
 }
 
 func run(ctx context.Context, env plugin.Env, set settings) error {

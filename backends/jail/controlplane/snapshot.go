@@ -111,6 +111,10 @@ func restore(ctx context.Context, env plugin.Env, set storeSettings) error {
 		return report.Invalid(fmt.Errorf("read snapshot %s: %w", env.Args[0], err))
 	}
 
+	if err := state.MarkRestored(records); err != nil {
+		return err
+	}
+
 	db, err := set.open()
 	if err != nil {
 		return err

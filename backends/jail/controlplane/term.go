@@ -2,10 +2,12 @@ package controlplane
 
 import (
 	"context"
+	"log/slog"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/cluster"
 	"github.com/tlspu/keel/backends/jail/controlplane/reject"
 	"github.com/tlspu/keel/backends/jail/controlplane/store"
@@ -17,6 +19,7 @@ import (
 type term struct {
 	ctx    context.Context
 	cancel context.CancelCauseFunc
+	log    *slog.Logger
 
 	mu      sync.Mutex
 	cluster *cluster.Cluster
@@ -80,7 +83,12 @@ func (t *term) flush(revision uint64) error {
 	}
 
 	var writes []store.Write
-	revision = t.peek(func(c *cluster.Cluster) { writes = c.Journal().TakeWrites() })
+	var events []clusterapi.Event
+
+	revision = t.peek(func(c *cluster.Cluster) {
+		writes = c.Journal().TakeWrites()
+		events = c.Events().TakeUnlogged()
+	})
 
 	err := context.Cause(t.ctx)
 	if err == nil {
@@ -101,6 +109,10 @@ func (t *term) flush(revision uint64) error {
 	}
 
 	t.durable.Store(revision)
+
+	for _, event := range events {
+		t.log.Info("event", "object", event.Object, "reason", event.Reason, "message", event.Message)
+	}
 
 	return nil
 }

@@ -132,14 +132,54 @@ func (s *server) putService(r *request) (any, error) {
 	var image clusterapi.Image
 	r.peek(func(c *cluster.Cluster) { stored, image = c.Services().Stored(r.name) })
 
-	if ref := doc.Spec.Template.Image; ref != stored.Spec.Template.Image {
+	ref := doc.Spec.Template.Image
+	resolves := ref != stored.Spec.Template.Image || r.recreate()
+	if resolves {
 		image, err = s.resolve(r, ref, "")
 		if err != nil {
 			return nil, err
 		}
 	}
 
-	return modify(r, func(c *cluster.Cluster) (bool, error) { return c.Services().Apply(doc, image) })
+	return modify(r, func(c *cluster.Cluster) (bool, error) {
+		// A rollback or a restart may have changed the digest meanwhile.
+		current, digest := c.Services().Stored(r.name)
+		if !resolves && current.Spec.Template.Image == ref {
+			image = digest
+		}
+
+		return c.Services().Apply(doc, image)
+	})
+}
+
+func (s *server) restartService(r *request) (any, error) {
+	var stored apijail.Service
+	r.peek(func(c *cluster.Cluster) { stored, _ = c.Services().Stored(r.name) })
+
+	ref := stored.Spec.Template.Image
+	if ref == "" {
+		return nil, reject.Missing("service", r.name)
+	}
+
+	image, err := s.resolve(r, ref, "")
+	if err != nil {
+		return nil, err
+	}
+
+	return modify(r, func(c *cluster.Cluster) (bool, error) {
+		return c.Services().Restart(r.name, ref, image)
+	})
+}
+
+func undoService(r *request) (any, error) {
+	var undo clusterapi.UndoRequest
+	if err := r.decode(&undo, maxDocument); err != nil {
+		return nil, err
+	}
+
+	return modify(r, func(c *cluster.Cluster) (bool, error) {
+		return c.Services().Undo(r.name, undo.Revision)
+	})
 }
 
 func diffJail(r *request) (any, error) {

@@ -13,6 +13,69 @@ type Cluster struct {
 	Subnet   netip.Prefix                `json:"subnet"`   // this node's part of Jails
 	Routes   map[netip.Prefix]netip.Addr `json:"routes"`   // to the other nodes
 	VIPs     []netip.Addr                `json:"vips"`
+
+	// Frontends are ordered by address. A simulation ignores them.
+	Frontends []Frontend `json:"-"`
+}
+
+// RelayPort is where the proxy listens on every virtual IP of a Linux host. The kernel sends it the
+// connections to the Frontends, so that their ports stay free for the programs of the host.
+const RelayPort = 7625
+
+// A Frontend is one port of a virtual IP.
+type Frontend struct {
+	Address  netip.AddrPort `json:"address"`
+	Protocol string         `json:"protocol"` // "tcp" or "udp"
+
+	// Replicas get the new flows of jails in turn, straight from the kernel. If there are none, and for
+	// the host itself, the proxy gets them.
+	Replicas []netip.AddrPort `json:"replicas,omitempty"`
+
+	// Draining replicas only keep their flows. Those to a replica in neither list are cleared.
+	Draining []netip.AddrPort `json:"draining,omitempty"`
+}
+
+// A Flow stands for all connections from a Frontend to one replica.
+type Flow struct {
+	VIP     netip.Addr
+	Replica netip.Addr
+}
+
+// EndedFlows returns the flows that a change of the frontends must clear.
+func EndedFlows(before, after []Frontend) (ended []Flow) {
+	handled := map[Flow]bool{}
+	for _, flow := range flowsOf(after) {
+		handled[flow] = true
+	}
+
+	for _, flow := range flowsOf(before) {
+		if !handled[flow] {
+			handled[flow] = true
+			ended = append(ended, flow)
+		}
+	}
+
+	return ended
+}
+
+func flowsOf(frontends []Frontend) (flows []Flow) {
+	for _, frontend := range frontends {
+		for _, replica := range slices.Concat(frontend.Replicas, frontend.Draining) {
+			flows = append(flows, Flow{VIP: frontend.Address.Addr(), Replica: replica.Addr()})
+		}
+	}
+
+	return flows
+}
+
+// DirectAddress returns the Frontend through which an Ingress reaches a service without the proxy.
+func DirectAddress(service netip.AddrPort) netip.AddrPort {
+	port := uint16(RelayPort + 1)
+	if port == service.Port() {
+		port++
+	}
+
+	return netip.AddrPortFrom(service.Addr(), port)
 }
 
 // AliasChanges compares the virtual IPs with the addresses of the bridge.

@@ -50,6 +50,9 @@ type Driver struct {
 	// ConfigureCluster sets the routes to other nodes, and the virtual IPs of the default bridge,
 	// which has the given addresses.
 	ConfigureCluster func(ctx context.Context, c Cluster, addresses []netip.Prefix) error
+	// ShortenKeepAlive makes TCP keep-alives notice a lost peer within seconds, in the jail of a process.
+	// It is nil if the system cannot do that.
+	ShortenKeepAlive func(pid int) error
 	// Sockets is only set for a simulation.
 	Sockets Sockets
 	// NewImage describes how an operator makes an image, such as base/15.0-web. dataset is its

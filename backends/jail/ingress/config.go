@@ -2,8 +2,10 @@ package ingress
 
 import (
 	"bytes"
+	"cmp"
 	_ "embed" // for the template
 	"net/netip"
+	"strings"
 	"text/template"
 
 	apijail "github.com/tlspu/keel/api/jail"
@@ -16,10 +18,13 @@ var configTemplate string
 
 // A site is a valid Ingress with its certificate and the addresses of its backends.
 type site struct {
-	Name     string
-	Hosts    []string // those that the certificate covers
-	Unserved []string // the others
-	Routes   []route
+	Name       string
+	Hosts      []string // those that the certificate covers
+	Unserved   []string // the others
+	Routes     []route
+	Limits     limits
+	Challenges []*acme.Challenge
+
 	// File is named after its content, so a new certificate changes the configuration, and never
 	// touches the file of the running one.
 	File string
@@ -30,6 +35,23 @@ type route struct {
 	Prefix  string
 	Service string
 	VIP     netip.AddrPort // zero if the service is missing
+	Direct  netip.AddrPort // zero if nginx only uses the relay
+}
+
+type limits struct {
+	BodyBytes    int64 // 0: none
+	ReadSeconds  int
+	WriteSeconds int
+}
+
+func limitsOf(spec *apijail.IngressSpec) limits {
+	bodyBytes, _ := spec.MaxBodySize.Bytes() // 0 if it is omitted
+
+	return limits{
+		BodyBytes:    bodyBytes,
+		ReadSeconds:  cmp.Or(spec.ReadTimeoutSeconds, apijail.DefaultReadTimeoutSeconds),
+		WriteSeconds: cmp.Or(spec.WriteTimeoutSeconds, apijail.DefaultWriteTimeoutSeconds),
+	}
 }
 
 // newSite returns a site without routes. pair may be nil.
@@ -55,14 +77,30 @@ func pairFile(name string, pair *acme.Pair) string {
 	return name + "." + pki.Fingerprint(pair.PEM)[:32] + ".pem"
 }
 
+// lookalikes returns the spellings with underscores of the forwarding headers.
+func lookalikes() (spellings []string) {
+	headers := []string{"X-Real-IP", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Port", "X-Forwarded-Proto"}
+
+	for _, header := range headers {
+		words := strings.Split(header, "-")
+		spellings = append(spellings,
+			words[0]+"_"+words[1]+"_"+words[2],
+			words[0]+"-"+words[1]+"_"+words[2],
+			words[0]+"_"+words[1]+"-"+words[2],
+		)
+	}
+
+	return spellings
+}
+
 // render returns nginx.conf, and the version that nginx reports while it runs with it.
 func render(sites []site, workers int64) (text []byte, version string) {
 	const placeholder = "<version>"
-	upstreams := map[string]netip.AddrPort{}
+	upstreams := map[string]route{}
 	for _, s := range sites {
 		for _, r := range s.Routes {
 			if r.VIP.IsValid() {
-				upstreams[r.Service] = r.VIP
+				upstreams[r.Service] = r
 			}
 		}
 	}
@@ -71,6 +109,7 @@ func render(sites []site, workers int64) (text []byte, version string) {
 	err := template.Must(template.New("").Parse(configTemplate)).Execute(&out, map[string]any{
 		"Sites":       sites,
 		"Upstreams":   upstreams,
+		"Lookalikes":  lookalikes(),
 		"Workers":     workers,
 		"Dir":         mountPath,
 		"VersionPort": versionPort,

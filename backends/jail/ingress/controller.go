@@ -31,9 +31,13 @@ type Options struct {
 	Manager      *jail.Manager
 	Jails        driver.Jails
 	Certificates *acme.Manager
-	Simulated    bool // the driver cannot run nginx
-	Log          *slog.Logger
-	Now          func() time.Time
+	// ShortenKeepAlive is that of the driver. Without it nginx uses the relay, because it would not
+	// notice that the replica of a connection is gone.
+	ShortenKeepAlive func(pid int) error
+
+	Simulated bool // the driver cannot run nginx
+	Log       *slog.Logger
+	Now       func() time.Time
 }
 
 // A Controller converges nginx and the certificates to the assignments of a node.
@@ -43,6 +47,7 @@ type Controller struct {
 	wake    wait.Signal
 	desired atomic.Pointer[desired]
 	report  atomic.Pointer[clusterapi.IngressReport]
+	tuned   int // the PID of the nginx whose keep-alives were shortened
 }
 
 type desired struct {
@@ -83,6 +88,27 @@ func (c *Controller) Update(a *clusterapi.Assignments, network clusterapi.Networ
 
 	c.desired.Store(&desired{a, network.Services})
 	c.wake.Notify()
+}
+
+// DirectBackends returns the services that nginx reaches at their [driver.DirectAddress].
+func (c *Controller) DirectBackends() map[string]bool {
+	want := c.desired.Load()
+	if want == nil || c.options.ShortenKeepAlive == nil {
+		return nil
+	}
+
+	services := map[string]bool{}
+	for _, assignment := range want.Ingresses {
+		if assignment.Ingress == nil {
+			continue
+		}
+
+		for _, route := range assignment.Ingress.Spec.Routes() {
+			services[route.Backend.Service] = true
+		}
+	}
+
+	return services
 }
 
 // Report returns the result of the last pass. It is safe for concurrent use.
@@ -214,12 +240,45 @@ func (c *Controller) converge(ctx context.Context, want *desired) (map[string]cl
 		// The previous certificate serves until its successor is usable.
 		sites[i] = newSite(name, doc.Spec.Hosts(), cmp.Or(cert.Pair, installed[name]))
 
+		sites[i].Limits = limitsOf(&doc.Spec)
+		sites[i].Challenges = c.options.Certificates.Challenges(name)
+
 		var backendErr error
-		sites[i].Routes, backendErr = resolve(doc.Spec.Routes(), want.services)
+		sites[i].Routes, backendErr = c.resolve(doc.Spec.Routes(), want.services)
 		states[name] = describe(sites[i], cert, backendErr, c.options.Now())
 	}
 
-	return states, c.nginx.serve(ctx, sites)
+	c.shortenKeepAlive()
+
+	if err := c.nginx.serve(ctx, sites); err != nil {
+		return states, err
+	}
+
+	for _, served := range sites {
+		for _, challenge := range served.Challenges {
+			challenge.Served()
+		}
+	}
+
+	return states, nil
+}
+
+// shortenKeepAlive acts once for each start of nginx. The sites work without it.
+func (c *Controller) shortenKeepAlive() {
+	if c.options.ShortenKeepAlive == nil {
+		return
+	}
+
+	status := c.nginx.server.status()
+	if !status.Running || status.PID == c.tuned {
+		return
+	}
+
+	c.tuned = status.PID
+
+	if err := c.options.ShortenKeepAlive(status.PID); err != nil {
+		c.options.Log.Warn("nginx will be slow to notice a lost replica", "err", err)
+	}
 }
 
 // validate returns the usable documents by name, and a first state for every assignment. Fields go
@@ -279,11 +338,17 @@ func (c *Controller) certificate(doc *apijail.Ingress, cert acme.Status) acme.St
 }
 
 // resolve returns all routes, and the first reason why one of them cannot work.
-func resolve(declared []apijail.Route, services map[string]clusterapi.Endpoints) (routes []route, first error) {
+func (c *Controller) resolve(
+	declared []apijail.Route, services map[string]clusterapi.Endpoints,
+) (routes []route, first error) {
 	for _, wanted := range declared {
 		backend := wanted.Backend
 		service := services[backend.Service]
 		resolved := route{Prefix: wanted.Prefix, Service: backend.Service, VIP: service.VIP}
+
+		if c.options.ShortenKeepAlive != nil {
+			resolved.Direct = driver.DirectAddress(service.VIP)
+		}
 
 		var problem error
 		switch {

@@ -165,9 +165,11 @@ func TestController(t *testing.T) {
 			f.expect("a", "true", f.declare("a"))
 		},
 		"a switch to ACME": func(f *fixture, old string) {
-			f.declare("a", func(s *apijail.IngressSpec) { s.TLS, s.Aliases = apijail.TLS{Email: "a@b.test"}, []string{"new.test"} })
+			f.declare("a", func(s *apijail.IngressSpec) {
+				s.TLS, s.Aliases = apijail.TLS{Email: "a@b.test"}, []string{"*.new.test"}
+			})
 			f.expect("a", "false", "new.test; ssl_reject_handshake on")
-			f.expect("a", "false this node has no ACME settings", old)
+			f.expect("a", "false a wildcard needs DNS-01", old)
 		},
 		"a network that is not known yet": func(f *fixture, _ string) {
 			if f.Update(f.Assignments, clusterapi.Network{}); f.Controller.desired.Load() != nil {

@@ -23,7 +23,7 @@ type conversation struct {
 	acknowledged     *clusterapi.Report
 	acknowledgedHash string
 
-	updateErr error // why the last update could not be understood or saved
+	updateErr error // why the last update could not be understood
 }
 
 // sendHeartbeats has one request in flight at a time, so updates cannot arrive out of order.
@@ -93,10 +93,25 @@ func (m *Member) sendHeartbeat(ctx context.Context, talk *conversation) error {
 	} else {
 		talk.acknowledged = observed
 		talk.acknowledgedHash = beat.ReportHash
-		talk.updateErr = m.receive(ctx, current, update)
+		talk.updateErr = nil
+		m.receive(update)
 	}
 
-	return errors.Join(talk.updateErr, m.Client.Renew(ctx, m.Now()))
+	return nil
+}
+
+// renewCertificate has its own goroutine, because it writes to the disk.
+func (m *Member) renewCertificate(ctx context.Context) {
+	var previous error
+
+	for wait.Sleep(ctx, syncInterval) == nil {
+		err := m.Client.Renew(ctx, m.Now())
+		if isNews(ctx, err, previous) {
+			m.Log.Warn("cannot renew the node's certificate", "err", err)
+		}
+
+		previous = err
+	}
 }
 
 // attach adds as much of a report to a heartbeat as the control plane lacks.
@@ -131,7 +146,7 @@ func (m *Member) report(updateErr error) *clusterapi.Report {
 	}
 
 	observed.Platform = m.Platform
-	observed.Problem = report.OneLine(errors.Join(updateErr, m.inventoryErr, m.networkErr, m.proxyErr))
+	observed.Problem = report.OneLine(errors.Join(updateErr, m.saveErr, m.inventoryErr, m.networkErr, m.proxyErr))
 	observed.Ingress = m.Ingress.Report()
 
 	problems := map[string]string{}

@@ -15,6 +15,7 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail"
 	"github.com/tlspu/keel/backends/jail/clusterclient"
+	"github.com/tlspu/keel/backends/jail/image"
 	"github.com/tlspu/keel/backends/jail/ingress"
 	"github.com/tlspu/keel/backends/jail/proxy"
 	"github.com/tlspu/keel/core/pki"
@@ -33,6 +34,7 @@ type Options struct {
 	StateFile string
 	Proxy     Proxy
 	Manager   *jail.Manager
+	Images    *image.Store
 	Ingress   *ingress.Controller
 	Log       *slog.Logger
 	Now       func() time.Time
@@ -47,15 +49,22 @@ type Proxy interface {
 type Member struct {
 	Options
 
-	cluster string // the fingerprint of the CA
+	cluster    string // the fingerprint of the CA
+	kernelPath *proxy.KernelPath
 
 	wakeHeartbeat wait.Signal
+	wakeSave      wait.Signal
 	wakeJails     wait.Signal
 	wakeNetwork   wait.Signal
 	wakeProxy     wait.Signal
 
 	mu    sync.Mutex
-	state state
+	state state // as received
+
+	// From the last attempt to save it.
+	assigned *clusterapi.Assignments
+	unsaved  bool
+	saveErr  error
 
 	// From the last pass over the jails.
 	inventory    *clusterapi.Report
@@ -82,15 +91,21 @@ func New(options Options) (*Member, error) {
 
 	options.Client.SetAlternatives(saved.Servers)
 
-	return &Member{
+	m := &Member{
 		Options:       options,
 		cluster:       cluster,
 		wakeHeartbeat: wait.NewSignal(),
 		wakeJails:     wait.NewSignal(),
 		wakeNetwork:   wait.NewSignal(),
 		wakeProxy:     wait.NewSignal(),
+		wakeSave:      wait.NewSignal(),
 		state:         saved,
-	}, nil
+		assigned:      saved.Assignments,
+	}
+
+	m.kernelPath = proxy.NewKernelPath(options.gateway().Addr(), options.Now, m.wakeNetwork.Notify)
+
+	return m, nil
 }
 
 // Run works until ctx is done. The Manager must be running.
@@ -99,9 +114,12 @@ func (m *Member) Run(ctx context.Context) {
 
 	var workers sync.WaitGroup
 	workers.Go(func() { m.Ingress.Run(ctx, m.wakeHeartbeat.Notify) })
+	workers.Go(func() { m.saveState(ctx) })
+	workers.Go(func() { m.renewCertificate(ctx) })
 	workers.Go(func() { m.syncJails(ctx) })
 	workers.Go(func() { m.syncNetwork(ctx) })
 	workers.Go(func() { m.syncProxy(ctx) })
+	workers.Go(func() { m.kernelPath.Run(ctx) })
 	workers.Go(func() { m.sendHeartbeats(ctx) })
 	workers.Wait()
 

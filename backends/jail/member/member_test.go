@@ -35,8 +35,16 @@ func must[T any](value T, err error) T {
 	return value
 }
 
+func (m *Member) receiveAndSave(t *testing.T, update clusterapi.Update) error {
+	m.receive(update)
+	m.save(t.Context())
+
+	return m.saveErr
+}
+
 func options(t *testing.T) Options {
 	return Options{
+		Log:    slog.New(slog.DiscardHandler),
 		Client: clusterclient.New(clusterclient.Context{Credentials: must(pki.NewCA(time.Now()))}, "", 0), StateFile: t.TempDir() + "/state",
 		Ingress: ingress.New(ingress.Options{Jail: new(apijail.Jail), Certificates: acme.NewManager(acme.Options{})}),
 	}
@@ -46,14 +54,14 @@ func TestReceive_actsOnlyOnSavedAssignmentsOfItsCluster(t *testing.T) {
 	o, update := options(t), clusterapi.Update{Store: clusterapi.Position{Revision: 1}, Assignments: new(clusterapi.Assignments)}
 	m := must(New(o))
 	must(0, os.Mkdir(o.StateFile, 0o700))
-	if m.receive(t.Context(), m.current(), update) == nil || m.current().Assignments != nil {
+	if m.receiveAndSave(t, update) == nil || m.assignments() != nil {
 		t.Error("assignments took effect without being saved")
 	}
 	if _, err := New(o); err == nil {
 		t.Error("an unreadable state counts as empty")
 	}
 	must(0, os.Remove(o.StateFile))
-	must(0, m.receive(t.Context(), m.current(), update))
+	m.save(t.Context())
 	if saved := must(New(o)).current(); saved.Assignments == nil || saved.Store != update.Store {
 		t.Error("a restart lost the assignments or their position")
 	}
@@ -147,8 +155,8 @@ func TestConverge_changesOnlyItsOwnJails(t *testing.T) {
 func TestReceive_remembersOtherControlPlanes(t *testing.T) {
 	o := options(t)
 	m := must(New(o))
-	must(0, m.receive(t.Context(), m.current(), clusterapi.Update{Assignments: new(clusterapi.Assignments), Servers: []string{"127.0.0.1:2"}}))
-	must(0, m.receive(t.Context(), m.current(), clusterapi.Update{Network: new(clusterapi.Network)}))
+	must(0, m.receiveAndSave(t, clusterapi.Update{Assignments: new(clusterapi.Assignments), Servers: []string{"127.0.0.1:2"}}))
+	must(0, m.receiveAndSave(t, clusterapi.Update{Network: new(clusterapi.Network)}))
 	o.Client = clusterclient.New(clusterclient.Context{Servers: []string{"127.0.0.1:1"}, Credentials: o.Client.Credentials()}, "", 0)
 	if err := must(New(o)).Client.Call(t.Context(), clusterapi.Renew, "", nil, nil); !strings.Contains(fmt.Sprint(err), "127.0.0.1:2") {
 		t.Errorf("got %v", err)
@@ -191,7 +199,7 @@ func TestSyncJails_aBusyJailDelaysNoOtherAssignment(t *testing.T) {
 			for _, name := range names {
 				next.Jails[name] = clusterapi.Assignment{Generation: revision, Jail: doc(name)}
 			}
-			must(0, m.receive(t.Context(), m.current(), clusterapi.Update{Assignments: next}))
+			must(0, m.receiveAndSave(t, clusterapi.Update{Assignments: next}))
 		}
 		expect := func(after time.Duration, want string) {
 			t.Helper()
@@ -246,4 +254,20 @@ func TestHandover_reportsALateErrorUntilTheRetrySucceeds(t *testing.T) {
 		results <- nil
 		pass(2, "true true map[]")
 	})
+}
+
+func TestApply_startsNoJailWhoseVolumeIsLost(t *testing.T) {
+	o := options(t)
+	o.Manager = must(jail.NewManager(t.Context(), simulatedHost(t)))
+
+	db := doc("db")
+	db.Spec.Volumes = []apijail.Volume{{Name: "data", MountPath: "/data", Size: "1G"}}
+
+	m := must(New(o))
+	defer background(t, func(ctx context.Context) { _ = o.Manager.Run(ctx) })()
+
+	err := m.apply(t.Context(), clusterapi.Assignment{Generation: 1, Jail: db, Volumes: []string{"data"}}, nil)
+	if !strings.Contains(fmt.Sprint(err), "keel volume rm data") || len(o.Manager.Status()) > 0 {
+		t.Errorf("got %v and the jails %v", err, o.Manager.Status())
+	}
 }

@@ -3,6 +3,7 @@ package member
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/core/statefile"
@@ -94,38 +95,77 @@ func keepWithheldIngresses(next, previous *clusterapi.Assignments) {
 	}
 }
 
-// receive saves an update and passes it on. Assignments take effect only once they are on disk,
-// because the store's position, which is saved with them, protects the jails from an older store.
-func (m *Member) receive(ctx context.Context, previous state, update clusterapi.Update) error {
+// receive passes an update on, and never waits for the disk. Routes and endpoints take effect at
+// once. Assignments do so when they are saved, because the store's position, which is saved with
+// them, protects the jails from an older store.
+func (m *Member) receive(update clusterapi.Update) {
 	if update.Assignments == nil && update.Network == nil {
-		return nil
+		return
 	}
 
 	if update.Assignments != nil {
 		m.Client.SetAlternatives(update.Servers)
 	}
 
-	next := previous.with(update)
-	saveErr := stateFormat().SaveFile(ctx, m.StateFile, next)
+	next := m.current().with(update)
 
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
-	m.state.Store = next.Store
-
-	if update.Assignments != nil && saveErr == nil {
-		m.state.Assignments = next.Assignments
-		m.state.Servers = next.Servers
-		m.wakeJails.Notify()
-	}
+	m.state = next
+	m.unsaved = true
+	m.wakeSave.Notify()
 
 	if update.Network != nil {
-		m.state.Network = next.Network
+		m.Ingress.Update(m.assigned, m.state.Network)
 		m.wakeProxy.Notify()
 		m.wakeNetwork.Notify()
 	}
+}
 
-	m.Ingress.Update(m.state.Assignments, m.state.Network)
+// saveState writes what was received, until ctx is done. It retries after a failure.
+func (m *Member) saveState(ctx context.Context) {
+	for m.wakeSave.Wait(ctx, time.Second) == nil {
+		m.save(ctx)
+	}
+}
 
-	return saveErr
+func (m *Member) save(ctx context.Context) {
+	m.mu.Lock()
+	next := m.state
+	unsaved := m.unsaved
+	m.unsaved = false
+	m.mu.Unlock()
+
+	if !unsaved {
+		return
+	}
+
+	err := stateFormat().SaveFile(ctx, m.StateFile, next)
+
+	m.mu.Lock()
+	previousErr := m.saveErr
+	m.saveErr = err
+	m.unsaved = m.unsaved || err != nil
+
+	if err == nil && m.assigned != next.Assignments {
+		m.assigned = next.Assignments
+		m.Ingress.Update(m.assigned, m.state.Network)
+		m.wakeJails.Notify()
+		m.wakeNetwork.Notify() // an Ingress may have new backends
+	}
+
+	m.mu.Unlock()
+
+	if isNews(ctx, err, previousErr) {
+		m.Log.Error("cannot save the assignments; jails stay as they are", "err", err)
+	}
+}
+
+// assignments returns those that are saved, or nil.
+func (m *Member) assignments() *clusterapi.Assignments {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	return m.assigned
 }

@@ -45,7 +45,7 @@ func TestNewerState_isRefusedAndUntouched(t *testing.T) {
 	must(0, os.WriteFile(o.StateFile, []byte(newer), 0o600))
 
 	_, loadErr := New(o)
-	saveErr := running.receive(t.Context(), running.current(), clusterapi.Update{Assignments: new(clusterapi.Assignments)})
+	saveErr := running.receiveAndSave(t, clusterapi.Update{Assignments: new(clusterapi.Assignments)})
 
 	if !statefile.IsNewer(loadErr) || !statefile.IsNewer(saveErr) || strings.Contains(loadErr.Error(), "remove") {
 		t.Errorf("loading: %v, saving: %v", loadErr, saveErr)
@@ -60,7 +60,7 @@ func TestReceive_keepsAWithheldIngressAndAsksAgainAfterARestart(t *testing.T) {
 	m := must(New(o))
 	position := clusterapi.Position{Term: "a", Revision: 1}
 	assign := func(assignment clusterapi.IngressAssignment) *clusterapi.Assignments {
-		must(0, m.receive(t.Context(), m.current(), clusterapi.Update{Assignments: &clusterapi.Assignments{
+		must(0, m.receiveAndSave(t, clusterapi.Update{Assignments: &clusterapi.Assignments{
 			Position:  position,
 			Ingresses: map[string]clusterapi.IngressAssignment{"site": assignment},
 		}}))

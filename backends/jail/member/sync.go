@@ -3,10 +3,10 @@ package member
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"maps"
 	"net/netip"
 	"reflect"
-	"runtime"
 	"slices"
 	"strconv"
 	"time"
@@ -27,8 +27,12 @@ func (m *Member) syncJails(ctx context.Context) {
 	changes := newHandover()
 	defer changes.running.Wait()
 
+	images := newPuller(m.Images, m.wakeJails.Notify)
+	defer images.running.Wait()
+
 	for {
-		if assignments := m.current().Assignments; assignments != nil {
+		if assignments := m.assignments(); assignments != nil {
+			inventory.Pulls = images.sync(ctx, assignments.Images)
 			inventory.Errors = m.converge(ctx, assignments.Jails, changes)
 
 			if changes.complete() {
@@ -129,6 +133,12 @@ func (m *Member) converge(
 
 // apply marks a jail as the cluster's, and hands it to the Manager. old is nil for a new jail.
 func (m *Member) apply(ctx context.Context, assignment clusterapi.Assignment, old *apijail.Jail) error {
+	if old == nil {
+		if err := m.checkVolumes(ctx, assignment.Volumes); err != nil {
+			return err
+		}
+	}
+
 	labels := map[string]string{}
 	maps.Copy(labels, assignment.Jail.Metadata.Labels)
 	labels[clusterapi.ClusterLabel] = m.cluster
@@ -140,6 +150,28 @@ func (m *Member) apply(ctx context.Context, assignment clusterapi.Assignment, ol
 	recreate := assignment.Recreate && old != nil && apijail.Transition(old, &document) != nil
 
 	return m.Manager.Submit(ctx, &document, recreate)
+}
+
+// checkVolumes keeps a jail from starting empty on a host that has lost its data, as one that was
+// installed again under its old name has.
+func (m *Member) checkVolumes(ctx context.Context, required []string) error {
+	if len(required) == 0 {
+		return nil
+	}
+
+	existing, err := m.Manager.Volumes(ctx)
+	if err != nil {
+		return err
+	}
+
+	for _, name := range required {
+		if !slices.ContainsFunc(existing, func(volume jailapi.Volume) bool { return volume.Name == name }) {
+			return fmt.Errorf("volume %s had data, but is missing on this node: "+
+				"bring it back, or start with an empty one by running keel volume rm %[1]s --yes", name)
+		}
+	}
+
+	return nil
 }
 
 func (m *Member) syncNetwork(ctx context.Context) {
@@ -162,6 +194,8 @@ func (m *Member) configureNetwork(ctx context.Context, network clusterapi.Networ
 		Subnet:   m.Subnet,
 		Routes:   maps.Clone(network.Routes),
 		VIPs:     []netip.Addr{clusterapi.DNSAddress(network.ServiceCIDR)},
+
+		Frontends: m.frontends(network),
 	}
 
 	delete(want.Routes, m.Subnet)
@@ -196,11 +230,9 @@ func (m *Member) syncProxy(ctx context.Context) {
 }
 
 func (m *Member) updateProxy(ctx context.Context) {
-	const dnsPort = 53
-
 	m.mu.Lock()
 	network := m.state.Network
-	hostIsConfigured := m.configured == network.Position
+	configured := m.configured
 	m.mu.Unlock()
 
 	if !network.ServiceCIDR.IsValid() {
@@ -209,15 +241,13 @@ func (m *Member) updateProxy(ctx context.Context) {
 
 	config := proxy.Config{
 		Services: network.Services,
-		DNS:      netip.AddrPortFrom(clusterapi.DNSAddress(network.ServiceCIDR), dnsPort),
-	}
-
-	if runtime.GOOS == "freebsd" { // its routes cannot choose the source address that Linux nodes require
-		config.Gateway = apijail.Gateway(m.Subnet)
+		DNS:      netip.AddrPortFrom(clusterapi.DNSAddress(network.ServiceCIDR), cmp.Or(m.relayPort(), dnsPort)),
+		Gateway:  m.gateway(),
+		Port:     m.relayPort(),
 	}
 
 	problems, err := m.Proxy.Update(ctx, config)
-	if len(problems) > 0 && !hostIsConfigured {
+	if len(problems) > 0 && configured != network.Position {
 		return // the host may not have the new virtual IPs yet
 	}
 
@@ -228,7 +258,7 @@ func (m *Member) updateProxy(ctx context.Context) {
 		m.Log.Error("cannot serve virtual IPs", "err", err)
 	}
 	if err == nil {
-		m.served = network.Position
+		m.served = configured // the kernel may be behind the proxy
 	}
 
 	m.serviceProblems = problems

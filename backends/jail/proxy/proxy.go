@@ -2,9 +2,11 @@
 package proxy
 
 import (
+	"cmp"
 	"context"
 	"net"
 	"net/netip"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -33,6 +35,8 @@ type Config struct {
 	DNS      netip.AddrPort                  `json:"dns"` // optional
 	// Gateway is optional. Clients in its subnet are relayed from its address.
 	Gateway netip.Prefix `json:"gateway"`
+	// Port is optional. All virtual IPs are served on it, in place of the ports of their services.
+	Port uint16 `json:"port,omitempty"`
 }
 
 // Problems holds the reasons why services are not served, by name.
@@ -45,9 +49,53 @@ type listener struct {
 	target  atomic.Pointer[target]
 }
 
+// A target is where a listener sends connections. It does not change.
 type target struct {
-	replicas []netip.AddrPort
-	gateway  netip.Prefix
+	endpoints clusterapi.Endpoints
+	gateway   netip.Prefix
+
+	replicas []*replica
+	standby  []*replica
+}
+
+// retarget keeps what is known about the replicas that stay.
+func (l *listener) retarget(endpoints clusterapi.Endpoints, gateway netip.Prefix) {
+	removed := map[netip.AddrPort]*replica{}
+
+	if previous := l.target.Load(); previous != nil {
+		if previous.endpoints.Equal(endpoints) && previous.gateway == gateway {
+			return
+		}
+
+		for _, known := range slices.Concat(previous.replicas, previous.standby) {
+			removed[known.address] = known
+		}
+	}
+
+	replicasAt := func(addresses []netip.AddrPort) (replicas []*replica) {
+		for _, address := range addresses {
+			known := removed[address]
+			if known == nil {
+				known = &replica{address: address, dialer: dialer{sockets: l.sockets, source: gateway.Addr()}}
+			}
+
+			delete(removed, address)
+			replicas = append(replicas, known)
+		}
+
+		return replicas
+	}
+
+	l.target.Store(&target{
+		endpoints: endpoints,
+		gateway:   gateway,
+		replicas:  replicasAt(endpoints.Replicas),
+		standby:   replicasAt(endpoints.Standby),
+	})
+
+	for _, gone := range removed {
+		gone.removed.Store(true)
+	}
 }
 
 const (
@@ -70,9 +118,11 @@ func (p *Proxy) Update(ctx context.Context, config Config) (Problems, error) {
 			problems[name] = dnsErr.Error()
 		}
 
-		l, running := p.listeners[s.VIP]
+		address := netip.AddrPortFrom(s.VIP.Addr(), cmp.Or(config.Port, s.VIP.Port()))
+
+		l, running := p.listeners[address]
 		if !running {
-			socket, err := p.listen(ctx, s.VIP)
+			socket, err := p.listen(ctx, address)
 			if err != nil {
 				problems[name] = err.Error()
 				continue
@@ -81,8 +131,8 @@ func (p *Proxy) Update(ctx context.Context, config Config) (Problems, error) {
 			l = &listener{TCPListener: socket, sockets: p.Sockets}
 		}
 
-		l.target.Store(&target{s.Replicas, config.Gateway})
-		next[s.VIP] = l
+		l.retarget(s, config.Gateway)
+		next[address] = l
 
 		if !running {
 			p.relays.Go(func() { l.accept(context.WithoutCancel(ctx)) })
@@ -92,12 +142,21 @@ func (p *Proxy) Update(ctx context.Context, config Config) (Problems, error) {
 	for vip, l := range p.listeners {
 		if next[vip] == nil {
 			_ = l.Close()
+			l.retire()
 		}
 	}
 
 	p.config = config
 	p.listeners = next
 	return problems, nil
+}
+
+// retire stops probing the replicas that have no connection.
+func (l *listener) retire() {
+	last := l.target.Load()
+	for _, gone := range slices.Concat(last.replicas, last.standby) {
+		gone.removed.Store(true)
+	}
 }
 
 // Release closes all listeners, and returns what they served. Established connections continue.
@@ -115,7 +174,7 @@ func (p *Proxy) listen(ctx context.Context, address netip.AddrPort) (*net.TCPLis
 		return p.Sockets.Listen(address)
 	}
 
-	config := net.ListenConfig{KeepAlive: -1} // see keepAliveDelay
+	config := net.ListenConfig{KeepAlive: -1} // see watchDelay
 	config.SetMultipathTCP(false)
 	l, err := config.Listen(ctx, "tcp4", address.String())
 	socket, _ := l.(*net.TCPListener)

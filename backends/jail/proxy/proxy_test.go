@@ -7,8 +7,10 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/http/httptest"
 	"net/netip"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -19,6 +21,7 @@ import (
 	"golang.org/x/net/dns/dnsmessage"
 
 	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/core/wait"
 )
 
 func must[T any](value T, err error) T {
@@ -34,8 +37,8 @@ func unused() netip.AddrPort {
 	return must(netip.MustParseAddrPort(l.Addr().String()), l.Close())
 }
 
-// replica responds only after the client's half-close.
-func replica(t *testing.T, name string) netip.AddrPort {
+// startReplica returns the address of one that responds only after the client's half-close.
+func startReplica(t *testing.T, name string) netip.AddrPort {
 	l := must(net.Listen("tcp4", "127.0.0.1:0"))
 	t.Cleanup(func() { _ = l.Close() })
 	go func() {
@@ -57,7 +60,7 @@ func replica(t *testing.T, name string) netip.AddrPort {
 
 func TestRelay(t *testing.T) {
 	var p Proxy
-	vip, a, b, down := unused(), replica(t, "a"), replica(t, "b"), netip.MustParseAddrPort("127.0.0.1:1")
+	vip, a, b, down := unused(), startReplica(t, "a"), startReplica(t, "b"), netip.MustParseAddrPort("127.0.0.1:1")
 	for want, replicas := range map[string][]netip.AddrPort{"abab": {a, b}, "bbbb": {down, b}, "": nil} {
 		errs := must(p.Update(t.Context(), Config{Services: map[string]clusterapi.Endpoints{"web": {VIP: vip, Replicas: replicas}, "taken": {VIP: a}}}))
 		if errs["web"] != "" || errs["taken"] == "" {
@@ -122,7 +125,7 @@ func TestProcess_keepsConnectionsAcrossAnUpgrade(t *testing.T) {
 	var open []*net.TCPConn
 	for i, version := range []string{"v1", "v1", "v2"} {
 		p.Version = version
-		if problems := must(p.Update(t.Context(), web(vip, replica(t, strconv.Itoa(i))))); len(problems) > 0 {
+		if problems := must(p.Update(t.Context(), web(vip, startReplica(t, strconv.Itoa(i))))); len(problems) > 0 {
 			t.Fatal(problems)
 		}
 		open = append(open, connect(t, vip))
@@ -246,10 +249,79 @@ func TestRelay_retriesOnAnotherNode(t *testing.T) {
 	var p Proxy
 	defer p.Release(t.Context())
 	vip := unused()
-	must(p.Update(t.Context(), web(vip, netip.MustParseAddrPort("127.0.1.2:1"), netip.MustParseAddrPort("127.0.1.3:1"), replica(t, "a"))))
+	must(p.Update(t.Context(), web(vip, netip.MustParseAddrPort("127.0.1.2:1"), netip.MustParseAddrPort("127.0.1.3:1"), startReplica(t, "a"))))
 	conn := connect(t, vip)
 	must(0, conn.CloseWrite())
 	if got, err := io.ReadAll(conn); string(got) != "a" {
 		t.Errorf("got %q, %v", got, err)
 	}
+}
+
+func TestRelay_avoidsAReplicaUntilItAcceptsAgain(t *testing.T) {
+	var p Proxy
+	defer p.Release(t.Context())
+
+	vip := unused()
+	preferred := unused()
+	standby := startReplica(t, "standby")
+
+	endpoints := clusterapi.Endpoints{VIP: vip, Replicas: []netip.AddrPort{preferred}, Standby: []netip.AddrPort{standby}}
+	must(p.Update(t.Context(), Config{Services: map[string]clusterapi.Endpoints{"web": endpoints}}))
+
+	reach := func() string {
+		conn := connect(t, vip)
+		must(0, conn.CloseWrite())
+
+		return string(must(io.ReadAll(conn)))
+	}
+
+	if got := reach(); got != "standby" {
+		t.Fatalf("reached %q", got)
+	}
+
+	if next := p.listeners[vip].target.Load().choose(0, nil); next.address != standby {
+		t.Errorf("the next connection would try %s first", next.address)
+	}
+
+	server := httptest.NewUnstartedServer(nil) // it closes a connection without a request
+	server.Listener = must(net.Listen("tcp4", preferred.String()))
+	server.Start()
+	defer server.Close()
+
+	poll := wait.Poll{Interval: 20 * time.Millisecond, Timeout: time.Minute}
+	must(0, poll.Until(t.Context(), func() (bool, error) { return reach() != "standby", nil }))
+}
+
+func TestKernelPath(t *testing.T) {
+	vip := netip.MustParseAddrPort("10.79.0.9:80")
+	good := startReplica(t, "good")
+	refusing := netip.MustParseAddrPort("127.0.1.2:2")
+	standby := netip.MustParseAddrPort("127.0.1.3:2")
+
+	now := time.Now()
+	path := NewKernelPath(netip.Addr{}, func() time.Time { return now }, func() {})
+
+	expect := func(service clusterapi.Endpoints, replicas, draining []netip.AddrPort) {
+		t.Helper()
+
+		got := path.Route([]clusterapi.Endpoints{service})[vip.Addr()]
+		if !slices.Equal(got.Replicas, replicas) || !slices.Equal(got.Draining, draining) {
+			t.Errorf("got %v and %v, want %v and %v", got.Replicas, got.Draining, replicas, draining)
+		}
+	}
+
+	service := clusterapi.Endpoints{VIP: vip, Replicas: []netip.AddrPort{good, refusing}, Standby: []netip.AddrPort{standby}}
+	expect(service, service.Replicas, service.Standby)
+
+	for _, replica := range path.all() {
+		path.probe(t.Context(), replica)
+	}
+
+	expect(service, []netip.AddrPort{good}, []netip.AddrPort{refusing, standby})
+
+	service.Replicas = nil
+	expect(service, nil, []netip.AddrPort{good, refusing, standby})
+
+	now = now.Add(drainTime)
+	expect(service, nil, []netip.AddrPort{standby})
 }

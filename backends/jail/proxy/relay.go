@@ -5,19 +5,20 @@ import (
 	"errors"
 	"io"
 	"net"
-	"net/netip"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/core/wait"
 )
 
 const (
-	connectTimeout = time.Second
-	// keepAliveDelay spares short connections the eight system calls that enable keep-alives.
-	keepAliveDelay = 15 * time.Second
+	connectTimeout     = time.Second
+	lastConnectTimeout = 3500 * time.Millisecond
+	maxAttempts        = 4
+	// watchDelay spares short connections a lock, and the eight system calls that enable keep-alives.
+	watchDelay = time.Second
 	// maxIdleWorkers per listener keep their grown stacks for later connections.
 	maxIdleWorkers = 32
 )
@@ -46,7 +47,7 @@ func (l *listener) accept(ctx context.Context) {
 		slots <- struct{}{}
 
 		workers.run(func() {
-			l.relay(conn, turn)
+			l.relay(ctx, conn, turn)
 			_ = conn.Close()
 			<-slots
 		})
@@ -90,79 +91,96 @@ func (w *workerPool) close() {
 }
 
 // relay copies in both directions. It passes on a half-close as such, and a failure as a reset.
-func (l *listener) relay(client *net.TCPConn, turn int) {
-	replica := l.connect(client, turn)
-	if replica == nil {
+func (l *listener) relay(ctx context.Context, client *net.TCPConn, turn int) {
+	server, chosen := l.connect(ctx, client, turn)
+	if server == nil {
 		return
 	}
 
-	keepAlive := time.AfterFunc(keepAliveDelay, func() {
-		config := net.KeepAliveConfig{Enable: true}
-		_ = client.SetKeepAliveConfig(config)
-		_ = replica.SetKeepAliveConfig(config)
-	})
-	defer keepAlive.Stop()
+	established := &connection{client: client, server: server}
+	watch := time.AfterFunc(watchDelay, func() { chosen.watch(ctx, established) })
 
 	var halfClosed atomic.Bool
 	pipe := func(to, from *net.TCPConn) {
 		if l.copy(to, from) != nil {
-			_ = to.SetLinger(0)
-			_ = to.Close()
+			reset(to)
 		} else if !halfClosed.Swap(true) { // otherwise Close follows
 			_ = to.CloseWrite()
 		}
 	}
 
 	var download sync.WaitGroup
-	download.Go(func() { pipe(client, replica) })
-	pipe(replica, client)
+	download.Go(func() { pipe(client, server) })
+	pipe(server, client)
 	download.Wait()
-	_ = replica.Close()
+	_ = server.Close()
+
+	if !watch.Stop() {
+		chosen.forget(established)
+	}
 }
 
-// connect returns a connection to the replica whose turn it is, or to one other, or nil.
-func (l *listener) connect(client *net.TCPConn, turn int) *net.TCPConn {
+func reset(conn *net.TCPConn) {
+	_ = conn.SetLinger(0)
+	_ = conn.Close()
+}
+
+// connect returns a connection to one of the replicas, or nil.
+func (l *listener) connect(ctx context.Context, client *net.TCPConn, turn int) (*net.TCPConn, *replica) {
 	destination := l.target.Load()
 	source := client.RemoteAddr().(*net.TCPAddr).AddrPort().Addr().Unmap()
 
-	dialer := net.Dialer{Timeout: connectTimeout, KeepAlive: -1, FallbackDelay: -1}
+	through := dialer{sockets: l.sockets}
 	if destination.gateway.Contains(source) {
-		dialer.LocalAddr = &net.TCPAddr{IP: destination.gateway.Addr().AsSlice()}
+		through.source = destination.gateway.Addr()
 	}
 
-	for attempt := range min(2, len(destination.replicas)) {
-		conn, err := l.dial(&dialer, destination.replica(turn, attempt > 0))
+	var failed []*replica
+
+	for len(failed) < maxAttempts {
+		next := destination.choose(turn, failed)
+		if next == nil {
+			break
+		}
+
+		// With nothing else to try, it is worth waiting for a lost packet to be sent again.
+		timeout := connectTimeout
+		if len(failed)+1 == len(destination.replicas)+len(destination.standby) {
+			timeout = lastConnectTimeout
+		}
+
+		conn, err := through.dial(ctx, next.address, timeout)
 		if err == nil {
-			return conn.(*net.TCPConn)
+			return conn, next
+		}
+
+		next.avoid(ctx)
+		failed = append(failed, next)
+	}
+
+	return nil, nil
+}
+
+// choose returns the replica whose turn it is among the most promising ones, or nil.
+func (t *target) choose(turn int, failed []*replica) *replica {
+	untried := func(r *replica) bool { return !slices.Contains(failed, r) }
+	accepting := func(r *replica) bool { return !r.avoided.Load() && untried(r) }
+
+	elsewhere := func(r *replica) bool {
+		return !r.avoided.Load() && !slices.ContainsFunc(failed, r.sharesNode)
+	}
+
+	for _, promising := range []func(*replica) bool{elsewhere, accepting, untried} {
+		for _, replicas := range [][]*replica{t.replicas, t.standby} {
+			for offset := range replicas {
+				if candidate := replicas[(turn+offset)%len(replicas)]; promising(candidate) {
+					return candidate
+				}
+			}
 		}
 	}
 
 	return nil
-}
-
-func (l *listener) dial(dialer *net.Dialer, replica netip.AddrPort) (net.Conn, error) {
-	if l.sockets != nil {
-		return l.sockets.Dial(replica)
-	}
-
-	return dialer.Dial("tcp4", replica.String())
-}
-
-// replica returns the one whose turn it is. A retry skips the others on its node, which may be down.
-func (t *target) replica(turn int, retry bool) netip.AddrPort {
-	at := func(offset int) netip.AddrPort { return t.replicas[(turn+offset)%len(t.replicas)] }
-	if !retry {
-		return at(0)
-	}
-
-	node := netip.PrefixFrom(at(0).Addr(), clusterapi.SubnetBits)
-	for offset := range t.replicas {
-		if !node.Contains(at(offset).Addr()) {
-			return at(offset)
-		}
-	}
-
-	return at(1)
 }
 
 // copy uses a buffer until a read fills it. Only bulk transfers are worth the pipe that io.Copy

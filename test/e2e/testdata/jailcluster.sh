@@ -17,7 +17,7 @@ jail() { echo "{apiVersion: keel/v1, kind: Jail, metadata: {name: $1}, spec: {$s
 jail db 'volumes: [{name: data, mountPath: /data, size: 1M}]'
 jail local
 jail late
-echo "{apiVersion: keel/v1, kind: Service, metadata: {name: web}, spec: {replicas: 2, port: 80, template: {$spec}}}" >web.yaml
+echo "{apiVersion: keel/v1, kind: Service, metadata: {name: web}, spec: {replicas: 2, port: 80, minReadySeconds: 0, template: {$spec}}}" >web.yaml
 
 keel controlplane --state-dir cp --addr 127.0.76.21:0 --heartbeat-interval 100ms >join.txt &
 controlplane=$!
@@ -42,6 +42,17 @@ keel apply -f web.yaml --wait
 keel diff -f web.yaml -f db.yaml
 keel apply -f db.yaml | grep unchanged
 keel logs db | grep started
+keel logs service/web | grep '^.web-1. .*started'
+keel exec service/web -- /connect web:80 </dev/null | grep '^10.78'
+fails 'no service' keel exec service/other -- /connect web:80
+keel restart db --wait | grep changed
+keel rollout restart service/web
+keel rollout status service/web | grep 'complete: revision 2'
+keel rollout undo service/web
+keel restart service/web --wait
+keel rollout history service/web | grep '^4 (current) .* Complete'
+keel get events web | grep 'UpdateStarted.*revision 3: a return to revision 1'
+keel cluster token --node a >/dev/null
 test "$(for _ in 1 2; do on_a exec db -- /connect web:80 </dev/null; done | sort -u | grep -c '^10.78')" = 2
 fails 'no such host' on_a exec db -- /connect other:80 </dev/null
 on_a apply -f local.yaml
@@ -70,6 +81,8 @@ fails invalid keel cluster login eve --context-file eve.json --join "$server" --
 keel cluster login bob --context-file bob.json --join "$server" --token "$(keel cluster token --role viewer)"
 keel get jails --node a --context-file bob.json | grep local
 fails 'may not' keel delete jail/db --context-file bob.json
+fails 'may not' keel exec db --context-file bob.json -- /connect web:80
+fails 'may not' keel restart db --context-file bob.json
 keel cluster revoke bob
 fails revoked keel get nodes --context-file bob.json
 

@@ -7,7 +7,7 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 )
 
-// See testConfig for the fields that need capability version 2.
+// See testConfig for the fields that need the next capability version.
 const node1TooOld = "the agent on node-1 is too old for the field "
 
 func withNewField(spec *apijail.Spec) { spec.WorkingDir = "/srv" }
@@ -37,7 +37,7 @@ func TestCapability_updateWaitsForAnUpgrade(t *testing.T) {
 		contains(t, status.Converged, "false")
 		contains(t, status.Message, node1TooOld+"workingDir")
 
-		s.hosts[0].heartbeat.Capability = 2
+		s.hosts[0].heartbeat.Capability = nextCapability
 		s.run(30)
 		contains(t, must(s.Services().Get(name)).Converged, "true")
 	}
@@ -58,7 +58,7 @@ func TestCapability_withholdsAJailUntilAnUpgrade(t *testing.T) {
 	contains(t, s.running(), "app:node-1")
 	contains(t, host.received.Jails["app"].Jail == nil, "true")
 
-	host.heartbeat.Capability = 2
+	host.heartbeat.Capability = nextCapability
 	s.run(4)
 	contains(t, must(s.Jails().Get("app")).Ready, "true")
 	contains(t, host.received.Jails["app"].Jail.Spec.WorkingDir, "/srv")
@@ -67,7 +67,7 @@ func TestCapability_withholdsAJailUntilAnUpgrade(t *testing.T) {
 func TestCapability_aDowngradedAgentGetsNothingThatWasPreparedBefore(t *testing.T) {
 	s := simulate(1)
 	host := s.hosts[0]
-	host.heartbeat.Capability = 2
+	host.heartbeat.Capability = nextCapability
 	s.run(2)
 
 	must(0, s.applyJail("app", "", withNewField))
@@ -86,7 +86,7 @@ func TestCapability_aDowngradedAgentGetsNothingThatWasPreparedBefore(t *testing.
 func TestCapability_ofAnIngress(t *testing.T) {
 	s := simulate(2)
 	must(s.Services().Apply(serviceDoc("web", 0, "v1")))
-	s.hosts[0].report.Ingress.ACME = true
+	must(s.Nodes().Cordon("node-2"))
 
 	for name, node := range map[string]string{"pinned": "node-1", "free": ""} {
 		doc := ingressDoc(name, name+".test", node)

@@ -25,6 +25,7 @@ type Config struct {
 	Ranges       state.Ranges
 	Timing       heartbeat.Timing
 	Requirements state.Requirements
+	Clock        func() time.Time // for events, and for how long a node has been dead
 }
 
 // A Cluster is the state of one term.
@@ -34,6 +35,8 @@ type Cluster struct {
 	state      *state.State
 	identities *identity.Registry
 	monitor    *heartbeat.Monitor
+
+	nextPass time.Duration // even if nothing changes
 }
 
 // New begins a term, whose name must be unique, from stored records.
@@ -43,7 +46,7 @@ func New(config Config, term string, records *state.Records) (*Cluster, error) {
 		return nil, err
 	}
 
-	indexed, err := state.New(journal, config.Ranges, config.Requirements, records)
+	indexed, err := state.New(journal, config.Ranges, config.Requirements, config.Clock, records)
 	if err != nil {
 		return nil, err
 	}
@@ -83,23 +86,39 @@ func (c *Cluster) Ingresses() Ingresses { return Ingresses{state: c.state} }
 // Volumes handles the requests about volumes.
 func (c *Cluster) Volumes() Volumes { return Volumes{state: c.state} }
 
-// Tick advances the time, reads heartbeats, and makes one scheduling pass if anything has changed.
+// Events is the log of decisions.
+func (c *Cluster) Events() *state.Events { return c.state.Events }
+
+// Frozen reports whether nothing moves, because many nodes are silent.
+func (c *Cluster) Frozen() bool { return c.monitor.Frozen() }
+
+// Isolated reports whether another control plane should try to reach the nodes.
+func (c *Cluster) Isolated() bool { return c.monitor.Isolated() }
+
+// Tick advances the time, reads heartbeats, and makes one scheduling pass if there is a reason.
 func (c *Cluster) Tick(elapsed time.Duration) {
 	c.monitor.Observe(elapsed)
 
-	if c.monitor.Waiting() || !c.state.TakeChanged() {
+	if c.monitor.Waiting() {
 		return
 	}
 
-	now := c.monitor.Now()
-	plan := scheduler.Decide(scheduler.Snapshot{
+	snapshot := scheduler.Snapshot{
 		State:         c.state,
-		Now:           now,
+		Now:           c.state.Now,
+		Frozen:        c.monitor.Frozen(),
+		Patience:      c.timing.NodeTimeout / 3,
 		MinWithdrawal: 2 * c.timing.Interval,
 		MaxWithdrawal: 2 * c.timing.NodeTimeout,
-	})
+	}
 
-	carryOut(c.state, plan, now)
+	c.noteTimeouts(snapshot)
+
+	if !c.state.TakeChanged() {
+		return
+	}
+
+	carryOut(c.state, scheduler.Decide(snapshot))
 
 	// The network comes first, because it skips the services that are settled.
 	c.monitor.UpdateNetwork()
@@ -107,6 +126,22 @@ func (c *Cluster) Tick(elapsed time.Duration) {
 	for _, service := range c.state.Services {
 		if !service.Settled {
 			service.Settled = scheduler.Settled(c.state, service)
+			service.Recheck = scheduler.Recheck(snapshot, service)
+		}
+	}
+}
+
+// noteTimeouts requests a pass for whatever depends on the time.
+func (c *Cluster) noteTimeouts(snapshot scheduler.Snapshot) {
+	if snapshot.Now >= c.nextPass {
+		c.nextPass = snapshot.Now + snapshot.Patience
+		c.state.Touch()
+	}
+
+	for _, service := range c.state.Services {
+		if service.Recheck != 0 && snapshot.Now >= service.Recheck {
+			service.Settled = false
+			c.state.Touch()
 		}
 	}
 }

@@ -93,13 +93,13 @@ func TestOutage_movesNothing(t *testing.T) {
 			h.cut = true
 		}
 		s.run(30)
-		revision := s.Journal().Revision()
+		generation := s.state.Jails["web-0"].Generation
 		for _, h := range s.hosts {
 			h.cut = false
 			s.run(1)
 		}
-		if s.run(10); s.Journal().Revision() != revision {
-			t.Errorf("restart %t: heartbeats led to writes", restart)
+		if s.run(10); s.state.Jails["web-0"].Generation != generation {
+			t.Errorf("restart %t: a replica was replaced", restart)
 		}
 		contains(t, s.running(), "web-0:node-1 web-1:node-2 web-2:node-3")
 	}
@@ -111,8 +111,7 @@ func TestOlderStore_deletesNothingUntilAccepted(t *testing.T) {
 	must(s.Services().Apply(serviceDoc("db", 1, "v1")))
 	must(s.Services().Apply(serviceDoc("web", 1, "v1")))
 	s.run(5)
-	s.disk = backup
-	s.restart()
+	s.restore(backup)
 	s.run(10)
 	must(s.Services().Apply(serviceDoc("web", 1, "v1")))
 	s.run(10)
@@ -128,8 +127,7 @@ func TestOlderStore_leavesVirtualIPsOnNodesWithoutNewJails(t *testing.T) {
 	backup := maps.Clone(s.disk)
 	must(s.Services().Apply(serviceDoc("web", 1, "v1")))
 	s.run(5)
-	s.disk = backup
-	s.restart()
+	s.restore(backup)
 	s.run(10)
 	contains(t, s.running(), "map[web-0:node-1]")
 	contains(t, s.hosts[1].network.Services, "web:")
@@ -146,10 +144,10 @@ func TestDrain_leavesVolumes(t *testing.T) {
 	must(s.Nodes().Drain("node-1"))
 	s.run(20)
 	contains(t, s.running(), "map[db-0:node-1 web-0:node-2 web-1:node-2]")
-	contains(t, second(s.Nodes().Remove("node-1")), "is Alive")
+	contains(t, second(s.Nodes().Remove("node-1", true)), "is Alive")
 	s.hosts = s.hosts[1:]
 	s.run(5)
-	must(s.Nodes().Remove("node-1"))
+	must(s.Nodes().Remove("node-1", true))
 	s.run(5)
 	contains(t, s.running(), "db-0:node-2")
 }

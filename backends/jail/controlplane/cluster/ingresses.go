@@ -7,6 +7,7 @@ import (
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/controlplane/reject"
+	"github.com/tlspu/keel/backends/jail/controlplane/scheduler"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
@@ -107,14 +108,14 @@ func (i Ingresses) Apply(document *apijail.Ingress) (changed bool, err error) {
 		}
 	}
 
-	// A restored store adopts the Ingress where it runs.
-	for _, node := range i.state.Survey.Held {
-		if _, served := node.Report.Ingress.States[name]; served && record.Node == "" {
-			record.Node = node.Name
-		}
-	}
-
 	i.state.SaveIngress(record)
+
+	// A restored store adopts the Ingress where it runs.
+	held := scheduler.IngressHeldOn(i.state, i.state.Ingresses[name])
+	if held != "" && record.Node == "" {
+		record.Node = held
+		i.state.SaveIngress(record)
+	}
 
 	return true, nil
 }
@@ -188,7 +189,7 @@ func (i Ingresses) status(ingress *state.Ingress) clusterapi.Ingress {
 	case reported.Generation != ingress.Generation:
 		status.Message = "waiting for node " + node.Name
 	default:
-		problem := backendProblem(node, spec)
+		problem := i.backendProblem(node, spec)
 		status.Ready = reported.Ready && problem == ""
 		status.Message = reported.Message
 		status.LastError = cmp.Or(reported.LastError, problem)
@@ -198,10 +199,20 @@ func (i Ingresses) status(ingress *state.Ingress) clusterapi.Ingress {
 }
 
 // backendProblem returns why the node cannot reach one of the backends, or "".
-func backendProblem(node *state.Node, spec *apijail.IngressSpec) string {
+func (i Ingresses) backendProblem(node *state.Node, spec *apijail.IngressSpec) string {
 	for _, route := range spec.Routes() {
 		if problem := serviceProblem(node, route.Backend.Service); problem != "" {
 			return "service " + route.Backend.Service + ": " + problem
+		}
+
+		// The node also tries replicas on silent nodes, of which nobody knows whether they work.
+		service := i.state.Services[route.Backend.Service]
+		if service == nil {
+			continue
+		}
+
+		if len(service.Published.Endpoints.Replicas) > 0 && len(i.state.ReadyEndpoints(service)) == 0 {
+			return "service " + service.Name() + " has no ready replica: see keel get services"
 		}
 	}
 

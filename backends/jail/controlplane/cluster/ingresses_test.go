@@ -34,10 +34,12 @@ func TestIngress_staysOnItsNode(t *testing.T) {
 	s := simulate(3)
 	contains(t, second(s.Ingresses().Apply(ingressDoc("a", "a.test", ""))), `no service "web"`)
 	must(s.Services().Apply(serviceDoc("web", 0, "v1")))
-	must(s.Ingresses().Apply(ingressDoc("a", "a.test", "")))
+	must(s.Ingresses().Apply(ingressDoc("a", "*.a.test", "")))
 	s.serveIngresses()
-	contains(t, must(s.Ingresses().Get("a")).Message, "no ACME settings")
+	contains(t, must(s.Ingresses().Get("a")).Message, "no DNS provider for a wildcard")
 	s.hosts[1].report.Ingress.ACME = true
+	s.run(2)
+	must(s.Ingresses().Apply(ingressDoc("a", "a.test", "")))
 	s.serveIngresses()
 	contains(t, must(s.Ingresses().Get("a")), "node-2 true")
 
@@ -65,7 +67,7 @@ func TestIngress_staysOnItsNode(t *testing.T) {
 	s.hosts[1].cut = true
 	s.serveIngresses()
 	contains(t, must(s.Ingresses().Get("a")), "node-2 false")
-	must(s.Nodes().Remove("node-2"))
+	must(s.Nodes().Remove("node-2", true))
 	s.serveIngresses()
 	contains(t, must(s.Ingresses().Get("a")), "node-3 true")
 }
@@ -93,8 +95,7 @@ func TestIngress_isAdoptedAfterARestore(t *testing.T) {
 	snapshot := maps.Clone(s.disk)
 	must(s.Ingresses().Apply(ingressDoc("a", "a.test", "node-2")))
 	s.serveIngresses()
-	s.disk = snapshot
-	s.restart()
+	s.restore(snapshot)
 	s.serveIngresses()
 	contains(t, must(s.Nodes().Get("node-2")).Ingresses, "[a]")
 	must(s.Ingresses().Apply(ingressDoc("a", "a.test", "")))

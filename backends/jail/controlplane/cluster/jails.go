@@ -133,7 +133,7 @@ func (j Jails) Delete(name, node string) error {
 		return reject.Conflict.Errorf("jail %s is a replica: scale or delete service %s", name, jail.Service)
 	}
 
-	carryOut(j.state, scheduler.Delete(j.state, jail), j.monitor.Now())
+	carryOut(j.state, scheduler.Delete(j.state, jail))
 
 	return nil
 }

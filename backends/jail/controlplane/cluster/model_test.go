@@ -36,6 +36,7 @@ type simulation struct {
 	disk   map[string][]byte
 	hosts  []*simulatedHost
 	terms  int
+	clock  time.Time
 }
 
 type simulatedHost struct {
@@ -49,8 +50,11 @@ type simulatedHost struct {
 	network      clusterapi.Network
 	delayed      *clusterapi.Heartbeat // a request that timed out, and may still arrive
 	beats        int
-	unedited     bool // only sync changes the report, which makes comparing it cheap
+	unedited     bool     // only sync changes the report, which makes comparing it cheap
+	machine      *machine // if set, it runs the jails
 }
+
+const nextCapability = apijail.CapabilityVersion + 1
 
 func testConfig() Config {
 	return Config{
@@ -58,19 +62,19 @@ func testConfig() Config {
 			ClusterCIDR: netip.MustParsePrefix("10.0.0.0/16"),
 			ServiceCIDR: netip.MustParsePrefix("10.0.250.0/24"),
 		},
-		Timing: heartbeat.Timing{Interval: time.Second, NodeTimeout: 4 * time.Second},
+		Timing: heartbeat.Timing{Interval: time.Second, NodeTimeout: 4 * time.Second, OutageTimeout: time.Minute},
 		// As in a later release, where workingDir and aliases are new.
 		Requirements: state.Requirements{
 			Jail: func(spec apijail.Spec) (int, string) {
 				if spec.WorkingDir != "" {
-					return 2, "workingDir"
+					return nextCapability, "workingDir"
 				}
 
 				return 1, "image"
 			},
 			Ingress: func(spec apijail.IngressSpec) (int, string) {
 				if len(spec.Aliases) > 0 {
-					return 2, "aliases"
+					return nextCapability, "aliases"
 				}
 
 				return 1, "host"
@@ -89,7 +93,7 @@ func load(config Config, term string, disk map[string][]byte) (*Cluster, error) 
 }
 
 func simulate(hosts int) *simulation {
-	s := &simulation{config: testConfig(), disk: map[string][]byte{}}
+	s := &simulation{config: testConfig(), disk: map[string][]byte{}, clock: time.Unix(1e9, 0)}
 	s.restart()
 	for i := range hosts {
 		s.hosts = append(s.hosts, must(s.join(fmt.Sprint("node-", i+1))))
@@ -100,7 +104,7 @@ func simulate(hosts int) *simulation {
 
 func (s *simulation) join(name string) (h *simulatedHost, err error) {
 	h = &simulatedHost{name: name, report: clusterapi.Report{Platform: "linux/amd64", Capacity: clusterapi.Resources{CPU: 1600, Memory: 16 << 30}}}
-	h.heartbeat.Capability = 1
+	h.heartbeat.Capability = apijail.CapabilityVersion
 	h.heartbeat.Address = netip.MustParseAddrPort("192.0.2.1:7621")
 	must(0, s.Identities().AddToken(name, "", clusterapi.TokenRequest{Role: clusterapi.RoleNode, TTL: time.Hour}, time.Time{}))
 	_, h.subnet, err = s.Join(clusterapi.JoinRequest{Secret: name, Name: name, PublicKey: make([]byte, 32), Address: h.heartbeat.Address}, time.Time{})
@@ -109,7 +113,15 @@ func (s *simulation) join(name string) (h *simulatedHost, err error) {
 
 func (s *simulation) restart() {
 	s.terms++
+	s.config.Clock = func() time.Time { return s.clock }
 	s.Cluster = must(load(s.config, strconv.Itoa(s.terms), s.disk))
+}
+
+// restore replaces the store as keel cluster restore does.
+func (s *simulation) restore(backup map[string][]byte) {
+	s.disk = maps.Clone(backup)
+	must(0, state.MarkRestored(s.disk))
+	s.restart()
 }
 
 func (s *simulation) commit(writes []store.Write) {
@@ -153,6 +165,7 @@ func (s *simulation) beat(h *simulatedHost, loseReply bool) {
 }
 
 func (s *simulation) reconcile() {
+	s.clock = s.clock.Add(time.Second)
 	s.Tick(time.Second)
 	publish := s.Stage()
 	s.commit(s.Journal().TakeWrites())
@@ -161,11 +174,19 @@ func (s *simulation) reconcile() {
 
 // sync acts on the last reply, however late.
 func (h *simulatedHost) sync() {
+	if h.machine != nil {
+		h.machine.run(h)
+		return
+	}
 	if h.unedited && h.report.Synced == h.received.Position {
 		return
 	}
 	previous := h.report.Jails
 	h.report.Synced, h.report.Jails = h.received.Position, map[string]clusterapi.JailState{}
+	h.report.Pulls = map[string]clusterapi.Pull{}
+	for _, ref := range h.received.Images {
+		h.report.Pulls[ref] = clusterapi.Pull{Done: true}
+	}
 	for name, a := range h.received.Jails {
 		if a.Withheld != "" {
 			if running, exists := previous[name]; exists {
@@ -207,11 +228,16 @@ func serviceDoc(name string, replicas int, image string) (*apijail.Service, clus
 		template.Volumes = []apijail.Volume{{Name: "data", MountPath: "/data", Size: "1G"}}
 	}
 	spec := apijail.ServiceSpec{Replicas: replicas, Port: 80, Template: template, UpdateStrategy: apijail.RollingUpdate}
+	spec.MinReadySeconds = new(0)
 	return &apijail.Service{Metadata: apijail.Metadata{Name: name}, Spec: spec}, clusterapi.Image{Ref: image}
 }
 
-func TestSoakModel(t *testing.T) {
-	histories := uint64(1000)
+// TestSoakModel checks the store and the deltas in histories of arbitrary interleavings.
+func TestSoakModel(t *testing.T) { forEachHistory(t, 1000, history) }
+
+// forEachHistory checks a sample of seeds, or 100,000 with KEEL_SOAK. Each batch is a subtest, so -run resumes.
+func forEachHistory(t *testing.T, sample uint64, history func(*simulation, *rand.Rand) error) {
+	histories := sample
 	if os.Getenv("KEEL_SOAK") != "" {
 		histories = 100000
 	}
@@ -234,7 +260,7 @@ func TestSoakModel(t *testing.T) {
 
 // clone starts a new term on a copy of the store and the hosts.
 func (s *simulation) clone() *simulation {
-	c := &simulation{config: s.config, disk: maps.Clone(s.disk), terms: s.terms}
+	c := &simulation{config: s.config, disk: maps.Clone(s.disk), terms: s.terms, clock: s.clock}
 	for i, h := range s.hosts {
 		c.hosts = append(c.hosts, new(*h))
 		c.hosts[i].unedited = true

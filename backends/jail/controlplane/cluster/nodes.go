@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
@@ -37,7 +38,18 @@ func (c *Cluster) Join(request clusterapi.JoinRequest, now time.Time) (role stri
 		}
 	}
 
+	previous, _ := c.identities.Get(request.Name) // a new name has none
 	c.identities.Redeem(request.Secret, joining)
+
+	if node != nil && previous != joining {
+		c.monitor.SetRevoked(node, false)
+
+		c.state.Events.Record(
+			"node/"+node.Name,
+			clusterapi.NodeKeyReplaced,
+			"it has joined again, and keeps its volumes",
+		)
+	}
 
 	if joining.Role == clusterapi.RoleNode && node == nil {
 		node = c.state.AddNode(state.NodeRecord{Name: request.Name, Address: request.Address, Subnet: subnet})
@@ -45,6 +57,19 @@ func (c *Cluster) Join(request clusterapi.JoinRequest, now time.Time) (role stri
 	}
 
 	return joining.Role, subnet, nil
+}
+
+// Revoke invalidates the certificates of a user or a node. A node loses its route and its endpoints,
+// but keeps its volumes, so that it can join again with a new key.
+func (c *Cluster) Revoke(name string) (changed bool, err error) {
+	changed, err = c.identities.Revoke(name)
+
+	if node := c.state.Nodes[name]; changed && node != nil {
+		c.monitor.SetRevoked(node, true)
+		c.state.Events.Record("node/"+name, clusterapi.NodeRevoked, "it has lost its route and its endpoints")
+	}
+
+	return changed, err
 }
 
 func (n Nodes) subnetFor(request clusterapi.JoinRequest) (netip.Prefix, error) {
@@ -119,8 +144,9 @@ func (n Nodes) Accept(name string) (changed bool, err error) {
 	})
 }
 
-// Remove revokes a dead node, forgets its jails and volumes, and makes its Ingresses pending.
-func (n Nodes) Remove(name string) (changed bool, err error) {
+// Remove revokes a dead node, forgets its jails and volumes, and makes its Ingresses pending. Its
+// stateful replicas then start empty, so a node with volumes is only removed with discardVolumes.
+func (n Nodes) Remove(name string, discardVolumes bool) (changed bool, err error) {
 	node, err := n.find(name)
 	if err != nil {
 		return false, err
@@ -131,9 +157,20 @@ func (n Nodes) Remove(name string) (changed bool, err error) {
 			"node %s is %s: drain it, stop its agent and wait until it is Dead", name, node.Status)
 	}
 
+	volumes := n.volumesWithData(name)
+	if len(volumes) > 0 && !discardVolumes {
+		return false, reject.Conflict.Errorf(
+			"node %s has the volumes %s: to keep them, let it join again with keel cluster token --node %[1]s; "+
+				"to start its replicas elsewhere with empty volumes, add --discard-volumes",
+			name, strings.Join(volumes, ", "))
+	}
+
 	if _, err := n.identities.Revoke(name); err != nil {
 		return false, err
 	}
+
+	n.monitor.SetRevoked(node, true)
+	n.state.Events.Record("node/"+name, clusterapi.NodeRemoved, "%d volumes were given up", len(volumes))
 
 	for _, jail := range state.SortedKeys(node.Jails) {
 		n.state.ForgetJail(node.Jails[jail])
@@ -155,6 +192,16 @@ func (n Nodes) Remove(name string) (changed bool, err error) {
 	n.state.RemoveNode(node)
 
 	return true, nil
+}
+
+func (n Nodes) volumesWithData(node string) (names []string) {
+	for _, volume := range state.SortedKeys(n.state.Volumes.Recorded) {
+		if n.state.Volumes.Recorded[volume] == node && n.state.Volumes.HasData(volume) {
+			names = append(names, volume)
+		}
+	}
+
+	return names
 }
 
 // List returns the status of all nodes by name.
@@ -211,6 +258,10 @@ func nodeStatus(node *state.Node) clusterapi.Node {
 
 	if node.Status == clusterapi.Held {
 		status.Message = heartbeat.HeldMessage(node.Name)
+	}
+
+	if node.Revoked {
+		status.Message = "revoked: let it join again with keel cluster token --node " + node.Name
 	}
 
 	return status

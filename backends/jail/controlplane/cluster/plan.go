@@ -1,18 +1,19 @@
 package cluster
 
 import (
-	"time"
+	"cmp"
 
+	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/scheduler"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// carryOut applies a plan to the state for which it was made.
-func carryOut(cluster *state.State, plan scheduler.Plan, now time.Duration) {
+// carryOut applies a plan to the state for which it was made, and records its decisions as events.
+func carryOut(cluster *state.State, plan scheduler.Plan) {
 	for _, step := range plan {
 		switch step.Action {
 		case scheduler.Place, scheduler.Replace:
-			cluster.SaveJail(step.Jail)
+			place(cluster, step)
 		case scheduler.Stop:
 			stopping := cluster.Jails[step.Name].Next()
 			stopping.Deleting = true
@@ -20,11 +21,23 @@ func carryOut(cluster *state.State, plan scheduler.Plan, now time.Duration) {
 		case scheduler.Forget:
 			cluster.ForgetJail(cluster.Jails[step.Name])
 		case scheduler.Withdraw:
-			cluster.Withdraw(cluster.Jails[step.Name], now)
+			cluster.Withdraw(cluster.Jails[step.Name], cluster.Now)
 		case scheduler.Restore:
 			cluster.Jails[step.Name].Withdrawn = 0
 		case scheduler.Explain:
 			cluster.Jails[step.Name].Reason = step.Reason
+		case scheduler.Shun:
+			cluster.Nodes[step.Node].Failures[state.WorkloadOf(step.Jail)] = cluster.Now
+			cluster.Events.Record("jail/"+step.Name, clusterapi.JailCannotStart, "on %s: %s", step.Node, step.Reason)
+		case scheduler.Evict:
+			evict(cluster, cluster.Jails[step.Name])
+		case scheduler.DropCopy:
+			cluster.DropCopy(step.Name, cluster.Nodes[step.Node])
+			cluster.Events.Record("jail/"+step.Name, clusterapi.CopyStopped, "on %s: its successor is ready", step.Node)
+		case scheduler.CompleteUpdate:
+			completeUpdate(cluster, cluster.Services[step.Name])
+		case scheduler.FailUpdate:
+			failUpdate(cluster, cluster.Services[step.Name], step)
 		case scheduler.ForgetService:
 			cluster.ForgetService(step.Name)
 		case scheduler.PlaceIngress:
@@ -36,5 +49,65 @@ func carryOut(cluster *state.State, plan scheduler.Plan, now time.Duration) {
 		case scheduler.ExplainIngress:
 			cluster.Ingresses[step.Name].Reason = step.Reason
 		}
+	}
+}
+
+func place(cluster *state.State, step scheduler.Step) {
+	if old := cluster.Jails[step.Name]; old != nil && old.Node != step.Node {
+		recordMove(cluster, old, step.Jail)
+	}
+
+	cluster.SaveJail(step.Jail)
+
+	if step.Action == scheduler.Replace {
+		cluster.Services[step.Jail.Service].Progress = cluster.Now
+	}
+}
+
+func recordMove(cluster *state.State, old, next *state.Jail) {
+	object := "jail/" + old.Name()
+
+	from := cluster.Nodes[old.Node]
+	if from == nil {
+		if old.Evictions > 0 {
+			cluster.Events.Record(object, clusterapi.JailMoved, "to %s: its previous node could not start it",
+				next.Node)
+		}
+
+		return
+	}
+
+	var why string
+	switch {
+	case from.Revoked:
+		why = "its node is revoked"
+	case from.Status == clusterapi.Dead:
+		why = "its node is dead"
+	case from.Draining:
+		why = "its node is being drained"
+	case from.Failed(next):
+		why = "its node cannot pull the image"
+	default:
+		why = "the other node suits its update better"
+	}
+
+	destination := cmp.Or(next.Node, "the next free node")
+	cluster.Events.Record(object, clusterapi.JailMoved, "from %s to %s: %s", from.Name, destination, why)
+
+	// The time until a dead node was noticed is not the fault of an update.
+	if service := cluster.Services[next.Service]; service != nil && !from.Alive() {
+		service.Progress = cluster.Now
+	}
+}
+
+// evict makes a jail pending, and frees it from the volumes that its node has never created.
+func evict(cluster *state.State, jail *state.Jail) {
+	pending := jail.Next()
+	pending.Node = ""
+	pending.Evictions++
+	cluster.SaveJail(pending)
+
+	for volume := range jail.BoundVolumes {
+		cluster.ForgetVolume(volume)
 	}
 }

@@ -67,9 +67,9 @@ func TestSafety(t *testing.T) {
 			contains(t, must(s.Jails().Get("new")).Message, "no node fits: Dead")
 			contains(t, second(s.Nodes().Accept("node-1")), "wait for its heartbeat")
 			contains(t, must(s.Jails().Get("app")).Phase, "Unknown")
-			contains(t, fmt.Sprint(s.monitor.Network().Routes, s.monitor.Network().Services["db"].Replicas), "map[10.0.22.0/24:192.0.2.1] []")
+			contains(t, fmt.Sprint(s.monitor.Network().Routes, s.monitor.Network().Services["db"].Replicas), "map[10.0.22.0/24:192.0.2.1 10.0.131.0/24:192.0.2.1] [10.0.131.1:80]")
 			contains(t, second(s.Heartbeats().Receive("node-1", clusterapi.Heartbeat{Address: netip.MustParseAddrPort("10.0.22.5:1")})), "outside cluster-cidr")
-			must(s.Nodes().Remove("node-1"))
+			must(s.Nodes().Remove("node-1", true))
 			contains(t, must(s.Identities().Get("node-1")).Revoked, "true")
 		},
 		"a volume in use": func(t *testing.T, s *simulation) {
@@ -98,7 +98,7 @@ func TestSafety(t *testing.T) {
 		},
 		"another generation is not ready": func(t *testing.T, s *simulation) {
 			s.edit(s.hosts[1], "web-0", func(j *clusterapi.JailState) { j.Generation-- })
-			contains(t, fmt.Sprint(s.monitor.Network().Services["web"].Replicas, must(s.Jails().Get("web-0")).Ready), "[] false")
+			contains(t, fmt.Sprint(must(s.Services().Get("web")).Endpoints, must(s.Jails().Get("web-0")).Ready), "[] false")
 		},
 		"a deletion that the node has not completed": func(t *testing.T, s *simulation) {
 			must(0, s.Jails().Delete("app", ""))
@@ -132,9 +132,9 @@ func TestSafety(t *testing.T) {
 		},
 		"an update withdraws a replica before it replaces it": func(t *testing.T, s *simulation) {
 			must(s.Services().Apply(serviceDoc("db", 1, "v2")))
-			s.run(1)
+			s.run(3)
 			h := s.hosts[0]
-			contains(t, fmt.Sprint(h.network.Services["db"].Replicas, h.received.Jails["db-0"].Jail.Spec.Image), "[]v1")
+			contains(t, fmt.Sprint(must(s.Services().Get("db")).Endpoints, h.received.Jails["db-0"].Jail.Spec.Image), "[]v1")
 		},
 		"a report from an earlier term confirms no deletion": func(t *testing.T, s *simulation) {
 			must(0, s.applyJail("late", "node-1"))
@@ -151,7 +151,7 @@ func TestSafety(t *testing.T) {
 		},
 		"an ingress needs its ports": func(t *testing.T, s *simulation) {
 			must(0, s.applyJail("app", "", func(s *apijail.Spec) { s.Ports = []apijail.Port{{HostPort: 443}} }))
-			s.hosts[0].report.Ingress.ACME = true
+			must(s.Nodes().Cordon("node-2"))
 			must(s.Ingresses().Apply(ingressDoc("site", "example.com", "")))
 			s.run(3)
 			contains(t, must(s.Ingresses().Get("site")).Message, "443 in use")

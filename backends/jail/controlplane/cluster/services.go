@@ -2,8 +2,8 @@ package cluster
 
 import (
 	"cmp"
-	"crypto/sha256"
-	"encoding/binary"
+	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -59,43 +59,50 @@ func checkServiceUpdate(old *state.Service, spec *apijail.ServiceSpec) error {
 	}
 }
 
-// Apply stores a service. The next Tick places its replicas.
+// Apply stores a service. The next Tick places its replicas. Another template or image begins an update.
 func (s Services) Apply(document *apijail.Service, image clusterapi.Image) (changed bool, err error) {
 	if err := s.Check(document); err != nil {
 		return false, err
 	}
 
-	var record state.ServiceRecord
-
 	old := s.state.Services[document.Metadata.Name]
-	switch {
-	case old == nil:
-		record.VIP, err = s.state.FreeVIP(document.Metadata.Name)
-		if err != nil {
-			return false, err
-		}
-	case same(old.Document, document):
-		return false, nil
-	default:
-		record = old.ServiceRecord
+	if old == nil {
+		err := s.create(document, image)
+
+		return err == nil, err
 	}
 
-	if old == nil || !same(old.Document.Spec.Template, document.Spec.Template) {
-		record.Image = image
-		record.Template = templateID(document, image)
+	next := old.ServiceRecord
+	next.Document = *document
+
+	if same(old.Document.Spec.Template, document.Spec.Template) && old.Image == image {
+		return s.tryAgain(old, next), nil
 	}
 
-	record.Document = *document
-	s.state.SaveService(record)
+	next.Image = image
+	next.Template = templateID(&next)
+	beginUpdate(s.state, old, next, "a new template or image was applied")
 
 	return true, nil
 }
 
-// templateID depends only on content, so that a rollback keeps the replicas that were not updated.
-func templateID(document *apijail.Service, image clusterapi.Image) uint64 {
-	sum := sha256.Sum256(encode([]any{&document.Spec.Template, image}))
+func (s Services) create(document *apijail.Service, image clusterapi.Image) error {
+	vip, err := s.state.FreeVIP(document.Metadata.Name)
+	if err != nil {
+		return err
+	}
 
-	return binary.BigEndian.Uint64(sum[:])
+	record := state.ServiceRecord{
+		Document: *document,
+		Image:    image,
+		VIP:      vip,
+		Rollout:  state.Rollout{Revision: 1, Created: s.state.Clock().UTC(), State: clusterapi.Progressing},
+	}
+
+	record.Template = templateID(&record)
+	s.state.SaveService(record)
+
+	return nil
 }
 
 // Delete starts deleting a service and its replicas. Volumes stay.
@@ -107,6 +114,8 @@ func (s Services) Delete(name string) (changed bool, err error) {
 
 	record := service.ServiceRecord
 	record.Deleting = true
+	record.Rollout.State = clusterapi.Complete // nothing is left to prove, or to return to
+	record.Rollout.Failure = ""
 	record.Document.Spec.Replicas = 0
 	s.state.SaveService(record)
 
@@ -138,27 +147,28 @@ func (s Services) Get(name string) (clusterapi.Service, error) {
 
 func (s Services) status(service *state.Service) clusterapi.Service {
 	declared := service.Document.Spec.Replicas
-	endpoints := s.state.Endpoints(service)
 
-	status := clusterapi.Service{Name: service.Name(), Address: endpoints.VIP.String(), Replicas: declared}
-	for _, address := range endpoints.Replicas {
+	status := clusterapi.Service{
+		Name:     service.Name(),
+		Address:  netip.AddrPortFrom(service.VIP, uint16(service.Document.Spec.Port)).String(),
+		Replicas: declared,
+		Message:  serviceObstacle(s.state, service),
+		Revision: service.Rollout.Revision,
+		Failure:  describeFailure(service.Rollout),
+	}
+	for _, address := range s.state.ReadyEndpoints(service) {
 		status.Endpoints = append(status.Endpoints, address.String())
 	}
 
-	for _, index := range state.SortedKeys(service.Replicas) {
-		replica := service.Replicas[index]
+	for index, replica := range service.Replicas {
 		if replica.Template == service.Template && index < declared {
 			status.Updated++
 		}
-
-		cannotUpdate := replica.Reason != "" && replica.Template != service.Template
-		if status.Message == "" && (cannotUpdate || !s.state.Ready(replica)) {
-			status.Message = replica.Name() + ": " + s.replicaProblem(replica)
-		}
 	}
 
-	complete := status.Updated == declared && len(endpoints.Replicas) == declared && len(service.Replicas) == declared
-	if status.Message != "" || service.Deleting || !complete {
+	complete := status.Updated == declared && len(status.Endpoints) == declared && len(service.Replicas) == declared
+	proven := complete && service.Rollout.State == clusterapi.Complete
+	if status.Message != "" || service.Deleting || !proven {
 		return status
 	}
 
@@ -168,13 +178,41 @@ func (s Services) status(service *state.Service) clusterapi.Service {
 		}
 	}
 
+	if old := s.state.Survey.Version1; old != nil && service.Document.Spec.DataPath == apijail.Kernel {
+		status.Message = state.Requirement{Field: "dataPath"}.Unmet(old.Name)
+	}
+
 	status.Converged = status.Message == "" && s.state.Propagated(service)
 
 	return status
 }
 
-func (s Services) replicaProblem(replica *state.Jail) string {
-	status := jailStatus(s.state, replica)
+// serviceObstacle returns what a service is waiting for, or "". New replicas come first, because
+// they decide about an update.
+func serviceObstacle(cluster *state.State, service *state.Service) string {
+	var ofOutdated, proving string
+
+	for _, index := range state.SortedKeys(service.Replicas) {
+		replica := service.Replicas[index]
+		updated := replica.Template == service.Template
+		ready := cluster.Ready(replica)
+		hasProblem := !ready || replica.Reason != ""
+
+		switch {
+		case updated && !ready:
+			return replica.Name() + ": " + replicaProblem(cluster, replica)
+		case !updated && hasProblem && ofOutdated == "":
+			ofOutdated = replica.Name() + ": " + replicaProblem(cluster, replica)
+		case updated && proving == "" && !cluster.Proven(service, replica):
+			proving = fmt.Sprintf("%s: must stay ready for %s", replica.Name(), service.Document.Spec.MinReady())
+		}
+	}
+
+	return cmp.Or(ofOutdated, proving)
+}
+
+func replicaProblem(cluster *state.State, replica *state.Jail) string {
+	status := jailStatus(cluster, replica)
 	if status.LastExit != nil && !status.Running {
 		status.Message = status.LastExit.String()
 	}

@@ -3,6 +3,7 @@ package cluster
 import (
 	"slices"
 
+	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/reject"
@@ -67,4 +68,34 @@ func (v Volumes) Forget(name, node string) bool {
 	v.state.ForgetVolume(name)
 
 	return true
+}
+
+// Lost reports whether a live node lacks a volume that had data. Its jails wait for [Volumes.Discard].
+func (v Volumes) Lost(name, nodeName string) bool {
+	node := v.state.Nodes[nodeName]
+	hadData := v.state.Volumes.Recorded[name] == nodeName && v.state.Volumes.HasData(name)
+	if node == nil || !node.Alive() || !hadData {
+		return false
+	}
+
+	listed := slices.ContainsFunc(node.Report.Volumes, func(volume jailapi.Volume) bool {
+		return volume.Name == name
+	})
+
+	hasInventory := node.Report.Capacity.Memory > 0
+
+	// A jail that the node has created has its volumes, even if the list is older.
+	for jailName, jail := range node.Jails {
+		if node.Report.Jails[jailName].Generation != 0 && slices.Contains(slices.Collect(jail.BoundVolumes), name) {
+			return false
+		}
+	}
+
+	return hasInventory && !listed
+}
+
+// Discard lets the jails of a lost volume start with an empty one.
+func (v Volumes) Discard(name string) {
+	v.state.DiscardVolume(name)
+	v.state.Events.Record("volume/"+name, clusterapi.VolumeDiscarded, "its jails may start with an empty one")
 }

@@ -1,6 +1,8 @@
 package heartbeat
 
 import (
+	"slices"
+
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
@@ -62,7 +64,24 @@ func (m *Monitor) assignments(node *state.Node) *clusterapi.Assignments {
 			assignment.Withheld = jail.Needs.Unmet(node.Name)
 		}
 
+		if node.Capability >= clusterapi.Version2 {
+			assignment.Volumes = m.volumesWithData(jail)
+		}
+
+		if service := m.state.Services[jail.Service]; service != nil && service.MustPull(node, jail) {
+			all.Images = append(all.Images, service.Image.Ref)
+		}
+
 		all.Jails[name] = assignment
+	}
+
+	slices.Sort(all.Images)
+	all.Images = slices.Compact(all.Images)
+
+	for name := range node.Serving {
+		if node.Jails[name] == nil {
+			all.Jails[name] = clusterapi.Assignment{Withheld: "this copy stays until its successor is ready"}
+		}
 	}
 
 	for name, ingress := range node.Ingresses {
@@ -81,6 +100,16 @@ func (m *Monitor) assignments(node *state.Node) *clusterapi.Assignments {
 	}
 
 	return all
+}
+
+func (m *Monitor) volumesWithData(jail *state.Jail) (names []string) {
+	for _, volume := range jail.Document.Spec.Volumes {
+		if volume.HostPath == "" && m.state.Volumes.HasData(volume.Name) {
+			names = append(names, volume.Name)
+		}
+	}
+
+	return names
 }
 
 // documentForNode pins the image, and makes the node the jail's resolver unless it names another.

@@ -2,6 +2,7 @@ package heartbeat
 
 import (
 	"slices"
+	"strings"
 	"sync"
 
 	"github.com/tlspu/keel/api/clusterapi"
@@ -14,7 +15,29 @@ const maxNetworkVersions = 128
 type networkFeed struct {
 	position clusterapi.Position
 	versions []version // oldest first
-	sections sync.Map  // of func() section, by the hash of the base; "" for the whole network
+	sections sync.Map  // of func() section, by sectionKey
+}
+
+type sectionKey struct {
+	base     string // the hash; "" for the whole network
+	version1 bool
+}
+
+// version1Suffix marks the hash of a network that lacks the fields of later capability versions. It
+// makes an upgraded agent fetch the whole network.
+const version1Suffix = "-v1"
+
+// forVersion1 returns a copy without what an agent of capability version 1 would refuse.
+func forVersion1(network clusterapi.Network) *clusterapi.Network {
+	services := make(map[string]clusterapi.Endpoints, len(network.Services))
+	for name, endpoints := range network.Services {
+		services[name] = clusterapi.Endpoints{VIP: endpoints.VIP, Replicas: endpoints.Replicas}
+	}
+
+	network.Services = services
+	network.Hash += version1Suffix
+
+	return &network
 }
 
 type version struct {
@@ -60,24 +83,41 @@ func (f *networkFeed) next(latest version) *networkFeed {
 	}
 }
 
+// hasNewsFor reports whether a node lacks this version, in the form that its agent understands.
+func (f *networkFeed) hasNewsFor(beat clusterapi.Heartbeat) bool {
+	upgraded := beat.Capability >= clusterapi.Version2 && strings.HasSuffix(beat.NetworkHash, version1Suffix)
+
+	return beat.Network != f.position || upgraded
+}
+
 // since returns what a node with the given version lacks. It is safe for concurrent use.
-func (f *networkFeed) since(hash string) section {
-	if cached, exists := f.sections.Load(hash); exists {
+func (f *networkFeed) since(hash string, capability int) section {
+	key := sectionKey{base: hash, version1: capability < clusterapi.Version2}
+	if key.version1 {
+		key.base = strings.TrimSuffix(hash, version1Suffix)
+	}
+
+	if cached, exists := f.sections.Load(key); exists {
 		return cached.(func() section)()
 	}
 
 	latest := f.versions[len(f.versions)-1]
-	base := slices.IndexFunc(f.versions, func(v version) bool { return v.network.Hash == hash })
+	base := slices.IndexFunc(f.versions, func(v version) bool { return v.network.Hash == key.base })
 	if base < 0 {
-		hash = ""
+		key.base = ""
 	}
 
-	cached, _ := f.sections.LoadOrStore(hash, sync.OnceValue(func() section {
-		if base < 0 {
-			return newSection(latest.network)
+	cached, _ := f.sections.LoadOrStore(key, sync.OnceValue(func() section {
+		network := latest.network
+		if base >= 0 {
+			network = latest.since(f.versions[base])
 		}
 
-		return newSection(latest.since(f.versions[base]))
+		if key.version1 {
+			network = forVersion1(*network)
+		}
+
+		return newSection(network)
 	}))
 
 	return cached.(func() section)()

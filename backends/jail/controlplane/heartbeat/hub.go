@@ -21,9 +21,12 @@ import (
 type Timing struct {
 	Interval    time.Duration // between the heartbeats of a node in a small cluster
 	NodeTimeout time.Duration // without a heartbeat, after which a node is dead
+
+	// OutageTimeout is how long nodes must be dead before their jails move, if many are at once.
+	OutageTimeout time.Duration
 }
 
-// maxRate, in heartbeats per second, bounds the CPU time that a large cluster needs.
+// maxRate, in heartbeats per second, bounds the CPU time that short intervals need in a large cluster.
 const maxRate = 2500
 
 // intervalFor returns the time between heartbeats. At least three fit into the node timeout.
@@ -100,8 +103,8 @@ func (h *Hub) Receive(node string, beat clusterapi.Heartbeat) (Response, error) 
 
 	response.Assignments = box.assignmentsFor(beat)
 
-	if published.network != nil && beat.Network != published.network.position {
-		changes := published.network.since(beat.NetworkHash)
+	if published.network != nil && published.network.hasNewsFor(beat) {
+		changes := published.network.since(beat.NetworkHash, beat.Capability)
 		response.Network = changes.network
 		response.encodedNetwork = changes.json
 	}

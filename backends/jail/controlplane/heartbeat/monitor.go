@@ -1,6 +1,7 @@
 package heartbeat
 
 import (
+	"maps"
 	"math"
 	"slices"
 	"time"
@@ -17,7 +18,7 @@ type Monitor struct {
 	network publisher
 	members []*member // in a reproducible order
 
-	now        time.Duration // advanced by Observe, so that a jump of the clock has no effect
+	outage     outage
 	graceUntil time.Duration
 }
 
@@ -25,8 +26,7 @@ type Monitor struct {
 type member struct {
 	node     *state.Node
 	mailbox  *mailbox
-	reported bool // in this term
-	lastSeen time.Duration
+	reported bool                // in this term
 	network  clusterapi.Position // that it uses
 	staged   uint64              // the revision of its last assignments
 }
@@ -58,22 +58,40 @@ func NewMonitor(timing Timing, cluster *state.State, history state.History) *Mon
 // Hub may be called concurrently with any method.
 func (m *Monitor) Hub() *Hub { return m.hub }
 
-// Now returns the time since the term began.
-func (m *Monitor) Now() time.Duration { return m.now }
-
 // Waiting reports whether scheduling is suspended until nodes have had time to report.
-func (m *Monitor) Waiting() bool { return m.now < m.graceUntil }
+func (m *Monitor) Waiting() bool { return m.state.Now < m.graceUntil }
 
 // Add starts to accept the heartbeats of a node.
 func (m *Monitor) Add(node *state.Node) {
 	box := &mailbox{address: node.Address, outgoing: delivery{accepted: node.Accepted}}
-	m.members = append(m.members, &member{node: node, mailbox: box, lastSeen: m.now})
+	node.Heard = m.state.Now
+	m.members = append(m.members, &member{node: node, mailbox: box})
 	m.network.routes.update(node)
 
 	m.hub.mu.Lock()
 	defer m.hub.mu.Unlock()
 
 	m.hub.mailboxes[node.Name] = box
+}
+
+// SetRevoked takes away the route and the endpoints of a node at once, or gives them back.
+func (m *Monitor) SetRevoked(node *state.Node, revoked bool) {
+	if node.Revoked == revoked {
+		return
+	}
+
+	node.Revoked = revoked
+	m.state.SetStatus(node, clusterapi.Dead)
+	m.noteSilence(node)
+	m.network.routes.update(node)
+}
+
+func (m *Monitor) noteSilence(node *state.Node) {
+	if node.SilentSince.IsZero() {
+		record := node.NodeRecord
+		record.SilentSince = m.state.Clock().UTC()
+		m.state.UpdateNode(node, record)
+	}
 }
 
 // Remove undoes Add for a dead node.
@@ -88,7 +106,7 @@ func (m *Monitor) Remove(node *state.Node) {
 
 // Observe advances the time, reads the heartbeats that have arrived, and detects dead nodes.
 func (m *Monitor) Observe(elapsed time.Duration) {
-	m.now += elapsed
+	m.state.Now += elapsed
 
 	survey := state.Survey{OldestNetwork: math.MaxUint64}
 	term := m.state.Position().Term
@@ -102,10 +120,18 @@ func (m *Monitor) Observe(elapsed time.Duration) {
 			count.arrived++
 		}
 
+		if member.node.Revoked {
+			continue
+		}
+
 		switch node := member.node; node.Status {
 		case clusterapi.Alive:
 			count.alive++
 			survey.OldestNetwork = min(survey.OldestNetwork, member.networkRevision(term))
+
+			if node.Capability < clusterapi.Version2 {
+				survey.Version1 = node
+			}
 
 			if len(node.Report.Errors) > 0 {
 				survey.Troubled = append(survey.Troubled, node)
@@ -119,6 +145,7 @@ func (m *Monitor) Observe(elapsed time.Duration) {
 
 	m.state.Survey = survey
 	m.adjustGracePeriod(count)
+	m.watchForOutage()
 }
 
 // networkRevision returns 0 if the node still uses the network of another term.
@@ -145,14 +172,14 @@ func (m *Monitor) adjustGracePeriod(count attendance) {
 		m.graceUntil = 0
 	case count.alive == 0:
 		// The control plane may be isolated: the first node back must not get everything.
-		m.graceUntil = m.now + timeout
+		m.graceUntil = m.state.Now + timeout
 	case count.arrived == 0 || !m.Waiting():
 		// Only a new arrival extends a grace period.
 	case count.alive > count.missing:
 		// The control plane is reachable, and the election has already used part of the timeout.
-		m.graceUntil = m.now + timeout*3/5
+		m.graceUntil = m.state.Now + timeout*3/5
 	default:
-		m.graceUntil = m.now + timeout
+		m.graceUntil = m.state.Now + timeout
 	}
 }
 
@@ -161,21 +188,25 @@ func (m *Monitor) collect(member *member) {
 	node := member.node
 	beat, unread, status := m.readMailbox(member)
 
-	if status != node.Status {
-		m.state.SetStatus(node, status)
-		m.network.routes.update(node)
+	changed := status != node.Status
+	if changed {
+		m.changeStatus(node, status)
 	}
 
-	if !unread {
+	maps.DeleteFunc(node.Failures, func(_ state.Workload, at time.Duration) bool {
+		return m.state.Now-at >= failureMemory
+	})
+
+	if !unread || node.Revoked {
 		return
 	}
 
 	member.reported = true
-	member.lastSeen = m.now
+	node.Heard = m.state.Now
 	member.network = beat.Network
 	node.Seen = beat.Store
 
-	if beat.Report != node.Report {
+	if beat.Report != node.Report || changed {
 		m.state.SetReport(node, beat.Report)
 	}
 
@@ -183,9 +214,34 @@ func (m *Monitor) collect(member *member) {
 	record := node.NodeRecord
 	record.Address = beat.Address
 	record.Capability = beat.Capability
+	record.SilentSince = time.Time{}
+	record.Restored = record.Restored && !node.Alive()
 
 	if m.state.UpdateNode(node, record) {
 		m.network.routes.update(node)
+	}
+}
+
+// failureMemory is how long a node is avoided after it could not start a jail.
+const failureMemory = 5 * time.Minute
+
+// changeStatus records an event unless a node merely has the status that it had in the last term.
+func (m *Monitor) changeStatus(node *state.Node, status string) {
+	object := "node/" + node.Name
+	wasSilent := !node.SilentSince.IsZero()
+
+	m.state.SetStatus(node, status)
+
+	switch {
+	case node.Revoked:
+	case status == clusterapi.Dead && !wasSilent:
+		silence := (m.state.Now - node.Heard).Round(time.Second)
+		m.state.Events.Record(object, clusterapi.NodeDead, "no heartbeat for %s; its jails may still run", silence)
+		m.noteSilence(node)
+	case status == clusterapi.Held:
+		m.state.Events.Record(object, clusterapi.NodeHeld, "%s", HeldMessage(node.Name))
+	case status == clusterapi.Alive && wasSilent:
+		m.state.Events.Record(object, clusterapi.NodeAlive, "it sends heartbeats again")
 	}
 }
 
@@ -197,6 +253,8 @@ func (m *Monitor) readMailbox(member *member) (beat clusterapi.Heartbeat, unread
 	defer box.mu.Unlock()
 
 	switch {
+	case member.node.Revoked:
+		status = clusterapi.Dead
 	case box.unread && box.held:
 		status = clusterapi.Held
 	case box.unread:
@@ -215,10 +273,10 @@ func (m *Monitor) readMailbox(member *member) (beat clusterapi.Heartbeat, unread
 }
 
 func (m *Monitor) overdue(member *member) bool {
-	missedGracePeriod := m.graceUntil > member.lastSeen && !m.Waiting()
+	missedGracePeriod := m.graceUntil > member.node.Heard && !m.Waiting()
 	if member.node.Status == clusterapi.Unknown && missedGracePeriod {
 		return true
 	}
 
-	return m.now-member.lastSeen >= m.hub.timing.NodeTimeout
+	return m.state.Now-member.node.Heard >= m.hub.timing.NodeTimeout
 }

@@ -24,6 +24,14 @@ func digestService(name string, endpoints clusterapi.Endpoints) digest {
 		entry, _ = replica.AppendBinary(entry)
 	}
 
+	for _, replica := range endpoints.Standby {
+		entry, _ = replica.AppendBinary(append(entry, "standby"...))
+	}
+
+	if endpoints.Kernel {
+		entry = append(entry, "kernel"...)
+	}
+
 	return sha256.Sum256(entry)
 }
 
@@ -41,10 +49,10 @@ type routeTable struct {
 	shared   bool
 }
 
-// update gives a node a route unless it is dead.
+// update gives a node a route unless it is revoked. A silent node keeps it, as its jails may work.
 func (t *routeTable) update(node *state.Node) {
 	var gateway netip.Addr
-	if node.Status != clusterapi.Dead {
+	if !node.Revoked {
 		gateway = node.Address.Addr()
 	}
 

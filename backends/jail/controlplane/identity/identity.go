@@ -90,7 +90,9 @@ func (r *Registry) Revoke(name string) (changed bool, err error) {
 		return false, err
 	}
 
-	r.deleteTokens(func(_ string, token state.TokenRecord) bool { return token.CreatedBy == name })
+	r.deleteTokens(func(_ string, token state.TokenRecord) bool {
+		return token.CreatedBy == name || token.Node == name
+	})
 
 	identity.Revoked = true
 	r.Set(identity)
@@ -111,8 +113,10 @@ func (r *Registry) CheckJoin(
 	keyReplaced := exists && previous.Key != joining.Key
 	usedUp := token.UsedBy.Name != "" && (token.UsedBy != joining || keyReplaced)
 
-	// Revoking a user frees the name. That of a node is only free once the node has been removed.
-	nameFreed := previous.Revoked && !nodeExists
+	// Revoking a user frees the name. That of a node is only free once the node has been removed,
+	// or for a token that an operator has created for it.
+	newKeyForNode := token.Node == request.Name && previous.Role == clusterapi.RoleNode
+	nameFreed := newKeyForNode || (previous.Revoked && !nodeExists)
 	nameTaken := exists && previous != joining && !nameFreed
 	nameErr := apijail.CheckName(request.Name)
 
@@ -122,17 +126,27 @@ func (r *Registry) CheckJoin(
 		err = reject.Unauthenticated.Errorf("the token is invalid, expired or used: create one with keel cluster token")
 	case nameErr != nil:
 		err = reject.Invalid.Errorf("name %q %v", request.Name, nameErr)
+	case token.Node != "" && token.Node != request.Name:
+		err = reject.Invalid.Errorf("the token is for node %s, not %s: set --node-id", token.Node, request.Name)
 	case len(request.PublicKey) != ed25519.PublicKeySize:
 		err = reject.Invalid.Errorf("the key is not an Ed25519 public key")
 	case (token.Role == clusterapi.RoleNode) != request.Address.Addr().Is4():
 		err = reject.Invalid.Errorf(
 			"the token has the role %s: hosts join with a node token and an IPv4 address, users with another role", token.Role)
+	case previous.Revoked && previous.Key == joining.Key && nodeExists:
+		err = reject.Unauthenticated.Errorf(
+			"the key of %s is revoked: delete cluster-credentials.json in its state directory, and join with a token from keel cluster token --node %[1]s",
+			request.Name)
 	case previous.Revoked && previous.Key == joining.Key:
 		err = reject.Unauthenticated.Errorf(
 			"the key of %s is revoked: delete its credentials file and join again", request.Name)
+	case nameTaken && nodeExists:
+		err = reject.Conflict.Errorf(
+			"the name %s belongs to another node: choose another name, or give that node a new key with a token from keel cluster token --node %[1]s, which keeps its volumes",
+			request.Name)
 	case nameTaken:
 		err = reject.Conflict.Errorf(
-			"the name %s belongs to another %s: choose another name, or remove the node or revoke the user first",
+			"the name %s belongs to another %s: choose another name, or revoke that one first",
 			request.Name, previous.Role)
 	}
 

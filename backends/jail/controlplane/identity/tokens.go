@@ -28,6 +28,10 @@ func (r *Registry) AddToken(secret, creator string, request clusterapi.TokenRequ
 			"a token needs a ttl greater than 0 and at most %gh, and the role node, operator or viewer", MaxTokenTTL.Hours())
 	}
 
+	if request.Node != "" && request.Role != clusterapi.RoleNode {
+		return reject.Invalid.Errorf("only a token with the role node can be for a node")
+	}
+
 	if now.Sub(r.prunedAt).Abs() > pruneInterval {
 		r.prunedAt = now
 		r.deleteTokens(func(_ string, token state.TokenRecord) bool { return now.After(token.Expires) })
@@ -41,6 +45,7 @@ func (r *Registry) AddToken(secret, creator string, request clusterapi.TokenRequ
 		Role:      request.Role,
 		Expires:   now.Add(request.TTL),
 		CreatedBy: creator,
+		Node:      request.Node,
 	})
 
 	return nil

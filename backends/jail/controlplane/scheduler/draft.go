@@ -108,13 +108,20 @@ func (d *draft) homes(jail *state.Jail) (homes [][]string) {
 // pick returns the best node for a jail, or "" and the reasons why none fits. It prefers nodes with
 // fewer siblings, which are the replicas of the same service, then those that rank higher.
 func (d *draft) pick(jail *state.Jail, siblings map[string]int) (best string, rejected rejections) {
-	homes := d.homes(jail)
+	return d.pickAmong(d.homes(jail), jail, siblings)
+}
+
+// pickAmong is pick for a jail whose volumes are on the nodes in homes.
+func (d *draft) pickAmong(
+	homes [][]string, jail *state.Jail, siblings map[string]int,
+) (best string, rejected rejections) {
 	rejected.needs = jail.Needs
-	fewest := math.MaxInt
+	lowest := math.MaxInt
 
 	for node := range d.ranking.All {
 		notRequested := jail.Requested != "" && jail.Requested != node.Name
-		if notRequested || siblings[node.Name] >= fewest {
+		cost := costOf(node, jail, siblings[node.Name])
+		if notRequested || cost >= lowest {
 			continue
 		}
 
@@ -127,11 +134,26 @@ func (d *draft) pick(jail *state.Jail, siblings map[string]int) (best string, re
 		}
 
 		best = node.Name
-		fewest = siblings[node.Name]
-		if fewest == 0 {
+		lowest = cost
+		if lowest == 0 {
 			break
 		}
 	}
 
 	return best, rejected
+}
+
+// costOf grows with the siblings on a node. A node that could not start some jail comes after its
+// equals, and one that could not start this one after all others.
+func costOf(node *state.Node, jail *state.Jail, siblings int) int {
+	cost := 2 * siblings
+
+	switch {
+	case len(node.Failures) == 0:
+		return cost
+	case node.Failed(jail):
+		return cost + math.MaxInt/2
+	default:
+		return cost + 1
+	}
 }

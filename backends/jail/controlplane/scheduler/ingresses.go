@@ -1,6 +1,10 @@
 package scheduler
 
 import (
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
@@ -39,11 +43,11 @@ func (d *draft) placeIngress(ingress *state.Ingress) {
 	var best host
 	for node := range d.ranking.All {
 		candidate := d.host(node)
-		if !rejected.admit(node, ingressMisfit(candidate, &ingress.Document.Spec)) {
+		if !rejected.admit(node, ingressMisfit(candidate, ingress)) {
 			continue
 		}
 
-		if best.node == nil || candidate.ingressCount > best.ingressCount {
+		if best.node == nil || suitsBetter(candidate, best, &ingress.Document.Spec) {
 			best = candidate
 		}
 	}
@@ -60,9 +64,33 @@ func (d *draft) placeIngress(ingress *state.Ingress) {
 	d.editHost(best.node.Name, func(h *host) { h.ingressCount++ })
 }
 
+// suitsBetter puts a node with a DNS provider first, because that works before DNS points at it.
+func suitsBetter(candidate, best host, spec *apijail.IngressSpec) bool {
+	hasProvider := candidate.node.Report.Ingress.ACME
+	if spec.TLS.Email != "" && hasProvider != best.node.Report.Ingress.ACME {
+		return hasProvider
+	}
+
+	return candidate.ingressCount > best.ingressCount
+}
+
+// IngressHeldOn is like [HeldOn].
+func IngressHeldOn(cluster *state.State, ingress *state.Ingress) (name string) {
+	for _, node := range cluster.Survey.Held {
+		_, served := node.Report.Ingress.States[ingress.Name()]
+		if served && mayAdopt(node, ingress.Needs) && ingressObstacle(newHost(node), &ingress.Document.Spec) == "" {
+			name = max(name, node.Name)
+		}
+	}
+
+	return name
+}
+
 // ingressMisfit returns why a node cannot serve an Ingress, or "".
-func ingressMisfit(target host, spec *apijail.IngressSpec) string {
+func ingressMisfit(target host, ingress *state.Ingress) string {
 	node := target.node
+	spec := &ingress.Document.Spec
+
 	if spec.Node != "" && spec.Node != node.Name {
 		return "not spec.node"
 	}
@@ -71,9 +99,23 @@ func ingressMisfit(target host, spec *apijail.IngressSpec) string {
 		return reason
 	}
 
+	return ingressObstacle(target, spec)
+}
+
+// ingressObstacle returns why a node lacks the means to serve an Ingress, or "".
+func ingressObstacle(target host, spec *apijail.IngressSpec) string {
+	node := target.node
+	lacksProvider := spec.TLS.Email != "" && !node.Report.Ingress.ACME
+
+	hasWildcard := slices.ContainsFunc(spec.Hosts(), func(host string) bool {
+		return strings.HasPrefix(host, "*.")
+	})
+
 	switch {
-	case spec.TLS.Email != "" && !node.Report.Ingress.ACME:
-		return "no ACME settings: set dns-provider and dns-credentials on an agent"
+	case lacksProvider && hasWildcard:
+		return "no DNS provider for a wildcard: set dns-provider and dns-credentials on an agent"
+	case lacksProvider && node.Capability < clusterapi.Version2:
+		return "the agent is too old for HTTP-01: upgrade Keel there"
 	case target.anyPortTaken(apijail.IngressPorts(), apijail.IngressJail):
 		return "host port 80 or 443 in use"
 	default:

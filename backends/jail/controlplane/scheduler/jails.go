@@ -8,10 +8,11 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-func (d *draft) decideStandaloneJails() {
+func (d *draft) decideStandaloneJails(snapshot Snapshot) {
 	var names []string
 	for name, jail := range d.cluster.Standalone {
-		if jail.Deleting || jail.Node == "" || evicting(d.cluster, jail) {
+		moving := jail.Node == "" || evicting(d.cluster, jail)
+		if jail.Deleting || moving || startFailure(snapshot, jail) != "" {
 			names = append(names, name)
 		}
 	}
@@ -22,6 +23,11 @@ func (d *draft) decideStandaloneJails() {
 		jail := d.cluster.Standalone[name]
 		if jail.Deleting {
 			d.remove(jail)
+			continue
+		}
+
+		if cause := startFailure(snapshot, jail); cause != "" && !evicting(d.cluster, jail) {
+			d.relocate(jail, cause, nil)
 			continue
 		}
 
@@ -93,13 +99,27 @@ func (d *draft) canForget(jail *state.Jail) bool {
 }
 
 // HeldOn returns the held node that already runs a jail which a restored store lacks, or "".
-func HeldOn(cluster *state.State, jail *state.Jail) (name string) {
-	for _, node := range cluster.Survey.Held {
+func HeldOn(cluster *state.State, jail *state.Jail) string {
+	return newDraft(cluster).heldOn(jail)
+}
+
+func (d *draft) heldOn(jail *state.Jail) (name string) {
+	for _, node := range d.cluster.Survey.Held {
 		allowed := jail.Requested == "" || jail.Requested == node.Name
-		if allowed && node.Report.Jails[jail.Name()].Generation != 0 {
+		if !allowed || !mayAdopt(node, jail.Needs) || node.Report.Jails[jail.Name()].Generation == 0 {
+			continue
+		}
+
+		if misfit(d.host(node), jail, d.homes(jail)) == "" {
 			name = max(name, node.Name)
 		}
 	}
 
 	return name
+}
+
+// mayAdopt reports whether a held node is believed. Any node can claim to have seen another store,
+// and would get the secrets of whatever it says it runs.
+func mayAdopt(node *state.Node, needs state.Requirement) bool {
+	return node.Restored && !node.Cordoned && node.Understands(needs)
 }

@@ -14,7 +14,13 @@ import (
 // A Snapshot is everything that a decision depends on.
 type Snapshot struct {
 	State *state.State
-	Now   time.Duration // on the clock of state.Jail.Withdrawn
+	Now   time.Duration // on the clock of state.State.Now
+
+	// Frozen keeps replicas on their nodes and suspends updates, because many nodes are silent.
+	Frozen bool
+
+	// Patience is how long a node may report an error about a jail before that counts as a failure.
+	Patience time.Duration
 
 	// A ready replica is out of rotation for at least MinWithdrawal before it stops. It then stops
 	// as soon as all nodes have its service's endpoints, and at the latest after MaxWithdrawal.
@@ -27,18 +33,23 @@ type Action string
 
 // The actions on jails.
 const (
-	Place    Action = "place"    // save Step.Jail, which is new, pending, or must leave its node
-	Replace  Action = "replace"  // save Step.Jail in place of a replica that is outdated or being evicted
-	Stop     Action = "stop"     // tell the node to delete the jail
-	Forget   Action = "forget"   // delete the record of a jail that is gone
-	Withdraw Action = "withdraw" // give a replica no new connections
-	Restore  Action = "restore"  // undo Withdraw
-	Explain  Action = "explain"  // record Step.Reason
+	Place    Action = "place"     // save Step.Jail, which is new, pending, or must leave its node
+	Replace  Action = "replace"   // save Step.Jail in place of a replica that is outdated or being evicted
+	Stop     Action = "stop"      // tell the node to delete the jail
+	Forget   Action = "forget"    // delete the record of a jail that is gone
+	Withdraw Action = "withdraw"  // give a replica no new connections
+	Restore  Action = "restore"   // undo Withdraw
+	Explain  Action = "explain"   // record Step.Reason
+	Shun     Action = "shun"      // record that Step.Node cannot start the jail, for Step.Reason
+	Evict    Action = "evict"     // take the jail from the node that cannot start it
+	DropCopy Action = "drop copy" // let Step.Node delete its earlier copy of a replica
 )
 
 // The actions on services and Ingresses.
 const (
 	ForgetService  Action = "forget service"
+	CompleteUpdate Action = "complete update"
+	FailUpdate     Action = "fail update"   // for Step.Reason
 	PlaceIngress   Action = "place ingress" // on Step.Node
 	ForgetIngress  Action = "forget ingress"
 	ExplainIngress Action = "explain ingress"
@@ -49,8 +60,10 @@ type Step struct {
 	Action Action
 	Name   string
 	Node   string      // the destination; empty if a placed jail has to wait for one
-	Reason string      // why it has to wait
-	Jail   *state.Jail // the next generation, for Place and Replace
+	Reason string      // why it has to wait, or what has failed
+	Jail   *state.Jail // the next generation, for Place and Replace; for Shun, the one that has failed
+
+	TimedOut bool // a failed update has reached its deadline, so Reason is not the cause
 }
 
 // A Plan lists steps in the order in which they must be carried out. Every prefix of it leads to a
@@ -63,7 +76,7 @@ func Decide(snapshot Snapshot) Plan {
 	draft := newDraft(snapshot.State)
 
 	draft.decideIngresses()
-	draft.decideStandaloneJails()
+	draft.decideStandaloneJails(snapshot)
 
 	var unsettled []string
 	for name, service := range snapshot.State.Services {
@@ -71,6 +84,7 @@ func Decide(snapshot Snapshot) Plan {
 			unsettled = append(unsettled, name)
 		}
 	}
+
 	slices.Sort(unsettled)
 
 	for _, name := range unsettled {

@@ -36,12 +36,12 @@ func newScene(t *testing.T) scene {
 		return 1, "image"
 	}
 
-	cluster, err := state.New(journal, state.Ranges{}, requirements, records)
+	cluster, err := state.New(journal, state.Ranges{}, requirements, time.Now, records)
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	return scene{Snapshot{State: cluster, Now: time.Hour, MinWithdrawal: time.Second, MaxWithdrawal: time.Minute}}
+	return scene{Snapshot{State: cluster, Now: time.Hour, MinWithdrawal: time.Second, MaxWithdrawal: time.Minute, Patience: time.Second}}
 }
 
 func (s scene) node(name string, cores int64) *state.Node {
@@ -325,6 +325,7 @@ func TestDecide(t *testing.T) {
 		{
 			name: "an update halts while a new replica is not ready",
 			setUp: func(s scene) {
+				s.State.Now = s.Now
 				node := s.node("a", 4)
 				s.declare(2, 1, withVolume)
 				s.replica(1, node)

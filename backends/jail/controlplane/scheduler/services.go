@@ -8,7 +8,7 @@ import (
 )
 
 // Settled reports whether exactly the declared replicas of a service are up to date and on live
-// nodes. [Decide] has then nothing to do for it.
+// nodes. [Decide] has then nothing to do for it until a report changes, or until [Recheck].
 func Settled(cluster *state.State, service *state.Service) bool {
 	declared := service.Document.Spec.Replicas
 
@@ -20,6 +20,10 @@ func Settled(cluster *state.State, service *state.Service) bool {
 		if !cluster.Nodes[replica.Node].Alive() || outdated(cluster, service, replica) {
 			return false
 		}
+
+		if slices.ContainsFunc(cluster.Copies(replica), (*state.Node).Alive) {
+			return false
+		}
 	}
 
 	return len(service.Replicas) == declared
@@ -27,7 +31,9 @@ func Settled(cluster *state.State, service *state.Service) bool {
 
 // outdated reports whether a replica has to be replaced.
 func outdated(cluster *state.State, service *state.Service, replica *state.Jail) bool {
-	return replica.Template != service.Template || evicting(cluster, replica)
+	updated := replica.Template == service.Template || service.Rollout.State == clusterapi.Halted
+
+	return !updated || evicting(cluster, replica)
 }
 
 // A serviceDraft extends a draft by one service as it will be after the plan.
@@ -38,6 +44,10 @@ type serviceDraft struct {
 	service  state.Service  // a copy with its own Replicas
 	siblings map[string]int // the number of replicas on each node
 	noFit    string         // why no further replica fits
+
+	failure    string // why the update has failed
+	timedOut   bool
+	relocating bool // a replica is on its way from a node that cannot start it
 }
 
 func newServiceDraft(cluster *draft, snapshot Snapshot, service *state.Service) *serviceDraft {
@@ -56,11 +66,20 @@ func newServiceDraft(cluster *draft, snapshot Snapshot, service *state.Service) 
 }
 
 func (d *serviceDraft) decide() {
+	d.checkNewReplicas()
+
+	if d.failure != "" {
+		d.conclude()
+		return
+	}
+
 	wanted := d.wanted()
 
 	d.removeSurplus(wanted)
 	d.placeMissing(wanted)
+	d.dropCopies(wanted)
 	d.replaceNext(wanted)
+	d.conclude()
 
 	if d.service.Deleting && len(d.service.Replicas) == 0 {
 		d.add(Step{Action: ForgetService, Name: d.service.Name()})
@@ -100,7 +119,7 @@ func (d *serviceDraft) wanted() int {
 			continue
 		}
 
-		if d.outdated(replica) || (extraIsReady && !d.cluster.Ready(replica)) {
+		if d.outdated(replica) || (extraIsReady && !d.proven(replica)) {
 			return declared + 1
 		}
 	}
@@ -127,14 +146,41 @@ func (d *serviceDraft) placeMissing(wanted int) {
 			d.create(index)
 		case replica.Deleting:
 			// Its successor has to wait for the name.
-		case replica.Node == "", replica.Movable() && d.cluster.Nodes[replica.Node].Status == clusterapi.Dead:
+		case replica.Node == "", d.mustLeaveDeadNode(replica):
 			node, reason := d.pickReplica(replica)
 			if node != "" {
 				d.setReplica(index, d.move(replica, node))
 			} else {
 				d.explain(replica, reason)
 			}
+		default:
+			d.checkStart(replica)
 		}
+	}
+}
+
+func (d *serviceDraft) mustLeaveDeadNode(replica *state.Jail) bool {
+	node := d.cluster.Nodes[replica.Node]
+	if node.Status != clusterapi.Dead || !replica.Movable() {
+		return false
+	}
+
+	return node.Revoked || !d.snapshot.Frozen
+}
+
+// checkStart moves a replica that its node cannot start. If no other node can, its update fails.
+func (d *serviceDraft) checkStart(replica *state.Jail) {
+	cause := startFailure(d.snapshot, replica)
+	if cause == "" {
+		return
+	}
+
+	steps := len(d.plan)
+	hopeful := d.relocate(replica, cause, d.siblings)
+	d.relocating = d.relocating || len(d.plan) > steps
+
+	if !hopeful && replica.Template == d.service.Template {
+		d.fail("%s cannot start on %s: %s", replica.Name(), replica.Node, cause)
 	}
 }
 
@@ -142,9 +188,13 @@ func (d *serviceDraft) placeMissing(wanted int) {
 func (d *serviceDraft) create(index int) {
 	replica := d.service.Replica(index)
 
-	replica.Node = HeldOn(d.cluster, replica)
+	replica.Node = d.heldOn(replica)
 	if replica.Node == "" {
 		replica.Node, replica.Reason = d.pickReplica(replica)
+	}
+
+	if pending := d.service.Replicas[index]; pending != nil {
+		replica.Evictions = pending.Evictions
 	}
 
 	d.save(Place, d.service.Replicas[index], replica)

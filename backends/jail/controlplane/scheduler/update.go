@@ -1,11 +1,15 @@
 package scheduler
 
-import "github.com/tlspu/keel/backends/jail/controlplane/state"
+import (
+	"maps"
+
+	"github.com/tlspu/keel/backends/jail/controlplane/state"
+)
 
 // progress describes a rolling update or a drain.
 type progress struct {
 	next    *state.Jail // the outdated replica whose turn it is, or nil
-	halted  bool        // another replica is unavailable, so a bad version goes no further
+	halted  bool        // another replica is unavailable or unproven, so a bad version goes no further
 	pending bool        // a replica has no node
 }
 
@@ -14,7 +18,8 @@ func (d *serviceDraft) replaceNext(wanted int) {
 	update := d.progress(wanted)
 
 	var successor *state.Jail
-	if update.next != nil && !update.halted {
+	paused := d.snapshot.Frozen || d.relocating || d.failure != ""
+	if update.next != nil && !update.halted && !paused {
 		successor = d.successor(update)
 	}
 
@@ -43,7 +48,7 @@ func (d *serviceDraft) progress(wanted int) (update progress) {
 		case replica.Deleting || !d.cluster.Nodes[replica.Node].Alive():
 			update.halted = true
 		case !d.outdated(replica):
-			update.halted = update.halted || !d.cluster.Ready(replica)
+			update.halted = update.halted || !d.proven(replica)
 		case update.next == nil, d.cluster.Ready(update.next) && !d.cluster.Ready(replica):
 			update.next = replica
 		}
@@ -66,8 +71,24 @@ func (d *serviceDraft) successor(update progress) *state.Jail {
 	}
 
 	if obstacle == "" && !mustLeave {
-		next.Node = old.Node
-		return next
+		if other := d.lessCrowded(old, next); other != "" {
+			next.Node = other
+			return next
+		}
+
+		pulled, failure := d.pulled(node, old)
+		switch {
+		case pulled:
+			d.explain(old, "")
+			next.Node = old.Node
+
+			return next
+		case failure == "":
+			d.explain(old, "waiting for node "+node.Name+" to pull the image")
+			return nil
+		default:
+			return d.successorElsewhere(old, next, failure)
+		}
 	}
 
 	if !old.Movable() {
@@ -90,10 +111,76 @@ func (d *serviceDraft) successor(update progress) *state.Jail {
 
 	// If the extra replica took the last slot, the old one becomes pending and inherits that slot.
 	extra := d.extra()
-	extraTakesOver := extra != nil && d.cluster.Ready(extra) && !d.outdated(extra)
+	extraTakesOver := extra != nil && d.proven(extra) && !d.outdated(extra)
 	if extraTakesOver && !update.pending {
 		return next
 	}
 
 	return nil
+}
+
+// pulled reports whether a node has the image of the update, and otherwise why it cannot get it.
+func (d *serviceDraft) pulled(node *state.Node, old *state.Jail) (done bool, failure string) {
+	if !d.service.MustPull(node, old) {
+		return true, ""
+	}
+
+	pull := node.Report.Pulls[d.service.Image.Ref]
+	if pull.Done {
+		return true, ""
+	}
+
+	if !d.cluster.Reached(node.Report.Synced, d.service.Saved) {
+		return false, "" // an error would be that of an earlier attempt
+	}
+
+	return false, pull.Error
+}
+
+// successorElsewhere is successor for a replica whose node cannot pull the image.
+func (d *serviceDraft) successorElsewhere(old, next *state.Jail, failure string) *state.Jail {
+	if !d.cluster.Nodes[old.Node].Failed(next) && old.Movable() {
+		d.add(Step{
+			Action: Shun,
+			Name:   next.Name(),
+			Node:   old.Node,
+			Reason: failure,
+			Jail:   next,
+		})
+
+		return nil
+	}
+
+	if old.Movable() {
+		next.Node, _ = d.pick(next, d.siblings)
+	}
+
+	if next.Node == "" || d.cluster.Nodes[next.Node].Failed(next) {
+		d.fail("%s: node %s: %s", old.Name(), old.Node, failure)
+		return nil
+	}
+
+	return next
+}
+
+// lessCrowded returns a node to which an update should move a replica to spread the service, or "".
+func (d *serviceDraft) lessCrowded(old, next *state.Jail) string {
+	if !old.Movable() || d.siblings[old.Node] < 2 {
+		return ""
+	}
+
+	// Only those count that will stay.
+	siblings := maps.Clone(d.siblings)
+	siblings[old.Node]--
+
+	if extra := d.extra(); extra != nil && extra.Index != old.Index {
+		siblings[extra.Node]--
+	}
+
+	node, _ := d.pick(next, siblings)
+	if node == "" || siblings[node] >= siblings[old.Node] || d.cluster.Nodes[node].Failed(next) {
+		return ""
+	}
+
+	return node
 }

@@ -92,6 +92,12 @@ func (s schema) add(records *Records, key string, data []byte) error {
 		return addTo(s, &records.Identities, key, data)
 	case TokenPrefix:
 		return addTo(s, &records.Tokens, key, data)
+	case ServingPrefix:
+		return addTo(s, &records.Serving, key, data)
+	case RevisionPrefix:
+		return addTo(s, &records.Revisions, key, data)
+	case EventPrefix:
+		return addTo(s, &records.Events, key, data)
 	default:
 		return fmt.Errorf("record %s was written by a newer Keel (this build does not know its kind): upgrade Keel",
 			key)
@@ -165,4 +171,19 @@ func (s schema) migrate(key string, data []byte) ([]byte, error) {
 	}
 
 	return statefile.Format{Version: s.version()}.Encode(members)
+}
+
+// MarkRestored changes the records of a backup for its restore: see [NodeRecord.Restored].
+func MarkRestored(stored map[string][]byte) error {
+	records, err := Decode(stored)
+	if err != nil {
+		return err
+	}
+
+	for name, node := range records.Nodes {
+		node.Restored = true
+		stored[NodePrefix+name] = Encode(node)
+	}
+
+	return nil
 }

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"slices"
 	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
@@ -18,6 +19,8 @@ type Jail struct {
 	Revision  uint64        // of this generation; 0 if it is from an earlier term
 	Reason    string        // why it cannot be placed or moved
 	Withdrawn time.Duration // the time at which it stopped getting new connections; 0 if it gets them
+	Trial     Trial
+	Evictions int // how often it has left a node that could not start it
 
 	// Assigned caches the document as it is sent to the node, so that deltas only compare pointers.
 	Assigned *apijail.Jail
@@ -51,6 +54,7 @@ func (j *Jail) Name() string { return j.Document.Metadata.Name }
 func (j *Jail) Next() *Jail {
 	next := &Jail{JailRecord: j.JailRecord, Resources: j.Resources, Needs: j.Needs, Reason: j.Reason}
 	next.Generation = 0
+	next.Evictions = j.Evictions
 
 	return next
 }
@@ -91,16 +95,18 @@ func (s *State) Ready(jail *Jail) bool {
 func (s *State) SaveJail(jail *Jail) {
 	for volume := range jail.BoundVolumes {
 		if jail.Node != "" && s.Volumes.Recorded[volume] == "" {
-			s.Volumes.Recorded[volume] = jail.Node
-			s.journal.Put(VolumePrefix+volume, VolumeRecord{Node: jail.Node})
+			exists := slices.Contains(s.Volumes.reported[volume], jail.Node)
+			s.saveVolume(volume, VolumeRecord{Node: jail.Node, Empty: !exists})
 		}
 	}
 
 	jail.Generation = s.journal.nextGeneration()
 	s.journal.Put(JailPrefix+jail.Name(), &jail.JailRecord)
 	jail.Revision = s.journal.Revision()
+	jail.Trial = Trial{Since: s.Now}
 
 	if old := s.Jails[jail.Name()]; old != nil {
+		s.leaveCopy(old, jail.Node)
 		s.unindexJail(old)
 	}
 
@@ -109,6 +115,7 @@ func (s *State) SaveJail(jail *Jail) {
 
 // ForgetJail deletes the record of a jail.
 func (s *State) ForgetJail(jail *Jail) {
+	s.forgetServing(jail)
 	s.journal.Delete(JailPrefix + jail.Name())
 	s.unindexJail(jail)
 }

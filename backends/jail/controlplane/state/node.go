@@ -1,6 +1,10 @@
 package state
 
 import (
+	"net/netip"
+	"strconv"
+	"time"
+
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 )
@@ -13,6 +17,13 @@ type Node struct {
 	Report *clusterapi.Report
 	Seen   clusterapi.Position // the newest state of the store that it has received
 
+	Revoked bool          // its key is
+	Since   time.Duration // when it got its Status
+	Heard   time.Duration // when its last heartbeat arrived
+
+	Serving  map[string]netip.Addr      // see ServingRecord
+	Failures map[Workload]time.Duration // when it could not start something
+
 	Jails     map[string]*Jail
 	Ingresses map[string]*Ingress
 	Changed   uint64 // the revision at which its assignments last changed
@@ -20,6 +31,25 @@ type Node struct {
 	placed    clusterapi.Resources // of Jails
 	unmanaged clusterapi.Resources // of the jails that the cluster does not own
 	rank      rank                 // its entry in the Ranking
+}
+
+// A Workload identifies the replicas of one template, or a standalone jail.
+type Workload string
+
+// WorkloadOf returns the workload to which a jail belongs.
+func WorkloadOf(jail *Jail) Workload {
+	if jail.Service != "" {
+		return Workload(jail.Service + "@" + strconv.FormatUint(jail.Template, 16))
+	}
+
+	return Workload(jail.Name())
+}
+
+// Failed reports whether the node has recently been unable to start a jail like this one.
+func (n *Node) Failed(jail *Jail) bool {
+	_, failed := n.Failures[WorkloadOf(jail)]
+
+	return failed
 }
 
 // Alive reports whether the node sends heartbeats and follows this store.
@@ -47,6 +77,8 @@ func (s *State) indexNode(record NodeRecord) *Node {
 		Report:     new(clusterapi.Report),
 		Jails:      map[string]*Jail{},
 		Ingresses:  map[string]*Ingress{},
+		Serving:    map[string]netip.Addr{},
+		Failures:   map[Workload]time.Duration{},
 	}
 
 	s.Nodes[node.Name] = node
@@ -79,6 +111,10 @@ func (s *State) UpdateNode(node *Node, record NodeRecord) (changed bool) {
 
 // RemoveNode deletes a node, to which nothing may be assigned.
 func (s *State) RemoveNode(node *Node) {
+	for _, name := range SortedKeys(node.Serving) {
+		s.DropCopy(name, node)
+	}
+
 	s.Volumes.replaceReported(node.Name, node.Report.Volumes, nil)
 	s.Ranking.remove(node)
 	delete(s.subnets, node.Subnet)
@@ -90,8 +126,13 @@ func (s *State) RemoveNode(node *Node) {
 // SetStatus records that a node has, for example, become alive or dead.
 func (s *State) SetStatus(node *Node, status string) {
 	node.Status = status
+	node.Since = s.Now
 	s.touched = true
 	s.unsettleServicesOn(node)
+
+	for _, jail := range node.Jails {
+		jail.Trial.interrupt()
+	}
 }
 
 func (s *State) unsettleServicesOn(node *Node) {
@@ -100,19 +141,28 @@ func (s *State) unsettleServicesOn(node *Node) {
 			service.Settled = false
 		}
 	}
+
+	for name := range node.Serving {
+		s.unsettleServiceOf(name)
+	}
+}
+
+func (s *State) unsettleServiceOf(replica string) {
+	if jail := s.Jails[replica]; jail != nil && jail.Service != "" {
+		s.Services[jail.Service].Settled = false
+	}
 }
 
 // SetReport records a node's complete report, which must not be modified afterwards.
 func (s *State) SetReport(node *Node, report *clusterapi.Report) {
 	s.Volumes.replaceReported(node.Name, node.Report.Volumes, report.Volumes)
 
-	for name, jail := range node.Jails {
-		if service := s.Services[jail.Service]; service != nil && service.Settled {
-			service.Settled = !affectsService(node.Report.Jails[name], report.Jails[name])
-		}
-	}
-
+	previous := node.Report
 	node.Report = report
+
+	s.observeJails(node, previous)
+	s.noteVolumes(node)
+
 	node.unmanaged = clusterapi.Resources{}
 	for _, reported := range report.Jails {
 		if reported.Generation == 0 {
@@ -125,8 +175,70 @@ func (s *State) SetReport(node *Node, report *clusterapi.Report) {
 	s.touched = true
 }
 
-func affectsService(before, after clusterapi.JailState) bool {
+// observeJails draws the conclusions from a node's new report about its assigned jails and copies.
+func (s *State) observeJails(node *Node, previous *clusterapi.Report) {
+	newAddresses := false
+
+	for name, jail := range node.Jails {
+		before := previous.Jails[name]
+		after := node.Report.Jails[name]
+
+		current := after.Generation == jail.Generation
+		if current {
+			jail.Trial.observe(&after.Status, s.Now)
+		}
+
+		service := s.Services[jail.Service]
+		if service == nil {
+			continue
+		}
+
+		if affectsService(&before, &after) {
+			service.Settled = false
+		}
+
+		if isDownloading(service, jail, previous, node.Report) {
+			service.Progress = s.Now
+		}
+
+		if current && after.Status.Ready && !jail.Deleting {
+			jail.Evictions = 0
+			newAddresses = node.noteServing(name, &after) || newAddresses
+		}
+	}
+
+	if newAddresses {
+		s.saveServing(node)
+	}
+
+	for name := range node.Serving {
+		if node.Jails[name] == nil {
+			s.unsettleServiceOf(name)
+		}
+	}
+}
+
+func affectsService(before, after *clusterapi.JailState) bool {
 	return before.Generation != after.Generation ||
 		before.Status.Ready != after.Status.Ready ||
+		before.Status.Phase != after.Status.Phase ||
+		before.Status.Restarts != after.Status.Restarts ||
 		before.Status.Address != after.Status.Address
+}
+
+// isDownloading reports whether the pull of a service's image has advanced between two reports.
+func isDownloading(service *Service, replica *Jail, before, after *clusterapi.Report) bool {
+	if service.Rollout.State != clusterapi.Progressing {
+		return false
+	}
+
+	if after.Pulls[service.Image.Ref].Bytes > before.Pulls[service.Image.Ref].Bytes {
+		return true
+	}
+
+	// The message of a jail that waits for its image has the number of bytes.
+	was := before.Jails[replica.Name()].Status
+	is := after.Jails[replica.Name()].Status
+
+	return !replica.Trial.Ran && was.Progressing && is.Progressing && was.Message != is.Message
 }

@@ -30,6 +30,9 @@ const (
 	VolumePrefix   = "volume/"
 	IdentityPrefix = "identity/"
 	TokenPrefix    = "token/"
+	ServingPrefix  = "serving/"  // and the name of a node
+	RevisionPrefix = "revision/" // and SERVICE/NUMBER
+	EventPrefix    = "event/"    // and its place in a ring of MaxEvents
 )
 
 // Records is the decoded content of a store. The maps are keyed by what follows the prefix.
@@ -45,6 +48,9 @@ type Records struct {
 	Volumes    map[string]VolumeRecord
 	Identities map[string]clusterapi.Identity
 	Tokens     map[string]TokenRecord
+	Serving    map[string]ServingRecord
+	Revisions  map[string]RevisionRecord
+	Events     map[string]clusterapi.Event
 }
 
 // Meta describes the cluster as a whole.
@@ -66,6 +72,19 @@ type NodeRecord struct {
 
 	// Capability is the capability version of the agent's last heartbeat, or 0 before the first.
 	Capability int `json:"capability,omitzero"`
+
+	// SilentSince is when it was declared dead. It is stored so that a new leader does not wait anew.
+	SilentSince time.Time `json:"silentSince,omitzero"`
+
+	// Restored is set by the restore of a backup, until the node follows this store. Only such a
+	// node is believed if it claims jails that the store lacks.
+	Restored bool `json:"restored,omitzero"`
+}
+
+// A ServingRecord lists the replicas that have been ready on a node, and may still run there. It
+// tells a new leader the addresses on a silent node.
+type ServingRecord struct {
+	Replicas map[string]netip.Addr `json:"replicas"` // by name
 }
 
 // A JailRecord is one generation of a jail, and its node.
@@ -91,6 +110,29 @@ type ServiceRecord struct {
 	VIP      netip.Addr       `json:"vip"`
 	Template uint64           `json:"template"` // identifies the template together with its image
 	Deleting bool             `json:"deleting,omitzero"`
+
+	// Restart is the revision of the last keel rollout restart, or 0. It is part of Template.
+	Restart int     `json:"restart,omitzero"`
+	Rollout Rollout `json:"rollout,omitzero"`
+}
+
+// A Rollout is the state of a service's current revision.
+type Rollout struct {
+	Revision int       `json:"revision"`
+	Created  time.Time `json:"created,omitzero"`
+	State    string    `json:"state"`            // clusterapi.Progressing, Complete or Halted
+	Good     int       `json:"good,omitzero"`    // the last complete revision before it, or 0
+	Failure  string    `json:"failure,omitzero"` // of this revision, or of the one that was rolled back
+}
+
+// A RevisionRecord is an earlier version of a service's template.
+type RevisionRecord struct {
+	Service  string           `json:"service"`
+	Template apijail.Template `json:"template"`
+	Image    clusterapi.Image `json:"image"`
+	ID       uint64           `json:"id"` // see ServiceRecord.Template
+	Restart  int              `json:"restart,omitzero"`
+	Rollout  Rollout          `json:"rollout"` // as it ended
 }
 
 // An IngressRecord is one generation of an Ingress, and its node.
@@ -104,6 +146,9 @@ type IngressRecord struct {
 // A VolumeRecord is the location of a volume. It outlives the jails that use the volume.
 type VolumeRecord struct {
 	Node string `json:"node"`
+
+	// Empty is true until the node has created the volume. Only then may a jail start without it.
+	Empty bool `json:"empty,omitzero"`
 }
 
 // A TokenRecord is a join token without its secret.
@@ -111,6 +156,7 @@ type TokenRecord struct {
 	Role      string    `json:"role"`
 	Expires   time.Time `json:"expires"`
 	CreatedBy string    `json:"createdBy"`
+	Node      string    `json:"node,omitzero"` // see clusterapi.TokenRequest
 
 	// UsedBy may repeat its request, in case the response was lost.
 	UsedBy clusterapi.Identity `json:"usedBy,omitzero"`

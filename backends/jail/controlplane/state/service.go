@@ -2,18 +2,25 @@ package state
 
 import (
 	"crypto/sha256"
-	"net/netip"
 	"slices"
+	"strconv"
+	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
 )
 
 // A Service is a service with its replicas.
 type Service struct {
 	ServiceRecord
 
-	Replicas  map[int]*Jail // by index
+	Replicas  map[int]*Jail    // by index
+	Revisions []RevisionRecord // earlier ones, oldest first
 	Published Published
+
+	Saved    uint64        // the store's revision at its last change; 0 if that was in an earlier term
+	Progress time.Duration // when its update last got ahead
+	Recheck  time.Duration // when scheduling must look at it again, even if nothing changes; 0: never
 
 	// Settled lets scheduling skip the service until it, a replica or a replica's node changes.
 	Settled bool
@@ -21,7 +28,12 @@ type Service struct {
 	// Derived from the template.
 	resources clusterapi.Resources
 	needs     Requirement
+	replica   apijail.Service // the document with what each replica gets in addition
 }
+
+// RestartVariable is set in the replicas of a service after keel rollout restart. Its new value is
+// what makes an agent restart them.
+const RestartVariable = "KEEL_RESTARTED_AT_REVISION"
 
 // Published is what nodes are told about a service.
 type Published struct {
@@ -37,7 +49,7 @@ func (s *Service) Name() string { return s.Document.Metadata.Name }
 func (s *Service) Replica(index int) *Jail {
 	return &Jail{
 		JailRecord: JailRecord{
-			Document: s.Document.Replica(index),
+			Document: s.replica.Replica(index),
 			Image:    s.Image,
 			Recreate: true,
 			Service:  s.Name(),
@@ -52,11 +64,54 @@ func (s *Service) Replica(index int) *Jail {
 // SaveService stores a new or changed service.
 func (s *State) SaveService(record ServiceRecord) {
 	s.journal.Put(ServicePrefix+record.Document.Metadata.Name, record)
+
+	name := record.Document.Metadata.Name
+
+	var before Rollout
+	if old := s.Services[name]; old != nil {
+		before = old.Rollout
+	}
+
 	s.indexService(record)
+
+	service := s.Services[name]
+	service.Saved = s.journal.Revision()
+
+	if service.Rollout != before {
+		s.beginPhase(service)
+	}
+}
+
+// beginPhase gives the replicas a fresh start, and tells their nodes which image to pull.
+func (s *State) beginPhase(service *Service) {
+	service.Progress = s.Now
+
+	for _, replica := range service.Replicas {
+		replica.Trial.Crash = ""
+
+		if node := s.Nodes[replica.Node]; node != nil && replica.Image != service.Image {
+			node.Changed = s.journal.Revision()
+		}
+	}
+}
+
+// Stateful reports whether the replicas have volumes.
+func (s *Service) Stateful() bool { return len(s.Document.Spec.Template.Volumes) > 0 }
+
+// MustPull reports whether the node of a replica has to fetch an image before the replica is replaced.
+func (s *Service) MustPull(node *Node, replica *Jail) bool {
+	fromRegistry := s.Image.Local == ""
+	updating := s.Rollout.State == clusterapi.Progressing
+
+	return updating && fromRegistry && replica.Image != s.Image && node.Capability >= clusterapi.Version2
 }
 
 // ForgetService deletes the record of a service that has no replicas.
 func (s *State) ForgetService(name string) {
+	for _, record := range s.Services[name].Revisions {
+		s.journal.Delete(revisionKey(record))
+	}
+
 	s.journal.Delete(ServicePrefix + name)
 	delete(s.Services, name)
 }
@@ -69,46 +124,36 @@ func (s *State) indexService(record ServiceRecord) {
 		s.Services[name] = service
 	}
 
-	template := record.Document.Spec.Template
+	if record.Rollout.Revision == 0 { // from before there were revisions
+		record.Rollout = Rollout{Revision: 1, State: clusterapi.Complete}
+	}
+
+	template := replicaTemplate(&record)
+	service.replica = record.Document
+	service.replica.Spec.Template = template
 	service.ServiceRecord = record
 	service.Settled = false
 	service.resources = resourcesOf(template.Resources.CPU, template.Resources.Memory)
 	service.needs = s.requirements.ofJail(template)
 }
 
-// Endpoints returns the replicas of a service that should get new connections.
-func (s *State) Endpoints(service *Service) clusterapi.Endpoints {
-	port := uint16(service.Document.Spec.Port)
-	endpoints := clusterapi.Endpoints{VIP: netip.AddrPortFrom(service.VIP, port)}
+// replicaTemplate adds the default probe, and the mark of a restart.
+func replicaTemplate(record *ServiceRecord) apijail.Template {
+	const probePeriodSeconds = 2
 
-	for _, replica := range service.Replicas {
-		node := s.Nodes[replica.Node]
-		if node == nil || replica.Withdrawn != 0 {
-			continue
-		}
-
-		// A held node gets no assignments, so any generation that it runs has to do.
-		reported := node.Report.Jails[replica.Name()]
-		servesWhileHeld := node.Status == clusterapi.Held && reported.Generation != 0 && reported.Status.Ready
-		if !servesWhileHeld && !s.Ready(replica) {
-			continue
-		}
-
-		// A node must not direct traffic outside its own subnet.
-		address, err := netip.ParseAddr(reported.Status.Address)
-		if err == nil && node.Subnet.Contains(address) {
-			endpoints.Replicas = append(endpoints.Replicas, netip.AddrPortFrom(address, port))
+	template := record.Document.Spec.Template
+	if template.ReadinessProbe == nil {
+		template.ReadinessProbe = &apijail.Probe{
+			TCPSocket:     &apijail.TCPSocketAction{Port: record.Document.Spec.Port},
+			PeriodSeconds: probePeriodSeconds,
 		}
 	}
 
-	slices.SortFunc(endpoints.Replicas, netip.AddrPort.Compare)
+	if record.Restart != 0 {
+		isMark := func(variable apijail.EnvVar) bool { return variable.Name == RestartVariable }
+		mark := apijail.EnvVar{Name: RestartVariable, Value: strconv.Itoa(record.Restart)}
+		template.Env = append(slices.DeleteFunc(slices.Clone(template.Env), isMark), mark)
+	}
 
-	return endpoints
-}
-
-// Propagated reports whether all live nodes use the current endpoints of a service.
-func (s *State) Propagated(service *Service) bool {
-	published := &service.Published
-
-	return s.Survey.OldestNetwork >= published.Revision && published.Endpoints.Equal(s.Endpoints(service))
+	return template
 }

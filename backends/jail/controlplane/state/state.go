@@ -10,6 +10,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/store"
@@ -28,10 +29,17 @@ type State struct {
 	Volumes    Volumes
 	Ranking    Ranking
 	Survey     Survey
+	Events     *Events
+
+	// Now is the time since the term began. It is counted, so a jump of the clock has no effect.
+	Now time.Duration
+	// Clock tells the time for records that outlive the term.
+	Clock func() time.Time `json:"-"`
 
 	journal      *Journal
 	requirements Requirements
 	subnets      map[netip.Prefix]bool
+	copies       map[string][]*Node // see Copies
 
 	// For TakeChanged.
 	touched      bool
@@ -42,13 +50,19 @@ type State struct {
 type Survey struct {
 	Held     []*Node
 	Troubled []*Node // alive, and reporting errors
+	Version1 *Node   // a live node whose agent has capability version 1, or nil
+
+	// Silent is true while a node is dead that may still be running, with the endpoints that it had.
+	Silent bool
 
 	// OldestNetwork is the revision of the network that all live nodes have reached.
 	OldestNetwork uint64
 }
 
 // New indexes the records. The error wraps [store.ErrCorrupt].
-func New(journal *Journal, ranges Ranges, requirements Requirements, records *Records) (*State, error) {
+func New(
+	journal *Journal, ranges Ranges, requirements Requirements, clock func() time.Time, records *Records,
+) (*State, error) {
 	s := &State{
 		Ranges:       ranges,
 		Nodes:        make(map[string]*Node, len(records.Nodes)),
@@ -58,13 +72,16 @@ func New(journal *Journal, ranges Ranges, requirements Requirements, records *Re
 		Ingresses:    map[string]*Ingress{},
 		Volumes:      newVolumes(records.Volumes),
 		Ranking:      newRanking(),
+		Events:       newEvents(journal, clock, records.Events),
+		Clock:        clock,
+		copies:       map[string][]*Node{},
 		journal:      journal,
 		requirements: requirements,
 		subnets:      map[netip.Prefix]bool{},
 	}
 
 	for _, record := range records.Nodes {
-		s.indexNode(record)
+		s.indexNode(record).Revoked = records.Identities[record.Name].Revoked
 	}
 
 	for _, record := range records.Services {
@@ -85,6 +102,9 @@ func New(journal *Journal, ranges Ranges, requirements Requirements, records *Re
 		s.indexIngress(record, 0)
 	}
 
+	s.loadServing(records.Serving)
+	s.loadRevisions(records.Revisions)
+
 	return s, nil
 }
 
@@ -95,6 +115,9 @@ func (s *State) Position() clusterapi.Position { return s.journal.Position() }
 func (s *State) Reached(position clusterapi.Position, revision uint64) bool {
 	return position.Term == s.Position().Term && position.Revision >= revision
 }
+
+// Touch requests a scheduling pass.
+func (s *State) Touch() { s.touched = true }
 
 // TakeChanged reports whether there may be something to schedule since its last call.
 func (s *State) TakeChanged() bool {

@@ -9,19 +9,36 @@ import (
 // Volumes knows where volumes are.
 type Volumes struct {
 	Recorded map[string]string   // the node of each volume that a cluster jail has used
+	empty    map[string]bool     // see VolumeRecord
 	reported map[string][]string // the nodes that list a volume, even that of a local jail
 }
 
 func newVolumes(records map[string]VolumeRecord) Volumes {
 	volumes := Volumes{
 		Recorded: make(map[string]string, len(records)),
+		empty:    map[string]bool{},
 		reported: map[string][]string{},
 	}
 	for name, record := range records {
-		volumes.Recorded[name] = record.Node
+		volumes.index(name, record)
 	}
 
 	return volumes
+}
+
+func (v Volumes) index(name string, record VolumeRecord) {
+	v.Recorded[name] = record.Node
+
+	if record.Empty {
+		v.empty[name] = true
+	} else {
+		delete(v.empty, name)
+	}
+}
+
+// HasData reports whether the recorded node of a volume has had it.
+func (v Volumes) HasData(volume string) bool {
+	return v.Recorded[volume] != "" && !v.empty[volume]
 }
 
 // Nodes returns the recorded node of a volume, or else the nodes that report one, in order.
@@ -52,4 +69,47 @@ func (v Volumes) replaceReported(node string, before, after []jailapi.Volume) {
 func (s *State) ForgetVolume(name string) {
 	s.journal.Delete(VolumePrefix + name)
 	delete(s.Volumes.Recorded, name)
+	delete(s.Volumes.empty, name)
+}
+
+// DiscardVolume lets the jails of a volume that its node has lost start with an empty one.
+func (s *State) DiscardVolume(name string) {
+	s.saveVolume(name, VolumeRecord{Node: s.Volumes.Recorded[name], Empty: true})
+}
+
+func (s *State) saveVolume(name string, record VolumeRecord) {
+	s.journal.Put(VolumePrefix+name, record)
+	s.Volumes.index(name, record)
+
+	if node := s.Nodes[record.Node]; node != nil {
+		node.Changed = s.journal.Revision()
+	}
+}
+
+// noteVolumes records which volumes a node has created. Its list may be older than the states of
+// its jails, so a running jail counts too.
+func (s *State) noteVolumes(node *Node) {
+	if len(s.Volumes.empty) == 0 {
+		return
+	}
+
+	note := func(name string) {
+		if s.Volumes.empty[name] && s.Volumes.Recorded[name] == node.Name {
+			s.saveVolume(name, VolumeRecord{Node: node.Name})
+		}
+	}
+
+	for _, volume := range node.Report.Volumes {
+		note(volume.Name)
+	}
+
+	for _, name := range SortedKeys(node.Jails) {
+		jail := node.Jails[name]
+		reported := node.Report.Jails[name]
+		if reported.Generation == jail.Generation && reported.Status.Running {
+			for volume := range jail.BoundVolumes {
+				note(volume)
+			}
+		}
+	}
 }

@@ -2,6 +2,7 @@ package freebsd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -29,7 +30,7 @@ func (n network) configureCluster(ctx context.Context, c driver.Cluster, address
 		}
 	}
 
-	return err
+	return errors.Join(err, n.configureFrontends(ctx, c))
 }
 
 // clusterCommands returns the commands that are safe to run, even with an error.

@@ -22,6 +22,8 @@ const anchor = "keel-ingress"
 // redirects is the stored source of the anchor's rules.
 type redirects struct {
 	Links map[string]redirect `json:"links"`
+	// Frontends are those of the cluster that bypass the proxy.
+	Frontends []driver.Frontend `json:"frontends,omitempty"`
 	// Loaded is what pfctl printed after the rules were loaded. Comparing with it avoids parsing
 	// that output, which differs between releases. It is empty while a change is in progress.
 	Loaded string `json:"loaded"`
@@ -34,6 +36,8 @@ type redirect struct {
 
 // rules returns the anchor in the syntax of pf.conf(5).
 func (r redirects) rules() (text []byte) {
+	text = frontendRules(r.Frontends)
+
 	for _, link := range slices.Sorted(maps.Keys(r.Links)) {
 		for _, p := range r.Links[link].Ports {
 			if p.HostIP == "" {
@@ -146,12 +150,19 @@ func (n network) Publish(ctx context.Context, l driver.Link, ports []apijail.Por
 	})
 }
 
-// updateAnchor stores the changed redirects first, so that an interrupted load shows as drift.
-func (n network) updateAnchor(ctx context.Context, change func(map[string]redirect)) error {
-	r, exists, err := n.readRedirects()
-	change(r.Links)
+func (r redirects) empty() bool { return len(r.Links) == 0 && len(r.Frontends) == 0 }
 
-	if err != nil || (!exists && len(r.Links) == 0) {
+// updateAnchor changes the published ports.
+func (n network) updateAnchor(ctx context.Context, change func(map[string]redirect)) error {
+	return n.updateRedirects(ctx, func(r *redirects) { change(r.Links) })
+}
+
+// updateRedirects stores the changed redirects first, so that an interrupted load shows as drift.
+func (n network) updateRedirects(ctx context.Context, change func(*redirects)) error {
+	r, exists, err := n.readRedirects()
+	change(&r)
+
+	if err != nil || (!exists && r.empty()) {
 		return err
 	}
 
@@ -170,7 +181,7 @@ func (n network) updateAnchor(ctx context.Context, change func(map[string]redire
 		return fmt.Errorf("load pf anchor %s: %w", anchor, err)
 	}
 
-	if len(r.Links) == 0 {
+	if r.empty() {
 		return os.Remove(n.redirectsFile())
 	}
 

@@ -64,6 +64,7 @@ func New(o Options) (driver.Driver, error) {
 		Mounts:           mounts{s},
 		Network:          network{s},
 		ConfigureCluster: network{s}.configureCluster,
+		ShortenKeepAlive: shortenKeepAlive,
 		NewImage: func(image, _ string) string {
 			return "run keel image import " + image + " FILE with a tarball of its root file system"
 		},

@@ -31,6 +31,11 @@ type firewall struct {
 	// Cluster and Services are the address ranges of the cluster, if the host is in one.
 	Cluster  netip.Prefix `json:"cluster"`
 	Services netip.Prefix `json:"services"`
+	// Subnet is this host's part of Cluster.
+	Subnet    netip.Prefix      `json:"subnet,omitzero"`
+	Frontends []driver.Frontend `json:"frontends,omitempty"`
+	// FiltersBridges is true if packets between the jails of a bridge pass through this table.
+	FiltersBridges bool `json:"filtersBridges,omitempty"`
 	// Digest is that of the table as read back after the last change.
 	Digest string `json:"digest"`
 }
@@ -185,6 +190,10 @@ func (f firewall) load() error {
 	f.addMasquerading(rules)
 	f.addPublishedPorts(rules)
 
+	if f.Cluster.IsValid() {
+		f.addFrontends(rules)
+	}
+
 	return conn.Flush()
 }
 
@@ -219,6 +228,12 @@ func (r ruleset) chain(
 func (f firewall) addForwardChain(r ruleset) {
 	forward := r.chain("forward", nftables.ChainTypeFilter, nftables.ChainHookForward, nftables.ChainPriorityFilter)
 	forward(matchConntrack(expr.CtKeySTATE, expr.CtStateBitESTABLISHED|expr.CtStateBitRELATED), accept())
+
+	// An invalid packet of a replica is not translated back. Its client would answer with a reset.
+	if f.Cluster.IsValid() {
+		forward(matchSource(f.Cluster), matchInvalid(), verdict(expr.VerdictDrop, ""))
+	}
+
 	forward(matchPublished(), accept())
 
 	for _, bridge := range f.Bridges {
@@ -245,12 +260,29 @@ func (f firewall) addForwardChain(r ruleset) {
 	forward(matchToJail(), verdict(expr.VerdictDrop, ""))
 }
 
-// addInputChain keeps everything but the host and its default bridge away from the virtual IPs.
+// addInputChain keeps everything but the host and its default bridge away from the virtual IPs, and
+// those from the programs of the host that listen on all addresses.
 func (f firewall) addInputChain(r ruleset) {
+	vips := r.chain("vips", "", nil, nil)
+	vips(matchPublished(), accept())
+	vips(matchConntrack(expr.CtKeySTATE, expr.CtStateBitESTABLISHED|expr.CtStateBitRELATED), accept())
+	vips(matchMeta(expr.MetaKeyL4PROTO, []byte{unix.IPPROTO_ICMP}), accept())
+
+	// A packet misses its translation if it is invalid, or arrives just as the table is replaced.
+	// A reset would end a good connection, whereas a dropped packet is sent again.
+	for _, frontend := range f.Frontends {
+		vips(matchFrontend(frontend), verdict(expr.VerdictDrop, ""))
+	}
+
+	vips(matchProtocol("tcp"), []expr.Any{&expr.Reject{Type: unix.NFT_REJECT_TCP_RST}})
+	vips(verdict(expr.VerdictDrop, ""))
+
+	toVIP := matchSubnet(destinationOffset, f.Services)
+
 	input := r.chain("input", nftables.ChainTypeFilter, nftables.ChainHookInput, nftables.ChainPriorityFilter)
-	input(matchMeta(expr.MetaKeyIIFNAME, []byte(apijail.DefaultBridge+"\x00")), accept())
-	input(matchMeta(expr.MetaKeyIIFNAME, []byte("lo\x00")), accept())
-	input(matchSubnet(destinationOffset, f.Services), verdict(expr.VerdictDrop, ""))
+	input(toVIP, matchFromDefaultBridge(), verdict(expr.VerdictJump, "vips"))
+	input(toVIP, matchMeta(expr.MetaKeyIIFNAME, []byte("lo\x00")), verdict(expr.VerdictJump, "vips"))
+	input(toVIP, verdict(expr.VerdictDrop, ""))
 }
 
 func (f firewall) addMasquerading(r ruleset) {
@@ -267,6 +299,11 @@ func (f firewall) addMasquerading(r ruleset) {
 	for _, link := range slices.Sorted(maps.Keys(f.Targets)) {
 		target := f.Targets[link].Address
 		postrouting(matchPublished(), matchSource(target), matchDestination(target.Addr().AsSlice()), masquerade)
+	}
+
+	// Otherwise a replica on the same bridge would reply from its own address.
+	if f.Subnet.IsValid() && !f.FiltersBridges {
+		postrouting(matchPublished(), matchSource(f.Subnet), matchSubnet(destinationOffset, f.Subnet), masquerade)
 	}
 
 	postrouting(matchToJail(), accept())
@@ -325,22 +362,40 @@ func matchPublished() []expr.Any {
 	return matchConntrack(expr.CtKeySTATUS, dstNAT)
 }
 
-func forwardPort(p apijail.Port, to netip.Addr) []expr.Any {
-	protocol := map[string]byte{"tcp": unix.IPPROTO_TCP, "udp": unix.IPPROTO_UDP}[p.Network()]
-	rule := slices.Concat(matchMeta(expr.MetaKeyL4PROTO, []byte{protocol}),
-		matchFrom(
-			&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: 2, Len: 2},
-			binaryutil.BigEndian.PutUint16(uint16(p.HostPort)),
-		))
+func matchInvalid() []expr.Any { return matchConntrack(expr.CtKeySTATE, expr.CtStateBitINVALID) }
 
+func matchFromDefaultBridge() []expr.Any {
+	return matchMeta(expr.MetaKeyIIFNAME, []byte(apijail.DefaultBridge+"\x00"))
+}
+
+// matchProtocol takes "tcp" or "udp".
+func matchProtocol(name string) []expr.Any {
+	number := map[string]byte{"tcp": unix.IPPROTO_TCP, "udp": unix.IPPROTO_UDP}[name]
+
+	return matchMeta(expr.MetaKeyL4PROTO, []byte{number})
+}
+
+func matchPort(protocol string, port uint16) []expr.Any {
+	destinationPort := &expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: 2, Len: 2}
+
+	return slices.Concat(matchProtocol(protocol), matchFrom(destinationPort, binaryutil.BigEndian.PutUint16(port)))
+}
+
+func forwardPort(p apijail.Port, to netip.Addr) []expr.Any {
+	rule := matchPort(p.Network(), uint16(p.HostPort))
 	if ip, err := netip.ParseAddr(p.HostIP); err == nil {
 		rule = append(rule, matchDestination(ip.AsSlice())...)
 	}
 
-	return append(rule,
+	return append(rule, redirect(to, uint16(p.ContainerPort))...)
+}
+
+func redirect(to netip.Addr, port uint16) []expr.Any {
+	return []expr.Any{
 		&expr.Immediate{Register: 1, Data: to.AsSlice()},
-		&expr.Immediate{Register: 2, Data: binaryutil.BigEndian.PutUint16(uint16(p.ContainerPort))},
-		&expr.NAT{Type: expr.NATTypeDestNAT, Family: unix.NFPROTO_IPV4, RegAddrMin: 1, RegProtoMin: 2})
+		&expr.Immediate{Register: 2, Data: binaryutil.BigEndian.PutUint16(port)},
+		&expr.NAT{Type: expr.NATTypeDestNAT, Family: unix.NFPROTO_IPV4, RegAddrMin: 1, RegProtoMin: 2},
+	}
 }
 
 // matchFrom compares the start of what load puts into register 1.

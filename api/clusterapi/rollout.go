@@ -1,0 +1,68 @@
+package clusterapi
+
+import "time"
+
+// The endpoints for the updates of services, and for events.
+const (
+	GetRevisions   = "GET /services/{name}/revisions"
+	UndoService    = "POST /services/{name}/undo"
+	RestartService = "POST /services/{name}/restart"
+	GetEvents      = "GET /events"
+)
+
+// DiscardVolumes is a query parameter of DeleteNode. Unless it is "true", a node with volumes stays.
+const DiscardVolumes = "discardVolumes"
+
+// The states of a revision.
+const (
+	Progressing = "Progressing" // its replicas have yet to prove themselves
+	Complete    = "Complete"    // all of them did
+	Halted      = "Halted"      // it has failed, and no further replica is replaced
+	RolledBack  = "RolledBack"  // it has failed, and the service returned to its last complete revision
+	Superseded  = "Superseded"  // another one was applied while it was progressing
+)
+
+// A Revision is one version of the template of a service, together with the digest of its image.
+type Revision struct {
+	Number  int       `json:"number"`
+	Current bool      `json:"current"`
+	Created time.Time `json:"created,omitzero"`
+	Image   string    `json:"image"`
+	State   string    `json:"state"`           // such as Complete
+	Cause   string    `json:"cause,omitempty"` // of a failure
+}
+
+// An UndoRequest selects a revision. 0 means the last complete one before the current one.
+type UndoRequest struct {
+	Revision int `json:"revision"`
+}
+
+// An Event records a decision of the control plane.
+type Event struct {
+	Sequence uint64    `json:"sequence"` // orders events, whatever the clocks of the leaders said
+	Time     time.Time `json:"time"`
+	Object   string    `json:"object"` // such as "node/node-1", "jail/web-0", "service/web" or "cluster"
+	Reason   string    `json:"reason"` // one of the constants below
+	Message  string    `json:"message"`
+}
+
+// The reasons of events.
+const (
+	NodeDead         = "NodeDead"
+	NodeAlive        = "NodeAlive"
+	NodeHeld         = "NodeHeld"
+	NodeRevoked      = "NodeRevoked"
+	NodeRemoved      = "NodeRemoved"
+	NodeKeyReplaced  = "NodeKeyReplaced"
+	MovesSuspended   = "MovesSuspended"
+	MovesResumed     = "MovesResumed"
+	LeaderResigned   = "LeaderResigned"
+	JailMoved        = "JailMoved"
+	JailCannotStart  = "JailCannotStart"
+	CopyStopped      = "CopyStopped"
+	VolumeDiscarded  = "VolumeDiscarded"
+	UpdateStarted    = "UpdateStarted"
+	UpdateComplete   = "UpdateComplete"
+	UpdateHalted     = "UpdateHalted"
+	UpdateRolledBack = "UpdateRolledBack"
+)

@@ -1,0 +1,102 @@
+package acme
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"time"
+
+	"github.com/mholt/acmez/v3/acme"
+
+	"github.com/tlspu/keel/core/wait"
+)
+
+// serveTimeout leaves time to pull the image of the web server.
+const serveTimeout = 5 * time.Minute
+
+// A Challenge is a pending HTTP-01 challenge (RFC 8555, section 8.3). Both strings only have
+// letters, digits and "/._-".
+type Challenge struct {
+	Path     string
+	Response string
+
+	served wait.Signal
+}
+
+// Served lets the order continue. Call it once port 80 has the Response at the Path.
+func (c *Challenge) Served() { c.served.Notify() }
+
+// Challenges returns what the order of a certificate is waiting for. [Manager.Changed] announces them.
+func (m *Manager) Challenges(name string) []*Challenge {
+	m.challengesMu.Lock()
+	defer m.challengesMu.Unlock()
+
+	return slices.Clone(m.challenges[name])
+}
+
+func (m *Manager) setChallenges(name string, challenges []*Challenge) {
+	m.challengesMu.Lock()
+	defer m.challengesMu.Unlock()
+
+	if len(challenges) == 0 {
+		delete(m.challenges, name)
+	} else {
+		m.challenges[name] = challenges
+	}
+
+	m.changed.Notify()
+}
+
+// An httpSolver publishes the challenges of one order together, so that they need one reload.
+type httpSolver struct {
+	*certificate
+
+	pending   []*Challenge
+	published int // how many of them
+}
+
+func (s *httpSolver) Present(_ context.Context, challenge acme.Challenge) error {
+	// These go into the configuration of a web server.
+	safe := regexp.MustCompile(`^[A-Za-z0-9_-]{1,128}$`)
+	if !safe.MatchString(challenge.Token) {
+		return errors.New("the CA sent a malformed token")
+	}
+
+	if !slices.Contains(s.Hosts, challenge.Identifier.Value) {
+		return fmt.Errorf("the CA sent a challenge for %q, which was not requested", challenge.Identifier.Value)
+	}
+
+	path := challenge.HTTP01ResourcePath()
+	if !slices.ContainsFunc(s.pending, func(other *Challenge) bool { return other.Path == path }) {
+		s.pending = append(s.pending, &Challenge{
+			Path:     path,
+			Response: challenge.KeyAuthorization,
+			served:   wait.NewSignal(),
+		})
+	}
+
+	return nil
+}
+
+func (s *httpSolver) Wait(ctx context.Context, _ acme.Challenge) error {
+	if s.published == len(s.pending) {
+		return nil
+	}
+
+	s.setChallenges(s.name, s.pending)
+
+	select {
+	case <-s.pending[len(s.pending)-1].served:
+		s.published = len(s.pending)
+		return nil
+	case <-time.After(serveTimeout):
+		return errors.New("nginx does not serve the HTTP-01 challenge: see keel get jails ingress on the node")
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// CleanUp leaves the challenges until the order has ended.
+func (*httpSolver) CleanUp(context.Context, acme.Challenge) error { return nil }

@@ -1,0 +1,178 @@
+package client
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
+)
+
+// servicePrefix marks an argument that names a service rather than a jail.
+const servicePrefix = "service/"
+
+// maxFollowed limits the connections of keel logs --follow.
+const maxFollowed = 100
+
+// replicas returns the jails of a service that have a node.
+func (s *Settings) replicas(ctx context.Context, service string) ([]jailapi.JailStatus, error) {
+	if _, err := s.call(ctx, clusterapi.GetService, service, nil); err != nil {
+		return nil, err
+	}
+
+	jails, err := fetch[[]jailapi.JailStatus](ctx, s, jailapi.GetJails, "", nil)
+	if err != nil {
+		return nil, err
+	}
+
+	replicaName := regexp.MustCompile("^" + regexp.QuoteMeta(service) + "-(0|[1-9][0-9]*)$")
+	jails = slices.DeleteFunc(jails, func(jail jailapi.JailStatus) bool {
+		return jail.Node == "" || !replicaName.MatchString(jail.Name)
+	})
+
+	if len(jails) == 0 {
+		return nil, conflict("service %s has no replica on a node: see keel get services %[1]s", service)
+	}
+
+	return jails, nil
+}
+
+func conflict(format string, args ...any) error {
+	return &report.ExitError{Code: report.ExitConflict, Err: fmt.Errorf(format, args...)}
+}
+
+// execTarget returns the jail that an argument names. For a service, it prefers a ready replica.
+func (s *Settings) execTarget(ctx context.Context, argument string) (string, error) {
+	service, isService := strings.CutPrefix(argument, servicePrefix)
+	if !isService {
+		return strings.TrimPrefix(argument, id("")), nil
+	}
+
+	replicas, err := s.replicas(ctx, service)
+	if err != nil {
+		return "", err
+	}
+
+	ready := slices.IndexFunc(replicas, func(jail jailapi.JailStatus) bool { return jail.Ready })
+	running := slices.IndexFunc(replicas, func(jail jailapi.JailStatus) bool { return jail.Running })
+
+	switch {
+	case ready >= 0:
+		return replicas[ready].Name, nil
+	case running >= 0:
+		return replicas[running].Name, nil
+	default:
+		return "", conflict("no replica of service %s is running: see keel get services %[1]s", service)
+	}
+}
+
+// restart restarts a jail where it is, or all replicas of a service in turn.
+func (s *Settings) restart(ctx context.Context, env plugin.Env, argument string) drift.Result {
+	if service, isService := strings.CutPrefix(argument, servicePrefix); isService {
+		_, err := s.call(ctx, clusterapi.RestartService, service, nil)
+		result := drift.Result{Target: argument, Changed: err == nil, Err: err}
+
+		if err == nil && s.Wait {
+			_, result.Err = s.awaitRollout(ctx, env, service)
+		}
+
+		return result
+	}
+
+	name := strings.TrimPrefix(argument, id(""))
+	onNode := *s
+
+	// The control plane still has the status from before the restart, so the node is asked.
+	if s.Context != "" {
+		status, err := fetch[jailapi.JailStatus](ctx, s, jailapi.GetJail, name, nil)
+		if err != nil {
+			return drift.Result{Target: id(name), Err: err}
+		}
+
+		onNode.Node = cmp.Or(s.Node, status.Node)
+		onNode.pollNode = true
+	}
+
+	return onNode.change(ctx, env, jailapi.RestartJail, name, nil)
+}
+
+// copyReplicas prints the output of all replicas of a service. Each line starts with a replica's name.
+func (s *logsSettings) copyReplicas(ctx context.Context, to io.Writer, service, query string) error {
+	replicas, err := s.replicas(ctx, service)
+	if err != nil {
+		return err
+	}
+
+	if s.Follow && len(replicas) > maxFollowed {
+		return usage(fmt.Sprintf("service %s has more than %d replicas: follow one of them", service, maxFollowed))
+	}
+
+	if report.IsTerminal(to) {
+		to = escapingWriter{to}
+	}
+
+	lines := &linePrinter{out: to}
+	errs := make([]error, len(replicas))
+
+	var copying sync.WaitGroup
+	for i, replica := range replicas {
+		copying.Go(func() {
+			in, out := io.Pipe()
+			go func() { _ = out.CloseWithError(s.copy(ctx, out, replica.Name, query)) }()
+
+			if err := lines.print(replica.Name, in); err != nil {
+				errs[i] = fmt.Errorf("%s: %w", replica.Name, err)
+			}
+
+			_ = in.Close() // ends the copying if the output is gone
+		})
+
+		if !s.Follow {
+			copying.Wait()
+		}
+	}
+
+	copying.Wait()
+
+	return errors.Join(errs...)
+}
+
+// A linePrinter interleaves whole lines.
+type linePrinter struct {
+	mu  sync.Mutex
+	out io.Writer
+}
+
+// print returns the error of in. It splits a line that is too long to keep in memory.
+func (p *linePrinter) print(name string, in io.Reader) error {
+	lines := bufio.NewReaderSize(in, 64<<10)
+
+	for {
+		line, _, err := lines.ReadLine()
+		if errors.Is(err, io.EOF) {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+
+		p.mu.Lock()
+		_, err = fmt.Fprintf(p.out, "[%s] %s\n", name, line)
+		p.mu.Unlock()
+
+		if err != nil {
+			return nil //nolint:nilerr // the program reports a lost output itself
+		}
+	}
+}

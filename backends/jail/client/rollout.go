@@ -1,0 +1,134 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/api/document"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
+)
+
+type undoSettings struct {
+	Settings
+	ToRevision int `flag:"to-revision" usage:"the revision to return to; default: the last good one"`
+}
+
+// RolloutKinds returns the kinds that keel rollout addresses in a jail cluster.
+func RolloutKinds() []plugin.RolloutKind {
+	return []plugin.RolloutKind{{
+		Name:    "service",
+		Aliases: []string{"services"},
+		Actions: map[plugin.RolloutVerb]plugin.RolloutAction{
+			plugin.RolloutStatus: {
+				Long:     "For a Service, this waits until the update is complete, and fails if it has failed.",
+				Example:  "  keel rollout status service/web",
+				Settings: kindSettings,
+				Run:      rolloutStatus,
+			},
+			plugin.RolloutHistory: {
+				Example:  "  keel rollout history service/web",
+				Settings: kindSettings,
+				Run:      rolloutHistory,
+			},
+			plugin.RolloutUndo: {
+				Long:     "A Service gets the template and the image digest of that revision.",
+				Example:  "  keel rollout undo service/web",
+				Settings: func() any { return &undoSettings{Settings: settings()} },
+				Run:      rolloutUndo,
+			},
+			plugin.RolloutRestart: {
+				Long:     "The tag of a Service's image is resolved again, and its replicas spread over\nthe nodes.",
+				Example:  "  keel rollout restart service/web",
+				Settings: kindSettings,
+				Run:      rolloutRestart,
+			},
+		},
+	}}
+}
+
+func rolloutStatus(ctx context.Context, env plugin.Env, name string, settings any) error {
+	revision, err := settings.(*Settings).awaitRollout(ctx, env, name)
+	if err != nil {
+		return err
+	}
+
+	_, err = fmt.Fprintf(env.Out, "rollout of %s is complete: revision %d\n", name, revision)
+
+	return err
+}
+
+// awaitRollout returns the revision of a service once that has converged.
+func (s *Settings) awaitRollout(ctx context.Context, env plugin.Env, name string) (revision int, err error) {
+	err = s.poll(ctx, env, "service/"+name, func(ctx context.Context) (string, bool, error) {
+		service, err := fetch[clusterapi.Service](ctx, s, clusterapi.GetService, name, nil)
+		if err != nil {
+			return "", false, err
+		}
+
+		revision = service.Revision
+		state, converged := serviceProgress(service)
+
+		return state, converged, serviceFailure(service)
+	})
+
+	return revision, err
+}
+
+func rolloutHistory(ctx context.Context, env plugin.Env, name string, settings any) error {
+	revisions, err := fetch[[]clusterapi.Revision](ctx, settings.(*Settings), clusterapi.GetRevisions, name, nil)
+	if err != nil {
+		return err
+	}
+
+	rows := [][]string{{"REVISION", "CREATED", "STATE", "IMAGE", "CAUSE"}}
+	for _, revision := range revisions {
+		number := strconv.Itoa(revision.Number)
+		if revision.Current {
+			number += " (current)"
+		}
+
+		created := "-"
+		if !revision.Created.IsZero() {
+			created = revision.Created.Format(time.RFC3339)
+		}
+
+		cause := cmp.Or(document.Printable(revision.Cause), "-")
+		rows = append(rows, []string{number, created, revision.State, report.ShortDigests(revision.Image), cause})
+	}
+
+	return report.WriteTable(env.Out, rows)
+}
+
+func rolloutUndo(ctx context.Context, env plugin.Env, name string, settings any) error {
+	s := settings.(*undoSettings)
+	request := clusterapi.UndoRequest{Revision: s.ToRevision}
+
+	change, err := fetch[clusterapi.Change](ctx, &s.Settings, clusterapi.UndoService, name, request)
+	if err != nil {
+		return err
+	}
+
+	result := "is being undone"
+	if !change.Changed {
+		result = "has that revision already"
+	}
+
+	_, err = fmt.Fprintf(env.Out, "rollout of %s %s\n", name, result)
+
+	return err
+}
+
+func rolloutRestart(ctx context.Context, env plugin.Env, name string, settings any) error {
+	if _, err := settings.(*Settings).call(ctx, clusterapi.RestartService, name, nil); err != nil {
+		return err
+	}
+
+	_, err := fmt.Fprintf(env.Out, "rollout of %s restarted\n", name)
+
+	return err
+}

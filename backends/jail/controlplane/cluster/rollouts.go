@@ -1,0 +1,249 @@
+package cluster
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/binary"
+	"fmt"
+	"slices"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/backends/jail/controlplane/reject"
+	"github.com/tlspu/keel/backends/jail/controlplane/scheduler"
+	"github.com/tlspu/keel/backends/jail/controlplane/state"
+)
+
+// templateID depends only on content, so that a rollback keeps the replicas that were not updated.
+func templateID(record *state.ServiceRecord) uint64 {
+	content := []any{&record.Document.Spec.Template, record.Image}
+	if record.Restart != 0 {
+		content = append(content, record.Restart)
+	}
+
+	sum := sha256.Sum256(encode(content))
+
+	return binary.BigEndian.Uint64(sum[:])
+}
+
+// beginUpdate stores a record with another template as the next revision of a service.
+func beginUpdate(cluster *state.State, service *state.Service, next state.ServiceRecord, why string) {
+	previous := service.Current()
+	switch previous.Rollout.State {
+	case clusterapi.Progressing:
+		previous.Rollout.State = clusterapi.Superseded
+	case clusterapi.Complete:
+		previous.Rollout.Failure = "" // it is that of another revision
+	}
+
+	next.Rollout = state.Rollout{
+		Revision: service.NextRevision(),
+		Created:  cluster.Clock().UTC(),
+		State:    clusterapi.Progressing,
+		Good:     service.LastGood(),
+	}
+
+	cluster.Archive(service, previous)
+	cluster.SaveService(next)
+	cluster.Events.Record("service/"+service.Name(), clusterapi.UpdateStarted,
+		"revision %d: %s", next.Rollout.Revision, why)
+}
+
+func completeUpdate(cluster *state.State, service *state.Service) {
+	hadFailed := service.Rollout.State == clusterapi.Halted
+
+	record := service.ServiceRecord
+	record.Rollout.State = clusterapi.Complete
+	record.Rollout.Failure = ""
+	cluster.SaveService(record)
+
+	if record.Rollout.Revision > 1 || hadFailed {
+		cluster.Events.Record("service/"+service.Name(), clusterapi.UpdateComplete,
+			"revision %d: all replicas have stayed ready", record.Rollout.Revision)
+	}
+}
+
+// failUpdate returns a stateless service to its last good revision. A stateful one halts, because
+// the new version may have changed the data in a way that the old one cannot read.
+func failUpdate(cluster *state.State, service *state.Service, step scheduler.Step) {
+	object := "service/" + service.Name()
+	failed := service.Current()
+
+	failed.Rollout.Failure = step.Reason
+	if problem := serviceObstacle(cluster, service); step.TimedOut && problem != "" {
+		failed.Rollout.Failure += ": " + problem
+	}
+
+	good, exists := service.Earlier(service.Rollout.Good)
+	if service.Stateful() || !exists {
+		record := service.ServiceRecord
+		record.Rollout.State = clusterapi.Halted
+		record.Rollout.Failure = failed.Rollout.Failure
+
+		cluster.SaveService(record)
+		cluster.Events.Record(object, clusterapi.UpdateHalted, "%s", describeFailure(record.Rollout))
+
+		return
+	}
+
+	failed.Rollout.State = clusterapi.RolledBack
+
+	record := withRevision(service.ServiceRecord, good)
+	record.Rollout = good.Rollout
+	record.Rollout.Failure = fmt.Sprintf("revision %d was rolled back to revision %d: %s",
+		failed.Rollout.Revision, good.Rollout.Revision, failed.Rollout.Failure)
+
+	cluster.Archive(service, failed)
+	cluster.SaveService(record)
+	cluster.Events.Record(object, clusterapi.UpdateRolledBack, "%s", record.Rollout.Failure)
+}
+
+func describeFailure(rollout state.Rollout) string {
+	if rollout.State == clusterapi.Halted {
+		return fmt.Sprintf("revision %d has halted: %s", rollout.Revision, rollout.Failure)
+	}
+
+	return rollout.Failure
+}
+
+func withRevision(record state.ServiceRecord, revision state.RevisionRecord) state.ServiceRecord {
+	record.Document.Spec.Template = revision.Template
+	record.Image = revision.Image
+	record.Template = revision.ID
+	record.Restart = revision.Restart
+
+	return record
+}
+
+func (s Services) findChangeable(name string) (*state.Service, error) {
+	service := s.state.Services[name]
+
+	switch {
+	case service == nil:
+		return nil, reject.Missing("service", name)
+	case service.Deleting:
+		return nil, reject.Conflict.Errorf("service %s is being deleted", name)
+	default:
+		return service, nil
+	}
+}
+
+// Restart replaces all replicas, with the image that the reference has now been resolved to.
+func (s Services) Restart(name, reference string, image clusterapi.Image) (changed bool, err error) {
+	service, err := s.findChangeable(name)
+	if err != nil {
+		return false, err
+	}
+
+	if service.Document.Spec.Template.Image != reference {
+		return false, reject.Conflict.Errorf("the image of service %s has just changed: try again", name)
+	}
+
+	next := service.ServiceRecord
+	next.Image = image
+	next.Restart = service.NextRevision()
+	next.Template = templateID(&next)
+	beginUpdate(s.state, service, next, "a restart was requested")
+
+	return true, nil
+}
+
+// Undo makes an earlier revision the next one. 0 selects the last complete one.
+func (s Services) Undo(name string, number int) (changed bool, err error) {
+	service, err := s.findChangeable(name)
+	if err != nil {
+		return false, err
+	}
+
+	// The revision before the good one is not what an operator wants who was a moment too late.
+	if number == 0 && service.Rollout.State == clusterapi.Complete && service.Rollout.Failure != "" {
+		number = service.Rollout.Revision
+	}
+
+	if number == service.Rollout.Revision {
+		return s.tryAgain(service, service.ServiceRecord), nil
+	}
+
+	earlier, exists := service.Earlier(cmp.Or(number, service.Rollout.Good))
+	if !exists {
+		return false, reject.Conflict.Errorf(
+			"service %s has no such revision to return to: see keel rollout history service/%[1]s", name)
+	}
+
+	why := fmt.Sprintf("a return to revision %d was requested", earlier.Rollout.Revision)
+	beginUpdate(s.state, service, withRevision(service.ServiceRecord, earlier), why)
+
+	return true, nil
+}
+
+// tryAgain stores a record with the current template. It resumes an update that has halted, and
+// clears the failure of one that was rolled back.
+func (s Services) tryAgain(service *state.Service, next state.ServiceRecord) (changed bool) {
+	resumes := service.Rollout.State == clusterapi.Halted
+	if resumes {
+		next.Rollout.State = clusterapi.Progressing
+		s.state.Events.Record("service/"+service.Name(), clusterapi.UpdateStarted,
+			"revision %d: it was applied again", next.Rollout.Revision)
+	}
+
+	next.Rollout.Failure = ""
+
+	changed = resumes || !same(service.Document, next.Document)
+	if changed || next.Rollout != service.Rollout {
+		s.state.SaveService(next)
+	}
+
+	return changed
+}
+
+// History returns the revisions of a service, oldest first.
+func (s Services) History(name string) ([]clusterapi.Revision, error) {
+	service := s.state.Services[name]
+	if service == nil {
+		return nil, reject.Missing("service", name)
+	}
+
+	current := revisionStatus(service.Current())
+	current.Current = true
+
+	all := []clusterapi.Revision{current}
+	for _, record := range service.Revisions {
+		if record.Rollout.Revision != current.Number {
+			all = append(all, revisionStatus(record))
+		}
+	}
+
+	slices.SortFunc(all, func(a, b clusterapi.Revision) int { return cmp.Compare(a.Number, b.Number) })
+
+	return all, nil
+}
+
+func revisionStatus(record state.RevisionRecord) clusterapi.Revision {
+	status := clusterapi.Revision{
+		Number:  record.Rollout.Revision,
+		Created: record.Rollout.Created,
+		Image:   record.Image.Ref,
+		State:   record.Rollout.State,
+	}
+
+	if status.State != clusterapi.Complete {
+		status.Cause = record.Rollout.Failure
+	}
+
+	return status
+}
+
+// CountFailed returns the number of services whose last update has failed, and of those that have
+// fewer ready replicas than they declare.
+func (s Services) CountFailed() (failed, degraded int) {
+	for _, service := range s.state.Services {
+		if service.Rollout.Failure != "" {
+			failed++
+		}
+
+		if len(s.state.ReadyEndpoints(service)) < service.Document.Spec.Replicas {
+			degraded++
+		}
+	}
+
+	return failed, degraded
+}

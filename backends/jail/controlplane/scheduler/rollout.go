@@ -1,0 +1,160 @@
+package scheduler
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/backends/jail/controlplane/state"
+)
+
+func (d *serviceDraft) updating() bool {
+	return d.service.Rollout.State == clusterapi.Progressing
+}
+
+// fail keeps the first reason why the update cannot succeed.
+func (d *serviceDraft) fail(format string, args ...any) {
+	if d.updating() && d.failure == "" {
+		d.failure = fmt.Sprintf(format, args...)
+	}
+}
+
+// checkNewReplicas fails the update if the command of a new replica has ended, or at the deadline.
+func (d *serviceDraft) checkNewReplicas() {
+	if !d.updating() {
+		return
+	}
+
+	for _, index := range state.SortedKeys(d.service.Replicas) {
+		replica := d.service.Replicas[index]
+		if crash := d.crash(replica); crash != "" {
+			d.fail("%s: %s", replica.Name(), crash)
+		}
+	}
+
+	if !d.snapshot.Frozen && d.snapshot.Now-d.service.Progress > d.deadline() && !d.allProven() {
+		d.fail("no progress for %s", d.service.Document.Spec.ProgressDeadline())
+		d.timedOut = true
+	}
+}
+
+// crash returns how the command of a new replica has ended, or "".
+func (d *serviceDraft) crash(replica *state.Jail) string {
+	node := d.cluster.Nodes[replica.Node]
+	leaving := replica.Deleting || replica.Withdrawn != 0
+	if node == nil || replica.Template != d.service.Template || leaving {
+		return ""
+	}
+
+	if replica.Trial.Crash != "" {
+		return replica.Trial.Crash
+	}
+
+	// A command may exit too fast to be seen running. At first, though, the exit may be that of
+	// the previous generation.
+	reported := node.Report.Jails[replica.Name()]
+	hadTime := d.snapshot.Now-max(replica.Trial.Since, d.service.Progress) >= d.snapshot.Patience
+	current := node.Alive() && reported.Generation == replica.Generation
+	if hadTime && current && state.HasExited(&reported.Status) {
+		return state.DescribeExit(&reported.Status)
+	}
+
+	return ""
+}
+
+// deadline adds to the declared one the time that a good replica needs in any case.
+func (d *serviceDraft) deadline() time.Duration {
+	spec := &d.service.Document.Spec
+
+	deadline := spec.ProgressDeadline() + d.service.ProofTime() + 2*d.snapshot.MinWithdrawal
+	if probe := spec.Template.ReadinessProbe; probe != nil {
+		deadline += time.Duration(probe.InitialDelaySeconds) * time.Second
+	}
+
+	// Withdrawing may take until its limit, which is no fault of the new template.
+	for _, replica := range d.service.Replicas {
+		if replica.Withdrawn != 0 {
+			return deadline + d.snapshot.MaxWithdrawal
+		}
+	}
+
+	return deadline
+}
+
+func (d *serviceDraft) proven(replica *state.Jail) bool {
+	return d.cluster.Proven(&d.service, replica)
+}
+
+// allProven reports whether all declared replicas have the current template, and have proved it.
+func (d *serviceDraft) allProven() bool {
+	for index := range d.service.Document.Spec.Replicas {
+		replica := d.service.Replicas[index]
+		if replica == nil || replica.Template != d.service.Template || !d.proven(replica) {
+			return false
+		}
+	}
+
+	return true
+}
+
+// conclude ends the update if its result is known. One that has halted completes too if nothing is
+// left to replace, as when the database of a new service has come up late.
+func (d *serviceDraft) conclude() {
+	switch {
+	case d.failure != "":
+		d.add(Step{Action: FailUpdate, Name: d.service.Name(), Reason: d.failure, TimedOut: d.timedOut})
+	case d.service.Rollout.State != clusterapi.Complete && !d.service.Deleting && d.allProven():
+		d.add(Step{Action: CompleteUpdate, Name: d.service.Name()})
+	}
+}
+
+// dropCopies stops the earlier copies of replicas once all nodes use their successors.
+func (d *serviceDraft) dropCopies(wanted int) {
+	for index := range wanted {
+		replica := d.service.Replicas[index]
+
+		for _, node := range d.cluster.Copies(replica) {
+			if node.Alive() && node.Name != replica.Node && d.isRedundant(node, replica) {
+				d.add(Step{Action: DropCopy, Name: replica.Name(), Node: node.Name})
+			}
+		}
+	}
+}
+
+func (d *serviceDraft) isRedundant(node *state.Node, successor *state.Jail) bool {
+	// A silent node may know of no other address than that of the copy.
+	if !d.proven(successor) || d.snapshot.Frozen || d.cluster.Survey.Silent {
+		return false
+	}
+
+	// A node that has just returned still sends traffic to its copy.
+	waited := d.snapshot.Now - max(successor.Trial.ReadySince, node.Since)
+	if waited >= d.snapshot.MaxWithdrawal {
+		return true
+	}
+
+	return waited >= d.snapshot.MinWithdrawal && d.cluster.Propagated(&d.service)
+}
+
+// Recheck returns when the passing of time alone may call for a step, or 0 if it cannot.
+func Recheck(snapshot Snapshot, service *state.Service) time.Duration {
+	soon := snapshot.Now + snapshot.MinWithdrawal/8
+	if !service.Settled {
+		return soon
+	}
+
+	var readySince time.Duration
+	for _, replica := range service.Replicas {
+		if !snapshot.State.Ready(replica) {
+			return snapshot.Now + snapshot.Patience
+		}
+
+		readySince = max(readySince, replica.Trial.ReadySince)
+	}
+
+	if service.Rollout.State == clusterapi.Complete {
+		return 0
+	}
+
+	return max(soon, readySince+service.ProofTime())
+}

@@ -1,0 +1,123 @@
+package state
+
+import (
+	"net/netip"
+	"slices"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+)
+
+// Endpoints returns what nodes are told about a service.
+func (s *State) Endpoints(service *Service) clusterapi.Endpoints {
+	endpoints := clusterapi.Endpoints{
+		VIP:      service.address(service.VIP),
+		Replicas: s.ReadyEndpoints(service),
+		Kernel:   service.Document.Spec.DataPath == apijail.Kernel,
+	}
+
+	if len(endpoints.Replicas) < len(service.Replicas) || len(s.copies) > 0 {
+		endpoints.Standby = s.standbyEndpoints(service)
+	}
+
+	if len(endpoints.Replicas) == 0 {
+		endpoints.Replicas = endpoints.Standby
+		endpoints.Standby = nil
+	}
+
+	return endpoints
+}
+
+func (s *Service) address(ip netip.Addr) netip.AddrPort {
+	return netip.AddrPortFrom(ip, uint16(s.Document.Spec.Port))
+}
+
+// ReadyEndpoints returns the replicas in rotation that are known to be ready, in ascending order.
+func (s *State) ReadyEndpoints(service *Service) (addresses []netip.AddrPort) {
+	for _, replica := range service.Replicas {
+		node := s.Nodes[replica.Node]
+		if node == nil || replica.Withdrawn != 0 {
+			continue
+		}
+
+		reported := node.Report.Jails[replica.Name()]
+		if !isReadyEndpoint(node, replica, &reported) {
+			continue
+		}
+
+		if address, valid := node.addressOf(&reported); valid {
+			addresses = append(addresses, service.address(address))
+		}
+	}
+
+	slices.SortFunc(addresses, netip.AddrPort.Compare)
+
+	return addresses
+}
+
+func isReadyEndpoint(node *Node, replica *Jail, reported *clusterapi.JailState) bool {
+	// A held node gets no assignments, so any generation that it runs has to do.
+	if node.Status == clusterapi.Held {
+		return reported.Generation != 0 && reported.Status.Ready
+	}
+
+	return node.Alive() && !replica.Deleting && reported.Generation == replica.Generation && reported.Status.Ready
+}
+
+// standbyEndpoints returns what has been ready and is not known to have failed: replicas on silent
+// nodes, those that are about to be replaced, and copies that wait for a successor.
+func (s *State) standbyEndpoints(service *Service) (addresses []netip.AddrPort) {
+	add := func(node *Node, name string) {
+		if address := node.Serving[name]; address.IsValid() && node.mayServe(name) {
+			addresses = append(addresses, service.address(address))
+		}
+	}
+
+	for _, replica := range service.Replicas {
+		if replica.Deleting {
+			continue
+		}
+
+		for _, node := range s.Copies(replica) {
+			add(node, replica.Name())
+		}
+
+		node := s.Nodes[replica.Node]
+		leaving := replica.Withdrawn != 0 && replica.Index >= service.Document.Spec.Replicas
+		if node == nil || leaving || !node.Serving[replica.Name()].IsValid() {
+			continue
+		}
+
+		reported := node.Report.Jails[replica.Name()]
+		if replica.Withdrawn != 0 || !isReadyEndpoint(node, replica, &reported) {
+			add(node, replica.Name())
+		}
+	}
+
+	slices.SortFunc(addresses, netip.AddrPort.Compare)
+
+	return addresses
+}
+
+// mayServe is false if the last word on a jail is that it does not work. The jails of a silent node
+// may have recovered since its last report, so the proxies get to try them.
+func (n *Node) mayServe(name string) bool {
+	switch {
+	case n.Revoked:
+		return false
+	case n.Status == clusterapi.Dead, n.Status == clusterapi.Unknown:
+		return true
+	}
+
+	status := n.Report.Jails[name].Status
+
+	return status.Ready || status.Phase == jailapi.Unknown
+}
+
+// Propagated reports whether all live nodes use the current endpoints of a service.
+func (s *State) Propagated(service *Service) bool {
+	published := &service.Published
+
+	return s.Survey.OldestNetwork >= published.Revision && published.Endpoints.Equal(s.Endpoints(service))
+}

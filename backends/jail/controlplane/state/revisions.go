@@ -1,0 +1,98 @@
+package state
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/tlspu/keel/api/clusterapi"
+)
+
+// maxRevisions is the number of earlier revisions that a service keeps.
+const maxRevisions = 10
+
+func revisionKey(record RevisionRecord) string {
+	return fmt.Sprintf("%s%s/%d", RevisionPrefix, record.Service, record.Rollout.Revision)
+}
+
+func (s *State) loadRevisions(records map[string]RevisionRecord) {
+	for _, record := range records {
+		if service := s.Services[record.Service]; service != nil {
+			service.remember(record)
+		}
+	}
+}
+
+func (s *Service) remember(record RevisionRecord) {
+	at, exists := s.findRevision(record.Rollout.Revision)
+	if exists {
+		s.Revisions[at] = record
+	} else {
+		s.Revisions = slices.Insert(s.Revisions, at, record)
+	}
+}
+
+func (s *Service) findRevision(number int) (at int, exists bool) {
+	return slices.BinarySearchFunc(s.Revisions, number, func(record RevisionRecord, number int) int {
+		return cmp.Compare(record.Rollout.Revision, number)
+	})
+}
+
+// Earlier returns a revision that has been replaced.
+func (s *Service) Earlier(number int) (record RevisionRecord, exists bool) {
+	at, exists := s.findRevision(number)
+	if !exists {
+		return record, false
+	}
+
+	return s.Revisions[at], true
+}
+
+// Current returns the current revision.
+func (s *Service) Current() RevisionRecord {
+	return RevisionRecord{
+		Service:  s.Name(),
+		Template: s.Document.Spec.Template,
+		Image:    s.Image,
+		ID:       s.Template,
+		Restart:  s.Restart,
+		Rollout:  s.Rollout,
+	}
+}
+
+// NextRevision returns a number that the service has not used.
+func (s *Service) NextRevision() int {
+	latest := s.Rollout.Revision
+	if len(s.Revisions) > 0 {
+		latest = max(latest, s.Revisions[len(s.Revisions)-1].Rollout.Revision)
+	}
+
+	return latest + 1
+}
+
+// LastGood returns the number of the latest revision that was complete, or 0.
+func (s *Service) LastGood() int {
+	if s.Rollout.State == clusterapi.Complete {
+		return s.Rollout.Revision
+	}
+
+	return s.Rollout.Good
+}
+
+// Archive stores a revision that is about to be replaced. It drops the oldest one that the service
+// would not return to.
+func (s *State) Archive(service *Service, record RevisionRecord) {
+	s.journal.Put(revisionKey(record), record)
+	service.remember(record)
+
+	if len(service.Revisions) <= maxRevisions {
+		return
+	}
+
+	oldest := slices.IndexFunc(service.Revisions, func(other RevisionRecord) bool {
+		return other.Rollout.Revision != service.LastGood()
+	})
+
+	s.journal.Delete(revisionKey(service.Revisions[oldest]))
+	service.Revisions = slices.Delete(service.Revisions, oldest, oldest+1)
+}

@@ -1,0 +1,108 @@
+package state
+
+import (
+	"net/netip"
+	"slices"
+
+	"github.com/tlspu/keel/api/clusterapi"
+)
+
+// Copies returns the other nodes on which an earlier copy of a replica may still run. Such a copy
+// is left alone until its successor is ready. The caller must not modify the result.
+func (s *State) Copies(replica *Jail) []*Node { return s.copies[replica.Name()] }
+
+// DropCopy lets a node delete its copy of a replica.
+func (s *State) DropCopy(name string, node *Node) {
+	s.removeCopy(name, node)
+	s.stopServing(name, node)
+}
+
+func (s *State) removeCopy(name string, node *Node) {
+	others := slices.DeleteFunc(slices.Clone(s.copies[name]), func(other *Node) bool { return other == node })
+	if len(others) == 0 {
+		delete(s.copies, name)
+	} else {
+		s.copies[name] = others
+	}
+}
+
+func (s *State) stopServing(name string, node *Node) {
+	if _, serving := node.Serving[name]; !serving {
+		return
+	}
+
+	delete(node.Serving, name)
+	s.saveServing(node)
+	node.Changed = s.journal.Revision()
+	s.unsettleServiceOf(name)
+}
+
+func (s *State) saveServing(node *Node) {
+	if len(node.Serving) == 0 {
+		s.journal.Delete(ServingPrefix + node.Name)
+	} else {
+		s.journal.Put(ServingPrefix+node.Name, ServingRecord{Replicas: node.Serving})
+	}
+}
+
+func (s *State) loadServing(records map[string]ServingRecord) {
+	for _, nodeName := range SortedKeys(records) {
+		node := s.Nodes[nodeName]
+
+		for name, address := range records[nodeName].Replicas {
+			replica := s.Jails[name]
+			if node == nil || replica == nil {
+				continue
+			}
+
+			node.Serving[name] = address
+
+			if replica.Node != nodeName {
+				s.copies[name] = append(s.copies[name], node)
+			}
+		}
+	}
+}
+
+// leaveCopy keeps track of a replica that gets another node, or none.
+func (s *State) leaveCopy(old *Jail, destination string) {
+	if old.Node == destination {
+		return
+	}
+
+	s.removeCopy(old.Name(), s.Nodes[destination])
+
+	if node := s.Nodes[old.Node]; node != nil && node.Serving[old.Name()].IsValid() {
+		s.copies[old.Name()] = append(s.copies[old.Name()], node)
+	}
+}
+
+// forgetServing gives up a replica on all nodes.
+func (s *State) forgetServing(replica *Jail) {
+	for _, node := range s.Copies(replica) {
+		s.DropCopy(replica.Name(), node)
+	}
+
+	if node := s.Nodes[replica.Node]; node != nil {
+		s.stopServing(replica.Name(), node)
+	}
+}
+
+// noteServing remembers the address of a replica that is ready, and reports whether it is new.
+func (n *Node) noteServing(name string, reported *clusterapi.JailState) (changed bool) {
+	address, valid := n.addressOf(reported)
+	if !valid || n.Serving[name] == address {
+		return false
+	}
+
+	n.Serving[name] = address
+
+	return true
+}
+
+// addressOf keeps a node from directing traffic outside its own subnet.
+func (n *Node) addressOf(reported *clusterapi.JailState) (address netip.Addr, valid bool) {
+	address, err := netip.ParseAddr(reported.Status.Address)
+
+	return address, err == nil && n.Subnet.Contains(address)
+}

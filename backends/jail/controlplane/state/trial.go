@@ -1,0 +1,97 @@
+package state
+
+import (
+	"time"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/api/document"
+	"github.com/tlspu/keel/api/jailapi"
+)
+
+// observationLag is how long an agent may take to notice that a command has exited.
+const observationLag = 5 * time.Second
+
+// A Trial is how one generation of a jail has behaved. A new leader starts it anew, so it only ever
+// asks for more proof. Times are on the clock of [State.Now].
+type Trial struct {
+	Since      time.Duration // when the generation was saved
+	ReadySince time.Duration // only valid while the jail is ready
+	Ran        bool          // its command has been seen running
+	Crash      string        // how its command has ended, if it has
+
+	ready    bool
+	counting bool  // restarts is valid
+	agent    int64 // identifies the run of the agent that counts them
+	restarts int
+}
+
+// observe takes in a report about this generation.
+func (t *Trial) observe(status *jailapi.JailStatus, now time.Duration) {
+	if status.Progressing {
+		t.ready = false
+		return
+	}
+
+	agent := status.ObservedSince.Unix()
+	restarted := t.counting && agent == t.agent && status.Restarts > t.restarts
+	exited := t.Ran && HasExited(status)
+
+	if restarted || exited {
+		t.ready = false
+		t.Crash = DescribeExit(status)
+	}
+
+	if status.Ready && !t.ready {
+		t.ReadySince = now
+	}
+
+	t.ready = status.Ready
+	t.Ran = t.Ran || status.Running
+	t.counting = t.Ran
+	t.agent = agent
+	t.restarts = status.Restarts
+}
+
+// interrupt forgets what a silent node can no longer vouch for.
+func (t *Trial) interrupt() {
+	t.ready = false
+	t.counting = false
+}
+
+// HasExited reports whether a jail's command has ended by itself.
+func HasExited(status *jailapi.JailStatus) bool {
+	idle := status.Phase == jailapi.BackOff || status.Phase == jailapi.Stopped
+
+	return idle && !status.Progressing && status.LastExit != nil && status.LastError == ""
+}
+
+// DescribeExit says how a jail's command has ended.
+func DescribeExit(status *jailapi.JailStatus) string {
+	if status.LastExit == nil {
+		return "its command was restarted"
+	}
+
+	return document.Cut(status.LastExit.String(), maxMessage)
+}
+
+// ProofTime returns how long a replica must be reported as ready. A report may be some seconds
+// behind, so it is longer than minReadySeconds.
+func (s *Service) ProofTime() time.Duration {
+	minReady := s.Document.Spec.MinReady()
+
+	return minReady + min(minReady, observationLag)
+}
+
+// Proven reports whether a replica is ready and, during an update, has been for long enough. Only
+// time that a heartbeat has confirmed counts.
+func (s *State) Proven(service *Service, replica *Jail) bool {
+	if !s.Ready(replica) {
+		return false
+	}
+
+	if service.Rollout.State == clusterapi.Complete || replica.Template != service.Template {
+		return true
+	}
+
+	return s.Nodes[replica.Node].Heard-replica.Trial.ReadySince >= service.ProofTime()
+}

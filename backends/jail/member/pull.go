@@ -1,0 +1,97 @@
+package member
+
+import (
+	"context"
+	"slices"
+	"sync"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/image"
+	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/wait"
+)
+
+// A puller fetches the images of updates in the background, while the old replicas keep running.
+type puller struct {
+	images   *image.Store
+	finished func() // called when a pull has a result
+	running  sync.WaitGroup
+
+	mu    sync.Mutex
+	pulls map[string]*pull // by reference
+}
+
+type pull struct {
+	cancel context.CancelFunc
+	status clusterapi.Pull
+}
+
+func newPuller(images *image.Store, finished func()) *puller {
+	return &puller{images: images, finished: finished, pulls: map[string]*pull{}}
+}
+
+// sync sets the wanted images, and returns their state without waiting.
+func (p *puller) sync(ctx context.Context, wanted []string) map[string]clusterapi.Pull {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	for ref, unwanted := range p.pulls {
+		if !slices.Contains(wanted, ref) {
+			unwanted.cancel()
+			delete(p.pulls, ref)
+		}
+	}
+
+	statuses := map[string]clusterapi.Pull{}
+	for _, ref := range wanted {
+		if p.pulls[ref] == nil {
+			p.pulls[ref] = p.start(ctx, ref)
+		}
+
+		statuses[ref] = p.pulls[ref].status
+	}
+
+	return statuses
+}
+
+// start pulls an image until that succeeds, or is cancelled.
+func (p *puller) start(ctx context.Context, ref string) *pull {
+	ctx, cancel := context.WithCancel(ctx)
+	started := &pull{cancel: cancel}
+
+	publish := func(status clusterapi.Pull) {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+
+		started.status = status
+	}
+
+	p.running.Go(func() {
+		for ctx.Err() == nil {
+			err := p.fetch(ctx, ref, func(progress jailapi.Progress) {
+				publish(clusterapi.Pull{Bytes: progress.Complete})
+			})
+
+			publish(clusterapi.Pull{Done: err == nil, Error: report.OneLine(err)})
+			p.finished()
+
+			if err == nil {
+				return
+			}
+
+			_ = wait.Sleep(ctx, 2*syncInterval) // the loop checks ctx
+		}
+	})
+
+	return started
+}
+
+func (p *puller) fetch(ctx context.Context, ref string, progress func(jailapi.Progress)) error {
+	resolved, err := p.images.Resolve(ctx, ref, false)
+	if err != nil {
+		return err
+	}
+
+	return p.images.Pull(ctx, ref, resolved, progress)
+}
