@@ -41,14 +41,14 @@ func (h host) install(path string) {
 	h.must(os.WriteFile(h.Root()+"/usr/local/bin/"+filepath.Base(path), data, 0o755))
 }
 
-func bootCluster(t testing.TB) cluster {
+func bootCluster(t testing.TB, tags ...string) cluster {
 	keel := parts.Keel(t) + "/keel"
 	c := cluster{network: machine.NewSwitch(t, "192.0.2.254/24")}
 	for i := range 3 {
 		c.nodes = append(c.nodes, bootWith(t, map[string]string{installed: keel}))
 		c.network.Attach(t, c.nodes[i].Host, fmt.Sprintf("192.0.2.1%d/24", i+1))
 	}
-	c.host = startRegistry(c.nodes[0], c.network, map[string]string{installed: keel})
+	c.host = startRegistry(c.nodes[0], c.network, map[string]string{installed: keel}, tags...)
 	c.addPackageFiles()
 	for _, h := range append(c.nodes, c.host) {
 		for _, path := range []string{"/etc/keel/ca.pem", "/root/.docker/config.json"} {
@@ -63,22 +63,41 @@ func bootCluster(t testing.TB) cluster {
 	return c
 }
 
+// join starts the agents.
+func (c cluster) join(servers string) {
+	c.eventually(asOperator + "keel get nodes")
+
+	for i, node := range c.nodes {
+		node.sh(fmt.Sprintf(`cat >>/etc/keel/keel.yaml <<EOF
+jail-agent:
+  node-id: node-%d
+  join: ["%s"]
+  token: %s
+  registry-ca: /etc/keel/ca.pem
+  ingress-image: %s/library/nginx:1.27
+  min-ready: 0s
+  capacity-cpu: "8"
+EOF
+systemctl enable --now keel-jail-agent`, i+1, servers, c.sh(asOperator+"keel cluster token"), registry))
+	}
+
+	c.eventually(asOperator + "test $(keel get nodes -o wide | grep -c 'Alive.* 0/8 ') = 3")
+}
+
 // deploy joins the nodes, and runs web, a client on node-1, and a stateful replica on node-3.
 func (c cluster) deploy(servers string) {
-	c.eventually(asOperator + "keel get nodes")
-	for i, n := range c.nodes {
-		n.sh(fmt.Sprintf(`echo 'jail-agent: {node-id: node-%d, join: ["%s"], token: %s, registry-ca: /etc/keel/ca.pem, min-ready: 0s, capacity-cpu: "4"}' >>/etc/keel/keel.yaml
-			systemctl start keel-jail-agent`, i+1, servers, c.sh(asOperator+"keel cluster token")))
-	}
-	c.eventually(asOperator + "test $(keel get nodes | grep -c Alive) = 3")
+	c.join(servers)
 	c.sh(asOperator + c.commands(clusterGuide, "Run a service"))
 	image := `image: "` + registry + `/library/busybox:1"`
-	c.write("/root/db.yaml", `{apiVersion: keel/v1, kind: Service, metadata: {name: db}, spec: {replicas: 1, port: 8080, template: {`+image+`,
+	c.write("/root/db.yaml", `{apiVersion: keel/v1, kind: Service, metadata: {name: db}, spec: {replicas: 1, port: 8080, minReadySeconds: 0, template: {`+image+`,
 		command: [/bin/httpd, -f, -p, "8080", -h, /data], volumes: [{name: data, mountPath: /data, size: 1M}], resources: {cpu: 0.25, memory: 64M}, restartPolicy: Always}}}`)
 	c.sh(asOperator + c.declare("client", "sleep 1d", image) + " --node node-1 --wait; keel cluster cordon node-1 node-2; keel apply -f db.yaml --wait; keel cluster uncordon node-1 node-2")
 	c.nodes[2].sh("keel exec db-0 -- sh -c 'echo precious >/data/row'")
 	c.nodes[0].sh(reachAll)
 }
+
+// push gives a tag of the registry to a new image, whose variable TAG has the name.
+func (c cluster) push(name, tag string) { pushImage(c.host, c.network, name, tag) }
 
 // overloaded reports whether other tests are starving this one of CPU time.
 func overloaded() bool {
@@ -161,14 +180,12 @@ func TestSoakCluster_highAvailability(t *testing.T) {
 	t.Parallel()
 	parts.Need(t, "etcd")
 	c := bootCluster(t)
-	c.sh(c.commands(haGuide, "Create a certificate"))
+	members := controlPlanes{"192.0.2.11", "192.0.2.12", "192.0.2.13"}
 	for i, n := range c.nodes {
-		n.install(parts.Path("etcd"))
-		for _, path := range []string{"/etc/keel/etcd.key", "/etc/keel/etcd.crt"} {
-			n.write(path, c.sh("cat "+path))
-		}
-		n.sh(fmt.Sprintf("N=%d\n", i+1) + n.commands(haGuide, "Start etcd") + n.commands(haGuide, "Configure the control planes") +
-			"echo '  heartbeat-interval: " + heartbeatInterval() + "' >>/etc/keel/keel.yaml\n" + n.commands(clusterGuide, "Start the control plane"))
+		members.prepare(c.host, n, i, "new")
+		n.write("/etc/systemd/system/keel-controlplane.service.d/test.conf",
+			"[Service]\nEnvironment=KEEL_CONTROLPLANE_HEARTBEAT_INTERVAL="+heartbeatInterval())
+		n.sh("systemctl daemon-reload\n" + n.commands(haGuide, "Start the control planes"))
 	}
 	leader := func() host {
 		for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); <-time.After(500 * time.Millisecond) {
@@ -204,7 +221,7 @@ func TestSoakCluster_highAvailability(t *testing.T) {
 	c.eventually(asOperator + "test $(keel get nodes | grep -c Alive) = 3")
 	c.loseNode()
 
-	c.nodes[1].sh("systemctl kill --kill-whom main -s KILL etcd")
+	c.nodes[1].sh("systemctl stop etcd")
 	c.fails(asOperator+"keel cluster cordon node-1", "quorum")
 	c.nodes[0].sh(reachAll)
 }

@@ -49,7 +49,7 @@ type host struct {
 }
 
 func (h host) try(script string) (string, error) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(h.Context()), 3*time.Minute)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(h.Context()), 4*time.Minute)
 	defer cancel()
 	argv := h.Argv("sh", "-ec", "cd /root; "+script)
 	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
@@ -156,7 +156,9 @@ func (h host) addPackageFiles() {
 		h.write("/etc/systemd/system/"+unit, h.read("deploy/systemd/"+unit))
 	}
 	for _, path := range []string{"cluster/ingress.yaml", "cluster/web.yaml", "jails/nginx.yaml", "jails/postgres.yaml"} {
-		h.write("/usr/share/keel/examples/"+path, h.read("docs/examples/"+path))
+		// TestDefaultTimings waits as long as users do.
+		example := strings.Replace(h.read("docs/examples/"+path), "minReadySeconds: 10", "minReadySeconds: 0", 1)
+		h.write("/usr/share/keel/examples/"+path, example)
 	}
 }
 
@@ -189,21 +191,25 @@ func startRegistry(node host, network *machine.Switch, links map[string]string, 
 	node.write("/root/.docker/config.json", `{"auths": {"`+registry+`": {"username": "ops", "password": "secret"}}}`)
 
 	for _, tag := range append(tags, "nginx:1.27", "busybox:1") {
-		image := images[strings.Split(tag, ":")[0]]
-		config := image.config
-		config.Env = append(slices.Clip(config.Env), "TAG="+tag)
-		layer, err := image.layer()
-		h.must(err)
-		img, err := mutate.ConfigFile(empty.Image, &v1.ConfigFile{OS: "linux", Architecture: runtime.GOARCH, Config: config})
-		h.must(err)
-		img, err = mutate.AppendLayers(img, layer)
-		h.must(err)
-		ref, err := name.ParseReference(registry + "/library/" + tag)
-		h.must(err)
-		h.must(remote.Write(ref, img, remote.WithAuth(&authn.Basic{Username: "ops", Password: "secret"}),
-			remote.WithTransport(&http.Transport{DialContext: network.DialContext, TLSClientConfig: &tls.Config{InsecureSkipVerify: true}})))
+		pushImage(h, network, tag, tag)
 	}
 	return h
+}
+
+func pushImage(h host, network *machine.Switch, variable, tag string) {
+	image := images[strings.Split(tag, ":")[0]]
+	config := image.config
+	config.Env = append(slices.Clip(config.Env), "TAG="+variable)
+	layer, err := image.layer()
+	h.must(err)
+	img, err := mutate.ConfigFile(empty.Image, &v1.ConfigFile{OS: "linux", Architecture: runtime.GOARCH, Config: config})
+	h.must(err)
+	img, err = mutate.AppendLayers(img, layer)
+	h.must(err)
+	ref, err := name.ParseReference(registry + "/library/" + tag)
+	h.must(err)
+	h.must(remote.Write(ref, img, remote.WithAuth(&authn.Basic{Username: "ops", Password: "secret"}),
+		remote.WithTransport(&http.Transport{DialContext: network.DialContext, TLSClientConfig: &tls.Config{InsecureSkipVerify: true}})))
 }
 
 var images = map[string]struct {

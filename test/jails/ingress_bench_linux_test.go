@@ -26,7 +26,8 @@ func BenchmarkIngress(b *testing.B) {
 	}
 
 	service := strings.Fields(w.edge.sh(asOperator + "keel get services web -o wide | tail -1"))
-	config := regexp.MustCompile(`/keel/\S+pem`).ReplaceAllString(strings.Replace(w.edge.sh("cat /var/db/keel/ingress/nginx.conf"), service[3], service[4], 1), "/pair.pem")
+	config := regexp.MustCompile(`/keel/\S+pem`).ReplaceAllString(w.edge.sh("cat /var/db/keel/ingress/nginx.conf"), "/pair.pem")
+	config = regexp.MustCompile(`server 10\.79\.[0-9.:]+`).ReplaceAllString(config, "server "+service[4])
 	if !strings.Contains(config, "server 10.78.") {
 		b.Fatal("the peer does not use the replica's address: ", service)
 	}

@@ -40,7 +40,7 @@ type website struct {
 func (c cluster) startCA() {
 	c.install(parts.Dir("pebble"))
 	const zone = "@ 60 SOA ns ops 1 60 60 60 60\n@ 60 NS ns\nns 60 A 192.0.2.2\n"
-	c.write("/root/example.com.zone", zone+"_acme-challenge 60 TXT foreign\n_acme-challenge.app 60 CNAME delegated\n")
+	c.write("/root/example.com.zone", zone+"@ 60 A 192.0.2.11\n_acme-challenge 60 TXT foreign\n_acme-challenge.app 60 CNAME delegated\n")
 	c.write("/root/example.org.zone", zone+"@ 60 NS down\ndown 60 A 192.0.2.13\n")
 	c.write("/root/knot.conf", `server:
   listen: 192.0.2.2@53
@@ -63,7 +63,7 @@ zone:
   - domain: example.com
   - domain: example.org
 `)
-	c.write("/root/pebble.json", `{"pebble": {"listenAddress": ":14000", "managementListenAddress": ":15000", "certificate": "/root/cert", "privateKey": "/root/key", "keyAlgorithm": "ecdsa"}}`)
+	c.write("/root/pebble.json", `{"pebble": {"listenAddress": ":14000", "managementListenAddress": ":15000", "certificate": "/root/cert", "privateKey": "/root/key", "keyAlgorithm": "ecdsa", "httpPort": 80}}`)
 	c.sh(`systemd-run -u dns knotd -c /root/knot.conf
 		systemd-run -u pebble -p StandardOutput=file:/root/pebble.log -E PEBBLE_VA_NOSLEEP=1 -E PEBBLE_AUTHZREUSE=0 pebble -config /root/pebble.json -dnsserver 192.0.2.2:53`)
 	c.eventually(txt + "example.com | grep foreign; curl -f --cacert cert https://192.0.2.2:15000/roots/0 >root.pem; echo 'cacert /root/root.pem' >.curlrc")
@@ -145,15 +145,20 @@ func TestIngress(t *testing.T) {
 // firstSite completes the tutorial, after the usual mistakes.
 func (w website) firstSite() {
 	const wrongSecret = "bWlzdHlwZWQtc2VjcmV0"
-	publish := asOperator + w.commands(httpsTutorial, "Publish the site")
-	w.edge.sh(strings.ReplaceAll(publish, "--wait", ""))
-	w.awaitStatus("site", "false .* no ACME settings: set dns-provider")
+	w.edge.prints(asOperator+w.commands(httpsTutorial, "Publish the site"), `site +true +example.com +web:80 +node-1 +20\d\d-`)
+	w.prints(w.commands(httpsTutorial, "Visit it"), "version-1 web-")
+	w.sh("grep 'Attempting to validate w/ HTTP: http://example.com' pebble.log")
+
+	const publish = asOperator + "keel apply -f ingress.yaml --wait; keel get ingresses"
+
+	w.edge.sh(asOperator + strings.ReplaceAll(w.commands(httpsTutorial, "Add a wildcard"), "--wait", ""))
+	w.awaitStatus("site", "false .* a wildcard needs DNS-01: set dns-provider")
 	w.enableACME(wrongSecret)
 	w.awaitStatus("site", "false .* NOTAUTH: check the TSIG key")
-	w.fails(visit+"https://example.com", "unrecognized name|connect")
+	w.fails(visit+"https://any.example.com", "unrecognized name")
+	w.sh(visit + "-f https://example.com")
 	w.edge.sh("sed -i s/" + wrongSecret + "/" + tsigSecret + "/ /etc/keel/dns.env")
 	w.edge.prints(publish, `site +true +example.com,\*.example.com +web:80 +node-1 +20\d\d-`)
-	w.prints(w.commands(httpsTutorial, "Visit it"), "version-1 web-")
 
 	remote := w.nodes[2].sh("keel get jails | grep -o 'web-[0-9]'")
 	w.eventually(visit + "https://any.example.com | grep " + remote)
@@ -180,7 +185,7 @@ func (w website) killDuringOrder() {
 }
 
 // echoService returns the request's head. After an upgrade, it echoes the connection.
-const echoService = `{apiVersion: keel/v1, kind: Service, metadata: {name: api}, spec: {replicas: 1, port: 8080, template: {
+const echoService = `{apiVersion: keel/v1, kind: Service, metadata: {name: api}, spec: {replicas: 1, port: 8080, minReadySeconds: 0, template: {
   image: "` + registry + `/library/busybox:1", resources: {cpu: 0.25, memory: 64M}, restartPolicy: Always, stopGracePeriod: 1s, readinessProbe: {tcpSocket: {port: 8080}},
   command: [/bin/nc, -ll, -p, "8080", -e, /bin/sh, /echo], files: [{path: /echo, content: '
     while read -r line && [ ${#line} -gt 1 ]; do head="$head${line%?};"; done;

@@ -150,9 +150,21 @@ func (s *Switch) Listen(address string) (net.Listener, error) {
 	return inNetwork(s.pid, func() (net.Listener, error) { return net.Listen("tcp", address) })
 }
 
+// DialFrom connects to an IP address and port from the network namespace of a process, whose PID
+// is the one that it has on this host.
+func (h *Host) DialFrom(ctx context.Context, pid int, network, address string) (net.Conn, error) {
+	return inNamespace(fmt.Sprintf("%s/proc/%d/ns/net", h.Root(), pid), func() (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, network, address)
+	})
+}
+
 // inNetwork opens a socket in the network namespace of a process.
 func inNetwork[T any](pid int, open func() (T, error)) (socket T, err error) {
-	ns, err := os.Open(fmt.Sprintf("/proc/%d/ns/net", pid))
+	return inNamespace(fmt.Sprintf("/proc/%d/ns/net", pid), open)
+}
+
+func inNamespace[T any](path string, open func() (T, error)) (socket T, err error) {
+	ns, err := os.Open(path)
 	if err != nil {
 		return socket, err
 	}

@@ -4,7 +4,7 @@ metadata:
   name: site
 spec:
   host: example.com
-  aliases: ["*.example.com"]
+  node: node-1
   backend: {service: web, port: 80}
   tls:
     email: ops@example.com

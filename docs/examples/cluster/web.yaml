@@ -6,6 +6,7 @@ spec:
   replicas: 3
   port: 80
   updateStrategy: RollingUpdate
+  minReadySeconds: 10
   template:
     image: docker.io/library/nginx:1.27
     files:

@@ -1,0 +1,121 @@
+package jails
+
+import (
+	"fmt"
+	"maps"
+	"os"
+	"os/exec"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/tlspu/keel/test/machine"
+)
+
+const haproxyConfig = `defaults
+  mode tcp
+  timeout connect 1s
+  timeout client 1m
+  timeout server 1m
+  option splice-response
+listen web
+  bind %s
+  server replica %s
+`
+
+// BenchmarkDataPath compares the ways from a jail on node-1 to a replica on node-2. It alternates
+// between them, and reports medians.
+func BenchmarkDataPath(b *testing.B) {
+	const server = "root /tmp; sendfile on; location = /small { return 200 ok; }"
+
+	c := bootCluster(b)
+	c.write("/etc/keel/keel.yaml", `controlplane: {advertise-addr: ["192.0.2.2:7620"]}`)
+	c.sh("systemctl start keel-controlplane")
+	c.join("192.0.2.2:7620")
+
+	o := &observed{observer: &observer{cluster: c}, timings: shortTimings()}
+	o.operate("keel cluster cordon node-1 node-3")
+
+	addresses := map[string]string{}
+
+	for _, path := range []string{"Kernel", "Relay"} {
+		name := strings.ToLower(path)
+		service := o.service(name, 1, server)
+		specOf(service)["dataPath"] = path
+		templateOf(service)["resources"] = object{"cpu": "2", "memory": "256M"}
+		templateOf(service)["command"] = shell("head -c 16777216 /dev/zero >/tmp/large; exec nginx -g 'daemon off;'")
+		o.operate(o.applying(service) + " --wait")
+
+		columns := strings.Fields(o.operate("keel get services " + name + " -o wide | tail -1"))
+		addresses[name] = columns[3]
+		addresses["direct"] = columns[4]
+	}
+
+	client := c.declare("client", "exec "+clientCommand, `image: "`+registry+`/library/busybox:1"`)
+	o.operate("keel cluster uncordon node-1; " + client + " --node node-1 --wait")
+
+	if address := o.startHAProxy(addresses["direct"]); address != "" {
+		addresses["haproxy"] = address
+	}
+
+	o.compare(b, addresses, "connections", "-c 32 -H 'Connection: close' http://%s/small")
+	o.compare(b, addresses, "throughput", "-c 4 http://%s/large")
+}
+
+// startHAProxy returns its address on node-1, or "" if it is not installed.
+func (o *observed) startHAProxy(replica string) (address string) {
+	if _, err := exec.LookPath("haproxy"); err != nil {
+		o.Log("install haproxy to compare with it")
+		return ""
+	}
+
+	node := o.nodes[0]
+	address = node.sh("keel exec client -- ip route </dev/null | awk '/^default/{print $3}'") + ":8080"
+
+	config := o.TempDir() + "/haproxy.cfg"
+	o.must(os.WriteFile(config, fmt.Appendf(nil, haproxyConfig, address, replica), 0o600))
+
+	process, err := machine.Start(exec.Command("nsenter", "-t", strconv.Itoa(node.PID), "-n", "haproxy", "-db", "-f", config))
+	o.must(err)
+	o.Cleanup(process.Kill)
+	node.eventually("curl -f http://" + address + "/small")
+
+	return address
+}
+
+// compare reports the rate of the kernel path as a multiple of each other one. load has the arguments of wrk.
+func (o *observed) compare(b *testing.B, addresses map[string]string, measure, load string) {
+	const (
+		rounds = 7
+		wrk    = "nsenter -n -t $(pgrep -xf '" + clientCommand + "') wrk -t 1 -d 2s "
+	)
+
+	names := slices.Sorted(maps.Keys(addresses))
+	rates := map[string][]float64{}
+
+	for range rounds {
+		for _, name := range names {
+			out := o.nodes[0].sh(wrk + fmt.Sprintf(load, addresses[name]))
+			if strings.Contains(out, "Non-2xx") {
+				b.Error(out)
+			}
+
+			rate, err := strconv.ParseFloat(regexp.MustCompile(`Requests/sec: +(\S+)`).FindStringSubmatch(out)[1], 64)
+			o.must(err)
+
+			rates[name] = append(rates[name], rate)
+		}
+	}
+
+	median := func(name string) float64 { return slices.Sorted(slices.Values(rates[name]))[rounds/2] }
+
+	for _, name := range names {
+		b.Logf("%s: %-8s %.0f requests/s", measure, name, median(name))
+
+		if name != "kernel" {
+			b.ReportMetric(median("kernel")/median(name), measure+"-kernel/"+name)
+		}
+	}
+}
