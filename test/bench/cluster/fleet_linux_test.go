@@ -32,10 +32,8 @@ type fleet struct {
 	nodes     []*node
 	running   atomic.Int64 // jails
 
-	// Until measuring starts, nodes share the network that any of them has received. Sending each
-	// the whole table would only make the set-up slow.
-	measuring   atomic.Bool
-	networkHash atomic.Value
+	received  atomic.Int64 // bytes of heartbeat responses, most of which are endpoints
+	measuring atomic.Bool
 
 	mu        sync.Mutex
 	latencies []float64 // milliseconds
@@ -87,7 +85,6 @@ func inParallel(n, workers int, f func(int)) {
 func startFleet(b *testing.B, size int) *fleet {
 	dir, ctx := b.TempDir(), b.Context()
 	f := &fleet{b: b, nodes: make([]*node, size)}
-	f.networkHash.Store("")
 	f.process = start(b, parts.Keel(b)+"/keel", "controlplane", "--backend=jail", "--state-dir", dir, "--addr=127.0.0.1:0",
 		"--metrics-addr=0", "--health-addr=0", "--cluster-cidr=10.0.0.0/8", "--node-timeout=10m", "--log-level=warn")
 	var saved clusterclient.Context
@@ -147,9 +144,6 @@ func (n *node) queue(r clusterapi.Report) {
 
 func (f *fleet) beat(n *node) error {
 	measuring := f.measuring.Load()
-	if !measuring {
-		n.heartbeat.NetworkHash = f.networkHash.Load().(string)
-	}
 	began := time.Now()
 	res, err := n.client.Do(f.b.Context(), http.MethodPost, "/nodes/"+n.name+"/heartbeat", n.heartbeat)
 	if err != nil {
@@ -162,6 +156,7 @@ func (f *fleet) beat(n *node) error {
 	if err := errors.Join(err, res.Body.Close()); err != nil {
 		return err
 	}
+	f.received.Add(int64(len(data)))
 	if measuring {
 		f.mu.Lock()
 		f.latencies = append(f.latencies, time.Since(began).Seconds()*1000)
@@ -176,7 +171,6 @@ func (f *fleet) beat(n *node) error {
 	must(0, json.Unmarshal(data, &u))
 	if u.Network != nil {
 		n.heartbeat.Network, n.heartbeat.NetworkHash = u.Network.Position, u.Network.Hash
-		f.networkHash.Store(u.Network.Hash)
 	}
 	before := len(n.report.Jails)
 	n.act(u)
@@ -233,38 +227,58 @@ func (f *fleet) awaitPlaced(name string) {
 	})
 }
 
-// BenchmarkScale places 100,000 replicas, and then measures 10 s in which 100 change their readiness.
+// BenchmarkScale places 100,000 replicas on 1,000 nodes, each of which receives all endpoints. It then
+// measures a minute in which ten replicas change their readiness each second.
 func BenchmarkScale(b *testing.B) {
-	const services, jails = 1000, 100000
-	for _, size := range []int{1000, 10000} {
-		b.Run(fmt.Sprint(size, "nodes"), func(b *testing.B) {
-			f := startFleet(b, size)
-			b.Logf("nodes joined after %.0f s", b.Elapsed().Seconds())
-			began, cpu := time.Now(), f.cpu()
-			inParallel(services, operators, func(i int) { f.apply(fmt.Sprint("s", i)) })
-			f.awaitPlaced(fmt.Sprint("s", services-1)) // so that the others are not polled in vain
-			inParallel(services, operators, func(i int) { f.awaitPlaced(fmt.Sprint("s", i)) })
-			b.ReportMetric(jails/time.Since(began).Seconds(), "placements/s")
-			b.ReportMetric(jails/(f.cpu()-cpu), "placements/CPU-s")
-			b.Logf("replicas placed after %.0f s", b.Elapsed().Seconds())
-			await(b, "all replicas", time.Second, func() bool {
-				var all []clusterapi.Service
-				return f.running.Load() == jails && f.call(clusterapi.GetServices, "", nil, &all) == nil &&
-					!slices.ContainsFunc(all, func(s clusterapi.Service) bool { return !s.Converged })
-			})
-			b.Logf("replicas ready after %.0f s", b.Elapsed().Seconds())
-			f.measuring.Store(true)
-			began, cpu = time.Now(), f.cpu()
-			for i := range 100 {
-				f.nodes[i*7919%size].flap.Store(true)
-				<-time.After(time.Until(began.Add(time.Duration(i+1) * 100 * time.Millisecond)))
-			}
-			f.mu.Lock()
-			defer f.mu.Unlock()
-			b.ReportMetric((f.cpu()-cpu)/time.Since(began).Seconds(), "cores")
-			b.ReportMetric(float64(len(f.latencies))/time.Since(began).Seconds(), "heartbeats/s")
-			b.ReportMetric(quantile(f.latencies, 0.99), "p99-ms")
-			b.ReportMetric(f.peakMiB(), "peak-MiB")
-		})
+	const (
+		nodes    = 1000
+		services = 1000
+		jails    = 100000
+
+		changes        = 600
+		changeInterval = 100 * time.Millisecond
+	)
+
+	f := startFleet(b, nodes)
+	b.Logf("nodes joined after %.0f s", b.Elapsed().Seconds())
+
+	began := time.Now()
+	cpu := f.cpu()
+
+	inParallel(services, operators, func(i int) { f.apply(fmt.Sprint("s", i)) })
+	f.awaitPlaced(fmt.Sprint("s", services-1)) // so that the others are not polled in vain
+	inParallel(services, operators, func(i int) { f.awaitPlaced(fmt.Sprint("s", i)) })
+
+	b.ReportMetric(jails/time.Since(began).Seconds(), "placements/s")
+	b.ReportMetric(jails/(f.cpu()-cpu), "placements/CPU-s")
+	b.Logf("replicas placed after %.0f s", b.Elapsed().Seconds())
+
+	await(b, "all replicas", time.Second, func() bool {
+		var all []clusterapi.Service
+		return f.running.Load() == jails && f.call(clusterapi.GetServices, "", nil, &all) == nil &&
+			!slices.ContainsFunc(all, func(s clusterapi.Service) bool { return !s.Converged })
+	})
+
+	b.Logf("replicas ready after %.0f s", b.Elapsed().Seconds())
+	b.ReportMetric(f.cpu()-cpu, "deploy-CPU-s")
+	b.ReportMetric(float64(f.received.Swap(0))/(1<<20), "deploy-MiB-sent")
+
+	f.measuring.Store(true)
+	began = time.Now()
+	cpu = f.cpu()
+
+	for i := range changes {
+		f.nodes[i*7919%nodes].flap.Store(true)
+		<-time.After(time.Until(began.Add(time.Duration(i+1) * changeInterval)))
 	}
+
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	seconds := time.Since(began).Seconds()
+	b.ReportMetric((f.cpu()-cpu)/seconds, "cores")
+	b.ReportMetric(float64(len(f.latencies))/seconds, "heartbeats/s")
+	b.ReportMetric(float64(f.received.Load())/(1<<20)/seconds, "MiB-sent/s")
+	b.ReportMetric(quantile(f.latencies, 0.99), "p99-ms")
+	b.ReportMetric(f.peakMiB(), "peak-MiB")
 }
