@@ -32,8 +32,6 @@ type UndoLog struct {
 	tree *Tree
 	dir  string
 	last int // the highest record number; 0 until the directory has been read
-
-	sealed int // the number of records at the last Seal
 }
 
 // An UndoRecord describes one change. Exactly one of File, Command and Irreversible is set.
@@ -216,8 +214,6 @@ func (l *UndoLog) MarkDone(r *UndoRecord) error {
 // Clear removes the log.
 func (l *UndoLog) Clear() error {
 	l.last = 0
-	l.sealed = 0
-
 	return l.tree.RemoveFlat(l.dir)
 }
 

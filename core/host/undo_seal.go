@@ -105,8 +105,9 @@ func (l *UndoLog) Seal(ctx context.Context, shared bool) error {
 		return err
 	}
 
-	for _, r := range records[min(l.sealed, len(records)):] {
-		if r.File == nil || r.Done {
+	for _, r := range records {
+		_, err := l.tree.Lstat(l.path(r.number, ".after"))
+		if sealed := err == nil; sealed || r.File == nil || r.Done {
 			continue
 		}
 
@@ -115,7 +116,6 @@ func (l *UndoLog) Seal(ctx context.Context, shared bool) error {
 		}
 	}
 
-	l.sealed = len(records)
 	return nil
 }
 

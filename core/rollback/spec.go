@@ -2,12 +2,11 @@ package rollback
 
 import (
 	"context"
-	"errors"
+	"maps"
 	"slices"
 
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/host"
-	"github.com/tlspu/keel/core/report"
 )
 
 const (
@@ -29,6 +28,8 @@ func OpenSpec(tree *host.Tree, run command.Runner) (*Transaction, error) {
 type UndoOptions struct {
 	// Force overwrites files that have changed since.
 	Force bool
+	// Together lists files that must stay consistent. If one has changed since, none is restored.
+	Together []string
 	// Booted is set if systemd runs on the host, and must read the restored files.
 	Booted bool
 }
@@ -40,6 +41,8 @@ type UndoReport struct {
 	Merged []string
 	// Changed paths were left alone, because restoring them would destroy a later change.
 	Changed []string
+	// Held paths were left alone too, see UndoOptions.Together.
+	Held []string
 	// Kept directories hold files that others have put there.
 	Kept []string
 	// Commands were run.
@@ -59,7 +62,7 @@ func (t *Transaction) Undo(ctx context.Context, o UndoOptions) (UndoReport, erro
 	records = slices.DeleteFunc(records, func(record *host.UndoRecord) bool { return record.Done })
 
 	var result UndoReport
-	held := r.holdChanged(records, o.Force, &result)
+	held := r.holdChanged(records, o, &result)
 
 	isSelected := func(record *host.UndoRecord) bool {
 		return record.File == nil || !held[string(record.File.Path)]
@@ -82,40 +85,60 @@ func (t *Transaction) Undo(ctx context.Context, o UndoOptions) (UndoReport, erro
 }
 
 // holdChanged returns the paths that must not be restored, and lists those that have changed since.
-func (r *reverter) holdChanged(records []*host.UndoRecord, force bool, result *UndoReport) map[string]bool {
+func (r *reverter) holdChanged(records []*host.UndoRecord, o UndoOptions, result *UndoReport) map[string]bool {
+	divergences := r.divergences(records)
+
 	held := map[string]bool{}
-	divergences := map[string]host.Divergence{}
-
-	for _, record := range slices.Backward(records) {
-		if record.File == nil {
-			continue
+	for _, path := range slices.Sorted(maps.Keys(divergences)) {
+		if divergences[path] == host.Conflicting && !o.Force {
+			held[path] = true
+			result.Changed = append(result.Changed, path)
 		}
+	}
 
-		path := string(record.File.Path)
+	holdAll := slices.ContainsFunc(o.Together, func(path string) bool { return held[path] })
 
-		if _, seen := divergences[path]; !seen { // only the newest record describes the current state
-			divergence, err := r.log.Since(record)
-			divergences[path] = divergence
-
-			switch {
-			case divergence == host.Mergeable:
-				result.Merged = append(result.Merged, path)
-			case divergence == host.Untouched, force:
-			case err != nil:
-				held[path] = true
-				r.note(errors.New("not restored: " + report.OneLine(err)))
-			default:
-				held[path] = true
-				result.Changed = append(result.Changed, path)
-			}
+	for _, path := range slices.Sorted(maps.Keys(divergences)) {
+		switch {
+		case held[path]:
+		case holdAll && slices.Contains(o.Together, path):
+			held[path] = true
+			result.Held = append(result.Held, path)
+		case divergences[path] == host.Mergeable:
+			result.Merged = append(result.Merged, path)
 		}
+	}
 
-		if divergences[path] == host.Conflicting {
+	for _, record := range records {
+		if record.File != nil && divergences[string(record.File.Path)] == host.Conflicting {
 			record.File.Shared = false // merging would leave both versions of a line
 		}
 	}
 
 	return held
+}
+
+// divergences returns what has happened to each path since it was last changed.
+func (r *reverter) divergences(records []*host.UndoRecord) map[string]host.Divergence {
+	all := map[string]host.Divergence{}
+	for _, record := range slices.Backward(records) {
+		if record.File == nil {
+			continue
+		}
+
+		// The newest record describes the current state. A merge needs the lines of older ones too.
+		path := string(record.File.Path)
+		if newer, seen := all[path]; seen && newer != host.Mergeable {
+			continue
+		}
+
+		divergence, err := r.log.Since(record)
+		r.note(err)
+
+		all[path] = max(all[path], divergence)
+	}
+
+	return all
 }
 
 // account adds a record to the report.
