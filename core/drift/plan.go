@@ -57,6 +57,8 @@ type Step struct {
 	Writes []Path
 	// Detail is appended to Text in a dry run.
 	Detail string
+	// Texts are the files that the step changes, for a dry run. They hold no secret.
+	Texts []Texts
 	// Internal steps change only Keel's own records. Irreversible ones survive a rollback.
 	Internal     bool
 	Irreversible bool

@@ -20,6 +20,7 @@ type textTarget struct {
 func (p textTarget) Texts(context.Context) drift.Texts { return p.texts }
 
 func TestText_differences(t *testing.T) {
+	const maxDiffBytes, maxDiffLines = 256 << 10, 5000
 	const head = "--- /f (observed)\n+++ /f (declared)\n"
 	large := strings.Repeat("x\n", maxDiffLines+1)
 	tests := []struct{ name, observed, declared, want string }{
