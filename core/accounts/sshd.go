@@ -19,8 +19,9 @@ type SSHDConfig struct {
 	// Unrecognized describes the first line that sshd may reject, or is nil.
 	Unrecognized error
 
-	settings []sshdSetting
-	files    int
+	commandLine sshdCommandLine
+	settings    []sshdSetting
+	files       int
 }
 
 type sshdSetting struct {
@@ -35,10 +36,48 @@ type DirFiles interface {
 	List(path string) ([]string, error)
 }
 
-// LoadSSHDConfig reads the configuration. A missing file is empty.
+// LoadSSHDConfig reads the configuration, with the arguments that the service passes to sshd. A
+// missing file is empty.
 func LoadSSHDConfig(files DirFiles) (c SSHDConfig, err error) {
-	err = c.load(files, SSHDConfigFile, nil)
+	args, err := readSSHDArguments(files)
+	if err != nil {
+		return c, err
+	}
+
+	c.commandLine = parseSSHDArguments(args)
+	for _, setting := range c.commandLine.settings { // first, because the first value wins
+		name, args := splitSSHD(setting)
+		c.settings = append(c.settings, sshdSetting{name: name, args: args})
+	}
+
+	err = c.load(files, c.commandLine.file, nil)
 	return c, err
+}
+
+// Arguments returns the options with which sshd -t checks this configuration.
+func (c SSHDConfig) Arguments() (args []string) {
+	if c.commandLine.file != SSHDConfigFile {
+		args = append(args, "-f", c.commandLine.file)
+	}
+
+	for _, setting := range c.commandLine.settings {
+		args = append(args, "-o", setting)
+	}
+
+	return args
+}
+
+// Ports returns the ports of the Port settings, or of the command line, which overrides them.
+func (c SSHDConfig) Ports() []string {
+	if len(c.commandLine.ports) > 0 {
+		return c.commandLine.ports
+	}
+
+	if ports := c.Values("Port"); ports != nil {
+		return ports
+	}
+
+	return []string{"22"}
 }
 
 func (c *SSHDConfig) load(files DirFiles, file string, outer []string) error {
@@ -191,7 +230,10 @@ func (c SSHDConfig) effective(user, keyword string, fallback ...string) ([]strin
 		value = global[0]
 	}
 
-	ambiguous := slices.ContainsFunc(conditional, func(args []string) bool { return !slices.Equal(args, value) })
+	ambiguous := slices.ContainsFunc(conditional, func(args []string) bool {
+		return !slices.Equal(args, value)
+	})
+
 	if value == nil || ambiguous {
 		return nil, fmt.Errorf("keel cannot evaluate sshd's %s for %s: check it with sshd -T -C user=%[2]s",
 			keyword, user)

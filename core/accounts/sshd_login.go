@@ -1,10 +1,12 @@
 package accounts
 
 import (
+	"cmp"
 	"fmt"
 	"path"
 	"slices"
 	"strings"
+	"time"
 )
 
 // CheckLogin returns an error if sshd's login policy may reject a user who has a valid key.
@@ -101,5 +103,44 @@ func matchesAny(pattern string, names ...string) bool {
 	return slices.ContainsFunc(names, func(name string) bool {
 		ok, _ := path.Match(pattern, name)
 		return ok
+	})
+}
+
+// CheckAccount returns an error if sshd rejects a user because of what shadow(5) says.
+func (c SSHDConfig) CheckAccount(user string, password Password, now time.Time) error {
+	switch {
+	case password.Expired(now):
+		return fmt.Errorf("the account %s has expired, so it cannot log in: run usermod -e '' %[1]s", user)
+	case password.Locked && c.RejectsLocked():
+		return fmt.Errorf("sshd rejects the locked account %s, because UsePAM is off: run usermod -p '*' %[1]s", user)
+	}
+
+	return nil
+}
+
+// RejectsLocked reports whether users with a locked password cannot log in with a key either.
+func (c SSHDConfig) RejectsLocked() bool {
+	return len(c.settings) > 0 && !strings.EqualFold(cmp.Or(c.Values("UsePAM")...), "yes")
+}
+
+// AcceptsPassword reports whether a user can certainly log in with a password alone.
+func (c SSHDConfig) AcceptsPassword(user string, uid int) bool {
+	is := func(keyword, fallback, want string) bool {
+		value, err := c.effective(user, keyword, fallback)
+		return err == nil && strings.EqualFold(value[0], want)
+	}
+
+	if uid == 0 && !is("PermitRootLogin", "prohibit-password", "yes") {
+		return false
+	}
+
+	return is("PasswordAuthentication", "yes", "yes") && is("AuthenticationMethods", "any", "any")
+}
+
+// DependsOnConnection reports whether a Match block for a user has criteria such as Address.
+func (c SSHDConfig) DependsOnConnection(user string) bool {
+	return slices.ContainsFunc(c.settings, func(s sshdSetting) bool {
+		possibly, certainly := s.applies(user)
+		return possibly && !certainly
 	})
 }

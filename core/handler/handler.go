@@ -165,6 +165,12 @@ type Action interface {
 	Step(params map[string]string) string
 }
 
+// A Commander is a Handler that changes the machine by running programs.
+type Commander interface {
+	// Commands returns the command lines that Ensure would run now. It changes nothing.
+	Commands(ctx context.Context, l Request) ([][]string, error)
+}
+
 // Lenient is a Describer whose unknown parameters cause a warning instead of an error. It
 // exists for compatibility, and new handlers should not implement it.
 type Lenient interface {

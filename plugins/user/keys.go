@@ -20,7 +20,7 @@ func parseKeys(text string) ([]accounts.Key, error) {
 	for line := range strings.Lines(text) {
 		n++
 
-		if blank(line) {
+		if accounts.IsComment(line) {
 			continue
 		}
 
@@ -34,7 +34,7 @@ func parseKeys(text string) ([]accounts.Key, error) {
 			return keys, fmt.Errorf(
 				`line %d has options that sshd rejects: check their names and values; values need quotes and networks must have no host bits, as in from="192.0.2.0/24"`,
 				n)
-		case indexOfKey(keys, key) >= 0:
+		case accounts.IndexOfKey(keys, key) >= 0:
 			return keys, fmt.Errorf("line %d repeats an earlier key: remove one of them", n)
 		}
 
@@ -42,18 +42,6 @@ func parseKeys(text string) ([]accounts.Key, error) {
 	}
 
 	return keys, nil
-}
-
-// indexOfKey finds a public key whatever its options and comment are, or returns -1.
-func indexOfKey(keys []accounts.Key, key accounts.Key) int {
-	return slices.IndexFunc(keys, func(other accounts.Key) bool {
-		return other.Kind == key.Kind && other.Blob == key.Blob
-	})
-}
-
-func blank(line string) bool {
-	line = strings.TrimSpace(line)
-	return line == "" || line[0] == '#'
 }
 
 // show returns the value of the field for declared keys.
@@ -70,46 +58,6 @@ func show(keys []accounts.Key, sensitive bool) any {
 	}
 
 	return names
-}
-
-// merge returns the text of an authorized_keys file with exactly the keys in want, and
-// names the keys that it had. A line stays as it is if it has a wanted key, with the
-// wanted options. Comments stay too.
-func merge(text string, want []accounts.Key) (next string, found []string) {
-	missing := slices.Clone(want)
-	var b strings.Builder
-	found = []string{}
-
-	for line := range strings.Lines(text) {
-		if blank(line) {
-			b.WriteString(line)
-			continue
-		}
-
-		k, _ := accounts.ParseKey(line)
-		i := indexOfKey(missing, k)
-
-		switch {
-		case i < 0:
-			found = append(found, k.String())
-		case missing[i].Options != k.Options:
-			found = append(found, k.String()+" with other options")
-		default:
-			found = append(found, k.String())
-			missing = slices.Delete(missing, i, i+1)
-			b.WriteString(line)
-		}
-	}
-
-	for _, k := range missing {
-		if b.Len() > 0 && !strings.HasSuffix(b.String(), "\n") {
-			b.WriteString("\n")
-		}
-
-		b.WriteString(k.Line + "\n")
-	}
-
-	return b.String(), found
 }
 
 // keysOf returns the path of the file with the keys of a user.
@@ -175,7 +123,7 @@ func (k *keyFile) read(files *host.View, entry []string, want []accounts.Key) (e
 		return err
 	}
 
-	k.next, k.found = merge(string(text), want)
+	k.next, k.found = accounts.MergeKeys(string(text), want)
 	k.readSecondFile(files)
 
 	k.same = k.next == string(text) && k.second == ""
@@ -194,7 +142,7 @@ func (k *keyFile) read(files *host.View, entry []string, want []accounts.Key) (e
 // readSecondFile adds the keys of authorized_keys2, which sshd reads too.
 func (k *keyFile) readSecondFile(files *host.View) {
 	text, err := files.Read(k.path+"2", maxKeys)
-	_, keys := merge(string(text), nil)
+	_, keys := accounts.MergeKeys(string(text), nil)
 
 	if err != nil && !host.IsMissing(err) { // the user must not stop Keel with it
 		keys = []string{"authorized_keys2, which Keel cannot read"}
@@ -290,7 +238,7 @@ func checkSSHD(files *host.View, entry []string, uid int) (hasCommand bool, err 
 			return false, err
 		}
 
-		if _, keys := merge(string(text), nil); len(keys) > 0 {
+		if _, keys := accounts.MergeKeys(string(text), nil); len(keys) > 0 {
 			return false, fmt.Errorf(
 				"sshd also accepts the keys in %s: empty that file, or remove it from AuthorizedKeysFile",
 				name)

@@ -332,6 +332,38 @@ func (Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err er
 	return changed || wrote, err
 }
 
+// Commands implements handler.Commander.
+func (Handler) Commands(ctx context.Context, req handler.Request) (commands [][]string, err error) {
+	want, err := read(req.Values())
+	if err != nil {
+		return nil, err
+	}
+
+	is, err := want.observe(ctx, req)
+	if err != nil {
+		return nil, err
+	}
+
+	if is.partial != nil {
+		commands = append(commands, []string{"userdel", "--", want.name})
+	}
+
+	argv := want.command(is, drift.Compare(is.declared, is.observed))
+	if argv == nil {
+		return commands, nil
+	}
+
+	commands = append(commands, argv)
+	if argv[0] == "useradd" {
+		commands = append(commands, want.markFinished())
+	}
+
+	return commands, nil
+}
+
+// markFinished returns the command that removes the comment of a user who is being created.
+func (d desired) markFinished() []string { return []string{"usermod", "-c", "", "--", d.name} }
+
 // removePartial removes the entry that an interrupted useradd left, and its incomplete home.
 func (d desired) removePartial(ctx context.Context, c handler.Call, entry []string) (removedHome bool, err error) {
 	if entry[noteField] == homeless && homeIncomplete(c.Files, entry) {
@@ -349,7 +381,7 @@ func (d desired) removePartial(ctx context.Context, c handler.Call, entry []stri
 func (d desired) run(ctx context.Context, c handler.Call, argv []string, isNew bool) error {
 	failed := transaction(ctx, c, argv...)
 	if failed == nil && argv[0] == "useradd" {
-		failed = transaction(ctx, c, "usermod", "-c", "", "--", d.name)
+		failed = transaction(ctx, c, d.markFinished()...)
 	}
 
 	exit, exited := errors.AsType[*command.ExitError](failed)

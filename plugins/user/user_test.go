@@ -11,6 +11,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/tlspu/keel/core/accounts"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
@@ -160,11 +161,11 @@ func TestMerge(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			next, _ := merge(tt.text, want)
+			next, _ := accounts.MergeKeys(tt.text, want)
 			if diff := cmp.Diff(tt.next, next); diff != "" {
 				t.Errorf("(-want +got):\n%s", diff)
 			}
-			if again, _ := merge(next, want); again != next {
+			if again, _ := accounts.MergeKeys(next, want); again != next {
 				t.Errorf("the second merge changes it to %q", again)
 			}
 		})
@@ -180,13 +181,13 @@ func FuzzMerge(f *testing.F) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		next, _ := merge(text, want)
-		if again, _ := merge(next, want); again != next {
+		next, _ := accounts.MergeKeys(text, want)
+		if again, _ := accounts.MergeKeys(next, want); again != next {
 			t.Errorf("%q becomes %q and then %q", text, next, again)
 		}
 		n := 0
 		for line := range strings.Lines(next) {
-			if !blank(line) {
+			if !accounts.IsComment(line) {
 				n++
 			}
 		}
