@@ -29,7 +29,7 @@ func descriptions() map[string]string {
 			"others.",
 		"network.overlay.wireguard.interface":                    "The name of the interface.",
 		"network.overlay.wireguard.listen_port":                  "The UDP port that peers connect to.",
-		"network.overlay.wireguard.address":                      "The IPv6 address with its prefix length.",
+		"network.overlay.wireguard.address":                      "The IPv6 address with its prefix length. This or ipv4_address is required.",
 		"network.overlay.wireguard.ipv4_address":                 "An IPv4 address with its prefix length.",
 		"network.overlay.wireguard.private_key":                  "A reference to the private key.",
 		"network.overlay.wireguard.peers":                        "The other ends of the network.",
@@ -68,8 +68,8 @@ func descriptions() map[string]string {
 		"users":          "The accounts, by name. Missing ones are created, and none is deleted.",
 		"users.*.shell":  "The absolute path of the login shell.",
 		"users.*.groups": "All supplementary groups. The user is removed from others.",
-		"users.*.authorized_keys": "All SSH keys, each as a line of authorized_keys. Others are removed. The options " +
-			"command and environment are not allowed.",
+		"users.*.authorized_keys": "All SSH keys, each as a line of authorized_keys. Others are removed. The output " +
+			"withholds the options command and environment.",
 
 		"locale":          "The time zone and language.",
 		"locale.timezone": "The time zone, such as Europe/Lisbon.",

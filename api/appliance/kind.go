@@ -19,6 +19,8 @@ type kind struct {
 	check func(v *document.Value) string
 	// normalize returns the value to compare. The default trims white space.
 	normalize func(string) string
+	// display hides the secret parts of an item of a list.
+	display func(string) string
 
 	// item is the element kind of a list.
 	item     *kind
@@ -185,33 +187,6 @@ func matching(expression, msg string) kind {
 	shape := schema{"type": "string", "pattern": expression}
 
 	return text(shape, msg, func(s string) bool { return compiled().MatchString(s) })
-}
-
-// sshKey accepts an authorized_keys line. Options are compared, the comment is not. The
-// command and environment options are rejected because they may contain passwords.
-func sshKey() kind {
-	const (
-		quoted  = `"(?:[^"\\\r\n]|\\+[^\\\r\n])*"` // \" is a quote in it
-		option  = `(?:[a-z0-9-]+|(?:from|principals|permitopen|permitlisten|expiry-time|tunnel)=` + quoted + `)`
-		options = option + `(?:,` + option + `)*`
-		line    = `(?:(` + options +
-			`)[ \t]+)??((?:ssh-|rsa-sha2-|ecdsa-|sk-|webauthn-)[^\s]*)[ \t]+([^\s]+)(?:[ \t][^\r\n]*)?`
-	)
-
-	k := matching(line,
-		`must be one line such as ssh-ed25519 AAAA… name; it may begin with options such as from="…", but not with command= or environment=`)
-	parts := sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile("^" + line + "$") })
-
-	k.normalize = func(s string) string {
-		s = strings.TrimSpace(s)
-		if found := parts().FindStringSubmatch(s); found != nil {
-			return strings.TrimSpace(strings.Join(found[1:], " "))
-		}
-
-		return s
-	}
-
-	return k
 }
 
 // text accepts a string for which ok returns true. Messages never quote the value, which

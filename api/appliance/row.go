@@ -122,6 +122,21 @@ func (s *Spec) Field(path []string) Field {
 	return f
 }
 
+// Display returns a value without the parts that may be secret.
+func (f Field) Display(value any) any {
+	list, ok := value.([]string)
+	if !ok || f.kind.item == nil || f.kind.item.display == nil {
+		return value
+	}
+
+	shown := make([]string, len(list))
+	for i, item := range list {
+		shown[i] = f.kind.item.display(item)
+	}
+
+	return shown
+}
+
 // Comparable normalizes a value for comparison: names in lower case, canonical addresses,
 // sorted sets, and nil for an empty list.
 func (f Field) Comparable(value any) any { return f.kind.comparable(value) }

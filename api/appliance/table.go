@@ -64,7 +64,7 @@ func table() []row {
 			withDefault("wg0", matching("[A-Za-z0-9_=+.-]{1,15}", "must be a valid interface name")),
 		),
 		field("network.overlay.wireguard.listen_port", withDefault(int64(51820), port)),
-		field("network.overlay.wireguard.address", required(interfaceIn("IPv6"))),
+		field("network.overlay.wireguard.address", interfaceIn("IPv6")),
 		field("network.overlay.wireguard.ipv4_address", interfaceIn("IPv4")),
 		field("network.overlay.wireguard.private_key", wgKey, reference),
 		field("network.overlay.wireguard.peers", records("public_key")),
@@ -73,7 +73,7 @@ func table() []row {
 		field("network.overlay.wireguard.peers.*.allowed_ips", required(nonEmpty(setOf(prefix())))),
 		field("network.overlay.wireguard.peers.*.persistent_keepalive", port),
 
-		field("tls.acme.enabled", boolean()),
+		field("tls.acme.enabled", withDefault(false, boolean())),
 		field("tls.acme.challenge", enum("http-01", "dns-01"), ifACME),
 		field("tls.acme.domains", listOf(domain()), ifACME),
 		field("tls.acme.agree_tos", boolean(), consent, ifACME),

@@ -30,7 +30,8 @@ type networks []declaredNetwork
 // add adds the network of an address, with or without a prefix length. It ignores other
 // texts, such as names.
 func (all *networks) add(s string, path document.Path) {
-	if address, err := netip.ParseAddr(s); err == nil {
+	address, err := netip.ParseAddr(s)
+	if err == nil {
 		single := netip.PrefixFrom(address.WithZone(""), address.BitLen())
 		*all = append(*all, declaredNetwork{Prefix: single, path: path})
 	} else if network, err := netip.ParsePrefix(s); err == nil {
@@ -46,6 +47,11 @@ func (c *validator) wireguard() {
 			c.conflict(document.Path{"appliance", "vip"}, "network.overlay.wireguard is required")
 		}
 		return
+	}
+
+	needsIPv6 := c.has("appliance", "vip") || !c.has(at.Key("ipv4_address")...)
+	if needsIPv6 && !c.has(at.Key("address")...) {
+		c.conflict(at.Key("address"), "is missing")
 	}
 
 	if slices.Contains(c.spec.Keys("network", "interfaces"), c.device()) {
@@ -84,6 +90,7 @@ func (c *validator) checkPeers(at document.Path, peers []*document.Value, outsid
 		if other, taken := peerOfKey[textOf(key)]; taken && !null(key) {
 			c.fail(path.Key("public_key"), key, "is also the key of peers[%d]", other)
 		}
+
 		peerOfKey[textOf(key)] = i
 
 		allowed := peer.Get("allowed_ips")
@@ -100,6 +107,7 @@ func (c *validator) checkPeers(at document.Path, peers []*document.Value, outsid
 			if other, taken := peerOfRoute[route]; taken && other != i {
 				c.fail(path.Key("allowed_ips"), item, "%s is also in peers[%d]", route, other)
 			}
+
 			peerOfRoute[route] = i
 
 			c.checkOverlayPrefix(path.Key("allowed_ips"), item, outside)
@@ -123,6 +131,7 @@ func (c *validator) checkOverlayPrefix(path document.Path, v *document.Value, ou
 	isPrivate := slices.ContainsFunc(privateRanges(), func(all netip.Prefix) bool {
 		return all.Bits() <= p.Bits() && all.Contains(p.Addr())
 	})
+
 	if !isPrivate {
 		c.fail(path, v, "%v must be in fc00::/7, or in a private IPv4 range", p)
 	}

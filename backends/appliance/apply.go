@@ -3,7 +3,9 @@ package appliance
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
+	"io"
 	"path"
 	"path/filepath"
 	"slices"
@@ -27,13 +29,26 @@ type convergeSettings struct {
 	StabilityWindow  time.Duration `flag:"stability-window" for:"apply|spec-apply" usage:"how long a started service must stay active"`
 	SkipNetwork      bool          `flag:"skip-network" for:"spec-apply" usage:"do not report drift in the network section"`
 	DeferCertificate bool          `flag:"defer-certificate" for:"spec-apply" usage:"do not report drift in the tls section"`
+	Only             []string      `flag:"only" for:"spec-apply" usage:"apply only this section, or a part such as users.ops; may be repeated"`
+	AllowLockout     bool          `flag:"allow-lockout" for:"apply|spec-apply" usage:"make a change to an appliance even if it ends remote access"`
+	RunRootTools     bool          `flag:"run-root-tools" for:"apply|spec-apply" usage:"with --root, allow running an appliance tree's useradd, usermod and systemctl as root"`
 }
 
 // targets returns the targets of the system phase.
-func (s *convergeSettings) targets(env plugin.Env, spec *apispec.Spec) ([]drift.Planner, error) {
+func (s *convergeSettings) targets(
+	env plugin.Env,
+	spec *apispec.Spec,
+	journal *converge.Journal,
+) ([]drift.Planner, error) {
 	h := observe.NewHost(env)
 	h.Spec = spec
 	h.Run = command.NewReadOnly(env.Run) // uncached, to see the effect of each change
+	h.Staged = map[string]string{}
+
+	only, err := converge.Select(spec, s.Only)
+	if err != nil {
+		return nil, &report.ExitError{Code: report.ExitUsage, Err: err}
+	}
 
 	selection, err := selectOverlays(h)
 	if err != nil {
@@ -52,6 +67,10 @@ func (s *convergeSettings) targets(env plugin.Env, spec *apispec.Spec) ([]drift.
 		Selection:       selection,
 		Diff:            append(targets(spec, h), derived.Targets(h, selection)...),
 		StabilityWindow: s.StabilityWindow,
+		Only:            only,
+		Journal:         journal,
+		AllowLockout:    s.AllowLockout,
+		RunRootTools:    s.RunRootTools,
 	}
 
 	if s.SkipNetwork {
@@ -67,12 +86,13 @@ func (s *convergeSettings) targets(env plugin.Env, spec *apispec.Spec) ([]drift.
 type applySettings struct {
 	specSettings
 	convergeSettings
-	Conf        string        `flag:"conf" env:"KEEL_CONF" usage:"first-boot variables file to write, inside the root"`
-	System      bool          `flag:"system" usage:"run the system phase after writing the conf"`
-	SystemOnly  bool          `flag:"system-only" usage:"run only the system phase"`
-	DryRun      bool          `flag:"dry-run" usage:"show the planned changes without making them"`
-	LockTimeout time.Duration `flag:"lock-timeout" usage:"how long to wait for the host lock; 0 fails immediately"`
-	Output      string        `flag:"output" short:"o" alias:"format" usage:"output format" enum:"text|json"`
+	Conf          string        `flag:"conf" env:"KEEL_CONF" usage:"first-boot variables file to write, inside the root"`
+	System        bool          `flag:"system" usage:"run the system phase after writing the conf"`
+	SystemOnly    bool          `flag:"system-only" usage:"run only the system phase"`
+	DryRun        bool          `flag:"dry-run" usage:"show the planned changes without making them"`
+	ConfirmWithin string        `flag:"confirm-within" usage:"revert unless keel spec confirm runs within this time; 0 never does; auto is 5m for changes to access over SSH on a terminal"`
+	LockTimeout   time.Duration `flag:"lock-timeout" usage:"how long to wait for the host lock; 0 fails immediately"`
+	Output        string        `flag:"output" short:"o" alias:"format" usage:"output format" enum:"text|json"`
 }
 
 func applyCommand() plugin.Command {
@@ -86,14 +106,21 @@ unless that file already has content. It is the only phase by default.
 
 The system phase corrects the host name, FQDN, users, locale, alerts,
 monitoring, overlays and firewall, and makes a MariaDB replica read-only. Drift
-in other fields is listed as not corrected and makes the command fail.`,
-		Example: "  keel spec apply --system-only --dry-run\n  keel spec apply --system --spec blog.yaml --root /mnt/blog",
+in other fields is listed as not corrected and makes the command fail.
+
+--dry-run prints a diff of each file, and each command. keel spec undo restores
+what the last apply changed. A change that would end remote access is refused,
+unless --confirm-within or --allow-lockout is given.`,
+		Example: "  keel spec apply --system-only --dry-run\n" +
+			"  keel spec apply --system-only --only firewall --confirm-within 2m\n" +
+			"  keel spec apply --system --spec blog.yaml --root /mnt/blog",
 		Settings: func() any {
 			return &applySettings{
 				specSettings:     defaultSpecSettings(),
 				convergeSettings: convergeSettings{StabilityWindow: systemd.DefaultWindow},
 				Conf:             "/etc/inithooks.conf",
-				LockTimeout:      5 * time.Minute,
+				ConfirmWithin:    autoConfirm,
+				LockTimeout:      defaultLockTimeout,
 				Output:           "text",
 			}
 		},
@@ -106,6 +133,7 @@ in other fields is listed as not corrected and makes the command fail.`,
 func (s *applySettings) apply(ctx context.Context, env plugin.Env) error {
 	changesSystem := s.System || s.SystemOnly
 	hasSystemFlags := s.DryRun || s.SkipNetwork || s.DeferCertificate
+	hasTimer := s.ConfirmWithin != autoConfirm && s.ConfirmWithin != ""
 
 	switch {
 	case s.System && s.SystemOnly:
@@ -113,6 +141,10 @@ func (s *applySettings) apply(ctx context.Context, env plugin.Env) error {
 	case hasSystemFlags && !changesSystem:
 		return exitf(report.ExitUsage,
 			"--dry-run, --skip-network and --defer-certificate require --system or --system-only")
+	case hasTimer && !changesSystem:
+		return exitf(report.ExitUsage, "--confirm-within requires --system or --system-only")
+	case len(s.Only) > 0 && !s.SystemOnly:
+		return exitf(report.ExitUsage, "--only requires --system-only")
 	}
 
 	needsSecrets := !s.DryRun && !s.SystemOnly
@@ -136,16 +168,19 @@ type applyReport struct {
 		NotCorrected int `json:"not_corrected"`
 		Unknown      int `json:"unknown"`
 	} `json:"counts"`
-	Warnings []string `json:"warnings,omitempty"`
-	ExitCode int      `json:"exit_code"`
+	// ConfirmWithin is set if the changes are reverted without keel spec confirm, as in "5m0s".
+	ConfirmWithin string   `json:"confirm_within,omitempty"`
+	Warnings      []string `json:"warnings,omitempty"`
+	ExitCode      int      `json:"exit_code"`
 }
 
 // applyRun holds the state of one spec apply.
 type applyRun struct {
 	*applySettings
-	env    plugin.Env
-	spec   *apispec.Spec
-	report applyReport
+	env     plugin.Env
+	spec    *apispec.Spec
+	report  applyReport
+	journal *converge.Journal
 }
 
 func (a *applyRun) printf(format string, args ...any) {
@@ -169,7 +204,21 @@ func (a *applyRun) run(ctx context.Context, files *host.View) error {
 		a.env.Run = command.NewReadOnly(a.env.Run)
 	}
 
-	planners, err := a.targets(a.env, a.spec)
+	h, release, err := observe.NewHost(a.env).Open()
+	if err != nil {
+		return err
+	}
+	defer release()
+
+	confirmWithin, err := parseConfirmWithin(a.ConfirmWithin, h)
+	if err != nil {
+		return err
+	}
+
+	a.journal = &converge.Journal{Env: converge.WithConsent(a.env, a.RunRootTools), ConfirmWithin: confirmWithin}
+	a.AllowLockout = a.AllowLockout || confirmWithin > 0 // the watchdog is the way back
+
+	planners, err := a.targets(a.env, a.spec, a.journal)
 	if err != nil {
 		return inFile(a.Spec, err)
 	}
@@ -184,6 +233,14 @@ func (a *applyRun) run(ctx context.Context, files *host.View) error {
 			return err
 		}
 		defer unlock()
+
+		if err := converge.CheckIdle(a.env); err != nil {
+			return exitf(report.ExitFailed, "%w", err)
+		}
+
+		if a.ConfirmWithin == autoConfirm && isRemoteTerminal(a.env, h) && converge.ChangesAccess(ctx, planners) {
+			a.journal.ConfirmWithin = defaultConfirmWithin
+		}
 	}
 
 	if err := a.writeConf(ctx, files); err != nil {
@@ -195,7 +252,8 @@ func (a *applyRun) run(ctx context.Context, files *host.View) error {
 	}
 
 	if system {
-		if err := a.converge(ctx, planners); err != nil {
+		convergeErr := a.converge(ctx, planners)
+		if err := errors.Join(convergeErr, a.awaitConfirmation(ctx, h)); err != nil {
 			return err
 		}
 	} else if len(planners) > 0 {
@@ -213,6 +271,20 @@ func (a *applyRun) run(ctx context.Context, files *host.View) error {
 	}
 
 	return &report.ExitError{Code: a.report.ExitCode}
+}
+
+// awaitConfirmation starts the time to confirm, if the watchdog runs. It does not wait.
+func (a *applyRun) awaitConfirmation(ctx context.Context, h observe.Host) error {
+	pending, err := a.journal.Finish(context.WithoutCancel(ctx), h)
+	if err != nil || !pending {
+		return err
+	}
+
+	a.report.ConfirmWithin = a.journal.ConfirmWithin.String()
+	a.printf("not confirmed: these changes are reverted in %s, or at the next boot.", a.report.ConfirmWithin)
+	a.printf("To keep them, run keel spec confirm in a new SSH connection or on the console.")
+
+	return nil
 }
 
 // checkChannels warns about secret files that would make keel notify fail later.
@@ -280,7 +352,11 @@ func (a *applyRun) converge(ctx context.Context, planners []drift.Planner) error
 		}
 
 		r := drift.Ensure(ctx, p, drift.Options{DryRun: a.DryRun})
-		results.Add(r)
+		if a.DryRun {
+			results.AddText(r, report.PlannedTexts(r))
+		} else {
+			results.Add(r)
+		}
 
 		_, reportOnly := p.(converge.ReportOnly)
 		if reportOnly && r.Before != nil {
@@ -334,6 +410,10 @@ func (a *applyRun) printSteps(r drift.Result) {
 		case a.DryRun:
 			a.report.Counts.Changes++
 			a.printf("%s: would %s", r.Target, text)
+
+			if a.Output == "text" {
+				_, _ = io.WriteString(a.env.Out, report.PainterFor(a.env.Out).Diff(report.StepTexts(o.Step)))
+			}
 		case o.Skipped:
 			a.printf("%s: skipped: %s", r.Target, text)
 		case o.Undone:

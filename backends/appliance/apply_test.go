@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	apispec "github.com/tlspu/keel/api/appliance"
+	"github.com/tlspu/keel/backends/appliance/converge"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/plugin"
@@ -147,7 +148,8 @@ func TestApply_interrupted(t *testing.T) {
 	runApply(t, want, spec, applySettings{SystemOnly: true})
 	for limit, steps := 0, 1; limit <= steps; limit++ {
 		root := files.Write(t)
-		planners, err := new(convergeSettings).targets(applyEnv(t, root, io.Discard), appliancetest.ParseSpec(t, spec))
+		env := applyEnv(t, root, io.Discard)
+		planners, err := new(convergeSettings).targets(env, appliancetest.ParseSpec(t, spec), &converge.Journal{Env: env})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -163,7 +165,7 @@ func TestApply_interrupted(t *testing.T) {
 			}})
 		}
 		code, out := runApply(t, root, spec, applySettings{SystemOnly: true})
-		if diff, err := exec.CommandContext(t.Context(), "diff", "-r", "--no-dereference", "-x", "run", want, root).CombinedOutput(); code != 0 || err != nil {
+		if diff, err := exec.CommandContext(t.Context(), "diff", "-r", "--no-dereference", "-x", "run", "-x", "last-apply", want, root).CombinedOutput(); code != 0 || err != nil {
 			t.Errorf("after %d steps: exit %d: %s%s", limit, code, out, diff)
 		}
 	}

@@ -157,6 +157,8 @@ type inspection struct {
 	spec     *apispec.Spec
 	readings []observe.Reading
 	secrets  string // directory for references to secrets
+
+	omittedKeys []string // lists of keys that no spec can hold
 }
 
 // inspect runs all readers and builds a valid spec from their readings.
@@ -169,11 +171,13 @@ func inspect(ctx context.Context, h observe.Host, secrets string) (i inspection,
 
 	last := len(found) - 1
 	identity := found[last][0]
+
 	header := fmt.Sprintf(
 		"# The appliance at %s: %s.\n# Add the values that the keel inspect report lists as not inferred.\n",
 		h.Root, drift.Text(identity.Value))
 
 	i.secrets = secrets
+
 	i.readings = slices.DeleteFunc(slices.Concat(found[:last]...), func(r observe.Reading) bool {
 		return r.Unlisted || r.Status
 	})
@@ -189,6 +193,7 @@ func inspect(ctx context.Context, h observe.Host, secrets string) (i inspection,
 			if !i.drop(problems[0]) {
 				return i, fmt.Errorf("the document is invalid (a bug in Keel; please report it): %w", problems[0])
 			}
+
 			continue
 		}
 
@@ -252,6 +257,7 @@ func checkDerived(ctx context.Context, h observe.Host) error {
 		if r.Err != nil {
 			return r.Err
 		}
+
 		if !r.Before.InSync() {
 			return fmt.Errorf(
 				"%s does not match the manifests: declare appliance and overlays, then run keel spec apply --system-only",
@@ -291,6 +297,11 @@ func (i *inspection) drop(p document.Problem) bool {
 		if len(kept) < len(i.readings) {
 			problem := observe.Unknownf(drift.Unsupported, "not valid in a spec: %s", p.Reason)
 			i.readings = append(kept, observe.Unreadable(problem, at...))
+
+			if at[len(at)-1] == "authorized_keys" { // without them, diff would accept any key
+				i.omittedKeys = append(i.omittedKeys, at.String())
+			}
+
 			return true
 		}
 	}
@@ -317,7 +328,7 @@ func (i inspection) missing() (names []string) {
 		}
 	}
 
-	return names
+	return append(names, i.omittedKeys...)
 }
 
 // report returns a line for each reading and a summary.

@@ -97,8 +97,8 @@ func TestInspect_golden(t *testing.T) {
 	}
 }
 
-// TestInspect_keysWithOptions: a document declares the options of a key. A command may hold
-// a password, so the list with it is left out.
+// TestInspect_keysWithOptions: a document declares the options of a key. A list with a line that
+// sshd rejects is left out, and the spec is then incomplete.
 func TestInspect_keysWithOptions(t *testing.T) {
 	files := complete("blog")
 	files["etc/passwd"], files["etc/group"] = "a:x:1:1::/a:/bin/sh\nb:x:2:2::/b:/bin/sh\n", ""
@@ -106,7 +106,7 @@ func TestInspect_keysWithOptions(t *testing.T) {
 	files["b/.ssh/authorized_keys"] = `command="a \\\\" hunter2",from="x" ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBB` + "\n" + `from="command=",a\,command="b, hunter2" ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBB` + "\n" + `environment=A="b"hunter2 ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBB` + "\n"
 	root := files.Write(t)
 	code, document, summary := runInspect(t, inspectSettings{Root: root})
-	if code != 0 || !strings.Contains(document, `from="192.0.2.*, x",no-pty ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBB a@b`) || strings.Contains(document+summary, "hunter2") ||
+	if code != 13 || !strings.Contains(document, `from="192.0.2.*, x",no-pty ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBB a@b`) || strings.Contains(document+summary, "hunter2") ||
 		!strings.Contains(summary, "users.b.authorized_keys: not inferred: not valid in a spec") {
 		t.Errorf("exit %d, %s\n%s", code, document, summary)
 	}

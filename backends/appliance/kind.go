@@ -10,8 +10,8 @@ import (
 	"fmt"
 
 	apispec "github.com/tlspu/keel/api/appliance"
+	"github.com/tlspu/keel/backends/appliance/converge"
 	"github.com/tlspu/keel/backends/appliance/manifest"
-	"github.com/tlspu/keel/backends/appliance/observe"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
@@ -26,14 +26,14 @@ func Kind() plugin.Kind {
 		Settings: func() any { return &convergeSettings{StabilityWindow: systemd.DefaultWindow} },
 		Targets: func(_ context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Target, error) {
 			build := func(spec *apispec.Spec) ([]drift.Target, error) {
-				return diffTargets(spec, observe.NewHost(env))
+				return allDiffTargets(env, spec)
 			}
 
 			return instanceTargets(env, docs, build), nil
 		},
 		ApplyTargets: func(_ context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Target, error) {
 			build := func(spec *apispec.Spec) (all []drift.Target, err error) {
-				planners, err := env.Settings.(*convergeSettings).targets(env, spec)
+				planners, err := env.Settings.(*convergeSettings).targets(env, spec, &converge.Journal{Env: env})
 				for _, p := range planners {
 					all = append(all, p)
 				}
@@ -66,6 +66,10 @@ func Commands() []plugin.Command {
 		validateCommand(),
 		renderCommand(),
 		applyCommand(),
+		undoCommand(),
+		confirmCommand(),
+		checkCommand(),
+		monitRestartCommand(),
 		notifyCommand(),
 	}
 

@@ -211,13 +211,12 @@ func (s *manifestSettings) printDerived(
 	}
 
 	settings, monitProblem := monit.ReadSettings(h)
-	bridges, bridgeProblem := firewall.GuestBridges(h)
+	ruleset, closed, bridgeProblem := firewall.Desired(h, selection)
 	if problem := cmp.Or(monitProblem, bridgeProblem); problem != nil {
 		return exitf(report.ExitUnreadable, "%s", problem.Reason)
 	}
 
-	checks, omitted := settings.RenderManifest(h.Spec, selection)
-	ruleset, closed := firewall.Render(h.Spec, selection, bridges)
+	checks, omitted := settings.RenderManifest(h.Spec, selection, monit.ReadServices(ctx, h))
 	for _, text := range slices.Concat(selection.Warnings, omitted, closed) {
 		warn(env, chain.Top().Name, text)
 	}

@@ -20,11 +20,11 @@ import (
 
 type notifySettings struct {
 	Level     string `flag:"level" usage:"severity" enum:"warn|critical|recovery"`
-	Check     string `flag:"check" usage:"the check that changed state" enum:"disk|inodes|memory|swap|cpu|load|link|throughput|service|restarts"`
+	Check     string `flag:"check" usage:"the check that changed state" enum:"disk|inodes|memory|swap|cpu|load|link|throughput|service|restarts|drift"`
 	Path      string `flag:"path" usage:"mount point, for disk and inodes"`
 	Interface string `flag:"iface" usage:"network interface, for link and throughput"`
 	Direction string `flag:"direction" usage:"traffic direction, for throughput" enum:"upload|download"`
-	Name      string `flag:"name" usage:"process or probe, for service and restarts"`
+	Name      string `flag:"name" usage:"process or probe, for service and restarts; fields, for drift"`
 	Unit      string `flag:"unit" usage:"systemd unit, for service and restarts"`
 	Threshold string `flag:"threshold" usage:"the limit that was crossed"`
 	File      string `flag:"settings" usage:"file with the notification channels"`
@@ -123,11 +123,15 @@ func (s *notifySettings) message(to notify.Settings) notify.Message {
 		"throughput": {s.Direction + " rate on " + s.Interface, above(" Mbit/s")},
 		"service":    {"service " + s.Name, "is failing"},
 		"restarts":   {"service " + s.Name, "reached its restart limit and is no longer monitored"},
+		"drift":      {"the host", "differs from its spec: " + s.Name},
 	}
 
 	wording := wordings[s.Check]
 	if s.Level == "recovery" {
 		wording.state = "has recovered"
+	}
+	if s.Level == "recovery" && s.Check == "drift" {
+		wording.state = "matches its spec again"
 	}
 
 	m.Title = document.Printable(fmt.Sprintf("[%s] %s: %s %s", s.Level, m.Host, wording.subject, wording.state))

@@ -7,10 +7,13 @@ import (
 	"unicode/utf8"
 
 	apispec "github.com/tlspu/keel/api/appliance"
+	"github.com/tlspu/keel/backends/appliance/converge"
 	"github.com/tlspu/keel/backends/appliance/derived"
 	"github.com/tlspu/keel/backends/appliance/manifest"
 	"github.com/tlspu/keel/backends/appliance/observe"
+	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
 )
 
@@ -25,8 +28,34 @@ type target struct {
 	host     observe.Host
 }
 
-// diffTargets returns all targets of keel diff. Unusable manifests make the overlays unknown;
-// a spec that contradicts valid manifests is an error.
+// allDiffTargets returns the targets of keel diff: the fields, and what else apply would do.
+func allDiffTargets(env plugin.Env, spec *apispec.Spec) ([]drift.Target, error) {
+	h := observe.NewHost(env)
+	h.Spec = spec
+
+	fields, err := diffTargets(spec, h)
+	if err != nil || env.Handlers == nil {
+		return fields, err
+	}
+
+	if _, err := env.Handlers.Lookup("file"); err != nil {
+		return fields, nil // a custom build that cannot apply
+	}
+
+	selection, err := selectOverlays(h)
+	if err != nil {
+		return fields, nil // they report the manifests as unknown
+	}
+
+	env.Note = nil // the warnings are about changes
+	env.Run = command.NewReadOnly(env.Run)
+
+	options := converge.Options{Env: env, Host: h, Selection: selection, Diff: fields}
+	return append(slices.Clip(fields), converge.Unseen(options)), nil
+}
+
+// diffTargets returns the targets for the fields of a spec. Unusable manifests make the overlays
+// unknown; a spec that contradicts valid manifests is an error.
 func diffTargets(spec *apispec.Spec, h observe.Host) ([]drift.Target, error) {
 	h.Spec = spec
 	selection, err := selectOverlays(h)
@@ -91,7 +120,10 @@ func readersOf(section string) []observe.Reader {
 // compared.
 func declare(field apispec.Field, entry apispec.Entry) drift.Field {
 	declared := drift.Field{Path: entry.Path, Value: entry.Value}
-	hasReader := slices.ContainsFunc(readers(), func(r observe.Reader) bool { return r.Covers(declared.Path) })
+	hasReader := slices.ContainsFunc(readers(), func(r observe.Reader) bool {
+		return r.Covers(declared.Path)
+	})
+
 	if field.Reason == "" && !hasReader {
 		field.Reason = reasonUnsupported
 	}
@@ -245,7 +277,7 @@ func isText(value any) bool {
 // normalize converts a field for comparison and keeps the original for output.
 func normalize(field apispec.Field, entry drift.Field) drift.Field {
 	entry.Value = drift.Canon(entry.Value)
-	entry.Display = entry.Value
+	entry.Display = field.Display(entry.Value)
 	entry.Value = field.Comparable(entry.Value)
 
 	return entry

@@ -46,7 +46,7 @@ func backends() *plugin.Registry[plugin.Backend] {
 		Schemas:  appliance.Schemas(),
 		Groups: map[string]string{
 			"manifest": "check and show the manifests of appliances and overlays",
-			"spec":     "validate, render and apply an instance spec",
+			"spec":     "validate, apply and undo an instance spec",
 		},
 	})
 

@@ -131,7 +131,7 @@ func (a appliance) ports(t *testing.T, sw *machine.Switch) {
 	awaitOutput(t, client, "only public ports are open", scan, "22 80 443 5000")
 	a.expect(t, "nft list ruleset", 0, "table inet other", `iifname "wg0" tcp dport 5001`, "udp dport { 5000, 51820 }", `iifname "guests" tcp dport 53`)
 
-	a.expect(t, `printf 'auto eth0\niface eth0 inet static\naddress 192.0.2.1/24\ngateway 192.0.2.2\n' >/etc/network/interfaces; ip route replace default via 192.0.2.2
+	a.expect(t, `printf 'auto eth0\niface eth0 inet static\naddress 192.0.2.1/24\ngateway 192.0.2.2\n' >/etc/network/interfaces; ip route replace default via 192.0.2.2; systemctl enable networking
 		echo '{version: 1, network: {interfaces: {eth0: {ipv4: {method: static, address: 192.0.2.1/24, gateway: 192.0.2.2}}}}}' >/s.yaml; keel diff --spec /s.yaml`, 0)
 	a.expect(t, "ip addr flush eth0; ip addr add 192.0.2.9/24 dev eth0; "+specApply+" --spec /s.yaml", 16, "not corrected (declared 192.0.2.1/24, observed 192.0.2.9/24)", "gateway: not corrected")
 	a.expect(t, specApply+" --spec /s.yaml --skip-network", 0)
@@ -176,7 +176,7 @@ func (a appliance) killed(t *testing.T) {
 }
 
 func (a appliance) alert(t *testing.T) {
-	a.expect(t, "postconf -e defer_transports=error,smtp default_transport=smtp; systemctl start postfix; echo 'set daemon 1' >/etc/monit/conf.d/fast", 0)
+	a.expect(t, "systemctl start postfix; echo 'set daemon 1' >/etc/monit/conf.d/fast", 0)
 	a.converge(t)
 	a.expect(t, "systemctl stop worker", 0)
 	awaitOutput(t, a.Host, "the alert arrives", `grep -qs 'critical. wiki.example.org: service worker is failing.*Monit: status' /alerts && echo yes`, "yes")

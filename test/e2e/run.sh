@@ -68,12 +68,17 @@ fqdn 13
 show keel spec apply --system-only --root appliance
 fqdn 0
 
-say "A manual edit is drift, and apply corrects it:"
+say "A manual edit is drift. The dry run shows the correction, and apply makes it:"
 echo "\$ echo '127.0.1.1 shop.example.org blog' >appliance/etc/hosts"
 echo '127.0.1.1 shop.example.org blog' >appliance/etc/hosts
 fqdn 14
+show keel spec apply --system-only --root appliance --dry-run
 show keel spec apply --system-only --root appliance
 fqdn 0
+
+say "The last apply can be undone:"
+show keel spec undo --root appliance
+show cat appliance/etc/hosts
 
 say "Jails are declared too. An agent manages those of a host, here of a simulated one with one image:"
 export KEEL_SOCKET=run/agent.sock

@@ -32,7 +32,7 @@ type MonitTest struct {
 // monitToken matches a comment, a quoted string, an operator, a word, or a stray character.
 var monitToken = regexp.MustCompile(`#[^\n]*|"[^"\n]*"|'[^'\n]*'|[<>=!]+|[^ \t\r\n"'<>=!#%]+|[^ \t\r\n]`)
 
-// ParseMonitSettings returns the "daemon" (poll interval) and Include directives of any
+// ParseMonitSettings returns the "daemon" (poll interval), "httpd" and Include directives of any
 // control file. It does not validate the file.
 func ParseMonitSettings(text string) (settings []Directive) {
 	tokens := slices.DeleteFunc(monitToken.FindAllString(text, -1), func(s string) bool {
@@ -42,7 +42,9 @@ func ParseMonitSettings(text string) (settings []Directive) {
 	for i := 0; i+1 < len(tokens); i++ {
 		name := strings.ToLower(tokens[i])
 		followsSet := i > 0 && strings.EqualFold(tokens[i-1], "set")
-		if name == Include || (name == "daemon" && followsSet) {
+
+		isSetting := followsSet && (name == "daemon" || name == "httpd")
+		if name == Include || isSetting {
 			settings = append(settings, Directive{Name: name, Args: []string{strings.Trim(tokens[i+1], `"'`)}})
 		}
 	}
@@ -157,6 +159,7 @@ func (p *monitParser) test() (t MonitTest, ok bool) {
 	t = MonitTest{Cycles: 1, Minutes: p.minutes[p.offset]}
 	condition := p.accept(monitIf)
 	cycles := p.accept(monitFor)
+
 	action := p.accept(monitThen)
 	if condition == nil || action == nil {
 		return t, false

@@ -12,6 +12,8 @@ import (
 	"sync"
 	"time"
 
+	apispec "github.com/tlspu/keel/api/appliance"
+	"github.com/tlspu/keel/backends/appliance/access"
 	"github.com/tlspu/keel/backends/appliance/manifest"
 	"github.com/tlspu/keel/backends/appliance/observe"
 	"github.com/tlspu/keel/core/drift"
@@ -29,19 +31,68 @@ type Options struct {
 	Diff []drift.Target
 	// Skip lists sections that are not checked for uncorrected drift.
 	Skip []string
+	// Only limits the apply to the fields below these paths. See Select.
+	Only []drift.Path
 	// StabilityWindow is how long a started service must stay active.
 	StabilityWindow time.Duration
+	// Journal records the changes.
+	Journal *Journal
+	// AllowLockout turns the refusal of a change that ends remote access into a warning.
+	AllowLockout bool
+	// RunRootTools allows running the programs of a root that is not the live system.
+	RunRootTools bool
+
+	// stagedAccounts are those that a dry run would have changed so far.
+	stagedAccounts map[string]access.Account
 }
 
 // Targets returns the targets in the order in which they must be applied: cheap and
 // reversible changes first, the firewall last. Targets for the fields that apply cannot
 // correct follow; those only report.
 func Targets(o Options) (all []drift.Planner) {
+	var covered []drift.Path
+	for _, t := range newTasks(&o) {
+		covered = append(covered, t.fields...)
+
+		if o.selects(t.fields...) {
+			all = append(all, t)
+		}
+	}
+
+	for _, t := range o.Diff {
+		if !o.Host.Spec.Has(t.ID()) || slices.Contains(o.Skip, t.ID()) {
+			continue
+		}
+
+		var reports func(drift.Finding) bool
+		switch t.ID() {
+		case "network", "tls", "hub", "database", "appliance":
+			reports = func(f drift.Finding) bool { return !covers(covered, f.Path) }
+		case "users", "monitor":
+			reports = func(f drift.Finding) bool {
+				return f.Verdict == drift.Unreadable && (isKeys(f) || isMonitStatus(f))
+			}
+		default:
+			continue
+		}
+
+		all = append(all, ReportOnly{t, func(f drift.Finding) bool {
+			return reports(f) && o.selects(f.Path)
+		}})
+	}
+
+	return all
+}
+
+// newTasks returns the tasks for a spec, in order.
+func newTasks(o *Options) (tasks []*task) {
 	spec := o.Host.Spec
-	var tasks []*task
+
+	o.Env = WithConsent(o.Env, o.RunRootTools)
+	o.stagedAccounts = map[string]access.Account{}
 
 	add := func(declared bool, id string, plan func(context.Context, *plan) error) *task {
-		t := &task{Options: &o, id: id, fields: []drift.Path{strings.Split(id, ".")}, plan: plan}
+		t := &task{Options: o, id: id, fields: []drift.Path{strings.Split(id, ".")}, plan: plan}
 		if declared {
 			tasks = append(tasks, t)
 		}
@@ -52,8 +103,10 @@ func Targets(o Options) (all []drift.Planner) {
 	add(spec.Has("instance", "hostname"), "instance.hostname", planHostname)
 	add(spec.Has("instance", "fqdn"), "instance.fqdn", planFQDN)
 
-	for _, name := range spec.Keys("users") {
-		add(spec.Has("users", name), "users."+name, planUser)
+	for _, name := range usersInSafeOrder(o.Host) {
+		user := add(spec.Has("users", name), "users."+name, planUser)
+		user.tolerates = toleratedForUser
+		user.affectsAccess = true
 	}
 
 	add(spec.Has("locale", "timezone"), "locale.timezone", planTimezone)
@@ -63,52 +116,90 @@ func Targets(o Options) (all []drift.Planner) {
 	runsMariaDB := spec.Text("database", "server", "engine") == "mariadb" && o.Host.Live
 	add(runsMariaDB, "database.server.read_only", planReadOnly)
 
-	// Monit validates and reloads its files together, so one task owns them all.
-	monitor := add(spec.Has("monitor") || o.Selection != nil, "monitor", planMonitor)
-	monitor.fields = append(monitor.fields, drift.Path{"derived", "monit"})
-
 	if o.Selection != nil {
-		tasks = append(tasks, overlayTasks(&o)...)
+		tasks = append(tasks, overlayTasks(o)...)
 		add(true, "derived.overlays", planRecord)
 	}
 
-	add(spec.Has("firewall"), "derived.firewall", planFirewall)
+	// Monit validates and reloads its files together, so one task owns them all. It follows the
+	// overlays, because Monit would count a unit that has not started yet as failing.
+	monitor := add(spec.Has("monitor") || o.Selection != nil, "monitor", planMonitor)
+	monitor.fields = append(monitor.fields, drift.Path{"derived", "monit"})
+	monitor.tolerates = isMonitStatus
 
-	var covered []drift.Path
-	for _, t := range tasks {
-		all = append(all, t)
-		covered = append(covered, t.fields...)
-	}
+	add(spec.Has("firewall"), "derived.firewall", planFirewall).affectsAccess = true
 
-	for _, t := range o.Diff {
-		reportOnly := slices.Contains([]string{"network", "tls", "hub", "database", "appliance"}, t.ID())
-		if reportOnly && spec.Has(t.ID()) && !slices.Contains(o.Skip, t.ID()) {
-			all = append(all, ReportOnly{t, covered})
+	return tasks
+}
+
+// Select parses the values of --only. Each is a section of the spec, or a part of one that apply
+// changes on its own.
+func Select(spec *apispec.Spec, names []string) (only []drift.Path, err error) {
+	parts := []string{"instance", "users", "locale", "security", "overlays"}
+
+	for _, name := range names {
+		path := drift.Path(strings.Split(name, "."))
+		isPart := len(path) == 2 && slices.Contains(parts, path[0])
+		isImplied := name == "overlays" && spec.Has("appliance") // by the defaults of the manifests
+
+		switch {
+		case !spec.Has(path...) && !isImplied:
+			return nil, fmt.Errorf("--only: the spec does not declare %s", name)
+		case len(path) > 1 && !isPart:
+			return nil, fmt.Errorf("--only: %s cannot be applied on its own: name its section", name)
 		}
+
+		only = append(only, path, append(drift.Path{"derived"}, path...))
 	}
 
-	return all
+	return only, nil
+}
+
+// selects reports whether Only includes one of the fields.
+func (o *Options) selects(fields ...drift.Path) bool {
+	return o.Only == nil || slices.ContainsFunc(fields, func(p drift.Path) bool { return covers(o.Only, p) })
+}
+
+// ChangesAccess reports whether one of the targets would make a change that can end remote access.
+func ChangesAccess(ctx context.Context, targets []drift.Planner) bool {
+	return slices.ContainsFunc(targets, func(target drift.Planner) bool {
+		t, isTask := target.(*task)
+		if !isTask || !t.affectsAccess {
+			return false
+		}
+
+		r := drift.Check(ctx, t)
+		return r.Before == nil || drift.Acts(t.steps)
+	})
 }
 
 func covers(prefixes []drift.Path, p drift.Path) bool {
 	return slices.ContainsFunc(prefixes, func(prefix drift.Path) bool { return prefix.Covers(p) })
 }
 
+// keepFields returns the declared fields whose finding is selected.
+func keepFields(declared, observed drift.State, selected func(drift.Finding) bool) (kept drift.State) {
+	report := drift.Compare(declared, observed) // which begins with the declared fields
+	for i, field := range declared {
+		if selected(report[i]) {
+			kept = append(kept, field)
+		}
+	}
+
+	return kept
+}
+
 // ReportOnly is a section that apply does not correct. Drift in it is an error, so that
 // apply never claims that such a host matches its spec.
 type ReportOnly struct {
 	drift.Target
-	except []drift.Path
+	reports func(drift.Finding) bool
 }
 
 // Observe omits the fields that other targets correct.
 func (t ReportOnly) Observe(ctx context.Context) (declared, observed drift.State, err error) {
 	declared, observed, err = t.Target.Observe(ctx)
-	declared = slices.DeleteFunc(slices.Clone(declared), func(f drift.Field) bool {
-		return covers(t.except, f.Path)
-	})
-
-	return declared, observed, err
+	return keepFields(declared, observed, t.reports), observed, err
 }
 
 // Plan refuses each field that drifted.
@@ -139,6 +230,10 @@ type task struct {
 	plan   func(context.Context, *plan) error
 	after  []*task // must be in sync before this task changes anything
 
+	// tolerates selects the fields that may be unknown, because the task checks what it writes by itself.
+	tolerates     func(drift.Finding) bool
+	affectsAccess bool
+
 	mu     sync.Mutex
 	steps  []drift.Step // from the last Observe
 	warned sync.Map
@@ -167,20 +262,45 @@ func (t *task) observeFields(ctx context.Context) (declared, observed drift.Stat
 	return declared, observed, nil
 }
 
+// counts reports whether a finding decides if the task is in sync.
+func (t *task) counts(f drift.Finding) bool {
+	return f.Verdict != drift.Unreadable || t.tolerates == nil || !t.tolerates(f)
+}
+
+// newPlan returns the finished plan for what diff has observed.
+func (t *task) newPlan(ctx context.Context, declared, observed drift.State) (*plan, error) {
+	h, release, err := t.Host.Open()
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+
+	p := &plan{
+		task:   t,
+		host:   h,
+		spec:   h.Spec,
+		report: drift.Compare(declared, observed),
+		staged: map[string]string{},
+	}
+
+	p.steps = p.finish(t.plan(ctx, p))
+
+	return p, nil
+}
+
 func (t *task) Observe(ctx context.Context) (declared, observed drift.State, err error) {
 	declared, observed, err = t.observeFields(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
 
-	h, release, err := t.Host.Open()
+	p, err := t.newPlan(ctx, declared, observed)
 	if err != nil {
 		return nil, nil, err
 	}
-	defer release()
 
-	p := &plan{task: t, host: h, spec: h.Spec, report: drift.Compare(declared, observed)}
-	steps := p.finish(t.plan(ctx, p))
+	steps := p.steps
+	declared = keepFields(declared, observed, t.counts)
 
 	pending := drift.Path{t.id, "pending_steps"}
 	texts := []string{}

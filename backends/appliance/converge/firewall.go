@@ -3,42 +3,33 @@ package converge
 import (
 	"context"
 	"errors"
+	"fmt"
 
 	"github.com/tlspu/keel/backends/appliance/firewall"
 	"github.com/tlspu/keel/backends/appliance/manifest"
+	"github.com/tlspu/keel/backends/appliance/observe"
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/host"
 )
 
 func planFirewall(ctx context.Context, p *plan) error {
 	p.generated = true
 	p.fail(p.report.Refusal())
 
-	reload := p.drifted("derived", "firewall", "loaded")
 	if !p.spec.Bool("firewall", "enabled") {
-		if !p.foreign(firewall.UnitFile, firewall.UnitHeader) {
-			p.remove(ctx, firewall.UnitLink)
-			p.remove(ctx, firewall.UnitFile)
-		}
-
-		if !p.foreign(firewall.File, firewall.Header) {
-			p.remove(ctx, firewall.File)
-		}
-		if reload {
-			p.run("unload the ruleset", "nft", "delete", "table", "inet", "keel")
-		}
-
+		planNoFirewall(ctx, p)
 		return nil
 	}
 
-	bridges, problem := firewall.GuestBridges(p.host)
+	ruleset, warnings, problem := firewall.Desired(p.host, p.Selection)
 	if problem != nil {
 		return errors.New(problem.Reason)
 	}
 
-	ruleset, warnings := firewall.Render(p.spec, p.Selection, bridges)
 	p.warn(warnings...)
-	p.fail(firewall.CheckSSH(ctx, p.host, p.Selection.Ports(manifest.Public, "tcp")))
+	p.checkAccess(firewall.CheckSSH(ctx, p.host, p.Selection.Ports(manifest.Public, "tcp")))
 	p.claim(firewall.File, firewall.Header)
-	p.claim(firewall.UnitFile, firewall.UnitHeader)
 
 	file := params{"path": firewall.File, "content": ruleset.Script(), "mode": "0600"}
 	if p.host.Live {
@@ -50,12 +41,114 @@ func planFirewall(ctx context.Context, p *plan) error {
 	}
 
 	p.ensurePath(ctx, "write "+firewall.File+" (mode 0600)", "file", file)
+	planFirewallUnits(ctx, p)
+
+	if p.drifted("derived", "firewall", "loaded") {
+		load := p.command("load the ruleset", defaultTimeout, "nft", "-f", firewall.File)
+		p.changes = append(p.changes, p.savingTable(load))
+	}
+
+	if len(p.changes) == 0 {
+		return nil
+	}
+
+	return checkClosedPorts(ctx, p, ruleset)
+}
+
+// checkClosedPorts lists the listeners that the ruleset closes, and refuses it if one is a tunnel.
+func checkClosedPorts(ctx context.Context, p *plan, ruleset firewall.Ruleset) error {
+	closed, err := ruleset.Closed(ctx, p.host)
+	if err != nil {
+		return err
+	}
+
+	for _, listener := range closed {
+		p.warn("the ruleset closes " + listener.String())
+	}
+
+	p.checkAccess(ruleset.CheckTunnels(ctx, p.host, closed))
+	return nil
+}
+
+// planFirewallUnits makes the ruleset return after a boot, and after nftables.service has flushed it.
+func planFirewallUnits(ctx context.Context, p *plan) {
+	p.claim(firewall.UnitFile, firewall.UnitHeader)
+	p.claim(firewall.DropInFile, firewall.UnitHeader)
+
+	if overrides, _ := p.host.Glob(firewall.UnitFile + ".d/*.conf"); len(overrides) > 0 {
+		p.fail(fmt.Errorf("%s overrides the unit that loads the ruleset: remove it", overrides[0]))
+	}
+
 	p.write(ctx, firewall.UnitFile, firewall.Unit, "0644")
 	p.link(ctx, firewall.UnitLink, firewall.UnitFile)
 
-	if reload {
-		p.run("load the ruleset", "nft", "-f", firewall.File)
+	dropInChanges := p.write(ctx, firewall.DropInFile, firewall.DropIn, "0644")
+	interrupted, _ := p.host.Exists(observe.PendingFile(p.id))
+
+	if dropInChanges || interrupted {
+		planDaemonReload(p)
+	}
+}
+
+func planDaemonReload(p *plan) {
+	if p.host.Booted() {
+		p.reloads = append(p.reloads, p.command("reload systemd", defaultTimeout, "systemctl", "daemon-reload"))
+	}
+}
+
+func planNoFirewall(ctx context.Context, p *plan) {
+	if !p.foreign(firewall.UnitFile, firewall.UnitHeader) {
+		p.remove(ctx, firewall.UnitLink)
+		p.remove(ctx, firewall.UnitFile)
 	}
 
-	return nil
+	if !p.foreign(firewall.DropInFile, firewall.UnitHeader) {
+		p.remove(ctx, firewall.DropInFile)
+	}
+	if !p.foreign(firewall.File, firewall.Header) {
+		p.remove(ctx, firewall.File)
+	}
+
+	if p.drifted("derived", "firewall", "loaded") {
+		unload := p.command("unload the ruleset", defaultTimeout, "nft", "delete", "table", "inet", "keel")
+		p.changes = append(p.changes, p.savingTable(unload))
+	}
+
+	planDaemonReload(p)
+}
+
+// savingTable returns a step that first records the table in the kernel, which may differ from its file.
+func (p *plan) savingTable(step drift.Step) drift.Step {
+	do := step.Do
+
+	step.Do = func(ctx context.Context) (bool, error) {
+		loaded, err := firewall.Loaded()
+		if err != nil {
+			return false, err
+		}
+
+		var table []byte
+		if loaded != nil {
+			table, err = p.Env.Run.Run(ctx, command.Cmd{
+				Argv:  []string{"nft", "list", "table", "inet", "keel"},
+				Query: true,
+			})
+			if err != nil {
+				return false, err
+			}
+		}
+
+		script := "table inet keel\ndelete table inet keel\n" + string(table)
+
+		err = p.Journal.record(ctx, false, func(_ *host.Tree, log *host.UndoLog) error {
+			return log.AddWithInput(ctx, []string{"nft", "-f"}, script)
+		})
+		if err != nil {
+			return false, err
+		}
+
+		return do(ctx)
+	}
+
+	return step
 }

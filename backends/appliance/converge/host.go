@@ -3,8 +3,11 @@ package converge
 import (
 	"context"
 	"errors"
+	"fmt"
+	"path"
 	"strings"
 
+	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
 )
@@ -29,6 +32,24 @@ func Lock(ctx context.Context, env plugin.Env) (unlock func(), err error) {
 		release()
 		_ = tree.Close()
 	}, nil
+}
+
+// WithConsent returns env with a runner that refuses every command on a root that is not the live
+// system, unless the user has agreed. Such a tree may come from anywhere, and its programs run as root.
+func WithConsent(env plugin.Env, agreed bool) plugin.Env {
+	if agreed || path.Clean(env.Root) == "/" {
+		return env
+	}
+
+	env.Run = command.RunnerFunc(func(_ context.Context, c command.Cmd) ([]byte, error) {
+		return nil, errNoConsent(c.Argv[0], env.Root)
+	})
+
+	return env
+}
+
+func errNoConsent(programs, root string) error {
+	return fmt.Errorf("this would run %s from %s as root: if you trust that tree, add --run-root-tools", programs, root)
 }
 
 // WriteConf writes the first-boot variables to a file that only its owner can read.

@@ -5,10 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/tlspu/keel/backends/appliance/monit"
 	"github.com/tlspu/keel/backends/appliance/notify"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/wait"
 )
 
 func planMonitor(ctx context.Context, p *plan) error {
@@ -19,7 +23,7 @@ func planMonitor(ctx context.Context, p *plan) error {
 	}
 
 	if p.Selection != nil {
-		text, warnings := settings.RenderManifest(p.spec, p.Selection)
+		text, warnings := settings.RenderManifest(p.spec, p.Selection, monit.ReadServices(ctx, p.host))
 		p.warn(warnings...)
 		p.write(ctx, monit.ManifestFile, text, "0600")
 	}
@@ -60,21 +64,101 @@ func planMonitor(ctx context.Context, p *plan) error {
 	return planMonitReload(ctx, p, enabled)
 }
 
+func isMonitStatus(f drift.Finding) bool { return f.Path.String() == "monitor.status" }
+
 // planMonitReload makes a running Monit read its files, or starts it if monitoring is enabled.
 func planMonitReload(ctx context.Context, p *plan, enabled bool) error {
 	running, err := monit.Running(ctx, p.host)
+	if err != nil {
+		return err
+	}
+
 	check := p.command("check the configuration", time.Minute, "monit", "-t")
+
+	if enabled {
+		p.fail(planMonitBoot(ctx, p))
+	}
+
 	if running {
-		p.reloads = append(p.reloads, check, p.command("reload Monit", time.Minute, "monit", "reload"))
-	} else if enabled {
+		reload := p.command("reload Monit", time.Minute, "monit", "reload")
+		reload = p.undoneLastBy(reload, "sh", "-c", "! pidof -c monit || monit reload")
+
+		p.reloads = append(p.reloads, check, p.awaitingMonit(reload))
+	}
+
+	switch {
+	case enabled && running:
+		planMonitStatus(ctx, p)
+	case enabled:
 		// Restart, because systemd may still consider the init script active. Debian orders
 		// Monit after all other services, which would deadlock with a first-boot hook.
-		enable := p.systemctl("enable", monit.Unit)
 		restart := p.systemctl("restart", monit.Unit, "--job-mode=ignore-dependencies")
-		p.changes = append(p.changes, check, enable, restart)
+		p.changes = append(p.changes, check, p.awaitingMonit(p.undoneBy(restart, "systemctl", "stop", monit.Unit)))
+	}
+
+	return nil
+}
+
+func planMonitBoot(ctx context.Context, p *plan) error {
+	atBoot, err := p.host.StartsAtBoot(ctx, monit.Unit)
+	if err == nil && !atBoot {
+		p.changes = append(p.changes, p.undoneBy(p.systemctl("enable", monit.Unit), "systemctl", "disable", monit.Unit))
 	}
 
 	return err
+}
+
+// planMonitStatus makes the running Monit execute all of Keel's checks.
+func planMonitStatus(ctx context.Context, p *plan) {
+	if finding, _ := p.report.At(drift.Path{"monitor", "status"}); finding.Verdict != drift.Drift {
+		return
+	}
+
+	status, _ := monit.ReadStatus(ctx, p.host) // diff has just read it
+	checks, _ := p.read(monit.ChecksFile)
+	derived, _ := p.read(monit.ManifestFile)
+
+	for _, name := range status.Unmonitored { // but not those that are being removed
+		if slices.Contains(strings.Fields(checks+derived), name) {
+			p.changes = append(p.changes, p.command("resume a check", time.Minute, "monit", "monitor", name))
+		}
+	}
+
+	if len(p.changes) == 0 { // the files are right, but Monit has not read them
+		p.changes = p.reloads
+		p.reloads = nil
+	}
+}
+
+// awaitingMonit returns a step that ends once Monit has loaded Keel's checks, which it does in the
+// background. The verification of the task reports a Monit that never does.
+func (p *plan) awaitingMonit(step drift.Step) drift.Step {
+	do := step.Do
+
+	step.Do = func(ctx context.Context) (bool, error) {
+		changed, err := do(ctx)
+		if err != nil || !p.spec.Bool("monitor", "enabled") {
+			return changed, err
+		}
+
+		h, release, err := p.Host.Open()
+		if err != nil {
+			return changed, err
+		}
+		defer release()
+
+		ctx, cancel := context.WithTimeout(ctx, 15*time.Second)
+		defer cancel()
+
+		_ = wait.Poll{Interval: 100 * time.Millisecond}.Until(ctx, func() (bool, error) {
+			status, _ := monit.ReadStatus(ctx, h)
+			return len(status.Missing)+len(status.Unmonitored) == 0, nil
+		})
+
+		return changed, nil
+	}
+
+	return step
 }
 
 func planChecks(ctx context.Context, p *plan, settings monit.Settings) error {
@@ -99,7 +183,13 @@ func planChecks(ctx context.Context, p *plan, settings monit.Settings) error {
 	checks, err := settings.RenderChecks(p.spec, mounts)
 	p.claim(monit.ChecksFile, monit.Header)
 	p.claim(notify.SettingsFile, notify.Marker)
-	p.write(ctx, notify.SettingsFile, notify.Render(p.spec), "0600")
+
+	channels := notify.Render(p.spec)
+	if current, _ := p.read(notify.SettingsFile); notify.Suffices(current, channels) {
+		channels = current
+	}
+
+	p.write(ctx, notify.SettingsFile, channels, "0600")
 	p.write(ctx, monit.ChecksFile, checks, "0600")
 
 	return err

@@ -15,6 +15,7 @@ import (
 
 	"github.com/tlspu/keel/backends/appliance/derived"
 	"github.com/tlspu/keel/backends/appliance/manifest"
+	"github.com/tlspu/keel/backends/appliance/monit"
 	"github.com/tlspu/keel/backends/appliance/observe"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
@@ -39,6 +40,7 @@ func overlayTasks(o *Options) (tasks []*task) {
 		t.plan = func(ctx context.Context, p *plan) error { return planOverlay(ctx, p, overlay) }
 		byName[overlay.Name] = t
 		enable := states[overlay.Name] == manifest.Enabled
+		t.affectsAccess = !enable // it may be the tunnel or the SSH server
 
 		for _, name := range overlay.Requires {
 			if enable {
@@ -69,6 +71,7 @@ func planOverlay(ctx context.Context, p *plan, overlay *manifest.Manifest) error
 
 	if !enable {
 		slices.Reverse(units)
+		p.fail(planUnmonitor(ctx, p, overlay))
 		p.fail(planHooks(p, overlay, state))
 	}
 
@@ -83,16 +86,11 @@ func planOverlay(ctx context.Context, p *plan, overlay *manifest.Manifest) error
 				u.Name)
 		}
 
-		values := params{"unit": u.Name}
-		if !u.Fixed() {
-			values["enabled"] = strconv.FormatBool(enable)
-		}
-		if p.host.Booted() {
-			values["active"] = strconv.FormatBool(enable)
+		if !enable && accessUnit.MatchString(u.Name) {
+			p.checkAccess(fmt.Errorf("%s may be the only way to log in: keep the overlay enabled", u.Name))
 		}
 
-		verb := strings.TrimSuffix(state, "d") // enable or disable
-		p.ensure(ctx, verb+" "+u.Name, "service", values)
+		planUnit(ctx, p, u, enable)
 	}
 
 	if enable {
@@ -100,6 +98,66 @@ func planOverlay(ctx context.Context, p *plan, overlay *manifest.Manifest) error
 	}
 
 	return nil
+}
+
+// planUnmonitor keeps Monit from restarting the units of an overlay that is about to stop.
+func planUnmonitor(ctx context.Context, p *plan, overlay *manifest.Manifest) error {
+	if !p.drifted() || !p.host.Booted() || !p.exists(monit.ManifestLink) {
+		return nil
+	}
+
+	if running, err := monit.Running(ctx, p.host); !running {
+		return err
+	}
+
+	status, problem := monit.ReadStatus(ctx, p.host)
+	if problem != nil {
+		return nil // the task monitor removes the checks a moment later
+	}
+
+	for _, process := range overlay.Processes {
+		if name := monit.UnitCheck(process); slices.Contains(status.Monitored, name) {
+			step := p.command("pause its check", time.Minute, "monit", "unmonitor", name)
+			p.changes = append(p.changes, p.undoneLastBy(step, "sh", "-c", `monit monitor "$0" || true`, name))
+		}
+	}
+
+	return nil
+}
+
+// accessUnit matches the SSH servers and tunnels.
+var accessUnit = regexp.MustCompile(`^(sshd?|dropbear|tailscaled|wg-quick@.*|openvpn.*)\.(service|socket)$`)
+
+// planUnit enables and starts a unit, or disables and stops it.
+func planUnit(ctx context.Context, p *plan, u derived.Unit, enable bool) {
+	verb := "disable"
+	runningVerb := "stop"
+	if enable {
+		verb = "enable"
+		runningVerb = "start"
+	}
+
+	values := params{"unit": u.Name}
+
+	var commands []string
+	if !u.Fixed() {
+		values["enabled"] = strconv.FormatBool(enable)
+
+		if (u.FileState == "enabled") != enable {
+			commands = append(commands, "systemctl "+verb+" "+u.Name)
+		}
+	}
+
+	if p.host.Booted() {
+		values["active"] = strconv.FormatBool(enable)
+
+		if (u.Active == "active") != enable {
+			commands = append(commands, "systemctl "+runningVerb+" "+u.Name)
+		}
+	}
+
+	p.requireTools("systemctl")
+	p.ensure(ctx, fmt.Sprintf("%s %s (%s)", verb, u.Name, strings.Join(commands, "; ")), "service", values)
 }
 
 // planHooks runs the overlay's state hooks if the state or the hooks changed since their last
@@ -137,9 +195,21 @@ func planHooks(p *plan, overlay *manifest.Manifest, state string) error {
 		return err
 	}
 
+	var last hookRecord
+	content, _ := p.read(hookRecords + overlay.Name)
+	_ = hookFormat().Decode(overlay.Name, []byte(content), &last) // planHookRuns reports a newer one
+
 	var runs []drift.Step
 	for _, hook := range hooks {
-		runs = append(runs, p.command("run the state hook", timeout, hook, state))
+		run := p.command("run the state hook", timeout, hook, state)
+
+		if last.State == "" {
+			run = p.recording(run, host.UndoRecord{Irreversible: "the first run of " + hook})
+		} else {
+			run = p.undoneLastBy(run, hook, last.State)
+		}
+
+		runs = append(runs, run)
 	}
 
 	return planHookRuns(p, hookRecords+overlay.Name, hookRecord{State: state, Digest: digest}, runs)
@@ -188,14 +258,14 @@ func planHookRuns(p *plan, file string, record hookRecord, runs []drift.Step) er
 		}
 
 		// Without a record, the hooks run again if they fail halfway and the spec is reverted.
-		p.changes = append(p.changes, action("clear "+file, func(context.Context) error {
+		p.changes = append(p.changes, p.ownChange("clear "+file, file, func(context.Context) error {
 			return withTree(p.Env.Root, func(tree *host.Tree) error {
 				return hookFormat().Remove(tree.Own(), file)
 			})
 		}))
 	}
 
-	save := action("write "+file, func(ctx context.Context) error {
+	save := p.ownChange("write "+file, file, func(ctx context.Context) error {
 		attr := host.Attr{Mode: new(fs.FileMode(0o644)), Parents: 0o755} // a dry run needs no root
 
 		return withTree(p.Env.Root, func(tree *host.Tree) error {

@@ -1,10 +1,10 @@
 package converge
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -13,6 +13,7 @@ import (
 	apispec "github.com/tlspu/keel/api/appliance"
 	"github.com/tlspu/keel/backends/appliance/conf"
 	"github.com/tlspu/keel/backends/appliance/observe"
+	"github.com/tlspu/keel/backends/appliance/observe/system"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
@@ -37,7 +38,16 @@ type plan struct {
 	changes []drift.Step
 	reloads []drift.Step // run after any change, also one by an interrupted apply
 	err     error
+	steps   []drift.Step // the result
+
+	staged   map[string]string // the content of files after the changes so far
+	onDryRun []func()          // tell the later tasks of a dry run about the changes
 }
+
+const (
+	defaultTimeout = 5 * time.Minute
+	maxFile        = 16 << 20 // bytes
+)
 
 type params = map[string]string
 
@@ -59,18 +69,24 @@ func (p *plan) drifted(path ...string) bool {
 // finish returns the steps.
 func (p *plan) finish(err error) []drift.Step {
 	if !p.generated {
-		if refusal := p.report.Refusal(); refusal != nil {
+		counted := slices.DeleteFunc(slices.Clone(p.report), func(f drift.Finding) bool {
+			return !p.counts(f)
+		})
+
+		if refusal := counted.Refusal(); refusal != nil {
 			err = refusal
 		}
 	}
 
-	err = cmp.Or(p.err, err)
-	if err != nil {
-		return []drift.Step{{Text: p.id, Refuse: report.OneLine(err)}}
+	p.fail(err)
+
+	if p.err != nil {
+		return []drift.Step{{Text: p.id, Refuse: report.OneLine(p.err)}}
 	}
 
 	marker := observe.PendingFile(p.id)
 	interrupted, _ := p.host.Exists(marker)
+
 	owesReloads := interrupted && len(p.reloads) > 0
 	if len(p.changes) == 0 && !owesReloads {
 		return nil
@@ -87,6 +103,7 @@ func (p *plan) finish(err error) []drift.Step {
 			}
 
 			changed, err = step.Do(ctx)
+
 			isLastReload := i == len(steps)-1 && len(p.reloads) > 0
 			if err != nil || !isLastReload {
 				return changed, err
@@ -99,7 +116,39 @@ func (p *plan) finish(err error) []drift.Step {
 		}
 	}
 
+	steps[0].DryRun = p.pretend
 	return steps
+}
+
+// pretend makes the later tasks of a dry run plan as if this one had made its changes.
+func (p *plan) pretend(context.Context) error {
+	if p.Host.Staged != nil {
+		maps.Copy(p.Host.Staged, p.staged)
+	}
+
+	for _, stage := range p.onDryRun {
+		stage()
+	}
+
+	return nil
+}
+
+// checkAccess refuses the task because of a change that ends remote access, unless err is nil.
+func (p *plan) checkAccess(err error) {
+	switch {
+	case err == nil:
+	case p.AllowLockout:
+		p.warn(err.Error())
+	default:
+		p.fail(fmt.Errorf("%w; to go ahead, use --confirm-within or --allow-lockout", err))
+	}
+}
+
+// requireTools refuses the task if it would run programs of an offline root without consent.
+func (p *plan) requireTools(names string) {
+	if !p.host.Live && !p.RunRootTools {
+		p.fail(errNoConsent(names, p.Env.Root))
+	}
 }
 
 // begin checks the task's prerequisites and records that reloads are due.
@@ -110,8 +159,8 @@ func (p *plan) begin(ctx context.Context, marker string) error {
 		}
 	}
 
-	if len(p.reloads) == 0 {
-		return nil
+	if err := p.Journal.begin(ctx); err != nil || len(p.reloads) == 0 {
+		return err
 	}
 
 	return p.putState(ctx, marker, "")
@@ -125,8 +174,15 @@ func (t *task) putState(ctx context.Context, name, content string) error {
 	})
 }
 
-// runHandler reconciles one setting with a registered handler.
-func (t *task) runHandler(ctx context.Context, name string, values params, o drift.Options) (r drift.Result) {
+// runHandler reconciles one setting with a registered handler. log may be nil.
+func (t *task) runHandler(
+	ctx context.Context,
+	tree *host.Tree,
+	log *host.UndoLog,
+	name string,
+	values params,
+	o drift.Options,
+) drift.Result {
 	h, err := t.Env.Handlers.Lookup(name)
 	if err != nil {
 		return drift.Result{Err: err}
@@ -140,74 +196,169 @@ func (t *task) runHandler(ctx context.Context, name string, values params, o dri
 		Note:     func(text string) { t.warn(text) },
 	}
 
-	err = withTree(t.Env.Root, func(tree *host.Tree) error {
-		target := handler.NewHost(t.Env.Root, tree, t.Env.Run).Target(spec)
-		r = drift.Ensure(ctx, target, o)
-		if refusal := r.Before.Refusal(); refusal != nil {
-			return refusal
-		}
+	r := drift.Ensure(ctx, handler.NewHost(t.Env.Root, tree, t.Env.Run).WithUndo(log).Target(spec), o)
+	if refusal := r.Before.Refusal(); refusal != nil {
+		r.Err = refusal
+	}
+
+	return r
+}
+
+// checkHandler returns the dry run of a handler.
+func (t *task) checkHandler(ctx context.Context, name string, values params) (r drift.Result) {
+	r.Err = withTree(t.Env.Root, func(tree *host.Tree) error {
+		r = t.runHandler(ctx, tree, nil, name, values, drift.Options{DryRun: true})
+		return r.Err
+	})
+
+	return r
+}
+
+// needsHandler reports whether a handler has something to change.
+func (p *plan) needsHandler(ctx context.Context, name string, values params) bool {
+	r := p.checkHandler(ctx, name, values)
+	p.fail(r.Err)
+
+	return r.Err == nil && !r.Before.InSync()
+}
+
+// applyHandler runs a handler, which records its changes.
+func (p *plan) applyHandler(ctx context.Context, name string, values params) (changed bool, err error) {
+	err = p.Journal.record(ctx, !p.generated, func(tree *host.Tree, log *host.UndoLog) error {
+		r := p.runHandler(ctx, tree, log, name, values, drift.Options{})
+		changed = r.Changed
 
 		return r.Err
 	})
 
-	r.Err = err
-	return r
+	return changed, err
 }
 
 // ensure adds a step if a handler has something to change, and reports whether it did.
 func (p *plan) ensure(ctx context.Context, text, name string, values params) bool {
-	r := p.runHandler(ctx, name, values, drift.Options{DryRun: true})
-	p.fail(r.Err)
+	staged, isStaged := p.stagedContent(values["path"])
 
-	if r.Err != nil || r.Before.InSync() {
-		return false
+	needed := p.needsHandler(ctx, name, values)
+	if isStaged && name == "file" { // the handler has compared the file as it is before that
+		needed = staged != values["content"]
 	}
 
-	p.changes = append(p.changes, drift.Step{
-		Text: text,
-		Do: func(ctx context.Context) (bool, error) {
-			r := p.runHandler(ctx, name, values, drift.Options{})
-			return r.Changed, r.Err
-		},
-	})
+	if needed {
+		p.changes = append(p.changes, drift.Step{
+			Text: text,
+			Do:   func(ctx context.Context) (bool, error) { return p.applyHandler(ctx, name, values) },
+		})
+	}
 
-	return true
+	return needed
+}
+
+// stagedContent returns what an earlier step, which has not run yet, writes to a file.
+func (p *plan) stagedContent(name string) (content string, ok bool) {
+	if content, ok := p.staged[name]; ok {
+		return content, true
+	}
+
+	content, ok = p.host.Staged[name]
+	return content, ok
+}
+
+// saving returns a step that first records files which its command changes.
+func (p *plan) saving(step drift.Step, files ...string) drift.Step {
+	do := step.Do
+
+	step.Do = func(ctx context.Context) (changed bool, err error) {
+		err = p.Journal.record(ctx, !step.Internal, func(_ *host.Tree, log *host.UndoLog) (err error) {
+			if err := log.Save(ctx, files...); err != nil {
+				return err
+			}
+
+			changed, err = do(ctx)
+			return err
+		})
+
+		return changed, err
+	}
+
+	return step
+}
+
+// recording returns a step that first adds a record to the undo log.
+func (p *plan) recording(step drift.Step, record host.UndoRecord) drift.Step {
+	do := step.Do
+
+	step.Do = func(ctx context.Context) (bool, error) {
+		if err := p.Journal.add(ctx, record); err != nil {
+			return false, err
+		}
+
+		return do(ctx)
+	}
+
+	return step
+}
+
+// undoneBy returns a step that an undo reverts with a command.
+func (p *plan) undoneBy(step drift.Step, argv ...string) drift.Step {
+	return p.recording(step, host.UndoRecord{Command: argv})
+}
+
+// undoneLastBy is like undoneBy, but the command runs once all files are restored.
+func (p *plan) undoneLastBy(step drift.Step, argv ...string) drift.Step {
+	return p.recording(step, host.UndoRecord{Command: argv, Deferred: true})
 }
 
 // ensurePath is ensure for a file or symlink, with a rollback if it is generated.
 func (p *plan) ensurePath(ctx context.Context, text, name string, values params) bool {
 	file := values["path"]
 
-	if needed := p.ensure(ctx, text, name, values); !needed || !p.generated {
-		return needed
+	if !p.ensure(ctx, text, name, values) {
+		return false
 	}
 
-	restorer := "file"
-	previous := params{"path": file, "ensure": "absent"}
-
-	target, err := p.host.Files.Readlink(file)
-	if err == nil && target != "" {
-		restorer = "link"
-		previous = params{"path": file, "target": target}
-	} else if content, exists := p.read(file); exists {
-		previous = params{"path": file, "content": content, "mode": p.mode(file)}
+	if p.generated {
+		p.changes[len(p.changes)-1].Undo = p.restorer(file)
 	}
 
-	p.changes[len(p.changes)-1].Undo = func(ctx context.Context) error {
-		return p.runHandler(ctx, restorer, previous, drift.Options{}).Err
+	target, _ := p.host.Files.Readlink(file)
+	if name == "file" && (target == "" || values["ensure"] != "absent") {
+		p.showText(file, values["content"])
 	}
 
 	return true
 }
 
+// restorer returns a function that makes a file or symlink as it is now.
+func (p *plan) restorer(file string) func(context.Context) error {
+	name := "file"
+	previous := params{"path": file, "ensure": "absent"}
+
+	target, err := p.host.Files.Readlink(file)
+	if err == nil && target != "" {
+		name = "link"
+		previous = params{"path": file, "target": target}
+	} else if content, exists := p.read(file); exists {
+		previous = params{"path": file, "content": content, "mode": p.mode(file)}
+	}
+
+	return func(ctx context.Context) error {
+		_, err := p.applyHandler(ctx, name, previous)
+		return err
+	}
+}
+
 // read returns the exact bytes of a file.
 func (p *plan) read(name string) (content string, exists bool) {
-	data, err := p.host.Files.Read(name, 16<<20)
+	if content, ok := p.staged[name]; ok {
+		return content, true
+	}
+
+	content, err := p.host.ReadExact(name, maxFile)
 	if !host.IsMissing(err) {
 		p.fail(err)
 	}
 
-	return string(data), err == nil
+	return content, err == nil
 }
 
 func (p *plan) exists(names ...string) bool {
@@ -234,9 +385,36 @@ func (p *plan) write(ctx context.Context, name, content, mode string) bool {
 
 // edit rewrites a file that Keel shares with others. A missing file is empty.
 func (p *plan) edit(ctx context.Context, name string, change func(string) string) bool {
-	before, _ := p.read(name)
+	data, err := p.host.Files.Read(name, maxFile) // only text
+	if err != nil && !host.IsMissing(err) {
+		p.fail(fmt.Errorf("%s: %w", name, err))
+	}
+
+	before := string(data)
+
 	after := change(before)
-	return after != before && p.write(ctx, name, after, p.mode(name))
+	if after == before {
+		return false
+	}
+
+	p.checkOwner(name, before)
+	return p.write(ctx, name, after, p.mode(name))
+}
+
+// ownerComment matches the headers that configuration management puts into its files.
+var ownerComment = regexp.MustCompile(
+	`(?im)^#.*(?:\b(?:managed|generated|maintained) by (ansible|puppet|salt|chef|cfengine)|\b(ansible) managed(?:$|[:.,]))`)
+
+// checkOwner tells about another program that writes a whole file.
+func (p *plan) checkOwner(name, text string) {
+	if name == observe.HostsFile {
+		p.fail(system.CheckHostsOwner(p.host))
+	}
+
+	if match := ownerComment.FindStringSubmatch(text); match != nil {
+		p.warn(fmt.Sprintf("%s is managed by %s, which may revert this change: make it there too",
+			name, match[1]+match[2]))
+	}
 }
 
 func (p *plan) link(ctx context.Context, name, target string) {
@@ -285,22 +463,29 @@ func (p *plan) command(summary string, timeout time.Duration, argv ...string) dr
 	})
 }
 
-func (p *plan) run(summary string, argv ...string) {
-	p.changes = append(p.changes, p.command(summary, 5*time.Minute, argv...))
-}
-
 func (p *plan) systemctl(verb, unit string, flags ...string) drift.Step {
-	return action(verb+" "+unit, func(ctx context.Context) error {
+	text := strings.Join(slices.Concat([]string{"run systemctl", verb}, flags, []string{unit}), " ")
+
+	return action(text, func(ctx context.Context) error {
 		return command.Systemd(p.Env.Run).Do(ctx, verb, unit, flags...)
 	})
+}
+
+// ownChange returns a step that changes one of Keel's own files.
+func (p *plan) ownChange(text, file string, do func(context.Context) error) drift.Step {
+	step := action(text, do)
+	step.Internal = true
+
+	return p.saving(step, file)
 }
 
 // record adds a step that updates one of Keel's own files.
 func (p *plan) record(name, content string) {
 	if current, _ := p.read(name); current != content {
-		p.changes = append(p.changes, action("write "+name, func(ctx context.Context) error {
-			return p.putState(ctx, name, content)
-		}))
+		put := func(ctx context.Context) error { return p.putState(ctx, name, content) }
+
+		p.changes = append(p.changes, p.ownChange("write "+name, name, put))
+		p.showText(name, content)
 	}
 }
 

@@ -17,7 +17,7 @@ import (
 // Targets returns the targets that follow from the manifests, in report order. selection is
 // nil if the spec names no appliance.
 func Targets(h observe.Host, selection *manifest.Selection) (all []drift.Target) {
-	add := func(id string, compare func(observe.Host, *manifest.Selection) comparison) {
+	add := func(id string, compare compareFunc) {
 		all = append(all, &target{id: id, host: h, selection: selection, compare: compare})
 	}
 
@@ -44,7 +44,7 @@ func Unresolved(h observe.Host, cause error) drift.Target {
 	return &target{
 		id:   "overlays",
 		host: h,
-		compare: func(observe.Host, *manifest.Selection) comparison {
+		compare: func(context.Context, observe.Host, *manifest.Selection) comparison {
 			return comparison{
 				declared: "those of appliance " + h.Spec.Text("appliance", "name"),
 				observed: *observe.Unknownf(drift.Malformed, "%s", report.OneLine(cause)),
@@ -60,12 +60,15 @@ type comparison struct {
 	texts    drift.Texts
 }
 
+// A compareFunc reads one field.
+type compareFunc func(context.Context, observe.Host, *manifest.Selection) comparison
+
 // A target compares the single field named by its ID.
 type target struct {
 	id        string
 	host      observe.Host
 	selection *manifest.Selection
-	compare   func(observe.Host, *manifest.Selection) comparison
+	compare   compareFunc
 }
 
 func (t *target) ID() string { return t.id }
@@ -77,7 +80,7 @@ func (t *target) read(ctx context.Context) (comparison, error) {
 	}
 	defer release()
 
-	return t.compare(h, t.selection), ctx.Err()
+	return t.compare(ctx, h, t.selection), ctx.Err()
 }
 
 func (t *target) Observe(ctx context.Context) (declared, observed drift.State, err error) {
@@ -124,13 +127,13 @@ func linksTo(h observe.Host, name, target string) any {
 	return actual == target
 }
 
-func monitFile(h observe.Host, s *manifest.Selection) comparison {
+func monitFile(ctx context.Context, h observe.Host, s *manifest.Selection) comparison {
 	settings, problem := monit.ReadSettings(h)
-	want, _ := settings.RenderManifest(h.Spec, s)
+	want, _ := settings.RenderManifest(h.Spec, s, monit.ReadServices(ctx, h))
 	return compareFile(h, monit.ManifestFile, "the file apply renders from the manifests", want, problem)
 }
 
-func monitIncluded(h observe.Host, _ *manifest.Selection) comparison {
+func monitIncluded(_ context.Context, h observe.Host, _ *manifest.Selection) comparison {
 	if !h.Spec.Has("monitor") {
 		return comparison{
 			declared: drift.Skip{Reason: "the spec has no monitor section, so apply leaves the include as it is"},
@@ -143,10 +146,9 @@ func monitIncluded(h observe.Host, _ *manifest.Selection) comparison {
 	}
 }
 
-func firewallFile(h observe.Host, s *manifest.Selection) (c comparison) {
+func firewallFile(_ context.Context, h observe.Host, s *manifest.Selection) (c comparison) {
 	if h.Spec.Bool("firewall", "enabled") {
-		bridges, problem := firewall.GuestBridges(h)
-		want, _ := firewall.Render(h.Spec, s, bridges)
+		want, _, problem := firewall.Desired(h, s)
 		return compareFile(h, firewall.File, "the ruleset apply renders", want.Script(), problem)
 	}
 
@@ -162,15 +164,16 @@ func firewallFile(h observe.Host, s *manifest.Selection) (c comparison) {
 
 // firewallLoaded computes the digest from the rules in the kernel. The digest in the table's
 // comment would survive an edit.
-func firewallLoaded(h observe.Host, s *manifest.Selection) (c comparison) {
+func firewallLoaded(_ context.Context, h observe.Host, s *manifest.Selection) (c comparison) {
 	if !h.Live {
 		return comparison{declared: drift.Skip{Reason: "the kernel's table is read only on the live system"}}
 	}
 
 	var want firewall.Ruleset
-	bridges, problem := firewall.GuestBridges(h)
+	var problem *drift.Unknown
+
 	if h.Spec.Bool("firewall", "enabled") {
-		want, _ = firewall.Render(h.Spec, s, bridges)
+		want, _, problem = firewall.Desired(h, s)
 		c.declared = want.Digest()
 	}
 
@@ -193,13 +196,20 @@ func firewallLoaded(h observe.Host, s *manifest.Selection) (c comparison) {
 	return c
 }
 
-func firewallPersistent(h observe.Host, _ *manifest.Selection) comparison {
+func firewallPersistent(_ context.Context, h observe.Host, _ *manifest.Selection) comparison {
 	c := comparison{declared: true, observed: linksTo(h, firewall.UnitLink, firewall.UnitFile)}
 	unit := h.ReadFile(firewall.UnitFile)
 	if h.ResolveLinks(firewall.UnitFile) != "/dev/null" && unit.Failed() {
 		c.observed = *unit.Problem
-	} else if unit.Text != firewall.Unit {
+	} else if unit.Text != firewall.Unit || h.ReadFile(firewall.DropInFile).Text != firewall.DropIn {
 		c.observed = false
+	}
+
+	overrides, problem := h.Glob(firewall.UnitFile + ".d/*.conf")
+	if problem != nil {
+		c.observed = *problem
+	} else if len(overrides) > 0 {
+		c.observed = "a unit that " + h.DisplayPath(overrides[0]) + " overrides"
 	}
 
 	return c

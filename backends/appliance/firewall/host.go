@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/tlspu/keel/backends/appliance/conf"
+	"github.com/tlspu/keel/backends/appliance/manifest"
 	"github.com/tlspu/keel/backends/appliance/observe"
 	"github.com/tlspu/keel/core/accounts"
 	"github.com/tlspu/keel/core/command"
@@ -19,15 +20,70 @@ import (
 )
 
 var (
+	bridgeRule = regexp.MustCompile(`iifname "([\w.-]+)" udp dport \{ 53, 67, 547 \} accept`)
+	// dockerBridge matches bridges whose guests use neither DNS nor DHCP of the host.
+	dockerBridge = regexp.MustCompile(`^(docker[0-9]+|docker_gwbridge|br-[0-9a-f]{12})$`)
 	deviceName   = regexp.MustCompile(`^[\w.-]+$`)
 	trailingPort = regexp.MustCompile(`^(?:\[.*\]:|[^:]*:)?([0-9]+)$`)
 )
 
 const sysfs = "/sys/class/net/"
 
-// GuestBridges returns the bridges that connect only local containers and virtual machines:
+// Desired returns the ruleset for h.Spec on a host.
+//
+// Bridges come and go with their guests. That is no reason to change the firewall, so a ruleset that
+// is otherwise right keeps its bridges, unless the host serves DNS or DHCP and has a new one.
+func Desired(h observe.Host, s *manifest.Selection) (r Ruleset, warnings []string, problem *drift.Unknown) {
+	current, problem := guestBridges(h)
+	if problem != nil {
+		return nil, nil, problem
+	}
+
+	text := h.ReadFile(File).Text
+
+	var kept []string
+	for _, match := range bridgeRule.FindAllStringSubmatch(text, -1) {
+		if exists, _ := h.Exists(sysfs + match[1]); !exists || slices.Contains(current, match[1]) {
+			kept = append(kept, match[1])
+		}
+	}
+
+	hasNew := slices.ContainsFunc(current, func(name string) bool { return !slices.Contains(kept, name) })
+	needsRule := hasNew && servesGuests(h)
+
+	r, warnings = Render(h.Spec, s, kept)
+	if r.Script() == text && !needsRule {
+		return r, warnings, nil
+	}
+
+	bridges := slices.Compact(slices.Sorted(slices.Values(append(kept, current...))))
+	r, warnings = Render(h.Spec, s, bridges)
+
+	return r, warnings, nil
+}
+
+// servesGuests reports whether a DNS or DHCP server listens on another address than loopback.
+func servesGuests(h observe.Host) bool {
+	for _, line := range conf.Lines(h.ReadFile("/proc/net/udp").Text) {
+		columns := conf.Words(line)
+		if len(columns) < 2 {
+			continue
+		}
+
+		address, port, _ := strings.Cut(columns[1], ":") // in hexadecimal, the address in host order
+		isDNSOrDHCP := port == "0035" || port == "0043"
+
+		if isDNSOrDHCP && !strings.HasSuffix(address, "7F") {
+			return true
+		}
+	}
+
+	return false
+}
+
+// guestBridges returns the bridges that connect only local containers and virtual machines:
 // those without a default route whose ports are all veth or tap devices.
-func GuestBridges(h observe.Host) (bridges []string, problem *drift.Unknown) {
+func guestBridges(h observe.Host) (bridges []string, problem *drift.Unknown) {
 	if !h.Live {
 		return nil, nil
 	}
@@ -50,7 +106,9 @@ func GuestBridges(h observe.Host) (bridges []string, problem *drift.Unknown) {
 		}
 
 		external := slices.ContainsFunc(ports, func(port string) bool { return mayLeadOutside(h, port) })
-		if deviceName.MatchString(name) && !uplinks[name] && !external {
+		isLocal := !uplinks[name] && !external
+
+		if isLocal && deviceName.MatchString(name) && !dockerBridge.MatchString(name) {
 			bridges = append(bridges, name)
 		}
 	}
@@ -173,12 +231,8 @@ func configuredSSHAddresses(config accounts.SSHDConfig) (addresses []string) {
 		}
 	}
 
-	ports := config.Values("Port")
-	if ports == nil {
-		ports = []string{"22"}
-	}
 	if usesPort || addresses == nil {
-		addresses = append(addresses, ports...)
+		addresses = append(addresses, config.Ports()...)
 	}
 
 	return addresses

@@ -13,27 +13,30 @@ import (
 	apispec "github.com/tlspu/keel/api/appliance"
 	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/backends/appliance/manifest"
+	"github.com/tlspu/keel/core/rollback"
 )
 
 // Files on the host.
 const (
 	File = "/etc/keel/firewall/keel-manifest.nft"
 	// Header starts File and marks it as managed by Keel.
-	Header   = "#!/usr/sbin/nft -f\n# written by keel"
-	UnitFile = "/etc/systemd/system/keel-firewall.service"
-	UnitLink = "/etc/systemd/system/sysinit.target.wants/keel-firewall.service"
-	// UnitHeader starts UnitFile.
+	Header     = "#!/usr/sbin/nft -f\n# written by keel"
+	UnitFile   = "/etc/systemd/system/keel-firewall.service"
+	UnitLink   = "/etc/systemd/system/sysinit.target.wants/keel-firewall.service"
+	DropInFile = "/etc/systemd/system/nftables.service.d/keel.conf"
+	// UnitHeader starts UnitFile and DropInFile.
 	UnitHeader = "# written by keel"
 )
 
-// Unit loads the ruleset at boot, after nftables.service has flushed all tables.
+// Unit loads the ruleset at boot, after nftables.service has flushed all tables, and after the
+// watchdog has removed a ruleset that was never confirmed.
 const Unit = UnitHeader + `
 [Unit]
 Description=Keel appliance firewall
 DefaultDependencies=no
 Wants=network-pre.target
 Before=network-pre.target
-After=local-fs.target nftables.service
+After=local-fs.target nftables.service ` + rollback.SpecUnit + `
 ConditionPathExists=` + File + `
 
 [Service]
@@ -43,6 +46,17 @@ ExecStart=/usr/sbin/nft -f ` + File + `
 
 [Install]
 WantedBy=sysinit.target
+`
+
+// DropIn loads the ruleset again whenever nftables.service has flushed all tables.
+const DropIn = UnitHeader + `
+[Unit]
+After=` + rollback.SpecUnit + `
+
+[Service]
+ExecStartPost=-/usr/sbin/nft -f ` + File + `
+ExecReload=-/usr/sbin/nft -f ` + File + `
+ExecStopPost=-/usr/sbin/nft -f ` + File + `
 `
 
 const inputChain = "type filter hook input priority filter; policy drop;"

@@ -3,14 +3,13 @@ package monit
 
 import (
 	"context"
-	"errors"
 	"path"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/tlspu/keel/backends/appliance/conf"
 	"github.com/tlspu/keel/backends/appliance/observe"
-	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 )
 
@@ -36,6 +35,9 @@ type Settings struct {
 	Keel       string // path of the binary that alerts run
 	includes   []string
 	configured bool
+	// hasHTTPD is set if another file configures the HTTP interface. Monit has one access list, so
+	// Keel's own settings would lock that file's clients out.
+	hasHTTPD bool
 }
 
 // ReadSettings reads the control file and its includes.
@@ -51,6 +53,10 @@ func ReadSettings(h observe.Host) (Settings, *drift.Unknown) {
 		s.configured = true
 		directives := conf.ParseMonitSettings(text)
 		for i, d := range directives {
+			if d.Name == "httpd" && !strings.HasPrefix(text, Header) {
+				s.hasHTTPD = true
+			}
+
 			if d.Name == conf.Include {
 				s.includes = append(s.includes, d.Args[0])
 				directives[i].Name = conf.IncludeIfExists
@@ -60,7 +66,8 @@ func ReadSettings(h observe.Host) (Settings, *drift.Unknown) {
 		return directives, nil
 	})
 	for _, d := range daemon {
-		if n, err := strconv.Atoi(d.Args[0]); err == nil && n > 0 {
+		n, err := strconv.Atoi(d.Args[0])
+		if d.Name == "daemon" && err == nil && n > 0 {
 			s.Cycle = n
 		}
 	}
@@ -82,15 +89,5 @@ func (s Settings) Cycles(minutes int) int { return (minutes*60 + s.Cycle - 1) / 
 // Running reports whether the daemon runs on a booted host. It checks the process, because
 // systemd considers Debian's init script active even after Monit has exited.
 func Running(ctx context.Context, h observe.Host) (bool, error) {
-	_, err := h.Run.Run(ctx, command.Cmd{
-		Argv:    []string{"pidof", "-c", "monit"},
-		Query:   true,
-		Timeout: observe.DefaultTimeout,
-	})
-
-	if exit, ok := errors.AsType[*command.ExitError](err); ok && exit.Code == 1 {
-		return false, nil
-	}
-
-	return err == nil, err
+	return h.Succeeds(ctx, 1, "pidof", "-c", "monit")
 }

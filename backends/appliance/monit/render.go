@@ -64,7 +64,9 @@ var nonAlphanumeric = regexp.MustCompile(`[^A-Za-z0-9]`)
 // RenderChecks returns the content of ChecksFile for a spec and the host's mount points.
 func (s Settings) RenderChecks(spec *apispec.Spec, mounts []string) (string, error) {
 	w := s.newWriter("the monitor section of the instance spec")
-	w.line("\nset httpd unixsocket /run/monit.sock uid root gid root permission 0600\n    allow localhost")
+	if !s.hasHTTPD {
+		w.line("\nset httpd unixsocket /run/monit.sock uid root gid root permission 0600\n    allow localhost")
+	}
 
 	names := slugs{}
 	w.diskChecks(spec, mounts, names)
@@ -159,7 +161,11 @@ func (w *writer) networkChecks(spec *apispec.Spec, names slugs) {
 }
 
 // RenderManifest returns the content of ManifestFile, and a warning for each check it omits.
-func (s Settings) RenderManifest(spec *apispec.Spec, selection *manifest.Selection) (text string, warnings []string) {
+func (s Settings) RenderManifest(
+	spec *apispec.Spec,
+	selection *manifest.Selection,
+	services Services,
+) (text string, warnings []string) {
 	w := s.newWriter("the manifests of appliance " + selection.Top().Name)
 	processes := map[string]manifest.Process{}
 	loopback := map[int]string{}
@@ -171,11 +177,14 @@ func (s Settings) RenderManifest(spec *apispec.Spec, selection *manifest.Selecti
 			loopback[l.Port] = cmp.Or(l.Address, loopback[l.Port])
 		}
 
-		w.line("\ncheck program keel-unit-%s with path \"%s is-active --quiet %s\"", p.Name, systemctl, p.Unit)
-		w.supervise("status != 0", p.Name, p)
+		w.line("\ncheck program %s with path \"%s is-active --quiet %s\"",
+			UnitCheck(p), systemctl, services.units(p.Unit))
+		w.supervise("status != 0 for 2 cycles", p.Name, asMonitCounts(p, selection), systemctl+" restart "+p.Unit)
 	}
 
-	mesh, _, _ := strings.Cut(spec.Text("network", "overlay", "wireguard", "address"), "/")
+	wireguard := func(key string) string { return spec.Text("network", "overlay", "wireguard", key) }
+	mesh, _, _ := strings.Cut(cmp.Or(wireguard("address"), wireguard("ipv4_address")), "/")
+
 	for _, m := range selection.Active() {
 		for _, c := range m.Checks {
 			process, running := processes[c.Process]
@@ -194,12 +203,26 @@ func (s Settings) RenderManifest(spec *apispec.Spec, selection *manifest.Selecti
 			case c.Address == manifest.Mesh:
 				w.probe(c, mesh, process)
 			default:
-				w.probe(c, cmp.Or(loopback[c.Port], "::1"), process)
+				w.probe(c, services.address(c, loopback[c.Port]), process)
 			}
 		}
 	}
 
 	return w.String(), warnings
+}
+
+// asMonitCounts returns p with the restart limit for the check of its unit. If other checks depend on
+// that one, Monit reads its failed result again while it starts them, and counts each restart twice.
+func asMonitCounts(p manifest.Process, selection *manifest.Selection) manifest.Process {
+	hasProbe := slices.ContainsFunc(selection.Active(), func(m *manifest.Manifest) bool {
+		return slices.ContainsFunc(m.Checks, func(c manifest.Check) bool { return c.Process == p.Name })
+	})
+
+	if p.Limit != nil && hasProbe {
+		p.Limit = &manifest.RestartLimit{Attempts: 2 * p.Limit.Attempts, WithinCycles: p.Limit.WithinCycles}
+	}
+
+	return p
 }
 
 // needsQuotes reports whether an argument would need quotes, which Monit does not support.
@@ -210,8 +233,11 @@ func needsQuotes(arg string) bool {
 func (w *writer) probe(c manifest.Check, address string, p manifest.Process) {
 	head := fmt.Sprintf("host keel-check-%s with address %s", c.Name, address)
 	test := fmt.Sprintf("failed port %d ", c.Port)
+	restart := fmt.Sprintf("%s monit-restart --unit %s --address %s --port %d", w.Keel, p.Unit, address, c.Port)
+
 	switch c.Type {
 	case "command":
+		restart = systemctl + " restart " + p.Unit
 		head = fmt.Sprintf(`program keel-check-%s with path "%s"`, c.Name, strings.Join(c.Command, " "))
 		test = "status != 0"
 	case "http":
@@ -233,18 +259,24 @@ func (w *writer) probe(c manifest.Check, address string, p manifest.Process) {
 		w.line("    every %d cycles", *c.EveryCycles)
 	}
 	if c.Process != "" {
-		w.line("    depends on keel-unit-%s", c.Process)
+		w.line("    depends on %s", UnitCheck(p))
 	}
 	if c.OnFailure != "restart" {
 		p.Limit = nil
 	}
 
-	w.supervise(test, c.Name, p)
+	// If the unit has stopped, its own check must act first. Otherwise both would restart it. That
+	// check takes two cycles, and Monit reads the result of a program one cycle late.
+	cycles := 2
+	if p.Limit != nil {
+		cycles = 4
+	}
+
+	w.supervise(fmt.Sprintf("%s for %d cycles", test, cycles), c.Name, p, restart)
 }
 
 // supervise writes the reactions to a failed test: an alert, and restarts if p allows them.
-func (w *writer) supervise(test, name string, p manifest.Process) {
-	test += " for 2 cycles"
+func (w *writer) supervise(test, name string, p manifest.Process, restart string) {
 	args := " --name " + name
 	if p.Unit != "" {
 		args += " --unit " + p.Unit
@@ -256,7 +288,7 @@ func (w *writer) supervise(test, name string, p manifest.Process) {
 	}
 
 	w.line(`    start program = "%s start %s"`, systemctl, p.Unit)
-	w.line(`    restart program = "%s restart %s"`, systemctl, p.Unit)
+	w.line(`    restart program = "%s"`, restart)
 	w.line("    if %s then restart", test)
 	w.alert(test, "critical", "service"+args)
 

@@ -11,6 +11,7 @@ import (
 	"mime"
 	"net"
 	"net/http"
+	"reflect"
 	"strings"
 	"sync"
 	"time"
@@ -80,6 +81,24 @@ func Render(spec *apispec.Spec) string {
 
 	text, _ := json.MarshalIndent(settings, "", "  ") // strings and booleans always encode
 	return string(text) + "\n"
+}
+
+// Suffices reports whether the current content of SettingsFile can stay instead of want. It may lack
+// the domain and the address, which only label a message. keel inspect adds those to a spec.
+func Suffices(current, want string) bool {
+	var have, next Settings
+	if json.Unmarshal([]byte(current), &have) != nil || json.Unmarshal([]byte(want), &next) != nil {
+		return false
+	}
+
+	if have.Address == "" {
+		next.Address = ""
+	}
+	if have.Host == "" || strings.HasPrefix(next.Host, have.Host+".") {
+		next.Host = have.Host
+	}
+
+	return reflect.DeepEqual(have, next)
 }
 
 // A Message is one alert. Webhooks receive it as JSON.

@@ -46,9 +46,17 @@ type FS interface {
 
 // TextFS rejects binary or corrupted files: those with a NUL byte, as left by a power
 // failure, and those without any valid UTF-8 line outside comments.
-type TextFS struct{ *host.View }
+type TextFS struct {
+	*host.View
+	// Staged replaces the content of some files, see Host.Staged.
+	Staged map[string]string
+}
 
 func (t TextFS) Read(path string, max int64) ([]byte, error) {
+	if content, ok := t.Staged[path]; ok {
+		return []byte(content), nil
+	}
+
 	data, err := t.View.Read(path, max)
 	if bytes.IndexByte(data, 0) >= 0 {
 		return nil, errors.New("contains NUL bytes: it is damaged, or not text")
@@ -90,6 +98,9 @@ type Host struct {
 	// Spec is the desired state, or nil during inspect. Readers use it only to choose among
 	// equally valid observations, such as which of two database servers to query.
 	Spec *apispec.Spec
+	// Staged holds the files that a dry run would have written so far, by path. Later steps
+	// are planned on top of them.
+	Staged map[string]string
 }
 
 // NewHost returns the host that env points to. Query results are cached.
@@ -141,6 +152,19 @@ func (h Host) ReadFile(name string) Content {
 	}
 
 	return file
+}
+
+// ReadExact returns the bytes of a file, even if they are not text.
+func (h Host) ReadExact(name string, limit int64) (string, error) {
+	read := h.Files.Read
+	if _, staged := h.Staged[name]; !staged {
+		if text, ok := h.Files.(TextFS); ok {
+			read = text.View.Read
+		}
+	}
+
+	data, err := read(name, limit)
+	return string(data), err
 }
 
 // Exists reports whether one of several paths exists. A dangling symlink exists. The file
@@ -275,7 +299,7 @@ func (h Host) Open() (opened Host, release func(), err error) {
 		return h, nil, &report.ExitError{Code: report.ExitUnreadable, Err: err}
 	}
 
-	h.Files = TextFS{view.EnteringRootDirs()}
+	h.Files = TextFS{View: view.EnteringRootDirs(), Staged: h.Staged}
 	return h, func() { _ = view.Close() }, nil
 }
 

@@ -5,6 +5,7 @@ printf '[Service]\nExecStart=sleep infinity\n[Install]\nWantedBy=multi-user.targ
 systemctl daemon-reload
 systemctl enable --now ssh nginx
 echo '127.0.1.1 debian' >>/etc/hosts
+postconf -e defer_transports=smtp default_transport=smtp
 ip link add guests type bridge
 
 cd /usr/share/keel || exit

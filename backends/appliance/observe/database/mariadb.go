@@ -20,6 +20,7 @@ func readMariaDB(ctx context.Context, h observe.Host) (s server, problem *drift.
 		"SHOW GLOBAL VARIABLES WHERE Variable_name IN ('wsrep_on', 'port', 'read_only')",
 		"SELECT Host FROM mysql.user WHERE Repl_slave_priv = 'Y' AND Super_priv = 'N'", // administrators are not replicas
 	)
+
 	if problem != nil {
 		return s, problem
 	}
@@ -61,10 +62,13 @@ func readMariaDB(ctx context.Context, h observe.Host) (s server, problem *drift.
 		}
 	case strings.Count(statusText, " Master_Host:") > 1:
 		s.role = "replica" // multi-source: there is no single primary
+		s.replicating = strings.Contains(statusText, " Slave_IO_Running: Yes") &&
+			!strings.Contains(statusText, " Slave_SQL_Running: No")
 	case replica:
 		s.role = "replica"
 		s.primaryHost = host
 		s.primaryPort = status["Master_Port"]
+		s.replicating = status["Slave_IO_Running"] == "Yes" && status["Slave_SQL_Running"] == "Yes"
 	case len(replicas) > 0 || len(s.allowed) > 0:
 		s.role = "primary"
 	}

@@ -30,6 +30,8 @@ type server struct {
 	source         string   // for messages
 	// readOnly is MariaDB's read_only variable, or "" if the server has none.
 	readOnly string
+	// replicating is set while a MariaDB replica receives and applies the changes of its primary.
+	replicating bool
 }
 
 // An engine is a kind of database server.
@@ -88,6 +90,7 @@ func ReadServer(ctx context.Context, h observe.Host) []observe.Reading {
 		role,
 		listenAddresses(ctx, h, e, s.port),
 	}
+
 	all = append(all, s.replication(e)...)
 
 	if e.name == "mariadb" {
@@ -138,6 +141,8 @@ func (s server) readOnlyReading() observe.Reading {
 	switch {
 	case s.readOnly == "":
 		r.Value = *observe.Unknownf(drift.Unsupported, "the server does not report read_only")
+	case s.role == "replica" && !s.replicating:
+		r.Note = "replication is not running, so the server may have been promoted: run START SLAVE, or finish the promotion with RESET SLAVE ALL"
 	case s.role == "replica":
 		r.Hint = "the server is a replica and takes writes of its own, which its primary does not have: the first row both write stops replication. keel spec apply turns read_only on"
 	default:
@@ -265,6 +270,7 @@ func queryAll(ctx context.Context, h observe.Host, argv []string, queries ...str
 		queryArgv := append(slices.Clone(argv), query)
 		all.Go(func() { results[i] = h.QueryTimeout(ctx, Timeout, queryArgv...) })
 	}
+
 	all.Wait()
 
 	texts := make([]string, len(queries))

@@ -2,7 +2,9 @@
 package network
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"path"
 	"slices"
 	"strings"
@@ -34,8 +36,8 @@ func ReadManagedBy(_ context.Context, h observe.Host) []observe.Reading {
 	return []observe.Reading{observe.Found("file", uplinks[0].Source, at...)}
 }
 
-// ReadInterfaces reads the network interfaces that ifupdown or systemd-networkd
-// configures.
+// ReadInterfaces reads the network interfaces that ifupdown, systemd-networkd, netplan or
+// NetworkManager configures.
 func ReadInterfaces(ctx context.Context, h observe.Host) []observe.Reading {
 	at := []string{"network", "interfaces"}
 	uplinks, problem := configuredInterfaces(h)
@@ -104,7 +106,7 @@ func interfaceReadings(ctx context.Context, h observe.Host, i conf.Interface) []
 		method = dhcpOrAuto(ctx, h, i, method)
 	}
 
-	all := []observe.Reading{method}
+	all := []observe.Reading{startsAtBoot(ctx, h, i, method)}
 	if i.Address.IsValid() {
 		all = append(all, runningAddress(ctx, h, i, field("address", i.Address.String())))
 	}
@@ -120,14 +122,14 @@ func interfaceReadings(ctx context.Context, h observe.Host, i conf.Interface) []
 
 // undeclarable returns why no spec can describe an interface, or nil.
 func undeclarable(i conf.Interface) *drift.Unknown {
-	startsAtBoot := i.Start == "auto" || i.Start == "hotplug"
+	isStarted := i.Start == "auto" || i.Start == "hotplug"
 
 	switch {
 	case i.Problem != "":
 		return &drift.Unknown{Kind: drift.Unsupported, Reason: i.Problem}
 	case !i.Supported():
 		return observe.Unknownf(drift.Unsupported, "method %s in %s has no spec equivalent", i.Method, i.Source)
-	case !startsAtBoot && i.Method != "manual":
+	case !isStarted && i.Method != "manual":
 		return observe.Unknownf(drift.Unsupported,
 			"%s configures %s, but does not bring it up at boot: add the line auto %s",
 			i.Source, i.Name, i.Name)
@@ -181,6 +183,7 @@ func dhcpOrAuto(ctx context.Context, h observe.Host, i conf.Interface, method ob
 	problem := observe.Unknownf(drift.Unsupported,
 		"%s: inet6 dhcp of %s can mean DHCPv6 or SLAAC; %s; no lease in %s or %s",
 		i.Source, i.Name, reason, h.DisplayPath(dhcpcd), h.DisplayPath(dhclient))
+
 	return observe.Unreadable(problem, method.Path...)
 }
 
@@ -217,21 +220,18 @@ func configuredInterfaces(h observe.Host) ([]conf.Interface, *drift.Unknown) {
 	}
 
 	uplinks := conf.Interfaces(stanzas)
-	networkd, other := networkdInterfaces(h)
-	if other == nil {
-		other = checkOtherManagers(h, networkd)
-	}
+	managed, other := managedInterfaces(h)
 
 	ifup, problem := h.Exists("/sbin/ifup")
-	onlyManager := len(networkd) == 0 && other == nil
+	onlyManager := len(managed) == 0 && other == nil
 
 	switch {
 	case problem != nil:
 		return nil, problem
 	case len(uplinks) > 0 && (ifup || onlyManager):
-		return uplinks, other
-	case len(networkd) > 0 || other != nil:
-		return networkd, other
+		return slices.Concat(uplinks, besides(managed, uplinks)), other
+	case len(managed) > 0 || other != nil:
+		return managed, other
 	}
 
 	if exists, _ := h.Exists(interfacesFile); !exists {
@@ -244,32 +244,64 @@ func configuredInterfaces(h observe.Host) ([]conf.Interface, *drift.Unknown) {
 	}
 }
 
-// checkOtherManagers returns a problem if a program configures interfaces whose files Keel does
-// not read.
-func checkOtherManagers(h observe.Host, networkd []conf.Interface) *drift.Unknown {
-	managers := []struct {
-		name  string
-		files string
-	}{
-		{"netplan", "/etc/netplan/*.yaml"},
-		{"NetworkManager", "/etc/NetworkManager/system-connections/*"},
+// besides returns the managed interfaces that ifupdown does not configure.
+func besides(managed, ifupdown []conf.Interface) []conf.Interface {
+	return slices.DeleteFunc(managed, func(i conf.Interface) bool {
+		return slices.ContainsFunc(ifupdown, func(other conf.Interface) bool { return other.Name == i.Name })
+	})
+}
+
+// managedInterfaces returns the interfaces of systemd-networkd, netplan and NetworkManager, and a
+// problem if the list may be incomplete.
+func managedInterfaces(h observe.Host) ([]conf.Interface, *drift.Unknown) {
+	found, networkdProblem := networkdInterfaces(h)
+	profiles, profileProblem := profileInterfaces(h)
+
+	for _, i := range profiles {
+		sameFamily := func(other conf.Interface) bool {
+			return other.Name == i.Name && other.Family == i.Family
+		}
+
+		at := slices.IndexFunc(found, sameFamily)
+		if at >= 0 {
+			found[at].Problem = fmt.Sprintf("%s and %s both configure %s", found[at].Source, i.Source, i.Name)
+		} else {
+			found = append(found, i)
+		}
 	}
-	for _, manager := range managers {
-		names, problem := h.Glob(manager.files)
-		if problem != nil {
-			return problem
-		}
 
-		rendered := func(i conf.Interface) bool { return strings.Contains(i.Source, "/run/systemd/network/") }
-		if manager.name == "netplan" && slices.ContainsFunc(networkd, rendered) {
-			continue // already rendered to networkd files
-		}
+	if networkdProblem != nil && len(profiles) > 0 && len(found) == len(profiles) {
+		return nil, networkdProblem // its files may override them
+	}
 
-		if len(names) > 0 {
-			return observe.Unknownf(drift.Unsupported, "%s configures interfaces in %s, which keel does not read",
-				manager.name, h.DisplayPath(names[0]))
+	return found, cmp.Or(networkdProblem, profileProblem)
+}
+
+// startsAtBoot makes the method of an interface drift if the service that configures it is disabled.
+func startsAtBoot(ctx context.Context, h observe.Host, i conf.Interface, method observe.Reading) observe.Reading {
+	if !h.Booted() || i.Method == "manual" {
+		return method
+	}
+
+	unit := "systemd-networkd.service"
+	switch {
+	case strings.HasPrefix(i.Source, keyfileDir):
+		unit = "NetworkManager.service"
+	case strings.HasPrefix(i.Source, "/etc/network/"):
+		unit = "networking.service"
+	case strings.Contains(i.Source, "/netplan/"): // its generator enables the service, unless that is masked
+		if target, _ := h.Files.Readlink("/etc/systemd/system/" + unit); target != "/dev/null" {
+			return method
 		}
 	}
 
-	return nil
+	enabled, err := h.StartsAtBoot(ctx, unit)
+	switch {
+	case err != nil:
+		return method.WithRunning(drift.UnknownFrom(err), "systemctl is-enabled")
+	case !enabled && i.Start != "hotplug": // udev starts those
+		return method.WithRunning(i.Method+", but "+unit+" does not start at boot", "systemctl is-enabled")
+	}
+
+	return method
 }

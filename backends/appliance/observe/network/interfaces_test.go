@@ -43,13 +43,11 @@ network.interfaces.eth0.ipv4.address 192.0.2.10/24
 		}, "network.interfaces.eth0.ipv4.method dhcp\nnetwork.interfaces.eth1.ipv6.method auto\nnetwork.interfaces.eth1.ipv4.method static\nnetwork.interfaces.eth1.ipv4.address 192.0.2.9/24\n"},
 		{"networkd by pattern", appliancetest.Tree{"etc/systemd/network/a.network": "[Match]\nName=en*\n[Network]\nDHCP=yes\n"},
 			"network.interfaces ? ROOT/etc/systemd/network/a.network configures the interfaces that match en*, which can only be determined on the live system\n"},
-		{"netplan", appliancetest.Tree{"etc/netplan/50-cloud-init.yaml": "network: {}\n", "etc/network/interfaces": "auto lo\n"},
-			"network.interfaces ? netplan configures interfaces in ROOT/etc/netplan/50-cloud-init.yaml, which keel does not read\n"},
 		{"NetworkManager beside ifupdown", appliancetest.Tree{
 			"etc/NetworkManager/system-connections/x.nmconnection": "psk=hunter2", "sbin/ifup": "", "etc/network/interfaces": "auto eth0\niface eth0 inet dhcp\n",
-		}, "network.interfaces ? NetworkManager configures interfaces in ROOT/etc/NetworkManager/system-connections/x.nmconnection, which keel does not read\nnetwork.interfaces.eth0.ipv4.method dhcp\n"},
-		{"a leftover file of ifupdown", appliancetest.Tree{"etc/netplan/a.yaml": "", "etc/network/interfaces": "auto eth0\niface eth0 inet dhcp\n"},
-			"network.interfaces ? netplan configures interfaces in ROOT/etc/netplan/a.yaml, which keel does not read\n"},
+		}, "network.interfaces ? ROOT/etc/NetworkManager/system-connections/x.nmconnection has no connection type\nnetwork.interfaces.eth0.ipv4.method dhcp\n"},
+		{"a leftover file of ifupdown", appliancetest.Tree{"etc/netplan/a.yaml": "network: {ethernets: {ens3: {dhcp4: true, accept-ra: no}}}", "etc/network/interfaces": "auto eth0\niface eth0 inet dhcp\n"},
+			"network.interfaces.ens3.ipv4.method dhcp\n"},
 	})
 	appliancetest.RunReaderCases(t, ReadManagedBy, []appliancetest.ReaderCase{
 		{"file", appliancetest.Tree{"etc/network/interfaces": "auto eth0\niface eth0 inet dhcp\n"}, "network.managed_by file\n"},

@@ -24,11 +24,31 @@ func isStub(a netip.Addr) bool {
 // A loopback address is a local resolver that hides its servers. It is omitted, with a
 // hint.
 func ReadNameservers(_ context.Context, h observe.Host) []observe.Reading {
-	all, problem := findNameservers(h)
-	if problem != nil {
+	effective, problem := findNameservers(h)
+	configured, complete := profileNameservers(h)
+
+	// The servers of a profile reach only a resolv.conf that its manager writes.
+	manager := resolvConfManager(h, "/etc/resolv.conf", h.ReadFile("/etc/resolv.conf").Text)
+	applies := len(configured.servers) > 0 && (manager == "systemd-resolved" || manager == "NetworkManager")
+
+	notInEffect := slices.ContainsFunc(configured.servers, func(a netip.Addr) bool {
+		return !slices.Contains(effective.servers, a)
+	})
+
+	switch {
+	case applies && complete && !h.Live:
+		return []observe.Reading{configured.reading(h)}
+	case problem != nil:
 		return []observe.Reading{observe.Unreadable(problem, "network", "nameservers")}
+	case applies && (complete || notInEffect):
+		return []observe.Reading{configured.reading(h).WithRunning(effective.reading(h).Value, effective.source)}
 	}
 
+	return []observe.Reading{effective.reading(h)}
+}
+
+// reading returns the servers in the order that the spec has chosen.
+func (all nameservers) reading(h observe.Host) observe.Reading {
 	// Specs conventionally list IPv6 first, but the order of the files is just as right.
 	equal := func(a netip.Addr, s string) bool {
 		declared, _ := netip.ParseAddr(s)
@@ -46,7 +66,7 @@ func ReadNameservers(_ context.Context, h observe.Host) []observe.Reading {
 
 	r := observe.Found(value, all.source, "network", "nameservers")
 	r.Hint = all.hint
-	return []observe.Reading{r}
+	return r
 }
 
 // nameservers holds the effective servers, their source, and a hint on changing them.

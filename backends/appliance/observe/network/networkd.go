@@ -3,6 +3,7 @@ package network
 import (
 	"maps"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -46,7 +47,11 @@ func networkdInterfaces(h observe.Host) ([]conf.Interface, *drift.Unknown) {
 
 		file := files[first]
 		if file.Conditions {
-			found = append(found, conf.Interface{Name: name, Source: file.source, Problem: file.source + otherConditions})
+			found = append(found, conf.Interface{
+				Name:    name,
+				Source:  file.source,
+				Problem: file.source + otherConditions,
+			})
 		} else {
 			found = append(found, file.Interfaces(file.source, name)...)
 		}
@@ -79,6 +84,8 @@ func matchedNames(files []networkFile, live bool) (names []string, incomplete *d
 	return names, incomplete
 }
 
+var addressSetting = regexp.MustCompile(`(?m)^\s*(Address|Gateway|DHCP|IPv6AcceptRA|Unmanaged)\s*=`)
+
 // networkFiles returns the files in the order in which systemd-networkd tries them.
 func networkFiles(h observe.Host) ([]networkFile, *drift.Unknown) {
 	dirs := []string{"/etc/systemd/network", "/run/systemd/network", "/usr/lib/systemd/network"}
@@ -98,8 +105,15 @@ func networkFiles(h observe.Host) ([]networkFile, *drift.Unknown) {
 			return nil, problem
 		}
 
+		// netplan renders its files again at the next boot, so only their drop-ins are of interest.
+		parts := append([]string{name}, more...)
+		isRendered := strings.HasPrefix(name, "/run/systemd/network/10-netplan-")
+		if isRendered {
+			parts = more
+		}
+
 		text := ""
-		for _, part := range append([]string{name}, more...) {
+		for _, part := range parts {
 			file := h.ReadFile(part)
 			if !file.OK() {
 				return nil, file.Problem
@@ -108,7 +122,12 @@ func networkFiles(h observe.Host) ([]networkFile, *drift.Unknown) {
 			text += file.Text + "\n"
 		}
 
-		files = append(files, networkFile{conf.ParseNetwork(text), h.DisplayPath(name)})
+		if !isRendered {
+			files = append(files, networkFile{conf.ParseNetwork(text), h.DisplayPath(name)})
+		} else if addressSetting.MatchString(text) {
+			return nil, observe.Unknownf(drift.Unsupported, "%s overrides the addresses that netplan configures",
+				h.DisplayPath(path.Dir(more[0])))
+		}
 	}
 
 	return files, nil

@@ -10,6 +10,7 @@ import (
 	"github.com/tlspu/keel/backends/appliance/monit"
 	"github.com/tlspu/keel/backends/appliance/observe"
 	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/handler"
 )
 
 // ReadMonitor reads the checks in Keel's file for Monit.
@@ -64,7 +65,32 @@ func ReadMonitor(ctx context.Context, h observe.Host) []observe.Reading {
 		c.service(s)
 	}
 
+	if h.Booted() && enabled.Value == true && enabled.Running == nil {
+		c.all = append(c.all, monitStatus(ctx, h))
+	}
+
 	return c.all
+}
+
+// monitStatus compares Keel's checks with those that the running Monit executes.
+func monitStatus(ctx context.Context, h observe.Host) observe.Reading {
+	const want = "all checks run"
+
+	r := observe.Found(want, "monit summary", "monitor", "status")
+	r.Unlisted = true
+	r.Expected = want
+
+	status, problem := monit.ReadStatus(ctx, h)
+	switch {
+	case problem != nil:
+		r.Value = *problem
+	case len(status.Unmonitored) > 0:
+		r.Value = "not monitored: " + handler.Listed(status.Unmonitored)
+	case len(status.Missing) > 0:
+		r.Value = "not loaded: " + handler.Listed(status.Missing)
+	}
+
+	return r
 }
 
 // runningMonit adds the daemon's state to the reading of monitor.enabled. It returns a problem
@@ -75,6 +101,7 @@ func runningMonit(ctx context.Context, h observe.Host, enabled observe.Reading) 
 		enabled.Value = drift.UnknownFrom(err)
 		return enabled, nil
 	}
+
 	if !running {
 		return enabled.WithRunning(false, "pidof monit"), nil
 	}
@@ -86,6 +113,13 @@ func runningMonit(ctx context.Context, h observe.Host, enabled observe.Reading) 
 	marker := observe.PendingFile("monitor")
 	if pending, _ := h.Exists(marker); pending {
 		enabled = enabled.WithRunning("true, but an interrupted apply did not reload Monit", marker)
+	}
+
+	atBoot, err := h.StartsAtBoot(ctx, monit.Unit)
+	if err != nil {
+		enabled.Value = drift.UnknownFrom(err)
+	} else if !atBoot {
+		enabled = enabled.WithRunning("true, but "+monit.Unit+" does not start at boot", "systemctl is-enabled")
 	}
 
 	return enabled, nil

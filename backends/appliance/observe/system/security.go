@@ -33,6 +33,10 @@ func ReadAlerts(ctx context.Context, h observe.Host) []observe.Reading {
 		if h.Live && StaleAliases(h) {
 			r = runningAlerts(ctx, h, r)
 		}
+
+		if r.Running == nil || r.Running.Value == r.Value {
+			r = deliverableAlerts(ctx, h, r)
+		}
 	}
 
 	if r.Value == "skip" {
@@ -134,6 +138,7 @@ func recipients(aliases map[string]conf.Alias, name string) (addresses, local []
 		if seen[key] {
 			continue
 		}
+
 		seen[key] = true
 
 		alias, isAlias := aliases[key]

@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"io/fs"
 	"path"
-	"regexp"
 	"strings"
 
+	apispec "github.com/tlspu/keel/api/appliance"
 	"github.com/tlspu/keel/backends/appliance/observe"
 	"github.com/tlspu/keel/core/accounts"
 	"github.com/tlspu/keel/core/drift"
@@ -18,30 +18,62 @@ import (
 // keyPolicy describes how sshd finds authorized keys.
 type keyPolicy struct {
 	config      accounts.SSHDConfig
+	passwords   map[string]accounts.Password
 	strictModes bool
 	// owners is false for a tree that was copied without its ownership.
 	owners  bool
 	problem *drift.Unknown // set if the files do not determine which keys are accepted
 }
 
-func readKeyPolicy(ctx context.Context, h observe.Host) keyPolicy {
+// loadKeyPolicy reads the files.
+func loadKeyPolicy(h observe.Host) keyPolicy {
 	passwd, err := h.Files.Stat("/etc/passwd")
 	p := keyPolicy{owners: err == nil && passwd.UID == 0}
 	p.config, err = accounts.LoadSSHDConfig(h.Files)
+	p.passwords, _ = accounts.LoadPasswords(h.Files) // only root may read them
 	p.strictModes = !strings.EqualFold(cmp.Or(p.config.Values("StrictModes")...), "no")
+
+	if err != nil {
+		p.problem = observe.ReadError(h.DisplayPath(accounts.SSHDConfigFile), err)
+	}
+
+	return p
+}
+
+// readKeyPolicy also checks that the configuration is valid and in effect.
+func readKeyPolicy(ctx context.Context, h observe.Host) keyPolicy {
+	p := loadKeyPolicy(h)
 
 	// sshd validates its own configuration best, but needs this directory to do so.
 	ready, _ := h.Exists("/run/sshd")
 	switch {
-	case err != nil:
-		p.problem = observe.ReadError(h.DisplayPath(accounts.SSHDConfigFile), err)
+	case p.problem != nil:
 	case ready && h.Live:
-		p.problem = h.Query(ctx, "sshd", "-t").Problem
+		p.problem = checkRunningSSHD(ctx, h, p.config)
 	case p.config.Unrecognized != nil:
 		p.problem = observe.Unknownf(drift.Malformed, "%v", p.config.Unrecognized)
 	}
 
 	return p
+}
+
+// checkRunningSSHD returns a problem if sshd rejects its configuration, or runs with another one.
+func checkRunningSSHD(ctx context.Context, h observe.Host, config accounts.SSHDConfig) *drift.Unknown {
+	if syntax := h.Query(ctx, append([]string{"sshd", "-t"}, config.Arguments()...)...); !syntax.OK() {
+		return syntax.Problem
+	}
+
+	pid := strings.TrimSpace(h.ReadFile("/run/sshd.pid").Text)
+	title := h.ProcessFile(pid, "cmdline")
+	if !strings.HasPrefix(title, "sshd: ") {
+		return nil // it does not run, or starts on demand
+	}
+
+	if err := config.StartedWith(title); err != nil {
+		return observe.Unknownf(drift.Unsupported, "%v", err)
+	}
+
+	return nil
 }
 
 // An account holds what sshd checks the permissions of key files against.
@@ -79,6 +111,7 @@ func (p keyPolicy) authorizedKeys(h observe.Host, user account) observe.Reading 
 
 		listed, hasOtherLines := listKeys(file.Text)
 		keys = append(keys, listed...)
+
 		if hasOtherLines {
 			r.Hint = file.Source + " has lines that are not keys"
 		}
@@ -96,6 +129,10 @@ func (p keyPolicy) authorizedKeys(h observe.Host, user account) observe.Reading 
 	revoked := h.Spec.Get(r.Path...) != nil && len(h.Spec.Strings(r.Path...)) == 0
 	if err == nil && keys != nil && !revoked {
 		err = p.config.CheckLogin(user.name, user.uid, user.groups)
+
+		if password, known := p.passwords[user.name]; known && err == nil {
+			err = p.config.CheckAccount(user.name, password, h.Now())
+		}
 	}
 
 	switch {
@@ -122,7 +159,7 @@ func listKeys(text string) (keys []string, hasOtherLines bool) {
 		key, ok := accounts.ParseKey(line)
 		switch {
 		case ok && key.Complete() && key.ValidOptions():
-			keys = append(keys, withoutCommand(key))
+			keys = append(keys, apispec.WithholdKey(key.Line))
 		case strings.Contains(line, "AAAA"): // every key blob starts with this
 			keys = append(keys, fmt.Sprintf("(an unrecognized key on line %d)", i+1))
 		default:
@@ -193,20 +230,29 @@ func (user account) mayRead(info host.Info) bool {
 	return info.Mode()&permission != 0
 }
 
-// keyOption is one option of authorized_keys. As for sshd, only \" is special in quotes.
-var keyOption = regexp.MustCompile(`(?:"(?:[^"\\]|\\+[^\\])*"|\\+"|[^,"])+`)
+// AcceptedKeys returns the keys in the files that sshd trusts, by user. What cannot be read is omitted.
+func AcceptedKeys(h observe.Host) map[string][]string {
+	policy := loadKeyPolicy(h)
+	groups := readGroupFile(h)
+	users, _ := accounts.Users().Load(h.Files)
 
-// withoutCommand returns the line of a key without commands and variables, which may hold
-// passwords.
-func withoutCommand(key accounts.Key) string {
-	options := keyOption.ReplaceAllStringFunc(key.Options, func(option string) string {
-		name, _, _ := strings.Cut(option, "=")
-		if strings.EqualFold(name, "command") || strings.EqualFold(name, "environment") {
-			return name + `="(withheld)"`
+	all := map[string][]string{}
+	for entry := range users.Entries() {
+		if len(entry) < 7 {
+			continue
 		}
 
-		return option
-	})
+		user := groups.account(entry)
+		files, _ := policy.config.KeyFiles(user.name, user.home, user.uid)
 
-	return options + strings.TrimPrefix(key.Line, key.Options)
+		for _, name := range files {
+			text, err := h.ReadExact(name, 1<<20)
+			if err == nil && policy.rejects(h, user, name) == "" {
+				keys, _ := listKeys(text)
+				all[user.name] = append(all[user.name], keys...)
+			}
+		}
+	}
+
+	return all
 }

@@ -26,7 +26,7 @@ users.root.groups nothing hint its primary group is root
 users.daemon.authorized_keys nothing
 users.daemon.shell /usr/sbin/nologin
 users.daemon.groups nothing
-users.admin.authorized_keys from="192.0.2.*, x",Command="(withheld)" ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBB a@b, ssh-rsa AAAAB3NzaC1yc2EAAAABAw== hint ROOT/home/admin/.ssh/authorized_keys has lines that are not keys
+users.admin.authorized_keys from="192.0.2.*, x",Command="(withheld 9cbc243c4846)" ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBB a@b, ssh-rsa AAAAB3NzaC1yc2EAAAABAw== hint ROOT/home/admin/.ssh/authorized_keys has lines that are not keys
 users.admin.shell /bin/sh
 users.admin.groups sudo, adm hint its primary group is admin
 `},

@@ -23,6 +23,20 @@ const (
 // ReadACME reads whether the host serves a certificate that dehydrated requested, and
 // for which domains. It reads no private key.
 func ReadACME(_ context.Context, h observe.Host) []observe.Reading {
+	found := readDehydrated(h)
+	if found[0].Value != false {
+		return found
+	}
+
+	if other := checkOtherClients(h); other != nil {
+		return []observe.Reading{observe.Unreadable(other, "tls", "acme")}
+	}
+
+	return found
+}
+
+// readDehydrated returns the reading of tls.acme.enabled first.
+func readDehydrated(h observe.Host) []observe.Reading {
 	at := func(name string) []string { return []string{"tls", "acme", name} }
 	off := func(source, remark string) observe.Reading {
 		r := observe.Found(false, source, at("enabled")...)
@@ -36,9 +50,6 @@ func ReadACME(_ context.Context, h observe.Host) []observe.Reading {
 	}
 
 	if !exists {
-		if other := checkOtherClients(h); other != nil {
-			return []observe.Reading{observe.Unreadable(other, "tls", "acme")}
-		}
 		return []observe.Reading{off(h.DisplayPath("/etc/dehydrated"), "no ACME client is set up")}
 	}
 

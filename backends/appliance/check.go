@@ -1,0 +1,210 @@
+package appliance
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"path"
+	"runtime"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tlspu/keel/api/document"
+	"github.com/tlspu/keel/backends/appliance/converge"
+	"github.com/tlspu/keel/backends/appliance/notify"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/statefile"
+)
+
+// reportedFile holds a reportedRecord.
+const reportedFile = "/var/lib/keel/spec/reported.json"
+
+// A reportedRecord lists the findings that a notification has told about, such as "locale.lang (drift)".
+type reportedRecord struct {
+	Findings []string `json:"findings"`
+}
+
+func reportedFormat() statefile.Format { return statefile.Format{Version: 1} }
+
+type checkSettings struct {
+	specSettings
+	MetricsFile string        `flag:"metrics-file" usage:"file for node_exporter's textfile collector; skipped if its directory is missing"`
+	LockTimeout time.Duration `flag:"lock-timeout" usage:"how long to wait for the host lock; 0 fails immediately"`
+}
+
+func checkCommand() plugin.Command {
+	return plugin.Command{
+		Name:    "spec check",
+		Summary: "report new drift once, and write metrics",
+		Long: `Compare the host with its spec like keel diff, send the fields that have newly
+drifted or become unknown to the channels of keel notify, and write metrics for
+node_exporter's textfile collector. keel-spec-check.timer runs this command.
+
+Drift is not a failure here. The exit code is 22 if no channel accepted the
+message; the next run then tries again.`,
+		Example: "  systemctl enable --now keel-spec-check.timer\n  keel spec check --metrics-file /var/lib/node_exporter/keel.prom",
+		Settings: func() any {
+			return &checkSettings{
+				specSettings: defaultSpecSettings(),
+				MetricsFile:  "/var/lib/prometheus/node-exporter/keel.prom",
+				LockTimeout:  defaultLockTimeout,
+			}
+		},
+		Run: func(ctx context.Context, env plugin.Env, settings any) error {
+			return settings.(*checkSettings).run(ctx, env)
+		},
+	}
+}
+
+func (s *checkSettings) run(ctx context.Context, env plugin.Env) error {
+	env.LockTimeout = s.LockTimeout
+
+	findings, compareErr := s.compare(ctx, env)
+
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+
+	tree, err := host.OpenTree(env.Root)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = tree.Close() }() // each write is already synced
+
+	var names []string
+	for _, f := range findings {
+		if f.Verdict == drift.Drift || f.Verdict == drift.Unreadable {
+			names = append(names, fmt.Sprintf("%s (%s)", f.Path, f.Verdict))
+		}
+	}
+
+	if compareErr != nil {
+		names = append(names, "the spec (not compared)")
+	}
+
+	for _, name := range names {
+		_, _ = fmt.Fprintln(env.Out, document.Printable(name))
+	}
+
+	metricsErr := s.writeMetrics(ctx, tree, metrics(findings, compareErr == nil, env.Now()))
+	return errors.Join(compareErr, metricsErr, reportOnce(ctx, env, tree.Own(), names))
+}
+
+// compare returns the findings of keel diff. It waits for an apply, whose steps are not drift.
+func (s *checkSettings) compare(ctx context.Context, env plugin.Env) (findings drift.Report, err error) {
+	unlock, err := converge.Lock(ctx, env)
+	if err != nil {
+		return nil, err
+	}
+	defer unlock()
+
+	spec, err := readSpec(ctx, env, s.Spec)
+	if err != nil {
+		return nil, err
+	}
+	if spec == nil {
+		return nil, exitf(report.ExitUnreadable, "%s not found", s.Spec)
+	}
+
+	all, err := allDiffTargets(env, spec)
+	errs := []error{err}
+
+	for _, r := range drift.CheckAll(ctx, all, runtime.GOMAXPROCS(0)) {
+		findings = append(findings, r.Before...)
+		if r.Before == nil {
+			errs = append(errs, r.Err)
+		}
+	}
+
+	return findings, errors.Join(errs...)
+}
+
+// metrics returns the findings in Prometheus's text format.
+func metrics(findings drift.Report, success bool, now time.Time) string {
+	var b strings.Builder
+
+	gauge := func(name, help string, samples map[string]int64) {
+		fmt.Fprintf(&b, "# HELP %s %s\n# TYPE %[1]s gauge\n", name, help)
+		for _, labels := range slices.Sorted(maps.Keys(samples)) {
+			fmt.Fprintf(&b, "%s%s %d\n", name, labels, samples[labels])
+		}
+	}
+
+	fields := map[string]int64{}
+	for _, verdict := range []drift.Verdict{drift.Same, drift.Drift, drift.Unreadable} {
+		fields[fmt.Sprintf("{status=%q}", verdict)] = int64(findings.Count(verdict))
+	}
+
+	succeeded := map[string]int64{"": 0}
+	if success {
+		succeeded[""] = 1
+	}
+
+	gauge("keel_spec_fields", "Declared fields of the instance spec, by the result of the last check.", fields)
+	gauge("keel_spec_check_success", "Whether the last check could compare the host with its spec.", succeeded)
+	gauge("keel_spec_check_timestamp_seconds", "When the last check ran.", map[string]int64{"": now.Unix()})
+
+	return b.String()
+}
+
+func (s *checkSettings) writeMetrics(ctx context.Context, tree *host.Tree, text string) error {
+	if _, err := tree.Stat(path.Dir(s.MetricsFile)); s.MetricsFile == "" || host.IsMissing(err) {
+		return nil
+	}
+
+	attr := host.Attr{Mode: new(fs.FileMode(0o644))}
+	if _, err := tree.Put(ctx, s.MetricsFile, strings.NewReader(text), attr); err != nil {
+		return exitf(report.ExitOutput, "%w", err)
+	}
+
+	return nil
+}
+
+// reportOnce notifies about the findings that are new, or that none is left. It sends no values.
+func reportOnce(ctx context.Context, env plugin.Env, tree *host.Tree, findings []string) error {
+	var reported reportedRecord
+
+	err := reportedFormat().Load(tree, reportedFile, &reported)
+	if err != nil && !statefile.IsMissing(err) && !statefile.IsCorrupt(err) {
+		return err
+	}
+
+	if slices.Equal(findings, reported.Findings) {
+		return nil
+	}
+
+	fresh := slices.DeleteFunc(slices.Clone(findings), func(name string) bool {
+		return slices.Contains(reported.Findings, name)
+	})
+
+	alert := notifySettings{
+		Level: "warn",
+		Check: "drift",
+		Name:  handler.Listed(fresh),
+		File:  path.Join(env.Root, notify.SettingsFile),
+	}
+
+	if len(findings) == 0 {
+		alert.Level = "recovery"
+	}
+
+	if _, err := tree.Stat(notify.SettingsFile); host.IsMissing(err) {
+		warn(env, "monitor.notify", "no channel is set up, so nobody is notified")
+		return nil
+	}
+
+	if len(fresh) > 0 || len(findings) == 0 {
+		if err := alert.run(ctx, env); err != nil {
+			return err
+		}
+	}
+
+	return reportedFormat().Save(ctx, tree, reportedFile, reportedRecord{Findings: findings}, host.Attr{Parents: 0o755})
+}

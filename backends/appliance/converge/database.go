@@ -1,0 +1,90 @@
+package converge
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/backends/appliance/conf"
+	"github.com/tlspu/keel/core/drift"
+)
+
+const (
+	readOnlyDropIn = "/etc/mysql/mariadb.conf.d/99-keel-read-only.cnf"
+	readOnlyMarker = "# written by keel"
+)
+
+// planReadOnly makes a MariaDB replica read-only, now and after a restart. It never makes a running
+// server writable, because that may be a fenced former primary. It changes nothing while the role
+// is in doubt.
+func planReadOnly(ctx context.Context, p *plan) error {
+	finding, observed := p.report.At(p.fields[0])
+	if !observed || finding.Verdict == drift.Unreadable {
+		return nil // the database section reports why
+	}
+
+	role, _ := p.report.At(drift.Path{"database", "server", "role"})
+	inPair := p.spec.Has("appliance", "vip") // whose members change roles by design
+	roleDrifts := !inPair && role.Observed != p.spec.Text("database", "server", "role")
+	replica := finding.Declared == true
+
+	switch {
+	case roleDrifts && p.drifted():
+		return errors.New("not corrected while database.server.role drifts: correct the spec or the server first")
+	case roleDrifts:
+		return nil
+	case !replica && p.drifted():
+		return errors.New("not corrected: " + finding.Hint)
+	}
+
+	persistent, err := startsReadOnly(ctx, p)
+	switch {
+	case err != nil:
+		return err
+	case replica && (p.drifted() || !persistent):
+		planReplica(ctx, p)
+	case !replica && p.exists(readOnlyDropIn) && !p.foreign(readOnlyDropIn, readOnlyMarker):
+		p.remove(ctx, readOnlyDropIn)
+	case !replica && persistent:
+		return errors.New("the server would reject writes after a restart: remove read_only from its files in /etc/mysql")
+	}
+
+	return nil
+}
+
+func planReplica(ctx context.Context, p *plan) {
+	p.claim(readOnlyDropIn, readOnlyMarker)
+
+	text := readOnlyMarker + " because this server is a replica\n[mysqld]\nread_only = ON\n"
+	if written := p.write(ctx, readOnlyDropIn, text, "0644"); !written && !p.drifted() {
+		p.fail(errors.New("another file overrides " + readOnlyDropIn + ": remove read_only from it"))
+	}
+
+	if p.drifted() {
+		step := p.command(
+			"reject writes on the replica", defaultTimeout, "mariadb", "--execute",
+			"SET GLOBAL read_only = ON",
+		)
+
+		undo := `! pidof mariadbd || mariadb --execute 'SET GLOBAL read_only = OFF'`
+
+		p.changes = append(p.changes, p.undoneLastBy(step, "sh", "-c", undo))
+	}
+}
+
+// startsReadOnly reports whether the option files turn read_only on.
+func startsReadOnly(ctx context.Context, p *plan) (readOnly bool, err error) {
+	defaults := p.host.Query(ctx, "mariadbd", "--print-defaults")
+	if !defaults.OK() {
+		return false, errors.New(defaults.Problem.Reason)
+	}
+
+	for _, option := range conf.Words(strings.ReplaceAll(strings.ToLower(defaults.Text), "_", "-")) {
+		if name, value, _ := strings.Cut(option, "="); name == "--read-only" {
+			readOnly = !slices.Contains([]string{"0", "off", "false"}, value)
+		}
+	}
+
+	return readOnly, nil
+}

@@ -1,0 +1,133 @@
+package converge
+
+import (
+	"fmt"
+	"path"
+	"regexp"
+	"strings"
+
+	apispec "github.com/tlspu/keel/api/appliance"
+	"github.com/tlspu/keel/backends/appliance/monit"
+	"github.com/tlspu/keel/backends/appliance/notify"
+	"github.com/tlspu/keel/backends/appliance/observe/system"
+	"github.com/tlspu/keel/core/accounts"
+	"github.com/tlspu/keel/core/drift"
+)
+
+const withheld = "(withheld)"
+
+// showText adds the diff of a file to the last step, and makes later steps see the new content.
+func (p *plan) showText(name, content string) {
+	before, _ := p.host.ReadExact(name, maxFile) // an unreadable file has refused the task
+	if staged, ok := p.staged[name]; ok {
+		before = staged
+	}
+
+	p.staged[name] = content
+
+	if before == content {
+		return
+	}
+
+	texts := drift.Texts{Name: name, Observed: redact(name, before), Declared: redact(name, content)}
+	if string(texts.Observed) == string(texts.Declared) {
+		texts.Withheld = "only withheld values change in " + name
+	}
+
+	step := &p.changes[len(p.changes)-1]
+	step.Texts = append(step.Texts, texts)
+}
+
+var (
+	assignment = regexp.MustCompile(`^([ \t#]*(?:export[ \t]+)?[\w.-]+[ \t]*=[ \t]*)(.*)$`)
+	// inlineSecret matches a program in an alias, a table of Postfix that holds its values, and a URL.
+	inlineSecret     = regexp.MustCompile(`(\||\b(?:static|inline):|://).+`)
+	jsonMember       = regexp.MustCompile(`^(\s*"(\w+)":\s*)"[^"]*"(,?)$`)
+	jsonSyntax       = regexp.MustCompile(`^\s*(?:"\w+":\s*)?(?:[{}]|true|false)?,?$`)
+	monitProgram     = regexp.MustCompile(`(exec|program =) "[^"]*"`)
+	monitCredentials = regexp.MustCompile(`(?i)\b(allow \w+:|password |set mmonit ).*`)
+	ownProgram       = regexp.MustCompile(`"/usr/(?:local/)?bin/(?:keel|systemctl) `)
+)
+
+// redact returns the text of a file without what may be secret. The files that apply edits hold
+// no secret of Keel, but their other lines belong to the administrator.
+func redact(name, text string) []byte {
+	redactLine := redactSetting
+
+	switch {
+	case strings.HasPrefix(path.Base(name), "authorized_keys"):
+		redactLine = redactKey
+	case name == notify.SettingsFile:
+		redactLine = redactChannel
+	case name == monit.ChecksFile, name == monit.ManifestFile:
+		redactLine = redactMonit
+	}
+
+	lines := strings.Split(text, "\n")
+	inSecret := false
+
+	for i, line := range lines {
+		isContinuation := strings.HasPrefix(line, " ") || strings.HasPrefix(line, "\t")
+		if inSecret && isContinuation && name == postfixConf {
+			lines[i] = " " + withheld
+			continue
+		}
+
+		lines[i] = strings.ReplaceAll(strings.ToValidUTF8(redactLine(line), "\uFFFD"), "\x00", `\x00`)
+		inSecret = strings.HasSuffix(lines[i], withheld)
+	}
+
+	return []byte(strings.Join(lines, "\n"))
+}
+
+func redactSetting(line string) string {
+	match := assignment.FindStringSubmatch(line)
+	if match != nil && system.MayBeSecret(match[1], match[2]) {
+		return match[1] + withheld
+	}
+
+	return inlineSecret.ReplaceAllString(line, "${1}"+withheld)
+}
+
+func redactKey(line string) string {
+	key, ok := accounts.ParseKey(line)
+	switch {
+	case strings.TrimSpace(line) == "":
+		return line
+	case accounts.IsComment(line):
+		head, rest, _ := strings.Cut(line, "#")
+		trimmed := strings.TrimLeft(rest, " \t")
+
+		return head + "#" + strings.TrimSuffix(rest, trimmed) + apispec.WithholdKey(trimmed)
+	case ok && key.ValidOptions():
+		return apispec.WithholdKey(key.Line)
+	}
+
+	return fmt.Sprintf("(%d bytes that are not a key)", len(line))
+}
+
+func redactChannel(line string) string {
+	match := jsonMember.FindStringSubmatch(line)
+	switch {
+	case jsonSyntax.MatchString(line):
+		return line
+	case match == nil:
+		return withheld
+	case strings.HasSuffix(match[2], "_file"), match[2] == "host", match[2] == "address", match[2] == "written_by":
+		return line
+	}
+
+	return match[1] + `"` + withheld + `"` + match[3]
+}
+
+func redactMonit(line string) string {
+	line = monitCredentials.ReplaceAllString(line, "${1}"+withheld)
+
+	return monitProgram.ReplaceAllStringFunc(line, func(program string) string {
+		if ownProgram.MatchString(program) {
+			return program
+		}
+
+		return monitProgram.ReplaceAllString(program, `$1 "`+withheld+`"`)
+	})
+}

@@ -1,0 +1,131 @@
+package converge
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+
+	"github.com/tlspu/keel/backends/appliance/observe"
+	"github.com/tlspu/keel/backends/appliance/session"
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/rollback"
+)
+
+// Confirm keeps the changes of the last apply, if the caller's login proves that the host can still be
+// reached. It reports whether there was something to confirm. The caller holds the host lock.
+func Confirm(ctx context.Context, env plugin.Env) (confirmed bool, err error) {
+	err = withTransaction(env, func(_ *host.Tree, tx *rollback.Transaction) error {
+		phase, err := tx.Check(ctx)
+		switch {
+		case err != nil, phase == rollback.Idle:
+			return err
+		case phase == rollback.Aborted:
+			return errors.New("too late: the last apply is being reverted")
+		case phase == rollback.Reverted:
+			result := tx.Result()
+			return fmt.Errorf("too late: the last apply was reverted: %s",
+				strings.Join(append([]string{result.Cause}, result.Problems...), "; "))
+		case phase == rollback.Pending:
+			if err := commit(env, tx); err != nil {
+				return err
+			}
+		}
+
+		confirmed = true
+		return tx.Close(ctx)
+	})
+
+	return confirmed, err
+}
+
+func commit(env plugin.Env, tx *rollback.Transaction) error {
+	var finished finishedRecord
+	if err := tx.Load(finishedFile, &finished); err != nil {
+		return err
+	}
+
+	if finished.At == 0 {
+		return errors.New("the last apply was interrupted: run keel spec undo, and apply again")
+	}
+
+	h, release, err := observe.NewHost(env).Open()
+	if err != nil {
+		return err
+	}
+	defer release()
+
+	login, err := session.Of(h, os.Getpid())
+	if err != nil {
+		return err
+	}
+
+	if err := login.CheckProvesAccess(finished.At); err != nil {
+		return fmt.Errorf("%w: confirm on the console, or with ssh -o ControlPath=none HOST sudo keel spec confirm",
+			err)
+	}
+
+	err = tx.Commit()
+	if host.IsMissing(err) {
+		return errors.New("too late: the last apply is being reverted")
+	}
+
+	return err
+}
+
+// Undo restores the state before the last apply. With force, it overwrites files that have changed
+// since. The caller holds the host lock.
+func Undo(ctx context.Context, env plugin.Env, force bool) (result rollback.UndoReport, err error) {
+	h, release, err := observe.NewHost(env).Open()
+	if err != nil {
+		return result, err
+	}
+	defer release()
+
+	if !h.Live {
+		env.Run = offlineRunner(env.Run)
+	}
+
+	err = withTransaction(env, func(_ *host.Tree, tx *rollback.Transaction) error {
+		// If this process is killed, the watchdog finishes the work. Until then it waits for the lock.
+		if err := tx.Abort(ctx, "keel spec undo was run"); err != nil {
+			return err
+		}
+
+		phase, err := tx.Phase()
+		if err != nil {
+			return err
+		}
+
+		options := rollback.UndoOptions{
+			Force:    force || phase == rollback.Aborted, // as the watchdog would
+			Together: accountFiles(),
+			Booted:   h.Booted(),
+		}
+
+		result, err = tx.Undo(ctx, options)
+		if err != nil || phase == rollback.Idle {
+			return err
+		}
+
+		return tx.Close(ctx)
+	})
+
+	return result, err
+}
+
+// offlineRunner refuses the recorded commands that act on a running system. The root may have been
+// running when they were recorded, and in a chroot they would change this machine's name or firewall.
+func offlineRunner(run command.Runner) command.Runner {
+	return command.RunnerFunc(func(ctx context.Context, c command.Cmd) ([]byte, error) {
+		changesLinks := len(c.Argv) > 1 && (c.Argv[1] == "enable" || c.Argv[1] == "disable")
+		if c.Argv[0] == "systemctl" && changesLinks {
+			return run.Run(ctx, c)
+		}
+
+		return nil, fmt.Errorf("%s was not run, because the root is not the live system", c)
+	})
+}

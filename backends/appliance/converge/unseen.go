@@ -1,0 +1,66 @@
+package converge
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"strings"
+
+	"github.com/tlspu/keel/core/drift"
+)
+
+// Unseen returns the target of keel diff for what apply would change or refuse although no field
+// drifts, such as the mode of a file or a hook that has not run. It has a field only for such a task.
+func Unseen(o Options) drift.Target { return unseen{newTasks(&o)} }
+
+type unseen struct{ tasks []*task }
+
+func (unseen) ID() string { return "derived" }
+
+func (u unseen) Observe(ctx context.Context) (declared, observed drift.State, err error) {
+	for _, t := range u.tasks {
+		want, have, err := t.observeFields(ctx)
+		if err != nil {
+			return nil, nil, err
+		}
+		if !drift.Compare(want, have).InSync() {
+			continue // diff reports that already
+		}
+
+		p, err := t.newPlan(ctx, want, have)
+		if err != nil {
+			return nil, nil, err
+		}
+
+		if value := p.summary(); value != nil {
+			path := append(drift.Path{"derived", "plan"}, strings.Split(strings.TrimPrefix(t.id, "derived."), ".")...)
+			declared = append(declared, drift.Field{Path: path, Value: "nothing to do"})
+			observed = append(observed, drift.Field{Path: path, Value: value})
+		}
+	}
+
+	return declared, observed, nil
+}
+
+// summary returns what the plan does to the host, an Unknown, or nil.
+func (p *plan) summary() any {
+	if errors.Is(p.err, fs.ErrPermission) {
+		return drift.UnknownFrom(p.err)
+	}
+
+	var texts []string
+	for _, step := range p.steps {
+		if step.Refuse != "" {
+			return "apply would refuse: " + step.Refuse
+		}
+		if !step.Internal {
+			texts = append(texts, step.Text)
+		}
+	}
+
+	if texts == nil {
+		return nil
+	}
+
+	return "apply would " + strings.Join(texts, ", ")
+}

@@ -1,0 +1,358 @@
+package converge
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	apispec "github.com/tlspu/keel/api/appliance"
+	"github.com/tlspu/keel/api/document"
+	"github.com/tlspu/keel/backends/appliance/access"
+	"github.com/tlspu/keel/backends/appliance/observe"
+	"github.com/tlspu/keel/backends/appliance/observe/system"
+	"github.com/tlspu/keel/core/accounts"
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/host"
+)
+
+// accountFiles returns the files that useradd and usermod rewrite, with their backups.
+func accountFiles() (files []string) {
+	for _, name := range []string{"passwd", "shadow", "group", "gshadow", "subuid", "subgid"} {
+		files = append(files, "/etc/"+name, "/etc/"+name+"-")
+	}
+
+	return files
+}
+
+// usersInSafeOrder returns the declared users, those with the most access first. An administrator
+// is then in place before another one loses access.
+func usersInSafeOrder(h observe.Host) []string {
+	names := h.Spec.Keys("users")
+	if len(names) < 2 {
+		return names
+	}
+
+	h, release, err := h.Open()
+	if err != nil {
+		return names // the tasks report it
+	}
+	defer release()
+
+	machine, _ := access.Read(h, system.AcceptedKeys(h))
+	level := func(name string) access.Level { return machine.Level(declaredAccount(h.Spec, machine, name)) }
+
+	slices.SortStableFunc(names, func(a, b string) int { return cmp.Compare(level(b), level(a)) })
+	return names
+}
+
+// declaredAccount returns an account as it is once the spec is applied.
+func declaredAccount(spec *apispec.Spec, machine access.Host, name string) access.Account {
+	at := document.Path{"users", name}
+
+	account, exists := machine.Accounts[name]
+	if !exists {
+		account = access.Account{Name: name, UID: -1, Primary: name}
+	}
+
+	account.Shell = cmp.Or(spec.Text(at.Key("shell")...), account.Shell)
+
+	if spec.Has(at.Key("groups")...) {
+		account.Groups = spec.Strings(at.Key("groups")...)
+	}
+	if spec.Has(at.Key("authorized_keys")...) {
+		account.Keys = spec.Strings(at.Key("authorized_keys")...)
+	}
+
+	return account
+}
+
+// toleratedForUser selects what may be unknown while a user is corrected: which keys sshd accepts
+// in the end, and whether a directory service has a user that /etc/passwd lacks.
+func toleratedForUser(f drift.Finding) bool {
+	return isKeys(f) || f.Kind == drift.Unsupported
+}
+
+func isKeys(f drift.Finding) bool { return f.Path[len(f.Path)-1] == "authorized_keys" }
+
+// A userPlan collects the steps for one user.
+type userPlan struct {
+	*plan
+	at     document.Path
+	name   string
+	home   string
+	create bool
+}
+
+func planUser(ctx context.Context, p *plan) error {
+	u := userPlan{plan: p, at: document.Path(p.fields[0]), name: p.fields[0][1]}
+
+	// Without parameters, the handler only checks that the account exists and is complete.
+	u.create = !p.checkHandler(ctx, "user", params{"name": u.name}).Before.InSync()
+	if !u.create && !p.drifted() {
+		return nil
+	}
+
+	err := withTree(p.Env.Root, func(tree *host.Tree) (err error) {
+		u.home, err = accounts.Home(&tree.View, u.name)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+
+	machine, err := access.Read(p.host, system.AcceptedKeys(p.host))
+	if err != nil {
+		return fmt.Errorf("cannot tell who can log in: %w", err)
+	}
+
+	for name, planned := range p.stagedAccounts {
+		machine.Accounts[name] = planned
+	}
+
+	if err := u.planAccount(ctx, machine); err != nil {
+		return err
+	}
+
+	if err := u.planKeys(ctx); err != nil || len(p.changes) == 0 {
+		return err
+	}
+
+	after := declaredAccount(p.spec, machine, u.name)
+	p.checkAccess(machine.CheckChange(after))
+	p.onDryRun = append(p.onDryRun, func() { p.stagedAccounts[u.name] = after })
+
+	return nil
+}
+
+// needs reports whether a field of the user must be set.
+func (u userPlan) needs(field string) bool {
+	differs := u.create || u.drifted(u.at.Key(field)...)
+	return differs && u.spec.Has(u.at.Key(field)...)
+}
+
+// planAccount creates the user, or sets the shell and the groups.
+func (u userPlan) planAccount(ctx context.Context, machine access.Host) error {
+	values := params{"name": u.name}
+
+	var changes []string
+	if u.needs("shell") {
+		values["shell"] = u.spec.Text(u.at.Key("shell")...)
+		changes = append(changes, "shell")
+	}
+
+	if u.needs("groups") {
+		values["groups"] = strings.Join(u.spec.Strings(u.at.Key("groups")...), ",")
+		changes = append(changes, "groups")
+	}
+
+	if !u.needsHandler(ctx, "user", values) {
+		return nil
+	}
+
+	text := "set " + strings.Join(changes, ", ")
+	files := accountFiles()
+
+	if u.create {
+		text = "create user " + u.name
+		files = append(files, u.newHome(u.home, "/etc/skel")...)
+
+		u.fail(u.checkNotInDirectory(ctx))
+	}
+
+	commands, err := u.commands(ctx, values)
+	if err != nil {
+		return err
+	}
+
+	step := action(fmt.Sprintf("%s (%s)", text, strings.Join(commands, "; ")), func(ctx context.Context) error {
+		// Without the undo log, in which the handler would call its change irreversible.
+		return withTree(u.Env.Root, func(tree *host.Tree) error {
+			return u.runHandler(ctx, tree, nil, "user", values, drift.Options{}).Err
+		})
+	})
+
+	u.requireTools("useradd and usermod")
+	u.changes = append(u.changes, u.saving(step, files...))
+
+	wouldBeLockedOut := u.create && u.needs("authorized_keys") && machine.RejectsLocked()
+	if wouldBeLockedOut && u.host.Live {
+		unlock := u.command(
+			"allow logins with a key, since UsePAM is off",
+			defaultTimeout,
+			"usermod",
+			"-p",
+			"*",
+			"--",
+			u.name,
+		)
+
+		u.changes = append(u.changes, u.saving(unlock, accountFiles()...))
+	}
+
+	return nil
+}
+
+// checkNotInDirectory returns an error if a service such as LDAP has the user. A local one would hide it.
+func (u userPlan) checkNotInDirectory(ctx context.Context) error {
+	const notFound = 2
+
+	if !u.host.Live || u.report.Count(drift.Unreadable) == 0 {
+		return nil
+	}
+
+	found, err := u.host.Succeeds(ctx, notFound, "getent", "passwd", "--", u.name)
+	if found {
+		return fmt.Errorf("%s is not a local account: manage it in the directory, and remove it from the spec", u.name)
+	}
+
+	return err
+}
+
+// commands returns the command lines of the user handler.
+func (u userPlan) commands(ctx context.Context, values params) (lines []string, err error) {
+	h, err := u.Env.Handlers.Lookup("user")
+	if err != nil {
+		return nil, err
+	}
+
+	commander, ok := h.(handler.Commander)
+	if !ok {
+		return nil, errors.New("the user handler of this binary does not list its commands")
+	}
+
+	err = withTree(u.Env.Root, func(tree *host.Tree) error {
+		request := handler.Request{Params: values, Files: &tree.View, Query: command.NewReadOnly(u.Env.Run)}
+
+		all, err := commander.Commands(ctx, request)
+		for _, argv := range all {
+			lines = append(lines, command.Cmd{Argv: argv}.String())
+		}
+
+		return err
+	})
+
+	return lines, err
+}
+
+// newHome returns what useradd creates at a path from a template, or nothing if the path exists.
+func (u userPlan) newHome(name, template string) []string {
+	if u.exists(name) {
+		return nil
+	}
+
+	all := []string{name}
+	if info, err := u.host.Files.Lstat(template); err == nil && info.IsDir() {
+		entries, _ := u.host.List(template) // undo then names the home as not empty
+		for _, entry := range entries {
+			all = append(all, u.newHome(path.Join(name, entry), path.Join(template, entry))...)
+		}
+	}
+
+	return all
+}
+
+// planKeys makes authorized_keys hold the declared keys in their order, and keeps its comments.
+func (u userPlan) planKeys(ctx context.Context) error {
+	if !u.needs("authorized_keys") {
+		return nil
+	}
+
+	file := path.Join(u.home, ".ssh/authorized_keys")
+	current, _ := u.read(file)
+	second, _ := u.host.ReadExact(file+"2", maxFile) // the handler removes it if it cannot be read
+
+	keys, err := u.declaredKeys(current + "\n" + second)
+	if err != nil {
+		return err
+	}
+
+	lines := ""
+	for _, key := range keys {
+		lines += key.Line + "\n"
+	}
+
+	merged, _ := accounts.MergeKeys(current, keys)
+	values := params{"name": u.name, "authorizedKeys": lines}
+
+	if u.ensure(ctx, "write "+file+" (mode 0600)", "user", values) {
+		u.showText(file, merged)
+
+		if _, others := accounts.MergeKeys(second, nil); len(others) > 0 {
+			u.changes[len(u.changes)-1].Text += ", and remove " + file + "2"
+			u.showText(file+"2", "")
+		}
+	}
+
+	if ordered := orderKeys(merged, keys); ordered != merged {
+		u.write(ctx, file, ordered, "0600")
+	}
+
+	return nil
+}
+
+// declaredKeys returns the keys of the spec. One with a withheld option is taken from current.
+func (u userPlan) declaredKeys(current string) (keys []accounts.Key, err error) {
+	for i, line := range u.spec.Strings(u.at.Key("authorized_keys")...) {
+		key, _ := accounts.ParseKey(line) // the handler rejects an invalid one
+
+		if apispec.KeyIsWithheld(line) {
+			key, err = findWithheld(key, current)
+			if err != nil {
+				return nil, fmt.Errorf("authorized_keys[%d]: %w", i, err)
+			}
+		}
+
+		isRepeated := func(other accounts.Key) bool { return other.Line == key.Line }
+		if !slices.ContainsFunc(keys, isRepeated) {
+			keys = append(keys, key)
+		}
+	}
+
+	return keys, nil
+}
+
+func findWithheld(want accounts.Key, text string) (accounts.Key, error) {
+	for line := range strings.Lines(text) {
+		key, ok := accounts.ParseKey(line)
+		if ok && key.Blob == want.Blob && apispec.WithholdKey(key.Options) == apispec.WithholdKey(want.Options) {
+			return key, nil
+		}
+	}
+
+	return want, errors.New("an option is withheld, and the host no longer has it: write its value into the spec")
+}
+
+// orderKeys sorts the keys of a file like want. The comments before a key move with it.
+func orderKeys(text string, want []accounts.Key) string {
+	blocks := make([]string, len(want))
+	comments := ""
+	sorted := true
+	last := 0
+
+	for line := range strings.Lines(text) {
+		key, _ := accounts.ParseKey(line)
+
+		i := accounts.IndexOfKey(want, key)
+		if accounts.IsComment(line) || i < 0 {
+			comments += line
+			continue
+		}
+
+		sorted = sorted && i >= last
+		last = i
+		blocks[i] += comments + strings.TrimSuffix(line, "\n") + "\n"
+		comments = ""
+	}
+
+	if sorted {
+		return text
+	}
+
+	return strings.Join(blocks, "") + comments
+}

@@ -1,0 +1,111 @@
+package firewall
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/backends/appliance/conf"
+	"github.com/tlspu/keel/backends/appliance/observe"
+)
+
+// Opens reports whether the ruleset accepts new connections to a port on all interfaces.
+func (r Ruleset) Opens(protocol string, port int) bool {
+	return slices.ContainsFunc(r, func(statement string) bool {
+		ports, ok := strings.CutPrefix(statement, protocol+" dport ")
+		return ok && slices.Contains(conf.Words(strings.ReplaceAll(ports, ",", " ")), fmt.Sprint(port))
+	})
+}
+
+// Closed returns the listeners of a live host that other machines cannot reach through the ruleset.
+func (r Ruleset) Closed(ctx context.Context, h observe.Host) ([]observe.Listener, error) {
+	const dhcpv6Client = 546
+
+	if !h.Live {
+		return nil, nil
+	}
+
+	listeners, problem := h.Listeners(ctx)
+	if problem != nil {
+		return nil, errors.New("cannot list the ports that the ruleset would close: " + problem.Reason)
+	}
+
+	return slices.DeleteFunc(listeners, func(l observe.Listener) bool {
+		isDHCP := l.Protocol == "udp" && l.Port == dhcpv6Client
+		return l.Address.IsLoopback() || isDHCP || r.Opens(l.Protocol, l.Port)
+	}), nil
+}
+
+// CheckTunnels returns an error if the ruleset closes the port of a tunnel, which may be the only way
+// to reach sshd. closed is the result of Closed.
+func (r Ruleset) CheckTunnels(ctx context.Context, h observe.Host, closed []observe.Listener) error {
+	dialing, err := r.checkWireGuardFiles(ctx, h)
+	if err != nil {
+		return err
+	}
+
+	daemons := []string{"wireguard", "boringtun", "openvpn", "tincd", "nebula", "charon", "ocserv"}
+
+	for _, l := range closed {
+		isDaemon := slices.ContainsFunc(daemons, func(name string) bool {
+			return strings.HasPrefix(l.Process, name)
+		})
+
+		if isDaemon && !slices.Contains(dialing, fmt.Sprint(l.Port)) {
+			return errTunnel(l.String())
+		}
+	}
+
+	// The kernel's sockets have no process. Without wg(8), its files are all that is known.
+	for _, line := range conf.Lines(h.Query(ctx, "wg", "show", "all", "listen-port").Text) {
+		device, port, _ := strings.Cut(line, "\t")
+		isClosed := slices.ContainsFunc(closed, func(l observe.Listener) bool {
+			return fmt.Sprint(l.Port) == port
+		})
+
+		if isClosed && !slices.Contains(dialing, port) {
+			return errTunnel(fmt.Sprintf("udp port %s (%s)", port, device))
+		}
+	}
+
+	return nil
+}
+
+// checkWireGuardFiles checks the tunnels that are up or start at boot. It returns the random ports
+// of those that only dial out, whose replies belong to an established connection.
+func (r Ruleset) checkWireGuardFiles(ctx context.Context, h observe.Host) (dialing []string, err error) {
+	names, problem := h.Glob("/etc/wireguard/*.conf")
+	if problem != nil {
+		return nil, errors.New(problem.Reason)
+	}
+
+	for _, name := range names {
+		device := strings.TrimSuffix(path.Base(name), ".conf")
+		link := "/etc/systemd/system/multi-user.target.wants/wg-quick@" + device + ".service"
+
+		inUse, _ := h.Exists("/sys/class/net/"+device, link)
+
+		config, err := conf.ParseWireGuard(h.ReadFile(name).Text)
+		if !inUse || err != nil {
+			continue
+		}
+
+		dialsOut := slices.ContainsFunc(config.Peers, func(p conf.Peer) bool { return p.Endpoint != "" })
+		if config.ListenPort == 0 && dialsOut {
+			dialing = append(dialing, conf.FirstWord(h.Query(ctx, "wg", "show", device, "listen-port").Text))
+		} else if config.ListenPort > 0 && !r.Opens("udp", config.ListenPort) {
+			return nil, errTunnel(fmt.Sprintf("udp port %d (%s)", config.ListenPort, device))
+		}
+	}
+
+	return dialing, nil
+}
+
+func errTunnel(listener string) error {
+	return fmt.Errorf(
+		"the ruleset would close the tunnel on %s: declare it in network.overlay.wireguard, or with expose: public in a manifest",
+		listener)
+}

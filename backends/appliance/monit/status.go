@@ -1,0 +1,78 @@
+package monit
+
+import (
+	"context"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/backends/appliance/conf"
+	"github.com/tlspu/keel/backends/appliance/manifest"
+	"github.com/tlspu/keel/backends/appliance/observe"
+	"github.com/tlspu/keel/core/drift"
+)
+
+var checkName = regexp.MustCompile(`(?m)^check \w+ (keel[_-]\S+)`)
+
+// UnitCheck returns the name of the check that watches the unit of a process.
+func UnitCheck(p manifest.Process) string { return "keel-unit-" + p.Name }
+
+// Status compares Keel's files with what the running Monit does.
+type Status struct {
+	// Monitored checks run.
+	Monitored []string
+	// Unmonitored checks are loaded, but Monit does not run them.
+	Unmonitored []string
+	// Missing checks are in the files, but Monit has not loaded them.
+	Missing []string
+}
+
+// ReadStatus asks the running Monit about the checks in Keel's files.
+func ReadStatus(ctx context.Context, h observe.Host) (s Status, problem *drift.Unknown) {
+	out := summary(ctx, h)
+	if !out.OK() {
+		return s, out.Problem
+	}
+	if !strings.Contains(out.Text, "Service Name") {
+		return s, observe.UnexpectedOutput(out)
+	}
+
+	var loaded []string
+	for _, line := range conf.Lines(out.Text) {
+		name := conf.FirstWord(line)
+		loaded = append(loaded, name)
+
+		isOurs := strings.HasPrefix(name, "keel_") || strings.HasPrefix(name, "keel-")
+		isOff := strings.Contains(line, "Not monitored") && !strings.Contains(line, "- monitor pending")
+		if isOurs && (isOff || strings.Contains(line, "unmonitor pending")) {
+			s.Unmonitored = append(s.Unmonitored, name)
+		} else if isOurs {
+			s.Monitored = append(s.Monitored, name)
+		}
+	}
+
+	files := h.ReadFile(ChecksFile).Text + "\n" + h.ReadFile(ManifestLink).Text
+	for _, match := range checkName.FindAllStringSubmatch(files, -1) {
+		if !slices.Contains(loaded, match[1][:min(len(match[1]), nameColumn)]) && !slices.Contains(loaded, match[1]) {
+			s.Missing = append(s.Missing, match[1])
+		}
+	}
+
+	return s, nil
+}
+
+// nameColumn is the width to which monit summary may cut a name.
+const nameColumn = 31
+
+// summary runs monit summary. It tries again for a while, because Monit does not answer during a reload.
+func summary(ctx context.Context, h observe.Host) observe.Content {
+	const script = `for try in 1 2 3 4 5 6 7 8 9 10; do monit -B summary && exit; sleep 0.5; done; exit 1`
+
+	out := h.Query(ctx, "sh", "-c", script)
+	if !out.OK() {
+		out.Problem = observe.Unknownf(out.Problem.Kind, "monit summary fails: check \"set httpd\" in %s", ControlFile)
+	}
+
+	out.Source = "monit summary"
+	return out
+}

@@ -1,0 +1,212 @@
+package network
+
+import (
+	"context"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/backends/appliance/conf"
+	"github.com/tlspu/keel/backends/appliance/observe"
+	"github.com/tlspu/keel/core/drift"
+)
+
+const keyfileDir = "/etc/NetworkManager/system-connections"
+
+// loadProfiles returns the devices of netplan and then those of NetworkManager, in the order
+// in which they claim interfaces.
+func loadProfiles(h observe.Host) ([]conf.Profile, *drift.Unknown) {
+	netplan, problem := loadNetplan(h)
+	if problem != nil {
+		return nil, problem
+	}
+
+	keyfiles, problem := loadKeyfiles(h)
+	return append(netplan, keyfiles...), problem
+}
+
+func loadNetplan(h observe.Host) ([]conf.Profile, *drift.Unknown) {
+	names, problem := layeredFiles(h, []string{"/run/netplan", "/etc/netplan", "/lib/netplan"}, "", ".yaml")
+	if problem != nil {
+		return nil, problem
+	}
+
+	var netplan conf.Netplan
+	for _, name := range names {
+		file := h.ReadFile(name)
+		if !file.OK() {
+			return nil, file.Problem
+		}
+
+		if err := netplan.Add(file.Source, file.Text); err != nil {
+			return nil, observe.Unknownf(drift.Malformed, "%s %v", file.Source, err)
+		}
+	}
+
+	profiles, err := netplan.Profiles()
+	if err != nil {
+		return nil, observe.Unknownf(drift.Malformed, "%v", err)
+	}
+
+	return profiles, nil
+}
+
+func loadKeyfiles(h observe.Host) (profiles []conf.Profile, problem *drift.Unknown) {
+	names, problem := h.Glob(keyfileDir + "/*")
+	if problem != nil {
+		return nil, problem
+	}
+
+	for _, name := range names {
+		if strings.HasSuffix(name, "~") || strings.HasSuffix(name, ".nmmeta") {
+			continue
+		}
+
+		file := h.ReadFile(name)
+		if !file.OK() {
+			return nil, file.Problem
+		}
+
+		info, err := h.Files.Stat(name)
+		if h.Live && err == nil && info.Mode()&0o077 != 0 {
+			return nil, observe.Unknownf(drift.Malformed, "NetworkManager ignores %s, because its mode is not 0600",
+				file.Source)
+		}
+
+		profile, err := conf.ParseKeyfile(file.Source, file.Text)
+		if err != nil {
+			return nil, observe.Unknownf(drift.Malformed, "%s %v", file.Source, err)
+		}
+
+		if len(profile.Families) > 0 {
+			profiles = append(profiles, profile)
+		}
+	}
+
+	slices.SortStableFunc(profiles, func(a, b conf.Profile) int { return b.Priority - a.Priority })
+	return profiles, nil
+}
+
+// profileInterfaces returns the interfaces that netplan and NetworkManager configure, and a
+// problem if the list may be incomplete.
+func profileInterfaces(h observe.Host) (found []conf.Interface, incomplete *drift.Unknown) {
+	profiles, problem := loadProfiles(h)
+	if problem != nil {
+		return nil, problem
+	}
+
+	claimedBy := map[string]conf.Profile{}
+	for _, profile := range profiles {
+		names, problem := selectedNames(h, profile)
+		if problem != nil {
+			incomplete = problem
+		}
+
+		for _, name := range names {
+			earlier, claimed := claimedBy[name]
+			if claimed && earlier.Priority == profile.Priority {
+				return nil, observe.Unknownf(drift.Unsupported, "the profiles %s and %s both configure %s",
+					earlier.ID, profile.ID, name)
+			}
+
+			if claimed {
+				continue
+			}
+
+			claimedBy[name] = profile
+
+			for _, family := range profile.Families {
+				family.Name = name
+				found = append(found, family)
+			}
+		}
+	}
+
+	return found, incomplete
+}
+
+// selectedNames returns the interfaces to which a profile applies.
+func selectedNames(h observe.Host, p conf.Profile) (names []string, problem *drift.Unknown) {
+	isLiteral := p.Pattern != "" && !strings.ContainsAny(p.Pattern, "*?[")
+
+	switch {
+	case p.Name != "" && (p.MAC == "" || !h.Live):
+		return []string{p.Name}, nil
+	case isLiteral && !h.Live:
+		return []string{p.Pattern}, nil
+	case p.MAC != "" && !h.Live && !strings.Contains(p.ID, " "):
+		return []string{p.ID}, nil // cloud-init names each device after its interface
+	case !h.Live:
+		return nil, observe.Unknownf(drift.Offline,
+			"the interfaces that the profile %s matches can only be determined on the live system", p.ID)
+	}
+
+	all, problem := h.List("/sys/class/net")
+	for _, name := range all {
+		dir := "/sys/class/net/" + name
+		mac := conf.FirstWord(h.ReadFile(dir + "/address").Text)
+
+		// A bond, bridge or VLAN has the address of its port.
+		ports, _ := h.Glob(dir + "/lower_*")
+		if name != "lo" && len(ports) == 0 && p.Matches(name, mac) {
+			names = append(names, name)
+		}
+	}
+
+	if problem == nil && names == nil && p.MAC != "" {
+		problem = observe.Unknownf(drift.Unsupported, "no interface has the MAC address %s and the name of the profile %s",
+			p.MAC, p.ID)
+	}
+
+	return names, problem
+}
+
+// profileNameservers returns the servers that netplan and NetworkManager configure. complete is
+// false if DHCP or the configuration of systemd-resolved may add others.
+func profileNameservers(h observe.Host) (found nameservers, complete bool) {
+	profiles, _ := loadProfiles(h) // ReadInterfaces reports the problem
+	complete = true
+
+	for _, p := range profiles {
+		for _, family := range p.Families {
+			complete = complete && family.Method != "dhcp"
+
+			if len(p.Nameservers) > 0 {
+				found.source = family.Source
+			}
+		}
+
+		found.servers = append(found.servers, p.Nameservers...)
+	}
+
+	global, _ := h.Glob("/etc/systemd/resolved.conf.d/*.conf")
+	for _, name := range append(global, "/etc/systemd/resolved.conf") {
+		complete = complete && !strings.Contains(h.ReadFile(name).Text, "\nDNS=")
+	}
+
+	found.servers, _ = split(found.servers)
+	return found, complete
+}
+
+// OwnAddresses returns the addresses of the host: the declared, the configured and the running ones.
+func OwnAddresses(ctx context.Context, h observe.Host) (own []netip.Addr) {
+	texts := conf.Words(h.Query(ctx, "ip", "-brief", "addr", "show").Text)
+	for _, name := range h.Spec.Keys("network", "interfaces") {
+		for _, family := range []string{"ipv6", "ipv4"} {
+			texts = append(texts, h.Spec.Text("network", "interfaces", name, family, "address"))
+		}
+	}
+
+	configured, _ := configuredInterfaces(h) // an address that is missed is only left alone
+	for _, i := range configured {
+		texts = append(texts, i.Address.String())
+	}
+
+	for _, text := range texts {
+		if prefix, err := netip.ParsePrefix(text); err == nil {
+			own = append(own, prefix.Addr())
+		}
+	}
+
+	return own
+}

@@ -1,0 +1,120 @@
+package observe
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/tlspu/keel/backends/appliance/conf"
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/drift"
+)
+
+// Succeeds runs a query whose exit status is its answer: 0 means yes, and the given status no.
+func (h Host) Succeeds(ctx context.Context, no int, argv ...string) (bool, error) {
+	_, err := h.Run.Run(ctx, command.Cmd{Argv: argv, Query: true, Timeout: DefaultTimeout})
+	if exit, ok := errors.AsType[*command.ExitError](err); ok && exit.Code == no {
+		return false, nil
+	}
+
+	return err == nil, err
+}
+
+// StartsAtBoot reports whether a unit of a booted host is enabled. It also knows init scripts.
+func (h Host) StartsAtBoot(ctx context.Context, unit string) (bool, error) {
+	const script = `state=$(systemctl is-enabled -- "$0") && [ "$state" != enabled-runtime ]`
+	return h.Succeeds(ctx, 1, "sh", "-c", script, unit)
+}
+
+// A Listener is a TCP or UDP socket that accepts traffic.
+type Listener struct {
+	Protocol string     // tcp or udp
+	Address  netip.Addr // invalid for all addresses of both families
+	Port     int
+	Process  string // "" for the kernel
+	PID      int
+}
+
+// String returns a text such as "tcp 0.0.0.0:25 (master)".
+func (l Listener) String() string {
+	text := fmt.Sprintf("%s *:%d", l.Protocol, l.Port)
+	if l.Address.IsValid() {
+		text = l.Protocol + " " + netip.AddrPortFrom(l.Address, uint16(l.Port)).String()
+	}
+	if l.Process != "" {
+		text += " (" + l.Process + ")"
+	}
+
+	return text
+}
+
+// Accepts reports whether a connection to an address of the host reaches l.
+func (l Listener) Accepts(address netip.Addr) bool {
+	isWildcard := l.Address.IsUnspecified() && l.Address.Is4() == address.Is4()
+	return !l.Address.IsValid() || isWildcard || l.Address == address
+}
+
+var socketOwner = regexp.MustCompile(`users:\(\("([^"]*)",pid=(\d+)`)
+
+// Listeners returns the listening sockets of a live host, sorted by port.
+func (h Host) Listeners(ctx context.Context) (all []Listener, problem *drift.Unknown) {
+	out := h.Query(ctx, "ss", "-lntupH")
+	if !out.OK() {
+		return nil, out.Problem
+	}
+
+	for _, line := range conf.Lines(out.Text) {
+		l, ok := parseListener(line)
+		if !ok {
+			return nil, UnexpectedOutput(out)
+		}
+
+		all = append(all, l)
+	}
+
+	slices.SortStableFunc(all, func(a, b Listener) int { return a.Port - b.Port })
+	return all, nil
+}
+
+// parseListener reads a line such as "tcp LISTEN 0 128 [::1]%lo:22 [::]:* users:(("sshd",pid=1,fd=3))".
+func parseListener(line string) (l Listener, ok bool) {
+	columns := conf.Words(line)
+	if len(columns) < 6 {
+		return l, false
+	}
+
+	local := columns[4]
+	colon := strings.LastIndex(local, ":")
+
+	port, err := strconv.Atoi(local[colon+1:])
+	if err != nil || colon < 0 {
+		return l, false
+	}
+
+	host, _, _ := strings.Cut(local[:colon], "%")
+	address, _ := netip.ParseAddr(strings.Trim(host, "[]")) // invalid for "*"
+	l = Listener{Protocol: columns[0], Address: address.Unmap(), Port: port}
+
+	if owner := socketOwner.FindStringSubmatch(line); owner != nil {
+		l.Process = owner[1]
+		l.PID, _ = strconv.Atoi(owner[2]) // digits
+	}
+
+	return l, true
+}
+
+// ProcessFile returns a file in the /proc directory of a process, with spaces for NUL bytes, or ""
+// if it cannot be read.
+func (h Host) ProcessFile(pid, name string) string {
+	if pid == "" {
+		return ""
+	}
+
+	text, _ := h.ReadExact("/proc/"+pid+"/"+name, maxFile)
+	return strings.ReplaceAll(text, "\x00", " ")
+}

@@ -1,0 +1,120 @@
+package system
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/backends/appliance/conf"
+	"github.com/tlspu/keel/backends/appliance/observe"
+	"github.com/tlspu/keel/core/accounts"
+	"github.com/tlspu/keel/core/drift"
+)
+
+// Undeliverable returns why a booted host cannot deliver mail to an address, with a remedy, or "".
+// It knows only what the host itself rejects, and sends nothing.
+func Undeliverable(ctx context.Context, h observe.Host, address string) (string, *drift.Unknown) {
+	if !h.Booted() {
+		return "", nil
+	}
+
+	if sendmail, problem := h.Exists("/usr/sbin/sendmail"); !sendmail {
+		return "no mail server is installed: apt-get install postfix", problem
+	}
+
+	if postfix, problem := h.Exists("/usr/sbin/postconf"); !postfix {
+		return "", problem
+	}
+
+	out := h.Query(ctx, "postconf", "-x", "default_transport", "mydestination", "transport_maps",
+		"virtual_alias_maps", "virtual_mailbox_domains", "luser_relay", "mailbox_transport", "fallback_transport")
+	if !out.OK() {
+		return "", out.Problem
+	}
+
+	settings := map[string]string{}
+	for _, line := range conf.Lines(out.Text) {
+		name, value, _ := strings.Cut(line, "=")
+		value = strings.TrimSpace(value)
+		if value != "" {
+			settings[strings.TrimSpace(name)] = value
+		}
+	}
+
+	transport := settings["default_transport"]
+	destinations := conf.Words(strings.ReplaceAll(strings.ToLower(settings["mydestination"]), ",", " "))
+
+	delete(settings, "default_transport")
+	delete(settings, "mydestination")
+
+	if len(settings) > 0 {
+		return "", nil // a table may route the address
+	}
+
+	user, domain, _ := strings.Cut(strings.ToLower(address), "@")
+	user, _, _ = strings.Cut(user, "+")
+	sendsNothing := strings.HasPrefix(transport, "error") || strings.HasPrefix(transport, "discard")
+	isLocal := slices.Contains(destinations, domain)
+
+	switch {
+	case isLocal && !isRecipient(h, user):
+		return "Postfix delivers " + domain + " locally, and has no recipient " + user + ": add an alias", nil
+	case !isLocal && sendsNothing:
+		return "Postfix sends no mail to other hosts: run postconf -e default_transport=smtp, and reload it", nil
+	}
+
+	return "", nil
+}
+
+// isRecipient reports whether a name may be an alias or a user.
+func isRecipient(h observe.Host, name string) bool {
+	_, isAlias := conf.ParseAliases(h.ReadFile(AliasesFile).Text)[name]
+	if isAlias || h.Spec.Has("users", name) {
+		return true
+	}
+
+	users, err := accounts.Users().Load(h.Files)
+	if err != nil || checkAccountSources(h, users) != nil {
+		return true
+	}
+
+	_, err = users.ID(name)
+	return err == nil
+}
+
+// deliverableAlerts makes the reading of security.alerts drift if mail to its address bounces.
+func deliverableAlerts(ctx context.Context, h observe.Host, r observe.Reading) observe.Reading {
+	address, _ := r.Value.(string)
+	if !strings.Contains(address, "@") || strings.Contains(address, ",") {
+		return r
+	}
+
+	reason, problem := Undeliverable(ctx, h, address)
+	switch {
+	case problem != nil:
+		return r.WithRunning(*problem, "postconf")
+	case reason != "":
+		r = r.WithRunning(address+", which bounces", "postconf")
+		r.Running.Hint = reason
+	}
+
+	return r
+}
+
+// LocalRecipients returns what remains of root's alias without the recipients on other hosts. An
+// alias that leads to both kinds is replaced by its local recipients.
+func LocalRecipients(aliases map[string]conf.Alias) (kept []string) {
+	root := aliases["root"]
+	delete(aliases, "root") // within its own alias, root is the mailbox
+
+	for _, name := range root.Recipients {
+		remote, local, _ := recipients(aliases, name) // ReadAlerts reports the error
+		if len(remote) == 0 {
+			local = []string{name}
+		}
+
+		kept = append(kept, local...)
+	}
+
+	return kept
+}
