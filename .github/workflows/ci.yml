@@ -16,7 +16,7 @@ jobs:
       fail-fast: false
       matrix:
         # The empty name, then every suite of test/suites.txt.
-        suite: ["", cluster, e2e, jails, kubetest, machine, manifests, observability, release, rollback]
+        suite: ["", appliance, cluster, e2e, jails, kubetest, machine, manifests, observability, release, rollback]
     runs-on: ubuntu-latest
     timeout-minutes: 120
     steps:
