@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
+	"net"
 	"os"
 	"slices"
 	"strings"
@@ -172,7 +173,11 @@ func (c *campaign) observe() (logins map[string]bool, err error) {
 	administered := false
 
 	for _, name := range userNames {
-		out, _ := c.observer.Run(c.t.Context(), name, `echo in; { [ "$(id -u)" = 0 ] || sudo -n true; } && echo root`)
+		out, err := c.observer.Run(c.t.Context(), name, `echo in; { [ "$(id -u)" = 0 ] || sudo -n true; } && echo root`)
+		if _, unreachable := errors.AsType[*net.OpError](err); unreachable {
+			return logins, err
+		}
+
 		logins[name] = strings.HasPrefix(out, "in\n")
 		administered = administered || strings.HasSuffix(out, "root\n")
 	}

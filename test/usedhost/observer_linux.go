@@ -25,8 +25,8 @@ const (
 )
 
 const (
-	// connectTimeout is short, because a firewall drops packets and the kernel answers even under load.
-	connectTimeout = 2 * time.Second
+	// connectTimeout is how long a port that a firewall closes takes to fail.
+	connectTimeout = 10 * time.Second
 	replyTimeout   = time.Minute
 )
 

@@ -196,6 +196,15 @@ type ReportOnly struct {
 	reports func(drift.Finding) bool
 }
 
+// ID returns the section. That of the monitor section belongs to its task.
+func (t ReportOnly) ID() string {
+	if id := t.Target.ID(); id != "monitor" {
+		return id
+	}
+
+	return "monitor.status"
+}
+
 // Observe omits the fields that other targets correct.
 func (t ReportOnly) Observe(ctx context.Context) (declared, observed drift.State, err error) {
 	declared, observed, err = t.Target.Observe(ctx)

@@ -219,7 +219,10 @@ func asMonitCounts(p manifest.Process, selection *manifest.Selection) manifest.P
 	})
 
 	if p.Limit != nil && hasProbe {
-		p.Limit = &manifest.RestartLimit{Attempts: 2 * p.Limit.Attempts, WithinCycles: p.Limit.WithinCycles}
+		attempts := min(2*p.Limit.Attempts, manifest.MaxCycles)
+		cycles := max(p.Limit.WithinCycles, attempts) // Monit rejects fewer
+
+		p.Limit = &manifest.RestartLimit{Attempts: attempts, WithinCycles: cycles}
 	}
 
 	return p
