@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"maps"
 	"path"
 	"runtime"
@@ -72,11 +71,11 @@ func (s *checkSettings) run(ctx context.Context, env plugin.Env) error {
 		return err
 	}
 
-	tree, err := host.OpenTree(env.Root)
+	files, err := host.OpenView(env.Root)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = tree.Close() }() // each write is already synced
+	defer func() { _ = files.Close() }()
 
 	var names []string
 	for _, f := range findings {
@@ -93,8 +92,8 @@ func (s *checkSettings) run(ctx context.Context, env plugin.Env) error {
 		_, _ = fmt.Fprintln(env.Out, document.Printable(name))
 	}
 
-	metricsErr := s.writeMetrics(ctx, tree, metrics(findings, compareErr == nil, env.Now()))
-	return errors.Join(compareErr, metricsErr, reportOnce(ctx, env, tree.Own(), names))
+	metricsErr := s.writeMetrics(ctx, env, files, metrics(findings, compareErr == nil, env.Now()))
+	return errors.Join(compareErr, metricsErr, reportOnce(ctx, env, files, names))
 }
 
 // compare returns the findings of keel diff. It waits for an apply, whose steps are not drift.
@@ -154,13 +153,12 @@ func metrics(findings drift.Report, success bool, now time.Time) string {
 	return b.String()
 }
 
-func (s *checkSettings) writeMetrics(ctx context.Context, tree *host.Tree, text string) error {
-	if _, err := tree.Stat(path.Dir(s.MetricsFile)); s.MetricsFile == "" || host.IsMissing(err) {
+func (s *checkSettings) writeMetrics(ctx context.Context, env plugin.Env, files *host.View, text string) error {
+	if _, err := files.Stat(path.Dir(s.MetricsFile)); s.MetricsFile == "" || host.IsMissing(err) {
 		return nil
 	}
 
-	attr := host.Attr{Mode: new(fs.FileMode(0o644))}
-	if _, err := tree.Put(ctx, s.MetricsFile, strings.NewReader(text), attr); err != nil {
+	if err := converge.WriteMetrics(ctx, env.Root, s.MetricsFile, text); err != nil {
 		return exitf(report.ExitOutput, "%w", err)
 	}
 
@@ -168,10 +166,10 @@ func (s *checkSettings) writeMetrics(ctx context.Context, tree *host.Tree, text 
 }
 
 // reportOnce notifies about the findings that are new, or that none is left. It sends no values.
-func reportOnce(ctx context.Context, env plugin.Env, tree *host.Tree, findings []string) error {
+func reportOnce(ctx context.Context, env plugin.Env, files *host.View, findings []string) error {
 	var reported reportedRecord
 
-	err := reportedFormat().Load(tree, reportedFile, &reported)
+	err := reportedFormat().Load(files, reportedFile, &reported)
 	if err != nil && !statefile.IsMissing(err) && !statefile.IsCorrupt(err) {
 		return err
 	}
@@ -195,7 +193,7 @@ func reportOnce(ctx context.Context, env plugin.Env, tree *host.Tree, findings [
 		alert.Level = "recovery"
 	}
 
-	if _, err := tree.Stat(notify.SettingsFile); host.IsMissing(err) {
+	if _, err := files.Stat(notify.SettingsFile); host.IsMissing(err) {
 		warn(env, "monitor.notify", "no channel is set up, so nobody is notified")
 		return nil
 	}
@@ -206,5 +204,5 @@ func reportOnce(ctx context.Context, env plugin.Env, tree *host.Tree, findings [
 		}
 	}
 
-	return reportedFormat().Save(ctx, tree, reportedFile, reportedRecord{Findings: findings}, host.Attr{Parents: 0o755})
+	return converge.SaveRecord(ctx, env.Root, reportedFormat(), reportedFile, reportedRecord{Findings: findings})
 }

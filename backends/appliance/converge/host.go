@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"path"
 	"strings"
 
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/statefile"
 )
 
 // Lock checks that the caller may modify the host, and takes the host's lock.
@@ -57,6 +59,21 @@ func WriteConf(ctx context.Context, root, name, content string) error {
 	return withTree(root, func(tree *host.Tree) error {
 		_, err := tree.Put(ctx, name, strings.NewReader(content), host.Attr{Private: true, Last: host.Follow})
 		return err
+	})
+}
+
+// WriteMetrics writes a file that node_exporter, which is not root, can read.
+func WriteMetrics(ctx context.Context, root, name, content string) error {
+	return withTree(root, func(tree *host.Tree) error {
+		_, err := tree.Put(ctx, name, strings.NewReader(content), host.Attr{Mode: new(fs.FileMode(0o644))})
+		return err
+	})
+}
+
+// SaveRecord writes one of Keel's own records, which only root can read.
+func SaveRecord(ctx context.Context, root string, format statefile.Format, name string, record any) error {
+	return withTree(root, func(tree *host.Tree) error {
+		return format.Save(ctx, tree.Own(), name, record, host.Attr{Parents: 0o755})
 	})
 }
 
