@@ -88,7 +88,7 @@ func (a appliance) manualEdits(t *testing.T) {
 		{"hostname shop", "instance.hostname: drift (declared blog, observed shop; running state"},
 		{"sed -i s/blog.example.org/shop.example.org/ /etc/hosts", "instance.fqdn: drift"},
 		{"usermod -s /bin/sh ops", "users.ops.shell: drift"},
-		{"usermod -aG sudo ops", "users.ops.groups: drift"},
+		{"usermod -aG staff ops", "users.ops.groups: drift"},
 		{"cat /two.pub /one.pub >~ops/.ssh/authorized_keys", "authorized_keys: drift"},
 		{"sed s/^ssh-rsa/rsa-sha2-512/ /etc/ssh/ssh_host_rsa_key.pub >>~ops/.ssh/authorized_keys", "authorized_keys: drift"},
 		{"chmod 666 ~ops/.ssh/authorized_keys", "has mode 0666"},
