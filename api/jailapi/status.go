@@ -38,6 +38,8 @@ type JailStatus struct {
 	// Ready is true if the declared command passes its readiness probe or, without a probe,
 	// has stayed up for the agent's min-ready time.
 	Ready bool `json:"ready" yaml:"ready"`
+	// Stale is true if Ready is false only for want of a recent result, as after a pause of the agent.
+	Stale bool `json:"stale,omitempty" yaml:"stale,omitempty"`
 	// Progressing is true while the agent pulls an image or stops an outdated command.
 	Progressing bool `json:"progressing,omitempty" yaml:"progressing,omitempty"`
 	// Message explains why the jail is not ready, if that is not an error.

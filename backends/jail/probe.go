@@ -48,6 +48,13 @@ func (w *watch) readiness() (unready string, probed bool) {
 	return "waiting for the readiness probe", false
 }
 
+// failsReadiness reports whether the last readiness probe has failed. The watch may be nil.
+func (w *watch) failsReadiness() bool {
+	unready, probed := w.readiness()
+
+	return probed && unready != ""
+}
+
 // covers reports whether the watch is for the current command and probes of a jail.
 func (w *watch) covers(t *target) bool {
 	sameLivenessProbe := sameJSON(w.record.Spec.Spec.LivenessProbe, t.rec.Spec.Spec.LivenessProbe)

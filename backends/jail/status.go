@@ -42,7 +42,7 @@ func (m *Manager) Status() []jailapi.JailStatus {
 
 	list := make([]jailapi.JailStatus, len(snapshots))
 	for i, s := range snapshots {
-		list[i] = s.statusAt(now, shuttingDown)
+		list[i] = s.statusAt(now, m.since, shuttingDown)
 		list[i].ObservedSince = m.since
 	}
 
@@ -50,7 +50,7 @@ func (m *Manager) Status() []jailapi.JailStatus {
 }
 
 // statusAt adds what changes between two runs to the status.
-func (s *snapshot) statusAt(now time.Time, shuttingDown bool) jailapi.JailStatus {
+func (s *snapshot) statusAt(now, agentStarted time.Time, shuttingDown bool) jailapi.JailStatus {
 	status := s.status
 	if left := s.backoff.Until.Sub(now); left > 0 && !status.Running {
 		status.Backoff = jailapi.Backoff{
@@ -68,8 +68,11 @@ func (s *snapshot) statusAt(now time.Time, shuttingDown bool) jailapi.JailStatus
 	case !status.Ready:
 	case age > maxObservationAge:
 		status.Message = fmt.Sprintf("its command has not been observed for %s", age.Round(time.Second))
+		status.Stale = !s.watch.failsReadiness()
 	case s.record.Spec.Spec.ReadinessProbe != nil:
-		status.Message, _ = s.watch.readiness()
+		var probed bool
+		status.Message, probed = s.watch.readiness()
+		status.Stale = !probed && status.StartedAt != nil && status.StartedAt.Before(agentStarted)
 	}
 
 	status.Ready = status.Ready && status.Message == ""

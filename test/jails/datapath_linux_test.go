@@ -56,11 +56,25 @@ func (o *observed) addressOfTheClient() {
 	// A replica reaches itself, and a neighbour its replica without br_netfilter too.
 	o.prints(asOperator+"keel exec fast-0 -- sh -c 'for i in $(seq 9); do wget -qO- http://fast; echo; done' | grep -c version", "^9$")
 
+	o.flowsOfARemovedReplica()
+
 	node.sh("echo 0 >/proc/sys/net/bridge/bridge-nf-call-iptables")
 	node.eventually("nft list chain ip keel-jails postrouting | grep masquerade | grep 'daddr 10.78.*/24'")
 	node.prints(fetch+" | grep -c version", "^30$")
 	o.awaitStreaks(time.Minute, nobody)
 	o.takeFailures()
+}
+
+func (o *observed) flowsOfARemovedReplica() {
+	node := o.nodes[0]
+	removed := o.operate("keel get jails fast-2 | awk '/^fast/{print $6}'")
+	flows := "grep 'src=" + removed + " .*sport=80 ' /proc/net/nf_conntrack | grep -c dst=10.79"
+
+	node.sh(flows)
+	o.operate(`sed 's/"replicas":3/"replicas":2/' fast.json | keel apply --wait -f -`)
+	node.eventually("! " + flows)
+	o.operate("keel apply --wait -f fast.json")
+	o.expectNoFailure("while a service is scaled")
 }
 
 // eventsScript sends the name of its replica at once. It then sends a line each second for /ticks,

@@ -25,7 +25,7 @@ func shortTimings() timings {
 	}
 }
 
-func defaultTimings() timings { return timings{silence: 22 * time.Second} }
+func defaultTimings() timings { return timings{silence: 26 * time.Second} }
 
 type object = map[string]any
 

@@ -211,6 +211,7 @@ func TestDefaultTimings(t *testing.T) {
 
 	o := bootObserved(t, defaultTimings())
 
+	silently(pauseAgent)(o, 2)
 	silently(stopAgent)(o, 2)
 	silently(blockHeartbeats)(o, 0)
 	silently(blockAllHeartbeats)(o, 0)

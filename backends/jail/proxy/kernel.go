@@ -13,9 +13,6 @@ import (
 )
 
 const (
-	// drainTime is how long a replica that was removed from its service keeps its flows.
-	drainTime = 30 * time.Second
-
 	// maxProbeRate, in replicas per second, bounds the load that one node causes.
 	maxProbeRate = 200
 )
@@ -101,7 +98,8 @@ func (k *KernelPath) track(services []clusterapi.Endpoints) (inRotation map[driv
 		case listed:
 		case replica.removed.IsZero():
 			replica.removed = now
-		case now.Sub(replica.removed).Abs() >= drainTime:
+		case replica.silent >= lostAfter, now.Sub(replica.removed).Abs() >= drainTimeout:
+			// Until its jail is gone, it may be finishing requests, or only be unready for a while.
 			delete(k.replicas, flow)
 		}
 	}
@@ -152,7 +150,17 @@ func (k *KernelPath) all() []*probed {
 }
 
 func (k *KernelPath) probe(ctx context.Context, replica *probed) {
-	accepts, reachable := k.dialer.examine(ctx, replica.address)
+	k.mu.Lock()
+	address := replica.address
+	removed := !replica.removed.IsZero()
+	k.mu.Unlock()
+
+	// The address of a removed replica may have passed to another program, which must not be troubled.
+	if removed && k.dialer.probe(ctx, netip.AddrPortFrom(address.Addr(), closedPort)) != unanswered {
+		return
+	}
+
+	accepts, reachable := k.dialer.examine(ctx, address)
 
 	if ctx.Err() != nil {
 		return

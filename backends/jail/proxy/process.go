@@ -31,7 +31,7 @@ type response struct {
 
 const (
 	controlTimeout = 10 * time.Second
-	// drainTimeout limits how long a replaced process keeps relaying.
+	// drainTimeout limits how long a replaced process keeps relaying, and a removed replica its flows.
 	drainTimeout = time.Hour
 )
 

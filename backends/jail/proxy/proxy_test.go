@@ -322,6 +322,6 @@ func TestKernelPath(t *testing.T) {
 	service.Replicas = nil
 	expect(service, nil, []netip.AddrPort{good, refusing, standby})
 
-	now = now.Add(drainTime)
+	now = now.Add(drainTimeout)
 	expect(service, nil, []netip.AddrPort{standby})
 }

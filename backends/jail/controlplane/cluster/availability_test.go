@@ -254,6 +254,19 @@ func TestSilentNode_keepsItsTrafficAcrossALeaderChange(t *testing.T) {
 	contains(t, s.events("jail/web-2"), "from node-1 to node-2: its node is dead")
 }
 
+func TestStaleReport_isNotReadyButKeepsItsTraffic(t *testing.T) {
+	for _, stale := range []bool{true, false} {
+		s := deployed(t)
+		s.edit(s.hosts[0], "db-0", func(db *clusterapi.JailState) {
+			db.Status.Ready = false
+			db.Status.Stale = stale
+		})
+
+		contains(t, must(s.Services().Get("db")).Endpoints, "[]")
+		contains(t, len(s.monitor.Network().Services["db"].Replicas) == 1, fmt.Sprint(stale))
+	}
+}
+
 func TestSurplusCopy_staysUntilItsSuccessorIsReady(t *testing.T) {
 	s := deployed(t)
 	must(s.Nodes().Cordon("node-3"))

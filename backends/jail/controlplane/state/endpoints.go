@@ -112,7 +112,7 @@ func (n *Node) mayServe(name string) bool {
 
 	status := n.Report.Jails[name].Status
 
-	return status.Ready || status.Phase == jailapi.Unknown
+	return status.Ready || status.Stale || status.Phase == jailapi.Unknown
 }
 
 // Propagated reports whether all live nodes use the current endpoints of a service.
