@@ -58,6 +58,9 @@ components:
                 running:
                     description: 'Running is also false if it is unknown: see Phase.'
                     type: boolean
+                stale:
+                    description: Stale is true if Ready is false only for want of a recent result, as after a pause of the agent.
+                    type: boolean
                 startedAt:
                     format: date-time
                     type: string
@@ -259,6 +262,9 @@ components:
                     type: integer
                 running:
                     description: 'Running is also false if it is unknown: see Phase.'
+                    type: boolean
+                stale:
+                    description: Stale is true if Ready is false only for want of a recent result, as after a pause of the agent.
                     type: boolean
                 startedAt:
                     format: date-time

@@ -23,7 +23,7 @@ type adminSettings struct {
 	Token string        `flag:"token" for:"cluster-login" usage:"single-use token from keel cluster token"`
 	Yes   bool          `flag:"yes" for:"cluster-remove-node" usage:"confirm the loss of data; the node's jails are given up"`
 
-	ForNode        string `flag:"node" for:"cluster-token" usage:"let only this node join, with a new key if it exists; it keeps its volumes"`
+	ForNode        string `flag:"node" for:"cluster-token" usage:"one node of the cluster; only it can use the token, to get a new key and keep its volumes"`
 	DiscardVolumes bool   `flag:"discard-volumes" for:"cluster-remove-node" usage:"give up the node's volumes; its stateful replicas start elsewhere with empty ones"`
 }
 
