@@ -55,7 +55,7 @@ func (o observer) watch(seconds, allowed int, clients func(*simulatedHost) bool)
 			for _, service := range []string{"web", "db"} {
 				key := [2]string{client.name, service}
 
-				excused := !clients(client) || o.working(service) == 0
+				excused := !clients(client) || !o.findable(service)
 				if excused || o.request(client, service) {
 					delete(o.failing, key)
 					continue

@@ -40,6 +40,8 @@ type process struct {
 	address    netip.Addr
 	age        int // in seconds
 	restarts   int
+	inTouch    int  // for how many seconds it has worked while its host sent heartbeats
+	announced  bool // the control plane has had the time to learn that it works
 }
 
 func (p *process) works() bool {
@@ -75,6 +77,15 @@ func (m *machine) run(h *simulatedHost) {
 			p.age = 0
 			p.restarts++
 		}
+	}
+
+	for _, p := range m.processes {
+		p.inTouch++
+		if h.cut || !p.works() {
+			p.inTouch = 0
+		}
+
+		p.announced = p.announced || p.inTouch > 2
 	}
 
 	if m.off || m.agentDown {
@@ -247,6 +258,19 @@ func (s *simulation) working(service string, images ...string) (count int) {
 	}
 
 	return count
+}
+
+// findable reports whether a service has a working jail of which anyone but its host can know.
+func (s *simulation) findable(service string) bool {
+	for _, h := range s.hosts {
+		for name, p := range h.machine.processes {
+			if strings.HasPrefix(name, service+"-") && p.works() && p.announced {
+				return true
+			}
+		}
+	}
+
+	return false
 }
 
 // The faults of a machine. Without its agent, the control plane does not hear from it.

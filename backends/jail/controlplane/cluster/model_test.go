@@ -235,9 +235,10 @@ func serviceDoc(name string, replicas int, image string) (*apijail.Service, clus
 // TestSoakModel checks the store and the deltas in histories of arbitrary interleavings.
 func TestSoakModel(t *testing.T) { forEachHistory(t, 1000, history) }
 
-// forEachHistory checks a sample of seeds, or 100,000 with KEEL_SOAK. Each batch is a subtest, so -run resumes.
+// forEachHistory checks a sample of seeds, or 100,000 with KEEL_SOAK. KEEL_SEED is the first one.
 func forEachHistory(t *testing.T, sample uint64, history func(*simulation, *rand.Rand) error) {
-	histories := sample
+	start, _ := strconv.ParseUint(os.Getenv("KEEL_SEED"), 10, 64)
+	histories := start + sample
 	if os.Getenv("KEEL_SOAK") != "" {
 		histories = 100000
 	}
@@ -247,7 +248,7 @@ func forEachHistory(t *testing.T, sample uint64, history func(*simulation, *rand
 		return strings.HasPrefix(key, "token/") || strings.HasPrefix(key, "identity/")
 	})
 	const batch = 5000
-	for first := uint64(0); first < histories; first += batch {
+	for first := start; first < histories; first += batch {
 		t.Run(fmt.Sprint(first), func(t *testing.T) {
 			for seed := first; seed < min(first+batch, histories); seed++ {
 				if err := history(initial.clone(), rand.New(rand.NewPCG(seed, 0))); err != nil {
