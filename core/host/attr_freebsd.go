@@ -16,25 +16,23 @@ const (
 	aclTypeAccess = 0x2
 	aclTypeNFS4   = 0x4
 	aclMax        = 254
-	plainEntries  = 3 // owner, group, everybody: equivalent to a mode
 )
 
 type rawACL struct {
 	max     uint32
 	count   uint32
 	_       [4]int32
-	entries [aclMax]struct {
-		tag   uint32
-		id    uint32
-		perm  uint32
-		kind  uint16
-		flags uint16
-	}
+	entries [aclMax]nfs4Entry // a POSIX ACL has the same layout
 }
 
 // aclOf returns an error if a file has an ACL: Keel cannot preserve it, and a mode
 // cannot replace it.
 func aclOf(fd int) (acl, error) {
+	var stat unix.Stat_t
+	if err := unix.Fstat(fd, &stat); err != nil {
+		return nil, fmt.Errorf("read ACL: %w", err)
+	}
+
 	for _, kind := range []uintptr{aclTypeAccess, aclTypeNFS4} {
 		raw := rawACL{max: aclMax}
 		_, _, errno := unix.Syscall(unix.SYS___ACL_GET_FD, uintptr(fd), kind, uintptr(unsafe.Pointer(&raw)))
@@ -43,7 +41,7 @@ func aclOf(fd int) (acl, error) {
 			continue // not of this kind
 		case errno != 0:
 			return nil, fmt.Errorf("read ACL: %w", errno)
-		case raw.count > plainEntries:
+		case !isTrivial(raw.entries[:raw.count], fs.FileMode(stat.Mode).Perm()):
 			return nil, errors.New("has an ACL, which would be lost (remove it with setfacl -b)")
 		}
 	}
