@@ -30,7 +30,7 @@ func (p *restarter) recordDependents(ctx context.Context, s systemd.State) error
 
 		seen[name] = true
 
-		dependent, err := p.systemd().State(ctx, name)
+		dependent, err := p.manager().State(ctx, name)
 		if err != nil {
 			return err
 		}
@@ -53,7 +53,7 @@ func (p *restarter) recordDependents(ctx context.Context, s systemd.State) error
 func (p *restarter) startDependents(ctx context.Context) error {
 	var started []*systemd.Invocation
 	for _, name := range p.rec.Dependents {
-		state, err := p.systemd().State(ctx, name)
+		state, err := p.manager().State(ctx, name)
 		if err != nil {
 			return err
 		}
@@ -64,7 +64,7 @@ func (p *restarter) startDependents(ctx context.Context) error {
 			continue
 		}
 
-		state, err = p.Verifier.Start(ctx, p.systemd(), name)
+		state, err = p.Verifier.Start(ctx, p.manager(), name)
 		if err != nil {
 			return p.withDropHint(fmt.Errorf("start dependent unit %s: %w", name, err))
 		}
@@ -72,7 +72,7 @@ func (p *restarter) startDependents(ctx context.Context) error {
 		started = append(started, p.Verifier.Track(name, state))
 	}
 
-	err := p.Verifier.Await(ctx, p.systemd(), started...)
+	err := p.Verifier.Await(ctx, p.manager(), started...)
 	if failure, ok := errors.AsType[*systemd.UnitError](err); ok {
 		return fmt.Errorf("start dependent unit %s: %w", failure.Unit, err)
 	}

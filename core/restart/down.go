@@ -41,7 +41,7 @@ func (p *restarter) recordDown(ctx context.Context, name string, s systemd.State
 
 // checkDown calls recordDown with the unit's current state.
 func (p *restarter) checkDown(ctx context.Context, name string) error {
-	s, err := p.systemd().State(ctx, name)
+	s, err := p.manager().State(ctx, name)
 	if err != nil {
 		return err
 	}
@@ -53,7 +53,7 @@ func (p *restarter) checkDown(ctx context.Context, name string) error {
 // the result. Unless a condition may have prevented the start, the unit has exited.
 func (p *restarter) unloaded(ctx context.Context, name string, s systemd.State) error {
 	if !p.Plain {
-		conditional, err := p.systemd().HasConditions(ctx, name)
+		conditional, err := p.manager().HasConditions(ctx, name)
 		if err != nil {
 			return err
 		}

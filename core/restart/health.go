@@ -73,14 +73,14 @@ func isHealthField(f drift.Finding) bool {
 
 // CheckUnit returns a *systemd.UnitError if a unit is failed or crash-looping.
 func (p Pending) CheckUnit(ctx context.Context, name string) error {
-	s, err := p.systemd().State(ctx, name)
+	s, err := p.manager().State(ctx, name)
 	if p.Plain {
 		s.Restarts = min(s.Restarts, 1) // without reset-failed, the counter includes crashes before a repair
 	}
 
 	crashed := s.ActiveState == "failed" || p.Verifier.CrashLooping(s)
 	if err == nil && crashed {
-		return p.Verifier.Diagnose(ctx, p.systemd(), name, s)
+		return p.Verifier.Diagnose(ctx, p.manager(), name, s)
 	}
 
 	return err

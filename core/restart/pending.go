@@ -126,7 +126,7 @@ func (l leftover) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error
 func (l leftover) dropUnknownUnits(ctx context.Context, rec *Record) error {
 	rec.Down = nil // likewise for a unit that always exits
 	for _, name := range rec.Names() {
-		s, err := l.pending.systemd().State(ctx, name)
+		s, err := l.pending.manager().State(ctx, name)
 		if err != nil {
 			return fmt.Errorf("restart %s: %w", name, err)
 		}
@@ -210,7 +210,7 @@ func (r *restartRun) do(ctx context.Context) (changed bool, err error) {
 	}
 
 	if rec.reloads() && !booted(p.View) {
-		p.Note(notBooted)
+		p.noteNotBooted()
 		return true, p.Journal.Clear(ctx)
 	}
 
@@ -257,12 +257,12 @@ func (r *restartRun) verify(ctx context.Context) error {
 // fix them.
 func (p Pending) dryRun(ctx context.Context, units Units) error {
 	if len(units.all()) == 0 && booted(p.View) {
-		_, err := p.systemd().UnitsLoadedAt(ctx)
+		_, err := p.manager().UnitsLoadedAt(ctx)
 		return err
 	}
 
 	for i, name := range units.all() {
-		s, err := p.systemd().State(ctx, name)
+		s, err := p.manager().State(ctx, name)
 		if err != nil {
 			return err
 		}
@@ -312,6 +312,12 @@ func (p Pending) withDropHint(err error) error {
 // notBooted is the note after a change of unit files that needs no reload.
 const notBooted = "skipped daemon-reload because systemd is not running on this root"
 
+func (p Pending) noteNotBooted() {
+	if !p.usesRC() {
+		p.Note(notBooted)
+	}
+}
+
 // refuse returns a step that changes nothing: with an unreadable journal, the pending
 // restarts are unknown.
 func (p Pending) refuse(report drift.Report, err error) drift.Step {
@@ -324,16 +330,4 @@ func (p Pending) refuse(report drift.Report, err error) drift.Step {
 	}
 
 	return step
-}
-
-// systemd returns a client that bypasses cached results, because unit state changes on its own.
-func (p Pending) systemd() systemd.Client {
-	uncached := func(ctx context.Context, c command.Cmd) ([]byte, error) {
-		if cache, ok := p.Run.(*command.Cache); ok {
-			cache.Forget()
-		}
-		return p.Run.Run(ctx, c)
-	}
-
-	return command.Systemd(command.RunnerFunc(uncached)).WithTimeout(unitTimeout)
 }

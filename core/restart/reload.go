@@ -40,7 +40,7 @@ func (p *restarter) reload(ctx context.Context) (bool, error) {
 // NeedDaemonReload is not reliable: systemd 252 reports "no" after a unit's first drop-in
 // was added.
 func (p *restarter) readUnits(ctx context.Context) error {
-	before, err := p.systemd().UnitsLoadedAt(ctx)
+	before, err := p.manager().UnitsLoadedAt(ctx)
 	if err != nil {
 		return err
 	}
@@ -48,11 +48,11 @@ func (p *restarter) readUnits(ctx context.Context) error {
 		return nil
 	}
 
-	if err := p.systemd().DaemonReload(ctx); err != nil {
+	if err := p.manager().DaemonReload(ctx); err != nil {
 		return err
 	}
 
-	after, err := p.systemd().UnitsLoadedAt(ctx)
+	after, err := p.manager().UnitsLoadedAt(ctx)
 	if err == nil && before != "" && after == before {
 		err = errors.New("systemctl daemon-reload exited with 0 but had no effect: see journalctl -b -u init.scope")
 	}

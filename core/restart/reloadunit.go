@@ -56,7 +56,7 @@ func (p *restarter) reloadUnit(ctx context.Context, name string) error {
 	ctx, cancel := context.WithTimeout(ctx, unitTimeout)
 	defer cancel()
 
-	s, err := p.systemd().State(ctx, name)
+	s, err := p.manager().State(ctx, name)
 	if err != nil {
 		return err
 	}
@@ -75,7 +75,7 @@ func (p *restarter) reloadUnit(ctx context.Context, name string) error {
 		return err
 	}
 
-	err = p.Verifier.Do(ctx, p.systemd(), "reload", name)
+	err = p.Verifier.Do(ctx, p.manager(), "reload", name)
 	if why := refused(err); why != "" {
 		return p.withDropHint(errors.New(why + ", or remove it from reload"))
 	}

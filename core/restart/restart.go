@@ -1,4 +1,4 @@
-// Package restart restarts systemd units after a change and verifies the result. A
+// Package restart restarts systemd units and rc.d services after a change and verifies the result. A
 // journal ensures that a crash neither loses a restart nor repeats it.
 package restart
 
@@ -140,7 +140,7 @@ func (p Pending) start(ctx context.Context, rec Record) (run *restarter, err err
 
 // finish waits for the stability window, starts stopped dependents and clears the journal.
 func (p *restarter) finish(ctx context.Context) error {
-	err := p.Verifier.Await(ctx, p.systemd(), p.started...)
+	err := p.Verifier.Await(ctx, p.manager(), p.started...)
 	if err == nil {
 		return p.close(ctx, p.startDependents(ctx))
 	}
@@ -272,7 +272,7 @@ func (r Record) readable() error {
 func (p Pending) recordChange(ctx context.Context, rec *Record, names []string) error {
 	var stopped []string
 	for _, name := range names {
-		s, err := p.systemd().State(ctx, name)
+		s, err := p.manager().State(ctx, name)
 		if err != nil {
 			return p.withRemedy(fmt.Errorf("restart %s: %w", name, err))
 		}
@@ -281,7 +281,7 @@ func (p Pending) recordChange(ctx context.Context, rec *Record, names []string) 
 		}
 
 		reload := rec.reloadsUnit(name)
-		stoppedByKeel := rec.IsDown(name) || (rec.Units[name] != "" && restartsInTwoSteps(name))
+		stoppedByKeel := rec.IsDown(name) || (rec.Units[name] != "" && p.restartsInTwoSteps(name))
 		nothingToReload := reload && s.Down()
 		nothingToRestart := !reload && s.Stopped() && !stoppedByKeel
 		if nothingToReload || nothingToRestart {
@@ -298,7 +298,7 @@ func (p Pending) recordChange(ctx context.Context, rec *Record, names []string) 
 	}
 
 	if rec.Reload {
-		at, err := p.systemd().UnitsLoadedAt(ctx)
+		at, err := p.manager().UnitsLoadedAt(ctx)
 		if err != nil {
 			return p.withRemedy(err)
 		}

@@ -109,7 +109,7 @@ func (t *target) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error)
 	reload := t.reloads() || (open && rec.reloads())
 	if len(t.units.all()) == 0 && (!reload || !booted(t.pending.View)) {
 		if reload {
-			t.pending.Note(notBooted)
+			t.pending.noteNotBooted()
 		}
 		return t.planWithoutRestart(ctx, others, open)
 	}

@@ -58,7 +58,7 @@ func (p *restarter) unit(ctx context.Context, name string) error {
 	ctx, cancel := context.WithTimeout(ctx, unitTimeout)
 	defer cancel()
 
-	s, err := p.systemd().State(ctx, name)
+	s, err := p.manager().State(ctx, name)
 
 	// A killed run may have queued the restart already. Wait for that job, so that the unit
 	// is not restarted twice. A start job of the old invocation is not ours, and may hang.
@@ -70,7 +70,7 @@ func (p *restarter) unit(ctx context.Context, name string) error {
 			return fmt.Errorf("a systemd job for the unit is still pending, see systemctl list-jobs: %w", err)
 		}
 
-		s, err = p.systemd().State(ctx, name)
+		s, err = p.manager().State(ctx, name)
 	}
 
 	if p.rec.Reload && s.Restarts > 0 {
@@ -87,7 +87,7 @@ func (p *restarter) unit(ctx context.Context, name string) error {
 		return err
 	case p.Final && s.LoadState == "not-found":
 		return p.drop(ctx, name, skipReason("does not exist, so it is not restarted"))
-	case s.Stopped() && !restartsInTwoSteps(name) && !p.rec.IsDown(name):
+	case s.Stopped() && !p.restartsInTwoSteps(name) && !p.rec.IsDown(name):
 		return p.drop(ctx, name, skipReason(notRunning(false)))
 	case !s.StartedSince(p.rec.Units[name]) || exited:
 		if err := p.recordDependents(ctx, s); err != nil {
@@ -112,11 +112,6 @@ func (p *restarter) outOfOrder(s systemd.State) bool {
 	return p.ordered && s.Active() && startedEarlier && !restartsPrevious
 }
 
-// restartsInTwoSteps reports whether an interrupted restart can leave the unit stopped. That is true
-// only for sockets, which need separate stop and start commands. For other units a
-// restart is a single job that systemd completes.
-func restartsInTwoSteps(name string) bool { return strings.HasSuffix(name, ".socket") }
-
 // restart restarts a unit and verifies it.
 func (p *restarter) restart(ctx context.Context, name string) error {
 	reloaded, err := p.reload(ctx)
@@ -126,7 +121,7 @@ func (p *restarter) restart(ctx context.Context, name string) error {
 
 	if reloaded && p.rec.Units[name] == "" && !p.rec.IsDown(name) {
 		// The change may have created the unit. Keel does not start it.
-		s, err := p.systemd().State(ctx, name)
+		s, err := p.manager().State(ctx, name)
 		if err != nil || s.Stopped() {
 			dropErr := p.drop(ctx, name, skipReason(notRunning(false)))
 			return cmp.Or(err, dropErr)
@@ -143,7 +138,7 @@ func (p *restarter) restart(ctx context.Context, name string) error {
 		return failed // the next check shows whether it was restarted
 	}
 
-	s, err := p.systemd().State(ctx, name)
+	s, err := p.manager().State(ctx, name)
 	if err != nil {
 		return errors.Join(failed, err)
 	}
@@ -214,13 +209,13 @@ func (p *restarter) afterFailedRestart(ctx context.Context, name, service string
 // is set: systemd stops a unit that hit its start limit, and does not start it again.
 func (p *restarter) requestRestart(ctx context.Context, name, service string) error {
 	if !p.Plain {
-		if err := p.systemd().ResetFailed(ctx, name); err != nil {
+		if err := p.manager().ResetFailed(ctx, name); err != nil {
 			return err
 		}
 	}
 
 	if service == "" {
-		return p.Verifier.Do(ctx, p.systemd(), "restart", name)
+		return p.Verifier.Do(ctx, p.manager(), "restart", name)
 	}
 
 	_, err := p.Run.Run(ctx, command.Cmd{
@@ -240,12 +235,12 @@ func (p *restarter) activated(ctx context.Context, name string) (service string,
 		return "", nil
 	}
 
-	service, err = p.systemd().SocketService(ctx, name)
+	service, err = p.manager().SocketService(ctx, name)
 	if service == "" {
 		return "", err
 	}
 
-	s, err := p.systemd().State(ctx, service)
+	s, err := p.manager().State(ctx, service)
 	switch {
 	case err != nil || s.ActiveState == "inactive":
 		return "", err
@@ -269,7 +264,7 @@ func (p *restarter) track(ctx context.Context, name string, s systemd.State, job
 	exited := s.ActiveState == "inactive" && !s.Succeeded() && !s.HasJob
 	crashLooping := jobErr != nil && p.Verifier.CrashLooping(s)
 	if s.ActiveState == "failed" || exited || crashLooping {
-		failure := p.Verifier.Diagnose(ctx, p.systemd(), name, s)
+		failure := p.Verifier.Diagnose(ctx, p.manager(), name, s)
 		return p.recordFailure(ctx, failure)
 	}
 

@@ -24,6 +24,7 @@ import (
 
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/rcd"
 	"github.com/tlspu/keel/core/restart"
 	"github.com/tlspu/keel/core/statefile"
 	"github.com/tlspu/keel/core/systemd"
@@ -206,6 +207,10 @@ func (t *Transaction) Phase() (Phase, error) {
 // Begin discards the previous undo log and starts the watchdog. Change the host only if it
 // succeeds, and call Close in either case.
 func (t *Transaction) Begin(ctx context.Context, u Update) error {
+	if _, err := t.tree.Stat(rcd.Library); err == nil {
+		return errors.New("the rollback watchdog needs systemd, and this host is FreeBSD: remove spec.rollout")
+	}
+
 	if err := t.Log().Clear(); err != nil {
 		return err
 	}

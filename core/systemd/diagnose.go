@@ -26,10 +26,16 @@ type UnitError struct {
 	State State
 	Cause string   // such as "exit status 1"
 	Log   []string // the last lines of the failed invocation, newest first
+
+	noJournal bool
 }
 
 // Error omits the unit name, timestamps and counters, so the text is stable across retries.
 func (e *UnitError) Error() string {
+	if e.noJournal {
+		return "service failed (" + e.Cause + "): see its own log, or /var/log/messages"
+	}
+
 	text := "unit failed (" + e.Cause + "): "
 	if len(e.Log) == 0 {
 		return text + "see journalctl -u " + e.Unit
@@ -40,8 +46,15 @@ func (e *UnitError) Error() string {
 
 // Diagnose explains the latest failure of a unit whose current state is s. The journal is
 // optional: without it, the error has only what systemd reports.
-func (v Verifier) Diagnose(ctx context.Context, c Client, unit string, s State) *UnitError {
+func (v Verifier) Diagnose(ctx context.Context, m Manager, unit string, s State) *UnitError {
 	failure := &UnitError{Unit: unit, State: s, Cause: cmp.Or(s.Exit, s.Result)}
+
+	c, hasJournal := m.(Client)
+	if !hasJournal {
+		failure.noJournal = true
+		return failure
+	}
+
 	invocation := s.InvocationID
 	if !s.Down() && !s.AutoRestarting() {
 		// s describes the next attempt

@@ -21,6 +21,13 @@ const (
 	startTimeout = 90 * time.Second
 )
 
+// A Manager starts units and reports their state. It is a Client, or another init system that
+// describes its services in systemd's terms.
+type Manager interface {
+	State(ctx context.Context, unit string) (State, error)
+	Do(ctx context.Context, verb, unit string, flags ...string) error
+}
+
 // Verifier decides whether units are up. A successful systemctl start proves little: for
 // Type=simple it only means that systemd has forked.
 type Verifier struct {
@@ -76,7 +83,7 @@ func (v Verifier) Track(unit string, s State) *Invocation {
 
 // Await blocks until all units have stayed active for the window. It returns a *UnitError
 // as soon as one fails, exits or is restarted automatically.
-func (v Verifier) Await(ctx context.Context, c Client, units ...*Invocation) error {
+func (v Verifier) Await(ctx context.Context, c Manager, units ...*Invocation) error {
 	timeout := time.After(startTimeout + v.Window)
 	units = slices.DeleteFunc(slices.Clone(units), func(i *Invocation) bool { return i.stable })
 	for {
@@ -104,7 +111,7 @@ func (v Verifier) Await(ctx context.Context, c Client, units ...*Invocation) err
 	}
 }
 
-func (v Verifier) poll(ctx context.Context, c Client, i *Invocation) error {
+func (v Verifier) poll(ctx context.Context, c Manager, i *Invocation) error {
 	elapsed := fired(i.elapsed) // before the query, so that the state covers the whole window
 	s, err := c.State(ctx, i.Unit)
 	switch {
@@ -150,7 +157,7 @@ func (v Verifier) Pause(ctx context.Context) error {
 }
 
 // Do is Client.Do, but Interrupt can abort the wait for the job. The job itself continues.
-func (v Verifier) Do(ctx context.Context, c Client, verb, unit string) error {
+func (v Verifier) Do(ctx context.Context, c Manager, verb, unit string) error {
 	if v.Interrupt == nil {
 		return c.Do(ctx, verb, unit)
 	}
@@ -177,7 +184,7 @@ func (v Verifier) Do(ctx context.Context, c Client, verb, unit string) error {
 }
 
 // Start starts a unit and returns its state for Track. A failed start is a *UnitError.
-func (v Verifier) Start(ctx context.Context, c Client, unit string) (State, error) {
+func (v Verifier) Start(ctx context.Context, c Manager, unit string) (State, error) {
 	failed := v.Do(ctx, c, "start", unit)
 	if failed != nil && !errors.As(failed, new(exitError)) {
 		return State{}, failed

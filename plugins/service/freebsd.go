@@ -11,13 +11,14 @@ import (
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/rcd"
 )
 
 // freebsd uses service(8), which reads and writes rc.conf like rc does.
 type freebsd struct{}
 
 func (f freebsd) observe(ctx context.Context, req handler.Request, want desired) fields {
-	name := strings.TrimSuffix(want.unit, ".service")
+	name := rcd.Name(want.unit)
 	scripts := []string{"/etc/rc.d/" + name, "/usr/local/etc/rc.d/" + name}
 	for i, script := range scripts {
 		_, err := req.Files.Stat(script)
@@ -62,30 +63,32 @@ func (freebsd) enabled(ctx context.Context, req handler.Request, scripts []strin
 
 // active queries one service, because FreeBSD cannot list the running ones.
 func (freebsd) active(ctx context.Context, req handler.Request, name string) drift.Field {
-	out, err := req.Query.Run(ctx, command.Cmd{Argv: []string{"service", name, "onestatus"}, Query: true, Live: true})
-	_, exited := errors.AsType[*command.ExitError](err)
+	state, err := rcd.Client{Run: req.Query}.State(ctx, name)
 	entryErr, cannotEnter := errors.AsType[*command.EntryError](err)
 
 	switch {
-	case err == nil:
-		return drift.Field{Value: true}
 	case cannotEnter:
 		return drift.Field{Value: drift.Skip{Reason: entryErr.Error()}}
-	case exited && strings.Contains(string(out), " is not running"):
-		return drift.Field{Value: false}
+	case err != nil:
+		return drift.Field{Value: drift.UnknownFrom(err)}
+	case state.AutoRestarting():
+		return drift.Field{Value: crashLooping}
+	case state.SubState == rcd.NoStatus:
+		return drift.Field{Value: drift.UnknownFrom(errors.New("its script has no status command: omit active"))}
+	default:
+		return drift.Field{Value: !state.Stopped()}
 	}
-
-	return drift.Field{Value: drift.UnknownFrom(err)}
 }
 
-func (freebsd) set(ctx context.Context, c handler.Call, want desired, setting string, _ fields) error {
-	name := strings.TrimSuffix(want.unit, ".service")
+func (freebsd) set(ctx context.Context, c handler.Call, want desired, setting string, now fields) error {
+	name := rcd.Name(want.unit)
 	to := want.settings[setting]
+
 	switch {
 	case setting == active && to:
-		return live(ctx, c, "service", name, "onestart")
+		return startService(ctx, c, name, now[active].Value == crashLooping)
 	case setting == active:
-		return live(ctx, c, "service", name, "onestop")
+		return rcd.Client{Run: c.Run}.Do(ctx, "stop", name)
 	}
 
 	verb := "disable"
@@ -95,4 +98,23 @@ func (freebsd) set(ctx context.Context, c handler.Call, want desired, setting st
 
 	_, err := c.Run.Run(ctx, command.Cmd{Argv: []string{"service", name, verb}})
 	return err
+}
+
+// startService starts a service and waits for the stability window. A crash-looping one is only
+// observed, because daemon(8) is already restarting it.
+func startService(ctx context.Context, c handler.Call, name string, looping bool) error {
+	client := rcd.Client{Run: c.Run, Timeout: unitTimeout}
+
+	if !looping {
+		if err := client.Do(ctx, "start", name); err != nil {
+			return err
+		}
+	}
+
+	state, err := client.State(ctx, name)
+	if err != nil {
+		return err
+	}
+
+	return c.Verifier.Await(ctx, client, c.Verifier.Track(name, state))
 }

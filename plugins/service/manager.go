@@ -6,6 +6,7 @@ import (
 
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/rcd"
 )
 
 // A manager is the init system of a root: systemd, OpenRC or FreeBSD's rc.
@@ -34,7 +35,7 @@ func detectManager(files *host.View) (manager, error) {
 		{openrcRuns, openrc{running: true}},
 		{"/lib/systemd/systemd", &systemdManager{}},
 		{"/sbin/openrc-run", openrc{}},
-		{"/etc/rc.subr", freebsd{}},
+		{rcd.Library, freebsd{}},
 	}
 	for _, sign := range signs {
 		_, err := files.Stat(sign.path)

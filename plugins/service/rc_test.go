@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -100,8 +101,14 @@ func service(stdout string, code int, argv ...string) recorded.Exchange {
 	return x
 }
 
+func listed(list string) recorded.Exchange {
+	argv := []string{"ps", "-ax", "-o", "pid=", "-o", "ppid=", "-o", "etimes=", "-o", "comm="}
+	return recorded.Exchange{Cmd: command.Cmd{Argv: argv}, Stdout: list}
+}
+
 func TestFreeBSD_transcripts(t *testing.T) {
 	const list = "/etc/rc.d/syslogd\n/usr/local/etc/rc.d/nginx\n"
+	running := service("nginx is running as pid 99.\n", 0, "nginx", "onestatus")
 	for _, c := range []struct {
 		name, unit, setting, value string
 		script                     []recorded.Exchange
@@ -114,11 +121,13 @@ func TestFreeBSD_transcripts(t *testing.T) {
 			service(list+"/etc/rc.d/sshd\n", 0, "-e"),
 		}},
 		{name: "nothing is listed", unit: "sshd", setting: enabled, value: "false", script: []recorded.Exchange{service("", 0, "-e")}, wantErr: "service -e returned an empty list, which is not plausible"},
-		{name: "it runs", unit: "sshd.service", setting: active, value: "true", script: []recorded.Exchange{service("sshd is running as pid 741.\n", 0, "sshd", "onestatus")}},
+		{name: "it runs", unit: "sshd.service", setting: active, value: "true", script: []recorded.Exchange{service("sshd is running as pid 741.\n", 0, "sshd", "onestatus"), listed("741 1 60 sshd\n")}},
+		{name: "daemon restarts it again and again", unit: "sshd", setting: active, value: "true", wantErr: "service failed", script: slices.Repeat(
+			[]recorded.Exchange{service("sshd is running as pid 741.\n", 0, "sshd", "onestatus"), listed("741 1 60 daemon\n")}, 5)},
 		{name: "start", unit: "nginx", setting: active, value: "true", changed: true, script: []recorded.Exchange{
 			service("nginx is not running.\n", 1, "nginx", "onestatus"), service("nginx is not running.\n", 1, "nginx", "onestatus"), // an error is not cached
 			service("Starting nginx.\n", 0, "nginx", "onestart"),
-			service("nginx is running as pid 99.\n", 0, "nginx", "onestatus"),
+			running, listed(""), running, listed(""), running, listed(""),
 		}},
 		{name: "a script without status", unit: "sshd", setting: active, value: "false", wantErr: "active", script: []recorded.Exchange{{
 			Cmd: command.Cmd{Argv: []string{"service", "sshd", "onestatus"}},
