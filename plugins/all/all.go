@@ -129,6 +129,7 @@ func managers() *plugin.Registry[packages.Manager] {
 	r.Register("apt", packages.Apt())
 	r.Register("dnf", packages.Dnf())
 	r.Register("pacman", packages.Pacman())
+	r.Register("pkg", packages.Pkg())
 	r.Register("zypper", packages.Zypper())
 
 	return r

@@ -1,9 +1,8 @@
-// Package kernel manages settings and modules of the Linux kernel, now and at boot.
+// Package kernel manages settings and modules of the Linux and FreeBSD kernels, now and at boot.
 package kernel
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io/fs"
 	"maps"
@@ -21,17 +20,9 @@ const maxText = 4 << 20
 // stopped is the reason why the running kernel is not compared.
 const stopped = "this root has no /proc/sys, so it is not booted: the value applies at the next boot"
 
-// running reports whether the kernel of a root runs.
+// running reports whether the kernel of a Linux root runs.
 func running(files *host.View) (bool, error) {
-	_, err := files.Stat("/etc/rc.subr")
-	if err == nil {
-		return false, errors.New("this handler supports only Linux, and this root is FreeBSD")
-	}
-	if !host.IsMissing(err) {
-		return false, err
-	}
-
-	_, err = files.Stat("/proc/sys/kernel")
+	_, err := files.Stat("/proc/sys/kernel")
 	if host.IsMissing(err) {
 		return false, nil
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/rcd"
 )
 
 // Kmod manages one kernel module.
@@ -63,7 +64,8 @@ func (Kmod) Validate(values map[string]string) error {
 }
 
 type module struct {
-	name       string // with underscores, as the kernel lists it
+	name       string // with underscores, as Linux lists it
+	spelling   string // as declared, because FreeBSD tells hyphens from underscores
 	parameters string
 	absent     bool
 }
@@ -79,6 +81,8 @@ func readModule(p *handler.Values) (module, error) {
 	var m module
 	if v, ok := p.Required("module", "br_netfilter"); ok {
 		m.name = normalizeName(v)
+		m.spelling = v
+
 		if v[0] == '-' || !isModule(m.name) {
 			p.Fail("module", `%s is not the name of a module: write it without path and ".ko", as in "br_netfilter"`,
 				p.Show(v))
@@ -130,6 +134,14 @@ func (Kmod) Observe(ctx context.Context, req handler.Request) (declared, observe
 	}
 	if err := ctx.Err(); err != nil {
 		return nil, nil, err
+	}
+
+	freebsd, err := rcd.Installed(req.Files)
+	if err != nil {
+		return nil, nil, err
+	}
+	if freebsd {
+		return freebsdModule{m}.observe(ctx, req)
 	}
 
 	return m.observe(req)
@@ -384,6 +396,18 @@ func (Kmod) Ensure(ctx context.Context, c handler.Call) (changed bool, err error
 		return false, err
 	}
 
+	freebsd, err := rcd.Installed(c.Files)
+	if err != nil {
+		return false, err
+	}
+	if freebsd {
+		return freebsdModule{m}.ensure(ctx, c)
+	}
+
+	return m.ensure(ctx, c)
+}
+
+func (m module) ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
 	declared, observed, err := m.observe(c.Request)
 	if err != nil {
 		return false, err

@@ -14,6 +14,7 @@ import (
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/rcd"
 )
 
 // Sysctl manages kernel settings.
@@ -231,6 +232,15 @@ func (Sysctl) Observe(ctx context.Context, req handler.Request) (declared, obser
 		return nil, nil, err
 	}
 
+	freebsd, err := rcd.Installed(req.Files)
+	if err != nil {
+		return nil, nil, err
+	}
+	if freebsd {
+		declared, observed = observeFreeBSDSysctls(ctx, req, list)
+		return declared, observed, nil
+	}
+
 	snap, err := takeSnapshot(ctx, req, list)
 	if err != nil {
 		return nil, nil, err
@@ -410,7 +420,18 @@ func (Sysctl) Ensure(ctx context.Context, c handler.Call) (changed bool, err err
 		return false, err
 	}
 
-	return handler.EnsureEach(list, func(s sysctl) (bool, error) { return s.ensure(ctx, c) })
+	freebsd, err := rcd.Installed(c.Files)
+	if err != nil {
+		return false, err
+	}
+
+	return handler.EnsureEach(list, func(s sysctl) (bool, error) {
+		if freebsd {
+			return freebsdSysctl{s}.ensure(ctx, c)
+		}
+
+		return s.ensure(ctx, c)
+	})
 }
 
 func (s sysctl) ensure(ctx context.Context, c handler.Call) (changed bool, err error) {

@@ -73,7 +73,6 @@ func TestSysctl_refuses(t *testing.T) {
 		{"a later file that is hidden", "1", []string{"usr/lib/sysctl.d/zz.conf", "net.ipv4.ip_forward = 0", "etc/sysctl.d/zz.conf", ""}, ""},
 		{"an earlier file", "1", []string{"etc/sysctl.d/10-net.conf", "net.ipv4.ip_forward=0"}, ""},
 		{"an earlier file that is not read", "1", []string{"etc/sysctl.d/10-net.conf", strings.Repeat("#", maxText+1)}, ""},
-		{"FreeBSD", "1", []string{"etc/rc.subr", ""}, "this handler supports only Linux, and this root is FreeBSD"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			root := t.TempDir()

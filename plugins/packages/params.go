@@ -19,7 +19,7 @@ const (
 // A match is never an option, a path or more than one word.
 var (
 	nameForm    = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9+._-]*$`)
-	versionForm = regexp.MustCompile(`^[A-Za-z0-9*][A-Za-z0-9+._~^:*-]*$`)
+	versionForm = regexp.MustCompile(`^[A-Za-z0-9*][A-Za-z0-9+._~^:,*-]*$`)
 )
 
 // A pin is a package and its acceptable versions.

@@ -12,7 +12,7 @@ import (
 	"github.com/tlspu/keel/core/handler"
 )
 
-// Group manages one group with groupadd and groupdel of its root.
+// Group manages one group with groupadd and groupdel of its root, or with pw on FreeBSD.
 type Group struct{}
 
 // Name returns "group".

@@ -233,30 +233,48 @@ func (o *observation) passwordLock(want desired, files *host.View) {
 	}
 
 	note := ""
-	if !*want.locked && strings.Trim(hash, "!*") == "" {
+	if !*want.locked && withoutLock(hash) == "" {
 		note = "the user has no password to unlock: set one with passwd, or omit passwordLocked"
 	}
 
 	o.field("passwordLocked", *want.locked, is, note)
 }
 
+// withoutLock removes the prefixes that disable a password, including that of pw lock.
+func withoutLock(hash string) string {
+	return strings.TrimLeft(strings.TrimPrefix(hash, "*LOCKED*"), "!*")
+}
+
 func passwordHash(files *host.View, entry []string) (string, error) {
-	if entry[1] != "x" {
+	switch {
+	case usesPW(files):
+		return hashIn(files, masterPasswd, entry[0])
+	case entry[1] == "x":
+		return hashIn(files, "/etc/shadow", entry[0])
+	default:
 		return entry[1], nil
 	}
+}
 
-	shadow, err := files.Read("/etc/shadow", 16<<20)
+// hashIn returns the second field of a user's line in a file.
+func hashIn(files *host.View, file, user string) (string, error) {
+	text, err := files.Read(file, 16<<20)
 	if err != nil {
 		return "", err
 	}
 
-	for line := range strings.Lines(string(shadow)) {
-		if f := strings.Split(line, ":"); len(f) > 2 && f[0] == entry[0] {
+	for line := range strings.Lines(string(text)) {
+		if f := strings.Split(line, ":"); len(f) > 2 && f[0] == user {
 			return f[1], nil
 		}
 	}
 
-	return "", fmt.Errorf("/etc/shadow has no entry for %s: run pwconv", entry[0])
+	repair := "pwconv"
+	if file == masterPasswd {
+		repair = "pwd_mkdb -p " + masterPasswd
+	}
+
+	return "", fmt.Errorf("%s has no entry for %s: run %s", file, user, repair)
 }
 
 // paths adds the fields for shell and home.

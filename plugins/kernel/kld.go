@@ -1,0 +1,100 @@
+package kernel
+
+import (
+	"context"
+	"errors"
+
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/handler"
+)
+
+// notEntered is the reason why the running kernel is not compared on FreeBSD.
+const notEntered = "this root is not booted: the value applies at the next boot"
+
+// A freebsdModule is loaded with kldload(8), and at boot by kld_list of rc.conf(5).
+type freebsdModule struct{ module }
+
+// boot returns the file that adds the module to kld_list. rc reads it after /etc/rc.conf.
+func (m freebsdModule) boot(sensitive bool) config {
+	return config{
+		field:     "boot",
+		path:      "/etc/rc.conf.d/kld/keel-" + m.spelling,
+		text:      `kld_list="$kld_list ` + m.spelling + `"`,
+		sensitive: sensitive,
+	}
+}
+
+// observe returns the fields "boot" and "loaded".
+func (m freebsdModule) observe(ctx context.Context, req handler.Request) (declared, observed drift.State, err error) {
+	switch {
+	case m.absent:
+		return nil, nil, errors.New("ensure: FreeBSD cannot keep a module from being loaded: remove this resource")
+	case m.parameters != "":
+		return nil, nil, errors.New("parameters: FreeBSD modules have none: set their tunables with the type sysctl")
+	}
+
+	boot, found := m.boot(req.Sensitive).observe(req.Files, m.spelling)
+	want := drift.Field{Path: drift.Path{"loaded"}, Value: true}
+	have := drift.Field{Path: want.Path}
+
+	have.Value, err = m.loaded(ctx, req.Query)
+	if errors.As(err, new(*command.EntryError)) {
+		want.Value = drift.Skip{Reason: notEntered, Value: true}
+		return drift.State{boot, want}, drift.State{found}, nil
+	}
+
+	if err != nil {
+		have.Value = drift.UnknownFrom(err)
+	}
+
+	return drift.State{boot, want}, drift.State{found, have}, nil
+}
+
+// loaded reports whether the kernel has loaded the module's file, or has the module built in.
+func (m freebsdModule) loaded(ctx context.Context, run command.Runner) (bool, error) {
+	queries := [][]string{
+		{"kldstat", "-q", "-n", m.spelling + ".ko"},
+		{"kldstat", "-q", "-m", m.spelling},
+	}
+
+	for _, argv := range queries {
+		_, err := run.Run(ctx, command.Cmd{Argv: argv, Query: true, Live: true})
+
+		exit, exited := errors.AsType[*command.ExitError](err)
+		notFound := exited && exit.Code == 1
+		if !notFound {
+			return err == nil, err
+		}
+	}
+
+	return false, nil
+}
+
+// ensure loads the module first, so that one that cannot be loaded leaves no file.
+func (m freebsdModule) ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
+	c.Query = c.Run // without a cache
+
+	declared, observed, err := m.observe(ctx, c.Request)
+	if err != nil {
+		return false, err
+	}
+
+	report := drift.Compare(declared, observed)
+	if err := report.Refusal(); err != nil {
+		return false, err
+	}
+
+	if loaded, _ := report.At(drift.Path{"loaded"}); loaded.Verdict == drift.Drift {
+		_, err := c.Run.Run(ctx, command.Cmd{Argv: []string{"kldload", "-n", m.spelling}, Live: true})
+		if err != nil {
+			return false, err
+		}
+
+		changed = true
+	}
+
+	wrote, err := m.boot(c.Sensitive).write(ctx, c.Tree, nil)
+
+	return changed || wrote, err
+}

@@ -1,0 +1,276 @@
+package kernel
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"strings"
+
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/host"
+)
+
+const (
+	// sysctlConf is read at boot after /etc/sysctl.conf. FreeBSD has no directory for such files.
+	sysctlConf = "/etc/sysctl.conf.local"
+	// lastLoaderConf is read after the files in /boot/loader.conf.d; see loader.conf(5).
+	lastLoaderConf = "/boot/loader.conf.local"
+)
+
+// A freebsdSysctl is a line in sysctlConf, or a file for the boot loader if the running kernel
+// cannot change it.
+type freebsdSysctl struct{ sysctl }
+
+// A liveSysctl is what the running kernel says about a key.
+type liveSysctl struct {
+	value   string
+	tunable bool // only the boot loader can set it
+}
+
+// errUnknownOID is the error for a key that the running kernel does not have.
+var errUnknownOID = errors.New("the kernel has no such key")
+
+func (s freebsdSysctl) name() string { return strings.Join(s.key, ".") }
+
+func (s freebsdSysctl) query(ctx context.Context, run command.Runner, flags string) (string, error) {
+	out, err := run.Run(ctx, command.Cmd{Argv: []string{"sysctl", flags, s.name()}, Query: true, Live: true})
+
+	exit, exited := errors.AsType[*command.ExitError](err)
+	if exited && strings.Contains(exit.Stderr, "unknown oid") {
+		return "", fmt.Errorf("%w: correct %s, or load the module that it belongs to", errUnknownOID, s.name())
+	}
+
+	return normalizeValue(string(out)), err
+}
+
+func (s freebsdSysctl) readLive(ctx context.Context, run command.Runner) (live liveSysctl, err error) {
+	name, err := s.query(ctx, run, "-N")
+	if err != nil {
+		return live, err
+	}
+	if name != s.name() {
+		return live, fmt.Errorf("%s is a group of settings: name one of them", s.name())
+	}
+
+	live.value, err = s.query(ctx, run, "-n")
+	if err != nil {
+		return live, err
+	}
+
+	writable, err := s.query(ctx, run, "-NW")
+	if err != nil || writable != "" {
+		return live, err
+	}
+
+	tunable, err := s.query(ctx, run, "-NT")
+	if err == nil && tunable == "" {
+		err = fmt.Errorf("%s is read-only", s.name())
+	}
+
+	live.tunable = true
+
+	return live, err
+}
+
+// line returns the assignment in the syntax that sysctl.conf(5) and loader.conf(5) share.
+func (s freebsdSysctl) line() string { return s.name() + `="` + s.value + `"` }
+
+func (s freebsdSysctl) loaderConfig(sensitive bool) config {
+	return config{
+		field:     "boot",
+		path:      "/boot/loader.conf.d/keel-" + s.name() + ".conf",
+		text:      s.line(),
+		sensitive: sensitive,
+	}
+}
+
+func observeFreeBSDSysctls(ctx context.Context, req handler.Request, list []sysctl) (declared, observed drift.State) {
+	for _, s := range list {
+		want, got := freebsdSysctl{s}.observe(ctx, req)
+		declared = append(declared, handler.Below(s.label, want)...)
+		observed = append(observed, handler.Below(s.label, got)...)
+	}
+
+	return declared, observed
+}
+
+// observe returns the fields "boot" and "live". Both are unknown without the running kernel, which
+// decides where the value belongs.
+func (s freebsdSysctl) observe(ctx context.Context, req handler.Request) (declared, observed drift.State) {
+	both := func(value any) drift.State {
+		return drift.State{{Path: drift.Path{"boot"}, Value: value}, {Path: drift.Path{"live"}, Value: value}}
+	}
+
+	value := displayValue(s.value, req.Sensitive)
+	live, err := s.readLive(ctx, req.Query)
+
+	switch {
+	case s.ignoreMissing && errors.Is(err, errUnknownOID):
+		return both(drift.Skip{Reason: errUnknownOID.Error(), Value: value}), nil
+	case err != nil:
+		return both(value), both(drift.UnknownFrom(err))
+	}
+
+	boot := s.observeLine(req)
+	if live.tunable {
+		boot = s.observeTunable(req)
+	}
+
+	if strings.ContainsAny(s.value, `"\$#`) {
+		boot.Note = `FreeBSD's files cannot hold a value with ", \, $ or #`
+	}
+
+	now := drift.Field{Path: drift.Path{"live"}, Value: cmp.Or(displayValue(live.value, req.Sensitive), any("(empty)"))}
+
+	return both(value), drift.State{boot, now}
+}
+
+// observeLine returns the value that sysctlConf gives the key.
+func (s freebsdSysctl) observeLine(req handler.Request) drift.Field {
+	value, err := s.valueIn(req.Files, sysctlConf)
+	if err != nil {
+		return drift.Field{Path: drift.Path{"boot"}, Value: drift.UnknownFrom(err)}
+	}
+
+	return drift.Field{Path: drift.Path{"boot"}, Value: displayValue(value, req.Sensitive)}
+}
+
+// observeTunable returns the state of the boot loader's file.
+func (s freebsdSysctl) observeTunable(req handler.Request) drift.Field {
+	_, found := s.loaderConfig(req.Sensitive).observe(req.Files, s.value)
+
+	later, err := s.valueIn(req.Files, lastLoaderConf)
+	if err != nil {
+		found.Value = drift.UnknownFrom(err)
+	} else if later != "" && later != s.value {
+		found.Value = displayValue("overridden with "+later, req.Sensitive)
+		found.Note = lastLoaderConf + " is read later and sets another value: remove the line there"
+	}
+
+	return found
+}
+
+// valueIn returns the last value that a file gives the key, or "".
+func (s freebsdSysctl) valueIn(files *host.View, file string) (value string, err error) {
+	text, err := files.Read(file, maxText)
+	if err != nil && !host.IsMissing(err) {
+		return "", err
+	}
+
+	for line := range strings.Lines(string(text)) {
+		if assigned, ok := s.assignedBy(line); ok {
+			value = assigned
+		}
+	}
+
+	return value, nil
+}
+
+// assignedBy returns the value if a line sets the key.
+func (s freebsdSysctl) assignedBy(line string) (value string, ok bool) {
+	line, _, _ = strings.Cut(line, "#")
+	name, value, ok := strings.Cut(line, "=")
+
+	return normalizeValue(strings.Trim(strings.TrimSpace(value), `"'`)), ok && strings.TrimSpace(name) == s.name()
+}
+
+// ensure sets the value in the running kernel and then stores it, so that one that the kernel
+// refuses changes nothing.
+func (s freebsdSysctl) ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
+	c.Query = c.Run // without a cache
+
+	report := drift.Compare(s.observe(ctx, c.Request))
+	if err := report.Refusal(); err != nil || report.InSync() {
+		return false, err
+	}
+
+	live, err := s.readLive(ctx, c.Run)
+	if err != nil {
+		return false, err
+	}
+
+	if live.tunable {
+		changed, err = s.loaderConfig(c.Sensitive).write(ctx, c.Tree, nil)
+		if err == nil && live.value != s.value {
+			err = &handler.RebootRequiredError{Reason: "only the boot loader can set " + s.name()}
+		}
+
+		return changed, err
+	}
+
+	if live.value != s.value {
+		if err := s.set(ctx, c.Run, live.value); err != nil {
+			return false, err
+		}
+
+		changed = true
+	}
+
+	wrote, err := s.store(ctx, c)
+
+	return changed || wrote, err
+}
+
+// set changes the live value, and puts the old one back unless the kernel takes it as it is.
+func (s freebsdSysctl) set(ctx context.Context, run command.Runner, before string) error {
+	assign := func(ctx context.Context, value string) error {
+		_, err := run.Run(ctx, command.Cmd{
+			Argv:  []string{"sysctl", "-q", "-f", "/dev/stdin"}, // the value may be secret
+			Stdin: []byte(s.name() + `="` + value + "\"\n"),
+			Live:  true,
+		})
+
+		return err
+	}
+
+	if err := assign(ctx, s.value); err != nil {
+		return err
+	}
+
+	ctx = context.WithoutCancel(ctx) // the value is set, so verify it or take it back
+
+	now, err := s.query(ctx, run, "-n")
+	if err != nil || now == s.value {
+		return err
+	}
+
+	const rounded = "live: after sysctl set %s, the kernel has another value: declare one that it accepts unchanged"
+
+	return errors.Join(fmt.Errorf(rounded, s.name()), assign(ctx, before))
+}
+
+// store changes the lines of sysctlConf that give the key another value, or adds one.
+func (s freebsdSysctl) store(ctx context.Context, c handler.Call) (changed bool, err error) {
+	old, err := c.Files.Read(sysctlConf, maxText)
+	if err != nil && !host.IsMissing(err) {
+		return false, err
+	}
+
+	attr := host.Attr{Private: c.Sensitive}
+	if err != nil && !c.Sensitive {
+		attr.Mode = new(fs.FileMode(0o644))
+	}
+
+	var text strings.Builder
+	stored := false
+
+	for line := range strings.Lines(string(old)) {
+		value, assigns := s.assignedBy(line)
+		if assigns && value != s.value {
+			line = s.line()
+		}
+
+		stored = stored || assigns
+		text.WriteString(strings.TrimSuffix(line, "\n") + "\n")
+	}
+
+	if !stored {
+		text.WriteString(s.line() + "\n")
+	}
+
+	return c.Tree.Put(ctx, sysctlConf, strings.NewReader(text.String()), attr)
+}

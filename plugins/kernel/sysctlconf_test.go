@@ -1,0 +1,66 @@
+package kernel
+
+import (
+	"context"
+	"errors"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/test/contract"
+)
+
+// freebsdKernel answers like sysctl(8) for any key. make test-freebsd uses the real one.
+type freebsdKernel struct {
+	value   string
+	tunable bool
+}
+
+func (k *freebsdKernel) Run(_ context.Context, c command.Cmd) ([]byte, error) {
+	switch flags := c.Argv[1]; {
+	case flags == "-n":
+		return []byte(k.value + "\n"), nil
+	case flags == "-q":
+		k.value = strings.TrimLeft(strings.Split(string(c.Stdin), `"`)[1], "0")
+		return nil, nil
+	case flags == "-NW" && k.tunable:
+		return nil, nil
+	default:
+		return []byte(c.Argv[2] + "\n"), nil
+	}
+}
+
+func TestSysctl_onFreeBSD(t *testing.T) {
+	const tunableFile = "/boot/loader.conf.d/keel-kern.x.conf"
+
+	tests := []struct {
+		name, value, before, file, want, live string
+		tunable, fails                        bool
+	}{
+		{name: "added", value: "2", before: "# mine\na.b=1", file: sysctlConf, want: "# mine\na.b=1\nkern.x=\"2\"\n", live: "2"},
+		{name: "replaced", value: "2", before: "kern.x = 5\n#kern.x=6\n", file: sysctlConf, want: "kern.x=\"2\"\n#kern.x=6\n", live: "2"},
+		{name: "only live", value: "2", before: "kern.x=2 # why\n", file: sysctlConf, want: "kern.x=2 # why\n", live: "2"},
+		{name: "changed by the kernel", value: "02", before: "\n", file: sysctlConf, want: "\n", live: "1", fails: true},
+		{name: "a quote", value: `a"b`, before: "\n", file: sysctlConf, want: "\n", live: "1", fails: true},
+		{name: "a tunable", value: "2", tunable: true, file: tunableFile, want: "# Managed by Keel.\nkern.x=\"2\"\n", live: "1", fails: true},
+	}
+
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			root := t.TempDir()
+			files("etc/rc.subr", "", sysctlConf[1:], tt.before)(t, root)
+			kernel := &freebsdKernel{value: "1", tunable: tt.tunable}
+
+			_, err := Sysctl{}.Ensure(t.Context(), contract.Call(t, root, kernel, set("kern.x", tt.value)))
+			if (err != nil) != tt.fails || errors.As(err, new(*handler.RebootRequiredError)) != tt.tunable {
+				t.Errorf("got the error %v", err)
+			}
+
+			if stored, _ := os.ReadFile(root + tt.file); string(stored) != tt.want || kernel.value != tt.live {
+				t.Errorf("the file has %q, and the kernel %q", stored, kernel.value)
+			}
+		})
+	}
+}
