@@ -75,7 +75,8 @@ func Commands() []plugin.Command {
 		Long: `Schedule jails and services across hosts.
 
 The first start creates a certificate authority and an operator context, and
-prints the command with which a host joins. For the Kubernetes controller, see
+prints the command with which a host joins. It includes a token only on a
+terminal. For the Kubernetes controller, see
 keel controlplane --backend kubernetes --help.`,
 		Example:  "  keel controlplane --advertise-addr 192.0.2.10:7620",
 		Settings: func() any { return new(defaultSettings()) },

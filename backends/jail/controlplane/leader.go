@@ -157,7 +157,8 @@ func (s *server) resignIfIsolated(t *term) error {
 	})
 }
 
-// bootstrap creates the operator context if it is missing, and a join token for an empty cluster.
+// bootstrap creates the operator context if it is missing. For an empty cluster it explains how a host
+// joins, with a token only on a terminal.
 func (s *server) bootstrap(t *term) error {
 	path := s.contextFile()
 	if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
@@ -196,13 +197,22 @@ func (s *server) bootstrap(t *term) error {
 		return nil
 	}
 
+	join := "keel jail-agent --join " + strings.Join(s.settings.Advertise, ",")
+
+	// The output of a service goes to a log that other users may read.
+	if !report.IsTerminal(s.env.Out) {
+		_, _ = fmt.Fprintf(s.env.Out, "To add a host, get a token from keel cluster token, and run there:\n"+
+			"  %s --token TOKEN\n", join)
+
+		return nil
+	}
+
 	token, err := s.newToken(t, name, clusterapi.TokenRequest{Role: clusterapi.RoleNode, TTL: time.Hour})
 	if err != nil {
 		return err
 	}
 
-	_, _ = fmt.Fprintf(s.env.Out, "To add one host within an hour:\n  keel jail-agent --join %s --token %s\n",
-		strings.Join(s.settings.Advertise, ","), token)
+	_, _ = fmt.Fprintf(s.env.Out, "To add one host within an hour:\n  %s --token %s\n", join, token)
 
 	return nil
 }

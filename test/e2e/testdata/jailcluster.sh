@@ -22,7 +22,8 @@ echo "{apiVersion: keel/v1, kind: Service, metadata: {name: web}, spec: {replica
 keel controlplane --state-dir cp --addr 127.0.76.21:0 --heartbeat-interval 100ms >join.txt &
 controlplane=$!
 await 'grep token join.txt'
-server=$(awk '/--join/ {print $4}' join.txt) token=$(awk '/--join/ {print $6}' join.txt)
+server=$(awk '/--join/ {print $4}' join.txt) token=$(keel cluster token)
+grep -q -e '--token TOKEN$' join.txt # a log gets no token
 for node in a b; do
 	keel jail-agent --driver memory --state-dir $node --socket $node/socket/agent --node-id $node --min-ready 0s \
 		--advertise-addr 127.0.0.1:0 --join "$server" --token "$token" &
