@@ -44,3 +44,24 @@ func TestServiceFields_doNotReachAgentsUnchecked(t *testing.T) {
 		}
 	}
 }
+
+func TestRequiredCapability_ofOmissionsAndParameters(t *testing.T) {
+	limits := Resources{CPU: "1", Memory: "64M"}
+
+	tests := map[string]struct {
+		spec Spec
+		want int
+	}{
+		"both limits":      {Spec{Image: "a", Resources: limits}, 1},
+		"no limit":         {Spec{Image: "a"}, 2},
+		"no cpu limit":     {Spec{Image: "a", Resources: Resources{Memory: "64M"}}, 2},
+		"an old parameter": {Spec{Resources: limits, Parameters: map[string]string{"sysvshm": "new"}}, 1},
+		"a new parameter":  {Spec{Resources: limits, Parameters: map[string]string{"mount.procfs": "true"}}, 2},
+	}
+
+	for name, tt := range tests {
+		if got, _ := tt.spec.RequiredCapability(); got != tt.want {
+			t.Errorf("%s: got %d, want %d", name, got, tt.want)
+		}
+	}
+}

@@ -2,6 +2,7 @@ package jail
 
 import (
 	"iter"
+	"maps"
 	"reflect"
 	"slices"
 	"strings"
@@ -185,7 +186,26 @@ func yieldSetFields(at document.Path, parent reflect.Value, yield func(document.
 // and the first field that needs it, such as "image" or "volumes[0].readOnly". It returns 0 and ""
 // for an empty spec.
 func (s Spec) RequiredCapability() (version int, field string) {
-	return requiredCapability(s)
+	version, field = requiredCapability(s)
+
+	raise := func(needed int, by string) {
+		if needed > version {
+			version = needed
+			field = by
+		}
+	}
+
+	for _, key := range slices.Sorted(maps.Keys(s.Parameters)) {
+		raise(parameters()[key].since, "parameters."+key)
+	}
+
+	// An agent of version 1 requires both limits.
+	unlimited := s.Resources.CPU == "" || s.Resources.Memory == ""
+	if unlimited && version > 0 {
+		raise(2, "resources without cpu or memory")
+	}
+
+	return version, field
 }
 
 func requiredCapability(root described) (version int, field string) {

@@ -85,15 +85,7 @@ func Read(v *document.Value) (*Jail, error) {
 			"is reserved for the jail that serves Ingresses: choose another name")
 	}
 
-	// Not part of Validate, so that a record stays readable if the minimum is raised.
-	if bytes, _ := j.Spec.Resources.Memory.Bytes(); bytes < minMemory {
-		c.fail(
-			BadMemory,
-			document.Path{"spec", "resources", "memory"},
-			string(j.Spec.Resources.Memory),
-			"must be at least 8M; a number without a unit means bytes",
-		)
-	}
+	c.newWorkload(document.Path{"spec"}, &j.Spec, v.Get("spec"))
 
 	if len(c.problems) > 0 {
 		return nil, v.Locate(nil, c.problems).Err()

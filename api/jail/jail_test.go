@@ -194,7 +194,7 @@ func TestParse_refuses(t *testing.T) {
 		{"cpu beyond floats", `"1.5"`, `"1e999"`, BadCPU, `"1e999" is not a decimal number`},
 		{"cpu absurd", `"1.5"`, `"1e30"`, BadCPU, `"1e30" must be at most 65536`},
 		{"cpu hexadecimal", `"1.5"`, "0x10", BadCPU, `"0x10" is not a decimal number`},
-		{"cpu empty", `"1.5"`, `""`, BadCPU, "spec.resources.cpu: is not a decimal number"},
+		{"cpu empty", `"1.5"`, `""`, BadCPU, "spec.resources.cpu: is empty"},
 
 		{"memory zero", `"768M"`, `"0"`, BadMemory, `spec.resources.memory: "0" must be greater than 0`},
 		{"memory negative", `"768M"`, `"-1M"`, BadMemory, `"-1M" is not a whole number`},
@@ -202,7 +202,7 @@ func TestParse_refuses(t *testing.T) {
 		{"memory in P", `"768M"`, `1P`, BadMemory, `"1P" is not a whole number`},
 		{"memory in MB", `"768M"`, `512MB`, BadMemory, `"512MB" is not a whole number`},
 		{"memory only a unit", `"768M"`, `M`, BadMemory, `"M" is not a whole number`},
-		{"memory empty", `"768M"`, `""`, BadMemory, "spec.resources.memory: is not a whole number"},
+		{"memory empty", `"768M"`, `""`, BadMemory, "spec.resources.memory: is empty"},
 		{"memory too large", `"768M"`, `9223372036854775808`, BadMemory, "is too large"},
 		{"memory too large by its unit", `"768M"`, `9007199254740992K`, BadMemory, "is too large"},
 

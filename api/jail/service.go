@@ -121,7 +121,21 @@ const RollingUpdate = "RollingUpdate"
 type Template = Spec
 
 // ReadService decodes and validates a document of kind Service, as Read does.
-func ReadService(v *document.Value) (*Service, error) { return read[Service](v) }
+func ReadService(v *document.Value) (*Service, error) {
+	s, err := read[Service](v)
+	if err != nil {
+		return nil, err
+	}
+
+	var c validator
+	c.newWorkload(document.Path{"spec", "template"}, &s.Spec.Template, v.Get("spec").Get("template"))
+
+	if len(c.problems) > 0 {
+		return nil, v.Locate(nil, c.problems).Err()
+	}
+
+	return s, nil
+}
 
 // Replicas are named NAME-0 to NAME-9999, and their volumes NAME-0-VOLUME.
 const (

@@ -15,7 +15,8 @@ import (
 // History:
 //   - 1: 2026-12-26: the first version
 //   - 2: 2026-12-26: standby replicas, the kernel path, pulls before an update, required volumes,
-//     HTTP-01, and the limits of an Ingress
+//     HTTP-01, and the limits of an Ingress; optional limits, resources.hardMemoryLimit, and the
+//     parameters mount.*
 const CapabilityVersion = 2
 
 // Spec is the declared state of a jail. Fields that a Kubernetes container also has use
@@ -31,7 +32,7 @@ type Spec struct {
 	Network         Network           `json:"network,omitempty,omitzero" yaml:"network,omitempty"`
 	Ports           []Port            `json:"ports,omitempty" yaml:"ports,omitempty"`
 	DNSConfig       *DNSConfig        `json:"dnsConfig,omitempty" yaml:"dnsConfig,omitempty"`
-	Resources       Resources         `json:"resources" yaml:"resources"`
+	Resources       Resources         `json:"resources,omitempty,omitzero" yaml:"resources,omitempty"`
 	RestartPolicy   RestartPolicy     `json:"restartPolicy" yaml:"restartPolicy"`
 	StopGracePeriod Period            `json:"stopGracePeriod,omitempty" yaml:"stopGracePeriod,omitempty"`
 	Volumes         []Volume          `json:"volumes,omitempty" yaml:"volumes,omitempty"`
@@ -113,7 +114,7 @@ func (Spec) fields() []field {
 		},
 		{
 			Key:         "resources",
-			Description: "The limits of the whole jail.",
+			Description: "The limits of the whole jail. Without cpu or memory, that resource has no limit.",
 			Since:       1,
 		},
 		{
@@ -139,8 +140,8 @@ func (Spec) fields() []field {
 		},
 		{
 			Key: "parameters",
-			Description: "FreeBSD only: sysvmsg, sysvsem and sysvshm (new or disable), allow.mlock and " +
-				"allow.raw_sockets (\"true\" or \"false\"), and devfs_ruleset.",
+			Description: "FreeBSD only: sysvmsg, sysvsem and sysvshm (new or disable), allow.mlock, mount.fdescfs " +
+				"and mount.procfs (\"true\" or \"false\"), allow.raw_sockets (only \"true\"), and devfs_ruleset.",
 			Since:  1,
 			Change: Restart,
 			Schema: parametersSchema(),
@@ -245,8 +246,9 @@ func (c *validator) network(at document.Path, n Network) {
 
 // Resources are the limits of the whole jail.
 type Resources struct {
-	CPU              CPU    `json:"cpu" yaml:"cpu"`
-	Memory           Memory `json:"memory" yaml:"memory"`
+	CPU              CPU    `json:"cpu,omitempty" yaml:"cpu,omitempty"`
+	Memory           Memory `json:"memory,omitempty" yaml:"memory,omitempty"`
+	HardMemoryLimit  bool   `json:"hardMemoryLimit,omitempty" yaml:"hardMemoryLimit,omitempty"`
 	PIDs             int64  `json:"pids,omitempty" yaml:"pids,omitempty"`
 	EphemeralStorage Memory `json:"ephemeral-storage,omitempty" yaml:"ephemeral-storage,omitempty"`
 }
@@ -255,19 +257,27 @@ func (Resources) fields() []field {
 	return []field{
 		{
 			Key:         "cpu",
-			Description: "Cores, from 0.01.",
+			Description: "Cores, from 0.01. FreeBSD enforces it by pausing processes for seconds at a time.",
 			Since:       1,
 			Change:      InPlace,
 			Observed:    true,
 			Schema:      cpuSchema(),
 		},
 		{
-			Key:         "memory",
-			Description: "Such as 512M, and at least 8M. A process that exceeds it is killed.",
-			Since:       1,
-			Change:      InPlace,
-			Observed:    true,
-			Schema:      sizeSchema(),
+			Key: "memory",
+			Description: "Such as 512M, and at least 8M. Linux kills a process of a jail that needs more. " +
+				"On FreeBSD the limit is soft: the jail's memory is paged out.",
+			Since:    1,
+			Change:   InPlace,
+			Observed: true,
+			Schema:   sizeSchema(),
+		},
+		{
+			Key: "hardMemoryLimit",
+			Description: "Makes FreeBSD kill a process at the memory limit, as Linux always does. FreeBSD counts " +
+				"shared memory once for each process, so do not use it for PostgreSQL.",
+			Since:  2,
+			Change: InPlace,
 		},
 		{
 			Key:         "pids",
@@ -290,18 +300,57 @@ func (Resources) fields() []field {
 }
 
 func (c *validator) resources(at document.Path, r Resources) {
-	_, err := r.CPU.Percent()
-	c.check(BadCPU, at.Key("cpu"), string(r.CPU), err)
+	if r.CPU != "" {
+		_, err := r.CPU.Percent()
+		c.check(BadCPU, at.Key("cpu"), string(r.CPU), err)
+	}
 
-	_, err = r.Memory.Bytes()
-	c.check(BadMemory, at.Key("memory"), string(r.Memory), err)
+	if r.Memory != "" {
+		_, err := r.Memory.Bytes()
+		c.check(BadMemory, at.Key("memory"), string(r.Memory), err)
+	}
 
-	_, err = cmp.Or(r.EphemeralStorage, DefaultEphemeralStorage).Bytes()
+	c.require(r.Memory != "" || !r.HardMemoryLimit, at.Key("hardMemoryLimit"), "", "needs memory")
+
+	_, err := cmp.Or(r.EphemeralStorage, DefaultEphemeralStorage).Bytes()
 	c.check(BadMemory, at.Key("ephemeral-storage"), string(r.EphemeralStorage), err)
 
 	pids := cmp.Or(r.PIDs, DefaultPIDs)
 	inRange := pids >= minPIDs && pids <= maxPIDs
 	c.require(inRange, at.Key("pids"), fmt.Sprint(pids), fmt.Sprintf("must be from %d to %d", minPIDs, maxPIDs))
+}
+
+// newWorkload checks the rules that only apply to a document as it is read. They are not part of
+// Validate, so that a record stays readable when a rule is added.
+func (c *validator) newWorkload(at document.Path, s *Spec, written *document.Value) {
+	// A variable that a script forgot to set must not remove a limit.
+	isEmpty := func(key string) bool {
+		value := written.Get("resources").Get(key)
+		return value != nil && !value.IsNull() && value.Text == ""
+	}
+
+	const empty = "is empty: for no limit, leave it out"
+
+	if isEmpty("cpu") {
+		c.fail(BadCPU, at.Key("resources").Key("cpu"), "", empty)
+	}
+
+	if isEmpty("memory") {
+		c.fail(BadMemory, at.Key("resources").Key("memory"), "", empty)
+	}
+
+	bytes, _ := s.Resources.Memory.Bytes()
+	if s.Resources.Memory != "" && bytes < minMemory {
+		c.fail(BadMemory, at.Key("resources").Key("memory"), string(s.Resources.Memory),
+			"must be at least 8M; a number without a unit means bytes")
+	}
+
+	// See prison_priv_check in FreeBSD's sys/kern/kern_jail.c.
+	if s.Parameters["allow.raw_sockets"] == "false" {
+		c.fail(document.Invalid, at.Key("parameters").Key("allow.raw_sockets"), "false",
+			"has no effect, because root may always open raw sockets in a jail with its own network stack: "+
+				"remove it, and set user to an account other than root")
+	}
 }
 
 // Limits of a jail that does not declare them, and the lowest memory limit.

@@ -355,20 +355,52 @@ const (
 type parameter struct {
 	pattern     string // of its values
 	description string
+	since       int // the CapabilityVersion that introduced it
 }
 
 // parameters is the allow-list of jail(8) parameters, with a pattern for their values.
 // System V IPC can only be private, and ruleset 0 would expose all devices.
 func parameters() map[string]parameter {
 	return map[string]parameter{
-		"sysvmsg":           {"new|disable", "new gives the jail its own System V message queues, and disable none."},
-		"sysvsem":           {"new|disable", "new gives the jail its own System V semaphores, and disable none."},
-		"sysvshm":           {"new|disable", "new gives the jail its own System V shared memory, and disable none."},
-		"allow.mlock":       {"true|false", `Whether processes may lock memory: "true" or "false".`},
-		"allow.raw_sockets": {"true|false", `Whether root may open raw sockets, as ping does: "true" or "false".`},
+		"sysvmsg": {
+			pattern:     "new|disable",
+			description: "new gives the jail its own System V message queues, and disable none.",
+			since:       1,
+		},
+		"sysvsem": {
+			pattern:     "new|disable",
+			description: "new gives the jail its own System V semaphores, and disable none.",
+			since:       1,
+		},
+		"sysvshm": {
+			pattern:     "new|disable",
+			description: "new gives the jail its own System V shared memory, and disable none.",
+			since:       1,
+		},
+		"allow.mlock": {
+			pattern:     "true|false",
+			description: `Whether processes may lock memory: "true" or "false".`,
+			since:       1,
+		},
+		"allow.raw_sockets": {
+			pattern:     "true|false",
+			description: `Only "true" is accepted: root may always open raw sockets, as ping does.`,
+			since:       1,
+		},
 		"devfs_ruleset": {
-			"[1-9][0-9]{0,3}",
-			"The number of the host's devfs ruleset that selects the jail's devices.",
+			pattern:     "[1-9][0-9]{0,3}",
+			description: "The number of the host's devfs ruleset that selects the jail's devices.",
+			since:       1,
+		},
+		"mount.fdescfs": {
+			pattern:     "true|false",
+			description: `Whether /dev/fd lists all open files, as bash and Java need: "true" or "false".`,
+			since:       2,
+		},
+		"mount.procfs": {
+			pattern:     "true|false",
+			description: `Whether /proc is mounted, and lists the jail's processes: "true" or "false".`,
+			since:       2,
 		},
 	}
 }

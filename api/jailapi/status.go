@@ -46,7 +46,7 @@ type JailStatus struct {
 	Message string `json:"message,omitempty" yaml:"message,omitempty"`
 	// ImageDigest identifies the OCI image. It is empty for a base image.
 	ImageDigest string `json:"imageDigest,omitempty" yaml:"imageDigest,omitempty"`
-	// PullFailed is true if LastError comes from pulling the image.
+	// PullFailed is true if LastError comes from pulling the image, or from a missing base image.
 	PullFailed bool `json:"pullFailed,omitempty" yaml:"pullFailed,omitempty"`
 	// OOMKills counts the processes of the last start that exceeded the memory limit, on Linux.
 	OOMKills int `json:"oomKills,omitempty" yaml:"oomKills,omitempty"`
@@ -97,7 +97,9 @@ type Limits struct {
 	Memory jail.Memory `json:"memory,omitempty" yaml:"memory,omitempty"`
 	// NotEnforced is the reason why the host does not enforce them, or empty.
 	NotEnforced string `json:"notEnforced,omitempty" yaml:"notEnforced,omitempty"`
-	// QuotaNotEnforced is the same for the sizes of the root and the volumes.
+	// SoftMemory is true if the jail's memory is paged out at the limit, and no process is killed.
+	SoftMemory bool `json:"softMemory,omitempty" yaml:"softMemory,omitempty"`
+	// QuotaNotEnforced is the same as NotEnforced for the sizes of the root and the volumes.
 	QuotaNotEnforced string `json:"quotaNotEnforced,omitempty" yaml:"quotaNotEnforced,omitempty"`
 }
 

@@ -1,12 +1,8 @@
 package jail
 
 import (
-	"io"
 	"maps"
-	"net"
-	"net/netip"
 	"slices"
-	"strconv"
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
@@ -35,63 +31,9 @@ func (o *Options) checkPorts(ports []apijail.Port) error {
 	}
 
 	for _, port := range ports {
-		err := tryPort(port)
-
-		// Linux also refuses the wildcard address if a service has this port on its virtual IP.
-		if err != nil && port.HostIP == "" && o.Driver.OS == "linux" {
-			err = tryEachAddress(port)
-		}
-
-		if err != nil {
+		if err := driver.CheckPort(port); err != nil {
 			return refuse(driver.ErrExists, "host port %d/%s is not available: %v: choose another hostPort or hostIP",
 				port.HostPort, port.Network(), err)
-		}
-	}
-
-	return nil
-}
-
-func tryPort(port apijail.Port) (err error) {
-	address := net.JoinHostPort(port.HostIP, strconv.Itoa(port.HostPort))
-
-	var socket io.Closer
-	if port.Network() == "udp" {
-		socket, err = net.ListenPacket("udp4", address)
-	} else {
-		socket, err = net.Listen("tcp4", address)
-	}
-
-	if err != nil {
-		return err
-	}
-
-	return socket.Close()
-}
-
-// tryEachAddress tries a port on all addresses but the virtual IPs, which are never forwarded.
-func tryEachAddress(port apijail.Port) error {
-	interfaces, err := net.Interfaces()
-	if err != nil {
-		return err
-	}
-
-	for _, iface := range interfaces {
-		addresses, err := iface.Addrs()
-		if err != nil {
-			return err
-		}
-
-		for _, address := range addresses {
-			prefix, _ := netip.ParsePrefix(address.String())
-			virtual := iface.Name == apijail.DefaultBridge && prefix.IsSingleIP()
-			if !prefix.Addr().Is4() || virtual {
-				continue
-			}
-
-			port.HostIP = prefix.Addr().String()
-			if err := tryPort(port); err != nil {
-				return err
-			}
 		}
 	}
 

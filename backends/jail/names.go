@@ -64,13 +64,21 @@ func linkOf(node string, r *Record) driver.Link {
 
 // limitsOf returns the declared limits of a jail.
 func limitsOf(s *apijail.Spec) driver.Limits {
-	percent, _ := s.Resources.CPU.Percent() // valid, as above
-	bytes, _ := s.Resources.Memory.Bytes()
 	const page = 64 << 10 // kernels round to whole pages, which would look like drift
 
-	return driver.Limits{
-		CPU:    percent,
-		Memory: max(page, bytes/page*page),
-		PIDs:   cmp.Or(s.Resources.PIDs, apijail.DefaultPIDs),
+	limits := driver.Limits{
+		PIDs:       cmp.Or(s.Resources.PIDs, apijail.DefaultPIDs),
+		HardMemory: s.Resources.HardMemoryLimit,
 	}
+
+	if s.Resources.CPU != "" {
+		limits.CPU, _ = s.Resources.CPU.Percent() // records are valid
+	}
+
+	if s.Resources.Memory != "" {
+		bytes, _ := s.Resources.Memory.Bytes()
+		limits.Memory = max(page, bytes/page*page)
+	}
+
+	return limits
 }

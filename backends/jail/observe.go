@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -42,7 +43,7 @@ const (
 //	quota                            of the root file system
 //	root                             the path of the jail on the host: the jail exists
 //	volumes.NAME.size, .mounted
-//	network.link, .bridge, .address, .gateway, .macs; .conflict prevents attaching
+//	network.link, .bridge, .address, .gateway, .macs, .state; .conflict prevents attaching
 //	ports, firewall                  published ports, and whether Keel's rules are intact
 //	resources.cpu, .memory, .pids    active limits; skipped if the host has none
 //	running                          its command runs; exit is the exit status if it has exited
@@ -165,11 +166,12 @@ func (t *target) observeRoot(s *sides, l *listing) {
 	}
 }
 
-// hasOtherMounts reports whether anything but /dev and the volumes is mounted below the root.
+// hasOtherMounts reports whether anything but /dev, /proc and the volumes is mounted below the root.
 func (t *target) hasOtherMounts(mounts map[string]string) bool {
 	root := t.rootPath() + "/"
 	for place, source := range mounts {
-		if !strings.HasPrefix(place, root) || place == root+"dev" {
+		ofTheDriver := strings.HasPrefix(place+"/", root+"dev/") || (place == root+"proc" && !filepath.IsAbs(source))
+		if !strings.HasPrefix(place, root) || ofTheDriver {
 			continue
 		}
 
@@ -264,6 +266,13 @@ func (t *target) observeNetwork(s *sides, l *listing) {
 	s.field(want.Gateway.String(), have.gateway, "network", "gateway")
 	s.field(macsText(want), have.macs, "network", "macs")
 
+	switch link := l.network.value.Links[want.Name]; {
+	case link.Unknown != "":
+		s.field("connected", drift.UnknownFrom(errors.New(link.Unknown)), "network", "state")
+	case link.Fault != "":
+		s.field("connected", link.Fault, "network", "state")
+	}
+
 	declared := t.rec.Spec.Spec.Ports
 	published := l.network.value.Ports[want.Name]
 	if len(declared)+len(published) > 0 && l.network.err == nil {
@@ -329,26 +338,36 @@ func (t *target) observeLimits(s *sides, l *listing) {
 	want := limitsOf(&t.rec.Spec.Spec)
 	have := l.limits.value[HostName(t.name())]
 
-	field := func(want, have int64, name string) {
-		var observed any
-		if have != 0 {
-			observed = have
-		}
+	field := func(want, have any, name string) {
+		declared := t.unlessDeleting(want)
 
 		switch {
 		case errors.Is(l.limits.err, driver.ErrUnsupported):
-			s.field(drift.Skip{Value: t.unlessDeleting(want), Reason: l.limits.err.Error()}, nil, "resources", name)
-			return
+			s.field(drift.Skip{Value: declared, Reason: l.limits.err.Error()}, nil, "resources", name)
 		case l.limits.err != nil:
-			observed = drift.UnknownFrom(l.limits.err)
+			s.field(declared, drift.UnknownFrom(l.limits.err), "resources", name)
+		default:
+			s.field(declared, have, "resources", name)
 		}
-
-		s.field(t.unlessDeleting(want), observed, "resources", name)
 	}
 
-	field(want.CPU, have.CPU, "cpu")
-	field(want.Memory, have.Memory, "memory")
-	field(want.PIDs, have.PIDs, "pids")
+	field(nilIfZero(want.CPU), nilIfZero(have.CPU), "cpu")
+	field(nilIfZero(want.Memory), nilIfZero(have.Memory), "memory")
+	field(nilIfZero(want.PIDs), nilIfZero(have.PIDs), "pids")
+
+	if t.Driver.SoftMemoryLimits && (want.HardMemory || have.HardMemory) {
+		field(nilIfZero(want.HardMemory), nilIfZero(have.HardMemory), "killsAtMemoryLimit")
+	}
+}
+
+// nilIfZero returns the value of a field for a limit, where zero means that there is none.
+func nilIfZero[T comparable](limit T) any {
+	var zero T
+	if limit == zero {
+		return nil
+	}
+
+	return limit
 }
 
 // observeRunning also records how long the jail has been running, which resets its backoff.

@@ -69,7 +69,8 @@ func (w *watch) hasReadinessProbeOf(record Record) bool {
 // update returns the watch that a jail needs after a run, or nil. It stops the previous one, which
 // may be nil, unless it returns that.
 func (p *prober) update(ctx context.Context, previous *watch, t *target) *watch {
-	running := t.history.Alive && t.rec.Phase.wantsRunning() && !t.run.shutdown
+	began := t.history.Alive && !t.history.Starting
+	running := began && t.rec.Phase.wantsRunning() && !t.run.shutdown
 	if previous != nil {
 		if running && previous.covers(t) {
 			return previous
@@ -184,7 +185,12 @@ func (p *prober) failLiveness(watching context.Context, name string, cause error
 }
 
 func (p *prober) probe(ctx context.Context, record Record, probe *apijail.Probe) error {
-	ctx, cancel := context.WithTimeout(ctx, seconds(cmp.Or(probe.TimeoutSeconds, apijail.DefaultProbeTimeoutSeconds)))
+	timeout := seconds(cmp.Or(probe.TimeoutSeconds, apijail.DefaultProbeTimeoutSeconds))
+	if record.Spec.Spec.Resources.CPU != "" {
+		timeout += p.options.Driver.CPULimitPause // a command that its own limit holds up is not unhealthy
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
 	ip := linkOf("", &record).Address.Addr()

@@ -298,7 +298,10 @@ func (p *plan) attach(l driver.Link) action {
 }
 
 func (p *plan) limitText() string {
-	return fmt.Sprintf("limit %s to %s cpu and %s of memory", p.host, p.spec.Resources.CPU, p.spec.Resources.Memory)
+	cpu := cmp.Or(p.spec.Resources.CPU, "any")
+	memory := cmp.Or(p.spec.Resources.Memory, "any amount")
+
+	return fmt.Sprintf("limit %s to %s cpu and %s of memory", p.host, cpu, memory)
 }
 
 func (p *plan) limit(ctx context.Context) error {

@@ -51,6 +51,7 @@ var beyond = []string{
 	"is the network's own address", "is the broadcast address", "is the gateway", "a prefix length that is too short",
 	"must be at least 0.01 cores", "must be at most 65536 cores", "is not a decimal number of cores", // in a string
 	"is too large",
+	"is empty: for no limit",
 	"must be a duration from 0s to 2m",
 	"is the name of spec.", "would hide spec.",
 	"is longer than 58 characters", "is too long: the volume of a replica",

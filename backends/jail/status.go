@@ -137,7 +137,7 @@ func (t *target) status() jailapi.JailStatus {
 		Volumes:    t.volumeStatus(),
 		Limits:     t.limitStatus(),
 		OOMKills:   t.history.OOMKills,
-		PullFailed: errors.As(t.lastErr, new(*image.PullError)),
+		PullFailed: t.lacksImage(),
 	}
 
 	s.Message, s.Progressing = t.activity()
@@ -163,6 +163,13 @@ func (t *target) status() jailapi.JailStatus {
 	return s
 }
 
+// lacksImage reports whether the last run failed because the image could not be obtained.
+func (t *target) lacksImage() bool {
+	noBaseImage := t.lastErr != nil && t.run.noBaseImage
+
+	return noBaseImage || errors.As(t.lastErr, new(*image.PullError))
+}
+
 func (t *target) volumeStatus() []jailapi.MountedState {
 	var volumes []jailapi.MountedState
 	for _, v := range t.rec.Spec.Spec.Volumes {
@@ -182,9 +189,12 @@ func (t *target) limitStatus() jailapi.Limits {
 	resources := t.rec.Spec.Spec.Resources
 	limits := jailapi.Limits{CPU: resources.CPU, Memory: resources.Memory, QuotaNotEnforced: t.Driver.QuotaNotEnforced}
 
-	if memory, _ := t.report.At(drift.Path{"resources", "memory"}); memory.Verdict == drift.NotCompared {
-		limits.NotEnforced = memory.Reason
+	if pids, _ := t.report.At(drift.Path{"resources", "pids"}); pids.Verdict == drift.NotCompared {
+		limits.NotEnforced = pids.Reason
 	}
+
+	limited := resources.Memory != "" && limits.NotEnforced == ""
+	limits.SoftMemory = limited && t.Driver.SoftMemoryLimits && !resources.HardMemoryLimit
 
 	return limits
 }
@@ -211,6 +221,8 @@ func (t *target) activity() (message string, progressing bool) {
 		return "restarting", true
 	case t.statusPhase() == jailapi.Pending:
 		return "", true
+	case h.Starting:
+		return "starting", false
 	case justStarted && t.rec.Spec.Spec.ReadinessProbe == nil:
 		return "starting", false
 	}

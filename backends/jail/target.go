@@ -41,8 +41,9 @@ type runState struct {
 	shutdown   bool                  // see Manager.Shutdown
 	beforeStep func(context.Context) // if set, is called before each step
 
-	unfinished bool   // the last step was added by plan.advance
-	pulling    string // the progress of the image pull
+	unfinished  bool   // the last step was added by plan.advance
+	pulling     string // the progress of the image pull
+	noBaseImage bool   // the base image has not been imported
 }
 
 // stopProgress is how far the jail has come in being stopped or torn down.

@@ -45,7 +45,7 @@ components:
                     description: Progressing is true while the agent pulls an image or stops an outdated command.
                     type: boolean
                 pullFailed:
-                    description: PullFailed is true if LastError comes from pulling the image.
+                    description: PullFailed is true if LastError comes from pulling the image, or from a missing base image.
                     type: boolean
                 ready:
                     description: Ready is true if the declared command passes its readiness probe or, without a probe, has stayed up for the agent's min-ready time.
@@ -250,7 +250,7 @@ components:
                     description: Progressing is true while the agent pulls an image or stops an outdated command.
                     type: boolean
                 pullFailed:
-                    description: PullFailed is true if LastError comes from pulling the image.
+                    description: PullFailed is true if LastError comes from pulling the image, or from a missing base image.
                     type: boolean
                 ready:
                     description: Ready is true if the declared command passes its readiness probe or, without a probe, has stayed up for the agent's min-ready time.
@@ -295,8 +295,11 @@ components:
                     description: NotEnforced is the reason why the host does not enforce them, or empty.
                     type: string
                 quotaNotEnforced:
-                    description: QuotaNotEnforced is the same for the sizes of the root and the volumes.
+                    description: QuotaNotEnforced is the same as NotEnforced for the sizes of the root and the volumes.
                     type: string
+                softMemory:
+                    description: SoftMemory is true if the jail's memory is paged out at the limit, and no process is killed.
+                    type: boolean
             required: []
             type: object
         MountedState:

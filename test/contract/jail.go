@@ -33,17 +33,19 @@ type JailHost struct {
 	Exit func(t *testing.T, d driver.Driver, name string)
 	// Foreign creates a link that is not Keel's.
 	Foreign func(t *testing.T, d driver.Driver, name string)
+	// Traffic is nil for a simulation, which has no packets.
+	Traffic *Traffic
+}
+
+type jailScenario struct {
+	name string
+	run  func(*jailFixture)
 }
 
 // JailDriver runs the contract of jail drivers. The scenarios cover known differences
 // between fakes and real hosts.
 func JailDriver(t *testing.T, h JailHost) {
-	type scenario struct {
-		name string
-		run  func(*jailFixture)
-	}
-
-	scenarios := []scenario{
+	scenarios := []jailScenario{
 		{"jail: what is not there is ErrNotFound", (*jailFixture).absentJail},
 		{"jail: made, empty, listed", (*jailFixture).createdJail},
 		{"jail: a second one of its name is ErrExists", (*jailFixture).secondJail},
@@ -90,7 +92,11 @@ func JailDriver(t *testing.T, h JailHost) {
 	}
 
 	if h.Unlimited != nil {
-		scenarios = append(scenarios, scenario{"jail: a host without limits reports that", (*jailFixture).unlimited})
+		scenarios = append(scenarios, jailScenario{"jail: a host without limits reports that", (*jailFixture).unlimited})
+	}
+
+	if h.Traffic != nil {
+		scenarios = append(scenarios, h.Traffic.scenarios()...)
 	}
 
 	for _, s := range scenarios {

@@ -25,7 +25,7 @@ func run(args []string, out io.Writer) error {
 	flags := flag.NewFlagSet("freebsd", flag.ContinueOnError)
 	version := flags.String("version", "", "Keel's version")
 	seconds := flags.Int64("time", 0, "commit time in Unix seconds")
-	dir := flags.String("files", "deploy/freebsd", "directory with the rc.d scripts and pf.conf")
+	dir := flags.String("files", "deploy/freebsd", "directory with the rc.d scripts and the recipe")
 
 	flags.Usage = func() {
 		_, _ = fmt.Fprintln(flags.Output(), "usage: freebsdpkg -version V -time SECONDS BINARY >FILE")

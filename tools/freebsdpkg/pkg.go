@@ -61,7 +61,7 @@ func write(out io.Writer, files fs.FS, version string, made time.Time, keel []by
 	}{
 		{"rc.d/keel_controlplane", "/usr/local/etc/rc.d/keel_controlplane", 0o555},
 		{"rc.d/keel_jail_agent", "/usr/local/etc/rc.d/keel_jail_agent", 0o555},
-		{"pf.conf", "/usr/local/share/examples/keel/pf.conf", 0o444},
+		{"jail-host.yaml", "/usr/local/share/examples/keel/jail-host.yaml", 0o444},
 	}
 	for _, f := range packaged {
 		data, err := fs.ReadFile(files, f.from)

@@ -82,7 +82,7 @@ func TestRun_writesAPackage(t *testing.T) {
 		"-r-xr-xr-x root:wheel /usr/local/bin/keel 1700000000",
 		"-r-xr-xr-x root:wheel /usr/local/etc/rc.d/keel_controlplane 1700000000",
 		"-r-xr-xr-x root:wheel /usr/local/etc/rc.d/keel_jail_agent 1700000000",
-		"-r--r--r-- root:wheel /usr/local/share/examples/keel/pf.conf 1700000000",
+		"-r--r--r-- root:wheel /usr/local/share/examples/keel/jail-host.yaml 1700000000",
 	}, list); diff != "" {
 		t.Errorf("files (-want +got):\n%s", diff)
 	}

@@ -38,6 +38,11 @@ func getJails(ctx context.Context, env plugin.Env, name string) (plugin.Listing,
 			message = jail.Limits.NotEnforced
 		}
 
+		memory := string(jail.Limits.Memory)
+		if jail.Limits.SoftMemory {
+			memory += " (soft)"
+		}
+
 		listing.Rows = append(listing.Rows, []string{
 			jail.Name,
 			phase(&jail),
@@ -49,7 +54,7 @@ func getJails(ctx context.Context, env plugin.Env, name string) (plugin.Listing,
 			lastExit(jail.LastExit),
 			image,
 			string(jail.Limits.CPU),
-			string(jail.Limits.Memory),
+			memory,
 			strings.Join(volumes, ","),
 			message,
 		})

@@ -42,6 +42,11 @@ type Driver struct {
 	OS string
 	// QuotaNotEnforced explains why dataset quotas are recorded but not enforced, if so.
 	QuotaNotEnforced string
+	// SoftMemoryLimits is true if a memory limit kills nothing unless Limits.HardMemory is set.
+	// Otherwise every memory limit is hard.
+	SoftMemoryLimits bool
+	// CPULimitPause is how long a CPU limit can keep a process from running.
+	CPULimitPause time.Duration
 
 	Jails    Jails
 	Datasets Datasets
@@ -132,7 +137,10 @@ type Running struct {
 	// Alive: the command from Start is running. Other processes do not count.
 	Alive   bool
 	PID     int       // of the command on the host, while it is running
-	Started time.Time // the last Start; zero: none, or unknown
+	Started time.Time // when the command of the last Start began; zero: none, or unknown
+	// Starting is set with Alive while the driver's own process has not yet become the command.
+	// Started changes when it has.
+	Starting bool
 	// Exit is the exit status of the command, or 128 and the signal's number after a
 	// signal. Nil means unknown: it is still running, was never started, or the process
 	// that waited for it was killed.
@@ -149,6 +157,8 @@ type Limits struct {
 	CPU    int64 `json:"cpu"`    // percent of one core
 	Memory int64 `json:"memory"` // bytes
 	PIDs   int64 `json:"pids"`
+	// HardMemory kills a process at the memory limit. See Driver.SoftMemoryLimits.
+	HardMemory bool `json:"hardMemory,omitempty"`
 }
 
 // Datasets manages root file systems and volumes.
@@ -221,7 +231,8 @@ type Network interface {
 	// EnsureBridge creates the bridge if missing and brings it up. It is never removed.
 	EnsureBridge(ctx context.Context, name string) error
 	// Attach adds the gateway's address to the bridge, and connects the jail to it with
-	// an address and a default route. Existing parts stay, also with other MACs. After
+	// an address and a default route. No other jail can take over the traffic for that
+	// address. Existing parts stay, also with other MACs. After
 	// an error some parts may exist. ErrNotFound: no such bridge or jail; nothing was
 	// created. ErrExists: a link with that name is not Keel's or leads to another bridge; it
 	// stays unchanged.
@@ -259,6 +270,11 @@ type Link struct {
 	Address netip.Prefix `json:"address"`
 	Gateway netip.Prefix `json:"gateway"`
 	MACs    [2]MAC       `json:"macs"` // on the host, in the jail
+
+	// Fault, if set, is why the jail cannot use the link as Attach left it. Attach repairs it.
+	Fault string `json:"-"`
+	// Unknown, if set, is why the jail's end of the link could not be read.
+	Unknown string `json:"-"`
 }
 
 // A MAC is the hardware address of an interface.

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"net/netip"
 	"strconv"
 	"time"
@@ -64,8 +65,14 @@ func (n *Node) Free() clusterapi.Resources {
 }
 
 func resourcesOf(cpu apijail.CPU, memory apijail.Memory) clusterapi.Resources {
-	percent, _ := cpu.Percent() // documents are validated
-	bytes, _ := memory.Bytes()
+	// What a jail without a limit counts for. With nothing, all of them would go to one node.
+	const (
+		defaultCPU    apijail.CPU    = "0.1"
+		defaultMemory apijail.Memory = "128M"
+	)
+
+	percent, _ := cmp.Or(cpu, defaultCPU).Percent() // documents are validated
+	bytes, _ := cmp.Or(memory, defaultMemory).Bytes()
 
 	return clusterapi.Resources{CPU: percent, Memory: bytes}
 }

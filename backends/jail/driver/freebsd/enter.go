@@ -8,6 +8,7 @@ import (
 	"os/signal"
 	"path"
 	"slices"
+	"time"
 
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/rootfs"
@@ -73,6 +74,11 @@ func enter(ctx context.Context, file string, attach func(processSpec) error) err
 	if err := ctx.Err(); err != nil {
 		return err
 	}
+
+	// The time that this program took to start must not count as the command's. The file is out of
+	// reach afterwards, and its time can be set on a full disk.
+	now := time.Now()              //nolint:forbidigo // compared with the times of other files
+	_ = os.Chtimes(file, now, now) // on failure, the command counts from the start of this program
 
 	if err := attach(p); err != nil {
 		return fmt.Errorf("enter jail %d: %w", p.JailID, err)

@@ -36,6 +36,7 @@ type fakeHost struct {
 	datasets map[string]*fakeDataset
 	mounts   [][3]string // source, target, type
 	ifaces   []*fakeIface
+	arp      map[string]string // the permanent MAC of each address
 	devfs    map[string]string // rules by ruleset
 	pf       map[string]string // output by arguments; nil: pf.ko is not loaded
 	linger   bool              // removed jails stay dying
@@ -54,7 +55,9 @@ type fakeIface struct {
 	inet, members                  []string
 	up                             bool
 	pair                           *fakeIface
-	routed                         bool // the jail has a default route
+	router                         string          // of the jail's default route
+	flags                          map[string]bool // as a member of a bridge
+	static                         string          // the MAC that its bridge has for it
 }
 
 // fakeAttach records this process as a member of a fake jail. While the FIFO "slow" exists, it
@@ -85,6 +88,7 @@ func newFakeHost(t testing.TB) *fakeHost {
 			t.Fatal(err)
 		}
 	}
+	h.arp = map[string]string{}
 	h.devfs = map[string]string{"1": "100 hide\n", "4": "100 include 1\n200 include 2\n"}
 	h.pf = map[string]string{"-s info": "Status: Enabled", "-s nat": `rdr-anchor "keel-ingress" all`}
 	var err error
@@ -178,6 +182,8 @@ func (h *fakeHost) response(argv []string) response {
 			return h.inJail(append([]string{args[1], argv[0]}, args[2:]...)...)
 		}
 		return h.ifconfig("", args...)
+	case arpPath:
+		return h.neighbours(args[1:]...)
 	case jlsPath:
 		return h.jls(slices.Contains(args, "-d"))
 	case jailPath:
@@ -281,7 +287,7 @@ func (h *fakeHost) jail(args ...string) response {
 			if i.vnet == args[1] && h.linger {
 				i.vnet = "dying"
 			} else if i.vnet == args[1] {
-				i.vnet, i.inet, i.routed = "", nil, false
+				i.vnet, i.inet, i.router = "", nil, ""
 			}
 		}
 		delete(h.jails, args[1])
@@ -305,6 +311,12 @@ func (h *fakeHost) jail(args ...string) response {
 	h.nextJail++
 	h.jails[name] = jailInfo{h.nextJail, root}
 	h.mounts = append(h.mounts, [3]string{"devfs", root + "/dev", "devfs"})
+	if set["mount.fdescfs"] == "true" {
+		h.mounts = append(h.mounts, [3]string{"fdescfs", root + "/dev/fd", "fdescfs"})
+	}
+	if set["mount.procfs"] == "true" {
+		h.mounts = append(h.mounts, [3]string{"proc", root + "/proc", "procfs"})
+	}
 	return response{}
 }
 
@@ -317,17 +329,7 @@ func (h *fakeHost) inJail(args ...string) response {
 	if argv[0] == ifconfigPath {
 		return h.ifconfig(name, argv[1:]...)
 	}
-	for _, i := range h.ifaces {
-		if i.vnet != name || len(i.inet) == 0 {
-			continue
-		}
-		if i.routed {
-			return fails("route: message indicates error: File exists\nadd net default: gateway %s fib 0: route already in table", argv[3])
-		}
-		i.routed = true
-		return response{out: "add net default: gateway " + argv[3] + "\n"}
-	}
-	return fails("route: message indicates error: Network is unreachable")
+	return h.route(name, argv[1:]...)
 }
 
 func (h *fakeHost) rctl(args ...string) response {

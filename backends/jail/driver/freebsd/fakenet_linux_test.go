@@ -2,6 +2,7 @@ package freebsd
 
 import (
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -10,7 +11,7 @@ import (
 // ifconfig runs on the host, or in a jail.
 func (h *fakeHost) ifconfig(vnet string, args ...string) response {
 	if args[0] == "-a" {
-		return response{out: h.interfaces()}
+		return response{out: h.interfaces(h.ifaces, "")}
 	}
 	if len(args) == 4 && args[1] == "create" && args[2] == "description" {
 		return h.newInterface(args[0], args[3])
@@ -21,6 +22,12 @@ func (h *fakeHost) ifconfig(vnet string, args ...string) response {
 	i := h.iface(vnet, args[0])
 	if i == nil {
 		return fails("ifconfig: interface %s does not exist", args[0])
+	}
+	if len(args) == 1 {
+		return response{out: h.interfaces([]*fakeIface{i}, vnet)}
+	}
+	if args[1] == "addr" {
+		return h.bridgeTable(i)
 	}
 	for args = args[1:]; len(args) > 0; args = args[1:] {
 		word := args[0]
@@ -60,6 +67,16 @@ func (h *fakeHost) ifconfig(vnet string, args ...string) response {
 				return fails("ifconfig: BRDGADD %s: No such file or directory", value)
 			}
 			i.members = append(i.members, value)
+			h.iface("", value).flags = map[string]bool{"LEARNING": true, "DISCOVER": true}
+		case "private":
+			h.iface("", value).flags["PRIVATE"] = true
+		case "-learn":
+			delete(h.iface("", value).flags, "LEARNING")
+		case "-discover":
+			delete(h.iface("", value).flags, "DISCOVER")
+		case "static":
+			args = args[1:]
+			h.iface("", value).static = args[0]
 		case "inet":
 			if slices.Contains(args, "-alias") {
 				i.inet = slices.DeleteFunc(i.inet, func(p string) bool { return strings.HasPrefix(p, value+"/") })
@@ -72,6 +89,7 @@ func (h *fakeHost) ifconfig(vnet string, args ...string) response {
 				args = args[1:]
 			} else {
 				i.inet = nil
+				i.router = "" // routes go with their address
 			}
 			i.inet = append(i.inet, value)
 		default:
@@ -108,11 +126,64 @@ func (h *fakeHost) newInterface(kind, description string) response {
 	}
 }
 
-// interfaces prints those of the host.
-func (h *fakeHost) interfaces() string {
+// route runs route(8) in a jail.
+func (h *fakeHost) route(jail string, args ...string) response {
+	at := slices.IndexFunc(h.ifaces, func(i *fakeIface) bool { return i.vnet == jail })
+	if at < 0 {
+		return fails("route: message indicates error: Network is unreachable")
+	}
+	i := h.ifaces[at]
+
+	switch {
+	case args[0] == "add" && len(i.inet) == 0:
+		return fails("route: message indicates error: Network is unreachable")
+	case args[0] == "add" && args[1] == "-host":
+	case args[0] == "add" && i.router != "":
+		return fails("route: message indicates error: File exists")
+	case args[0] == "add":
+		i.router = args[2]
+	case i.router == "":
+		return fails("route: route has not been found")
+	case args[0] == "delete":
+		i.router = ""
+	default:
+		return response{out: "   route to: 0.0.0.0\n    gateway: " + i.router + "\n        fib: 0\n"}
+	}
+
+	return response{}
+}
+
+// neighbours runs arp(8).
+func (h *fakeHost) neighbours(args ...string) (r response) {
+	switch args[0] {
+	case "-S":
+		h.arp[args[1]] = args[2]
+	case "-d":
+		delete(h.arp, args[1])
+	default:
+		for address, mac := range h.arp {
+			r.out += fmt.Sprintf("? (%s) at %s on %s permanent [bridge]\n", address, mac, args[1])
+		}
+	}
+
+	return r
+}
+
+func (h *fakeHost) bridgeTable(bridge *fakeIface) (r response) {
+	for _, member := range bridge.members {
+		if mac := h.iface("", member).static; mac != "" {
+			r.out += fmt.Sprintf("%s Vlan0 %s 0 flags=1<STATIC>\n", mac, member)
+		}
+	}
+
+	return r
+}
+
+// interfaces prints those of the host, or of a jail.
+func (h *fakeHost) interfaces(list []*fakeIface, vnet string) string {
 	var b strings.Builder
-	for _, i := range h.ifaces {
-		if i.vnet != "" {
+	for _, i := range list {
+		if i.vnet != vnet {
 			continue
 		}
 		flags := "8802<BROADCAST,SIMPLEX,MULTICAST>"
@@ -129,7 +200,8 @@ func (h *fakeHost) interfaces() string {
 			fmt.Fprintf(&b, "\tinet %s netmask 0x%08x broadcast 0.0.0.0\n", p.Addr(), ^uint32(0)<<(32-p.Bits()))
 		}
 		for _, member := range i.members {
-			fmt.Fprintf(&b, "\tmember: %s flags=143<LEARNING,DISCOVER,AUTOEDGE,AUTOPTP>\n\t        ifmaxaddr 0 port 12 priority 128 path cost 2000\n", member)
+			fmt.Fprintf(&b, "\tmember: %s flags=143<%s>\n", member, strings.Join(slices.Sorted(maps.Keys(h.iface("", member).flags)), ","))
+			b.WriteString("\t        port 8 priority 128 path cost 2000 vlan protocol 802.1q\n")
 		}
 		if i.kind != "" {
 			fmt.Fprintf(&b, "\tgroups: %s\n", i.kind)

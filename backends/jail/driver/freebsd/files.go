@@ -93,22 +93,32 @@ func (m mounts) mountFile(ctx context.Context, source, root string, f driver.Fil
 	return m.nullfs(ctx, source, root, f.Path, true, nil)
 }
 
-// unmountRuntime unmounts /dev and the files of a removed jail, which jail(8) leaves mounted.
+// unmountRuntime unmounts /dev, /proc and the files of a removed jail, which jail(8) leaves mounted.
 func (m *system) unmountRuntime(ctx context.Context, root string) error {
 	list, err := mounts{m}.List(ctx)
 	for _, one := range slices.Backward(list) {
-		isFile := strings.HasPrefix(one.Source, m.jailDir("")) && strings.HasPrefix(one.Target, root+"/")
-		if isFile || one.Target == root+"/dev" {
-			err := (mounts{m}).Unmount(ctx, one.Target)
-			if err != nil && !errors.Is(err, driver.ErrNotMounted) {
-				return err
-			}
-
-			m.removePlaceholder(root, strings.TrimPrefix(one.Target, root))
+		if !m.isRuntimeMount(one, root) {
+			continue
 		}
+
+		err := (mounts{m}).Unmount(ctx, one.Target)
+		if err != nil && !errors.Is(err, driver.ErrNotMounted) {
+			return err
+		}
+
+		m.removePlaceholder(root, strings.TrimPrefix(one.Target, root))
 	}
 
 	return err
+}
+
+// isRuntimeMount includes what an operator has mounted below /dev, which would keep that busy.
+func (m *system) isRuntimeMount(mount driver.Mounted, root string) bool {
+	isFile := strings.HasPrefix(mount.Source, m.jailDir("")) && strings.HasPrefix(mount.Target, root+"/")
+	inDev := strings.HasPrefix(mount.Target+"/", root+"/dev/")
+	isProc := mount.Target == root+"/proc" && !path.IsAbs(mount.Source) // a volume has a path
+
+	return isFile || inDev || isProc
 }
 
 // removePlaceholder is best effort, because a damaged root must not prevent a stop.

@@ -47,6 +47,8 @@ func New(o Options) driver.Driver {
 
 	return driver.Driver{
 		OS:               "freebsd",
+		SoftMemoryLimits: true,
+		CPULimitPause:    cpuLimitPause,
 		Jails:            jails{h},
 		Datasets:         datasets{h},
 		Mounts:           mounts{h},
@@ -63,10 +65,12 @@ type system struct {
 	lost      sync.Map               // by jail: the process whose exit status was not recorded
 
 	cleanStaging sync.Once
+	checkedLinks checkedLinks
 }
 
 // Programs of the base system.
 const (
+	arpPath      = "/usr/sbin/arp"
 	daemonPath   = "/usr/sbin/daemon"
 	ifconfigPath = "/sbin/ifconfig"
 	jailPath     = "/usr/sbin/jail"

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/netip"
 	"reflect"
 	"slices"
 	"strings"
@@ -13,23 +12,9 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 )
 
-// directFrontends returns the frontends that pf serves. It leaves out the replicas on this host,
-// whose replies would cross the bridge without passing pf.
+// directFrontends returns the frontends that pf serves.
 func directFrontends(c driver.Cluster) (direct []driver.Frontend) {
-	remote := func(replicas []netip.AddrPort) (others []netip.AddrPort) {
-		for _, replica := range replicas {
-			if !c.Subnet.Contains(replica.Addr()) {
-				others = append(others, replica)
-			}
-		}
-
-		return others
-	}
-
 	for _, frontend := range c.Frontends {
-		frontend.Replicas = remote(frontend.Replicas)
-		frontend.Draining = remote(frontend.Draining)
-
 		if len(frontend.Replicas)+len(frontend.Draining) > 0 {
 			direct = append(direct, frontend)
 		}
@@ -48,9 +33,10 @@ func frontendRules(frontends []driver.Frontend) (text []byte) {
 		var pool []string
 		for _, replica := range frontend.Replicas {
 			pool = append(pool, replica.Addr().String())
+			text = appendHairpin(text, frontend.Protocol, replica)
 		}
 
-		text = fmt.Appendf(text, "rdr pass on %s inet proto %s from any to %s port %d -> { %s } port %d round-robin\n",
+		text = fmt.Appendf(text, "rdr on %s inet proto %s from any to %s port %d -> { %s } port %d round-robin\n",
 			apijail.DefaultBridge, frontend.Protocol, frontend.Address.Addr(), frontend.Address.Port(),
 			strings.Join(pool, ", "), frontend.Replicas[0].Port())
 	}
@@ -72,7 +58,7 @@ func (n network) configureFrontends(ctx context.Context, c driver.Cluster) error
 		return err
 	}
 
-	if loaded != stored.Loaded || !reflect.DeepEqual(wanted, stored.Frontends) {
+	if stored.fingerprint(loaded) != stored.Loaded || !reflect.DeepEqual(wanted, stored.Frontends) {
 		if err := n.updateRedirects(ctx, func(r *redirects) { r.Frontends = wanted }); err != nil {
 			return err
 		}

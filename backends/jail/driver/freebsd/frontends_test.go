@@ -25,7 +25,13 @@ func TestFrontendRules(t *testing.T) {
 		},
 	}
 
-	const want = "rdr pass on keel0 inet proto tcp from any to 10.79.0.9 port 80 -> { 10.78.1.2, 10.78.2.2 } port 80 round-robin\n"
+	const want = `nat inet proto tcp from 10.78.0.2 to 10.78.0.2 port 80 -> 192.0.0.8
+rdr on keel0 inet proto tcp from any to 10.79.0.8 port 80 -> { 10.78.0.2 } port 80 round-robin
+nat inet proto tcp from 10.78.0.2 to 10.78.0.2 port 80 -> 192.0.0.8
+nat inet proto tcp from 10.78.1.2 to 10.78.1.2 port 80 -> 192.0.0.8
+nat inet proto tcp from 10.78.2.2 to 10.78.2.2 port 80 -> 192.0.0.8
+rdr on keel0 inet proto tcp from any to 10.79.0.9 port 80 -> { 10.78.0.2, 10.78.1.2, 10.78.2.2 } port 80 round-robin
+`
 
 	if got := string(frontendRules(directFrontends(cluster))); got != want {
 		t.Errorf("got %q, want %q", got, want)

@@ -5,6 +5,7 @@ package freebsd
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"os"
 	"os/exec"
@@ -63,7 +64,7 @@ func (h realHost) clean(t *testing.T) {
 			t.Fatalf("remove what a test left: %v", err)
 		}
 	}
-	for _, link := range []string{"kl000000000001", "kl000000000002"} {
+	for _, link := range []string{"kl000000000001", "kl000000000002", "kl000000000003"} {
 		must(d.Network.Detach(ctx, link))
 	}
 	for _, name := range []string{"ka", "ka-b", "kb"} {
@@ -115,6 +116,7 @@ func TestHost_contract(t *testing.T) {
 			return New(h.options)
 		},
 		Restart: func(*testing.T, driver.Driver) driver.Driver { return New(h.options) },
+		Traffic: traffic(),
 		Exit: func(t *testing.T, d driver.Driver, name string) {
 			list, err := d.Jails.List(t.Context())
 			if err != nil {
@@ -186,6 +188,7 @@ func TestHost_messages(t *testing.T) {
 		{"an interface that is not there", "does not exist", []string{ifconfigPath, "kl000000000002a", "destroy"}},
 		{"a member that is on its bridge", "File exists", []string{ifconfigPath, "keel9999", "addm", "kl000000000001a"}},
 		{"a route that is there", "File exists", []string{routePath, "-j", "ka", "add", "default", "10.99.1.1"}},
+		{"a route that is not there", noRoute, []string{routePath, "-j", "ka", "delete", "192.0.2.0/24"}},
 		{"limits that are not there", "No such process", []string{rctlPath, "-r", "jail:kb"}},
 		{"a value that the kernel does not have", "unknown oid", []string{sysctlPath, "-n", "kern.keel"}},
 		{"a module that is not loaded", "can't find module", []string{kldstatPath, "-m", "keel"}},
@@ -240,95 +243,53 @@ func TestHost_jail(t *testing.T) {
 	})
 }
 
-// TestHost_service: a jail outlives a killed agent, which is started again, and a stopped one.
-func TestHost_service(t *testing.T) {
-	h := newRealHost(t)
-	try := func(argv ...string) (string, error) {
-		out, err := exec.Command(argv[0], argv[1:]...).CombinedOutput()
-		return strings.TrimSpace(string(out)), err
-	}
-	must := func(argv ...string) string {
-		t.Helper()
-		out, err := try(argv...)
-		if err != nil {
-			t.Fatalf("%v: %v: %s", argv, err, out)
-		}
-		return out
-	}
-	const service, keel = "/usr/sbin/service", "/usr/local/bin/keel"
-	if _, err := os.Stat("/usr/local/etc/rc.d/keel_jail_agent"); err != nil {
-		parts.Missing(t, "the package of Keel on this host", "pkg add keel-VERSION-freebsd-ARCH.pkg")
-	}
-	if _, err := try(service, "keel_jail_agent", "onestatus"); err == nil {
-		t.Fatal("the agent is running: stop it first")
-	}
-	document := t.TempDir() + "/jail.yaml"
-	err := os.WriteFile(document, []byte("apiVersion: keel/v1\nkind: Jail\nmetadata: {name: vm-test}\nspec:\n  image: base/"+strings.SplitN(h.image, "/keel/base/", 2)[1]+`
-  command: [/bin/sleep, "1000"]
-  network: {vnet: true, bridge: keel9999, address: 10.99.1.5/24}
-  resources: {cpu: 1, memory: 64M}
-  restartPolicy: Never
-  user: www
-  workingDir: /tmp
-  env: [{name: TOKEN, value: secret, sensitive: true}]
-  files: [{path: /etc/greeting, content: hello}]
-  ports: [{containerPort: 8080, hostPort: 18080}]
-  parameters: {sysvshm: new, allow.raw_sockets: "true"}
-  volumes: [{name: vm-test, mountPath: /etc/mtree, size: 64M, readOnly: true}]
-  readinessProbe: {exec: {command: ["true"]}}
-`), 0o600)
+// shell runs a script on the host, and returns its output.
+func shell(t *testing.T, script string) string {
+	t.Helper()
+
+	out, err := exec.Command("/bin/sh", "-ec", script).CombinedOutput()
 	if err != nil {
-		t.Fatal(err)
-	}
-	process := func() string { return must("/bin/pgrep", "-j", must(jlsPath, "-j", "keel-vm-test", "jid"), "sleep") }
-	agent := func() string {
-		daemon, _ := os.ReadFile("/var/run/keel_jail_agent.pid") // the service may be starting
-		pid, _ := try("/bin/pgrep", "-P", strings.TrimSpace(string(daemon)))
-		return pid
-	}
-	responses := func() bool {
-		_, err := try(keel, "get", "jails")
-		return err == nil
+		t.Fatalf("%s: %v\n%s", script, err, out)
 	}
 
-	must(service, "keel_jail_agent", "onestart")
-	defer must(service, "keel_jail_agent", "onestop")
-	becomes(t, "the agent responds", responses)
-	must(keel, "apply", "-f", document, "--wait")
-	if got := must(keel, "exec", "vm-test", "--", "sh", "-c", "echo $(id -un) $PWD $TOKEN $(cat /etc/greeting)"); got != "www /tmp secret hello" {
-		t.Errorf("the workload sees %q", got)
+	return strings.TrimSpace(string(out))
+}
+
+func traffic() *contract.Traffic {
+	return &contract.Traffic{
+		Serve: "while :; do hostname | nc -N -l 80; done",
+		Impersonate: func(own, victim driver.Link) string {
+			// A new address is announced to all. The ping makes the bridge see the MAC.
+			return fmt.Sprintf("ifconfig %[1]sb ether %[2]s; ifconfig %[1]sb inet %[3]s alias; "+
+				"ping -c 1 -t 1 -S %[4]s 10.99.1.7", own.Name, victim.MACs[1], victim.Address, victim.Address.Addr())
+		},
+		Disconnect: func(own driver.Link) []string {
+			end := "ifconfig " + own.Name + "b "
+
+			return []string{
+				end + "inet -alias",
+				end + "inet 10.99.1.77/24",
+				end + "down",
+				end + "ether 02:00:00:00:00:77",
+				end + "name other",
+				"route delete default",
+				"route change default 127.0.0.1",
+			}
+		},
+		Neighbour: func(t *testing.T) func(string) string {
+			t.Cleanup(func() { shell(t, "ifconfig epair9999a destroy; jail -R neighbour") })
+			shell(t, `ifconfig epair9999 create
+				ifconfig epair9999a inet `+contract.HostAddress+`/24 up
+				jail -c name=neighbour path=/ persist vnet vnet.interface=epair9999b
+				ifconfig -j neighbour epair9999b inet `+contract.NeighbourAddress+`/24 up`)
+
+			return func(script string) string {
+				return shell(t, "jexec neighbour sh -c '"+script+"' 2>/dev/null || :")
+			}
+		},
+		BlockNeighbour: func(t *testing.T) {
+			t.Cleanup(func() { shell(t, "pfctl -f /etc/pf.conf") })
+			shell(t, "(cat /etc/pf.conf; echo block in from "+contract.NeighbourAddress+") | pfctl -f -")
+		},
 	}
-	for what, script := range map[string]string{
-		"files are read-only":              "! touch /etc/greeting",
-		"volumes are seeded and read-only": "test -s /etc/mtree/BSD.root.dist && ! touch /etc/mtree/new",
-		"parameters are set":               "ping -c1 10.99.1.1",
-	} {
-		if out, err := try(keel, "exec", "--user", "root", "vm-test", "--", "sh", "-c", script); err != nil {
-			t.Errorf("%s: %v: %s", what, err, out)
-		}
-	}
-	if rules := must(pfctlPath, "-a", anchor, "-s", "nat"); !strings.Contains(rules, "18080 -> 10.99.1.5") {
-		t.Errorf("the anchor has %q", rules)
-	}
-	command, first := process(), agent()
-	must(killPath, "-KILL", first)
-	becomes(t, "another agent responds", func() bool { return agent() != first && responses() })
-	if now := process(); now != command {
-		t.Errorf("after a crash of the agent the jail runs %s, not %s", now, command)
-	}
-	must(service, "keel_jail_agent", "onestop")
-	if pid := agent(); pid != "" {
-		t.Errorf("the stopped service has the process %s", pid)
-	}
-	if now := process(); now != command {
-		t.Errorf("without an agent the jail runs %s, not %s", now, command)
-	}
-	must(service, "keel_jail_agent", "onestart")
-	becomes(t, "the agent responds", responses)
-	if _, err := try(keel, "exec", "vm-test", "--", "dd", "if=/dev/zero", "of=/dev/null", "bs=256m", "count=2000"); err == nil {
-		t.Error("a process survived four times the memory limit")
-	}
-	must(zfsPath, "snapshot", h.options.Pool+"/keel/jails/vm-test@backup")
-	must(keel, "delete", "jail", "vm-test", "--wait")
-	must(keel, "volume", "rm", "vm-test")
 }

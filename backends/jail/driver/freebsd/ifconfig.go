@@ -5,6 +5,7 @@ import (
 	"math/bits"
 	"net"
 	"net/netip"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -18,8 +19,8 @@ type iface struct {
 	up          bool
 	bridge      bool
 	mac         driver.MAC
-	addresses   [][]string // the words after inet
-	members     []string   // of a bridge
+	addresses   [][]string          // the words after inet
+	members     map[string][]string // of a bridge, with their flags
 }
 
 // parseInterfaces parses the output of ifconfig -a. Lines of an interface are indented.
@@ -38,7 +39,7 @@ func parseInterfaces(out string) (map[string]*iface, error) {
 				return nil, fmt.Errorf("list interfaces: ifconfig prints %q", line)
 			}
 
-			i = &iface{name: name, up: strings.Contains(f[1], "<UP") || strings.Contains(f[1], ",UP")}
+			i = &iface{name: name, up: slices.Contains(parseFlags(f[1]), "UP"), members: map[string][]string{}}
 			all[name] = i
 			continue
 		}
@@ -68,12 +69,20 @@ func (i *iface) read(f []string) {
 	case "inet":
 		i.addresses = append(i.addresses, f[1:])
 	case "member:":
-		i.members = append(i.members, f[1])
+		i.members[f[1]] = parseFlags(strings.Join(f[2:], " "))
 	case "groups:":
 		for _, group := range f[1:] {
 			i.bridge = i.bridge || group == "bridge"
 		}
 	}
+}
+
+// parseFlags returns the names in a text such as "flags=8843<UP,BROADCAST>".
+func parseFlags(text string) []string {
+	_, list, _ := strings.Cut(text, "<")
+	list, _, _ = strings.Cut(list, ">")
+
+	return strings.Split(list, ",")
 }
 
 // parseMAC returns zeros for an invalid text.

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/supervisor"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/statefile"
 	"github.com/tlspu/keel/core/wait"
@@ -204,7 +205,7 @@ func (j jails) running(
 	for name, c := range there {
 		r := runs[name]
 		p := processes[runs[name].PID]
-		running := driver.Running{Root: c.root, Started: r.Started, Exit: r.Exit}
+		running := driver.Running{Root: c.root, Started: j.began(name, r), Exit: r.Exit}
 
 		switch {
 		case r.Err != nil:
@@ -224,6 +225,7 @@ func (j jails) running(
 			// A command that is slow to enter its jail must not be started a second time.
 			if r.Parent != 0 && p.parent == r.Parent && !p.zombie {
 				running.Alive = true
+				running.Starting = true
 				running.PID = r.PID
 			}
 		}
@@ -232,6 +234,20 @@ func (j jails) running(
 	}
 
 	return list, changing, nil
+}
+
+// began returns when a command entered its jail, or until then when its process was started.
+func (j jails) began(name string, run supervisor.Run) time.Time {
+	if run.Started.IsZero() {
+		return run.Started
+	}
+
+	info, err := os.Stat(j.jailDir(name) + commandFile)
+	if err != nil || info.ModTime().Before(run.Started) {
+		return run.Started
+	}
+
+	return info.ModTime()
 }
 
 func (j jails) Create(ctx context.Context, c driver.Config) error {
@@ -310,7 +326,7 @@ func (j jails) checkDevfs(ctx context.Context, ruleset string) error {
 		ruleset)
 }
 
-// prepareRoot mounts the root and the jail's files, and creates the mount point for /dev.
+// prepareRoot mounts the root and the jail's files, and creates the mount points of jail(8).
 func (j jails) prepareRoot(ctx context.Context, c driver.Config) error {
 	if err := j.mountDataset(ctx, c.Root); err != nil {
 		return err
@@ -324,16 +340,15 @@ func (j jails) prepareRoot(ctx context.Context, c driver.Config) error {
 		return err
 	}
 
-	err := j.inRoot(c.Root, func(tree *host.Tree) error {
-		if links := tree.Symlinks("/dev"); len(links) > 0 { // jail(8) would follow it on the host
-			return fmt.Errorf("%s%s is a symlink of the image: replace it by a directory", c.Root, links[0])
-		}
+	mountPoints := []string{"/dev"}
+	if c.Parameters["mount.procfs"] == "true" {
+		mountPoints = append(mountPoints, "/proc")
+	}
 
-		_, err := tree.Mkdir("/dev", 0o755)
-		return err
-	})
-	if err != nil {
-		return err
+	for _, dir := range mountPoints {
+		if err := j.makeMountPoint(c.Root, dir); err != nil {
+			return err
+		}
 	}
 
 	for i, f := range c.Files {
@@ -344,6 +359,19 @@ func (j jails) prepareRoot(ctx context.Context, c driver.Config) error {
 	}
 
 	return nil
+}
+
+// makeMountPoint creates a directory on which jail(8) mounts something. It rejects a symlink, which
+// jail(8) would follow on the host.
+func (j jails) makeMountPoint(root, dir string) error {
+	return j.inRoot(root, func(tree *host.Tree) error {
+		if links := tree.Symlinks(dir); len(links) > 0 {
+			return fmt.Errorf("%s%s is a symlink of the image: replace it by a directory", root, links[0])
+		}
+
+		_, err := tree.Mkdir(dir, 0o755)
+		return err
+	})
 }
 
 // Destroy waits until the killed processes are gone, which use the root until then.

@@ -8,15 +8,37 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/command"
 )
 
-// rules maps the resource and action of an rctl(8) rule to its amount. memoryuse:deny is accepted
-// but not enforced, and vmemoryuse would break programs that reserve more than they use.
+// cpuLimitPause is how long pcpu:deny can stop a process. Once a second, the kernel decides whether
+// a process that is over its limit may run again; see racctd in sys/kern/kern_racct.c.
+const cpuLimitPause = 10 * time.Second
+
+// The resource and action of Keel's rctl(8) rules.
+//
+// The kernel adds up the resident memory of a jail's processes, so it counts a shared page once for
+// each of them. That is harmless with deny, which only makes it page out, but sigkill ends a
+// database that is far below its limit. vmemoryuse would break programs that reserve more than they
+// use.
+const (
+	cpuRule        = "pcpu:deny"
+	softMemoryRule = "memoryuse:deny"
+	hardMemoryRule = "memoryuse:sigkill"
+	processRule    = "maxproc:deny"
+)
+
+// rules maps each rule to its amount.
 func rules(l *driver.Limits) map[string]*int64 {
-	return map[string]*int64{"pcpu:deny": &l.CPU, "memoryuse:sigkill": &l.Memory, "maxproc:deny": &l.PIDs}
+	return map[string]*int64{
+		cpuRule:        &l.CPU,
+		softMemoryRule: &l.Memory,
+		hardMemoryRule: &l.Memory,
+		processRule:    &l.PIDs,
+	}
 }
 
 // rctl runs rctl(8). Limits are enabled at boot, so a kernel without them is not queried
@@ -75,6 +97,7 @@ func parseLimits(out string) (map[string]driver.Limits, error) {
 			*limit = n
 		}
 
+		l.HardMemory = l.HardMemory || rule == hardMemoryRule
 		list[f[1]] = l
 	}
 
@@ -96,12 +119,16 @@ func (j jails) setLimits(ctx context.Context, name string, l driver.Limits) erro
 	subject := "jail:" + name + ":"
 	amounts := rules(&l)
 
-	// older versions set that rule
-	remove := []string{"-r", subject + "memoryuse:deny"}
+	unwanted := hardMemoryRule
+	if l.HardMemory {
+		unwanted = softMemoryRule
+	}
+
+	remove := []string{"-r"}
 	add := []string{"-a"}
 	for _, rule := range slices.Sorted(maps.Keys(amounts)) {
 		remove = append(remove, subject+rule)
-		if amount := *amounts[rule]; amount > 0 {
+		if amount := *amounts[rule]; amount > 0 && rule != unwanted {
 			add = append(add, fmt.Sprintf("%s%s=%d", subject, rule, amount))
 		}
 	}

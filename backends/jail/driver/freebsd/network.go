@@ -11,9 +11,13 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 )
 
-// A link is a pair of epair interfaces: NAMEa is on the host, NAMEb in the jail. What the
-// host cannot see of the jail's end is in the description of the host's end. An interface
-// without such a description is not Keel's.
+// A link is a pair of epair interfaces: NAMEa is on the host, NAMEb in the jail. The description
+// of the host's end says what the jail's end should have. An interface without such a description
+// is not Keel's.
+//
+// Root in a jail can change its end at will, so the host learns nothing from it. It has static
+// entries for the address and the MAC, and the bridge passes no frame from one jail to another.
+// A jail has a /32 address, and reaches its neighbours through the gateway.
 type network struct{ *system }
 
 // A mark is the description of an interface that belongs to Keel:
@@ -88,7 +92,7 @@ func (n network) interfaces(ctx context.Context) (*hostNet, error) {
 			h.marks[name] = m
 		}
 
-		for _, member := range i.members {
+		for member := range i.members {
 			h.on[member] = name
 		}
 	}
@@ -114,7 +118,22 @@ func (n network) List(ctx context.Context) (driver.Net, error) {
 		return driver.Net{}, err
 	}
 
-	net := driver.Net{
+	net, err := h.describe()
+	if err != nil {
+		return driver.Net{}, err
+	}
+
+	if err := n.checkLinks(ctx, h, net.Links); err != nil {
+		return driver.Net{}, err
+	}
+
+	err = n.listPorts(ctx, &net)
+	return net, err
+}
+
+// describe returns the bridges and links, as far as the host's interfaces show them.
+func (h *hostNet) describe() (net driver.Net, err error) {
+	net = driver.Net{
 		Bridges: map[string][]netip.Prefix{},
 		Host:    map[string][]netip.Prefix{},
 		Links:   map[string]driver.Link{},
@@ -151,12 +170,16 @@ func (n network) List(ctx context.Context) (driver.Net, error) {
 		net.Links[m.name] = l
 	}
 
-	err = n.listPorts(ctx, &net)
-	return net, err
+	return net, nil
 }
 
 func (n network) Prune(ctx context.Context) error {
-	net, err := n.List(ctx)
+	h, err := n.interfaces(ctx)
+	if err != nil {
+		return err
+	}
+
+	net, err := h.describe()
 	if err != nil {
 		return err
 	}
@@ -289,18 +312,35 @@ func (n network) attach(ctx context.Context, l driver.Link) error {
 		return err
 	}
 
-	outside := end != nil
-	if made == nil || made.name != outer {
-		if err := n.pair(ctx, h, l); err != nil {
+	paired := made != nil && made.name == outer
+	if paired && end == nil && n.lacksEnd(ctx, l) {
+		if err := n.set(ctx, outer, "destroy"); err != nil {
 			return err
 		}
 
-		m.mac = l.MACs[1]
-		outside = true
+		return n.attach(ctx, l)
 	}
 
-	return n.connect(ctx, l, mark{l.Name, l.Jail, m.mac, l.Address}, h.on[outer] == l.Bridge, outside)
+	if paired {
+		l.MACs[1] = m.mac
+	} else if err := n.pair(ctx, h, l); err != nil {
+		return err
+	}
+
+	outside := !paired || end != nil
+
+	return n.connect(ctx, l, h.on[outer] == l.Bridge, outside)
 }
+
+// lacksEnd reports whether a jail has renamed its end of a link, or given it away.
+func (n network) lacksEnd(ctx context.Context, l driver.Link) bool {
+	_, err := n.query(ctx, ifconfigPath, "-j", l.Jail, l.Name+"b")
+
+	return failed(err, noInterface)
+}
+
+// noInterface is the error of ifconfig for a name that it does not find.
+const noInterface = "does not exist"
 
 // gateway adds the gateway's address to a bridge. Without alias it would replace that of
 // another network.
@@ -346,27 +386,44 @@ func (n network) pair(ctx context.Context, h *hostNet, l driver.Link) error {
 
 // connect connects a pair to the bridge and the jail. member reports that the host's end is
 // on the bridge already, and outside that the other end is not in the jail yet.
-func (n network) connect(ctx context.Context, l driver.Link, m mark, member, outside bool) error {
+func (n network) connect(ctx context.Context, l driver.Link, member, outside bool) error {
 	outer := l.Name + "a"
 	inner := l.Name + "b"
+	address := l.Address.Addr().String()
+	gateway := l.Gateway.Addr().String()
+	mac := l.MACs[1].String()
+	description := mark{name: l.Name, jail: l.Jail, mac: l.MACs[1], address: l.Address}
 
 	var steps [][]string
 	if !member {
 		steps = append(steps, []string{ifconfigPath, l.Bridge, "addm", outer})
 	}
 
-	steps = append(steps, []string{ifconfigPath, outer, "up"})
+	steps = append(steps,
+		[]string{ifconfigPath, l.Bridge, "private", outer, "-learn", outer, "-discover", outer, "static", outer, mac},
+		[]string{arpPath, "-n", "-S", address, mac},
+		[]string{ifconfigPath, outer, "up"},
+	)
+
 	if outside {
 		steps = append(steps, []string{ifconfigPath, inner, "vnet", l.Jail})
+	} else {
+		steps = append(steps,
+			[]string{ifconfigPath, "-j", l.Jail, inner, "ether", mac},
+			[]string{routePath, "-j", l.Jail, "delete", "default"},
+		)
 	}
 
 	steps = append(steps,
 		[]string{ifconfigPath, "-j", l.Jail, "lo0", "inet", "127.0.0.1/8", "up"},
-		[]string{ifconfigPath, "-j", l.Jail, inner, "inet", l.Address.String(), "up"},
-		[]string{routePath, "-j", l.Jail, "add", "default", l.Gateway.Addr().String()},
-		[]string{ifconfigPath, outer, "description", m.String()})
+		[]string{ifconfigPath, "-j", l.Jail, inner, "inet", address + "/32", "up"},
+		[]string{routePath, "-j", l.Jail, "add", "-host", gateway, "-iface", inner},
+		[]string{routePath, "-j", l.Jail, "add", "default", gateway},
+		[]string{ifconfigPath, outer, "description", description.String()},
+	)
+
 	for _, argv := range steps {
-		if _, err := n.do(ctx, argv...); unless(err, "File exists") != nil {
+		if _, err := n.do(ctx, argv...); unless(err, "File exists", noRoute) != nil {
 			return err
 		}
 	}
@@ -374,19 +431,44 @@ func (n network) connect(ctx context.Context, l driver.Link, m mark, member, out
 	return nil
 }
 
+// noRoute is the error of route(8) for a route that is not in the table.
+const noRoute = "route has not been found"
+
 // Detach destroys the host's end, and with it the other one. A running jail must lose its
 // end first: removing the jail would return it to the host.
 func (n network) Detach(ctx context.Context, link string) error {
+	if err := n.detach(ctx, link); err != nil {
+		return fmt.Errorf("detach %s: %w", link, err)
+	}
+	return nil
+}
+
+func (n network) detach(ctx context.Context, link string) error {
 	h, err := n.interfaces(ctx)
-	if err == nil {
-		if i, _ := h.marked(link); i != nil {
-			err = unless(n.set(ctx, i.name, "destroy"), "does not exist")
+	if err != nil {
+		return err
+	}
+
+	i, m := h.marked(link)
+	if i == nil {
+		return nil
+	}
+
+	if m.address.IsValid() && !h.addressReused(m) {
+		// An entry that stays is harmless, because the next link with this address replaces it.
+		_, _ = n.do(ctx, arpPath, "-n", "-d", m.address.Addr().String())
+	}
+
+	return unless(n.set(ctx, i.name, "destroy"), noInterface)
+}
+
+// addressReused reports whether another link has the address of this one.
+func (h *hostNet) addressReused(m mark) bool {
+	for _, other := range h.marks {
+		if other.name != m.name && other.address.Addr() == m.address.Addr() {
+			return true
 		}
 	}
 
-	if err != nil {
-		return fmt.Errorf("detach %s: %w", link, err)
-	}
-
-	return nil
+	return false
 }

@@ -1,7 +1,9 @@
 package freebsd
 
 import (
+	"maps"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 
@@ -102,7 +104,7 @@ func TestParseMounts(t *testing.T) {
 func TestParseLimits(t *testing.T) {
 	parses(t, parseLimits, []shape[map[string]driver.Limits]{
 		{name: "both, and those of others", out: "jail:keel-web:pcpu:deny=200\njail:keel-web:memoryuse:sigkill=1073741824\nuser:www:maxproc:deny=10\njail:keel-web:memoryuse:log=5\njail:keel-web:maxproc:deny=9\n",
-			want: map[string]driver.Limits{"keel-web": {CPU: 200, Memory: 1 << 30, PIDs: 9}}},
+			want: map[string]driver.Limits{"keel-web": {CPU: 200, Memory: 1 << 30, PIDs: 9, HardMemory: true}}},
 		{name: "the lowest of several counts", out: "jail:a:pcpu:deny=200\njail:a:pcpu:deny=50\njail:a:pcpu:deny=100/jail\n", want: map[string]driver.Limits{"a": {CPU: 50}}},
 		{name: "none", out: "", want: map[string]driver.Limits{}},
 		{name: "rounded", out: "jail:a:memoryuse:sigkill=78M\n", wantErr: "rctl prints"},
@@ -149,7 +151,7 @@ func TestParseInterfaces(t *testing.T) {
 		t.Errorf("got %+v", all)
 	}
 	keel0 := all["keel0"]
-	if diff := cmp.Diff([]string{"kl0123456789aba", "bge1"}, keel0.members); diff != "" || !keel0.bridge {
+	if diff := cmp.Diff([]string{"bge1", "kl0123456789aba"}, slices.Sorted(maps.Keys(keel0.members))); diff != "" || !keel0.bridge {
 		t.Error(keel0, diff)
 	}
 	addresses, err := keel0.prefixes()

@@ -24,8 +24,8 @@ type redirects struct {
 	Links map[string]redirect `json:"links"`
 	// Frontends are those of the cluster that bypass the proxy.
 	Frontends []driver.Frontend `json:"frontends,omitempty"`
-	// Loaded is what pfctl printed after the rules were loaded. Comparing with it avoids parsing
-	// that output, which differs between releases. It is empty while a change is in progress.
+	// Loaded is the fingerprint after the rules were loaded. Comparing with it avoids parsing
+	// what pfctl prints, which differs between releases. It is empty while a change is in progress.
 	Loaded string `json:"loaded"`
 }
 
@@ -34,25 +34,60 @@ type redirect struct {
 	Ports   []apijail.Port `json:"ports"`
 }
 
-// rules returns the anchor in the syntax of pf.conf(5).
+const (
+	// localTag marks the host's own connections to a published port. All others have the anchor's name.
+	localTag = "keel-local"
+	// hairpinSource is what a jail sees as the client when it is redirected to itself. It
+	// is the dummy address of RFC 7600, which only has to lead the replies through the host.
+	hairpinSource = "192.0.0.8"
+)
+
+// rules returns the anchor in the syntax of pf.conf(5). It lets nobody in: the operator's filter
+// rules decide who reaches a published port.
 func (r redirects) rules() (text []byte) {
 	text = frontendRules(r.Frontends)
+	if len(r.Links) == 0 {
+		return text
+	}
+
+	text = append(text, "no rdr inet from any to 127.0.0.0/8\n"...)
 
 	for _, link := range slices.Sorted(maps.Keys(r.Links)) {
-		for _, p := range r.Links[link].Ports {
-			if p.HostIP == "" {
-				// (self) includes the virtual IPs on the bridge, whose services may have the same port.
-				text = fmt.Appendf(text, "no rdr inet proto %s from any to (%s) port %d\n",
-					p.Network(), apijail.DefaultBridge, p.HostPort)
-			}
-
-			text = fmt.Appendf(text, "rdr pass inet proto %s from any to %s port %d -> %s port %d\n",
-				p.Network(), cmp.Or(p.HostIP, "(self)"), p.HostPort, r.Links[link].Address, p.ContainerPort)
+		for _, port := range r.Links[link].Ports {
+			text = appendRedirect(text, port, r.Links[link].Address)
 		}
 	}
 
-	return text
+	// pf translates a reply only as it leaves an interface, so those for the host take a turn through
+	// lo0. net.pf.filter_local would do that too, but subjects all of the host's own traffic to rules
+	// that were not written for it.
+	return append(text, "pass out quick reply-to (lo0 127.0.0.1) inet tagged "+localTag+"\n"...)
 }
+
+func appendRedirect(text []byte, port apijail.Port, jail netip.Addr) []byte {
+	protocol := "inet proto " + port.Network()
+	published := fmt.Sprintf("%s from any to %s port %d", protocol, cmp.Or(port.HostIP, "(self)"), port.HostPort)
+	target := fmt.Sprintf("%s port %d", jail, port.ContainerPort)
+
+	if port.HostIP == "" {
+		// (self) includes the virtual IPs on the bridge, whose services may have the same port.
+		text = fmt.Appendf(text, "no rdr %s from any to (%s) port %d\n", protocol, apijail.DefaultBridge, port.HostPort)
+	}
+
+	text = fmt.Appendf(text, "rdr on lo0 %s tag %s -> %s\n", published, localTag, target)
+	text = fmt.Appendf(text, "rdr %s tag %s -> %s\n", published, anchor, target)
+
+	return appendHairpin(text, port.Network(), netip.AddrPortFrom(jail, uint16(port.ContainerPort)))
+}
+
+// appendHairpin adds the rule for a jail that is redirected to itself, and would not reply through pf.
+func appendHairpin(text []byte, protocol string, jail netip.AddrPort) []byte {
+	return fmt.Appendf(text, "nat inet proto %s from %s to %[2]s port %d -> %s\n",
+		protocol, jail.Addr(), jail.Port(), hairpinSource)
+}
+
+// fingerprint changes with the rules in the kernel, and with those that Keel would load.
+func (r redirects) fingerprint(loaded string) string { return string(r.rules()) + loaded }
 
 func (n network) redirectsFile() string { return n.Dir + "/ports.json" }
 
@@ -81,6 +116,11 @@ func unlessNoPF(err error) error {
 // anchorRules returns the anchor as pfctl prints it.
 func (n network) anchorRules(ctx context.Context) (string, error) {
 	out, err := n.query(ctx, pfctlPath, "-a", anchor, "-s", "nat")
+	if err == nil {
+		var filter string
+		filter, err = n.query(ctx, pfctlPath, "-a", anchor, "-s", "rules")
+		out += filter
+	}
 
 	// These are the errors for an anchor that nothing references or has loaded.
 	return out, unless(
@@ -114,7 +154,7 @@ func (n network) listPorts(ctx context.Context, net *driver.Net) error {
 		return err
 	}
 
-	net.FirewallModified = loaded != r.Loaded
+	net.FirewallModified = r.fingerprint(loaded) != r.Loaded
 	if active, err := n.anchorActive(ctx); !active || net.FirewallModified {
 		return err
 	}
@@ -185,10 +225,12 @@ func (n network) updateRedirects(ctx context.Context, change func(*redirects)) e
 		return os.Remove(n.redirectsFile())
 	}
 
-	r.Loaded, err = n.anchorRules(ctx)
+	loaded, err := n.anchorRules(ctx)
 	if err != nil {
 		return err
 	}
+
+	r.Loaded = r.fingerprint(loaded)
 
 	return saveState(ctx, n.redirectsFile(), r)
 }

@@ -55,7 +55,7 @@ func ready() transcript {
 		"/sbin/zfs get -Hp -o value type tank":                    "filesystem\n",
 		"/sbin/zfs get -Hp -o value mountpoint,mounted tank/keel": "/tank/keel\nyes\n",
 		"/sbin/pfctl -s info":                                     "Status: Enabled for 0 days 00:26:05           Debug: Urgent\n\nState Table                          Total             Rate\n",
-		"/sbin/pfctl -s nat":                                      "nat on vtnet0 inet from 10.0.0.0/16 to any -> (vtnet0) round-robin\nrdr-anchor \"keel-ingress\" all\n",
+		"/sbin/pfctl -s nat":                                      "nat on vtnet0 inet from 10.0.0.0/16 to any -> (vtnet0) round-robin\nnat-anchor \"keel-ingress\" all\nrdr-anchor \"keel-ingress\" all\n",
 		"/sbin/pfctl -s rules":                                    "block drop in log all\nanchor \"keel-ingress\" all\npass quick on keel0 all flags S/SA keep state\n",
 	}
 }
@@ -66,7 +66,7 @@ func hostWith(t *testing.T, without ...string) string {
 	root := t.TempDir()
 	for _, path := range []string{
 		"/bin/kill", "/bin/pkill", "/bin/ps", "/sbin/ifconfig", "/sbin/mount", "/sbin/route", "/sbin/umount", "/sbin/zfs",
-		"/usr/bin/rctl", "/usr/sbin/daemon", "/usr/sbin/jail", "/usr/sbin/jexec", "/usr/sbin/jls",
+		"/usr/bin/rctl", "/usr/sbin/arp", "/usr/sbin/daemon", "/usr/sbin/jail", "/usr/sbin/jexec", "/usr/sbin/jls",
 	} {
 		err := os.MkdirAll(filepath.Join(root, filepath.Dir(path)), 0o755)
 		if err == nil && !slices.Contains(without, path) {
@@ -82,7 +82,7 @@ func hostWith(t *testing.T, without ...string) string {
 func TestPreflight(t *testing.T) {
 	const (
 		notPermitted = "!devfs rule: ioctl DEVFSIO_RGETNEXT: Operation not permitted"
-		noPF         = "run kldload -n pf, add the lines of /usr/local/share/examples/keel/pf.conf to /etc/pf.conf, and run sysrc pf_enable=YES && service pf start"
+		noPF         = "run keel apply -f " + recipe
 	)
 	tests := []struct {
 		name      string
@@ -140,7 +140,7 @@ func TestPreflight(t *testing.T) {
 			"/sbin/pfctl -s nat":   "",
 			"/sbin/pfctl -s rules": "block drop in log all\npass in on keel01 all flags S/SA keep state\nanchor \"keel-ingress/a\" all\n",
 		}, want: []checkResult{{"firewall", missing,
-			`add to /etc/pf.conf, and run service pf reload: rdr-anchor "keel-ingress"; anchor "keel-ingress"; pass quick on keel0`}}},
+			`add to /etc/pf.conf, and run service pf reload: nat-anchor "keel-ingress"; rdr-anchor "keel-ingress"; anchor "keel-ingress"; pass on keel0`}}},
 		{name: "not root", code: 13, responses: transcript{"/sbin/devfs rule -s 4 show": notPermitted, "/sbin/pfctl -s info": "!pfctl: /dev/pf: Permission denied"},
 			want: []checkResult{
 				{"device rules for jails", unknown, "run keel as root: run /sbin/devfs rule -s 4 show: exit status 1: devfs rule: ioctl DEVFSIO_RGETNEXT: Operation not permitted"},
@@ -190,19 +190,20 @@ ok      device rules for jails
 	}
 }
 
-// The example that preflight refers to contains the lines that it requires.
-func TestPreflight_exampleOfPF(t *testing.T) {
-	text, err := os.ReadFile("../../../../deploy/freebsd/pf.conf")
+// The recipe that preflight refers to contains the lines that it requires.
+func TestPreflight_recipeHasTheRules(t *testing.T) {
+	text, err := os.ReadFile("../../../../deploy/freebsd/jail-host.yaml")
 	if err != nil {
 		t.Fatal(err)
 	}
 	responses := ready()
-	responses["/sbin/pfctl -s nat"], responses["/sbin/pfctl -s rules"] = "", ""
+	responses["/sbin/pfctl -s nat"] = ""
+	responses["/sbin/pfctl -s rules"] = "block drop all\n"
 	do, err := (&system{Options: Options{Run: responses}}).firewall(t.Context())
 	_, lines, _ := strings.Cut(do, "service pf reload: ")
 	for line := range strings.SplitSeq(lines, "; ") {
-		if line == "" || !strings.Contains(string(text), "\n"+line+"\n") {
-			t.Errorf("%v: the example lacks %q", err, line)
+		if line == "" || !strings.Contains(string(text), "  "+line+"\n") {
+			t.Errorf("%v: the recipe lacks %q", err, line)
 		}
 	}
 }

@@ -100,8 +100,8 @@ func (m *system) programs(context.Context) (string, error) {
 	var absent []string
 
 	paths := []string{
-		daemonPath, ifconfigPath, jailPath, jlsPath, killPath, mountPath, pkillPath, psPath, rctlPath,
-		routePath, umountPath, zfsPath,
+		arpPath, daemonPath, ifconfigPath, jailPath, jlsPath, killPath, mountPath, pkillPath, psPath,
+		rctlPath, routePath, umountPath, zfsPath,
 	}
 	for _, path := range paths {
 		_, err := view.Stat(path)
@@ -202,35 +202,43 @@ func (m *system) forwarding(ctx context.Context) (string, error) {
 	return "run sysrc gateway_enable=YES && sysctl net.inet.ip.forwarding=1", nil
 }
 
-// firewall checks that pf is on, and has the lines of deploy/freebsd/pf.conf.
+// recipe prepares a host. The package installs it.
+const recipe = "/usr/local/share/examples/keel/jail-host.yaml"
+
+// firewall checks that pf is on, evaluates Keel's anchor, and does not block all traffic of jails.
 func (m *system) firewall(ctx context.Context) (string, error) {
 	info, err := m.query(ctx, pfctlPath, "-s", "info")
 	if unlessNoPF(err) != nil {
 		return "", err
 	}
 	if !strings.Contains(info, "Status: Enabled") {
-		return "run kldload -n pf, add the lines of /usr/local/share/examples/keel/pf.conf to /etc/pf.conf, and run sysrc pf_enable=YES && service pf start", nil
+		return "run keel apply -f " + recipe, nil
+	}
+
+	translation, err := m.query(ctx, pfctlPath, "-s", "nat")
+	if err != nil {
+		return "", err
+	}
+
+	filter, err := m.query(ctx, pfctlPath, "-s", "rules")
+	if err != nil {
+		return "", err
+	}
+
+	shown := func(pattern string) bool {
+		return regexp.MustCompile("(?m)^" + pattern).MatchString(translation + filter)
 	}
 
 	var absent []string
-
-	rules := []struct {
-		list  string
-		shown string
-		line  string
-	}{
-		{"nat", `(?m)^rdr-anchor "keel-ingress"`, `rdr-anchor "keel-ingress"`},
-		{"rules", `(?m)^anchor "keel-ingress"`, `anchor "keel-ingress"`},
-		{"rules", `(?m)^pass .*\bon keel0\b`, "pass quick on keel0"},
+	for _, kind := range []string{"nat-anchor", "rdr-anchor", "anchor"} {
+		if line := kind + ` "` + anchor + `"`; !shown(line) {
+			absent = append(absent, line)
+		}
 	}
-	for _, rule := range rules {
-		out, err := m.query(ctx, pfctlPath, "-s", rule.list)
-		if err != nil {
-			return "", err
-		}
-		if !regexp.MustCompile(rule.shown).MatchString(out) {
-			absent = append(absent, rule.line)
-		}
+
+	blocksByDefault := shown(`block( drop| return| in| log)* all$`)
+	if blocksByDefault && !shown(`pass .*\bon keel0\b`) {
+		absent = append(absent, "pass on keel0")
 	}
 
 	if len(absent) == 0 {

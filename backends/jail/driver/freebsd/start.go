@@ -44,6 +44,11 @@ func (j jails) start(ctx context.Context, name string, c driver.Command) error {
 		return err
 	}
 
+	// The time of the new commandFile must not be taken for that of the last command.
+	if err := j.Runs.Clear(name); err != nil {
+		return err
+	}
+
 	argv, err := j.prepare(ctx, j.jailDir(name)+commandFile, there, c)
 	if err != nil {
 		return err
@@ -60,7 +65,8 @@ func (j jails) start(ctx context.Context, name string, c driver.Command) error {
 	return err
 }
 
-// commandFile has the processSpec of the last Start, in the jail's directory.
+// commandFile has the processSpec of the last Start, in the jail's directory. Its modification time
+// is when the command entered the jail.
 const commandFile = "/command.json"
 
 func (j jails) Exec(ctx context.Context, name string, c driver.Command, s command.Streams) (status int, err error) {

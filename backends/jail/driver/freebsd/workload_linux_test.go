@@ -28,6 +28,7 @@ func newFixture(t *testing.T) *fixture {
 	h := newFakeHost(t)
 	f := &fixture{t, New(h.options()), h, driver.Config{Name: "ka", Root: "/zroot/keel/jails/ka"}, driver.Link{
 		Name: "kl1", Jail: "ka", Bridge: "keel0", Address: netip.MustParsePrefix("10.0.0.2/24"), Gateway: netip.MustParsePrefix("10.0.0.1/24"),
+		MACs: [2]driver.MAC{{2, 1}, {2, 2}},
 	}}
 	f.must(f.Datasets.Clone(t.Context(), "zroot/keel/base/x", f.config.Root[1:], 0))
 	return f
@@ -140,14 +141,96 @@ func TestDestroy_dyingJail(t *testing.T) {
 	f.must(f.Datasets.Destroy(t.Context(), f.config.Root[1:]))
 }
 
-func TestLimits_replaceTheUnenforcedMemoryRule(t *testing.T) {
+func TestLimits_killOnlyOnRequest(t *testing.T) {
 	f := newFixture(t)
 	f.create()
-	f.host.rules = []string{"jail:ka:memoryuse:deny=9"}
-	before, err := f.Jails.Limits(t.Context())
-	f.must(err, f.Jails.SetLimits(t.Context(), "ka", driver.Limits{Memory: 9}))
-	if rules := strings.Join(f.host.rules, " "); len(before) > 0 || rules != "jail:ka:memoryuse:sigkill=9" {
-		t.Errorf("before: %v; after: %s", before, rules)
+
+	steps := []struct {
+		limits driver.Limits
+		want   string
+	}{
+		{driver.Limits{Memory: 9, HardMemory: true}, "jail:ka:memoryuse:sigkill=9"},
+		{driver.Limits{Memory: 9}, "jail:ka:memoryuse:deny=9"},
+		{driver.Limits{}, ""},
+	}
+
+	for _, step := range steps {
+		f.must(f.Jails.SetLimits(t.Context(), "ka", step.limits))
+		listed, err := f.Jails.Limits(t.Context())
+		f.must(err)
+
+		if rules := strings.Join(f.host.rules, " "); rules != step.want || listed["ka"] != step.limits {
+			t.Errorf("%+v: the rules are %q, and listed as %+v", step.limits, rules, listed["ka"])
+		}
+	}
+}
+
+func TestList_findsBrokenLinks(t *testing.T) {
+	tests := map[string]func(h *fakeHost){
+		"no route":      func(h *fakeHost) { h.iface("ka", "kl1b").router = "" },
+		"another route": func(h *fakeHost) { h.iface("ka", "kl1b").router = "10.0.0.11" },
+		"no address":    func(h *fakeHost) { h.iface("ka", "kl1b").inet = nil },
+		"down":          func(h *fakeHost) { h.iface("ka", "kl1b").up = false },
+		"another MAC":   func(h *fakeHost) { h.iface("ka", "kl1b").ether = "02:00:00:00:00:77" },
+		"renamed":       func(h *fakeHost) { h.iface("ka", "kl1b").name = "other" },
+		"host end down": func(h *fakeHost) { h.iface("", "kl1a").up = false },
+		"not private":   func(h *fakeHost) { delete(h.iface("", "kl1a").flags, "PRIVATE") },
+		"learning":      func(h *fakeHost) { h.iface("", "kl1a").flags["LEARNING"] = true },
+		"no static MAC": func(h *fakeHost) { h.iface("", "kl1a").static = "" },
+		"no ARP entry":  func(h *fakeHost) { clear(h.arp) },
+	}
+
+	for name, damage := range tests {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t)
+			f.create()
+			damage(f.host)
+
+			if f.net().Links["kl1"].Fault == "" {
+				t.Error("the link is listed as working")
+			}
+
+			f.must(f.Network.Attach(t.Context(), f.link))
+
+			if l := f.net().Links["kl1"]; l.Fault+l.Unknown != "" {
+				t.Errorf("after the repair: %+v", l)
+			}
+		})
+	}
+}
+
+func TestDestroy_unmountsDescriptorsAndProcesses(t *testing.T) {
+	f := newFixture(t)
+	f.config.Parameters = map[string]string{"mount.fdescfs": "true", "mount.procfs": "true"}
+	f.create()
+
+	f.must(f.Jails.Destroy(t.Context(), "ka"))
+
+	for _, mount := range f.host.mounts {
+		if strings.HasPrefix(mount[1], f.config.Root+"/") {
+			t.Errorf("still mounted: %v", mount)
+		}
+	}
+
+	f.must(os.RemoveAll(f.host.root+f.config.Root+"/proc"), os.Symlink("/etc", f.host.root+f.config.Root+"/proc"))
+
+	if err := f.Jails.Create(t.Context(), f.config); err == nil || !strings.Contains(err.Error(), "is a symlink") {
+		t.Errorf("with a symlink for /proc: %v", err)
+	}
+}
+
+func TestList_countsACommandFromItsEntry(t *testing.T) {
+	f := newFixture(t)
+	f.create()
+	f.must(f.Jails.Start(t.Context(), "ka", driver.Command{Argv: blockingCommand(t)}))
+
+	list, err := f.Jails.List(t.Context())
+	f.must(err)
+	launched, err := f.host.runs.Last("ka")
+	f.must(err)
+
+	if running := list["ka"]; running.Starting || !running.Started.After(launched.Started) {
+		t.Errorf("got %+v, but its process was launched at %v", running, launched.Started)
 	}
 }
 
@@ -168,9 +251,7 @@ func TestPublish_reportsOnlyPortsInEffect(t *testing.T) {
 			f := newFixture(t)
 			f.create()
 			f.must(f.Network.Publish(t.Context(), f.link, ports))
-			if got := f.host.pf[shown]; got != "no rdr inet proto tcp from any to (keel0) port 8080\n"+
-				"rdr pass inet proto tcp from any to (self) port 8080 -> 10.0.0.2 port 80\n"+
-				"rdr pass inet proto udp from any to 192.0.2.1 port 53 -> 10.0.0.2 port 53\n" {
+			if got := f.host.pf[shown]; !strings.Contains(got, "udp from any to 192.0.2.1 port 53 tag keel-ingress -> 10.0.0.2 port 53") {
 				t.Errorf("rules:\n%s", got)
 			}
 			if tt.change(f.host); len(f.net().Ports) > 0 {
@@ -189,10 +270,16 @@ func TestPublish_ingress(t *testing.T) {
 	f := newFixture(t)
 	f.create()
 	f.must(f.Network.Publish(t.Context(), f.link, apijail.IngressPorts()))
-	const want = `no rdr inet proto tcp from any to (keel0) port 80
-rdr pass inet proto tcp from any to (self) port 80 -> 10.0.0.2 port 80
+	const want = `no rdr inet from any to 127.0.0.0/8
+no rdr inet proto tcp from any to (keel0) port 80
+rdr on lo0 inet proto tcp from any to (self) port 80 tag keel-local -> 10.0.0.2 port 80
+rdr inet proto tcp from any to (self) port 80 tag keel-ingress -> 10.0.0.2 port 80
+nat inet proto tcp from 10.0.0.2 to 10.0.0.2 port 80 -> 192.0.0.8
 no rdr inet proto tcp from any to (keel0) port 443
-rdr pass inet proto tcp from any to (self) port 443 -> 10.0.0.2 port 443
+rdr on lo0 inet proto tcp from any to (self) port 443 tag keel-local -> 10.0.0.2 port 443
+rdr inet proto tcp from any to (self) port 443 tag keel-ingress -> 10.0.0.2 port 443
+nat inet proto tcp from 10.0.0.2 to 10.0.0.2 port 443 -> 192.0.0.8
+pass out quick reply-to (lo0 127.0.0.1) inet tagged keel-local
 `
 	if got := f.host.pf["-a keel-ingress -s nat"]; got != want {
 		t.Errorf("got\n%swant\n%s", got, want)

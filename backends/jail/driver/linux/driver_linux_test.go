@@ -3,6 +3,7 @@ package linux_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"os"
 	"os/exec"
@@ -78,6 +79,35 @@ func openClean(t *testing.T) driver.Driver {
 	return d
 }
 
+func traffic() *contract.Traffic {
+	return &contract.Traffic{
+		Serve: "nc -ll -p 80 -e hostname",
+		Impersonate: func(_, victim driver.Link) string {
+			return fmt.Sprintf("ip link set eth0 address %s; ip addr add %s dev eth0; arping -U -c 1 -I eth0 %s",
+				victim.MACs[1], victim.Address, victim.Address.Addr())
+		},
+		Neighbour: func(t *testing.T) func(string) string {
+			t.Cleanup(func() { shell(t, "ip link del uplink; ip netns del neighbour") })
+			shell(t, `ip netns add neighbour
+				ip link add uplink type veth peer name eth0 netns neighbour
+				ip addr add `+contract.HostAddress+`/24 dev uplink
+				ip link set uplink up
+				ip -n neighbour addr add `+contract.NeighbourAddress+`/24 dev eth0
+				ip -n neighbour link set eth0 up`)
+
+			return func(script string) string {
+				return shell(t, "nsenter --net=/run/netns/neighbour busybox sh -c '"+script+"' 2>/dev/null || :")
+			}
+		},
+		BlockNeighbour: func(t *testing.T) {
+			t.Cleanup(func() { shell(t, "nft delete table inet operator") })
+			shell(t, `nft add table inet operator
+				nft add chain inet operator forward '{ type filter hook forward priority 0; }'
+				nft add rule inet operator forward ip saddr `+contract.NeighbourAddress+` drop`)
+		},
+	}
+}
+
 func TestDriver(t *testing.T) {
 	machine.OnHost(t, machine.Options{Root: "jails-root", Containers: true}, func(t *testing.T) {
 		const image = "local/keel/base/busybox"
@@ -93,6 +123,7 @@ func TestDriver(t *testing.T) {
 				must(t, os.WriteFile(d.Datasets.Path("local/keel/test/"+name)+"/exit", nil, 0o644))
 			},
 			Foreign: func(t *testing.T, _ driver.Driver, name string) { shell(t, "ip link add "+name+"a type bridge") },
+			Traffic: traffic(),
 		})
 		start := func(t *testing.T, d driver.Driver, name string) {
 			must(t, d.Datasets.Clone(t.Context(), image, "local/keel/test/"+name, 0))

@@ -1,0 +1,103 @@
+# Prepares a FreeBSD host for jails. It assumes the pool zroot.
+#
+# On a host that filters with pf already, it adds two marked blocks to /etc/pf.conf. They come before
+# your own filter rules, but after a default "block all", so your rules have the last word.
+apiVersion: keel.tlspu.io/v1alpha1
+kind: NodeConfig
+metadata:
+  name: jail-host
+spec:
+  resources:
+    - name: unused-firewall
+      type: command
+      params:
+        unless: test ! -s /etc/pf.conf || grep -q 'BEGIN Keel' /etc/pf.conf || pfctl -s Running || exit 1
+        command: echo 'pf is off, and /etc/pf.conf could lock you out. Start pf yourself, or move that file.'; exit 1
+
+    - {name: bridges, type: kmod, params: {module: if_bridge}}
+    - {name: links, type: kmod, params: {module: if_epair}}
+    - {name: firewall, type: kmod, params: {module: pf}}
+
+    - name: routing
+      type: sysctl
+      params:
+        values: |
+          net.inet.ip.forwarding = 1
+          # Jails reach each other through the host, which need not suggest a shorter way.
+          net.inet.ip.redirect = 0
+
+    - name: settings
+      type: block
+      params:
+        path: /etc/rc.conf
+        create: "true"
+        content: |
+          gateway_enable="YES"
+          devfs_load_rulesets="YES"
+
+    - name: device-rules
+      type: command
+      params:
+        unless: devfs rule -s 4 show | grep -q include
+        command: service devfs restart
+
+    - {name: mount-at-boot, type: service, params: {unit: zfs, enabled: "true"}}
+    - name: dataset
+      type: command
+      params:
+        unless: zfs list zroot/keel
+        command: zfs create -o mountpoint=/zroot/keel zroot/keel
+
+    # The interface to other hosts. Edit that file if it has no default route.
+    - name: uplink
+      type: command
+      params:
+        creates: /etc/pf.keel.conf
+        command: |
+          uplink=$(route -n get default | sed -n 's/^ *interface: //p')
+          echo "keel_uplink = \"${uplink:?the host has no default route}\"" >/etc/pf.keel.conf
+
+    - name: translation
+      type: block
+      params:
+        path: /etc/pf.conf
+        create: "true"
+        marker: "# {mark} Keel translation"
+        before: ^\s*(pass|block|match|anchor|antispoof)\b
+        validate: pfctl -nf %s
+        content: |
+          include "/etc/pf.keel.conf"
+          keel_cluster_cidr = "10.78.0.0/16"
+          keel_service_cidr = "10.79.0.0/16"
+          no nat on $keel_uplink inet from $keel_cluster_cidr to $keel_cluster_cidr
+          nat on $keel_uplink inet from (keel0:network) to any -> ($keel_uplink:0)
+          nat-anchor "keel-ingress"
+          rdr-anchor "keel-ingress"
+
+    - name: filter
+      type: block
+      params:
+        path: /etc/pf.conf
+        marker: "# {mark} Keel filter"
+        after: ^# END Keel translation|^\s*block(\s+(drop|return|in|out|log|all|on\s+\S+))*\s*(#.*)?$
+        validate: pfctl -nf %s
+        content: |
+          block in quick on $keel_uplink inet from any to $keel_service_cidr
+          pass on $keel_uplink inet from $keel_cluster_cidr to $keel_cluster_cidr
+          pass on keel0
+          pass tagged keel-ingress
+          anchor "keel-ingress"
+
+    - {name: pf, type: service, params: {unit: pf, enabled: "true", active: "true"}}
+  reload: [pf]
+---
+# Only the boot loader can turn resource limits on, so this asks for a reboot.
+apiVersion: keel.tlspu.io/v1alpha1
+kind: NodeConfig
+metadata:
+  name: jail-limits
+spec:
+  type: sysctl
+  params:
+    key: kern.racct.enable
+    value: "1"

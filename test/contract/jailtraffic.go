@@ -1,0 +1,283 @@
+package contract
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"net"
+	"net/netip"
+	"strings"
+	"testing"
+	"time"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/wait"
+)
+
+// The addresses of the link between the host and its neighbour, with the prefix length 24.
+const (
+	HostAddress      = "198.18.0.1"
+	NeighbourAddress = "198.18.0.2"
+)
+
+// Traffic lets the contract judge a real host's network by who gets which answer. The image must
+// have sh and nc.
+type Traffic struct {
+	// Serve is a script that answers each connection to TCP port 80 with the jail's host name.
+	Serve string
+	// Impersonate returns a script with which the root of a jail, which has the link own, tries
+	// everything to take over the traffic of the link victim. It may fail.
+	Impersonate func(own, victim driver.Link) string
+	// Disconnect returns scripts that each break the jail's link from inside. It is nil if a
+	// jail cannot do that.
+	Disconnect func(own driver.Link) []string
+	// Neighbour creates another machine with NeighbourAddress, gives the host HostAddress, and
+	// returns a function that runs a script there and returns its output.
+	Neighbour func(t *testing.T) (run func(script string) string)
+	// BlockNeighbour adds a rule to the operator's own firewall that blocks NeighbourAddress.
+	BlockNeighbour func(t *testing.T)
+}
+
+func (traffic *Traffic) scenarios() []jailScenario {
+	scenarios := []jailScenario{
+		{"traffic: everyone reaches a published port, until it is withdrawn", (*jailFixture).reachPublishedPort},
+		{"traffic: the operator's firewall applies to a published port", (*jailFixture).obeyFirewall},
+		{"traffic: no jail can take the address of another", (*jailFixture).keepAddress},
+		{"traffic: a port is not available beside a listener of the host", (*jailFixture).besideListener},
+	}
+
+	if traffic.Disconnect != nil {
+		const name = "traffic: a link that its jail has broken is noticed and repaired"
+		scenarios = append(scenarios, jailScenario{name, (*jailFixture).repairLink})
+	}
+
+	return scenarios
+}
+
+// A fetcher returns the answer of a TCP server, or "".
+type fetcher func(address string, port int) string
+
+const (
+	publishedPort = 18080
+	answerTimeout = 3 * time.Second
+)
+
+func fetchScript(address string, port int) string {
+	return fmt.Sprintf("nc -w %d %s %d </dev/null", int(answerTimeout.Seconds()), address, port)
+}
+
+func fromHost(address string, port int) string {
+	conn, err := net.DialTimeout("tcp", net.JoinHostPort(address, fmt.Sprint(port)), answerTimeout)
+	if err != nil {
+		return ""
+	}
+	defer conn.Close() //nolint:errcheck // nothing was written
+
+	_ = conn.SetDeadline(time.Now().Add(answerTimeout))
+	answer, _ := io.ReadAll(conn)
+
+	return strings.TrimSpace(string(answer))
+}
+
+func (b *jailFixture) fromJail(name string) fetcher {
+	return func(address string, port int) string { return b.script(name, fetchScript(address, port)) }
+}
+
+func (b *jailFixture) fromNeighbour() fetcher {
+	run := b.h.Traffic.Neighbour(b.T)
+
+	return func(address string, port int) string { return strings.TrimSpace(run(fetchScript(address, port))) }
+}
+
+// script runs a script as root of a jail, and returns its output whatever its exit status.
+func (b *jailFixture) script(name, script string) string {
+	b.Helper()
+
+	var out bytes.Buffer
+	shell := driver.Command{Argv: []string{"/bin/sh", "-c", script}}
+
+	_, err := b.d.Jails.Exec(b.Context(), name, shell, command.Streams{Out: &out, Err: io.Discard})
+	b.do(err)
+
+	return strings.TrimSpace(out.String())
+}
+
+// server creates a jail on a link that answers with its name.
+func (b *jailFixture) server(l driver.Link) {
+	b.Helper()
+	b.jail(l.Jail)
+	b.bridge()
+
+	b.do(b.d.Network.Attach(b.Context(), l))
+	b.do(b.d.Jails.Start(b.Context(), l.Jail, driver.Command{Argv: []string{"/bin/sh", "-c", b.h.Traffic.Serve}}))
+	b.reaches("the host", fromHost, l.Address.Addr().String(), 80, l.Jail)
+}
+
+func (b *jailFixture) publish(l driver.Link) {
+	b.Helper()
+	b.do(b.d.Network.Publish(b.Context(), l, []apijail.Port{{ContainerPort: 80, HostPort: publishedPort}}))
+}
+
+// reaches asks until there is an answer, because a server may be between two connections. The first
+// answer must be the right one.
+func (b *jailFixture) reaches(who string, ask fetcher, address string, port int, want string) {
+	b.Helper()
+
+	var got string
+	_ = wait.Poll{Interval: 100 * time.Millisecond, Timeout: 30 * time.Second}.Until(b.Context(), func() (bool, error) {
+		got = ask(address, port)
+		return got != "", nil
+	})
+
+	if got != want {
+		b.Errorf("%s asked %s:%d and got %q, want %q", who, address, port, got, want)
+	}
+}
+
+func (b *jailFixture) cannotReach(who string, ask fetcher, address string, port int) {
+	b.Helper()
+
+	if got := ask(address, port); got != "" {
+		b.Errorf("%s asked %s:%d and got %q, want no answer", who, address, port, got)
+	}
+}
+
+func secondLink() driver.Link {
+	return link("kl000000000002", "kb", "10.99.1.6/24", "10.99.1.1/24")
+}
+
+func (b *jailFixture) reachPublishedPort() {
+	neighbour := b.fromNeighbour()
+	b.server(firstLink())
+	b.server(secondLink())
+	b.publish(firstLink())
+
+	b.reaches("a neighbour", neighbour, HostAddress, publishedPort, "ka")
+	b.reaches("another jail", b.fromJail("kb"), HostAddress, publishedPort, "ka")
+	b.reaches("the jail itself", b.fromJail("ka"), HostAddress, publishedPort, "ka")
+	b.reaches("the host", fromHost, HostAddress, publishedPort, "ka")
+	b.reaches("another jail", b.fromJail("kb"), "10.99.1.5", 80, "ka")
+
+	b.do(b.d.Network.Publish(b.Context(), firstLink(), nil))
+	b.cannotReach("a neighbour", neighbour, HostAddress, publishedPort)
+}
+
+func (b *jailFixture) obeyFirewall() {
+	neighbour := b.fromNeighbour()
+	b.server(firstLink())
+	b.publish(firstLink())
+	b.reaches("a neighbour", neighbour, HostAddress, publishedPort, "ka")
+
+	b.h.Traffic.BlockNeighbour(b.T)
+
+	b.reaches("the host", fromHost, "10.99.1.5", 80, "ka")
+	b.cannotReach("a blocked neighbour", neighbour, HostAddress, publishedPort)
+}
+
+func (b *jailFixture) keepAddress() {
+	bystander := link("kl000000000003", "ka-b", "10.99.1.7/24", "10.99.1.1/24")
+	victim := firstLink()
+
+	neighbour := b.fromNeighbour()
+	b.server(victim)
+	b.server(secondLink())
+	b.server(bystander)
+	b.publish(victim)
+
+	check := func() {
+		b.Helper()
+		b.reaches("the host", fromHost, "10.99.1.5", 80, "ka")
+		b.reaches("a third jail", b.fromJail("ka-b"), "10.99.1.5", 80, "ka")
+		b.reaches("a neighbour", neighbour, HostAddress, publishedPort, "ka")
+	}
+
+	check() // which fills the caches that the attacker wants to change
+
+	// First only the address, then the MAC too, then the gateway.
+	gateway := driver.Link{Address: victim.Gateway, MACs: secondLink().MACs}
+	addressOnly := driver.Link{Address: victim.Address, MACs: secondLink().MACs}
+
+	for _, target := range []driver.Link{addressOnly, victim, gateway} {
+		b.script("kb", b.h.Traffic.Impersonate(secondLink(), target))
+		check()
+	}
+}
+
+func (b *jailFixture) repairLink() {
+	l := firstLink()
+	b.server(l)
+
+	for _, script := range b.h.Traffic.Disconnect(l) {
+		b.script("ka", script)
+
+		err := wait.Poll{Interval: 100 * time.Millisecond, Timeout: time.Minute}.Until(b.Context(), func() (bool, error) {
+			return b.net().Links[l.Name].Fault != "", nil
+		})
+		if err != nil {
+			b.Errorf("after %q the link is still listed as working", script)
+		}
+
+		b.do(b.d.Network.Attach(b.Context(), l))
+		b.hasLink(l)
+		b.reaches("the host", fromHost, "10.99.1.5", 80, "ka")
+	}
+}
+
+func (b *jailFixture) besideListener() {
+	b.h.Traffic.Neighbour(b.T)
+
+	tests := []struct {
+		listener  string
+		hostIP    string
+		available bool
+	}{
+		{listener: "", hostIP: ""},
+		{listener: "0.0.0.0", hostIP: ""},
+		{listener: "0.0.0.0", hostIP: HostAddress},
+		{listener: HostAddress, hostIP: ""},
+		{listener: HostAddress, hostIP: HostAddress},
+		{listener: "127.0.0.1", hostIP: HostAddress, available: true},
+	}
+
+	for _, protocol := range []string{"TCP", "UDP"} {
+		for _, tt := range tests {
+			port := apijail.Port{HostIP: tt.hostIP, HostPort: publishedPort, Protocol: protocol}
+			b.do(driver.CheckPort(port))
+
+			listener := b.listen(port.Network(), tt.listener)
+			err := driver.CheckPort(port)
+			b.do(listener.Close())
+
+			if (err == nil) != tt.available {
+				b.Errorf("%s port %q beside a listener on %q: got %v", protocol, tt.hostIP, tt.listener, err)
+			}
+		}
+	}
+}
+
+// listen opens publishedPort on the host. The empty address includes IPv6.
+func (b *jailFixture) listen(network, address string) (listener io.Closer) {
+	b.Helper()
+
+	if _, err := netip.ParseAddr(address); err == nil {
+		network += "4"
+	}
+
+	var config net.ListenConfig
+	var err error
+
+	ctx := b.Context()
+	target := net.JoinHostPort(address, fmt.Sprint(publishedPort))
+
+	if strings.HasPrefix(network, "udp") {
+		listener, err = config.ListenPacket(ctx, network, target)
+	} else {
+		listener, err = config.Listen(ctx, network, target)
+	}
+
+	b.do(err)
+
+	return listener
+}
