@@ -15,6 +15,7 @@ COMMIT := $(or $(shell $(GIT) rev-parse HEAD 2>/dev/null),unknown)
 # any directory.
 STAMP := -X github.com/tlspu/keel/cmd/cli.version=$(VERSION) -X github.com/tlspu/keel/cmd/cli.commit=$(COMMIT)
 BUILD := GOWORK=off $(GO) build -trimpath -buildvcs=false -ldflags '-s -w $(STAMP)'
+FOR_FREEBSD = GOOS=freebsd GOARCH=$(or $(FREEBSD_ARCH),amd64)
 PLATFORMS := linux-amd64 linux-arm64 freebsd-amd64 freebsd-arm64
 
 # The image is dated with the commit time, so that it is reproducible.
@@ -30,7 +31,7 @@ GORELEASER = $(FETCH) goreleaser helm syft && rm -rf dist && \
 	PATH='$(CACHE)/bin':"$$PATH" GOWORK=off GORELEASER_CURRENT_TAG='$(TAG)' MAKE='$(MAKE)' COMMIT='$(COMMIT)' \
 	SOURCE_DATE_EPOCH='$(TIME)' IMAGE='$(IMAGE)' PLATFORMS='$(PLATFORMS)' goreleaser release --timeout 2h
 
-.PHONY: go help build run test test-system test-short soak parts lint generate verify bench dist release image push clean
+.PHONY: go help build run test test-system test-freebsd test-short soak parts lint generate verify bench dist release image push clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## /{printf "%-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -40,7 +41,7 @@ go:
 	@command -v $(GO) >/dev/null || { \
 		echo "make: $(GO) is not in PATH: install Go $$(sed -n 's/^go //p' go.mod) or later from https://go.dev/dl, or add it: PATH=/usr/local/go/bin:\$$PATH make $(MAKECMDGOALS)" >&2; exit 1; }
 
-build run test test-system test-short soak parts lint generate verify bench dist release image push: | go
+build run test test-system test-freebsd test-short soak parts lint generate verify bench dist release image push: | go
 
 build: ## bin/keel, a static binary stamped with the version
 	@echo 'Compiling bin/keel: a few seconds when cached, several minutes the first time' >&2
@@ -55,6 +56,17 @@ test: $(TOOLS)/gotestsum ## run the unit, contract and model tests, and each pro
 
 test-system: $(TOOLS)/gotestsum ## run the system suites in full; for one, add SUITE=jails; needs make parts
 	@PATH='$(TOOLS)':"$$PATH" test/run.sh system $(SUITE)
+
+test-freebsd: ## test on disposable FreeBSD hosts: FREEBSD_HOSTS='root@a root@b' FREEBSD_BASE=base.txz
+	@[ -n '$(FREEBSD_HOSTS)' ] && [ -f '$(FREEBSD_BASE)' ] || \
+		{ echo 'make test-freebsd: set FREEBSD_HOSTS and FREEBSD_BASE; see docs/develop/testing.md' >&2; exit 1; }
+	@mkdir -p bin/freebsd
+	$(FOR_FREEBSD) $(BUILD) -o bin/freebsd/keel ./cmd/keel
+	$(FOR_FREEBSD) $(GO) build -o bin/freebsd/workload ./test/freebsd/workload
+	$(FOR_FREEBSD) $(GO) test -c -vet=off -tags freebsd_vm -o bin/freebsd/host.test ./backends/jail/driver/freebsd
+	$(GO) run ./tools/freebsdpkg -version v0.0.0 -time $(TIME) bin/freebsd/keel >bin/freebsd/keel.pkg
+	FREEBSD_FILES='$(CURDIR)/bin/freebsd' FREEBSD_BASE='$(abspath $(FREEBSD_BASE))' \
+		$(GO) test -count=1 -vet=off -v -tags freebsd_vm -timeout 90m -run '$(RUN)' ./test/freebsd
 
 test-short: $(TOOLS)/gotestsum ## run the unit tests: no root, no race detector
 	@$< --format-hide-empty-pkg --hide-summary=skipped -- -short ./api/... ./core/... ./plugins/... ./backends/... ./cmd/cli/...

@@ -1,4 +1,4 @@
-# Runs the freebsd_vm suite on a real FreeBSD kernel. See docs/develop/testing.md.
+# Runs make test-freebsd on a virtual machine. See docs/develop/testing.md.
 name: FreeBSD
 on:
   push:
@@ -22,22 +22,17 @@ jobs:
       - uses: actions/setup-go@v5
         with:
           go-version-file: go.mod
-      - name: Build the package and the tests
-        run: |
-          make dist PLATFORMS=freebsd-amd64
-          GOOS=freebsd go test -c -tags freebsd_vm -o dist/host.test ./backends/jail/driver/freebsd
+      # Afterwards, the machine is the SSH host "freebsd".
       - name: Boot FreeBSD
         uses: vmactions/freebsd-vm@v1
         with:
           release: ${{ matrix.release }}
           usesh: true
           copyback: false
-          run: sh .ci/freebsd-setup
-      # Resource limits can only be enabled at boot.
-      - name: Reboot
-        timeout-minutes: 10
-        run: |
-          ssh freebsd shutdown -r now || true
-          until [ "$(ssh -o ConnectTimeout=5 freebsd sysctl -n kern.racct.enable)" = 1 ]; do sleep 5; done
+          run: zpool list zroot || { truncate -s 10g /var/zroot && zpool create zroot /var/zroot; }
+      - name: Download the base system
+        env:
+          RELEASE: ${{ matrix.release }}
+        run: curl -fsSLO "https://download.freebsd.org/releases/amd64/$RELEASE-RELEASE/base.txz"
       - name: Test
-        run: ssh freebsd env CI=true KEEL_IMAGE=tank/keel/base/test /root/run-tests
+        run: make test-freebsd FREEBSD_HOSTS=freebsd FREEBSD_BASE=base.txz

@@ -1,0 +1,214 @@
+//go:build freebsd_vm
+
+package freebsd
+
+import (
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/x509"
+	"encoding/pem"
+	"fmt"
+	"sync"
+	"testing"
+	"time"
+)
+
+// operator makes keel manage the cluster instead of the host.
+const operator = "export KEEL_CONTEXT=/var/db/keel-controlplane/operator.json\n"
+
+var formed sync.Once
+
+// cluster returns two hosts that are the nodes node-0 and node-1. The first has the control plane.
+func cluster(t *testing.T) (first, second host) {
+	t.Helper()
+	nodes := hosts(t, 2)
+	first = nodes[0]
+
+	formed.Do(func() {
+		server := first.address() + ":7620"
+		first.run("sysrc keel_controlplane_advertise_addr=" + server)
+		first.run("service keel_controlplane enable; service keel_controlplane start")
+		first.eventually(operator + "keel get nodes")
+
+		for i, node := range nodes {
+			token := first.run(operator + "keel cluster token")
+			settings := fmt.Sprintf("jail-agent: {node-id: node-%d, join: [%q], token: %s}\n", i, server, token)
+
+			node.run("mkdir -p /etc/keel; install -m 600 /dev/null /etc/keel/keel.yaml")
+			node.write("/etc/keel/keel.yaml", []byte(settings))
+			node.run("service keel_jail_agent restart")
+			first.eventually(fmt.Sprintf(operator+"keel get nodes | grep 'node-%d .*Alive'", i))
+		}
+	})
+
+	return first, nodes[1]
+}
+
+// service writes web.yaml, which declares the Service web with two replicas.
+func (h host) service(command, dataPath string) {
+	h.Helper()
+
+	const document = `{apiVersion: keel/v1, kind: Service, metadata: {name: web}, spec: {
+  replicas: 2, port: 80, updateStrategy: RollingUpdate, dataPath: %s,
+  template: {image: base/system, command: %s, restartPolicy: Always}}}`
+
+	h.write("web.yaml", fmt.Appendf(nil, document, dataPath, command))
+}
+
+const applyService = operator + "keel apply -f web.yaml --wait"
+
+func (h host) startService(dataPath string) {
+	h.Helper()
+
+	h.service("[/bin/workload, serve, v1]", dataPath)
+	h.afterwards(operator + "keel delete service web --wait")
+	h.run(applyService)
+}
+
+// client starts a jail on a node, and returns the command that runs the workload there.
+func (h host) client(node string) (workload string) {
+	h.Helper()
+	name := "client-" + node
+
+	h.write(name+".yaml", []byte("{apiVersion: keel/v1, kind: Jail, metadata: {name: "+name+"}, "+
+		`spec: {image: base/system, command: [/bin/sleep, "10000"], restartPolicy: Always}}`))
+	h.run(operator + "keel apply -f " + name + ".yaml --wait --node " + node)
+	h.afterwards(operator + "keel delete jail " + name + " --wait")
+
+	return "jexec keel-" + name + " /bin/workload "
+}
+
+// observe requests a URL until the returned function is called, which fails if a request has.
+func (h host) observe(workload, url string) (stop func()) {
+	h.Helper()
+
+	h.run("rm -f observed; daemon -f -p observer.pid -o observed " + workload + "watch " + url)
+	h.afterwards("pkill -F observer.pid 2>/dev/null || :")
+	h.eventually("test -s observed")
+
+	return func() {
+		h.Helper()
+		h.prints("pkill -F observer.pid; grep failed observed || echo none of $(wc -l <observed)", `\Anone of \d\d+\z`)
+	}
+}
+
+func TestCluster_servesAndUpdates(t *testing.T) {
+	for _, dataPath := range []string{"Relay", "Kernel"} {
+		t.Run(dataPath, func(t *testing.T) {
+			first, second := cluster(t)
+			first.startService(dataPath)
+
+			fromFirst := first.client("node-0")
+			fromSecond := first.client("node-1")
+
+			source := ""
+			if dataPath == "Kernel" {
+				source = `10\.78\.[0-9]+\.[2-9]:` // a jail, not a host
+			}
+
+			for _, replica := range []string{"web-0", "web-1"} {
+				answered := "get http://web | grep -E 'v1 " + replica + " " + source + "'"
+				first.eventually(fromFirst + answered)
+				second.eventually(fromSecond + answered)
+			}
+
+			stop := second.observe(fromSecond, "http://web")
+			first.service("[/bin/workload, serve, v2]", dataPath)
+			first.run(applyService)
+			stop()
+
+			second.prints(fromSecond+"get http://web", "v2")
+		})
+	}
+}
+
+func TestCluster_logsNoToken(t *testing.T) {
+	first, _ := cluster(t)
+
+	first.prints("grep -e --token /var/log/messages", `\A.*--token TOKEN\z`)
+}
+
+// These faults last longer than the default node timeout.
+func TestCluster_silenceFailsNoRequest(t *testing.T) {
+	first, second := cluster(t)
+	first.startService("Relay")
+	stop := first.observe(first.client("node-0"), "http://web")
+
+	const replicas = operator + "keel get jails | awk '/^web-/ { print $1, $2, $3, $4, $5, $6 }'"
+	before := first.run(replicas)
+
+	t.Log("all nodes lose the control plane")
+	first.run("pkill -STOP -P $(cat /var/run/keel_controlplane.pid)")
+	first.run("timeout 30 pwait 1 || :; pkill -CONT -P $(cat /var/run/keel_controlplane.pid)")
+	first.eventually(`test "$(` + replicas + `)" = '` + before + "'")
+
+	t.Log("an agent stops")
+	second.run("service keel_jail_agent stop")
+	first.eventually(operator + "keel get nodes | grep node-1 | grep -v Alive")
+	second.run("service keel_jail_agent start")
+	first.eventually(operator + "keel get nodes | grep 'node-1 .*Alive'; keel diff -f web.yaml")
+
+	stop()
+}
+
+func TestCluster_revertsABadVersion(t *testing.T) {
+	first, _ := cluster(t)
+	first.startService("Relay")
+	client := first.client("node-0")
+
+	first.service(`[/bin/timeout, "8", /bin/workload, serve, v2]`, "Relay")
+	stop := first.observe(client, "http://web")
+	first.fails(applyService, "revert")
+	stop()
+
+	first.prints(client+"get http://web", "v1")
+}
+
+func TestCluster_ingress(t *testing.T) {
+	first, second := cluster(t)
+	first.startService("Relay")
+
+	first.run(`keel image list | grep -q base/keel-ingress || keel image import base/keel-ingress base.txz
+		cd /zroot/keel/base/keel-ingress
+		test -x usr/local/sbin/nginx || { cp /etc/resolv.conf etc; pkg -c . install -y nginx; chroot . ldconfig -m /usr/local/lib; }`)
+
+	certificate, key := selfSigned(t, "site.test")
+	const document = `{apiVersion: keel/v1, kind: Ingress, metadata: {name: site}, spec: {
+  host: site.test, node: node-0, backend: {service: web, port: 80}, tls: {certificate: %q, key: %q}}}`
+
+	first.write("site.yaml", fmt.Appendf(nil, document, certificate, key))
+	first.afterwards(operator + "keel delete ingress site")
+	first.run(operator + "keel apply -f site.yaml --wait")
+
+	second.run("echo " + first.address() + " site.test >>/etc/hosts")
+
+	for _, replica := range []string{"web-0", "web-1"} {
+		second.eventually("./workload get https://site.test | grep 'v1 " + replica + "'")
+	}
+}
+
+// selfSigned returns a certificate and its key in PEM.
+func selfSigned(t *testing.T, name string) (certificate, key []byte) {
+	t.Helper()
+
+	must := func(der []byte, err error) []byte {
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		return der
+	}
+
+	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	must(nil, err)
+
+	now := time.Now()
+	template := &x509.Certificate{DNSNames: []string{name}, NotBefore: now.AddDate(0, 0, -1), NotAfter: now.AddDate(1, 0, 0)}
+	signed := must(x509.CreateCertificate(rand.Reader, template, template, private.Public(), private))
+
+	certificate = pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: signed})
+	key = pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: must(x509.MarshalPKCS8PrivateKey(private))})
+
+	return certificate, key
+}

@@ -1,0 +1,141 @@
+// Command workload is what the tests run in their jails.
+//
+//	workload serve TEXT   answer HTTP requests on port 80 with TEXT, the host name and the client's address
+//	workload busy         the same, while it uses all CPU time that it gets
+//	workload share        the same, once seven processes have read one shared segment, as in PostgreSQL
+//	workload get URL      print the answer of an HTTP or HTTPS server
+//	workload watch URL    request it twice a second, and print each answer or error
+package main
+
+import (
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"log"
+	"net/http"
+	"os"
+	"os/exec"
+	"syscall"
+	"time"
+)
+
+const (
+	segmentSize = 64 << 20
+	readers     = 7
+	pageSize    = 4096
+)
+
+func main() {
+	switch os.Args[1] {
+	case "serve":
+		serve(os.Args[2])
+	case "busy":
+		go burn()
+		serve("busy")
+	case "share":
+		share()
+		serve("shared")
+	case "read":
+		read()
+	case "get":
+		check(get(os.Args[2]))
+	case "watch":
+		watch(os.Args[2])
+	}
+}
+
+func check(err error) {
+	if err != nil {
+		log.Fatal(err)
+	}
+}
+
+func serve(text string) {
+	name, err := os.Hostname()
+	check(err)
+
+	answer := func(w http.ResponseWriter, r *http.Request) { _, _ = fmt.Fprintln(w, text, name, r.RemoteAddr) }
+	server := http.Server{Addr: ":80", Handler: http.HandlerFunc(answer), ReadHeaderTimeout: time.Minute}
+	check(server.ListenAndServe())
+}
+
+func burn() {
+	for {
+		_ = os.Getpid()
+	}
+}
+
+// share returns when all readers have mapped every page. It exits if one of them is killed.
+func share() {
+	const shmOpen2, anonymous = 571, 1 // see shm_open(2)
+
+	fd, _, errno := syscall.Syscall6(shmOpen2, anonymous, syscall.O_RDWR, 0o600, 0, 0, 0)
+	if errno != 0 {
+		check(errno)
+	}
+
+	segment := os.NewFile(fd, "segment")
+	check(segment.Truncate(segmentSize))
+
+	for range readers {
+		reader := exec.Command(os.Args[0], "read")
+		reader.ExtraFiles = []*os.File{segment}
+
+		done, err := reader.StdoutPipe()
+		check(err)
+		check(reader.Start())
+
+		_, err = done.Read(make([]byte, 1))
+		check(err)
+
+		go func() { log.Fatal("a reader has exited: ", reader.Wait()) }()
+	}
+}
+
+// read keeps using the segment, which is its file 3.
+func read() {
+	memory, err := syscall.Mmap(3, 0, segmentSize, syscall.PROT_READ|syscall.PROT_WRITE, syscall.MAP_SHARED)
+	check(err)
+
+	touch := func() {
+		for at := 0; at < segmentSize; at += pageSize {
+			memory[at]++
+		}
+	}
+
+	touch()
+	fmt.Println()
+
+	for range time.Tick(5 * time.Second) {
+		touch()
+	}
+}
+
+func watch(url string) {
+	for range time.Tick(time.Second / 2) {
+		if err := get(url); err != nil {
+			fmt.Println("failed:", err)
+		}
+	}
+}
+
+func get(url string) error {
+	selfSigned := &tls.Config{InsecureSkipVerify: true} //nolint:gosec // the tests have no CA
+	transport := &http.Transport{TLSClientConfig: selfSigned, DisableKeepAlives: true}
+	client := http.Client{Timeout: 20 * time.Second, Transport: transport}
+
+	response, err := client.Get(url)
+	if err != nil {
+		return err
+	}
+	defer response.Body.Close() //nolint:errcheck // read-only
+
+	if response.StatusCode != http.StatusOK {
+		return errors.New(response.Status)
+	}
+
+	_, err = io.Copy(os.Stdout, response.Body)
+
+	return err
+}
