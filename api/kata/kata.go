@@ -23,9 +23,10 @@ const (
 	// OwnerAnnotation records, as JSON, which object the reference was written for. Only
 	// Keel's controller uses it.
 	OwnerAnnotation = "keel.tlspu.io/kata-config-owner"
-	// ApprovedAnnotation holds the Hash of the only content that the agent may
-	// write. Keel's controller sets it only for a KataConfig with spec.rollout.
-	ApprovedAnnotation = "keel.tlspu.io/kata-config-approved"
+	// RolloutAnnotation holds NAME/GENERATION of a KataConfig with spec.rollout. The agent then
+	// writes new content only under a grant. Earlier agents expect the Hash of the content that
+	// they may write, so they write nothing.
+	RolloutAnnotation = "keel.tlspu.io/kata-config-approved"
 	// AppliedAnnotation holds the Hash of the content that the agent last restarted the
 	// service for, or Absent.
 	AppliedAnnotation = "5spot.finos.org/kata-config-applied"

@@ -67,32 +67,10 @@ type KataConfigSpec struct {
 	// +kubebuilder:validation:Pattern=`^[A-Za-z0-9._][A-Za-z0-9._-]*(@[A-Za-z0-9@._-]+)?\.service$`
 	RestartService string `json:"restartService,omitempty"`
 
-	// Rollout delivers new content to one node first and then to a few at a time, and halts
-	// at the first failure. Without it, all nodes restart their service at once.
+	// Rollout makes new content reach the nodes in waves, and makes a node roll back content
+	// that leaves it unhealthy. Without it, all nodes restart their service at once.
 	// +optional
-	Rollout *KataRollout `json:"rollout,omitempty"`
-}
-
-// KataRollout configures a staged delivery.
-type KataRollout struct {
-	// MaxUnavailable is how many of the selected nodes may be updating or NotReady. Defaults to 1.
-	// +optional
-	// +kubebuilder:validation:Minimum=1
-	// +kubebuilder:validation:Maximum=5000
-	MaxUnavailable *int64 `json:"maxUnavailable,omitempty"`
-}
-
-// KataRolloutStatus is the controller's record of a staged delivery.
-type KataRolloutStatus struct {
-	// ContentHash identifies the content that is being delivered.
-	ContentHash string `json:"contentHash"`
-	// Updating lists the nodes that may write it.
-	// +optional
-	// +listType=set
-	Updating []string `json:"updating,omitempty"`
-	// Failure halts the rollout until that node recovers or the content changes.
-	// +optional
-	Failure *NodeIssue `json:"failure,omitempty"`
+	Rollout *Rollout `json:"rollout,omitempty"`
 }
 
 // KataSource selects a key of a ConfigMap or Secret.
@@ -128,9 +106,6 @@ type KataConfigStatus struct {
 	// ContentHash is the SHA-256 of the content that the status describes.
 	// +optional
 	ContentHash string `json:"contentHash,omitempty"`
-	// Rollout is set if spec.rollout is.
-	// +optional
-	Rollout *KataRolloutStatus `json:"rollout,omitempty"`
 
 	// Counts are the selected nodes by their state.
 	// +optional
@@ -162,6 +137,19 @@ func (c *KataConfig) Ref() kata.Ref {
 	}
 }
 
+// KataRolloutPrefix begins the name of a KataConfig in RolloutPolicies and NodeStates. The name of a
+// NodeConfig cannot contain it.
+const KataRolloutPrefix = "kataconfig:"
+
+// RolloutSubject returns the NodeConfig that stands for c in rollouts. It has no resources, and
+// shares its selector and its rollout with c.
+func (c *KataConfig) RolloutSubject() *NodeConfig {
+	return &NodeConfig{
+		ObjectMeta: metav1.ObjectMeta{Name: KataRolloutPrefix + c.Name, UID: c.UID, Generation: c.Generation},
+		Spec:       NodeConfigSpec{NodeSelector: &c.Spec.NodeSelector, Rollout: c.Spec.Rollout},
+	}
+}
+
 // Validate returns all problems of a KataConfig from any source. The API server or
 // ReadKataConfig must have set its defaults.
 func (c *KataConfig) Validate() document.Problems {
@@ -185,11 +173,8 @@ func (c *KataConfig) Validate() document.Problems {
 		ps.Add(at, "uses the label %s, which the delivery sets and removes: select nodes by another label", kata.Label)
 	}
 
-	r := c.Spec.Rollout
-	if r != nil && r.MaxUnavailable != nil {
-		if limit := *r.MaxUnavailable; limit < 1 || limit > 5000 {
-			ps.Add(document.Path{"spec", "rollout", "maxUnavailable"}, "must be from 1 to 5000")
-		}
+	if r := c.Spec.Rollout; r != nil {
+		r.validate(&ps, document.Path{"spec", "rollout"})
 	}
 
 	for _, fieldErr := range c.Ref().Invalid() {

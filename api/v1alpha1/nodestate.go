@@ -30,6 +30,14 @@ type NodeStateSpec struct {
 	// controller cannot deliver it again.
 	// +optional
 	Grant *Grant `json:"grant,omitempty"`
+	// Accepted keeps, for each NodeConfig, the last grant that the agent accepted before Grant
+	// replaced it. A report affects other nodes only if it answers one of these grants.
+	// +optional
+	// +kubebuilder:validation:MaxProperties=1000
+	Accepted map[string]Grant `json:"accepted,omitempty"`
+	// ConfirmedReboot is the last rebootRequest for which the controller found the node empty.
+	// +optional
+	ConfirmedReboot int64 `json:"confirmedReboot,omitempty"`
 }
 
 // Grant allows a node to apply or roll back one revision, once.
@@ -58,7 +66,8 @@ type NodeStateStatus struct {
 	// +optional
 	// +kubebuilder:validation:MaxProperties=1000
 	Configs map[string]NodeStatus `json:"configs,omitempty"`
-	// Rollouts has an entry for each NodeConfig with spec.rollout, by name.
+	// Rollouts has an entry for each NodeConfig with spec.rollout, by name, and one for a
+	// KataConfig, as kataconfig:NAME.
 	// +optional
 	// +kubebuilder:validation:MaxProperties=1000
 	Rollouts map[string]NodeRollout `json:"rollouts,omitempty"`
@@ -86,8 +95,12 @@ const (
 	PhaseIdle Phase = "Idle"
 )
 
-// MaxPlanSteps limits NodeRollout.Plan.
-const MaxPlanSteps = 32
+const (
+	// MaxPlanSteps limits NodeRollout.Plan.
+	MaxPlanSteps = 32
+	// MaxHistory limits NodeRollout.History.
+	MaxHistory = 5
+)
 
 // NodeRollout is an agent's report on the rollout of one NodeConfig.
 type NodeRollout struct {
@@ -119,6 +132,50 @@ type NodeRollout struct {
 	// +kubebuilder:validation:MaxItems=32
 	// +kubebuilder:validation:items:MaxLength=256
 	Plan []string `json:"plan"`
+
+	// FirstRevision is set if the node saw the same rendered content under this earlier
+	// revision, as it does when a Secret gets a new annotation.
+	// +optional
+	// +kubebuilder:validation:MaxLength=64
+	FirstRevision string `json:"firstRevision"`
+	// PreviousRevision is what an undo of CurrentRevision returns to. It is empty if the node had
+	// committed none, or cannot undo.
+	// +optional
+	// +kubebuilder:validation:MaxLength=64
+	PreviousRevision string `json:"previousRevision"`
+	// Unproven is true if the node was unhealthy before it committed CurrentRevision. Its
+	// update then says nothing about the revision.
+	// +optional
+	Unproven bool `json:"unproven"`
+	// Error is what has gone wrong with CurrentRevision since the node committed it.
+	// +optional
+	// +kubebuilder:validation:MaxLength=512
+	Error string `json:"error"`
+	// RebootRequest is not 0 while the agent waits for the same value in spec.confirmedReboot.
+	// +optional
+	RebootRequest int64 `json:"rebootRequest"`
+	// Irreversible names the changes of CurrentRevision that an undo leaves in place.
+	// +optional
+	// +kubebuilder:validation:MaxLength=512
+	Irreversible string `json:"irreversible"`
+	// History lists the latest revisions that the node has committed or tried, oldest first.
+	// +optional
+	// +listType=atomic
+	// +kubebuilder:validation:MaxItems=5
+	History []RevisionRecord `json:"history"`
+}
+
+// RevisionRecord is what became of one revision on one node.
+type RevisionRecord struct {
+	// Revision is its ID.
+	// +kubebuilder:validation:MaxLength=64
+	Revision string `json:"revision"`
+	// Generation is that of the object at the time.
+	Generation int64 `json:"generation"`
+	// Phase is Updated, RolledBack or Failed.
+	Phase Phase `json:"phase"`
+	// Time is when the node first reached an outcome for it.
+	Time metav1.Time `json:"time"`
 }
 
 // OpenGrant returns the grant if the agent can still accept it.
@@ -129,6 +186,19 @@ func (s *NodeState) OpenGrant() (Grant, bool) {
 	}
 
 	return Grant{}, false
+}
+
+// AcceptedGrant returns the last grant for a NodeConfig that the agent has accepted. The agent
+// cannot forge it. Its ID is 0 if there is none.
+func (s *NodeState) AcceptedGrant(name string) Grant {
+	g := s.Spec.Grant
+	accepted := g != nil && !g.Revoked && g.ID <= s.Status.AcceptedGrantID
+
+	if accepted && g.NodeConfig == name {
+		return *g
+	}
+
+	return s.Spec.Accepted[name]
 }
 
 // Updating reports whether the node is in the middle of an update.

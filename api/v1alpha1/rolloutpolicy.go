@@ -15,6 +15,9 @@ const (
 	// CordonAnnotation marks a Node that the controller has cordoned. Its value is the ID of
 	// the grant that required the drain.
 	CordonAnnotation = "keel.tlspu.io/cordoned-for"
+	// ProtectionAnnotation marks a Node that the controller keeps autoscalers from deleting. Its
+	// value lists the annotations that it has added for that, separated by commas.
+	ProtectionAnnotation = "keel.tlspu.io/protected-by"
 )
 
 // RolloutPolicy limits how many nodes all rollouts together may disrupt. Its status is the
@@ -53,7 +56,7 @@ type RolloutPolicySpec struct {
 	MaintenanceWindows []MaintenanceWindow `json:"maintenanceWindows,omitempty"`
 }
 
-// Budget limits how many of the selected nodes may be NotReady, cordoned or updating.
+// Budget limits how many of the selected nodes may be NotReady, under pressure, cordoned or updating.
 type Budget struct {
 	// MaxUnavailable is a number or a percentage, which is rounded down to at least 1.
 	// +required
@@ -134,9 +137,11 @@ const (
 	RolloutProgressing RolloutState = "Progressing"
 	// RolloutBlocked means that nodes are waiting, for example for a budget or a window.
 	RolloutBlocked RolloutState = "Blocked"
+	// RolloutStalled means that only nodes remain whose drain has timed out.
+	RolloutStalled RolloutState = "Stalled"
 	// RolloutPaused means that the NodeConfig is paused or suspended.
 	RolloutPaused RolloutState = "Paused"
-	// RolloutHalted means that more than maxFailed nodes have failed.
+	// RolloutHalted means that more than maxFailed nodes have failed, or that it was undone.
 	RolloutHalted RolloutState = "Halted"
 	// RolloutFinished means that no node is waiting, but some have failed.
 	RolloutFinished RolloutState = "Finished"
@@ -150,12 +155,15 @@ type RolloutProgress struct {
 	UID types.UID `json:"uid"`
 	// Revision is the revision that the agents have reported.
 	Revision string `json:"revision"`
+	// RepeatedAs is the latest other revision that agents have reported with the same content.
+	// +optional
+	RepeatedAs string `json:"repeatedAs,omitempty"`
 	// ObservedGeneration is the latest generation for which an agent reported Revision.
 	ObservedGeneration int64 `json:"observedGeneration"`
 	// ObservedTime is when ObservedGeneration last changed.
 	// +optional
 	ObservedTime metav1.Time `json:"observedTime,omitzero"`
-	// State is Progressing, Blocked, Paused, Halted or Finished.
+	// State is Progressing, Blocked, Stalled, Paused, Halted or Finished.
 	State RolloutState `json:"state"`
 	// Message explains State.
 	Message string `json:"message"`
@@ -179,6 +187,20 @@ type RolloutProgress struct {
 	// +optional
 	// +listType=atomic
 	AlreadyNotReady []string `json:"alreadyNotReady,omitempty"`
+	// Undo is set by keel rollout undo. It is not part of a spec, so GitOps tools leave it alone.
+	// +optional
+	Undo *Undo `json:"undo,omitempty"`
+}
+
+// Undo halts a rollout, and rolls back all nodes that its revision has changed.
+type Undo struct {
+	// Revision is the last good revision, if nodes have a record of one. New nodes that have it
+	// lose their startup taint.
+	// +optional
+	Revision string `json:"revision,omitempty"`
+	// ReleaseNewNodes also removes the startup taint from nodes that have no revision at all.
+	// +optional
+	ReleaseNewNodes bool `json:"releaseNewNodes,omitempty"`
 }
 
 // NodeIssue is a problem of one node in a rollout.
@@ -189,6 +211,9 @@ type NodeIssue struct {
 	Message string `json:"message"`
 	// Time is when the controller recorded it.
 	Time metav1.Time `json:"time"`
+	// FailedDrains counts the drains of a postponed node that have timed out.
+	// +optional
+	FailedDrains int32 `json:"failedDrains,omitempty"`
 }
 
 // RolloutPolicyList is a list of RolloutPolicies.

@@ -119,6 +119,12 @@ func (c Call) AfterRollback(ctx context.Context, argv ...string) error {
 	return c.undo.Add(ctx, &host.UndoRecord{Command: argv, Deferred: true})
 }
 
+// RepeatAfterRollback is like AfterRollback, for a command that derives something from files. Such
+// commands run last, in the order in which they were recorded.
+func (c Call) RepeatAfterRollback(ctx context.Context, argv ...string) error {
+	return c.undo.Add(ctx, &host.UndoRecord{Command: argv, Deferred: true, Repeat: true})
+}
+
 // Param describes one parameter, for help, docs, warnings and keel explain. Kind is one
 // of string, text, bool, int, duration, mode, path, user, list, enum:a|b|c.
 type Param struct {

@@ -41,6 +41,9 @@ type UndoRecord struct {
 	Command []string `json:"command,omitempty"`
 	// Deferred commands run after all other records are reverted, on a booted system.
 	Deferred bool `json:"deferred,omitempty"`
+	// Repeat marks a Deferred command that runs once more, so that it reads the restored files.
+	// Such commands run last, in their original order.
+	Repeat bool `json:"repeat,omitempty"`
 	// Irreversible names a change that cannot be reverted.
 	Irreversible string `json:"irreversible,omitempty"`
 

@@ -38,6 +38,9 @@ type Pending struct {
 	OnVerified func(units int) // receives the number of units whose restart or reload was verified
 	Note       func(sentence string)
 	Verifier   systemd.Verifier
+	// Confirm, if set, checks that the restarted units do their job, once they have stayed active.
+	// After an error the restart stays pending, and the next run calls it again without restarting.
+	Confirm func(context.Context) error
 	// Plain restarts services with systemctl restart and systemctl show alone. systemd may
 	// then refuse a start because of the unit's start limit, which is an error.
 	Plain bool

@@ -141,6 +141,10 @@ func (p Pending) start(ctx context.Context, rec Record) (run *restarter, err err
 // finish waits for the stability window, starts stopped dependents and clears the journal.
 func (p *restarter) finish(ctx context.Context) error {
 	err := p.Verifier.Await(ctx, p.manager(), p.started...)
+	if err == nil && p.Confirm != nil && len(p.started) > 0 {
+		err = p.Confirm(ctx)
+	}
+
 	if err == nil {
 		return p.close(ctx, p.startDependents(ctx))
 	}

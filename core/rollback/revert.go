@@ -39,15 +39,16 @@ func (t *Transaction) snapshot(ctx context.Context, u *Update) error {
 		return systemd.WithHint(err, "a rollout needs a host that runs systemd")
 	}
 
-	u.Active = nil
+	u.Active = slices.Clone(u.Active)
 	for _, name := range slices.Sorted(maps.Keys(units)) {
 		// Other units are started on demand, and may stop by themselves.
 		unit := units[name]
 		dependencies := strings.Fields(unit["PartOf"] + " " + unit["BindsTo"] + " " + unit["Requires"])
 		persistent := unit["UnitFileState"] == "enabled" || slices.ContainsFunc(dependencies, u.lists)
 		running := unit["ActiveState"] == "active" && unit["Transient"] != "yes"
+		isWatchdog := name == Unit || name == SpecUnit
 
-		if running && persistent && name != Unit && name != SpecUnit {
+		if running && persistent && !isWatchdog && !slices.Contains(u.Active, name) {
 			u.Active = append(u.Active, name)
 		}
 	}
@@ -200,7 +201,7 @@ func (r *reverter) undo(
 	selected func(*host.UndoRecord) bool,
 ) (errs []error) {
 	failed := map[string]bool{}
-	for _, record := range slices.Backward(records) {
+	for _, record := range undoOrder(records) {
 		blocked := record.File != nil && failed[string(record.File.Path)]
 		if record.Done || !selected(record) || ctx.Err() != nil || blocked {
 			continue
@@ -230,6 +231,23 @@ func (r *reverter) undo(
 	}
 
 	return errs
+}
+
+// undoOrder returns the records newest first, and then the commands to repeat, oldest first.
+func undoOrder(records []*host.UndoRecord) []*host.UndoRecord {
+	var reverted, repeated []*host.UndoRecord
+
+	for _, record := range records {
+		if record.Repeat {
+			repeated = append(repeated, record)
+		} else {
+			reverted = append(reverted, record)
+		}
+	}
+
+	slices.Reverse(reverted)
+
+	return append(reverted, repeated...)
 }
 
 // undoReboot boots into the restored files if the update booted into the new ones. In that

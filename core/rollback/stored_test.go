@@ -70,6 +70,7 @@ func TestTransaction_storedFormat(t *testing.T) {
 			Shared: true,
 		},
 		Command:      []string{"sysctl", "-w", "vm.swappiness=60"},
+		Repeat:       true,
 		Deferred:     true,
 		Irreversible: "a command",
 	})

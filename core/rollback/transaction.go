@@ -69,7 +69,8 @@ type Update struct {
 	Deadline time.Duration `json:"deadline"`
 	// Units read the changed files, and are restarted or reloaded after a rollback.
 	Units restart.Units `json:"units"`
-	// Active are the units that must run again after a rollback. Begin sets it.
+	// Active are the units that must run again after a rollback, by their full names. Begin adds
+	// those that are running.
 	Active []string `json:"active"`
 	// Window is how long they must stay up.
 	Window time.Duration `json:"window"`

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"unicode"
 )
@@ -102,7 +103,13 @@ type journalEntry struct {
 
 // journal returns the latest entries of a unit, newest first.
 func (c Client) journal(ctx context.Context, unit string) ([]journalEntry, error) {
-	out, err := c.Query(ctx, []string{"journalctl", "--unit=" + unit, "--lines=100", "--output=json", "--quiet"})
+	return c.journalLines(ctx, unit, 100)
+}
+
+func (c Client) journalLines(ctx context.Context, unit string, lines int) ([]journalEntry, error) {
+	argv := []string{"journalctl", "--unit=" + unit, "--lines=" + strconv.Itoa(lines), "--output=json", "--quiet"}
+	out, err := c.Query(ctx, argv)
+
 	var entries []journalEntry
 	for line := range bytes.Lines(out) {
 		var entry journalEntry
@@ -113,6 +120,26 @@ func (c Client) journal(ctx context.Context, unit string) ([]journalEntry, error
 
 	slices.Reverse(entries)
 	return entries, err
+}
+
+// LastMatch returns the first group of the newest message that matches pattern, among the recent ones
+// of a unit's latest invocation. It returns "" if there is none, or if the journal cannot be read.
+func (c Client) LastMatch(ctx context.Context, unit string, pattern *regexp.Regexp) string {
+	entries, _ := c.journalLines(ctx, unit, 500)
+	latest := ""
+
+	for _, entry := range entries {
+		latest = cmp.Or(latest, entry.Invocation)
+		if entry.Invocation != "" && entry.Invocation != latest {
+			break
+		}
+
+		if match := pattern.FindStringSubmatch(entry.Message); match != nil {
+			return logLine(strings.ReplaceAll(match[1], `\`, "")) // nested loggers escape each other's quotes
+		}
+	}
+
+	return ""
 }
 
 // addJournal sets the exit status and log of an invocation. An empty invocation selects

@@ -1,4 +1,4 @@
-# Some clusters, such as GKE, accept pods of the class system-node-critical outside of
+# Some clusters, such as GKE, accept pods of the critical priority classes outside of
 # kube-system only where a ResourceQuota allows them. The value is effectively unlimited.
 apiVersion: v1
 kind: ResourceQuota
@@ -14,4 +14,4 @@ spec:
     matchExpressions:
       - scopeName: PriorityClass
         operator: In
-        values: [system-node-critical]
+        values: [system-node-critical, system-cluster-critical]

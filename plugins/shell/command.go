@@ -74,7 +74,7 @@ func (Handler) Params() []handler.Param {
 		{
 			Name: "undo",
 			Kind: "string",
-			Help: `A script that reverts the command. A rollback runs it once all files are restored. Without it, a rollback is reported as incomplete.`,
+			Help: `A script that reverts the command. A rollback runs it once all files are restored. Without it, a rollback runs a command with onChange again, unless it has creates; for any other it is reported as incomplete.`,
 		},
 	}
 }
@@ -99,7 +99,26 @@ func (Handler) Step(params map[string]string) string {
 
 // Reversible implements handler.Reverter.
 func (Handler) Reversible(params map[string]string, _ drift.Report) bool {
-	return params["undo"] != ""
+	return params["undo"] != "" || repeatable(params)
+}
+
+// repeatable reports whether a command derives something from the files that it watches, so that
+// running it again on the restored files reverts it. A path that it has created would stay.
+func repeatable(params map[string]string) bool {
+	return params["onChange"] != "" && params["creates"] == ""
+}
+
+// recordUndo tells a rollback what to do about the command.
+func recordUndo(ctx context.Context, c handler.Call, want desired) error {
+	switch {
+	case c.Params["undo"] != "":
+		return c.AfterRollback(ctx, "sh", "-ec", c.Params["undo"])
+	case repeatable(c.Params):
+		const guarded = `sh -ec "$2" >/dev/null 2>&1 || exec sh -ec "$1"`
+		return c.RepeatAfterRollback(ctx, "sh", "-c", guarded, "sh", want.script, cmp.Or(want.unless, "false"))
+	}
+
+	return nil
 }
 
 // Validate names every missing or invalid parameter.
@@ -244,10 +263,8 @@ func (h Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err 
 
 	want, _ := read(c.Values()) // Observe has validated them
 
-	if undo := c.Params["undo"]; undo != "" {
-		if err := c.AfterRollback(ctx, "sh", "-ec", undo); err != nil {
-			return false, err
-		}
+	if err := recordUndo(ctx, c, want); err != nil {
+		return false, err
 	}
 
 	marker := want.failureMarker(c.Request)

@@ -21,6 +21,8 @@ type settings struct {
 	LeaseNamespace string `flag:"lease-namespace" usage:"namespace of the leader election Lease; defaults to the controller's namespace"`
 	MetricsAddr    string `flag:"metrics-addr" usage:"address for /metrics; 0 disables it"`
 	HealthAddr     string `flag:"health-addr" usage:"address for /healthz and /readyz; 0 disables it"`
+
+	RequireAgentPods bool `flag:"require-agent-pods" usage:"count a node as ready only while its agent has a ready Pod; node agents must run in the lease-namespace"`
 }
 
 // Command returns the controlplane subcommand of the kubernetes backend.
@@ -76,7 +78,7 @@ func run(ctx context.Context, env plugin.Env, s settings) error {
 	metrics.Registry.MustRegister(gauge, newBuildInfo(env.Version))
 
 	timing := Timing{Now: env.Now, PollInterval: pollInterval, AgentTimeout: agentTimeout}
-	mgr, err := newManager(config, managerOptions(s), timing, gauge)
+	mgr, err := newManager(config, s, managerOptions(s), timing, gauge)
 	if err != nil {
 		return err
 	}

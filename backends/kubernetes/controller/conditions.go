@@ -28,6 +28,7 @@ const (
 	reasonWriteFailed        = kata.WriteFailed
 	reasonRestartFailed      = kata.RestartFailed
 	reasonRolloutHalted      = "RolloutHalted"
+	reasonRolloutStalled     = "RolloutStalled"
 	reasonNodeDown           = "NodeDown"
 	reasonTearDownIncomplete = "TearDownIncomplete"
 	reasonClusterUnreachable = "ClusterUnreachable"
@@ -60,7 +61,9 @@ func setReadiness(conditions *[]metav1.Condition, ready metav1.Condition, stalle
 func recordEvent(recorder events.EventRecorder, obj runtime.Object, action, reason, message string) {
 	const maxNoteBytes = 1024 // enforced by the API server
 	eventType := corev1.EventTypeWarning
-	if reason == reasonReady || reason == reasonNoNodes || reason == reasonPending {
+
+	switch reason {
+	case reasonReady, reasonNoNodes, reasonPending, "RolloutProgressing", "RolloutBlocked", "RolloutPaused":
 		eventType = corev1.EventTypeNormal
 	}
 

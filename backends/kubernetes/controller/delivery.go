@@ -1,8 +1,9 @@
 package controller
 
 import (
+	"cmp"
+
 	"github.com/tlspu/keel/api/kata"
-	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/core/statefile"
 )
 
@@ -16,8 +17,8 @@ type claim struct {
 	// exclusive claims overwrite a reference that has no owner. 5-Spot's own controller
 	// writes such references for the same ScheduledMachines.
 	exclusive bool
-	// rollout is set if new content needs an approval for each Node.
-	rollout *v1alpha1.KataRolloutStatus
+	// rollout is the value of kata.RolloutAnnotation, if new content needs a grant for each Node.
+	rollout string
 }
 
 // refAnnotation returns the reference annotation for a Node. An equivalent value is kept
@@ -36,14 +37,14 @@ func (c *claim) refAnnotation(n *nodeInfo) string {
 // assignment is the label and the annotations that the controller manages on a Node.
 // Empty values are absent.
 type assignment struct {
-	label    string
-	ref      string
-	owner    string
-	approved string
+	label   string
+	ref     string
+	owner   string
+	rollout string
 }
 
 func (n *nodeInfo) assignment() assignment {
-	return assignment{label: n.labels[kata.Label], ref: n.ref, owner: n.owner, approved: n.approved}
+	return assignment{label: n.labels[kata.Label], ref: n.ref, owner: n.owner, rollout: n.rollout}
 }
 
 // desiredAssignment returns the assignment that a Node should have. c is the oldest claim on
@@ -67,14 +68,25 @@ func desiredAssignment(n *nodeInfo, c *claim, scope ownerScope) assignment {
 		return release(n)
 	}
 
-	return n.assignment() // the source is unreadable or invalid
+	// The source is unreadable, invalid or not resolved yet. The agent reads it by itself, and must
+	// know of a rollout before it finds new content there.
+	kept := n.assignment()
+	if current.ownerRef == c.owner && n.ref != "" {
+		kept.rollout = cmp.Or(c.rollout, kept.rollout)
+	}
+
+	return kept
 }
 
 func assign(n *nodeInfo, c *claim) assignment {
-	if !n.ready || conflict(n, c) != "" {
+	// A fix must reach the Node that the last content took down.
+	delivering := n.ownership().ownerRef == c.owner && n.ref != ""
+	eligible := n.ready || delivering
+
+	if !eligible || conflict(n, c) != "" {
 		kept := n.assignment()
-		if n.ownership().ownerRef == c.owner && n.ref != "" {
-			kept.approved = c.approval(n) // a fix must reach the Node that the last content took down
+		if delivering {
+			kept.rollout = c.rollout
 		}
 
 		return kept
@@ -91,7 +103,7 @@ func assign(n *nodeInfo, c *claim) assignment {
 		next.Restored = digest
 	}
 
-	return assignment{label: kata.Enabled, ref: ref, owner: next.encode(), approved: c.approval(n)}
+	return assignment{label: kata.Enabled, ref: ref, owner: next.encode(), rollout: c.rollout}
 }
 
 // release removes the reference but keeps the label, because the label keeps the agent's pod
@@ -99,7 +111,7 @@ func assign(n *nodeInfo, c *claim) assignment {
 func release(n *nodeInfo) assignment {
 	a := n.assignment()
 	current := n.ownership()
-	a.approved = ""
+	a.rollout = ""
 
 	replacedSinceRestore := n.ref != "" && current.Restored != "" && current.Restored != refDigest(n.ref)
 	if n.owner == "" || replacedSinceRestore {
@@ -152,6 +164,7 @@ func deliveryState(n *nodeInfo, c, oldest *claim, timedOut bool) (reason, messag
 	if oldest.owner != c.owner {
 		return reasonConflict, "owned by " + oldest.owner.String() + ", which is older"
 	}
+
 	if message := conflict(n, c); message != "" {
 		return reasonConflict, message
 	}
@@ -162,7 +175,6 @@ func deliveryState(n *nodeInfo, c, oldest *claim, timedOut bool) (reason, messag
 	}
 
 	assigned := n.labels[kata.Label] == kata.Enabled && n.ref == c.refAnnotation(n) && n.ownership().ownerRef == c.owner
-	hadItsTurn := n.approved == c.source.hash || n.applied == c.source.hash
 
 	switch {
 	case c.source.reason == reasonInvalidContent:
@@ -176,8 +188,8 @@ func deliveryState(n *nodeInfo, c, oldest *claim, timedOut bool) (reason, messag
 		return reasonPending, "the Node is not labelled yet"
 	case !c.source.available():
 		return reasonPending, "the source is unavailable"
-	case c.rollout != nil && !hadItsTurn:
-		return reasonPending, "waiting for its turn; spec.rollout.maxUnavailable counts updating and NotReady nodes"
+	case c.rollout != "" && n.applied != c.source.hash:
+		return reasonPending, "it has not committed the content yet" // the rollout has its own deadlines
 	}
 
 	return agentState(n, c.source.hash, timedOut)
@@ -204,6 +216,8 @@ func agentState(n *nodeInfo, hash string, timedOut bool) (reason, message string
 		return reasonPending, "the restart of " + restart.Unit + " is pending"
 	case n.boot != "" && n.boot != n.bootID:
 		return reasonPending, "the agent has not checked the file since the Node booted"
+	case n.agentDown && n.boot != "": // 5-Spot's agent records no boot, and has other Pods
+		return reasonPending, agentDownMessage
 	}
 
 	return reasonReady, ""

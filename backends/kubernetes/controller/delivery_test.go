@@ -62,7 +62,7 @@ func TestDesiredAssignment(t *testing.T) {
 		{name: "another reference", current: assignment{kata.Enabled, other, ownedBy("a"), ""}, owner: a, source: available, want: assignment{kata.Enabled, ref, restored, ""}},
 		{name: "not Ready", unready: true, owner: a, source: available},
 		{name: "not Ready, with an old reference", current: assignment{kata.Enabled, other, ownedBy("a"), ""}, unready: true, owner: a, source: available,
-			want: assignment{kata.Enabled, other, ownedBy("a"), ""}},
+			want: assignment{kata.Enabled, ref, restored, ""}}, // the new source may be the fix
 		{name: "another owner before", current: assignment{kata.Enabled, other, ownedBy("b"), ""}, owner: a, source: available, want: done},
 
 		{name: "the source was never there", owner: a, source: absent},

@@ -6,13 +6,16 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"sync"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
 	policyv1 "k8s.io/api/policy/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/client-go/kubernetes"
+	cmdutil "k8s.io/kubectl/pkg/cmd/util"
 	"k8s.io/kubectl/pkg/drain"
 
 	"github.com/tlspu/keel/api/document"
@@ -25,6 +28,8 @@ const evictionTimeout = 30 * time.Second
 // drainer evicts pods in the background, so that a slow drain cannot delay the halt of a
 // rollout. It repeats an attempt only when asked again, so evictions stop with the controller.
 type drainer struct {
+	evictor
+
 	mu     sync.Mutex
 	drains map[int64]*nodeDrain // by grant ID
 }
@@ -37,7 +42,7 @@ type nodeDrain struct {
 }
 
 // sync starts an attempt for each wanted drain that is idle, and abandons all others.
-func (d *drainer) sync(ctx context.Context, clientset kubernetes.Interface, wanted map[string]int64) {
+func (d *drainer) sync(ctx context.Context, wanted map[string]int64, nodes map[string]*corev1.Node) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
@@ -55,11 +60,12 @@ func (d *drainer) sync(ctx context.Context, clientset kubernetes.Interface, want
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), evictionTimeout)
 		n.busy = true
 		n.cancel = cancel
+		ready := newNodeInfo(nodes[node]).ready
 
 		go func() {
 			defer cancel()
 
-			remaining := evictPods(ctx, clientset, node)
+			remaining := d.evictPods(ctx, node, ready)
 
 			d.mu.Lock()
 			defer d.mu.Unlock()
@@ -94,18 +100,26 @@ func (d *drainer) results() map[int64]error {
 // +kubebuilder:rbac:groups="",resources=pods/eviction,verbs=create
 // +kubebuilder:rbac:groups=apps,resources=daemonsets,verbs=get
 
+// evictor empties nodes.
+type evictor struct {
+	clientset kubernetes.Interface
+	// ownNamespace is where the controller runs.
+	ownNamespace string
+}
+
 // evictPods makes one attempt at kubectl drain --ignore-daemonsets --delete-emptydir-data.
 // It returns nil if the node is empty, and otherwise names a pod that remains.
 //
-// The controller's own pods stay. If no other node can run them, nothing would lift the cordon.
-func evictPods(ctx context.Context, clientset kubernetes.Interface, node string) error {
+// It evicts nothing as long as one pod would have to stay. On a node that is not ready, it does
+// not wait for terminating pods: only the update may bring back the kubelet that ends them.
+func (e evictor) evictPods(ctx context.Context, node string, ready bool) error {
 	helper := drain.Helper{
 		Ctx:                 ctx,
-		Client:              clientset,
+		Client:              e.clientset,
 		GracePeriodSeconds:  -1,
 		IgnoreAllDaemonSets: true,
 		DeleteEmptyDirData:  true,
-		PodSelector:         "app.kubernetes.io/name!=" + component,
+		AdditionalFilters:   []drain.PodFilter{e.keepController},
 		Out:                 io.Discard,
 		ErrOut:              io.Discard,
 	}
@@ -115,22 +129,37 @@ func evictPods(ctx context.Context, clientset kubernetes.Interface, node string)
 		return shortError(errs[0].Error())
 	}
 
-	var refused, terminating error
-	for _, pod := range list.Pods() {
-		name := pod.Namespace + "/" + pod.Name
-		terminating = cmp.Or(terminating, fmt.Errorf("pod %s is terminating", name))
+	pods := list.Pods()
+	running := slices.DeleteFunc(slices.Clone(pods), func(pod corev1.Pod) bool {
+		return pod.DeletionTimestamp != nil
+	})
 
-		if pod.DeletionTimestamp != nil {
-			continue
-		}
+	for _, strategy := range []cmdutil.DryRunStrategy{cmdutil.DryRunServer, cmdutil.DryRunNone} {
+		helper.DryRunStrategy = strategy
 
-		err := helper.EvictPod(pod, policyv1.SchemeGroupVersion)
-		if err != nil && !apierrors.IsNotFound(err) {
-			refused = cmp.Or(refused, shortError("pod "+name+": "+err.Error()))
+		for _, pod := range running {
+			err := helper.EvictPod(pod, policyv1.SchemeGroupVersion)
+			if err != nil && !apierrors.IsNotFound(err) {
+				return shortError("pod " + pod.Namespace + "/" + pod.Name + ": " + err.Error())
+			}
 		}
 	}
 
-	return cmp.Or(refused, terminating)
+	if len(pods) == 0 || !ready {
+		return nil
+	}
+
+	return fmt.Errorf("pod %s/%s is terminating", pods[0].Namespace, pods[0].Name)
+}
+
+// keepController skips the controller's own pods. If no other node can run them, nothing would lift
+// the cordon. Anyone can copy a label, but not the namespace and the ServiceAccount.
+func (e evictor) keepController(pod corev1.Pod) drain.PodDeleteStatus {
+	if pod.Namespace == e.ownNamespace && pod.Spec.ServiceAccountName == component {
+		return drain.MakePodDeleteStatusSkip()
+	}
+
+	return drain.MakePodDeleteStatusOkay()
 }
 
 // shortError fits a message into a status, without kubectl's advice on its own flags.

@@ -39,7 +39,7 @@ func newKataClaim(kc *v1alpha1.KataConfig) *kataClaim {
 	}
 
 	if kc.Spec.Rollout != nil {
-		c.rollout = cmp.Or(kc.Status.Rollout, &v1alpha1.KataRolloutStatus{})
+		c.rollout = fmt.Sprintf("%s/%d", kc.Name, kc.Generation)
 	}
 
 	source := meta.FindStatusCondition(kc.Status.Conditions, v1alpha1.SourceReadyCondition)
@@ -140,11 +140,6 @@ func (c *kataClaim) summaryReason(counts v1alpha1.NodeCounts, examples map[strin
 		return reasonNoNodes, "spec.nodeSelector matches no node"
 	}
 
-	halted := c.rollout != nil && c.rollout.Failure != nil
-	if halted && counts.Ready < counts.Matched {
-		return reasonRolloutHalted, c.rollout.Failure.Node + ": " + c.rollout.Failure.Message
-	}
-
 	byImportance := []string{reasonNodeDown, reasonConflict, reasonWriteFailed, reasonRestartFailed, reasonPending}
 	for _, reason := range byImportance {
 		if example := examples[reason]; example != "" {
@@ -153,6 +148,24 @@ func (c *kataClaim) summaryReason(counts v1alpha1.NodeCounts, examples map[strin
 	}
 
 	return reasonReady, fmt.Sprintf("all %d nodes have the content", counts.Matched)
+}
+
+// during returns the summary for a KataConfig with an unfinished rollout. progress may be nil.
+func (s kataSummary) during(progress *v1alpha1.RolloutProgress) kataSummary {
+	concernsNodes := s.reason == reasonReady || s.reason == reasonPending || s.reason == reasonRestartFailed
+	if progress == nil || progress.State == v1alpha1.RolloutFinished || !concernsNodes {
+		return s
+	}
+
+	if isHalted(progress) {
+		s.reason = reasonRolloutHalted
+		s.message = progress.Message
+	} else if s.counts.Failed == 0 {
+		s.reason = "Rollout" + string(progress.State)
+		s.message = fmt.Sprintf("%d of %d nodes are updated; %s", s.counts.Ready, s.counts.Matched, progress.Message)
+	}
+
+	return s
 }
 
 // awaitingTeardown returns the names of a KataConfig's Nodes that may still have its file.

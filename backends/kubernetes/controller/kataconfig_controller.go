@@ -18,6 +18,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/controller/controllerutil"
 
 	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/rollout"
 )
 
 // kataFinalizer keeps a deleted KataConfig until its Nodes are torn down.
@@ -31,6 +32,7 @@ type KataConfigReconciler struct {
 	APIReader  client.Reader
 	Recorder   events.EventRecorder
 	NodesGauge *prometheus.GaugeVec
+	Agents     AgentPods
 
 	timers map[string]*kataTimers // by name; the controller has a single worker
 }
@@ -66,7 +68,7 @@ func (r *KataConfigReconciler) Reconcile(ctx context.Context, req ctrl.Request) 
 		return ctrl.Result{RequeueAfter: delay}, nil
 	}
 
-	nodes, err := listNodes(ctx, r.Client)
+	nodes, err := r.Agents.listNodes(ctx, r.Client)
 	if err != nil {
 		return ctrl.Result{}, err
 	}
@@ -104,7 +106,9 @@ func (r *KataConfigReconciler) reconcileNormal(
 	}
 
 	var source sourceStatus
-	if err := kc.Validate().Err(); err != nil {
+
+	err = kc.Validate().Err()
+	if err != nil {
 		source = sourceStatus{reason: reasonInvalidReference, message: err.Error()}
 	} else {
 		source = resolveSource(ctx, r.APIReader, kc.Ref())
@@ -121,10 +125,14 @@ func (r *KataConfigReconciler) reconcileNormal(
 		return timers.progress.idleTime(n, source.hash, r.Now()) > r.AgentTimeout
 	}
 
-	kc.Status.Rollout = advanceKataRollout(kc, claims, nodes, timedOut, r.Now())
+	policy, err := cachedPolicy(ctx, r.Client)
+	if err != nil {
+		return err
+	}
+
 	delivery := summarizeDelivery(newKataClaim(kc), claims, nodes, timedOut)
 
-	return r.patchStatus(ctx, kc, base, delivery)
+	return r.patchStatus(ctx, kc, base, delivery.during(rollout.Progress(policy, kc.RolloutSubject())))
 }
 
 // reconcileDelete removes the finalizer once all Nodes are torn down or the timeout expires.
@@ -188,7 +196,7 @@ func (r *KataConfigReconciler) patchStatus(ctx context.Context, kc, base *v1alph
 
 	// A missing source is not stalled: GitOps tools may create it after the KataConfig.
 	invalid := s.reason == reasonInvalidReference || s.reason == reasonInvalidContent
-	stalled := s.counts.Failed > 0 || s.reason == reasonRolloutHalted || invalid
+	stalled := s.counts.Failed > 0 || s.reason == reasonRolloutHalted || s.reason == reasonRolloutStalled || invalid
 	setReadiness(&kc.Status.Conditions, ready, stalled)
 
 	counts := map[string]int32{
@@ -250,9 +258,12 @@ func (r *KataConfigReconciler) timersFor(kc *v1alpha1.KataConfig) *kataTimers {
 
 // SetupWithManager registers the reconciler with the manager.
 func (r *KataConfigReconciler) SetupWithManager(mgr ctrl.Manager) error {
-	return ctrl.NewControllerManagedBy(mgr).
+	all := enqueueAll(r.Client, &v1alpha1.KataConfigList{})
+
+	return r.Agents.watch(ctrl.NewControllerManagedBy(mgr), all).
 		For(&v1alpha1.KataConfig{}).
-		Watches(&corev1.Node{}, enqueueAll(r.Client, &v1alpha1.KataConfigList{}), nodeChanged()).
+		Watches(&corev1.Node{}, all, nodeChanged()).
+		Watches(&v1alpha1.RolloutPolicy{}, all).
 		WithOptions(controllerOptions(1)).
 		Complete(r)
 }

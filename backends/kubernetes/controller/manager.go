@@ -43,6 +43,9 @@ const (
 // +kubebuilder:rbac:groups="",namespace=keel-system,resources=events,verbs=create;patch
 
 func managerOptions(s settings) ctrl.Options {
+	cached := CacheOptions()
+	cached.ByObject = map[client.Object]cache.ByObject{&corev1.Pod{}: agentPodCache()}
+
 	return ctrl.Options{
 		Scheme:                        newScheme(),
 		LeaderElection:                true,
@@ -52,7 +55,7 @@ func managerOptions(s settings) ctrl.Options {
 		Metrics:                       metricsserver.Options{BindAddress: cmp.Or(s.MetricsAddr, "0")},
 		HealthProbeBindAddress:        s.HealthAddr,
 		Controller:                    ctrlconfig.Controller{ReconciliationTimeout: time.Minute},
-		Cache:                         CacheOptions(),
+		Cache:                         cached,
 		// A single cached Get would start a cluster-wide watch on these types.
 		Client: client.Options{Cache: &client.CacheOptions{
 			DisableFor: []client.Object{&corev1.Secret{}, &corev1.ConfigMap{}, &corev1.Namespace{}},
@@ -63,6 +66,7 @@ func managerOptions(s settings) ctrl.Options {
 // newManager returns a manager with all reconcilers and health checks registered.
 func newManager(
 	config *rest.Config,
+	s settings,
 	options ctrl.Options,
 	timing Timing,
 	kataNodes *prometheus.GaugeVec,
@@ -80,6 +84,7 @@ func newManager(
 	c := mgr.GetClient()
 	apiReader := mgr.GetAPIReader()
 	recorder := mgr.GetEventRecorder(component)
+	nodeAgents, kataAgents := s.agentPods()
 
 	kataConfigs := &KataConfigReconciler{
 		Client:     c,
@@ -87,16 +92,20 @@ func newManager(
 		Recorder:   recorder,
 		Timing:     timing,
 		NodesGauge: kataNodes,
+		Agents:     kataAgents,
 	}
+
 	rollouts := &RolloutReconciler{
 		Client:    c,
 		APIReader: apiReader,
-		Clientset: clientset,
 		Recorder:  recorder,
 		Timing:    timing,
+		Agents:    nodeAgents,
+		drainer:   drainer{evictor: evictor{clientset: clientset, ownNamespace: s.LeaseNamespace}},
 	}
+
 	nodes := &NodeReconciler{Client: c, APIReader: apiReader}
-	nodeConfigs := &NodeConfigReconciler{Client: c, APIReader: apiReader, Timing: timing}
+	nodeConfigs := &NodeConfigReconciler{Client: c, APIReader: apiReader, Timing: timing, Agents: nodeAgents}
 	machines := &ScheduledMachineReconciler{APIReader: apiReader, Recorder: recorder, Timing: timing}
 
 	// Detects an unreachable API server, missing CRDs and missing RBAC, on standby replicas too.

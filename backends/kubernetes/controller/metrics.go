@@ -58,6 +58,15 @@ func newRolloutCollector(ctx context.Context, mgr ctrl.Manager) prometheus.Colle
 			return
 		}
 
+		var kataConfigs v1alpha1.KataConfigList
+		if c.List(ctx, &kataConfigs, client.UnsafeDisableDeepCopy) != nil {
+			return
+		}
+
+		for i := range kataConfigs.Items {
+			configs.Items = append(configs.Items, *kataConfigs.Items[i].RolloutSubject())
+		}
+
 		for _, nc := range configs.Items {
 			if progress := rollout.Progress(&policy, &nc); progress != nil {
 				start := float64(progress.StartTime.Unix())

@@ -30,6 +30,7 @@ type nodeInfo struct {
 	labels          labels.Set // may be shared with the cache; read-only
 	bootID          string
 	ready           bool
+	agentDown       bool // see AgentPods
 	kataAnnotations
 }
 
@@ -37,7 +38,7 @@ type nodeInfo struct {
 type kataAnnotations struct {
 	ref       string
 	owner     string
-	approved  string
+	rollout   string
 	applied   string
 	restarted string
 	failure   string
@@ -60,7 +61,7 @@ func newNodeInfo(n *corev1.Node) *nodeInfo {
 		kataAnnotations: kataAnnotations{
 			ref:       n.Annotations[kata.RefAnnotation],
 			owner:     n.Annotations[kata.OwnerAnnotation],
-			approved:  n.Annotations[kata.ApprovedAnnotation],
+			rollout:   n.Annotations[kata.RolloutAnnotation],
 			applied:   n.Annotations[kata.AppliedAnnotation],
 			restarted: n.Annotations[kata.RestartedAnnotation],
 			failure:   n.Annotations[kata.FailureAnnotation],
@@ -139,9 +140,9 @@ func patchAssignment(ctx context.Context, c client.Writer, n *nodeInfo, desired 
 		"resourceVersion": n.resourceVersion,
 		"labels":          map[string]*string{kata.Label: orNull(desired.label)},
 		"annotations": map[string]*string{
-			kata.RefAnnotation:      orNull(desired.ref),
-			kata.OwnerAnnotation:    orNull(desired.owner),
-			kata.ApprovedAnnotation: orNull(desired.approved),
+			kata.RefAnnotation:     orNull(desired.ref),
+			kata.OwnerAnnotation:   orNull(desired.owner),
+			kata.RolloutAnnotation: orNull(desired.rollout),
 		},
 	}})
 	if err != nil {

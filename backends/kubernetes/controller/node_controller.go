@@ -42,7 +42,7 @@ func (r *NodeReconciler) Reconcile(ctx context.Context, req ctrl.Request) (ctrl.
 
 	// Changing a reference restarts k0s, and the lock on the Node does not cover the
 	// KataConfigs. Confirm the decision without the cache.
-	if desired.ref != n.ref || desired.approved != n.approved {
+	if desired.ref != n.ref || desired.rollout != n.rollout {
 		claims, err = listKataClaims(ctx, r.APIReader)
 		if err != nil {
 			return ctrl.Result{}, err

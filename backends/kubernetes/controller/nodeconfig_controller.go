@@ -25,6 +25,7 @@ type NodeConfigReconciler struct {
 	client.Client
 	Timing
 	APIReader client.Reader
+	Agents    AgentPods
 
 	throttles map[string]statusThrottle // by name; the controller has a single worker
 }
@@ -46,7 +47,7 @@ func (r *NodeConfigReconciler) Reconcile(ctx context.Context, req ctrl.Request) 
 		return ctrl.Result{RequeueAfter: delay}, nil
 	}
 
-	nodes, err := listNodes(ctx, r.Client)
+	nodes, err := r.Agents.listNodes(ctx, r.Client)
 	if err != nil {
 		return ctrl.Result{}, err
 	}
@@ -65,9 +66,8 @@ func (r *NodeConfigReconciler) Reconcile(ctx context.Context, req ctrl.Request) 
 		return ctrl.Result{}, err
 	}
 
-	var policy v1alpha1.RolloutPolicy
-	err = r.Get(ctx, client.ObjectKey{Name: v1alpha1.RolloutPolicyName}, &policy, client.UnsafeDisableDeepCopy)
-	if client.IgnoreNotFound(err) != nil {
+	policy, err := cachedPolicy(ctx, r.Client)
+	if err != nil {
 		return ctrl.Result{}, err
 	}
 
@@ -78,7 +78,7 @@ func (r *NodeConfigReconciler) Reconcile(ctx context.Context, req ctrl.Request) 
 		return ctrl.Result{}, client.IgnoreNotFound(err)
 	}
 
-	s := summarize(nc, nodes, states, rollout.Progress(&policy, nc), r.Now())
+	s := summarize(nc, nodes, states, rollout.Progress(policy, nc), r.Now())
 	return requeueOnConflict(r.patchSummary(ctx, nc, s))
 }
 
@@ -101,6 +101,14 @@ func (r *NodeConfigReconciler) cacheIsCurrent(
 	}
 
 	return true, nil
+}
+
+// cachedPolicy returns the RolloutPolicy, which is empty if there is none. It is read-only.
+func cachedPolicy(ctx context.Context, c client.Reader) (*v1alpha1.RolloutPolicy, error) {
+	policy := new(v1alpha1.RolloutPolicy)
+	err := c.Get(ctx, client.ObjectKey{Name: v1alpha1.RolloutPolicyName}, policy, client.UnsafeDisableDeepCopy)
+
+	return policy, client.IgnoreNotFound(err)
 }
 
 func listNodeStates(ctx context.Context, c client.Reader) (map[string]*nodeState, error) {
@@ -147,6 +155,7 @@ func (r *NodeConfigReconciler) patchSummary(ctx context.Context, nc *v1alpha1.No
 		Conditions:         nc.Status.Conditions,
 		Types:              nc.Status.Types,
 	}
+
 	if equality.Semantic.DeepEqual(s, stored) {
 		return nil
 	}
@@ -194,7 +203,7 @@ func (r *NodeConfigReconciler) SetupWithManager(mgr ctrl.Manager) error {
 	r.throttles = map[string]statusThrottle{}
 	all := enqueueAll(r.Client, &v1alpha1.NodeConfigList{})
 
-	return ctrl.NewControllerManagedBy(mgr).
+	return r.Agents.watch(ctrl.NewControllerManagedBy(mgr), all).
 		For(&v1alpha1.NodeConfig{}).
 		Watches(&corev1.Node{}, all, nodeChanged()).
 		Watches(&v1alpha1.NodeState{}, all).

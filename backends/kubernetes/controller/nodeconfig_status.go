@@ -153,6 +153,8 @@ func (r nodeResult) classify(digest string) (reason v1alpha1.Reason, detail stri
 		return reasonPending, "a restart is pending"
 	case !r.node.ready:
 		return reasonPending, "the Node is not Ready"
+	case r.node.agentDown:
+		return reasonPending, agentDownMessage
 	}
 
 	return v1alpha1.ReasonApplied, ""
@@ -179,7 +181,8 @@ func summarize(
 		Types:              handlerTypes(nc.Spec),
 	}
 
-	setReadiness(&s.Conditions, ready, isHalted(progress) || counts.Failed > 0)
+	setReadiness(&s.Conditions, ready, isStuck(progress) || counts.Failed > 0)
+
 	if nc.Spec.Suspend {
 		meta.RemoveStatusCondition(&s.Conditions, v1alpha1.ReconcilingCondition)
 	}
@@ -189,6 +192,12 @@ func summarize(
 
 func isHalted(progress *v1alpha1.RolloutProgress) bool {
 	return progress != nil && progress.State == v1alpha1.RolloutHalted
+}
+
+// isStuck reports whether a rollout needs an operator.
+func isStuck(progress *v1alpha1.RolloutProgress) bool {
+	stalled := progress != nil && progress.State == v1alpha1.RolloutStalled
+	return stalled || isHalted(progress)
 }
 
 // countResults counts the nodes by state, and describes the first node for each reason.

@@ -8,6 +8,7 @@ import (
 	"reflect"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -15,7 +16,8 @@ import (
 	"k8s.io/apimachinery/pkg/api/equality"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/client-go/kubernetes"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/tools/events"
 	"k8s.io/client-go/util/workqueue"
 	ctrl "sigs.k8s.io/controller-runtime"
@@ -43,8 +45,8 @@ type RolloutReconciler struct {
 	client.Client
 	Timing
 	APIReader client.Reader
-	Clientset kubernetes.Interface // for kubectl's drain library
 	Recorder  events.EventRecorder
+	Agents    AgentPods
 
 	notBefore time.Time // batches the reports of a large cluster
 	drainer   drainer
@@ -57,6 +59,8 @@ type rolloutInput struct {
 	rollout.Cluster
 	nodes  map[string]*corev1.Node
 	states map[string]*v1alpha1.NodeState
+	// kataConfigs are those with a rollout, by the UID that their entry in Configs shares.
+	kataConfigs map[types.UID]*v1alpha1.KataConfig
 }
 
 // +kubebuilder:rbac:groups=keel.tlspu.io,resources=rolloutpolicies,verbs=get;list;watch;create
@@ -74,6 +78,7 @@ func (r *RolloutReconciler) Reconcile(ctx context.Context, req ctrl.Request) (ct
 	if err != nil {
 		return ctrl.Result{}, err
 	}
+
 	defer func() {
 		pause := min(time.Duration(len(in.Nodes))*time.Millisecond, time.Second)
 		r.notBefore = r.Now().Add(pause)
@@ -88,7 +93,7 @@ func (r *RolloutReconciler) Reconcile(ctx context.Context, req ctrl.Request) (ct
 		return ctrl.Result{RequeueAfter: retryInterval}, nil
 	}
 
-	r.drainer.sync(ctx, r.Clientset, decision.Drain)
+	r.drainer.sync(ctx, decision.Drain, in.nodes)
 
 	if err := r.act(ctx, in, decision); err != nil {
 		return ctrl.Result{}, err
@@ -105,12 +110,19 @@ func (r *RolloutReconciler) Reconcile(ctx context.Context, req ctrl.Request) (ct
 func (r *RolloutReconciler) read(ctx context.Context, name string) (rolloutInput, error) {
 	policy := &v1alpha1.RolloutPolicy{ObjectMeta: metav1.ObjectMeta{Name: name}}
 	var configs v1alpha1.NodeConfigList
+	var kataConfigs v1alpha1.KataConfigList
 	var nodes corev1.NodeList
 	var states v1alpha1.NodeStateList
 
-	err := errors.Join(
+	isDown, err := r.Agents.down(ctx, r.Client)
+	if err != nil {
+		return rolloutInput{}, err
+	}
+
+	err = errors.Join(
 		client.IgnoreNotFound(r.Get(ctx, client.ObjectKeyFromObject(policy), policy)),
 		r.List(ctx, &configs, client.UnsafeDisableDeepCopy),
+		r.List(ctx, &kataConfigs, client.UnsafeDisableDeepCopy),
 		r.List(ctx, &nodes, client.UnsafeDisableDeepCopy),
 		r.List(ctx, &states, client.UnsafeDisableDeepCopy),
 	)
@@ -123,10 +135,20 @@ func (r *RolloutReconciler) read(ctx context.Context, name string) (rolloutInput
 			Drains:  r.drainer.results(),
 			Now:     r.Now(),
 		},
-		nodes:  map[string]*corev1.Node{},
-		states: map[string]*v1alpha1.NodeState{},
+		nodes:       map[string]*corev1.Node{},
+		states:      map[string]*v1alpha1.NodeState{},
+		kataConfigs: map[types.UID]*v1alpha1.KataConfig{},
 	}
+
+	for i := range kataConfigs.Items {
+		if kc := &kataConfigs.Items[i]; kc.Spec.Rollout != nil && kc.DeletionTimestamp.IsZero() {
+			in.Configs = append(in.Configs, *kc.RolloutSubject())
+			in.kataConfigs[kc.UID] = kc
+		}
+	}
+
 	for i, n := range in.Nodes {
+		n.AgentDown = isDown(n.Name)
 		in.nodes[n.Name] = &nodes.Items[i]
 		in.states[n.Name] = n.State
 	}
@@ -135,7 +157,10 @@ func (r *RolloutReconciler) read(ctx context.Context, name string) (rolloutInput
 	for id, accepted := range r.deletedGrants.Range {
 		in.DeletedGrants[id.(int64)] = accepted.(bool)
 
-		hasSlot := slices.ContainsFunc(policy.Status.Slots, func(s v1alpha1.Slot) bool { return s.Grant.ID == id })
+		hasSlot := slices.ContainsFunc(policy.Status.Slots, func(s v1alpha1.Slot) bool {
+			return s.Grant.ID == id
+		})
+
 		if !hasSlot {
 			r.deletedGrants.Delete(id)
 		}
@@ -194,6 +219,7 @@ func (r *RolloutReconciler) confirmDeletions(ctx context.Context, in rolloutInpu
 		var live corev1.Node
 		err := r.APIReader.Get(ctx, client.ObjectKey{Name: slot.Node}, &live)
 		unknown := err != nil && !kubeclient.IsObjectNotFound(err)
+
 		if unknown || live.UID == slot.NodeUID {
 			return false, err
 		}
@@ -205,25 +231,33 @@ func (r *RolloutReconciler) confirmDeletions(ctx context.Context, in rolloutInpu
 func (r *RolloutReconciler) recordHalts(in rolloutInput, stored *v1alpha1.RolloutPolicy) {
 	for _, nc := range in.Configs {
 		progress := rollout.Progress(stored, &nc)
-		if isHalted(progress) && !isHalted(rollout.Progress(in.Policy, &nc)) {
-			recordEvent(r.Recorder, &nc, "RollOut", reasonRolloutHalted, progress.Message)
+		if !isStuck(progress) || isStuck(rollout.Progress(in.Policy, &nc)) {
+			continue
 		}
+
+		var subject runtime.Object = &nc
+		if kc := in.kataConfigs[nc.UID]; kc != nil {
+			subject = kc
+		}
+
+		recordEvent(r.Recorder, subject, "RollOut", "Rollout"+string(progress.State), progress.Message)
 	}
 }
 
 // act patches the Nodes and NodeStates. A conflict is no error: the next reconcile decides again.
 func (r *RolloutReconciler) act(ctx context.Context, in rolloutInput, d rollout.Decision) error {
 	changes := plannedChanges(in, d)
-	actions := slices.Sorted(maps.Keys(changes))
-	errs := make([]error, len(actions))
+	errs := make([]error, len(changes))
 
-	workqueue.ParallelizeUntil(ctx, rolloutWorkers, len(actions), func(i int) {
-		c := changes[actions[i]]
+	workqueue.ParallelizeUntil(ctx, rolloutWorkers, len(changes), func(i int) {
+		c := changes[i]
+		action := strings.Join(c.actions, ", ")
+
 		err := r.Patch(ctx, c.next, lockedMergeFrom(c.base))
 		if err == nil {
-			ctrl.LoggerFrom(ctx).Info("advanced rollout", "action", actions[i])
+			ctrl.LoggerFrom(ctx).Info("advanced rollout", "node", c.base.GetName(), "action", action)
 		} else if !apierrors.IsConflict(err) && !apierrors.IsNotFound(err) {
-			errs[i] = fmt.Errorf("%s: %w", actions[i], err)
+			errs[i] = fmt.Errorf("node %s: %s: %w", c.base.GetName(), action, err)
 		}
 	})
 
@@ -232,53 +266,81 @@ func (r *RolloutReconciler) act(ctx context.Context, in rolloutInput, d rollout.
 
 // objectChange is an object before and after a patch.
 type objectChange struct {
-	base client.Object
-	next client.Object
+	base    client.Object
+	next    client.Object
+	actions []string
 }
 
-// plannedChanges returns the patches to Nodes and NodeStates that are due, by description.
-func plannedChanges(in rolloutInput, d rollout.Decision) map[string]objectChange {
-	changes := map[string]objectChange{}
+// changeSet merges all changes to an object into one patch, because its lock would fail a second.
+type changeSet map[client.Object]*objectChange
+
+// edit returns the copy of base that an action may change.
+func edit[T client.Object](changes changeSet, base T, action string) T {
+	c := changes[base]
+	if c == nil {
+		c = &objectChange{base: base, next: base.DeepCopyObject().(client.Object)}
+		changes[base] = c
+	}
+
+	c.actions = append(c.actions, action)
+
+	return c.next.(T)
+}
+
+// plannedChanges returns the patches to Nodes and NodeStates that are due.
+func plannedChanges(in rolloutInput, d rollout.Decision) []*objectChange {
+	changes := changeSet{}
 
 	for name, grant := range d.Grants {
-		next := in.states[name].DeepCopy()
-		next.Spec.Grant = &grant
-		changes["update grant of "+name] = objectChange{base: in.states[name], next: next}
+		state := edit(changes, in.states[name], "update its grant")
+		state.Spec = rollout.WithGrant(state, grant)
+	}
+
+	for name, request := range d.Reboots {
+		edit(changes, in.states[name], "confirm its reboot").Spec.ConfirmedReboot = request
 	}
 
 	for name, id := range d.Cordon {
-		next := in.nodes[name].DeepCopy()
-		next.Spec.Unschedulable = true
-		metav1.SetMetaDataAnnotation(&next.ObjectMeta, v1alpha1.CordonAnnotation, strconv.FormatInt(id, 10))
-		changes["cordon "+name] = objectChange{base: in.nodes[name], next: next}
+		node := edit(changes, in.nodes[name], "cordon")
+		node.Spec.Unschedulable = true
+		metav1.SetMetaDataAnnotation(&node.ObjectMeta, v1alpha1.CordonAnnotation, strconv.FormatInt(id, 10))
 	}
 
 	for _, name := range d.Uncordon {
-		next := in.nodes[name].DeepCopy()
-		next.Spec.Unschedulable = false
-		delete(next.Annotations, v1alpha1.CordonAnnotation)
-		changes["uncordon "+name] = objectChange{base: in.nodes[name], next: next}
+		node := edit(changes, in.nodes[name], "uncordon")
+		node.Spec.Unschedulable = false
+		delete(node.Annotations, v1alpha1.CordonAnnotation)
+	}
+
+	for name, protected := range d.Protect {
+		if protected {
+			protect(edit(changes, in.nodes[name], "protect it from autoscalers"))
+		} else {
+			unprotect(edit(changes, in.nodes[name], "end its protection"))
+		}
 	}
 
 	for _, n := range in.Nodes {
 		if n.Starting && configured(n, in) {
-			next := in.nodes[n.Name].DeepCopy()
-			next.Spec.Taints = slices.DeleteFunc(next.Spec.Taints, rollout.IsStartupTaint)
-			changes["remove startup taint of "+n.Name] = objectChange{base: in.nodes[n.Name], next: next}
+			node := edit(changes, in.nodes[n.Name], "remove its startup taint")
+			node.Spec.Taints = slices.DeleteFunc(node.Spec.Taints, rollout.IsStartupTaint)
 		}
 	}
 
-	return changes
+	return slices.Collect(maps.Values(changes))
 }
 
 // configured reports whether a node has applied every NodeConfig that is enforced on it.
 func configured(n *rollout.Node, in rolloutInput) bool {
 	info := newNodeInfo(in.nodes[n.Name])
+	info.agentDown = n.AgentDown
 	state := &nodeState{owner: n.UID, results: n.State.Status.Configs}
 
 	for _, nc := range in.Configs {
 		enforced := !nc.Spec.Suspend && nc.Spec.Mode != v1alpha1.ModeAudit
-		if !enforced || !rollout.Selector(&nc).Matches(n.Labels) {
+		required := enforced && in.kataConfigs[nc.UID] == nil && rollout.Selector(&nc).Matches(n.Labels)
+
+		if !required || rollout.Excused(in.Policy, &nc, n) {
 			continue
 		}
 
@@ -308,10 +370,11 @@ func (r *RolloutReconciler) SetupWithManager(mgr ctrl.Manager) error {
 		return after.Starting || !reflect.DeepEqual(before, after)
 	}}
 
-	return ctrl.NewControllerManagedBy(mgr).
+	return r.Agents.watch(ctrl.NewControllerManagedBy(mgr), policy).
 		For(&v1alpha1.RolloutPolicy{}).
 		Watches(&corev1.Node{}, policy, builder.WithPredicates(relevant)).
 		Watches(&v1alpha1.NodeConfig{}, policy).
+		Watches(&v1alpha1.KataConfig{}, policy).
 		Watches(&v1alpha1.NodeState{}, policy, builder.WithPredicates(predicate.Funcs{DeleteFunc: r.recordDeletion})).
 		WithOptions(controllerOptions(1)).
 		Complete(r)

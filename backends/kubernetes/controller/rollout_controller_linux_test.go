@@ -1,21 +1,14 @@
 package controller
 
 import (
-	"errors"
-	"fmt"
 	"net/http"
-	"os"
 	"slices"
 	"testing"
 
-	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/util/yaml"
-	"k8s.io/client-go/kubernetes"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
-	"github.com/tlspu/keel/api/kata"
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/rollout"
 	"github.com/tlspu/keel/test/kubetest"
@@ -82,70 +75,6 @@ func TestDeletedNodeFailsOnlyIfItWasUpdating(t *testing.T) {
 		p := rollout.Progress(&policy, &nc)
 		return len(policy.Status.Slots) == 0 && p != nil && p.Message == "scaled-2: the Node was deleted during its update"
 	})
-}
-
-// Otherwise the cordon of the only schedulable node would never be lifted.
-func TestDrain_keepsTheControllerRunning(t *testing.T) {
-	e := newTestEnv(t)
-	var deployment appsv1.Deployment
-	text, err := os.ReadFile(manifests + "controller/controller.yaml")
-	if err = errors.Join(err, yaml.Unmarshal(text, &deployment)); err != nil {
-		t.Fatal(err)
-	}
-	pod := corev1.Pod{ObjectMeta: deployment.Spec.Template.ObjectMeta, Spec: deployment.Spec.Template.Spec}
-	if !slices.Contains(pod.Spec.Tolerations, corev1.Toleration{Key: corev1.TaintNodeUnschedulable, Operator: corev1.TolerationOpExists}) {
-		t.Error("a replica cannot be replaced on a cordoned node")
-	}
-	pod.Name, pod.Spec.NodeName = "replica", "drained"
-	pod.OwnerReferences = []metav1.OwnerReference{{APIVersion: "apps/v1", Kind: "ReplicaSet", Name: "a", UID: "a", Controller: new(true)}}
-	const pods = "/api/v1/namespaces/keel-system/pods"
-	e.do(http.MethodPost, pods, &pod, nil)
-	e.deleteOnCleanup(pods + "/replica?gracePeriodSeconds=0")
-	clientset := kubernetes.NewForConfigOrDie(e.Admin())
-	if err := evictPods(t.Context(), clientset, "drained"); err != nil {
-		t.Errorf("the controller drains itself: %v", err)
-	}
-	e.do(http.MethodPatch, pods+"/replica", object{"metadata": object{"labels": nil}}, nil)
-	if err := evictPods(t.Context(), clientset, "drained"); fmt.Sprint(err) != "pod keel-system/replica is terminating" {
-		t.Errorf("any other pod must be evicted, got %v", err)
-	}
-}
-
-func TestKataRollout(t *testing.T) {
-	e := newTestEnv(t)
-	nodes := []string{"staged-1", "staged-2", "staged-3", "staged-4"}
-	for _, name := range nodes {
-		e.createNode(name, corev1.ConditionTrue, map[string]string{"staged": "yes"})
-	}
-	e.createSource("staged", kata.DefaultKey)
-	e.createKataConfig("staged", "staged", "staged")
-	e.do(http.MethodPatch, kataConfigPath+"/staged", object{"spec": object{"rollout": object{"maxUnavailable": 2}}}, nil)
-	e.startManager()
-	hash := kata.Hash([]byte("a = 1"))
-	awaitApproved := func(want ...string) {
-		t.Helper()
-		kubetest.Await(t, fmt.Sprint("exactly these are approved: ", want), func() bool {
-			return !slices.ContainsFunc(nodes, func(name string) bool {
-				approved := e.getNode(name).approved
-				return approved == "" || (approved == hash) != slices.Contains(want, name)
-			})
-		})
-	}
-	awaitApproved(nodes[0])
-	e.simulateAgent(nodes[0])
-	awaitApproved(nodes[:3]...)
-
-	failure := kata.Failure{Hash: hash, Unit: kata.DefaultService, Reason: kata.RestartFailed, Message: "containerd crashed"}
-	e.do(http.MethodPatch, "/api/v1/nodes/"+nodes[1], object{"metadata": object{"annotations": object{kata.FailureAnnotation: failure.String()}}}, nil)
-	e.setReady(nodes[1], corev1.ConditionFalse)
-	e.simulateAgent(nodes[2])
-	kubetest.Await(t, "the free slot stays unused", func() bool {
-		return slices.Equal(e.awaitCondition("staged", reasonRolloutHalted, "staged-2: containerd crashed").Status.Rollout.Updating, nodes[1:2])
-	})
-
-	hash = kata.Hash([]byte("a = 2"))
-	e.do(http.MethodPatch, sources+"/staged", object{"data": object{kata.DefaultKey: "a = 2"}}, nil)
-	awaitApproved(nodes[1]) // the fix reaches the broken node first
 }
 
 func TestRolloutReconciler_staleCache(t *testing.T) {

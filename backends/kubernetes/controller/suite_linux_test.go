@@ -41,7 +41,8 @@ type testEnv struct {
 	// intercept, if set, handles the requests of managers that are started afterwards.
 	intercept func(req *http.Request, next http.RoundTripper) (*http.Response, error)
 	// renewDeadline defaults to a minute, so that a slow machine does not lose the Lease.
-	renewDeadline time.Duration
+	renewDeadline    time.Duration
+	requireAgentPods bool
 }
 
 type roundTripperFunc func(*http.Request) (*http.Response, error)
@@ -91,12 +92,13 @@ func (e testEnv) startManager() runningManager {
 		})
 	}
 	var log kubetest.Log
-	options := managerOptions(settings{LeaseNamespace: "keel-system"})
+	s := settings{LeaseNamespace: "keel-system", RequireAgentPods: e.requireAgentPods}
+	options := managerOptions(s)
 	options.Logger = logr.FromSlogHandler(log.Logger().Handler())
 	options.Controller.SkipNameValidation = new(true)
 	options.RetryPeriod, options.RenewDeadline = new(500*time.Millisecond), new(cmp.Or(e.renewDeadline, time.Minute))
 	options.LeaseDuration = new(*options.RenewDeadline + 2*time.Second)
-	mgr, err := newManager(config, options, Timing{Now: time.Now, PollInterval: time.Second, AgentTimeout: cmp.Or(e.agentTimeout, time.Hour)}, newKataNodesGauge())
+	mgr, err := newManager(config, s, options, Timing{Now: time.Now, PollInterval: time.Second, AgentTimeout: cmp.Or(e.agentTimeout, time.Hour)}, newKataNodesGauge())
 	if err != nil {
 		e.t.Fatal(err)
 	}

@@ -14,6 +14,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/tlspu/keel/backends/kubernetes/internal/cri"
+	"github.com/tlspu/keel/backends/kubernetes/internal/katasource"
 	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/daemon"
@@ -34,6 +36,8 @@ const (
 	runTimeout = 15 * time.Minute
 	// flushTimeout bounds sending the remaining Events at shutdown.
 	flushTimeout = 3 * time.Second
+	// rolloutPoll is how often a rollout is advanced, while there is one.
+	rolloutPoll = 2 * time.Second
 	// component is the reporting component of Events.
 	component = "keel-kata-agent"
 )
@@ -56,6 +60,7 @@ type agent struct {
 	run      command.Runner // on the host
 	events   *kubeclient.EventRecorder
 	metrics  *metrics
+	stager   *stager // nil in a dry run and with --once
 	health   daemon.Health
 	loop     drift.Loop
 	item     drift.Item // the loop's only item
@@ -131,6 +136,10 @@ func (a *agent) start(ctx context.Context) (err error) {
 	var running sync.WaitGroup
 	running.Go(func() { a.events.Run(eventsCtx) })
 
+	if !a.settings.DryRun && !a.settings.Once {
+		a.startStager(eventsCtx)
+	}
+
 	defer func() {
 		flushCtx, cancel := context.WithTimeout(eventsCtx, flushTimeout)
 		defer cancel()
@@ -139,8 +148,13 @@ func (a *agent) start(ctx context.Context) (err error) {
 			a.log.Warn("failed to flush Events", "err", report.OneLine(err))
 		}
 
+		if err := a.stager.flush(flushCtx); err != nil {
+			a.log.Warn("failed to report on the rollout", "err", report.OneLine(err))
+		}
+
 		stop()
 		running.Wait()
+		a.stager.close()
 		a.api.client.Wait()
 		a.watch.Close()
 		a.close()
@@ -153,6 +167,8 @@ func (a *agent) start(ctx context.Context) (err error) {
 			return
 		}
 
+		a.recordRollout(res)
+
 		if err := a.current.publishResult(ctx, res.Err); err != nil && !errors.Is(err, errConflict) {
 			a.log.Warn("failed to publish the result on the Node", "err", err)
 		}
@@ -163,6 +179,70 @@ func (a *agent) start(ctx context.Context) (err error) {
 	}
 
 	return a.serve(ctx)
+}
+
+// startStager prepares for rollouts, and resumes the one that an earlier agent has left.
+func (a *agent) startStager(ctx context.Context) {
+	env := a.env
+	env.Root = a.settings.SystemRoot
+	env.Run = a.run
+	env.Note = func(_, message string) { a.note(message) }
+
+	a.stager = &stager{
+		env:      env,
+		api:      a.api,
+		window:   a.settings.StabilityWindow,
+		check:    a.checkVersion,
+		lifetime: ctx,
+		committed: func(restarts int) {
+			a.metrics.recordWrite(false)
+			a.metrics.restarts.Add(float64(restarts))
+			a.event(corev1.EventTypeNormal, reasonChanged, "committed new content in "+path)
+		},
+	}
+
+	a.loop.Exclusive = func(ctx context.Context) {
+		if a.stager.advance(ctx) {
+			a.loop.Schedule.Request(path, a.env.Now())
+		}
+	}
+
+	if a.stager.hasRecords() {
+		if err := a.stager.open(); err != nil {
+			a.log.Error("failed to load the records of a rollout", "err", err)
+		}
+	}
+}
+
+// checkVersion returns an error for content that the node's containerd cannot use.
+func (a *agent) checkVersion(content []byte) error {
+	tree, err := host.OpenDirectory(a.settings.HostRoot, directory)
+	if err != nil {
+		return err
+	}
+	defer tree.Close() //nolint:errcheck // only read
+
+	return katasource.CheckVersion(content, a.containerd().major(tree))
+}
+
+func (a *agent) containerd() containerd {
+	return containerd{reported: a.api.runtimeVersion, serves: cri.Runtime{Root: a.settings.SystemRoot}.Serves}
+}
+
+// recordRollout lets a rollout know how a node that it has updated is doing.
+func (a *agent) recordRollout(res drift.Result) {
+	r := a.current.rollout
+	if r == nil || a.stager == nil {
+		a.loop.Poll = 0
+		return
+	}
+
+	a.loop.Poll = rolloutPoll
+
+	// An API server that fails, or a Node that others write too, is not the content's fault.
+	if res.Err == nil || errors.As(res.Err, new(*systemd.UnitError)) {
+		a.stager.updates.RecordRun(r.name, r.Selection, report.OneLine(res.Err))
+	}
 }
 
 // serve runs the loop, and the metrics and health endpoints, until ctx is done.
@@ -268,6 +348,12 @@ func (a *agent) target() drift.Target {
 		note:     a.note,
 		verifier: systemd.Verifier{Window: a.settings.StabilityWindow, Interrupt: a.yieldToCorrection},
 		bootID:   a.api.bootID(),
+
+		containerd: a.containerd(),
+	}
+
+	if a.stager != nil {
+		a.current.stage = a.stager.stage
 	}
 
 	return a.current
@@ -403,7 +489,7 @@ func (a *agent) warnIfIgnored() {
 
 	ignored := false
 	if err == nil && file.exists {
-		ignored, err = ignoredByK0s(a.tree)
+		ignored, err = ignoredByK0s(a.tree, a.containerd().major(a.tree))
 	}
 
 	if err != nil {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -12,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	coordinationv1 "k8s.io/api/coordination/v1"
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -20,6 +22,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/tlspu/keel/api/kata"
+	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/internal/katasource"
 	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
 	"github.com/tlspu/keel/core/wait"
@@ -38,7 +41,8 @@ type cachedAPI struct {
 	mu           sync.Mutex
 	nodeUID      types.UID
 	nodeBootID   string
-	cachedNode   *node // nil if not synced or deleted
+	nodeRuntime  string // containerRuntimeVersion
+	cachedNode   *node  // nil if not synced or deleted
 	watchErr     error
 	cachedSource *sourceCache
 }
@@ -60,7 +64,9 @@ func connect(
 	log *slog.Logger,
 ) (*cachedAPI, error) {
 	scheme := runtime.NewScheme()
-	if err := corev1.AddToScheme(scheme); err != nil {
+
+	err := errors.Join(corev1.AddToScheme(scheme), coordinationv1.AddToScheme(scheme), v1alpha1.AddToScheme(scheme))
+	if err != nil {
 		return nil, err
 	}
 
@@ -105,7 +111,7 @@ func (c *cachedAPI) watchNode(ctx context.Context) {
 	})
 }
 
-// onNode caches the Node. Only a new reference, approval or boot wakes the agent, because its own annotations
+// onNode caches the Node. Only a new reference, rollout or boot wakes the agent, because its own annotations
 // must not cut short the backoff after a failed restart.
 func (c *cachedAPI) onNode(ctx context.Context, n *corev1.Node) {
 	c.mu.Lock()
@@ -115,6 +121,8 @@ func (c *cachedAPI) onNode(ctx context.Context, n *corev1.Node) {
 	if n != nil {
 		after = new(newNode(n.ObjectMeta))
 		c.nodeUID = n.UID
+		c.nodeRuntime = n.Status.NodeInfo.ContainerRuntimeVersion
+
 		if id := n.Status.NodeInfo.BootID; id != c.nodeBootID {
 			c.nodeBootID = id
 			c.wake()
@@ -126,7 +134,7 @@ func (c *cachedAPI) onNode(ctx context.Context, n *corev1.Node) {
 	differs := func(key string) bool { return before.keys[key] != after.keys[key] }
 
 	switch {
-	case before == nil, after == nil, differs(kata.RefAnnotation), differs(kata.ApprovedAnnotation):
+	case before == nil, after == nil, differs(kata.RefAnnotation), differs(kata.RolloutAnnotation):
 		c.watchSource(ctx)
 		c.wake()
 	case !maps.Equal(before.keys, after.keys) && c.cachedSource != nil && !c.cachedSource.watched:
@@ -208,6 +216,14 @@ func (c *cachedAPI) bootID() string {
 	return c.nodeBootID
 }
 
+// runtimeVersion returns the containerRuntimeVersion that the kubelet reports, or "" if it is unknown.
+func (c *cachedAPI) runtimeVersion() string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	return c.nodeRuntime
+}
+
 func resource(ref kata.Ref) string { return strings.ToLower(ref.Kind) + "s" }
 
 // node returns the watch's error during an outage instead of sending a request, so that
@@ -227,8 +243,8 @@ func (c *cachedAPI) node(ctx context.Context, fresh bool) (node, error) {
 		}
 	}
 
-	obj := c.nodeMetadata()
-	err := c.client.Get(ctx, client.ObjectKeyFromObject(obj), obj)
+	obj := new(corev1.Node)
+	err := c.client.Get(ctx, client.ObjectKey{Name: c.nodeName}, obj)
 	if kubeclient.IsObjectNotFound(err) {
 		return node{}, fmt.Errorf("%w: check --node-name", err)
 	}
@@ -240,6 +256,8 @@ func (c *cachedAPI) node(ctx context.Context, fresh bool) (node, error) {
 	defer c.mu.Unlock()
 
 	c.nodeUID = obj.UID
+	c.nodeRuntime = obj.Status.NodeInfo.ContainerRuntimeVersion
+
 	return newNode(obj.ObjectMeta), nil
 }
 
@@ -298,6 +316,7 @@ func (c *cachedAPI) source(ctx context.Context, ref kata.Ref, fresh bool) ([]byt
 
 		options.ResourceVersion = "0" // polls may be stale; a fresh read precedes every change
 	}
+
 	c.mu.Unlock()
 
 	obj := katasource.NewObject(ref)

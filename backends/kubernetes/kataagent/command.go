@@ -18,6 +18,7 @@ import (
 type settings struct {
 	NodeName    string `flag:"node-name" env:"NODE_NAME" usage:"name of the Node that the agent runs on"`
 	HostRoot    string `flag:"host-root" env:"HOST_ROOT" usage:"where the host's root directory is mounted; only etc/k0s is needed"`
+	SystemRoot  string `flag:"system-root" usage:"where all of the host is visible: for the socket of containerd, and for rollouts"`
 	Poll        int    `flag:"poll-interval-secs" env:"POLL_INTERVAL_SECS" usage:"seconds between reads of the ConfigMap or Secret"`
 	MetricsAddr string `flag:"metrics-addr" alias:"metrics-port" env:"METRICS_PORT" usage:"address for /metrics; a port is enough; 0 disables it"`
 	HealthAddr  string `flag:"health-addr" usage:"address for /healthz and /readyz; 0 disables it"`
@@ -61,13 +62,17 @@ keel controlplane, selects the object, the key and the service.
 
 Manual edits are reverted without a restart. Each restart is first recorded on the Node, so
 it happens exactly once even if it kills the agent. When the annotation is removed, the
-agent deletes the file and then the label that scheduled it.`,
+agent deletes the file and then the label that scheduled it.
+
+If the KataConfig has spec.rollout, new content waits for the node's turn, and is rolled
+back unless the node passes the same health checks as for a NodeConfig.`,
 		Example: "  keel kata-agent --node-name worker-1\n" +
 			"  keel kata-agent --node-name worker-1 --host-root / --kubeconfig admin.conf --once --dry-run",
 		LogFormat: "json",
 		Settings: func() any {
 			return &settings{
 				HostRoot:        "/host",
+				SystemRoot:      "/proc/1/root",
 				Poll:            30,
 				StabilityWindow: systemd.DefaultWindow,
 				MetricsAddr:     ":8080",

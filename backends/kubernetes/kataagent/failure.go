@@ -1,12 +1,13 @@
 package kataagent
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"strings"
 
 	"github.com/tlspu/keel/api/kata"
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/update"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/report"
 )
@@ -19,9 +20,15 @@ func (t *target) publishResult(ctx context.Context, runErr error) error {
 		return nil
 	}
 
-	unfinished := t.awaitingApproval() || ctx.Err() != nil || errors.As(runErr, new(*drift.Wait))
+	unfinished := ctx.Err() != nil || errors.As(runErr, new(*drift.Wait))
 	if unfinished {
 		return nil
+	}
+
+	// A rollout that holds content back for good has failed, even if the run has not.
+	refused := t.rollout != nil && t.rollout.Held != nil && !t.waiting()
+	if refused {
+		runErr = t.rollout.Held
 	}
 
 	published, exists := t.node.keys[kata.FailureAnnotation]
@@ -33,21 +40,38 @@ func (t *target) publishResult(ctx context.Context, runErr error) error {
 	}
 
 	failure := kata.Failure{Hash: t.desired.hash(), Unit: t.unit(), Reason: kata.WriteFailed}
-	if file, err := readFile(t.tree); err == nil && cmp.Or(file.sum, kata.Absent) == failure.Hash {
-		failure.Reason = kata.RestartFailed
+	if refused {
+		failure.Hash = t.offered.hash()
+		failure.Unit = t.offered.ref.RestartService
 	}
 
-	// Keep the first message. Journal lines differ on every retry, and Node updates are expensive.
-	if previous, err := kata.ParseFailure(published); err == nil {
-		previous.Message = ""
-		if previous == failure {
-			return nil
-		}
+	file, err := readFile(t.tree)
+	written := err == nil && file.hashOrAbsent() == failure.Hash
+
+	if written || t.rolledBack() {
+		failure.Reason = kata.RestartFailed
 	}
 
 	message := report.OneLine(runErr)
 	message = message[:min(len(message), kata.MaxFailureMessage)]
 	failure.Message = strings.ToValidUTF8(message, "") // the cut may have split a character
 
+	// Keep the first message. Journal lines differ on every retry, and Node updates are expensive.
+	if previous, err := kata.ParseFailure(published); err == nil {
+		if !refused {
+			previous.Message = failure.Message
+		}
+
+		if previous == failure {
+			return nil
+		}
+	}
+
 	return t.patchNode(ctx, map[string]any{kata.FailureAnnotation: failure.String()})
+}
+
+// waiting reports whether the node needs its turn in a rollout.
+func (t *target) waiting() bool {
+	held, ok := errors.AsType[*update.HeldError](t.rollout.Held)
+	return ok && held.Phase == v1alpha1.PhaseWaiting
 }

@@ -2,6 +2,7 @@ package kataagent
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"io/fs"
@@ -18,7 +19,7 @@ const (
 	directory = "/etc/k0s"
 	// name is the drop-in's path below directory. It is deliberately not configurable.
 	name = "containerd.d/kata.toml"
-	path = directory + "/" + name
+	path = katasource.Path
 )
 
 // fileState is the observed state of the drop-in.
@@ -58,6 +59,9 @@ func (f fileState) hash() any {
 	return f.sum
 }
 
+// hashOrAbsent returns the value of kata.AppliedAnnotation for the file.
+func (f fileState) hashOrAbsent() string { return cmp.Or(f.sum, kata.Absent) }
+
 // mode returns the observed permissions. An ACL is drift only for content from a Secret.
 func (f fileState) mode(ref kata.Ref) any {
 	if !f.exists {
@@ -82,18 +86,10 @@ func (f fileState) owner() any {
 	return fmt.Sprintf("%d:%d", f.info.UID, f.info.GID)
 }
 
-// perm returns the desired permissions. Content from a Secret is readable only by root.
-func perm(ref kata.Ref) fs.FileMode {
-	if ref.Kind == kata.Secret {
-		return 0o600
-	}
-	return 0o644
-}
-
 // writeFile atomically replaces the drop-in. k0s restarts containerd whenever a file
 // appears in containerd.d, so the temporary file goes in the parent directory.
 func writeFile(ctx context.Context, tree *host.Tree, want desiredState, uid, gid int) (changed bool, err error) {
-	mode := perm(want.ref)
+	mode := katasource.Perm(want.ref)
 	changed, err = tree.Put(ctx, name, bytes.NewReader(want.content), host.Attr{
 		Mode:    &mode,
 		UID:     &uid,
@@ -117,8 +113,8 @@ func inDirectory(err error) error {
 }
 
 // ignoredByK0s reports whether containerd.toml is user-managed, in which case k0s does
-// not import drop-ins.
-func ignoredByK0s(tree *host.Tree) (bool, error) {
+// not import drop-ins. Since k0s 1.36, which has containerd 2, the marker counts only on the first line.
+func ignoredByK0s(tree *host.Tree, containerd int) (bool, error) {
 	text, err := tree.Read("containerd.toml", katasource.MaxSize)
 	if host.IsMissing(err) {
 		return false, nil
@@ -127,5 +123,10 @@ func ignoredByK0s(tree *host.Tree) (bool, error) {
 		return false, inDirectory(err)
 	}
 
-	return !slices.Contains(strings.Split(string(text), "\n"), "# k0s_managed=true"), nil
+	lines := strings.Split(string(text), "\n")
+	if containerd >= 2 {
+		lines = lines[:1]
+	}
+
+	return !slices.Contains(lines, "# k0s_managed=true"), nil
 }

@@ -25,7 +25,7 @@ func newNode(m metav1.ObjectMeta) node {
 
 	annotations := []string{
 		kata.RefAnnotation,
-		kata.ApprovedAnnotation,
+		kata.RolloutAnnotation,
 		kata.AppliedAnnotation,
 		kata.RestartedAnnotation,
 		kata.FailureAnnotation,
@@ -44,7 +44,7 @@ func newNode(m metav1.ObjectMeta) node {
 func (n node) ownedKeys() []string {
 	keys := []string{}
 	for key := range n.keys {
-		if key != kata.RefAnnotation && key != kata.ApprovedAnnotation {
+		if key != kata.RefAnnotation && key != kata.RolloutAnnotation {
 			keys = append(keys, key)
 		}
 	}

@@ -9,7 +9,9 @@ import (
 	"sync"
 
 	"github.com/tlspu/keel/api/kata"
+	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/internal/katasource"
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/update"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
@@ -43,10 +45,17 @@ type target struct {
 	verifier systemd.Verifier
 	note     func(message string)
 
+	containerd containerd
+	// stage is stager.stage. If it is nil, a rollout holds back all content.
+	stage func(context.Context, node, desiredState) (*staged, error)
+
 	mu      sync.Mutex // Observe may run concurrently
 	fresh   bool       // bypass the cache
 	node    *node      // nil until read
 	desired desiredState
+	// offered is the content of the source. During a rollout, desired may be an earlier one.
+	offered desiredState
+	rollout *staged // nil without a rollout
 	file    fileState
 }
 
@@ -69,6 +78,8 @@ type desiredState struct {
 	ref     kata.Ref
 	release bool   // no reference: remove the file, the annotations and the label
 	content []byte // nil if the file must not exist
+	// restarted is set if a rollout has already restarted the service for the content.
+	restarted bool
 }
 
 // hash returns the value of kata.AppliedAnnotation for this state.
@@ -98,14 +109,18 @@ func (t *target) Observe(ctx context.Context) (declared, observed drift.State, e
 		}
 	}
 
-	if t.awaitingApproval() {
-		skip := drift.Skip{Reason: "waiting for this node's turn in the rollout"}
-		return drift.State{{Path: drift.Path{contentField}, Value: skip}}, nil, nil
-	}
-
 	t.file, err = readFile(t.tree)
 	if err != nil {
 		return nil, nil, err
+	}
+
+	if t.heldBack() {
+		declared, observed = t.observeHeldBack()
+		return declared, observed, nil
+	}
+
+	if err := t.checkVersion(); err != nil {
+		return nil, nil, fmt.Errorf("%w; leaving %s unchanged", err, path)
 	}
 
 	field := func(name string, want, got any) {
@@ -123,7 +138,7 @@ func (t *target) Observe(ctx context.Context) (declared, observed drift.State, e
 		field(contentField, nil, t.file.hash())
 	default:
 		field(contentField, t.desired.hash(), t.file.hash())
-		field("mode", fmt.Sprintf("%04o", perm(t.desired.ref)), t.file.mode(t.desired.ref))
+		field("mode", fmt.Sprintf("%04o", katasource.Perm(t.desired.ref)), t.file.mode(t.desired.ref))
 		field("owner", fmt.Sprintf("%d:%d", t.uid, t.gid), t.file.owner())
 	}
 
@@ -145,6 +160,12 @@ func (t *target) Observe(ctx context.Context) (declared, observed drift.State, e
 		field(recordField, []string{}, t.node.ownedKeys())
 	case t.desired.content != nil:
 		rec, _ := t.node.restarted()
+		recorded := rec.Hash == t.desired.hash() && rec.State == kata.Done
+
+		if t.desired.restarted && !recorded {
+			rec.Unit = "" // it must be recorded anew
+		}
+
 		field(recordField, t.desired.ref.RestartService, rec.Unit)
 
 		if t.bootID != "" {
@@ -155,44 +176,104 @@ func (t *target) Observe(ctx context.Context) (declared, observed drift.State, e
 	return declared, observed, nil
 }
 
-// awaitingApproval reports whether a rollout holds the desired content back.
-func (t *target) awaitingApproval() bool {
-	approved, gated := t.node.keys[kata.ApprovedAnnotation]
-	return gated && t.desired.content != nil && approved != t.desired.hash()
+// heldBack reports whether a rollout leaves no content to enforce.
+func (t *target) heldBack() bool { return t.rollout != nil && t.rollout.enforced == nil }
+
+// observeHeldBack leaves the file alone. Only the record of content that was undone is corrected.
+func (t *target) observeHeldBack() (declared, observed drift.State) {
+	skip := drift.Skip{Reason: "the rollout holds the content back"}
+	declared = drift.State{{Path: drift.Path{contentField}, Value: skip}}
+
+	applied := t.node.keys[kata.AppliedAnnotation]
+	if t.rolledBack() && applied == t.offered.hash() {
+		declared = append(declared, drift.Field{Path: drift.Path{recordField}, Value: t.file.hashOrAbsent()})
+		observed = drift.State{{Path: drift.Path{recordField}, Value: applied}}
+	}
+
+	return declared, observed
 }
 
-// read reads the Node and the source.
+// rolledBack reports whether the offered content has failed in a rollout.
+func (t *target) rolledBack() bool {
+	if t.rollout == nil {
+		return false
+	}
+
+	held, ok := errors.AsType[*update.HeldError](t.rollout.Held)
+
+	return ok && held.Phase != v1alpha1.PhaseWaiting
+}
+
+// checkVersion refuses to write content that the node's containerd cannot use.
+func (t *target) checkVersion() error {
+	if t.desired.content == nil || t.file.sum == t.desired.hash() {
+		return nil
+	}
+
+	return katasource.CheckVersion(t.desired.content, t.containerd.major(t.tree))
+}
+
+// read reads the Node and the source, and asks a rollout what may be written.
 func (t *target) read(ctx context.Context) error {
-	n, err := t.server.node(ctx, t.fresh)
+	n, offered, err := readDesired(ctx, t.server, t.fresh)
 	if err != nil {
 		return err
 	}
 
-	if err := n.checkFormats(); err != nil {
-		return fmt.Errorf("%w; leaving %s unchanged", err, path)
+	t.rollout = nil
+
+	if t.stage != nil {
+		t.rollout, err = t.stage(ctx, n, offered)
+	} else if n.keys[kata.RolloutAnnotation] != "" && offered.content != nil {
+		t.rollout = &staged{}
 	}
 
-	text, ok := n.keys[kata.RefAnnotation]
-	w := desiredState{release: !ok}
-	if ok {
-		w.ref, err = kata.ParseRef(text)
-		if err != nil {
-			return fmt.Errorf("%w; leaving %s unchanged", err, path)
-		}
-
-		w.content, err = t.server.source(ctx, w.ref, t.fresh)
-		if err != nil {
-			return err
-		}
-
-		if err := katasource.Validate(w.ref, w.content); err != nil {
-			return fmt.Errorf("%w; leaving %s unchanged", err, path)
-		}
+	if err != nil {
+		return err
 	}
 
 	t.node = &n
-	t.desired = w
+	t.offered = offered
+	t.desired = offered
+
+	if t.rollout != nil && t.rollout.enforced != nil {
+		t.desired = *t.rollout.enforced
+	}
+
 	return nil
+}
+
+// readDesired reads the Node and the source. fresh bypasses the cache.
+func readDesired(ctx context.Context, server nodeAPI, fresh bool) (n node, want desiredState, err error) {
+	n, err = server.node(ctx, fresh)
+	if err != nil {
+		return n, want, err
+	}
+
+	if err := n.checkFormats(); err != nil {
+		return n, want, fmt.Errorf("%w; leaving %s unchanged", err, path)
+	}
+
+	text, ok := n.keys[kata.RefAnnotation]
+	if !ok {
+		return n, desiredState{release: true}, nil
+	}
+
+	want.ref, err = kata.ParseRef(text)
+	if err != nil {
+		return n, want, fmt.Errorf("%w; leaving %s unchanged", err, path)
+	}
+
+	want.content, err = server.source(ctx, want.ref, fresh)
+	if err != nil {
+		return n, want, err
+	}
+
+	if err := katasource.Validate(want.ref, want.content); err != nil {
+		return n, want, fmt.Errorf("%w; leaving %s unchanged", err, path)
+	}
+
+	return n, want, nil
 }
 
 // unitToRestart returns the unit that needs a restart, or "". One is needed for content
@@ -203,6 +284,8 @@ func (t *target) unitToRestart() string {
 
 	pending := malformed || rec.State == kata.Pending
 	switch {
+	case t.desired.restarted:
+		return ""
 	case applied == "" && t.desired.content == nil && !t.unrecorded():
 		return ""
 	case applied == t.desired.hash() && !pending:
@@ -249,6 +332,14 @@ func (t *target) Plan(_ context.Context, r drift.Report) ([]drift.Step, error) {
 	drifts := func(field string) bool {
 		f, ok := r.At(drift.Path{field})
 		return ok && f.Verdict == drift.Drift
+	}
+
+	if t.heldBack() {
+		if drifts(recordField) {
+			add("record that the content is rolled back", t.record(t.file.hashOrAbsent(), kata.Done), recordField)
+		}
+
+		return steps, nil
 	}
 
 	unit := t.unitToRestart()
@@ -332,9 +423,14 @@ func (t *target) restart(unit string) func(context.Context) (bool, error) {
 	return func(ctx context.Context) (bool, error) {
 		p := t.restarter(unit)
 		p.Verifier.Interrupt = t.interruptOnEdit(ctx)
+
+		if t.containerd.used() {
+			p.Confirm = func(ctx context.Context) error { return t.awaitContainerd(ctx, unit, p.Verifier) }
+		}
+
 		err := p.Verify(ctx)
 
-		return err == nil, err
+		return err == nil, t.withContainerdError(ctx, err)
 	}
 }
 
@@ -348,9 +444,9 @@ func (t *target) interruptOnEdit(ctx context.Context) func() error {
 	polling := !t.desired.release
 	return func() error {
 		if polling {
-			content, err := t.server.source(ctx, t.desired.ref, false)
+			content, err := t.server.source(ctx, t.offered.ref, false)
 			polling = err == nil
-			if polling && !bytes.Equal(content, t.desired.content) {
+			if polling && !bytes.Equal(content, t.offered.content) {
 				return &drift.Wait{Reason: "the configuration has changed"}
 			}
 		}
@@ -383,7 +479,7 @@ func (t *target) checkUnit(ctx context.Context) error {
 	}
 
 	if err := t.restarter(t.unit()).CheckUnit(ctx, t.unit()); err != nil {
-		return fmt.Errorf("check %s: %w", t.unit(), err)
+		return t.withContainerdError(ctx, fmt.Errorf("check %s: %w", t.unit(), err))
 	}
 
 	return nil

@@ -258,13 +258,13 @@ func TestTarget_advice(t *testing.T) {
 	}
 }
 
-func TestTarget_waitsForApproval(t *testing.T) {
+// Without a stager, as with --once, nothing can accept a grant.
+func TestTarget_writesNothingOutsideARollout(t *testing.T) {
 	f := newFixture(t, t.TempDir())
 	source("A")(t, f)
-	for restarts, approved := range []string{kata.Absent, kata.Hash(dropIn("A"))} {
-		f.set(t, func(o *objects) { o.Keys[kata.ApprovedAnnotation] = approved })
-		if res := f.run(t); res.Err != nil || res.Changed != (restarts > 0) || f.restarts(t) != restarts {
-			t.Errorf("approved %s: changed=%t, %d restarts, %v", approved, res.Changed, f.restarts(t), res.Err)
-		}
+	f.set(t, func(o *objects) { o.Keys[kata.RolloutAnnotation] = "kata/1" })
+
+	if res := f.run(t); res.Err != nil || res.Changed || f.restarts(t) != 0 {
+		t.Errorf("changed=%t, %d restarts, %v", res.Changed, f.restarts(t), res.Err)
 	}
 }

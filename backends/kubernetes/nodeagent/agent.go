@@ -328,6 +328,7 @@ func (a *agent) finishRun(ctx context.Context, res drift.Result) {
 		a.candidates = append(a.candidates, o.Target)
 	}
 
+	a.recordRun(o)
 	a.reporter.report(ctx, o)
 
 	if o.config == nil && o.Err == nil && !a.settings.DryRun {

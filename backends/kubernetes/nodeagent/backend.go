@@ -27,9 +27,9 @@ type backend struct {
 	store  status.Store
 	event  eventFunc
 	spread spreadFunc
-	// coordinator and checks are set in a cluster; see update.Manager.
+	// coordinator and gate are set in a cluster; see update.Manager.
 	coordinator update.Coordinator
-	checks      func() []update.Check
+	gate        update.Gate
 	// snapshot is set if the first read of the source returns all there will ever be.
 	snapshot bool
 	// updateMetrics exports the health of the source after each sync.
@@ -163,7 +163,7 @@ func (b *backend) openKube(ctx context.Context, env plugin.Env, s settings, m *m
 		b.store = store
 		b.event = events.Event
 		b.coordinator = store
-		b.checks = func() []update.Check { return update.KubeChecks(client, s.NodeName, env.Root, env.Now) }
+		b.gate = update.KubeGate{Client: client, Node: s.NodeName, Root: env.Root, Now: env.Now}
 		m.Withheld(store.Withheld)
 		writers.Go(func() { store.Run(ctx) })
 		writers.Go(func() { events.Run(ctx) })

@@ -49,7 +49,7 @@ func (a *agent) openUpdates() {
 		return
 	}
 
-	a.updates = &update.Manager{Env: a.env, Catalog: a, Coordinator: a.backend.coordinator, Checks: a.backend.checks}
+	a.updates = &update.Manager{Env: a.env, Catalog: a, Coordinator: a.backend.coordinator, Gate: a.backend.gate}
 	a.catalog.retained = a.updates.Claims
 
 	if err := a.updates.Open(a.runner.host); err != nil {
@@ -70,6 +70,20 @@ func (a *agent) advanceUpdates(ctx context.Context) {
 	for _, name := range a.updates.Advance(ctx, candidates) {
 		a.loop.Schedule.Request(name, a.env.Now())
 	}
+}
+
+// recordRun lets a rollout know how a node that it has updated is doing.
+func (a *agent) recordRun(o outcome) {
+	if a.updates == nil || o.deferred() {
+		return
+	}
+
+	message := ""
+	if o.Err != nil && !needsReboot(o.Err) {
+		message = o.errorMessage()
+	}
+
+	a.updates.RecordRun(o.Target, o.selection, message)
 }
 
 // selectRevision returns what a run of a NodeConfig enforces.

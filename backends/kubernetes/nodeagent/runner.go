@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent/update"
 	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
 	"github.com/tlspu/keel/core/drift"
@@ -221,7 +222,8 @@ func (r *runner) finish(ctx context.Context, res drift.Result) (outcome, bool) {
 
 	o.Changed = o.Changed || o.resumed
 
-	if c := o.config; c != nil && c.Err != nil && c.Last != nil {
+	c := o.config
+	if c != nil && c.Err != nil && c.Last != nil {
 		invalidEdit := report.Invalid(fmt.Errorf("%w; using the last valid version", c.SourceErr()))
 		o.Err = errors.Join(invalidEdit, o.Err)
 	}
@@ -258,7 +260,8 @@ func (r *runner) journals() []string {
 	}
 
 	return slices.DeleteFunc(files, func(file string) bool {
-		return !strings.HasSuffix(file, nodeconfig.Suffix)
+		ofKataAgent := strings.HasPrefix(file, v1alpha1.KataRolloutPrefix)
+		return ofKataAgent || !strings.HasSuffix(file, nodeconfig.Suffix)
 	})
 }
 

@@ -7,6 +7,7 @@
 package rollout
 
 import (
+	"cmp"
 	"slices"
 	"strconv"
 	"time"
@@ -43,6 +44,12 @@ type Node struct {
 	Cordoned    bool
 	CordonedFor int64 // see v1alpha1.CordonAnnotation; 0 if absent
 	Starting    bool  // has v1alpha1.StartupTaint
+	Protected   bool  // has v1alpha1.ProtectionAnnotation
+	Leaving     bool  // is about to be deleted
+	// Pressure is the first of the kubelet's pressure conditions that is true, if any.
+	Pressure corev1.NodeConditionType
+	// AgentDown is set if the node is known to have no living agent. NewNode leaves it false.
+	AgentDown bool
 
 	// State is empty, with no name, until the agent has created it.
 	State *v1alpha1.NodeState
@@ -76,19 +83,80 @@ func NewNode(node *corev1.Node) *Node {
 		Labels:   node.Labels,
 		Cordoned: node.Spec.Unschedulable,
 		Starting: slices.ContainsFunc(node.Spec.Taints, IsStartupTaint),
+		Leaving:  node.DeletionTimestamp != nil || slices.ContainsFunc(node.Spec.Taints, isRemovalTaint),
 		State:    &v1alpha1.NodeState{},
 	}
+
+	_, n.Protected = node.Annotations[v1alpha1.ProtectionAnnotation]
 
 	// Any other value is not ours.
 	n.CordonedFor, _ = strconv.ParseInt(node.Annotations[v1alpha1.CordonAnnotation], 10, 64)
 
 	for _, c := range node.Status.Conditions {
-		if c.Type == corev1.NodeReady {
-			n.Ready = c.Status == corev1.ConditionTrue
+		if c.Status != corev1.ConditionTrue {
+			continue
+		}
+
+		switch c.Type {
+		case corev1.NodeReady:
+			n.Ready = true
+		case corev1.NodeDiskPressure, corev1.NodeMemoryPressure, corev1.NodePIDPressure:
+			n.Pressure = cmp.Or(n.Pressure, c.Type)
 		}
 	}
 
 	return n
+}
+
+// isRemovalTaint reports whether the Cluster Autoscaler or Karpenter has begun to remove a node.
+func isRemovalTaint(t corev1.Taint) bool {
+	return t.Key == "ToBeDeletedByClusterAutoscaler" || t.Key == "karpenter.sh/disrupted"
+}
+
+// problem returns why the node cannot start pods, as far as its Node shows it, or "".
+func (n *Node) problem() string {
+	switch {
+	case !n.Ready:
+		return "NotReady"
+	case n.Pressure != "":
+		return "under " + string(n.Pressure)
+	}
+
+	return ""
+}
+
+func (n *Node) healthy() bool { return n.problem() == "" }
+
+// updating reports whether the node says that it is updating, and was allowed to.
+func (n *Node) updating() bool {
+	for name, report := range n.State.Status.Rollouts {
+		if report.Phase == v1alpha1.PhaseUpdating && n.State.AcceptedGrant(name).ID != 0 {
+			return true
+		}
+	}
+
+	return false
+}
+
+// WithGrant returns the spec of a NodeState that delivers g. It keeps the grant that g replaces if
+// that was accepted, and forgets the grants of deleted NodeConfigs.
+func WithGrant(state *v1alpha1.NodeState, g v1alpha1.Grant) v1alpha1.NodeStateSpec {
+	spec := v1alpha1.NodeStateSpec{Grant: &g, ConfirmedReboot: state.Spec.ConfirmedReboot}
+
+	for name := range state.Status.Rollouts {
+		accepted := state.AcceptedGrant(name)
+		if accepted.ID == 0 {
+			continue
+		}
+
+		if spec.Accepted == nil {
+			spec.Accepted = map[string]v1alpha1.Grant{}
+		}
+
+		spec.Accepted[name] = accepted
+	}
+
+	return spec
 }
 
 // IsStartupTaint reports whether t is v1alpha1.StartupTaint.
@@ -119,13 +187,33 @@ func Selector(nc *v1alpha1.NodeConfig) labels.Selector {
 	return labels.Everything()
 }
 
-// Progress returns the newest rollout of nc's current generation, or nil.
+// Progress returns the newest rollout of nc's current generation, or nil. The result points into policy.
 func Progress(policy *v1alpha1.RolloutPolicy, nc *v1alpha1.NodeConfig) *v1alpha1.RolloutProgress {
-	for _, p := range slices.Backward(policy.Status.Rollouts) {
+	for i, p := range slices.Backward(policy.Status.Rollouts) {
 		if p.UID == nc.UID && p.ObservedGeneration == nc.Generation && Enabled(nc) {
-			return &p
+			return &policy.Status.Rollouts[i]
 		}
 	}
 
 	return nil
+}
+
+// Excused reports whether an undo lets a new node start without the latest revision of nc.
+func Excused(policy *v1alpha1.RolloutPolicy, nc *v1alpha1.NodeConfig, n *Node) bool {
+	progress := Progress(policy, nc)
+	if progress == nil || progress.Undo == nil {
+		return false
+	}
+
+	report := n.Report(nc)
+	intact := report.Phase == v1alpha1.PhaseWaiting || report.Phase == v1alpha1.PhaseRolledBack
+
+	switch {
+	case !intact, report.ObservedGeneration != nc.Generation, !n.healthy(), n.AgentDown:
+		return false
+	case report.CurrentRevision == "":
+		return progress.Undo.ReleaseNewNodes
+	default:
+		return report.CurrentRevision == progress.Undo.Revision
+	}
 }

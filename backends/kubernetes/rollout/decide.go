@@ -30,11 +30,15 @@ type Decision struct {
 	Cordon   map[string]int64
 	Drain    map[string]int64
 	Uncordon []string
+	// Reboots are the new values of NodeState spec.confirmedReboot.
+	Reboots map[string]int64
+	// Protect says which nodes autoscalers must now leave alone (true), or may delete again (false).
+	Protect map[string]bool
 }
 
 // Acts reports whether there is anything to do besides storing Status.
 func (d Decision) Acts() bool {
-	return len(d.Grants)+len(d.Cordon)+len(d.Drain)+len(d.Uncordon) > 0
+	return len(d.Grants)+len(d.Cordon)+len(d.Drain)+len(d.Uncordon)+len(d.Reboots)+len(d.Protect) > 0
 }
 
 // Decide returns the next step of all rollouts.
@@ -45,9 +49,15 @@ func Decide(c Cluster) Decision {
 	slices.SortFunc(c.Nodes, func(a, b *Node) int { return cmp.Compare(a.Name, b.Name) })
 
 	d := decider{
-		Cluster:  c,
-		slotted:  map[string]bool{},
-		Decision: Decision{Grants: map[string]v1alpha1.Grant{}, Cordon: map[string]int64{}, Drain: map[string]int64{}},
+		Cluster: c,
+		slotted: map[string]bool{},
+		Decision: Decision{
+			Grants:  map[string]v1alpha1.Grant{},
+			Cordon:  map[string]int64{},
+			Drain:   map[string]int64{},
+			Reboots: map[string]int64{},
+			Protect: map[string]bool{},
+		},
 	}
 
 	d.initGrantID()
@@ -120,6 +130,7 @@ func (d *decider) collectRevisions() {
 	configs := slices.DeleteFunc(slices.Clone(d.Configs), func(nc v1alpha1.NodeConfig) bool {
 		return !Enabled(&nc)
 	})
+
 	slices.SortFunc(configs, func(a, b v1alpha1.NodeConfig) int { return cmp.Compare(a.Name, b.Name) })
 
 	for _, recorded := range d.Policy.Status.Rollouts {
@@ -143,7 +154,9 @@ func (d *decider) resume(recorded v1alpha1.RolloutProgress, enabled []v1alpha1.N
 	stillHasRollout := slices.ContainsFunc(d.Configs, func(nc v1alpha1.NodeConfig) bool {
 		return nc.UID == recorded.UID && nc.Spec.Rollout != nil
 	})
-	if recorded.State == v1alpha1.RolloutHalted && stillHasRollout {
+
+	halted := recorded.State == v1alpha1.RolloutHalted || recorded.Undo != nil
+	if halted && stillHasRollout {
 		d.Status.Rollouts = append(d.Status.Rollouts, recorded)
 	}
 }
@@ -152,19 +165,55 @@ func (d *decider) resume(recorded v1alpha1.RolloutProgress, enabled []v1alpha1.N
 func (d *decider) observeReports(nc *v1alpha1.NodeConfig) {
 	selector := Selector(nc)
 
+	for _, r := range d.revisions {
+		if r.config == nc {
+			r.corrected = d.corrected(r)
+		}
+	}
+
 	var r *revision // of the previous node, which is usually the same
 	for _, n := range d.Nodes {
 		report := n.Report(nc)
-		if report.UpdateRevision == "" {
+		selected := selector.Matches(n.Labels)
+		involved := selected || n.State.AcceptedGrant(nc.Name).ID != 0
+
+		if report.UpdateRevision == "" || !involved {
 			continue
 		}
 
-		if r == nil || r.Revision != report.UpdateRevision {
-			r = d.findOrStart(nc, report.UpdateRevision)
+		if id := d.identify(nc, report); r == nil || r.Revision != id {
+			r = d.findOrStart(nc, id)
 		}
 
-		r.observe(n, report, selector.Matches(n.Labels), d.Now)
+		r.observe(n, report, selected, d.Now)
 	}
+}
+
+// identify returns the revision whose rollout a report belongs to. Content that only has a new ID
+// continues its rollout, with the failures and the waves so far.
+func (d *decider) identify(nc *v1alpha1.NodeConfig, report v1alpha1.NodeRollout) string {
+	if first := d.revision(nc.Name, report.FirstRevision); first != nil && first.corrected {
+		return report.UpdateRevision
+	}
+
+	return cmp.Or(report.FirstRevision, report.UpdateRevision)
+}
+
+// corrected reports whether a node on which r failed has other content now. Templates may give it
+// a fix that changes nothing for the other nodes.
+func (d *decider) corrected(r *revision) bool {
+	return slices.ContainsFunc(r.Failures, func(failure v1alpha1.NodeIssue) bool {
+		n := d.node(failure.Node)
+		if n == nil {
+			return false
+		}
+
+		report := n.Report(r.config)
+		sameContent := report.UpdateRevision == r.Revision || report.FirstRevision == r.Revision
+		current := report.UpdateRevision != "" && report.ObservedGeneration >= r.ObservedGeneration
+
+		return current && !sameContent && !failed(report)
+	})
 }
 
 // findOrStart returns the rollout of a revision, which begins with its first report.
@@ -183,6 +232,7 @@ func (d *decider) findOrStart(nc *v1alpha1.NodeConfig, id string) *revision {
 			FirstGrantID: d.Status.LastGrantID + 1,
 		},
 	}
+
 	d.revisions = append(d.revisions, r)
 
 	return r
@@ -246,23 +296,30 @@ func revoked(n *Node, g v1alpha1.Grant) bool {
 	return delivered != nil && delivered.ID == g.ID && delivered.Revoked
 }
 
-// detectLateFailures blames a revision for updated nodes that turn NotReady, unless
-// maintenance explains it or the rollout has long been idle.
+// detectLateFailures blames a revision for updated nodes that report an error, and for those that
+// turn unhealthy unless maintenance explains it or the rollout has long been idle.
 func (d *decider) detectLateFailures(r *revision) {
 	r.AlreadyNotReady = slices.DeleteFunc(r.AlreadyNotReady, func(name string) bool {
 		n := d.node(name)
-		return n == nil || n.Ready
+		return n == nil || n.healthy()
 	})
 
-	if r.idle(d.Now) {
-		return
-	}
-
 	for _, n := range r.updated {
+		if cause := n.Report(r.config).Error; cause != "" {
+			r.fail(n.Name, "after its update: "+cause, d.Now)
+			continue
+		}
+
 		cordonedByOthers := n.Cordoned && n.CordonedFor == 0
-		maintained := d.busy(n) || n.Starting || cordonedByOthers
-		if !n.Ready && !maintained && !slices.Contains(r.AlreadyNotReady, n.Name) {
+		maintained := d.busy(n) || n.Starting || n.Leaving || cordonedByOthers
+		excused := maintained || r.idle(d.Now) || slices.Contains(r.AlreadyNotReady, n.Name)
+
+		switch {
+		case excused:
+		case !n.Ready:
 			r.fail(n.Name, "the Node became NotReady after its update", d.Now)
+		case n.Pressure != "":
+			r.fail(n.Name, "the Node has "+string(n.Pressure)+" after its update", d.Now)
 		}
 	}
 }
@@ -292,6 +349,8 @@ func (d *decider) advance(slot v1alpha1.Slot) {
 	case slot.Grant.Disruption.Drains() && lacksCordon:
 		// The cordon for another grant may be a stale view, or about to be lifted.
 		d.Cordon[n.Name] = slot.Grant.ID
+	case accepted && rebootRequest(n, slot.Grant) != 0:
+		activity = d.confirmReboot(n, slot.Grant)
 	case !slot.Draining:
 		// It is up to the agent now.
 	case attempted && remaining == nil:
@@ -313,13 +372,42 @@ func (d *decider) advance(slot v1alpha1.Slot) {
 
 	if r != nil {
 		r.active = append(r.active, activity)
-		if !accepted && !n.Ready && !slices.Contains(r.AlreadyNotReady, n.Name) {
+		if !accepted && !n.healthy() && !slices.Contains(r.AlreadyNotReady, n.Name) {
 			r.AlreadyNotReady = append(r.AlreadyNotReady, n.Name)
 		}
 	}
 
 	d.Status.Slots = append(d.Status.Slots, slot)
 	d.slotted[n.Name] = true
+}
+
+// rebootRequest returns the request for a reboot under g that awaits its confirmation, or 0.
+func rebootRequest(n *Node, g v1alpha1.Grant) int64 {
+	request := n.State.Status.Rollouts[g.NodeConfig].RebootRequest
+	if g.Disruption != v1alpha1.DisruptionReboot || request == n.State.Spec.ConfirmedReboot {
+		return 0
+	}
+
+	return request
+}
+
+// confirmReboot drains a node once more, because someone may have uncordoned it since its grant. It
+// returns the activity of the node.
+func (d *decider) confirmReboot(n *Node, g v1alpha1.Grant) string {
+	remaining, attempted := d.Drains[g.ID]
+	if attempted && remaining == nil {
+		d.Reboots[n.Name] = rebootRequest(n, g)
+		return "updating " + n.Name
+	}
+
+	d.Drain[n.Name] = g.ID
+
+	activity := "draining " + n.Name + " before its reboot"
+	if attempted {
+		activity += " (" + remaining.Error() + ")"
+	}
+
+	return activity
 }
 
 // stillWanted reports whether a grant that the agent has not accepted should stand.
@@ -333,18 +421,18 @@ func (d *decider) stillWanted(slot v1alpha1.Slot, n *Node, r *revision) bool {
 	waited := d.Now.Sub(slot.Since.Time)
 
 	switch {
-	case outdated, !slices.Contains(r.candidates(), n):
+	case outdated, n.Leaving, !slices.Contains(r.candidates(), n):
 		return false
 	case slot.Draining && waited > r.spec().ProgressDeadline():
 		cause := cmp.Or(d.Drains[grant.ID], errors.New("see the controller's log"))
-		r.postpone(n.Name, "its drain timed out: "+cause.Error(), d.Now)
+		r.postpone(n.Name, "its drain timed out: "+cause.Error(), true, d.Now)
 		return false
 	case slot.Draining:
 		return true
 	case grant.Disruption.Drains() && !n.Cordoned:
 		return false // pods may have returned
 	case waited > acceptTimeout:
-		r.postpone(n.Name, "its agent did not respond", d.Now)
+		r.postpone(n.Name, "its agent did not respond", false, d.Now)
 		return false
 	default:
 		return true
@@ -355,15 +443,15 @@ func (d *decider) stillWanted(slot v1alpha1.Slot, n *Node, r *revision) bool {
 // alone, which are lost if the policy is deleted.
 func (d *decider) busy(n *Node) bool {
 	_, granted := n.State.OpenGrant()
-	return d.slotted[n.Name] || granted || n.State.Updating()
+	return d.slotted[n.Name] || granted || n.updating()
 }
 
 func (d *decider) unavailable(n *Node) string {
 	switch {
 	case d.busy(n):
 		return "updating"
-	case !n.Ready:
-		return "NotReady"
+	case !n.healthy():
+		return n.problem()
 	case n.Cordoned:
 		return "cordoned"
 	}
@@ -377,6 +465,11 @@ func (d *decider) assignSlots(r *revision, l limits) {
 		if !d.slotted[n.Name] { // the policy was recreated
 			r.active = append(r.active, "updating "+n.Name)
 		}
+	}
+
+	if halted := d.haltedAs(r); halted != nil {
+		r.blocked = fmt.Errorf("it has the content of revision %s, which has halted", halted.Revision)
+		return
 	}
 
 	wave, remaining := r.wave()
@@ -418,13 +511,38 @@ func (d *decider) assignSlots(r *revision, l limits) {
 	}
 }
 
+// haltedAs returns the halted rollout that r repeats, if any. Nodes that never saw that one take r
+// for new content, so the majority decides.
+func (d *decider) haltedAs(r *revision) *revision {
+	for _, other := range d.revisions {
+		repeated := other.config == r.config && other.RepeatedAs == r.Revision && other.asRepeat > 0
+		if repeated && other.halted() && !r.halted() && other.asRepeat >= r.asNew {
+			return other
+		}
+	}
+
+	return nil
+}
+
 // awaitFailedNodes keeps a faster agent from taking the first turn from a node that failed
 // before. Otherwise each attempt at a fix would disturb another node.
 func (d *decider) awaitFailedNodes(r *revision) error {
+	failedEarlier := map[string]bool{}
+	for _, other := range d.revisions {
+		for _, failure := range other.Failures {
+			if other.config == r.config && other != r {
+				failedEarlier[failure.Node] = true
+			}
+		}
+	}
+
 	for _, n := range d.Nodes {
 		report := n.Report(r.config)
-		upToDate := report.UpdateRevision == r.Revision && report.ObservedGeneration == r.config.Generation
-		if report.FailedBefore && !upToDate {
+		hasRevision := report.UpdateRevision == r.Revision || report.FirstRevision == r.Revision
+		upToDate := hasRevision && report.ObservedGeneration == r.config.Generation
+		goesFirst := r.failedBefore(n) || failedEarlier[n.Name]
+
+		if goesFirst && !upToDate {
 			return fmt.Errorf("%s failed before and goes first, once its agent has reported", n.Name)
 		}
 	}
@@ -435,16 +553,18 @@ func (d *decider) awaitFailedNodes(r *revision) error {
 // admit reserves room in the budgets for a node, or explains why it has to wait.
 func (d *decider) admit(r *revision, n *Node, l limits) error {
 	i := indexOf(r.Postponed, n.Name)
-	needsWindow := r.spec().Disruption.Drains() && !r.reverting() && !n.Starting
+	needsWindow := r.spec().Disruption.Drains() && !r.reverting() && !n.Starting && n.healthy()
 
 	switch {
 	case l.invalid != nil:
 		return l.invalid
 	case l.closed != nil && needsWindow:
 		return l.closed
-	case i >= 0 && d.Now.Sub(r.Postponed[i].Time.Time) < acceptTimeout:
-		return fmt.Errorf("%s is postponed because %s", n.Name, r.Postponed[i].Message)
-	case d.busy(n), n.CordonedFor != 0: // an uncordon may be in flight
+	case i >= 0 && d.Now.Before(nextAttempt(r.Postponed[i])):
+		return errors.New(describePostponed(r.Postponed[i]))
+	case n.Leaving:
+		return fmt.Errorf("%s is being removed from the cluster", n.Name)
+	case d.busy(n), n.State.Updating(), n.CordonedFor != 0: // an uncordon may be in flight
 		return fmt.Errorf("%s is busy with another update", n.Name)
 	case n.Report(r.config).ObservedGeneration != r.config.Generation:
 		return fmt.Errorf("the agent on %s has not reported generation %d", n.Name, r.config.Generation)
@@ -465,8 +585,10 @@ func (d *decider) awaitReports(r *revision) error {
 	selector := Selector(r.config)
 	for _, n := range d.Nodes {
 		report := n.Report(r.config)
+		hasRevision := report.UpdateRevision == r.Revision || report.FirstRevision == r.Revision
+
 		current := report.ObservedGeneration == r.config.Generation &&
-			(report.UpdateRevision == r.Revision || report.Phase == v1alpha1.PhaseIdle)
+			(hasRevision || report.Phase == v1alpha1.PhaseIdle)
 		if !current && selector.Matches(n.Labels) {
 			return fmt.Errorf("the agent on %s has not reported revision %s", n.Name, r.Revision)
 		}
@@ -493,6 +615,7 @@ func (d *decider) record(r *revision) {
 	finished := r.State == v1alpha1.RolloutFinished
 	abandoned := superseded && len(r.active) == 0
 	succeeded := finished && len(r.Failures) == 0
+
 	if abandoned || succeeded {
 		return
 	}
@@ -503,7 +626,7 @@ func (d *decider) record(r *revision) {
 	d.Status.Rollouts = append(d.Status.Rollouts, r.RolloutProgress)
 }
 
-// cleanUp removes the grants and cordons that no slot accounts for.
+// cleanUp removes the grants and cordons that no slot accounts for, and protects the busy nodes.
 func (d *decider) cleanUp() {
 	for _, n := range d.Nodes {
 		if g, open := n.State.OpenGrant(); open && !d.slotted[n.Name] {
@@ -513,6 +636,10 @@ func (d *decider) cleanUp() {
 
 		if n.CordonedFor != 0 && !d.busy(n) {
 			d.Uncordon = append(d.Uncordon, n.Name)
+		}
+
+		if busy := d.busy(n); busy != n.Protected {
+			d.Protect[n.Name] = busy
 		}
 	}
 }

@@ -193,7 +193,7 @@ func TestNodeNeverReturns(t *testing.T) {
 	w.apply("b", "good", drain)
 	expect(t, w.step(), "")
 	expect(t, w.progress("a"), "Halted: n000: the update did not finish within 15m0s")
-	expect(t, w.leftovers(), "slot n000 cordon n000")
+	expect(t, w.leftovers(), "slot n000 cordon n000 protection n000")
 	w.deleteConfig("b")
 	w.policy.Spec.Budgets[0].MaxUnavailable.IntVal = 3 // the halt holds by itself
 	expect(t, w.step(), "")
@@ -218,7 +218,7 @@ func TestTwoNodeConfigsDrainInTurn(t *testing.T) {
 		w.accept(w.step()[0])
 		w.step()
 		expect(t, w.states[0].Spec.Grant.NodeConfig, name)
-		expect(t, w.leftovers(), "slot n000 cordon n000")
+		expect(t, w.leftovers(), "slot n000 cordon n000 protection n000")
 		w.finish(0, false)
 	}
 	w.step()
@@ -263,7 +263,7 @@ func TestBlockedDrainMovesOn(t *testing.T) {
 	expect(t, w.wave(), "1")
 	w.step()
 	expect(t, w.leftovers(), "")
-	expect(t, w.progress("a"), "Blocked: n000 is postponed .*pod default/db.*")
+	expect(t, w.progress("a"), "Stalled: n000 is postponed .*pod default/db.*")
 }
 
 func TestUnresponsiveAgent(t *testing.T) {
@@ -272,7 +272,7 @@ func TestUnresponsiveAgent(t *testing.T) {
 	expect(t, w.step(), "0")
 	w.now = w.now.Add(2 * acceptTimeout)
 	expect(t, w.run(), "1 1")
-	expect(t, w.progress("a"), "Blocked: n000 is postponed because its agent did not respond")
+	expect(t, w.progress("a"), "Blocked: n000 is postponed because its agent did not respond; .*")
 }
 
 func TestDeletedPolicyKeepsTheBudgetAndTheWave(t *testing.T) {

@@ -5,16 +5,22 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"reflect"
 	"slices"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/google/go-cmp/cmp"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+
 	"github.com/tlspu/keel/api/v1alpha1"
 )
 
-// TestSoakHistories checks the invariants under stale caches, leader changes, and lost and late writes.
+// TestSoakHistories checks the invariants under stale caches, leader changes, lost and late writes,
+// agents that fall silent, and a node that no NodeConfig selects but that reports whatever it likes.
 func TestSoakHistories(t *testing.T) {
 	histories := uint64(500)
 	if os.Getenv("KEEL_SOAK") == "1" {
@@ -37,6 +43,7 @@ type history struct {
 	*world
 	random *rand.Rand
 	limit  int
+	liar   int // the index of that node
 
 	past     []world
 	cursor   [3]int // the leader's caches of NodeConfigs, Nodes and NodeStates, as indexes of past
@@ -51,6 +58,14 @@ func newHistory(seed uint64) *history {
 	random := rand.New(rand.NewPCG(seed, 0))
 	h := &history{random: random, limit: 1 + random.IntN(3), touched: map[string]int{}, drained: map[int64]bool{}}
 	h.world = newWorld(3+random.IntN(4), strconv.Itoa(h.limit))
+
+	h.liar = h.addNode()
+	h.editNode(h.liar, func(n *Node) { n.Labels = labels.Set{"liar": ""} })
+	h.silent = []int{h.liar} // it makes no honest reports
+	h.selector = &metav1.LabelSelector{MatchExpressions: []metav1.LabelSelectorRequirement{
+		{Key: "liar", Operator: metav1.LabelSelectorOpDoesNotExist},
+	}}
+
 	h.edit("a", true)
 	h.edit("b", true)
 	return h
@@ -72,13 +87,16 @@ func (h *history) play() error {
 	for range 60 {
 		h.now = h.now.Add(time.Second)
 		h.disturb()
+		h.lie()
 		h.past = append(h.past, *h.world)
-		if err := errors.Join(h.reconcile(), h.runAgents(), h.checkNodes()); err != nil {
+		if err := errors.Join(h.reconcile(), h.runAgents(), h.checkNodes(), h.checkLiar()); err != nil {
 			return err
 		}
 	}
 	// Once the faults end, a correction must reach all nodes without manual cleanup.
 	clear(h.blocked)
+	h.silent = []int{h.liar}
+	h.editState(h.liar, func(s *v1alpha1.NodeState) { clear(s.Status.Rollouts) })
 	for i := range h.nodes {
 		h.finish(i, false)
 		h.setReady(i, true)
@@ -91,7 +109,7 @@ func (h *history) play() error {
 		return fmt.Errorf("left behind: %v", h.leftovers())
 	}
 	for i, s := range h.states {
-		if h.nodes[i] != nil && s.Status.Rollouts["a"].Phase != v1alpha1.PhaseUpdated {
+		if h.nodes[i] != nil && i != h.liar && s.Status.Rollouts["a"].Phase != v1alpha1.PhaseUpdated {
 			return fmt.Errorf("%s was not updated", s.Name)
 		}
 	}
@@ -120,9 +138,48 @@ func (h *history) disturb() {
 		for i := range h.cursor {
 			h.cursor[i] = max(0, len(h.past)-h.random.IntN(20))
 		}
+	case n < 30:
+		h.silent = []int{h.liar, node}
+	case n < 33:
+		h.silent = []int{h.liar}
 	case n < 50:
 		h.collectGarbage()
 	}
+}
+
+// lie writes a random report on a current or an invented revision.
+func (h *history) lie() {
+	nc := h.configs[h.random.IntN(len(h.configs))]
+	revisions := []string{nc.Spec.Type, "invented"}
+	phases := []v1alpha1.Phase{v1alpha1.PhaseWaiting, v1alpha1.PhaseUpdating, v1alpha1.PhaseUpdated, v1alpha1.PhaseFailed}
+
+	h.editReport(h.liar, nc.Name, func(r *v1alpha1.NodeRollout) {
+		*r = v1alpha1.NodeRollout{
+			UID:                nc.UID,
+			ObservedGeneration: nc.Generation + h.random.Int64N(2),
+			UpdateRevision:     revisions[h.random.IntN(len(revisions))],
+			FirstRevision:      revisions[h.random.IntN(len(revisions))],
+			Phase:              phases[h.random.IntN(len(phases))],
+			GrantID:            1000,
+			FailedBefore:       true,
+			Error:              "invented",
+		}
+	})
+}
+
+// checkLiar verifies that the lies change no decision.
+func (h *history) checkLiar() error {
+	honest := *h.world
+	honest.editState(h.liar, func(s *v1alpha1.NodeState) { clear(s.Status.Rollouts) })
+
+	want := Decide(honest.cluster())
+	got := Decide(h.cluster())
+
+	if !reflect.DeepEqual(want, got) { // much faster than a diff
+		return fmt.Errorf("the lies have an effect:\n%s", cmp.Diff(want, got))
+	}
+
+	return nil
 }
 
 func (h *history) reconcile() error {
@@ -166,7 +223,7 @@ func (h *history) reconcile() error {
 
 func (h *history) runAgents() error {
 	for i := range h.nodes {
-		if h.random.IntN(2) == 0 || h.nodes[i] == nil {
+		if h.random.IntN(2) == 0 || h.nodes[i] == nil || slices.Contains(h.silent, i) {
 			continue
 		}
 		h.finish(i, false)
@@ -185,7 +242,7 @@ func (h *history) runAgents() error {
 // checkNodes verifies the true state: a node that is or may begin updating holds a slot and is drained.
 func (h *history) checkNodes() error {
 	for i, s := range h.states {
-		if _, open := s.OpenGrant(); h.nodes[i] == nil || !open && !s.Updating() {
+		if _, open := s.OpenGrant(); h.nodes[i] == nil || i == h.liar || !open && !s.Updating() {
 			continue
 		}
 		g := s.Spec.Grant

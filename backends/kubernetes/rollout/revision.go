@@ -16,6 +16,9 @@ import (
 // maxPostponed bounds RolloutProgress.Postponed. The oldest entries are dropped.
 const maxPostponed = 100
 
+// maxDrainBackoff is the longest pause between two drains of a node.
+const maxDrainBackoff = 4 * time.Hour
+
 // revision is the rollout of one revision of a NodeConfig. Agents see a change to a
 // ConfigMap at different times, so a NodeConfig can have several.
 type revision struct {
@@ -23,10 +26,16 @@ type revision struct {
 	config *v1alpha1.NodeConfig
 
 	reported bool    // some node has it as its update revision
-	proven   bool    // some Ready node runs it
+	proven   bool    // some node has passed the checks with it, and is still healthy
 	waiting  []*Node // need a grant for it
 	updating []*Node
 	updated  []*Node // were changed by this rollout
+
+	// Of the nodes that have workloads, how many report it under its own ID, and as RepeatedAs.
+	asNew    int
+	asRepeat int
+	// corrected is set if a node on which it failed has other content to try.
+	corrected bool
 
 	active  []string // what each node with a slot is doing
 	blocked error    // why the first waiting node got no slot
@@ -34,7 +43,7 @@ type revision struct {
 
 func (r *revision) spec() *v1alpha1.Rollout { return r.config.Spec.Rollout }
 func (r *revision) halted() bool {
-	return int64(len(r.Failures)) > r.spec().MaxFailed
+	return r.Undo != nil || int64(len(r.Failures)) > r.spec().MaxFailed
 }
 func (r *revision) paused() bool {
 	return r.spec().Paused || r.config.Spec.Suspend
@@ -47,33 +56,72 @@ func (r *revision) idle(now time.Time) bool {
 
 // reverting reports whether the updated nodes must roll back.
 func (r *revision) reverting() bool {
-	return r.halted() && r.spec().OnFailure == v1alpha1.OnFailureRollback
+	automatic := r.halted() && r.spec().OnFailure == v1alpha1.OnFailureRollback
+	return automatic || r.Undo != nil
 }
 
-// observe adds a node's report on this revision.
+// observe adds a node's report on this revision. Any node can write anything into its NodeState, so
+// a report affects other nodes only if it answers a grant.
 func (r *revision) observe(n *Node, report v1alpha1.NodeRollout, selected bool, now time.Time) {
 	r.reported = true
 
-	if report.ObservedGeneration > r.ObservedGeneration {
+	isNewer := report.ObservedGeneration > r.ObservedGeneration
+	if isNewer && report.ObservedGeneration <= r.config.Generation {
 		r.ObservedGeneration = report.ObservedGeneration
 		r.ObservedTime = metav1.NewTime(now)
 	}
 
+	r.countIdentity(n, report)
+
+	grant := n.State.AcceptedGrant(r.NodeConfig)
+	answersGrant := grant.Revision == r.Revision
+
 	switch {
-	case report.Phase == v1alpha1.PhaseRolledBack, report.Phase == v1alpha1.PhaseFailed:
+	case report.Phase == v1alpha1.PhaseRolledBack && grant.Rollback && indexOf(r.Failures, n.Name) >= 0:
+		// Its recorded failure is why it was told to roll back.
+	case failed(report) && answersGrant:
 		r.fail(n.Name, report.Message, now)
-	case report.Phase == v1alpha1.PhaseUpdating:
+	case report.Phase == v1alpha1.PhaseUpdating && answersGrant:
 		r.updating = append(r.updating, n)
 	case !selected:
 		return
 	case report.Phase == v1alpha1.PhaseWaiting:
 		r.waiting = append(r.waiting, n)
-	case report.Phase == v1alpha1.PhaseUpdated:
-		r.proven = r.proven || n.Ready
-		if report.GrantID >= r.FirstGrantID {
+	case report.Phase == v1alpha1.PhaseUpdated && r.Undo != nil:
+		// The grant may have been for the same content before a retry.
+		if report.GrantID != 0 && grant.ID != 0 {
+			r.updated = append(r.updated, n)
+		}
+	case report.Phase == v1alpha1.PhaseUpdated && answersGrant:
+		r.proven = r.proven || r.passedOn(n)
+		if min(report.GrantID, grant.ID) >= r.FirstGrantID {
 			r.updated = append(r.updated, n)
 		}
 	}
+}
+
+func failed(report v1alpha1.NodeRollout) bool {
+	return report.Phase == v1alpha1.PhaseRolledBack || report.Phase == v1alpha1.PhaseFailed
+}
+
+// countIdentity notes under which ID a node reports this revision.
+func (r *revision) countIdentity(n *Node, report v1alpha1.NodeRollout) {
+	switch {
+	case n.Starting: // it has seen no earlier revision to compare with
+	case report.UpdateRevision == r.Revision:
+		r.asNew++
+	default:
+		r.RepeatedAs = report.UpdateRevision
+		r.asRepeat++
+	}
+}
+
+// passedOn reports whether an updated node is evidence that the revision works.
+func (r *revision) passedOn(n *Node) bool {
+	report := n.Report(r.config)
+	working := n.healthy() && !n.AgentDown && report.Error == ""
+
+	return working && !report.Unproven && indexOf(r.Failures, n.Name) < 0
 }
 
 // fail records a failed node. A later message replaces an earlier one, because the agent
@@ -88,10 +136,47 @@ func (r *revision) fail(node, message string, now time.Time) {
 }
 
 // postpone moves a node to the end of the queue.
-func (r *revision) postpone(node, message string, now time.Time) {
-	r.Postponed = slices.DeleteFunc(r.Postponed, func(i v1alpha1.NodeIssue) bool { return i.Node == node })
-	r.Postponed = append(r.Postponed, v1alpha1.NodeIssue{Node: node, Message: message, Time: metav1.NewTime(now)})
+func (r *revision) postpone(node, message string, drainFailed bool, now time.Time) {
+	issue := v1alpha1.NodeIssue{Node: node, Message: message, Time: metav1.NewTime(now)}
+
+	if i := indexOf(r.Postponed, node); i >= 0 {
+		issue.FailedDrains = r.Postponed[i].FailedDrains
+		r.Postponed = slices.Delete(r.Postponed, i, i+1)
+	}
+
+	if drainFailed {
+		issue.FailedDrains++
+	}
+
+	r.Postponed = append(r.Postponed, issue)
 	r.Postponed = r.Postponed[max(0, len(r.Postponed)-maxPostponed):]
+}
+
+// nextAttempt returns when a postponed node gets its next turn. Each drain takes it out of service
+// for a while, so the pause grows with every one that fails.
+func nextAttempt(issue v1alpha1.NodeIssue) time.Time {
+	pause := acceptTimeout
+	for range issue.FailedDrains - 1 {
+		pause = min(4*pause, maxDrainBackoff)
+	}
+
+	return issue.Time.Add(pause)
+}
+
+// stalledOn returns the first node that cannot be drained, if only such nodes are left.
+func (r *revision) stalledOn() *v1alpha1.NodeIssue {
+	if len(r.waiting) == 0 || len(r.updating) > 0 || r.paused() {
+		return nil
+	}
+
+	for _, n := range r.waiting {
+		i := indexOf(r.Postponed, n.Name)
+		if i < 0 || r.Postponed[i].FailedDrains == 0 {
+			return nil
+		}
+	}
+
+	return &r.Postponed[indexOf(r.Postponed, r.waiting[0].Name)]
 }
 
 func indexOf(issues []v1alpha1.NodeIssue, node string) int {
@@ -101,6 +186,8 @@ func indexOf(issues []v1alpha1.NodeIssue, node string) int {
 // candidates returns the nodes that need a grant now.
 func (r *revision) candidates() []*Node {
 	switch {
+	case r.Undo != nil && !r.config.Spec.Suspend: // an operator may well have paused it first
+		return r.updated
 	case r.paused():
 		return nil
 	case r.reverting():
@@ -113,14 +200,14 @@ func (r *revision) candidates() []*Node {
 }
 
 // queue returns the candidates in the order of their turns. A node that failed before is
-// the best test of a fix, and a NotReady node the worst, because it skips checks.
+// the best test of a fix, and an unhealthy node the worst, because it skips checks.
 func (r *revision) queue() []*Node {
 	queue := slices.Clone(r.candidates())
 	rank := make(map[string]int, len(queue))
 	for _, n := range queue {
-		if n.Report(r.config).FailedBefore {
+		if r.failedBefore(n) {
 			rank[n.Name] = -1
-		} else if !n.Ready {
+		} else if !n.healthy() {
 			rank[n.Name] = 1
 		}
 	}
@@ -133,12 +220,17 @@ func (r *revision) queue() []*Node {
 	return queue
 }
 
+// failedBefore reports whether the last update that a node was granted has failed.
+func (r *revision) failedBefore(n *Node) bool {
+	return n.Report(r.config).FailedBefore && n.State.AcceptedGrant(r.NodeConfig).ID != 0
+}
+
 // wave returns the number of the current wave, and how many of its 1, 2, 4... nodes have
 // yet to pass.
 func (r *revision) wave() (number, remaining int) {
 	passed := 0
 	for _, n := range r.updated {
-		if n.Ready && indexOf(r.Failures, n.Name) < 0 {
+		if r.passedOn(n) {
 			passed++
 		}
 	}
@@ -151,20 +243,15 @@ func (r *revision) wave() (number, remaining int) {
 // summarize sets State and Message.
 func (r *revision) summarize() {
 	wave, _ := r.wave()
+	stalled := r.stalledOn()
+
 	switch {
 	case r.halted():
 		r.State = v1alpha1.RolloutHalted
-		r.Message = r.Failures[0].Node + ": " + r.Failures[0].Message
-		if len(r.Failures) > 1 {
-			r.Message += fmt.Sprintf("; %d nodes failed in total", len(r.Failures))
-		}
-
-		if r.reverting() && len(r.updated) > 0 {
-			r.Message += fmt.Sprintf("; %d updated nodes have yet to roll back", len(r.updated))
-			if r.blocked != nil && len(r.active) == 0 {
-				r.Message += ": " + r.blocked.Error()
-			}
-		}
+		r.Message = r.describeHalt()
+	case stalled != nil:
+		r.State = v1alpha1.RolloutStalled
+		r.Message = describePostponed(*stalled)
 	case len(r.active) > 0:
 		r.State = v1alpha1.RolloutProgressing
 		r.Message = fmt.Sprintf("wave %d: %s", wave, abbreviate(r.active))
@@ -181,6 +268,48 @@ func (r *revision) summarize() {
 		r.State = v1alpha1.RolloutBlocked
 		r.Message = fmt.Sprint(r.blocked)
 	}
+}
+
+// describeHalt gives the cause of a halt, and what is still to come of it.
+func (r *revision) describeHalt() string {
+	var parts []string
+
+	if r.Undo != nil {
+		parts = append(parts, "revision "+r.Revision+" is undone")
+	}
+	if len(r.Failures) > 0 {
+		parts = append(parts, r.Failures[0].Node+": "+r.Failures[0].Message)
+	}
+	if len(r.Failures) > 1 {
+		parts = append(parts, fmt.Sprintf("%d nodes failed in total", len(r.Failures)))
+	}
+
+	if r.reverting() && len(r.updated) > 0 {
+		remaining := fmt.Sprintf("%d updated nodes have yet to roll back", len(r.updated))
+		if r.blocked != nil && len(r.active) == 0 {
+			remaining += ": " + r.blocked.Error()
+		}
+
+		parts = append(parts, remaining)
+	}
+
+	var starting []string
+	for _, n := range r.waiting {
+		if n.Starting {
+			starting = append(starting, n.Name)
+		}
+	}
+
+	if len(starting) > 0 {
+		parts = append(parts, "new nodes wait under their startup taint: "+abbreviate(starting))
+	}
+
+	return strings.Join(parts, "; ")
+}
+
+func describePostponed(issue v1alpha1.NodeIssue) string {
+	return fmt.Sprintf("%s is postponed because %s; its next turn is at %s",
+		issue.Node, issue.Message, nextAttempt(issue).UTC().Format(time.RFC3339))
 }
 
 // abbreviate joins the first few items for a message.

@@ -30,6 +30,8 @@ type world struct {
 
 	blocked map[string]bool // nodes that cannot be drained
 	silent  []int           // nodes whose agent does not report
+	// selector is that of all NodeConfigs; nil selects every node.
+	selector *metav1.LabelSelector
 }
 
 func nodeName(i int) string { return fmt.Sprintf("n%03d", i) }
@@ -95,7 +97,7 @@ func (w *world) editState(i int, edit func(*v1alpha1.NodeState)) {
 // apply creates or edits a NodeConfig. Its revision is stored in spec.type, and fails on every
 // node if it begins with "bad".
 func (w *world) apply(name, revision string, spec v1alpha1.Rollout) {
-	nc := v1alpha1.NodeConfig{ObjectMeta: metav1.ObjectMeta{Name: name, UID: types.UID(name), Generation: 1}, Spec: v1alpha1.NodeConfigSpec{Type: revision, Rollout: &spec}}
+	nc := v1alpha1.NodeConfig{ObjectMeta: metav1.ObjectMeta{Name: name, UID: types.UID(name), Generation: 1}, Spec: v1alpha1.NodeConfigSpec{Type: revision, Rollout: &spec, NodeSelector: w.selector}}
 	if old := w.config(name); old != nil {
 		nc.Generation = old.Generation + 1
 	}
@@ -186,14 +188,21 @@ func (w *world) decide(cache world) (writes []func()) {
 		if g, ok := d.Grants[name]; ok {
 			writes = append(writes, func() {
 				if cache.states[i] == w.states[i] {
-					w.editState(i, func(s *v1alpha1.NodeState) { s.Spec.Grant = &g })
+					w.editState(i, func(s *v1alpha1.NodeState) { s.Spec = WithGrant(s, g) })
 				}
 			})
 		}
-		if id, cordon := d.Cordon[name]; cordon || slices.Contains(d.Uncordon, name) {
+		if patch := nodePatch(d, name); patch != nil {
 			writes = append(writes, func() {
 				if cache.nodes[i] == w.nodes[i] {
-					w.editNode(i, func(n *Node) { n.Cordoned, n.CordonedFor = cordon, id })
+					w.editNode(i, patch)
+				}
+			})
+		}
+		if request, ok := d.Reboots[name]; ok {
+			writes = append(writes, func() {
+				if cache.states[i] == w.states[i] {
+					w.editState(i, func(s *v1alpha1.NodeState) { s.Spec.ConfirmedReboot = request })
 				}
 			})
 		}
@@ -206,6 +215,36 @@ func (w *world) decide(cache world) (writes []func()) {
 		}
 	}
 	return writes
+}
+
+// nodePatch returns the one change that a decision makes to a Node, or nil.
+func nodePatch(d Decision, name string) func(*Node) {
+	id, cordon := d.Cordon[name]
+	changesCordon := cordon || slices.Contains(d.Uncordon, name)
+	protected, changesProtection := d.Protect[name]
+
+	if !changesCordon && !changesProtection {
+		return nil
+	}
+
+	return func(n *Node) {
+		if changesCordon {
+			n.Cordoned = cordon
+			n.CordonedFor = id
+		}
+		if changesProtection {
+			n.Protected = protected
+		}
+	}
+}
+
+// editReport changes what a node says about a NodeConfig.
+func (w *world) editReport(i int, name string, edit func(*v1alpha1.NodeRollout)) {
+	w.editState(i, func(s *v1alpha1.NodeState) {
+		report := s.Status.Rollouts[name]
+		edit(&report)
+		s.Status.Rollouts[name] = report
+	})
 }
 
 // step lets the agents report and the controller settle. It returns the nodes with open grants.
@@ -257,6 +296,9 @@ func (w *world) leftovers() (names []string) {
 	for _, n := range w.nodes {
 		if n != nil && n.CordonedFor != 0 {
 			names = append(names, "cordon "+n.Name)
+		}
+		if n != nil && n.Protected {
+			names = append(names, "protection "+n.Name)
 		}
 	}
 	return names

@@ -27,6 +27,15 @@ spec:
           operator: Exists
         - key: node.kubernetes.io/unschedulable
           operator: Exists
+        # It must also be able to roll out the fix for a change that puts nodes under pressure.
+        - key: node.kubernetes.io/disk-pressure
+          operator: Exists
+        - key: node.kubernetes.io/memory-pressure
+          operator: Exists
+        - key: node.kubernetes.io/pid-pressure
+          operator: Exists
+      # The kubelet neither evicts nor rejects a critical pod.
+      priorityClassName: system-cluster-critical
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
@@ -48,7 +57,7 @@ spec:
         - name: keel
           image: keel:latest
           imagePullPolicy: IfNotPresent
-          args: [controlplane, --backend=kubernetes]
+          args: [controlplane, --backend=kubernetes, --require-agent-pods]
           ports:
             - name: metrics
               containerPort: 8080

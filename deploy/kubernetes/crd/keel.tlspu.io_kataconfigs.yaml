@@ -140,17 +140,79 @@ spec:
                 type: string
               rollout:
                 description: |-
-                  Rollout delivers new content to one node first and then to a few at a time, and halts
-                  at the first failure. Without it, all nodes restart their service at once.
+                  Rollout makes new content reach the nodes in waves, and makes a node roll back content
+                  that leaves it unhealthy. Without it, all nodes restart their service at once.
                 properties:
-                  maxUnavailable:
-                    description: MaxUnavailable is how many of the selected nodes
-                      may be updating or NotReady. Defaults to 1.
+                  disruption:
+                    description: Disruption is None (the default), Drain or Reboot.
+                    enum:
+                    - None
+                    - Drain
+                    - Reboot
+                    type: string
+                  healthChecks:
+                    description: |-
+                      HealthChecks are shell commands that must exit with 0 on the host, within 10 seconds.
+                      A check that already fails before the update is reported and skipped.
+                    items:
+                      maxLength: 4096
+                      minLength: 1
+                      type: string
+                    maxItems: 16
+                    type: array
+                    x-kubernetes-list-type: atomic
+                  maxFailed:
+                    description: MaxFailed is how many nodes may fail without halting
+                      the rollout.
                     format: int64
-                    maximum: 5000
-                    minimum: 1
+                    maximum: 500
+                    minimum: 0
+                    type: integer
+                  minReadySeconds:
+                    description: MinReadySeconds is how long all checks must pass
+                      before a node commits. Defaults to 30.
+                    format: int64
+                    maximum: 86400
+                    minimum: 0
+                    type: integer
+                  onFailure:
+                    description: OnFailure is Halt (the default), or Rollback to also
+                      revert the updated nodes.
+                    enum:
+                    - Halt
+                    - Rollback
+                    type: string
+                  paused:
+                    description: |-
+                      Paused stops further nodes from updating. They keep enforcing their current
+                      revision, and report what the new one would change.
+                    type: boolean
+                  progressDeadlineSeconds:
+                    description: ProgressDeadlineSeconds limits the drain of one node,
+                      and then its update. Defaults to 900.
+                    format: int64
+                    maximum: 86400
+                    minimum: 5
+                    type: integer
+                  retry:
+                    description: Retry is part of the revision. Increase it to try
+                      failed content again.
+                    format: int64
+                    minimum: 0
+                    type: integer
+                  unhealthySeconds:
+                    description: UnhealthySeconds is how long checks may fail before
+                      a node rolls back. Defaults to 45.
+                    format: int64
+                    maximum: 86400
+                    minimum: 5
                     type: integer
                 type: object
+                x-kubernetes-validations:
+                - message: minReadySeconds must be less than progressDeadlineSeconds
+                  rule: '(has(self.minReadySeconds) ? self.minReadySeconds : 30) <
+                    (has(self.progressDeadlineSeconds) ? self.progressDeadlineSeconds
+                    : 900)'
               source:
                 description: Source is the ConfigMap or Secret with the content.
                 properties:
@@ -296,41 +358,6 @@ spec:
                   describes, or -1 before the first reconcile.
                 format: int64
                 type: integer
-              rollout:
-                description: Rollout is set if spec.rollout is.
-                properties:
-                  contentHash:
-                    description: ContentHash identifies the content that is being
-                      delivered.
-                    type: string
-                  failure:
-                    description: Failure halts the rollout until that node recovers
-                      or the content changes.
-                    properties:
-                      message:
-                        description: Message is the cause.
-                        type: string
-                      node:
-                        description: Node is the name of the Node.
-                        type: string
-                      time:
-                        description: Time is when the controller recorded it.
-                        format: date-time
-                        type: string
-                    required:
-                    - message
-                    - node
-                    - time
-                    type: object
-                  updating:
-                    description: Updating lists the nodes that may write it.
-                    items:
-                      type: string
-                    type: array
-                    x-kubernetes-list-type: set
-                required:
-                - contentHash
-                type: object
             type: object
         required:
         - spec

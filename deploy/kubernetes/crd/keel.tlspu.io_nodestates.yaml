@@ -46,6 +46,51 @@ spec:
           spec:
             description: Spec is written by the controller.
             properties:
+              accepted:
+                additionalProperties:
+                  description: Grant allows a node to apply or roll back one revision,
+                    once.
+                  properties:
+                    disruption:
+                      description: Disruption is what the controller has prepared
+                        the node for.
+                      enum:
+                      - None
+                      - Drain
+                      - Reboot
+                      type: string
+                    id:
+                      description: ID increases with every grant in the cluster.
+                      format: int64
+                      type: integer
+                    nodeConfig:
+                      description: NodeConfig is the name of the NodeConfig.
+                      type: string
+                    revision:
+                      description: Revision is the revision to apply or to roll back.
+                      type: string
+                    revoked:
+                      description: Revoked grants can no longer be accepted.
+                      type: boolean
+                    rollback:
+                      description: Rollback makes the node return to its previous
+                        revision.
+                      type: boolean
+                  required:
+                  - id
+                  - nodeConfig
+                  - revision
+                  type: object
+                description: |-
+                  Accepted keeps, for each NodeConfig, the last grant that the agent accepted before Grant
+                  replaced it. A report affects other nodes only if it answers one of these grants.
+                maxProperties: 1000
+                type: object
+              confirmedReboot:
+                description: ConfirmedReboot is the last rebootRequest for which the
+                  controller found the node empty.
+                format: int64
+                type: integer
               grant:
                 description: |-
                   Grant is the latest grant. It stays after it was used or revoked, so that an outdated
@@ -161,16 +206,65 @@ spec:
                         the node enforces, if any.
                       maxLength: 64
                       type: string
+                    error:
+                      description: Error is what has gone wrong with CurrentRevision
+                        since the node committed it.
+                      maxLength: 512
+                      type: string
                     failedBefore:
                       description: FailedBefore is true if the node's latest update
                         failed.
                       type: boolean
+                    firstRevision:
+                      description: |-
+                        FirstRevision is set if the node saw the same rendered content under this earlier
+                        revision, as it does when a Secret gets a new annotation.
+                      maxLength: 64
+                      type: string
                     grantID:
                       description: |-
                         GrantID is the grant under which CurrentRevision changed the host. It is 0 if the
                         host already matched.
                       format: int64
                       type: integer
+                    history:
+                      description: History lists the latest revisions that the node
+                        has committed or tried, oldest first.
+                      items:
+                        description: RevisionRecord is what became of one revision
+                          on one node.
+                        properties:
+                          generation:
+                            description: Generation is that of the object at the time.
+                            format: int64
+                            type: integer
+                          phase:
+                            description: Phase is Updated, RolledBack or Failed.
+                            maxLength: 32
+                            type: string
+                          revision:
+                            description: Revision is its ID.
+                            maxLength: 64
+                            type: string
+                          time:
+                            description: Time is when the node first reached an outcome
+                              for it.
+                            format: date-time
+                            type: string
+                        required:
+                        - generation
+                        - phase
+                        - revision
+                        - time
+                        type: object
+                      maxItems: 5
+                      type: array
+                      x-kubernetes-list-type: atomic
+                    irreversible:
+                      description: Irreversible names the changes of CurrentRevision
+                        that an undo leaves in place.
+                      maxLength: 512
+                      type: string
                     message:
                       description: Message is the cause of a failure, or a warning.
                       maxLength: 512
@@ -193,10 +287,26 @@ spec:
                       maxItems: 32
                       type: array
                       x-kubernetes-list-type: atomic
+                    previousRevision:
+                      description: |-
+                        PreviousRevision is what an undo of CurrentRevision returns to. It is empty if the node had
+                        committed none, or cannot undo.
+                      maxLength: 64
+                      type: string
+                    rebootRequest:
+                      description: RebootRequest is not 0 while the agent waits for
+                        the same value in spec.confirmedReboot.
+                      format: int64
+                      type: integer
                     uid:
                       description: UID of the NodeConfig.
                       maxLength: 64
                       type: string
+                    unproven:
+                      description: |-
+                        Unproven is true if the node was unhealthy before it committed CurrentRevision. Its
+                        update then says nothing about the revision.
+                      type: boolean
                     updateRevision:
                       description: UpdateRevision is the revision that Phase refers
                         to.
@@ -212,8 +322,9 @@ spec:
                   - uid
                   - updateRevision
                   type: object
-                description: Rollouts has an entry for each NodeConfig with spec.rollout,
-                  by name.
+                description: |-
+                  Rollouts has an entry for each NodeConfig with spec.rollout, by name, and one for a
+                  KataConfig, as kataconfig:NAME.
                 maxProperties: 1000
                 type: object
             type: object

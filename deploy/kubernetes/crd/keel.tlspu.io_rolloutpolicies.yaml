@@ -50,7 +50,7 @@ spec:
                   default is 10% of all nodes, and one control-plane node.
                 items:
                   description: Budget limits how many of the selected nodes may be
-                    NotReady, cordoned or updating.
+                    NotReady, under pressure, cordoned or updating.
                   properties:
                     maxUnavailable:
                       anyOf:
@@ -185,6 +185,11 @@ spec:
                       items:
                         description: NodeIssue is a problem of one node in a rollout.
                         properties:
+                          failedDrains:
+                            description: FailedDrains counts the drains of a postponed
+                              node that have timed out.
+                            format: int32
+                            type: integer
                           message:
                             description: Message is the cause.
                             type: string
@@ -234,6 +239,11 @@ spec:
                       items:
                         description: NodeIssue is a problem of one node in a rollout.
                         properties:
+                          failedDrains:
+                            description: FailedDrains counts the drains of a postponed
+                              node that have timed out.
+                            format: int32
+                            type: integer
                           message:
                             description: Message is the cause.
                             type: string
@@ -251,6 +261,10 @@ spec:
                         type: object
                       type: array
                       x-kubernetes-list-type: atomic
+                    repeatedAs:
+                      description: RepeatedAs is the latest other revision that agents
+                        have reported with the same content.
+                      type: string
                     revision:
                       description: Revision is the revision that the agents have reported.
                       type: string
@@ -259,12 +273,26 @@ spec:
                       format: date-time
                       type: string
                     state:
-                      description: State is Progressing, Blocked, Paused, Halted or
-                        Finished.
+                      description: State is Progressing, Blocked, Stalled, Paused,
+                        Halted or Finished.
                       type: string
                     uid:
                       description: UID of the NodeConfig.
                       type: string
+                    undo:
+                      description: Undo is set by keel rollout undo. It is not part
+                        of a spec, so GitOps tools leave it alone.
+                      properties:
+                        releaseNewNodes:
+                          description: ReleaseNewNodes also removes the startup taint
+                            from nodes that have no revision at all.
+                          type: boolean
+                        revision:
+                          description: |-
+                            Revision is the last good revision, if nodes have a record of one. New nodes that have it
+                            lose their startup taint.
+                          type: string
+                      type: object
                   required:
                   - firstGrantID
                   - message

@@ -16,6 +16,17 @@ rules:
     resources: [nodes]
     # The agent lists after an outage to detect a restored etcd.
     verbs: [get, list, watch, patch]
+  # The rest is used only for a KataConfig with spec.rollout. The admission policy
+  # keel-nodestate restricts the agent to the NodeState of its own node.
+  - apiGroups: [keel.tlspu.io]
+    resources: [kataconfigs]
+    verbs: [get]
+  - apiGroups: [keel.tlspu.io]
+    resources: [nodestates]
+    verbs: [get, list, watch, create, patch]
+  - apiGroups: [keel.tlspu.io]
+    resources: [nodestates/status]
+    verbs: [patch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
@@ -79,6 +90,31 @@ roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
   name: keel-kata-agent-events
+subjects:
+  - kind: ServiceAccount
+    name: keel-kata-agent
+    namespace: 5spot-system
+---
+# During an update, the agent checks that the kubelet renews its Lease.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: keel-kata-agent-leases
+  namespace: kube-node-lease
+rules:
+  - apiGroups: [coordination.k8s.io]
+    resources: [leases]
+    verbs: [get]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: keel-kata-agent-leases
+  namespace: kube-node-lease
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: keel-kata-agent-leases
 subjects:
   - kind: ServiceAccount
     name: keel-kata-agent

@@ -48,7 +48,7 @@ func staticMapper() meta.RESTMapper {
 		m.Add(corev1.SchemeGroupVersion.WithKind(kind), meta.RESTScopeRoot)
 	}
 
-	for _, kind := range []string{v1alpha1.Kind, "NodeState"} {
+	for _, kind := range []string{v1alpha1.Kind, v1alpha1.KataConfigKind, "NodeState"} {
 		m.Add(v1alpha1.GroupVersion.WithKind(kind), meta.RESTScopeRoot)
 	}
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -72,11 +73,16 @@ func (m *Manager) begin(ctx context.Context, s *state, c *nodeconfig.Config) (er
 			return errors.New("this revision has no undo log")
 		}
 
+		// The revision may have stopped them since its commit.
+		for _, unit := range s.RanBefore {
+			u.Active = append(u.Active, systemd.FullName(unit))
+		}
+
 		if err := m.save(ctx, s); err != nil {
 			return err
 		}
 
-		return tx.BeginRevert(ctx, u, "the rollout failed on another node")
+		return tx.BeginRevert(ctx, u, "the rollout failed on another node, or was undone")
 	}
 
 	a.Sentinel = m.sentinelTime()
@@ -150,17 +156,33 @@ func (m *Manager) record(s *state, tx *rollback.Transaction, phase rollback.Phas
 	}
 
 	if phase != rollback.Committed {
-		s.recordRollback(tx.Result(), unhealthy)
+		s.recordRollback(m.Env.Now(), tx.Result(), unhealthy)
 		return
 	}
 
-	s.commit()
+	s.commit(m.Env.Now(), irreversibleChanges(tx))
 	m.applied[s.Name] = cmp.Or(m.applied[s.Name], &Applied{})
 	m.Env.Log.Info("update committed", "target", s.Name, "revision", s.Current.ID)
 }
 
+// irreversibleChanges names what a rollback of a committed transaction would leave in place.
+func irreversibleChanges(tx *rollback.Transaction) (changes []string) {
+	records, err := tx.Log().Records()
+	if err != nil {
+		return []string{"unknown, because the undo log is unreadable"}
+	}
+
+	for _, record := range records {
+		if record.Irreversible != "" && !record.Done {
+			changes = append(changes, record.Irreversible)
+		}
+	}
+
+	return changes
+}
+
 // recordRollback records how the attempt was undone. unhealthy is the check that still fails, if any.
-func (s *state) recordRollback(result rollback.Result, unhealthy error) {
+func (s *state) recordRollback(now time.Time, result rollback.Result, unhealthy error) {
 	if s.Attempt.Grant.Rollback {
 		s.Current = s.Previous
 		s.Previous = nil
@@ -177,13 +199,21 @@ func (s *state) recordRollback(result rollback.Result, unhealthy error) {
 	}
 
 	if len(problems) == 0 {
-		s.fail(v1alpha1.PhaseRolledBack, "rolled back: "+result.Cause)
+		s.fail(now, v1alpha1.PhaseRolledBack, rolledBack+result.Cause)
 		return
 	}
 
+	onlyChecksFail := len(result.Problems) == 0 && (s.Damage == nil || s.Unrecovered != nil)
+
 	s.Damage = cmp.Or(s.Damage, &s.Attempt.baseline)
 	list := nodeconfig.Truncate(strings.Join(problems, "; "), maxMessage/2)
-	s.fail(v1alpha1.PhaseFailed, "rollback incomplete ("+list+") after: "+result.Cause)
+	s.fail(now, v1alpha1.PhaseFailed, "rollback incomplete ("+list+") after: "+result.Cause)
+
+	if onlyChecksFail {
+		s.Unrecovered = &unrecovered{Attempt: *s.Attempt, Cause: result.Cause}
+		s.Unrecovered.Attempt.Revision = nil // it is large, and the checks do not need it
+		s.Unrecovered.Attempt.baseline = *s.Damage
+	}
 }
 
 // conclude stores the outcome and removes the watchdog.
@@ -235,6 +265,10 @@ func (m *Manager) attempt(ctx context.Context, s *state, tx *rollback.Transactio
 
 	if applied.Err != nil || sentinelTouched { // the change needs a reboot
 		if s.Attempt.Grant.Disruption == v1alpha1.DisruptionReboot {
+			if err := r.awaitEmptyNode(ctx); err != nil {
+				return err
+			}
+
 			return errors.Join(applied.Err, r.reboot(ctx))
 		}
 
@@ -251,6 +285,7 @@ func (m *Manager) attempt(ctx context.Context, s *state, tx *rollback.Transactio
 		return err
 	}
 
+	m.startProbation(s, r.unitChecks)
 	m.applied[s.Name] = applied
 	return nil
 }
@@ -261,6 +296,8 @@ type run struct {
 	state  *state
 	tx     *rollback.Transaction
 	checks []Check
+	// unitChecks are those for the listed units, once the change is applied.
+	unitChecks []Check
 }
 
 // interrupted returns an error once the update must not continue.
@@ -314,7 +351,7 @@ func (r *run) apply(ctx context.Context) (*Applied, error) {
 	defer monitoring.Wait()
 	defer stop()
 
-	checks := r.checks
+	checks, _ := splitSlow(r.checks)
 	monitoring.Go(func() {
 		for monitor.Err() == nil {
 			_, _ = probe(monitor, r.tx, checks, false) // the watchdog gets the result
@@ -363,7 +400,7 @@ func (r *run) apply(ctx context.Context) (*Applied, error) {
 	slices.Sort(units)
 
 	for _, unit := range slices.Compact(units) {
-		r.checks = append([]Check{r.unitCheck(unit, h.Verifier)}, r.checks...) // first, because it knows the cause
+		r.unitChecks = append(r.unitChecks, r.unitCheck(unit, h.Verifier))
 	}
 
 	return &Applied{res, h.Restarted}, err
@@ -374,6 +411,34 @@ func onlyNeedsReboot(res drift.Result) bool {
 	failedOtherwise := func(o drift.Outcome) bool { return o.Failed() && !needsReboot(o.Err) }
 
 	return needsReboot(res.Err) && !slices.ContainsFunc(res.Steps, failedOtherwise)
+}
+
+// awaitEmptyNode has the controller drain the node once more. The change may have taken minutes, in
+// which someone can have uncordoned it.
+func (r *run) awaitEmptyNode(ctx context.Context) error {
+	start := r.Env.Now()
+	patience := r.state.Attempt.Rollout.ProgressDeadline() / 2
+	checks, _ := splitSlow(r.checks)
+
+	report := r.state.updating()
+	report.RebootRequest = start.UnixMilli() // so that an earlier confirmation does not count
+	r.publish(r.state.Name, &report)
+
+	defer r.publish(r.state.Name, new(r.state.updating()))
+
+	for !r.Coordinator.RebootConfirmed(report.RebootRequest) {
+		if r.Env.Now().Sub(start) > patience {
+			return fmt.Errorf("not rebooted, because the controller did not find the node empty within %s", patience)
+		}
+
+		_, _ = probe(ctx, r.tx, checks, false) // the watchdog gets the result
+
+		if err := r.pause(ctx); err != nil {
+			return err
+		}
+	}
+
+	return nil
 }
 
 // reboot restarts the host, and waits for that to end this process.
@@ -394,25 +459,41 @@ func (r *run) reboot(ctx context.Context) error {
 
 // verify returns once all checks have passed without a break for minReadySeconds.
 func (r *run) verify(ctx context.Context) error {
+	a := r.state.Attempt
+
+	// The units come first, because they know the cause.
+	checks, stop := r.inBackground(ctx, slices.Concat(r.unitChecks, r.checks), a.Rollout.MinReady())
+	defer stop()
+
 	var healthySince time.Time
 	for {
 		now := r.Env.Now()
-		confirmed, failure := probe(ctx, r.tx, r.checks, true)
+		confirmed, failure := probe(ctx, r.tx, checks, true)
 		switch {
-		case errors.As(failure, new(*systemd.UnitError)):
-			return failure // between its crashes, the unit would keep resetting the timer
+		case isDecisive(failure):
+			return failure
 		case failure != nil:
 			healthySince = time.Time{}
 		case healthySince.IsZero():
 			healthySince = now
 		}
 
-		if failure == nil && confirmed && now.Sub(healthySince) >= r.state.Attempt.Rollout.MinReady() {
-			return r.interrupted(ctx)
+		if failure == nil && confirmed && now.Sub(healthySince) >= a.Rollout.MinReady() {
+			return r.recordProof(ctx)
 		}
 
 		if err := r.pause(ctx); err != nil {
 			return err
 		}
 	}
+}
+
+// recordProof stores what the update proves before it is committed, because the agent may die in between.
+func (r *run) recordProof(ctx context.Context) error {
+	if r.provesNothing(ctx, r.state.Attempt) {
+		r.state.Attempt.Unproven = true
+		_ = r.save(ctx, r.state) // logged
+	}
+
+	return r.interrupted(ctx)
 }

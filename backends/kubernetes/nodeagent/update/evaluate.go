@@ -30,6 +30,8 @@ func (m *Manager) evaluate(ctx context.Context, c *nodeconfig.Config) evaluation
 		return m.idle(ctx, c, s, err)
 	}
 
+	m.noteRevision(ctx, s, revision, c.Rollout.Retry)
+
 	for _, f := range slices.Backward(s.Failures) {
 		sameContent := f.Retry == c.Rollout.Retry && f.Checksum == revision.Checksum
 
@@ -56,9 +58,27 @@ func (m *Manager) evaluate(ctx context.Context, c *nodeconfig.Config) evaluation
 	e := evaluation{state: s, revision: revision}
 	e.Enforce = c
 	e.Note = s.Note
+	e.Granted = s.GrantID != 0
+	e.checksum = revision.Checksum
 	e.report = s.report(c.Generation, revision.ID, v1alpha1.PhaseUpdated, s.Note)
+	e.report.Error = m.lateError(c.Name, revision.Checksum)
 
 	return e
+}
+
+// noteRevision remembers under which ID the node first saw some content. Only the node can tell that
+// the content is the same, because no hash of a Secret may leave it.
+func (m *Manager) noteRevision(ctx context.Context, s *state, r *nodeconfig.Revision, retry int64) {
+	seen := sighting{FirstID: r.ID, LatestID: r.ID, Checksum: r.Checksum, Retry: retry}
+
+	if s.Seen.Checksum == seen.Checksum && s.Seen.Retry == seen.Retry {
+		seen.FirstID = s.Seen.FirstID
+	}
+
+	if seen != s.Seen && m.Coordinator != nil && s.lost == nil {
+		s.Seen = seen
+		_ = m.save(ctx, s) // logged
+	}
 }
 
 // hold keeps the node on its current revision instead of the given one.
@@ -95,6 +115,7 @@ func (m *Manager) needsGrant(
 	committed := s.Current != nil && s.Current.Checksum == revision.Checksum
 	damaged := s.Damage != nil
 	repairNeedsDrain := c.Rollout.Disruption.Drains() && !c.IsReadOnly()
+
 	if committed && !damaged && !repairNeedsDrain {
 		return nil, false
 	}
@@ -205,6 +226,7 @@ func (m *Manager) current(c *nodeconfig.Config, s *state) (stored *nodeconfig.Co
 	if s.Current != nil && !s.Disruptive && !drains {
 		stored, s.lost = c.At(s.Current)
 	}
+
 	return stored
 }
 
@@ -217,9 +239,14 @@ func (m *Manager) adopt(ctx context.Context, c *nodeconfig.Config, s *state, r *
 	}
 
 	if !same {
+		s.LastFailed = false
+		s.addHistory(r.ID, c.Generation, v1alpha1.PhaseUpdated, m.Env.Now())
+	}
+
+	// The undo log stays valid as long as the content does.
+	if s.Current == nil || s.Current.Checksum != r.Checksum {
 		s.Previous = nil
 		s.GrantID = 0
-		s.LastFailed = false
 	}
 
 	s.Current = r

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/tlspu/keel/core/command"
@@ -18,8 +19,10 @@ import (
 )
 
 const (
-	checkTimeout  = 10 * time.Second
-	checkInterval = time.Second
+	checkTimeout = 10 * time.Second
+	// slowCheckTimeout allows for a pod on a busy node.
+	slowCheckTimeout = 30 * time.Second
+	checkInterval    = time.Second
 	// baselineAttempts keeps one unlucky attempt from disabling a check for a whole update.
 	baselineAttempts = 3
 	// recoveryTimeout is how long checks may keep failing after a rollback.
@@ -31,7 +34,36 @@ type Check struct {
 	Name string
 	// Run is never called concurrently. applied is true once the change is complete.
 	Run func(ctx context.Context, applied bool) error
+	// Explain, if set, looks for the cause of a failure in the log of a unit of the update.
+	Explain func(ctx context.Context, client systemd.Client, unit string) string
+
+	// Slow checks run before and after the change, but not every second.
+	Slow bool
+	// Optional checks may fail on a healthy node. They are required if they passed before the change.
+	Optional bool
+	// QuotesConfig withholds the check's error from the report of a sensitive update.
+	QuotesConfig bool
 }
+
+// A Gate provides the checks that every update must pass.
+type Gate interface {
+	// Baseline describes the node before an update.
+	Baseline(ctx context.Context) (NodeBaseline, error)
+	// Checks returns the checks for one update.
+	Checks(before NodeBaseline) []Check
+}
+
+// A decisiveError is a failure that is not worth waiting out.
+type decisiveError struct{ error }
+
+// isDecisive reports whether a failed check rolls back at once. Between its crashes, a unit would
+// keep resetting the timer.
+func isDecisive(err error) bool {
+	return errors.As(err, new(*decisiveError)) || errors.As(err, new(*systemd.UnitError))
+}
+
+// scriptPrefix begins the names of the checks in spec.rollout.healthChecks.
+const scriptPrefix = "healthChecks["
 
 // ErrUnconfirmed is returned by a Check that has no evidence either way yet. It delays the
 // commit, but does not count as unhealthy.
@@ -40,15 +72,23 @@ var ErrUnconfirmed = errors.New("not confirmed yet")
 // errCannotRun is either a typo in a check, or a program that the update has yet to install.
 var errCannotRun = errors.New("command not found or not executable")
 
+var errUnitInactive = errors.New("unit is inactive")
+
 // checks returns the checks of an attempt, without the skipped ones.
-func (m *Manager) checks(a *attempt) (checks []Check) {
-	if m.Checks != nil {
-		checks = m.Checks()
+func (m *Manager) checks(a *attempt) []Check {
+	return slices.DeleteFunc(m.allChecks(a), func(c Check) bool { return slices.Contains(a.Skipped, c.Name) })
+}
+
+func (m *Manager) allChecks(a *attempt) (checks []Check) {
+	if m.Gate != nil {
+		for _, c := range m.Gate.Checks(a.Node) {
+			checks = append(checks, m.explained(c, a))
+		}
 	}
 
 	for i, script := range a.Rollout.HealthChecks {
 		checks = append(checks, Check{
-			Name: fmt.Sprintf("healthChecks[%d]", i),
+			Name: fmt.Sprintf("%s%d]", scriptPrefix, i),
 			Run:  func(ctx context.Context, _ bool) error { return m.runScript(ctx, script, a.Sensitive) },
 		})
 	}
@@ -64,7 +104,35 @@ func (m *Manager) checks(a *attempt) (checks []Check) {
 		}
 	}
 
-	return slices.DeleteFunc(checks, func(c Check) bool { return slices.Contains(a.Skipped, c.Name) })
+	return checks
+}
+
+// explained returns c with the most helpful error that the attempt may report.
+func (m *Manager) explained(c Check, a *attempt) Check {
+	run := c.Run
+
+	c.Run = func(ctx context.Context, applied bool) error {
+		err := run(ctx, applied)
+
+		switch {
+		case err == nil:
+			return nil
+		case c.QuotesConfig && a.Sensitive:
+			return errors.New("failed; the error is withheld, because it may quote a Secret")
+		case c.Explain == nil:
+			return err
+		}
+
+		for _, unit := range a.Running {
+			if cause := c.Explain(ctx, command.Systemd(m.Env.Run), unit); cause != "" {
+				return errors.New(cause)
+			}
+		}
+
+		return err
+	}
+
+	return c
 }
 
 // runScript runs one of spec.rollout.healthChecks. If sensitive is set, the error omits its output.
@@ -104,6 +172,9 @@ func (m *Manager) unitCheck(unit string, verifier systemd.Verifier) Check {
 		if crashed || s.AutoRestarting() || s.ActiveState == "failed" {
 			return verifier.Diagnose(ctx, client, unit, s)
 		}
+		if s.ActiveState == "inactive" {
+			return errUnitInactive
+		}
 		if !s.Active() {
 			return errors.New("unit is " + s.ActiveState)
 		}
@@ -131,15 +202,10 @@ func (m *Manager) activeUnits(ctx context.Context, units restart.Units) (active 
 
 // runChecks returns the result of each check.
 func runChecks(ctx context.Context, checks []Check, applied bool) []error {
-	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
-	defer cancel()
-
 	errs := make([]error, len(checks))
+
 	drift.Parallel(len(checks), len(checks), func(i int) {
-		err := checks[i].Run(ctx, applied)
-		if err != nil && ctx.Err() != nil {
-			errs[i] = fmt.Errorf("%s: timed out after %s", checks[i].Name, checkTimeout)
-		} else if err != nil {
+		if err := checks[i].runBounded(ctx, applied); err != nil {
 			errs[i] = fmt.Errorf("%s: %w", checks[i].Name, err)
 		}
 	})
@@ -147,10 +213,72 @@ func runChecks(ctx context.Context, checks []Check, applied bool) []error {
 	return errs
 }
 
+// runBounded runs the check within its timeout.
+func (c Check) runBounded(ctx context.Context, applied bool) error {
+	timeout := checkTimeout
+	if c.Slow {
+		timeout = slowCheckTimeout
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+
+	err := c.Run(ctx, applied)
+	if err != nil && ctx.Err() != nil {
+		return fmt.Errorf("timed out after %s", timeout)
+	}
+
+	return err
+}
+
+// splitSlow separates the Slow checks from the others.
+func splitSlow(checks []Check) (quick, slow []Check) {
+	for _, c := range checks {
+		if c.Slow {
+			slow = append(slow, c)
+		} else {
+			quick = append(quick, c)
+		}
+	}
+
+	return quick, slow
+}
+
+// firstFailure runs the checks once. It spares a node the slow ones if it fails another.
+func firstFailure(ctx context.Context, checks []Check) error {
+	quick, slow := splitSlow(checks)
+	if err := cmp.Or(runChecks(ctx, quick, false)...); err != nil {
+		return err
+	}
+
+	return cmp.Or(runChecks(ctx, slow, false)...)
+}
+
+// nodeBaseline retries, so that one lost request does not fail an update.
+func (m *Manager) nodeBaseline(ctx context.Context) (b NodeBaseline, err error) {
+	for attempt := 1; m.Gate != nil; attempt++ {
+		b, err = m.Gate.Baseline(ctx)
+		if err == nil || attempt == baselineAttempts {
+			break
+		}
+
+		_ = wait.Sleep(ctx, checkInterval) // the request fails if ctx is done
+	}
+
+	return b, err
+}
+
 // takeBaseline runs the checks before anything is changed. What an earlier update broke is
 // not excused.
 func (m *Manager) takeBaseline(ctx context.Context, s *state, units restart.Units) (b baseline, err error) {
+	b.Node, err = m.nodeBaseline(ctx)
+	if err != nil {
+		return b, err
+	}
+
+	s.Attempt.Node = b.Node
 	checks := m.checks(s.Attempt)
+
 	for attempt := 1; len(checks) > 0; attempt++ {
 		var retry []Check
 		for i, err := range runChecks(ctx, checks, false) {
@@ -188,6 +316,30 @@ func (m *Manager) takeBaseline(ctx context.Context, s *state, units restart.Unit
 	return b, err
 }
 
+// provesNothing reports whether the node was too unhealthy for its update to test the revision. A
+// script that only passes with the change does test it.
+func (m *Manager) provesNothing(ctx context.Context, a *attempt) bool {
+	var scripts []Check
+
+	for _, c := range m.allChecks(a) {
+		if c.Optional || !slices.Contains(a.Skipped, c.Name) {
+			continue
+		}
+
+		if !strings.HasPrefix(c.Name, scriptPrefix) {
+			return true
+		}
+
+		scripts = append(scripts, c)
+	}
+
+	// One that hangs must not run out the watchdog's timer.
+	ctx, cancel := context.WithTimeout(ctx, a.Rollout.UnhealthyTimeout()/2)
+	defer cancel()
+
+	return a.Node.underPressure() || errors.Join(runChecks(ctx, scripts, true)...) != nil
+}
+
 // awaitRecovery verifies the effect of a rollback: the checks that passed before the update
 // must pass again.
 func (m *Manager) awaitRecovery(ctx context.Context, a *attempt) error {
@@ -197,7 +349,7 @@ func (m *Manager) awaitRecovery(ctx context.Context, a *attempt) error {
 	for {
 		m.Catalog.Sync(ctx)
 
-		err := cmp.Or(runChecks(ctx, checks, false)...)
+		err := firstFailure(ctx, checks)
 		if err == nil || ctx.Err() != nil || m.Env.Now().After(deadline) {
 			return err
 		}
@@ -211,8 +363,9 @@ func (m *Manager) awaitRecovery(ctx context.Context, a *attempt) error {
 func probe(ctx context.Context, tx *rollback.Transaction, checks []Check, applied bool) (confirmed bool, failure error) {
 	errs := runChecks(ctx, checks, applied)
 	for _, err := range errs {
-		if !errors.Is(err, ErrUnconfirmed) {
-			failure = cmp.Or(failure, err)
+		outranks := failure == nil || (isDecisive(err) && !isDecisive(failure))
+		if outranks && !errors.Is(err, ErrUnconfirmed) {
+			failure = err
 		}
 	}
 

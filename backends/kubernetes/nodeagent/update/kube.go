@@ -1,38 +1,106 @@
 package update
 
 import (
-	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"os"
-	"path/filepath"
+	"slices"
+	"strings"
 	"time"
 
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
-	"google.golang.org/protobuf/types/known/emptypb"
 	coordinationv1 "k8s.io/api/coordination/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/tlspu/keel/backends/kubernetes/internal/cri"
 	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
+	"github.com/tlspu/keel/backends/kubernetes/internal/kubelet"
 )
 
-// KubeChecks returns the checks for a Kubernetes node whose file system is at root.
-func KubeChecks(client *kubeclient.Client, node, root string, now func() time.Time) []Check {
-	lease := &leaseCheck{client: client, node: node, now: now}
+// NodeBaseline is what the status of a Node said before an update.
+type NodeBaseline struct {
+	// Problems are the types of the conditions that reported one.
+	Problems []string `json:"problems,omitempty"`
+	// Allocatable has pods, bytes and millicores by resource name.
+	Allocatable map[string]int64 `json:"allocatable,omitempty"`
+}
+
+// underPressure reports whether the node could not have started an ordinary pod.
+func (b NodeBaseline) underPressure() bool {
+	return slices.ContainsFunc(b.Problems, func(condition string) bool {
+		return isPressure(condition) || condition == string(corev1.NodeNetworkUnavailable)
+	})
+}
+
+// KubeGate is the Gate of a Kubernetes node: it must still be able to run pods.
+type KubeGate struct {
+	Client *kubeclient.Client
+	Node   string
+	Root   string // of the host's file system
+	Now    func() time.Time
+}
+
+// Baseline implements Gate.
+func (g KubeGate) Baseline(ctx context.Context) (NodeBaseline, error) {
+	node, err := g.node(ctx)
+	if err != nil {
+		return NodeBaseline{}, err
+	}
+
+	b := NodeBaseline{Allocatable: map[string]int64{}}
+	for _, name := range essentialResources() {
+		b.Allocatable[string(name)] = allocatable(node, name)
+	}
+
+	for _, c := range node.Status.Conditions {
+		if isProblem(c) {
+			b.Problems = append(b.Problems, string(c.Type))
+		}
+	}
+
+	return b, nil
+}
+
+// Checks implements Gate. A failure names the first check that fails, so causes precede their effects.
+func (g KubeGate) Checks(before NodeBaseline) []Check {
+	runtime := cri.Runtime{Root: g.Root}
+	lease := &leaseCheck{client: g.Client, node: g.Node, now: g.Now}
+
+	always := func(f func(context.Context) error) func(context.Context, bool) error {
+		return func(ctx context.Context, _ bool) error { return f(ctx) }
+	}
+
+	status := func(ctx context.Context) error { return g.checkStatus(ctx, before) }
 
 	return []Check{
-		{Name: "API server", Run: func(ctx context.Context, _ bool) error { return client.Dial(ctx) }},
-		{Name: "Node", Run: func(ctx context.Context, _ bool) error { return nodeReady(ctx, client, node) }},
+		{Name: "API server", Run: always(g.Client.Dial)},
+		// The kubelet takes up to 40 s to report the loss of its runtime.
+		{Name: "container runtime", Run: always(runtime.Serves), Explain: cri.StartupError, QuotesConfig: true},
+		{Name: "Node", Run: always(g.checkReady)},
 		{Name: "kubelet Lease", Run: lease.run},
-		{Name: "container runtime", Run: func(ctx context.Context, _ bool) error { return runtimeServes(ctx, root) }},
+		{Name: "Node status", Run: always(status)},
+		{Name: "kubelet settings", Run: always(g.checkKubelet), QuotesConfig: true},
+		{Name: "IP forwarding", Run: always(checkForwarding), Optional: true},
+		{Name: "new pod", Run: always(runtime.StartPod), Slow: true, QuotesConfig: true},
+		{
+			Name:         "pod network",
+			Run:          always(runtime.StartNetworkedPod),
+			Slow:         true,
+			QuotesConfig: true,
+			Optional:     true,
+		},
 	}
 }
 
-func nodeReady(ctx context.Context, client *kubeclient.Client, name string) error {
-	var node corev1.Node
-	if err := client.Get(ctx, types.NamespacedName{Name: name}, &node); err != nil {
+func (g KubeGate) node(ctx context.Context) (*corev1.Node, error) {
+	node := new(corev1.Node)
+	return node, g.Client.Get(ctx, types.NamespacedName{Name: g.Node}, node)
+}
+
+func (g KubeGate) checkReady(ctx context.Context) error {
+	node, err := g.node(ctx)
+	if err != nil {
 		return err
 	}
 
@@ -46,6 +114,129 @@ func nodeReady(ctx context.Context, client *kubeclient.Client, name string) erro
 	}
 
 	return errors.New("has no Ready condition")
+}
+
+func (g KubeGate) checkKubelet(context.Context) error {
+	settings, err := kubelet.Read(g.Root)
+
+	switch {
+	case errors.Is(err, kubelet.ErrNotRunning): // its Lease shows whether that is a problem
+		return nil
+	case err != nil:
+		return err
+	}
+
+	return settings.CheckPodSettings(g.Root)
+}
+
+// checkForwarding catches a popular hardening rule that cuts off all pods. Agents use the host's network.
+func checkForwarding(context.Context) error {
+	value, err := os.ReadFile("/proc/sys/net/ipv4/ip_forward")
+	if err == nil && strings.TrimSpace(string(value)) == "0" {
+		// Waiting would hide it: network plugins turn it on again for each new pod, until the agent's next run.
+		return &decisiveError{errors.New("net.ipv4.ip_forward is 0, so no traffic reaches or leaves pods")}
+	}
+
+	return err
+}
+
+// checkStatus fails if the Node has a new problem, or has lost its room for pods.
+func (g KubeGate) checkStatus(ctx context.Context, before NodeBaseline) error {
+	node, err := g.node(ctx)
+	if err != nil {
+		return err
+	}
+
+	if err := before.checkConditions(node); err != nil {
+		return err
+	}
+
+	return before.checkRoom(node, func() (int64, error) { return cri.Runtime{Root: g.Root}.RunningPods(ctx) })
+}
+
+func (b NodeBaseline) checkConditions(node *corev1.Node) error {
+	for _, c := range node.Status.Conditions {
+		if !isProblem(c) || slices.Contains(b.Problems, string(c.Type)) {
+			continue
+		}
+
+		err := fmt.Errorf("%s is %s: %s", c.Type, c.Status, c.Message)
+		if isPressure(string(c.Type)) {
+			return &decisiveError{err} // it lasts for minutes, and pods are being evicted
+		}
+
+		return err
+	}
+
+	return nil
+}
+
+// checkRoom covers the kubelet's admission, which a pod that is started through the CRI bypasses.
+func (b NodeBaseline) checkRoom(node *corev1.Node, runningPods func() (int64, error)) error {
+	for _, name := range essentialResources() {
+		before := b.Allocatable[string(name)]
+		after := allocatable(node, name)
+		exhausted := 10*after < before
+
+		if name == corev1.ResourcePods && after < before {
+			running, err := runningPods()
+			if err != nil {
+				return err
+			}
+
+			exhausted = after <= running
+		}
+
+		if exhausted {
+			return fmt.Errorf("no room for pods: allocatable %s fell from %d to %d", name, before, after)
+		}
+	}
+
+	return nil
+}
+
+func essentialResources() []corev1.ResourceName {
+	return []corev1.ResourceName{
+		corev1.ResourcePods,
+		corev1.ResourceCPU,
+		corev1.ResourceMemory,
+		corev1.ResourceEphemeralStorage,
+	}
+}
+
+func allocatable(node *corev1.Node, name corev1.ResourceName) int64 {
+	quantity := node.Status.Allocatable[name]
+	if name == corev1.ResourceCPU {
+		return quantity.MilliValue()
+	}
+
+	return quantity.Value()
+}
+
+func isPressure(condition string) bool {
+	switch corev1.NodeConditionType(condition) {
+	case corev1.NodeDiskPressure, corev1.NodeMemoryPressure, corev1.NodePIDPressure:
+		return true
+	default:
+		return false
+	}
+}
+
+// isProblem interprets any condition but Ready. The kubelet's and those of node-problem-detector
+// are true if there is a problem; some, such as the KernelReady of EKS, are named for the opposite.
+func isProblem(c corev1.NodeCondition) bool {
+	name := string(c.Type)
+
+	switch {
+	case c.Type == corev1.NodeReady:
+		return false
+	case strings.HasSuffix(name, "NotReady"):
+		return c.Status == corev1.ConditionTrue
+	case strings.HasSuffix(name, "Ready"), strings.HasSuffix(name, "Healthy"), name == "EtcdIsVoter":
+		return c.Status == corev1.ConditionFalse
+	default:
+		return c.Status == corev1.ConditionTrue
+	}
 }
 
 // leaseCheck notices a silent kubelet long before its Node turns NotReady.
@@ -83,37 +274,4 @@ func (c *leaseCheck) run(ctx context.Context, applied bool) error {
 	}
 
 	return nil
-}
-
-// runtimeServes succeeds if a runtime serves the CRI on one of the usual sockets. The kubelet
-// takes up to 40 s to report its loss, which is longer than the default minReadySeconds.
-func runtimeServes(ctx context.Context, root string) error {
-	err := errors.New("no CRI socket found in /run")
-
-	sockets := []string{
-		"containerd/containerd.sock", "crio/crio.sock", "k0s/containerd.sock",
-		"k3s/containerd/containerd.sock", "cri-dockerd.sock",
-	}
-	for _, socket := range sockets {
-		socket = filepath.Join(root, "run", socket)
-		if _, missing := os.Stat(socket); missing != nil {
-			continue
-		}
-
-		var conn *grpc.ClientConn
-		conn, err = grpc.NewClient("unix://"+socket, grpc.WithTransportCredentials(insecure.NewCredentials()))
-		if err != nil {
-			return err
-		}
-
-		invokeErr := conn.Invoke(ctx, "/runtime.v1.RuntimeService/Version", &emptypb.Empty{}, &emptypb.Empty{})
-		closeErr := conn.Close()
-
-		err = cmp.Or(invokeErr, closeErr)
-		if err == nil {
-			break
-		}
-	}
-
-	return err
 }

@@ -4,6 +4,7 @@ package update
 
 import (
 	"context"
+	"strings"
 
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
@@ -22,6 +23,8 @@ type Coordinator interface {
 	SetRollout(name string, r *v1alpha1.NodeRollout)
 	// Rollouts returns the names of the NodeConfigs that have a report.
 	Rollouts() []string
+	// RebootConfirmed reports whether the controller has answered a NodeRollout.RebootRequest.
+	RebootConfirmed(request int64) bool
 }
 
 // Catalog provides the desired state.
@@ -42,12 +45,18 @@ type Manager struct {
 	Catalog Catalog
 	// Coordinator is nil without a cluster. Updates then need no grant.
 	Coordinator Coordinator
-	// Checks returns the built-in health checks for one update. It may be nil.
-	Checks func() []Check
+	// Gate has the built-in health checks. It may be nil.
+	Gate Gate
+	// Kata selects the KataConfigs instead of the NodeConfigs. Two agents share the NodeState and
+	// the watchdog of a host, and the controller lets one of them update at a time.
+	Kata bool
 
 	host *nodeconfig.Host
 	*store
-	applied map[string]*Applied // not yet returned by Select
+	applied    map[string]*Applied             // not yet returned by Select
+	reports    map[string]v1alpha1.NodeRollout // as published, of the updated ones
+	probations map[string]*probation
+	lateErrors map[string]lateError
 }
 
 // Applied describes the changes of a committed update.
@@ -66,6 +75,10 @@ type Selection struct {
 	Applied *Applied
 	// Note is a warning about the current revision.
 	Note string
+	// Granted is set if an update, with its restarts, has put Enforce in place.
+	Granted bool
+
+	checksum string // of the committed revision
 }
 
 // HeldError explains why a node does not have the latest revision.
@@ -82,9 +95,17 @@ func (e *HeldError) Error() string { return e.Message }
 func (m *Manager) Open(h *nodeconfig.Host) (err error) {
 	m.host = h
 	m.applied = map[string]*Applied{}
-	m.store, err = openStore(h.Tree, m.Env)
+	m.reports = map[string]v1alpha1.NodeRollout{}
+	m.probations = map[string]*probation{}
+	m.lateErrors = map[string]lateError{}
+	m.store, err = openStore(h.Tree, m.Env, m.owns)
 
 	return err
+}
+
+// owns reports whether a rollout is this agent's business.
+func (m *Manager) owns(name string) bool {
+	return strings.HasPrefix(name, v1alpha1.KataRolloutPrefix) == m.Kata
 }
 
 // Claims returns the claims of the revision that is enforced for c.
@@ -133,15 +154,25 @@ func (m *Manager) Select(ctx context.Context, c *nodeconfig.Config) Selection {
 }
 
 func (m *Manager) publish(name string, r *v1alpha1.NodeRollout) {
-	if m.Coordinator != nil {
-		m.Coordinator.SetRollout(name, r)
+	if m.Coordinator == nil {
+		return
 	}
+
+	delete(m.reports, name)
+
+	if r != nil && r.Phase == v1alpha1.PhaseUpdated {
+		m.reports[name] = *r
+	}
+
+	m.Coordinator.SetRollout(name, r)
 }
 
 func (m *Manager) forget(name string) {
 	if m.has(name) {
 		m.delete(name)
 		delete(m.applied, name)
+		delete(m.probations, name)
+		delete(m.lateErrors, name)
 	}
 
 	m.publish(name, nil)
@@ -157,12 +188,15 @@ func (m *Manager) Advance(ctx context.Context, candidates []string) (finished []
 		finished = append(finished, s.Name)
 	}
 
+	finished = append(finished, m.checkProbations(ctx)...)
+	finished = append(finished, m.checkRecoveries(ctx)...)
+
 	known := m.names()
 	grant := v1alpha1.Grant{}
 	if m.Coordinator != nil {
 		known = append(known, m.Coordinator.Rollouts()...)
 		candidates = nil
-		if g, ok := m.Coordinator.Grant(); ok {
+		if g, ok := m.Coordinator.Grant(); ok && m.owns(g.NodeConfig) {
 			grant = g
 			candidates = []string{g.NodeConfig}
 		}
@@ -175,7 +209,7 @@ func (m *Manager) Advance(ctx context.Context, candidates []string) (finished []
 	}
 
 	for _, name := range known {
-		if ctx.Err() == nil && m.Catalog.Deleted(name) {
+		if ctx.Err() == nil && m.owns(name) && m.Catalog.Deleted(name) {
 			m.forget(name)
 		}
 	}
@@ -186,7 +220,10 @@ func (m *Manager) Advance(ctx context.Context, candidates []string) (finished []
 // update acts on a grant unless it is outdated, and reports whether the NodeConfig must run.
 func (m *Manager) update(ctx context.Context, name string, g v1alpha1.Grant) bool {
 	c := m.Catalog.Desired(name)
-	if !m.manages(c) || c.Rollout == nil || c.Rollout.Paused {
+	if !m.manages(c) || c.Rollout == nil {
+		return false
+	}
+	if c.Rollout.Paused && !g.Rollback {
 		return false
 	}
 
@@ -200,7 +237,8 @@ func (m *Manager) update(ctx context.Context, name string, g v1alpha1.Grant) boo
 
 	usable := e.revision != nil && e.report.Phase == required
 	if usable && m.Coordinator != nil {
-		usable = g.Revision == e.revision.ID && g.Disruption == c.Rollout.Disruption
+		sameRevision := g.Revision == e.revision.ID || g.Revision == e.report.FirstRevision
+		usable = sameRevision && g.Disruption == c.Rollout.Disruption
 	}
 
 	if !usable {
@@ -217,13 +255,15 @@ func (m *Manager) update(ctx context.Context, name string, g v1alpha1.Grant) boo
 		}
 	}
 
+	delete(m.probations, name)
+	delete(m.lateErrors, name)
 	m.Env.Log.Info("update started", "target", name, "revision", e.revision.ID, "rollback", g.Rollback)
 
 	err := m.begin(ctx, s, c)
 	if err == nil {
 		m.complete(ctx, s)
 	} else if ctx.Err() == nil {
-		s.fail(v1alpha1.PhaseFailed,
+		s.fail(m.Env.Now(), v1alpha1.PhaseFailed,
 			"nothing was changed, because the rollback could not be armed: "+report.OneLine(err))
 		m.conclude(ctx, s)
 	}

@@ -31,6 +31,10 @@ type node struct {
 	secret  v1alpha1.Data
 	spec    string
 	checks  []Check
+	before  NodeBaseline
+	// occupied keeps the controller from confirming a reboot, and ends the update at that point.
+	occupied  bool
+	stopAgent func()
 
 	report    *v1alpha1.NodeRollout
 	grant     v1alpha1.Grant
@@ -56,6 +60,18 @@ func (n *node) Rollouts() []string                           { return nil }
 func (n *node) Grant() (v1alpha1.Grant, bool)                { return n.grant, n.grant.ID > 0 }
 func (n *node) SetRollout(_ string, r *v1alpha1.NodeRollout) { n.report = r }
 
+func (n *node) Baseline(context.Context) (NodeBaseline, error) { return n.before, nil }
+
+func (n *node) Checks(NodeBaseline) []Check { return slices.Clone(n.checks) }
+
+func (n *node) RebootConfirmed(request int64) bool {
+	if n.occupied {
+		n.stopAgent()
+	}
+
+	return !n.occupied && request != 0 && request == n.report.RebootRequest
+}
+
 func (n *node) Accept(context.Context, v1alpha1.Grant, v1alpha1.NodeRollout) error {
 	return n.acceptErr
 }
@@ -66,8 +82,7 @@ func (n *node) Desired(string) *nodeconfig.Config {
 }
 
 func (n *node) restart() {
-	n.manager = &Manager{Env: n.Env, Catalog: n, Coordinator: n}
-	n.manager.Checks = func() []Check { return slices.Clone(n.checks) }
+	n.manager = &Manager{Env: n.Env, Catalog: n, Coordinator: n, Gate: n}
 	h, err := nodeconfig.OpenHost(n.Env)
 	if err != nil {
 		n.t.Fatal(err)
@@ -172,10 +187,12 @@ func TestReportDoesNotDependOnSecretData(t *testing.T) {
 func (n *node) runUpdate() (rebooted bool) {
 	ctx, shutdown := context.WithCancel(n.t.Context())
 	defer shutdown()
+	n.stopAgent = shutdown
 	n.Systemd.Add(n.t, rollback.Unit, contract.SystemdUnit{Type: "simple"})
 	n.Env.Run = command.RunnerFunc(func(ctx context.Context, c command.Cmd) ([]byte, error) {
 		switch {
 		case slices.Contains(c.Argv, "reboot.target"):
+			rebooted = true
 			shutdown()
 		case c.Argv[0] == "systemctl":
 			return n.Systemd.Run(ctx, c)
@@ -189,7 +206,7 @@ func (n *node) runUpdate() (rebooted bool) {
 	n.grant = v1alpha1.Grant{ID: 1, NodeConfig: "one", Revision: n.report.UpdateRevision, Disruption: n.Desired("one").Rollout.Disruption}
 	n.manager.Advance(ctx, nil)
 	n.grant.ID = 0
-	return ctx.Err() != nil
+	return rebooted
 }
 
 func TestMinReadySecondsStartAgainAfterAFailedCheck(t *testing.T) {

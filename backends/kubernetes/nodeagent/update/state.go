@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/tlspu/keel/api/v1alpha1"
@@ -22,6 +23,8 @@ const (
 	maxFailures = 16
 	// maxMessage is the limit of NodeRollout.Message.
 	maxMessage = 512
+	// rolledBack begins the message of a complete rollback.
+	rolledBack = "rolled back: "
 )
 
 // state is the history of one NodeConfig on this host. It may hold Secret data.
@@ -38,6 +41,14 @@ type state struct {
 	// RebootFields still differ, because they need a reboot that the rollout did not allow.
 	RebootFields []string `json:"rebootFields,omitempty"`
 	Note         string   `json:"note,omitempty"`
+	// Unproven and Irreversible describe the update that made Current; see v1alpha1.NodeRollout.
+	Unproven     bool   `json:"unproven,omitempty"`
+	Irreversible string `json:"irreversible,omitempty"`
+	// RanBefore are the listed units that were running before that update.
+	RanBefore []string `json:"ranBefore,omitempty"`
+
+	Seen    sighting       `json:"seen,omitzero"`
+	History []historyEntry `json:"history,omitempty"` // oldest first
 
 	Attempt    *attempt  `json:"attempt,omitempty"`
 	Failures   []failure `json:"failures,omitempty"` // oldest first
@@ -45,8 +56,32 @@ type state struct {
 	// Damage is the health before an update whose rollback was incomplete. Until another update
 	// commits, the host counts as broken even if it matches the spec.
 	Damage *baseline `json:"damage,omitempty"`
+	// Unrecovered is set if that rollback restored everything, and only the checks still failed.
+	Unrecovered *unrecovered `json:"unrecovered,omitempty"`
 
 	lost error // the stored state was unreadable
+}
+
+// sighting is the latest content that the node has seen.
+type sighting struct {
+	FirstID  string `json:"firstID"`
+	LatestID string `json:"latestID"`
+	Checksum string `json:"checksum"`
+	Retry    int64  `json:"retry"`
+}
+
+// historyEntry is stored for a v1alpha1.RevisionRecord.
+type historyEntry struct {
+	Revision   string         `json:"revision"`
+	Generation int64          `json:"generation"`
+	Phase      v1alpha1.Phase `json:"phase"`
+	Time       time.Time      `json:"time"`
+}
+
+// unrecovered is a rollback whose checks have yet to pass.
+type unrecovered struct {
+	Attempt attempt `json:"attempt"`
+	Cause   string  `json:"cause"`
 }
 
 // attempt is an update in progress.
@@ -61,6 +96,7 @@ type attempt struct {
 	Sentinel       time.Time `json:"sentinel,omitzero"`
 	AwaitingReboot bool      `json:"awaitingReboot,omitempty"`
 	RebootFields   []string  `json:"rebootFields,omitempty"`
+	Unproven       bool      `json:"unproven,omitempty"`
 }
 
 // baseline is the health of a node before an update.
@@ -70,7 +106,8 @@ type baseline struct {
 	// Deferred are the checks that failed, but must pass once the change is complete.
 	Deferred []string `json:"deferred,omitempty"`
 	// Running are the listed units that must stay active.
-	Running []string `json:"running,omitempty"`
+	Running []string     `json:"running,omitempty"`
+	Node    NodeBaseline `json:"node,omitzero"`
 }
 
 type failure struct {
@@ -96,7 +133,68 @@ func (s *state) report(generation int64, revision string, phase v1alpha1.Phase, 
 		r.CurrentRevision = s.Current.ID
 	}
 
+	if s.GrantID != 0 {
+		r.Unproven = s.Unproven
+		r.Irreversible = s.Irreversible
+
+		if s.Previous != nil {
+			r.PreviousRevision = s.Previous.ID
+		}
+	}
+
+	if revision == s.Seen.LatestID && revision != s.Seen.FirstID {
+		r.FirstRevision = s.Seen.FirstID
+	}
+
+	for _, entry := range s.History {
+		r.History = append(r.History, v1alpha1.RevisionRecord{
+			Revision:   entry.Revision,
+			Generation: entry.Generation,
+			Phase:      entry.Phase,
+			Time:       metav1.NewTime(entry.Time),
+		})
+	}
+
 	return r
+}
+
+// addHistory records the outcome of a revision. A revision that is already listed keeps its time.
+func (s *state) addHistory(revision string, generation int64, phase v1alpha1.Phase, now time.Time) {
+	entry := historyEntry{
+		Revision:   revision,
+		Generation: generation,
+		Phase:      phase,
+		Time:       now.UTC().Truncate(time.Second), // as the API stores it
+	}
+
+	history := slices.Clone(s.History)
+
+	i := slices.IndexFunc(history, func(e historyEntry) bool { return e.Revision == revision })
+	if i >= 0 {
+		entry.Time = history[i].Time
+		history = slices.Delete(history, i, i+1)
+	}
+
+	history = append(history, entry)
+	s.History = history[max(0, len(history)-v1alpha1.MaxHistory):]
+}
+
+// recover records that the checks pass again after the latest rollback.
+func (s *state) recover() {
+	if last := len(s.Failures) - 1; last >= 0 {
+		f := &s.Failures[last]
+		f.Phase = v1alpha1.PhaseRolledBack
+		f.Message = nodeconfig.Truncate(rolledBack+s.Unrecovered.Cause, maxMessage)
+
+		for i := range s.History {
+			if s.History[i].Revision == f.Revision {
+				s.History[i].Phase = f.Phase
+			}
+		}
+	}
+
+	s.Damage = nil
+	s.Unrecovered = nil
 }
 
 func (s *state) updating() v1alpha1.NodeRollout {
@@ -104,7 +202,7 @@ func (s *state) updating() v1alpha1.NodeRollout {
 }
 
 // commit makes the attempt the current revision.
-func (s *state) commit() {
+func (s *state) commit(now time.Time, irreversible []string) {
 	a := s.Attempt
 	var notes []string
 	if len(a.Skipped) > 0 {
@@ -123,10 +221,15 @@ func (s *state) commit() {
 	s.LastFailed = false
 	s.lost = nil
 	s.Damage = nil
+	s.Unrecovered = nil
+	s.Unproven = a.Unproven
+	s.RanBefore = a.Running
+	s.Irreversible = nodeconfig.Truncate(strings.Join(irreversible, ", "), maxMessage)
+	s.addHistory(a.Revision.ID, a.Generation, v1alpha1.PhaseUpdated, now)
 }
 
 // fail records that the attempt must not be repeated.
-func (s *state) fail(phase v1alpha1.Phase, message string) {
+func (s *state) fail(now time.Time, phase v1alpha1.Phase, message string) {
 	a := s.Attempt
 	s.Failures = append(s.Failures, failure{
 		Revision: a.Revision.ID,
@@ -139,19 +242,29 @@ func (s *state) fail(phase v1alpha1.Phase, message string) {
 	s.Failures = s.Failures[max(0, len(s.Failures)-maxFailures):]
 	s.GrantID = 0
 	s.LastFailed = !a.Grant.Rollback
+	s.Unrecovered = nil
+	s.addHistory(a.Revision.ID, a.Generation, phase, now)
 }
 
 // store keeps the states on the host rather than in memory, because they hold rendered files.
 type store struct {
 	tree        *host.Tree
 	env         plugin.Env
-	known       map[string]bool  // by NodeConfig name
-	unsaved     map[string]state // for example because the disk is full
+	known       map[string]bool          // by NodeConfig name
+	unsaved     map[string]state         // for example because the disk is full
+	recovering  map[string]recoveryTimer // the states with Unrecovered
 	interrupted []*state
 }
 
-func openStore(tree *host.Tree, env plugin.Env) (*store, error) {
-	st := &store{tree: tree, env: env, known: map[string]bool{}, unsaved: map[string]state{}}
+// openStore reads the states whose names owns accepts.
+func openStore(tree *host.Tree, env plugin.Env, owns func(name string) bool) (*store, error) {
+	st := &store{
+		tree:       tree,
+		env:        env,
+		known:      map[string]bool{},
+		unsaved:    map[string]state{},
+		recovering: map[string]recoveryTimer{},
+	}
 
 	dirs, err := tree.List(rollback.Dir)
 	if host.IsMissing(err) {
@@ -159,13 +272,17 @@ func openStore(tree *host.Tree, env plugin.Env) (*store, error) {
 	}
 
 	for _, dir := range dirs {
+		if !owns(dir) {
+			continue
+		}
+
 		tx := rollback.Open(tree, env.Run, dir)
 		s := new(state)
 		if err := tx.Load(stateFile, s); err != nil || s.Name == "" {
 			s = &state{Name: dir, lost: err}
 		}
 
-		st.known[s.Name] = true
+		st.add(s)
 
 		phase, err := tx.Phase()
 		if err != nil || phase != rollback.Idle || s.Attempt != nil {
@@ -174,6 +291,15 @@ func openStore(tree *host.Tree, env plugin.Env) (*store, error) {
 	}
 
 	return st, err
+}
+
+// add indexes a state.
+func (st *store) add(s *state) {
+	st.known[s.Name] = true
+
+	if _, scheduled := st.recovering[s.Name]; s.Unrecovered != nil && !scheduled {
+		st.recovering[s.Name] = recoveryTimer{}
+	}
 }
 
 func (st *store) takeInterrupted() (states []*state) {
@@ -205,7 +331,7 @@ func (st *store) stateOf(c *nodeconfig.Config) *state {
 
 // save writes s, or keeps it in memory if that fails.
 func (st *store) save(ctx context.Context, s *state) error {
-	st.known[s.Name] = true
+	st.add(s)
 	delete(st.unsaved, s.Name)
 
 	err := st.transaction(s.Name).Save(ctx, stateFile, s)
@@ -219,6 +345,7 @@ func (st *store) save(ctx context.Context, s *state) error {
 
 func (st *store) delete(name string) {
 	delete(st.known, name)
+	delete(st.recovering, name)
 	delete(st.unsaved, name)
 
 	if err := st.transaction(name).Delete(); err != nil {

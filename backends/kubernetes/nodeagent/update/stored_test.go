@@ -35,9 +35,10 @@ func TestState_storedFormat(t *testing.T) {
 		Skipped:  []string{"healthChecks[0]"},
 		Deferred: []string{"healthChecks[1]"},
 		Running:  []string{"a.service"},
+		Node:     NodeBaseline{Problems: []string{"DiskPressure"}, Allocatable: map[string]int64{"pods": 110}},
 	}
 
-	statetest.Check(t, "node-agent", rollback.Dir+"/motd/"+stateFile, rollback.Format(), state{
+	example := state{
 		Name:         "motd",
 		UID:          "uid",
 		Current:      revision,
@@ -72,14 +73,25 @@ func TestState_storedFormat(t *testing.T) {
 			baseline:       health,
 			Sentinel:       time.Date(2026, 10, 15, 12, 0, 0, 0, time.UTC),
 			AwaitingReboot: true,
+			Unproven:       true,
 			RebootFields:   []string{"kmod.loaded"},
 		},
 		Failures: []failure{
 			{Revision: "0f", Checksum: "1f", Retry: 1, Phase: v1alpha1.PhaseRolledBack, Message: "a.service failed"},
 		},
-		LastFailed: true,
-		Damage:     &health,
-	})
+		LastFailed:   true,
+		Damage:       &health,
+		Unproven:     true,
+		RanBefore:    []string{"a.service"},
+		Irreversible: "package nginx",
+		Seen:         sighting{FirstID: "0f", LatestID: "2f", Checksum: "1f", Retry: 1},
+		History: []historyEntry{
+			{Revision: "0f", Generation: 2, Phase: v1alpha1.PhaseRolledBack, Time: time.Date(2026, 10, 15, 11, 0, 0, 0, time.UTC)},
+		},
+	}
+	example.Unrecovered = &unrecovered{Attempt: *example.Attempt, Cause: "a.service failed"}
+
+	statetest.Check(t, "node-agent", rollback.Dir+"/motd/"+stateFile, rollback.Format(), example)
 }
 
 func TestStore_findsAStoredUpdate(t *testing.T) {
@@ -92,7 +104,7 @@ func TestStore_findsAStoredUpdate(t *testing.T) {
 	}
 	t.Cleanup(func() { _ = tree.Close() })
 
-	st, err := openStore(tree, plugin.Env{})
+	st, err := openStore(tree, plugin.Env{}, new(Manager).owns)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -27,85 +28,148 @@ const (
 	pollInterval   = time.Second
 )
 
-// Kinds returns the kinds that keel rollout addresses in a Kubernetes cluster.
-func Kinds() []plugin.RolloutKind {
-	return []plugin.RolloutKind{{
-		Name:    "nodeconfig",
-		Aliases: []string{"nodeconfigs", "nc", "nodeconfig.keel.tlspu.io"},
-		Default: true,
-		Actions: map[plugin.RolloutVerb]plugin.RolloutAction{
-			plugin.RolloutStatus: statusAction(),
-			plugin.RolloutPlan:   planAction(),
-			plugin.RolloutPause:  editAction("pause", "paused", func(r *v1alpha1.Rollout) { r.Paused = true }),
-			plugin.RolloutResume: editAction("resume", "resumed", func(r *v1alpha1.Rollout) { r.Paused = false }),
-			plugin.RolloutRetry:  editAction("retry", "will be retried", func(r *v1alpha1.Rollout) { r.Retry++ }),
-		},
-	}}
+// A kind is a kind of object with rollouts.
+type kind struct {
+	name    string // "NodeConfig"
+	example string // the name of an object, for help
+	// get returns an object, and the NodeConfig that stands for it in rollouts. They share spec.rollout.
+	get func(ctx context.Context, s *session) (client.Object, *v1alpha1.NodeConfig, error)
 }
 
-func editAction(verb, done string, edit func(*v1alpha1.Rollout)) plugin.RolloutAction {
+func nodeConfigKind() kind {
+	get := func(ctx context.Context, s *session) (client.Object, *v1alpha1.NodeConfig, error) {
+		nc := new(v1alpha1.NodeConfig)
+		return nc, nc, kubeclient.ExitError(s.Get(ctx, client.ObjectKey{Name: s.name}, nc))
+	}
+
+	return kind{name: v1alpha1.Kind, example: "kubelet", get: get}
+}
+
+// Kinds returns the kinds that keel rollout addresses in a Kubernetes cluster.
+func Kinds() []plugin.RolloutKind {
+	kataActions := kataConfigKind().actions()
+	for verb, action := range kataActions {
+		action.Long = "" // it is that of a NodeConfig
+		action.Example, _, _ = strings.Cut(action.Example, "\n")
+		kataActions[verb] = action
+	}
+
+	return []plugin.RolloutKind{
+		{
+			Name:    "nodeconfig",
+			Aliases: []string{"nodeconfigs", "nc", "nodeconfig.keel.tlspu.io"},
+			Default: true,
+			Actions: nodeConfigKind().actions(),
+		},
+		{
+			Name:    "kataconfig",
+			Aliases: []string{"kataconfigs", "kc", "kataconfig.keel.tlspu.io"},
+			Actions: kataActions,
+		},
+	}
+}
+
+func (k kind) actions() map[plugin.RolloutVerb]plugin.RolloutAction {
+	return map[plugin.RolloutVerb]plugin.RolloutAction{
+		plugin.RolloutStatus:  k.statusAction(),
+		plugin.RolloutPlan:    k.planAction(),
+		plugin.RolloutHistory: k.historyAction(),
+		plugin.RolloutUndo:    k.undoAction(),
+		plugin.RolloutPause:   k.editAction("pause", "paused", func(r *v1alpha1.Rollout) { r.Paused = true }),
+		plugin.RolloutResume: k.editAction("resume", "resumed", func(r *v1alpha1.Rollout) {
+			r.Paused = false
+		}),
+		plugin.RolloutRetry: k.editAction("retry", "will be retried", func(r *v1alpha1.Rollout) {
+			r.Retry++
+		}),
+	}
+}
+
+// examples returns a command line for each set of flags.
+func (k kind) examples(verb string, flags ...string) string {
+	command := "  keel rollout " + verb + " " + strings.ToLower(k.name) + "/" + k.example
+	lines := []string{command}
+
+	for _, f := range flags {
+		lines = append(lines, command+" "+f)
+	}
+
+	return strings.Join(lines, "\n")
+}
+
+func (k kind) editAction(verb, done string, edit func(*v1alpha1.Rollout)) plugin.RolloutAction {
 	return plugin.RolloutAction{
-		Example:  "  keel rollout " + verb + " nodeconfig/kubelet",
+		Example:  k.examples(verb),
 		Settings: func() any { return &kubeclient.Flags{} },
 		Run: func(ctx context.Context, env plugin.Env, name string, flags any) error {
-			s, err := connect(env, name, *flags.(*kubeclient.Flags))
+			s, err := k.connect(env, name, *flags.(*kubeclient.Flags))
 			if err != nil {
 				return err
 			}
 
-			nc, err := s.editRollout(ctx, verb, edit)
-			if err != nil {
+			if err := s.editRollout(ctx, verb, edit); err != nil {
 				return err
 			}
 
-			_, err = fmt.Fprintf(env.Out, "rollout of %s %s\n", nc.Name, done)
+			_, err = fmt.Fprintf(env.Out, "rollout of %s %s\n", name, done)
 			return err
 		},
 	}
 }
 
 // editRollout patches spec.rollout, and warns if that is not enough to update nodes.
-func (s *session) editRollout(
-	ctx context.Context,
-	verb string,
-	edit func(*v1alpha1.Rollout),
-) (*v1alpha1.NodeConfig, error) {
-	nc, err := s.nodeConfig(ctx)
+func (s *session) editRollout(ctx context.Context, verb string, edit func(*v1alpha1.Rollout)) error {
+	object, nc, err := s.kind.get(ctx, s)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	if !rollout.Enabled(nc) {
-		return nil, noRollout(nc)
+		return s.noRollout()
 	}
 
-	base := nc.DeepCopy()
+	stalled := meta.IsStatusConditionTrue(nc.Status.Conditions, v1alpha1.StalledCondition)
+	base := object.DeepCopyObject().(client.Object)
 	edit(nc.Spec.Rollout)
 
-	if err := s.Patch(ctx, nc, client.MergeFrom(base)); err != nil { // no lock: agents keep writing the status
-		return nil, kubeclient.ExitError(err)
+	if err := s.Patch(ctx, object, client.MergeFrom(base)); err != nil { // no lock: agents keep writing the status
+		return kubeclient.ExitError(err)
 	}
 
-	stalled := meta.IsStatusConditionTrue(base.Status.Conditions, v1alpha1.StalledCondition)
 	if nc.Spec.Suspend {
 		s.warn("no node updates while spec.suspend is true")
 	} else if verb == "resume" && stalled {
-		s.warn("resuming does not retry failed nodes: see keel rollout status " + nc.Name)
+		s.warn("resuming does not retry failed nodes: see keel rollout status " + s.argument())
 	}
 
-	return nc, nil
+	return nil
 }
 
-func noRollout(nc *v1alpha1.NodeConfig) error {
-	return report.Invalid(fmt.Errorf("NodeConfig %s has no rollout: set spec.rollout, and leave spec.mode at Enforce",
-		nc.Name))
+func (s *session) noRollout() error {
+	remedy := "set spec.rollout"
+	if s.kind.name == v1alpha1.Kind {
+		remedy += ", and leave spec.mode at Enforce"
+	}
+
+	return report.Invalid(fmt.Errorf("%s %s has no rollout: %s", s.kind.name, s.name, remedy))
 }
 
-// session is a connection to a cluster, for the NodeConfig that the arguments name.
+// session is a connection to a cluster, for the object that the arguments name.
 type session struct {
 	client.Client
+	kind   kind
 	name   string
+	now    func() time.Time
 	stderr io.Writer
 	warned map[string]bool
+}
+
+// argument returns how a command line names the object.
+func (s *session) argument() string {
+	if s.kind.name == v1alpha1.Kind {
+		return s.name
+	}
+
+	return strings.ToLower(s.kind.name) + "/" + s.name
 }
 
 // warn prints each warning once.
@@ -113,13 +177,14 @@ func (s *session) warn(text string) {
 	if s.warned[text] {
 		return
 	}
+
 	s.warned[text] = true
 
 	label := report.PainterFor(s.stderr).Paint(report.Yellow, "Warning")
 	_, _ = fmt.Fprintf(s.stderr, "%s: %s\n", label, document.Printable(text))
 }
 
-func connect(env plugin.Env, name string, flags kubeclient.Flags) (*session, error) {
+func (k kind) connect(env plugin.Env, name string, flags kubeclient.Flags) (*session, error) {
 	if err := v1alpha1.CheckName(name); err != nil {
 		return nil, &report.ExitError{Code: report.ExitUsage, Err: err}
 	}
@@ -138,10 +203,53 @@ func connect(env plugin.Env, name string, flags kubeclient.Flags) (*session, err
 	}
 
 	c, err := client.New(config, client.Options{Scheme: scheme})
-	return &session{Client: c, name: name, stderr: env.Err, warned: map[string]bool{}}, err
+
+	return &session{
+		Client: c,
+		kind:   k,
+		name:   name,
+		now:    env.Now,
+		stderr: env.Err,
+		warned: map[string]bool{},
+	}, err
 }
 
+// nodeConfig returns the object, or the NodeConfig that stands for it.
 func (s *session) nodeConfig(ctx context.Context) (*v1alpha1.NodeConfig, error) {
-	nc := new(v1alpha1.NodeConfig)
-	return nc, kubeclient.ExitError(s.Get(ctx, client.ObjectKey{Name: s.name}, nc))
+	_, nc, err := s.kind.get(ctx, s)
+	return nc, err
+}
+
+// withRollout is nodeConfig for commands that need spec.rollout.
+func (s *session) withRollout(ctx context.Context) (*v1alpha1.NodeConfig, error) {
+	nc, err := s.nodeConfig(ctx)
+	if err == nil && !rollout.Enabled(nc) {
+		err = s.noRollout()
+	}
+
+	return nc, err
+}
+
+// selectedNodes returns the nodes of nc with their reports.
+func (s *session) selectedNodes(ctx context.Context, nc *v1alpha1.NodeConfig) ([]*rollout.Node, error) {
+	var nodes corev1.NodeList
+	err := s.List(ctx, &nodes, client.MatchingLabelsSelector{Selector: rollout.Selector(nc)})
+	if err != nil {
+		return nil, kubeclient.ExitError(err)
+	}
+
+	var states v1alpha1.NodeStateList
+	if err := s.List(ctx, &states); err != nil {
+		return nil, kubeclient.ExitError(err)
+	}
+
+	return rollout.Join(nodes.Items, states.Items), nil
+}
+
+// policy returns the RolloutPolicy, which is empty if there is none.
+func (s *session) policy(ctx context.Context) (*v1alpha1.RolloutPolicy, error) {
+	policy := new(v1alpha1.RolloutPolicy)
+	err := s.Get(ctx, client.ObjectKey{Name: v1alpha1.RolloutPolicyName}, policy)
+
+	return policy, kubeclient.ExitError(client.IgnoreNotFound(err))
 }

@@ -10,13 +10,9 @@ import (
 	"strings"
 	"time"
 
-	corev1 "k8s.io/api/core/v1"
-	"sigs.k8s.io/controller-runtime/pkg/client"
-
 	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
-	"github.com/tlspu/keel/backends/kubernetes/rollout"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
@@ -43,18 +39,18 @@ type planGroup struct {
 	outdatedData bool
 }
 
-func planAction() plugin.RolloutAction {
+func (k kind) planAction() plugin.RolloutAction {
 	return plugin.RolloutAction{
 		Long: `Each agent makes a dry run of the new revision on its own host. Pause the rollout
 before you edit the object to review the plan before any node changes.
 
 The exit code is 13 if some nodes have not reported when --timeout expires, and
-3 if the NodeConfig is invalid on some nodes.`,
-		Example:  "  keel rollout plan nodeconfig/kubelet\n  keel rollout plan nodeconfig/kubelet -o json",
+3 if the object is invalid on some nodes.`,
+		Example:  k.examples("plan", "-o json"),
 		Settings: func() any { return &planSettings{Output: "text", Timeout: 90 * time.Second} },
 		Run: func(ctx context.Context, env plugin.Env, name string, settings any) error {
 			flags := settings.(*planSettings)
-			s, err := connect(env, name, flags.Flags)
+			s, err := k.connect(env, name, flags.Flags)
 			if err != nil {
 				return err
 			}
@@ -103,12 +99,9 @@ func inPhase(groups []*planGroup, phases ...v1alpha1.Phase) *planGroup {
 
 // review returns the plan, even together with an error that says why it is unusable.
 func (s *session) review(ctx context.Context) ([]*planGroup, error) {
-	nc, err := s.nodeConfig(ctx)
+	nc, err := s.withRollout(ctx)
 	if err != nil {
 		return nil, err
-	}
-	if !rollout.Enabled(nc) {
-		return nil, noRollout(nc)
 	}
 
 	groups, _, err := s.reports(ctx, nc)
@@ -118,7 +111,7 @@ func (s *session) review(ctx context.Context) ([]*planGroup, error) {
 
 	switch {
 	case inPhase(groups, v1alpha1.PhaseIdle) != nil && !nc.Spec.Suspend:
-		err = report.Invalid(errors.New("the NodeConfig cannot be applied on some nodes"))
+		err = report.Invalid(fmt.Errorf("the %s cannot be applied on some nodes", s.kind.name))
 	case inPhase(groups, phaseUnknown) != nil:
 		err = &report.ExitError{
 			Code: report.ExitIncomplete,
@@ -136,22 +129,14 @@ func (s *session) reports(ctx context.Context, nc *v1alpha1.NodeConfig) (_ []*pl
 		return nil, "", err
 	}
 
-	var nodes corev1.NodeList
-	var states v1alpha1.NodeStateList
-
-	err = s.List(ctx, &nodes, client.MatchingLabelsSelector{Selector: rollout.Selector(nc)})
+	nodes, err := s.selectedNodes(ctx, nc)
 	if err != nil {
-		return nil, "", kubeclient.ExitError(err)
-	}
-
-	err = s.List(ctx, &states)
-	if err != nil {
-		return nil, "", kubeclient.ExitError(err)
+		return nil, "", err
 	}
 
 	groups := []*planGroup{}
 	byPlan := map[string]*planGroup{}
-	for _, n := range rollout.Join(nodes.Items, states.Items) {
+	for _, n := range nodes {
 		r := n.Report(nc)
 		g := planGroup{Phase: r.Phase, Revision: r.UpdateRevision, Message: r.Message, Steps: r.Plan}
 		if r.ObservedGeneration != nc.Generation {

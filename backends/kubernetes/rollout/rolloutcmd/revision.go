@@ -22,6 +22,10 @@ const missingData = "missing"
 // latestRevision detects edits of ConfigMaps and Secrets, which leave the generation as it is.
 // It returns "" if there are none, or if the caller may not read them.
 func (s *session) latestRevision(ctx context.Context, nc *v1alpha1.NodeConfig) (string, error) {
+	if s.kind.name == v1alpha1.KataConfigKind {
+		return s.latestKataRevision(ctx)
+	}
+
 	if len(nc.Spec.ConfigMaps)+len(nc.Spec.Secrets) == 0 {
 		return "", nil
 	}
@@ -36,6 +40,7 @@ func (s *session) latestRevision(ctx context.Context, nc *v1alpha1.NodeConfig) (
 		if readErr == nil {
 			readErr = client.IgnoreNotFound(err)
 		}
+
 		return nil, readErr
 	})
 

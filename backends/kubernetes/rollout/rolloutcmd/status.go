@@ -10,7 +10,6 @@ import (
 
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/api/v1alpha1"
@@ -29,19 +28,20 @@ type statusSettings struct {
 	Timeout time.Duration `flag:"timeout" usage:"how long to wait; 0 means no limit"`
 }
 
-func statusAction() plugin.RolloutAction {
+func (k kind) statusAction() plugin.RolloutAction {
 	return plugin.RolloutAction{
 		Long: `In a Kubernetes cluster, it follows the rollout until it completes or fails, and
 explains any wait.
 
 The exit code is 0 if all selected nodes have the latest revision, 16 if the
-rollout has halted or nodes have failed, and 13 if it is still in progress when
---timeout expires or with --watch=false. A selector that matches no node gives 0.`,
-		Example:  "  keel rollout status nodeconfig/kubelet\n  keel rollout status nodeconfig/kubelet --context production --timeout 1h",
+rollout has halted or stalled or nodes have failed, and 13 if it is still in
+progress when --timeout expires or with --watch=false. A selector that matches
+no node gives 0.`,
+		Example:  k.examples("status", "--context production --timeout 1h"),
 		Settings: func() any { return &statusSettings{Watch: true} },
 		Run: func(ctx context.Context, env plugin.Env, name string, settings any) error {
 			flags := settings.(*statusSettings)
-			s, err := connect(env, name, flags.Flags)
+			s, err := k.connect(env, name, flags.Flags)
 			if err != nil {
 				return err
 			}
@@ -105,23 +105,26 @@ func (s *session) progress(ctx context.Context) (line string, done bool, err err
 		return fmt.Sprintf("waiting for the controller to observe generation %d", nc.Generation), false, nil
 	}
 
-	var policy v1alpha1.RolloutPolicy
-	err = s.Get(ctx, client.ObjectKey{Name: v1alpha1.RolloutPolicyName}, &policy)
-	if client.IgnoreNotFound(err) != nil {
-		return "", false, kubeclient.ExitError(err)
+	policy, err := s.policy(ctx)
+	if err != nil {
+		return "", false, err
 	}
 
-	progress := rollout.Progress(&policy, nc)
+	progress := rollout.Progress(policy, nc)
 	switch {
 	case counts.Matched == 0, progress != nil && progress.State == v1alpha1.RolloutHalted:
-		return s.outcome(ctx, nc, &policy)
+		return s.outcome(ctx, nc, policy)
+	case progress != nil && progress.State == v1alpha1.RolloutStalled:
+		err := fmt.Errorf("the rollout has stalled: %s; to try at once, run: keel rollout retry %s",
+			progress.Message, s.argument())
+		return "", false, &report.ExitError{Code: report.ExitFailed, Err: err}
 	case progress != nil && progress.State != v1alpha1.RolloutFinished:
 		return fmt.Sprintf("%d of %d nodes are updated; %s", counts.Ready, counts.Matched, progress.Message), false, nil
 	case counts.Pending > 0:
 		return ready.Message, false, nil
 	}
 
-	return s.outcome(ctx, nc, &policy)
+	return s.outcome(ctx, nc, policy)
 }
 
 // outcome checks a rollout that seems to have ended against the agents' own reports. The
@@ -140,16 +143,11 @@ func (s *session) outcome(
 		}
 	}
 
-	surveys, err := controller.Survey(ctx, s, policy, time.Time{})
-	i := slices.IndexFunc(surveys, func(c controller.ConfigSurvey) bool {
-		return c.Name == nc.Name && c.Ready.ObservedGeneration == nc.Generation
-	})
-
-	if i < 0 {
-		return "the NodeConfig has changed", false, kubeclient.ExitError(err)
+	current, err := s.survey(ctx, nc, policy)
+	if current == nil {
+		return "waiting for the controller to observe the latest change", false, err
 	}
 
-	current := surveys[i]
 	progress := rollout.Progress(policy, nc)
 	halted := progress != nil && progress.State == v1alpha1.RolloutHalted && current.Counts.Matched > 0
 
@@ -157,15 +155,16 @@ func (s *session) outcome(
 		return g.Phase != v1alpha1.PhaseUpdated
 	})
 
-	concernsLatest := halted && (latest == "" || progress.Revision == latest)
+	concernsLatest := halted && slices.Contains([]string{"", progress.Revision, progress.RepeatedAs}, latest)
+
 	onlyFailuresLeft := current.Counts.Failed > 0 &&
 		current.Counts.Pending == 0 &&
 		inPhase(groups, v1alpha1.PhaseWaiting, v1alpha1.PhaseUpdating) == nil
 
 	switch {
 	case concernsLatest, halted && inPhase(groups, v1alpha1.PhaseIdle) != nil:
-		err = fmt.Errorf("the rollout halted: %s; correct the NodeConfig, or run: keel rollout retry %s",
-			progress.Message, s.name)
+		err = fmt.Errorf("the rollout halted: %s; correct the %s, or run: keel rollout retry %s",
+			progress.Message, s.kind.name, s.argument())
 	case halted, slices.ContainsFunc(groups, func(g *planGroup) bool { return g.outdatedData }):
 		return "waiting for the agents to see the latest ConfigMaps and Secrets", false, nil
 	case onlyFailuresLeft:
@@ -185,4 +184,24 @@ func (s *session) outcome(
 	}
 
 	return "", false, &report.ExitError{Code: report.ExitFailed, Err: err}
+}
+
+// survey returns the state of the nodes, or nil if it would not be that of nc.
+func (s *session) survey(
+	ctx context.Context,
+	nc *v1alpha1.NodeConfig,
+	policy *v1alpha1.RolloutPolicy,
+) (*controller.ConfigSurvey, error) {
+	if s.kind.name == v1alpha1.KataConfigKind {
+		return s.kataSurvey(ctx, nc.Generation)
+	}
+
+	surveys, err := controller.Survey(ctx, s, policy, time.Time{})
+	for i, survey := range surveys {
+		if survey.Name == nc.Name && survey.Ready.ObservedGeneration == nc.Generation {
+			return &surveys[i], nil
+		}
+	}
+
+	return nil, kubeclient.ExitError(err)
 }

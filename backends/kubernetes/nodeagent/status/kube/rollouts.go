@@ -48,6 +48,14 @@ func (r *Store) Grant() (v1alpha1.Grant, bool) {
 	return r.state.object.OpenGrant()
 }
 
+// RebootConfirmed reports whether the controller has found the node empty since a request.
+func (r *Store) RebootConfirmed(request int64) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	return r.state.object != nil && r.state.object.Spec.ConfirmedReboot == request
+}
+
 // Accept writes a report together with the ID of the grant. The write is conditional, so
 // either the agent accepts a grant or the controller revokes it, but never both.
 func (r *Store) Accept(ctx context.Context, g v1alpha1.Grant, report v1alpha1.NodeRollout) error {
@@ -73,6 +81,7 @@ func (r *Store) Accept(ctx context.Context, g v1alpha1.Grant, report v1alpha1.No
 	patch := client.MergeFromWithOptions(base, client.MergeFromWithOptimisticLock{})
 	err := r.opts.Client.PatchStatus(ctx, next, patch)
 	r.opts.OnWrite(kubeclient.OutcomeOf(err))
+
 	if err != nil {
 		return err
 	}

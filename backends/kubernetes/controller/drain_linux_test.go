@@ -1,0 +1,170 @@
+package controller
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/yaml"
+	"k8s.io/client-go/kubernetes"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/test/kubetest"
+)
+
+// createPod creates a running and ready pod of a ReplicaSet, and returns its path.
+func (e testEnv) createPod(namespace, name, node, account string, labels map[string]string) string {
+	e.t.Helper()
+
+	owner := metav1.OwnerReference{APIVersion: "apps/v1", Kind: "ReplicaSet", Name: "a", UID: "a", Controller: new(true)}
+	pod := corev1.Pod{
+		ObjectMeta: metav1.ObjectMeta{Name: name, Labels: labels, OwnerReferences: []metav1.OwnerReference{owner}},
+		Spec: corev1.PodSpec{
+			NodeName:           node,
+			ServiceAccountName: account,
+			Containers:         []corev1.Container{{Name: "main", Image: "none"}},
+		},
+	}
+
+	pods := "/api/v1/namespaces/" + namespace + "/pods"
+	path := pods + "/" + name
+
+	e.do(http.MethodPost, pods, &pod, nil)
+	e.deleteOnCleanup(path + "?gracePeriodSeconds=0")
+	e.do(http.MethodPatch, path+"/status", object{"status": corev1.PodStatus{
+		Phase:      corev1.PodRunning,
+		Conditions: []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}},
+	}}, nil)
+
+	return path
+}
+
+func (e testEnv) isTerminating(path string) bool {
+	e.t.Helper()
+
+	var pod corev1.Pod
+	e.do(http.MethodGet, path, nil, &pod)
+
+	return pod.DeletionTimestamp != nil
+}
+
+func (e testEnv) evictor() evictor {
+	return evictor{clientset: kubernetes.NewForConfigOrDie(e.Admin()), ownNamespace: "keel-system"}
+}
+
+// Otherwise the cordon of the only schedulable node would never be lifted.
+func TestDrain_keepsOnlyTheControllerRunning(t *testing.T) {
+	e := newTestEnv(t)
+
+	var deployment appsv1.Deployment
+
+	text, err := os.ReadFile(manifests + "controller/controller.yaml")
+	if err = errors.Join(err, yaml.Unmarshal(text, &deployment)); err != nil {
+		t.Fatal(err)
+	}
+
+	own := deployment.Spec.Template
+	cordon := corev1.Toleration{Key: corev1.TaintNodeUnschedulable, Operator: corev1.TolerationOpExists}
+
+	if !slices.Contains(own.Spec.Tolerations, cordon) {
+		t.Error("a replica cannot be replaced on a cordoned node")
+	}
+
+	e.createPod("keel-system", "replica", "drained", own.Spec.ServiceAccountName, own.Labels)
+
+	if err := e.evictor().evictPods(t.Context(), "drained", true); err != nil {
+		t.Errorf("the controller drains itself: %v", err)
+	}
+
+	e.ServiceAccount(t, "default", component)
+	e.createPod("default", "impostor", "drained", component, own.Labels)
+
+	if err := e.evictor().evictPods(t.Context(), "drained", true); fmt.Sprint(err) != "pod default/impostor is terminating" {
+		t.Errorf("any other pod must be evicted, got %v", err)
+	}
+
+	if err := e.evictor().evictPods(t.Context(), "drained", false); err != nil {
+		t.Errorf("it waits for a kubelet that is down: %v", err)
+	}
+}
+
+func TestDrain_evictsNothingInVain(t *testing.T) {
+	const budgets = "/apis/policy/v1/namespaces/default/poddisruptionbudgets"
+
+	e := newTestEnv(t)
+	e.ServiceAccount(t, "default", "blocked")
+
+	free := e.createPod("default", "a-free", "blocked", "blocked", nil)
+	e.createPod("default", "b-strict", "blocked", "blocked", map[string]string{"app": "strict"})
+
+	e.do(http.MethodPost, budgets, object{
+		"metadata": object{"name": "strict"},
+		"spec":     object{"minAvailable": 1, "selector": object{"matchLabels": object{"app": "strict"}}},
+	}, nil)
+	e.deleteOnCleanup(budgets + "/strict")
+	e.do(http.MethodPatch, budgets+"/strict/status", object{"status": object{
+		"observedGeneration": 1, "currentHealthy": 1, "desiredHealthy": 1, "expectedPods": 1,
+	}}, nil)
+
+	err := e.evictor().evictPods(t.Context(), "blocked", true)
+	if !strings.Contains(fmt.Sprint(err), "b-strict") || e.isTerminating(free) {
+		t.Errorf("got %v; the other pod is evicted: %t", err, e.isTerminating(free))
+	}
+}
+
+func TestProtection_keepsTheAnnotationsOfOthers(t *testing.T) {
+	before := map[string]string{"karpenter.sh/do-not-disrupt": "true"}
+	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Annotations: maps.Clone(before)}}
+
+	protect(node)
+
+	if node.Annotations["cluster-autoscaler.kubernetes.io/scale-down-disabled"] != "true" {
+		t.Errorf("protected: %v", node.Annotations)
+	}
+
+	unprotect(node)
+
+	if !maps.Equal(node.Annotations, before) {
+		t.Errorf("afterwards: %v", node.Annotations)
+	}
+}
+
+func TestNodeIsReadyOnlyWithAnAgentPod(t *testing.T) {
+	e := newTestEnv(t)
+	e.requireAgentPods = true
+	e.createNodeConfig("agentless")
+	e.createNode("agentless", corev1.ConditionTrue, map[string]string{"agentless": "yes"})
+	e.do(http.MethodPatch, nodeConfigPath+"/agentless/status", resultPatch("agentless", ""), nil)
+
+	labels := map[string]string{nameLabel: nodeAgent}
+	e.ServiceAccount(t, "default", "agentless")
+	e.createPod("default", "not-an-agent", "agentless", "agentless", labels)
+	e.startManager()
+
+	awaitReady := func(want int32) {
+		t.Helper()
+
+		kubetest.Await(t, fmt.Sprint(want, " nodes are ready"), func() bool {
+			var nc v1alpha1.NodeConfig
+			e.do(http.MethodGet, nodeConfigPath+"/agentless", nil, &nc)
+
+			return nc.Status.Counts != nil && nc.Status.Counts.Matched == 1 && nc.Status.Counts.Ready == want
+		})
+	}
+
+	awaitReady(0)
+
+	agent := e.createPod("keel-system", "agent", "agentless", component, labels)
+	awaitReady(1)
+
+	e.do(http.MethodDelete, agent, nil, nil)
+	awaitReady(0)
+}

@@ -1,0 +1,112 @@
+package cri
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"google.golang.org/grpc"
+	v1 "k8s.io/cri-api/pkg/apis/runtime/v1"
+)
+
+// fakeRuntime runs an agent. The containers that it starts exit with exitCode.
+type fakeRuntime struct {
+	v1.UnimplementedRuntimeServiceServer
+	exitCode int32
+
+	logPaths  []string
+	sandboxes int
+}
+
+func (*fakeRuntime) ListPodSandbox(context.Context, *v1.ListPodSandboxRequest) (*v1.ListPodSandboxResponse, error) {
+	agent := &v1.PodSandbox{
+		Metadata: &v1.PodSandboxMetadata{Namespace: ownNamespace()},
+		Labels:   map[string]string{"app.kubernetes.io/name": "keel-node-agent"},
+	}
+
+	return &v1.ListPodSandboxResponse{Items: []*v1.PodSandbox{agent}}, nil
+}
+
+func (*fakeRuntime) ListContainers(context.Context, *v1.ListContainersRequest) (*v1.ListContainersResponse, error) {
+	return &v1.ListContainersResponse{Containers: []*v1.Container{{ImageRef: "keel"}}}, nil
+}
+
+func (r *fakeRuntime) RunPodSandbox(context.Context, *v1.RunPodSandboxRequest) (*v1.RunPodSandboxResponse, error) {
+	r.sandboxes++
+	return &v1.RunPodSandboxResponse{}, nil
+}
+
+func (r *fakeRuntime) RemovePodSandbox(context.Context, *v1.RemovePodSandboxRequest) (*v1.RemovePodSandboxResponse, error) {
+	r.sandboxes--
+	return &v1.RemovePodSandboxResponse{}, nil
+}
+
+func (r *fakeRuntime) CreateContainer(_ context.Context, in *v1.CreateContainerRequest) (*v1.CreateContainerResponse, error) {
+	path := "" // as in containerd
+	if in.SandboxConfig.LogDirectory != "" && in.Config.LogPath != "" {
+		path = filepath.Join(in.SandboxConfig.LogDirectory, in.Config.LogPath)
+	}
+
+	r.logPaths = append(r.logPaths, path)
+
+	return &v1.CreateContainerResponse{}, nil
+}
+
+func (*fakeRuntime) StartContainer(context.Context, *v1.StartContainerRequest) (*v1.StartContainerResponse, error) {
+	return &v1.StartContainerResponse{}, nil
+}
+
+func (r *fakeRuntime) ContainerStatus(context.Context, *v1.ContainerStatusRequest) (*v1.ContainerStatusResponse, error) {
+	status := &v1.ContainerStatus{State: v1.ContainerState_CONTAINER_EXITED, ExitCode: r.exitCode, Reason: "Error"}
+	return &v1.ContainerStatusResponse{Status: status}, nil
+}
+
+// serve returns the Runtime of a host with r, and the function that stops r.
+func (r *fakeRuntime) serve(t *testing.T) (Runtime, func()) {
+	t.Helper()
+
+	root := t.TempDir()
+	if err := os.Mkdir(root+"/run", 0o755); err != nil {
+		t.Fatal(err)
+	}
+
+	listener, err := net.Listen("unix", root+"/run/cri-dockerd.sock")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	server := grpc.NewServer()
+	v1.RegisterRuntimeServiceServer(server, r)
+
+	go func() { _ = server.Serve(listener) }()
+
+	return Runtime{Root: root}, server.GracefulStop
+}
+
+func TestStartPod(t *testing.T) {
+	for exitCode, want := range map[int32]string{
+		0:   "<nil>",
+		1:   "its container exited with status 1 (Error)",
+		137: "<nil>", // the kubelet has stopped it
+	} {
+		fake := &fakeRuntime{exitCode: exitCode}
+		runtime, stop := fake.serve(t)
+
+		err := runtime.StartPod(t.Context())
+		stop()
+
+		if fmt.Sprint(err) != want || fake.sandboxes != 0 || len(fake.logPaths) == 0 {
+			t.Errorf("exit code %d: got %v, %d containers, and %d sandboxes left",
+				exitCode, err, len(fake.logPaths), fake.sandboxes)
+		}
+
+		for _, path := range fake.logPaths {
+			if !filepath.IsAbs(path) {
+				t.Errorf("the kubelet would delete %s*", path)
+			}
+		}
+	}
+}

@@ -1,0 +1,47 @@
+package katasource
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/pelletier/go-toml/v2"
+)
+
+// The tables of the CRI plugin in the two formats of containerd's configuration.
+const (
+	criOfVersion2     = "io.containerd.grpc.v1.cri"
+	runtimeOfVersion3 = "io.containerd.cri.v1.runtime"
+	imagesOfVersion3  = "io.containerd.cri.v1.images"
+)
+
+// CheckVersion returns an error if content, which must be valid, is not in the format for a major version
+// of containerd. 0 stands for an unknown one. The error quotes nothing that may be secret.
+//
+// k0s refuses to start containerd 2 with a drop-in of version 2; see ValidateConfigFile in k0s 1.36.
+// containerd 1 silently ignores the tables of version 3.
+func CheckVersion(content []byte, containerd int) error {
+	var config map[string]any
+	if toml.Unmarshal(content, &config) != nil {
+		return errors.New("content is not valid TOML")
+	}
+
+	plugins, _ := config["plugins"].(map[string]any)
+	version, hasVersion := config["version"]
+	number, _ := version.(int64)
+
+	hasOldTable := plugins[criOfVersion2] != nil
+	hasNewTable := plugins[runtimeOfVersion3] != nil || plugins[imagesOfVersion3] != nil
+	isOld := hasOldTable || (hasVersion && number < 3)
+	isNew := number >= 3 || (hasNewTable && !hasOldTable)
+
+	switch {
+	case containerd >= 2 && isOld:
+		return fmt.Errorf("the drop-in is for containerd 1, but this node has containerd %d, and k0s would not start: use version = 3 and [plugins.%q]",
+			containerd, runtimeOfVersion3)
+	case containerd == 1 && isNew:
+		return fmt.Errorf("the drop-in is for containerd 2, but this node has containerd 1, which would ignore it: use version = 2 and [plugins.%q]",
+			criOfVersion2)
+	}
+
+	return nil
+}

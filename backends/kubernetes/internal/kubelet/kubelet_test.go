@@ -1,0 +1,66 @@
+package kubelet
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/tlspu/keel/test/contract"
+)
+
+// hostWithKubelet returns a root on which a kubelet runs with the given flags.
+func hostWithKubelet(t *testing.T, flags string) string {
+	t.Helper()
+
+	root := t.TempDir()
+	contract.Files(
+		"/proc/7/comm", "kubelet\n",
+		"/proc/7/cmdline", "kubelet\x00"+strings.ReplaceAll(flags, " ", "\x00"),
+		"/etc/resolv.conf", "",
+		"/kubelet.yaml", "resolvConf: /missing\nmaxPods: 10\n",
+		"/kubelet.d/10-dns.conf", "resolvConf: ''\n",
+		"/kubelet.d/ignored.yaml", "podPidsLimit: 1\n",
+	)(t, root)
+
+	if err := os.Symlink(root, root+"/proc/7/root"); err != nil {
+		t.Fatal(err)
+	}
+
+	return root
+}
+
+func TestCheckPodSettings(t *testing.T) {
+	for flags, want := range map[string]string{
+		"":                       "<nil>",
+		"--config /kubelet.yaml": "resolvConf",
+		"--config=/kubelet.yaml --config-dir=/kubelet.d":        "<nil>",
+		"--config=/kubelet.yaml --resolv-conf=/etc/resolv.conf": "<nil>",
+		"--pod-max-pids=1":  "podPidsLimit is 1",
+		"--pod-max-pids=-1": "<nil>",
+	} {
+		root := hostWithKubelet(t, flags)
+
+		settings, err := Read(root)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		if err := settings.CheckPodSettings(root); !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("%s: got %v, want %s", flags, err, want)
+		}
+	}
+}
+
+func TestRead_ignoresAKubeletInAContainer(t *testing.T) {
+	root := hostWithKubelet(t, "")
+
+	if err := errors.Join(os.Remove(root+"/proc/7/root"), os.Symlink(t.TempDir(), root+"/proc/7/root")); err != nil {
+		t.Fatal(err)
+	}
+
+	if _, err := Read(root); !errors.Is(err, ErrNotRunning) {
+		t.Errorf("got %v", err)
+	}
+}

@@ -1,0 +1,88 @@
+package update
+
+import (
+	"context"
+	"sync"
+	"time"
+)
+
+// backgroundCheck runs a Slow check without holding up the heartbeats of an update.
+type backgroundCheck struct {
+	check Check
+	// validity is how long a success counts before the check runs again.
+	validity time.Duration
+	now      func() time.Time
+	start    func(func(context.Context))
+
+	mu      sync.Mutex
+	running bool
+	passed  time.Time // when the last run ended; zero unless it succeeded
+	failure error     // of the last run
+}
+
+// result returns the latest result, and starts the check if that is outdated.
+func (b *backgroundCheck) result(context.Context, bool) error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	if !b.passed.IsZero() && b.now().Sub(b.passed) < b.validity {
+		return nil
+	}
+
+	if !b.running {
+		b.running = true
+		b.start(b.run)
+	}
+
+	if b.failure != nil {
+		return b.failure
+	}
+
+	return ErrUnconfirmed
+}
+
+func (b *backgroundCheck) run(ctx context.Context) {
+	err := b.check.runBounded(ctx, true)
+
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	b.running = false
+	b.failure = err
+	b.passed = time.Time{}
+
+	if err == nil {
+		b.passed = b.now()
+	}
+}
+
+// inBackground returns checks that all answer at once. Each slow one passes twice in the course of
+// minReady, because some changes take effect late. Call stop to end them.
+func (m *Manager) inBackground(ctx context.Context, checks []Check, minReady time.Duration) (_ []Check, stop func()) {
+	const (
+		minValidity = 15 * time.Second
+		// lead lets the second run end before minReady does.
+		lead = 5 * time.Second
+	)
+
+	ctx, cancel := context.WithCancel(ctx)
+	quick, slow := splitSlow(checks)
+
+	var running sync.WaitGroup
+
+	for _, c := range slow {
+		b := &backgroundCheck{
+			check:    c,
+			validity: max(minReady-lead, minValidity),
+			now:      m.Env.Now,
+			start:    func(f func(context.Context)) { running.Go(func() { f(ctx) }) },
+		}
+
+		quick = append(quick, Check{Name: c.Name, Run: b.result})
+	}
+
+	return quick, func() {
+		cancel()
+		running.Wait()
+	}
+}

@@ -1,0 +1,206 @@
+package rolloutcmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/tlspu/keel/api/document"
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
+	"github.com/tlspu/keel/backends/kubernetes/rollout"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/wait"
+)
+
+type undoSettings struct {
+	kubeclient.Flags
+	DryRun          bool          `flag:"dry-run" usage:"only show what would be undone, and what cannot be"`
+	ReleaseNewNodes bool          `flag:"release-new-nodes" usage:"let new nodes run pods even if they have no revision of the object"`
+	Timeout         time.Duration `flag:"timeout" usage:"how long to wait; 0 means no limit"`
+}
+
+func (k kind) undoAction() plugin.RolloutAction {
+	return plugin.RolloutAction{
+		Long: `In a Kubernetes cluster, it halts the rollout of the latest revision, and makes
+each node that this revision has changed restore its previous state from its own
+records, within the budgets. The object stays as it is, so this works while it
+is still in Git. Correct it afterwards, or lift the halt with keel rollout retry.
+
+The exit code is 0 if no node has the revision any more, 16 if something could
+not be undone, and 13 if nodes are still rolling back when --timeout expires.`,
+		Example:  k.examples("undo", "--dry-run"),
+		Settings: func() any { return &undoSettings{} },
+		Run: func(ctx context.Context, env plugin.Env, name string, settings any) error {
+			flags := settings.(*undoSettings)
+
+			s, err := k.connect(env, name, flags.Flags)
+			if err != nil {
+				return err
+			}
+
+			return s.undo(ctx, env.Out, flags)
+		},
+	}
+}
+
+func (s *session) undo(ctx context.Context, out io.Writer, flags *undoSettings) error {
+	nc, err := s.withRollout(ctx)
+	if err != nil {
+		return err
+	}
+	if nc.Spec.Suspend {
+		return report.Invalid(errors.New("no node changes while spec.suspend is true: set spec.rollout.paused instead"))
+	}
+
+	nodes, err := s.selectedNodes(ctx, nc)
+	if err != nil {
+		return err
+	}
+
+	plan, err := planUndo(nc, nodes, flags.ReleaseNewNodes)
+	if err != nil {
+		return &report.ExitError{Code: report.ExitFailed, Err: err}
+	}
+
+	for _, line := range plan.lines() {
+		_, _ = fmt.Fprintln(out, document.Printable(line)) // see plugin.Env
+	}
+
+	if flags.DryRun {
+		return nil
+	}
+
+	if err := s.requestUndo(ctx, nc, plan); err != nil {
+		return err
+	}
+
+	return s.awaitUndo(ctx, out, nc, plan, flags.Timeout)
+}
+
+// requestUndo marks the rollout in the status of the policy, which the controller may be writing too.
+func (s *session) requestUndo(ctx context.Context, nc *v1alpha1.NodeConfig, plan *undoPlan) error {
+	return wait.Poll{Interval: 100 * time.Millisecond, Timeout: requestTimeout}.Until(ctx, func() (bool, error) {
+		policy, err := s.policy(ctx)
+		if err != nil {
+			return false, err
+		}
+		if policy.ResourceVersion == "" {
+			return false, errors.New("there is no RolloutPolicy: check that the controller runs")
+		}
+
+		markUndone(&policy.Status, nc, plan, s.now())
+
+		err = s.Status().Update(ctx, policy)
+		if apierrors.IsConflict(err) {
+			return false, nil
+		}
+
+		return true, kubeclient.ExitError(err)
+	})
+}
+
+// markUndone sets Undo in the records of the revision. A complete rollout has none, and gets one.
+func markUndone(status *v1alpha1.RolloutPolicyStatus, nc *v1alpha1.NodeConfig, plan *undoPlan, now time.Time) {
+	for _, id := range plan.rollouts {
+		recorded := slices.ContainsFunc(status.Rollouts, func(p v1alpha1.RolloutProgress) bool {
+			return p.UID == nc.UID && p.Revision == id
+		})
+
+		if recorded {
+			continue
+		}
+
+		status.Rollouts = append(status.Rollouts, v1alpha1.RolloutProgress{
+			NodeConfig:         nc.Name,
+			UID:                nc.UID,
+			Revision:           id,
+			ObservedGeneration: nc.Generation,
+			State:              v1alpha1.RolloutHalted,
+			Message:            "revision " + id + " is undone",
+			StartTime:          metav1.NewTime(now),
+			FirstGrantID:       status.LastGrantID + 1,
+		})
+	}
+
+	for i := range status.Rollouts {
+		p := &status.Rollouts[i]
+		concerned := p.Revision == plan.revision || slices.Contains(plan.rollouts, p.Revision)
+
+		if p.UID == nc.UID && concerned {
+			p.Undo = &plan.Undo
+		}
+	}
+}
+
+// awaitUndo waits until no node has yet to roll back, and judges the result by the nodes' own reports.
+func (s *session) awaitUndo(
+	ctx context.Context,
+	out io.Writer,
+	nc *v1alpha1.NodeConfig,
+	plan *undoPlan,
+	timeout time.Duration,
+) error {
+	var problems []string
+	last := ""
+
+	err := wait.Poll{Interval: pollInterval, Timeout: timeout}.Until(ctx, func() (bool, error) {
+		nodes, err := s.selectedNodes(ctx, nc)
+		line := "the API server is unreachable; retrying" // the undo may be restarting its node
+
+		exit, ok := errors.AsType[*report.ExitError](err)
+		if err != nil && (!ok || exit.Code != report.ExitUnreachable) {
+			return false, err
+		}
+
+		if err == nil {
+			var pending []string
+
+			pending, problems = plan.progress(nc, nodes)
+			if len(pending) == 0 {
+				return true, nil
+			}
+
+			line = "waiting for " + handler.Listed(pending)
+		}
+
+		if line != last {
+			_, _ = fmt.Fprintln(out, document.Printable(line)) // see plugin.Env
+			last = line
+		}
+
+		return false, nil
+	})
+
+	switch {
+	case errors.Is(err, wait.ErrTimeout):
+		err = fmt.Errorf("the undo is not complete, and goes on: see keel rollout status %s", s.argument())
+		return &report.ExitError{Code: report.ExitIncomplete, Err: err}
+	case err != nil:
+		return err
+	case len(problems) > 0:
+		slices.Sort(problems)
+		err = fmt.Errorf("not everything was undone: %s", handler.Listed(problems))
+
+		return &report.ExitError{Code: report.ExitFailed, Err: err}
+	}
+
+	_, err = fmt.Fprintf(out, "revision %s is undone; the %s still declares it, so correct that next\n",
+		document.Printable(plan.revision), s.kind.name)
+
+	return err
+}
+
+// hasOpenGrant reports whether a node may begin an update of nc at any moment.
+func hasOpenGrant(nc *v1alpha1.NodeConfig, n *rollout.Node) bool {
+	grant, open := n.State.OpenGrant()
+	return open && grant.NodeConfig == nc.Name
+}

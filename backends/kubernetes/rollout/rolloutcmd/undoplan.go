@@ -1,0 +1,190 @@
+package rolloutcmd
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/rollout"
+	"github.com/tlspu/keel/core/handler"
+)
+
+// undoPlan is what an undo will do, by the nodes' reports.
+type undoPlan struct {
+	v1alpha1.Undo
+	revision string
+	// rollouts are the IDs under which the controller records it; see NodeRollout.FirstRevision.
+	rollouts []string
+	// outcomes maps a sentence without its subject to the nodes to which it applies.
+	outcomes map[string][]string
+}
+
+// planUndo plans the undo of the revision that most nodes report for the current generation.
+func planUndo(nc *v1alpha1.NodeConfig, nodes []*rollout.Node, releaseNewNodes bool) (*undoPlan, error) {
+	latest := map[string]int{}
+	for _, n := range nodes {
+		if r := n.Report(nc); r.ObservedGeneration == nc.Generation && r.UpdateRevision != "" {
+			latest[r.UpdateRevision]++
+		}
+	}
+
+	if len(latest) == 0 {
+		return nil, fmt.Errorf("nothing to undo: no node reports a revision for generation %d", nc.Generation)
+	}
+
+	plan := &undoPlan{revision: mostCommon(latest), outcomes: map[string][]string{}}
+
+	good := map[string]int{}
+	for _, n := range nodes {
+		if id := plan.destination(n.Report(nc)); id != "" {
+			good[id]++
+		}
+	}
+
+	history := summarizeHistory(nc, nodes)
+
+	// Without any record, the nodes may still have had content from before spec.rollout was set.
+	neverApplied := len(good) == 0 && len(history) > 0 && history[0].Generation == 1
+	plan.Revision = mostCommon(good)
+	plan.ReleaseNewNodes = releaseNewNodes || neverApplied
+
+	effective := false
+
+	for _, n := range nodes {
+		r := n.Report(nc)
+		effective = effective || r.Phase != v1alpha1.PhaseUpdated || canUndo(nc, n)
+
+		id := cmp.Or(r.FirstRevision, r.UpdateRevision)
+		if r.UpdateRevision == plan.revision && !slices.Contains(plan.rollouts, id) {
+			plan.rollouts = append(plan.rollouts, id)
+		}
+
+		for _, outcome := range plan.describe(nc, n, history) {
+			plan.outcomes[outcome] = append(plan.outcomes[outcome], n.Name)
+		}
+	}
+
+	if !effective {
+		return nil, errors.New("nothing to undo: all nodes matched revision " + plan.revision +
+			" without an update, so none has a record of an earlier state; apply the content that you want instead")
+	}
+
+	return plan, nil
+}
+
+// mostCommon returns the key with the highest count, or "".
+func mostCommon(counts map[string]int) (best string) {
+	for _, key := range slices.Sorted(maps.Keys(counts)) {
+		if counts[key] > counts[best] {
+			best = key
+		}
+	}
+
+	return best
+}
+
+// canUndo reports whether a node has the undo log of its current revision.
+func canUndo(nc *v1alpha1.NodeConfig, n *rollout.Node) bool {
+	return n.Report(nc).GrantID != 0 && n.State.AcceptedGrant(nc.Name).ID != 0
+}
+
+// destination returns the revision that a node has after the undo, or "".
+func (p *undoPlan) destination(r v1alpha1.NodeRollout) string {
+	if r.CurrentRevision == p.revision {
+		return r.PreviousRevision
+	}
+
+	return r.CurrentRevision
+}
+
+// describe says what becomes of one node. A node that stays as it should gets no sentence.
+func (p *undoPlan) describe(nc *v1alpha1.NodeConfig, n *rollout.Node, history []*revisionSummary) (outcomes []string) {
+	r := n.Report(nc)
+	destination := p.destination(r)
+
+	switch {
+	case r.UpdateRevision != p.revision:
+		return []string{"has not reported revision " + p.revision + ", and is left as it is"}
+	case r.Phase == v1alpha1.PhaseUpdating:
+		outcomes = append(outcomes, "finishes its update first, and then rolls back")
+	case r.Phase == v1alpha1.PhaseFailed:
+		outcomes = append(outcomes, "cannot be undone any further: "+r.Message)
+	case r.CurrentRevision != p.revision:
+	case !canUndo(nc, n):
+		return []string{"cannot be undone: it has no record of a state before this revision"}
+	case destination == "":
+		outcomes = append(outcomes, "returns to its state before the update")
+	default:
+		outcomes = append(outcomes, "returns to revision "+destination)
+	}
+
+	if r.CurrentRevision == p.revision && r.Irreversible != "" {
+		outcomes = append(outcomes, "keeps what cannot be undone: "+r.Irreversible)
+	}
+
+	failedElsewhere := slices.ContainsFunc(history, func(s *revisionSummary) bool {
+		return s.Revision == destination && len(s.RolledBack) > 0
+	})
+
+	if failedElsewhere {
+		outcomes = append(outcomes, "is left with revision "+destination+
+			", which failed on another node; a node can go back only one update")
+	}
+
+	if n.Starting {
+		outcomes = append(outcomes, p.describeNewNode(destination))
+	}
+
+	return outcomes
+}
+
+func (p *undoPlan) describeNewNode(revision string) string {
+	released := revision == p.Revision
+	if revision == "" {
+		released = p.ReleaseNewNodes
+	}
+
+	if released {
+		return "no longer waits for this object under its startup taint"
+	}
+
+	return "keeps its startup taint, because it has no record of the last good revision; " +
+		"revert the object, or use --release-new-nodes"
+}
+
+func (p *undoPlan) lines() []string {
+	lines := []string{"undo revision " + p.revision}
+
+	for _, outcome := range slices.Sorted(maps.Keys(p.outcomes)) {
+		lines = append(lines, "  "+handler.Listed(p.outcomes[outcome])+": "+outcome)
+	}
+
+	return lines
+}
+
+// progress returns the nodes that have yet to roll back, and describes those that never will.
+func (p *undoPlan) progress(nc *v1alpha1.NodeConfig, nodes []*rollout.Node) (pending, problems []string) {
+	for _, n := range nodes {
+		r := n.Report(nc)
+		hasRevision := r.CurrentRevision == p.revision
+
+		switch {
+		case r.UpdateRevision != p.revision && hasRevision:
+			problems = append(problems, n.Name+" has a newer revision to apply, or cannot evaluate this one")
+		case r.UpdateRevision != p.revision:
+		case r.Phase == v1alpha1.PhaseUpdating, hasOpenGrant(nc, n):
+			pending = append(pending, n.Name)
+		case r.Phase == v1alpha1.PhaseUpdated && canUndo(nc, n):
+			pending = append(pending, n.Name)
+		case r.Phase == v1alpha1.PhaseFailed:
+			problems = append(problems, n.Name+": "+r.Message)
+		case hasRevision:
+			problems = append(problems, n.Name+" keeps the revision")
+		}
+	}
+
+	return pending, problems
+}
