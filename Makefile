@@ -113,6 +113,7 @@ bench: build ## compare Keel with other programs, measure it with an API server,
 	$(GO) run ./test/bench
 	$(GO) test -run '^$$' -bench . -benchtime 1x -timeout 0 ./test/bench/host
 	$(GO) test -run '^$$' -bench . -benchtime 1x -timeout 0 ./test/bench/kube
+	$(GO) test -run '^$$' -bench . -benchtime 1x -timeout 0 ./test/cluster
 	$(GO) test -run '^$$' -bench . -benchtime 1x -timeout 0 ./test/jails
 	$(GO) test -run '^$$' -bench . -benchtime 1x -timeout 0 ./test/bench/cluster
 

@@ -119,7 +119,7 @@ func (f *fixture) testBreakage(t *testing.T, n *kubetest.Node, b breakage) {
 	apply(original)
 	f.awaitCondition(t, object, v1alpha1.ReadyCondition, metav1.ConditionTrue)
 	t.Logf("repaired after %.1f s", time.Since(start).Seconds())
-	f.expectRunsPods(t, n, b.name)
+	f.expectRunsPods(t, n)
 	f.Kubectl(t, "", "delete", object)
 }
 
@@ -136,13 +136,6 @@ func (f *fixture) expectCrashReport(t *testing.T, object, cause string) {
 	f.awaitCondition(t, object, v1alpha1.ReadyCondition, metav1.ConditionFalse)
 }
 
-// expectRunsPods verifies the kubelet, containerd and the CNI plugin by starting a pod.
-func (f *fixture) expectRunsPods(t *testing.T, n *kubetest.Node, name string) {
-	t.Helper()
-	f.run(t, fmt.Sprintf(`kubectl run %[1]s --image=busybox:stable --overrides='{"spec":{"nodeName":%[2]q}}'
-kubectl wait pod/%[1]s --for=condition=Ready --timeout=2m`, name, n.Name))
-}
-
 // The drop-in is valid TOML, so only the restart reveals that containerd rejects it.
 func (f *fixture) testBrokenKata(t *testing.T) {
 	n := f.Nodes[0]
@@ -157,7 +150,7 @@ func (f *fixture) testBrokenKata(t *testing.T) {
 	expectMatch(t, f.run(t, "kubectl get kataconfig kata"), `kata-containerd +1 +0 +1 +0 `)
 	apply(original)
 	f.awaitCondition(t, "kataconfigs/kata", v1alpha1.ReadyCondition, metav1.ConditionTrue)
-	f.expectRunsPods(t, n, "kata")
+	f.expectRunsPods(t, n)
 }
 
 // The agent needs neither IP forwarding, nor a CNI plugin, nor the kubernetes Service.

@@ -38,12 +38,12 @@ type fixture struct {
 
 // install starts a cluster and installs Keel as the quick start describes. Importing the
 // image stands in for pushing it.
-func install(t *testing.T) *fixture {
+func install(t testing.TB) *fixture {
 	t.Helper()
 	return installOn(t, 2)
 }
 
-func installOn(t *testing.T, nodes int) *fixture {
+func installOn(t testing.TB, nodes int) *fixture {
 	t.Helper()
 	f := newFixture(t, nodes)
 	f.follow(t, quickStart, "2. Install Keel")
@@ -51,7 +51,7 @@ func installOn(t *testing.T, nodes int) *fixture {
 }
 
 // newFixture starts a cluster whose nodes have Keel's image.
-func newFixture(t *testing.T, nodes int) *fixture {
+func newFixture(t testing.TB, nodes int) *fixture {
 	t.Helper()
 	parts.Need(t, "root", "node-root", "kubelet", "helm")
 	trackInputs(t)
@@ -81,7 +81,7 @@ keel/tools/release/kubernetes.sh . %[2]s keel`, checkout, version))
 
 // trackInputs stats the files that only child processes read, so that changing one
 // invalidates the cached test result.
-func trackInputs(t *testing.T) {
+func trackInputs(t testing.TB) {
 	t.Helper()
 	for _, dir := range []string{"api", "backends", "cmd", "core", "plugins", "deploy", "tools"} {
 		if err := filepath.Walk(filepath.Join(repoRoot, dir), func(_ string, _ fs.FileInfo, err error) error { return err }); err != nil {
@@ -92,7 +92,7 @@ func trackInputs(t *testing.T) {
 
 // codeBlocks joins the code blocks of one language in a section of a documentation page,
 // with placeholders filled in.
-func codeBlocks(t *testing.T, page, heading, language string) string {
+func codeBlocks(t testing.TB, page, heading, language string) string {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(repoRoot, "docs", page))
 	if err != nil {
@@ -111,7 +111,7 @@ func codeBlocks(t *testing.T, page, heading, language string) string {
 }
 
 // follow runs the commands in a section of a documentation page and returns their output.
-func (f *fixture) follow(t *testing.T, page, heading string) string {
+func (f *fixture) follow(t testing.TB, page, heading string) string {
 	t.Helper()
 	start := time.Now()
 	out := f.run(t, codeBlocks(t, page, heading, "sh"))
@@ -119,7 +119,7 @@ func (f *fixture) follow(t *testing.T, page, heading string) string {
 	return out
 }
 
-func (f *fixture) run(t *testing.T, script string) string {
+func (f *fixture) run(t testing.TB, script string) string {
 	t.Helper()
 	out, err := f.shell(t.Context(), script)
 	if err != nil {
@@ -137,7 +137,7 @@ func (f *fixture) shell(ctx context.Context, script string) (string, error) {
 	return string(out), err
 }
 
-func (f *fixture) writeFile(t *testing.T, name, content string) {
+func (f *fixture) writeFile(t testing.TB, name, content string) {
 	t.Helper()
 	path := filepath.Join(f.dir, name)
 	if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte(content), 0o600)); err != nil {
@@ -147,7 +147,7 @@ func (f *fixture) writeFile(t *testing.T, name, content string) {
 
 // awaitCondition waits until a condition of a Keel object, such as "nodeconfigs/motd", has
 // the given status for the current generation.
-func (f *fixture) awaitCondition(t *testing.T, path, conditionType string, status metav1.ConditionStatus) (c *metav1.Condition) {
+func (f *fixture) awaitCondition(t testing.TB, path, conditionType string, status metav1.ConditionStatus) (c *metav1.Condition) {
 	t.Helper()
 	kubetest.Await(t, fmt.Sprintf("%s has %s=%s", path, conditionType, status), func() bool {
 		var obj struct {
@@ -164,7 +164,7 @@ func (f *fixture) awaitCondition(t *testing.T, path, conditionType string, statu
 }
 
 // hostFile returns the content of a file on a node, or "" if it does not exist.
-func hostFile(t *testing.T, n *kubetest.Node, path string) string {
+func hostFile(t testing.TB, n *kubetest.Node, path string) string {
 	t.Helper()
 	data, err := os.ReadFile(n.Root() + path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -173,7 +173,7 @@ func hostFile(t *testing.T, n *kubetest.Node, path string) string {
 	return string(data)
 }
 
-func expectMatch(t *testing.T, text, pattern string) {
+func expectMatch(t testing.TB, text, pattern string) {
 	t.Helper()
 	if !regexp.MustCompile(pattern).MatchString(text) {
 		t.Errorf("want a match for %q in:\n%s", pattern, text)

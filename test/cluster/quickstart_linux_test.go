@@ -55,35 +55,22 @@ curl -fsS "$(grep ^http ui.url)"`)
 	}
 }
 
-// emulateK0s moves the node's containerd into a k0sworker.service that merges drop-ins and
-// logs its starts. Their version lines are dropped to suit the installed containerd.
-const emulateK0s = `
-mkdir -p /etc/k0s/containerd.d
-echo '# k0s_managed=true' >/etc/k0s/containerd.toml
-cat >/usr/local/bin/k0s <<'END'
-echo start >>/run/k0s.starts
-{ cat /etc/containerd/config.toml; grep -hsv ^version /etc/k0s/containerd.d/*.toml; } >/run/k0s.toml
-exec containerd -c /run/k0s.toml
-END
-printf '%s\n' '[Service]' 'ExecStart=/bin/sh /usr/local/bin/k0s' Restart=always RestartSec=10 KillMode=process Delegate=yes >/etc/systemd/system/k0sworker.service
-systemctl stop containerd
-systemctl start k0sworker
-`
-
 func expectK0sRestarts(t *testing.T, n *kubetest.Node, want int) {
 	t.Helper()
-	if got := strings.Count(hostFile(t, n, "/run/k0s.starts"), "\n") - 1; got != want {
+	if got := n.K0sRestarts(t); got != want {
 		t.Errorf("k0s on %s was restarted %d times, want %d", n.Name, got, want)
 	}
 }
 
+// forContainerd1 converts a drop-in as the kata guide says.
+var forContainerd1 = strings.NewReplacer("version = 3", "version = 2", "io.containerd.cri.v1.runtime", criTable)
+
 // deliverKata follows the kata guide until node-1 runs with the drop-in.
 func (f *fixture) deliverKata(t *testing.T) {
 	t.Helper()
-	f.Nodes[0].Exec(t, "sh", "-ec", emulateK0s)
-	// A one-second poll interval saves the test 30 seconds for every change.
-	f.run(t, strings.TrimSpace(codeBlocks(t, kataGuide, "Install the agent", "sh"))+" --set kata.extraArgs={--poll-interval-secs=1}")
-	f.follow(t, kataGuide, "Deliver a drop-in")
+	f.Nodes[0].RunK0sStandIn(t)
+	f.installKataAgent(t)
+	f.run(t, forContainerd1.Replace(codeBlocks(t, kataGuide, "Deliver a drop-in", "sh")))
 }
 
 // The guide's wait commands must not return before containerd runs with the new content.
@@ -95,7 +82,7 @@ func (f *fixture) testKata(t *testing.T) {
 
 	expectMatch(t, f.follow(t, "guides/kata-troubleshooting.md", "The file is not delivered"), "KataConfigChanged")
 
-	manual.Exec(t, "sh", "-ec", emulateK0s)
+	manual.RunK0sStandIn(t)
 	f.run(t, strings.ReplaceAll(codeBlocks(t, kataGuide, "Deliver without a KataConfig", "sh"), selected.Name, manual.Name))
 
 	f.follow(t, kataGuide, "Change the content")

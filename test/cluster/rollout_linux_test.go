@@ -24,6 +24,7 @@ const rolloutGuide = "guides/rollouts.md"
 
 var (
 	soakNodes = flag.Int("soak-nodes", 5, "nodes of TestSoakRollback with KEEL_SOAK=1; more of them finish sooner")
+	soakGood  = flag.Int("soak-good", 200, "good changes of TestSoakRollback with KEEL_SOAK=1")
 	soakLoad  = flag.Int("soak-load", runtime.NumCPU(), "busy loops during its good changes")
 )
 
@@ -63,10 +64,10 @@ func (f *fixture) testKubeletTypo(t *testing.T) {
 	for i, id := range f.kubeletInvocations(t) {
 		if id != before[i] {
 			touched, canary = touched+1, f.Nodes[i]
-			f.expectRunsPods(t, f.Nodes[i], "recovered")
+			f.expectRunsPods(t, f.Nodes[i])
 		}
 	}
-	if f.run(t, "kubectl delete pod --all --now"); touched != 1 {
+	if touched != 1 {
 		t.Fatalf("the typo restarted %d kubelets", touched)
 	}
 
@@ -88,17 +89,17 @@ func (f *fixture) testKubeletTypo(t *testing.T) {
 	f.run(t, "kubectl delete nodeconfigs --all")
 }
 
-func (f *fixture) applySpec(t *testing.T, name, spec string) {
+func (f *fixture) applySpec(t testing.TB, name, spec string) {
 	t.Helper()
 	f.Kubectl(t, fmt.Sprintf("apiVersion: keel.tlspu.io/v1alpha1\nkind: NodeConfig\nmetadata: {name: %s}\nspec: %s\n", name, spec), "apply", "-f", "-")
 }
 
-func (f *fixture) nodeState(t *testing.T, n *kubetest.Node) (state v1alpha1.NodeState) {
+func (f *fixture) nodeState(t testing.TB, n *kubetest.Node) (state v1alpha1.NodeState) {
 	_ = f.Do(t.Context(), f.Admin(), http.MethodGet, keelAPI+"nodestates/"+n.Name, nil, &state) // may not exist yet
 	return state
 }
 
-func (f *fixture) rolloutReport(t *testing.T, n *kubetest.Node, name string) v1alpha1.NodeRollout {
+func (f *fixture) rolloutReport(t testing.TB, n *kubetest.Node, name string) v1alpha1.NodeRollout {
 	return f.nodeState(t, n).Status.Rollouts[name]
 }
 
@@ -167,12 +168,25 @@ kubectl create pdb db --selector=app=db --min-available=1; kubectl rollout statu
 		f.applySpec(t, "boot", `{nodeSelector: {matchLabels: {kubernetes.io/hostname: node-3}},
   rollout: {disruption: Reboot, minReadySeconds: 0, progressDeadlineSeconds: `+deadline+`, unhealthySeconds: 20, healthChecks: ["! grep -s bad /run/booted-with"]},
   resources: [{name: loader, type: file, params: {path: /etc/tmpfiles.d/boot.conf, content: "f /run/booted-with - - - - `+value+`"}},
-    {name: reboot, type: command, params: {command: touch /run/reboot-required, undo: rm -f /run/reboot-required, onChange: loader}}]}`)
+    {name: reboot, type: command, params: {command: "while test -e /hold; do sleep 1; done; touch /run/reboot-required", undo: rm -f /run/reboot-required, onChange: loader}}]}`)
 	}
 	apply("good", "900")
 	f.run(t, "until keel rollout status boot --timeout=2s | grep 'draining node-3 .pod default/db-.*disruption budget'; do :; done")
 	expectMatch(t, hostFile(t, n, "/etc/tmpfiles.d/boot.conf"), "^$")
+	expectMatch(t, f.run(t, "kubectl get node node-3 -o yaml"), `(?s)scale-down-disabled: "true".*do-not-disrupt: "true"`)
+
+	// A pod lands on the node after its drain, as if someone had uncordoned it for a moment.
+	n.Exec(t, "touch", "/hold")
 	f.run(t, "kubectl delete pdb db")
+	kubetest.Await(t, "the update begins", func() bool { return hostFile(t, n, "/etc/tmpfiles.d/boot.conf") != "" })
+	f.run(t, `kubectl create deployment late --image=busybox:stable --replicas=0
+kubectl create pdb late --selector=app=late --min-available=1
+kubectl patch deployment late -p '{"spec": {"replicas": 1, "template": {"spec": {"terminationGracePeriodSeconds": 0, "nodeName": "node-3"}}}}'
+kubectl rollout status deployment late`)
+	n.Exec(t, "rm", "/hold")
+	f.run(t, "until keel rollout status boot --timeout=2s | grep 'before its reboot .pod default/late-'; do :; done")
+	f.run(t, "kubectl delete deployment late")
+
 	awaitReboot(t, n)
 	f.run(t, "keel rollout status boot; kubectl rollout status deployment db")
 	expectMatch(t, hostFile(t, n, "/run/booted-with"), "^good$")
@@ -183,6 +197,7 @@ kubectl create pdb db --selector=app=db --min-available=1; kubectl rollout statu
 	expectMatch(t, f.awaitRollback(t, n, "boot"), "deadline of 45s exceeded")
 	expectMatch(t, hostFile(t, n, "/run/booted-with"), "^good$")
 	f.run(t, "kubectl rollout status deployment db")
+	f.run(t, "while kubectl get node node-3 -o yaml | grep -q scale-down-disabled; do sleep 1; done")
 }
 
 // rollbackCase is a NodeConfig that breaks a node. path is a file that it changes.
@@ -218,10 +233,7 @@ func TestSoakRollback(t *testing.T) {
 		timeouts, nodes = "paused: false", *soakNodes
 	}
 	f := installOn(t, nodes)
-	// The controller runs on the first node, which stays intact.
-	f.run(t, `kubectl -n keel-system patch deployment keel-controlplane -p '{"spec": {"replicas": 1, "template": {"spec": {"nodeName": "node-1"}}}}'
-echo '{"apiVersion": "keel.tlspu.io/v1alpha1", "kind": "RolloutPolicy", "metadata": {"name": "default"}, "spec": {"budgets": [{"maxUnavailable": "100%"}]}}' | kubectl apply -f -
-kubectl -n keel-system rollout status deployment keel-controlplane`)
+	f.isolateController(t) // the first node stays intact
 	var taken sync.Map
 	var workers sync.WaitGroup
 	for _, n := range f.Nodes[1:] {
@@ -286,7 +298,7 @@ func (f *fixture) testRollback(t *testing.T, n *kubetest.Node, c rollbackCase, f
 		return err == nil && lease.Spec.RenewTime.After(restored) && f.NodeReady(t, n)
 	})
 	elapsed := time.Since(start)
-	f.expectRunsPods(t, n, name)
+	f.expectRunsPods(t, n)
 	if fault != "alone" { // skip the kubelet's backoff, which grows with every case
 		f.run(t, "kubectl -n keel-system delete pod --field-selector spec.nodeName="+n.Name)
 	}
@@ -302,14 +314,14 @@ func (f *fixture) testRollback(t *testing.T, n *kubetest.Node, c rollbackCase, f
 	if g := f.nodeState(t, n).Spec.Grant; g == nil || g.ID != grant {
 		t.Errorf("the update began under grant %d, and ended with %+v", grant, g)
 	}
-	f.run(t, "kubectl delete --now pod/"+name+" nodeconfig/"+name)
+	f.run(t, "kubectl delete nodeconfig/"+name)
 }
 
-// testGoodChanges restarts the kubelets under CPU load, 200 times in a soak run.
+// testGoodChanges restarts the kubelets under CPU load, many times in a soak run.
 func (f *fixture) testGoodChanges(t *testing.T, soak bool) {
 	changes := len(f.Nodes)
 	if soak {
-		changes = 200
+		changes = *soakGood
 		for range *soakLoad {
 			f.Nodes[0].Exec(t, "systemd-run", "sha256sum", "/dev/zero")
 		}

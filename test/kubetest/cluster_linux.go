@@ -137,7 +137,8 @@ func (c *Cluster) internalKubeconfig(t testing.TB, user, group string) string {
 }
 
 // AddNode boots a node and starts its kubelet. It does not wait for the Node to register.
-func (c *Cluster) AddNode(t testing.TB) *Node {
+// Its kubelet registers with the given taints, such as key:NoSchedule.
+func (c *Cluster) AddNode(t testing.TB, taints ...string) *Node {
 	t.Helper()
 	index := len(c.Nodes) + 1
 	n := &Node{Name: fmt.Sprint("node-", index), IP: fmt.Sprint("10.77.0.", 10+index)}
@@ -153,6 +154,13 @@ func (c *Cluster) AddNode(t testing.TB) *Node {
 	c.Switch.Attach(t, n.Host, n.IP+"/24")
 	c.Switch.IP(t, "route add "+podCIDR+" via "+n.IP)
 	n.Exec(t, "ctr", "-n", "k8s.io", "images", "import", "/opt/busybox.tar")
+
+	if len(taints) > 0 {
+		addFlag := "s|^ExecStart=.*|& --register-with-taints=" + strings.Join(taints, ",") + "|"
+		n.Exec(t, "sed", "-i", addFlag, "/etc/systemd/system/kubelet.service")
+		n.Exec(t, "systemctl", "daemon-reload")
+	}
+
 	n.Exec(t, "systemctl", "enable", "--now", "kubelet")
 	c.Nodes = append(c.Nodes, n)
 

@@ -32,6 +32,9 @@ func TestGrants_onlyTheControllerWritesThem(t *testing.T) {
 	}
 	expectRejected(t, patch(nodeAgent, "", object{"spec": grant(2)}), http.StatusForbidden, "spec.grant")
 	expectRejected(t, patch(nodeAgent, "", object{"spec": nil}), http.StatusForbidden, "spec.grant")
+	for _, forged := range []object{{"accepted": object{"a": grant(1)["grant"]}}, {"confirmedReboot": 1}} {
+		expectRejected(t, patch(nodeAgent, "", object{"spec": forged}), http.StatusForbidden, "spec.grant")
+	}
 	expectRejected(t, patch(nodeAgent, "/status", accept(2)), http.StatusForbidden, "acceptedGrantID")
 	expectRejected(t, patch(controller, "/status", accept(0)), http.StatusForbidden)
 	expectRejected(t, patch(controller, "", withLabels(object{"a": "b"})), http.StatusForbidden, "only the spec")

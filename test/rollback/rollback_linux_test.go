@@ -82,6 +82,25 @@ func TestRollbackThatDoesNotHeal(t *testing.T) {
 	n.apply("touch /damage; exit 1", `{minReadySeconds: 1, unhealthySeconds: 10, progressDeadlineSeconds: 20, healthChecks: ["test ! -e /damage"]}`)
 	n.expectStatus(`Failed: rollback incomplete .still failing: healthChecks\[0\]`)
 	n.expectRunning("original")
+
+	n.sh("rm /damage")
+	kubetest.Await(t, "the agent corrects its report", func() bool { return n.status().Reason == "RolledBack" })
+}
+
+func TestRollbackRepeatsOnChangeCommandsInOrder(t *testing.T) {
+	n := boot(t)
+	n.write("/etc/input", "good")
+
+	n.apply("exit 1", quick,
+		"{name: input, type: file, params: {path: /etc/input, content: bad}}",
+		"{name: first, type: command, params: {command: cp /etc/input /etc/middle, onChange: input}}",
+		"{name: second, type: command, params: {command: cp /etc/middle /etc/output, onChange: first}}",
+	)
+	n.expectStatus("RolledBack")
+
+	if got := n.read("/etc/output"); got != "good" {
+		t.Errorf("the derived file holds %q", got)
+	}
 }
 
 // The agent runs package managers as transient units, which outlive it.
