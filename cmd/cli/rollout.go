@@ -30,7 +30,13 @@ type rolloutKinds []plugin.RolloutKind
 func (a *app) addRolloutCommand(root *cobra.Command) {
 	var kinds rolloutKinds
 	for _, backend := range a.backends() {
-		kinds = append(kinds, backend.Rollouts...)
+		// The first kind decides the default of a shared flag. A timeout that suits a Service would cut
+		// short the wait for a fleet of nodes.
+		if slices.ContainsFunc(backend.Rollouts, func(kind plugin.RolloutKind) bool { return kind.Default }) {
+			kinds = slices.Concat(backend.Rollouts, kinds)
+		} else {
+			kinds = append(kinds, backend.Rollouts...)
+		}
 	}
 
 	if len(kinds) == 0 {

@@ -33,7 +33,8 @@ type RolloutAction struct {
 	// Example has command lines, each indented by two spaces.
 	Example string
 	// Settings is as Command.Settings. The subcommand has the flags of all kinds, which share
-	// those of the same name and type. Its section, for the "for" tag, is "rollout-VERB".
+	// those of the same name and type, with the default of the Default kind.
+	// Its section, for the "for" tag, is "rollout-VERB".
 	Settings func() any
 	// Run acts on the object with the name, which is not empty.
 	Run func(ctx context.Context, env Env, name string, settings any) error
