@@ -335,6 +335,17 @@ func TestUpdate_avoidsANodeWithoutRegistry(t *testing.T) {
 	contains(t, s.working("web", "v2"), "3")
 }
 
+func TestUpdate_pullsBeforeItTouchesAReplica(t *testing.T) {
+	s := deployed(t)
+	generation := s.state.Jails["db-0"].Generation
+
+	s.deploy("db", 1, unpullable)
+	s.run(30)
+
+	contains(t, s.state.Jails["db-0"].Generation == generation, "true")
+	contains(t, len(must(s.Services().Get("db")).Endpoints), "1")
+}
+
 func TestBadVersion(t *testing.T) {
 	causes := map[string]string{
 		neverReady:  "no progress for 15s: ",
