@@ -54,9 +54,10 @@ func (p pkg) query(ctx context.Context, req handler.Request, args ...string) (st
 
 	out, err := query(ctx, req, append([]string{pkgProgram, "-o", "REPO_AUTOUPDATE=false"}, args...)...)
 
-	// pkg fails silently if nothing matches.
+	// pkg exits with 1 and no message if nothing matches, and after a dry run. retryingRunner then
+	// puts the output in the place of the message.
 	exit, failed := errors.AsType[*command.ExitError](err)
-	if failed && exit.Code == 1 && exit.Stderr == "" {
+	if failed && exit.Code == 1 && (exit.Stderr == "" || exit.Stderr == out) {
 		return out, nil
 	}
 

@@ -165,3 +165,43 @@ func TestJail_badDocumentsFailAtOnce(t *testing.T) {
 		h.run("! keel get jails bad || keel delete jail bad --wait")
 	}
 }
+
+func TestRecipe_keepsTheOperatorsRules(t *testing.T) {
+	h := hosts(t, 1)[0]
+	const recipe = "keel apply -f /usr/local/share/examples/keel/jail-host.yaml"
+
+	h.run("cp /etc/pf.conf pf.conf.saved")
+	h.afterwards("cp pf.conf.saved /etc/pf.conf; service pf restart")
+
+	h.write("/etc/pf.conf", []byte(`scrub in all
+block log all # by default
+pass on lo0
+pass out
+pass in proto tcp to port 22 flags any
+block in from 198.18.0.2
+`))
+
+	h.run("service pf stop")
+	h.fails(recipe, "could lock you out")
+	h.fails("pfctl -s Running", "Disabled")
+
+	// The client that the operator blocks, and another one.
+	h.afterwards("ifconfig epair9998a destroy; jail -R neighbour")
+	h.run(`ifconfig epair9998 create
+		ifconfig epair9998a inet 198.18.0.1/24 up
+		jail -c name=neighbour path=/ persist vnet vnet.interface=epair9998b
+		ifconfig -j neighbour epair9998b inet 198.18.0.2/24 up
+		ifconfig -j neighbour epair9998b inet 198.18.0.3/32 alias`)
+
+	h.run("service pf start; " + recipe + "; keel jail-agent preflight")
+	h.prints(recipe, `\Aunchanged`)
+
+	h.jail("web", `image: base/system, command: [/bin/sh, -c, "while :; do echo hello | nc -N -l 80; done"],
+		ports: [{containerPort: 80, hostPort: 8080}]`)
+	h.run("keel apply -f web.yaml --wait")
+
+	const ask = " -w 3 198.18.0.1 8080 </dev/null | grep hello"
+	h.eventually("jexec neighbour nc -s 198.18.0.3" + ask)
+	h.eventually("nc" + ask)
+	h.fails("jexec neighbour nc -s 198.18.0.2"+ask, `\A\z`)
+}

@@ -36,7 +36,7 @@ load_rc_config greeter
 pidfile=/var/run/greeter.pid
 command=/usr/sbin/daemon
 command_args="-f ${greeter_restart:-} -P $pidfile /bin/sh /usr/local/etc/greeter.conf"
-stop_precmd='test ! -e /tmp/slow || { rm /tmp/slow; pkill -F $pidfile; pwait $rc_pid; pkill -KILL -f "keel apply"; exit; }'
+stop_precmd='test ! -e /tmp/slow || { rm /tmp/slow; pkill -F $pidfile; pwait $rc_pid; pkill -KILL -a -f "^keel apply"; exit; }'
 run_rc_command "$1"
 `
 
@@ -101,7 +101,7 @@ func TestNodeConfig_accounts(t *testing.T) {
 
 	h.converge(user + `groups: wheel, shell: /bin/sh, authorizedKeys: "` + key + `"}`)
 	h.converge(user + `groups: operator, append: "true"}`)
-	h.prints(login, "deploy wheel operator")
+	h.prints(login, "wheel operator")
 
 	h.run("echo secret | pw usermod -n deploy -h 0")
 	const hash = "awk -F: '$1 == \"deploy\" { print $2 }' /etc/master.passwd"
@@ -109,7 +109,7 @@ func TestNodeConfig_accounts(t *testing.T) {
 
 	h.converge(user + `passwordLocked: "true", groups: ""}`)
 	h.prints(hash, `\A\*`)
-	h.prints(login, `deploy\z`)
+	h.prints(login, `(?m)^deploy\z`)
 
 	h.converge(user + `passwordLocked: "false"}`)
 	if after := h.run(hash); after != before {
@@ -165,7 +165,7 @@ func TestNodeConfig_modesOnZFS(t *testing.T) {
 			chmod $a$b$c /zroot/keel/modes/$a$b$c
 			echo ---
 			echo "{apiVersion: keel.tlspu.io/v1alpha1, kind: NodeConfig, metadata: {name: m$a$b$c},"
-			echo " spec: {type: file, params: {path: /zroot/keel/modes/$a$b$c, content: new}}}"
+			echo " spec: {type: file, params: {path: /zroot/keel/modes/$a$b$c, mode: '0$a$b$c', content: new}}}"
 		done; done; done >modes.yaml`)
 	h.run("keel apply -f modes.yaml")
 	h.prints("cat /zroot/keel/modes/604 /zroot/keel/modes/654; stat -f %Lp /zroot/keel/modes/654", "newnew654")

@@ -68,7 +68,11 @@ func burn() {
 
 // share returns when all readers have mapped every page. It exits if one of them is killed.
 func share() {
-	const shmOpen2, anonymous = 571, 1 // see shm_open(2)
+	// See shm_open(2).
+	const (
+		shmOpen2  = 571
+		anonymous = 1
+	)
 
 	fd, _, errno := syscall.Syscall6(shmOpen2, anonymous, syscall.O_RDWR, 0o600, 0, 0, 0)
 	if errno != 0 {
