@@ -9,6 +9,7 @@ import (
 	"crypto/x509"
 	"encoding/pem"
 	"fmt"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -79,17 +80,24 @@ func (h host) client(node string) (workload string) {
 	return "jexec keel-" + name + " /bin/workload "
 }
 
-// observe requests a URL until the returned function is called, which fails if a request has.
-func (h host) observe(workload, url string) (stop func()) {
+// observe requests a URL until the returned function is called, which checks how many requests
+// have failed.
+func (h host) observe(workload, url string) (stop func(tolerated int)) {
 	h.Helper()
 
 	h.run("rm -f observed; daemon -f -p observer.pid -o observed " + workload + "watch " + url)
 	h.afterwards("pkill -F observer.pid 2>/dev/null || :")
 	h.eventually("test -s observed")
 
-	return func() {
+	return func(tolerated int) {
 		h.Helper()
-		h.prints("pkill -F observer.pid; grep failed observed || echo none of $(wc -l <observed)", `\Anone of \d\d+\z`)
+
+		const enough = 10
+
+		observed := h.run("pkill -F observer.pid; cat observed")
+		if strings.Count(observed, "failed") > tolerated || strings.Count(observed, "\n") < enough {
+			h.Errorf("the observer saw:\n%s", observed)
+		}
 	}
 }
 
@@ -116,7 +124,7 @@ func TestCluster_servesAndUpdates(t *testing.T) {
 			stop := second.observe(fromSecond, "http://web")
 			first.service("[/bin/workload, serve, v2]", dataPath)
 			first.run(applyService)
-			stop()
+			stop(0)
 
 			second.prints(fromSecond+"get http://web", "v2")
 		})
@@ -149,7 +157,7 @@ func TestCluster_silenceFailsNoRequest(t *testing.T) {
 	second.run("service keel_jail_agent start")
 	first.eventually(operator + "keel get nodes | grep 'node-1 .*Alive'; keel diff -f web.yaml")
 
-	stop()
+	stop(0)
 }
 
 func TestCluster_revertsABadVersion(t *testing.T) {
@@ -159,8 +167,8 @@ func TestCluster_revertsABadVersion(t *testing.T) {
 
 	first.service(`[/bin/timeout, "8", /bin/workload, serve, v2]`, "Relay")
 	stop := first.observe(client, "http://web")
-	first.fails(applyService, "revert")
-	stop()
+	first.fails(applyService, "was rolled back")
+	stop(1) // the request that the replica is answering when it exits
 
 	first.prints(client+"get http://web", "v1")
 }
