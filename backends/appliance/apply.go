@@ -29,9 +29,9 @@ type convergeSettings struct {
 	StabilityWindow  time.Duration `flag:"stability-window" for:"apply|spec-apply" usage:"how long a started service must stay active"`
 	SkipNetwork      bool          `flag:"skip-network" for:"spec-apply" usage:"do not report drift in the network section"`
 	DeferCertificate bool          `flag:"defer-certificate" for:"spec-apply" usage:"do not report drift in the tls section"`
-	Only             []string      `flag:"only" for:"spec-apply" usage:"apply only this section, or a part such as users.ops; may be repeated"`
+	Only             []string      `flag:"only" for:"spec-apply" usage:"limit the command to this field and its children; a section, or a part such as users.ops; may be repeated"`
 	AllowLockout     bool          `flag:"allow-lockout" for:"apply|spec-apply" usage:"make a change to an appliance even if it ends remote access"`
-	RunRootTools     bool          `flag:"run-root-tools" for:"apply|spec-apply" usage:"with --root, allow running an appliance tree's useradd, usermod and systemctl as root"`
+	RunRootTools     bool          `flag:"run-root-tools" for:"apply|spec-apply" usage:"with --root, allow running an appliance tree's programs as root; these are useradd, usermod and systemctl"`
 }
 
 // targets returns the targets of the system phase.

@@ -11,9 +11,9 @@ import (
 )
 
 type monitRestartSettings struct {
-	Unit    string `flag:"unit" usage:"systemd unit to restart"`
+	Unit    string `flag:"unit" usage:"systemd unit; the one to restart"`
 	Address string `flag:"address" usage:"where the failed probe connects"`
-	Port    int    `flag:"port" usage:"TCP port of the failed probe"`
+	Port    int    `flag:"port" usage:"TCP port; that of the failed probe"`
 }
 
 // Host implements plugin.HostSettings.

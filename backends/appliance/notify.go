@@ -25,7 +25,7 @@ type notifySettings struct {
 	Interface string `flag:"iface" usage:"network interface, for link and throughput"`
 	Direction string `flag:"direction" usage:"traffic direction, for throughput" enum:"upload|download"`
 	Name      string `flag:"name" usage:"process or probe, for service and restarts; fields, for drift"`
-	Unit      string `flag:"unit" usage:"systemd unit, for service and restarts"`
+	Unit      string `flag:"unit" usage:"systemd unit; for service and restarts"`
 	Threshold string `flag:"threshold" usage:"the limit that was crossed"`
 	File      string `flag:"settings" usage:"file with the notification channels"`
 }

@@ -129,3 +129,12 @@ func TestDiff_acmeThatTheSpecDoesNotEnable(t *testing.T) {
 func TestReportedRecord_storedFormat(t *testing.T) {
 	statetest.Check(t, "appliance", reportedFile, reportedFormat(), reportedRecord{Findings: []string{"locale.lang (drift)"}})
 }
+
+func TestApply_dryRunWithholdsSecrets(t *testing.T) {
+	root := appliancetest.Tree{"etc/aliases": "tickets: \"|/usr/bin/post\n  -t hunter2\"\n"}.Write(t)
+
+	_, out := runApply(t, root, "version: 1\nsecurity: {alerts: a@example.org}", applySettings{SystemOnly: true, DryRun: true})
+	if strings.Contains(out, "hunter2") || !strings.Contains(out, "tickets:") {
+		t.Error(out)
+	}
+}

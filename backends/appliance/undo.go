@@ -17,7 +17,8 @@ const defaultLockTimeout = 5 * time.Minute
 type undoSettings struct {
 	Root         string        `flag:"root" usage:"root directory of the host"`
 	Force        bool          `flag:"force" usage:"also restore files that have changed since the apply"`
-	RunRootTools bool          `flag:"run-root-tools" usage:"with --root, allow running that tree's systemctl as root"`
+	AllowLockout bool          `flag:"allow-lockout" usage:"make a change to an appliance even if it ends remote access"`
+	RunRootTools bool          `flag:"run-root-tools" usage:"with --root, allow running an appliance tree's programs as root; undo runs systemctl"`
 	LockTimeout  time.Duration `flag:"lock-timeout" usage:"how long to wait for the host lock; 0 fails immediately"`
 }
 
@@ -33,7 +34,9 @@ An apply that changed nothing does not count.
 
 Later edits to other lines of a shared file are kept. Any other file that has
 changed since is named and left alone, and the exit code is 16. The spec itself
-is not changed.`,
+is not changed.
+
+An undo that would end remote access is refused, unless --allow-lockout is given.`,
 		Example:  "  keel spec undo\n  keel spec undo --force",
 		Settings: func() any { return &undoSettings{Root: "/", LockTimeout: defaultLockTimeout} },
 		Run: func(ctx context.Context, env plugin.Env, settings any) error {
@@ -52,8 +55,12 @@ func (s *undoSettings) run(ctx context.Context, env plugin.Env) error {
 	}
 	defer unlock()
 
-	result, err := converge.Undo(ctx, env, s.Force)
+	result, err := converge.Undo(ctx, env, converge.UndoOptions{Force: s.Force, AllowLockout: s.AllowLockout})
 	if err != nil {
+		for _, name := range result.Changed {
+			warn(env, name, "has changed since the apply; --force overwrites it")
+		}
+
 		return err
 	}
 

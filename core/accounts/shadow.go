@@ -16,11 +16,19 @@ type Password struct {
 	Locked bool
 	// Expires is when the account ends, or zero.
 	Expires time.Time
+	// Lapses is when the password is too old and its owner cannot change it, or zero. PAM then
+	// rejects a login with a key too.
+	Lapses time.Time
 }
 
 // Expired reports whether the account has ended.
 func (p Password) Expired(now time.Time) bool {
 	return !p.Expires.IsZero() && !now.Before(p.Expires)
+}
+
+// Lapsed reports whether the age of the password prevents a login.
+func (p Password) Lapsed(now time.Time) bool {
+	return !p.Lapses.IsZero() && !now.Before(p.Lapses)
 }
 
 // LoadPasswords reads /etc/shadow by user name. A missing file is empty.
@@ -42,12 +50,42 @@ func LoadPasswords(files Files) (map[string]Password, error) {
 		hash := fields[1]
 		p := Password{Usable: strings.HasPrefix(hash, "$"), Locked: strings.HasPrefix(hash, "!")}
 
-		if days, err := strconv.ParseInt(fields[expiryField], 10, 32); err == nil && days >= 0 {
-			p.Expires = time.Unix(days*24*60*60, 0)
+		if expiry, ok := seconds(fields[expiryField]); ok {
+			p.Expires = time.Unix(expiry, 0)
 		}
+
+		p.Lapses = lapse(fields, p.Usable)
 
 		all[fields[0]] = p
 	}
 
 	return all, nil
+}
+
+// lapse returns Password.Lapses for an entry of shadow(5).
+func lapse(fields []string, usable bool) time.Time {
+	changed, ages := seconds(fields[2])
+	maximum, hasMaximum := seconds(fields[4])
+	grace, hasGrace := seconds(fields[6])
+
+	mustChangeNow := ages && changed == 0
+
+	switch {
+	case mustChangeNow && !usable:
+		return time.Unix(0, 0)
+	case mustChangeNow, !ages, !hasMaximum:
+		return time.Time{}
+	case !usable:
+		return time.Unix(changed+maximum, 0)
+	case hasGrace:
+		return time.Unix(changed+maximum+grace, 0)
+	}
+
+	return time.Time{}
+}
+
+// seconds converts a field that counts days. It returns false if the field is not set.
+func seconds(field string) (int64, bool) {
+	days, err := strconv.ParseInt(field, 10, 32)
+	return days * 24 * 60 * 60, err == nil && days >= 0
 }

@@ -144,3 +144,76 @@ func (c SSHDConfig) DependsOnConnection(user string) bool {
 		return possibly && !certainly
 	})
 }
+
+// ForGroups returns the configuration for a member of exactly these groups, in which the criteria
+// of Match Group are decided, unless they have a negation.
+func (c SSHDConfig) ForGroups(groups []string) SSHDConfig {
+	all := c.settings
+	c.settings = nil
+
+	for _, s := range all {
+		if decided, applies := s.forGroups(groups); applies {
+			c.settings = append(c.settings, decided)
+		}
+	}
+
+	return c
+}
+
+// forGroups replaces the criteria that the groups meet with "all". It returns false if they fail one.
+func (s sshdSetting) forGroups(groups []string) (sshdSetting, bool) {
+	isMember := func(pattern string) bool { return matchesAny(pattern, groups...) }
+	s.match = slices.Clone(s.match)
+
+	for i := 0; i+1 < len(s.match); i++ {
+		criterion := strings.ToLower(s.match[i])
+		if criterion == "all" {
+			continue
+		}
+
+		i++ // to the argument of the criterion
+		if criterion != "group" || strings.Contains(s.match[i], "!") {
+			continue
+		}
+		if !slices.ContainsFunc(strings.Split(s.match[i], ","), isMember) {
+			return s, false
+		}
+
+		s.match[i-1] = "all"
+		s.match[i] = "all"
+	}
+
+	return s, true
+}
+
+// Confines reports whether sshd may give a user something else than a shell on the host, and whether
+// it certainly does. A forced command can be a wrapper that starts the shell.
+func (c SSHDConfig) Confines(user string) (possibly, certainly bool) {
+	command, commandErr := c.effective(user, "ForceCommand", "none")
+	root, rootErr := c.effective(user, "ChrootDirectory", "none")
+
+	if commandErr != nil || rootErr != nil {
+		return true, false
+	}
+
+	program := cmp.Or(command...)
+	certainly = cmp.Or(root...) != "none" || program == "internal-sftp" || !IsShell(program)
+
+	return certainly || program != "none", certainly
+}
+
+// IsShell reports whether a program may let a user run commands.
+func IsShell(program string) bool {
+	notShells := []string{"nologin", "false", "true", "sync", "git-shell", "sftp-server"}
+	return !slices.Contains(notShells, path.Base(program))
+}
+
+// AcceptsKeyAlone reports whether a user certainly needs no second factor besides a key.
+func (c SSHDConfig) AcceptsKeyAlone(user string) bool {
+	lists, err := c.effective(user, "AuthenticationMethods", "any")
+	if err != nil {
+		return false
+	}
+
+	return slices.Contains(lists, "any") || slices.Contains(lists, "publickey")
+}

@@ -1,6 +1,7 @@
 package accounts
 
 import (
+	"fmt"
 	"path"
 	"regexp"
 	"slices"
@@ -12,76 +13,131 @@ import (
 // Sudoers holds the rules of sudoers(5) that allow every command.
 type Sudoers struct {
 	rules          []sudoRule
-	aliases        map[string][]string
+	aliases        map[string][]string // by kind and name, as in "User_Alias ADMINS"
 	authenticating bool
+	files          int
 }
 
 type sudoRule struct {
 	who        []string
+	hosts      []string
 	noPassword bool
 }
 
 var (
-	sudoAlias     = regexp.MustCompile(`^User_Alias\s+(\w+)\s*=(.*)$`)
-	sudoAll       = regexp.MustCompile(`^([^=]+?)\s+[^\s=]+\s*=\s*(?:\(\s*(?:ALL|root)\b[^)]*\))?((?:\s*[A-Z_]+\s*:)*)\s*ALL\s*(?:#.*)?$`)
+	sudoAlias     = regexp.MustCompile(`^((?:User|Host)_Alias)\s+(\w+)\s*=(.*)$`)
+	sudoAll       = regexp.MustCompile(`^([^\s=]+)\s+([^\s=]+)\s*=\s*(?:\(\s*(?:ALL|root)\b[^)]*\))?((?:\s*[A-Z_]+\s*:)*)\s*ALL\s*(?:[#,].*)?$`)
+	sudoInclude   = regexp.MustCompile(`^[@#]include(dir)?\s+"?([^"]+)"?$`)
 	sudoNoAuth    = regexp.MustCompile(`^Defaults\s+!authenticate\b`)
 	listSeparator = regexp.MustCompile(`\s*,\s*`)
 )
 
-// LoadSudoers reads /etc/sudoers and /etc/sudoers.d. Without them, nobody may use sudo.
+// LoadSudoers reads /etc/sudoers and the files that it includes. Without it, nobody may use sudo.
 func LoadSudoers(files DirFiles) (Sudoers, error) {
-	const dir = "/etc/sudoers.d"
-
 	s := Sudoers{aliases: map[string][]string{}, authenticating: true}
+	err := s.load(files, "/etc/sudoers")
 
-	names, err := files.List(dir)
-	if err != nil && !host.IsMissing(err) {
-		return s, err
-	}
-
-	paths := []string{"/etc/sudoers"}
-	for _, name := range names {
-		if !strings.Contains(name, ".") && !strings.HasSuffix(name, "~") { // as @includedir selects them
-			paths = append(paths, path.Join(dir, name))
-		}
-	}
-
-	for _, name := range paths {
-		text, err := files.Read(name, maxAccounts)
-		if err != nil && !host.IsMissing(err) {
-			return s, err
-		}
-
-		s.parse(string(text))
-	}
-
-	return s, nil
+	return s, err
 }
 
-func (s *Sudoers) parse(text string) {
-	for line := range strings.Lines(strings.ReplaceAll(text, "\\\n", " ")) {
+func (s *Sudoers) load(files DirFiles, file string) error {
+	const maxFiles = 4096
+
+	text, err := files.Read(file, maxAccounts)
+	s.files++
+
+	switch {
+	case host.IsMissing(err):
+		return nil
+	case err != nil:
+		return err
+	case s.files > maxFiles:
+		return fmt.Errorf("%s is part of an include loop", file)
+	}
+
+	for line := range strings.Lines(strings.ReplaceAll(string(text), "\\\n", " ")) {
 		line = strings.TrimSpace(line)
-		if strings.HasPrefix(line, "#") {
+
+		include := sudoInclude.FindStringSubmatch(line)
+		if include == nil {
+			s.parse(line)
 			continue
 		}
 
-		match := sudoAlias.FindStringSubmatch(line)
-		if match != nil {
-			s.aliases[match[1]] = listSeparator.Split(strings.TrimSpace(match[2]), -1)
-		} else if match := sudoAll.FindStringSubmatch(line); match != nil {
-			rule := sudoRule{who: listSeparator.Split(match[1], -1), noPassword: strings.Contains(match[2], "NOPASSWD")}
-			s.rules = append(s.rules, rule)
-		} else if sudoNoAuth.MatchString(line) {
-			s.authenticating = false
+		target := include[2]
+		if !path.IsAbs(target) {
+			target = path.Join(path.Dir(file), target)
 		}
+
+		load := s.load
+		if include[1] == "dir" {
+			load = s.loadDirectory
+		}
+
+		if err := load(files, target); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+func (s *Sudoers) loadDirectory(files DirFiles, dir string) error {
+	names, err := files.List(dir)
+	if err != nil && !host.IsMissing(err) {
+		return err
+	}
+
+	for _, name := range names {
+		if strings.Contains(name, ".") || strings.HasSuffix(name, "~") { // as sudo skips them
+			continue
+		}
+
+		if err := s.load(files, path.Join(dir, name)); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+func (s *Sudoers) parse(line string) {
+	if strings.HasPrefix(line, "#") {
+		return
+	}
+
+	line = listSeparator.ReplaceAllString(line, ",")
+	alias := sudoAlias.FindStringSubmatch(line)
+	rule := sudoAll.FindStringSubmatch(line)
+
+	switch {
+	case alias != nil:
+		s.aliases[alias[1]+" "+alias[2]] = strings.Split(strings.TrimSpace(alias[3]), ",")
+	case rule != nil:
+		s.rules = append(s.rules, sudoRule{
+			who:        strings.Split(rule[1], ","),
+			hosts:      strings.Split(rule[2], ","),
+			noPassword: strings.Contains(rule[3], "NOPASSWD"),
+		})
+	case sudoNoAuth.MatchString(line):
+		s.authenticating = false
 	}
 }
 
-// Allows reports whether a user may run every command as root, and whether sudo then asks for
-// the user's password. The groups include the primary one.
-func (s Sudoers) Allows(user string, groups []string) (allowed, needsPassword bool) {
+// Allows reports whether a user may run every command as root on the host of that name, and whether
+// sudo then asks for the user's password. The groups include the primary one.
+func (s Sudoers) Allows(user string, groups []string, hostname string) (allowed, needsPassword bool) {
+	short, _, _ := strings.Cut(strings.ToLower(hostname), ".")
+
+	isHost := func(item string) bool {
+		label, _, _ := strings.Cut(strings.ToLower(item), ".")
+		matches, _ := path.Match(label, short)
+
+		return matches
+	}
+
 	for _, rule := range slices.Backward(s.rules) { // the last match wins
-		if s.lists(rule.who, user, groups) {
+		if s.isFor(rule, user, groups) && s.lists(rule.hosts, "Host_Alias", isHost) {
 			return true, s.authenticating && !rule.noPassword
 		}
 	}
@@ -89,18 +145,27 @@ func (s Sudoers) Allows(user string, groups []string) (allowed, needsPassword bo
 	return false, false
 }
 
-func (s Sudoers) lists(who []string, user string, groups []string) bool {
-	names := func(item string) bool {
+// MayAllow is like Allows for any host, because a rule can also name one by its address or netgroup.
+func (s Sudoers) MayAllow(user string, groups []string) bool {
+	return slices.ContainsFunc(s.rules, func(rule sudoRule) bool { return s.isFor(rule, user, groups) })
+}
+
+func (s Sudoers) isFor(rule sudoRule, user string, groups []string) bool {
+	return s.lists(rule.who, "User_Alias", func(item string) bool {
 		group, isGroup := strings.CutPrefix(item, "%")
 		isMember := isGroup && slices.Contains(groups, group)
 
-		return item == user || item == "ALL" || isMember
-	}
+		return item == user || isMember
+	})
+}
 
-	listed := false
-	for _, item := range who {
+// lists evaluates a list of users or hosts, whose aliases are of the given kind.
+func (s Sudoers) lists(items []string, aliasKind string, matches func(item string) bool) (listed bool) {
+	names := func(item string) bool { return item == "ALL" || matches(item) }
+
+	for _, item := range items {
 		item, negated := strings.CutPrefix(item, "!")
-		if names(item) || slices.ContainsFunc(s.aliases[item], names) {
+		if names(item) || slices.ContainsFunc(s.aliases[aliasKind+" "+item], names) {
 			listed = !negated
 		}
 	}

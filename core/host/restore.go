@@ -66,6 +66,29 @@ func (l *UndoLog) restore(ctx context.Context, r *UndoRecord) error {
 	return tree.restoreMetadata(state)
 }
 
+// Preview returns the text that Restore would leave in a regular file that holds current. A file that
+// it would remove is empty.
+func (l *UndoLog) Preview(r *UndoRecord, current string) (string, error) {
+	if !r.File.Absent && r.File.SHA256 == "" {
+		return current, nil
+	}
+
+	before, err := l.tree.Read(l.path(r.number, ".old"), maxUndoRecord)
+	if err != nil && !r.File.Absent {
+		return "", err
+	}
+	if !r.File.Shared {
+		return string(before), nil
+	}
+
+	written, err := l.tree.Read(l.path(r.number, ".new"), maxUndoRecord)
+	if err != nil || string(written) == current {
+		return string(before), err
+	}
+
+	return revertEdit(string(before), string(written), current), nil
+}
+
 func (l *UndoLog) openBackup(r *UndoRecord) (*file, error) {
 	name := l.path(r.number, ".old")
 	p, err := l.tree.walk(name, walkOptions{})

@@ -32,6 +32,9 @@ type UndoOptions struct {
 	Together []string
 	// Booted is set if systemd runs on the host, and must read the restored files.
 	Booted bool
+	// Check, if set, gets the text that each file would have, by path. Its error prevents the undo.
+	// A file that would be removed is empty.
+	Check func(files map[string]string) error
 }
 
 // An UndoReport lists the paths of an Undo, newest change first.
@@ -68,6 +71,12 @@ func (t *Transaction) Undo(ctx context.Context, o UndoOptions) (UndoReport, erro
 		return record.File == nil || !held[string(record.File.Path)]
 	}
 
+	if o.Check != nil {
+		if err := o.Check(r.preview(records, held)); err != nil {
+			return UndoReport{Changed: result.Changed}, err
+		}
+	}
+
 	r.undo(ctx, records, func(record *host.UndoRecord) bool { return isSelected(record) && !record.Deferred })
 
 	if o.Booted && len(records) > 0 {
@@ -82,6 +91,36 @@ func (t *Transaction) Undo(ctx context.Context, o UndoOptions) (UndoReport, erro
 
 	result.Problems = r.problems
 	return result, ctx.Err()
+}
+
+// preview returns the text of the files after an undo. It omits those that are large or cannot be restored.
+func (r *reverter) preview(records []*host.UndoRecord, held map[string]bool) map[string]string {
+	const maxText = 16 << 20
+
+	files := map[string]string{}
+	for _, record := range slices.Backward(records) {
+		if record.File == nil || held[string(record.File.Path)] {
+			continue
+		}
+
+		path := string(record.File.Path)
+
+		current, seen := files[path]
+		if !seen {
+			data, err := r.tree.Read(path, maxText)
+			if err != nil && !host.IsMissing(err) {
+				continue
+			}
+
+			current = string(data)
+		}
+
+		if text, err := r.log.Preview(record, current); err == nil {
+			files[path] = text
+		}
+	}
+
+	return files
 }
 
 // holdChanged returns the paths that must not be restored, and lists those that have changed since.

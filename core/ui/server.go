@@ -26,7 +26,7 @@ const contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 
 
 // Options are the settings of keel ui that all backends share.
 type Options struct {
-	Port int `flag:"port" usage:"port on 127.0.0.1; defaults to a free one"`
+	Port int `flag:"port" usage:"TCP port; on 127.0.0.1; defaults to a free one"`
 }
 
 // Command returns keel ui for one backend, whose run function calls Serve.

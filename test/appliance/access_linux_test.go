@@ -42,6 +42,20 @@ func TestAccess_lockoutIsRefused(t *testing.T) {
 	h.must(h.administer("ops"))
 }
 
+func TestAccess_undoDoesNotLockOut(t *testing.T) {
+	t.Parallel()
+	h := boot(t, usedhost.Admin)
+
+	// The later change keeps the account files from being restored, so admin would not get sudo back.
+	h.declare("users: {admin: {groups: []}, ops: {groups: [sudo], authorized_keys: [KEY]}}")
+	h.expect(apply+"; usermod -p '*' ops", 0)
+	h.expect("keel spec undo", 16, "no administrator")
+	h.must(h.administer("ops"))
+
+	h.expect("keel spec undo --force", 0)
+	h.must(h.administer("admin"))
+}
+
 func TestAccess_confirmation(t *testing.T) {
 	t.Parallel()
 	h := boot(t, usedhost.Admin)

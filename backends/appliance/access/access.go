@@ -2,14 +2,16 @@
 package access
 
 import (
+	"errors"
 	"fmt"
-	"path"
+	"maps"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
+	"github.com/tlspu/keel/backends/appliance/conf"
 	"github.com/tlspu/keel/backends/appliance/observe"
 	"github.com/tlspu/keel/core/accounts"
 )
@@ -28,6 +30,7 @@ const (
 type Account struct {
 	Name    string
 	UID     int
+	Home    string
 	Shell   string
 	Primary string   // group
 	Groups  []string // supplementary ones
@@ -35,8 +38,11 @@ type Account struct {
 	accounts.Password
 }
 
+func (a Account) allGroups() []string { return append(slices.Clone(a.Groups), a.Primary) }
+
 // A Host has the accounts of a machine by name, and its policies.
 type Host struct {
+	Name     string // which rules of sudo can depend on
 	Accounts map[string]Account
 
 	sshd    accounts.SSHDConfig
@@ -47,6 +53,7 @@ type Host struct {
 // Read returns the accounts and policies. keysOf returns the keys that sshd accepts for a user.
 func Read(h observe.Host, keysOf map[string][]string) (host Host, err error) {
 	host = Host{Accounts: map[string]Account{}, now: h.Now()}
+	host.Name = conf.FirstWord(strings.Join(conf.Lines(h.ReadFile("/etc/hostname").Text), "\n"))
 
 	host.sshd, err = accounts.LoadSSHDConfig(h.Files)
 	if err != nil {
@@ -87,7 +94,7 @@ func Read(h observe.Host, keysOf map[string][]string) (host Host, err error) {
 }
 
 func newAccount(entry []string, groups accounts.List) Account {
-	a := Account{Name: entry[0], UID: -1, Shell: entry[6]}
+	a := Account{Name: entry[0], UID: -1, Home: entry[5], Shell: entry[6]}
 	if uid, err := strconv.Atoi(entry[2]); err == nil {
 		a.UID = uid
 	}
@@ -106,12 +113,19 @@ func newAccount(entry []string, groups accounts.List) Account {
 
 // Level returns what an account can do, as far as the host's files show that it works.
 func (h Host) Level(a Account) Level {
-	groups := append(slices.Clone(a.Groups), a.Primary)
-	if !h.hasCredentials(a) || h.sshd.CheckLogin(a.Name, a.UID, groups) != nil {
+	groups := a.allGroups()
+	sshd := h.sshd.ForGroups(groups)
+
+	confined, _ := sshd.Confines(a.Name)
+	lacksFactor := !a.Usable && !sshd.AcceptsKeyAlone(a.Name)
+	denied := sshd.CheckLogin(a.Name, a.UID, groups) != nil || a.Lapsed(h.now)
+	authenticates := h.isEnabled(a) && h.hasCredentials(a) && !lacksFactor
+
+	if !authenticates || confined || denied {
 		return None
 	}
 
-	sudo, needsPassword := h.sudoers.Allows(a.Name, groups)
+	sudo, needsPassword := h.sudoers.Allows(a.Name, groups, h.Name)
 	sudoWorks := sudo && (a.Usable || !needsPassword)
 
 	if a.UID == 0 || sudoWorks {
@@ -123,29 +137,42 @@ func (h Host) Level(a Account) Level {
 
 // possibleLevel is like Level, but assumes the best where the files leave a doubt.
 func (h Host) possibleLevel(a Account) Level {
-	groups := append(slices.Clone(a.Groups), a.Primary)
+	groups := a.allGroups()
+	sshd := h.sshd.ForGroups(groups)
+	conditional := sshd.DependsOnConnection(a.Name)
 
-	denied := h.sshd.CheckLogin(a.Name, a.UID, groups) != nil && !h.sshd.DependsOnConnection(a.Name)
-	if !h.hasCredentials(a) || denied {
+	_, confined := sshd.Confines(a.Name)
+	denied := sshd.CheckLogin(a.Name, a.UID, groups) != nil && !conditional
+
+	keysAreUnknown := sshd.HasKeysCommand(a.Name) || (conditional && h.keyFiles(a) == nil)
+	mayHaveCredentials := keysAreUnknown || h.hasCredentials(a)
+
+	if !h.isEnabled(a) || !mayHaveCredentials || confined || denied {
 		return None
 	}
 
-	if sudo, _ := h.sudoers.Allows(a.Name, groups); sudo || a.UID == 0 {
+	if a.UID == 0 || h.sudoers.MayAllow(a.Name, groups) {
 		return Admin
 	}
 
 	return Login
 }
 
-// hasCredentials reports whether an account has a shell, and a key or password that leads to it.
-func (h Host) hasCredentials(a Account) bool {
-	notShells := []string{"nologin", "false", "true", "sync", "git-shell", "sftp-server"}
-	if slices.Contains(notShells, path.Base(a.Shell)) || h.sshd.CheckAccount(a.Name, a.Password, h.now) != nil {
-		return false
-	}
+// isEnabled reports whether an account has a shell, and has neither expired nor been locked.
+func (h Host) isEnabled(a Account) bool {
+	return accounts.IsShell(a.Shell) && h.sshd.CheckAccount(a.Name, a.Password, h.now) == nil
+}
 
-	hasPassword := a.Usable && h.sshd.AcceptsPassword(a.Name, a.UID)
+// hasCredentials reports whether an account has a key or password that leads to its shell.
+func (h Host) hasCredentials(a Account) bool {
+	hasPassword := a.Usable && h.sshd.ForGroups(a.allGroups()).AcceptsPassword(a.Name, a.UID)
 	return hasPassword || slices.ContainsFunc(a.Keys, h.opensShell)
+}
+
+// keyFiles returns where sshd looks for the keys of an account, or nil if nowhere or if that is unknown.
+func (h Host) keyFiles(a Account) []string {
+	files, _ := h.sshd.ForGroups(a.allGroups()).KeyFiles(a.Name, a.Home, a.UID)
+	return files
 }
 
 var (
@@ -167,6 +194,9 @@ func (h Host) opensShell(line string) bool {
 // CheckChange returns an error if replacing an account takes something away that no other account can do.
 func (h Host) CheckChange(after Account) error {
 	before, exists := h.Accounts[after.Name]
+	if exists && !slices.Equal(h.keyFiles(before), h.keyFiles(after)) {
+		after.Keys = nil // for its new groups, sshd looks elsewhere
+	}
 
 	lost := None
 	if exists && h.Level(after) < h.Level(before) {
@@ -176,16 +206,19 @@ func (h Host) CheckChange(after Account) error {
 		lost = h.possibleLevel(before)
 	}
 
-	remaining := h.Level(after)
-	for name, other := range h.Accounts {
-		if name != after.Name {
-			remaining = max(remaining, h.Level(other))
-		}
+	changed := h.with(after)
+
+	// Accounts with the same home directory lose their keys together.
+	if exists && changed.best() < h.best() {
+		lost = max(lost, h.best())
 	}
 
 	switch {
-	case remaining >= lost:
+	case changed.best() >= lost:
 		return nil
+	case lost > h.possibleLevel(before):
+		return fmt.Errorf("%s shares its keys with the last account that can administer this host over SSH: "+
+			"give it a home directory of its own", after.Name)
 	case lost == Admin:
 		return fmt.Errorf("%s is the last administrator who can log in over SSH, and would lose that: declare another one",
 			after.Name)
@@ -195,6 +228,47 @@ func (h Host) CheckChange(after Account) error {
 
 	return fmt.Errorf("%s is the last user who can log in over SSH, and would lose that: declare another one",
 		after.Name)
+}
+
+// with returns the host after an account is replaced.
+func (h Host) with(after Account) Host {
+	keysChange := !slices.Equal(h.Accounts[after.Name].Keys, after.Keys)
+	files := h.keyFiles(after)
+
+	h.Accounts = maps.Clone(h.Accounts)
+	h.Accounts[after.Name] = after
+
+	for name, other := range h.Accounts {
+		if keysChange && other.Home == after.Home && slices.Equal(h.keyFiles(other), files) {
+			other.Keys = after.Keys
+			h.Accounts[name] = other
+		}
+	}
+
+	return h
+}
+
+// best returns the highest Level of all accounts.
+func (h Host) best() (level Level) {
+	for _, account := range h.Accounts {
+		level = max(level, h.Level(account))
+	}
+
+	return level
+}
+
+// CheckBecoming returns an error if no account of a later state of the host can do what one can now.
+func (h Host) CheckBecoming(after Host) error {
+	now := h.best()
+
+	switch {
+	case after.best() >= now:
+		return nil
+	case now == Admin:
+		return errors.New("no administrator could log in over SSH and become root")
+	}
+
+	return errors.New("no user could log in over SSH")
 }
 
 // RejectsLocked reports whether sshd turns away a new account, whose password is locked.

@@ -14,6 +14,7 @@ func TestCheckChange(t *testing.T) {
 	const (
 		key    = "ssh-ed25519 AAAA"
 		config = "etc/ssh/sshd_config"
+		rule   = "ops ALL=(ALL) NOPASSWD: ALL\n"
 	)
 
 	tests := []struct {
@@ -24,7 +25,7 @@ func TestCheckChange(t *testing.T) {
 	}{
 		{"ops has sudo", nil, key, false},
 		{"through an alias", tree{"etc/sudoers": "User_Alias A = eve, ops\nA ALL = (root) NOPASSWD:ALL\n"}, key, false},
-		{"ops has a password", tree{"etc/shadow": "ops:$y$x:1:0:9:7:::\n", "etc/sudoers": "ops ALL=(ALL) ALL"}, "", false},
+		{"ops has a password", tree{"etc/shadow": "ops:$y$x:1:0:99999:7:::\n", "etc/sudoers": "ops ALL=(ALL) ALL"}, "", false},
 		{"root could not log in before", tree{config: "PermitRootLogin no\n"}, "", false},
 		{"ops has no key", nil, "", true},
 		{"the key has a command", nil, `command="/bin/true" ` + key, true},
@@ -39,7 +40,20 @@ func TestCheckChange(t *testing.T) {
 			key, true,
 		},
 		{"ops is locked, without PAM", tree{config: "UsePAM no\n"}, key, true},
-		{"the account has expired", tree{"etc/shadow": "ops:*:1:0:9:7::2:\n"}, key, true},
+		{"the account has expired", tree{"etc/shadow": "ops:*:1:0:99999:7::2:\n"}, key, true},
+		{"sudo is for another host", tree{"etc/sudoers": "ops db1=(ALL) NOPASSWD: ALL\n"}, key, true},
+		{"sudo is for this host", tree{"etc/sudoers": "Host_Alias H = db1, bl*\nops H=NOPASSWD: ALL\n"}, key, false},
+		{"sudo has an exception", tree{"etc/sudoers": "ops ALL=(ALL) NOPASSWD: ALL, !/bin/su\n"}, key, false},
+		{"sudoers includes a file", tree{"etc/sudoers": "#include local\n", "etc/local": rule}, key, false},
+		{"or a directory", tree{"etc/sudoers": "@includedir /etc/sudoers.d\n", "etc/sudoers.d/a": rule}, key, false},
+		{"sudoers does not include it", tree{"etc/sudoers": "", "etc/sudoers.d/a": rule}, key, true},
+		{"ops must change a password that it lacks", tree{"etc/shadow": "ops:*:0:0:99999:7:::\n"}, key, true},
+		{"its password expired long ago", tree{"etc/shadow": "ops:$y$x:1:0:90:7:30::\n"}, key, true},
+		{"ops needs a second factor", tree{config: "UsePAM yes\nAuthenticationMethods publickey,password\n"}, key, true},
+		{"ops has only SFTP", tree{config: "UsePAM yes\nMatch Group sudo\nForceCommand internal-sftp\n"}, key, true},
+		{"another group has only SFTP", tree{config: "UsePAM yes\nMatch Group web\nForceCommand internal-sftp\n"}, key, false},
+		{"every login runs a wrapper", tree{config: "UsePAM yes\nForceCommand /usr/sbin/login_duo\n"}, "", true},
+		{"ops has the same home", tree{"etc/passwd": "root:x:0:0::/root:/bin/sh\nops:x:0:0::/root:/bin/sh\n"}, key, true},
 		{
 			"root may log in from some addresses",
 			tree{config: "PermitRootLogin no\nMatch Address 10.*\nPermitRootLogin yes\n"},
@@ -48,11 +62,12 @@ func TestCheckChange(t *testing.T) {
 	}
 	for _, tt := range tests {
 		files := tree{
-			"etc/passwd":  "root:x:0:0::/root:/bin/sh\nops:x:1000:1000::/home/ops:/bin/sh\n",
-			"etc/group":   "sudo:x:27:ops\n",
-			"etc/shadow":  "root:*:1:0:9:7:::\nops:!:1:0:9:7:::\n",
-			"etc/sudoers": "%sudo\tALL=(ALL:ALL) NOPASSWD: ALL\n",
-			config:        "UsePAM yes\n",
+			"etc/passwd":   "root:x:0:0::/root:/bin/sh\nops:x:1000:1000::/home/ops:/bin/sh\n",
+			"etc/group":    "sudo:x:27:ops\n",
+			"etc/shadow":   "root:*:1:0:99999:7:::\nops:!:1:0:99999:7:::\n",
+			"etc/sudoers":  "%sudo\tALL=(ALL:ALL) NOPASSWD: ALL\n",
+			"etc/hostname": "blog\n",
+			config:         "UsePAM yes\n",
 		}
 		maps.Copy(files, tt.files)
 
@@ -66,6 +81,44 @@ func TestCheckChange(t *testing.T) {
 
 		if err := host.CheckChange(root); (err != nil) != tt.refused {
 			t.Errorf("%s: got %v", tt.name, err)
+		}
+	}
+}
+
+// TestCheckChange_groups changes the groups of the only administrator.
+func TestCheckChange_groups(t *testing.T) {
+	tests := []struct {
+		config  string
+		groups  []string
+		keys    []string
+		refused bool
+	}{
+		{"Match Group web\nForceCommand internal-sftp", []string{"sudo", "adm"}, []string{"ssh-rsa A"}, false},
+		{"Match Group web\nForceCommand internal-sftp", []string{"sudo", "web"}, []string{"ssh-rsa A"}, true},
+		{"Match Group web\nChrootDirectory /srv", []string{"sudo", "web"}, []string{"ssh-rsa A"}, true},
+		{"Match Group web\nPubkeyAuthentication no", []string{"sudo", "web"}, []string{"ssh-rsa A"}, true},
+		{"Match Group web\nAuthorizedKeysFile /etc/keys/%u", []string{"sudo", "web"}, []string{"ssh-rsa A"}, true},
+		{"PubkeyAuthentication no\nMatch Address 10.*\nPubkeyAuthentication yes", nil, nil, true},
+		{"AuthorizedKeysCommand /usr/bin/keys", nil, nil, true},
+	}
+	for _, tt := range tests {
+		files := appliancetest.Tree{
+			"etc/passwd":          "ops:x:1000:1000::/home/ops:/bin/sh\n",
+			"etc/group":           "sudo:x:27:ops\n",
+			"etc/sudoers":         "%sudo ALL=(ALL:ALL) NOPASSWD: ALL\n",
+			"etc/ssh/sshd_config": tt.config,
+		}
+
+		host, err := Read(appliancetest.HostAt(t, files.Write(t), nil), map[string][]string{"ops": tt.keys})
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		ops := host.Accounts["ops"]
+		ops.Groups = tt.groups
+
+		if err := host.CheckChange(ops); (err != nil) != tt.refused {
+			t.Errorf("%q, groups %v: got %v", tt.config, tt.groups, err)
 		}
 	}
 }

@@ -29,6 +29,10 @@ func TestEdits(t *testing.T) {
 	declared := newRenaming("acme", "web1", "acme.corp.example", "web1.new.example").inPostfix
 	domainAsFQDN := newRenaming("acme", "web1", "acme.example", "web1.acme.example").inPostfix
 
+	publicSuffix := newRenaming("acme", "web1", "acme.co.uk", "web1.acme.co.uk")
+	domainAsName := newRenaming("acme.example", "web1", "", "")
+	qualifiedName := newRenaming("mx.acme.example", "mx2.acme.example", "", "").inPostfix
+
 	tests := []struct {
 		edit func(string) string
 		text string
@@ -61,6 +65,27 @@ func TestEdits(t *testing.T) {
 			"myhostname = web1.new.example\nmydestination = web1.new.example, ${mydomain}, corp.example\n",
 		},
 		{domainAsFQDN, "mydestination = acme.example\n", "mydestination = web1.acme.example, acme.example\n"},
+		{publicSuffix.inPostfix, "mydestination = acme.co.uk\n", "mydestination = web1.acme.co.uk, acme.co.uk\n"},
+		{publicSuffix.inMailname, "acme.co.uk\n", "acme.co.uk\n"},
+		{domainAsName.inPostfix, "mydestination = acme.example\n", "mydestination = acme.example\n"},
+		{domainAsName.inMailname, "acme.example\n", "acme.example\n"},
+		{qualifiedName, "mydestination = mx.acme.example\n", "mydestination = mx2.acme.example, mx.acme.example\n"},
+		{
+			derived,
+			"myhostname = acme.corp.example\n",
+			"myhostname = web1.corp.example\nmydestination = $myhostname, localhost.$mydomain, localhost, acme.corp.example\n",
+		},
+		{
+			derived,
+			"mydomain = corp.example\nmydestination = $(myhostname)\n",
+			"mydomain = corp.example\nmydestination = $(myhostname), acme.corp.example\n",
+		},
+		{
+			declared,
+			"myhostname = acme.corp.example\nmydestination = acme,\n# acme\n\n mail.$mydomain\n # end\n",
+			"myhostname = web1.new.example\nmydestination = web1,\n# acme\n\n mail.$mydomain, mail.corp.example\n # end\n",
+		},
+		{func(s string) string { return setHostname(s, "blog") }, "# asset 42\ndb\n", "# asset 42\nblog\n"},
 		{alias, "a: b\nRoot: x,\n# why\n y@example.net\nc: d\nroot: z", "a: b\n# why\nroot:    x, a@example.org\nc: d\n"},
 		{alias, "a: b", "a: b\nroot:    a@example.org\n"},
 		{skip, "root: root, team, /var/log/mail\nteam: ann, b@example.net\n", "root:    root, ann, /var/log/mail\nteam: ann, b@example.net\n"},
@@ -89,6 +114,11 @@ func TestRedact(t *testing.T) {
 		{keys, `command="backup hunter2" ssh-rsa AAAA`},
 		{keys, `# environment="A=hunter2" ssh-rsa AAAA`},
 		{keys, "hunter2\n"},
+		{keys, `## until May: command="backup hunter2" ssh-rsa AAAA`},
+		{postfixConf, "smtp_sasl_password_maps = inline:{\n# the relay\n\n  [relay]=a:hunter2 }\n"},
+		{postfixConf, "mailbox_command = /usr/bin/deliver -p hunter2\n"},
+		{"/etc/aliases", "tickets: \"|/usr/bin/post\n  -t hunter2\"\n"},
+		{"/etc/hosts", "192.0.2.9 ipmi # password hunter2\n"},
 		{notify.SettingsFile, "{\n  \"url\": \"https://example.org/hunter2\"\n}"},
 		{notify.SettingsFile, `{"token":"hunter2"}`},
 		{monit.ChecksFile, `if failed link then exec "/usr/bin/curl hunter2"`},
@@ -98,6 +128,18 @@ func TestRedact(t *testing.T) {
 	for _, tt := range tests {
 		if got := string(redact(tt.file, tt.text)); strings.Contains(got, "hunter2") {
 			t.Errorf("%s shows %q", tt.file, got)
+		}
+	}
+}
+
+func TestHostsFile_checkFree(t *testing.T) {
+	const text = "127.0.1.1 blog\n192.0.2.1 www\n192.0.2.9 db.example.org db\n"
+
+	hosts := hostsFile{own: []netip.Addr{netip.MustParseAddr("192.0.2.1")}}
+
+	for name, free := range map[string]bool{"blog": true, "www": true, "new": true, "DB": false} {
+		if err := hosts.checkFree(text, name); (err == nil) != free {
+			t.Errorf("%s: got %v", name, err)
 		}
 	}
 }

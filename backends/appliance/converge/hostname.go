@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/tlspu/keel/backends/appliance/access"
 	"github.com/tlspu/keel/backends/appliance/conf"
 	"github.com/tlspu/keel/backends/appliance/observe"
 	"github.com/tlspu/keel/backends/appliance/observe/network"
@@ -34,10 +35,12 @@ func planHostname(ctx context.Context, p *plan) error {
 	if !strings.EqualFold(strings.TrimRight(old, "."), name) {
 		if old != "" && firstLabel(old) != "localhost" {
 			p.fail(planRename(ctx, p, old, name))
+			checkSudoAfterRename(p, name)
 		}
 
 		// Last, so that an interrupted run still finds the old name.
-		p.write(ctx, hostnameFile, name+"\n", "0644")
+		text, _ := p.read(hostnameFile)
+		p.write(ctx, hostnameFile, setHostname(text, name), "0644")
 	}
 
 	if p.host.Live && p.drifted() {
@@ -62,6 +65,18 @@ func planHostname(ctx context.Context, p *plan) error {
 	return nil
 }
 
+// setHostname returns the text of /etc/hostname with another name, and the same comments.
+func setHostname(text, name string) string {
+	comments := ""
+	for line := range strings.Lines(text) {
+		if strings.HasPrefix(line, "#") {
+			comments += line
+		}
+	}
+
+	return appendLine(comments, name)
+}
+
 // planRename replaces the old names in the files of the mail server and in /etc/hosts.
 func planRename(ctx context.Context, p *plan, old, name string) error {
 	text, _ := p.read(observe.HostsFile)
@@ -79,6 +94,22 @@ func planRename(ctx context.Context, p *plan, old, name string) error {
 	p.edit(ctx, observe.HostsFile, func(text string) string { return hosts.rename(text, r) })
 
 	return nil
+}
+
+// checkSudoAfterRename refuses a name for which sudoers has no administrator.
+func checkSudoAfterRename(p *plan, name string) {
+	machine, err := access.Read(p.host, system.AcceptedKeys(p.host))
+	if err != nil {
+		p.warn("cannot tell whether sudo depends on the old name: " + err.Error())
+		return
+	}
+
+	renamed := machine
+	renamed.Name = name
+
+	if err := machine.CheckBecoming(renamed); err != nil {
+		p.checkAccess(fmt.Errorf("sudoers names the host %s, so %w: add %s there", machine.Name, err, name))
+	}
 }
 
 func firstLabel(name string) string {

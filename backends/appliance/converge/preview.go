@@ -41,7 +41,10 @@ func (p *plan) showText(name, content string) {
 var (
 	assignment = regexp.MustCompile(`^([ \t#]*(?:export[ \t]+)?[\w.-]+[ \t]*=[ \t]*)(.*)$`)
 	// inlineSecret matches a program in an alias, a table of Postfix that holds its values, and a URL.
-	inlineSecret     = regexp.MustCompile(`(\||\b(?:static|inline):|://).+`)
+	inlineSecret = regexp.MustCompile(`(\||\b(?:static|inline):|://).+`)
+	// secretRemark matches a comment that mentions a secret, and keyOptionRemark one with the options of a key.
+	secretRemark     = regexp.MustCompile(`(?i)(#.*?\b(?:password|passphrase|secret|token)\b).+`)
+	keyOptionRemark  = regexp.MustCompile(`(?i)\b((?:command|environment)=)".*`)
 	jsonMember       = regexp.MustCompile(`^(\s*"(\w+)":\s*)"[^"]*"(,?)$`)
 	jsonSyntax       = regexp.MustCompile(`^\s*(?:"\w+":\s*)?(?:[{}]|true|false)?,?$`)
 	monitProgram     = regexp.MustCompile(`(exec|program =) "[^"]*"`)
@@ -64,17 +67,21 @@ func redact(name, text string) []byte {
 	}
 
 	lines := strings.Split(text, "\n")
+	continues := name == postfixConf || name == system.AliasesFile // an entry can have several lines
 	inSecret := false
 
 	for i, line := range lines {
 		isContinuation := strings.HasPrefix(line, " ") || strings.HasPrefix(line, "\t")
-		if inSecret && isContinuation && name == postfixConf {
+		if inSecret && isContinuation && continues {
 			lines[i] = " " + withheld
 			continue
 		}
 
 		lines[i] = strings.ReplaceAll(strings.ToValidUTF8(redactLine(line), "\uFFFD"), "\x00", `\x00`)
-		inSecret = strings.HasSuffix(lines[i], withheld)
+
+		if !accounts.IsComment(line) { // which does not end an entry
+			inSecret = strings.HasSuffix(lines[i], withheld)
+		}
 	}
 
 	return []byte(strings.Join(lines, "\n"))
@@ -82,10 +89,14 @@ func redact(name, text string) []byte {
 
 func redactSetting(line string) string {
 	match := assignment.FindStringSubmatch(line)
-	if match != nil && system.MayBeSecret(match[1], match[2]) {
-		return match[1] + withheld
+	if match != nil {
+		isProgram := strings.Contains(match[1], "_command")
+		if isProgram || system.MayBeSecret(match[1], match[2]) {
+			return match[1] + withheld
+		}
 	}
 
+	line = secretRemark.ReplaceAllString(line, "${1} "+withheld)
 	return inlineSecret.ReplaceAllString(line, "${1}"+withheld)
 }
 
@@ -95,10 +106,8 @@ func redactKey(line string) string {
 	case strings.TrimSpace(line) == "":
 		return line
 	case accounts.IsComment(line):
-		head, rest, _ := strings.Cut(line, "#")
-		trimmed := strings.TrimLeft(rest, " \t")
-
-		return head + "#" + strings.TrimSuffix(rest, trimmed) + apispec.WithholdKey(trimmed)
+		line = keyOptionRemark.ReplaceAllString(line, "${1}"+withheld)
+		return secretRemark.ReplaceAllString(line, "${1} "+withheld)
 	case ok && key.ValidOptions():
 		return apispec.WithholdKey(key.Line)
 	}

@@ -7,11 +7,16 @@ import (
 	"os"
 	"strings"
 
+	"github.com/tlspu/keel/backends/appliance/access"
+	"github.com/tlspu/keel/backends/appliance/conf"
+	"github.com/tlspu/keel/backends/appliance/firewall"
 	"github.com/tlspu/keel/backends/appliance/observe"
+	"github.com/tlspu/keel/backends/appliance/observe/system"
 	"github.com/tlspu/keel/backends/appliance/session"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/core/rollback"
 )
 
@@ -76,9 +81,16 @@ func commit(env plugin.Env, tx *rollback.Transaction) error {
 	return err
 }
 
-// Undo restores the state before the last apply. With force, it overwrites files that have changed
-// since. The caller holds the host lock.
-func Undo(ctx context.Context, env plugin.Env, force bool) (result rollback.UndoReport, err error) {
+// UndoOptions configure Undo.
+type UndoOptions struct {
+	// Force overwrites files that have changed since.
+	Force bool
+	// AllowLockout restores a state in which nobody can administer the host over SSH.
+	AllowLockout bool
+}
+
+// Undo restores the state before the last apply. The caller holds the host lock.
+func Undo(ctx context.Context, env plugin.Env, o UndoOptions) (result rollback.UndoReport, err error) {
 	h, release, err := observe.NewHost(env).Open()
 	if err != nil {
 		return result, err
@@ -101,9 +113,13 @@ func Undo(ctx context.Context, env plugin.Env, force bool) (result rollback.Undo
 		}
 
 		options := rollback.UndoOptions{
-			Force:    force || phase == rollback.Aborted, // as the watchdog would
+			Force:    o.Force || phase == rollback.Aborted, // as the watchdog would
 			Together: accountFiles(),
 			Booted:   h.Booted(),
+		}
+
+		if !o.AllowLockout && phase != rollback.Aborted {
+			options.Check = func(files map[string]string) error { return checkUndo(ctx, h, files) }
 		}
 
 		result, err = tx.Undo(ctx, options)
@@ -115,6 +131,56 @@ func Undo(ctx context.Context, env plugin.Env, force bool) (result rollback.Undo
 	})
 
 	return result, err
+}
+
+// checkUndo returns an error if restoring files would end remote access. Others may have relied on the
+// apply since, or only some of its changes can be reverted.
+func checkUndo(ctx context.Context, h observe.Host, files map[string]string) error {
+	after := h
+	after.Staged = files
+
+	after, release, err := after.Open()
+	if err != nil {
+		return err
+	}
+	defer release()
+
+	if err := errors.Join(checkRestoredAccounts(h, after), checkRestoredFirewall(ctx, h, after)); err != nil {
+		return &report.ExitError{
+			Code: report.ExitFailed,
+			Err:  fmt.Errorf("nothing was restored, because %w; to go ahead, use --allow-lockout", err),
+		}
+	}
+
+	return nil
+}
+
+func checkRestoredAccounts(now, after observe.Host) error {
+	current, currentErr := access.Read(now, system.AcceptedKeys(now))
+	restored, restoredErr := access.Read(after, system.AcceptedKeys(after))
+
+	if understood := currentErr == nil && restoredErr == nil; understood {
+		return current.CheckBecoming(restored)
+	}
+
+	return nil // the undo may be the repair
+}
+
+func checkRestoredFirewall(ctx context.Context, now, after observe.Host) error {
+	check := func(h observe.Host) error {
+		rules := firewall.Ruleset(conf.Lines(h.ReadFile(firewall.File).Text))
+		if len(rules) == 0 {
+			return nil
+		}
+
+		return firewall.CheckSSH(ctx, h, rules.Ports("tcp"))
+	}
+
+	if isOpen := check(now) == nil; isOpen {
+		return check(after)
+	}
+
+	return nil
 }
 
 // offlineRunner refuses the recorded commands that act on a running system. The root may have been

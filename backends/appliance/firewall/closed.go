@@ -6,18 +6,34 @@ import (
 	"fmt"
 	"path"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/tlspu/keel/backends/appliance/conf"
 	"github.com/tlspu/keel/backends/appliance/observe"
 )
 
-// Opens reports whether the ruleset accepts new connections to a port on all interfaces.
+// Ports returns the ports to which the ruleset accepts new connections on all interfaces.
+func (r Ruleset) Ports(protocol string) (ports []int) {
+	for _, statement := range r {
+		set, ok := strings.CutPrefix(statement, protocol+" dport ")
+		if !ok {
+			continue
+		}
+
+		for _, word := range conf.Words(strings.ReplaceAll(set, ",", " ")) {
+			if port, err := strconv.Atoi(word); err == nil {
+				ports = append(ports, port)
+			}
+		}
+	}
+
+	return ports
+}
+
+// Opens reports whether a port is one of Ports.
 func (r Ruleset) Opens(protocol string, port int) bool {
-	return slices.ContainsFunc(r, func(statement string) bool {
-		ports, ok := strings.CutPrefix(statement, protocol+" dport ")
-		return ok && slices.Contains(conf.Words(strings.ReplaceAll(ports, ",", " ")), fmt.Sprint(port))
-	})
+	return slices.Contains(r.Ports(protocol), port)
 }
 
 // Closed returns the listeners of a live host that other machines cannot reach through the ruleset.
@@ -59,8 +75,18 @@ func (r Ruleset) CheckTunnels(ctx context.Context, h observe.Host, closed []obse
 		}
 	}
 
-	// The kernel's sockets have no process. Without wg(8), its files are all that is known.
-	for _, line := range conf.Lines(h.Query(ctx, "wg", "show", "all", "listen-port").Text) {
+	// The kernel's sockets have no process. Without wg(8), any of them may be that of a tunnel.
+	ports := h.Query(ctx, "wg", "show", "all", "listen-port")
+
+	inKernel := slices.IndexFunc(closed, func(l observe.Listener) bool {
+		return l.Protocol == "udp" && l.PID == 0
+	})
+
+	if !ports.OK() && inKernel >= 0 && hasWireGuardDevice(h) {
+		return errTunnel(closed[inKernel].String())
+	}
+
+	for _, line := range conf.Lines(ports.Text) {
 		device, port, _ := strings.Cut(line, "\t")
 		isClosed := slices.ContainsFunc(closed, func(l observe.Listener) bool {
 			return fmt.Sprint(l.Port) == port
@@ -72,6 +98,14 @@ func (r Ruleset) CheckTunnels(ctx context.Context, h observe.Host, closed []obse
 	}
 
 	return nil
+}
+
+func hasWireGuardDevice(h observe.Host) bool {
+	names, _ := h.Glob(sysfs + "*/uevent")
+
+	return slices.ContainsFunc(names, func(name string) bool {
+		return slices.Contains(conf.Lines(h.ReadFile(name).Text), "DEVTYPE=wireguard")
+	})
 }
 
 // checkWireGuardFiles checks the tunnels that are up or start at boot. It returns the random ports

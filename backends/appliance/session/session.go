@@ -13,6 +13,8 @@ import (
 	"github.com/tlspu/keel/backends/appliance/observe"
 )
 
+var errOldConnection = errors.New("this connection was opened before the change, so it proves nothing")
+
 // A Moment is a number of clock ticks since the boot, as in the starttime of proc_pid_stat(5).
 type Moment uint64
 
@@ -113,6 +115,14 @@ func (s Session) CheckProvesAccess(after Moment) error {
 		return s.checkConnection(server, after)
 	}
 
+	// A getty becomes login(1), so a parent other than systemd is a server such as tailscaled or telnetd.
+	login := slices.IndexFunc(s, func(p process) bool { return p.name == "login" })
+	isRemote := login >= 0 && login+1 < len(s) && s[login+1].pid != 1
+
+	if isRemote && s[login].started < after {
+		return errOldConnection
+	}
+
 	enteredFromOutside := len(s) > 0 && s[len(s)-1].pid != 1 // as by lxc exec or nsenter
 	isConsole := enteredFromOutside || slices.ContainsFunc(s, process.isConsole)
 
@@ -142,7 +152,7 @@ func (s Session) checkConnection(server int, after Moment) error {
 	}
 
 	if accepted < after {
-		return errors.New("this connection was opened before the change, so it proves nothing")
+		return errOldConnection
 	}
 
 	return nil

@@ -20,6 +20,10 @@ func TestCheckProvesAccess(t *testing.T) {
 		return Session{shell, {pid: 4, name: "sshd-session", started: authenticated}, monitor, listener, systemd}
 	}
 
+	otherServer := func(started Moment) Session {
+		return Session{remote, {pid: 4, name: "login", started: started}, {pid: 3, name: "tailscaled"}, systemd}
+	}
+
 	tests := []struct {
 		name    string
 		session Session
@@ -31,6 +35,9 @@ func TestCheckProvesAccess(t *testing.T) {
 		{"ssh localhost", connection(local, 101, 102), "from the host itself"},
 		{"tmux", Session{remote, {pid: 5, name: "tmux: server"}, systemd}, "neither a console"},
 		{"a virtual console", Session{{pid: 9, name: "bash", terminal: 4<<8 | 1}, systemd}, ""},
+		{"the console of a container", Session{{pid: 9, name: "bash"}, {pid: 8, name: "login"}, systemd}, ""},
+		{"an old login through another server", otherServer(50), "opened before"},
+		{"a new one", otherServer(101), ""},
 		{"lxc exec", Session{{pid: 9, name: "bash"}}, ""},
 	}
 	for _, tt := range tests {

@@ -26,7 +26,7 @@ func Undeliverable(ctx context.Context, h observe.Host, address string) (string,
 		return "", problem
 	}
 
-	out := h.Query(ctx, "postconf", "-x", "default_transport", "mydestination", "transport_maps",
+	out := h.Query(ctx, "postconf", "-x", "alias_maps", "default_transport", "mydestination", "transport_maps",
 		"virtual_alias_maps", "virtual_mailbox_domains", "luser_relay", "mailbox_transport", "fallback_transport")
 	if !out.OK() {
 		return "", out.Problem
@@ -36,14 +36,22 @@ func Undeliverable(ctx context.Context, h observe.Host, address string) (string,
 	for _, line := range conf.Lines(out.Text) {
 		name, value, _ := strings.Cut(line, "=")
 		value = strings.TrimSpace(value)
+		name = strings.TrimSpace(name)
+
+		if name == "alias_maps" && !strings.Contains(value, ":"+AliasesFile) {
+			return "", observe.Unknownf(drift.Unsupported, "Postfix does not read %s: add hash:%[1]s to alias_maps",
+				AliasesFile)
+		}
+
 		if value != "" {
-			settings[strings.TrimSpace(name)] = value
+			settings[name] = value
 		}
 	}
 
 	transport := settings["default_transport"]
 	destinations := conf.Words(strings.ReplaceAll(strings.ToLower(settings["mydestination"]), ",", " "))
 
+	delete(settings, "alias_maps")
 	delete(settings, "default_transport")
 	delete(settings, "mydestination")
 

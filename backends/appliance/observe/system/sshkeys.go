@@ -243,10 +243,14 @@ func AcceptedKeys(h observe.Host) map[string][]string {
 		}
 
 		user := groups.account(entry)
-		files, _ := policy.config.KeyFiles(user.name, user.home, user.uid)
+		files, _ := policy.config.ForGroups(user.groups).KeyFiles(user.name, user.home, user.uid)
 
 		for _, name := range files {
 			text, err := h.ReadExact(name, 1<<20)
+			if staged, ok := h.Staged[h.ResolveLinks(name)]; ok { // undo records have no symlinks
+				text = staged
+			}
+
 			if err == nil && policy.rejects(h, user, name) == "" {
 				keys, _ := listKeys(text)
 				all[user.name] = append(all[user.name], keys...)

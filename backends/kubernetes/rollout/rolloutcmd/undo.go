@@ -23,7 +23,7 @@ import (
 
 type undoSettings struct {
 	kubeclient.Flags
-	DryRun          bool          `flag:"dry-run" usage:"only show what would be undone, and what cannot be"`
+	DryRun          bool          `flag:"dry-run" usage:"show the planned changes without making them; also what cannot be undone"`
 	ReleaseNewNodes bool          `flag:"release-new-nodes" usage:"let new nodes run pods even if they have no revision of the object"`
 	Timeout         time.Duration `flag:"timeout" usage:"how long to wait; 0 means no limit"`
 }

@@ -10,7 +10,7 @@ import (
 
 // Selection holds the --only and --ignore filters.
 type Selection struct {
-	Only   []string `flag:"only" usage:"compare only this field and its children; may be repeated"`
+	Only   []string `flag:"only" usage:"limit the command to this field and its children; may be repeated"`
 	Ignore []string `flag:"ignore" usage:"skip this field and its children; may be repeated"`
 }
 
