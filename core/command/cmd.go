@@ -20,6 +20,7 @@ type Cmd struct {
 	Query   bool          // only reads
 	Timeout time.Duration // 0: 60 s, 30 min with Finish
 	Finish  bool          // a transaction: cancelling does not stop it, only Timeout does (TERM, 30 s, KILL)
+	Daemons bool          // may start processes that outlive Keel with its output open; all output counts as standard error
 	Live    bool          // only for the running system: refused in a chroot, where it would start a second daemon
 	Unit    string        // with Finish and systemd as PID 1: run as this transient unit; a *RunningError if it is already running
 }

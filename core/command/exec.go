@@ -125,7 +125,19 @@ func (e Exec) runUntil(ctx, deadline context.Context, c Cmd) ([]byte, error) {
 		child.Stdin = bytes.NewReader(c.Stdin)
 	}
 
+	var output *relay
+	if c.Daemons {
+		output, err = startRelay(stderr)
+		if err != nil {
+			return nil, fmt.Errorf("run %s: %w", c, err)
+		}
+
+		child.Stdout = output.input
+		child.Stderr = output.input
+	}
+
 	if err := e.start(child); err != nil {
+		output.close()
 		return nil, fmt.Errorf("run %s: %w", c, err)
 	}
 
@@ -133,6 +145,7 @@ func (e Exec) runUntil(ctx, deadline context.Context, c Cmd) ([]byte, error) {
 	killed := killWhenDone(running, child.Process.Pid, grace, exited)
 	err = child.Wait()
 	close(exited)
+	output.close()
 
 	interrupted := <-killed
 	switch {

@@ -145,6 +145,26 @@ func TestExec_childThatKeepsStdoutOpen(t *testing.T) {
 	}
 }
 
+func TestExec_daemonOutlivesItsOutput(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+
+	// It writes more than the pipes hold, after Run has returned.
+	c := sh(`cd "$1"; mkfifo go; (read x <go; head -c 1000000 /dev/zero && echo alive >done) & echo why; exit 3`, dir)
+	c.Daemons = true
+
+	_, err := Exec{}.Run(t.Context(), c)
+	if exit, ok := errors.AsType[*ExitError](err); !ok || exit.Code != 3 || exit.Stderr != "why\n" {
+		t.Errorf("got %v", err)
+	}
+
+	if err := os.WriteFile(dir+"/go", []byte("\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	awaitFile(t, dir+"/done")
+}
+
 func TestExec_killsTheWholeGroup(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "pid")
