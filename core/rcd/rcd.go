@@ -42,14 +42,18 @@ type Client struct {
 	Timeout time.Duration
 }
 
-// NoStatus is the SubState of a service whose script cannot say whether it runs.
-const NoStatus = "no-status"
+// The SubStates of an active service without an InvocationID.
+const (
+	// NoProcess is that of a service that is in effect without a process, such as pf.
+	NoProcess = "no-process"
+	// NoStatus is that of a service whose script cannot say whether it runs.
+	NoStatus = "no-status"
+)
 
 // processIDs matches the status of rc.subr, "sshd is running as pid 17.", and that of pg_ctl.
 var processIDs = regexp.MustCompile(`(?i)\bpid:?((?: \d+)+)`)
 
-// State returns the state of a service. Its InvocationID consists of process IDs. A service that
-// has no process, such as pf, is a oneshot.
+// State returns the state of a service. Its InvocationID consists of process IDs.
 func (c Client) State(ctx context.Context, unit string) (systemd.State, error) {
 	out, err := c.Run.Run(ctx, command.Cmd{Argv: []string{"service", Name(unit), "onestatus"}, Query: true, Live: true})
 
@@ -62,12 +66,11 @@ func (c Client) State(ctx context.Context, unit string) (systemd.State, error) {
 		return c.running(ctx, strings.Fields(string(found[1])))
 
 	case err == nil:
-		state.Type = "oneshot"
-		state.Result = "success"
+		state.ActiveState = "active"
+		state.SubState = NoProcess
 
 	case failed && strings.Contains(exit.Stderr, "unknown directive"):
-		state.Type = "oneshot"
-		state.Result = "success"
+		state.ActiveState = "active"
 		state.SubState = NoStatus
 
 	case failed && strings.Contains(string(out)+exit.Stderr, "does not exist in /etc/rc.d"):
@@ -139,9 +142,14 @@ const pidfileTimeout = 5 * time.Second
 // Do runs "start", "stop", "restart" or "reload", whether or not the service is enabled. Once begun,
 // the script is not cancelled, because a restart could end between stop and start.
 func (c Client) Do(ctx context.Context, verb, unit string, _ ...string) error {
-	argv := []string{"service", Name(unit), "one" + verb}
+	// The script of pf flushes all rules first, and succeeds even if it cannot load the new ones.
+	if Name(unit) == "pf" && (verb == "start" || verb == "restart") {
+		if err := c.script(ctx, unit, "check"); err != nil {
+			return err
+		}
+	}
 
-	_, err := c.Run.Run(ctx, command.Cmd{Argv: argv, Live: true, Finish: true, Timeout: c.Timeout})
+	err := c.script(ctx, unit, verb)
 	if err != nil || verb == "stop" {
 		return err
 	}
@@ -157,6 +165,18 @@ func (c Client) Do(ctx context.Context, verb, unit string, _ ...string) error {
 	}
 
 	return nil // the caller sees if it has exited
+}
+
+func (c Client) script(ctx context.Context, unit, verb string) error {
+	_, err := c.Run.Run(ctx, command.Cmd{
+		Argv:    []string{"service", Name(unit), "one" + verb},
+		Live:    true,
+		Finish:  true,
+		Daemons: true,
+		Timeout: c.Timeout,
+	})
+
+	return err
 }
 
 // The remaining methods are for features of systemd that rc.d does not have.

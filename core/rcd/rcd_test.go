@@ -46,7 +46,7 @@ func TestState(t *testing.T) {
 		},
 		{
 			name: "without a process", out: "Status: Enabled for 0 days 00:00:09\n",
-			want: systemd.State{LoadState: "loaded", ActiveState: "inactive", Type: "oneshot", Result: "success"},
+			want: systemd.State{LoadState: "loaded", ActiveState: "active", SubState: NoProcess},
 		},
 		{
 			name: "missing", out: "web does not exist in /etc/rc.d or the local startup\n", failure: &command.ExitError{Code: 1},
@@ -73,5 +73,23 @@ func TestState(t *testing.T) {
 				t.Errorf("%v (-want +got):\n%s", err, diff)
 			}
 		})
+	}
+}
+
+func TestDo_keepsTheRulesOfPFIfTheNewOnesAreInvalid(t *testing.T) {
+	for _, verb := range []string{"start", "restart"} {
+		host := command.RunnerFunc(func(_ context.Context, c command.Cmd) ([]byte, error) {
+			if c.Argv[2] == "onecheck" {
+				return nil, &command.ExitError{Cmd: c, Code: 1, Stderr: "/etc/pf.conf:1: syntax error"}
+			}
+
+			t.Errorf("ran %s", c)
+
+			return nil, nil
+		})
+
+		if err := (Client{Run: host}).Do(t.Context(), verb, "pf"); err == nil {
+			t.Errorf("%s succeeded", verb)
+		}
 	}
 }

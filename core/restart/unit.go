@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/rcd"
 	"github.com/tlspu/keel/core/systemd"
 )
 
@@ -156,7 +157,7 @@ func (p *restarter) afterRestart(ctx context.Context, name string, s systemd.Sta
 	switch {
 	case s.StartedSince(old):
 		return p.track(ctx, name, s, nil)
-	case s.InvocationID == "" && s.Succeeded():
+	case s.InvocationID == "" && s.Succeeded(), s.SubState == rcd.NoProcess, s.SubState == rcd.NoStatus:
 		// No InvocationID will verify it to the next Verify, so drop it now.
 		return p.drop(ctx, name, nil)
 	case s.Skipped():
