@@ -316,7 +316,7 @@ func (d datasets) Destroy(ctx context.Context, name string) error {
 // release unmounts what a jail that was removed just before a crash has left in a root. It
 // returns ErrDying if the kernel still holds that jail.
 func (d datasets) release(ctx context.Context, root string) error {
-	out, err := d.query(ctx, jlsPath, "--libxo", "json", "-v", "-d")
+	out, err := d.query(ctx, jlsCommand("-d")...)
 	if err != nil {
 		return err
 	}

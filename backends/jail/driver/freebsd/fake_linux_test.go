@@ -176,6 +176,9 @@ func (h *fakeHost) response(argv []string) response {
 		if h.pf == nil {
 			return fails("pfctl: Failed to open netlink: Bad file descriptor")
 		}
+		if args[0] == "-k" && args[1] == "key" {
+			h.pf["killed"] += args[3] + "\n"
+		}
 		return response{out: h.pf[strings.Join(args, " ")]}
 	case ifconfigPath, routePath:
 		if args[0] == "-j" {
@@ -185,7 +188,7 @@ func (h *fakeHost) response(argv []string) response {
 	case arpPath:
 		return h.neighbours(args[1:]...)
 	case jlsPath:
-		return h.jls(slices.Contains(args, "-d"))
+		return h.jls(slices.Contains(args, "-d"), slices.Contains(args, "-v"))
 	case jailPath:
 		return h.jail(args...)
 	case psPath:
@@ -259,15 +262,21 @@ func (h *fakeHost) processes() map[int]process {
 	return all
 }
 
-func (h *fakeHost) jls(dying bool) response {
+func (h *fakeHost) jls(dying, verbose bool) response {
+	// Root in a jail chooses its host name, and libxo does not escape a control character.
+	hostname := ""
+	if verbose {
+		hostname = "\"hostname\":\"a\tb\","
+	}
+
 	var list []string
 	for _, root := range h.dying {
 		if dying {
-			list = append(list, `{"jid":99,"name":"99","state":"DYING","path":"`+root+`"}`)
+			list = append(list, `{"jid":"99","name":"99","path":"`+root+`","dying":"true"}`)
 		}
 	}
 	for name, c := range h.jails {
-		list = append(list, fmt.Sprintf(`{"jid":%d,"hostname":"%s","path":"%s","name":"%s","state":"ACTIVE","cpusetid":2, "ipv4_addrs": [], "ipv6_addrs": []}`, c.id, name, c.root, name))
+		list = append(list, fmt.Sprintf(`{"jid":"%d",%s"name":"%s","path":"%s","dying":"false"}`, c.id, hostname, name, c.root))
 	}
 	return response{out: `{"__version": "2", "jail-information": {"jail": [` + strings.Join(list, ", ") + "]}\n}\n"}
 }

@@ -65,9 +65,10 @@ func (n network) configureFrontends(ctx context.Context, c driver.Cluster) error
 	}
 
 	var errs []error
-	for _, flow := range driver.EndedFlows(stored.Frontends, wanted) {
-		_, err := n.do(ctx, pfctlPath, "-k", c.Subnet.String(), "-k", flow.Replica.String())
-		errs = append(errs, unlessNoPF(err))
+	if ended := driver.EndedFlows(stored.Frontends, wanted); len(ended) > 0 {
+		errs = append(errs, n.endFlows(ctx, func(f flow) bool {
+			return slices.Contains(ended, driver.Flow{VIP: f.asked.Addr(), Replica: f.target.Addr()})
+		}))
 	}
 
 	hasReplicas := func(frontend driver.Frontend) bool { return len(frontend.Replicas) > 0 }

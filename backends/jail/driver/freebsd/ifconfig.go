@@ -16,6 +16,7 @@ import (
 type iface struct {
 	name        string
 	description string
+	described   bool // even if the first line of the description is empty
 	up          bool
 	bridge      bool
 	mac         driver.MAC
@@ -35,7 +36,14 @@ func parseInterfaces(out string) (map[string]*iface, error) {
 
 		if line[0] != ' ' && line[0] != '\t' {
 			name, ok := strings.CutSuffix(f[0], ":")
-			if !ok || len(f) < 2 || !strings.HasPrefix(f[1], "flags=") {
+			isHeader := ok && len(f) > 1 && strings.HasPrefix(f[1], "flags=")
+
+			// Root in a jail can give its interface a description of several lines.
+			if !isHeader && i != nil && i.described {
+				continue
+			}
+
+			if !isHeader {
 				return nil, fmt.Errorf("list interfaces: ifconfig prints %q", line)
 			}
 
@@ -57,6 +65,8 @@ func parseInterfaces(out string) (map[string]*iface, error) {
 // read reads one line of an interface. It ignores everything that the driver does not
 // need.
 func (i *iface) read(f []string) {
+	i.described = i.described || f[0] == "description:"
+
 	if len(f) < 2 {
 		return
 	}

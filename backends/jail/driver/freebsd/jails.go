@@ -29,13 +29,19 @@ type jailInfo struct {
 
 // listJails lists the jails by name.
 func (m *system) listJails(ctx context.Context) (map[string]jailInfo, error) {
-	out, err := m.query(ctx, jlsPath, "--libxo", "json", "-v")
+	out, err := m.query(ctx, jlsCommand()...)
 	if err != nil {
 		return nil, fmt.Errorf("list jails: %w", err)
 	}
 
 	active, _, err := parseJails(out)
 	return active, err
+}
+
+// jlsCommand lists only parameters that no jail can change. Root in a jail chooses its host name,
+// and a control character in that would make the JSON invalid for all jails.
+func jlsCommand(options ...string) []string {
+	return slices.Concat([]string{jlsPath, "--libxo", "json"}, options, []string{"jid", "name", "path", "dying"})
 }
 
 // parseJails parses the JSON of jls. The ID of a jail is a number or a string. Of dying jails
@@ -47,7 +53,7 @@ func parseJails(out string) (active map[string]jailInfo, dying []string, err err
 				JID   json.Number
 				Name  string
 				Path  string
-				State string
+				Dying any // "true" or true
 			}
 		} `json:"jail-information"`
 	}
@@ -71,7 +77,7 @@ func parseJails(out string) (active map[string]jailInfo, dying []string, err err
 			return nil, nil, fmt.Errorf("list jails: jls prints a jail with the ID %q and the name %q", c.JID, c.Name)
 		}
 
-		if c.State != "DYING" {
+		if fmt.Sprint(c.Dying) != "true" {
 			active[c.Name] = jailInfo{id, c.Path}
 		} else {
 			dying = append(dying, c.Path)

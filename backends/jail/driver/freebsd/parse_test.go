@@ -53,7 +53,7 @@ func TestParseJails(t *testing.T) {
 		{name: "none", out: `{"__version":"2","jail-information":{"jail":[]}}`, want: map[string]jailInfo{}},
 		{name: "none, and no list", out: `{"jail-information": {}}`, want: map[string]jailInfo{}},
 		{name: "none, and no output", out: "\n", want: map[string]jailInfo{}},
-		{name: "a dying one with the name of a new one", out: `{"jail-information": {"jail": [{"jid":8,"path":"/new","name":"web","state":"ACTIVE"}, {"jid":7,"path":"/old","name":"web","state":"DYING"}]}}`,
+		{name: "a dying one with the name of a new one", out: `{"jail-information": {"jail": [{"jid":8,"path":"/new","name":"web","dying":"false"}, {"jid":7,"path":"/old","name":"web","dying":"true"}]}}`,
 			want: map[string]jailInfo{"web": {8, "/new"}}},
 		{name: "no name", out: `{"jail-information": {"jail": [{"jid":8,"path":"/new"}]}}`, wantErr: `the ID "8" and the name ""`},
 		{name: "the ID of the host", out: `{"jail-information": {"jail": [{"jid":0,"path":"/new","name":"a"}]}}`, wantErr: `the ID "0" and the name "a"`},

@@ -200,6 +200,7 @@ func (n network) updateAnchor(ctx context.Context, change func(map[string]redire
 // updateRedirects stores the changed redirects first, so that an interrupted load shows as drift.
 func (n network) updateRedirects(ctx context.Context, change func(*redirects)) error {
 	r, exists, err := n.readRedirects()
+	before := maps.Clone(r.Links)
 	change(&r)
 
 	if err != nil || (!exists && r.empty()) {
@@ -220,6 +221,9 @@ func (n network) updateRedirects(ctx context.Context, change func(*redirects)) e
 	if unlessNoPF(err) != nil {
 		return fmt.Errorf("load pf anchor %s: %w", anchor, err)
 	}
+
+	// Best effort, as on Linux: the rules are in effect for all other clients.
+	_ = n.endMisdirectedFlows(ctx, before, r.Links)
 
 	if r.empty() {
 		return os.Remove(n.redirectsFile())

@@ -199,6 +199,19 @@ func TestList_findsBrokenLinks(t *testing.T) {
 	}
 }
 
+func TestList_descriptionOfSeveralLines(t *testing.T) {
+	f := newFixture(t)
+	f.create()
+	f.host.iface("ka", "kl1b").description = "\nsecond line"
+
+	if l := f.net().Links["kl1"]; l.Fault+l.Unknown != "" {
+		t.Errorf("got %+v", l)
+	}
+
+	f.must(f.Jails.Destroy(t.Context(), "ka")) // which returns the interface to the host
+	f.net()
+}
+
 func TestDestroy_unmountsDescriptorsAndProcesses(t *testing.T) {
 	f := newFixture(t)
 	f.config.Parameters = map[string]string{"mount.fdescfs": "true", "mount.procfs": "true"}
@@ -283,5 +296,51 @@ pass out quick reply-to (lo0 127.0.0.1) inet tagged keel-local
 `
 	if got := f.host.pf["-a keel-ingress -s nat"]; got != want {
 		t.Errorf("got\n%swant\n%s", got, want)
+	}
+}
+
+func TestPublish_redirectsClientsThatKeepSending(t *testing.T) {
+	f := newFixture(t)
+	f.create()
+	f.host.ifaces = append(f.host.ifaces, &fakeIface{name: "em9", inet: []string{"198.18.0.1/24"}})
+
+	f.host.pf["-s states"] = `all udp 198.18.0.1:514 <- 198.18.0.2:1       NO_TRAFFIC:SINGLE
+all udp 10.0.0.9:54 (198.18.0.1:514) <- 198.18.0.2:2       MULTIPLE:MULTIPLE
+all udp 10.0.0.2:54 (198.18.0.1:514) <- 198.18.0.2:3       MULTIPLE:MULTIPLE
+all tcp 198.18.0.1:514 <- 198.18.0.2:4       ESTABLISHED:ESTABLISHED
+all udp 198.18.0.1:123 <- 198.18.0.2:5       MULTIPLE:MULTIPLE
+all udp 198.18.0.7:514 <- 10.0.0.2:6       MULTIPLE:MULTIPLE
+all udp 198.18.0.1:514 -> 198.18.0.2:7       MULTIPLE:MULTIPLE
+all udp 198.18.0.1:514 <- 198.18.0.2:8`
+
+	f.must(f.Network.Publish(t.Context(), f.link, []apijail.Port{{ContainerPort: 54, HostPort: 514, Protocol: "UDP"}}))
+	f.must(f.Network.Publish(t.Context(), f.link, nil))
+
+	const want = `udp 198.18.0.2:1 -> 198.18.0.1:514
+udp 198.18.0.2:2 -> 198.18.0.1:514
+udp 198.18.0.2:3 -> 198.18.0.1:514
+`
+	if got := f.host.pf["killed"]; got != want {
+		t.Errorf("ended the flows\n%swant\n%s", got, want)
+	}
+}
+
+func TestConfigureFrontends_endsFlowsToARemovedReplica(t *testing.T) {
+	f := newFixture(t)
+	n := network{&system{Options: f.host.options()}}
+
+	f.host.pf["-s states"] = `all udp 10.78.1.2:53 (10.79.0.5:53) <- 10.78.0.2:1       MULTIPLE:MULTIPLE
+all udp 10.78.1.3:53 (10.79.0.5:53) <- 10.78.0.2:2       MULTIPLE:MULTIPLE
+all tcp 10.78.1.3:22 <- 10.78.0.2:3       ESTABLISHED:ESTABLISHED
+`
+	replicas := []netip.AddrPort{netip.MustParseAddrPort("10.78.1.2:53"), netip.MustParseAddrPort("10.78.1.3:53")}
+
+	for _, count := range []int{2, 1} {
+		frontend := driver.Frontend{Protocol: "udp", Address: netip.MustParseAddrPort("10.79.0.5:53"), Replicas: replicas[:count]}
+		f.must(n.configureFrontends(t.Context(), driver.Cluster{Frontends: []driver.Frontend{frontend}}))
+	}
+
+	if got := f.host.pf["killed"]; got != "udp 10.78.0.2:2 -> 10.79.0.5:53\n" {
+		t.Errorf("ended the flows\n%s", got)
 	}
 }
