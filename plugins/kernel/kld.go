@@ -3,6 +3,7 @@ package kernel
 import (
 	"context"
 	"errors"
+	"strings"
 
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
@@ -48,7 +49,20 @@ func (m freebsdModule) observe(ctx context.Context, req handler.Request) (declar
 		have.Value = drift.UnknownFrom(err)
 	}
 
+	if have.Value == false && m.loadsIPFW() {
+		ipfw := freebsdModule{module{spelling: "ipfw"}}
+
+		if running, _ := ipfw.loaded(ctx, req.Query); !running { // unknown is not safe either
+			have.Note = "ipfw would block all traffic until it has rules: set firewall_type, and start the service ipfw first"
+		}
+	}
+
 	return drift.State{boot, want}, drift.State{found, have}, nil
+}
+
+// loadsIPFW reports whether the module is the firewall ipfw(4), or depends on it.
+func (m freebsdModule) loadsIPFW() bool {
+	return strings.HasPrefix(m.spelling, "ipfw") || m.spelling == "ng_ipfw"
 }
 
 // loaded reports whether the kernel has loaded the module's file, or has the module built in.

@@ -64,3 +64,17 @@ func TestSysctl_onFreeBSD(t *testing.T) {
 		})
 	}
 }
+
+func TestKmod_refusesAFirewallWithoutRules(t *testing.T) {
+	root := t.TempDir()
+	files("etc/rc.subr", "")(t, root)
+
+	kernel := command.RunnerFunc(func(_ context.Context, c command.Cmd) ([]byte, error) {
+		return nil, &command.ExitError{Cmd: c, Code: 1}
+	})
+
+	_, err := Kmod{}.Ensure(t.Context(), contract.Call(t, root, kernel, map[string]string{"module": "ipfw_nat"}))
+	if err == nil || !strings.Contains(err.Error(), "would block all traffic") {
+		t.Errorf("got %v", err)
+	}
+}

@@ -44,10 +44,15 @@ func runPW(ctx context.Context, c handler.Call, argv []string) error {
 		}
 	}
 
-	if verb == "groupdel" {
-		if err := checkNotPrimary(c.Files, name); err != nil {
-			return err
-		}
+	switch verb {
+	case "groupdel":
+		err = checkNotPrimary(c.Files, name)
+	case "userdel":
+		err = checkGroupNotShared(c.Files, name)
+	}
+
+	if err != nil {
+		return err
 	}
 
 	_, err = c.Run.Run(ctx, cmd)
@@ -62,7 +67,13 @@ func pwOptions(files *host.View, verb, name string, shadow []string) (options []
 		case "-M": // no home is the default
 
 		case "-m":
-			options = append(options, option)
+			// Unlike useradd, pw gives an existing directory a new owner and mode.
+			_, err := files.Lstat(newHome(name, shadow))
+			if host.IsMissing(err) {
+				options = append(options, option)
+			} else if err != nil {
+				return nil, err
+			}
 
 		case "-L", "-U":
 			options = append(options, "-H", "0")
@@ -91,6 +102,15 @@ func pwOptions(files *host.View, verb, name string, shadow []string) (options []
 	}
 
 	return options, nil
+}
+
+// newHome returns the home directory that these options of useradd give a user.
+func newHome(name string, shadow []string) string {
+	if at := slices.Index(shadow, "-d"); at >= 0 {
+		return shadow[at+1]
+	}
+
+	return "/home/" + name
 }
 
 // systemID returns the option that gives a new system account the highest free number below those
@@ -162,4 +182,48 @@ func checkNotPrimary(files *host.View, group string) error {
 	}
 
 	return nil
+}
+
+// checkGroupNotShared returns an error if pw userdel would remove the primary group of another user.
+// It removes the user's own group unless that lists members.
+func checkGroupNotShared(files *host.View, user string) error {
+	groups, err := accounts.Groups().Load(files)
+	if err != nil {
+		return err
+	}
+
+	users, err := accounts.Users().Load(files)
+	if err != nil {
+		return err
+	}
+
+	var sharing []string
+
+	for group := range groups.Entries() {
+		hasMembers := strings.Join(accounts.Members(group), "") != ""
+		if group[0] != user || hasMembers {
+			continue
+		}
+
+		gid, err := groups.ID(user)
+		if err != nil {
+			return err
+		}
+
+		for entry := range users.Entries() {
+			if len(entry) > gidField && entry[gidField] == strconv.Itoa(gid) {
+				sharing = append(sharing, entry[0])
+			}
+		}
+	}
+
+	at := slices.Index(sharing, user)
+	if at < 0 || len(sharing) == 1 {
+		return nil
+	}
+
+	other := slices.Delete(sharing, at, at+1)[0]
+
+	return fmt.Errorf("pw would remove group %s, the primary group of user %s: run pw groupmod %[1]s -m %[2]s first",
+		user, other)
 }

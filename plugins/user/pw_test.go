@@ -15,9 +15,9 @@ import (
 func TestTransaction_withPW(t *testing.T) {
 	root := t.TempDir()
 	files := map[string]string{
-		"passwd":        "# comment\nold:*:999:20::/:/bin/sh\ndeploy:*:1001:1001::/home/deploy:/bin/sh\n",
+		"passwd":        "# comment\nold:*:999:20::/:/bin/sh\ndeploy:*:1001:1001::/home/deploy:/bin/sh\nci:*:1002:1001::/:/bin/sh\n",
 		"master.passwd": "old:*LOCKED*$6$old:999\ndeploy:$6$hash:1001\n",
-		"group":         "wheel:*:0:root,deploy\nstaff:*:20:\ntaken:*:998:\n",
+		"group":         "wheel:*:0:root,deploy\nstaff:*:20:\ntaken:*:998:\ndeploy:*:1001:\n",
 	}
 
 	if err := os.Mkdir(root+"/etc", 0o755); err != nil {
@@ -33,6 +33,9 @@ func TestTransaction_withPW(t *testing.T) {
 	tests := map[string]string{
 		"useradd -M -r -g staff -- new":  "pw useradd -n new -u 997 -g staff",
 		"useradd -m -r -u 70 -- new":     "pw useradd -n new -m -u 70",
+		"useradd -m -d /etc -- new":      "pw useradd -n new -d /etc",
+		"userdel -- old":                 "pw userdel -n old",
+		"userdel -- deploy":              "pw would remove group deploy, the primary group of user ci: run pw groupmod deploy -m ci first",
 		"usermod -a -G staff -- deploy":  "pw usermod -n deploy -G wheel,staff",
 		"usermod -L -s /bin/x -- deploy": "pw usermod -n deploy -H 0 -s /bin/x<*$6$hash",
 		"usermod -U -- old":              "pw usermod -n old -H 0<$6$old",
