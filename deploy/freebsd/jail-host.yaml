@@ -8,11 +8,33 @@ metadata:
   name: jail-host
 spec:
   resources:
+    - name: other-rules-file
+      type: command
+      params:
+        unless: sh -c '. /etc/rc.subr; load_rc_config pf; test "$pf_rules" = /etc/pf.conf'
+        command: echo 'pf_rules is not /etc/pf.conf. Apply a copy of this recipe that names your file.'; exit 1
+
     - name: unused-firewall
       type: command
       params:
         unless: test ! -s /etc/pf.conf || grep -q 'BEGIN Keel' /etc/pf.conf || pfctl -s Running || exit 1
         command: echo 'pf is off, and /etc/pf.conf could lock you out. Start pf yourself, or move that file.'; exit 1
+
+    # Keel's rules follow the last default block, and would override your own rules above that.
+    - name: rules-above-the-default
+      type: command
+      params:
+        unless: |
+          test ! -s /etc/pf.conf || grep -q 'BEGIN Keel filter' /etc/pf.conf || awk '
+            { sub(/#.*/, "") }
+            ($1 != "pass" && $1 != "block") || / quick/ { next }
+            { gsub(/from +any +to +any/, "all") }
+            $1 == "pass" || /[ \t](proto|from|to)[ \t]/ { rules = 1; next }
+            rules { exit 1 }' /etc/pf.conf
+        command: |
+          echo '/etc/pf.conf has a default block below other rules. Choose the place of the rules of Keel:'
+          echo 'add the lines "# BEGIN Keel filter" and "# END Keel filter" there.'
+          exit 1
 
     - {name: bridges, type: kmod, params: {module: if_bridge}}
     - {name: links, type: kmod, params: {module: if_epair}}
@@ -63,7 +85,7 @@ spec:
         path: /etc/pf.conf
         create: "true"
         marker: "# {mark} Keel translation"
-        before: ^\s*(pass|block|match|anchor|antispoof)\b
+        before: ^\s*(pass|block|match|anchor|antispoof)\b|^# BEGIN Keel filter
         validate: pfctl -nf %s
         content: |
           include "/etc/pf.keel.conf"
@@ -79,7 +101,7 @@ spec:
       params:
         path: /etc/pf.conf
         marker: "# {mark} Keel filter"
-        after: ^# END Keel translation|^\s*block(\s+(drop|return|in|out|log|all|on\s+\S+))*\s*(#.*)?$
+        after: ^# END Keel translation|^\s*block(\s+(drop|return|in|out|log|\(\w+\)|inet|all|from\s+any\s+to\s+any|on\s+(\S+|\{.*\})))*\s*(#.*)?$
         validate: pfctl -nf %s
         content: |
           block in quick on $keel_uplink inet from any to $keel_service_cidr

@@ -144,6 +144,17 @@ func TestJail_networkIsRepaired(t *testing.T) {
 	h.prints("keel get jails web", `web +Running +true +0 `)
 }
 
+func TestJail_hostNameAffectsNoOther(t *testing.T) {
+	h := hosts(t, 1)[0]
+	const spec = `image: base/system, command: [/bin/sleep, "10000"]`
+
+	h.jail("hostile", spec)
+	h.run(`keel apply -f hostile.yaml --wait; jexec keel-hostile hostname "$(printf 'a\tb')"`)
+
+	h.jail("other", spec)
+	h.run("timeout 120 keel apply -f other.yaml --wait")
+}
+
 func TestJail_badDocumentsFailAtOnce(t *testing.T) {
 	h := hosts(t, 1)[0]
 	const sleeper = `image: base/system, command: [/bin/sleep, "10000"], `
@@ -193,7 +204,16 @@ block in from 198.18.0.2
 		ifconfig -j neighbour epair9998b inet 198.18.0.2/24 up
 		ifconfig -j neighbour epair9998b inet 198.18.0.3/32 alias`)
 
-	h.run("service pf start; " + recipe + "; keel jail-agent preflight")
+	h.run("service pf start; cp /etc/pf.conf pf.conf.used; echo 'block in on em9' >>/etc/pf.conf")
+	h.fails(recipe, "default block below other rules")
+	h.run("cp pf.conf.used /etc/pf.conf")
+
+	h.afterwards("sysrc -ix pf_rules")
+	h.run("sysrc pf_rules=/root/pf.conf.used")
+	h.fails(recipe, "pf_rules is not /etc/pf.conf")
+	h.run("sysrc -x pf_rules")
+
+	h.run(recipe + "; keel jail-agent preflight")
 	h.prints(recipe, `\Aunchanged`)
 
 	h.jail("web", `image: base/system, command: [/bin/sh, -c, "while :; do echo hello | nc -N -l 80; done"],

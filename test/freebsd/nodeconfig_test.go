@@ -84,6 +84,23 @@ func TestNodeConfig_restartsAService(t *testing.T) {
 	h.run("keel node restarts drop test; rm /tmp/other")
 }
 
+func TestNodeConfig_reloadsAndRestartsPF(t *testing.T) {
+	h := hosts(t, 1)[0]
+	h.run("cp /etc/pf.conf pf.conf.saved")
+	h.afterwards("cp pf.conf.saved /etc/pf.conf; service pf reload; keel node restarts drop test || :")
+
+	rule := func(text string) string {
+		return `type: block, params: {path: /etc/pf.conf, content: "` + text + `"}`
+	}
+
+	h.converge("reload: [pf], " + rule("block in from 198.18.0.7"))
+	h.prints("pfctl -s rules", "198.18.0.7")
+
+	h.declare("services: [pf], " + rule("no such rule"))
+	h.fails(apply, "syntax error")
+	h.prints("pfctl -s rules", "198.18.0.7")
+}
+
 func TestNodeConfig_accounts(t *testing.T) {
 	h := hosts(t, 1)[0]
 	h.afterwards("pw userdel -n deploy || :; pw userdel -n worker || :; pw groupdel -n builders || :; rm -rf /home/deploy")
