@@ -39,6 +39,7 @@ func TestGate(t *testing.T) {
 	f.keepImage(t)
 
 	t.Run("missing-runtime", f.testMissingRuntime)
+	t.Run("exiting-sandbox", f.testExitingSandbox)
 	t.Run("disk-pressure", f.testDiskPressure)
 	t.Run("ip-forwarding", f.testIPForwarding)
 	t.Run("late-exit", f.testLateExit)
@@ -131,6 +132,14 @@ BinaryName = "/usr/local/bin/crun"
 `, criTable)
 
 	f.expectFileContained(t, containerdConfig, content, "containerd", "/usr/local/bin/crun")
+}
+
+// The runtime starts such a sandbox without an error. It then looks like one that the kubelet has stopped.
+func (f *fixture) testExitingSandbox(t *testing.T) {
+	content := hostFile(t, f.Nodes[0], containerdConfig)
+	content = strings.Replace(content, "docker.io/library/busybox:stable", image+":"+version, 1)
+
+	f.expectFileContained(t, containerdConfig, content, "containerd", "new pod: ")
 }
 
 func (f *fixture) testDiskPressure(t *testing.T) {

@@ -25,10 +25,15 @@ const (
 	logFile      = "version.log"
 
 	removalTimeout = 10 * time.Second
+
+	// The kubelet looks for unknown pods every two seconds, so most sandboxes get older than
+	// minSandboxAge. A busy node only makes it slower.
+	minSandboxAge   = 500 * time.Millisecond
+	sandboxAttempts = 5
 )
 
-// errStopped means that the kubelet was faster than the check.
-var errStopped = errors.New("the kubelet has stopped the pod")
+// errStopped means that the kubelet was faster than the check, or that the sandbox has exited by itself.
+var errStopped = errors.New("the pod has stopped")
 
 // StartPod starts a pod on the host's network, runs a container in it, and removes it.
 //
@@ -41,6 +46,10 @@ func (r Runtime) StartPod(ctx context.Context) error {
 			return err
 		}
 
+		if image == "" {
+			return checkSandboxStays(ctx, client)
+		}
+
 		for range 3 {
 			err := withPod(ctx, client, runtimev1.NamespaceMode_NODE, func(p pod) error {
 				return p.runContainer(ctx, image)
@@ -50,8 +59,26 @@ func (r Runtime) StartPod(ctx context.Context) error {
 			}
 		}
 
-		return nil
+		return checkSandboxStays(ctx, client)
 	})
+}
+
+// checkSandboxStays tells a sandbox that exits by itself from one that the kubelet stops.
+func checkSandboxStays(ctx context.Context, client runtimev1.RuntimeServiceClient) error {
+	for range sandboxAttempts {
+		err := withPod(ctx, client, runtimev1.NamespaceMode_NODE, func(p pod) error {
+			if err := wait.Sleep(ctx, minSandboxAge); err != nil {
+				return err
+			}
+
+			return p.checkRunning(ctx)
+		})
+		if !errors.Is(err, errStopped) {
+			return err
+		}
+	}
+
+	return errors.New("its sandbox exits at once: check the runtime's sandbox image")
 }
 
 // StartNetworkedPod starts a pod with a network of its own, and removes it. Network plugins that
@@ -76,6 +103,17 @@ func agentImage(ctx context.Context, client runtimev1.RuntimeServiceClient) (str
 
 		name := p.Labels["app.kubernetes.io/name"]
 		if name != "keel-node-agent" && name != "keel-kata-agent" {
+			continue
+		}
+
+		// Anyone who may create a pod in the namespace can copy the labels. Its image must not get more
+		// from the check than admission has given it.
+		sandbox, err := client.PodSandboxStatus(ctx, &runtimev1.PodSandboxStatusRequest{PodSandboxId: p.Id})
+		if err != nil {
+			return "", err
+		}
+
+		if sandbox.GetStatus().GetLinux().GetNamespaces().GetOptions().GetNetwork() != runtimev1.NamespaceMode_NODE {
 			continue
 		}
 
@@ -198,19 +236,24 @@ func (p pod) remove(ctx context.Context) {
 	_, _ = p.client.RemovePodSandbox(ctx, &runtimev1.RemovePodSandboxRequest{PodSandboxId: p.id})
 }
 
-// runContainer runs a container to its end. It does nothing if image is empty.
-func (p pod) runContainer(ctx context.Context, image string) error {
-	if image == "" {
-		return nil
+// checkRunning returns errStopped if the sandbox no longer runs.
+func (p pod) checkRunning(ctx context.Context) error {
+	response, err := p.client.PodSandboxStatus(ctx, &runtimev1.PodSandboxStatusRequest{PodSandboxId: p.id})
+	if err == nil && response.GetStatus().GetState() != runtimev1.PodSandboxState_SANDBOX_READY {
+		return errStopped
 	}
 
+	return err
+}
+
+// runContainer runs a container to its end.
+func (p pod) runContainer(ctx context.Context, image string) error {
 	err := p.startAndAwait(ctx, image)
 	if err == nil || ctx.Err() != nil {
 		return err
 	}
 
-	response, statusErr := p.client.PodSandboxStatus(ctx, &runtimev1.PodSandboxStatusRequest{PodSandboxId: p.id})
-	if statusErr == nil && response.GetStatus().GetState() != runtimev1.PodSandboxState_SANDBOX_READY {
+	if errors.Is(p.checkRunning(ctx), errStopped) {
 		return errStopped
 	}
 

@@ -6,6 +6,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"google.golang.org/grpc"
@@ -16,6 +17,9 @@ import (
 type fakeRuntime struct {
 	v1.UnimplementedRuntimeServiceServer
 	exitCode int32
+	// sandboxState is that of all sandboxes, and agentNetwork the network of the pod with an agent's labels.
+	sandboxState v1.PodSandboxState
+	agentNetwork v1.NamespaceMode
 
 	logPaths  []string
 	sandboxes int
@@ -28,6 +32,16 @@ func (*fakeRuntime) ListPodSandbox(context.Context, *v1.ListPodSandboxRequest) (
 	}
 
 	return &v1.ListPodSandboxResponse{Items: []*v1.PodSandbox{agent}}, nil
+}
+
+func (r *fakeRuntime) PodSandboxStatus(context.Context, *v1.PodSandboxStatusRequest) (*v1.PodSandboxStatusResponse, error) {
+	namespaces := &v1.Namespace{Options: &v1.NamespaceOption{Network: r.agentNetwork}}
+	status := &v1.PodSandboxStatus{
+		State: r.sandboxState,
+		Linux: &v1.LinuxPodSandboxStatus{Namespaces: namespaces},
+	}
+
+	return &v1.PodSandboxStatusResponse{Status: status}, nil
 }
 
 func (*fakeRuntime) ListContainers(context.Context, *v1.ListContainersRequest) (*v1.ListContainersResponse, error) {
@@ -92,7 +106,7 @@ func TestStartPod(t *testing.T) {
 		1:   "its container exited with status 1 (Error)",
 		137: "<nil>", // the kubelet has stopped it
 	} {
-		fake := &fakeRuntime{exitCode: exitCode}
+		fake := &fakeRuntime{exitCode: exitCode, agentNetwork: v1.NamespaceMode_NODE}
 		runtime, stop := fake.serve(t)
 
 		err := runtime.StartPod(t.Context())
@@ -108,5 +122,33 @@ func TestStartPod(t *testing.T) {
 				t.Errorf("the kubelet would delete %s*", path)
 			}
 		}
+	}
+}
+
+func TestStartPod_sandboxExits(t *testing.T) {
+	fake := &fakeRuntime{
+		exitCode:     137,
+		sandboxState: v1.PodSandboxState_SANDBOX_NOTREADY,
+		agentNetwork: v1.NamespaceMode_NODE,
+	}
+	runtime, stop := fake.serve(t)
+
+	err := runtime.StartPod(t.Context())
+	stop()
+
+	if !strings.Contains(fmt.Sprint(err), "sandbox exits at once") || fake.sandboxes != 0 {
+		t.Errorf("got %v, and %d sandboxes left", err, fake.sandboxes)
+	}
+}
+
+func TestStartPod_ignoresAnUnprivilegedPodWithTheLabelsOfAnAgent(t *testing.T) {
+	fake := &fakeRuntime{agentNetwork: v1.NamespaceMode_POD}
+	runtime, stop := fake.serve(t)
+
+	err := runtime.StartPod(t.Context())
+	stop()
+
+	if err != nil || len(fake.logPaths) > 0 {
+		t.Errorf("got %v, and its image ran %d times", err, len(fake.logPaths))
 	}
 }
