@@ -431,7 +431,10 @@ func (r *run) awaitEmptyNode(ctx context.Context) error {
 			return fmt.Errorf("not rebooted, because the controller did not find the node empty within %s", patience)
 		}
 
-		_, _ = probe(ctx, r.tx, checks, false) // the watchdog gets the result
+		// The watchdog gets any other failure. The boot could hide this one.
+		if _, failure := probe(ctx, r.tx, checks, false); isDecisive(failure) {
+			return failure
+		}
 
 		if err := r.pause(ctx); err != nil {
 			return err

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -24,6 +25,8 @@ type NodeBaseline struct {
 	Problems []string `json:"problems,omitempty"`
 	// Allocatable has pods, bytes and millicores by resource name.
 	Allocatable map[string]int64 `json:"allocatable,omitempty"`
+	// Boot identifies the host's boot, if that is known.
+	Boot string `json:"boot,omitempty"`
 }
 
 // underPressure reports whether the node could not have started an ordinary pod.
@@ -48,7 +51,7 @@ func (g KubeGate) Baseline(ctx context.Context) (NodeBaseline, error) {
 		return NodeBaseline{}, err
 	}
 
-	b := NodeBaseline{Allocatable: map[string]int64{}}
+	b := NodeBaseline{Allocatable: map[string]int64{}, Boot: g.boot()}
 	for _, name := range essentialResources() {
 		b.Allocatable[string(name)] = allocatable(node, name)
 	}
@@ -81,7 +84,7 @@ func (g KubeGate) Checks(before NodeBaseline) []Check {
 		{Name: "kubelet Lease", Run: lease.run},
 		{Name: "Node status", Run: always(status)},
 		{Name: "kubelet settings", Run: always(g.checkKubelet), QuotesConfig: true},
-		{Name: "IP forwarding", Run: always(checkForwarding), Optional: true},
+		g.forwardingCheck(before),
 		{Name: "new pod", Run: always(runtime.StartPod), Slow: true, QuotesConfig: true},
 		{
 			Name:         "pod network",
@@ -129,12 +132,62 @@ func (g KubeGate) checkKubelet(context.Context) error {
 	return settings.CheckPodSettings(g.Root)
 }
 
-// checkForwarding catches a popular hardening rule that cuts off all pods. Agents use the host's network.
-func checkForwarding(context.Context) error {
+// boot identifies the host's boot, or returns "". It includes the start time of init, because a node
+// that is a container boots without its kernel.
+func (g KubeGate) boot() string {
+	const startTimeField = 19 // after the name; see proc_pid_stat(5)
+
+	kernel, _ := os.ReadFile(filepath.Join(g.Root, "proc/sys/kernel/random/boot_id"))
+	stat, _ := os.ReadFile(filepath.Join(g.Root, "proc/1/stat"))
+
+	_, afterName, _ := strings.Cut(string(stat), ") ")
+	fields := strings.Fields(afterName)
+
+	if len(kernel) == 0 || len(fields) <= startTimeField {
+		return ""
+	}
+
+	return strings.TrimSpace(string(kernel)) + "/" + fields[startTimeField]
+}
+
+// forwardingCheck catches a popular hardening rule that cuts off all pods.
+func (g KubeGate) forwardingCheck(before NodeBaseline) Check {
+	check := Check{Name: "IP forwarding", Optional: true}
+
+	if before.Boot == "" || before.Boot == g.boot() {
+		check.Run = func(context.Context, bool) error {
+			err := checkForwarding()
+			if errors.Is(err, errNoForwarding) {
+				// Waiting would hide it: network plugins turn it on again for each new pod, until the agent's next run.
+				return &decisiveError{err}
+			}
+
+			return err
+		}
+
+		return check
+	}
+
+	// After a boot, many nodes forward nothing until their network plugin has set up the first pod.
+	check.Slow = true
+	check.Run = func(ctx context.Context, _ bool) error {
+		if checkForwarding() != nil {
+			_ = cri.Runtime{Root: g.Root}.StartNetworkedPod(ctx) // another check reports its error
+		}
+
+		return checkForwarding()
+	}
+
+	return check
+}
+
+var errNoForwarding = errors.New("net.ipv4.ip_forward is 0, so no traffic reaches or leaves pods")
+
+// checkForwarding reads the host's setting, because agents use its network.
+func checkForwarding() error {
 	value, err := os.ReadFile("/proc/sys/net/ipv4/ip_forward")
 	if err == nil && strings.TrimSpace(string(value)) == "0" {
-		// Waiting would hide it: network plugins turn it on again for each new pod, until the agent's next run.
-		return &decisiveError{errors.New("net.ipv4.ip_forward is 0, so no traffic reaches or leaves pods")}
+		return errNoForwarding
 	}
 
 	return err

@@ -35,7 +35,11 @@ func TestState_storedFormat(t *testing.T) {
 		Skipped:  []string{"healthChecks[0]"},
 		Deferred: []string{"healthChecks[1]"},
 		Running:  []string{"a.service"},
-		Node:     NodeBaseline{Problems: []string{"DiskPressure"}, Allocatable: map[string]int64{"pods": 110}},
+		Node: NodeBaseline{
+			Problems:    []string{"DiskPressure"},
+			Allocatable: map[string]int64{"pods": 110},
+			Boot:        "0f/12",
+		},
 	}
 
 	example := state{
