@@ -39,12 +39,14 @@ func TestGate(t *testing.T) {
 	f.keepImage(t)
 
 	t.Run("missing-runtime", f.testMissingRuntime)
-	t.Run("exiting-sandbox", f.testExitingSandbox)
 	t.Run("disk-pressure", f.testDiskPressure)
 	t.Run("ip-forwarding", f.testIPForwarding)
 	t.Run("late-exit", f.testLateExit)
 	t.Run("no-controller", f.testNoController)
 	t.Run("no-agent", f.testNoAgent)
+
+	// It comes last, because it leaves no working node if it fails.
+	t.Run("exiting-sandbox", f.testExitingSandbox)
 }
 
 // isReady reports whether Keel calls the current generation of an object Ready.
