@@ -22,10 +22,11 @@ import (
 	"github.com/tlspu/keel/core/pki"
 )
 
+// Not even the control plane can put a spec, which only changes through heartbeats.
 func TestRemote_servesOnlyTheControlPlane(t *testing.T) {
 	handler := (&api{now: time.Now}).remote(t.Context())
-	for role, want := range map[string]int{"": 403, "node": 403, "viewer": 403, "operator": 403, "controlplane": 404} {
-		w, r := httptest.NewRecorder(), httptest.NewRequest("POST", "https://node/jails/web/exec", nil)
+	for role, want := range map[string]int{"": 403, "node": 403, "viewer": 403, "operator": 403, "controlplane": 405} {
+		w, r := httptest.NewRecorder(), httptest.NewRequest("PUT", "https://node/jails/web", nil)
 		if role != "" {
 			r.TLS.VerifiedChains = [][]*x509.Certificate{{{
 				Subject: pkix.Name{Organization: []string{role}}, PublicKey: pki.NewKey().Public(), NotAfter: time.Now().Add(time.Hour),
