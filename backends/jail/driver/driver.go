@@ -158,7 +158,7 @@ type Limits struct {
 	Memory int64 `json:"memory"` // bytes
 	PIDs   int64 `json:"pids"`
 	// HardMemory kills a process at the memory limit. See Driver.SoftMemoryLimits.
-	HardMemory bool `json:"hardMemory,omitempty"`
+	HardMemory bool `json:"-"` // the simulation, which stores limits, has no soft ones
 }
 
 // Datasets manages root file systems and volumes.
