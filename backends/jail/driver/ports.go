@@ -1,19 +1,16 @@
 package driver
 
 import (
-	"errors"
+	"io"
 	"net"
 	"net/netip"
 	"runtime"
-	"syscall"
-
-	"golang.org/x/sys/unix"
 
 	apijail "github.com/tlspu/keel/api/jail"
 )
 
-// bindsBesideWildcard is true where, with SO_REUSEADDR, a port on one address and the same port on
-// all addresses do not conflict.
+// bindsBesideWildcard is true where a TCP port on one address and the same port on all addresses do
+// not conflict. Go sets SO_REUSEADDR for TCP, but not for UDP.
 const bindsBesideWildcard = runtime.GOOS == "freebsd"
 
 // CheckPort returns an error if a program of this host listens on a port, so that publishing it
@@ -30,8 +27,8 @@ func CheckPort(port apijail.Port) error {
 		}
 	}
 
-	// On Linux, a listener on all addresses has made one of those fail already.
-	if bindsBesideWildcard {
+	// Otherwise, a listener on all addresses has made one of those fail already.
+	if bindsBesideWildcard && port.Network() == "tcp" {
 		return tryPort(port, netip.IPv4Unspecified())
 	}
 
@@ -69,36 +66,19 @@ func publishedAddresses(port apijail.Port) ([]netip.Addr, error) {
 }
 
 // tryPort binds a port on one address, and releases it.
-func tryPort(port apijail.Port, address netip.Addr) error {
-	kind := unix.SOCK_STREAM
+func tryPort(port apijail.Port, address netip.Addr) (err error) {
+	target := netip.AddrPortFrom(address, uint16(port.HostPort))
+
+	var socket io.Closer
 	if port.Network() == "udp" {
-		kind = unix.SOCK_DGRAM
+		socket, err = net.ListenUDP("udp4", net.UDPAddrFromAddrPort(target))
+	} else {
+		socket, err = net.ListenTCP("tcp4", net.TCPAddrFromAddrPort(target))
 	}
 
-	syscall.ForkLock.RLock() // a child that is being started would hold the port for a moment
-	defer syscall.ForkLock.RUnlock()
-
-	socket, err := unix.Socket(unix.AF_INET, kind|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return err
 	}
-	defer unix.Close(socket) //nolint:errcheck // nothing was written
 
-	// This ignores closed connections. On Linux, it would also let two UDP sockets share an address.
-	if kind == unix.SOCK_STREAM || bindsBesideWildcard {
-		if err := unix.SetsockoptInt(socket, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1); err != nil {
-			return err
-		}
-	}
-
-	err = unix.Bind(socket, &unix.SockaddrInet4{Port: port.HostPort, Addr: address.As4()})
-
-	removedMeanwhile := errors.Is(err, unix.EADDRNOTAVAIL) && port.HostIP == ""
-	if err == nil || removedMeanwhile {
-		return nil
-	}
-
-	target := netip.AddrPortFrom(address, uint16(port.HostPort))
-
-	return &net.OpError{Op: "bind", Net: port.Network(), Addr: net.TCPAddrFromAddrPort(target), Err: err}
+	return socket.Close()
 }
