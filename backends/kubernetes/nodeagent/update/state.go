@@ -204,6 +204,7 @@ func (s *state) updating() v1alpha1.NodeRollout {
 // commit makes the attempt the current revision.
 func (s *state) commit(now time.Time, irreversible []string) {
 	a := s.Attempt
+
 	var notes []string
 	if len(a.Skipped) > 0 {
 		notes = append(notes, "skipped checks that failed before the update: "+strings.Join(a.Skipped, ", "))
@@ -218,10 +219,12 @@ func (s *state) commit(now time.Time, irreversible []string) {
 	s.Disruptive = a.Rollout.Disruption.Drains()
 	s.RebootFields = a.RebootFields
 	s.Note = strings.Join(notes, "; ")
+
 	s.LastFailed = false
 	s.lost = nil
 	s.Damage = nil
 	s.Unrecovered = nil
+
 	s.Unproven = a.Unproven
 	s.RanBefore = a.Running
 	s.Irreversible = nodeconfig.Truncate(strings.Join(irreversible, ", "), maxMessage)
