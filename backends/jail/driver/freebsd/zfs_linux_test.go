@@ -211,6 +211,9 @@ func TestDatasets_onARealPool(t *testing.T) {
 		t.Error("the backup of a volume was destroyed")
 	}
 
+	// Nothing is meant to be busy from here on, but zfs-fuse may take its time to release a dataset.
+	d = New(Options{Run: z, Root: "/proc/" + z.pid + "/root", Pool: "tank", waitTimeout: time.Minute}).Datasets
+
 	zfs("create -o mountpoint=none tank/keel/staging")
 	zfs("create tank/keel/staging/killed")
 	is("fill", d.Create(t.Context(), data+"2", 32<<20, func(dir string) error { return os.Mkdir(dir+"/seed", 0o700) }), nil)
