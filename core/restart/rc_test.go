@@ -22,7 +22,7 @@ func TestVerify_rcServiceWithoutAProcess(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer view.Close()
+	t.Cleanup(func() { _ = view.Close() })
 
 	for _, verb := range []string{"onereload", "onerestart"} {
 		var ran []string

@@ -187,7 +187,7 @@ func TestRecipe_keepsTheOperatorsRules(t *testing.T) {
 	h.write("/etc/pf.conf", []byte(`scrub in all
 block log all # by default
 pass on lo0
-pass out
+pass out flags any # also for a connection that is older than the rules
 pass in proto tcp to port 22 flags any
 block in from 198.18.0.2
 `))

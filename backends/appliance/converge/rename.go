@@ -14,17 +14,15 @@ const defaultDestinations = "mydestination = $myhostname, localhost.$mydomain, l
 
 var (
 	hostToken     = regexp.MustCompile(`[\w.${}()-]+`)
-	myHostname    = postfixSetting("myhostname")
-	myDestination = postfixSetting("mydestination")
-	myDomain      = postfixSetting("mydomain")
+	myHostname    = regexp.MustCompile(`(?m)^myhostname` + postfixValue)
+	myDestination = regexp.MustCompile(`(?m)^mydestination` + postfixValue)
+	myDomain      = regexp.MustCompile(`(?m)^mydomain` + postfixValue)
 	// uncommented matches the lines that are not comments.
 	uncommented = regexp.MustCompile(`(?m)^[ \t]*[^#\s].*$`)
 )
 
-// postfixSetting matches a setting with its continuation lines, between which there may be comments.
-func postfixSetting(name string) *regexp.Regexp {
-	return regexp.MustCompile(`(?m)^` + name + `[ \t]*=.*(?:(?:\n[ \t]*(?:#.*)?)*\n[ \t]+[^#\s].*)*`)
-}
+// postfixValue matches the rest of a setting with its continuation lines, between which there may be comments.
+const postfixValue = `[ \t]*=.*(?:(?:\n[ \t]*(?:#.*)?)*\n[ \t]+[^#\s].*)*`
 
 // A renaming replaces the exact old name and the exact old FQDN of a host. Other names that begin
 // with the old one, such as a mail domain, are not the host's.
