@@ -23,7 +23,7 @@ func Pkg() Manager {
 type pkg struct{}
 
 const (
-	// pkgProgram does not exist on a new system, which only has a stub that offers to install it.
+	// pkgProgram does not exist on a new system, which only has the bootstrapper of pkg(7).
 	pkgProgram  = "/usr/local/sbin/pkg"
 	pkgDatabase = "/var/db/pkg/local.sqlite"
 )
@@ -143,7 +143,7 @@ func (p pkg) Owned(ctx context.Context, req handler.Request, files []string) (ow
 func (p pkg) Do(ctx context.Context, c handler.Call, change Change) error {
 	switch change.Action {
 	case Refresh:
-		// The stub of the base system installs pkg first, if necessary.
+		// The bootstrapper of the base system installs pkg first, if necessary.
 		_, err := c.Run.Run(ctx, command.Cmd{Argv: []string{"pkg", "update"}, Env: []string{"ASSUME_ALWAYS_YES=yes"}})
 		return err
 	case Install:

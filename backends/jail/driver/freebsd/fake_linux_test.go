@@ -296,7 +296,9 @@ func (h *fakeHost) jail(args ...string) response {
 			if i.vnet == args[1] && h.linger {
 				i.vnet = "dying"
 			} else if i.vnet == args[1] {
-				i.vnet, i.inet, i.router = "", nil, ""
+				i.vnet = ""
+				i.inet = nil
+				i.router = ""
 			}
 		}
 		delete(h.jails, args[1])
