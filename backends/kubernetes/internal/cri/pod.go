@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/grpc/codes"
+	grpcstatus "google.golang.org/grpc/status"
 	runtimev1 "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/tlspu/keel/core/wait"
@@ -26,54 +28,67 @@ const (
 
 	removalTimeout = 10 * time.Second
 
-	// The kubelet looks for unknown pods every two seconds, so most sandboxes get older than
-	// minSandboxAge. A busy node only makes it slower.
-	minSandboxAge   = 500 * time.Millisecond
+	// A sandbox has proved itself at minSandboxAge. That cannot be much more, because the kubelet looks
+	// for unknown pods every two seconds. A busy node only makes the kubelet slower.
+	minSandboxAge   = time.Second
 	sandboxAttempts = 5
+
+	containerAttempts = 3
+	pollInterval      = 50 * time.Millisecond
 )
 
 // errStopped means that the kubelet was faster than the check, or that the sandbox has exited by itself.
 var errStopped = errors.New("the pod has stopped")
 
-// StartPod starts a pod on the host's network, runs a container in it, and removes it.
+// StartPod checks that the runtime runs a container in a new pod on the host's network, and that such a
+// pod stays. It removes the pods.
 //
 // The container is keel version from the image of an agent, which every node has. It is left out
 // if no agent runs in a pod, or if the kubelet keeps stopping the pod first.
 func (r Runtime) StartPod(ctx context.Context) error {
 	return r.call(func(client runtimev1.RuntimeServiceClient) error {
-		image, err := agentImage(ctx, client)
-		if err != nil {
+		if err := checkContainerRuns(ctx, client); err != nil {
 			return err
 		}
 
-		if image == "" {
-			return checkSandboxStays(ctx, client)
-		}
-
-		for range 3 {
-			err := withPod(ctx, client, runtimev1.NamespaceMode_NODE, func(p pod) error {
-				return p.runContainer(ctx, image)
-			})
-			if !errors.Is(err, errStopped) {
-				return err
-			}
-		}
-
+		// A sandbox that is about to exit can still run a container.
 		return checkSandboxStays(ctx, client)
 	})
 }
 
-// checkSandboxStays tells a sandbox that exits by itself from one that the kubelet stops.
-func checkSandboxStays(ctx context.Context, client runtimev1.RuntimeServiceClient) error {
-	for range sandboxAttempts {
-		err := withPod(ctx, client, runtimev1.NamespaceMode_NODE, func(p pod) error {
-			if err := wait.Sleep(ctx, minSandboxAge); err != nil {
-				return err
-			}
+func checkContainerRuns(ctx context.Context, client runtimev1.RuntimeServiceClient) error {
+	image, err := agentImage(ctx, client)
+	if err != nil || image == "" {
+		return err
+	}
 
-			return p.checkRunning(ctx)
+	for range containerAttempts {
+		err := withPod(ctx, client, runtimev1.NamespaceMode_NODE, func(p pod) error {
+			return p.runContainer(ctx, image)
 		})
 		if !errors.Is(err, errStopped) {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// checkSandboxStays tells a sandbox that exits by itself from one that the kubelet stops.
+func checkSandboxStays(ctx context.Context, client runtimev1.RuntimeServiceClient) error {
+	// An attempt ends as soon as its sandbox has stopped. So the next one has all the time until the
+	// kubelet looks again.
+	watch := wait.Poll{Interval: pollInterval, Timeout: minSandboxAge}
+
+	for range sandboxAttempts {
+		err := withPod(ctx, client, runtimev1.NamespaceMode_NODE, func(p pod) error {
+			return watch.Until(ctx, func() (bool, error) { return false, p.checkRunning(ctx) })
+		})
+
+		switch {
+		case errors.Is(err, wait.ErrTimeout):
+			return nil
+		case !errors.Is(err, errStopped):
 			return err
 		}
 	}
@@ -239,7 +254,11 @@ func (p pod) remove(ctx context.Context) {
 // checkRunning returns errStopped if the sandbox no longer runs.
 func (p pod) checkRunning(ctx context.Context) error {
 	response, err := p.client.PodSandboxStatus(ctx, &runtimev1.PodSandboxStatusRequest{PodSandboxId: p.id})
-	if err == nil && response.GetStatus().GetState() != runtimev1.PodSandboxState_SANDBOX_READY {
+
+	collected := grpcstatus.Code(err) == codes.NotFound
+	exited := err == nil && response.GetStatus().GetState() != runtimev1.PodSandboxState_SANDBOX_READY
+
+	if collected || exited {
 		return errStopped
 	}
 
@@ -288,7 +307,7 @@ func (p pod) startAndAwait(ctx context.Context, image string) error {
 		return err
 	}
 
-	return wait.Poll{Interval: 50 * time.Millisecond}.Until(ctx, func() (bool, error) {
+	return wait.Poll{Interval: pollInterval}.Until(ctx, func() (bool, error) {
 		response, err := p.client.ContainerStatus(ctx, &runtimev1.ContainerStatusRequest{ContainerId: id})
 		status := response.GetStatus()
 

@@ -126,18 +126,21 @@ func TestStartPod(t *testing.T) {
 }
 
 func TestStartPod_sandboxExits(t *testing.T) {
-	fake := &fakeRuntime{
-		exitCode:     137,
-		sandboxState: v1.PodSandboxState_SANDBOX_NOTREADY,
-		agentNetwork: v1.NamespaceMode_NODE,
-	}
-	runtime, stop := fake.serve(t)
+	// The container is killed with its sandbox, or ends before it.
+	for _, exitCode := range []int32{137, 0} {
+		fake := &fakeRuntime{
+			exitCode:     exitCode,
+			sandboxState: v1.PodSandboxState_SANDBOX_NOTREADY,
+			agentNetwork: v1.NamespaceMode_NODE,
+		}
+		runtime, stop := fake.serve(t)
 
-	err := runtime.StartPod(t.Context())
-	stop()
+		err := runtime.StartPod(t.Context())
+		stop()
 
-	if !strings.Contains(fmt.Sprint(err), "sandbox exits at once") || fake.sandboxes != 0 {
-		t.Errorf("got %v, and %d sandboxes left", err, fake.sandboxes)
+		if !strings.Contains(fmt.Sprint(err), "sandbox exits at once") || fake.sandboxes != 0 {
+			t.Errorf("exit code %d: got %v, and %d sandboxes left", exitCode, err, fake.sandboxes)
+		}
 	}
 }
 

@@ -189,6 +189,11 @@ func TestNodeBaseline_checkConditions(t *testing.T) {
 		{condition: "ReadonlyFilesystem", status: "True", wantErr: true},
 		{condition: "NetworkingReady", status: "True"},
 		{condition: "NetworkingReady", status: "False", wantErr: true},
+		{condition: "StorageNotReady", status: "True", wantErr: true},
+		{condition: "NetworkUnavailable", status: "True", wantErr: true},
+		{condition: "CalicoIsUp", status: "True"},
+		{condition: "SysctlChanged", status: "True"},
+		{condition: "DeprecatedUsingV1Alpha2Cri", status: "True"},
 	}
 
 	for _, test := range tests {

@@ -281,15 +281,35 @@ func isProblem(c corev1.NodeCondition) bool {
 	name := string(c.Type)
 
 	switch {
-	case c.Type == corev1.NodeReady:
+	case c.Type == corev1.NodeReady, isNotice(name):
 		return false
-	case strings.HasSuffix(name, "NotReady"):
-		return c.Status == corev1.ConditionTrue
-	case strings.HasSuffix(name, "Ready"), strings.HasSuffix(name, "Healthy"), name == "EtcdIsVoter":
+	case isNamedForHealth(name):
 		return c.Status == corev1.ConditionFalse
 	default:
 		return c.Status == corev1.ConditionTrue
 	}
+}
+
+// isNotice reports whether a condition says nothing about health. GKE sets SysctlChanged after any
+// change of a sysctl, and AKS announces maintenance with VMEventScheduled.
+func isNotice(condition string) bool {
+	switch condition {
+	case "SysctlChanged", "Swap", "VMEventScheduled":
+		return true
+	default:
+		return strings.HasPrefix(condition, "Deprecated")
+	}
+}
+
+// isNamedForHealth reports whether a condition is true while all is well.
+func isNamedForHealth(condition string) bool {
+	for _, good := range []string{"Ready", "Healthy", "Available", "IsUp", "IsVoter"} {
+		if subject, ok := strings.CutSuffix(condition, good); ok {
+			return !strings.HasSuffix(subject, "Not")
+		}
+	}
+
+	return false
 }
 
 // leaseCheck notices a silent kubelet long before its Node turns NotReady.
