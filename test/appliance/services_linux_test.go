@@ -49,11 +49,16 @@ func TestMail_survivesARenameAndANewAlias(t *testing.T) {
 	h.must(h.observer.AwaitRelayed(t.Context(), "ops@example.org", subject))
 	h.expect("cat /etc/mailname; hostname -f; getent hosts acme.prod.example.org", 0, "acme.example\nweb1.corp.example\n")
 
-	h.expect("postconf -e default_transport=error; keel diff", 14, "ops@example.org, which bounces")
+	h.expect("postconf -e default_transport=error; keel diff", 14, "ops@example.org, which gets no mail")
 	h.expect("postconf -e default_transport=smtp", 0)
 
+	h.expect(`echo 'root sales' >/etc/postfix/virtual; postmap /etc/postfix/virtual
+postconf -e virtual_alias_maps=hash:/etc/postfix/virtual; keel diff`, 14, "ops@example.org, which gets no mail")
+	h.expect("echo 'info sales' >/etc/postfix/virtual; postmap /etc/postfix/virtual; keel diff", 0)
+	h.expect("postconf -X virtual_alias_maps", 0)
+
 	h.declare("security: {alerts: nobody-here@acme.example}")
-	h.expect(apply, 16, "would bounce")
+	h.expect(apply, 16, "would not arrive")
 
 	h.declare("security: {alerts: skip}")
 	h.converge()
@@ -147,6 +152,13 @@ func TestFirewall_survivesOtherPrograms(t *testing.T) {
 		t.Error("port 8080 is open")
 	}
 
+	// systemd applies these to the unit too.
+	for _, dir := range []string{"/etc/systemd/system/keel-.service.d", "/etc/systemd/system/service.d"} {
+		h.expect(`mkdir -p `+dir+`; printf '[Service]\nTimeoutStopSec=9\n' >`+dir+`/site.conf; keel diff`, 0)
+		h.expect(`printf '[Unit]\nConditionPathExists=/no\n' >`+dir+`/site.conf; keel diff`, 14, "site.conf overrides")
+		h.expect("rm -r "+dir, 0)
+	}
+
 	h.expect("keel spec undo; nft list tables", 0, "table inet site")
 
 	conn, err := h.observer.Dial(t.Context(), 8080)
@@ -198,6 +210,11 @@ func TestUndo_protectsLaterChanges(t *testing.T) {
 		"restored /etc/hosts, and kept the lines", "kept /home/ops", "not restored: /etc/timezone has changed since")
 	h.expect("hostname -f; getent hosts backup; id dana; ! id ops; pwck -qr || test $? = 2", 0, "acme.corp.example")
 	h.expect("keel spec undo --force; keel spec undo", 0, "restored /etc/timezone", "nothing to undo")
+
+	// The kernel's name follows its file.
+	h.declare("instance: {hostname: web2}")
+	h.expect(apply+"; echo web3 >/etc/hostname; hostname web3; keel spec undo", 16, "/etc/hostname has changed")
+	h.expect("hostname", 0, "web3")
 
 	// The account files are restored together or not at all.
 	h.declare("users: {eve: {shell: /bin/sh}}")

@@ -30,6 +30,7 @@ import (
 
 	_ "github.com/tlspu/keel/backends/jail/agent" // so that a change invalidates cached results
 	_ "github.com/tlspu/keel/backends/jail/client"
+	"github.com/tlspu/keel/core/wait"
 	"github.com/tlspu/keel/test/machine"
 	"github.com/tlspu/keel/test/parts"
 )
@@ -101,6 +102,18 @@ func (h host) eventually(script string) {
 		}
 	}
 	h.sh(script)
+}
+
+// shutDown powers the host off cleanly. No command of ours may run meanwhile: systemd suspends all
+// processes, and nsenter then suspends itself for good.
+func (h host) shutDown() {
+	h.Helper()
+	h.sh("systemd-run --on-active=2 --timer-property=AccuracySec=100ms systemctl poweroff")
+
+	h.must(wait.Poll{Interval: 200 * time.Millisecond, Timeout: 2 * time.Minute}.Until(h.Context(), func() (bool, error) {
+		_, err := os.Stat(h.Root())
+		return err != nil, nil
+	}))
 }
 
 func (h host) must(err error) {

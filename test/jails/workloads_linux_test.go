@@ -55,7 +55,7 @@ func TestWorkloads(t *testing.T) {
 
 	// A clean shutdown waits for a workload that is slow to stop.
 	node.sh(node.declare("slow", "trap 'sleep 2; echo stopped gracefully; exit' TERM; touch /up; sleep 1d & wait", "readinessProbe: {exec: {command: [test, -e, /up]}, timeoutSeconds: 9}") + " --wait")
-	_, _ = node.try("systemctl poweroff; exec sleep 120") // the command dies with the host
+	node.shutDown()
 	node.must(node.Reboot(t.Context()))
 	node.eventually(hasRow)
 	node.prints("keel logs slow; keel delete jail/slow --wait", "stopped gracefully")

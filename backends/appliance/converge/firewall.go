@@ -75,8 +75,8 @@ func planFirewallUnits(ctx context.Context, p *plan) {
 	p.claim(firewall.UnitFile, firewall.UnitHeader)
 	p.claim(firewall.DropInFile, firewall.UnitHeader)
 
-	if overrides, _ := p.host.Glob(firewall.UnitFile + ".d/*.conf"); len(overrides) > 0 {
-		p.fail(fmt.Errorf("%s overrides the unit that loads the ruleset: remove it", overrides[0]))
+	if override, _ := firewall.UnitOverride(p.host); override != "" {
+		p.fail(fmt.Errorf("%s overrides the unit that loads the ruleset: remove it", override))
 	}
 
 	p.write(ctx, firewall.UnitFile, firewall.Unit, "0644")

@@ -12,6 +12,8 @@ import (
 	"github.com/tlspu/keel/backends/appliance/observe"
 	"github.com/tlspu/keel/backends/appliance/observe/network"
 	"github.com/tlspu/keel/backends/appliance/observe/system"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/host"
 )
 
 const (
@@ -44,25 +46,32 @@ func planHostname(ctx context.Context, p *plan) error {
 	}
 
 	if p.host.Live && p.drifted() {
-		step := p.command("set the kernel host name", defaultTimeout, "hostname", name)
-		if running := conf.FirstWord(p.host.ReadFile(system.KernelHostname).Text); running != "" {
-			step = p.undoneBy(step, "hostname", "--", running)
-		}
-
-		p.changes = append(p.changes, step)
+		p.changes = append(p.changes, setKernelHostname(p, old, name))
 	}
 
 	if p.host.Booted() && p.exists(postfixConf) && p.exists("/usr/sbin/postfix") {
-		const verb = "try-reload-or-restart"
-		p.reloads = append(p.reloads, p.undoneLastBy(
-			p.systemctl(verb, "postfix.service"),
-			"systemctl",
-			verb,
-			"postfix.service",
-		))
+		reload := []string{"systemctl", "try-reload-or-restart", "postfix.service"}
+
+		// An undo repeats it last, once the kernel has its name again.
+		undo := host.UndoRecord{Command: reload, Deferred: true, Repeat: true}
+		p.reloads = append(p.reloads, p.recording(p.systemctl(reload[1], reload[2]), undo))
 	}
 
 	return nil
+}
+
+// setKernelHostname returns the step that renames the running host, whose file had the name old.
+func setKernelHostname(p *plan, old, name string) drift.Step {
+	step := p.command("set the kernel host name", defaultTimeout, "hostname", name)
+
+	switch running := conf.FirstWord(p.host.ReadFile(system.KernelHostname).Text); running {
+	case "":
+		return step
+	case old: // an undo leaves a later edit of the file alone, and the kernel must still agree with it
+		return p.undoneLastBy(step, "hostname", "-F", hostnameFile)
+	default:
+		return p.undoneBy(step, "hostname", "--", running)
+	}
 }
 
 // setHostname returns the text of /etc/hostname with another name, and the same comments.

@@ -139,7 +139,7 @@ func checkAlertAddress(ctx context.Context, p *plan, address string) error {
 	case problem != nil:
 		return errors.New(problem.Reason)
 	case reason != "":
-		return fmt.Errorf("mail to %s would bounce: %s", address, reason)
+		return fmt.Errorf("mail to %s would not arrive: %s", address, reason)
 	}
 
 	return nil

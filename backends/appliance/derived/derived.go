@@ -205,11 +205,11 @@ func firewallPersistent(_ context.Context, h observe.Host, _ *manifest.Selection
 		c.observed = false
 	}
 
-	overrides, problem := h.Glob(firewall.UnitFile + ".d/*.conf")
+	override, problem := firewall.UnitOverride(h)
 	if problem != nil {
 		c.observed = *problem
-	} else if len(overrides) > 0 {
-		c.observed = "a unit that " + h.DisplayPath(overrides[0]) + " overrides"
+	} else if override != "" {
+		c.observed = "a unit that " + h.DisplayPath(override) + " overrides"
 	}
 
 	return c

@@ -24,7 +24,9 @@ var (
 	// dockerBridge matches bridges whose guests use neither DNS nor DHCP of the host.
 	dockerBridge = regexp.MustCompile(`^(docker[0-9]+|docker_gwbridge|br-[0-9a-f]{12})$`)
 	deviceName   = regexp.MustCompile(`^[\w.-]+$`)
-	trailingPort = regexp.MustCompile(`^(?:\[.*\]:|[^:]*:)?([0-9]+)$`)
+	// disablingSetting matches what can keep a unit from running its command.
+	disablingSetting = regexp.MustCompile(`(?m)^\s*(Condition|Assert|Exec|PrivateNetwork|User\s*=)`)
+	trailingPort     = regexp.MustCompile(`^(?:\[.*\]:|[^:]*:)?([0-9]+)$`)
 )
 
 const sysfs = "/sys/class/net/"
@@ -60,6 +62,34 @@ func Desired(h observe.Host, s *manifest.Selection) (r Ruleset, warnings []strin
 	r, warnings = Render(h.Spec, s, bridges)
 
 	return r, warnings, nil
+}
+
+// UnitOverride returns a drop-in that may keep the unit from loading the ruleset, or "". systemd.unit(5)
+// lists the directories. Distributions put harmless settings in those that several units share.
+func UnitOverride(h observe.Host) (string, *drift.Unknown) {
+	own := path.Base(UnitFile) + ".d"
+
+	for _, base := range []string{"/etc", "/usr/local/lib", "/usr/lib"} {
+		for _, dir := range []string{own, "keel-.service.d", "service.d"} {
+			files, problem := h.Glob(path.Join(base, "systemd/system", dir, "*.conf"))
+			if problem != nil {
+				return "", problem
+			}
+
+			for _, name := range files {
+				file := h.ReadFile(name)
+
+				switch {
+				case dir == own, disablingSetting.MatchString(file.Text):
+					return name, nil
+				case file.Failed() && h.ResolveLinks(name) != "/dev/null":
+					return "", file.Problem
+				}
+			}
+		}
+	}
+
+	return "", nil
 }
 
 // servesGuests reports whether a DNS or DHCP server listens on another address than loopback.

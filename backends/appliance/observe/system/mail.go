@@ -2,6 +2,7 @@ package system
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -26,7 +27,8 @@ func Undeliverable(ctx context.Context, h observe.Host, address string) (string,
 		return "", problem
 	}
 
-	out := h.Query(ctx, "postconf", "-x", "alias_maps", "default_transport", "mydestination", "transport_maps",
+	out := h.Query(ctx, "postconf", "-x",
+		"alias_maps", "default_transport", "mydestination", "myorigin", "transport_maps",
 		"virtual_alias_maps", "virtual_mailbox_domains", "luser_relay", "mailbox_transport", "fallback_transport")
 	if !out.OK() {
 		return "", out.Problem
@@ -48,12 +50,17 @@ func Undeliverable(ctx context.Context, h observe.Host, address string) (string,
 		}
 	}
 
+	if reason, problem := bypassesAliases(ctx, h, settings, address); reason != "" || problem != nil {
+		return reason, problem
+	}
+
 	transport := settings["default_transport"]
-	destinations := conf.Words(strings.ReplaceAll(strings.ToLower(settings["mydestination"]), ",", " "))
+	destinations := postfixList(strings.ToLower(settings["mydestination"]))
 
 	delete(settings, "alias_maps")
 	delete(settings, "default_transport")
 	delete(settings, "mydestination")
+	delete(settings, "myorigin")
 
 	if len(settings) > 0 {
 		return "", nil // a table may route the address
@@ -74,6 +81,53 @@ func Undeliverable(ctx context.Context, h observe.Host, address string) (string,
 	return "", nil
 }
 
+// bypassesAliases returns why root's mail reaches neither its alias nor address, or "". Postfix asks
+// virtual_alias_maps first: see TABLE SEARCH ORDER in virtual(5).
+func bypassesAliases(
+	ctx context.Context,
+	h observe.Host,
+	settings map[string]string,
+	address string,
+) (string, *drift.Unknown) {
+	tables := postfixList(settings["virtual_alias_maps"])
+	if len(tables) == 0 {
+		return "", nil
+	}
+
+	origin := settings["myorigin"]
+	if strings.HasPrefix(origin, "/") { // an extension of Debian
+		origin = conf.FirstWord(h.ReadFile(origin).Text)
+	}
+
+	for _, key := range []string{"root@" + origin, "root", "@" + origin} {
+		out := h.Query(ctx, append([]string{"postmap", "-q", key}, tables...)...)
+
+		switch {
+		case out.OK():
+		case out.Problem.Kind == drift.Malformed: // it exits 1 if no table has the key
+			continue
+		default:
+			return "", out.Problem
+		}
+
+		reaches := slices.ContainsFunc(postfixList(out.Text), func(target string) bool {
+			user, _, _ := strings.Cut(target, "@")
+			return user == "root" || strings.EqualFold(target, address)
+		})
+		if reaches {
+			return "", nil
+		}
+
+		return fmt.Sprintf("virtual_alias_maps sends root's mail to %s instead: remove its entry for %s",
+			strings.TrimSpace(out.Text), key), nil
+	}
+
+	return "", nil
+}
+
+// postfixList splits a value at commas and white space.
+func postfixList(value string) []string { return strings.Fields(strings.ReplaceAll(value, ",", " ")) }
+
 // isRecipient reports whether a name may be an alias or a user.
 func isRecipient(h observe.Host, name string) bool {
 	_, isAlias := conf.ParseAliases(h.ReadFile(AliasesFile).Text)[name]
@@ -90,7 +144,7 @@ func isRecipient(h observe.Host, name string) bool {
 	return err == nil
 }
 
-// deliverableAlerts makes the reading of security.alerts drift if mail to its address bounces.
+// deliverableAlerts makes the reading of security.alerts drift if mail does not reach its address.
 func deliverableAlerts(ctx context.Context, h observe.Host, r observe.Reading) observe.Reading {
 	address, _ := r.Value.(string)
 	if !strings.Contains(address, "@") || strings.Contains(address, ",") {
@@ -102,7 +156,7 @@ func deliverableAlerts(ctx context.Context, h observe.Host, r observe.Reading) o
 	case problem != nil:
 		return r.WithRunning(*problem, "postconf")
 	case reason != "":
-		r = r.WithRunning(address+", which bounces", "postconf")
+		r = r.WithRunning(address+", which gets no mail", "postconf")
 		r.Running.Hint = reason
 	}
 
