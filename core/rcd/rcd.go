@@ -69,7 +69,7 @@ func (c Client) State(ctx context.Context, unit string) (systemd.State, error) {
 		state.ActiveState = "active"
 		state.SubState = NoProcess
 
-	case failed && strings.Contains(exit.Stderr, "unknown directive"):
+	case failed && (strings.Contains(exit.Stderr, "unknown directive") || leavesNoProcess(unit)):
 		state.ActiveState = "active"
 		state.SubState = NoStatus
 
@@ -85,6 +85,10 @@ func (c Client) State(ctx context.Context, unit string) (systemd.State, error) {
 
 	return state, nil
 }
+
+// leavesNoProcess reports whether a script of the base system runs a command to its end at each boot.
+// Its status looks for that command, and so always calls it stopped.
+func leavesNoProcess(unit string) bool { return Name(unit) == "sysctl" || Name(unit) == "iovctl" }
 
 // isStoppedStatus recognises the words of rc.subr, pg_ctl and the script of pf. Any other failure
 // of a script says nothing about its service.

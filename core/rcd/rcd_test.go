@@ -76,6 +76,16 @@ func TestState(t *testing.T) {
 	}
 }
 
+func TestState_sysctlIsNeverStopped(t *testing.T) {
+	host := command.RunnerFunc(func(_ context.Context, c command.Cmd) ([]byte, error) {
+		return []byte("sysctl is not running.\n"), &command.ExitError{Cmd: c, Code: 1}
+	})
+
+	if got, err := (Client{Run: host}).State(t.Context(), "sysctl"); err != nil || got.Down() {
+		t.Errorf("got %+v, %v", got, err)
+	}
+}
+
 func TestDo_keepsTheRulesOfPFIfTheNewOnesAreInvalid(t *testing.T) {
 	for _, verb := range []string{"start", "restart"} {
 		host := command.RunnerFunc(func(_ context.Context, c command.Cmd) ([]byte, error) {

@@ -101,6 +101,14 @@ func TestNodeConfig_reloadsAndRestartsPF(t *testing.T) {
 	h.prints("pfctl -s rules", "198.18.0.7")
 }
 
+func TestNodeConfig_reloadsSysctls(t *testing.T) {
+	h := hosts(t, 1)[0]
+	h.afterwards("rm -f /etc/sysctl.conf.local; sysctl net.inet.ip.ttl=64")
+
+	h.converge(`reload: [sysctl], type: file, params: {path: /etc/sysctl.conf.local, content: "net.inet.ip.ttl=65\n"}`)
+	h.prints("sysctl -n net.inet.ip.ttl", "65")
+}
+
 func TestNodeConfig_accounts(t *testing.T) {
 	h := hosts(t, 1)[0]
 	h.afterwards("pw userdel -n deploy || :; pw userdel -n worker || :; pw groupdel -n builders || :; rm -rf /home/deploy")

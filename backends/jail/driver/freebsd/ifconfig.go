@@ -47,6 +47,12 @@ func parseInterfaces(out string) (map[string]*iface, error) {
 				return nil, fmt.Errorf("list interfaces: ifconfig prints %q", line)
 			}
 
+			// It can also imitate a header there, and pose as an interface of the host.
+			if all[name] != nil {
+				return nil, fmt.Errorf("list interfaces: ifconfig prints %s twice, so a description imitates it: "+
+					"find the epair of a removed jail with ifconfig -l, and destroy it", name)
+			}
+
 			i = &iface{name: name, up: slices.Contains(parseFlags(f[1]), "UP"), members: map[string][]string{}}
 			all[name] = i
 			continue

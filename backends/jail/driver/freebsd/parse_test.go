@@ -167,7 +167,9 @@ func TestParseInterfaces(t *testing.T) {
 	if _, ok := parseMark(keel0.description); ok {
 		t.Error("the bridge of somebody else is Keel's")
 	}
-	for _, bad := range []string{"\tinet 10.0.0.1\n", "ifconfig: x\n"} {
+	const imitated = "em0: flags=1<UP>\nkl0b: flags=0<>\n\tdescription: x\nem0: flags=1<UP>\n\tdescription: keel kl1 a 02:00:5e:00:54:01\n"
+
+	for _, bad := range []string{"\tinet 10.0.0.1\n", "ifconfig: x\n", imitated} {
 		if _, err := parseInterfaces(bad); err == nil {
 			t.Errorf("%q is read", bad)
 		}
