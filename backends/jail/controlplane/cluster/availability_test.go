@@ -46,8 +46,11 @@ type observer struct {
 	failing map[[2]string]int // seconds, by client and service
 }
 
-// watch lets time pass. It fails if requests fail for longer than allowed although a replica works.
-func (o observer) watch(seconds, allowed int, clients func(*simulatedHost) bool) error {
+// An excuse reports whether a client's requests to a service may fail for good.
+type excuse func(client *simulatedHost, service string) bool
+
+// watch lets time pass. It fails if requests fail for longer than allowed without an excuse.
+func (o observer) watch(seconds, allowed int, excused excuse) error {
 	for range seconds {
 		o.run(1)
 
@@ -55,8 +58,7 @@ func (o observer) watch(seconds, allowed int, clients func(*simulatedHost) bool)
 			for _, service := range []string{"web", "db"} {
 				key := [2]string{client.name, service}
 
-				excused := !clients(client) || !o.findable(service)
-				if excused || o.request(client, service) {
+				if o.request(client, service) || excused(client, service) {
 					delete(o.failing, key)
 					continue
 				}
@@ -110,7 +112,7 @@ func TestSoakAvailability(t *testing.T) {
 
 // silentFaults are those of the control plane and of agents. They must fail no request.
 func (o observer) silentFaults(random *rand.Rand) error {
-	everyHost := func(*simulatedHost) bool { return true }
+	never := func(*simulatedHost, string) bool { return false }
 
 	for range 10 {
 		h := o.hosts[random.IntN(len(o.hosts))]
@@ -130,7 +132,7 @@ func (o observer) silentFaults(random *rand.Rand) error {
 			h.setAgent(true)
 		}
 
-		if err := o.watch(1+random.IntN(5), 0, everyHost); err != nil {
+		if err := o.watch(1+random.IntN(5), 0, never); err != nil {
 			return err
 		}
 	}
@@ -143,7 +145,7 @@ func (o observer) allFaults(random *rand.Rand, replicas int) error {
 	versions := []string{"v1", "v2", neverReady, exitsLater, exitsAtOnce, unpullable, rejected}
 
 	// A host that is cut off cannot learn where an operator has moved a service.
-	informed := func(h *simulatedHost) bool { return !h.cut }
+	hopeless := func(client *simulatedHost, service string) bool { return client.cut || !o.findable(service) }
 
 	for range 10 {
 		h := o.hosts[random.IntN(len(o.hosts))]
@@ -167,7 +169,7 @@ func (o observer) allFaults(random *rand.Rand, replicas int) error {
 			h.setPower(true)
 		}
 
-		if err := o.watch(1+random.IntN(8), recoveryTime, informed); err != nil {
+		if err := o.watch(1+random.IntN(8), recoveryTime, hopeless); err != nil {
 			return err
 		}
 	}

@@ -264,9 +264,25 @@ func (s *simulation) working(service string, images ...string) (count int) {
 func (s *simulation) findable(service string) bool {
 	for _, h := range s.hosts {
 		for name, p := range h.machine.processes {
-			if strings.HasPrefix(name, service+"-") && p.works() && p.announced {
+			if strings.HasPrefix(name, service+"-") && p.works() && p.announced && !s.dismissed(h, name) {
 				return true
 			}
+		}
+	}
+
+	return false
+}
+
+// dismissed reports whether a host was told to stop its copy of a jail. If it fell silent before it
+// heard that, the copy runs on, but nobody can know.
+func (s *simulation) dismissed(h *simulatedHost, jail string) bool {
+	if !h.cut {
+		return false
+	}
+
+	for _, event := range slices.Backward(s.Events().List()) {
+		if event.Object == "jail/"+jail && strings.Contains(event.Message, h.name) {
+			return event.Reason == "CopyStopped"
 		}
 	}
 

@@ -252,7 +252,7 @@ func forEachHistory(t *testing.T, sample uint64, history func(*simulation, *rand
 		t.Run(fmt.Sprint(first), func(t *testing.T) {
 			for seed := first; seed < min(first+batch, histories); seed++ {
 				if err := history(initial.clone(), rand.New(rand.NewPCG(seed, 0))); err != nil {
-					t.Fatalf("seed %d: %v", seed, err)
+					t.Errorf("seed %d: %v", seed, err)
 				}
 			}
 		})
