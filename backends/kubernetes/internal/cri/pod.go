@@ -28,11 +28,6 @@ const (
 
 	removalTimeout = 10 * time.Second
 
-	// A sandbox has proved itself at minSandboxAge. That cannot be much more, because the kubelet looks
-	// for unknown pods every two seconds. A busy node only makes the kubelet slower.
-	minSandboxAge   = time.Second
-	sandboxAttempts = 5
-
 	containerAttempts = 3
 	pollInterval      = 50 * time.Millisecond
 )
@@ -52,7 +47,7 @@ func (r Runtime) StartPod(ctx context.Context) error {
 		}
 
 		// A sandbox that is about to exit can still run a container.
-		return checkSandboxStays(ctx, client)
+		return r.checkSandboxStays(ctx, client)
 	})
 }
 
@@ -72,28 +67,6 @@ func checkContainerRuns(ctx context.Context, client runtimev1.RuntimeServiceClie
 	}
 
 	return nil
-}
-
-// checkSandboxStays tells a sandbox that exits by itself from one that the kubelet stops.
-func checkSandboxStays(ctx context.Context, client runtimev1.RuntimeServiceClient) error {
-	// An attempt ends as soon as its sandbox has stopped. So the next one has all the time until the
-	// kubelet looks again.
-	watch := wait.Poll{Interval: pollInterval, Timeout: minSandboxAge}
-
-	for range sandboxAttempts {
-		err := withPod(ctx, client, runtimev1.NamespaceMode_NODE, func(p pod) error {
-			return watch.Until(ctx, func() (bool, error) { return false, p.checkRunning(ctx) })
-		})
-
-		switch {
-		case errors.Is(err, wait.ErrTimeout):
-			return nil
-		case !errors.Is(err, errStopped):
-			return err
-		}
-	}
-
-	return errors.New("its sandbox exits at once: check the runtime's sandbox image")
 }
 
 // StartNetworkedPod starts a pod with a network of its own, and removes it. Network plugins that

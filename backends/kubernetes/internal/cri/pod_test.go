@@ -20,7 +20,10 @@ type fakeRuntime struct {
 	// sandboxState is that of all sandboxes, and agentNetwork the network of the pod with an agent's labels.
 	sandboxState v1.PodSandboxState
 	agentNetwork v1.NamespaceMode
+	// lifetime, if set, is how often a sandbox is asked for its status before it exits.
+	lifetime int
 
+	asked     int
 	logPaths  []string
 	sandboxes int
 }
@@ -41,7 +44,12 @@ func (r *fakeRuntime) PodSandboxStatus(context.Context, *v1.PodSandboxStatusRequ
 		Linux: &v1.LinuxPodSandboxStatus{Namespaces: namespaces},
 	}
 
-	return &v1.PodSandboxStatusResponse{Status: status}, nil
+	r.asked++
+	if r.lifetime > 0 && r.asked > r.lifetime {
+		status.State = v1.PodSandboxState_SANDBOX_NOTREADY
+	}
+
+	return &v1.PodSandboxStatusResponse{Status: status, Info: map[string]string{"info": `{"pid": 7}`}}, nil
 }
 
 func (*fakeRuntime) ListContainers(context.Context, *v1.ListContainersRequest) (*v1.ListContainersResponse, error) {
@@ -140,6 +148,28 @@ func TestStartPod_sandboxExits(t *testing.T) {
 
 		if !strings.Contains(fmt.Sprint(err), "sandbox exits at once") || fake.sandboxes != 0 {
 			t.Errorf("exit code %d: got %v, and %d sandboxes left", exitCode, err, fake.sandboxes)
+		}
+	}
+}
+
+func TestStartPod_sandboxExitsAfterASlowStart(t *testing.T) {
+	for state, want := range map[string]string{"R": "sandbox exits at once", "S": "<nil>"} {
+		fake := &fakeRuntime{agentNetwork: v1.NamespaceMode_POD, lifetime: int(minIdleTime/pollInterval) + 10}
+		runtime, stop := fake.serve(t)
+
+		thread := runtime.Root + "/proc/7/task/9"
+		if err := os.MkdirAll(thread, 0o755); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(thread+"/stat", []byte("9 (a) S) "+state+" 1"), 0o644); err != nil {
+			t.Fatal(err)
+		}
+
+		err := runtime.StartPod(t.Context())
+		stop()
+
+		if !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("state %s: got %v", state, err)
 		}
 	}
 }

@@ -1,0 +1,93 @@
+package cri
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	runtimev1 "k8s.io/cri-api/pkg/apis/runtime/v1"
+
+	"github.com/tlspu/keel/core/wait"
+)
+
+const (
+	// A sandbox has proved itself once it has been idle for minIdleTime. That cannot be much longer,
+	// because the kubelet looks for unknown pods every two seconds. A busy node only makes it slower.
+	minIdleTime     = 750 * time.Millisecond
+	sandboxAttempts = 5
+)
+
+// checkSandboxStays tells a sandbox that exits by itself from one that the kubelet stops.
+func (r Runtime) checkSandboxStays(ctx context.Context, client runtimev1.RuntimeServiceClient) error {
+	for range sandboxAttempts {
+		err := withPod(ctx, client, runtimev1.NamespaceMode_NODE, func(p pod) error { return r.awaitIdle(ctx, p) })
+		if !errors.Is(err, errStopped) {
+			return err
+		}
+	}
+
+	return errors.New("its sandbox exits at once: check the runtime's sandbox image")
+}
+
+// awaitIdle returns once a sandbox has been idle for minIdleTime. Its age would prove nothing: on a
+// busy node, a program can take seconds to start and fail.
+//
+// It returns errStopped as soon as the sandbox has stopped, so that the next attempt has all the time
+// until the kubelet looks again.
+func (r Runtime) awaitIdle(ctx context.Context, p pod) error {
+	pid := p.processID(ctx)
+	watch := wait.Poll{Interval: pollInterval, Timeout: minIdleTime}
+
+	for {
+		err := watch.Until(ctx, func() (bool, error) {
+			// In this order, a process that has just exited does not pass for an idle one.
+			busy := r.isBusy(pid)
+			return busy, p.checkRunning(ctx)
+		})
+
+		switch {
+		case errors.Is(err, wait.ErrTimeout):
+			return nil
+		case err != nil:
+			return err
+		}
+
+		if err := wait.Sleep(ctx, pollInterval); err != nil {
+			return err
+		}
+	}
+}
+
+// processID returns the host's ID of the sandbox's process, or 0. The CRI does not require it, but
+// containerd and CRI-O report it.
+func (p pod) processID(ctx context.Context) int {
+	request := &runtimev1.PodSandboxStatusRequest{PodSandboxId: p.id, Verbose: true}
+	response, _ := p.client.PodSandboxStatus(ctx, request) // checkRunning reports the error
+
+	var info struct {
+		PID int `json:"pid"`
+	}
+
+	_ = json.Unmarshal([]byte(response.GetInfo()["info"]), &info)
+
+	return info.PID
+}
+
+// isBusy reports whether a thread of a process is running, or waits for a CPU or a disk. See the
+// states in proc_pid_stat(5).
+func (r Runtime) isBusy(pid int) bool {
+	threads, _ := filepath.Glob(filepath.Join(r.Root, "proc", strconv.Itoa(pid), "task/*/stat"))
+
+	return slices.ContainsFunc(threads, func(file string) bool {
+		stat, _ := os.ReadFile(file) // the thread may have ended
+		afterName := string(stat)[strings.LastIndex(string(stat), ")")+1:]
+
+		return strings.HasPrefix(afterName, " R") || strings.HasPrefix(afterName, " D")
+	})
+}
