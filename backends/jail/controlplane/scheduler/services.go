@@ -112,14 +112,16 @@ func (d *serviceDraft) extra() *state.Jail {
 // are being replaced, and keeps it until the last of those is ready.
 func (d *serviceDraft) wanted() int {
 	declared := d.service.Document.Spec.Replicas
-	extraIsReady := d.extra() != nil && d.cluster.Ready(d.extra())
+
+	// Also on a silent node, it may be the only one that works.
+	extraMayServe := d.extra() != nil && (d.cluster.Ready(d.extra()) || d.cluster.MayServe(d.extra()))
 
 	for index, replica := range d.service.Replicas {
 		if index >= declared || replica.Node == "" || !replica.Movable() {
 			continue
 		}
 
-		if d.outdated(replica) || (extraIsReady && !d.proven(replica)) {
+		if d.outdated(replica) || (extraMayServe && !d.proven(replica)) {
 			return declared + 1
 		}
 	}
