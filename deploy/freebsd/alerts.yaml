@@ -61,7 +61,7 @@ groups:
   - name: keel-jail-cluster
     rules:
       - alert: KeelClusterHasNoLeader
-        expr: max by (job) (up{job="keel-controlplane"}) unless max by (job) (keel_cluster_leader) == 1
+        expr: max by (job) (up{job="keel-cluster"}) unless max by (job) (keel_cluster_leader) == 1
         for: 2m
         labels: {severity: critical}
         annotations:
