@@ -221,5 +221,20 @@ func TestDefaultTimings(t *testing.T) {
 	exitsLater.template = object{"command": shell("nginx -g 'daemon off;' & sleep 8; exit 4")}
 	o.tryBadVersion(exitsLater)
 	o.tryBadVersion(badVersions()[2])
+	o.tryBadVersion(failsBehindASlowProbe())
 	o.checkRows()
+}
+
+// failsBehindASlowProbe counts as ready for half a minute, because its probe has the default settings.
+func failsBehindASlowProbe() badVersion {
+	return badVersion{
+		name:  "it passes its probe once, and then only returns errors",
+		cause: "no progress .* HTTP status 500",
+		template: object{
+			"command":        shell("(sleep 3; touch /broken) & exec nginx -g 'daemon off;'"),
+			"files":          nginxConfig(`if (-f /broken) { return 500; } return 200 "version-x";`),
+			"readinessProbe": object{"httpGet": object{"path": "/", "port": 80}},
+		},
+		serves: true,
+	}
 }

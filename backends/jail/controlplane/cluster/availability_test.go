@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
@@ -21,6 +22,14 @@ func (s *simulation) deploy(name string, replicas int, image string) {
 	doc, resolved := serviceDoc(name, replicas, image)
 	doc.Spec.MinReadySeconds = new(lifetime)
 	doc.Spec.ProgressDeadlineSeconds = 15
+
+	if image == fitsNoNode {
+		doc.Spec.Template.Resources.CPU = "64"
+	}
+
+	if s.onePerNode {
+		doc.Spec.Template.Ports = []apijail.Port{{HostPort: 80}}
+	}
 
 	must(s.Services().Apply(doc, resolved))
 	s.commit(s.Journal().TakeWrites())

@@ -18,7 +18,12 @@ const (
 	unpullable  = "unpullable"
 	rejected    = "rejected" // by every agent, as a spec with an unknown user is
 
-	lifetime = 3
+	startsSlowly = "starts-slowly" // and then works
+	fitsNoNode   = "fits-no-node"
+	failsLater   = "fails-later" // after lifetime seconds, and keeps running
+
+	lifetime  = 3
+	startTime = 8 // more than the node timeout
 )
 
 // A machine is what really happens on a simulated host, whatever the control plane believes.
@@ -40,12 +45,27 @@ type process struct {
 	address    netip.Addr
 	age        int // in seconds
 	restarts   int
+	probeLag   int  // for how many seconds it stays ready after it has failed
 	inTouch    int  // for how many seconds it has worked while its host sent heartbeats
 	announced  bool // the control plane has had the time to learn that it works
 }
 
 func (p *process) works() bool {
+	if p.image == startsSlowly {
+		return p.age >= startTime
+	}
+
+	if p.image == failsLater && p.age > lifetime {
+		return false
+	}
+
 	return p.age >= 1 && p.image != neverReady && p.image != exitsAtOnce
+}
+
+func (p *process) ready() bool {
+	unnoticed := p.image == failsLater && p.age > lifetime && p.age <= lifetime+p.probeLag
+
+	return p.works() || unnoticed
 }
 
 // useMachines makes the hosts of a simulation take time to start jails, and fail in several ways.
@@ -125,7 +145,7 @@ func (p *process) status() jailapi.JailStatus {
 	return jailapi.JailStatus{
 		Phase:    jailapi.Running,
 		Running:  true,
-		Ready:    p.works(),
+		Ready:    p.ready(),
 		Restarts: p.restarts,
 		Address:  p.address.String(),
 	}
@@ -203,6 +223,10 @@ func (m *machine) apply(h *simulatedHost, name string, assignment clusterapi.Ass
 	p.generation = assignment.Generation
 	p.image = spec.Image
 	p.restartAt = restartAt
+
+	if probe := spec.ReadinessProbe; probe != nil {
+		p.probeLag = probe.PeriodSeconds * probe.FailureThreshold
+	}
 
 	return ""
 }

@@ -37,6 +37,8 @@ type simulation struct {
 	hosts  []*simulatedHost
 	terms  int
 	clock  time.Time
+
+	onePerNode bool // deploy gives replicas a host port
 }
 
 type simulatedHost struct {

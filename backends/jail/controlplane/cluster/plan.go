@@ -104,6 +104,7 @@ func recordMove(cluster *state.State, old, next *state.Jail) {
 func evict(cluster *state.State, jail *state.Jail) {
 	pending := jail.Next()
 	pending.Node = ""
+	pending.Reason = ""
 	pending.Evictions++
 	cluster.SaveJail(pending)
 

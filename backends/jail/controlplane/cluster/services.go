@@ -167,8 +167,8 @@ func (s Services) status(service *state.Service) clusterapi.Service {
 	}
 
 	complete := status.Updated == declared && len(status.Endpoints) == declared && len(service.Replicas) == declared
-	proven := complete && service.Rollout.State == clusterapi.Complete
-	if status.Message != "" || service.Deleting || !proven {
+	proven := service.Rollout.State == clusterapi.Complete || declared == 0
+	if status.Message != "" || service.Deleting || !complete || !proven {
 		return status
 	}
 

@@ -1,6 +1,7 @@
 package scheduler
 
 import (
+	"maps"
 	"slices"
 
 	"github.com/tlspu/keel/api/clusterapi"
@@ -61,4 +62,19 @@ func (h *host) unassign(jail *state.Jail) {
 	h.removed = append(h.removed, jail.Name())
 	h.free = h.free.Plus(jail.Resources)
 	h.jailCount--
+}
+
+// without returns a host as it would be once a jail is gone.
+func without(h host, jail *state.Jail) host {
+	h.added = slices.Clone(h.added)
+	h.removed = slices.Clone(h.removed)
+	h.unassign(jail)
+
+	node := *h.node
+	node.Report = new(*node.Report)
+	node.Report.Jails = maps.Clone(node.Report.Jails)
+	delete(node.Report.Jails, jail.Name())
+	h.node = &node
+
+	return h
 }

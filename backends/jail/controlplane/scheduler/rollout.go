@@ -55,6 +55,7 @@ func (d *serviceDraft) crash(replica *state.Jail) string {
 	reported := node.Report.Jails[replica.Name()]
 	hadTime := d.snapshot.Now-max(replica.Trial.Since, d.service.Progress) >= d.snapshot.Patience
 	current := node.Alive() && reported.Generation == replica.Generation
+
 	if hadTime && current && state.HasExited(&reported.Status) {
 		return state.DescribeExit(&reported.Status)
 	}
@@ -98,12 +99,15 @@ func (d *serviceDraft) allProven() bool {
 }
 
 // conclude ends the update if its result is known. One that has halted completes too if nothing is
-// left to replace, as when the database of a new service has come up late.
+// left to replace, as when the database of a new service has come up late. Without replicas, a template
+// proves nothing, so its update waits for some.
 func (d *serviceDraft) conclude() {
+	hasReplicas := d.service.Document.Spec.Replicas > 0
+
 	switch {
 	case d.failure != "":
 		d.add(Step{Action: FailUpdate, Name: d.service.Name(), Reason: d.failure, TimedOut: d.timedOut})
-	case d.service.Rollout.State != clusterapi.Complete && !d.service.Deleting && d.allProven():
+	case d.service.Rollout.State != clusterapi.Complete && hasReplicas && d.allProven():
 		d.add(Step{Action: CompleteUpdate, Name: d.service.Name()})
 	}
 }
@@ -152,7 +156,7 @@ func Recheck(snapshot Snapshot, service *state.Service) time.Duration {
 		readySince = max(readySince, replica.Trial.ReadySince)
 	}
 
-	if service.Rollout.State == clusterapi.Complete {
+	if service.Rollout.State == clusterapi.Complete || len(service.Replicas) == 0 {
 		return 0
 	}
 

@@ -114,14 +114,18 @@ func (d *serviceDraft) wanted() int {
 	declared := d.service.Document.Spec.Replicas
 
 	// Also on a silent node, it may be the only one that works.
-	extraMayServe := d.extra() != nil && (d.cluster.Ready(d.extra()) || d.cluster.MayServe(d.extra()))
+	extraCovers := d.extra() != nil && d.canCover(d.extra())
 
-	for index, replica := range d.service.Replicas {
-		if index >= declared || replica.Node == "" || !replica.Movable() {
-			continue
+	for index := range declared {
+		replica := d.service.Replicas[index]
+
+		placed := replica != nil && replica.Node != ""
+		if placed && replica.Movable() && d.outdated(replica) {
+			return declared + 1
 		}
 
-		if d.outdated(replica) || (extraMayServe && !d.proven(replica)) {
+		working := placed && d.proven(replica)
+		if extraCovers && !working {
 			return declared + 1
 		}
 	}
@@ -129,13 +133,73 @@ func (d *serviceDraft) wanted() int {
 	return declared
 }
 
+// canCover reports whether a surplus replica can stand in for the declared ones. It cannot if one of
+// those waits for its room.
+func (d *serviceDraft) canCover(surplus *state.Jail) bool {
+	if !surplus.Movable() || !d.cluster.MayServe(surplus) {
+		return false
+	}
+
+	for index := range d.service.Document.Spec.Replicas {
+		replica := d.service.Replicas[index]
+
+		fitsNowhere := replica != nil && replica.Node == "" && replica.Reason != ""
+		if fitsNowhere {
+			return !d.fitsInPlaceOf(replica, surplus)
+		}
+	}
+
+	return true
+}
+
+// fitsInPlaceOf reports whether stopping another replica would make room for a pending one.
+func (d *serviceDraft) fitsInPlaceOf(pending, other *state.Jail) bool {
+	node := d.cluster.Nodes[other.Node]
+	if node == nil || unschedulable(node) != "" || !node.Understands(pending.Needs) {
+		return false
+	}
+
+	vacated := without(d.host(node), other)
+
+	return misfit(vacated, pending, nil) == ""
+}
+
+// removeSurplus keeps what may be serving until one of the wanted replicas can be relied on.
 func (d *serviceDraft) removeSurplus(wanted int) {
+	needsCover := wanted > 0 && !d.anyReliable(wanted)
+
 	for _, index := range state.SortedKeys(d.service.Replicas) {
 		replica := d.service.Replicas[index]
-		if replica.Deleting || (index >= wanted && d.withdraw(replica)) {
+
+		switch {
+		case replica.Deleting:
+			d.setReplica(index, d.remove(replica))
+		case index < wanted:
+		case needsCover && d.canCover(replica):
+			d.restore(replica)
+		case d.withdraw(replica):
 			d.setReplica(index, d.remove(replica))
 		}
 	}
+}
+
+// anyReliable reports whether one of the wanted replicas is known to work. In a service that has never had
+// a good revision, being ready has to do.
+func (d *serviceDraft) anyReliable(wanted int) bool {
+	neverGood := d.service.LastGood() == 0
+
+	for index := range wanted {
+		replica := d.service.Replicas[index]
+		if replica == nil || !d.cluster.Ready(replica) {
+			continue
+		}
+
+		if neverGood || d.doubt(replica) == 0 {
+			return true
+		}
+	}
+
+	return false
 }
 
 // placeMissing creates replicas, and finds nodes for those that are pending or on a dead node.
@@ -245,15 +309,21 @@ func (d *serviceDraft) withdraw(replica *state.Jail) (canStop bool) {
 // restoreExcept puts the wanted replicas back into rotation, but for one, which may be nil.
 func (d *serviceDraft) restoreExcept(wanted int, except *state.Jail) {
 	for index := range wanted {
-		replica := d.service.Replicas[index]
-		if replica == except || replica.Withdrawn == 0 {
-			continue
+		if replica := d.service.Replicas[index]; replica != except {
+			d.restore(replica)
 		}
-
-		d.add(Step{Action: Restore, Name: replica.Name()})
-
-		restored := *replica
-		restored.Withdrawn = 0
-		d.service.Replicas[index] = &restored
 	}
+}
+
+// restore undoes withdraw.
+func (d *serviceDraft) restore(replica *state.Jail) {
+	if replica.Withdrawn == 0 {
+		return
+	}
+
+	d.add(Step{Action: Restore, Name: replica.Name()})
+
+	restored := *replica
+	restored.Withdrawn = 0
+	d.service.Replicas[replica.Index] = &restored
 }

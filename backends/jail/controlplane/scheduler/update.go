@@ -2,6 +2,7 @@ package scheduler
 
 import (
 	"maps"
+	"math"
 
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
@@ -37,7 +38,7 @@ func (d *serviceDraft) replaceNext(wanted int) {
 	}
 }
 
-// progress gives the turn to a replica that is not ready, if there is one.
+// progress gives the turn to the replica that can be relied on least.
 func (d *serviceDraft) progress(wanted int) (update progress) {
 	for index := range wanted {
 		replica := d.service.Replicas[index]
@@ -49,12 +50,25 @@ func (d *serviceDraft) progress(wanted int) (update progress) {
 			update.halted = true
 		case !d.outdated(replica):
 			update.halted = update.halted || !d.proven(replica)
-		case update.next == nil, d.cluster.Ready(update.next) && !d.cluster.Ready(replica):
+		case update.next == nil, d.doubt(replica) > d.doubt(update.next):
 			update.next = replica
 		}
 	}
 
 	return update
+}
+
+// doubt is 0 for a replica that is known to work, and highest for one that is not ready. Between them are
+// those that are ready but may not stay so: the later their revision, the less it has been tried.
+func (d *serviceDraft) doubt(replica *state.Jail) int {
+	switch {
+	case !d.cluster.Ready(replica):
+		return math.MaxInt
+	case !d.proven(replica):
+		return math.MaxInt - 1
+	default:
+		return d.service.AbandonedRevision(replica)
+	}
 }
 
 // successor returns the replacement of the replica whose turn it is, or nil if that has to stay.

@@ -102,11 +102,15 @@ func (s *State) standbyEndpoints(service *Service) (addresses []netip.AddrPort) 
 
 // MayServe reports whether a replica or one of its copies has been ready, and is not known to have failed.
 func (s *State) MayServe(replica *Jail) bool {
+	if replica.Deleting {
+		return false
+	}
+
 	serves := func(node *Node) bool {
 		return node != nil && node.Serving[replica.Name()].IsValid() && node.mayServe(replica.Name())
 	}
 
-	return serves(s.Nodes[replica.Node]) || slices.ContainsFunc(s.Copies(replica), serves)
+	return s.Ready(replica) || serves(s.Nodes[replica.Node]) || slices.ContainsFunc(s.Copies(replica), serves)
 }
 
 // mayServe is false if the last word on a jail is that it does not work. The jails of a silent node

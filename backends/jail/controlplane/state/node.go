@@ -218,6 +218,8 @@ func (s *State) observeJails(node *Node, previous *clusterapi.Report) {
 		s.saveServing(node)
 	}
 
+	s.dropReusedAddresses(node)
+
 	for name := range node.Serving {
 		if node.Jails[name] == nil {
 			s.unsettleServiceOf(name)

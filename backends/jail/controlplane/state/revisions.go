@@ -79,6 +79,25 @@ func (s *Service) LastGood() int {
 	return s.Rollout.Good
 }
 
+// AbandonedRevision returns the number of the unfinished update that has left a replica behind. It is 0
+// for one with the current template or the last good one, and 1 if the revision is no longer known.
+func (s *Service) AbandonedRevision(replica *Jail) int {
+	good, exists := s.Earlier(s.LastGood())
+
+	isGood := exists && replica.Template == good.ID
+	if isGood || replica.Template == s.Template {
+		return 0
+	}
+
+	for _, record := range slices.Backward(s.Revisions) {
+		if record.ID == replica.Template {
+			return record.Rollout.Revision
+		}
+	}
+
+	return 1
+}
+
 // Archive stores a revision that is about to be replaced. It drops the oldest one that the service
 // would not return to.
 func (s *State) Archive(service *Service, record RevisionRecord) {

@@ -67,9 +67,9 @@ func (s *State) SaveService(record ServiceRecord) {
 
 	name := record.Document.Metadata.Name
 
-	var before Rollout
+	var before ServiceRecord
 	if old := s.Services[name]; old != nil {
-		before = old.Rollout
+		before = old.ServiceRecord
 	}
 
 	s.indexService(record)
@@ -77,8 +77,13 @@ func (s *State) SaveService(record ServiceRecord) {
 	service := s.Services[name]
 	service.Saved = s.journal.Revision()
 
-	if service.Rollout != before {
+	if service.Rollout != before.Rollout {
 		s.beginPhase(service)
+	}
+
+	// Further replicas get a deadline of their own.
+	if record.Document.Spec.Replicas > before.Document.Spec.Replicas {
+		service.Progress = s.Now
 	}
 }
 

@@ -100,6 +100,38 @@ func (n *Node) noteServing(name string, reported *clusterapi.JailState) (changed
 	return true
 }
 
+// dropReusedAddresses forgets where a replica was serving once another jail has that address. If the
+// node fell silent, that jail would get the traffic.
+func (s *State) dropReusedAddresses(node *Node) {
+	var left []string
+
+	for name, served := range node.Serving {
+		reported := node.Report.Jails[name]
+		if address, _ := node.addressOf(&reported); address != served {
+			left = append(left, name)
+		}
+	}
+
+	if len(left) == 0 {
+		return
+	}
+
+	taken := map[netip.Addr]bool{}
+
+	for _, reported := range node.Report.Jails {
+		address, _ := node.addressOf(&reported)
+		taken[address] = true
+	}
+
+	slices.Sort(left)
+
+	for _, name := range left {
+		if taken[node.Serving[name]] {
+			s.DropCopy(name, node)
+		}
+	}
+}
+
 // addressOf keeps a node from directing traffic outside its own subnet.
 func (n *Node) addressOf(reported *clusterapi.JailState) (address netip.Addr, valid bool) {
 	address, err := netip.ParseAddr(reported.Status.Address)

@@ -1,10 +1,12 @@
 package state
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/api/document"
+	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 )
 
@@ -74,12 +76,34 @@ func DescribeExit(status *jailapi.JailStatus) string {
 	return document.Cut(status.LastExit.String(), maxMessage)
 }
 
-// ProofTime returns how long a replica must be reported as ready. A report may be some seconds
-// behind, so it is longer than minReadySeconds.
+// ProofTime returns how long a replica must be reported as ready. It is longer than minReadySeconds,
+// unless that is 0, because probes and reports take time to show a failure.
 func (s *Service) ProofTime() time.Duration {
 	minReady := s.Document.Spec.MinReady()
+	if minReady == 0 {
+		return 0
+	}
 
-	return minReady + min(minReady, observationLag)
+	template := &s.Document.Spec.Template
+	reportLag := min(minReady, observationLag)
+
+	return minReady + max(reportLag, probeLag(template.ReadinessProbe), probeLag(template.LivenessProbe))
+}
+
+// probeLag returns how long a probe, which may be nil, can take to reach its failure threshold.
+func probeLag(probe *apijail.Probe) time.Duration {
+	if probe == nil {
+		return 0
+	}
+
+	period := cmp.Or(probe.PeriodSeconds, apijail.DefaultProbePeriodSeconds)
+	timeout := cmp.Or(probe.TimeoutSeconds, apijail.DefaultProbeTimeoutSeconds)
+	threshold := cmp.Or(probe.FailureThreshold, apijail.DefaultProbeFailureThreshold)
+
+	// The product of the largest valid values would overflow a Duration.
+	const maxSeconds = 24 * 60 * 60
+
+	return time.Duration(min(threshold*(period+timeout), maxSeconds)) * time.Second
 }
 
 // Proven reports whether a replica is ready and, during an update, has been for long enough. Only
