@@ -277,7 +277,10 @@ func TestRollback_beginsWithTheLatestRevision(t *testing.T) {
 	s := serving(t, 1)
 	s.deploy("web", 1, "v2")
 	s.serveUntil(t, func() bool { return s.working("web", "v2") == 2 })
-	s.run(2)
+
+	// The next version goes to the extra replica, because that is not ready.
+	s.hostOf("web-1").machine.processes["web-1"].age = -2
+	s.run(3)
 
 	s.deploy("web", 1, "untried")
 	s.serveUntil(t, func() bool { return s.working("web", "untried") == 1 })
@@ -304,4 +307,14 @@ func TestUpdate_waitsUntilASlowProbeWouldHaveFailed(t *testing.T) {
 	must(s.Services().Apply(doc, image))
 	s.serveUntil(t, s.webHasConverged)
 	contains(t, must(s.Services().Get("web")).Failure, "was rolled back")
+}
+
+func TestUpdate_givesUpNoReplicaForOneThatFitsNowhere(t *testing.T) {
+	s := serving(t, 2)
+	s.deploy("web", 1, rejected)
+	s.serveUntil(t, func() bool { return s.state.Jails["web-0"].Node == "" })
+
+	s.deploy("web", 1, fitsNoNode)
+	s.serveUntil(t, func() bool { return s.state.Services["web"].Image.Ref == "v1" || s.state.Jails["web-1"] == nil })
+	contains(t, s.state.Jails["web-1"] != nil, "true")
 }
