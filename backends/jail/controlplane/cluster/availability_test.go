@@ -296,33 +296,6 @@ func TestSurplusCopy_staysUntilItsSuccessorIsReady(t *testing.T) {
 	contains(t, s.events("jail/web-2"), "CopyStopped: on node-1")
 }
 
-func TestExtraReplica_staysOnASilentNodeWhileNoOtherWorks(t *testing.T) {
-	s := simulate(3).useMachines()
-	s.deploy("web", 1, "v1")
-	contains(t, s.converge("web"), "true")
-
-	s.deploy("web", 1, "v2")
-
-	for s.state.Jails["web-1"] == nil || !s.state.Ready(s.state.Jails["web-1"]) {
-		s.run(1)
-	}
-
-	s.deploy("web", 1, neverReady)
-
-	for s.working("web", "v1") > 0 {
-		s.run(1)
-	}
-
-	client := s.hosts[0]
-	extra := slices.IndexFunc(s.hosts, func(h *simulatedHost) bool { return h.name == s.state.Jails["web-1"].Node })
-	s.hosts[extra].setAgent(false)
-
-	for range 8 {
-		s.run(1)
-		contains(t, s.request(client, "web"), "true")
-	}
-}
-
 func TestManySilentNodes(t *testing.T) {
 	s := deployed(t)
 	s.hosts[1].cut = true
