@@ -127,6 +127,8 @@ func TestParse_refuses(t *testing.T) {
 			"line 11: spec.network.mtu: unknown key; valid keys are vnet, bridge, address"},
 		{"field of the control plane", "restartPolicy: Always", "restartPolicy: Always\n  replicateTo: 192.0.2.1:7622", document.Invalid,
 			"line 16: spec.replicateTo: this version does not replicate volumes; remove it"},
+		{"raw sockets, which a jail always has", "restartPolicy: Always", "restartPolicy: Always\n  parameters: {allow.raw_sockets: \"false\"}", document.Invalid,
+			"has no effect"},
 		{"generation", "restartPolicy: Always", "restartPolicy: Always\n  generation: 3", document.Invalid,
 			"spec.generation: only a control plane sets the generation; remove it"},
 		{"merge key", "bridge: keel0", "bridge: keel0\n    <<: {vnet: true}", document.WrongType, "line 11: spec.network: merge keys (<<) are not supported here; write the keys out"},

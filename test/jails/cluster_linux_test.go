@@ -66,6 +66,7 @@ func bootCluster(t testing.TB, tags ...string) cluster {
 // join starts the agents.
 func (c cluster) join(servers string) {
 	c.eventually(asOperator + "keel get nodes")
+	c.sh("! journalctl -u keel-controlplane | grep -e '--token [0-9a-z]'") // other users may read it
 
 	for i, node := range c.nodes {
 		node.sh(fmt.Sprintf(`cat >>/etc/keel/keel.yaml <<EOF

@@ -165,6 +165,13 @@ func TestLimits_killOnlyOnRequest(t *testing.T) {
 	}
 }
 
+// The kernel has been seen to stop a process that is over its CPU limit for three seconds.
+func TestLimits_probesAllowForPauses(t *testing.T) {
+	if pause := New(Options{}).CPULimitPause; pause.Seconds() <= 3 {
+		t.Errorf("probes get %s more", pause)
+	}
+}
+
 func TestList_findsBrokenLinks(t *testing.T) {
 	tests := map[string]func(h *fakeHost){
 		"no route":      func(h *fakeHost) { h.iface("ka", "kl1b").router = "" },
