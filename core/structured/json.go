@@ -1,0 +1,167 @@
+package structured
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+)
+
+type jsonSyntax struct{}
+
+func (jsonSyntax) parse(text []byte) (Table, error) {
+	var object map[string]json.RawMessage
+
+	err := json.Unmarshal(text, &object)
+	if syntaxErr, ok := errors.AsType[*json.SyntaxError](err); ok {
+		return nil, fmt.Errorf("line %d: %w", 1+bytes.Count(text[:syntaxErr.Offset], []byte("\n")), err)
+	}
+	if err != nil || object == nil {
+		return nil, errors.New("it is not an object")
+	}
+
+	decoder := json.NewDecoder(bytes.NewReader(text))
+	decoder.UseNumber()
+
+	var content map[string]any
+	if err := decoder.Decode(&content); err != nil {
+		return nil, err
+	}
+
+	return normalize(content).(Table), nil
+}
+
+// A jsonObject has the offsets of an object and its members in a text.
+type jsonObject struct {
+	open    int // of "{"
+	close   int // of "}"
+	members []jsonMember
+}
+
+type jsonMember struct {
+	name  string
+	start int
+	value int
+	end   int
+}
+
+// readObject reads the object at an offset of a valid text.
+func readObject(text []byte, open int) (jsonObject, error) {
+	object := jsonObject{open: open}
+	decoder := json.NewDecoder(bytes.NewReader(text[open:]))
+	offset := func() int { return open + int(decoder.InputOffset()) }
+
+	if _, err := decoder.Token(); err != nil {
+		return object, err
+	}
+
+	for decoder.More() {
+		start := offset() + bytes.IndexByte(text[offset():], '"')
+
+		token, err := decoder.Token()
+		if err != nil {
+			return object, err
+		}
+
+		var value json.RawMessage
+		if err := decoder.Decode(&value); err != nil {
+			return object, err
+		}
+
+		name, _ := token.(string)
+		member := jsonMember{name: name, start: start, value: offset() - len(value), end: offset()}
+		object.members = append(object.members, member)
+	}
+
+	_, err := decoder.Token()
+	object.close = offset() - 1
+
+	return object, err
+}
+
+// index returns the index of a member, or -1.
+func (o jsonObject) index(name string) int {
+	return slices.IndexFunc(o.members, func(m jsonMember) bool { return m.name == name })
+}
+
+// descend returns the objects on the way to a key, as far as they exist. The first is the outermost.
+func descend(text []byte, key Key) (objects []jsonObject, err error) {
+	open := bytes.IndexByte(text, '{')
+
+	for depth, name := range key {
+		object, err := readObject(text, open)
+		if err != nil {
+			return nil, err
+		}
+
+		objects = append(objects, object)
+
+		i := object.index(name)
+		if i < 0 || depth == len(key)-1 || text[object.members[i].value] != '{' {
+			break
+		}
+
+		open = object.members[i].value
+	}
+
+	return objects, nil
+}
+
+func (jsonSyntax) set(text []byte, key Key, value any) ([]byte, error) {
+	if len(bytes.TrimSpace(text)) == 0 {
+		text = []byte("{}\n")
+	}
+
+	objects, err := descend(text, key)
+	if err != nil {
+		return nil, err
+	}
+
+	depth := len(objects) - 1
+	object := objects[depth]
+	written := Literal(nested(key[depth+1:], value))
+
+	if i := object.index(key[depth]); i >= 0 {
+		return splice(text, object.members[i].value, object.members[i].end, written), nil
+	}
+
+	member := quote(key[depth]) + ": " + written
+	if len(object.members) == 0 {
+		return splice(text, object.open+1, object.open+1, member), nil
+	}
+
+	last := object.members[len(object.members)-1]
+
+	separator := ", "
+	if lineStart(text, last.start) > object.open {
+		separator = ",\n" + indentation(text, last.start)
+	}
+
+	return splice(text, last.end, last.end, separator+member), nil
+}
+
+func (jsonSyntax) remove(text []byte, key Key) ([]byte, error) {
+	objects, err := descend(text, key)
+	if err != nil {
+		return nil, err
+	}
+
+	depth := len(objects) - 1
+	for depth > 0 && len(objects[depth].members) == 1 {
+		depth--
+	}
+
+	members := objects[depth].members
+
+	switch i := objects[depth].index(key[depth]); {
+	case i < 0:
+		return nil, errLayout
+	case i > 0:
+		return splice(text, members[i-1].end, members[i].end, ""), nil
+	case len(members) > 1:
+		return splice(text, members[0].start, members[1].start, ""), nil
+	default:
+		return splice(text, members[0].start, members[0].end, ""), nil
+	}
+}

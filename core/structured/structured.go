@@ -1,0 +1,174 @@
+// Package structured reads and edits single keys of TOML, YAML and JSON files. An edit leaves all
+// comments and other keys as they are, byte for byte.
+package structured
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+)
+
+// A Format is the syntax of a file.
+type Format string
+
+// The formats.
+const (
+	TOML Format = "toml"
+	YAML Format = "yaml"
+	JSON Format = "json"
+)
+
+// FormatOf returns the format that a file's extension stands for, or "".
+func FormatOf(file string) Format {
+	switch path.Ext(file) {
+	case ".toml":
+		return TOML
+	case ".yaml", ".yml":
+		return YAML
+	case ".json":
+		return JSON
+	default:
+		return ""
+	}
+}
+
+// A syntax reads and changes the text of one format. Its edits are checked, so it may get unusual
+// input wrong.
+type syntax interface {
+	parse(text []byte) (Table, error)
+	// set adds or replaces a key. Every parent of the key is a table, or missing.
+	set(text []byte, key Key, value any) ([]byte, error)
+	// remove deletes a key that exists, and may delete the parents that become empty.
+	remove(text []byte, key Key) ([]byte, error)
+}
+
+func (f Format) syntax() syntax {
+	switch f {
+	case TOML:
+		return tomlSyntax{}
+	case YAML:
+		return yamlSyntax{}
+	default:
+		return jsonSyntax{}
+	}
+}
+
+// Parse returns the content of a text, which must be one table. An empty text is an empty table.
+func (f Format) Parse(text []byte) (Table, error) {
+	if len(bytes.TrimSpace(text)) == 0 {
+		return Table{}, nil
+	}
+
+	table, err := f.syntax().parse(text)
+	if err != nil {
+		return nil, fmt.Errorf("it is not valid %s: %w", strings.ToUpper(string(f)), err)
+	}
+
+	return table, nil
+}
+
+// Set returns a text in which a key has a value from ParseValue. It adds missing parents.
+func (f Format) Set(text []byte, key Key, value any) ([]byte, error) {
+	table, err := f.Parse(text)
+	if err != nil {
+		return nil, err
+	}
+
+	old, exists, err := table.editable(key)
+	if err != nil || (exists && Literal(old) == Literal(value)) {
+		return text, err
+	}
+
+	table.set(key, value)
+
+	return f.edit(text, key, table, func(text []byte) ([]byte, error) { return f.syntax().set(text, key, value) })
+}
+
+// Remove returns a text without a key, and without the parents that held nothing else.
+func (f Format) Remove(text []byte, key Key) ([]byte, error) {
+	table, err := f.Parse(text)
+	if err != nil {
+		return nil, err
+	}
+
+	if _, exists := table.Get(key); !exists {
+		return text, nil
+	}
+
+	if _, _, err := table.editable(key); err != nil {
+		return nil, err
+	}
+
+	table.remove(key)
+
+	return f.edit(text, key, table, func(text []byte) ([]byte, error) { return f.syntax().remove(text, key) })
+}
+
+// errLayout is the error of a syntax that does not understand how a key is written.
+var errLayout = errors.New("the way in which it is written allows no edit that leaves all other keys as they are")
+
+// edit changes a text, and checks with the parser that the result has exactly the wanted content.
+func (f Format) edit(text []byte, key Key, want Table, change func([]byte) ([]byte, error)) ([]byte, error) {
+	// The syntaxes only deal with lines that end in a line feed.
+	usesCRLF := bytes.Contains(text, []byte("\r\n")) && bytes.Count(text, []byte("\r\n")) == bytes.Count(text, []byte("\n"))
+	unterminated := len(text) > 0 && !bytes.HasSuffix(text, []byte("\n"))
+
+	if usesCRLF {
+		text = bytes.ReplaceAll(text, []byte("\r\n"), []byte("\n"))
+	}
+	if unterminated {
+		text = append(slices.Clip(text), '\n')
+	}
+
+	edited, err := change(text)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", key, err)
+	}
+
+	if unterminated {
+		edited = bytes.TrimSuffix(edited, []byte("\n"))
+	}
+	if usesCRLF {
+		edited = bytes.ReplaceAll(edited, []byte("\n"), []byte("\r\n"))
+	}
+
+	got, err := f.Parse(edited)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", key, errLayout)
+	}
+
+	got.dropEmptyParents(key)
+	want.dropEmptyParents(key)
+
+	if Literal(got) != Literal(want) {
+		return nil, fmt.Errorf("%s: %w", key, errLayout)
+	}
+
+	return edited, nil
+}
+
+// splice returns text with other bytes in the place of those from start to end.
+func splice(text []byte, start, end int, with string) []byte {
+	return slices.Concat(text[:start], []byte(with), text[end:])
+}
+
+// lineStart returns where the line with the byte at offset begins.
+func lineStart(text []byte, offset int) int { return bytes.LastIndexByte(text[:offset], '\n') + 1 }
+
+// lineEnd returns where the line after the one with the byte at offset begins.
+func lineEnd(text []byte, offset int) int {
+	if i := bytes.IndexByte(text[offset:], '\n'); i >= 0 {
+		return offset + i + 1
+	}
+
+	return len(text)
+}
+
+// indentation returns the white space at the start of the line with the byte at offset.
+func indentation(text []byte, offset int) string {
+	line := text[lineStart(text, offset):]
+	return string(line[:len(line)-len(bytes.TrimLeft(line, " \t"))])
+}

@@ -1,0 +1,261 @@
+package structured
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"regexp"
+	"strings"
+
+	"gopkg.in/yaml.v3"
+)
+
+type yamlSyntax struct{}
+
+// readRoot returns the mapping of a text with one document, or nil if it has only comments.
+func readRoot(text []byte) (*yaml.Node, error) {
+	decoder := yaml.NewDecoder(bytes.NewReader(text))
+
+	var document yaml.Node
+
+	err := decoder.Decode(&document)
+	switch {
+	case errors.Is(err, io.EOF):
+		return nil, nil //nolint:nilnil // see above
+	case err != nil:
+		return nil, err
+	case !errors.Is(decoder.Decode(new(yaml.Node)), io.EOF):
+		return nil, errors.New("it has more than one document")
+	}
+
+	root := document.Content[0]
+	if root.Tag == "!!null" && root.Value == "" {
+		return nil, nil //nolint:nilnil // see above
+	}
+	if root.Kind != yaml.MappingNode {
+		return nil, errors.New("it is not a mapping")
+	}
+
+	return root, nil
+}
+
+func (yamlSyntax) parse(text []byte) (Table, error) {
+	root, err := readRoot(text)
+	if err != nil || root == nil {
+		return Table{}, err
+	}
+
+	var content any
+	if err := root.Decode(&content); err != nil {
+		return nil, err
+	}
+
+	table, isTable := normalize(content).(Table)
+	if !isTable {
+		return nil, errors.New("it is not a mapping")
+	}
+
+	return table, nil
+}
+
+// A yamlEntry is a key and its value in a block mapping.
+type yamlEntry struct {
+	key      *yaml.Node
+	value    *yaml.Node
+	siblings int
+}
+
+func isBlockMapping(node *yaml.Node) bool {
+	return node != nil && node.Kind == yaml.MappingNode && node.Style&yaml.FlowStyle == 0
+}
+
+// entryAt returns the entry of a mapping whose key is at an index of its content.
+func entryAt(mapping *yaml.Node, i int) yamlEntry {
+	return yamlEntry{key: mapping.Content[i], value: mapping.Content[i+1], siblings: len(mapping.Content)/2 - 1}
+}
+
+// entriesTo returns the entries on the way to a key, as far as block mappings have them.
+func entriesTo(mapping *yaml.Node, key Key) []yamlEntry {
+	if len(key) == 0 || !isBlockMapping(mapping) {
+		return nil
+	}
+
+	for i := 0; i < len(mapping.Content); i += 2 {
+		if entry := entryAt(mapping, i); entry.key.Value == key[0] {
+			return append([]yamlEntry{entry}, entriesTo(entry.value, key[1:])...)
+		}
+	}
+
+	return nil
+}
+
+// lines returns where the entry's first line begins, and where the line after its last one does. The
+// parser does not tell the latter: it is the last line that is indented more, or is an item of a list.
+func (e yamlEntry) lines(text []byte) (start, end int) {
+	for range e.key.Line - 1 {
+		start = lineEnd(text, start)
+	}
+
+	depth := len(indentation(text, start))
+	end = lineEnd(text, start)
+	isText := e.value.Style&(yaml.LiteralStyle|yaml.FoldedStyle) != 0
+
+	for at := end; at < len(text); at = lineEnd(text, at) {
+		line := strings.TrimSpace(string(text[at:lineEnd(text, at)]))
+		indent := len(indentation(text, at))
+
+		isComment := strings.HasPrefix(line, "#") && (!isText || indent <= depth)
+		isItem := indent == depth && (line == "-" || strings.HasPrefix(line, "- "))
+
+		switch {
+		case line == "", isComment:
+		case indent > depth, isItem:
+			end = lineEnd(text, at)
+		default:
+			return start, end
+		}
+	}
+
+	return start, end
+}
+
+// yamlKey matches a line up to the colon after its key.
+var yamlKey = regexp.MustCompile(`^ *("(?:[^"\\]|\\.)*"|'(?:[^']|'')*'|.*?) *:(?:\s|$)`)
+
+// rewrite replaces the value of an entry. It keeps the comment on the key's line.
+func (e yamlEntry) rewrite(text []byte, value string) ([]byte, error) {
+	start, end := e.lines(text)
+	line := strings.TrimSuffix(string(text[start:lineEnd(text, start)]), "\n")
+
+	head := yamlKey.FindString(line)
+	if head == "" {
+		return nil, errLayout
+	}
+
+	comment := ""
+
+	for _, candidate := range []string{e.key.LineComment, e.value.LineComment} {
+		if before, ok := strings.CutSuffix(line, candidate); ok && candidate != "" {
+			comment = line[len(strings.TrimRight(before, " \t")):]
+		}
+	}
+
+	firstLine, rest, _ := strings.Cut(value+"\n", "\n")
+
+	return splice(text, start, end, strings.TrimRight(head, " \t")+firstLine+comment+"\n"+rest), nil
+}
+
+// yamlScalar writes a string without quotes if YAML 1.1 and 1.2 both read it as one.
+func yamlScalar(value any) string {
+	if text, isString := value.(string); isString {
+		if encoded, _ := yaml.Marshal(text); string(encoded) == text+"\n" {
+			return text
+		}
+	}
+
+	return Literal(value)
+}
+
+// blockValue returns what follows the colon of an entry with this indentation, for a key below it.
+func blockValue(indent string, below Key, value any) string {
+	if len(below) == 0 {
+		return " " + yamlScalar(value)
+	}
+
+	return "\n" + blockEntry(indent+"  ", below, value)
+}
+
+func blockEntry(indent string, key Key, value any) string {
+	return indent + yamlScalar(key[0]) + ":" + blockValue(indent, key[1:], value)
+}
+
+// rewriteFlow writes the flow mapping of an entry anew, from the changed content of the text.
+func (e yamlEntry) rewriteFlow(text []byte, key Key, change func(Table)) ([]byte, error) {
+	content, err := YAML.Parse(text)
+	if err != nil {
+		return nil, err
+	}
+
+	if start, end := e.lines(text); bytes.Contains(text[lineEnd(text, start):end], []byte("#")) {
+		return nil, errLayout // its comments would be lost
+	}
+
+	change(content)
+
+	value, _ := content.Get(key)
+
+	return e.rewrite(text, " "+Literal(value))
+}
+
+func (yamlSyntax) set(text []byte, key Key, value any) ([]byte, error) {
+	root, err := readRoot(text)
+	switch {
+	case err != nil:
+		return nil, err
+	case root == nil:
+		return splice(text, len(text), len(text), blockEntry("", key, value)+"\n"), nil
+	case !isBlockMapping(root):
+		return editAsJSON(text, func() ([]byte, error) { return jsonSyntax{}.set(text, key, value) })
+	}
+
+	entries := entriesTo(root, key)
+	depth := len(entries)
+	parent := root
+
+	if depth > 0 {
+		last := entries[depth-1]
+		start, _ := last.lines(text)
+		parent = last.value
+
+		switch {
+		case depth == len(key), parent.Tag == "!!null":
+			return last.rewrite(text, blockValue(indentation(text, start), key[depth:], value))
+		case !isBlockMapping(parent):
+			return last.rewriteFlow(text, key[:depth], func(content Table) { content.set(key, value) })
+		}
+	}
+
+	start, end := entryAt(parent, len(parent.Content)-2).lines(text)
+
+	return splice(text, end, end, blockEntry(indentation(text, start), key[depth:], value)+"\n"), nil
+}
+
+func (yamlSyntax) remove(text []byte, key Key) ([]byte, error) {
+	root, err := readRoot(text)
+	if err != nil {
+		return nil, err
+	}
+	if !isBlockMapping(root) {
+		return editAsJSON(text, func() ([]byte, error) { return jsonSyntax{}.remove(text, key) })
+	}
+
+	entries := entriesTo(root, key)
+	depth := len(entries)
+
+	if depth == 0 {
+		return nil, errLayout
+	}
+	if depth < len(key) {
+		return entries[depth-1].rewriteFlow(text, key[:depth], func(content Table) { content.remove(key) })
+	}
+
+	start, end := entries[depth-1].lines(text)
+	text = splice(text, start, end, "")
+
+	// A parent without entries would be null. Only its own line goes, so that comments stay.
+	for ; depth > 1 && entries[depth-1].siblings == 0; depth-- {
+		start, _ := entries[depth-2].lines(text)
+		text = splice(text, start, lineEnd(text, start), "")
+	}
+
+	return text, nil
+}
+
+// editAsJSON edits a document in braces if it is JSON, like the kubelet's configuration on some clouds.
+func editAsJSON(text []byte, edit func() ([]byte, error)) ([]byte, error) {
+	if _, err := JSON.Parse(text); err != nil {
+		return nil, errLayout
+	}
+
+	return edit()
+}
