@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"iter"
+	"slices"
 
 	"k8s.io/apimachinery/pkg/util/validation"
 
@@ -33,6 +34,14 @@ type Resource struct {
 	// +optional
 	// +kubebuilder:validation:Pattern=`^(true|false|[\s\S]*\{\{[\s\S]*)$`
 	When string `json:"when,omitempty"`
+	// Items repeat the resource once for each entry, which its templates get as .Item.
+	// +optional
+	// +listType=set
+	// +kubebuilder:validation:MinItems=1
+	// +kubebuilder:validation:MaxItems=64
+	// +kubebuilder:validation:items:MinLength=1
+	// +kubebuilder:validation:items:MaxLength=256
+	Items []string `json:"items,omitempty"`
 }
 
 // AllResources yields each resource with its position in the document, and with its default
@@ -68,6 +77,8 @@ func checkResources(ps *document.Problems, spec *NodeConfigSpec) {
 
 		atMost(ps, at.Key("params"), len(r.Params), MaxParams)
 
+		checkItems(ps, at.Key("items"), r.Items)
+
 		isConstant := r.When == "" || r.When == "true" || r.When == "false"
 		if !isConstant && !IsTemplate(r.When) {
 			ps.Add(at.Key("when"), `must be a template that yields true or false, as in '{{ eq .OS.ID "debian" }}'`)
@@ -90,5 +101,23 @@ func checkResources(ps *document.Problems, spec *NodeConfigSpec) {
 		}
 
 		seen[r.Name] = true
+	}
+}
+
+func checkItems(ps *document.Problems, at document.Path, items []string) {
+	if items != nil && len(items) == 0 {
+		ps.Add(at, "must not be empty")
+	}
+	if !atMost(ps, at, len(items), MaxItems) {
+		return
+	}
+
+	for i, item := range items {
+		switch {
+		case item == "" || len(item) > MaxItem:
+			ps.Add(at.Item(i), "must have 1 to %d characters", MaxItem)
+		case slices.Contains(items[:i], item):
+			ps.Add(at.Item(i), "%s is listed twice", document.Quote(item))
+		}
 	}
 }

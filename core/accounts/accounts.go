@@ -239,3 +239,20 @@ func validIDs(ids []string) bool {
 		return err != nil
 	})
 }
+
+// ID returns the ID of an account on a machine. A number needs no account. The error continues a
+// sentence that begins with the name.
+func (s Source) ID(files Files, name string) (int, error) {
+	list := List{}
+
+	if !IsNumber(name) {
+		var err error
+
+		list, err = s.Load(files)
+		if err != nil {
+			return 0, fmt.Errorf("cannot be looked up: %w", err)
+		}
+	}
+
+	return list.ID(name)
+}

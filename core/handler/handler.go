@@ -42,6 +42,9 @@ type Request struct {
 	// Sensitive is set if parameters come from a Secret or are marked sensitive. Show
 	// their content nowhere and keep files private.
 	Sensitive bool
+	// WithholdOutput is set if the NodeConfig has Secrets, which any command may read from a file and
+	// print. Sensitive implies it.
+	WithholdOutput bool
 	// Triggered is set if a resource that a Follower watches has changed since the
 	// Follower's last success, or is about to.
 	Triggered bool
@@ -51,7 +54,13 @@ type Request struct {
 	// returns an error if the claims are not fully known, in which case no file may be
 	// removed.
 	Unclaimed func(files []string) ([]string, error)
+	// Listed returns the first of the files that the manifest of another target lists (see Describer),
+	// and that target's name. Both are empty if there is none. It may be nil.
+	Listed func(files []string) (file, by string)
 }
+
+// HidesOutput reports whether errors and fields must not show what a command prints.
+func (l Request) HidesOutput() bool { return l.Sensitive || l.WithholdOutput }
 
 // CheckIdle returns a *command.RunningError while a transient unit from an earlier,
 // killed run is still active. The host's state is unknown until it exits.
@@ -133,6 +142,9 @@ type Param struct {
 	Default  string
 	Help     string
 	Required bool
+	// Policy marks a parameter that says how to make a change, and not what the result is.
+	// Declarations that differ only in these are equal.
+	Policy bool
 }
 
 // Describer is a Handler that lists its parameters and what it owns on the machine.
@@ -141,7 +153,7 @@ type Param struct {
 // The first claim is the managed object itself, such as "package:nginx".
 // "path:/etc/motd" is the path; "file:/etc/motd" is the file it leads to through
 // symlinks; "path:~deploy/.ssh" is in the home of a user, as the machine has it. Two
-// targets with the same claim conflict. "part:/etc/hosts" is a part of the
+// targets with the same claim conflict, unless they declare the same. "part:/etc/hosts" is a part of the
 // file: it goes with other parts, but not with a path or file. The claims that follow it
 // report which part, such as "line:^127", and are compared only within that file.
 // After the part of a directory, "manifest:FILE" protects files in it from a purge: FILE is in
@@ -155,6 +167,18 @@ type Describer interface {
 // holds an object whose keys are the relative paths of the protected files.
 func ManifestFormat() statefile.Format {
 	return statefile.Format{Version: 1, MaxSize: 64 << 20}
+}
+
+// A Splitter is a Describer whose parameters can name several objects, such as packages.
+type Splitter interface {
+	// Split returns the parameters for each object alone, in one spelling. They need not be valid.
+	Split(params map[string]string) []map[string]string
+}
+
+// A Barrier is a Handler that manages nothing. The services of its NodeConfig restart at its place in the
+// list, instead of at the end.
+type Barrier interface {
+	RestartsServices()
 }
 
 // A Follower is a Handler that acts when earlier resources of its NodeConfig change. See

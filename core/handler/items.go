@@ -3,6 +3,8 @@ package handler
 import (
 	"cmp"
 	"errors"
+	"maps"
+	"slices"
 
 	"github.com/tlspu/keel/core/drift"
 )
@@ -21,6 +23,30 @@ func Below(name string, state drift.State) drift.State {
 	}
 
 	return below
+}
+
+// Split returns the parameters for each object that they name. See Splitter.
+func Split(h Handler, params map[string]string) []map[string]string {
+	if s, ok := h.(Splitter); ok {
+		return s.Split(params)
+	}
+
+	return []map[string]string{params}
+}
+
+// Replace returns a copy of params with other entries in the place of the given keys. Empty values of
+// with are left out.
+func Replace(params, with map[string]string, keys ...string) map[string]string {
+	replaced := maps.Clone(with)
+	maps.DeleteFunc(replaced, func(_, value string) bool { return value == "" })
+
+	for key, value := range params {
+		if !slices.Contains(keys, key) {
+			replaced[key] = value
+		}
+	}
+
+	return replaced
 }
 
 // EnsureEach calls ensure for each item, up to the first error. A *RebootRequiredError does not

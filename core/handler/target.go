@@ -51,15 +51,17 @@ func (m *Host) Query() command.Runner { return command.NewReadOnly(m.cache) }
 
 // A Spec is one setting of a machine.
 type Spec struct {
-	ID        string
-	Handler   Handler
-	Params    map[string]string
-	Sensitive bool
-	Triggered bool
-	Verifier  systemd.Verifier
-	Unclaimed func(files []string) ([]string, error) // nil: other claims are unknown
-	Settled   func() error                           // nil: other claims do not change
-	Note      func(sentence string)                  // nil: notes are dropped
+	ID             string
+	Handler        Handler
+	Params         map[string]string
+	Sensitive      bool
+	WithholdOutput bool
+	Triggered      bool
+	Verifier       systemd.Verifier
+	Unclaimed      func(files []string) ([]string, error) // nil: other claims are unknown
+	Listed         func(files []string) (file, by string)
+	Settled        func() error          // nil: other claims do not change
+	Note           func(sentence string) // nil: notes are dropped
 }
 
 // Target returns a setting as a target for the engine. Its plan is one step that calls
@@ -98,14 +100,16 @@ func (t *target) Forget() { t.host.ForgetQueries() }
 
 func (t *target) request() Request {
 	return Request{
-		ID:        t.spec.ID,
-		Params:    t.spec.Params,
-		Files:     &t.host.tree.View,
-		Query:     t.host.Query(),
-		Sensitive: t.spec.Sensitive,
-		Triggered: t.spec.Triggered,
-		Unclaimed: t.spec.Unclaimed,
-		Verifier:  t.spec.Verifier,
+		ID:             t.spec.ID,
+		Params:         t.spec.Params,
+		Files:          &t.host.tree.View,
+		Query:          t.host.Query(),
+		Sensitive:      t.spec.Sensitive,
+		WithholdOutput: t.spec.WithholdOutput,
+		Triggered:      t.spec.Triggered,
+		Listed:         t.spec.Listed,
+		Unclaimed:      t.spec.Unclaimed,
+		Verifier:       t.spec.Verifier,
 	}
 }
 

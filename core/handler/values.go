@@ -10,6 +10,7 @@ import (
 	"unicode"
 
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/structured"
 )
 
 // Values reads the parameters of a call and collects their errors.
@@ -118,6 +119,18 @@ func (v *Values) Duration(key string, fallback, limit time.Duration) time.Durati
 	}
 
 	return d
+}
+
+// Format reads the parameter "format", which names a syntax. It is "" if it is not set.
+func (v *Values) Format() structured.Format {
+	value, ok := v.Get("format")
+
+	format := structured.Format(value)
+	if ok && format != structured.TOML && format != structured.YAML && format != structured.JSON {
+		v.Fail("format", `%s is not known: write "toml", "yaml" or "json"`, v.Show(value))
+	}
+
+	return format
 }
 
 // Show formats a value for an error, and shortens a long one.

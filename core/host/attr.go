@@ -40,6 +40,8 @@ type Attr struct {
 	// implies it.
 	Shared bool
 
+	// KeepSpecial makes Chattr keep the set-id and sticky bits of a file whose owner stays.
+	KeepSpecial bool
 	// Unsynced content survives a crash of Keel, but not one of the machine.
 	Unsynced bool
 
@@ -87,11 +89,13 @@ type resolvedAttr struct {
 	uid  int
 	gid  int
 	mode *fs.FileMode
+	// keepSpecial is Attr.KeepSpecial.
+	keepSpecial bool
 }
 
 // resolveAttr resolves a for the existing file old, or for a new file if old is nil.
 func (v *View) resolveAttr(a Attr, old *file) resolvedAttr {
-	resolved := resolvedAttr{uid: -1, gid: -1, mode: a.Mode}
+	resolved := resolvedAttr{uid: -1, gid: -1, mode: a.Mode, keepSpecial: a.KeepSpecial}
 	switch {
 	case a.Private:
 		resolved.uid = v.uid
@@ -114,7 +118,7 @@ func (v *View) resolveAttr(a Attr, old *file) resolvedAttr {
 // differs reports whether a file does not have these attributes yet.
 func (m resolvedAttr) differs(f *file) bool {
 	mode := f.info.mode & (fs.ModePerm | special)
-	if f.info.IsDir() && m.mode != nil {
+	if m.keepsSpecialBits(f) && m.mode != nil {
 		mode &= fs.ModePerm | *m.mode // like chmod(1), keep special bits that are not mentioned
 	}
 
@@ -148,7 +152,7 @@ func (m resolvedAttr) apply(f *file) (changed bool, err error) {
 		bits := *mode
 		access := f.acl
 
-		if f.info.IsDir() {
+		if m.keepsSpecialBits(f) {
 			bits |= f.info.mode & special
 		}
 		if access != nil {
@@ -191,4 +195,8 @@ func sysMode(mode fs.FileMode) uint32 {
 	}
 
 	return bits
+}
+
+func (m resolvedAttr) keepsSpecialBits(f *file) bool {
+	return f.info.IsDir() || (m.keepSpecial && !m.ownerDiffers(f))
 }

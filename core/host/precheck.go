@@ -80,13 +80,14 @@ func (v *View) CanChattr(path string, a Attr) error {
 // match.
 func (v *View) fixable(path string, a Attr) (f *file, wanted resolvedAttr, err error) {
 	a = Attr{
-		Mode:    a.Mode,
-		UID:     a.UID,
-		GID:     a.GID,
-		Last:    a.Last,
-		NoLinks: a.NoLinks,
-		own:     a.own,
-		mounted: true,
+		Mode:        a.Mode,
+		UID:         a.UID,
+		GID:         a.GID,
+		Last:        a.Last,
+		NoLinks:     a.NoLinks,
+		KeepSpecial: a.KeepSpecial,
+		own:         a.own,
+		mounted:     true,
 	}
 
 	p, err := v.locate(path, a, nil)

@@ -359,7 +359,7 @@ func (t *Tree) symlink(text, path string) (bool, error) {
 }
 
 // Chattr sets owner and mode of an existing file or directory, and reports whether it
-// changed anything. It uses only Mode, UID, GID, Last and NoLinks of a. A directory may be
+// changed anything. It uses only Mode, UID, GID, Last, NoLinks and KeepSpecial of a. A directory may be
 // a mount point; what is mounted there changes.
 func (t *Tree) Chattr(path string, a Attr) (changed bool, err error) {
 	changed, err = t.chattr(path, a)

@@ -67,17 +67,17 @@ func booted(machine *host.View) bool {
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
-// unitFile reports whether a daemon-reload reads the named file. It follows symlinks in
+// IsUnitFile reports whether a daemon-reload reads the named file. It follows symlinks in
 // parent directories.
-func unitFile(machine *host.View, name string) bool {
+func IsUnitFile(machine *host.View, name string) bool {
 	rest := ""
 	for at := path.Clean(name); ; at = path.Dir(at) {
-		if isUnitFile(at + rest) {
+		if inUnitDirectory(at + rest) {
 			return true
 		}
 
 		if real, err := machine.Resolve(at); err == nil {
-			return isUnitFile(strings.TrimSuffix(real, "/") + rest)
+			return inUnitDirectory(strings.TrimSuffix(real, "/") + rest)
 		}
 
 		if at == "/" || at == "." {
@@ -88,9 +88,9 @@ func unitFile(machine *host.View, name string) bool {
 	}
 }
 
-// isUnitFile reports whether name is in a directory of units, drop-ins, generators or
+// inUnitDirectory reports whether name is in a directory of units, drop-ins, generators or
 // systemd's own configuration.
-func isUnitFile(name string) bool {
+func inUnitDirectory(name string) bool {
 	if name == "/etc/fstab" { // the source of mount and swap units
 		return true
 	}

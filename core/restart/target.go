@@ -132,7 +132,7 @@ func (t *target) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error)
 
 // reloads reports whether systemd reads one of the files that the change writes.
 func (t *target) reloads() bool {
-	return slices.ContainsFunc(t.paths, func(path string) bool { return unitFile(t.pending.View, path) })
+	return slices.ContainsFunc(t.paths, func(path string) bool { return IsUnitFile(t.pending.View, path) })
 }
 
 // planWithoutRestart plans a change that needs no restart, and drops the existing record if there is

@@ -46,7 +46,7 @@ func (Handler) Validate(params map[string]string) error {
 	return err
 }
 
-// Observe returns the fields "sha256" and "mode" for a file, and "files" for an archive. It
+// Observe returns the fields "sha256", "mode" and "owner" for a file, and "files" for an archive. It
 // makes no request.
 func (Handler) Observe(ctx context.Context, req handler.Request) (declared, observed drift.State, err error) {
 	want, err := read(req.Values())
@@ -57,27 +57,38 @@ func (Handler) Observe(ctx context.Context, req handler.Request) (declared, obse
 		return nil, nil, err
 	}
 
+	want.owner, err = lookUpOwner(req)
+	if err != nil {
+		return nil, nil, err
+	}
+
 	if want.unpack {
 		declared = drift.State{{Path: drift.Path{"files"}, Value: unpacked}}
 		observed = drift.State{{Path: drift.Path{"files"}, Value: want.observeArchive(ctx, req.Files)}}
 		return declared, observed, nil
 	}
 
-	state := func(sum, mode any) drift.State {
-		return drift.State{{Path: drift.Path{"sha256"}, Value: sum}, {Path: drift.Path{"mode"}, Value: mode}}
+	state := func(sum, mode, owner any) drift.State {
+		return drift.State{
+			{Path: drift.Path{"sha256"}, Value: sum},
+			{Path: drift.Path{"mode"}, Value: mode},
+			{Path: drift.Path{"owner"}, Value: owner},
+		}
 	}
 
-	declared = state(want.sha256, want.mode.String())
-	found, err := inspect(req.Files, want.path)
+	declared = state(want.sha256, want.mode.String(), want.owner.String())
+	found, owner, err := inspect(req.Files, want.path)
+
 	switch {
 	case host.IsMissing(err):
-		observed = state(nil, nil)
+		observed = state(nil, nil, nil)
 	case err != nil:
-		return declared, state(drift.UnknownFrom(err), drift.UnknownFrom(err)), nil
+		unknown := drift.UnknownFrom(err)
+		return declared, state(unknown, unknown, unknown), nil
 	case req.Sensitive && found.SHA256 != want.sha256:
-		observed = state("other content", found.Mode.String())
+		observed = state("other content", found.Mode.String(), owner.String())
 	default:
-		observed = state(cmp.Or(found.SHA256, "not a regular file"), found.Mode.String())
+		observed = state(cmp.Or(found.SHA256, "not a regular file"), found.Mode.String(), owner.String())
 	}
 
 	if observed[0].Value != want.sha256 {
@@ -102,13 +113,19 @@ func (h Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err 
 	}
 
 	want, _ := read(c.Values()) // Observe has validated them
+
+	want.owner, err = lookUpOwner(c.Request)
+	if err != nil {
+		return false, err
+	}
+
 	switch {
 	case want.unpack:
-		return h.ensureArchive(ctx, want, c.Tree)
-	case report[0].Verdict == drift.Same: // the checksum is right, so only the mode differs
-		return c.Tree.Chattr(want.path, attr(want.mode))
+		return h.ensureArchive(ctx, want, c)
+	case report[0].Verdict == drift.Same: // the checksum is right, so only the mode or the owner differs
+		return c.Tree.Chattr(want.path, want.owner.attr(want.mode))
 	default:
-		return h.fetch(ctx, want.source, c.Tree, want.path, attr(want.mode))
+		return h.fetch(ctx, want.source, c.Tree, want.path, want.owner.attr(want.mode))
 	}
 }
 
@@ -121,11 +138,19 @@ type fingerprint struct {
 	Target string      `json:"target,omitempty"`
 }
 
-func inspect(files *host.View, path string) (fingerprint, error) {
+func inspect(files *host.View, path string) (fingerprint, owner, error) {
 	info, err := files.Lstat(path)
+	if err != nil {
+		return fingerprint{}, owner{}, err
+	}
+
+	found, err := fingerprintOf(files, path, info)
+
+	return found, owner{uid: info.UID, gid: info.GID}, err
+}
+
+func fingerprintOf(files *host.View, path string, info host.Info) (fingerprint, error) {
 	switch {
-	case err != nil:
-		return fingerprint{}, err
 	case info.Mode().Type() == fs.ModeSymlink:
 		target, err := files.Readlink(path)
 		return fingerprint{Mode: fs.ModeSymlink, Target: target}, err

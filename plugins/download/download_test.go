@@ -16,12 +16,14 @@ import (
 	"os"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/parts"
 )
 
 type params = map[string]string
@@ -94,7 +96,7 @@ func TestHandler_contract(t *testing.T) {
 		New: func() handler.Handler { return New() }, Reversible: true,
 		Doc: "../../docs/reference/handlers.md", May: []string{stateDir},
 		Good: []contract.Good{
-			{Name: "a file", Params: with([]byte("new"), params{"mode": "0755", "timeout": "1m", "maxMiB": "1"}), Setup: contract.Files("opt/x", "old")},
+			{Name: "a file", Params: with([]byte("new"), params{"mode": "0755", "timeout": "1m", "maxMiB": "1", "owner": fmt.Sprint(os.Geteuid()), "group": fmt.Sprint(os.Getegid())}), Setup: contract.Files("opt/x", "old")},
 			{Name: "only the mode", Params: with(nil, params{"mode": "0755", "url": "http://127.0.0.1:1"}), Setup: contract.Files("opt/x", "")},
 			{Name: "a given CA", Params: with(nil, params{"url": secure.URL, "ca": ca})},
 			{Name: "a CA of the host", Params: with(nil, params{"url": secure.URL}), Setup: contract.Files("etc/ssl/cert.pem", ca)},
@@ -265,5 +267,29 @@ func TestEnsure_sensitive(t *testing.T) {
 	check(t, errors.Join(res.Err, err))
 	if old := res.Before[0].Observed; old != "other content" || info.Mode() != 0o600 {
 		t.Errorf("the old content shows as %v, and the new mode is %v", old, info.Mode())
+	}
+}
+
+func TestEnsure_takesAFileFromItsOwner(t *testing.T) {
+	parts.Need(t, "root")
+
+	single, _ := serve(t, []byte("new"), params{"path": "/opt/x/tool"})
+	archive, _ := serve(t, tarball(t, "tool"), params{"unpack": "true"})
+
+	for _, p := range []params{single, archive} {
+		root := t.TempDir()
+		contract.Files("opt/x/tool", "old")(t, root)
+
+		for range 2 { // with the old content, and then with the new
+			check(t, os.Chown(root+"/opt/x/tool", 1001, 1001))
+			check(t, ensure(t, New(), root, p).Err)
+
+			info, err := os.Stat(root + "/opt/x/tool")
+			check(t, err)
+
+			if stat := info.Sys().(*syscall.Stat_t); stat.Uid != 0 || stat.Gid != 0 {
+				t.Errorf("%v: %d:%d owns it", p, stat.Uid, stat.Gid)
+			}
+		}
 	}
 }

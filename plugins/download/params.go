@@ -26,6 +26,7 @@ func (Handler) Params() []handler.Param {
 	return []handler.Param{
 		{
 			Name:     "url",
+			Policy:   true,
 			Kind:     "text",
 			Required: true,
 			Help:     `An http or https URL. It may contain credentials; messages show only its host.`,
@@ -48,6 +49,16 @@ func (Handler) Params() []handler.Param {
 			Help: `Permissions of the file in octal. If omitted, 0644, or 0600 when a parameter is sensitive. Not allowed with unpack.`,
 		},
 		{
+			Name: "owner",
+			Kind: "user",
+			Help: `The owner of the files by name or number. If omitted, root.`,
+		},
+		{
+			Name: "group",
+			Kind: "string",
+			Help: `Their group by name or number. If omitted, that of root.`,
+		},
+		{
 			Name:    "unpack",
 			Kind:    "bool",
 			Default: "false",
@@ -65,23 +76,27 @@ func (Handler) Params() []handler.Param {
 			Help: `With unpack, glob patterns for the files and directories to unpack, after stripComponents. If omitted, all.`,
 		},
 		{
-			Name: "proxy",
-			Kind: "text",
-			Help: `The URL of an http, https or socks5 proxy, or "" for none. If omitted, Keel's HTTPS_PROXY, HTTP_PROXY and NO_PROXY apply.`,
+			Name:   "proxy",
+			Policy: true,
+			Kind:   "text",
+			Help:   `The URL of an http, https or socks5 proxy, or "" for none. If omitted, Keel's HTTPS_PROXY, HTTP_PROXY and NO_PROXY apply.`,
 		},
 		{
-			Name: "ca",
-			Kind: "text",
-			Help: `PEM certificates to trust in addition to those of the host.`,
+			Name:   "ca",
+			Policy: true,
+			Kind:   "text",
+			Help:   `PEM certificates to trust in addition to those of the host.`,
 		},
 		{
 			Name:    "timeout",
+			Policy:  true,
 			Kind:    "duration",
 			Default: "10m",
 			Help:    `The limit for the whole transfer, up to 50m. A transfer also fails after 30s without data.`,
 		},
 		{
 			Name:    "maxMiB",
+			Policy:  true,
 			Kind:    "int",
 			Default: strconv.Itoa(defaultMaxMiB),
 			Help:    `The limit for the size of the download, and for its unpacked size, in MiB.`,
@@ -96,6 +111,7 @@ type desired struct {
 	unpack  bool
 	strip   int
 	include []string
+	owner   owner // from lookUpOwner
 }
 
 func read(v *handler.Values) (desired, error) {

@@ -62,7 +62,7 @@ func (d desired) observeArchive(ctx context.Context, files *host.View) any {
 
 	var differ []string
 	for _, name := range slices.Sorted(maps.Keys(members)) {
-		same, err := members[name].matches(files, path.Join(d.path, name))
+		same, err := d.matches(files, name, members[name])
 		if err := errors.Join(err, ctx.Err()); err != nil {
 			return drift.UnknownFrom(err)
 		}
@@ -79,21 +79,47 @@ func (d desired) observeArchive(ctx context.Context, files *host.View) any {
 	return unpacked
 }
 
-func (f fingerprint) matches(files *host.View, name string) (bool, error) {
-	if f.Mode.IsDir() {
+// matches reports whether a member is in place.
+func (d desired) matches(files *host.View, name string, want fingerprint) (bool, error) {
+	name = path.Join(d.path, name)
+	if want.Mode.IsDir() {
 		name += "/." // a symlink to a directory will do
 	}
 
-	found, err := inspect(files, name)
+	found, owner, err := inspect(files, name)
 	if host.IsMissing(err) {
 		return false, nil
 	}
 
-	return found == f, err
+	return found == want && (owner == d.owner || !want.Mode.IsRegular()), err
+}
+
+// checkOverlap returns an error if unpacking would replace a file of another NodeConfig's archive.
+func (d desired) checkOverlap(req handler.Request, members manifest) error {
+	var replaced []string
+
+	for _, name := range slices.Sorted(maps.Keys(members)) {
+		_, missing := req.Files.Lstat(path.Join(d.path, name))
+		if same, _ := d.matches(req.Files, name, members[name]); !same && missing == nil {
+			replaced = append(replaced, path.Join(d.path, name))
+		}
+	}
+
+	if req.Listed == nil || len(replaced) == 0 {
+		return nil
+	}
+
+	if file, by := req.Listed(replaced); file != "" {
+		return fmt.Errorf("%s belongs to an archive of the NodeConfig %s: leave it out with include, or choose another path", file, by)
+	}
+
+	return nil
 }
 
 // ensureArchive downloads and checks the whole archive before it writes the first member.
-func (h Handler) ensureArchive(ctx context.Context, want desired, tree *host.Tree) (changed bool, err error) {
+func (h Handler) ensureArchive(ctx context.Context, want desired, c handler.Call) (changed bool, err error) {
+	tree := c.Tree
+
 	_, err = h.fetch(ctx, want.source, tree.Own(), spoolFile, host.Attr{Parents: 0o755, Unsynced: true})
 	if err != nil {
 		return false, err
@@ -112,6 +138,9 @@ func (h Handler) ensureArchive(ctx context.Context, want desired, tree *host.Tre
 	members, err := want.scan(ctx, archive)
 	if err == nil {
 		err = want.checkDestinations(&tree.View, members)
+	}
+	if err == nil {
+		err = want.checkOverlap(c.Request, members)
 	}
 	if err != nil {
 		return false, fmt.Errorf("unpack: %w", err)
@@ -307,5 +336,5 @@ func (d desired) write(
 		entry.content = original
 	}
 
-	return tree.Put(ctx, to, entry.content, attr(want.Mode))
+	return tree.Put(ctx, to, entry.content, d.owner.attr(want.Mode))
 }

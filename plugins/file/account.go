@@ -27,16 +27,7 @@ func (a account) id(files *host.View) (*int, error) {
 		return nil, nil
 	}
 
-	list := accounts.List{}
-	if !accounts.IsNumber(a.text) {
-		var err error
-		list, err = a.from.Load(files)
-		if err != nil {
-			return nil, fmt.Errorf("%s: look up %s: %w", a.key, a.shown, err)
-		}
-	}
-
-	id, err := list.ID(a.text)
+	id, err := a.from.ID(files, a.text)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %s %w", a.key, a.shown, err)
 	}

@@ -33,7 +33,7 @@ func (Line) Params() []handler.Param {
 		{
 			Name: "line",
 			Kind: "text",
-			Help: `The whole line, without a newline. Required, unless match is set together with replace or ensure: absent.`,
+			Help: `The whole line, without a newline. Required, unless match is set together with replace, word or ensure: absent.`,
 		},
 		{
 			Name: "match",
@@ -52,6 +52,11 @@ func (Line) Params() []handler.Param {
 			Help: `Instead of line: the replacement for the text that match finds, in which ${1} is the first group. No line is added.`,
 		},
 		{
+			Name: "word",
+			Kind: "string",
+			Help: `Instead of line: a word, such as a kernel argument, that the line which match finds has or lacks. NAME=VALUE replaces another value.`,
+		},
+		{
 			Name: "all",
 			Kind: "bool",
 			Help: `Whether several lines may match, and are all changed. Defaults to true with replace and ensure: absent, and otherwise to false.`,
@@ -61,6 +66,10 @@ func (Line) Params() []handler.Param {
 
 // Claims returns a part of the file: the lines that match.
 func (Line) Claims(params map[string]string) []string {
+	if text, ok := params["word"]; ok {
+		return []string{"part:" + params["path"], "word:" + wordName(text) + " in " + params["match"]}
+	}
+
 	return []string{"part:" + params["path"], "line:" + cmp.Or(params["match"], params["line"])}
 }
 
@@ -78,6 +87,10 @@ func readLine(p *params) (filePart, error) {
 	var want desired
 	p.path(&want)
 	want.absent = p.Absent()
+
+	if _, ok := p.Params["word"]; ok {
+		return readWord(p, want)
+	}
 
 	l := line{
 		absent:   want.absent,
@@ -110,8 +123,12 @@ func readLine(p *params) (filePart, error) {
 	return filePart{desired: want, part: l, sensitive: p.Sensitive, create: p.Flag("create")}, p.Err()
 }
 
-// groupReference matches $$, $1 and ${name} in a replacement.
-var groupReference = regexp.MustCompile(`\$(?:\$|\{?(\w+))`)
+var (
+	// groupReference matches $$, $1 and ${name} in a replacement.
+	groupReference = regexp.MustCompile(`\$(?:\$|\{?(\w+))`)
+	// foreignReference matches the \1 of sed and the \g<1> of Python.
+	foreignReference = regexp.MustCompile(`\\(?:[1-9]|g<)`)
+)
 
 func (p *params) replacement(l line) string {
 	insertsLine := p.Params["line"]+p.Params["after"]+p.Params["before"]+p.Params["create"] != ""
@@ -125,7 +142,7 @@ func (p *params) replacement(l line) string {
 	}
 
 	// Go expands an unknown group to nothing, and copies the \1 of other tools.
-	valid := !strings.Contains(text, `\1`)
+	valid := !foreignReference.MatchString(text)
 	for _, ref := range groupReference.FindAllStringSubmatch(text, -1) {
 		n, err := strconv.Atoi(ref[1])
 		numbered := err == nil && n <= l.match.NumSubexp()
@@ -211,8 +228,14 @@ func (l line) edit(t text) (edited text, at []int, err error) {
 }
 
 func (l line) rewrite(old string) string {
-	if l.replace {
-		return l.match.ReplaceAllString(old, l.text)
+	if !l.replace {
+		return l.text
 	}
-	return l.text
+
+	// Two replacements that each append a word would otherwise take turns for ever.
+	if replaced := l.match.ReplaceAllString(old, l.text); !onlyRepeatsWords(old, replaced) {
+		return replaced
+	}
+
+	return old
 }

@@ -36,6 +36,7 @@ func (Link) Params() []handler.Param {
 		},
 		{
 			Name:    "force",
+			Policy:  true,
 			Kind:    "bool",
 			Default: "false",
 			Help:    `Whether the symlink replaces a regular file. Another symlink is always replaced, a directory never.`,

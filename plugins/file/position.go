@@ -10,22 +10,29 @@ import (
 func partParams() []handler.Param {
 	return []handler.Param{
 		{
-			Name: "after",
-			Kind: "string",
-			Help: `A regular expression. New text goes after the last line that matches, or else at the end.`,
+			Name:   "after",
+			Policy: true,
+			Kind:   "string",
+			Help:   `A regular expression. New text goes after the last line that matches, or else at the end.`,
 		},
 		{
-			Name: "before",
-			Kind: "string",
-			Help: `A regular expression. New text goes before the first line that matches, or else at the end. "^" is the start of the file.`,
+			Name:   "before",
+			Policy: true,
+			Kind:   "string",
+			Help:   `A regular expression. New text goes before the first line that matches, or else at the end. "^" is the start of the file.`,
 		},
-		{
-			Name:    "create",
-			Kind:    "bool",
-			Default: "false",
-			Help:    `Whether to create a missing file, with mode 0644 (0600 when it is sensitive).`,
-		},
+		createParam(),
 		validateParam(),
+	}
+}
+
+func createParam() handler.Param {
+	return handler.Param{
+		Name:    "create",
+		Policy:  true,
+		Kind:    "bool",
+		Default: "false",
+		Help:    `Whether to create a missing file, with mode 0644 (0600 when it is sensitive).`,
 	}
 }
 

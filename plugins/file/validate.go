@@ -18,9 +18,10 @@ const pathPlaceholder = "%s"
 // validateParam describes the parameter that file, line and block share.
 func validateParam() handler.Param {
 	return handler.Param{
-		Name: "validate",
-		Kind: "string",
-		Help: `A command that must accept new content before it replaces the file, as in "sshd -t -f %s". %s is the path of a copy. It runs on the host, without a shell.`,
+		Name:   "validate",
+		Policy: true,
+		Kind:   "string",
+		Help:   `A command that must accept new content before it replaces the file, as in "sshd -t -f %s". %s is the path of a copy. It runs on the host, without a shell.`,
 	}
 }
 
@@ -59,11 +60,11 @@ func (d desired) check(ctx context.Context, c handler.Call, path string) error {
 	switch {
 	case err == nil || ctx.Err() != nil:
 		return errors.Join(ctx.Err())
-	case c.Sensitive && exited:
+	case c.HidesOutput() && exited:
 		return fmt.Errorf(
 			"validate: the command failed with exit status %d, and its output is withheld: run it by hand",
 			exit.Code)
-	case c.Sensitive:
+	case c.HidesOutput():
 		return errors.New("validate: the command did not complete, and its error is withheld: run it by hand")
 	case exited:
 		// The copy is in a different temporary directory on every attempt.

@@ -57,6 +57,12 @@ func (Kmod) Claims(params map[string]string) []string {
 	return []string{"kmod:" + name, "path:" + m.boot(false).path, "path:" + m.options(false).path}
 }
 
+// Split implements handler.Splitter, for the one spelling of the name.
+func (Kmod) Split(params map[string]string) []map[string]string {
+	own := map[string]string{"module": normalizeName(params["module"])}
+	return []map[string]string{handler.Replace(params, own, "module")}
+}
+
 // Validate names every missing or invalid parameter.
 func (Kmod) Validate(values map[string]string) error {
 	_, err := readModule(&handler.Values{Params: values, Raw: true})
@@ -65,6 +71,7 @@ func (Kmod) Validate(values map[string]string) error {
 
 type module struct {
 	name       string // with underscores, as Linux lists it
+	alias      string // the declared name if name is the module that it stands for, or ""
 	spelling   string // as declared, because FreeBSD tells hyphens from underscores
 	parameters string
 	absent     bool
@@ -105,7 +112,9 @@ func readModule(p *handler.Values) (module, error) {
 
 // boot returns the file that loads the module at boot.
 func (m module) boot(sensitive bool) config {
-	c := config{field: "boot", path: "/etc/modules-load.d/keel-" + m.name + ".conf", text: m.name, sensitive: sensitive}
+	name := cmp.Or(m.alias, m.name)
+
+	c := config{field: "boot", path: "/etc/modules-load.d/keel-" + name + ".conf", text: name, sensitive: sensitive}
 	if m.absent {
 		c.text = ""
 	}
@@ -115,7 +124,7 @@ func (m module) boot(sensitive bool) config {
 
 // options returns the file that modprobe reads before it loads the module.
 func (m module) options(sensitive bool) config {
-	c := config{field: "options", path: "/etc/modprobe.d/keel-" + m.name + ".conf", sensitive: sensitive}
+	c := config{field: "options", path: "/etc/modprobe.d/keel-" + cmp.Or(m.alias, m.name) + ".conf", sensitive: sensitive}
 	switch {
 	case m.absent:
 		c.text = "install " + m.name + " /bin/false"
@@ -142,6 +151,11 @@ func (Kmod) Observe(ctx context.Context, req handler.Request) (declared, observe
 	}
 	if freebsd {
 		return freebsdModule{m}.observe(ctx, req)
+	}
+
+	m, err = m.resolved(req.Files)
+	if err != nil {
+		return nil, nil, err
 	}
 
 	return m.observe(req)
@@ -402,6 +416,11 @@ func (Kmod) Ensure(ctx context.Context, c handler.Call) (changed bool, err error
 	}
 	if freebsd {
 		return freebsdModule{m}.ensure(ctx, c)
+	}
+
+	m, err = m.resolved(c.Files)
+	if err != nil {
+		return false, err
 	}
 
 	return m.ensure(ctx, c)

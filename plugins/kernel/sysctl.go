@@ -43,6 +43,7 @@ func (Sysctl) Params() []handler.Param {
 		},
 		{
 			Name:    "ignoreMissing",
+			Policy:  true,
 			Kind:    "bool",
 			Default: "false",
 			Help:    `Whether to skip a key that the running kernel does not have.`,
@@ -62,6 +63,20 @@ func (Sysctl) Claims(params map[string]string) (claims []string) {
 	}
 
 	return claims
+}
+
+// Split implements handler.Splitter.
+func (Sysctl) Split(params map[string]string) (each []map[string]string) {
+	for name, value := range assignments(params) {
+		if key, err := parseKey(name); err == nil {
+			name = key.String()
+		}
+
+		own := map[string]string{"key": name, "value": normalizeValue(value)}
+		each = append(each, handler.Replace(params, own, "key", "value", "values"))
+	}
+
+	return each
 }
 
 // assignments yields the declared keys and values, without validating them.

@@ -55,6 +55,13 @@ func (Handler) Params() []handler.Param {
 			Help:    `Comma-separated mount options, as in "nodev,nosuid,nofail".`,
 		},
 		{
+			Name:    "hideContent",
+			Kind:    "bool",
+			Default: "false",
+			Policy:  true,
+			Help:    `Whether to mount on a directory that is not empty, whose files then cannot be reached.`,
+		},
+		{
 			Name:    "ensure",
 			Kind:    "enum:present|absent",
 			Default: "present",
@@ -76,7 +83,8 @@ func (Handler) Validate(params map[string]string) error {
 
 type mount struct {
 	entry
-	absent bool
+	absent      bool
+	hideContent bool
 }
 
 var (
@@ -87,7 +95,7 @@ var (
 )
 
 func readMount(v *handler.Values) (mount, error) {
-	m := mount{absent: v.Absent()}
+	m := mount{absent: v.Absent(), hideContent: v.Flag("hideContent")}
 	if _, ok := v.Required("path", "/mnt/data"); ok {
 		m.path = v.Path("path")
 	}
@@ -176,11 +184,44 @@ func (m mount) observe(ctx context.Context, req handler.Request) (o observation,
 		} else if mountsOrUnmounts && m.holdsState(req.Files) {
 			live.Note = "that would hide " + fstabPath +
 				" or Keel's own state while they are in use: edit fstab with the line handler, and reboot"
+		} else if mountsOrUnmounts {
+			live.Note = m.hiddenContent(req.Files)
 		}
+	} else {
+		o.observed[0].Note = cmp.Or(o.observed[0].Note, m.hiddenContent(req.Files))
 	}
 
 	o.addLive(booted, state, live)
+
+	if live.Value == mounted {
+		return o, m.addUncompared(ctx, req.Query, &o)
+	}
+
 	return o, nil
+}
+
+// hiddenContent returns why a new mount would hide files, or "".
+func (m mount) hiddenContent(files *host.View) string {
+	isBoundToItself := m.has("bind", "rbind") && path.Clean(m.source) == m.path
+	if m.absent || m.hideContent || isBoundToItself {
+		return ""
+	}
+
+	names, err := files.List(m.path)
+
+	switch {
+	case host.IsMissing(err), err == nil && len(names) == 0:
+		return ""
+	case err != nil:
+		if info, statErr := files.Stat(m.path); statErr == nil && !info.IsDir() {
+			return "" // a file is bound over another in order to hide it
+		}
+
+		return err.Error()
+	default:
+		return "that would hide " + handler.Listed(names) + " in " + m.path +
+			": move them to the new file system first, or set hideContent to true"
+	}
 }
 
 // holdsState reports whether mounting or unmounting would replace fstab, the host lock, or the
@@ -211,7 +252,7 @@ func (m mount) live(ctx context.Context, req handler.Request) (drift.Field, erro
 		return other, err
 	}
 
-	if missing := m.missingFlags(top); len(missing) > 0 {
+	if missing := m.missingOptions(top); len(missing) > 0 {
 		return drift.Field{Value: mounted + " without " + strings.Join(missing, ",")}, nil
 	}
 
@@ -268,36 +309,6 @@ func (m mount) sameSource(ctx context.Context, req handler.Request, top entry) (
 
 	match, err := m.find(ctx, req.Query, "--source", m.source) // resolves tags and symlinks
 	return match == top, err
-}
-
-// missingFlags returns the declared generic options that a mount lacks. Other options cannot be
-// compared, because each file system prints them in its own way.
-func (m mount) missingFlags(top entry) (missing []string) {
-	options := strings.Split("rw,"+m.options, ",")
-	slices.Reverse(options) // the last one wins
-
-	pairs := [][]string{
-		{"ro", "rw"},
-		{"nosuid", "suid"},
-		{"nodev", "dev"},
-		{"noexec", "exec"},
-		{"noatime", "atime"},
-		{"nodiratime", "diratime"},
-	}
-	for _, pair := range pairs {
-		i := slices.IndexFunc(options, func(o string) bool { return slices.Contains(pair, o) })
-		if i < 0 {
-			continue
-		}
-
-		restriction := pair[0]
-		wanted := options[i] == restriction
-		if top.has(restriction) != wanted {
-			missing = append(missing, options[i])
-		}
-	}
-
-	return missing
 }
 
 // acceptsType reports whether a file system of the given type can be the declared one.

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/test/contract"
 )
@@ -71,6 +72,7 @@ func TestMount_contract(t *testing.T) {
 	}
 	runContract(t, Handler{}, []contract.Good{
 		{Name: "new", Params: data("options", "nodev"), Setup: booted()},
+		{Name: "over files", Params: data("hideContent", "true"), Setup: booted("data/x", "")},
 		{Name: "offline", Params: data("options", "nodev")},
 		{Name: "in place", Params: data("ensure", "present"), Setup: existing, Met: true},
 		{Name: "remount", Params: data("options", "ro"), Setup: existing},
@@ -188,5 +190,43 @@ func TestMount_unwritableFstabMountsNothing(t *testing.T) {
 	}
 	if changed, err := (Handler{}).Ensure(t.Context(), contract.Call(t, root, fake(t, root), data("options", "ro"))); changed || err == nil {
 		t.Errorf("got %t, %v", changed, err)
+	}
+}
+
+func TestMount_hidesNoFiles(t *testing.T) {
+	for _, prepare := range []func(testing.TB, string){booted("data/image", ""), contract.Files("data/image", "")} {
+		root := t.TempDir()
+		prepare(t, root)
+
+		changed, err := Handler{}.Ensure(t.Context(), contract.Call(t, root, fake(t, root), data("options", "rw")))
+		if changed || !strings.Contains(fmt.Sprint(err), "would hide image in /data") {
+			t.Errorf("got %t, %v", changed, err)
+		}
+	}
+}
+
+func TestMount_optionsAreComparedOrSaidNotToBe(t *testing.T) {
+	tests := []struct {
+		declared, live string
+		want           drift.Verdict
+	}{
+		{"size=1M,nofail,x-systemd.requires=a", "rw,size=1024k", drift.Same},
+		{"size=2M", "rw,size=1024k", drift.Drift},
+		{"size=10%", "rw,size=1024k", drift.NotCompared},
+		{"mode=700", "rw,mode=700", drift.Same},
+		{"mode=700", "rw,mode=755", drift.NotCompared},
+	}
+
+	for _, tt := range tests {
+		root := t.TempDir()
+		booted("live", listing("tmpfs", tt.live), fstabPath, "/dev/a /data tmpfs "+tt.declared+"\n")(t, root)
+
+		p := data("options", tt.declared)
+		p["fstype"] = "tmpfs"
+
+		result := drift.Check(t.Context(), contract.Machine(t, root, fake(t, root)).Target(handler.Spec{Handler: Handler{}, Params: p}))
+		if last := result.Before[len(result.Before)-1]; last.Verdict != tt.want {
+			t.Errorf("%s on %s: got %+v", tt.declared, tt.live, result.Before)
+		}
 	}
 }

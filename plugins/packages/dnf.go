@@ -118,7 +118,12 @@ func (d dnf) Newer(ctx context.Context, req handler.Request) (map[string]string,
 }
 
 func (d dnf) Offer(ctx context.Context, req handler.Request, name string) (o Offer, err error) {
-	rows, err := d.list(ctx, req, "--showduplicates", name)
+	override, err := d.overrideExcludes(req.Files, name)
+	if err != nil {
+		return o, err
+	}
+
+	rows, err := d.list(ctx, req, append(override, "--showduplicates", name)...)
 	if err != nil {
 		return o, err
 	}
@@ -145,8 +150,14 @@ func (d dnf) Offer(ctx context.Context, req handler.Request, name string) (o Off
 
 func (d dnf) Do(ctx context.Context, c handler.Call, change Change) error {
 	program := d.program(c.Files)
+
+	override, err := d.overrideExcludes(c.Files, change.names()...)
+	if err != nil {
+		return err
+	}
+
 	dnf := func(args ...string) error {
-		return do(ctx, c, append([]string{program, "-q", "-y", "--setopt=exit_on_lock=True"}, args...)...)
+		return do(ctx, c, slices.Concat([]string{program, "-q", "-y", "--setopt=exit_on_lock=True"}, override, args)...)
 	}
 
 	switch change.Action {
@@ -156,7 +167,7 @@ func (d dnf) Do(ctx context.Context, c handler.Call, change Change) error {
 		}
 		return dnf("--setopt=*.skip_if_unavailable=False", "makecache", "--refresh")
 	case Install:
-		return d.install(ctx, c.Request, change, dnf)
+		return d.install(ctx, c.Request, change, override, dnf)
 	case Remove:
 		return rpmRemove(ctx, c, change)
 	case Hold, Unhold:
@@ -177,7 +188,13 @@ func (d dnf) Do(ctx context.Context, c handler.Call, change Change) error {
 
 // install needs more than one transaction only to repair packages, and for yum to move them in
 // both directions.
-func (d dnf) install(ctx context.Context, req handler.Request, change Change, run func(...string) error) error {
+func (d dnf) install(
+	ctx context.Context,
+	req handler.Request,
+	change Change,
+	override []string,
+	run func(...string) error,
+) error {
 	program := d.program(req.Files)
 	byVerb := map[string][]Item{}
 	for _, item := range change.Items {
@@ -186,7 +203,7 @@ func (d dnf) install(ctx context.Context, req handler.Request, change Change, ru
 		if item.Current.Broken == halfInstalled && item.Current.Version == item.Version {
 			verb = "reinstall"
 		} else if program == "yum" && item.Current.Version != "" {
-			verb, err = d.direction(ctx, req, item)
+			verb, err = d.direction(ctx, req, item, override)
 		}
 
 		if err != nil {
@@ -202,7 +219,7 @@ func (d dnf) install(ctx context.Context, req handler.Request, change Change, ru
 			continue
 		}
 
-		plan, err := d.query(ctx, req, change.specs("-", "--assumeno", verb, "--")...)
+		plan, err := d.query(ctx, req, slices.Concat(override, change.specs("-", "--assumeno", verb, "--"))...)
 		declined := exited(err, 1) && strings.Contains(plan, "Transaction Summary")
 		if err != nil && !declined {
 			return err
@@ -248,8 +265,8 @@ func dnfReplaces(plan string) (others []string) {
 }
 
 // direction returns the verb with which yum changes a version: its install ignores older ones.
-func (d dnf) direction(ctx context.Context, req handler.Request, item Item) (verb string, err error) {
-	rows, err := d.list(ctx, req, "--showduplicates", item.Name)
+func (d dnf) direction(ctx context.Context, req handler.Request, item Item, override []string) (verb string, err error) {
+	rows, err := d.list(ctx, req, slices.Concat(override, []string{"--showduplicates", item.Name})...)
 	older := false
 	for _, row := range rows {
 		switch {

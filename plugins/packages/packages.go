@@ -61,12 +61,14 @@ func (Handler) Params() []handler.Param {
 			Help: `Whether the package is held back from upgrades by others. If omitted, a package that is held stays so and is never changed.`,
 		},
 		{
-			Name: "manager",
-			Kind: "string",
-			Help: `The package manager by name, as in "apt". If omitted, the ID in os-release decides.`,
+			Name:   "manager",
+			Policy: true,
+			Kind:   "string",
+			Help:   `The package manager by name, as in "apt". If omitted, the ID in os-release decides.`,
 		},
 		{
 			Name:    "lockTimeout",
+			Policy:  true,
 			Kind:    "duration",
 			Default: defaultLockTimeout,
 			Help:    `How long to retry while another program has locked the package manager.`,
@@ -87,6 +89,22 @@ func (Handler) Claims(params map[string]string) (claims []string) {
 	}
 
 	return claims
+}
+
+// Split implements handler.Splitter.
+func (Handler) Split(params map[string]string) (each []map[string]string) {
+	if params["names"] == "" {
+		return []map[string]string{params}
+	}
+
+	for _, word := range handler.List(params["names"]) {
+		name, version, _ := strings.Cut(word, "=")
+		own := map[string]string{"name": name, "version": cmp.Or(version, params["version"])}
+
+		each = append(each, handler.Replace(params, own, "names", "version"))
+	}
+
+	return each
 }
 
 // Validate reports all missing or invalid parameters.

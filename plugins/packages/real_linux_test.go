@@ -137,6 +137,16 @@ func TestManagers_contractInARoot(t *testing.T) {
 	}
 }
 
+func TestDnf_installsADeclaredPackageThatIsExcluded(t *testing.T) {
+	t.Parallel()
+
+	r := inARoot()[1]
+	root, run := r.boot(t)
+	shell(t, run, r.packages, published+"\nsed -i '/^baseurl/a exclude=keel-*' /etc/yum.repos.d/*.repo; grep -q exclude /etc/yum.repos.d/*.repo")
+
+	severalPackages(t, root, run)
+}
+
 // severalPackages installs, holds and removes two packages together. Removing them one at a time
 // would fail, because the second needs the first.
 func severalPackages(t *testing.T, root string, run command.Runner) {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/tlspu/keel/core/drift"
@@ -36,6 +37,7 @@ func (Handler) Params() []handler.Param {
 		},
 		{
 			Name:    "ignoreMissing",
+			Policy:  true,
 			Kind:    "bool",
 			Default: "false",
 			Help:    `Whether to skip a unit that does not exist.`,
@@ -70,6 +72,16 @@ func (Handler) Claims(params map[string]string) (claims []string) {
 	}
 
 	return claims
+}
+
+// Split implements handler.Splitter.
+func (h Handler) Split(params map[string]string) (each []map[string]string) {
+	for _, claim := range h.Claims(params) {
+		own := map[string]string{"unit": strings.TrimPrefix(claim, "unit:")}
+		each = append(each, handler.Replace(params, own, "unit", "units"))
+	}
+
+	return each
 }
 
 // Validate names every missing or invalid parameter.

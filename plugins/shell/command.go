@@ -1,4 +1,4 @@
-// Package shell implements the command handler, which runs a guarded shell command on the host.
+// Package shell implements the handlers that run shell scripts on the host: command and assert.
 package shell
 
 import (
@@ -7,7 +7,6 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
-	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -23,7 +22,6 @@ const (
 	defaultTimeout = 5 * time.Minute
 	maxTimeout     = 50 * time.Minute // below the agent's limit for a run
 	guardTimeout   = time.Minute
-	maxScript      = 64 << 10
 
 	// unit is the transient unit in which a command outlives Keel.
 	unit = "keel-command"
@@ -67,6 +65,7 @@ func (Handler) Params() []handler.Param {
 		},
 		{
 			Name:    "timeout",
+			Policy:  true,
 			Kind:    "duration",
 			Default: "5m",
 			Help:    `How long the command may run, up to 50m. It also limits unless, which never gets more than 1m.`,
@@ -112,10 +111,12 @@ func repeatable(params map[string]string) bool {
 func recordUndo(ctx context.Context, c handler.Call, want desired) error {
 	switch {
 	case c.Params["undo"] != "":
-		return c.AfterRollback(ctx, "sh", "-ec", c.Params["undo"])
+		return c.AfterRollback(ctx, "env", home(c.Files), "sh", "-ec", c.Params["undo"])
 	case repeatable(c.Params):
 		const guarded = `sh -ec "$2" >/dev/null 2>&1 || exec sh -ec "$1"`
-		return c.RepeatAfterRollback(ctx, "sh", "-c", guarded, "sh", want.script, cmp.Or(want.unless, "false"))
+		unless := cmp.Or(want.unless, "false")
+
+		return c.RepeatAfterRollback(ctx, "env", home(c.Files), "sh", "-c", guarded, "sh", want.script, unless)
 	}
 
 	return nil
@@ -141,13 +142,7 @@ func read(v *handler.Values) (desired, error) {
 	want.unless, _ = v.Get("unless")
 	_, want.onChange = v.Params["onChange"]
 
-	for _, key := range []string{"command", "unless", "onChange", "undo"} {
-		value, ok := v.Get(key)
-		invalid := len(handler.List(value)) == 0 || len(value) > maxScript || strings.ContainsRune(value, 0)
-		if ok && invalid {
-			v.Fail(key, "must not be empty, exceed %d bytes or contain a NUL byte", maxScript)
-		}
-	}
+	checkScripts(v, "command", "unless", "onChange", "undo")
 
 	if v.Params["creates"]+v.Params["unless"]+v.Params["onChange"] == "" {
 		v.Fail("command", "needs a guard, or it would run on every pass: set creates, unless or onChange")
@@ -210,9 +205,6 @@ func (d desired) failureMarker(req handler.Request) string {
 	return fmt.Sprintf("/var/lib/keel/failed-commands/%x", sum[:8])
 }
 
-// notFound matches the shell's message for a missing program, whose status a pipeline or "!" hides.
-var notFound = regexp.MustCompile(`(?m)^sh: .*not found$`)
-
 // due returns why creates and unless allow a run, or "" if they do not.
 func (d desired) due(ctx context.Context, req handler.Request) (reason string, err error) {
 	reason = "a watched resource changes"
@@ -233,6 +225,7 @@ func (d desired) due(ctx context.Context, req handler.Request) (reason string, e
 	// A Runner returns standard error only after a failure, so it is read as standard output.
 	out, err := req.Query.Run(ctx, command.Cmd{
 		Argv:    []string{"sh", "-ec", "exec 2>&1 >/dev/null; " + d.unless},
+		Env:     []string{home(req.Files)},
 		Query:   true,
 		Timeout: timeout,
 	})
@@ -245,7 +238,7 @@ func (d desired) due(ctx context.Context, req handler.Request) (reason string, e
 		return "unless exits with status 1", nil
 	}
 
-	return "", explain("unless", out, err, timeout, req.Sensitive)
+	return "", explain("unless", out, err, timeout, req.HidesOutput())
 }
 
 // Ensure runs the command if it is due, and checks that it has satisfied its guard.
@@ -277,10 +270,16 @@ func (h Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err 
 	}
 
 	argv := []string{"sh", "-ec", wrapper, "sh", want.script, "." + marker} // it runs in the host's root
-	out, err := c.Run.Run(ctx, command.Cmd{Argv: argv, Timeout: want.timeout, Finish: true, Unit: unit})
+	out, err := c.Run.Run(ctx, command.Cmd{
+		Argv:    argv,
+		Env:     []string{home(c.Files)},
+		Timeout: want.timeout,
+		Finish:  true,
+		Unit:    unit,
+	})
 
 	ran := err == nil || errors.As(err, new(*command.ExitError)) || errors.Is(err, context.DeadlineExceeded)
-	err = explain("command", out, err, want.timeout, c.Sensitive)
+	err = explain("command", out, err, want.timeout, c.HidesOutput())
 
 	if !ran || !guarded {
 		return ran, err
@@ -297,26 +296,4 @@ func (h Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err 
 	}
 
 	return true, cmp.Or(err, guardErr)
-}
-
-// explain puts the cause of a script's failure first, and leaves out the script.
-func explain(param string, stdout []byte, err error, timeout time.Duration, sensitive bool) error {
-	exit, exited := errors.AsType[*command.ExitError](err)
-	switch {
-	case err == nil:
-		return nil
-	case errors.Is(err, context.DeadlineExceeded):
-		return command.Diagnosed(err, "", fmt.Sprintf("%s timed out after %s", param, timeout))
-	case !exited:
-		return fmt.Errorf("%s: %w", param, err)
-	case sensitive:
-		return fmt.Errorf("%s failed with exit status %d; its output is withheld", param, exit.Code)
-	}
-
-	output := cmp.Or(exit.Stderr, string(stdout))
-	if strings.Contains(exit.Stderr, "Finished with result: exit-code") { // only systemd-run's summary
-		output = ""
-	}
-
-	return command.Diagnosed(err, output, fmt.Sprintf("%s failed with exit status %d", param, exit.Code))
 }

@@ -109,6 +109,18 @@ func TestNodeConfig_reloadsSysctls(t *testing.T) {
 	h.prints("sysctl -n net.inet.ip.ttl", "65")
 }
 
+func TestNodeConfig_editsKeysAndChecksThem(t *testing.T) {
+	h := hosts(t, 1)[0]
+	h.afterwards("rm -r /usr/local/etc/app")
+
+	h.converge(`reload: [sshd], resources: [
+  {type: keys, params: {path: /usr/local/etc/app/a.toml, create: "true", set: a.b = 1}},
+  {type: permissions, params: {path: "/usr/local/etc/app/*", mode: go=}},
+  {type: restart},
+  {type: assert, params: {command: cat /usr/local/etc/app/a.toml, format: toml, key: a.b, equals: "1"}}]`)
+	h.prints("ls -l /usr/local/etc/app/a.toml", "^-rw------- ")
+}
+
 func TestNodeConfig_accounts(t *testing.T) {
 	h := hosts(t, 1)[0]
 	h.afterwards("pw userdel -n deploy || :; pw userdel -n worker || :; pw groupdel -n builders || :; rm -rf /home/deploy")

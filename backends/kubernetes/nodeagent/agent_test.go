@@ -217,7 +217,7 @@ func TestAgent_conflict(t *testing.T) {
 		t.Errorf("content %q", got)
 	}
 	s := w.status(t, "a")
-	if s.LastResult != v1alpha1.Error || !strings.Contains(s.Message, "path:/link/b belongs to the older NodeConfig b") {
+	if s.LastResult != v1alpha1.Error || !strings.Contains(s.Message, "/link/b belongs to the older NodeConfig b") {
 		t.Errorf("status %+v", s)
 	}
 	w.later(t, time.Hour)
@@ -234,7 +234,7 @@ func TestAgent_conflict(t *testing.T) {
 func TestAgent_suspended(t *testing.T) {
 	w := newDirFixture(t)
 	w.write(t, "a.yaml", strings.Replace(nodetest.Doc("a", "one"), "spec: {", "spec: {suspend: true, ", 1))
-	w.write(t, "b.yaml", strings.Replace(nodetest.Doc("b", "one"), "/etc/b", "/etc/a", 1))
+	w.write(t, "b.yaml", strings.Replace(nodetest.Doc("b", "two"), "/etc/b", "/etc/a", 1))
 	w.pass(t)
 	if s := w.status(t, "a"); s.Message != "suspended" || s.LastResult != v1alpha1.Success {
 		t.Errorf("status %+v", s)

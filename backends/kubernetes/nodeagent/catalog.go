@@ -82,9 +82,11 @@ type catalog struct {
 	facts   factCache
 	entries map[string]entry // by name
 	refs    refIndex
-	// retained, if set, returns the claims of an earlier revision that is still enforced.
-	retained func(*nodeconfig.Config) []string
-	stale    []string // entries to resolve again
+	// retained, if set, returns an earlier revision that is still enforced, or nil.
+	retained func(*nodeconfig.Config) *nodeconfig.Revision
+	// host answers the questions of templates.
+	host  *nodeconfig.Host
+	stale []string // entries to resolve again
 
 	synced    bool  // the source has been read completely at least once
 	sourceErr error // from the latest read
@@ -103,6 +105,8 @@ func newCatalog(env plugin.Env, src source.Source, factsInterval time.Duration) 
 // sync reads the source and returns the names of the affected entries. It returns no
 // changed entries until the catalog is ready, and then all of them.
 func (c *catalog) sync(ctx context.Context, h *nodeconfig.Host, hostAvailable bool) (changed, deleted []string) {
+	c.host = h
+
 	wasReady := c.ready()
 	changes, err := c.source.Changes(ctx)
 	if ctx.Err() != nil {
@@ -240,12 +244,12 @@ func (c *catalog) resolve(dirty map[string]bool, registry *claims.Registry) {
 func (c *catalog) render(e entry) *nodeconfig.Config {
 	config := e.config
 	if config != nil && config.Effective() != nil {
-		inputs := nodeconfig.Inputs{Facts: *c.facts.current, Find: c.source.Data}
+		inputs := nodeconfig.Inputs{Facts: *c.facts.current, Find: c.source.Data, Host: c.host}
 		config = config.Effective().Resolve(inputs, c.env.Handlers)
 	}
 
 	if config != nil && c.retained != nil {
-		config = config.Retaining(c.retained(config))
+		config = config.Retaining(c.retained(config), c.env.Handlers)
 	}
 
 	return config

@@ -127,7 +127,7 @@ func TestAgent_ownerIsUnreadableAtTheStart(t *testing.T) {
 				if got := w.content(t, "same"); got != "a" {
 					t.Errorf("content %q, want that of the older NodeConfig", got)
 				}
-				w.fails(t, "b", "path:/etc/same belongs to the older NodeConfig a")
+				w.fails(t, "b", "/etc/same belongs to the older NodeConfig a")
 			}
 			w.remove(t, "a.yaml")
 			w.later(t, 2*pollInterval)

@@ -186,8 +186,8 @@ func TestAgent_claimsOfTemplates(t *testing.T) {
 	if got := w.content(t, "n1"); got != "a" {
 		t.Errorf("content %q", got)
 	}
-	w.fails(t, "b", "path:/etc/n1 belongs to the older NodeConfig a")
-	w.fails(t, "d", "path:/etc/c belongs to the older NodeConfig c")
+	w.fails(t, "b", "/etc/n1 belongs to the older NodeConfig a")
+	w.fails(t, "d", "/etc/c belongs to the older NodeConfig c")
 }
 
 const configMap = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: app}\ndata: {text: VALUE}\n"

@@ -50,7 +50,7 @@ func (a *agent) openUpdates() {
 	}
 
 	a.updates = &update.Manager{Env: a.env, Catalog: a, Coordinator: a.backend.coordinator, Gate: a.backend.gate}
-	a.catalog.retained = a.updates.Claims
+	a.catalog.retained = a.updates.Enforced
 
 	if err := a.updates.Open(a.runner.host); err != nil {
 		a.env.Log.Error("failed to load the stored revisions", "err", err)

@@ -91,7 +91,7 @@ func TestKind_symlinkThatARunMakes(t *testing.T) {
 		text += target.ID() + ": " + ErrorText(drift.Ensure(t.Context(), target.(drift.Planner), drift.Options{}).Err) + "\n"
 	}
 	content, err := os.ReadFile(filepath.Join(dir, "f"))
-	if string(content) != "older" || err != nil || !strings.HasPrefix(text, "a: \nb: \nc: path:/srv/f belongs to the older NodeConfig b") {
+	if string(content) != "older" || err != nil || !strings.HasPrefix(text, "a: \nb: \nc: /srv/f belongs to the older NodeConfig b") {
 		t.Errorf("content %q, %v, want that of the older; errors:\n%s", content, err, text)
 	}
 }
@@ -112,16 +112,16 @@ func TestKind_oneFile(t *testing.T) {
 		content  string
 	}{
 		{"by a link", []plugin.Doc{managedFile("a", "path: /etc/x, content: a"), managedFile("b", "path: /etc/l, content: b")},
-			"", "file:/etc/l belongs to the older NodeConfig a (a.yaml, as path:/etc/x): remove it from one of them", "a"},
+			"", "/etc/l belongs to the older NodeConfig a (a.yaml, as /etc/x): remove it from one of them, or declare the same in both", "a"},
 		{"by one path", []plugin.Doc{managedFile("a", "path: /etc/x, content: a"), managedFile("b", "path: /etc/x, content: b")},
-			"path:/etc/x belongs to the older NodeConfig a (a.yaml): remove it from one of them",
-			"path:/etc/x belongs to the older NodeConfig a (a.yaml): remove it from one of them", "a"},
+			"/etc/x belongs to the older NodeConfig a (a.yaml): remove it from one of them, or declare the same in both",
+			"/etc/x belongs to the older NodeConfig a (a.yaml): remove it from one of them, or declare the same in both", "a"},
 		{"the older is invalid", []plugin.Doc{managedFile("a", `path: /etc/x, content: a, mode: "8888"`), managedFile("b", "path: /etc/x, content: b")},
-			"path:/etc/x belongs to the older NodeConfig a (a.yaml): that one is invalid or unreadable: correct or delete it first",
-			"path:/etc/x belongs to the older NodeConfig a (a.yaml): that one is invalid or unreadable: correct or delete it first", ""},
+			"/etc/x belongs to the older NodeConfig a (a.yaml): that one is invalid or unreadable: correct or delete it first",
+			"/etc/x belongs to the older NodeConfig a (a.yaml): that one is invalid or unreadable: correct or delete it first", ""},
 		{"the older has a wrong key", []plugin.Doc{managedFile("a", `path: /etc/x, content: 7`), managedFile("b", "path: /etc/x, content: b")},
-			"path:/etc/x belongs to the older NodeConfig a (a.yaml): that one is invalid or unreadable: correct or delete it first",
-			"path:/etc/x belongs to the older NodeConfig a (a.yaml): that one is invalid or unreadable: correct or delete it first", ""},
+			"/etc/x belongs to the older NodeConfig a (a.yaml): that one is invalid or unreadable: correct or delete it first",
+			"/etc/x belongs to the older NodeConfig a (a.yaml): that one is invalid or unreadable: correct or delete it first", ""},
 		{"the older has no path", []plugin.Doc{managedFile("a", `content: a`), managedFile("b", "path: /etc/x, content: b")}, "", "", "b"},
 		{"a link and its file", []plugin.Doc{managedFile("a", "path: /etc/x, content: a"), managedFile("b", "path: /etc/l, link: replace, content: b")}, "", "", "a"},
 	} {

@@ -31,28 +31,29 @@ import (
 // Config is a validated NodeConfig. Treat it as immutable, and call Pack before retaining
 // it.
 type Config struct {
-	Source     string // where the document came from, for messages
-	Name       string // empty if the document has no valid name
-	Handler    string // spec.type, or MultipleHandlers
-	UID        types.UID
-	Created    time.Time
-	Generation int64
-	Spec       v1alpha1.NodeConfigSpec // empty when packed
-	packed     []byte                  // spec as JSON
-	Digest     string                  // covers the spec and the sensitive annotation; empty if Err is set
-	Interval   time.Duration
-	Suspend    bool
-	claims     []string
-	partial    bool     // claims may be incomplete
-	DataKeys   []string // referenced ConfigMaps and Secrets
-	Ignored    []string // unknown parameters
-	marked     bool     // sensitive by annotation
-	depends    bool     // Resolve is required
-	Audit      bool
-	Rollout    *v1alpha1.Rollout
-	inputs     string   // with a Rollout: digests of the spec and its data, for Revision
-	retained   []string // see Retaining
-	readOnly   string   // see ReadOnly
+	Source       string // where the document came from, for messages
+	Name         string // empty if the document has no valid name
+	Handler      string // spec.type, or MultipleHandlers
+	UID          types.UID
+	Created      time.Time
+	Generation   int64
+	Spec         v1alpha1.NodeConfigSpec // empty when packed
+	packed       []byte                  // spec as JSON
+	Digest       string                  // covers the spec and the sensitive annotation; empty if Err is set
+	Interval     time.Duration
+	Suspend      bool
+	claims       []string
+	declarations claims.Declarations
+	partial      bool     // claims may be incomplete
+	DataKeys     []string // referenced ConfigMaps and Secrets
+	Ignored      []string // unknown parameters
+	marked       bool     // sensitive by annotation
+	depends      bool     // Resolve is required
+	Audit        bool
+	Rollout      *v1alpha1.Rollout
+	inputs       string   // with a Rollout: digests of the spec and its data, for Revision
+	retained     []string // see Retaining
+	readOnly     string   // see ReadOnly
 	// Set by Resolve.
 	Excluded        bool
 	sensitive       bool
@@ -174,7 +175,7 @@ func (c *Config) Pack() {
 func depends(spec v1alpha1.NodeConfigSpec) bool {
 	templates := slices.ContainsFunc(slices.Concat(spec.Services, spec.Reload), v1alpha1.IsTemplate)
 	for _, r := range spec.AllResources() {
-		templates = templates || v1alpha1.IsTemplate(r.When)
+		templates = templates || v1alpha1.IsTemplate(r.When) || len(r.Items) > 0
 		for _, value := range r.Params {
 			templates = templates || v1alpha1.IsTemplate(value)
 		}
@@ -210,6 +211,11 @@ func validateSpec(problems *document.Problems, spec v1alpha1.NodeConfigSpec, han
 			rejectUnknown(problems, at, h, r.Params)
 		}
 
+		listed.Item = nil
+		if len(r.Items) > 0 {
+			listed.Item = &r.Items[0]
+		}
+
 		checkParams(problems, at, h.Validate(r.Params))
 		problems.Check(at.Key("when"), template.Check(r.When, listed))
 
@@ -217,6 +223,8 @@ func validateSpec(problems *document.Problems, spec v1alpha1.NodeConfigSpec, han
 			problems.Check(at.Key("params").Key(key), template.Check(r.Params[key], listed))
 		}
 	}
+
+	listed.Item = nil
 
 	checkRelations(problems, spec, handlers)
 	checkRollout(problems, spec)
@@ -343,6 +351,10 @@ func rejectUnknown(problems *document.Problems, at document.Path, h handler.Hand
 	unknown, known := unknownParams(h, params)
 	for _, key := range unknown {
 		suggestion := cmp.Or(document.Typo(key, known), "one of "+strings.Join(known, ", "))
+		if len(known) == 0 {
+			suggestion = "none for this type"
+		}
+
 		problems.Add(at.Key("params").Key(key), typo, suggestion)
 	}
 }
@@ -443,6 +455,7 @@ func (c *Config) Claimant() *claims.Claimant {
 	if !c.Excluded {
 		claimant.Digest = c.Digest
 		claimant.Claims = c.claims
+		claimant.Declarations = c.declarations
 		claimant.Partial = c.partial
 
 		if c.retained != nil {

@@ -58,7 +58,7 @@ func TestTargets_badDocumentsDoNotBlockOthers(t *testing.T) {
 		nodetest.Document("a.yaml", nodetest.Doc("a", "one")),
 		nodetest.Document("b.yaml", "kind: NodeConfig\n"),
 		nodetest.Document("c.yaml", strings.Replace(nodetest.Doc("c", "one"), "setting", "seting", 1)),
-		nodetest.Document("d.yaml", strings.Replace(nodetest.Doc("d", "one"), "/etc/d", "/etc/a", 1)),
+		nodetest.Document("d.yaml", strings.Replace(nodetest.Doc("d", "two"), "/etc/d", "/etc/a", 1)),
 		nodetest.Document("e1.yaml", nodetest.Doc("e", "one")),
 		nodetest.Document("e2.yaml", nodetest.Doc("e", "two")),
 	}
@@ -70,7 +70,7 @@ func TestTargets_badDocumentsDoNotBlockOthers(t *testing.T) {
 		{"a", ""},
 		{"b.yaml", "line 1: apiVersion: is missing\nline 1: metadata: is missing\nline 1: spec: is missing"},
 		{"c", `c.yaml: line 5, column 14: spec.type: unknown handler "seting": use setting or write-only`},
-		{"d", "path:/etc/a belongs to the older NodeConfig a (a.yaml): remove it from one of them"},
+		{"d", "/etc/a belongs to the older NodeConfig a (a.yaml): remove it from one of them, or declare the same in both"},
 		{"e1.yaml", "metadata.name: e is the name in e2.yaml too, so none of them is applied: rename or remove one"},
 		{"e2.yaml", "metadata.name: e is the name in e1.yaml too, so none of them is applied: rename or remove one"},
 	}

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"path"
+	"slices"
 	"strings"
 	"time"
 
@@ -91,17 +92,27 @@ func (h *Host) Target(id string, c *Config) drift.Planner {
 		return drift.Refused(id, err)
 	}
 
-	change, files, err := h.change(id, c, spec)
+	s, files, err := h.sequence(id, c, spec)
 	if err != nil {
 		return drift.Refused(id, err)
 	}
 
-	inner := h.Claims.Guard(change, id, c.Claimant())
-	if c.IsReadOnly() {
-		inner = readOnly{inner, c.readOnly}
+	guarded := func(change drift.Planner) drift.Planner {
+		change = h.Claims.Guard(change, id, c.Claimant())
+		if c.IsReadOnly() {
+			return readOnly{change, c.readOnly}
+		}
+
+		return change
 	}
+
+	change := guarded(s)
+	if len(spec.Resources) == 0 { // the short form has nothing to order or to name
+		change = guarded(s.resources[0].target(false))
+	}
+
 	if c.Audit {
-		return inner // not even pending restarts
+		return change // not even pending restarts
 	}
 
 	units := restart.Units{Restart: spec.Services, Reload: spec.Reload}
@@ -110,12 +121,19 @@ func (h *Host) Target(id string, c *Config) drift.Planner {
 		files = nil
 	}
 
-	return h.pending(id, FileName(c.Name), c.sensitive).After(inner, units, files)
+	restarting := h.pending(id, FileName(c.Name), c.sensitive).After(change, units, files)
+	if s.end == len(s.resources) {
+		return restarting
+	}
+
+	later := s.rest()
+
+	return staged{Planner: restarting, later: guarded(later), laterNames: later.names()}
 }
 
-// change returns the target that applies the resources of a rendered spec, and the files
-// that it writes.
-func (h *Host) change(id string, c *Config, spec v1alpha1.NodeConfigSpec) (_ drift.Planner, files []string, _ error) {
+// sequence returns the resources of a rendered spec, planned up to a restart in the list, and the files
+// that they write.
+func (h *Host) sequence(id string, c *Config, spec v1alpha1.NodeConfigSpec) (_ *sequence, files []string, _ error) {
 	hidden := redactor{values: c.Hidden}
 	s := &sequence{
 		id:       id,
@@ -123,59 +141,78 @@ func (h *Host) change(id string, c *Config, spec v1alpha1.NodeConfigSpec) (_ dri
 		note:     func(note string) { h.env.Note(id, hidden.text(note)) },
 	}
 
+	afterRestart := false
+
 	for at, r := range spec.AllResources() {
 		resourceHandler, err := h.env.Handlers.Lookup(r.Type)
 		if err != nil {
 			return nil, nil, fmt.Errorf("%s.type: %w", at, err)
 		}
 
-		if skipped(r) {
-			s.resources = append(s.resources, &resource{
-				name:   r.Name,
-				target: func(bool) drift.Planner { return idle{id, "when is false"} },
-			})
+		res := h.resource(s, c, resourceHandler, r)
+		s.resources = append(s.resources, res)
 
-			continue
+		var written []string
+		if !skipped(r) {
+			written = claims.Files(resourceHandler, r.Params)
 		}
 
-		target := func(triggered bool) drift.Planner {
-			t := h.Handlers.Target(handler.Spec{
-				ID:        id,
-				Handler:   resourceHandler,
-				Params:    r.Params,
-				Sensitive: c.secretResources[r.Name],
-				Triggered: triggered,
-				Verifier:  h.verifier(c.sensitive),
-				Unclaimed: h.unclaimed,
-				Note:      s.note,
-				Settled:   func() error { return h.Claims.Settled(h.env.Now()) },
-			})
-
-			if c.sensitive {
-				return sensitive{t, hidden}
-			}
-
-			return t
+		afterRestart = afterRestart || res.barrier
+		if !afterRestart {
+			s.end++
+			files = append(files, written...)
+		} else if slices.ContainsFunc(written, h.isUnitFile) {
+			return nil, nil, report.Invalid(fmt.Errorf("%s: systemd would not read this file again: move it above the restart", at))
 		}
-
-		s.resources = append(s.resources, &resource{
-			name:    r.Name,
-			target:  target,
-			watches: watches(resourceHandler, r.Params),
-			plain:   handler.IsPlain(resourceHandler),
-		})
-
-		files = append(files, claims.Files(resourceHandler, r.Params)...)
-	}
-
-	if len(spec.Resources) == 0 { // the short form has nothing to order or to name
-		return s.resources[0].target(false), files, nil
 	}
 
 	return s, files, nil
 }
 
-// An idle target does nothing and reports why.
+func (h *Host) isUnitFile(name string) bool { return restart.IsUnitFile(&h.Tree.View, name) }
+
+// resource returns an entry of a sequence.
+func (h *Host) resource(s *sequence, c *Config, resourceHandler handler.Handler, r v1alpha1.Resource) *resource {
+	if barrier := isBarrier(resourceHandler); barrier || skipped(r) {
+		nothing := idle{s.id, "when is false"}
+		if barrier {
+			nothing.reason = ""
+		}
+
+		return &resource{name: r.Name, barrier: barrier, target: func(bool) drift.Planner { return nothing }}
+	}
+
+	target := func(triggered bool) drift.Planner {
+		t := h.Handlers.Target(handler.Spec{
+			ID:             s.id,
+			Handler:        resourceHandler,
+			Params:         r.Params,
+			Sensitive:      c.secretResources[r.Name],
+			WithholdOutput: c.sensitive,
+			Triggered:      triggered,
+			Verifier:       h.verifier(c.sensitive),
+			Unclaimed:      h.unclaimed,
+			Listed:         func(files []string) (file, by string) { return h.Claims.Listed(s.id, files) },
+			Note:           s.note,
+			Settled:        func() error { return h.Claims.Settled(h.env.Now()) },
+		})
+
+		if c.sensitive {
+			return sensitive{t, redactor{values: c.Hidden}}
+		}
+
+		return t
+	}
+
+	return &resource{
+		name:    r.Name,
+		target:  target,
+		watches: watches(resourceHandler, r.Params),
+		plain:   handler.IsPlain(resourceHandler),
+	}
+}
+
+// An idle target does nothing, and reports why if it has a reason.
 type idle struct {
 	id     string
 	reason string
@@ -184,6 +221,10 @@ type idle struct {
 func (s idle) ID() string { return s.id }
 
 func (s idle) Observe(context.Context) (declared, observed drift.State, err error) {
+	if s.reason == "" {
+		return nil, nil, nil
+	}
+
 	return drift.State{{Path: drift.Path{"spec"}, Value: drift.Skip{Reason: s.reason}}}, nil, nil
 }
 

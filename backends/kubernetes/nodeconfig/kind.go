@@ -168,7 +168,7 @@ func targets(ctx context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Ta
 	WarnOverridden(env.Log, overridden, file)
 
 	set := read(env, docs)
-	set.resolve(Inputs{Facts: f, Find: set.find}, env)
+	set.resolve(Inputs{Facts: f, Find: set.find, Host: h}, env)
 	set.claim(h.Claims)
 
 	h.cli = true

@@ -25,6 +25,8 @@ type Inputs struct {
 	Facts facts.Facts
 	// Find returns a ConfigMap or Secret by key, or nil if it does not exist.
 	Find func(key string) (*v1alpha1.Data, error)
+	// Host answers hasFile and the like. Without one, they are false.
+	Host *Host
 }
 
 // Resolve evaluates the selector, renders the templates and validates the result. Errors
@@ -97,7 +99,12 @@ func (c *Config) render(spec *v1alpha1.NodeConfigSpec, in Inputs, handlers *plug
 		return err
 	}
 
-	run := template.New(template.Data{Facts: in.Facts, ConfigMaps: read.configMaps, Secrets: read.secrets})
+	data := template.Data{Facts: in.Facts, ConfigMaps: read.configMaps, Secrets: read.secrets}
+	if in.Host != nil {
+		data.Host = conditions{in.Host}
+	}
+
+	run := template.New(data)
 	c.Hidden = nil
 	c.secretResources = map[string]bool{}
 
@@ -113,26 +120,19 @@ func (c *Config) render(spec *v1alpha1.NodeConfigSpec, in Inputs, handlers *plug
 			return fmt.Errorf("%s.type: %w", at, err)
 		}
 
-		res := renderer{Resource: r, at: at, raw: r.Params, secret: map[string]bool{}}
-		if res.condition(run) {
-			res.render(run)
-			res.validate(h)
+		for _, one := range expand(r) {
+			res := renderResource(run, h, at, one)
+			c.noteSecrets(res, h, len(spec.Resources) == 0)
+
+			rendered = append(rendered, res.Resource)
+			public = append(public, res.public())
+			errs = append(errs, res.errs...)
 		}
-
-		hidden := res.hidden()
-		onlyResourceIsSensitive := c.sensitive && len(spec.Resources) == 0
-		c.secretResources[r.Name] = c.marked || len(hidden) > 0 || onlyResourceIsSensitive
-
-		c.Hidden = append(c.Hidden, hidden...)
-		if c.marked {
-			c.Hidden = append(c.Hidden, textParams(h, res.Params)...)
-		}
-
-		rendered = append(rendered, res.Resource)
-		public = append(public, res.public())
-		errs = append(errs, res.errs...)
 	}
 
+	run.SetItem(nil)
+
+	unitsErr := renderUnits(spec, run)
 	shown := withResources(*spec, public)
 	c.setClaims(shown, handlers)
 
@@ -141,13 +141,42 @@ func (c *Config) render(spec *v1alpha1.NodeConfigSpec, in Inputs, handlers *plug
 	checkRollout(&problems, shown)
 
 	*spec = withResources(*spec, rendered)
-	unitsErr := renderUnits(spec, run)
 	errs = append(errs, problems.Err(), unitsErr)
 
 	c.Spec = *spec
 	c.packed = nil
 
 	return errors.Join(errs...)
+}
+
+// renderResource renders and validates a resource that has at most one item.
+func renderResource(run *template.Run, h handler.Handler, at document.Path, r v1alpha1.Resource) *renderer {
+	run.SetItem(nil)
+
+	if len(r.Items) > 0 {
+		run.SetItem(&r.Items[0])
+		r.Items = nil
+	}
+
+	res := &renderer{Resource: r, at: at, raw: r.Params, secret: map[string]bool{}}
+	if res.condition(run) {
+		res.render(run)
+		res.validate(h)
+	}
+
+	return res
+}
+
+// noteSecrets records which values of a rendered resource must be withheld.
+func (c *Config) noteSecrets(res *renderer, h handler.Handler, isOnlyResource bool) {
+	hidden := res.hidden()
+
+	c.secretResources[res.Name] = c.marked || len(hidden) > 0 || (c.sensitive && isOnlyResource)
+	c.Hidden = append(c.Hidden, hidden...)
+
+	if c.marked {
+		c.Hidden = append(c.Hidden, textParams(h, res.Params)...)
+	}
 }
 
 // renderer holds a resource while its templates are rendered.

@@ -1,6 +1,8 @@
 package nodeconfig
 
 import (
+	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -15,20 +17,48 @@ import (
 // skipped reports whether the condition of a rendered resource is false.
 func skipped(r v1alpha1.Resource) bool { return r.When == "false" }
 
-// withResources returns spec with the conditions and parameters of list, which has one
-// entry for each of its resources.
+// withResources returns spec with the rendered resources of list.
 func withResources(spec v1alpha1.NodeConfigSpec, list []v1alpha1.Resource) v1alpha1.NodeConfigSpec {
 	if len(spec.Resources) == 0 {
 		spec.Params = list[0].Params
 		return spec
 	}
 
-	for i, r := range spec.Resources {
-		list[i].Name = r.Name // without the default
+	// Items move the later resources, so those have to keep their default names explicitly.
+	if len(list) == len(spec.Resources) {
+		for i, r := range spec.Resources {
+			if len(r.Items) == 0 {
+				list[i].Name = r.Name
+			}
+		}
 	}
 
 	spec.Resources = list
+
 	return spec
+}
+
+// expand returns a resource once for each of its items, with names such as "users[ann]".
+func expand(r v1alpha1.Resource) (each []v1alpha1.Resource) {
+	if len(r.Items) == 0 {
+		return []v1alpha1.Resource{r}
+	}
+
+	for _, item := range r.Items {
+		one := r
+		one.Name = r.Name + "[" + item + "]"
+		one.Items = []string{item}
+
+		each = append(each, one)
+	}
+
+	return each
+}
+
+// baseName returns the name by which others watch a resource, which is the same for all its items.
+func baseName(name string) string {
+	base, _, _ := strings.Cut(name, "[")
+	return base
 }
 
 // resourceClaims returns the claims of each resource. partial is true if some are unknown.
@@ -56,6 +86,40 @@ func (c *Config) setClaims(spec v1alpha1.NodeConfigSpec, handlers *plugin.Regist
 	lists, partial := resourceClaims(spec, handlers)
 	c.claims = claims.Join(lists)
 	c.partial = partial
+	c.declarations = declarationsOf(spec, handlers, c.marked)
+}
+
+// declarationsOf returns what a spec declares. Resources with templates are left out, and so are those
+// whose parameters come from Secrets, which spec must have unrendered.
+func declarationsOf(
+	spec v1alpha1.NodeConfigSpec,
+	handlers *plugin.Registry[handler.Handler],
+	secret bool,
+) claims.Declarations {
+	if secret {
+		return nil
+	}
+
+	declarations := claims.Declarations{}
+	followers := map[string][]string{}
+
+	for _, r := range spec.AllResources() {
+		h, _ := handlers.Lookup(r.Type)
+		for _, name := range watches(h, r.Params) {
+			followers[name] = append(followers[name], fmt.Sprint(r.Params))
+		}
+	}
+
+	for _, r := range spec.AllResources() {
+		h, err := handlers.Lookup(r.Type)
+		isFinal := !slices.ContainsFunc(slices.Collect(maps.Values(r.Params)), v1alpha1.IsTemplate)
+
+		if err == nil && isFinal && !skipped(r) {
+			declarations.Add(h, r.Params, slices.Concat(spec.Services, spec.Reload, followers[baseName(r.Name)]))
+		}
+	}
+
+	return declarations
 }
 
 // checkRelations rejects resources that contradict each other or watch a resource that does
@@ -85,8 +149,10 @@ func checkRelations(problems *document.Problems, spec v1alpha1.NodeConfigSpec, h
 		}
 
 		names = append(names, r.Name)
-		earlier[r.Name] = named
+		earlier[baseName(r.Name)] = named || earlier[baseName(r.Name)]
 	}
+
+	checkBarriers(problems, spec, handlers)
 
 	if len(names) == 1 {
 		return

@@ -13,6 +13,8 @@ import (
 
 	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/plugin"
 )
 
 // A Revision is a NodeConfig as rendered for one node, in a form that can be stored and
@@ -115,6 +117,10 @@ func checksum(spec v1alpha1.NodeConfigSpec, sensitive bool) string {
 	sum := sha256.New()
 	for _, r := range spec.AllResources() {
 		sum.Write(packed([]any{r.Name, r.Type, r.When, r.Params}))
+
+		if len(r.Items) > 0 { // only then, so that earlier revisions keep their IDs
+			sum.Write(packed([]any{r.Items}))
+		}
 	}
 
 	sum.Write(packed([]any{spec.Services, spec.Reload, strconv.FormatBool(sensitive)}))
@@ -182,14 +188,23 @@ func (c *Config) At(r *Revision) (*Config, error) {
 	return &at, nil
 }
 
-// Retaining returns c with the additional claims of a revision that is still enforced.
-func (c *Config) Retaining(claims []string) *Config {
-	if len(claims) == 0 || slices.Equal(claims, c.claims) {
+// Retaining returns c with the additional claims of a revision that is still enforced. r may be nil.
+func (c *Config) Retaining(r *Revision, handlers *plugin.Registry[handler.Handler]) *Config {
+	if r == nil || len(r.Claims) == 0 || slices.Equal(r.Claims, c.claims) {
 		return c
 	}
 
+	// Where both claim something, the new declaration counts. Otherwise two NodeConfigs that share a
+	// claim could never change it: each would be in conflict until the other had been updated.
+	stored := r.Content.spec()
+	stored.Resources = slices.DeleteFunc(stored.Resources, func(one v1alpha1.Resource) bool {
+		return r.Content.SecretResources[one.Name]
+	})
+
 	with := *c
-	with.retained = claims
+	with.retained = r.Claims
+	with.declarations = c.declarations.Over(c.claims, declarationsOf(stored, handlers, r.Content.SecretResources[""]))
+
 	return &with
 }
 

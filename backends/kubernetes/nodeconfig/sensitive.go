@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 )
 
@@ -163,6 +164,11 @@ func (r redactor) text(text string) string {
 
 // err returns err without secrets. A Wait stays a Wait.
 func (r redactor) err(err error) error {
+	// A command may have read a secret from a file, and print it in any form.
+	if exit, ok := errors.AsType[*command.ExitError](err); ok && len(exit.Cmd.Argv) > 0 && !errors.As(err, new(*drift.Wait)) {
+		return fmt.Errorf("%s failed with exit status %d; its output is withheld", exit.Cmd.Argv[0], exit.Code)
+	}
+
 	if err == nil || !r.leaks(err.Error()) {
 		return err
 	}

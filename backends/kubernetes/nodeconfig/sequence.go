@@ -34,12 +34,18 @@ type sequence struct {
 	resources []*resource
 	triggers  triggers
 	note      func(string)
+
+	// Plan covers resources[first:end]. A restart in the list divides it into two sequences.
+	first int
+	end   int
 }
 
 type resource struct {
 	name    string
 	target  func(triggered bool) drift.Planner
 	watches []string
+	// A barrier is where the services restart.
+	barrier bool
 	// A plain handler cannot observe, so its success stands in for the next observation.
 	plain     bool
 	succeeded atomic.Bool
@@ -47,14 +53,34 @@ type resource struct {
 
 func (s *sequence) ID() string { return s.id }
 
+// rest returns the sequence that plans the resources after those of s.
+func (s *sequence) rest() *sequence {
+	rest := *s
+	rest.first = s.end
+	rest.end = len(s.resources)
+
+	return &rest
+}
+
+// names returns the names of the resources that s plans.
+func (s *sequence) names() (names []string) {
+	for _, r := range s.resources[s.first:s.end] {
+		names = append(names, r.name)
+	}
+
+	return names
+}
+
 func (s *sequence) Observe(ctx context.Context) (declared, observed drift.State, err error) {
-	pending, err := s.triggers.load()
+	pending, err := s.pending()
 	if err != nil {
 		return nil, nil, err
 	}
 
 	drifted := false
 	for _, r := range s.resources {
+		drifted = drifted || r.barrier // a restart may be pending
+
 		triggered := slices.Contains(pending, r.name)
 
 		want, got, err := r.target(triggered).Observe(ctx)
@@ -87,6 +113,27 @@ func (s *sequence) Observe(ctx context.Context) (declared, observed drift.State,
 	return declared, observed, nil
 }
 
+// pending returns the resources that must run because of a change. A name that no longer watches anything
+// may have been renamed since it failed, so it stands for all that do.
+func (s *sequence) pending() ([]string, error) {
+	names, err := s.triggers.load()
+
+	var followers []string
+
+	for _, r := range s.resources {
+		if len(r.watches) > 0 {
+			followers = append(followers, r.name)
+		}
+	}
+
+	isGone := func(name string) bool { return !slices.Contains(followers, name) }
+	if slices.ContainsFunc(names, isGone) {
+		return followers, err
+	}
+
+	return names, err
+}
+
 // provisional keeps an obstacle from blocking the plan, because an earlier resource may
 // remove it. If it does not, the resource's own step fails.
 func provisional(f drift.Field) drift.Field {
@@ -103,7 +150,7 @@ func provisional(f drift.Field) drift.Field {
 // followers returns the names of the resources that watch r.
 func (s *sequence) followers(r *resource) (names []string) {
 	for _, other := range s.resources {
-		if slices.Contains(other.watches, r.name) {
+		if slices.Contains(other.watches, baseName(r.name)) {
 			names = append(names, other.name)
 		}
 	}
@@ -138,12 +185,13 @@ func (s *sequence) Plan(ctx context.Context, report drift.Report) ([]drift.Step,
 	var all []drift.Path
 	plain := false
 
-	for _, r := range s.resources {
+	for _, r := range s.resources[s.first:s.end] {
 		all = append(all, drift.Path{r.name})
 		plain = plain || r.plain
 
 		own := r.findings(report)
-		if own.InSync() && len(steps) == 0 {
+		followsChange := len(steps) > 0 || s.first > 0
+		if own.InSync() && !followsChange {
 			continue
 		}
 
@@ -221,7 +269,7 @@ func (s *sequenceRun) apply(ctx context.Context, r *resource) (bool, error) {
 
 // ensure reconciles one resource, and updates the triggers before and after it.
 func (s *sequence) ensure(ctx context.Context, r *resource) (changed bool, err error) {
-	pending, err := s.triggers.load()
+	pending, err := s.pending()
 	if err != nil {
 		return false, err
 	}
@@ -268,7 +316,7 @@ func (s *sequenceRun) restate(context.Context) (changed bool, err error) {
 
 // verify fails if a resource that has succeeded no longer holds.
 func (s *sequenceRun) verify(ctx context.Context) (changed bool, err error) {
-	for _, r := range s.resources {
+	for _, r := range s.resources[:s.end] {
 		if r.plain || s.awaitingReboot[r.name] {
 			continue
 		}

@@ -20,6 +20,7 @@ import (
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/plugins/download"
 	"github.com/tlspu/keel/plugins/file"
+	"github.com/tlspu/keel/plugins/service"
 	"github.com/tlspu/keel/plugins/shell"
 	"github.com/tlspu/keel/test/contract"
 	"github.com/tlspu/keel/test/nodetest"
@@ -33,7 +34,7 @@ func openRecipeHost(t testing.TB, dir string) recipeHost {
 	w := &fixture{&nodetest.Fixture{Handler: nodetest.NewSetting(), Systemd: systemdOf(dir)}}
 	w.Env = plugin.Env{Root: dir, Handlers: nodetest.Handlers(w.Handler), Log: nodetest.Log(t), Now: time.Now}
 	unowned := func(_ context.Context, _ handler.Request, files []string) ([]string, error) { return files, nil }
-	for _, h := range []handler.Handler{file.New(), file.NewLine(), file.NewDirectory(unowned), shell.New(), download.New()} {
+	for _, h := range []handler.Handler{file.New(), file.NewLine(), file.NewDirectory(unowned), shell.New(), download.New(), file.Keys{}, shell.Assert{}, service.Restart{}} {
 		w.Env.Handlers.Register(h.Name(), h)
 	}
 	w.Env.Run = command.RunnerFunc(func(ctx context.Context, c command.Cmd) ([]byte, error) {
@@ -199,7 +200,7 @@ func TestResources_secrets(t *testing.T) {
 
 func TestResources_conflictWithAnotherNodeConfig(t *testing.T) {
 	lists := [][]string{{"part:/a", "line:x"}, {"package:curl"}}
-	if claim, _, _ := claims.Overlap([][]string{claims.Join(lists), {"package:curl"}}); claim != "package:curl" {
+	if claim, _, _ := claims.Overlap([][]string{claims.Join(lists), {"package:curl"}}); claim != "package curl" {
 		t.Errorf("a line hides the claim of the next resource: got %q", claim)
 	}
 }

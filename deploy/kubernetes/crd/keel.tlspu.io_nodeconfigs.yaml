@@ -210,6 +210,17 @@ spec:
                   description: A Resource is one entry of spec.resources, such as
                     a file, a package or a service.
                   properties:
+                    items:
+                      description: Items repeat the resource once for each entry,
+                        which its templates get as .Item.
+                      items:
+                        maxLength: 256
+                        minLength: 1
+                        type: string
+                      maxItems: 64
+                      minItems: 1
+                      type: array
+                      x-kubernetes-list-type: set
                     name:
                       description: |-
                         Name identifies the resource in statuses, Events and diffs. It must be unique within

@@ -35,7 +35,7 @@ type Catalog interface {
 	Desired(name string) *nodeconfig.Config
 	// Deleted reports whether a NodeConfig is known not to exist.
 	Deleted(name string) bool
-	// Invalidate reports that Manager.Claims has changed for a NodeConfig.
+	// Invalidate reports that Manager.Enforced has changed for a NodeConfig.
 	Invalidate(name string)
 }
 
@@ -108,17 +108,13 @@ func (m *Manager) owns(name string) bool {
 	return strings.HasPrefix(name, v1alpha1.KataRolloutPrefix) == m.Kata
 }
 
-// Claims returns the claims of the revision that is enforced for c.
-func (m *Manager) Claims(c *nodeconfig.Config) []string {
+// Enforced returns the revision that is enforced for c, or nil.
+func (m *Manager) Enforced(c *nodeconfig.Config) *nodeconfig.Revision {
 	if !m.manages(c) {
 		return nil
 	}
 
-	if s := m.stateOf(c); s.Current != nil {
-		return s.Current.Claims
-	}
-
-	return nil
+	return m.stateOf(c).Current
 }
 
 // manages reports whether c has a rollout. If c is invalid, its history decides.

@@ -16,13 +16,14 @@ import (
 
 // Claimant describes a NodeConfig and the resources that it claims.
 type Claimant struct {
-	Name    string
-	Source  string // the document, for messages
-	Created time.Time
-	Digest  string // of the spec; empty if the NodeConfig does not apply to this node
-	Claims  []string
-	Partial bool  // Claims may be incomplete
-	Err     error // set if the NodeConfig is invalid
+	Name         string
+	Source       string // the document, for messages
+	Created      time.Time
+	Digest       string // of the spec; empty if the NodeConfig does not apply to this node
+	Claims       []string
+	Declarations Declarations
+	Partial      bool  // Claims may be incomplete
+	Err          error // set if the NodeConfig is invalid
 
 	SensitiveUnits []string // the services of a sensitive NodeConfig
 }
@@ -122,7 +123,7 @@ func Join(lists [][]string) []string {
 	return append(whole, parts...)
 }
 
-// Overlap returns the first claim that conflicts between two of the lists, with their
+// Overlap describes the first claim that conflicts between two of the lists, with their
 // indexes, or "". It compares paths literally.
 func Overlap(lists [][]string) (text string, first, second int) {
 	if len(lists) < 2 {
@@ -141,7 +142,7 @@ func Overlap(lists [][]string) (text string, first, second int) {
 			by, ok := held[on.resource]
 			shared := by.shares && on.shares
 			if ok && by.list != i && !shared {
-				return on.text, by.list, i
+				return describe(on.text), by.list, i
 			}
 
 			held[on.resource] = holder{i, on.shares}

@@ -1,6 +1,8 @@
 package claims
 
 import (
+	"iter"
+	"maps"
 	"path"
 	"slices"
 	"strings"
@@ -12,32 +14,52 @@ import (
 // handler.Describer.
 const manifestClaim = "manifest:"
 
+// manifests yields the manifests among claims, each after its directory.
+func manifests(claims []string) iter.Seq2[string, string] {
+	return func(yield func(dir, manifest string) bool) {
+		dir := ""
+
+		for _, claim := range claims {
+			manifest, ok := strings.CutPrefix(claim, manifestClaim)
+			if !ok {
+				dir, _ = CutFile(claim)
+			} else if !yield(dir, manifest) {
+				return
+			}
+		}
+	}
+}
+
+// listed returns the files of a manifest, or none if it cannot be read.
+func (r resolver) listed(dir, manifest string) map[resource]bool {
+	var content struct {
+		Files map[string]struct{} `json:"files"`
+	}
+
+	if err := handler.ManifestFormat().Load(r.view, manifest, &content); err != nil {
+		return nil
+	}
+
+	listed := map[resource]bool{}
+	for name := range content.Files {
+		listed[r.path(path.Join(dir, name))] = true
+	}
+
+	return listed
+}
+
 // withoutListed removes from files those that the manifests among claims protect.
 func (r resolver) withoutListed(files, claims []string) []string {
-	dir := ""
-	for _, claim := range claims {
-		manifest, ok := strings.CutPrefix(claim, manifestClaim)
-		if !ok {
-			dir, _ = CutFile(claim)
-			continue
-		}
+	for dir, manifest := range manifests(claims) {
+		listed := r.listed(dir, manifest)
 
-		var content struct {
-			Files map[string]struct{} `json:"files"`
-		}
+		files = slices.DeleteFunc(files, func(file string) bool {
+			if len(listed) == 0 {
+				return r.below(dir, file)
+			}
 
-		err := handler.ManifestFormat().Load(r.view, manifest, &content)
-		if err != nil || len(content.Files) == 0 {
-			files = slices.DeleteFunc(files, func(file string) bool { return r.below(dir, file) })
-			continue
-		}
-
-		listed := map[resource]bool{}
-		for name := range content.Files {
-			listed[r.path(path.Join(dir, name))] = true
-		}
-
-		files = slices.DeleteFunc(files, func(file string) bool { return listed[r.path(file)] })
+			return listed[r.path(file)]
+		})
 	}
 
 	return files
@@ -59,4 +81,29 @@ func (r resolver) below(dir, file string) bool {
 	}
 
 	return true
+}
+
+// Listed returns the first of the files that the manifest of another NodeConfig than id lists, and that
+// NodeConfig's name.
+func (r *Registry) Listed(id string, files []string) (file, by string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	paths := resolver{view: r.view, directories: map[string]resource{}}
+
+	for _, other := range slices.Sorted(maps.Keys(r.members)) {
+		if other == id {
+			continue
+		}
+
+		for dir, manifest := range manifests(r.members[other].config.Claims) {
+			listed := paths.listed(dir, manifest)
+
+			if i := slices.IndexFunc(files, func(file string) bool { return listed[paths.path(file)] }); i >= 0 {
+				return files[i], other
+			}
+		}
+	}
+
+	return "", ""
 }

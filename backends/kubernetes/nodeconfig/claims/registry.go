@@ -22,7 +22,8 @@ const (
 	partClaim = "part:"
 )
 
-// Registry detects NodeConfigs that claim the same resource; the oldest one owns it.
+// Registry detects NodeConfigs that claim the same resource; the oldest one owns it, together
+// with those that declare the same.
 // Paths are compared after resolving symlinks and mounts.
 //
 // A NodeConfig that loses a conflict owns nothing. Suspended and invalid NodeConfigs keep
@@ -50,17 +51,25 @@ type Registry struct {
 type member struct {
 	id       string
 	config   *Claimant
-	known    []string // the last complete list of claims
-	seen     int      // Registry.changes when the claims were resolved
+	known    []string     // the last complete list of claims
+	declared Declarations // for known
+	seen     int          // Registry.changes when the claims were resolved
 	claims   []claim
 	conflict error
 }
 
-// claim is a resolved claim. Two claims on a resource conflict unless both are shared.
+// claim is a resolved claim.
 type claim struct {
 	resource
-	text   string
-	shares bool
+	text        string
+	shares      bool
+	declaration declaration
+}
+
+// goesWith reports whether two claims on one resource can both be held.
+func (c claim) goesWith(other claim) bool {
+	declaresTheSame := c.declaration == other.declaration && c.declaration != declaration{}
+	return declaresTheSame || (c.shares && other.shares)
 }
 
 // NewRegistry returns a Registry that resolves paths in view. If view is nil, paths are
@@ -99,13 +108,14 @@ func (r *Registry) set(id string, config *Claimant) {
 
 	paths := resolver{view: r.view, directories: r.directories}
 	m.config = config
-	m.claims = paths.of(config.Claims)
+	m.claims = paths.declared(config.Claims, config.Declarations)
 	m.seen = r.changes
 
 	if config.Partial {
-		m.claims = append(m.claims, paths.of(m.known)...)
+		m.claims = append(m.claims, paths.declared(m.known, config.Declarations.Over(config.Claims, m.declared))...)
 	} else {
 		m.known = config.Claims
+		m.declared = config.Declarations
 	}
 
 	for _, on := range m.claims {
@@ -266,7 +276,7 @@ func (m *member) compare(other *member) int {
 func (m *member) acquire(owners map[resource]owner) (conflict error) {
 	for _, on := range m.claims {
 		by, ok := owners[on.resource]
-		if ok && (!by.shares || !on.shares) {
+		if ok && !by.goesWith(on) {
 			if m.config.Err != nil {
 				return nil
 			}
@@ -291,8 +301,8 @@ type owner struct {
 
 func (o owner) conflictError(claim string) error {
 	as := ""
-	if o.text != claim {
-		as = ", as " + o.text
+	if describe(o.text) != describe(claim) {
+		as = ", as " + describe(o.text)
 	}
 
 	where := ""
@@ -300,10 +310,10 @@ func (o owner) conflictError(claim string) error {
 		where = " (" + o.config.Source + as + ")"
 	}
 
-	advice := "remove it from one of them"
+	advice := "remove it from one of them, or declare the same in both"
 	if o.config.Err != nil {
 		advice = "that one is invalid or unreadable: correct or delete it first"
 	}
 
-	return fmt.Errorf("%s belongs to the older NodeConfig %s%s: %s", claim, o.config.Name, where, advice)
+	return fmt.Errorf("%s belongs to the older NodeConfig %s%s: %s", describe(claim), o.config.Name, where, advice)
 }

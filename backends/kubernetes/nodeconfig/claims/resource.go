@@ -32,29 +32,35 @@ func (r resolver) cut(claim string) (file string, ok bool) {
 	return file, ok
 }
 
-func (r resolver) of(texts []string) (claims []claim) {
+// of resolves claims that nobody can share by declaring the same.
+func (r resolver) of(texts []string) []claim { return r.declared(texts, nil) }
+
+func (r resolver) declared(texts []string, declarations Declarations) (claims []claim) {
 	within := resource{}
-	for _, text := range texts {
+
+	eachClaim(texts, func(text, key string) {
+		add := func(on resource, shares bool) {
+			claims = append(claims, claim{resource: on, text: text, shares: shares, declaration: declarations[key]})
+		}
+
 		file, isFile := r.cut(text)
+
 		switch {
-		case strings.HasPrefix(text, manifestClaim):
-			continue // conflicts with nothing
+		case strings.HasPrefix(text, manifestClaim): // conflicts with nothing
 		case !isFile:
-			named := resource{directory: within.directory, rest: within.rest + text}
-			claims = append(claims, claim{resource: named, text: text})
+			add(resource{directory: within.directory, rest: within.rest + text}, false)
 		case strings.HasPrefix(text, partClaim):
 			within = r.file(file)
-			claims = append(claims,
-				claim{resource: r.path(file), text: text, shares: true},
-				claim{resource: within, text: text, shares: true},
-			)
+			add(r.path(file), true)
+			add(within, true)
+
 			within.rest += "\x00" // cannot occur in a path
 		case strings.HasPrefix(text, fileClaim):
-			claims = append(claims, claim{resource: r.file(file), text: text})
+			add(r.file(file), false)
 		default:
-			claims = append(claims, claim{resource: r.path(file), text: text})
+			add(r.path(file), false)
 		}
-	}
+	})
 
 	return claims
 }

@@ -35,6 +35,11 @@ func (r *Run) functions() template.FuncMap {
 		"print":         r.print,
 		"printf":        r.printf,
 		"quote":         r.quote,
+		"shellQuote":    r.shellQuote,
+		"hasFile":       r.ask("hasFile", Host.HasFile),
+		"hasPackage":    r.ask("hasPackage", Host.HasPackage),
+		"hasUnit":       r.ask("hasUnit", Host.HasUnit),
+		"hasSetting":    r.hasSetting,
 		"toJson":        r.toJSON,
 		"toYaml":        r.toYAML,
 		"upper":         r.text("upper", strings.ToUpper),
@@ -154,6 +159,43 @@ func (r *Run) quote(v any) (string, error) {
 	}
 
 	return r.result("quote", strconv.Quote(s))
+}
+
+// shellQuote makes a value one word for a POSIX shell, which expands nothing in it.
+func (r *Run) shellQuote(v any) (string, error) {
+	s, ok := scalar(v)
+	if !ok {
+		return "", failure("shellQuote", "%s cannot be quoted", kind(v))
+	}
+
+	return r.result("shellQuote", "'"+strings.ReplaceAll(s, "'", `'\''`)+"'")
+}
+
+// ask adapts a question to the host.
+func (r *Run) ask(name string, question func(Host, string) (bool, error)) func(string) (bool, error) {
+	// It counts as this many actions, so that the templates of a NodeConfig ask at most 200 times.
+	const cost = maxSteps / 200
+
+	return func(argument string) (bool, error) {
+		if r.secret {
+			return false, failure(name, "cannot follow a Secret in one template: its argument may appear in the process list")
+		}
+		if _, err := r.count(cost); err != nil || r.data.Host == nil {
+			return false, err
+		}
+
+		answer, err := question(r.data.Host, argument)
+		if err != nil {
+			return false, failure(name, "%v", err)
+		}
+
+		return answer, nil
+	}
+}
+
+func (r *Run) hasSetting(path, setting string) (bool, error) {
+	question := func(h Host, setting string) (bool, error) { return h.HasSetting(path, setting) }
+	return r.ask("hasSetting", question)(setting)
 }
 
 // split splits a string at a separator.

@@ -33,6 +33,19 @@ type Data struct {
 	Facts      facts.Facts
 	ConfigMaps []Object
 	Secrets    []Object
+	// Item is the current one of a resource's items, or nil.
+	Item *string
+	// Host may be nil. It then has nothing.
+	Host Host
+}
+
+// A Host tells what a node has.
+type Host interface {
+	HasFile(path string) (bool, error)
+	HasPackage(name string) (bool, error)
+	HasUnit(name string) (bool, error)
+	// HasSetting takes a TOML, YAML or JSON file, and a text such as "version = 3".
+	HasSetting(path, setting string) (bool, error)
 }
 
 // An Object is a ConfigMap or Secret that the NodeConfig references.
@@ -59,6 +72,9 @@ func New(d Data) *Run {
 	r.callable = r.functions()
 	return r
 }
+
+// SetItem sets Data.Item for the next values.
+func (r *Run) SetItem(item *string) { r.data.Item = item }
 
 // Value renders one value. secret reports whether the result contains Secret data.
 func (r *Run) Value(value string) (text string, secret bool, err error) {

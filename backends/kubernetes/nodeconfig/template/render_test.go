@@ -393,8 +393,8 @@ func TestCheck(t *testing.T) {
 // Users rely on this list. Removing a function breaks them. A new one must report
 // invalid input, see the tables above.
 func TestFunctions(t *testing.T) {
-	want := strings.Fields("and b64dec b64enc contains default eq fail ge gt hasKey hasPrefix hasSuffix indent index int join le len lower lt ne nindent not or " +
-		"print printf quote replace required semverCompare sha256sum split toJson toYaml trim trimPrefix trimSuffix upper")
+	want := strings.Fields("and b64dec b64enc contains default eq fail ge gt hasFile hasKey hasPackage hasPrefix hasSetting hasSuffix hasUnit indent index int join le len lower lt ne nindent not or " +
+		"print printf quote replace required semverCompare sha256sum shellQuote split toJson toYaml trim trimPrefix trimSuffix upper")
 	got := slices.AppendSeq([]string{"and", "or", "not"}, maps.Keys(New(Data{}).callable))
 	slices.Sort(got)
 	if diff := cmp.Diff(want, got); diff != "" {

@@ -159,6 +159,12 @@ func (d *root) get(name string) (any, error) {
 	switch name {
 	case "Node", "OS", "Kernel", "Cluster":
 		return section{&d.run.data.Facts, name}, nil
+	case "Item":
+		if d.run.data.Item == nil {
+			return nil, errors.New("there is no .Item: list items in the resource")
+		}
+
+		return *d.run.data.Item, nil
 	case "ConfigMaps":
 		return group{name: name, list: "spec.configMaps", objects: d.run.data.ConfigMaps}, nil
 	case "Secrets":

@@ -1,0 +1,94 @@
+package claims
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/core/handler"
+)
+
+// Declarations say what a NodeConfig declares for each of its claims. Two NodeConfigs share a claim if
+// they declare the same. A claim without an entry is never shared.
+type Declarations map[string]declaration
+
+// A declaration is a digest. The zero value is shared with nobody.
+type declaration [16]byte
+
+// eachClaim calls f with each claim, and with a key that tells apart equal claims within different files.
+func eachClaim(texts []string, f func(text, key string)) {
+	within := ""
+
+	for _, text := range texts {
+		if strings.HasPrefix(text, partClaim) {
+			within = text
+		}
+
+		if _, isFile := CutFile(text); isFile {
+			f(text, text)
+		} else {
+			f(text, within+"\x00"+text)
+		}
+	}
+}
+
+// Add records the declarations of a resource. Its parameters must be final, and hold no secret.
+//
+// Only the NodeConfig that writes a file reacts to the change. So for a file, reactions must be equal too.
+func (d Declarations) Add(h handler.Handler, params map[string]string, reactions []string) {
+	described, ok := h.(handler.Describer)
+	if !ok {
+		return
+	}
+
+	for _, item := range handler.Split(h, params) {
+		texts := staticClaims(described, item)
+		if len(texts) == 0 {
+			continue
+		}
+
+		parts := append([]string{h.Name()}, statedParams(described, item)...)
+
+		if _, isFile := CutFile(texts[0]); isFile && h.Name() != "directory" {
+			parts = append(parts, slices.Sorted(slices.Values(reactions))...)
+		}
+
+		sum := sha256.Sum256(fmt.Appendf(nil, "%q", parts))
+		eachClaim(texts, func(_, key string) { d[key] = declaration(sum[:]) })
+	}
+}
+
+// statedParams returns the parameters that describe a state, and differ from their defaults.
+func statedParams(d handler.Describer, params map[string]string) (stated []string) {
+	for _, p := range d.Params() {
+		value, isSet := params[p.Name]
+		isDefault := p.Default != "" && value == p.Default
+
+		if isSet && !isDefault && !p.Policy {
+			stated = append(stated, p.Name+"="+value)
+		}
+	}
+
+	return stated
+}
+
+// Over returns the declarations of d for its claims, and those of older for all others.
+func (d Declarations) Over(claims []string, older Declarations) Declarations {
+	merged := Declarations{}
+
+	maps.Copy(merged, older)
+	eachClaim(claims, func(_, key string) { merged[key] = d[key] })
+
+	return merged
+}
+
+// describe returns a claim for a message, such as "/etc/motd" or "package curl".
+func describe(claim string) string {
+	if file, isFile := CutFile(claim); isFile {
+		return file
+	}
+
+	return strings.Replace(claim, ":", " ", 1)
+}

@@ -1,0 +1,229 @@
+package nodeconfig
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/nodetest"
+)
+
+func nodeConfig(name, spec string) string {
+	return "apiVersion: keel.tlspu.io/v1alpha1\nkind: NodeConfig\nmetadata: {name: " + name + "}\nspec: {" + spec + "}\n"
+}
+
+// applyAll applies documents together, and returns their errors.
+func (w recipeHost) applyAll(t *testing.T, texts ...string) (errs []error) {
+	t.Helper()
+
+	var docs []plugin.Doc
+	for i, text := range texts {
+		docs = append(docs, nodetest.Document(fmt.Sprint(i), text))
+	}
+
+	list, err := targets(t.Context(), w.Env, docs)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for _, target := range list {
+		errs = append(errs, drift.Ensure(t.Context(), target.(drift.Planner), drift.Options{}).Err)
+	}
+
+	return errs
+}
+
+const (
+	writeConfig = `{name: config, type: file, params: {path: /etc/app, content: new}}`
+	restartHere = `{type: restart}`
+)
+
+func TestRestart_standsInTheList(t *testing.T) {
+	w := newRecipeHost(t)
+
+	// The command needs the restart, and must cause no other.
+	restarted := "grep -rqs 'restart a.service' " + w.Systemd.Dir
+	doc := recipe(writeConfig, restartHere,
+		`{name: use, type: command, params: {onChange: config, command: "`+restarted+`; echo once >>used"}}`,
+		`{type: file, params: {path: /later, content: x}}`)
+
+	w.apply(t, doc, "")
+	w.expect(t, "/used", "once\n")
+
+	if err := os.Remove(w.Env.Root + "/later"); err != nil {
+		t.Fatal(err)
+	}
+
+	if result := w.ensure(t, doc); result.Err != nil || !result.Changed {
+		t.Errorf("got %+v", result)
+	}
+
+	w.Restarts(t)
+}
+
+func TestRestart_isFollowedByAnAssertionThatHeldBefore(t *testing.T) {
+	w := newRecipeHost(t)
+
+	err := w.ensure(t, recipe(writeConfig, restartHere, `{type: assert, params: {command: "test ! -e etc/app"}}`)).Err
+	if !strings.Contains(fmt.Sprint(err), "the status is 1 instead of 0") {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestRestart_isHeldBackByAFailure(t *testing.T) {
+	w := newRecipeHost(t)
+
+	w.apply(t, recipe(writeConfig, `{type: assert, params: {command: "false"}}`, restartHere,
+		`{type: file, params: {path: /later, content: x}}`), "the status is 1")
+	w.expect(t, "/later", "")
+}
+
+func TestRestart_rejects(t *testing.T) {
+	w := newRecipeHost(t)
+
+	w.apply(t, recipe(restartHere, restartHere), "only once")
+	w.apply(t, nodeConfig("one", "resources: ["+restartHere+"]"), "nothing to restart")
+	w.apply(t, recipe(restartHere, `{type: file, params: {path: /etc/systemd/system/b.service, content: x}}`), "move it above")
+}
+
+func TestAssert_causesNoRestart(t *testing.T) {
+	w := newRecipeHost(t)
+	doc := recipe(`{type: assert, params: {command: test -e fixed}}`)
+
+	w.apply(t, doc, "the status is 1")
+	contract.Files("fixed", "")(t, w.Env.Root)
+
+	if result := w.ensure(t, doc); result.Err != nil || result.Changed {
+		t.Errorf("got %+v", result)
+	}
+}
+
+func TestTrigger_survivesARename(t *testing.T) {
+	w := newRecipeHost(t)
+
+	w.apply(t, recipe(writeConfig, `{name: old, type: command, params: {onChange: config, command: "false"}}`), "exit status 1")
+	w.apply(t, recipe(writeConfig, `{name: new, type: command, params: {onChange: config, command: echo once >>ran}}`), "")
+	w.expect(t, "/ran", "once\n")
+}
+
+func TestSecrets_noOutputOfAnyCommand(t *testing.T) {
+	const secret = "apiVersion: v1\nkind: Secret\nmetadata: {name: s, namespace: n1}\nstringData: {key: hunter2}\n"
+
+	for _, leak := range []string{
+		`{type: command, params: {creates: /x, command: "tr h H <key; false"}}`,
+		`{type: command, params: {unless: "tr h H <key >&2; exit 2", command: "true"}}`,
+		`{type: assert, params: {command: "tr h H <key", equals: x}}`,
+	} {
+		doc := nodeConfig("one", `secrets: [{namespace: n1, name: s, as: s}], resources: [
+  {type: file, params: {path: /key, content: "{{ .Secrets.s.key }}"}}, `+leak+`]`)
+
+		w := newRecipeHost(t)
+		err := w.applyAll(t, secret, doc)[0]
+		w.expect(t, "/key", "hunter2")
+
+		if err == nil || strings.Contains(err.Error(), "unter2") {
+			t.Errorf("%s: got %v", leak, err)
+		}
+	}
+}
+
+func TestShellQuote_runsNothing(t *testing.T) {
+	const data = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: c, namespace: n1}\ndata: {v: \"it's $(touch ran)\"}\n"
+
+	w := newRecipeHost(t)
+	doc := nodeConfig("one", `configMaps: [{namespace: n1, name: c, as: c}], type: command,
+  params: {creates: /out, command: "printf %s {{ shellQuote .ConfigMaps.c.v }} >out"}`)
+
+	if err := w.applyAll(t, data, doc)[0]; err != nil {
+		t.Fatal(err)
+	}
+
+	w.expect(t, "/out", "it's $(touch ran)")
+}
+
+func TestItems(t *testing.T) {
+	w := newRecipeHost(t)
+	contract.Files("has/a", "", "has/c", "", "etc/app.toml", "version = 3\n", "usr/lib/systemd/system/b.timer", "")(t, w.Env.Root)
+
+	w.apply(t, recipe(
+		`{name: each, type: file, items: [a, b, c], when: '{{ hasFile (print "/has/" .Item) }}',
+  params: {path: "/{{ .Item }}", content: "{{ .Item }}"}}`,
+		`{name: after, type: command, params: {onChange: each, command: cat a c >>both}}`,
+		`{type: file, params: {path: /has-all, content: '{{ hasUnit "b.timer" }} {{ hasUnit "b" }}
+  {{ hasSetting "/etc/app.toml" "version = 3" }} {{ hasSetting "/etc/none.toml" "version = 3" }}'}}`,
+	), "")
+
+	w.expect(t, "/both", "ac")
+	w.expect(t, "/b", "")
+	w.expect(t, "/has-all", "true false true false")
+
+	w.apply(t, recipe(`{type: file, items: [a, b], params: {path: /same, content: x}}`), "both manage /same")
+	w.apply(t, recipe(`{type: file, params: {path: /x, content: "{{ .Item }}"}}`), "there is no .Item")
+}
+
+func TestArchives_doNotOverwriteEachOther(t *testing.T) {
+	w := newRecipeHost(t)
+	served := t.TempDir()
+
+	server := httptest.NewServer(http.FileServer(http.Dir(served)))
+	defer server.Close()
+
+	unpack := func(name string) string {
+		script := `cd "$0"; echo "$1" >tool; tar -cf "$1" tool`
+		if out, err := exec.Command("sh", "-ec", script, served, name).CombinedOutput(); err != nil {
+			t.Fatalf("%v: %s", err, out)
+		}
+
+		archive, _ := os.ReadFile(served + "/" + name) // otherwise the checksum is wrong
+
+		return nodeConfig(name, fmt.Sprintf(`type: download, params: {url: "%s/%s", sha256: "%x", path: /opt, unpack: "true"}`,
+			server.URL, name, sha256.Sum256(archive)))
+	}
+
+	errs := w.applyAll(t, unpack("a"), unpack("b"))
+	if errs[0] != nil || !strings.Contains(fmt.Sprint(errs[1]), "/opt/tool belongs to an archive of the NodeConfig a") {
+		t.Errorf("got %v", errs)
+	}
+
+	w.expect(t, "/opt/tool", "a\n")
+}
+
+// While two NodeConfigs wait for their turn to change or drop what they share, neither may be in conflict.
+func TestRetaining_keepsSharing(t *testing.T) {
+	w := newRecipeHost(t)
+
+	config := func(name, path, content string) *Config {
+		spec := fmt.Sprintf("rollout: {}, type: file, params: {path: %s, content: %s}", path, content)
+		return New(name, nodetest.Read(nodeConfig(name, spec)), w.Env.Handlers)
+	}
+
+	enforced, err := config("b", "/shared", "old").Revision()
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for _, pair := range [][]*Config{
+		{config("a", "/shared", "new"), config("b", "/shared", "new")},
+		{config("a", "/shared", "old"), config("b", "/other", "old")},
+	} {
+		h, err := OpenHost(w.Env)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		h.Claims.Set("a", pair[0].Claimant())
+		h.Claims.Set("b", pair[1].Retaining(enforced, w.Env.Handlers).Claimant())
+
+		if err := h.Claims.Conflict("b"); err != nil {
+			t.Error(err)
+		}
+	}
+}

@@ -1,0 +1,234 @@
+package file
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/structured"
+)
+
+// Keys is the handler for single keys of a TOML, YAML or JSON file.
+type Keys struct{ handler.AlwaysReversible }
+
+// Name returns "keys".
+func (Keys) Name() string { return "keys" }
+
+// Params lists the parameters.
+func (Keys) Params() []handler.Param {
+	return []handler.Param{
+		{
+			Name:     "path",
+			Kind:     "path",
+			Required: true,
+			Help:     `The file, which must exist unless create is set. A symlink is followed.`,
+		},
+		{
+			Name: "set",
+			Kind: "text",
+			Help: `One "key = value" per line. A key is written as in TOML, and a value as in YAML.`,
+		},
+		{
+			Name: "remove",
+			Kind: "string",
+			Help: `One key per line that the file must not have.`,
+		},
+		{
+			Name:   "format",
+			Kind:   "enum:toml|yaml|json",
+			Policy: true,
+			Help:   `The syntax of the file. If omitted, its extension decides.`,
+		},
+		createParam(),
+		validateParam(),
+	}
+}
+
+// keyLines returns the lines of set or remove that are not blank or comments.
+func keyLines(text string) (lines []string) {
+	for line := range strings.Lines(text) {
+		line = strings.TrimSpace(line)
+		if line != "" && !strings.HasPrefix(line, "#") {
+			lines = append(lines, line)
+		}
+	}
+
+	return lines
+}
+
+// Claims returns a part of the file: each key.
+func (Keys) Claims(params map[string]string) []string {
+	claims := []string{"part:" + params["path"]}
+
+	for _, line := range keyLines(params["set"] + "\n" + params["remove"]) {
+		if key, _, ok := structured.CutKey(line); ok {
+			claims = append(claims, "key:"+key.String())
+		} else {
+			claims = append(claims, "key:") // unknown until its template is rendered
+		}
+	}
+
+	return claims
+}
+
+// Split implements handler.Splitter.
+func (Keys) Split(params map[string]string) (each []map[string]string) {
+	for _, param := range []string{"set", "remove"} {
+		for _, line := range keyLines(params[param]) {
+			if s, err := readSetting(line, param == "remove"); err == nil {
+				line = s.String()
+			}
+
+			each = append(each, handler.Replace(params, map[string]string{param: line}, "set", "remove"))
+		}
+	}
+
+	return each
+}
+
+// Validate names every missing or invalid parameter.
+func (Keys) Validate(values map[string]string) error { return partHandler(readKeys).Validate(values) }
+
+// Ensure sets and removes the keys in one write.
+func (Keys) Ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
+	return partHandler(readKeys).Ensure(ctx, c)
+}
+
+// settings are the declared keys of one file.
+type settings struct {
+	format structured.Format
+	list   []setting
+}
+
+func readKeys(p *params) (filePart, error) {
+	var want desired
+	p.path(&want)
+	p.validate(&want)
+
+	s := settings{format: cmp.Or(p.Format(), structured.FormatOf(want.path))}
+	if s.format == "" && want.path != "" && p.Params["format"] == "" {
+		p.Fail("format", `is required, because the extension of the file does not tell: write "toml", "yaml" or "json"`)
+	}
+
+	if len(keyLines(p.Params["set"]+"\n"+p.Params["remove"])) == 0 {
+		p.Fail("set", `is missing: write a line such as "maxPods = 250", or name a key in remove`)
+	}
+
+	for _, param := range []string{"set", "remove"} {
+		text, _ := p.Get(param)
+
+		for i, line := range keyLines(text) {
+			one, err := readSetting(line, param == "remove")
+
+			switch {
+			case err != nil:
+				p.Fail(param, "entry %d: %w", i+1, err)
+			case slices.ContainsFunc(s.list, one.overlaps):
+				p.Fail(param, "entry %d: an earlier one has the same key, or one above or below it", i+1)
+			default:
+				s.list = append(s.list, one)
+			}
+		}
+	}
+
+	want.absent = p.Params["set"] == "" // a missing file has none of the keys
+
+	return filePart{desired: want, part: s, sensitive: p.Sensitive, create: p.Flag("create")}, p.Err()
+}
+
+func (s settings) declared() (name, value string) { return "keys", "" }
+
+func (s settings) edit(t text) (edited text, at []int, err error) {
+	content := t.join()
+
+	for _, one := range s.list {
+		if one.value == nil {
+			content, err = s.format.Remove(content, one.key)
+		} else {
+			content, err = s.format.Set(content, one.key, one.value)
+		}
+
+		if err != nil {
+			return nil, nil, err
+		}
+	}
+
+	return split(content), nil, nil
+}
+
+// Observe returns a field for each key, which is nil if the file does not have it. The values in a file
+// that not every user may read are withheld.
+func (Keys) Observe(ctx context.Context, req handler.Request) (declared, observed drift.State, err error) {
+	p, err := readKeys(&params{req.Values()})
+	if err != nil {
+		return nil, nil, err
+	}
+	if err := ctx.Err(); err != nil {
+		return nil, nil, err
+	}
+
+	s := p.part.(settings)
+	seen := observation{files: req.Files, want: desired{path: p.path}, sensitive: p.sensitive}
+	edit, editErr := p.load(req.Files)
+
+	var content structured.Table
+
+	readErr := editErr
+	if edit != nil {
+		content, readErr = s.format.Parse(edit.content)
+		seen.info = edit.info
+	}
+
+	for _, one := range s.list {
+		var found any
+		if value, exists := content.Get(one.key); exists {
+			found = seen.literal(value)
+		}
+		if readErr != nil {
+			found = drift.UnknownFrom(cmp.Or(editErr, readErr))
+		}
+
+		seen.setting(one, found)
+	}
+
+	seen.predictRefusal(func() error {
+		if editErr != nil {
+			return editErr
+		}
+
+		return req.Files.CanPut(p.path, edit.next, p.writeAttr(edit))
+	})
+	seen.leftovers()
+
+	return seen.declared, seen.observed, nil
+}
+
+// literal returns a value of a key, to compare.
+func (o *observation) literal(value any) any {
+	if o.sensitive {
+		return drift.NewSecret([]byte(structured.Literal(value)))
+	}
+
+	return structured.Literal(value)
+}
+
+// setting adds the field of a key.
+func (o *observation) setting(s setting, found any) {
+	var declared any
+	if s.value != nil {
+		declared = o.literal(s.value)
+	}
+
+	o.field(s.key.String(), declared, found)
+
+	if _, isText := found.(string); !isText || found == declared {
+		return
+	}
+
+	if o.info.Mode()&0o004 == 0 || checkWorldSearchable(o.files, o.want.path) != nil {
+		o.observed[len(o.observed)-1].Display = "another value"
+	}
+}

@@ -1,0 +1,316 @@
+package file
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io/fs"
+	"path"
+	"strings"
+
+	"github.com/tlspu/keel/core/accounts"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/host"
+)
+
+// maxVisited limits the directory entries that one resource looks at.
+const maxVisited = 100_000
+
+// Permissions is the handler for the modes and owners of the files that match a pattern.
+type Permissions struct{ handler.AlwaysReversible }
+
+// Name returns "permissions".
+func (Permissions) Name() string { return "permissions" }
+
+// Params lists the parameters.
+func (Permissions) Params() []handler.Param {
+	return []handler.Param{
+		{
+			Name:     "path",
+			Kind:     "path",
+			Required: true,
+			Help:     `A pattern with *, ? and [a-z], as in "/etc/kubernetes/pki/*.key". A name ** stands for any number of directories.`,
+		},
+		{
+			Name:    "type",
+			Kind:    "enum:file|directory|any",
+			Default: "file",
+			Help:    `What is changed: regular files, directories or both.`,
+		},
+		{
+			Name: "mode",
+			Kind: "mode",
+			Help: `Permissions in octal, as in "0600", or a change as for chmod, as in "go-w" or "u=rwX,g=rX,o=".`,
+		},
+		{
+			Name: "owner",
+			Kind: "user",
+			Help: `The owner by name or number. If omitted, it is not managed.`,
+		},
+		{
+			Name: "group",
+			Kind: "string",
+			Help: `The group by name or number. If omitted, it is not managed.`,
+		},
+	}
+}
+
+// Claims returns the pattern. Which files it matches is only known on the host.
+func (Permissions) Claims(params map[string]string) []string {
+	return []string{"permissions:" + cmp.Or(params["type"], "file") + " " + params["path"]}
+}
+
+// Validate names every missing or invalid parameter.
+func (Permissions) Validate(values map[string]string) error {
+	_, err := readPermissions(&params{&handler.Values{Params: values, Raw: true}})
+	return err
+}
+
+// permissions are the declared attributes of the files that match the path.
+type permissions struct {
+	desired
+	change symbolicMode // instead of mode
+	kind   string
+}
+
+func readPermissions(p *params) (permissions, error) {
+	want := permissions{kind: "file"}
+
+	p.path(&want.desired)
+	want.owner = p.account("owner", accounts.Users())
+	want.group = p.account("group", accounts.Groups())
+
+	if _, err := path.Match(want.path, ""); err != nil {
+		p.Fail("path", "%s is not a pattern: close its [", p.Show(want.path))
+	} else if dir, _ := want.splitPattern(); dir == "/" && isPattern(want.path) {
+		p.Fail("path", "%s could match any part of the system: begin it with a directory", p.Show(want.path))
+	}
+
+	if kind, ok := p.Get("type"); ok {
+		want.kind = kind
+		if kind != "file" && kind != "directory" && kind != "any" {
+			p.Fail("type", `%s is not known: write "file", "directory" or "any"`, p.Show(kind))
+		}
+	}
+
+	if text, ok := p.Get("mode"); ok && accounts.IsNumber(text) {
+		p.mode(&want.desired, 0)
+	} else if ok {
+		want.change, ok = parseSymbolicMode(text)
+		if !ok {
+			p.Fail("mode", `%s is not a mode: write it as in "0644" or "go-w"`, p.Show(text))
+		}
+	}
+
+	if p.Params["mode"]+p.Params["owner"]+p.Params["group"] == "" {
+		p.Fail("mode", "at least one of mode, owner and group is required")
+	}
+
+	return want, p.Err()
+}
+
+func isPattern(text string) bool { return strings.ContainsAny(text, `*?[\`) }
+
+// splitPattern returns the directory that the path names literally, and the names below it.
+func (w permissions) splitPattern() (dir string, names []string) {
+	dir = w.path
+
+	for dir != "" && (names == nil || isPattern(dir)) {
+		names = append([]string{path.Base(dir)}, names...)
+		dir = path.Dir(dir)
+	}
+
+	return dir, names
+}
+
+// A correction is a file whose attributes differ.
+type correction struct {
+	path string
+	info host.Info
+	attr host.Attr
+}
+
+// corrections returns the matching files that differ. Only the literal directory may be behind a symlink.
+func (w permissions) corrections(ctx context.Context, files *host.View) (list []correction, err error) {
+	declared, err := w.attr(files, false)
+	if err != nil {
+		return nil, err
+	}
+
+	dir, names := w.splitPattern()
+
+	dir, err = files.Resolve(dir)
+	if host.IsMissing(err) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	walker := globWalker{files: files, seen: map[string]bool{}}
+	walker.found = func(name string, info host.Info) {
+		if attr, differs := w.attrFor(info, declared); differs {
+			list = append(list, correction{path: name, info: info, attr: attr})
+		}
+	}
+
+	err = walker.walk(ctx, dir, names)
+
+	return list, err
+}
+
+// attrFor returns the attributes that a file must have, and whether it has others.
+func (w permissions) attrFor(info host.Info, declared host.Attr) (attr host.Attr, differs bool) {
+	selected := (info.Mode().IsRegular() && w.kind != "directory") || (info.IsDir() && w.kind != "file")
+	if !selected {
+		return attr, false
+	}
+
+	attr = host.Attr{Mode: declared.Mode, UID: declared.UID, GID: declared.GID, Last: host.Refuse, NoLinks: true}
+	if w.change != nil {
+		attr.Mode = new(w.change.apply(info.Mode()))
+		attr.KeepSpecial = true
+	}
+
+	compared := fs.ModePerm
+	if !attr.KeepSpecial && !info.IsDir() {
+		compared |= fs.ModeSetuid | fs.ModeSetgid | fs.ModeSticky
+	}
+
+	otherMode := attr.Mode != nil && *attr.Mode != info.Mode()&compared
+	otherOwner := attr.UID != nil && *attr.UID != info.UID
+	otherGroup := attr.GID != nil && *attr.GID != info.GID
+
+	return attr, otherMode || otherOwner || otherGroup
+}
+
+// A globWalker finds the files that match a pattern, without following a symlink.
+type globWalker struct {
+	files   *host.View
+	found   func(name string, info host.Info)
+	seen    map[string]bool
+	visited int
+}
+
+func (g *globWalker) walk(ctx context.Context, dir string, pattern []string) error {
+	if pattern[0] == "**" && len(pattern) > 1 {
+		if err := g.walk(ctx, dir, pattern[1:]); err != nil {
+			return err
+		}
+	}
+
+	names := pattern[:1]
+	if isPattern(pattern[0]) {
+		var err error
+
+		names, err = g.files.List(dir)
+		if err != nil && !host.IsMissing(err) {
+			return err
+		}
+	}
+
+	for _, name := range names {
+		g.visited++
+		if g.visited > maxVisited {
+			return fmt.Errorf("the pattern covers more than %d files: narrow it", maxVisited)
+		}
+
+		if matches, _ := path.Match(pattern[0], name); matches {
+			if err := g.visit(ctx, path.Join(dir, name), pattern); err != nil {
+				return err
+			}
+		}
+	}
+
+	return ctx.Err()
+}
+
+// visit handles a file that matches the first name of the pattern.
+func (g *globWalker) visit(ctx context.Context, name string, pattern []string) error {
+	info, err := g.files.Lstat(name)
+	if host.IsMissing(err) || host.OwnPath(name) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+
+	if len(pattern) == 1 && !g.seen[name] {
+		g.seen[name] = true
+		g.found(name, info)
+	}
+
+	switch {
+	case !info.IsDir():
+		return nil
+	case pattern[0] == "**":
+		return g.walk(ctx, name, pattern)
+	case len(pattern) > 1:
+		return g.walk(ctx, name, pattern[1:])
+	default:
+		return nil
+	}
+}
+
+// Observe returns the field "files", which lists those that differ.
+func (Permissions) Observe(ctx context.Context, req handler.Request) (declared, observed drift.State, err error) {
+	want, err := readPermissions(&params{req.Values()})
+	if err != nil {
+		return nil, nil, err
+	}
+	if err := ctx.Err(); err != nil {
+		return nil, nil, err
+	}
+
+	const asDeclared = "as declared"
+
+	seen := observation{}
+	list, err := want.corrections(ctx, req.Files)
+
+	var described []string
+	for _, c := range list {
+		described = append(described, fmt.Sprintf("%s (%s %d:%d)", c.path, octal(c.info.Mode()), c.info.UID, c.info.GID))
+	}
+
+	switch {
+	case err != nil:
+		seen.field("files", asDeclared, drift.UnknownFrom(err))
+	case len(list) == 0:
+		seen.field("files", asDeclared, asDeclared)
+	default:
+		seen.field("files", asDeclared, handler.Listed(described))
+	}
+
+	seen.predictRefusal(func() error { return checkCorrections(req.Files, list) })
+
+	return seen.declared, seen.observed, nil
+}
+
+func checkCorrections(files *host.View, list []correction) error {
+	for _, c := range list {
+		if err := files.CanChattr(c.path, c.attr); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// Ensure corrects the files, or none if it cannot correct all.
+func (Permissions) Ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
+	want, err := readPermissions(&params{c.Values()})
+	if err != nil {
+		return false, err
+	}
+
+	list, err := want.corrections(ctx, c.Files)
+	if err != nil {
+		return false, err
+	}
+	if err := checkCorrections(c.Files, list); err != nil {
+		return false, err
+	}
+
+	return handler.EnsureEach(list, func(one correction) (bool, error) { return c.Tree.Chattr(one.path, one.attr) })
+}

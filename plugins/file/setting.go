@@ -1,0 +1,52 @@
+package file
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/core/structured"
+)
+
+// A setting is a declared key.
+type setting struct {
+	key   structured.Key
+	value any // nil: absent
+}
+
+// readSetting reads a line of set or remove. The error quotes none of it, because it may be secret.
+func readSetting(line string, absent bool) (setting, error) {
+	if absent {
+		key, err := structured.ParseKey(line)
+		return setting{key: key}, err
+	}
+
+	key, rest, _ := structured.CutKey(line)
+
+	text, ok := strings.CutPrefix(rest, "=")
+	if !ok {
+		return setting{}, errors.New(`is not of the form key = value, such as a."b.c".d = 1`)
+	}
+
+	value, err := structured.ParseValue(strings.TrimSpace(text))
+	if err != nil {
+		return setting{}, fmt.Errorf("the text after = %w", err)
+	}
+
+	return setting{key: key, value: value}, nil
+}
+
+// String returns the line for the setting.
+func (s setting) String() string {
+	if s.value == nil {
+		return s.key.String()
+	}
+
+	return s.key.String() + " = " + structured.Literal(s.value)
+}
+
+func (s setting) overlaps(other setting) bool {
+	common := min(len(s.key), len(other.key))
+	return slices.Equal(s.key[:common], other.key[:common])
+}

@@ -1,0 +1,35 @@
+package service
+
+import (
+	"context"
+
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/handler"
+)
+
+// Restart marks the place in a list of resources at which the services of the NodeConfig restart. It is
+// a handler.Barrier, so the NodeConfig does the work.
+type Restart struct{ handler.AlwaysReversible }
+
+// Name returns "restart".
+func (Restart) Name() string { return "restart" }
+
+// RestartsServices implements handler.Barrier.
+func (Restart) RestartsServices() {}
+
+// Params returns none: the units are those in spec.services and spec.reload.
+func (Restart) Params() []handler.Param { return nil }
+
+// Claims returns none.
+func (Restart) Claims(map[string]string) []string { return nil }
+
+// Validate accepts everything.
+func (Restart) Validate(map[string]string) error { return nil }
+
+// Observe returns no fields.
+func (Restart) Observe(context.Context, handler.Request) (declared, observed drift.State, err error) {
+	return nil, nil, nil
+}
+
+// Ensure changes nothing.
+func (Restart) Ensure(context.Context, handler.Call) (changed bool, err error) { return false, nil }
