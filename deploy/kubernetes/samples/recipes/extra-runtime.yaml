@@ -10,11 +10,14 @@ spec:
     - {namespace: keel-system, name: extra-runtime, as: site}
   resources:
     - name: config-version
-      type: command
+      type: assert
+      when: '{{ not (hasSetting "/etc/containerd/config.toml" "version = 3") }}'
       params:
-        unless: grep -Eq '^version *= *2' /etc/containerd/config.toml
-        command: echo 'this recipe needs a config.toml with version = 2' >&2; exit 1
-        undo: "true" # it changes nothing
+        command: cat /etc/containerd/config.toml
+        format: toml
+        key: version
+        equals: "2"
+        message: this recipe needs a config.toml of version 2 or 3
     - name: binary
       type: download
       params:
@@ -23,31 +26,31 @@ spec:
         path: /usr/local/bin/extra-runtime
         mode: "0755"
     - name: binary-runs
-      type: command
+      type: assert
       params:
         command: /usr/local/bin/extra-runtime --version
-        onChange: binary
-        undo: "true"
-    - name: default-runtime # containerd drops its built-in runtime when another is configured
-      type: command
-      params:
-        unless: grep -q 'runtimes\.runc\]' /etc/containerd/config.toml
-        command: |
-          printf '\n%s # extra-runtime\n%s # extra-runtime\n' '[plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc]' \
-            '  runtime_type = "io.containerd.runc.v2"' >>/etc/containerd/config.toml
-        undo: "sed -i '/ # extra-runtime$/d' /etc/containerd/config.toml"
     - name: handler
-      type: block
+      type: keys
       params:
         path: /etc/containerd/config.toml
-        marker: "# {mark} extra runtime"
-        content: |
-          [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.extra]
-            runtime_type = "io.containerd.runc.v2"
-          [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.extra.options]
-            BinaryName = "/usr/local/bin/extra-runtime"
-            SystemdCgroup = {{ .ConfigMaps.site.systemdCgroup }}
+        # containerd 1.x drops its built-in runtime when another is configured.
+        set: |
+          {{- $runtimes := `plugins."io.containerd.grpc.v1.cri".containerd.runtimes` }}
+          {{- if hasSetting "/etc/containerd/config.toml" "version = 3" }}
+          {{- $runtimes = `plugins."io.containerd.cri.v1.runtime".containerd.runtimes` }}
+          {{- end }}
+          {{ $runtimes }}.runc.runtime_type = io.containerd.runc.v2
+          {{ $runtimes }}.extra.runtime_type = io.containerd.runc.v2
+          {{ $runtimes }}.extra.options.BinaryName = /usr/local/bin/extra-runtime
+          {{ $runtimes }}.extra.options.SystemdCgroup = {{ .ConfigMaps.site.systemdCgroup }}
         validate: containerd --config %s config dump
+    - name: in-effect
+      type: assert
+      params:
+        command: containerd config dump
+        match: BinaryName = .(/usr/local/bin/extra-runtime).$
+        equals: /usr/local/bin/extra-runtime
+        message: a file that config.toml imports may override it
   services: [containerd.service]
   rollout:
     healthChecks:

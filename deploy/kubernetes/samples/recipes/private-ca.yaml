@@ -10,7 +10,7 @@ spec:
   resources:
     - name: trust-store
       type: package
-      params: {name: ca-certificates}
+      params: {names: ca-certificates openssl}
     - name: certificate-debian
       type: file
       when: '{{ eq .OS.ID "debian" "ubuntu" }}'
@@ -20,10 +20,13 @@ spec:
         content: "{{ .ConfigMaps.site.certificate }}"
     - name: update-debian
       type: command
+      when: '{{ eq .OS.ID "debian" "ubuntu" }}'
       params:
+        unless: |
+          openssl verify -partial_chain -trusted /etc/ssl/certs/ca-certificates.crt \
+            /usr/local/share/ca-certificates/private-ca.crt || exit 1
         command: update-ca-certificates --fresh
         undo: update-ca-certificates --fresh
-        onChange: certificate-debian
     - name: certificate-rhel
       type: file
       when: '{{ not (eq .OS.ID "debian" "ubuntu") }}'
@@ -33,10 +36,13 @@ spec:
         content: "{{ .ConfigMaps.site.certificate }}"
     - name: update-rhel
       type: command
+      when: '{{ not (eq .OS.ID "debian" "ubuntu") }}'
       params:
+        unless: |
+          openssl verify -partial_chain -trusted /etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem \
+            /etc/pki/ca-trust/source/anchors/private-ca.crt || exit 1
         command: update-ca-trust extract
         undo: update-ca-trust extract
-        onChange: certificate-rhel
   services: [containerd.service] # it reads the trust store only once
   rollout:
     healthChecks:

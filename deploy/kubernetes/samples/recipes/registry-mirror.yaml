@@ -9,11 +9,14 @@ spec:
     - {namespace: keel-system, name: registry-mirror, as: site}
   resources:
     - name: config-version
-      type: command
+      type: assert
+      when: '{{ not (hasSetting "/etc/containerd/config.toml" "version = 3") }}'
       params:
-        unless: grep -Eq '^version *= *2' /etc/containerd/config.toml
-        command: echo 'this recipe needs a config.toml with version = 2' >&2; exit 1
-        undo: "true" # it changes nothing
+        command: cat /etc/containerd/config.toml
+        format: toml
+        key: version
+        equals: "2"
+        message: this recipe needs a config.toml of version 2 or 3
     - name: hosts
       type: file
       params:
@@ -24,22 +27,24 @@ spec:
 
           [host."{{ .ConfigMaps.site.url }}"]
             capabilities = ["pull", "resolve"]
-    - name: registry-table
-      type: line
-      params:
-        path: /etc/containerd/config.toml
-        match: '^\s*\[plugins\."io.containerd.grpc.v1.cri"\.registry\]'
-        line: '[plugins."io.containerd.grpc.v1.cri".registry]'
-        validate: containerd --config %s config dump
     - name: config-path
-      type: line
+      type: keys
       params:
         path: /etc/containerd/config.toml
-        match: '^\s*config_path\s*='
-        all: "true"
-        line: '  config_path = "/etc/containerd/certs.d"'
-        after: 'cri"\.registry\]'
+        set: |
+          {{- if hasSetting "/etc/containerd/config.toml" "version = 3" }}
+          plugins."io.containerd.cri.v1.images".registry.config_path = /etc/containerd/certs.d
+          {{- else }}
+          plugins."io.containerd.grpc.v1.cri".registry.config_path = /etc/containerd/certs.d
+          {{- end }}
         validate: containerd --config %s config dump
+    - name: in-effect
+      type: assert
+      params:
+        command: containerd config dump
+        match: config_path = .(/etc/containerd/certs.d).$
+        equals: /etc/containerd/certs.d
+        message: a file that config.toml imports may override it
   services: [containerd.service]
   rollout:
     healthChecks:

@@ -1,4 +1,4 @@
-# Creates the administrator ops, then limits a running sshd to keys and to the group ssh-users.
+# Creates the administrator ops, then limits a running sshd to keys and to that account.
 # EVERY OTHER ACCOUNT LOSES SSH ACCESS, including root.
 # ConfigMap key: authorizedKeys.
 apiVersion: keel.tlspu.io/v1alpha1
@@ -12,6 +12,13 @@ spec:
     - name: packages
       type: package
       params: {names: openssh-server sudo}
+    - name: ops-may-log-in
+      type: assert
+      params:
+        command: sshd -T -C user=ops,host=localhost,addr=127.0.0.1
+        match: ^(deny(?:users|groups) (?:ops\b.*|ssh-users|.*[*?].*)|authenticationmethods (?:.*,.*|password|keyboard.*))$
+        equals: ""
+        message: with this setting of sshd, a key may not be enough for ops
     - name: ssh-users
       type: group
       params: {name: ssh-users, system: "true"}
@@ -22,8 +29,12 @@ spec:
         groups: ssh-users
         append: "true"
         shell: /bin/bash
-        passwordLocked: "true"
         authorizedKeys: '{{ required "ops needs a key" .ConfigMaps.site.authorizedKeys }}'
+    - name: no-password # with UsePAM no, sshd refuses even the keys of an account that "!" locks
+      type: command
+      params:
+        unless: case $(getent shadow ops) in 'ops:*:'*) ;; *) exit 1 ;; esac
+        command: usermod -p '*' ops
     - name: sudo
       type: file
       params:
@@ -45,7 +56,9 @@ spec:
         path: /etc/ssh/sshd_config
         marker: "# {mark} hardening"
         before: ^ # sshd uses the first value of a keyword
+        # An account must pass both lists, and they add up with those further down.
         content: |
+          AllowUsers ops
           AllowGroups ssh-users
           PermitRootLogin no
           PasswordAuthentication no
@@ -56,6 +69,13 @@ spec:
           AllowAgentForwarding no
           Banner /etc/ssh/banner
         validate: sshd -t -f %s
+    - name: in-effect
+      type: assert
+      params:
+        command: sshd -T -C user=ops,host=localhost,addr=127.0.0.1
+        match: ^allow(?:users|groups) (ops|ssh-users)$
+        equals: ops ssh-users
+        message: a Match block keeps ops out, so sshd is not reloaded
     - name: private-config
       type: file
       params: {path: /etc/ssh/sshd_config, mode: "0600", owner: root, group: root}
