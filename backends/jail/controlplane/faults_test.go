@@ -58,6 +58,32 @@ func (f *fixture) metric(line string) error {
 	return nil
 }
 
+func TestOutput_hasNoTokenUnlessItIsATerminal(t *testing.T) {
+	f := newFixture(t)
+	path := t.TempDir() + "/messages"
+
+	out := must(os.Create(path))
+	t.Cleanup(func() { must(0, out.Close()) })
+
+	f.env.Out = out
+	f.start()
+
+	var text string
+
+	f.eventually(func() error {
+		text = string(must(os.ReadFile(path)))
+		if !strings.Contains(text, "--token") {
+			return errors.New("there is no advice on joining")
+		}
+
+		return nil
+	})
+
+	if !strings.HasSuffix(text, "--token TOKEN\n") {
+		t.Errorf("got %s", text)
+	}
+}
+
 func TestMetrics(t *testing.T) {
 	f := start(t)
 	must(0, f.put("app"))
