@@ -88,7 +88,7 @@ func TestExplain_describesEveryField(t *testing.T) {
 		var params []parameter
 		explainJSON(t, name, &params)
 
-		if len(params) == 0 {
+		if len(params) == 0 && name != "restart" { // which only marks a place
 			t.Errorf("handler %s has no parameters", name)
 		}
 

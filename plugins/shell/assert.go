@@ -48,7 +48,7 @@ func (Assert) Params() []handler.Param {
 		{
 			Name: "match",
 			Kind: "string",
-			Help: `A regular expression with one group, which is the value. The values of several lines are joined with spaces, and without a match the value is "".`,
+			Help: `A regular expression with one group, which is the value. The different values of several lines are joined with spaces, and without a match the value is "".`,
 		},
 		{
 			Name: "key",
@@ -258,8 +258,12 @@ func (a assertion) extract(out []byte) (string, error) {
 	case a.match != nil:
 		var values []string
 
+		seen := map[string]bool{}
+
 		for line := range strings.Lines(string(out)) {
-			if match := a.match.FindStringSubmatch(strings.TrimRight(line, "\r\n")); match != nil {
+			match := a.match.FindStringSubmatch(strings.TrimRight(line, "\r\n"))
+			if match != nil && !seen[match[1]] {
+				seen[match[1]] = true
 				values = append(values, match[1])
 			}
 		}

@@ -42,8 +42,12 @@ func TestRecipe_sshHardeningLocksNobodyOut(t *testing.T) {
 
 	const site = "/etc/ssh/sshd_config.d/zz-site.conf"
 
-	for _, setting := range []string{"DenyUsers o*", "AuthenticationMethods publickey,publickey"} {
-		h.expect("echo '"+setting+"' >"+site+"; "+applyRecipe, 16, "a key may not be enough for ops")
+	for setting, cause := range map[string]string{
+		"DenyUsers o*": "a key may not be enough",
+		"AuthenticationMethods publickey,publickey": "a key may not be enough",
+		"Match User *,!admin\nAllowUsers admin":     "a Match block",
+	} {
+		h.expect("echo '"+setting+"' >"+site+"; "+applyRecipe, 16, cause)
 		h.expect("! grep hardening /etc/ssh/sshd_config; rm "+site, 0)
 		expectRoot("admin")
 	}
@@ -51,18 +55,4 @@ func TestRecipe_sshHardeningLocksNobodyOut(t *testing.T) {
 	h.expect(applyRecipe, 0)
 	expectRoot("ops")
 	h.expect(applyRecipe, 0, "unchanged")
-}
-
-func TestRecipe_privateCAStaysInTheBundle(t *testing.T) {
-	t.Parallel()
-
-	h := boot(t)
-	h.installRecipe("private-ca", "certificate",
-		h.expect("openssl req -x509 -newkey ed25519 -nodes -subj /CN=site -keyout /dev/null 2>/dev/null", 0))
-
-	const bundle = "/etc/ssl/certs/ca-certificates.crt"
-
-	h.expect("cp "+bundle+" /root/bundle; "+applyRecipe+" --no-restart", 0)
-	h.expect("cp /root/bundle "+bundle+"; keel diff -f /root/recipe.yaml", 14, "update-debian")
-	h.expect(applyRecipe+" --no-restart; ! cmp /root/bundle "+bundle, 0)
 }

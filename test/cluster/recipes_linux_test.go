@@ -70,6 +70,13 @@ ssh -o StrictHostKeyChecking=no root@localhost true
 		t.Errorf("want one change for each recipe and no failure:\n%s", got)
 	}
 
+	// The file of the CA is right, but its consumers no longer trust it.
+	n.Exec(t, "sed", "-i", "$d", "/etc/ssl/certs/ca-certificates.crt")
+	drift, _ := f.shell(t.Context(), "kubectl -n keel-system get nodeconfig/private-ca configmap/private-ca -o yaml | "+
+		strings.Join(n.Argv("/opt/keel", "diff", "-f", "-"), " "))
+	expectMatch(t, drift, `(?s)update-debian\.state.*drift found`)
+	n.Exec(t, "update-ca-certificates", "--fresh")
+
 	// Held packages that depend on each other's exact version move together.
 	f.run(t, `kubectl -n keel-system patch configmap vendor-packages -p '{"data": {"version": "1.34.2-*"}}'`)
 	kubetest.Await(t, "the packages are upgraded", func() bool { return kubePackages(t, n) == strings.Repeat("hi 1.34.2-1;", 3) })

@@ -11,13 +11,15 @@ spec:
   resources:
     - name: config-version
       type: assert
-      when: '{{ not (hasSetting "/etc/containerd/config.toml" "version = 3") }}'
+      when: |
+        {{ $config := "/etc/containerd/config.toml" }}
+        {{ not (or (hasSetting $config "version = 3") (hasSetting $config "version = 4")) }}
       params:
         command: cat /etc/containerd/config.toml
         format: toml
         key: version
         equals: "2"
-        message: this recipe needs a config.toml of version 2 or 3
+        message: this recipe needs a config.toml of version 2, 3 or 4
     - name: binary
       type: download
       params:
@@ -36,7 +38,7 @@ spec:
         # containerd 1.x drops its built-in runtime when another is configured.
         set: |
           {{- $runtimes := `plugins."io.containerd.grpc.v1.cri".containerd.runtimes` }}
-          {{- if hasSetting "/etc/containerd/config.toml" "version = 3" }}
+          {{- if not (hasSetting "/etc/containerd/config.toml" "version = 2") }}
           {{- $runtimes = `plugins."io.containerd.cri.v1.runtime".containerd.runtimes` }}
           {{- end }}
           {{ $runtimes }}.runc.runtime_type = io.containerd.runc.v2

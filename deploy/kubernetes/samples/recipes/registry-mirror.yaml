@@ -10,13 +10,15 @@ spec:
   resources:
     - name: config-version
       type: assert
-      when: '{{ not (hasSetting "/etc/containerd/config.toml" "version = 3") }}'
+      when: |
+        {{ $config := "/etc/containerd/config.toml" }}
+        {{ not (or (hasSetting $config "version = 3") (hasSetting $config "version = 4")) }}
       params:
         command: cat /etc/containerd/config.toml
         format: toml
         key: version
         equals: "2"
-        message: this recipe needs a config.toml of version 2 or 3
+        message: this recipe needs a config.toml of version 2, 3 or 4
     - name: hosts
       type: file
       params:
@@ -32,7 +34,7 @@ spec:
       params:
         path: /etc/containerd/config.toml
         set: |
-          {{- if hasSetting "/etc/containerd/config.toml" "version = 3" }}
+          {{- if not (hasSetting "/etc/containerd/config.toml" "version = 2") }}
           plugins."io.containerd.cri.v1.images".registry.config_path = /etc/containerd/certs.d
           {{- else }}
           plugins."io.containerd.grpc.v1.cri".registry.config_path = /etc/containerd/certs.d

@@ -19,6 +19,11 @@ spec:
         match: ^(deny(?:users|groups) (?:ops\b.*|ssh-users|.*[*?].*)|authenticationmethods (?:.*,.*|password|keyboard.*))$
         equals: ""
         message: with this setting of sshd, a key may not be enough for ops
+    - name: no-match-block
+      type: assert
+      params:
+        command: test "$(sshd -T)" = "$(sshd -T -C user=ops,host=localhost,addr=127.0.0.1)"
+        message: a Match block of sshd applies to ops, and would override this recipe
     - name: ssh-users
       type: group
       params: {name: ssh-users, system: "true"}
