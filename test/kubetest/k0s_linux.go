@@ -10,6 +10,9 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"k8s.io/client-go/tools/clientcmd"
+	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 )
 
 // k0sSetting names a k0s binary to test with instead of the stand-in. Programs that it does not embed,
@@ -47,8 +50,8 @@ func (c *Cluster) RunK0s(t testing.TB, n *Node) {
 
 	n.Exec(t, "systemctl", "disable", "--now", "kubelet", "containerd")
 	n.Exec(t, "sh", "-ec", `mkdir -p /var/lib/k0s/bin /var/lib/k0s/containerd /etc/k0s/containerd.d
-mount --bind /var/lib/containerd /var/lib/k0s/containerd
-cp /etc/kubernetes/kubelet.conf /var/lib/k0s`)
+mount --bind /var/lib/containerd /var/lib/k0s/containerd`)
+	n.copyKubeconfigForK0s(t)
 
 	for _, program := range append(programs, binary) {
 		if err := copyFile(program, n.Root()+"/var/lib/k0s/bin/"+filepath.Base(program), 0o755); err != nil {
@@ -61,6 +64,27 @@ cp /etc/kubernetes/kubelet.conf /var/lib/k0s`)
 	n.writeFile(t, "/etc/k0s/containerd.d/00-test.toml", k0sBaseDropIn(version))
 
 	n.startK0s(t, "/var/lib/k0s/bin/"+filepath.Base(binary)+" worker --kubelet-root-dir=/var/lib/kubelet")
+}
+
+// copyKubeconfigForK0s moves the kubelet's certificate to a file of its own, which k0s 1.36 insists on.
+func (n *Node) copyKubeconfigForK0s(t testing.TB) {
+	t.Helper()
+
+	const pair = "/var/lib/k0s/kubelet-client.pem"
+
+	config, err := clientcmd.LoadFromFile(n.Root() + "/etc/kubernetes/kubelet.conf")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for name, user := range config.AuthInfos {
+		n.writeFile(t, pair, string(user.ClientCertificateData)+string(user.ClientKeyData))
+		config.AuthInfos[name] = &clientcmdapi.AuthInfo{ClientCertificate: pair, ClientKey: pair}
+	}
+
+	if err := clientcmd.WriteToFile(*config, n.Root()+"/var/lib/k0s/kubelet.conf"); err != nil {
+		t.Fatal(err)
+	}
 }
 
 // RunK0sStandIn is RunK0s with the stand-in, which keeps the pods of the node.
