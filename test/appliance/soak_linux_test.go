@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
-	"net"
 	"os"
 	"slices"
 	"strings"
@@ -173,9 +172,12 @@ func (c *campaign) observe() (logins map[string]bool, err error) {
 	administered := false
 
 	for _, name := range userNames {
-		out, err := c.observer.Run(c.t.Context(), name, `echo in; { [ "$(id -u)" = 0 ] || sudo -n true; } && echo root`)
-		if _, unreachable := errors.AsType[*net.OpError](err); unreachable {
-			return logins, err
+		// On a stream of its own, the complaint of sudo could overtake the first line.
+		const script = `exec 2>&1; echo in; { [ "$(id -u)" = 0 ] || sudo -n true; } && echo root`
+
+		out, err := c.observer.Run(c.t.Context(), name, script)
+		if err != nil && !usedhost.IsRefusal(err) {
+			return logins, fmt.Errorf("%w\n%s", err, c.expect("journalctl -n 30", 0))
 		}
 
 		logins[name] = strings.HasPrefix(out, "in\n")

@@ -130,6 +130,12 @@ func (o *Observer) Run(ctx context.Context, user, command string) (string, error
 	return login.Run(command, false)
 }
 
+// IsRefusal reports whether sshd has rejected the key, or a command has failed. Any other error of Run
+// says nothing about the account.
+func IsRefusal(err error) bool {
+	return errors.As(err, new(*ssh.ExitError)) || strings.Contains(err.Error(), "unable to authenticate")
+}
+
 // Administer returns an error unless a user can log in and become root.
 func (o *Observer) Administer(ctx context.Context, user string) error {
 	out, err := o.Run(ctx, user, `[ "$(id -u)" = 0 ] || sudo -n true`)
