@@ -296,6 +296,25 @@ func TestSurplusCopy_staysUntilItsSuccessorIsReady(t *testing.T) {
 	contains(t, s.events("jail/web-2"), "CopyStopped: on node-1")
 }
 
+func TestReplica_servesAlthoughItsNodeRejectsTheNextGeneration(t *testing.T) {
+	s := simulate(1).useMachines()
+	s.deploy("web", 1, "v1")
+
+	for s.working("web") == 0 {
+		s.run(1)
+	}
+
+	// It is replaced before its node has reported that it is ready.
+	s.hosts[0].report.Jails["web-0"] = clusterapi.JailState{}
+	s.state.Jails["web-0"].Generation++
+	s.edit(s.hosts[0], "web-0", func(web *clusterapi.JailState) {
+		web.Generation = s.state.Jails["web-0"].Generation - 1
+		web.Status = s.hosts[0].machine.processes["web-0"].status()
+	})
+
+	contains(t, len(s.monitor.Network().Services["web"].Replicas), "1")
+}
+
 func TestManySilentNodes(t *testing.T) {
 	s := deployed(t)
 	s.hosts[1].cut = true

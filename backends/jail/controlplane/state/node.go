@@ -210,6 +210,10 @@ func (s *State) observeJails(node *Node, previous *clusterapi.Report) {
 
 		if current && after.Status.Ready && !jail.Deleting {
 			jail.Evictions = 0
+		}
+
+		// An earlier generation counts too: the node may never manage to start the current one.
+		if after.Status.Ready && !jail.Deleting {
 			newAddresses = node.noteServing(name, &after) || newAddresses
 		}
 	}
