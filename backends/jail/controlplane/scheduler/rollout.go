@@ -32,7 +32,8 @@ func (d *serviceDraft) checkNewReplicas() {
 		}
 	}
 
-	if !d.snapshot.Frozen && d.snapshot.Now-d.service.Progress > d.deadline() && !d.allProven() {
+	isLate := !d.snapshot.Frozen && d.snapshot.Now-d.service.Progress > d.deadline()
+	if isLate && !d.allProven() && !d.anyProving() {
 		d.fail("no progress for %s", d.service.Document.Spec.ProgressDeadline())
 		d.timedOut = true
 	}
@@ -84,6 +85,19 @@ func (d *serviceDraft) deadline() time.Duration {
 
 func (d *serviceDraft) proven(replica *state.Jail) bool {
 	return d.cluster.Proven(&d.service, replica)
+}
+
+// anyProving reports whether a new replica is ready, and only has to stay so. It gets the time for that,
+// even if it had to wait for room.
+func (d *serviceDraft) anyProving() bool {
+	for _, replica := range d.service.Replicas {
+		isNew := replica.Template == d.service.Template && replica.Withdrawn == 0 && !replica.Deleting
+		if isNew && d.cluster.Ready(replica) && !d.proven(replica) {
+			return true
+		}
+	}
+
+	return false
 }
 
 // allProven reports whether all declared replicas have the current template, and have proved it.
