@@ -35,7 +35,7 @@ func TestSoakOperators(t *testing.T) {
 			}
 		}
 
-		if err := s.endWith("v2"); err != nil {
+		if err := s.endWith("untried"); err != nil {
 			return fmt.Errorf("after %v: %w", steps, err)
 		}
 
@@ -56,7 +56,7 @@ func TestSoakLittleRoom(t *testing.T) {
 			s.run(1 + random.IntN(14))
 		}
 
-		return s.endWith("v2")
+		return s.endWith("untried")
 	})
 }
 
