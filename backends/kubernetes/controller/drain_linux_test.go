@@ -96,6 +96,16 @@ func TestDrain_keepsOnlyTheControllerRunning(t *testing.T) {
 	}
 }
 
+func TestDrain_evictsOtherPodsOfItsOwnNamespace(t *testing.T) {
+	var pod corev1.Pod
+	pod.Namespace = "keel-system"
+	pod.Spec.ServiceAccountName = "default"
+
+	if !(evictor{ownNamespace: pod.Namespace}).keepController(pod).Delete {
+		t.Error("the pod is skipped")
+	}
+}
+
 func TestDrain_evictsNothingInVain(t *testing.T) {
 	const budgets = "/apis/policy/v1/namespaces/default/poddisruptionbudgets"
 

@@ -515,7 +515,7 @@ func (d *decider) assignSlots(r *revision, l limits) {
 // for new content, so the majority decides.
 func (d *decider) haltedAs(r *revision) *revision {
 	for _, other := range d.revisions {
-		repeated := other.config == r.config && other.RepeatedAs == r.Revision && other.asRepeat > 0
+		repeated := other.config == r.config && slices.Contains(other.repeatIDs, r.Revision)
 		if repeated && other.halted() && !r.halted() && other.asRepeat >= r.asNew {
 			return other
 		}

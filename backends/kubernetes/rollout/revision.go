@@ -31,9 +31,11 @@ type revision struct {
 	updating []*Node
 	updated  []*Node // were changed by this rollout
 
-	// Of the nodes that have workloads, how many report it under its own ID, and as RepeatedAs.
+	// Of the nodes that have workloads, how many report it under its own ID, and under another.
 	asNew    int
 	asRepeat int
+	// repeatIDs are those other IDs. RepeatedAs holds only one, which any node can overwrite.
+	repeatIDs []string
 	// corrected is set if a node on which it failed has other content to try.
 	corrected bool
 
@@ -113,6 +115,10 @@ func (r *revision) countIdentity(n *Node, report v1alpha1.NodeRollout) {
 	default:
 		r.RepeatedAs = report.UpdateRevision
 		r.asRepeat++
+
+		if !slices.Contains(r.repeatIDs, report.UpdateRevision) {
+			r.repeatIDs = append(r.repeatIDs, report.UpdateRevision)
+		}
 	}
 }
 
