@@ -23,9 +23,10 @@ const (
 	MaxServices = 64
 	// MaxResources limits the length of spec.resources.
 	MaxResources = 128
-	// MaxItems limits the number of items of a resource, and MaxItem the length of each, in bytes.
+	// MaxItems limits the number of items of a resource.
 	MaxItems = 64
-	MaxItem  = 256
+	// MaxItem limits one of them, in bytes.
+	MaxItem = 256
 	// MaxParams is the maximum number of parameters of a resource.
 	MaxParams = 256
 	// DefaultInterval applies if neither the NodeConfig nor the agent sets one.

@@ -72,6 +72,7 @@ func (c conditions) holds(handlerName string, params map[string]string) (bool, e
 		return false, err
 	}
 
+	//nolint:forbidigo // rendering has no context, and must not fail halfway because of a shutdown
 	ctx, cancel := context.WithTimeout(context.Background(), conditionTimeout)
 	defer cancel()
 
