@@ -467,8 +467,8 @@ func (d *decider) assignSlots(r *revision, l limits) {
 		}
 	}
 
-	if halted := d.haltedAs(r); halted != nil {
-		r.blocked = fmt.Errorf("it has the content of revision %s, which has halted", halted.Revision)
+	r.repeats = d.haltedAs(r)
+	if r.repeats != nil {
 		return
 	}
 

@@ -41,6 +41,8 @@ type revision struct {
 
 	active  []string // what each node with a slot is doing
 	blocked error    // why the first waiting node got no slot
+	// repeats is the halted rollout whose content this one has, if any.
+	repeats *revision
 }
 
 func (r *revision) spec() *v1alpha1.Rollout { return r.config.Spec.Rollout }
@@ -206,20 +208,32 @@ func (r *revision) candidates() []*Node {
 }
 
 // queue returns the candidates in the order of their turns. A node that failed before is
-// the best test of a fix, and an unhealthy node the worst, because it skips checks.
+// the best test of a fix, and an unhealthy node the worst, because it skips checks. Last
+// are those that have had a turn, or one that keeps drifting would take them all.
 func (r *revision) queue() []*Node {
+	const (
+		firstPostponed = 2
+		firstRepeated  = firstPostponed + maxPostponed
+	)
+
 	queue := slices.Clone(r.candidates())
-	rank := make(map[string]int, len(queue))
+	rank := make(map[string]int64, len(queue))
+
 	for _, n := range queue {
-		if r.failedBefore(n) {
+		previous := n.State.AcceptedGrant(r.NodeConfig)
+
+		switch {
+		case previous.Revision == r.Revision && !r.reverting():
+			rank[n.Name] = firstRepeated + previous.ID
+		case r.failedBefore(n):
 			rank[n.Name] = -1
-		} else if !n.healthy() {
+		case !n.healthy():
 			rank[n.Name] = 1
 		}
 	}
 
 	for i, issue := range r.Postponed {
-		rank[issue.Node] = 2 + i
+		rank[issue.Node] = firstPostponed + int64(i)
 	}
 
 	slices.SortStableFunc(queue, func(a, b *Node) int { return cmp.Compare(rank[a.Name], rank[b.Name]) })
@@ -255,6 +269,10 @@ func (r *revision) summarize() {
 	case r.halted():
 		r.State = v1alpha1.RolloutHalted
 		r.Message = r.describeHalt()
+	case r.repeats != nil:
+		r.State = v1alpha1.RolloutHalted
+		r.Message = fmt.Sprintf("it has the content of revision %s, which has halted: %s",
+			r.repeats.Revision, r.repeats.describeHalt())
 	case stalled != nil:
 		r.State = v1alpha1.RolloutStalled
 		r.Message = describePostponed(*stalled)

@@ -37,6 +37,8 @@ type planGroup struct {
 	Steps    []string       `json:"steps,omitempty"`
 
 	outdatedData bool
+	// repeats are the earlier revisions that have the same content; see NodeRollout.FirstRevision.
+	repeats []string
 }
 
 func (k kind) planAction() plugin.RolloutAction {
@@ -155,7 +157,12 @@ func (s *session) reports(ctx context.Context, nc *v1alpha1.NodeConfig) (_ []*pl
 			groups = append(groups, &g)
 		}
 
-		byPlan[key].Nodes = append(byPlan[key].Nodes, n.Name)
+		group := byPlan[key]
+		group.Nodes = append(group.Nodes, n.Name)
+
+		if r.FirstRevision != "" && !slices.Contains(group.repeats, r.FirstRevision) {
+			group.repeats = append(group.repeats, r.FirstRevision)
+		}
 	}
 
 	return groups, latest, nil

@@ -155,7 +155,7 @@ func (s *session) outcome(
 		return g.Phase != v1alpha1.PhaseUpdated
 	})
 
-	concernsLatest := halted && slices.Contains([]string{"", progress.Revision, progress.RepeatedAs}, latest)
+	concernsLatest := halted && (latest == "" || hasContentOf(groups, latest, progress.Revision))
 
 	onlyFailuresLeft := current.Counts.Failed > 0 &&
 		current.Counts.Pending == 0 &&
@@ -184,6 +184,13 @@ func (s *session) outcome(
 	}
 
 	return "", false, &report.ExitError{Code: report.ExitFailed, Err: err}
+}
+
+// hasContentOf reports whether a revision is an earlier one, or only has a new ID.
+func hasContentOf(groups []*planGroup, revision, earlier string) bool {
+	return revision == earlier || slices.ContainsFunc(groups, func(g *planGroup) bool {
+		return g.Revision == revision && slices.Contains(g.repeats, earlier)
+	})
 }
 
 // survey returns the state of the nodes, or nil if it would not be that of nc.

@@ -1,0 +1,156 @@
+package rollout
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"testing"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+)
+
+// Another program may keep rewriting a file. With a drain, each repair needs a turn.
+func TestNodeThatKeepsDrifting_letsTheOthersHaveTheirTurn(t *testing.T) {
+	w := newWorld(3, "1")
+	w.apply("a", "good", drain)
+
+	var turns []int
+
+	for range 4 {
+		turns = append(turns, w.wave()...)
+		w.editReport(0, "a", func(r *v1alpha1.NodeRollout) { r.Phase = v1alpha1.PhaseWaiting })
+	}
+
+	expect(t, turns, "0 1 2 0")
+}
+
+func TestTwoNodesThatKeepDrifting_alternate(t *testing.T) {
+	w := newWorld(2, "1")
+	w.apply("a", "good", drain)
+
+	var turns []int
+
+	for range 4 {
+		for _, i := range w.wave() {
+			turns = append(turns, i)
+			w.editReport(i, "a", func(r *v1alpha1.NodeRollout) { r.Phase = v1alpha1.PhaseWaiting })
+		}
+	}
+
+	expect(t, turns, "0 1 0 1")
+}
+
+// The status, the alert and keel rollout status all show the newest rollout.
+func TestHalt_staysVisibleWhenANewNodeTakesItsContentForNew(t *testing.T) {
+	w := haltedWithNewID(t)
+	w.addNode()
+	w.step()
+
+	expect(t, w.progress("a"), "Halted: .*revision bad.*n000: kubelet crashed")
+}
+
+// A node that has accepted a grant is believed, so it can halt a good revision or vouch for a bad one.
+// It must not get more than that.
+func TestLiarWithAGrant_neitherStarvesOthersNorSkipsAWave(t *testing.T) {
+	for seed := range uint64(300) {
+		if err := newGrantedLiar(seed).play(); err != nil {
+			t.Fatalf("seed %d: %v", seed, err)
+		}
+	}
+}
+
+// grantedLiar is a rollout in which one node accepts its grants, and then reports whatever it likes.
+type grantedLiar struct {
+	*world
+	random   *rand.Rand
+	revision string
+	limit    int
+	liar     int
+	// phases are those that the liar claims.
+	phases []v1alpha1.Phase
+	// harmless is set if it claims neither a failure nor an update that lasts.
+	harmless bool
+	updates  int // of the honest nodes
+}
+
+const honestNodes = 6
+
+func newGrantedLiar(seed uint64) *grantedLiar {
+	random := rand.New(rand.NewPCG(seed, 0))
+	g := &grantedLiar{
+		random:   random,
+		revision: []string{"good", "bad"}[seed%2],
+		limit:    1 + random.IntN(3),
+		liar:     random.IntN(3),
+		phases:   []v1alpha1.Phase{v1alpha1.PhaseWaiting, v1alpha1.PhaseUpdated, v1alpha1.PhaseIdle},
+		harmless: random.IntN(2) == 0,
+	}
+
+	if !g.harmless {
+		g.phases = append(g.phases, v1alpha1.PhaseUpdating, v1alpha1.PhaseFailed, v1alpha1.PhaseRolledBack)
+	} else if random.IntN(2) == 0 {
+		g.phases = g.phases[:1]
+	}
+
+	disruption := []v1alpha1.Disruption{"", v1alpha1.DisruptionDrain}[random.IntN(2)]
+
+	g.world = newWorld(honestNodes+1, fmt.Sprint(g.limit))
+	g.apply("a", g.revision, v1alpha1.Rollout{Disruption: disruption})
+
+	return g
+}
+
+func (g *grantedLiar) play() error {
+	for range 30 {
+		g.now = g.now.Add(reportTimeout)
+
+		if err := g.runAgents(g.step()); err != nil {
+			return err
+		}
+
+		g.lie()
+	}
+
+	const secondWave = 2
+
+	switch {
+	case g.revision == "bad" && g.updates > secondWave:
+		return fmt.Errorf("the bad revision reached %d honest nodes", g.updates)
+	case g.revision == "good" && g.harmless && g.updates != honestNodes:
+		return fmt.Errorf("only %d honest nodes had their turn: %s", g.updates, g.progress("a"))
+	}
+
+	return nil
+}
+
+func (g *grantedLiar) runAgents(granted []int) error {
+	if len(granted) > g.limit {
+		return fmt.Errorf("the grants of %v exceed the budget of %d", granted, g.limit)
+	}
+
+	for _, i := range granted {
+		if g.accept(i) && i != g.liar {
+			g.finish(i, false)
+			g.updates++
+		}
+	}
+
+	return nil
+}
+
+func (g *grantedLiar) lie() {
+	if g.states[g.liar].AcceptedGrant("a").ID == 0 {
+		return
+	}
+
+	g.editReport(g.liar, "a", func(r *v1alpha1.NodeRollout) {
+		r.Phase = g.phases[g.random.IntN(len(g.phases))]
+		r.GrantID = g.random.Int64N(2) * 1000
+		r.FailedBefore = g.random.IntN(2) == 0
+
+		if !g.harmless {
+			r.UpdateRevision = []string{g.revision, "invented"}[g.random.IntN(2)]
+			r.FirstRevision = []string{"", g.revision, "invented"}[g.random.IntN(3)]
+			r.Error = []string{"", "invented"}[g.random.IntN(2)]
+		}
+	})
+}
