@@ -16,7 +16,8 @@ const (
 	// the grant that required the drain.
 	CordonAnnotation = "keel.tlspu.io/cordoned-for"
 	// ProtectionAnnotation marks a Node that the controller keeps autoscalers from deleting. Its
-	// value lists the annotations that it has added for that, separated by commas.
+	// value lists the annotations that it has set for that, separated by commas. One that had another
+	// value is followed by "=" and that value, escaped as in the query of a URL.
 	ProtectionAnnotation = "keel.tlspu.io/protected-by"
 )
 

@@ -134,15 +134,8 @@ func (e evictor) evictPods(ctx context.Context, node string, ready bool) error {
 		return pod.DeletionTimestamp != nil
 	})
 
-	for _, strategy := range []cmdutil.DryRunStrategy{cmdutil.DryRunServer, cmdutil.DryRunNone} {
-		helper.DryRunStrategy = strategy
-
-		for _, pod := range running {
-			err := helper.EvictPod(pod, policyv1.SchemeGroupVersion)
-			if err != nil && !apierrors.IsNotFound(err) {
-				return shortError("pod " + pod.Namespace + "/" + pod.Name + ": " + err.Error())
-			}
-		}
+	if err := evictAllOrNone(helper, running); err != nil {
+		return err
 	}
 
 	if len(pods) == 0 || !ready {
@@ -150,6 +143,37 @@ func (e evictor) evictPods(ctx context.Context, node string, ready bool) error {
 	}
 
 	return fmt.Errorf("pod %s/%s is terminating", pods[0].Namespace, pods[0].Name)
+}
+
+// evictAllOrNone evicts pods unless a dry run finds one that would have to stay.
+func evictAllOrNone(helper drain.Helper, pods []corev1.Pod) error {
+	evict := func(pod corev1.Pod, strategy cmdutil.DryRunStrategy) error {
+		helper.DryRunStrategy = strategy
+
+		err := helper.EvictPod(pod, policyv1.SchemeGroupVersion)
+		if err != nil && !apierrors.IsNotFound(err) {
+			return shortError("pod " + pod.Namespace + "/" + pod.Name + ": " + err.Error())
+		}
+
+		return nil
+	}
+
+	for _, pod := range pods {
+		if refusal := evict(pod, cmdutil.DryRunServer); refusal != nil {
+			// Operators such as KubeVirt refuse an eviction and then move the pod, but not after a dry run.
+			_ = evict(pod, cmdutil.DryRunNone) // the next attempt shows the outcome
+
+			return refusal
+		}
+	}
+
+	for _, pod := range pods {
+		if err := evict(pod, cmdutil.DryRunNone); err != nil {
+			return err
+		}
+	}
+
+	return nil
 }
 
 // keepController skips the controller's own pods. If no other node can run them, nothing would lift

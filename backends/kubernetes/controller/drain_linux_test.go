@@ -1,8 +1,10 @@
 package controller
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"net/http"
 	"os"
@@ -12,9 +14,12 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+	policyv1 "k8s.io/api/policy/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/yaml"
 	"k8s.io/client-go/kubernetes"
+	clientscheme "k8s.io/client-go/kubernetes/scheme"
+	"k8s.io/client-go/rest"
 
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/test/kubetest"
@@ -124,26 +129,75 @@ func TestDrain_evictsNothingInVain(t *testing.T) {
 		"observedGeneration": 1, "currentHealthy": 1, "desiredHealthy": 1, "expectedPods": 1,
 	}}, nil)
 
-	err := e.evictor().evictPods(t.Context(), "blocked", true)
+	recorder := new(evictionRecorder)
+	config := rest.CopyConfig(e.Admin())
+	config.Wrap(func(next http.RoundTripper) http.RoundTripper {
+		recorder.next = next
+		return recorder
+	})
+
+	err := evictor{clientset: kubernetes.NewForConfigOrDie(config)}.evictPods(t.Context(), "blocked", true)
 	if !strings.Contains(fmt.Sprint(err), "b-strict") || e.isTerminating(free) {
 		t.Errorf("got %v; the other pod is evicted: %t", err, e.isTerminating(free))
 	}
+
+	// An operator may be waiting for that request to move the pod.
+	if !slices.Equal(recorder.pods, []string{"b-strict"}) {
+		t.Errorf("real evictions were requested for %v, want only the pod that has to stay", recorder.pods)
+	}
+}
+
+// evictionRecorder notes the evictions that are not dry runs.
+type evictionRecorder struct {
+	next http.RoundTripper
+	pods []string
+}
+
+func (r *evictionRecorder) RoundTrip(request *http.Request) (*http.Response, error) {
+	if !strings.HasSuffix(request.URL.Path, "/eviction") {
+		return r.next.RoundTrip(request)
+	}
+
+	body, err := io.ReadAll(request.Body)
+	if err != nil {
+		return nil, err
+	}
+
+	var eviction policyv1.Eviction
+	if _, _, err := clientscheme.Codecs.UniversalDeserializer().Decode(body, nil, &eviction); err != nil {
+		return nil, err
+	}
+
+	if len(eviction.DeleteOptions.DryRun) == 0 {
+		r.pods = append(r.pods, eviction.Name)
+	}
+
+	request = request.Clone(request.Context())
+	request.Body = io.NopCloser(bytes.NewReader(body))
+
+	return r.next.RoundTrip(request)
 }
 
 func TestProtection_keepsTheAnnotationsOfOthers(t *testing.T) {
-	before := map[string]string{"karpenter.sh/do-not-disrupt": "true"}
-	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Annotations: maps.Clone(before)}}
+	for _, key := range autoscalerAnnotations() {
+		for _, value := range []string{"true", "false", "", "a,b=c"} {
+			before := map[string]string{key: value}
+			node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Annotations: maps.Clone(before)}}
 
-	protect(node)
+			protect(node)
 
-	if node.Annotations["cluster-autoscaler.kubernetes.io/scale-down-disabled"] != "true" {
-		t.Errorf("protected: %v", node.Annotations)
-	}
+			for _, required := range autoscalerAnnotations() {
+				if node.Annotations[required] != "true" {
+					t.Errorf("%v is protected as %v", before, node.Annotations)
+				}
+			}
 
-	unprotect(node)
+			unprotect(node)
 
-	if !maps.Equal(node.Annotations, before) {
-		t.Errorf("afterwards: %v", node.Annotations)
+			if !maps.Equal(node.Annotations, before) {
+				t.Errorf("%v is %v afterwards", before, node.Annotations)
+			}
+		}
 	}
 }
 

@@ -1,6 +1,7 @@
 package controller
 
 import (
+	"net/url"
 	"slices"
 	"strings"
 
@@ -16,27 +17,38 @@ func autoscalerAnnotations() []string {
 	return []string{"cluster-autoscaler.kubernetes.io/scale-down-disabled", "karpenter.sh/do-not-disrupt"}
 }
 
-// protect adds the annotations that the Node lacks, and records which those are.
+// protect sets the annotations that are not "true" yet, and records which those are.
 func protect(node *corev1.Node) {
-	var added []string
+	var changes []string
 
 	for _, key := range autoscalerAnnotations() {
-		if !metav1.HasAnnotation(node.ObjectMeta, key) {
-			metav1.SetMetaDataAnnotation(&node.ObjectMeta, key, "true")
-			added = append(added, key)
+		previous, exists := node.Annotations[key]
+
+		switch {
+		case !exists:
+			changes = append(changes, key)
+		case previous != "true":
+			changes = append(changes, key+"="+url.QueryEscape(previous))
 		}
+
+		metav1.SetMetaDataAnnotation(&node.ObjectMeta, key, "true")
 	}
 
-	metav1.SetMetaDataAnnotation(&node.ObjectMeta, v1alpha1.ProtectionAnnotation, strings.Join(added, ","))
+	metav1.SetMetaDataAnnotation(&node.ObjectMeta, v1alpha1.ProtectionAnnotation, strings.Join(changes, ","))
 }
 
-// unprotect removes what protect has added.
+// unprotect undoes what protect has changed.
 func unprotect(node *corev1.Node) {
-	added := strings.Split(node.Annotations[v1alpha1.ProtectionAnnotation], ",")
+	for change := range strings.SplitSeq(node.Annotations[v1alpha1.ProtectionAnnotation], ",") {
+		key, escaped, existed := strings.Cut(change, "=")
+		if !slices.Contains(autoscalerAnnotations(), key) {
+			continue
+		}
 
-	for _, key := range autoscalerAnnotations() {
-		if slices.Contains(added, key) {
-			delete(node.Annotations, key)
+		delete(node.Annotations, key)
+
+		if previous, err := url.QueryUnescape(escaped); existed && err == nil {
+			node.Annotations[key] = previous
 		}
 	}
 
