@@ -1,0 +1,120 @@
+package kataagent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/tlspu/keel/api/kata"
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/update"
+	"github.com/tlspu/keel/core/command"
+)
+
+// withJournal returns the fixture's systemd, whose units have all logged one message.
+func (w fixture) withJournal(message string) command.Runner {
+	return command.RunnerFunc(func(ctx context.Context, c command.Cmd) ([]byte, error) {
+		if c.Argv[0] == "journalctl" {
+			return fmt.Appendf(nil, `{"MESSAGE":%q}`, message), nil
+		}
+
+		return w.systemd.Run(ctx, c)
+	})
+}
+
+// k0s stays active without its containerd. The cause is quoted unless the content comes from a Secret.
+func TestTarget_restartFailsUnlessContainerdAnswers(t *testing.T) {
+	const cause = "containerd: failed to load TOML"
+
+	for kind, wantCause := range map[string]bool{kata.ConfigMap: true, kata.Secret: false} {
+		source := ref
+		source.Kind = kind
+
+		w := newFixture(t, t.TempDir())
+		w.deliver(t, source, dropIn("A"))
+
+		x := w.target(t, &fakeAPI{fixture: w}, w.withJournal(cause))
+		x.containerd = containerd{
+			reported: func() string { return "containerd://Unknown" },
+			serves:   func(context.Context) error { return errors.New("connection refused") },
+		}
+
+		message := fmt.Sprint(ensure(t, x).Err)
+		if !strings.Contains(message, "does not answer") || strings.Contains(message, cause) != wantCause {
+			t.Errorf("%s: got the error %s", kind, message)
+		}
+
+		if _, record := w.summary(t); record != "A A:pending" {
+			t.Errorf("%s: got the record %s", kind, record)
+		}
+	}
+}
+
+func TestTarget_refusesADropInForAnotherContainerd(t *testing.T) {
+	tests := []struct {
+		name      string
+		reported  string
+		generated string // by k0s
+		wantWrite bool
+	}{
+		{name: "containerd 1", reported: "containerd://1.7.34", wantWrite: true},
+		{name: "containerd 2", reported: "containerd://2.1.4"},
+		{name: "containerd 2 is down", reported: "containerd://Unknown", generated: "# k0s_managed=true\nversion = 3\n"},
+	}
+
+	for _, test := range tests {
+		t.Run(test.name, func(t *testing.T) {
+			w := newFixture(t, t.TempDir())
+			w.deliver(t, ref, []byte("version = 2\n"))
+
+			generated := filepath.Join(w.dir, "host", directory, "containerd.toml")
+			if err := os.WriteFile(generated, []byte(test.generated), 0o644); err != nil {
+				t.Fatal(err)
+			}
+
+			x := w.target(t, &fakeAPI{fixture: w}, w.systemd)
+			x.containerd = containerd{
+				reported: func() string { return test.reported },
+				serves:   func(context.Context) error { return nil },
+			}
+
+			err := ensure(t, x).Err
+			file, _ := w.summary(t)
+
+			if written := file != "-"; written != test.wantWrite || (err == nil) != test.wantWrite {
+				t.Errorf("got the file %q and the error %v", file, err)
+			}
+		})
+	}
+}
+
+// The run itself succeeds, but the controller's summary is made from the Node's annotations.
+func TestTarget_publishesARollback(t *testing.T) {
+	for phase, wantReason := range map[v1alpha1.Phase]string{
+		v1alpha1.PhaseWaiting:    "",
+		v1alpha1.PhaseRolledBack: kata.RestartFailed,
+	} {
+		w := newFixture(t, t.TempDir())
+		w.deliver(t, ref, dropIn("A"))
+
+		x := w.target(t, &fakeAPI{fixture: w}, w.systemd)
+		x.stage = func(context.Context, node, desiredState) (*staged, error) {
+			return &staged{Selection: update.Selection{Held: &update.HeldError{Phase: phase, Message: "held"}}}, nil
+		}
+
+		if err := x.publishResult(t.Context(), ensure(t, x).Err); err != nil {
+			t.Fatal(err)
+		}
+
+		failure, _ := kata.ParseFailure(x.node.keys[kata.FailureAnnotation])
+		file, _ := w.summary(t)
+
+		if failure.Reason != wantReason || file != "-" || w.restarts(t) != 0 {
+			t.Errorf("%s: got the failure %+v and the file %q", phase, failure, file)
+		}
+	}
+}
