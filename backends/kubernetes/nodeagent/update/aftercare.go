@@ -21,12 +21,22 @@ const (
 // probation watches the units of a committed update while other nodes may be following its example.
 // It makes no requests to the API server.
 type probation struct {
-	revision *nodeconfig.Revision
-	checks   []Check
-	next     time.Time
-	until    time.Time
+	*probationRecord
+	checks []Check
+	next   time.Time
 	// wasDown tolerates one observation of a unit that someone is restarting.
 	wasDown bool
+}
+
+// probationRecord lets the next agent continue a probation.
+type probationRecord struct {
+	Checksum  string    `json:"checksum"` // of the revision
+	Units     []string  `json:"units"`
+	Until     time.Time `json:"until"`
+	Boot      string    `json:"boot,omitempty"`
+	Sensitive bool      `json:"sensitive,omitempty"`
+	// Failure is the error that has ended it.
+	Failure string `json:"failure,omitempty"`
 }
 
 // lateError is what has gone wrong with a committed revision.
@@ -43,11 +53,81 @@ type recoveryTimer struct {
 	pause time.Duration
 }
 
-// startProbation begins to watch the units of the update that s is about to commit.
-func (m *Manager) startProbation(s *state, checks []Check) {
-	if m.Coordinator != nil && len(checks) > 0 {
-		until := m.Env.Now().Add(s.Attempt.Rollout.ProgressDeadline())
-		m.probations[s.Name] = &probation{revision: s.Attempt.Revision, checks: checks, until: until}
+// newProbation returns the probation of an update that is about to commit, or nil if it needs none.
+func (m *Manager) newProbation(a *attempt, unitChecks []Check) *probationRecord {
+	if m.Coordinator == nil || len(unitChecks) == 0 {
+		return nil
+	}
+
+	record := &probationRecord{
+		Checksum:  a.Revision.Checksum,
+		Until:     m.Env.Now().Add(a.Rollout.ProgressDeadline()),
+		Boot:      bootOf(m.Env.Root),
+		Sensitive: a.Sensitive,
+	}
+
+	for _, c := range unitChecks {
+		record.Units = append(record.Units, c.Name)
+	}
+
+	return record
+}
+
+// startProbation begins to watch the units of an update, unless record is nil.
+func (m *Manager) startProbation(name string, record *probationRecord, checks []Check) {
+	if record != nil {
+		m.probations[name] = &probation{probationRecord: record, checks: checks}
+	}
+}
+
+// resumeProbations continues what an earlier agent was watching. A boot ends a probation, because a
+// unit may then start late, or on demand.
+func (m *Manager) resumeProbations() {
+	for name, record := range m.storedProbations {
+		switch {
+		case record.Failure != "":
+			m.lateErrors[name] = record.lastingError()
+		case record.Boot == bootOf(m.Env.Root):
+			m.startProbation(name, record, m.resumedChecks(record))
+		}
+	}
+
+	clear(m.storedProbations)
+}
+
+func (m *Manager) resumedChecks(record *probationRecord) (checks []Check) {
+	verifier := m.host.Verifier
+	if record.Sensitive {
+		verifier.Sensitive = func(string) bool { return true }
+	}
+
+	for _, unit := range record.Units {
+		checks = append(checks, m.unitCheck(unit, verifier))
+	}
+
+	return checks
+}
+
+func (r *probationRecord) lastingError() lateError {
+	return lateError{checksum: r.Checksum, message: r.Failure, lasting: true}
+}
+
+// failProbation ends a probation with an error, which stays for as long as the content does.
+func (m *Manager) failProbation(ctx context.Context, name string, cause error) {
+	record := m.probations[name].probationRecord
+	record.Failure = nodeconfig.Truncate(describe(cause), maxMessage)
+
+	m.lateErrors[name] = record.lastingError()
+	delete(m.probations, name)
+
+	c := m.Catalog.Desired(name)
+	if c == nil {
+		return
+	}
+
+	if s := m.stateOf(c); s.Probation != nil {
+		s.Probation = record
+		_ = m.save(ctx, s) // logged
 	}
 }
 
@@ -56,10 +136,10 @@ func (m *Manager) checkProbations(ctx context.Context) (failed []string) {
 	now := m.Env.Now()
 
 	for name, p := range m.probations {
-		if now.After(p.until) {
+		if now.After(p.Until) {
 			delete(m.probations, name)
 		}
-		if now.After(p.until) || now.Before(p.next) {
+		if now.After(p.Until) || now.Before(p.next) {
 			continue
 		}
 
@@ -68,8 +148,7 @@ func (m *Manager) checkProbations(ctx context.Context) (failed []string) {
 		down := errors.Is(err, errUnitInactive)
 
 		if crashed || (down && p.wasDown) {
-			m.lateErrors[name] = lateError{checksum: p.revision.Checksum, message: describe(err), lasting: true}
-			delete(m.probations, name)
+			m.failProbation(ctx, name, err)
 			failed = append(failed, name)
 		}
 

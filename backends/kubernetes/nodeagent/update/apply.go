@@ -42,6 +42,7 @@ func (m *Manager) begin(ctx context.Context, s *state, c *nodeconfig.Config) (er
 	a := s.Attempt
 	tx := m.transaction(s.Name)
 	units := unitsOf(c)
+	s.Probation = nil
 
 	allUnits := slices.Concat(units.Restart, units.Reload)
 	a.Sensitive = c.Sensitive() || slices.ContainsFunc(allUnits, m.host.Claims.SensitiveUnit)
@@ -220,6 +221,11 @@ func (s *state) recordRollback(now time.Time, result rollback.Result, unhealthy 
 func (m *Manager) conclude(ctx context.Context, s *state) {
 	ctx = context.WithoutCancel(ctx)
 	s.Attempt = nil
+
+	if s.Probation == nil { // an earlier agent may have stored one just before a rollback
+		delete(m.probations, s.Name)
+	}
+
 	if s.lost == nil || len(s.Failures) > 0 {
 		_ = m.save(ctx, s) // logged
 	}
@@ -285,7 +291,7 @@ func (m *Manager) attempt(ctx context.Context, s *state, tx *rollback.Transactio
 		return err
 	}
 
-	m.startProbation(s, r.unitChecks)
+	m.startProbation(s.Name, s.Probation, r.unitChecks)
 	m.applied[s.Name] = applied
 	return nil
 }
@@ -491,11 +497,19 @@ func (r *run) verify(ctx context.Context) error {
 	}
 }
 
-// recordProof stores what the update proves before it is committed, because the agent may die in between.
+// recordProof stores what the update proves, and what it has yet to prove, before it is committed. The
+// agent may die in between.
 func (r *run) recordProof(ctx context.Context) error {
-	if r.provesNothing(ctx, r.state.Attempt) {
-		r.state.Attempt.Unproven = true
-		_ = r.save(ctx, r.state) // logged
+	s := r.state
+
+	if r.provesNothing(ctx, s.Attempt) {
+		s.Attempt.Unproven = true
+	}
+
+	s.Probation = r.newProbation(s.Attempt, r.unitChecks)
+
+	if s.Attempt.Unproven || s.Probation != nil {
+		_ = r.save(ctx, s) // logged
 	}
 
 	return r.interrupted(ctx)

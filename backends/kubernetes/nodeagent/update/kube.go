@@ -51,7 +51,7 @@ func (g KubeGate) Baseline(ctx context.Context) (NodeBaseline, error) {
 		return NodeBaseline{}, err
 	}
 
-	b := NodeBaseline{Allocatable: map[string]int64{}, Boot: g.boot()}
+	b := NodeBaseline{Allocatable: map[string]int64{}, Boot: bootOf(g.Root)}
 	for _, name := range essentialResources() {
 		b.Allocatable[string(name)] = allocatable(node, name)
 	}
@@ -132,13 +132,13 @@ func (g KubeGate) checkKubelet(context.Context) error {
 	return settings.CheckPodSettings(g.Root)
 }
 
-// boot identifies the host's boot, or returns "". It includes the start time of init, because a node
-// that is a container boots without its kernel.
-func (g KubeGate) boot() string {
+// bootOf identifies the boot of the host at root, or returns "". It includes the start time of init,
+// because a node that is a container boots without its kernel.
+func bootOf(root string) string {
 	const startTimeField = 19 // after the name; see proc_pid_stat(5)
 
-	kernel, _ := os.ReadFile(filepath.Join(g.Root, "proc/sys/kernel/random/boot_id"))
-	stat, _ := os.ReadFile(filepath.Join(g.Root, "proc/1/stat"))
+	kernel, _ := os.ReadFile(filepath.Join(root, "proc/sys/kernel/random/boot_id"))
+	stat, _ := os.ReadFile(filepath.Join(root, "proc/1/stat"))
 
 	_, afterName, _ := strings.Cut(string(stat), ") ")
 	fields := strings.Fields(afterName)
@@ -154,7 +154,7 @@ func (g KubeGate) boot() string {
 func (g KubeGate) forwardingCheck(before NodeBaseline) Check {
 	check := Check{Name: "IP forwarding", Optional: true}
 
-	if before.Boot == "" || before.Boot == g.boot() {
+	if before.Boot == "" || before.Boot == bootOf(g.Root) {
 		check.Run = func(context.Context, bool) error {
 			err := checkForwarding()
 			if errors.Is(err, errNoForwarding) {

@@ -99,6 +99,7 @@ func (m *Manager) Open(h *nodeconfig.Host) (err error) {
 	m.probations = map[string]*probation{}
 	m.lateErrors = map[string]lateError{}
 	m.store, err = openStore(h.Tree, m.Env, m.owns)
+	m.resumeProbations()
 
 	return err
 }

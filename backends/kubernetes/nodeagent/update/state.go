@@ -46,6 +46,8 @@ type state struct {
 	Irreversible string `json:"irreversible,omitempty"`
 	// RanBefore are the listed units that were running before that update.
 	RanBefore []string `json:"ranBefore,omitempty"`
+	// Probation is the watch over the units of the latest update.
+	Probation *probationRecord `json:"probation,omitempty"`
 
 	Seen    sighting       `json:"seen,omitzero"`
 	History []historyEntry `json:"history,omitempty"` // oldest first
@@ -244,6 +246,7 @@ func (s *state) fail(now time.Time, phase v1alpha1.Phase, message string) {
 
 	s.Failures = s.Failures[max(0, len(s.Failures)-maxFailures):]
 	s.GrantID = 0
+	s.Probation = nil
 	s.LastFailed = !a.Grant.Rollback
 	s.Unrecovered = nil
 	s.addHistory(a.Revision.ID, a.Generation, phase, now)
@@ -257,6 +260,8 @@ type store struct {
 	unsaved     map[string]state         // for example because the disk is full
 	recovering  map[string]recoveryTimer // the states with Unrecovered
 	interrupted []*state
+	// storedProbations are those that an earlier agent has left, by NodeConfig name.
+	storedProbations map[string]*probationRecord
 }
 
 // openStore reads the states whose names owns accepts.
@@ -267,6 +272,8 @@ func openStore(tree *host.Tree, env plugin.Env, owns func(name string) bool) (*s
 		known:      map[string]bool{},
 		unsaved:    map[string]state{},
 		recovering: map[string]recoveryTimer{},
+
+		storedProbations: map[string]*probationRecord{},
 	}
 
 	dirs, err := tree.List(rollback.Dir)
@@ -286,6 +293,10 @@ func openStore(tree *host.Tree, env plugin.Env, owns func(name string) bool) (*s
 		}
 
 		st.add(s)
+
+		if s.Probation != nil {
+			st.storedProbations[s.Name] = s.Probation
+		}
 
 		phase, err := tx.Phase()
 		if err != nil || phase != rollback.Idle || s.Attempt != nil {

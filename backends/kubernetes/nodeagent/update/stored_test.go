@@ -94,6 +94,14 @@ func TestState_storedFormat(t *testing.T) {
 		},
 	}
 	example.Unrecovered = &unrecovered{Attempt: *example.Attempt, Cause: "a.service failed"}
+	example.Probation = &probationRecord{
+		Checksum:  "1f",
+		Units:     []string{"a.service"},
+		Until:     time.Date(2026, 10, 15, 12, 15, 0, 0, time.UTC),
+		Boot:      "0f/12",
+		Sensitive: true,
+		Failure:   "a.service: unit is inactive",
+	}
 
 	statetest.Check(t, "node-agent", rollback.Dir+"/motd/"+stateFile, rollback.Format(), example)
 }
