@@ -318,3 +318,21 @@ func TestUpdate_givesUpNoReplicaForOneThatFitsNowhere(t *testing.T) {
 	s.serveUntil(t, func() bool { return s.state.Services["web"].Image.Ref == "v1" || s.state.Jails["web-1"] == nil })
 	contains(t, s.state.Jails["web-1"] != nil, "true")
 }
+
+func TestUpdate_keepsTheCopyOfAReplicaThatCannotMove(t *testing.T) {
+	s := serving(t, 1)
+	home := s.hostOf("web-0")
+
+	for _, h := range s.hosts {
+		h.machine.noRegistry = h != home && h != s.hosts[1]
+	}
+
+	s.deploy("web", 1, neverReady)
+	s.run(3)
+
+	home.setAgent(false)
+	s.serveUntil(t, func() bool { return s.hostOf("web-0") != home })
+
+	home.setAgent(true)
+	s.serveUntil(t, s.webHasConverged)
+}

@@ -208,8 +208,10 @@ func (d *serviceDraft) placeMissing(wanted int) {
 		replica := d.service.Replicas[index]
 
 		switch {
-		case replica == nil, replica.Node == "" && replica.Template != d.service.Template:
+		case replica == nil:
 			d.create(index)
+		case replica.Node == "" && replica.Template != d.service.Template:
+			d.placeOutdated(replica)
 		case replica.Deleting:
 			// Its successor has to wait for the name.
 		case replica.Node == "", d.mustLeaveDeadNode(replica):
@@ -223,6 +225,19 @@ func (d *serviceDraft) placeMissing(wanted int) {
 			d.checkStart(replica)
 		}
 	}
+}
+
+// placeOutdated gives a pending replica the current template, unless a copy of it may still be serving.
+// It then waits for its turn in the update, as if it had never moved.
+func (d *serviceDraft) placeOutdated(replica *state.Jail) {
+	if len(d.cluster.Copies(replica)) > 0 {
+		if node, _ := d.pick(replica, d.siblings); node != "" {
+			d.setReplica(replica.Index, d.move(replica, node))
+			return
+		}
+	}
+
+	d.create(replica.Index)
 }
 
 func (d *serviceDraft) mustLeaveDeadNode(replica *state.Jail) bool {
