@@ -53,13 +53,20 @@ func TestRequiredCapability_ofOmissionsAndParameters(t *testing.T) {
 		want int
 	}{
 		"both limits":      {Spec{Image: "a", Resources: limits}, 1},
+		"no quota":         {Spec{Image: "a", Volumes: []Volume{{Name: "data"}}}, 3},
 		"no limit":         {Spec{Image: "a"}, 2},
 		"no cpu limit":     {Spec{Image: "a", Resources: Resources{Memory: "64M"}}, 2},
 		"an old parameter": {Spec{Resources: limits, Parameters: map[string]string{"sysvshm": "new"}}, 1},
 		"a new parameter":  {Spec{Resources: limits, Parameters: map[string]string{"mount.procfs": "true"}}, 2},
 	}
 
+	if got, _ := (Spec{Image: "a", Resources: limits}).RequiredCapability(); got != 3 {
+		t.Errorf("no restart policy: got %d, want 3", got)
+	}
+
 	for name, tt := range tests {
+		tt.spec.RestartPolicy = Always
+
 		if got, _ := tt.spec.RequiredCapability(); got != tt.want {
 			t.Errorf("%s: got %d, want %d", name, got, tt.want)
 		}

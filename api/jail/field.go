@@ -205,6 +205,15 @@ func (s Spec) RequiredCapability() (version int, field string) {
 		raise(2, "resources without cpu or memory")
 	}
 
+	// Before version 3, these were required.
+	if s.RestartPolicy == "" && version > 0 {
+		raise(3, "an omitted restartPolicy")
+	}
+
+	if slices.ContainsFunc(s.Volumes, func(v Volume) bool { return v.Size == "" && v.HostPath == "" }) {
+		raise(3, "a volume without size")
+	}
+
 	return version, field
 }
 

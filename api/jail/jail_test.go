@@ -134,9 +134,7 @@ func TestParse_refuses(t *testing.T) {
 		{"merge key", "bridge: keel0", "bridge: keel0\n    <<: {vnet: true}", document.WrongType, "line 11: spec.network: merge keys (<<) are not supported here; write the keys out"},
 		{"field given twice", "bridge: keel0", "bridge: keel0\n    bridge: keel1", document.Repeated,
 			"line 11: spec.network.bridge: is duplicated, first in line 10"},
-		{"missing field", "  restartPolicy: Always\n", "", document.Missing, "line 6: spec.restartPolicy: is missing"},
 		{"null for a required field", "image: base/15.0-postfix", "image:", document.Missing, "spec.image: is missing"},
-		{"missing part of a volume", "      size: 8G\n", "", document.Missing, "line 17: spec.volumes[0].size: is missing"},
 		{"number for a string", "name: mail-relay\n", "name: 12\n", document.WrongType,
 			`line 4: metadata.name: must be a string, write name: "12"`},
 		{"bool for a number", `cpu: "1.5"`, "cpu: true", document.WrongType, `spec.resources.cpu: must be a string, write cpu: "true"`},
@@ -263,8 +261,7 @@ func TestParse_allAtOnce(t *testing.T) {
 		}
 	}
 
-	want := `line 6: spec.restartPolicy: is missing
-line 10: spec.network.bridge: "br0" must be keel and one to four digits, such as keel0
+	want := `line 10: spec.network.bridge: "br0" must be keel and one to four digits, such as keel0
 line 13: spec.resources.cpu: "none" is not a decimal number of cores, such as 2 or 0.5
 line 15: spec.restartpolicy: unknown key, is restartPolicy meant? valid keys are ` + strings.Join(keys, ", ") + `
 line 19: spec.volumes[0].size: "8P" is not a whole number with an optional K, M, G or T, such as 512M`

@@ -129,7 +129,7 @@ func rulesAcrossFields(t reflect.Type) Schema {
 		set := Schema{"type": "string", "minLength": 1}
 		return Schema{"oneOf": []Schema{has("email", set), allOf(has("certificate", set), has("key", set))}}
 	case reflect.TypeFor[Volume]():
-		return Schema{"oneOf": []Schema{has("size", sizeSchema()), has("hostPath", absolutePath())}}
+		return Schema{"not": allOf(has("size", sizeSchema()), has("hostPath", absolutePath()))}
 	}
 
 	return nil

@@ -17,7 +17,8 @@ import (
 //   - 2: 2026-12-26: standby replicas, the kernel path, pulls before an update, required volumes,
 //     HTTP-01, and the limits of an Ingress; optional limits, resources.hardMemoryLimit, and the
 //     parameters mount.*
-const CapabilityVersion = 2
+//   - 3: 2026-12-26: what applications need; see the fields whose Since is 3
+const CapabilityVersion = 3
 
 // Spec is the declared state of a jail. Fields that a Kubernetes container also has use
 // its names and meaning. To add one, see docs/develop/adding-a-jail-field.md.
@@ -32,8 +33,11 @@ type Spec struct {
 	Network         Network           `json:"network,omitempty,omitzero" yaml:"network,omitempty"`
 	Ports           []Port            `json:"ports,omitempty" yaml:"ports,omitempty"`
 	DNSConfig       *DNSConfig        `json:"dnsConfig,omitempty" yaml:"dnsConfig,omitempty"`
+	Hostname        string            `json:"hostname,omitempty" yaml:"hostname,omitempty"`
+	HostAliases     []HostAlias       `json:"hostAliases,omitempty" yaml:"hostAliases,omitempty"`
+	DependsOn       []Dependency      `json:"dependsOn,omitempty" yaml:"dependsOn,omitempty"`
 	Resources       Resources         `json:"resources,omitempty,omitzero" yaml:"resources,omitempty"`
-	RestartPolicy   RestartPolicy     `json:"restartPolicy" yaml:"restartPolicy"`
+	RestartPolicy   RestartPolicy     `json:"restartPolicy,omitempty" yaml:"restartPolicy,omitempty"`
 	StopGracePeriod Period            `json:"stopGracePeriod,omitempty" yaml:"stopGracePeriod,omitempty"`
 	Volumes         []Volume          `json:"volumes,omitempty" yaml:"volumes,omitempty"`
 	Parameters      map[string]string `json:"parameters,omitempty" yaml:"parameters,omitempty"`
@@ -113,6 +117,26 @@ func (Spec) fields() []field {
 			Change: Restart,
 		},
 		{
+			Key:         "hostname",
+			Description: "The host name that the jail's programs see. Default: the name of the jail.",
+			Since:       3,
+			Change:      Restart,
+			Schema:      matching(hostnamePattern),
+		},
+		{
+			Key:         "hostAliases",
+			Description: "Additional entries of /etc/hosts.",
+			Since:       3,
+			Change:      Restart,
+		},
+		{
+			Key: "dependsOn",
+			Description: "What a new or changed jail waits for before it starts. A restart after a crash or a " +
+				"reboot does not wait.",
+			Since:  3,
+			Change: InPlace,
+		},
+		{
 			Key:         "resources",
 			Description: "The limits of the whole jail. Without cpu or memory, that resource has no limit.",
 			Since:       1,
@@ -121,6 +145,7 @@ func (Spec) fields() []field {
 			Key:         "restartPolicy",
 			Description: "What happens when the command exits: Always, OnFailure or Never.",
 			Since:       1,
+			Default:     Always,
 			Change:      InPlace,
 			Schema:      Schema{"enum": []RestartPolicy{Always, OnFailure, Never}},
 		},
@@ -173,12 +198,14 @@ func (c *validator) workload(at document.Path, s *Spec) {
 	c.arguments(at.Key("args"), s.Args)
 	c.process(at, s)
 	c.connectivity(at, s)
+	c.names(at, s)
+	c.dependencies(at.Key("dependsOn"), s.DependsOn)
 	c.probe(at.Key("readinessProbe"), s.ReadinessProbe)
 	c.probe(at.Key("livenessProbe"), s.LivenessProbe)
 	c.network(at.Key("network"), s.Network)
 	c.resources(at.Key("resources"), s.Resources)
 
-	switch s.RestartPolicy {
+	switch s.Restart() {
 	case Always, OnFailure, Never:
 	default:
 		c.fail(BadPolicy, at.Key("restartPolicy"), string(s.RestartPolicy), "must be Always, OnFailure or Never")
@@ -199,6 +226,9 @@ type Network struct {
 	VNET    *bool  `json:"vnet,omitempty" yaml:"vnet,omitempty"`
 	Bridge  string `json:"bridge,omitempty" yaml:"bridge,omitempty"`
 	Address string `json:"address,omitempty" yaml:"address,omitempty"`
+
+	Domain  string   `json:"domain,omitempty" yaml:"domain,omitempty"`
+	Aliases []string `json:"aliases,omitempty" yaml:"aliases,omitempty"`
 }
 
 func (Network) fields() []field {
@@ -232,6 +262,20 @@ func (Network) fields() []field {
 				Code:   BadAddress,
 				Reason: "each replica gets an address of its node; remove it",
 			},
+		},
+		{
+			Key:         "domain",
+			Description: "The application that the jail belongs to. It sees the aliases of the jails with the same domain.",
+			Since:       3,
+			Change:      Restart,
+			Schema:      matching(labelPattern),
+		},
+		{
+			Key:         "aliases",
+			Description: "Further names of the jail, for the jails with the same domain.",
+			Since:       3,
+			Change:      InPlace,
+			Schema:      hostnamesSchema(),
 		},
 	}
 }
@@ -370,3 +414,6 @@ const (
 	OnFailure RestartPolicy = "OnFailure"
 	Never     RestartPolicy = "Never"
 )
+
+// Restart returns the restart policy, or its default.
+func (s Spec) Restart() RestartPolicy { return cmp.Or(s.RestartPolicy, Always) }

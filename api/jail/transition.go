@@ -3,6 +3,7 @@ package jail
 import (
 	"errors"
 	"fmt"
+	"math"
 	"reflect"
 	"slices"
 	"strings"
@@ -103,14 +104,22 @@ func (m member) plainChanges(old, next reflect.Value) []Change {
 		return []Change{m.Change}
 	}
 
-	// An omitted size counts as 0.
-	before, _ := Memory(old.String()).Bytes()
-	after, _ := Memory(next.String()).Bytes()
-	if after < before {
+	if room(Memory(next.String())) < room(Memory(old.String())) {
 		return []Change{Recreate}
 	}
 
 	return []Change{InPlace}
+}
+
+// room returns the bytes that a quota allows.
+func room(quota Memory) int64 {
+	if quota == "" {
+		return math.MaxInt64
+	}
+
+	bytes, _ := quota.Bytes() // validation reports the error
+
+	return bytes
 }
 
 // effective returns a plain value of the member, or its default, or nil.

@@ -36,7 +36,7 @@ func (Volume) fields() []field {
 		},
 		{
 			Key:         "size",
-			Description: "The quota. Not enforced on Linux.",
+			Description: "The quota. Default: none. Not enforced on Linux.",
 			Since:       1,
 			Change:      Grow,
 			Observed:    true,
@@ -59,7 +59,7 @@ func (Volume) fields() []field {
 
 // String formats the volume for messages, such as "data at /var/db, 8G".
 func (v Volume) String() string {
-	text := fmt.Sprintf("%s at %s, %s", v.Name, v.MountPath, cmp.Or(v.HostPath, string(v.Size)))
+	text := fmt.Sprintf("%s at %s, %s", v.Name, v.MountPath, cmp.Or(v.HostPath, string(v.Size), "no quota"))
 	if v.ReadOnly {
 		text += ", read-only"
 	}
@@ -96,7 +96,7 @@ func (c *validator) volumes(volumes document.Path, list []Volume) {
 	}
 }
 
-// volumeSource checks that a volume has either a size or a directory of the host.
+// volumeSource checks that a volume has at most one of a size and a directory of the host.
 func (c *validator) volumeSource(at document.Path, v Volume, earlier []Volume) {
 	switch {
 	case v.HostPath != "":
@@ -110,10 +110,7 @@ func (c *validator) volumeSource(at document.Path, v Volume, earlier []Volume) {
 
 		c.require(!repeated, at.Key("hostPath"), v.HostPath, "is mounted twice")
 
-	case v.Size == "":
-		c.fail(document.Missing, at.Key("size"), "", "is missing")
-
-	default:
+	case v.Size != "":
 		_, err := v.Size.Bytes()
 		c.check(BadMemory, at.Key("size"), string(v.Size), err)
 	}

@@ -95,7 +95,7 @@ func (a *admission) admit(ctx context.Context, host *hostCache, req request, acc
 	}
 
 	// First everything that concerns only this jail, and may be slow.
-	wanted := Record{Phase: Creating, Spec: req.jail, Image: req.image}
+	wanted := Record{Phase: Creating, Spec: req.jail, Image: req.image}.awaiting()
 	inPlace := false
 	if old.Spec != nil {
 		inPlace, err = a.checkUpdate(ctx, listed, old, wanted, req.recreate)

@@ -1,6 +1,7 @@
 package jail
 
 import (
+	"cmp"
 	"net/netip"
 	"slices"
 	"strings"
@@ -43,6 +44,10 @@ func (a *admission) assignAddress(l *listing, old Record, j *apijail.Jail) (stri
 // deleted. It is called with a.mu held.
 func (a *admission) checkConflicts(l *listing, old, wanted Record) error {
 	if err := a.checkRemovals(wanted); err != nil {
+		return err
+	}
+
+	if err := a.checkCycle(wanted); err != nil {
 		return err
 	}
 
@@ -150,7 +155,7 @@ func checkSharedVolumes(j, other *apijail.Jail) error {
 			return refuse(driver.ErrExists,
 				"spec.volumes: volume %s has size %s in jail %s, and cannot have %s here: "+
 					"declare the same size, or another volume",
-				its.Name, its.Size, other.Metadata.Name, mine.Size)
+				its.Name, cmp.Or(its.Size, "none"), other.Metadata.Name, cmp.Or(mine.Size, "none"))
 		}
 
 		if hasVolumeInside(j, mine) || hasVolumeInside(other, its) {

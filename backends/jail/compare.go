@@ -27,7 +27,7 @@ func (m *Manager) Compare(ctx context.Context, j *apijail.Jail, recreate bool) (
 	current, _ := m.registry.get(j.Metadata.Name)
 	old := current.record
 
-	t := &target{Options: m.options, host: newHostCache(m.options)}
+	t := &target{Options: m.options, host: newHostCache(m.options), registry: m.registry}
 	rejected := m.admission.admit(ctx, t.host, req, func(record Record) error {
 		t.rec = record
 		return nil
@@ -57,10 +57,13 @@ func (m *Manager) Compare(ctx context.Context, j *apijail.Jail, recreate bool) (
 		c.Conflict = report.OneLine(rejected)
 		s.immutable(rejected)
 	default:
+		stores := !sameJSON(old, t.rec)
+		t.rec = t.rec.released() // the same apply may bring its dependencies
+
 		res := drift.Ensure(ctx, t, drift.Options{DryRun: true})
 		c.Failure = report.OneLine(res.Err)
 
-		if !sameJSON(old, t.rec) {
+		if stores {
 			res.Steps = append([]drift.Outcome{{Step: storing(j), Skipped: true}}, res.Steps...)
 		}
 

@@ -34,6 +34,7 @@ type fixture struct {
 	runOptions drift.Options
 	wrap       func(*driver.Driver) // nil: use the machine's own driver
 	node       string
+	hostsDir   string
 	images     *jailimage.Store // nil: only base images
 	now        time.Time
 	manager    *jail.Manager
@@ -65,6 +66,7 @@ func (b *fixture) options() jail.Options {
 		Driver: drv, Store: b.store(), Pool: pool, Node: b.node, Subnet: netip.MustParsePrefix("10.77.0.0/29"), MinReady: 5 * time.Second,
 		Images: b.images, HostPaths: []string{b.dir + "/allowed", "/usr"},
 		Options:   b.runOptions,
+		HostsDir:  b.hostsDir,
 		LastLines: func(string) string { return b.output },
 		Now:       func() time.Time { return b.now },
 		Done:      func(r drift.Result) { b.results[r.Target] = r },

@@ -30,6 +30,9 @@ type Options struct {
 	// ResolvConfs are the host's resolver configurations, in order of preference.
 	ResolvConfs []string
 
+	// HostsDir is an existing directory for the /etc/hosts of the jails. Without it, each knows only itself.
+	HostsDir string
+
 	// MinReady is how long a command without a readiness probe must run to be ready.
 	MinReady time.Duration
 

@@ -41,7 +41,7 @@ func (t *target) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error)
 	case t.tearsDown():
 		err = p.teardown(ctx)
 
-	case successor == imagePresent:
+	case successor == imagePresent && !t.isHeldUp(*t.rec.Next):
 		p.advance("", "recreate "+t.name(), func(ctx context.Context) error {
 			t.skipBackoff()
 			return t.save(ctx, t.rec.replacing())
@@ -54,6 +54,10 @@ func (t *target) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error)
 			p.steps = nil
 			err = nil
 			p.obtainImage(t.rec.Next)
+		}
+
+		if successor == imagePresent && len(p.steps) == 0 && err == nil {
+			err = t.run.obstacle.wait(t.Now())
 		}
 	}
 
@@ -91,6 +95,8 @@ func (p *plan) converge() error {
 	case !exists && p.drifts("image") && p.drifts("dataset"):
 		p.obtainImage(&t.rec)
 		return nil
+	case t.rec.AwaitsDependencies:
+		return p.awaitDependencies() // an outdated command keeps running meanwhile
 	}
 
 	p.otherImage()

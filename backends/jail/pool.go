@@ -22,12 +22,13 @@ const (
 // A workerPool has one worker for each jail, and decides when each runs. It never waits for a
 // worker on behalf of another jail.
 type workerPool struct {
-	options  *Options
-	tasks    *tasks
-	host     *hostCache
-	registry *registry
-	prober   *prober
-	throttle throttle
+	options    *Options
+	tasks      *tasks
+	host       *hostCache
+	registry   *registry
+	hostsFiles *hostsFiles
+	prober     *prober
+	throttle   throttle
 
 	rescheduled  wait.Signal // a worker is due before the next regular pass
 	shuttingDown atomic.Bool // see Manager.Shutdown
@@ -42,6 +43,7 @@ func newWorkerPool(o *Options, tasks *tasks, host *hostCache, registry *registry
 		tasks:       tasks,
 		host:        host,
 		registry:    registry,
+		hostsFiles:  &hostsFiles{options: o, registry: registry},
 		throttle:    newThrottle(),
 		rescheduled: wait.NewSignal(),
 		workers:     map[string]*worker{},

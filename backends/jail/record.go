@@ -7,7 +7,9 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
+	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/image"
 )
@@ -38,6 +40,9 @@ type Record struct {
 
 	// HadSecrets is set if an earlier spec had sensitive values, which the output may still contain.
 	HadSecrets bool `json:"hadSecrets,omitempty"`
+
+	// AwaitsDependencies is set from a new or changed spec until its dependencies are met.
+	AwaitsDependencies bool `json:"awaitsDependencies,omitempty"`
 
 	// Next replaces this record after its image is present and this jail is removed.
 	Next *Record `json:"next,omitempty"`
@@ -82,9 +87,13 @@ func (r Record) unhealthy(reason string) Record {
 
 // replacing returns the record of a jail that begins to make way for its successor.
 func (r Record) replacing() Record {
+	next := r.Next.released()
+
 	if r.Phase == Stopped {
-		r.Next = new(r.Next.in(Stopped))
+		next = next.in(Stopped)
 	}
+
+	r.Next = &next
 
 	return r.in(Replacing)
 }
@@ -94,6 +103,10 @@ func (r Record) withSpec(j *apijail.Jail) Record {
 	old := &r.Spec.Spec
 	r.Spec = j
 	r.Next = nil
+
+	if r.AwaitsDependencies || apijail.NeedsRestart(old, &j.Spec) {
+		r = r.awaiting()
+	}
 
 	switch {
 	case r.Phase == Stopped || r.Phase == Restarting:
@@ -112,7 +125,7 @@ func (r Record) withSpec(j *apijail.Jail) Record {
 // staysStopped reports whether the restart policy forbids a start after this exit code, which is
 // nil if it is unknown.
 func (r Record) staysStopped(exitCode *int) bool {
-	policy := r.Spec.Spec.RestartPolicy
+	policy := r.Spec.Spec.Restart()
 	succeeded := exitCode != nil && *exitCode == 0
 
 	return policy == apijail.Never || (policy == apijail.OnFailure && succeeded)
@@ -145,6 +158,18 @@ func (r Record) name() string { return r.Spec.Metadata.Name }
 func (r Record) rootName() string { return rootName(r.name(), r.Instance) }
 
 func (r Record) address() string { return cmp.Or(r.Spec.Spec.Network.Address, r.Address) }
+
+// ip returns the address without its prefix length.
+func (r Record) ip() string {
+	ip, _, _ := strings.Cut(r.address(), "/")
+
+	return ip
+}
+
+// isStandalone reports whether an operator has applied the jail to this host, and not to a cluster.
+func (r Record) isStandalone() bool {
+	return r.Spec.Metadata.Labels[clusterapi.ClusterLabel] == "" && r.name() != apijail.IngressJail
+}
 
 // imageID returns the image's dataset, relative to Keel's parent dataset.
 func (r Record) imageID() string {

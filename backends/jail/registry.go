@@ -11,6 +11,7 @@ import (
 type registry struct {
 	mu        sync.Mutex
 	snapshots map[string]*snapshot // by name
+	version   uint64               // see specVersion
 }
 
 func newRegistry() *registry { return &registry{snapshots: map[string]*snapshot{}} }
@@ -18,6 +19,10 @@ func newRegistry() *registry { return &registry{snapshots: map[string]*snapshot{
 func (r *registry) put(name string, s *snapshot) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
+	if old := r.snapshots[name]; old == nil || old.record.Spec != s.record.Spec {
+		r.version++
+	}
 
 	s.status.Name = name
 	r.snapshots[name] = s
@@ -27,7 +32,16 @@ func (r *registry) remove(name string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
+	r.version++
 	delete(r.snapshots, name)
+}
+
+// specVersion returns a number that changes when a jail is added or removed, or gets another spec.
+func (r *registry) specVersion() uint64 {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	return r.version
 }
 
 // get returns the snapshot of a jail, or the zero value and false.

@@ -207,6 +207,8 @@ func (t *target) activity() (message string, progressing bool) {
 	switch {
 	case t.run.pulling != "":
 		return t.run.pulling, true
+	case t.run.obstacle.reason != "":
+		return t.run.obstacle.reason, t.run.obstacle.passing
 	case t.rec.Next != nil && !t.run.shutdown:
 		return "recreating", true
 	case t.halted() && h.Root != "":

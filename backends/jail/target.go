@@ -22,8 +22,10 @@ func backoff() drift.Backoff {
 type target struct {
 	*Options
 
-	host *hostCache
-	rec  Record
+	host       *hostCache
+	registry   *registry
+	hostsFiles *hostsFiles
+	rec        Record
 
 	// The rest is not stored. A new agent begins without it.
 	run      runState
@@ -41,9 +43,10 @@ type runState struct {
 	shutdown   bool                  // see Manager.Shutdown
 	beforeStep func(context.Context) // if set, is called before each step
 
-	unfinished  bool   // the last step was added by plan.advance
-	pulling     string // the progress of the image pull
-	noBaseImage bool   // the base image has not been imported
+	unfinished  bool     // the last step was added by plan.advance
+	pulling     string   // the progress of the image pull
+	noBaseImage bool     // the base image has not been imported
+	obstacle    obstacle // the dependency that the jail or its successor waits for
 }
 
 // stopProgress is how far the jail has come in being stopped or torn down.
@@ -116,7 +119,7 @@ func (t *target) ran(r drift.Result) error {
 	case !waiting:
 		t.lastErr = r.Err
 
-	case t.run.pulling != "" || r.Changed:
+	case t.run.pulling != "" || t.run.obstacle.reason != "" || r.Changed:
 		t.lastErr = nil
 	}
 

@@ -45,7 +45,14 @@ func (w *worker) record() (Record, error) {
 
 // manage begins to manage a jail whose record is stored.
 func (w *worker) manage(record Record) {
-	w.target = &target{Options: w.pool.options, host: w.pool.host, rec: record}
+	w.target = &target{
+		Options:    w.pool.options,
+		host:       w.pool.host,
+		registry:   w.pool.registry,
+		hostsFiles: w.pool.hostsFiles,
+		rec:        record,
+	}
+
 	w.readErr = nil
 	w.publish()
 }
@@ -128,6 +135,7 @@ func (w *worker) run(ctx context.Context) drift.Result {
 		}
 	}
 
+	w.pool.hostsFiles.refresh()
 	w.pool.options.Done(result)
 
 	return result

@@ -2,7 +2,6 @@ package jail
 
 import (
 	"cmp"
-	"fmt"
 	"net/netip"
 	"os"
 	"slices"
@@ -45,7 +44,7 @@ func (r Record) command() driver.Command {
 // config returns what the driver needs to create the jail.
 func (t *target) config() (driver.Config, error) {
 	spec := &t.rec.Spec.Spec
-	c := driver.Config{Name: HostName(t.name()), Hostname: t.name(), Root: t.rootPath(), Parameters: spec.Parameters}
+	c := driver.Config{Name: HostName(t.name()), Hostname: cmp.Or(spec.Hostname, t.name()), Root: t.rootPath(), Parameters: spec.Parameters}
 	for _, f := range spec.Files {
 		mode, _ := f.Perm() // records are valid
 		if f.Sensitive {
@@ -59,20 +58,31 @@ func (t *target) config() (driver.Config, error) {
 		return v.MountPath == "/etc"
 	})
 
-	addDefault := func(path, content string) {
+	needsDefault := func(path string) bool {
 		declared := slices.ContainsFunc(c.Files, func(f driver.File) bool { return f.Path == path })
-		if content != "" && !declared && !etcIsVolume {
-			c.Files = append(c.Files, driver.File{Path: path, Content: content, Mode: 0o644})
+		mounted := slices.ContainsFunc(spec.Volumes, func(v apijail.Volume) bool { return v.MountPath == path })
+
+		return !declared && !mounted && !etcIsVolume
+	}
+
+	if needsDefault(hostsPath) {
+		imageRoot := t.Driver.Datasets.Path(imageDataset(t.Pool, t.rec.imageID()))
+
+		hosts, provided, err := t.hostsFiles.fileOf(t.rec, imageRoot, c.Root)
+		if err != nil {
+			return c, err
+		}
+
+		if provided {
+			c.Files = append(c.Files, hosts)
 		}
 	}
 
-	if t.rec.Image != nil { // OCI images expect the runtime to provide it
-		addDefault("/etc/hosts", fmt.Sprintf("127.0.0.1 localhost\n::1 localhost\n%s %s\n",
-			t.link().Address.Addr(), t.name()))
+	content, err := resolvConf(spec.DNSConfig, t.ResolvConfs)
+	if content != "" && needsDefault("/etc/resolv.conf") {
+		c.Files = append(c.Files, driver.File{Path: "/etc/resolv.conf", Content: content, Mode: 0o644})
 	}
 
-	content, err := resolvConf(spec.DNSConfig, t.ResolvConfs)
-	addDefault("/etc/resolv.conf", content)
 	return c, err
 }
 

@@ -128,6 +128,9 @@ func hasRoomForJails(subnet netip.Prefix) bool {
 	return apijail.CheckAddress(first.String()) == nil
 }
 
+// hostsDir has the /etc/hosts of the jails, in the state directory.
+const hostsDir = "/hosts"
+
 // openHost opens the state directory, the driver and the records.
 func (a *agent) openHost(ctx context.Context, s settings) error {
 	s.Driver = cmp.Or(s.Driver, runtime.GOOS)
@@ -194,6 +197,10 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 		subnet = membership.Subnet
 	}
 
+	if err := makeDir(dir + hostsDir); err != nil {
+		return err
+	}
+
 	a.manager, err = jail.NewManager(ctx, jail.Options{
 		Driver:      a.drv,
 		Store:       jail.NewStore(state),
@@ -204,6 +211,7 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 		Images:      a.images,
 		Subnet:      subnet,
 		HostPaths:   s.HostPaths,
+		HostsDir:    dir + hostsDir,
 		MinReady:    s.MinReady,
 		LastLines:   a.runs.LastLines,
 		ResolvConfs: []string{"/etc/resolv.conf", "/run/systemd/resolve/resolv.conf"},

@@ -117,6 +117,10 @@ type File struct {
 	Content string
 	Mode    fs.FileMode
 	Owner   string // like Command.User
+
+	// Source, if set, is a file below the agent's state directory that is mounted as it is, instead of
+	// Content. The jail sees what is written to it later.
+	Source string
 }
 
 // A Command runs in a jail. It gets a small environment, nothing of the agent's.

@@ -63,7 +63,7 @@ func (j *Jail) Next() *Jail {
 func (j *Jail) Movable() bool {
 	spec := &j.Document.Spec
 	pinned := len(spec.Volumes) > 0 || j.Requested != "" || spec.Network.Address != ""
-	job := j.Service == "" && spec.RestartPolicy != apijail.Always
+	job := j.Service == "" && spec.Restart() != apijail.Always
 
 	return !pinned && !job
 }

@@ -51,9 +51,12 @@ func writeFile(ctx context.Context, file, content string) error {
 // placeholder is the content of a mount point that Keel has created and may remove.
 const placeholder = "Keel mounts a file here.\n"
 
-// mountFile stores f at source and mounts it in a root that has no jail. nullfs(4) can mount
-// single files since FreeBSD 13.2. The content stays out of the root and its backups.
-func (m mounts) mountFile(ctx context.Context, source, root string, f driver.File) error {
+// storeFile puts f at source. Its owner is an account in root.
+func (m mounts) storeFile(ctx context.Context, source, root string, f driver.File) error {
+	if f.Source != "" {
+		return linkFile(f.Source, source)
+	}
+
 	owner, err := rootfs.LookupUser(path.Join(m.Root, root), f.Owner)
 	if err == nil {
 		err = writeFile(ctx, source, f.Content)
@@ -64,11 +67,31 @@ func (m mounts) mountFile(ctx context.Context, source, root string, f driver.Fil
 	if err == nil {
 		err = os.Chmod(source, f.Mode)
 	}
-	if err != nil {
+
+	return err
+}
+
+// linkFile makes a hard link, because the path of a mount's source tells whose it is.
+func linkFile(existing, link string) error {
+	if err := os.MkdirAll(path.Dir(link), 0o700); err != nil {
 		return err
 	}
 
-	err = m.inRoot(root, func(tree *host.Tree) error {
+	if err := os.RemoveAll(link); err != nil {
+		return err
+	}
+
+	return os.Link(existing, link)
+}
+
+// mountFile stores f at source and mounts it in a root that has no jail. nullfs(4) can mount
+// single files since FreeBSD 13.2. The content stays out of the root and its backups.
+func (m mounts) mountFile(ctx context.Context, source, root string, f driver.File) error {
+	if err := m.storeFile(ctx, source, root, f); err != nil {
+		return err
+	}
+
+	err := m.inRoot(root, func(tree *host.Tree) error {
 		if _, err := tree.Mkdir(path.Dir(f.Path), 0o755); err != nil {
 			return err
 		}

@@ -161,6 +161,10 @@ func (j jails) Create(ctx context.Context, c driver.Config) (err error) {
 
 // writeFile stores a file of a jail at path. Its owner is an account in root.
 func writeFile(path, root string, f driver.File) error {
+	if f.Source != "" {
+		return os.Symlink(f.Source, path) // the bind mount follows it
+	}
+
 	owner, err := rootfs.LookupUser(root, f.Owner)
 	if err != nil {
 		return err

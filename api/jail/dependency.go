@@ -1,0 +1,62 @@
+package jail
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/tlspu/keel/api/document"
+)
+
+// A Dependency is another jail or Service that must have reached a condition before a new or changed
+// jail starts.
+type Dependency struct {
+	Name      string    `json:"name" yaml:"name"`
+	Condition Condition `json:"condition,omitempty" yaml:"condition,omitempty"`
+}
+
+// A Condition is what a Dependency waits for.
+type Condition string
+
+// The conditions. They are Compose's service_started, service_healthy and
+// service_completed_successfully.
+const (
+	Started   Condition = "Started"
+	Ready     Condition = "Ready"
+	Completed Condition = "Completed"
+)
+
+func conditions() []Condition { return []Condition{Started, Ready, Completed} }
+
+// Awaits returns the condition, or its default.
+func (d Dependency) Awaits() Condition { return cmp.Or(d.Condition, Ready) }
+
+func (Dependency) fields() []field {
+	return []field{
+		{
+			Key:         "name",
+			Description: "A jail of the same host. In a cluster, a Service or a Jail.",
+			Since:       3,
+			Schema:      matching(labelPattern),
+		},
+		{
+			Key:         "condition",
+			Description: "Started, Ready, or Completed for a command that has exited with status 0 and is not restarted.",
+			Since:       3,
+			Default:     Ready,
+			Schema:      Schema{"enum": conditions()},
+		},
+	}
+}
+
+func (c *validator) dependencies(list document.Path, all []Dependency) {
+	for i, dependency := range all {
+		at := list.Item(i)
+		c.check(BadName, at.Key("name"), dependency.Name, CheckName(dependency.Name))
+
+		repeated := slices.ContainsFunc(all[:i], func(other Dependency) bool { return other.Name == dependency.Name })
+		c.require(!repeated, at.Key("name"), dependency.Name, "is declared twice")
+
+		known := slices.Contains(conditions(), dependency.Awaits())
+		c.require(known, at.Key("condition"), string(dependency.Condition), "must be Started, Ready or Completed")
+	}
+}

@@ -1,0 +1,89 @@
+package jail
+
+import (
+	"net/netip"
+	"slices"
+
+	"github.com/tlspu/keel/api/document"
+)
+
+// A HostAlias is an entry of the jail's /etc/hosts.
+type HostAlias struct {
+	IP        string   `json:"ip" yaml:"ip"`
+	Hostnames []string `json:"hostnames" yaml:"hostnames"`
+}
+
+// HostGateway is the IP of a HostAlias that stands for the host's address on the jail's bridge.
+const HostGateway = "host-gateway"
+
+func (HostAlias) fields() []field {
+	return []field{
+		{
+			Key:         "ip",
+			Description: "An IP address, or " + HostGateway + " for the address of the host on the jail's bridge.",
+			Since:       3,
+		},
+		{
+			Key:         "hostnames",
+			Description: "The names of that address.",
+			Since:       3,
+			Schema:      hostnamesSchema(),
+		},
+	}
+}
+
+const (
+	// hostnamePattern allows underscores, as resolvers and Compose do.
+	hostnamePattern = `[A-Za-z0-9_][A-Za-z0-9_-]{0,62}(\.[A-Za-z0-9_][A-Za-z0-9_-]{0,62})*`
+
+	maxHostname = 64  // HOST_NAME_MAX of Linux
+	maxDNSName  = 253 // RFC 1035
+	maxAliases  = 32
+)
+
+func hostnamesSchema() Schema { return Schema{"type": "array", "items": matching(hostnamePattern)} }
+
+// names validates the names of a jail, and those that it gives to other addresses.
+func (c *validator) names(at document.Path, s *Spec) {
+	if s.Hostname != "" {
+		c.hostname(at.Key("hostname"), s.Hostname)
+		c.require(len(s.Hostname) <= maxHostname, at.Key("hostname"), s.Hostname, "is longer than 64 characters")
+	}
+
+	for i, alias := range s.HostAliases {
+		c.hostAlias(at.Key("hostAliases").Item(i), alias)
+	}
+
+	c.aliases(at.Key("network"), s.Network)
+}
+
+func (c *validator) hostAlias(at document.Path, alias HostAlias) {
+	address, err := netip.ParseAddr(alias.IP)
+	isAddress := err == nil && address.Zone() == ""
+
+	c.require(isAddress || alias.IP == HostGateway, at.Key("ip"), alias.IP, "must be an IP address or "+HostGateway)
+	c.require(len(alias.Hostnames) > 0, at.Key("hostnames"), "", "must list at least one name")
+
+	for i, name := range alias.Hostnames {
+		c.hostname(at.Key("hostnames").Item(i), name)
+	}
+}
+
+func (c *validator) aliases(at document.Path, n Network) {
+	if n.Domain != "" {
+		c.check(BadName, at.Key("domain"), n.Domain, CheckName(n.Domain))
+	}
+
+	c.require(n.Domain != "" || len(n.Aliases) == 0, at.Key("aliases"), "", "needs a domain, in which they are valid")
+	c.require(len(n.Aliases) <= maxAliases, at.Key("aliases"), "", "has more than 32 names")
+
+	for i, alias := range n.Aliases {
+		c.hostname(at.Key("aliases").Item(i), alias)
+		c.require(!slices.Contains(n.Aliases[:i], alias), at.Key("aliases").Item(i), alias, "is declared twice")
+	}
+}
+
+func (c *validator) hostname(at document.Path, name string) {
+	valid := len(name) <= maxDNSName && matches(hostnamePattern, name)
+	c.require(valid, at, name, "must be a host name of letters, digits, hyphens, underscores and dots")
+}

@@ -1,0 +1,152 @@
+package jail
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/core/drift"
+)
+
+// dependencyInterval is how often a jail looks at a dependency that is on its way.
+const dependencyInterval = 250 * time.Millisecond
+
+// An obstacle is a dependency that has not reached its condition. The zero value is none.
+type obstacle struct {
+	reason string
+	// passing is false if the dependency is missing or failing, so that a client need not wait for it.
+	passing bool
+}
+
+// awaiting returns the record of a new or changed spec, which starts only after its dependencies. In a
+// cluster, the control plane waits for them instead.
+func (r Record) awaiting() Record {
+	r.AwaitsDependencies = len(r.Spec.Spec.DependsOn) > 0 && r.isStandalone()
+
+	return r
+}
+
+// released returns the record, and its successor, as they are once their dependencies are met.
+func (r Record) released() Record {
+	r.AwaitsDependencies = false
+
+	if r.Next != nil {
+		r.Next = new(r.Next.released())
+	}
+
+	return r
+}
+
+// obstacleOf returns the first dependency that a record still waits for.
+func (r *registry) obstacleOf(record Record, now time.Time) obstacle {
+	if !record.AwaitsDependencies {
+		return obstacle{}
+	}
+
+	for _, dependency := range record.Spec.Spec.DependsOn {
+		other, exists := r.get(dependency.Name)
+		if !exists {
+			return obstacle{reason: fmt.Sprintf("waiting for jail %s, which does not exist", dependency.Name)}
+		}
+
+		status := other.statusAt(now, time.Time{}, false)
+		if other.record.hasReached(dependency.Awaits(), status.Ready) {
+			continue
+		}
+
+		phase := status.Phase
+		onItsWay := status.Progressing || phase == jailapi.Running || phase == jailapi.Unknown
+
+		return obstacle{
+			reason: fmt.Sprintf("waiting for jail %s to be %s, which is %s",
+				dependency.Name, strings.ToLower(string(dependency.Awaits())), phase),
+			passing: onItsWay && status.LastError == "",
+		}
+	}
+
+	return obstacle{}
+}
+
+// hasReached reports whether the latest spec of a jail meets a condition.
+func (r Record) hasReached(condition apijail.Condition, ready bool) bool {
+	switch {
+	case r.Next != nil:
+		return false
+	case condition == apijail.Started:
+		return r.Phase == Started || r.Phase == Finished
+	case condition == apijail.Completed:
+		return r.Phase == Finished && r.ExitCode != nil && *r.ExitCode == 0
+	default:
+		return r.Phase == Started && ready
+	}
+}
+
+// isHeldUp reports whether a record, which is the jail's own or its successor, must wait.
+func (t *target) isHeldUp(record Record) bool {
+	t.run.obstacle = t.registry.obstacleOf(record, t.Now())
+
+	return t.run.obstacle.reason != ""
+}
+
+// awaitDependencies returns a Wait until the dependencies are met, and then records that. Later starts,
+// as after a crash or a reboot, do not wait again: a missing dependency must not keep a jail down.
+func (p *plan) awaitDependencies() error {
+	t := p.t
+	if t.isHeldUp(t.rec) {
+		return t.run.obstacle.wait(t.Now())
+	}
+
+	p.advance("", "record that the dependencies of "+t.name()+" are met", func(ctx context.Context) error {
+		next := t.rec
+		next.AwaitsDependencies = false
+
+		return t.save(ctx, next)
+	})
+
+	return nil
+}
+
+func (o obstacle) wait(now time.Time) error {
+	delay := time.Second
+	if o.passing {
+		delay = dependencyInterval
+	}
+
+	return &drift.Wait{Until: now.Add(delay), Reason: o.reason}
+}
+
+// checkCycle rejects a jail that would wait for itself. It is called with a.mu held.
+func (a *admission) checkCycle(wanted Record) error {
+	visited := map[string]bool{}
+
+	var visit func(record Record, path []string) error
+	visit = func(record Record, path []string) error {
+		for _, dependency := range record.Spec.Spec.DependsOn {
+			chain := append(slices.Clip(path), dependency.Name)
+			if dependency.Name == wanted.name() {
+				return refuse(ErrInvalid, "spec.dependsOn: the jails would wait for each other: %s: remove one of these",
+					strings.Join(chain, " -> "))
+			}
+
+			other, _ := a.registry.get(dependency.Name)
+			specs := other.record.withNext()
+			if len(specs) == 0 || visited[dependency.Name] {
+				continue
+			}
+
+			visited[dependency.Name] = true
+
+			if err := visit(specs[len(specs)-1], chain); err != nil {
+				return err
+			}
+		}
+
+		return nil
+	}
+
+	return visit(wanted, []string{wanted.name()})
+}
