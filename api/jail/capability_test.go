@@ -52,12 +52,14 @@ func TestRequiredCapability_ofOmissionsAndParameters(t *testing.T) {
 		spec Spec
 		want int
 	}{
-		"both limits":      {Spec{Image: "a", Resources: limits}, 1},
-		"no quota":         {Spec{Image: "a", Volumes: []Volume{{Name: "data"}}}, 3},
-		"no limit":         {Spec{Image: "a"}, 2},
-		"no cpu limit":     {Spec{Image: "a", Resources: Resources{Memory: "64M"}}, 2},
-		"an old parameter": {Spec{Resources: limits, Parameters: map[string]string{"sysvshm": "new"}}, 1},
-		"a new parameter":  {Spec{Resources: limits, Parameters: map[string]string{"mount.procfs": "true"}}, 2},
+		"both limits":        {Spec{Image: "a", Resources: limits}, 1},
+		"no quota":           {Spec{Image: "a", Volumes: []Volume{{Name: "data"}}}, 3},
+		"no limit":           {Spec{Image: "a"}, 2},
+		"no cpu limit":       {Spec{Image: "a", Resources: Resources{Memory: "64M"}}, 2},
+		"an old parameter":   {Spec{Resources: limits, Parameters: map[string]string{"sysvshm": "new"}}, 1},
+		"a new parameter":    {Spec{Resources: limits, Parameters: map[string]string{"mount.procfs": "true"}}, 2},
+		"a command in PATH":  {Spec{Resources: limits, Command: []string{"sleep"}}, 3},
+		"a file in a volume": {Spec{Files: []File{{Path: "/v/a"}}, Volumes: []Volume{{MountPath: "/v"}}}, 3},
 	}
 
 	if got, _ := (Spec{Image: "a", Resources: limits}).RequiredCapability(); got != 3 {

@@ -214,6 +214,14 @@ func (s Spec) RequiredCapability() (version int, field string) {
 		raise(3, "a volume without size")
 	}
 
+	if len(s.Command) > 0 && !strings.HasPrefix(s.Command[0], "/") {
+		raise(3, "command without an absolute path")
+	}
+
+	if s.hasFileInVolume() {
+		raise(3, "files in a volume")
+	}
+
 	return version, field
 }
 

@@ -160,7 +160,7 @@ func TestParse_refuses(t *testing.T) {
 		{"image as a snapshot", "base/15.0-postfix", "base/x@y", BadImage, `"base/x@y" may only contain`},
 
 		{"no command", `["/usr/local/libexec/postfix/master", "-d"]`, "[]", BadCommand, "spec.command: is empty"},
-		{"relative command", `"/usr/local/libexec/postfix/master"`, "master", BadCommand, `spec.command[0]: "master" must be an absolute path`},
+		{"command without a program", `"/usr/local/libexec/postfix/master"`, `""`, BadCommand, "spec.command[0]: must name a program"},
 		{"huge command", `"-d"`, `"` + strings.Repeat("x", maxCommand) + `"`, BadCommand, "spec.command: is longer than 64 KiB in all"},
 		{"NUL in the command", `"-d"`, `"a\0b"`, BadCommand, `spec.command[1]: "a\x00b" must not contain a NUL character`},
 

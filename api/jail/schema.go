@@ -188,7 +188,7 @@ func imageSchema() Schema {
 }
 
 func commandSchema() Schema {
-	return Schema{"type": "array", "items": matching(`[^\x00]*`), "prefixItems": []Schema{matching(`/[^\x00]*`)}}
+	return Schema{"type": "array", "items": matching(`[^\x00]*`), "prefixItems": []Schema{matching(`[^\x00]+`)}}
 }
 
 func mountPathSchema() Schema {

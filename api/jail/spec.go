@@ -44,6 +44,13 @@ type Spec struct {
 	ReadinessProbe  *Probe            `json:"readinessProbe,omitempty" yaml:"readinessProbe,omitempty"`
 	LivenessProbe   *Probe            `json:"livenessProbe,omitempty" yaml:"livenessProbe,omitempty"`
 
+	ImageHealthcheck *bool           `json:"imageHealthcheck,omitempty" yaml:"imageHealthcheck,omitempty"`
+	Init             *bool           `json:"init,omitempty" yaml:"init,omitempty"`
+	Lifecycle        Lifecycle       `json:"lifecycle,omitempty,omitzero" yaml:"lifecycle,omitempty"`
+	SecurityContext  SecurityContext `json:"securityContext,omitempty,omitzero" yaml:"securityContext,omitempty"`
+	Devices          []Device        `json:"devices,omitempty" yaml:"devices,omitempty"`
+	Tmpfs            []Tmpfs         `json:"tmpfs,omitempty" yaml:"tmpfs,omitempty"`
+
 	ReplicateTo document.Refused `json:"-" yaml:"replicateTo,omitempty" refuse:"this version does not replicate volumes; remove it"`
 	Generation  document.Refused `json:"-" yaml:"generation,omitempty" refuse:"only a control plane sets the generation; remove it"`
 }
@@ -59,8 +66,8 @@ func (Spec) fields() []field {
 		},
 		{
 			Key: "command",
-			Description: "The program, by absolute path, and its arguments. Replaces the image's entrypoint and " +
-				"arguments. Required for a base image.",
+			Description: "The program and its arguments. Replaces the image's entrypoint and arguments. A name " +
+				"without a slash is looked up in PATH. Required for a base image.",
 			Since:  1,
 			Change: Restart,
 			Schema: commandSchema(),
@@ -92,11 +99,10 @@ func (Spec) fields() []field {
 			Schema:      absolutePath(),
 		},
 		{
-			Key: "files",
-			Description: "Files that are mounted read-only, outside the volumes. At most 192 KiB together with " +
-				"env.",
-			Since:  1,
-			Change: Restart,
+			Key:         "files",
+			Description: "Files that are mounted read-only. At most 192 KiB together with env.",
+			Since:       1,
+			Change:      Restart,
 		},
 		{
 			Key:         "network",
@@ -184,6 +190,45 @@ func (Spec) fields() []field {
 			Since:       1,
 			Change:      InPlace,
 		},
+		{
+			Key:         "imageHealthcheck",
+			Description: "Whether the image's HEALTHCHECK is the readiness probe if none is declared.",
+			Since:       3,
+			Default:     true,
+			Change:      InPlace,
+		},
+		{
+			Key: "init",
+			Description: "Whether a small init is PID 1, which forwards signals and reaps orphans. With false, " +
+				"the command is PID 1; only Linux can do that. Default: true, unless the program is /init or " +
+				"/sbin/init.",
+			Since:  3,
+			Change: Restart,
+		},
+		{
+			Key:         "lifecycle",
+			Description: "How the command is stopped.",
+			Since:       3,
+			Change:      Restart,
+		},
+		{
+			Key:         "securityContext",
+			Description: "Linux only: what the jail's processes may do.",
+			Since:       3,
+			Change:      Restart,
+		},
+		{
+			Key:         "devices",
+			Description: "Linux only: devices of the host. Each needs the agent's --allow-device.",
+			Since:       3,
+			Change:      Restart,
+		},
+		{
+			Key:         "tmpfs",
+			Description: "File systems in memory. They begin empty, whatever the image has there.",
+			Since:       3,
+			Change:      Restart,
+		},
 	}
 }
 
@@ -197,6 +242,7 @@ func (c *validator) workload(at document.Path, s *Spec) {
 
 	c.arguments(at.Key("args"), s.Args)
 	c.process(at, s)
+	c.sandbox(at, s)
 	c.connectivity(at, s)
 	c.names(at, s)
 	c.dependencies(at.Key("dependsOn"), s.DependsOn)

@@ -127,8 +127,8 @@ func (c *validator) command(at document.Path, argv []string) {
 		return
 	}
 
-	if !strings.HasPrefix(argv[0], "/") {
-		c.fail(BadCommand, at.Item(0), argv[0], "must be an absolute path inside the jail")
+	if argv[0] == "" {
+		c.fail(BadCommand, at.Item(0), "", "must name a program")
 	}
 
 	c.arguments(at, argv)

@@ -44,8 +44,8 @@ func (Volume) fields() []field {
 		},
 		{
 			Key: "hostPath",
-			Description: "Instead of size: a host directory below the agent's --allow-host-path, without " +
-				"symlinks. File systems mounted below it are not included.",
+			Description: "Instead of size: a directory or regular file of the host, below the agent's " +
+				"--allow-host-path and without symlinks. File systems mounted below it are not included.",
 			Since:  1,
 			Schema: absolutePath(),
 		},

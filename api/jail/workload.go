@@ -469,8 +469,8 @@ func (c *validator) file(at document.Path, f File, earlier []File, volumes []Vol
 	overlapsFile := slices.ContainsFunc(earlier, func(other File) bool { return overlaps(other.Path) })
 	c.require(!overlapsFile, at.Key("path"), f.Path, "overlaps an earlier file")
 
-	overlapsVolume := slices.ContainsFunc(volumes, func(v Volume) bool { return overlaps(v.MountPath) })
-	c.require(!overlapsVolume, at.Key("path"), f.Path, "overlaps a volume: choose a path outside all volumes")
+	hidesVolume := slices.ContainsFunc(volumes, func(v Volume) bool { return within(v.MountPath, f.Path) })
+	c.require(!hidesVolume, at.Key("path"), f.Path, "would hide a volume: choose another path")
 
 	c.require(f.Owner == "" || matches(userPattern, f.Owner), at.Key("owner"), f.Owner, badUser)
 	c.require(!f.Sensitive || f.Content != Withheld, at.Key("content"), "", stillRedacted)

@@ -108,6 +108,13 @@ func (a *admission) admit(ctx context.Context, host *hostCache, req request, acc
 		return fmt.Errorf("apply jail %s: %w", name, err)
 	}
 
+	// The worker repeats this once the image is here, and also if the listing has failed.
+	if old.Spec != nil && !inPlace && !old.Phase.tearsDown() {
+		if err := a.options.checkSuccessor(ctx, old, wanted, listed.datasets.value); err != nil {
+			return err
+		}
+	}
+
 	spaceErr := a.checkSpace(ctx, listed, req.jail)
 
 	// Then everything that jails compete for.

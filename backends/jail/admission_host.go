@@ -2,9 +2,6 @@ package jail
 
 import (
 	"context"
-	"path/filepath"
-	"slices"
-	"strings"
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
@@ -24,39 +21,19 @@ func (a *admission) checkSpec(wanted Record) error {
 	}
 
 	for _, volume := range spec.Volumes {
-		if err := a.options.checkHostPath(wanted.Spec, volume.HostPath); err != nil {
+		if err := a.options.Allowed.checkHostPath(wanted.Spec, volume.HostPath); err != nil {
 			return err
 		}
 	}
 
-	return nil
-}
-
-// checkHostPath rejects a host directory that the agent does not allow. Symlinks could lead out
-// of an allowed directory. An empty path is accepted.
-func (o *Options) checkHostPath(j *apijail.Jail, path string) error {
-	if path == "" {
-		return nil
+	if err := a.options.Allowed.checkSandbox(spec); err != nil {
+		return err
 	}
 
-	// Clients cannot use this name, and jails from a control plane have its label.
-	agentsOwn := j.Metadata.Name == apijail.IngressJail && len(j.Metadata.Labels) == 0
-
-	allowed := slices.ContainsFunc(o.HostPaths, func(dir string) bool {
-		return strings.HasPrefix(path+"/", strings.TrimSuffix(dir, "/")+"/")
-	})
-
-	if !agentsOwn && !allowed {
-		return refuse(ErrInvalid, "hostPath %s is not allowed: add it to the agent's --allow-host-path", path)
-	}
-
-	resolved, err := filepath.EvalSymlinks(path + "/")
-	if err != nil {
-		return refuse(ErrInvalid, "hostPath %s must be an existing directory: %v", path, err)
-	}
-
-	if resolved != path {
-		return refuse(ErrInvalid, "hostPath %s contains a symlink: name the real directory", path)
+	if check := a.options.Driver.CheckSandbox; check != nil {
+		if err := check(wanted.sandbox(a.options.Driver.OS)); err != nil {
+			return refuse(ErrInvalid, "%v", err)
+		}
 	}
 
 	return nil
@@ -69,15 +46,8 @@ func (a *admission) checkUsers(old, wanted Record) error {
 		return nil //nolint:nilerr // there are no accounts to check yet; the start reports an unknown one
 	}
 
-	users := []string{wanted.Spec.Spec.User}
-	for _, file := range wanted.Spec.Spec.Files {
-		users = append(users, file.Owner)
-	}
-
-	for _, user := range users {
-		if _, err := rootfs.LookupUser(root, user); err != nil {
-			return refuse(ErrInvalid, "%v", err)
-		}
+	if err := checkAccounts(root, wanted); err != nil {
+		return refuse(ErrInvalid, "%v", err)
 	}
 
 	return nil

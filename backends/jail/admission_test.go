@@ -11,7 +11,7 @@ import (
 
 func TestCheckHostPath_exemptsOnlyTheAgentsOwnJail(t *testing.T) {
 	for i, m := range []apijail.Metadata{{Name: "ingress"}, {Name: "web"}, {Name: "ingress", Labels: map[string]string{clusterapi.ClusterLabel: "x"}}} {
-		if err := new(Options).checkHostPath(&apijail.Jail{Metadata: m}, "/etc"); (err == nil) != (i == 0) {
+		if err := new(Permissions).checkHostPath(&apijail.Jail{Metadata: m}, "/etc"); (err == nil) != (i == 0) {
 			t.Errorf("%v: %v", m, err)
 		}
 	}

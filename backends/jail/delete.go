@@ -41,6 +41,8 @@ func (p *plan) delete() {
 	}
 
 	if p.drifts("dataset") {
+		p.keepImageVolumes(field)
+
 		dataset := t.rootDataset()
 		p.try(field, "destroy dataset "+dataset, writes("dataset"), p.destroyRoot, nil)
 	}

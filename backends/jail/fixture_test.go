@@ -64,7 +64,7 @@ func (b *fixture) options() jail.Options {
 	}
 	return jail.Options{
 		Driver: drv, Store: b.store(), Pool: pool, Node: b.node, Subnet: netip.MustParsePrefix("10.77.0.0/29"), MinReady: 5 * time.Second,
-		Images: b.images, HostPaths: []string{b.dir + "/allowed", "/usr"},
+		Images: b.images, Allowed: jail.Permissions{HostPaths: []string{b.dir + "/allowed", "/usr"}},
 		Options:   b.runOptions,
 		HostsDir:  b.hostsDir,
 		LastLines: func(string) string { return b.output },

@@ -24,8 +24,8 @@ type Options struct {
 	// Subnet provides the addresses of jails that declare none.
 	Subnet netip.Prefix
 
-	// HostPaths are the directories below which jails may mount host directories.
-	HostPaths []string
+	// Allowed is what jails may use of the host.
+	Allowed Permissions
 
 	// ResolvConfs are the host's resolver configurations, in order of preference.
 	ResolvConfs []string
@@ -175,6 +175,10 @@ func (m *Manager) submit(ctx context.Context, j *apijail.Jail, recreate bool) (r
 func (m *Manager) record(ctx context.Context, w *worker, req request) (changed bool, err error) {
 	err = m.admission.admit(ctx, m.host, req, func(record Record) (err error) {
 		changed, err = w.update(ctx, record)
+		if err == nil {
+			w.target.successorErr = nil
+		}
+
 		return err
 	})
 

@@ -1,7 +1,6 @@
 package jail
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -161,7 +160,8 @@ func (t *target) observeRoot(s *sides, l *listing) {
 		s.field(t.quota(size, have.Quota), have.Quota, "quota")
 	}
 
-	if t.tearsDown() && t.hasOtherMounts(l.mounts.value) {
+	_, hasJail := l.jails.value[HostName(t.name())]
+	if (t.tearsDown() || !hasJail) && t.hasOtherMounts(l.mounts.value) {
 		s.only(true, "mounts")
 	}
 }
@@ -240,7 +240,11 @@ func (t *target) places(mounts map[string]string, v apijail.Volume) (places []st
 }
 
 func (t *target) volumePath(v apijail.Volume) string {
-	return cmp.Or(v.HostPath, t.Driver.Datasets.Path(volumeDataset(t.Pool, v.Name)))
+	if v.HostPath != "" {
+		return t.Allowed.hostSource(v.HostPath)
+	}
+
+	return t.Driver.Datasets.Path(volumeDataset(t.Pool, v.Name))
 }
 
 func (t *target) observeNetwork(s *sides, l *listing) {

@@ -96,8 +96,9 @@ func (p Phase) successors() []Phase {
 
 	case Replacing:
 		return []Phase{
-			Creating, // the successor takes over
-			Stopped,  // the successor of a stopped jail takes over
+			Creating,   // the successor takes over
+			Stopped,    // the successor of a stopped jail takes over
+			Restarting, // the root has data that the successor would lose
 			Deleting,
 		}
 

@@ -42,10 +42,7 @@ func (t *target) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error)
 		err = p.teardown(ctx)
 
 	case successor == imagePresent && !t.isHeldUp(*t.rec.Next):
-		p.advance("", "recreate "+t.name(), func(ctx context.Context) error {
-			t.skipBackoff()
-			return t.save(ctx, t.rec.replacing())
-		})
+		err = p.replace(ctx)
 
 	default:
 		// The current jail stays managed while the image of its successor is pulled.
@@ -62,6 +59,42 @@ func (t *target) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error)
 	}
 
 	return p.steps, err
+}
+
+// replace begins to make way for the successor. If that would do harm, the jail stays managed as it is.
+func (p *plan) replace(ctx context.Context) error {
+	t := p.t
+	text := "recreate " + t.name()
+
+	l, err := t.host.list(ctx)
+	if err != nil {
+		return err
+	}
+	if l.datasets.err != nil {
+		return l.datasets.err
+	}
+
+	refusal := t.successorErr
+	if refusal == nil {
+		refusal = t.checkSuccessor(ctx, t.rec, *t.rec.Next, l.datasets.value)
+	}
+
+	if refusal == nil {
+		p.advance("", text, func(ctx context.Context) error {
+			t.skipBackoff()
+			return t.save(ctx, t.rec.replacing())
+		})
+
+		return nil
+	}
+
+	err = p.converge()
+	if err == nil && !drift.Acts(p.steps) {
+		p.steps = nil
+		p.refuse(text, refusal.Error())
+	}
+
+	return err
 }
 
 // teardown plans a deletion. It stops nothing unless the deletion can complete.

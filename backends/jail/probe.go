@@ -63,7 +63,7 @@ func (w *watch) covers(t *target) bool {
 }
 
 func (w *watch) hasReadinessProbeOf(record Record) bool {
-	return sameJSON(w.record.Spec.Spec.ReadinessProbe, record.Spec.Spec.ReadinessProbe)
+	return sameJSON(w.record.readinessProbe(), record.readinessProbe())
 }
 
 // update returns the watch that a jail needs after a run, or nil. It stops the previous one, which
@@ -104,7 +104,7 @@ func (p *prober) watch(ctx context.Context, w *watch) {
 		probes.Go(func() { p.watchLiveness(ctx, w) })
 	}
 
-	if spec.ReadinessProbe != nil {
+	if w.record.readinessProbe() != nil {
 		p.watchReadiness(ctx, w)
 		return
 	}
@@ -124,10 +124,14 @@ func (p *prober) watchLiveness(ctx context.Context, w *watch) {
 }
 
 func (p *prober) watchReadiness(ctx context.Context, w *watch) {
-	p.poll(ctx, w, w.record.Spec.Spec.ReadinessProbe, false, func(err error) {
+	p.poll(ctx, w, w.record.readinessProbe(), false, func(err error) {
 		reason := ""
 		if err != nil {
 			reason = "readiness probe failed: " + err.Error()
+		}
+
+		if err != nil && w.record.Spec.Spec.ReadinessProbe == nil {
+			reason += " (the image's HEALTHCHECK: see spec.imageHealthcheck)"
 		}
 
 		w.unready.Store(&reason)

@@ -20,6 +20,12 @@ const up = "jail"
 // system, as after a reboot of the host, is used and never removed. A failed step
 // undoes all others, but volumes stay.
 func (p *plan) provision() {
+	// The mount of a directory that was replaced, as by a restore, would be in the way of the new one.
+	if p.observed("mounts") != nil && p.lacksMount() {
+		p.advance(up, "unmount everything below "+p.t.rootPath(), p.unmountOthers)
+		return // the next round provisions it
+	}
+
 	if p.t.rec.Phase != Creating {
 		p.provisioning()
 	}
@@ -31,6 +37,12 @@ func (p *plan) provision() {
 	p.volumes()
 	p.createJail()
 	p.bringUp(true)
+}
+
+func (p *plan) lacksMount() bool {
+	return slices.ContainsFunc(p.spec.Volumes, func(v apijail.Volume) bool {
+		return p.drifts("volumes", v.Name, "mounted")
+	})
 }
 
 func (p *plan) cloneRoot() {
@@ -222,7 +234,7 @@ func (p *plan) mount(ctx context.Context, v apijail.Volume) error {
 		return err
 	}
 
-	if err := t.checkHostPath(t.rec.Spec, v.HostPath); err != nil {
+	if err := t.Allowed.checkHostPath(t.rec.Spec, v.HostPath); err != nil {
 		return err
 	}
 
@@ -313,6 +325,12 @@ func (p *plan) repair() {
 	for _, v := range p.spec.Volumes {
 		at := []string{"volumes", v.Name}
 		switch {
+		case p.drifts(append(at, "mounted")...) && v.HostPath != "" && v.ReadOnly:
+			p.steps = append(p.steps, drift.Step{
+				Text:   fmt.Sprintf("mount %s at %s", v.HostPath, v.MountPath),
+				Writes: writes(at...),
+				Note:   fmt.Sprintf("it was replaced or unmounted on the host: %s sees it after a restart", p.host),
+			})
 		case p.drifts(append(at, "mounted")...):
 			p.steps = append(p.steps, drift.Step{
 				Text:   fmt.Sprintf("mount %s at %s", v.Name, v.MountPath),

@@ -69,7 +69,7 @@ func (s *snapshot) statusAt(now, agentStarted time.Time, shuttingDown bool) jail
 	case age > maxObservationAge:
 		status.Message = fmt.Sprintf("its command has not been observed for %s", age.Round(time.Second))
 		status.Stale = !s.watch.failsReadiness()
-	case s.record.Spec.Spec.ReadinessProbe != nil:
+	case s.record.readinessProbe() != nil:
 		var probed bool
 		status.Message, probed = s.watch.readiness()
 		status.Stale = !probed && status.StartedAt != nil && status.StartedAt.Before(agentStarted)
@@ -88,7 +88,7 @@ func (m *Manager) Observed() bool {
 			return false
 		}
 
-		if s.status.Ready && s.record.Spec.Spec.ReadinessProbe != nil {
+		if s.status.Ready && s.record.readinessProbe() != nil {
 			if _, probed := s.watch.readiness(); !probed {
 				return false
 			}
@@ -225,7 +225,7 @@ func (t *target) activity() (message string, progressing bool) {
 		return "", true
 	case h.Starting:
 		return "starting", false
-	case justStarted && t.rec.Spec.Spec.ReadinessProbe == nil:
+	case justStarted && t.rec.readinessProbe() == nil:
 		return "starting", false
 	}
 

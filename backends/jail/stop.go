@@ -2,6 +2,7 @@ package jail
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/tlspu/keel/core/drift"
@@ -38,7 +39,7 @@ func (p *plan) stop() (done bool, err error) {
 	return false, &drift.Wait{Until: t.Now().Add(delay), Reason: "the command of " + p.host + " is stopping"}
 }
 
-// halt stops the command and destroys the jail, but keeps its root and mounts.
+// halt stops the command and destroys the jail, but keeps its root.
 func (p *plan) halt() error {
 	t := p.t
 
@@ -53,6 +54,11 @@ func (p *plan) halt() error {
 
 		if err := p.destroy(ctx); err != nil {
 			return err
+		}
+
+		// The operator may now replace a volume, which FreeBSD would not notice. A busy mount can stay.
+		for _, v := range slices.Backward(p.spec.Volumes) {
+			_ = p.unmount(ctx, v)
 		}
 
 		return t.Driver.Network.Prune(ctx)

@@ -35,6 +35,10 @@ type target struct {
 	report   drift.Report // of the last run
 	lastErr  error        // of the last run that did more than wait
 
+	// successorErr is why a replacement was abandoned after the jail had stopped. It prevents another
+	// attempt until the next request.
+	successorErr error
+
 	observing sync.Mutex // Observe may be called concurrently, and updates history and backoff
 }
 

@@ -22,7 +22,7 @@ func (r Record) command() driver.Command {
 		User:       cmp.Or(spec.User, img.User),
 		Dir:        cmp.Or(spec.WorkingDir, img.WorkingDir),
 		Env:        slices.Clone(img.Env),
-		StopSignal: img.StopSignal,
+		StopSignal: cmp.Or(spec.Lifecycle.StopSignal, img.StopSignal),
 	}
 
 	switch {
@@ -41,10 +41,54 @@ func (r Record) command() driver.Command {
 	return c
 }
 
+// sandbox returns how the jail differs from the default one, on a host with this operating system.
+func (r Record) sandbox(system string) driver.Sandbox {
+	spec := &r.Spec.Spec
+	security := spec.SecurityContext
+
+	// s6-overlay, OpenRC and BusyBox's init refuse to run as another process than PID 1.
+	bringsInit := system == "linux" && slices.Contains([]string{"/init", "/sbin/init"}, r.command().Argv[0])
+
+	return driver.Sandbox{
+		NoInit:          isFalse(spec.Init) || (spec.Init == nil && bringsInit),
+		Capabilities:    security.Capabilities,
+		NoNewPrivileges: isFalse(security.AllowPrivilegeEscalation),
+		ReadOnlyRoot:    security.ReadOnlyRootFilesystem,
+		Sysctls:         security.Sysctls,
+		Devices:         spec.Devices,
+		Tmpfs:           spec.Tmpfs,
+	}
+}
+
+// isFalse reports whether an optional field is declared as false.
+func isFalse(value *bool) bool { return value != nil && !*value }
+
+// readinessProbe returns the declared probe, or else the image's HEALTHCHECK, or nil.
+func (r Record) readinessProbe() *apijail.Probe {
+	spec := &r.Spec.Spec
+	if spec.ReadinessProbe != nil || r.Image == nil || isFalse(spec.ImageHealthcheck) {
+		return spec.ReadinessProbe
+	}
+
+	return r.Image.Healthcheck.Probe()
+}
+
 // config returns what the driver needs to create the jail.
 func (t *target) config() (driver.Config, error) {
 	spec := &t.rec.Spec.Spec
-	c := driver.Config{Name: HostName(t.name()), Hostname: cmp.Or(spec.Hostname, t.name()), Root: t.rootPath(), Parameters: spec.Parameters}
+	c := driver.Config{
+		Name:       HostName(t.name()),
+		Hostname:   cmp.Or(spec.Hostname, t.name()),
+		Root:       t.rootPath(),
+		Parameters: spec.Parameters,
+		Sandbox:    t.rec.sandbox(t.Driver.OS),
+	}
+
+	// The operator may have withdrawn a permission since the spec was admitted.
+	if err := t.Allowed.checkSandbox(spec); err != nil {
+		return c, err
+	}
+
 	for _, f := range spec.Files {
 		mode, _ := f.Perm() // records are valid
 		if f.Sensitive {
@@ -54,15 +98,10 @@ func (t *target) config() (driver.Config, error) {
 		c.Files = append(c.Files, driver.File{Path: f.Path, Content: f.Content, Mode: mode, Owner: f.Owner})
 	}
 
-	etcIsVolume := slices.ContainsFunc(spec.Volumes, func(v apijail.Volume) bool {
-		return v.MountPath == "/etc"
-	})
-
 	needsDefault := func(path string) bool {
 		declared := slices.ContainsFunc(c.Files, func(f driver.File) bool { return f.Path == path })
-		mounted := slices.ContainsFunc(spec.Volumes, func(v apijail.Volume) bool { return v.MountPath == path })
 
-		return !declared && !mounted && !etcIsVolume
+		return !declared && !coveredBy(path, volumePaths(spec.Volumes))
 	}
 
 	if needsDefault(hostsPath) {
@@ -76,6 +115,10 @@ func (t *target) config() (driver.Config, error) {
 		if provided {
 			c.Files = append(c.Files, hosts)
 		}
+	}
+
+	if t.rec.Image != nil && t.Driver.OS == "linux" && needsDefault("/etc/hostname") {
+		c.Files = append(c.Files, driver.File{Path: "/etc/hostname", Content: c.Hostname + "\n", Mode: 0o644})
 	}
 
 	content, err := resolvConf(spec.DNSConfig, t.ResolvConfs)

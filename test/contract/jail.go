@@ -91,6 +91,8 @@ func JailDriver(t *testing.T, h JailHost) {
 		{"network: a link can be used again after its jail was destroyed", (*jailFixture).orphan},
 	}
 
+	scenarios = append(scenarios, sandboxScenarios()...)
+
 	if h.Unlimited != nil {
 		scenarios = append(scenarios, jailScenario{"jail: a host without limits reports that", (*jailFixture).unlimited})
 	}

@@ -12,7 +12,6 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -140,9 +139,15 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 		return err
 	}
 
-	i := slices.IndexFunc(s.HostPaths, func(dir string) bool { return !filepath.IsAbs(dir) })
-	if i >= 0 {
-		return report.Invalid(fmt.Errorf("allow-host-path %q: must be an absolute path", s.HostPaths[i]))
+	allowed := jail.Permissions{
+		HostPaths:    s.HostPaths,
+		Devices:      s.Devices,
+		Capabilities: s.Capabilities,
+		Sysctls:      s.Sysctls,
+	}
+
+	if err := allowed.Validate(); err != nil {
+		return report.Invalid(err)
 	}
 
 	open, err := drivers().Lookup(s.Driver)
@@ -210,7 +215,7 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 		Done:        a.report,
 		Images:      a.images,
 		Subnet:      subnet,
-		HostPaths:   s.HostPaths,
+		Allowed:     allowed,
 		HostsDir:    dir + hostsDir,
 		MinReady:    s.MinReady,
 		LastLines:   a.runs.LastLines,

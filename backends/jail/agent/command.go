@@ -43,9 +43,13 @@ type settings struct {
 
 	MaxConnections int `flag:"max-connections" usage:"connection limit of each TCP address"`
 
-	Subnet    string        `flag:"subnet" usage:"IPv4 subnet for jails that declare no address"`
-	HostPaths []string      `flag:"allow-host-path" usage:"directory below which jails may mount host directories"`
-	MinReady  time.Duration `flag:"min-ready" usage:"how long a command without a readiness probe must run to be ready"`
+	Subnet   string        `flag:"subnet" usage:"IPv4 subnet for jails that declare no address"`
+	MinReady time.Duration `flag:"min-ready" usage:"how long a command without a readiness probe must run to be ready"`
+
+	HostPaths    []string `flag:"allow-host-path" usage:"file or directory of the host that jails may mount, with everything below it"`
+	Devices      []string `flag:"allow-device" usage:"device or directory of devices that jails may use, such as /dev/net/tun"`
+	Capabilities []string `flag:"allow-capability" usage:"capability that jails may add, such as NET_ADMIN"`
+	Sysctls      []string `flag:"allow-sysctl" usage:"network sysctl that jails may set, such as net.ipv4.ip_forward or net.*"`
 
 	RegistryCA         string        `flag:"registry-ca" usage:"PEM file with additional CA certificates for registries"`
 	InsecureRegistries []string      `flag:"insecure-registry" usage:"HOST:PORT of a registry that may use plain HTTP"`

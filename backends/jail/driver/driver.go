@@ -58,6 +58,9 @@ type Driver struct {
 	// ShortenKeepAlive makes TCP keep-alives notice a lost peer within seconds, in the jail of a process.
 	// It is nil if the system cannot do that.
 	ShortenKeepAlive func(pid int) error
+	// CheckSandbox returns why Jails.Create would reject a sandbox, with the name of the field. That is
+	// ErrUnsupported for what the system lacks. It is nil for a simulation.
+	CheckSandbox func(Sandbox) error
 	// Sockets is only set for a simulation.
 	Sockets Sockets
 	// NewImage describes how an operator makes an image, such as base/15.0-web. dataset is its
@@ -109,6 +112,7 @@ type Config struct {
 	Files []File
 	// Parameters are jail(8) parameters from the allow-list of package api/jail.
 	Parameters map[string]string
+	Sandbox    Sandbox
 }
 
 // A File is provided by the agent. Its content may be secret.
@@ -173,6 +177,9 @@ type Datasets interface {
 	Free(ctx context.Context) (int64, error)
 	// Path returns the mount point of a dataset on the host, whether it exists or not.
 	Path(name string) string
+	// Mount makes the content of a clone appear at its Path, where it may be missing after a reboot.
+	// ErrNotFound: no such dataset.
+	Mount(ctx context.Context, name string) error
 	// Clone creates target from an image. ErrNotFound: no such image. ErrExists: target
 	// exists.
 	Clone(ctx context.Context, image, target string, quota int64) error
@@ -215,7 +222,8 @@ type Mounts interface {
 	// has this root, and its processes could replace the mount point by a symlink that
 	// leads out.
 	//
-	// source is the Path of a dataset, or a host directory whose path has no symlinks.
+	// source is the Path of a dataset, or a directory or regular file of the host whose path has no
+	// symlinks.
 	Mount(ctx context.Context, source, root, path string, readOnly bool) error
 	// Unmount removes the mount at target. ErrNotMounted: there is none. ErrBusy: it is
 	// in use.

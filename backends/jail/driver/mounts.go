@@ -5,6 +5,9 @@ import (
 	"strings"
 )
 
+// Tmpfs is the Source of every mount of that type.
+const Tmpfs = "tmpfs"
+
 // CheckMount reports whether source is mounted at target, or why it cannot be. The processes of
 // other jails could change a path in a volume that they share.
 func CheckMount(list []Mounted, source, root, target string) (there bool, err error) {
@@ -27,6 +30,7 @@ func CheckMount(list []Mounted, source, root, target string) (there bool, err er
 		switch {
 		case strings.HasPrefix(one.Target, target+"/"):
 			return false, fmt.Errorf("%s is mounted in it, at %s: %w", one.Source, one.Target, ErrExists)
+		case one.Source == Tmpfs: // each is another file system
 		case strings.HasPrefix(target, one.Target+"/") && strings.HasPrefix(one.Target, root+"/"):
 			for _, other := range list {
 				if other.Source == one.Source && other.Target != one.Target {

@@ -7,6 +7,7 @@ package image
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"maps"
 	"net/http"
@@ -37,6 +38,9 @@ type Image struct {
 	User       string   `json:"user,omitempty"`
 	WorkingDir string   `json:"workingDir,omitempty"`
 	StopSignal string   `json:"stopSignal,omitempty"`
+
+	Volumes     []string     `json:"volumes,omitempty"` // the clean, absolute paths of VOLUME, sorted
+	Healthcheck *Healthcheck `json:"healthcheck,omitempty"`
 }
 
 // ID returns the name of the image's dataset, relative to Keel's parent dataset. The ID of
@@ -206,16 +210,18 @@ func (s *Store) describe(img v1.Image) (*Image, error) {
 	c := file.Config
 
 	out := &Image{
-		Digest:     digest.String(),
-		Entrypoint: c.Entrypoint,
-		Cmd:        c.Cmd,
-		Env:        c.Env,
-		User:       c.User,
-		WorkingDir: c.WorkingDir,
-		StopSignal: c.StopSignal,
+		Digest:      digest.String(),
+		Entrypoint:  c.Entrypoint,
+		Cmd:         c.Cmd,
+		Env:         c.Env,
+		User:        c.User,
+		WorkingDir:  c.WorkingDir,
+		StopSignal:  c.StopSignal,
+		Volumes:     volumePaths(c.Volumes),
+		Healthcheck: newHealthcheck(c.Healthcheck),
 	}
 
-	if len(fmt.Sprintf("%q", *out)) > maxDefaults {
+	if encoded, _ := json.Marshal(out); len(encoded) > maxDefaults {
 		return nil, fmt.Errorf("the image's command and environment exceed %d KiB", maxDefaults>>10)
 	}
 

@@ -285,6 +285,14 @@ func (d datasets) SetQuota(ctx context.Context, name string, quota int64) error 
 	return nil
 }
 
+func (d datasets) Mount(ctx context.Context, name string) error {
+	if err := d.mountDataset(ctx, d.Path(name)); err != nil {
+		return fmt.Errorf("mount %s: %w", name, err)
+	}
+
+	return nil
+}
+
 // mountDataset mounts the dataset of a path that is not mounted, as after an interrupted
 // clone or destroy.
 func (m *system) mountDataset(ctx context.Context, path string) error {

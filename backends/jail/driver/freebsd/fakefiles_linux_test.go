@@ -170,6 +170,9 @@ func (h *fakeHost) mount(argv ...string) response {
 		return response{out: out}
 	}
 	for _, dir := range argv[5:] {
+		if dir == "tmpfs" {
+			continue
+		}
 		if _, err := os.Stat(h.root + dir); err != nil && !strings.HasPrefix(dir, h.own) {
 			return fails("mount_nullfs: %s: No such file or directory", dir)
 		}

@@ -91,32 +91,34 @@ func (m mounts) mountFile(ctx context.Context, source, root string, f driver.Fil
 		return err
 	}
 
-	err := m.inRoot(root, func(tree *host.Tree) error {
-		if _, err := tree.Mkdir(path.Dir(f.Path), 0o755); err != nil {
-			return err
-		}
-
-		info, err := tree.Stat(f.Path)
-		switch {
-		case host.IsMissing(err):
-			_, err = tree.Remove(f.Path)
-			if err == nil { // a dangling symlink
-				_, err = tree.Put(ctx, f.Path, strings.NewReader(placeholder), host.Attr{})
-			}
-		case err == nil && !info.Mode().IsRegular():
-			err = fmt.Errorf("is not a regular file in the image")
-		}
-
-		return err
-	})
-	if err != nil {
+	if err := m.inRoot(root, func(tree *host.Tree) error { return makeFileMountPoint(ctx, tree, f.Path) }); err != nil {
 		return err
 	}
 
 	return m.nullfs(ctx, source, root, f.Path, true, nil)
 }
 
-// unmountRuntime unmounts /dev, /proc and the files of a removed jail, which jail(8) leaves mounted.
+func makeFileMountPoint(ctx context.Context, root *host.Tree, file string) error {
+	if _, err := root.Mkdir(path.Dir(file), 0o755); err != nil {
+		return err
+	}
+
+	info, err := root.Stat(file)
+	switch {
+	case host.IsMissing(err):
+		_, err = root.Remove(file)
+		if err == nil { // a dangling symlink
+			_, err = root.Put(ctx, file, strings.NewReader(placeholder), host.Attr{})
+		}
+	case err == nil && !info.Mode().IsRegular():
+		err = fmt.Errorf("is not a regular file in the image")
+	}
+
+	return err
+}
+
+// unmountRuntime unmounts /dev, /proc, the tmpfs and the files of a removed jail, which jail(8) leaves
+// mounted.
 func (m *system) unmountRuntime(ctx context.Context, root string) error {
 	list, err := mounts{m}.List(ctx)
 	for _, one := range slices.Backward(list) {
@@ -140,8 +142,9 @@ func (m *system) isRuntimeMount(mount driver.Mounted, root string) bool {
 	isFile := strings.HasPrefix(mount.Source, m.jailDir("")) && strings.HasPrefix(mount.Target, root+"/")
 	inDev := strings.HasPrefix(mount.Target+"/", root+"/dev/")
 	isProc := mount.Target == root+"/proc" && !path.IsAbs(mount.Source) // a volume has a path
+	isTmpfs := mount.Source == driver.Tmpfs && strings.HasPrefix(mount.Target, root+"/")
 
-	return isFile || inDev || isProc
+	return isFile || inDev || isProc || isTmpfs
 }
 
 // removePlaceholder is best effort, because a damaged root must not prevent a stop.

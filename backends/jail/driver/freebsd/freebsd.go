@@ -54,6 +54,7 @@ func New(o Options) driver.Driver {
 		Mounts:           mounts{h},
 		Network:          network{h},
 		ConfigureCluster: network{h}.configureCluster,
+		CheckSandbox:     checkSandbox,
 		NewImage:         newImage,
 	}
 }

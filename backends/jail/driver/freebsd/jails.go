@@ -273,6 +273,10 @@ func (j jails) create(ctx context.Context, c driver.Config) error {
 		return driver.ErrExists
 	}
 
+	if err := checkSandbox(c.Sandbox); err != nil {
+		return err
+	}
+
 	parameters := map[string]string{"devfs_ruleset": devfsRuleset}
 	maps.Copy(parameters, c.Parameters)
 
@@ -354,6 +358,12 @@ func (j jails) prepareRoot(ctx context.Context, c driver.Config) error {
 	for _, dir := range mountPoints {
 		if err := j.makeMountPoint(c.Root, dir); err != nil {
 			return err
+		}
+	}
+
+	for _, tmpfs := range c.Sandbox.Tmpfs {
+		if err := mounts(j).mountTmpfs(ctx, c.Root, tmpfs); err != nil {
+			return fmt.Errorf("tmpfs %s: %w", tmpfs.MountPath, err)
 		}
 	}
 

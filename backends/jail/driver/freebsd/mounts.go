@@ -98,7 +98,8 @@ func (m mounts) mount(ctx context.Context, source, root, path string, readOnly b
 		}
 	}
 
-	if err := m.prepareSource(ctx, source); err != nil {
+	isFile, err := m.prepareSource(ctx, source)
+	if err != nil {
 		return err
 	}
 
@@ -107,6 +108,10 @@ func (m mounts) mount(ctx context.Context, source, root, path string, readOnly b
 	}
 
 	err = m.inRoot(root, func(tree *host.Tree) error {
+		if isFile {
+			return makeFileMountPoint(ctx, tree, path)
+		}
+
 		_, err := tree.Mkdir(path, 0o755)
 		return err
 	})
@@ -117,48 +122,60 @@ func (m mounts) mount(ctx context.Context, source, root, path string, readOnly b
 	return m.nullfs(ctx, source, root, path, readOnly, busy)
 }
 
-// prepareSource mounts a volume, or checks that a host directory has not been replaced by a symlink.
-func (m mounts) prepareSource(ctx context.Context, source string) error {
+// prepareSource mounts a volume, or checks that a path of the host has not been replaced by a symlink.
+func (m mounts) prepareSource(ctx context.Context, source string) (isFile bool, err error) {
 	if strings.HasPrefix(source, "/"+m.Pool+"/keel/") {
 		if err := m.mountDataset(ctx, source); err != nil {
-			return err
+			return false, err
 		}
 
-		return m.hideParent(source)
+		return false, m.hideParent(source)
 	}
 
-	return m.inRoot("/", func(tree *host.Tree) error {
+	err = m.inRoot("/", func(tree *host.Tree) error {
 		if links := tree.Symlinks(source); len(links) > 0 {
 			return fmt.Errorf("%s is a symlink", links[0])
 		}
 
-		_, err := tree.Stat(source)
+		info, err := tree.Stat(source)
 		if host.IsMissing(err) {
 			return driver.ErrNotFound
 		}
 
+		isFile = err == nil && info.Mode().IsRegular()
+
 		return err
 	})
+
+	return isFile, err
+}
+
+// checkTarget returns where a path of a root leads and whether source is mounted there, or why it cannot be.
+func (m mounts) checkTarget(ctx context.Context, source, root, path string) (target string, there bool, err error) {
+	target, err = m.Place(root, path)
+	if err != nil {
+		return "", false, err
+	}
+
+	if err := apijail.CheckMountPath(strings.TrimPrefix(target, root)); err != nil {
+		return "", false, fmt.Errorf("leads to %s, which %w", strings.TrimPrefix(target, root), err)
+	}
+
+	list, err := m.List(ctx)
+	if err != nil {
+		return "", false, err
+	}
+
+	there, err = driver.CheckMount(list, source, root, target)
+
+	return target, there, err
 }
 
 // nullfs mounts source on an existing mount point. If busy is set, it is returned instead
 // of making a new mount.
 func (m mounts) nullfs(ctx context.Context, source, root, path string, readOnly bool, busy error) error {
-	target, err := m.Place(root, path)
-	if err != nil {
-		return err
-	}
-
-	if err := apijail.CheckMountPath(strings.TrimPrefix(target, root)); err != nil {
-		return fmt.Errorf("leads to %s, which %w", strings.TrimPrefix(target, root), err)
-	}
-
-	list, err := m.List(ctx)
-	if err != nil {
-		return err
-	}
-
-	if there, err := driver.CheckMount(list, source, root, target); there || err != nil {
+	target, there, err := m.checkTarget(ctx, source, root, path)
+	if there || err != nil {
 		return err
 	}
 

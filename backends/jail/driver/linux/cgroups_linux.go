@@ -113,6 +113,61 @@ func (c cgroups) limitFiles(group string, l *driver.Limits) []limitFile {
 	}
 }
 
+// limits returns the limits of a cgroup, or none if it does not exist.
+func (c cgroups) limits(group string) (l driver.Limits, err error) {
+	for _, f := range c.limitFiles(group, &l) {
+		words, err := readFields(f.path)
+		if err != nil {
+			return l, err
+		}
+
+		// No limit reads as "max", -1, or nearly the largest integer.
+		if n, _ := strconv.ParseInt(append(words, "")[0], 10, 64); n > 0 && n < 1<<62 {
+			*f.value = n / f.scale
+		}
+	}
+
+	return l, nil
+}
+
+func (c cgroups) setLimits(group string, l driver.Limits) error {
+	for _, f := range c.limitFiles(group, &l) {
+		text := strconv.FormatInt(cmp.Or(*f.value*f.scale, -1), 10)
+		if text == "-1" && strings.HasSuffix(f.path, ".max") {
+			text = "max"
+		}
+
+		if err := os.WriteFile(f.path, []byte(text), 0); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// setContainerLimits sets the limits of all containers in a jail. See containerResources.
+func (c cgroups) setContainerLimits(name string, l driver.Limits) error {
+	entries, err := os.ReadDir(c.dir("pids", name))
+	if err != nil {
+		return err
+	}
+
+	for _, entry := range entries {
+		if !entry.IsDir() {
+			continue
+		}
+
+		err := c.setLimits(name+"/"+entry.Name(), l)
+		hasExited := host.IsMissing(err) || errors.Is(err, unix.ENODEV)
+
+		if err != nil && !hasExited {
+			return err
+		}
+	}
+
+	return nil
+}
+
 func (j jails) Limits(context.Context) (map[string]driver.Limits, error) {
 	if err := j.cgroups.check(); err != nil {
 		return nil, err
@@ -125,17 +180,9 @@ func (j jails) Limits(context.Context) (map[string]driver.Limits, error) {
 
 	list := map[string]driver.Limits{}
 	for _, e := range entries {
-		var l driver.Limits
-		for _, f := range j.cgroups.limitFiles(e.Name(), &l) {
-			words, err := readFields(f.path)
-			if err != nil {
-				return nil, err
-			}
-
-			// No limit reads as "max", -1, or nearly the largest integer.
-			if n, _ := strconv.ParseInt(append(words, "")[0], 10, 64); n > 0 && n < 1<<62 {
-				*f.value = n / f.scale
-			}
+		l, err := j.cgroups.limits(e.Name())
+		if err != nil {
+			return nil, err
 		}
 
 		if l != (driver.Limits{}) {
@@ -179,18 +226,21 @@ func (j jails) SetLimits(_ context.Context, name string, l driver.Limits) (err e
 
 	// Swapping would let a jail exceed its memory limit. A kernel without swap has no such file.
 	_ = os.WriteFile(c.file(name, "memory.swappiness", "memory.swap.max"), []byte("0"), 0)
-	for _, f := range c.limitFiles(name, &l) {
-		text := strconv.FormatInt(cmp.Or(*f.value*f.scale, -1), 10)
-		if text == "-1" && strings.HasSuffix(f.path, ".max") {
-			text = "max"
-		}
 
-		if err := os.WriteFile(f.path, []byte(text), 0); err != nil {
-			return err
-		}
+	// cgroup v1 refuses a child with more CPU than its parent. The other limits of the containers come
+	// first: after an interruption, only those of the jail show as drift.
+	withoutCPU := l
+	withoutCPU.CPU = 0
+
+	if err := c.setContainerLimits(name, withoutCPU); err != nil {
+		return err
 	}
 
-	return nil
+	if err := c.setLimits(name, l); err != nil {
+		return err
+	}
+
+	return c.setContainerLimits(name, l)
 }
 
 // RemoveLimits removes the jail's cgroups, including those that runc made in other v1 hierarchies.

@@ -165,6 +165,12 @@ func (d datasets) Clone(ctx context.Context, image, target string, quota int64) 
 	})
 }
 
+func (d datasets) Mount(_ context.Context, name string) (err error) {
+	defer wrap(&err, "mount", name)
+
+	return d.mountRoot(d.Path(name))
+}
+
 // mountRoot mounts the overlay of a clone, given by its Path, unless it is mounted.
 func (s *system) mountRoot(root string) error {
 	dir := filepath.Dir(root)
@@ -192,7 +198,9 @@ func (d datasets) SetQuota(ctx context.Context, name string, quota int64) (err e
 	err = loadState(d.dir(name)+metaFile, &set)
 
 	// The quota is all that a volume has. The origin of a clone would be lost.
-	repairable := statefile.IsCorrupt(err) && !d.mayBeClone(name)
+	restoredWithout := errors.Is(err, driver.ErrNotFound) && d.exists(name) == nil
+	repairable := (statefile.IsCorrupt(err) || restoredWithout) && !d.mayBeClone(name)
+
 	if err != nil && !repairable {
 		return err
 	}

@@ -65,6 +65,7 @@ func New(o Options) (driver.Driver, error) {
 		Network:          network{s},
 		ConfigureCluster: network{s}.configureCluster,
 		ShortenKeepAlive: shortenKeepAlive,
+		CheckSandbox:     checkSandbox,
 		NewImage: func(image, _ string) string {
 			return "run keel image import " + image + " FILE with a tarball of its root file system"
 		},

@@ -130,6 +130,10 @@ func (j jails) Create(ctx context.Context, c driver.Config) (err error) {
 		return err
 	}
 
+	if err := checkSandbox(c.Sandbox); err != nil {
+		return err
+	}
+
 	if err := j.mountRoot(c.Root); err != nil {
 		return err
 	}
@@ -150,6 +154,10 @@ func (j jails) Create(ctx context.Context, c driver.Config) (err error) {
 		if err := writeFile(j.file(c.Name, i), c.Root, f); err != nil {
 			return fmt.Errorf("file %s: %w", f.Path, err)
 		}
+	}
+
+	if err := j.renewTmpfs(c.Name, c.Sandbox.Tmpfs); err != nil {
+		return err
 	}
 
 	if err := createNetns(j.netns(c.Name)); err != nil {
@@ -225,7 +233,9 @@ func (j jails) removeDir(name string) error {
 		return err
 	}
 
+	j.unmountTmpfs(name)
 	_ = unix.Unmount(j.netns(name), unix.MNT_DETACH) // RemoveAll fails if it is still mounted
+
 	return os.RemoveAll(j.dir(name))
 }
 
@@ -274,7 +284,7 @@ func (j jails) writeConfig(
 	c driver.Command,
 	terminal bool,
 ) error {
-	p, err := process(b.Root, c, terminal)
+	p, err := process(b, c, terminal)
 	if err != nil {
 		return err
 	}
@@ -306,6 +316,10 @@ func (j jails) Start(ctx context.Context, name string, c driver.Command) error {
 		return err
 	}
 
+	if err := j.renewTmpfs(name, b.Sandbox.Tmpfs); err != nil {
+		return err
+	}
+
 	b.StopSignal = stopSignal(c.StopSignal)
 	if err := saveState(ctx, dir+bundleFile, b); err != nil {
 		return err
@@ -328,27 +342,35 @@ func (j jails) Start(ctx context.Context, name string, c driver.Command) error {
 		return err
 	}
 
-	return j.waitUntilForked(ctx, name)
+	return j.waitUntilForked(ctx, name, b)
 }
 
-// stopSignal parses a number or a name such as SIGINT. The default is SIGTERM.
-func stopSignal(text string) unix.Signal {
-	number, _ := strconv.Atoi(text)
-	named := unix.SignalNum("SIG" + strings.TrimPrefix(text, "SIG"))
+// firstRealTimeSignal is SIGRTMIN of glibc, which reserves the kernel's first two.
+const firstRealTimeSignal = 34
 
-	return cmp.Or(unix.Signal(number), named, unix.SIGTERM)
+// stopSignal parses a number, or a name such as SIGINT or systemd's SIGRTMIN+3. The default is SIGTERM.
+func stopSignal(text string) unix.Signal {
+	name := strings.TrimPrefix(strings.ToUpper(text), "SIG")
+	if offset, ok := strings.CutPrefix(name, "RTMIN"); ok {
+		number, _ := strconv.Atoi(offset)
+		return unix.Signal(firstRealTimeSignal + number)
+	}
+
+	number, _ := strconv.Atoi(name)
+
+	return cmp.Or(unix.Signal(number), unix.SignalNum("SIG"+name), unix.SIGTERM)
 }
 
 // waitUntilForked waits until catatonit has forked the workload, or the command has exited. Before
 // that, a stop signal would be lost.
-func (j jails) waitUntilForked(ctx context.Context, name string) (err error) {
+func (j jails) waitUntilForked(ctx context.Context, name string, b bundle) (err error) {
 	defer wrap(&err, "wait for", "runc to start the command")
 
 	return startStopPoll().Until(ctx, func() (bool, error) {
 		hasPID := readPID(j.dir(name)) != 0
 		pids, err := j.cgroups.processes(name + "/" + mainContainer)
 
-		forked := hasPID && len(pids) > 1
+		forked := hasPID && (len(pids) > 1 || b.Sandbox.NoInit)
 		exited := len(pids) == 0 && !j.state(name).Alive
 
 		return forked || exited, err
@@ -383,7 +405,7 @@ func (j jails) Exec(ctx context.Context, name string, c driver.Command, s comman
 		return j.runAlone(ctx, name, dir, b, c, s)
 	}
 
-	p, err := process(b.Root, c, s.Terminal != nil)
+	p, err := process(b, c, s.Terminal != nil)
 	if err == nil {
 		err = writeForRunc(ctx, dir+"/process.json", p)
 	}

@@ -56,7 +56,7 @@ func (mounts) Place(root, path string) (string, error) {
 func (m mounts) Mount(ctx context.Context, source, root, path string, readOnly bool) (err error) {
 	defer wrap(&err, "mount", source+" at "+path)
 
-	from, err := openDir(source)
+	from, err := openPath(source)
 	if err != nil {
 		return err
 	}
@@ -76,10 +76,8 @@ func (m mounts) Mount(ctx context.Context, source, root, path string, readOnly b
 		return fmt.Errorf("leads to %s, which %w", inside, err)
 	}
 
-	for _, dir := range []string{"/proc", "/sys"} {
-		if strings.HasPrefix(inside+"/", dir+"/") {
-			return fmt.Errorf("the jail's %s would hide the volume: choose another mountPath", dir)
-		}
+	if dir := kernelDirectory(inside); dir != "" {
+		return fmt.Errorf("the jail's %s would hide the volume: choose another mountPath", dir)
 	}
 
 	list, err := m.List(ctx)
@@ -95,7 +93,7 @@ func (m mounts) Mount(ctx context.Context, source, root, path string, readOnly b
 		return err
 	}
 
-	if err := makeMountPoint(root, inside); err != nil {
+	if err := makeMountPoint(from, root, inside); err != nil {
 		return err
 	}
 
@@ -110,13 +108,48 @@ func (m mounts) Mount(ctx context.Context, source, root, path string, readOnly b
 	return bind(from, target, readOnly)
 }
 
-func makeMountPoint(root, path string) error {
+// makeMountPoint creates a directory or an empty file in a root, whichever the source is.
+func makeMountPoint(source int, root, path string) error {
+	var st unix.Stat_t
+	if err := unix.Fstat(source, &st); err != nil {
+		return err
+	}
+
 	dir, err := os.OpenRoot(root)
 	if err != nil {
 		return err
 	}
+	defer dir.Close() //nolint:errcheck // only a handle
 
-	return errors.Join(dir.MkdirAll("."+path, 0o755), dir.Close())
+	switch st.Mode & unix.S_IFMT {
+	case unix.S_IFDIR:
+		return dir.MkdirAll("."+path, 0o755)
+	case unix.S_IFREG:
+		return makeFileMountPoint(dir, "."+path)
+	default:
+		return errors.New("the source is neither a directory nor a regular file")
+	}
+}
+
+func makeFileMountPoint(root *os.Root, path string) error {
+	info, err := root.Lstat(path)
+	if err == nil && info.IsDir() {
+		return errors.New("the source is a file, and the image has a directory there: add a file name to mountPath")
+	}
+	if !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+
+	if err := root.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+		return err
+	}
+
+	file, err := root.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o644)
+	if err != nil {
+		return err
+	}
+
+	return file.Close()
 }
 
 // removeFileMountPoint removes the empty file that runc creates where the image has none. It would
@@ -155,10 +188,10 @@ func (s *system) removeFileMountPoint(root, path string) error {
 	return errors.Join(dir.Remove("."+inside), dir.Close())
 }
 
-// openDir fails on any symlink, which a jail that shares a host directory could have planted.
-func openDir(path string) (int, error) {
+// openPath fails on any symlink, which a jail that shares a host directory could have planted.
+func openPath(path string) (int, error) {
 	fd, err := unix.Openat2(unix.AT_FDCWD, path, &unix.OpenHow{
-		Flags:   unix.O_PATH | unix.O_DIRECTORY | unix.O_CLOEXEC,
+		Flags:   unix.O_PATH | unix.O_CLOEXEC,
 		Resolve: unix.RESOLVE_NO_SYMLINKS,
 	})
 	if errors.Is(err, unix.ENOENT) {
@@ -171,7 +204,7 @@ func openDir(path string) (int, error) {
 // bind sets the mount's flags before it is attached, so that a crash cannot leave a read-only
 // volume writable.
 func bind(from int, target string, readOnly bool) error {
-	to, err := openDir(target)
+	to, err := openPath(target)
 	if err != nil {
 		return err
 	}

@@ -1,6 +1,7 @@
 package linux
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -24,7 +25,7 @@ import (
 //
 //	JAIL MAC ADDRESS
 //
-// Jails lack CAP_NET_ADMIN, so they cannot change their end.
+// Only a jail that was allowed CAP_NET_ADMIN can change its end.
 type network struct{ *system }
 
 const (
@@ -242,7 +243,13 @@ func (n network) createPair(l driver.Link) (netlink.Link, error) {
 	}
 	defer ns.Close() //nolint:errcheck // read-only
 
+	mtu, err := uplinkMTU()
+	if err != nil {
+		return nil, fmt.Errorf("find the MTU of the default route: %w", err)
+	}
+
 	attrs := netlink.NewLinkAttrs()
+	attrs.MTU = mtu
 	attrs.Name = l.Name + "a"
 	attrs.HardwareAddr = l.MACs[0][:]
 	attrs.Group = linkGroup
@@ -262,6 +269,36 @@ func (n network) createPair(l driver.Link) (netlink.Link, error) {
 	}
 
 	return outer, netlink.LinkSetAlias(outer, fmt.Sprint(l.Jail, " ", l.MACs[1], " ", l.Address))
+}
+
+// uplinkMTU returns the lowest MTU of the host's default routes, and at most that of Ethernet. With a
+// higher one, a jail would invite packets that never arrive where ICMP is filtered.
+func uplinkMTU() (int, error) {
+	const ethernet = 1500
+
+	routes, err := dump(func() ([]netlink.Route, error) {
+		return netlink.RouteListFiltered(netlink.FAMILY_V4, &netlink.Route{}, netlink.RT_FILTER_DST)
+	})
+	if err != nil {
+		return 0, err
+	}
+
+	mtu := ethernet
+	for _, route := range routes {
+		indexes := []int{route.LinkIndex}
+		for _, hop := range route.MultiPath {
+			indexes = append(indexes, hop.LinkIndex)
+		}
+
+		for _, index := range indexes {
+			// A route may have no interface of its own, or have lost it just now.
+			if link, err := netlink.LinkByIndex(index); index != 0 && err == nil {
+				mtu = min(mtu, cmp.Or(route.MTU, link.Attrs().MTU))
+			}
+		}
+	}
+
+	return mtu, nil
 }
 
 // configureJailEnd gives the jail its address and default route.

@@ -21,10 +21,12 @@ type bundle struct {
 	Root       string      `json:"root"`
 	Files      []string    `json:"files"`      // paths in the jail
 	StopSignal unix.Signal `json:"stopSignal"` // of the last start
+
+	Sandbox driver.Sandbox `json:"sandbox,omitzero"`
 }
 
 func newBundle(c driver.Config) bundle {
-	b := bundle{Hostname: c.Hostname, Root: c.Root}
+	b := bundle{Hostname: c.Hostname, Root: c.Root, Sandbox: c.Sandbox}
 	for _, f := range c.Files {
 		b.Files = append(b.Files, f.Path)
 	}
@@ -33,25 +35,22 @@ func newBundle(c driver.Config) bundle {
 }
 
 // process returns the OCI process of a command.
-func process(root string, c driver.Command, terminal bool) (*specs.Process, error) {
-	u, err := rootfs.LookupUser(root, c.User)
+func process(b bundle, c driver.Command, terminal bool) (*specs.Process, error) {
+	u, err := rootfs.LookupUser(b.Root, c.User)
 	if err != nil {
 		return nil, err
 	}
 
-	// Podman's default set: Docker's without NET_RAW, MKNOD and AUDIT_WRITE.
-	caps := []string{
-		"CAP_CHOWN", "CAP_DAC_OVERRIDE", "CAP_FOWNER", "CAP_FSETID", "CAP_KILL", "CAP_NET_BIND_SERVICE",
-		"CAP_SETFCAP", "CAP_SETGID", "CAP_SETPCAP", "CAP_SETUID", "CAP_SYS_CHROOT",
-	}
+	c.Env = append([]string{"HOSTNAME=" + b.Hostname}, c.Env...)
 
 	p := &specs.Process{
-		Terminal:     terminal,
-		Args:         c.Argv,
-		Env:          rootfs.Environment(c, u),
-		Cwd:          path.Join("/", c.Dir),
-		User:         specs.User{UID: uint32(u.Uid), GID: uint32(u.Gid), Umask: new(uint32(0o022))},
-		Capabilities: &specs.LinuxCapabilities{Bounding: caps, Effective: caps, Permitted: caps},
+		Terminal:        terminal,
+		Args:            c.Argv,
+		Env:             rootfs.Environment(c, u),
+		Cwd:             path.Join("/", c.Dir),
+		User:            specs.User{UID: uint32(u.Uid), GID: uint32(u.Gid), Umask: new(uint32(0o022))},
+		Capabilities:    capabilities(b.Sandbox.Capabilities),
+		NoNewPrivileges: b.Sandbox.NoNewPrivileges,
 	}
 	for _, gid := range append(u.Sgids, u.Gid) {
 		p.User.AdditionalGids = append(p.User.AdditionalGids, uint32(gid))
@@ -68,8 +67,20 @@ func (j jails) runtimeSpec(name, container string, b bundle, p *specs.Process) (
 		return nil, err
 	}
 
-	// As PID 1, the workload would ignore signals that it does not handle.
-	p.Args = append([]string{initPath, "--"}, p.Args...)
+	devices, deviceRules, err := hostDevices(b.Sandbox.Devices)
+	if err != nil {
+		return nil, err
+	}
+
+	limits, err := j.cgroups.limits(name)
+	if err != nil {
+		return nil, err
+	}
+
+	// As PID 1, the workload ignores signals that it does not handle.
+	if !b.Sandbox.NoInit || container != mainContainer {
+		p.Args = append([]string{initPath, "--"}, p.Args...)
+	}
 
 	mount := func(target, kind, source, options string) specs.Mount {
 		return specs.Mount{Destination: target, Type: kind, Source: source, Options: strings.Split(options, ",")}
@@ -78,7 +89,7 @@ func (j jails) runtimeSpec(name, container string, b bundle, p *specs.Process) (
 	spec := &specs.Spec{
 		Version:  "1.0.2",
 		Hostname: b.Hostname,
-		Root:     &specs.Root{Path: b.Root},
+		Root:     &specs.Root{Path: b.Root, Readonly: b.Sandbox.ReadOnlyRoot},
 		Process:  p,
 		Mounts: []specs.Mount{
 			mount("/proc", "proc", "proc", "nosuid,noexec,nodev"),
@@ -87,11 +98,13 @@ func (j jails) runtimeSpec(name, container string, b bundle, p *specs.Process) (
 			mount("/dev/shm", "tmpfs", "shm", "nosuid,noexec,nodev,mode=1777"), // counts as the jail's memory
 			mount("/dev/mqueue", "mqueue", "mqueue", "nosuid,noexec,nodev"),
 			mount("/sys", "sysfs", "sysfs", "nosuid,noexec,nodev,ro"),
+			mount(cgroupMount, "cgroup", "cgroup", "nosuid,noexec,nodev,ro"),
 			mount(initPath, "bind", catatonit, "bind,ro"),
 		},
 		Linux: &specs.Linux{
 			CgroupsPath: path.Join(cgroupParent, name, container),
-			Resources:   &specs.LinuxResources{Devices: []specs.LinuxDeviceCgroup{{Allow: false, Access: "rwm"}}},
+			Resources:   containerResources(limits, deviceRules),
+			Devices:     devices,
 			Namespaces: []specs.LinuxNamespace{
 				{Type: specs.PIDNamespace},
 				{Type: specs.IPCNamespace},
@@ -99,10 +112,7 @@ func (j jails) runtimeSpec(name, container string, b bundle, p *specs.Process) (
 				{Type: specs.MountNamespace},
 				{Type: specs.NetworkNamespace, Path: j.netns(name)},
 			},
-			Sysctl: map[string]string{
-				"net.ipv4.ip_unprivileged_port_start": "0",
-				"net.ipv4.ping_group_range":           "0 2147483647",
-			},
+			Sysctl: sysctls(b.Sandbox.Sysctls),
 			MaskedPaths: []string{
 				"/proc/acpi", "/proc/asound", "/proc/kcore", "/proc/keys", "/proc/latency_stats",
 				"/proc/timer_list", "/proc/timer_stats",
@@ -112,10 +122,40 @@ func (j jails) runtimeSpec(name, container string, b bundle, p *specs.Process) (
 			ReadonlyPaths: []string{"/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"},
 		},
 	}
+
+	// Without it, runc would mount the host's whole tree of cgroups.
+	if j.cgroups.v2 {
+		spec.Linux.Namespaces = append(spec.Linux.Namespaces, specs.LinuxNamespace{Type: specs.CgroupNamespace})
+	}
+
+	for i, tmpfs := range b.Sandbox.Tmpfs {
+		spec.Mounts = append(spec.Mounts, mount(tmpfs.MountPath, "bind", j.tmpfs(name, i), "bind,nosuid,nodev"))
+	}
+
 	for i, file := range b.Files {
 		spec.Mounts = append(spec.Mounts, mount(file, "bind", j.file(name, i), "bind,ro,nosuid,nodev"))
 	}
 
 	spec.Linux.Seccomp, err = seccomp.GetDefaultProfile(spec)
 	return spec, err
+}
+
+// containerResources repeats the limits of a jail for one of its containers. A process sees only its
+// container's cgroup, and runtimes such as the JVM size themselves by that.
+func containerResources(limits driver.Limits, devices []specs.LinuxDeviceCgroup) *specs.LinuxResources {
+	resources := &specs.LinuxResources{Devices: devices}
+
+	if limits.CPU > 0 {
+		resources.CPU = &specs.LinuxCPU{Quota: new(limits.CPU * cpuPeriod / 100), Period: new(uint64(cpuPeriod))}
+	}
+
+	if limits.Memory > 0 {
+		resources.Memory = &specs.LinuxMemory{Limit: new(limits.Memory)}
+	}
+
+	if limits.PIDs > 0 {
+		resources.Pids = &specs.LinuxPids{Limit: new(limits.PIDs)}
+	}
+
+	return resources
 }

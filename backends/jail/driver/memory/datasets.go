@@ -34,6 +34,16 @@ func (d datasets) Free(ctx context.Context) (free int64, err error) {
 
 func (datasets) Path(name string) string { return "/" + name }
 
+func (d datasets) Mount(ctx context.Context, name string) error {
+	return d.m.read(ctx, "mount dataset", func(s *state) error {
+		if _, ok := s.Datasets[name]; !ok {
+			return driver.ErrNotFound
+		}
+
+		return nil
+	})
+}
+
 func (d datasets) Clone(ctx context.Context, image, target string, quota int64) error {
 	return d.m.change(ctx, "clone", target, func(s *state) error {
 		if _, ok := s.Datasets[image]; !ok {

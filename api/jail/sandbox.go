@@ -1,0 +1,333 @@
+package jail
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/tlspu/keel/api/document"
+)
+
+// A SecurityContext widens or narrows what the processes of a jail may do.
+type SecurityContext struct {
+	Capabilities             Capabilities `json:"capabilities,omitempty,omitzero" yaml:"capabilities,omitempty"`
+	AllowPrivilegeEscalation *bool        `json:"allowPrivilegeEscalation,omitempty" yaml:"allowPrivilegeEscalation,omitempty"`
+	ReadOnlyRootFilesystem   bool         `json:"readOnlyRootFilesystem,omitempty" yaml:"readOnlyRootFilesystem,omitempty"`
+	Sysctls                  []Sysctl     `json:"sysctls,omitempty" yaml:"sysctls,omitempty"`
+}
+
+func (SecurityContext) fields() []field {
+	return []field{
+		{
+			Key:         "capabilities",
+			Description: "Changes to the default capabilities. Only a process that runs as root has any.",
+			Since:       3,
+		},
+		{
+			Key:         "allowPrivilegeEscalation",
+			Description: "With false, setuid programs and file capabilities have no effect.",
+			Since:       3,
+			Default:     true,
+		},
+		{
+			Key:         "readOnlyRootFilesystem",
+			Description: "Makes everything read-only except volumes, tmpfs and /dev.",
+			Since:       3,
+		},
+		{
+			Key:         "sysctls",
+			Description: "Settings of the jail's network stack. Each needs the agent's --allow-sysctl.",
+			Since:       3,
+		},
+	}
+}
+
+// Capabilities are those of capabilities(7), named without CAP_.
+type Capabilities struct {
+	Add  []string `json:"add,omitempty" yaml:"add,omitempty"`
+	Drop []string `json:"drop,omitempty" yaml:"drop,omitempty"`
+}
+
+func (Capabilities) fields() []field {
+	return []field{
+		{
+			Key:         "add",
+			Description: "Names such as NET_ADMIN. One that is not a default needs the agent's --allow-capability.",
+			Since:       3,
+			Schema:      Schema{"type": "array", "items": Schema{"enum": KnownCapabilities()}},
+		},
+		{
+			Key:         "drop",
+			Description: "Names such as CHOWN, or ALL for all that are not added.",
+			Since:       3,
+			Schema:      Schema{"type": "array", "items": Schema{"enum": append(KnownCapabilities(), allCapabilities)}},
+		},
+	}
+}
+
+const allCapabilities = "ALL"
+
+// Effective returns the capabilities of a jail, sorted.
+func (c Capabilities) Effective() []string {
+	kept := slices.DeleteFunc(DefaultCapabilities(), func(name string) bool {
+		return slices.Contains(c.Drop, name) || slices.Contains(c.Drop, allCapabilities)
+	})
+
+	all := append(kept, c.Add...)
+	slices.Sort(all)
+
+	return slices.Compact(all)
+}
+
+// DefaultCapabilities returns Podman's default set, which is Docker's without NET_RAW, MKNOD and
+// AUDIT_WRITE.
+func DefaultCapabilities() []string {
+	return []string{
+		"CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "KILL", "NET_BIND_SERVICE",
+		"SETFCAP", "SETGID", "SETPCAP", "SETUID", "SYS_CHROOT",
+	}
+}
+
+// KnownCapabilities returns all capabilities of Linux 5.12, the oldest that runs jails.
+func KnownCapabilities() []string {
+	return []string{
+		"AUDIT_CONTROL", "AUDIT_READ", "AUDIT_WRITE", "BLOCK_SUSPEND", "BPF", "CHECKPOINT_RESTORE", "CHOWN",
+		"DAC_OVERRIDE", "DAC_READ_SEARCH", "FOWNER", "FSETID", "IPC_LOCK", "IPC_OWNER", "KILL", "LEASE",
+		"LINUX_IMMUTABLE", "MAC_ADMIN", "MAC_OVERRIDE", "MKNOD", "NET_ADMIN", "NET_BIND_SERVICE", "NET_BROADCAST",
+		"NET_RAW", "PERFMON", "SETFCAP", "SETGID", "SETPCAP", "SETUID", "SYSLOG", "SYS_ADMIN", "SYS_BOOT",
+		"SYS_CHROOT", "SYS_MODULE", "SYS_NICE", "SYS_PACCT", "SYS_PTRACE", "SYS_RAWIO", "SYS_RESOURCE", "SYS_TIME",
+		"SYS_TTY_CONFIG", "WAKE_ALARM",
+	}
+}
+
+// A Sysctl is a setting of the jail's own network stack.
+type Sysctl struct {
+	Name  string `json:"name" yaml:"name"`
+	Value string `json:"value" yaml:"value"`
+}
+
+// sysctlPattern has no slashes, which could lead out of /proc/sys/net.
+const sysctlPattern = `net(\.[a-zA-Z0-9_-]+)+`
+
+func (Sysctl) fields() []field {
+	return []field{
+		{
+			Key:         "name",
+			Description: "Such as net.ipv4.ip_forward.",
+			Since:       3,
+			Schema:      matching(sysctlPattern),
+		},
+		{
+			Key:         "value",
+			Description: `The value, as a string: "1".`,
+			Since:       3,
+		},
+	}
+}
+
+func (s Sysctl) summary() Value {
+	return Value{Path: []string{s.Name}, Value: s.Value}
+}
+
+// A Device is a device of the host that a jail may open.
+type Device struct {
+	HostPath  string `json:"hostPath" yaml:"hostPath"`
+	MountPath string `json:"mountPath,omitempty" yaml:"mountPath,omitempty"`
+	ReadOnly  bool   `json:"readOnly,omitempty" yaml:"readOnly,omitempty"`
+}
+
+func (Device) fields() []field {
+	return []field{
+		{
+			Key:         "hostPath",
+			Description: "A device such as /dev/net/tun, or a directory of devices such as /dev/dri.",
+			Since:       3,
+			Schema:      matching(`/dev/.+`),
+		},
+		{
+			Key:         "mountPath",
+			Description: "Its path in the jail, below /dev. Default: hostPath.",
+			Since:       3,
+			Schema:      matching(`/dev/.+`),
+		},
+		{
+			Key:         "readOnly",
+			Description: "Forbids opening it for writing.",
+			Since:       3,
+		},
+	}
+}
+
+// Path returns the path of the device in the jail.
+func (d Device) Path() string { return cmp.Or(d.MountPath, d.HostPath) }
+
+// A Tmpfs is a file system in memory.
+type Tmpfs struct {
+	MountPath string `json:"mountPath" yaml:"mountPath"`
+	Size      Memory `json:"size,omitempty" yaml:"size,omitempty"`
+	Mode      string `json:"mode,omitempty" yaml:"mode,omitempty"`
+}
+
+// SharedMemory is the only path below /dev that may be a Tmpfs.
+const SharedMemory = "/dev/shm"
+
+func (Tmpfs) fields() []field {
+	return []field{
+		{
+			Key:         "mountPath",
+			Description: "An absolute path in the jail, as for a volume, or on Linux /dev/shm. It cannot contain a volume.",
+			Since:       3,
+			Schema:      anyOf(mountPathSchema(), Schema{"const": SharedMemory}),
+		},
+		{
+			Key:         "size",
+			Description: "The most that it may hold. On Linux its content also counts as the jail's memory.",
+			Since:       3,
+			Schema:      sizeSchema(),
+		},
+		{
+			Key:         "mode",
+			Description: "The octal mode of its root directory, which belongs to root.",
+			Since:       3,
+			Default:     defaultTmpfsMode,
+			Schema:      matching(`0*[01]?[0-7]{1,3}`),
+		},
+	}
+}
+
+const defaultTmpfsMode = "1777"
+
+// Perm returns the permission bits and the sticky bit, with their values in chmod(2).
+func (t Tmpfs) Perm() (fs.FileMode, error) {
+	mode, err := strconv.ParseUint(cmp.Or(t.Mode, defaultTmpfsMode), 8, 10)
+	if err != nil {
+		return 0, errors.New(`must be an octal mode, such as "0755" or "1777"`)
+	}
+
+	return fs.FileMode(mode), nil
+}
+
+// Lifecycle is how a jail's command is stopped.
+type Lifecycle struct {
+	StopSignal string `json:"stopSignal,omitempty" yaml:"stopSignal,omitempty"`
+}
+
+// stopSignalPattern has the signals that both systems know, and that programs use for stopping.
+const stopSignalPattern = `SIG(HUP|INT|QUIT|ABRT|KILL|USR1|USR2|TERM|WINCH)`
+
+func (Lifecycle) fields() []field {
+	return []field{
+		{
+			Key:         "stopSignal",
+			Description: "Such as SIGQUIT. Default: the image's, or SIGTERM.",
+			Since:       3,
+			Schema:      matching(stopSignalPattern),
+		},
+	}
+}
+
+// sandbox validates what a jail may do, and its stop signal.
+func (c *validator) sandbox(at document.Path, s *Spec) {
+	security := at.Key("securityContext")
+	c.capabilities(security.Key("capabilities"), s.SecurityContext.Capabilities)
+	c.sysctls(security.Key("sysctls"), s.SecurityContext.Sysctls)
+
+	for i, device := range s.Devices {
+		c.device(at.Key("devices").Item(i), device, s.Devices[:i])
+	}
+
+	for i, tmpfs := range s.Tmpfs {
+		c.tmpfs(at.Key("tmpfs").Item(i), tmpfs, s.Tmpfs[:i], s)
+	}
+
+	if signal := s.Lifecycle.StopSignal; signal != "" {
+		c.require(matches(stopSignalPattern, signal), at.Key("lifecycle").Key("stopSignal"), signal,
+			"must be SIGHUP, SIGINT, SIGQUIT, SIGABRT, SIGKILL, SIGUSR1, SIGUSR2, SIGTERM or SIGWINCH")
+	}
+}
+
+func (c *validator) capabilities(at document.Path, declared Capabilities) {
+	const unknown = "must be a capability in upper case and without CAP_, such as NET_ADMIN"
+
+	for i, name := range declared.Add {
+		c.require(slices.Contains(KnownCapabilities(), name), at.Key("add").Item(i), name, unknown)
+		c.require(!slices.Contains(declared.Drop, name), at.Key("add").Item(i), name, "is also dropped")
+	}
+
+	for i, name := range declared.Drop {
+		known := name == allCapabilities || slices.Contains(KnownCapabilities(), name)
+		c.require(known, at.Key("drop").Item(i), name, unknown)
+	}
+}
+
+func (c *validator) sysctls(list document.Path, declared []Sysctl) {
+	for i, sysctl := range declared {
+		at := list.Item(i)
+
+		c.require(matches(sysctlPattern, sysctl.Name), at.Key("name"), sysctl.Name,
+			"must be a network setting, such as net.ipv4.ip_forward: others would change the host")
+
+		repeated := slices.ContainsFunc(declared[:i], func(other Sysctl) bool { return other.Name == sysctl.Name })
+		c.require(!repeated, at.Key("name"), sysctl.Name, "is declared twice")
+
+		c.require(matches(`[ -~]{1,1000}`, sysctl.Value), at.Key("value"), sysctl.Value, "must be one line of text")
+	}
+}
+
+func (c *validator) device(at document.Path, d Device, earlier []Device) {
+	const notADevice = "must be a clean path below /dev, such as /dev/net/tun"
+
+	c.require(isDevicePath(d.HostPath), at.Key("hostPath"), d.HostPath, notADevice)
+	c.require(d.MountPath == "" || isDevicePath(d.MountPath), at.Key("mountPath"), d.MountPath, notADevice)
+
+	repeated := slices.ContainsFunc(earlier, func(other Device) bool { return other.Path() == d.Path() })
+	c.require(!repeated, at, d.Path(), "is declared twice")
+}
+
+func isDevicePath(p string) bool {
+	return strings.HasPrefix(p, "/dev/") && path.Clean(p) == p && !strings.ContainsRune(p, 0)
+}
+
+func (c *validator) tmpfs(at document.Path, t Tmpfs, earlier []Tmpfs, s *Spec) {
+	if t.Size != "" {
+		_, err := t.Size.Bytes()
+		c.check(BadMemory, at.Key("size"), string(t.Size), err)
+	}
+
+	_, err := t.Perm()
+	c.check(document.Invalid, at.Key("mode"), t.Mode, err)
+
+	if err := CheckMountPath(t.MountPath); err != nil && t.MountPath != SharedMemory {
+		c.check(BadMountPath, at.Key("mountPath"), t.MountPath, err)
+		return
+	}
+
+	checkNotHidden := func(what, other string) {
+		if within(other, t.MountPath) {
+			c.fail(BadMountPath, at.Key("mountPath"), t.MountPath, fmt.Sprintf("would hide the %s at %s", what, other))
+		}
+	}
+
+	for _, other := range earlier {
+		checkNotHidden("earlier tmpfs", other.MountPath)
+	}
+
+	for _, volume := range s.Volumes {
+		checkNotHidden("volume", volume.MountPath)
+	}
+
+	inFile := slices.ContainsFunc(s.Files, func(f File) bool { return within(t.MountPath, f.Path) })
+	c.require(!inFile, at.Key("mountPath"), t.MountPath, "overlaps a file")
+}
+
+// hasFileInVolume reports whether one of the files lies in a volume.
+func (s Spec) hasFileInVolume() bool {
+	return slices.ContainsFunc(s.Files, func(f File) bool {
+		return slices.ContainsFunc(s.Volumes, func(v Volume) bool { return within(f.Path, v.MountPath) })
+	})
+}

@@ -1,0 +1,56 @@
+package freebsd
+
+import (
+	"context"
+	"slices"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/core/host"
+)
+
+// checkSandbox rejects the fields that only Linux has.
+func checkSandbox(s driver.Sandbox) error {
+	hasSharedMemory := slices.ContainsFunc(s.Tmpfs, func(t apijail.Tmpfs) bool {
+		return t.MountPath == apijail.SharedMemory
+	})
+
+	switch {
+	case s.NoInit:
+		return driver.Unsupported("init", "remove it: a FreeBSD jail has no PID 1")
+	case len(s.Capabilities.Add)+len(s.Capabilities.Drop) > 0:
+		return driver.Unsupported("securityContext.capabilities", "remove it: FreeBSD has spec.parameters instead")
+	case s.NoNewPrivileges:
+		return driver.Unsupported("securityContext.allowPrivilegeEscalation", "remove it")
+	case s.ReadOnlyRoot:
+		return driver.Unsupported("securityContext.readOnlyRootFilesystem", "remove it")
+	case len(s.Sysctls) > 0:
+		return driver.Unsupported("securityContext.sysctls", "remove it: root in a FreeBSD jail may run sysctl itself")
+	case len(s.Devices) > 0:
+		return driver.Unsupported("devices", "name a ruleset in spec.parameters.devfs_ruleset instead")
+	case hasSharedMemory:
+		return driver.Unsupported("tmpfs", "remove "+apijail.SharedMemory+": shared memory has no file system on FreeBSD")
+	}
+
+	return nil
+}
+
+// mountTmpfs mounts an empty file system in a root that has no jail.
+func (m mounts) mountTmpfs(ctx context.Context, root string, t apijail.Tmpfs) error {
+	err := m.inRoot(root, func(tree *host.Tree) error {
+		_, err := tree.Mkdir(t.MountPath, 0o755)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+
+	target, there, err := m.checkTarget(ctx, driver.Tmpfs, root, t.MountPath)
+	if there || err != nil {
+		return err
+	}
+
+	_, err = m.do(ctx, mountPath, "-t", "tmpfs", "-o", "nosuid,"+driver.TmpfsOptions(t), driver.Tmpfs, target)
+
+	return err
+}

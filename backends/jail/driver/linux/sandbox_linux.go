@@ -1,0 +1,190 @@
+package linux
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"strconv"
+	"strings"
+
+	specs "github.com/opencontainers/runtime-spec/specs-go"
+	"golang.org/x/sys/unix"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/driver"
+)
+
+// checkSandbox rejects a tmpfs that the jail's own mounts would conflict with, and a missing device.
+func checkSandbox(s driver.Sandbox) error {
+	for _, tmpfs := range s.Tmpfs {
+		if dir := kernelDirectory(tmpfs.MountPath); dir != "" {
+			return driver.Unsupported("tmpfs", "choose a mountPath outside "+dir)
+		}
+	}
+
+	_, _, err := hostDevices(s.Devices)
+
+	return err
+}
+
+// kernelDirectory returns /proc or /sys if a path of a jail lies there, and otherwise "".
+func kernelDirectory(path string) string {
+	for _, dir := range []string{"/proc", "/sys"} {
+		if strings.HasPrefix(path+"/", dir+"/") {
+			return dir
+		}
+	}
+
+	return ""
+}
+
+func capabilities(declared apijail.Capabilities) *specs.LinuxCapabilities {
+	var names []string
+	for _, name := range declared.Effective() {
+		names = append(names, "CAP_"+name)
+	}
+
+	return &specs.LinuxCapabilities{Bounding: names, Effective: names, Permitted: names}
+}
+
+func sysctls(declared []apijail.Sysctl) map[string]string {
+	all := map[string]string{
+		"net.ipv4.ip_unprivileged_port_start": "0",
+		"net.ipv4.ping_group_range":           "0 2147483647",
+	}
+
+	for _, sysctl := range declared {
+		all[sysctl.Name] = sysctl.Value
+	}
+
+	return all
+}
+
+// hostDevices returns the nodes to create in a jail, and the rules that allow only those. The numbers
+// of a device can change when it is plugged in again, so they are read for each start.
+func hostDevices(declared []apijail.Device) ([]specs.LinuxDevice, []specs.LinuxDeviceCgroup, error) {
+	var nodes []specs.LinuxDevice
+	rules := []specs.LinuxDeviceCgroup{{Allow: false, Access: "rwm"}}
+
+	for _, device := range declared {
+		found, err := findDevices(device.HostPath, device.Path())
+		if err != nil {
+			return nil, nil, fmt.Errorf("spec.devices: %w", err)
+		}
+
+		access := "rw"
+		if device.ReadOnly {
+			access = "r"
+		}
+
+		for _, node := range found {
+			nodes = append(nodes, node)
+			rules = append(rules, specs.LinuxDeviceCgroup{
+				Allow:  true,
+				Type:   node.Type,
+				Major:  new(node.Major),
+				Minor:  new(node.Minor),
+				Access: access,
+			})
+		}
+	}
+
+	return nodes, rules, nil
+}
+
+// findDevices describes a device of the host, or those directly in a directory.
+func findDevices(hostPath, jailPath string) ([]specs.LinuxDevice, error) {
+	entries, err := os.ReadDir(hostPath + "/") // with the slash, a device is not opened
+	if errors.Is(err, unix.ENOTDIR) {
+		node, err := describeDevice(hostPath, jailPath)
+		return []specs.LinuxDevice{node}, err
+	}
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("this host has no %s: plug it in, or load its kernel module", hostPath)
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	var nodes []specs.LinuxDevice
+	for _, entry := range entries {
+		if entry.Type()&fs.ModeDevice == 0 {
+			continue
+		}
+
+		node, err := describeDevice(path.Join(hostPath, entry.Name()), path.Join(jailPath, entry.Name()))
+		if err != nil {
+			return nil, err
+		}
+
+		nodes = append(nodes, node)
+	}
+
+	if len(nodes) == 0 {
+		return nil, fmt.Errorf("%s contains no device", hostPath)
+	}
+
+	return nodes, nil
+}
+
+func describeDevice(hostPath, jailPath string) (specs.LinuxDevice, error) {
+	var st unix.Stat_t
+	if err := unix.Stat(hostPath, &st); err != nil {
+		return specs.LinuxDevice{}, fmt.Errorf("%s: %w", hostPath, err)
+	}
+
+	node := specs.LinuxDevice{
+		Path:     jailPath,
+		Major:    int64(unix.Major(st.Rdev)),
+		Minor:    int64(unix.Minor(st.Rdev)),
+		FileMode: new(fs.FileMode(st.Mode).Perm()),
+		UID:      new(st.Uid),
+		GID:      new(st.Gid),
+	}
+
+	switch st.Mode & unix.S_IFMT {
+	case unix.S_IFCHR:
+		node.Type = "c"
+	case unix.S_IFBLK:
+		node.Type = "b"
+	default:
+		return node, fmt.Errorf("%s is not a device", hostPath)
+	}
+
+	return node, nil
+}
+
+// tmpfs returns where a tmpfs of a jail is mounted on the host. runc could mount it, but before
+// version 1.1.8 it replaces the declared mode by that of the image's directory.
+func (j jails) tmpfs(name string, i int) string {
+	return j.dir(name) + "/tmpfs" + strconv.Itoa(i)
+}
+
+// renewTmpfs gives a jail empty file systems.
+func (j jails) renewTmpfs(name string, declared []apijail.Tmpfs) error {
+	j.unmountTmpfs(name)
+
+	for i, tmpfs := range declared {
+		dir := j.tmpfs(name, i)
+		if err := os.MkdirAll(dir, 0o700); err != nil {
+			return err
+		}
+
+		err := unix.Mount("tmpfs", dir, "tmpfs", unix.MS_NOSUID|unix.MS_NODEV, driver.TmpfsOptions(tmpfs))
+		if err != nil {
+			return fmt.Errorf("mount the tmpfs for %s: %w", tmpfs.MountPath, err)
+		}
+	}
+
+	return nil
+}
+
+func (j jails) unmountTmpfs(name string) {
+	dirs, _ := filepath.Glob(j.dir(name) + "/tmpfs*") // the pattern is valid
+	for _, dir := range dirs {
+		_ = unix.Unmount(dir, unix.MNT_DETACH) // it may not be mounted
+	}
+}

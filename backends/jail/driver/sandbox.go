@@ -1,0 +1,37 @@
+package driver
+
+import (
+	"fmt"
+
+	apijail "github.com/tlspu/keel/api/jail"
+)
+
+// A Sandbox is how a jail differs from the default one. See the fields of apijail.Spec.
+type Sandbox struct {
+	// NoInit makes the command itself PID 1.
+	NoInit          bool                 `json:"noInit,omitempty"`
+	Capabilities    apijail.Capabilities `json:"capabilities,omitzero"`
+	NoNewPrivileges bool                 `json:"noNewPrivileges,omitempty"`
+	ReadOnlyRoot    bool                 `json:"readOnlyRoot,omitempty"`
+	Sysctls         []apijail.Sysctl     `json:"sysctls,omitempty"`
+	Devices         []apijail.Device     `json:"devices,omitempty"`
+	Tmpfs           []apijail.Tmpfs      `json:"tmpfs,omitempty"`
+}
+
+// Unsupported returns an ErrUnsupported for a field of a spec, such as "devices".
+func Unsupported(field, remedy string) error {
+	return fmt.Errorf("spec.%s is %w: %s", field, ErrUnsupported, remedy)
+}
+
+// TmpfsOptions returns the mount options for the mode and size of a valid tmpfs. Both systems spell
+// them alike.
+func TmpfsOptions(t apijail.Tmpfs) string {
+	mode, _ := t.Perm()
+	options := fmt.Sprintf("mode=%04o", uint32(mode))
+
+	if size, err := t.Size.Bytes(); err == nil {
+		options += fmt.Sprintf(",size=%d", size)
+	}
+
+	return options
+}

@@ -1,0 +1,87 @@
+package image
+
+import (
+	"cmp"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+
+	apijail "github.com/tlspu/keel/api/jail"
+)
+
+// A Healthcheck is the HEALTHCHECK of an image. Its start period is left out, because a readiness
+// probe may fail for any time before its first success.
+type Healthcheck struct {
+	Command         []string `json:"command"`
+	IntervalSeconds int      `json:"intervalSeconds"`
+	TimeoutSeconds  int      `json:"timeoutSeconds"`
+	Retries         int      `json:"retries"`
+}
+
+// The defaults of a Dockerfile.
+const (
+	defaultHealthInterval = 30 * time.Second
+	defaultHealthTimeout  = 30 * time.Second
+	defaultHealthRetries  = 3
+)
+
+// newHealthcheck returns nil for an image without one, and for HEALTHCHECK NONE.
+func newHealthcheck(c *v1.HealthConfig) *Healthcheck {
+	if c == nil || len(c.Test) < 2 || c.Test[1] == "" {
+		return nil
+	}
+
+	check := &Healthcheck{
+		IntervalSeconds: wholeSeconds(cmp.Or(c.Interval, defaultHealthInterval)),
+		TimeoutSeconds:  wholeSeconds(cmp.Or(c.Timeout, defaultHealthTimeout)),
+		Retries:         max(1, cmp.Or(c.Retries, defaultHealthRetries)),
+	}
+
+	switch c.Test[0] {
+	case "CMD":
+		check.Command = c.Test[1:]
+	case "CMD-SHELL":
+		check.Command = []string{"/bin/sh", "-c", strings.Join(c.Test[1:], " ")}
+	default:
+		return nil
+	}
+
+	return check
+}
+
+// wholeSeconds rounds up, to at least one second and at most a day.
+func wholeSeconds(d time.Duration) int {
+	d = min(max(d, time.Second), 24*time.Hour)
+
+	return int((d + time.Second - 1) / time.Second)
+}
+
+// Probe returns the equivalent probe, or nil if h is nil.
+func (h *Healthcheck) Probe() *apijail.Probe {
+	if h == nil {
+		return nil
+	}
+
+	return &apijail.Probe{
+		Exec:             &apijail.ExecAction{Command: h.Command},
+		PeriodSeconds:    h.IntervalSeconds,
+		TimeoutSeconds:   h.TimeoutSeconds,
+		FailureThreshold: h.Retries,
+	}
+}
+
+func volumePaths(declared map[string]struct{}) []string {
+	var paths []string
+	for name := range declared {
+		if clean := path.Join("/", name); clean != "/" {
+			paths = append(paths, clean)
+		}
+	}
+
+	slices.Sort(paths)
+
+	return slices.Compact(paths)
+}

@@ -1,0 +1,148 @@
+package jail
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	apijail "github.com/tlspu/keel/api/jail"
+)
+
+// Permissions are what the operator of a host allows its jails, beyond the default sandbox.
+type Permissions struct {
+	HostPaths    []string // files and directories that may be mounted, with everything below them
+	Devices      []string // devices, and directories with everything below them
+	Capabilities []string // such as NET_ADMIN
+	Sysctls      []string // names, or prefixes that end in *
+}
+
+// Validate returns an error that names the agent's setting with an invalid entry.
+func (p Permissions) Validate() error {
+	for _, path := range p.HostPaths {
+		if !filepath.IsAbs(path) {
+			return fmt.Errorf("allow-host-path %q: must be an absolute path", path)
+		}
+	}
+
+	for _, path := range p.Devices {
+		if !within(filepath.Clean(path), "/dev") {
+			return fmt.Errorf("allow-device %q: must be a path below /dev", path)
+		}
+	}
+
+	for _, name := range p.Capabilities {
+		if !slices.Contains(apijail.KnownCapabilities(), name) {
+			return fmt.Errorf("allow-capability %q: must be in upper case and without CAP_, such as NET_ADMIN", name)
+		}
+	}
+
+	for _, name := range p.Sysctls {
+		if !strings.HasPrefix(name, "net.") {
+			return fmt.Errorf("allow-sysctl %q: must be a network setting, such as net.ipv4.ip_forward or net.*", name)
+		}
+	}
+
+	return nil
+}
+
+// checkSandbox rejects the capabilities, devices and sysctls that are not allowed.
+func (p Permissions) checkSandbox(spec *apijail.Spec) error {
+	capabilities := slices.Concat(apijail.DefaultCapabilities(), p.Capabilities)
+	for _, name := range spec.SecurityContext.Capabilities.Add {
+		if !slices.Contains(capabilities, name) {
+			return refuse(ErrInvalid, "capability %s is not allowed: add it to the agent's --allow-capability", name)
+		}
+	}
+
+	for _, device := range spec.Devices {
+		if !slices.ContainsFunc(p.Devices, func(dir string) bool { return within(device.HostPath, dir) }) {
+			return refuse(ErrInvalid, "device %s is not allowed: add it to the agent's --allow-device", device.HostPath)
+		}
+	}
+
+	for _, sysctl := range spec.SecurityContext.Sysctls {
+		if !p.allowsSysctl(sysctl.Name) {
+			return refuse(ErrInvalid, "sysctl %s is not allowed: add it to the agent's --allow-sysctl", sysctl.Name)
+		}
+	}
+
+	return nil
+}
+
+func (p Permissions) allowsSysctl(name string) bool {
+	return slices.ContainsFunc(p.Sysctls, func(pattern string) bool {
+		prefix, isPrefix := strings.CutSuffix(pattern, "*")
+
+		return name == pattern || (isPrefix && strings.HasPrefix(name, prefix))
+	})
+}
+
+// checkHostPath rejects a file or directory of the host that is not allowed. Symlinks could lead out
+// of an allowed directory. An empty path is accepted.
+func (p Permissions) checkHostPath(j *apijail.Jail, path string) error {
+	if path == "" {
+		return nil
+	}
+
+	// Clients cannot use this name, and jails from a control plane have its label.
+	agentsOwn := j.Metadata.Name == apijail.IngressJail && len(j.Metadata.Labels) == 0
+
+	allowed := slices.ContainsFunc(p.HostPaths, func(dir string) bool { return within(path, dir) })
+	if !agentsOwn && !allowed {
+		return refuse(ErrInvalid, "hostPath %s is not allowed: add it to the agent's --allow-host-path", path)
+	}
+
+	source := p.hostSource(path)
+
+	resolved, err := filepath.EvalSymlinks(source)
+	if errors.Is(err, fs.ErrNotExist) {
+		return refuse(ErrInvalid, "hostPath %s must be an existing directory or file: create it", path)
+	}
+	if err != nil {
+		return refuse(ErrInvalid, "hostPath %s: %v", path, err)
+	}
+
+	if resolved != source {
+		return refuse(ErrInvalid, "hostPath %s contains a symlink: name the real path", path)
+	}
+
+	// A socket, such as Docker's or the agent's, would be root on the host.
+	info, err := os.Stat(source)
+	if err != nil || (!info.IsDir() && !info.Mode().IsRegular()) {
+		return refuse(ErrInvalid, "hostPath %s must be a directory or a regular file", path)
+	}
+
+	return nil
+}
+
+// hostSource returns what is mounted for a hostPath. That is the path itself, unless the operator has
+// allowed exactly this symlink to a file, such as /etc/localtime, and no jail could have planted it.
+func (p Permissions) hostSource(path string) string {
+	inAllowedDirectory := slices.ContainsFunc(p.HostPaths, func(dir string) bool {
+		return dir != path && within(path, dir)
+	})
+
+	if inAllowedDirectory || !slices.Contains(p.HostPaths, path) {
+		return path
+	}
+
+	resolved, err := filepath.EvalSymlinks(path)
+	if err != nil {
+		return path
+	}
+
+	if info, err := os.Stat(resolved); err != nil || !info.Mode().IsRegular() {
+		return path
+	}
+
+	return resolved
+}
+
+// within reports whether path is dir or below it.
+func within(path, dir string) bool {
+	return strings.HasPrefix(path+"/", strings.TrimSuffix(dir, "/")+"/")
+}

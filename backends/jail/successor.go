@@ -1,0 +1,243 @@
+package jail
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path"
+	"slices"
+	"strings"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/rootfs"
+	"github.com/tlspu/keel/core/host"
+)
+
+// checkSuccessor returns why the root of a jail must not be destroyed for a successor: that could not
+// start, or data would be lost. datasets is a listing of the host.
+func (o *Options) checkSuccessor(ctx context.Context, old, next Record, datasets map[string]driver.Dataset) error {
+	if o.Driver.OS == "" {
+		return nil // a simulation has no files
+	}
+
+	if _, hasRoot := datasets[rootDataset(o.Pool, old.rootName())]; !hasRoot {
+		return nil
+	}
+
+	if err := checkImage(o.imagePath(next), next); err != nil {
+		return refuse(ErrInvalid, "jail %s stays as it is, because it could not start from %s: %v",
+			old.name(), next.Spec.Spec.Image, err)
+	}
+
+	newVolumes := slices.DeleteFunc(slices.Clone(next.Spec.Spec.Volumes), func(v apijail.Volume) bool {
+		_, exists := datasets[volumeDataset(o.Pool, v.Name)]
+		return exists
+	})
+
+	return o.checkImageVolumes(ctx, old, next, newVolumes)
+}
+
+func (o *Options) imagePath(r Record) string {
+	return o.Driver.Datasets.Path(imageDataset(o.Pool, r.imageID()))
+}
+
+// checkImage returns what an image lacks for a jail. It accepts an image that is not here yet.
+func checkImage(image string, r Record) error {
+	if _, err := os.Stat(image); host.IsMissing(err) {
+		return nil
+	}
+
+	spec := &r.Spec.Spec
+	cmd := r.command()
+
+	// The accounts may come from a volume.
+	if !coveredBy("/etc/passwd", volumePaths(spec.Volumes)) {
+		if err := checkAccounts(image, r); err != nil {
+			return err
+		}
+	}
+
+	for _, file := range spec.Files {
+		if !coveredBy(file.Path, volumePaths(spec.Volumes)) && rootfs.IsDirectory(image, file.Path) {
+			return fmt.Errorf("file %s is a directory in the image", file.Path)
+		}
+	}
+
+	return rootfs.FindProgram(image, cmd, mountPaths(spec))
+}
+
+// checkAccounts returns an error if a root lacks the user of a jail or the owner of one of its files.
+func checkAccounts(root string, r Record) error {
+	users := []string{r.command().User}
+	for _, file := range r.Spec.Spec.Files {
+		users = append(users, file.Owner)
+	}
+
+	for _, user := range users {
+		if _, err := rootfs.LookupUser(root, user); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// checkImageVolumes fails if a jail has written to a VOLUME of its image that lies in its root, unless the
+// successor has a tmpfs there, or one of the volumes that will get the data.
+func (o *Options) checkImageVolumes(ctx context.Context, old, next Record, receivers []apijail.Volume) error {
+	var handled []string
+	for _, v := range receivers {
+		if v.HostPath == "" {
+			handled = append(handled, v.MountPath)
+		}
+	}
+
+	for _, tmpfs := range next.Spec.Spec.Tmpfs {
+		handled = append(handled, tmpfs.MountPath)
+	}
+
+	for _, dir := range imageVolumes(old, next) {
+		file, err := o.findWritten(ctx, old, dir, handled)
+		if err != nil {
+			return err
+		}
+
+		if file != "" {
+			return refuse(driver.ErrBusy,
+				"jail %s stays as it is, because recreating it would delete its data in %s, a VOLUME of the image "+
+					"(such as %q): declare a new volume at that path, which gets the data, or a tmpfs to discard it",
+				old.name(), dir, file)
+		}
+	}
+
+	return nil
+}
+
+// findWritten returns a file below dir that a jail has written to its root, or "". It skips the
+// directories in except.
+func (o *Options) findWritten(ctx context.Context, r Record, dir string, except []string) (string, error) {
+	dataset := rootDataset(o.Pool, r.rootName())
+	skip := slices.Concat(mountPaths(&r.Spec.Spec), except)
+
+	if coveredBy(dir, skip) {
+		return "", nil
+	}
+
+	if err := o.Driver.Datasets.Mount(ctx, dataset); err != nil {
+		return "", err
+	}
+
+	file, err := rootfs.FindChanged(ctx, o.Driver.Datasets.Path(dataset), o.imagePath(r), dir, skip)
+	if err != nil {
+		return "", fmt.Errorf("look for data in %s of jail %s: %w", dir, r.name(), err)
+	}
+
+	return file, nil
+}
+
+// imageVolumes returns the VOLUMEs of both images. Earlier builds have not recorded those of the old one.
+func imageVolumes(records ...Record) []string {
+	var all []string
+	for _, r := range records {
+		if r.Image != nil {
+			all = append(all, r.Image.Volumes...)
+		}
+	}
+
+	slices.Sort(all)
+
+	return slices.Compact(all)
+}
+
+// keepImageVolumes adds the step that moves the data of VOLUMEs out of a root that is about to be replaced.
+func (p *plan) keepImageVolumes(field string) {
+	t := p.t
+	if t.rec.Phase != Replacing || t.Driver.OS == "" {
+		return
+	}
+
+	dirs := slices.DeleteFunc(imageVolumes(t.rec, *t.rec.Next), func(dir string) bool {
+		return coveredBy(dir, mountPaths(p.spec))
+	})
+
+	if len(dirs) > 0 {
+		text := fmt.Sprintf("keep the data in %s of %s", strings.Join(dirs, ", "), p.host)
+		p.try(field, text, nil, t.moveImageVolumes, nil)
+	}
+}
+
+// moveImageVolumes copies the data of VOLUMEs to the new volumes of the successor. If it cannot, the jail
+// starts again on its root. A program such as Redis may have written its first file while it stopped.
+func (t *target) moveImageVolumes(ctx context.Context) error {
+	next := *t.rec.Next
+
+	err := t.checkImageVolumes(ctx, t.rec, next, next.Spec.Spec.Volumes)
+	for _, v := range next.Spec.Spec.Volumes {
+		if err == nil && v.HostPath == "" {
+			err = t.seedVolume(ctx, v)
+		}
+	}
+
+	if err == nil || ctx.Err() != nil {
+		return err
+	}
+
+	phase := Restarting
+	if t.rec.stoppedByOperator() {
+		phase = Stopped
+	}
+
+	t.successorErr = err
+
+	return errors.Join(err, t.save(ctx, t.rec.in(phase)))
+}
+
+// seedVolume creates a volume of the successor from the root, if it takes the place of a VOLUME with data.
+func (t *target) seedVolume(ctx context.Context, v apijail.Volume) error {
+	overlaps := slices.ContainsFunc(imageVolumes(t.rec, *t.rec.Next), func(dir string) bool {
+		return within(dir, v.MountPath) || within(v.MountPath, dir)
+	})
+	if !overlaps {
+		return nil
+	}
+
+	file, err := t.findWritten(ctx, t.rec, v.MountPath, nil)
+	if file == "" {
+		return err
+	}
+
+	size, _ := v.Size.Bytes() // records are valid
+
+	return t.Driver.Datasets.Create(ctx, volumeDataset(t.Pool, v.Name), size, func(dir string) error {
+		return rootfs.CopyDirectory(t.rootPath(), v.MountPath, dir, t.rec.command().User)
+	})
+}
+
+// mountPaths returns the paths in a jail whose content does not come from its root.
+func mountPaths(spec *apijail.Spec) []string {
+	paths := volumePaths(spec.Volumes)
+	for _, tmpfs := range spec.Tmpfs {
+		paths = append(paths, tmpfs.MountPath)
+	}
+
+	for _, file := range spec.Files {
+		paths = append(paths, file.Path)
+	}
+
+	return paths
+}
+
+func volumePaths(volumes []apijail.Volume) (paths []string) {
+	for _, v := range volumes {
+		paths = append(paths, v.MountPath)
+	}
+
+	return paths
+}
+
+// coveredBy reports whether file is one of dirs, or below one.
+func coveredBy(file string, dirs []string) bool {
+	return slices.ContainsFunc(dirs, func(dir string) bool { return within(path.Clean(file), dir) })
+}
