@@ -36,7 +36,8 @@ const (
 	DiffJail = "POST /jails/{name}/diff"
 	// GetLogs returns the output of the jail's command as text/plain, the oldest first.
 	// With ?follow=true the response continues until the client closes the connection.
-	// With ?tail=N it starts with the last N lines.
+	// With ?tail=N it starts with the last N lines. ?since= takes a duration or an RFC 3339 time,
+	// and leaves out earlier lines. With ?timestamps=true each line begins with its time.
 	GetLogs = "GET /jails/{name}/logs"
 	// ExecJail runs a command in a running jail. The body is an Exec. After status 101 the
 	// connection has Frames. 409: the jail is not running.

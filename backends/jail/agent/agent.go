@@ -456,7 +456,7 @@ func (a *agent) run(ctx context.Context) error {
 	return err
 }
 
-// trim limits the output of jails until ctx is done.
+// trim limits the output of the commands of an earlier build, until ctx is done.
 func (a *agent) trim(ctx context.Context) {
 	lastErr := ""
 	for wait.Sleep(ctx, rotateInterval) == nil {

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/url"
 	"strconv"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail"
+	"github.com/tlspu/keel/backends/jail/supervisor"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/wait"
 )
@@ -22,11 +24,10 @@ import (
 // logs sends the output of a jail, at the client's speed.
 func (a *api) logs(ctx context.Context, w http.ResponseWriter, r *http.Request) {
 	name := r.PathValue("name")
-	_, err := a.known(name)
-	tail, badTail := strconv.Atoi(cmp.Or(r.URL.Query().Get("tail"), "-1"))
 
-	if badTail != nil {
-		err = &statusError{http.StatusBadRequest, "tail must be a number of lines"}
+	selection, err := parseSelection(r.URL.Query(), a.now())
+	if err == nil {
+		_, err = a.known(name)
 	}
 
 	if err == nil {
@@ -51,7 +52,7 @@ func (a *api) logs(ctx context.Context, w http.ResponseWriter, r *http.Request) 
 	defer context.AfterFunc(ctx, cancel)()
 
 	if err == nil {
-		err = a.runs.CopyOutput(reading, jail.HostName(name), out, tail, r.URL.Query().Get("follow") == "true")
+		err = a.runs.CopyOutput(reading, jail.HostName(name), out, selection)
 	}
 	if err != nil && r.Context().Err() == nil {
 		a.log.Warn("cannot send the output of a jail", "target", name, "err", err)
@@ -59,6 +60,35 @@ func (a *api) logs(ctx context.Context, w http.ResponseWriter, r *http.Request) 
 	if err != nil || ctx.Err() != nil {
 		panic(http.ErrAbortHandler) // the client sees that the result is not complete
 	}
+}
+
+// parseSelection reads the query of jailapi.GetLogs.
+func parseSelection(query url.Values, now time.Time) (s supervisor.Selection, err error) {
+	s.Follow = query.Get("follow") == "true"
+	s.Timestamps = query.Get("timestamps") == "true"
+
+	s.Tail, err = strconv.Atoi(cmp.Or(query.Get("tail"), "-1"))
+	if err != nil {
+		return s, &statusError{http.StatusBadRequest, "tail must be a number of lines"}
+	}
+
+	since := query.Get("since")
+	if since == "" {
+		return s, nil
+	}
+
+	if age, err := time.ParseDuration(since); err == nil && age >= 0 {
+		s.Since = now.Add(-age)
+		return s, nil
+	}
+
+	s.Since, err = time.Parse(time.RFC3339, since)
+	if err != nil {
+		const invalid = "since must be a duration such as 10m, or a time such as 2026-12-26T15:04:05Z"
+		return s, &statusError{http.StatusBadRequest, invalid}
+	}
+
+	return s, nil
 }
 
 // A stream flushes after every write.

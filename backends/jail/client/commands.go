@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/url"
 	"slices"
 	"strings"
 
@@ -28,8 +29,10 @@ func Commands() []plugin.Command {
 
 type logsSettings struct {
 	Settings
-	Follow bool `flag:"follow" short:"f" usage:"stream new output until interrupted"`
-	Tail   int  `flag:"tail" usage:"number of recent lines to print, or -1 for all"`
+	Follow     bool   `flag:"follow" short:"f" usage:"stream new output until interrupted"`
+	Tail       int    `flag:"tail" usage:"number of recent lines to print, or -1 for all"`
+	Since      string `flag:"since" usage:"print only lines from this time on: a duration such as 10m, or an RFC 3339 time"`
+	Timestamps bool   `flag:"timestamps" usage:"begin each line with its time, in UTC"`
 }
 
 func logsCommand() plugin.Command {
@@ -38,7 +41,7 @@ func logsCommand() plugin.Command {
 		Args:    "NAME",
 		Summary: "print the output of a jail's command",
 		Long:    "Print the output of a jail's command. On a terminal, control characters are escaped;\nin a pipe or a file, the output is unchanged.\n\nFor service/NAME, each line starts with the name of its replica.",
-		Example: "  keel logs web\n  keel logs -f web\n  keel logs service/web",
+		Example: "  keel logs web\n  keel logs -f web\n  keel logs --since 10m --timestamps web\n  keel logs service/web",
 		Settings: func() any {
 			return &logsSettings{Settings: settings(), Tail: -1}
 		},
@@ -53,6 +56,12 @@ func logsCommand() plugin.Command {
 			}
 
 			query := fmt.Sprintf("?follow=%t&tail=%d", s.Follow, s.Tail)
+			if s.Since != "" {
+				query += "&since=" + url.QueryEscape(s.Since)
+			}
+			if s.Timestamps {
+				query += "&timestamps=true"
+			}
 
 			var err error
 			service, isService := strings.CutPrefix(env.Args[0], servicePrefix)

@@ -1,6 +1,7 @@
 package supervisor
 
 import (
+	"bufio"
 	"bytes"
 	"context"
 	"errors"
@@ -10,25 +11,32 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tlspu/keel/backends/jail/supervisor/logfile"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/wait"
 )
 
-// maxOutput is the size in bytes from which Trim cuts the output of a jail, and the size of
-// what it keeps.
-const maxOutput = 8 << 20
+func logOf(name string) string { return "/" + name + "/output" }
 
 // Print adds a line to the output of a jail.
 func (r *Supervisor) Print(name, line string) error {
 	if _, err := r.files.Mkdir("/"+name, 0o700); err != nil {
 		return err
 	}
-	return r.files.Append("/"+name+"/output", []byte(line+"\n"))
+
+	log := logfile.NewWriter(r.path+logOf(name), time.Now) //nolint:forbidigo // like that of real commands
+	defer log.Close()
+
+	_, err := log.Write([]byte(line + "\n"))
+
+	return err
 }
 
-// Trim cuts the output of all jails. Call it regularly: commands write to files, which grow
-// until then. On a full disk, older output is dropped.
+// Trim cuts the output of commands that an earlier build has started. They write to their file
+// directly, which grows until the next call. Other files never get that large.
 func (r *Supervisor) Trim(ctx context.Context) error {
+	const limit = logfile.MaxSize * 3 / 2
+
 	names, err := r.jails()
 	if err != nil {
 		return err
@@ -36,13 +44,13 @@ func (r *Supervisor) Trim(ctx context.Context) error {
 
 	var errs []error
 	for _, name := range names {
-		file := "/" + name + "/output"
+		file := logOf(name)
 		info, err := r.files.Lstat(file)
-		if host.IsMissing(err) || (err == nil && info.Size() < maxOutput) {
+		if host.IsMissing(err) || (err == nil && info.Size() < limit) {
 			continue
 		}
 		if err == nil {
-			err = r.files.Rotate(ctx, file, file+".1", maxOutput)
+			err = r.files.Rotate(ctx, file, file+logfile.OlderSuffix, logfile.MaxSize)
 		}
 		if err != nil {
 			errs = append(errs, fmt.Errorf("output of %s: %w", name, err))
@@ -52,88 +60,99 @@ func (r *Supervisor) Trim(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// CopyOutput writes the output of a jail to w, the oldest first. With follow it continues with
-// new output until ctx is done, which is no error. Output that Trim cuts meanwhile may be missing.
-// It starts with the last tail lines, or with all output if tail is negative.
-func (r *Supervisor) CopyOutput(ctx context.Context, name string, w io.Writer, tail int, follow bool) error {
-	file := "/" + name + "/output"
-	start, missing, err := r.seekLines(file, tail)
-	if err == nil && missing != 0 {
-		var older int64
-		older, _, err = r.seekLines(file+".1", missing)
-		if err == nil {
-			_, err = r.copy(ctx, w, file+".1", older)
-		}
-	}
+// A Selection says which output to copy, and how.
+type Selection struct {
+	Tail       int       // begin with the last lines; negative: with all
+	Since      time.Time // leave out earlier lines, and those without a time
+	Follow     bool      // continue with new output
+	Timestamps bool      // begin each line with its time
+}
 
-	if err != nil {
+const followInterval = 100 * time.Millisecond
+
+// CopyOutput writes the output of a jail to w, the oldest first. With Follow it continues until ctx is
+// done, which is no error. If w is so slow that output is rotated away meanwhile, a line says so.
+func (r *Supervisor) CopyOutput(ctx context.Context, name string, w io.Writer, s Selection) error {
+	log := &logReader{files: r.files, path: logOf(name)}
+	defer log.close()
+
+	if err := log.openBoth(); err != nil {
 		return err
 	}
 
-	for offset := start; ; {
-		next, err := r.copy(ctx, w, file, offset)
-		if err != nil || !follow {
+	out := &linePrinter{out: bufio.NewWriterSize(w, 64<<10), timestamps: s.Timestamps}
+	if !s.Since.IsZero() {
+		out.since = logfile.FormatTime(s.Since)
+	}
+
+	if s.Tail >= 0 {
+		lines, err := log.countLines(ctx)
+		if err != nil {
 			return err
 		}
 
-		offset = next
-
-		if wait.Sleep(ctx, 250*time.Millisecond) != nil {
-			return nil //nolint:nilerr // the client has stopped following
-		}
-	}
-}
-
-// copy writes a file to w from offset and returns the offset of what follows.
-func (r *Supervisor) copy(ctx context.Context, w io.Writer, file string, offset int64) (int64, error) {
-	for ctx.Err() == nil {
-		data, next, err := r.files.Tail(file, offset, 64<<10)
-		if host.IsMissing(err) {
-			return 0, nil
-		}
-		if err != nil || len(data) == 0 {
-			return next, err
-		}
-
-		if _, err := w.Write(data); err != nil {
-			return 0, err
-		}
-
-		offset = next
+		out.skip = lines - s.Tail
 	}
 
-	return offset, nil
-}
+	for {
+		if err := log.read(ctx, out.print); err != nil {
+			return err
+		}
 
-// seekLines returns the offset of the last n lines of a file, and how many of them the file
-// is too short to have. A negative n selects the whole file.
-func (r *Supervisor) seekLines(file string, n int) (offset int64, missing int, err error) {
-	info, err := r.files.Lstat(file)
-	switch {
-	case n < 0 || host.IsMissing(err):
-		return 0, n, nil
-	case err != nil:
-		return 0, 0, err
-	case n == 0 || info.Size() == 0:
-		return info.Size(), n, nil
-	}
+		if err := out.out.Flush(); err != nil || !s.Follow {
+			return err
+		}
 
-	for end := info.Size() - 1; end > 0; end = offset {
-		offset = max(0, end-64<<10)
-		data, _, err := r.files.Tail(file, offset, end-offset)
+		moved, err := log.followRotation()
 		if err != nil {
-			return 0, 0, err
+			return err
 		}
 
-		for i := bytes.LastIndexByte(data, '\n'); i >= 0; i = bytes.LastIndexByte(data[:i], '\n') {
-			n--
-			if n == 0 {
-				return offset + int64(i) + 1, 0, nil
-			}
+		if ctx.Err() != nil || (!moved && wait.Sleep(ctx, followInterval) != nil) {
+			return nil
 		}
 	}
+}
 
-	return 0, n - 1, nil
+// A linePrinter joins records into the lines that the command has written.
+type linePrinter struct {
+	out        *bufio.Writer
+	since      []byte
+	skip       int // lines
+	timestamps bool
+
+	inLine bool // the last record was partial
+	hidden bool // the current line is not selected
+}
+
+func (p *linePrinter) print(record logfile.Record) error {
+	begins := !p.inLine
+	p.inLine = record.Kind == logfile.Partial
+
+	if begins {
+		p.hidden = p.skip > 0 || bytes.Compare(record.Time, p.since) < 0
+	}
+
+	if !p.inLine {
+		p.skip--
+	}
+
+	if p.hidden {
+		return nil
+	}
+
+	// The last write reports the errors of earlier ones.
+	if begins && p.timestamps && len(record.Time) > 0 {
+		_, _ = p.out.Write(record.Time)
+		_ = p.out.WriteByte(' ')
+	}
+
+	_, err := p.out.Write(record.Text)
+	if !p.inLine {
+		err = p.out.WriteByte('\n')
+	}
+
+	return err
 }
 
 // LastLines returns the end of a jail's output on one short line, or "" if it is unreadable.
@@ -141,16 +160,31 @@ func (r *Supervisor) LastLines(name string) string {
 	const (
 		maxLines = 3
 		maxBytes = 400
+		window   = 32 << 10 // holds the longest record
 	)
 
-	file := "/" + name + "/output"
-	info, err := r.files.Lstat(file)
+	info, err := r.files.Lstat(logOf(name))
 	if err != nil {
 		return ""
 	}
 
-	data, _, _ := r.files.Tail(file, max(0, info.Size()-maxBytes), maxBytes)
-	lines := strings.FieldsFunc(strings.ToValidUTF8(string(data), ""), func(c rune) bool {
+	data, _, _ := r.files.Tail(logOf(name), max(0, info.Size()-window), window)
+	if info.Size() > window {
+		_, data, _ = bytes.Cut(data, []byte("\n")) // the first record is incomplete
+	}
+
+	var text []byte
+	for line := range bytes.Lines(data) {
+		switch record := logfile.Parse(bytes.TrimSuffix(line, []byte("\n"))); record.Kind {
+		case logfile.Full:
+			text = append(append(text, record.Text...), '\n')
+		case logfile.Partial:
+			text = append(text, record.Text...)
+		}
+	}
+
+	end := string(text[max(0, len(text)-maxBytes):])
+	lines := strings.FieldsFunc(strings.ToValidUTF8(end, ""), func(c rune) bool {
 		return c == '\n' || c == '\r'
 	})
 

@@ -9,8 +9,10 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"os"
 	"slices"
 	"strconv"
+	"syscall"
 	"time"
 
 	"github.com/tlspu/keel/core/host"
@@ -23,13 +25,14 @@ var supervise string
 
 // Supervisor has a directory for each jail:
 //
-//	output, output.1   of all its commands; the older part is in output.1
+//	output, output.1   of all its commands; see package logfile
 //	last/pid, last/exit of the last command; their values are the texts of symlinks
 //
 // It is safe for concurrent use, but for two calls for one jail.
 type Supervisor struct {
 	path  string
 	files *host.Tree
+	self  string // this program, which also writes the logs
 }
 
 // layoutFile holds the version of the directory's layout, because symlinks and output cannot have one.
@@ -44,12 +47,17 @@ func Open(ctx context.Context, path string) (*Supervisor, error) {
 		return nil, err
 	}
 
+	self, err := os.Executable()
+	if err != nil {
+		return nil, err
+	}
+
 	files, err := host.OpenTree(path)
 	if err != nil {
 		return nil, err
 	}
 
-	return &Supervisor{path: path, files: files}, nil
+	return &Supervisor{path: path, files: files, self: self}, nil
 }
 
 // checkLayout checks the version of the layout, and records it in a new directory.
@@ -170,15 +178,19 @@ func (r *Supervisor) Start(
 		return err
 	}
 
-	start := rand.Text()
-	if _, err := r.files.Mkdir(pathOf(name, start), 0o700); err != nil {
+	if _, err := r.files.Mkdir("/"+name+"/last", 0o700); err != nil {
 		return err
+	}
+
+	start := rand.Text()
+	if err := syscall.Mkfifo(r.path+pathOf(name, start), 0o600); err != nil {
+		return fmt.Errorf("create the pipe for its output: %w", err)
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 
-	parent := []string{"/bin/sh", "-c", supervise, "keel-run", r.path + "/" + name + "/last", start}
+	parent := []string{"/bin/sh", "-c", supervise, "keel-run", r.path + "/" + name + "/last", start, r.self}
 	if err := detach(ctx, append(parent, argv...)); err != nil {
 		return err
 	}

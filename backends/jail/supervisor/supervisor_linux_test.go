@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"io"
 	"log/slog"
 	"os"
 	"os/exec"
@@ -108,9 +107,7 @@ func (s fixture) exited(name string) int {
 
 func (s fixture) output(name string) string {
 	s.Helper()
-	var b bytes.Buffer
-	s.must(s.CopyOutput(s.Context(), name, &b, -1, false))
-	return b.String()
+	return s.selected(name, supervisor.Selection{Tail: -1})
 }
 
 func TestRuns_exitStatus(t *testing.T) {
@@ -157,7 +154,7 @@ func TestRuns_startedAgain(t *testing.T) {
 	first := s.start("a", "exec sleep 1000")
 	second := s.start("a", "exec sleep 1000")
 	s.must(syscall.Kill(first, syscall.SIGKILL))
-	s.until("without the first parent", func() bool { return len(parents(t, s.dir)) == 1 })
+	s.until("without the first parent", func() bool { return len(parents(t, s.dir)) == shellsPerCommand })
 	if got := s.run("a"); got.PID != second || got.Exit != nil {
 		t.Errorf("%+v, want process %d", got, second)
 	}
@@ -185,8 +182,14 @@ func TestRuns_lateStart(t *testing.T) {
 	}
 }
 
+// shellsPerCommand counts the parent of a command, and that of its log's writer.
+const shellsPerCommand = 2
+
 // parents lists the parents of commands in dir: shells that have it as an argument.
-func parents(t testing.TB, dir string) (pids []int) {
+func parents(t testing.TB, dir string) []int { return processes(t, "\x00keel-run\x00"+dir) }
+
+// processes lists the processes with a text in their command line.
+func processes(t testing.TB, text string) (pids []int) {
 	t.Helper()
 	files, err := filepath.Glob("/proc/[0-9]*/cmdline")
 	if err != nil {
@@ -194,7 +197,7 @@ func parents(t testing.TB, dir string) (pids []int) {
 	}
 	for _, file := range files {
 		line, err := os.ReadFile(file)
-		if err != nil || !bytes.Contains(line, []byte("\x00keel-run\x00"+dir)) {
+		if err != nil || !bytes.Contains(line, []byte(text)) {
 			continue // another process, or one that has exited
 		}
 		pid, err := strconv.Atoi(filepath.Base(filepath.Dir(file)))
@@ -292,52 +295,4 @@ func TestRuns_fullDisk(t *testing.T) {
 			t.Errorf("status %d and %d", before, after)
 		}
 	})
-}
-
-func TestRuns_output(t *testing.T) {
-	s := open(t, t.TempDir())
-	const size = 100 << 20
-	s.must(s.Print("a", "first"))
-	s.start("a", "head -c 104857600 /dev/zero | tr '\\0' x; echo; echo last")
-	s.exited("a")
-	if n := len(s.output("a")); n < size {
-		t.Errorf("%d bytes of output", n)
-	}
-	s.must(s.Trim(t.Context()))
-	s.must(s.Trim(t.Context()))
-	if out := s.output("a"); len(out) != 8<<20 || !strings.HasSuffix(out, "x\nlast\n") {
-		t.Errorf("%d bytes after the cut, the last are %q", len(out), out[max(0, len(out)-10):])
-	}
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
-	in, out := io.Pipe()
-	exited := make(chan error)
-	go func() { exited <- s.CopyOutput(ctx, "a", out, -1, true) }()
-	seen := make([]byte, 8<<20)
-	_, err := io.ReadFull(in, seen)
-	s.must(err)
-	s.start("a", "echo new")
-	_, err = io.ReadFull(in, seen[:4])
-	s.must(err)
-	cancel()
-	if err := <-exited; err != nil || string(seen[:4]) != "new\n" {
-		t.Errorf("followed: %q, %v", seen[:4], err)
-	}
-}
-
-func TestRuns_trimWithoutResponse(t *testing.T) {
-	dir := t.TempDir()
-	s := open(t, dir)
-	loop := filepath.Join(dir, "a")
-	s.must(os.Symlink("a", loop))
-	s.must(os.Mkdir(filepath.Join(dir, "b"), 0o700)) // it has written nothing
-	s.must(s.Print("c", strings.Repeat("x", 9<<20)))
-	err := s.Trim(t.Context())
-	s.must(os.Remove(loop))
-	if err == nil || !strings.HasPrefix(err.Error(), "output of a: ") || strings.Contains(err.Error(), "output of b") {
-		t.Errorf("got %v", err)
-	}
-	if n := len(s.output("c")); n != 8<<20 {
-		t.Errorf("%d bytes of another jail", n)
-	}
 }

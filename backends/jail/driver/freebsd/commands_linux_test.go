@@ -37,6 +37,7 @@ func (l *listed) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 			argv[i] = "STAGED"
 		case strings.HasSuffix(before, "/last"):
 			argv[i] = "START"
+			argv[i+1] = "KEEL"
 		}
 	}
 	line := strings.ReplaceAll(command.Cmd{Argv: argv}.String(), l.own+"/runs", "/var/db/keel/run")

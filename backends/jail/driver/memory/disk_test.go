@@ -123,7 +123,7 @@ func TestDisk_events(t *testing.T) {
 	now = now.Add(time.Millisecond)
 	ended(3)
 	var out bytes.Buffer
-	must(t, disk.Runs.CopyOutput(t.Context(), "keel-web", &out, -1, false))
+	must(t, disk.Runs.CopyOutput(t.Context(), "keel-web", &out, supervisor.Selection{Tail: -1}))
 	const want = `memory driver: /sbin/web was started, as a simulation
 memory driver: it crashed with status 1
 memory driver: /exit 3 after 5s was started, as a simulation

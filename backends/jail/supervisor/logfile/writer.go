@@ -1,0 +1,228 @@
+package logfile
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"sync"
+	"time"
+)
+
+const (
+	// maxText is the length from which a line is split into several records.
+	maxText = 16 << 10
+
+	// maxPending is how much output waits in memory while the file cannot be written.
+	maxPending = 1 << 20
+
+	// maxOvershoot is how far a file may exceed MaxSize, so that it ends with a whole line.
+	maxOvershoot = 1 << 20
+
+	retryInterval = time.Second
+)
+
+// A Writer adds output to a log. It never fails and never waits for space, because a command would
+// die of SIGPIPE or hang. On a full disk it keeps some output in memory, drops the rest, and later
+// says so in the log.
+//
+// Several Writers may use one log, as when the children of an earlier command are still running.
+type Writer struct {
+	path string
+	now  func() time.Time
+
+	mu      sync.Mutex
+	pending []byte // records that are not written yet
+	dropped int    // bytes of output, since the last of pending
+	cause   error  // of the last failure
+	retry   *time.Timer
+}
+
+// NewWriter returns a Writer for the log at path.
+func NewWriter(path string, now func() time.Time) *Writer {
+	return &Writer{path: path, now: now}
+}
+
+// Write adds output. It always succeeds.
+func (w *Writer) Write(output []byte) (int, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+
+	if len(w.pending) >= maxPending {
+		w.flush()
+	}
+
+	if len(w.pending) >= maxPending {
+		w.dropped += len(output)
+		return len(output), nil
+	}
+
+	w.add(output)
+	w.flush()
+
+	return len(output), nil
+}
+
+// Close makes a last attempt to write what is pending.
+func (w *Writer) Close() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+
+	w.flush()
+
+	if w.retry != nil {
+		w.retry.Stop()
+	}
+}
+
+// add turns output into pending records.
+func (w *Writer) add(output []byte) {
+	now := FormatTime(w.now())
+
+	for len(output) > 0 {
+		text, _, complete := bytes.Cut(output[:min(len(output), maxText)], []byte("\n"))
+		output = output[len(text):]
+
+		record := Record{Time: now, Kind: Partial, Text: text}
+		if complete {
+			record.Kind = Full
+			output = output[1:]
+		}
+
+		w.pending = record.Append(w.pending)
+	}
+}
+
+// flush writes the pending records, or tries again later.
+func (w *Writer) flush() {
+	for len(w.pending) > 0 {
+		written, err := w.write(w.pending)
+		w.pending = w.pending[:copy(w.pending, w.pending[written:])]
+
+		if w.dropped > 0 && len(w.pending) < maxPending {
+			w.add(fmt.Appendf(nil, "\nkeel: %d bytes of output were lost: %v\n", w.dropped, w.cause))
+			w.dropped = 0
+		}
+
+		if err != nil {
+			w.cause = err
+			w.flushLater()
+
+			return
+		}
+	}
+}
+
+func (w *Writer) flushLater() {
+	if w.retry != nil {
+		w.retry.Reset(retryInterval)
+		return
+	}
+
+	w.retry = time.AfterFunc(retryInterval, func() {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+
+		w.flush()
+	})
+}
+
+// write appends as many whole records as belong in the current file, and returns their size. It opens the
+// file each time, because another Writer or an operator may have moved it.
+func (w *Writer) write(records []byte) (int, error) {
+	file, err := w.open()
+	if err != nil {
+		return 0, err
+	}
+	defer file.Close() //nolint:errcheck // logs are not synced
+
+	info, err := file.Stat()
+	if err != nil {
+		return 0, err
+	}
+
+	size := info.Size()
+	last := lastRecord(file, size)
+
+	endsWithLine := last.Kind != Partial || size >= MaxSize+maxOvershoot
+	if size >= MaxSize && endsWithLine {
+		return 0, w.rotate(info)
+	}
+
+	batch := fitting(records, MaxSize-size)
+
+	written, err := file.Write(batch)
+	if err != nil && written > 0 {
+		whole := bytes.LastIndexByte(batch[:written], '\n') + 1
+		return whole, errors.Join(err, file.Truncate(size+int64(whole)))
+	}
+
+	return written, err
+}
+
+func (w *Writer) open() (*os.File, error) {
+	//nolint:forbidigo // core/host would be initialized too late; see program.go
+	return os.OpenFile(w.path, os.O_RDWR|os.O_APPEND|os.O_CREATE, 0o600)
+}
+
+// fitting returns the records that begin within the first room bytes, and at least one.
+func fitting(records []byte, room int64) []byte {
+	if room >= int64(len(records)) {
+		return records
+	}
+
+	start := int(max(room-1, 0))
+
+	return records[:start+bytes.IndexByte(records[start:], '\n')+1]
+}
+
+// lastRecord returns the last record of a file that is due for rotation, and otherwise nothing.
+func lastRecord(file *os.File, size int64) Record {
+	if size < MaxSize {
+		return Record{}
+	}
+
+	end := make([]byte, 2*maxText)
+	if _, err := file.ReadAt(end, size-int64(len(end))); err != nil {
+		return Record{}
+	}
+
+	end = bytes.TrimSuffix(end, []byte("\n"))
+
+	return Parse(end[bytes.LastIndexByte(end, '\n')+1:])
+}
+
+// rotate renames the current file, which readers can then finish, and begins the next one.
+func (w *Writer) rotate(current fs.FileInfo) error {
+	if info, err := os.Stat(w.path); err != nil || !os.SameFile(info, current) {
+		return nil //nolint:nilerr // another Writer has just done it
+	}
+
+	if err := os.Rename(w.path, w.path+OlderSuffix); err != nil { //nolint:forbidigo // as in open
+		return err
+	}
+
+	_, err := w.write(Record{Time: FormatTime(w.now()), Kind: Rotated, Text: []byte(FileID(current))}.Append(nil))
+
+	return err
+}
+
+// endLastLine completes a record that a power cut or an earlier build has left without a newline.
+func (w *Writer) endLastLine() {
+	file, err := w.open()
+	if err != nil {
+		return // write reports it
+	}
+	defer file.Close() //nolint:errcheck // logs are not synced
+
+	info, err := file.Stat()
+	if err != nil || info.Size() == 0 {
+		return
+	}
+
+	last := make([]byte, 1)
+	if _, err := file.ReadAt(last, info.Size()-1); err == nil && last[0] != '\n' {
+		w.pending = append(w.pending, '\n')
+	}
+}
