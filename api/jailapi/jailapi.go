@@ -58,6 +58,8 @@ const (
 	ImportImage = "PUT /images/{name}"
 	// DeleteImage removes an image by name or digest. 409: a jail uses it.
 	DeleteImage = "DELETE /images/{name}"
+	// PruneImages removes the pulled images that no jail uses, and unfinished downloads. The response is Pruned.
+	PruneImages = "POST /images/prune"
 	// GetVolumes lists []Volume, sorted by name. It waits for the host.
 	GetVolumes = "GET /volumes"
 	// GetVolume returns a Volume. It waits for the host.

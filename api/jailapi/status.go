@@ -178,6 +178,12 @@ type Image struct {
 	Jails  []string `json:"jails" yaml:"jails"`                       // the jails that use it
 }
 
+// Pruned is what PruneImages has removed.
+type Pruned struct {
+	Images       []string `json:"images,omitempty" yaml:"images,omitempty"` // by name, or else by digest
+	PartialBytes int64    `json:"partialBytes" yaml:"partialBytes"`         // what unfinished pulls had downloaded
+}
+
 // Progress is the state of an image pull. The last one has Done or Error set.
 type Progress struct {
 	Digest   string `json:"digest" yaml:"digest"`

@@ -1,12 +1,14 @@
 package jail
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"time"
 
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/drift"
 )
 
@@ -45,6 +47,47 @@ func (m *Manager) deleteImage(ctx context.Context, ref string) error {
 		unlock, err = m.admission.lockImage(ref, id)
 		return err
 	})
+}
+
+// PruneImages removes the images that no jail uses and that could be pulled again, and the layers that no
+// image has. It treats the end of ctx like DeleteVolume.
+func (m *Manager) PruneImages(ctx context.Context) (jailapi.Pruned, error) {
+	var pruned jailapi.Pruned
+
+	err := m.tasks.call(ctx, func(ctx context.Context) (err error) {
+		pruned, err = m.pruneImages(ctx)
+		return err
+	})
+	if errors.Is(err, errContinues) {
+		return jailapi.Pruned{}, errors.New("images are still being deleted: see keel get images")
+	}
+	if err != nil {
+		return jailapi.Pruned{}, err
+	}
+
+	return pruned, nil
+}
+
+func (m *Manager) pruneImages(ctx context.Context) (pruned jailapi.Pruned, err error) {
+	entries, err := m.options.Images.Prunable(ctx)
+	if err != nil {
+		return pruned, err
+	}
+
+	for _, e := range entries {
+		err := m.deleteImage(ctx, e.Digest)
+
+		switch {
+		case err == nil:
+			pruned.Images = append(pruned.Images, cmp.Or(e.Name, e.Digest))
+		case !errors.Is(err, driver.ErrBusy) && !errors.Is(err, driver.ErrNotFound):
+			return pruned, err
+		}
+	}
+
+	pruned.PartialBytes, err = m.options.Images.PruneLayers(ctx)
+
+	return pruned, err
 }
 
 // pullPollInterval is how often a jail checks on the pull of its image.

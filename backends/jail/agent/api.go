@@ -99,6 +99,7 @@ func (a *api) local(ctx context.Context) http.Handler {
 	mux.HandleFunc(jailapi.DeleteVolume, a.handle(a.removeVolume))
 	mux.HandleFunc(jailapi.Shutdown, a.handle(a.shutdown))
 	mux.HandleFunc(jailapi.DeleteImage, a.handle(a.removeImage))
+	mux.HandleFunc(jailapi.PruneImages, a.handle(a.pruneImages))
 	mux.HandleFunc(jailapi.PullImage, a.pullImage)
 	mux.HandleFunc(jailapi.ImportImage, a.importImage)
 	mux.HandleFunc(jailapi.GetLogs, func(w http.ResponseWriter, r *http.Request) { a.logs(ctx, w, r) })

@@ -24,6 +24,11 @@ func (a *api) removeImage(ctx context.Context, r request) (int, any, error) {
 	return http.StatusOK, struct{}{}, unlessBusy(ctx, a.manager.DeleteImage(ctx, r.name))
 }
 
+func (a *api) pruneImages(ctx context.Context, _ request) (int, any, error) {
+	pruned, err := a.manager.PruneImages(ctx)
+	return http.StatusOK, pruned, unlessBusy(ctx, err)
+}
+
 // beginTransfer validates the image's name, and lifts the server's deadlines.
 func beginTransfer(w http.ResponseWriter, r *http.Request) (ref string, err error) {
 	ref = r.PathValue("name")

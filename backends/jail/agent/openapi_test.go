@@ -46,6 +46,7 @@ var bodies = map[string]struct {
 	jailapi.GetImages:    {nil, map[string]any{"200": []jailapi.Image{}}},
 	jailapi.PullImage:    {nil, map[string]any{"200": jailapi.Progress{}}},
 	jailapi.ImportImage:  {nil, map[string]any{"200": nil}},
+	jailapi.PruneImages:  {nil, map[string]any{"200": jailapi.Pruned{}}},
 	jailapi.DeleteImage:  {nil, map[string]any{"200": nil}},
 	jailapi.GetVolumes:   {nil, map[string]any{"200": []jailapi.Volume{}}},
 	jailapi.GetVolume:    {nil, map[string]any{"200": jailapi.Volume{}}},

@@ -28,11 +28,11 @@ func imageCommands() []plugin.Command {
 	}, {
 		Name:     "image import",
 		Args:     "NAME FILE|-",
-		Summary:  "import an OCI archive or a root file system",
+		Summary:  "import a saved image or a root file system",
 		Settings: kindSettings,
 		Long: `Import a tar archive, which may be compressed. With a NAME below base/ it must
-contain a root file system. With any other NAME it must be an OCI archive.
-FILE can be - for standard input.`,
+contain a root file system. With any other NAME it must be an OCI or Docker
+archive, as from podman save or docker save. FILE can be - for standard input.`,
 		Example: "  keel image import base/15.0-RELEASE base.txz\n  keel image import localhost/app:1 app.tar",
 		Run:     importImage,
 	}, {
@@ -54,7 +54,37 @@ FILE can be - for standard input.`,
 			_, err := s.call(ctx, jailapi.DeleteImage, ref, nil)
 			return drift.Result{Target: "image/" + ref, Changed: err == nil, Err: err}
 		}),
+	}, {
+		Name:     "image prune",
+		Summary:  "remove unused images and unfinished downloads",
+		Settings: kindSettings,
+		Long: `Remove the pulled images that no jail uses, their cached layers, and what
+interrupted pulls have downloaded. An imported image stays while it has a name,
+because it could not be pulled again.`,
+		Example: "  keel image prune",
+		Run:     pruneImages,
 	}}
+}
+
+func pruneImages(ctx context.Context, env plugin.Env, s any) error {
+	pruned, err := fetch[jailapi.Pruned](ctx, s.(*Settings), jailapi.PruneImages, "", nil)
+	if err != nil {
+		return err
+	}
+
+	results := report.Results{Out: env.Out, Deleting: true}
+	for _, name := range pruned.Images {
+		results.Add(drift.Result{Target: "image/" + name, Changed: true})
+	}
+
+	switch {
+	case pruned.PartialBytes > 0:
+		_, err = fmt.Fprintf(env.Out, "deleted %.1f MiB of unfinished downloads\n", float64(pruned.PartialBytes)/(1<<20))
+	case len(pruned.Images) == 0:
+		_, err = fmt.Fprintln(env.Out, "nothing to delete")
+	}
+
+	return err
 }
 
 func getImages(ctx context.Context, env plugin.Env, name string) (plugin.Listing, error) {

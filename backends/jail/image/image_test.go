@@ -74,12 +74,13 @@ type fixture struct {
 	datasets *directories
 	server   *httptest.Server
 	ref      string
+	dir      string                           // of the store
 	blob     atomic.Pointer[http.HandlerFunc] // replaces the download of the layer
 }
 
 func newFixture(t *testing.T) *fixture {
 	t.Setenv("DOCKER_CONFIG", t.TempDir())
-	f := &fixture{T: t, datasets: &directories{t: t, free: 1 << 40}}
+	f := &fixture{T: t, dir: t.TempDir(), datasets: &directories{t: t, free: 1 << 40}}
 	handler := registry.New(registry.Logger(log.New(io.Discard, "", 0)))
 	f.server = httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if h := f.blob.Load(); h != nil && strings.HasSuffix(r.URL.Path, fmt.Sprintf("%x", sha256.Sum256(archive(file("a", 9))))) {
@@ -93,7 +94,7 @@ func newFixture(t *testing.T) *fixture {
 	ca := t.TempDir() + "/ca.pem"
 	f.must(os.WriteFile(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: f.server.Certificate().Raw}), 0o600))
 	var err error
-	f.store, err = image.Open(image.Options{Driver: driver.Driver{OS: "linux", Datasets: f.datasets}, Parent: "p", Dir: t.TempDir(), CAFile: ca, MaxSize: 1 << 20, Timeout: 5 * time.Second})
+	f.store, err = image.Open(image.Options{Driver: driver.Driver{OS: "linux", Datasets: f.datasets}, Parent: "p", Dir: f.dir, CAFile: ca, MaxSize: 1 << 20, Timeout: 5 * time.Second})
 	f.must(err)
 	t.Cleanup(func() { f.must(f.store.Close()) })
 	return f
@@ -250,10 +251,10 @@ func TestImport(t *testing.T) {
 		want string
 	}{
 		{"localhost/app:1", pack(), "does not match its digest"},
-		{"localhost/app:1", root, "not an OCI image"},
-		{"localhost/app:1", archive(link(tar.TypeSymlink, "index.json", dir+"/index.json"), link(tar.TypeSymlink, "blobs", dir+"/blobs")), "not an OCI image"},
+		{"localhost/app:1", root, "not a saved image"},
+		{"localhost/app:1", archive(link(tar.TypeSymlink, "index.json", dir+"/index.json"), link(tar.TypeSymlink, "blobs", dir+"/blobs")), "not a saved image"},
 		{"localhost/app:1", oci, "<nil>"},
-		{"base/app", oci, "is an OCI image"},
+		{"base/app", oci, "is a saved image"},
 		{"base/app", nil, "is empty"},
 		{"base/app", gzipped(root)[:len(gzipped(root))-4], "import image"},
 		{"base/app", gzipped(root), "<nil>"},

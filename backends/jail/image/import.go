@@ -17,7 +17,7 @@ import (
 )
 
 // Import unpacks an archive: a root file system for a name below base/, and an OCI image
-// layout for any other name. The archive may be compressed with gzip, bzip2, xz or zstd.
+// layout or a Docker archive for any other name. It may be compressed with gzip, bzip2, xz or zstd.
 func (s *Store) Import(ctx context.Context, ref string, r io.Reader) error {
 	unpack := s.importLayout
 	if apijail.IsBaseImage(ref) {
@@ -45,8 +45,8 @@ func (s *Store) importRoot(ctx context.Context, ref string, r io.Reader) error {
 			return err
 		}
 
-		if _, err := os.Lstat(u.dir + "/oci-layout"); err == nil {
-			return errors.New("the archive is an OCI image: import it under a reference such as localhost/app:1")
+		if _, err := readDockerManifest(u.dir); err == nil || isLayout(u.dir) {
+			return errors.New("the archive is a saved image: import it under a reference such as localhost/app:1")
 		}
 
 		entries, err := os.ReadDir(u.dir)
@@ -59,6 +59,12 @@ func (s *Store) importRoot(ctx context.Context, ref string, r io.Reader) error {
 
 		return nil
 	})
+}
+
+func isLayout(dir string) bool {
+	_, err := os.Lstat(dir + "/oci-layout")
+
+	return err == nil
 }
 
 func (s *Store) importLayout(ctx context.Context, ref string, r io.Reader) error {
@@ -82,9 +88,20 @@ func (s *Store) importLayout(ctx context.Context, ref string, r io.Reader) error
 		return err
 	}
 
+	if !isLayout(dir) {
+		err = convertDockerArchive(dir)
+	}
+	if errors.Is(err, errNoDockerArchive) {
+		return errors.New("the archive is not a saved image, as from podman save or docker save: " +
+			"if it is a root file system, import it under a name such as base/app")
+	}
+	if err != nil {
+		return err
+	}
+
 	index, err := layout.ImageIndexFromPath(dir)
 	if err != nil {
-		return errors.New("the archive is not an OCI image layout: import a root file system under a name such as base/app")
+		return err
 	}
 
 	content, err := s.selectImage(index, 2)

@@ -260,6 +260,18 @@ func (s *Store) download(ctx context.Context, ref string, img *Image, p *pull) e
 			return err
 		}
 
+		manifest, err := content.Manifest()
+		if err != nil {
+			return err
+		}
+
+		if err := s.layers.claim(img, manifest.Layers); err != nil {
+			return err
+		}
+
+		u.cache = s.layers
+		u.leaveFree(s.layers.missing(manifest.Layers))
+
 		return u.image(ctx, content, func(n int, total int64) {
 			watchdog.Reset(s.o.Timeout)
 			p.complete.Add(int64(n))

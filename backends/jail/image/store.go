@@ -45,13 +45,17 @@ type Image struct {
 
 // ID returns the name of the image's dataset, relative to Keel's parent dataset. The ID of
 // a base image is its name.
-func (i *Image) ID() string { return "oci/" + strings.TrimPrefix(i.Digest, "sha256:") }
+func (i *Image) ID() string { return idPrefix + i.hex() }
+
+const idPrefix = "oci/"
+
+func (i *Image) hex() string { return strings.TrimPrefix(i.Digest, "sha256:") }
 
 // Options configure a Store.
 type Options struct {
 	Driver   driver.Driver
 	Parent   string        // Keel's parent dataset, such as "zroot/keel"
-	Dir      string        // a private directory for the name index and temporary files
+	Dir      string        // a private directory for the name index, the layers and temporary files
 	CAFile   string        // PEM certificates to trust in addition to the system's
 	Insecure []string      // registries that may use plain HTTP, besides loopback
 	MaxSize  int64         // of an unpacked image, in bytes
@@ -63,6 +67,7 @@ type Store struct {
 	o         Options
 	files     *host.Tree
 	transport http.RoundTripper
+	layers    *layerCache
 	slots     chan struct{} // limits concurrent pulls
 	running   sync.WaitGroup
 
@@ -106,6 +111,11 @@ func Open(o Options) (*Store, error) {
 		return nil, err
 	}
 
+	layers, err := openLayerCache(o.Dir + "/layers")
+	if err != nil {
+		return nil, err
+	}
+
 	files, err := host.OpenTree(o.Dir)
 	if err != nil {
 		return nil, err
@@ -114,7 +124,8 @@ func Open(o Options) (*Store, error) {
 	return &Store{
 		o:         o,
 		files:     files,
-		transport: transport,
+		transport: resumingTransport{next: transport, cache: layers},
+		layers:    layers,
 		slots:     make(chan struct{}, 2),
 		names:     stored.Names,
 		pulls:     map[string]*pull{},
@@ -249,7 +260,7 @@ func (s *Store) List(ctx context.Context) ([]Entry, error) {
 			list = append(list, Entry{ID: id, Name: id})
 		}
 
-		hex, ok := strings.CutPrefix(id, "oci/")
+		hex, ok := strings.CutPrefix(id, idPrefix)
 		if !ok {
 			continue
 		}
@@ -316,7 +327,7 @@ func (s *Store) Remove(ctx context.Context, ref string, check func(id string) er
 	}
 
 	if !slices.ContainsFunc(list, func(e Entry) bool { return e.ID == id && !selected(e) }) {
-		if err := s.o.Driver.Datasets.Destroy(ctx, s.dataset(id)); err != nil {
+		if err := s.destroy(ctx, id); err != nil {
 			return err
 		}
 	}

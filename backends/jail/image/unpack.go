@@ -31,6 +31,8 @@ type unpacker struct {
 	dir      string
 	budget   int64 // remaining bytes
 	tooLarge error
+	free     int64       // on the disk, at the beginning
+	cache    *layerCache // nil for an image that is not downloaded
 	// plainOnly drops everything but regular files and directories.
 	plainOnly bool
 }
@@ -41,14 +43,20 @@ func (s *Store) newUnpacker(ctx context.Context, dir string) (*unpacker, error) 
 		"the image unpacks to more than %d MiB: raise the agent's --max-image-size if that is expected",
 		s.o.MaxSize>>20)
 
-	free, err := s.o.Driver.Datasets.Free(ctx)
-	if free-reserve < u.budget {
-		u.budget = free - reserve
-		u.tooLarge = fmt.Errorf("%w: %d MiB are free, and %d MiB must stay free: remove unused images or volumes",
-			driver.ErrNoSpace, free>>20, reserve>>20)
-	}
+	var err error
+	u.free, err = s.o.Driver.Datasets.Free(ctx)
+	u.leaveFree(0)
 
 	return u, err
+}
+
+// leaveFree lowers the budget, so that the reserve is left after these bytes were written elsewhere.
+func (u *unpacker) leaveFree(bytes int64) {
+	if available := u.free - reserve - bytes; available < u.budget {
+		u.budget = available
+		u.tooLarge = fmt.Errorf("%w: %d MiB are free, and %d MiB must stay free: run keel image prune, or remove volumes",
+			driver.ErrNoSpace, u.free>>20, reserve>>20)
+	}
 }
 
 // create creates the dataset of an image, unless it exists.
@@ -85,7 +93,7 @@ func (u *unpacker) image(ctx context.Context, img v1.Image, progress func(n int,
 		return len(p), ctx.Err()
 	})
 	for _, l := range manifest.Layers {
-		if err := u.layer(img, l, count); err != nil {
+		if err := u.layer(ctx, img, l, count); err != nil {
 			return fmt.Errorf("%w (layer %s)", err, l.Digest)
 		}
 	}
@@ -93,7 +101,7 @@ func (u *unpacker) image(ctx context.Context, img v1.Image, progress func(n int,
 	return nil
 }
 
-func (u *unpacker) layer(img v1.Image, desc v1.Descriptor, count io.Writer) error {
+func (u *unpacker) layer(ctx context.Context, img v1.Image, desc v1.Descriptor, count io.Writer) error {
 	if desc.Size > u.budget {
 		return u.tooLarge
 	}
@@ -103,15 +111,32 @@ func (u *unpacker) layer(img v1.Image, desc v1.Descriptor, count io.Writer) erro
 		return err
 	}
 
-	blob, err := layer.Compressed()
+	unpack := func(blob io.Reader) error { return u.blob(blob, desc, count) }
+
+	if u.cache == nil {
+		blob, err := layer.Compressed()
+		if err != nil {
+			return err
+		}
+		defer blob.Close() //nolint:errcheck // read-only
+
+		return unpack(blob)
+	}
+
+	// Waiting for another pull of this layer is no stall: that pull has its own timeout.
+	unlock, err := u.cache.lock(ctx, desc.Digest, func() { _, _ = count.Write(nil) })
 	if err != nil {
 		return err
 	}
-	defer blob.Close() //nolint:errcheck // read-only
+	defer unlock()
 
+	return u.cache.use(ctx, desc, layer.Compressed, unpack)
+}
+
+// blob extracts the content of a layer, and verifies its digest.
+func (u *unpacker) blob(content io.Reader, desc v1.Descriptor, count io.Writer) error {
 	sum := sha256.New()
-	err = u.archive(io.TeeReader(io.LimitReader(blob, desc.Size), io.MultiWriter(sum, count)))
-	if err != nil {
+	if err := u.archive(io.TeeReader(io.LimitReader(content, desc.Size), io.MultiWriter(sum, count))); err != nil {
 		return err
 	}
 

@@ -58,16 +58,21 @@ func (r *logReader) openBoth() error {
 		}
 
 		current, err := r.open(r.path)
-		if current == nil {
+		if err != nil {
 			return err
 		}
 
-		if r.idOf(older) == before {
+		rotated := r.idOf(older) != before
+
+		switch {
+		case current != nil && rotated:
+			_ = current.file.Close() // read-only
+		case current != nil:
 			r.add(current)
 			return nil
+		case !rotated:
+			return nil
 		}
-
-		_ = current.file.Close() // read-only
 	}
 }
 
