@@ -145,14 +145,24 @@ func testImages(node, peer host) {
 	node.fails("keel image rm "+registry+"/library/nginx:1.27", "in use.*nginx")
 	node.fails("sed s/1.27/0.0/ /usr/share/keel/examples/jails/nginx.yaml | keel apply -f - --recreate", "MANIFEST_UNKNOWN")
 
+	const stall = "nft 'add table stall; add chain stall out { type filter hook output priority 0; }; " +
+		"add rule stall out tcp sport 5000 quota over 4 mbytes drop'"
+
+	// Both tags have the same layer, which is far larger than that.
+	peer.sh(stall)
+	node.prints("keel image pull "+image+" >/dev/null 2>&1; keel image prune; keel image prune",
+		`(?s)deleted +image/\S+/postgres:15.8.*\nnothing to delete$`)
+	node.sh("keel image pull " + registry + "/library/busybox:1; rm /var/db/keel/images/layers/*")
+
 	// Stall the download halfway, and kill the agent.
-	peer.sh("nft 'add table stall; add chain stall out { type filter hook output priority 0; }; add rule stall out tcp sport 5000 quota over 4 mbytes drop'")
+	peer.sh("nft delete table stall; " + stall)
 	node.fails("sed s/15.7/15.8/ /usr/share/keel/examples/jails/postgres.yaml | keel apply -f - --recreate --timeout 3s", "pulling .* MiB")
 	node.eventually("ls /var/db/keel/data/.tmp/*/fs/*")
 	node.sh(node.declare("meanwhile", "sleep 1d") + "; keel apply -f /usr/share/keel/examples/jails/postgres.yaml")
 	node.sh("systemctl kill --kill-whom main -s KILL keel-jail-agent; systemctl restart keel-jail-agent")
 	peer.sh("nft delete table stall")
 	node.prints("ls /var/db/keel/data/.tmp; keel image list | grep -c sha256", "^3$")
+	node.sh("find /var/db/keel/images/layers -size +1M | grep .")
 
 	node.sh("mount -t tmpfs -o size=1m full /var/db/keel/data/.tmp")
 	node.fails("keel image pull "+image, "no space left")
@@ -177,9 +187,12 @@ declare() {
 declare hog 'exec dd if=/dev/zero of=/dev/null bs=100M'
 declare bomb '(for i in $(seq 99); do sleep 1d & done); while :; do :; done'
 keel apply -f hog.yaml --wait | tee /dev/stderr | grep OOMKilled
+declare limits 'cd /sys/fs/cgroup; cat memory.max cpu.max'
+keel apply -f limits.yaml --wait
+test "$(keel logs limits | xargs)" = '33554432 50000 100000'
 keel apply -f bomb.yaml
 until grep "can't fork" /var/db/keel/run/keel-bomb/output && grep 'nr_throttled [1-9]' /sys/fs/cgroup/keel-jails/keel-bomb/cpu.stat; do sleep 1; done
-keel delete jail/bomb jail/hog --wait
+keel delete jail/bomb jail/hog jail/limits --wait
 test ! -e /sys/fs/cgroup/keel-jails
 `)
 }

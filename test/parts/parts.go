@@ -91,7 +91,7 @@ func find(name string) error {
 			return fmt.Errorf("run the tests where the kernel has FUSE, and a container has the device")
 		}
 	case "debian-root", "packages-root", "services-root", "guest-root", "jails-root", "node-root", "cloud-root",
-		"zfs-fuse", "prometheus":
+		"podman-root", "zfs-fuse", "prometheus":
 		if _, err := os.Stat(filepath.Join(Dir(name), ".complete")); err != nil {
 			return fmt.Errorf("build it once with `make parts` as root")
 		}
