@@ -1,6 +1,7 @@
 package jails
 
 import (
+	"strings"
 	"testing"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
@@ -171,8 +172,14 @@ func testPermissions(node host) {
 		node.fails(node.declare("app", "true", field), want)
 	}
 
-	node.sh(node.declare("app", "exec sleep 1d", "devices: [{hostPath: /dev/net/tun}]", "securityContext: {capabilities: {add: [NET_ADMIN]}}"))
-	node.prints("keel exec app -- sh -c 'tunctl -t tap7 >/dev/null && ls /sys/class/net'", "tap7")
+	example := node.read("docs/examples/jails/tunnel.yaml")
+	if !strings.Contains(node.read("docs/guides/jail-permissions.md"), example) {
+		node.Error("the guide does not show the example")
+	}
+
+	node.write("/root/tunnel.yaml", example)
+	node.sh("keel apply -f tunnel.yaml")
+	node.eventually("keel exec tunnel -- ls /sys/class/net/tap0")
 }
 
 func testChangedLimits(node host) {
