@@ -47,6 +47,11 @@ type directories struct {
 
 func (d *directories) Free(context.Context) (int64, error) { return d.free, nil }
 
+func (d *directories) Path(name string) string {
+	path, _ := d.paths.Load(name)
+	return fmt.Sprint(path)
+}
+
 func (d *directories) List(context.Context) (map[string]driver.Dataset, error) {
 	list := map[string]driver.Dataset{}
 	for name := range d.paths.Range {

@@ -1,9 +1,11 @@
 package image
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
+	"maps"
 	"os"
 	"slices"
 	"strings"
@@ -69,6 +71,24 @@ func (c *layerCache) claim(img *Image, layers []v1.Descriptor) error {
 	}
 
 	return nil
+}
+
+// relatives returns the IDs of the other images that have some of these layers, first those with most bytes in
+// common.
+func (c *layerCache) relatives(img *Image, layers []v1.Descriptor) []string {
+	entries, _ := os.ReadDir(c.dir) // then there are none
+	common := map[string]int64{}
+
+	for _, entry := range entries {
+		layer, image, isClaim := strings.Cut(entry.Name(), "+")
+
+		i := slices.IndexFunc(layers, func(d v1.Descriptor) bool { return d.Digest.Hex == layer })
+		if isClaim && i >= 0 && image != img.hex() {
+			common[idPrefix+image] += layers[i].Size
+		}
+	}
+
+	return slices.SortedFunc(maps.Keys(common), func(a, b string) int { return cmp.Compare(common[b], common[a]) })
 }
 
 // release withdraws the claims of the images that gone selects by their ID, and removes the layers that have no

@@ -272,15 +272,33 @@ func (s *Store) download(ctx context.Context, ref string, img *Image, p *pull) e
 		u.cache = s.layers
 		u.leaveFree(s.layers.missing(manifest.Layers))
 
-		return u.image(ctx, content, func(n int, total int64) {
+		err = u.image(ctx, content, func(n int, total int64) {
 			watchdog.Reset(s.o.Timeout)
 			p.complete.Add(int64(n))
 			p.total.Store(total)
 		})
+		if err != nil {
+			return err
+		}
+
+		watchdog.Stop()
+		s.shareWithRelative(ctx, u.dir, s.layers.relatives(img, manifest.Layers))
+
+		return nil
 	})
 	if err != nil {
 		return err
 	}
 
 	return s.tag(ctx, ref, img)
+}
+
+// shareWithRelative shares the files of a new image with the first of its relatives that is complete.
+func (s *Store) shareWithRelative(ctx context.Context, dir string, relatives []string) {
+	for _, id := range relatives {
+		if exists, _ := s.exists(ctx, id); exists { // sharing only saves space
+			shareFiles(ctx, dir, s.o.Driver.Datasets.Path(s.dataset(id)))
+			return
+		}
+	}
 }
