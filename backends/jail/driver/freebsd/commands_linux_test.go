@@ -111,3 +111,20 @@ func TestDriver_commands(t *testing.T) {
 		t.Errorf("run go test ./backends/jail/driver/freebsd -update (-file +made):\n%s", diff)
 	}
 }
+
+func TestAttach_passesOnALowMTU(t *testing.T) {
+	h := newFakeHost(t)
+	h.mtu = 1460
+
+	l := &listed{fakeHost: h, known: map[string]bool{}}
+	o := h.options()
+	o.Run = l
+
+	if err := up(t.Context(), New(o), []string{"/bin/sleep", "1000"}); err != nil {
+		t.Fatal(err)
+	}
+
+	if want := "/sbin/route -j keel-web add default 10.0.60.1 -mtu 1460"; !l.known[want] {
+		t.Errorf("%s is missing in\n%s", want, strings.Join(l.lines, "\n"))
+	}
+}

@@ -1,6 +1,7 @@
 package freebsd
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -27,6 +28,7 @@ type fakeHost struct {
 	root    string // its file system
 	own     string // files of the fake itself
 	noRACCT bool
+	mtu     int // of its default route; 0: 1500
 	runs    *supervisor.Supervisor
 
 	mu       sync.Mutex
@@ -134,6 +136,17 @@ func (h *fakeHost) killAll(t testing.TB) {
 	}
 }
 
+const defaultRoute = `   route to: 0.0.0.0
+destination: 0.0.0.0
+       mask: 0.0.0.0
+    gateway: 198.51.100.65
+        fib: 0
+  interface: vtnet0
+      flags: <UP,GATEWAY,DONE,STATIC>
+ recvpipe  sendpipe  ssthresh  rtt,msec    mtu        weight    expire
+       0         0         0         0      %d         1         0
+`
+
 // A response is the result of a command.
 type response struct {
 	out, err string
@@ -183,6 +196,9 @@ func (h *fakeHost) response(argv []string) response {
 	case ifconfigPath, routePath:
 		if args[0] == "-j" {
 			return h.inJail(append([]string{args[1], argv[0]}, args[2:]...)...)
+		}
+		if slices.Equal(args, []string{"-n", "get", "default"}) {
+			return response{out: fmt.Sprintf(defaultRoute, cmp.Or(h.mtu, 1500))}
 		}
 		return h.ifconfig("", args...)
 	case arpPath:

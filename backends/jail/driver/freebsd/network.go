@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"maps"
 	"net/netip"
+	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/tlspu/keel/backends/jail/driver"
@@ -418,7 +420,7 @@ func (n network) connect(ctx context.Context, l driver.Link, member, outside boo
 		[]string{ifconfigPath, "-j", l.Jail, "lo0", "inet", "127.0.0.1/8", "up"},
 		[]string{ifconfigPath, "-j", l.Jail, inner, "inet", address + "/32", "up"},
 		[]string{routePath, "-j", l.Jail, "add", "-host", gateway, "-iface", inner},
-		[]string{routePath, "-j", l.Jail, "add", "default", gateway},
+		append([]string{routePath, "-j", l.Jail, "add", "default", gateway}, n.mtuOptions(ctx)...),
 		[]string{ifconfigPath, outer, "description", description.String()},
 	)
 
@@ -429,6 +431,38 @@ func (n network) connect(ctx context.Context, l driver.Link, member, outside boo
 	}
 
 	return nil
+}
+
+// mtuOptions returns the options that give a route the MTU of the host's default route, if that is known to be
+// lower than Ethernet's. The interfaces keep theirs, because all members of a bridge must have the same.
+func (n network) mtuOptions(ctx context.Context) []string {
+	const ethernet = 1500
+
+	out, _ := n.query(ctx, routePath, "-n", "get", "default") // a host need not have one
+	if mtu := parseRouteMTU(out); mtu > 0 && mtu < ethernet {
+		return []string{"-mtu", strconv.Itoa(mtu)}
+	}
+
+	return nil
+}
+
+// parseRouteMTU returns the column mtu of the table that ends the output of route get, or 0.
+func parseRouteMTU(out string) int {
+	lines := strings.Split(strings.TrimSpace(out), "\n")
+	if len(lines) < 2 {
+		return 0
+	}
+
+	column := slices.Index(strings.Fields(lines[len(lines)-2]), "mtu")
+	values := strings.Fields(lines[len(lines)-1])
+
+	if column < 0 || column >= len(values) {
+		return 0
+	}
+
+	mtu, _ := strconv.Atoi(strings.TrimSuffix(values[column], "L")) // L means locked
+
+	return mtu
 }
 
 // noRoute is the error of route(8) for a route that is not in the table.
