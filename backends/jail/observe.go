@@ -42,6 +42,7 @@ const (
 //	quota                            of the root file system
 //	root                             the path of the jail on the host: the jail exists
 //	volumes.NAME.size, .mounted
+//	outdatedMount.NAME               the volume was replaced after it was mounted
 //	network.link, .bridge, .address, .gateway, .macs, .state; .conflict prevents attaching
 //	ports, firewall                  published ports, and whether Keel's rules are intact
 //	resources.cpu, .memory, .pids    active limits; skipped if the host has none
@@ -160,10 +161,18 @@ func (t *target) observeRoot(s *sides, l *listing) {
 		s.field(t.quota(size, have.Quota), have.Quota, "quota")
 	}
 
-	_, hasJail := l.jails.value[HostName(t.name())]
-	if (t.tearsDown() || !hasJail) && t.hasOtherMounts(l.mounts.value) {
+	if t.tearsDown() && t.hasOtherMounts(l.mounts.value) {
 		s.only(true, "mounts")
 	}
+}
+
+// isOutdated reports whether a volume is mounted from what its path led to earlier.
+func (t *target) isOutdated(mounts map[string]string, v apijail.Volume) bool {
+	place, err := t.Driver.Mounts.Place(t.rootPath(), v.MountPath)
+	source, inUse := mounts[place]
+	isSymlink := v.HostPath != "" && v.HostPath != t.volumePath(v)
+
+	return err == nil && inUse && (source == driver.Replaced || isSymlink)
 }
 
 // hasOtherMounts reports whether anything but /dev, /proc and the volumes is mounted below the root.
@@ -205,6 +214,10 @@ func (t *target) observeVolumes(s *sides, l *listing) {
 		}
 
 		s.field(!t.tearsDown(), mounted, "volumes", v.Name, "mounted")
+
+		if mounted == false && !t.tearsDown() && t.isOutdated(l.mounts.value, v) {
+			s.only(true, "outdatedMount", v.Name)
+		}
 	}
 }
 

@@ -21,7 +21,7 @@ const up = "jail"
 // undoes all others, but volumes stay.
 func (p *plan) provision() {
 	// The mount of a directory that was replaced, as by a restore, would be in the way of the new one.
-	if p.observed("mounts") != nil && p.lacksMount() {
+	if slices.ContainsFunc(p.spec.Volumes, p.isOutdated) {
 		p.advance(up, "unmount everything below "+p.t.rootPath(), p.unmountOthers)
 		return // the next round provisions it
 	}
@@ -39,11 +39,7 @@ func (p *plan) provision() {
 	p.bringUp(true)
 }
 
-func (p *plan) lacksMount() bool {
-	return slices.ContainsFunc(p.spec.Volumes, func(v apijail.Volume) bool {
-		return p.drifts("volumes", v.Name, "mounted")
-	})
-}
+func (p *plan) isOutdated(v apijail.Volume) bool { return p.observed("outdatedMount", v.Name) != nil }
 
 func (p *plan) cloneRoot() {
 	datasets := p.t.Driver.Datasets
@@ -325,11 +321,11 @@ func (p *plan) repair() {
 	for _, v := range p.spec.Volumes {
 		at := []string{"volumes", v.Name}
 		switch {
-		case p.drifts(append(at, "mounted")...) && v.HostPath != "" && v.ReadOnly:
+		case p.isOutdated(v) && v.HostPath != "":
 			p.steps = append(p.steps, drift.Step{
 				Text:   fmt.Sprintf("mount %s at %s", v.HostPath, v.MountPath),
 				Writes: writes(at...),
-				Note:   fmt.Sprintf("it was replaced or unmounted on the host: %s sees it after a restart", p.host),
+				Note:   fmt.Sprintf("it was replaced on the host: %s sees that after a restart", p.host),
 			})
 		case p.drifts(append(at, "mounted")...):
 			p.steps = append(p.steps, drift.Step{

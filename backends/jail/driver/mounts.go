@@ -5,8 +5,13 @@ import (
 	"strings"
 )
 
-// Tmpfs is the Source of every mount of that type.
-const Tmpfs = "tmpfs"
+// Sources of a Mounted that are no path.
+const (
+	// Tmpfs is that of every mount of that type.
+	Tmpfs = "tmpfs"
+	// Replaced is that of a volume whose path now leads to another file or directory, or to none.
+	Replaced = "a replaced file or directory"
+)
 
 // CheckMount reports whether source is mounted at target, or why it cannot be. The processes of
 // other jails could change a path in a volume that they share.

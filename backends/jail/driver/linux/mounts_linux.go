@@ -33,8 +33,13 @@ func (m mounts) List(context.Context) (list []driver.Mounted, err error) {
 	for _, info := range all {
 		one := driver.Mounted{Source: info.Source, Target: info.Mountpoint}
 		source, err := os.Readlink(m.sourceLink(one.Target))
-		if err == nil && sameFile(source, one.Target) {
+
+		switch {
+		case err != nil:
+		case sameFile(source, one.Target):
 			one.Source = source
+		default:
+			one.Source = driver.Replaced
 		}
 
 		list = append(list, one)
