@@ -272,7 +272,10 @@ func (c *validator) sysctls(list document.Path, declared []Sysctl) {
 		c.require(matches(sysctlPattern, sysctl.Name), at.Key("name"), sysctl.Name,
 			"must be a network setting, such as net.ipv4.ip_forward: others would change the host")
 
-		repeated := slices.ContainsFunc(declared[:i], func(other Sysctl) bool { return other.Name == sysctl.Name })
+		repeated := slices.ContainsFunc(declared[:i], func(other Sysctl) bool {
+			return other.Name == sysctl.Name
+		})
+
 		c.require(!repeated, at.Key("name"), sysctl.Name, "is declared twice")
 
 		c.require(matches(`[ -~]{1,1000}`, sysctl.Value), at.Key("value"), sysctl.Value, "must be one line of text")

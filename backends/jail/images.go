@@ -99,6 +99,7 @@ func (p *plan) obtainImage(r *Record) {
 	ref := r.Spec.Spec.Image
 	if r.Image == nil {
 		t.run.noBaseImage = true
+
 		p.refuse(
 			"create jail "+p.host,
 			fmt.Sprintf("there is no image %s: %s", ref, t.Driver.NewImage(ref, imageDataset(t.Pool, ref))),

@@ -283,7 +283,8 @@ func (t *target) observeNetwork(s *sides, l *listing) {
 	s.field(want.Gateway.String(), have.gateway, "network", "gateway")
 	s.field(macsText(want), have.macs, "network", "macs")
 
-	switch link := l.network.value.Links[want.Name]; {
+	link := l.network.value.Links[want.Name]
+	switch {
 	case link.Unknown != "":
 		s.field("connected", drift.UnknownFrom(errors.New(link.Unknown)), "network", "state")
 	case link.Fault != "":

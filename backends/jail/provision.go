@@ -39,7 +39,9 @@ func (p *plan) provision() {
 	p.bringUp(true)
 }
 
-func (p *plan) isOutdated(v apijail.Volume) bool { return p.observed("outdatedMount", v.Name) != nil }
+func (p *plan) isOutdated(v apijail.Volume) bool {
+	return p.observed("outdatedMount", v.Name) != nil
+}
 
 func (p *plan) cloneRoot() {
 	datasets := p.t.Driver.Datasets

@@ -199,6 +199,7 @@ func (t *target) seedVolume(ctx context.Context, v apijail.Volume) error {
 	overlaps := slices.ContainsFunc(imageVolumes(t.rec, *t.rec.Next), func(dir string) bool {
 		return within(dir, v.MountPath) || within(v.MountPath, dir)
 	})
+
 	if !overlaps {
 		return nil
 	}

@@ -338,6 +338,20 @@ components:
                 - digest
                 - total
             type: object
+        Pruned:
+            description: Pruned is what PruneImages has removed.
+            properties:
+                images:
+                    description: by name, or else by digest
+                    items:
+                        type: string
+                    type: array
+                partialBytes:
+                    description: what unfinished pulls had downloaded
+                    type: integer
+            required:
+                - partialBytes
+            type: object
         Record:
             description: A Record is what the agent has stored of a jail. Spec is nil if the record is unreadable.
             properties:
@@ -506,6 +520,29 @@ paths:
                                 $ref: '#/components/schemas/Error'
                     description: An error
             summary: PullImage pulls an image
+    /images/prune:
+        post:
+            description: PruneImages removes the pulled images that no jail uses, and unfinished downloads. The response is Pruned.
+            responses:
+                "200":
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Pruned'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Pruned'
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: PruneImages removes the pulled images that no jail uses, and unfinished downloads
     /jails:
         get:
             description: GetJails lists []JailStatus, sorted by name.
@@ -709,7 +746,7 @@ paths:
             summary: ExecJail runs a command in a running jail
     /jails/{name}/logs:
         get:
-            description: GetLogs returns the output of the jail's command as text/plain, the oldest first. With ?follow=true the response continues until the client closes the connection. With ?tail=N it starts with the last N lines.
+            description: GetLogs returns the output of the jail's command as text/plain, the oldest first. With ?follow=true the response continues until the client closes the connection. With ?tail=N it starts with the last N lines. ?since= takes a duration or an RFC 3339 time, and leaves out earlier lines. With ?timestamps=true each line begins with its time.
             parameters:
                 - in: path
                   name: name

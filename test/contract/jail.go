@@ -94,7 +94,10 @@ func JailDriver(t *testing.T, h JailHost) {
 	scenarios = append(scenarios, sandboxScenarios()...)
 
 	if h.Unlimited != nil {
-		scenarios = append(scenarios, jailScenario{"jail: a host without limits reports that", (*jailFixture).unlimited})
+		scenarios = append(scenarios, jailScenario{
+			"jail: a host without limits reports that",
+			(*jailFixture).unlimited,
+		})
 	}
 
 	if h.Traffic != nil {

@@ -79,7 +79,8 @@ func pruneImages(ctx context.Context, env plugin.Env, s any) error {
 
 	switch {
 	case pruned.PartialBytes > 0:
-		_, err = fmt.Fprintf(env.Out, "deleted %.1f MiB of unfinished downloads\n", float64(pruned.PartialBytes)/(1<<20))
+		_, err = fmt.Fprintf(env.Out, "deleted %.1f MiB of unfinished downloads\n",
+			float64(pruned.PartialBytes)/(1<<20))
 	case len(pruned.Images) == 0:
 		_, err = fmt.Fprintln(env.Out, "nothing to delete")
 	}

@@ -91,10 +91,12 @@ func (s *Store) importLayout(ctx context.Context, ref string, r io.Reader) error
 	if !isLayout(dir) {
 		err = convertDockerArchive(dir)
 	}
+
 	if errors.Is(err, errNoDockerArchive) {
 		return errors.New("the archive is not a saved image, as from podman save or docker save: " +
 			"if it is a root file system, import it under a name such as base/app")
 	}
+
 	if err != nil {
 		return err
 	}

@@ -88,7 +88,9 @@ func (c *layerCache) relatives(img *Image, layers []v1.Descriptor) []string {
 		}
 	}
 
-	return slices.SortedFunc(maps.Keys(common), func(a, b string) int { return cmp.Compare(common[b], common[a]) })
+	return slices.SortedFunc(maps.Keys(common), func(a, b string) int {
+		return cmp.Compare(common[b], common[a])
+	})
 }
 
 // release withdraws the claims of the images that gone selects by their ID, and removes the layers that have no

@@ -60,11 +60,12 @@ func (s *Store) PruneLayers(ctx context.Context) (int64, error) {
 
 // destroy removes the dataset of an image, and the layers that only it has.
 func (s *Store) destroy(ctx context.Context, id string) error {
-	if err := s.o.Driver.Datasets.Destroy(ctx, s.dataset(id)); err != nil && !errors.Is(err, driver.ErrNotFound) {
+	err := s.o.Driver.Datasets.Destroy(ctx, s.dataset(id))
+	if err != nil && !errors.Is(err, driver.ErrNotFound) {
 		return err
 	}
 
-	_, err := s.layers.release(func(other string) bool { return other == id })
+	_, err = s.layers.release(func(other string) bool { return other == id })
 
 	return err
 }

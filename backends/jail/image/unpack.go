@@ -136,7 +136,8 @@ func (u *unpacker) layer(ctx context.Context, img v1.Image, desc v1.Descriptor, 
 // blob extracts the content of a layer, and verifies its digest.
 func (u *unpacker) blob(content io.Reader, desc v1.Descriptor, count io.Writer) error {
 	sum := sha256.New()
-	if err := u.archive(io.TeeReader(io.LimitReader(content, desc.Size), io.MultiWriter(sum, count))); err != nil {
+	err := u.archive(io.TeeReader(io.LimitReader(content, desc.Size), io.MultiWriter(sum, count)))
+	if err != nil {
 		return err
 	}
 

@@ -53,6 +53,7 @@ func (r *logReader) openBoth() error {
 
 	for {
 		before := r.idOf(older)
+
 		if err := r.enqueue(older); err != nil {
 			return err
 		}

@@ -91,7 +91,8 @@ func (m mounts) mountFile(ctx context.Context, source, root string, f driver.Fil
 		return err
 	}
 
-	if err := m.inRoot(root, func(tree *host.Tree) error { return makeFileMountPoint(ctx, tree, f.Path) }); err != nil {
+	err := m.inRoot(root, func(tree *host.Tree) error { return makeFileMountPoint(ctx, tree, f.Path) })
+	if err != nil {
 		return err
 	}
 

@@ -29,7 +29,8 @@ func checkSandbox(s driver.Sandbox) error {
 	case len(s.Devices) > 0:
 		return driver.Unsupported("devices", "name a ruleset in spec.parameters.devfs_ruleset instead")
 	case hasSharedMemory:
-		return driver.Unsupported("tmpfs", "remove "+apijail.SharedMemory+": shared memory has no file system on FreeBSD")
+		return driver.Unsupported("tmpfs",
+			"remove "+apijail.SharedMemory+": shared memory has no file system on FreeBSD")
 	}
 
 	return nil

@@ -255,6 +255,7 @@ func (n network) createPair(l driver.Link) (netlink.Link, error) {
 	attrs.Group = linkGroup
 	attrs.NumTxQueues = 1
 	attrs.NumRxQueues = 1
+
 	outer := netlink.NewVeth(attrs)
 	outer.PeerName = "eth0"
 	outer.PeerHardwareAddr = l.MACs[1][:]

@@ -82,6 +82,7 @@ func hostDevices(declared []apijail.Device) ([]specs.LinuxDevice, []specs.LinuxD
 
 		for _, node := range found {
 			nodes = append(nodes, node)
+
 			rules = append(rules, specs.LinuxDeviceCgroup{
 				Allow:  true,
 				Type:   node.Type,
@@ -102,6 +103,7 @@ func findDevices(hostPath, jailPath string) ([]specs.LinuxDevice, error) {
 		node, err := describeDevice(hostPath, jailPath)
 		return []specs.LinuxDevice{node}, err
 	}
+
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("this host has no %s: plug it in, or load its kernel module", hostPath)
 	}
