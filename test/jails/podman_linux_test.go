@@ -37,7 +37,7 @@ type comparison struct {
 	want   string            // matches the output and the exit status, so that two failures do not pass
 }
 
-func shell(script string) []string { return []string{"/bin/sh", "-c", script} }
+func viaShell(script string) []string { return []string{"/bin/sh", "-c", script} }
 
 const accounts = "root:x:0:0::/root:/bin/sh\napp:x:1000:1000::/home/app:/bin/sh\n"
 
@@ -59,28 +59,28 @@ func comparisons() []comparison {
 		{name: "command", config: echo, flags: "--entrypoint basename", args: "/a/b", fields: "command: [basename, /a/b]", want: "^b\n"},
 		{
 			name:   "environment",
-			config: v1.Config{Env: []string{"A=image", "B=x=y z"}, Cmd: shell("env | grep -vE '^(container|TERM)=' | sort; cat /etc/hostname")},
+			config: v1.Config{Env: []string{"A=image", "B=x=y z"}, Cmd: viaShell("env | grep -vE '^(container|TERM)=' | sort; cat /etc/hostname")},
 			flags:  "-e A=spec",
 			fields: "env: [{name: A, value: spec}]",
 			want:   "(?s)^A=spec\nB=x=y z\nHOME=/root\nHOSTNAME=environment\n",
 		},
 		{name: "workdir", config: v1.Config{WorkingDir: "/not/there", Cmd: []string{"pwd"}}, want: "^/not/there\n"},
-		{name: "user", config: v1.Config{User: "app", Cmd: shell(identity + "; echo $HOME")}, files: withAccounts, want: "^1000\n1000\n29\n"},
-		{name: "group", config: v1.Config{User: "app:audio", Cmd: shell(identity)}, files: withAccounts, want: "^1000\n29\n"},
-		{name: "numeric", config: v1.Config{User: "4242:4343", Cmd: shell(identity)}, want: "^4242\n4343\n"},
-		{name: "status", config: v1.Config{Cmd: shell("exit 42")}, want: "^exit 42$"},
-		{name: "signal", config: v1.Config{Cmd: shell("kill -SEGV $$")}, flags: "--init", want: "exit 139$"},
-		{name: "streams", config: v1.Config{Cmd: shell("cat; echo error >&2; test -t 1 || echo no terminal >/dev/stderr")}, want: "^error\nno terminal\n"},
+		{name: "user", config: v1.Config{User: "app", Cmd: viaShell(identity + "; echo $HOME")}, files: withAccounts, want: "^1000\n1000\n29\n"},
+		{name: "group", config: v1.Config{User: "app:audio", Cmd: viaShell(identity)}, files: withAccounts, want: "^1000\n29\n"},
+		{name: "numeric", config: v1.Config{User: "4242:4343", Cmd: viaShell(identity)}, want: "^4242\n4343\n"},
+		{name: "status", config: v1.Config{Cmd: viaShell("exit 42")}, want: "^exit 42$"},
+		{name: "signal", config: v1.Config{Cmd: viaShell("kill -SEGV $$")}, flags: "--init", want: "exit 139$"},
+		{name: "streams", config: v1.Config{Cmd: viaShell("cat; echo error >&2; test -t 1 || echo no terminal >/dev/stderr")}, want: "^error\nno terminal\n"},
 		{
 			name:   "stopsignal",
-			config: v1.Config{StopSignal: "SIGQUIT", Cmd: shell(untilQuit)},
+			config: v1.Config{StopSignal: "SIGQUIT", Cmd: viaShell(untilQuit)},
 			flags:  "--init",
 			stop:   true,
 			want:   "^up\nquit\nexit 5$",
 		},
 		{
 			name:   "ownsignal",
-			config: v1.Config{StopSignal: "SIGQUIT", Cmd: shell(untilQuit)},
+			config: v1.Config{StopSignal: "SIGQUIT", Cmd: viaShell(untilQuit)},
 			flags:  "--stop-signal SIGUSR1",
 			fields: "lifecycle: {stopSignal: SIGUSR1}, init: false",
 			stop:   true,
@@ -92,14 +92,14 @@ func comparisons() []comparison {
 				Volumes:      map[string]struct{}{"/data": {}},
 				ExposedPorts: map[string]struct{}{"80/tcp": {}},
 				Labels:       map[string]string{"a": "b"},
-				Cmd:          shell("echo new >>/data/seed; cat /data/seed"),
+				Cmd:          viaShell("echo new >>/data/seed; cat /data/seed"),
 			},
 			files: map[string]string{"data/seed": "seed\n"},
 			want:  "^seed\nnew\n",
 		},
 		{
 			name:   "limits",
-			config: v1.Config{Cmd: shell(limits)},
+			config: v1.Config{Cmd: viaShell(limits)},
 			flags:  "--memory 64m --cpus 0.5 --pids-limit 100",
 			fields: "resources: {memory: 64M, cpu: 0.5, pids: 100}",
 			want:   "^67108864\n50000( 100000)?\n100\nexit [12]$",
@@ -113,40 +113,40 @@ func comparisons() []comparison {
 		},
 		{
 			name: "mounts",
-			config: v1.Config{Cmd: shell(`ls /dev | grep -vx init
+			config: v1.Config{Cmd: viaShell(`ls /dev | grep -vx init
 				awk '$2 ~ "^/(proc|proc/sys|sys|dev/pts|dev/shm|dev/mqueue)?$" { print $2, $3, substr($4, 1, 2) }' /proc/mounts | sort`)},
 			want: "(?s)null\n.*/sys sysfs ro",
 		},
-		{name: "privileges", config: v1.Config{Cmd: shell(privileges)}, want: "CapEff:\t00000000800405fb"},
+		{name: "privileges", config: v1.Config{Cmd: viaShell(privileges)}, want: "CapEff:\t00000000800405fb"},
 		{
 			name:   "capabilities",
-			config: v1.Config{Cmd: shell(privileges)},
+			config: v1.Config{Cmd: viaShell(privileges)},
 			flags:  "--cap-drop ALL --cap-add NET_ADMIN --security-opt no-new-privileges",
 			fields: "securityContext: {capabilities: {drop: [ALL], add: [NET_ADMIN]}, allowPrivilegeEscalation: false}",
 			want:   "CapEff:\t0000000000001000",
 		},
 		{
 			name:   "devices",
-			config: v1.Config{Cmd: shell("stat -c '%F %t:%T' /dev/net/tun; true <>/dev/net/tun; cat /proc/sys/net/ipv4/ip_default_ttl")},
+			config: v1.Config{Cmd: viaShell("stat -c '%F %t:%T' /dev/net/tun; true <>/dev/net/tun; cat /proc/sys/net/ipv4/ip_default_ttl")},
 			flags:  "--device /dev/net/tun --sysctl net.ipv4.ip_default_ttl=77",
 			fields: `devices: [{hostPath: /dev/net/tun}], securityContext: {sysctls: [{name: net.ipv4.ip_default_ttl, value: "77"}]}`,
 			want:   "^character special file a:c8\n77\n",
 		},
 		{
 			name:   "readonly",
-			config: v1.Config{Cmd: shell("touch /new; touch /scratch/new; stat -c %a /scratch; df -k /scratch /dev/shm | awk '{ print $2 }'")},
+			config: v1.Config{Cmd: viaShell("touch /new; touch /scratch/new; stat -c %a /scratch; df -k /scratch /dev/shm | awk '{ print $2 }'")},
 			flags:  "--read-only --tmpfs /scratch:size=1m,mode=1777 --shm-size 2m",
 			fields: "securityContext: {readOnlyRootFilesystem: true}, tmpfs: [{mountPath: /scratch, size: 1M}, {mountPath: /dev/shm, size: 2M}]",
 			want:   "(?s)Read-only file system.*1024\n2048\n",
 		},
 		{
 			name:   "hostfile",
-			config: v1.Config{Cmd: shell("cat /etc/app/file; touch /etc/app/file")},
+			config: v1.Config{Cmd: viaShell("cat /etc/app/file; touch /etc/app/file")},
 			flags:  "-v /srv/file:/etc/app/file:ro",
 			fields: "volumes: [{name: f, hostPath: /srv/file, mountPath: /etc/app/file, readOnly: true}]",
 			want:   "(?s)of the host.*exit 1$",
 		},
-		{name: "first", config: v1.Config{Cmd: shell("echo $$")}, fields: "init: false", want: "^1\n"},
+		{name: "first", config: v1.Config{Cmd: viaShell("echo $$")}, fields: "init: false", want: "^1\n"},
 		{
 			// BusyBox's init refuses to run unless it is PID 1, as that of s6-overlay does.
 			name:   "init",

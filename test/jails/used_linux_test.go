@@ -54,7 +54,7 @@ func (h host) importImage(name string, config v1.Config, files map[string]string
 
 // importDatabase imports two versions of an image with a VOLUME at /data.
 func (h host) importDatabase(name, script string) (old, next string) {
-	config := v1.Config{Volumes: map[string]struct{}{"/data": {}}, Cmd: shell(script)}
+	config := v1.Config{Volumes: map[string]struct{}{"/data": {}}, Cmd: viaShell(script)}
 
 	return h.importImage(name+"1", config, map[string]string{"data/seed": "1"}),
 		h.importImage(name+"2", config, map[string]string{"data/seed": "2"})
