@@ -53,7 +53,10 @@ func (c *validator) dependencies(list document.Path, all []Dependency) {
 		at := list.Item(i)
 		c.check(BadName, at.Key("name"), dependency.Name, CheckName(dependency.Name))
 
-		repeated := slices.ContainsFunc(all[:i], func(other Dependency) bool { return other.Name == dependency.Name })
+		repeated := slices.ContainsFunc(all[:i], func(other Dependency) bool {
+			return other.Name == dependency.Name
+		})
+
 		c.require(!repeated, at.Key("name"), dependency.Name, "is declared twice")
 
 		known := slices.Contains(conditions(), dependency.Awaits())

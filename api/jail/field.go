@@ -205,6 +205,10 @@ func (s Spec) RequiredCapability() (version int, field string) {
 		raise(2, "resources without cpu or memory")
 	}
 
+	if slices.ContainsFunc(s.Ports, Port.OnLoopback) {
+		raise(3, "a port on 127.0.0.1")
+	}
+
 	// Before version 3, these were required.
 	if s.RestartPolicy == "" && version > 0 {
 		raise(3, "an omitted restartPolicy")

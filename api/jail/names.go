@@ -41,7 +41,9 @@ const (
 	maxAliases  = 32
 )
 
-func hostnamesSchema() Schema { return Schema{"type": "array", "items": matching(hostnamePattern)} }
+func hostnamesSchema() Schema {
+	return Schema{"type": "array", "items": matching(hostnamePattern)}
+}
 
 // names validates the names of a jail, and those that it gives to other addresses.
 func (c *validator) names(at document.Path, s *Spec) {

@@ -111,7 +111,7 @@ func (Spec) fields() []field {
 		},
 		{
 			Key:         "ports",
-			Description: "Ports that are published on the host. They are not reachable through 127.0.0.1.",
+			Description: "Ports that are published on the host. 127.0.0.1 leads only to those that have it as hostIP.",
 			Since:       1,
 			Change:      InPlace,
 		},

@@ -139,10 +139,11 @@ func (Port) fields() []field {
 			Schema:      portSchema(),
 		},
 		{
-			Key:         "hostIP",
-			Description: "An IPv4 address of the host. Default: all of them.",
-			Since:       1,
-			Observed:    true,
+			Key: "hostIP",
+			Description: "An IPv4 address of the host. Default: all but loopback. Only the host and its jails reach a " +
+				"port on the address of a bridge. On Linux it can be 127.0.0.1, for the host alone.",
+			Since:    1,
+			Observed: true,
 		},
 		{
 			Key:         "protocol",
@@ -157,6 +158,9 @@ func (Port) fields() []field {
 
 // Network returns "tcp" or "udp".
 func (p Port) Network() string { return strings.ToLower(cmp.Or(p.Protocol, "TCP")) }
+
+// OnLoopback reports whether the port is published on 127.0.0.1.
+func (p Port) OnLoopback() bool { return p.HostIP == "127.0.0.1" }
 
 // Conflicts reports whether both ports need the same port of the host.
 func (p Port) Conflicts(q Port) bool {
@@ -506,8 +510,8 @@ func (c *validator) publishedPort(at document.Path, p Port, earlier []Port) {
 	c.port(at.Key("containerPort"), p.ContainerPort)
 	c.port(at.Key("hostPort"), p.HostPort)
 
-	validIP := p.HostIP == "" || isUnicast(p.HostIP)
-	c.require(validIP, at.Key("hostIP"), p.HostIP, "must be an IPv4 address of the host other than loopback")
+	validIP := p.HostIP == "" || p.OnLoopback() || isUnicast(p.HostIP)
+	c.require(validIP, at.Key("hostIP"), p.HostIP, "must be an IPv4 address of the host")
 
 	validProtocol := p.Protocol == "" || p.Protocol == "TCP" || p.Protocol == "UDP"
 	c.require(validProtocol, at.Key("protocol"), p.Protocol, "must be TCP or UDP")

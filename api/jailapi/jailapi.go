@@ -39,8 +39,8 @@ const (
 	// With ?tail=N it starts with the last N lines. ?since= takes a duration or an RFC 3339 time,
 	// and leaves out earlier lines. With ?timestamps=true each line begins with its time.
 	GetLogs = "GET /jails/{name}/logs"
-	// ExecJail runs a command in a running jail. The body is an Exec. After status 101 the
-	// connection has Frames. 409: the jail is not running.
+	// ExecJail runs a command in a jail that runs or keeps crashing. The body is an Exec. After status
+	// 101 the connection has Frames. 409: the jail is stopped, or not created yet.
 	ExecJail = "POST /jails/{name}/exec"
 	// StopJail stops a jail until StartJail, even across reboots. It responds like PutJail.
 	StopJail = "POST /jails/{name}/stop"
@@ -50,6 +50,8 @@ const (
 	RestartJail = "POST /jails/{name}/restart"
 	// Shutdown begins to stop all jails gracefully. They start again with the next agent.
 	Shutdown = "POST /shutdown"
+	// GetUsage lists []Usage, sorted by name. It measures for one to six seconds.
+	GetUsage = "GET /usage"
 	// GetImages lists []Image, sorted by name. It waits for the host.
 	GetImages = "GET /images"
 	// PullImage pulls an image. The response is a stream of Progress, one JSON value per line.

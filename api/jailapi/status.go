@@ -44,6 +44,8 @@ type JailStatus struct {
 	Progressing bool `json:"progressing,omitempty" yaml:"progressing,omitempty"`
 	// Message explains why the jail is not ready, if that is not an error.
 	Message string `json:"message,omitempty" yaml:"message,omitempty"`
+	// Warning names something on the host that keeps a running jail from doing its job.
+	Warning string `json:"warning,omitempty" yaml:"warning,omitempty"`
 	// ImageDigest identifies the OCI image. It is empty for a base image.
 	ImageDigest string `json:"imageDigest,omitempty" yaml:"imageDigest,omitempty"`
 	// PullFailed is true if LastError comes from pulling the image, or from a missing base image.

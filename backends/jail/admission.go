@@ -88,14 +88,15 @@ func (a *admission) admit(ctx context.Context, host *hostCache, req request, acc
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 
-	listed, err := host.list(ctx)
+	wanted := Record{Phase: Creating, Spec: req.jail, Image: req.image}.awaiting()
+
+	listed, err := host.listFor(ctx, false, append(old.withNext(), wanted)...)
 	if err != nil {
 		listed = &listing{}
 		listed.datasets.err = err
 	}
 
 	// First everything that concerns only this jail, and may be slow.
-	wanted := Record{Phase: Creating, Spec: req.jail, Image: req.image}.awaiting()
 	inPlace := false
 	if old.Spec != nil {
 		inPlace, err = a.checkUpdate(ctx, listed, old, wanted, req.recreate)

@@ -25,7 +25,7 @@ func (a *admission) assignAddress(l *listing, old Record, j *apijail.Jail) (stri
 
 	used := map[netip.Addr]bool{}
 	for _, record := range a.registry.records() {
-		used[linkOf("", &record).Address.Addr()] = true
+		used[netip.MustParseAddr(record.ip())] = true // records are valid
 	}
 
 	subnet := a.options.Subnet.Masked()
@@ -57,7 +57,7 @@ func (a *admission) checkConflicts(l *listing, old, wanted Record) error {
 			continue
 		}
 
-		err := checkLinks(link, linkOf(a.options.Node, &other), wanted.name(), other.name())
+		err := checkLinks(link, addressingOf(&other), wanted.name(), other.name())
 		if err != nil {
 			return err
 		}
@@ -76,7 +76,11 @@ func (a *admission) checkConflicts(l *listing, old, wanted Record) error {
 	}
 
 	newPorts := slices.DeleteFunc(slices.Clone(wanted.Spec.Spec.Ports), func(port apijail.Port) bool {
-		return old.Spec != nil && slices.Contains(old.Spec.Spec.Ports, port)
+		// The bridge gets its address with its first jail. The port is checked again before it is published.
+		onFutureGateway := port.HostIP == link.Gateway.Addr().String() &&
+			!slices.Contains(l.network.value.Bridges[link.Bridge], link.Gateway)
+
+		return onFutureGateway || (old.Spec != nil && slices.Contains(old.Spec.Spec.Ports, port))
 	})
 
 	return a.options.checkPorts(newPorts)

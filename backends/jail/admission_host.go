@@ -2,6 +2,7 @@ package jail
 
 import (
 	"context"
+	"slices"
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
@@ -18,6 +19,11 @@ func (a *admission) checkSpec(wanted Record) error {
 	if len(spec.Parameters) > 0 && a.options.Driver.OS == "linux" {
 		return refuse(ErrInvalid,
 			"spec.parameters only apply to FreeBSD: remove them; a Linux jail has its own System V IPC")
+	}
+
+	if slices.ContainsFunc(spec.Ports, apijail.Port.OnLoopback) && a.options.Driver.OS == "freebsd" {
+		return refuse(ErrInvalid, "spec.ports: hostIP 127.0.0.1 only works on Linux: for a private port, use the "+
+			"address of the jail's bridge, such as %s", apijail.Gateway(a.options.Subnet).Addr())
 	}
 
 	for _, volume := range spec.Volumes {

@@ -27,7 +27,7 @@ func (m *Manager) Compare(ctx context.Context, j *apijail.Jail, recreate bool) (
 	current, _ := m.registry.get(j.Metadata.Name)
 	old := current.record
 
-	t := &target{Options: m.options, host: newHostCache(m.options), registry: m.registry}
+	t := &target{Options: m.options, host: newHostCache(m.options, m.registry), registry: m.registry}
 	rejected := m.admission.admit(ctx, t.host, req, func(record Record) error {
 		t.rec = record
 		return nil

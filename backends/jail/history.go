@@ -16,6 +16,7 @@ type history struct {
 	exitedRun time.Time     // the start of the command that had lastExit
 	observed  time.Time     // when the listing began
 	restarts  int
+	blocked   string // see driver.Net.Blocked
 }
 
 // observe records the state of a jail at now.

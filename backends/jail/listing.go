@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -24,6 +25,8 @@ type listing struct {
 	network  result[driver.Net]
 	// addresses has the jail of each address in network.
 	addresses map[netip.Addr]string
+	// hasStrays is set if a jail without a readable record may have an address.
+	hasStrays bool
 }
 
 // dataset returns a dataset and whether it exists, or why that is unknown.
@@ -45,7 +48,8 @@ type result[T any] struct {
 // Errors are cached too, so that a hanging host is not queried again for every jail. It is safe
 // for concurrent use.
 type hostCache struct {
-	options *Options
+	options  *Options
+	registry *registry
 
 	mu         sync.Mutex
 	generation uint64 // increased by forget
@@ -53,7 +57,39 @@ type hostCache struct {
 	loading    chan struct{} // closed at the end of the listing in progress; nil: none
 }
 
-func newHostCache(o *Options) *hostCache { return &hostCache{options: o} }
+func newHostCache(o *Options, registry *registry) *hostCache {
+	return &hostCache{options: o, registry: registry}
+}
+
+// listFor returns a listing that has at least what concerns the given records of one jail, and began
+// after the last forget. It lists only that if it can, so that a change costs the same on a full host.
+func (c *hostCache) listFor(ctx context.Context, withMounts bool, records ...Record) (*listing, error) {
+	c.mu.Lock()
+	last := c.last
+	outdated := last != nil && last.generation < c.generation
+	c.mu.Unlock()
+
+	// Only a complete listing shows which addresses the jails without a record have.
+	if c.options.Driver.Narrow == nil || !outdated || last.hasStrays {
+		return c.list(ctx)
+	}
+
+	name := records[0].name()
+	scope := driver.Scope{Jail: HostName(name), Link: linkName(name), Mounts: withMounts}
+
+	pool := c.options.Pool
+	for _, record := range records {
+		scope.Datasets = append(
+			scope.Datasets,
+			rootDataset(pool, record.rootName()),
+			imageDataset(pool, record.imageID()),
+		)
+
+		scope.Datasets = append(scope.Datasets, record.volumeDatasets(pool)...)
+	}
+
+	return c.query(ctx, c.options.Driver.Narrow(scope))
+}
 
 // forget makes later calls of list wait for a listing that begins after now.
 func (c *hostCache) forget() {
@@ -109,15 +145,32 @@ func (c *hostCache) load(ctx context.Context, generation uint64) (loaded *listin
 		c.loading = nil
 	}()
 
-	drv := c.options.Driver
-	l := &listing{began: c.options.Now(), generation: generation}
-	l.jails = query(ctx, drv.Jails.List)
-	l.limits = query(ctx, drv.Jails.Limits)
-	l.datasets = query(ctx, drv.Datasets.List)
-	l.network = query(ctx, drv.Network.List)
+	l, err := c.query(ctx, c.options.Driver.Listings())
+	if err != nil {
+		return nil, err
+	}
+
+	l.generation = generation
+	l.hasStrays = l.network.err != nil
+
+	for _, jail := range l.addresses {
+		owner, _ := c.registry.get(strings.TrimPrefix(jail, HostName("")))
+		l.hasStrays = l.hasStrays || owner.record.Spec == nil
+	}
+
+	return l, nil
+}
+
+// query lists the host. It returns an error only if ctx is done.
+func (c *hostCache) query(ctx context.Context, list driver.Listings) (*listing, error) {
+	l := &listing{began: c.options.Now()}
+	l.jails = query(ctx, list.Jails)
+	l.limits = query(ctx, list.Limits)
+	l.datasets = query(ctx, list.Datasets)
+	l.network = query(ctx, list.Network)
 
 	l.mounts = query(ctx, func(ctx context.Context) (map[string]string, error) {
-		return listMounts(ctx, drv)
+		return listMounts(ctx, list.Mounts)
 	})
 
 	if err := ctx.Err(); err != nil {
@@ -152,8 +205,8 @@ func query[T any](ctx context.Context, list func(context.Context) (T, error)) re
 }
 
 // listMounts returns the source of the topmost mount at each target.
-func listMounts(ctx context.Context, d driver.Driver) (map[string]string, error) {
-	list, err := d.Mounts.List(ctx)
+func listMounts(ctx context.Context, mounts func(context.Context) ([]driver.Mounted, error)) (map[string]string, error) {
+	list, err := mounts(ctx)
 	sources := make(map[string]string, len(list))
 	for _, m := range list {
 		sources[m.Target] = m.Source

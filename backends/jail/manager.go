@@ -67,6 +67,7 @@ type Manager struct {
 	workers   *workerPool
 	collector *collector
 	presence  *presenceCheck
+	disk      *diskUsage
 }
 
 // NewManager reads the records. It does not access the host. A jail whose record cannot be
@@ -84,13 +85,14 @@ func NewManager(ctx context.Context, o Options) (*Manager, error) {
 		options:   &o,
 		since:     o.Now(),
 		tasks:     newTasks(),
-		host:      newHostCache(&o),
 		registry:  newRegistry(),
 		collector: &collector{options: &o},
 	}
 
+	m.host = newHostCache(m.options, m.registry)
 	m.admission = newAdmission(m.options, m.registry)
 	m.presence = &presenceCheck{options: m.options, registry: m.registry}
+	m.disk = &diskUsage{options: m.options, tasks: m.tasks, registry: m.registry}
 	m.workers = newWorkerPool(m.options, m.tasks, m.host, m.registry)
 
 	for name, record := range records {

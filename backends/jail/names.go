@@ -49,6 +49,14 @@ func macOf(node, name string, end int) (m driver.MAC) {
 
 // linkOf returns the declared link of a jail on a node.
 func linkOf(node string, r *Record) driver.Link {
+	link := addressingOf(r)
+	link.MACs = [2]driver.MAC{macOf(node, r.name(), 0), macOf(node, r.name(), 1)}
+
+	return link
+}
+
+// addressingOf is linkOf without the MACs.
+func addressingOf(r *Record) driver.Link {
 	name := r.Spec.Metadata.Name
 	address, _ := netip.ParsePrefix(r.address()) // records are valid
 
@@ -58,7 +66,6 @@ func linkOf(node string, r *Record) driver.Link {
 		Bridge:  cmp.Or(r.Spec.Spec.Network.Bridge, apijail.DefaultBridge),
 		Address: address,
 		Gateway: apijail.Gateway(address),
-		MACs:    [2]driver.MAC{macOf(node, name, 0), macOf(node, name, 1)},
 	}
 }
 

@@ -51,7 +51,7 @@ const (
 //	outdated, recreate               a pending restart or replacement
 //	record, stopping                 of a jail that is being deleted
 func (t *target) Observe(ctx context.Context) (declared, observed drift.State, err error) {
-	l, err := t.host.list(ctx)
+	l, err := t.list(ctx)
 	if err != nil {
 		return nil, nil, fmt.Errorf("observe %s: %w", t.ID(), err)
 	}
@@ -83,6 +83,17 @@ func (t *target) Observe(ctx context.Context) (declared, observed drift.State, e
 	}
 
 	return s.declared, s.observed, nil
+}
+
+// list returns the listing that the jails of a regular pass share, and otherwise one for this jail.
+func (t *target) list(ctx context.Context) (*listing, error) {
+	if t.run.regular {
+		return t.host.list(ctx)
+	}
+
+	needsMounts := len(t.rec.Spec.Spec.Volumes) > 0 || t.tearsDown()
+
+	return t.host.listFor(ctx, needsMounts, t.rec.withNext()...)
 }
 
 func (t *target) observeSuccessor(s *sides, l *listing) {
@@ -399,7 +410,9 @@ func (t *target) observeRunning(s *sides, l *listing) {
 		err = errors.New(j.Unknown)
 	}
 
+	t.history.blocked = l.network.value.Blocked
 	t.history.listErr = err
+
 	if err != nil {
 		s.field(!t.tearsDown() && !t.halted(), drift.UnknownFrom(err), "running")
 		return

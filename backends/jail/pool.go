@@ -277,6 +277,7 @@ func (p *workerPool) takeDue(now time.Time, regular bool) []*worker {
 	var due []*worker
 	for _, w := range p.workers {
 		if w.schedule.due(now, regular) && w.turn.tryAcquire() {
+			w.regular = regular
 			due = append(due, w)
 		}
 	}

@@ -90,7 +90,7 @@ func (p *plan) destroy(ctx context.Context) error {
 // unmount removes the mounts of a volume in the jail. There is another one than usual if a
 // symlink in its path was changed.
 func (p *plan) unmount(ctx context.Context, v apijail.Volume) error {
-	mounts, err := listMounts(ctx, p.t.Driver)
+	mounts, err := listMounts(ctx, p.t.Driver.Mounts.List)
 	errs := []error{err}
 	for _, place := range p.t.places(mounts, v) {
 		errs = append(errs, ignore(p.t.Driver.Mounts.Unmount(ctx, place), driver.ErrNotMounted))

@@ -63,6 +63,19 @@ func shareDriver(d driver.Driver) driver.Driver {
 		return network.lock.with(ctx, func() error { return configureCluster(ctx, c, addresses) })
 	}
 
+	if narrow := d.Narrow; narrow != nil {
+		d.Narrow = func(scope driver.Scope) driver.Listings {
+			listings := narrow(scope)
+			list := listings.Network
+
+			listings.Network = func(ctx context.Context) (driver.Net, error) {
+				return network.list(ctx, list)
+			}
+
+			return listings
+		}
+	}
+
 	return d
 }
 
@@ -75,13 +88,17 @@ type sharedNetwork struct {
 }
 
 func (n sharedNetwork) List(ctx context.Context) (driver.Net, error) {
+	return n.list(ctx, n.network.List)
+}
+
+func (n sharedNetwork) list(ctx context.Context, list func(context.Context) (driver.Net, error)) (driver.Net, error) {
 	if err := n.lock.acquire(ctx); err != nil {
 		return driver.Net{}, err
 	}
 
 	defer n.lock.release()
 
-	return n.network.List(ctx)
+	return list(ctx)
 }
 
 func (n sharedNetwork) EnsureBridge(ctx context.Context, name string) error {

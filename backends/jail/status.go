@@ -49,6 +49,19 @@ func (m *Manager) Status() []jailapi.JailStatus {
 	return list
 }
 
+// StatusOf is Status for one jail.
+func (m *Manager) StatusOf(name string) (status jailapi.JailStatus, exists bool) {
+	s, exists := m.registry.get(name)
+	if !exists {
+		return status, false
+	}
+
+	status = s.statusAt(m.options.Now(), m.since, m.workers.shuttingDown.Load())
+	status.ObservedSince = m.since
+
+	return status, true
+}
+
 // statusAt adds what changes between two runs to the status.
 func (s *snapshot) statusAt(now, agentStarted time.Time, shuttingDown bool) jailapi.JailStatus {
 	status := s.status
@@ -143,6 +156,10 @@ func (t *target) status() jailapi.JailStatus {
 	s.Message, s.Progressing = t.activity()
 	s.Progressing = s.Progressing && t.lastErr == nil
 	s.Ready = s.Phase == jailapi.Running && s.Message == ""
+
+	if s.Running {
+		s.Warning = t.history.blocked
+	}
 
 	if t.rec.Image != nil {
 		s.ImageDigest = t.rec.Image.Digest

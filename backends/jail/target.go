@@ -45,6 +45,7 @@ type target struct {
 // runState is reset for each run.
 type runState struct {
 	shutdown   bool                  // see Manager.Shutdown
+	regular    bool                  // the run is part of a regular pass, and has not found anything to change
 	beforeStep func(context.Context) // if set, is called before each step
 
 	unfinished  bool     // the last step was added by plan.advance

@@ -24,6 +24,7 @@ type worker struct {
 	target  *target
 	readErr error  // why the record cannot be read
 	watch   *watch // of the running command, or nil
+	regular bool   // the next run is part of a regular pass
 
 	schedule schedule // guarded by pool.mu
 }
@@ -162,13 +163,17 @@ func (w *worker) ensure(ctx context.Context) drift.Result {
 
 	var release func()
 	beforeStep := func(ctx context.Context) {
+		w.target.run.regular = false
+
 		if release == nil {
 			w.publish() // the steps may take long, and a command that has exited is not ready meanwhile
 			release = w.pool.throttle.enter(ctx)
 		}
 	}
 
-	w.target.run = runState{shutdown: w.pool.shuttingDown.Load(), beforeStep: beforeStep}
+	w.target.run = runState{regular: w.regular, shutdown: w.pool.shuttingDown.Load(), beforeStep: beforeStep}
+	w.regular = false
+
 	result := drift.Ensure(ctx, w.target, w.pool.options.Options)
 	result.Err = w.target.ran(result)
 

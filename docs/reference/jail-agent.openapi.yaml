@@ -72,6 +72,9 @@ components:
                     items:
                         $ref: '#/components/schemas/MountedState'
                     type: array
+                warning:
+                    description: Warning names something on the host that keeps a running jail from doing its job.
+                    type: string
             required:
                 - backoff
                 - changed
@@ -145,6 +148,9 @@ components:
                 terminal:
                     $ref: '#/components/schemas/Terminal'
                     description: 'nil: the command gets no terminal'
+                user:
+                    description: 'User is USER[:GROUP] of the jail, by name or ID. Default: that of the jail''s command. It needs the header "Upgrade: keel-exec/2".'
+                    type: string
             required:
                 - command
             type: object
@@ -273,6 +279,9 @@ components:
                     items:
                         $ref: '#/components/schemas/MountedState'
                     type: array
+                warning:
+                    description: Warning names something on the host that keeps a running jail from doing its job.
+                    type: string
             required:
                 - backoff
                 - limits
@@ -393,6 +402,50 @@ components:
                 - columns
                 - rows
                 - type
+            type: object
+        Usage:
+            description: Usage is what a jail consumes. A value that is nil is unknown.
+            properties:
+                cores:
+                    description: 'Cores is the recent use of the CPU: 1 is one core all the time.'
+                    type:
+                        - number
+                        - "null"
+                cpuSeconds:
+                    description: CPUSeconds is the CPU time so far. It may begin again when the jail restarts.
+                    type:
+                        - number
+                        - "null"
+                error:
+                    description: Error says why values are unknown.
+                    type: string
+                memoryBytes:
+                    description: MemoryBytes is the working set on Linux, and the sum of the resident sets on FreeBSD.
+                    type:
+                        - integer
+                        - "null"
+                name:
+                    type: string
+                node:
+                    description: Node is only set by keel top in a cluster.
+                    type: string
+                rootBytes:
+                    description: RootBytes is the disk space of what the jail has written to its root file system.
+                    type:
+                        - integer
+                        - "null"
+                volumeBytes:
+                    description: VolumeBytes is the disk space of its volumes, without directories of the host.
+                    type:
+                        - integer
+                        - "null"
+            required:
+                - cores
+                - cpuSeconds
+                - memoryBytes
+                - name
+                - rootBytes
+                - volumeBytes
             type: object
         Volume:
             description: A Volume is storage on the host. It outlives jails.
@@ -715,7 +768,7 @@ paths:
             summary: DiffJail compares a document with the host and changes nothing
     /jails/{name}/exec:
         post:
-            description: 'ExecJail runs a command in a running jail. The body is an Exec. After status 101 the connection has Frames. 409: the jail is not running.'
+            description: 'ExecJail runs a command in a jail that runs or keeps crashing. The body is an Exec. After status 101 the connection has Frames. 409: the jail is stopped, or not created yet.'
             parameters:
                 - in: path
                   name: name
@@ -743,7 +796,7 @@ paths:
                             schema:
                                 $ref: '#/components/schemas/Error'
                     description: An error
-            summary: ExecJail runs a command in a running jail
+            summary: ExecJail runs a command in a jail that runs or keeps crashing
     /jails/{name}/logs:
         get:
             description: GetLogs returns the output of the jail's command as text/plain, the oldest first. With ?follow=true the response continues until the client closes the connection. With ?tail=N it starts with the last N lines. ?since= takes a duration or an RFC 3339 time, and leaves out earlier lines. With ?timestamps=true each line begins with its time.
@@ -900,6 +953,33 @@ paths:
                                 $ref: '#/components/schemas/Error'
                     description: An error
             summary: Shutdown begins to stop all jails gracefully
+    /usage:
+        get:
+            description: GetUsage lists []Usage, sorted by name. It measures for one to six seconds.
+            responses:
+                "200":
+                    content:
+                        application/json:
+                            schema:
+                                items:
+                                    $ref: '#/components/schemas/Usage'
+                                type: array
+                        application/yaml:
+                            schema:
+                                items:
+                                    $ref: '#/components/schemas/Usage'
+                                type: array
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: GetUsage lists []Usage, sorted by name
     /volumes:
         get:
             description: GetVolumes lists []Volume, sorted by name. It waits for the host.

@@ -1376,6 +1376,36 @@ paths:
             security:
                 - certificate:
                     - operator
+    /nodes/{node}/usage:
+        get:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                items:
+                                    $ref: jail-agent.openapi.yaml#/components/schemas/Usage
+                                type:
+                                    - array
+                                    - "null"
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+                - certificate:
+                    - viewer
+        parameters:
+            - in: path
+              name: node
+              required: true
+              schema:
+                type: string
     /nodes/{node}/volumes:
         get:
             responses:

@@ -38,6 +38,8 @@ type Traffic struct {
 	Neighbour func(t *testing.T) (run func(script string) string)
 	// BlockNeighbour adds a rule to the operator's own firewall that blocks NeighbourAddress.
 	BlockNeighbour func(t *testing.T)
+	// RouteToHost returns a script that makes the neighbour send packets for an address to HostAddress.
+	RouteToHost func(address string) string
 }
 
 func (traffic *Traffic) scenarios() []jailScenario {
@@ -46,6 +48,11 @@ func (traffic *Traffic) scenarios() []jailScenario {
 		{"traffic: the operator's firewall applies to a published port", (*jailFixture).obeyFirewall},
 		{"traffic: no jail can take the address of another", (*jailFixture).keepAddress},
 		{"traffic: a port is not available beside a listener of the host", (*jailFixture).besideListener},
+		{"traffic: only the host and its jails reach a port on the gateway", (*jailFixture).privatePort},
+		{"jail: it sees what is written to a file with a source", (*jailFixture).sharedFile},
+		{"jail: a command that runs apart outlasts a start", (*jailFixture).execApart},
+		{"jail: its CPU time, memory and disk are measured", (*jailFixture).measured},
+		{"jail: narrow listings agree with the complete ones", (*jailFixture).narrowed},
 	}
 
 	if traffic.Disconnect != nil {
@@ -86,8 +93,11 @@ func (b *jailFixture) fromJail(name string) fetcher {
 }
 
 func (b *jailFixture) fromNeighbour() fetcher {
-	run := b.h.Traffic.Neighbour(b.T)
+	return fetcherOf(b.h.Traffic.Neighbour(b.T))
+}
 
+// fetcherOf returns the fetcher of a machine that runs scripts.
+func fetcherOf(run func(script string) string) fetcher {
 	return func(address string, port int) string { return strings.TrimSpace(run(fetchScript(address, port))) }
 }
 
@@ -212,7 +222,10 @@ func (b *jailFixture) repairLink() {
 	for _, script := range b.h.Traffic.Disconnect(l) {
 		b.script("ka", script)
 
-		err := wait.Poll{Interval: 100 * time.Millisecond, Timeout: time.Minute}.Until(b.Context(), func() (bool, error) {
+		err := wait.Poll{
+			Interval: 100 * time.Millisecond,
+			Timeout:  time.Minute,
+		}.Until(b.Context(), func() (bool, error) {
 			return b.net().Links[l.Name].Fault != "", nil
 		})
 		if err != nil {

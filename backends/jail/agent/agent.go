@@ -73,6 +73,8 @@ func open(ctx context.Context, env plugin.Env, s settings) (*agent, error) {
 // listen opens the addresses.
 func (a *agent) listen(ctx context.Context, s settings) (err error) {
 	registry := a.metrics.registry()
+	registry.MustRegister(newUsageMetrics(ctx, a.manager))
+
 	if a.member != nil {
 		registry.MustRegister(a.member.Ingress.Metrics())
 	}

@@ -58,6 +58,7 @@ func (a *api) shared() *http.ServeMux {
 		jailapi.GetVolumes:  a.volumes,
 		jailapi.GetVolume:   a.volume,
 		jailapi.GetImages:   a.listImages,
+		jailapi.GetUsage:    a.usage,
 		jailapi.StopJail:    a.control(a.manager.Stop),
 		jailapi.StartJail:   a.control(a.manager.Start),
 		jailapi.RestartJail: a.control(a.manager.Restart),
@@ -292,11 +293,14 @@ func (a *api) list(context.Context, request) (int, any, error) {
 	return http.StatusOK, a.manager.Status(), nil
 }
 
+func (a *api) usage(ctx context.Context, _ request) (int, any, error) {
+	return http.StatusOK, a.manager.MeasureUsage(ctx), nil
+}
+
 // find returns the status of a jail, or nil.
 func (a *api) find(name string) *jailapi.JailStatus {
-	all := a.manager.Status()
-	if i := slices.IndexFunc(all, func(s jailapi.JailStatus) bool { return s.Name == name }); i >= 0 {
-		return &all[i]
+	if status, exists := a.manager.StatusOf(name); exists {
+		return &status
 	}
 
 	return nil

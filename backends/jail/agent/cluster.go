@@ -147,7 +147,7 @@ func (a *api) remote(ctx context.Context) http.Handler {
 
 	patterns := []string{
 		jailapi.GetJails, jailapi.GetJail, jailapi.GetLogs, jailapi.GetImages, jailapi.GetVolumes,
-		jailapi.GetVolume, jailapi.DeleteVolume, jailapi.ExecJail, jailapi.RestartJail,
+		jailapi.GetVolume, jailapi.DeleteVolume, jailapi.ExecJail, jailapi.RestartJail, jailapi.GetUsage,
 	}
 	for _, pattern := range patterns {
 		mux.Handle(pattern, local)

@@ -157,9 +157,9 @@ func (a *api) readExec(w http.ResponseWriter, r *http.Request) (*jailapi.Exec, e
 		return nil, &statusError{http.StatusBadRequest, err.Error()}
 	case len(request.Command) == 0 || request.Command[0] == "":
 		return nil, &statusError{http.StatusBadRequest, "command: name a command"}
-	case r.Header.Get("Upgrade") != jailapi.Protocol:
-		return nil, &statusError{http.StatusBadRequest, "the request lacks the header Upgrade: " + jailapi.Protocol}
-	case !now.Running:
+	case r.Header.Get("Upgrade") != request.Upgrade():
+		return nil, &statusError{http.StatusBadRequest, "the request lacks the header Upgrade: " + request.Upgrade()}
+	case !now.Running && !a.isCrashing(now):
 		return nil, &statusError{
 			http.StatusConflict,
 			fmt.Sprintf("jail %s is not running, it is %s: see keel get jails %s", now.Name, now.Phase, now.Name),
@@ -167,6 +167,20 @@ func (a *api) readExec(w http.ResponseWriter, r *http.Request) (*jailapi.Exec, e
 	}
 
 	return request, nil
+}
+
+// crashWindow is how long after its start a command that has exited before is expected to do so again.
+const crashWindow = time.Minute
+
+// isCrashing reports whether a jail's command has exited, and has not become ready since.
+func (a *api) isCrashing(status *jailapi.JailStatus) bool {
+	if status == nil || status.LastExit == nil || status.Ready {
+		return false
+	}
+
+	startedRecently := status.StartedAt != nil && a.now().Sub(*status.StartedAt) < crashWindow
+
+	return status.Phase == jailapi.BackOff || startedRecently
 }
 
 // attach runs the command with the streams of its client.
@@ -178,6 +192,8 @@ func (a *api) attach(ctx context.Context, frames *jailapi.Frames, name string, r
 	streams := command.Streams{In: in, Out: frames.Writer(jailapi.Stdout), Err: frames.Writer(jailapi.Stderr)}
 	sizes := make(chan command.Size, 1)
 	cmd := a.manager.Command(name, request.Command)
+	cmd.User = cmp.Or(request.User, cmd.User)
+	cmd.Apart = a.isCrashing(a.find(name))
 
 	if t := request.Terminal; t != nil {
 		streams.Terminal = sizes

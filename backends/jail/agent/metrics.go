@@ -1,6 +1,9 @@
 package agent
 
 import (
+	"context"
+	"time"
+
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/tlspu/keel/api/jailapi"
@@ -77,4 +80,62 @@ func (m *metrics) Collect(out chan<- prometheus.Metric) {
 
 func (m *metrics) registry() *prometheus.Registry {
 	return daemon.NewRegistry(m, m.checked)
+}
+
+// usageTimeout limits the measurement for one scrape.
+const usageTimeout = 5 * time.Second
+
+// usageMetrics are what the jails consume. A value that is unknown is left out.
+type usageMetrics struct {
+	measure func() []jailapi.Usage
+	cpu     *prometheus.Desc
+	memory  *prometheus.Desc
+	root    *prometheus.Desc
+	volumes *prometheus.Desc
+}
+
+func newUsageMetrics(ctx context.Context, manager *jail.Manager) *usageMetrics {
+	perJail := func(name, help string) *prometheus.Desc {
+		return prometheus.NewDesc(name, help, []string{"jail"}, nil)
+	}
+
+	return &usageMetrics{
+		measure: func() []jailapi.Usage {
+			ctx, cancel := context.WithTimeout(ctx, usageTimeout)
+			defer cancel()
+
+			return manager.Usage(ctx)
+		},
+		cpu:     perJail("keel_jail_cpu_seconds_total", "CPU time of a jail's processes."),
+		memory:  perJail("keel_jail_memory_bytes", "Memory that a jail's processes use."),
+		root:    perJail("keel_jail_root_bytes", "Disk space of what a jail has written outside its volumes."),
+		volumes: perJail("keel_jail_volume_bytes", "Disk space of a jail's volumes."),
+	}
+}
+
+// Describe implements prometheus.Collector.
+func (m *usageMetrics) Describe(descs chan<- *prometheus.Desc) {
+	descs <- m.cpu
+	descs <- m.memory
+	descs <- m.root
+	descs <- m.volumes
+}
+
+// Collect implements prometheus.Collector.
+func (m *usageMetrics) Collect(out chan<- prometheus.Metric) {
+	for _, usage := range m.measure() {
+		gauge := func(desc *prometheus.Desc, bytes *int64) {
+			if bytes != nil {
+				out <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, float64(*bytes), usage.Name)
+			}
+		}
+
+		if usage.CPUSeconds != nil {
+			out <- prometheus.MustNewConstMetric(m.cpu, prometheus.CounterValue, *usage.CPUSeconds, usage.Name)
+		}
+
+		gauge(m.memory, usage.MemoryBytes)
+		gauge(m.root, usage.RootBytes)
+		gauge(m.volumes, usage.VolumeBytes)
+	}
 }

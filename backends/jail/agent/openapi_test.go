@@ -43,6 +43,7 @@ var bodies = map[string]struct {
 	jailapi.StartJail:    {nil, map[string]any{"200": jailapi.Applied{}, "202": jailapi.Applied{}}},
 	jailapi.RestartJail:  {nil, map[string]any{"200": jailapi.Applied{}, "202": jailapi.Applied{}}},
 	jailapi.Shutdown:     {nil, map[string]any{"200": nil}},
+	jailapi.GetUsage:     {nil, map[string]any{"200": []jailapi.Usage{}}},
 	jailapi.GetImages:    {nil, map[string]any{"200": []jailapi.Image{}}},
 	jailapi.PullImage:    {nil, map[string]any{"200": jailapi.Progress{}}},
 	jailapi.ImportImage:  {nil, map[string]any{"200": nil}},
@@ -132,6 +133,8 @@ func (s schemas) of(t reflect.Type) object {
 		return object{"type": "boolean"}
 	case reflect.Int, reflect.Int64:
 		return object{"type": "integer"}
+	case reflect.Float64:
+		return object{"type": "number"}
 	case reflect.String:
 		return object{"type": "string"}
 	}

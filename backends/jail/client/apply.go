@@ -60,6 +60,10 @@ func (s *Settings) change(ctx context.Context, env plugin.Env, pattern, name str
 		return result
 	}
 
+	if applied.Warning != "" && env.Note != nil {
+		env.Note(id(name), applied.Warning)
+	}
+
 	first := &applied.JailStatus
 	if done, err := s.settled(first, first); done {
 		result.Err = err

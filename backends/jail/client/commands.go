@@ -19,7 +19,7 @@ import (
 // Commands returns the subcommands for jails, volumes, images and clusters.
 func Commands() []plugin.Command {
 	return slices.Concat(
-		[]plugin.Command{logsCommand(), execCommand()},
+		[]plugin.Command{logsCommand(), execCommand(), topCommand()},
 		lifecycleCommands(),
 		imageCommands(),
 		volumeCommands(),

@@ -20,22 +20,26 @@ import (
 
 type execSettings struct {
 	Settings
-	Terminal bool `flag:"tty" short:"t" usage:"give the command a terminal, for a shell or an editor"`
+	Terminal bool   `flag:"tty" short:"t" usage:"give the command a terminal, for a shell or an editor"`
+	User     string `flag:"user" short:"u" usage:"USER[:GROUP] of the jail, by name or ID; default: that of its command"`
 }
 
 func execCommand() plugin.Command {
 	return plugin.Command{
 		Name:    "exec",
 		Args:    "NAME -- COMMAND [ARGUMENT...]",
-		Summary: "run a command in a running jail",
-		Long: `Run a command in a running jail. It gets standard input, and the exit code is that
-of the command. If Keel itself fails, standard error says so. The exit code is then
+		Summary: "run a command in a jail",
+		Long: `Run a command in a jail. It gets standard input, and the exit code is that of
+the command. If Keel itself fails, standard error says so. The exit code is then
 30 (no such jail), 31 (it does not run) or 32 (no agent).
+
+If the jail's own command keeps crashing, this one runs beside it, with the same
+files, volumes and network, and outlasts its restarts.
 
 In a cluster, service/NAME stands for one of its ready replicas.
 
 In a script that reads its own input, add </dev/null.`,
-		Example: "  keel exec web -- /usr/bin/top -b\n  keel exec -t web -- /bin/sh",
+		Example: "  keel exec web -- /usr/bin/top -b\n  keel exec -t --user root web -- /bin/sh",
 		Settings: func() any {
 			return &execSettings{Settings: settings()}
 		},
@@ -64,7 +68,7 @@ func (s *execSettings) run(ctx context.Context, env plugin.Env, name string, arg
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
-	request := jailapi.Exec{Command: argv}
+	request := jailapi.Exec{Command: argv, User: s.User}
 	var tty *os.File
 	if s.Terminal {
 		var ok bool
@@ -77,7 +81,7 @@ func (s *execSettings) run(ctx context.Context, env plugin.Env, name string, arg
 		request.Terminal.Columns, request.Terminal.Rows, _ = term.GetSize(int(tty.Fd())) // 0: unknown
 	}
 
-	res, err := s.send(ctx, jailapi.ExecJail, name, "", request, "Connection", "Upgrade", "Upgrade", jailapi.Protocol)
+	res, err := s.send(ctx, jailapi.ExecJail, name, "", request, "Connection", "Upgrade", "Upgrade", request.Upgrade())
 	if err != nil {
 		return err
 	}

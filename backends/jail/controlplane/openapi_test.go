@@ -40,6 +40,7 @@ var bodies = map[string][2]any{
 	clusterapi.CreateToken:    {clusterapi.TokenRequest{}, ""}, clusterapi.GetSnapshot: {nil, []byte{}},
 	jailapi.GetJails: {nil, []jailapi.JailStatus{}}, jailapi.GetJail: {nil, jailapi.JailStatus{}}, jailapi.DeleteJail: {}, jailapi.GetLogs: {},
 	jailapi.PutJail: {apijail.Jail{}, jailapi.Applied{}}, jailapi.DiffJail: {apijail.Jail{}, jailapi.Comparison{}},
+	jailapi.GetUsage:   {nil, []jailapi.Usage{}},
 	jailapi.GetVolumes: {nil, []jailapi.Volume{}}, jailapi.GetVolume: {nil, jailapi.Volume{}}, jailapi.DeleteVolume: {}, jailapi.GetImages: {nil, []jailapi.Image{}},
 }
 
@@ -68,6 +69,8 @@ func schema(t reflect.Type, components object) object {
 		return object{"type": []string{"object", "null"}, "additionalProperties": schema(t.Elem(), components)}
 	case kind == reflect.Bool:
 		return object{"type": "boolean"}
+	case kind == reflect.Float64:
+		return object{"type": "number"}
 	case kind != reflect.Struct:
 		return object{"type": "integer"}
 	}

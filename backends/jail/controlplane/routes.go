@@ -95,7 +95,9 @@ func (s *server) routes() map[string]route {
 	}
 
 	// With a node, these are answered by that node.
-	forwarded := []string{jailapi.GetJails, jailapi.GetJail, jailapi.GetVolumes, jailapi.GetVolume, jailapi.GetImages}
+	forwarded := []string{
+		jailapi.GetJails, jailapi.GetJail, jailapi.GetVolumes, jailapi.GetVolume, jailapi.GetImages, jailapi.GetUsage,
+	}
 	for _, pattern := range forwarded {
 		routes[onNode(pattern)] = route{readers, func(r *request) (any, error) {
 			return nil, s.forward(r, pattern)

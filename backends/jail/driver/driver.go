@@ -52,6 +52,11 @@ type Driver struct {
 	Datasets Datasets
 	Mounts   Mounts
 	Network  Network
+	// Meter is nil for a simulation.
+	Meter Meter
+	// Narrow returns listings that may leave out what is not in the scope, and are cheaper on a host with
+	// many jails. It is nil if the system has none.
+	Narrow func(Scope) Listings
 	// ConfigureCluster sets the routes to other nodes, and the virtual IPs of the default bridge,
 	// which has the given addresses.
 	ConfigureCluster func(ctx context.Context, c Cluster, addresses []netip.Prefix) error
@@ -78,9 +83,9 @@ type Jails interface {
 	// Create creates a jail without processes that persists, with its own network stack
 	// and /dev. ErrExists: the name is taken. ErrNotFound: the root does not exist.
 	Create(ctx context.Context, c Config) error
-	// Start kills all processes in the jail, starts its command and returns. The command
-	// survives the caller, and its exit status and output do too. No error means only
-	// that it was started. ErrNotFound: no such jail.
+	// Start kills all processes in the jail, starts its command and returns. It spares those of an Exec
+	// that is Apart. The command survives the caller, and its exit status and output do too. No error
+	// means only that it was started. ErrNotFound: no such jail.
 	Start(ctx context.Context, name string, c Command) error
 	// Stop sends the stop signal to the command from Start and returns at once. If it has exited
 	// already, that is not an error. ErrNotFound: no such jail.
@@ -137,6 +142,10 @@ type Command struct {
 	Dir        string // empty: /
 	StopSignal string // for Start: such as "SIGINT"; empty: SIGTERM
 	Terminal   string // for Exec: the type of its terminal, such as "xterm"; empty: unknown
+
+	// Apart makes an Exec outlast the jail's command. On Linux it then has its own processes and
+	// temporary file systems.
+	Apart bool
 }
 
 // Running is the state of a jail on its host.
@@ -269,6 +278,8 @@ type Net struct {
 	Ports map[string][]apijail.Port
 	// FirewallModified is true if Keel's rules are not as the driver left them.
 	FirewallModified bool
+	// Blocked, if set, says how another firewall of the host keeps the jails from other machines.
+	Blocked string
 }
 
 // Link connects a jail to a bridge by two interfaces, one on the host and one in the

@@ -41,28 +41,42 @@ func publishedAddresses(port apijail.Port) ([]netip.Addr, error) {
 		return []netip.Addr{only}, nil
 	}
 
-	interfaces, err := net.Interfaces()
+	addresses, err := net.InterfaceAddrs()
+	if err != nil {
+		return nil, err
+	}
+
+	virtual, err := virtualIPs()
 	if err != nil {
 		return nil, err
 	}
 
 	var all []netip.Addr
-	for _, iface := range interfaces {
-		addresses, err := iface.Addrs()
-		if err != nil {
-			return nil, err
-		}
-
-		for _, address := range addresses {
-			prefix, _ := netip.ParsePrefix(address.String())
-			virtual := iface.Name == apijail.DefaultBridge && prefix.IsSingleIP()
-			if prefix.Addr().Is4() && !virtual {
-				all = append(all, prefix.Addr())
-			}
+	for _, address := range addresses {
+		prefix, _ := netip.ParsePrefix(address.String())
+		if prefix.Addr().Is4() && !virtual[prefix] {
+			all = append(all, prefix.Addr())
 		}
 	}
 
 	return all, nil
+}
+
+func virtualIPs() (map[netip.Prefix]bool, error) {
+	bridge, err := net.InterfaceByName(apijail.DefaultBridge)
+	if err != nil {
+		return nil, nil //nolint:nilerr // there is no bridge before the first jail
+	}
+
+	addresses, err := bridge.Addrs()
+
+	virtual := map[netip.Prefix]bool{}
+	for _, address := range addresses {
+		prefix, _ := netip.ParsePrefix(address.String())
+		virtual[prefix] = prefix.IsSingleIP()
+	}
+
+	return virtual, err
 }
 
 // tryPort binds a port on one address, and releases it.

@@ -72,7 +72,8 @@ func UpdateHosts(path string, lines []string) (err error) {
 		delete(missing, line)
 
 		place := slot{offset: end, size: (len(line)/slotSize + 1) * slotSize}
-		if i := slices.IndexFunc(free, func(s slot) bool { return s.size > len(line) }); i >= 0 {
+		i := slices.IndexFunc(free, func(s slot) bool { return s.size > len(line) })
+		if i >= 0 {
 			place = free[i]
 			free = slices.Delete(free, i, i+1)
 		} else {

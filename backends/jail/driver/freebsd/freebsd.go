@@ -53,6 +53,7 @@ func New(o Options) driver.Driver {
 		Datasets:         datasets{h},
 		Mounts:           mounts{h},
 		Network:          network{h},
+		Meter:            meter{h},
 		ConfigureCluster: network{h}.configureCluster,
 		CheckSandbox:     checkSandbox,
 		NewImage:         newImage,
@@ -64,6 +65,8 @@ type system struct {
 	Options
 	unlimited atomic.Pointer[string] // why it has no limits, once that is known
 	lost      sync.Map               // by jail: the process whose exit status was not recorded
+
+	sessionsApart atomic.Int32 // calls of Exec, in any jail, that Start must spare
 
 	cleanStaging sync.Once
 	checkedLinks checkedLinks

@@ -287,6 +287,7 @@ func traffic() *contract.Traffic {
 				return shell(t, "jexec neighbour sh -c '"+script+"' 2>/dev/null || :")
 			}
 		},
+		RouteToHost: func(address string) string { return "route add " + address + " " + contract.HostAddress },
 		BlockNeighbour: func(t *testing.T) {
 			t.Cleanup(func() { shell(t, "pfctl -f /etc/pf.conf") })
 			shell(t, "(cat /etc/pf.conf; echo block in from "+contract.NeighbourAddress+") | pfctl -f -")

@@ -32,6 +32,22 @@ type redirects struct {
 type redirect struct {
 	Address netip.Addr     `json:"address"`
 	Ports   []apijail.Port `json:"ports"`
+
+	// Bridge and Gateway are set if a port is published on the gateway, which makes it private.
+	Bridge  string `json:"bridge,omitempty"`
+	Gateway string `json:"gateway,omitempty"`
+}
+
+func newRedirect(l driver.Link, ports []apijail.Port) redirect {
+	r := redirect{Address: l.Address.Addr(), Ports: ports}
+
+	gateway := l.Gateway.Addr().String()
+	if slices.ContainsFunc(ports, func(p apijail.Port) bool { return p.HostIP == gateway }) {
+		r.Bridge = l.Bridge
+		r.Gateway = gateway
+	}
+
+	return r
 }
 
 const (
@@ -54,7 +70,7 @@ func (r redirects) rules() (text []byte) {
 
 	for _, link := range slices.Sorted(maps.Keys(r.Links)) {
 		for _, port := range r.Links[link].Ports {
-			text = appendRedirect(text, port, r.Links[link].Address)
+			text = appendRedirect(text, port, r.Links[link])
 		}
 	}
 
@@ -64,7 +80,8 @@ func (r redirects) rules() (text []byte) {
 	return append(text, "pass out quick reply-to (lo0 127.0.0.1) inet tagged "+localTag+"\n"...)
 }
 
-func appendRedirect(text []byte, port apijail.Port, jail netip.Addr) []byte {
+func appendRedirect(text []byte, port apijail.Port, to redirect) []byte {
+	jail := to.Address
 	protocol := "inet proto " + port.Network()
 	published := fmt.Sprintf("%s from any to %s port %d", protocol, cmp.Or(port.HostIP, "(self)"), port.HostPort)
 	target := fmt.Sprintf("%s port %d", jail, port.ContainerPort)
@@ -74,8 +91,14 @@ func appendRedirect(text []byte, port apijail.Port, jail netip.Addr) []byte {
 		text = fmt.Appendf(text, "no rdr %s from any to (%s) port %d\n", protocol, apijail.DefaultBridge, port.HostPort)
 	}
 
+	// The host accepts packets for the gateway on every interface.
+	rule := "rdr"
+	if port.HostIP != "" && port.HostIP == to.Gateway {
+		rule = "rdr on " + to.Bridge
+	}
+
 	text = fmt.Appendf(text, "rdr on lo0 %s tag %s -> %s\n", published, localTag, target)
-	text = fmt.Appendf(text, "rdr %s tag %s -> %s\n", published, anchor, target)
+	text = fmt.Appendf(text, "%s %s tag %s -> %s\n", rule, published, anchor, target)
 
 	return appendHairpin(text, port.Network(), netip.AddrPortFrom(jail, uint16(port.ContainerPort)))
 }
@@ -185,7 +208,7 @@ func (n network) Publish(ctx context.Context, l driver.Link, ports []apijail.Por
 	return n.updateAnchor(ctx, func(links map[string]redirect) {
 		delete(links, l.Name)
 		if len(ports) > 0 {
-			links[l.Name] = redirect{l.Address.Addr(), ports}
+			links[l.Name] = newRedirect(l, ports)
 		}
 	})
 }

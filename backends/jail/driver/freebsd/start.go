@@ -31,6 +31,10 @@ func (j jails) start(ctx context.Context, name string, c driver.Command) error {
 	}
 
 	err = j.waitFor(ctx, "its earlier processes have not exited", func() (bool, error) {
+		if j.sessionsApart.Load() > 0 {
+			return j.killLeftovers(ctx, there)
+		}
+
 		_, err := j.do(ctx, pkillPath, "-KILL", "-j", strconv.Itoa(there.id))
 
 		exit := new(command.ExitError)
@@ -65,12 +69,56 @@ func (j jails) start(ctx context.Context, name string, c driver.Command) error {
 	return err
 }
 
+// killLeftovers kills the processes of a jail, except those of Exec. It reports whether there were none.
+func (j jails) killLeftovers(ctx context.Context, jail jailInfo) (bool, error) {
+	processes, err := j.processes(ctx)
+	if err != nil {
+		return false, err
+	}
+
+	pids := leftovers(processes, jail.id, os.Getpid())
+	if len(pids) == 0 {
+		return true, nil
+	}
+
+	_, err = j.do(ctx, append([]string{killPath, "-KILL"}, pids...)...)
+
+	return false, unless(err, "No such process")
+}
+
+// leftovers returns the processes of a jail that do not descend from the agent. The jail's command
+// never does, because it is detached.
+func leftovers(processes map[int]process, jail, agent int) (pids []string) {
+	for pid, p := range processes {
+		ancestor := p
+		for range len(processes) { // the list is no snapshot, so it may have a loop
+			if ancestor.jail != jail || ancestor.parent == agent {
+				break
+			}
+
+			ancestor = processes[ancestor.parent]
+		}
+
+		inSession := ancestor.jail == jail && ancestor.parent == agent
+		if p.jail == jail && !inSession {
+			pids = append(pids, strconv.Itoa(pid))
+		}
+	}
+
+	return pids
+}
+
 // commandFile has the processSpec of the last Start, in the jail's directory. Its modification time
 // is when the command entered the jail.
 const commandFile = "/command.json"
 
 func (j jails) Exec(ctx context.Context, name string, c driver.Command, s command.Streams) (status int, err error) {
 	var argv []string
+
+	if c.Apart {
+		j.sessionsApart.Add(1)
+		defer j.sessionsApart.Add(-1)
+	}
 
 	in, err := j.find(ctx, name)
 	if err == nil {

@@ -169,24 +169,31 @@ func (c cgroups) setContainerLimits(name string, l driver.Limits) error {
 }
 
 func (j jails) Limits(context.Context) (map[string]driver.Limits, error) {
-	if err := j.cgroups.check(); err != nil {
-		return nil, err
-	}
-
 	entries, err := os.ReadDir(j.cgroups.dir("pids", ""))
 	if err != nil && !host.IsMissing(err) {
 		return nil, err
 	}
 
+	entries = slices.DeleteFunc(entries, func(e os.DirEntry) bool { return !e.IsDir() })
+
+	return j.cgroups.listLimits(namesOf(entries))
+}
+
+// listLimits returns the limits of those of the named jails that have any.
+func (c cgroups) listLimits(names []string) (map[string]driver.Limits, error) {
+	if err := c.check(); err != nil {
+		return nil, err
+	}
+
 	list := map[string]driver.Limits{}
-	for _, e := range entries {
-		l, err := j.cgroups.limits(e.Name())
+	for _, name := range names {
+		l, err := c.limits(name)
 		if err != nil {
 			return nil, err
 		}
 
 		if l != (driver.Limits{}) {
-			list[e.Name()] = l
+			list[name] = l
 		}
 	}
 

@@ -53,18 +53,21 @@ func (d datasets) List(context.Context) (_ map[string]driver.Dataset, err error)
 		}
 
 		name := namePrefix + strings.ReplaceAll(e.Name(), "+", "/")
-
-		// Damaged properties show as a quota to repair. The data is there regardless.
-		var set datasetProperties
-		if err := loadState(d.dir(name)+metaFile, &set); statefile.IsNewer(err) {
-			list[name] = driver.Dataset{Unknown: err.Error()}
-			continue
-		}
-
-		list[name] = driver.Dataset{Quota: set.Quota, Origin: set.Origin}
+		list[name] = d.describe(name)
 	}
 
 	return list, err
+}
+
+// describe returns a dataset that exists. Damaged properties show as a quota to repair. The data is there
+// regardless.
+func (d datasets) describe(name string) driver.Dataset {
+	var set datasetProperties
+	if err := loadState(d.dir(name)+metaFile, &set); statefile.IsNewer(err) {
+		return driver.Dataset{Unknown: err.Error()}
+	}
+
+	return driver.Dataset{Quota: set.Quota, Origin: set.Origin}
 }
 
 func (d datasets) exists(name string) error {

@@ -63,6 +63,8 @@ func New(o Options) (driver.Driver, error) {
 		Datasets:         datasets{s},
 		Mounts:           mounts{s},
 		Network:          network{s},
+		Meter:            meter{s},
+		Narrow:           s.narrow,
 		ConfigureCluster: network{s}.configureCluster,
 		ShortenKeepAlive: shortenKeepAlive,
 		CheckSandbox:     checkSandbox,

@@ -99,6 +99,7 @@ func traffic() *contract.Traffic {
 				return shell(t, "nsenter --net=/run/netns/neighbour busybox sh -c '"+script+"' 2>/dev/null || :")
 			}
 		},
+		RouteToHost: func(address string) string { return "ip route add " + address + " via " + contract.HostAddress },
 		BlockNeighbour: func(t *testing.T) {
 			t.Cleanup(func() { shell(t, "nft delete table inet operator") })
 			shell(t, `nft add table inet operator

@@ -48,6 +48,9 @@ type portTarget struct {
 const (
 	firewallFile   = "/firewall.json"
 	forwardingFile = "/proc/sys/net/ipv4/ip_forward"
+
+	// rulesRevision is part of the digest. A new value makes an upgraded agent load its rules.
+	rulesRevision = "2"
 )
 
 func table() *nftables.Table {
@@ -72,6 +75,8 @@ func tableDigest() (string, error) {
 
 	chains, err := conn.ListChainsOfTableFamily(table().Family)
 	sum := sha256.New()
+	sum.Write([]byte(rulesRevision))
+
 	for _, chain := range chains {
 		if chain.Table.Name != table().Name {
 			continue
@@ -119,10 +124,14 @@ func (n network) updateFirewall(ctx context.Context, change func(*firewall)) (er
 	change(&f)
 
 	if intact && fmt.Sprint(f) == before {
-		return nil
+		return f.routeLoopback() // a bridge may have been created again
 	}
 
 	if err := f.load(); err != nil {
+		return err
+	}
+
+	if err := f.routeLoopback(); err != nil {
 		return err
 	}
 
@@ -171,6 +180,11 @@ func forgetUDPFlows(ports []apijail.Port) {
 // load replaces the table in one transaction. Jails reach the outside and their own bridge.
 // Everything else reaches them only through published ports.
 func (f firewall) load() error {
+	onBridge, err := f.onBridge()
+	if err != nil {
+		return err
+	}
+
 	conn, err := connect()
 	if err != nil {
 		return err
@@ -188,7 +202,11 @@ func (f firewall) load() error {
 	}
 
 	f.addMasquerading(rules)
-	f.addPublishedPorts(rules)
+	f.addPublishedPorts(rules, onBridge)
+
+	if f.hasLoopbackPorts() {
+		addLoopbackGuard(rules)
+	}
 
 	if f.Cluster.IsValid() {
 		f.addFrontends(rules)
@@ -306,6 +324,10 @@ func (f firewall) addMasquerading(r ruleset) {
 		postrouting(matchPublished(), matchSource(f.Subnet), matchSubnet(destinationOffset, f.Subnet), masquerade)
 	}
 
+	if f.hasLoopbackPorts() {
+		postrouting(matchPublished(), matchSource(netip.MustParsePrefix("127.0.0.0/8")), matchToJail(), masquerade)
+	}
+
 	postrouting(matchToJail(), accept())
 
 	if f.Cluster.IsValid() {
@@ -315,7 +337,10 @@ func (f firewall) addMasquerading(r ruleset) {
 	postrouting(matchFromJail(), masquerade)
 }
 
-func (f firewall) addPublishedPorts(r ruleset) {
+func (f firewall) addPublishedPorts(r ruleset, onBridge func(apijail.Port) bool) {
+	forHost := r.chain("host-ports", "", nil, nil)
+	forJails := r.chain("bridge-ports", "", nil, nil)
+
 	ports := r.chain("ports", "", nil, nil)
 	ports(matchDestination([]byte{127}), verdict(expr.VerdictReturn, "")) // loopback cannot be routed
 
@@ -325,7 +350,16 @@ func (f firewall) addPublishedPorts(r ruleset) {
 
 	for _, link := range slices.Sorted(maps.Keys(f.Targets)) {
 		for _, p := range f.Targets[link].Ports {
-			ports(forwardPort(p, f.Targets[link].Address.Addr()))
+			rule := forwardPort(p, f.Targets[link].Address.Addr())
+
+			switch {
+			case p.OnLoopback():
+				forHost(rule)
+			case onBridge(p):
+				forJails(rule)
+			default:
+				ports(rule)
+			}
 		}
 	}
 
@@ -339,9 +373,12 @@ func (f firewall) addPublishedPorts(r ruleset) {
 		nftables.ChainPriorityNATDest,
 	)
 
+	prerouting(matchFromJail(), verdict(expr.VerdictJump, "bridge-ports"))
 	prerouting(toHost, verdict(expr.VerdictJump, "ports"))
 
 	output := r.chain("output", nftables.ChainTypeNAT, nftables.ChainHookOutput, nftables.ChainPriorityNATDest)
+	output(verdict(expr.VerdictJump, "host-ports"))
+	output(verdict(expr.VerdictJump, "bridge-ports"))
 	output(toHost, verdict(expr.VerdictJump, "ports"))
 }
 
@@ -362,7 +399,9 @@ func matchPublished() []expr.Any {
 	return matchConntrack(expr.CtKeySTATUS, dstNAT)
 }
 
-func matchInvalid() []expr.Any { return matchConntrack(expr.CtKeySTATE, expr.CtStateBitINVALID) }
+func matchInvalid() []expr.Any {
+	return matchConntrack(expr.CtKeySTATE, expr.CtStateBitINVALID)
+}
 
 func matchFromDefaultBridge() []expr.Any {
 	return matchMeta(expr.MetaKeyIIFNAME, []byte(apijail.DefaultBridge+"\x00"))

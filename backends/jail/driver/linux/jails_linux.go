@@ -50,21 +50,35 @@ func (j jails) runc(name string, args ...string) []string {
 
 func (j jails) List(context.Context) (map[string]driver.Running, error) {
 	entries, err := os.ReadDir(j.dir(""))
-	list := make(map[string]driver.Running, len(entries))
-	for _, e := range entries {
-		b, err := j.load(e.Name())
+
+	return j.describe(namesOf(entries)), err
+}
+
+func namesOf(entries []os.DirEntry) (names []string) {
+	for _, entry := range entries {
+		names = append(names, entry.Name())
+	}
+
+	return names
+}
+
+// describe returns those of the named jails that exist.
+func (j jails) describe(names []string) map[string]driver.Running {
+	list := make(map[string]driver.Running, len(names))
+	for _, name := range names {
+		b, err := j.load(name)
 		switch {
 		case errors.Is(err, driver.ErrNotFound):
 		case err != nil:
-			list[e.Name()] = driver.Running{Unknown: err.Error()}
+			list[name] = driver.Running{Unknown: err.Error()}
 		default:
-			state := j.state(e.Name())
+			state := j.state(name)
 			state.Root = b.Root
-			list[e.Name()] = state
+			list[name] = state
 		}
 	}
 
-	return list, err
+	return list
 }
 
 // state reads the state of a jail's command without starting a process. The command is alive
@@ -239,9 +253,9 @@ func (j jails) removeDir(name string) error {
 	return os.RemoveAll(j.dir(name))
 }
 
-// kill removes all containers of a jail, and waits until its command is gone. It repeats that,
-// because a slow runc may create its container in the meantime.
-func (j jails) kill(ctx context.Context, name string) (err error) {
+// kill removes the containers of a jail whose names have a prefix, and waits until its command is gone.
+// It repeats that, because a slow runc may create its container in the meantime.
+func (j jails) kill(ctx context.Context, name, prefix string) (err error) {
 	defer wrap(&err, "wait for", "the processes to exit")
 
 	return startStopPoll().Until(ctx, func() (bool, error) {
@@ -252,6 +266,10 @@ func (j jails) kill(ctx context.Context, name string) (err error) {
 
 		_ = j.signal(name, mainContainer, readPID(j.dir(name)), unix.SIGKILL) // in case runc lost its state
 		for _, c := range containers {
+			if !strings.HasPrefix(c.Name(), prefix) {
+				continue
+			}
+
 			_, err := j.run.Run(ctx, command.Cmd{Argv: j.runc(name, "delete", "--force", c.Name())})
 			if err != nil {
 				return false, err
@@ -307,7 +325,7 @@ func (j jails) Start(ctx context.Context, name string, c driver.Command) error {
 		return err
 	}
 
-	if err := j.kill(ctx, name); err != nil {
+	if err := j.kill(ctx, name, mainContainer); err != nil {
 		return err
 	}
 
@@ -401,7 +419,7 @@ func (j jails) Exec(ctx context.Context, name string, c driver.Command, s comman
 	defer os.RemoveAll(dir) //nolint:errcheck // Destroy removes what is left
 
 	s.Raw = true // runc allocates the terminal that the command sees
-	if !j.state(name).Alive {
+	if c.Apart || !j.state(name).Alive {
 		return j.runAlone(ctx, name, dir, b, c, s)
 	}
 
@@ -435,7 +453,7 @@ func (j jails) Exec(ctx context.Context, name string, c driver.Command, s comman
 	return status, err
 }
 
-// runAlone runs a command in its own container, for a jail whose command is not running.
+// runAlone runs a command in its own container, which does not depend on the jail's command.
 func (j jails) runAlone(ctx context.Context, name, dir string, b bundle, c driver.Command, s command.Streams) (int, error) {
 	container := filepath.Base(dir)
 	if err := j.writeConfig(ctx, name, container, dir, b, c, s.Terminal != nil); err != nil {
@@ -459,7 +477,7 @@ func (j jails) Destroy(ctx context.Context, name string) (err error) {
 		return err
 	}
 
-	if err := j.kill(ctx, name); err != nil {
+	if err := j.kill(ctx, name, ""); err != nil {
 		return err
 	}
 

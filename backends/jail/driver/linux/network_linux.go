@@ -48,11 +48,28 @@ func dump[T any](list func() ([]T, error)) (all []T, err error) {
 // findLink returns nil for a missing interface.
 func findLink(name string) (netlink.Link, error) {
 	link, err := netlink.LinkByName(name)
-	if errors.As(err, new(netlink.LinkNotFoundError)) {
+	if isMissingLink(err) {
 		return nil, nil
 	}
 
 	return link, err
+}
+
+func isMissingLink(err error) bool {
+	return errors.As(err, new(netlink.LinkNotFoundError))
+}
+
+// prefixesByIndex returns the IPv4 addresses of the interfaces.
+func prefixesByIndex() (map[int][]netip.Prefix, error) {
+	addresses, err := dump(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_V4) })
+
+	prefixes := map[int][]netip.Prefix{}
+	for _, a := range addresses {
+		p, _ := netip.ParsePrefix(a.IPNet.String())
+		prefixes[a.LinkIndex] = append(prefixes[a.LinkIndex], p)
+	}
+
+	return prefixes, err
 }
 
 // describe returns the link of an interface, without its bridge. Jail is empty unless the
@@ -86,14 +103,8 @@ func interfaces() (driver.Net, error) {
 		return out, err
 	}
 
-	addresses, err := dump(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_V4) })
-	prefixes := map[int][]netip.Prefix{}
+	prefixes, err := prefixesByIndex()
 	up := map[int]string{}
-
-	for _, a := range addresses {
-		p, _ := netip.ParsePrefix(a.IPNet.String())
-		prefixes[a.LinkIndex] = append(prefixes[a.LinkIndex], p)
-	}
 
 	for _, link := range links {
 		if a := link.Attrs(); a.Flags&net.FlagUp != 0 {
@@ -111,7 +122,7 @@ func interfaces() (driver.Net, error) {
 			}
 
 			out.Links[l.Name] = l
-		case link.Type() == "bridge" && strings.HasPrefix(a.Name, bridgePrefix):
+		case isBridge(link):
 			out.Bridges[a.Name] = prefixes[a.Index]
 		default:
 			out.Host[a.Name] = prefixes[a.Index]
@@ -121,7 +132,7 @@ func interfaces() (driver.Net, error) {
 	return out, err
 }
 
-func (n network) List(context.Context) (out driver.Net, err error) {
+func (n network) List(ctx context.Context) (out driver.Net, err error) {
 	defer wrap(&err, "list", "network")
 
 	out, err = interfaces()
@@ -129,7 +140,13 @@ func (n network) List(context.Context) (out driver.Net, err error) {
 		return out, err
 	}
 
+	return n.withFirewall(ctx, out)
+}
+
+// withFirewall completes a listing of interfaces.
+func (n network) withFirewall(ctx context.Context, out driver.Net) (driver.Net, error) {
 	state, intact, err := n.readFirewall()
+	out.Blocked = n.otherFirewall(ctx)
 	out.Ports = map[string][]apijail.Port{}
 	out.FirewallModified = !intact && len(out.Links) > 0
 

@@ -1,0 +1,160 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/api/document"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
+)
+
+type topSettings struct {
+	Settings
+	SortBy string `flag:"sort-by" enum:"name|cpu|memory|disk" usage:"order of the jails"`
+	Output string `flag:"output" short:"o" enum:"text|json" usage:"output format"`
+}
+
+func topCommand() plugin.Command {
+	return plugin.Command{
+		Name:    "top",
+		Summary: "show the CPU, memory and disk that each jail uses",
+		Long: `Show the CPU, memory and disk that each jail uses. This takes a second, over
+which the CPU is averaged; 1.00 is one core. ROOT is what the jail has written
+outside its volumes. A value that could not be measured is shown as "-".
+
+In a cluster, every node is asked, or the one that --node names.`,
+		Example: "  keel top\n  keel top --sort-by memory",
+		Settings: func() any {
+			return &topSettings{Settings: settings(), SortBy: "name", Output: "text"}
+		},
+		Run: func(ctx context.Context, env plugin.Env, settings any) error {
+			s, _ := settings.(*topSettings)
+
+			all, err := s.usage(ctx)
+			if all == nil {
+				return err
+			}
+
+			slices.SortFunc(all, s.order)
+
+			return errors.Join(s.print(env, all), err)
+		},
+	}
+}
+
+// maxNodeQueries is how many nodes keel top asks at a time.
+const maxNodeQueries = 32
+
+// usage returns what it could find out, also with an error.
+func (s *topSettings) usage(ctx context.Context) ([]jailapi.Usage, error) {
+	if s.Context == "" || s.Node != "" {
+		return fetch[[]jailapi.Usage](ctx, &s.Settings, jailapi.GetUsage, "", nil)
+	}
+
+	nodes, err := fetch[[]clusterapi.Node](ctx, &s.Settings, clusterapi.GetNodes, "", nil)
+	if err != nil {
+		return nil, err
+	}
+
+	results := make([][]jailapi.Usage, len(nodes))
+	errs := make([]error, len(nodes))
+	slots := make(chan struct{}, maxNodeQueries)
+
+	var queries sync.WaitGroup
+	for i, node := range nodes {
+		slots <- struct{}{}
+
+		queries.Go(func() {
+			defer func() { <-slots }()
+
+			onNode := s.Settings
+			onNode.Node = node.Name
+			results[i], errs[i] = fetch[[]jailapi.Usage](ctx, &onNode, jailapi.GetUsage, "", nil)
+		})
+	}
+
+	queries.Wait()
+
+	all := []jailapi.Usage{}
+	for i, result := range results {
+		for _, usage := range result {
+			usage.Node = nodes[i].Name
+			all = append(all, usage)
+		}
+	}
+
+	return all, errors.Join(errs...)
+}
+
+// order sorts by name, or the largest consumer first.
+func (s *topSettings) order(a, b jailapi.Usage) int {
+	amount := func(u jailapi.Usage) float64 {
+		switch s.SortBy {
+		case "cpu":
+			return orZero(u.Cores)
+		case "memory":
+			return float64(orZero(u.MemoryBytes))
+		case "disk":
+			return float64(orZero(u.RootBytes) + orZero(u.VolumeBytes))
+		default:
+			return 0
+		}
+	}
+
+	return cmp.Or(cmp.Compare(amount(b), amount(a)), strings.Compare(a.Name, b.Name))
+}
+
+func orZero[T any](value *T) (zero T) {
+	if value == nil {
+		return zero
+	}
+
+	return *value
+}
+
+func (s *topSettings) print(env plugin.Env, all []jailapi.Usage) error {
+	if s.Output == "json" {
+		text, err := jailapi.Marshal(all, jailapi.JSON)
+		_, _ = env.Out.Write(text) // the program reports a failure
+
+		return err
+	}
+
+	table := plugin.Listing{Rows: [][]string{{"NAME", "CPU", "MEMORY", "ROOT", "VOLUMES"}}}
+	reported := map[string]bool{"": true}
+
+	for _, u := range all {
+		cores := "-"
+		if u.Cores != nil {
+			cores = fmt.Sprintf("%.2f", *u.Cores)
+		}
+
+		row := []string{u.Name, cores, mebibytes(u.MemoryBytes), mebibytes(u.RootBytes), mebibytes(u.VolumeBytes)}
+		table.Rows = append(table.Rows, row)
+
+		if !reported[u.Error] {
+			reported[u.Error] = true
+			_, _ = fmt.Fprintf(env.Err, "Warning: %s\n", document.Printable(u.Error))
+		}
+	}
+
+	s.addNodeColumn(table, func(i int) string { return all[i].Node })
+
+	return report.WriteTable(env.Out, table.Rows)
+}
+
+func mebibytes(bytes *int64) string {
+	if bytes == nil {
+		return "-"
+	}
+
+	return fmt.Sprintf("%.1fM", float64(*bytes)/(1<<20))
+}

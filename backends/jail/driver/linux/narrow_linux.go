@@ -1,0 +1,142 @@
+package linux
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/netip"
+	"strings"
+
+	"github.com/vishvananda/netlink"
+
+	"github.com/tlspu/keel/backends/jail/driver"
+)
+
+// narrowListings lists what concerns one jail, at a cost that does not depend on the others.
+type narrowListings struct {
+	*system
+
+	scope driver.Scope
+}
+
+func (s *system) narrow(scope driver.Scope) driver.Listings {
+	n := narrowListings{system: s, scope: scope}
+
+	return driver.Listings{
+		Jails:    n.jails,
+		Limits:   n.limits,
+		Datasets: n.datasets,
+		Mounts:   n.mounts,
+		Network:  n.network,
+	}
+}
+
+func (n narrowListings) jails(context.Context) (map[string]driver.Running, error) {
+	return jails{n.system}.describe([]string{n.scope.Jail}), nil
+}
+
+func (n narrowListings) limits(context.Context) (map[string]driver.Limits, error) {
+	return n.cgroups.listLimits([]string{n.scope.Jail})
+}
+
+func (n narrowListings) datasets(context.Context) (map[string]driver.Dataset, error) {
+	d := datasets{n.system}
+
+	list := map[string]driver.Dataset{}
+	for _, name := range n.scope.Datasets {
+		err := d.exists(name)
+		if errors.Is(err, driver.ErrNotFound) {
+			continue
+		}
+
+		if err != nil {
+			return nil, err
+		}
+
+		list[name] = d.describe(name)
+	}
+
+	return list, nil
+}
+
+func (n narrowListings) mounts(ctx context.Context) ([]driver.Mounted, error) {
+	if !n.scope.Mounts {
+		return nil, nil
+	}
+
+	return mounts{n.system}.List(ctx)
+}
+
+func (n narrowListings) network(ctx context.Context) (out driver.Net, err error) {
+	defer wrap(&err, "list", "network")
+
+	out, err = addressesByInterface()
+	if err != nil {
+		return out, err
+	}
+
+	outer, err := findLink(n.scope.Link + "a")
+	if err != nil {
+		return out, err
+	}
+
+	if outer != nil {
+		if link := describe(outer.Attrs()); link.Jail != "" {
+			link.Bridge, err = bridgeOf(outer.Attrs())
+			out.Links[link.Name] = link
+		}
+	}
+
+	if err != nil {
+		return out, err
+	}
+
+	return network{n.system}.withFirewall(ctx, out)
+}
+
+// bridgeOf returns the bridge of an interface, or "" unless both are up.
+func bridgeOf(a *netlink.LinkAttrs) (string, error) {
+	if a.MasterIndex == 0 || a.Flags&net.FlagUp == 0 {
+		return "", nil
+	}
+
+	master, err := netlink.LinkByIndex(a.MasterIndex)
+	if err != nil || master.Attrs().Flags&net.FlagUp == 0 {
+		return "", err
+	}
+
+	return master.Attrs().Name, nil
+}
+
+// addressesByInterface is like interfaces, but has only those with an IPv4 address, and so no links.
+func addressesByInterface() (driver.Net, error) {
+	out := driver.Net{
+		Bridges: map[string][]netip.Prefix{},
+		Host:    map[string][]netip.Prefix{},
+		Links:   map[string]driver.Link{},
+	}
+
+	prefixes, err := prefixesByIndex()
+	if err != nil {
+		return out, err
+	}
+
+	for index, addresses := range prefixes {
+		link, err := netlink.LinkByIndex(index)
+		switch {
+		case isMissingLink(err):
+		case err != nil:
+			return out, err
+		case isBridge(link):
+			out.Bridges[link.Attrs().Name] = addresses
+		default:
+			out.Host[link.Attrs().Name] = addresses
+		}
+	}
+
+	return out, nil
+}
+
+func isBridge(link netlink.Link) bool {
+	return link.Type() == "bridge" && strings.HasPrefix(link.Attrs().Name, bridgePrefix)
+}

@@ -1,0 +1,124 @@
+package linux
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/core/command"
+)
+
+type meter struct{ *system }
+
+func (m meter) Processes(_ context.Context, names []string) (map[string]driver.Usage, error) {
+	if err := m.cgroups.check(); err != nil {
+		return nil, err
+	}
+
+	all := make(map[string]driver.Usage, len(names))
+	for _, name := range names {
+		cpu, cpuErr := m.cgroups.cpuTime(name)
+		memory, memoryErr := m.cgroups.workingSet(name)
+
+		if err := errors.Join(cpuErr, memoryErr); err != nil {
+			return nil, fmt.Errorf("measure jail %s: %w", name, err)
+		}
+
+		all[name] = driver.Usage{CPUTime: cpu, Memory: memory}
+	}
+
+	return all, nil
+}
+
+func (c cgroups) cpuTime(group string) (time.Duration, error) {
+	path := c.file(group, "cpuacct.usage", "cpu.stat")
+	if !c.v2 {
+		nanoseconds, err := readCounter(path, "")
+		return time.Duration(nanoseconds), err
+	}
+
+	microseconds, err := readCounter(path, "usage_usec")
+
+	return time.Duration(microseconds) * time.Microsecond, err
+}
+
+// workingSet returns the memory without the cache that the kernel would drop first, as the kubelet
+// and docker stats do.
+func (c cgroups) workingSet(group string) (int64, error) {
+	inactiveKey := "total_inactive_file"
+	if c.v2 {
+		inactiveKey = "inactive_file"
+	}
+
+	total, totalErr := readCounter(c.file(group, "memory.usage_in_bytes", "memory.current"), "")
+	inactive, inactiveErr := readCounter(c.file(group, "memory.stat", "memory.stat"), inactiveKey)
+
+	return max(0, total-inactive), errors.Join(totalErr, inactiveErr)
+}
+
+// readCounter returns the number after a key in a control file, or without a key its first. It
+// returns 0 if the cgroup is gone.
+func readCounter(path, key string) (int64, error) {
+	words, err := readFields(path)
+	if len(words) == 0 {
+		return 0, err
+	}
+
+	at := slices.Index(words, key) + 1
+	if key != "" && (at == 0 || at == len(words)) {
+		return 0, fmt.Errorf("%s lacks %s", path, key)
+	}
+
+	return strconv.ParseInt(words[at], 10, 64)
+}
+
+// diskTimeout limits a walk through all roots and volumes.
+const diskTimeout = 10 * time.Minute
+
+// Disk runs du, which is safe in a tree that a jail changes, and keeps its memory out of the agent.
+func (m meter) Disk(ctx context.Context, names []string) (map[string]int64, error) {
+	argv := []string{"du", "-skx", "--"}
+	byDir := map[string]string{}
+
+	for _, name := range names {
+		dir := datasets(m).dir(name) + "/upper"
+		if !datasets(m).mayBeClone(name) {
+			dir = datasets(m).Path(name)
+		}
+
+		if _, err := os.Lstat(dir); err == nil && byDir[dir] == "" {
+			byDir[dir] = name
+			argv = append(argv, dir)
+		}
+	}
+
+	if len(byDir) == 0 {
+		return nil, nil
+	}
+
+	// du also fails if a file is removed meanwhile, and still prints the sum.
+	out, err := m.run.Run(ctx, command.Cmd{Argv: argv, Query: true, Timeout: diskTimeout})
+	if err != nil && !errors.As(err, new(*command.ExitError)) {
+		return nil, fmt.Errorf("measure disk usage: %w", err)
+	}
+
+	used := map[string]int64{}
+	for line := range strings.Lines(string(out)) {
+		size, dir, _ := strings.Cut(strings.TrimSuffix(line, "\n"), "\t")
+		if kibibytes, err := strconv.ParseInt(size, 10, 64); err == nil {
+			used[byDir[dir]] = kibibytes << 10
+		}
+	}
+
+	if len(used) == 0 {
+		return nil, err
+	}
+
+	return used, nil
+}
