@@ -45,7 +45,7 @@ func comparisons() []comparison {
 	const (
 		identity = "id -u; id -g; id -G | tr ' ' '\\n' | sort -un; umask"
 		limits   = "cd /sys/fs/cgroup; cat memory.max cpu.max pids.max memory/memory.limit_in_bytes " +
-			"cpu/cpu.cfs_quota_us pids/pids.max 2>/dev/null; (echo 1 >pids.max || echo 1 >pids/pids.max) 2>/dev/null"
+			"cpu/cpu.cfs_quota_us pids/pids.max 2>/dev/null; cd pids 2>/dev/null; (echo 200 >pids.max) 2>/dev/null"
 		privileges = "grep -E '^(Cap(Prm|Eff|Bnd)|NoNewPrivs|Seccomp):' /proc/self/status"
 		untilQuit  = "trap 'echo quit; exit 5' QUIT; trap 'echo usr1; exit 6' USR1; echo up; while :; do sleep 0.1; done"
 	)
@@ -59,7 +59,7 @@ func comparisons() []comparison {
 		{name: "command", config: echo, flags: "--entrypoint basename", args: "/a/b", fields: "command: [basename, /a/b]", want: "^b\n"},
 		{
 			name:   "environment",
-			config: v1.Config{Env: []string{"A=image", "B=x=y z"}, Cmd: viaShell("env | grep -vE '^(container|TERM)=' | sort; cat /etc/hostname")},
+			config: v1.Config{Env: []string{"A=image", "B=x=y z"}, Cmd: viaShell("env | grep -vE '^(container|TERM)=' | sort; echo $(cat /etc/hostname)")},
 			flags:  "-e A=spec",
 			fields: "env: [{name: A, value: spec}]",
 			want:   "(?s)^A=spec\nB=x=y z\nHOME=/root\nHOSTNAME=environment\n",

@@ -156,7 +156,7 @@ func testHostFiles(node host) {
 
 	// Editors replace a file. That is no error, and a restart brings the new one.
 	node.sh("echo two >/srv/new; mv /srv/new /srv/setting; keel apply -f app.yaml")
-	node.prints("keel restart app >/dev/null; keel exec app -- cat /data/setting", "^two$")
+	node.prints("keel restart app >/dev/null 2>&1; keel exec app -- cat /data/setting", "^two$")
 }
 
 func testPermissions(node host) {

@@ -1,0 +1,103 @@
+package jail
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	apijail "github.com/tlspu/keel/api/jail"
+)
+
+func TestPermissions_checkSandbox(t *testing.T) {
+	allowed := Permissions{
+		Devices:      []string{"/dev/net/tun", "/dev/dri"},
+		Capabilities: []string{"NET_ADMIN"},
+		Sysctls:      []string{"net.core.somaxconn", "net.ipv4.*"},
+	}
+
+	capability := func(name string) (s apijail.Spec) {
+		s.SecurityContext.Capabilities.Add = []string{name}
+		return s
+	}
+
+	sysctl := func(name string) (s apijail.Spec) {
+		s.SecurityContext.Sysctls = []apijail.Sysctl{{Name: name}}
+		return s
+	}
+
+	device := func(path string) apijail.Spec { return apijail.Spec{Devices: []apijail.Device{{HostPath: path}}} }
+
+	tests := []struct {
+		name string
+		spec apijail.Spec
+		want bool
+	}{
+		{"an allowed capability", capability("NET_ADMIN"), true},
+		{"a default capability", capability("CHOWN"), true},
+		{"another capability", capability("NET_RAW"), false},
+		{"a sysctl by name", sysctl("net.core.somaxconn"), true},
+		{"a sysctl by prefix", sysctl("net.ipv4.conf.all.forwarding"), true},
+		{"a longer sysctl", sysctl("net.core.somaxconn2"), false},
+		{"an allowed device", device("/dev/net/tun"), true},
+		{"a device in an allowed directory", device("/dev/dri/card0"), true},
+		{"a longer device", device("/dev/drive"), false},
+		{"the directory of an allowed device", device("/dev/net"), false},
+	}
+
+	for _, tt := range tests {
+		if err := allowed.checkSandbox(&tt.spec); (err == nil) != tt.want {
+			t.Errorf("%s: got %v", tt.name, err)
+		}
+	}
+}
+
+func TestPermissions_followOnlyTheOperatorsSymlink(t *testing.T) {
+	dir, err := filepath.EvalSymlinks(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	file := dir + "/file"
+	link := dir + "/link"
+	toDirectory := dir + "/root"
+
+	if err := errors.Join(os.WriteFile(file, nil, 0o600), os.Symlink(file, link), os.Symlink("/", toDirectory)); err != nil {
+		t.Fatal(err)
+	}
+
+	tests := []struct {
+		name    string
+		allowed []string
+		path    string
+		want    string
+	}{
+		{"named exactly", []string{link}, link, "<nil>"},
+		{"in an allowed directory", []string{dir}, link, "contains a symlink"},
+		{"named, but a jail could replace it", []string{link, dir}, link, "contains a symlink"},
+		{"to a directory", []string{toDirectory}, toDirectory, "contains a symlink"},
+		{"its target", []string{link}, file, "is not allowed"},
+	}
+
+	for _, tt := range tests {
+		err := Permissions{HostPaths: tt.allowed}.checkHostPath(&apijail.Jail{}, tt.path)
+		if !strings.Contains(fmt.Sprint(err), tt.want) {
+			t.Errorf("%s: got %v, want %s", tt.name, err, tt.want)
+		}
+	}
+}
+
+func TestPermissions_Validate(t *testing.T) {
+	for setting, invalid := range map[string]Permissions{
+		"allow-host-path":  {HostPaths: []string{"srv"}},
+		"allow-device":     {Devices: []string{"/dev/.."}},
+		"allow-capability": {Capabilities: []string{"CAP_NET_ADMIN"}},
+		"allow-sysctl":     {Sysctls: []string{"*"}},
+	} {
+		if err := invalid.Validate(); !strings.HasPrefix(fmt.Sprint(err), setting) {
+			t.Errorf("%s: got %v", setting, err)
+		}
+	}
+}
