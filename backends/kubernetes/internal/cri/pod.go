@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"regexp"
 	"strings"
 	"time"
 
@@ -238,6 +239,9 @@ func (p pod) checkRunning(ctx context.Context) error {
 	return err
 }
 
+// sandboxGone matches how runc and crun fail to join the namespaces of a process that has ended.
+var sandboxGone = regexp.MustCompile(`(?i)/proc/\d+/ns/\w+.?: no such (file|process)`)
+
 // runContainer runs a container to its end.
 func (p pod) runContainer(ctx context.Context, image string) error {
 	err := p.startAndAwait(ctx, image)
@@ -245,7 +249,8 @@ func (p pod) runContainer(ctx context.Context, image string) error {
 		return err
 	}
 
-	if errors.Is(p.checkRunning(ctx), errStopped) {
+	// On a busy node, the runtime calls a sandbox ready for a while after the kubelet has killed it.
+	if sandboxGone.MatchString(err.Error()) || errors.Is(p.checkRunning(ctx), errStopped) {
 		return errStopped
 	}
 

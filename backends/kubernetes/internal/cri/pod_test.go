@@ -2,6 +2,7 @@ package cri
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"os"
@@ -22,6 +23,8 @@ type fakeRuntime struct {
 	agentNetwork v1.NamespaceMode
 	// lifetime, if set, is how often a sandbox is asked for its status before it exits.
 	lifetime int
+	// startErr is the error of each container.
+	startErr error
 
 	asked     int
 	logPaths  []string
@@ -77,8 +80,8 @@ func (r *fakeRuntime) CreateContainer(_ context.Context, in *v1.CreateContainerR
 	return &v1.CreateContainerResponse{}, nil
 }
 
-func (*fakeRuntime) StartContainer(context.Context, *v1.StartContainerRequest) (*v1.StartContainerResponse, error) {
-	return &v1.StartContainerResponse{}, nil
+func (r *fakeRuntime) StartContainer(context.Context, *v1.StartContainerRequest) (*v1.StartContainerResponse, error) {
+	return &v1.StartContainerResponse{}, r.startErr
 }
 
 func (r *fakeRuntime) ContainerStatus(context.Context, *v1.ContainerStatusRequest) (*v1.ContainerStatusResponse, error) {
@@ -183,5 +186,22 @@ func TestStartPod_ignoresAnUnprivilegedPodWithTheLabelsOfAnAgent(t *testing.T) {
 
 	if err != nil || len(fake.logPaths) > 0 {
 		t.Errorf("got %v, and its image ran %d times", err, len(fake.logPaths))
+	}
+}
+
+func TestStartPod_killedSandboxIsStillCalledReady(t *testing.T) {
+	for message, want := range map[string]string{
+		"namespace path: lstat /proc/3065/ns/ipc: no such file or directory": "<nil>",
+		"exec: runc: no such file or directory":                              "exec: runc",
+	} {
+		fake := &fakeRuntime{agentNetwork: v1.NamespaceMode_NODE, startErr: errors.New(message)}
+		runtime, stop := fake.serve(t)
+
+		err := runtime.StartPod(t.Context())
+		stop()
+
+		if !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("%s: got %v", message, err)
+		}
 	}
 }
