@@ -49,15 +49,16 @@ run_unit_tests() {
 	run -p 4 $packages
 }
 
-# run_suites PATTERN SUITE... runs the matching tests of system suites. Keel is another
+# run_suites PARALLEL PATTERN SUITE... runs the matching tests of system suites. Keel is another
 # process there, so the race detector would only check the harness, and go test cannot tell
 # whether a cached result still holds.
 run_suites() {
-	pattern=$1
-	shift
+	parallel=$1
+	pattern=$2
+	shift 2
 
 	export CGO_ENABLED=0
-	run -count=1 -p 3 -run "$pattern" $(printf './test/%s\n' "$@")
+	run -count=1 -p "$parallel" -run "$pattern" $(printf './test/%s\n' "$@")
 }
 
 mode=${1:-}
@@ -68,7 +69,7 @@ main)
 	run_unit_tests
 
 	scenarios=$(awk '/^[a-z]/ { for (i = 2; i <= NF; i++) print $i }' test/suites.txt | paste -s -d '|' -)
-	run_suites "^($scenarios)\$" $(awk '/^[a-z]/ && NF > 1 { print $1 }' test/suites.txt | uniq)
+	run_suites 3 "^($scenarios)\$" $(awk '/^[a-z]/ && NF > 1 { print $1 }' test/suites.txt | uniq)
 	;;
 system)
 	shift
@@ -81,7 +82,8 @@ system)
 
 	[ $# -gt 0 ] || set -- $suites
 	prebuild
-	run_suites . "$@"
+	# Whole suites boot several hosts each. On fewer cores, their timeouts would measure each other.
+	run_suites "$(($(getconf _NPROCESSORS_ONLN) / 2 + 1))" . "$@"
 	;;
 *)
 	echo 'Usage: run.sh main | system [SUITE...]' >&2
