@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 )
@@ -15,7 +16,8 @@ import (
 // Keys are named by yaml or json tags. A field without omitempty is required; null
 // means that the key is missing. Types must match: a string is a value that every YAML
 // reader takes for a string, a bool is true or false, and map[string]string accepts any
-// key. A type with the method Number also accepts a number, as written. A *Value accepts
+// key. A type with the method Number also accepts a number, as written. A map with the method
+// AcceptsListsAndBools also accepts true, false, and a list of strings as its lines. A *Value accepts
 // any value.
 type Decoder struct {
 	// Secret keeps the text of the document out of messages, except for known keys.
@@ -133,6 +135,7 @@ func (r *reader) text(v *Value, to reflect.Value, path Path) {
 // texts decodes a mapping of strings to strings.
 func (r *reader) texts(v *Value, to reflect.Value, path Path) {
 	m := reflect.MakeMap(to.Type())
+	_, lenient := to.Interface().(interface{ AcceptsListsAndBools() })
 	r.keys(v, path, func(k, value *Value) {
 		if !k.IsString() {
 			r.fail(k, WrongType, path, "a key must be a string; put it in quotes")
@@ -141,6 +144,10 @@ func (r *reader) texts(v *Value, to reflect.Value, path Path) {
 
 		text := reflect.New(to.Type().Elem()).Elem()
 		before := len(r.problems)
+		if lenient {
+			value = r.asText(value, path.Key(k.Text))
+		}
+
 		r.value(value, text, path.Key(k.Text))
 
 		if len(r.problems) == before {
@@ -149,6 +156,28 @@ func (r *reader) texts(v *Value, to reflect.Value, path Path) {
 	})
 
 	to.Set(m)
+}
+
+// asText returns a boolean or a list of strings as a string, and any other value as it is.
+func (r *reader) asText(v *Value, path Path) *Value {
+	text := Value{Kind: Scalar, Tag: "!!str", Line: v.Line, Column: v.Column}
+	scalar, _ := v.Scalar()
+
+	if b, isBool := scalar.(bool); isBool {
+		text.Text = strconv.FormatBool(b)
+		return &text
+	}
+
+	if v.Kind != List {
+		return v
+	}
+
+	var lines []string
+
+	r.list(v, reflect.ValueOf(&lines).Elem(), path)
+	text.Text = strings.Join(lines, "\n")
+
+	return &text
 }
 
 func (r *reader) list(v *Value, to reflect.Value, path Path) {

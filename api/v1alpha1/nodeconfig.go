@@ -93,11 +93,14 @@ type NodeConfigSpec struct {
 	// +kubebuilder:validation:MaxLength=63
 	// +kubebuilder:validation:Pattern=`^[a-z0-9]([-a-z0-9]*[a-z0-9])?$`
 	Type string `json:"type,omitempty"`
-	// Params are the handler's parameters. Every value is a string. A value that
-	// contains "{{" is a template.
+	// Params are the handler's parameters. A value is a string, a boolean or a list of strings;
+	// put numbers in quotes. A string that contains "{{" is a template.
 	// +optional
 	// +kubebuilder:validation:MaxProperties=256
-	Params map[string]string `json:"params,omitempty"`
+	// +kubebuilder:validation:Schemaless
+	// +kubebuilder:validation:Type=object
+	// +kubebuilder:pruning:PreserveUnknownFields
+	Params Params `json:"params,omitempty"`
 	// Services are the systemd units to restart after a change. A name that contains
 	// "{{" is a template.
 	// +optional
@@ -140,6 +143,11 @@ type NodeConfigSpec struct {
 	// +listMapKey=as
 	// +kubebuilder:validation:MaxItems=64
 	Secrets []DataRef `json:"secrets,omitempty"`
+	// Prune removes what the NodeConfig has created and restores what it has replaced, once a resource
+	// leaves the list, a node leaves the selector or the NodeConfig is deleted. Without it, that is
+	// only reported as left behind.
+	// +optional
+	Prune bool `json:"prune,omitempty"`
 	// Suspend pauses reconciliation on all nodes.
 	// +optional
 	Suspend bool `json:"suspend,omitempty"`

@@ -151,6 +151,9 @@ type NodeRollout struct {
 	// +optional
 	// +kubebuilder:validation:MaxLength=512
 	Error string `json:"error"`
+	// Leaving is true if UpdateRevision prunes the NodeConfig, which is deleted or no longer selects the node.
+	// +optional
+	Leaving bool `json:"leaving"`
 	// RebootRequest is not 0 while the agent waits for the same value in spec.confirmedReboot.
 	// +optional
 	RebootRequest int64 `json:"rebootRequest"`

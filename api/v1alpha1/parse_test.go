@@ -1,8 +1,10 @@
 package v1alpha1
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"strings"
@@ -135,7 +137,7 @@ func TestParseNodeConfig_refuses(t *testing.T) {
 		{"two documents", head + "spec: {type: file}\n---\n" + head, "holds more than one document"},
 		{"unknown keys at every level", "apiVersion: keel.tlspu.io/v1alpha1\nkind: NodeConfig\nmetadata: {name: a, nane: b}\nspec:\n  type: file\n  parms: {}\nsepc: {}\n",
 			"line 3, column 21: metadata.nane: unknown key, is name meant? valid keys are name, labels, annotations, creationTimestamp, generation, resourceVersion, uid\n" +
-				"line 6: spec.parms: unknown key, is params meant? valid keys are resources, type, params, services, reload, interval, nodeSelector, configMaps, secrets, suspend, mode, rollout\n" +
+				"line 6: spec.parms: unknown key, is params meant? valid keys are resources, type, params, services, reload, interval, nodeSelector, configMaps, secrets, prune, suspend, mode, rollout\n" +
 				"line 7: sepc: unknown key, is spec meant? valid keys are apiVersion, kind, metadata, spec"},
 		{"a key twice", head + "spec:\n  type: file\n  type: package\n", "line 6: spec.type: is duplicated, first in line 5"},
 		{"a parameter twice", head + "spec:\n  type: file\n  params:\n    path: /a\n    path: /b\n", "line 8: spec.params.path: is duplicated, first in line 7"},
@@ -154,7 +156,6 @@ func TestParseNodeConfig_refuses(t *testing.T) {
 		{"an empty name", strings.Replace(head, "motd}", "''}", 1) + "spec: {type: file}\n",
 			`line 3, column 18: metadata.name: "" is not a valid name: use lower case letters, digits, '-' and '.', begin and end with a letter or digit, at most 253 characters`},
 		{"an octal number", head + "spec:\n  type: file\n  params:\n    mode: 0644\n", `line 7: spec.params.mode: must be a string, write mode: "0644"`},
-		{"a boolean", head + "spec: {type: file, params: {a: true}}\n", `line 4, column 32: spec.params.a: must be a string, write a: "true"`},
 		{"a boolean of YAML 1.1", head + "spec: {type: file, params: {a: Yes}}\n", `line 4, column 32: spec.params.a: must be a string, write a: "true", or a: "Yes" if it is text`},
 		{"no value", head + "spec:\n  type: file\n  params:\n    content:\n", `line 7: spec.params.content: must be a string, write content: ""`},
 		{"a long number", head + "spec: {type: file, params: {content: 1234567890}}\n", "line 4, column 38: spec.params.content: must be a string, put the value of content in double quotes"},
@@ -167,7 +168,6 @@ func TestParseNodeConfig_refuses(t *testing.T) {
 		{"a short interval", head + "spec: {type: file, interval: 9.9s}\n", "line 4, column 30: spec.interval: 9.9s is too short, the minimum is 10s"},
 		{"a long interval (F8)", head + "spec: {type: file, interval: 99999h}\n", "line 4, column 30: spec.interval: 99999h0m0s is too long, the maximum is 8760h"},
 		{"an interval that no duration holds (F8)", head + "spec: {type: file, interval: 99999999999h}\n", "line 4, column 30: spec.interval: must be a duration from 10s to 8760h, like 30s, 10m or 1h30m"},
-		{"a boolean for ensure (C13)", head + "spec: {type: file, params: {ensure: false}}\n", "line 4, column 37: spec.params.ensure: must be a string, write ensure: present or ensure: absent"},
 		{"a boolean of YAML 1.1 for ensure", head + "spec: {type: file, params: {ensure: yes}}\n", "line 4, column 37: spec.params.ensure: must be a string, write ensure: present or ensure: absent"},
 		{"many services (B13)", head + "spec: {type: file, services: [" + strings.Repeat("a,", 80_000) + "]}\n", "line 4, column 30: spec.services: holds 80000, at most 64"},
 		{"an interval without unit", head + "spec: {type: file, interval: 30}\n", "line 4, column 30: spec.interval: must be a duration from 10s to 8760h, like 30s, 10m or 1h30m"},
@@ -289,7 +289,7 @@ func TestParse_aStream(t *testing.T) {
 	if docs[0].Err != nil || docs[0].NodeConfig.Name != "motd" {
 		t.Errorf("first document: %q, %v", docs[0].NodeConfig.Name, docs[0].Err)
 	}
-	want := "line 14: spec.tpye: unknown key, is type meant? valid keys are resources, type, params, services, reload, interval, nodeSelector, configMaps, secrets, suspend, mode, rollout\nline 14: spec.type: must name a handler"
+	want := "line 14: spec.tpye: unknown key, is type meant? valid keys are resources, type, params, services, reload, interval, nodeSelector, configMaps, secrets, prune, suspend, mode, rollout\nline 14: spec.type: must name a handler"
 	if docs[1].NodeConfig.Name != "b" || docs[1].Err == nil || docs[1].Err.Error() != want {
 		t.Errorf("second document: %q, %v; want %s", docs[1].NodeConfig.Name, docs[1].Err, want)
 	}
@@ -334,4 +334,33 @@ func FuzzParseNodeConfig(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestParams_listsAndBooleans(t *testing.T) {
+	const params = `{"names": ["curl", "jq"], "hold": true, "none": []}`
+
+	want := Params{"names": "curl\njq", "hold": "true", "none": ""}
+	head := "{apiVersion: keel.tlspu.io/v1alpha1, kind: NodeConfig, metadata: {name: a}, spec: {type: a, params: "
+
+	docs, err := Parse([]byte(head + params + "}}"))
+	if err != nil || docs[0].Err != nil || !maps.Equal(docs[0].NodeConfig.Spec.Params, want) {
+		t.Errorf("from a file: got %+v, %v", docs, err)
+	}
+
+	var got Params
+	if err := json.Unmarshal([]byte(params), &got); err != nil || !maps.Equal(got, want) {
+		t.Errorf("from the API: got %q, %v", got, err)
+	}
+
+	for _, invalid := range []string{`{"mode": 420}`, `{"names": ["a", 1]}`, `{"a": {"b": "c"}}`} {
+		docs, _ := Parse([]byte(head + invalid + "}}"))
+
+		nc := NodeConfig{Spec: NodeConfigSpec{Type: "a"}}
+		nc.Name = "a"
+		err := json.Unmarshal([]byte(invalid), &nc.Spec.Params)
+
+		if err != nil || nc.Validate().Err() == nil || docs[0].Err == nil {
+			t.Errorf("%s: got %v, %v and %v", invalid, err, nc.Validate().Err(), docs[0].Err)
+		}
+	}
 }

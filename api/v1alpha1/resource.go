@@ -24,11 +24,14 @@ type Resource struct {
 	// +kubebuilder:validation:MaxLength=63
 	// +kubebuilder:validation:Pattern=`^[a-z0-9]([-a-z0-9]*[a-z0-9])?$`
 	Type string `json:"type"`
-	// Params are the handler's parameters. Every value is a string. A value that
-	// contains "{{" is a template.
+	// Params are the handler's parameters. A value is a string, a boolean or a list of strings;
+	// put numbers in quotes. A string that contains "{{" is a template.
 	// +optional
 	// +kubebuilder:validation:MaxProperties=256
-	Params map[string]string `json:"params,omitempty"`
+	// +kubebuilder:validation:Schemaless
+	// +kubebuilder:validation:Type=object
+	// +kubebuilder:pruning:PreserveUnknownFields
+	Params Params `json:"params,omitempty"`
 	// When is a template that yields "true" or "false". The resource is skipped on nodes
 	// where it is false. Defaults to true.
 	// +optional
@@ -48,7 +51,7 @@ type Resource struct {
 // name if it has none. The short form is one resource without a name.
 func (s *NodeConfigSpec) AllResources() iter.Seq2[document.Path, Resource] {
 	return func(yield func(document.Path, Resource) bool) {
-		if len(s.Resources) == 0 {
+		if len(s.Resources) == 0 && s.Type != "" {
 			yield(document.Path{"spec"}, Resource{Type: s.Type, Params: s.Params})
 		}
 
@@ -70,12 +73,16 @@ func checkResources(ps *document.Problems, spec *NodeConfigSpec) {
 		return
 	}
 
+	if len(spec.Resources) == 0 && spec.Type == "" {
+		ps.Add(document.Path{"spec", "type"}, "must name a handler")
+	}
+
 	for at, r := range spec.AllResources() {
 		if r.Type == "" {
 			ps.Add(at.Key("type"), "must name a handler")
 		}
 
-		atMost(ps, at.Key("params"), len(r.Params), MaxParams)
+		r.Params.check(ps, at.Key("params"))
 
 		checkItems(ps, at.Key("items"), r.Items)
 

@@ -109,6 +109,42 @@ type RolloutPolicyStatus struct {
 	// +optional
 	// +listType=atomic
 	Rollouts []RolloutProgress `json:"rollouts,omitempty"`
+	// Prunable lists the NodeConfigs that are pruned when they are deleted, until that is done.
+	// +optional
+	// +listType=atomic
+	Prunable []Prunable `json:"prunable,omitempty"`
+}
+
+// Prunable is what the controller needs to know to prune a NodeConfig after its deletion.
+type Prunable struct {
+	// Name of the NodeConfig.
+	Name string `json:"name"`
+	// UID of the NodeConfig.
+	UID types.UID `json:"uid"`
+	// CreationTime is when the NodeConfig was created.
+	CreationTime metav1.Time `json:"creationTime"`
+	// Rollout is its spec.rollout.
+	// +optional
+	// +kubebuilder:validation:Schemaless
+	// +kubebuilder:validation:Type=object
+	// +kubebuilder:pruning:PreserveUnknownFields
+	Rollout *Rollout `json:"rollout,omitempty"`
+	// DeletionTime is when the controller confirmed that the NodeConfig was deleted, and its CRD was not.
+	// +optional
+	DeletionTime *metav1.Time `json:"deletionTime,omitempty"`
+}
+
+// Tombstone returns the NodeConfig that stands for a deleted one while it is pruned. Agents and the
+// controller each build it from their own records. rollout may be nil.
+func Tombstone(name string, uid types.UID, rollout *Rollout) *NodeConfig {
+	if rollout == nil {
+		rollout = &Rollout{}
+	}
+
+	return &NodeConfig{
+		ObjectMeta: metav1.ObjectMeta{Name: name, UID: uid + "-deleted", Generation: 1},
+		Spec:       NodeConfigSpec{Prune: true, Rollout: rollout},
+	}
 }
 
 // Slot is one node's share of the budgets.
@@ -191,6 +227,9 @@ type RolloutProgress struct {
 	// Undo is set by keel rollout undo. It is not part of a spec, so GitOps tools leave it alone.
 	// +optional
 	Undo *Undo `json:"undo,omitempty"`
+	// Leaving is true if the revision prunes the NodeConfig from nodes that it no longer selects.
+	// +optional
+	Leaving bool `json:"leaving,omitempty"`
 }
 
 // Undo halts a rollout, and rolls back all nodes that its revision has changed.

@@ -108,7 +108,7 @@ func TestExplain_topics(t *testing.T) {
 	}{
 		{"nodeconfig", 0, "KIND:  NodeConfig\n\nDESCRIPTION:\n"},
 		{"nodeconfig.spec.rollout", 0, "\n  paused <boolean>\n    "},
-		{"nc.spec.params", 0, "FIELD: spec.params <map[string]string>\n"},
+		{"nc.spec.params", 0, "FIELD: spec.params <object>\n"},
 		{"nodestates.status", 0, "KIND:  NodeState\nFIELD: status <object>"},
 		{"jail.spec", 0, "\n  volumes <[]object>\n"},
 		{"jail.spec.volumes.name", 0, "FIELD: spec.volumes.name <string> -required-\n"},

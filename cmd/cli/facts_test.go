@@ -65,7 +65,7 @@ func TestFacts_andDataReachEveryCommand(t *testing.T) {
 		{"validate -f docs --facts", 0, "DIR/docs/a.yaml: ok\nDIR/docs/b.yaml: ok\nDIR/docs/c.yaml: ok\n"},
 		{"apply -f docs --root", 3, "error     motd: DIR/docs/b.yaml: spec.nodeSelector: .Node.Labels is not known: not provided: add it to the --facts file\n"},
 		{"diff -f docs --facts --root", 14, "motd.content: drift (declared " + withheld + ", observed nothing)\n"},
-		{"apply -f docs --facts --root --dry-run", 0, "would change motd\n  would ensure path:/etc/motd (content, mode, owner, group)\n"},
+		{"apply -f docs --facts --root --dry-run", 0, "would change motd\n  would ensure /etc/motd (content, mode, owner, group)\n"},
 		{"apply -f docs --facts --root", 0, "changed   motd\n"},
 		{"apply -f docs --facts --root", 0, "unchanged motd\n"},
 		{"apply -f docs/b.yaml --facts --root", 3, "error     motd: DIR/docs/b.yaml: spec.configMaps[0]: ConfigMap default/site not found; spec.secrets[0]: Secret default/key not found\n"},
@@ -141,7 +141,7 @@ func TestApply_dryRunShowsMode(t *testing.T) {
 		t.Fatal(err)
 	}
 	doc := b.write("x.yaml", "apiVersion: keel.tlspu.io/v1alpha1\nkind: NodeConfig\nmetadata: {name: x}\nspec: {type: file, params: {path: /etc/x, content: new}}\n")
-	step := `ensure path:/etc/x (content, mode from 0440 to 0644 (no mode is given; to keep the file's, write mode: "0440"))`
+	step := `ensure /etc/x (content, mode from 0440 to 0644 (no mode is given; to keep the file's, write mode: "0440"))`
 	code, out, errs := b.runReal("apply", "--dry-run", "--root", filepath.Join(b.dir, "root"), "-f", doc)
 	if want := "would change x\n  would " + step + "\n  text not shown: not every user may read /etc/x (mode 0440)\n"; code != 0 || out != want || errs != "" {
 		t.Errorf("exit %d, output %q, want %q; err %q", code, out, want, errs)

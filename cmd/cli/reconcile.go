@@ -90,12 +90,17 @@ func (run *applyRun) allInSync(ctx context.Context, targets []drift.Target) bool
 
 	drifted := func(r drift.Result) bool { return r.Err != nil || !r.Before.InSync() }
 
+	keepsBooks := func(t drift.Target) bool {
+		keeper, ok := t.(drift.Bookkeeper)
+		return ok && keeper.Bookkeeping(ctx) != nil
+	}
+
 	if slices.ContainsFunc(targets, onlyCompared) {
 		return false
 	}
 
 	results := checkAll(ctx, targets)
-	if slices.ContainsFunc(results, drifted) {
+	if slices.ContainsFunc(results, drifted) || slices.ContainsFunc(targets, keepsBooks) {
 		for _, t := range targets {
 			drift.Forget(t)
 		}

@@ -45,7 +45,7 @@ func TestTree_visibleCommands(t *testing.T) {
 
 	for path, want := range map[string]string{
 		"cluster":    "accept backup cordon drain login remove-node restore revoke token uncordon",
-		"node":       "facts restarts",
+		"node":       "facts prune restarts",
 		"volume":     "list rm",
 		"jail-agent": "memory preflight shutdown",
 	} {

@@ -122,6 +122,8 @@ func failures(outcomes []Outcome) []error {
 		switch {
 		case o.Refused != "" && o.Step.Internal: // its text would only distract from the cause
 			errs = append(errs, fmt.Errorf("refused: %s", o.Refused))
+		case o.Refused != "" && o.Step.CauseFirst:
+			errs = append(errs, fmt.Errorf("%s; refused to %s", o.Refused, o.Step.Text))
 		case o.Refused != "":
 			errs = append(errs, fmt.Errorf("%s: refused: %s", o.Step.Text, o.Refused))
 		case o.Err != nil && o.Skipped:
@@ -132,6 +134,8 @@ func failures(outcomes []Outcome) []error {
 			cancelled = true
 		case o.Err != nil && strings.HasPrefix(o.Err.Error(), o.Step.Text+": "):
 			errs = append(errs, o.Err) // it names the step itself
+		case o.Err != nil && o.Step.CauseFirst:
+			errs = append(errs, fmt.Errorf("%w; failed to %s", o.Err, o.Step.Text))
 		case o.Err != nil:
 			errs = append(errs, fmt.Errorf("%s: %w", o.Step.Text, o.Err))
 		}

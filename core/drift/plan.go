@@ -37,6 +37,13 @@ func Forget(t Target) {
 	}
 }
 
+// A Bookkeeper is a Target with records of its own. They are no drift, and updating them is no change.
+type Bookkeeper interface {
+	// Bookkeeping returns the update that is due after a successful run, or nil. The update runs
+	// under the lock.
+	Bookkeeping(ctx context.Context) func(context.Context) error
+}
+
 // A Planner is a Target that can be changed. Ensure calls Plan if a declared field is
 // not the same. Plan itself changes nothing.
 //
@@ -62,6 +69,8 @@ type Step struct {
 	// Internal steps change only Keel's own records. Irreversible ones survive a rollback.
 	Internal     bool
 	Irreversible bool
+	// CauseFirst puts Text after the cause in an error. Set it if causes name their object.
+	CauseFirst bool
 	// Recheck marks a step that acts only if earlier steps had side effects. A dry run omits it.
 	Recheck bool
 	// AllowUnknown reports that Do observes the field itself before it writes, so Run allows it

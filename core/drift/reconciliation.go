@@ -84,9 +84,30 @@ func (v *Reconciliation) RunDeferred(ctx context.Context) {
 // it exactly once, even without deferred steps.
 func (v *Reconciliation) Finish(ctx context.Context) Result {
 	v.RunDeferred(ctx)
+	v.verify(ctx)
+	v.keepBooks(ctx)
 
+	return v.res
+}
+
+// keepBooks updates the records of a Bookkeeper.
+func (v *Reconciliation) keepBooks(ctx context.Context) {
+	keeper, ok := v.target.(Bookkeeper)
+	if !ok || v.res.Err != nil || v.options.DryRun || ctx.Err() != nil {
+		return
+	}
+
+	if update := keeper.Bookkeeping(ctx); update != nil {
+		v.locked(ctx, func() {
+			v.res.Err = recoverPanic(func() error { return update(ctx) })
+		})
+	}
+}
+
+// verify confirms the effects of the deferred steps.
+func (v *Reconciliation) verify(ctx context.Context) {
 	if v.unverified == nil {
-		return v.res
+		return
 	}
 
 	ctx, cancel := withoutCancel(ctx) // Verify is part of a step that has started
@@ -103,8 +124,6 @@ func (v *Reconciliation) Finish(ctx context.Context) Result {
 
 		v.record(ctx, v.unverified)
 	})
-
-	return v.res
 }
 
 func needsVerify(o Outcome) bool {

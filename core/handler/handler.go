@@ -5,6 +5,7 @@ package handler
 
 import (
 	"context"
+	"strings"
 
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
@@ -92,7 +93,8 @@ type Call struct {
 	Note func(sentence string)
 
 	root string
-	undo *host.UndoLog // nil outside a rollout
+	undo host.Recorders
+	redo func(argv []string) // may be nil
 }
 
 // A Reverter is a Handler whose changes a rollout can undo. Changes through Call.Tree are
@@ -111,27 +113,27 @@ func (AlwaysReversible) Reversible(map[string]string, drift.Report) bool { retur
 
 // OnRollback records the command that reverts the next change. A rollback runs these commands
 // and restores files in reverse order. The command must also succeed if the change was never
-// made or a reboot has reverted it. Outside a rollout, OnRollback does nothing.
+// made or a reboot has reverted it. Pruning runs it too, with PruneVariable set.
 func (c Call) OnRollback(ctx context.Context, argv ...string) error {
-	return c.undo.Add(ctx, &host.UndoRecord{Command: argv})
+	return c.undo.Record(ctx, host.Change{UndoRecord: host.UndoRecord{Command: argv}})
 }
 
 // OnRollbackWithInput is like OnRollback, but appends the path of a private file with input to
 // argv. Use it for data that may be secret.
 func (c Call) OnRollbackWithInput(ctx context.Context, input string, argv ...string) error {
-	return c.undo.AddWithInput(ctx, argv, input)
+	return c.undo.Record(ctx, host.Change{UndoRecord: host.UndoRecord{Command: argv}, Input: strings.NewReader(input)})
 }
 
 // AfterRollback is like OnRollback, but the command runs once all files are restored and
 // systemd has reloaded them.
 func (c Call) AfterRollback(ctx context.Context, argv ...string) error {
-	return c.undo.Add(ctx, &host.UndoRecord{Command: argv, Deferred: true})
+	return c.undo.Record(ctx, host.Change{UndoRecord: host.UndoRecord{Command: argv, Deferred: true}})
 }
 
 // RepeatAfterRollback is like AfterRollback, for a command that derives something from files. Such
 // commands run last, in the order in which they were recorded.
 func (c Call) RepeatAfterRollback(ctx context.Context, argv ...string) error {
-	return c.undo.Add(ctx, &host.UndoRecord{Command: argv, Deferred: true, Repeat: true})
+	return c.undo.Record(ctx, host.Change{UndoRecord: host.UndoRecord{Command: argv, Deferred: true, Repeat: true}})
 }
 
 // Param describes one parameter, for help, docs, warnings and keel explain. Kind is one

@@ -5,9 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"path"
+	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
 )
 
@@ -53,4 +57,97 @@ func (t *target) labels(ctx context.Context) func(path string, mode fs.FileMode)
 
 		return label, nil
 	}
+}
+
+// labelField is the field for the SELinux labels of a resource's own files.
+const labelField = "selinuxLabel"
+
+// ownFiles returns the existing files that the resource manages as a whole, on a machine with SELinux.
+func (t *target) ownFiles() (files []string) {
+	described, ok := t.spec.Handler.(Describer)
+	if !ok || !t.spec.CompareLabels || !t.host.hasSELinux() {
+		return nil
+	}
+
+	for _, claim := range described.Claims(t.spec.Params) {
+		kind, file, _ := strings.Cut(claim, ":")
+		if (kind != "path" && kind != "file") || !path.IsAbs(file) || strings.HasPrefix(file, "/proc/") {
+			continue
+		}
+
+		if resolved, err := t.host.tree.Resolve(file); err == nil && kind == "file" {
+			file = resolved
+		}
+		if _, err := t.host.tree.Lstat(file); err == nil && !slices.Contains(files, file) {
+			files = append(files, file)
+		}
+	}
+
+	return files
+}
+
+// A relabeling is a file whose type differs from the policy.
+type relabeling struct {
+	file string
+	from string
+	to   string
+}
+
+var wouldRelabel = regexp.MustCompile(`(?m)^Would relabel (.+) from (\S+) to (\S+)$`)
+
+// wrongLabels asks restorecon, which leaves the types alone that the policy lets users choose.
+func (t *target) wrongLabels(ctx context.Context, run command.Runner) (wrong []relabeling, err error) {
+	files := t.ownFiles()
+	if len(files) == 0 {
+		return nil, nil
+	}
+
+	out, err := run.Run(ctx, command.Cmd{Argv: append([]string{"restorecon", "-n", "-v", "--"}, files...), Query: true})
+
+	for _, match := range wouldRelabel.FindAllStringSubmatch(string(out), -1) {
+		wrong = append(wrong, relabeling{file: match[1], from: match[2], to: match[3]})
+	}
+
+	return wrong, err
+}
+
+// observeLabels returns a field for each wrong label, so that reports without SELinux stay as they are.
+func (t *target) observeLabels(ctx context.Context) (declared, observed drift.State) {
+	wrong, err := t.wrongLabels(ctx, t.host.Query())
+
+	switch field := (drift.Path{labelField}); {
+	case errors.Is(err, fs.ErrNotExist):
+		return drift.State{{Path: field, Value: drift.Skip{Reason: "restorecon is not installed"}}}, nil
+	case err != nil:
+		return drift.State{{Path: field, Value: "as in the policy"}}, drift.State{{Path: field, Value: drift.UnknownFrom(err)}}
+	}
+
+	for _, w := range wrong {
+		field := drift.Path{labelField, w.file}
+		declared = append(declared, drift.Field{Path: field, Value: w.to})
+		observed = append(observed, drift.Field{Path: field, Value: w.from})
+	}
+
+	return declared, observed
+}
+
+// relabel gives the resource's files the labels of the policy.
+func (t *target) relabel(ctx context.Context) (changed bool, err error) {
+	wrong, err := t.wrongLabels(ctx, t.host.run)
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, nil
+	}
+
+	for _, w := range wrong {
+		if err := t.host.undo.Add(ctx, &host.UndoRecord{Command: []string{"chcon", "-h", "--", w.from, w.file}}); err != nil {
+			return changed, err
+		}
+		if _, err := t.host.run.Run(ctx, command.Cmd{Argv: []string{"restorecon", "--", w.file}}); err != nil {
+			return changed, err
+		}
+
+		changed = true
+	}
+
+	return changed, err
 }

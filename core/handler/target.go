@@ -5,7 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"strings"
+	"sync"
 
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
@@ -20,12 +22,23 @@ type Host struct {
 	run   command.Runner
 	cache *command.Cache
 	undo  *host.UndoLog
+
+	hasSELinux func() bool // turning it on takes a boot
 }
 
 // NewHost returns the machine at root, for which tree is open and run executes
 // commands. The caller closes tree.
 func NewHost(root string, tree *host.Tree, run command.Runner) *Host {
-	return &Host{root: root, tree: tree, run: run, cache: command.NewCache(run)}
+	return &Host{
+		root:  root,
+		tree:  tree,
+		run:   run,
+		cache: command.NewCache(run),
+		hasSELinux: sync.OnceValue(func() bool {
+			_, err := tree.Stat("/sys/fs/selinux/enforce")
+			return err == nil
+		}),
+	}
 }
 
 // WithUndo returns a copy of m whose handlers record their changes in log.
@@ -57,16 +70,20 @@ type Spec struct {
 	Sensitive      bool
 	WithholdOutput bool
 	Triggered      bool
+	CompareLabels  bool // a wrong SELinux label of a claimed file is drift
 	Verifier       systemd.Verifier
 	Unclaimed      func(files []string) ([]string, error) // nil: other claims are unknown
 	Listed         func(files []string) (file, by string)
 	Settled        func() error          // nil: other claims do not change
 	Note           func(sentence string) // nil: notes are dropped
+	Tracker        Tracker               // nil: nothing is kept for pruning
 }
 
 // Target returns a setting as a target for the engine. Its plan is one step that calls
 // Ensure.
-func (m *Host) Target(s Spec) drift.Planner {
+func (m *Host) Target(s Spec) drift.Planner { return m.target(s) }
+
+func (m *Host) target(s Spec) *target {
 	s.Params = maps.Clone(s.Params)
 
 	if s.Unclaimed == nil {
@@ -120,6 +137,11 @@ func (t *target) Observe(ctx context.Context) (declared, observed drift.State, e
 		observed = declared
 	}
 
+	if want, got := t.observeLabels(ctx); err == nil && want != nil {
+		declared = slices.Concat(declared, want)
+		observed = slices.Concat(observed, got)
+	}
+
 	return declared, observed, err
 }
 
@@ -137,7 +159,7 @@ func (t *target) Texts(ctx context.Context) drift.Texts {
 }
 
 func (t *target) Plan(_ context.Context, r drift.Report) ([]drift.Step, error) {
-	step := drift.Step{Text: text(t.spec, r), AllowUnknown: IsPlain(t.spec.Handler)}
+	step := drift.Step{Text: text(t.spec, r), AllowUnknown: IsPlain(t.spec.Handler), CauseFirst: true}
 	for _, f := range r {
 		if f.Verdict != drift.NotDeclared {
 			step.Writes = append(step.Writes, f.Path)
@@ -165,15 +187,13 @@ func (t *target) ensure(ctx context.Context, irreversible bool) (bool, error) {
 		}
 	}
 
-	changed, err := t.spec.Handler.Ensure(ctx, Call{
-		Request: t.request(),
-		Tree:    t.host.tree.WithNotes(t.spec.Note).WithLabels(t.labels(ctx)).WithUndo(ctx, t.host.undo),
-		Run:     t.host.run,
-		Settled: t.spec.Settled,
-		Note:    t.spec.Note,
-		root:    t.host.root,
-		undo:    t.host.undo,
-	})
+	changed, err := t.ensureTracked(ctx)
+	if err == nil {
+		var relabeled bool
+
+		relabeled, err = t.relabel(ctx)
+		changed = changed || relabeled
+	}
 
 	if irreversible && !changed {
 		markErr := t.host.undo.MarkDone(record)
@@ -190,11 +210,34 @@ func (t *target) ensure(ctx context.Context, irreversible bool) (bool, error) {
 	return changed, err
 }
 
+// call returns the access to the machine for one change. tracking may be nil.
+func (t *target) call(ctx context.Context, tracking Tracking) Call {
+	c := Call{
+		Request: t.request(),
+		Run:     t.host.run,
+		Settled: t.spec.Settled,
+		Note:    t.spec.Note,
+		root:    t.host.root,
+	}
+
+	if t.host.undo != nil {
+		c.undo = append(c.undo, t.host.undo)
+	}
+	if tracking != nil {
+		c.undo = append(c.undo, tracking)
+		c.redo = tracking.Redo
+	}
+
+	c.Tree = t.host.tree.WithNotes(t.spec.Note).WithLabels(t.labels(ctx)).WithUndo(ctx, c.undo...)
+
+	return c
+}
+
 // subject returns the first claim, or else the name of the handler.
 func subject(s Spec) string {
 	if d, ok := s.Handler.(Describer); ok {
 		if claims := d.Claims(s.Params); len(claims) > 0 {
-			return claims[0]
+			return DescribeClaim(claims[0])
 		}
 	}
 
@@ -226,4 +269,14 @@ func text(s Spec, r drift.Report) string {
 	}
 
 	return verb + " " + subject(s) + " (" + strings.Join(fields, ", ") + ")"
+}
+
+// DescribeClaim returns a claim for a message, such as "/etc/motd" or "package curl".
+func DescribeClaim(claim string) string {
+	kind, what, _ := strings.Cut(claim, ":")
+	if kind == "path" || kind == "file" || kind == "part" {
+		return what
+	}
+
+	return strings.Replace(claim, ":", " ", 1)
 }

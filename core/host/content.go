@@ -76,7 +76,7 @@ func atEnd(err error) bool {
 }
 
 // all reads an open file from its start.
-func all(fd int) io.Reader { return io.NewSectionReader(readerAt(fd), 0, math.MaxInt64) }
+func all(fd int) io.ReadSeeker { return io.NewSectionReader(readerAt(fd), 0, math.MaxInt64) }
 
 // readerAt reads a file by its descriptor.
 type readerAt int

@@ -86,7 +86,7 @@ func (l *UndoLog) Preview(r *UndoRecord, current string) (string, error) {
 		return string(before), err
 	}
 
-	return revertEdit(string(before), string(written), current), nil
+	return RevertEdit(string(before), string(written), current), nil
 }
 
 func (l *UndoLog) openBackup(r *UndoRecord) (*file, error) {
@@ -132,17 +132,17 @@ func (l *UndoLog) restoreShared(ctx context.Context, r *UndoRecord, backup io.Re
 	before, backupErr := io.ReadAll(backup)
 	err = cmp.Or(err, backupErr)
 	if err == nil {
-		merged := revertEdit(string(before), string(written), string(current))
+		merged := RevertEdit(string(before), string(written), string(current))
 		_, err = l.tree.put(ctx, path, strings.NewReader(merged), Attr{Base: current})
 	}
 
 	return true, err
 }
 
-// revertEdit applies the reverse of the edit from before to after to current, line by line.
+// RevertEdit applies the reverse of the edit from before to after to current, line by line.
 // It removes a line only while current has more copies of it than before, and inserts one
 // only while it has fewer, which makes it idempotent.
-func revertEdit(before, after, current string) string {
+func RevertEdit(before, after, current string) string {
 	original := terminatedLines(before)
 	edited := terminatedLines(after)
 	now := terminatedLines(current)

@@ -29,7 +29,7 @@ type Tree struct {
 	own    bool // allow writes to Keel's own files
 	notes  func(note string)
 	labels func(path string, mode fs.FileMode) (string, error) // see WithLabels
-	undo   func(*FileState, map[string]io.Reader) error        // see WithUndo
+	undo   func(Change) error                                  // see WithUndo
 }
 
 // sharedState is the state that all Trees of one OpenTree share.
@@ -98,7 +98,7 @@ func (t *Tree) remove(path string) (bool, error) {
 
 	defer p.close()
 
-	if err := t.record(p, change{}); err != nil {
+	if err := t.record(p, change{removal: true}); err != nil {
 		return false, err
 	}
 

@@ -74,18 +74,80 @@ const maxUndoRecord = 64 << 20
 // UndoLog returns the log in dir, which is created with the first record.
 func (t *Tree) UndoLog(dir string) *UndoLog { return &UndoLog{tree: t.Own(), dir: dir} }
 
-// WithUndo returns the same Tree, which records all changes in log except those to Keel's own
-// files. A change that cannot be recorded is not made. log may be nil. ctx bounds the writing
-// of records, so use the result for one operation only.
-func (t *Tree) WithUndo(ctx context.Context, log *UndoLog) *Tree {
-	if log == nil {
+// A Recorder is told about each change to a host before it is made. After an error, it is not made.
+type Recorder interface {
+	Record(ctx context.Context, c Change) error
+}
+
+// A Change is an UndoRecord with its attachments. The readers are valid only during Record.
+type Change struct {
+	UndoRecord
+	// Old is the content that a regular file loses, and Size its length in bytes.
+	Old  io.ReadSeeker
+	Size int64
+	// New is the next content of a shared file.
+	New io.ReadSeeker
+	// Input is data for Command that must not be an argument. The command gets the path of a
+	// private file with it as its last argument.
+	Input io.ReadSeeker
+	// Removal is set if nothing takes the place of File.
+	Removal bool
+}
+
+// attachments returns the readers of c, rewound, by the suffix of their files.
+func (c Change) attachments() (map[string]io.Reader, error) {
+	readers := map[string]io.Reader{}
+
+	for suffix, r := range map[string]io.ReadSeeker{".old": c.Old, ".new": c.New, ".input": c.Input} {
+		if r == nil {
+			continue
+		}
+		if _, err := r.Seek(0, io.SeekStart); err != nil {
+			return nil, err
+		}
+
+		readers[suffix] = r
+	}
+
+	return readers, nil
+}
+
+// Texts returns the content of a shared file before and after the change.
+func (c Change) Texts() (before, after []byte, err error) {
+	readers, err := c.attachments()
+	if err == nil && c.Old != nil {
+		before, err = io.ReadAll(readers[".old"])
+	}
+	if err == nil {
+		after, err = io.ReadAll(readers[".new"])
+	}
+
+	return before, after, err
+}
+
+// Recorders is a Recorder that tells each of its members.
+type Recorders []Recorder
+
+// Record implements Recorder.
+func (all Recorders) Record(ctx context.Context, c Change) error {
+	for _, r := range all {
+		if err := r.Record(ctx, c); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// WithUndo returns the same Tree, which records all changes except those to Keel's own files.
+// ctx bounds the writing of records, so use the result for one operation only.
+func (t *Tree) WithUndo(ctx context.Context, recorders ...Recorder) *Tree {
+	if len(recorders) == 0 {
 		return t
 	}
 
 	with := *t
-	with.undo = func(s *FileState, attachments map[string]io.Reader) error {
-		return log.add(ctx, &UndoRecord{File: s}, attachments)
-	}
+	with.undo = func(c Change) error { return Recorders(recorders).Record(ctx, c) }
 
 	return &with
 }
@@ -99,10 +161,14 @@ func (l *UndoLog) Add(ctx context.Context, r *UndoRecord) error {
 	return l.add(ctx, r, nil)
 }
 
-// AddWithInput appends a command that needs data which must not be an argument. The command
-// gets the path of a private file with input as its last argument.
-func (l *UndoLog) AddWithInput(ctx context.Context, argv []string, input string) error {
-	return l.add(ctx, &UndoRecord{Command: argv}, map[string]io.Reader{".input": strings.NewReader(input)})
+// Record implements Recorder. It does nothing if l is nil.
+func (l *UndoLog) Record(ctx context.Context, c Change) error {
+	attachments, err := c.attachments()
+	if err != nil {
+		return fmt.Errorf("save undo record: %w", err)
+	}
+
+	return l.add(ctx, &c.UndoRecord, attachments)
 }
 
 // add writes the attachments by suffix, and then the record.
@@ -214,6 +280,20 @@ func (l *UndoLog) MarkDone(r *UndoRecord) error {
 	return l.tree.Rename(l.path(r.number, ".json"), l.path(r.number, ".done"))
 }
 
+// Files returns the paths of all files of the log, and then that of its directory.
+func (l *UndoLog) Files() (paths []string, err error) {
+	names, err := l.tree.List(l.dir)
+	if IsMissing(err) {
+		return nil, nil
+	}
+
+	for _, name := range names {
+		paths = append(paths, l.dir+"/"+name)
+	}
+
+	return append(paths, l.dir), err
+}
+
 // Clear removes the log.
 func (l *UndoLog) Clear() error {
 	l.last = 0
@@ -223,7 +303,8 @@ func (l *UndoLog) Clear() error {
 // A change is what is about to happen to a directory entry.
 type change struct {
 	metadataOnly bool
-	edited       io.Reader // the new content of a shared file
+	removal      bool
+	edited       io.ReadSeeker // the new content of a shared file
 }
 
 // record saves the state of an entry before it is changed.
@@ -241,10 +322,7 @@ func (t *Tree) record(p *dirEntry, c change) error {
 		Shared: c.edited != nil,
 	}
 
-	attachments := map[string]io.Reader{}
-	if state.Shared {
-		attachments[".new"] = c.edited
-	}
+	recorded := Change{UndoRecord: UndoRecord{File: state}, New: c.edited, Removal: c.removal}
 
 	switch {
 	case state.Absent: // there is nothing more to save
@@ -264,7 +342,8 @@ func (t *Tree) record(p *dirEntry, c change) error {
 
 		state.Xattrs, err = readXattrs(f.fd)
 		if err == nil && state.Mode.IsRegular() && !c.metadataOnly {
-			attachments[".old"] = all(f.fd)
+			recorded.Old = all(f.fd)
+			recorded.Size = f.info.Size()
 			state.SHA256, err = checksum(f.fd)
 		}
 
@@ -273,7 +352,7 @@ func (t *Tree) record(p *dirEntry, c change) error {
 		}
 	}
 
-	return t.undo(state, attachments)
+	return t.undo(recorded)
 }
 
 // recordMetadata saves the owner and mode of path.

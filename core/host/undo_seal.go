@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"slices"
 
 	"github.com/tlspu/keel/core/statefile/codec"
 )
@@ -21,11 +20,13 @@ type Fingerprint struct {
 	SHA256 string      `json:"sha256,omitempty"`
 }
 
-func (f Fingerprint) equal(other Fingerprint) bool {
-	return f.sameMetadata(other) && f.SHA256 == other.SHA256
+// Equal reports whether two states are the same.
+func (f Fingerprint) Equal(other Fingerprint) bool {
+	return f.SameMetadata(other) && f.SHA256 == other.SHA256
 }
 
-func (f Fingerprint) sameMetadata(other Fingerprint) bool {
+// SameMetadata is Equal without the content.
+func (f Fingerprint) SameMetadata(other Fingerprint) bool {
 	if f.Absent || other.Absent {
 		return f.Absent == other.Absent
 	}
@@ -33,14 +34,15 @@ func (f Fingerprint) sameMetadata(other Fingerprint) bool {
 	return f.Mode == other.Mode && f.UID == other.UID && f.GID == other.GID && bytes.Equal(f.Link, other.Link)
 }
 
-// is reports whether f is the recorded state.
-func (f Fingerprint) is(s *FileState) bool {
+// Is reports whether f is the recorded state.
+func (f Fingerprint) Is(s *FileState) bool {
 	recorded := Fingerprint{Absent: s.Absent, Mode: s.Mode, UID: s.UID, GID: s.GID, Link: s.Link}
-	return f.sameMetadata(recorded) && (s.SHA256 == "" || s.SHA256 == f.SHA256)
+	return f.SameMetadata(recorded) && (s.SHA256 == "" || s.SHA256 == f.SHA256)
 }
 
-func (l *UndoLog) fingerprint(path string) (f Fingerprint, err error) {
-	p, err := l.tree.walk(path, walkOptions{})
+// Fingerprint returns the state of a path. It does not follow a symlink at its end.
+func (v *View) Fingerprint(path string) (f Fingerprint, err error) {
+	p, err := v.walk(path, walkOptions{})
 	if IsMissing(err) {
 		return Fingerprint{Absent: true}, nil
 	}
@@ -76,11 +78,24 @@ func (l *UndoLog) fingerprint(path string) (f Fingerprint, err error) {
 // Save records the state of paths that are about to be changed in another way than through
 // WithUndo, such as by a command. List a new directory before its files. Call Seal afterwards.
 func (l *UndoLog) Save(ctx context.Context, paths ...string) error {
+	return l.save(ctx, walkOptions{follow: true}, paths)
+}
+
+// SaveEntries is like Save, but records a symlink and not its target. It does nothing if l is nil.
+func (l *UndoLog) SaveEntries(ctx context.Context, paths ...string) error {
+	if l == nil {
+		return nil
+	}
+
+	return l.save(ctx, walkOptions{}, paths)
+}
+
+func (l *UndoLog) save(ctx context.Context, options walkOptions, paths []string) error {
 	tree := l.tree.WithUndo(ctx, l)
 	tree.own = false // or nothing would be recorded
 
 	for _, path := range paths {
-		p, err := tree.walk(path, walkOptions{follow: true})
+		p, err := tree.walk(path, options)
 		if err == nil {
 			err = tree.record(p, change{})
 			p.close()
@@ -122,11 +137,11 @@ func (l *UndoLog) Seal(ctx context.Context, shared bool) error {
 func (l *UndoLog) seal(ctx context.Context, r *UndoRecord, shared bool) error {
 	path := string(r.File.Path)
 
-	now, err := l.fingerprint(path)
+	now, err := l.tree.Fingerprint(path)
 	if err != nil {
 		return err
 	}
-	if now.is(r.File) {
+	if now.Is(r.File) {
 		return l.MarkDone(r)
 	}
 
@@ -170,13 +185,13 @@ const (
 func (l *UndoLog) Since(r *UndoRecord) (Divergence, error) {
 	path := string(r.File.Path)
 
-	now, err := l.fingerprint(path)
+	now, err := l.tree.Fingerprint(path)
 	if err != nil {
 		return Conflicting, pathError("read", path, err)
 	}
 
 	isNewDirectory := r.File.Absent && now.Mode.IsDir() // Restore removes it only if it is empty
-	if now.is(r.File) || isNewDirectory {
+	if now.Is(r.File) || isNewDirectory {
 		return Untouched, nil
 	}
 
@@ -196,9 +211,9 @@ func (l *UndoLog) Since(r *UndoRecord) (Divergence, error) {
 	}
 
 	switch {
-	case now.equal(after):
+	case now.Equal(after):
 		return Untouched, nil
-	case r.File.Shared && now.sameMetadata(after):
+	case r.File.Shared && now.SameMetadata(after):
 		return l.compareLines(r)
 	}
 
@@ -207,21 +222,33 @@ func (l *UndoLog) Since(r *UndoRecord) (Divergence, error) {
 
 // compareLines returns Mergeable if a shared file still has every line that the change added.
 func (l *UndoLog) compareLines(r *UndoRecord) (Divergence, error) {
-	var versions [][]string
+	var versions []string
+
 	for _, name := range []string{l.path(r.number, ".old"), l.path(r.number, ".new"), string(r.File.Path)} {
 		text, err := l.tree.Read(name, maxUndoRecord)
 		if err != nil && !IsMissing(err) { // a new file has no backup
 			return Conflicting, err
 		}
 
-		versions = append(versions, terminatedLines(string(text)))
+		versions = append(versions, string(text))
 	}
 
-	for line, added := range surplusLines(versions[1], versions[0]) {
-		if added > 0 && !slices.Contains(versions[2], line) {
-			return Conflicting, nil
-		}
+	if !HasEdit(versions[0], versions[1], versions[2]) {
+		return Conflicting, nil
 	}
 
 	return Mergeable, nil
+}
+
+// HasEdit reports whether current has every line that the edit from before to after has added.
+func HasEdit(before, after, current string) bool {
+	now := surplusLines(terminatedLines(current), nil)
+
+	for line, added := range surplusLines(terminatedLines(after), terminatedLines(before)) {
+		if added > 0 && now[line] == 0 {
+			return false
+		}
+	}
+
+	return true
 }

@@ -72,6 +72,17 @@ type Units struct {
 
 func (u Units) all() []string { return slices.Concat(u.Restart, u.Reload) }
 
+// With returns u and the units of other that it lacks.
+func (u Units) With(other Units) Units {
+	known := u.all()
+	isKnown := func(unit string) bool { return slices.Contains(known, unit) }
+
+	return Units{
+		Restart: slices.Concat(u.Restart, slices.DeleteFunc(slices.Clone(other.Restart), isKnown)),
+		Reload:  slices.Concat(u.Reload, slices.DeleteFunc(slices.Clone(other.Reload), isKnown)),
+	}
+}
+
 // String is what happens to the units, such as "restart a.service, reload b.service".
 func (u Units) String() string {
 	var out []string

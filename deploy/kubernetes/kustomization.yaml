@@ -12,6 +12,7 @@ resources:
   - node-agent-quota.yaml
   - node-agent-rbac.yaml
   - node-agent-policy.yaml
+  - params-policy.yaml
   - rollout-warning.yaml
   - node-agent-flow.yaml
   - node-agent.yaml

@@ -86,6 +86,7 @@ func backends() *plugin.Registry[plugin.Backend] {
 			nodeconfig.FactsCommand(),
 			nodeconfig.RestartsCommand(),
 			nodeconfig.DropCommand(),
+			nodeconfig.PruneCommand(),
 		},
 		Groups: map[string]string{
 			"node": "inspect this host as NodeConfigs see it",
@@ -94,6 +95,8 @@ func backends() *plugin.Registry[plugin.Backend] {
 
 	return r
 }
+
+//go:generate go test . -run ^TestNodeConfigSchema_isFresh$ -write-schema
 
 func handlers() *plugin.Registry[handler.Handler] {
 	r := plugin.NewRegistry[handler.Handler]("handler")
@@ -134,6 +137,7 @@ func managers() *plugin.Registry[packages.Manager] {
 	r.Register("dnf", packages.Dnf())
 	r.Register("pacman", packages.Pacman())
 	r.Register("pkg", packages.Pkg())
+	r.Register("tdnf", packages.Tdnf())
 	r.Register("zypper", packages.Zypper())
 
 	return r

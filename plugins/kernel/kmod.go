@@ -496,12 +496,20 @@ func isInUse(err error) bool {
 	return strings.Contains(exit.Stderr, "is in use") || strings.Contains(exit.Stderr, "resource busy")
 }
 
+// unload unloads the module $0. Pruning leaves that to the next boot, because other programs may have
+// come to rely on the module without holding it.
+const unload = `test -n "$` + handler.PruneVariable + `" || ! grep -q "^$0 " /proc/modules || rmmod -- "$0"`
+
 // probe loads or unloads the module with a program, and checks the result.
 func (m module) probe(ctx context.Context, c handler.Call, program string) (changed bool, err error) {
-	undo := []string{"sh", "-c", `! grep -q "^$0 " /proc/modules || rmmod -- "$0"`, m.name}
+	undo := []string{"sh", "-c", unload, m.name}
+	redo := []string{"modprobe", "--", m.name}
+
 	if m.absent {
-		undo = []string{"modprobe", "--", m.name} // the ban is written later, and so removed first
+		undo, redo = redo, undo // the ban is written later, and so removed first
 	}
+
+	c.ToRedo(redo...)
 
 	if err := c.OnRollback(ctx, undo...); err != nil {
 		return false, err

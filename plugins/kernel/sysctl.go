@@ -538,6 +538,8 @@ func (s sysctl) load(ctx context.Context, c handler.Call, file string) (changed 
 		return false, err
 	}
 
+	c.ToRedo("sysctl", "-q", "-e", "-p", s.key.file())
+
 	err = c.OnRollbackWithInput(ctx, before+"\n", "sh", "-ec", restoreSysctl, "/proc/sys/"+strings.Join(s.key, "/"))
 	if err != nil {
 		return false, err

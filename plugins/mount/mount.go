@@ -50,7 +50,7 @@ func (Handler) Params() []handler.Param {
 		},
 		{
 			Name:    "options",
-			Kind:    "string",
+			Kind:    "list",
 			Default: "defaults",
 			Help:    `Comma-separated mount options, as in "nodev,nosuid,nofail".`,
 		},
@@ -104,6 +104,9 @@ func readMount(v *handler.Values) (mount, error) {
 		value, ok := v.Get(key)
 		if key != "options" && cmp.Or(v.Params["ensure"], "present") == "present" {
 			value, ok = v.Required(key, example)
+		}
+		if key == "options" {
+			value = strings.ReplaceAll(value, "\n", ",") // a list
 		}
 		if ok && !form.MatchString(value) {
 			v.Fail(key, "is not valid in fstab: write it as in %q", example)

@@ -216,13 +216,17 @@ func (Swap) Ensure(ctx context.Context, c handler.Call) (changed bool, err error
 	if o.live().Verdict == drift.Drift {
 		program := "swapoff"
 		undo := undoSwapoff
+		redo := undoSwapon
+
 		if !s.absent {
 			program = "swapon"
-			undo = undoSwapon
+			undo, redo = redo, undo
 			areas = map[string]string{s.path: ""}
 		}
 
 		for _, area := range slices.Sorted(maps.Keys(areas)) {
+			c.ToRedo("sh", "-ec", redo, area, "-1")
+
 			if err := c.OnRollback(ctx, "sh", "-ec", undo, area, areas[area]); err != nil {
 				return changed, err
 			}

@@ -14,8 +14,9 @@ import (
 const (
 	// The services that keep a new mount busy are restarted only later, so it is detached.
 	// Without --make-rslave, that would also unmount what is below the source of a bind mount.
+	// Pruning fails instead.
 	undoMount = `findmnt --mountpoint "$0" || exit 0
-umount -- "$0" || { mount --make-rslave --target "$0"; umount --lazy -- "$0"; }`
+umount -- "$0" || { test -z "$` + handler.PruneVariable + `"; mount --make-rslave --target "$0"; umount --lazy -- "$0"; }`
 
 	undoUnmount = `findmnt --mountpoint "$0" || { mount --target "$0"; findmnt --mountpoint "$0"; }`
 
@@ -48,8 +49,10 @@ func (Handler) Reversible(params map[string]string, r drift.Report) bool {
 func (m mount) recordUndo(ctx context.Context, c handler.Call, live drift.Finding) error {
 	switch {
 	case m.absent:
+		c.ToRedo("sh", "-ec", undoMount, m.path)
 		return c.OnRollback(ctx, "sh", "-ec", undoUnmount, m.path)
 	case live.Observed == nil:
+		c.ToRedo("sh", "-ec", undoUnmount, m.path)
 		return c.OnRollback(ctx, "sh", "-ec", undoMount, m.path)
 	}
 
@@ -62,6 +65,8 @@ func (m mount) recordUndo(ctx context.Context, c handler.Call, live drift.Findin
 	if m.has("bind", "rbind") {
 		operation += ",bind" // otherwise it would change the file system of the source
 	}
+
+	c.ToRedo("mount", "-o", operation, "--target", m.path)
 
 	return c.OnRollback(ctx, "sh", "-ec", undoRemount, m.path, top.options, operation, m.source)
 }

@@ -77,3 +77,15 @@ func TestDnf_lines(t *testing.T) {
 		t.Errorf("got %v, %v, want %v", got, err, want)
 	}
 }
+
+func TestCompareRPM(t *testing.T) {
+	ascending := []string{"1.0~rc1-1", "1.0-1", "1.0-2", "1.0-10", "1.0^git-1", "1.0a-1", "1.0.1-1", "1.10-1", "1:0.1-1"}
+
+	for i, a := range ascending {
+		for j, b := range ascending {
+			if got := compareRPM(a, b); (got < 0) != (i < j) || (got > 0) != (i > j) {
+				t.Errorf("%s and %s: got %d", a, b, got)
+			}
+		}
+	}
+}

@@ -82,12 +82,16 @@ func TestHandler_findsTheManager(t *testing.T) {
 		{"by its name, on any system", "ID=void\n", "fake", ""},
 		{"never by what a system is like", "ID=mint\nID_LIKE=\"debian fakeos\"\n", "", `unknown ID in os-release "mint": use debian, fakeos, raspbian or ubuntu; or name it with the parameter manager`},
 		{"an ID that cannot be read", "ID='fakeos\n", "", "line 1 of /etc/os-release: the closing quote is missing"},
+		{"a system without one", "ID=flatcar\n", "", `this host has no package manager that Keel knows, and its ID in os-release is "flatcar"`},
 		{"no os-release", "", "", "neither /etc/os-release nor /usr/lib/os-release is there"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			root := t.TempDir()
 			if tt.release != "" {
 				put(t, root, map[string]string{"/etc/os-release": tt.release})
+			}
+			if strings.Contains(tt.release, "mint") {
+				put(t, root, map[string]string{"/usr/bin/apt-get": ""})
 			}
 			h := with(map[string]Manager{"fake": {Systems: []string{"fakeos"}, Tool: fake{}}, "apt": Apt()})
 			params := map[string]string{"name": "keel-tool"}
@@ -283,7 +287,7 @@ func TestWant_accepts(t *testing.T) {
 
 func TestHandler_plansNameBothVersions(t *testing.T) {
 	root, run := fakeHost(t, "keel-tool 2-1\n")
-	for params, want := range map[string]string{"version 1-1": "ensure package:keel-tool (version from 2-1 to 1-1)", "ensure absent": "remove package:keel-tool (version)"} {
+	for params, want := range map[string]string{"version 1-1": "ensure package keel-tool (version from 2-1 to 1-1)", "ensure absent": "remove package keel-tool (version)"} {
 		key, value, _ := strings.Cut(params, " ")
 		spec := handler.Spec{ID: "x", Handler: withFake(), Params: map[string]string{"name": "keel-tool", key: value}}
 		r := drift.Ensure(t.Context(), contract.Machine(t, root, run).Target(spec), drift.Options{DryRun: true})

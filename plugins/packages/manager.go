@@ -10,6 +10,7 @@ import (
 
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
 )
 
@@ -167,8 +168,29 @@ func (h Handler) manager(req handler.Request, name string) (Manager, error) {
 		known = append(known, m.Systems...)
 	}
 
+	if !hasAnyManager(req.Files) {
+		return Manager{}, fmt.Errorf("%w that Keel knows, and its ID in os-release is %q: use the download handler, or skip this host with when",
+			errNoManager, id.Value)
+	}
+
 	slices.Sort(known)
 	return Manager{}, fmt.Errorf("find the package manager: %w", plugin.Unknown("ID in os-release", id.Value, known))
+}
+
+var errNoManager = errors.New("this host has no package manager")
+
+// hasAnyManager reports whether a host may have the program of a package manager. Image-based systems such as
+// Flatcar, Bottlerocket and Talos have none.
+func hasAnyManager(files *host.View) bool {
+	for _, dir := range []string{"/usr/bin/", "/usr/sbin/", "/bin/", "/sbin/"} {
+		for _, program := range []string{"apk", "apt-get", "dnf", "pacman", "pkg", "tdnf", "yum", "zypper"} {
+			if _, err := files.Stat(dir + program); !host.IsMissing(err) {
+				return true
+			}
+		}
+	}
+
+	return false
 }
 
 // query runs one query.

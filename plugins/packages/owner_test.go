@@ -105,7 +105,7 @@ func TestUnowned_namesNoParameterOfOthers(t *testing.T) {
 		"ID=debian\n": "this machine has no command dpkg-query: install it",
 	} {
 		root := t.TempDir()
-		put(t, root, map[string]string{"/etc/os-release": release})
+		put(t, root, map[string]string{"/etc/os-release": release, "/usr/bin/apt-get": ""})
 		run := responses{"dpkg-query": func([]string) (string, error) { return "", fs.ErrNotExist }}
 		_, err := with(managers()).Unowned(t.Context(), contract.Call(t, root, run, nil).Request, []string{"/etc/cron.d/x"})
 		if err == nil || !strings.HasPrefix(err.Error(), want) || strings.Contains(err.Error(), "parameter") {

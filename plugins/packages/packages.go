@@ -136,7 +136,7 @@ func (h Handler) client(ctx context.Context, req handler.Request) (c client, err
 	}
 
 	c.Manager, err = h.manager(req, c.want.manager)
-	if err != nil && c.want.manager == "" {
+	if err != nil && c.want.manager == "" && !errors.Is(err, errNoManager) {
 		return c, fmt.Errorf("%w; or name it with the parameter manager", err)
 	}
 

@@ -110,7 +110,7 @@ func TestFake_contract(t *testing.T) {
 
 // managers returns the package managers of plugins/all.
 func managers() map[string]Manager {
-	return map[string]Manager{"apt": Apt(), "dnf": Dnf(), "zypper": Zypper(), "pacman": Pacman(), "apk": Apk()}
+	return map[string]Manager{"apt": Apt(), "dnf": Dnf(), "zypper": Zypper(), "pacman": Pacman(), "apk": Apk(), "tdnf": Tdnf()}
 }
 
 // This replays the recorded output of the real package managers.

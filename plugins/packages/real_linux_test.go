@@ -93,6 +93,20 @@ func inARoot() []inRoot {
 	}
 }
 
+// providedTdnf returns the root in KEEL_TDNF_ROOT, if any: one like parts.Packages that also has tdnf,
+// which Debian lacks. Without it, TestManagers_contract replays what was recorded there.
+func providedTdnf() []inRoot {
+	dir := os.Getenv("KEEL_TDNF_ROOT")
+	if dir == "" {
+		return nil
+	}
+
+	root := func(t testing.TB) string { return parts.Overlay(t, dir) }
+	locks := []string{tdnfLocks + "/keel-keel-tool.conf"}
+
+	return []inRoot{{"tdnf", "rpm", root, locks, "/var/lib/rpm/rpmdb.sqlite"}}
+}
+
 type inRoot struct {
 	name     string
 	packages string // script in testdata that creates packages
@@ -114,7 +128,7 @@ func (r inRoot) boot(t *testing.T) (root string, run command.Runner) {
 
 // This records the output for tests on other machines.
 func TestManagers_contractInARoot(t *testing.T) {
-	for _, r := range inARoot() {
+	for _, r := range append(inARoot(), providedTdnf()...) {
 		if r.name == "apt" && !*update {
 			continue // TestApt_onAHost runs it
 		}

@@ -1,8 +1,10 @@
 package packages
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -100,4 +102,53 @@ func unique(list []string, names ...string) []string {
 	}
 
 	return list
+}
+
+// rpmSegment matches the parts of a version that rpm compares.
+var rpmSegment = regexp.MustCompile(`[0-9]+|[A-Za-z]+|[~^-]`)
+
+// compareRPM orders two versions of the form [EPOCH:]VERSION-RELEASE, as rpm-version(7) describes.
+func compareRPM(a, b string) int {
+	left := rpmSegments(a)
+	right := rpmSegments(b)
+
+	for i := range min(len(left), len(right)) {
+		x := left[i]
+		y := right[i]
+
+		byValue := strings.Compare(x, y)
+		if segmentRank(x) == numberRank {
+			x = strings.TrimLeft(x, "0")
+			y = strings.TrimLeft(y, "0")
+			byValue = cmp.Or(cmp.Compare(len(x), len(y)), strings.Compare(x, y))
+		}
+
+		if order := cmp.Or(cmp.Compare(segmentRank(left[i]), segmentRank(right[i])), byValue); order != 0 {
+			return order
+		}
+	}
+
+	return 0
+}
+
+// rpmSegments returns the epoch and the other segments. A "-" ends both the version and the release.
+func rpmSegments(version string) []string {
+	if !strings.Contains(version, ":") {
+		version = "0:" + version
+	}
+
+	return rpmSegment.FindAllString(version+"-", -1)
+}
+
+const numberRank = 4
+
+func segmentRank(segment string) int {
+	if rank := strings.Index("~-^", segment); rank >= 0 {
+		return rank
+	}
+	if segment[0] > '9' {
+		return numberRank - 1
+	}
+
+	return numberRank
 }

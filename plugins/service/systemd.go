@@ -324,6 +324,8 @@ func verbFor(setting string, to bool) string {
 
 // recordUndo tells a rollback how to take back the change of a setting.
 func recordUndo(ctx context.Context, c handler.Call, unit, setting string, to bool) error {
+	c.ToRedo("systemctl", verbFor(setting, to), "--", unit)
+
 	switch {
 	case setting != active:
 		return c.OnRollback(ctx, "systemctl", verbFor(setting, !to), "--", unit)

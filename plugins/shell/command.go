@@ -73,7 +73,7 @@ func (Handler) Params() []handler.Param {
 		{
 			Name: "undo",
 			Kind: "string",
-			Help: `A script that reverts the command. A rollback runs it once all files are restored. Without it, a rollback runs a command with onChange again, unless it has creates; for any other it is reported as incomplete.`,
+			Help: `A script that reverts the command. A rollback and pruning run it once all files are restored. Without it, they run a command with onChange again, unless it has creates; for any other it is reported as incomplete.`,
 		},
 	}
 }
@@ -113,13 +113,49 @@ func recordUndo(ctx context.Context, c handler.Call, want desired) error {
 	case c.Params["undo"] != "":
 		return c.AfterRollback(ctx, "env", home(c.Files), "sh", "-ec", c.Params["undo"])
 	case repeatable(c.Params):
-		const guarded = `sh -ec "$2" >/dev/null 2>&1 || exec sh -ec "$1"`
-		unless := cmp.Or(want.unless, "false")
-
-		return c.RepeatAfterRollback(ctx, "env", home(c.Files), "sh", "-c", guarded, "sh", want.script, unless)
+		return repeatAfterRollback(ctx, c, want)
 	}
 
 	return nil
+}
+
+func repeatAfterRollback(ctx context.Context, c handler.Call, want desired) error {
+	const guarded = `sh -ec "$2" >/dev/null 2>&1 || exec sh -ec "$1"`
+
+	unless := cmp.Or(want.unless, "false")
+	return c.RepeatAfterRollback(ctx, "env", home(c.Files), "sh", "-c", guarded, "sh", want.script, unless)
+}
+
+// Undo implements handler.Undoer. It does what a rollback would.
+func (Handler) Undo(ctx context.Context, c handler.Call) error {
+	want, err := read(c.Values())
+	if err != nil {
+		return err
+	}
+
+	script := c.Params["undo"]
+	if script == "" && !repeatable(c.Params) {
+		return &handler.KeptError{Reason: "it has no undo script"}
+	}
+
+	if err := repeatAfterRollback(ctx, c, want); err != nil {
+		return err
+	}
+
+	out, err := c.Run.Run(ctx, command.Cmd{
+		Argv:    []string{"sh", "-ec", cmp.Or(script, want.script)},
+		Env:     []string{home(c.Files)},
+		Timeout: want.timeout,
+		Finish:  true,
+		Unit:    unit,
+	})
+
+	// A command that reads the pruned files may well need them.
+	if script == "" && errors.As(err, new(*command.ExitError)) {
+		return &handler.KeptError{Reason: explain("command", out, err, want.timeout, c.HidesOutput()).Error()}
+	}
+
+	return explain("undo", out, err, want.timeout, c.HidesOutput())
 }
 
 // Validate names every missing or invalid parameter.

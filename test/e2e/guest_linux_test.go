@@ -37,3 +37,39 @@ func TestSoakGuestRecipes(t *testing.T) {
 		machine.RunGuest(t, dir, string(script))
 	}
 }
+
+// All samples at once, in two orders, and then pruned. It takes as long as TestSoakGuestRecipes.
+func TestSoakGuestSamples(t *testing.T) {
+	t.Parallel()
+
+	dir := keel(t)
+
+	script, err := os.ReadFile("testdata/guest-samples.sh")
+	if err == nil {
+		err = os.CopyFS(dir+"/samples", os.DirFS("../../deploy/kubernetes/samples"))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	// It finds the conflicts between them.
+	if out, err := exec.Command(dir+"/keel", "validate", "-f", dir+"/samples", "-f", dir+"/samples/recipes").CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+
+	if os.Getenv("KEEL_SOAK") != "" {
+		machine.RunGuest(t, dir, string(script))
+	}
+}
+
+// Handlers, labels and the rollback watchdog while SELinux enforces Debian's policy.
+func TestGuest_SELinux(t *testing.T) {
+	t.Parallel()
+
+	script, err := os.ReadFile("testdata/guest-selinux.sh")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	machine.RunGuest(t, keel(t), string(script), "security=selinux")
+}

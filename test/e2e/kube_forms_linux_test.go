@@ -149,7 +149,7 @@ func TestKube_once(t *testing.T) {
 	}
 
 	before := time.Now()
-	run(3, []string{"would change once-file\n", "  would ensure path:/etc/once (content)\n", "unchanged once-other: nodeSelector does not match this node\n", wrong}, "--dry-run")
+	run(3, []string{"would change once-file\n", "  would ensure /etc/once (content)\n", "unchanged once-other: nodeSelector does not match this node\n", wrong}, "--dry-run")
 	if got := a.on("etc/once"); got != "" {
 		t.Errorf("a dry run wrote %q", got)
 	}

@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -18,7 +19,7 @@ import (
 // The script runs in a copy of dir, which is also on its PATH. If it reboots the guest, it
 // runs again from the start, and finds the files that it wrote. Emulation is slow, so put
 // all checks of a package into one script.
-func RunGuest(t testing.TB, dir, script string) {
+func RunGuest(t testing.TB, dir, script string, kernelArguments ...string) {
 	t.Helper()
 	parts.Need(t, "root", "guest-root", "mkfs.ext4", "qemu-system-x86_64")
 
@@ -49,7 +50,8 @@ func RunGuest(t testing.TB, dir, script string) {
 		"-accel", "tcg", "-icount", "shift=2", "-m", "1024",
 		"-nodefaults", "-display", "none", "-nic", "none",
 		"-kernel", root+"/vmlinuz", "-initrd", root+"/boot/guest.initrd",
-		"-append", "root=/dev/vda rootfstype=ext4 rw console=ttyS0 quiet mitigations=off no_timer_check cryptomgr.notests",
+		"-append", "root=/dev/vda rootfstype=ext4 rw console=ttyS0 quiet mitigations=off no_timer_check cryptomgr.notests "+
+			strings.Join(kernelArguments, " "),
 		"-drive", "file=root.img,format=raw,if=virtio,cache=unsafe",
 		"-drive", "file=test.img,format=raw,if=virtio,cache=unsafe",
 		"-serial", "file:console", "-serial", "file:output")

@@ -19,6 +19,13 @@ func overlay(t testing.TB, name string) string {
 	t.Helper()
 	Need(t, "root", name)
 
+	return Overlay(t, Dir(name))
+}
+
+// Overlay returns a writable view of a directory, for the duration of a test. It needs root.
+func Overlay(t testing.TB, lower string) string {
+	t.Helper()
+
 	dir := t.TempDir()
 	for _, name := range []string{"upper", "work", "root"} {
 		if err := os.Mkdir(filepath.Join(dir, name), 0o755); err != nil {
@@ -30,9 +37,9 @@ func overlay(t testing.TB, name string) string {
 	upper := filepath.Join(dir, "upper")
 	work := filepath.Join(dir, "work")
 
-	options := "lowerdir=" + Dir(name) + ",upperdir=" + upper + ",workdir=" + work
+	options := "lowerdir=" + lower + ",upperdir=" + upper + ",workdir=" + work
 	if err := syscall.Mount("overlay", root, "overlay", 0, options); err != nil {
-		t.Fatalf("mount an overlay over %s: %v", Dir(name), err)
+		t.Fatalf("mount an overlay over %s: %v", lower, err)
 	}
 
 	t.Cleanup(func() {

@@ -166,7 +166,7 @@ func TestDamagedState(t *testing.T) {
 	n.expectStatus("Applied")
 
 	n.apply("exit 1", quick, "{type: user, params: {name: deploy}}")
-	n.expectStatus("Failed: rollback incomplete .cannot be undone: user:deploy")
+	n.expectStatus("Failed: rollback incomplete .cannot be undone: user deploy")
 	n.expectRunning("three")
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/tlspu/keel/backends/appliance/firewall"
 	"github.com/tlspu/keel/backends/appliance/manifest"
@@ -141,7 +142,8 @@ func (p *plan) savingTable(step drift.Step) drift.Step {
 		script := "table inet keel\ndelete table inet keel\n" + string(table)
 
 		err = p.Journal.record(ctx, false, func(_ *host.Tree, log *host.UndoLog) error {
-			return log.AddWithInput(ctx, []string{"nft", "-f"}, script)
+			load := host.UndoRecord{Command: []string{"nft", "-f"}}
+			return log.Record(ctx, host.Change{UndoRecord: load, Input: strings.NewReader(script)})
 		})
 		if err != nil {
 			return false, err

@@ -96,7 +96,7 @@ type nodeResult struct {
 	node *nodeInfo
 }
 
-// selectedResults returns the nodes that nc selects, sorted by name.
+// selectedResults returns the nodes that nc selects or has yet to prune, sorted by name.
 func selectedResults(
 	nc *v1alpha1.NodeConfig,
 	nodes map[string]*nodeInfo,
@@ -105,13 +105,15 @@ func selectedResults(
 	selector := rollout.Selector(nc)
 	for _, name := range slices.Sorted(maps.Keys(nodes)) {
 		r := nodeResult{name: name, node: nodes[name]}
-		if !selector.Matches(r.node.labels) {
-			continue
-		}
 
 		s, ok := latestResult(nc, name, r.node, states[name])
 		if ok && s.ObservedGeneration == nc.Generation && s.Reason != v1alpha1.ReasonNotSelected {
 			r.NodeStatus = s
+		}
+
+		unpruned := nc.Spec.Prune && r.LastResult == v1alpha1.Error
+		if !selector.Matches(r.node.labels) && !unpruned {
+			continue
 		}
 
 		selected = append(selected, r)

@@ -84,6 +84,12 @@ func (r *RolloutReconciler) Reconcile(ctx context.Context, req ctrl.Request) (ct
 		r.notBefore = r.Now().Add(pause)
 	}()
 
+	// Without an answer nothing is pruned, and the other rollouts go on.
+	in.Deletions, err = explainDeletions(ctx, r.APIReader, in.Vanished())
+	if err != nil {
+		ctrl.LoggerFrom(ctx).Error(err, "cannot tell why a NodeConfig is gone, so it is not pruned yet")
+	}
+
 	decision := rollout.Decide(in.Cluster)
 	current, err := r.store(ctx, in, decision)
 	if err != nil {
@@ -100,7 +106,10 @@ func (r *RolloutReconciler) Reconcile(ctx context.Context, req ctrl.Request) (ct
 	}
 
 	inProgress := len(decision.Status.Slots) > 0 || len(decision.Status.Rollouts) > 0
-	if decision.Acts() || inProgress {
+	deleted := func(p v1alpha1.Prunable) bool { return p.DeletionTime != nil }
+	pruning := len(in.Vanished()) > 0 || slices.ContainsFunc(decision.Status.Prunable, deleted)
+
+	if decision.Acts() || inProgress || pruning {
 		return ctrl.Result{RequeueAfter: rolloutTick}, nil
 	}
 

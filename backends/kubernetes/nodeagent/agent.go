@@ -50,8 +50,10 @@ type agent struct {
 	reporter  *reporter
 	files     fileWatch
 
-	updates    *update.Manager // nil in a dry run
-	candidates []string        // NodeConfigs that may need an update
+	updates *update.Manager // nil in a dry run
+	// inventoried is set while no NodeConfig has come or gone since adoptDeleted.
+	inventoried bool
+	candidates  []string // NodeConfigs that may need an update
 }
 
 // newAgent validates the settings and opens the host and the backend.
@@ -238,7 +240,7 @@ func (a *agent) sync(ctx context.Context) error {
 	}
 
 	for _, name := range deleted {
-		a.env.Log.Info("NodeConfig deleted; its changes remain on the host", "target", name)
+		a.env.Log.Info("NodeConfig deleted", "target", name)
 		a.forget(name)
 	}
 
@@ -267,6 +269,18 @@ func (a *agent) sync(ctx context.Context) error {
 
 	if incomplete == nil {
 		a.reporter.prune(maps.Keys(a.catalog.entries))
+	}
+
+	firstDocument := len(changed) > 0 && len(changed) == len(a.catalog.entries)
+	a.inventoried = a.inventoried && len(deleted) == 0 && !firstDocument
+
+	if incomplete == nil && !a.inventoried && !a.settings.DryRun && a.runner.rootErr == nil {
+		a.inventoried = true
+		a.adoptDeleted(ctx)
+
+		if len(a.catalog.stale) > 0 {
+			return a.sync(ctx)
+		}
 	}
 
 	a.health.SetReady(a.catalog.ready(), errors.Join(a.catalog.err(), a.backend.store.Err()))
@@ -330,6 +344,7 @@ func (a *agent) finishRun(ctx context.Context, res drift.Result) {
 
 	a.recordRun(o)
 	a.reporter.report(ctx, o)
+	a.buryTombstone(ctx, o)
 
 	if o.config == nil && o.Err == nil && !a.settings.DryRun {
 		a.forget(o.Target) // orphaned restarts are complete

@@ -68,7 +68,7 @@ func (e entry) revision() (r revision) {
 	if c := e.resolved; c != nil {
 		r.digest = c.Digest
 		r.secrets = c.Secrets
-		r.excluded = c.Excluded
+		r.excluded = c.Excluded || c.Leaving
 	}
 
 	return r
@@ -149,6 +149,23 @@ func (c *catalog) sync(ctx context.Context, h *nodeconfig.Host, hostAvailable bo
 	}
 
 	return changed, deleted
+}
+
+// add inserts a NodeConfig that the source does not have. The next sync resolves it.
+func (c *catalog) add(config *nodeconfig.Config) {
+	c.entries[config.Name] = entry{config: config}
+	c.stale = append(c.stale, config.Name)
+}
+
+// hasDocuments reports whether the source has any NodeConfig.
+func (c *catalog) hasDocuments() bool {
+	for _, e := range c.entries {
+		if !e.config.Deleted {
+			return true
+		}
+	}
+
+	return false
 }
 
 // remove deletes entries with their claims, and returns the names that existed.

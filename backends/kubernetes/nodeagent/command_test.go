@@ -37,7 +37,7 @@ func TestAgent_dryRunWritesNothing(t *testing.T) {
 	state.Unchanged(t, filepath.Dir(w.settings.ConfigDir), "a dry run")
 	w.Restarts(t)
 	want := "would change restart/gone\n  would restart b.service\n" +
-		"would change a\n  would record that a.service may need a restart\n  would ensure path:/etc/a (value)\n" +
+		"would change a\n  would record that a.service may need a restart\n  would ensure /etc/a (value)\n" +
 		"  would record what must be restarted\n  would restart a.service\n"
 	if diff := cmp.Diff(want, w.out.String()); diff != "" {
 		t.Errorf("output (-want +got):\n%s", diff)
@@ -78,13 +78,13 @@ func TestCommand_once(t *testing.T) {
 			w.write(t, "a.yaml", nodetest.Doc("a", "one"))
 			*w.Handler.Fail = errors.New("disk\non fire")
 		},
-			"error     a: ensure path:/etc/a (value): disk; on fire\n", 16},
+			"error     a: ensure /etc/a (value): disk; on fire\n", 16},
 		{"all of it", func(w *dirFixture) {
 			w.write(t, "a.yaml", nodetest.Doc("a", "one"))
 			w.write(t, "b.yaml", "a: [")
 			w.write(t, "c.yaml", strings.Replace(nodetest.Doc("c", "one"), "path: /", "path: ", 1))
 			*w.Handler.Fail = errors.New("disk on fire")
-		}, "error     a: ensure path:/etc/a (value): disk on fire\nerror     c: DIR/c.yaml: line 5, column 38: spec.params.path: must be absolute\n" +
+		}, "error     a: ensure /etc/a (value): disk on fire\nerror     c: DIR/c.yaml: line 5, column 38: spec.params.path: must be absolute\n" +
 			"error     DIR/b.yaml: not valid YAML: line 1: did not find expected node content\n", 2},
 		{"no directory", func(w *dirFixture) { w.settings.ConfigDir = "/nowhere" }, "", 2},
 		{"no address", func(w *dirFixture) { w.settings.Once, w.settings.MetricsAddr = false, "8080" }, "", 3},
@@ -188,7 +188,7 @@ func TestAgent_dryRunLogsTheSteps(t *testing.T) {
 	w.settings.DryRun = true
 	w.write(t, "a.yaml", nodetest.Doc("a", "one"))
 	w.pass(t)
-	for _, want := range []string{`msg="run would change the host" target=a `, `msg="planned step" target=a `, `step="ensure path:/etc/a (value)"`} {
+	for _, want := range []string{`msg="run would change the host" target=a `, `msg="planned step" target=a `, `step="ensure /etc/a (value)"`} {
 		if !strings.Contains(w.log.String(), want) {
 			t.Errorf("the log does not hold %s:\n%s", want, w.log.String())
 		}

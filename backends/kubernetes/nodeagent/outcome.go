@@ -161,7 +161,7 @@ func (o outcome) reason() v1alpha1.Reason {
 		return v1alpha1.ReasonRebootRequired
 	case o.Err != nil:
 		return v1alpha1.ReasonFailed
-	case o.excluded():
+	case o.excluded(), o.resolved.Leaving:
 		return v1alpha1.ReasonNotSelected
 	case o.resolved.Suspend:
 		return v1alpha1.ReasonSuspended
@@ -190,12 +190,27 @@ func (o outcome) status(cause string) v1alpha1.NodeStatus {
 		s.Message = cmp.Or(o.resolved.Idle(), strings.Join(parts, "; "))
 	}
 
+	if left := o.leftBehind(); left != "" && o.Err == nil {
+		s.Message += "; " + left
+	}
+
 	if len(o.config.Ignored) > 0 {
 		s.Message += "; ignored unknown fields: " + strings.Join(o.config.Ignored, ", ")
 	}
 
 	s.Message = nodeconfig.Truncate(s.Message, v1alpha1.MaxMessage)
 	return s
+}
+
+const leftBehindPrefix = "left behind: "
+
+// leftBehind describes what is still on the host although the NodeConfig no longer declares it, or is "".
+func (o outcome) leftBehind() string {
+	if labels := nodeconfig.LeftBehind(o.Last()); len(labels) > 0 {
+		return leftBehindPrefix + handler.Listed(labels)
+	}
+
+	return ""
 }
 
 // cause explains why the run changed the host, without values: "drifted: /etc/motd

@@ -25,6 +25,7 @@ const (
 	eventRecovered      = "Recovered"
 	eventRestartPending = "RestartPending"
 	eventRebootRequired = "RebootRequired"
+	eventLeftBehind     = "LeftBehind"
 )
 
 // eventFunc records an Event for a NodeConfig. Delivery is best effort.
@@ -49,6 +50,7 @@ type history struct {
 	applied        revision // the last one that converged
 	lastErr        string
 	restartPending bool
+	leftBehind     string
 }
 
 func newReporter(env plugin.Env, s settings, b *backend, m *metrics.Metrics) *reporter {
@@ -93,6 +95,11 @@ func (r *reporter) report(ctx context.Context, o outcome) {
 	}
 	if o.converged {
 		next.applied = o.revision()
+	}
+
+	next.leftBehind = prev.leftBehind
+	if o.Err == nil {
+		next.leftBehind = o.leftBehind()
 	}
 
 	r.history[o.Target] = next
@@ -196,6 +203,10 @@ func (r *reporter) recordEvents(o outcome, cause string, prev history) {
 		default:
 			event(corev1.EventTypeWarning, eventFailed, err)
 		}
+	}
+
+	if left := o.leftBehind(); o.Err == nil && left != "" && left != prev.leftBehind {
+		event(corev1.EventTypeWarning, eventLeftBehind, left)
 	}
 
 	if o.restartPending && !prev.restartPending {

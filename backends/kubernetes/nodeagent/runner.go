@@ -23,6 +23,7 @@ import (
 // runner owns the host. It turns entries into targets, and results into outcomes.
 type runner struct {
 	env       plugin.Env
+	source    string
 	dryRun    bool
 	window    time.Duration
 	interrupt func() error // see systemd.Verifier
@@ -38,6 +39,7 @@ type runner struct {
 func newRunner(env plugin.Env, s settings) *runner {
 	r := &runner{
 		env:     env,
+		source:  s.sourceName(),
 		dryRun:  s.DryRun,
 		window:  s.StabilityWindow,
 		active:  map[string]*outcome{},
@@ -72,6 +74,7 @@ func (r *runner) openHost(ctx context.Context) error {
 
 	r.closeHost()
 	r.host = h
+	h.Source = r.source
 	h.Verifier.Window = r.window
 	h.Verifier.Interrupt = r.interrupt
 

@@ -49,6 +49,8 @@ type Config struct {
 	Ignored      []string // unknown parameters
 	marked       bool     // sensitive by annotation
 	depends      bool     // Resolve is required
+	prune        bool     // spec.prune, of the latest version even if an earlier revision is enforced
+	Deleted      bool     // see Tombstone
 	Audit        bool
 	Rollout      *v1alpha1.Rollout
 	inputs       string   // with a Rollout: digests of the spec and its data, for Revision
@@ -56,6 +58,7 @@ type Config struct {
 	readOnly     string   // see ReadOnly
 	// Set by Resolve.
 	Excluded        bool
+	Leaving         bool // instead of Excluded, if there is something to prune
 	sensitive       bool
 	secretResources map[string]bool // by name: the resources with sensitive parameters
 	sensitiveUnits  []string        // units that may log sensitive values
@@ -91,6 +94,7 @@ func newConfig(source string, doc v1alpha1.Document, handlers *plugin.Registry[h
 		Generation: nc.Generation,
 		Spec:       nc.Spec,
 		Suspend:    nc.Spec.Suspend,
+		prune:      nc.Spec.Prune,
 		Err:        doc.Err,
 	}
 
@@ -428,18 +432,14 @@ func (c *Config) duplicateOf(other string) *Config {
 	return &bad
 }
 
-// Subject returns what the NodeConfig manages, for messages: a path, or a claim such as
-// package:NAME. It is empty if that is unknown, or if there are several resources.
+// Subject returns what the NodeConfig manages, for messages: a path, or a name such as
+// "package curl". It is empty if that is unknown, or if there are several resources.
 func (c *Config) Subject() string {
 	if len(c.claims) == 0 || c.Handler == MultipleHandlers {
 		return ""
 	}
 
-	if file, is := claims.CutFile(c.claims[0]); is {
-		return file
-	}
-
-	return c.claims[0]
+	return handler.DescribeClaim(c.claims[0])
 }
 
 // Claimant returns what the claims registry needs to know about c.

@@ -33,6 +33,9 @@ type Host struct {
 	// Claims holds the claims of all NodeConfigs on the host.
 	Claims *claims.Registry
 
+	// Source names where an agent reads its NodeConfigs. It is empty for the CLI.
+	Source string
+
 	Restarted int // number of verified restarts
 
 	cli bool // opened by the CLI rather than an agent
@@ -84,7 +87,7 @@ func (h *Host) Target(id string, c *Config) drift.Planner {
 	}
 
 	if reason := c.Idle(); reason != "" {
-		return idle{id, reason}
+		return h.idleTarget(id, c, reason)
 	}
 
 	spec, err := c.Unpack()
@@ -92,7 +95,9 @@ func (h *Host) Target(id string, c *Config) drift.Planner {
 		return drift.Refused(id, err)
 	}
 
-	s, files, err := h.sequence(id, c, spec)
+	books := h.ledger(id, c, spec)
+
+	s, files, err := h.sequence(id, c, spec, books)
 	if err != nil {
 		return drift.Refused(id, err)
 	}
@@ -106,34 +111,52 @@ func (h *Host) Target(id string, c *Config) drift.Planner {
 		return change
 	}
 
-	change := guarded(s)
-	if len(spec.Resources) == 0 { // the short form has nothing to order or to name
-		change = guarded(s.resources[0].target(false))
+	var resources drift.Planner = s
+	if spec.Type != "" { // the short form has nothing to order or to name
+		resources = s.resources[0].target(false)
 	}
 
+	change := guarded(books.pruning(resources, s))
 	if c.Audit {
-		return change // not even pending restarts
+		return books.keeping(change) // not even pending restarts
 	}
 
-	units := restart.Units{Restart: spec.Services, Reload: spec.Reload}
+	units, files, prunes := books.withPruned(restart.Units{Restart: spec.Services, Reload: spec.Reload}, files)
 	if settings(h.env).NoRestart {
 		units = restart.Units{}
 		files = nil
 	}
 
-	restarting := h.pending(id, FileName(c.Name), c.sensitive).After(change, units, files)
+	pending := h.pending(id, FileName(c.Name), c.sensitive)
+	pending.Final = prunes // a unit may go with its file or its package
+
+	restarting := pending.After(change, units, files)
 	if s.end == len(s.resources) {
-		return restarting
+		return books.keeping(restarting)
 	}
 
 	later := s.rest()
+	return books.keeping(staged{Planner: restarting, later: guarded(later), laterNames: later.names()})
+}
 
-	return staged{Planner: restarting, later: guarded(later), laterNames: later.names()}
+// idleTarget returns the target of a NodeConfig that is suspended, or does not select the host.
+func (h *Host) idleTarget(id string, c *Config, reason string) drift.Planner {
+	books := h.ledger(id, c, v1alpha1.NodeConfigSpec{})
+	if c.Suspend {
+		return books.keeping(idle{id, reason})
+	}
+
+	return books.keeping(books.pruning(idle{id, reason}, nil))
 }
 
 // sequence returns the resources of a rendered spec, planned up to a restart in the list, and the files
 // that they write.
-func (h *Host) sequence(id string, c *Config, spec v1alpha1.NodeConfigSpec) (_ *sequence, files []string, _ error) {
+func (h *Host) sequence(
+	id string,
+	c *Config,
+	spec v1alpha1.NodeConfigSpec,
+	books *ledger,
+) (_ *sequence, files []string, _ error) {
 	hidden := redactor{values: c.Hidden}
 	s := &sequence{
 		id:       id,
@@ -149,7 +172,7 @@ func (h *Host) sequence(id string, c *Config, spec v1alpha1.NodeConfigSpec) (_ *
 			return nil, nil, fmt.Errorf("%s.type: %w", at, err)
 		}
 
-		res := h.resource(s, c, resourceHandler, r)
+		res := h.resource(s, c, resourceHandler, r, books.tracker(r))
 		s.resources = append(s.resources, res)
 
 		var written []string
@@ -172,7 +195,13 @@ func (h *Host) sequence(id string, c *Config, spec v1alpha1.NodeConfigSpec) (_ *
 func (h *Host) isUnitFile(name string) bool { return restart.IsUnitFile(&h.Tree.View, name) }
 
 // resource returns an entry of a sequence.
-func (h *Host) resource(s *sequence, c *Config, resourceHandler handler.Handler, r v1alpha1.Resource) *resource {
+func (h *Host) resource(
+	s *sequence,
+	c *Config,
+	resourceHandler handler.Handler,
+	r v1alpha1.Resource,
+	tracker handler.Tracker,
+) *resource {
 	if barrier := isBarrier(resourceHandler); barrier || skipped(r) {
 		nothing := idle{s.id, "when is false"}
 		if barrier {
@@ -190,10 +219,12 @@ func (h *Host) resource(s *sequence, c *Config, resourceHandler handler.Handler,
 			Sensitive:      c.secretResources[r.Name],
 			WithholdOutput: c.sensitive,
 			Triggered:      triggered,
+			CompareLabels:  !c.isKataConfig(),
 			Verifier:       h.verifier(c.sensitive),
 			Unclaimed:      h.unclaimed,
 			Listed:         func(files []string) (file, by string) { return h.Claims.Listed(s.id, files) },
 			Note:           s.note,
+			Tracker:        tracker,
 			Settled:        func() error { return h.Claims.Settled(h.env.Now()) },
 		})
 

@@ -43,7 +43,7 @@ func TestTarget_unitFileWithoutServices(t *testing.T) {
 	w.Restarts(t, "daemon-reload")
 	if diff := cmp.Diff([]string{
 		"record that systemd may need a daemon-reload",
-		"ensure path:/etc/systemd/system/a.service.d/10.conf (value)",
+		"ensure /etc/systemd/system/a.service.d/10.conf (value)",
 		"record what must be restarted",
 		"reload the systemd configuration",
 	}, texts(res)); diff != "" {

@@ -49,13 +49,29 @@ func (c *Config) Resolve(in Inputs, handlers *plugin.Registry[handler.Handler]) 
 	case err != nil:
 		resolved.Err = err
 	case resolved.Excluded:
-		resolved.claims = nil
-		resolved.partial = false
+		resolved.Err = resolved.exclude(in.Host)
 	default:
 		resolved.Err = resolved.render(&spec, in, handlers)
 	}
 
 	return &resolved
+}
+
+// exclude completes a Config that does not select the host, which may be nil.
+func (c *Config) exclude(h *Host) error {
+	c.claims = nil
+	c.partial = false
+
+	if !c.prune || h == nil {
+		return nil
+	}
+
+	list, err := h.inventoryOf(c.Name)
+	if list != nil {
+		c.leave(list)
+	}
+
+	return err
 }
 
 // Excludes reports whether a selector does not match this node.

@@ -8,6 +8,7 @@ import (
 	"path"
 	"slices"
 	"strconv"
+	"strings"
 
 	"k8s.io/apimachinery/pkg/types"
 
@@ -37,6 +38,7 @@ type revisionContent struct {
 	Resources []storedResource  `json:"resources,omitempty"`
 	Services  []string          `json:"services,omitempty"`
 	Reload    []string          `json:"reload,omitempty"`
+	Prune     bool              `json:"prune,omitempty"`
 
 	Sensitive       bool            `json:"sensitive,omitempty"`
 	SecretResources map[string]bool `json:"secretResources,omitempty"`
@@ -58,6 +60,7 @@ func (c *Config) content(spec v1alpha1.NodeConfigSpec) revisionContent {
 		Params:          convertValues[[]byte](spec.Params),
 		Services:        slices.Clone(spec.Services),
 		Reload:          slices.Clone(spec.Reload),
+		Prune:           spec.Prune,
 		Sensitive:       c.sensitive,
 		SecretResources: maps.Clone(c.secretResources),
 	}
@@ -71,11 +74,54 @@ func (c *Config) content(spec v1alpha1.NodeConfigSpec) revisionContent {
 		})
 	}
 
+	// A value that no resource uses is not stored.
 	for _, text := range c.Hidden {
-		content.Hidden = append(content.Hidden, []byte(text))
+		if mentions(spec, text) {
+			content.Hidden = append(content.Hidden, []byte(text))
+		}
 	}
 
 	return content
+}
+
+func mentions(spec v1alpha1.NodeConfigSpec, text string) bool {
+	for _, r := range spec.AllResources() {
+		for _, value := range r.Params {
+			if strings.Contains(value, text) {
+				return true
+			}
+		}
+	}
+
+	return false
+}
+
+// RemovesSecret reports whether updating from r to next removes a file with Secret data. r may be nil.
+func (r *Revision) RemovesSecret(next *Revision) bool {
+	if r == nil {
+		return false
+	}
+
+	nextSpec := next.Content.spec()
+	remaining := map[string]bool{} // by path: whether it still exists
+
+	for _, resource := range nextSpec.AllResources() {
+		file := resource.Params["path"]
+		remaining[file] = remaining[file] || resource.Params["ensure"] != "absent"
+	}
+
+	spec := r.Content.spec()
+
+	for _, resource := range spec.AllResources() {
+		exists, declared := remaining[resource.Params["path"]]
+		removed := !exists && (declared || nextSpec.Prune)
+
+		if removed && r.Content.SecretResources[resource.Name] {
+			return true
+		}
+	}
+
+	return false
 }
 
 func (c revisionContent) spec() v1alpha1.NodeConfigSpec {
@@ -84,6 +130,7 @@ func (c revisionContent) spec() v1alpha1.NodeConfigSpec {
 		Params:   convertValues[string](c.Params),
 		Services: slices.Clone(c.Services),
 		Reload:   slices.Clone(c.Reload),
+		Prune:    c.Prune,
 	}
 
 	for _, r := range c.Resources {
@@ -121,6 +168,10 @@ func checksum(spec v1alpha1.NodeConfigSpec, sensitive bool) string {
 		if len(r.Items) > 0 { // only then, so that earlier revisions keep their IDs
 			sum.Write(packed([]any{r.Items}))
 		}
+	}
+
+	if spec.Prune {
+		sum.Write(packed([]any{"prune"}))
 	}
 
 	sum.Write(packed([]any{spec.Services, spec.Reload, strconv.FormatBool(sensitive)}))

@@ -158,6 +158,21 @@ func (s *sequence) followers(r *resource) (names []string) {
 	return names
 }
 
+// trigger makes the resources run that watch a pruned one, such as one of several items.
+func (s *sequence) trigger(ctx context.Context, pruned string) error {
+	followers := s.followers(&resource{name: pruned})
+	if len(followers) == 0 {
+		return nil
+	}
+
+	pending, err := s.pending()
+	if err != nil {
+		return err
+	}
+
+	return s.triggers.save(ctx, slices.Compact(slices.Sorted(slices.Values(slices.Concat(pending, followers)))))
+}
+
 func (s *sequence) Texts(ctx context.Context) drift.Texts {
 	parts := map[string]drift.Texts{}
 	for _, r := range s.resources {

@@ -34,7 +34,7 @@ func openRecipeHost(t testing.TB, dir string) recipeHost {
 	w := &fixture{&nodetest.Fixture{Handler: nodetest.NewSetting(), Systemd: systemdOf(dir)}}
 	w.Env = plugin.Env{Root: dir, Handlers: nodetest.Handlers(w.Handler), Log: nodetest.Log(t), Now: time.Now}
 	unowned := func(_ context.Context, _ handler.Request, files []string) ([]string, error) { return files, nil }
-	for _, h := range []handler.Handler{file.New(), file.NewLine(), file.NewDirectory(unowned), shell.New(), download.New(), file.Keys{}, shell.Assert{}, service.Restart{}} {
+	for _, h := range []handler.Handler{file.New(), file.NewLine(), file.NewDirectory(unowned), shell.New(), download.New(), file.Keys{}, file.NewBlock(), file.Link{}, file.Permissions{}, shell.Assert{}, service.Restart{}} {
 		w.Env.Handlers.Register(h.Name(), h)
 	}
 	w.Env.Run = command.RunnerFunc(func(ctx context.Context, c command.Cmd) ([]byte, error) {

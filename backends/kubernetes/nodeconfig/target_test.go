@@ -82,7 +82,7 @@ func TestTarget_changesAndRestartsOnce(t *testing.T) {
 	w.Restarts(t, "daemon-reload", "restart a.service", "restart b.service")
 	if diff := cmp.Diff([]string{
 		"record that a.service, b.service may need a restart",
-		"ensure path:/etc/one (value)",
+		"ensure /etc/one (value)",
 		"record what must be restarted",
 		"restart a.service, b.service",
 	}, texts(res)); diff != "" {
@@ -103,10 +103,10 @@ func TestTarget_withoutServicesKeepsNoJournal(t *testing.T) {
 	if res.Err != nil || !res.Changed {
 		t.Fatalf("changed %v, error %v", res.Changed, res.Err)
 	}
-	if diff := cmp.Diff([]string{"ensure path:/etc/one (value)"}, texts(res)); diff != "" {
+	if diff := cmp.Diff([]string{"ensure /etc/one (value)"}, texts(res)); diff != "" {
 		t.Errorf("steps (-want +got):\n%s", diff)
 	}
-	if _, err := os.Stat(filepath.Join(w.Env.Root, "var")); !os.IsNotExist(err) {
+	if _, err := os.Stat(filepath.Join(w.Env.Root, JournalDir)); !os.IsNotExist(err) {
 		t.Errorf("a directory for journals was made: %v", err)
 	}
 	w.Restarts(t)

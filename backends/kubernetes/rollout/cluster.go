@@ -31,7 +31,10 @@ type Cluster struct {
 	// DeletedGrants holds the grants of deleted NodeStates by ID, and whether the agent had
 	// accepted them. It may be incomplete.
 	DeletedGrants map[int64]bool
-	Now           time.Time
+	// Deletions says for those of Vanished that are known to be gone whether they were deleted on purpose,
+	// and not together with their CRD.
+	Deletions map[types.UID]bool
+	Now       time.Time
 }
 
 // Node combines a Node with its NodeState.

@@ -61,6 +61,7 @@ func Decide(c Cluster) Decision {
 	}
 
 	d.initGrantID()
+	d.collectTombstones()
 	d.collectRevisions()
 	slots := d.releaseSlots()
 
@@ -174,7 +175,8 @@ func (d *decider) observeReports(nc *v1alpha1.NodeConfig) {
 	var r *revision // of the previous node, which is usually the same
 	for _, n := range d.Nodes {
 		report := n.Report(nc)
-		selected := selector.Matches(n.Labels)
+		leaving := report.Leaving && nc.Spec.Prune
+		selected := leaving || selector.Matches(n.Labels)
 		involved := selected || n.State.AcceptedGrant(nc.Name).ID != 0
 
 		if report.UpdateRevision == "" || !involved {
@@ -578,7 +580,8 @@ func (d *decider) admit(r *revision, n *Node, l limits) error {
 // awaitReports keeps a rollout open for a selected node whose agent has yet to see the revision.
 // If that node fails, the ones before it must still roll back.
 func (d *decider) awaitReports(r *revision) error {
-	if r.idle(d.Now) {
+	// Nodes that stay never report the revision of those that leave.
+	if r.idle(d.Now) || r.Leaving {
 		return nil
 	}
 

@@ -75,6 +75,7 @@ func (r *revision) observe(n *Node, report v1alpha1.NodeRollout, selected bool, 
 		r.ObservedTime = metav1.NewTime(now)
 	}
 
+	r.Leaving = report.Leaving && r.config.Spec.Prune
 	r.countIdentity(n, report)
 
 	grant := n.State.AcceptedGrant(r.NodeConfig)

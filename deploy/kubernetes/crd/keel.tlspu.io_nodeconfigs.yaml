@@ -183,13 +183,18 @@ spec:
                     e.operator in [''In'', ''NotIn''] ? has(e.values) && size(e.values)
                     > 0 : e.operator in [''Exists'', ''DoesNotExist''] && !has(e.values))'
               params:
-                additionalProperties:
-                  type: string
                 description: |-
-                  Params are the handler's parameters. Every value is a string. A value that
-                  contains "{{" is a template.
+                  Params are the handler's parameters. A value is a string, a boolean or a list of strings;
+                  put numbers in quotes. A string that contains "{{" is a template.
                 maxProperties: 256
                 type: object
+                x-kubernetes-preserve-unknown-fields: true
+              prune:
+                description: |-
+                  Prune removes what the NodeConfig has created and restores what it has replaced, once a resource
+                  leaves the list, a node leaves the selector or the NodeConfig is deleted. Without it, that is
+                  only reported as left behind.
+                type: boolean
               reload:
                 description: |-
                   Reload lists the systemd units to reload after a change. Inactive units are not
@@ -229,13 +234,12 @@ spec:
                       pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                       type: string
                     params:
-                      additionalProperties:
-                        type: string
                       description: |-
-                        Params are the handler's parameters. Every value is a string. A value that
-                        contains "{{" is a template.
+                        Params are the handler's parameters. A value is a string, a boolean or a list of strings;
+                        put numbers in quotes. A string that contains "{{" is a template.
                       maxProperties: 256
                       type: object
+                      x-kubernetes-preserve-unknown-fields: true
                     type:
                       description: Type names the handler; `keel handlers` lists them.
                       maxLength: 63

@@ -265,6 +265,10 @@ spec:
                         that an undo leaves in place.
                       maxLength: 512
                       type: string
+                    leaving:
+                      description: Leaving is true if UpdateRevision prunes the NodeConfig,
+                        which is deleted or no longer selects the node.
+                      type: boolean
                     message:
                       description: Message is the cause of a failure, or a warning.
                       maxLength: 512

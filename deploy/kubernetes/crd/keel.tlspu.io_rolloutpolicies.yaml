@@ -166,6 +166,39 @@ spec:
                 description: LastGrantID is the highest grant ID issued so far.
                 format: int64
                 type: integer
+              prunable:
+                description: Prunable lists the NodeConfigs that are pruned when they
+                  are deleted, until that is done.
+                items:
+                  description: Prunable is what the controller needs to know to prune
+                    a NodeConfig after its deletion.
+                  properties:
+                    creationTime:
+                      description: CreationTime is when the NodeConfig was created.
+                      format: date-time
+                      type: string
+                    deletionTime:
+                      description: DeletionTime is when the controller confirmed that
+                        the NodeConfig was deleted, and its CRD was not.
+                      format: date-time
+                      type: string
+                    name:
+                      description: Name of the NodeConfig.
+                      type: string
+                    rollout:
+                      description: Rollout is its spec.rollout.
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                    uid:
+                      description: UID of the NodeConfig.
+                      type: string
+                  required:
+                  - creationTime
+                  - name
+                  - uid
+                  type: object
+                type: array
+                x-kubernetes-list-type: atomic
               rollouts:
                 description: Rollouts are the revisions that nodes are waiting for,
                   or that have failed.
@@ -217,6 +250,10 @@ spec:
                         update.
                       format: date-time
                       type: string
+                    leaving:
+                      description: Leaving is true if the revision prunes the NodeConfig
+                        from nodes that it no longer selects.
+                      type: boolean
                     message:
                       description: Message explains State.
                       type: string

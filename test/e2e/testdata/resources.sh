@@ -19,7 +19,7 @@ accounts() {
 	  {name: settings, type: file, params: {path: /etc/app.conf, content: hello, owner: app}},
 	  {type: file, params: {path: /usr/bin/chfn, mode: "0755"}}'
 	apply --dry-run >output
-	grep 'would apply settings: ensure path:/etc/app.conf' output
+	grep 'would apply settings: ensure /etc/app.conf' output
 	grep +hello output
 	fails keel diff -f .
 	grep 'a.settings.owner: drift' output

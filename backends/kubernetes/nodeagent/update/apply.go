@@ -14,8 +14,8 @@ import (
 	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/report"
-	"github.com/tlspu/keel/core/restart"
 	"github.com/tlspu/keel/core/rollback"
 	"github.com/tlspu/keel/core/systemd"
 	"github.com/tlspu/keel/core/wait"
@@ -27,11 +27,6 @@ const rebootSentinel = "/run/reboot-required"
 // errDecided stops an update that the watchdog has aborted.
 var errDecided = errors.New("the update was aborted")
 
-func unitsOf(c *nodeconfig.Config) restart.Units {
-	spec, _ := c.Unpack() // it was unpacked to compute its revision
-	return restart.Units{Restart: spec.Services, Reload: spec.Reload}
-}
-
 func (m *Manager) sentinelTime() time.Time {
 	info, _ := m.host.Tree.Stat(rebootSentinel) // zero if it is missing
 	return info.ModTime()
@@ -41,7 +36,7 @@ func (m *Manager) sentinelTime() time.Time {
 func (m *Manager) begin(ctx context.Context, s *state, c *nodeconfig.Config) (err error) {
 	a := s.Attempt
 	tx := m.transaction(s.Name)
-	units := unitsOf(c)
+	units := m.host.Units(c)
 	s.Probation = nil
 
 	allUnits := slices.Concat(units.Restart, units.Reload)
@@ -127,7 +122,7 @@ func (m *Manager) complete(ctx context.Context, s *state) {
 				}
 			}
 
-			m.record(s, tx, phase, unhealthy)
+			m.record(ctx, s, tx, phase, unhealthy)
 			m.conclude(ctx, s)
 			return
 		}
@@ -151,7 +146,7 @@ func describe(err error) string {
 
 // record transfers the outcome of a transaction to the state. unhealthy is a check that
 // still fails after a rollback.
-func (m *Manager) record(s *state, tx *rollback.Transaction, phase rollback.Phase, unhealthy error) {
+func (m *Manager) record(ctx context.Context, s *state, tx *rollback.Transaction, phase rollback.Phase, unhealthy error) {
 	if s.Attempt == nil || phase == rollback.Idle { // already recorded, or never begun
 		return
 	}
@@ -161,9 +156,31 @@ func (m *Manager) record(s *state, tx *rollback.Transaction, phase rollback.Phas
 		return
 	}
 
+	removesSecret := s.Current.RemovesSecret(s.Attempt.Revision)
+	if removesSecret {
+		m.discardUndoLog(ctx, tx)
+	}
+
 	s.commit(m.Env.Now(), irreversibleChanges(tx))
+
+	if removesSecret {
+		s.Previous = nil
+	}
+
 	m.applied[s.Name] = cmp.Or(m.applied[s.Name], &Applied{})
 	m.Env.Log.Info("update committed", "target", s.Name, "revision", s.Current.ID)
+}
+
+// discardUndoLog gives up the way back from a committed update, because it holds copies of a Secret's files.
+func (m *Manager) discardUndoLog(ctx context.Context, tx *rollback.Transaction) {
+	err := tx.Log().Clear()
+	if err == nil {
+		err = tx.Log().Add(ctx, &host.UndoRecord{Irreversible: "the whole update, because it removed a Secret's file"})
+	}
+
+	if err != nil {
+		m.Env.Log.Error("failed to remove the copies of a Secret's file", "err", err)
+	}
 }
 
 // irreversibleChanges names what a rollback of a committed transaction would leave in place.
@@ -376,6 +393,8 @@ func (r *run) apply(ctx context.Context) (*Applied, error) {
 		return nil, err
 	}
 
+	listed := r.host.Units(c) // those of pruned objects are unknown afterwards
+
 	h := r.host.Recording(r.tx.Log())
 	h.Verifier.Interrupt = func() error { return r.interrupted(ctx) }
 
@@ -401,7 +420,7 @@ func (r *run) apply(ctx context.Context) (*Applied, error) {
 		return nil, res.Err
 	}
 
-	units, err := r.activeUnits(ctx, unitsOf(c))
+	units, err := r.activeUnits(ctx, listed)
 	units = slices.Concat(units, r.state.Attempt.Running)
 	slices.Sort(units)
 

@@ -25,6 +25,8 @@ type evaluation struct {
 // evaluate decides which revision of a NodeConfig the node enforces now, and what it reports.
 func (m *Manager) evaluate(ctx context.Context, c *nodeconfig.Config) evaluation {
 	s := m.stateOf(c)
+	s.leaving = c.Leaving
+
 	revision, err := m.revisionOf(c)
 	if revision == nil {
 		return m.idle(ctx, c, s, err)

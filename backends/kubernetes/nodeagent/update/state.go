@@ -61,7 +61,8 @@ type state struct {
 	// Unrecovered is set if that rollback restored everything, and only the checks still failed.
 	Unrecovered *unrecovered `json:"unrecovered,omitempty"`
 
-	lost error // the stored state was unreadable
+	leaving bool  // see nodeconfig.Config.Leaving
+	lost    error // the stored state was unreadable
 }
 
 // sighting is the latest content that the node has seen.
@@ -128,6 +129,7 @@ func (s *state) report(generation int64, revision string, phase v1alpha1.Phase, 
 		Phase:              phase,
 		GrantID:            s.GrantID,
 		FailedBefore:       s.LastFailed,
+		Leaving:            s.leaving,
 		Message:            nodeconfig.Truncate(message, maxMessage),
 	}
 

@@ -142,7 +142,7 @@ func Overlap(lists [][]string) (text string, first, second int) {
 			by, ok := held[on.resource]
 			shared := by.shares && on.shares
 			if ok && by.list != i && !shared {
-				return describe(on.text), by.list, i
+				return handler.DescribeClaim(on.text), by.list, i
 			}
 
 			held[on.resource] = holder{i, on.shares}

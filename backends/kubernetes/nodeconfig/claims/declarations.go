@@ -83,12 +83,3 @@ func (d Declarations) Over(claims []string, older Declarations) Declarations {
 
 	return merged
 }
-
-// describe returns a claim for a message, such as "/etc/motd" or "package curl".
-func describe(claim string) string {
-	if file, isFile := CutFile(claim); isFile {
-		return file
-	}
-
-	return strings.Replace(claim, ":", " ", 1)
-}

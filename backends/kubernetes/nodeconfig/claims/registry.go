@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/systemd"
 )
@@ -301,8 +302,8 @@ type owner struct {
 
 func (o owner) conflictError(claim string) error {
 	as := ""
-	if describe(o.text) != describe(claim) {
-		as = ", as " + describe(o.text)
+	if handler.DescribeClaim(o.text) != handler.DescribeClaim(claim) {
+		as = ", as " + handler.DescribeClaim(o.text)
 	}
 
 	where := ""
@@ -315,5 +316,5 @@ func (o owner) conflictError(claim string) error {
 		advice = "that one is invalid or unreadable: correct or delete it first"
 	}
 
-	return fmt.Errorf("%s belongs to the older NodeConfig %s%s: %s", describe(claim), o.config.Name, where, advice)
+	return fmt.Errorf("%s belongs to the older NodeConfig %s%s: %s", handler.DescribeClaim(claim), o.config.Name, where, advice)
 }

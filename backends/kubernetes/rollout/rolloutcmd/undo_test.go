@@ -57,7 +57,7 @@ func TestPlanUndo_saysWhatItCannotUndo(t *testing.T) {
 		"undo revision bad",
 		"  n1: cannot be undone: it has no record of a state before this revision",
 		"  n3: keeps its startup taint, because it has no record of the last good revision; revert the object, or use --release-new-nodes",
-		"  n0: keeps what cannot be undone: package:nginx",
+		"  n0: keeps what cannot be undone: package nginx",
 		"  n0: returns to revision good",
 	}
 	if diff := cmp.Diff(want, plan.lines()); diff != "" {

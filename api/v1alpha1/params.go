@@ -1,0 +1,73 @@
+package v1alpha1
+
+import (
+	"encoding/json"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/tlspu/keel/api/document"
+)
+
+// Params are the parameters of a handler, which gets each as a string. In a document, true and false stand
+// for those words, and a list of strings for its entries on separate lines.
+//
+// A number is an error, because YAML changes it before Keel sees it: 0644 becomes 420, and 1.10 becomes 1.1.
+type Params map[string]string
+
+// AcceptsListsAndBools tells a document.Decoder about the other forms.
+func (Params) AcceptsListsAndBools() {}
+
+// notAString takes the place of a value of another type.
+const notAString = "\x00not a string"
+
+// UnmarshalJSON leaves a value of the wrong type to NodeConfig.Validate. An error would keep a client from
+// listing any NodeConfig.
+func (p *Params) UnmarshalJSON(data []byte) error {
+	var values map[string]any
+	if err := json.Unmarshal(data, &values); err != nil || values == nil {
+		return err
+	}
+
+	*p = make(Params, len(values))
+	for key, value := range values {
+		(*p)[key] = paramText(value)
+	}
+
+	return nil
+}
+
+func paramText(value any) string {
+	switch value := value.(type) {
+	case string:
+		return value
+	case bool:
+		return strconv.FormatBool(value)
+	case []any:
+		lines := make([]string, len(value))
+
+		for i, entry := range value {
+			line, ok := entry.(string)
+			if !ok {
+				return notAString
+			}
+
+			lines[i] = line
+		}
+
+		return strings.Join(lines, "\n")
+	default:
+		return notAString
+	}
+}
+
+func (p Params) check(ps *document.Problems, at document.Path) {
+	atMost(ps, at, len(p), MaxParams)
+
+	for _, key := range slices.Sorted(maps.Keys(p)) {
+		if p[key] == notAString {
+			ps.Add(at.Key(key), "must be a string, a boolean or a list of strings: put a number in double quotes")
+		}
+	}
+}

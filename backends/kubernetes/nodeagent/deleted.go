@@ -1,0 +1,91 @@
+package nodeagent
+
+import (
+	"context"
+	"path/filepath"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
+	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/inventory"
+	"github.com/tlspu/keel/core/handler"
+)
+
+// sourceName tells the NodeConfigs of this agent from those of an earlier one with another source.
+func (s settings) sourceName() string {
+	if s.Source != sourceDir {
+		return s.Source
+	}
+
+	dir, err := filepath.Abs(s.ConfigDir)
+	if err != nil {
+		dir = s.ConfigDir
+	}
+
+	return s.Source + ":" + dir
+}
+
+// adoptDeleted deals with the NodeConfigs that the host's inventory has, and the source no longer does.
+// It must be called only while the catalog is complete.
+func (a *agent) adoptDeleted(ctx context.Context) {
+	lists, err := a.runner.host.Inventories()
+	if err != nil {
+		a.env.Log.Error("failed to read the inventory; deleted NodeConfigs may not be pruned", "err", err)
+	}
+
+	// In a cluster, the controller confirms a deletion. An empty directory may be a failed mount.
+	inCluster := a.backend.coordinator != nil
+	trusted := inCluster || a.catalog.hasDocuments()
+
+	for _, list := range lists {
+		switch {
+		case a.catalog.entries[list.Name].config != nil:
+		case !list.Owner.Prune:
+			a.release(ctx, list)
+		case trusted:
+			a.env.Log.Info("pruning a deleted NodeConfig", "target", list.Name)
+			a.catalog.add(nodeconfig.Tombstone(list, inCluster))
+		default:
+			a.env.Log.Warn("not pruning, because the directory has no NodeConfig at all; use keel node prune",
+				"target", list.Name)
+		}
+	}
+}
+
+// release reports once what a deleted NodeConfig leaves behind.
+func (a *agent) release(ctx context.Context, list *inventory.List) {
+	declared := func(e inventory.Entry) bool { return !e.Left }
+	if len(list.Entries) > 0 && !slices.ContainsFunc(list.Entries, declared) {
+		return
+	}
+
+	labels, err := a.runner.host.Release(ctx, list)
+	if err != nil {
+		a.env.Log.Error("failed to update the inventory", "target", list.Name, "err", err)
+	}
+
+	if len(labels) > 0 {
+		message := nodeconfig.Truncate(leftBehindPrefix+handler.Listed(labels), v1alpha1.MaxMessage)
+
+		a.env.Log.Warn("a deleted NodeConfig has left changes behind", "target", list.Name, "objects", labels)
+		a.backend.event(list.Name, list.Owner.UID, corev1.EventTypeWarning, eventLeftBehind, message)
+	}
+}
+
+// buryTombstone forgets a deleted NodeConfig once it is pruned.
+func (a *agent) buryTombstone(ctx context.Context, o outcome) {
+	current := a.catalog.entries[o.Target].config
+	if !o.converged || current == nil || !current.Deleted || current != o.config {
+		return
+	}
+
+	if err := a.runner.host.RemoveInventory(ctx, o.Target); err != nil {
+		a.env.Log.Error("failed to update the inventory", "target", o.Target, "err", err)
+		return
+	}
+
+	a.catalog.remove([]string{o.Target}, a.runner.host)
+	a.forget(o.Target)
+}

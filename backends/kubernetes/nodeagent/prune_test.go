@@ -1,0 +1,113 @@
+package nodeagent
+
+import (
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tlspu/keel/test/nodetest"
+)
+
+// withFields returns a document with further fields in its spec.
+func withFields(doc, fields string) string {
+	return strings.Replace(doc, "spec: {", "spec: {"+fields+", ", 1)
+}
+
+func pruningDoc(name string) string { return withFields(nodetest.Doc(name, "one"), "prune: true") }
+
+func (w *dirFixture) expectFiles(t *testing.T, want map[string]bool) {
+	t.Helper()
+
+	for name, exists := range want {
+		if _, err := os.Stat(w.Env.Root + "/etc/" + name); (err == nil) != exists {
+			t.Fatalf("/etc/%s: got %v, want it to exist: %t\n%s", name, err, exists, &w.log)
+		}
+	}
+}
+
+func TestAgent_prunesADeletedNodeConfig(t *testing.T) {
+	w := newDirFixture(t)
+	w.write(t, "a.yaml", pruningDoc("a"))
+	w.write(t, "b.yaml", pruningDoc("b"))
+	w.write(t, "c.yaml", nodetest.Doc("c", "one"))
+	w.write(t, "d.yaml", nodetest.Doc("d", "one"))
+	w.pass(t)
+
+	w.remove(t, "a.yaml")
+	w.remove(t, "c.yaml")
+	w.later(t, 20*time.Second)
+	w.expectFiles(t, map[string]bool{"a": true})
+
+	w.later(t, time.Minute)
+	w.expectFiles(t, map[string]bool{"a": false, "b": true, "c": true})
+
+	if log := w.log.String(); !strings.Contains(log, `left changes behind" target=c objects=[/etc/c]`) {
+		t.Errorf("got\n%s", log)
+	}
+
+	// The deletion happens while no agent runs.
+	w.stop(t)
+	w.remove(t, "b.yaml")
+	w.later(t, time.Minute)
+	w.expectFiles(t, map[string]bool{"b": false, "d": true})
+
+	if got := strings.Join(w.states(t), " "); strings.Contains(got, "a.json") || strings.Contains(got, "b.json") {
+		t.Errorf("statuses: %s", got)
+	}
+}
+
+func TestAgent_prunesNothingAfterAnAccident(t *testing.T) {
+	for name, accident := range map[string]func(*dirFixture){
+		"an empty directory": func(w *dirFixture) {
+			w.remove(t, "a.yaml")
+			w.remove(t, "b.yaml")
+		},
+		"an empty file":  func(w *dirFixture) { w.write(t, "a.yaml", "") },
+		"a broken file":  func(w *dirFixture) { w.write(t, "a.yaml", "{") },
+		"another source": func(w *dirFixture) { w.settings.ConfigDir = t.TempDir(); w.write(t, "b.yaml", pruningDoc("b")) },
+		"a suspension": func(w *dirFixture) {
+			w.write(t, "a.yaml", withFields(pruningDoc("a"), "suspend: true"))
+			w.later(t, 10*time.Second)
+			w.remove(t, "a.yaml")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newDirFixture(t)
+			w.write(t, "a.yaml", pruningDoc("a"))
+			w.write(t, "b.yaml", pruningDoc("b"))
+			w.pass(t)
+
+			accident(w)
+			w.later(t, time.Minute)
+			w.stop(t)
+			w.later(t, time.Minute)
+
+			w.expectFiles(t, map[string]bool{"a": true, "b": true})
+		})
+	}
+}
+
+func TestAgent_leavesTheSelector(t *testing.T) {
+	const elsewhere = "nodeSelector: {matchLabels: {role: other}}"
+
+	w := newDirFixture(t)
+	w.settings.Facts = t.TempDir() + "/facts.yaml"
+
+	if err := os.WriteFile(w.settings.Facts, []byte("node: {labels: {role: this}}"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	w.write(t, "a.yaml", pruningDoc("a"))
+	w.write(t, "b.yaml", nodetest.Doc("b", "one"))
+	w.pass(t)
+
+	w.write(t, "a.yaml", withFields(pruningDoc("a"), elsewhere))
+	w.write(t, "b.yaml", withFields(nodetest.Doc("b", "one"), elsewhere))
+	w.later(t, time.Minute)
+	w.expectFiles(t, map[string]bool{"a": false, "b": true})
+
+	if s := w.status(t, "b"); !strings.HasSuffix(s.Message, "; left behind: /etc/b") {
+		t.Errorf("got %+v", s)
+	}
+}

@@ -1,0 +1,81 @@
+package claims
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/core/handler"
+)
+
+// Identity returns those claims of one object that tell it from all others.
+func Identity(claims []string) []string {
+	switch {
+	case len(claims) == 0:
+		return nil
+	case strings.HasPrefix(claims[0], partClaim):
+		return claims[:min(2, len(claims))]
+	default:
+		return claims[:1]
+	}
+}
+
+// IsArchive reports whether an identity is that of an unpacked archive. It changes with each version.
+func IsArchive(identity []string) bool {
+	return len(identity) == 2 && strings.HasPrefix(identity[1], manifestClaim)
+}
+
+// Describe returns an identity for a message, such as "package curl" or "key a.b in /etc/c.toml".
+func Describe(identity []string) string {
+	switch {
+	case len(identity) == 1:
+		return handler.DescribeClaim(identity[0])
+	case IsArchive(identity):
+		return "archive in " + handler.DescribeClaim(identity[0])
+	case strings.HasSuffix(identity[1], handler.DescribeClaim(identity[0])):
+		return handler.DescribeClaim(identity[1])
+	default:
+		return handler.DescribeClaim(identity[1]) + " in " + handler.DescribeClaim(identity[0])
+	}
+}
+
+// Replacing returns a copy of the registry in which a NodeConfig has other claims.
+func (r *Registry) Replacing(id string, claimant *Claimant) *Registry {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	with := NewRegistry(r.view)
+	with.missing = r.missing
+
+	for other, m := range r.members {
+		with.Set(other, m.config)
+	}
+
+	with.Set(id, claimant)
+
+	return with
+}
+
+// Holder returns the name of a NodeConfig that claims an object, or "".
+func (r *Registry) Holder(identity []string) string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	paths := resolver{view: r.view, directories: map[string]resource{}}
+	wanted := paths.of(identity)
+
+	for _, id := range slices.Sorted(maps.Keys(r.members)) {
+		config := r.members[id].config
+
+		for _, held := range paths.of(config.Claims) {
+			for _, want := range wanted {
+				if want.resource == held.resource && (!want.shares || !held.shares) {
+					return cmp.Or(config.Name, config.Source)
+				}
+			}
+		}
+	}
+
+	return ""
+}

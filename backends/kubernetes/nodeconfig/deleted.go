@@ -1,0 +1,102 @@
+package nodeconfig
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/inventory"
+	"github.com/tlspu/keel/core/restart"
+)
+
+func (c *Config) isKataConfig() bool { return strings.HasPrefix(c.Name, v1alpha1.KataRolloutPrefix) }
+
+// prunesOnDeletion reports whether deleting the NodeConfig now would prune it.
+func (c *Config) prunesOnDeletion() bool { return c.prune && !c.Suspend && !c.Audit }
+
+// leave turns c into a NodeConfig that declares nothing, and so prunes all that it has on a host.
+func (c *Config) leave(list *inventory.List) {
+	c.Leaving = true
+	c.Excluded = false
+	c.Spec = v1alpha1.NodeConfigSpec{Prune: true}
+	c.packed = nil
+	c.claims = nil
+	c.declarations = nil
+	c.partial = false
+	c.DataKeys = nil
+	c.sensitive = slices.ContainsFunc(list.Entries, func(e inventory.Entry) bool { return e.Sensitive })
+
+	// Its success says nothing about the revision that the selected nodes get, so it has its own ID.
+	c.inputs += " leaving"
+}
+
+// inventoryOf returns the list of a NodeConfig, or nil if it has never been applied to the host.
+func (h *Host) inventoryOf(name string) (*inventory.List, error) {
+	list, err := inventory.Open(h.Tree, h.Handlers).Load(FileName(name))
+	if err != nil || list.Name == "" {
+		return nil, err
+	}
+
+	return list, nil
+}
+
+// Inventories returns the lists of the NodeConfigs that came from h.Source.
+func (h *Host) Inventories() ([]*inventory.List, error) {
+	lists, err := inventory.Open(h.Tree, h.Handlers).Lists()
+
+	return slices.DeleteFunc(lists, func(list *inventory.List) bool { return list.Owner.Source != h.Source }), err
+}
+
+// Tombstone returns the Config that prunes a deleted NodeConfig. With needsGrant it has a rollout, even if
+// the NodeConfig had none.
+func Tombstone(list *inventory.List, needsGrant bool) *Config {
+	nc := v1alpha1.Tombstone(list.Name, list.Owner.UID, list.Owner.Rollout)
+
+	c := &Config{
+		Source:     list.Name,
+		Name:       list.Name,
+		Handler:    MultipleHandlers,
+		UID:        nc.UID,
+		Generation: nc.Generation,
+		Digest:     "deleted",
+		Deleted:    true,
+		prune:      true,
+	}
+
+	if needsGrant || list.Owner.Rollout != nil {
+		c.Rollout = nc.Spec.Rollout
+	}
+
+	c.leave(list)
+
+	return c
+}
+
+// Release records that a deleted NodeConfig no longer needs its objects. It returns those that it leaves behind.
+func (h *Host) Release(ctx context.Context, list *inventory.List) (labels []string, err error) {
+	l := h.ledger(list.Name, &Config{Name: list.Name}, v1alpha1.NodeConfigSpec{})
+
+	for _, e := range l.leftBehind(ctx) {
+		labels = append(labels, e.Label)
+	}
+
+	if err := l.update(ctx); err != nil || len(labels) > 0 {
+		return labels, err
+	}
+
+	return nil, h.RemoveInventory(ctx, list.Name)
+}
+
+// RemoveInventory removes the list of a NodeConfig.
+func (h *Host) RemoveInventory(ctx context.Context, name string) error {
+	return inventory.Open(h.Tree, h.Handlers).Remove(ctx, FileName(name))
+}
+
+// Units returns the units that a run of a rendered NodeConfig may restart or reload.
+func (h *Host) Units(c *Config) restart.Units {
+	spec, _ := c.Unpack() // a run reports the error
+	units, _, _ := h.ledger(c.Name, c, spec).withPruned(restart.Units{Restart: spec.Services, Reload: spec.Reload}, nil)
+
+	return units
+}

@@ -1,0 +1,175 @@
+// Package inventory remembers what NodeConfigs have put on a host, and what was there before.
+//
+// An object is one thing that a resource manages, such as a file, a key in a file or a package. These
+// files are in Dir, and only root can read them:
+//
+//	lists/NAME.json   the List of a NodeConfig: its objects, also those that it no longer declares
+//	objects/ID.json   the history of an object that Keel has changed, which NodeConfigs may share
+//	objects/ID/       a host.UndoLog with the first change to each of its files
+//
+// A history is written before the change that it describes. In a rollout, a rollback restores these
+// files too. The caller of a function that writes must hold the host lock.
+package inventory
+
+import (
+	"context"
+	"errors"
+	"path"
+	"slices"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/restart"
+	"github.com/tlspu/keel/core/statefile"
+)
+
+// Dir is the directory of the inventory, below the host's root.
+const Dir = "/var/lib/keel/inventory"
+
+const (
+	listDir   = Dir + "/lists"
+	objectDir = Dir + "/objects"
+)
+
+func format() statefile.Format {
+	return statefile.Format{Version: 1, MaxSize: 128 << 20}
+}
+
+// A List holds the objects of one NodeConfig.
+type List struct {
+	Name    string  `json:"name"`
+	Owner   Owner   `json:"owner,omitzero"`
+	Entries []Entry `json:"entries,omitempty"` // in the order in which they were declared
+}
+
+// Owner is what an agent needs to know once a NodeConfig is deleted. It is zero if only the CLI
+// has applied it.
+type Owner struct {
+	// Source names where the agent reads its NodeConfigs.
+	Source  string            `json:"source,omitempty"`
+	UID     types.UID         `json:"uid,omitempty"`
+	Prune   bool              `json:"prune,omitempty"`
+	Rollout *v1alpha1.Rollout `json:"rollout,omitempty"`
+}
+
+// An Entry is an object as one NodeConfig declared it.
+type Entry struct {
+	ID       string `json:"id"`
+	Label    string `json:"label"` // for messages, such as "user ops"
+	Handler  string `json:"handler"`
+	Resource string `json:"resource,omitempty"` // its name in spec.resources
+	// Claims identify the object, and Files are all that its handler claims.
+	Claims []string `json:"claims,omitempty"`
+	Files  []string `json:"files,omitempty"`
+	// Units have to read the object again after a change.
+	Units restart.Units `json:"units,omitzero"`
+	// Digest covers the parameters. It is stored after a successful run, so a later change with the
+	// same parameters is a repair.
+	Digest string `json:"digest,omitempty"`
+
+	Absent    bool `json:"absent,omitempty"`    // it was declared with ensure: absent
+	Follower  bool `json:"follower,omitempty"`  // it only reacts to other resources
+	Sensitive bool `json:"sensitive,omitempty"` // its NodeConfig has Secrets
+
+	// Left is set once the NodeConfig no longer declares the object, and Pruned once that has
+	// been dealt with. The entry stays until its units have restarted.
+	Left   bool `json:"left,omitempty"`
+	Pruned bool `json:"pruned,omitempty"`
+}
+
+// Find returns the entry with an ID, or nil.
+func (l *List) Find(id string) *Entry {
+	if i := slices.IndexFunc(l.Entries, func(e Entry) bool { return e.ID == id }); i >= 0 {
+		return &l.Entries[i]
+	}
+
+	return nil
+}
+
+// A Store is the inventory of one host.
+type Store struct {
+	tree *host.Tree
+	host *handler.Host
+}
+
+// Open returns the inventory of a host.
+func Open(tree *host.Tree, h *handler.Host) *Store { return &Store{tree: tree.Own(), host: h} }
+
+// Load returns the list in a file of the inventory. It is empty if there is none.
+func (s *Store) Load(file string) (*List, error) {
+	list := new(List)
+	if err := format().Load(s.tree, path.Join(listDir, file), list); !statefile.IsMissing(err) {
+		return list, err
+	}
+
+	return list, nil
+}
+
+// Save stores a list in a file of the inventory.
+func (s *Store) Save(ctx context.Context, file string, list *List) error {
+	return s.save(ctx, path.Join(listDir, file), list)
+}
+
+// Remove removes a list. The histories of its objects stay.
+func (s *Store) Remove(ctx context.Context, file string) error {
+	return s.remove(ctx, path.Join(listDir, file))
+}
+
+// Lists returns all readable lists, and an error for the others.
+func (s *Store) Lists() (lists []*List, err error) {
+	files, err := s.tree.List(listDir)
+	if host.IsMissing(err) {
+		return nil, nil
+	}
+
+	for _, file := range files {
+		if strings.HasPrefix(file, ".") {
+			continue // a temporary file
+		}
+
+		list, loadErr := s.Load(file)
+		if loadErr == nil {
+			lists = append(lists, list)
+		}
+
+		err = errors.Join(err, loadErr)
+	}
+
+	return lists, err
+}
+
+func (s *Store) save(ctx context.Context, file string, record any) error {
+	if err := s.prepare(); err != nil {
+		return err
+	}
+	if err := s.host.UndoLog().SaveEntries(ctx, file); err != nil {
+		return err
+	}
+
+	return format().Save(ctx, s.tree, file, record, host.Attr{Parents: 0o700})
+}
+
+// prepare creates the parent of Dir, which other users must be able to enter.
+func (s *Store) prepare() error {
+	_, err := s.tree.Stat(path.Dir(Dir))
+	if host.IsMissing(err) {
+		_, err = s.tree.Mkdir(path.Dir(Dir), 0o755)
+	}
+
+	return err
+}
+
+func (s *Store) remove(ctx context.Context, file string) error {
+	if _, err := s.tree.Lstat(file); host.IsMissing(err) {
+		return nil
+	}
+	if err := s.host.UndoLog().SaveEntries(ctx, file); err != nil {
+		return err
+	}
+
+	return format().Remove(s.tree, file)
+}

@@ -1,0 +1,252 @@
+package inventory
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"path"
+	"slices"
+
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/statefile"
+)
+
+// history is the stored form of an Object.
+type history struct {
+	// Params are the latest parameters, unless they are secret or describe a file.
+	Params map[string]string `json:"params,omitempty"`
+	// Secret is set if the object has held Secret data.
+	Secret bool `json:"secret,omitempty"`
+
+	// Before is the state that a handler.Restorer found, and After a digest of the one that it left.
+	Before handler.Snapshot `json:"before,omitempty"`
+	After  string           `json:"after,omitempty"`
+
+	// Files says how Keel left the files that the log has.
+	Files []sealedFile `json:"files,omitempty"`
+	// Edits are the changes to shared files, oldest first.
+	Edits []edit `json:"edits,omitempty"`
+	// Lost are the files whose earlier content was not kept.
+	Lost [][]byte `json:"lost,omitempty"`
+
+	// Ran is set after a change that has no record. Only a handler.Undoer can take it back.
+	Ran bool `json:"ran,omitempty"`
+	// Redo holds the commands of handler.Call.ToRedo.
+	Redo [][]string `json:"redo,omitempty"`
+	// Pruning is set once pruning has begun, so that its own changes are not taken for someone else's.
+	Pruning bool `json:"pruning,omitempty"`
+}
+
+type sealedFile struct {
+	Path  []byte           `json:"path"`
+	State host.Fingerprint `json:"state"`
+}
+
+// An edit is a change to a file that others edit too.
+type edit struct {
+	Path    []byte `json:"path"`
+	Created bool   `json:"created,omitempty"`
+	// Both are empty if a handler.Restorer takes the edit back.
+	Before []byte `json:"before,omitempty"`
+	After  []byte `json:"after,omitempty"`
+}
+
+// An Object is the history of one thing on the host.
+type Object struct {
+	history
+	store   *Store
+	id      string
+	log     *host.UndoLog
+	records []*host.UndoRecord
+	stored  bool
+
+	handler handler.Handler
+	request handler.Request
+}
+
+// ID returns the ID of the object that some texts identify.
+func ID(identity ...string) string { return digest(identity) }
+
+func digest(value any) string {
+	sum := sha256.Sum256(fmt.Appendf(nil, "%q", value))
+	return hex.EncodeToString(sum[:16])
+}
+
+// Object loads the history of an object, which is empty if Keel has never changed it. req gives its
+// handler access to the host.
+func (s *Store) Object(id string, h handler.Handler, req handler.Request) (*Object, error) {
+	o := &Object{store: s, id: id, log: s.tree.UndoLog(path.Join(objectDir, id)), handler: h, request: req}
+
+	err := format().Load(s.tree, o.file(), &o.history)
+	if err != nil && !statefile.IsMissing(err) {
+		return nil, err
+	}
+
+	o.stored = err == nil
+	o.records, err = o.log.Records()
+
+	return o, err
+}
+
+func (o *Object) file() string { return path.Join(objectDir, o.id+".json") }
+
+// Changed reports whether Keel has ever changed the object.
+func (o *Object) Changed() bool {
+	recorded := len(o.records)+len(o.Edits)+len(o.Lost) > 0
+	return recorded || o.Before != nil || o.Ran
+}
+
+func (o *Object) save(ctx context.Context) error {
+	o.stored = true
+	return o.store.save(ctx, o.file(), &o.history)
+}
+
+// Forget removes the history, with all copies of files.
+func (o *Object) Forget(ctx context.Context) error {
+	files, err := o.log.Files()
+	if err == nil {
+		err = o.store.host.UndoLog().SaveEntries(ctx, files...)
+	}
+	if err != nil {
+		return err
+	}
+
+	if err := o.discardLog(); err != nil {
+		return err
+	}
+
+	o.history = history{}
+	o.records = nil
+	o.stored = false
+
+	return o.store.remove(ctx, o.file())
+}
+
+// discardLog removes the log in one step, because one that lacks records is corrupt.
+func (o *Object) discardLog() error {
+	const trash = objectDir + "/trash"
+
+	tree := o.store.tree
+	if err := tree.RemoveFlat(trash); err != nil {
+		return err
+	}
+	if err := tree.Rename(path.Join(objectDir, o.id), trash); err != nil && !host.IsMissing(err) {
+		return err
+	}
+
+	o.log = tree.UndoLog(path.Join(objectDir, o.id))
+
+	return tree.RemoveFlat(trash)
+}
+
+// snapshot returns the state of the object for a handler.Restorer, and otherwise nil.
+func (o *Object) snapshot(ctx context.Context, params map[string]string) (handler.Snapshot, error) {
+	restorer, ok := o.handler.(handler.Restorer)
+	if !ok {
+		return nil, nil
+	}
+
+	request := o.request
+	request.Params = params
+
+	return restorer.Snapshot(ctx, request)
+}
+
+// fileRecords returns the records of the log for each path, and the paths, oldest first.
+func (o *Object) fileRecords() (byPath map[string][]*host.UndoRecord, paths []string) {
+	byPath = map[string][]*host.UndoRecord{}
+
+	for _, r := range o.records {
+		if r.File == nil {
+			continue
+		}
+
+		file := string(r.File.Path)
+		if byPath[file] == nil {
+			paths = append(paths, file)
+		}
+
+		byPath[file] = append(byPath[file], r)
+	}
+
+	return byPath, paths
+}
+
+// onlyMetadata reports whether a record is for a change of owner or mode, or for a removed directory.
+func onlyMetadata(r *host.UndoRecord) bool {
+	return !r.File.Absent && r.File.SHA256 == "" && r.File.Link == nil
+}
+
+func (o *Object) sealed() map[string]host.Fingerprint {
+	states := map[string]host.Fingerprint{}
+	for _, f := range o.Files {
+		states[string(f.Path)] = f.State
+	}
+
+	return states
+}
+
+// text returns the content of a shared file. A missing one is empty.
+func (o *Object) text(file []byte) ([]byte, error) {
+	content, err := o.store.tree.Read(string(file), maxText)
+	if host.IsMissing(err) {
+		return nil, nil
+	}
+
+	return content, err
+}
+
+// maxText limits a shared file, in bytes.
+const maxText = 64 << 20
+
+// compact leaves one edit for each file, which leads from the original to the latest text.
+func (o *Object) compact() error {
+	var compacted []edit
+
+	for _, next := range o.Edits {
+		i := slices.IndexFunc(compacted, func(e edit) bool { return bytes.Equal(e.Path, next.Path) })
+		if i < 0 {
+			compacted = append(compacted, next)
+			continue
+		}
+
+		current, err := o.text(next.Path)
+		if err != nil {
+			return err
+		}
+
+		if neverMade := bytes.Equal(current, next.Before); !neverMade {
+			compacted[i] = compacted[i].then(next)
+		}
+	}
+
+	o.Edits = compacted
+
+	return nil
+}
+
+// then returns the edit that has the effects of both.
+func (e edit) then(next edit) edit {
+	next.Created = next.Created || e.Created
+
+	if e.isIn(next.Before) {
+		next.Before = e.revertedIn(next.Before)
+	}
+
+	return next
+}
+
+func (e edit) isIn(text []byte) bool {
+	return host.HasEdit(string(e.Before), string(e.After), string(text))
+}
+
+func (e edit) revertedIn(text []byte) []byte {
+	if len(e.After) > 0 && bytes.Equal(text, e.After) {
+		return e.Before // also restores a missing newline at the end
+	}
+
+	return []byte(host.RevertEdit(string(e.Before), string(e.After), string(text)))
+}

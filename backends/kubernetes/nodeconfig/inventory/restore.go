@@ -1,0 +1,260 @@
+package inventory
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/host"
+)
+
+// commandTimeout bounds a command that takes back a change, such as stopping a unit.
+const commandTimeout = 15 * time.Minute
+
+// Unclaimed filters files down to those that pruning may touch.
+type Unclaimed func(files []string) ([]string, error)
+
+// A Restoration is the pruning of one object.
+type Restoration struct {
+	*Object
+	// Kept says what stays on the host, and why. Each entry completes the sentence "keeping ...".
+	Kept []string
+
+	label string
+	files map[string]bool // those to restore
+}
+
+// Prepare decides what of the object can be restored. It changes nothing. Unless the result Acts, the
+// whole object stays.
+func (o *Object) Prepare(ctx context.Context, label string, unclaimed Unclaimed) (*Restoration, error) {
+	r := &Restoration{Object: o, label: label}
+
+	if !o.Changed() {
+		r.keep(label, "it was there before")
+		return r, nil
+	}
+
+	if _, isUndoer := o.handler.(handler.Undoer); o.Ran && !isUndoer {
+		r.keep(label, "its handler cannot take this change back")
+		return r, nil
+	}
+
+	conditions, err := o.fileConditions()
+	if err != nil {
+		return nil, err
+	}
+
+	rest, err := o.restCondition(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	_, paths := o.fileRecords()
+	modified := slices.DeleteFunc(slices.Clone(paths), func(file string) bool { return conditions[file] != Modified })
+
+	// The files of a setting belong together. Those of an archive or a glob do not.
+	if rest == Modified || (len(modified) > 0 && o.hasCommands()) {
+		r.keep(label, "someone has changed it")
+		return r, nil
+	}
+
+	r.keep(handler.Listed(modified), "someone has changed it")
+
+	for _, file := range o.Lost {
+		r.keep(string(file)+" as it is", "there is no copy of its earlier content")
+	}
+
+	free, err := unclaimed(slices.DeleteFunc(paths, func(file string) bool { return conditions[file] != Intact }))
+
+	r.files = map[string]bool{}
+	for _, file := range free {
+		r.files[file] = true
+	}
+
+	return r, err
+}
+
+// Acts reports whether there is anything to restore.
+func (r *Restoration) Acts() bool { return r.files != nil }
+
+func (r *Restoration) keep(what, why string) {
+	if what != "" {
+		r.Kept = append(r.Kept, what+": "+why)
+	}
+}
+
+// Restore takes back the changes to objects of one resource, and may be repeated. c is a call of their
+// handler. In a rollout, a rollback makes the changes again.
+func Restore(ctx context.Context, c handler.Call, all []*Restoration) error {
+	for _, r := range all {
+		if err := r.begin(ctx, c); err != nil {
+			return err
+		}
+		if err := r.restoreEdits(ctx, c); err != nil {
+			return err
+		}
+		if err := r.restoreLog(ctx, c); err != nil {
+			return err
+		}
+	}
+
+	err := restoreByHandler(ctx, c, all)
+	if kept, ok := errors.AsType[*handler.KeptError](err); ok {
+		for _, r := range all {
+			r.keep(r.label, kept.Reason)
+		}
+	} else if err != nil {
+		return err
+	}
+
+	for _, r := range all {
+		if err := r.removeEmptyFiles(ctx, c); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+func (r *Restoration) begin(ctx context.Context, c handler.Call) error {
+	for _, argv := range r.Redo {
+		if err := c.RepeatAfterRollback(ctx, argv...); err != nil {
+			return err
+		}
+	}
+
+	r.Pruning = true
+
+	return r.save(ctx)
+}
+
+func (r *Restoration) restoreEdits(ctx context.Context, c handler.Call) error {
+	for _, e := range r.Edits {
+		current, err := r.text(e.Path)
+		if err != nil {
+			return err
+		}
+
+		reverted := e.revertedIn(current)
+		if current == nil || bytes.Equal(reverted, current) {
+			continue
+		}
+
+		if _, err := c.Tree.Put(ctx, string(e.Path), bytes.NewReader(reverted), host.Attr{Base: current}); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// restoreLog reverts the records, newest first, except those of new directories.
+func (r *Restoration) restoreLog(ctx context.Context, c handler.Call) error {
+	for _, record := range slices.Backward(r.records) {
+		var err error
+
+		switch {
+		case record.File == nil:
+			err = r.run(ctx, c, record.Command)
+		case !r.isNewDirectory(record):
+			err = r.restoreFile(ctx, record)
+		}
+
+		if err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+func (r *Restoration) isNewDirectory(record *host.UndoRecord) bool {
+	if record.File == nil || !record.File.Absent {
+		return false
+	}
+
+	info, err := r.store.tree.Lstat(string(record.File.Path))
+	return err == nil && info.IsDir()
+}
+
+func (r *Restoration) restoreFile(ctx context.Context, record *host.UndoRecord) error {
+	file := string(record.File.Path)
+	if !r.files[file] {
+		return nil
+	}
+
+	if err := r.store.host.UndoLog().SaveEntries(ctx, file); err != nil {
+		return err
+	}
+
+	return r.log.Restore(ctx, record)
+}
+
+func (r *Restoration) run(ctx context.Context, c handler.Call, argv []string) error {
+	_, err := c.Run.Run(ctx, command.Cmd{Argv: argv, Env: []string{handler.PruneVariable + "=1"}, Timeout: commandTimeout})
+
+	// The script of the command says nothing to an operator.
+	if exit, ok := errors.AsType[*command.ExitError](err); ok && !c.HidesOutput() {
+		return fmt.Errorf("%s: %s", r.label, strings.TrimSpace(exit.Stderr))
+	}
+
+	return err
+}
+
+func restoreByHandler(ctx context.Context, c handler.Call, all []*Restoration) error {
+	var snapshots []handler.Snapshot
+
+	for _, r := range all {
+		if r.Before != nil {
+			snapshots = append(snapshots, r.Before)
+		}
+
+		if undoer, ok := r.handler.(handler.Undoer); ok && r.Ran {
+			c.Params = r.Params
+			return undoer.Undo(ctx, c)
+		}
+	}
+
+	if len(snapshots) == 0 {
+		return nil
+	}
+
+	return all[0].handler.(handler.Restorer).Restore(ctx, c, snapshots)
+}
+
+// removeEmptyFiles removes the shared files and the directories that Keel has created, unless they hold
+// something else.
+func (r *Restoration) removeEmptyFiles(ctx context.Context, c handler.Call) error {
+	for _, e := range r.Edits {
+		current, err := r.text(e.Path)
+
+		isEmpty := len(bytes.Trim(current, "{} \t\r\n")) == 0
+		if err == nil && e.Created && isEmpty {
+			_, err = c.Tree.Remove(string(e.Path))
+		}
+		if err != nil {
+			return err
+		}
+	}
+
+	for _, record := range slices.Backward(r.records) {
+		if !r.isNewDirectory(record) {
+			continue
+		}
+		if err := r.restoreFile(ctx, record); err != nil {
+			return err
+		}
+
+		if isObject := string(record.File.Path) == r.label; isObject && r.isNewDirectory(record) {
+			r.keep(r.label, "it is not empty")
+		}
+	}
+
+	return nil
+}

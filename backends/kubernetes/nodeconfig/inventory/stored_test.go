@@ -1,0 +1,63 @@
+package inventory
+
+import (
+	"testing"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/restart"
+	"github.com/tlspu/keel/test/statetest"
+)
+
+func TestRecords_storedFormat(t *testing.T) {
+	statetest.Check(t, "node-agent", listDir+"/motd.json", format(), List{
+		Name: "motd",
+		Owner: Owner{
+			Source: "kubernetes",
+			UID:    "uid",
+			Prune:  true,
+			Rollout: &v1alpha1.Rollout{
+				Paused:                  true,
+				Disruption:              v1alpha1.DisruptionReboot,
+				HealthChecks:            []string{"true"},
+				MinReadySeconds:         new(int64(10)),
+				UnhealthySeconds:        new(int64(60)),
+				ProgressDeadlineSeconds: new(int64(600)),
+				MaxFailed:               2,
+				OnFailure:               "Rollback",
+				Retry:                   1,
+			},
+		},
+		Entries: []Entry{{
+			ID:        ID("path:/etc/motd"),
+			Label:     "/etc/motd",
+			Handler:   "file",
+			Resource:  "motd",
+			Claims:    []string{"path:/etc/motd"},
+			Files:     []string{"/etc/motd"},
+			Units:     restart.Units{Restart: []string{"a.service"}, Reload: []string{"b.service"}},
+			Digest:    ID("parameters"),
+			Absent:    true,
+			Follower:  true,
+			Sensitive: true,
+			Left:      true,
+			Pruned:    true,
+		}},
+	})
+
+	state := host.Fingerprint{Absent: true, Mode: 0o644, UID: 1, GID: 2, Link: []byte("target"), SHA256: "00"}
+
+	statetest.Check(t, "node-agent", objectDir+"/"+ID("path:/etc/motd")+".json", format(), history{
+		Params:  map[string]string{"unit": "a.service"},
+		Secret:  true,
+		Before:  handler.Snapshot{"ensure": "absent"},
+		After:   ID("snapshot"),
+		Files:   []sealedFile{{Path: []byte("/etc/\xff"), State: state}},
+		Edits:   []edit{{Path: []byte("/etc/hosts"), Created: true, Before: []byte("a\n"), After: []byte("b\n")}},
+		Lost:    [][]byte{[]byte("/large")},
+		Ran:     true,
+		Redo:    [][]string{{"systemctl", "start", "a.service"}},
+		Pruning: true,
+	})
+}

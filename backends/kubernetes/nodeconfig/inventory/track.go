@@ -1,0 +1,263 @@
+package inventory
+
+import (
+	"bytes"
+	"context"
+	"maps"
+	"slices"
+
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/host"
+)
+
+// maxCasualBackup limits the files that are copied for a NodeConfig that does not ask for pruning, in bytes.
+const maxCasualBackup = 1 << 20
+
+// A Change follows one call of a handler on an object.
+type Change struct {
+	*Object
+	Options
+
+	bySnapshot bool
+	touched    map[string]bool
+	byPath     map[string][]*host.UndoRecord
+}
+
+// Options describe a Change.
+type Options struct {
+	Params map[string]string
+	// Repair is set if the host has matched these parameters before. What a repair replaces is drift,
+	// and is not kept.
+	Repair bool
+	// KeepAll also keeps large files, and removed ones.
+	KeepAll bool
+	// DescribesFile is set if the files say all there is to know about the object.
+	DescribesFile bool
+}
+
+// Change prepares for a change to the object. Call Seal afterwards.
+func (o *Object) Change(ctx context.Context, options Options) (*Change, error) {
+	c := &Change{Object: o, Options: options, touched: map[string]bool{}}
+	c.byPath, _ = o.fileRecords()
+
+	if options.Repair {
+		return c, nil
+	}
+
+	before, err := o.snapshot(ctx, options.Params)
+	if err != nil || before == nil {
+		return c, err
+	}
+
+	c.bySnapshot = true
+
+	// Parameters that are new have values to keep too.
+	merged := before
+	if o.Before != nil && (o.Before.Absent() || before.Absent()) {
+		merged = o.Before
+	} else {
+		maps.Copy(merged, o.Before)
+	}
+
+	if maps.Equal(merged, o.Before) {
+		return c, nil
+	}
+
+	o.Before = merged
+
+	return c, o.save(ctx)
+}
+
+// Record implements host.Recorder. It keeps only the first of the changes that have the same way back.
+func (c *Change) Record(ctx context.Context, change host.Change) error {
+	_, isUndoer := c.handler.(handler.Undoer)
+
+	switch {
+	case isUndoer:
+		c.Ran = true
+		c.noteParams()
+
+		return c.save(ctx)
+	case c.Repair:
+		return nil
+	case change.File == nil:
+		return c.recordCommand(ctx, change)
+	case change.File.Shared:
+		return c.recordEdit(ctx, change)
+	default:
+		return c.recordFile(ctx, change)
+	}
+}
+
+func (c *Change) recordCommand(ctx context.Context, change host.Change) error {
+	known := slices.ContainsFunc(c.records, func(r *host.UndoRecord) bool {
+		n := len(change.Command) // the record may have the path of its input too
+		return len(r.Command) >= n && slices.Equal(r.Command[:n], change.Command)
+	})
+	if known {
+		return nil
+	}
+
+	return c.append(ctx, change)
+}
+
+func (c *Change) recordEdit(ctx context.Context, change host.Change) (err error) {
+	e := edit{Path: change.File.Path, Created: change.File.Absent}
+
+	switch {
+	case c.bySnapshot && !e.Created:
+		return nil
+	case !c.bySnapshot:
+		e.Before, e.After, err = change.Texts()
+	}
+
+	if err == nil {
+		err = c.compact()
+	}
+	if err != nil {
+		return err
+	}
+
+	c.Edits = append(c.Edits, e)
+
+	return c.save(ctx)
+}
+
+func (c *Change) recordFile(ctx context.Context, change host.Change) error {
+	file := string(change.File.Path)
+	c.touched[file] = true
+
+	earlier := c.byPath[file]
+	addsContent := len(earlier) == 1 && onlyMetadata(earlier[0]) && change.Old != nil
+	isLost := slices.ContainsFunc(c.Lost, func(lost []byte) bool { return string(lost) == file })
+
+	if isLost || (len(earlier) > 0 && !addsContent) {
+		return nil
+	}
+
+	if change.Old != nil && !c.mayCopy(change) {
+		c.Lost = append(c.Lost, change.File.Path)
+		return c.save(ctx)
+	}
+
+	c.byPath[file] = append(earlier, &change.UndoRecord)
+
+	return c.append(ctx, change)
+}
+
+// mayCopy reports whether the content of a file may be kept. Files are also removed to free their space,
+// or to get rid of a secret.
+func (c *Change) mayCopy(change host.Change) bool {
+	if !c.KeepAll && (change.Removal || change.Size > maxCasualBackup) {
+		return false
+	}
+
+	other, err := c.store.Object(ID("path:"+string(change.File.Path)), nil, handler.Request{})
+	return err == nil && !other.Secret
+}
+
+func (c *Change) append(ctx context.Context, change host.Change) error {
+	if err := c.store.prepare(); err != nil {
+		return err
+	}
+
+	c.records = append(c.records, &change.UndoRecord)
+
+	return c.log.Record(ctx, change)
+}
+
+// Redo receives the commands of handler.Call.ToRedo.
+func (c *Change) Redo(argv []string) {
+	others := slices.DeleteFunc(c.history.Redo, func(known []string) bool { return slices.Equal(known, argv) })
+	c.history.Redo = append(others, argv)
+}
+
+func (c *Change) noteParams() {
+	_, isUndoer := c.handler.(handler.Undoer)
+
+	c.Secret = c.Secret || c.request.Sensitive
+	c.history.Params = nil
+
+	if isUndoer || (!c.request.Sensitive && !c.DescribesFile) {
+		c.history.Params = c.Options.Params
+	}
+}
+
+// Seal stores the state in which the object is now, so that later changes by others can be told from
+// Keel's. After a failure it leaves out what the handler has not touched.
+func (c *Change) Seal(ctx context.Context, changed, succeeded bool) error {
+	_, isUndoer := c.handler.(handler.Undoer)
+	unrecorded := !c.Repair && !c.Changed()
+
+	if changed && (isUndoer || unrecorded) {
+		c.Ran = true
+	}
+
+	if err := c.sealSnapshot(ctx, changed || succeeded); err != nil {
+		return err
+	}
+
+	if !c.Changed() {
+		return c.store.remove(ctx, c.file())
+	}
+
+	if err := c.sealFiles(succeeded); err != nil {
+		return err
+	}
+	if err := c.compact(); err != nil {
+		return err
+	}
+
+	// What is taken back needs no copy of the file.
+	c.Edits = slices.DeleteFunc(c.Edits, func(e edit) bool { return !e.Created && bytes.Equal(e.Before, e.After) })
+	c.Pruning = false
+
+	if succeeded || c.history.Params == nil {
+		c.noteParams()
+	}
+
+	return c.save(ctx)
+}
+
+func (c *Change) sealSnapshot(ctx context.Context, isKeels bool) error {
+	if c.Before == nil || (!isKeels && c.After != "") {
+		return nil
+	}
+
+	now, err := c.snapshot(ctx, c.Before)
+	if err != nil {
+		return err
+	}
+
+	c.After = digest(now)
+
+	if maps.Equal(now, c.Before) {
+		c.Before = nil
+		c.After = ""
+	}
+
+	return nil
+}
+
+func (c *Change) sealFiles(all bool) error {
+	states := c.sealed()
+	_, paths := c.fileRecords()
+
+	c.Files = nil
+
+	for _, file := range paths {
+		state, known := states[file]
+		if !known || all || c.touched[file] {
+			var err error
+
+			state, err = c.store.tree.Fingerprint(file)
+			if err != nil {
+				return err
+			}
+		}
+
+		c.Files = append(c.Files, sealedFile{Path: []byte(file), State: state})
+	}
+
+	return nil
+}

@@ -1,0 +1,304 @@
+package nodeconfig
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+
+	"k8s.io/apimachinery/pkg/api/equality"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/claims"
+	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/inventory"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/restart"
+)
+
+// A ledger keeps the inventory of one NodeConfig in step with its spec.
+type ledger struct {
+	host   *Host
+	config *Config
+	store  *inventory.Store
+	note   func(string)
+
+	declared []object
+	// skipped are the names of the resources whose when is false.
+	skipped []string
+	// prune is set if the revision that is enforced asks for it.
+	prune bool
+
+	list    *inventory.List
+	loadErr error
+	noted   bool // see noteLeftBehind
+}
+
+// An object is an entry of the inventory that the spec declares.
+type object struct {
+	inventory.Entry
+	handler handler.Handler
+	params  map[string]string
+}
+
+// ledger returns the ledger for a rendered spec. It is nil for a KataConfig, whose agent removes its one
+// file by itself.
+func (h *Host) ledger(id string, c *Config, spec v1alpha1.NodeConfigSpec) *ledger {
+	if c.isKataConfig() {
+		return nil
+	}
+
+	hidden := redactor{values: c.Hidden}
+	l := &ledger{
+		host:   h,
+		config: c,
+		store:  inventory.Open(h.Tree, h.Handlers),
+		note:   func(note string) { h.env.Note(id, hidden.text(note)) },
+		prune:  spec.Prune,
+	}
+
+	for _, r := range spec.AllResources() {
+		if skipped(r) {
+			l.skipped = append(l.skipped, baseName(r.Name))
+		} else {
+			l.declared = append(l.declared, l.objects(r, restart.Units{Restart: spec.Services, Reload: spec.Reload})...)
+		}
+	}
+
+	l.load()
+
+	return l
+}
+
+func (l *ledger) load() { l.list, l.loadErr = l.store.Load(FileName(l.config.Name)) }
+
+// objects returns what a resource manages.
+func (l *ledger) objects(r v1alpha1.Resource, units restart.Units) (objects []object) {
+	h, err := l.host.env.Handlers.Lookup(r.Type)
+	if err != nil {
+		return nil
+	}
+
+	for _, params := range handler.Split(h, r.Params) {
+		all, _ := claims.Of(h, params)
+		o := object{handler: h, params: params}
+
+		o.Entry = inventory.Entry{
+			Handler:   r.Type,
+			Resource:  r.Name,
+			Claims:    claims.Identity(all),
+			Files:     claims.Files(h, params),
+			Digest:    inventory.ID(fmt.Sprintf("%s %q", r.Type, params)),
+			Absent:    params["ensure"] == "absent" || params["remove"] != "",
+			Follower:  len(watches(h, params)) > 0,
+			Sensitive: l.config.sensitive,
+		}
+
+		if len(units.Restart)+len(units.Reload) > 0 {
+			o.Units = units
+		}
+		if o.identify(l.config) {
+			objects = append(objects, o)
+		}
+	}
+
+	return objects
+}
+
+// identify sets the ID and the label. It returns false for a resource that leaves nothing on a host.
+func (o *object) identify(c *Config) bool {
+	_, isCommand := o.handler.(handler.Undoer)
+
+	switch {
+	case claims.IsArchive(o.Claims):
+		o.ID = inventory.ID(c.Name, o.Claims[0])
+	case len(o.Claims) > 0:
+		o.ID = inventory.ID(o.Claims...)
+	case isCommand && o.Follower:
+		o.ID = inventory.ID(c.Name, o.Resource)
+	case isCommand:
+		o.ID = inventory.ID(c.Name, o.params["unless"])
+	default:
+		return false
+	}
+
+	o.Label = "command " + cmp.Or(o.Resource, c.Name)
+	if len(o.Claims) > 0 {
+		o.Label = redactor{values: c.Hidden}.text(claims.Describe(o.Claims))
+	}
+
+	return true
+}
+
+func (l *ledger) declares(id string) bool {
+	return slices.ContainsFunc(l.declared, func(o object) bool { return o.ID == id })
+}
+
+// left returns the entries that the spec no longer declares.
+func (l *ledger) left() (entries []inventory.Entry) {
+	for _, e := range l.list.Entries {
+		if !l.declares(e.ID) {
+			entries = append(entries, e)
+		}
+	}
+
+	return entries
+}
+
+// unreadable returns why the inventory is unknown, if that matters. Without root, it matters only for pruning.
+func (l *ledger) unreadable() error {
+	if l.loadErr == nil || (errors.Is(l.loadErr, fs.ErrPermission) && !l.prune) {
+		return nil
+	}
+
+	return fmt.Errorf("read the inventory: %w", l.loadErr)
+}
+
+// open loads the history of an entry.
+func (l *ledger) open(e inventory.Entry) (*inventory.Object, error) {
+	spec, err := l.spec(e)
+	if err != nil {
+		return nil, err
+	}
+
+	return l.store.Object(e.ID, spec.Handler, l.host.Handlers.Request(spec))
+}
+
+// spec returns what the handler of an entry gets, apart from its parameters.
+func (l *ledger) spec(e inventory.Entry) (handler.Spec, error) {
+	h, err := l.host.env.Handlers.Lookup(e.Handler)
+
+	return handler.Spec{
+		ID:             l.config.Name,
+		Handler:        h,
+		WithholdOutput: e.Sensitive,
+		Verifier:       l.host.verifier(e.Sensitive),
+		Note:           l.note,
+	}, err
+}
+
+// next returns the list with the declared objects. applied is set after a successful run.
+func (l *ledger) next(applied bool) *inventory.List {
+	next := &inventory.List{Name: l.config.Name, Owner: l.owner()}
+
+	for _, e := range l.left() {
+		e.Left = true
+		e.Digest = ""
+		next.Entries = append(next.Entries, e)
+	}
+
+	for _, o := range l.declared {
+		e := o.Entry
+		if !applied {
+			e.Digest = l.known(e.ID).Digest
+		}
+
+		if next.Find(e.ID) == nil {
+			next.Entries = append(next.Entries, e)
+		}
+	}
+
+	return next
+}
+
+// known returns the stored entry for a declared object. It is zero if the object is new.
+func (l *ledger) known(id string) inventory.Entry {
+	if e := l.list.Find(id); e != nil && !e.Left {
+		return *e
+	}
+
+	return inventory.Entry{}
+}
+
+func (l *ledger) owner() inventory.Owner {
+	if l.host.Source == "" {
+		return l.list.Owner
+	}
+
+	owner := inventory.Owner{Source: l.host.Source, UID: l.config.UID, Prune: l.config.prunesOnDeletion()}
+	if owner.Prune {
+		owner.Rollout = l.config.Rollout
+	}
+
+	return owner
+}
+
+// save stores a list, unless nothing has changed.
+func (l *ledger) save(ctx context.Context, next *inventory.List) error {
+	if err := l.loadErr; err != nil || l.isStored(next) {
+		return err
+	}
+
+	for _, e := range next.Entries {
+		if isNew := !e.Left && l.known(e.ID).ID == ""; isNew {
+			if err := l.dropStaleHistory(ctx, e); err != nil {
+				return err
+			}
+		}
+	}
+
+	if err := l.store.Save(ctx, FileName(l.config.Name), next); err != nil {
+		return err
+	}
+
+	l.list = next
+
+	return nil
+}
+
+func (l *ledger) isStored(next *inventory.List) bool {
+	neverStored := l.list.Name == "" && len(next.Entries) == 0
+	return neverStored || equality.Semantic.DeepEqual(next, l.list)
+}
+
+// dropStaleHistory forgets an object that has passed into other hands since a NodeConfig declared it.
+// What it is now is then what was there before.
+func (l *ledger) dropStaleHistory(ctx context.Context, e inventory.Entry) error {
+	o, err := l.open(e)
+	if err != nil || !o.Changed() {
+		return err
+	}
+
+	condition, err := o.Condition(ctx)
+	if err != nil || condition == inventory.Intact {
+		return err
+	}
+
+	holder, err := l.listedBy(e.ID)
+	if err != nil || holder != "" {
+		return err
+	}
+
+	return o.Forget(ctx)
+}
+
+// listedBy returns another NodeConfig that declared an object in its last run, or "".
+func (l *ledger) listedBy(id string) (string, error) {
+	lists, err := l.store.Lists()
+
+	for _, list := range lists {
+		if e := list.Find(id); e != nil && !e.Left && list.Name != l.config.Name {
+			return list.Name, nil
+		}
+	}
+
+	return "", err
+}
+
+// tolerate turns a failure of the inventory into a warning, unless the NodeConfig relies on it. A full
+// disk must not prevent the change that frees it.
+func (l *ledger) tolerate(err error) error {
+	if err == nil {
+		return nil
+	}
+
+	err = fmt.Errorf("update the inventory: %w", err)
+	if l.prune {
+		return err
+	}
+
+	l.note(err.Error() + "; this change cannot be pruned")
+
+	return nil
+}

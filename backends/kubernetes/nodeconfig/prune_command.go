@@ -1,0 +1,151 @@
+package nodeconfig
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/tlspu/keel/api/document"
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/inventory"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/systemd"
+)
+
+// pruneSettings holds the flags of keel node prune.
+type pruneSettings struct {
+	Root        string        `flag:"root" usage:"root directory of the host"`
+	ExecMode    string        `flag:"exec-mode" usage:"how to run commands on the host" enum:"auto|direct|chroot|nsenter"`
+	DryRun      bool          `flag:"dry-run" usage:"show the planned changes without making them"`
+	Keep        bool          `flag:"keep" usage:"leave the host as it is, and only stop reporting what is left behind"`
+	LockTimeout time.Duration `flag:"lock-timeout" usage:"how long to wait for the host lock; 0 fails immediately"`
+
+	StabilityWindow time.Duration `flag:"stability-window" usage:"how long a started service must stay active"`
+}
+
+// Host returns the root to change.
+func (s *pruneSettings) Host() (root, execMode string) { return s.Root, s.ExecMode }
+
+// PruneCommand returns the node prune command.
+func PruneCommand() plugin.Command {
+	return plugin.Command{
+		Name:    "node prune",
+		Summary: "take back what a NodeConfig has done on this host",
+		Long: `Remove what a NodeConfig has created on this host, and restore what it has replaced.
+It keeps what another NodeConfig declares, and what someone has changed since.
+There is no rollout. An agent that still has the NodeConfig applies it again.`,
+		Args:    "NAME",
+		Example: "  keel node prune motd --dry-run\n  keel node prune motd",
+		Settings: func() any {
+			return &pruneSettings{Root: "/", ExecMode: "auto", LockTimeout: 5 * time.Minute, StabilityWindow: systemd.DefaultWindow}
+		},
+		Run: func(ctx context.Context, env plugin.Env, settings any) error {
+			return runPrune(ctx, env, settings.(*pruneSettings))
+		},
+	}
+}
+
+func runPrune(ctx context.Context, env plugin.Env, s *pruneSettings) (err error) {
+	if len(env.Args) != 1 || v1alpha1.CheckName(env.Args[0]) != nil {
+		return &report.ExitError{Code: report.ExitUsage, Err: errors.New("specify the name of one NodeConfig")}
+	}
+	if err := env.RequireRoot("root"); err != nil {
+		return err
+	}
+
+	env.LockTimeout = s.LockTimeout
+	env.Note = func(_, note string) { _, _ = fmt.Fprintln(env.Out, document.Printable(note)) }
+
+	h, err := OpenHost(env)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, h.Tree.Close()) }()
+
+	h.cli = true
+	h.Verifier.Window = s.StabilityWindow
+
+	unlock, err := env.Lock(ctx, h.Tree, "keel node prune")
+	if err != nil {
+		return err
+	}
+	defer unlock()
+
+	list, err := h.namedInventory(env.Args[0])
+	switch {
+	case err != nil:
+		return err
+	case s.Keep:
+		return h.keepLeftBehind(ctx, list, s.DryRun)
+	default:
+		return h.pruneAll(ctx, list, s.DryRun)
+	}
+}
+
+// namedInventory is inventoryOf with an error that lists the names on the host.
+func (h *Host) namedInventory(name string) (*inventory.List, error) {
+	list, err := h.inventoryOf(name)
+	if err != nil || list != nil {
+		return list, err
+	}
+
+	lists, _ := inventory.Open(h.Tree, h.Handlers).Lists()
+
+	names := []string{}
+	for _, list := range lists {
+		names = append(names, list.Name)
+	}
+
+	return nil, fmt.Errorf("NodeConfig %s has nothing on this host; these have: [%s]", name, strings.Join(names, ", "))
+}
+
+func (h *Host) pruneAll(ctx context.Context, list *inventory.List, dryRun bool) error {
+	res := drift.Ensure(ctx, h.Target(list.Name, Tombstone(list, false)), drift.Options{DryRun: dryRun})
+
+	for _, o := range res.Steps {
+		if o.Step.Internal || (!dryRun && !o.Changed) {
+			continue
+		}
+		if _, err := fmt.Fprintln(h.env.Out, document.Printable(o.Step.Text)); err != nil {
+			return err
+		}
+	}
+
+	if res.Err != nil || dryRun {
+		return res.Err
+	}
+
+	return h.RemoveInventory(ctx, list.Name)
+}
+
+// keepLeftBehind drops the entries that a NodeConfig no longer declared in its last run.
+func (h *Host) keepLeftBehind(ctx context.Context, list *inventory.List, dryRun bool) error {
+	l := h.ledger(list.Name, &Config{Name: list.Name}, v1alpha1.NodeConfigSpec{})
+	next := &inventory.List{Name: list.Name, Owner: list.Owner}
+
+	for _, e := range list.Entries {
+		if !e.Left {
+			next.Entries = append(next.Entries, e)
+			continue
+		}
+
+		l.note("keeping " + e.Label)
+
+		if dryRun {
+			continue
+		}
+		if err := l.forget(ctx, e); err != nil {
+			return err
+		}
+	}
+
+	if dryRun {
+		return nil
+	}
+
+	return l.save(ctx, next)
+}

@@ -1,0 +1,272 @@
+package nodeconfig
+
+import (
+	"context"
+	"errors"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/claims"
+	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/inventory"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/restart"
+)
+
+// A tracker adds the changes of one resource to the inventory.
+type tracker struct {
+	*ledger
+	resource v1alpha1.Resource
+}
+
+// tracker returns nil if l is nil.
+func (l *ledger) tracker(r v1alpha1.Resource) handler.Tracker {
+	if l == nil {
+		return nil
+	}
+
+	return tracker{l, r}
+}
+
+// Track implements handler.Tracker.
+func (t tracker) Track(ctx context.Context, req handler.Request) (handler.Tracking, error) {
+	r := t.resource
+	r.Params = req.Params
+
+	tracking := &tracking{ledger: t.ledger}
+	tracking.err = tracking.begin(ctx, req, t.objects(r, restart.Units{}))
+
+	if mustWait := errors.As(tracking.err, new(*drift.Wait)); mustWait {
+		return nil, tracking.err
+	}
+
+	return tracking, tracking.failure()
+}
+
+// A tracking follows one call of a handler. Its first error ends it.
+type tracking struct {
+	ledger  *ledger
+	changes []*inventory.Change
+	err     error
+}
+
+func (t *tracking) begin(ctx context.Context, req handler.Request, objects []object) error {
+	if len(objects) == 0 {
+		return nil
+	}
+
+	l := t.ledger
+	if err := l.save(ctx, l.next(false)); err != nil {
+		return err
+	}
+
+	for _, o := range objects {
+		change, err := l.change(ctx, req, o, l.known(o.ID).Digest == o.Digest)
+		if err != nil {
+			return err
+		}
+
+		t.changes = append(t.changes, change)
+	}
+
+	return nil
+}
+
+func (l *ledger) change(ctx context.Context, req handler.Request, o object, repair bool) (*inventory.Change, error) {
+	history, err := l.store.Object(o.ID, o.handler, req)
+	if err != nil {
+		return nil, err
+	}
+
+	describesFile := false
+	if len(o.Claims) > 0 {
+		_, describesFile = claims.CutFile(o.Claims[0])
+	}
+
+	return history.Change(ctx, inventory.Options{
+		Params:        o.params,
+		Repair:        repair,
+		KeepAll:       l.prune,
+		DescribesFile: describesFile,
+	})
+}
+
+// failure returns the error that must stop the change.
+func (t *tracking) failure() error {
+	if t.ledger.prune {
+		return t.ledger.tolerate(t.err)
+	}
+
+	return nil
+}
+
+// Record implements host.Recorder.
+func (t *tracking) Record(ctx context.Context, c host.Change) error {
+	for _, change := range t.changes {
+		if t.err == nil {
+			t.err = change.Record(ctx, c)
+		}
+	}
+
+	return t.failure()
+}
+
+// Redo implements handler.Tracking.
+func (t *tracking) Redo(argv []string) {
+	for _, change := range t.changes {
+		change.Redo(argv)
+	}
+}
+
+// Done implements handler.Tracking.
+func (t *tracking) Done(ctx context.Context, changed bool, failure error) error {
+	for _, change := range t.changes {
+		if t.err == nil {
+			t.err = change.Seal(ctx, changed, failure == nil)
+		}
+	}
+
+	if failure != nil && !changed {
+		return nil // it has the same cause, or a more important one
+	}
+
+	return t.ledger.tolerate(t.err)
+}
+
+// bookkeeper is the outermost target of a NodeConfig. It brings the inventory up to date after a run.
+type bookkeeper struct {
+	drift.Planner
+	*ledger
+}
+
+// keeping returns the target with bookkeeping, unless l is nil.
+func (l *ledger) keeping(target drift.Planner) drift.Planner {
+	if l == nil {
+		return target
+	}
+
+	return bookkeeper{target, l}
+}
+
+func (b bookkeeper) Texts(ctx context.Context) drift.Texts { return drift.TextsOf(ctx, b.Planner) }
+
+func (b bookkeeper) Forget() {
+	b.load()
+	drift.Forget(b.Planner)
+}
+
+// Bookkeeping implements drift.Bookkeeper.
+func (b bookkeeper) Bookkeeping(ctx context.Context) func(context.Context) error {
+	if b.loadErr != nil {
+		return nil
+	}
+
+	next := b.afterRun(ctx)
+	if b.isStored(next) {
+		b.noteLeftBehind(next)
+		return nil
+	}
+
+	return func(ctx context.Context) error {
+		b.noteLeftBehind(next)
+		return b.tolerate(b.update(ctx))
+	}
+}
+
+// noteLeftBehind tells the user of keel apply, who sees no status.
+func (l *ledger) noteLeftBehind(list *inventory.List) {
+	var labels []string
+
+	for _, e := range list.Entries {
+		if e.Left {
+			labels = append(labels, e.Label)
+		}
+	}
+
+	if len(labels) > 0 && l.host.cli && !l.noted {
+		l.noted = true
+		l.note("left behind: " + handler.Listed(labels))
+	}
+}
+
+// afterRun returns the list after a successful run.
+func (l *ledger) afterRun(ctx context.Context) *inventory.List {
+	if l.config.Suspend || l.config.Audit {
+		next := *l.list
+		next.Owner = l.owner()
+
+		return &next
+	}
+
+	next := l.next(true)
+	declared := next.Entries[len(l.left()):]
+
+	next.Entries = nil
+	for _, e := range l.leftBehind(ctx) {
+		e.Left = true
+		e.Digest = ""
+		next.Entries = append(next.Entries, e)
+	}
+
+	next.Entries = append(next.Entries, declared...)
+
+	return next
+}
+
+func (l *ledger) update(ctx context.Context) error {
+	next := l.afterRun(ctx)
+
+	// A crash may have kept a change from being sealed.
+	for _, o := range l.declared {
+		if known := l.known(o.ID); known.ID != "" && known.Digest != o.Digest && next.Find(o.ID).Digest == o.Digest {
+			if err := l.seal(ctx, o); err != nil {
+				return err
+			}
+		}
+	}
+
+	for _, e := range l.left() {
+		if next.Find(e.ID) == nil {
+			if err := l.forget(ctx, e); err != nil {
+				return err
+			}
+		}
+	}
+
+	return l.save(ctx, next)
+}
+
+func (l *ledger) seal(ctx context.Context, o object) error {
+	spec, err := l.spec(o.Entry)
+	if err != nil {
+		return err
+	}
+
+	spec.Sensitive = l.config.secretResources[o.Resource]
+
+	change, err := l.change(ctx, l.host.Handlers.Request(spec), o, true)
+	if err != nil {
+		return err
+	}
+
+	return change.Seal(ctx, false, true)
+}
+
+// forget removes the history of an entry, unless another NodeConfig needs it.
+func (l *ledger) forget(ctx context.Context, e inventory.Entry) error {
+	holder, err := l.listedBy(e.ID)
+	if err != nil || holder != "" {
+		return err
+	}
+
+	o, err := l.open(e)
+	if err != nil {
+		return err
+	}
+
+	if isHandedOver := e.Pruned && !o.Pruning; isHandedOver {
+		return nil // to a NodeConfig that has yet to run
+	}
+
+	return o.Forget(ctx)
+}

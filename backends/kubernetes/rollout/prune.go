@@ -1,0 +1,82 @@
+package rollout
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+)
+
+// A deleted NodeConfig is remembered within these limits. Nodes that are down get the time between them
+// to return and prune it.
+const (
+	minTombstoneAge = 10 * time.Minute
+	maxTombstoneAge = 30 * 24 * time.Hour
+)
+
+// Vanished returns the prunable NodeConfigs that Configs lacks, and whose deletion is not yet confirmed.
+func (c Cluster) Vanished() (vanished []v1alpha1.Prunable) {
+	for _, p := range c.Policy.Status.Prunable {
+		if p.DeletionTime == nil && !c.hasConfig(p.Name) {
+			vanished = append(vanished, p)
+		}
+	}
+
+	return vanished
+}
+
+func (c Cluster) hasConfig(name string) bool {
+	return slices.ContainsFunc(c.Configs, func(nc v1alpha1.NodeConfig) bool { return nc.Name == name })
+}
+
+// collectTombstones records the NodeConfigs that ask for pruning, and adds the deleted ones to Configs. A
+// node prunes those only with a grant, so it never mistakes an empty API server for a request.
+func (d *decider) collectTombstones() {
+	var prunable []v1alpha1.Prunable
+
+	for _, nc := range d.Configs {
+		if nc.Spec.Prune && !nc.Spec.Suspend && nc.Spec.Mode != v1alpha1.ModeAudit {
+			prunable = append(prunable, v1alpha1.Prunable{
+				Name:         nc.Name,
+				UID:          nc.UID,
+				CreationTime: nc.CreationTimestamp,
+				Rollout:      nc.Spec.Rollout,
+			})
+		}
+	}
+
+	var tombstones []v1alpha1.NodeConfig
+
+	for _, p := range d.Policy.Status.Prunable {
+		onPurpose, known := d.Deletions[p.UID]
+		if onPurpose {
+			p.DeletionTime = cmp.Or(p.DeletionTime, new(metav1.NewTime(d.Now)))
+		}
+
+		tombstone := v1alpha1.Tombstone(p.Name, p.UID, p.Rollout)
+
+		switch {
+		case d.hasConfig(p.Name), known && !onPurpose:
+		case p.DeletionTime == nil:
+			prunable = append(prunable, p)
+		case !d.isPruned(tombstone, d.Now.Sub(p.DeletionTime.Time)):
+			prunable = append(prunable, p)
+			tombstones = append(tombstones, *tombstone)
+		}
+	}
+
+	slices.SortFunc(prunable, func(a, b v1alpha1.Prunable) int { return cmp.Compare(a.Name, b.Name) })
+
+	d.Status.Prunable = prunable
+	d.Configs = slices.Concat(d.Configs, tombstones)
+}
+
+// isPruned reports whether a tombstone of some age is no longer needed.
+func (d *decider) isPruned(tombstone *v1alpha1.NodeConfig, age time.Duration) bool {
+	mayNeedIt := func(n *Node) bool { return n.Report(tombstone).Phase != "" || !n.Ready || n.AgentDown }
+
+	return age > maxTombstoneAge || (age > minTombstoneAge && !slices.ContainsFunc(d.Nodes, mayNeedIt))
+}

@@ -1,0 +1,89 @@
+package rollout
+
+import (
+	"testing"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+)
+
+// leavingCluster has nodes that wait for their turn to prune nc.
+func leavingCluster(nc *v1alpha1.NodeConfig) Cluster {
+	c := Cluster{Policy: &v1alpha1.RolloutPolicy{}, Now: time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)}
+
+	for _, name := range []string{"n0", "n1", "n2"} {
+		state := &v1alpha1.NodeState{ObjectMeta: metav1.ObjectMeta{Name: name}}
+		state.Status.Rollouts = map[string]v1alpha1.NodeRollout{nc.Name: {
+			UID:                nc.UID,
+			ObservedGeneration: nc.Generation,
+			UpdateRevision:     "leaving",
+			Phase:              v1alpha1.PhaseWaiting,
+			Leaving:            true,
+		}}
+
+		c.Nodes = append(c.Nodes, &Node{Name: name, Ready: true, State: state})
+	}
+
+	return c
+}
+
+func prunable() v1alpha1.NodeConfig {
+	return v1alpha1.NodeConfig{
+		ObjectMeta: metav1.ObjectMeta{Name: "a", UID: "uid", Generation: 3},
+		Spec: v1alpha1.NodeConfigSpec{
+			Prune:        true,
+			Rollout:      &v1alpha1.Rollout{},
+			NodeSelector: &metav1.LabelSelector{MatchLabels: map[string]string{"pool": "mistyped"}},
+		},
+	}
+}
+
+func TestNodesLeaveTheSelectorInWaves(t *testing.T) {
+	nc := prunable()
+	c := leavingCluster(&nc)
+	c.Configs = []v1alpha1.NodeConfig{nc}
+	expect(t, len(Decide(c).Grants), "1")
+
+	c.Configs[0].Spec.Prune = false
+	expect(t, len(Decide(c).Grants), "0")
+}
+
+func TestDeletionPrunesOnlyOnceItIsConfirmed(t *testing.T) {
+	for name, tc := range map[string]struct {
+		edit      func(*v1alpha1.NodeConfigSpec)
+		deletions map[types.UID]bool
+		grants    string
+		records   string
+	}{
+		"on purpose":      {deletions: map[types.UID]bool{"uid": true}, grants: "1", records: "1"},
+		"with its CRD":    {deletions: map[types.UID]bool{"uid": false}, grants: "0", records: "0"},
+		"only in a cache": {grants: "0", records: "1"},
+		"while suspended": {
+			edit:      func(s *v1alpha1.NodeConfigSpec) { s.Suspend = true },
+			deletions: map[types.UID]bool{"uid": true},
+			grants:    "0",
+			records:   "0",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			nc := prunable()
+			if tc.edit != nil {
+				tc.edit(&nc.Spec)
+			}
+
+			c := leavingCluster(v1alpha1.Tombstone(nc.Name, nc.UID, nil))
+			c.Configs = []v1alpha1.NodeConfig{nc}
+			c.Policy.Status = Decide(c).Status
+
+			c.Configs = nil
+			c.Deletions = tc.deletions
+			d := Decide(c)
+
+			expect(t, len(d.Grants), tc.grants)
+			expect(t, len(d.Status.Prunable), tc.records)
+		})
+	}
+}

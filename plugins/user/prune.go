@@ -1,0 +1,178 @@
+package user
+
+import (
+	"context"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/tlspu/keel/core/accounts"
+	"github.com/tlspu/keel/core/handler"
+)
+
+// In a Snapshot, entryKey holds the line of the account, so that any change to it shows. memberPrefix
+// and the name of a group say whether a user is in it.
+const (
+	entryKey     = "entry"
+	memberPrefix = "member:"
+)
+
+// Snapshot implements handler.Restorer. The SSH keys are a file, and are restored as one.
+func (Handler) Snapshot(ctx context.Context, req handler.Request) (handler.Snapshot, error) {
+	snapshot := handler.Snapshot{"name": req.Params["name"]}
+
+	found, err := desired{name: req.Params["name"]}.observe(ctx, req)
+	if err != nil {
+		return nil, err
+	}
+
+	if found.entry == nil {
+		snapshot["ensure"] = "absent"
+		return snapshot, nil
+	}
+
+	snapshot[entryKey] = strings.Join(found.entry[uidField:], ":")
+
+	for key, value := range req.Params {
+		switch group, isMembership := strings.CutPrefix(key, memberPrefix); {
+		case isMembership:
+			found.addMemberships(snapshot, []string{group})
+		case key == "groups" && req.Params["append"] == "true":
+			found.addMemberships(snapshot, handler.List(value))
+		case key == "groups":
+			found.addMemberships(snapshot, slices.Concat(handler.List(value), found.member))
+		case key == "group":
+			snapshot[key] = found.entry[gidField]
+		case key == "shell":
+			snapshot[key] = found.entry[shellField]
+		case key == "passwordLocked":
+			hash, err := passwordHash(req.Files, found.entry)
+			if err != nil {
+				return nil, err
+			}
+
+			snapshot[key] = strconv.FormatBool(withoutLock(hash) != hash)
+		}
+	}
+
+	return snapshot, nil
+}
+
+func (o *observation) addMemberships(snapshot handler.Snapshot, groups []string) {
+	for _, group := range groups {
+		snapshot[memberPrefix+group] = strconv.FormatBool(slices.Contains(o.member, group))
+	}
+}
+
+// Restore implements handler.Restorer. A home directory stays.
+func (h Handler) Restore(ctx context.Context, c handler.Call, snapshots []handler.Snapshot) error {
+	before := snapshots[0]
+
+	found, err := desired{name: before["name"]}.observe(ctx, c.Request)
+	if err != nil {
+		return err
+	}
+
+	if found.entry == nil && !before.Absent() {
+		return &handler.KeptError{Reason: "a removed user is not created again, because its password is lost"}
+	}
+
+	c.Params = handler.Replace(nil, map[string]string{
+		"name":           before["name"],
+		"ensure":         before["ensure"],
+		"group":          before["group"],
+		"shell":          before["shell"],
+		"passwordLocked": before["passwordLocked"],
+	})
+
+	if !before.Absent() {
+		c.Params["groups"] = strings.Join(earlierGroups(found.member, before), ",")
+	}
+
+	_, err = h.Ensure(ctx, c)
+	return err
+}
+
+// earlierGroups returns the current groups of a user, corrected by those that a snapshot has.
+func earlierGroups(current []string, before handler.Snapshot) []string {
+	groups := slices.DeleteFunc(slices.Clone(current), func(group string) bool {
+		return before[memberPrefix+group] == "false"
+	})
+
+	for key, wasMember := range before {
+		if group, ok := strings.CutPrefix(key, memberPrefix); ok && wasMember == "true" {
+			groups = append(groups, group)
+		}
+	}
+
+	return groups
+}
+
+// Snapshot implements handler.Restorer.
+func (Group) Snapshot(_ context.Context, req handler.Request) (handler.Snapshot, error) {
+	name := req.Params["name"]
+
+	entry, err := groupEntry(req, name)
+	if entry == nil {
+		return handler.Snapshot{"name": name, "ensure": "absent"}, err
+	}
+
+	return handler.Snapshot{"name": name, "gid": entry[uidField]}, nil
+}
+
+// Restore implements handler.Restorer.
+func (h Group) Restore(ctx context.Context, c handler.Call, snapshots []handler.Snapshot) error {
+	c.Params = snapshots[0]
+
+	entry, err := groupEntry(c.Request, c.Params["name"])
+	if err != nil {
+		return err
+	}
+
+	if entry != nil && snapshots[0].Absent() {
+		users, err := usersOf(c.Request, entry)
+		if err != nil {
+			return err
+		}
+		if len(users) > 0 {
+			return &handler.KeptError{Reason: "it has members: " + handler.Listed(users)}
+		}
+	}
+
+	_, err = h.Ensure(ctx, c)
+	return err
+}
+
+// groupEntry returns the line of a group, or nil.
+func groupEntry(req handler.Request, name string) ([]string, error) {
+	groups, err := accounts.Groups().Load(req.Files)
+	if err != nil {
+		return nil, err
+	}
+
+	for entry := range groups.Entries() {
+		if entry[0] == name && len(entry) > uidField {
+			return entry, nil
+		}
+	}
+
+	return nil, nil
+}
+
+// usersOf returns the members of a group, and the users whose primary group it is.
+func usersOf(req handler.Request, group []string) ([]string, error) {
+	users, err := accounts.Users().Load(req.Files)
+	if err != nil {
+		return nil, err
+	}
+
+	names := slices.DeleteFunc(accounts.Members(group), func(name string) bool { return name == "" })
+
+	for entry := range users.Entries() {
+		if len(entry) > gidField && entry[gidField] == group[uidField] {
+			names = append(names, entry[0])
+		}
+	}
+
+	return names, nil
+}
