@@ -1,6 +1,7 @@
 package jail_test
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"strings"
@@ -10,7 +11,9 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/core/drift"
 )
 
 func policy(p apijail.RestartPolicy) func(*apijail.Spec) {
@@ -285,5 +288,25 @@ func TestRepair_otherMACs(t *testing.T) {
 	b.ok("web")
 	if after := macs(); after[0] == before[0] || after[1] == before[1] {
 		t.Errorf("two nodes have the MACs %v and %v", before, after)
+	}
+}
+
+// keel apply --wait would take that for a crash.
+func TestFinish_neverShowsAsBackOff(t *testing.T) {
+	b := newFixture(t)
+
+	var phases []jailapi.Phase
+	b.runOptions.Hook = func(context.Context, int, drift.Step, *drift.Outcome) error {
+		phases = append(phases, b.first().Phase)
+		return nil
+	}
+
+	b.start()
+	b.up("job", policy(apijail.OnFailure))
+	b.do(b.machine.MarkExited(t.Context(), "keel-job", 0))
+	b.pass(5 * time.Second)
+
+	if slices.Contains(phases, jailapi.BackOff) || b.first().Phase != jailapi.Stopped {
+		t.Errorf("the phases are %v, and then %s", phases, b.first().Phase)
 	}
 }

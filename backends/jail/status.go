@@ -267,6 +267,8 @@ func (t *target) statusPhase() jailapi.Phase {
 		return jailapi.BackOff
 	case phase == Restarting, phase == Replacing:
 		return jailapi.Pending
+	case t.hasFinished(): // the next run records that
+		return jailapi.Pending
 	case exited(t.history.Running):
 		return jailapi.BackOff
 	case phase == Creating:
