@@ -162,7 +162,7 @@ func testImages(node, peer host) {
 	node.sh("systemctl kill --kill-whom main -s KILL keel-jail-agent; systemctl restart keel-jail-agent")
 	peer.sh("nft delete table stall")
 	node.prints("ls /var/db/keel/data/.tmp; keel image list | grep -c sha256", "^3$")
-	node.sh("find /var/db/keel/images/layers -size +1M | grep .")
+	node.sh("find /var/db/keel/images/layers -type f -size +0 | grep .")
 
 	node.sh("mount -t tmpfs -o size=1m full /var/db/keel/data/.tmp")
 	node.fails("keel image pull "+image, "no space left")
