@@ -30,6 +30,9 @@ func updateFields() map[int][]string {
 		Endpoints.vip Endpoints.replicas
 	`), Version2: strings.Fields(`
 		Assignments.images Assignment.volumes Endpoints.standby Endpoints.kernel
+	`), Version3: strings.Fields(`
+		Assignments.logins Assignment.secrets BoundSecrets.values BoundSecrets.logins
+		Endpoints.otherPorts Endpoints.addresses Endpoints.aliases Port.number Port.udp Delta.addresses
 	`)}
 }
 

@@ -1,5 +1,5 @@
 // Package clusterapi defines the HTTP API of the jail control plane. The control plane also
-// serves the jail and volume endpoints of package jailapi for the whole cluster, and below
+// serves the jail, volume and secret endpoints of package jailapi for the whole cluster, and below
 // /nodes/{node} for one node.
 package clusterapi
 
@@ -23,6 +23,7 @@ const (
 	Uncordon      = "POST /nodes/{name}/uncordon"
 	Drain         = "POST /nodes/{name}/drain"
 	Accept        = "POST /nodes/{name}/accept"
+	Label         = "POST /nodes/{name}/labels"
 	GetServices   = "GET /services"
 	GetService    = "GET /services/{name}"
 	PutService    = "PUT /services/{name}"
@@ -36,7 +37,8 @@ const (
 	GetIdentity   = "GET /identities/{name}"
 	Revoke        = "POST /identities/{name}/revoke"
 	GetSnapshot   = "GET /snapshot"
-	// ResolveImage is served by nodes, which have the registry credentials.
+	// ResolveImage is served by nodes, which have the registry credentials. The body is empty, or
+	// the [jail.Logins] of a spec.
 	ResolveImage = "POST /images/{name}/resolve"
 )
 
@@ -192,6 +194,8 @@ type Assignments struct {
 
 	// Images are references that the node must pull, because an update will need them.
 	Images []string `json:"images,omitempty"`
+	// Logins are those for the Images, by reference.
+	Logins map[string]jail.Logins `json:"logins,omitempty"`
 }
 
 // An Assignment is one version of a jail. Generations are unique, but not ordered.
@@ -199,6 +203,9 @@ type Assignment struct {
 	Generation uint64     `json:"generation"`
 	Recreate   bool       `json:"recreate"`
 	Jail       *jail.Jail `json:"jail,omitempty"` // nil if it is withheld
+
+	// Secrets has only the keys that Jail refers to.
+	Secrets jail.BoundSecrets `json:"secrets,omitzero"`
 
 	// Volumes hold data. The agent must not create the jail while one of them is missing.
 	Volumes []string `json:"volumes,omitempty"`
@@ -215,12 +222,17 @@ type Network struct {
 	ClusterCIDR netip.Prefix                `json:"clusterCIDR"`
 	ServiceCIDR netip.Prefix                `json:"serviceCIDR"`
 	Routes      map[netip.Prefix]netip.Addr `json:"routes"`
-	Services    map[string]Endpoints        `json:"services"`
+
+	// Services also has the standalone jails with aliases, as jail/NAME, with only Addresses and Aliases.
+	Services map[string]Endpoints `json:"services"`
 }
 
 // Endpoints are the virtual address of a service and its replicas, in ascending order.
 type Endpoints struct {
+	// VIP has the service's first TCP port, and so have Replicas and Standby. Without one, it is 0.
 	VIP netip.AddrPort `json:"vip"`
+	// OtherPorts are the remaining ones of the VIP and of each replica.
+	OtherPorts []Port `json:"otherPorts,omitempty"`
 	// Replicas are the ready ones. While there is none, those that would be Standby take their place.
 	Replicas []netip.AddrPort `json:"replicas"`
 	// Standby replicas may still work, such as those of a silent node. They keep their connections,
@@ -228,11 +240,48 @@ type Endpoints struct {
 	Standby []netip.AddrPort `json:"standby,omitempty"`
 	// Kernel is true if the service's dataPath is [jail.Kernel].
 	Kernel bool `json:"kernel,omitempty"`
+	// Addresses are those of all replicas, ready or not, by their index. An unknown one is the zero
+	// value, and the last one never is.
+	Addresses []netip.Addr `json:"addresses,omitempty"`
+	// Aliases are further names of the service in the DNS zone, such as db.shop.
+	Aliases []string `json:"aliases,omitempty"`
+}
+
+// A Port is one port of a service.
+type Port struct {
+	Number uint16 `json:"number"`
+	UDP    bool   `json:"udp,omitempty"`
+}
+
+// Headless reports whether the service has no port. Its name then leads straight to its replicas, and
+// nodes do not serve its VIP.
+func (e Endpoints) Headless() bool { return e.VIP.Port() == 0 && len(e.OtherPorts) == 0 }
+
+// Ports returns all ports, that of the VIP first.
+func (e Endpoints) Ports() []Port {
+	if e.VIP.Port() == 0 {
+		return e.OtherPorts
+	}
+
+	return append([]Port{{Number: e.VIP.Port()}}, e.OtherPorts...)
+}
+
+// OnPort returns the addresses with another port.
+func OnPort(addresses []netip.AddrPort, port uint16) (moved []netip.AddrPort) {
+	for _, address := range addresses {
+		moved = append(moved, netip.AddrPortFrom(address.Addr(), port))
+	}
+
+	return moved
 }
 
 // Version2 is the capability version that introduced [Endpoints.Standby], [Endpoints.Kernel],
 // [Assignments.Images], [Assignment.Volumes] and HTTP-01.
 const Version2 = 2
+
+// Version3 is the capability version that introduced Secrets, services with other ports than one of
+// TCP, [Endpoints.Addresses] and [Endpoints.Aliases].
+const Version3 = 3
 
 // An Image is a resolved image reference.
 type Image struct {
@@ -266,12 +315,21 @@ type Node struct {
 	Unmanaged  []string  `json:"unmanaged"` // jails that the cluster does not own
 	Ingresses  []string  `json:"ingresses"` // those that it serves, even if a restored store lacks them
 	Message    string    `json:"message"`
+
+	Labels map[string]string `json:"labels,omitempty"`
+}
+
+// A LabelRequest changes some labels of a node, and keeps the others.
+type LabelRequest struct {
+	Set    map[string]string `json:"set,omitempty"`
+	Remove []string          `json:"remove,omitempty"`
 }
 
 // A Service is the status of a service.
 type Service struct {
 	Name      string   `json:"name"`
-	Address   string   `json:"address"`
+	Address   string   `json:"address"` // with the first TCP port; empty without any port
+	Ports     []string `json:"ports"`   // such as 53/UDP
 	Replicas  int      `json:"replicas"`
 	Updated   int      `json:"updated"`
 	Endpoints []string `json:"endpoints"`

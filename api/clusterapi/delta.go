@@ -14,6 +14,8 @@ type Delta struct {
 	RemovedRoutes []netip.Prefix `json:"removedRoutes,omitempty"`
 	// RemovedReplicas is keyed by service. The Replicas of a changed service are only the new ones.
 	RemovedReplicas map[string][]netip.AddrPort `json:"removedReplicas,omitempty"`
+	// Addresses has the changed entries of a service's Addresses, which are left out, by service and index.
+	Addresses map[string]map[int]netip.Addr `json:"addresses,omitempty"`
 }
 
 // Since returns the delta from base to r.
@@ -52,7 +54,7 @@ func (a Assignments) Merge(base *Assignments) *Assignments {
 
 // Since returns the delta from base to n.
 func (n Network) Since(base *Network) *Network {
-	n.Delta = &Delta{RemovedReplicas: map[string][]netip.AddrPort{}}
+	n.Delta = &Delta{RemovedReplicas: map[string][]netip.AddrPort{}, Addresses: map[string]map[int]netip.Addr{}}
 	n.Routes, n.Delta.RemovedRoutes = diff(base.Routes, n.Routes, func(a, b netip.Addr) bool {
 		return a == b
 	})
@@ -64,6 +66,9 @@ func (n Network) Since(base *Network) *Network {
 
 		n.Delta.RemovedReplicas[name] = subtract(before, after)
 		endpoints.Replicas = subtract(after, before)
+
+		n.Delta.Addresses[name] = changedAddresses(base.Services[name].Addresses, endpoints.Addresses)
+		endpoints.Addresses = nil
 		n.Services[name] = endpoints
 	}
 
@@ -81,6 +86,7 @@ func (n Network) Merge(base *Network) *Network {
 		kept := subtract(services[name].Replicas, n.Delta.RemovedReplicas[name])
 		endpoints.Replicas = append(kept, endpoints.Replicas...)
 		slices.SortFunc(endpoints.Replicas, netip.AddrPort.Compare)
+		endpoints.Addresses = mergeAddresses(services[name].Addresses, n.Delta.Addresses[name])
 		services[name] = endpoints
 	}
 
@@ -93,13 +99,69 @@ func (n Network) Merge(base *Network) *Network {
 
 // Equal reports whether both have the same addresses in the same order.
 func (e Endpoints) Equal(other Endpoints) bool {
-	a := e.Replicas
-	b := other.Replicas
-	shared := len(a) > 0 && len(a) == len(b) && &a[0] == &b[0] // as most are between two versions
+	sameService := e.VIP == other.VIP && e.Kernel == other.Kernel &&
+		equal(e.OtherPorts, other.OtherPorts) && equal(e.Aliases, other.Aliases)
 
-	sameReplicas := shared || slices.Equal(a, b)
+	return sameService && equal(e.Replicas, other.Replicas) && equal(e.Standby, other.Standby) &&
+		equal(e.Addresses, other.Addresses)
+}
 
-	return e.VIP == other.VIP && e.Kernel == other.Kernel && sameReplicas && slices.Equal(e.Standby, other.Standby)
+// equal is fast for lists that share their memory, as most do between two versions.
+func equal[T comparable](a, b []T) bool {
+	shared := len(a) > 0 && len(a) == len(b) && &a[0] == &b[0]
+
+	return shared || slices.Equal(a, b)
+}
+
+// AddressOf returns the address of the replica with an index, or the zero value.
+func (e Endpoints) AddressOf(index int) netip.Addr { return addressAt(e.Addresses, index) }
+
+func addressAt(addresses []netip.Addr, index int) netip.Addr {
+	if index < 0 || index >= len(addresses) {
+		return netip.Addr{}
+	}
+
+	return addresses[index]
+}
+
+func changedAddresses(before, after []netip.Addr) map[int]netip.Addr {
+	changed := map[int]netip.Addr{}
+
+	for index := range max(len(before), len(after)) {
+		if address := addressAt(after, index); address != addressAt(before, index) {
+			changed[index] = address
+		}
+	}
+
+	return changed
+}
+
+func mergeAddresses(base []netip.Addr, changed map[int]netip.Addr) []netip.Addr {
+	if len(changed) == 0 {
+		return base
+	}
+
+	byIndex := maps.Collect(slices.All(base))
+	maps.Copy(byIndex, changed)
+
+	return AddressList(byIndex)
+}
+
+// AddressList returns addresses in the form of [Endpoints.Addresses].
+func AddressList(byIndex map[int]netip.Addr) (list []netip.Addr) {
+	for index, address := range byIndex {
+		if index < 0 || !address.IsValid() {
+			continue
+		}
+
+		if index >= len(list) {
+			list = append(list, make([]netip.Addr, index+1-len(list))...)
+		}
+
+		list[index] = address
+	}
+
+	return list
 }
 
 // subtract removes one element of a for each equal one in b. Both are sorted.
@@ -120,6 +182,11 @@ func subtract(a, b []netip.AddrPort) (rest []netip.AddrPort) {
 func sameAssignment(a, b Assignment) bool {
 	sameVersion := a.Generation == b.Generation && a.Recreate == b.Recreate && a.Withheld == b.Withheld
 	if !sameVersion || !slices.Equal(a.Volumes, b.Volumes) {
+		return false
+	}
+
+	hasSecrets := len(a.Secrets.Values)+len(a.Secrets.Logins)+len(b.Secrets.Values)+len(b.Secrets.Logins) > 0
+	if hasSecrets && !deepEqual(a.Secrets, b.Secrets) {
 		return false
 	}
 

@@ -53,6 +53,7 @@ const (
 	NodeHeld         = "NodeHeld"
 	NodeRevoked      = "NodeRevoked"
 	NodeRemoved      = "NodeRemoved"
+	NodeLabelled     = "NodeLabelled"
 	NodeKeyReplaced  = "NodeKeyReplaced"
 	MovesSuspended   = "MovesSuspended"
 	MovesResumed     = "MovesResumed"

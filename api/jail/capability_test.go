@@ -34,7 +34,7 @@ func TestIngressFields_haveACapabilityVersion(t *testing.T) {
 func TestServiceFields_doNotReachAgentsUnchecked(t *testing.T) {
 	onlyForTheControlPlane := []string{"replicas", "updateStrategy", "minReadySeconds", "progressDeadlineSeconds"}
 	understoodByEveryAgent := []string{"port"}
-	withheldAsEndpoints := []string{"dataPath"}
+	withheldAsEndpoints := []string{"dataPath", "ports"}
 	known := slices.Concat(onlyForTheControlPlane, understoodByEveryAgent, withheldAsEndpoints, []string{"template"})
 
 	for _, m := range members(reflect.TypeFor[ServiceSpec](), "") {

@@ -22,7 +22,7 @@ func eachMember(prefix string, t reflect.Type, parent Change, visit func(path st
 }
 
 func TestFields_areAllDescribed(t *testing.T) {
-	for _, kind := range []described{Jail{}, Service{}, Ingress{}} {
+	for _, kind := range []described{Jail{}, Service{}, Ingress{}, Secret{}} {
 		root := reflect.TypeOf(kind)
 		eachMember(root.Name()+".", root, "", func(path string, m member) {
 			if !strings.HasSuffix(m.Description, ".") {

@@ -1,4 +1,4 @@
-// Package jail defines documents of the kinds Jail, Service and Ingress, and their rules.
+// Package jail defines documents of the kinds Jail, Service, Ingress and Secret, and their rules.
 // It does not access a machine.
 package jail
 
@@ -10,6 +10,7 @@ const (
 	Kind        = "Jail"
 	ServiceKind = "Service"
 	IngressKind = "Ingress"
+	SecretKind  = "Secret"
 )
 
 // A Jail is a document of kind Jail. Fields with omitempty are optional in a document,
@@ -27,6 +28,11 @@ func (Jail) fields() []field {
 
 // documentFields describes the top level of a document.
 func documentFields(kind, spec string) []field {
+	return append(headFields(kind), field{Key: "spec", Description: spec})
+}
+
+// headFields describes the fields that all kinds share.
+func headFields(kind string) []field {
 	return []field{
 		{
 			Key:         "apiVersion",
@@ -41,10 +47,6 @@ func documentFields(kind, spec string) []field {
 		{
 			Key:         "metadata",
 			Description: "Identifies the document.",
-		},
-		{
-			Key:         "spec",
-			Description: spec,
 		},
 	}
 }

@@ -18,12 +18,14 @@ func Schemas() map[string]Schema {
 		Kind:        reflect.TypeFor[Jail](),
 		ServiceKind: reflect.TypeFor[Service](),
 		IngressKind: reflect.TypeFor[Ingress](),
+		SecretKind:  reflect.TypeFor[Secret](),
 	}
 
 	descriptions := map[string]string{
 		Kind:        "A Jail is one isolated workload on one host: a FreeBSD jail or a Linux container.",
 		ServiceKind: "A Service runs replicas of a jail across a cluster, behind one virtual IP and DNS name.",
 		IngressKind: "An Ingress publishes Services over HTTPS.",
+		SecretKind:  "A Secret holds passwords, keys and registry logins that Jails and Services refer to.",
 	}
 
 	all := map[string]Schema{}
@@ -125,6 +127,12 @@ func rulesAcrossFields(t reflect.Type) Schema {
 			"if":   has("image", matching(`base/.*`)),
 			"then": has("command", Schema{"type": "array", "minItems": 1}),
 		}
+	case reflect.TypeFor[ServiceSpec]():
+		return Schema{"not": allOf(has("port", portSchema()), has("ports", Schema{"type": "array", "minItems": 1}))}
+	case reflect.TypeFor[EnvVar]():
+		return valueOrSource("value")
+	case reflect.TypeFor[File]():
+		return valueOrSource("content")
 	case reflect.TypeFor[TLS]():
 		set := Schema{"type": "string", "minLength": 1}
 		return Schema{"oneOf": []Schema{has("email", set), allOf(has("certificate", set), has("key", set))}}
@@ -133,6 +141,15 @@ func rulesAcrossFields(t reflect.Type) Schema {
 	}
 
 	return nil
+}
+
+// valueOrSource returns the rule that an object has its value either in a key or in valueFrom.
+func valueOrSource(key string) Schema {
+	return Schema{
+		"if":   has("valueFrom", Schema{"type": "object"}),
+		"then": Schema{"not": has(key, Schema{"type": "string", "minLength": 1})},
+		"else": has(key, Schema{"type": "string"}),
+	}
 }
 
 func anyOf(schemas ...Schema) Schema { return Schema{"anyOf": schemas} }

@@ -25,9 +25,10 @@ func (Service) fields() []field {
 
 // ServiceSpec is the declared state of a service.
 type ServiceSpec struct {
-	Replicas int      `json:"replicas" yaml:"replicas"`
-	Port     int      `json:"port" yaml:"port"`
-	Template Template `json:"template" yaml:"template"`
+	Replicas int           `json:"replicas" yaml:"replicas"`
+	Port     int           `json:"port,omitempty" yaml:"port,omitempty"`
+	Ports    []ServicePort `json:"ports,omitempty" yaml:"ports,omitempty"`
+	Template Template      `json:"template" yaml:"template"`
 	// UpdateStrategy is RollingUpdate, or empty for an immutable template.
 	UpdateStrategy string `json:"updateStrategy,omitempty" yaml:"updateStrategy,omitempty"`
 
@@ -75,13 +76,18 @@ func (ServiceSpec) fields() []field {
 		},
 		{
 			Key:         "port",
-			Description: "The port on which each jail listens, and the Service too. It never changes.",
+			Description: "The TCP port on which each jail listens, and the Service too. It never changes.",
 			Schema:      portSchema(),
+		},
+		{
+			Key: "ports",
+			Description: "Instead of port: up to 100 ports. The first TCP port never changes. Without any port, the " +
+				"Service's name resolves to the addresses of its replicas.",
 		},
 		{
 			Key: "template",
 			Description: "The spec of each jail. It has no address: each jail gets one on its node. Without a " +
-				"readinessProbe, a jail is ready while the Service's port accepts connections.",
+				"readinessProbe, a jail is ready while the Service's first TCP port accepts connections.",
 			Template: true,
 		},
 		{
@@ -128,6 +134,12 @@ func ReadService(v *document.Value) (*Service, error) {
 	}
 
 	var c validator
+
+	// Only a port that is left out means none.
+	if port := v.Get("spec").Get("port"); port != nil && !port.IsNull() {
+		c.port(document.Path{"spec", "port"}, s.Spec.Port)
+	}
+
 	c.newWorkload(document.Path{"spec", "template"}, &s.Spec.Template, v.Get("spec").Get("template"))
 
 	if len(c.problems) > 0 {
@@ -170,7 +182,8 @@ func (s *Service) Validate() document.Problems {
 		)
 	}
 
-	c.port(at.Key("port"), s.Spec.Port)
+	c.servicePorts(at, &s.Spec)
+
 	strategy := s.Spec.UpdateStrategy
 
 	c.require(
@@ -196,7 +209,7 @@ func (s *Service) Validate() document.Problems {
 
 	for i, v := range t.Volumes {
 		full := len(name) + replicaName + len("-") + len(v.Name)
-		if fits && len(v.Name) <= maxName && full > maxName {
+		if fits && !v.Shared && len(v.Name) <= maxName && full > maxName {
 			c.fail(BadName, at.Key("volumes").Item(i).Key("name"), v.Name,
 				fmt.Sprintf("is too long: the volume of a replica, %s-9999-%s, would have more than %d characters",
 					name, v.Name, maxName))
@@ -226,14 +239,16 @@ func (c *validator) port(at document.Path, port int) {
 	}
 }
 
-// Replica returns the jail with the given index. It has its own volumes.
+// Replica returns the jail with the given index. It has its own volumes, except for shared ones.
 func (s *Service) Replica(index int) Jail {
 	name := fmt.Sprintf("%s-%d", s.Metadata.Name, index)
 	spec := s.Spec.Template
 	spec.Volumes = slices.Clone(spec.Volumes)
 
 	for i, v := range spec.Volumes {
-		spec.Volumes[i].Name = name + "-" + v.Name
+		if !v.Shared {
+			spec.Volumes[i].Name = name + "-" + v.Name
+		}
 	}
 
 	return Jail{APIVersion: APIVersion, Kind: Kind, Metadata: Metadata{Name: name}, Spec: spec}

@@ -51,6 +51,9 @@ type Spec struct {
 	Devices          []Device        `json:"devices,omitempty" yaml:"devices,omitempty"`
 	Tmpfs            []Tmpfs         `json:"tmpfs,omitempty" yaml:"tmpfs,omitempty"`
 
+	ImagePullSecrets []SecretRef       `json:"imagePullSecrets,omitempty" yaml:"imagePullSecrets,omitempty"`
+	NodeSelector     map[string]string `json:"nodeSelector,omitempty" yaml:"nodeSelector,omitempty"`
+
 	ReplicateTo document.Refused `json:"-" yaml:"replicateTo,omitempty" refuse:"this version does not replicate volumes; remove it"`
 	Generation  document.Refused `json:"-" yaml:"generation,omitempty" refuse:"only a control plane sets the generation; remove it"`
 }
@@ -63,6 +66,20 @@ func (Spec) fields() []field {
 			Since:       1,
 			Change:      Recreate,
 			Schema:      imageSchema(),
+		},
+		{
+			Key: "imagePullSecrets",
+			Description: "Secrets with the key " + LoginKey + ". Their registry logins are preferred to those of " +
+				"the host.",
+			Since:  3,
+			Change: InPlace,
+		},
+		{
+			Key:         "nodeSelector",
+			Description: "Only in a cluster: the labels that a node must have to get the jail.",
+			Since:       3,
+			Change:      InPlace,
+			Schema:      nodeSelectorSchema(),
 		},
 		{
 			Key: "command",
@@ -250,6 +267,11 @@ func (c *validator) workload(at document.Path, s *Spec) {
 	c.probe(at.Key("livenessProbe"), s.LivenessProbe)
 	c.network(at.Key("network"), s.Network)
 	c.resources(at.Key("resources"), s.Resources)
+	c.placement(at, s)
+
+	for i, secret := range s.ImagePullSecrets {
+		c.check(BadName, at.Key("imagePullSecrets").Item(i).Key("name"), secret.Name, CheckName(secret.Name))
+	}
 
 	switch s.Restart() {
 	case Always, OnFailure, Never:
@@ -341,6 +363,8 @@ type Resources struct {
 	HardMemoryLimit  bool   `json:"hardMemoryLimit,omitempty" yaml:"hardMemoryLimit,omitempty"`
 	PIDs             int64  `json:"pids,omitempty" yaml:"pids,omitempty"`
 	EphemeralStorage Memory `json:"ephemeral-storage,omitempty" yaml:"ephemeral-storage,omitempty"`
+
+	Requests Requests `json:"requests,omitempty,omitzero" yaml:"requests,omitempty"`
 }
 
 func (Resources) fields() []field {
@@ -386,6 +410,12 @@ func (Resources) fields() []field {
 			Observed:    true,
 			Schema:      sizeSchema(),
 		},
+		{
+			Key:         "requests",
+			Description: "What a cluster reserves for the jail on its node. A single host reserves nothing.",
+			Since:       3,
+			Change:      InPlace,
+		},
 	}
 }
 
@@ -413,6 +443,9 @@ func (c *validator) resources(at document.Path, r Resources) {
 // newWorkload checks the rules that only apply to a document as it is read. They are not part of
 // Validate, so that a record stays readable when a rule is added.
 func (c *validator) newWorkload(at document.Path, s *Spec, written *document.Value) {
+	c.valuesAreGiven(at.Key("env"), written.Get("env"), "value")
+	c.valuesAreGiven(at.Key("files"), written.Get("files"), "content")
+
 	// A variable that a script forgot to set must not remove a limit.
 	isEmpty := func(key string) bool {
 		value := written.Get("resources").Get(key)

@@ -16,6 +16,8 @@ type Volume struct {
 	Size      Memory `json:"size,omitempty" yaml:"size,omitempty"`
 	HostPath  string `json:"hostPath,omitempty" yaml:"hostPath,omitempty"`
 	ReadOnly  bool   `json:"readOnly,omitempty" yaml:"readOnly,omitempty"`
+	Shared    bool   `json:"shared,omitempty" yaml:"shared,omitempty"`
+	Group     string `json:"group,omitempty" yaml:"group,omitempty"`
 }
 
 func (Volume) fields() []field {
@@ -53,6 +55,21 @@ func (Volume) fields() []field {
 			Key:         "readOnly",
 			Description: "Mounts the volume read-only.",
 			Since:       1,
+		},
+		{
+			Key: "shared",
+			Description: "In a cluster: all replicas, Services and Jails that name the volume use the same one, " +
+				"and run on its node. Without it, each replica has its own.",
+			Since:  3,
+			Change: InPlace,
+		},
+		{
+			Key: "group",
+			Description: "In a cluster: volumes of one group are created on the same node. Use it for shared " +
+				"volumes that a later jail will need together.",
+			Since:  3,
+			Change: InPlace,
+			Schema: matching(labelPattern),
 		},
 	}
 }

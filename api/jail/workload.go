@@ -20,8 +20,25 @@ import (
 // An EnvVar is an environment variable of the jail's command.
 type EnvVar struct {
 	Name      string `json:"name" yaml:"name"`
-	Value     string `json:"value" yaml:"value"`
+	Value     string `json:"value" yaml:"value,omitempty"`
 	Sensitive bool   `json:"sensitive,omitempty" yaml:"sensitive,omitempty"`
+
+	ValueFrom *ValueSource `json:"valueFrom,omitempty" yaml:"valueFrom,omitempty"`
+}
+
+// MarshalYAML writes an empty value too, because a document must have either that or valueFrom.
+func (e EnvVar) MarshalYAML() (any, error) {
+	type plain EnvVar
+
+	if e.Value != "" || e.ValueFrom != nil {
+		return plain(e), nil
+	}
+
+	return struct {
+		Name      string `yaml:"name"`
+		Value     string `yaml:"value"`
+		Sensitive bool   `yaml:"sensitive,omitempty"`
+	}{Name: e.Name, Sensitive: e.Sensitive}, nil
 }
 
 func (EnvVar) fields() []field {
@@ -34,7 +51,7 @@ func (EnvVar) fields() []field {
 		},
 		{
 			Key:         "value",
-			Description: "The value of the variable.",
+			Description: "The value of the variable. Required without valueFrom.",
 			Since:       1,
 		},
 		{
@@ -42,20 +59,49 @@ func (EnvVar) fields() []field {
 			Description: "Withholds the value from all output.",
 			Since:       1,
 		},
+		{
+			Key:         "valueFrom",
+			Description: "Instead of value. In the arguments of the command, $(NAME) then stands for the value.",
+			Since:       3,
+		},
 	}
 }
 
 func (e EnvVar) summary() Value {
-	return Value{Path: []string{e.Name}, Value: e.Value, Sensitive: e.Sensitive}
+	text := e.Value
+	if e.ValueFrom != nil {
+		text += e.ValueFrom.SecretKeyRef.String()
+	}
+
+	return Value{Path: []string{e.Name}, Value: text, Sensitive: e.Sensitive}
 }
 
 // A File is mounted read-only into the jail.
 type File struct {
 	Path      string `json:"path" yaml:"path"`
-	Content   string `json:"content" yaml:"content"`
+	Content   string `json:"content" yaml:"content,omitempty"`
 	Mode      string `json:"mode,omitempty" yaml:"mode,omitempty"`
 	Owner     string `json:"owner,omitempty" yaml:"owner,omitempty"`
 	Sensitive bool   `json:"sensitive,omitempty" yaml:"sensitive,omitempty"`
+
+	ValueFrom *ValueSource `json:"valueFrom,omitempty" yaml:"valueFrom,omitempty"`
+}
+
+// MarshalYAML is like [EnvVar.MarshalYAML].
+func (f File) MarshalYAML() (any, error) {
+	type plain File
+
+	if f.Content != "" || f.ValueFrom != nil {
+		return plain(f), nil
+	}
+
+	return struct {
+		Path      string `yaml:"path"`
+		Content   string `yaml:"content"`
+		Mode      string `yaml:"mode,omitempty"`
+		Owner     string `yaml:"owner,omitempty"`
+		Sensitive bool   `yaml:"sensitive,omitempty"`
+	}{Path: f.Path, Mode: f.Mode, Owner: f.Owner, Sensitive: f.Sensitive}, nil
 }
 
 func (File) fields() []field {
@@ -68,7 +114,7 @@ func (File) fields() []field {
 		},
 		{
 			Key:         "content",
-			Description: "The text of the file.",
+			Description: "The text of the file. Required without valueFrom.",
 			Since:       1,
 		},
 		{
@@ -89,6 +135,11 @@ func (File) fields() []field {
 			Description: "Withholds the content from all output.",
 			Since:       1,
 		},
+		{
+			Key:         "valueFrom",
+			Description: "Instead of content. The file then counts as sensitive.",
+			Since:       3,
+		},
 	}
 }
 
@@ -96,13 +147,19 @@ func (f File) summary() Value {
 	mode, _ := f.Perm() // validation reports the error
 	text := fmt.Sprintf("sha256:%x %04o %s", sha256.Sum256([]byte(f.Content)), mode, f.Owner)
 
+	if f.ValueFrom != nil {
+		text += " from " + f.ValueFrom.SecretKeyRef.String()
+	}
+
 	return Value{Path: []string{f.Path}, Value: strings.TrimSpace(text), Sensitive: f.Sensitive}
 }
 
 // Perm returns the mode. The default is 0644, or 0600 for a sensitive file.
 func (f File) Perm() (fs.FileMode, error) {
 	text := cmp.Or(f.Mode, "644")
-	if f.Mode == "" && f.Sensitive {
+
+	private := f.Sensitive || f.ValueFrom != nil
+	if f.Mode == "" && private {
 		text = "600"
 	}
 
@@ -319,9 +376,10 @@ func (ExecAction) fields() []field {
 // Withheld replaces sensitive values in everything that the agent returns.
 const Withheld = "(withheld)"
 
-// Sensitive reports whether the spec contains a sensitive value.
+// Sensitive reports whether the command gets a sensitive value, from the spec or from a Secret.
 func (s *Spec) Sensitive() bool {
-	return slices.ContainsFunc(s.Env, func(e EnvVar) bool { return e.Sensitive }) ||
+	return len(s.SecretKeys()) > 0 ||
+		slices.ContainsFunc(s.Env, func(e EnvVar) bool { return e.Sensitive }) ||
 		slices.ContainsFunc(s.Files, func(f File) bool { return f.Sensitive })
 }
 
@@ -332,13 +390,13 @@ func (j *Jail) Redacted() *Jail {
 	out.Spec.Files = slices.Clone(j.Spec.Files)
 
 	for i, e := range out.Spec.Env {
-		if e.Sensitive {
+		if e.Sensitive && e.ValueFrom == nil {
 			out.Spec.Env[i].Value = Withheld
 		}
 	}
 
 	for i, f := range out.Spec.Files {
-		if f.Sensitive {
+		if f.Sensitive && f.ValueFrom == nil {
 			out.Spec.Files[i].Content = Withheld
 		}
 	}
@@ -461,6 +519,7 @@ func (c *validator) envVar(at document.Path, e EnvVar, earlier []EnvVar) {
 
 	c.require(!strings.ContainsRune(e.Value, 0), at.Key("value"), "", "must not contain a NUL character")
 	c.require(!e.Sensitive || e.Value != Withheld, at.Key("value"), "", stillRedacted)
+	c.valueSource(at, e.ValueFrom, "value", e.Value)
 }
 
 func (c *validator) file(at document.Path, f File, earlier []File, volumes []Volume) {
@@ -478,6 +537,7 @@ func (c *validator) file(at document.Path, f File, earlier []File, volumes []Vol
 
 	c.require(f.Owner == "" || matches(userPattern, f.Owner), at.Key("owner"), f.Owner, badUser)
 	c.require(!f.Sensitive || f.Content != Withheld, at.Key("content"), "", stillRedacted)
+	c.valueSource(at, f.ValueFrom, "content", f.Content)
 }
 
 func (c *validator) parameters(at document.Path, declared map[string]string) {

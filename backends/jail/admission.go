@@ -38,17 +38,20 @@ func newAdmission(o *Options, registry *registry) *admission {
 	return &admission{options: o, registry: registry, removing: map[string]bool{}}
 }
 
-// A request is a valid spec with its image.
+// A request is a valid spec with its image and its Secrets.
 type request struct {
 	jail     *apijail.Jail
+	secrets  apijail.BoundSecrets
 	image    *image.Image // nil for a base image
 	recreate bool
 }
 
 // resolve validates a spec and finds its image. A jail keeps its digest until it is recreated. It
 // may contact a registry, so it is called before the jail's turn.
-func (a *admission) resolve(ctx context.Context, j *apijail.Jail, recreate bool) (request, error) {
-	req := request{jail: j, recreate: recreate}
+func (a *admission) resolve(
+	ctx context.Context, j *apijail.Jail, secrets apijail.BoundSecrets, recreate bool,
+) (request, error) {
+	req := request{jail: j, secrets: secrets, recreate: recreate}
 	if err := j.Validate().Err(); err != nil {
 		return req, err
 	}
@@ -66,7 +69,7 @@ func (a *admission) resolve(ctx context.Context, j *apijail.Jail, recreate bool)
 	}
 
 	var err error
-	req.image, err = a.options.Images.Resolve(ctx, j.Spec.Image, recreate)
+	req.image, err = a.options.Images.Resolve(image.WithLogins(ctx, secrets.Logins), j.Spec.Image, recreate)
 
 	return req, err
 }
@@ -81,14 +84,16 @@ func (a *admission) admit(ctx context.Context, host *hostCache, req request, acc
 	}
 
 	old := current.record
-	if old.Next == nil && sameJSON(old.Spec, req.jail) && sameJSON(old.Image, req.image) {
+
+	unchanged := sameJSON(old.Spec, req.jail) && sameJSON(old.Image, req.image) && sameJSON(old.Secrets, req.secrets)
+	if old.Next == nil && unchanged {
 		return accept(old)
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 
-	wanted := Record{Phase: Creating, Spec: req.jail, Image: req.image}.awaiting()
+	wanted := Record{Phase: Creating, Spec: req.jail, Image: req.image, Secrets: req.secrets}.awaiting()
 
 	listed, err := host.listFor(ctx, false, append(old.withNext(), wanted)...)
 	if err != nil {
@@ -204,7 +209,7 @@ func (a *admission) merge(old, wanted Record, inPlace bool) (record Record, err 
 	old.HadSecrets = old.HadSecrets || losesSecrets
 
 	if inPlace {
-		return old.withSpec(wanted.Spec), nil
+		return old.withSpec(wanted.Spec, wanted.Secrets), nil
 	}
 
 	wanted.HadSecrets = old.HadSecrets

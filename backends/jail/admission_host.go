@@ -26,6 +26,10 @@ func (a *admission) checkSpec(wanted Record) error {
 			"address of the jail's bridge, such as %s", apijail.Gateway(a.options.Subnet).Addr())
 	}
 
+	if len(spec.NodeSelector) > 0 {
+		return refuse(ErrInvalid, "spec.nodeSelector only applies to a cluster: remove it, or use --context-file")
+	}
+
 	for _, volume := range spec.Volumes {
 		if err := a.options.Allowed.checkHostPath(wanted.Spec, volume.HostPath); err != nil {
 			return err

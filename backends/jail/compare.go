@@ -12,6 +12,7 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/secret"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/report"
 )
@@ -19,7 +20,13 @@ import (
 // Compare compares a valid spec with the host, and returns what Apply would do. It changes
 // nothing and does not wait for running jails.
 func (m *Manager) Compare(ctx context.Context, j *apijail.Jail, recreate bool) (c jailapi.Comparison, err error) {
-	req, err := m.admission.resolve(ctx, j, recreate)
+	// The same dry run may be about to create a Secret, so the client checks that they exist.
+	secrets, err := secret.Bind(&j.Spec, m.secrets.lookup)
+	if err != nil && !errors.Is(err, secret.ErrMissing) {
+		return c, refuse(ErrInvalid, "%v", err)
+	}
+
+	req, err := m.admission.resolve(ctx, j, secrets, recreate)
 	if err != nil {
 		return c, err
 	}

@@ -52,6 +52,8 @@ func readAs(t *testing.T, kind string, text []byte) error {
 		_, err = apijail.ReadService(v)
 	case apijail.IngressKind:
 		_, err = apijail.ReadIngress(v)
+	case apijail.SecretKind:
+		_, err = apijail.ReadSecret(v)
 	default:
 		t.Fatalf("unknown kind %s", kind)
 	}
@@ -71,7 +73,7 @@ func TestPage_examplesAreValid(t *testing.T) {
 			t.Errorf("%s: %v", kind, err)
 		}
 	}
-	if diff := cmp.Diff([]string{"Jail", "Service", "Ingress"}, kinds); diff != "" {
+	if diff := cmp.Diff([]string{"Jail", "Service", "Ingress", "Secret"}, kinds); diff != "" {
 		t.Error(diff)
 	}
 }

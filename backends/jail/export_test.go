@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/secret"
 	"github.com/tlspu/keel/core/drift"
 )
 
@@ -38,7 +39,12 @@ func (m *Manager) edit(ctx context.Context, name string, change edit) error {
 }
 
 func (m *Manager) recordSpec(ctx context.Context, j *apijail.Jail, recreate bool) error {
-	req, err := m.admission.resolve(ctx, j, recreate)
+	secrets, err := secret.Bind(&j.Spec, m.secrets.lookup)
+	if err != nil {
+		return err
+	}
+
+	req, err := m.admission.resolve(ctx, j, secrets, recreate)
 	if err != nil {
 		return err
 	}
@@ -69,6 +75,13 @@ func (m *Manager) RecordPhase(ctx context.Context, name string, phase Phase) err
 	})
 }
 
+// RecordSecret stores a Secret, as an agent does that is killed before it updates the jails.
+func (m *Manager) RecordSecret(ctx context.Context, doc *apijail.Secret) error {
+	_, err := m.secrets.put(ctx, doc.Metadata.Name, storedSecret{Labels: doc.Metadata.Labels, Data: doc.Values()})
+
+	return err
+}
+
 func (m *Manager) Targets() (list []drift.Target) {
 	m.host.forget()
 	for _, s := range m.registry.all() {
@@ -86,11 +99,13 @@ var ResolvConf = resolvConf
 
 type (
 	StoredRecord = storedRecord
+	StoredSecret = storedSecret
 	RetiredRoot  = retiredRoot
 )
 
 var (
 	RecordFormat  = recordFormat
+	SecretFormat  = secretFormat
 	RetiredFormat = retiredFormat
 )
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/image"
 	"github.com/tlspu/keel/core/drift"
 )
 
@@ -112,7 +113,7 @@ func (p *plan) obtainImage(r *Record) {
 		Text:   "pull image " + ref,
 		Writes: everything(),
 		Do: func(ctx context.Context) (bool, error) {
-			progress, err := t.Images.Ensure(ctx, ref, r.Image)
+			progress, err := t.Images.Ensure(image.WithLogins(ctx, r.Secrets.Logins), ref, r.Image)
 			if err != nil {
 				return false, err
 			}

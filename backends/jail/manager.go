@@ -10,6 +10,7 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/image"
+	"github.com/tlspu/keel/backends/jail/secret"
 	"github.com/tlspu/keel/core/drift"
 )
 
@@ -63,6 +64,7 @@ type Manager struct {
 	tasks     *tasks
 	host      *hostCache
 	registry  *registry
+	secrets   *secretStore
 	admission *admission
 	workers   *workerPool
 	collector *collector
@@ -78,6 +80,11 @@ func NewManager(ctx context.Context, o Options) (*Manager, error) {
 		return nil, err
 	}
 
+	secrets, err := o.Store.loadSecrets()
+	if err != nil {
+		return nil, err
+	}
+
 	o.Driver = shareDriver(o.Driver)
 	o.Done = oneAtATime(o.Done)
 
@@ -86,6 +93,7 @@ func NewManager(ctx context.Context, o Options) (*Manager, error) {
 		since:     o.Now(),
 		tasks:     newTasks(),
 		registry:  newRegistry(),
+		secrets:   secrets,
 		collector: &collector{options: &o},
 	}
 
@@ -93,7 +101,7 @@ func NewManager(ctx context.Context, o Options) (*Manager, error) {
 	m.admission = newAdmission(m.options, m.registry)
 	m.presence = &presenceCheck{options: m.options, registry: m.registry}
 	m.disk = &diskUsage{options: m.options, tasks: m.tasks, registry: m.registry}
-	m.workers = newWorkerPool(m.options, m.tasks, m.host, m.registry)
+	m.workers = newWorkerPool(m.options, m.tasks, m.host, m.registry, m.secrets)
 
 	for name, record := range records {
 		m.workers.add(name).manage(record)
@@ -132,7 +140,12 @@ func (m *Manager) Run(ctx context.Context) error {
 //
 // With recreate, a jail is replaced if an immutable field or its image's digest has changed.
 func (m *Manager) Apply(ctx context.Context, j *apijail.Jail, recreate bool) (drift.Result, error) {
-	run, recorded, err := m.submit(ctx, j, recreate)
+	secrets, err := secret.Bind(&j.Spec, m.secrets.lookup)
+	if err != nil {
+		return drift.Result{}, refuse(ErrInvalid, "apply jail %s: %v", j.Metadata.Name, err)
+	}
+
+	run, recorded, err := m.submit(ctx, j, secrets, recreate)
 	if err != nil {
 		return drift.Result{}, err
 	}
@@ -149,8 +162,9 @@ func (m *Manager) Apply(ctx context.Context, j *apijail.Jail, recreate bool) (dr
 
 // Submit is like Apply, but waits at most a second for the run, and leaves its result to Status.
 // Use it to change several jails in a row, so that a slow one does not hold up the rest.
-func (m *Manager) Submit(ctx context.Context, j *apijail.Jail, recreate bool) error {
-	run, _, err := m.submit(ctx, j, recreate)
+// The jail gets the given secrets, and none of this host.
+func (m *Manager) Submit(ctx context.Context, j *apijail.Jail, secrets apijail.BoundSecrets, recreate bool) error {
+	run, _, err := m.submit(ctx, j, secrets, recreate)
 	if err == nil {
 		run.waitBriefly(ctx)
 	}
@@ -159,8 +173,10 @@ func (m *Manager) Submit(ctx context.Context, j *apijail.Jail, recreate bool) er
 }
 
 // submit records a spec and begins a run. It reports whether the record changed.
-func (m *Manager) submit(ctx context.Context, j *apijail.Jail, recreate bool) (run pendingRun, recorded bool, err error) {
-	req, err := m.admission.resolve(ctx, j, recreate)
+func (m *Manager) submit(
+	ctx context.Context, j *apijail.Jail, secrets apijail.BoundSecrets, recreate bool,
+) (run pendingRun, recorded bool, err error) {
+	req, err := m.admission.resolve(ctx, j, secrets, recreate)
 	if err != nil {
 		return run, false, err
 	}

@@ -26,6 +26,7 @@ type workerPool struct {
 	tasks      *tasks
 	host       *hostCache
 	registry   *registry
+	secrets    *secretStore
 	hostsFiles *hostsFiles
 	prober     *prober
 	throttle   throttle
@@ -37,12 +38,13 @@ type workerPool struct {
 	workers map[string]*worker // by name
 }
 
-func newWorkerPool(o *Options, tasks *tasks, host *hostCache, registry *registry) *workerPool {
+func newWorkerPool(o *Options, tasks *tasks, host *hostCache, registry *registry, secrets *secretStore) *workerPool {
 	p := &workerPool{
 		options:     o,
 		tasks:       tasks,
 		host:        host,
 		registry:    registry,
+		secrets:     secrets,
 		hostsFiles:  &hostsFiles{options: o, registry: registry},
 		throttle:    newThrottle(),
 		rescheduled: wait.NewSignal(),

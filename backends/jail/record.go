@@ -29,6 +29,9 @@ type Record struct {
 	// Image is what the spec's reference resolved to at apply. It is nil for a base image.
 	Image *image.Image `json:"image,omitempty"`
 
+	// Secrets has the values that the spec refers to, as they were when the record was last changed.
+	Secrets apijail.BoundSecrets `json:"secrets,omitzero"`
+
 	// Address is the assigned address, if the spec has none.
 	Address string `json:"address,omitempty"`
 
@@ -99,21 +102,23 @@ func (r Record) replacing() Record {
 }
 
 // withSpec returns the record after a change that needs no new root.
-func (r Record) withSpec(j *apijail.Jail) Record {
-	old := &r.Spec.Spec
+func (r Record) withSpec(j *apijail.Jail, secrets apijail.BoundSecrets) Record {
+	old := r.effectiveSpec()
 	r.Spec = j
+	r.Secrets = secrets
 	r.Next = nil
 
-	if r.AwaitsDependencies || apijail.NeedsRestart(old, &j.Spec) {
+	needsRestart := apijail.NeedsRestart(old, r.effectiveSpec())
+	if r.AwaitsDependencies || needsRestart {
 		r = r.awaiting()
 	}
 
 	switch {
 	case r.Phase == Stopped || r.Phase == Restarting:
 		return r // the next start uses the new spec
-	case apijail.NeedsRestart(old, &j.Spec):
+	case needsRestart:
 		return r.in(Restarting)
-	case r.Phase == Failed && !sameJSON(old, &j.Spec):
+	case r.Phase == Failed && !sameJSON(old, r.effectiveSpec()):
 		return r.in(Restarting)
 	case r.Phase == Finished && !r.staysStopped(r.ExitCode):
 		return r.in(Started)

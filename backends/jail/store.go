@@ -18,6 +18,7 @@ import (
 // A Store keeps the records of jails, private and synced, in the top directory of a tree:
 //
 //	NAME.jail.json      the Record of a jail
+//	NAME.secret.json    a Secret
 //	ROOT.retired.json   the root of a deleted jail, which still has to be destroyed
 //
 // Only one agent may use it at a time. It is safe for concurrent use, but for two calls for one jail.

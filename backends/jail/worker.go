@@ -126,7 +126,13 @@ func (w *worker) run(ctx context.Context) drift.Result {
 	}
 
 	if w.target != nil {
+		refreshErr := w.refreshSecrets(ctx)
+
 		result = w.ensure(ctx)
+		if result.Err == nil {
+			result.Err = refreshErr
+		}
+
 		w.watch = w.pool.prober.update(ctx, w.watch, w.target)
 
 		if w.target.rec.Phase == deleted {

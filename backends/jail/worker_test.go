@@ -173,7 +173,7 @@ func TestSubmit_doesNotWaitForASlowRun(t *testing.T) {
 
 		began := time.Now()
 		b.do(b.manager.SubmitDelete(b.Context(), "old"))
-		b.do(b.manager.Submit(b.Context(), spec("web", assigned), false))
+		b.do(b.manager.Submit(b.Context(), spec("web", assigned), apijail.BoundSecrets{}, false))
 		b.equal("time for both", time.Since(began), 2*time.Second)
 
 		b.elapse(time.Minute)
@@ -239,12 +239,12 @@ func TestStatus_theOldProbeSaysNothingAboutTheNewOne(t *testing.T) {
 	}
 
 	runLive(t, func(b *live) {
-		b.do(b.manager.Submit(b.Context(), probing(80), false))
+		b.do(b.manager.Submit(b.Context(), probing(80), apijail.BoundSecrets{}, false))
 		b.elapse(time.Minute)
 		b.equal("ready", b.statusOf("web").Ready, true)
 
 		b.delay("set limits", "keel-web")
-		b.do(b.manager.Submit(b.Context(), probing(81), false))
+		b.do(b.manager.Submit(b.Context(), probing(81), apijail.BoundSecrets{}, false))
 		b.equal("before the new probe has run", b.statusOf("web").Message, "waiting for the readiness probe")
 
 		b.elapse(time.Minute)

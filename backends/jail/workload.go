@@ -15,7 +15,7 @@ import (
 
 // command combines the spec with the image's defaults, by the rules of a Kubernetes container.
 func (r Record) command() driver.Command {
-	spec := &r.Spec.Spec
+	spec := r.effectiveSpec()
 	img := cmp.Or(r.Image, &image.Image{})
 
 	c := driver.Command{
@@ -75,7 +75,7 @@ func (r Record) readinessProbe() *apijail.Probe {
 
 // config returns what the driver needs to create the jail.
 func (t *target) config() (driver.Config, error) {
-	spec := &t.rec.Spec.Spec
+	spec := t.rec.effectiveSpec()
 	c := driver.Config{
 		Name:       HostName(t.name()),
 		Hostname:   cmp.Or(spec.Hostname, t.name()),

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -77,7 +78,7 @@ func (a *app) apply(ctx context.Context, s *applySettings) error {
 		return err
 	}
 
-	batches := inApplyOrder(a.batches(docs))
+	batches := a.batches(docs)
 	run := applyRun{app: a, applySettings: s, env: env, results: report.Results{DryRun: s.DryRun}}
 	if s.Output == output.FormatText {
 		run.results.Out = a.out
@@ -99,28 +100,19 @@ func (a *app) apply(ctx context.Context, s *applySettings) error {
 		}
 	}
 
+	// These may depend on each other across kinds, so they are all sent at the place of the first.
+	remote := slices.DeleteFunc(slices.Clone(batches), batch.changesHost)
+
 	for _, b := range batches {
-		run.batch(ctx, b)
-	}
-
-	return run.finish(ctx)
-}
-
-// inApplyOrder moves a batch to the end if it depends on a later one.
-func inApplyOrder(batches []batch) []batch {
-	var first, last []batch
-
-	for i, b := range batches {
-		isPrerequisite := func(other batch) bool { return other.kind.Name == b.kind.After }
-
-		if slices.ContainsFunc(batches[i:], isPrerequisite) {
-			last = append(last, b)
+		if b.changesHost() {
+			run.batch(ctx, b)
 		} else {
-			first = append(first, b)
+			run.submit(ctx, remote)
+			remote = nil
 		}
 	}
 
-	return append(first, last...)
+	return run.finish(ctx)
 }
 
 // applyRun holds the state of one apply invocation.
@@ -152,7 +144,7 @@ func (run *applyRun) open() error {
 	return nil
 }
 
-// batch applies the documents of one kind.
+// batch applies the documents of a kind that changes the host.
 func (run *applyRun) batch(ctx context.Context, b batch) {
 	if ctx.Err() != nil {
 		run.skip(b)
@@ -160,10 +152,6 @@ func (run *applyRun) batch(ctx context.Context, b batch) {
 	}
 
 	run.env.Settings = run.kindSettings[b.kind.Name]
-	if !b.changesHost() {
-		run.submit(ctx, b)
-		return
-	}
 
 	if b.kind.ApplyTargets != nil {
 		b.kind.Targets = b.kind.ApplyTargets
@@ -193,23 +181,55 @@ func (run *applyRun) skip(b batch) {
 	}
 }
 
-// submit sends the valid documents of a kind to the agent or server that manages them.
-func (run *applyRun) submit(ctx context.Context, b batch) {
-	errs, err := b.validate(ctx, run.env)
-	for i, doc := range b.docs {
+// A submission is a document for an agent or server.
+type submission struct {
+	kind     plugin.Kind
+	doc      plugin.Doc
+	position int   // in the input
+	invalid  error // why it is not sent
+}
+
+// submissions validates the documents of the batches, and returns them in the order in which to send them.
+func (run *applyRun) submissions(ctx context.Context, batches []batch) []submission {
+	var all []submission
+
+	for _, b := range batches {
+		run.env.Settings = run.kindSettings[b.kind.Name]
+		errs, err := b.validate(ctx, run.env)
+
+		for i, doc := range b.docs {
+			next := submission{kind: b.kind, doc: doc, position: b.indexes[i], invalid: err}
+			if err == nil {
+				next.invalid = errs[i]
+			}
+
+			all = append(all, next)
+		}
+	}
+
+	slices.SortFunc(all, func(a, b submission) int {
+		return cmp.Or(cmp.Compare(a.kind.Order, b.kind.Order), cmp.Compare(a.position, b.position))
+	})
+
+	return all
+}
+
+// submit sends the valid documents of the batches to the agent or server that manages them.
+func (run *applyRun) submit(ctx context.Context, batches []batch) {
+	for _, next := range run.submissions(ctx, batches) {
 		switch {
 		case ctx.Err() != nil:
-			run.results.NotStarted(doc.Source)
-		case err != nil:
-			run.results.Add(drift.Result{Target: doc.Source, Err: err})
-		case errs[i] != nil:
-			run.results.Add(drift.Result{Target: doc.Source, Err: errs[i]})
+			run.results.NotStarted(next.doc.Source)
+		case next.invalid != nil:
+			run.results.Add(drift.Result{Target: next.doc.Source, Err: next.invalid})
 		default:
-			result := b.kind.Apply(ctx, run.env, doc, run.results.DryRun)
+			run.env.Settings = run.kindSettings[next.kind.Name]
+
+			result := next.kind.Apply(ctx, run.env, next.doc, run.results.DryRun)
 			run.results.Add(result)
 
 			if run.results.DryRun && result.Err == nil {
-				run.env.Planned = append(run.env.Planned, doc)
+				run.env.Planned = append(run.env.Planned, next.doc)
 			}
 		}
 	}

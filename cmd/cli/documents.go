@@ -29,6 +29,17 @@ type document struct {
 	code   int   // exit code for err
 }
 
+// is reports whether a document that was read has a kind.
+func (d document) is(kind plugin.Kind) bool {
+	if kind.APIVersion == "" {
+		return kind.Name == d.kind
+	}
+
+	version := d.doc.Value.Get("apiVersion")
+
+	return kind.Name == d.kind && version != nil && version.Text == kind.APIVersion
+}
+
 // readDocuments reads the arguments of -f in the order given, or returns when ctx is cancelled. An
 // unreadable source becomes an entry with an error, so that the others are still processed.
 func (a *app) readDocuments(ctx context.Context, names []string) ([]document, error) {
@@ -54,7 +65,7 @@ func (a *app) openAll(ctx context.Context, names []string) ([]document, error) {
 	for i := range docs {
 		d := &docs[i]
 		if d.err == nil {
-			if _, err := kinds.Lookup(d.kind); err != nil {
+			if _, err := kinds.of(*d); err != nil {
 				d.err = err
 				d.code = report.ExitInvalid
 			}
@@ -144,19 +155,38 @@ func unreadable(source string, err error) document {
 	return document{doc: plugin.Doc{Source: apidoc.Printable(source)}, err: err, code: report.ExitUnreadable}
 }
 
-// kinds returns a registry of all document kinds. A data kind such as ConfigMap resolves
-// to the kind that consumes it. It panics on duplicate names.
-func (a *app) kinds() *plugin.Registry[plugin.Kind] {
-	kinds := plugin.NewRegistry[plugin.Kind]("kind")
+// documentKinds are the kinds that have documents. A data kind such as ConfigMap resolves
+// to the kind that consumes it.
+type documentKinds struct {
+	*plugin.Registry[plugin.Kind]
+
+	versioned []plugin.Kind // those that share their name with a data kind
+}
+
+// of returns the kind of a document.
+func (k documentKinds) of(d document) (plugin.Kind, error) {
+	if i := slices.IndexFunc(k.versioned, d.is); i >= 0 {
+		return k.versioned[i], nil
+	}
+
+	return k.Lookup(d.kind)
+}
+
+// kinds panics on duplicate names.
+func (a *app) kinds() documentKinds {
+	kinds := documentKinds{Registry: plugin.NewRegistry[plugin.Kind]("kind")}
+
 	for _, kind := range a.allKinds() {
-		if kind.Validate == nil {
-			continue
-		}
+		switch {
+		case kind.Validate == nil:
+		case kind.APIVersion != "":
+			kinds.versioned = append(kinds.versioned, kind)
+		default:
+			kinds.Register(kind.Name, kind)
 
-		kinds.Register(kind.Name, kind)
-
-		for _, data := range kind.Data {
-			kinds.Register(data, kind)
+			for _, data := range kind.Data {
+				kinds.Register(data, kind)
+			}
 		}
 	}
 
@@ -205,7 +235,7 @@ func (a *app) batches(docs []document) []batch {
 			continue
 		}
 
-		kind, _ := kinds.Lookup(d.kind) // checked by readDocuments
+		kind, _ := kinds.of(d) // checked by readDocuments
 		i, ok := number[kind.Name]
 		if !ok {
 			i = len(list)

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -342,6 +343,9 @@ func (l objectKinds) declared(docs []document) []object {
 		objects[i] = found
 	}
 
+	// What is applied first is deleted last, because the others refer to it.
+	slices.SortStableFunc(objects, func(a, b object) int { return cmp.Compare(b.kind.Order, a.kind.Order) })
+
 	return objects
 }
 
@@ -350,7 +354,7 @@ func (l objectKinds) declaredBy(d document) (object, error) {
 		return object{}, exitWith(d.code, d.err)
 	}
 
-	index := slices.IndexFunc(l, func(k plugin.Kind) bool { return k.Name == d.kind })
+	index := slices.IndexFunc(l, d.is)
 	if index < 0 {
 		supported := strings.Join(l.names(), ", ")
 

@@ -23,6 +23,9 @@ type Doc struct {
 // A Kind is one kind of document that a backend supports.
 type Kind struct {
 	Name string // "NodeConfig", "Jail", "Instance"
+	// APIVersion is only set for a kind whose name is also in the Data of another. It then gets the
+	// documents that have this apiVersion.
+	APIVersion string
 	// Plural names the objects of this kind for get and delete: "jails".
 	Plural string
 	// ManagedBy is the hint that get and delete print for a kind that another tool manages,
@@ -31,8 +34,9 @@ type Kind struct {
 	// Data names kinds of document that this kind refers to. They are passed along;
 	// Targets returns a target only for invalid ones.
 	Data []string
-	// After names a kind whose documents are applied before those of this one.
-	After string
+	// Order sorts the documents of the kinds that have Apply, the lowest first. Those with the same
+	// Order are applied in the order of the input.
+	Order int
 	// Settings returns a pointer to a struct as that of Command.Settings. Its fields become
 	// flags of the subcommands in their tag for:"apply|diff|validate|get|delete".
 	// Kinds share a setting of the same name and type. Env.Settings has the struct, filled

@@ -374,6 +374,51 @@ components:
             required:
                 - deleting
             type: object
+        SecretChange:
+            description: A SecretChange is the response of PutSecret.
+            properties:
+                changed:
+                    type: boolean
+                updated:
+                    description: Updated lists the objects that are getting new values, such as jail/db or service/web.
+                    items:
+                        type: string
+                    type: array
+            required:
+                - changed
+                - updated
+            type: object
+        SecretStatus:
+            description: A SecretStatus describes a Secret without its values.
+            properties:
+                error:
+                    description: Error is the reason why the values cannot be read.
+                    type: string
+                keys:
+                    items:
+                        type: string
+                    type: array
+                labels:
+                    additionalProperties:
+                        type: string
+                    type: object
+                name:
+                    type: string
+                outdated:
+                    description: Outdated lists those of them that have earlier values, as after a rollback.
+                    items:
+                        type: string
+                    type: array
+                usedBy:
+                    description: UsedBy lists the objects that refer to it, such as jail/db or service/web.
+                    items:
+                        type: string
+                    type: array
+            required:
+                - keys
+                - name
+                - usedBy
+            type: object
         Step:
             description: A Step is one action of the agent. Result is as in the output of keel apply.
             properties:
@@ -937,6 +982,158 @@ paths:
                                 $ref: '#/components/schemas/Error'
                     description: An error
             summary: StopJail stops a jail until StartJail, even across reboots
+    /secrets:
+        get:
+            description: GetSecrets lists []SecretStatus, sorted by name.
+            responses:
+                "200":
+                    content:
+                        application/json:
+                            schema:
+                                items:
+                                    $ref: '#/components/schemas/SecretStatus'
+                                type: array
+                        application/yaml:
+                            schema:
+                                items:
+                                    $ref: '#/components/schemas/SecretStatus'
+                                type: array
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: GetSecrets lists []SecretStatus, sorted by name
+    /secrets/{name}:
+        delete:
+            description: 'DeleteSecret deletes a Secret. 409: a jail refers to it.'
+            parameters:
+                - in: path
+                  name: name
+                  required: true
+                  schema:
+                    type: string
+            responses:
+                "200":
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: DeleteSecret deletes a Secret
+        get:
+            description: GetSecret returns a SecretStatus.
+            parameters:
+                - in: path
+                  name: name
+                  required: true
+                  schema:
+                    type: string
+            responses:
+                "200":
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/SecretStatus'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/SecretStatus'
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: GetSecret returns a SecretStatus
+        put:
+            description: 'PutSecret stores a document of kind Secret, and begins to restart the jails whose values have changed. The response is a SecretChange. 409: a jail could not use it, as when its key is missing.'
+            parameters:
+                - in: path
+                  name: name
+                  required: true
+                  schema:
+                    type: string
+            requestBody:
+                content:
+                    application/json:
+                        schema:
+                            $ref: secret.schema.json
+                    application/yaml:
+                        schema:
+                            $ref: secret.schema.json
+                required: true
+            responses:
+                "200":
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/SecretChange'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/SecretChange'
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: PutSecret stores a document of kind Secret, and begins to restart the jails whose values have changed
+    /secrets/{name}/diff:
+        post:
+            description: DiffSecret compares a document with the stored one and changes nothing. The response is a Comparison. The Secret need not exist.
+            parameters:
+                - in: path
+                  name: name
+                  required: true
+                  schema:
+                    type: string
+            requestBody:
+                content:
+                    application/json:
+                        schema:
+                            $ref: secret.schema.json
+                    application/yaml:
+                        schema:
+                            $ref: secret.schema.json
+                required: true
+            responses:
+                "200":
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Comparison'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Comparison'
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: DiffSecret compares a document with the stored one and changes nothing
     /shutdown:
         post:
             description: Shutdown begins to stop all jails gracefully. They start again with the next agent.

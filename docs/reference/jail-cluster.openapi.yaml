@@ -9,6 +9,8 @@ components:
                     $ref: jail.schema.json
                 recreate:
                     type: boolean
+                secrets:
+                    $ref: '#/components/schemas/BoundSecrets'
                 volumes:
                     items:
                         type: string
@@ -40,6 +42,17 @@ components:
                     type:
                         - object
                         - "null"
+                logins:
+                    additionalProperties:
+                        items:
+                            contentEncoding: base64
+                            type: string
+                        type:
+                            - array
+                            - "null"
+                    type:
+                        - object
+                        - "null"
                 position:
                     $ref: '#/components/schemas/Position'
             type: object
@@ -50,6 +63,27 @@ components:
                 service:
                     type: string
             type: object
+        BoundSecrets:
+            properties:
+                logins:
+                    items:
+                        contentEncoding: base64
+                        type: string
+                    type:
+                        - array
+                        - "null"
+                values:
+                    additionalProperties:
+                        additionalProperties:
+                            contentEncoding: base64
+                            type: string
+                        type:
+                            - object
+                            - "null"
+                    type:
+                        - object
+                        - "null"
+            type: object
         Change:
             properties:
                 changed:
@@ -57,6 +91,16 @@ components:
             type: object
         Delta:
             properties:
+                addresses:
+                    additionalProperties:
+                        additionalProperties:
+                            type: string
+                        type:
+                            - object
+                            - "null"
+                    type:
+                        - object
+                        - "null"
                 removed:
                     items:
                         type: string
@@ -82,8 +126,26 @@ components:
             type: object
         Endpoints:
             properties:
+                addresses:
+                    items:
+                        type: string
+                    type:
+                        - array
+                        - "null"
+                aliases:
+                    items:
+                        type: string
+                    type:
+                        - array
+                        - "null"
                 kernel:
                     type: boolean
+                otherPorts:
+                    items:
+                        $ref: '#/components/schemas/Port'
+                    type:
+                        - array
+                        - "null"
                 replicas:
                     items:
                         type: string
@@ -246,6 +308,21 @@ components:
                 subnet:
                     type: string
             type: object
+        LabelRequest:
+            properties:
+                remove:
+                    items:
+                        type: string
+                    type:
+                        - array
+                        - "null"
+                set:
+                    additionalProperties:
+                        type: string
+                    type:
+                        - object
+                        - "null"
+            type: object
         Network:
             properties:
                 clusterCIDR:
@@ -300,6 +377,12 @@ components:
                         type: string
                     type:
                         - array
+                        - "null"
+                labels:
+                    additionalProperties:
+                        type: string
+                    type:
+                        - object
                         - "null"
                 leaving:
                     items:
@@ -444,6 +527,12 @@ components:
                     type: string
                 name:
                     type: string
+                ports:
+                    items:
+                        type: string
+                    type:
+                        - array
+                        - "null"
                 replicas:
                     type: integer
                 revision:
@@ -1105,6 +1194,36 @@ paths:
             security:
                 - certificate:
                     - node
+    /nodes/{name}/labels:
+        parameters:
+            - in: path
+              name: name
+              required: true
+              schema:
+                type: string
+        post:
+            requestBody:
+                content:
+                    application/json:
+                        schema:
+                            $ref: '#/components/schemas/LabelRequest'
+                description: The request
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Change'
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
     /nodes/{name}/uncordon:
         parameters:
             - in: path
@@ -1503,6 +1622,127 @@ paths:
                     - viewer
                 - certificate:
                     - node
+    /secrets:
+        get:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                items:
+                                    $ref: jail-agent.openapi.yaml#/components/schemas/SecretStatus
+                                type:
+                                    - array
+                                    - "null"
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+                - certificate:
+                    - viewer
+        parameters: []
+    /secrets/{name}:
+        delete:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Change'
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+        get:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/SecretStatus
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+                - certificate:
+                    - viewer
+        parameters:
+            - in: path
+              name: name
+              required: true
+              schema:
+                type: string
+        put:
+            requestBody:
+                content:
+                    application/json:
+                        schema:
+                            $ref: secret.schema.json
+                description: The request
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/SecretChange
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+    /secrets/{name}/diff:
+        parameters:
+            - in: path
+              name: name
+              required: true
+              schema:
+                type: string
+        post:
+            requestBody:
+                content:
+                    application/json:
+                        schema:
+                            $ref: secret.schema.json
+                description: The request
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Comparison
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
     /services:
         get:
             responses:

@@ -59,6 +59,10 @@ func (a *api) shared() *http.ServeMux {
 		jailapi.GetVolume:   a.volume,
 		jailapi.GetImages:   a.listImages,
 		jailapi.GetUsage:    a.usage,
+		jailapi.PutSecret:   a.putSecret,
+		jailapi.DiffSecret:  a.diffSecret,
+		jailapi.GetSecrets:  a.listSecrets,
+		jailapi.GetSecret:   a.getSecret,
 		jailapi.StopJail:    a.control(a.manager.Stop),
 		jailapi.StartJail:   a.control(a.manager.Start),
 		jailapi.RestartJail: a.control(a.manager.Restart),
@@ -98,6 +102,7 @@ func (a *api) local(ctx context.Context) http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("/", a.shared())
 	mux.HandleFunc(jailapi.DeleteVolume, a.handle(a.removeVolume))
+	mux.HandleFunc(jailapi.DeleteSecret, a.handle(a.removeSecret))
 	mux.HandleFunc(jailapi.Shutdown, a.handle(a.shutdown))
 	mux.HandleFunc(jailapi.DeleteImage, a.handle(a.removeImage))
 	mux.HandleFunc(jailapi.PruneImages, a.handle(a.pruneImages))

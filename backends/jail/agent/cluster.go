@@ -3,6 +3,7 @@ package agent
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -19,6 +20,7 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/clusterclient"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/image"
 	"github.com/tlspu/keel/backends/jail/member"
 	"github.com/tlspu/keel/backends/jail/proxy"
 	"github.com/tlspu/keel/core/daemon"
@@ -167,7 +169,12 @@ func (a *api) remote(ctx context.Context) http.Handler {
 }
 
 func (a *api) resolveImage(ctx context.Context, r request) (int, any, error) {
-	img, err := a.images.Resolve(ctx, r.name, true)
+	var logins apijail.Logins
+	if len(r.body) > 0 && json.Unmarshal(r.body, &logins) != nil {
+		return 0, nil, &statusError{http.StatusBadRequest, "the body is not a list of registry logins"}
+	}
+
+	img, err := a.images.Resolve(image.WithLogins(ctx, logins), r.name, true)
 	if err != nil {
 		return 0, nil, err
 	}

@@ -49,6 +49,11 @@ var bodies = map[string]struct {
 	jailapi.ImportImage:  {nil, map[string]any{"200": nil}},
 	jailapi.PruneImages:  {nil, map[string]any{"200": jailapi.Pruned{}}},
 	jailapi.DeleteImage:  {nil, map[string]any{"200": nil}},
+	jailapi.PutSecret:    {apijail.Secret{}, map[string]any{"200": jailapi.SecretChange{}}},
+	jailapi.DiffSecret:   {apijail.Secret{}, map[string]any{"200": jailapi.Comparison{}}},
+	jailapi.GetSecrets:   {nil, map[string]any{"200": []jailapi.SecretStatus{}}},
+	jailapi.GetSecret:    {nil, map[string]any{"200": jailapi.SecretStatus{}}},
+	jailapi.DeleteSecret: {nil, map[string]any{"200": nil}},
 	jailapi.GetVolumes:   {nil, map[string]any{"200": []jailapi.Volume{}}},
 	jailapi.GetVolume:    {nil, map[string]any{"200": jailapi.Volume{}}},
 	jailapi.DeleteVolume: {nil, map[string]any{"200": nil}},
@@ -119,6 +124,8 @@ func (s schemas) of(t reflect.Type) object {
 	switch {
 	case t == reflect.TypeFor[apijail.Jail]():
 		return object{"$ref": "jail.schema.json"}
+	case t == reflect.TypeFor[apijail.Secret]():
+		return object{"$ref": "secret.schema.json"}
 	case t == reflect.TypeFor[time.Time]():
 		return object{"type": "string", "format": "date-time"}
 	}
@@ -127,6 +134,8 @@ func (s schemas) of(t reflect.Type) object {
 		return s.of(t.Elem())
 	case reflect.Slice:
 		return object{"type": "array", "items": s.of(t.Elem())}
+	case reflect.Map:
+		return object{"type": "object", "additionalProperties": s.of(t.Elem())}
 	case reflect.Interface:
 		return object{}
 	case reflect.Bool:

@@ -57,6 +57,14 @@ func adminCommands() []plugin.Command {
 		Example:  "  keel cluster drain node-1",
 		Run:      adminFunc(drain).run,
 	}, {
+		Name:    "cluster label",
+		Args:    "NODE KEY=VALUE|KEY-...",
+		Summary: "set or remove labels of a node",
+		Long: `Set labels of a node, or remove them with KEY-. A jail with a nodeSelector is only
+placed on a node that has its labels. Jails that are already there stay.`,
+		Example: "  keel cluster label node-1 disk=ssd\n  keel cluster label node-1 disk-",
+		Run:     adminFunc(label).run,
+	}, {
 		Name:    "cluster accept",
 		Args:    "NODE...",
 		Summary: "let held nodes converge to a restored store",
@@ -91,8 +99,9 @@ func adminCommands() []plugin.Command {
 		Args:     "FILE",
 		Summary:  "save the control plane's state, including its secrets",
 		Long: `Save the control plane's state to a file that only you can read. It contains the
-key of the certificate authority and all sensitive values. It does not contain
-the file systems of jails or the data in volumes.`,
+key of the certificate authority and all sensitive values. Secrets are encrypted,
+and need the control plane's --secret-key-file, which it does not contain. Nor
+does it contain the file systems of jails or the data in volumes.`,
 		Example: "  keel cluster backup cluster.backup",
 		Run:     adminFunc(backUp).run,
 	}}
@@ -123,6 +132,37 @@ func changeEach(noun, pattern string) adminFunc {
 	return func(ctx context.Context, env plugin.Env, s *adminSettings) error {
 		return run(ctx, env, &s.Settings)
 	}
+}
+
+func label(ctx context.Context, env plugin.Env, s *adminSettings) error {
+	if len(env.Args) < 2 {
+		return usage("specify a node, and labels as KEY=VALUE or KEY-")
+	}
+
+	request := clusterapi.LabelRequest{Set: map[string]string{}}
+
+	for _, argument := range env.Args[1:] {
+		key, value, sets := strings.Cut(argument, "=")
+
+		switch {
+		case sets:
+			request.Set[key] = value
+		case strings.HasSuffix(argument, "-"):
+			request.Remove = append(request.Remove, strings.TrimSuffix(argument, "-"))
+		default:
+			return usage(fmt.Sprintf("%q is neither KEY=VALUE nor KEY-", argument))
+		}
+	}
+
+	change := func(ctx context.Context, _ plugin.Env, s *Settings, name string) drift.Result {
+		response, err := fetch[clusterapi.Change](ctx, s, clusterapi.Label, name, request)
+
+		return drift.Result{Target: "node/" + name, Changed: response.Changed, Err: err}
+	}
+
+	env.Args = env.Args[:1]
+
+	return forEach("node", false, change)(ctx, env, &s.Settings)
 }
 
 // drain cordons all nodes first, so that no jail moves to one that is drained next.

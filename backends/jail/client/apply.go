@@ -28,6 +28,10 @@ func apply(ctx context.Context, env plugin.Env, doc plugin.Doc, dryRun bool) dri
 
 	s := settingsOf(env)
 	if dryRun {
+		if err := checkSecrets(ctx, env, &jail.Spec); err != nil {
+			return drift.Result{Target: id(jail.Metadata.Name), Err: err}
+		}
+
 		return s.plan(ctx, jail)
 	}
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"net/url"
 	"path"
@@ -89,6 +90,7 @@ func nodeResource(path string) bool {
 		"/jails",
 		"/volumes",
 		"/images",
+		"/secrets",
 		"/shutdown",
 	}, func(prefix string) bool { return strings.HasPrefix(path, prefix) })
 }
@@ -150,6 +152,9 @@ func serviceKind() plugin.Kind {
 		delete:   clusterapi.DeleteService,
 		progress: serviceProgress,
 		failure:  serviceFailure,
+		dryRun: func(ctx context.Context, env plugin.Env, doc *apijail.Service) error {
+			return checkSecrets(ctx, env, &doc.Spec.Template)
+		},
 	}.kind("services", getServices)
 }
 
@@ -189,8 +194,8 @@ func getServices(ctx context.Context, env plugin.Env, name string) (plugin.Listi
 		ctx, settingsOf(env), clusterapi.GetServices, clusterapi.GetService, name,
 	)
 
-	listing.Rows = [][]string{{"NAME", "READY", "UPDATED", "ADDRESS", "ENDPOINTS", "MESSAGE"}}
-	listing.Wide = []string{"ENDPOINTS"}
+	listing.Rows = [][]string{{"NAME", "READY", "UPDATED", "ADDRESS", "ENDPOINTS", "PORTS", "MESSAGE"}}
+	listing.Wide = []string{"ENDPOINTS", "PORTS"}
 
 	for _, service := range all {
 		listing.Rows = append(listing.Rows, []string{
@@ -199,6 +204,7 @@ func getServices(ctx context.Context, env plugin.Env, name string) (plugin.Listi
 			strconv.Itoa(service.Updated),
 			service.Address,
 			strings.Join(service.Endpoints, ","),
+			strings.Join(service.Ports, ","),
 			cmp.Or(service.Failure, service.Message),
 		})
 	}
@@ -213,7 +219,7 @@ func getNodes(ctx context.Context, env plugin.Env, name string) (plugin.Listing,
 			"for Kubernetes nodes, use kubectl get nodes, or keel ui to see their NodeConfigs")
 	}
 
-	listing.Wide = []string{"ADDRESS", "PLATFORM", "CPU", "MEMORY", "LEAVING", "UNMANAGED", "INGRESSES"}
+	listing.Wide = []string{"ADDRESS", "PLATFORM", "CPU", "MEMORY", "LEAVING", "UNMANAGED", "INGRESSES", "LABELS"}
 	heading := slices.Concat([]string{"NAME", "STATUS", "SUBNET", "JAILS"}, listing.Wide, []string{"MESSAGE"})
 	listing.Rows = [][]string{heading}
 
@@ -234,11 +240,22 @@ func getNodes(ctx context.Context, env plugin.Env, name string) (plugin.Listing,
 			strings.Join(node.Leaving, ","),
 			strings.Join(node.Unmanaged, ","),
 			strings.Join(node.Ingresses, ","),
+			labelList(node.Labels),
 			node.Message,
 		})
 	}
 
 	return listing, err
+}
+
+// labelList formats labels as KEY=VALUE,KEY=VALUE.
+func labelList(labels map[string]string) string {
+	var pairs []string
+	for _, key := range slices.Sorted(maps.Keys(labels)) {
+		pairs = append(pairs, key+"="+labels[key])
+	}
+
+	return strings.Join(pairs, ",")
 }
 
 func getIdentities(ctx context.Context, env plugin.Env, name string) (plugin.Listing, error) {

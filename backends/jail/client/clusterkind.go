@@ -25,8 +25,8 @@ type clusterKind[Document, Status any] struct {
 	progress func(Status) (state string, converged bool)
 	// failure is optional, and returns why waiting for convergence is pointless.
 	failure func(Status) error
-	// after is the kind that documents refer to, and dryRun checks those references. Both are optional.
-	after  string
+	order   int // see plugin.Kind
+	// dryRun checks that what a document refers to exists, or would be created.
 	dryRun func(context.Context, plugin.Env, *Document) error
 }
 
@@ -37,7 +37,7 @@ func (k clusterKind[D, S]) kind(
 	return plugin.Kind{
 		Name:     k.name,
 		Plural:   plural,
-		After:    k.after,
+		Order:    k.order,
 		Settings: kindSettings,
 		Validate: validate(k.read),
 		Targets:  k.targets,
@@ -103,21 +103,16 @@ func (k clusterKind[D, S]) plan(
 	target clusterTarget,
 	parsed *D,
 ) ([]drift.Outcome, error) {
-	comparison, err := target.compare(ctx)
-	if comparison.Conflict != "" {
-		return nil, &report.ExitError{Code: report.ExitConflict, Err: errors.New(comparison.Conflict)}
-	}
+	steps, err := target.plan(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	if k.dryRun != nil {
-		if err := k.dryRun(ctx, env, parsed); err != nil {
-			return nil, err
-		}
+	if err := k.dryRun(ctx, env, parsed); err != nil {
+		return nil, err
 	}
 
-	return outcomes(comparison.Steps), nil
+	return steps, nil
 }
 
 func (k clusterKind[D, S]) awaitConvergence(ctx context.Context, env plugin.Env, target clusterTarget) error {
@@ -160,7 +155,7 @@ func (k clusterKind[D, S]) remove(ctx context.Context, env plugin.Env, name stri
 	})
 }
 
-// A clusterTarget is a document that the control plane compares with its stored version.
+// A clusterTarget is a document that the server compares with its stored version.
 type clusterTarget struct {
 	cluster  *Settings
 	id       string
@@ -173,6 +168,16 @@ func (t clusterTarget) ID() string { return t.id }
 
 func (t clusterTarget) compare(ctx context.Context) (jailapi.Comparison, error) {
 	return fetch[jailapi.Comparison](ctx, t.cluster, t.endpoint, t.name, t.doc)
+}
+
+// plan returns the steps of the comparison, or its conflict.
+func (t clusterTarget) plan(ctx context.Context) ([]drift.Outcome, error) {
+	comparison, err := t.compare(ctx)
+	if comparison.Conflict != "" {
+		return nil, &report.ExitError{Code: report.ExitConflict, Err: errors.New(comparison.Conflict)}
+	}
+
+	return outcomes(comparison.Steps), err
 }
 
 func (t clusterTarget) Observe(ctx context.Context) (declared, observed drift.State, err error) {

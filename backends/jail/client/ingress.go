@@ -18,7 +18,7 @@ func ingressKind() plugin.Kind {
 	return clusterKind[apijail.Ingress, clusterapi.Ingress]{
 		name:   apijail.IngressKind,
 		read:   apijail.ReadIngress,
-		after:  apijail.ServiceKind,
+		order:  afterWorkloads,
 		dryRun: checkBackends,
 		get:    clusterapi.GetIngress,
 		put:    clusterapi.PutIngress,
@@ -32,27 +32,27 @@ func ingressKind() plugin.Kind {
 
 // checkBackends requires each Service to exist, or to be created by the same dry run.
 func checkBackends(ctx context.Context, env plugin.Env, doc *apijail.Ingress) error {
-	plannedPorts := map[string]int{}
+	services := map[string]*apijail.Service{}
 
 	for _, planned := range env.Planned {
 		if service, err := apijail.ReadService(planned.Value); err == nil {
-			plannedPorts[service.Metadata.Name] = service.Spec.Port
+			services[service.Metadata.Name] = service
 		}
 	}
 
 	for _, route := range doc.Spec.Routes() {
 		backend := route.Backend
 
-		port, planned := plannedPorts[backend.Service]
-		switch {
-		case !planned: // the control plane has checked the port
+		planned := services[backend.Service]
+		if planned == nil { // the control plane has checked the port
 			if err := requireService(ctx, settingsOf(env), backend.Service); err != nil {
 				return err
 			}
-		case port != backend.Port:
-			err := fmt.Errorf("service %s has port %d, not %d: correct the backend",
-				backend.Service, port, backend.Port)
 
+			continue
+		}
+
+		if err := planned.Spec.CheckBackendPort(backend.Service, backend.Port); err != nil {
 			return &report.ExitError{Code: report.ExitConflict, Err: err}
 		}
 	}

@@ -11,6 +11,12 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
+// The values of [plugin.Kind.Order]. Jails and Services have 0, so they keep the order of the input.
+const (
+	beforeWorkloads = -1
+	afterWorkloads  = 1
+)
+
 // Kinds returns the kinds of document and object that jail agents manage.
 func Kinds() []plugin.Kind {
 	return []plugin.Kind{
@@ -61,6 +67,7 @@ func Kinds() []plugin.Kind {
 			Delete:   removeToken,
 		},
 		ingressKind(),
+		secretKind(),
 		{
 			Name:     "Event",
 			Plural:   "events",
@@ -84,6 +91,7 @@ func Schemas() []plugin.Schema {
 		schema(apijail.Kind, "jails"),
 		schema(apijail.ServiceKind, "services"),
 		schema(apijail.IngressKind, "ingresses"),
+		schema(apijail.SecretKind, "secrets"),
 	}
 }
 

@@ -60,7 +60,7 @@ func TestKinds_validate(t *testing.T) {
 				{0, ""},
 				{3, `metadata.name: "Bad" may only contain`},
 				{3, "metadata.name: " + strings.ToLower(kind.Name) + " " + name + " is in good.yaml already"},
-				{2, "kind: is duplicated"},
+				{2, "is duplicated, first in line 1"},
 				{0, ""},
 			}
 			for i, err := range kind.Validate(t.Context(), plugin.Env{}, docs) {

@@ -47,6 +47,7 @@ type settings struct {
 	HeartbeatInterval time.Duration `flag:"heartbeat-interval" usage:"time between the heartbeats of a node"`
 	NodeTimeout       time.Duration `flag:"node-timeout" usage:"time without a heartbeat after which a node is dead"`
 	OutageTimeout     time.Duration `flag:"outage-timeout" usage:"how long jails stay on dead nodes if more than a third of the nodes are silent"`
+	SecretKeyFile     string        `flag:"secret-key-file" usage:"file with the key that encrypts Secrets; default: secret.key in state-dir, created unless the store is etcd"`
 	MaxConnections    int           `flag:"max-connections" usage:"connection limit of each TCP address; each node needs one"`
 	MetricsAddr       string        `flag:"metrics-addr" usage:"address for /metrics; 0 disables it"`
 	HealthAddr        string        `flag:"health-addr" usage:"address for /healthz and /readyz; 0 disables it"`

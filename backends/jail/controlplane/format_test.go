@@ -98,6 +98,7 @@ func TestCheckedInStores_loseNothing(t *testing.T) {
 	statetest.CheckFiles[state.ServiceRecord](t, format, files+"/service-*", append(documents, reflect.TypeFor[apijail.ServiceSpec]())...)
 	statetest.CheckFiles[state.IngressRecord](t, format, files+"/ingress-*", documents...)
 	statetest.CheckFiles[state.VolumeRecord](t, format, files+"/volume-*")
+	statetest.CheckFiles[state.SecretRecord](t, format, files+"/secret-*")
 	statetest.CheckFiles[clusterapi.Identity](t, format, files+"/identity-*")
 	statetest.CheckFiles[state.TokenRecord](t, format, files+"/token-*")
 	statetest.CheckFiles[state.ServingRecord](t, format, files+"/serving-*")
@@ -132,6 +133,15 @@ func TestCheckedInStates_areServed(t *testing.T) {
 			await(f, clusterapi.GetNode, "a", "true [acme own] {450 2684354560}", func(node clusterapi.Node) string {
 				return fmt.Sprint(node.Cordoned, node.Ingresses, node.Committed)
 			})
+			// Only the state directory has the key.
+			secret := new(jailapi.SecretStatus)
+			if f.operator.Call(t.Context(), jailapi.GetSecret, "db", nil, secret) == nil {
+				restored := set.StateDir == bolt.StateDir || set.StateDir == etcd.StateDir
+				if (secret.Error != "") != restored {
+					t.Errorf("%s in %s: got %+v", dir, set.Store, secret)
+				}
+			}
+
 			await(f, jailapi.GetVolume, "db-1-data", "on a", func(v jailapi.Volume) string { return "on " + v.Node })
 			await(f, clusterapi.GetIdentity, "mallory", "true", func(id clusterapi.Identity) string { return fmt.Sprint(id.Revoked) })
 		}
@@ -145,7 +155,7 @@ func newerRecords() map[string]string {
 		state.CAKey:        `{"formatVersion":999,"ca":["later"]}`,
 		state.RestoringKey: `{"formatVersion":999}`,
 		"jail/full":        `{"formatVersion":1,"document":{"spec":{"later":true}}}`,
-		"secret/db":        `{"formatVersion":1}`,
+		"later/db":         `{"formatVersion":1}`,
 	}
 }
 
@@ -324,7 +334,7 @@ func populate(c *cluster.Cluster, operator string) {
 	must(c.Identities().Revoke("mallory"))
 
 	image := clusterapi.Image{Ref: "registry.test/app:1@sha256:00", Platform: "freebsd/amd64", Local: "sha256:00"}
-	beat := clusterapi.Heartbeat{Capability: 1, Address: nodeAddress, Report: &clusterapi.Report{
+	beat := clusterapi.Heartbeat{Capability: apijail.CapabilityVersion, Address: nodeAddress, Report: &clusterapi.Report{
 		Platform: image.Platform,
 		Images:   []string{image.Local},
 		Capacity: clusterapi.Resources{CPU: 1600, Memory: 16 << 30},
@@ -334,13 +344,25 @@ func populate(c *cluster.Cluster, operator string) {
 		c.Tick(time.Hour)
 	}
 
+	must(c.Nodes().Label("a", clusterapi.LabelRequest{Set: map[string]string{"disk": "ssd"}}))
+	must(c.Secrets().Apply(&apijail.Secret{
+		Metadata:   apijail.Metadata{Name: "db", Labels: map[string]string{"team": "web"}},
+		StringData: map[string]string{"password": "example"},
+	}))
+
 	full := jailDoc("full", "")
 	full.Metadata.Labels = map[string]string{"team": "web"}
 	must(0, json.Unmarshal([]byte(fullSpec), &full.Spec))
+	full.Spec.DependsOn = []apijail.Dependency{{Name: "missing"}}
+	full.Spec.Volumes[1].Group = "example"
 	must(c.Jails().Apply(&full, image, "a", true))
 
 	leaving := jailDoc("leaving", "example")
 	leaving.Spec.Resources.Memory = "512M"
+	leaving.Spec.Env = append(leaving.Spec.Env, apijail.EnvVar{
+		Name:      "FROM_SECRET",
+		ValueFrom: &apijail.ValueSource{SecretKeyRef: apijail.SecretKeyRef{Name: "db", Key: "password"}},
+	})
 	must(c.Jails().Apply(&leaving, image, "", false))
 
 	for name, replicas := range map[string]int{"db": 2, "retired": 0} {

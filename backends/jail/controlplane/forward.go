@@ -243,20 +243,37 @@ func (s *server) deleteVolume(r *request) (any, error) {
 	})
 }
 
-// resolve has one node pin an image's digest for the whole cluster. node may be empty.
-func (s *server) resolve(r *request, ref, node string) (clusterapi.Image, error) {
+// resolve has one node pin the digest of a spec's image for the whole cluster. node may be empty.
+func (s *server) resolve(r *request, spec *apijail.Spec, node string) (clusterapi.Image, error) {
+	ref := spec.Image
 	if apijail.IsBaseImage(ref) {
 		return clusterapi.Image{Ref: ref, Local: ref}, nil
 	}
 
-	candidates := []string{node}
-	if node == "" {
-		r.peek(func(c *cluster.Cluster) { candidates = c.Nodes().Resolvers() })
+	var candidates []string
+	var logins apijail.Logins
+	var err error
+
+	r.peek(func(c *cluster.Cluster) {
+		candidates = c.Nodes().Resolvers(r.name, spec, node)
+		logins, err = c.Secrets().Logins(spec)
+	})
+
+	if err != nil {
+		return clusterapi.Image{}, err
 	}
 
+	var body []byte
+
 	lastErr := reject.NodeUnreachable.Errorf("no node is alive to resolve image %s: see keel get nodes", ref)
+	if len(logins) > 0 {
+		body = []byte(compact(logins))
+		lastErr = reject.NodeUnreachable.Errorf("no node may get the login to resolve image %s: "+
+			"one must be alive, uncordoned and up to date, and match the nodeSelector", ref)
+	}
+
 	for _, name := range candidates {
-		res, err := s.callNode(r, name, clusterapi.ResolveImage, ref)
+		res, err := s.sendToNode(r, name, clusterapi.ResolveImage, ref, body)
 		if err == nil {
 			return readImage(res, name, ref)
 		}

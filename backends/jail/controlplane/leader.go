@@ -104,6 +104,10 @@ func (s *server) load(stored map[string][]byte) (*cluster.Cluster, error) {
 		return nil, report.Invalid(err)
 	}
 
+	if err := loaded.Secrets().CheckReadable(); err != nil {
+		s.env.Log.Error("jails that need a Secret cannot start or move", "err", err)
+	}
+
 	return loaded, nil
 }
 

@@ -31,6 +31,12 @@ var bodies = map[string][2]any{
 	clusterapi.PutService: {apijail.Service{}, clusterapi.Change{}}, clusterapi.DiffService: {apijail.Service{}, jailapi.Comparison{}},
 	clusterapi.GetIdentities: {nil, []clusterapi.Identity{}}, clusterapi.GetIdentity: {nil, clusterapi.Identity{}},
 	clusterapi.GetTokens: {nil, []clusterapi.Token{}}, clusterapi.GetToken: {nil, clusterapi.Token{}}, clusterapi.DeleteToken: {nil, clusterapi.Change{}},
+	clusterapi.Label:          {clusterapi.LabelRequest{}, clusterapi.Change{}},
+	jailapi.PutSecret:         {apijail.Secret{}, jailapi.SecretChange{}},
+	jailapi.DiffSecret:        {apijail.Secret{}, jailapi.Comparison{}},
+	jailapi.GetSecrets:        {nil, []jailapi.SecretStatus{}},
+	jailapi.GetSecret:         {nil, jailapi.SecretStatus{}},
+	jailapi.DeleteSecret:      {nil, clusterapi.Change{}},
 	clusterapi.GetRevisions:   {nil, []clusterapi.Revision{}},
 	clusterapi.UndoService:    {clusterapi.UndoRequest{}, clusterapi.Change{}},
 	clusterapi.RestartService: {nil, clusterapi.Change{}},
@@ -57,6 +63,8 @@ func schema(t reflect.Type, components object) object {
 		return object{"type": "string", "format": "date-time"}
 	case t == reflect.TypeFor[time.Duration]():
 		return object{"type": "integer", "description": "nanoseconds"}
+	case t == reflect.TypeFor[apijail.Secret]():
+		return object{"$ref": "secret.schema.json"}
 	case t == reflect.TypeFor[apijail.Jail](), t == reflect.TypeFor[apijail.Service](), t == reflect.TypeFor[apijail.Ingress]():
 		return object{"$ref": strings.ToLower(t.Name()) + ".schema.json"}
 	case strings.HasSuffix(t.PkgPath(), "/jailapi"):

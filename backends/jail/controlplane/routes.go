@@ -27,6 +27,7 @@ func (s *server) routes() map[string]route {
 		services   = (*cluster.Cluster).Services
 		ingresses  = (*cluster.Cluster).Ingresses
 		volumes    = (*cluster.Cluster).Volumes
+		secrets    = (*cluster.Cluster).Secrets
 		identities = (*cluster.Cluster).Identities
 	)
 
@@ -41,6 +42,7 @@ func (s *server) routes() map[string]route {
 		clusterapi.Uncordon:   {operators, change(nodes, cluster.Nodes.Uncordon)},
 		clusterapi.Drain:      {operators, change(nodes, cluster.Nodes.Drain)},
 		clusterapi.Accept:     {operators, change(nodes, cluster.Nodes.Accept)},
+		clusterapi.Label:      {operators, labelNode},
 		clusterapi.DeleteNode: {operators, removeNode},
 
 		jailapi.GetJails:   {readers, list(jails, cluster.Jails.List)},
@@ -64,6 +66,12 @@ func (s *server) routes() map[string]route {
 		clusterapi.PutIngress:    {operators, s.putIngress},
 		clusterapi.DiffIngress:   {operators, s.diffIngress},
 		clusterapi.DeleteIngress: {operators, change(ingresses, cluster.Ingresses.Delete)},
+
+		jailapi.GetSecrets:   {readers, list(secrets, cluster.Secrets.List)},
+		jailapi.GetSecret:    {readers, get(secrets, cluster.Secrets.Get)},
+		jailapi.PutSecret:    {operators, putSecret},
+		jailapi.DiffSecret:   {operators, diffSecret},
+		jailapi.DeleteSecret: {operators, change(secrets, cluster.Secrets.Delete)},
 
 		clusterapi.GetIdentities: {operators, list(identities, (*identity.Registry).List)},
 		clusterapi.GetIdentity:   {operators, get(identities, (*identity.Registry).Get)},
@@ -118,6 +126,15 @@ func removeNode(r *request) (any, error) {
 	return modify(r, func(c *cluster.Cluster) (bool, error) {
 		return c.Nodes().Remove(r.name, discardVolumes)
 	})
+}
+
+func labelNode(r *request) (any, error) {
+	var labels clusterapi.LabelRequest
+	if err := r.decode(&labels, maxDocument); err != nil {
+		return nil, err
+	}
+
+	return modify(r, func(c *cluster.Cluster) (bool, error) { return c.Nodes().Label(r.name, labels) })
 }
 
 func revoke(r *request) (any, error) {

@@ -64,6 +64,13 @@ func (s *server) serve(ctx context.Context, db store.Store) error {
 		return err
 	}
 
+	key, err := s.settings.loadSecretKey(ctx)
+	if err != nil {
+		return err
+	}
+
+	s.config.SecretKey = key
+
 	set := &s.settings
 	s.metrics = daemon.MetricsHandler(s.registry(), s.env.Log)
 

@@ -9,6 +9,8 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/tlspu/keel/backends/jail/controlplane/cluster"
@@ -145,6 +147,11 @@ func restore(ctx context.Context, env plugin.Env, set storeSettings) error {
 	_, _ = fmt.Fprintf(env.Out,
 		"Restored %d records into %s. Start the control plane, and check keel get nodes for Held nodes.\n",
 		len(records), set.location())
+
+	isSecret := func(key string) bool { return strings.HasPrefix(key, state.SecretPrefix) }
+	if slices.ContainsFunc(state.SortedKeys(records), isSecret) {
+		_, _ = fmt.Fprintln(env.Out, "Its Secrets are encrypted. Put their key back first: see --secret-key-file.")
+	}
 
 	return nil
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/cluster"
 	"github.com/tlspu/keel/backends/jail/controlplane/reject"
+	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
 // readDocument reads the body of a request, which must describe the object that its path names.
@@ -104,7 +105,7 @@ func (s *server) imageOfJail(r *request, doc *apijail.Jail) (image clusterapi.Im
 		return image, nil
 	}
 
-	return s.resolve(r, doc.Spec.Image, cmp.Or(r.node, status.Node))
+	return s.resolve(r, &doc.Spec, cmp.Or(r.node, status.Node))
 }
 
 func deleteJail(r *request) (any, error) {
@@ -135,7 +136,7 @@ func (s *server) putService(r *request) (any, error) {
 	ref := doc.Spec.Template.Image
 	resolves := ref != stored.Spec.Template.Image || r.recreate()
 	if resolves {
-		image, err = s.resolve(r, ref, "")
+		image, err = s.resolve(r, &doc.Spec.Template, "")
 		if err != nil {
 			return nil, err
 		}
@@ -161,7 +162,7 @@ func (s *server) restartService(r *request) (any, error) {
 		return nil, reject.Missing("service", r.name)
 	}
 
-	image, err := s.resolve(r, ref, "")
+	image, err := s.resolve(r, &stored.Spec.Template, "")
 	if err != nil {
 		return nil, err
 	}
@@ -205,9 +206,7 @@ func jailConverged(status jailapi.JailStatus) jailapi.Field {
 		}
 	}
 
-	exit := status.LastExit
-	succeeded := exit != nil && exit.Code != nil && *exit.Code == 0
-	finished := status.Phase == jailapi.Stopped && !status.Record.Stopped && succeeded
+	finished := state.HasSucceeded(&status)
 
 	return jailapi.Field{Value: (status.Ready || finished) && status.LastError == ""}
 }

@@ -28,7 +28,7 @@ type Frontend struct {
 	Protocol string         `json:"protocol"` // "tcp" or "udp"
 
 	// Replicas get the new flows of jails in turn, straight from the kernel. If there are none, and for
-	// the host itself, the proxy gets them.
+	// the host itself, the proxy gets those of TCP.
 	Replicas []netip.AddrPort `json:"replicas,omitempty"`
 
 	// Draining replicas only keep their flows. Those to a replica in neither list are cleared.
@@ -39,6 +39,7 @@ type Frontend struct {
 type Flow struct {
 	VIP     netip.Addr
 	Replica netip.Addr
+	UDP     bool
 }
 
 // EndedFlows returns the flows that a change of the frontends must clear.
@@ -61,7 +62,7 @@ func EndedFlows(before, after []Frontend) (ended []Flow) {
 func flowsOf(frontends []Frontend) (flows []Flow) {
 	for _, frontend := range frontends {
 		for _, replica := range slices.Concat(frontend.Replicas, frontend.Draining) {
-			flows = append(flows, Flow{VIP: frontend.Address.Addr(), Replica: replica.Addr()})
+			flows = append(flows, Flow{VIP: frontend.Address.Addr(), Replica: replica.Addr(), UDP: frontend.Protocol == "udp"})
 		}
 	}
 

@@ -14,7 +14,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/google/go-containerregistry/pkg/authn"
 	"github.com/google/go-containerregistry/pkg/name"
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/remote"
@@ -92,7 +91,7 @@ func (s *Store) fetch(ctx context.Context, text string) (v1.Image, *Image, error
 	}
 
 	content, err := remote.Image(ref, remote.WithContext(ctx), remote.WithPlatform(s.platform()),
-		remote.WithTransport(s.transport), remote.WithAuthFromKeychain(authn.DefaultKeychain))
+		remote.WithTransport(s.transport), remote.WithAuthFromKeychain(keychainOf(ctx)))
 	if err != nil {
 		return nil, nil, err
 	}

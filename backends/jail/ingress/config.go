@@ -33,7 +33,7 @@ type site struct {
 
 type route struct {
 	Prefix  string
-	Service string
+	Service string         // names the upstream: web, or 8080.web for another port than the main one
 	VIP     netip.AddrPort // zero if the service is missing
 	Direct  netip.AddrPort // zero if nginx only uses the relay
 }

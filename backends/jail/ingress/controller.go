@@ -344,15 +344,20 @@ func (c *Controller) resolve(
 	for _, wanted := range declared {
 		backend := wanted.Backend
 		service := services[backend.Service]
+		port := clusterapi.Port{Number: uint16(backend.Port)}
 		resolved := route{Prefix: wanted.Prefix, Service: backend.Service, VIP: service.VIP}
 
-		if c.options.ShortenKeepAlive != nil {
+		// Only the main port has a way around the relay.
+		if port.Number != service.VIP.Port() {
+			resolved.Service = fmt.Sprintf("%d.%s", backend.Port, backend.Service)
+			resolved.VIP = netip.AddrPortFrom(service.VIP.Addr(), port.Number)
+		} else if c.options.ShortenKeepAlive != nil {
 			resolved.Direct = driver.DirectAddress(service.VIP)
 		}
 
 		var problem error
 		switch {
-		case int(service.VIP.Port()) != backend.Port:
+		case !slices.Contains(service.Ports(), port):
 			resolved.VIP = netip.AddrPort{}
 			problem = fmt.Errorf("there is no service %s with port %d: apply it", backend.Service, backend.Port)
 		case len(service.Replicas) == 0:

@@ -46,7 +46,10 @@ func (m *Member) frontends(network clusterapi.Network) []driver.Frontend {
 
 	var direct []clusterapi.Endpoints
 	for name, service := range network.Services {
-		if service.Kernel || backends[name] {
+		hasUDP := slices.ContainsFunc(service.OtherPorts, func(port clusterapi.Port) bool { return port.UDP })
+		bypassesProxy := service.Kernel || hasUDP || backends[name]
+
+		if bypassesProxy && !service.Headless() {
 			direct = append(direct, service)
 		}
 	}
@@ -57,18 +60,12 @@ func (m *Member) frontends(network clusterapi.Network) []driver.Frontend {
 
 	for name, service := range network.Services {
 		routed := routes[service.VIP.Addr()]
-		own := driver.Frontend{Address: service.VIP, Protocol: "tcp"}
 
-		if service.Kernel {
-			own.Replicas = routed.Replicas
-			own.Draining = routed.Draining
-		} else {
-			own.Draining = slices.Concat(routed.Replicas, routed.Draining) // it may have had the kernel path
+		for _, port := range service.Ports() {
+			all = append(all, frontendOf(service, port, routed))
 		}
 
-		all = append(all, own)
-
-		if backends[name] {
+		if backends[name] && service.VIP.Port() != 0 {
 			routed.Address = driver.DirectAddress(service.VIP)
 			routed.Protocol = "tcp"
 			all = append(all, routed)
@@ -80,4 +77,37 @@ func (m *Member) frontends(network clusterapi.Network) []driver.Frontend {
 	})
 
 	return all
+}
+
+// frontendOf returns one port of a service. routed is what the kernel path has found out about its replicas.
+func frontendOf(service clusterapi.Endpoints, port clusterapi.Port, routed driver.Frontend) driver.Frontend {
+	frontend := driver.Frontend{Address: netip.AddrPortFrom(service.VIP.Addr(), port.Number), Protocol: "tcp"}
+
+	switch {
+	case port.UDP:
+		// A UDP flow has no end to wait for, so none drains.
+		frontend.Protocol = "udp"
+		frontend.Replicas = datagramTargets(service, routed)
+	case service.Kernel:
+		frontend.Replicas = routed.Replicas
+		frontend.Draining = routed.Draining
+	default:
+		frontend.Draining = slices.Concat(routed.Replicas, routed.Draining) // it may have had the kernel path
+	}
+
+	frontend.Replicas = clusterapi.OnPort(frontend.Replicas, port.Number)
+	frontend.Draining = clusterapi.OnPort(frontend.Draining, port.Number)
+
+	return frontend
+}
+
+// datagramTargets falls back on the other replicas that can be reached, as the proxy does for TCP.
+func datagramTargets(service clusterapi.Endpoints, routed driver.Frontend) []netip.AddrPort {
+	if len(routed.Replicas) > 0 {
+		return routed.Replicas
+	}
+
+	return slices.DeleteFunc(slices.Clone(routed.Draining), func(replica netip.AddrPort) bool {
+		return !slices.Contains(service.Replicas, replica) && !slices.Contains(service.Standby, replica)
+	})
 }

@@ -1,11 +1,13 @@
 package member
 
 import (
+	"bytes"
 	"context"
 	"slices"
 	"sync"
 
 	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/image"
 	"github.com/tlspu/keel/core/report"
@@ -23,6 +25,7 @@ type puller struct {
 }
 
 type pull struct {
+	logins apijail.Logins
 	cancel context.CancelFunc
 	status clusterapi.Pull
 }
@@ -31,14 +34,16 @@ func newPuller(images *image.Store, finished func()) *puller {
 	return &puller{images: images, finished: finished, pulls: map[string]*pull{}}
 }
 
-// sync sets the wanted images, and returns their state without waiting.
-func (p *puller) sync(ctx context.Context, wanted []string) map[string]clusterapi.Pull {
+// sync sets the wanted images with their logins, and returns their state without waiting.
+func (p *puller) sync(
+	ctx context.Context, wanted []string, logins map[string]apijail.Logins,
+) map[string]clusterapi.Pull {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
-	for ref, unwanted := range p.pulls {
-		if !slices.Contains(wanted, ref) {
-			unwanted.cancel()
+	for ref, earlier := range p.pulls {
+		if !slices.Contains(wanted, ref) || !slices.EqualFunc(earlier.logins, logins[ref], bytes.Equal) {
+			earlier.cancel()
 			delete(p.pulls, ref)
 		}
 	}
@@ -46,7 +51,7 @@ func (p *puller) sync(ctx context.Context, wanted []string) map[string]clusterap
 	statuses := map[string]clusterapi.Pull{}
 	for _, ref := range wanted {
 		if p.pulls[ref] == nil {
-			p.pulls[ref] = p.start(ctx, ref)
+			p.pulls[ref] = p.start(ctx, ref, logins[ref])
 		}
 
 		statuses[ref] = p.pulls[ref].status
@@ -56,9 +61,9 @@ func (p *puller) sync(ctx context.Context, wanted []string) map[string]clusterap
 }
 
 // start pulls an image until that succeeds, or is cancelled.
-func (p *puller) start(ctx context.Context, ref string) *pull {
-	ctx, cancel := context.WithCancel(ctx)
-	started := &pull{cancel: cancel}
+func (p *puller) start(ctx context.Context, ref string, logins apijail.Logins) *pull {
+	ctx, cancel := context.WithCancel(image.WithLogins(ctx, logins))
+	started := &pull{logins: logins, cancel: cancel}
 
 	publish := func(status clusterapi.Pull) {
 		p.mu.Lock()

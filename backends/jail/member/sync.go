@@ -32,7 +32,7 @@ func (m *Member) syncJails(ctx context.Context) {
 
 	for {
 		if assignments := m.assignments(); assignments != nil {
-			inventory.Pulls = images.sync(ctx, assignments.Images)
+			inventory.Pulls = images.sync(ctx, assignments.Images, assignments.Logins)
 			inventory.Errors = m.converge(ctx, assignments.Jails, changes)
 
 			if changes.complete() {
@@ -149,7 +149,7 @@ func (m *Member) apply(ctx context.Context, assignment clusterapi.Assignment, ol
 
 	recreate := assignment.Recreate && old != nil && apijail.Transition(old, &document) != nil
 
-	return m.Manager.Submit(ctx, &document, recreate)
+	return m.Manager.Submit(ctx, &document, assignment.Secrets, recreate)
 }
 
 // checkVolumes keeps a jail from starting empty on a host that has lost its data, as one that was
@@ -201,7 +201,9 @@ func (m *Member) configureNetwork(ctx context.Context, network clusterapi.Networ
 	delete(want.Routes, m.Subnet)
 
 	for _, service := range network.Services {
-		want.VIPs = append(want.VIPs, service.VIP.Addr())
+		if !service.Headless() {
+			want.VIPs = append(want.VIPs, service.VIP.Addr())
+		}
 	}
 
 	err := m.Manager.ConfigureCluster(ctx, want)

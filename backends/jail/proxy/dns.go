@@ -17,7 +17,6 @@ import (
 const (
 	dnsTimeout     = 2 * time.Second
 	dnsIdleTimeout = 10 * time.Second
-	dnsTTL         = 5 // seconds
 
 	maxDNSConnections = 512
 	// maxForwarded bounds the queries that wait for upstream servers. Service names need none.
@@ -122,20 +121,19 @@ func (p *Proxy) resolve(ctx context.Context, network string, query *dns.Msg, ups
 		return response
 	}
 
-	p.mu.RLock()
-	service, exists := p.config.Services[name]
-	p.mu.RUnlock()
-
+	found := p.lookup(name)
 	response.Authoritative = true
 
 	switch {
-	case !exists:
+	case !found.exists:
 		response.Rcode = dns.RcodeNameError
 	case question.Qtype == dns.TypeA:
-		response.Answer = []dns.RR{&dns.A{
-			Hdr: dns.RR_Header{Name: question.Name, Rrtype: dns.TypeA, Class: dns.ClassINET, Ttl: dnsTTL},
-			A:   service.VIP.Addr().AsSlice(),
-		}}
+		header := dns.RR_Header{Name: question.Name, Rrtype: dns.TypeA, Class: dns.ClassINET, Ttl: found.ttl}
+		for _, address := range found.sample() {
+			response.Answer = append(response.Answer, &dns.A{Hdr: header, A: address.AsSlice()})
+		}
+
+		response.Truncate(responseLimit(network, query))
 	}
 
 	return response

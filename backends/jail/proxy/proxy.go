@@ -23,6 +23,7 @@ type Proxy struct {
 
 	mu         sync.RWMutex
 	config     Config
+	aliases    map[string][]string // the services that have each
 	listeners  map[netip.AddrPort]*listener
 	stopDNS    func()
 	relays     sync.WaitGroup
@@ -42,14 +43,16 @@ type Config struct {
 // Problems holds the reasons why services are not served, by name.
 type Problems map[string]string
 
+// A listener serves one port of a service or, with [Config.Port], all its TCP ports.
 type listener struct {
 	buffers sync.Pool // of *buffer
 	*net.TCPListener
-	sockets driver.Sockets
-	target  atomic.Pointer[target]
+	sockets    driver.Sockets
+	redirected bool                      // the kernel has changed the port of its connections
+	targets    atomic.Pointer[[]*target] // the first is that of the service's main port
 }
 
-// A target is where a listener sends connections. It does not change.
+// A target is where a listener sends the connections to one port. It does not change.
 type target struct {
 	endpoints clusterapi.Endpoints
 	gateway   netip.Prefix
@@ -58,19 +61,46 @@ type target struct {
 	standby  []*replica
 }
 
-// retarget keeps what is known about the replicas that stay.
-func (l *listener) retarget(endpoints clusterapi.Endpoints, gateway netip.Prefix) {
-	removed := map[netip.AddrPort]*replica{}
+// targetOf returns the target for a connection, or nil if its port is not served.
+func (l *listener) targetOf(client *net.TCPConn) *target {
+	targets := *l.targets.Load()
+	if !l.redirected {
+		return targets[0]
+	}
 
-	if previous := l.target.Load(); previous != nil {
-		if previous.endpoints.Equal(endpoints) && previous.gateway == gateway {
-			return
-		}
-
-		for _, known := range slices.Concat(previous.replicas, previous.standby) {
-			removed[known.address] = known
+	port := originalPort(client)
+	for _, candidate := range targets {
+		if candidate.endpoints.VIP.Port() == port {
+			return candidate
 		}
 	}
+
+	main := targets[0]
+	fromIngress := port == driver.DirectAddress(main.endpoints.VIP).Port()
+	untranslated := port == 0 || int(port) == l.Addr().(*net.TCPAddr).Port
+
+	if fromIngress || (untranslated && len(targets) == 1) {
+		return main
+	}
+
+	return nil
+}
+
+// retarget takes the endpoints of each port. It keeps what is known about the replicas that stay.
+func (l *listener) retarget(ports []clusterapi.Endpoints, gateway netip.Prefix) {
+	var previous []*target
+	if stored := l.targets.Load(); stored != nil {
+		previous = *stored
+	}
+
+	unchanged := slices.EqualFunc(previous, ports, func(old *target, endpoints clusterapi.Endpoints) bool {
+		return old.endpoints.Equal(endpoints) && old.gateway == gateway
+	})
+	if unchanged {
+		return
+	}
+
+	removed := replicasOf(previous)
 
 	replicasAt := func(addresses []netip.AddrPort) (replicas []*replica) {
 		for _, address := range addresses {
@@ -86,16 +116,56 @@ func (l *listener) retarget(endpoints clusterapi.Endpoints, gateway netip.Prefix
 		return replicas
 	}
 
-	l.target.Store(&target{
-		endpoints: endpoints,
-		gateway:   gateway,
-		replicas:  replicasAt(endpoints.Replicas),
-		standby:   replicasAt(endpoints.Standby),
-	})
+	var targets []*target
+	for _, endpoints := range ports {
+		targets = append(targets, &target{
+			endpoints: endpoints,
+			gateway:   gateway,
+			replicas:  replicasAt(endpoints.Replicas),
+			standby:   replicasAt(endpoints.Standby),
+		})
+	}
+
+	l.targets.Store(&targets)
 
 	for _, gone := range removed {
 		gone.removed.Store(true)
 	}
+}
+
+func replicasOf(targets []*target) map[netip.AddrPort]*replica {
+	byAddress := map[netip.AddrPort]*replica{}
+
+	for _, one := range targets {
+		for _, known := range slices.Concat(one.replicas, one.standby) {
+			byAddress[known.address] = known
+		}
+	}
+
+	return byAddress
+}
+
+// listenAddresses returns the endpoints of each TCP port of a service, by the address that serves it.
+func (c Config) listenAddresses(service clusterapi.Endpoints) map[netip.AddrPort][]clusterapi.Endpoints {
+	addresses := map[netip.AddrPort][]clusterapi.Endpoints{}
+
+	for _, port := range service.Ports() {
+		if port.UDP {
+			continue
+		}
+
+		endpoints := clusterapi.Endpoints{VIP: service.VIP, Replicas: service.Replicas, Standby: service.Standby}
+		if port.Number != service.VIP.Port() {
+			endpoints.VIP = netip.AddrPortFrom(service.VIP.Addr(), port.Number)
+			endpoints.Replicas = clusterapi.OnPort(service.Replicas, port.Number)
+			endpoints.Standby = clusterapi.OnPort(service.Standby, port.Number)
+		}
+
+		address := netip.AddrPortFrom(service.VIP.Addr(), cmp.Or(c.Port, port.Number))
+		addresses[address] = append(addresses[address], endpoints)
+	}
+
+	return addresses
 }
 
 const (
@@ -118,24 +188,24 @@ func (p *Proxy) Update(ctx context.Context, config Config) (Problems, error) {
 			problems[name] = dnsErr.Error()
 		}
 
-		address := netip.AddrPortFrom(s.VIP.Addr(), cmp.Or(config.Port, s.VIP.Port()))
+		for address, ports := range config.listenAddresses(s) {
+			l, running := p.listeners[address]
+			if !running {
+				socket, err := p.listen(ctx, address)
+				if err != nil {
+					problems[name] = err.Error()
+					continue
+				}
 
-		l, running := p.listeners[address]
-		if !running {
-			socket, err := p.listen(ctx, address)
-			if err != nil {
-				problems[name] = err.Error()
-				continue
+				l = &listener{TCPListener: socket, sockets: p.Sockets, redirected: config.Port != 0}
 			}
 
-			l = &listener{TCPListener: socket, sockets: p.Sockets}
-		}
+			l.retarget(ports, config.Gateway)
+			next[address] = l
 
-		l.retarget(s, config.Gateway)
-		next[address] = l
-
-		if !running {
-			p.relays.Go(func() { l.accept(context.WithoutCancel(ctx)) })
+			if !running {
+				p.relays.Go(func() { l.accept(context.WithoutCancel(ctx)) })
+			}
 		}
 	}
 
@@ -147,14 +217,14 @@ func (p *Proxy) Update(ctx context.Context, config Config) (Problems, error) {
 	}
 
 	p.config = config
+	p.aliases = indexAliases(config.Services)
 	p.listeners = next
 	return problems, nil
 }
 
 // retire stops probing the replicas that have no connection.
 func (l *listener) retire() {
-	last := l.target.Load()
-	for _, gone := range slices.Concat(last.replicas, last.standby) {
+	for _, gone := range replicasOf(*l.targets.Load()) {
 		gone.removed.Store(true)
 	}
 }

@@ -279,7 +279,7 @@ func TestRelay_avoidsAReplicaUntilItAcceptsAgain(t *testing.T) {
 		t.Fatalf("reached %q", got)
 	}
 
-	if next := p.listeners[vip].target.Load().choose(0, nil); next.address != standby {
+	if next := (*p.listeners[vip].targets.Load())[0].choose(0, nil); next.address != standby {
 		t.Errorf("the next connection would try %s first", next.address)
 	}
 

@@ -127,7 +127,11 @@ func reset(conn *net.TCPConn) {
 
 // connect returns a connection to one of the replicas, or nil.
 func (l *listener) connect(ctx context.Context, client *net.TCPConn, turn int) (*net.TCPConn, *replica) {
-	destination := l.target.Load()
+	destination := l.targetOf(client)
+	if destination == nil {
+		return nil, nil
+	}
+
 	source := client.RemoteAddr().(*net.TCPAddr).AddrPort().Addr().Unmap()
 
 	through := dialer{sockets: l.sockets}

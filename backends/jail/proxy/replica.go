@@ -78,6 +78,12 @@ func (d dialer) probe(ctx context.Context, address netip.AddrPort) answer {
 // examine probes a replica's own port and another at once. It is unreachable only if neither
 // answers, because a busy program may ignore its own.
 func (d dialer) examine(ctx context.Context, address netip.AddrPort) (accepts, reachable bool) {
+	if address.Port() == 0 { // it has no TCP port
+		reachable = d.probe(ctx, netip.AddrPortFrom(address.Addr(), closedPort)) != unanswered
+
+		return reachable, reachable
+	}
+
 	other := make(chan answer, 1)
 	go func() { other <- d.probe(ctx, netip.AddrPortFrom(address.Addr(), closedPort)) }()
 

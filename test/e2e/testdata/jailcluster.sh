@@ -79,10 +79,35 @@ token=$(keel cluster token --role operator)
 keel delete token "$(keel get tokens | awk '/operator/ {print $1}')"
 fails invalid keel cluster login eve --context-file eve.json --join "$server" --token "$token"
 
+# The same documents on one host and in the cluster. The Secret is applied first, wherever it stands.
+secret() { echo "{apiVersion: keel/v1, kind: Secret, metadata: {name: till}, stringData: {$1}}" >secret.yaml; }
+jail till 'env: [{name: A, valueFrom: {secretKeyRef: {name: till, key: password}}}, {name: B, value: ""}]'
+for keel in on_a keel; do
+	secret 'password: first-hunter2'
+	fails 'secret till does not exist' $keel apply -f till.yaml --dry-run
+	fails 'secret till does not exist' $keel apply -f till.yaml
+	$keel apply -f till.yaml -f secret.yaml --dry-run
+	$keel apply -f till.yaml -f secret.yaml --wait
+	$keel diff -f till.yaml -f secret.yaml
+	secret 'password: second-hunter2'
+	fails 'another value' $keel diff -f secret.yaml
+	if grep hunter2 out; then exit 1; fi
+	$keel apply -f secret.yaml --wait -o json | grep 'update jail/till'
+	$keel diff -f till.yaml -f secret.yaml
+	$keel get secrets | grep '^till  *password  *jail/till'
+	fails 'in use' $keel delete secret till
+	sed s,keel/v1,v1, secret.yaml | fails 'does not support delete' $keel delete -f -
+	$keel delete -f secret.yaml -f till.yaml --wait
+done
+keel cluster label a disk=ssd zone=1
+keel cluster label a zone- | grep changed
+keel get nodes a -o wide | grep ' disk=ssd '
+
 keel cluster login bob --context-file bob.json --join "$server" --token "$(keel cluster token --role viewer)"
 keel get jails --node a --context-file bob.json | grep local
 fails 'may not' keel delete jail/db --context-file bob.json
 fails 'may not' keel exec db --context-file bob.json -- /connect web:80
+fails 'may not' keel cluster label a disk=hdd --context-file bob.json
 fails 'may not' keel restart db --context-file bob.json
 keel cluster revoke bob
 fails revoked keel get nodes --context-file bob.json

@@ -31,6 +31,10 @@ func (s *simulation) deploy(name string, replicas int, image string) {
 		doc.Spec.Template.Ports = []apijail.Port{{HostPort: 80}}
 	}
 
+	if s.usesSecret {
+		withPassword(&doc.Spec.Template)
+	}
+
 	must(s.Services().Apply(doc, resolved))
 	s.commit(s.Journal().TakeWrites())
 }

@@ -1,9 +1,10 @@
-// Package cluster is the control plane's state machine. It is deterministic and does no I/O.
+// Package cluster is the control plane's state machine. It does no I/O, and is deterministic but for
+// the nonces of encrypted Secrets.
 //
 // A [Cluster] only connects its parts: package state holds the records, identity the tokens and
 // certificates, heartbeat talks to the nodes, and scheduler decides. The requests of operators are
-// methods of [Nodes], [Jails], [Services], [Ingresses] and [Volumes]. Their errors come from
-// package reject.
+// methods of [Nodes], [Jails], [Services], [Ingresses], [Secrets] and [Volumes]. Their errors
+// come from package reject.
 //
 // Methods change the state in memory and queue writes. The caller serialises calls, commits the
 // writes of [Cluster.Journal] before it reveals any result, and discards the Cluster if that fails.
@@ -18,6 +19,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/identity"
 	"github.com/tlspu/keel/backends/jail/controlplane/scheduler"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
+	"github.com/tlspu/keel/backends/jail/secret"
 )
 
 // Config holds the settings of a cluster.
@@ -25,6 +27,7 @@ type Config struct {
 	Ranges       state.Ranges
 	Timing       heartbeat.Timing
 	Requirements state.Requirements
+	SecretKey    *secret.Key      // without it, Secrets can be neither stored nor delivered
 	Clock        func() time.Time // for events, and for how long a node has been dead
 }
 
@@ -46,7 +49,7 @@ func New(config Config, term string, records *state.Records) (*Cluster, error) {
 		return nil, err
 	}
 
-	indexed, err := state.New(journal, config.Ranges, config.Requirements, config.Clock, records)
+	indexed, err := state.New(journal, config.Ranges, config.Requirements, config.SecretKey, config.Clock, records)
 	if err != nil {
 		return nil, err
 	}
@@ -82,6 +85,9 @@ func (c *Cluster) Services() Services { return Services{state: c.state} }
 
 // Ingresses handles the requests about Ingresses.
 func (c *Cluster) Ingresses() Ingresses { return Ingresses{state: c.state} }
+
+// Secrets handles the requests about Secrets.
+func (c *Cluster) Secrets() Secrets { return Secrets{state: c.state} }
 
 // Volumes handles the requests about volumes.
 func (c *Cluster) Volumes() Volumes { return Volumes{state: c.state} }

@@ -3,6 +3,7 @@ package cluster
 import (
 	"bytes"
 	"encoding/json"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -41,6 +42,49 @@ func owner(jail string) string {
 	}
 
 	return jail[:dash]
+}
+
+// checkCycle rejects a service or a jail that would wait for itself.
+func checkCycle(cluster *state.State, name string, spec *apijail.Spec) error {
+	visited := map[string]bool{}
+
+	var visit func(spec *apijail.Spec, path []string) error
+	visit = func(spec *apijail.Spec, path []string) error {
+		for _, dependency := range spec.DependsOn {
+			chain := append(slices.Clip(path), dependency.Name)
+			if dependency.Name == name {
+				return reject.Invalid.Errorf("dependsOn: they would wait for each other: %s: remove one of these",
+					strings.Join(chain, " -> "))
+			}
+
+			if visited[dependency.Name] {
+				continue
+			}
+
+			visited[dependency.Name] = true
+
+			if err := visit(specOf(cluster, dependency.Name), chain); err != nil {
+				return err
+			}
+		}
+
+		return nil
+	}
+
+	return visit(spec, []string{name})
+}
+
+// specOf returns the spec of the service or else the jail with a name, or an empty one.
+func specOf(cluster *state.State, name string) *apijail.Spec {
+	if service := cluster.Services[name]; service != nil {
+		return &service.Document.Spec.Template
+	}
+
+	if jail := cluster.Jails[name]; jail != nil {
+		return &jail.Document.Spec
+	}
+
+	return new(apijail.Spec)
 }
 
 func checkBridge(name string) error {

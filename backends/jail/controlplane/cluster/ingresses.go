@@ -30,9 +30,12 @@ func (i Ingresses) Check(document *apijail.Ingress) error {
 	for _, route := range document.Spec.Routes() {
 		backend := route.Backend
 		service := i.state.Services[backend.Service]
-		if service != nil && service.Document.Spec.Port != backend.Port {
-			return reject.Conflict.Errorf("service %s has port %d, not %d: correct the backend",
-				backend.Service, service.Document.Spec.Port, backend.Port)
+		if service == nil {
+			continue
+		}
+
+		if err := service.Document.Spec.CheckBackendPort(backend.Service, backend.Port); err != nil {
+			return reject.Conflict.Errorf("%v", err)
 		}
 	}
 

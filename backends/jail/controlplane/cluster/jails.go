@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"cmp"
+	"slices"
 
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
@@ -44,6 +45,10 @@ func (j Jails) Check(document *apijail.Jail, node string, recreate bool) error {
 		}
 	}
 
+	if err := checkCycle(j.state, name, &document.Spec); err != nil {
+		return err
+	}
+
 	return checkBridge(document.Spec.Network.Bridge)
 }
 
@@ -51,7 +56,18 @@ func (j Jails) Check(document *apijail.Jail, node string, recreate bool) error {
 func (j Jails) Apply(
 	document *apijail.Jail, image clusterapi.Image, node string, recreate bool,
 ) (changed bool, err error) {
-	next, err := j.nextGeneration(document, image, node, recreate)
+	secrets, err := bindSecrets(j.state, &document.Spec)
+	if err != nil {
+		return false, err
+	}
+
+	next, err := j.nextGeneration(state.JailRecord{
+		Document:  *document,
+		Image:     image,
+		Secrets:   secrets,
+		Requested: node,
+		Recreate:  recreate,
+	})
 	if err != nil || next == nil {
 		return false, err
 	}
@@ -61,34 +77,34 @@ func (j Jails) Apply(
 	return true, nil
 }
 
-// DryRun returns the error of Apply, assuming that a new image is available.
+// DryRun returns the error of Apply, assuming that a new image and the Secrets are available.
 func (j Jails) DryRun(document *apijail.Jail, node string, recreate bool) error {
 	old, image := j.Stored(document.Metadata.Name)
 	if old.Spec.Image != document.Spec.Image {
 		image = clusterapi.Image{}
 	}
 
-	_, err := j.nextGeneration(document, image, node, recreate)
+	_, err := j.nextGeneration(state.JailRecord{Document: *document, Image: image, Requested: node, Recreate: recreate})
 
 	return err
 }
 
 // nextGeneration returns nil if the jail is unchanged.
-func (j Jails) nextGeneration(
-	document *apijail.Jail, image clusterapi.Image, node string, recreate bool,
-) (*state.Jail, error) {
-	if err := j.Check(document, node, recreate); err != nil {
+func (j Jails) nextGeneration(wanted state.JailRecord) (*state.Jail, error) {
+	if err := j.Check(&wanted.Document, wanted.Requested, wanted.Recreate); err != nil {
 		return nil, err
 	}
 
-	next := j.state.NewJail(state.JailRecord{Document: *document, Image: image, Requested: node, Recreate: recreate})
+	next := j.state.NewJail(wanted)
+	next.Waiting = j.state.Awaited(&wanted.Document.Spec) != ""
 
 	if old := j.state.Jails[next.Name()]; old != nil {
 		next.Node = old.Node
-		next.Requested = cmp.Or(node, old.Requested)
-		next.Recreate = recreate || old.Recreate // the node may not have seen the previous generation
+		next.Requested = cmp.Or(wanted.Requested, old.Requested)
+		next.Recreate = wanted.Recreate || old.Recreate // the node may not have seen the previous generation
 
-		if same(old.Document, document) && old.Image == image && old.Requested == next.Requested {
+		sameInputs := old.Image == next.Image && old.Secrets.Digest == next.Secrets.Digest
+		if sameInputs && same(old.Document, next.Document) && old.Requested == next.Requested {
 			return nil, nil
 		}
 	}
@@ -218,6 +234,13 @@ func observedStatus(cluster *state.State, jail *state.Jail) jailapi.JailStatus {
 		return status
 	}
 
+	if jail.Waiting && !jail.Deleting {
+		status.Message = cmp.Or(cluster.Awaited(&jail.Document.Spec), "its dependencies are met")
+		status.Progressing = dependenciesExist(cluster, &jail.Document.Spec)
+
+		return status
+	}
+
 	if cluster.Reached(node.Report.Synced, jail.Revision) {
 		status.LastError = cmp.Or(node.Report.Errors[jail.Name()], reported.Status.LastError)
 	}
@@ -226,4 +249,11 @@ func observedStatus(cluster *state.State, jail *state.Jail) jailapi.JailStatus {
 	status.Progressing = status.LastError == ""
 
 	return status
+}
+
+// dependenciesExist is false if a client would wait for something that it has yet to apply.
+func dependenciesExist(cluster *state.State, spec *apijail.Spec) bool {
+	return !slices.ContainsFunc(spec.DependsOn, func(dependency apijail.Dependency) bool {
+		return cluster.Services[dependency.Name] == nil && cluster.Jails[dependency.Name] == nil
+	})
 }

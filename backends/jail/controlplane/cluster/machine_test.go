@@ -19,6 +19,7 @@ const (
 	rejected    = "rejected" // by every agent, as a spec with an unknown user is
 
 	startsSlowly = "starts-slowly" // and then works
+	completes    = "completes"     // after lifetime seconds
 	fitsNoNode   = "fits-no-node"
 	failsLater   = "fails-later" // after lifetime seconds, and keeps running
 
@@ -138,6 +139,10 @@ func (m *machine) run(h *simulatedHost) {
 }
 
 func (p *process) status() jailapi.JailStatus {
+	if p.image == completes && p.age > lifetime {
+		return jailapi.JailStatus{Phase: jailapi.Stopped, LastExit: &jailapi.Exit{Code: new(0)}}
+	}
+
 	if p.image == exitsAtOnce {
 		return jailapi.JailStatus{Phase: jailapi.BackOff, LastExit: &jailapi.Exit{Code: new(3)}}
 	}
@@ -215,13 +220,22 @@ func (m *machine) apply(h *simulatedHost, name string, assignment clusterapi.Ass
 		restartAt = spec.Env[0].Value
 	}
 
+	// A password such as wrong:never-ready makes any image behave like that one.
+	password := string(assignment.Secrets.Values["app"]["password"])
+	restartAt += password
+
+	image := spec.Image
+	if behaviour, isWrong := strings.CutPrefix(password, "wrong:"); isWrong {
+		image = behaviour
+	}
+
 	p := m.processes[name]
-	if p.image != spec.Image || p.restartAt != restartAt {
+	if p.image != image || p.restartAt != restartAt {
 		p.age = 0
 	}
 
 	p.generation = assignment.Generation
-	p.image = spec.Image
+	p.image = image
 	p.restartAt = restartAt
 
 	if probe := spec.ReadinessProbe; probe != nil {

@@ -20,6 +20,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/heartbeat"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 	"github.com/tlspu/keel/backends/jail/controlplane/store"
+	"github.com/tlspu/keel/backends/jail/secret"
 )
 
 func must[T any](value T, err error) T {
@@ -39,6 +40,7 @@ type simulation struct {
 	clock  time.Time
 
 	onePerNode bool // deploy gives replicas a host port
+	usesSecret bool // deploy gives replicas the password of the Secret app
 }
 
 type simulatedHost struct {
@@ -64,7 +66,8 @@ func testConfig() Config {
 			ClusterCIDR: netip.MustParsePrefix("10.0.0.0/16"),
 			ServiceCIDR: netip.MustParsePrefix("10.0.250.0/24"),
 		},
-		Timing: heartbeat.Timing{Interval: time.Second, NodeTimeout: 4 * time.Second, OutageTimeout: time.Minute},
+		Timing:    heartbeat.Timing{Interval: time.Second, NodeTimeout: 4 * time.Second, OutageTimeout: time.Minute},
+		SecretKey: must(secret.ParseKey(secret.NewKeyText())),
 		// As in a later release, where workingDir and aliases are new.
 		Requirements: state.Requirements{
 			Jail: func(spec apijail.Spec) (int, string) {

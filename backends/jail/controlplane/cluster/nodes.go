@@ -128,6 +128,44 @@ func (n Nodes) Drain(name string) (changed bool, err error) {
 	})
 }
 
+// maxLabels limits the labels of a node.
+const maxLabels = 64
+
+// Label changes the labels of a node. The jails that are there stay.
+func (n Nodes) Label(name string, request clusterapi.LabelRequest) (changed bool, err error) {
+	node, err := n.find(name)
+	if err != nil {
+		return false, err
+	}
+
+	labels := node.Labels.Map()
+	for _, key := range request.Remove {
+		delete(labels, key)
+	}
+
+	for _, key := range state.SortedKeys(request.Set) {
+		labels[key] = request.Set[key]
+
+		if err := apijail.CheckLabel(key, labels[key]); err != nil {
+			return false, reject.Invalid.Errorf("label %q %v", key+"="+labels[key], err)
+		}
+	}
+
+	if len(labels) > maxLabels {
+		return false, reject.Invalid.Errorf("node %s would have more than %d labels: remove some", name, maxLabels)
+	}
+
+	record := node.NodeRecord
+	record.Labels = state.NewLabels(labels)
+
+	changed = n.state.UpdateNode(node, record)
+	if changed {
+		n.state.Events.Record("node/"+name, clusterapi.NodeLabelled, "its labels are now %q", record.Labels)
+	}
+
+	return changed, nil
+}
+
 // Accept lets a held node converge to this store.
 func (n Nodes) Accept(name string) (changed bool, err error) {
 	node, err := n.find(name)
@@ -231,6 +269,7 @@ func nodeStatus(node *state.Node) clusterapi.Node {
 		Jails:      state.SortedKeys(node.Jails),
 		Images:     node.Report.Images,
 		Message:    node.Report.Problem,
+		Labels:     node.Labels.Map(),
 	}
 
 	for _, name := range status.Jails {
@@ -267,16 +306,22 @@ func nodeStatus(node *state.Node) clusterapi.Node {
 	return status
 }
 
-// Resolvers returns up to two reachable nodes of each platform, the most common platform first.
-func (n Nodes) Resolvers() (names []string) {
+// Resolvers returns the nodes to ask for the image of a jail or service: up to two reachable ones of each
+// platform, the most common platform first. If the workload is tied to a node, only that one will do.
+func (n Nodes) Resolvers(workload string, spec *apijail.Spec, tiedTo string) (names []string) {
 	const perPlatform = 2
 
-	count := map[string]int{}
-	for _, name := range state.SortedKeys(n.state.Nodes) {
-		node := n.state.Nodes[name]
-		if !node.Alive() && node.Status != clusterapi.Held {
-			continue
+	if node := n.state.Nodes[tiedTo]; node != nil {
+		if len(spec.ImagePullSecrets) > 0 && !node.Labels.Match(spec.NodeSelector) {
+			return nil
 		}
+
+		return []string{tiedTo}
+	}
+
+	count := map[string]int{}
+	for _, node := range n.possibleResolvers(workload, spec) {
+		name := node.Name
 
 		count[node.Report.Platform]++
 		if count[node.Report.Platform] <= perPlatform {
@@ -288,6 +333,54 @@ func (n Nodes) Resolvers() (names []string) {
 	slices.SortStableFunc(names, func(a, b string) int { return popularity(b) - popularity(a) })
 
 	return names
+}
+
+// possibleResolvers keeps registry logins to the nodes that run a workload, or else to those that may
+// get it. If none may, a spec without logins is still resolved, so that its status can say why.
+func (n Nodes) possibleResolvers(workload string, spec *apijail.Spec) []*state.Node {
+	var reachable, eligible, own []*state.Node
+
+	hasLogins := len(spec.ImagePullSecrets) > 0
+
+	for _, name := range state.SortedKeys(n.state.Nodes) {
+		node := n.state.Nodes[name]
+		if !node.Alive() && node.Status != clusterapi.Held {
+			continue
+		}
+
+		reachable = append(reachable, node)
+
+		switch {
+		case !node.Labels.Match(spec.NodeSelector):
+		case !hasLogins:
+			eligible = append(eligible, node)
+		case node.Capability < clusterapi.Version3:
+		case runs(node, workload):
+			own = append(own, node)
+		case node.Restored || (node.Alive() && !node.Cordoned):
+			eligible = append(eligible, node)
+		}
+	}
+
+	switch {
+	case len(own) > 0:
+		return own
+	case len(eligible) > 0 || hasLogins:
+		return eligible
+	default:
+		return reachable
+	}
+}
+
+// runs reports whether a jail, or a replica of a service, is assigned to a node.
+func runs(node *state.Node, workload string) bool {
+	for name, jail := range node.Jails {
+		if cmp.Or(jail.Service, name) == workload {
+			return true
+		}
+	}
+
+	return false
 }
 
 // Count returns the number of nodes by status.

@@ -34,6 +34,12 @@ func carryOut(cluster *state.State, plan scheduler.Plan) {
 		case scheduler.DropCopy:
 			cluster.DropCopy(step.Name, cluster.Nodes[step.Node])
 			cluster.Events.Record("jail/"+step.Name, clusterapi.CopyStopped, "on %s: its successor is ready", step.Node)
+		case scheduler.Release:
+			released := cluster.Jails[step.Name].Next()
+			released.Waiting = false
+			cluster.SaveJail(released)
+		case scheduler.Await:
+			cluster.Services[step.Name].Progress = cluster.Now
 		case scheduler.CompleteUpdate:
 			completeUpdate(cluster, cluster.Services[step.Name])
 		case scheduler.FailUpdate:

@@ -20,6 +20,10 @@ func templateID(record *state.ServiceRecord) uint64 {
 		content = append(content, record.Restart)
 	}
 
+	if record.Secrets.Digest != "" {
+		content = append(content, record.Secrets.Digest)
+	}
+
 	sum := sha256.Sum256(encode(content))
 
 	return binary.BigEndian.Uint64(sum[:])
@@ -108,6 +112,7 @@ func describeFailure(rollout state.Rollout) string {
 func withRevision(record state.ServiceRecord, revision state.RevisionRecord) state.ServiceRecord {
 	record.Document.Spec.Template = revision.Template
 	record.Image = revision.Image
+	record.Secrets = revision.Secrets
 	record.Template = revision.ID
 	record.Restart = revision.Restart
 
@@ -127,7 +132,8 @@ func (s Services) findChangeable(name string) (*state.Service, error) {
 	}
 }
 
-// Restart replaces all replicas, with the image that the reference has now been resolved to.
+// Restart replaces all replicas, with the image that the reference has now been resolved to, and
+// the current values of the Secrets.
 func (s Services) Restart(name, reference string, image clusterapi.Image) (changed bool, err error) {
 	service, err := s.findChangeable(name)
 	if err != nil {
@@ -138,8 +144,14 @@ func (s Services) Restart(name, reference string, image clusterapi.Image) (chang
 		return false, reject.Conflict.Errorf("the image of service %s has just changed: try again", name)
 	}
 
+	secrets, err := bindSecrets(s.state, &service.Document.Spec.Template)
+	if err != nil {
+		return false, err
+	}
+
 	next := service.ServiceRecord
 	next.Image = image
+	next.Secrets = secrets
 	next.Restart = service.NextRevision()
 	next.Template = templateID(&next)
 	beginUpdate(s.state, service, next, "a restart was requested")

@@ -11,6 +11,7 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/controlplane/reject"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
+	"github.com/tlspu/keel/backends/jail/secret"
 )
 
 // Services handles the requests about services.
@@ -29,7 +30,38 @@ func (s Services) Check(document *apijail.Service) error {
 		return err
 	}
 
+	if err := s.checkIngresses(document); err != nil {
+		return err
+	}
+
+	if err := checkCycle(s.state, document.Metadata.Name, &document.Spec.Template); err != nil {
+		return err
+	}
+
 	return checkBridge(document.Spec.Template.Network.Bridge)
+}
+
+// checkIngresses keeps a port that an Ingress uses from being removed.
+func (s Services) checkIngresses(document *apijail.Service) error {
+	old := s.state.Services[document.Metadata.Name]
+	if old == nil {
+		return nil
+	}
+
+	removed := slices.DeleteFunc(old.Document.Spec.TCPPorts(), func(port int) bool {
+		return slices.Contains(document.Spec.TCPPorts(), port)
+	})
+
+	for _, name := range state.SortedKeys(s.state.Ingresses) {
+		for _, route := range s.state.Ingresses[name].Document.Spec.Routes() {
+			if route.Backend.Service == old.Name() && slices.Contains(removed, route.Backend.Port) {
+				return reject.Conflict.Errorf("ingress %s uses port %d of service %s: change the ingress first",
+					name, route.Backend.Port, old.Name())
+			}
+		}
+	}
+
+	return nil
 }
 
 func (s Services) checkReplicaNames(service string) error {
@@ -48,9 +80,9 @@ func checkServiceUpdate(old *state.Service, spec *apijail.ServiceSpec) error {
 	switch {
 	case old.Deleting:
 		return reject.Conflict.Errorf("service %s is being deleted: apply it again when it is gone", old.Name())
-	case stored.Port != spec.Port, !slices.Equal(stored.Template.Volumes, spec.Template.Volumes):
+	case stored.MainPort() != spec.MainPort(), !slices.Equal(stored.Template.Volumes, spec.Template.Volumes):
 		return reject.Conflict.Errorf(
-			"the port and volumes of service %s cannot change: delete it and apply it again", old.Name())
+			"the first TCP port and volumes of service %s cannot change: delete it and apply it again", old.Name())
 	case spec.UpdateStrategy != apijail.RollingUpdate && !same(stored.Template, spec.Template):
 		return reject.Conflict.Errorf(
 			"the template of service %s cannot change: set spec.updateStrategy to RollingUpdate", old.Name())
@@ -59,15 +91,21 @@ func checkServiceUpdate(old *state.Service, spec *apijail.ServiceSpec) error {
 	}
 }
 
-// Apply stores a service. The next Tick places its replicas. Another template or image begins an update.
+// Apply stores a service. The next Tick places its replicas. Another template, image or
+// Secret begins an update.
 func (s Services) Apply(document *apijail.Service, image clusterapi.Image) (changed bool, err error) {
 	if err := s.Check(document); err != nil {
 		return false, err
 	}
 
+	secrets, err := bindSecrets(s.state, &document.Spec.Template)
+	if err != nil {
+		return false, err
+	}
+
 	old := s.state.Services[document.Metadata.Name]
 	if old == nil {
-		err := s.create(document, image)
+		err := s.create(document, image, secrets)
 
 		return err == nil, err
 	}
@@ -75,18 +113,20 @@ func (s Services) Apply(document *apijail.Service, image clusterapi.Image) (chan
 	next := old.ServiceRecord
 	next.Document = *document
 
-	if same(old.Document.Spec.Template, document.Spec.Template) && old.Image == image {
+	sameInputs := old.Image == image && old.Secrets.Digest == secrets.Digest
+	if sameInputs && same(old.Document.Spec.Template, document.Spec.Template) {
 		return s.tryAgain(old, next), nil
 	}
 
 	next.Image = image
+	next.Secrets = secrets
 	next.Template = templateID(&next)
 	beginUpdate(s.state, old, next, "a new template or image was applied")
 
 	return true, nil
 }
 
-func (s Services) create(document *apijail.Service, image clusterapi.Image) error {
+func (s Services) create(document *apijail.Service, image clusterapi.Image, secrets secret.Sealed) error {
 	vip, err := s.state.FreeVIP(document.Metadata.Name)
 	if err != nil {
 		return err
@@ -95,6 +135,7 @@ func (s Services) create(document *apijail.Service, image clusterapi.Image) erro
 	record := state.ServiceRecord{
 		Document: *document,
 		Image:    image,
+		Secrets:  secrets,
 		VIP:      vip,
 		Rollout:  state.Rollout{Revision: 1, Created: s.state.Clock().UTC(), State: clusterapi.Progressing},
 	}
@@ -150,14 +191,22 @@ func (s Services) status(service *state.Service) clusterapi.Service {
 
 	status := clusterapi.Service{
 		Name:     service.Name(),
-		Address:  netip.AddrPortFrom(service.VIP, uint16(service.Document.Spec.Port)).String(),
 		Replicas: declared,
 		Message:  serviceObstacle(s.state, service),
 		Revision: service.Rollout.Revision,
 		Failure:  describeFailure(service.Rollout),
 	}
+
+	for _, port := range service.Document.Spec.AllPorts() {
+		status.Ports = append(status.Ports, port.String())
+	}
+
+	if len(status.Ports) > 0 {
+		status.Address = addressText(netip.AddrPortFrom(service.VIP, uint16(service.Document.Spec.MainPort())))
+	}
+
 	for _, address := range s.state.ReadyEndpoints(service) {
-		status.Endpoints = append(status.Endpoints, address.String())
+		status.Endpoints = append(status.Endpoints, addressText(address))
 	}
 
 	for index, replica := range service.Replicas {
@@ -178,13 +227,35 @@ func (s Services) status(service *state.Service) clusterapi.Service {
 		}
 	}
 
-	if old := s.state.Survey.Version1; old != nil && service.Document.Spec.DataPath == apijail.Kernel {
-		status.Message = state.Requirement{Field: "dataPath"}.Unmet(old.Name)
+	needs := networkRequirement(&service.Document.Spec)
+	if oldest := s.state.Survey.Oldest; oldest != nil && !oldest.Understands(needs) {
+		status.Message = needs.Unmet(oldest.Name)
 	}
 
 	status.Converged = status.Message == "" && s.state.Propagated(service)
 
 	return status
+}
+
+// addressText leaves out the port 0.
+func addressText(address netip.AddrPort) string {
+	if address.Port() == 0 {
+		return address.Addr().String()
+	}
+
+	return address.String()
+}
+
+// networkRequirement returns what every node needs in order to serve a service to its jails.
+func networkRequirement(spec *apijail.ServiceSpec) state.Requirement {
+	switch {
+	case len(spec.AllPorts()) != 1 || spec.MainPort() == 0:
+		return state.Requirement{Version: clusterapi.Version3, Field: "ports"}
+	case spec.DataPath == apijail.Kernel:
+		return state.Requirement{Version: clusterapi.Version2, Field: "dataPath"}
+	default:
+		return state.Requirement{}
+	}
 }
 
 // serviceObstacle returns what a service is waiting for, or "". New replicas come first, because

@@ -1,6 +1,7 @@
 package heartbeat
 
 import (
+	"bytes"
 	"slices"
 
 	"github.com/tlspu/keel/api/clusterapi"
@@ -57,22 +58,11 @@ func (m *Monitor) assignments(node *state.Node) *clusterapi.Assignments {
 			continue
 		}
 
-		assignment := clusterapi.Assignment{Generation: jail.Generation, Recreate: jail.Recreate}
-		if node.Understands(jail.Needs) {
-			assignment.Jail = m.documentForNode(jail)
-		} else {
-			assignment.Withheld = jail.Needs.Unmet(node.Name)
-		}
-
-		if node.Capability >= clusterapi.Version2 {
-			assignment.Volumes = m.volumesWithData(jail)
-		}
+		all.Jails[name] = m.assignment(node, jail)
 
 		if service := m.state.Services[jail.Service]; service != nil && service.MustPull(node, jail) {
-			all.Images = append(all.Images, service.Image.Ref)
+			m.addPull(all, node, service)
 		}
-
-		all.Jails[name] = assignment
 	}
 
 	slices.Sort(all.Images)
@@ -102,6 +92,50 @@ func (m *Monitor) assignments(node *state.Node) *clusterapi.Assignments {
 	return all
 }
 
+// assignment also withholds a jail whose Secrets cannot be decrypted, so that it runs on as it is.
+func (m *Monitor) assignment(node *state.Node, jail *state.Jail) clusterapi.Assignment {
+	assignment := clusterapi.Assignment{Generation: jail.Generation, Recreate: jail.Recreate}
+	values, err := m.state.Secrets.Values(jail)
+
+	switch {
+	case !node.Understands(jail.Needs):
+		assignment.Withheld = jail.Needs.Unmet(node.Name)
+	case jail.Waiting:
+		assignment.Withheld = "it waits for its dependencies"
+	case err != nil:
+		assignment.Withheld = err.Error()
+	default:
+		assignment.Jail = m.documentForNode(jail)
+		assignment.Secrets.Values = values
+		assignment.Secrets.Logins = m.state.Secrets.Logins(&jail.Document.Spec, node)
+	}
+
+	if node.Capability >= clusterapi.Version2 {
+		assignment.Volumes = m.volumesWithData(jail)
+	}
+
+	return assignment
+}
+
+// addPull tells a node to fetch the image of a service's update.
+func (m *Monitor) addPull(all *clusterapi.Assignments, node *state.Node, service *state.Service) {
+	all.Images = append(all.Images, service.Image.Ref)
+
+	logins := m.state.Secrets.Logins(&service.Document.Spec.Template, node)
+	if len(logins) == 0 || node.Capability < clusterapi.Version3 {
+		return
+	}
+
+	if all.Logins == nil {
+		all.Logins = map[string]apijail.Logins{}
+	}
+
+	// Services may share an image, and which one comes first must not depend on the order of a map.
+	merged := append(all.Logins[service.Image.Ref], logins...)
+	slices.SortFunc(merged, bytes.Compare)
+	all.Logins[service.Image.Ref] = slices.CompactFunc(merged, bytes.Equal)
+}
+
 func (m *Monitor) volumesWithData(jail *state.Jail) (names []string) {
 	for _, volume := range jail.Document.Spec.Volumes {
 		if volume.HostPath == "" && m.state.Volumes.HasData(volume.Name) {
@@ -119,12 +153,18 @@ func (m *Monitor) documentForNode(jail *state.Jail) *apijail.Jail {
 	}
 
 	document := jail.Document
+	document.Spec = document.Spec.ForAgent()
 	document.Spec.Image = jail.Image.Ref
 
 	if document.Spec.DNSConfig == nil {
+		searches := []string{clusterapi.Domain}
+		if domain := document.Spec.Network.Domain; domain != "" {
+			searches = []string{domain + "." + clusterapi.Domain, clusterapi.Domain}
+		}
+
 		document.Spec.DNSConfig = &apijail.DNSConfig{
 			Nameservers: []string{clusterapi.DNSAddress(m.state.ServiceCIDR).String()},
-			Searches:    []string{clusterapi.Domain},
+			Searches:    searches,
 		}
 	}
 

@@ -19,23 +19,50 @@ type networkFeed struct {
 }
 
 type sectionKey struct {
-	base     string // the hash; "" for the whole network
-	version1 bool
+	base   string // the hash; "" for the whole network
+	suffix string // see hashSuffix
 }
 
-// version1Suffix marks the hash of a network that lacks the fields of later capability versions. It
-// makes an upgraded agent fetch the whole network.
-const version1Suffix = "-v1"
+// hashSuffix marks the hash of a network that lacks the fields of later capability versions. It makes
+// an upgraded agent fetch the whole network.
+func hashSuffix(capability int) string {
+	switch {
+	case capability < clusterapi.Version2:
+		return "-v1"
+	case capability < clusterapi.Version3:
+		return "-v2"
+	default:
+		return ""
+	}
+}
 
-// forVersion1 returns a copy without what an agent of capability version 1 would refuse.
-func forVersion1(network clusterapi.Network) *clusterapi.Network {
+// forOldAgent returns a copy without what an agent before capability version 3 would refuse. Such an
+// agent only serves the first TCP port of each service.
+func forOldAgent(network clusterapi.Network, capability int) *clusterapi.Network {
+	if network.Delta != nil {
+		network.Delta = new(*network.Delta)
+		network.Delta.Addresses = nil
+	}
+
 	services := make(map[string]clusterapi.Endpoints, len(network.Services))
+
 	for name, endpoints := range network.Services {
-		services[name] = clusterapi.Endpoints{VIP: endpoints.VIP, Replicas: endpoints.Replicas}
+		known := clusterapi.Endpoints{VIP: endpoints.VIP, Replicas: endpoints.Replicas}
+		if capability >= clusterapi.Version2 {
+			known.Standby = endpoints.Standby
+			known.Kernel = endpoints.Kernel
+		}
+
+		switch {
+		case endpoints.VIP.Port() != 0:
+			services[name] = known
+		case network.Delta != nil: // an earlier service with this name may have had a port
+			network.Delta.Removed = append(slices.Clip(network.Delta.Removed), name)
+		}
 	}
 
 	network.Services = services
-	network.Hash += version1Suffix
+	network.Hash += hashSuffix(capability)
 
 	return &network
 }
@@ -85,17 +112,16 @@ func (f *networkFeed) next(latest version) *networkFeed {
 
 // hasNewsFor reports whether a node lacks this version, in the form that its agent understands.
 func (f *networkFeed) hasNewsFor(beat clusterapi.Heartbeat) bool {
-	upgraded := beat.Capability >= clusterapi.Version2 && strings.HasSuffix(beat.NetworkHash, version1Suffix)
+	_, form, isReduced := strings.Cut(beat.NetworkHash, "-")
+	upgraded := isReduced && "-"+form != hashSuffix(beat.Capability)
 
 	return beat.Network != f.position || upgraded
 }
 
 // since returns what a node with the given version lacks. It is safe for concurrent use.
 func (f *networkFeed) since(hash string, capability int) section {
-	key := sectionKey{base: hash, version1: capability < clusterapi.Version2}
-	if key.version1 {
-		key.base = strings.TrimSuffix(hash, version1Suffix)
-	}
+	suffix := hashSuffix(capability)
+	key := sectionKey{base: strings.TrimSuffix(hash, suffix), suffix: suffix}
 
 	if cached, exists := f.sections.Load(key); exists {
 		return cached.(func() section)()
@@ -113,8 +139,8 @@ func (f *networkFeed) since(hash string, capability int) section {
 			network = latest.since(f.versions[base])
 		}
 
-		if key.version1 {
-			network = forVersion1(*network)
+		if suffix != "" {
+			network = forOldAgent(*network, capability)
 		}
 
 		return newSection(network)

@@ -129,8 +129,8 @@ func (m *Monitor) Observe(elapsed time.Duration) {
 			count.alive++
 			survey.OldestNetwork = min(survey.OldestNetwork, member.networkRevision(term))
 
-			if node.Capability < clusterapi.Version2 {
-				survey.Version1 = node
+			if survey.Oldest == nil || node.Capability <= survey.Oldest.Capability {
+				survey.Oldest = node
 			}
 
 			if len(node.Report.Errors) > 0 {

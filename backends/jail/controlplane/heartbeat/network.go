@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"crypto/subtle"
 	"encoding/hex"
+	"fmt"
 	"maps"
 	"net/netip"
 
@@ -30,6 +31,14 @@ func digestService(name string, endpoints clusterapi.Endpoints) digest {
 
 	if endpoints.Kernel {
 		entry = append(entry, "kernel"...)
+	}
+
+	for _, address := range endpoints.Addresses {
+		entry = address.AppendTo(append(entry, ','))
+	}
+
+	if len(endpoints.OtherPorts)+len(endpoints.Aliases) > 0 {
+		entry = fmt.Append(entry, endpoints.OtherPorts, endpoints.Aliases)
 	}
 
 	return sha256.Sum256(entry)
@@ -110,6 +119,11 @@ func (p *publisher) update(cluster *state.State) {
 		total.toggle(service.Published.Digest)
 	}
 
+	jails := cluster.NamedJails()
+	for name, endpoints := range jails {
+		total.toggle(digestService(name, endpoints))
+	}
+
 	hash := hex.EncodeToString(total[:16])
 	if p.current != nil && hash == p.current.Hash {
 		// A service may have been recreated between two passes, which needs no new version.
@@ -131,6 +145,8 @@ func (p *publisher) update(cluster *state.State) {
 	for name, service := range cluster.Services {
 		p.current.Services[name] = service.Published.Endpoints
 	}
+
+	maps.Copy(p.current.Services, jails)
 
 	p.routes.shared = true
 	p.feed = p.feed.next(version{network: p.current, routes: p.routes.digest})

@@ -44,6 +44,8 @@ func misfit(target host, jail *state.Jail, homes [][]string) string {
 	}
 
 	switch {
+	case !node.Labels.Match(jail.Document.Spec.NodeSelector):
+		return "nodeSelector does not match"
 	case !addressFits(node, jail):
 		return "address outside the node's subnet"
 	case hasUnmanagedJail(node, jail.Name()):

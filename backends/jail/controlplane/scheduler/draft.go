@@ -1,6 +1,7 @@
 package scheduler
 
 import (
+	"cmp"
 	"math"
 
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
@@ -15,6 +16,7 @@ type draft struct {
 	hosts   map[*state.Node]*host // the nodes that the plan changes
 	ranking state.Ranking
 	volumes map[string]string // the nodes of the volumes that the plan creates
+	groups  map[string]string // and of their groups
 }
 
 func newDraft(cluster *state.State) *draft {
@@ -23,6 +25,7 @@ func newDraft(cluster *state.State) *draft {
 		hosts:   map[*state.Node]*host{},
 		ranking: cluster.Ranking,
 		volumes: map[string]string{},
+		groups:  map[string]string{},
 	}
 }
 
@@ -82,6 +85,12 @@ func (d *draft) save(action Action, previous, next *state.Jail) {
 			d.volumes[volume] = next.Node
 		}
 	}
+
+	for _, volume := range next.Document.Spec.Volumes {
+		if next.Node != "" && volume.Group != "" {
+			d.groups[volume.Group] = next.Node
+		}
+	}
 }
 
 // explain records why a jail cannot be placed or moved, unless that is known already.
@@ -91,7 +100,7 @@ func (d *draft) explain(jail *state.Jail, reason string) {
 	}
 }
 
-// homes returns, for each existing volume of a jail, the nodes that have it.
+// homes returns, for each existing volume of a jail and each of their groups, the nodes that have it.
 func (d *draft) homes(jail *state.Jail) (homes [][]string) {
 	for volume := range jail.BoundVolumes {
 		node := d.volumes[volume]
@@ -99,6 +108,16 @@ func (d *draft) homes(jail *state.Jail) (homes [][]string) {
 			homes = append(homes, []string{node})
 		} else if nodes := d.cluster.Volumes.Nodes(volume); len(nodes) > 0 {
 			homes = append(homes, nodes)
+		}
+	}
+
+	for _, volume := range jail.Document.Spec.Volumes {
+		if volume.Group == "" {
+			continue
+		}
+
+		if node := cmp.Or(d.groups[volume.Group], d.cluster.Volumes.GroupNode(volume.Group)); node != "" {
+			homes = append(homes, []string{node})
 		}
 	}
 

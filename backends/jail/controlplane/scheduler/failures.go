@@ -15,7 +15,7 @@ const maxEvictions = 3
 func startFailure(snapshot Snapshot, jail *state.Jail) string {
 	age := snapshot.Now - jail.Trial.Since
 	node := snapshot.State.Nodes[jail.Node]
-	assigned := node != nil && !jail.Deleting && jail.Generation != 0
+	assigned := node != nil && !jail.Deleting && !jail.Waiting && jail.Generation != 0
 	if age < snapshot.Patience || !assigned {
 		return ""
 	}
@@ -88,7 +88,8 @@ func (d *draft) losesNothing(jail *state.Jail) bool {
 	answered := d.cluster.Reached(report.Synced, jail.Revision) || report.Problem != ""
 
 	for _, volume := range jail.Document.Spec.Volumes {
-		if !answered || volume.HostPath != "" || d.cluster.Volumes.HasData(volume.Name) {
+		tiedToNode := volume.Shared || volume.Group != "" || volume.HostPath != ""
+		if !answered || tiedToNode || d.cluster.Volumes.HasData(volume.Name) {
 			return false
 		}
 	}

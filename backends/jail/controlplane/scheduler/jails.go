@@ -12,7 +12,9 @@ func (d *draft) decideStandaloneJails(snapshot Snapshot) {
 	var names []string
 	for name, jail := range d.cluster.Standalone {
 		moving := jail.Node == "" || evicting(d.cluster, jail)
-		if jail.Deleting || moving || startFailure(snapshot, jail) != "" {
+		hasNextStep := jail.Deleting || moving || d.canRelease(jail)
+
+		if hasNextStep || startFailure(snapshot, jail) != "" {
 			names = append(names, name)
 		}
 	}
@@ -23,6 +25,11 @@ func (d *draft) decideStandaloneJails(snapshot Snapshot) {
 		jail := d.cluster.Standalone[name]
 		if jail.Deleting {
 			d.remove(jail)
+			continue
+		}
+
+		if d.canRelease(jail) {
+			d.add(Step{Action: Release, Name: name})
 			continue
 		}
 
@@ -40,11 +47,17 @@ func (d *draft) decideStandaloneJails(snapshot Snapshot) {
 	}
 }
 
+// canRelease reports whether the dependencies that a jail has waited for are met.
+func (d *draft) canRelease(jail *state.Jail) bool {
+	return jail.Waiting && d.cluster.Awaited(&jail.Document.Spec) == ""
+}
+
 // evicting reports whether a jail should leave a node that is being drained.
 func evicting(cluster *state.State, jail *state.Jail) bool {
 	node := cluster.Nodes[jail.Node]
 
-	return node != nil && node.Draining && node.Alive() && jail.Movable()
+	// The previous version of a waiting jail may be running, and nothing would take its place.
+	return node != nil && node.Draining && node.Alive() && jail.Movable() && !jail.Waiting
 }
 
 // move places a jail on another node, and returns it as it will then be.

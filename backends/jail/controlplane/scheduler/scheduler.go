@@ -42,12 +42,14 @@ const (
 	Explain  Action = "explain"   // record Step.Reason
 	Shun     Action = "shun"      // record that Step.Node cannot start the jail, for Step.Reason
 	Evict    Action = "evict"     // take the jail from the node that cannot start it
+	Release  Action = "release"   // send its node a jail that has waited for its dependencies
 	DropCopy Action = "drop copy" // let Step.Node delete its earlier copy of a replica
 )
 
 // The actions on services and Ingresses.
 const (
 	ForgetService  Action = "forget service"
+	Await          Action = "await" // restart the deadline of an update that waits for a dependency
 	CompleteUpdate Action = "complete update"
 	FailUpdate     Action = "fail update"   // for Step.Reason
 	PlaceIngress   Action = "place ingress" // on Step.Node

@@ -36,7 +36,7 @@ func newScene(t *testing.T) scene {
 		return 1, "image"
 	}
 
-	cluster, err := state.New(journal, state.Ranges{}, requirements, time.Now, records)
+	cluster, err := state.New(journal, state.Ranges{}, requirements, nil, time.Now, records)
 	if err != nil {
 		t.Fatal(err)
 	}

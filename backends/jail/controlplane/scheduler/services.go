@@ -44,6 +44,7 @@ type serviceDraft struct {
 	service  state.Service  // a copy with its own Replicas
 	siblings map[string]int // the number of replicas on each node
 	noFit    string         // why no further replica fits
+	awaited  string         // the dependency that keeps the current template from being started
 
 	failure    string // why the update has failed
 	timedOut   bool
@@ -66,6 +67,7 @@ func newServiceDraft(cluster *draft, snapshot Snapshot, service *state.Service) 
 }
 
 func (d *serviceDraft) decide() {
+	d.checkDependencies()
 	d.checkNewReplicas()
 
 	if d.failure != "" {
@@ -83,6 +85,20 @@ func (d *serviceDraft) decide() {
 
 	if d.service.Deleting && len(d.service.Replicas) == 0 {
 		d.add(Step{Action: ForgetService, Name: d.service.Name()})
+	}
+}
+
+// checkDependencies holds up a template that has yet to prove itself. One that has is started in any
+// case: a missing dependency must keep no replica from moving, and no service from being rolled back.
+func (d *serviceDraft) checkDependencies() {
+	if d.service.Rollout.State == clusterapi.Complete {
+		return
+	}
+
+	d.awaited = d.cluster.Awaited(&d.service.Document.Spec.Template)
+	if d.awaited != "" {
+		d.service.Progress = d.snapshot.Now
+		d.add(Step{Action: Await, Name: d.service.Name()})
 	}
 }
 
@@ -143,7 +159,7 @@ func (d *serviceDraft) canCover(surplus *state.Jail) bool {
 	for index := range d.service.Document.Spec.Replicas {
 		replica := d.service.Replicas[index]
 
-		fitsNowhere := replica != nil && replica.Node == "" && replica.Reason != ""
+		fitsNowhere := replica != nil && replica.Node == "" && replica.Reason != "" && d.awaited == ""
 		if fitsNowhere {
 			return !d.fitsInPlaceOf(replica, surplus)
 		}
@@ -284,6 +300,10 @@ func (d *serviceDraft) create(index int) {
 
 // pickReplica searches only once for interchangeable replicas that do not fit anywhere.
 func (d *serviceDraft) pickReplica(replica *state.Jail) (node, reason string) {
+	if d.awaited != "" && replica.Node == "" {
+		return "", d.awaited
+	}
+
 	interchangeable := replica.Node == "" && len(replica.Document.Spec.Volumes) == 0
 	if interchangeable && d.noFit != "" {
 		return "", d.noFit

@@ -19,9 +19,13 @@ func (d *serviceDraft) replaceNext(wanted int) {
 	update := d.progress(wanted)
 
 	var successor *state.Jail
-	paused := d.snapshot.Frozen || d.relocating || d.failure != ""
+	paused := d.snapshot.Frozen || d.relocating || d.failure != "" || d.awaited != ""
 	if update.next != nil && !update.halted && !paused {
 		successor = d.successor(update)
+	}
+
+	if update.next != nil && d.awaited != "" {
+		d.explain(update.next, d.awaited)
 	}
 
 	if successor == nil {

@@ -28,7 +28,7 @@ func CurrentRequirements() Requirements {
 }
 
 func (r Requirements) ofJail(spec apijail.Spec) Requirement {
-	version, field := r.Jail(spec)
+	version, field := r.Jail(spec.ForAgent())
 
 	return Requirement{Version: version, Field: field}
 }

@@ -3,6 +3,7 @@ package state
 import (
 	"net/netip"
 	"slices"
+	"strings"
 
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
@@ -15,6 +16,10 @@ func (s *State) Endpoints(service *Service) clusterapi.Endpoints {
 		VIP:      service.address(service.VIP),
 		Replicas: s.ReadyEndpoints(service),
 		Kernel:   service.Document.Spec.DataPath == apijail.Kernel,
+
+		OtherPorts: service.otherPorts(),
+		Addresses:  s.replicaAddresses(service),
+		Aliases:    aliasesOf(service.Document.Spec.Template.Network),
 	}
 
 	if len(endpoints.Replicas) < len(service.Replicas) || len(s.copies) > 0 {
@@ -30,7 +35,68 @@ func (s *State) Endpoints(service *Service) clusterapi.Endpoints {
 }
 
 func (s *Service) address(ip netip.Addr) netip.AddrPort {
-	return netip.AddrPortFrom(ip, uint16(s.Document.Spec.Port))
+	return netip.AddrPortFrom(ip, uint16(s.Document.Spec.MainPort()))
+}
+
+func (s *Service) otherPorts() (others []clusterapi.Port) {
+	spec := &s.Document.Spec
+
+	for _, port := range spec.Ports {
+		if port.IsUDP() || port.Port != spec.MainPort() {
+			others = append(others, clusterapi.Port{Number: uint16(port.Port), UDP: port.IsUDP()})
+		}
+	}
+
+	return others
+}
+
+func aliasesOf(network apijail.Network) (names []string) {
+	for _, alias := range network.Aliases {
+		names = append(names, strings.ToLower(alias)+"."+network.Domain)
+	}
+
+	return names
+}
+
+// replicaAddresses includes replicas that are not ready, because they may need each other to become so.
+func (s *State) replicaAddresses(service *Service) []netip.Addr {
+	byIndex := make(map[int]netip.Addr, len(service.Replicas))
+	for index, replica := range service.Replicas {
+		byIndex[index] = s.addressOfJail(replica)
+	}
+
+	return clusterapi.AddressList(byIndex)
+}
+
+// addressOfJail returns the last known address of a jail on its node, or the zero value.
+func (s *State) addressOfJail(jail *Jail) netip.Addr {
+	node := s.Nodes[jail.Node]
+	if node == nil || node.Revoked || jail.Deleting {
+		return netip.Addr{}
+	}
+
+	reported := node.Report.Jails[jail.Name()]
+	if address, valid := node.addressOf(&reported); valid && reported.Generation != 0 {
+		return address
+	}
+
+	return node.Serving[jail.Name()]
+}
+
+// NamedJails returns what nodes are told about the standalone jails that have aliases, by jail/NAME.
+func (s *State) NamedJails() map[string]clusterapi.Endpoints {
+	named := map[string]clusterapi.Endpoints{}
+
+	for name, jail := range s.Standalone {
+		if network := jail.Document.Spec.Network; len(network.Aliases) > 0 {
+			named["jail/"+name] = clusterapi.Endpoints{
+				Addresses: clusterapi.AddressList(map[int]netip.Addr{0: s.addressOfJail(jail)}),
+				Aliases:   aliasesOf(network),
+			}
+		}
+	}
+
+	return named
 }
 
 // ReadyEndpoints returns the replicas in rotation that are known to be ready, in ascending order.

@@ -88,6 +88,8 @@ func (s schema) add(records *Records, key string, data []byte) error {
 		return addTo(s, &records.Ingresses, key, data)
 	case VolumePrefix:
 		return addTo(s, &records.Volumes, key, data)
+	case SecretPrefix:
+		return addTo(s, &records.Secrets, key, data)
 	case IdentityPrefix:
 		return addTo(s, &records.Identities, key, data)
 	case TokenPrefix:

@@ -19,7 +19,7 @@ func TestDecode_tellsNewerFromCorrupt(t *testing.T) {
 		want   string
 	}{
 		{"a higher version", "volume/data", `{"formatVersion":999,"node":[]}`, newer},
-		{"an unknown kind", "secret/db", `{"formatVersion":1}`, newer},
+		{"an unknown kind", "later/db", `{"formatVersion":1}`, newer},
 		{"an unknown field", "jail/app", `{"formatVersion":1,"document":{"spec":{"later":1}}}`, newer},
 		{"no version", "volume/data", `{"node":"a"}`, "corrupt"},
 		{"a wrong type", "volume/data", `{"formatVersion":1,"node":[]}`, "corrupt"},

@@ -1,7 +1,6 @@
 package state
 
 import (
-	"slices"
 	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
@@ -24,6 +23,7 @@ type Jail struct {
 
 	// Assigned caches the document as it is sent to the node, so that deltas only compare pointers.
 	Assigned *apijail.Jail
+	values   apijail.SecretValues // caches the decrypted Secrets
 }
 
 // NewJail returns a jail that is not yet part of the state.
@@ -32,7 +32,7 @@ func (s *State) NewJail(record JailRecord) *Jail {
 
 	return &Jail{
 		JailRecord: record,
-		Resources:  resourcesOf(spec.Resources.CPU, spec.Resources.Memory),
+		Resources:  resourcesOf(spec.Resources),
 		Needs:      s.requirements.ofJail(*spec),
 	}
 }
@@ -71,11 +71,14 @@ func (j *Jail) Movable() bool {
 // BoundVolumes yields the names of the volumes that tie the jail to their node.
 func (j *Jail) BoundVolumes(yield func(string) bool) {
 	for _, volume := range j.Document.Spec.Volumes {
-		bound := volume.HostPath == "" || j.Service != ""
-		if bound && !yield(volume.Name) {
+		if j.isBoundBy(volume) && !yield(volume.Name) {
 			return
 		}
 	}
+}
+
+func (j *Jail) isBoundBy(volume apijail.Volume) bool {
+	return volume.HostPath == "" || j.Service != "" || volume.Shared || volume.Group != ""
 }
 
 // Ready reports whether this generation of a jail can take traffic.
@@ -93,10 +96,9 @@ func (s *State) Ready(jail *Jail) bool {
 // SaveJail stores a new generation of a jail, after the location of its volumes. The argument is
 // the result of NewJail, [Jail.Next] or [Service.Replica], and belongs to the state afterwards.
 func (s *State) SaveJail(jail *Jail) {
-	for volume := range jail.BoundVolumes {
-		if jail.Node != "" && s.Volumes.Recorded[volume] == "" {
-			exists := slices.Contains(s.Volumes.reported[volume], jail.Node)
-			s.saveVolume(volume, VolumeRecord{Node: jail.Node, Empty: !exists})
+	for _, volume := range jail.Document.Spec.Volumes {
+		if jail.Node != "" && jail.isBoundBy(volume) {
+			s.locateVolume(volume, jail.Node)
 		}
 	}
 

@@ -56,7 +56,7 @@ func (n *Node) Failed(jail *Jail) bool {
 // Alive reports whether the node sends heartbeats and follows this store.
 func (n *Node) Alive() bool { return n.Status == clusterapi.Alive }
 
-// Committed returns the sum of the limits of all its jails.
+// Committed returns the sum of the requests of all its jails.
 func (n *Node) Committed() clusterapi.Resources { return n.placed.Plus(n.unmanaged) }
 
 // Free returns the capacity that is not committed. It is negative if the node is overcommitted.
@@ -64,15 +64,12 @@ func (n *Node) Free() clusterapi.Resources {
 	return n.Report.Capacity.Minus(n.Committed())
 }
 
-func resourcesOf(cpu apijail.CPU, memory apijail.Memory) clusterapi.Resources {
-	// What a jail without a limit counts for. With nothing, all of them would go to one node.
-	const (
-		defaultCPU    apijail.CPU    = "0.1"
-		defaultMemory apijail.Memory = "128M"
-	)
+// resourcesOf returns what a jail counts for on its node.
+func resourcesOf(declared apijail.Resources) clusterapi.Resources {
+	requests := declared.Requests
 
-	percent, _ := cmp.Or(cpu, defaultCPU).Percent() // documents are validated
-	bytes, _ := cmp.Or(memory, defaultMemory).Bytes()
+	percent, _ := cmp.Or(requests.CPU, declared.CPU, apijail.DefaultCPURequest).Percent() // documents are validated
+	bytes, _ := cmp.Or(requests.Memory, declared.Memory, apijail.DefaultMemoryRequest).Bytes()
 
 	return clusterapi.Resources{CPU: percent, Memory: bytes}
 }
@@ -173,8 +170,8 @@ func (s *State) SetReport(node *Node, report *clusterapi.Report) {
 	node.unmanaged = clusterapi.Resources{}
 	for _, reported := range report.Jails {
 		if reported.Generation == 0 {
-			limits := reported.Status.Limits
-			node.unmanaged = node.unmanaged.Plus(resourcesOf(limits.CPU, limits.Memory))
+			limits := apijail.Resources{CPU: reported.Status.Limits.CPU, Memory: reported.Status.Limits.Memory}
+			node.unmanaged = node.unmanaged.Plus(resourcesOf(limits))
 		}
 	}
 

@@ -6,6 +6,7 @@ import (
 
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/secret"
 	"github.com/tlspu/keel/core/pki"
 )
 
@@ -28,6 +29,7 @@ const (
 	ServicePrefix  = "service/"
 	IngressPrefix  = "ingress/"
 	VolumePrefix   = "volume/"
+	SecretPrefix   = "secret/"
 	IdentityPrefix = "identity/"
 	TokenPrefix    = "token/"
 	ServingPrefix  = "serving/"  // and the name of a node
@@ -46,6 +48,7 @@ type Records struct {
 	Services   map[string]ServiceRecord
 	Ingresses  map[string]IngressRecord
 	Volumes    map[string]VolumeRecord
+	Secrets    map[string]SecretRecord
 	Identities map[string]clusterapi.Identity
 	Tokens     map[string]TokenRecord
 	Serving    map[string]ServingRecord
@@ -66,6 +69,9 @@ type NodeRecord struct {
 	Subnet   netip.Prefix   `json:"subnet"`
 	Cordoned bool           `json:"cordoned,omitzero"`
 	Draining bool           `json:"draining,omitzero"`
+
+	// Labels come from operators only. A node that chose its own would choose the Secrets that it gets.
+	Labels Labels `json:"labels,omitzero"`
 
 	// Accepted is a position that the store lacks, and that an operator let the node leave.
 	Accepted clusterapi.Position `json:"accepted,omitzero"`
@@ -97,6 +103,12 @@ type JailRecord struct {
 	Recreate   bool             `json:"recreate,omitzero"`
 	Deleting   bool             `json:"deleting,omitzero"` // until the node confirms that the jail is gone
 
+	// Waiting keeps a standalone jail's document from its node until its dependencies are met.
+	Waiting bool `json:"waiting,omitzero"`
+
+	// Secrets are the [apijail.SecretValues] that this generation runs with.
+	Secrets secret.Sealed `json:"secrets,omitzero"`
+
 	// These are only set for a replica.
 	Service  string `json:"service,omitzero"`
 	Index    int    `json:"index,omitzero"`
@@ -108,8 +120,11 @@ type ServiceRecord struct {
 	Document apijail.Service  `json:"document"`
 	Image    clusterapi.Image `json:"image"`
 	VIP      netip.Addr       `json:"vip"`
-	Template uint64           `json:"template"` // identifies the template together with its image
+	Template uint64           `json:"template"` // identifies the template with its image and Secrets
 	Deleting bool             `json:"deleting,omitzero"`
+
+	// Secrets are the [apijail.SecretValues] of the current revision.
+	Secrets secret.Sealed `json:"secrets,omitzero"`
 
 	// Restart is the revision of the last keel rollout restart, or 0. It is part of Template.
 	Restart int     `json:"restart,omitzero"`
@@ -130,6 +145,7 @@ type RevisionRecord struct {
 	Service  string           `json:"service"`
 	Template apijail.Template `json:"template"`
 	Image    clusterapi.Image `json:"image"`
+	Secrets  secret.Sealed    `json:"secrets,omitzero"`
 	ID       uint64           `json:"id"` // see ServiceRecord.Template
 	Restart  int              `json:"restart,omitzero"`
 	Rollout  Rollout          `json:"rollout"` // as it ended
@@ -149,6 +165,15 @@ type VolumeRecord struct {
 
 	// Empty is true until the node has created the volume. Only then may a jail start without it.
 	Empty bool `json:"empty,omitzero"`
+
+	Group string `json:"group,omitzero"` // see apijail.Volume
+}
+
+// A SecretRecord is a Secret with encrypted values.
+type SecretRecord struct {
+	Labels map[string]string `json:"labels,omitempty"`
+	Keys   []string          `json:"keys"`
+	Data   secret.Sealed     `json:"data"` // an apijail.SecretData
 }
 
 // A TokenRecord is a join token without its secret.

@@ -54,6 +54,7 @@ func (s *Service) Current() RevisionRecord {
 		Service:  s.Name(),
 		Template: s.Document.Spec.Template,
 		Image:    s.Image,
+		Secrets:  s.Secrets,
 		ID:       s.Template,
 		Restart:  s.Restart,
 		Rollout:  s.Rollout,

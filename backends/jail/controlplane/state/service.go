@@ -51,6 +51,7 @@ func (s *Service) Replica(index int) *Jail {
 		JailRecord: JailRecord{
 			Document: s.replica.Replica(index),
 			Image:    s.Image,
+			Secrets:  s.Secrets,
 			Recreate: true,
 			Service:  s.Name(),
 			Index:    index,
@@ -138,7 +139,7 @@ func (s *State) indexService(record ServiceRecord) {
 	service.replica.Spec.Template = template
 	service.ServiceRecord = record
 	service.Settled = false
-	service.resources = resourcesOf(template.Resources.CPU, template.Resources.Memory)
+	service.resources = resourcesOf(template.Resources)
 	service.needs = s.requirements.ofJail(template)
 }
 
@@ -147,9 +148,11 @@ func replicaTemplate(record *ServiceRecord) apijail.Template {
 	const probePeriodSeconds = 2
 
 	template := record.Document.Spec.Template
-	if template.ReadinessProbe == nil {
+	port := record.Document.Spec.MainPort()
+
+	if template.ReadinessProbe == nil && port != 0 {
 		template.ReadinessProbe = &apijail.Probe{
-			TCPSocket:     &apijail.TCPSocketAction{Port: record.Document.Spec.Port},
+			TCPSocket:     &apijail.TCPSocketAction{Port: port},
 			PeriodSeconds: probePeriodSeconds,
 		}
 	}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/store"
+	"github.com/tlspu/keel/backends/jail/secret"
 )
 
 // A State is the nodes and workloads during one term. Change it only through its methods, which
@@ -27,6 +28,7 @@ type State struct {
 	Services   map[string]*Service
 	Ingresses  map[string]*Ingress
 	Volumes    Volumes
+	Secrets    Secrets
 	Ranking    Ranking
 	Survey     Survey
 	Events     *Events
@@ -50,7 +52,7 @@ type State struct {
 type Survey struct {
 	Held     []*Node
 	Troubled []*Node // alive, and reporting errors
-	Version1 *Node   // a live node whose agent has capability version 1, or nil
+	Oldest   *Node   // the live node whose agent has the lowest capability version, or nil
 
 	// Silent is true while a node is dead that may still be running, with the endpoints that it had.
 	Silent bool
@@ -59,9 +61,14 @@ type Survey struct {
 	OldestNetwork uint64
 }
 
-// New indexes the records. The error wraps [store.ErrCorrupt].
+// New indexes the records. key may be nil. The error wraps [store.ErrCorrupt].
 func New(
-	journal *Journal, ranges Ranges, requirements Requirements, clock func() time.Time, records *Records,
+	journal *Journal,
+	ranges Ranges,
+	requirements Requirements,
+	key *secret.Key,
+	clock func() time.Time,
+	records *Records,
 ) (*State, error) {
 	s := &State{
 		Ranges:       ranges,
@@ -71,6 +78,7 @@ func New(
 		Services:     make(map[string]*Service, len(records.Services)),
 		Ingresses:    map[string]*Ingress{},
 		Volumes:      newVolumes(records.Volumes),
+		Secrets:      newSecrets(key, records.Secrets),
 		Ranking:      newRanking(),
 		Events:       newEvents(journal, clock, records.Events),
 		Clock:        clock,

@@ -1,8 +1,10 @@
 package state
 
 import (
+	"cmp"
 	"slices"
 
+	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 )
 
@@ -10,6 +12,7 @@ import (
 type Volumes struct {
 	Recorded map[string]string   // the node of each volume that a cluster jail has used
 	empty    map[string]bool     // see VolumeRecord
+	groups   map[string]string   // the group of each volume that has one
 	reported map[string][]string // the nodes that list a volume, even that of a local jail
 }
 
@@ -17,6 +20,7 @@ func newVolumes(records map[string]VolumeRecord) Volumes {
 	volumes := Volumes{
 		Recorded: make(map[string]string, len(records)),
 		empty:    map[string]bool{},
+		groups:   map[string]string{},
 		reported: map[string][]string{},
 	}
 	for name, record := range records {
@@ -34,6 +38,21 @@ func (v Volumes) index(name string, record VolumeRecord) {
 	} else {
 		delete(v.empty, name)
 	}
+
+	if record.Group != "" {
+		v.groups[name] = record.Group
+	}
+}
+
+// GroupNode returns the node that has the volumes of a group, or "".
+func (v Volumes) GroupNode(group string) (node string) {
+	for volume, its := range v.groups {
+		if its == group {
+			node = max(node, v.Recorded[volume])
+		}
+	}
+
+	return node
 }
 
 // HasData reports whether the recorded node of a volume has had it.
@@ -70,6 +89,21 @@ func (s *State) ForgetVolume(name string) {
 	s.journal.Delete(VolumePrefix + name)
 	delete(s.Volumes.Recorded, name)
 	delete(s.Volumes.empty, name)
+	delete(s.Volumes.groups, name)
+}
+
+// locateVolume records the node of a volume that a jail is about to use, and its group.
+func (s *State) locateVolume(volume apijail.Volume, node string) {
+	name := volume.Name
+	recorded := s.Volumes.Recorded[name]
+
+	switch {
+	case recorded == "":
+		exists := slices.Contains(s.Volumes.reported[name], node)
+		s.saveVolume(name, VolumeRecord{Node: node, Empty: !exists, Group: volume.Group})
+	case volume.Group != "" && s.Volumes.groups[name] == "":
+		s.saveVolume(name, VolumeRecord{Node: recorded, Empty: s.Volumes.empty[name], Group: volume.Group})
+	}
 }
 
 // DiscardVolume lets the jails of a volume that its node has lost start with an empty one.
@@ -77,7 +111,10 @@ func (s *State) DiscardVolume(name string) {
 	s.saveVolume(name, VolumeRecord{Node: s.Volumes.Recorded[name], Empty: true})
 }
 
+// saveVolume keeps the group that a volume has.
 func (s *State) saveVolume(name string, record VolumeRecord) {
+	record.Group = cmp.Or(s.Volumes.groups[name], record.Group)
+
 	s.journal.Put(VolumePrefix+name, record)
 	s.Volumes.index(name, record)
 

@@ -67,7 +67,9 @@ func (n network) configureFrontends(ctx context.Context, c driver.Cluster) error
 	var errs []error
 	if ended := driver.EndedFlows(stored.Frontends, wanted); len(ended) > 0 {
 		errs = append(errs, n.endFlows(ctx, func(f flow) bool {
-			return slices.Contains(ended, driver.Flow{VIP: f.asked.Addr(), Replica: f.target.Addr()})
+			tracked := driver.Flow{VIP: f.asked.Addr(), Replica: f.target.Addr(), UDP: f.protocol == "udp"}
+
+			return slices.Contains(ended, tracked)
 		}))
 	}
 
@@ -85,6 +87,6 @@ func (n network) requireAnchor(ctx context.Context) error {
 		return err
 	}
 
-	return fmt.Errorf("pf is disabled or lacks rdr-anchor %q, so dataPath Kernel uses the relay: "+
+	return fmt.Errorf("pf is disabled or lacks rdr-anchor %q, so dataPath Kernel uses the relay and UDP fails: "+
 		"run keel jail-agent preflight", anchor)
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/backends/jail/driver"
 )
 
@@ -23,11 +24,14 @@ func (f firewall) addFrontends(r ruleset) {
 	for i, frontend := range f.Frontends {
 		toFrontend := matchFrontend(frontend)
 
-		relay(toFrontend, redirect(frontend.Address.Addr(), driver.RelayPort))
+		// The proxy relays no UDP. Such a packet is dropped, so that the next one can choose a replica.
+		if frontend.Protocol == "tcp" || frontend.Address.Addr() == clusterapi.DNSAddress(f.Services) {
+			relay(toFrontend, redirect(frontend.Address.Addr(), driver.RelayPort))
+		}
 
 		if len(frontend.Replicas) > 0 {
 			chain := fmt.Sprint("frontend-", i)
-			f.addReplicas(r.chain(chain, "", nil, nil), frontend.Replicas)
+			f.addReplicas(r.chain(chain, "", nil, nil), frontend)
 			direct(toFrontend, verdict(expr.VerdictJump, chain))
 		}
 	}
@@ -50,11 +54,21 @@ func matchFrontend(frontend driver.Frontend) []expr.Any {
 }
 
 // addReplicas lets each of n replicas take one of n flows.
-func (f firewall) addReplicas(rule addRule, replicas []netip.AddrPort) {
-	// A bridge sends no packet back to where it came from, so a replica needs the proxy to reach itself.
-	for _, replica := range replicas {
-		if f.Subnet.Contains(replica.Addr()) {
-			rule(matchSource(netip.PrefixFrom(replica.Addr(), 32)), verdict(expr.VerdictReturn, ""))
+func (f firewall) addReplicas(rule addRule, frontend driver.Frontend) {
+	replicas := frontend.Replicas
+
+	// A bridge sends no packet back to where it came from. A replica needs the proxy to reach itself, and
+	// for UDP it gets its neighbour in the list.
+	for i, replica := range replicas {
+		fromReplica := matchSource(netip.PrefixFrom(replica.Addr(), 32))
+		neighbour := replicas[(i+1)%len(replicas)]
+
+		switch {
+		case !f.Subnet.Contains(replica.Addr()):
+		case frontend.Protocol == "udp" && neighbour != replica:
+			rule(fromReplica, redirect(neighbour.Addr(), neighbour.Port()))
+		default:
+			rule(fromReplica, verdict(expr.VerdictReturn, ""))
 		}
 	}
 
@@ -84,8 +98,9 @@ type flowFilter []driver.Flow
 func (f flowFilter) MatchConntrackFlow(tracked *netlink.ConntrackFlow) bool {
 	vip, _ := netip.AddrFromSlice(tracked.Forward.DstIP)
 	replica, _ := netip.AddrFromSlice(tracked.Reverse.SrcIP)
+	isUDP := tracked.Forward.Protocol == unix.IPPROTO_UDP
 
-	return slices.Contains(f, driver.Flow{VIP: vip.Unmap(), Replica: replica.Unmap()})
+	return slices.Contains(f, driver.Flow{VIP: vip.Unmap(), Replica: replica.Unmap(), UDP: isUDP})
 }
 
 // shortenKeepAlive changes the network namespace of a process, unless that is the host's.

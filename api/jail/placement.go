@@ -1,0 +1,117 @@
+package jail
+
+import (
+	"errors"
+	"maps"
+	"slices"
+
+	"github.com/tlspu/keel/api/document"
+)
+
+// Requests are what the scheduler of a cluster reserves for a jail.
+type Requests struct {
+	CPU    CPU    `json:"cpu,omitempty" yaml:"cpu,omitempty"`
+	Memory Memory `json:"memory,omitempty" yaml:"memory,omitempty"`
+}
+
+// What a jail with neither a request nor a limit counts for. With nothing, all would go to one node.
+const (
+	DefaultCPURequest    CPU    = "0.1"
+	DefaultMemoryRequest Memory = "128M"
+)
+
+func (Requests) fields() []field {
+	return []field{
+		{
+			Key:         "cpu",
+			Description: "Cores, at most the limit. Default: the limit, or without one " + string(DefaultCPURequest) + ".",
+			Since:       3,
+			Schema:      cpuSchema(),
+		},
+		{
+			Key:         "memory",
+			Description: "At most the limit. Default: the limit, or without one " + string(DefaultMemoryRequest) + ".",
+			Since:       3,
+			Schema:      sizeSchema(),
+		},
+	}
+}
+
+// placement validates what only the scheduler of a cluster reads.
+func (c *validator) placement(at document.Path, s *Spec) {
+	for _, key := range slices.Sorted(maps.Keys(s.NodeSelector)) {
+		value := s.NodeSelector[key]
+		c.check(document.Invalid, at.Key("nodeSelector").Key(key), value, CheckLabel(key, value))
+	}
+
+	c.requests(at.Key("resources").Key("requests"), s.Resources)
+
+	for i, volume := range s.Volumes {
+		if volume.Group != "" {
+			c.check(BadName, at.Key("volumes").Item(i).Key("group"), volume.Group, CheckName(volume.Group))
+		}
+	}
+}
+
+func (c *validator) requests(at document.Path, r Resources) {
+	const aboveLimit = "must not be more than the limit"
+
+	if request := r.Requests.CPU; request != "" {
+		requested, err := request.Percent()
+		c.check(BadCPU, at.Key("cpu"), string(request), err)
+
+		limit, err := r.CPU.Percent()
+		c.require(err != nil || requested <= limit, at.Key("cpu"), string(request), aboveLimit)
+	}
+
+	if request := r.Requests.Memory; request != "" {
+		requested, err := request.Bytes()
+		c.check(BadMemory, at.Key("memory"), string(request), err)
+
+		limit, err := r.Memory.Bytes()
+		c.require(err != nil || requested <= limit, at.Key("memory"), string(request), aboveLimit)
+	}
+}
+
+// The syntax of the labels of nodes, as in Kubernetes.
+const (
+	labelValuePattern = `[A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?`
+	labelKeyPattern   = `([a-z0-9][a-z0-9.-]{0,252}/)?` + labelValuePattern
+)
+
+// CheckLabel checks a label of a node. The error text continues "KEY=VALUE …".
+func CheckLabel(key, value string) error {
+	switch {
+	case !matches(labelKeyPattern, key):
+		return errors.New("must have a key such as disk or example.net/zone")
+	case value != "" && !matches(labelValuePattern, value):
+		return errors.New("must have a value of at most 63 letters, digits and -._, " +
+			"which begins and ends with a letter or a digit")
+	}
+
+	return nil
+}
+
+func nodeSelectorSchema() Schema {
+	return Schema{
+		"type":                 "object",
+		"propertyNames":        matching(labelKeyPattern),
+		"additionalProperties": matching(`(` + labelValuePattern + `)?`),
+	}
+}
+
+// ForAgent returns the spec without the fields that only a control plane acts on. They therefore need no
+// upgrade of the nodes.
+func (s Spec) ForAgent() Spec {
+	s.NodeSelector = nil
+	s.DependsOn = nil
+	s.Resources.Requests = Requests{}
+
+	s.Volumes = slices.Clone(s.Volumes)
+	for i := range s.Volumes {
+		s.Volumes[i].Shared = false
+		s.Volumes[i].Group = ""
+	}
+
+	return s
+}

@@ -1,0 +1,115 @@
+package jail
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strconv"
+
+	"github.com/tlspu/keel/api/document"
+)
+
+// A ServicePort is a port on which each replica listens, and the Service too.
+type ServicePort struct {
+	Port     int    `json:"port" yaml:"port"`
+	Protocol string `json:"protocol,omitempty" yaml:"protocol,omitempty"`
+}
+
+func (ServicePort) fields() []field {
+	return []field{
+		{
+			Key:         "port",
+			Description: "The port of the Service and of each jail.",
+			Schema:      allOf(portSchema(), Schema{"not": Schema{"enum": reservedPorts()}}),
+		},
+		{
+			Key:         "protocol",
+			Description: "TCP or UDP. UDP always takes the path through the kernel.",
+			Default:     "TCP",
+			Schema:      Schema{"enum": []string{"TCP", "UDP"}},
+		},
+	}
+}
+
+// IsUDP is false for TCP.
+func (p ServicePort) IsUDP() bool { return p.Protocol == "UDP" }
+
+// String formats the port as 80/TCP.
+func (p ServicePort) String() string { return fmt.Sprintf("%d/%s", p.Port, cmp.Or(p.Protocol, "TCP")) }
+
+// AllPorts returns Ports, or Port as a list. It is empty for a Service without ports.
+func (s *ServiceSpec) AllPorts() []ServicePort {
+	if s.Port != 0 {
+		return []ServicePort{{Port: s.Port}}
+	}
+
+	return s.Ports
+}
+
+// TCPPorts returns the numbers of the TCP ports, in the declared order.
+func (s *ServiceSpec) TCPPorts() (numbers []int) {
+	for _, port := range s.AllPorts() {
+		if !port.IsUDP() {
+			numbers = append(numbers, port.Port)
+		}
+	}
+
+	return numbers
+}
+
+// MainPort returns the first TCP port, or 0. It shows whether a replica works.
+func (s *ServiceSpec) MainPort() int {
+	if s.Port != 0 {
+		return s.Port
+	}
+
+	return cmp.Or(s.TCPPorts()...)
+}
+
+// CheckBackendPort returns an error unless an Ingress can reach the named Service at a port.
+func (s *ServiceSpec) CheckBackendPort(service string, port int) error {
+	switch ports := s.TCPPorts(); {
+	case slices.Contains(ports, port):
+		return nil
+	case len(ports) == 1:
+		return fmt.Errorf("service %s has port %d, not %d: correct the backend", service, ports[0], port)
+	default:
+		return fmt.Errorf("service %s has no TCP port %d: add it to its ports, or correct the backend", service, port)
+	}
+}
+
+const maxServicePorts = 100
+
+// reservedPorts are those of a virtual IP through which an Ingress bypasses the relay.
+func reservedPorts() []int { return []int{7626, 7627} }
+
+func (c *validator) servicePorts(at document.Path, s *ServiceSpec) {
+	if s.Port != 0 {
+		c.port(at.Key("port"), s.Port)
+		c.require(len(s.Ports) == 0, at.Key("port"), "", "does not apply together with ports: move it there")
+	}
+
+	if len(s.Ports) > maxServicePorts {
+		c.fail(BadPort, at.Key("ports"), "", fmt.Sprintf(
+			"has more than %d ports: without any, all ports of the replicas can be reached", maxServicePorts))
+
+		return
+	}
+
+	for i, port := range s.Ports {
+		c.servicePort(at.Key("ports").Item(i), port, s.Ports[:i])
+	}
+}
+
+func (c *validator) servicePort(at document.Path, p ServicePort, earlier []ServicePort) {
+	number := strconv.Itoa(p.Port)
+
+	c.port(at.Key("port"), p.Port)
+	c.require(!slices.Contains(reservedPorts(), p.Port), at.Key("port"), number, "is reserved for Ingresses")
+
+	validProtocol := p.Protocol == "" || p.Protocol == "TCP" || p.IsUDP()
+	c.require(validProtocol, at.Key("protocol"), p.Protocol, "must be TCP or UDP")
+
+	repeated := slices.ContainsFunc(earlier, func(other ServicePort) bool { return other.String() == p.String() })
+	c.require(!repeated, at.Key("port"), number, "is declared twice")
+}

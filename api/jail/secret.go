@@ -1,0 +1,294 @@
+package jail
+
+import (
+	"encoding/base64"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/api/document"
+)
+
+// A Secret is a document of kind Secret: values that jails refer to, so that their own documents can
+// be shared. Fields are required as in a Jail.
+type Secret struct {
+	APIVersion string            `json:"apiVersion" yaml:"apiVersion"`
+	Kind       string            `json:"kind" yaml:"kind"`
+	Metadata   Metadata          `json:"metadata" yaml:"metadata"`
+	StringData map[string]string `json:"stringData,omitempty" yaml:"stringData,omitempty"`
+	Data       map[string]string `json:"data,omitempty" yaml:"data,omitempty"` // in base64
+}
+
+func (Secret) fields() []field {
+	keys := Schema{
+		"type":                 "object",
+		"propertyNames":        matching(secretKeyPattern),
+		"additionalProperties": Schema{"type": "string"},
+	}
+
+	return append(headFields(SecretKind),
+		field{
+			Key: "stringData",
+			Description: "Values by key. A key has letters, digits, hyphens, underscores and dots. All values " +
+				"together have at most 128 KiB.",
+			Schema: keys,
+		},
+		field{
+			Key:         "data",
+			Description: "Like stringData, but in base64, for values that are not text.",
+			Schema:      keys,
+		},
+	)
+}
+
+const (
+	secretKeyPattern = `[A-Za-z0-9._-]{1,253}`
+	maxSecret        = 128 << 10 // bytes in all keys and values
+)
+
+// ReadSecret decodes and validates a document of kind Secret, as Read does. Its errors contain no value.
+func ReadSecret(v *document.Value) (*Secret, error) {
+	secret := new(Secret)
+
+	problems := document.Decoder{Secret: true}.Decode(v, secret)
+	if err := v.Locate(problems, secret.Validate()).Err(); err != nil {
+		return nil, err
+	}
+
+	return secret, nil
+}
+
+// Validate returns all problems of a secret from any source. It names no key that is invalid,
+// because that may be a misplaced value.
+func (s *Secret) Validate() document.Problems {
+	const badKey = "has an invalid key: use 1 to 253 letters, digits, hyphens, underscores and dots"
+
+	c := &validator{}
+	c.head(s.APIVersion, s.Kind, SecretKind, s.Metadata)
+
+	for key := range s.StringData {
+		c.require(matches(secretKeyPattern, key), document.Path{"stringData"}, "", badKey)
+	}
+
+	for _, key := range slices.Sorted(maps.Keys(s.Data)) {
+		if !matches(secretKeyPattern, key) {
+			c.fail(document.Invalid, document.Path{"data"}, "", badKey)
+			continue
+		}
+
+		_, err := base64.StdEncoding.DecodeString(s.Data[key])
+		c.require(err == nil, document.Path{"data", key}, "", "must be base64: put plain text into stringData")
+
+		_, repeated := s.StringData[key]
+		c.require(!repeated, document.Path{"data", key}, "", "is in stringData too")
+	}
+
+	size := 0
+	for key, value := range s.Values() {
+		size += len(key) + len(value)
+	}
+
+	c.require(size <= maxSecret, document.Path{"stringData"}, "",
+		fmt.Sprintf("has more than %d KiB together with data: split the Secret", maxSecret>>10))
+
+	return c.problems
+}
+
+// SecretData has the values of one Secret, by key.
+type SecretData map[string][]byte
+
+// Values returns the content of StringData and Data.
+func (s *Secret) Values() SecretData {
+	values := SecretData{}
+	for key, encoded := range s.Data {
+		values[key], _ = base64.StdEncoding.DecodeString(encoded) // validation reports the error
+	}
+
+	for key, text := range s.StringData {
+		values[key] = []byte(text)
+	}
+
+	return values
+}
+
+// A ValueSource takes the place of the value of a variable, or of the content of a file.
+type ValueSource struct {
+	SecretKeyRef SecretKeyRef `json:"secretKeyRef" yaml:"secretKeyRef"`
+}
+
+func (ValueSource) fields() []field {
+	return []field{
+		{
+			Key:         "secretKeyRef",
+			Description: "One value of a Secret, which must exist. A change of that value restarts the command too.",
+			Since:       3,
+		},
+	}
+}
+
+// A SecretKeyRef selects one value of a Secret.
+type SecretKeyRef struct {
+	Name string `json:"name" yaml:"name"`
+	Key  string `json:"key" yaml:"key"`
+}
+
+func (SecretKeyRef) fields() []field {
+	return []field{
+		{
+			Key:         "name",
+			Description: "The name of the Secret.",
+			Since:       3,
+			Schema:      matching(labelPattern),
+		},
+		{
+			Key:         "key",
+			Description: "The key in its stringData or data.",
+			Since:       3,
+			Schema:      matching(secretKeyPattern),
+		},
+	}
+}
+
+// String formats the reference for messages, such as "key password of secret db".
+func (r SecretKeyRef) String() string { return fmt.Sprintf("key %s of secret %s", r.Key, r.Name) }
+
+// A SecretRef names a Secret.
+type SecretRef struct {
+	Name string `json:"name" yaml:"name"`
+}
+
+func (SecretRef) fields() []field {
+	return []field{
+		{
+			Key:         "name",
+			Description: "The name of the Secret.",
+			Since:       3,
+			Schema:      matching(labelPattern),
+		},
+	}
+}
+
+// LoginKey is the key of a Secret that holds registry logins, in the format of Docker's config.json.
+const LoginKey = ".dockerconfigjson"
+
+// valueSource checks the source, which may be nil, of a variable or a file whose own value is in a key.
+func (c *validator) valueSource(at document.Path, source *ValueSource, key, value string) {
+	if source == nil {
+		return
+	}
+
+	c.require(value == "", at.Key(key), "", "does not apply together with valueFrom: remove one of them")
+
+	ref := source.SecretKeyRef
+	at = at.Key("valueFrom").Key("secretKeyRef")
+	c.check(BadName, at.Key("name"), ref.Name, CheckName(ref.Name))
+	c.require(matches(secretKeyPattern, ref.Key), at.Key("key"), "",
+		"must have 1 to 253 letters, digits, hyphens, underscores and dots")
+}
+
+// valuesAreGiven checks that each item of a written list has either a key or valueFrom.
+func (c *validator) valuesAreGiven(at document.Path, list *document.Value, key string) {
+	if list == nil {
+		return
+	}
+
+	given := func(value *document.Value) bool { return value != nil && !value.IsNull() }
+
+	for i, item := range list.Items {
+		if !given(item.Get(key)) && !given(item.Get("valueFrom")) {
+			c.fail(document.Missing, at.Item(i).Key(key), "", "is missing")
+		}
+	}
+}
+
+// SecretKeys returns the values of Secrets that env and files refer to.
+func (s *Spec) SecretKeys() (refs []SecretKeyRef) {
+	for _, variable := range s.Env {
+		if variable.ValueFrom != nil {
+			refs = append(refs, variable.ValueFrom.SecretKeyRef)
+		}
+	}
+
+	for _, file := range s.Files {
+		if file.ValueFrom != nil {
+			refs = append(refs, file.ValueFrom.SecretKeyRef)
+		}
+	}
+
+	return refs
+}
+
+// LoginKeys returns the values of Secrets that imagePullSecrets refers to.
+func (s *Spec) LoginKeys() (refs []SecretKeyRef) {
+	for _, secret := range s.ImagePullSecrets {
+		refs = append(refs, SecretKeyRef{Name: secret.Name, Key: LoginKey})
+	}
+
+	return refs
+}
+
+// UsesSecret reports whether the spec refers to a Secret in any way.
+func (s *Spec) UsesSecret(name string) bool {
+	return slices.ContainsFunc(slices.Concat(s.SecretKeys(), s.LoginKeys()), func(ref SecretKeyRef) bool {
+		return ref.Name == name
+	})
+}
+
+// SecretValues has the keys of Secrets that one spec refers to, by the name of the Secret.
+type SecretValues map[string]SecretData
+
+// BoundSecrets is all that a jail gets from Secrets.
+type BoundSecrets struct {
+	Values SecretValues `json:"values,omitempty"` // for env and files
+	Logins Logins       `json:"logins,omitempty"` // for the pull of its image
+}
+
+// Logins are the values of [LoginKey], in the order of imagePullSecrets.
+type Logins [][]byte
+
+// WithSecrets returns the spec that the command runs with: each reference has become a sensitive value.
+// As in Kubernetes, $(NAME) in an argument stands for a variable, but only for one from a Secret.
+func (s Spec) WithSecrets(values SecretValues) Spec {
+	if len(values) == 0 {
+		return s
+	}
+
+	valueOf := func(source *ValueSource) string {
+		return string(values[source.SecretKeyRef.Name][source.SecretKeyRef.Key])
+	}
+
+	var placeholders []string
+
+	s.Env = slices.Clone(s.Env)
+	for i, variable := range s.Env {
+		if variable.ValueFrom != nil {
+			s.Env[i] = EnvVar{Name: variable.Name, Value: valueOf(variable.ValueFrom), Sensitive: true}
+			placeholders = append(placeholders, "$("+variable.Name+")", s.Env[i].Value)
+		}
+	}
+
+	s.Files = slices.Clone(s.Files)
+	for i, file := range s.Files {
+		if file.ValueFrom != nil {
+			s.Files[i].Content = valueOf(file.ValueFrom)
+			s.Files[i].Sensitive = true
+			s.Files[i].ValueFrom = nil
+		}
+	}
+
+	// The name of the program appears in messages, so it stays as it is.
+	variables := strings.NewReplacer(placeholders...)
+
+	s.Command = slices.Clone(s.Command)
+	for i := 1; i < len(s.Command); i++ {
+		s.Command[i] = variables.Replace(s.Command[i])
+	}
+
+	s.Args = slices.Clone(s.Args)
+	for i, argument := range s.Args {
+		s.Args[i] = variables.Replace(argument)
+	}
+
+	return s
+}

@@ -1,0 +1,66 @@
+package agent
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+
+	"github.com/tlspu/keel/api/document"
+	apijail "github.com/tlspu/keel/api/jail"
+)
+
+// readSecret reads the document of the named Secret.
+func readSecret(r request) (*apijail.Secret, error) {
+	value, err := document.ReadOne(r.body)
+	if err != nil || value == nil { // the error could quote the body
+		return nil, &statusError{http.StatusBadRequest, "the body is not a document in YAML or JSON"}
+	}
+
+	doc, err := apijail.ReadSecret(value)
+	if err != nil {
+		return nil, &statusError{http.StatusBadRequest, err.Error()}
+	}
+
+	if doc.Metadata.Name != r.name {
+		text := fmt.Sprintf("metadata.name: is %s, but the request is for secret %s",
+			doc.Metadata.Name, document.Quote(r.name))
+
+		return nil, &statusError{http.StatusBadRequest, text}
+	}
+
+	return doc, nil
+}
+
+func (a *api) putSecret(ctx context.Context, r request) (int, any, error) {
+	doc, err := readSecret(r)
+	if err != nil {
+		return 0, nil, err
+	}
+
+	change, err := a.manager.ApplySecret(ctx, doc)
+
+	return http.StatusOK, change, err
+}
+
+func (a *api) diffSecret(_ context.Context, r request) (int, any, error) {
+	doc, err := readSecret(r)
+	if err != nil {
+		return 0, nil, err
+	}
+
+	return http.StatusOK, a.manager.CompareSecret(doc), nil
+}
+
+func (a *api) listSecrets(context.Context, request) (int, any, error) {
+	return http.StatusOK, a.manager.Secrets(), nil
+}
+
+func (a *api) getSecret(_ context.Context, r request) (int, any, error) {
+	status, err := a.manager.Secret(r.name)
+
+	return http.StatusOK, status, err
+}
+
+func (a *api) removeSecret(_ context.Context, r request) (int, any, error) {
+	return http.StatusOK, struct{}{}, a.manager.DeleteSecret(r.name)
+}

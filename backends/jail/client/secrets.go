@@ -1,0 +1,185 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/secret"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
+)
+
+func secretKind() plugin.Kind {
+	return plugin.Kind{
+		Name:       apijail.SecretKind,
+		APIVersion: apijail.APIVersion,
+		Plural:     "secrets",
+		Order:      beforeWorkloads,
+		Settings:   kindSettings,
+		Validate:   validate(apijail.ReadSecret),
+		Targets:    secretTargets,
+		Apply:      applySecret,
+		Get:        getSecrets,
+		Delete:     removeSecret,
+	}
+}
+
+// forSecrets drops --node, which may be meant for the jails of the same command.
+func (s Settings) forSecrets() *Settings {
+	if s.Context != "" {
+		s.Node = ""
+	}
+
+	return &s
+}
+
+func secretTarget(env plugin.Env, doc *apijail.Secret) clusterTarget {
+	return clusterTarget{
+		cluster:  settingsOf(env).forSecrets(),
+		id:       "secret/" + doc.Metadata.Name,
+		name:     doc.Metadata.Name,
+		endpoint: jailapi.DiffSecret,
+		doc:      doc,
+	}
+}
+
+func secretTargets(_ context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Target, error) {
+	secrets, errs := parse(docs, apijail.ReadSecret)
+
+	list := make([]drift.Target, len(docs))
+	for i, doc := range secrets {
+		list[i] = drift.Refused(docs[i].Source, errs[i])
+		if doc != nil {
+			list[i] = secretTarget(env, doc)
+		}
+	}
+
+	return list, nil
+}
+
+// applySecret stores a Secret. With --wait, it waits for the jails and services that get new values.
+func applySecret(ctx context.Context, env plugin.Env, doc plugin.Doc, dryRun bool) drift.Result {
+	parsed, err := apijail.ReadSecret(doc.Value)
+	if err != nil {
+		return drift.Result{Target: doc.Source, Err: report.Invalid(err)}
+	}
+
+	target := secretTarget(env, parsed)
+	if dryRun {
+		steps, err := target.plan(ctx)
+
+		return drift.Result{Target: target.id, Steps: steps, Err: err}
+	}
+
+	s := target.cluster
+
+	change, err := fetch[jailapi.SecretChange](ctx, s, jailapi.PutSecret, target.name, parsed)
+	result := drift.Result{
+		Target:  target.id,
+		Changed: change.Changed,
+		Steps:   outcomes(secret.UpdateSteps(change.Updated)),
+		Err:     err,
+	}
+
+	if !s.Wait {
+		return result
+	}
+
+	for _, user := range change.Updated {
+		if err := s.awaitUser(ctx, env, user); err != nil {
+			result.Err = errors.Join(result.Err, fmt.Errorf("%s: %w", user, err))
+		}
+	}
+
+	return result
+}
+
+// awaitUser waits for the update of an object such as jail/db or service/web.
+func (s *Settings) awaitUser(ctx context.Context, env plugin.Env, user string) error {
+	if service, isService := strings.CutPrefix(user, servicePrefix); isService {
+		_, err := s.awaitRollout(ctx, env, service)
+
+		return err
+	}
+
+	ctx, cancel := s.withTimeout(ctx)
+	defer cancel()
+
+	first, err := fetch[jailapi.JailStatus](ctx, s, jailapi.GetJail, strings.TrimPrefix(user, id("")), nil)
+	if err != nil || first.Record.Stopped {
+		return err
+	}
+
+	return s.await(ctx, env, &first, func(now *jailapi.JailStatus, err error) (bool, error) {
+		if err != nil {
+			return true, err
+		}
+
+		return s.settled(&first, now)
+	})
+}
+
+// checkSecrets requires the keys that a spec refers to to exist, or to be created by the same dry run.
+func checkSecrets(ctx context.Context, env plugin.Env, spec *apijail.Spec) error {
+	keys := map[string][]string{} // by Secret
+
+	for _, planned := range env.Planned {
+		if doc, err := apijail.ReadSecret(planned.Value); err == nil {
+			keys[doc.Metadata.Name] = secret.Keys(doc.Values())
+		}
+	}
+
+	s := settingsOf(env).forSecrets()
+
+	for _, ref := range slices.Concat(spec.SecretKeys(), spec.LoginKeys()) {
+		if _, known := keys[ref.Name]; !known {
+			status, err := fetch[jailapi.SecretStatus](ctx, s, jailapi.GetSecret, ref.Name, nil)
+			if exitCode(err) == report.ExitNotFound {
+				return report.Invalid(secret.Missing(ref.Name))
+			}
+
+			if err != nil {
+				return err
+			}
+
+			keys[ref.Name] = status.Keys
+		}
+
+		if !slices.Contains(keys[ref.Name], ref.Key) {
+			return report.Invalid(fmt.Errorf("%s %w", ref, secret.ErrMissing))
+		}
+	}
+
+	return nil
+}
+
+func getSecrets(ctx context.Context, env plugin.Env, name string) (plugin.Listing, error) {
+	all, listing, err := list[jailapi.SecretStatus](ctx, settingsOf(env), jailapi.GetSecrets, jailapi.GetSecret, name)
+
+	listing.Rows = [][]string{{"NAME", "KEYS", "USED-BY", "MESSAGE"}}
+
+	for _, status := range all {
+		message := status.Error
+		if message == "" && len(status.Outdated) > 0 {
+			message = "earlier values are in use by " + strings.Join(status.Outdated, ", ")
+		}
+
+		listing.Rows = append(listing.Rows, []string{
+			status.Name, strings.Join(status.Keys, ","), strings.Join(status.UsedBy, ","), message,
+		})
+	}
+
+	return listing, err
+}
+
+func removeSecret(ctx context.Context, env plugin.Env, name string) error {
+	_, err := settingsOf(env).call(ctx, jailapi.DeleteSecret, name, nil)
+
+	return err
+}

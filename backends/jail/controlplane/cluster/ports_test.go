@@ -1,0 +1,128 @@
+package cluster
+
+import (
+	"fmt"
+	"reflect"
+	"strings"
+	"testing"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
+)
+
+func (s *simulation) applyPorts(name, image string, ports ...apijail.ServicePort) error {
+	doc, resolved := serviceDoc(name, 2, image)
+	doc.Spec.Port = 0
+	doc.Spec.Ports = ports
+
+	return second(s.Services().Apply(doc, resolved))
+}
+
+func udp(number int) apijail.ServicePort { return apijail.ServicePort{Port: number, Protocol: "UDP"} }
+func tcp(number int) apijail.ServicePort { return apijail.ServicePort{Port: number} }
+
+func TestPorts_changeWithoutAnUpdate(t *testing.T) {
+	s := deployed(t)
+	generation := s.state.Jails["web-0"].Generation
+
+	must(0, s.applyPorts("web", "v1", udp(80), tcp(80), tcp(443)))
+	contains(t, s.converge("web"), "true")
+	contains(t, s.hosts[0].network.Services["web"].Ports(), "[{80 false} {80 true} {443 false}]")
+	contains(t, s.state.Jails["web-0"].Generation == generation, "true")
+
+	ingress := ingressDoc("site", "example.com", "")
+	ingress.Spec.Backend.Port = 444
+	contains(t, second(s.Ingresses().Apply(ingress)), "has no TCP port 444")
+
+	ingress.Spec.Backend.Port = 443
+	must(s.Ingresses().Apply(ingress))
+
+	contains(t, s.applyPorts("web", "v1", tcp(80)), "ingress site uses port 443")
+	contains(t, s.applyPorts("web", "v1", tcp(443), tcp(80)), "first TCP port and volumes of service web cannot change")
+}
+
+func TestPorts_withoutTCPThereIsNoDefaultProbe(t *testing.T) {
+	s := simulate(1).useMachines()
+	must(0, s.applyPorts("dns", "v1", udp(53)))
+	must(0, s.applyPorts("worker", "v1"))
+
+	for _, name := range []string{"dns", "worker"} {
+		contains(t, s.converge(name), "true")
+		contains(t, s.hosts[0].received.Jails[name+"-0"].Jail.Spec.ReadinessProbe, "<nil>")
+		contains(t, s.hosts[0].network.Services[name].Headless(), fmt.Sprint(name == "worker"))
+	}
+}
+
+func TestNames_ofReplicasThatAreNotReadyAndOfAliases(t *testing.T) {
+	s := simulate(2).useMachines()
+	aliased := func(spec *apijail.Spec) { spec.Network = apijail.Network{Domain: "shop", Aliases: []string{"My_DB"}} }
+
+	must(0, s.applyService("peers", 2, neverReady, aliased))
+	must(0, s.applyJail("job", "", aliased))
+	s.run(5)
+
+	services := s.hosts[0].network.Services
+	for index := range 2 {
+		name := fmt.Sprint("peers-", index)
+		contains(t, services["peers"].AddressOf(index), s.hostOf(name).machine.processes[name].address.String())
+	}
+
+	contains(t, fmt.Sprint(services["peers"].Aliases, services["jail/job"].Aliases), "[my_db.shop] [my_db.shop]")
+	contains(t, services["jail/job"].Addresses, s.hostOf("job").machine.processes["job"].address.String())
+	contains(t, s.hostOf("job").received.Jails["job"].Jail.Spec.DNSConfig.Searches, "[shop.svc.keel svc.keel]")
+
+	must(0, s.applyService("peers", 1, neverReady, aliased))
+	s.run(10)
+	contains(t, len(s.hosts[0].network.Services["peers"].Addresses), "1")
+}
+
+func TestVersion2Agent_getsOnlyTheFirstTCPPort(t *testing.T) {
+	s := simulate(2).useMachines()
+	old := s.hosts[0]
+	old.heartbeat.Capability = clusterapi.Version2
+
+	run := func() {
+		for range 15 {
+			s.reconcile()
+
+			// The delta that it is about to get.
+			beat := old.heartbeat
+			beat.ReportHash = beat.ReportBase
+			sent := string(encode(must(s.Heartbeats().Receive(old.name, beat)).Network))
+
+			for _, key := range []string{"otherPorts", "addresses", "aliases", `:0"`} {
+				if strings.Contains(sent, key) {
+					t.Fatalf("got %s", sent)
+				}
+			}
+
+			for _, h := range s.hosts {
+				s.beat(h, false)
+				h.sync()
+			}
+		}
+	}
+
+	must(0, s.applyPorts("web", "v1", tcp(80), udp(53)))
+	must(0, s.applyPorts("worker", "v1", tcp(80)))
+	run()
+	contains(t, must(s.Services().Get("web")).Message, "the agent on node-1 is too old for the field ports")
+
+	// It misses that a service has come back without its port.
+	old.cut = true
+
+	must(s.Services().Delete("worker"))
+	s.run(15)
+	must(0, s.applyPorts("worker", "v1"))
+	s.run(1)
+
+	old.cut = false
+
+	run()
+	contains(t, len(old.network.Services), "1")
+
+	old.heartbeat.Capability = clusterapi.Version3
+	contains(t, s.converge("web"), "true")
+	s.run(2)
+	contains(t, reflect.DeepEqual(&old.network, s.monitor.Network()), "true")
+}

@@ -1,0 +1,249 @@
+package cluster
+
+import (
+	"maps"
+	"strings"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/controlplane/reject"
+	"github.com/tlspu/keel/backends/jail/controlplane/state"
+	"github.com/tlspu/keel/backends/jail/secret"
+	"github.com/tlspu/keel/core/report"
+)
+
+// Secrets handles the requests about Secrets.
+//
+// A revision of a service has its own copy of the values, as it has the digest of its image. A changed
+// Secret therefore reaches one replica at a time, and an update that fails has something to return to.
+type Secrets struct {
+	state *state.State
+}
+
+// A secretUser is a service or a standalone jail that refers to a Secret.
+type secretUser struct {
+	id     string // such as service/web
+	spec   *apijail.Spec
+	sealed secret.Sealed // the values that it has
+
+	// update gives it other values. It is nil if its node must not get them.
+	update func(secret.Sealed)
+}
+
+func (s Secrets) users(name string) (users []secretUser) {
+	for _, jailName := range state.SortedKeys(s.state.Standalone) {
+		jail := s.state.Standalone[jailName]
+		if !jail.Deleting && jail.Document.Spec.UsesSecret(name) {
+			users = append(users, s.jailUser(jail))
+		}
+	}
+
+	for _, serviceName := range state.SortedKeys(s.state.Services) {
+		service := s.state.Services[serviceName]
+		if !service.Deleting && service.Document.Spec.Template.UsesSecret(name) {
+			users = append(users, s.serviceUser(service, name))
+		}
+	}
+
+	return users
+}
+
+func (s Secrets) jailUser(jail *state.Jail) secretUser {
+	user := secretUser{id: "jail/" + jail.Name(), spec: &jail.Document.Spec, sealed: jail.Secrets}
+
+	if node := s.state.Nodes[jail.Node]; node != nil && !node.Labels.Match(user.spec.NodeSelector) {
+		return user
+	}
+
+	user.update = func(sealed secret.Sealed) {
+		next := jail.Next()
+		next.Secrets = sealed
+		next.Waiting = len(user.spec.DependsOn) > 0 // they may be getting the new values too
+		s.state.SaveJail(next)
+	}
+
+	return user
+}
+
+func (s Secrets) serviceUser(service *state.Service, secretName string) secretUser {
+	return secretUser{
+		id:     "service/" + service.Name(),
+		spec:   &service.Document.Spec.Template,
+		sealed: service.Secrets,
+		update: func(sealed secret.Sealed) {
+			next := service.ServiceRecord
+			next.Secrets = sealed
+			next.Template = templateID(&next)
+			beginUpdate(s.state, service, next, "secret "+secretName+" has changed")
+		},
+	}
+}
+
+// affectedBy returns the users that would get other values from a document, each with those values.
+func (s Secrets) affectedBy(document *apijail.Secret) (affected []secretUser, err error) {
+	if !s.state.Secrets.HasKey() {
+		return nil, reject.Conflict.Errorf("%v: give each one the same --secret-key-file, with the output of "+
+			"openssl rand -base64 32, and restart it", secret.ErrNoKey)
+	}
+
+	name := document.Metadata.Name
+	lookup := secret.Lookup(s.state.Secrets.Lookup).With(name, document.Values())
+
+	for _, user := range s.users(name) {
+		sealed, err := s.state.Secrets.Bind(user.spec, lookup)
+
+		switch {
+		case secret.IsAboutAnother(err, name):
+		case err != nil:
+			return nil, reject.Conflict.Errorf("%s", secret.CannotUse(user.id, err))
+		case sealed.Digest != user.sealed.Digest && user.update != nil:
+			user.sealed = sealed
+			affected = append(affected, user)
+		}
+	}
+
+	return affected, nil
+}
+
+// Apply stores a Secret, and begins to update what has other values. Applying it again therefore repeats
+// an update that was rolled back.
+func (s Secrets) Apply(document *apijail.Secret) (change jailapi.SecretChange, err error) {
+	affected, err := s.affectedBy(document)
+	if err != nil {
+		return change, err
+	}
+
+	if !s.isStored(document) {
+		if err := s.state.SaveSecret(document); err != nil {
+			return change, err
+		}
+
+		change.Changed = true
+	}
+
+	for _, user := range affected {
+		user.update(user.sealed)
+
+		change.Changed = true
+		change.Updated = append(change.Updated, user.id)
+	}
+
+	return change, nil
+}
+
+func (s Secrets) isStored(document *apijail.Secret) bool {
+	name := document.Metadata.Name
+
+	values, err := s.state.Secrets.Lookup(name)
+	if err != nil {
+		return false
+	}
+
+	sameLabels := maps.Equal(s.state.Secrets.ByName[name].Labels, document.Metadata.Labels)
+
+	return sameLabels && secret.Equal(values, document.Values())
+}
+
+// Compare returns what Apply would do.
+func (s Secrets) Compare(document *apijail.Secret) jailapi.Comparison {
+	affected, conflict := s.affectedBy(document)
+	status, _ := s.Get(document.Metadata.Name) // a new one has none
+	stored, _ := s.state.Secrets.Lookup(document.Metadata.Name)
+
+	var ids []string
+	for _, user := range affected {
+		ids = append(ids, user.id)
+	}
+
+	comparison := secret.Compare(document, status, stored, conflict)
+	comparison.Steps = append(comparison.Steps, secret.UpdateSteps(ids)...)
+
+	return comparison
+}
+
+// Delete deletes a Secret that nothing refers to.
+func (s Secrets) Delete(name string) (changed bool, err error) {
+	status, err := s.Get(name)
+	if err != nil {
+		return false, err
+	}
+
+	if len(status.UsedBy) > 0 {
+		return false, reject.Conflict.Errorf("secret %s is in use: delete or change %s first",
+			name, strings.Join(status.UsedBy, ", "))
+	}
+
+	s.state.ForgetSecret(name)
+
+	return true, nil
+}
+
+// List returns the status of all Secrets by name.
+func (s Secrets) List() []jailapi.SecretStatus {
+	all := make([]jailapi.SecretStatus, len(s.state.Secrets.ByName))
+	for i, name := range state.SortedKeys(s.state.Secrets.ByName) {
+		all[i], _ = s.Get(name) // it exists
+	}
+
+	return all
+}
+
+// Get returns the status of a Secret.
+func (s Secrets) Get(name string) (jailapi.SecretStatus, error) {
+	stored := s.state.Secrets.ByName[name]
+	if stored == nil {
+		return jailapi.SecretStatus{}, reject.Missing("secret", name)
+	}
+
+	_, readErr := s.state.Secrets.Lookup(name)
+
+	status := jailapi.SecretStatus{
+		Name:   name,
+		Labels: stored.Labels,
+		Keys:   stored.Keys,
+		UsedBy: []string{},
+		Error:  report.OneLine(readErr),
+	}
+
+	for _, user := range s.users(name) {
+		status.UsedBy = append(status.UsedBy, user.id)
+
+		current, err := s.state.Secrets.Bind(user.spec, s.state.Secrets.Lookup)
+		if err == nil && current.Digest != user.sealed.Digest {
+			status.Outdated = append(status.Outdated, user.id)
+		}
+	}
+
+	return status, nil
+}
+
+// CheckReadable returns the error of the first Secret that cannot be decrypted.
+func (s Secrets) CheckReadable() error {
+	for _, name := range state.SortedKeys(s.state.Secrets.ByName) {
+		if _, err := s.state.Secrets.Lookup(name); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// Logins returns the registry logins of a spec.
+func (s Secrets) Logins(spec *apijail.Spec) (apijail.Logins, error) {
+	logins, err := secret.Logins(spec, s.state.Secrets.Lookup)
+	if err != nil {
+		return nil, reject.Invalid.Errorf("%v", err)
+	}
+
+	return logins, nil
+}
+
+// bindSecrets returns the current values of the Secrets that a spec refers to.
+func bindSecrets(cluster *state.State, spec *apijail.Spec) (secret.Sealed, error) {
+	sealed, err := cluster.Secrets.Bind(spec, cluster.Secrets.Lookup)
+	if err != nil {
+		return sealed, reject.Invalid.Errorf("%v", err)
+	}
+
+	return sealed, nil
+}

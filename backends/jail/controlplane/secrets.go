@@ -1,0 +1,66 @@
+package controlplane
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/controlplane/cluster"
+	"github.com/tlspu/keel/backends/jail/secret"
+	"github.com/tlspu/keel/core/localfile"
+	"github.com/tlspu/keel/core/report"
+)
+
+// loadSecretKey returns the key that encrypts Secrets, or nil. Only a control plane with its own store
+// creates one: those that share etcd would each have another.
+func (s settings) loadSecretKey(ctx context.Context) (*secret.Key, error) {
+	path := cmp.Or(s.SecretKeyFile, filepath.Join(s.StateDir, "secret.key"))
+
+	text, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) && s.SecretKeyFile == "" {
+		if s.Store == "etcd" {
+			return nil, nil
+		}
+
+		text = []byte(secret.NewKeyText())
+		err = localfile.WriteFile(ctx, path, text)
+	}
+
+	if err != nil {
+		return nil, report.Invalid(fmt.Errorf("secret-key-file: %w", err))
+	}
+
+	key, err := secret.ParseKey(string(text))
+	if err != nil {
+		return nil, report.Invalid(fmt.Errorf("secret-key-file %s %w", path, err))
+	}
+
+	return key, nil
+}
+
+func putSecret(r *request) (any, error) {
+	doc, err := readDocument(r, apijail.ReadSecret)
+	if err != nil {
+		return nil, err
+	}
+
+	return query(r, func(c *cluster.Cluster) (any, error) {
+		c.Journal().Fence()
+
+		return c.Secrets().Apply(doc)
+	})
+}
+
+func diffSecret(r *request) (any, error) {
+	doc, err := readDocument(r, apijail.ReadSecret)
+	if err != nil {
+		return nil, err
+	}
+
+	return query(r, func(c *cluster.Cluster) (any, error) { return c.Secrets().Compare(doc), nil })
+}

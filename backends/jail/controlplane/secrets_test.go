@@ -1,0 +1,42 @@
+package controlplane
+
+import (
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+)
+
+func TestLoadSecretKey(t *testing.T) {
+	set := defaultSettings()
+	set.StateDir = t.TempDir()
+	path := set.StateDir + "/secret.key"
+
+	set.Store = "etcd"
+	if key := must(set.loadSecretKey(t.Context())); key != nil {
+		t.Error("each control plane would have its own key")
+	}
+
+	set.Store = "bolt"
+	sealed := must(must(set.loadSecretKey(t.Context())).Seal("hunter2"))
+
+	if err := must(set.loadSecretKey(t.Context())).Open(sealed, new(string)); err != nil {
+		t.Errorf("after a restart: %v", err)
+	}
+
+	if mode := must(os.Stat(path)).Mode(); mode != 0o600 {
+		t.Errorf("the key has the mode %v", mode)
+	}
+
+	must(0, os.WriteFile(path, []byte("hunter2"), 0o600))
+
+	if _, err := set.loadSecretKey(t.Context()); !strings.Contains(fmt.Sprint(err), "must be 32 random bytes") {
+		t.Errorf("a damaged key: %v", err)
+	}
+
+	// Its disk may not be mounted yet.
+	set.SecretKeyFile = t.TempDir() + "/missing"
+	if _, err := set.loadSecretKey(t.Context()); err == nil {
+		t.Error("a named file was created")
+	}
+}

@@ -1,0 +1,75 @@
+package state
+
+import (
+	"fmt"
+	"strings"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+)
+
+// Awaited returns the first dependency of a spec that is not met, as a message, or "". A name is that of a
+// service, or else of a jail. Only its latest version counts, so that an update waits for a migration.
+func (s *State) Awaited(spec *apijail.Spec) string {
+	for _, dependency := range spec.DependsOn {
+		service := s.Services[dependency.Name]
+		jail := s.Jails[dependency.Name]
+		condition := strings.ToLower(string(dependency.Awaits()))
+
+		switch {
+		case service != nil && dependency.Awaits() == apijail.Completed:
+			return fmt.Sprintf("waiting for service %s to be completed, which only a Jail can be", dependency.Name)
+		case service != nil:
+			if !s.anyHasReached(service, dependency.Awaits()) {
+				return fmt.Sprintf("waiting for service %s to be %s", dependency.Name, condition)
+			}
+		case jail == nil:
+			return fmt.Sprintf("waiting for %s, which is neither a service nor a jail", dependency.Name)
+		case !s.hasReached(jail, dependency.Awaits()):
+			return fmt.Sprintf("waiting for jail %s to be %s", dependency.Name, condition)
+		}
+	}
+
+	return ""
+}
+
+func (s *State) anyHasReached(service *Service, condition apijail.Condition) bool {
+	for _, replica := range service.Replicas {
+		if replica.Template == service.Template && s.hasReached(replica, condition) {
+			return true
+		}
+	}
+
+	return false
+}
+
+func (s *State) hasReached(jail *Jail, condition apijail.Condition) bool {
+	node := s.Nodes[jail.Node]
+	if node == nil || jail.Deleting {
+		return false
+	}
+
+	reported := node.Report.Jails[jail.Name()]
+	if reported.Generation != jail.Generation || reported.Status.Progressing {
+		return false
+	}
+
+	switch condition {
+	case apijail.Completed:
+		return HasSucceeded(&reported.Status)
+	case apijail.Started:
+		running := node.Alive() && reported.Status.Running
+
+		return running || HasSucceeded(&reported.Status)
+	default:
+		return s.Ready(jail)
+	}
+}
+
+// HasSucceeded reports whether the command of a jail has exited with 0, and stays so.
+func HasSucceeded(status *jailapi.JailStatus) bool {
+	exit := status.LastExit
+	exitedWithZero := exit != nil && exit.Code != nil && *exit.Code == 0
+
+	return status.Phase == jailapi.Stopped && !status.Record.Stopped && exitedWithZero
+}

@@ -1,0 +1,117 @@
+package state
+
+import (
+	"fmt"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/secret"
+)
+
+// Secrets has the Secrets of the cluster, and the key that encrypts them in the store.
+type Secrets struct {
+	ByName map[string]*Secret
+
+	key *secret.Key // may be nil
+}
+
+// A Secret is a record with its decrypted values.
+type Secret struct {
+	SecretRecord
+
+	values apijail.SecretData
+	err    error // why there are none
+}
+
+func newSecrets(key *secret.Key, records map[string]SecretRecord) Secrets {
+	secrets := Secrets{ByName: make(map[string]*Secret, len(records)), key: key}
+
+	for name, record := range records {
+		loaded := &Secret{SecretRecord: record}
+		loaded.err = key.Open(record.Data, &loaded.values)
+		secrets.ByName[name] = loaded
+	}
+
+	return secrets
+}
+
+const keyRemedy = "give every control plane the same --secret-key-file, or apply the Secret again"
+
+// Lookup is a [secret.Lookup].
+func (s Secrets) Lookup(name string) (apijail.SecretData, error) {
+	stored := s.ByName[name]
+
+	switch {
+	case stored == nil:
+		return nil, secret.Missing(name)
+	case stored.err != nil:
+		return nil, fmt.Errorf("secret %s cannot be read: %w: %s", name, stored.err, keyRemedy)
+	default:
+		return stored.values, nil
+	}
+}
+
+// Bind returns the encrypted values that a spec gets from lookup. It is the zero value if there are none.
+func (s Secrets) Bind(spec *apijail.Spec, lookup secret.Lookup) (secret.Sealed, error) {
+	bound, err := secret.Bind(spec, lookup)
+	if err != nil || len(bound.Values) == 0 {
+		return secret.Sealed{}, err
+	}
+
+	return s.key.Seal(bound.Values)
+}
+
+// Values returns the values that a generation of a jail runs with.
+func (s Secrets) Values(jail *Jail) (apijail.SecretValues, error) {
+	if jail.values != nil || jail.Secrets.Digest == "" {
+		return jail.values, nil
+	}
+
+	if err := s.key.Open(jail.Secrets, &jail.values); err != nil {
+		return nil, fmt.Errorf("its Secret cannot be read: %w: %s", err, keyRemedy)
+	}
+
+	return jail.values, nil
+}
+
+// Logins returns the registry logins of a spec that a node may have. They are not part of a revision,
+// because going back to one is no reason to use an expired password.
+func (s Secrets) Logins(spec *apijail.Spec, node *Node) apijail.Logins {
+	if len(spec.ImagePullSecrets) == 0 || !node.Labels.Match(spec.NodeSelector) {
+		return nil
+	}
+
+	logins, _ := secret.Logins(spec, s.Lookup) // the node may have the image, and otherwise reports the failure
+
+	return logins
+}
+
+// HasKey reports whether Secrets can be stored.
+func (s Secrets) HasKey() bool { return s.key != nil }
+
+// SaveSecret stores a new or changed Secret.
+func (s *State) SaveSecret(document *apijail.Secret) error {
+	values := document.Values()
+
+	sealed, err := s.Secrets.key.Seal(values)
+	if err != nil {
+		return err
+	}
+
+	record := SecretRecord{Labels: document.Metadata.Labels, Keys: secret.Keys(values), Data: sealed}
+	s.journal.Put(SecretPrefix+document.Metadata.Name, record)
+	s.Secrets.ByName[document.Metadata.Name] = &Secret{SecretRecord: record, values: values}
+
+	if _, hasLogins := values[apijail.LoginKey]; hasLogins {
+		for _, node := range s.Nodes {
+			node.Changed = s.journal.Revision()
+		}
+	}
+
+	return nil
+}
+
+// ForgetSecret deletes the record of a Secret.
+func (s *State) ForgetSecret(name string) {
+	s.journal.Delete(SecretPrefix + name)
+	delete(s.Secrets.ByName, name)
+}

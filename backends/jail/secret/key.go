@@ -1,0 +1,101 @@
+package secret
+
+import (
+	"crypto/hkdf"
+	"crypto/hmac"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"strings"
+
+	"golang.org/x/crypto/nacl/secretbox"
+)
+
+const (
+	keySize   = 32
+	nonceSize = 24
+)
+
+// A Key encrypts Secrets with NaCl's secretbox. A nil Key fails with ErrNoKey.
+type Key struct {
+	box    [keySize]byte
+	digest []byte
+}
+
+// The errors of a Key.
+var (
+	ErrNoKey    = errors.New("the control plane has no key for Secrets")
+	ErrWrongKey = errors.New("it was encrypted with another key")
+)
+
+// NewKeyText returns the content of a new key file.
+func NewKeyText() string {
+	random := make([]byte, keySize)
+	_, _ = rand.Read(random) // it never fails
+
+	return base64.StdEncoding.EncodeToString(random) + "\n"
+}
+
+// ParseKey reads 32 bytes in base64.
+func ParseKey(text string) (*Key, error) {
+	random, err := base64.StdEncoding.DecodeString(strings.TrimSpace(text))
+	if err != nil || len(random) != keySize {
+		return nil, errors.New("must be 32 random bytes in base64, as from openssl rand -base64 32")
+	}
+
+	derived, err := hkdf.Key(sha256.New, random, nil, "keel secrets", 2*keySize)
+	if err != nil {
+		return nil, err
+	}
+
+	return &Key{box: [keySize]byte(derived[:keySize]), digest: derived[keySize:]}, nil
+}
+
+// Sealed is an encrypted value.
+type Sealed struct {
+	// Digest is equal for equal values under one Key. It is an HMAC, so it confirms no guess.
+	Digest string `json:"digest"`
+	Box    []byte `json:"box"` // the nonce, and then the ciphertext
+}
+
+// Seal encrypts the JSON form of a value.
+func (k *Key) Seal(value any) (Sealed, error) {
+	if k == nil {
+		return Sealed{}, ErrNoKey
+	}
+
+	plain, err := json.Marshal(value)
+	if err != nil {
+		return Sealed{}, err
+	}
+
+	var nonce [nonceSize]byte
+	_, _ = rand.Read(nonce[:]) // it never fails
+
+	mac := hmac.New(sha256.New, k.digest)
+	_, _ = mac.Write(plain) // a hash never fails
+
+	return Sealed{Digest: hex.EncodeToString(mac.Sum(nil)), Box: secretbox.Seal(nonce[:], plain, &nonce, &k.box)}, nil
+}
+
+// Open undoes Seal. For the zero Sealed it does nothing, and needs no Key.
+func (k *Key) Open(sealed Sealed, into any) error {
+	switch {
+	case sealed.Digest == "":
+		return nil
+	case k == nil:
+		return ErrNoKey
+	case len(sealed.Box) < nonceSize:
+		return ErrWrongKey
+	}
+
+	plain, authentic := secretbox.Open(nil, sealed.Box[nonceSize:], (*[nonceSize]byte)(sealed.Box), &k.box)
+	if !authentic {
+		return ErrWrongKey
+	}
+
+	return json.Unmarshal(plain, into)
+}

@@ -1,0 +1,119 @@
+package jail_test
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail"
+	"github.com/tlspu/keel/backends/jail/driver"
+)
+
+func secretDoc(values map[string]string) *apijail.Secret {
+	return &apijail.Secret{Metadata: apijail.Metadata{Name: "db"}, StringData: values}
+}
+
+func usingPassword(s *apijail.Spec) {
+	source := &apijail.ValueSource{SecretKeyRef: apijail.SecretKeyRef{Name: "db", Key: "password"}}
+	s.Env = []apijail.EnvVar{{Name: "PASSWORD", ValueFrom: source}}
+}
+
+// withSecret returns a host on which web runs with a password, and the PID of its command.
+func withSecret(t *testing.T) (b *fixture, pid int) {
+	b = newFixture(t)
+	b.do(b.manager.RecordSecret(t.Context(), secretDoc(map[string]string{"password": "first-hunter2"})))
+	b.up("web", usingPassword)
+
+	return b, b.manager.Status()[0].PID
+}
+
+func TestSecret_changeSurvivesTheAgent(t *testing.T) {
+	b, pid := withSecret(t)
+
+	b.do(b.manager.RecordSecret(t.Context(), secretDoc(map[string]string{"password": "first-hunter2", "other": "x"})))
+	b.settle()
+	b.equal("process after a key that it does not use", b.manager.Status()[0].PID, pid)
+
+	b.do(b.manager.RecordSecret(t.Context(), secretDoc(map[string]string{"password": "second-hunter2"})))
+	b.start()
+	b.equal("outdated", b.manager.Secrets()[0].Outdated, []string{"jail/web"})
+	b.settle()
+
+	b.running("web", true)
+	b.equal("has restarted", b.manager.Status()[0].PID != pid, true)
+	b.equal("environment", b.manager.Command("web", nil).Env, []string{"PASSWORD=second-hunter2"})
+	b.equal("outdated", b.manager.Secrets()[0].Outdated, []string(nil))
+}
+
+func TestSecret_changeLeavesAStoppedJailStopped(t *testing.T) {
+	b, _ := withSecret(t)
+	b.do(b.manager.RecordPhase(t.Context(), "web", jail.Stopped))
+	b.do(b.manager.RecordSecret(t.Context(), secretDoc(map[string]string{"password": "second-hunter2"})))
+	b.settle()
+
+	b.running("web", false)
+	b.equal("environment", b.manager.Command("web", nil).Env, []string{"PASSWORD=second-hunter2"})
+}
+
+func TestSecret_thatIsDamagedRestartsNothing(t *testing.T) {
+	b, pid := withSecret(t)
+
+	b.write("db.secret.json", `{"formatVersion":1,"data":{"password":hunter2`)
+	b.start()
+	b.settle()
+
+	b.equal("process", b.manager.Status()[0].PID, pid)
+	b.equal("error", b.manager.Secrets()[0].Error, "the file of secret db is damaged: apply it again")
+}
+
+func TestSecret_staysWhileItIsUsed(t *testing.T) {
+	b, _ := withSecret(t)
+
+	for _, values := range []map[string]string{nil, {"password": "not\x00text"}} {
+		if _, err := b.manager.ApplySecret(t.Context(), secretDoc(values)); !errors.Is(err, driver.ErrBusy) {
+			t.Errorf("%q: got %v", values, err)
+		}
+	}
+
+	if err := b.manager.DeleteSecret("db"); !errors.Is(err, driver.ErrBusy) {
+		t.Errorf("got %v", err)
+	}
+
+	b.do(b.manager.Record(t.Context(), spec("web", nil)))
+	b.do(b.manager.DeleteSecret("db"))
+	b.start()
+	b.equal("secrets", len(b.manager.Secrets()), 0)
+
+	if _, err := b.manager.Apply(t.Context(), spec("web", usingPassword), false); !errors.Is(err, jail.ErrInvalid) {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestSecret_isNeverShown(t *testing.T) {
+	b, _ := withSecret(t)
+	b.output = "the password is first-hunter2"
+	b.do(b.machine.MarkExited(t.Context(), "keel-web", 1))
+	b.pass(0)
+
+	comparison, err := b.manager.Compare(t.Context(), spec("web", nil), false)
+	b.do(err)
+
+	status := b.manager.Status()[0]
+	changed := b.manager.CompareSecret(secretDoc(map[string]string{"password": "second-hunter2"}))
+	b.equal("steps", fmt.Sprint(changed.Steps), "[{store the secret changed } {update jail/web changed }]")
+
+	shown := fmt.Sprint(comparison, changed, status.LastExit, *status.Record.Spec, b.manager.Secrets(), b.took("web"))
+	if strings.Contains(shown, "hunter2") {
+		t.Error(shown)
+	}
+}
+
+func TestNodeSelector_isRejectedOnOneHost(t *testing.T) {
+	selecting := func(s *apijail.Spec) { s.NodeSelector = map[string]string{"disk": "ssd"} }
+
+	if err := newFixture(t).manager.Record(t.Context(), spec("web", selecting)); !errors.Is(err, jail.ErrInvalid) {
+		t.Errorf("got %v", err)
+	}
+}
