@@ -219,7 +219,7 @@ func (p *prober) probe(ctx context.Context, record Record, probe *apijail.Probe)
 
 func (p *prober) probeExec(ctx context.Context, record Record, argv []string) error {
 	cmd := record.command()
-	cmd.Argv = argv
+	cmd.Argv = record.withSecretsIn(argv)
 
 	discard := command.Streams{Out: io.Discard, Err: io.Discard}
 	status, err := p.options.Driver.Jails.Exec(ctx, HostName(record.name()), cmd, discard)

@@ -200,3 +200,10 @@ func (r Record) refreshed(lookup secret.Lookup) Record {
 func (r Record) effectiveSpec() *apijail.Spec {
 	return new(r.Spec.Spec.WithSecrets(r.Secrets.Values))
 }
+
+// withSecretsIn expands $(NAME) in the arguments of a probe, as in those of the command.
+func (r Record) withSecretsIn(argv []string) []string {
+	probe := apijail.Spec{Command: argv, Env: r.Spec.Spec.Env}
+
+	return probe.WithSecrets(r.Secrets.Values).Command
+}

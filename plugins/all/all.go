@@ -8,6 +8,7 @@ import (
 	"github.com/tlspu/keel/backends/appliance"
 	"github.com/tlspu/keel/backends/jail/agent"
 	"github.com/tlspu/keel/backends/jail/client"
+	"github.com/tlspu/keel/backends/jail/compose"
 	"github.com/tlspu/keel/backends/jail/controlplane"
 	"github.com/tlspu/keel/backends/kubernetes/controller"
 	"github.com/tlspu/keel/backends/kubernetes/crd"
@@ -61,7 +62,7 @@ func backends() *plugin.Registry[plugin.Backend] {
 			agent.Commands(dns.Providers()),
 			client.Commands(),
 			controlplane.Commands(),
-			[]plugin.Command{client.UICommand()},
+			[]plugin.Command{client.UICommand(), compose.Command()},
 		),
 		Groups: map[string]string{
 			"cluster": "administer a jail cluster: its nodes, users and backups",

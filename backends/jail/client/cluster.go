@@ -90,6 +90,7 @@ func nodeResource(path string) bool {
 		"/jails",
 		"/volumes",
 		"/images",
+		"/usage",
 		"/secrets",
 		"/shutdown",
 	}, func(prefix string) bool { return strings.HasPrefix(path, prefix) })

@@ -1,0 +1,140 @@
+package compose
+
+import (
+	"cmp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/compose-spec/compose-go/v2/types"
+
+	apijail "github.com/tlspu/keel/api/jail"
+)
+
+const (
+	minMemory = 8 << 20
+	maxPIDs   = 1 << 22 // of Linux
+)
+
+func (s *service) convertResources() {
+	config := &s.config
+
+	var limits, requests types.Resource
+	if config.Deploy != nil {
+		limits = *cmp.Or(config.Deploy.Resources.Limits, &limits)
+		requests = *cmp.Or(config.Deploy.Resources.Reservations, &requests)
+	}
+
+	s.checkOtherKeys(s.key("deploy.resources.limits"), limits, "cpus", "memory", "pids")
+	s.checkOtherKeys(s.key("deploy.resources.reservations"), requests, "cpus", "memory")
+
+	memory := cmp.Or(limits.MemoryBytes, config.MemLimit)
+	if memory > 0 && memory < minMemory {
+		s.fail(s.key("mem_limit"), "must be at least 8M")
+	}
+
+	s.spec.Resources = apijail.Resources{
+		CPU:    cores(cmp.Or(float32(limits.NanoCPUs), config.CPUS)),
+		Memory: size(memory),
+		PIDs:   cmp.Or(limits.Pids, config.PidsLimit),
+		Requests: apijail.Requests{
+			CPU:    cores(float32(requests.NanoCPUs)),
+			Memory: size(cmp.Or(requests.MemoryBytes, config.MemReservation)),
+		},
+	}
+
+	if s.spec.Resources.PIDs < 0 {
+		s.spec.Resources.PIDs = maxPIDs
+	}
+}
+
+// cores returns "" for none.
+func cores(n float32) apijail.CPU {
+	if n <= 0 {
+		return ""
+	}
+
+	return apijail.CPU(strconv.FormatFloat(float64(n), 'f', -1, 32))
+}
+
+// size returns bytes in the largest unit that is exact, or "" for none.
+func size(bytes types.UnitBytes) apijail.Memory {
+	if bytes <= 0 {
+		return ""
+	}
+
+	units := []string{"", "K", "M", "G", "T"}
+	for len(units) > 1 && bytes%1024 == 0 {
+		bytes /= 1024
+		units = units[1:]
+	}
+
+	return apijail.Memory(strconv.FormatInt(int64(bytes), 10) + units[0])
+}
+
+func (s *service) convertSecurity() {
+	config := &s.config
+	security := &s.spec.SecurityContext
+
+	security.ReadOnlyRootFilesystem = config.ReadOnly
+	security.Capabilities.Add = capabilityNames(config.CapAdd)
+	security.Capabilities.Drop = capabilityNames(config.CapDrop)
+
+	for _, name := range security.Capabilities.Add {
+		if !slices.Contains(apijail.DefaultCapabilities(), name) {
+			s.warn(s.key("cap_add"), "the agent needs --allow-capability %s", name)
+		}
+	}
+
+	for _, name := range sortedKeys(config.Sysctls) {
+		security.Sysctls = append(security.Sysctls, apijail.Sysctl{Name: name, Value: config.Sysctls[name]})
+		s.warn(s.key("sysctls"), "the agent needs --allow-sysctl %s", name)
+	}
+
+	for _, device := range config.Devices {
+		s.convertDevice(device)
+	}
+
+	for _, option := range config.SecurityOpt {
+		s.convertSecurityOption(option)
+	}
+}
+
+func capabilityNames(written []string) (names []string) {
+	for _, name := range written {
+		name = strings.TrimPrefix(strings.ToUpper(name), "CAP_")
+		if !slices.Contains(names, name) {
+			names = append(names, name)
+		}
+	}
+
+	return names
+}
+
+func (s *service) convertDevice(device types.DeviceMapping) {
+	permissions := cmp.Or(device.Permissions, "rwm")
+	if !strings.Contains(permissions, "r") {
+		s.fail(s.key("devices"), "a jail can always read %s: add r to its permissions", device.Source)
+	}
+
+	converted := apijail.Device{HostPath: device.Source, ReadOnly: !strings.Contains(permissions, "w")}
+	if device.Target != device.Source {
+		converted.MountPath = device.Target
+	}
+
+	s.spec.Devices = append(s.spec.Devices, converted)
+	s.warn(s.key("devices"), "the agent needs --allow-device %s", device.Source)
+}
+
+func (s *service) convertSecurityOption(option string) {
+	switch strings.Replace(option, "=", ":", 1) {
+	case "no-new-privileges", "no-new-privileges:true":
+		s.spec.SecurityContext.AllowPrivilegeEscalation = new(false)
+	case "no-new-privileges:false", "apparmor:unconfined", "label:disable":
+		// A jail is like that anyway.
+	case "seccomp:unconfined":
+		s.warn(s.key("security_opt"), "%s is left out: the default profile applies", option)
+	default:
+		s.fail(s.key("security_opt"), "%s is not supported: remove it if the application is safe without it", option)
+	}
+}

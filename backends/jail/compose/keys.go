@@ -1,0 +1,148 @@
+package compose
+
+import (
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/api/document"
+)
+
+// checkOtherKeys reports the keys that are set in a struct of the library, except the converted ones.
+func (c *converter) checkOtherKeys(at string, object any, converted ...string) {
+	value := reflect.ValueOf(object)
+
+	for i := range value.NumField() {
+		field := value.Type().Field(i)
+		if field.Anonymous { // later releases of the library embed most keys of a service
+			c.checkOtherKeys(at, value.Field(i).Interface(), converted...)
+			continue
+		}
+
+		key, _, _ := strings.Cut(field.Tag.Get("yaml"), ",")
+
+		isKey := key != "" && key != "-" && key != "#extensions"
+		if !isKey || !isSet(value.Field(i)) || slices.Contains(converted, key) {
+			continue
+		}
+
+		path := strings.TrimPrefix(at+"."+key, ".")
+		if consequence := harmlessKeys()[key]; consequence != "" {
+			c.warn(path, "is left out: %s", consequence)
+		} else {
+			c.fail(path, "is not supported: %s", remedyFor(key))
+		}
+	}
+}
+
+func isSet(value reflect.Value) bool {
+	if value.Kind() == reflect.Slice || value.Kind() == reflect.Map {
+		return value.Len() > 0
+	}
+
+	return !value.IsZero()
+}
+
+// harmlessKeys has the keys that can be left out, with what happens instead.
+func harmlessKeys() map[string]string {
+	const (
+		metadata   = "no program reads it here"
+		noTerminal = "the command has no terminal and no input; keel exec -t has both"
+		noSwap     = "a jail with a memory limit never swaps"
+		ownUpdates = "Keel replaces one replica at a time, and goes back if that fails"
+		ownBackoff = "Keel restarts with a growing delay, and does not give up"
+		oneNetwork = "a jail has one interface"
+	)
+
+	return map[string]string{
+		"annotations":      metadata,
+		"app_protocol":     metadata,
+		"attach":           "see keel logs",
+		"attachable":       oneNetwork,
+		"consistency":      "it only applies to Docker Desktop",
+		"cpu_shares":       "jails share the CPU equally",
+		"delay":            ownBackoff,
+		"develop":          "it only applies to docker compose watch",
+		"domainname":       "the jail has no NIS domain",
+		"enable_ipv6":      "jails have only IPv4",
+		"endpoint_mode":    "the name resolves to the replicas' own addresses",
+		"gw_priority":      oneNetwork,
+		"ipam":             "the agent assigns the addresses",
+		"label_file":       metadata,
+		"labels":           metadata + "; for the routes of a proxy, write an Ingress",
+		"logging":          "the agent keeps the output for keel logs",
+		"max_attempts":     ownBackoff,
+		"mem_swappiness":   noSwap,
+		"memswap_limit":    noSwap,
+		"nocopy":           "a new volume starts as a copy of the image's directory",
+		"oom_kill_disable": "a process is killed at the memory limit",
+		"oom_score_adj":    "the kernel's default applies",
+		"priority":         oneNetwork,
+		"pull_policy":      "a missing image is pulled, and keel apply --recreate resolves its tag again",
+		"rollback_config":  ownUpdates,
+		"selinux":          "Keel does not label volumes",
+		"stdin_open":       noTerminal,
+		"tty":              noTerminal,
+		"ulimits":          "the jail has the limits of the agent's service",
+		"update_config":    ownUpdates,
+		"window":           ownBackoff,
+	}
+}
+
+func remedyFor(key string) string {
+	switch key {
+	case "privileged":
+		return "list what the service needs in cap_add and devices"
+	case "pid", "ipc", "uts", "cgroup", "userns_mode":
+		return "a jail shares no namespace with the host or with another jail"
+	case "volumes_from":
+		return "list the volumes in both services"
+	case "ipv4_address", "ipv6_address":
+		return "remove it, and use the name of the service"
+	case "internal":
+		return "a jail can always connect to other machines; remove it if that is acceptable"
+	case "placement":
+		return "remove it, and add a nodeSelector to the document"
+	case "group_add":
+		return "name the group in user"
+	default:
+		return "remove it if the application works without it"
+	}
+}
+
+// keyOf returns the key of a service from which a field of its documents comes, or "".
+func keyOf(field document.Path) string {
+	keys := map[string]string{
+		"aliases":         "networks",
+		"args":            "command",
+		"capabilities":    "cap_add",
+		"command":         "entrypoint",
+		"dependsOn":       "depends_on",
+		"devices":         "devices",
+		"dnsConfig":       "dns",
+		"env":             "environment",
+		"files":           "configs",
+		"hostAliases":     "extra_hosts",
+		"hostname":        "hostname",
+		"image":           "image",
+		"lifecycle":       "stop_signal",
+		"ports":           "ports",
+		"readinessProbe":  "healthcheck",
+		"resources":       "deploy.resources",
+		"stopGracePeriod": "stop_grace_period",
+		"sysctls":         "sysctls",
+		"tmpfs":           "tmpfs",
+		"user":            "user",
+		"volumes":         "volumes",
+		"workingDir":      "working_dir",
+	}
+
+	isSeparator := func(r rune) bool { return r == '.' || r == '[' }
+	for _, name := range strings.FieldsFunc(field.String(), isSeparator) {
+		if key := keys[name]; key != "" {
+			return key
+		}
+	}
+
+	return ""
+}

@@ -1,0 +1,212 @@
+package compose
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/binary"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/compose-spec/compose-go/v2/types"
+
+	apijail "github.com/tlspu/keel/api/jail"
+)
+
+// checkNetworks rejects networks that keep services apart, because all jails get the same one.
+func (c *converter) checkNetworks() {
+	c.warn("networks", "the services share their network with the other jails, which can reach all their ports")
+
+	services := sortedKeys(c.project.Services)
+	for i, name := range services {
+		for _, network := range sortedKeys(c.project.Services[name].Networks) {
+			c.checkNetwork(network)
+		}
+
+		for _, other := range services[:i] {
+			if areApart(c.project.Services[name], c.project.Services[other]) {
+				c.fail("services."+name+".networks", "keeps it apart from %s, but jails can reach each other: "+
+					"give both a common network if that is acceptable", other)
+
+				break
+			}
+		}
+	}
+}
+
+func (c *converter) checkNetwork(name string) {
+	network := c.project.Networks[name]
+	key := "networks." + name
+
+	c.checkOtherKeys(key, network, "name", "driver", "external", "enable_ipv4")
+
+	if !slices.Contains([]string{"", "bridge", "overlay"}, network.Driver) {
+		c.fail(key+".driver", "is not supported: jails are on a bridge of their host")
+	}
+
+	if network.External {
+		c.warn(key+".external", "the services of another application are found by the names of their jails")
+	}
+}
+
+func areApart(a, b types.ServiceConfig) bool {
+	for network := range a.Networks {
+		if _, shared := b.Networks[network]; shared {
+			return false
+		}
+	}
+
+	return a.NetworkMode == "" && b.NetworkMode == ""
+}
+
+// convertNames gives the service all names by which Compose would know it, within the application.
+func (s *service) convertNames() {
+	config := &s.config
+
+	if !slices.Contains([]string{"", "bridge", "default"}, config.NetworkMode) {
+		s.fail(s.key("network_mode"), "is not supported: a jail has its own network; remove it, and list its ports")
+	}
+
+	names := []string{config.Name, config.ContainerName, config.Hostname}
+
+	for _, name := range sortedKeys(config.Networks) {
+		if network := config.Networks[name]; network != nil {
+			s.checkOtherKeys(s.key("networks."+name), *network, "aliases")
+			names = append(names, network.Aliases...)
+		}
+	}
+
+	for _, other := range sortedKeys(s.project.Services) {
+		for _, link := range s.project.Services[other].Links {
+			if target, alias, _ := strings.Cut(link, ":"); target == config.Name {
+				names = append(names, alias)
+			}
+		}
+	}
+
+	s.spec.Hostname = config.Hostname
+	s.spec.Network.Domain = objectName(s.project.Name)
+
+	for _, name := range names {
+		if name != "" && !slices.Contains(s.spec.Network.Aliases, name) {
+			s.spec.Network.Aliases = append(s.spec.Network.Aliases, name)
+		}
+	}
+
+	s.convertResolver()
+}
+
+func linkTarget(link string) string {
+	target, _, _ := strings.Cut(link, ":")
+
+	return target
+}
+
+func (s *service) convertResolver() {
+	config := &s.config
+
+	for _, name := range sortedKeys(config.ExtraHosts) {
+		for _, ip := range config.ExtraHosts[name] {
+			s.spec.HostAliases = append(s.spec.HostAliases, apijail.HostAlias{IP: ip, Hostnames: []string{name}})
+		}
+	}
+
+	switch {
+	case len(config.DNS) > 0 && s.cluster && len(s.project.Services) > 1:
+		s.fail(s.key("dns"), "would hide the other services, whose names come from the cluster's DNS: remove it")
+	case len(config.DNS) > 0:
+		s.spec.DNSConfig = &apijail.DNSConfig{Nameservers: config.DNS, Searches: config.DNSSearch}
+	case len(config.DNSSearch) > 0:
+		s.fail(s.key("dns_search"), "needs dns")
+	}
+}
+
+const (
+	maxPorts = 1024
+
+	// Chosen ports lie below Kubernetes' node ports and Linux's ephemeral ones.
+	firstChosenPort = 20000
+	chosenPorts     = 10000
+)
+
+// publishedPorts returns the ports of the host that the application names.
+func publishedPorts(project *types.Project) map[uint32]bool {
+	used := map[uint32]bool{}
+	for _, service := range project.Services {
+		for _, port := range service.Ports {
+			number, _ := strconv.ParseUint(port.Published, 10, 16)
+			used[uint32(number)] = true
+		}
+	}
+
+	return used
+}
+
+// publish returns the ports of one Jail or Service.
+func (s *service) publish(name string) (ports []apijail.Port) {
+	if len(s.config.Ports) > maxPorts {
+		s.fail(s.key("ports"), "has %d ports, and a jail can publish %d: use a smaller range", len(s.config.Ports), maxPorts)
+		return nil
+	}
+
+	for _, port := range s.config.Ports {
+		s.checkOtherKeys(s.key("ports"), port, "name", "mode", "host_ip", "target", "published", "protocol")
+
+		converted := apijail.Port{ContainerPort: int(port.Target), HostPort: s.hostPort(name, port)}
+
+		if port.HostIP != "0.0.0.0" {
+			converted.HostIP = port.HostIP
+		}
+
+		if protocol := strings.ToUpper(port.Protocol); protocol != "TCP" {
+			converted.Protocol = protocol
+		}
+
+		ports = append(ports, converted)
+	}
+
+	return ports
+}
+
+// hostPort returns the published port. Where Compose would take any, it chooses one that is the same in
+// every conversion, and most likely differs from those of other applications.
+func (s *service) hostPort(name string, port types.ServicePortConfig) int {
+	from, to, isRange := strings.Cut(cmp.Or(port.Published, "0"), "-")
+	first, firstErr := strconv.ParseUint(from, 10, 16)
+	last, lastErr := strconv.ParseUint(cmp.Or(to, from), 10, 16)
+
+	switch {
+	case firstErr != nil || lastErr != nil || last < first:
+		s.fail(s.key("ports"), "%q is not a port or a range of ports", port.Published)
+		return int(port.Target)
+
+	case first == 0:
+		first = firstChosenPort
+		last = firstChosenPort + chosenPorts - 1
+
+	case !isRange:
+		if len(s.jailNames(s.config.Name)) > 1 {
+			s.fail(s.key("ports"), "several replicas cannot publish port %d of one host: name a range", first)
+		}
+
+		return int(first)
+	}
+
+	count := last - first + 1
+	sum := sha256.Sum256(fmt.Appendf(nil, "%s %d/%s", name, port.Target, port.Protocol))
+	start := uint64(binary.BigEndian.Uint32(sum[:]))
+
+	for i := range count {
+		if candidate := uint32(first + (start+i)%count); !s.hostPorts[candidate] {
+			s.hostPorts[candidate] = true
+			s.warn(s.key("ports"), "%d/%s is published as port %d of the host", port.Target, port.Protocol, candidate)
+
+			return int(candidate)
+		}
+	}
+
+	s.fail(s.key("ports"), "the range %s has too few ports", port.Published)
+
+	return int(first)
+}

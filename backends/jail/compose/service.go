@@ -1,0 +1,372 @@
+package compose
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/compose-spec/compose-go/v2/types"
+
+	"github.com/tlspu/keel/api/document"
+	apijail "github.com/tlspu/keel/api/jail"
+)
+
+// A service is one service of the application while it is being converted.
+type service struct {
+	*converter
+
+	config types.ServiceConfig
+	spec   apijail.Spec
+	secret apijail.Secret
+}
+
+// key returns the path of one of the service's keys.
+func (s *service) key(name string) string {
+	return strings.TrimSuffix("services."+s.config.Name+"."+name, ".")
+}
+
+func (c *converter) convertService(config types.ServiceConfig) {
+	s := &service{converter: c, config: config}
+
+	s.secret = apijail.Secret{
+		APIVersion: apijail.APIVersion,
+		Kind:       apijail.SecretKind,
+		Metadata:   apijail.Metadata{Name: c.nameOf(config.Name)},
+	}
+
+	errorsBefore := len(c.errors)
+
+	c.checkOtherKeys(s.key(""), config,
+		"name", "profiles", "image", "build", "platform", "runtime",
+		"entrypoint", "command", "user", "working_dir", "init", "stop_signal", "stop_grace_period",
+		"environment", "env_file", "secrets", "configs",
+		"restart", "healthcheck", "depends_on", "deploy", "scale",
+		"cpus", "mem_limit", "mem_reservation", "pids_limit",
+		"cap_add", "cap_drop", "devices", "sysctls", "read_only", "security_opt",
+		"volumes", "tmpfs", "shm_size",
+		"ports", "expose", "networks", "network_mode", "links", "container_name", "hostname",
+		"extra_hosts", "dns", "dns_search",
+	)
+
+	s.convertImage()
+	s.convertProcess()
+	s.convertRestart()
+	s.convertHealthcheck()
+	s.convertDependencies()
+	s.convertResources()
+	s.convertSecurity()
+	s.convertMounts()
+	s.convertNames()
+	s.convertEnvironment()
+	s.convertFiles()
+	s.hidePasswordsInCommands()
+
+	// Otherwise the documents lack something, and would be reported again for that.
+	if len(c.errors) == errorsBefore {
+		s.addDocuments()
+	}
+}
+
+func (s *service) addDocuments() {
+	if len(s.secret.StringData)+len(s.secret.Data) > 0 {
+		s.result.Secrets = append(s.result.Secrets, &s.secret)
+		s.report(s.secret.Validate())
+	}
+
+	s.claim(s.key(""), "jail", s.nameOf(s.config.Name), s.config.Name)
+
+	if s.isService(s.config) {
+		s.addService()
+		return
+	}
+
+	switch replicas := s.config.GetScale(); {
+	case replicas == 0:
+		s.warn(s.key("deploy.replicas"), "is 0, so the service has no Jail")
+	case replicas > maxJails:
+		s.fail(s.key("deploy.replicas"), "is more than %d: use --cluster", maxJails)
+	}
+
+	for _, name := range s.jailNames(s.config.Name) {
+		s.claim(s.key(""), "jail", name, s.config.Name)
+
+		jail := &apijail.Jail{
+			APIVersion: apijail.APIVersion,
+			Kind:       apijail.Kind,
+			Metadata:   apijail.Metadata{Name: name},
+			Spec:       s.spec,
+		}
+
+		jail.Spec.Ports = s.publish(name)
+
+		s.report(jail.Validate())
+		s.result.Workloads = append(s.result.Workloads, jail)
+	}
+}
+
+// addService adds a Service without ports of its own, so that its name reaches every port of its
+// replicas, as in Compose.
+func (s *service) addService() {
+	name := s.nameOf(s.config.Name)
+	s.spec.Ports = s.publish(name)
+
+	doc := &apijail.Service{
+		APIVersion: apijail.APIVersion,
+		Kind:       apijail.ServiceKind,
+		Metadata:   apijail.Metadata{Name: name},
+		Spec: apijail.ServiceSpec{
+			Replicas:       s.config.GetScale(),
+			Template:       s.spec,
+			UpdateStrategy: apijail.RollingUpdate,
+		},
+	}
+
+	if patience := s.startupSeconds(); patience > apijail.DefaultProgressDeadlineSeconds {
+		doc.Spec.ProgressDeadlineSeconds = min(patience, maxSeconds)
+	}
+
+	s.report(doc.Validate())
+	s.result.Workloads = append(s.result.Workloads, doc)
+}
+
+// report turns the problems of a document into errors for the keys that caused them.
+func (s *service) report(problems document.Problems) {
+	for _, problem := range problems {
+		key := keyOf(problem.Path)
+
+		mayHavePassword := slices.Contains([]string{"command", "entrypoint", "healthcheck"}, key)
+
+		subject := problem.Path.String()
+		if problem.Value != "" && !mayHavePassword {
+			subject = document.Quote(problem.Value)
+		}
+
+		s.fail(s.key(key), "%s %s", subject, problem.Reason)
+	}
+}
+
+func (s *service) convertImage() {
+	config := &s.config
+	s.spec.Image = config.Image
+
+	// Keel reserves the short form for the root file systems of a host.
+	if apijail.IsBaseImage(config.Image) {
+		s.spec.Image = "docker.io/" + config.Image
+	}
+
+	switch {
+	case config.Build != nil && config.Image == "":
+		s.fail(s.key("build"), "Keel builds no images: build and push it, and name it in image")
+	case config.Build != nil:
+		s.warn(s.key("build"), "is left out: %s is pulled, unless keel image import has brought it", config.Image)
+	}
+
+	switch {
+	case strings.HasPrefix(config.Platform, "linux"):
+		s.warn(s.key("platform"), "is left out: the image for the host's architecture is used")
+	case config.Platform != "":
+		s.fail(s.key("platform"), "only images for the host's own system can run")
+	}
+
+	if config.Runtime != "" && config.Runtime != "runc" {
+		s.fail(s.key("runtime"), "is not supported: jails run with runc")
+	}
+}
+
+func (s *service) convertProcess() {
+	config := &s.config
+	s.spec.User = config.User
+	s.spec.WorkingDir = config.WorkingDir
+
+	clearsEntrypoint := config.Entrypoint != nil && strings.Join(config.Entrypoint, "") == ""
+	clearsCommand := config.Command != nil && len(config.Command) == 0
+
+	switch {
+	case clearsEntrypoint && len(config.Command) == 0:
+		s.fail(s.key("entrypoint"), "is empty: name the program in command")
+	case clearsEntrypoint:
+		s.spec.Command = slices.Clone(config.Command)
+	case clearsCommand && config.Entrypoint == nil:
+		s.fail(s.key("command"), "is empty: remove it, or name the program in entrypoint")
+	default:
+		s.spec.Command = slices.Clone(config.Entrypoint)
+		s.spec.Args = slices.Clone(config.Command)
+	}
+
+	if config.Init == nil || !*config.Init {
+		s.spec.Init = new(false)
+	}
+
+	if config.StopSignal != "" {
+		s.spec.Lifecycle.StopSignal = "SIG" + strings.TrimPrefix(strings.ToUpper(config.StopSignal), "SIG")
+	}
+
+	if config.StopGracePeriod != nil {
+		s.spec.StopGracePeriod = apijail.Period(strconv.Itoa(seconds(config.StopGracePeriod, 0)) + "s")
+	}
+}
+
+// maxSeconds is the longest period of a probe or an update.
+const maxSeconds = 86400
+
+// seconds rounds a duration up. It returns the fallback for none.
+func seconds(d *types.Duration, fallback int) int {
+	if d == nil || *d == 0 {
+		return fallback
+	}
+
+	return min(int(math.Ceil(time.Duration(*d).Seconds())), maxSeconds)
+}
+
+// restartOf returns the policy of a service without its number of attempts, or "" if it has none.
+func restartOf(config types.ServiceConfig) string {
+	if config.Deploy != nil && config.Deploy.RestartPolicy != nil {
+		return cmp.Or(config.Deploy.RestartPolicy.Condition, "any")
+	}
+
+	policy, _, _ := strings.Cut(config.Restart, ":")
+
+	return policy
+}
+
+// mustComplete reports whether another service waits for this one to exit.
+func (c *converter) mustComplete(name string) bool {
+	for _, other := range c.project.Services {
+		if other.DependsOn[name].Condition == types.ServiceConditionCompletedSuccessfully {
+			return true
+		}
+	}
+
+	return false
+}
+
+// isService reports whether a service becomes a Service. That always restarts its replicas, so one that
+// is meant to exit becomes a Jail in a cluster too.
+func (c *converter) isService(config types.ServiceConfig) bool {
+	mayExit := slices.Contains([]string{"no", "none", "on-failure"}, restartOf(config))
+
+	return c.cluster && !mayExit && !c.mustComplete(config.Name)
+}
+
+func (s *service) convertRestart() {
+	switch policy := restartOf(s.config); {
+	case policy == "" && s.isService(s.config):
+		s.warn(s.key("restart"), `is not set, but a Service always restarts: for a command that exits, set it to "no"`)
+	case policy == "", policy == "no", policy == "none":
+		s.spec.RestartPolicy = apijail.Never
+	case policy == "on-failure":
+		s.spec.RestartPolicy = apijail.OnFailure
+	case !slices.Contains([]string{"always", "unless-stopped", "any"}, policy):
+		s.fail(s.key("restart"), "must be no, on-failure, always or unless-stopped")
+	case s.mustComplete(s.config.Name):
+		s.fail(s.key("restart"), `is %s, but another service waits for this one to complete: set it to "no"`, policy)
+	}
+
+	if strings.Contains(s.config.Restart, ":") {
+		s.warn(s.key("restart"), "the number of attempts is left out: %s", harmlessKeys()["max_attempts"])
+	}
+
+	deploy := s.config.Deploy
+	if deploy == nil {
+		return
+	}
+
+	s.checkOtherKeys(s.key("deploy"), *deploy, "mode", "replicas", "resources", "restart_policy")
+
+	if deploy.Mode != "" && deploy.Mode != "replicated" {
+		s.fail(s.key("deploy.mode"), "is not supported: set replicas")
+	}
+
+	if deploy.RestartPolicy != nil {
+		s.checkOtherKeys(s.key("deploy.restart_policy"), *deploy.RestartPolicy, "condition")
+	}
+}
+
+// The defaults of a healthcheck, from the Dockerfile reference.
+const (
+	defaultInterval = 30 // seconds
+	defaultTimeout  = 30
+	defaultRetries  = 3
+)
+
+// convertHealthcheck needs nothing for start_period and start_interval: a jail is probed every second
+// until it is ready, however long that takes.
+func (s *service) convertHealthcheck() {
+	check := s.config.HealthCheck
+
+	var argv []string
+	switch {
+	case check == nil:
+		return
+	case check.Disable, len(check.Test) > 0 && check.Test[0] == "NONE":
+		s.spec.ImageHealthcheck = new(false)
+		return
+	case len(check.Test) == 0:
+		s.warn(s.key("healthcheck"), "has no test, and is left out: the image's applies as it is")
+		return
+	case check.Test[0] == "CMD-SHELL":
+		argv = append([]string{"/bin/sh", "-c"}, check.Test[1:]...)
+	default:
+		argv = slices.Clone(check.Test[1:])
+	}
+
+	s.spec.ReadinessProbe = &apijail.Probe{
+		Exec:           &apijail.ExecAction{Command: argv},
+		PeriodSeconds:  seconds(check.Interval, defaultInterval),
+		TimeoutSeconds: seconds(check.Timeout, defaultTimeout),
+	}
+
+	if check.Retries != nil {
+		s.spec.ReadinessProbe.FailureThreshold = int(min(*check.Retries, maxSeconds))
+	}
+}
+
+// startupSeconds returns how long Compose would wait for the service to become healthy.
+func (s *service) startupSeconds() int {
+	probe := s.spec.ReadinessProbe
+	if probe == nil {
+		return 0
+	}
+
+	attempts := cmp.Or(probe.FailureThreshold, defaultRetries)
+
+	return seconds(s.config.HealthCheck.StartPeriod, 0) + attempts*probe.PeriodSeconds
+}
+
+func (s *service) convertDependencies() {
+	conditions := map[string]apijail.Condition{
+		types.ServiceConditionStarted:               apijail.Started,
+		types.ServiceConditionHealthy:               apijail.Ready,
+		types.ServiceConditionCompletedSuccessfully: apijail.Completed,
+	}
+
+	for _, name := range sortedKeys(s.config.DependsOn) {
+		dependency := s.config.DependsOn[name]
+		key := s.key("depends_on." + name)
+
+		other, enabled := s.project.Services[name]
+		if !enabled || other.GetScale() == 0 {
+			s.warn(key, "is left out, because that service does not run")
+			continue
+		}
+
+		isLink := slices.ContainsFunc(s.config.Links, func(link string) bool { return linkTarget(link) == name })
+		if dependency.Restart && !isLink {
+			s.warn(key+".restart", "is left out: a change of %s does not restart this service", name)
+		}
+
+		if !dependency.Required {
+			s.warn(key+".required", "is left out: the service waits for %s", name)
+		}
+
+		for _, jail := range s.jailNames(name) {
+			s.spec.DependsOn = append(s.spec.DependsOn, apijail.Dependency{
+				Name:      jail,
+				Condition: conditions[dependency.Condition],
+			})
+		}
+	}
+}

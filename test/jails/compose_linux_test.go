@@ -1,0 +1,182 @@
+package jails
+
+import (
+	"testing"
+
+	"github.com/tlspu/keel/test/machine"
+)
+
+const composeGuide = "docs/guides/compose.md"
+
+func (h host) addComposeExample() {
+	const example = "compose/notes/compose.yaml"
+
+	h.write("/usr/share/keel/examples/"+example, h.read("docs/examples/"+example))
+}
+
+// servesNewNotes requires a page that changes, which needs all parts of the application.
+func (h host) servesNewNotes(address string) {
+	h.Helper()
+
+	fetch := "curl -fsS -m 2 http://" + address + " | grep '^note [0-9]'"
+	h.eventually(fetch + " >first")
+	h.eventually(fetch + " >second; ! cmp first second")
+}
+
+// TestCompose_oneHost follows the guide, and then operates the application.
+func TestCompose_oneHost(t *testing.T) {
+	t.Parallel()
+
+	node := boot(t)
+	network := machine.NewSwitch(t, "192.0.2.254/24")
+	network.Attach(t, node.Host, "192.0.2.1/24")
+
+	peer := startRegistry(node, network, nil, "postgres:15.8")
+	node.write("/etc/keel/keel.yaml", "jail-agent: {registry-ca: /etc/keel/ca.pem, min-ready: 1s}")
+	node.addComposeExample()
+	node.tutorial("Start the agent")
+	node.sh("keel image import base/busybox /images/busybox.tar.gz")
+
+	node.sh(node.commands(composeGuide, "Run it on one host"))
+	peer.servesNewNotes("192.0.2.1:8080")
+	node.prints("keel get jail/notes-worker -o yaml", "restarts: 0")
+
+	node.sh(node.commands(composeGuide, "Keep the documents in Git"))
+	node.fails("(cat notes/keel.yaml; keel get -o yaml; journalctl; ps axww) | grep -Ff notes/password", "^$")
+
+	tests := []struct {
+		name string
+		test func(node, peer host)
+	}{
+		{"a second application", testSecondApplication},
+		{"names", testNames},
+		{"private ports", testPrivatePorts},
+		{"another firewall", testOtherFirewall},
+		{"top", testTop},
+		{"exec", testExecInACrashingJail},
+	}
+
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) { tt.test(host{t, node.Host}, host{t, peer.Host}) })
+	}
+
+	node.must(node.Reboot(t.Context()))
+	peer.servesNewNotes("192.0.2.1:8080")
+}
+
+// Its password differs, so it only works with its own database.
+func testSecondApplication(node, peer host) {
+	node.sh(`mkdir other; sed s/8080/8081/ notes/compose.yaml >other/compose.yaml
+		DB_PASSWORD=another-one keel convert other/compose.yaml >other.yaml
+		keel apply -f other.yaml --wait`)
+
+	peer.servesNewNotes("192.0.2.1:8081")
+	peer.servesNewNotes("192.0.2.1:8080")
+
+	node.sh("keel delete jail/other-web jail/other-worker jail/other-migrate jail/other-db --wait")
+}
+
+func testNames(node, _ host) {
+	node.sh(node.declare("early", "sleep 1d"))
+	node.sh(node.declare("late", "echo found >/tmp/index.html; exec httpd -f -h /tmp"))
+
+	node.eventually("keel exec early -- wget -qO- http://late | grep found")
+	node.prints("keel exec early -- wget -qO- http://notes-web", "^note")
+	node.fails("keel exec early -- grep -E ' (db|other-db) ' /etc/hosts", "^$")
+
+	node.sh("keel delete jail/late --wait")
+	node.fails("keel exec early -- grep late /etc/hosts", "^$")
+}
+
+func testPrivatePorts(node, peer host) {
+	node.sh(node.declare("private", "echo private >/tmp/index.html; exec httpd -f -h /tmp", `ports: [
+		{containerPort: 80, hostPort: 81, hostIP: 127.0.0.1},
+		{containerPort: 80, hostPort: 82, hostIP: 10.77.0.1}]`))
+
+	node.eventually("curl -fsS -m 2 127.0.0.1:81")
+	node.prints("curl -fsS -m 2 10.77.0.1:82; keel exec early -- wget -qO- 10.77.0.1:82", "^private\nprivate$")
+
+	// Both attackers send packets for 127.0.0.1 to the host.
+	const rerouteLoopback = `sysctl -q net.ipv4.conf.all.route_localnet=1; ip addr flush dev lo
+		ip route add 127.0.0.1 via $GATEWAY`
+
+	peer.sh("GATEWAY=192.0.2.1; ip route add 10.77.0.0/22 via $GATEWAY; " + rerouteLoopback)
+	node.sh("GATEWAY=10.77.0.1 " + inEarly + "sh -ec '" + rerouteLoopback + "'")
+
+	for _, address := range []string{"127.0.0.1:81", "192.0.2.1:81", "10.77.0.1:82", "192.0.2.1:82"} {
+		peer.fails("curl -sS -m 1 "+address, "connect|imed out|imeout")
+	}
+
+	for _, address := range []string{"127.0.0.1:81", "127.0.0.1:7623/metrics"} {
+		node.fails(inEarly+"curl -sS -m 1 "+address, "connect|imed out|imeout")
+	}
+
+	peer.sh("ip addr add 127.0.0.1/8 dev lo")
+	node.prints("keel delete jail/private --wait; sysctl -n net.ipv4.conf.keel0.route_localnet", "\n0$")
+}
+
+const inEarly = "nsenter --net=/run/keel-jails/jails/keel-early/netns "
+
+func testOtherFirewall(node, peer host) {
+	node.sh("nft 'add table ip filter; add chain ip filter FORWARD { type filter hook forward priority 0; policy drop; }'")
+	peer.fails("curl -sS -m 1 192.0.2.1:8080", "imed out|imeout")
+	node.eventually("keel get jail/notes-web | grep 'FORWARD chain drops'")
+	node.prints("keel apply -f early.yaml", "FORWARD chain drops")
+
+	node.sh(`nft 'add rule ip filter FORWARD iifname "keel*" accept; add rule ip filter FORWARD oifname "keel*" accept'`)
+	peer.servesNewNotes("192.0.2.1:8080")
+	node.eventually("! keel get jails | grep FORWARD")
+	node.sh("nft delete table ip filter")
+}
+
+func testTop(node, _ host) {
+	const script = "head -c 8388608 /dev/urandom >/root.bin; head -c 4194304 /dev/urandom >/v/a; " +
+		"head -c 33554432 /dev/zero >/dev/shm/a; while :; do :; done"
+
+	node.sh(node.declare("busy", script, "volumes: [{name: busy, mountPath: /v}]", "resources: {cpu: 0.2}"))
+	node.eventually(`keel top | grep -E '^busy +0\.(0[2-9]|[12].) +3[2-9]\..M +8\..M +4\..M$'`)
+	node.prints(node.commands(composeGuide, "See what it uses"), "(?m)^notes-db +0")
+
+	node.prints("curl -s 127.0.0.1:7623/metrics | grep -cE '^keel_jail_(cpu_seconds_total|.*_bytes).*\"busy\"'", "^4$")
+	node.sh("keel delete jail/busy --wait")
+}
+
+func testExecInACrashingJail(node, _ host) {
+	node.prints("keel exec notes-db -- id -un; keel exec --user root notes-db -- id -un", "^postgres\nroot$")
+
+	node.fails(node.declare("crashing", "echo >>/starts; test -e /fixed && exec sleep 1d; exit 3")+" --wait", "status 3")
+
+	// The session sees two restarts, and then repairs the jail.
+	node.sh(`keel exec crashing -- sh -ec 'want=$(($(wc -l </starts) + 2))
+		until test $(wc -l </starts) -ge $want; do sleep 0.2; done; touch /fixed'`)
+
+	node.sh("keel restart crashing --wait")
+}
+
+// TestCompose_cluster runs the same file as Services, with the database on another node than its clients.
+func TestCompose_cluster(t *testing.T) {
+	t.Parallel()
+
+	c := bootCluster(t, "postgres:15.8")
+	c.addComposeExample()
+	c.write("/etc/keel/keel.yaml", `controlplane: {advertise-addr: ["192.0.2.2:7620"]}`)
+	c.sh(c.commands(clusterGuide, "Start the control plane"))
+	c.join("192.0.2.2:7620")
+
+	c.sh(`cp -r /usr/share/keel/examples/compose/notes .; echo DB_PASSWORD=correct-horse >notes/.env`)
+	c.sh(asOperator + c.commands(composeGuide, "Run it on a cluster"))
+
+	nodeOf := func(jail string) string {
+		return c.sh(asOperator + "keel get jails " + jail + " | grep -o 'node-[0-9]'")
+	}
+
+	web := nodeOf("notes-web-0")
+	if worker := nodeOf("notes-worker-0"); worker != web || nodeOf("notes-db-0") == web {
+		t.Errorf("web is on %s, the worker on %s and the database on %s", web, worker, nodeOf("notes-db-0"))
+	}
+
+	c.servesNewNotes("192.0.2.1" + web[len("node-"):] + ":8080")
+	c.prints(asOperator+"keel get jails notes-worker-0 -o yaml", "restarts: 0")
+	c.prints(asOperator+"keel top", `notes-db-0 +node-\d +\d\.\d\d +\d+\.\dM`)
+	c.prints(asOperator+"keel exec --user root notes-db-0 -- id -un", "^root$")
+}
