@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"regexp"
 	"strings"
 	"time"
 
@@ -43,7 +42,7 @@ var errStopped = errors.New("the pod has stopped")
 // if no agent runs in a pod, or if the kubelet keeps stopping the pod first.
 func (r Runtime) StartPod(ctx context.Context) error {
 	return r.call(func(client runtimev1.RuntimeServiceClient) error {
-		if err := checkContainerRuns(ctx, client); err != nil {
+		if err := r.checkContainerRuns(ctx, client); err != nil {
 			return err
 		}
 
@@ -52,7 +51,7 @@ func (r Runtime) StartPod(ctx context.Context) error {
 	})
 }
 
-func checkContainerRuns(ctx context.Context, client runtimev1.RuntimeServiceClient) error {
+func (r Runtime) checkContainerRuns(ctx context.Context, client runtimev1.RuntimeServiceClient) error {
 	image, err := agentImage(ctx, client)
 	if err != nil || image == "" {
 		return err
@@ -60,7 +59,7 @@ func checkContainerRuns(ctx context.Context, client runtimev1.RuntimeServiceClie
 
 	for range containerAttempts {
 		err := withPod(ctx, client, runtimev1.NamespaceMode_NODE, func(p pod) error {
-			return p.runContainer(ctx, image)
+			return r.runContainer(ctx, p, image)
 		})
 		if !errors.Is(err, errStopped) {
 			return err
@@ -239,18 +238,17 @@ func (p pod) checkRunning(ctx context.Context) error {
 	return err
 }
 
-// sandboxGone matches how runc and crun fail to join the namespaces of a process that has ended.
-var sandboxGone = regexp.MustCompile(`(?i)/proc/\d+/ns/\w+.?: no such (file|process)`)
-
 // runContainer runs a container to its end.
-func (p pod) runContainer(ctx context.Context, image string) error {
+func (r Runtime) runContainer(ctx context.Context, p pod, image string) error {
+	pid := p.processID(ctx)
+
 	err := p.startAndAwait(ctx, image)
 	if err == nil || ctx.Err() != nil {
 		return err
 	}
 
 	// On a busy node, the runtime calls a sandbox ready for a while after the kubelet has killed it.
-	if sandboxGone.MatchString(err.Error()) || errors.Is(p.checkRunning(ctx), errStopped) {
+	if r.hasEnded(pid) || errors.Is(p.checkRunning(ctx), errStopped) {
 		return errStopped
 	}
 

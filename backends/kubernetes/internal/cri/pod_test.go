@@ -190,18 +190,22 @@ func TestStartPod_ignoresAnUnprivilegedPodWithTheLabelsOfAnAgent(t *testing.T) {
 }
 
 func TestStartPod_killedSandboxIsStillCalledReady(t *testing.T) {
-	for message, want := range map[string]string{
-		"namespace path: lstat /proc/3065/ns/ipc: no such file or directory": "<nil>",
-		"exec: runc: no such file or directory":                              "exec: runc",
-	} {
-		fake := &fakeRuntime{agentNetwork: v1.NamespaceMode_NODE, startErr: errors.New(message)}
+	for processes, want := range map[string]string{"1": "<nil>", "1 7": "runc create failed", "": "runc create failed"} {
+		fake := &fakeRuntime{agentNetwork: v1.NamespaceMode_NODE, startErr: errors.New("runc create failed")}
 		runtime, stop := fake.serve(t)
+
+		for pid := range strings.FieldsSeq(processes) {
+			dir := filepath.Join(runtime.Root, "proc", pid, "ns")
+			if err := errors.Join(os.MkdirAll(dir, 0o755), os.Symlink("ipc:[1]", dir+"/ipc")); err != nil {
+				t.Fatal(err)
+			}
+		}
 
 		err := runtime.StartPod(t.Context())
 		stop()
 
 		if !strings.Contains(fmt.Sprint(err), want) {
-			t.Errorf("%s: got %v", message, err)
+			t.Errorf("with the processes %q: got %v", processes, err)
 		}
 	}
 }

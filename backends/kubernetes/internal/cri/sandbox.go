@@ -91,3 +91,13 @@ func (r Runtime) isBusy(pid int) bool {
 		return strings.HasPrefix(afterName, " R") || strings.HasPrefix(afterName, " D")
 	})
 }
+
+// hasEnded reports whether a process of the host is known to have left its namespaces.
+func (r Runtime) hasEnded(pid int) bool {
+	namespace := func(pid int) error {
+		_, err := os.Readlink(filepath.Join(r.Root, "proc", strconv.Itoa(pid), "ns/ipc"))
+		return err
+	}
+
+	return pid != 0 && namespace(1) == nil && errors.Is(namespace(pid), os.ErrNotExist)
+}
