@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"errors"
 	"os"
 	"os/exec"
 	"testing"
@@ -38,13 +39,13 @@ func TestSoakGuestRecipes(t *testing.T) {
 	}
 }
 
-// All samples at once, in two orders, and then pruned. It takes as long as TestSoakGuestRecipes.
-func TestSoakGuestSamples(t *testing.T) {
-	t.Parallel()
+// withSamples returns a directory with keel and the samples, and the script that applies some of them.
+func withSamples(t *testing.T, which string) (dir, script string) {
+	t.Helper()
 
-	dir := keel(t)
+	dir = keel(t)
 
-	script, err := os.ReadFile("testdata/guest-samples.sh")
+	text, err := os.ReadFile("testdata/samples.sh")
 	if err == nil {
 		err = os.CopyFS(dir+"/samples", os.DirFS("../../deploy/kubernetes/samples"))
 	}
@@ -52,13 +53,52 @@ func TestSoakGuestSamples(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	// It finds the conflicts between them.
-	if out, err := exec.Command(dir+"/keel", "validate", "-f", dir+"/samples", "-f", dir+"/samples/recipes").CombinedOutput(); err != nil {
+	// This finds the conflicts between any two of them.
+	validate := exec.Command(dir+"/keel", "validate", "-f", dir+"/samples", "-f", dir+"/samples/recipes")
+	if out, err := validate.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
 
+	return dir, "SAMPLES=" + which + "\n" + string(text)
+}
+
+// The samples that need no kernel, on a fresh and on a used host, in opposite orders.
+func TestSamples_applyTogetherAndPrune(t *testing.T) {
+	t.Parallel()
+
+	dir, script := withSamples(t, "host")
+
+	h := machine.Boot(t, machine.Options{Root: "guest-root", Containers: true, Prepare: func(root string) error {
+		return errors.Join(
+			os.Remove(root+"/etc/systemd/system/multi-user.target.wants/guest-test.service"),
+			os.CopyFS(root+"/opt/test", os.DirFS(dir)),
+			os.MkdirAll(root+"/etc/systemd/system/containerd.service.d", 0o755),
+			os.WriteFile(root+"/etc/systemd/system/containerd.service.d/test.conf", []byte(sharedKernel), 0o644),
+		)
+	}})
+
+	argv := h.Argv("timeout", "20m", "sh", "-euxc", "cd /opt/test; PATH=$PWD:$PATH\n"+script)
+	if out, err := exec.CommandContext(t.Context(), argv[0], argv[1:]...).CombinedOutput(); err != nil {
+		t.Errorf("%v\n%s", err, out[max(0, len(out)-4000):])
+	}
+}
+
+// sharedKernel keeps containerd from loading modules and raising limits.
+const sharedKernel = `[Service]
+ExecStartPre=
+LimitNOFILE=1024
+LimitNPROC=4096
+LimitCORE=0
+OOMScoreAdjust=0
+`
+
+// The other samples. Emulation takes minutes, so without KEEL_SOAK they are only validated.
+func TestSoakGuestSamples(t *testing.T) {
+	t.Parallel()
+
+	dir, script := withSamples(t, "kernel")
 	if os.Getenv("KEEL_SOAK") != "" {
-		machine.RunGuest(t, dir, string(script))
+		machine.RunGuest(t, dir, script)
 	}
 }
 

@@ -1,5 +1,6 @@
 #!/bin/sh
-# Runs in a QEMU guest; see TestSoakGuestSamples.
+# Applies and prunes the samples; see TestSamples_applyTogetherAndPrune and TestSoakGuestSamples.
+# SAMPLES is "kernel" for those that need a kernel of their own, and otherwise "host".
 
 fails() { if "$@"; then return 1; fi; }
 login() { ssh -i key -o StrictHostKeyChecking=no -o BatchMode=yes "$@"; }
@@ -10,55 +11,43 @@ listing() {
 	find /etc -type f -exec cksum {} + | sort -k 3
 }
 
-# A vendor's repository, a runtime and a CA, on loopback.
-mkdir -p www package/DEBIAN
-for name in kubelet kubeadm kubectl; do
-	printf 'Package: %s\nVersion: 1.34.1-1\nArchitecture: all\nMaintainer: test\nDescription: test\n' $name >package/DEBIAN/control
-	dpkg-deb -Znone -b package www/$name.deb >&2
-	cat package/DEBIAN/control
-	printf 'Filename: %s.deb\nSize: %s\nSHA256: %s\n\n' $name "$(wc -c <www/$name.deb)" "$(sha256sum <www/$name.deb | cut -c-64)"
-done >www/Packages
-printf 'Date: %s\nSHA256:\n %s %s Packages\n' "$(date -Ru)" "$(sha256sum <www/Packages | cut -c-64)" "$(wc -c <www/Packages)" >www/Release
-export GNUPGHOME=/root/gnupg
-mkdir -m 700 $GNUPGHOME
-gpg --batch --passphrase '' --quick-gen-key vendor ed25519
-gpg --armor --export >www/Release.key
-gpg --clearsign --output www/InRelease www/Release
-printf '#!/bin/sh\nexec runc "$@"\n' >www/runtime
-busybox httpd -p 127.0.0.1:8080 -h www
-openssl req -x509 -newkey ed25519 -nodes -subj /CN=private -keyout ca.key -out ca.crt
-ssh-keygen -q -N '' -t ed25519 -f key
+# prepare_host provides a vendor's repository, a runtime and a CA, on loopback.
+prepare_host() {
+	mkdir -p www package/DEBIAN
+	for name in kubelet kubeadm kubectl; do
+		printf 'Package: %s\nVersion: 1.34.1-1\nArchitecture: all\nMaintainer: test\nDescription: test\n' $name >package/DEBIAN/control
+		dpkg-deb -Znone -b package www/$name.deb >&2
+		cat package/DEBIAN/control
+		printf 'Filename: %s.deb\nSize: %s\nSHA256: %s\n\n' $name "$(wc -c <www/$name.deb)" "$(sha256sum <www/$name.deb | cut -c-64)"
+	done >www/Packages
+	printf 'Date: %s\nSHA256:\n %s %s Packages\n' "$(date -Ru)" "$(sha256sum <www/Packages | cut -c-64)" "$(wc -c <www/Packages)" >www/Release
+	export GNUPGHOME=/root/gnupg
+	mkdir -m 700 $GNUPGHOME
+	gpg --batch --passphrase '' --quick-gen-key vendor ed25519
+	gpg --armor --export >www/Release.key
+	gpg --clearsign --output www/InRelease www/Release
+	printf '#!/bin/sh\nexec runc "$@"\n' >www/runtime
+	busybox httpd -p 127.0.0.1:8080 -h www
+	openssl req -x509 -newkey ed25519 -nodes -subj /CN=private -keyout ca.key -out ca.crt
+	ssh-keygen -q -N '' -t ed25519 -f key
 
-mkdir configs
-cp samples/*.yaml samples/recipes/*.yaml configs
-config_map() { echo "--- {apiVersion: v1, kind: ConfigMap, metadata: {name: $1, namespace: keel-system}, data: {$2}}"; }
-{
-	config_map registry-mirror 'url: "https://mirror.example.com"'
-	config_map extra-runtime "url: 'http://127.0.0.1:8080/runtime', sha256: '$(sha256sum <www/runtime | cut -c-64)', systemdCgroup: 'true'"
-	config_map vendor-packages "url: 'http://127.0.0.1:8080', keySha256: '$(sha256sum <www/Release.key | cut -c-64)', version: '1.34.1-*'"
-	config_map ssh-hardening "authorizedKeys: '$(cat key.pub)'"
-	config_map private-ca "certificate: \"$(sed 's/$/\\n/' ca.crt | tr -d '\n')\""
-} >data.yaml
-echo '{cluster: {id: test}, node: {name: guest, labels: {node-restriction.kubernetes.io/pool: database}}}' >facts.yaml
+	config_map() { printf '%s\n' "--- {apiVersion: v1, kind: ConfigMap, metadata: {name: $1, namespace: keel-system}, data: {$2}}"; }
+	{
+		config_map registry-mirror 'url: "https://mirror.example.com"'
+		config_map extra-runtime "url: 'http://127.0.0.1:8080/runtime', sha256: '$(sha256sum <www/runtime | cut -c-64)', systemdCgroup: 'true'"
+		config_map vendor-packages "url: 'http://127.0.0.1:8080', keySha256: '$(sha256sum <www/Release.key | cut -c-64)', version: '1.34.1-*'"
+		config_map ssh-hardening "authorizedKeys: '$(cat key.pub)'"
+		config_map private-ca "certificate: \"$(sed 's/$/\\n/' ca.crt | tr -d '\n')\""
+	} >data.yaml
 
-echo 'deb [trusted=yes] file:/opt/debs ./' >/etc/apt/sources.list
-echo '127.0.0.1 localhost' >>/etc/hosts
-touch /etc/environment
-mkdir -p /etc/cron.d /root/.ssh
-cp key.pub /root/.ssh/authorized_keys
-systemctl start containerd ssh
+	echo '127.0.0.1 localhost' >>/etc/hosts
+	touch /etc/environment
+	mkdir -p /etc/cron.d /root/.ssh
+	cp key.pub /root/.ssh/authorized_keys
+	systemctl start containerd ssh
+}
 
-# round applies the samples in the order that ls gives with some options, and prunes them in the same.
-round() {
-	files=$(ls -d "$@" configs/*)
-	listing >before
-
-	set --
-	for file in $files; do set -- "$@" -f "$file"; done
-	sed -i '/^  prune:/d; s/^spec:$/&\n  prune: true/' $files
-	keel apply --stability-window 0s --facts facts.yaml -f data.yaml "$@"
-	keel diff --facts facts.yaml -f data.yaml "$@"
-
+host_applied() {
 	test "$(login ops@127.0.0.1 sudo id -un)" = root
 	fails login root@127.0.0.1 true
 	openssl verify ca.crt
@@ -66,22 +55,50 @@ round() {
 	grep /usr/local/bin/extra-runtime dump
 	grep /etc/containerd/certs.d dump
 	test "$(apt-mark showhold | xargs)" = 'kubeadm kubectl kubelet'
-	test "$(sysctl -n net.bridge.bridge-nf-call-iptables kernel.dmesg_restrict | xargs)" = '1 1'
-	fails modprobe tipc
-	systemctl is-active iscsid
 	getent hosts db-1
 	date +%Z | grep CE
 
-	while pgrep -u ops; do pkill -KILL -u ops; sleep 1; done
-	for name in $(sed -n '/^kind: NodeConfig/,/^  name:/s/^  name: //p' $files); do
-		[ ! -e "/var/lib/keel/inventory/lists/$name.json" ] || keel node prune --stability-window 0s "$name"
-	done
+	while pgrep -u ops; do pkill -KILL -u ops || true; sleep 1; done
+}
 
+host_pruned() {
 	login root@127.0.0.1 true
 	fails id ops
 	fails openssl verify ca.crt
 	fails dpkg -s kubelet
 	fails grep -r change-me /etc /var/lib/keel
+}
+
+kernel_applied() {
+	test "$(sysctl -n net.bridge.bridge-nf-call-iptables net.ipv4.ip_forward | xargs)" = '1 1'
+	fails modprobe tipc
+	systemctl is-active iscsid
+	findmnt /dev/shm | grep noexec
+}
+
+kernel_pruned() {
+	test "$(sysctl -n net.ipv4.ip_forward)" = 0
+	modprobe --dry-run --verbose tipc | grep insmod
+	fails systemctl is-active iscsid
+	fails command -v conntrack
+	findmnt /dev/shm | grep -v noexec | grep shm
+}
+
+# round applies the samples in the order that ls gives with some options, and prunes them in the same.
+round() {
+	files=$(ls -d "$@" configs/*)
+	arguments=$(printf -- '-f %s ' data.yaml $files)
+	listing >before
+
+	keel apply --stability-window 0s --facts facts.yaml $arguments
+	keel diff --facts facts.yaml $arguments
+	"${SAMPLES}_applied"
+
+	for name in $(sed -n '/^kind: NodeConfig/,/^  name:/s/^  name: //p' $files); do
+		[ ! -e "/var/lib/keel/inventory/lists/$name.json" ] || keel node prune --stability-window 0s "$name"
+	done
+
+	"${SAMPLES}_pruned"
 	test -z "$(ls /var/lib/keel/inventory/objects)"
 
 	# What stays is listed in docs/guides/pruning.md.
@@ -97,6 +114,22 @@ cat >stays <<'END'
 iscsi
 END
 
+echo '{cluster: {id: test}, node: {name: a, labels: {node-restriction.kubernetes.io/pool: database}}}' >facts.yaml
+echo 'deb [trusted=yes] file:/opt/debs ./' >/etc/apt/sources.list
+
+mkdir host kernel
+cp samples/*.yaml samples/recipes/*.yaml host
+mv $(grep -lE 'type: (kmod|sysctl|swap)|sysctl\.d' host/*) kernel
+mv "$SAMPLES" configs
+sed -i 's/^spec:$/&\n  prune: true/' configs/*
+
+if [ "$SAMPLES" = kernel ]; then
+	echo '{apiVersion: v1, kind: ConfigMap, metadata: {name: none, namespace: none}}' >data.yaml
+	round
+	exit
+fi
+
+prepare_host
 round
 
 # A used host.
