@@ -179,7 +179,7 @@ func (c *Change) noteParams() {
 	c.history.Params = nil
 
 	if isUndoer || (!c.request.Sensitive && !c.DescribesFile) {
-		c.history.Params = c.Options.Params
+		c.history.Params = c.Params
 	}
 }
 
