@@ -393,3 +393,32 @@ func TestPut_checkThatMounts(t *testing.T) {
 		t.Errorf("what the check mounted: %v", err)
 	}
 }
+
+// A jail agent saves a record for each change, on a host with a mount namespace for each jail.
+func TestPut_readsNoMountsUnlessSomeoneGetsTheNotes(t *testing.T) {
+	root := t.TempDir()
+	create(t, filepath.Join(root, "etc/file"), "old", 0o644)
+
+	bytesRead := func() (n int) {
+		counters, err := os.ReadFile("/proc/self/io")
+		must(t, err)
+
+		_, err = fmt.Sscanf(string(counters), "rchar: %d", &n)
+		must(t, err)
+
+		return n
+	}
+
+	mounts, err := os.ReadFile("/proc/self/mountinfo")
+	must(t, err)
+
+	tree := openTree(t, root)
+	before := bytesRead()
+
+	_, err = tree.Put(t.Context(), "/etc/file", strings.NewReader("new"), Attr{})
+	must(t, err)
+
+	if n := bytesRead() - before; n >= len(mounts) {
+		t.Errorf("it has read %d bytes, and one table of mounts has %d", n, len(mounts))
+	}
+}

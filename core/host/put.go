@@ -399,9 +399,10 @@ func (w *write) access() (acl, fs.FileMode) {
 	return w.old.acl.with(mode), mode
 }
 
-// noteLosses reports the attributes that were lost with the old file.
+// noteLosses reports the attributes that were lost with the old file. It reads the mounts of every
+// container on the host, so it does nothing unless someone gets the notes.
 func (w *write) noteLosses(ctx context.Context, t *Tree, left []string) {
-	if w.old == nil {
+	if w.old == nil || t.notes == nil {
 		return
 	}
 
