@@ -263,6 +263,7 @@ func (c *validator) workload(at document.Path, s *Spec) {
 	c.connectivity(at, s)
 	c.names(at, s)
 	c.dependencies(at.Key("dependsOn"), s.DependsOn)
+
 	c.probe(at.Key("readinessProbe"), s.ReadinessProbe)
 	c.probe(at.Key("livenessProbe"), s.LivenessProbe)
 	c.network(at.Key("network"), s.Network)

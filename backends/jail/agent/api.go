@@ -104,6 +104,7 @@ func (a *api) local(ctx context.Context) http.Handler {
 	mux.HandleFunc(jailapi.DeleteVolume, a.handle(a.removeVolume))
 	mux.HandleFunc(jailapi.DeleteSecret, a.handle(a.removeSecret))
 	mux.HandleFunc(jailapi.Shutdown, a.handle(a.shutdown))
+
 	mux.HandleFunc(jailapi.DeleteImage, a.handle(a.removeImage))
 	mux.HandleFunc(jailapi.PruneImages, a.handle(a.pruneImages))
 	mux.HandleFunc(jailapi.PullImage, a.pullImage)

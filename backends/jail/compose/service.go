@@ -60,6 +60,7 @@ func (c *converter) convertService(config types.ServiceConfig) {
 	s.convertSecurity()
 	s.convertMounts()
 	s.convertNames()
+
 	s.convertEnvironment()
 	s.convertFiles()
 	s.hidePasswordsInCommands()
