@@ -58,8 +58,12 @@ func (f *fixture) testPruneKeys(t *testing.T) {
 
 	apply("services: [containerd], resources: [" + downloads + "]")
 	expect(f.Nodes[0], 77, 7)
-	expectMatch(t, f.nodeState(t, f.Nodes[0]).Status.Configs["tuning"].Message, "left behind: key maxPods in "+kubeletConfig)
-	expectMatch(t, f.run(t, "kubectl get events -A --field-selector reason=LeftBehind"), "key maxPods")
+
+	for _, report := range []string{"nodeconfig tuning -o json", "events -A --field-selector reason=LeftBehind"} {
+		kubetest.Await(t, report+" names the key", func() bool {
+			return strings.Contains(f.run(t, "kubectl get "+report), "left behind: key maxPods in "+kubeletConfig)
+		})
+	}
 
 	apply("prune: true, services: [containerd], resources: [" + downloads + "]")
 	expect(f.Nodes[0], 110, 7)

@@ -9,7 +9,7 @@ if [ "$(id -Z | cut -d : -f 3)" != unconfined_t ]; then
 	install keel /usr/local/bin
 	install -m 644 run /root/run
 	restorecon -R /usr/local/bin /root /run /dev
-	cd /root
+	cd /root || exit
 	exec env PATH=/usr/local/bin:/usr/sbin:/usr/bin runcon unconfined_u:unconfined_r:unconfined_t:s0-s0:c0.c1023 sh -eux run
 fi
 

@@ -3,8 +3,8 @@
 
 fails() { if "$@"; then return 1; fi; }
 
-# declare writes the NodeConfig $1 with the rest of its spec.
-declare() {
+# nodeconfig writes the NodeConfig $1 with the rest of its spec.
+nodeconfig() {
 	name=$1
 	shift
 	printf '%s\n' "{apiVersion: keel.tlspu.io/v1alpha1, kind: NodeConfig, metadata: {name: $name}, spec: {$*}}" >"$name.yaml"
@@ -16,7 +16,7 @@ motd='{type: file, params: {path: /etc/motd, content: hello}}'
 
 accounts() {
 	useradd -G adm old
-	declare staff "resources: [$motd,
+	nodeconfig staff "resources: [$motd,
 		{type: group, params: {name: staffers}},
 		{type: user, params: {name: ann, groups: [staffers]}},
 		{type: user, params: {name: old, groups: [staffers], append: true, shell: /bin/bash}},
@@ -24,14 +24,14 @@ accounts() {
 	apply staff
 	echo data >/home/ann/thesis
 
-	declare staff "resources: [$motd]"
+	nodeconfig staff "resources: [$motd]"
 	apply staff 2>&1 | tee output
 	grep 'left behind.*user ann.*/etc/sudoers.d/ann' output
 	keel diff -f staff.yaml | grep 'user ann.*left behind'
 	id ann
 
 	usermod -aG audio old
-	declare staff "prune: true, resources: [$motd]"
+	nodeconfig staff "prune: true, resources: [$motd]"
 	fails keel diff -f staff.yaml
 	apply staff
 	fails id ann
@@ -64,9 +64,9 @@ packages() {
 	rm -f /etc/apt/sources.list.d/*
 	dpkg -i /srv/repo/before.deb
 
-	declare a "resources: [{type: package, params: {names: [before, base, tool], hold: true}}, {type: package, params: {name: shared}}]"
-	declare b "type: package, params: {name: shared}"
-	declare c "type: package, params: {name: library}"
+	nodeconfig a "resources: [{type: package, params: {names: [before, base, tool], hold: true}}, {type: package, params: {name: shared}}]"
+	nodeconfig b "type: package, params: {name: shared}"
+	nodeconfig c "type: package, params: {name: library}"
 	apply a
 	apply b
 	apply c
@@ -109,7 +109,7 @@ expect_pruned() {
 }
 
 running_system() {
-	declare app "services: [app], resources: [$running]"
+	nodeconfig app "services: [app], resources: [$running]"
 	apply app
 	expect_running
 
@@ -126,11 +126,11 @@ agent() { keel node-agent --source dir --config-dir configs --host-root / --stab
 # The agent is dead when the watchdog takes back the pruning.
 rollback() {
 	mkdir configs
-	declare app "prune: true, rollout: {minReadySeconds: 1}, resources: [$motd, $running]"
+	nodeconfig app "prune: true, rollout: {minReadySeconds: 1}, resources: [$motd, $running]"
 	cp app.yaml configs
 	agent
 
-	declare app "prune: true, rollout: {minReadySeconds: 300, unhealthySeconds: 10}, resources: [$motd]"
+	nodeconfig app "prune: true, rollout: {minReadySeconds: 300, unhealthySeconds: 10}, resources: [$motd]"
 	cp app.yaml configs
 	keel node-agent --source dir --config-dir configs --host-root / --once &
 	while [ -e /srv/made ]; do sleep 0.2; done
@@ -139,7 +139,7 @@ rollback() {
 	fails grep problems /var/lib/keel/rollout/app/result
 	expect_running
 
-	declare app "prune: true, rollout: {minReadySeconds: 1, retry: 1}, resources: [$motd]"
+	nodeconfig app "prune: true, rollout: {minReadySeconds: 1, retry: 1}, resources: [$motd]"
 	cp app.yaml configs
 	agent
 	expect_pruned
@@ -152,7 +152,7 @@ secret() {
 	issue='{type: file, params: {path: /etc/issue, content: hello}}'
 
 	for resources in "$issue, {type: file, params: {path: /etc/key, content: '{{ .Secrets.s.key }}'}}" "$issue"; do
-		declare key "$spec, resources: [$resources]"
+		nodeconfig key "$spec, resources: [$resources]"
 		cp key.yaml secrets
 		keel node-agent --source dir --config-dir secrets --host-root / --once
 	done
@@ -162,5 +162,5 @@ secret() {
 }
 
 mkdir "/root/$1"
-cd "/root/$1"
+cd "/root/$1" || exit
 "$1"

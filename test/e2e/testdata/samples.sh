@@ -1,6 +1,9 @@
 #!/bin/sh
 # Applies and prunes the samples; see TestSamples_applyTogetherAndPrune and TestSoakGuestSamples.
 # SAMPLES is "kernel" for those that need a kernel of their own, and otherwise "host".
+#
+# Lists of files are split into words on purpose.
+# shellcheck disable=SC2013,SC2046,SC2086
 
 fails() { if "$@"; then return 1; fi; }
 login() { ssh -i key -o StrictHostKeyChecking=no -o BatchMode=yes "$@"; }
@@ -51,9 +54,9 @@ host_applied() {
 	test "$(login ops@127.0.0.1 sudo id -un)" = root
 	fails login root@127.0.0.1 true
 	openssl verify ca.crt
-	containerd config dump >dump
-	grep /usr/local/bin/extra-runtime dump
-	grep /etc/containerd/certs.d dump
+	containerd config dump >effective.toml
+	grep /usr/local/bin/extra-runtime effective.toml
+	grep /etc/containerd/certs.d effective.toml
 	test "$(apt-mark showhold | xargs)" = 'kubeadm kubectl kubelet'
 	getent hosts db-1
 	date +%Z | grep CE
