@@ -240,15 +240,14 @@ func (p pod) checkRunning(ctx context.Context) error {
 
 // runContainer runs a container to its end.
 func (r Runtime) runContainer(ctx context.Context, p pod, image string) error {
-	pid := p.processID(ctx)
+	pid, _ := p.processID(ctx) // the container then fails too
 
 	err := p.startAndAwait(ctx, image)
 	if err == nil || ctx.Err() != nil {
 		return err
 	}
 
-	// On a busy node, the runtime calls a sandbox ready for a while after the kubelet has killed it.
-	if r.hasEnded(pid) || errors.Is(p.checkRunning(ctx), errStopped) {
+	if errors.Is(r.checkAlive(ctx, p, pid), errStopped) {
 		return errStopped
 	}
 

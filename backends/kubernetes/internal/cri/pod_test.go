@@ -195,17 +195,37 @@ func TestStartPod_killedSandboxIsStillCalledReady(t *testing.T) {
 		runtime, stop := fake.serve(t)
 
 		for pid := range strings.FieldsSeq(processes) {
-			dir := filepath.Join(runtime.Root, "proc", pid, "ns")
-			if err := errors.Join(os.MkdirAll(dir, 0o755), os.Symlink("ipc:[1]", dir+"/ipc")); err != nil {
-				t.Fatal(err)
-			}
+			addProcess(t, runtime, pid)
 		}
 
-		err := runtime.StartPod(t.Context())
+		err := runtime.call(func(client v1.RuntimeServiceClient) error {
+			return runtime.checkContainerRuns(t.Context(), client)
+		})
 		stop()
 
 		if !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("with the processes %q: got %v", processes, err)
 		}
+	}
+}
+
+func TestStartPod_exitedSandboxIsStillCalledReady(t *testing.T) {
+	fake := &fakeRuntime{agentNetwork: v1.NamespaceMode_POD}
+	runtime, stop := fake.serve(t)
+	defer stop()
+
+	addProcess(t, runtime, "1")
+
+	if err := runtime.StartPod(t.Context()); !strings.Contains(fmt.Sprint(err), "sandbox exits at once") {
+		t.Errorf("got %v", err)
+	}
+}
+
+func addProcess(t *testing.T, runtime Runtime, pid string) {
+	t.Helper()
+
+	dir := filepath.Join(runtime.Root, "proc", pid, "ns")
+	if err := errors.Join(os.MkdirAll(dir, 0o755), os.Symlink("ipc:[1]", dir+"/ipc")); err != nil {
+		t.Fatal(err)
 	}
 }

@@ -41,14 +41,18 @@ func (r Runtime) checkSandboxStays(ctx context.Context, client runtimev1.Runtime
 // It returns errStopped as soon as the sandbox has stopped, so that the next attempt has all the time
 // until the kubelet looks again.
 func (r Runtime) awaitIdle(ctx context.Context, p pod) error {
-	pid := p.processID(ctx)
+	pid, err := p.processID(ctx)
+	if err != nil {
+		return errStopped // containerd asks the sandbox's shim, which exits with it
+	}
+
 	watch := wait.Poll{Interval: pollInterval, Timeout: minIdleTime}
 
 	for {
 		err := watch.Until(ctx, func() (bool, error) {
 			// In this order, a process that has just exited does not pass for an idle one.
 			busy := r.isBusy(pid)
-			return busy, p.checkRunning(ctx)
+			return busy, r.checkAlive(ctx, p, pid)
 		})
 
 		switch {
@@ -64,11 +68,26 @@ func (r Runtime) awaitIdle(ctx context.Context, p pod) error {
 	}
 }
 
+// checkAlive returns errStopped if a sandbox has ended. On a busy node, the runtime calls it ready for
+// seconds longer, so its process is checked too.
+func (r Runtime) checkAlive(ctx context.Context, p pod, pid int) error {
+	err := p.checkRunning(ctx)
+	if r.hasEnded(pid) {
+		return errStopped
+	}
+
+	return err
+}
+
 // processID returns the host's ID of the sandbox's process, or 0. The CRI does not require it, but
 // containerd and CRI-O report it.
-func (p pod) processID(ctx context.Context) int {
+func (p pod) processID(ctx context.Context) (int, error) {
 	request := &runtimev1.PodSandboxStatusRequest{PodSandboxId: p.id, Verbose: true}
-	response, _ := p.client.PodSandboxStatus(ctx, request) // checkRunning reports the error
+
+	response, err := p.client.PodSandboxStatus(ctx, request)
+	if err != nil {
+		return 0, err
+	}
 
 	var info struct {
 		PID int `json:"pid"`
@@ -76,7 +95,7 @@ func (p pod) processID(ctx context.Context) int {
 
 	_ = json.Unmarshal([]byte(response.GetInfo()["info"]), &info)
 
-	return info.PID
+	return info.PID, nil
 }
 
 // isBusy reports whether a thread of a process is running, or waits for a CPU or a disk. See the
