@@ -55,6 +55,9 @@ func TestHost(t *testing.T) {
 			wantErr: "user deploy is currently used by process", shell: "id -u deploy", want: "1200"},
 		{name: "remove", before: "systemctl stop busy", params: with("deploy", "ensure", "absent"), changed: true, shell: "getent passwd deploy; ls /home", want: "deploy\nhalf"},
 		{name: "remove again", params: with("deploy", "ensure", "absent"), shell: "ls /home", want: "deploy\nhalf"},
+		{name: "nobody inherits a home that has stayed", before: "useradd -m -u 3000 last; useradd -m gone; userdel gone", params: with("next"), changed: true,
+			shell: "id -u next; stat -c %u /home/gone", want: "3002\n3001"},
+		{name: "a user gets the home back", params: with("gone", "authorizedKeys", a), changed: true, shell: "stat -c %U ~gone/.profile", want: "gone"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			if c.before != "" {

@@ -19,6 +19,7 @@ type observation struct {
 	observed drift.State
 	entry    []string // of /etc/passwd; nil: there is no such user
 	partial  []string // instead of entry, for a user that must be created again
+	newUID   int      // see uidForNewUser
 	found    bool     // the declared home exists
 	joins    bool     // a group with the user's name already exists
 	member   []string // of these groups, sorted
@@ -83,6 +84,10 @@ func (d desired) observe(ctx context.Context, req handler.Request) (*observation
 	if d.absent {
 		o.field("user", nil, name, "")
 		return o, nil
+	}
+
+	if o.entry == nil {
+		o.newUID = d.uidForNewUser(req.Files, users)
 	}
 
 	o.field("user", d.name, name, o.checkSameNameGroup(d, groups))

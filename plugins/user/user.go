@@ -466,8 +466,12 @@ func (d desired) options(is *observation, report drift.Report) (options []string
 	if is.joins {
 		options = append(options, "-g", d.name)
 	}
-	if is.partial != nil && d.uid == nil {
+
+	switch {
+	case is.partial != nil && d.uid == nil:
 		options = append(options, "-u", is.partial[uidField]) // files in its home have that owner
+	case is.newUID != 0:
+		options = append(options, "-u", fmt.Sprint(is.newUID))
 	}
 
 	if drifted("uid") {
