@@ -97,7 +97,7 @@ commands() {
 	config a '{type: command, params: {command: "touch /killed; kill 0", creates: /killed}}'
 	rejected 'exit status 143'
 	config a '{type: command, params: {command: exit 3, creates: /never}}'
-	rejected 'run "exit 3": command failed with exit status 3$'
+	rejected 'command failed with exit status 3; failed to run "exit 3"$'
 	# shellcheck disable=SC2016 # neither this shell nor systemd may expand it
 	config a '{type: command, params: {command: "x=1; echo ${x}%n >/literal", creates: /literal}}'
 	apply
