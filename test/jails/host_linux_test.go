@@ -13,6 +13,7 @@ import (
 	"regexp"
 	"runtime"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -39,7 +40,8 @@ const registry = "192.0.2.2:5000"
 
 // The tests mostly wait, so they all run at once, however few cores there are.
 func TestMain(m *testing.M) {
-	_ = flag.Set("test.parallel", "8") // the command line overrides it
+	// Tests mostly wait, but with too many at once they time out. The command line overrides this.
+	_ = flag.Set("test.parallel", strconv.Itoa(2*runtime.NumCPU()))
 	m.Run()
 }
 
