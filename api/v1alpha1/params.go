@@ -23,7 +23,7 @@ func (Params) AcceptsListsAndBools() {}
 const notAString = "\x00not a string"
 
 // UnmarshalJSON leaves a value of the wrong type to NodeConfig.Validate. An error would keep a client from
-// listing any NodeConfig.
+// listing any NodeConfig. As for the other fields of an object on an API server, null means "not set".
 func (p *Params) UnmarshalJSON(data []byte) error {
 	var values map[string]any
 	if err := json.Unmarshal(data, &values); err != nil || values == nil {
@@ -32,7 +32,9 @@ func (p *Params) UnmarshalJSON(data []byte) error {
 
 	*p = make(Params, len(values))
 	for key, value := range values {
-		(*p)[key] = paramText(value)
+		if value != nil {
+			(*p)[key] = paramText(value)
+		}
 	}
 
 	return nil

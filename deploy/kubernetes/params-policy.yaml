@@ -20,7 +20,7 @@ spec:
     - name: invalid
       expression: >-
         ([variables.spec] + variables.spec.?resources.orValue([])).map(r, r.?params.orValue({})).map(p, p.filter(k,
-        type(p[k]) == list ? p[k].exists(entry, type(entry) != string) : type(p[k]) != string && type(p[k]) != bool))
+        type(p[k]) == list ? p[k].exists(entry, type(entry) != string) : p[k] != null && type(p[k]) != string && type(p[k]) != bool))
         .filter(names, size(names) > 0)
   validations:
     - expression: size(variables.invalid) == 0

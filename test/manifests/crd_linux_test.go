@@ -11,6 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/test/kubetest"
 )
 
 func TestCRD_isServed(t *testing.T) {
@@ -94,8 +95,6 @@ func TestCRD_rejectsInvalidNodeConfigs(t *testing.T) {
 		{name: "type too long", spec: `{"type": "` + strings.Repeat("x", 64) + `"}`, want: "spec.type", file: true},
 		{name: "type no string", spec: `{"type": 1}`, want: "spec.type"},
 		{name: "params a list", spec: `{"type": "file", "params": ["path"]}`, want: "spec.params"},
-		{name: "param a number", spec: `{"type": "file", "params": {"mode": 420}}`, want: "spec.params.mode"},
-		{name: "param a map", spec: `{"type": "file", "params": {"content": {}}}`, want: "spec.params.content"},
 		{name: "too many params", spec: `{"type": "file", "params": {` + many(257, `"k%d": ""`) + `}}`, want: "spec.params"},
 		{name: "services a string", spec: `{"type": "file", "services": "ssh"}`, want: "spec.services"},
 		{name: "service empty", spec: `{"type": "file", "services": [""]}`, want: "spec.services[0]"},
@@ -156,15 +155,47 @@ func TestCRD_rejectsInvalidNodeConfigs(t *testing.T) {
 	}
 }
 
+func TestParamsPolicy_admitsWhatFilesMayHold(t *testing.T) {
+	s := deploy(t)
+
+	create := func(doc any) error {
+		return s.Do(t.Context(), s.Admin(), http.MethodPost, nodeConfigs+"?dryRun=All", doc, nil)
+	}
+
+	kubetest.Await(t, "the policy works", func() bool {
+		return create(document("params", object{"type": "file", "params": object{"mode": 420}})) != nil
+	})
+
+	values := map[string]bool{`"0644"`: true, `true`: true, `["a"]`: true, `420`: false, `{}`: false, `["a", 1]`: false}
+
+	for value, valid := range values {
+		resource := `{"type": "file", "params": {"mode": ` + value + `}}`
+
+		for _, spec := range []string{resource, `{"resources": [` + resource + `]}`} {
+			doc := document("params", parse(t, spec))
+
+			if err := parseFile(t, doc); (err == nil) != valid {
+				t.Errorf("%s as a file: %v", spec, err)
+			}
+
+			if err := create(doc); !valid {
+				expectRejected(t, err, http.StatusUnprocessableEntity, "params.mode: must be a string")
+			} else if err != nil {
+				t.Errorf("%s: %v", spec, err)
+			}
+		}
+	}
+}
+
 // For the server null means "not set"; in a file it is an error.
 func TestCRD_dropsNull(t *testing.T) {
-	s := server(t)
+	s := deploy(t)
 	doc := document("null", parse(t, `{"type": "file", "params": {"path": "/etc/motd", "mode": null}, "interval": null}`))
-	var got struct{ Spec object }
+	var got v1alpha1.NodeConfig
 	if err := s.Do(t.Context(), s.Admin(), http.MethodPost, nodeConfigs+"?dryRun=All&fieldValidation=Strict", doc, &got); err != nil {
 		t.Fatal(err)
 	}
-	want := object{"type": "file", "params": object{"path": "/etc/motd"}}
+	want := v1alpha1.NodeConfigSpec{Type: "file", Params: v1alpha1.Params{"path": "/etc/motd"}}
 	if diff := cmp.Diff(want, got.Spec); diff != "" {
 		t.Errorf("-want +got:\n%s", diff)
 	}
