@@ -134,14 +134,14 @@ func comparisons() []comparison {
 		},
 		{
 			name:   "readonly",
-			config: v1.Config{Cmd: viaShell("touch /new; touch /scratch/new; stat -c %a /scratch; df -k /scratch /dev/shm | awk '{ print $2 }'")},
+			config: v1.Config{Cmd: viaShell("touch /new 2>&1; touch /scratch/new; stat -c %a /scratch; df -k /scratch /dev/shm | awk '{ print $2 }'")},
 			flags:  "--read-only --tmpfs /scratch:size=1m,mode=1777 --shm-size 2m",
 			fields: "securityContext: {readOnlyRootFilesystem: true}, tmpfs: [{mountPath: /scratch, size: 1M}, {mountPath: /dev/shm, size: 2M}]",
 			want:   "(?s)Read-only file system.*1024\n2048\n",
 		},
 		{
 			name:   "hostfile",
-			config: v1.Config{Cmd: viaShell("cat /etc/app/file; touch /etc/app/file")},
+			config: v1.Config{Cmd: viaShell("cat /etc/app/file; touch /etc/app/file 2>&1")},
 			flags:  "-v /srv/file:/etc/app/file:ro",
 			fields: "volumes: [{name: f, hostPath: /srv/file, mountPath: /etc/app/file, readOnly: true}]",
 			want:   "(?s)of the host.*exit 1$",
