@@ -36,6 +36,19 @@ type Restorer interface {
 	Restore(ctx context.Context, c Call, snapshots []Snapshot) error
 }
 
+// A Checker is a Handler with a validate parameter. Pruning runs it on a file whose lines it restores.
+type Checker interface {
+	// Check returns an error if the command in c.Params rejects the file at path.
+	Check(ctx context.Context, c Call, path string) error
+}
+
+// An Overlapper is a Handler whose claims within a file can mean the same text in other words.
+type Overlapper interface {
+	// Overlaps reports whether the claim other covers an object with the claim own, which has added or
+	// removed lines in file.
+	Overlaps(l Request, file, own, other string, lines []string) (bool, error)
+}
+
 // An Undoer is a Handler whose parameters say how to prune its change.
 type Undoer interface {
 	// Undo runs once the files of its NodeConfig are pruned. It may be repeated.
@@ -43,7 +56,11 @@ type Undoer interface {
 }
 
 // KeptError is returned by Restore and Undo for what stays on the host. Pruning reports it, and goes on.
-type KeptError struct{ Reason string }
+type KeptError struct {
+	Reason string
+	// Only describes the objects that stay, if others were restored.
+	Only []string
+}
 
 func (e *KeptError) Error() string { return e.Reason }
 

@@ -3,6 +3,8 @@ package file
 import (
 	"cmp"
 	"context"
+	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -11,7 +13,8 @@ import (
 	"github.com/tlspu/keel/core/structured"
 )
 
-// Keys and words share their lines and tables with others, so restoring lines could break a file.
+// Keys and words share their lines and tables with others, and blocks have lines such as "}" in common. So
+// restoring lines could break a file.
 
 // Snapshot implements handler.Restorer.
 func (Keys) Snapshot(_ context.Context, req handler.Request) (handler.Snapshot, error) {
@@ -31,7 +34,8 @@ func (Keys) Snapshot(_ context.Context, req handler.Request) (handler.Snapshot, 
 	snapshot := pick(params, "path", "format", "validate")
 	snapshot["key"] = key.String()
 
-	if value, exists := content.Get(key); exists {
+	value, exists := content.Get(key)
+	if exists {
 		snapshot["value"] = structured.Literal(value)
 	} else {
 		snapshot["ensure"] = "absent"
@@ -42,13 +46,19 @@ func (Keys) Snapshot(_ context.Context, req handler.Request) (handler.Snapshot, 
 
 // Restore implements handler.Restorer. It writes the file once.
 func (h Keys) Restore(ctx context.Context, c handler.Call, snapshots []handler.Snapshot) error {
-	var set, remove []string
+	var set, remove, kept []string
 
 	for _, snapshot := range snapshots {
-		if snapshot.Absent() {
+		value := snapshot["value"]
+		parsed, err := structured.ParseValue(value)
+
+		switch {
+		case snapshot.Absent(), value == "null", value == "{}": // Keel writes no empty value
 			remove = append(remove, snapshot["key"])
-		} else {
-			set = append(set, snapshot["key"]+" = "+snapshot["value"])
+		case err != nil || structured.Literal(parsed) != value:
+			kept = append(kept, "key "+snapshot["key"]+" in "+snapshot["path"])
+		default:
+			set = append(set, snapshot["key"]+" = "+value)
 		}
 	}
 
@@ -56,11 +66,63 @@ func (h Keys) Restore(ctx context.Context, c handler.Call, snapshots []handler.S
 	c.Params["set"] = strings.Join(set, "\n")
 	c.Params["remove"] = strings.Join(remove, "\n")
 
+	if len(kept) < len(snapshots) {
+		if _, err := h.Ensure(ctx, c); err != nil {
+			return err
+		}
+	}
+
+	if len(kept) > 0 {
+		return &handler.KeptError{Only: kept, Reason: "Keel cannot write its earlier value"}
+	}
+
+	return nil
+}
+
+// Snapshot implements handler.Restorer.
+func (Block) Snapshot(_ context.Context, req handler.Request) (handler.Snapshot, error) {
+	snapshot := pick(req.Params, "path", "marker", "validate", "before", "after")
+	snapshot["ensure"] = "absent"
+
+	p, err := readBlock(&params{&handler.Values{Params: snapshot}})
+	if err != nil {
+		return nil, err
+	}
+
+	t, err := readText(req, p.path)
+	if err != nil {
+		return nil, err
+	}
+
+	_, at, err := p.edit(t)
+
+	switch {
+	case err != nil:
+		snapshot["markers"] = "broken" // equals no state that Keel leaves
+	case len(at) > 0:
+		delete(snapshot, "ensure")
+
+		var content strings.Builder
+		for _, l := range t[at[0]+1 : at[1]] {
+			content.WriteString(l.text + "\n")
+		}
+
+		snapshot["content"] = content.String()
+	}
+
+	return snapshot, nil
+}
+
+// Restore implements handler.Restorer.
+func (h Block) Restore(ctx context.Context, c handler.Call, snapshots []handler.Snapshot) error {
+	c.Params = snapshots[0]
+
 	_, err := h.Ensure(ctx, c)
 	return err
 }
 
-// Snapshot implements handler.Restorer, for a word.
+// Snapshot implements handler.Restorer, for a word. Its "words" has a line for each line that matches, with
+// the words of the same name. If all are equal it has one, which stands for any number of lines.
 func (Line) Snapshot(_ context.Context, req handler.Request) (handler.Snapshot, error) {
 	if req.Params["word"] == "" {
 		return nil, nil
@@ -71,62 +133,160 @@ func (Line) Snapshot(_ context.Context, req handler.Request) (handler.Snapshot, 
 		return nil, err
 	}
 
-	content, err := req.Files.Read(p.path, maxText)
-	if err != nil && !host.IsMissing(err) {
+	t, err := readText(req, p.path)
+	if err != nil {
 		return nil, err
 	}
 
 	w := p.part.(word)
-	found := w.withSameName(split(content))
-	snapshot := pick(req.Params, "path", "match", "all", "validate", "word")
 
-	switch {
-	case slices.Contains(found, w.text):
-	case len(found) == 1:
-		snapshot["word"] = found[0]
-	case len(found) == 0:
-		snapshot["word"] = wordName(w.text) // stands for any value
-		snapshot["ensure"] = "absent"
-	default:
-		snapshot["ensure"] = "absent"
+	var lists []string
+	for _, i := range t.find(w.match.MatchString) {
+		lists = append(lists, strings.Join(w.withSameName(t[i].text), "\x00"))
 	}
+
+	if distinct := slices.Compact(slices.Clone(lists)); len(distinct) == 1 {
+		lists = distinct
+	}
+
+	snapshot := pick(req.Params, "path", "match", "validate", "word")
+	snapshot["words"] = strings.Join(lists, "\n")
 
 	return snapshot, nil
 }
 
 // Restore implements handler.Restorer.
-func (h Line) Restore(ctx context.Context, c handler.Call, snapshots []handler.Snapshot) error {
+func (Line) Restore(ctx context.Context, c handler.Call, snapshots []handler.Snapshot) error {
 	c.Params = snapshots[0]
 
-	if h.Validate(c.Params) != nil {
-		return &handler.KeptError{Reason: "its earlier value has quotes or variables"}
-	}
-
-	_, err := h.Ensure(ctx, c)
+	_, err := partHandler(readEarlierWords).Ensure(ctx, c)
 	return err
 }
 
-// withSameName returns the words that have the name of w, in the first line that matches.
-func (w word) withSameName(t text) (found []string) {
-	at := t.find(w.match.MatchString)
-	if len(at) == 0 {
-		return nil
+// earlierWords is the part that returns the words of one name to a snapshot.
+type earlierWords struct {
+	word
+	lists []string
+}
+
+func readEarlierWords(p *params) (filePart, error) {
+	part, err := readLine(p)
+	if err != nil {
+		return part, err
 	}
 
-	list := t[at[0]].text
-	if head := assignment.FindString(list); head == "" {
-		list = plainList.FindStringSubmatch(list)[1]
-	} else if match := assignedList.FindStringSubmatch(list[len(head):]); match != nil {
-		list = cmp.Or(match[1], match[2], match[3])
+	part.part = earlierWords{word: part.part.(word), lists: strings.Split(p.Params["words"], "\n")}
+	part.absent = true // a missing file stays so
+
+	return part, nil
+}
+
+func (e earlierWords) edit(t text) (edited text, at []int, err error) {
+	at = t.find(e.match.MatchString)
+	if len(e.lists) > 1 && len(e.lists) != len(at) {
+		return nil, at, &handler.KeptError{Reason: "its lines had different words, and other lines match now"}
 	}
 
-	for _, match := range listedWord.FindAllStringSubmatch(list, -1) {
-		if wordName(match[1]) == wordName(w.text) {
-			found = append(found, match[1])
+	t = slices.Clone(t)
+
+	for n, i := range at {
+		earlier := strings.FieldsFunc(e.lists[n%len(e.lists)], func(r rune) bool { return r == 0 })
+
+		t[i].text, err = editList(t[i].text, func(list string) string {
+			return e.replaceSameName(list, earlier)
+		})
+		if err != nil {
+			return nil, at, fmt.Errorf("line %d %w", i+1, err)
 		}
 	}
 
+	return t, at, nil
+}
+
+// replaceSameName puts other words in the places of those with the name of w. The remaining ones come last.
+func (w word) replaceSameName(list string, others []string) string {
+	edited := listedWord.ReplaceAllStringFunc(list, func(spaced string) string {
+		found := strings.TrimLeft(spaced, " \t")
+		if wordName(found) != wordName(w.text) {
+			return spaced
+		}
+		if len(others) == 0 {
+			return ""
+		}
+
+		next := others[0]
+		others = others[1:]
+
+		return strings.TrimSuffix(spaced, found) + next
+	})
+
+	edited = strings.Join(append([]string{edited}, others...), " ")
+	indentation := strings.TrimSuffix(list, strings.TrimLeft(list, " \t"))
+
+	return indentation + strings.TrimLeft(edited, " \t")
+}
+
+// withSameName returns the words of a line that have the name of w.
+func (w word) withSameName(line string) (found []string) {
+	// A line without a list has none.
+	_, _ = editList(line, func(list string) string {
+		for _, match := range listedWord.FindAllStringSubmatch(list, -1) {
+			if wordName(match[1]) == wordName(w.text) {
+				found = append(found, match[1])
+			}
+		}
+
+		return list
+	})
+
 	return found
+}
+
+// Check implements handler.Checker.
+func (Line) Check(ctx context.Context, c handler.Call, path string) error {
+	return desired{validate: strings.Fields(c.Params["validate"])}.check(ctx, c, path)
+}
+
+// Overlaps implements handler.Overlapper. A claim does not say whether it has a line or an expression.
+func (Line) Overlaps(req handler.Request, file, own, other string, lines []string) (bool, error) {
+	t, err := readText(req, file)
+	if err != nil {
+		return false, err
+	}
+
+	if pattern, isLine := strings.CutPrefix(other, "line:"); isLine {
+		isLiteral := slices.ContainsFunc(t, func(l textLine) bool { return l.text == pattern })
+		matches := !isLiteral && slices.ContainsFunc(lines, matcher(pattern))
+
+		return matches || slices.Contains(lines, pattern), nil
+	}
+
+	ownName, ownPattern, _ := strings.Cut(own, " in ")
+	name, pattern, _ := strings.Cut(other, " in ")
+
+	if name != ownName || !strings.HasPrefix(name, "word:") {
+		return false, nil
+	}
+
+	matchesOther := func(i int) bool { return matcher(pattern)(t[i].text) }
+
+	return slices.ContainsFunc(t.find(matcher(ownPattern)), matchesOther), nil
+}
+
+// matcher returns a function that matches no line if the pattern is invalid.
+func matcher(pattern string) func(line string) bool {
+	r, err := regexp.Compile(pattern)
+	return func(line string) bool { return err == nil && r.MatchString(line) }
+}
+
+// readText returns the lines of a file. A missing one has none.
+func readText(req handler.Request, file string) (text, error) {
+	content, err := req.Files.Read(file, maxText)
+	if err != nil && !host.IsMissing(err) {
+		return nil, err
+	}
+
+	return split(content), nil
 }
 
 // pick returns those of the named parameters that are set.

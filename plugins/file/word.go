@@ -55,7 +55,7 @@ func (w word) edit(t text) (edited text, at []int, err error) {
 	t = slices.Clone(t)
 
 	for _, i := range at {
-		t[i].text, err = w.inLine(t[i].text)
+		t[i].text, err = editList(t[i].text, w.inList)
 		if err != nil {
 			return nil, at, fmt.Errorf("line %d %w", i+1, err)
 		}
@@ -74,12 +74,12 @@ var (
 	listedWord = regexp.MustCompile(`\s*((?:\\?"[^"]*"|\S)+)`)
 )
 
-// inLine edits the value of a shell variable, or else the whole line.
-func (w word) inLine(line string) (string, error) {
+// editList edits the value of a shell variable, or else the whole line.
+func editList(line string, edit func(list string) string) (string, error) {
 	head := assignment.FindString(line)
 	if head == "" {
 		list := plainList.FindStringSubmatch(line)[1]
-		return w.inList(list) + line[len(list):], nil
+		return edit(list) + line[len(list):], nil
 	}
 
 	value := line[len(head):]
@@ -90,7 +90,7 @@ func (w word) inLine(line string) (string, error) {
 	}
 
 	list := cmp.Or(match[1], match[2], match[3])
-	edited := w.inList(list)
+	edited := edit(list)
 
 	switch {
 	case edited == list:

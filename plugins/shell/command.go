@@ -138,6 +138,18 @@ func (Handler) Undo(ctx context.Context, c handler.Call) error {
 		return &handler.KeptError{Reason: "it has no undo script"}
 	}
 
+	if script == "" {
+		c.Query = c.Run // without a cache
+
+		reason, err := want.due(ctx, c.Request)
+		if err != nil {
+			return &handler.KeptError{Reason: err.Error()}
+		}
+		if reason == "" {
+			return nil
+		}
+	}
+
 	if err := repeatAfterRollback(ctx, c, want); err != nil {
 		return err
 	}

@@ -4,13 +4,16 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"sigs.k8s.io/controller-runtime/pkg/client"
+	"sigs.k8s.io/controller-runtime/pkg/event"
 
 	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/rollout"
 )
 
 // +kubebuilder:rbac:groups=apiextensions.k8s.io,resources=customresourcedefinitions,resourceNames=nodeconfigs.keel.tlspu.io,verbs=get
@@ -51,4 +54,45 @@ func explainDeletions(ctx context.Context, api client.Reader, vanished []v1alpha
 	}
 
 	return deletions, nil
+}
+
+// disowned remembers the NodeConfigs that did not ask for pruning when they were deleted. A reconcile may
+// never see that version: kubectl patch and kubectl delete can follow each other within milliseconds.
+type disowned struct {
+	mu   sync.Mutex
+	uids []types.UID // the oldest first
+}
+
+// maxDisowned bounds the memory. A UID is needed only until the next reconcile has been stored.
+const maxDisowned = 4096
+
+// record is a predicate that lets each deletion through.
+func (d *disowned) record(e event.DeleteEvent) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	if nc := e.Object.(*v1alpha1.NodeConfig); !rollout.PrunesOnDeletion(nc) {
+		d.uids = append(d.uids, nc.UID)
+		d.uids = d.uids[max(0, len(d.uids)-maxDisowned):]
+	}
+
+	return true
+}
+
+// overrule returns rollout.Cluster.Deletions, in which none of these counts as a request to prune.
+func (d *disowned) overrule(deletions map[types.UID]bool, prunable []v1alpha1.Prunable) map[types.UID]bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	if deletions == nil {
+		deletions = map[types.UID]bool{}
+	}
+
+	for _, p := range prunable {
+		if slices.Contains(d.uids, p.UID) {
+			deletions[p.UID] = false
+		}
+	}
+
+	return deletions
 }

@@ -52,6 +52,7 @@ type RolloutReconciler struct {
 	drainer   drainer
 	// deletedGrants is rollout.Cluster.DeletedGrants, as the watch has reported them.
 	deletedGrants sync.Map
+	disowned      disowned
 }
 
 // rolloutInput is the state that one reconcile works on.
@@ -89,6 +90,8 @@ func (r *RolloutReconciler) Reconcile(ctx context.Context, req ctrl.Request) (ct
 	if err != nil {
 		ctrl.LoggerFrom(ctx).Error(err, "cannot tell why a NodeConfig is gone, so it is not pruned yet")
 	}
+
+	in.Deletions = r.disowned.overrule(in.Deletions, in.Policy.Status.Prunable)
 
 	decision := rollout.Decide(in.Cluster)
 	current, err := r.store(ctx, in, decision)
@@ -382,7 +385,7 @@ func (r *RolloutReconciler) SetupWithManager(mgr ctrl.Manager) error {
 	return r.Agents.watch(ctrl.NewControllerManagedBy(mgr), policy).
 		For(&v1alpha1.RolloutPolicy{}).
 		Watches(&corev1.Node{}, policy, builder.WithPredicates(relevant)).
-		Watches(&v1alpha1.NodeConfig{}, policy).
+		Watches(&v1alpha1.NodeConfig{}, policy, builder.WithPredicates(predicate.Funcs{DeleteFunc: r.disowned.record})).
 		Watches(&v1alpha1.KataConfig{}, policy).
 		Watches(&v1alpha1.NodeState{}, policy, builder.WithPredicates(predicate.Funcs{DeleteFunc: r.recordDeletion})).
 		WithOptions(controllerOptions(1)).

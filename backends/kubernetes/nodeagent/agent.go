@@ -245,7 +245,9 @@ func (a *agent) sync(ctx context.Context) error {
 	}
 
 	for _, name := range changed {
+		a.disown(ctx, a.catalog.entries[name].config)
 		a.scheduler.update(name, a.catalog.entries[name], now)
+
 		if c := a.catalog.entries[name].resolved; c != nil && c.Rollout != nil {
 			a.candidates = append(a.candidates, name)
 		}

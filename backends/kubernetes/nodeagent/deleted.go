@@ -54,6 +54,17 @@ func (a *agent) adoptDeleted(ctx context.Context) {
 	}
 }
 
+// disown keeps a NodeConfig that no longer asks for pruning from being pruned when it is deleted.
+func (a *agent) disown(ctx context.Context, c *nodeconfig.Config) {
+	if a.settings.DryRun || a.runner.rootErr != nil {
+		return
+	}
+
+	if err := a.runner.host.Disown(ctx, c); err != nil {
+		a.env.Log.Error("failed to update the inventory", "target", c.Name, "err", err)
+	}
+}
+
 // release reports once what a deleted NodeConfig leaves behind.
 func (a *agent) release(ctx context.Context, list *inventory.List) {
 	declared := func(e inventory.Entry) bool { return !e.Left }

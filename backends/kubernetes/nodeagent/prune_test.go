@@ -66,6 +66,11 @@ func TestAgent_prunesNothingAfterAnAccident(t *testing.T) {
 		"an empty file":  func(w *dirFixture) { w.write(t, "a.yaml", "") },
 		"a broken file":  func(w *dirFixture) { w.write(t, "a.yaml", "{") },
 		"another source": func(w *dirFixture) { w.settings.ConfigDir = t.TempDir(); w.write(t, "b.yaml", pruningDoc("b")) },
+		"drift in Audit mode": func(w *dirFixture) {
+			w.write(t, "a.yaml", withFields(nodetest.Doc("a", "other"), "prune: true, mode: Audit"))
+			w.later(t, 10*time.Second)
+			w.remove(t, "a.yaml")
+		},
 		"a suspension": func(w *dirFixture) {
 			w.write(t, "a.yaml", withFields(pruningDoc("a"), "suspend: true"))
 			w.later(t, 10*time.Second)

@@ -44,13 +44,14 @@ type Config struct {
 	Suspend      bool
 	claims       []string
 	declarations claims.Declarations
-	partial      bool     // claims may be incomplete
-	DataKeys     []string // referenced ConfigMaps and Secrets
-	Ignored      []string // unknown parameters
-	marked       bool     // sensitive by annotation
-	depends      bool     // Resolve is required
-	prune        bool     // spec.prune, of the latest version even if an earlier revision is enforced
-	Deleted      bool     // see Tombstone
+	commands     map[string]string // see claims.Claimant
+	partial      bool              // claims may be incomplete
+	DataKeys     []string          // referenced ConfigMaps and Secrets
+	Ignored      []string          // unknown parameters
+	marked       bool              // sensitive by annotation
+	depends      bool              // Resolve is required
+	prune        bool              // spec.prune, of the latest version even if an earlier revision is enforced
+	Deleted      bool              // see Tombstone
 	Audit        bool
 	Rollout      *v1alpha1.Rollout
 	inputs       string   // with a Rollout: digests of the spec and its data, for Revision
@@ -456,6 +457,7 @@ func (c *Config) Claimant() *claims.Claimant {
 		claimant.Digest = c.Digest
 		claimant.Claims = c.claims
 		claimant.Declarations = c.declarations
+		claimant.Commands = c.commands
 		claimant.Partial = c.partial
 
 		if c.retained != nil {

@@ -23,6 +23,7 @@ func (c *Config) leave(list *inventory.List) {
 	c.packed = nil
 	c.claims = nil
 	c.declarations = nil
+	c.commands = nil
 	c.partial = false
 	c.DataKeys = nil
 	c.sensitive = slices.ContainsFunc(list.Entries, func(e inventory.Entry) bool { return e.Sensitive })
@@ -46,6 +47,24 @@ func (h *Host) Inventories() ([]*inventory.List, error) {
 	lists, err := inventory.Open(h.Tree, h.Handlers).Lists()
 
 	return slices.DeleteFunc(lists, func(list *inventory.List) bool { return list.Owner.Source != h.Source }), err
+}
+
+// Disown records that deleting a NodeConfig must not prune it, if c says so. That cannot wait for a
+// successful run: there may be none before the deletion.
+func (h *Host) Disown(ctx context.Context, c *Config) error {
+	if c.prunesOnDeletion() {
+		return nil
+	}
+
+	list, err := h.inventoryOf(c.Name)
+	if list == nil || !list.Owner.Prune {
+		return err
+	}
+
+	list.Owner.Prune = false
+	list.Owner.Rollout = nil
+
+	return inventory.Open(h.Tree, h.Handlers).Save(ctx, FileName(c.Name), list)
 }
 
 // Tombstone returns the Config that prunes a deleted NodeConfig. With needsGrant it has a rollout, even if

@@ -25,8 +25,8 @@ type ledger struct {
 	note   func(string)
 
 	declared []object
-	// skipped are the names of the resources whose when is false.
-	skipped []string
+	// skipped are the resources whose when is false.
+	skipped []v1alpha1.Resource
 	// prune is set if the revision that is enforced asks for it.
 	prune bool
 
@@ -40,6 +40,10 @@ type object struct {
 	inventory.Entry
 	handler handler.Handler
 	params  map[string]string
+
+	key string // its ID unless it takes over that of an earlier version
+	// displaces is set for a command that has only its name or position in common with that version.
+	displaces bool
 }
 
 // ledger returns the ledger for a rendered spec. It is nil for a KataConfig, whose agent removes its one
@@ -60,7 +64,7 @@ func (h *Host) ledger(id string, c *Config, spec v1alpha1.NodeConfigSpec) *ledge
 
 	for _, r := range spec.AllResources() {
 		if skipped(r) {
-			l.skipped = append(l.skipped, baseName(r.Name))
+			l.skipped = append(l.skipped, r)
 		} else {
 			l.declared = append(l.declared, l.objects(r, restart.Units{Restart: spec.Services, Reload: spec.Reload})...)
 		}
@@ -71,7 +75,10 @@ func (h *Host) ledger(id string, c *Config, spec v1alpha1.NodeConfigSpec) *ledge
 	return l
 }
 
-func (l *ledger) load() { l.list, l.loadErr = l.store.Load(FileName(l.config.Name)) }
+func (l *ledger) load() {
+	l.list, l.loadErr = l.store.Load(FileName(l.config.Name))
+	l.findPredecessors()
+}
 
 // objects returns what a resource manages.
 func (l *ledger) objects(r v1alpha1.Resource, units restart.Units) (objects []object) {
@@ -93,6 +100,7 @@ func (l *ledger) objects(r v1alpha1.Resource, units restart.Units) (objects []ob
 			Absent:    params["ensure"] == "absent" || params["remove"] != "",
 			Follower:  len(watches(h, params)) > 0,
 			Sensitive: l.config.sensitive,
+			Secret:    l.config.secretResources[r.Name] && params["ensure"] != "absent",
 		}
 
 		if len(units.Restart)+len(units.Reload) > 0 {
@@ -111,8 +119,6 @@ func (o *object) identify(c *Config) bool {
 	_, isCommand := o.handler.(handler.Undoer)
 
 	switch {
-	case claims.IsArchive(o.Claims):
-		o.ID = inventory.ID(c.Name, o.Claims[0])
 	case len(o.Claims) > 0:
 		o.ID = inventory.ID(o.Claims...)
 	case isCommand && o.Follower:
@@ -121,6 +127,15 @@ func (o *object) identify(c *Config) bool {
 		o.ID = inventory.ID(c.Name, o.params["unless"])
 	default:
 		return false
+	}
+
+	o.key = o.ID
+
+	if isCommand {
+		o.Script = inventory.ID(o.params["command"])
+	}
+	if undo := o.params["undo"]; isCommand && undo != "" {
+		o.Undo = inventory.ID(undo)
 	}
 
 	o.Label = "command " + cmp.Or(o.Resource, c.Name)
@@ -192,6 +207,7 @@ func (l *ledger) next(applied bool) *inventory.List {
 		e := o.Entry
 		if !applied {
 			e.Digest = l.known(e.ID).Digest
+			e.Secret = l.known(e.ID).Secret
 		}
 
 		if next.Find(e.ID) == nil {
@@ -238,11 +254,15 @@ func (l *ledger) save(ctx context.Context, next *inventory.List) error {
 		}
 	}
 
+	if err := l.forgetDisplaced(ctx); err != nil {
+		return err
+	}
 	if err := l.store.Save(ctx, FileName(l.config.Name), next); err != nil {
 		return err
 	}
 
 	l.list = next
+	l.findPredecessors()
 
 	return nil
 }

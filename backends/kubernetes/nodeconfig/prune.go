@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 
+	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/claims"
 	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/inventory"
 	"github.com/tlspu/keel/core/drift"
@@ -47,7 +49,29 @@ func (l *ledger) leftBehind(ctx context.Context) []inventory.Entry {
 // prunes reports whether an entry that is left is to be pruned. A when that asks about the host may be
 // false because of the resource itself, and the two would take turns.
 func (l *ledger) prunes(e inventory.Entry) bool {
-	return l.prune && !slices.Contains(l.skipped, baseName(e.Resource))
+	return l.prune && !slices.ContainsFunc(l.skipped, func(r v1alpha1.Resource) bool { return l.mayDeclare(r, e) })
+}
+
+// mayDeclare reports whether a resource whose when is false could be that of an entry. Its templates are
+// not rendered, and a default name is only a position.
+func (l *ledger) mayDeclare(r v1alpha1.Resource, e inventory.Entry) bool {
+	if !hasDefaultName(r.Name, r.Type) && baseName(r.Name) == baseName(e.Resource) {
+		return true
+	}
+
+	h, err := l.host.env.Handlers.Lookup(r.Type)
+	if err != nil || r.Type != e.Handler {
+		return false
+	}
+
+	_, partial := claims.Of(h, r.Params)
+	hasTemplates := slices.ContainsFunc(slices.Collect(maps.Values(r.Params)), v1alpha1.IsTemplate)
+
+	if isUnknown := partial || (hasVersions(e) && hasTemplates); isUnknown {
+		return hasDefaultName(e.Resource, e.Handler)
+	}
+
+	return slices.ContainsFunc(l.objects(r, restart.Units{}), func(o object) bool { return o.key == cmp.Or(e.Key, e.ID) })
 }
 
 // isGone reports whether nothing of an entry is known to be left on the host, or another NodeConfig has it.
@@ -156,22 +180,13 @@ func (p pruner) Observe(ctx context.Context) (declared, observed drift.State, er
 
 const leftBehindHint = "left behind; set prune: true to take it back"
 
-// Plan prunes after the declared resources have succeeded. Only a part of a file that the NodeConfig still
-// edits comes first, because its successor may be the same line.
+// Plan prunes after the declared resources have succeeded. Only a part of a file comes right before the
+// next change to that file, because its successor may be the same line.
 func (p pruner) Plan(ctx context.Context, r drift.Report) (steps []drift.Step, err error) {
 	own := slices.DeleteFunc(slices.Clone(r), func(f drift.Finding) bool { return f.Path[0] == LeftBehindField })
 
-	var early, late []drift.Step
-
-	for _, group := range p.groups(ctx) {
-		if p.stillEdits(group[0]) {
-			early = append(early, p.step(group))
-		} else {
-			late = append(late, p.step(group))
-		}
-	}
-
-	if len(early)+len(late) == 0 {
+	groups := p.groups(ctx)
+	if len(groups) == 0 {
 		return p.Planner.Plan(ctx, own)
 	}
 
@@ -179,8 +194,16 @@ func (p pruner) Plan(ctx context.Context, r drift.Report) (steps []drift.Step, e
 		steps, err = p.Planner.Plan(ctx, own)
 	}
 
+	for _, group := range groups {
+		at := slices.IndexFunc(steps, func(s drift.Step) bool { return p.editsFileOf(s, group[0]) })
+		if at < 0 {
+			at = len(steps)
+		}
+
+		steps = slices.Insert(steps, at, p.step(group))
+	}
+
 	// In one field, a failure skips all that follows.
-	steps = slices.Concat(early, steps, late)
 	for i := range steps {
 		steps[i].Field = "resources"
 	}
@@ -188,11 +211,18 @@ func (p pruner) Plan(ctx context.Context, r drift.Report) (steps []drift.Step, e
 	return steps, err
 }
 
-func (l *ledger) stillEdits(e inventory.Entry) bool {
-	isPart := len(e.Claims) == 2 && !claims.IsArchive(e.Claims) && e.Handler != "keys"
+// editsFileOf reports whether a step applies a resource to the file of which an entry is a line, word or block.
+func (l *ledger) editsFileOf(s drift.Step, e inventory.Entry) bool {
+	isPart := len(e.Claims) == 2 && !hasVersions(e) && e.Handler != "keys"
+	changesResource := !s.Recheck && len(s.Writes) > 0 && s.Writes[0][0] != LeftBehindField
 
-	return isPart && slices.ContainsFunc(l.declared, func(o object) bool {
-		return len(o.Claims) == 2 && o.Claims[0] == e.Claims[0]
+	if !isPart || !changesResource {
+		return false
+	}
+
+	return slices.ContainsFunc(l.declared, func(o object) bool {
+		isApplied := o.Resource == "" || o.Resource == s.Writes[0][0] // the short form has no name
+		return isApplied && len(o.Claims) == 2 && o.Claims[0] == e.Claims[0]
 	})
 }
 
@@ -272,7 +302,10 @@ func (p pruner) step(group []inventory.Entry) drift.Step {
 
 // prepare decides what becomes of the entries. It leaves out those that other NodeConfigs have.
 func (l *ledger) prepare(ctx context.Context, group []inventory.Entry) (all []*inventory.Restoration, err error) {
-	others := l.otherClaims()
+	others, err := l.otherClaims()
+	if err != nil {
+		return nil, err
+	}
 	if _, err := others.Unclaimed(nil); err != nil {
 		return nil, err
 	}
@@ -293,9 +326,12 @@ func (l *ledger) prepare(ctx context.Context, group []inventory.Entry) (all []*i
 			return nil, err
 		}
 
-		restoration, err := o.Prepare(ctx, e.Label, func(files []string) ([]string, error) {
-			return unclaimedOrOwn(others, e, files)
-		})
+		restoration, err := l.leaveToHeir(ctx, others, e, o)
+		if restoration == nil && err == nil {
+			restoration, err = o.Prepare(ctx, e.Label, func(files []string) ([]string, error) {
+				return unclaimedOrOwn(others, e, files)
+			})
+		}
 		if err != nil {
 			return nil, err
 		}
@@ -311,7 +347,7 @@ func (l *ledger) prepare(ctx context.Context, group []inventory.Entry) (all []*i
 }
 
 // otherClaims returns the claims on the host without those that this NodeConfig is giving up.
-func (l *ledger) otherClaims() *claims.Registry {
+func (l *ledger) otherClaims() (*claims.Registry, error) {
 	own := &claims.Claimant{Name: l.config.Name}
 
 	var lists [][]string
@@ -323,11 +359,48 @@ func (l *ledger) otherClaims() *claims.Registry {
 	own.Claims = claims.Join(lists)
 
 	registry := l.host.Claims.Replacing(l.config.Name, own)
-	if l.host.cli {
-		registry.Complete(l.host.env.ReadErr, l.host.env.Now())
+	if !l.host.cli {
+		return registry, nil
 	}
 
-	return registry
+	registry.Complete(l.host.env.ReadErr, l.host.env.Now())
+
+	// The CLI may not have been given the documents of the other NodeConfigs.
+	stored, err := l.store.Lists()
+	if err != nil {
+		return nil, fmt.Errorf("read the inventory: %w", err)
+	}
+
+	for _, list := range stored {
+		if !registry.Has(list.Name) {
+			registry.Set(list.Name, claimantOf(list))
+		}
+	}
+
+	return registry, nil
+}
+
+// claimantOf returns what a NodeConfig has claimed in its last run.
+func claimantOf(list *inventory.List) *claims.Claimant {
+	claimant := &claims.Claimant{Name: list.Name, Commands: map[string]string{}}
+
+	var lists [][]string
+
+	for _, e := range list.Entries {
+		if e.Left {
+			continue
+		}
+
+		lists = append(lists, e.Claims)
+
+		if e.Script != "" {
+			claimant.Commands[e.Script] = e.ID
+		}
+	}
+
+	claimant.Claims = claims.Join(lists)
+
+	return claimant
 }
 
 // unclaimedOrOwn returns the files that nobody claims. Others may share the file of which e is a part.
@@ -370,6 +443,15 @@ func (p pruner) pruneGroup(ctx context.Context, group []inventory.Entry) (change
 	}
 
 	p.noteKept(restorations)
+
+	for _, r := range restorations {
+		if r.Heir == "" {
+			continue
+		}
+		if err := r.Bequeath(ctx, r.Heir); err != nil {
+			return changed, err
+		}
+	}
 
 	next := p.next(false)
 	for _, e := range group {

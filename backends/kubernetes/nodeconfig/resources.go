@@ -86,6 +86,7 @@ func (c *Config) setClaims(spec v1alpha1.NodeConfigSpec, handlers *plugin.Regist
 	lists, partial := resourceClaims(spec, handlers)
 	c.claims = claims.Join(lists)
 	c.partial = partial
+	c.commands = c.commandsOf(spec, handlers)
 	c.declarations = declarationsOf(spec, handlers, c.marked)
 }
 

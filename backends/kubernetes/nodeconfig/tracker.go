@@ -61,6 +61,8 @@ func (t *tracking) begin(ctx context.Context, req handler.Request, objects []obj
 	}
 
 	for _, o := range objects {
+		o.ID = l.idOf(o)
+
 		change, err := l.change(ctx, req, o, l.known(o.ID).Digest == o.Digest)
 		if err != nil {
 			return err
@@ -88,6 +90,7 @@ func (l *ledger) change(ctx context.Context, req handler.Request, o object, repa
 		Repair:        repair,
 		KeepAll:       l.prune,
 		DescribesFile: describesFile,
+		WasSecret:     l.known(o.ID).Secret,
 	})
 }
 

@@ -17,6 +17,11 @@ const (
 	maxTombstoneAge = 30 * 24 * time.Hour
 )
 
+// PrunesOnDeletion reports whether deleting a NodeConfig as it is would prune it.
+func PrunesOnDeletion(nc *v1alpha1.NodeConfig) bool {
+	return nc.Spec.Prune && !nc.Spec.Suspend && nc.Spec.Mode != v1alpha1.ModeAudit
+}
+
 // Vanished returns the prunable NodeConfigs that Configs lacks, and whose deletion is not yet confirmed.
 func (c Cluster) Vanished() (vanished []v1alpha1.Prunable) {
 	for _, p := range c.Policy.Status.Prunable {
@@ -38,7 +43,7 @@ func (d *decider) collectTombstones() {
 	var prunable []v1alpha1.Prunable
 
 	for _, nc := range d.Configs {
-		if nc.Spec.Prune && !nc.Spec.Suspend && nc.Spec.Mode != v1alpha1.ModeAudit {
+		if PrunesOnDeletion(&nc) {
 			prunable = append(prunable, v1alpha1.Prunable{
 				Name:         nc.Name,
 				UID:          nc.UID,

@@ -67,6 +67,9 @@ func (r *Registry) Holder(identity []string) string {
 
 	for _, id := range slices.Sorted(maps.Keys(r.members)) {
 		config := r.members[id].config
+		if IsArchive(identity) && slices.Contains(config.Claims, identity[1]) {
+			return cmp.Or(config.Name, config.Source)
+		}
 
 		for _, held := range paths.of(config.Claims) {
 			for _, want := range wanted {
@@ -78,4 +81,62 @@ func (r *Registry) Holder(identity []string) string {
 	}
 
 	return ""
+}
+
+// Has reports whether the registry has a NodeConfig.
+func (r *Registry) Has(name string) bool {
+	return slices.ContainsFunc(r.claimants(), func(c *Claimant) bool { return c.Name == name })
+}
+
+func (r *Registry) claimants() (all []*Claimant) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	for _, id := range slices.Sorted(maps.Keys(r.members)) {
+		all = append(all, r.members[id].config)
+	}
+
+	return all
+}
+
+// Runner returns the name of a NodeConfig that has a script, and the ID of its command. Both may be "".
+func (r *Registry) Runner(script string) (name, id string) {
+	for _, c := range r.claimants() {
+		if id, ok := c.Commands[script]; ok {
+			return c.Name, id
+		}
+	}
+
+	return "", ""
+}
+
+// A Part is a claim within a file.
+type Part struct {
+	Holder   string
+	Identity []string
+}
+
+// Parts returns the claims within a file.
+func (r *Registry) Parts(file string) (parts []Part) {
+	paths := resolver{view: r.view, directories: map[string]resource{}}
+	wanted := paths.file(file)
+
+	for _, c := range r.claimants() {
+		within := "" // the claim on the file, while the claims are about it
+
+		for _, text := range c.Claims {
+			other, isFile := paths.cut(text)
+
+			switch {
+			case isFile && strings.HasPrefix(text, partClaim) && paths.file(other) == wanted:
+				within = text
+			case isFile:
+				within = ""
+			case within != "":
+				parts = append(parts, Part{Holder: c.Name, Identity: []string{within, text}})
+			}
+		}
+	}
+
+	return parts
 }

@@ -70,10 +70,16 @@ type Entry struct {
 	// Digest covers the parameters. It is stored after a successful run, so a later change with the
 	// same parameters is a repair.
 	Digest string `json:"digest,omitempty"`
+	// Key is the ID that the object would get today, if it has taken over that of an earlier version.
+	Key string `json:"key,omitempty"`
+	// Script and Undo are digests of the scripts of a command.
+	Script string `json:"script,omitempty"`
+	Undo   string `json:"undo,omitempty"`
 
 	Absent    bool `json:"absent,omitempty"`    // it was declared with ensure: absent
 	Follower  bool `json:"follower,omitempty"`  // it only reacts to other resources
 	Sensitive bool `json:"sensitive,omitempty"` // its NodeConfig has Secrets
+	Secret    bool `json:"secret,omitempty"`    // it has held Secret data after a successful run
 
 	// Left is set once the NodeConfig no longer declares the object, and Pruned once that has
 	// been dealt with. The entry stays until its units have restarted.

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"path"
 	"slices"
+	"strings"
 
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
@@ -21,12 +22,17 @@ type history struct {
 	// Secret is set if the object has held Secret data.
 	Secret bool `json:"secret,omitempty"`
 
+	// Validate is the latest validate parameter.
+	Validate string `json:"validate,omitempty"`
+
 	// Before is the state that a handler.Restorer found, and After a digest of the one that it left.
 	Before handler.Snapshot `json:"before,omitempty"`
 	After  string           `json:"after,omitempty"`
 
 	// Files says how Keel left the files that the log has.
 	Files []sealedFile `json:"files,omitempty"`
+	// Rewriting is set while Keel changes the content of one of them again.
+	Rewriting bool `json:"rewriting,omitempty"`
 	// Edits are the changes to shared files, oldest first.
 	Edits []edit `json:"edits,omitempty"`
 	// Lost are the files whose earlier content was not kept.
@@ -123,6 +129,43 @@ func (o *Object) Forget(ctx context.Context) error {
 	o.stored = false
 
 	return o.store.remove(ctx, o.file())
+}
+
+// Bequeath copies the history to another object, which stands for the same thing from now on. It must have
+// no copies of files. The history of an object that Keel has changed stays as it is.
+func (o *Object) Bequeath(ctx context.Context, id string) error {
+	heir, err := o.store.Object(id, o.handler, o.request)
+	if err != nil || heir.Changed() {
+		return err
+	}
+
+	heir.history = o.history
+	heir.Pruning = false
+
+	return heir.save(ctx)
+}
+
+// EditedLines returns the lines that Keel has added to shared files, or removed from them.
+func (o *Object) EditedLines() (lines []string) {
+	for _, e := range o.Edits {
+		surplus := map[string]int{}
+
+		for line := range strings.Lines(string(e.After)) {
+			surplus[strings.TrimRight(line, "\r\n")]++
+		}
+
+		for line := range strings.Lines(string(e.Before)) {
+			surplus[strings.TrimRight(line, "\r\n")]--
+		}
+
+		for line, n := range surplus {
+			if n != 0 {
+				lines = append(lines, line)
+			}
+		}
+	}
+
+	return lines
 }
 
 // discardLog removes the log in one step, because one that lacks records is corrupt.

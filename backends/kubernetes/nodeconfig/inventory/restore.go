@@ -25,6 +25,8 @@ type Restoration struct {
 	*Object
 	// Kept says what stays on the host, and why. Each entry completes the sentence "keeping ...".
 	Kept []string
+	// Heir is the ID of an object in another NodeConfig that takes over the history, or "".
+	Heir string
 
 	label string
 	files map[string]bool // those to restore
@@ -80,6 +82,20 @@ func (o *Object) Prepare(ctx context.Context, label string, unclaimed Unclaimed)
 	return r, err
 }
 
+// LeaveTo prepares to leave the object to the NodeConfig holder, which declares it under the ID heir.
+func (o *Object) LeaveTo(label, holder, heir string) *Restoration {
+	r := &Restoration{Object: o, label: label, Heir: heir}
+	r.keep(label, "NodeConfig "+holder+" declares it")
+
+	return r
+}
+
+// Repeat prepares to run a command that follows other resources once more, in the place of its undo script.
+// The object with the ID heir still needs its effect.
+func (o *Object) Repeat(label, heir string) *Restoration {
+	return &Restoration{Object: o, label: label, Heir: heir, files: map[string]bool{}}
+}
+
 // Acts reports whether there is anything to restore.
 func (r *Restoration) Acts() bool { return r.files != nil }
 
@@ -106,9 +122,7 @@ func Restore(ctx context.Context, c handler.Call, all []*Restoration) error {
 
 	err := restoreByHandler(ctx, c, all)
 	if kept, ok := errors.AsType[*handler.KeptError](err); ok {
-		for _, r := range all {
-			r.keep(r.label, kept.Reason)
-		}
+		noteKept(all, kept)
 	} else if err != nil {
 		return err
 	}
@@ -120,6 +134,20 @@ func Restore(ctx context.Context, c handler.Call, all []*Restoration) error {
 	}
 
 	return nil
+}
+
+func noteKept(all []*Restoration, kept *handler.KeptError) {
+	if len(kept.Only) > 0 {
+		for _, what := range kept.Only {
+			all[0].keep(what, kept.Reason)
+		}
+
+		return
+	}
+
+	for _, r := range all {
+		r.keep(r.label, kept.Reason)
+	}
 }
 
 func (r *Restoration) begin(ctx context.Context, c handler.Call) error {
@@ -146,7 +174,13 @@ func (r *Restoration) restoreEdits(ctx context.Context, c handler.Call) error {
 			continue
 		}
 
-		if _, err := c.Tree.Put(ctx, string(e.Path), bytes.NewReader(reverted), host.Attr{Base: current}); err != nil {
+		attr := host.Attr{Base: current}
+		if checker, ok := r.handler.(handler.Checker); ok && r.Validate != "" {
+			c.Params = map[string]string{"validate": r.Validate}
+			attr.Check = func(ctx context.Context, path string) error { return checker.Check(ctx, c, path) }
+		}
+
+		if _, err := c.Tree.Put(ctx, string(e.Path), bytes.NewReader(reverted), attr); err != nil {
 			return err
 		}
 	}
@@ -217,6 +251,10 @@ func restoreByHandler(ctx context.Context, c handler.Call, all []*Restoration) e
 
 		if undoer, ok := r.handler.(handler.Undoer); ok && r.Ran {
 			c.Params = r.Params
+			if r.Heir != "" {
+				c.Params = handler.Replace(r.Params, map[string]string{}, "undo")
+			}
+
 			return undoer.Undo(ctx, c)
 		}
 	}

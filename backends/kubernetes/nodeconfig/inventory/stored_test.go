@@ -38,6 +38,10 @@ func TestRecords_storedFormat(t *testing.T) {
 			Files:     []string{"/etc/motd"},
 			Units:     restart.Units{Restart: []string{"a.service"}, Reload: []string{"b.service"}},
 			Digest:    ID("parameters"),
+			Key:       ID("key"),
+			Script:    ID("script"),
+			Undo:      ID("undo"),
+			Secret:    true,
 			Absent:    true,
 			Follower:  true,
 			Sensitive: true,
@@ -49,15 +53,17 @@ func TestRecords_storedFormat(t *testing.T) {
 	state := host.Fingerprint{Absent: true, Mode: 0o644, UID: 1, GID: 2, Link: []byte("target"), SHA256: "00"}
 
 	statetest.Check(t, "node-agent", objectDir+"/"+ID("path:/etc/motd")+".json", format(), history{
-		Params:  map[string]string{"unit": "a.service"},
-		Secret:  true,
-		Before:  handler.Snapshot{"ensure": "absent"},
-		After:   ID("snapshot"),
-		Files:   []sealedFile{{Path: []byte("/etc/\xff"), State: state}},
-		Edits:   []edit{{Path: []byte("/etc/hosts"), Created: true, Before: []byte("a\n"), After: []byte("b\n")}},
-		Lost:    [][]byte{[]byte("/large")},
-		Ran:     true,
-		Redo:    [][]string{{"systemctl", "start", "a.service"}},
-		Pruning: true,
+		Params:    map[string]string{"unit": "a.service"},
+		Secret:    true,
+		Before:    handler.Snapshot{"ensure": "absent"},
+		After:     ID("snapshot"),
+		Files:     []sealedFile{{Path: []byte("/etc/\xff"), State: state}},
+		Edits:     []edit{{Path: []byte("/etc/hosts"), Created: true, Before: []byte("a\n"), After: []byte("b\n")}},
+		Lost:      [][]byte{[]byte("/large")},
+		Ran:       true,
+		Redo:      [][]string{{"systemctl", "start", "a.service"}},
+		Validate:  "visudo -cf %s",
+		Rewriting: true,
+		Pruning:   true,
 	})
 }

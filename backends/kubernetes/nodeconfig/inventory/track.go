@@ -20,6 +20,8 @@ type Change struct {
 
 	bySnapshot bool
 	touched    map[string]bool
+	rewritten  map[string]bool // those of touched whose content changes
+	resumed    bool            // a crash has kept a rewrite from being sealed
 	byPath     map[string][]*host.UndoRecord
 }
 
@@ -33,11 +35,19 @@ type Options struct {
 	KeepAll bool
 	// DescribesFile is set if the files say all there is to know about the object.
 	DescribesFile bool
+	// WasSecret is set if the object has held Secret data, even if Keel has never had to change it.
+	WasSecret bool
 }
 
 // Change prepares for a change to the object. Call Seal afterwards.
 func (o *Object) Change(ctx context.Context, options Options) (*Change, error) {
-	c := &Change{Object: o, Options: options, touched: map[string]bool{}}
+	c := &Change{
+		Object:    o,
+		Options:   options,
+		touched:   map[string]bool{},
+		rewritten: map[string]bool{},
+		resumed:   o.Rewriting,
+	}
 	c.byPath, _ = o.fileRecords()
 
 	if options.Repair {
@@ -131,6 +141,18 @@ func (c *Change) recordFile(ctx context.Context, change host.Change) error {
 	addsContent := len(earlier) == 1 && onlyMetadata(earlier[0]) && change.Old != nil
 	isLost := slices.ContainsFunc(c.Lost, func(lost []byte) bool { return string(lost) == file })
 
+	if !onlyMetadata(&change.UndoRecord) {
+		c.rewritten[file] = true
+	}
+
+	if c.rewritten[file] && len(earlier) > 0 && !c.Rewriting {
+		c.Rewriting = true
+
+		if err := c.save(ctx); err != nil {
+			return err
+		}
+	}
+
 	if isLost || (len(earlier) > 0 && !addsContent) {
 		return nil
 	}
@@ -148,6 +170,9 @@ func (c *Change) recordFile(ctx context.Context, change host.Change) error {
 // mayCopy reports whether the content of a file may be kept. Files are also removed to free their space,
 // or to get rid of a secret.
 func (c *Change) mayCopy(change host.Change) bool {
+	if c.WasSecret {
+		return false
+	}
 	if !c.KeepAll && (change.Removal || change.Size > maxCasualBackup) {
 		return false
 	}
@@ -176,6 +201,7 @@ func (c *Change) noteParams() {
 	_, isUndoer := c.handler.(handler.Undoer)
 
 	c.Secret = c.Secret || c.request.Sensitive
+	c.Validate = c.Params["validate"]
 	c.history.Params = nil
 
 	if isUndoer || (!c.request.Sensitive && !c.DescribesFile) {
@@ -211,6 +237,7 @@ func (c *Change) Seal(ctx context.Context, changed, succeeded bool) error {
 	// What is taken back needs no copy of the file.
 	c.Edits = slices.DeleteFunc(c.Edits, func(e edit) bool { return !e.Created && bytes.Equal(e.Before, e.After) })
 	c.Pruning = false
+	c.Rewriting = c.resumed && !succeeded
 
 	if succeeded || c.history.Params == nil {
 		c.noteParams()
@@ -248,12 +275,18 @@ func (c *Change) sealFiles(all bool) error {
 	for _, file := range paths {
 		state, known := states[file]
 		if !known || all || c.touched[file] {
-			var err error
-
-			state, err = c.store.tree.Fingerprint(file)
+			now, err := c.store.tree.Fingerprint(file)
 			if err != nil {
 				return err
 			}
+
+			// Content that Keel has only found must not pass for its own.
+			isKeels := !known || c.rewritten[file] || c.resumed
+			if !isKeels && now.SHA256 != "" {
+				now.SHA256 = state.SHA256
+			}
+
+			state = now
 		}
 
 		c.Files = append(c.Files, sealedFile{Path: []byte(file), State: state})
