@@ -69,7 +69,10 @@ func TestRevision_storedFormat(t *testing.T) {
 		}
 
 		spec.Prune = revision.Content.Prune // which the first records lack
-		isSecret := restored.sensitive && restored.secretResources["key"] && len(restored.Hidden) == 1
+
+		// Later records leave out a value that no resource uses.
+		hidesAll := len(restored.Hidden) == len(revision.Content.Hidden)
+		isSecret := restored.sensitive && restored.secretResources["key"] && hidesAll
 
 		if !reflect.DeepEqual(restored.Spec, spec) || !isSecret {
 			t.Errorf("%s restores %+v", file, restored)
