@@ -18,6 +18,8 @@ type Permissions struct {
 	Devices      []string // devices, and directories with everything below them
 	Capabilities []string // such as NET_ADMIN
 	Sysctls      []string // names, or prefixes that end in *
+
+	system string // the directory that has etc and usr; only tests set it
 }
 
 // Validate returns an error that names the agent's setting with an invalid entry.
@@ -120,26 +122,49 @@ func (p Permissions) checkHostPath(j *apijail.Jail, path string) error {
 }
 
 // hostSource returns what is mounted for a hostPath. That is the path itself, unless the operator has
-// allowed exactly this symlink to a file, such as /etc/localtime, and no jail could have planted it.
+// allowed exactly this symlink to a file, such as /etc/localtime, and no jail could have planted it or
+// one that it leads to.
 func (p Permissions) hostSource(path string) string {
+	const maxSymlinks = 8
+
+	if !slices.Contains(p.HostPaths, path) {
+		return path
+	}
+
+	source := path
+	for range maxSymlinks {
+		// EvalSymlinks would follow those among the directories without asking.
+		if dir, err := filepath.EvalSymlinks(filepath.Dir(source)); err != nil || dir != filepath.Dir(source) {
+			return path
+		}
+
+		if info, err := os.Lstat(source); err == nil && info.Mode().IsRegular() {
+			return source
+		}
+
+		target, err := os.Readlink(source)
+		if err != nil || !p.isOutOfReach(source) {
+			return path
+		}
+
+		if !filepath.IsAbs(target) {
+			target = filepath.Join(filepath.Dir(source), target)
+		}
+
+		source = filepath.Clean(target)
+	}
+
+	return path
+}
+
+// isOutOfReach reports whether a path belongs to the system, and so lies neither in a volume nor in a
+// directory that a jail may mount.
+func (p Permissions) isOutOfReach(path string) bool {
 	inAllowedDirectory := slices.ContainsFunc(p.HostPaths, func(dir string) bool {
 		return dir != path && within(path, dir)
 	})
 
-	if inAllowedDirectory || !slices.Contains(p.HostPaths, path) {
-		return path
-	}
-
-	resolved, err := filepath.EvalSymlinks(path)
-	if err != nil {
-		return path
-	}
-
-	if info, err := os.Stat(resolved); err != nil || !info.Mode().IsRegular() {
-		return path
-	}
-
-	return resolved
+	return !inAllowedDirectory && coveredBy(path, []string{p.system + "/etc", p.system + "/usr"})
 }
 
 // within reports whether path is dir or below it.

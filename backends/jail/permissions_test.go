@@ -60,13 +60,30 @@ func TestPermissions_followOnlyTheOperatorsSymlink(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	file := dir + "/file"
-	link := dir + "/link"
-	toDirectory := dir + "/root"
+	etc := dir + "/etc"
+	srv := dir + "/srv"
+	file := etc + "/file"
+	link := etc + "/link"
 
-	if err := errors.Join(os.WriteFile(file, nil, 0o600), os.Symlink(file, link), os.Symlink("/", toDirectory)); err != nil {
+	err = errors.Join(
+		os.Mkdir(etc, 0o700),
+		os.Mkdir(etc+"/app", 0o700),
+		os.Mkdir(srv, 0o700),
+		os.WriteFile(file, nil, 0o600),
+		os.Symlink(file, link),
+		os.Symlink("/", etc+"/root"),
+		os.Symlink("../etc/link", etc+"/second"),
+		os.Symlink("loop", etc+"/loop"),
+		os.Symlink(file, etc+"/app/planted"),
+		os.Symlink("app/planted", etc+"/to-app"),
+		os.Symlink(file, srv+"/planted"),
+		os.Symlink(srv+"/planted", etc+"/to-volume"),
+	)
+	if err != nil {
 		t.Fatal(err)
 	}
+
+	const refused = "contains a symlink"
 
 	tests := []struct {
 		name    string
@@ -75,14 +92,19 @@ func TestPermissions_followOnlyTheOperatorsSymlink(t *testing.T) {
 		want    string
 	}{
 		{"named exactly", []string{link}, link, "<nil>"},
-		{"in an allowed directory", []string{dir}, link, "contains a symlink"},
-		{"named, but a jail could replace it", []string{link, dir}, link, "contains a symlink"},
-		{"to a directory", []string{toDirectory}, toDirectory, "contains a symlink"},
+		{"to another of the system", []string{etc + "/second"}, etc + "/second", "<nil>"},
+		{"in an allowed directory", []string{etc}, link, refused},
+		{"named, but a jail could replace it", []string{link, etc}, link, refused},
+		{"to one in an allowed directory", []string{etc + "/to-app", etc + "/app"}, etc + "/to-app", refused},
+		{"to one in a volume", []string{etc + "/to-volume"}, etc + "/to-volume", refused},
+		{"named, but in a volume", []string{srv + "/planted"}, srv + "/planted", refused},
+		{"to a directory", []string{etc + "/root"}, etc + "/root", refused},
+		{"to itself", []string{etc + "/loop"}, etc + "/loop", "too many links"},
 		{"its target", []string{link}, file, "is not allowed"},
 	}
 
 	for _, tt := range tests {
-		err := Permissions{HostPaths: tt.allowed}.checkHostPath(&apijail.Jail{}, tt.path)
+		err := Permissions{HostPaths: tt.allowed, system: dir}.checkHostPath(&apijail.Jail{}, tt.path)
 		if !strings.Contains(fmt.Sprint(err), tt.want) {
 			t.Errorf("%s: got %v, want %s", tt.name, err, tt.want)
 		}
