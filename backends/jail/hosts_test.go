@@ -2,6 +2,8 @@ package jail_test
 
 import (
 	"context"
+	"errors"
+	"io/fs"
 	"os"
 	"slices"
 	"strings"
@@ -98,4 +100,26 @@ func TestHosts(t *testing.T) {
 	files, err := os.ReadDir(b.hostsDir)
 	b.do(err)
 	b.equal("files in use", len(files), 3)
+}
+
+func TestHosts_ofASuccessorWithOtherNames(t *testing.T) {
+	b := newFixture(t)
+	hosts := hostsRecorder{Jails: b.machine.Driver().Jails, t: t, files: map[string]*os.File{}}
+	b.hostsDir = t.TempDir()
+	b.wrap = func(d *driver.Driver) { d.Jails = hosts }
+	b.start()
+
+	b.up("db", inDomain("10.0.60.2", "shop"))
+	b.do(b.manager.RecordRecreate(t.Context(), spec("db", inDomain("10.0.60.3", "blog", "store"))))
+
+	for range 3 {
+		b.pass(settleTime)
+
+		if err := b.result("db").Err; errors.Is(err, fs.ErrNotExist) {
+			t.Fatal(err)
+		}
+	}
+
+	b.running("db", true)
+	b.equal("its alias", hosts.lookup("db", "store"), "10.0.60.3")
 }

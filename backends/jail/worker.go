@@ -175,6 +175,11 @@ func (w *worker) ensure(ctx context.Context) drift.Result {
 			w.publish() // the steps may take long, and a command that has exited is not ready meanwhile
 			release = w.pool.throttle.enter(ctx)
 		}
+
+		// A successor has taken over in this run. Its /etc/hosts is made from the registry.
+		if published, _ := w.pool.registry.get(w.name); published.record.Spec != w.target.rec.Spec {
+			w.publish()
+		}
 	}
 
 	w.target.run = runState{regular: w.regular, shutdown: w.pool.shuttingDown.Load(), beforeStep: beforeStep}
