@@ -57,6 +57,7 @@ const ServerName = "api"
 const (
 	ClusterLabel    = "keel.tlspu.io/cluster"
 	GenerationLabel = "keel.tlspu.io/generation"
+	ServiceLabel    = "keel.tlspu.io/service" // only on replicas
 )
 
 // SubnetBits is the prefix length of a node's subnet.

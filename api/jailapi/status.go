@@ -44,7 +44,7 @@ type JailStatus struct {
 	Progressing bool `json:"progressing,omitempty" yaml:"progressing,omitempty"`
 	// Message explains why the jail is not ready, if that is not an error.
 	Message string `json:"message,omitempty" yaml:"message,omitempty"`
-	// Warning names something on the host that keeps a running jail from doing its job.
+	// Warning names something that keeps a running jail from doing its job, or from keeping its data.
 	Warning string `json:"warning,omitempty" yaml:"warning,omitempty"`
 	// ImageDigest identifies the OCI image. It is empty for a base image.
 	ImageDigest string `json:"imageDigest,omitempty" yaml:"imageDigest,omitempty"`

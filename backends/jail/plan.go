@@ -82,7 +82,7 @@ func (p *plan) replace(ctx context.Context) error {
 	if refusal == nil {
 		p.advance("", text, func(ctx context.Context) error {
 			t.skipBackoff()
-			return t.save(ctx, t.rec.replacing())
+			return t.save(ctx, t.rec.replacing(t.existingVolumes(*t.rec.Next, l.datasets.value)))
 		})
 
 		return nil

@@ -88,9 +88,11 @@ func (r Record) unhealthy(reason string) Record {
 	return r
 }
 
-// replacing returns the record of a jail that begins to make way for its successor.
-func (r Record) replacing() Record {
+// replacing returns the record of a jail that begins to make way for its successor. existing names the
+// volumes of the successor that are there already.
+func (r Record) replacing(existing []string) Record {
 	next := r.Next.released()
+	next.UsedVolumes = existing
 
 	if r.Phase == Stopped {
 		next = next.in(Stopped)
@@ -175,6 +177,14 @@ func (r Record) ip() string {
 func (r Record) isStandalone() bool {
 	return r.Spec.Metadata.Labels[clusterapi.ClusterLabel] == "" && r.name() != apijail.IngressJail
 }
+
+// isReplica reports whether the jail belongs to a Service.
+func (r Record) isReplica() bool {
+	return !r.isStandalone() && r.Spec.Metadata.Labels[clusterapi.ServiceLabel] != ""
+}
+
+// isStatelessReplica reports whether the control plane may move the jail, and delete its root, at any time.
+func (r Record) isStatelessReplica() bool { return r.isReplica() && len(r.Spec.Spec.Volumes) == 0 }
 
 // imageID returns the image's dataset, relative to Keel's parent dataset.
 func (r Record) imageID() string {

@@ -1,6 +1,7 @@
 package jail
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -158,7 +159,7 @@ func (t *target) status() jailapi.JailStatus {
 	s.Ready = s.Phase == jailapi.Running && s.Message == ""
 
 	if s.Running {
-		s.Warning = t.history.blocked
+		s.Warning = cmp.Or(t.history.blocked, t.rec.volumeWarning())
 	}
 
 	if t.rec.Image != nil {

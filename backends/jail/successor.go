@@ -31,12 +31,22 @@ func (o *Options) checkSuccessor(ctx context.Context, old, next Record, datasets
 			old.name(), next.Spec.Spec.Image, err)
 	}
 
-	newVolumes := slices.DeleteFunc(slices.Clone(next.Spec.Spec.Volumes), func(v apijail.Volume) bool {
-		_, exists := datasets[volumeDataset(o.Pool, v.Name)]
-		return exists
-	})
+	return o.checkImageVolumes(ctx, old, next, newVolumes(next, o.existingVolumes(next, datasets)))
+}
 
-	return o.checkImageVolumes(ctx, old, next, newVolumes)
+// existingVolumes returns the names of the volumes of a record that are in a listing.
+func (o *Options) existingVolumes(r Record, datasets map[string]driver.Dataset) []string {
+	return slices.DeleteFunc(r.managedVolumes(), func(name string) bool {
+		_, exists := datasets[volumeDataset(o.Pool, name)]
+		return !exists
+	})
+}
+
+// newVolumes returns the volumes of a record that can be created from a root.
+func newVolumes(r Record, existing []string) []apijail.Volume {
+	return slices.DeleteFunc(slices.Clone(r.Spec.Spec.Volumes), func(v apijail.Volume) bool {
+		return v.HostPath != "" || slices.Contains(existing, v.Name)
+	})
 }
 
 func (o *Options) imagePath(r Record) string {
@@ -87,13 +97,18 @@ func checkAccounts(root string, r Record) error {
 // checkImageVolumes fails if a jail has written to a VOLUME of its image that lies in its root, unless the
 // successor has a tmpfs there, or one of the volumes that will get the data.
 func (o *Options) checkImageVolumes(ctx context.Context, old, next Record, receivers []apijail.Volume) error {
-	var handled []string
-	for _, v := range receivers {
-		if v.HostPath == "" {
-			handled = append(handled, v.MountPath)
-		}
+	// To refuse would only make the control plane move it, and blame this node.
+	if next.isStatelessReplica() {
+		return nil
 	}
 
+	remedy := "declare a new volume at that path, which gets the data, or a tmpfs to discard it"
+	if next.isReplica() {
+		remedy = "declare a tmpfs at that path to discard it; to keep it, copy it out with keel exec, " +
+			"and create the Service again with a volume there"
+	}
+
+	handled := volumePaths(receivers)
 	for _, tmpfs := range next.Spec.Spec.Tmpfs {
 		handled = append(handled, tmpfs.MountPath)
 	}
@@ -106,9 +121,8 @@ func (o *Options) checkImageVolumes(ctx context.Context, old, next Record, recei
 
 		if file != "" {
 			return refuse(driver.ErrBusy,
-				"jail %s stays as it is, because recreating it would delete its data in %s, a VOLUME of the image "+
-					"(such as %q): declare a new volume at that path, which gets the data, or a tmpfs to discard it",
-				old.name(), dir, file)
+				"jail %s stays as it is, because recreating it would delete its data in %s, a VOLUME of the image (such as %q): %s",
+				old.name(), dir, file, remedy)
 		}
 	}
 
@@ -151,18 +165,34 @@ func imageVolumes(records ...Record) []string {
 	return slices.Compact(all)
 }
 
+// inRoot returns those of the directories that no mount of the jail covers.
+func (r Record) inRoot(dirs []string) []string {
+	return slices.DeleteFunc(dirs, func(dir string) bool { return coveredBy(dir, mountPaths(&r.Spec.Spec)) })
+}
+
+// volumeWarning names the VOLUMEs that nothing protects, or returns "".
+func (r Record) volumeWarning() string {
+	if !r.isStatelessReplica() {
+		return ""
+	}
+
+	dirs := r.inRoot(imageVolumes(r))
+	if len(dirs) == 0 {
+		return ""
+	}
+
+	return fmt.Sprintf("each update deletes the data in %s, a VOLUME of the image: declare a volume there, or a tmpfs",
+		strings.Join(dirs, ", "))
+}
+
 // keepImageVolumes adds the step that moves the data of VOLUMEs out of a root that is about to be replaced.
 func (p *plan) keepImageVolumes(field string) {
 	t := p.t
-	if t.rec.Phase != Replacing || t.Driver.OS == "" {
+	if t.rec.Phase != Replacing || t.Driver.OS == "" || t.rec.Next.isStatelessReplica() {
 		return
 	}
 
-	dirs := slices.DeleteFunc(imageVolumes(t.rec, *t.rec.Next), func(dir string) bool {
-		return coveredBy(dir, mountPaths(p.spec))
-	})
-
-	if len(dirs) > 0 {
+	if dirs := t.rec.inRoot(imageVolumes(t.rec, *t.rec.Next)); len(dirs) > 0 {
 		text := fmt.Sprintf("keep the data in %s of %s", strings.Join(dirs, ", "), p.host)
 		p.try(field, text, nil, t.moveImageVolumes, nil)
 	}
@@ -172,10 +202,11 @@ func (p *plan) keepImageVolumes(field string) {
 // starts again on its root. A program such as Redis may have written its first file while it stopped.
 func (t *target) moveImageVolumes(ctx context.Context) error {
 	next := *t.rec.Next
+	receivers := newVolumes(next, next.UsedVolumes) // a listing would include what an interrupted run has created
 
-	err := t.checkImageVolumes(ctx, t.rec, next, next.Spec.Spec.Volumes)
-	for _, v := range next.Spec.Spec.Volumes {
-		if err == nil && v.HostPath == "" {
+	err := t.checkImageVolumes(ctx, t.rec, next, receivers)
+	for _, v := range receivers {
+		if err == nil {
 			err = t.seedVolume(ctx, v)
 		}
 	}

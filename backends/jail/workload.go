@@ -30,6 +30,11 @@ func (r Record) command() driver.Command {
 		c.Argv = slices.Concat(spec.Command, spec.Args)
 	case len(spec.Args) > 0:
 		c.Argv = slices.Concat(img.Entrypoint, spec.Args)
+
+		// The first argument is then the program, whose name appears in messages.
+		if len(img.Entrypoint) == 0 {
+			c.Argv[0] = r.Spec.Spec.Args[0]
+		}
 	default:
 		c.Argv = slices.Concat(img.Entrypoint, img.Cmd)
 	}

@@ -73,7 +73,7 @@ components:
                         $ref: '#/components/schemas/MountedState'
                     type: array
                 warning:
-                    description: Warning names something on the host that keeps a running jail from doing its job.
+                    description: Warning names something that keeps a running jail from doing its job, or from keeping its data.
                     type: string
             required:
                 - backoff
@@ -280,7 +280,7 @@ components:
                         $ref: '#/components/schemas/MountedState'
                     type: array
                 warning:
-                    description: Warning names something on the host that keeps a running jail from doing its job.
+                    description: Warning names something that keeps a running jail from doing its job, or from keeping its data.
                     type: string
             required:
                 - backoff

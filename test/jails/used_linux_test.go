@@ -101,6 +101,13 @@ func testDataAtStop(node host) {
 	node.fails(node.writeJail("cache", next, always)+" --recreate", "would delete its data in /data")
 	node.eventually("keel exec cache -- cat /data/dump | grep saved")
 
+	// A volume that exists already cannot get the data.
+	const inUse = "volumes: [{name: in-use, mountPath: /data}]"
+
+	node.sh(node.writeJail("other", old, always, inUse) + "; keel exec cache -- rm /data/dump")
+	node.fails(node.writeJail("cache", next, always, inUse)+" --recreate", "would delete its data in /data")
+	node.eventually("keel exec cache -- cat /data/dump | grep saved")
+
 	node.sh(node.writeJail("cache", next, always, "tmpfs: [{mountPath: /data}]") + " --recreate")
 	node.prints("keel exec cache -- ls /data", "^$")
 }

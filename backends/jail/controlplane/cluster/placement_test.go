@@ -196,3 +196,17 @@ func TestDependencies_holdUpOnlyAnUpdate(t *testing.T) {
 	contains(t, s.converge("web"), "true")
 	contains(t, fmt.Sprint(s.working("web", "v2"), s.migrated("2")), "2 true")
 }
+
+// An agent protects the root of a jail, but must not refuse to update a stateless replica.
+func TestAssignment_marksOnlyReplicas(t *testing.T) {
+	s := simulate(1).useMachines()
+	s.deploy("web", 1, "v1")
+	must(0, s.applyJail("app", ""))
+	contains(t, s.converge("web"), "true")
+
+	for name, want := range map[string]string{"web-0": "web", "app": ""} {
+		if got := s.hosts[0].received.Jails[name].Jail.Metadata.Labels[clusterapi.ServiceLabel]; got != want {
+			t.Errorf("%s has the label %q, want %q", name, got, want)
+		}
+	}
+}

@@ -156,6 +156,10 @@ func (m *Monitor) documentForNode(jail *state.Jail) *apijail.Jail {
 	document.Spec = document.Spec.ForAgent()
 	document.Spec.Image = jail.Image.Ref
 
+	if jail.Service != "" {
+		document.Metadata.Labels = map[string]string{clusterapi.ServiceLabel: jail.Service}
+	}
+
 	if document.Spec.DNSConfig == nil {
 		searches := []string{clusterapi.Domain}
 		if domain := document.Spec.Network.Domain; domain != "" {

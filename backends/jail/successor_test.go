@@ -1,0 +1,140 @@
+package jail
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/image"
+)
+
+// directories are datasets that are always mounted.
+type directories struct {
+	driver.Datasets
+
+	parent string
+}
+
+func (d directories) Path(name string) string { return d.parent + "/" + name }
+
+func (directories) Mount(context.Context, string) error { return nil }
+
+// withDatabase returns a host and the record of its jail db, which has written to the VOLUME /data.
+func withDatabase(t *testing.T) (*Options, Record) {
+	datasets := directories{parent: t.TempDir()}
+	options := &Options{Pool: "tank", Driver: driver.Driver{OS: "linux", Datasets: datasets}}
+
+	record := Record{
+		Spec:    &apijail.Jail{Metadata: apijail.Metadata{Name: "db"}},
+		Image:   &image.Image{Digest: "sha256:1", Cmd: []string{"/server"}, Volumes: []string{"/data"}},
+		Address: "10.0.60.2/24",
+	}
+
+	for file, content := range map[string]string{
+		options.imagePath(record) + "/server":                    "program",
+		options.imagePath(record) + "/etc/passwd":                "root:x:0:0::/:/bin/sh\n",
+		datasets.Path(rootDataset("tank", "db")) + "/data/table": "row",
+	} {
+		if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
+			t.Fatal(err)
+		}
+
+		if err := os.WriteFile(file, []byte(content), 0o755); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	return options, record
+}
+
+func TestCheckSuccessor(t *testing.T) {
+	const accepted = "<nil>"
+
+	volume := func(name, path string) []apijail.Volume { return []apijail.Volume{{Name: name, MountPath: path}} }
+
+	tests := []struct {
+		name    string
+		replica bool
+		spec    apijail.Spec
+		want    string
+	}{
+		{name: "the same spec", want: "would delete its data in /data"},
+		{name: "a new volume", spec: apijail.Spec{Volumes: volume("new", "/data")}, want: accepted},
+		{name: "an existing volume", spec: apijail.Spec{Volumes: volume("old", "/data")}, want: "would delete"},
+		{name: "a tmpfs", spec: apijail.Spec{Tmpfs: []apijail.Tmpfs{{MountPath: "/data"}}}, want: accepted},
+		{name: "a missing user", spec: apijail.Spec{User: "app"}, want: "unable to find user app"},
+		{name: "a missing program", spec: apijail.Spec{Command: []string{"other"}}, want: "has no program other"},
+		{name: "a stateless replica", replica: true, want: accepted},
+		{name: "a stateless replica without its user", replica: true, spec: apijail.Spec{User: "app"}, want: "user app"},
+		{
+			name:    "a replica with another volume",
+			replica: true,
+			spec:    apijail.Spec{Volumes: volume("old", "/other")},
+			want:    "create the Service again",
+		},
+	}
+
+	for _, tt := range tests {
+		options, old := withDatabase(t)
+		datasets := map[string]driver.Dataset{rootDataset("tank", "db"): {}, volumeDataset("tank", "old"): {}}
+
+		next := old
+		next.Spec = &apijail.Jail{Metadata: old.Spec.Metadata, Spec: tt.spec}
+
+		if tt.replica {
+			next.Spec.Metadata.Labels = map[string]string{clusterapi.ClusterLabel: "a", clusterapi.ServiceLabel: "db"}
+		}
+
+		err := options.checkSuccessor(t.Context(), old, next, datasets)
+		if !strings.Contains(fmt.Sprint(err), tt.want) {
+			t.Errorf("%s: got %v, want %s", tt.name, err, tt.want)
+		}
+	}
+}
+
+func TestStatus_warnsOfAVolumeThatAReplicaLoses(t *testing.T) {
+	_, record := withDatabase(t)
+	if warning := record.volumeWarning(); warning != "" {
+		t.Errorf("a jail: got %q", warning)
+	}
+
+	record.Spec.Metadata.Labels = map[string]string{clusterapi.ClusterLabel: "a", clusterapi.ServiceLabel: "db"}
+	if warning := record.volumeWarning(); !strings.Contains(warning, "/data") {
+		t.Errorf("a replica: got %q", warning)
+	}
+
+	record.Spec.Spec.Tmpfs = []apijail.Tmpfs{{MountPath: "/data"}}
+	if warning := record.volumeWarning(); warning != "" {
+		t.Errorf("a replica with a tmpfs: got %q", warning)
+	}
+}
+
+// The name of the program is in steps and errors, which viewers can read.
+func TestCommand_keepsSecretsOutOfTheProgram(t *testing.T) {
+	source := &apijail.ValueSource{SecretKeyRef: apijail.SecretKeyRef{Name: "db", Key: "password"}}
+
+	record := Record{
+		Spec: &apijail.Jail{Spec: apijail.Spec{
+			Args: []string{"--password=$(PASSWORD)", "$(PASSWORD)"},
+			Env:  []apijail.EnvVar{{Name: "PASSWORD", ValueFrom: source}},
+		}},
+		Secrets: apijail.BoundSecrets{Values: apijail.SecretValues{"db": {"password": []byte("hunter2")}}},
+	}
+
+	for want, entrypoint := range map[string][]string{
+		"[--password=$(PASSWORD) hunter2]":    nil,
+		"[server --password=hunter2 hunter2]": {"server"},
+	} {
+		record.Image = &image.Image{Entrypoint: entrypoint}
+
+		if got := fmt.Sprint(record.command().Argv); got != want {
+			t.Errorf("got %s, want %s", got, want)
+		}
+	}
+}
