@@ -1,6 +1,7 @@
 package compose
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -152,6 +153,7 @@ func TestConvert_keys(t *testing.T) {
 			`{hostname: h, network: {domain: shop, aliases: [web, my_web, h, www]}}`,
 		},
 		{`extra_hosts: ["h:host-gateway"]`, `{hostAliases: [{ip: host-gateway, hostnames: [h]}]}`},
+		{`command: redis-server --requirepass redis`, `{args: [redis-server, --requirepass, $(KEEL_ARGUMENT_1)]}`},
 		{`configs: [conf]`, `{files: [{path: /conf, content: "listen 80\n", mode: "0444", owner: "0:0"}]}`},
 	}
 
@@ -242,6 +244,8 @@ func TestConvert_passwordsAreOnlyInSecrets(t *testing.T) {
 		`environment: {MYSQL_ROOT_PASSWORD: hunter2}`,
 		`environment: {apiKey: hunter2}`,
 		`environment: {DATABASE_URL: "postgres://app:hunter2@db/app"}`,
+		`environment: {DATABASE: "app:hunter2@tcp(db:3306)/app"}`,
+		`healthcheck: {test: [CMD, curl, -H, "Authorization: Bearer hunter2", localhost]}`,
 		`environment: {CONNECTION: "Host=db;Password=hunter2"}`,
 		`environment: {LOGIN: "admin/${DB_PASSWORD}"}`,
 		`command: [redis-server, --requirepass, hunter2]`,
@@ -287,5 +291,26 @@ volumes: {up: {}, db: {}}`
 
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
+	}
+}
+
+func TestConvert_applicationsDoNotCollide(t *testing.T) {
+	const file = "{name: %s, services: {%s: {image: x, volumes: [%[2]s:/a, /b]}}, volumes: {%[2]s: {}}}"
+
+	used := map[string]bool{}
+
+	for project, service := range map[string]string{"shop": "admin_db", "shop-admin": "db"} {
+		result, err := convert(t, fmt.Sprintf(file, project, service), false)
+		must(t, err)
+
+		name, spec := readBack(t, result).byAlias(service)
+
+		for _, object := range []string{"jail " + name, spec.Volumes[0].Name, spec.Volumes[1].Name} {
+			if used[object] {
+				t.Errorf("both applications have %s", object)
+			}
+
+			used[object] = true
+		}
 	}
 }

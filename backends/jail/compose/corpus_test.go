@@ -1,6 +1,7 @@
 package compose
 
 import (
+	"crypto/sha256"
 	"fmt"
 	"os"
 	"path"
@@ -88,6 +89,13 @@ func convertsCompletely(t *testing.T, file string) error {
 		result, err := Convert(project, cluster)
 		if err != nil {
 			return err
+		}
+
+		public, err := Marshal(result.Workloads)
+		must(t, err)
+
+		for _, leak := range regexp.MustCompile(".*\n.*"+generatedPassword+".*").FindAll(public, -1) {
+			t.Logf("%s: a password is not recognized: %s", project.Name, strings.Join(strings.Fields(string(leak)), " "))
 		}
 
 		docs := readBack(t, result)
@@ -194,6 +202,9 @@ func withDokployVariables(t *testing.T, file string) string {
 	return dir + "/compose.yaml"
 }
 
+// generatedPassword begins each password that Dokploy would generate.
+const generatedPassword = "hunter2"
+
 // expandHelpers replaces Dokploy's variables, and its helpers such as ${password:32}.
 func expandHelpers(text string, variables map[string]any) string {
 	reference := regexp.MustCompile(`\$\{([^}]*)\}`)
@@ -207,6 +218,10 @@ func expandHelpers(text string, variables map[string]any) string {
 
 			if name == "randomPort" {
 				return "12345"
+			}
+
+			if strings.HasPrefix(name, "password") || strings.HasPrefix(name, "base64") {
+				return fmt.Sprintf("%s%x", generatedPassword, sha256.Sum224([]byte(match)))[:32]
 			}
 
 			return "generated"

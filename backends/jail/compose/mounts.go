@@ -90,7 +90,12 @@ func (s *service) convertVolume(mount types.ServiceVolumeConfig) {
 		s.fail(key+".driver_opts", "is not supported: mount the storage on the host, and name its directory")
 	}
 
+	// A name that the file gives is meant to be the same in other applications.
 	name := objectName(volume.Name)
+	if volume.Name == s.project.Name+"_"+mount.Source {
+		name = s.inProject(mount.Source)
+	}
+
 	s.claim(key, "volume", name, volume.Name)
 
 	if volume.External {
@@ -106,7 +111,7 @@ func (s *service) convertAnonymousVolume(mount types.ServiceVolumeConfig) {
 		s.fail(s.key("volumes"), "the replicas would share the volume at %s: give it a name if that is acceptable", mount.Target)
 	}
 
-	name := withHash(objectName(s.nameOf(s.config.Name)+"-"+path.Base(mount.Target)), mount.Target)
+	name := withHash(s.inProject(s.config.Name+"-"+path.Base(mount.Target)), s.config.Name+" "+mount.Target)
 	if s.isService(s.config) {
 		name = withHash("data", mount.Target) // the replica's name comes before it
 	}

@@ -32,12 +32,30 @@ func withHash(name, text string) string {
 	sum := sha256.Sum256([]byte(text))
 	suffix := fmt.Sprintf("-%x", sum[:3])
 
-	return strings.TrimSuffix(name[:min(len(name), maxName-len(suffix))], "-") + suffix
+	return strings.TrimRight(name[:min(len(name), maxName-len(suffix))], "-") + suffix
 }
 
 // nameOf returns the name of a service's Jail or Service, and of its Secret.
 func (c *converter) nameOf(service string) string {
-	return objectName(c.project.Name + "-" + service)
+	return c.inProject(service)
+}
+
+// inProject returns a name that no other application has. Two hyphens follow a name that has one itself,
+// because db of shop-admin would otherwise be admin-db of shop.
+func (c *converter) inProject(text string) string {
+	project := objectName(c.project.Name)
+
+	separator := "-"
+	if strings.Contains(project, "-") {
+		separator = "--"
+	}
+
+	name := strings.TrimRight(project+separator+objectName(text), "-")
+	if len(name) > maxName {
+		return withHash(name, c.project.Name+" "+text)
+	}
+
+	return name
 }
 
 // jailNames returns the names of the Jails of a service, or that of its Service.

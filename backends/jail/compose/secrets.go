@@ -51,12 +51,15 @@ func isSwitch(value string) bool {
 func embeddedPasswords(text string) (passwords []string) {
 	const (
 		inURL    = `://[^/:@\s]*:([^@\s]+)@`
-		assigned = `(?i:pass(?:word|wd)?|pwd|secret|token)["']?[=:] ?["']?([^\s;&"',]+)`
+		inDSN    = `^[^/:@\s]+:([^@\s]+)@(?:tcp|unix)\(` // of Go's driver for MySQL
+		assigned = `(?i:(?:pass(?:word|wd)?|pwd|secret|token)["']?[=:] ?["']?|Bearer )([^\s;&"',]+)`
 		asOption = `--?(?:requirepass|masterauth|pass|password|token)\s+["']?([^\s"']+)`
 	)
 
-	for _, match := range regexp.MustCompile(inURL+"|"+assigned+"|"+asOption).FindAllStringSubmatch(text, -1) {
-		password := match[1] + match[2] + match[3]
+	pattern := regexp.MustCompile(strings.Join([]string{inURL, inDSN, assigned, asOption}, "|"))
+
+	for _, match := range pattern.FindAllStringSubmatch(text, -1) {
+		password := strings.Join(match[1:], "")
 
 		isVariable := strings.HasPrefix(password, "$")
 		if !isVariable && !isSwitch(password) {
@@ -164,7 +167,12 @@ func (s *service) hidePasswordsInCommands() {
 		collect(s.spec.Command[1:])
 	}
 
-	collect(s.spec.Args)
+	// Unless the image has an entrypoint, the first argument is the program, in which nothing is expanded.
+	if args := s.spec.Args; len(s.spec.Command) == 0 && len(args) > 0 && s.mayBeProgram(args[0]) {
+		collect(args[1:])
+	} else {
+		collect(args)
+	}
 
 	if probe := s.spec.ReadinessProbe; probe != nil && len(probe.Exec.Command) > 0 {
 		collect(probe.Exec.Command[1:])
@@ -186,6 +194,13 @@ func (s *service) hidePasswordsInCommands() {
 	for _, argument := range arguments {
 		*argument = replacer.Replace(*argument)
 	}
+}
+
+// mayBeProgram is false for an option, a URL and a password.
+func (c *converter) mayBeProgram(argument string) bool {
+	isOption := strings.HasPrefix(argument, "-") || strings.ContainsAny(argument, "=: ")
+
+	return !isOption && !slices.Contains(c.passwords, argument)
 }
 
 // variableWith returns a variable that gets a password from the Secret, and adds one if necessary.
