@@ -16,6 +16,11 @@ const (
 	DeleteSecret = "DELETE /secrets/{name}"
 )
 
+// Replacing is a query parameter of PutSecret and DiffSecret, and may be repeated. It names an object, such
+// as jail/db, whose document the client is about to send. The object is not updated before that, and may
+// lose a key.
+const Replacing = "replacing"
+
 // A SecretStatus describes a Secret without its values.
 type SecretStatus struct {
 	Name   string            `json:"name" yaml:"name"`

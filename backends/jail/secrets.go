@@ -2,6 +2,7 @@ package jail
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"strings"
 
@@ -17,13 +18,16 @@ import (
 // Secrets, so a change reaches the jails even if the agent is killed right after it was stored.
 
 // ApplySecret stores a valid Secret, and begins to update the jails that use it. It returns ErrBusy if
-// one of them could not run with it.
-func (m *Manager) ApplySecret(ctx context.Context, doc *apijail.Secret) (change jailapi.SecretChange, err error) {
-	change.Updated, err = m.affectedBy(doc)
+// one of them could not run with it. For replacing, see [jailapi.Replacing].
+func (m *Manager) ApplySecret(
+	ctx context.Context, doc *apijail.Secret, replacing ...string,
+) (change jailapi.SecretChange, err error) {
+	change.Updated, err = m.affectedBy(doc, replacing)
 	if err != nil {
 		return change, err
 	}
 
+	change.Updated = slices.DeleteFunc(change.Updated, func(id string) bool { return slices.Contains(replacing, id) })
 	stored := storedSecret{Labels: doc.Metadata.Labels, Data: doc.Values()}
 
 	change.Changed, err = m.secrets.put(ctx, doc.Metadata.Name, stored)
@@ -44,14 +48,14 @@ func (m *Manager) ApplySecret(ctx context.Context, doc *apijail.Secret) (change 
 }
 
 // affectedBy returns the IDs of the jails that would get new values from a Secret.
-func (m *Manager) affectedBy(doc *apijail.Secret) (ids []string, err error) {
+func (m *Manager) affectedBy(doc *apijail.Secret, replacing []string) (ids []string, err error) {
 	lookup := secret.Lookup(m.secrets.lookup).With(doc.Metadata.Name, doc.Values())
 
 	for _, record := range m.secretUsers(doc.Metadata.Name) {
 		id := targetID(record.name())
 
 		bound, err := secret.Bind(&record.Spec.Spec, lookup)
-		if secret.IsAboutAnother(err, doc.Metadata.Name) {
+		if secret.IsAboutAnother(err, doc.Metadata.Name) || secret.IsExpected(err, id, replacing) {
 			continue
 		}
 
@@ -75,8 +79,8 @@ func (m *Manager) secretUsers(name string) []Record {
 }
 
 // CompareSecret returns what ApplySecret would do.
-func (m *Manager) CompareSecret(doc *apijail.Secret) jailapi.Comparison {
-	affected, conflict := m.affectedBy(doc)
+func (m *Manager) CompareSecret(doc *apijail.Secret, replacing ...string) jailapi.Comparison {
+	affected, conflict := m.affectedBy(doc, replacing)
 	status, _ := m.Secret(doc.Metadata.Name) // a new one has none
 	stored, _ := m.secrets.get(doc.Metadata.Name)
 
@@ -118,7 +122,10 @@ func (m *Manager) Secret(name string) (jailapi.SecretStatus, error) {
 	for _, record := range m.secretUsers(name) {
 		status.UsedBy = append(status.UsedBy, targetID(record.name()))
 
-		if !sameJSON(record.refreshed(m.secrets.lookup).Secrets, record.Secrets) {
+		current, err := secret.Bind(&record.Spec.Spec, m.secrets.lookup)
+
+		differs := err == nil && !sameJSON(current, record.Secrets)
+		if differs || errors.Is(err, secret.ErrMissing) {
 			status.Outdated = append(status.Outdated, targetID(record.name()))
 		}
 	}

@@ -117,3 +117,20 @@ func TestNodeSelector_isRejectedOnOneHost(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 }
+
+func TestSecret_losesAKeyIfItsUserIsAboutToChange(t *testing.T) {
+	b, pid := withSecret(t)
+	renamed := secretDoc(map[string]string{"renamed": "second-hunter2"})
+
+	if _, err := b.manager.ApplySecret(t.Context(), renamed, "jail/other"); !errors.Is(err, driver.ErrBusy) {
+		t.Errorf("got %v", err)
+	}
+
+	_, err := b.manager.ApplySecret(t.Context(), renamed, "jail/web")
+	b.do(err)
+	b.settle()
+
+	b.equal("process", b.manager.Status()[0].PID, pid)
+	b.equal("environment", b.manager.Command("web", nil).Env, []string{"PASSWORD=first-hunter2"})
+	b.equal("outdated", b.manager.Secrets()[0].Outdated, []string{"jail/web"})
+}

@@ -216,7 +216,15 @@ func (run *applyRun) submissions(ctx context.Context, batches []batch) []submiss
 
 // submit sends the valid documents of the batches to the agent or server that manages them.
 func (run *applyRun) submit(ctx context.Context, batches []batch) {
-	for _, next := range run.submissions(ctx, batches) {
+	all := run.submissions(ctx, batches)
+
+	for _, next := range all {
+		if next.invalid == nil {
+			run.env.Submitted = append(run.env.Submitted, next.doc)
+		}
+	}
+
+	for _, next := range all {
 		switch {
 		case ctx.Err() != nil:
 			run.results.NotStarted(next.doc.Source)

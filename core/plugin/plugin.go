@@ -182,6 +182,8 @@ type Env struct {
 	ReadErr error
 	// Planned has the documents that a dry run would have sent to an agent or server so far.
 	Planned []Doc
+	// Submitted has all valid documents of an apply that go to an agent or server.
+	Submitted []Doc
 }
 
 // A Set is everything in one binary.

@@ -49,6 +49,7 @@ func TestCompose_oneHost(t *testing.T) {
 		test func(node, peer host)
 	}{
 		{"a second application", testSecondApplication},
+		{"a renamed password", testRenamedPassword},
 		{"names", testNames},
 		{"private ports", testPrivatePorts},
 		{"another firewall", testOtherFirewall},
@@ -74,6 +75,20 @@ func testSecondApplication(node, peer host) {
 	peer.servesNewNotes("192.0.2.1:8080")
 
 	node.sh("keel delete jail/other-web jail/other-worker jail/other-migrate jail/other-db --wait")
+}
+
+// Neither the Secret nor the Jail could change without the other.
+func testRenamedPassword(node, _ host) {
+	for _, variable := range []string{"OLD_PASSWORD", "NEW_PASSWORD"} {
+		node.write("/root/renamed.yaml", "services: {app: {image: "+registry+"/library/busybox:1, command: sleep 1d, "+
+			"init: true, environment: {"+variable+": hunter2}}}")
+
+		node.sh("keel convert -p renamed renamed.yaml | keel apply -f - --dry-run")
+		node.sh("keel convert -p renamed renamed.yaml | keel apply -f - --wait")
+		node.prints("keel exec renamed-app -- env | grep _PASSWORD", "^"+variable+"=hunter2$")
+	}
+
+	node.sh("keel convert -p renamed renamed.yaml | keel delete -f - --wait")
 }
 
 func testNames(node, _ host) {

@@ -38,9 +38,10 @@ type api struct {
 }
 
 type request struct {
-	name     string
-	body     []byte
-	recreate bool
+	name      string
+	body      []byte
+	recreate  bool
+	replacing []string
 }
 
 // An endpoint handles a request for the named object. statusOf maps its error to an HTTP
@@ -127,7 +128,14 @@ func (a *api) handle(e endpoint) http.HandlerFunc {
 		ctx, cancel := context.WithTimeout(r.Context(), a.timeout)
 		defer cancel()
 
-		status, response, err := e(ctx, request{r.PathValue("name"), body, r.URL.Query().Get("recreate") == "true"})
+		query := r.URL.Query()
+
+		status, response, err := e(ctx, request{
+			name:      r.PathValue("name"),
+			body:      body,
+			recreate:  query.Get("recreate") == "true",
+			replacing: query[jailapi.Replacing],
+		})
 		if err != nil {
 			a.sendError(w, r, err)
 			return

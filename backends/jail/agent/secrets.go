@@ -37,7 +37,7 @@ func (a *api) putSecret(ctx context.Context, r request) (int, any, error) {
 		return 0, nil, err
 	}
 
-	change, err := a.manager.ApplySecret(ctx, doc)
+	change, err := a.manager.ApplySecret(ctx, doc, r.replacing...)
 
 	return http.StatusOK, change, err
 }
@@ -48,7 +48,7 @@ func (a *api) diffSecret(_ context.Context, r request) (int, any, error) {
 		return 0, nil, err
 	}
 
-	return http.StatusOK, a.manager.CompareSecret(doc), nil
+	return http.StatusOK, a.manager.CompareSecret(doc, r.replacing...), nil
 }
 
 func (a *api) listSecrets(context.Context, request) (int, any, error) {

@@ -86,7 +86,7 @@ func (s *Settings) call(ctx context.Context, pattern, name string, body any) (re
 	defer cancel()
 
 	query := s.query
-	if s.Recreate {
+	if s.Recreate && query == "" {
 		query = "?recreate=true"
 	}
 

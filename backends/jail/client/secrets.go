@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/url"
 	"slices"
 	"strings"
 
@@ -70,16 +71,18 @@ func applySecret(ctx context.Context, env plugin.Env, doc plugin.Doc, dryRun boo
 		return drift.Result{Target: doc.Source, Err: report.Invalid(err)}
 	}
 
+	s := settingsOf(env).forSecrets()
+
 	target := secretTarget(env, parsed)
+	target.cluster.query = s.replacingQuery(ctx, env, parsed)
+
 	if dryRun {
 		steps, err := target.plan(ctx)
 
 		return drift.Result{Target: target.id, Steps: steps, Err: err}
 	}
 
-	s := target.cluster
-
-	change, err := fetch[jailapi.SecretChange](ctx, s, jailapi.PutSecret, target.name, parsed)
+	change, err := fetch[jailapi.SecretChange](ctx, target.cluster, jailapi.PutSecret, target.name, parsed)
 	result := drift.Result{
 		Target:  target.id,
 		Changed: change.Changed,
@@ -98,6 +101,51 @@ func applySecret(ctx context.Context, env plugin.Env, doc plugin.Doc, dryRun boo
 	}
 
 	return result
+}
+
+// replacingQuery names the users of a Secret whose documents are in the same apply, and need no key that it
+// loses. They get the new values together with those documents.
+func (s *Settings) replacingQuery(ctx context.Context, env plugin.Env, doc *apijail.Secret) string {
+	values := doc.Values()
+
+	refersToLost := func(ref apijail.SecretKeyRef) bool {
+		_, stays := values[ref.Key]
+
+		return ref.Name == doc.Metadata.Name && !stays
+	}
+
+	// It may be new, and the next request reports any other error.
+	stored, _ := fetch[jailapi.SecretStatus](ctx, s, jailapi.GetSecret, doc.Metadata.Name, nil)
+	if len(stored.UsedBy) == 0 {
+		return ""
+	}
+
+	query := url.Values{}
+	for _, other := range env.Submitted {
+		user, spec := workloadOf(other)
+		if !slices.Contains(stored.UsedBy, user) {
+			continue
+		}
+
+		if !slices.ContainsFunc(slices.Concat(spec.SecretKeys(), spec.LoginKeys()), refersToLost) {
+			query.Add(jailapi.Replacing, user)
+		}
+	}
+
+	return "?" + query.Encode()
+}
+
+// workloadOf returns the ID and the spec of a Jail or a Service. The spec is nil for other documents.
+func workloadOf(doc plugin.Doc) (string, *apijail.Spec) {
+	if jail, err := apijail.Read(doc.Value); err == nil {
+		return id(jail.Metadata.Name), &jail.Spec
+	}
+
+	if service, err := apijail.ReadService(doc.Value); err == nil {
+		return servicePrefix + service.Metadata.Name, &service.Spec.Template
+	}
+
+	return "", nil
 }
 
 // awaitUser waits for the update of an object such as jail/db or service/web.

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/cluster"
 	"github.com/tlspu/keel/backends/jail/secret"
 	"github.com/tlspu/keel/core/localfile"
@@ -52,7 +53,7 @@ func putSecret(r *request) (any, error) {
 	return query(r, func(c *cluster.Cluster) (any, error) {
 		c.Journal().Fence()
 
-		return c.Secrets().Apply(doc)
+		return c.Secrets().Apply(doc, r.replacing()...)
 	})
 }
 
@@ -62,5 +63,7 @@ func diffSecret(r *request) (any, error) {
 		return nil, err
 	}
 
-	return query(r, func(c *cluster.Cluster) (any, error) { return c.Secrets().Compare(doc), nil })
+	return query(r, func(c *cluster.Cluster) (any, error) { return c.Secrets().Compare(doc, r.replacing()...), nil })
 }
+
+func (r *request) replacing() []string { return r.URL.Query()[jailapi.Replacing] }

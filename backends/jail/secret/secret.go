@@ -55,6 +55,12 @@ func IsAboutAnother(err error, name string) bool {
 	return ok && failure.name != name
 }
 
+// IsExpected reports whether Bind has failed because a key is gone, for one of the users that are about to get
+// another document. Otherwise no key could be renamed: neither the Secret nor its user could change first.
+func IsExpected(err error, user string, replacing []string) bool {
+	return errors.Is(err, ErrMissing) && slices.Contains(replacing, user)
+}
+
 // maxValues limits what one jail gets from Secrets, in bytes, because each of its records has a copy.
 const maxValues = 192 << 10
 
@@ -167,7 +173,7 @@ func Keys(data apijail.SecretData) []string {
 // CannotUse explains why a user, such as jail/web, keeps a Secret from changing.
 func CannotUse(user string, cause error) string {
 	if errors.Is(cause, ErrMissing) {
-		return fmt.Sprintf("%s would break, because %v: keep the key until nothing refers to it", user, cause)
+		return fmt.Sprintf("%s would break, because %v: keep the key, or change both in one keel apply", user, cause)
 	}
 
 	return fmt.Sprintf("%s would break, because %v", user, cause)

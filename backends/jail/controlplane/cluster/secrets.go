@@ -1,7 +1,9 @@
 package cluster
 
 import (
+	"errors"
 	"maps"
+	"slices"
 	"strings"
 
 	apijail "github.com/tlspu/keel/api/jail"
@@ -80,7 +82,7 @@ func (s Secrets) serviceUser(service *state.Service, secretName string) secretUs
 }
 
 // affectedBy returns the users that would get other values from a document, each with those values.
-func (s Secrets) affectedBy(document *apijail.Secret) (affected []secretUser, err error) {
+func (s Secrets) affectedBy(document *apijail.Secret, replacing []string) (affected []secretUser, err error) {
 	if !s.state.Secrets.HasKey() {
 		return nil, reject.Conflict.Errorf("%v: give each one the same --secret-key-file, with the output of "+
 			"openssl rand -base64 32, and restart it", secret.ErrNoKey)
@@ -93,7 +95,7 @@ func (s Secrets) affectedBy(document *apijail.Secret) (affected []secretUser, er
 		sealed, err := s.state.Secrets.Bind(user.spec, lookup)
 
 		switch {
-		case secret.IsAboutAnother(err, name):
+		case secret.IsAboutAnother(err, name), secret.IsExpected(err, user.id, replacing):
 		case err != nil:
 			return nil, reject.Conflict.Errorf("%s", secret.CannotUse(user.id, err))
 		case sealed.Digest != user.sealed.Digest && user.update != nil:
@@ -106,9 +108,9 @@ func (s Secrets) affectedBy(document *apijail.Secret) (affected []secretUser, er
 }
 
 // Apply stores a Secret, and begins to update what has other values. Applying it again therefore repeats
-// an update that was rolled back.
-func (s Secrets) Apply(document *apijail.Secret) (change jailapi.SecretChange, err error) {
-	affected, err := s.affectedBy(document)
+// an update that was rolled back. For replacing, see [jailapi.Replacing].
+func (s Secrets) Apply(document *apijail.Secret, replacing ...string) (change jailapi.SecretChange, err error) {
+	affected, err := s.affectedBy(document, replacing)
 	if err != nil {
 		return change, err
 	}
@@ -122,6 +124,11 @@ func (s Secrets) Apply(document *apijail.Secret) (change jailapi.SecretChange, e
 	}
 
 	for _, user := range affected {
+		// Its current template may not work with these values, or may allow nodes that must not get them.
+		if slices.Contains(replacing, user.id) {
+			continue
+		}
+
 		user.update(user.sealed)
 
 		change.Changed = true
@@ -145,8 +152,8 @@ func (s Secrets) isStored(document *apijail.Secret) bool {
 }
 
 // Compare returns what Apply would do.
-func (s Secrets) Compare(document *apijail.Secret) jailapi.Comparison {
-	affected, conflict := s.affectedBy(document)
+func (s Secrets) Compare(document *apijail.Secret, replacing ...string) jailapi.Comparison {
+	affected, conflict := s.affectedBy(document, replacing)
 	status, _ := s.Get(document.Metadata.Name) // a new one has none
 	stored, _ := s.state.Secrets.Lookup(document.Metadata.Name)
 
@@ -209,7 +216,9 @@ func (s Secrets) Get(name string) (jailapi.SecretStatus, error) {
 		status.UsedBy = append(status.UsedBy, user.id)
 
 		current, err := s.state.Secrets.Bind(user.spec, s.state.Secrets.Lookup)
-		if err == nil && current.Digest != user.sealed.Digest {
+
+		differs := err == nil && current.Digest != user.sealed.Digest
+		if differs || errors.Is(err, secret.ErrMissing) {
 			status.Outdated = append(status.Outdated, user.id)
 		}
 	}

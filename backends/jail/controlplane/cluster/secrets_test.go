@@ -264,3 +264,48 @@ func TestLogin_isNotPartOfARevision(t *testing.T) {
 		}
 	}
 }
+
+func TestSecret_losesAKeyIfItsUserIsAboutToChange(t *testing.T) {
+	s := deployedWithSecret(t, 1)
+	renamed := secretDoc("app", map[string]string{"renamed": "second-password"})
+
+	contains(t, second(s.Secrets().Apply(renamed, "service/other")), "service/web would break")
+	contains(t, must(s.Secrets().Apply(renamed, "service/web")), "{true []}")
+	s.run(10)
+
+	contains(t, s.passwords("web"), "[first-password]")
+	contains(t, must(s.Secrets().Get("app")).Outdated, "[service/web]")
+}
+
+// An operator no longer trusts a node, and changes the password and the nodeSelector in one apply.
+func TestSecret_waitsForTheDocumentOfItsUser(t *testing.T) {
+	s := deployedWithSecret(t, 1)
+	suspect := s.hostOf("web-0")
+
+	for _, h := range s.hosts {
+		if h != suspect {
+			s.label(h.name, "trusted", "yes")
+		}
+	}
+
+	checkSuspect := func() {
+		for range 40 {
+			s.run(1)
+
+			if shows(encode(suspect.received), "second-password") {
+				t.Fatalf("%s has got the new password", suspect.name)
+			}
+		}
+	}
+
+	must(s.Secrets().Apply(secretDoc("app", map[string]string{"password": "second-password"}), "service/web"))
+	checkSuspect()
+
+	doc, image := s.Services().Stored("web")
+	doc.Spec.Template.NodeSelector = map[string]string{"trusted": "yes"}
+	must(s.Services().Apply(&doc, image))
+	checkSuspect()
+
+	contains(t, s.converge("web"), "true")
+	contains(t, s.passwords("web"), "[second-password]")
+}
