@@ -115,6 +115,7 @@ cat >stays <<'END'
 /etc/\.pwd\.lock
 /etc/ld\.so\.cache
 iscsi
+/sockets\.target\.wants d
 END
 
 echo '{cluster: {id: test}, node: {name: a, labels: {node-restriction.kubernetes.io/pool: database}}}' >facts.yaml
