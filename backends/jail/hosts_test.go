@@ -109,7 +109,12 @@ func TestHosts_ofASuccessorWithOtherNames(t *testing.T) {
 	b.wrap = func(d *driver.Driver) { d.Jails = hosts }
 	b.start()
 
-	b.up("db", inDomain("10.0.60.2", "shop"))
+	// Without a grace period, one run both removes the jail and creates its successor.
+	b.up("db", func(s *apijail.Spec) {
+		inDomain("10.0.60.2", "shop")(s)
+		s.StopGracePeriod = "0s"
+	})
+
 	b.do(b.manager.RecordRecreate(t.Context(), spec("db", inDomain("10.0.60.3", "blog", "store"))))
 
 	for range 3 {
