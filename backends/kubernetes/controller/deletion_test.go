@@ -1,10 +1,14 @@
 package controller
 
 import (
+	"context"
 	"testing"
 
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
+	"sigs.k8s.io/controller-runtime/pkg/client"
 	"sigs.k8s.io/controller-runtime/pkg/event"
 
 	"github.com/tlspu/keel/api/v1alpha1"
@@ -32,6 +36,45 @@ func TestDeletion_theLastVersionDecidesWhetherItPrunes(t *testing.T) {
 
 		if got := rollout.Decide(c).Status.Prunable; (len(got) > 0) != prune {
 			t.Errorf("prune is %t: got %v", prune, got)
+		}
+	}
+}
+
+// onlyCRD is an API server without NodeConfigs. It has no CRD for them if crd is nil.
+type onlyCRD struct{ crd *metav1.ObjectMeta }
+
+func (onlyCRD) List(context.Context, client.ObjectList, ...client.ListOption) error { return nil }
+
+func (s onlyCRD) Get(_ context.Context, key client.ObjectKey, obj client.Object, _ ...client.GetOption) error {
+	if s.crd == nil {
+		return apierrors.NewNotFound(schema.GroupResource{}, key.Name)
+	}
+
+	obj.(*metav1.PartialObjectMetadata).ObjectMeta = *s.crd
+
+	return nil
+}
+
+func TestDeletion_ofTheCRDIsNotOnPurpose(t *testing.T) {
+	before := metav1.Unix(1, 0)
+	after := metav1.Unix(3, 0)
+	vanished := []v1alpha1.Prunable{{UID: "uid", CreationTime: metav1.Unix(2, 0)}}
+
+	tests := []struct {
+		name string
+		crd  *metav1.ObjectMeta
+		want bool
+	}{
+		{"installed", &metav1.ObjectMeta{CreationTimestamp: before}, true},
+		{"being deleted", &metav1.ObjectMeta{CreationTimestamp: before, DeletionTimestamp: &after}, false},
+		{"deleted", nil, false},
+		{"installed again", &metav1.ObjectMeta{CreationTimestamp: after}, false},
+	}
+
+	for _, tt := range tests {
+		got, err := explainDeletions(t.Context(), onlyCRD{tt.crd}, vanished)
+		if onPurpose, known := got["uid"]; err != nil || !known || onPurpose != tt.want {
+			t.Errorf("%s: got %v, %v", tt.name, got, err)
 		}
 	}
 }
