@@ -63,7 +63,17 @@ func setLabel(int, string) error { return unix.ENOTSUP }
 
 // copyXattrs copies a file's user attributes to a new file.
 func copyXattrs(from, to int) (left []string, err error) {
-	size, err := unix.FlistxattrNS(from, unix.EXTATTR_NAMESPACE_USER, nil)
+	values, err := readXattrs(from)
+	if err != nil {
+		return nil, err
+	}
+
+	return nil, writeXattrs(to, values)
+}
+
+// readXattrs returns a file's user attributes.
+func readXattrs(fd int) (map[string][]byte, error) {
+	size, err := unix.FlistxattrNS(fd, unix.EXTATTR_NAMESPACE_USER, nil)
 	if errors.Is(err, unix.EOPNOTSUPP) {
 		return nil, nil
 	}
@@ -72,10 +82,12 @@ func copyXattrs(from, to int) (left []string, err error) {
 	}
 
 	list := make([]byte, size)
-	size, err = unix.FlistxattrNS(from, unix.EXTATTR_NAMESPACE_USER, list)
+	size, err = unix.FlistxattrNS(fd, unix.EXTATTR_NAMESPACE_USER, list)
 	if err != nil {
 		return nil, fmt.Errorf("list attributes: %w", err)
 	}
+
+	values := map[string][]byte{}
 
 	for list = list[:size]; len(list) > 0; { // each entry is a length and a name
 		n := 1 + int(list[0])
@@ -86,27 +98,38 @@ func copyXattrs(from, to int) (left []string, err error) {
 		name := "user." + string(list[1:n])
 		list = list[n:]
 
-		if err := copyXattr(from, to, name); err != nil {
-			return nil, fmt.Errorf("keep attribute %s: %w", name, err)
+		values[name], err = readXattr(fd, name)
+		if err != nil {
+			return nil, fmt.Errorf("read attribute %s: %w", name, err)
 		}
 	}
 
-	return nil, nil
+	return values, nil
 }
 
-func copyXattr(from, to int, name string) error {
-	size, err := unix.Fgetxattr(from, name, nil)
+func readXattr(fd int, name string) ([]byte, error) {
+	size, err := unix.Fgetxattr(fd, name, nil)
 	if err != nil {
-		return err
+		return nil, err
 	}
 
 	value := make([]byte, size)
-	size, err = unix.Fgetxattr(from, name, value)
+	size, err = unix.Fgetxattr(fd, name, value)
 	if err != nil {
-		return err
+		return nil, err
 	}
 
-	return unix.Fsetxattr(to, name, value[:size], 0)
+	return value[:size], nil
+}
+
+func writeXattrs(fd int, values map[string][]byte) error {
+	for name, value := range values {
+		if err := unix.Fsetxattr(fd, name, value, 0); err != nil {
+			return fmt.Errorf("set attribute %s: %w", name, err)
+		}
+	}
+
+	return nil
 }
 
 // hasCapabilities returns false: FreeBSD has no file capabilities.
@@ -169,7 +192,3 @@ func ChangeTime(info fs.FileInfo) time.Time {
 
 	return time.Unix(st.Ctimespec.Unix())
 }
-
-// Undo logs are unsupported on FreeBSD, because rollbacks need systemd.
-func readXattrs(int) (map[string][]byte, error) { return nil, errors.ErrUnsupported }
-func writeXattrs(int, map[string][]byte) error  { return errors.ErrUnsupported }

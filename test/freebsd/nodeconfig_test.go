@@ -121,6 +121,23 @@ func TestNodeConfig_editsKeysAndChecksThem(t *testing.T) {
 	h.prints("ls -l /usr/local/etc/app/a.toml", "^-rw------- ")
 }
 
+func TestNodeConfig_prunes(t *testing.T) {
+	h := hosts(t, 1)[0]
+	h.afterwards("rm -r /usr/local/etc/pruned")
+	h.run("mkdir /usr/local/etc/pruned; cd /usr/local/etc/pruned; echo old >replaced; echo old >shared")
+
+	h.run("rm -rf /var/lib/keel/inventory /var/db/keel/inventory") // that of the other tests
+
+	h.converge(`prune: true, resources: [
+  {type: file, params: {path: /usr/local/etc/pruned/created, content: new}},
+  {type: file, params: {path: /usr/local/etc/pruned/replaced, content: new}},
+  {type: line, params: {path: /usr/local/etc/pruned/shared, line: new}},
+  {type: user, params: {name: pruned}}]`)
+
+	h.run("keel node prune test")
+	h.prints("cd /usr/local/etc/pruned; grep . *; id pruned 2>/dev/null || true", `\Areplaced:old\nshared:old\z`)
+}
+
 func TestNodeConfig_accounts(t *testing.T) {
 	h := hosts(t, 1)[0]
 	h.afterwards("pw userdel -n deploy || :; pw userdel -n worker || :; pw groupdel -n builders || :; rm -rf /home/deploy")
