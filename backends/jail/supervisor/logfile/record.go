@@ -62,7 +62,8 @@ func (r Record) Append(buf []byte) []byte {
 func Parse(line []byte) Record {
 	const end = len(TimeFormat)
 
-	if len(line) < end+3 || line[len("2006-01-02")] != 'T' || string(line[end-1:end+1]) != "Z " || line[end+2] != ' ' {
+	hasTime := len(line) >= end+3 && line[len("2006-01-02")] == 'T' && string(line[end-1:end+1]) == "Z "
+	if !hasTime || line[end+2] != ' ' {
 		return Record{Kind: Full, Text: line}
 	}
 
