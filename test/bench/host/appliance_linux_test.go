@@ -24,9 +24,10 @@ func BenchmarkApplianceDiff(b *testing.B) {
 }
 
 // compare runs Keel and a peer alternately, prints a table and reports the ratio of the medians.
-func compare(b *testing.B, h *machine.Host, title string, keel, peer *program) {
+// The others only appear in the table.
+func compare(b *testing.B, h *machine.Host, title string, keel, peer *program, others ...*program) {
 	b.Helper()
-	all := []*program{keel, peer}
+	all := append([]*program{keel, peer}, others...)
 	for range *runs {
 		for _, p := range all {
 			p.runs = append(p.runs, measure(b, h, p.argv))

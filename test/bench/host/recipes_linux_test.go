@@ -11,7 +11,7 @@ import (
 const installRecipes = `mkdir "$0/srv/recipes"
 for name in private-ca registry-mirror ssh-hardening; do cp ../../../deploy/kubernetes/samples/recipes/$name.yaml "$0/srv/recipes"; done
 cp ../../../bin/keel "$0/usr/bin"
-cp measure.sh recipes.sh recipes.yml "$0/srv"
+cp checks.sh measure.sh recipes.sh recipes.yml "$0/srv"
 cp /etc/resolv.conf "$0/etc"
 chroot "$0" sh -ec 'apt-get -q update; apt-get -q -y install --no-install-recommends acct ansible-core python3-apt time; systemctl disable acct'`
 
@@ -28,5 +28,6 @@ func BenchmarkRecipes(b *testing.B) {
 	h.Exec(b, "sh", "-eu", "/srv/recipes.sh")
 	compare(b, h, "no-op pass of three recipes",
 		&program{name: "`keel apply`", argv: []string{"keel", "apply", "-f", "/srv/recipes"}},
-		&program{name: "`ansible-playbook`", argv: []string{"ansible-playbook", "/srv/recipes.yml"}})
+		&program{name: "`ansible-playbook`", argv: []string{"ansible-playbook", "/srv/recipes.yml"}},
+		&program{name: "only the programs that both ask", argv: []string{"sh", "-e", "/srv/checks.sh"}})
 }
