@@ -44,7 +44,7 @@ func TestTree_visibleCommands(t *testing.T) {
 	root := Describe(all.Set())
 
 	for path, want := range map[string]string{
-		"cluster":    "accept backup cordon drain login remove-node restore revoke token uncordon",
+		"cluster":    "accept backup cordon drain label login remove-node restore revoke token uncordon",
 		"node":       "facts prune restarts",
 		"volume":     "list rm",
 		"jail-agent": "memory preflight shutdown",
@@ -147,7 +147,11 @@ func TestFlags_meanTheSameEverywhere(t *testing.T) {
 			}
 
 			definition := fmt.Sprintf("%s %q -%s", valueType, meaning.FindStringSubmatch(f.Usage)[1], f.Shorthand)
-			expectSame("--"+f.Name, use{path, definition})
+
+			asInPodman := path == "keel exec" && f.Name == "user"
+			if !asInPodman {
+				expectSame("--"+f.Name, use{path, definition})
+			}
 
 			asInKubectl := path == "keel logs" && f.Name == "follow"
 			if f.Shorthand != "" && !asInKubectl {

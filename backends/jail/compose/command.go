@@ -11,7 +11,7 @@ import (
 )
 
 type settings struct {
-	Cluster  bool     `flag:"cluster" usage:"print Services for a jail cluster, instead of Jails for one host"`
+	Services bool     `flag:"services" usage:"print Services for a jail cluster, instead of Jails for one host"`
 	Name     string   `flag:"project-name" short:"p" usage:"name of the application; default: that in the file, or of its directory"`
 	EnvFiles []string `flag:"env-file" usage:"file with variables; default: .env beside the Compose file"`
 	Profiles []string `flag:"profile" usage:"also convert the services with this profile"`
@@ -33,7 +33,7 @@ of Git, convert once with --secrets omit, and once with --secrets only.
 A key that Keel cannot honour is an error, and nothing is printed. If leaving
 it out is harmless, it is a warning on standard error.`,
 		Example: "  keel convert compose.yaml | keel apply -f - --wait\n" +
-			"  keel convert --cluster --secrets omit compose.yaml",
+			"  keel convert --services --secrets omit compose.yaml",
 		Settings: func() any { return &settings{Secrets: "include"} },
 		Run: func(ctx context.Context, env plugin.Env, s any) error {
 			return s.(*settings).run(ctx, env)
@@ -62,7 +62,7 @@ func (s *settings) run(ctx context.Context, env plugin.Env) error {
 		return report.Invalid(err)
 	}
 
-	result, err := Convert(project, s.Cluster)
+	result, err := Convert(project, s.Services)
 	warn(result.Warnings)
 
 	if err != nil {

@@ -88,7 +88,7 @@ func (s *service) addDocuments() {
 	case replicas == 0:
 		s.warn(s.key("deploy.replicas"), "is 0, so the service has no Jail")
 	case replicas > maxJails:
-		s.fail(s.key("deploy.replicas"), "is more than %d: use --cluster", maxJails)
+		s.fail(s.key("deploy.replicas"), "is more than %d: use --services", maxJails)
 	}
 
 	for _, name := range s.jailNames(s.config.Name) {
