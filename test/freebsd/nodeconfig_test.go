@@ -9,9 +9,10 @@ const (
 	unchanged = `\Aunchanged +\S+\z`
 )
 
-// declare writes a NodeConfig.
+// declare writes a NodeConfig. All have one name, so Keel is made to forget what the last has left behind.
 func (h host) declare(spec string) {
 	h.Helper()
+	h.run("rm -rf /var/lib/keel/inventory")
 	h.write("config.yaml", []byte("apiVersion: keel.tlspu.io/v1alpha1\nkind: NodeConfig\n"+
 		"metadata: {name: test}\nspec: {"+spec+"}\n"))
 }
@@ -125,8 +126,6 @@ func TestNodeConfig_prunes(t *testing.T) {
 	h := hosts(t, 1)[0]
 	h.afterwards("rm -r /usr/local/etc/pruned")
 	h.run("mkdir /usr/local/etc/pruned; cd /usr/local/etc/pruned; echo old >replaced; echo old >shared")
-
-	h.run("rm -rf /var/lib/keel/inventory /var/db/keel/inventory") // that of the other tests
 
 	h.converge(`prune: true, resources: [
   {type: file, params: {path: /usr/local/etc/pruned/created, content: new}},
