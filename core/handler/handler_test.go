@@ -89,7 +89,7 @@ func TestTarget_ensuresAndObservesAgain(t *testing.T) {
 	if *l.queries != 2 {
 		t.Errorf("%d queries, want one before and one after", *l.queries)
 	}
-	if got, want := res.Steps[0].Step.Text, "ensure lamp:desk (on)"; got != want {
+	if got, want := res.Steps[0].Step.Text, "ensure lamp desk (on)"; got != want {
 		t.Errorf("step %q, want %q", got, want)
 	}
 	res = drift.Ensure(t.Context(), target, drift.Options{})
@@ -103,8 +103,8 @@ func TestTarget_reportsRemoval(t *testing.T) {
 	some := drift.Finding{Path: drift.Path{"mode"}, Verdict: drift.Same, Declared: "0644", Observed: "0644"}
 	stranger := drift.Finding{Path: drift.Path{"z"}, Verdict: drift.NotDeclared, Observed: "z"}
 	for want, r := range map[string]drift.Report{
-		"remove lamp:desk (content)": {none, stranger},
-		"ensure lamp:desk (content)": {none, some},
+		"remove lamp desk (content)": {none, stranger},
+		"ensure lamp desk (content)": {none, some},
 	} {
 		steps, err := newLamp().target(t, newLamp(), nil).Plan(t.Context(), r)
 		if err != nil || len(steps) != 1 || steps[0].Text != want {
@@ -180,7 +180,7 @@ func TestAdapt_isUnknownUntilEnsured(t *testing.T) {
 	}
 	l.fail = errors.New("no current")
 	res := drift.Ensure(t.Context(), l.target(t, Adapt(simple{l}), nil), drift.Options{})
-	if want := "ensure lamp:desk (applied): no current"; fmt.Sprint(res.Err) != want {
+	if want := "no current; failed to ensure lamp desk (applied)"; fmt.Sprint(res.Err) != want {
 		t.Errorf("got %v, want %s", res.Err, want)
 	}
 }

@@ -112,7 +112,7 @@ func TestCluster_badInput(t *testing.T) {
 		{"no-type", body{"params": params("x")}, "spec.type: "},
 		{"no-parameter", body{"type": "setting"}, "params.path: must be absolute"},
 		{"bad-parameter", body{"type": "setting", "params": body{"path": "etc"}}, "params.path: must be absolute"},
-		{"parameter-of-another-type", body{"type": "setting", "params": body{"path": 7}}, "spec: "},
+		{"parameter-of-another-type", body{"type": "setting", "params": body{"path": 7}}, "spec.params.path: must be a string"},
 		{"bad-unit", body{"type": "setting", "params": params("x"), "services": []string{"a b.service"}}, "services[0]"},
 		{"bad-unit-of-a-template", body{"type": "setting", "params": params("x"), "services": []string{"{{ .Node.Name }} b.service"}}, "services[0]"},
 		{"short-interval", body{"type": "setting", "params": params("x"), "interval": "5s"}, "interval"},

@@ -249,7 +249,10 @@ func TestCluster_excludedNodesAreSilent(t *testing.T) {
 	w.do(t, http.MethodPatch, "/api/v1/nodes/"+w.node, body{"metadata": body{"labels": body{"role": "db"}}})
 	w.until(t, "it is for this node", func() bool { s, _ := w.status(t, w.node); return s.Changed })
 	w.do(t, http.MethodPatch, "/api/v1/nodes/"+w.node, body{"metadata": body{"labels": body{"role": "web"}}})
-	w.until(t, "it is no more", func() bool { s, _ := w.status(t, w.node); return s.Message == nodeconfig.Excluded })
+	w.until(t, "it is no more", func() bool {
+		s, _ := w.status(t, w.node)
+		return s.Message == nodeconfig.Excluded+"; left behind: /etc/db"
+	})
 	if w.content("db") != "x" {
 		t.Error("what it did was undone")
 	}

@@ -40,7 +40,7 @@ func TestPlanUndo_saysWhatItCannotUndo(t *testing.T) {
 			CurrentRevision:  "bad",
 			PreviousRevision: "good",
 			GrantID:          1,
-			Irreversible:     "package:nginx",
+			Irreversible:     "package nginx",
 		},
 		v1alpha1.NodeRollout{Phase: v1alpha1.PhaseUpdated, CurrentRevision: "bad"},
 		v1alpha1.NodeRollout{Phase: v1alpha1.PhaseWaiting, CurrentRevision: "good"},
