@@ -114,7 +114,7 @@ func aptLock(h *installed) {
 
 func aptHalfConfigured(h *installed) {
 	h.sh("after='[ ! -e /run/bad ] || { echo no license >&2; exit 1; }' publish keel-half 1; touch /run/bad")
-	const cause = ": no license (installed keel-half package post-installation script subprocess returned error exit status 1)"
+	const cause = "no license (installed keel-half package post-installation script subprocess returned error exit status 1)"
 	h.want(h.ensure("name=keel-half"), true, cause)
 	if got := h.status("keel-half"); got != "iF 1-1" {
 		h.Fatalf("dpkg says %q", got)

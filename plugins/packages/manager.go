@@ -216,7 +216,7 @@ func do(ctx context.Context, c handler.Call, argv ...string) error {
 // conflictsWith returns the error for an installation that would remove other packages. A
 // package that others need cannot be removed first, but replaced by hand with a command.
 func conflictsWith(change Change, others []string, command ...string) error {
-	return fmt.Errorf("package %s conflicts with %s, and Keel does not remove undeclared packages: declare that ensure: absent, list them all in names to change their versions together, or replace it by hand with: %s",
+	return fmt.Errorf("package %s conflicts with %s, and Keel does not remove undeclared packages: declare that ensure: absent, list them all in names to change their versions together, or replace it by hand with `%s`",
 		handler.Listed(change.names()), handler.Listed(others), strings.Join(command, " "))
 }
 

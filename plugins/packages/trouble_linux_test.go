@@ -103,7 +103,8 @@ func rpmReplaces(h *installed) {
 	h.sh("publish keel-new 1 provides 'keel-tool\nObsoletes: keel-tool'\npublish keel-user 1 depends keel-tool\nrm " + listsFile)
 	h.want(h.ensure("name=keel-user"), true, "")
 	refused := fmt.Sprint(h.ensure("name=keel-new").Err)
-	_, byHand, ok := strings.Cut(refused, "conflicts with keel-tool, and Keel does not remove undeclared packages: declare that ensure: absent, list them all in names to change their versions together, or replace it by hand with: ")
+	_, byHand, ok := strings.Cut(refused, "conflicts with keel-tool, and Keel does not remove undeclared packages: declare that ensure: absent, list them all in names to change their versions together, or replace it by hand with `")
+	byHand, _, _ = strings.Cut(byHand, "`")
 	if !ok {
 		h.Fatalf("got %s", refused)
 	}
