@@ -17,6 +17,8 @@ services:
       - data:/var/lib/postgresql/data
     healthcheck:
       test: [CMD, psql, "host=127.0.0.1 password=${DB_PASSWORD}", -c, select]
+      interval: 2s
+      timeout: 5s
 
   migrate:
     <<: *client
