@@ -36,7 +36,7 @@ func (p *plan) delete() {
 		v := p.spec.Volumes[i]
 		if p.drifts("volumes", v.Name) {
 			p.try(field, fmt.Sprintf("unmount %s from %s", v.MountPath, p.host), writes("volumes", v.Name),
-				func(ctx context.Context) error { return p.unmount(ctx, v) }, nil)
+				func(ctx context.Context) error { return t.unmount(ctx, v) }, nil)
 		}
 	}
 

@@ -1,6 +1,7 @@
 package jail
 
 import (
+	"cmp"
 	"context"
 	"net/netip"
 	"slices"
@@ -37,6 +38,9 @@ type Options struct {
 	// MinReady is how long a command without a readiness probe must run to be ready.
 	MinReady time.Duration
 
+	// KeepSnapshots is how many snapshots of each cause a volume keeps. Zero means DefaultKeepSnapshots.
+	KeepSnapshots int
+
 	// LastLines, if set, returns the end of a jail's output, by its name on the host.
 	LastLines func(name string) string
 
@@ -70,6 +74,7 @@ type Manager struct {
 	collector *collector
 	presence  *presenceCheck
 	disk      *diskUsage
+	snapshots *snapshotter
 }
 
 // NewManager reads the records. It does not access the host. A jail whose record cannot be
@@ -87,6 +92,7 @@ func NewManager(ctx context.Context, o Options) (*Manager, error) {
 
 	o.Driver = shareDriver(o.Driver)
 	o.Done = oneAtATime(o.Done)
+	o.KeepSnapshots = cmp.Or(o.KeepSnapshots, DefaultKeepSnapshots)
 
 	m := &Manager{
 		options:   &o,
@@ -102,6 +108,7 @@ func NewManager(ctx context.Context, o Options) (*Manager, error) {
 	m.presence = &presenceCheck{options: m.options, registry: m.registry}
 	m.disk = &diskUsage{options: m.options, tasks: m.tasks, registry: m.registry}
 	m.workers = newWorkerPool(m.options, m.tasks, m.host, m.registry, m.secrets)
+	m.snapshots = newSnapshotter(m.options, m.registry, m.workers)
 
 	for name, record := range records {
 		m.workers.add(name).manage(record)
@@ -128,7 +135,7 @@ func oneAtATime(done func(drift.Result)) func(drift.Result) {
 // Run manages the jails until ctx is done. It returns ctx.Err() once nothing is changing any more.
 // The jails keep running. Call it once.
 func (m *Manager) Run(ctx context.Context) error {
-	m.tasks.run(ctx, m.workers.dispatch, m.collector.run, m.presence.run)
+	m.tasks.run(ctx, m.workers.dispatch, m.collector.run, m.presence.run, m.snapshots.run)
 
 	return ctx.Err()
 }

@@ -29,6 +29,7 @@ type workerPool struct {
 	secrets    *secretStore
 	hostsFiles *hostsFiles
 	prober     *prober
+	claims     *volumeClaims
 	throttle   throttle
 
 	rescheduled  wait.Signal // a worker is due before the next regular pass
@@ -46,6 +47,7 @@ func newWorkerPool(o *Options, tasks *tasks, host *hostCache, registry *registry
 		registry:    registry,
 		secrets:     secrets,
 		hostsFiles:  &hostsFiles{options: o, registry: registry},
+		claims:      newVolumeClaims(),
 		throttle:    newThrottle(),
 		rescheduled: wait.NewSignal(),
 		workers:     map[string]*worker{},

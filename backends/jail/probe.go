@@ -34,6 +34,9 @@ type watch struct {
 	cancel  context.CancelFunc
 	unready atomic.Pointer[string]    // why the readiness probe fails, or ""; nil before the first result
 	seen    atomic.Pointer[time.Time] // when the presenceCheck last found it running, or nil
+
+	// resumed is closed at the end of the latest pause for a snapshot. It is nil before the first.
+	resumed atomic.Pointer[chan struct{}]
 }
 
 // readiness returns why the command is not ready, or "", and whether its readiness probe has had a
@@ -70,7 +73,7 @@ func (w *watch) hasReadinessProbeOf(record Record) bool {
 // may be nil, unless it returns that.
 func (p *prober) update(ctx context.Context, previous *watch, t *target) *watch {
 	began := t.history.Alive && !t.history.Starting
-	running := began && t.rec.Phase.wantsRunning() && !t.run.shutdown
+	running := began && t.rec.Phase.wantsRunning() && !t.halted()
 	if previous != nil {
 		if running && previous.covers(t) {
 			return previous
@@ -152,7 +155,7 @@ func (p *prober) poll(ctx context.Context, w *watch, probe *apijail.Probe, healt
 	failures := 0
 
 	for wait.Sleep(ctx, delay) == nil {
-		err := p.probe(ctx, w.record, probe)
+		err := p.probeBetweenPauses(ctx, w, probe)
 		if err == nil {
 			failures = 0
 			healthy = true
@@ -168,6 +171,25 @@ func (p *prober) poll(ctx context.Context, w *watch, probe *apijail.Probe, healt
 		delay = time.Second
 		if healthy {
 			delay = period
+		}
+	}
+}
+
+// probeBetweenPauses waits while the jail is paused, and repeats a probe that has failed across a pause.
+func (p *prober) probeBetweenPauses(ctx context.Context, w *watch, probe *apijail.Probe) error {
+	for {
+		pause := w.resumed.Load()
+		if pause != nil {
+			select {
+			case <-*pause:
+			case <-ctx.Done():
+				return ctx.Err()
+			}
+		}
+
+		err := p.probe(ctx, w.record, probe)
+		if err == nil || w.resumed.Load() == pause {
+			return err
 		}
 	}
 }

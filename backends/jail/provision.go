@@ -89,11 +89,11 @@ func (p *plan) destroy(ctx context.Context) error {
 
 // unmount removes the mounts of a volume in the jail. There is another one than usual if a
 // symlink in its path was changed.
-func (p *plan) unmount(ctx context.Context, v apijail.Volume) error {
-	mounts, err := listMounts(ctx, p.t.Driver.Mounts.List)
+func (t *target) unmount(ctx context.Context, v apijail.Volume) error {
+	mounts, err := listMounts(ctx, t.Driver.Mounts.List)
 	errs := []error{err}
-	for _, place := range p.t.places(mounts, v) {
-		errs = append(errs, ignore(p.t.Driver.Mounts.Unmount(ctx, place), driver.ErrNotMounted))
+	for _, place := range t.places(mounts, v) {
+		errs = append(errs, ignore(t.Driver.Mounts.Unmount(ctx, place), driver.ErrNotMounted))
 	}
 
 	return errors.Join(errs...)
@@ -209,7 +209,7 @@ func (p *plan) volumes() {
 				return nil // its command may be running, and needs the volume
 			}
 
-			return p.unmount(ctx, v)
+			return p.t.unmount(ctx, v)
 		}
 
 		source := cmp.Or(v.HostPath, volumeDataset(p.t.Pool, v.Name))
@@ -228,7 +228,7 @@ func (p *plan) mount(ctx context.Context, v apijail.Volume) error {
 		}
 	}
 
-	if err := p.unmount(ctx, v); err != nil {
+	if err := t.unmount(ctx, v); err != nil {
 		return err
 	}
 

@@ -233,6 +233,8 @@ func (t *target) activity() (message string, progressing bool) {
 		return "stopping", true
 	case t.run.shutdown:
 		return "the host is shutting down", false
+	case t.run.evicted:
+		return "a volume is being restored", true
 	case t.rec.Phase == Stopped:
 		return "stopped until keel start", false
 	case t.rec.Phase == Failed:
@@ -262,6 +264,8 @@ func (t *target) statusPhase() jailapi.Phase {
 		return jailapi.Unknown
 	case t.history.Alive:
 		return jailapi.Running
+	case t.run.evicted && phase.wantsRunning():
+		return jailapi.Pending
 	case phase == Finished, t.halted() && wasObserved:
 		return jailapi.Stopped
 	case t.lastErr != nil:

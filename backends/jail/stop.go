@@ -56,10 +56,7 @@ func (p *plan) halt() error {
 			return err
 		}
 
-		// The operator may now replace a volume, which FreeBSD would not notice. A busy mount can stay.
-		for _, v := range slices.Backward(p.spec.Volumes) {
-			_ = p.unmount(ctx, v)
-		}
+		t.unmountVolumes(ctx) // the operator may now replace one, which FreeBSD would not notice
 
 		return t.Driver.Network.Prune(ctx)
 	}, nil)
@@ -79,6 +76,13 @@ func (p *plan) halt() error {
 	}
 
 	return nil
+}
+
+// unmountVolumes unmounts the volumes of a jail that does not exist. A busy mount can stay.
+func (t *target) unmountVolumes(ctx context.Context) {
+	for _, v := range slices.Backward(t.rec.Spec.Spec.Volumes) {
+		_ = t.unmount(ctx, v)
+	}
 }
 
 // finish records that the restart policy leaves the command stopped.

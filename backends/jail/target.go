@@ -45,6 +45,7 @@ type target struct {
 // runState is reset for each run.
 type runState struct {
 	shutdown   bool                  // see Manager.Shutdown
+	evicted    bool                  // one of its volumes is being restored
 	regular    bool                  // the run is part of a regular pass, and has not found anything to change
 	beforeStep func(context.Context) // if set, is called before each step
 
@@ -73,7 +74,7 @@ func (t *target) ID() string { return targetID(t.name()) }
 func (t *target) Forget() { t.host.forget() }
 
 // halted reports whether the jail must not run.
-func (t *target) halted() bool { return t.rec.Phase.keepsStopped() || t.run.shutdown }
+func (t *target) halted() bool { return t.rec.Phase.keepsStopped() || t.run.shutdown || t.run.evicted }
 
 // tearsDown reports whether the jail is being removed from the host.
 func (t *target) tearsDown() bool { return t.rec.Phase.tearsDown() }

@@ -63,8 +63,8 @@ func (m *Manager) sharing(j *apijail.Jail) []drift.Outcome {
 	return notes
 }
 
-// DeleteVolume destroys a volume with its data. ErrNotFound: there is none. ErrBusy: a jail
-// declares it, or may declare it. If ctx is done before, it does nothing; if ctx is done
+// DeleteVolume destroys a volume with its data and its snapshots. ErrNotFound: there is none.
+// ErrBusy: a jail declares it, or may declare it. If ctx is done before, it does nothing; if ctx is done
 // afterwards, the deletion continues, and the error reports it.
 func (m *Manager) DeleteVolume(ctx context.Context, name string) error {
 	if err := apijail.CheckName(name); err != nil {
@@ -86,7 +86,17 @@ func (m *Manager) deleteVolume(ctx context.Context, name string) error {
 	}
 	defer unlock()
 
-	err = m.options.Driver.Datasets.Destroy(ctx, volumeDataset(m.options.Pool, name))
+	claim, err := m.snapshots.claims.claim("its deletion", name)
+	if err != nil {
+		return err
+	}
+	defer claim.release()
+
+	err = m.destroySnapshots(ctx, name)
+	if err == nil {
+		err = m.options.Driver.Datasets.Destroy(ctx, volumeDataset(m.options.Pool, name))
+	}
+
 	m.host.forget()
 
 	switch {

@@ -182,7 +182,12 @@ func (w *worker) ensure(ctx context.Context) drift.Result {
 		}
 	}
 
-	w.target.run = runState{regular: w.regular, shutdown: w.pool.shuttingDown.Load(), beforeStep: beforeStep}
+	w.target.run = runState{
+		regular:    w.regular,
+		shutdown:   w.pool.shuttingDown.Load(),
+		evicted:    w.pool.claims.evicts(w.target.rec),
+		beforeStep: beforeStep,
+	}
 	w.regular = false
 
 	result := drift.Ensure(ctx, w.target, w.pool.options.Options)

@@ -15,7 +15,7 @@ import (
 
 // Need skips t, or fails it if CI=true, unless every named dependency exists. A name is
 // "root", a directory that Dir knows, "cgroup2" or "mounted root" (mounts of this process),
-// "/dev/fuse", a command that Path knows, or a command on PATH.
+// "/dev/fuse", "/dev/loop-control", a command that Path knows, or a command on PATH.
 func Need(t testing.TB, names ...string) {
 	t.Helper()
 
@@ -89,6 +89,10 @@ func find(name string) error {
 	case "/dev/fuse":
 		if _, err := os.Stat(name); err != nil {
 			return fmt.Errorf("run the tests where the kernel has FUSE, and a container has the device")
+		}
+	case "/dev/loop-control":
+		if _, err := os.Stat(name); err != nil {
+			return fmt.Errorf("run the tests where the kernel has loop devices, and a container has them too")
 		}
 	case "debian-root", "packages-root", "services-root", "guest-root", "jails-root", "node-root", "cloud-root",
 		"podman-root", "zfs-fuse", "prometheus":

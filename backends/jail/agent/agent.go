@@ -141,6 +141,10 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 		return err
 	}
 
+	if s.KeepSnapshots < 1 {
+		return report.Invalid(errors.New("keep-snapshots must be at least 1"))
+	}
+
 	allowed := jail.Permissions{
 		HostPaths:    s.HostPaths,
 		Devices:      s.Devices,
@@ -224,6 +228,8 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 		ResolvConfs: []string{"/etc/resolv.conf", "/run/systemd/resolve/resolv.conf"},
 		Begin:       a.begin,
 		Options:     drift.Options{Hook: s.hook},
+
+		KeepSnapshots: s.KeepSnapshots,
 	})
 	if err != nil {
 		return err

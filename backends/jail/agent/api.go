@@ -20,6 +20,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/image"
 	"github.com/tlspu/keel/backends/jail/member"
 	"github.com/tlspu/keel/backends/jail/supervisor"
+	"github.com/tlspu/keel/backends/jail/volumefs"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/wait"
 )
@@ -51,22 +52,23 @@ type endpoint func(ctx context.Context, r request) (status int, response any, er
 // shared returns the endpoints that neither stream nor destroy data.
 func (a *api) shared() *http.ServeMux {
 	endpoints := map[string]endpoint{
-		jailapi.PutJail:     a.put,
-		jailapi.GetJails:    a.list,
-		jailapi.GetJail:     a.get,
-		jailapi.DeleteJail:  a.remove,
-		jailapi.DiffJail:    a.diff,
-		jailapi.GetVolumes:  a.volumes,
-		jailapi.GetVolume:   a.volume,
-		jailapi.GetImages:   a.listImages,
-		jailapi.GetUsage:    a.usage,
-		jailapi.PutSecret:   a.putSecret,
-		jailapi.DiffSecret:  a.diffSecret,
-		jailapi.GetSecrets:  a.listSecrets,
-		jailapi.GetSecret:   a.getSecret,
-		jailapi.StopJail:    a.control(a.manager.Stop),
-		jailapi.StartJail:   a.control(a.manager.Start),
-		jailapi.RestartJail: a.control(a.manager.Restart),
+		jailapi.PutJail:      a.put,
+		jailapi.GetJails:     a.list,
+		jailapi.GetJail:      a.get,
+		jailapi.DeleteJail:   a.remove,
+		jailapi.DiffJail:     a.diff,
+		jailapi.GetVolumes:   a.volumes,
+		jailapi.GetVolume:    a.volume,
+		jailapi.GetSnapshots: a.listSnapshots,
+		jailapi.GetImages:    a.listImages,
+		jailapi.GetUsage:     a.usage,
+		jailapi.PutSecret:    a.putSecret,
+		jailapi.DiffSecret:   a.diffSecret,
+		jailapi.GetSecrets:   a.listSecrets,
+		jailapi.GetSecret:    a.getSecret,
+		jailapi.StopJail:     a.control(a.manager.Stop),
+		jailapi.StartJail:    a.control(a.manager.Start),
+		jailapi.RestartJail:  a.control(a.manager.Restart),
 	}
 
 	mux := http.NewServeMux()
@@ -112,6 +114,10 @@ func (a *api) local(ctx context.Context) http.Handler {
 	mux.HandleFunc(jailapi.ImportImage, a.importImage)
 	mux.HandleFunc(jailapi.GetLogs, func(w http.ResponseWriter, r *http.Request) { a.logs(ctx, w, r) })
 	mux.HandleFunc(jailapi.ExecJail, func(w http.ResponseWriter, r *http.Request) { a.exec(ctx, w, r) })
+
+	for pattern, handler := range a.copyEndpoints() {
+		mux.HandleFunc(pattern, handler)
+	}
 
 	return mux
 }
@@ -178,7 +184,7 @@ func statusOf(err error) int {
 	switch {
 	case errors.As(err, &with):
 		return with.status
-	case errors.Is(err, jail.ErrInvalid):
+	case errors.Is(err, jail.ErrInvalid), errors.Is(err, volumefs.ErrBadArchive):
 		return http.StatusBadRequest
 	case errors.As(err, new(*image.PullError)):
 		return http.StatusBadGateway
@@ -189,6 +195,7 @@ func statusOf(err error) int {
 	case errors.As(err, &immutable),
 		errors.Is(err, driver.ErrExists),
 		errors.Is(err, driver.ErrBusy),
+		errors.Is(err, driver.ErrPauseExceeded),
 		errors.Is(err, jail.ErrUnreadable):
 		return http.StatusConflict
 	}

@@ -150,6 +150,8 @@ func (a *api) remote(ctx context.Context) http.Handler {
 	patterns := []string{
 		jailapi.GetJails, jailapi.GetJail, jailapi.GetLogs, jailapi.GetImages, jailapi.GetVolumes,
 		jailapi.GetVolume, jailapi.DeleteVolume, jailapi.ExecJail, jailapi.RestartJail, jailapi.GetUsage,
+		jailapi.GetSnapshots, jailapi.TakeSnapshot, jailapi.DeleteSnapshot, jailapi.RestoreVolume,
+		jailapi.ExportVolume, jailapi.ImportVolume,
 	}
 	for _, pattern := range patterns {
 		mux.Handle(pattern, local)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/driver/freebsd"
 	"github.com/tlspu/keel/backends/jail/driver/linux"
@@ -45,6 +46,8 @@ type settings struct {
 
 	Subnet   string        `flag:"subnet" usage:"IPv4 subnet for jails that declare no address"`
 	MinReady time.Duration `flag:"min-ready" usage:"how long a command without a readiness probe must run to be ready"`
+
+	KeepSnapshots int `flag:"keep-snapshots" usage:"how many snapshots a volume keeps of each kind: manual, before-restore and before-update"`
 
 	HostPaths    []string `flag:"allow-host-path" usage:"file or directory of the host that jails may mount, with everything below it"`
 	Devices      []string `flag:"allow-device" usage:"device or directory of devices that jails may use, such as /dev/net/tun"`
@@ -107,6 +110,7 @@ func defaultSettings() settings {
 	return settings{
 		stateSettings:   defaultState(),
 		Subnet:          defaultSubnet,
+		KeepSnapshots:   jail.DefaultKeepSnapshots,
 		MinReady:        5 * time.Second,
 		MaxImageSize:    "16G",
 		RegistryTimeout: time.Minute,

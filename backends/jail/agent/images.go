@@ -3,11 +3,9 @@ package agent
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
-	"time"
 
 	"github.com/tlspu/keel/api/document"
 	apijail "github.com/tlspu/keel/api/jail"
@@ -36,8 +34,7 @@ func beginTransfer(w http.ResponseWriter, r *http.Request) (ref string, err erro
 		return "", &statusError{http.StatusBadRequest, fmt.Sprintf("image %s %v", document.Quote(ref), err)}
 	}
 
-	control := http.NewResponseController(w)
-	return ref, errors.Join(control.SetReadDeadline(time.Time{}), control.SetWriteDeadline(time.Time{}))
+	return ref, liftDeadlines(w)
 }
 
 func (a *api) pullImage(w http.ResponseWriter, r *http.Request) {

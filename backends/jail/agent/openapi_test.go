@@ -57,6 +57,13 @@ var bodies = map[string]struct {
 	jailapi.GetVolumes:   {nil, map[string]any{"200": []jailapi.Volume{}}},
 	jailapi.GetVolume:    {nil, map[string]any{"200": jailapi.Volume{}}},
 	jailapi.DeleteVolume: {nil, map[string]any{"200": nil}},
+
+	jailapi.GetSnapshots:   {nil, map[string]any{"200": []jailapi.Snapshot{}}},
+	jailapi.TakeSnapshot:   {nil, map[string]any{"200": jailapi.Taken{}}},
+	jailapi.DeleteSnapshot: {nil, map[string]any{"200": jailapi.Snapshot{}}},
+	jailapi.RestoreVolume:  {nil, map[string]any{"200": jailapi.Restored{}}},
+	jailapi.ExportVolume:   {nil, map[string]any{"200": nil}},
+	jailapi.ImportVolume:   {nil, map[string]any{"200": jailapi.Restored{}}},
 }
 
 // source has the doc comments of package jailapi: of constants by value, of types, and of

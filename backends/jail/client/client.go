@@ -151,6 +151,10 @@ func (s *Settings) send(
 	}
 
 	method, path := jailapi.Endpoint(pattern, name)
+	if s.Context != "" && jailapi.CopiesData(pattern) {
+		return s.streamToCluster(ctx, method, path+query, content)
+	}
+
 	if s.Context != "" || s.Node != "" || !nodeResource(path) {
 		return s.sendToCluster(ctx, method, path+query, body, headers...)
 	}
@@ -177,7 +181,10 @@ func (s *Settings) send(
 
 	if upload {
 		req.Header.Set("Content-Type", "application/octet-stream")
-		transport.ResponseHeaderTimeout = 0 // unpacking takes as long as it takes
+	}
+
+	if upload || jailapi.CopiesData(pattern) {
+		transport.ResponseHeaderTimeout = 0 // it takes as long as it takes
 	}
 
 	res, err := transport.RoundTrip(req)

@@ -23,6 +23,7 @@ func Commands() []plugin.Command {
 		lifecycleCommands(),
 		imageCommands(),
 		volumeCommands(),
+		snapshotCommands(),
 		adminCommands(),
 	)
 }

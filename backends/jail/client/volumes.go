@@ -13,6 +13,8 @@ import (
 type removeVolumeSettings struct {
 	Settings
 	Yes bool `flag:"yes" usage:"confirm the loss of data; everything in the volume is destroyed"`
+
+	Snapshot string `flag:"snapshot" usage:"name of a snapshot of the volume"`
 }
 
 func volumeCommands() []plugin.Command {
@@ -27,15 +29,15 @@ func volumeCommands() []plugin.Command {
 		Formerly: "delete-volume",
 		Args:     "NAME",
 		Summary:  "destroy a volume and its data",
-		Long: `Destroy a volume of jails with its data. Deleting a jail keeps its volumes, so that
-the next jail of that name has them.`,
-		Example: "  keel volume rm web-data --yes",
+		Long: `Destroy a volume of jails with its data and its snapshots. Deleting a jail keeps
+its volumes, so that the next jail of that name has them.
+
+With --snapshot, destroy only that snapshot, for all volumes that it has.`,
+		Example: "  keel volume rm web-data --yes\n  keel volume rm web-data --snapshot 20261226-170102-manual --yes",
 		Settings: func() any {
 			return &removeVolumeSettings{Settings: settings()}
 		},
-		Complete: func(ctx context.Context, _ plugin.Env, s any) []string {
-			return names(ctx, getVolumes, &s.(*removeVolumeSettings).Settings)
-		},
+		Complete: completeVolumes,
 		Run: func(ctx context.Context, env plugin.Env, s any) error {
 			return removeVolume(ctx, env, s.(*removeVolumeSettings))
 		},
@@ -45,6 +47,10 @@ the next jail of that name has them.`,
 func removeVolume(ctx context.Context, env plugin.Env, s *removeVolumeSettings) error {
 	if len(env.Args) != 1 {
 		return usage("name one volume, as keel volume list prints them")
+	}
+
+	if s.Snapshot != "" {
+		return removeSnapshot(ctx, env, s)
 	}
 
 	name := env.Args[0]

@@ -8,6 +8,7 @@ import (
 	"crypto/tls"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"net/http"
@@ -141,6 +142,38 @@ func (c *Client) Do(ctx context.Context, method, path string, body any, headers 
 		Code: report.ExitUnreachable,
 		Err:  errors.New("no control plane is available: " + strings.Join(failures, "; ")),
 	}
+}
+
+// Stream sends a request that may take long, and must not be repeated, to the leading control plane. body may
+// be nil. The caller closes the response body.
+func (c *Client) Stream(ctx context.Context, method, path string, body io.Reader) (*http.Response, error) {
+	// Only the leader knows whether it has an endpoint.
+	res, err := c.Do(ctx, http.MethodGet, "/", nil)
+	if err != nil {
+		return nil, err
+	}
+
+	_ = res.Body.Close()
+
+	servers := *c.servers.Load()
+	leader := servers[int(c.leader.Load())%len(servers)]
+
+	req, err := http.NewRequestWithContext(ctx, method, "https://"+leader+path, body)
+	if err != nil {
+		return nil, err
+	}
+
+	req.Close = true
+
+	res, err = NewTransport(c.transport.Load().TLSClientConfig, 0).RoundTrip(req)
+	if err != nil {
+		return nil, &report.ExitError{
+			Code: report.ExitUnreachable,
+			Err:  fmt.Errorf("the connection to control plane %s broke, so the result is unknown: %w", leader, err),
+		}
+	}
+
+	return res, nil
 }
 
 // Call sends a request and decodes the response.

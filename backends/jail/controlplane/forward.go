@@ -31,6 +31,11 @@ func (s *server) callNode(r *request, name, pattern, object string) (*http.Respo
 
 // sendToNode is callNode for a request that may have a body.
 func (s *server) sendToNode(r *request, name, pattern, object string, body []byte) (*http.Response, error) {
+	return s.streamToNode(r, name, pattern, object, bytes.NewReader(body))
+}
+
+// streamToNode is sendToNode for a body of any size.
+func (s *server) streamToNode(r *request, name, pattern, object string, body io.Reader) (*http.Response, error) {
 	var node clusterapi.Node
 	var err error
 	r.peek(func(c *cluster.Cluster) { node, err = c.Nodes().Get(name) })
@@ -55,7 +60,7 @@ func (s *server) sendToNode(r *request, name, pattern, object string, body []byt
 	method, path := jailapi.Endpoint(pattern, object)
 	url := "https://" + node.Address + path + "?" + r.URL.RawQuery
 
-	req, err := http.NewRequestWithContext(r.Context(), method, url, bytes.NewReader(body))
+	req, err := http.NewRequestWithContext(r.Context(), method, url, body)
 	if err != nil {
 		return nil, err
 	}
@@ -74,7 +79,12 @@ func (s *server) sendToNode(r *request, name, pattern, object string, body []byt
 		req.Header.Set("Upgrade", r.Header.Get("Upgrade"))
 	}
 
-	res, err := clusterclient.NewTransport(config, jailapi.ResponseTimeout).RoundTrip(req)
+	timeout := jailapi.ResponseTimeout
+	if jailapi.CopiesData(pattern) {
+		timeout = 0 // TCP keep-alives notice a lost node
+	}
+
+	res, err := clusterclient.NewTransport(config, timeout).RoundTrip(req)
 	if err != nil {
 		return nil, reject.NodeUnreachable.Errorf("node %s is unreachable: %v", name, err)
 	}
@@ -92,6 +102,14 @@ func (s *server) forward(r *request, pattern string) error {
 	if err != nil {
 		return err
 	}
+
+	relayResponse(r, res)
+
+	return nil
+}
+
+// relayResponse copies a node's response to the client, and closes it.
+func relayResponse(r *request, res *http.Response) {
 	defer res.Body.Close() //nolint:errcheck // read-only
 
 	r.w.Header().Set("Content-Type", res.Header.Get("Content-Type"))
@@ -110,8 +128,6 @@ func (s *server) forward(r *request, pattern string) error {
 			panic(http.ErrAbortHandler) // the client must see that the response is incomplete
 		}
 	}
-
-	return nil
 }
 
 // locateJail sets the node of a request that names none.

@@ -48,6 +48,13 @@ var bodies = map[string][2]any{
 	jailapi.PutJail: {apijail.Jail{}, jailapi.Applied{}}, jailapi.DiffJail: {apijail.Jail{}, jailapi.Comparison{}},
 	jailapi.GetUsage:   {nil, []jailapi.Usage{}},
 	jailapi.GetVolumes: {nil, []jailapi.Volume{}}, jailapi.GetVolume: {nil, jailapi.Volume{}}, jailapi.DeleteVolume: {}, jailapi.GetImages: {nil, []jailapi.Image{}},
+
+	jailapi.GetSnapshots:   {nil, []jailapi.Snapshot{}},
+	jailapi.TakeSnapshot:   {nil, jailapi.Taken{}},
+	jailapi.DeleteSnapshot: {nil, jailapi.Snapshot{}},
+	jailapi.RestoreVolume:  {nil, jailapi.Restored{}},
+	jailapi.ExportVolume:   {},
+	jailapi.ImportVolume:   {nil, jailapi.Restored{}},
 }
 
 type object = map[string]any

@@ -96,11 +96,21 @@ func (s *server) routes() map[string]route {
 		jailapi.RestartJail:  s.forwardToJail(jailapi.RestartJail),
 		jailapi.ExecJail:     s.exec,
 		jailapi.DeleteVolume: s.deleteVolume,
+
+		jailapi.TakeSnapshot:   s.forwardToVolume(jailapi.TakeSnapshot),
+		jailapi.DeleteSnapshot: s.forwardToVolume(jailapi.DeleteSnapshot),
+		jailapi.RestoreVolume:  s.forwardToVolume(jailapi.RestoreVolume),
+		jailapi.ExportVolume:   s.forwardToVolume(jailapi.ExportVolume),
+		jailapi.ImportVolume:   s.importVolume,
 	}
 	for pattern, handle := range optionalNode {
 		routes[pattern] = route{operators, handle}
 		routes[onNode(pattern)] = route{operators, handle}
 	}
+
+	listSnapshots := route{readers, s.forwardToVolume(jailapi.GetSnapshots)}
+	routes[jailapi.GetSnapshots] = listSnapshots
+	routes[onNode(jailapi.GetSnapshots)] = listSnapshots
 
 	// With a node, these are answered by that node.
 	forwarded := []string{

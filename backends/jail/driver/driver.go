@@ -52,6 +52,9 @@ type Driver struct {
 	Datasets Datasets
 	Mounts   Mounts
 	Network  Network
+
+	Snapshots Snapshots
+
 	// Meter is nil for a simulation.
 	Meter Meter
 	// Narrow returns listings that may leave out what is not in the scope, and are cheaper on a host with

@@ -19,12 +19,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 )
 
-const (
-	// entryCost is charged for each archive entry, so that the size limit also bounds inodes.
-	entryCost = 4096
-	// reserve is the disk space that an image leaves for running jails and their records.
-	reserve = 256 << 20
-)
+// entryCost is charged for each archive entry, so that the size limit also bounds inodes.
+const entryCost = 4096
 
 // An unpacker extracts untrusted archives into one directory.
 type unpacker struct {
@@ -52,10 +48,10 @@ func (s *Store) newUnpacker(ctx context.Context, dir string) (*unpacker, error) 
 
 // leaveFree lowers the budget, so that the reserve is left after these bytes were written elsewhere.
 func (u *unpacker) leaveFree(bytes int64) {
-	if available := u.free - reserve - bytes; available < u.budget {
+	if available := u.free - driver.ReservedSpace - bytes; available < u.budget {
 		u.budget = available
 		u.tooLarge = fmt.Errorf("%w: %d MiB are free, and %d MiB must stay free: run keel image prune, or remove volumes",
-			driver.ErrNoSpace, u.free>>20, reserve>>20)
+			driver.ErrNoSpace, u.free>>20, driver.ReservedSpace>>20)
 	}
 }
 

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
@@ -40,6 +41,39 @@ func (v Volumes) Get(name string) (jailapi.Volume, error) {
 	}
 
 	return jailapi.Volume{Name: name, Node: node.Name}, nil
+}
+
+// Locate returns the node that a request for a volume goes to. node is the one that it names, or empty.
+func (v Volumes) Locate(name, node string) (string, error) {
+	nodes := v.state.Volumes.Nodes(name)
+
+	switch {
+	case node != "":
+		return node, nil
+	case len(nodes) == 0:
+		return "", reject.Missing("volume", name)
+	case len(nodes) > 1:
+		return "", reject.Conflict.Errorf("volume %s is on the nodes %s: choose one with --node",
+			name, strings.Join(nodes, " and "))
+	}
+
+	return nodes[0], nil
+}
+
+// LocateImport is Locate for a request that may create the volume. It refuses a second copy, which no jail
+// would use.
+func (v Volumes) LocateImport(name, node string) (string, error) {
+	nodes := v.state.Volumes.Nodes(name)
+
+	switch {
+	case len(nodes) == 0 && node == "":
+		return "", reject.Invalid.Errorf("volume %s is new: choose its node with --node", name)
+	case len(nodes) > 0 && node != "" && !slices.Contains(nodes, node):
+		return "", reject.Conflict.Errorf("volume %s is on node %s: leave out --node, or choose another name",
+			name, nodes[0])
+	}
+
+	return v.Locate(name, node)
 }
 
 // CheckUnused fails if a jail that is assigned to the node declares the volume.

@@ -40,7 +40,14 @@ func (d datasets) List(ctx context.Context) (map[string]driver.Dataset, error) {
 		return nil, fmt.Errorf("list datasets: %w", err)
 	}
 
-	return parseDatasets(out)
+	list, err := parseDatasets(out)
+	if err != nil {
+		return nil, err
+	}
+
+	snapshots(d).markUnfinished(list)
+
+	return list, nil
 }
 
 func (d datasets) Free(ctx context.Context) (int64, error) {
@@ -197,10 +204,7 @@ func (d datasets) create(ctx context.Context, name string, quota int64, fill fun
 	// ZFS commits in order, so the new name never reaches the disk before the content.
 	err = fill(path.Join(d.Root, d.Path(staged)))
 	if err == nil {
-		err = d.waitFor(ctx, staged+" is still in use", func() (bool, error) {
-			_, err := d.do(ctx, zfsPath, "rename", staged, name)
-			return err == nil, unless(err, isBusy)
-		})
+		err = d.whenIdle(ctx, staged, "rename", staged, name)
 	}
 
 	if err != nil {
@@ -210,15 +214,34 @@ func (d datasets) create(ctx context.Context, name string, quota int64, fill fun
 	return unless(err, datasetExists)
 }
 
-// stage creates a temporary dataset. The first call removes those of a killed agent.
-func (d datasets) stage(ctx context.Context, quota int64) (string, error) {
+// whenIdle runs zfs, and repeats that for a while if a dataset is busy.
+func (m *system) whenIdle(ctx context.Context, dataset string, args ...string) error {
+	return m.waitFor(ctx, dataset+" is still in use", func() (bool, error) {
+		_, err := m.do(ctx, append([]string{zfsPath}, args...)...)
+		return err == nil, unless(err, isBusy)
+	})
+}
+
+// stagingArea returns the parent of temporary datasets. The first call removes those of a killed agent.
+func (d datasets) stagingArea(ctx context.Context) string {
 	area := d.Pool + "/keel/staging"
 	d.cleanStaging.Do(func() {
 		_, _ = d.do(ctx, zfsPath, "destroy", "-r", area) // usually absent; a backup's hold must not block us
 	})
 
-	name := area + "/" + rand.Text()
-	err := d.createParent(ctx, name)
+	return area
+}
+
+// stagingName returns the name for a temporary dataset, whose parent exists.
+func (d datasets) stagingName(ctx context.Context) (string, error) {
+	name := d.stagingArea(ctx) + "/" + rand.Text()
+
+	return name, d.createParent(ctx, name)
+}
+
+// stage creates a temporary dataset.
+func (d datasets) stage(ctx context.Context, quota int64) (string, error) {
+	name, err := d.stagingName(ctx)
 	if err == nil {
 		_, err = d.do(ctx, zfsPath, "create", "-o", quotaOf(quota), name)
 	}
@@ -265,7 +288,13 @@ func (d datasets) CanDestroy(ctx context.Context, name string) error {
 func (d datasets) destroy(ctx context.Context, name string) error {
 	_, err := d.do(ctx, zfsPath, "destroy", name)
 
-	keepsSnapshots := strings.HasPrefix(name, d.Pool+"/keel/volumes/") || strings.HasPrefix(name, d.Pool+"/keel/base/")
+	// A deleted snapshot stays while it has a clone in the history, whose removal may have been interrupted.
+	isVolume := strings.HasPrefix(name, d.Pool+"/keel/volumes/")
+	if isVolume && failed(err, "has children") && snapshots(d).pruneHistory(ctx) == nil {
+		_, err = d.do(ctx, zfsPath, "destroy", name)
+	}
+
+	keepsSnapshots := isVolume || strings.HasPrefix(name, d.Pool+"/keel/base/")
 	if !failed(err, "has children") || keepsSnapshots {
 		return err
 	}

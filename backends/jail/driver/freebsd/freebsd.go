@@ -53,6 +53,7 @@ func New(o Options) driver.Driver {
 		Datasets:         datasets{h},
 		Mounts:           mounts{h},
 		Network:          network{h},
+		Snapshots:        snapshots{h},
 		Meter:            meter{h},
 		ConfigureCluster: network{h}.configureCluster,
 		CheckSandbox:     checkSandbox,
@@ -69,6 +70,7 @@ type system struct {
 	sessionsApart atomic.Int32 // calls of Exec, in any jail, that Start must spare
 
 	cleanStaging sync.Once
+	restoring    sync.Mutex // held while the datasets of a restore are rearranged
 	checkedLinks checkedLinks
 }
 

@@ -105,6 +105,11 @@ func TestHost_preflight(t *testing.T) {
 	}
 }
 
+func TestHost_snapshots(t *testing.T) {
+	h := newRealHost(t)
+	contract.Snapshots(t, contract.SnapshotHost{Driver: New(h.options), Pool: h.options.Pool})
+}
+
 func TestHost_contract(t *testing.T) {
 	h := newRealHost(t)
 	contract.JailDriver(t, contract.JailHost{

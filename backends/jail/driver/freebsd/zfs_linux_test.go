@@ -39,6 +39,13 @@ func (z zfsHost) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 		if c.Argv[1] == "rename" { // zfs-fuse does not wait for its own unmount
 			_, _ = z.Run(ctx, command.Cmd{Argv: []string{zfsPath, "unmount", c.Argv[2]}})
 		}
+		if c.Argv[1] == "snapshot" && len(c.Argv) > 3 && c.Argv[2] != "-r" { // zfs-fuse takes one at a time
+			if out, err := z.Run(ctx, command.Cmd{Argv: c.Argv[:3]}); err != nil {
+				return out, err
+			}
+
+			return z.Run(ctx, command.Cmd{Argv: slices.Delete(slices.Clone(c.Argv), 2, 3)})
+		}
 		if i := slices.Index(c.Argv, "-t"); i > 0 { // zfs-fuse is too old for it, and lists snapshots too
 			c.Argv = slices.Delete(slices.Clone(c.Argv), i, i+2)
 		}

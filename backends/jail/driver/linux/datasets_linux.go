@@ -62,6 +62,10 @@ func (d datasets) List(context.Context) (_ map[string]driver.Dataset, err error)
 // describe returns a dataset that exists. Damaged properties show as a quota to repair. The data is there
 // regardless.
 func (d datasets) describe(name string) driver.Dataset {
+	if err := snapshots(d).checkSettled(name); err != nil {
+		return driver.Dataset{Unknown: err.Error()}
+	}
+
 	var set datasetProperties
 	if err := loadState(d.dir(name)+metaFile, &set); statefile.IsNewer(err) {
 		return driver.Dataset{Unknown: err.Error()}

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -27,6 +28,7 @@ type system struct {
 	run     command.Exec
 
 	cgroupParent parentGuard
+	restoring    sync.Mutex // held while restoringDir changes
 }
 
 // New returns the driver, and removes what interrupted operations left behind. Only one agent
@@ -56,6 +58,8 @@ func New(o Options) (driver.Driver, error) {
 	}
 
 	s := &system{Options: o, cgroups: detectCgroups()}
+	s.cgroups.thawAll()
+
 	return driver.Driver{
 		OS:               "linux",
 		QuotaNotEnforced: "the linux driver does not enforce disk quotas",
@@ -63,6 +67,7 @@ func New(o Options) (driver.Driver, error) {
 		Datasets:         datasets{s},
 		Mounts:           mounts{s},
 		Network:          network{s},
+		Snapshots:        snapshots{s},
 		Meter:            meter{s},
 		Narrow:           s.narrow,
 		ConfigureCluster: network{s}.configureCluster,

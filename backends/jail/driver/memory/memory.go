@@ -45,6 +45,9 @@ type state struct {
 	Cluster   driver.Cluster            `json:"cluster,omitzero"`
 	Dying     time.Duration             `json:"dying"`   // see SetDyingTime
 	Foreign   []string                  `json:"foreign"` // links that are not Keel's
+
+	// Snapshots has the serial number of each volume in each snapshot.
+	Snapshots map[string]map[string]int `json:"snapshots,omitempty"`
 }
 
 type dataset struct {
@@ -80,6 +83,7 @@ func (m *Host) Driver() driver.Driver {
 		Datasets:         datasets{m},
 		Mounts:           mounts{m},
 		Network:          network{m},
+		Snapshots:        snapshots{m},
 		Sockets:          network{m},
 		ConfigureCluster: network{m}.configureCluster,
 		NewImage: func(image, _ string) string {

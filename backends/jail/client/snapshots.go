@@ -1,0 +1,356 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/localfile"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
+)
+
+type snapshotSettings struct {
+	Settings
+	MaxPause time.Duration `flag:"max-pause" usage:"on Linux: how long jails may be paused, after which they resume and the command fails"`
+}
+
+type restoreSettings struct {
+	Settings
+	Only bool `flag:"only" usage:"leave the other volumes of the snapshot as they are"`
+	Yes  bool `flag:"yes" usage:"confirm that jails are stopped and their data is replaced"`
+}
+
+type exportSettings struct {
+	snapshotSettings
+	Snapshot string `flag:"snapshot" usage:"name of a snapshot of the volume"`
+}
+
+type importSettings struct {
+	Settings
+	Replace bool `flag:"replace" usage:"replace the content of an existing volume, and keep that as a snapshot"`
+}
+
+func defaultSnapshotSettings() snapshotSettings {
+	return snapshotSettings{Settings: settings(), MaxPause: jailapi.DefaultMaxPause}
+}
+
+// connection returns the Settings that the settings of a command embed.
+func (s *Settings) connection() *Settings { return s }
+
+func completeVolumes(ctx context.Context, _ plugin.Env, s any) []string {
+	return names(ctx, getVolumes, s.(interface{ connection() *Settings }).connection())
+}
+
+func snapshotCommands() []plugin.Command {
+	return []plugin.Command{{
+		Name:    "volume snapshot",
+		Args:    "NAME",
+		Summary: "take a snapshot of a volume",
+		Long: `Capture a volume, and at the same instant all other volumes of its jails.
+
+FreeBSD takes a ZFS snapshot. Linux copies the files while the jails run, with
+reflinks if the file system has them, and pauses the jails for the remainder.`,
+		Example:  "  keel volume snapshot postgres-data",
+		Settings: func() any { return new(defaultSnapshotSettings()) },
+		Complete: completeVolumes,
+		Run:      takeSnapshot,
+	}, {
+		Name:     "volume snapshots",
+		Args:     "NAME",
+		Summary:  "list the snapshots of a volume",
+		Example:  "  keel volume snapshots postgres-data",
+		Settings: kindSettings,
+		Complete: completeVolumes,
+		Run:      listSnapshots,
+	}, {
+		Name:    "volume restore",
+		Args:    "NAME SNAPSHOT",
+		Summary: "restore volumes from a snapshot",
+		Long: `Restore a volume, and the others that were captured with it. Their jails are
+stopped, and started again afterwards. The content that is replaced becomes a
+new snapshot.`,
+		Example:  "  keel volume restore postgres-data 20261226-170102-manual --yes",
+		Settings: func() any { return &restoreSettings{Settings: settings()} },
+		Complete: completeVolumes,
+		Run:      restoreVolume,
+	}, {
+		Name:    "volume export",
+		Args:    "NAME FILE|-",
+		Summary: "write a volume to a tar archive",
+		Long: `Write a volume to a tar archive, as it is at one instant or in a snapshot. FILE
+appears only when it is complete. It can be - for standard output.`,
+		Example:  "  keel volume export postgres-data data.tar\n  keel volume export postgres-data - | zstd >data.tar.zst",
+		Settings: func() any { return &exportSettings{snapshotSettings: defaultSnapshotSettings()} },
+		Complete: completeVolumes,
+		Run:      exportVolume,
+	}, {
+		Name:    "volume import",
+		Args:    "NAME FILE|-",
+		Summary: "fill a volume from a tar archive",
+		Long: `Create a volume from a tar archive, which may be compressed. Nothing changes
+unless the whole archive is valid. FILE can be - for standard input. In a
+cluster, a new volume needs --node.`,
+		Example:  "  keel volume import postgres-copy data.tar\n  keel volume import postgres-data data.tar --replace",
+		Settings: func() any { return &importSettings{Settings: settings()} },
+		Complete: completeVolumes,
+		Run:      importVolume,
+	}}
+}
+
+// copyData is fetch for an endpoint that may take long. upload may be nil.
+func copyData[T any](
+	ctx context.Context, s *Settings, pattern, name string, query url.Values, upload io.Reader,
+) (T, error) {
+	var result T
+
+	res, err := s.send(ctx, pattern, name, "?"+query.Encode(), upload)
+	if err != nil {
+		return result, err
+	}
+	defer res.Body.Close() //nolint:errcheck // it was read to its end
+
+	text, err := localfile.ReadAll(res.Body, res.ContentLength)
+	if err != nil {
+		return result, s.unreachable(ctx, err)
+	}
+
+	err = response{status: res.StatusCode, body: text, json: s.Context != ""}.decode(&result)
+
+	return result, err
+}
+
+// streamToCluster sends a request for an endpoint that may take long. It must not be repeated, so another
+// request finds the leading control plane first.
+func (s *Settings) streamToCluster(ctx context.Context, method, path string, upload io.Reader) (*http.Response, error) {
+	client, err := s.connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	if s.Node != "" {
+		path = "/nodes/" + url.PathEscape(s.Node) + path
+	}
+
+	res, err := client.Stream(ctx, method, path, upload)
+	if err == nil && res.StatusCode >= http.StatusMultipleChoices {
+		defer res.Body.Close() //nolint:errcheck // read-only
+		return nil, responseError(res)
+	}
+
+	return res, err
+}
+
+func takeSnapshot(ctx context.Context, env plugin.Env, settings any) error {
+	s := settings.(*snapshotSettings)
+	if len(env.Args) != 1 {
+		return usage("name one volume, as keel volume list prints them")
+	}
+
+	query := url.Values{"maxPause": {s.MaxPause.String()}}
+
+	taken, err := copyData[jailapi.Taken](ctx, &s.Settings, jailapi.TakeSnapshot, env.Args[0], query, nil)
+	if err != nil {
+		return err
+	}
+
+	pause := ""
+	if taken.PauseSeconds > 0 {
+		pause = fmt.Sprintf(", with a pause of %.0f ms", taken.PauseSeconds*1000)
+	}
+
+	_, err = fmt.Fprintf(env.Out, "created snapshot %s of %s%s\n", taken.Name, strings.Join(taken.Volumes, ", "), pause)
+
+	return err
+}
+
+func listSnapshots(ctx context.Context, env plugin.Env, s any) error {
+	if len(env.Args) != 1 {
+		return usage("name one volume, as keel volume list prints them")
+	}
+
+	snapshots, err := fetch[[]jailapi.Snapshot](ctx, s.(*Settings), jailapi.GetSnapshots, env.Args[0], nil)
+	if err != nil {
+		return err
+	}
+
+	rows := [][]string{{"NAME", "CREATED", "VOLUMES"}}
+	for _, snapshot := range snapshots {
+		rows = append(rows, []string{
+			snapshot.Name,
+			snapshot.Created.Format(time.RFC3339),
+			strings.Join(snapshot.Volumes, ","),
+		})
+	}
+
+	return report.WriteTable(env.Out, rows)
+}
+
+// volumesOf returns the volumes that were captured together with one.
+func (s *Settings) volumesOf(ctx context.Context, volume, name string) ([]string, error) {
+	snapshots, err := fetch[[]jailapi.Snapshot](ctx, s, jailapi.GetSnapshots, volume, nil)
+	if err != nil {
+		return nil, err
+	}
+
+	index := slices.IndexFunc(snapshots, func(snapshot jailapi.Snapshot) bool { return snapshot.Name == name })
+	if index < 0 {
+		return nil, &report.ExitError{
+			Code: report.ExitNotFound,
+			Err:  fmt.Errorf("volume %s has no snapshot %q: keel volume snapshots %[1]s lists them", volume, name),
+		}
+	}
+
+	return snapshots[index].Volumes, nil
+}
+
+func restoreVolume(ctx context.Context, env plugin.Env, settings any) error {
+	s := settings.(*restoreSettings)
+	if len(env.Args) != 2 {
+		return usage("name a volume and one of its snapshots, as keel volume snapshots prints them")
+	}
+
+	volume := env.Args[0]
+	snapshot := env.Args[1]
+
+	if !s.Yes {
+		volumes, err := s.volumesOf(ctx, volume, snapshot)
+		if err != nil {
+			return err
+		}
+
+		if s.Only {
+			volumes = []string{volume}
+		}
+
+		return usage(fmt.Sprintf("this would replace the content of %s, and stop the jails meanwhile: confirm with --yes",
+			strings.Join(volumes, ", ")))
+	}
+
+	query := url.Values{"snapshot": {snapshot}, "only": {strconv.FormatBool(s.Only)}}
+
+	restored, err := copyData[jailapi.Restored](ctx, &s.Settings, jailapi.RestoreVolume, volume, query, nil)
+	if err != nil {
+		return err
+	}
+
+	return printRestored(env.Out, "restored", restored)
+}
+
+func printRestored(out io.Writer, verb string, restored jailapi.Restored) error {
+	text := verb + " " + strings.Join(restored.Volumes, ", ")
+	if restored.Kept != "" {
+		text += "; the previous content is in snapshot " + restored.Kept
+	}
+
+	_, err := fmt.Fprintln(out, text)
+
+	return err
+}
+
+func removeSnapshot(ctx context.Context, env plugin.Env, s *removeVolumeSettings) error {
+	volume := env.Args[0]
+
+	if !s.Yes {
+		volumes, err := s.volumesOf(ctx, volume, s.Snapshot)
+		if err != nil {
+			return err
+		}
+
+		return usage(fmt.Sprintf("snapshot %s of %s would be lost: confirm with --yes",
+			s.Snapshot, strings.Join(volumes, ", ")))
+	}
+
+	query := url.Values{"snapshot": {s.Snapshot}}
+
+	deleted, err := copyData[jailapi.Snapshot](ctx, &s.Settings, jailapi.DeleteSnapshot, volume, query, nil)
+	if err != nil {
+		return err
+	}
+
+	_, err = fmt.Fprintf(env.Out, "deleted snapshot %s of %s\n", deleted.Name, strings.Join(deleted.Volumes, ", "))
+
+	return err
+}
+
+func exportVolume(ctx context.Context, env plugin.Env, settings any) error {
+	s := settings.(*exportSettings)
+	if len(env.Args) != 2 {
+		return usage("specify a volume and a file: keel volume export NAME FILE")
+	}
+
+	file := env.Args[1]
+	if file == "-" && report.IsTerminal(env.Out) {
+		return usage("an archive is not for a terminal: redirect the output, or name a file")
+	}
+
+	query := url.Values{"snapshot": {s.Snapshot}, "maxPause": {s.MaxPause.String()}}
+
+	res, err := s.send(ctx, jailapi.ExportVolume, env.Args[0], "?"+query.Encode(), nil)
+	if err != nil {
+		return err
+	}
+	defer res.Body.Close() //nolint:errcheck // read-only
+
+	if file == "-" {
+		_, err = io.Copy(env.Out, res.Body)
+	} else {
+		err = writePrivateFile(ctx, file, res.Body)
+	}
+
+	if errors.Is(err, io.ErrUnexpectedEOF) {
+		return s.unreachable(ctx, err)
+	}
+
+	return err
+}
+
+// writePrivateFile replaces a file once all of the content has arrived.
+func writePrivateFile(ctx context.Context, path string, content io.Reader) error {
+	dir, err := host.OpenTree(filepath.Dir(path))
+	if err != nil {
+		return err
+	}
+
+	_, err = dir.Put(ctx, filepath.Base(path), content, host.Attr{Private: true})
+
+	return errors.Join(err, dir.Close())
+}
+
+func importVolume(ctx context.Context, env plugin.Env, settings any) error {
+	s := settings.(*importSettings)
+	if len(env.Args) != 2 {
+		return usage("specify a volume and a file: keel volume import NAME FILE")
+	}
+
+	archive := env.In
+	if env.Args[1] != "-" {
+		file, err := os.Open(env.Args[1])
+		if err != nil {
+			return &report.ExitError{Code: report.ExitUnreadable, Err: err}
+		}
+		defer file.Close() //nolint:errcheck // read-only
+
+		archive = file
+	}
+
+	query := url.Values{"replace": {strconv.FormatBool(s.Replace)}}
+
+	restored, err := copyData[jailapi.Restored](ctx, &s.Settings, jailapi.ImportVolume, env.Args[0], query, archive)
+	if err != nil {
+		return err
+	}
+
+	return printRestored(env.Out, "imported", restored)
+}

@@ -1,0 +1,204 @@
+package linux
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/wait"
+)
+
+// freezerFile returns the control file that suspends all processes of a jail.
+func (c cgroups) freezerFile(name string) string {
+	return c.file(name, "freezer.state", "cgroup.freeze")
+}
+
+// freezerValues returns what to write to a freezerFile.
+func (c cgroups) freezerValues() (freeze, thaw string) {
+	if c.v2 {
+		return "1", "0"
+	}
+
+	return "FROZEN", "THAWED"
+}
+
+// isFrozen reports whether all processes of a jail have been suspended.
+func (c cgroups) isFrozen(name string) (bool, error) {
+	path := c.file(name, "freezer.state", "cgroup.events")
+	if c.v2 {
+		frozen, err := readCounter(path, "frozen")
+		return frozen == 1, err
+	}
+
+	words, err := readFields(path)
+
+	return slices.Contains(words, "FROZEN"), err
+}
+
+// thawAll resumes the jails that a killed agent has left suspended, if its watchdog was killed too.
+func (c cgroups) thawAll() {
+	_, thaw := c.freezerValues()
+	files, _ := filepath.Glob(c.freezerFile("*")) // the pattern is valid
+
+	for _, file := range files {
+		_ = os.WriteFile(file, []byte(thaw), 0) // the jail may be gone
+	}
+}
+
+// whileFrozen calls capture while jails are suspended. After limit they resume, and it returns
+// ErrPauseExceeded.
+func (j jails) whileFrozen(
+	ctx context.Context, names []string, limit time.Duration, capture func(context.Context) error,
+) error {
+	names, err := j.freezable(names)
+	if err != nil {
+		return err
+	}
+
+	if len(names) == 0 {
+		return capture(ctx)
+	}
+
+	thaw, err := j.startThawWatchdog(ctx, names, limit)
+	if err != nil {
+		return err
+	}
+	defer thaw() //nolint:errcheck // only reached after another error
+
+	paused, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+
+	err = j.freeze(paused, names)
+	if err == nil {
+		err = capture(paused)
+	}
+
+	// The copy only counts if no process could run before its end.
+	if err == nil {
+		err = j.checkFrozen(names)
+	}
+
+	if paused.Err() != nil && ctx.Err() == nil {
+		err = driver.ErrPauseExceeded
+	}
+
+	return errors.Join(err, thaw())
+}
+
+// freezable returns the jails that may have processes. It fails if one of them cannot be suspended.
+func (j jails) freezable(names []string) ([]string, error) {
+	var freezable []string
+	for _, name := range names {
+		_, err := os.Lstat(j.cgroups.freezerFile(name))
+		state := j.state(name)
+
+		switch {
+		case err == nil:
+			freezable = append(freezable, name)
+		case !host.IsMissing(err):
+			return nil, err
+		case state.Alive || state.Unknown != "":
+			return nil, fmt.Errorf("pausing jail %s is %w: enable the freezer cgroup controller, or stop the jail first",
+				name, driver.ErrUnsupported)
+		}
+	}
+
+	return freezable, nil
+}
+
+func (j jails) freeze(ctx context.Context, names []string) error {
+	value, _ := j.cgroups.freezerValues()
+
+	// cgroup v1 misses a process that forks meanwhile, so the request is repeated, as runc does.
+	return wait.Poll{Interval: time.Millisecond, MaxInterval: 20 * time.Millisecond}.Until(ctx, func() (bool, error) {
+		for _, name := range names {
+			if err := os.WriteFile(j.cgroups.freezerFile(name), []byte(value), 0); err != nil {
+				return false, err
+			}
+		}
+
+		err := j.checkFrozen(names)
+		if errors.Is(err, driver.ErrPauseExceeded) {
+			return false, nil
+		}
+
+		return true, err
+	})
+}
+
+// checkFrozen returns ErrPauseExceeded if a process of the jails can run.
+func (j jails) checkFrozen(names []string) error {
+	for _, name := range names {
+		frozen, err := j.cgroups.isFrozen(name)
+		if err != nil {
+			return err
+		}
+
+		if !frozen {
+			return driver.ErrPauseExceeded
+		}
+	}
+
+	return nil
+}
+
+// thawWatchdog takes a number of seconds, a value and control files. It reports that it runs, and writes
+// the value to the files after that time, or when its input ends, as it does when the agent dies.
+const thawWatchdog = `seconds=$1 value=$2
+shift 2
+echo
+timeout "$seconds" cat
+for file; do echo "$value" >"$file"; done`
+
+// startThawWatchdog starts a process that resumes jails after limit, whatever happens to the agent. thaw
+// resumes them at once, and waits until that process can no longer end a later pause.
+func (j jails) startThawWatchdog(
+	ctx context.Context, names []string, limit time.Duration,
+) (thaw func() error, err error) {
+	_, value := j.cgroups.freezerValues()
+
+	var files []string
+	for _, name := range names {
+		files = append(files, j.cgroups.freezerFile(name))
+	}
+
+	seconds := strconv.FormatFloat(limit.Seconds(), 'f', 3, 64)
+	cmd := command.Cmd{Argv: append([]string{"sh", "-c", thawWatchdog, "keel-thaw", seconds, value}, files...)}
+
+	input, lifeline := io.Pipe()
+	greeting, output := io.Pipe()
+	exited := make(chan struct{})
+
+	go func() {
+		defer close(exited)
+
+		streams := command.Streams{In: input, Out: output, Err: io.Discard}
+		_, err := j.run.Attach(context.WithoutCancel(ctx), cmd, streams)
+		_ = output.CloseWithError(err)
+	}()
+
+	if _, err := greeting.Read(make([]byte, 1)); err != nil {
+		_ = lifeline.Close()
+		return nil, fmt.Errorf("start the watchdog of the pause: %w", err)
+	}
+
+	return func() (err error) {
+		for _, file := range files {
+			err = errors.Join(err, os.WriteFile(file, []byte(value), 0))
+		}
+
+		_ = lifeline.Close()
+		<-exited
+
+		return err
+	}, nil
+}

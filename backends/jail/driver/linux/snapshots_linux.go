@@ -1,0 +1,359 @@
+package linux
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/volumefs"
+	"github.com/tlspu/keel/core/host"
+)
+
+// A snapshot is a directory in snapshotsDir. It has a directory for each volume, which is named like that
+// of the dataset. Like a dataset, it is built in tmpDir and appears by one rename.
+//
+// A restore builds the snapshot that will keep the replaced content, with the content to restore in
+// incomingDir. Its rename to restoringDir commits the restore. The volumes are then swapped, and
+// another rename turns it into a snapshot.
+type snapshots struct{ *system }
+
+const (
+	snapshotsDir = "/snapshots"
+	restoringDir = "/restoring"
+	incomingDir  = "/incoming"
+)
+
+// member returns the directory of a volume in that of a snapshot.
+func (s snapshots) member(snapshotDir, volume string) string {
+	return snapshotDir + "/" + filepath.Base(datasets(s).dir(volume))
+}
+
+func (s snapshots) dir(name string) string { return s.DataDir + snapshotsDir + "/" + name }
+
+// listDir returns the sorted names in a directory, which may be missing.
+func listDir(dir string) ([]string, error) {
+	entries, err := os.ReadDir(dir)
+	if host.IsMissing(err) {
+		return nil, nil
+	}
+
+	return namesOf(entries), err
+}
+
+// checkPresent returns ErrNotFound if there is nothing at path.
+func checkPresent(path string) error {
+	_, err := os.Lstat(path)
+	if host.IsMissing(err) {
+		return driver.ErrNotFound
+	}
+
+	return err
+}
+
+func (s snapshots) List(context.Context) (_ map[string][]string, err error) {
+	defer wrap(&err, "list", "snapshots")
+
+	names, err := listDir(s.dir(""))
+	if err != nil {
+		return nil, err
+	}
+
+	list := map[string][]string{}
+	for _, name := range names {
+		members, err := listDir(s.dir(name))
+		if err != nil {
+			return nil, err
+		}
+
+		for _, member := range members {
+			list[name] = append(list[name], namePrefix+strings.ReplaceAll(member, "+", "/"))
+		}
+	}
+
+	return list, nil
+}
+
+// build calls fill with a temporary directory, and removes what is left of that afterwards. name is the
+// snapshot that it is for.
+func (s snapshots) build(name string, fill func(dir string) error) error {
+	if err := checkAbsent(checkPresent(s.dir(name))); err != nil {
+		return err
+	}
+
+	tmp, err := os.MkdirTemp(s.DataDir+tmpDir, "")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(tmp) //nolint:errcheck // New removes what is left
+
+	err = fill(tmp)
+	if host.IsNoSpace(err) {
+		return fmt.Errorf("%w: %w", driver.ErrNoSpace, err)
+	}
+
+	return err
+}
+
+// moveDurably renames a directory, and syncs both parents. It creates the new one if necessary.
+func moveDurably(from, to string) error {
+	if err := os.MkdirAll(filepath.Dir(to), 0o700); err != nil {
+		return err
+	}
+
+	if err := os.Rename(from, to); err != nil {
+		return err
+	}
+
+	return errors.Join(syncPath(filepath.Dir(to), unix.Fsync), syncPath(filepath.Dir(from), unix.Fsync))
+}
+
+// publish makes a snapshot of a temporary directory, once its content is on the disk.
+func (s snapshots) publish(tmp, name string) error {
+	if err := syncPath(tmp, unix.Syncfs); err != nil {
+		return err
+	}
+
+	return moveDurably(tmp, s.dir(name))
+}
+
+func (s snapshots) Take(ctx context.Context, name string, volumes []string, pause driver.Pause) (err error) {
+	defer wrap(&err, "take snapshot", name)
+
+	return s.build(name, func(tmp string) error {
+		var trees []volumefs.Pair
+		for _, volume := range volumes {
+			if err := s.checkVolume(volume); err != nil {
+				return err
+			}
+
+			trees = append(trees, volumefs.Pair{
+				From: datasets(s).Path(volume),
+				To:   s.member(tmp, volume) + contentDir,
+			})
+		}
+
+		mirror, err := volumefs.NewMirror(ctx, trees, driver.ReservedSpace)
+		if err != nil {
+			return err
+		}
+
+		if err := s.capture(ctx, mirror, pause); err != nil {
+			return err
+		}
+
+		return s.publish(tmp, name)
+	})
+}
+
+// capture copies as much as it can while the jails run, and the remainder while they are suspended.
+func (s snapshots) capture(ctx context.Context, mirror *volumefs.Mirror, pause driver.Pause) error {
+	if pause.Hold == nil {
+		return mirror.Finish(ctx)
+	}
+
+	if err := mirror.Approach(ctx); err != nil {
+		return err
+	}
+
+	return pause.Hold(ctx, func(names []string) error {
+		return jails(s).whileFrozen(ctx, names, pause.Limit, mirror.Finish)
+	})
+}
+
+func (s snapshots) Add(_ context.Context, name, volume string, fill func(string) error) (err error) {
+	defer wrap(&err, "add snapshot", name)
+
+	return s.build(name, func(tmp string) error {
+		if err := os.Mkdir(s.member(tmp, volume), 0o700); err != nil {
+			return err
+		}
+
+		content := s.member(tmp, volume) + contentDir
+		if err := makePublicDir(content); err != nil {
+			return err
+		}
+
+		if err := fill(content); err != nil {
+			return err
+		}
+
+		return s.publish(tmp, name)
+	})
+}
+
+func (s snapshots) Read(_ context.Context, name, volume string, read func(string) error) (err error) {
+	defer wrap(&err, "read snapshot", name)
+
+	content := s.member(s.dir(name), volume) + contentDir
+	if err := checkPresent(content); err != nil {
+		return err
+	}
+
+	return read(content)
+}
+
+func (s snapshots) Destroy(_ context.Context, name, volume string) (err error) {
+	defer wrap(&err, "destroy snapshot", name)
+
+	member := s.member(s.dir(name), volume)
+	if err := checkPresent(member); err != nil {
+		return err
+	}
+
+	trash := s.DataDir + tmpDir + "/" + rand.Text()
+	if err := moveDurably(member, trash); err != nil {
+		return err
+	}
+
+	_ = unix.Rmdir(s.dir(name)) // it stays while it has other volumes
+
+	return os.RemoveAll(trash)
+}
+
+// checkVolume returns an error unless a volume exists and is not in the middle of a restore.
+func (s snapshots) checkVolume(volume string) error {
+	if err := datasets(s).exists(volume); err != nil {
+		return fmt.Errorf("%s: %w", volume, err)
+	}
+
+	return s.checkSettled(volume)
+}
+
+// checkSettled returns an error if a dataset is, or may be, part of an unfinished restore.
+func (s snapshots) checkSettled(name string) error {
+	unfinished, err := listDir(s.DataDir + restoringDir)
+	if err != nil {
+		return err
+	}
+
+	for _, keep := range unfinished {
+		member := s.member(s.DataDir+restoringDir+"/"+keep, name)
+		if !errors.Is(checkPresent(member), driver.ErrNotFound) {
+			return errors.New(driver.RestoreUnfinished)
+		}
+	}
+
+	return nil
+}
+
+func (s snapshots) Restore(ctx context.Context, r driver.Restoration) (err error) {
+	defer wrap(&err, "restore snapshot", r.Snapshot)
+
+	return s.build(r.Keep, func(tmp string) error {
+		if err := s.prepareRestore(ctx, r, tmp); err != nil {
+			return err
+		}
+
+		if r.Unmount != nil {
+			if err := r.Unmount(ctx); err != nil {
+				return err
+			}
+		}
+
+		for _, volume := range r.Volumes {
+			if err := datasets(s).checkUnused(ctx, volume); err != nil {
+				return err
+			}
+		}
+
+		// The replaced content becomes a snapshot, so it must be on the disk too.
+		if err := syncPath(tmp, unix.Syncfs); err != nil {
+			return err
+		}
+
+		s.restoring.Lock()
+		defer s.restoring.Unlock()
+
+		if err := moveDurably(tmp, s.DataDir+restoringDir+"/"+r.Keep); err != nil {
+			return err
+		}
+
+		return s.finishRestore(r.Keep)
+	})
+}
+
+// prepareRestore copies the content to restore to a temporary directory.
+func (s snapshots) prepareRestore(ctx context.Context, r driver.Restoration, tmp string) error {
+	var trees []volumefs.Pair
+	for _, volume := range r.Volumes {
+		if err := s.checkVolume(volume); err != nil {
+			return err
+		}
+
+		content := s.member(s.dir(r.Snapshot), volume) + contentDir
+		if err := checkPresent(content); err != nil {
+			return fmt.Errorf("%s: %w", volume, err)
+		}
+
+		trees = append(trees, volumefs.Pair{From: content, To: s.member(tmp, volume) + incomingDir})
+	}
+
+	mirror, err := volumefs.NewMirror(ctx, trees, driver.ReservedSpace)
+	if err != nil {
+		return err
+	}
+
+	if err := mirror.Finish(ctx); err != nil {
+		return err
+	}
+
+	return syncPath(tmp, unix.Syncfs)
+}
+
+// finishRestore performs what is left of a committed restore.
+func (s snapshots) finishRestore(keep string) error {
+	dir := s.DataDir + restoringDir + "/" + keep
+
+	members, err := listDir(dir)
+	if err != nil {
+		return err
+	}
+
+	for _, member := range members {
+		if err := swapContent(dir+"/"+member, s.DataDir+"/"+member+contentDir); err != nil {
+			return err
+		}
+	}
+
+	return moveDurably(dir, s.dir(keep))
+}
+
+// swapContent moves the live content of a volume to member, and the incoming content from there into its
+// place. It continues wherever an earlier call was interrupted.
+func swapContent(member, live string) error {
+	err := checkPresent(member + incomingDir)
+	if errors.Is(err, driver.ErrNotFound) {
+		return nil
+	}
+
+	if err != nil {
+		return err
+	}
+
+	if err := moveDurably(live, member+contentDir); err != nil && !host.IsMissing(err) {
+		return err
+	}
+
+	return moveDurably(member+incomingDir, live)
+}
+
+func (s snapshots) Recover(context.Context) (err error) {
+	defer wrap(&err, "complete", "an interrupted restore")
+
+	s.restoring.Lock()
+	defer s.restoring.Unlock()
+
+	unfinished, err := listDir(s.DataDir + restoringDir)
+	for _, keep := range unfinished {
+		err = errors.Join(err, s.finishRestore(keep))
+	}
+
+	return err
+}

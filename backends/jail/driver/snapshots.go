@@ -1,0 +1,78 @@
+package driver
+
+import (
+	"context"
+	"errors"
+	"time"
+)
+
+// ReservedSpace is the number of bytes that images and snapshots leave for running jails and their records.
+const ReservedSpace = 256 << 20
+
+// ErrPauseExceeded means that a snapshot needed a longer pause than it was allowed.
+var ErrPauseExceeded = errors.New("the pause was too long")
+
+// Snapshots keeps earlier states of volumes. A snapshot has a name of lower-case letters, digits and
+// hyphens, and holds one or more volumes, which are named by their datasets. It keeps owners, modes,
+// times, links, extended attributes and holes.
+//
+// The caller makes only one call at a time for each volume, apart from List and Recover, and destroys
+// the snapshots of a volume before the volume.
+type Snapshots interface {
+	// List returns the sorted volumes of each snapshot, by its name.
+	List(ctx context.Context) (map[string][]string, error)
+
+	// Take captures volumes at one instant, while jails may write to them. The snapshot appears with
+	// all of them or not at all. ErrNotFound: a volume is missing. ErrExists: the name is taken.
+	// It may also return ErrNoSpace and ErrPauseExceeded.
+	Take(ctx context.Context, name string, volumes []string, pause Pause) error
+
+	// Add makes a snapshot of what fill writes to a private directory. The volume is not changed.
+	// ErrExists: the name is taken. ErrUnsupported: this is a simulation.
+	Add(ctx context.Context, name, volume string, fill func(dir string) error) error
+
+	// Read calls read with a directory that has a volume's content in a snapshot, and must not be
+	// changed. ErrNotFound: the snapshot lacks the volume. ErrUnsupported: this is a simulation.
+	Read(ctx context.Context, name, volume string, read func(dir string) error) error
+
+	// Restore replaces the content of volumes with that in a snapshot. All snapshots stay. ErrNotFound:
+	// a volume is missing, or the snapshot lacks it. ErrBusy: a volume is mounted. ErrExists:
+	// Restoration.Keep is taken. It may also return ErrNoSpace.
+	//
+	// It changes all volumes or none. If it is interrupted in between, Datasets.List shows those
+	// that still have to change as Unknown, until Recover has changed them.
+	Restore(ctx context.Context, r Restoration) error
+
+	// Recover completes interrupted restores.
+	Recover(ctx context.Context) error
+
+	// Destroy removes a volume from a snapshot, which is gone with its last volume. ErrNotFound: the
+	// snapshot lacks the volume.
+	Destroy(ctx context.Context, name, volume string) error
+}
+
+// A Pause lets a driver without atomic snapshots suspend the jails that write to the volumes.
+type Pause struct {
+	// Limit is the time after which the jails resume, even if the agent has been killed.
+	Limit time.Duration
+
+	// Hold calls capture with the jails to suspend, and keeps others from writing until that
+	// returns. Nil means that nothing writes.
+	Hold func(ctx context.Context, capture func(jails []string) error) error
+}
+
+// A Restoration describes a restore.
+type Restoration struct {
+	Snapshot string
+	Volumes  []string
+
+	// Keep is the name of a new snapshot, which gets the content that is replaced.
+	Keep string
+
+	// Unmount, if set, is called once everything slow is prepared. It must stop the jails that use
+	// the volumes. After an error, nothing is changed.
+	Unmount func(ctx context.Context) error
+}
+
+// RestoreUnfinished is the Dataset.Unknown of a volume that waits for Snapshots.Recover.
+const RestoreUnfinished = "a restore of this volume is unfinished"

@@ -1,0 +1,111 @@
+package jail
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tlspu/keel/api/jailapi"
+)
+
+// The causes of a snapshot. Its name has the time and the cause, so nothing else needs to be stored.
+const (
+	causeManual  = "manual"
+	causeRestore = "before-restore"
+	causeUpdate  = "before-update"
+
+	// causeTransfer is that of a snapshot that only exists during an export or an import.
+	causeTransfer = "transfer"
+)
+
+const snapshotTimeLayout = "20060102-150405"
+
+func snapshotName(created time.Time, cause string) string {
+	return created.UTC().Format(snapshotTimeLayout) + "-" + cause
+}
+
+// A snapshotList has the snapshots of a host, the oldest first.
+type snapshotList []jailapi.Snapshot
+
+// parseSnapshots converts the listing of a driver. It leaves out what Keel has not named.
+func parseSnapshots(listed map[string][]string, pool string) snapshotList {
+	var list snapshotList
+
+	for _, name := range slices.Sorted(maps.Keys(listed)) {
+		stamp := name[:min(len(name), len(snapshotTimeLayout))]
+		cause, hasCause := strings.CutPrefix(name, stamp+"-")
+
+		created, err := time.Parse(snapshotTimeLayout, stamp)
+		if err != nil || !hasCause {
+			continue
+		}
+
+		snapshot := jailapi.Snapshot{Name: name, Created: created, Cause: cause}
+		for _, dataset := range listed[name] {
+			snapshot.Volumes = append(snapshot.Volumes, strings.TrimPrefix(dataset, volumeDataset(pool, "")))
+		}
+
+		list = append(list, snapshot)
+	}
+
+	return list
+}
+
+// of returns the snapshots that have a volume.
+func (l snapshotList) of(volume string) snapshotList {
+	return slices.DeleteFunc(slices.Clone(l), func(s jailapi.Snapshot) bool {
+		return !slices.Contains(s.Volumes, volume)
+	})
+}
+
+func (l snapshotList) find(name string) (jailapi.Snapshot, bool) {
+	index := slices.IndexFunc(l, func(s jailapi.Snapshot) bool { return s.Name == name })
+	if index < 0 {
+		return jailapi.Snapshot{}, false
+	}
+
+	return l[index], true
+}
+
+// nextTime returns the time for a new snapshot of volumes. It is later than that of their other snapshots,
+// even if the clock has gone back: retention would otherwise remove the newest one.
+func (l snapshotList) nextTime(now time.Time, volumes []string) time.Time {
+	next := now.Truncate(time.Second)
+
+	for _, volume := range volumes {
+		for _, s := range l.of(volume) {
+			if !next.After(s.Created) {
+				next = s.Created.Add(time.Second)
+			}
+		}
+	}
+
+	return next
+}
+
+// expired returns the snapshots that are not among the newest keep of their cause for any of their volumes.
+// Each cause counts by itself, so that a series of updates cannot displace what an operator has taken.
+func (l snapshotList) expired(keep int) snapshotList {
+	type series struct {
+		volume string
+		cause  string
+	}
+
+	var expired snapshotList
+	newer := map[series]int{}
+
+	for _, s := range slices.Backward(l) {
+		needed := false
+		for _, volume := range s.Volumes {
+			needed = needed || newer[series{volume, s.Cause}] < keep
+			newer[series{volume, s.Cause}]++
+		}
+
+		if !needed || s.Cause == causeTransfer {
+			expired = append(expired, s)
+		}
+	}
+
+	return expired
+}

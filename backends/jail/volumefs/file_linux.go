@@ -1,0 +1,198 @@
+package volumefs
+
+import (
+	"context"
+	"errors"
+	"io"
+	"io/fs"
+	"os"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+// chunkSize is the number of bytes between two checks of the deadline and of the space.
+const chunkSize = 16 << 20
+
+func (r *round) copyFile(ctx context.Context, parent int, name, to string, st *unix.Stat_t) error {
+	from, err := open(parent, name, st)
+	if err != nil {
+		return err
+	}
+	defer from.Close() //nolint:errcheck // read-only
+
+	// A write through a memory mapping only updates the change time if its page is clean.
+	if r.live {
+		if err := unix.SyncFileRange(int(from.Fd()), 0, 0, unix.SYNC_FILE_RANGE_WRITE_AND_WAIT); err != nil {
+			return &fs.PathError{Op: "flush", Path: name, Err: err}
+		}
+	}
+
+	file, err := os.OpenFile(to, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return err
+	}
+
+	// btrfs refuses a reflink of a file that has copy-on-write disabled.
+	if !r.reflinks || unix.IoctlFileClone(int(file.Fd()), int(from.Fd())) != nil {
+		err = r.copyData(ctx, from, file, st.Size)
+	}
+
+	if err := errors.Join(err, file.Close()); err != nil {
+		return err
+	}
+
+	r.copied += st.Blocks * blockUnit
+
+	return copyAttributes(from, to, st)
+}
+
+// copyData copies the first size bytes of a file, and skips its holes. Looking for them also waits for a
+// write that began before the file's stamp was taken.
+func (r *round) copyData(ctx context.Context, from, to *os.File, size int64) error {
+	for offset := int64(0); offset < size; {
+		start, end, err := nextData(from, offset)
+		if errors.Is(err, unix.ENXIO) {
+			break // only a hole follows
+		}
+
+		if err != nil {
+			return err
+		}
+
+		// The file may have shrunk between the two questions. The loop must advance anyway.
+		end = max(min(end, size), start+1)
+
+		for offset = start; offset < end; offset += min(end-offset, chunkSize) {
+			if err := r.copyChunk(ctx, from, to, offset, min(end-offset, chunkSize)); err != nil {
+				return err
+			}
+		}
+	}
+
+	return to.Truncate(size)
+}
+
+// nextData returns the first range at or after offset that is not a hole.
+func nextData(file *os.File, offset int64) (start, end int64, err error) {
+	start, err = file.Seek(offset, unix.SEEK_DATA)
+	if err != nil {
+		return 0, 0, err
+	}
+
+	end, err = file.Seek(start, unix.SEEK_HOLE)
+
+	return start, end, err
+}
+
+func (r *round) copyChunk(ctx context.Context, from, to *os.File, offset, length int64) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+
+	if err := r.charge(length); err != nil {
+		return err
+	}
+
+	for _, file := range []*os.File{from, to} {
+		if _, err := file.Seek(offset, io.SeekStart); err != nil {
+			return err
+		}
+	}
+
+	_, err := io.CopyN(to, from, length)
+	if errors.Is(err, io.EOF) {
+		return errChanged
+	}
+
+	return err
+}
+
+// copyAttributes gives a copy the attributes of its original. from is nil if that cannot be opened, and then
+// its extended attributes are left out.
+func copyAttributes(from *os.File, to string, st *unix.Stat_t) error {
+	// A new owner clears the setuid bit and the capabilities, so it comes first.
+	if err := os.Lchown(to, int(st.Uid), int(st.Gid)); err != nil {
+		return err
+	}
+
+	if st.Mode&unix.S_IFMT != unix.S_IFLNK {
+		if err := copyXattrs(from, to); err != nil {
+			return &fs.PathError{Op: "copy the extended attributes to", Path: to, Err: err}
+		}
+
+		if err := unix.Chmod(to, st.Mode&^unix.S_IFMT); err != nil {
+			return &fs.PathError{Op: "chmod", Path: to, Err: err}
+		}
+	}
+
+	return unix.UtimesNanoAt(unix.AT_FDCWD, to, []unix.Timespec{st.Atim, st.Mtim}, unix.AT_SYMLINK_NOFOLLOW)
+}
+
+// copyXattrs also removes those that the original lacks. A copy inherits the default ACL of its directory.
+func copyXattrs(from *os.File, to string) error {
+	inherited, err := listXattrs(to)
+	if err != nil {
+		return err
+	}
+
+	for _, name := range inherited {
+		if name == "security.selinux" {
+			continue // it can only be replaced
+		}
+
+		if err := unix.Lremovexattr(to, name); err != nil {
+			return err
+		}
+	}
+
+	if from == nil {
+		return nil
+	}
+
+	fd := int(from.Fd())
+
+	list, err := readSized(func(buffer []byte) (int, error) { return unix.Flistxattr(fd, buffer) })
+	if err != nil {
+		return err
+	}
+
+	for _, name := range splitNames(list) {
+		value, err := readSized(func(buffer []byte) (int, error) { return unix.Fgetxattr(fd, name, buffer) })
+		if err != nil {
+			return err
+		}
+
+		if err := unix.Lsetxattr(to, name, value, 0); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// readSized asks a system call for the size of its result, and then for the result.
+func readSized(call func(buffer []byte) (int, error)) ([]byte, error) {
+	var buffer []byte
+
+	size, err := call(nil)
+	if err == nil && size > 0 {
+		buffer = make([]byte, size)
+		size, err = call(buffer)
+	}
+
+	switch {
+	case errors.Is(err, unix.ENOTSUP):
+		return nil, nil
+	case errors.Is(err, unix.ERANGE), errors.Is(err, unix.ENODATA):
+		return nil, errChanged
+	case err != nil:
+		return nil, err
+	}
+
+	return buffer[:size], nil
+}
+
+func splitNames(list []byte) []string {
+	return strings.FieldsFunc(string(list), func(r rune) bool { return r == 0 })
+}

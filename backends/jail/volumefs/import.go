@@ -1,0 +1,408 @@
+package volumefs
+
+import (
+	"archive/tar"
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"math"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/moby/go-archive/compression"
+
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/core/host"
+)
+
+// ErrBadArchive is wrapped by the error for an archive that is damaged, incomplete or unsafe.
+var ErrBadArchive = errors.New("invalid archive")
+
+const (
+	// endMarkerSize is that of the two empty blocks at the end of a tar archive.
+	endMarkerSize = 1024
+
+	// maxPadding is how much may follow the end marker.
+	maxPadding = 16 << 20
+
+	// holeSize is the size of the blocks of zeros that become holes.
+	holeSize = 4096
+
+	// maxSparseness limits the holes of an archive to a multiple of its budget. They take time, but no space.
+	maxSparseness = 64
+
+	// maxDirectoryMemory limits the bytes that describe the directories, which are kept until the end.
+	maxDirectoryMemory = 256 << 20
+)
+
+// Import extracts a tar archive, which may be compressed, to an empty private directory. It writes nothing
+// outside that, and nothing through a symlink. Blocks of zeros become holes. After an error, the caller
+// removes the directory.
+//
+// It returns driver.ErrNoSpace if the content needs more than budget bytes.
+func Import(ctx context.Context, from io.Reader, dir string, budget int64) error {
+	plain, err := compression.DecompressStream(from)
+	if err != nil {
+		return badArchive(err)
+	}
+	defer plain.Close() //nolint:errcheck // read-only
+
+	i := &importer{
+		dir:         dir,
+		input:       &io.LimitedReader{R: plain, N: math.MaxInt64},
+		budget:      budget,
+		directories: map[string]*tar.Header{".": nil},
+		buffer:      make([]byte, 256*holeSize),
+	}
+
+	err = i.extract(ctx)
+	if host.IsNoSpace(err) {
+		return fmt.Errorf("%w: %w", driver.ErrNoSpace, err)
+	}
+
+	if err != nil {
+		return err
+	}
+
+	return i.finishDirectories()
+}
+
+func badArchive(cause error) error { return fmt.Errorf("%w: %w", ErrBadArchive, cause) }
+
+type importer struct {
+	dir    string
+	input  *io.LimitedReader // only counts
+	buffer []byte
+
+	budget int64
+	used   int64
+	length int64 // of all files, including holes
+	memory int   // of directories
+
+	// directories has every directory that was created, with its header if it has one. Only these can be
+	// parents, and nothing is ever replaced, so no path leads through a symlink.
+	directories map[string]*tar.Header
+}
+
+func (i *importer) extract(ctx context.Context) error {
+	archive := tar.NewReader(i.input)
+
+	for ctx.Err() == nil {
+		before := i.input.N
+
+		header, err := archive.Next()
+		if errors.Is(err, io.EOF) {
+			return i.checkEnd(before - i.input.N)
+		}
+
+		if err != nil {
+			return badArchive(err)
+		}
+
+		if header.Typeflag == tar.TypeXGlobalHeader {
+			continue
+		}
+
+		if err := i.add(ctx, header, archive); err != nil {
+			return fmt.Errorf("%w (entry %.200q)", err, header.Name)
+		}
+	}
+
+	return ctx.Err()
+}
+
+// checkEnd gets the number of bytes after the last entry. archive/tar accepts an archive that was cut off there.
+func (i *importer) checkEnd(length int64) error {
+	if length < endMarkerSize {
+		return badArchive(errors.New("it is incomplete"))
+	}
+
+	// Reading to the end makes the decompressor verify its checksum.
+	_, err := io.CopyN(io.Discard, i.input, maxPadding)
+	if err == nil {
+		err = errors.New("other data follows its end")
+	}
+
+	if !errors.Is(err, io.EOF) {
+		return badArchive(err)
+	}
+
+	return nil
+}
+
+func (i *importer) charge(bytes int64) error {
+	i.used += bytes
+	if i.used > i.budget {
+		return i.tooLarge()
+	}
+
+	return nil
+}
+
+func (i *importer) tooLarge() error {
+	return fmt.Errorf("%w: the content needs more than the %d MiB that are available",
+		driver.ErrNoSpace, max(0, i.budget)>>20)
+}
+
+// localName cleans the name of an entry.
+func localName(name string) (string, error) {
+	if !filepath.IsLocal(name) {
+		return "", badArchive(errors.New("a name leads out of the volume"))
+	}
+
+	return path.Clean(name), nil
+}
+
+func (i *importer) add(ctx context.Context, header *tar.Header, content io.Reader) error {
+	name, err := localName(header.Name)
+	if err != nil {
+		return err
+	}
+
+	maps.DeleteFunc(header.PAXRecords, func(key, _ string) bool {
+		xattr, isXattr := strings.CutPrefix(key, paxXattr)
+		return !isXattr || !isPortable(xattr)
+	})
+
+	if err := i.charge(int64(entryCost + recordsSize(header))); err != nil {
+		return err
+	}
+
+	if header.Typeflag == tar.TypeDir {
+		return i.addDirectory(name, header)
+	}
+
+	if err := i.makeDirectory(path.Dir(name)); err != nil {
+		return err
+	}
+
+	file := filepath.Join(i.dir, name)
+
+	switch header.Typeflag {
+	case tar.TypeReg, tar.TypeGNUSparse:
+		err = i.writeFile(ctx, file, header.Size, content)
+	case tar.TypeSymlink:
+		err = os.Symlink(header.Linkname, file)
+	case tar.TypeFifo:
+		err = makeFIFO(file)
+	case tar.TypeLink:
+		return i.link(header.Linkname, name)
+	default:
+		return badArchive(errors.New("it has a device node or an unknown type of entry"))
+	}
+
+	if errors.Is(err, fs.ErrExist) {
+		return badArchive(errors.New("a name occurs twice"))
+	}
+
+	if err != nil {
+		return err
+	}
+
+	return setAttributes(file, header)
+}
+
+func recordsSize(header *tar.Header) (size int) {
+	for key, value := range header.PAXRecords {
+		size += len(key) + len(value)
+	}
+
+	return size
+}
+
+// addDirectory leaves the attributes for the end. New files would change its time, and inherit its ACL.
+func (i *importer) addDirectory(name string, header *tar.Header) error {
+	if err := i.makeDirectory(name); err != nil {
+		return err
+	}
+
+	// The strings of a header share the memory of all its records.
+	records := map[string]string{}
+	for key, value := range header.PAXRecords {
+		records[strings.Clone(key)] = strings.Clone(value)
+	}
+
+	i.directories[strings.Clone(name)] = &tar.Header{
+		Typeflag:   tar.TypeDir,
+		Mode:       header.Mode,
+		Uid:        header.Uid,
+		Gid:        header.Gid,
+		ModTime:    header.ModTime,
+		PAXRecords: records,
+	}
+
+	return i.remember(recordsSize(header))
+}
+
+func (i *importer) remember(bytes int) error {
+	i.memory += bytes
+	if i.memory > maxDirectoryMemory {
+		return badArchive(errors.New("it has too many directories"))
+	}
+
+	return nil
+}
+
+// makeDirectory creates a directory and its parents, unless this import has.
+func (i *importer) makeDirectory(name string) error {
+	const (
+		maxPath    = 4096
+		headerSize = 256
+	)
+
+	if _, exists := i.directories[name]; exists {
+		return nil
+	}
+
+	if len(name) > maxPath {
+		return badArchive(errors.New("a name is too long"))
+	}
+
+	if err := i.makeDirectory(path.Dir(name)); err != nil {
+		return err
+	}
+
+	if err := errors.Join(i.charge(entryCost), i.remember(headerSize+len(name))); err != nil {
+		return err
+	}
+
+	dir := filepath.Join(i.dir, name)
+
+	err := os.Mkdir(dir, 0o700)
+	if errors.Is(err, fs.ErrExist) {
+		return badArchive(errors.New("a name leads through a symlink or a file"))
+	}
+
+	if err != nil {
+		return err
+	}
+
+	i.directories[strings.Clone(name)] = nil
+
+	return os.Chmod(dir, 0o755)
+}
+
+func (i *importer) link(target, name string) error {
+	target, err := localName(target)
+	if err != nil {
+		return err
+	}
+
+	// Unlike link(2) on FreeBSD, this never follows a symlink.
+	root, err := os.OpenRoot(i.dir)
+	if err != nil {
+		return err
+	}
+	defer root.Close() //nolint:errcheck // only a handle
+
+	err = root.Link(target, name)
+	if err != nil && !host.IsNoSpace(err) {
+		return badArchive(err)
+	}
+
+	return err
+}
+
+func (i *importer) writeFile(ctx context.Context, name string, size int64, content io.Reader) error {
+	if size/maxSparseness > i.budget-i.length/maxSparseness {
+		return i.tooLarge()
+	}
+
+	i.length += size
+
+	file, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return err
+	}
+
+	for offset := int64(0); offset < size && err == nil; offset += int64(len(i.buffer)) {
+		chunk := i.buffer[:min(size-offset, int64(len(i.buffer)))]
+
+		if _, err := io.ReadFull(content, chunk); err != nil {
+			return errors.Join(badArchive(err), file.Close())
+		}
+
+		err = errors.Join(ctx.Err(), i.writeSparse(file, chunk, offset))
+	}
+
+	if err == nil {
+		err = file.Truncate(size)
+	}
+
+	return errors.Join(err, file.Close())
+}
+
+// writeSparse writes data at an offset, but for its blocks of zeros.
+func (i *importer) writeSparse(file *os.File, data []byte, offset int64) error {
+	var zeros [holeSize]byte
+
+	for start := 0; start < len(data); {
+		end := start
+		for block := range slices.Chunk(data[start:], holeSize) {
+			if bytes.Equal(block, zeros[:len(block)]) {
+				break
+			}
+
+			end += len(block)
+		}
+
+		if err := i.charge(int64(end - start)); err != nil {
+			return err
+		}
+
+		if _, err := file.WriteAt(data[start:end], offset+int64(start)); err != nil {
+			return err
+		}
+
+		start = end + holeSize
+	}
+
+	return nil
+}
+
+// finishDirectories sets the attributes of children before those of their parents.
+func (i *importer) finishDirectories() error {
+	for _, name := range slices.Backward(slices.Sorted(maps.Keys(i.directories))) {
+		header := i.directories[name]
+		if header == nil {
+			continue
+		}
+
+		if err := setAttributes(filepath.Join(i.dir, name), header); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+func setAttributes(file string, header *tar.Header) error {
+	// A new owner clears the setuid bit and the capabilities, so it comes first.
+	if err := os.Lchown(file, header.Uid, header.Gid); err != nil {
+		return err
+	}
+
+	if header.Typeflag == tar.TypeSymlink {
+		return nil // the calls below would follow it
+	}
+
+	for key, value := range header.PAXRecords {
+		name := strings.TrimPrefix(key, paxXattr)
+		if err := setXattr(file, name, []byte(value)); err != nil {
+			return fmt.Errorf("set the extended attribute %.100q: %w", name, err)
+		}
+	}
+
+	if err := os.Chmod(file, header.FileInfo().Mode()); err != nil {
+		return err
+	}
+
+	return os.Chtimes(file, header.ModTime, header.ModTime)
+}

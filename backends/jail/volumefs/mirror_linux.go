@@ -1,0 +1,428 @@
+package volumefs
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"math"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/tlspu/keel/backends/jail/driver"
+)
+
+const (
+	// maxRounds limits the rounds of Mirror.Approach.
+	maxRounds = 4
+
+	// smallRemainder is the number of bytes that is not worth another round.
+	smallRemainder = 8 << 20
+
+	// settleTime is the age from which a change time proves that a file is unchanged. A younger file could
+	// change again within the same tick of the file system's clock, which is a second at most.
+	settleTime = 1100 * time.Millisecond
+
+	// maxStamps limits the memory of a Mirror to about 300 MB. Further files are copied in each round.
+	maxStamps = 2_000_000
+)
+
+// A Pair is a directory and the place of its copy.
+type Pair struct {
+	From string
+	To   string // private, and on the same file system
+}
+
+// A Mirror copies directories in rounds. Each round copies only the files that have changed since the
+// previous one, with reflinks if the file system has them. It keeps owners, modes, times, hard links,
+// extended attributes and holes, and follows no symlink. It is not safe for concurrent use.
+type Mirror struct {
+	trees   []Pair
+	reserve int64
+
+	reflinks      bool
+	tracksChanges bool             // see tracksChanges
+	stamps        map[string]stamp // of the originals, by the path of the copy
+}
+
+// A stamp changes whenever its file does.
+type stamp struct {
+	inode   uint64
+	size    int64
+	changed unix.Timespec
+}
+
+// NewMirror creates the parents of the copies. reserve is the number of bytes that must stay free. It
+// returns driver.ErrNoSpace if the copies would not fit, and the other methods do once they no longer fit.
+func NewMirror(ctx context.Context, trees []Pair, reserve int64) (*Mirror, error) {
+	m := &Mirror{trees: trees, reserve: reserve, stamps: map[string]stamp{}}
+
+	for _, tree := range trees {
+		if err := os.MkdirAll(filepath.Dir(tree.To), 0o700); err != nil {
+			return nil, err
+		}
+	}
+
+	dir := filepath.Dir(trees[0].To)
+	m.reflinks = hasReflinks(dir)
+	m.tracksChanges = tracksChanges(dir)
+
+	var needed int64
+	for _, tree := range trees {
+		size, err := m.measure(ctx, tree.From)
+		if err != nil {
+			return nil, err
+		}
+
+		needed += size
+	}
+
+	return m, m.checkSpace(needed)
+}
+
+// hasReflinks reports whether files in a directory can share their blocks.
+func hasReflinks(dir string) bool {
+	var files [2]int
+	for i := range files {
+		fd, err := unix.Open(dir, unix.O_TMPFILE|unix.O_RDWR|unix.O_CLOEXEC, 0o600)
+		if err != nil {
+			return false
+		}
+		defer unix.Close(fd) //nolint:errcheck // it is empty
+
+		files[i] = fd
+	}
+
+	return unix.IoctlFileClone(files[0], files[1]) == nil
+}
+
+// tracksChanges reports whether a file system is known to update the change time at the first write to a
+// clean page of a memory mapping. tmpfs does not.
+func tracksChanges(dir string) bool {
+	var st unix.Statfs_t
+	known := []int64{unix.EXT4_SUPER_MAGIC, unix.XFS_SUPER_MAGIC, unix.BTRFS_SUPER_MAGIC}
+
+	return unix.Statfs(dir, &st) == nil && slices.Contains(known, st.Type)
+}
+
+// measure estimates the space for a copy of a directory.
+func (m *Mirror) measure(ctx context.Context, dir string) (size int64, err error) {
+	// It only reads metadata, so a symlink that replaces a directory meanwhile does no harm.
+	err = filepath.WalkDir(dir, func(_ string, entry fs.DirEntry, err error) error {
+		size += entryCost
+
+		if err != nil || m.reflinks || !entry.Type().IsRegular() {
+			return ctx.Err() // the copy reports an error that lasts
+		}
+
+		if info, err := entry.Info(); err == nil {
+			size += allocatedShare(info)
+		}
+
+		return ctx.Err()
+	})
+
+	return size, err
+}
+
+// checkSpace returns ErrNoSpace unless the reserve is left after writing a number of bytes.
+func (m *Mirror) checkSpace(needed int64) error {
+	var st unix.Statfs_t
+	if err := unix.Statfs(filepath.Dir(m.trees[0].To), &st); err != nil {
+		return err
+	}
+
+	free := int64(st.Bavail) * st.Bsize
+	if free-needed < m.reserve {
+		return fmt.Errorf("%w: the copy needs %d MiB, %d MiB are free, and %d MiB must stay free",
+			driver.ErrNoSpace, (needed+1<<20-1)>>20, free>>20, m.reserve>>20)
+	}
+
+	return nil
+}
+
+// Approach copies while the originals change, until another round would not leave less to do.
+func (m *Mirror) Approach(ctx context.Context) error {
+	if !m.tracksChanges {
+		return nil // Finish has to copy everything anyway
+	}
+
+	previous := int64(math.MaxInt64)
+
+	for number := range maxRounds {
+		copied, err := m.round(ctx, true)
+		if err != nil {
+			return err
+		}
+
+		// The first round may have found everything too young to rely on.
+		stagnates := number > 1 && copied >= previous
+		if copied < smallRemainder || stagnates {
+			break
+		}
+
+		previous = copied
+	}
+
+	return nil
+}
+
+// Finish makes the copies exact. Nothing may change the originals meanwhile. It does not sync.
+func (m *Mirror) Finish(ctx context.Context) error {
+	_, err := m.round(ctx, false)
+
+	return err
+}
+
+// round updates the copies once, and returns the size of the files that it has copied.
+func (m *Mirror) round(ctx context.Context, live bool) (copied int64, err error) {
+	for _, tree := range m.trees {
+		r := &round{Mirror: m, live: live, links: map[fileID]string{}}
+
+		if err := r.update(ctx, unix.AT_FDCWD, tree.From, tree.To); err != nil {
+			return 0, err
+		}
+
+		copied += r.copied
+	}
+
+	return copied, nil
+}
+
+// A round updates the copy of one directory. It reaches the originals only through the descriptors of their
+// parents, because a jail could replace any part of a path with a symlink.
+type round struct {
+	*Mirror
+
+	live      bool              // the originals may change
+	device    uint64            // of the top directory
+	links     map[fileID]string // the first copy of each file with hard links
+	copied    int64
+	unchecked int64 // bytes written since the last check of the space
+}
+
+// errChanged means that a file was replaced while it was being copied.
+var errChanged = errors.New("it has changed during the copy")
+
+// update makes to a copy of the entry name in the directory parent.
+func (r *round) update(ctx context.Context, parent int, name, to string) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+
+	err := r.updateEntry(ctx, parent, name, to)
+
+	// EWOULDBLOCK is the result of a lease.
+	transient := []error{errChanged, unix.ENOENT, unix.ELOOP, unix.ENOTDIR, unix.ENXIO, unix.EWOULDBLOCK}
+	isTransient := slices.ContainsFunc(transient, func(target error) bool { return errors.Is(err, target) })
+
+	if r.live && isTransient {
+		return r.remove(to)
+	}
+
+	return err
+}
+
+func (r *round) updateEntry(ctx context.Context, parent int, name, to string) error {
+	var now unix.Timespec
+	if err := unix.ClockGettime(unix.CLOCK_REALTIME, &now); err != nil {
+		return err
+	}
+
+	var st unix.Stat_t
+	if err := unix.Fstatat(parent, name, &st, unix.AT_SYMLINK_NOFOLLOW); err != nil {
+		return &fs.PathError{Op: "stat", Path: name, Err: err}
+	}
+
+	if st.Mode&unix.S_IFMT == unix.S_IFDIR {
+		return r.updateDirectory(ctx, parent, name, to, &st)
+	}
+
+	id := fileID{device: st.Dev, inode: st.Ino}
+	if first := r.links[id]; first != "" {
+		if err := r.remove(to); err != nil {
+			return err
+		}
+
+		return os.Link(first, to)
+	}
+
+	current := stamp{inode: st.Ino, size: st.Size, changed: st.Ctim}
+	if r.stamps[to] != current {
+		if err := r.replace(ctx, parent, name, to, &st); err != nil {
+			return err
+		}
+
+		isSettled := time.Duration(now.Nano()-st.Ctim.Nano()) > settleTime
+		if r.live && isSettled && len(r.stamps) < maxStamps {
+			r.stamps[to] = current
+		}
+	}
+
+	if st.Nlink > 1 {
+		r.links[id] = to
+	}
+
+	return nil
+}
+
+// remove removes a copy, which may be missing or a directory, and forgets what was in it.
+func (r *round) remove(to string) error {
+	// A file would otherwise count as copied if its directory is renamed and then renamed back.
+	_ = filepath.WalkDir(to, func(path string, _ fs.DirEntry, _ error) error {
+		delete(r.stamps, path)
+		return nil
+	})
+
+	return os.RemoveAll(to)
+}
+
+// open opens the entry that st describes.
+func open(parent int, name string, st *unix.Stat_t) (*os.File, error) {
+	fd, err := unix.Openat(parent, name, unix.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return nil, &fs.PathError{Op: "open", Path: name, Err: err}
+	}
+
+	var opened unix.Stat_t
+	err = unix.Fstat(fd, &opened)
+
+	isSame := opened.Ino == st.Ino && opened.Mode&unix.S_IFMT == st.Mode&unix.S_IFMT
+	if err == nil && !isSame {
+		err = errChanged
+	}
+
+	if err != nil {
+		_ = unix.Close(fd)
+		return nil, &fs.PathError{Op: "open", Path: name, Err: err}
+	}
+
+	return os.NewFile(uintptr(fd), name), nil
+}
+
+func (r *round) updateDirectory(ctx context.Context, parent int, name, to string, st *unix.Stat_t) error {
+	if parent == unix.AT_FDCWD {
+		r.device = st.Dev
+	}
+
+	if st.Dev != r.device {
+		return fmt.Errorf("directory %q is on another file system: unmount that: %w", name, driver.ErrBusy)
+	}
+
+	dir, err := open(parent, name, st)
+	if err != nil {
+		return err
+	}
+	defer dir.Close() //nolint:errcheck // read-only
+
+	names, err := dir.Readdirnames(-1)
+	if err != nil {
+		return err
+	}
+
+	slices.Sort(names)
+
+	if err := r.prepareDirectory(to, names); err != nil {
+		return err
+	}
+
+	for _, child := range names {
+		if err := r.update(ctx, int(dir.Fd()), child, to+"/"+child); err != nil {
+			return err
+		}
+	}
+
+	return copyAttributes(dir, to, st)
+}
+
+// prepareDirectory makes to a directory that has no other entries than the sorted names.
+func (r *round) prepareDirectory(to string, names []string) error {
+	if info, err := os.Lstat(to); err != nil || !info.IsDir() {
+		if err := r.remove(to); err != nil {
+			return err
+		}
+
+		if err := r.charge(entryCost); err != nil {
+			return err
+		}
+
+		return os.Mkdir(to, 0o700)
+	}
+
+	entries, err := os.ReadDir(to)
+	if err != nil {
+		return err
+	}
+
+	for _, entry := range entries {
+		if _, wanted := slices.BinarySearch(names, entry.Name()); wanted {
+			continue
+		}
+
+		if err := r.remove(to + "/" + entry.Name()); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// replace makes a new copy of anything but a directory.
+func (r *round) replace(ctx context.Context, parent int, name, to string, st *unix.Stat_t) error {
+	if err := r.remove(to); err != nil {
+		return err
+	}
+
+	if err := r.charge(entryCost); err != nil {
+		return err
+	}
+
+	var err error
+
+	switch st.Mode & unix.S_IFMT {
+	case unix.S_IFREG:
+		return r.copyFile(ctx, parent, name, to, st)
+	case unix.S_IFLNK:
+		err = copySymlink(parent, name, to)
+	default:
+		err = unix.Mknod(to, st.Mode, int(st.Rdev))
+	}
+
+	if err != nil {
+		return &fs.PathError{Op: "copy", Path: name, Err: err}
+	}
+
+	return copyAttributes(nil, to, st)
+}
+
+func copySymlink(parent int, name, to string) error {
+	target := make([]byte, unix.PathMax)
+
+	length, err := unix.Readlinkat(parent, name, target)
+	if errors.Is(err, unix.EINVAL) {
+		return errChanged
+	}
+
+	if err != nil {
+		return err
+	}
+
+	return unix.Symlink(string(target[:length]), to)
+}
+
+// charge checks the space from time to time, before bytes are written. The originals may be growing, and
+// other jails use the disk too.
+func (r *round) charge(bytes int64) error {
+	r.unchecked += bytes
+	if r.unchecked < chunkSize {
+		return nil
+	}
+
+	r.unchecked = 0
+
+	return r.checkSpace(bytes)
+}

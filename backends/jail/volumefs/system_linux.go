@@ -1,0 +1,39 @@
+package volumefs
+
+import (
+	"io/fs"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
+
+// blockUnit is the unit of st_blocks.
+const blockUnit = 512
+
+// identify returns the identity of a file, and whether it has several hard links.
+func identify(info fs.FileInfo) (id fileID, linked bool) {
+	st := info.Sys().(*syscall.Stat_t)
+
+	return fileID{device: st.Dev, inode: st.Ino}, st.Nlink > 1
+}
+
+// allocatedShare returns the bytes that a file occupies, divided among its hard links.
+func allocatedShare(info fs.FileInfo) int64 {
+	st := info.Sys().(*syscall.Stat_t)
+
+	return st.Blocks * blockUnit / max(1, int64(st.Nlink))
+}
+
+func listXattrs(path string) ([]string, error) {
+	list, err := readSized(func(buffer []byte) (int, error) { return unix.Llistxattr(path, buffer) })
+
+	return splitNames(list), err
+}
+
+func getXattr(path, name string) ([]byte, error) {
+	return readSized(func(buffer []byte) (int, error) { return unix.Lgetxattr(path, name, buffer) })
+}
+
+func setXattr(path, name string, value []byte) error { return unix.Lsetxattr(path, name, value, 0) }
+
+func makeFIFO(path string) error { return unix.Mkfifo(path, 0o600) }
