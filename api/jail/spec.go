@@ -18,7 +18,8 @@ import (
 //     HTTP-01, and the limits of an Ingress; optional limits, resources.hardMemoryLimit, and the
 //     parameters mount.*
 //   - 3: 2026-12-26: what applications need; see the fields whose Since is 3
-const CapabilityVersion = 3
+//   - 4: 2026-12-26: updateTrial
+const CapabilityVersion = 4
 
 // Spec is the declared state of a jail. Fields that a Kubernetes container also has use
 // its names and meaning. To add one, see docs/develop/adding-a-jail-field.md.
@@ -50,6 +51,8 @@ type Spec struct {
 	SecurityContext  SecurityContext `json:"securityContext,omitempty,omitzero" yaml:"securityContext,omitempty"`
 	Devices          []Device        `json:"devices,omitempty" yaml:"devices,omitempty"`
 	Tmpfs            []Tmpfs         `json:"tmpfs,omitempty" yaml:"tmpfs,omitempty"`
+
+	UpdateTrial *UpdateTrial `json:"updateTrial,omitempty" yaml:"updateTrial,omitempty"`
 
 	ImagePullSecrets []SecretRef       `json:"imagePullSecrets,omitempty" yaml:"imagePullSecrets,omitempty"`
 	NodeSelector     map[string]string `json:"nodeSelector,omitempty" yaml:"nodeSelector,omitempty"`
@@ -187,6 +190,13 @@ func (Spec) fields() []field {
 			Change:      Recreate,
 		},
 		{
+			Key: "updateTrial",
+			Description: "Tries an update on a snapshot of the volumes, while only the readiness probe can connect. " +
+				"If that fails, the previous version and its data are restored. {} selects the defaults.",
+			Since:  4,
+			Change: InPlace,
+		},
+		{
 			Key: "parameters",
 			Description: "FreeBSD only: sysvmsg, sysvsem and sysvshm (new or disable), allow.mlock, mount.fdescfs " +
 				"and mount.procfs (\"true\" or \"false\"), allow.raw_sockets (only \"true\"), and devfs_ruleset.",
@@ -284,6 +294,7 @@ func (c *validator) workload(at document.Path, s *Spec) {
 	c.check(BadPeriod, at.Key("stopGracePeriod"), string(s.StopGracePeriod), err)
 
 	c.volumes(at.Key("volumes"), s.Volumes)
+	c.updateTrial(at, s)
 }
 
 // DefaultBridge is the bridge of a jail that does not name one.

@@ -46,6 +46,8 @@ type JailStatus struct {
 	Message string `json:"message,omitempty" yaml:"message,omitempty"`
 	// Warning names something that keeps a running jail from doing its job, or from keeping its data.
 	Warning string `json:"warning,omitempty" yaml:"warning,omitempty"`
+	// FailedUpdate explains why the jail has returned to its previous version. It stays until the next apply.
+	FailedUpdate string `json:"failedUpdate,omitempty" yaml:"failedUpdate,omitempty"`
 	// ImageDigest identifies the OCI image. It is empty for a base image.
 	ImageDigest string `json:"imageDigest,omitempty" yaml:"imageDigest,omitempty"`
 	// PullFailed is true if LastError comes from pulling the image, or from a missing base image.

@@ -86,6 +86,18 @@ func (a *admission) admit(ctx context.Context, host *hostCache, req request, acc
 	old := current.record
 
 	unchanged := sameJSON(old.Spec, req.jail) && sameJSON(old.Image, req.image) && sameJSON(old.Secrets, req.secrets)
+
+	switch {
+	case old.Spec != nil && old.hasTried(req.jail):
+		return accept(old)
+	case old.Trial.isUnderWay() && unchanged:
+		return accept(old)
+	case old.Trial.isUnderWay():
+		return refuse(driver.ErrBusy, "apply jail %s: it is %s: apply it again afterwards", name, old.Trial.activity())
+	}
+
+	old.FailedUpdate = ""
+
 	if old.Next == nil && unchanged {
 		return accept(old)
 	}
@@ -111,6 +123,10 @@ func (a *admission) admit(ctx context.Context, host *hostCache, req request, acc
 	}
 
 	if err := a.checkSpec(wanted); err != nil {
+		return fmt.Errorf("apply jail %s: %w", name, err)
+	}
+
+	if err := a.checkTrial(old, wanted); err != nil {
 		return fmt.Errorf("apply jail %s: %w", name, err)
 	}
 
@@ -209,7 +225,10 @@ func (a *admission) merge(old, wanted Record, inPlace bool) (record Record, err 
 	old.HadSecrets = old.HadSecrets || losesSecrets
 
 	if inPlace {
-		return old.withSpec(wanted.Spec, wanted.Secrets), nil
+		record = old.withSpec(wanted.Spec, wanted.Secrets)
+		record.Trial = record.trialAfter(old, false)
+
+		return record, nil
 	}
 
 	wanted.HadSecrets = old.HadSecrets

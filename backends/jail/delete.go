@@ -134,6 +134,8 @@ func (t *target) promote(ctx context.Context) error {
 		return !t.rec.hasUsed(volume)
 	})
 
+	next.Trial = next.trialAfter(t.rec, true)
+
 	if err := t.save(ctx, next); err != nil {
 		return err
 	}

@@ -74,7 +74,7 @@ func (r *registry) obstacleOf(record Record, now time.Time) obstacle {
 // hasReached reports whether the latest spec of a jail meets a condition.
 func (r Record) hasReached(condition apijail.Condition, ready bool) bool {
 	switch {
-	case r.Next != nil:
+	case r.Next != nil, r.Trial != nil:
 		return false
 	case condition == apijail.Started:
 		return r.Phase == Started || r.Phase == Finished

@@ -115,3 +115,5 @@ func (m *Manager) RecordUnhealthy(ctx context.Context, name, reason string) erro
 		return w.target.save(ctx, w.target.rec.unhealthy(reason))
 	})
 }
+
+func (m *Manager) ImageUsers(id string) []string { return m.registry.imageUsers(id) }

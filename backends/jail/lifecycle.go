@@ -98,6 +98,7 @@ func (m *Manager) recordDeletion(ctx context.Context, w *worker) error {
 	w.target.skipBackoff()
 
 	record.Next = nil
+	record.Trial = nil
 	_, err = w.update(ctx, record.in(Deleting))
 
 	return err

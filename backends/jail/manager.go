@@ -108,7 +108,7 @@ func NewManager(ctx context.Context, o Options) (*Manager, error) {
 	m.presence = &presenceCheck{options: m.options, registry: m.registry}
 	m.disk = &diskUsage{options: m.options, tasks: m.tasks, registry: m.registry}
 	m.workers = newWorkerPool(m.options, m.tasks, m.host, m.registry, m.secrets)
-	m.snapshots = newSnapshotter(m.options, m.registry, m.workers)
+	m.snapshots = m.workers.snapshots
 
 	for name, record := range records {
 		m.workers.add(name).manage(record)

@@ -49,6 +49,7 @@ const (
 //	running                          its command runs; exit is the exit status if it has exited
 //	provisioned                      of a running jail: its record reports it
 //	outdated, recreate               a pending restart or replacement
+//	trial                            the stage of an update that can be taken back
 //	record, stopping                 of a jail that is being deleted
 func (t *target) Observe(ctx context.Context) (declared, observed drift.State, err error) {
 	l, err := t.list(ctx)
@@ -78,6 +79,8 @@ func (t *target) Observe(ctx context.Context) (declared, observed drift.State, e
 		s.field(nil, nil, "record")
 	case t.tearsDown():
 		s.field(nil, "deleting", "record")
+	case t.rec.Trial.isUnderWay():
+		s.field(nil, string(t.rec.Trial.Stage), "trial")
 	case t.rec.Next != nil && !t.run.shutdown:
 		t.observeSuccessor(s, l)
 	}

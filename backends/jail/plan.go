@@ -41,6 +41,9 @@ func (t *target) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error)
 	case t.tearsDown():
 		err = p.teardown(ctx)
 
+	case t.rec.Trial.isUnderWay():
+		err = p.continueTrial()
+
 	case successor == imagePresent && !t.isHeldUp(*t.rec.Next):
 		err = p.replace(ctx)
 
@@ -144,6 +147,10 @@ func (p *plan) converge() error {
 		p.refuse(attachText(t.link()), fmt.Sprint(conflict))
 	case t.rec.Phase == Restarting:
 		return p.halt()
+	case t.rec.Trial.is(Preparing) && exists:
+		return p.halt()
+	case t.rec.Trial.is(Preparing):
+		return p.prepareTrial()
 	case !exists:
 		return p.withBackoff("is created again", p.provision)
 	case p.drifts("running"):

@@ -30,6 +30,7 @@ type workerPool struct {
 	hostsFiles *hostsFiles
 	prober     *prober
 	claims     *volumeClaims
+	snapshots  *snapshotter
 	throttle   throttle
 
 	rescheduled  wait.Signal // a worker is due before the next regular pass
@@ -54,6 +55,7 @@ func newWorkerPool(o *Options, tasks *tasks, host *hostCache, registry *registry
 	}
 
 	p.prober = &prober{options: o, tasks: tasks, workers: p}
+	p.snapshots = newSnapshotter(o, registry, p)
 
 	return p
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/tlspu/keel/api/document"
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/wait"
 )
@@ -34,6 +35,9 @@ type watch struct {
 	cancel  context.CancelFunc
 	unready atomic.Pointer[string]    // why the readiness probe fails, or ""; nil before the first result
 	seen    atomic.Pointer[time.Time] // when the presenceCheck last found it running, or nil
+
+	// readyFor is the time.Duration for which the readiness probe has succeeded without a failure.
+	readyFor atomic.Int64
 
 	// resumed is closed at the end of the latest pause for a snapshot. It is nil before the first.
 	resumed atomic.Pointer[chan struct{}]
@@ -61,8 +65,10 @@ func (w *watch) failsReadiness() bool {
 // covers reports whether the watch is for the current command and probes of a jail.
 func (w *watch) covers(t *target) bool {
 	sameLivenessProbe := sameJSON(w.record.Spec.Spec.LivenessProbe, t.rec.Spec.Spec.LivenessProbe)
+	sameProbes := sameLivenessProbe && w.hasReadinessProbeOf(t.rec)
+	sameIsolation := w.record.Trial.is(Probing) == t.rec.Trial.is(Probing)
 
-	return w.started.Equal(t.history.Started) && w.hasReadinessProbeOf(t.rec) && sameLivenessProbe
+	return w.started.Equal(t.history.Started) && sameProbes && sameIsolation
 }
 
 func (w *watch) hasReadinessProbeOf(record Record) bool {
@@ -99,6 +105,11 @@ func (p *prober) update(ctx context.Context, previous *watch, t *target) *watch 
 // watch runs the probes of one command until ctx is done.
 func (p *prober) watch(ctx context.Context, w *watch) {
 	spec := &w.record.Spec.Spec
+
+	if w.record.Trial.is(Probing) {
+		p.watchTrial(ctx, w)
+		return
+	}
 
 	var probes sync.WaitGroup
 	defer probes.Wait()
@@ -138,6 +149,34 @@ func (p *prober) watchReadiness(ctx context.Context, w *watch) {
 		}
 
 		w.unready.Store(&reason)
+	})
+}
+
+// watchTrial runs the readiness probe every second, and tolerates no failure. There is no liveness probe,
+// because a migration may take longer than that allows.
+func (p *prober) watchTrial(ctx context.Context, w *watch) {
+	probe := *w.record.readinessProbe()
+	probe.PeriodSeconds = 1
+	probe.FailureThreshold = 1
+
+	var readySince time.Time
+
+	p.poll(ctx, w, &probe, false, func(err error) {
+		now := p.options.Now()
+		if err != nil {
+			readySince = time.Time{}
+			w.readyFor.Store(0)
+			w.unready.Store(new("readiness probe failed: " + err.Error()))
+
+			return
+		}
+
+		if readySince.IsZero() {
+			readySince = now
+		}
+
+		w.readyFor.Store(int64(now.Sub(readySince)))
+		w.unready.Store(new(""))
 	})
 }
 
@@ -219,8 +258,13 @@ func (p *prober) probe(ctx context.Context, record Record, probe *apijail.Probe)
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
-	ip := linkOf("", &record).Address.Addr()
-	address := func(port int) string { return netip.AddrPortFrom(ip, uint16(port)).String() }
+	link := linkOf("", &record)
+	address := func(port int) string { return netip.AddrPortFrom(link.Address.Addr(), uint16(port)).String() }
+
+	dial := new(net.Dialer).DialContext
+	if record.Trial.is(Probing) {
+		dial = p.options.Driver.Quarantine.Dialer(link)
+	}
 
 	switch {
 	case probe.Exec != nil:
@@ -228,10 +272,10 @@ func (p *prober) probe(ctx context.Context, record Record, probe *apijail.Probe)
 	case p.options.Driver.OS == "":
 		return nil // the address of a simulated jail may belong to a real machine
 	case probe.HTTPGet != nil:
-		return probeHTTP(ctx, "http://"+address(probe.HTTPGet.Port)+probe.HTTPGet.Path)
+		return probeHTTP(ctx, dial, "http://"+address(probe.HTTPGet.Port)+probe.HTTPGet.Path)
 	}
 
-	conn, err := new(net.Dialer).DialContext(ctx, "tcp", address(probe.TCPSocket.Port))
+	conn, err := dial(ctx, "tcp", address(probe.TCPSocket.Port))
 	if err != nil {
 		return err
 	}
@@ -253,13 +297,15 @@ func (p *prober) probeExec(ctx context.Context, record Record, argv []string) er
 }
 
 // probeHTTP uses no proxy and follows no redirect, which a jail could point at the host.
-func probeHTTP(ctx context.Context, url string) error {
+func probeHTTP(ctx context.Context, dial driver.DialFunc, url string) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
 		return err
 	}
 
-	res, err := (&http.Transport{DisableKeepAlives: true, MaxResponseHeaderBytes: 64 << 10}).RoundTrip(req)
+	transport := &http.Transport{DialContext: dial, DisableKeepAlives: true, MaxResponseHeaderBytes: 64 << 10}
+
+	res, err := transport.RoundTrip(req)
 	if err != nil {
 		return errors.New(document.Cut(err.Error(), 200))
 	}

@@ -140,7 +140,12 @@ func (p *plan) bringUp(created bool) {
 		p.try(up, p.limitText(), writes("resources"), p.limit, undoLimit)
 	}
 
-	p.publish(up)
+	if p.t.rec.Trial.is(Probing) {
+		p.try(up, "isolate "+p.host, nil, func(ctx context.Context) error { return drv.Quarantine.Impose(ctx, link) }, nil)
+	} else {
+		p.publish(up)
+	}
+
 	p.start(!created)
 }
 

@@ -47,6 +47,12 @@ type Record struct {
 	// AwaitsDependencies is set from a new or changed spec until its dependencies are met.
 	AwaitsDependencies bool `json:"awaitsDependencies,omitempty"`
 
+	// Trial is set while this version can be taken back.
+	Trial *Trial `json:"trial,omitempty"`
+
+	// FailedUpdate explains why a trial has returned to this version.
+	FailedUpdate string `json:"failedUpdate,omitempty"`
+
 	// Next replaces this record after its image is present and this jail is removed.
 	Next *Record `json:"next,omitempty"`
 }
@@ -234,6 +240,14 @@ func (r Record) validate(name string) error {
 
 	if !hasAddress || !hasImage || !hasCommand {
 		return errors.New("lacks the address, image or command that was resolved at apply")
+	}
+
+	if r.Trial.is(Probing) && r.Spec.Spec.UpdateTrial == nil {
+		return errors.New("is on trial, but its spec has no updateTrial")
+	}
+
+	if err := r.Trial.validate(name); err != nil {
+		return err
 	}
 
 	if r.Next == nil {

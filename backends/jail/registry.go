@@ -69,11 +69,12 @@ func (r *registry) all() []*snapshot {
 	return all
 }
 
-// records returns all readable records and their replacements, sorted by name.
+// records returns all readable records, their replacements and the versions that they may return to,
+// sorted by name.
 func (r *registry) records() []Record {
 	var all []Record
 	for _, s := range r.all() {
-		all = append(all, s.record.withNext()...)
+		all = append(all, s.record.withPrevious()...)
 	}
 
 	return all

@@ -153,7 +153,7 @@ func (m *Manager) DeleteSecret(name string) error {
 
 // refreshSecrets records the current values of the jail's Secrets, which restarts its command.
 func (w *worker) refreshSecrets(ctx context.Context) error {
-	if w.target == nil || w.target.tearsDown() {
+	if w.target == nil || w.target.tearsDown() || w.target.rec.Trial.isUnderWay() {
 		return nil
 	}
 

@@ -152,10 +152,12 @@ func (t *target) status() jailapi.JailStatus {
 		Limits:     t.limitStatus(),
 		OOMKills:   t.history.OOMKills,
 		PullFailed: t.lacksImage(),
+
+		FailedUpdate: t.rec.FailedUpdate,
 	}
 
 	s.Message, s.Progressing = t.activity()
-	s.Progressing = s.Progressing && t.lastErr == nil
+	s.Progressing = s.Progressing && (t.lastErr == nil || t.rec.Trial.is(Probing)) // an error ends the trial
 	s.Ready = s.Phase == jailapi.Running && s.Message == ""
 
 	if s.Running {
@@ -227,6 +229,8 @@ func (t *target) activity() (message string, progressing bool) {
 		return t.run.pulling, true
 	case t.run.obstacle.reason != "":
 		return t.run.obstacle.reason, t.run.obstacle.passing
+	case t.rec.Trial.isUnderWay() && !t.run.shutdown:
+		return t.rec.Trial.activity(), true
 	case t.rec.Next != nil && !t.run.shutdown:
 		return "recreating", true
 	case t.halted() && h.Root != "":
@@ -241,6 +245,8 @@ func (t *target) activity() (message string, progressing bool) {
 		return t.rec.Reason, false
 	case t.rec.Phase == Restarting:
 		return "restarting", true
+	case t.rec.Trial != nil:
+		return t.rec.Trial.activity(), true
 	case t.statusPhase() == jailapi.Pending:
 		return "", true
 	case h.Starting:
@@ -264,6 +270,8 @@ func (t *target) statusPhase() jailapi.Phase {
 		return jailapi.Unknown
 	case t.history.Alive:
 		return jailapi.Running
+	case t.rec.Trial.isUnderWay():
+		return jailapi.Pending
 	case t.run.evicted && phase.wantsRunning():
 		return jailapi.Pending
 	case phase == Finished, t.halted() && wasObserved:

@@ -19,7 +19,7 @@ func (p *plan) stop() (done bool, err error) {
 	passed := t.Now().Sub(t.stopping.signalled)
 
 	switch {
-	case p.observed("running") != true || grace == 0:
+	case p.observed("running") != true || grace == 0 || t.rec.Trial.is(Reverting):
 		return true, nil
 
 	case t.stopping.signalled.IsZero():

@@ -150,7 +150,7 @@ func (s *Store) capabilityOf(file string) int {
 // Save writes a record and syncs it to disk. It does not replace one of a newer format.
 func (s *Store) Save(ctx context.Context, r *Record) error {
 	stored := storedRecord{Record: *r}
-	for _, one := range r.withNext() {
+	for _, one := range r.withPrevious() {
 		version, _ := one.Spec.Spec.RequiredCapability()
 		stored.Capability = max(stored.Capability, version)
 	}

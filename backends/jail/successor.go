@@ -192,6 +192,10 @@ func (p *plan) keepImageVolumes(field string) {
 		return
 	}
 
+	if t.rec.Trial.is(Reverting) {
+		return // what a failed version has written must not keep it in place
+	}
+
 	if dirs := t.rec.inRoot(imageVolumes(t.rec, *t.rec.Next)); len(dirs) > 0 {
 		text := fmt.Sprintf("keep the data in %s of %s", strings.Join(dirs, ", "), p.host)
 		p.try(field, text, nil, t.moveImageVolumes, nil)

@@ -25,15 +25,19 @@ type target struct {
 	host       *hostCache
 	registry   *registry
 	hostsFiles *hostsFiles
+	snapshots  *snapshotter
 	rec        Record
 
 	// The rest is not stored. A new agent begins without it.
 	run      runState
 	stopping stopProgress
 	history  history
+	copying  *backgroundCopy // of its trial, or nil
 	backoff  drift.BackoffState
 	report   drift.Report // of the last run
 	lastErr  error        // of the last run that did more than wait
+
+	managedSince time.Time
 
 	// successorErr is why a replacement was abandoned after the jail had stopped. It prevents another
 	// attempt until the next request.
@@ -47,6 +51,7 @@ type runState struct {
 	shutdown   bool                  // see Manager.Shutdown
 	evicted    bool                  // one of its volumes is being restored
 	regular    bool                  // the run is part of a regular pass, and has not found anything to change
+	watch      *watch                // from the previous run, or nil
 	beforeStep func(context.Context) // if set, is called before each step
 
 	unfinished  bool     // the last step was added by plan.advance
@@ -74,7 +79,9 @@ func (t *target) ID() string { return targetID(t.name()) }
 func (t *target) Forget() { t.host.forget() }
 
 // halted reports whether the jail must not run.
-func (t *target) halted() bool { return t.rec.Phase.keepsStopped() || t.run.shutdown || t.run.evicted }
+func (t *target) halted() bool {
+	return t.rec.Phase.keepsStopped() || t.run.shutdown || t.run.evicted || t.rec.Trial.is(Reverting)
+}
 
 // tearsDown reports whether the jail is being removed from the host.
 func (t *target) tearsDown() bool { return t.rec.Phase.tearsDown() }

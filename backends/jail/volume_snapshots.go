@@ -82,9 +82,22 @@ func (m *Manager) companions(ctx context.Context, volume string) ([]string, erro
 	return slices.DeleteFunc(existing, func(name string) bool { return !slices.Contains(wanted, name) }), nil
 }
 
-// withVolumes claims volumes for an operation, and applies the retention afterwards. The operation is
-// cancelled with ctx and with Run, and has ended when this returns.
+// withVolumes is withClaim for an operation that must not interfere with an update.
 func (m *Manager) withVolumes(
+	ctx context.Context, activity string, volumes []string, operation func(context.Context, *volumeClaim) error,
+) error {
+	return m.withClaim(ctx, activity, volumes, func(ctx context.Context, claim *volumeClaim) error {
+		if err := m.registry.checkNoTrial(volumes, ""); err != nil {
+			return err
+		}
+
+		return operation(ctx, claim)
+	})
+}
+
+// withClaim claims volumes for an operation, and applies the retention afterwards. The operation is
+// cancelled with ctx and with Run, and has ended when this returns.
+func (m *Manager) withClaim(
 	ctx context.Context, activity string, volumes []string, operation func(context.Context, *volumeClaim) error,
 ) error {
 	claimed := func(ctx context.Context) error {
@@ -141,7 +154,12 @@ func (m *Manager) DeleteSnapshot(ctx context.Context, volume, name string) (jail
 		return snapshot, err
 	}
 
-	err = m.withVolumes(ctx, "the removal of a snapshot", snapshot.Volumes, func(ctx context.Context, _ *volumeClaim) error {
+	err = m.withClaim(ctx, "the removal of a snapshot", snapshot.Volumes, func(ctx context.Context, _ *volumeClaim) error {
+		// An update that is being taken back may need the space of other snapshots.
+		if err := m.registry.checkNoTrial(snapshot.Volumes, name); err != nil {
+			return err
+		}
+
 		// Half a snapshot would restore half a state.
 		return m.snapshots.destroy(context.WithoutCancel(ctx), name, snapshot.Volumes...)
 	})

@@ -51,7 +51,10 @@ func (w *worker) manage(record Record) {
 		host:       w.pool.host,
 		registry:   w.pool.registry,
 		hostsFiles: w.pool.hostsFiles,
+		snapshots:  w.pool.snapshots,
 		rec:        record,
+
+		managedSince: w.pool.options.Now(),
 	}
 
 	w.readErr = nil
@@ -186,6 +189,7 @@ func (w *worker) ensure(ctx context.Context) drift.Result {
 		regular:    w.regular,
 		shutdown:   w.pool.shuttingDown.Load(),
 		evicted:    w.pool.claims.evicts(w.target.rec),
+		watch:      w.watch,
 		beforeStep: beforeStep,
 	}
 	w.regular = false
@@ -195,6 +199,10 @@ func (w *worker) ensure(ctx context.Context) drift.Result {
 
 	if release != nil {
 		release()
+	}
+
+	if !w.target.needsCopy() {
+		w.target.cancelCopy()
 	}
 
 	return result

@@ -49,6 +49,7 @@ func (traffic *Traffic) scenarios() []jailScenario {
 		{"traffic: no jail can take the address of another", (*jailFixture).keepAddress},
 		{"traffic: a port is not available beside a listener of the host", (*jailFixture).besideListener},
 		{"traffic: only the host and its jails reach a port on the gateway", (*jailFixture).privatePort},
+		{"traffic: only its probes reach a jail in quarantine", (*jailFixture).quarantined},
 		{"jail: it sees what is written to a file with a source", (*jailFixture).sharedFile},
 		{"jail: a command that runs apart outlasts a start", (*jailFixture).execApart},
 		{"jail: its CPU time, memory and disk are measured", (*jailFixture).measured},
@@ -172,6 +173,38 @@ func (b *jailFixture) reachPublishedPort() {
 
 	b.do(b.d.Network.Publish(b.Context(), firstLink(), nil))
 	b.cannotReach("a neighbour", neighbour, HostAddress, publishedPort)
+}
+
+func (b *jailFixture) quarantined() {
+	const address = "10.99.1.5"
+
+	ctx := b.Context()
+	isolated := firstLink()
+
+	b.do(b.d.Quarantine.Lift(ctx, isolated))
+
+	b.server(secondLink())
+	b.jail(isolated.Jail)
+	b.do(b.d.Network.Attach(ctx, isolated))
+	b.do(b.d.Quarantine.Impose(ctx, isolated))
+	b.do(b.d.Quarantine.Impose(ctx, isolated))
+	b.do(b.d.Jails.Start(ctx, isolated.Jail, driver.Command{Argv: []string{"/bin/sh", "-c", b.h.Traffic.Serve}}))
+
+	b.reaches("the jail itself", b.fromJail("ka"), "127.0.0.1", 80, "ka")
+	b.cannotReach("the host", fromHost, address, 80)
+	b.cannotReach("another jail", b.fromJail("kb"), address, 80)
+
+	if dial := b.d.Quarantine.Dialer(isolated); dial != nil {
+		conn, err := dial(ctx, "tcp", address+":80")
+		b.do(err)
+		b.do(conn.Close())
+
+		b.reaches("the jail", b.fromJail("ka"), "10.99.1.6", 80, "kb")
+	}
+
+	b.do(b.d.Quarantine.Lift(ctx, isolated))
+	b.reaches("the host", fromHost, address, 80, "ka")
+	b.reaches("another jail", b.fromJail("kb"), address, 80, "ka")
 }
 
 func (b *jailFixture) obeyFirewall() {

@@ -99,7 +99,7 @@ func testOneInstant(node host) {
 func testPause(node host) {
 	const (
 		// A file that is always new has to be copied during the pause.
-		writer   = "dd if=/dev/zero of=/data/large bs=1M count=400; " +
+		writer = "dd if=/dev/zero of=/data/large bs=1M count=400; " +
 			"while :; do touch /data/large /data/alive; usleep 20000; done"
 		liveness = "livenessProbe: {exec: {command: [/bin/true]}, periodSeconds: 1, timeoutSeconds: 9, failureThreshold: 1}"
 		frozen   = `grep -qsx -e FROZEN -e 1 /sys/fs/cgroup/freezer/keel-jails/keel-busy/freezer.state \

@@ -69,7 +69,19 @@ func (s *Settings) change(ctx context.Context, env plugin.Env, pattern, name str
 	}
 
 	first := &applied.JailStatus
-	if done, err := s.settled(first, first); done {
+
+	// After another request than an apply, an update may have failed long ago.
+	isOutcome := pattern == jailapi.PutJail || first.FailedUpdate == ""
+	settled := func(now *jailapi.JailStatus) (bool, error) {
+		done, err := s.settled(first, now)
+		if done && isOutcome && now.FailedUpdate != "" {
+			err = errors.Join(errors.New(now.FailedUpdate), err)
+		}
+
+		return done, err
+	}
+
+	if done, err := settled(first); done {
 		result.Err = err
 
 		return result
@@ -80,7 +92,7 @@ func (s *Settings) change(ctx context.Context, env plugin.Env, pattern, name str
 			return true, err
 		}
 
-		done, err := s.settled(first, now)
+		done, err := settled(now)
 		if done && err == nil {
 			err = superseded(pattern, body, now)
 		}

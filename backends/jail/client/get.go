@@ -33,7 +33,7 @@ func getJails(ctx context.Context, env plugin.Env, name string) (plugin.Listing,
 			volumes[i] = v.Name
 		}
 
-		message := cmp.Or(cause(&jail), jail.Warning, jail.Limits.NotEnforced)
+		message := cmp.Or(cause(&jail), jail.FailedUpdate, jail.Warning, jail.Limits.NotEnforced)
 
 		memory := string(jail.Limits.Memory)
 		if jail.Limits.SoftMemory {

@@ -207,8 +207,9 @@ func jailConverged(status jailapi.JailStatus) jailapi.Field {
 	}
 
 	finished := state.HasSucceeded(&status)
+	hasFailed := status.LastError != "" || status.FailedUpdate != ""
 
-	return jailapi.Field{Value: (status.Ready || finished) && status.LastError == ""}
+	return jailapi.Field{Value: (status.Ready || finished) && !hasFailed}
 }
 
 func diffService(r *request) (any, error) {

@@ -53,7 +53,8 @@ type Driver struct {
 	Mounts   Mounts
 	Network  Network
 
-	Snapshots Snapshots
+	Snapshots  Snapshots
+	Quarantine Quarantine
 
 	// Meter is nil for a simulation.
 	Meter Meter

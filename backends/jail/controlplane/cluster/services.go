@@ -270,7 +270,7 @@ func serviceObstacle(cluster *state.State, service *state.Service) string {
 		hasProblem := !ready || replica.Reason != ""
 
 		switch {
-		case updated && !ready:
+		case updated && (!ready || cluster.FailedUpdate(replica) != ""):
 			return replica.Name() + ": " + replicaProblem(cluster, replica)
 		case !updated && hasProblem && ofOutdated == "":
 			ofOutdated = replica.Name() + ": " + replicaProblem(cluster, replica)
@@ -288,5 +288,5 @@ func replicaProblem(cluster *state.State, replica *state.Jail) string {
 		status.Message = status.LastExit.String()
 	}
 
-	return cmp.Or(status.LastError, status.Message, replica.Reason, string(status.Phase))
+	return cmp.Or(status.LastError, status.FailedUpdate, status.Message, replica.Reason, string(status.Phase))
 }

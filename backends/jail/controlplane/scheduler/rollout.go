@@ -47,6 +47,10 @@ func (d *serviceDraft) crash(replica *state.Jail) string {
 		return ""
 	}
 
+	if failure := d.cluster.FailedUpdate(replica); failure != "" {
+		return failure
+	}
+
 	if replica.Trial.Crash != "" {
 		return replica.Trial.Crash
 	}
@@ -71,6 +75,10 @@ func (d *serviceDraft) deadline() time.Duration {
 	deadline := spec.ProgressDeadline() + d.service.ProofTime() + 2*d.snapshot.MinWithdrawal
 	if probe := spec.Template.ReadinessProbe; probe != nil {
 		deadline += time.Duration(probe.InitialDelaySeconds) * time.Second
+	}
+
+	if trial := spec.Template.UpdateTrial; trial != nil {
+		deadline += trial.Timeout()
 	}
 
 	// Withdrawing may take until its limit, which is no fault of the new template.

@@ -113,9 +113,24 @@ func (s *State) Proven(service *Service, replica *Jail) bool {
 		return false
 	}
 
+	// The previous version serves, under the name of the new one.
+	if replica.Template == service.Template && s.FailedUpdate(replica) != "" {
+		return false
+	}
+
 	if service.Rollout.State == clusterapi.Complete || replica.Template != service.Template {
 		return true
 	}
 
 	return s.Nodes[replica.Node].Heard-replica.Trial.ReadySince >= service.ProofTime()
+}
+
+// FailedUpdate returns why its node has taken this generation of a jail back, or "".
+func (s *State) FailedUpdate(jail *Jail) string {
+	node := s.Nodes[jail.Node]
+	if node == nil || node.Report.Jails[jail.Name()].Generation != jail.Generation {
+		return ""
+	}
+
+	return document.Cut(node.Report.Jails[jail.Name()].Status.FailedUpdate, maxMessage)
 }

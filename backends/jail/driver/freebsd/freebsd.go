@@ -54,6 +54,7 @@ func New(o Options) driver.Driver {
 		Mounts:           mounts{h},
 		Network:          network{h},
 		Snapshots:        snapshots{h},
+		Quarantine:       quarantine{h},
 		Meter:            meter{h},
 		ConfigureCluster: network{h}.configureCluster,
 		CheckSandbox:     checkSandbox,

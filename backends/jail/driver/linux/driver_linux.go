@@ -68,6 +68,7 @@ func New(o Options) (driver.Driver, error) {
 		Mounts:           mounts{s},
 		Network:          network{s},
 		Snapshots:        snapshots{s},
+		Quarantine:       quarantine{s},
 		Meter:            meter{s},
 		Narrow:           s.narrow,
 		ConfigureCluster: network{s}.configureCluster,

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
-	"runtime"
 	"slices"
 
 	"github.com/google/nftables"
@@ -105,29 +104,7 @@ func (f flowFilter) MatchConntrackFlow(tracked *netlink.ConntrackFlow) bool {
 
 // shortenKeepAlive changes the network namespace of a process, unless that is the host's.
 func shortenKeepAlive(pid int) error {
-	done := make(chan error, 1)
-
-	go func() {
-		runtime.LockOSThread()
-
-		host, err := os.Open("/proc/thread-self/ns/net")
-		if err != nil {
-			done <- err
-			return
-		}
-		defer host.Close() //nolint:errcheck // read-only
-
-		err = setKeepAlive(host, pid)
-
-		// A thread that cannot return stays locked, and exits with this goroutine.
-		if unix.Setns(int(host.Fd()), unix.CLONE_NEWNET) == nil {
-			runtime.UnlockOSThread()
-		}
-
-		done <- err
-	}()
-
-	return <-done
+	return onOwnThread(func(host *os.File) error { return setKeepAlive(host, pid) })
 }
 
 // setKeepAlive leaves the calling thread in the network namespace of the process.

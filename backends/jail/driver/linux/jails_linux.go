@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -209,33 +208,13 @@ func createNetns(path string) error {
 		return err
 	}
 
-	const current = "/proc/thread-self/ns/net"
-	done := make(chan error)
-
-	go func() {
-		runtime.LockOSThread()
-
-		original, err := os.Open(current)
-		if err != nil {
-			done <- err
-			return
-		}
-		defer original.Close() //nolint:errcheck // read-only
-
-		err = unix.Unshare(unix.CLONE_NEWNET)
-		if err == nil {
-			err = unix.Mount(current, path, "", unix.MS_BIND, "")
+	return onOwnThread(func(*os.File) error {
+		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
+			return err
 		}
 
-		// A thread that cannot return stays locked, and exits with this goroutine.
-		if unix.Setns(int(original.Fd()), unix.CLONE_NEWNET) == nil {
-			runtime.UnlockOSThread()
-		}
-
-		done <- err
-	}()
-
-	return <-done
+		return unix.Mount("/proc/thread-self/ns/net", path, "", unix.MS_BIND, "")
+	})
 }
 
 func (j jails) removeDir(name string) error {

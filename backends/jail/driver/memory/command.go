@@ -23,6 +23,8 @@ type jailState struct {
 	Status  int       `json:"status"` // with which it does
 	Exit    *int      `json:"exit"`
 	Starts  int       `json:"starts"`
+
+	Isolated bool `json:"isolated,omitempty"`
 }
 
 // end terminates the command.
@@ -64,6 +66,8 @@ func (j jails) Start(ctx context.Context, name string, c driver.Command) error {
 			PID:     s.Serial,
 			Started: j.m.now(),
 			Starts:  there.Starts + 1,
+
+			Isolated: there.Isolated,
 		}
 
 		if status, after, ok := exits(c.Argv); ok {

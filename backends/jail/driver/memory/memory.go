@@ -84,6 +84,7 @@ func (m *Host) Driver() driver.Driver {
 		Mounts:           mounts{m},
 		Network:          network{m},
 		Snapshots:        snapshots{m},
+		Quarantine:       quarantine{m},
 		Sockets:          network{m},
 		ConfigureCluster: network{m}.configureCluster,
 		NewImage: func(image, _ string) string {

@@ -1,0 +1,88 @@
+package jail
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/tlspu/keel/api/document"
+)
+
+// Defaults and limits of an UpdateTrial, in seconds.
+const (
+	defaultTrialTimeout  = 240
+	defaultTrialMinReady = 3
+	maxTrialSeconds      = 24 * 60 * 60
+)
+
+// An UpdateTrial makes a new version prove itself before anything can connect to it. If it fails, the
+// previous version gets its data back.
+type UpdateTrial struct {
+	TimeoutSeconds  int `json:"timeoutSeconds,omitempty" yaml:"timeoutSeconds,omitempty"`
+	MinReadySeconds int `json:"minReadySeconds,omitempty" yaml:"minReadySeconds,omitempty"`
+}
+
+func (UpdateTrial) fields() []field {
+	return []field{
+		{
+			Key:         "timeoutSeconds",
+			Description: "How long the new version has to pass, including any migration of its data.",
+			Since:       4,
+			Default:     defaultTrialTimeout,
+			Schema:      integer(0, maxTrialSeconds),
+		},
+		{
+			Key:         "minReadySeconds",
+			Description: "How long its readiness probe must succeed without a failure. It runs every second.",
+			Since:       4,
+			Default:     defaultTrialMinReady,
+			Schema:      integer(0, maxTrialSeconds),
+		},
+	}
+}
+
+// Timeout returns TimeoutSeconds, or its default.
+func (t UpdateTrial) Timeout() time.Duration {
+	return time.Duration(cmp.Or(t.TimeoutSeconds, defaultTrialTimeout)) * time.Second
+}
+
+// MinReady returns MinReadySeconds, or its default.
+func (t UpdateTrial) MinReady() time.Duration {
+	return time.Duration(cmp.Or(t.MinReadySeconds, defaultTrialMinReady)) * time.Second
+}
+
+// updateTrial checks the trial of a spec, which is at the given path.
+func (c *validator) updateTrial(spec document.Path, s *Spec) {
+	trial := s.UpdateTrial
+	if trial == nil {
+		return
+	}
+
+	at := spec.Key("updateTrial")
+
+	checkSeconds := func(key string, value int) {
+		inRange := value >= 0 && value <= maxTrialSeconds
+		c.require(inRange, at.Key(key), strconv.Itoa(value), fmt.Sprintf("must be from 0 to %d", maxTrialSeconds))
+	}
+
+	checkSeconds("timeoutSeconds", trial.TimeoutSeconds)
+	checkSeconds("minReadySeconds", trial.MinReadySeconds)
+
+	hasVolume := slices.ContainsFunc(s.Volumes, func(v Volume) bool { return v.HostPath == "" })
+	sharesVolume := slices.ContainsFunc(s.Volumes, func(v Volume) bool { return v.HostPath == "" && v.Shared })
+
+	c.require(hasVolume, at, "", "needs a volume that is no hostPath, because it restores only those")
+	c.require(!sharesVolume, at, "", "cannot restore a shared volume, which other jails write to meanwhile")
+	c.require(s.Restart() == Always, at, "", "needs restartPolicy Always")
+
+	if s.ReadinessProbe == nil {
+		c.require(false, at, "", "needs a readinessProbe, which decides whether the new version works")
+		return
+	}
+
+	earliest := trial.MinReady() + time.Duration(s.ReadinessProbe.InitialDelaySeconds)*time.Second
+	c.require(trial.Timeout() > earliest, at.Key("timeoutSeconds"), "",
+		"must be longer than minReadySeconds and the probe's initialDelaySeconds together")
+}

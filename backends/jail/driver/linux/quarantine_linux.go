@@ -1,0 +1,117 @@
+package linux
+
+import (
+	"context"
+	"errors"
+	"net"
+	"os"
+	"runtime"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
+	"golang.org/x/sys/unix"
+
+	"github.com/tlspu/keel/backends/jail/driver"
+)
+
+// A quarantine is a table in the jail's own network namespace. One of the host would not see the frames
+// between two jails on a bridge, and an operator's nft flush ruleset would remove it.
+type quarantine struct{ *system }
+
+func (q quarantine) Impose(_ context.Context, l driver.Link) (err error) {
+	defer wrap(&err, "isolate jail", l.Jail)
+
+	return q.replaceTable(l.Jail, func(rules ruleset) {
+		rules.conn.AddTable(rules.table)
+
+		input := rules.chain("input", nftables.ChainTypeFilter, nftables.ChainHookInput, nftables.ChainPriorityFilter)
+		input(matchMeta(expr.MetaKeyIIFNAME, []byte("lo\x00")), accept())
+		input(matchConntrack(expr.CtKeySTATE, expr.CtStateBitESTABLISHED|expr.CtStateBitRELATED), accept())
+		input(verdict(expr.VerdictDrop, ""))
+	})
+}
+
+func (q quarantine) Lift(_ context.Context, l driver.Link) (err error) {
+	defer wrap(&err, "end the isolation of jail", l.Jail)
+
+	err = q.replaceTable(l.Jail, func(ruleset) {})
+	if errors.Is(err, driver.ErrNotFound) {
+		return nil
+	}
+
+	return err
+}
+
+// replaceTable deletes the table and calls add, in one transaction.
+func (q quarantine) replaceTable(jail string, add func(ruleset)) error {
+	if _, err := jails(q).load(jail); err != nil {
+		return err
+	}
+
+	namespace, err := os.Open(jails(q).netns(jail))
+	if err != nil {
+		return err
+	}
+	defer namespace.Close() //nolint:errcheck // read-only
+
+	conn, err := nftables.New(nftables.WithNetNSFd(int(namespace.Fd())))
+	if err != nil {
+		return err
+	}
+
+	rules := ruleset{conn: conn, table: &nftables.Table{Family: nftables.TableFamilyINet, Name: "keel-quarantine"}}
+	conn.DelTable(conn.AddTable(rules.table))
+	add(rules)
+
+	return conn.Flush()
+}
+
+// Dialer connects from inside the jail's namespace. The host's address would also be that of its other programs.
+func (q quarantine) Dialer(l driver.Link) driver.DialFunc {
+	return func(ctx context.Context, network, address string) (conn net.Conn, err error) {
+		namespace, err := os.Open(jails(q).netns(l.Jail))
+		if err != nil {
+			return nil, err
+		}
+		defer namespace.Close() //nolint:errcheck // read-only
+
+		err = onOwnThread(func(*os.File) (err error) {
+			if err := unix.Setns(int(namespace.Fd()), unix.CLONE_NEWNET); err != nil {
+				return err
+			}
+
+			conn, err = new(net.Dialer).DialContext(ctx, network, address)
+
+			return err
+		})
+
+		return conn, err
+	}
+}
+
+// onOwnThread calls f on a thread that may enter another network namespace. host is its original one.
+func onOwnThread(f func(host *os.File) error) error {
+	done := make(chan error, 1)
+
+	go func() {
+		runtime.LockOSThread()
+
+		host, err := os.Open("/proc/thread-self/ns/net")
+		if err != nil {
+			done <- err
+			return
+		}
+		defer host.Close() //nolint:errcheck // read-only
+
+		err = f(host)
+
+		// A thread that cannot return stays locked, and exits with this goroutine.
+		if unix.Setns(int(host.Fd()), unix.CLONE_NEWNET) == nil {
+			runtime.UnlockOSThread()
+		}
+
+		done <- err
+	}()
+
+	return <-done
+}

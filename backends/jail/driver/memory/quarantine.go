@@ -1,0 +1,47 @@
+package memory
+
+import (
+	"context"
+	"net"
+
+	"github.com/tlspu/keel/backends/jail/driver"
+)
+
+type quarantine struct{ m *Host }
+
+// Isolated reports whether a jail is in quarantine.
+func (m *Host) Isolated(name string) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	jail := m.state.Jails[name]
+
+	return jail != nil && jail.Isolated
+}
+
+func (q quarantine) Impose(ctx context.Context, l driver.Link) error {
+	return q.m.change(ctx, "isolate", l.Jail, func(s *state) error {
+		if s.Jails[l.Jail] == nil {
+			return driver.ErrNotFound
+		}
+
+		s.Jails[l.Jail].Isolated = true
+
+		return nil
+	})
+}
+
+func (q quarantine) Lift(ctx context.Context, l driver.Link) error {
+	return q.m.change(ctx, "end isolation", l.Jail, func(s *state) error {
+		if jail := s.Jails[l.Jail]; jail != nil {
+			jail.Isolated = false
+		}
+
+		return nil
+	})
+}
+
+// Dialer refuses every connection, because the address of a simulated jail may belong to a real machine.
+func (quarantine) Dialer(driver.Link) driver.DialFunc {
+	return func(context.Context, string, string) (net.Conn, error) { return nil, driver.ErrUnsupported }
+}

@@ -1,0 +1,22 @@
+package driver
+
+import (
+	"context"
+	"net"
+)
+
+// A Quarantine keeps everything from connecting to a jail, including its host and its neighbours.
+type Quarantine interface {
+	// Impose isolates an attached jail that has no process yet. That lasts until Lift, or until the jail is
+	// destroyed, but Network.Attach may end it too. The jail can still reach others if Dialer is not nil.
+	Impose(ctx context.Context, l Link) error
+
+	// Lift ends the isolation. A jail that is not isolated or does not exist is not an error.
+	Lift(ctx context.Context, l Link) error
+
+	// Dialer returns the way for probes to reach an isolated jail. It is nil if the system has none.
+	Dialer(l Link) DialFunc
+}
+
+// A DialFunc is like [net.Dialer.DialContext], for an IP address and a port.
+type DialFunc func(ctx context.Context, network, address string) (net.Conn, error)

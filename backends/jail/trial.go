@@ -1,0 +1,213 @@
+package jail
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/driver"
+)
+
+// A Trial is an update that can still be taken back with its data. See apijail.UpdateTrial.
+type Trial struct {
+	Stage TrialStage `json:"stage"`
+
+	// Previous is the version to return to. It keeps its image and its address reserved.
+	Previous *Record `json:"previous"`
+
+	// NewRoot is set if the update has replaced the root file system.
+	NewRoot bool `json:"newRoot,omitempty"`
+
+	// Snapshot has the data of the previous version. It is empty until that is safe to change.
+	Snapshot string `json:"snapshot,omitempty"`
+
+	// Began is when the snapshot was complete.
+	Began time.Time `json:"began,omitzero"`
+
+	// Failure is why the update is being taken back.
+	Failure string `json:"failure,omitempty"`
+}
+
+// A TrialStage is stored before the agent acts on it, like a Phase.
+type TrialStage string
+
+// The stages. A trial begins in Preparing, and ends after Admitting or Reverting.
+const (
+	// Preparing means that the new version has not run. The snapshot is taken once the old one has stopped.
+	Preparing TrialStage = "Preparing"
+
+	// Probing means that the new version may change the data, and that only its probe can reach it.
+	Probing TrialStage = "Probing"
+
+	// Admitting means that it has passed, and may have got traffic. There is no way back from here.
+	Admitting TrialStage = "Admitting"
+
+	// Reverting means that it has failed. Nothing runs until the snapshot, if there is one, is restored.
+	Reverting TrialStage = "Reverting"
+)
+
+// is reports whether a trial is in a stage. It may be nil.
+func (t *Trial) is(stage TrialStage) bool { return t != nil && t.Stage == stage }
+
+// isUnderWay reports whether a trial, which may be nil, has to end before the jail can be changed again.
+func (t *Trial) isUnderWay() bool { return t != nil && t.Stage != Preparing }
+
+func (t *Trial) validate(name string) error {
+	switch {
+	case t == nil:
+		return nil
+	case !slices.Contains([]TrialStage{Preparing, Probing, Admitting, Reverting}, t.Stage):
+		return fmt.Errorf("has the unknown stage %q of an update", t.Stage)
+	case t.Previous == nil:
+		return errors.New("is being updated, but lacks its previous version")
+	}
+
+	return t.Previous.validate(name)
+}
+
+// withTrial returns the record with a changed copy of its trial.
+func (r Record) withTrial(change func(*Trial)) Record {
+	r.Trial = new(*r.Trial)
+	change(r.Trial)
+
+	return r
+}
+
+// withPrevious is like withNext, but includes the version that a trial may return to.
+func (r Record) withPrevious() []Record {
+	if r.Trial == nil {
+		return r.withNext()
+	}
+
+	return append(r.withNext(), *r.Trial.Previous)
+}
+
+// asksForTrial reports whether an update from old to this record gets a trial, if it changes the command.
+// Neither a job nor a jail that has never had its volumes is worth returning to.
+func (r Record) asksForTrial(old Record) bool {
+	isService := old.Spec.Spec.Restart() == apijail.Always
+
+	return r.Spec.Spec.UpdateTrial != nil && isService && len(old.UsedVolumes) > 0
+}
+
+// trialAfter returns the trial for this record, which follows old, or nil.
+func (r Record) trialAfter(old Record, newRoot bool) *Trial {
+	switch {
+	case !r.asksForTrial(old), old.Trial.is(Reverting):
+		return nil
+
+	case old.Trial.is(Preparing): // old has never run
+		return &Trial{Stage: Preparing, Previous: old.Trial.Previous, NewRoot: newRoot || old.Trial.NewRoot}
+
+	case !newRoot && !apijail.NeedsRestart(old.effectiveSpec(), r.effectiveSpec()):
+		return nil
+	}
+
+	previous := Record{Phase: Creating, Spec: old.Spec, Image: old.Image, Secrets: old.Secrets, Address: old.Address}
+
+	return &Trial{Stage: Preparing, Previous: &previous, NewRoot: newRoot}
+}
+
+// reverted returns the record that leads back to the previous version, once its data is restored.
+func (r Record) reverted(message string) Record {
+	previous := *r.Trial.Previous
+	previous.FailedUpdate = message
+	previous.Next = r.Next
+	previous.HadSecrets = r.HadSecrets || r.Spec.Spec.Sensitive()
+
+	// A control plane only sends traffic to the generation that it has assigned.
+	if !r.isStandalone() {
+		document := *previous.Spec
+		document.Metadata = r.Spec.Metadata
+		previous.Spec = &document
+	}
+
+	if r.Trial.NewRoot {
+		r.Next = &previous
+
+		return r.replacing(r.UsedVolumes)
+	}
+
+	previous.Instance = r.Instance
+	previous.UsedVolumes = r.UsedVolumes
+
+	if r.Phase == Stopped {
+		return previous.in(Stopped)
+	}
+
+	return previous.in(Restarting)
+}
+
+// hasTried reports whether a control plane's assignment is the update that this record has taken back. An
+// agent gets that again when it starts.
+func (r Record) hasTried(j *apijail.Jail) bool {
+	generation := j.Metadata.Labels[clusterapi.GenerationLabel]
+	isAssigned := !r.isStandalone() && generation == r.Spec.Metadata.Labels[clusterapi.GenerationLabel]
+
+	return isAssigned && (r.FailedUpdate != "" || r.Trial.is(Reverting))
+}
+
+// checkTrial rejects a spec whose trial could not work, or could not be taken back.
+func (a *admission) checkTrial(old, wanted Record) error {
+	spec := &wanted.Spec.Spec
+	if spec.UpdateTrial == nil {
+		return nil
+	}
+
+	if spec.ReadinessProbe.Exec == nil && a.options.Driver.Quarantine.Dialer(driver.Link{}) == nil {
+		return refuse(ErrInvalid, "spec.updateTrial: a jail has no network during a trial on %s: use an exec readinessProbe",
+			a.options.Driver.OS)
+	}
+
+	sameMount := func(a, b apijail.Volume) bool {
+		return a.Name == b.Name && a.MountPath == b.MountPath && a.HostPath == b.HostPath
+	}
+
+	if old.Spec != nil && wanted.asksForTrial(old) && !slices.EqualFunc(old.Spec.Spec.Volumes, spec.Volumes, sameMount) {
+		return refuse(ErrInvalid, "spec.updateTrial: a change of the volumes cannot be taken back: "+
+			"make it in an update of its own, without updateTrial")
+	}
+
+	return nil
+}
+
+// checkVolumesUnshared rejects a volume that two jails declare, if one of them could restore it by itself.
+func checkVolumesUnshared(wanted, other Record) error {
+	if wanted.Spec.Spec.UpdateTrial == nil && other.Spec.Spec.UpdateTrial == nil {
+		return nil
+	}
+
+	for _, volume := range wanted.managedVolumes() {
+		if slices.Contains(other.managedVolumes(), volume) {
+			return refuse(driver.ErrExists, "spec.volumes: jail %s uses volume %s too, and an updateTrial could take back "+
+				"what the other jail writes: declare another volume, or remove the updateTrial", other.name(), volume)
+		}
+	}
+
+	return nil
+}
+
+// checkNoTrial returns ErrBusy if an update needs one of the volumes. With a snapshot, that is only so if it
+// may have to restore that.
+func (r *registry) checkNoTrial(volumes []string, snapshot string) error {
+	for _, record := range r.records() {
+		trial := record.Trial
+		needsVolumes := trial.isUnderWay() || (trial != nil && record.Phase != Stopped)
+
+		if !needsVolumes || (snapshot != "" && snapshot != trial.Snapshot) {
+			continue
+		}
+
+		for _, volume := range record.managedVolumes() {
+			if slices.Contains(volumes, volume) {
+				return refuse(driver.ErrBusy, "volume %s is busy with an update of jail %s: try again afterwards",
+					volume, record.name())
+			}
+		}
+	}
+
+	return nil
+}

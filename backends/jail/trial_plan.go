@@ -1,0 +1,401 @@
+package jail
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/tlspu/keel/api/document"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/wait"
+)
+
+const (
+	// trialInterval is how often a jail on trial is observed.
+	trialInterval = 500 * time.Millisecond
+
+	// claimPatience is how long a trial waits for another operation on its volumes, while the jail is down.
+	claimPatience = 10 * time.Second
+)
+
+// continueTrial plans for a jail whose trial is under way.
+func (p *plan) continueTrial() error {
+	switch p.t.rec.Trial.Stage {
+	case Probing:
+		return p.probe()
+	case Admitting:
+		p.admit()
+		return nil
+	default:
+		return p.revert()
+	}
+}
+
+// setStage adds the step that stores a change of the trial.
+func (p *plan) setStage(text string, change func(*Trial)) {
+	t := p.t
+
+	p.advance("", text, func(ctx context.Context) error {
+		if err := t.save(ctx, t.rec.withTrial(change)); err != nil {
+			return err
+		}
+
+		t.cancelCopy()
+		t.skipBackoff()
+		t.lastErr = nil
+
+		return nil
+	})
+}
+
+func (p *plan) failTrial(reason string) {
+	p.setStage("record that the update of "+p.t.name()+" has failed", func(trial *Trial) {
+		trial.Stage = Reverting
+		trial.Failure = document.Printable(reason)
+	})
+}
+
+// prepareTrial takes the snapshot of a jail that does not exist on the host. Without one, the new version
+// never starts.
+func (p *plan) prepareTrial() error {
+	t := p.t
+	volumes := t.rec.managedVolumes()
+
+	done, err := p.awaitCopy("take a snapshot of the volumes of "+t.name(), func(ctx context.Context) (string, error) {
+		return t.snapshots.takeForTrial(ctx, volumes)
+	})
+
+	switch {
+	case !done:
+		return err
+
+	case t.copying.err != nil:
+		p.failTrial("no snapshot could be taken: " + report.OneLine(t.copying.err))
+
+	default:
+		snapshot := t.copying.snapshot
+
+		p.setStage("record that the trial of "+t.name()+" begins", func(trial *Trial) {
+			trial.Stage = Probing
+			trial.Snapshot = snapshot
+			trial.Began = t.Now().UTC()
+		})
+	}
+
+	return nil
+}
+
+// probe starts the new version once, and waits for its result. It repairs nothing, because that could end
+// the quarantine.
+func (p *plan) probe() error {
+	t := p.t
+
+	if reason := p.trialFailure(); reason != "" {
+		p.failTrial(reason)
+		return nil
+	}
+
+	switch {
+	case t.halted() && p.drifts("root"):
+		return p.halt() // the next agent takes the update back
+	case t.halted():
+		return t.awaitTrial()
+	case p.refuseLostVolume():
+	case p.observed("root") == nil:
+		p.provision()
+	case p.observed("running") != true:
+		p.restart()
+	case p.drifts("provisioned"):
+		p.provisioned(new(true))
+	case t.hasPassedTrial():
+		p.setStage("record that the update of "+t.name()+" has passed", func(trial *Trial) { trial.Stage = Admitting })
+	default:
+		return t.awaitTrial()
+	}
+
+	return nil
+}
+
+// trialFailure returns why the new version has failed, or "".
+func (p *plan) trialFailure() string {
+	t := p.t
+	timeout := t.rec.Spec.Spec.UpdateTrial.Timeout()
+
+	// Nothing was probed while there was no agent, which says nothing about the new version.
+	elapsed := min(t.Now().Sub(t.rec.Trial.Began).Abs(), t.Now().Sub(t.managedSince).Abs())
+
+	switch {
+	case t.run.shutdown:
+		return ""
+	case !t.rec.Phase.wantsRunning():
+		return "the jail was stopped or restarted during the trial"
+	case p.observed("exit") != nil:
+		return t.history.lastExit.String()
+	case t.rec.Phase == Started && p.observed("root") == nil:
+		return "the trial was interrupted, as by a reboot"
+	case t.rec.Phase == Creating && t.lastErr != nil && !t.history.Alive:
+		return "it could not start: " + report.OneLine(t.lastErr)
+	case elapsed > timeout && !t.hasPassedTrial():
+		unready, _ := t.run.watch.readiness()
+		return fmt.Sprintf("it has not passed within %s: %s", timeout, cmp.Or(unready, "it has just become ready"))
+	}
+
+	return ""
+}
+
+// hasPassedTrial reports whether the current command has been ready for long enough.
+func (t *target) hasPassedTrial() bool {
+	w := t.run.watch
+
+	return w != nil && w.covers(t) && time.Duration(w.readyFor.Load()) >= t.rec.Spec.Spec.UpdateTrial.MinReady()
+}
+
+func (t *target) awaitTrial() error {
+	return &drift.Wait{Until: t.Now().Add(trialInterval), Reason: t.rec.Trial.activity()}
+}
+
+// activity describes the stage in a status.
+func (t *Trial) activity() string {
+	switch t.Stage {
+	case Preparing:
+		return "taking a snapshot before the update"
+	case Reverting:
+		return "taking the update back: " + t.Failure
+	default:
+		return "trying the update in isolation"
+	}
+}
+
+// admit lets traffic reach the new version, and ends the trial.
+func (p *plan) admit() {
+	t := p.t
+
+	if p.observed("running") == true {
+		p.publish("") // before the jail counts as ready
+	}
+
+	p.advance("", "let traffic reach "+p.host, func(ctx context.Context) error {
+		if err := t.Driver.Quarantine.Lift(ctx, t.link()); err != nil {
+			return err
+		}
+
+		next := t.rec
+		next.Trial = nil
+
+		return t.save(ctx, next)
+	})
+}
+
+// revert kills the new version, restores the data, and only then returns to the previous version. After a
+// crash it restores the data again, which is harmless because nothing has run on it.
+func (p *plan) revert() error {
+	t := p.t
+	trial := t.rec.Trial
+	volumes := t.rec.managedVolumes()
+
+	if p.drifts("root") || p.drifts("network") {
+		return p.halt()
+	}
+
+	if trial.Snapshot == "" {
+		p.returnToPrevious("the update was not tried, because " + trial.Failure)
+		return nil
+	}
+
+	done, err := p.awaitCopy("restore snapshot "+trial.Snapshot, func(ctx context.Context) (string, error) {
+		return t.snapshots.restoreForTrial(ctx, trial.Snapshot, volumes)
+	})
+
+	switch {
+	case !done:
+		return err
+
+	case t.copying.err != nil && !backoff().Ready(t.backoff, t.Now()):
+		return t.copying.err
+
+	case t.copying.err != nil:
+		p.advance("", "try the restore again", func(context.Context) error {
+			t.backoff = backoff().Started(t.backoff, t.Now())
+			t.cancelCopy()
+
+			return nil
+		})
+
+		return nil
+	}
+
+	p.returnToPrevious(fmt.Sprintf("the update was taken back with its data, because %s; what it wrote is in snapshot %s",
+		trial.Failure, t.copying.snapshot))
+
+	return nil
+}
+
+func (p *plan) returnToPrevious(message string) {
+	t := p.t
+
+	p.advance("", "return to the previous version of "+t.name(), func(ctx context.Context) error {
+		if err := t.save(ctx, t.rec.reverted(message)); err != nil {
+			return err
+		}
+
+		t.cancelCopy()
+		t.backoff = drift.BackoffState{}
+
+		return nil
+	})
+}
+
+// A backgroundCopy is a snapshot or a restore for a trial. It may take longer than a run.
+type backgroundCopy struct {
+	cancel context.CancelFunc
+	done   chan struct{}
+
+	// These are valid once done is closed.
+	snapshot string // the one that was made
+	err      error
+}
+
+// awaitCopy plans to start a backgroundCopy, and then returns a Wait until t.copying has its result.
+func (p *plan) awaitCopy(text string, work func(context.Context) (snapshot string, err error)) (done bool, err error) {
+	t := p.t
+
+	if t.copying == nil {
+		p.advance("", text, func(ctx context.Context) error {
+			t.unmountVolumes(ctx) // a reboot or a failed start may have left them mounted
+
+			return t.startCopy(work)
+		})
+
+		return false, nil
+	}
+
+	select {
+	case <-t.copying.done:
+		return true, nil
+	default:
+		return false, t.awaitTrial()
+	}
+}
+
+func (t *target) startCopy(work func(context.Context) (string, error)) error {
+	workers := t.snapshots.workers
+	name := t.name()
+
+	cancelled := make(chan struct{})
+	copying := &backgroundCopy{cancel: func() { close(cancelled) }, done: make(chan struct{})}
+
+	started := workers.tasks.tryStart(func(ctx context.Context) {
+		defer workers.wake(name)
+		defer close(copying.done)
+
+		ctx, cancel := context.WithTimeout(ctx, copyTimeout)
+		defer cancel()
+
+		go func() {
+			_ = wait.Signal(cancelled).Wait(ctx, copyTimeout) // whichever ends it
+			cancel()
+		}()
+
+		copying.err = recovered(func() (err error) {
+			copying.snapshot, err = work(ctx)
+			return err
+		})
+	})
+	if !started {
+		return drift.ErrStopped
+	}
+
+	t.copying = copying
+
+	return nil
+}
+
+// cancelCopy ends the backgroundCopy, if there is one, and forgets its result.
+func (t *target) cancelCopy() {
+	if t.copying != nil {
+		t.copying.cancel()
+		t.copying = nil
+	}
+}
+
+// needsCopy reports whether a backgroundCopy is still of use. An operator may change the volumes of a stopped
+// jail, so its snapshot would be out of date.
+func (t *target) needsCopy() bool {
+	isPreparing := t.rec.Trial.is(Preparing) && !t.halted()
+
+	return !t.tearsDown() && (isPreparing || t.rec.Trial.is(Reverting))
+}
+
+// claimForTrial waits briefly for volumes. Their jails stay stopped until the claim is released, even one that
+// is applied meanwhile, if evicts is set.
+func (s *snapshotter) claimForTrial(ctx context.Context, volumes []string, evicts bool) (claim *volumeClaim, err error) {
+	poll := wait.Poll{Interval: 100 * time.Millisecond, Timeout: claimPatience}
+
+	_ = poll.Until(ctx, func() (bool, error) {
+		claim, err = s.claims.claim("an update", volumes...)
+		return err == nil, nil // which explains a timeout better
+	})
+
+	if err != nil {
+		return nil, err
+	}
+
+	claim.setEviction(evicts)
+
+	return claim, nil
+}
+
+// takeForTrial captures the volumes of a stopped jail, unless there would be no space to restore them.
+func (s *snapshotter) takeForTrial(ctx context.Context, volumes []string) (name string, err error) {
+	claim, err := s.claimForTrial(ctx, volumes, false)
+	if err != nil {
+		return "", err
+	}
+
+	defer s.prune(ctx)
+	defer claim.release()
+
+	drv := s.options.Driver
+
+	freeBefore, err := drv.Datasets.Free(ctx)
+	if err != nil {
+		return "", err
+	}
+
+	snapshot, err := s.create(ctx, causeUpdate, volumes, func(name string) error {
+		return drv.Snapshots.Take(ctx, name, s.datasets(volumes), driver.Pause{})
+	})
+	if err != nil {
+		return "", explainSpace(err)
+	}
+
+	// A restore costs as much as the snapshot has.
+	free, err := drv.Datasets.Free(ctx)
+	if cost := max(0, freeBefore-free); err == nil && free-cost < driver.ReservedSpace {
+		err = explainSpace(fmt.Errorf("%w to restore it: that needs %d MiB, %d MiB are free, and %d MiB must stay free",
+			driver.ErrNoSpace, cost>>20, free>>20, driver.ReservedSpace>>20))
+	}
+
+	if err != nil {
+		return "", errors.Join(err, s.destroy(ctx, snapshot.Name, volumes...))
+	}
+
+	return snapshot.Name, nil
+}
+
+// restoreForTrial restores the volumes of a stopped jail, and returns the snapshot of what they had.
+func (s *snapshotter) restoreForTrial(ctx context.Context, snapshot string, volumes []string) (kept string, err error) {
+	claim, err := s.claimForTrial(ctx, volumes, true)
+	if err != nil {
+		return "", err
+	}
+
+	defer s.prune(ctx)
+	defer claim.release()
+
+	return s.replaceContent(ctx, snapshot, volumes, nil)
+}
