@@ -82,7 +82,7 @@ parts: ## as root on Debian: install and build what tests need
 	@test/parts/unpack.sh '$(CACHE)' prometheus
 	@$(GO) build -o '$(CACHE)/pebble' github.com/letsencrypt/pebble/v2/cmd/pebble
 	@[ -n "$$KUBEBUILDER_ASSETS" ] || $(FETCH) kube-apiserver kube-controller-manager kube-scheduler kubectl kubelet
-	@$(FETCH) actionlint goreleaser helm syft
+	@$(FETCH) actionlint goreleaser helm syft weed
 
 # The linter compiles all dependencies for each platform, so for FreeBSD it reads only the
 # packages that have files for it. Each checkout has its own lint cache: cached findings keep

@@ -230,7 +230,7 @@ func (s *Spec) LoginKeys() (refs []SecretKeyRef) {
 
 // UsesSecret reports whether the spec refers to a Secret in any way.
 func (s *Spec) UsesSecret(name string) bool {
-	return slices.ContainsFunc(slices.Concat(s.SecretKeys(), s.LoginKeys()), func(ref SecretKeyRef) bool {
+	return slices.ContainsFunc(slices.Concat(s.SecretKeys(), s.LoginKeys(), s.BackupKeys()), func(ref SecretKeyRef) bool {
 		return ref.Name == name
 	})
 }

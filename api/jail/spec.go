@@ -18,7 +18,7 @@ import (
 //     HTTP-01, and the limits of an Ingress; optional limits, resources.hardMemoryLimit, and the
 //     parameters mount.*
 //   - 3: 2026-12-26: what applications need; see the fields whose Since is 3
-//   - 4: 2026-12-26: updateTrial
+//   - 4: 2026-12-26: updateTrial, and the backup of a volume
 const CapabilityVersion = 4
 
 // Spec is the declared state of a jail. Fields that a Kubernetes container also has use

@@ -18,6 +18,8 @@ type Volume struct {
 	ReadOnly  bool   `json:"readOnly,omitempty" yaml:"readOnly,omitempty"`
 	Shared    bool   `json:"shared,omitempty" yaml:"shared,omitempty"`
 	Group     string `json:"group,omitempty" yaml:"group,omitempty"`
+
+	Backup Backup `json:"backup,omitempty,omitzero" yaml:"backup,omitempty"`
 }
 
 func (Volume) fields() []field {
@@ -71,6 +73,12 @@ func (Volume) fields() []field {
 			Change: InPlace,
 			Schema: matching(labelPattern),
 		},
+		{
+			Key:         "backup",
+			Description: "Copies the volume to a restic repository regularly.",
+			Since:       4,
+			Change:      InPlace,
+		},
 	}
 }
 
@@ -97,6 +105,7 @@ func (c *validator) volumes(volumes document.Path, list []Volume) {
 		}
 
 		c.volumeSource(volumes.Item(i), v, list[:i])
+		c.backup(at("backup"), v)
 
 		if err := CheckMountPath(v.MountPath); err != nil {
 			c.fail(BadMountPath, at("mountPath"), v.MountPath, err.Error())

@@ -25,10 +25,13 @@ const (
 )
 
 // CopiesData reports whether the response of an endpoint may take longer than ResponseTimeout, because that
-// depends on the size of a volume. Such a request is cancelled if its client disconnects.
+// depends on the size of a volume or on a repository.
+// Such a request is cancelled if its client disconnects.
 func CopiesData(pattern string) bool {
 	switch pattern {
 	case TakeSnapshot, DeleteSnapshot, RestoreVolume, ExportVolume, ImportVolume:
+		return true
+	case GetBackups, TakeBackup, RestoreBackup, VerifyBackup:
 		return true
 	}
 

@@ -112,6 +112,8 @@ type Volume struct {
 	Name  string   `json:"name" yaml:"name"`
 	Size  int64    `json:"size" yaml:"size"`   // the quota in bytes; 0: none
 	Jails []string `json:"jails" yaml:"jails"` // that declare it
+	// Backup is only set if a jail declares one.
+	Backup *BackupStatus `json:"backup,omitempty" yaml:"backup,omitempty"`
 	// Node is only set by a control plane.
 	Node string `json:"node,omitempty" yaml:"node,omitempty"`
 }

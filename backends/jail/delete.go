@@ -95,12 +95,16 @@ func (p *plan) removeRecord(ctx context.Context) error {
 // unmountOthers unmounts everything below the root, deepest first, because the jail or an
 // operator has mounted something that would keep the volumes or the root busy.
 func (p *plan) unmountOthers(ctx context.Context) error {
-	mounts, err := p.t.Driver.Mounts.List(ctx)
+	return unmountBelow(ctx, p.t.Driver.Mounts, p.t.rootPath())
+}
+
+func unmountBelow(ctx context.Context, drv driver.Mounts, root string) error {
+	mounts, err := drv.List(ctx)
 	slices.SortStableFunc(mounts, func(a, b driver.Mounted) int { return len(b.Target) - len(a.Target) })
 
 	for _, m := range mounts {
-		if strings.HasPrefix(m.Target, p.t.rootPath()+"/") {
-			err = errors.Join(err, ignore(p.t.Driver.Mounts.Unmount(ctx, m.Target), driver.ErrNotMounted))
+		if strings.HasPrefix(m.Target, root+"/") {
+			err = errors.Join(err, ignore(drv.Unmount(ctx, m.Target), driver.ErrNotMounted))
 		}
 	}
 

@@ -101,12 +101,14 @@ type (
 	StoredRecord = storedRecord
 	StoredSecret = storedSecret
 	RetiredRoot  = retiredRoot
+	BackupRecord = backupRecord
 )
 
 var (
 	RecordFormat  = recordFormat
 	SecretFormat  = secretFormat
 	RetiredFormat = retiredFormat
+	BackupFormat  = backupFormat
 )
 
 // RecordUnhealthy records a failed liveness probe.

@@ -41,6 +41,12 @@ type Options struct {
 	// KeepSnapshots is how many snapshots of each cause a volume keeps. Zero means DefaultKeepSnapshots.
 	KeepSnapshots int
 
+	// BackupCache is a private directory for restic's cache.
+	BackupCache string
+
+	// BackupPause limits the pause of a jail for the snapshot of a backup.
+	BackupPause time.Duration
+
 	// LastLines, if set, returns the end of a jail's output, by its name on the host.
 	LastLines func(name string) string
 
@@ -75,6 +81,8 @@ type Manager struct {
 	presence  *presenceCheck
 	disk      *diskUsage
 	snapshots *snapshotter
+	backups   *backups
+	verifier  *verifier
 }
 
 // NewManager reads the records. It does not access the host. A jail whose record cannot be
@@ -109,6 +117,16 @@ func NewManager(ctx context.Context, o Options) (*Manager, error) {
 	m.disk = &diskUsage{options: m.options, tasks: m.tasks, registry: m.registry}
 	m.workers = newWorkerPool(m.options, m.tasks, m.host, m.registry, m.secrets)
 	m.snapshots = m.workers.snapshots
+	m.verifier = &verifier{manager: m, turn: newLock()}
+
+	m.backups = &backups{
+		options:      m.options,
+		registry:     m.registry,
+		tasks:        m.tasks,
+		snapshots:    m.snapshots,
+		failures:     map[string]backupFailure{},
+		repositories: map[string]lock{},
+	}
 
 	for name, record := range records {
 		m.workers.add(name).manage(record)
@@ -135,7 +153,7 @@ func oneAtATime(done func(drift.Result)) func(drift.Result) {
 // Run manages the jails until ctx is done. It returns ctx.Err() once nothing is changing any more.
 // The jails keep running. Call it once.
 func (m *Manager) Run(ctx context.Context) error {
-	m.tasks.run(ctx, m.workers.dispatch, m.collector.run, m.presence.run, m.snapshots.run)
+	m.tasks.run(ctx, m.workers.dispatch, m.collector.run, m.presence.run, m.snapshots.run, m.backups.run, m.verifier.run)
 
 	return ctx.Err()
 }

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/restic"
 )
 
 // Permissions are what the operator of a host allows its jails, beyond the default sandbox.
@@ -18,6 +19,7 @@ type Permissions struct {
 	Devices      []string // devices, and directories with everything below them
 	Capabilities []string // such as NET_ADMIN
 	Sysctls      []string // names, or prefixes that end in *
+	BackupPaths  []string // directories that may be restic repositories, with everything below them
 
 	system string // the directory that has etc and usr; only tests set it
 }
@@ -27,6 +29,19 @@ func (p Permissions) Validate() error {
 	for _, path := range p.HostPaths {
 		if !filepath.IsAbs(path) {
 			return fmt.Errorf("allow-host-path %q: must be an absolute path", path)
+		}
+	}
+
+	for _, path := range p.BackupPaths {
+		overlaps := func(dir string) bool { return within(path, dir) || within(dir, path) }
+
+		if !filepath.IsAbs(path) || filepath.Clean(path) != path {
+			return fmt.Errorf("allow-backup-path %q: must be a clean absolute path", path)
+		}
+
+		// A jail could plant a symlink there, through which restic would write as root.
+		if slices.ContainsFunc(p.HostPaths, overlaps) {
+			return fmt.Errorf("allow-backup-path %q: must not overlap an allow-host-path", path)
 		}
 	}
 
@@ -49,6 +64,23 @@ func (p Permissions) Validate() error {
 	}
 
 	return nil
+}
+
+// checkBackup returns the repository of a backup, unless that is a directory that is not allowed.
+func (p Permissions) checkBackup(plan backupPlan) (restic.Config, error) {
+	config, err := restic.ParseConfig(plan.secrets())
+	if err != nil {
+		return config, refuse(ErrInvalid, "for a backup, secret %s %v", plan.Secret, err)
+	}
+
+	path := config.LocalPath()
+	if path != "" && !slices.ContainsFunc(p.BackupPaths, func(dir string) bool { return within(path, dir) }) {
+		return config, refuse(ErrInvalid,
+			"the repository in secret %s is a directory that is not allowed: add it to the agent's --allow-backup-path",
+			plan.Secret)
+	}
+
+	return config, nil
 }
 
 // checkSandbox rejects the capabilities, devices and sysctls that are not allowed.

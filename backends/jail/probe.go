@@ -226,7 +226,7 @@ func (p *prober) probeBetweenPauses(ctx context.Context, w *watch, probe *apijai
 			}
 		}
 
-		err := p.probe(ctx, w.record, probe)
+		err := p.probe(ctx, w.record, probe, w.record.Trial.is(Probing))
 		if err == nil || w.resumed.Load() == pause {
 			return err
 		}
@@ -249,7 +249,8 @@ func (p *prober) failLiveness(watching context.Context, name string, cause error
 	})
 }
 
-func (p *prober) probe(ctx context.Context, record Record, probe *apijail.Probe) error {
+// probe runs a probe once. isolated is set for a jail that the host cannot connect to.
+func (p *prober) probe(ctx context.Context, record Record, probe *apijail.Probe, isolated bool) error {
 	timeout := seconds(cmp.Or(probe.TimeoutSeconds, apijail.DefaultProbeTimeoutSeconds))
 	if record.Spec.Spec.Resources.CPU != "" {
 		timeout += p.options.Driver.CPULimitPause // a command that its own limit holds up is not unhealthy
@@ -262,7 +263,7 @@ func (p *prober) probe(ctx context.Context, record Record, probe *apijail.Probe)
 	address := func(port int) string { return netip.AddrPortFrom(link.Address.Addr(), uint16(port)).String() }
 
 	dial := new(net.Dialer).DialContext
-	if record.Trial.is(Probing) {
+	if isolated {
 		dial = p.options.Driver.Quarantine.Dialer(link)
 	}
 

@@ -258,7 +258,13 @@ func (p *plan) volumeSize(field string, v apijail.Volume) {
 	}
 
 	p.try(field, "create volume "+dataset, writes(at...), func(ctx context.Context) error {
+		// The backups of a lost volume with this name must outlast the retention of the new one.
+		if err := t.Store.forgetBackup(v.Name); err != nil {
+			return err
+		}
+
 		size, _ := v.Size.Bytes() // records are valid
+
 		return t.Driver.Datasets.Create(ctx, dataset, size, func(dir string) error {
 			image := t.Driver.Datasets.Path(imageDataset(t.Pool, t.rec.imageID()))
 			return rootfs.CopyDirectory(image, v.MountPath, dir, t.rec.command().User)

@@ -177,7 +177,7 @@ func (w *worker) refreshSecrets(ctx context.Context) error {
 // usesLocalSecrets is false for a jail of a cluster, which gets its values from the control plane.
 func (r Record) usesLocalSecrets() bool {
 	spec := &r.Spec.Spec
-	refersToSecrets := len(spec.SecretKeys())+len(spec.ImagePullSecrets) > 0
+	refersToSecrets := len(spec.SecretKeys())+len(spec.ImagePullSecrets)+len(spec.BackupKeys()) > 0
 
 	return refersToSecrets && r.Phase != Deleting && r.isStandalone()
 }

@@ -34,6 +34,7 @@ type snapshotter struct {
 
 	mu     sync.Mutex
 	naming map[string]bool // the names of the snapshots that are being made
+	pinned map[string]bool // the temporary snapshots that are being read without a claim
 }
 
 func newSnapshotter(o *Options, registry *registry, workers *workerPool) *snapshotter {
@@ -44,6 +45,7 @@ func newSnapshotter(o *Options, registry *registry, workers *workerPool) *snapsh
 		claims:    workers.claims,
 		unsettled: wait.NewSignal(),
 		naming:    map[string]bool{},
+		pinned:    map[string]bool{},
 	}
 }
 
@@ -346,6 +348,28 @@ func (s *snapshotter) destroy(ctx context.Context, name string, volumes ...strin
 	return nil
 }
 
+// pin keeps prune from removing a snapshot of claimed volumes after their release.
+func (s *snapshotter) pin(name string) (unpin func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	s.pinned[name] = true
+
+	return func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+
+		delete(s.pinned, name)
+	}
+}
+
+func (s *snapshotter) isPinned(name string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	return s.pinned[name]
+}
+
 // prune applies the retention. It skips volumes that are claimed, and logs its errors.
 func (s *snapshotter) prune(ctx context.Context) {
 	all, _ := s.list(ctx) // the next snapshot reports that
@@ -356,7 +380,10 @@ func (s *snapshotter) prune(ctx context.Context) {
 			continue
 		}
 
-		err = s.destroy(ctx, snapshot.Name, snapshot.Volumes...)
+		if !s.isPinned(snapshot.Name) {
+			err = s.destroy(ctx, snapshot.Name, snapshot.Volumes...)
+		}
+
 		claim.release()
 
 		if err != nil {

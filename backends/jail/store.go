@@ -19,6 +19,7 @@ import (
 //
 //	NAME.jail.json      the Record of a jail
 //	NAME.secret.json    a Secret
+//	NAME.backup.json    what is known about the backups of a volume
 //	ROOT.retired.json   the root of a deleted jail, which still has to be destroyed
 //
 // Only one agent may use it at a time. It is safe for concurrent use, but for two calls for one jail.

@@ -101,6 +101,24 @@ func (t *tasks) call(ctx context.Context, task func(context.Context) error) erro
 	}
 }
 
+// during runs a task that is cancelled with ctx too, and returns its error once it has ended.
+func (t *tasks) during(ctx context.Context, task func(context.Context) error) error {
+	done := make(chan error, 1)
+
+	err := t.start(ctx, func(running context.Context) {
+		ctx, cancel := context.WithTimeout(ctx, copyTimeout)
+		defer cancel()
+		defer context.AfterFunc(running, cancel)()
+
+		done <- recovered(func() error { return task(ctx) })
+	})
+	if err != nil {
+		return err
+	}
+
+	return <-done
+}
+
 // recovered turns a panic into an error, so that one request cannot end the agent.
 func recovered(f func() error) (err error) {
 	defer func() {

@@ -100,33 +100,17 @@ func (m *Manager) withVolumes(
 func (m *Manager) withClaim(
 	ctx context.Context, activity string, volumes []string, operation func(context.Context, *volumeClaim) error,
 ) error {
-	claimed := func(ctx context.Context) error {
+	return m.tasks.during(ctx, func(ctx context.Context) error {
 		claim, err := m.snapshots.claims.claim(activity, volumes...)
 		if err != nil {
 			return err
 		}
+
+		defer m.snapshots.prune(context.WithoutCancel(ctx))
 		defer claim.release()
 
 		return operation(ctx, claim)
-	}
-
-	done := make(chan error, 1)
-
-	err := m.tasks.start(ctx, func(running context.Context) {
-		ctx, cancel := context.WithTimeout(ctx, copyTimeout)
-		defer cancel()
-		defer context.AfterFunc(running, cancel)()
-
-		err := recovered(func() error { return claimed(ctx) })
-		m.snapshots.prune(running)
-
-		done <- err
 	})
-	if err != nil {
-		return err
-	}
-
-	return <-done
 }
 
 // TakeSnapshot captures a volume and all other volumes of its jails at one instant. The jails may be paused
@@ -233,15 +217,25 @@ func (m *Manager) ImportVolume(ctx context.Context, volume string, replace bool,
 		return restored, refuse(driver.ErrUnsupported, "a simulated volume has no files")
 	}
 
+	extract := func(ctx context.Context, dir string, budget int64) error {
+		return volumefs.Import(ctx, from, dir, budget)
+	}
+
 	err := m.withVolumes(ctx, "an import", restored.Volumes, func(ctx context.Context, claim *volumeClaim) (err error) {
-		restored.Kept, err = m.importVolume(ctx, claim, replace, from)
+		restored.Kept, err = m.importVolume(ctx, claim, replace, extract)
 		return err
 	})
 
 	return restored, err
 }
 
-func (m *Manager) importVolume(ctx context.Context, claim *volumeClaim, replace bool, from io.Reader) (kept string, err error) {
+// An extractor fills an empty directory with content that needs at most budget bytes.
+type extractor func(ctx context.Context, dir string, budget int64) error
+
+// importVolume creates a claimed volume with foreign content, or restores it from that.
+func (m *Manager) importVolume(
+	ctx context.Context, claim *volumeClaim, replace bool, fill extractor,
+) (kept string, err error) {
 	drv := m.options.Driver
 	volume := claim.volumes[0]
 	dataset := volumeDataset(m.options.Pool, volume)
@@ -263,11 +257,15 @@ func (m *Manager) importVolume(ctx context.Context, claim *volumeClaim, replace 
 	extracted := false
 	extract := func(dir string) error {
 		extracted = true
-		return volumefs.Import(ctx, from, dir, budget)
+		return fill(ctx, dir, budget)
 	}
 
 	if !exists {
 		defer m.host.forget()
+
+		if err := m.options.Store.forgetBackup(volume); err != nil {
+			return "", err
+		}
 
 		// A jail may have created it since the listing.
 		if err := drv.Datasets.Create(ctx, dataset, 0, extract); err != nil || extracted {

@@ -22,10 +22,18 @@ func (m *Manager) Volumes(ctx context.Context) ([]jailapi.Volume, error) {
 		return nil, err
 	}
 
+	backups := m.BackupStatuses(ctx)
+
 	volumes := []jailapi.Volume{}
 	for _, name := range below(all, volumeDataset(m.options.Pool, "")) {
 		size := all[volumeDataset(m.options.Pool, name)].Quota
-		volumes = append(volumes, jailapi.Volume{Name: name, Size: size, Jails: m.registry.volumeUsers(name)})
+		volume := jailapi.Volume{Name: name, Size: size, Jails: m.registry.volumeUsers(name)}
+
+		if status, declared := backups[name]; declared {
+			volume.Backup = &status
+		}
+
+		volumes = append(volumes, volume)
 	}
 
 	return volumes, nil
@@ -86,13 +94,17 @@ func (m *Manager) deleteVolume(ctx context.Context, name string) error {
 	}
 	defer unlock()
 
-	claim, err := m.snapshots.claims.claim("its deletion", name)
+	claim, err := m.snapshots.claims.claim("its deletion", name, backupSlot(name))
 	if err != nil {
 		return err
 	}
 	defer claim.release()
 
 	err = m.destroySnapshots(ctx, name)
+	if err == nil {
+		err = m.options.Store.forgetBackup(name)
+	}
+
 	if err == nil {
 		err = m.options.Driver.Datasets.Destroy(ctx, volumeDataset(m.options.Pool, name))
 	}

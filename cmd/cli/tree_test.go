@@ -46,7 +46,7 @@ func TestTree_visibleCommands(t *testing.T) {
 	for path, want := range map[string]string{
 		"cluster":    "accept backup cordon drain label login remove-node restore revoke token uncordon",
 		"node":       "facts prune restarts",
-		"volume":     "export import list restore rm snapshot snapshots",
+		"volume":     "backup backups export import list restore rm snapshot snapshots verify",
 		"jail-agent": "memory preflight shutdown",
 	} {
 		parent, _, err := root.Find([]string{path})

@@ -37,6 +37,12 @@ groups:
         annotations:
           summary: The command of jail {{ $labels.jail }} on {{ $labels.instance }} keeps exiting
           runbook_url: https://github.com/tlspu/keel/blob/main/docs/reference/jail-agent.md#keeljailrestarts
+      - alert: KeelBackupOverdue
+        expr: time() - keel_volume_backup_due_timestamp_seconds > 2 * 3600
+        labels: {severity: warning}
+        annotations:
+          summary: The backup of volume {{ $labels.volume }} on {{ $labels.instance }} is overdue
+          runbook_url: https://github.com/tlspu/keel/blob/main/docs/reference/jail-agent.md#keelbackupoverdue
       - alert: KeelIngressCertificateExpiring
         expr: keel_ingress_certificate_expiry_timestamp_seconds - time() < 10 * 86400
         for: 1h

@@ -53,14 +53,14 @@ func Dir(name string) string {
 
 // The programs that tools/fetch.sh downloads.
 var (
-	releaseTools = []string{"actionlint", "goreleaser", "helm", "syft"}
-	kubernetes   = []string{"kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubectl", "kubelet"}
+	tools      = []string{"actionlint", "goreleaser", "helm", "syft", "weed"}
+	kubernetes = []string{"kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubectl", "kubelet"}
 )
 
-// Path returns the path of a release tool, etcd or a Kubernetes binary in the cache.
+// Path returns the path of a downloaded tool, etcd or a Kubernetes binary in the cache.
 // KUBEBUILDER_ASSETS takes precedence for the last two. Call Need first.
 func Path(name string) string {
-	if dir := os.Getenv("KUBEBUILDER_ASSETS"); dir != "" && !slices.Contains(releaseTools, name) {
+	if dir := os.Getenv("KUBEBUILDER_ASSETS"); dir != "" && !slices.Contains(tools, name) {
 		if path, err := exec.LookPath(filepath.Join(dir, name)); err == nil {
 			return path
 		}
@@ -74,7 +74,7 @@ func Path(name string) string {
 }
 
 func find(name string) error {
-	if name == "etcd" || slices.Contains(releaseTools, name) || slices.Contains(kubernetes, name) {
+	if name == "etcd" || slices.Contains(tools, name) || slices.Contains(kubernetes, name) {
 		if _, err := os.Stat(Path(name)); err != nil {
 			return fmt.Errorf("download it once with `make parts` as root")
 		}
@@ -153,6 +153,7 @@ var packages = map[string]string{
 	"ip":                 "iproute2",
 	"lsattr":             "e2fsprogs",
 	"mkfs.ext4":          "e2fsprogs",
+	"mkfs.xfs":           "xfsprogs",
 	"mount":              "util-linux",
 	"nsenter":            "util-linux",
 	"qemu-system-x86_64": "qemu-system-x86",

@@ -74,6 +74,7 @@ func open(ctx context.Context, env plugin.Env, s settings) (*agent, error) {
 func (a *agent) listen(ctx context.Context, s settings) (err error) {
 	registry := a.metrics.registry()
 	registry.MustRegister(newUsageMetrics(ctx, a.manager))
+	registry.MustRegister(newBackupMetrics(func() map[string]jailapi.BackupStatus { return a.manager.BackupStatuses(ctx) }))
 
 	if a.member != nil {
 		registry.MustRegister(a.member.Ingress.Metrics())
@@ -145,11 +146,16 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 		return report.Invalid(errors.New("keep-snapshots must be at least 1"))
 	}
 
+	if s.BackupPause < time.Millisecond || s.BackupPause > jailapi.LongestPause {
+		return report.Invalid(fmt.Errorf("backup-max-pause must be from 1ms to %s", jailapi.LongestPause))
+	}
+
 	allowed := jail.Permissions{
 		HostPaths:    s.HostPaths,
 		Devices:      s.Devices,
 		Capabilities: s.Capabilities,
 		Sysctls:      s.Sysctls,
+		BackupPaths:  s.BackupPaths,
 	}
 
 	if err := allowed.Validate(); err != nil {
@@ -230,6 +236,8 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 		Options:     drift.Options{Hook: s.hook},
 
 		KeepSnapshots: s.KeepSnapshots,
+		BackupCache:   dir + "/restic",
+		BackupPause:   s.BackupPause,
 	})
 	if err != nil {
 		return err

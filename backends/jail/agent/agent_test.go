@@ -51,6 +51,7 @@ func testHostIn(t testing.TB, dir string) *testHost {
 		stateSettings: stateSettings{StateDir: filepath.Join(dir, "state"), Pool: "tank"}, Driver: "memory", Socket: filepath.Join(dir, "run", "agent.sock"),
 		NodeID: "test", MaxConnections: 64, MetricsAddr: "0", HealthAddr: "0",
 		KeepSnapshots: 1,
+		BackupPause:   time.Second,
 	}}
 }
 

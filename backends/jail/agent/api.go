@@ -19,6 +19,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/image"
 	"github.com/tlspu/keel/backends/jail/member"
+	"github.com/tlspu/keel/backends/jail/restic"
 	"github.com/tlspu/keel/backends/jail/supervisor"
 	"github.com/tlspu/keel/backends/jail/volumefs"
 	"github.com/tlspu/keel/core/drift"
@@ -85,7 +86,7 @@ func (a *api) shared() *http.ServeMux {
 	}
 	for _, pattern := range patterns {
 		mux.HandleFunc(pattern, a.always(http.StatusNotImplemented,
-			"this version of keel does not replicate or back up volumes"))
+			"this version of keel does not replicate volumes, and has its backups below /volumes"))
 	}
 
 	mux.HandleFunc("/", a.always(http.StatusNotFound, "the jail agent has no such endpoint"))
@@ -186,7 +187,7 @@ func statusOf(err error) int {
 		return with.status
 	case errors.Is(err, jail.ErrInvalid), errors.Is(err, volumefs.ErrBadArchive):
 		return http.StatusBadRequest
-	case errors.As(err, new(*image.PullError)):
+	case errors.As(err, new(*image.PullError)), errors.Is(err, restic.ErrFailed):
 		return http.StatusBadGateway
 	case errors.Is(err, driver.ErrNotFound):
 		return http.StatusNotFound

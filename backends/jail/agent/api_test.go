@@ -137,7 +137,7 @@ func TestAPI_badInput(t *testing.T) {
 		{jailapi.DeleteJail, "db", "", 404, "there is no jail \"db\""},
 		{jailapi.GetVolume, "x", "", 404, "there is no volume \"x\""},
 		{jailapi.GetVolume, "web-data", "", 200, "jails:\n    - web"},
-		{"PUT /jails/{name}/replicate-to", "web", "", 501, "does not replicate or back up volumes"},
+		{"PUT /jails/{name}/replicate-to", "web", "", 501, "does not replicate volumes"},
 		{"GET /replica-targets/{name}", "web", "", 501, "does not replicate"},
 		{"POST /replicas/{name}/force-repin", "web", "", 501, "does not replicate"},
 		{"POST /backup/{name}", "1", "", 501, "does not replicate"},

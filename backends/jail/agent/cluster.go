@@ -152,6 +152,7 @@ func (a *api) remote(ctx context.Context) http.Handler {
 		jailapi.GetVolume, jailapi.DeleteVolume, jailapi.ExecJail, jailapi.RestartJail, jailapi.GetUsage,
 		jailapi.GetSnapshots, jailapi.TakeSnapshot, jailapi.DeleteSnapshot, jailapi.RestoreVolume,
 		jailapi.ExportVolume, jailapi.ImportVolume,
+		jailapi.GetBackups, jailapi.TakeBackup, jailapi.RestoreBackup, jailapi.VerifyBackup,
 	}
 	for _, pattern := range patterns {
 		mux.Handle(pattern, local)

@@ -47,7 +47,9 @@ type settings struct {
 	Subnet   string        `flag:"subnet" usage:"IPv4 subnet for jails that declare no address"`
 	MinReady time.Duration `flag:"min-ready" usage:"how long a command without a readiness probe must run to be ready"`
 
-	KeepSnapshots int `flag:"keep-snapshots" usage:"how many snapshots a volume keeps of each kind: manual, before-restore and before-update"`
+	KeepSnapshots int           `flag:"keep-snapshots" usage:"how many snapshots a volume keeps of each kind: manual, before-restore and before-update"`
+	BackupPause   time.Duration `flag:"backup-max-pause" usage:"on Linux: how long a jail may be paused for the snapshot of a backup"`
+	BackupPaths   []string      `flag:"allow-backup-path" usage:"directory of the host that may be a restic repository, with everything below it"`
 
 	HostPaths    []string `flag:"allow-host-path" usage:"file or directory of the host that jails may mount, with everything below it"`
 	Devices      []string `flag:"allow-device" usage:"device or directory of devices that jails may use, such as /dev/net/tun"`
@@ -111,6 +113,7 @@ func defaultSettings() settings {
 		stateSettings:   defaultState(),
 		Subnet:          defaultSubnet,
 		KeepSnapshots:   jail.DefaultKeepSnapshots,
+		BackupPause:     jailapi.DefaultMaxPause,
 		MinReady:        5 * time.Second,
 		MaxImageSize:    "16G",
 		RegistryTimeout: time.Minute,
@@ -152,7 +155,9 @@ something is missing, and 13 if a result is unknown.`,
 				checks = freebsd.Prerequisites(freebsd.Options{Run: command.Exec{}, Root: "/", Pool: s.Pool})
 			}
 
-			return driver.Preflight(ctx, env.Out, s.Output == "json", append(checks, driver.UnusedSubnet(subnet)))
+			checks = append(checks, resticPrerequisite(), driver.UnusedSubnet(subnet))
+
+			return driver.Preflight(ctx, env.Out, s.Output == "json", checks)
 		},
 	}
 }

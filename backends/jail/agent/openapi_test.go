@@ -58,6 +58,10 @@ var bodies = map[string]struct {
 	jailapi.GetVolume:    {nil, map[string]any{"200": jailapi.Volume{}}},
 	jailapi.DeleteVolume: {nil, map[string]any{"200": nil}},
 
+	jailapi.GetBackups:     {nil, map[string]any{"200": []jailapi.Backup{}}},
+	jailapi.TakeBackup:     {nil, map[string]any{"200": []jailapi.Backup{}}},
+	jailapi.RestoreBackup:  {nil, map[string]any{"200": jailapi.Restored{}}},
+	jailapi.VerifyBackup:   {nil, map[string]any{"200": []jailapi.Backup{}}},
 	jailapi.GetSnapshots:   {nil, map[string]any{"200": []jailapi.Snapshot{}}},
 	jailapi.TakeSnapshot:   {nil, map[string]any{"200": jailapi.Taken{}}},
 	jailapi.DeleteSnapshot: {nil, map[string]any{"200": jailapi.Snapshot{}}},

@@ -23,6 +23,10 @@ func (a *api) copyEndpoints() map[string]http.HandlerFunc {
 		jailapi.RestoreVolume:  a.handleCopy(a.restoreVolume),
 		jailapi.ImportVolume:   a.handleCopy(a.importVolume),
 		jailapi.ExportVolume:   a.exportVolume,
+		jailapi.GetBackups:     a.handleCopy(a.listBackups),
+		jailapi.TakeBackup:     a.handleCopy(a.takeBackup),
+		jailapi.RestoreBackup:  a.handleCopy(a.restoreBackup),
+		jailapi.VerifyBackup:   a.handleCopy(a.verifyBackup),
 	}
 }
 
@@ -48,7 +52,10 @@ func (a *api) handleCopy(do func(http.ResponseWriter, *http.Request) (any, error
 			return
 		}
 
-		a.log.Info("request completed", "method", r.Method, "path", r.URL.Path, "result", response)
+		if r.Method != http.MethodGet {
+			a.log.Info("request completed", "method", r.Method, "path", r.URL.Path, "result", response)
+		}
+
 		a.send(w, r, http.StatusOK, response)
 	}
 }

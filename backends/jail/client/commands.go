@@ -24,6 +24,7 @@ func Commands() []plugin.Command {
 		imageCommands(),
 		volumeCommands(),
 		snapshotCommands(),
+		backupCommands(),
 		adminCommands(),
 	)
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -111,6 +112,14 @@ func getVolumes(ctx context.Context, env plugin.Env, name string) (plugin.Listin
 	listing.Rows = [][]string{{"NAME", "SIZE", "JAILS"}}
 	for _, v := range volumes {
 		listing.Rows = append(listing.Rows, []string{v.Name, size(v.Size), strings.Join(v.Jails, ",")})
+	}
+
+	if slices.ContainsFunc(volumes, func(v jailapi.Volume) bool { return v.Backup != nil }) {
+		listing.Rows[0] = append(listing.Rows[0], "LAST BACKUP", "DATA", "ERROR")
+
+		for i, v := range volumes {
+			listing.Rows[i+1] = append(listing.Rows[i+1], backupColumns(v.Backup)...)
+		}
 	}
 
 	settingsOf(env).addNodeColumn(listing, func(i int) string { return volumes[i].Node })

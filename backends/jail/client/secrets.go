@@ -185,7 +185,7 @@ func checkSecrets(ctx context.Context, env plugin.Env, spec *apijail.Spec) error
 
 	s := settingsOf(env).forSecrets()
 
-	for _, ref := range slices.Concat(spec.SecretKeys(), spec.LoginKeys()) {
+	for _, ref := range slices.Concat(spec.SecretKeys(), spec.LoginKeys(), spec.BackupKeys()) {
 		if _, known := keys[ref.Name]; !known {
 			status, err := fetch[jailapi.SecretStatus](ctx, s, jailapi.GetSecret, ref.Name, nil)
 			if exitCode(err) == report.ExitNotFound {

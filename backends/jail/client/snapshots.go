@@ -28,8 +28,9 @@ type snapshotSettings struct {
 
 type restoreSettings struct {
 	Settings
-	Only bool `flag:"only" usage:"leave the other volumes of the snapshot as they are"`
-	Yes  bool `flag:"yes" usage:"confirm that jails are stopped and their data is replaced"`
+	FromBackup bool `flag:"from-backup" usage:"restore one volume from a backup, whose ID is given instead of a snapshot"`
+	Only       bool `flag:"only" usage:"leave the other volumes of the snapshot as they are"`
+	Yes        bool `flag:"yes" usage:"confirm that jails are stopped and their data is replaced"`
 }
 
 type exportSettings struct {
@@ -77,11 +78,12 @@ reflinks if the file system has them, and pauses the jails for the remainder.`,
 	}, {
 		Name:    "volume restore",
 		Args:    "NAME SNAPSHOT",
-		Summary: "restore volumes from a snapshot",
+		Summary: "restore volumes from a snapshot or a backup",
 		Long: `Restore a volume, and the others that were captured with it. Their jails are
 stopped, and started again afterwards. The content that is replaced becomes a
 new snapshot.`,
-		Example:  "  keel volume restore postgres-data 20261226-170102-manual --yes",
+		Example: "  keel volume restore postgres-data 20261226-170102-manual --yes\n" +
+			"  keel volume restore postgres-data 4bba301e --from-backup --yes",
 		Settings: func() any { return &restoreSettings{Settings: settings()} },
 		Complete: completeVolumes,
 		Run:      restoreVolume,
@@ -219,6 +221,10 @@ func restoreVolume(ctx context.Context, env plugin.Env, settings any) error {
 	s := settings.(*restoreSettings)
 	if len(env.Args) != 2 {
 		return usage("name a volume and one of its snapshots, as keel volume snapshots prints them")
+	}
+
+	if s.FromBackup {
+		return restoreBackup(ctx, env, s)
 	}
 
 	volume := env.Args[0]

@@ -49,6 +49,10 @@ var bodies = map[string][2]any{
 	jailapi.GetUsage:   {nil, []jailapi.Usage{}},
 	jailapi.GetVolumes: {nil, []jailapi.Volume{}}, jailapi.GetVolume: {nil, jailapi.Volume{}}, jailapi.DeleteVolume: {}, jailapi.GetImages: {nil, []jailapi.Image{}},
 
+	jailapi.GetBackups:     {nil, []jailapi.Backup{}},
+	jailapi.TakeBackup:     {nil, []jailapi.Backup{}},
+	jailapi.RestoreBackup:  {nil, jailapi.Restored{}},
+	jailapi.VerifyBackup:   {nil, []jailapi.Backup{}},
 	jailapi.GetSnapshots:   {nil, []jailapi.Snapshot{}},
 	jailapi.TakeSnapshot:   {nil, jailapi.Taken{}},
 	jailapi.DeleteSnapshot: {nil, jailapi.Snapshot{}},

@@ -102,6 +102,10 @@ func (s *server) routes() map[string]route {
 		jailapi.RestoreVolume:  s.forwardToVolume(jailapi.RestoreVolume),
 		jailapi.ExportVolume:   s.forwardToVolume(jailapi.ExportVolume),
 		jailapi.ImportVolume:   s.importVolume,
+		jailapi.GetBackups:     s.forwardToVolume(jailapi.GetBackups),
+		jailapi.TakeBackup:     s.forwardToVolume(jailapi.TakeBackup),
+		jailapi.RestoreBackup:  s.forwardToVolume(jailapi.RestoreBackup),
+		jailapi.VerifyBackup:   s.forwardToVolume(jailapi.VerifyBackup),
 	}
 	for pattern, handle := range optionalNode {
 		routes[pattern] = route{operators, handle}

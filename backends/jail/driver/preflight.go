@@ -16,6 +16,9 @@ import (
 type Prerequisite struct {
 	Name  string
 	Check Check
+
+	// Optional is set if only one feature needs it. The check then cannot fail the preflight.
+	Optional bool
 }
 
 // A Check returns the remedy, or "" if the prerequisite is met. It changes nothing. An error
@@ -60,6 +63,7 @@ const (
 	CheckOK      = "ok"
 	CheckMissing = "missing"
 	CheckUnknown = "unknown"
+	CheckAbsent  = "absent" // of an optional prerequisite
 )
 
 // A CheckResult is one line of a preflight report.
@@ -80,6 +84,9 @@ func Preflight(ctx context.Context, out io.Writer, asJSON bool, all []Prerequisi
 		r := CheckResult{Name: p.Name, Result: CheckOK}
 		remedy, err := p.Check(ctx)
 		switch {
+		case p.Optional && (err != nil || remedy != ""):
+			r.Result = CheckAbsent
+			r.Do = remedy + report.OneLine(err)
 		case err != nil:
 			r.Result = CheckUnknown
 			r.Do = report.OneLine(err)

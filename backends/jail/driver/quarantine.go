@@ -14,6 +14,9 @@ type Quarantine interface {
 	// Lift ends the isolation. A jail that is not isolated or does not exist is not an error.
 	Lift(ctx context.Context, l Link) error
 
+	// EnableLoopback lets a jail that is never attached reach itself at 127.0.0.1.
+	EnableLoopback(ctx context.Context, jail string) error
+
 	// Dialer returns the way for probes to reach an isolated jail. It is nil if the system has none.
 	Dialer(l Link) DialFunc
 }

@@ -16,8 +16,8 @@ var ErrPauseExceeded = errors.New("the pause was too long")
 // hyphens, and holds one or more volumes, which are named by their datasets. It keeps owners, modes,
 // times, links, extended attributes and holes.
 //
-// The caller makes only one call at a time for each volume, apart from List and Recover, and destroys
-// the snapshots of a volume before the volume.
+// The caller makes only one call at a time for each volume, apart from List, Recover and Read. It does not
+// destroy a snapshot that is being read, and destroys the snapshots of a volume before the volume.
 type Snapshots interface {
 	// List returns the sorted volumes of each snapshot, by its name.
 	List(ctx context.Context) (map[string][]string, error)

@@ -14,6 +14,7 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/restic"
 	"github.com/tlspu/keel/core/report"
 )
 
@@ -66,7 +67,12 @@ const maxValues = 192 << 10
 
 // Bind returns what a jail with a spec gets from Secrets, or why it cannot run with them.
 func Bind(spec *apijail.Spec, lookup Lookup) (bound apijail.BoundSecrets, err error) {
-	bound.Values, err = selectValues(spec.SecretKeys(), lookup)
+	forBackups, err := backupKeys(spec, lookup)
+	if err != nil {
+		return bound, err
+	}
+
+	bound.Values, err = selectValues(append(spec.SecretKeys(), forBackups...), lookup)
 	if err != nil {
 		return bound, err
 	}
@@ -78,6 +84,32 @@ func Bind(spec *apijail.Spec, lookup Lookup) (bound apijail.BoundSecrets, err er
 	bound.Logins, err = Logins(spec, lookup)
 
 	return bound, err
+}
+
+// backupKeys returns all keys of the Secrets that the backups of a spec name, if restic may get them.
+func backupKeys(spec *apijail.Spec, lookup Lookup) (refs []apijail.SecretKeyRef, err error) {
+	for _, volume := range spec.Volumes {
+		if !volume.Backup.IsSet() {
+			continue
+		}
+
+		name := volume.Backup.Secret
+
+		data, err := lookup(name)
+		if err != nil {
+			return nil, lookupError{name: name, error: err}
+		}
+
+		if _, err := restic.ParseConfig(data); err != nil {
+			return nil, fmt.Errorf("for a backup, secret %s %w", name, err)
+		}
+
+		for _, key := range Keys(data) {
+			refs = append(refs, apijail.SecretKeyRef{Name: name, Key: key})
+		}
+	}
+
+	return refs, nil
 }
 
 func selectValues(refs []apijail.SecretKeyRef, lookup Lookup) (values apijail.SecretValues, err error) {

@@ -64,3 +64,9 @@ func setXattr(path, name string, value []byte) error {
 }
 
 func makeFIFO(path string) error { return unix.Mkfifo(path, 0o600) }
+
+func ownerOf(info fs.FileInfo) (uid, gid int) {
+	st := info.Sys().(*syscall.Stat_t)
+
+	return int(st.Uid), int(st.Gid)
+}

@@ -37,3 +37,9 @@ func getXattr(path, name string) ([]byte, error) {
 func setXattr(path, name string, value []byte) error { return unix.Lsetxattr(path, name, value, 0) }
 
 func makeFIFO(path string) error { return unix.Mkfifo(path, 0o600) }
+
+func ownerOf(info fs.FileInfo) (uid, gid int) {
+	st := info.Sys().(*syscall.Stat_t)
+
+	return int(st.Uid), int(st.Gid)
+}

@@ -80,7 +80,7 @@ func checkServiceUpdate(old *state.Service, spec *apijail.ServiceSpec) error {
 	switch {
 	case old.Deleting:
 		return reject.Conflict.Errorf("service %s is being deleted: apply it again when it is gone", old.Name())
-	case stored.MainPort() != spec.MainPort(), !slices.Equal(stored.Template.Volumes, spec.Template.Volumes):
+	case stored.MainPort() != spec.MainPort(), !apijail.SameVolumes(stored.Template.Volumes, spec.Template.Volumes):
 		return reject.Conflict.Errorf(
 			"the first TCP port and volumes of service %s cannot change: delete it and apply it again", old.Name())
 	case spec.UpdateStrategy != apijail.RollingUpdate && !same(stored.Template, spec.Template):

@@ -27,3 +27,9 @@ func (q quarantine) Lift(ctx context.Context, l driver.Link) error {
 }
 
 func (quarantine) Dialer(driver.Link) driver.DialFunc { return nil }
+
+func (q quarantine) EnableLoopback(ctx context.Context, jail string) error {
+	_, err := q.do(ctx, ifconfigPath, "-j", jail, "lo0", "inet", "127.0.0.1/8", "up")
+
+	return err
+}

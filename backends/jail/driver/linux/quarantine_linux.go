@@ -9,6 +9,7 @@ import (
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
+	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
 	"github.com/tlspu/keel/backends/jail/driver"
@@ -69,24 +70,38 @@ func (q quarantine) replaceTable(jail string, add func(ruleset)) error {
 // Dialer connects from inside the jail's namespace. The host's address would also be that of its other programs.
 func (q quarantine) Dialer(l driver.Link) driver.DialFunc {
 	return func(ctx context.Context, network, address string) (conn net.Conn, err error) {
-		namespace, err := os.Open(jails(q).netns(l.Jail))
-		if err != nil {
-			return nil, err
-		}
-		defer namespace.Close() //nolint:errcheck // read-only
-
-		err = onOwnThread(func(*os.File) (err error) {
-			if err := unix.Setns(int(namespace.Fd()), unix.CLONE_NEWNET); err != nil {
-				return err
-			}
-
+		err = q.inNamespace(l.Jail, func() (err error) {
 			conn, err = new(net.Dialer).DialContext(ctx, network, address)
-
 			return err
 		})
 
 		return conn, err
 	}
+}
+
+func (q quarantine) EnableLoopback(_ context.Context, jail string) (err error) {
+	defer wrap(&err, "enable the loopback interface of jail", jail)
+
+	return q.inNamespace(jail, func() error {
+		return netlink.LinkSetUp(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Name: "lo"}})
+	})
+}
+
+// inNamespace calls f in the network namespace of a jail. Only its own goroutine is there.
+func (q quarantine) inNamespace(jail string, f func() error) error {
+	namespace, err := os.Open(jails(q).netns(jail))
+	if err != nil {
+		return err
+	}
+	defer namespace.Close() //nolint:errcheck // read-only
+
+	return onOwnThread(func(*os.File) error {
+		if err := unix.Setns(int(namespace.Fd()), unix.CLONE_NEWNET); err != nil {
+			return err
+		}
+
+		return f()
+	})
 }
 
 // onOwnThread calls f on a thread that may enter another network namespace. host is its original one.

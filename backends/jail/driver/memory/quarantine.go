@@ -45,3 +45,6 @@ func (q quarantine) Lift(ctx context.Context, l driver.Link) error {
 func (quarantine) Dialer(driver.Link) driver.DialFunc {
 	return func(context.Context, string, string) (net.Conn, error) { return nil, driver.ErrUnsupported }
 }
+
+// EnableLoopback has nothing to do, because a simulated jail has no interfaces.
+func (quarantine) EnableLoopback(context.Context, string) error { return nil }

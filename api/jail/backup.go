@@ -1,0 +1,143 @@
+package jail
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/tlspu/keel/api/document"
+)
+
+// The keys that the Secret of a Backup must have.
+const (
+	RepositoryKey = "RESTIC_REPOSITORY"
+	PasswordKey   = "RESTIC_PASSWORD"
+)
+
+const (
+	minBackupInterval = time.Minute
+	maxBackupInterval = 31 * 24 * time.Hour
+	maxKeptBackups    = 100_000
+)
+
+// A Backup has restic copy a volume to a repository regularly. The zero value means none.
+type Backup struct {
+	Secret string    `json:"secret" yaml:"secret"`
+	Every  string    `json:"every" yaml:"every"`
+	Keep   Retention `json:"keep,omitempty,omitzero" yaml:"keep,omitempty"`
+}
+
+func (Backup) fields() []field {
+	return []field{
+		{
+			Key: "secret",
+			Description: "The name of a Secret with the keys " + RepositoryKey + " and " + PasswordKey +
+				", and the credentials of the storage. The jail does not get them.",
+			Since:  4,
+			Schema: matching(labelPattern),
+		},
+		{
+			Key:         "every",
+			Description: "The time between two backups, from 1m to 744h.",
+			Since:       4,
+			Schema:      matching(`([0-9]+[hms])+`),
+		},
+		{
+			Key:         "keep",
+			Description: "Which backups stay, as with the options of restic forget. Default: all.",
+			Since:       4,
+		},
+	}
+}
+
+// A Retention keeps every backup that one of its rules selects.
+type Retention struct {
+	Last    int `json:"last,omitempty" yaml:"last,omitempty"`
+	Hourly  int `json:"hourly,omitempty" yaml:"hourly,omitempty"`
+	Daily   int `json:"daily,omitempty" yaml:"daily,omitempty"`
+	Weekly  int `json:"weekly,omitempty" yaml:"weekly,omitempty"`
+	Monthly int `json:"monthly,omitempty" yaml:"monthly,omitempty"`
+}
+
+func (Retention) fields() []field {
+	rule := func(key, description string) field {
+		return field{Key: key, Description: description, Since: 4, Schema: integer(0, maxKeptBackups)}
+	}
+
+	return []field{
+		rule("last", "The number of the newest backups."),
+		rule("hourly", "The number of hours whose last backup stays."),
+		rule("daily", "The number of days whose last backup stays."),
+		rule("weekly", "The number of weeks whose last backup stays."),
+		rule("monthly", "The number of months whose last backup stays."),
+	}
+}
+
+// Rules yields the key and the number of each rule that is set.
+func (r Retention) Rules(yield func(key string, count int) bool) {
+	counts := []int{r.Last, r.Hourly, r.Daily, r.Weekly, r.Monthly}
+
+	for i, rule := range r.fields() {
+		if counts[i] != 0 && !yield(rule.Key, counts[i]) {
+			return
+		}
+	}
+}
+
+// IsSet reports whether the volume is backed up.
+func (b Backup) IsSet() bool { return b != Backup{} }
+
+// Interval parses Every.
+func (b Backup) Interval() (time.Duration, error) {
+	interval, err := time.ParseDuration(b.Every)
+
+	inRange := interval >= minBackupInterval && interval <= maxBackupInterval
+	if err != nil || !inRange || !only(b.Every, digits+"hms") {
+		return 0, errors.New("must be a duration from 1m to 744h, such as 6h")
+	}
+
+	return interval, nil
+}
+
+// BackupKeys returns the values of Secrets without which the backups of a spec cannot work.
+func (s *Spec) BackupKeys() (refs []SecretKeyRef) {
+	for _, v := range s.Volumes {
+		if v.Backup.IsSet() {
+			refs = append(refs,
+				SecretKeyRef{Name: v.Backup.Secret, Key: RepositoryKey},
+				SecretKeyRef{Name: v.Backup.Secret, Key: PasswordKey},
+			)
+		}
+	}
+
+	return refs
+}
+
+// SameVolumes reports whether two lists differ in nothing but their backups.
+func SameVolumes(a, b []Volume) bool {
+	return slices.EqualFunc(a, b, func(one, other Volume) bool {
+		one.Backup = other.Backup
+
+		return one == other
+	})
+}
+
+func (c *validator) backup(at document.Path, v Volume) {
+	if !v.Backup.IsSet() {
+		return
+	}
+
+	c.require(v.HostPath == "", at, "", "does not apply to a hostPath: remove it")
+	c.check(BadName, at.Key("secret"), v.Backup.Secret, CheckName(v.Backup.Secret))
+
+	_, err := v.Backup.Interval()
+	c.check(BadPeriod, at.Key("every"), v.Backup.Every, err)
+
+	for key, count := range v.Backup.Keep.Rules {
+		inRange := count > 0 && count <= maxKeptBackups
+		c.require(inRange, at.Key("keep").Key(key), strconv.Itoa(count),
+			fmt.Sprintf("must be from 0 to %d", maxKeptBackups))
+	}
+}

@@ -1,0 +1,98 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"net/http"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/restic"
+	"github.com/tlspu/keel/core/command"
+)
+
+func (a *api) listBackups(_ http.ResponseWriter, r *http.Request) (any, error) {
+	return a.manager.Backups(r.Context(), r.PathValue("name"))
+}
+
+func (a *api) takeBackup(_ http.ResponseWriter, r *http.Request) (any, error) {
+	return a.manager.TakeBackup(r.Context(), r.PathValue("name"))
+}
+
+func (a *api) restoreBackup(_ http.ResponseWriter, r *http.Request) (any, error) {
+	return a.manager.RestoreBackup(r.Context(), r.PathValue("name"), r.URL.Query().Get("backup"))
+}
+
+func (a *api) verifyBackup(_ http.ResponseWriter, r *http.Request) (any, error) {
+	patience, err := time.ParseDuration(r.URL.Query().Get("wait"))
+	if err != nil || patience <= 0 {
+		return nil, &statusError{http.StatusBadRequest, "the time to wait for the probe must be a duration, such as 5m"}
+	}
+
+	return a.manager.VerifyBackup(r.Context(), r.PathValue("name"), patience)
+}
+
+// resticPrerequisite is only needed for backups.
+func resticPrerequisite() driver.Prerequisite {
+	check := func(ctx context.Context) (string, error) {
+		_, err := command.Exec{}.Run(ctx, command.Cmd{Argv: []string{"restic", "version"}, Query: true})
+		if errors.Is(err, fs.ErrNotExist) {
+			return "for backups of volumes, " + restic.InstallHint, nil
+		}
+
+		return "", err
+	}
+
+	return driver.Prerequisite{Name: "restic", Check: check, Optional: true}
+}
+
+// backupMetrics describe the volumes that declare a backup.
+type backupMetrics struct {
+	statuses func() map[string]jailapi.BackupStatus
+	last     *prometheus.Desc
+	due      *prometheus.Desc
+	failing  *prometheus.Desc
+}
+
+func newBackupMetrics(statuses func() map[string]jailapi.BackupStatus) *backupMetrics {
+	perVolume := func(name, help string) *prometheus.Desc {
+		return prometheus.NewDesc(name, help, []string{"volume"}, nil)
+	}
+
+	return &backupMetrics{
+		statuses: statuses,
+		last:     perVolume("keel_volume_backup_timestamp_seconds", "When the data of the last backup was captured, or 0."),
+		due:      perVolume("keel_volume_backup_due_timestamp_seconds", "When the next backup is due."),
+		failing:  perVolume("keel_volume_backup_failing", "1 if the last attempt had an error."),
+	}
+}
+
+// Describe implements prometheus.Collector.
+func (m *backupMetrics) Describe(descs chan<- *prometheus.Desc) {
+	descs <- m.last
+	descs <- m.due
+	descs <- m.failing
+}
+
+// Collect implements prometheus.Collector.
+func (m *backupMetrics) Collect(out chan<- prometheus.Metric) {
+	for volume, status := range m.statuses() {
+		var last, failing int64
+
+		if status.Last != nil {
+			last = status.Last.Unix()
+		}
+
+		if status.Error != "" {
+			failing = 1
+		}
+
+		out <- prometheus.MustNewConstMetric(m.last, prometheus.GaugeValue, float64(last), volume)
+		out <- prometheus.MustNewConstMetric(m.due, prometheus.GaugeValue, float64(status.Due.Unix()), volume)
+		out <- prometheus.MustNewConstMetric(m.failing, prometheus.GaugeValue, float64(failing), volume)
+	}
+}

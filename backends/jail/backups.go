@@ -1,0 +1,398 @@
+package jail
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/restic"
+	"github.com/tlspu/keel/backends/jail/volumefs"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/wait"
+)
+
+// After a failure, a backup is tried again after a pause that doubles between these limits.
+const (
+	minBackupRetry = time.Minute
+	maxBackupRetry = 30 * time.Minute
+)
+
+// firstBackupPatience is how long the first backup of a volume waits for its jail to become ready.
+const firstBackupPatience = 10 * time.Minute
+
+// backups makes the backups that are due. Each jail's have their own goroutine, so a repository that hangs
+// delays no other.
+type backups struct {
+	options   *Options
+	registry  *registry
+	tasks     *tasks
+	snapshots *snapshotter
+
+	mu           sync.Mutex
+	failures     map[string]backupFailure // by volume
+	repositories map[string]lock          // by fingerprint; restic's retention needs a repository for itself
+}
+
+// A backupFailure is the result of a volume's last attempt. A new agent tries again at once.
+type backupFailure struct {
+	err     error
+	secrets apijail.SecretData // a change of them ends the pause
+	pause   time.Duration
+	retry   time.Time
+}
+
+// A backupPlan is the declared backup of a volume.
+type backupPlan struct {
+	apijail.Backup
+
+	volume string
+	jail   Record
+}
+
+func (p backupPlan) secrets() apijail.SecretData { return p.jail.Secrets.Values[p.Secret] }
+
+// backupPlans returns the backups that a jail declares.
+func (r Record) backupPlans() (plans []backupPlan) {
+	for _, v := range r.Spec.Spec.Volumes {
+		if v.Backup.IsSet() {
+			plans = append(plans, backupPlan{Backup: v.Backup, volume: v.Name, jail: r})
+		}
+	}
+
+	return plans
+}
+
+// plans returns the backup of each volume that a jail has used. If jails share one, the first that declares a
+// backup decides.
+func (b *backups) plans() (plans []backupPlan) {
+	for _, jail := range b.registry.all() {
+		if jail.readErr != nil || jail.record.Phase == Deleting {
+			continue
+		}
+
+		for _, plan := range jail.record.backupPlans() {
+			isPlanned := slices.ContainsFunc(plans, func(other backupPlan) bool { return other.volume == plan.volume })
+			if !isPlanned && jail.record.hasUsed(plan.volume) {
+				plans = append(plans, plan)
+			}
+		}
+	}
+
+	return plans
+}
+
+// planOf returns the backup of one volume, or ErrNotFound.
+func (b *backups) planOf(volume string) (backupPlan, error) {
+	for _, plan := range b.plans() {
+		if plan.volume == volume {
+			return plan, nil
+		}
+	}
+
+	return backupPlan{}, refuse(driver.ErrNotFound,
+		"no jail has started with a backup for volume %q: apply one that has spec.volumes.backup", volume)
+}
+
+// repository checks the permission again, because the operator may have withdrawn it.
+func (b *backups) repository(plan backupPlan) (restic.Repository, error) {
+	config, err := b.options.Allowed.checkBackup(plan)
+
+	return restic.Repository{Config: config, CacheDir: b.options.BackupCache}, err
+}
+
+// series returns the record of a volume's backups, and creates it if necessary.
+func (b *backups) series(ctx context.Context, volume string) (backupRecord, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	record, err := b.options.Store.loadBackup(volume)
+	if err != nil || record.Series != "" {
+		return record, err
+	}
+
+	record = backupRecord{Series: strings.ToLower(rand.Text()), Since: b.options.Now().UTC()}
+
+	return record, b.options.Store.saveBackup(ctx, volume, record)
+}
+
+// status describes the backups of a volume.
+func (b *backups) status(ctx context.Context, plan backupPlan) jailapi.BackupStatus {
+	record, recordErr := b.series(ctx, plan.volume)
+	status := jailapi.BackupStatus{Due: record.Since}
+
+	// A backup in another repository is not the one that is declared.
+	config, _ := restic.ParseConfig(plan.secrets()) // the attempt reports the error
+	if !record.Last.IsZero() && record.Repository == config.Fingerprint() {
+		every, _ := plan.Interval() // records are valid
+
+		status.Last = &record.Last
+		status.Bytes = record.Bytes
+		status.Due = record.Last.Add(every)
+	} else if !record.Last.IsZero() {
+		status.Due = record.Last
+	}
+
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	status.Error = report.OneLine(errors.Join(recordErr, b.failures[plan.volume].err))
+
+	return status
+}
+
+// isDue reports whether a backup should begin now.
+func (b *backups) isDue(ctx context.Context, plan backupPlan) bool {
+	now := b.options.Now()
+	status := b.status(ctx, plan)
+
+	b.mu.Lock()
+	failure := b.failures[plan.volume]
+	b.mu.Unlock()
+
+	isPausing := now.Before(failure.retry) && failure.retry.Sub(now) <= failure.pause
+	if isPausing && sameJSON(failure.secrets, plan.secrets()) {
+		return false
+	}
+
+	// A database that is still being initialised is not worth a backup.
+	if status.Last == nil && now.Sub(status.Due).Abs() < firstBackupPatience {
+		jail, _ := b.registry.get(plan.jail.name())
+
+		return jail.statusAt(now, time.Time{}, false).Ready
+	}
+
+	clockWentBack := status.Last != nil && status.Last.After(now.Add(time.Hour))
+
+	return status.Last == nil || !now.Before(status.Due) || clockWentBack
+}
+
+// run starts the backups that are due, until ctx is done.
+func (b *backups) run(ctx context.Context) {
+	if b.options.Driver.OS == "" {
+		return // a simulation has no files
+	}
+
+	for wait.Sleep(ctx, interval) == nil {
+		byJail := map[string][]backupPlan{}
+
+		for _, plan := range b.plans() {
+			if plan.jail.Trial == nil && b.isDue(ctx, plan) {
+				byJail[plan.jail.name()] = append(byJail[plan.jail.name()], plan)
+			}
+		}
+
+		for _, plans := range byJail {
+			// One that is still running is not started again.
+			claim, err := b.claim(plans)
+			if err != nil {
+				continue
+			}
+
+			started := b.tasks.tryStart(func(ctx context.Context) {
+				defer claim.release()
+
+				_ = recovered(func() error {
+					_, err := b.backUp(ctx, plans)
+					return err // it is in the status
+				})
+			})
+			if !started {
+				claim.release()
+			}
+		}
+	}
+}
+
+// backupSlot is claimed instead of a volume while restic reads a snapshot of that. An update or a restore can
+// go ahead meanwhile.
+func backupSlot(volume string) string { return volume + "'s backup" }
+
+func (b *backups) claim(plans []backupPlan) (*volumeClaim, error) {
+	var slots []string
+	for _, plan := range plans {
+		slots = append(slots, backupSlot(plan.volume))
+	}
+
+	return b.snapshots.claims.claim("restic", slots...)
+}
+
+// backUp stores volumes of one jail as they are at one instant. The caller has their slots.
+func (b *backups) backUp(ctx context.Context, plans []backupPlan) (made []jailapi.Backup, err error) {
+	running := ctx
+
+	ctx, cancel := context.WithTimeout(ctx, copyTimeout)
+	defer cancel()
+	defer b.snapshots.prune(context.WithoutCancel(ctx))
+
+	captured, unpin, captureErr := b.capture(ctx, plans)
+	if captureErr == nil {
+		defer unpin()
+	}
+
+	for _, plan := range plans {
+		result := captureErr
+
+		if captureErr == nil {
+			var backup jailapi.Backup
+
+			backup, result = b.store(ctx, plan, captured)
+			if backup.ID != "" {
+				made = append(made, backup)
+			}
+		}
+
+		if running.Err() == nil {
+			b.note(plan, result)
+		}
+
+		err = errors.Join(err, result)
+	}
+
+	if captureErr != nil {
+		return nil, captureErr
+	}
+
+	return made, err
+}
+
+// capture takes a temporary snapshot, which stays until unpin is called.
+func (b *backups) capture(ctx context.Context, plans []backupPlan) (jailapi.Snapshot, func(), error) {
+	var volumes []string
+	for _, plan := range plans {
+		volumes = append(volumes, plan.volume)
+	}
+
+	claim, err := b.snapshots.claims.claim("a backup", volumes...)
+	if err != nil {
+		return jailapi.Snapshot{}, nil, err
+	}
+	defer claim.release()
+
+	if err := b.registry.checkNoTrial(volumes, ""); err != nil {
+		return jailapi.Snapshot{}, nil, err
+	}
+
+	taken, err := b.snapshots.take(ctx, causeTransfer, volumes, b.options.BackupPause)
+	if errors.Is(err, driver.ErrPauseExceeded) {
+		err = fmt.Errorf("its snapshot needs a longer pause than %s: raise the agent's --backup-max-pause",
+			b.options.BackupPause)
+	}
+
+	if err != nil {
+		return jailapi.Snapshot{}, nil, err
+	}
+
+	// The name may be ahead of the clock.
+	taken.Created = b.options.Now().UTC().Truncate(time.Second)
+
+	return taken.Snapshot, b.snapshots.pin(taken.Name), nil
+}
+
+// store backs up one volume of a snapshot, and applies its retention. It returns the backup even if that fails.
+func (b *backups) store(ctx context.Context, plan backupPlan, captured jailapi.Snapshot) (jailapi.Backup, error) {
+	repository, err := b.repository(plan)
+	if err != nil {
+		return jailapi.Backup{}, err
+	}
+
+	record, err := b.series(ctx, plan.volume)
+	if err != nil {
+		return jailapi.Backup{}, err
+	}
+
+	turn := b.turnOf(repository)
+	if err := turn.acquire(ctx); err != nil {
+		return jailapi.Backup{}, err
+	}
+	defer turn.release()
+
+	backup := restic.Backup{Volume: plan.volume, Series: record.Series, Host: b.options.Node, Created: captured.Created}
+	fingerprint := repository.Config.Fingerprint()
+	dataset := volumeDataset(b.options.Pool, plan.volume)
+
+	err = b.options.Driver.Snapshots.Read(ctx, captured.Name, dataset, func(dir string) (err error) {
+		backup.Top.UID, backup.Top.GID, backup.Top.Mode, err = volumefs.Owner(dir)
+		if err != nil {
+			return err
+		}
+
+		backup.ID, record.Bytes, err = repository.Store(ctx, dir, backup)
+
+		// A repository that had a backup and is gone may only be unmounted. A new one would hide that.
+		if restic.IsMissing(err) && record.Repository != fingerprint && repository.Init(ctx) == nil {
+			backup.ID, record.Bytes, err = repository.Store(ctx, dir, backup)
+		}
+
+		return err
+	})
+	if err != nil {
+		return jailapi.Backup{}, err
+	}
+
+	record.Repository = fingerprint
+	record.Last = captured.Created
+	made := describeBackup(backup, record)
+
+	if err := b.options.Store.saveBackup(ctx, plan.volume, record); err != nil {
+		return made, err
+	}
+
+	if err := repository.Forget(ctx, record.Series, plan.Keep); err != nil {
+		return made, fmt.Errorf("the backup is complete, but older ones were not removed: %w", err)
+	}
+
+	return made, nil
+}
+
+func describeBackup(backup restic.Backup, record backupRecord) jailapi.Backup {
+	return jailapi.Backup{
+		ID:      backup.ID[:8],
+		Volume:  backup.Volume,
+		Created: backup.Created,
+		Host:    backup.Host,
+		Own:     backup.Series == record.Series && record.Series != "",
+	}
+}
+
+func (b *backups) turnOf(repository restic.Repository) lock {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	fingerprint := repository.Config.Fingerprint()
+	if b.repositories[fingerprint] == nil {
+		b.repositories[fingerprint] = newLock()
+	}
+
+	return b.repositories[fingerprint]
+}
+
+// note records and logs the result of an attempt.
+func (b *backups) note(plan backupPlan, err error) {
+	b.options.Done(drift.Result{Target: "backup/" + plan.volume, Err: err})
+
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	if err == nil {
+		delete(b.failures, plan.volume)
+		return
+	}
+
+	pause := min(max(2*b.failures[plan.volume].pause, minBackupRetry), maxBackupRetry)
+
+	b.failures[plan.volume] = backupFailure{
+		err:     err,
+		secrets: plan.secrets(),
+		pause:   pause,
+		retry:   b.options.Now().Add(pause),
+	}
+}

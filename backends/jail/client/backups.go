@@ -1,0 +1,130 @@
+package client
+
+import (
+	"context"
+	"fmt"
+	"net/url"
+	"strconv"
+	"time"
+
+	"github.com/tlspu/keel/api/document"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
+)
+
+type verifySettings struct {
+	Settings
+	ProbeTimeout time.Duration `flag:"probe-timeout" usage:"how long the copy of the jail has to become ready"`
+}
+
+func backupCommands() []plugin.Command {
+	return []plugin.Command{{
+		Name:     "volume backup",
+		Args:     "NAME",
+		Summary:  "back up a volume now",
+		Long:     "Back up a volume as its jail declares, together with the jail's other volumes.",
+		Example:  "  keel volume backup postgres-data",
+		Settings: kindSettings,
+		Complete: completeVolumes,
+		Run: func(ctx context.Context, env plugin.Env, s any) error {
+			return s.(*Settings).reportBackups(ctx, env, jailapi.TakeBackup, "created", nil)
+		},
+	}, {
+		Name:    "volume backups",
+		Args:    "NAME",
+		Summary: "list the backups of a volume",
+		Long: `List the backups in the volume's repository. OWN is false for those of another
+volume with the same name, such as one that was lost with its host.`,
+		Example:  "  keel volume backups postgres-data",
+		Settings: kindSettings,
+		Complete: completeVolumes,
+		Run:      listBackups,
+	}, {
+		Name:    "volume verify",
+		Args:    "NAME",
+		Summary: "check that a jail works on its latest backup",
+		Long: `Restore the latest backups of a jail's volumes into a temporary copy of the jail,
+which has no network, and require its readiness probe to pass. The jail itself
+is not affected.`,
+		Example:  "  keel volume verify postgres-data",
+		Settings: func() any { return &verifySettings{Settings: settings(), ProbeTimeout: 5 * time.Minute} },
+		Complete: completeVolumes,
+		Run: func(ctx context.Context, env plugin.Env, settings any) error {
+			s := settings.(*verifySettings)
+			query := url.Values{"wait": {s.ProbeTimeout.String()}}
+
+			return s.reportBackups(ctx, env, jailapi.VerifyBackup, "verified", query)
+		},
+	}}
+}
+
+// requestBackups calls an endpoint for the volume in the arguments.
+func (s *Settings) requestBackups(
+	ctx context.Context, env plugin.Env, pattern string, query url.Values,
+) ([]jailapi.Backup, error) {
+	if len(env.Args) != 1 {
+		return nil, usage("name one volume, as keel volume list prints them")
+	}
+
+	return copyData[[]jailapi.Backup](ctx, s, pattern, env.Args[0], query, nil)
+}
+
+func (s *Settings) reportBackups(ctx context.Context, env plugin.Env, pattern, verb string, query url.Values) error {
+	backups, err := s.requestBackups(ctx, env, pattern, query)
+
+	for _, backup := range backups {
+		_, _ = fmt.Fprintf(env.Out, "%s backup %s of %s, from %s\n",
+			verb, backup.ID, backup.Volume, backup.Created.Format(time.RFC3339))
+	}
+
+	return err
+}
+
+func listBackups(ctx context.Context, env plugin.Env, s any) error {
+	backups, err := s.(*Settings).requestBackups(ctx, env, jailapi.GetBackups, nil)
+	if err != nil {
+		return err
+	}
+
+	rows := [][]string{{"ID", "CREATED", "HOST", "OWN"}}
+	for _, backup := range backups {
+		rows = append(rows, []string{
+			backup.ID,
+			backup.Created.Format(time.RFC3339),
+			document.Printable(backup.Host),
+			strconv.FormatBool(backup.Own),
+		})
+	}
+
+	return report.WriteTable(env.Out, rows)
+}
+
+func restoreBackup(ctx context.Context, env plugin.Env, s *restoreSettings) error {
+	volume := env.Args[0]
+	if !s.Yes {
+		return usage(fmt.Sprintf("this would replace the content of %s, and stop its jails meanwhile: confirm with --yes",
+			volume))
+	}
+
+	query := url.Values{"backup": {env.Args[1]}}
+
+	restored, err := copyData[jailapi.Restored](ctx, &s.Settings, jailapi.RestoreBackup, volume, query, nil)
+	if err != nil {
+		return err
+	}
+
+	return printRestored(env.Out, "restored", restored)
+}
+
+// backupColumns returns LAST BACKUP, DATA and ERROR. status may be nil.
+func backupColumns(status *jailapi.BackupStatus) []string {
+	switch {
+	case status == nil:
+		return []string{"", "", ""}
+	case status.Last == nil:
+		return []string{"never", "", status.Error}
+	}
+
+	return []string{status.Last.Format(time.RFC3339), fmt.Sprintf("%.1fM", float64(status.Bytes)/(1<<20)), status.Error}
+}

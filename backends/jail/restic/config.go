@@ -1,0 +1,135 @@
+// Package restic runs the restic program for the backups of volumes. A repository and its credentials come
+// from a document, so neither is trusted, and none of its errors shows them.
+package restic
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	apijail "github.com/tlspu/keel/api/jail"
+)
+
+// A backend is a kind of storage that needs neither a program nor a file of the host.
+type backend struct {
+	prefix string
+
+	// required keeps restic from falling back to the host's own credentials, such as an instance role.
+	required []string
+	optional []string
+}
+
+func backends() []backend {
+	rest := []string{"RESTIC_REST_USERNAME", "RESTIC_REST_PASSWORD"}
+
+	return []backend{
+		{prefix: "/"},
+		{prefix: "rest:http://", optional: rest},
+		{prefix: "rest:https://", optional: rest},
+		{prefix: "b2:", required: []string{"B2_ACCOUNT_ID", "B2_ACCOUNT_KEY"}},
+		{prefix: "azure:", required: []string{"AZURE_ACCOUNT_NAME", "AZURE_ACCOUNT_KEY"}},
+		{
+			prefix:   "s3:",
+			required: []string{"AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"},
+			optional: []string{"AWS_DEFAULT_REGION", "AWS_SESSION_TOKEN"},
+		},
+	}
+}
+
+// A Config is a checked set of environment variables for restic.
+type Config struct{ variables apijail.SecretData }
+
+// ParseConfig checks the values of a Secret. Its error continues "secret NAME …".
+func ParseConfig(data apijail.SecretData) (Config, error) {
+	repository := string(data[apijail.RepositoryKey])
+
+	index := slices.IndexFunc(backends(), func(b backend) bool { return strings.HasPrefix(repository, b.prefix) })
+	if index < 0 {
+		return Config{}, fmt.Errorf("must have a %s that begins with s3:, b2:, azure:, rest:http or /",
+			apijail.RepositoryKey)
+	}
+
+	storage := backends()[index]
+	required := append([]string{apijail.RepositoryKey, apijail.PasswordKey}, storage.required...)
+	allowed := slices.Concat(required, storage.optional)
+
+	for _, key := range required {
+		if len(data[key]) == 0 {
+			return Config{}, fmt.Errorf("must have a value for %s", key)
+		}
+	}
+
+	for _, key := range slices.Sorted(maps.Keys(data)) {
+		if !slices.Contains(allowed, key) {
+			return Config{}, fmt.Errorf("has the key %s, but may only have %s", key, strings.Join(allowed, ", "))
+		}
+
+		// restic -p ignores the newline at the end of a file, so a password with one could not be typed.
+		if !utf8.Valid(data[key]) || bytes.ContainsAny(data[key], "\x00\r\n") {
+			return Config{}, fmt.Errorf("must have one line of text in %s, without a newline", key)
+		}
+	}
+
+	if storage.prefix == "/" && filepath.Clean(repository) != repository {
+		return Config{}, errors.New("must have a clean absolute path in " + apijail.RepositoryKey)
+	}
+
+	return Config{variables: data}, nil
+}
+
+// LocalPath returns the directory of a repository on the host, or "".
+func (c Config) LocalPath() string {
+	if repository := string(c.variables[apijail.RepositoryKey]); strings.HasPrefix(repository, "/") {
+		return repository
+	}
+
+	return ""
+}
+
+// Fingerprint identifies the location of the repository. It leaves out the credentials in a URL.
+func (c Config) Fingerprint() string {
+	location := c.variables[apijail.RepositoryKey]
+	sum := sha256.Sum256(location[bytes.LastIndexByte(location, '@')+1:])
+
+	return fmt.Sprintf("%x", sum[:8])
+}
+
+func (c Config) environment() (env []string) {
+	for _, key := range slices.Sorted(maps.Keys(c.variables)) {
+		env = append(env, key+"="+string(c.variables[key]))
+	}
+
+	return env
+}
+
+// redact replaces the values in a message with their names.
+func (c Config) redact(text string) string {
+	values := map[string]string{}
+	for key, value := range c.variables {
+		values[string(value)] = "$" + key
+	}
+
+	// restic also prints parts of a URL.
+	_, afterScheme, _ := strings.Cut(string(c.variables[apijail.RepositoryKey]), "://")
+	if at := strings.LastIndexByte(afterScheme, '@'); at >= 0 {
+		_, password, _ := strings.Cut(afterScheme[:at], ":")
+		values[password] = "***"
+	}
+
+	delete(values, "")
+
+	longestFirst := func(a, b string) int { return len(b) - len(a) }
+
+	var pairs []string
+	for _, value := range slices.SortedFunc(maps.Keys(values), longestFirst) {
+		pairs = append(pairs, value, values[value])
+	}
+
+	return strings.NewReplacer(pairs...).Replace(text)
+}

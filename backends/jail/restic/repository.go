@@ -1,0 +1,198 @@
+package restic
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	apijail "github.com/tlspu/keel/api/jail"
+)
+
+// queryTimeout limits the commands that transfer no data of a volume.
+const queryTimeout = 3 * time.Minute
+
+// The tags of a backup begin with these.
+const (
+	volumeTag = "keel-volume="
+	seriesTag = "keel-series="
+	topTag    = "keel-top="
+)
+
+// A Repository runs restic for one Config.
+type Repository struct {
+	Config   Config
+	CacheDir string // private
+}
+
+// A Top has the attributes of a volume's own directory. restic only stores what is in it.
+type Top struct {
+	UID  int
+	GID  int
+	Mode fs.FileMode
+}
+
+// A Backup is what restic calls a snapshot.
+type Backup struct {
+	ID      string
+	Volume  string
+	Series  string // distinguishes the volume from others with its name
+	Host    string
+	Created time.Time
+	Top     Top
+}
+
+// IsMissing reports whether an error may mean that the repository has not been created.
+func IsMissing(err error) bool {
+	return says(err, "Is there a repository at the following location?")
+}
+
+// Init creates the repository. restic refuses to replace one.
+func (r Repository) Init(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+
+	_, err := r.run(ctx, "/", "init")
+
+	return err
+}
+
+// Store backs up a directory that does not change, and describes it as b. It returns the ID, and the size of
+// the files.
+func (r Repository) Store(ctx context.Context, dir string, b Backup) (id string, size int64, err error) {
+	top := fmt.Sprintf("%d:%d:%o", b.Top.UID, b.Top.GID, uint32(b.Top.Mode))
+
+	// Each snapshot has new inodes, and a jail can set modification times, so all files are read.
+	out, err := r.run(ctx, dir, "backup", "--json", "--quiet", "--force", "--host", b.Host,
+		"--time", b.Created.Local().Format(time.DateTime),
+		"--tag", volumeTag+b.Volume, "--tag", seriesTag+b.Series, "--tag", topTag+top, ".")
+
+	var summary struct {
+		ID   string `json:"snapshot_id"`
+		Size int64  `json:"total_bytes_processed"`
+	}
+
+	for line := range bytes.Lines(out) {
+		_ = json.Unmarshal(line, &summary) // only the last has these keys
+	}
+
+	hasID := isID(summary.ID)
+
+	// restic keeps a backup that lacks the files that it could not read.
+	if f, ok := errors.AsType[*failure](err); ok && f.status == exitIncomplete && hasID {
+		_, forgetErr := r.run(ctx, "/", "forget", summary.ID)
+		err = errors.Join(err, forgetErr)
+	}
+
+	if err == nil && !hasID {
+		err = &failure{message: "it has not reported a backup: " + InstallHint}
+	}
+
+	return summary.ID, summary.Size, err
+}
+
+func isID(text string) bool { return regexp.MustCompile(`^[0-9a-f]{8,64}$`).MatchString(text) }
+
+// Forget removes the backups of one series that a retention does not keep, and their data.
+func (r Repository) Forget(ctx context.Context, series string, keep apijail.Retention) error {
+	if keep == (apijail.Retention{}) {
+		return nil
+	}
+
+	args := []string{"forget", "--quiet", "--prune", "--group-by", "", "--tag", seriesTag + series}
+	for rule, count := range keep.Rules {
+		args = append(args, "--keep-"+rule, strconv.Itoa(count))
+	}
+
+	_, err := r.run(ctx, "/", args...)
+
+	return err
+}
+
+// List returns the backups of all volumes with a name, the oldest first.
+func (r Repository) List(ctx context.Context, volume string) ([]Backup, error) {
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+
+	out, err := r.run(ctx, "/", "snapshots", "--json", "--no-lock", "--tag", volumeTag+volume)
+	if err != nil {
+		return nil, err
+	}
+
+	var listed []struct {
+		ID   string    `json:"id"`
+		Host string    `json:"hostname"`
+		Time time.Time `json:"time"`
+		Tags []string  `json:"tags"`
+	}
+
+	if json.Unmarshal(out, &listed) != nil {
+		return nil, &failure{message: "its list of backups is not JSON, or is too long"}
+	}
+
+	var backups []Backup
+	for _, entry := range listed {
+		backup := Backup{ID: entry.ID, Volume: volume, Host: entry.Host, Created: entry.Time.UTC(), Top: Top{Mode: 0o700}}
+		backup.readTags(entry.Tags)
+
+		if isID(backup.ID) {
+			backups = append(backups, backup)
+		}
+	}
+
+	slices.SortStableFunc(backups, func(a, b Backup) int { return a.Created.Compare(b.Created) })
+
+	return backups, nil
+}
+
+func (b *Backup) readTags(tags []string) {
+	for _, tag := range tags {
+		if series, ok := strings.CutPrefix(tag, seriesTag); ok {
+			b.Series = series
+		}
+
+		var top Top
+		if _, err := fmt.Sscanf(tag, topTag+"%d:%d:%o", &top.UID, &top.GID, &top.Mode); err == nil {
+			b.Top = top
+		}
+	}
+}
+
+// Read calls extract with a backup as a tar archive, which is only complete if Read succeeds. restic restore
+// is not used, because it would write what a repository tells it to as root.
+func (r Repository) Read(ctx context.Context, id string, extract func(io.Reader) error) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	archive, output := io.Pipe()
+	dumped := make(chan error, 1)
+
+	go func() {
+		err := r.stream(ctx, "/", output, "dump", "--no-lock", "--archive", "tar", id, "/")
+		dumped <- err
+		_ = output.Close()
+	}()
+
+	extractErr := extract(archive)
+	if extractErr != nil {
+		cancel()
+	}
+
+	_, _ = io.Copy(io.Discard, archive)
+
+	// If restic has failed by itself, that explains the bad archive.
+	err := <-dumped
+	if extractErr != nil && !errors.Is(err, ErrFailed) {
+		return extractErr
+	}
+
+	return err
+}

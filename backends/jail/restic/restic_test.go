@@ -1,0 +1,228 @@
+package restic_test
+
+import (
+	"context"
+	"errors"
+	"io"
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/restic"
+	"github.com/tlspu/keel/backends/jail/volumefs"
+	"github.com/tlspu/keel/core/wait"
+	"github.com/tlspu/keel/test/parts"
+)
+
+const password = "correct-horse"
+
+func secretData(repository string, more ...string) apijail.SecretData {
+	data := apijail.SecretData{apijail.RepositoryKey: []byte(repository), apijail.PasswordKey: []byte(password)}
+	for _, pair := range more {
+		key, value, _ := strings.Cut(pair, "=")
+		data[key] = []byte(value)
+	}
+
+	return data
+}
+
+func TestParseConfig(t *testing.T) {
+	tests := []struct {
+		name    string
+		data    apijail.SecretData
+		wantErr string
+	}{
+		{"directory", secretData("/srv/backups"), ""},
+		{"S3", secretData("s3:host/bucket", "AWS_ACCESS_KEY_ID=a", "AWS_SECRET_ACCESS_KEY=b"), ""},
+		{"S3 with the host's role", secretData("s3:host/bucket"), "a value for AWS_ACCESS_KEY_ID"},
+		{"a program", secretData("rclone:x"), "begins with"},
+		{"the host's SSH key", secretData("sftp:host:/x"), "begins with"},
+		{"a socket of the host", secretData("rest:http+unix:///run/x"), "begins with"},
+		{"a directory in disguise", secretData("local:/etc"), "begins with"},
+		{"a path that leads out", secretData("/srv/backups/../../etc"), "clean absolute path"},
+		{"a command", secretData("/srv", "RESTIC_PASSWORD_COMMAND=id"), "has the key RESTIC_PASSWORD_COMMAND"},
+		{"a library", secretData("/srv", "LD_PRELOAD=/x"), "has the key LD_PRELOAD"},
+		{"no password", secretData("/srv", "RESTIC_PASSWORD="), "a value for RESTIC_PASSWORD"},
+		{"a newline", secretData("/srv", "RESTIC_PASSWORD="+password+"\n"), "without a newline"},
+	}
+
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			_, err := restic.ParseConfig(tt.data)
+			expectError(t, err, tt.wantErr)
+		})
+	}
+}
+
+func expectError(t *testing.T, err error, want string) {
+	t.Helper()
+
+	switch {
+	case err == nil && want == "":
+	case err == nil || want == "" || !strings.Contains(err.Error(), want):
+		t.Fatalf("got %v, want %q", err, want)
+	case strings.Contains(err.Error(), password):
+		t.Fatalf("the error has the password: %v", err)
+	}
+}
+
+// A fixture is a repository in a directory, and a volume with one file.
+type fixture struct {
+	*testing.T
+	restic.Repository
+
+	path   string
+	volume string
+	now    time.Time
+}
+
+func newFixture(t *testing.T) *fixture {
+	parts.Need(t, "restic")
+	t.Parallel()
+
+	f := &fixture{T: t, path: t.TempDir() + "/repository", volume: t.TempDir(), now: time.Unix(1_800_000_000, 0).UTC()}
+	f.Repository = f.open(secretData(f.path))
+	f.shell("echo precious >file")
+
+	return f
+}
+
+func (f *fixture) open(data apijail.SecretData) restic.Repository {
+	config, err := restic.ParseConfig(data)
+	expectError(f.T, err, "")
+
+	return restic.Repository{Config: config, CacheDir: f.TempDir()}
+}
+
+func (f *fixture) command(script string) *exec.Cmd {
+	cmd := exec.Command("sh", "-ec", script)
+	cmd.Dir = f.volume
+	cmd.Env = append(os.Environ(), "RESTIC_REPOSITORY="+f.path, "RESTIC_PASSWORD="+password, "RESTIC_CACHE_DIR="+f.CacheDir)
+
+	return cmd
+}
+
+func (f *fixture) shell(script string) string {
+	f.Helper()
+
+	out, err := f.command(script).CombinedOutput()
+	if err != nil {
+		f.Fatalf("%s: %v\n%s", script, err, out)
+	}
+
+	return string(out)
+}
+
+func (f *fixture) store(series string) (restic.Backup, error) {
+	f.now = f.now.Add(time.Hour)
+
+	backup := restic.Backup{
+		Volume:  "data",
+		Series:  series,
+		Host:    "node",
+		Created: f.now,
+		Top:     restic.Top{UID: 70, GID: 71, Mode: 0o750 | os.ModeSetgid},
+	}
+
+	var err error
+	backup.ID, _, err = f.Store(f.Context(), f.volume, backup)
+
+	return backup, err
+}
+
+func (f *fixture) restore(id string) (dir string, err error) {
+	dir = f.TempDir()
+
+	return dir, f.Read(f.Context(), id, func(archive io.Reader) error {
+		return volumefs.Import(f.Context(), archive, dir, 1<<20)
+	})
+}
+
+func TestRepository_retentionTouchesOnlyOneSeries(t *testing.T) {
+	f := newFixture(t)
+
+	if _, err := f.store("lost"); !restic.IsMissing(err) {
+		t.Fatalf("without a repository: %v", err)
+	}
+
+	expectError(t, f.Init(t.Context()), "")
+
+	var made []restic.Backup
+	for _, series := range []string{"lost", "own", "own"} {
+		backup, err := f.store(series)
+		expectError(t, err, "")
+
+		made = append(made, backup)
+	}
+
+	expectError(t, f.Forget(t.Context(), "own", apijail.Retention{Last: 1}), "")
+
+	listed, err := f.List(t.Context(), "data")
+	expectError(t, err, "")
+
+	sameID := cmp.FilterPath(
+		func(path cmp.Path) bool { return path.Last().String() == ".ID" },
+		cmp.Comparer(func(a, b string) bool { return a[:8] == b[:8] }),
+	)
+
+	if diff := cmp.Diff([]restic.Backup{made[0], made[2]}, listed, sameID); diff != "" {
+		t.Errorf("(-want +got):\n%s", diff)
+	}
+
+	dir, err := f.restore(made[0].ID)
+	expectError(t, err, "")
+	f.shell("cmp file " + dir + "/file")
+}
+
+func TestRepository_badInput(t *testing.T) {
+	f := newFixture(t)
+	expectError(t, f.Init(t.Context()), "")
+
+	backup, err := f.store("own")
+	expectError(t, err, "")
+
+	_, err = f.open(secretData(f.path, "RESTIC_PASSWORD=other")).List(t.Context(), "data")
+	expectError(t, err, "wrong password")
+
+	impatient, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+	defer cancel()
+
+	_, err = f.open(secretData("rest:http://user:"+password+"-2@127.0.0.1:1/")).List(impatient, "data")
+	expectError(t, err, "restic has failed")
+
+	t.Log("a lock of a living restic, and then of a dead one")
+
+	other := f.command("exec restic backup --stdin")
+	_, err = other.StdinPipe()
+	expectError(t, errors.Join(err, other.Start()), "")
+
+	poll := wait.Poll{Interval: 50 * time.Millisecond, Timeout: time.Minute}
+
+	expectError(t, poll.Until(t.Context(), func() (bool, error) {
+		locks, err := os.ReadDir(f.path + "/locks")
+		return len(locks) > 0 && !strings.Contains(locks[0].Name(), "tmp"), err
+	}), "")
+
+	lockedErr := f.Forget(t.Context(), "own", apijail.Retention{Last: 1})
+
+	_ = other.Process.Kill()
+	_ = other.Wait()
+
+	expectError(t, lockedErr, "already locked")
+	expectError(t, f.Forget(t.Context(), "own", apijail.Retention{Last: 1}), "")
+
+	t.Log("a damaged backup")
+	f.shell(`for pack in "$RESTIC_REPOSITORY"/data/*/*; do
+		chmod u+w $pack
+		printf damaged | dd of=$pack bs=1 seek=20 conv=notrunc
+	done`)
+
+	if _, err := f.restore(backup.ID); !errors.Is(err, restic.ErrFailed) {
+		t.Errorf("got %v, want ErrFailed", err)
+	}
+}

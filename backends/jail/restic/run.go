@@ -1,0 +1,142 @@
+package restic
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/tlspu/keel/api/document"
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/wait"
+)
+
+// ErrFailed is wrapped by the error of a restic that has run, or is not installed.
+var ErrFailed = errors.New("restic has failed")
+
+// InstallHint is the remedy if the host has no restic.
+const InstallHint = "install the package restic, version 0.14 or later"
+
+const (
+	// interruptGrace is the time that an interrupted restic gets to remove its lock.
+	interruptGrace = 10 * time.Second
+
+	// maxOutput limits what is kept of a command's output.
+	maxOutput = 32 << 20
+
+	// Exit statuses of restic, and of the shell.
+	exitIncomplete = 3
+	exitNotFound   = 127
+)
+
+// launcher runs restic in the directory $0, and interrupts it when its input ends. That happens when the
+// agent dies too: restic would otherwise store what is left of a snapshot that the next agent removes.
+const launcher = `cd "$0" || exit
+exec 3<&0
+(cat <&3; kill -INT 0) >/dev/null 2>&1 &
+exec restic "$@" </dev/null 3<&-`
+
+// A failure is an exit status of restic.
+type failure struct {
+	status  int
+	message string // redacted
+	stderr  string
+}
+
+func (f *failure) Error() string { return fmt.Sprintf("%v: %s", ErrFailed, f.message) }
+
+func (f *failure) Unwrap() error { return ErrFailed }
+
+// says reports whether restic has failed with one of the texts. Before 0.17, its exit status is always 1.
+func says(err error, texts ...string) bool {
+	f, ok := errors.AsType[*failure](err)
+	if !ok {
+		return false
+	}
+
+	for _, text := range texts {
+		if strings.Contains(f.stderr, text) {
+			return true
+		}
+	}
+
+	return false
+}
+
+// A limitedBuffer drops what exceeds maxOutput.
+type limitedBuffer struct{ data []byte }
+
+func (b *limitedBuffer) Write(p []byte) (int, error) {
+	b.data = append(b.data, p[:min(len(p), maxOutput-len(b.data))]...)
+
+	return len(p), nil
+}
+
+// stream runs restic once, in a directory.
+func (r Repository) stream(ctx context.Context, dir string, out io.Writer, args ...string) error {
+	input, lifeline := io.Pipe()
+	defer lifeline.Close() //nolint:errcheck // it cannot fail
+
+	running, kill := context.WithCancel(context.WithoutCancel(ctx))
+	defer kill()
+
+	stop := context.AfterFunc(ctx, func() {
+		_ = lifeline.Close()
+		_ = wait.Sleep(running, interruptGrace) // it ends with the program
+
+		kill()
+	})
+	defer stop()
+
+	var stderr limitedBuffer
+
+	argv := append([]string{"/bin/sh", "-c", launcher, dir, "--cache-dir", r.CacheDir}, args...)
+	cmd := command.Cmd{Argv: argv, Env: r.Config.environment()}
+
+	status, err := command.Exec{}.Attach(running, cmd, command.Streams{In: input, Out: out, Err: &stderr})
+
+	switch {
+	case err == nil && status == 0:
+		return nil
+	case errors.Is(ctx.Err(), context.DeadlineExceeded):
+		return &failure{message: "it has timed out: " + r.summary(stderr.data)}
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case err != nil:
+		return fmt.Errorf("%w: %w", ErrFailed, errors.Unwrap(err)) // without the launcher's text
+	case status == exitNotFound:
+		return &failure{status: status, message: "it is not installed: " + InstallHint}
+	}
+
+	return &failure{status: status, message: r.summary(stderr.data), stderr: string(stderr.data)}
+}
+
+// summary returns the end of restic's messages in one line.
+func (r Repository) summary(stderr []byte) string {
+	const maxLength = 500
+
+	// Earlier lines are retries, and a stack trace may follow.
+	if fatal := bytes.LastIndex(stderr, []byte("Fatal:")); fatal >= 0 {
+		stderr = stderr[fatal:]
+	}
+
+	text := strings.Join(strings.Fields(r.Config.redact(string(stderr))), " ")
+
+	return document.Printable(document.Cut(text, maxLength))
+}
+
+// run returns the output of restic. It removes the locks of dead processes if those are in the way.
+func (r Repository) run(ctx context.Context, dir string, args ...string) ([]byte, error) {
+	var out limitedBuffer
+
+	err := r.stream(ctx, dir, &out, args...)
+	if says(err, "repository is already locked") && r.stream(ctx, "/", io.Discard, "unlock") == nil {
+		out.data = nil
+		err = r.stream(ctx, dir, &out, args...)
+	}
+
+	return out.data, err
+}

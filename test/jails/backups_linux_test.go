@@ -1,0 +1,126 @@
+package jails
+
+import (
+	"os/exec"
+	"strings"
+	"testing"
+
+	"github.com/tlspu/keel/test/machine"
+	"github.com/tlspu/keel/test/parts"
+)
+
+const (
+	backupGuide = "docs/guides/jail-backups.md"
+	s3Server    = "http://192.0.2.2:8333"
+)
+
+// startS3 runs SeaweedFS with the credentials of the example.
+func startS3(h host) {
+	h.write("/root/s3.json", `{"identities": [{"name": "keel", "actions": ["Admin", "Read", "Write", "List"],
+		"credentials": [{"accessKey": "example-key", "secretKey": "example-secret"}]}]}`)
+
+	h.sh(`mkdir /srv/s3; systemd-run -u s3 weed server -dir /srv/s3 -ip 192.0.2.2 -s3 -s3.config /root/s3.json \
+		-master.volumeSizeLimitMB 100 -volume.max 50 -master.telemetry=false`)
+	h.eventually("curl -sS -m 2 " + s3Server)
+}
+
+func TestBackups(t *testing.T) {
+	t.Parallel()
+	parts.Need(t, "restic", "weed")
+
+	restic, err := exec.LookPath("restic")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	network := machine.NewSwitch(t, "192.0.2.254/24")
+	node := boot(t)
+	spare := boot(t)
+
+	network.Attach(t, node.Host, "192.0.2.1/24")
+	network.Attach(t, spare.Host, "192.0.2.3/24")
+
+	peer := startRegistry(node, network, nil, "postgres:15.7")
+	peer.install(parts.Path("weed"))
+	peer.install(restic)
+	startS3(peer)
+
+	example := strings.Replace(node.read("docs/examples/jails/postgres-backup.yaml"), "https://s3.example.org", s3Server, 1)
+
+	for _, h := range []host{node, spare} {
+		for _, path := range []string{"/etc/keel/ca.pem", "/root/.docker/config.json"} {
+			h.write(path, node.sh("cat "+path))
+		}
+
+		h.write("/root/postgres-backup.yaml", example)
+		h.write("/etc/keel/keel.yaml", "jail-agent: {registry-ca: /etc/keel/ca.pem, backup-max-pause: 1m}")
+		h.prints("keel jail-agent preflight", "absent +restic: for backups of volumes, install the package restic")
+		h.install(restic)
+		h.tutorial("Start the agent")
+	}
+
+	node.sh(node.commands(backupGuide, "Declare a backup"))
+	observer := observeRows(peer, "rows", "", "192.0.2.1")
+
+	t.Log("the first backup needs no request")
+	node.eventually("keel get volumes | grep 'postgres-data .*Z .*M'")
+	node.eventually("test -z \"$(ls /var/db/keel/data/snapshots)\"")
+
+	peer.sh("sort rows.acknowledged >backed-up")
+	node.prints(node.commands(backupGuide, "Check it"),
+		`^created backup (\w{8}) .*\nverified backup \w{8} .*\nNAME .* LAST BACKUP`)
+	node.prints("ls /var/db/keel/data /var/db/keel/run /run/keel-jails/jails | grep -c _verify || :", "^0$")
+	node.prints("curl -s 127.0.0.1:7623/metrics | grep ^keel_volume_backup",
+		`(?s)_due_timestamp_seconds\{volume="postgres-data"\} 1.*_failing\S+ 0\n.*_timestamp_seconds\S+ 1`)
+	observer.check()
+
+	testBadBackups(node)
+	observer.check()
+
+	t.Log("the host is lost")
+	peer.sh("systemctl stop rows")
+	network.Cut(t, node.Host)
+
+	spare.prints(spare.commands(backupGuide, "Recover after losing a host"), "restored postgres-data")
+
+	psql := strings.Replace(observer.psql, "192.0.2.1", "192.0.2.3", 1)
+	peer.eventually(psql + " -c 'table rows' >found")
+	peer.prints("test -s backed-up; sort found | comm -23 backed-up -", "^$")
+
+	peer.prints(`export RESTIC_REPOSITORY=s3:`+s3Server+`/backups/postgres RESTIC_PASSWORD=change-this-too \
+		AWS_ACCESS_KEY_ID=example-key AWS_SECRET_ACCESS_KEY=example-secret HOME=/root
+		`+peer.commands(backupGuide, "Restore without Keel")+"cat data/PG_VERSION", `\n\d+$`)
+}
+
+func testBadBackups(node host) {
+	apply := func(edit string) string { return "sed '" + edit + "' postgres-backup.yaml | keel apply -f -" }
+
+	pid := node.sh("keel get jails postgres -o yaml | grep ^pid")
+
+	node.fails(apply("s|s3:http.*|rclone:x|"), "must have a RESTIC_REPOSITORY that begins with")
+
+	node.sh(apply("s|change-this-too|incorrect|"))
+	node.fails("keel volume backup postgres-data", "wrong password")
+	node.prints("keel get volumes", "Z .*wrong password")
+
+	// On a host, a Secret can change after the jail was admitted.
+	node.sh(apply("s|s3:http.*|/etc/cron.d|; /AWS_/d"))
+	node.fails("keel volume backup postgres-data", "--allow-backup-path")
+
+	node.sh(apply(""))
+	node.fails("(keel get -o yaml; journalctl; ps axww) | grep -e change-this-to[o] -e example-secre[t]", "^$")
+
+	node.Log("the agent is killed while restic runs")
+	node.sh("keel volume backup postgres-data >/dev/null 2>&1 & until pkill -STOP -x restic; do kill -0 $!; done; " +
+		sigkillAgent + "; pkill -CONT -x restic")
+	node.eventually("! pgrep -x restic")
+	node.eventually("keel volume backup postgres-data")
+	node.prints("ls /var/db/keel/data/snapshots; keel volume backups postgres-data | grep -c true", "^[23]$")
+
+	node.Log("a backup on which the jail cannot start")
+	node.sh("keel exec postgres -- sh -c 'echo nonsense >$PGDATA/postgresql.auto.conf'; keel volume backup postgres-data")
+	node.fails("keel volume verify postgres-data", "does not work on backup .*exited with status 1")
+	node.sh("keel exec postgres -- sh -c ': >$PGDATA/postgresql.auto.conf'; keel volume backup postgres-data")
+
+	node.prints("keel get jails postgres -o yaml | grep ^pid", "^"+pid+"$")
+}
