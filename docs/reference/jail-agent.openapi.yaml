@@ -12,6 +12,9 @@ components:
                 changed:
                     description: the record or the host
                     type: boolean
+                failedUpdate:
+                    description: FailedUpdate explains why the jail has returned to its previous version. It stays until the next apply.
+                    type: string
                 imageDigest:
                     description: ImageDigest identifies the OCI image. It is empty for a base image.
                     type: string
@@ -103,6 +106,49 @@ components:
             required:
                 - current_delay_secs
                 - retry_in_secs
+            type: object
+        Backup:
+            description: A Backup is a snapshot of one volume in a restic repository.
+            properties:
+                created:
+                    format: date-time
+                    type: string
+                host:
+                    type: string
+                id:
+                    type: string
+                own:
+                    description: Own is false for a backup of another volume with the same name, such as one that was lost.
+                    type: boolean
+                volume:
+                    type: string
+            required:
+                - created
+                - host
+                - id
+                - own
+                - volume
+            type: object
+        BackupStatus:
+            description: BackupStatus is the state of the backups of a volume.
+            properties:
+                bytes:
+                    description: the size of its files
+                    type: integer
+                due:
+                    description: Due is when the next one should begin, or should have begun.
+                    format: date-time
+                    type: string
+                error:
+                    description: Error is that of the last attempt, including its retention.
+                    type: string
+                last:
+                    description: when the data of the last one was captured
+                    format: date-time
+                    type: string
+            required:
+                - bytes
+                - due
             type: object
         Comparison:
             description: 'A Comparison is the response of DiffJail: both sides, and what PutJail would do.'
@@ -223,6 +269,9 @@ components:
                     type: string
                 backoff:
                     $ref: '#/components/schemas/Backoff'
+                failedUpdate:
+                    description: FailedUpdate explains why the jail has returned to its previous version. It stays until the next apply.
+                    type: string
                 imageDigest:
                     description: ImageDigest identifies the OCI image. It is empty for a base image.
                     type: string
@@ -374,6 +423,19 @@ components:
             required:
                 - deleting
             type: object
+        Restored:
+            description: Restored is the response of RestoreVolume and ImportVolume.
+            properties:
+                kept:
+                    description: Kept is the snapshot of the content that was replaced. It is empty for a new volume.
+                    type: string
+                volumes:
+                    items:
+                        type: string
+                    type: array
+            required:
+                - volumes
+            type: object
         SecretChange:
             description: A SecretChange is the response of PutSecret.
             properties:
@@ -419,6 +481,28 @@ components:
                 - name
                 - usedBy
             type: object
+        Snapshot:
+            description: A Snapshot is the state of one or more volumes at one instant.
+            properties:
+                cause:
+                    description: manual, before-restore or before-update
+                    type: string
+                created:
+                    format: date-time
+                    type: string
+                name:
+                    description: Name is the time in UTC and the cause, such as 20261226-170102-manual.
+                    type: string
+                volumes:
+                    items:
+                        type: string
+                    type: array
+            required:
+                - cause
+                - created
+                - name
+                - volumes
+            type: object
         Step:
             description: A Step is one action of the agent. Result is as in the output of keel apply.
             properties:
@@ -432,6 +516,32 @@ components:
             required:
                 - result
                 - text
+            type: object
+        Taken:
+            description: Taken is the response of TakeSnapshot.
+            properties:
+                cause:
+                    description: manual, before-restore or before-update
+                    type: string
+                created:
+                    format: date-time
+                    type: string
+                name:
+                    description: Name is the time in UTC and the cause, such as 20261226-170102-manual.
+                    type: string
+                pauseSeconds:
+                    description: '0: no jail was paused'
+                    type: number
+                volumes:
+                    items:
+                        type: string
+                    type: array
+            required:
+                - cause
+                - created
+                - name
+                - pauseSeconds
+                - volumes
             type: object
         Terminal:
             description: Terminal describes the client's terminal.
@@ -495,6 +605,9 @@ components:
         Volume:
             description: A Volume is storage on the host. It outlives jails.
             properties:
+                backup:
+                    $ref: '#/components/schemas/BackupStatus'
+                    description: Backup is only set if a jail declares one.
                 jails:
                     description: that declare it
                     items:
@@ -1254,5 +1367,300 @@ paths:
                                 $ref: '#/components/schemas/Error'
                     description: An error
             summary: GetVolume returns a Volume
+    /volumes/{name}/archive:
+        get:
+            description: 'ExportVolume returns a volume as a tar archive: as it is now, or in the snapshot ?snapshot=. It takes ?maxPause= too.'
+            parameters:
+                - in: path
+                  name: name
+                  required: true
+                  schema:
+                    type: string
+            responses:
+                "200":
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: 'ExportVolume returns a volume as a tar archive: as it is now, or in the snapshot ?snapshot='
+        put:
+            description: 'ImportVolume creates a volume from the tar archive in the body. With ?replace=true it restores an existing one from that, and without it that is 409. The response is Restored. 400: the archive is damaged or unsafe.'
+            parameters:
+                - in: path
+                  name: name
+                  required: true
+                  schema:
+                    type: string
+            responses:
+                "200":
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Restored'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Restored'
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: ImportVolume creates a volume from the tar archive in the body
+    /volumes/{name}/backups:
+        get:
+            description: GetBackups lists the []Backup of all volumes with that name in the repository, the oldest first.
+            parameters:
+                - in: path
+                  name: name
+                  required: true
+                  schema:
+                    type: string
+            responses:
+                "200":
+                    content:
+                        application/json:
+                            schema:
+                                items:
+                                    $ref: '#/components/schemas/Backup'
+                                type: array
+                        application/yaml:
+                            schema:
+                                items:
+                                    $ref: '#/components/schemas/Backup'
+                                type: array
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: GetBackups lists the []Backup of all volumes with that name in the repository, the oldest first
+        post:
+            description: TakeBackup backs up a volume at once, and the other volumes of its jail that declare a backup. The response is the []Backup that were made.
+            parameters:
+                - in: path
+                  name: name
+                  required: true
+                  schema:
+                    type: string
+            responses:
+                "200":
+                    content:
+                        application/json:
+                            schema:
+                                items:
+                                    $ref: '#/components/schemas/Backup'
+                                type: array
+                        application/yaml:
+                            schema:
+                                items:
+                                    $ref: '#/components/schemas/Backup'
+                                type: array
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: TakeBackup backs up a volume at once, and the other volumes of its jail that declare a backup
+    /volumes/{name}/backups/restore:
+        post:
+            description: RestoreBackup is like RestoreVolume, for the backup ?backup=.
+            parameters:
+                - in: path
+                  name: name
+                  required: true
+                  schema:
+                    type: string
+            responses:
+                "200":
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Restored'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Restored'
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: RestoreBackup is like RestoreVolume, for the backup ?backup=
+    /volumes/{name}/backups/verify:
+        post:
+            description: VerifyBackup restores the latest backups of a jail's volumes into a temporary copy of the jail without a network, and waits for its readiness probe for the duration ?wait=. The response is the []Backup that were used.
+            parameters:
+                - in: path
+                  name: name
+                  required: true
+                  schema:
+                    type: string
+            responses:
+                "200":
+                    content:
+                        application/json:
+                            schema:
+                                items:
+                                    $ref: '#/components/schemas/Backup'
+                                type: array
+                        application/yaml:
+                            schema:
+                                items:
+                                    $ref: '#/components/schemas/Backup'
+                                type: array
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: VerifyBackup restores the latest backups of a jail's volumes into a temporary copy of the jail without a network, and waits for its readiness probe for the duration ?wait=
+    /volumes/{name}/restore:
+        post:
+            description: RestoreVolume restores all volumes of the snapshot ?snapshot=, or with ?only=true only this one. Their jails are stopped meanwhile. The response is Restored.
+            parameters:
+                - in: path
+                  name: name
+                  required: true
+                  schema:
+                    type: string
+            responses:
+                "200":
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Restored'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Restored'
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: RestoreVolume restores all volumes of the snapshot ?snapshot=, or with ?only=true only this one
+    /volumes/{name}/snapshots:
+        delete:
+            description: DeleteSnapshot destroys the snapshot ?snapshot= of all its volumes. The response is that Snapshot.
+            parameters:
+                - in: path
+                  name: name
+                  required: true
+                  schema:
+                    type: string
+            responses:
+                "200":
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Snapshot'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Snapshot'
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: DeleteSnapshot destroys the snapshot ?snapshot= of all its volumes
+        get:
+            description: GetSnapshots lists the []Snapshot that have a volume, the oldest first.
+            parameters:
+                - in: path
+                  name: name
+                  required: true
+                  schema:
+                    type: string
+            responses:
+                "200":
+                    content:
+                        application/json:
+                            schema:
+                                items:
+                                    $ref: '#/components/schemas/Snapshot'
+                                type: array
+                        application/yaml:
+                            schema:
+                                items:
+                                    $ref: '#/components/schemas/Snapshot'
+                                type: array
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: GetSnapshots lists the []Snapshot that have a volume, the oldest first
+        post:
+            description: TakeSnapshot captures a volume, and at the same instant all other volumes of its jails. The response is Taken. ?maxPause= takes a duration, and limits the pause of the jails.
+            parameters:
+                - in: path
+                  name: name
+                  required: true
+                  schema:
+                    type: string
+            responses:
+                "200":
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Taken'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Taken'
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: TakeSnapshot captures a volume, and at the same instant all other volumes of its jails
 servers:
     - url: http://keel
