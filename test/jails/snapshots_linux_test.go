@@ -175,6 +175,7 @@ func TestSnapshots_inACluster(t *testing.T) {
 	t.Parallel()
 
 	c := bootCluster(t)
+	c.write("/etc/keel/keel.yaml", `controlplane: {advertise-addr: ["192.0.2.2:7620"]}`)
 	c.sh(c.commands(clusterGuide, "Start the control plane"))
 	c.join("192.0.2.2:7620")
 

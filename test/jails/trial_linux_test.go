@@ -122,6 +122,7 @@ func TestUpdateTrial_inACluster(t *testing.T) {
 	t.Parallel()
 
 	c := bootCluster(t, "postgres:15.7", "postgres:16.0")
+	c.write("/etc/keel/keel.yaml", `controlplane: {advertise-addr: ["192.0.2.2:7620"]}`)
 	c.sh(c.commands(clusterGuide, "Start the control plane"))
 	c.join("192.0.2.2:7620")
 

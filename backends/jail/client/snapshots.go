@@ -29,8 +29,8 @@ type snapshotSettings struct {
 type restoreSettings struct {
 	Settings
 	FromBackup bool `flag:"from-backup" usage:"restore one volume from a backup, whose ID is given instead of a snapshot"`
-	Only       bool `flag:"only" usage:"leave the other volumes of the snapshot as they are"`
-	Yes        bool `flag:"yes" usage:"confirm that jails are stopped and their data is replaced"`
+	SkipOthers bool `flag:"skip-others" usage:"leave the other volumes of the snapshot as they are"`
+	Yes        bool `flag:"yes" usage:"confirm the loss of data; what is replaced only remains as a snapshot"`
 }
 
 type exportSettings struct {
@@ -236,7 +236,7 @@ func restoreVolume(ctx context.Context, env plugin.Env, settings any) error {
 			return err
 		}
 
-		if s.Only {
+		if s.SkipOthers {
 			volumes = []string{volume}
 		}
 
@@ -244,7 +244,7 @@ func restoreVolume(ctx context.Context, env plugin.Env, settings any) error {
 			strings.Join(volumes, ", ")))
 	}
 
-	query := url.Values{"snapshot": {snapshot}, "only": {strconv.FormatBool(s.Only)}}
+	query := url.Values{"snapshot": {snapshot}, "only": {strconv.FormatBool(s.SkipOthers)}}
 
 	restored, err := copyData[jailapi.Restored](ctx, &s.Settings, jailapi.RestoreVolume, volume, query, nil)
 	if err != nil {

@@ -6,6 +6,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -193,6 +194,9 @@ func readSized(call func(buffer []byte) (int, error)) ([]byte, error) {
 	return buffer[:size], nil
 }
 
+// splitNames leaves out the second name under which XFS shows each ACL to root.
 func splitNames(list []byte) []string {
-	return strings.FieldsFunc(string(list), func(r rune) bool { return r == 0 })
+	names := strings.FieldsFunc(string(list), func(r rune) bool { return r == 0 })
+
+	return slices.DeleteFunc(names, func(name string) bool { return strings.HasPrefix(name, "trusted.SGI_ACL_") })
 }
