@@ -31,7 +31,7 @@ GORELEASER = $(FETCH) goreleaser helm syft && rm -rf dist && \
 	PATH='$(CACHE)/bin':"$$PATH" GOWORK=off GORELEASER_CURRENT_TAG='$(TAG)' MAKE='$(MAKE)' COMMIT='$(COMMIT)' \
 	SOURCE_DATE_EPOCH='$(TIME)' IMAGE='$(IMAGE)' PLATFORMS='$(PLATFORMS)' goreleaser release --timeout 2h
 
-.PHONY: go help build run test test-system test-freebsd test-short soak parts lint generate verify bench dist release image push clean
+.PHONY: go help build run test test-system test-freebsd test-short soak parts lint generate verify docs bench dist release image push clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## /{printf "%-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -82,7 +82,7 @@ parts: ## as root on Debian: install and build what tests need
 	@test/parts/unpack.sh '$(CACHE)' prometheus
 	@$(GO) build -o '$(CACHE)/pebble' github.com/letsencrypt/pebble/v2/cmd/pebble
 	@[ -n "$$KUBEBUILDER_ASSETS" ] || $(FETCH) kube-apiserver kube-controller-manager kube-scheduler kubectl kubelet
-	@$(FETCH) actionlint goreleaser helm syft weed
+	@$(FETCH) actionlint goreleaser helm mdbook-mermaid syft weed
 
 # The linter compiles all dependencies for each platform, so for FreeBSD it reads only the
 # packages that have files for it. Each checkout has its own lint cache: cached findings keep
@@ -108,6 +108,12 @@ verify: generate ## generate and tidy; fail if that changes committed files or t
 	@$(GO) list -m all >/dev/null # as editors and linters do: completes go.work.sum
 	@changed=$$($(GIT) status --porcelain) && [ -z "$$changed" ] || \
 		{ printf 'not committed, or not what make verify makes of it:\n%s\n' "$$changed"; exit 1; }
+
+SITE := bin/site
+
+docs: ## build the documentation site in bin/site; a warning is an error
+	@$(FETCH) mdbook-mermaid
+	@PATH='$(CACHE)/bin':"$$PATH" tools/site/build.sh '$(abspath $(SITE))'
 
 bench: build ## compare Keel with other programs, measure it with an API server, and print tables
 	$(GO) run ./test/bench

@@ -53,7 +53,7 @@ func Dir(name string) string {
 
 // The programs that tools/fetch.sh downloads.
 var (
-	tools      = []string{"actionlint", "goreleaser", "helm", "syft", "weed"}
+	tools      = []string{"actionlint", "goreleaser", "helm", "mdbook-mermaid", "syft", "weed"}
 	kubernetes = []string{"kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubectl", "kubelet"}
 )
 
@@ -152,6 +152,7 @@ var packages = map[string]string{
 	"getfattr":           "attr",
 	"ip":                 "iproute2",
 	"lsattr":             "e2fsprogs",
+	"mkdocs":             "mkdocs-material",
 	"mkfs.ext4":          "e2fsprogs",
 	"mkfs.xfs":           "xfsprogs",
 	"mount":              "util-linux",
