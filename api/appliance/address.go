@@ -21,6 +21,7 @@ func domain() kind {
 		"maxLength": 253,
 		"pattern":   "^\\s*" + label + "(?:\\." + label + ")*\\.*\\s*$",
 	}
+
 	k := text(shape, "must be a domain name", IsDomain)
 
 	quoted := k.check

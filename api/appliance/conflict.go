@@ -79,6 +79,7 @@ func (c *validator) database() {
 	at := document.Path{"database", "server", "replication"}
 	isReplica := c.spec.Text("database", "server", "role") == "replica"
 	hasPrimary := c.has(at.Key("primary")...) || c.has("appliance", "vip")
+
 	if isReplica && !hasPrimary {
 		c.conflict(at.Key("primary"), "required when role is replica")
 	}

@@ -23,6 +23,7 @@ const (
 	Uncordon      = "POST /nodes/{name}/uncordon"
 	Drain         = "POST /nodes/{name}/drain"
 	Accept        = "POST /nodes/{name}/accept"
+	DeclareLost   = "POST /nodes/{name}/lost"
 	Label         = "POST /nodes/{name}/labels"
 	GetServices   = "GET /services"
 	GetService    = "GET /services/{name}"
@@ -318,6 +319,9 @@ type Node struct {
 	Message    string    `json:"message"`
 
 	Labels map[string]string `json:"labels,omitempty"`
+
+	// Lost is true from an operator's declaration until the node has returned and stopped its surplus jails.
+	Lost bool `json:"lost,omitempty"`
 }
 
 // A LabelRequest changes some labels of a node, and keeps the others.

@@ -114,7 +114,9 @@ func equal[T comparable](a, b []T) bool {
 }
 
 // AddressOf returns the address of the replica with an index, or the zero value.
-func (e Endpoints) AddressOf(index int) netip.Addr { return addressAt(e.Addresses, index) }
+func (e Endpoints) AddressOf(index int) netip.Addr {
+	return addressAt(e.Addresses, index)
+}
 
 func addressAt(addresses []netip.Addr, index int) netip.Addr {
 	if index < 0 || index >= len(addresses) {

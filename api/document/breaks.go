@@ -18,6 +18,7 @@ func checkBreaks(text []byte) error {
 	hasOtherBreaks := slices.ContainsFunc([]string{"\r", "\u0085", "\u2028", "\u2029"}, func(end string) bool {
 		return bytes.Contains(text, []byte(end))
 	})
+
 	if !hasOtherBreaks {
 		return nil
 	}

@@ -123,6 +123,7 @@ func (r *reader) scalar(v *Value, to reflect.Value, path Path, s ScalarType) {
 func (r *reader) text(v *Value, to reflect.Value, path Path) {
 	_, acceptsNumber := to.Interface().(interface{ Number() })
 	isNumber := v.Tag == "!!int" || v.Tag == "!!float"
+
 	accepted := v.IsString() || (acceptsNumber && isNumber)
 	if !accepted {
 		r.fail(v, WrongType, path, "must be a string"+r.hint(path, v))
@@ -136,6 +137,7 @@ func (r *reader) text(v *Value, to reflect.Value, path Path) {
 func (r *reader) texts(v *Value, to reflect.Value, path Path) {
 	m := reflect.MakeMap(to.Type())
 	_, lenient := to.Interface().(interface{ AcceptsListsAndBools() })
+
 	r.keys(v, path, func(k, value *Value) {
 		if !k.IsString() {
 			r.fail(k, WrongType, path, "a key must be a string; put it in quotes")
@@ -144,6 +146,7 @@ func (r *reader) texts(v *Value, to reflect.Value, path Path) {
 
 		text := reflect.New(to.Type().Elem()).Elem()
 		before := len(r.problems)
+
 		if lenient {
 			value = r.asText(value, path.Key(k.Text))
 		}

@@ -106,6 +106,7 @@ func (v *Value) Locate(read, problems Problems) Problems {
 		failed := slices.ContainsFunc(read[:min(limit, len(read))], func(r Problem) bool {
 			return (r.Code == WrongType || r.Code == Missing) && p.Path.below(r.Path)
 		})
+
 		if failed {
 			continue
 		}

@@ -23,10 +23,11 @@ const (
 func (Requests) fields() []field {
 	return []field{
 		{
-			Key:         "cpu",
-			Description: "Cores, at most the limit. Default: the limit, or without one " + string(DefaultCPURequest) + ".",
-			Since:       3,
-			Schema:      cpuSchema(),
+			Key: "cpu",
+			Description: "Cores, at most the limit. Default: the limit, or without one " +
+				string(DefaultCPURequest) + ".",
+			Since:  3,
+			Schema: cpuSchema(),
 		},
 		{
 			Key:         "memory",

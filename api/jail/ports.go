@@ -35,7 +35,9 @@ func (ServicePort) fields() []field {
 func (p ServicePort) IsUDP() bool { return p.Protocol == "UDP" }
 
 // String formats the port as 80/TCP.
-func (p ServicePort) String() string { return fmt.Sprintf("%d/%s", p.Port, cmp.Or(p.Protocol, "TCP")) }
+func (p ServicePort) String() string {
+	return fmt.Sprintf("%d/%s", p.Port, cmp.Or(p.Protocol, "TCP"))
+}
 
 // AllPorts returns Ports, or Port as a list. It is empty for a Service without ports.
 func (s *ServiceSpec) AllPorts() []ServicePort {
@@ -68,7 +70,8 @@ func (s *ServiceSpec) MainPort() int {
 
 // CheckBackendPort returns an error unless an Ingress can reach the named Service at a port.
 func (s *ServiceSpec) CheckBackendPort(service string, port int) error {
-	switch ports := s.TCPPorts(); {
+	ports := s.TCPPorts()
+	switch {
 	case slices.Contains(ports, port):
 		return nil
 	case len(ports) == 1:
@@ -110,6 +113,9 @@ func (c *validator) servicePort(at document.Path, p ServicePort, earlier []Servi
 	validProtocol := p.Protocol == "" || p.Protocol == "TCP" || p.IsUDP()
 	c.require(validProtocol, at.Key("protocol"), p.Protocol, "must be TCP or UDP")
 
-	repeated := slices.ContainsFunc(earlier, func(other ServicePort) bool { return other.String() == p.String() })
+	repeated := slices.ContainsFunc(earlier, func(other ServicePort) bool {
+		return other.String() == p.String()
+	})
+
 	c.require(!repeated, at.Key("port"), number, "is declared twice")
 }

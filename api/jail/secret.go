@@ -151,7 +151,9 @@ func (SecretKeyRef) fields() []field {
 }
 
 // String formats the reference for messages, such as "key password of secret db".
-func (r SecretKeyRef) String() string { return fmt.Sprintf("key %s of secret %s", r.Key, r.Name) }
+func (r SecretKeyRef) String() string {
+	return fmt.Sprintf("key %s of secret %s", r.Key, r.Name)
+}
 
 // A SecretRef names a Secret.
 type SecretRef struct {
@@ -230,7 +232,11 @@ func (s *Spec) LoginKeys() (refs []SecretKeyRef) {
 
 // UsesSecret reports whether the spec refers to a Secret in any way.
 func (s *Spec) UsesSecret(name string) bool {
-	return slices.ContainsFunc(slices.Concat(s.SecretKeys(), s.LoginKeys(), s.BackupKeys()), func(ref SecretKeyRef) bool {
+	return slices.ContainsFunc(slices.Concat(
+		s.SecretKeys(),
+		s.LoginKeys(),
+		s.BackupKeys(),
+	), func(ref SecretKeyRef) bool {
 		return ref.Name == name
 	})
 }

@@ -71,7 +71,10 @@ func (c *validator) updateTrial(spec document.Path, s *Spec) {
 	checkSeconds("minReadySeconds", trial.MinReadySeconds)
 
 	hasVolume := slices.ContainsFunc(s.Volumes, func(v Volume) bool { return v.HostPath == "" })
-	sharesVolume := slices.ContainsFunc(s.Volumes, func(v Volume) bool { return v.HostPath == "" && v.Shared })
+
+	sharesVolume := slices.ContainsFunc(s.Volumes, func(v Volume) bool {
+		return v.HostPath == "" && v.Shared
+	})
 
 	c.require(hasVolume, at, "", "needs a volume that is no hostPath, because it restores only those")
 	c.require(!sharesVolume, at, "", "cannot restore a shared volume, which other jails write to meanwhile")

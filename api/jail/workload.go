@@ -38,7 +38,10 @@ func (e EnvVar) MarshalYAML() (any, error) {
 		Name      string `yaml:"name"`
 		Value     string `yaml:"value"`
 		Sensitive bool   `yaml:"sensitive,omitempty"`
-	}{Name: e.Name, Sensitive: e.Sensitive}, nil
+	}{
+		Name:      e.Name,
+		Sensitive: e.Sensitive,
+	}, nil
 }
 
 func (EnvVar) fields() []field {
@@ -101,7 +104,12 @@ func (f File) MarshalYAML() (any, error) {
 		Mode      string `yaml:"mode,omitempty"`
 		Owner     string `yaml:"owner,omitempty"`
 		Sensitive bool   `yaml:"sensitive,omitempty"`
-	}{Path: f.Path, Mode: f.Mode, Owner: f.Owner, Sensitive: f.Sensitive}, nil
+	}{
+		Path:      f.Path,
+		Mode:      f.Mode,
+		Owner:     f.Owner,
+		Sensitive: f.Sensitive,
+	}, nil
 }
 
 func (File) fields() []field {

@@ -23,6 +23,8 @@ type Backup struct {
 	Volume  string    `json:"volume" yaml:"volume"`
 	Created time.Time `json:"created" yaml:"created"`
 	Host    string    `json:"host" yaml:"host"`
+	// Series is the same for the backups of one volume, and differs for another volume with its name.
+	Series string `json:"series" yaml:"series"`
 	// Own is false for a backup of another volume with the same name, such as one that was lost.
 	Own bool `json:"own" yaml:"own"`
 }

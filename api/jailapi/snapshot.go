@@ -31,7 +31,7 @@ func CopiesData(pattern string) bool {
 	switch pattern {
 	case TakeSnapshot, DeleteSnapshot, RestoreVolume, ExportVolume, ImportVolume:
 		return true
-	case GetBackups, TakeBackup, RestoreBackup, VerifyBackup:
+	case GetBackups, TakeBackup, RestoreBackup, VerifyBackup, FindBackups, RecoverVolume:
 		return true
 	}
 

@@ -202,3 +202,10 @@ type Progress struct {
 func (p Progress) String() string {
 	return fmt.Sprintf("%.1f of %.1f MiB", float64(p.Complete)/(1<<20), float64(p.Total)/(1<<20))
 }
+
+// HasSucceeded reports whether the command of a jail has exited with 0, and stays so.
+func (s *JailStatus) HasSucceeded() bool {
+	exitedWithZero := s.LastExit != nil && s.LastExit.Code != nil && *s.LastExit.Code == 0
+
+	return s.Phase == Stopped && !s.Record.Stopped && exitedWithZero
+}

@@ -166,9 +166,11 @@ func (c *KataConfig) Validate() document.Problems {
 	ps.Check(at, CheckSelector(&c.Spec.NodeSelector))
 
 	_, inLabels := selector.MatchLabels[kata.Label]
+
 	inExpressions := slices.ContainsFunc(selector.MatchExpressions, func(r metav1.LabelSelectorRequirement) bool {
 		return r.Key == kata.Label
 	})
+
 	if inLabels || inExpressions {
 		ps.Add(at, "uses the label %s, which the delivery sets and removes: select nodes by another label", kata.Label)
 	}

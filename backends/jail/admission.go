@@ -128,7 +128,7 @@ func (a *admission) admit(ctx context.Context, host *hostCache, req request, acc
 
 	for _, plan := range wanted.backupPlans() {
 		// A dry run may be about to create the Secret.
-		if _, err := a.options.Allowed.checkBackup(plan); err != nil && plan.secrets() != nil {
+		if _, err := a.options.Allowed.checkBackup(plan.secret()); err != nil && plan.secrets() != nil {
 			return fmt.Errorf("apply jail %s: %w", name, err)
 		}
 	}

@@ -58,7 +58,13 @@ type backupPlan struct {
 	jail   Record
 }
 
-func (p backupPlan) secrets() apijail.SecretData { return p.jail.Secrets.Values[p.Secret] }
+func (p backupPlan) secrets() apijail.SecretData {
+	return p.jail.Secrets.Values[p.Secret]
+}
+
+func (p backupPlan) secret() BackupSecret {
+	return BackupSecret{Name: p.Secret, Values: p.secrets()}
+}
 
 // backupPlans returns the backups that a jail declares.
 func (r Record) backupPlans() (plans []backupPlan) {
@@ -80,7 +86,10 @@ func (b *backups) plans() (plans []backupPlan) {
 		}
 
 		for _, plan := range jail.record.backupPlans() {
-			isPlanned := slices.ContainsFunc(plans, func(other backupPlan) bool { return other.volume == plan.volume })
+			isPlanned := slices.ContainsFunc(plans, func(other backupPlan) bool {
+				return other.volume == plan.volume
+			})
+
 			if !isPlanned && jail.record.hasUsed(plan.volume) {
 				plans = append(plans, plan)
 			}
@@ -103,8 +112,8 @@ func (b *backups) planOf(volume string) (backupPlan, error) {
 }
 
 // repository checks the permission again, because the operator may have withdrawn it.
-func (b *backups) repository(plan backupPlan) (restic.Repository, error) {
-	config, err := b.options.Allowed.checkBackup(plan)
+func (b *backups) repository(secret BackupSecret) (restic.Repository, error) {
+	config, err := b.options.Allowed.checkBackup(secret)
 
 	return restic.Repository{Config: config, CacheDir: b.options.BackupCache}, err
 }
@@ -205,6 +214,7 @@ func (b *backups) run(ctx context.Context) {
 					return err // it is in the status
 				})
 			})
+
 			if !started {
 				claim.release()
 			}
@@ -299,7 +309,7 @@ func (b *backups) capture(ctx context.Context, plans []backupPlan) (jailapi.Snap
 
 // store backs up one volume of a snapshot, and applies its retention. It returns the backup even if that fails.
 func (b *backups) store(ctx context.Context, plan backupPlan, captured jailapi.Snapshot) (jailapi.Backup, error) {
-	repository, err := b.repository(plan)
+	repository, err := b.repository(plan.secret())
 	if err != nil {
 		return jailapi.Backup{}, err
 	}
@@ -313,6 +323,7 @@ func (b *backups) store(ctx context.Context, plan backupPlan, captured jailapi.S
 	if err := turn.acquire(ctx); err != nil {
 		return jailapi.Backup{}, err
 	}
+
 	defer turn.release()
 
 	backup := restic.Backup{Volume: plan.volume, Series: record.Series, Host: b.options.Node, Created: captured.Created}
@@ -353,12 +364,16 @@ func (b *backups) store(ctx context.Context, plan backupPlan, captured jailapi.S
 	return made, nil
 }
 
+// shortBackupID is the length of the IDs that restic prints.
+const shortBackupID = 8
+
 func describeBackup(backup restic.Backup, record backupRecord) jailapi.Backup {
 	return jailapi.Backup{
-		ID:      backup.ID[:8],
+		ID:      backup.ID[:shortBackupID],
 		Volume:  backup.Volume,
 		Created: backup.Created,
 		Host:    backup.Host,
+		Series:  backup.Series,
 		Own:     backup.Series == record.Series && record.Series != "",
 	}
 }

@@ -153,7 +153,10 @@ func oneAtATime(done func(drift.Result)) func(drift.Result) {
 // Run manages the jails until ctx is done. It returns ctx.Err() once nothing is changing any more.
 // The jails keep running. Call it once.
 func (m *Manager) Run(ctx context.Context) error {
-	m.tasks.run(ctx, m.workers.dispatch, m.collector.run, m.presence.run, m.snapshots.run, m.backups.run, m.verifier.run)
+	m.tasks.run(
+		ctx, m.workers.dispatch, m.collector.run, m.presence.run, m.snapshots.run, m.backups.run,
+		m.verifier.run,
+	)
 
 	return ctx.Err()
 }

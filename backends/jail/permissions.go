@@ -67,17 +67,17 @@ func (p Permissions) Validate() error {
 }
 
 // checkBackup returns the repository of a backup, unless that is a directory that is not allowed.
-func (p Permissions) checkBackup(plan backupPlan) (restic.Config, error) {
-	config, err := restic.ParseConfig(plan.secrets())
+func (p Permissions) checkBackup(secret BackupSecret) (restic.Config, error) {
+	config, err := restic.ParseConfig(secret.Values)
 	if err != nil {
-		return config, refuse(ErrInvalid, "for a backup, secret %s %v", plan.Secret, err)
+		return config, refuse(ErrInvalid, "for a backup, secret %s %v", secret.Name, err)
 	}
 
 	path := config.LocalPath()
 	if path != "" && !slices.ContainsFunc(p.BackupPaths, func(dir string) bool { return within(path, dir) }) {
 		return config, refuse(ErrInvalid,
 			"the repository in secret %s is a directory that is not allowed: add it to the agent's --allow-backup-path",
-			plan.Secret)
+			secret.Name)
 	}
 
 	return config, nil
@@ -166,7 +166,8 @@ func (p Permissions) hostSource(path string) string {
 	source := path
 	for range maxSymlinks {
 		// EvalSymlinks would follow those among the directories without asking.
-		if dir, err := filepath.EvalSymlinks(filepath.Dir(source)); err != nil || dir != filepath.Dir(source) {
+		dir, err := filepath.EvalSymlinks(filepath.Dir(source))
+		if err != nil || dir != filepath.Dir(source) {
 			return path
 		}
 

@@ -33,6 +33,7 @@ func (c *presenceCheck) check(ctx context.Context) {
 	overdue := slices.DeleteFunc(c.registry.all(), func(s *snapshot) bool {
 		return s.watch == nil || began.Sub(s.lastSeen()) < overdueAfter
 	})
+
 	if len(overdue) == 0 {
 		return
 	}

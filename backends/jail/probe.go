@@ -163,6 +163,7 @@ func (p *prober) watchTrial(ctx context.Context, w *watch) {
 
 	p.poll(ctx, w, &probe, false, func(err error) {
 		now := p.options.Now()
+
 		if err != nil {
 			readySince = time.Time{}
 			w.readyFor.Store(0)

@@ -141,7 +141,13 @@ func (p *plan) bringUp(created bool) {
 	}
 
 	if p.t.rec.Trial.is(Probing) {
-		p.try(up, "isolate "+p.host, nil, func(ctx context.Context) error { return drv.Quarantine.Impose(ctx, link) }, nil)
+		p.try(
+			up,
+			"isolate "+p.host,
+			nil,
+			func(ctx context.Context) error { return drv.Quarantine.Impose(ctx, link) },
+			nil,
+		)
 	} else {
 		p.publish(up)
 	}

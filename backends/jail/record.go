@@ -190,7 +190,9 @@ func (r Record) isReplica() bool {
 }
 
 // isStatelessReplica reports whether the control plane may move the jail, and delete its root, at any time.
-func (r Record) isStatelessReplica() bool { return r.isReplica() && len(r.Spec.Spec.Volumes) == 0 }
+func (r Record) isStatelessReplica() bool {
+	return r.isReplica() && len(r.Spec.Spec.Volumes) == 0
+}
 
 // imageID returns the image's dataset, relative to Keel's parent dataset.
 func (r Record) imageID() string {

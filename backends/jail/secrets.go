@@ -27,7 +27,10 @@ func (m *Manager) ApplySecret(
 		return change, err
 	}
 
-	change.Updated = slices.DeleteFunc(change.Updated, func(id string) bool { return slices.Contains(replacing, id) })
+	change.Updated = slices.DeleteFunc(change.Updated, func(id string) bool {
+		return slices.Contains(replacing, id)
+	})
+
 	stored := storedSecret{Labels: doc.Metadata.Labels, Data: doc.Values()}
 
 	change.Changed, err = m.secrets.put(ctx, doc.Metadata.Name, stored)

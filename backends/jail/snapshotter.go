@@ -139,7 +139,12 @@ func (s *snapshotter) take(
 	}
 
 	snapshot, err := s.create(ctx, cause, volumes, func(name string) error {
-		return s.options.Driver.Snapshots.Take(ctx, name, s.datasets(volumes), driver.Pause{Limit: maxPause, Hold: hold})
+		return s.options.Driver.Snapshots.Take(
+			ctx,
+			name,
+			s.datasets(volumes),
+			driver.Pause{Limit: maxPause, Hold: hold},
+		)
 	})
 
 	if errors.Is(err, driver.ErrPauseExceeded) {
@@ -340,7 +345,8 @@ func (s *snapshotter) readmit(ctx context.Context, volumes []string) {
 // destroy removes a snapshot of claimed volumes.
 func (s *snapshotter) destroy(ctx context.Context, name string, volumes ...string) error {
 	for _, dataset := range s.datasets(volumes) {
-		if err := ignore(s.options.Driver.Snapshots.Destroy(ctx, name, dataset), driver.ErrNotFound); err != nil {
+		err := ignore(s.options.Driver.Snapshots.Destroy(ctx, name, dataset), driver.ErrNotFound)
+		if err != nil {
 			return err
 		}
 	}

@@ -106,7 +106,13 @@ func (r Record) trialAfter(old Record, newRoot bool) *Trial {
 		return nil
 	}
 
-	previous := Record{Phase: Creating, Spec: old.Spec, Image: old.Image, Secrets: old.Secrets, Address: old.Address}
+	previous := Record{
+		Phase:   Creating,
+		Spec:    old.Spec,
+		Image:   old.Image,
+		Secrets: old.Secrets,
+		Address: old.Address,
+	}
 
 	return &Trial{Stage: Preparing, Previous: &previous, NewRoot: newRoot}
 }
@@ -166,7 +172,9 @@ func (a *admission) checkTrial(old, wanted Record) error {
 		return a.Name == b.Name && a.MountPath == b.MountPath && a.HostPath == b.HostPath
 	}
 
-	if old.Spec != nil && wanted.asksForTrial(old) && !slices.EqualFunc(old.Spec.Spec.Volumes, spec.Volumes, sameMount) {
+	if old.Spec != nil &&
+		wanted.asksForTrial(old) &&
+		!slices.EqualFunc(old.Spec.Spec.Volumes, spec.Volumes, sameMount) {
 		return refuse(ErrInvalid, "spec.updateTrial: a change of the volumes cannot be taken back: "+
 			"make it in an update of its own, without updateTrial")
 	}

@@ -112,7 +112,9 @@ func (p *plan) probe() error {
 	case p.drifts("provisioned"):
 		p.provisioned(new(true))
 	case t.hasPassedTrial():
-		p.setStage("record that the update of "+t.name()+" has passed", func(trial *Trial) { trial.Stage = Admitting })
+		p.setStage("record that the update of "+t.name()+" has passed", func(trial *Trial) {
+			trial.Stage = Admitting
+		})
 	default:
 		return t.awaitTrial()
 	}
@@ -305,6 +307,7 @@ func (t *target) startCopy(work func(context.Context) (string, error)) error {
 			return err
 		})
 	})
+
 	if !started {
 		return drift.ErrStopped
 	}

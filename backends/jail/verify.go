@@ -163,7 +163,8 @@ func (v *verifier) extractLatest(ctx context.Context, volume, dir string) (jaila
 		}
 	}
 
-	return jailapi.Backup{}, refuse(driver.ErrNotFound, "volume %s has no backup yet: run keel volume backup %[1]s", volume)
+	return jailapi.Backup{}, refuse(driver.ErrNotFound, "volume %s has no backup yet: run keel volume backup %[1]s",
+		volume)
 }
 
 // startAlone creates and starts a jail that has only a loopback interface. Its volumes exist.
@@ -172,7 +173,8 @@ func (t *target) startAlone(ctx context.Context) error {
 	spec := &t.rec.Spec.Spec
 	name := HostName(t.name())
 
-	if err := drv.Datasets.Clone(ctx, imageDataset(t.Pool, t.rec.imageID()), t.rootDataset(), 0); err != nil {
+	err := drv.Datasets.Clone(ctx, imageDataset(t.Pool, t.rec.imageID()), t.rootDataset(), 0)
+	if err != nil {
 		return err
 	}
 
@@ -181,7 +183,8 @@ func (t *target) startAlone(ctx context.Context) error {
 			return err
 		}
 
-		if err := drv.Mounts.Mount(ctx, t.volumePath(v), t.rootPath(), v.MountPath, v.ReadOnly); err != nil {
+		err := drv.Mounts.Mount(ctx, t.volumePath(v), t.rootPath(), v.MountPath, v.ReadOnly)
+		if err != nil {
 			return err
 		}
 	}
@@ -268,5 +271,9 @@ func (v *verifier) removeJail(ctx context.Context, name, root string) error {
 		return err
 	}
 
-	return errors.Join(unmountBelow(ctx, drv.Mounts, root), drv.Jails.RemoveLimits(ctx, name), drv.Jails.Forget(ctx, name))
+	return errors.Join(
+		unmountBelow(ctx, drv.Mounts, root),
+		drv.Jails.RemoveLimits(ctx, name),
+		drv.Jails.Forget(ctx, name),
+	)
 }

@@ -4,10 +4,8 @@ import (
 	"context"
 	"io"
 	"slices"
-	"strings"
 
 	"github.com/tlspu/keel/api/jailapi"
-	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/restic"
 	"github.com/tlspu/keel/backends/jail/volumefs"
 )
@@ -35,7 +33,7 @@ func (m *Manager) backupSource(ctx context.Context, volume string) (source backu
 		return source, err
 	}
 
-	source.repository, err = m.backups.repository(plan)
+	source.repository, err = m.backups.repository(plan.secret())
 	if err != nil {
 		return source, err
 	}
@@ -48,6 +46,15 @@ func (m *Manager) backupSource(ctx context.Context, volume string) (source backu
 	source.backups, err = source.repository.List(ctx, volume)
 
 	return source, err
+}
+
+func (s backupSource) describe() []jailapi.Backup {
+	list := []jailapi.Backup{}
+	for _, backup := range s.backups {
+		list = append(list, describeBackup(backup, s.record))
+	}
+
+	return list
 }
 
 // extract fills a directory with a backup that needs at most budget bytes.
@@ -67,12 +74,7 @@ func (s backupSource) extract(ctx context.Context, backup restic.Backup, dir str
 func (m *Manager) Backups(ctx context.Context, volume string) ([]jailapi.Backup, error) {
 	source, err := m.backupSource(ctx, volume)
 
-	list := []jailapi.Backup{}
-	for _, backup := range source.backups {
-		list = append(list, describeBackup(backup, source.record))
-	}
-
-	return list, err
+	return source.describe(), err
 }
 
 // TakeBackup backs up a volume at once, with the other volumes of its jail that declare a backup.
@@ -109,16 +111,13 @@ func (m *Manager) RestoreBackup(ctx context.Context, volume, id string) (restore
 		return restored, err
 	}
 
-	const shortID = 8
-
-	index := slices.IndexFunc(source.backups, func(b restic.Backup) bool { return strings.HasPrefix(b.ID, id) })
-	if index < 0 || len(id) < shortID {
-		return restored, refuse(driver.ErrNotFound, "volume %s has no backup %q: keel volume backups %[1]s lists them",
-			volume, id)
+	backup, err := source.find(volume, id)
+	if err != nil {
+		return restored, err
 	}
 
 	extract := func(ctx context.Context, dir string, budget int64) error {
-		return source.extract(ctx, source.backups[index], dir, budget)
+		return source.extract(ctx, backup, dir, budget)
 	}
 
 	restored.Volumes = []string{volume}

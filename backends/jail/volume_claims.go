@@ -22,7 +22,9 @@ type volumeClaim struct {
 	evicts   bool   // guarded by all.mu
 }
 
-func newVolumeClaims() *volumeClaims { return &volumeClaims{claims: map[string]*volumeClaim{}} }
+func newVolumeClaims() *volumeClaims {
+	return &volumeClaims{claims: map[string]*volumeClaim{}}
+}
 
 // claim returns ErrBusy if another operation has one of the volumes. Otherwise call release.
 func (c *volumeClaims) claim(activity string, volumes ...string) (*volumeClaim, error) {
@@ -31,7 +33,8 @@ func (c *volumeClaims) claim(activity string, volumes ...string) (*volumeClaim, 
 
 	for _, volume := range volumes {
 		if other := c.claims[volume]; other != nil {
-			return nil, refuse(driver.ErrBusy, "volume %s is busy with %s: try again afterwards", volume, other.activity)
+			return nil, refuse(driver.ErrBusy, "volume %s is busy with %s: try again afterwards",
+				volume, other.activity)
 		}
 	}
 

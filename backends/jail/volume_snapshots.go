@@ -24,7 +24,10 @@ func (m *Manager) Snapshots(ctx context.Context, volume string) ([]jailapi.Snaps
 		return nil, err
 	}
 
-	own := slices.DeleteFunc(all.of(volume), func(s jailapi.Snapshot) bool { return s.Cause == causeTransfer })
+	own := slices.DeleteFunc(all.of(volume), func(s jailapi.Snapshot) bool {
+		return s.Cause == causeTransfer
+	})
+
 	if len(own) > 0 {
 		return own, nil
 	}

@@ -192,6 +192,7 @@ func (w *worker) ensure(ctx context.Context) drift.Result {
 		watch:      w.watch,
 		beforeStep: beforeStep,
 	}
+
 	w.regular = false
 
 	result := drift.Ensure(ctx, w.target, w.pool.options.Options)

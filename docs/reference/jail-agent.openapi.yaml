@@ -120,6 +120,9 @@ components:
                 own:
                     description: Own is false for a backup of another volume with the same name, such as one that was lost.
                     type: boolean
+                series:
+                    description: Series is the same for the backups of one volume, and differs for another volume with its name.
+                    type: string
                 volume:
                     type: string
             required:
@@ -127,6 +130,7 @@ components:
                 - host
                 - id
                 - own
+                - series
                 - volume
             type: object
         BackupStatus:
@@ -422,6 +426,30 @@ components:
                     type: boolean
             required:
                 - deleting
+            type: object
+        Recovered:
+            description: Recovered is the response to RecoverVolume.
+            properties:
+                backups:
+                    description: one for each volume
+                    items:
+                        $ref: '#/components/schemas/Backup'
+                    type: array
+                jails:
+                    description: Jails are those that leave the lost node.
+                    items:
+                        type: string
+                    type: array
+                kept:
+                    additionalProperties:
+                        type: string
+                    description: Kept has the snapshots of earlier copies that the host had, by volume.
+                    type: object
+                node:
+                    description: only in a cluster
+                    type: string
+            required:
+                - backups
             type: object
         Restored:
             description: Restored is the response of RestoreVolume and ImportVolume.
@@ -1482,6 +1510,68 @@ paths:
                                 $ref: '#/components/schemas/Error'
                     description: An error
             summary: TakeBackup backs up a volume at once, and the other volumes of its jail that declare a backup
+    /volumes/{name}/backups/find:
+        post:
+            description: FindBackups is GetBackups for a volume that no jail on the host declares.
+            parameters:
+                - in: path
+                  name: name
+                  required: true
+                  schema:
+                    type: string
+            responses:
+                "200":
+                    content:
+                        application/json:
+                            schema:
+                                items:
+                                    $ref: '#/components/schemas/Backup'
+                                type: array
+                        application/yaml:
+                            schema:
+                                items:
+                                    $ref: '#/components/schemas/Backup'
+                                type: array
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: FindBackups is GetBackups for a volume that no jail on the host declares
+    /volumes/{name}/backups/recover:
+        post:
+            description: RecoverVolume creates a volume from the backup ?backup=, or from the latest one, before any jail starts on it. The response is a Recovered. A control plane takes the Secret from the jail of a volume whose node is lost. It also recovers the volumes that must be on the same node, and then starts their jails there. ?backup= may then be repeated, and each ?startEmpty= names a volume that is given up.
+            parameters:
+                - in: path
+                  name: name
+                  required: true
+                  schema:
+                    type: string
+            responses:
+                "200":
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Recovered'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Recovered'
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: RecoverVolume creates a volume from the backup ?backup=, or from the latest one, before any jail starts on it
     /volumes/{name}/backups/restore:
         post:
             description: RestoreBackup is like RestoreVolume, for the backup ?backup=.

@@ -390,6 +390,8 @@ components:
                     type:
                         - array
                         - "null"
+                lost:
+                    type: boolean
                 message:
                     type: string
                 name:
@@ -1224,6 +1226,30 @@ paths:
             security:
                 - certificate:
                     - operator
+    /nodes/{name}/lost:
+        parameters:
+            - in: path
+              name: name
+              required: true
+              schema:
+                type: string
+        post:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Change'
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
     /nodes/{name}/uncordon:
         parameters:
             - in: path
@@ -1685,6 +1711,68 @@ paths:
                                 type:
                                     - array
                                     - "null"
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+    /nodes/{node}/volumes/{name}/backups/find:
+        parameters:
+            - in: path
+              name: node
+              required: true
+              schema:
+                type: string
+            - in: path
+              name: name
+              required: true
+              schema:
+                type: string
+        post:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                items:
+                                    $ref: jail-agent.openapi.yaml#/components/schemas/Backup
+                                type:
+                                    - array
+                                    - "null"
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+    /nodes/{node}/volumes/{name}/backups/recover:
+        parameters:
+            - in: path
+              name: node
+              required: true
+              schema:
+                type: string
+            - in: path
+              name: name
+              required: true
+              schema:
+                type: string
+        post:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Recovered
                     description: Success
                 default:
                     content:
@@ -2451,6 +2539,58 @@ paths:
                                 type:
                                     - array
                                     - "null"
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+    /volumes/{name}/backups/find:
+        parameters:
+            - in: path
+              name: name
+              required: true
+              schema:
+                type: string
+        post:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                items:
+                                    $ref: jail-agent.openapi.yaml#/components/schemas/Backup
+                                type:
+                                    - array
+                                    - "null"
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+    /volumes/{name}/backups/recover:
+        parameters:
+            - in: path
+              name: name
+              required: true
+              schema:
+                type: string
+        post:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Recovered
                     description: Success
                 default:
                     content:

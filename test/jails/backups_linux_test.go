@@ -24,6 +24,12 @@ func startS3(h host) {
 	h.eventually("curl -sS -m 2 " + s3Server)
 }
 
+// writeBackupSecret copies the example, with the address of startS3.
+func (h host) writeBackupSecret() {
+	example := h.read("docs/examples/jails/backup-secret.yaml")
+	h.write("/root/backup-secret.yaml", strings.Replace(example, "https://s3.example.org", s3Server, 1))
+}
+
 func TestBackups(t *testing.T) {
 	t.Parallel()
 	parts.Need(t, "restic", "weed")
@@ -45,14 +51,13 @@ func TestBackups(t *testing.T) {
 	peer.install(restic)
 	startS3(peer)
 
-	example := strings.Replace(node.read("docs/examples/jails/postgres-backup.yaml"), "https://s3.example.org", s3Server, 1)
-
 	for _, h := range []host{node, spare} {
 		for _, path := range []string{"/etc/keel/ca.pem", "/root/.docker/config.json"} {
 			h.write(path, node.sh("cat "+path))
 		}
 
-		h.write("/root/postgres-backup.yaml", example)
+		h.write("/root/postgres-backup.yaml", h.read("docs/examples/jails/postgres-backup.yaml"))
+		h.writeBackupSecret()
 		h.write("/etc/keel/keel.yaml", "jail-agent: {registry-ca: /etc/keel/ca.pem, backup-max-pause: 1m}")
 		h.prints("keel jail-agent preflight", "absent +restic: for backups of volumes, install the package restic")
 		h.install(restic)
@@ -77,11 +82,14 @@ func TestBackups(t *testing.T) {
 	testBadBackups(node)
 	observer.check()
 
-	t.Log("the host is lost")
 	peer.sh("systemctl stop rows")
+	node.prints(node.commands(backupGuide, "Go back to a backup"), "restored postgres-data; the previous content is in")
+	node.fails("keel volume recover postgres-data --secret backups --yes", "exists, and belongs to jail postgres")
+
+	t.Log("the host is lost")
 	network.Cut(t, node.Host)
 
-	spare.prints(spare.commands(backupGuide, "Recover after losing a host"), "restored postgres-data")
+	spare.prints(spare.commands(backupGuide, "Recover after losing a host"), "recovered postgres-data from backup")
 
 	psql := strings.Replace(observer.psql, "192.0.2.1", "192.0.2.3", 1)
 	peer.eventually(psql + " -c 'table rows' >found")
@@ -93,11 +101,12 @@ func TestBackups(t *testing.T) {
 }
 
 func testBadBackups(node host) {
-	apply := func(edit string) string { return "sed '" + edit + "' postgres-backup.yaml | keel apply -f -" }
+	apply := func(edit string) string { return "sed '" + edit + "' backup-secret.yaml | keel apply -f -" }
 
 	pid := node.sh("keel get jails postgres -o yaml | grep ^pid")
 
-	node.fails(apply("s|s3:http.*|rclone:x|"), "must have a RESTIC_REPOSITORY that begins with")
+	node.sh(apply("s|s3:http.*|rclone:x|"))
+	node.fails("keel volume backup postgres-data", "must have a RESTIC_REPOSITORY that begins with")
 
 	node.sh(apply("s|change-this-too|incorrect|"))
 	node.fails("keel volume backup postgres-data", "wrong password")

@@ -74,7 +74,10 @@ func open(ctx context.Context, env plugin.Env, s settings) (*agent, error) {
 func (a *agent) listen(ctx context.Context, s settings) (err error) {
 	registry := a.metrics.registry()
 	registry.MustRegister(newUsageMetrics(ctx, a.manager))
-	registry.MustRegister(newBackupMetrics(func() map[string]jailapi.BackupStatus { return a.manager.BackupStatuses(ctx) }))
+
+	registry.MustRegister(newBackupMetrics(func() map[string]jailapi.BackupStatus {
+		return a.manager.BackupStatuses(ctx)
+	}))
 
 	if a.member != nil {
 		registry.MustRegister(a.member.Ingress.Metrics())

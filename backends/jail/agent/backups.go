@@ -2,7 +2,9 @@ package agent
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
+	"io"
 	"io/fs"
 	"net/http"
 	"time"
@@ -10,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/restic"
 	"github.com/tlspu/keel/core/command"
@@ -34,6 +37,39 @@ func (a *api) verifyBackup(_ http.ResponseWriter, r *http.Request) (any, error) 
 	}
 
 	return a.manager.VerifyBackup(r.Context(), r.PathValue("name"), patience)
+}
+
+func (a *api) findBackups(w http.ResponseWriter, r *http.Request) (any, error) {
+	secret, err := backupSecret(w, r)
+	if err != nil {
+		return nil, err
+	}
+
+	return a.manager.FindBackups(r.Context(), r.PathValue("name"), secret)
+}
+
+func (a *api) recoverVolume(w http.ResponseWriter, r *http.Request) (any, error) {
+	secret, err := backupSecret(w, r)
+	if err != nil {
+		return nil, err
+	}
+
+	return a.manager.RecoverVolume(r.Context(), r.PathValue("name"), r.URL.Query().Get("backup"), secret)
+}
+
+// backupSecret returns the Secret that a request names, with the values that a control plane has sent.
+func backupSecret(w http.ResponseWriter, r *http.Request) (jail.BackupSecret, error) {
+	const maxValues = 1 << 20 // in bytes
+
+	secret := jail.BackupSecret{Name: r.URL.Query().Get("secret")}
+
+	// The error of the decoder could quote a value.
+	err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxValues)).Decode(&secret.Values)
+	if err != nil && !errors.Is(err, io.EOF) {
+		return secret, &statusError{http.StatusBadRequest, "the body is not the content of a Secret"}
+	}
+
+	return secret, nil
 }
 
 // resticPrerequisite is only needed for backups.
@@ -65,9 +101,10 @@ func newBackupMetrics(statuses func() map[string]jailapi.BackupStatus) *backupMe
 
 	return &backupMetrics{
 		statuses: statuses,
-		last:     perVolume("keel_volume_backup_timestamp_seconds", "When the data of the last backup was captured, or 0."),
-		due:      perVolume("keel_volume_backup_due_timestamp_seconds", "When the next backup is due."),
-		failing:  perVolume("keel_volume_backup_failing", "1 if the last attempt had an error."),
+		last: perVolume("keel_volume_backup_timestamp_seconds",
+			"When the data of the last backup was captured, or 0."),
+		due:     perVolume("keel_volume_backup_due_timestamp_seconds", "When the next backup is due."),
+		failing: perVolume("keel_volume_backup_failing", "1 if the last attempt had an error."),
 	}
 }
 

@@ -153,6 +153,7 @@ func (a *api) remote(ctx context.Context) http.Handler {
 		jailapi.GetSnapshots, jailapi.TakeSnapshot, jailapi.DeleteSnapshot, jailapi.RestoreVolume,
 		jailapi.ExportVolume, jailapi.ImportVolume,
 		jailapi.GetBackups, jailapi.TakeBackup, jailapi.RestoreBackup, jailapi.VerifyBackup,
+		jailapi.FindBackups, jailapi.RecoverVolume,
 	}
 	for _, pattern := range patterns {
 		mux.Handle(pattern, local)

@@ -62,6 +62,8 @@ var bodies = map[string]struct {
 	jailapi.TakeBackup:     {nil, map[string]any{"200": []jailapi.Backup{}}},
 	jailapi.RestoreBackup:  {nil, map[string]any{"200": jailapi.Restored{}}},
 	jailapi.VerifyBackup:   {nil, map[string]any{"200": []jailapi.Backup{}}},
+	jailapi.FindBackups:    {nil, map[string]any{"200": []jailapi.Backup{}}},
+	jailapi.RecoverVolume:  {nil, map[string]any{"200": jailapi.Recovered{}}},
 	jailapi.GetSnapshots:   {nil, map[string]any{"200": []jailapi.Snapshot{}}},
 	jailapi.TakeSnapshot:   {nil, map[string]any{"200": jailapi.Taken{}}},
 	jailapi.DeleteSnapshot: {nil, map[string]any{"200": jailapi.Snapshot{}}},

@@ -26,6 +26,8 @@ func (a *api) copyEndpoints() map[string]http.HandlerFunc {
 		jailapi.GetBackups:     a.handleCopy(a.listBackups),
 		jailapi.TakeBackup:     a.handleCopy(a.takeBackup),
 		jailapi.RestoreBackup:  a.handleCopy(a.restoreBackup),
+		jailapi.FindBackups:    a.handleCopy(a.findBackups),
+		jailapi.RecoverVolume:  a.handleCopy(a.recoverVolume),
 		jailapi.VerifyBackup:   a.handleCopy(a.verifyBackup),
 	}
 }
@@ -103,7 +105,12 @@ func (a *api) restoreVolume(_ http.ResponseWriter, r *http.Request) (any, error)
 func (a *api) importVolume(w http.ResponseWriter, r *http.Request) (any, error) {
 	body := &upload{body: r.Body, control: http.NewResponseController(w)}
 
-	restored, err := a.manager.ImportVolume(r.Context(), r.PathValue("name"), r.URL.Query().Get("replace") == "true", body)
+	restored, err := a.manager.ImportVolume(
+		r.Context(),
+		r.PathValue("name"),
+		r.URL.Query().Get("replace") == "true",
+		body,
+	)
 
 	// A client that is still sending would see a broken pipe instead of the response.
 	_, _ = io.CopyN(io.Discard, body, 4<<30)
@@ -161,7 +168,13 @@ func (a *api) exportVolume(w http.ResponseWriter, r *http.Request) {
 	}
 
 	if err == nil {
-		err = a.manager.ExportVolume(r.Context(), r.PathValue("name"), r.URL.Query().Get("snapshot"), maxPause, buffered)
+		err = a.manager.ExportVolume(
+			r.Context(),
+			r.PathValue("name"),
+			r.URL.Query().Get("snapshot"),
+			maxPause,
+			buffered,
+		)
 	}
 
 	if err == nil {

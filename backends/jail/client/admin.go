@@ -77,6 +77,17 @@ placed on a node that has its labels. Jails that are already there stay.`,
 		Example: "  keel cluster revoke alice",
 		Run:     changeEach("identity", clusterapi.Revoke).run,
 	}, {
+		Name:    "cluster declare-lost",
+		Args:    "NODE...",
+		Summary: "cut off dead nodes, so that their volumes can be recovered",
+		Long: `Make all other nodes drop their routes to dead nodes, and to the replicas there.
+Their volumes can then be recovered elsewhere with keel volume recover.
+
+If such a node returns, it stops the jails that run elsewhere by then, and keeps
+their volumes. It then gets its route back.`,
+		Example: "  keel cluster declare-lost node-1",
+		Run:     changeEach("node", clusterapi.DeclareLost).run,
+	}, {
 		Name:    "cluster remove-node",
 		Args:    "NODE...",
 		Summary: "forget dead nodes with their jails",

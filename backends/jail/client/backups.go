@@ -36,8 +36,8 @@ func backupCommands() []plugin.Command {
 		Summary: "list the backups of a volume",
 		Long: `List the backups in the volume's repository. OWN is false for those of another
 volume with the same name, such as one that was lost with its host.`,
-		Example:  "  keel volume backups postgres-data",
-		Settings: kindSettings,
+		Example:  "  keel volume backups postgres-data\n  keel volume backups postgres-data --secret backups",
+		Settings: func() any { return &repositorySettings{Settings: settings()} },
 		Complete: completeVolumes,
 		Run:      listBackups,
 	}, {
@@ -56,7 +56,7 @@ is not affected.`,
 
 			return s.reportBackups(ctx, env, jailapi.VerifyBackup, "verified", query)
 		},
-	}}
+	}, recoverCommand()}
 }
 
 // requestBackups calls an endpoint for the volume in the arguments.
@@ -81,8 +81,15 @@ func (s *Settings) reportBackups(ctx context.Context, env plugin.Env, pattern, v
 	return err
 }
 
-func listBackups(ctx context.Context, env plugin.Env, s any) error {
-	backups, err := s.(*Settings).requestBackups(ctx, env, jailapi.GetBackups, nil)
+func listBackups(ctx context.Context, env plugin.Env, settings any) error {
+	s := settings.(*repositorySettings)
+
+	pattern := jailapi.GetBackups
+	if s.Secret != "" {
+		pattern = jailapi.FindBackups
+	}
+
+	backups, err := s.requestBackups(ctx, env, pattern, url.Values{"secret": {s.Secret}})
 	if err != nil {
 		return err
 	}

@@ -225,6 +225,10 @@ func getNodes(ctx context.Context, env plugin.Env, name string) (plugin.Listing,
 	listing.Rows = [][]string{heading}
 
 	for _, node := range nodes {
+		if node.Lost {
+			node.Status += ",Lost"
+		}
+
 		if node.Cordoned {
 			node.Status += ",Cordoned"
 		}

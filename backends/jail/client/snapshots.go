@@ -156,6 +156,7 @@ func (s *Settings) streamToCluster(ctx context.Context, method, path string, upl
 
 func takeSnapshot(ctx context.Context, env plugin.Env, settings any) error {
 	s := settings.(*snapshotSettings)
+
 	if len(env.Args) != 1 {
 		return usage("name one volume, as keel volume list prints them")
 	}
@@ -206,7 +207,10 @@ func (s *Settings) volumesOf(ctx context.Context, volume, name string) ([]string
 		return nil, err
 	}
 
-	index := slices.IndexFunc(snapshots, func(snapshot jailapi.Snapshot) bool { return snapshot.Name == name })
+	index := slices.IndexFunc(snapshots, func(snapshot jailapi.Snapshot) bool {
+		return snapshot.Name == name
+	})
+
 	if index < 0 {
 		return nil, &report.ExitError{
 			Code: report.ExitNotFound,
@@ -219,6 +223,7 @@ func (s *Settings) volumesOf(ctx context.Context, volume, name string) ([]string
 
 func restoreVolume(ctx context.Context, env plugin.Env, settings any) error {
 	s := settings.(*restoreSettings)
+
 	if len(env.Args) != 2 {
 		return usage("name a volume and one of its snapshots, as keel volume snapshots prints them")
 	}
@@ -292,6 +297,7 @@ func removeSnapshot(ctx context.Context, env plugin.Env, s *removeVolumeSettings
 
 func exportVolume(ctx context.Context, env plugin.Env, settings any) error {
 	s := settings.(*exportSettings)
+
 	if len(env.Args) != 2 {
 		return usage("specify a volume and a file: keel volume export NAME FILE")
 	}
@@ -336,6 +342,7 @@ func writePrivateFile(ctx context.Context, path string, content io.Reader) error
 
 func importVolume(ctx context.Context, env plugin.Env, settings any) error {
 	s := settings.(*importSettings)
+
 	if len(env.Args) != 2 {
 		return usage("specify a volume and a file: keel volume import NAME FILE")
 	}

@@ -122,7 +122,9 @@ func (c *converter) startOrder() (order []string) {
 	return order
 }
 
-func sortedKeys[M ~map[string]V, V any](m M) []string { return slices.Sorted(maps.Keys(m)) }
+func sortedKeys[M ~map[string]V, V any](m M) []string {
+	return slices.Sorted(maps.Keys(m))
+}
 
 // Marshal returns a stream of YAML documents.
 func Marshal(documents []any) ([]byte, error) {

@@ -27,7 +27,8 @@ func (c *converter) checkOtherKeys(at string, object any, converted ...string) {
 		}
 
 		path := strings.TrimPrefix(at+"."+key, ".")
-		if consequence := harmlessKeys()[key]; consequence != "" {
+		consequence := harmlessKeys()[key]
+		if consequence != "" {
 			c.warn(path, "is left out: %s", consequence)
 		} else {
 			c.fail(path, "is not supported: %s", remedyFor(key))

@@ -28,6 +28,7 @@ func Load(ctx context.Context, source Source) (*types.Project, []Finding, error)
 
 	// The library only has the process's logger.
 	logger := logrus.StandardLogger()
+
 	hooks := logger.ReplaceHooks(logrus.LevelHooks{logrus.WarnLevel: {&logged}})
 	defer logger.ReplaceHooks(hooks)
 	defer logger.SetOutput(logger.Out)
@@ -62,7 +63,12 @@ func Load(ctx context.Context, source Source) (*types.Project, []Finding, error)
 func withoutValue(err error) error {
 	text := err.Error()
 
-	for _, lastWords := range []string{"with another $.", "Invalid template", "unterminated quoted value", "in variable name"} {
+	for _, lastWords := range []string{
+		"with another $.",
+		"Invalid template",
+		"unterminated quoted value",
+		"in variable name",
+	} {
 		if before, _, found := strings.Cut(text, lastWords); found {
 			text = before + lastWords
 		}

@@ -108,7 +108,8 @@ func (s *service) convertVolume(mount types.ServiceVolumeConfig) {
 
 func (s *service) convertAnonymousVolume(mount types.ServiceVolumeConfig) {
 	if len(s.jailNames(s.config.Name)) > 1 {
-		s.fail(s.key("volumes"), "the replicas would share the volume at %s: give it a name if that is acceptable", mount.Target)
+		s.fail(s.key("volumes"), "the replicas would share the volume at %s: give it a name if that is acceptable",
+			mount.Target)
 	}
 
 	name := withHash(s.inProject(s.config.Name+"-"+path.Base(mount.Target)), s.config.Name+" "+mount.Target)
@@ -116,7 +117,11 @@ func (s *service) convertAnonymousVolume(mount types.ServiceVolumeConfig) {
 		name = withHash("data", mount.Target) // the replica's name comes before it
 	}
 
-	s.spec.Volumes = append(s.spec.Volumes, apijail.Volume{Name: name, MountPath: mount.Target, ReadOnly: mount.ReadOnly})
+	s.spec.Volumes = append(s.spec.Volumes, apijail.Volume{
+		Name:      name,
+		MountPath: mount.Target,
+		ReadOnly:  mount.ReadOnly,
+	})
 }
 
 // checkNothingInside rejects what an agent would: another jail could replace the mount point by a symlink.
@@ -153,7 +158,8 @@ func (s *service) convertBind(mount types.ServiceVolumeConfig) {
 		return
 	}
 
-	if _, err := os.Stat(source); err != nil || s.cluster {
+	_, err := os.Stat(source)
+	if err != nil || s.cluster {
 		s.warn(key, "%s must exist on the host, and the agent needs --allow-host-path %[1]s", source)
 	} else {
 		s.warn(key, "the agent needs --allow-host-path %s", source)
@@ -199,7 +205,9 @@ func (s *service) copyFile(source, target string) bool {
 // addVolume adds the volume for a source of Compose. In a cluster, it keeps its name in every replica, and
 // ties its users to one node.
 func (s *service) addVolume(volume apijail.Volume, source string) {
-	if slices.ContainsFunc(s.spec.Volumes, func(other apijail.Volume) bool { return other.Name == volume.Name }) {
+	if slices.ContainsFunc(s.spec.Volumes, func(other apijail.Volume) bool {
+		return other.Name == volume.Name
+	}) {
 		s.fail(s.key("volumes"), "mounts %s twice, but a jail has each volume at one path: use two volumes", source)
 	}
 

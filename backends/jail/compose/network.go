@@ -146,7 +146,8 @@ func publishedPorts(project *types.Project) map[uint32]bool {
 // publish returns the ports of one Jail or Service.
 func (s *service) publish(name string) (ports []apijail.Port) {
 	if len(s.config.Ports) > maxPorts {
-		s.fail(s.key("ports"), "has %d ports, and a jail can publish %d: use a smaller range", len(s.config.Ports), maxPorts)
+		s.fail(s.key("ports"), "has %d ports, and a jail can publish %d: use a smaller range",
+			len(s.config.Ports), maxPorts)
 		return nil
 	}
 

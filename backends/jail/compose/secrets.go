@@ -31,12 +31,15 @@ func namesPassword(name string) bool {
 	}
 
 	endings := []string{
-		"PASS", "PASSWD", "PASSWORD", "PASSWORDS", "PASSPHRASE", "PW", "PWD", "SECRET", "SECRETS", "TOKEN", "KEY", "KEYS",
+		"PASS", "PASSWD", "PASSWORD", "PASSWORDS", "PASSPHRASE", "PW", "PWD", "SECRET", "SECRETS",
+		"TOKEN", "KEY", "KEYS",
 		"SALT", "PEPPER", "CREDENTIAL", "CREDENTIALS", "DSN", "COOKIE",
 	}
 
 	isConfidential := func(word string) bool {
-		return slices.ContainsFunc(endings, func(ending string) bool { return strings.HasSuffix(word, ending) })
+		return slices.ContainsFunc(endings, func(ending string) bool {
+			return strings.HasSuffix(word, ending)
+		})
 	}
 
 	return slices.ContainsFunc(words, isConfidential) || words[len(words)-1] == "AUTH"
@@ -109,7 +112,9 @@ func longestFirst(texts []string) []string {
 }
 
 func (c *converter) containsPassword(text string) bool {
-	known := slices.ContainsFunc(c.passwords, func(password string) bool { return strings.Contains(text, password) })
+	known := slices.ContainsFunc(c.passwords, func(password string) bool {
+		return strings.Contains(text, password)
+	})
 
 	return known || strings.Contains(text, "PRIVATE KEY-----") || len(embeddedPasswords(text)) > 0
 }
@@ -168,7 +173,8 @@ func (s *service) hidePasswordsInCommands() {
 	}
 
 	// Unless the image has an entrypoint, the first argument is the program, in which nothing is expanded.
-	if args := s.spec.Args; len(s.spec.Command) == 0 && len(args) > 0 && s.mayBeProgram(args[0]) {
+	args := s.spec.Args
+	if len(s.spec.Command) == 0 && len(args) > 0 && s.mayBeProgram(args[0]) {
 		collect(args[1:])
 	} else {
 		collect(args)

@@ -84,7 +84,8 @@ func (s *service) addDocuments() {
 		return
 	}
 
-	switch replicas := s.config.GetScale(); {
+	replicas := s.config.GetScale()
+	switch {
 	case replicas == 0:
 		s.warn(s.key("deploy.replicas"), "is 0, so the service has no Jail")
 	case replicas > maxJails:
@@ -253,7 +254,8 @@ func (c *converter) isService(config types.ServiceConfig) bool {
 }
 
 func (s *service) convertRestart() {
-	switch policy := restartOf(s.config); {
+	policy := restartOf(s.config)
+	switch {
 	case policy == "" && s.isService(s.config):
 		s.warn(s.key("restart"), `is not set, but a Service always restarts: for a command that exits, set it to "no"`)
 	case policy == "", policy == "no", policy == "none":
@@ -354,7 +356,10 @@ func (s *service) convertDependencies() {
 			continue
 		}
 
-		isLink := slices.ContainsFunc(s.config.Links, func(link string) bool { return linkTarget(link) == name })
+		isLink := slices.ContainsFunc(s.config.Links, func(link string) bool {
+			return linkTarget(link) == name
+		})
+
 		if dependency.Restart && !isLink {
 			s.warn(key+".restart", "is left out: a change of %s does not restart this service", name)
 		}

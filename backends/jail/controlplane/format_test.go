@@ -98,6 +98,7 @@ func TestCheckedInStores_loseNothing(t *testing.T) {
 	statetest.CheckFiles[state.ServiceRecord](t, format, files+"/service-*", append(documents, reflect.TypeFor[apijail.ServiceSpec]())...)
 	statetest.CheckFiles[state.IngressRecord](t, format, files+"/ingress-*", documents...)
 	statetest.CheckFiles[state.VolumeRecord](t, format, files+"/volume-*")
+	statetest.CheckFiles[state.Relocation](t, format, files+"/relocation-*")
 	statetest.CheckFiles[state.SecretRecord](t, format, files+"/secret-*")
 	statetest.CheckFiles[clusterapi.Identity](t, format, files+"/identity-*")
 	statetest.CheckFiles[state.TokenRecord](t, format, files+"/token-*")
@@ -301,6 +302,11 @@ func TestWriteState(t *testing.T) {
 		second.cluster = must(cluster.New(config, "second", loaded))
 
 		populate(second.cluster, must(clusterclient.Load(set.StateDir+"/operator.json")).Name)
+
+		// As if the leader had been killed during a recovery.
+		relocation := state.Relocation{Node: "a", Volumes: []string{"recovered"}, Empty: []string{"given-up"}}
+		second.cluster.Journal().Put(state.RelocationKey, relocation)
+
 		must(0, os.WriteFile(set.StateDir+"/cluster.backup", must(second.snapshot()), 0o600))
 	})
 
@@ -409,6 +415,7 @@ func populate(c *cluster.Cluster, operator string) {
 	c.Tick(0)
 	must(c.Nodes().Accept("a"))
 	must(c.Nodes().Drain("a"))
+	must(c.Nodes().DeclareLost("lost"))
 
 	must(0, c.Jails().Delete("leaving", ""))
 	must(c.Ingresses().Delete("own"))

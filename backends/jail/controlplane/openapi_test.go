@@ -50,6 +50,9 @@ var bodies = map[string][2]any{
 	jailapi.GetVolumes: {nil, []jailapi.Volume{}}, jailapi.GetVolume: {nil, jailapi.Volume{}}, jailapi.DeleteVolume: {}, jailapi.GetImages: {nil, []jailapi.Image{}},
 
 	jailapi.GetBackups:     {nil, []jailapi.Backup{}},
+	jailapi.FindBackups:    {nil, []jailapi.Backup{}},
+	jailapi.RecoverVolume:  {nil, jailapi.Recovered{}},
+	clusterapi.DeclareLost: {nil, clusterapi.Change{}},
 	jailapi.TakeBackup:     {nil, []jailapi.Backup{}},
 	jailapi.RestoreBackup:  {nil, jailapi.Restored{}},
 	jailapi.VerifyBackup:   {nil, []jailapi.Backup{}},

@@ -63,7 +63,9 @@ func diffSecret(r *request) (any, error) {
 		return nil, err
 	}
 
-	return query(r, func(c *cluster.Cluster) (any, error) { return c.Secrets().Compare(doc, r.replacing()...), nil })
+	return query(r, func(c *cluster.Cluster) (any, error) {
+		return c.Secrets().Compare(doc, r.replacing()...), nil
+	})
 }
 
 func (r *request) replacing() []string { return r.URL.Query()[jailapi.Replacing] }

@@ -130,7 +130,7 @@ func TestRoutes_enforceRoles(t *testing.T) {
 		{"the node", f.enrol("node", "x"), common + `|.*/heartbeat`},
 		{"another node", f.enrol("node", "y"), common},
 		{"viewer", f.enrol("viewer", "bob"), common + `|GET /events|GET .*/(revisions|snapshots)|GET (/nodes/{node})?/(nodes|services|ingresses|jails|secrets|volumes|images|usage)(/{name})?`},
-		{"operator", operator, common + `|(GET|PUT|DELETE) .*|POST .*(diff|cordon|drain|accept|labels|revoke|tokens|undo|restart|exec|snapshots|backups|restore|verify)`},
+		{"operator", operator, common + `|(GET|PUT|DELETE) .*|POST .*(diff|cordon|drain|accept|labels|revoke|tokens|undo|restart|exec|snapshots|backups|restore|verify|find|recover|lost)`},
 	} {
 		client := f.client(tt.credentials)
 		for pattern := range f.routes() {

@@ -12,7 +12,6 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/cluster"
 	"github.com/tlspu/keel/backends/jail/controlplane/reject"
-	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
 // readDocument reads the body of a request, which must describe the object that its path names.
@@ -206,7 +205,7 @@ func jailConverged(status jailapi.JailStatus) jailapi.Field {
 		}
 	}
 
-	finished := state.HasSucceeded(&status)
+	finished := status.HasSucceeded()
 	hasFailed := status.LastError != "" || status.FailedUpdate != ""
 
 	return jailapi.Field{Value: (status.Ready || finished) && !hasFailed}

@@ -62,7 +62,11 @@ func EndedFlows(before, after []Frontend) (ended []Flow) {
 func flowsOf(frontends []Frontend) (flows []Flow) {
 	for _, frontend := range frontends {
 		for _, replica := range slices.Concat(frontend.Replicas, frontend.Draining) {
-			flows = append(flows, Flow{VIP: frontend.Address.Addr(), Replica: replica.Addr(), UDP: frontend.Protocol == "udp"})
+			flows = append(flows, Flow{
+				VIP:     frontend.Address.Addr(),
+				Replica: replica.Addr(),
+				UDP:     frontend.Protocol == "udp",
+			})
 		}
 	}
 

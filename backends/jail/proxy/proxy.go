@@ -96,6 +96,7 @@ func (l *listener) retarget(ports []clusterapi.Endpoints, gateway netip.Prefix) 
 	unchanged := slices.EqualFunc(previous, ports, func(old *target, endpoints clusterapi.Endpoints) bool {
 		return old.endpoints.Equal(endpoints) && old.gateway == gateway
 	})
+
 	if unchanged {
 		return
 	}
@@ -219,6 +220,7 @@ func (p *Proxy) Update(ctx context.Context, config Config) (Problems, error) {
 	p.config = config
 	p.aliases = indexAliases(config.Services)
 	p.listeners = next
+
 	return problems, nil
 }
 

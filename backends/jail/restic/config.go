@@ -49,7 +49,10 @@ type Config struct{ variables apijail.SecretData }
 func ParseConfig(data apijail.SecretData) (Config, error) {
 	repository := string(data[apijail.RepositoryKey])
 
-	index := slices.IndexFunc(backends(), func(b backend) bool { return strings.HasPrefix(repository, b.prefix) })
+	index := slices.IndexFunc(backends(), func(b backend) bool {
+		return strings.HasPrefix(repository, b.prefix)
+	})
+
 	if index < 0 {
 		return Config{}, fmt.Errorf("must have a %s that begins with s3:, b2:, azure:, rest:http or /",
 			apijail.RepositoryKey)

@@ -87,7 +87,8 @@ func (r Repository) Store(ctx context.Context, dir string, b Backup) (id string,
 	hasID := isID(summary.ID)
 
 	// restic keeps a backup that lacks the files that it could not read.
-	if f, ok := errors.AsType[*failure](err); ok && f.status == exitIncomplete && hasID {
+	f, ok := errors.AsType[*failure](err)
+	if ok && f.status == exitIncomplete && hasID {
 		_, forgetErr := r.run(ctx, "/", "forget", summary.ID)
 		err = errors.Join(err, forgetErr)
 	}
@@ -99,7 +100,9 @@ func (r Repository) Store(ctx context.Context, dir string, b Backup) (id string,
 	return summary.ID, summary.Size, err
 }
 
-func isID(text string) bool { return regexp.MustCompile(`^[0-9a-f]{8,64}$`).MatchString(text) }
+func isID(text string) bool {
+	return regexp.MustCompile(`^[0-9a-f]{8,64}$`).MatchString(text)
+}
 
 // Forget removes the backups of one series that a retention does not keep, and their data.
 func (r Repository) Forget(ctx context.Context, series string, keep apijail.Retention) error {
@@ -140,7 +143,14 @@ func (r Repository) List(ctx context.Context, volume string) ([]Backup, error) {
 
 	var backups []Backup
 	for _, entry := range listed {
-		backup := Backup{ID: entry.ID, Volume: volume, Host: entry.Host, Created: entry.Time.UTC(), Top: Top{Mode: 0o700}}
+		backup := Backup{
+			ID:      entry.ID,
+			Volume:  volume,
+			Host:    entry.Host,
+			Created: entry.Time.UTC(),
+			Top:     Top{Mode: 0o700},
+		}
+
 		backup.readTags(entry.Tags)
 
 		if isID(backup.ID) {

@@ -24,7 +24,8 @@ func (r *round) copyFile(ctx context.Context, parent int, name, to string, st *u
 
 	// A write through a memory mapping only updates the change time if its page is clean.
 	if r.live {
-		if err := unix.SyncFileRange(int(from.Fd()), 0, 0, unix.SYNC_FILE_RANGE_WRITE_AND_WAIT); err != nil {
+		err := unix.SyncFileRange(int(from.Fd()), 0, 0, unix.SYNC_FILE_RANGE_WRITE_AND_WAIT)
+		if err != nil {
 			return &fs.PathError{Op: "flush", Path: name, Err: err}
 		}
 	}
@@ -198,5 +199,7 @@ func readSized(call func(buffer []byte) (int, error)) ([]byte, error) {
 func splitNames(list []byte) []string {
 	names := strings.FieldsFunc(string(list), func(r rune) bool { return r == 0 })
 
-	return slices.DeleteFunc(names, func(name string) bool { return strings.HasPrefix(name, "trusted.SGI_ACL_") })
+	return slices.DeleteFunc(names, func(name string) bool {
+		return strings.HasPrefix(name, "trusted.SGI_ACL_")
+	})
 }

@@ -34,7 +34,9 @@ func getXattr(path, name string) ([]byte, error) {
 	return readSized(func(buffer []byte) (int, error) { return unix.Lgetxattr(path, name, buffer) })
 }
 
-func setXattr(path, name string, value []byte) error { return unix.Lsetxattr(path, name, value, 0) }
+func setXattr(path, name string, value []byte) error {
+	return unix.Lsetxattr(path, name, value, 0)
+}
 
 func makeFIFO(path string) error { return unix.Mkfifo(path, 0o600) }
 

@@ -92,6 +92,11 @@ func (c *Cluster) Secrets() Secrets { return Secrets{state: c.state} }
 // Volumes handles the requests about volumes.
 func (c *Cluster) Volumes() Volumes { return Volumes{state: c.state} }
 
+// Recoveries handles the requests for volumes that are lost.
+func (c *Cluster) Recoveries() Recoveries {
+	return Recoveries{state: c.state, monitor: c.monitor}
+}
+
 // Events is the log of decisions.
 func (c *Cluster) Events() *state.Events { return c.state.Events }
 

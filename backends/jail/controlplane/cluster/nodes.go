@@ -182,6 +182,24 @@ func (n Nodes) Accept(name string) (changed bool, err error) {
 	})
 }
 
+// DeclareLost cuts off a dead node until it has returned and stopped the jails that run elsewhere by then.
+func (n Nodes) DeclareLost(name string) (changed bool, err error) {
+	node, err := n.find(name)
+	if err != nil || node.Lost {
+		return false, err
+	}
+
+	if node.Status != clusterapi.Dead {
+		return false, reject.Conflict.Errorf(
+			"node %s is %s, and only a Dead one can be lost: to leave a node that works, drain it", name, node.Status)
+	}
+
+	n.monitor.SetLost(node)
+	n.state.Events.Record("node/"+name, clusterapi.NodeLost, "it has lost its route and its endpoints")
+
+	return true, nil
+}
+
 // Remove revokes a dead node, forgets its jails and volumes, and makes its Ingresses pending. Its
 // stateful replicas then start empty, so a node with volumes is only removed with discardVolumes.
 func (n Nodes) Remove(name string, discardVolumes bool) (changed bool, err error) {
@@ -198,7 +216,8 @@ func (n Nodes) Remove(name string, discardVolumes bool) (changed bool, err error
 	volumes := n.volumesWithData(name)
 	if len(volumes) > 0 && !discardVolumes {
 		return false, reject.Conflict.Errorf(
-			"node %s has the volumes %s: to keep them, let it join again with keel cluster token --node %[1]s; "+
+			"node %s has the volumes %s: to keep them, let it join again with keel cluster token --node %[1]s, "+
+				"or run keel cluster declare-lost %[1]s and keel volume recover; "+
 				"to start its replicas elsewhere with empty volumes, add --discard-volumes",
 			name, strings.Join(volumes, ", "))
 	}
@@ -260,6 +279,7 @@ func nodeStatus(node *state.Node) clusterapi.Node {
 		Name:       node.Name,
 		Status:     node.Status,
 		Cordoned:   node.Cordoned,
+		Lost:       node.Lost,
 		Address:    node.Address.String(),
 		Subnet:     node.Subnet.String(),
 		Platform:   node.Report.Platform,
@@ -297,6 +317,10 @@ func nodeStatus(node *state.Node) clusterapi.Node {
 
 	if node.Status == clusterapi.Held {
 		status.Message = heartbeat.HeldMessage(node.Name)
+	}
+
+	if node.Lost && node.Status == clusterapi.Dead {
+		status.Message = "declared lost: bring back its volumes with keel volume recover"
 	}
 
 	if node.Revoked {

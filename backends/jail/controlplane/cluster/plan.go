@@ -87,6 +87,8 @@ func recordMove(cluster *state.State, old, next *state.Jail) {
 	switch {
 	case from.Revoked:
 		why = "its node is revoked"
+	case from.Lost:
+		why = "its node is lost"
 	case from.Status == clusterapi.Dead:
 		why = "its node is dead"
 	case from.Draining:

@@ -120,7 +120,7 @@ func (m *Monitor) Observe(elapsed time.Duration) {
 			count.arrived++
 		}
 
-		if member.node.Revoked {
+		if member.node.CutOff() && member.node.Status != clusterapi.Held {
 			continue
 		}
 
@@ -220,6 +220,10 @@ func (m *Monitor) collect(member *member) {
 	if m.state.UpdateNode(node, record) {
 		m.network.routes.update(node)
 	}
+
+	if node.Lost && status == clusterapi.Dead {
+		m.readmit(member)
+	}
 }
 
 // failureMemory is how long a node is avoided after it could not start a jail.
@@ -233,7 +237,7 @@ func (m *Monitor) changeStatus(node *state.Node, status string) {
 	m.state.SetStatus(node, status)
 
 	switch {
-	case node.Revoked:
+	case node.CutOff() && status != clusterapi.Held:
 	case status == clusterapi.Dead && !wasSilent:
 		silence := (m.state.Now - node.Heard).Round(time.Second)
 		m.state.Events.Record(object, clusterapi.NodeDead, "no heartbeat for %s; its jails may still run", silence)
@@ -257,9 +261,9 @@ func (m *Monitor) readMailbox(member *member) (beat clusterapi.Heartbeat, unread
 		status = clusterapi.Dead
 	case box.unread && box.held:
 		status = clusterapi.Held
-	case box.unread:
+	case box.unread && !member.node.Lost:
 		status = clusterapi.Alive
-	case m.overdue(member):
+	case box.unread, m.overdue(member):
 		status = clusterapi.Dead
 	default:
 		status = member.node.Status

@@ -58,10 +58,10 @@ type routeTable struct {
 	shared   bool
 }
 
-// update gives a node a route unless it is revoked. A silent node keeps it, as its jails may work.
+// update gives a node a route unless it is cut off. A silent node keeps it, as its jails may work.
 func (t *routeTable) update(node *state.Node) {
 	var gateway netip.Addr
-	if !node.Revoked {
+	if !node.CutOff() {
 		gateway = node.Address.Addr()
 	}
 
@@ -91,6 +91,15 @@ type publisher struct {
 	routes  routeTable
 	current *clusterapi.Network // nil before the first version
 	feed    *networkFeed
+
+	// The routes of the current version, and the first version that had them.
+	publishedRoutes digest
+	routesRevision  uint64
+}
+
+// hasRoutesAt reports whether a version of the network has the current routes.
+func (p *publisher) hasRoutesAt(revision uint64) bool {
+	return p.current != nil && p.publishedRoutes == p.routes.digest && revision >= p.routesRevision
 }
 
 func newPublisher() publisher {
@@ -147,6 +156,11 @@ func (p *publisher) update(cluster *state.State) {
 	}
 
 	maps.Copy(p.current.Services, jails)
+
+	if revision == 0 || p.publishedRoutes != p.routes.digest {
+		p.publishedRoutes = p.routes.digest
+		p.routesRevision = revision + 1
+	}
 
 	p.routes.shared = true
 	p.feed = p.feed.next(version{network: p.current, routes: p.routes.digest})

@@ -84,7 +84,7 @@ func (m *Monitor) announceOutage(silent, total int) {
 // givenUp reports whether a node no longer counts as part of the cluster. A time far in the future
 // was stored with a wrong clock, and must not suspend moves until then.
 func (m *Monitor) givenUp(node *state.Node, clock time.Time) bool {
-	if node.Revoked {
+	if node.CutOff() {
 		return true
 	}
 

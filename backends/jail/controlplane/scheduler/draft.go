@@ -116,7 +116,8 @@ func (d *draft) homes(jail *state.Jail) (homes [][]string) {
 			continue
 		}
 
-		if node := cmp.Or(d.groups[volume.Group], d.cluster.Volumes.GroupNode(volume.Group)); node != "" {
+		node := cmp.Or(d.groups[volume.Group], d.cluster.Volumes.GroupNode(volume.Group))
+		if node != "" {
 			homes = append(homes, []string{node})
 		}
 	}

@@ -15,6 +15,7 @@ const maxEvictions = 3
 func startFailure(snapshot Snapshot, jail *state.Jail) string {
 	age := snapshot.Now - jail.Trial.Since
 	node := snapshot.State.Nodes[jail.Node]
+
 	assigned := node != nil && !jail.Deleting && !jail.Waiting && jail.Generation != 0
 	if age < snapshot.Patience || !assigned {
 		return ""

@@ -11,7 +11,7 @@ import (
 func (d *draft) decideStandaloneJails(snapshot Snapshot) {
 	var names []string
 	for name, jail := range d.cluster.Standalone {
-		moving := jail.Node == "" || evicting(d.cluster, jail)
+		moving := jail.Node == "" || evicting(d.cluster, jail) || stranded(d.cluster, jail)
 		hasNextStep := jail.Deleting || moving || d.canRelease(jail)
 
 		if hasNextStep || startFailure(snapshot, jail) != "" {
@@ -33,7 +33,8 @@ func (d *draft) decideStandaloneJails(snapshot Snapshot) {
 			continue
 		}
 
-		if cause := startFailure(snapshot, jail); cause != "" && !evicting(d.cluster, jail) {
+		cause := startFailure(snapshot, jail)
+		if cause != "" && !evicting(d.cluster, jail) && !stranded(d.cluster, jail) {
 			d.relocate(jail, cause, nil)
 			continue
 		}
@@ -58,6 +59,13 @@ func evicting(cluster *state.State, jail *state.Jail) bool {
 
 	// The previous version of a waiting jail may be running, and nothing would take its place.
 	return node != nil && node.Draining && node.Alive() && jail.Movable() && !jail.Waiting
+}
+
+// stranded reports whether a standalone jail should leave a lost node.
+func stranded(cluster *state.State, jail *state.Jail) bool {
+	node := cluster.Nodes[jail.Node]
+
+	return node != nil && node.Lost && jail.Movable()
 }
 
 // move places a jail on another node, and returns it as it will then be.
@@ -95,7 +103,7 @@ func (d *draft) remove(jail *state.Jail) *state.Jail {
 // canForget reports whether no node needs to be told any longer to delete a jail.
 func (d *draft) canForget(jail *state.Jail) bool {
 	node := d.cluster.Nodes[jail.Node]
-	if node == nil {
+	if node == nil || node.Lost {
 		return true
 	}
 

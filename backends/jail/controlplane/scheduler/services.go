@@ -243,10 +243,14 @@ func (d *serviceDraft) placeMissing(wanted int) {
 	}
 }
 
-// placeOutdated gives a pending replica the current template, unless a copy of it may still be serving.
-// It then waits for its turn in the update, as if it had never moved.
+// placeOutdated gives a pending replica the current template, unless a copy of it may still be serving, or
+// it has data from the last good revision. It then waits for its turn in the update, as if it had
+// never moved.
 func (d *serviceDraft) placeOutdated(replica *state.Jail) {
-	if len(d.cluster.Copies(replica)) > 0 {
+	hasData := slices.ContainsFunc(slices.Collect(replica.BoundVolumes), d.cluster.Volumes.HasData)
+	hasGoodData := hasData && d.service.AbandonedRevision(replica) == 0
+
+	if hasGoodData || len(d.cluster.Copies(replica)) > 0 {
 		if node, _ := d.pick(replica, d.siblings); node != "" {
 			d.setReplica(replica.Index, d.move(replica, node))
 			return
@@ -262,7 +266,7 @@ func (d *serviceDraft) mustLeaveDeadNode(replica *state.Jail) bool {
 		return false
 	}
 
-	return node.Revoked || !d.snapshot.Frozen
+	return node.CutOff() || !d.snapshot.Frozen
 }
 
 // checkStart moves a replica that its node cannot start. If no other node can, its update fails.

@@ -5,7 +5,6 @@ import (
 	"strings"
 
 	apijail "github.com/tlspu/keel/api/jail"
-	"github.com/tlspu/keel/api/jailapi"
 )
 
 // Awaited returns the first dependency of a spec that is not met, as a message, or "". A name is that of a
@@ -56,20 +55,12 @@ func (s *State) hasReached(jail *Jail, condition apijail.Condition) bool {
 
 	switch condition {
 	case apijail.Completed:
-		return HasSucceeded(&reported.Status)
+		return reported.Status.HasSucceeded()
 	case apijail.Started:
 		running := node.Alive() && reported.Status.Running
 
-		return running || HasSucceeded(&reported.Status)
+		return running || reported.Status.HasSucceeded()
 	default:
 		return s.Ready(jail)
 	}
-}
-
-// HasSucceeded reports whether the command of a jail has exited with 0, and stays so.
-func HasSucceeded(status *jailapi.JailStatus) bool {
-	exit := status.LastExit
-	exitedWithZero := exit != nil && exit.Code != nil && *exit.Code == 0
-
-	return status.Phase == jailapi.Stopped && !status.Record.Stopped && exitedWithZero
 }

@@ -71,7 +71,7 @@ func (s *State) replicaAddresses(service *Service) []netip.Addr {
 // addressOfJail returns the last known address of a jail on its node, or the zero value.
 func (s *State) addressOfJail(jail *Jail) netip.Addr {
 	node := s.Nodes[jail.Node]
-	if node == nil || node.Revoked || jail.Deleting {
+	if node == nil || node.CutOff() || jail.Deleting {
 		return netip.Addr{}
 	}
 
@@ -183,7 +183,7 @@ func (s *State) MayServe(replica *Jail) bool {
 // may have recovered since its last report, so the proxies get to try them.
 func (n *Node) mayServe(name string) bool {
 	switch {
-	case n.Revoked:
+	case n.CutOff():
 		return false
 	case n.Status == clusterapi.Dead, n.Status == clusterapi.Unknown:
 		return true

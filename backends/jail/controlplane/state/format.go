@@ -78,6 +78,9 @@ func (s schema) add(records *Records, key string, data []byte) error {
 	case RestoringKey:
 		records.Restoring = true
 		return s.decode(key, data, &struct{}{})
+	case RelocationKey:
+		records.Relocation = new(Relocation)
+		return s.decode(key, data, records.Relocation)
 	case NodePrefix:
 		return addTo(s, &records.Nodes, key, data)
 	case JailPrefix:

@@ -43,6 +43,7 @@ type Records struct {
 	Position   clusterapi.Position
 	CA         pki.Credentials
 	Restoring  bool
+	Relocation *Relocation // nil unless one was interrupted
 	Nodes      map[string]NodeRecord
 	Jails      map[string]JailRecord
 	Services   map[string]ServiceRecord
@@ -81,6 +82,9 @@ type NodeRecord struct {
 
 	// SilentSince is when it was declared dead. It is stored so that a new leader does not wait anew.
 	SilentSince time.Time `json:"silentSince,omitzero"`
+
+	// Lost is set by an operator, and ends when the node has returned and stopped its surplus jails.
+	Lost bool `json:"lost,omitzero"`
 
 	// Restored is set by the restore of a backup, until the node follows this store. Only such a
 	// node is believed if it claims jails that the store lacks.

@@ -89,7 +89,12 @@ func New(
 	}
 
 	for _, record := range records.Nodes {
-		s.indexNode(record).Revoked = records.Identities[record.Name].Revoked
+		node := s.indexNode(record)
+		node.Revoked = records.Identities[record.Name].Revoked
+
+		if node.Lost {
+			node.Status = clusterapi.Dead
+		}
 	}
 
 	for _, record := range records.Services {
@@ -112,6 +117,10 @@ func New(
 
 	s.loadServing(records.Serving)
 	s.loadRevisions(records.Revisions)
+
+	if records.Relocation != nil {
+		s.Relocate(*records.Relocation)
+	}
 
 	return s, nil
 }

@@ -34,7 +34,8 @@ func (s snapshots) restoringArea() string { return s.Pool + "/keel/restoring" }
 
 // volumeOf returns the volume whose snapshots a dataset has, or "".
 func (s snapshots) volumeOf(dataset string) string {
-	switch parent := path.Dir(dataset); {
+	parent := path.Dir(dataset)
+	switch {
 	case parent == s.volumes():
 		return dataset
 
@@ -442,7 +443,8 @@ func (s snapshots) unfinished(all map[string]driver.Dataset) map[string][]string
 	restores := map[string][]string{}
 
 	for _, dataset := range slices.Sorted(maps.Keys(all)) {
-		switch parent := path.Dir(dataset); {
+		parent := path.Dir(dataset)
+		switch {
 		case parent == s.restoringArea():
 			restores[path.Base(dataset)] = nil
 		case path.Dir(parent) == s.restoringArea():

@@ -37,7 +37,13 @@ func (f firewall) addFrontends(r ruleset) {
 
 	toVIP := matchSubnet(destinationOffset, f.Services)
 
-	fromJails := r.chain("from-jails", nftables.ChainTypeNAT, nftables.ChainHookPrerouting, nftables.ChainPriorityNATDest)
+	fromJails := r.chain(
+		"from-jails",
+		nftables.ChainTypeNAT,
+		nftables.ChainHookPrerouting,
+		nftables.ChainPriorityNATDest,
+	)
+
 	fromJails(toVIP, matchFromDefaultBridge(), verdict(expr.VerdictJump, "direct"))
 	fromJails(toVIP, matchFromDefaultBridge(), verdict(expr.VerdictJump, "relay"))
 
@@ -126,7 +132,8 @@ func setKeepAlive(host *os.File, pid int) error {
 	}
 
 	for setting, value := range map[string]string{"time": "3", "intvl": "1", "probes": "5"} {
-		if err := os.WriteFile("/proc/sys/net/ipv4/tcp_keepalive_"+setting, []byte(value), 0); err != nil {
+		err := os.WriteFile("/proc/sys/net/ipv4/tcp_keepalive_"+setting, []byte(value), 0)
+		if err != nil {
 			return err
 		}
 	}

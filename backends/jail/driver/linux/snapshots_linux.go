@@ -35,7 +35,9 @@ func (s snapshots) member(snapshotDir, volume string) string {
 	return snapshotDir + "/" + filepath.Base(datasets(s).dir(volume))
 }
 
-func (s snapshots) dir(name string) string { return s.DataDir + snapshotsDir + "/" + name }
+func (s snapshots) dir(name string) string {
+	return s.DataDir + snapshotsDir + "/" + name
+}
 
 // listDir returns the sorted names in a directory, which may be missing.
 func listDir(dir string) ([]string, error) {

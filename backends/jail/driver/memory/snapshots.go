@@ -82,9 +82,13 @@ func errNoFiles() error {
 	return fmt.Errorf("%w: a simulated volume has no files", driver.ErrUnsupported)
 }
 
-func (snapshots) Add(context.Context, string, string, func(string) error) error { return errNoFiles() }
+func (snapshots) Add(context.Context, string, string, func(string) error) error {
+	return errNoFiles()
+}
 
-func (snapshots) Read(context.Context, string, string, func(string) error) error { return errNoFiles() }
+func (snapshots) Read(context.Context, string, string, func(string) error) error {
+	return errNoFiles()
+}
 
 func (d snapshots) Restore(ctx context.Context, r driver.Restoration) error {
 	err := d.m.read(ctx, "prepare restore", func(s *state) error { return s.checkRestoration(r) })

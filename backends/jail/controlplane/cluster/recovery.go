@@ -1,0 +1,331 @@
+package cluster
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/controlplane/heartbeat"
+	"github.com/tlspu/keel/backends/jail/controlplane/reject"
+	"github.com/tlspu/keel/backends/jail/controlplane/scheduler"
+	"github.com/tlspu/keel/backends/jail/controlplane/state"
+)
+
+// Recoveries brings volumes back from their backups. The caller has a node restore what [Recoveries.Plan]
+// lists, and then calls [Recoveries.Complete]. Nothing is stored in between, so an interrupted recovery is
+// simply repeated.
+type Recoveries struct {
+	state   *state.State
+	monitor *heartbeat.Monitor
+}
+
+// A RecoveryRequest is what an operator asks for.
+type RecoveryRequest struct {
+	Volume     string
+	Node       string   // the destination; empty to let the scheduler choose
+	Secret     string   // for the volumes whose jails declare no backup
+	StartEmpty []string // volumes that are given up
+}
+
+// A RecoveryPlan says what a node has to restore.
+type RecoveryPlan struct {
+	From    string // the node that had the volumes; empty if they are new to the cluster
+	Node    string
+	Sources []BackupSource // the requested volume comes first
+
+	request RecoveryRequest
+	empty   []string // the volumes that begin anew
+	jails   []*state.Jail
+}
+
+// A BackupSource is the repository of one volume.
+type BackupSource struct {
+	Volume string
+	Secret string
+	Values apijail.SecretData
+
+	// Schedule is the same for volumes that are backed up at one instant, and empty if that is unknown.
+	Schedule string
+}
+
+// Locate returns a node that can list the backups of a volume whose own node cannot, and their repository.
+func (r Recoveries) Locate(request RecoveryRequest) (node string, source BackupSource, err error) {
+	_, jails := r.state.TiedTo(request.Volume)
+
+	source, err = r.sourceOf(request.Volume, jails, request.Secret)
+	if err != nil {
+		return "", source, err
+	}
+
+	node, err = r.destination(request, jails)
+
+	return node, source, err
+}
+
+// Plan changes nothing. It refuses a recovery that could lead to two copies in use, or to an empty volume that
+// nobody has asked for.
+func (r Recoveries) Plan(request RecoveryRequest) (RecoveryPlan, error) {
+	volumes, jails := r.state.TiedTo(request.Volume)
+
+	plan := RecoveryPlan{request: request, jails: jails}
+
+	missing, err := r.findMissing(&plan, volumes)
+	if err != nil {
+		return plan, err
+	}
+
+	if err := r.checkStartEmpty(plan, missing); err != nil {
+		return plan, err
+	}
+
+	for _, volume := range missing {
+		neverCreated := volume != request.Volume && !r.state.Volumes.HasData(volume)
+		if neverCreated || slices.Contains(request.StartEmpty, volume) {
+			plan.empty = append(plan.empty, volume)
+			continue
+		}
+
+		source, err := r.sourceOf(volume, jails, request.Secret)
+		if err != nil {
+			return plan, err
+		}
+
+		plan.Sources = append(plan.Sources, source)
+	}
+
+	plan.Node, err = r.destination(plan.request, jails)
+
+	return plan, err
+}
+
+// findMissing returns the volumes that are gone. Those that are left decide on the destination.
+func (r Recoveries) findMissing(plan *RecoveryPlan, volumes []string) (missing []string, err error) {
+	for _, volume := range volumes {
+		home := r.state.Nodes[r.state.Volumes.Recorded[volume]]
+
+		switch {
+		case home == nil:
+			if volume == plan.request.Volume {
+				missing = append(missing, volume)
+				err = r.requireNoOtherCopy(plan.request)
+			}
+		case home.Lost:
+			plan.From = home.Name
+			missing = append(missing, volume)
+			err = r.requireIsolated(home)
+		case !home.Alive():
+			err = reject.Conflict.Errorf("node %s is %s, but may still write to volume %s: "+
+				"if it is gone, run keel cluster declare-lost %[1]s", home.Name, home.Status, volume)
+		case Volumes{r.state}.Lost(volume, home.Name):
+			plan.From = home.Name
+			missing = append(missing, volume)
+			err = plan.confineTo(home.Name, volume)
+		default:
+			err = plan.confineTo(home.Name, volume)
+		}
+
+		if err != nil {
+			return nil, err
+		}
+	}
+
+	if len(missing) == 0 {
+		return nil, reject.Conflict.Errorf(
+			"volume %s is on node %s, which is Alive: replace its content with keel volume restore --from-backup",
+			plan.request.Volume, plan.request.Node)
+	}
+
+	return missing, nil
+}
+
+// checkStartEmpty rejects names that mean nothing. It requires those of the directories that stay on a lost host.
+func (r Recoveries) checkStartEmpty(plan RecoveryPlan, missing []string) error {
+	known := slices.Clone(missing)
+
+	for _, jail := range plan.jails {
+		node := r.state.Nodes[jail.Node]
+
+		for _, volume := range jail.Document.Spec.Volumes {
+			if volume.HostPath == "" || node == nil || !node.Lost {
+				continue
+			}
+
+			known = append(known, volume.Name)
+
+			if !slices.Contains(plan.request.StartEmpty, volume.Name) {
+				return reject.Conflict.Errorf("volume %s is the directory %s of the lost host: "+
+					"to use that of the new one, add --start-empty %[1]s", volume.Name, volume.HostPath)
+			}
+		}
+	}
+
+	for _, volume := range plan.request.StartEmpty {
+		if !slices.Contains(known, volume) {
+			return reject.Invalid.Errorf("volume %s was not lost with %s: leave it out of --start-empty",
+				volume, plan.request.Volume)
+		}
+	}
+
+	return nil
+}
+
+// confineTo makes the node of a volume the destination.
+func (p *RecoveryPlan) confineTo(node, volume string) error {
+	if p.request.Node != "" && p.request.Node != node {
+		return reject.Conflict.Errorf("volume %s belongs on node %s, which is Alive: leave out --node", volume, node)
+	}
+
+	p.request.Node = node
+
+	return nil
+}
+
+func (r Recoveries) requireIsolated(lost *state.Node) error {
+	if err := r.monitor.CheckIsolated(lost); err != nil {
+		return &NotIsolatedError{reject.Conflict.Errorf("%v", err)}
+	}
+
+	return nil
+}
+
+// A NotIsolatedError means that other nodes may still reach a lost one. That usually ends within seconds.
+type NotIsolatedError struct{ error }
+
+// Unwrap returns the rejection.
+func (e *NotIsolatedError) Unwrap() error { return e.error }
+
+// requireNoOtherCopy refuses a volume that is new to the cluster, but that another node already has.
+func (r Recoveries) requireNoOtherCopy(request RecoveryRequest) error {
+	_, err := Volumes{r.state}.LocateImport(request.Volume, request.Node)
+
+	return err
+}
+
+// sourceOf returns the repository that a jail declares for a volume, or else that of the named Secret.
+func (r Recoveries) sourceOf(volume string, jails []*state.Jail, secret string) (BackupSource, error) {
+	source := BackupSource{Volume: volume}
+
+	for _, jail := range slices.Backward(jails) {
+		for _, declared := range jail.Document.Spec.Volumes {
+			if declared.Name == volume && declared.Backup.IsSet() {
+				source.Secret = declared.Backup.Secret
+				source.Schedule = jail.Name() + "/" + declared.Backup.Every
+			}
+		}
+	}
+
+	source.Secret = cmp.Or(secret, source.Secret)
+
+	switch {
+	case source.Secret != "":
+	case len(jails) == 0:
+		return source, reject.Invalid.Errorf("no jail declares volume %s: name the Secret of its repository with --secret",
+			volume)
+	default:
+		return source, reject.Conflict.Errorf("volume %s has no backup: to give up its data, add --start-empty %[1]s",
+			volume)
+	}
+
+	values, err := r.state.Secrets.Lookup(source.Secret)
+	if err != nil {
+		return source, reject.Invalid.Errorf("%v", err)
+	}
+
+	source.Values = values
+
+	return source, nil
+}
+
+// destination returns a node that fits all jails, because it gets the Secret of their backups.
+func (r Recoveries) destination(request RecoveryRequest, jails []*state.Jail) (string, error) {
+	if request.Node != "" && r.state.Nodes[request.Node] == nil {
+		return "", reject.Missing("node", request.Node)
+	}
+
+	if len(jails) == 0 && request.Node == "" {
+		return "", reject.Invalid.Errorf("no jail declares volume %s: choose a node with --node", request.Volume)
+	}
+
+	if len(jails) == 0 {
+		return request.Node, nil
+	}
+
+	node, reason := scheduler.PickForAll(r.state, jails, request.Node)
+	if node == "" {
+		return "", reject.NoCapacity.Errorf("%s, for the jails of volume %s", reason, request.Volume)
+	}
+
+	return node, nil
+}
+
+// Complete records that the volumes of a plan are on its node, and returns the jails that can now start there.
+// It fails if the cluster has changed meanwhile, as when the lost node has returned.
+func (r Recoveries) Complete(restored RecoveryPlan) (jails []string, err error) {
+	plan, err := r.confirm(restored)
+	if err != nil {
+		return nil, err
+	}
+
+	relocation := state.Relocation{Node: plan.Node, Empty: plan.empty}
+	for _, source := range plan.Sources {
+		relocation.Volumes = append(relocation.Volumes, source.Volume)
+	}
+
+	r.state.Relocate(relocation)
+
+	for _, volume := range relocation.Volumes {
+		r.state.Events.Record("volume/"+volume, clusterapi.VolumeRecovered, "on %s, from a backup", plan.Node)
+	}
+
+	for _, volume := range relocation.Empty {
+		r.state.Events.Record("volume/"+volume, clusterapi.VolumeDiscarded, "its jails start on %s with an empty one",
+			plan.Node)
+	}
+
+	for _, jail := range plan.jails {
+		jails = append(jails, jail.Name())
+	}
+
+	return jails, nil
+}
+
+// confirm returns a plan as it would be made now, if that is still the same.
+func (r Recoveries) confirm(restored RecoveryPlan) (RecoveryPlan, error) {
+	request := restored.request
+	request.Node = restored.Node
+
+	changed := reject.Conflict.Errorf("volume %s or its jails have changed meanwhile: run the command again",
+		request.Volume)
+
+	// A node that gets back its own volumes may already report them.
+	if restored.From == restored.Node {
+		if r.state.Volumes.Recorded[request.Volume] != restored.Node {
+			return restored, changed
+		}
+
+		_, restored.jails = r.state.TiedTo(request.Volume)
+
+		return restored, nil
+	}
+
+	if from := r.state.Nodes[restored.From]; from != nil && !from.Lost {
+		return restored, reject.Conflict.Errorf("node %s has returned, and its volumes stay in use: "+
+			"remove the copy with keel volume rm %s --node %s --yes", from.Name, request.Volume, restored.Node)
+	}
+
+	current, err := r.Plan(request)
+	if err != nil {
+		return current, err
+	}
+
+	sameVolume := func(a, b BackupSource) bool { return a.Volume == b.Volume }
+	sameVolumes := slices.EqualFunc(current.Sources, restored.Sources, sameVolume) &&
+		slices.Equal(current.empty, restored.empty)
+
+	if current.From != restored.From || !sameVolumes {
+		return current, changed
+	}
+
+	return current, nil
+}

@@ -1,0 +1,150 @@
+package controlplane
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"net/url"
+	"time"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/controlplane/cluster"
+	"github.com/tlspu/keel/core/wait"
+)
+
+const (
+	// isolationPatience is how long a recovery waits for the nodes to drop their routes to a lost one.
+	isolationPatience = 15 * time.Second
+
+	maxBackupList = 32 << 20 // in bytes
+)
+
+func recoveryRequest(r *request) cluster.RecoveryRequest {
+	query := r.URL.Query()
+
+	return cluster.RecoveryRequest{
+		Volume:     r.name,
+		Node:       r.node,
+		Secret:     query.Get("secret"),
+		StartEmpty: query["startEmpty"],
+	}
+}
+
+// listBackups asks the node of a volume, or another one if that cannot know them.
+func (s *server) listBackups(r *request) (any, error) {
+	var isGone bool
+
+	r.peek(func(c *cluster.Cluster) {
+		volume, _ := c.Volumes().Get(r.name) // the node of an unknown one is empty
+		home, _ := c.Nodes().Get(volume.Node)
+
+		isGone = home.Status == clusterapi.Dead || c.Volumes().Lost(r.name, home.Name)
+	})
+
+	if isGone {
+		return s.findBackups(r)
+	}
+
+	return s.forwardToVolume(jailapi.GetBackups)(r)
+}
+
+func (s *server) findBackups(r *request) (any, error) {
+	_ = http.NewResponseController(r.w).SetWriteDeadline(time.Time{}) // the node limits the time
+
+	var node string
+	var source cluster.BackupSource
+	var err error
+
+	r.peek(func(c *cluster.Cluster) { node, source, err = c.Recoveries().Locate(recoveryRequest(r)) })
+
+	if err != nil {
+		return nil, err
+	}
+
+	return askRepository[[]jailapi.Backup](s, r, node, jailapi.FindBackups, source, "")
+}
+
+// recoverVolume changes the cluster only after the destination has all the data.
+func (s *server) recoverVolume(r *request) (any, error) {
+	_ = http.NewResponseController(r.w).SetWriteDeadline(time.Time{}) // it takes as long as the data needs
+
+	plan, err := planRecovery(r)
+	if err != nil {
+		return nil, err
+	}
+
+	available := map[string][]jailapi.Backup{}
+
+	for _, source := range plan.Sources {
+		available[source.Volume], err = askRepository[[]jailapi.Backup](
+			s, r, plan.Node, jailapi.FindBackups, source, "",
+		)
+		if err != nil {
+			return nil, err
+		}
+	}
+
+	chosen, err := plan.Choose(available, r.URL.Query()["backup"])
+	if err != nil {
+		return nil, err
+	}
+
+	result := jailapi.Recovered{Node: plan.Node, Backups: chosen, Kept: map[string]string{}}
+
+	for i, source := range plan.Sources {
+		one, err := askRepository[jailapi.Recovered](s, r, plan.Node, jailapi.RecoverVolume, source, chosen[i].ID)
+		if err != nil {
+			return nil, err
+		}
+
+		maps.Copy(result.Kept, one.Kept)
+	}
+
+	err = r.do(func(c *cluster.Cluster) (err error) {
+		result.Jails, err = c.Recoveries().Complete(plan)
+		return err
+	})
+
+	return result, err
+}
+
+// planRecovery waits a while for a node that was only just declared lost.
+func planRecovery(r *request) (plan cluster.RecoveryPlan, err error) {
+	poll := wait.Poll{Interval: 100 * time.Millisecond, Timeout: isolationPatience}
+
+	_ = poll.Until(r.Context(), func() (bool, error) { // err says what it has waited for
+		err = r.do(func(c *cluster.Cluster) (err error) {
+			plan, err = c.Recoveries().Plan(recoveryRequest(r))
+			return err
+		})
+
+		return !errors.As(err, new(*cluster.NotIsolatedError)), nil
+	})
+
+	return plan, err
+}
+
+// askRepository has a node use the repository of a volume, and returns its response. backup may be empty.
+func askRepository[T any](
+	s *server, r *request, node, pattern string, source cluster.BackupSource, backup string,
+) (response T, err error) {
+	forwarded := *r
+	forwarded.Request = r.Clone(r.Context())
+	forwarded.URL.RawQuery = url.Values{"secret": {source.Secret}, "backup": {backup}}.Encode()
+
+	res, err := s.sendToNode(&forwarded, node, pattern, source.Volume, []byte(compact(source.Values)))
+	if err != nil {
+		return response, err
+	}
+	defer res.Body.Close() //nolint:errcheck // read-only
+
+	if err := json.NewDecoder(io.LimitReader(res.Body, maxBackupList)).Decode(&response); err != nil {
+		return response, fmt.Errorf("read the response of node %s: %w", node, err)
+	}
+
+	return response, nil
+}
