@@ -3,6 +3,7 @@
 //	workload serve TEXT   answer HTTP requests on port 80 with TEXT, the host name and the client's address
 //	workload busy         the same, while it uses all CPU time that it gets
 //	workload share        the same, once seven processes have read one shared segment, as in PostgreSQL
+//	workload rows TEXT    like serve; a request for /row/N stores that row in /data/rows, and /rows lists them
 //	workload get URL      print the answer of an HTTP or HTTPS server
 //	workload watch URL    request it twice a second, and print each answer or error
 package main
@@ -24,6 +25,8 @@ const (
 	segmentSize = 64 << 20
 	readers     = 7
 	pageSize    = 4096
+
+	rowFile = "/data/rows"
 )
 
 func main() {
@@ -36,6 +39,14 @@ func main() {
 	case "share":
 		share()
 		serve("shared")
+	case "rows":
+		http.HandleFunc("/row/{number}", storeRow)
+
+		http.HandleFunc("/rows", func(w http.ResponseWriter, r *http.Request) {
+			http.ServeFile(w, r, rowFile)
+		})
+
+		serve(os.Args[2])
 	case "read":
 		read()
 	case "get":
@@ -55,9 +66,23 @@ func serve(text string) {
 	name, err := os.Hostname()
 	check(err)
 
-	answer := func(w http.ResponseWriter, r *http.Request) { _, _ = fmt.Fprintln(w, text, name, r.RemoteAddr) }
-	server := http.Server{Addr: ":80", Handler: http.HandlerFunc(answer), ReadHeaderTimeout: time.Minute}
+	http.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
+		_, _ = fmt.Fprintln(w, text, name, r.RemoteAddr)
+	})
+
+	server := http.Server{Addr: ":80", ReadHeaderTimeout: time.Minute}
 	check(server.ListenAndServe())
+}
+
+// storeRow acknowledges a row once it is on the disk.
+func storeRow(w http.ResponseWriter, r *http.Request) {
+	file, err := os.OpenFile(rowFile, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600)
+	check(err)
+
+	_, err = fmt.Fprintln(file, r.PathValue("number"))
+	check(errors.Join(err, file.Sync(), file.Close()))
+
+	_, _ = fmt.Fprintln(w, "stored")
 }
 
 func burn() {

@@ -1,6 +1,7 @@
 package freebsd
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -31,7 +32,7 @@ func (d datasets) List(ctx context.Context) (map[string]driver.Dataset, error) {
 	// Without -t, the snapshots of volumes could make the result too large.
 	out, err := d.query(
 		ctx, zfsPath, "get", "-Hp", "-r", "-t", "filesystem", "-o", "name,property,value",
-		"type,quota,origin", top,
+		"type,quota,refquota,origin", top,
 	)
 	if err != nil {
 		if failed(err, noDataset) {
@@ -64,7 +65,7 @@ func (d datasets) Free(ctx context.Context) (int64, error) {
 	return free, nil
 }
 
-// parseDatasets parses the properties type, quota and origin. Fields are separated by one
+// parseDatasets parses the properties type, quota, refquota and origin. Fields are separated by one
 // tab and may contain spaces. Snapshots and zvols are skipped.
 func parseDatasets(out string) (map[string]driver.Dataset, error) {
 	list := map[string]driver.Dataset{}
@@ -82,7 +83,7 @@ func parseDatasets(out string) (map[string]driver.Dataset, error) {
 		switch f[1] {
 		case "type":
 			other[name] = value != "filesystem"
-		case "quota":
+		case "quota", "refquota":
 			if value == "-" || value == "none" {
 				break
 			}
@@ -92,7 +93,8 @@ func parseDatasets(out string) (map[string]driver.Dataset, error) {
 				return nil, fmt.Errorf("list datasets: the quota of %s is %q, not a number of bytes", name, value)
 			}
 
-			d.Quota = quota
+			// The refquota comes last. A volume that also has a quota has that from an operator.
+			d.Quota = cmp.Or(quota, d.Quota)
 		case "origin":
 			if value != "-" {
 				d.Origin, _, _ = strings.Cut(value, "@")
@@ -156,6 +158,33 @@ func quotaOf(bytes int64) string {
 	return fmt.Sprintf("quota=%d", bytes)
 }
 
+// refquotaOf is quotaOf for a volume. Its snapshots must not count, or taking one would make its jail run out of
+// space later, and deleting files would not help.
+func refquotaOf(bytes int64) string { return "ref" + quotaOf(bytes) }
+
+// convertQuota gives a refquota to a volume that an earlier Keel has limited with a quota.
+func (m *system) convertQuota(ctx context.Context, volume string) error {
+	out, err := m.query(ctx, zfsPath, "get", "-Hp", "-o", "value", "quota,refquota", volume)
+	if err != nil {
+		return err
+	}
+
+	quota, refquota, _ := strings.Cut(strings.TrimSpace(out), "\n")
+
+	isFromOperator := refquota != "0" && refquota != quota
+	if quota == "0" || isFromOperator {
+		return nil
+	}
+
+	if _, err := m.do(ctx, zfsPath, "set", "refquota="+quota, volume); err != nil {
+		return err
+	}
+
+	_, err = m.do(ctx, zfsPath, "set", quotaOf(0), volume)
+
+	return err
+}
+
 // createParent creates the parent of a dataset.
 func (d datasets) createParent(ctx context.Context, name string) error {
 	// Another jail may be creating the same parent.
@@ -192,7 +221,7 @@ func (d datasets) create(ctx context.Context, name string, quota int64, fill fun
 	}
 
 	if fill == nil {
-		_, err := d.do(ctx, zfsPath, "create", "-o", quotaOf(quota), name)
+		_, err := d.do(ctx, zfsPath, "create", "-o", refquotaOf(quota), name)
 		return err
 	}
 
@@ -243,7 +272,7 @@ func (d datasets) stagingName(ctx context.Context) (string, error) {
 func (d datasets) stage(ctx context.Context, quota int64) (string, error) {
 	name, err := d.stagingName(ctx)
 	if err == nil {
-		_, err = d.do(ctx, zfsPath, "create", "-o", quotaOf(quota), name)
+		_, err = d.do(ctx, zfsPath, "create", "-o", refquotaOf(quota), name)
 	}
 
 	return name, err
@@ -308,9 +337,22 @@ func (d datasets) destroy(ctx context.Context, name string) error {
 }
 
 func (d datasets) SetQuota(ctx context.Context, name string, quota int64) error {
-	if _, err := d.do(ctx, zfsPath, "set", quotaOf(quota), name); err != nil {
+	var err error
+
+	property := quotaOf(quota)
+	if path.Dir(name) == snapshots(d).volumes() {
+		property = refquotaOf(quota)
+		err = d.convertQuota(ctx, name)
+	}
+
+	if err == nil {
+		_, err = d.do(ctx, zfsPath, "set", property, name)
+	}
+
+	if err != nil {
 		return fmt.Errorf("set quota of %s: %w", name, classify(err, driver.ErrNotFound, noDataset))
 	}
+
 	return nil
 }
 

@@ -1,6 +1,7 @@
 package freebsd
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"os"
@@ -12,7 +13,7 @@ import (
 func (h *fakeHost) zfs(args ...string) response {
 	last := args[len(args)-1]
 	d := h.datasets[last]
-	if slices.Contains(args, "quota=0") {
+	if slices.Contains(args, "quota=0") || slices.Contains(args, "refquota=0") {
 		return fails("cannot set property for '%s': use 'none' to disable quota/refquota", last)
 	}
 	switch args[0] {
@@ -22,6 +23,9 @@ func (h *fakeHost) zfs(args ...string) response {
 		}
 		if slices.Contains(args, "userrefs") && d != nil {
 			return response{out: last + "\t-\n"}
+		}
+		if slices.Contains(args, "quota,refquota") && d != nil {
+			return response{out: "0\n" + cmp.Or(d.quota, "0") + "\n"}
 		}
 		return h.zfsGet(last)
 	case "snapshot":
@@ -38,7 +42,7 @@ func (h *fakeHost) zfs(args ...string) response {
 			if h.datasets[parent] == nil && parent != "." {
 				h.datasets[parent] = &fakeDataset{origin: "-"}
 				_ = os.MkdirAll(h.root+"/"+parent, 0o755)
-				if quota, ok := strings.CutPrefix(args[len(args)-2], "quota="); ok && parent == last {
+				if quota, ok := strings.CutPrefix(args[len(args)-2], "refquota="); ok && parent == last {
 					h.datasets[parent].quota = quota
 				}
 			}
@@ -64,7 +68,7 @@ func (h *fakeHost) zfs(args ...string) response {
 		if d == nil {
 			return fails("cannot open '%s': dataset does not exist", last)
 		}
-		d.quota = strings.TrimPrefix(args[1], "quota=")
+		_, d.quota, _ = strings.Cut(args[1], "quota=")
 	case "mount":
 		switch {
 		case d == nil:

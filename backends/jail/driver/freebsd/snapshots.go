@@ -148,6 +148,12 @@ func (s snapshots) Take(ctx context.Context, name string, volumes []string, _ dr
 		return err
 	}
 
+	for _, volume := range volumes {
+		if err := s.convertQuota(ctx, volume); err != nil {
+			return err
+		}
+	}
+
 	return s.snapshot(ctx, name, volumes)
 }
 
@@ -368,7 +374,7 @@ func (s snapshots) localProperties(ctx context.Context, volume string) ([]string
 		property, value, _ := strings.Cut(strings.TrimSuffix(line, "\n"), "\t")
 
 		isUnset := value == "0" && (strings.HasSuffix(property, "quota") || strings.HasSuffix(property, "reservation"))
-		if property != "quota" && property != "mountpoint" && !isUnset {
+		if property != "quota" && property != "refquota" && property != "mountpoint" && !isUnset {
 			options = append(options, "-o", property+"="+value)
 		}
 	}
@@ -431,10 +437,12 @@ func (s snapshots) promote(ctx context.Context, clone string) error {
 
 // copyQuota ignores errors, because the agent compares the quota with the declared one anyway.
 func (s snapshots) copyQuota(ctx context.Context, from, to string) {
-	out, err := s.query(ctx, zfsPath, "get", "-Hp", "-o", "value", "quota", from)
+	for _, property := range []string{"refquota", "quota"} {
+		out, err := s.query(ctx, zfsPath, "get", "-Hp", "-o", "value", property, from)
 
-	if quota := strings.TrimSpace(out); err == nil && quota != "0" {
-		_, _ = s.do(ctx, zfsPath, "set", "quota="+quota, to)
+		if quota := strings.TrimSpace(out); err == nil && quota != "0" {
+			_, _ = s.do(ctx, zfsPath, "set", property+"="+quota, to)
+		}
 	}
 }
 

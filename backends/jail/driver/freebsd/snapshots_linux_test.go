@@ -195,3 +195,33 @@ func TestSoakKilledRestore(t *testing.T) {
 		}))
 	}
 }
+
+func TestSnapshots_doNotCountAgainstTheSize(t *testing.T) {
+	t.Parallel()
+
+	const volume = "tank/keel/volumes/data"
+
+	p := newSnapshotPool(t)
+	d := p.driver(p.zfsHost)
+
+	expect := func(limits string) {
+		t.Helper()
+
+		if got := strings.Fields(p.zfs("get -H -o value quota,refquota " + volume)); strings.Join(got, " ") != limits {
+			t.Errorf("the quota and the refquota are %v, want %s", got, limits)
+		}
+	}
+
+	p.zfs("create -p -o quota=16M " + volume) // as an earlier Keel did
+	p.must(d.Snapshots.Take(t.Context(), "one", []string{volume}, driver.Pause{}))
+	expect("none 16M")
+
+	p.zfs("set quota=48M " + volume)
+	p.must(d.Datasets.SetQuota(t.Context(), volume, 32<<20))
+	p.must(d.Snapshots.Take(t.Context(), "two", []string{volume}, driver.Pause{}))
+	expect("48M 32M")
+
+	if all, err := d.Datasets.List(t.Context()); err != nil || all[volume].Quota != 32<<20 {
+		t.Errorf("listed as %+v: %v", all[volume], err)
+	}
+}
