@@ -36,6 +36,7 @@ type backups struct {
 	registry  *registry
 	tasks     *tasks
 	snapshots *snapshotter
+	parents   *backupParents
 
 	mu           sync.Mutex
 	failures     map[string]backupFailure // by volume
@@ -243,9 +244,15 @@ func (b *backups) backUp(ctx context.Context, plans []backupPlan) (made []jailap
 	defer cancel()
 	defer b.snapshots.prune(context.WithoutCancel(ctx))
 
+	censuses := b.parents.beginCensuses(ctx, plans)
+
 	captured, unpin, captureErr := b.capture(ctx, plans)
 	if captureErr == nil {
 		defer unpin()
+	}
+
+	for _, census := range censuses {
+		census.End()
 	}
 
 	for _, plan := range plans {
@@ -254,7 +261,7 @@ func (b *backups) backUp(ctx context.Context, plans []backupPlan) (made []jailap
 		if captureErr == nil {
 			var backup jailapi.Backup
 
-			backup, result = b.store(ctx, plan, captured)
+			backup, result = b.store(ctx, plan, captured, censuses[plan.volume])
 			if backup.ID != "" {
 				made = append(made, backup)
 			}
@@ -308,7 +315,9 @@ func (b *backups) capture(ctx context.Context, plans []backupPlan) (jailapi.Snap
 }
 
 // store backs up one volume of a snapshot, and applies its retention. It returns the backup even if that fails.
-func (b *backups) store(ctx context.Context, plan backupPlan, captured jailapi.Snapshot) (jailapi.Backup, error) {
+func (b *backups) store(
+	ctx context.Context, plan backupPlan, captured jailapi.Snapshot, census *volumefs.Census,
+) (jailapi.Backup, error) {
 	repository, err := b.repository(plan.secret())
 	if err != nil {
 		return jailapi.Backup{}, err
@@ -330,6 +339,8 @@ func (b *backups) store(ctx context.Context, plan backupPlan, captured jailapi.S
 	fingerprint := repository.Config.Fingerprint()
 	dataset := volumeDataset(b.options.Pool, plan.volume)
 
+	backup.Parent = b.parents.take(ctx, plan.volume, fingerprint)
+
 	err = b.options.Driver.Snapshots.Read(ctx, captured.Name, dataset, func(dir string) (err error) {
 		backup.Top.UID, backup.Top.GID, backup.Top.Mode, err = volumefs.Owner(dir)
 		if err != nil {
@@ -348,6 +359,8 @@ func (b *backups) store(ctx context.Context, plan backupPlan, captured jailapi.S
 	if err != nil {
 		return jailapi.Backup{}, err
 	}
+
+	b.parents.put(plan.volume, backupParent{id: backup.ID, repository: fingerprint, census: census})
 
 	record.Repository = fingerprint
 	record.Last = captured.Created

@@ -124,6 +124,7 @@ func NewManager(ctx context.Context, o Options) (*Manager, error) {
 		registry:     m.registry,
 		tasks:        m.tasks,
 		snapshots:    m.snapshots,
+		parents:      &backupParents{options: m.options, byVolume: map[string]backupParent{}},
 		failures:     map[string]backupFailure{},
 		repositories: map[string]lock{},
 	}

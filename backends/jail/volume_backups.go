@@ -4,10 +4,12 @@ import (
 	"context"
 	"io"
 	"slices"
+	"time"
 
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/restic"
 	"github.com/tlspu/keel/backends/jail/volumefs"
+	"github.com/tlspu/keel/core/wait"
 )
 
 // BackupStatuses returns the state of the backups by volume. It waits for neither the host nor a repository.
@@ -89,7 +91,13 @@ func (m *Manager) TakeBackup(ctx context.Context, volume string) (made []jailapi
 	})
 
 	err = m.tasks.during(ctx, func(ctx context.Context) error {
-		claim, err := m.backups.claim(plans)
+		var claim *volumeClaim
+
+		// A backup that is running may lack what the operator wants to save, so this one follows it.
+		err := wait.Poll{Interval: 200 * time.Millisecond}.Until(ctx, func() (bool, error) {
+			claim, _ = m.backups.claim(plans) // the only error is that it is busy
+			return claim != nil, nil
+		})
 		if err != nil {
 			return err
 		}

@@ -100,6 +100,8 @@ func (m *Manager) deleteVolume(ctx context.Context, name string) error {
 	}
 	defer claim.release()
 
+	m.backups.parents.forget(name)
+
 	err = m.destroySnapshots(ctx, name)
 	if err == nil {
 		err = m.options.Store.forgetBackup(name)

@@ -1,6 +1,7 @@
 package jails
 
 import (
+	"fmt"
 	"os/exec"
 	"strings"
 	"testing"
@@ -12,6 +13,10 @@ import (
 const (
 	backupGuide = "docs/guides/jail-backups.md"
 	s3Server    = "http://192.0.2.2:8333"
+
+	// resticVariables are those of the example's Secret.
+	resticVariables = "export RESTIC_REPOSITORY=s3:" + s3Server + "/backups/postgres RESTIC_PASSWORD=change-this-too " +
+		"AWS_ACCESS_KEY_ID=example-key AWS_SECRET_ACCESS_KEY=example-secret HOME=/root\n"
 )
 
 // startS3 runs SeaweedFS with the credentials of the example.
@@ -95,9 +100,7 @@ func TestBackups(t *testing.T) {
 	peer.eventually(psql + " -c 'table rows' >found")
 	peer.prints("test -s backed-up; sort found | comm -23 backed-up -", "^$")
 
-	peer.prints(`export RESTIC_REPOSITORY=s3:`+s3Server+`/backups/postgres RESTIC_PASSWORD=change-this-too \
-		AWS_ACCESS_KEY_ID=example-key AWS_SECRET_ACCESS_KEY=example-secret HOME=/root
-		`+peer.commands(backupGuide, "Restore without Keel")+"cat data/PG_VERSION", `\n\d+$`)
+	peer.prints(resticVariables+peer.commands(backupGuide, "Restore without Keel")+"cat data/PG_VERSION", `\n\d+$`)
 }
 
 func testBadBackups(node host) {
@@ -125,6 +128,14 @@ func testBadBackups(node host) {
 	node.eventually("! pgrep -x restic")
 	node.eventually("keel volume backup postgres-data")
 	node.prints("ls /var/db/keel/data/snapshots; keel volume backups postgres-data | grep -c true", "^[23]$")
+
+	node.Log("a change that keeps the size and the time of its file")
+
+	const disguised = "keel exec postgres -- sh -c 'echo %s >$PGDATA/note; touch -d 2020-01-01 $PGDATA/note'\n"
+
+	node.sh(fmt.Sprintf(disguised, "old") + "keel volume backup postgres-data")
+	node.sh(fmt.Sprintf(disguised, "new") + "keel volume backup postgres-data")
+	node.prints(resticVariables+"restic dump latest /note", "^new$")
 
 	node.Log("a backup on which the jail cannot start")
 	node.sh("keel exec postgres -- sh -c 'echo nonsense >$PGDATA/postgresql.auto.conf'; keel volume backup postgres-data")

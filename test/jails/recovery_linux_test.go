@@ -54,7 +54,7 @@ func TestLostNode(t *testing.T) {
 
 	observer := observeRows(client, "rows", "", c.databaseAddress())
 	client.sh("sort rows.acknowledged >backed-up")
-	c.eventually(asOperator + "keel volume backup db-0-data")
+	c.sh(asOperator + "keel volume backup db-0-data")
 	observer.check()
 
 	t.Log("the node loses the control plane, but its database keeps serving")
@@ -89,7 +89,7 @@ func TestLostNode(t *testing.T) {
 
 	t.Log("the node and the control plane are destroyed")
 	client.sh("sort rows.acknowledged >backed-up")
-	c.eventually(asOperator + "keel volume backup db-0-data")
+	c.sh(asOperator + "keel volume backup db-0-data")
 	client.sh("systemctl stop rows")
 	c.nodes[1].Off()
 

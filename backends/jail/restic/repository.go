@@ -48,6 +48,10 @@ type Backup struct {
 	Host    string
 	Created time.Time
 	Top     Top
+
+	// Parent is only for Store. It is the ID of an earlier backup, if all files that have changed since then have
+	// another size or modification time. Without it, all files are read.
+	Parent string
 }
 
 // IsMissing reports whether an error may mean that the repository has not been created.
@@ -70,10 +74,22 @@ func (r Repository) Init(ctx context.Context) error {
 func (r Repository) Store(ctx context.Context, dir string, b Backup) (id string, size int64, err error) {
 	top := fmt.Sprintf("%d:%d:%o", b.Top.UID, b.Top.GID, uint32(b.Top.Mode))
 
-	// Each snapshot has new inodes, and a jail can set modification times, so all files are read.
-	out, err := r.run(ctx, dir, "backup", "--json", "--quiet", "--force", "--host", b.Host,
+	args := []string{
+		"backup", "--json", "--quiet",
+		"--host", b.Host,
 		"--time", b.Created.Local().Format(time.DateTime),
-		"--tag", volumeTag+b.Volume, "--tag", seriesTag+b.Series, "--tag", topTag+top, ".")
+		"--tag", volumeTag + b.Volume,
+		"--tag", seriesTag + b.Series,
+		"--tag", topTag + top,
+	}
+
+	if b.Parent == "" {
+		args = append(args, "--force", ".")
+	} else {
+		args = append(args, "--parent", b.Parent, "--ignore-inode", ".")
+	}
+
+	out, err := r.run(ctx, dir, args...)
 
 	var summary struct {
 		ID   string `json:"snapshot_id"`

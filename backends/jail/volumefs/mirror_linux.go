@@ -23,10 +23,6 @@ const (
 	// smallRemainder is the number of bytes that is not worth another round.
 	smallRemainder = 8 << 20
 
-	// settleTime is the age from which a change time proves that a file is unchanged. A younger file could
-	// change again within the same tick of the file system's clock, which is a second at most.
-	settleTime = 1100 * time.Millisecond
-
 	// maxStamps limits the memory of a Mirror to about 300 MB. Further files are copied in each round.
 	maxStamps = 2_000_000
 )

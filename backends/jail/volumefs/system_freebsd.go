@@ -70,3 +70,11 @@ func ownerOf(info fs.FileInfo) (uid, gid int) {
 
 	return int(st.Uid), int(st.Gid)
 }
+
+// changeTime returns the ctime of a file, in nanoseconds.
+func changeTime(info fs.FileInfo) int64 {
+	return info.Sys().(*syscall.Stat_t).Ctimespec.Nano()
+}
+
+// tracksChanges is true because volumes are on ZFS, where data only reaches a snapshot together with its times.
+func tracksChanges(string) bool { return true }

@@ -45,3 +45,8 @@ func ownerOf(info fs.FileInfo) (uid, gid int) {
 
 	return int(st.Uid), int(st.Gid)
 }
+
+// changeTime returns the ctime of a file, in nanoseconds.
+func changeTime(info fs.FileInfo) int64 {
+	return info.Sys().(*syscall.Stat_t).Ctim.Nano()
+}

@@ -1,0 +1,68 @@
+package jail
+
+import (
+	"context"
+	"sync"
+
+	"github.com/tlspu/keel/backends/jail/volumefs"
+)
+
+// backupParents spares restic from reading the files that have not changed since a volume's last backup. It is
+// only kept in memory, and is safe for concurrent use.
+type backupParents struct {
+	options *Options
+
+	mu       sync.Mutex
+	byVolume map[string]backupParent
+}
+
+// A backupParent is the last backup of a volume.
+type backupParent struct {
+	id         string
+	repository string // see restic.Config.Fingerprint
+	census     *volumefs.Census
+}
+
+func (p *backupParents) directoryOf(volume string) string {
+	return p.options.Driver.Datasets.Path(volumeDataset(p.options.Pool, volume))
+}
+
+// beginCensuses is called before the snapshot of a backup. The result is by volume, and may contain nil.
+func (p *backupParents) beginCensuses(ctx context.Context, plans []backupPlan) map[string]*volumefs.Census {
+	censuses := map[string]*volumefs.Census{}
+	for _, plan := range plans {
+		censuses[plan.volume] = volumefs.BeginCensus(ctx, p.directoryOf(plan.volume))
+	}
+
+	return censuses
+}
+
+// take is called after the snapshot. It returns the ID of the backup that restic can compare with, or "". That is
+// then forgotten, because it may be the cause if the backup fails.
+func (p *backupParents) take(ctx context.Context, volume, repository string) string {
+	parent := p.forget(volume)
+
+	if parent.repository != repository || !parent.census.RevealsChanges(ctx, p.directoryOf(volume)) {
+		return ""
+	}
+
+	return parent.id
+}
+
+func (p *backupParents) put(volume string, parent backupParent) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	p.byVolume[volume] = parent
+}
+
+// forget returns what it has removed, or the zero value.
+func (p *backupParents) forget(volume string) backupParent {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	parent := p.byVolume[volume]
+	delete(p.byVolume, volume)
+
+	return parent
+}
