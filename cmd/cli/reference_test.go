@@ -28,9 +28,8 @@ func TestReference_isFresh(t *testing.T) {
 	for _, cmd := range pages(root) {
 		want[pageName(cmd)] = page(cmd)
 	}
-	for name, backend := range map[string]string{"controlplane": "kubernetes", "ui": "jail"} { // not the default
-		other := (&app{set: all.Set(), args: []string{"--backend=" + backend}, out: output.NewStream(io.Discard), err: io.Discard}).command()
-		want[name+"-"+backend+".md"] = page(child(other, name))
+	for name, backend := range otherBackends {
+		want[name+"-"+backend+".md"] = page(commandOf(backend, name))
 	}
 	got := map[string]string{}
 	files, err := filepath.Glob(filepath.Join(dir, "*.md"))
@@ -65,6 +64,15 @@ func TestReference_isFresh(t *testing.T) {
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("docs/reference/cli is not what `make generate` makes of it (-want +got):\n%s", diff)
 	}
+}
+
+// otherBackends lists the commands that two backends have, with the one that is not the default.
+var otherBackends = map[string]string{"controlplane": "kubernetes", "ui": "jail"}
+
+func commandOf(backend, name string) *cobra.Command {
+	a := &app{set: all.Set(), args: []string{"--backend=" + backend}, out: output.NewStream(io.Discard), err: io.Discard}
+
+	return child(a.command(), name)
 }
 
 func TestHelp_hasExamplesAndGroups(t *testing.T) {

@@ -5,12 +5,12 @@ import "github.com/prometheus/client_golang/prometheus"
 // Metrics returns a collector for the last Report.
 func (c *Controller) Metrics() prometheus.Collector {
 	describe := func(name, help string) *prometheus.Desc {
-		return prometheus.NewDesc("keel_ingress_"+name, help, []string{"ingress"}, nil)
+		return prometheus.NewDesc(name, help, []string{"ingress"}, nil)
 	}
 
-	ready := describe("ready", "1 if the Ingress is served with a valid certificate and ready backends.")
-	failing := describe("failing", "1 if the Ingress has an error, such as a failed renewal.")
-	expiry := describe("certificate_expiry_timestamp_seconds", "When the served certificate expires.")
+	ready := describe("keel_ingress_ready", "1 if the Ingress is served with a valid certificate and ready backends.")
+	failing := describe("keel_ingress_failing", "1 if the Ingress has an error, such as a failed renewal.")
+	expiry := describe("keel_ingress_certificate_expiry_timestamp_seconds", "When the served certificate expires.")
 	number := map[bool]float64{true: 1}
 
 	return prometheus.CollectorFunc(func(out chan<- prometheus.Metric) {

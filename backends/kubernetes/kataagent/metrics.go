@@ -24,16 +24,16 @@ func newMetrics() *metrics {
 	with := promauto.With(registry)
 
 	counter := func(name, help string) prometheus.Counter {
-		return with.NewCounter(prometheus.CounterOpts{Name: "fivespot_kata_config_" + name, Help: help})
+		return with.NewCounter(prometheus.CounterOpts{Name: name, Help: help})
 	}
 
 	return &metrics{
 		registry:  registry,
-		writes:    counter("writes_total", "Number of drop-in writes, including drift corrections."),
-		corrected: counter("drift_corrected_total", "Number of writes that reverted an out-of-band change."),
-		deletes:   counter("deletes_total", "Number of times the drop-in was deleted."),
-		restarts:  counter("restarts_total", "Number of verified service restarts."),
-		errors:    counter("sync_errors_total", "Number of failed reconciles."),
+		writes:    counter("fivespot_kata_config_writes_total", "Number of drop-in writes, including drift corrections."),
+		corrected: counter("fivespot_kata_config_drift_corrected_total", "Number of writes that reverted an out-of-band change."),
+		deletes:   counter("fivespot_kata_config_deletes_total", "Number of times the drop-in was deleted."),
+		restarts:  counter("fivespot_kata_config_restarts_total", "Number of verified service restarts."),
+		errors:    counter("fivespot_kata_config_sync_errors_total", "Number of failed reconciles."),
 		synced: with.NewGauge(prometheus.GaugeOpts{
 			Name: "fivespot_kata_config_last_sync_timestamp_seconds",
 			Help: "Unix time of the last successful reconcile, or 0.",
