@@ -1,4 +1,4 @@
-# Publishes the documentation on GitHub Pages.
+# Publishes the documentation on GitHub Pages. See docs/develop/documentation.md.
 name: Documentation
 on:
   push:

@@ -3,38 +3,56 @@ package jail_test
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
 	"os"
-	"regexp"
 	"strings"
 	"testing"
 
-	"github.com/google/go-cmp/cmp"
-
 	apidoc "github.com/tlspu/keel/api/document"
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/test/fieldtable"
 )
 
-func readPage(t *testing.T) string {
+// pageOf returns the path of a kind's reference page.
+func pageOf(kind string) string {
+	return "../../docs/reference/" + strings.ToLower(kind) + ".md"
+}
+
+// documentsOn returns the YAML on the page of a kind: a whole example, and then parts of a spec.
+func documentsOn(t *testing.T, kind string) []*apidoc.Value {
 	t.Helper()
-	page, err := os.ReadFile("../../docs/reference/jail.md")
+
+	page, err := os.ReadFile(pageOf(kind))
 	if err != nil {
 		t.Fatal(err)
 	}
-	return string(page)
-}
 
-// examples returns the documents on the page, one of each kind.
-func examples(t *testing.T) []*apidoc.Value {
-	t.Helper()
 	var all []*apidoc.Value
-	for _, part := range strings.Split(readPage(t), "```yaml\n")[1:] {
+	for _, part := range strings.Split(string(page), "```yaml\n")[1:] {
 		text, _, _ := strings.Cut(part, "```\n")
+
 		v, err := apidoc.ReadOne([]byte(text))
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		all = append(all, v)
 	}
+
+	return all
+}
+
+var documentedKinds = []string{apijail.Kind, apijail.ServiceKind, apijail.IngressKind, apijail.SecretKind}
+
+// examples returns one document of each kind.
+func examples(t *testing.T) []*apidoc.Value {
+	t.Helper()
+
+	var all []*apidoc.Value
+	for _, kind := range documentedKinds {
+		all = append(all, documentsOn(t, kind)[0])
+	}
+
 	return all
 }
 
@@ -61,31 +79,32 @@ func readAs(t *testing.T, kind string, text []byte) error {
 }
 
 func TestPage_examplesAreValid(t *testing.T) {
-	var kinds []string
-	for _, v := range examples(t) {
-		kind := v.Get("kind").Text
-		kinds = append(kinds, kind)
-		text, err := json.Marshal(v.Plain())
-		if err != nil {
-			t.Fatal(err)
+	for _, kind := range documentedKinds {
+		documents := documentsOn(t, kind)
+
+		for _, part := range documents {
+			document := documents[0].Plain().(map[string]any)
+			if spec, ok := part.Plain().(map[string]any)["spec"].(map[string]any); ok {
+				maps.Copy(document["spec"].(map[string]any), spec)
+			}
+
+			text, err := json.Marshal(document)
+			if err != nil {
+				t.Fatal(err)
+			}
+
+			if err := readAs(t, kind, text); err != nil {
+				t.Errorf("%s: %v", text, err)
+			}
 		}
-		if err := readAs(t, kind, text); err != nil {
-			t.Errorf("%s: %v", kind, err)
-		}
-	}
-	if diff := cmp.Diff([]string{"Jail", "Service", "Ingress", "Secret"}, kinds); diff != "" {
-		t.Error(diff)
 	}
 }
 
-// fieldTable returns the table of the spec's fields. Both probes have the same fields.
-func fieldTable() string {
-	var table strings.Builder
-	table.WriteString("| Field | Description | A change |\n|---|---|---|\n")
-
+func TestPage_fieldTablesAreFresh(t *testing.T) {
+	var fields []fieldtable.Field
 	for _, doc := range apijail.SpecFields() {
 		if strings.HasPrefix(doc.Path, "livenessProbe.") {
-			continue
+			continue // both probes have the same fields
 		}
 
 		description := doc.Description
@@ -96,25 +115,8 @@ func fieldTable() string {
 			description += " Default: `" + doc.Default + "`."
 		}
 
-		fmt.Fprintf(&table, "| `%s` | %s | %s |\n", doc.Path, description, doc.Change)
+		fields = append(fields, fieldtable.Field{Path: doc.Path, Cells: []string{description, fmt.Sprint(doc.Change)}})
 	}
 
-	return table.String()
-}
-
-func TestPage_fieldTableIsFresh(t *testing.T) {
-	page := readPage(t)
-	committed := regexp.MustCompile(`\| Field \| Description \| A change \|\n(\|.*\n)*`).FindString(page)
-
-	if *update {
-		page = strings.Replace(page, committed, fieldTable(), 1)
-		if err := os.WriteFile("../../docs/reference/jail.md", []byte(page), 0o644); err != nil {
-			t.Fatal(err)
-		}
-		return
-	}
-
-	if diff := cmp.Diff(committed, fieldTable()); diff != "" {
-		t.Errorf("run go test ./backends/jail -update (-file +made):\n%s", diff)
-	}
+	fieldtable.Check(t, pageOf(apijail.Kind), []string{"Description", "A change"}, fields, *update)
 }

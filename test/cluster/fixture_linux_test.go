@@ -17,6 +17,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/tlspu/keel/test/doctest"
 	"github.com/tlspu/keel/test/kubetest"
 	"github.com/tlspu/keel/test/machine"
 	"github.com/tlspu/keel/test/parts"
@@ -94,20 +95,25 @@ func trackInputs(t testing.TB) {
 // with placeholders filled in.
 func codeBlocks(t testing.TB, page, heading, language string) string {
 	t.Helper()
-	text, err := os.ReadFile(filepath.Join(repoRoot, "docs", page))
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, section, _ := strings.Cut(string(text), "# "+heading+"\n")
-	section, _, _ = strings.Cut(section, "\n## ")
-	var code strings.Builder
-	for _, match := range regexp.MustCompile("(?s)```"+language+"\n(.*?)```").FindAllStringSubmatch(section, -1) {
-		code.WriteString(match[1])
-	}
-	if code.Len() == 0 {
-		t.Fatalf("%s has no %s block under %q", page, language, heading)
-	}
-	return strings.NewReplacer("NODE", "node-1", "VERSION", version, "api.example.com", kubetest.ControlPlaneIP, "6443", "443").Replace(code.String())
+
+	return placeholders.Replace(doctest.Section(t, "docs/"+page, heading).Code(t, language))
+}
+
+var placeholders = strings.NewReplacer(
+	"NODE", "node-1",
+	"VERSION", version,
+	"api.example.com", kubetest.ControlPlaneIP,
+	"6443", "443",
+)
+
+// followAndCompare is like follow, and also checks the output that the page shows.
+func (f *fixture) followAndCompare(t testing.TB, page, heading string) string {
+	t.Helper()
+
+	section := doctest.Section(t, "docs/"+page, heading)
+	printed := f.run(t, placeholders.Replace(section.Script()))
+
+	return section.Check(t, strings.ReplaceAll(printed, kubeletConfig, guideKubeletConfig))
 }
 
 // follow runs the commands in a section of a documentation page and returns their output.

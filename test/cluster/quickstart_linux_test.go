@@ -19,14 +19,15 @@ const (
 // between, so a KataConfig exists when Keel is upgraded and uninstalled.
 func TestQuickStart(t *testing.T) {
 	t.Parallel()
-	f := install(t)
+	f := newFixture(t, 2)
+	f.followAndCompare(t, quickStart, "2. Install Keel")
 	_ = t.Run("tutorial", f.testTutorial) && t.Run("kata", f.testKata) && t.Run("upgrade", f.testUpgrade) &&
 		t.Run("uninstall", f.testUninstall) && t.Run("remove", f.testRemove)
 }
 
 func (f *fixture) testTutorial(t *testing.T) {
 	start := time.Now()
-	expectMatch(t, f.follow(t, quickStart, "3. Apply a NodeConfig"), `motd +file +2 +2 +0 +0 `)
+	expectMatch(t, f.followAndCompare(t, quickStart, "3. Apply a NodeConfig"), `motd +file +2 +2 +0 +0 `)
 	if elapsed := time.Since(start); elapsed > 20*time.Second {
 		t.Errorf("the first NodeConfig took %s on two nodes, want a few seconds", elapsed)
 	}
@@ -45,11 +46,17 @@ curl -fsS "$(grep ^http ui.url)"`)
 	n := f.Nodes[0]
 	modTime := func() string { return n.Exec(t, "stat", "-c", "%y", "/etc/motd") }
 	content, written := hostFile(t, n, "/etc/motd"), modTime()
-	f.follow(t, quickStart, "4. Break the file")
+	f.followAndCompare(t, quickStart, "4. Break the file")
 	kubetest.Await(t, "the file is overwritten and repaired", func() bool { return modTime() != written && hostFile(t, n, "/etc/motd") == content })
-	expectMatch(t, f.follow(t, quickStart, "5. See it repaired"), `(?s)node-1 of cluster .*Changed`)
+	expectMatch(t, f.followAndCompare(t, quickStart, "5. See it repaired"), `(?s)node-1 of cluster .*Changed`)
 
-	f.follow(t, quickStart, "6. Clean up")
+	repaired := modTime()
+	f.followAndCompare(t, quickStart, "6. Make a mistake")
+	if modTime() != repaired {
+		t.Error("the wrong template has changed the file")
+	}
+
+	f.followAndCompare(t, quickStart, "7. Clean up")
 	for _, n := range f.Nodes {
 		expectMatch(t, hostFile(t, n, "/etc/motd"), "^$")
 	}
@@ -112,7 +119,7 @@ func (f *fixture) testUninstall(t *testing.T) {
 			f.Nodes[0].Exec(t, "stat", "-c", "%n %i %z", "/etc/motd", kataFile, "/run/k0s.starts")
 	}
 	before := state()
-	f.follow(t, quickStart, "Uninstall")
+	f.followAndCompare(t, quickStart, "Uninstall")
 	expectMatch(t, f.run(t, "kubectl get pods -A -l app.kubernetes.io/name -o name"), "^$")
 	f.follow(t, kataGuide, "Install the agent")
 	f.run(t, "kubectl wait nodeconfig/motd kataconfig/kata --for=condition=Ready --timeout=2m")
@@ -126,7 +133,7 @@ func (f *fixture) testUninstall(t *testing.T) {
 }
 
 func (f *fixture) testRemove(t *testing.T) {
-	f.follow(t, quickStart, "Remove everything")
+	f.followAndCompare(t, quickStart, "Remove everything")
 	expectK0sRestarts(t, f.Nodes[0], 3)
 	for _, n := range f.Nodes {
 		expectMatch(t, hostFile(t, n, kataFile), "^$")

@@ -17,10 +17,14 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/test/doctest"
 	"github.com/tlspu/keel/test/kubetest"
 )
 
-const rolloutGuide = "guides/rollouts.md"
+const (
+	rolloutGuide       = "guides/rollouts.md"
+	guideKubeletConfig = "/var/lib/kubelet/config.yaml"
+)
 
 var (
 	soakNodes = flag.Int("soak-nodes", 5, "nodes of TestSoakRollback with KEEL_SOAK=1; more of them finish sooner")
@@ -51,14 +55,23 @@ func (f *fixture) kubeletInvocations(t *testing.T) (ids []string) {
 
 func (f *fixture) testKubeletTypo(t *testing.T) {
 	const first = "Roll out a change"
-	manifest := strings.NewReplacer("/var/lib/kubelet/config.yaml", kubeletConfig, "rollout: {}", "rollout: {minReadySeconds: 1}").Replace(codeBlocks(t, rolloutGuide, first, "yaml"))
+
+	// The README begins with the same example.
+	guide := doctest.Section(t, "docs/"+rolloutGuide, first)
+	readme := doctest.Section(t, "README.md", "Keel")
+	if readme.Code(t, "yaml") != guide.Code(t, "yaml") || readme.Script() != guide.Script() {
+		t.Fatal("the README and the rollout guide have different examples")
+	}
+
+	manifest := strings.NewReplacer(guideKubeletConfig, kubeletConfig, "rollout: {}", "rollout: {minReadySeconds: 1}").Replace(codeBlocks(t, rolloutGuide, first, "yaml"))
 	f.writeFile(t, "max-pods.yaml", manifest)
 	expectMatch(t, f.run(t, "grep -v rollout: max-pods.yaml | kubectl apply --dry-run=server -f -"), "Warning: .*restarts the kubelet")
 
 	before, start := f.kubeletInvocations(t), time.Now()
-	out, err := f.shell(t.Context(), codeBlocks(t, rolloutGuide, first, "sh"))
+	out := f.run(t, guide.Script())
 	t.Logf("halted after %.0f s:\n%s", time.Since(start).Seconds(), out)
-	expectMatch(t, fmt.Sprint(out, err), `(?s)halted: node-.: rolled back: kubelet.*maxPods.*exit status 16`)
+	expectMatch(t, guide.Check(t, out), `(?s)halted: node-.: rolled back: kubelet.*maxPods`)
+	readme.Check(t, out)
 	f.awaitCondition(t, "nodeconfigs/max-pods", v1alpha1.StalledCondition, metav1.ConditionTrue)
 	touched, canary := 0, f.Nodes[0]
 	for i, id := range f.kubeletInvocations(t) {
@@ -72,12 +85,12 @@ func (f *fixture) testKubeletTypo(t *testing.T) {
 	}
 
 	before = f.kubeletInvocations(t)
-	out = f.follow(t, rolloutGuide, "Review a change first")
+	out = f.followAndCompare(t, rolloutGuide, "Review a change first")
 	t.Log(out)
 	if expectMatch(t, out, `(?s)Waiting \(3\): node-1, node-2, node-3.*restart kubelet`); !slices.Equal(before, f.kubeletInvocations(t)) {
 		t.Fatal("a paused rollout restarted a kubelet")
 	}
-	t.Log(f.follow(t, rolloutGuide, "Resume"))
+	t.Log(f.followAndCompare(t, rolloutGuide, "Resume"))
 	f.run(t, "kubectl wait nodes --all --for=jsonpath={.status.capacity.pods}=150")
 	if id := f.rolloutReport(t, canary, "max-pods").GrantID; id != 2 {
 		t.Errorf("the node that failed got grant %d, want the next one", id)

@@ -4,13 +4,13 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
 	"runtime"
 	"strings"
 	"testing"
 	"time"
 
 	_ "github.com/tlspu/keel/backends/jail/controlplane" // so that a change invalidates cached results
+	"github.com/tlspu/keel/test/doctest"
 	"github.com/tlspu/keel/test/machine"
 	"github.com/tlspu/keel/test/parts"
 )
@@ -30,9 +30,11 @@ const (
 	reachAll = `test "$(keel exec client -- sh -c 'for i in 1 2 3; do timeout 3 wget -qO- http://web; done' | cut -d' ' -f2 | sort | xargs)" = "web-0 web-1 web-2"`
 )
 
-// commands returns the commands in one section of a page.
+// commands returns the first example in one section of a page.
 func (h host) commands(page, heading string) string {
-	return regexp.MustCompile("(?s)## " + heading + "\n.*?```sh\n(.*?)```").FindStringSubmatch(h.read(page))[1]
+	h.Helper()
+
+	return withTestRegistry(doctest.Section(h, page, heading).Blocks(h, "sh")[0])
 }
 
 func (h host) install(path string) {

@@ -32,6 +32,7 @@ import (
 	_ "github.com/tlspu/keel/backends/jail/agent" // so that a change invalidates cached results
 	_ "github.com/tlspu/keel/backends/jail/client"
 	"github.com/tlspu/keel/core/wait"
+	"github.com/tlspu/keel/test/doctest"
 	"github.com/tlspu/keel/test/machine"
 	"github.com/tlspu/keel/test/parts"
 )
@@ -133,17 +134,30 @@ func (h host) write(path, content string) {
 func (h host) read(path string) string {
 	data, err := os.ReadFile("../../" + path)
 	h.must(err)
-	return strings.ReplaceAll(string(data), "docker.io", registry)
+	return withTestRegistry(string(data))
 }
+
+func withTestRegistry(text string) string {
+	return strings.ReplaceAll(text, "docker.io", registry)
+}
+
+const jailTutorial = "docs/tutorials/jails.md"
 
 // tutorial runs the commands in one section of the tutorial.
 func (h host) tutorial(heading string) string {
 	h.Helper()
-	block := regexp.MustCompile("(?s)## " + heading + "\n.*?```sh\n(.*?)```").FindStringSubmatch(h.read("docs/tutorials/jails.md"))
-	if block == nil {
-		h.Fatalf("the tutorial has no commands under %q", heading)
-	}
-	return h.sh(block[1])
+
+	return h.sh(withTestRegistry(doctest.Section(h, jailTutorial, heading).Code(h, "sh")))
+}
+
+// follow runs a prelude and the examples in one section of a page, and checks the output that they show.
+func (h host) follow(prelude, page, heading string) string {
+	h.Helper()
+
+	section := doctest.Section(h, page, heading)
+	printed := h.sh(prelude + withTestRegistry(section.Script()))
+
+	return section.Check(h, strings.ReplaceAll(printed, registry, "docker.io"))
 }
 
 // declare writes NAME.yaml for a BusyBox jail that runs a script, and returns the apply command.

@@ -84,12 +84,12 @@ func bootWebsite(t testing.TB, heartbeatInterval string) website {
 			unit += "Environment=KEEL_JAIL_AGENT_" + setting + "\n"
 		}
 		n.write("/etc/systemd/system/keel-jail-agent.service.d/test.conf", unit)
-		n.sh(n.commands(httpsTutorial, "Prepare the hosts"))
+		n.follow("", httpsTutorial, "Prepare the hosts")
 	}
 	w.edge.write("/etc/systemd/system/keel-controlplane.service.d/test.conf", "[Service]\nEnvironment=KEEL_CONTROLPLANE_HEARTBEAT_INTERVAL="+heartbeatInterval)
-	output := strings.Fields(w.edge.sh(w.commands(httpsTutorial, "Start the control plane")))
+	output := strings.Fields(w.edge.follow("", httpsTutorial, "Start the control plane"))
 	for i, token := range output[len(output)-3:] {
-		w.nodes[i].sh(fmt.Sprintf("N=%d TOKEN=%s\n", i+1, token) + w.commands(httpsTutorial, "Join the hosts"))
+		w.nodes[i].follow(fmt.Sprintf("N=%d TOKEN=%s\n", i+1, token), httpsTutorial, "Join the hosts")
 	}
 	t.Cleanup(func() {
 		if t.Failed() {
@@ -145,8 +145,10 @@ func TestIngress(t *testing.T) {
 // firstSite completes the tutorial, after the usual mistakes.
 func (w website) firstSite() {
 	const wrongSecret = "bWlzdHlwZWQtc2VjcmV0"
-	w.edge.prints(asOperator+w.commands(httpsTutorial, "Publish the site"), `site +true +example.com +web:80 +node-1 +20\d\d-`)
-	w.prints(w.commands(httpsTutorial, "Visit it"), "version-1 web-")
+	w.edge.follow(asOperator, httpsTutorial, "Publish the site")
+	w.follow("", httpsTutorial, "Visit it")
+	w.edge.follow(asOperator, httpsTutorial, "Make a mistake")
+	w.follow("", httpsTutorial, "Visit it")
 	w.sh("grep 'Attempting to validate w/ HTTP: http://example.com' pebble.log")
 
 	const publish = asOperator + "keel apply -f ingress.yaml --wait; keel get ingresses"

@@ -17,10 +17,11 @@ func TestWorkloads(t *testing.T) {
 	node.write("/etc/keel/keel.yaml", "jail-agent: {registry-ca: /etc/keel/ca.pem, allow-host-path: [/srv]}")
 	node.fails("mv /usr/sbin/runc .; keel jail-agent preflight", "install the package runc")
 	node.sh("mv runc /usr/sbin")
-	node.tutorial("Start the agent")
-	node.tutorial("Serve a page")
+	node.follow("", jailTutorial, "Start the agent")
+	node.follow("", jailTutorial, "Serve a page")
 	peer.prints(getPage, "^Hello from a jail$")
-	node.tutorial("Run a database")
+	node.follow("", jailTutorial, "Run a database")
+	node.follow("", jailTutorial, "Make a mistake")
 	node.sh("zcat /images/busybox.tar.gz | xz -0 >base.txz; keel image import base/busybox base.txz")
 
 	const pids = "keel get jails nginx -o yaml | grep ^pid; keel get jails postgres -o yaml | grep ^pid"
@@ -42,7 +43,7 @@ func TestWorkloads(t *testing.T) {
 	const hasRow = `keel exec postgres -- psql -c "table notes" | grep hello`
 	node.sh(hasRow + "; pkill -KILL -x postgres")
 	node.eventually(hasRow)
-	if out := node.tutorial("Update the image"); !strings.Contains(out, "hello") {
+	if out := node.follow("", jailTutorial, "Update the image"); !strings.Contains(out, "hello") {
 		t.Errorf("the row is gone:\n%s", out)
 	}
 	node.prints("keel exec postgres -- env", "TAG=postgres:15.8")
@@ -60,7 +61,7 @@ func TestWorkloads(t *testing.T) {
 	node.eventually(hasRow)
 	node.prints("keel logs slow; keel delete jail/slow --wait", "stopped gracefully")
 
-	node.tutorial("Clean up")
+	node.follow("", jailTutorial, "Clean up")
 	node.prints(machine.JailLeaks, "^$")
 }
 

@@ -2,11 +2,11 @@ package release
 
 import (
 	"os"
-	"regexp"
 	"runtime"
 	"strings"
 	"testing"
 
+	"github.com/tlspu/keel/test/doctest"
 	"github.com/tlspu/keel/test/machine"
 	"github.com/tlspu/keel/test/parts"
 )
@@ -71,7 +71,7 @@ func testDeb(t *testing.T, dist string) {
 	sh("keel validate -f /usr/share/keel/examples/jails/nginx.yaml")
 	expectMatch(t, sh(commands(t, installGuide, "Check a host for drift")), `diff: [1-9]\d* same, 0 drift`)
 
-	sh(commands(t, "tutorials/jails.md", "Start the agent"))
+	sh(doctest.Section(t, "docs/tutorials/jails.md", "Start the agent").Code(t, "sh"))
 	expectMatch(t, sh("ip address add 10.77.1.5/24 dev lo; keel jail-agent preflight || echo exit $?"), `missing subnet: .* overlaps 10.77.1.5/24 of interface lo.*\nexit 14$`)
 	sh(commands(t, "tutorials/jails.md", "If the subnet is in use") + `keel image import base/busybox /images/busybox.tar.gz
 echo '{apiVersion: keel/v1, kind: Jail, metadata: {name: app}, spec: {image: base/busybox, command: [/bin/sleep, 1d], restartPolicy: Always,
@@ -140,10 +140,8 @@ func boot(t *testing.T, root, dist string) func(script string) string {
 // commands returns the first shell block below a heading of a documentation page.
 func commands(t *testing.T, page, heading string) string {
 	t.Helper()
-	text, err := os.ReadFile(repoRoot + "docs/" + page)
-	block := regexp.MustCompile("(?s)# " + heading + "\n.*?```sh\n(.*?)```").FindSubmatch(text)
-	if block == nil {
-		t.Fatalf("%s has no commands under %q: %v", page, heading, err)
-	}
-	return strings.NewReplacer("VERSION", version, "amd64", runtime.GOARCH).Replace(string(block[1]))
+
+	block := doctest.Section(t, "docs/"+page, heading).Blocks(t, "sh")[0]
+
+	return strings.NewReplacer("VERSION", version, "amd64", runtime.GOARCH).Replace(block)
 }

@@ -2,6 +2,8 @@ package repo
 
 import (
 	"path"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -54,4 +56,23 @@ func TestDocuments_areInAnIndex(t *testing.T) {
 
 		t.Errorf("%s is not listed. Add this line to %s:\n- [%s%s", name, index, title(text), link)
 	})
+}
+
+// A reader who knows the page of one kind finds their way on all of them.
+func TestDocuments_describeEachKindAlike(t *testing.T) {
+	want := []string{"Example", "Fields", "Working with", "Status", "Troubleshooting"}
+	heading := regexp.MustCompile(`(?m)^## (Working with|.*)`)
+
+	for _, page := range []string{"appliance", "ingress", "jail", "kata", "nodeconfig", "rolloutpolicy", "secret", "service"} {
+		name := "docs/reference/" + page + ".md"
+
+		var got []string
+		for _, match := range heading.FindAllStringSubmatch(prose(read(t, name)), -1) {
+			got = append(got, match[1])
+		}
+
+		if !slices.Equal(got, want) {
+			t.Errorf("%s has the sections %q, want %q. Put a new one below one of those, with ###", name, got, want)
+		}
+	}
 }

@@ -141,7 +141,7 @@ func TestDocuments_nameTestsThatExist(t *testing.T) {
 			tests.WriteString(read(t, name))
 		}
 	})
-	named := regexp.MustCompile("`(Test[A-Z]\\w*)(…?)`")
+	named := regexp.MustCompile("`((?:Test|Benchmark)[A-Z]\\w*)(…?)`")
 	documents(t, func(name, text string) {
 		if under(name, "docs/adr") {
 			return // a decision is not rewritten

@@ -13,18 +13,21 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// examples returns the documents on the page of jails, by kind.
+// examples returns the first document on the reference page of each kind.
 func examples(t *testing.T) map[string]string {
 	t.Helper()
-	page, err := os.ReadFile("../../../docs/reference/jail.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+
 	all := map[string]string{}
-	for _, part := range strings.Split(string(page), "```yaml\n")[1:] {
-		text, _, _ := strings.Cut(part, "```\n")
-		all[read(t, "", text).Value.Get("kind").Text] = text
+	for _, kind := range []string{"Jail", "Service", "Ingress", "Secret"} {
+		page, err := os.ReadFile("../../../docs/reference/" + strings.ToLower(kind) + ".md")
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		_, rest, _ := strings.Cut(string(page), "```yaml\n")
+		all[kind], _, _ = strings.Cut(rest, "```\n")
 	}
+
 	return all
 }
 

@@ -1,0 +1,50 @@
+package e2e
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/tlspu/keel/test/doctest"
+)
+
+// TestDocs runs the pages whose examples need only a scratch directory.
+func TestDocs(t *testing.T) {
+	top, err := filepath.Abs("../..")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	env := append(os.Environ(),
+		"PATH="+keel(t)+":"+os.Getenv("PATH"),
+		"KEEL_CONFIG=/dev/null",
+		"EXAMPLES="+top+"/docs/examples",
+		"ROOT="+top+"/test/fixtures/diff/appliance-static/root",
+	)
+
+	for _, name := range []string{
+		"tutorials/appliance.md",
+		"guides/appliance-ci.md",
+		"guides/appliance-safe-changes.md",
+		"guides/appliance-troubleshooting.md",
+		"guides/pruning.md",
+	} {
+		t.Run(filepath.Base(name), func(t *testing.T) {
+			page := doctest.Page(t, "docs/"+name)
+			script := strings.ReplaceAll(page.Script(), "/usr/share/keel/examples", `"$EXAMPLES"`)
+
+			cmd := exec.CommandContext(t.Context(), "sh", "-ec", script)
+			cmd.Dir = t.TempDir()
+			cmd.Env = env
+
+			out, err := cmd.CombinedOutput()
+			if err != nil {
+				t.Fatalf("%v\n%s", err, out)
+			}
+
+			page.Check(t, strings.ReplaceAll(string(out), cmd.Dir, "/home/me"))
+		})
+	}
+}
