@@ -18,12 +18,25 @@ const referencePage = "../../docs/reference/appliance.md"
 
 // schemaNode is the part of a JSON Schema that the reference shows.
 type schemaNode struct {
-	Description       string
-	Required          []string
-	Enum              []any
-	Properties        map[string]schemaNode
-	PatternProperties map[string]schemaNode
-	Items             *schemaNode
+	Description          string
+	Enum                 []any
+	Required             []string
+	Then                 struct{ Required []string } // of a section that is not empty
+	Properties           map[string]schemaNode
+	PatternProperties    map[string]schemaNode
+	AdditionalProperties *schemaNode
+	Items                *schemaNode
+}
+
+// UnmarshalJSON also accepts true and false, which are schemas without fields.
+func (n *schemaNode) UnmarshalJSON(data []byte) error {
+	if data[0] != '{' {
+		return nil
+	}
+
+	type plain schemaNode
+
+	return json.Unmarshal(data, (*plain)(n))
 }
 
 // fields returns the rows for everything below a node, whose path is empty at the top.
@@ -34,7 +47,7 @@ func (n schemaNode) fields(path string) []fieldtable.Field {
 		childPath := strings.TrimPrefix(path+"."+name, ".")
 
 		description := child.describe()
-		if slices.Contains(n.Required, name) {
+		if slices.Contains(n.Required, name) || slices.Contains(n.Then.Required, name) {
 			description = "Required. " + description
 		}
 
@@ -44,6 +57,10 @@ func (n schemaNode) fields(path string) []fieldtable.Field {
 
 	for _, pattern := range slices.Sorted(maps.Keys(n.PatternProperties)) {
 		fields = append(fields, n.PatternProperties[pattern].fields(path+".NAME")...)
+	}
+
+	if n.AdditionalProperties != nil {
+		fields = append(fields, n.AdditionalProperties.fields(path+".NAME")...)
 	}
 
 	if n.Items != nil {
