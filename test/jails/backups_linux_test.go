@@ -108,8 +108,7 @@ func testBadBackups(node host) {
 
 	pid := node.sh("keel get jails postgres -o yaml | grep ^pid")
 
-	node.sh(apply("s|s3:http.*|rclone:x|"))
-	node.fails("keel volume backup postgres-data", "must have a RESTIC_REPOSITORY that begins with")
+	node.fails(apply("s|s3:http.*|rclone:x|"), "must have a RESTIC_REPOSITORY that begins with")
 
 	node.sh(apply("s|change-this-too|incorrect|"))
 	node.fails("keel volume backup postgres-data", "wrong password")
