@@ -38,11 +38,18 @@ type observed struct {
 	*observer
 	timings
 
+	fastPath string
 	versions int // that have been used
 }
 
 func bootObserved(t testing.TB, timings timings, tags ...string) *observed {
-	c := bootCluster(t, tags...)
+	return bootCluster(t, tags...).runObserved(timings, "Kernel")
+}
+
+// runObserved starts the cluster and its services. fastPath is the dataPath of fast, or empty.
+func (c cluster) runObserved(timings timings, fastPath string) *observed {
+	t := c.TB
+
 	c.write("/etc/keel/keel.yaml", `controlplane: {advertise-addr: ["192.0.2.2:7620"], `+timings.controlPlane+"}")
 	c.sh("systemctl enable --now keel-controlplane")
 	c.join("192.0.2.2:7620")
@@ -54,7 +61,7 @@ func bootObserved(t testing.TB, timings timings, tags ...string) *observed {
 		}
 	})
 
-	o := &observed{observer: &observer{cluster: c}, timings: timings}
+	o := &observed{observer: &observer{cluster: c}, timings: timings, fastPath: fastPath}
 
 	db := o.service("db", 1, "root /data; dav_methods PUT; autoindex on; autoindex_format json;")
 	templateOf(db)["volumes"] = []object{{"name": "data", "mountPath": "/data", "size": "1G"}}
@@ -111,8 +118,8 @@ func (o *observed) site(name string) object {
 	o.versions++
 
 	site := o.service(name, 3, fmt.Sprintf(`return 200 "version-%d $hostname $remote_addr";`, o.versions))
-	if name == "fast" {
-		specOf(site)["dataPath"] = "Kernel"
+	if name == "fast" && o.fastPath != "" {
+		specOf(site)["dataPath"] = o.fastPath
 	}
 
 	return site

@@ -1,0 +1,79 @@
+package jails
+
+import (
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/tlspu/keel/test/parts"
+)
+
+const upgradeGuide = "docs/guides/upgrade.md"
+
+// upgrade does what the package does: it replaces the binary, and restarts the services that are running.
+func (h host) upgrade(binary []byte) {
+	h.must(os.WriteFile(h.Root()+installed+".new", binary, 0o755))
+	h.sh("mv " + installed + ".new " + installed + "; systemctl try-restart keel-controlplane keel-jail-agent")
+}
+
+// workloads returns the main processes of all jails.
+func (o *observed) workloads() string {
+	var all []string
+	for _, node := range o.nodes {
+		all = append(all, node.sh("pgrep -af '^(nginx: master|"+clientCommand+")' | cut -c 1-20"))
+	}
+
+	return strings.Join(all, "\n")
+}
+
+// TestUpgrade has the default timings.
+func TestUpgrade(t *testing.T) {
+	t.Parallel()
+	parts.Need(t, "earlier-keel")
+
+	earlier, err := os.ReadFile(parts.Dir("earlier-keel") + "/keel")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	current, err := os.ReadFile(parts.Keel(t) + "/keel")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	copied := t.TempDir() + "/keel"
+	if err := os.WriteFile(copied, earlier, 0o755); err != nil {
+		t.Fatal(err)
+	}
+
+	o := bootClusterWith(t, copied).runObserved(defaultTimings(), "")
+	before := o.workloads()
+
+	o.operate(o.commands(upgradeGuide, "A jail cluster"))
+	o.host.upgrade(current)
+	o.settle()
+	o.expectNoFailure("the upgrade of the control plane")
+
+	for i, node := range o.nodes {
+		node.upgrade(current)
+
+		o.eventually(asOperator + fmt.Sprintf("keel get nodes node-%d -o yaml | grep '^capability: [2-9]'", i+1))
+		o.settle()
+		o.operate(o.commands(upgradeGuide, "Check a node"))
+		o.expectNoFailure(fmt.Sprint("the upgrade of node-", i+1))
+	}
+
+	o.operate("keel apply --wait -f db.json -f web.json -f fast.json; keel diff -f db.json -f web.json -f fast.json")
+	o.expectNoFailure("applying the same documents")
+
+	if after := o.workloads(); after != before {
+		t.Errorf("jails have restarted. Before:\n%s\nAfter:\n%s", before, after)
+	}
+
+	o.fastPath = "Kernel"
+	o.operate(o.applying(o.site("fast")) + " --wait")
+	o.expectNoFailure("an update that uses a new field")
+
+	t.Logf("%d requests, %d rows", o.requests(), o.checkRows())
+}
