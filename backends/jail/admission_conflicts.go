@@ -84,7 +84,9 @@ func (a *admission) checkConflicts(l *listing, old, wanted Record) error {
 		onFutureGateway := port.HostIP == link.Gateway.Addr().String() &&
 			!slices.Contains(l.network.value.Bridges[link.Bridge], link.Gateway)
 
-		return onFutureGateway || (old.Spec != nil && slices.Contains(old.Spec.Spec.Ports, port))
+		isPublished := old.Spec != nil && slices.Contains(old.Spec.Spec.Ports, port)
+
+		return onFutureGateway || isPublished
 	})
 
 	return a.options.checkPorts(newPorts)

@@ -185,8 +185,9 @@ func (t *target) isOutdated(mounts map[string]string, v apijail.Volume) bool {
 	place, err := t.Driver.Mounts.Place(t.rootPath(), v.MountPath)
 	source, inUse := mounts[place]
 	isSymlink := v.HostPath != "" && v.HostPath != t.volumePath(v)
+	leadsElsewhere := source == driver.Replaced || isSymlink
 
-	return err == nil && inUse && (source == driver.Replaced || isSymlink)
+	return err == nil && inUse && leadsElsewhere
 }
 
 // hasOtherMounts reports whether anything but /dev, /proc and the volumes is mounted below the root.

@@ -275,7 +275,7 @@ func serviceObstacle(cluster *state.State, service *state.Service) string {
 		case !updated && hasProblem && ofOutdated == "":
 			ofOutdated = replica.Name() + ": " + replicaProblem(cluster, replica)
 		case updated && proving == "" && !cluster.Proven(service, replica):
-			proving = fmt.Sprintf("%s: must stay ready for %s", replica.Name(), service.Document.Spec.MinReady())
+			proving = fmt.Sprintf("%s: must stay ready for %s", replica.Name(), service.ProofTime())
 		}
 	}
 
