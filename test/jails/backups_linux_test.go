@@ -123,7 +123,7 @@ func testBadBackups(node host) {
 
 	node.Log("the agent is killed while restic runs")
 	node.sh("keel volume backup postgres-data >/dev/null 2>&1 & until pkill -STOP -x restic; do kill -0 $!; done; " +
-		sigkillAgent + "; pkill -CONT -x restic")
+		sigkillAgent + "; pkill -CONT -x restic || :")
 	node.eventually("! pgrep -x restic")
 	node.eventually("keel volume backup postgres-data")
 	node.prints("ls /var/db/keel/data/snapshots; keel volume backups postgres-data | grep -c true", "^[23]$")

@@ -72,7 +72,6 @@ func bootClusterWith(t testing.TB, keel string, tags ...string) cluster {
 // join starts the agents.
 func (c cluster) join(servers string) {
 	c.eventually(asOperator + "keel get nodes")
-	c.sh("! journalctl -u keel-controlplane | grep -e '--token [0-9a-z]'") // other users may read it
 
 	for i, node := range c.nodes {
 		node.sh(fmt.Sprintf(`cat >>/etc/keel/keel.yaml <<EOF
@@ -94,6 +93,7 @@ systemctl enable --now keel-jail-agent`, i+1, servers, c.sh(asOperator+"keel clu
 // deploy joins the nodes, and runs web, a client on node-1, and a stateful replica on node-3.
 func (c cluster) deploy(servers string) {
 	c.join(servers)
+	c.sh("! journalctl -u keel-controlplane | grep -e '--token [0-9a-z]'") // other users may read it
 	c.sh(asOperator + c.commands(clusterGuide, "Run a service"))
 	image := `image: "` + registry + `/library/busybox:1"`
 	c.write("/root/db.yaml", `{apiVersion: keel/v1, kind: Service, metadata: {name: db}, spec: {replicas: 1, port: 8080, minReadySeconds: 0, template: {`+image+`,

@@ -53,7 +53,7 @@ func BeginCensus(ctx context.Context, dir string) *Census {
 		return nil
 	}
 
-	c := &Census{seed: maphash.MakeSeed(), files: map[uint64]uint64{}, began: time.Now()}
+	c := &Census{seed: maphash.MakeSeed(), files: map[uint64]uint64{}, began: fileClock()}
 
 	err := walkFiles(ctx, dir, func(seen visible, unseen hidden) error {
 		if len(c.files) >= maxCensusFiles {
@@ -74,7 +74,7 @@ func BeginCensus(ctx context.Context, dir string) *Census {
 // End notes that the snapshot has been taken. c may be nil.
 func (c *Census) End() {
 	if c != nil {
-		c.ended = time.Now()
+		c.ended = fileClock()
 	}
 }
 
@@ -102,6 +102,11 @@ func (c *Census) RevealsChanges(ctx context.Context, dir string) bool {
 	})
 
 	return err == nil
+}
+
+// fileClock returns the time that a file would get.
+func fileClock() time.Time {
+	return time.Now() //nolint:forbidigo // the kernel sets the times of files from the real clock
 }
 
 // walkFiles visits the regular files below a directory, which may be changing.
