@@ -27,7 +27,7 @@ func (o *observed) workloads() string {
 	return strings.Join(all, "\n")
 }
 
-// TestUpgrade has the default timings.
+// TestUpgrade has the default timings until the upgrade is complete.
 func TestUpgrade(t *testing.T) {
 	t.Parallel()
 	parts.Need(t, "earlier-keel")
@@ -72,6 +72,7 @@ func TestUpgrade(t *testing.T) {
 	}
 
 	o.fastPath = "Kernel"
+	o.timings = shortTimings()
 	o.operate(o.applying(o.site("fast")) + " --wait")
 	o.expectNoFailure("an update that uses a new field")
 

@@ -87,7 +87,10 @@ func (a *agent) join(ctx context.Context, s clusterSettings, dir, name string) (
 	}
 
 	if saved.Certificate == nil && len(s.Join) == 0 && s.Token == "" {
-		proxy.Process{Socket: dir + proxySocket}.Stop(ctx) // in case the host has left a cluster
+		// In case the host has left a cluster.
+		proxy.Process{Socket: dir + proxySocket}.Stop(ctx)
+		proxy.Process{Socket: dir + earlierProxySocket}.Stop(ctx)
+
 		return nil, nil
 	}
 
@@ -133,6 +136,7 @@ func (a *agent) join(ctx context.Context, s clusterSettings, dir, name string) (
 	o.Name = name
 	o.Subnet = saved.Subnet
 	o.Client = clusterclient.New(saved, path, heartbeatTimeout)
+	o.StopEarlierProxy = proxy.Process{Socket: dir + earlierProxySocket}.Stop
 	o.Proxy, err = a.openProxy(ctx, dir)
 
 	return o, err

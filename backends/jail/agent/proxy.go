@@ -24,7 +24,7 @@ func proxyCommand() plugin.Command {
 		Args:    "SOCKET VERSION",
 		Summary: "serve the virtual IPs and DNS of a node",
 		Long:    "The agent of a cluster node starts this process, so that connections to services\nsurvive a restart of the agent.",
-		Example: "  keel jail-agent proxy /var/db/keel/proxy/socket v1.0.0",
+		Example: "  keel jail-agent proxy /var/db/keel/proxy/admin v1.0.0",
 		Run: func(ctx context.Context, env plugin.Env, _ any) error {
 			if len(env.Args) != 2 {
 				return report.Invalid(errors.New("specify a socket and the agent's version"))
@@ -39,7 +39,11 @@ func proxyCommand() plugin.Command {
 
 const (
 	proxyDir    = "/proxy"
-	proxySocket = proxyDir + "/socket"
+	proxySocket = proxyDir + "/admin"
+
+	// earlierProxySocket is that of builds whose proxy cannot pass on its sockets. On Linux, the first of them
+	// listen on the ports of the services, so they can keep serving until the kernel redirects those.
+	earlierProxySocket = proxyDir + "/socket"
 )
 
 // openProxy returns the service proxy. That of a simulated host runs in this process.

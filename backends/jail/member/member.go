@@ -38,6 +38,9 @@ type Options struct {
 	Ingress   *ingress.Controller
 	Log       *slog.Logger
 	Now       func() time.Time
+
+	// StopEarlierProxy is optional. It is called once Proxy and the host's network have been set up.
+	StopEarlierProxy func(context.Context)
 }
 
 // A Proxy serves virtual IPs and DNS: a [proxy.Process], or in a simulation a [proxy.Proxy].
@@ -113,14 +116,17 @@ func (m *Member) Run(ctx context.Context) {
 	m.Ingress.Update(m.state.Assignments, m.state.Network)
 
 	var workers sync.WaitGroup
-	workers.Go(func() { m.Ingress.Run(ctx, m.wakeHeartbeat.Notify) })
 	workers.Go(func() { m.saveState(ctx) })
 	workers.Go(func() { m.renewCertificate(ctx) })
 	workers.Go(func() { m.syncJails(ctx) })
-	workers.Go(func() { m.syncNetwork(ctx) })
-	workers.Go(func() { m.syncProxy(ctx) })
 	workers.Go(func() { m.kernelPath.Run(ctx) })
 	workers.Go(func() { m.sendHeartbeats(ctx) })
+
+	m.resumeNetwork(ctx)
+
+	workers.Go(func() { m.Ingress.Run(ctx, m.wakeHeartbeat.Notify) })
+	workers.Go(func() { m.syncNetwork(ctx) })
+	workers.Go(func() { m.syncProxy(ctx) })
 	workers.Wait()
 
 	m.Client.Close()

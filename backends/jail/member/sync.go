@@ -174,10 +174,31 @@ func (m *Member) checkVolumes(ctx context.Context, required []string) error {
 	return nil
 }
 
+// resumeNetwork sets up the saved network in an order that interrupts no traffic after an upgrade. The kernel
+// may only send connections to the proxy once that listens, and the Ingress may only use what the kernel has.
+func (m *Member) resumeNetwork(ctx context.Context) {
+	// What hangs must not hold up the rest for long.
+	const patience = 15 * time.Second
+
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+
+	if network := m.current().Network; network.ClusterCIDR.IsValid() {
+		m.updateProxy(ctx)
+		m.configureNetwork(ctx, network)
+	}
+}
+
 func (m *Member) syncNetwork(ctx context.Context) {
+	stopEarlierProxy := m.StopEarlierProxy
+
 	for {
 		if network := m.current().Network; network.ClusterCIDR.IsValid() {
-			m.configureNetwork(ctx, network)
+			if m.configureNetwork(ctx, network) && stopEarlierProxy != nil {
+				stopEarlierProxy(ctx)
+				stopEarlierProxy = nil
+			}
+
 			m.wakeProxy.Notify() // it can now bind new virtual IPs
 		}
 
@@ -187,7 +208,7 @@ func (m *Member) syncNetwork(ctx context.Context) {
 	}
 }
 
-func (m *Member) configureNetwork(ctx context.Context, network clusterapi.Network) {
+func (m *Member) configureNetwork(ctx context.Context, network clusterapi.Network) (succeeded bool) {
 	want := driver.Cluster{
 		Jails:    network.ClusterCIDR,
 		Services: network.ServiceCIDR,
@@ -217,6 +238,8 @@ func (m *Member) configureNetwork(ctx context.Context, network clusterapi.Networ
 
 	m.configured = network.Position
 	m.networkErr = err
+
+	return err == nil
 }
 
 // isNews reports whether an error is worth logging: it is no repetition, and not due to a shutdown.

@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/netip"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/miekg/dns"
@@ -28,6 +29,7 @@ func (p *Proxy) updateDNS(ctx context.Context, address netip.AddrPort) (err erro
 	if p.stopDNS != nil && address != p.config.DNS {
 		p.stopDNS()
 		p.stopDNS = nil
+		p.dnsSockets = nil
 	}
 
 	if p.stopDNS == nil && address.IsValid() {
@@ -47,7 +49,7 @@ func (p *Proxy) serveDNS(
 		return nil, err
 	}
 
-	udp, err := net.ListenPacket("udp4", tcp.Addr().String())
+	udp, err := p.listenUDP(addressOf(tcp.Addr()))
 	if err != nil {
 		return nil, errors.Join(err, tcp.Close())
 	}
@@ -86,7 +88,17 @@ func (p *Proxy) serveDNS(
 		}
 	}
 
+	p.dnsSockets = []syscall.Conn{tcp, udp.(syscall.Conn)}
+
 	return stop, nil
+}
+
+func (p *Proxy) listenUDP(address netip.AddrPort) (net.PacketConn, error) {
+	if socket, exists := take(p.inherited.udp, address); exists {
+		return socket, nil
+	}
+
+	return net.ListenPacket("udp4", address.String())
 }
 
 // startServer returns once the server is running, because it cannot be shut down earlier.

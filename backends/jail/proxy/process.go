@@ -46,7 +46,8 @@ func Run(ctx context.Context, socket, version string, listen func() (net.Listene
 	process := controlled{status: response{Version: version}}
 	defer process.proxy.Release(ctx)
 
-	previous, _ := call(ctx, socket, request{Release: true}) // if it is stuck, listen fails
+	// If it is stuck, listen fails.
+	previous, _ := exchange(ctx, socket, request{Release: true}, &process.proxy.inherited)
 	process.update(ctx, previous.Released)
 
 	control, err := listen()
@@ -102,6 +103,7 @@ func (c *controlled) answer(ctx context.Context, control net.Listener, conn net.
 		// The unchanged digest tells the agent.
 	case received.Release:
 		_ = control.Close()
+		c.proxy.sendSockets(conn.(*net.UnixConn))
 		c.status.Released = c.proxy.Release(ctx)
 	case received.Config != nil:
 		c.update(ctx, *received.Config)
@@ -131,7 +133,15 @@ func controlDeadline(ctx context.Context) time.Time {
 	return deadline
 }
 
-func call(ctx context.Context, socket string, message request) (res response, err error) {
+func call(ctx context.Context, socket string, message request) (response, error) {
+	var unwanted inheritance
+	defer unwanted.close()
+
+	return exchange(ctx, socket, message, &unwanted)
+}
+
+// exchange is call for a successor, which keeps the sockets that come with the response.
+func exchange(ctx context.Context, socket string, message request, sockets *inheritance) (res response, err error) {
 	conn, err := net.DialTimeout("unix", socket, controlTimeout)
 	if err != nil {
 		return res, err
@@ -146,7 +156,7 @@ func call(ctx context.Context, socket string, message request) (res response, er
 		return res, err
 	}
 
-	err = json.NewDecoder(conn).Decode(&res)
+	err = json.NewDecoder(socketReader{conn: conn.(*net.UnixConn), into: sockets}).Decode(&res)
 
 	return res, err
 }

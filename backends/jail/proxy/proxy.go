@@ -9,6 +9,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
@@ -26,6 +27,8 @@ type Proxy struct {
 	aliases    map[string][]string // the services that have each
 	listeners  map[netip.AddrPort]*listener
 	stopDNS    func()
+	dnsSockets []syscall.Conn
+	inherited  inheritance // for the next Update
 	relays     sync.WaitGroup
 	forwarding atomic.Int32 // DNS queries
 }
@@ -180,6 +183,8 @@ func (p *Proxy) Update(ctx context.Context, config Config) (Problems, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
+	defer p.inherited.close()
+
 	dnsErr := p.updateDNS(ctx, config.DNS)
 	next := map[netip.AddrPort]*listener{}
 	problems := Problems{}
@@ -244,6 +249,10 @@ func (p *Proxy) Release(ctx context.Context) Config {
 func (p *Proxy) listen(ctx context.Context, address netip.AddrPort) (*net.TCPListener, error) {
 	if p.Sockets != nil {
 		return p.Sockets.Listen(address)
+	}
+
+	if socket, exists := take(p.inherited.tcp, address); exists {
+		return socket, nil
 	}
 
 	config := net.ListenConfig{KeepAlive: -1} // see watchDelay

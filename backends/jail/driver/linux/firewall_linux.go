@@ -282,6 +282,13 @@ func (f firewall) addForwardChain(r ruleset) {
 // those from the programs of the host that listen on all addresses.
 func (f firewall) addInputChain(r ruleset) {
 	vips := r.chain("vips", "", nil, nil)
+
+	// The input of an earlier build has no frontends, and its proxy listens on the ports of the services. It has to
+	// be reached until the agent has configured the cluster again.
+	if !f.Subnet.IsValid() {
+		vips(accept())
+	}
+
 	vips(matchPublished(), accept())
 	vips(matchConntrack(expr.CtKeySTATE, expr.CtStateBitESTABLISHED|expr.CtStateBitRELATED), accept())
 	vips(matchMeta(expr.MetaKeyL4PROTO, []byte{unix.IPPROTO_ICMP}), accept())
