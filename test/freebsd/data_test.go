@@ -40,8 +40,8 @@ func (o rowObserver) check() {
 	o.Helper()
 
 	o.eventually("test $(wc -l <acknowledged) -gt " + o.run("wc -l <acknowledged"))
-	o.run("sort acknowledged >expected")
-	o.prints(o.client+" get "+o.url+"/rows | sort | comm -23 expected -", `\A\z`)
+	o.run("cp acknowledged expected; " + o.client + " get " + o.url + "/rows >found")
+	o.prints("awk 'FILENAME == \"found\" { found[$1]; next } !($1 in found)' found expected", `\A\z`)
 }
 
 // expectOnly gives up the rows that were acknowledged after those in a file.
@@ -65,7 +65,7 @@ func TestData_survivesARestoreAnUpdateAndTheLossOfItsVolume(t *testing.T) {
 	h.write("secret.yaml", []byte(`{apiVersion: keel/v1, kind: Secret, metadata: {name: backups},
 		stringData: {RESTIC_REPOSITORY: /var/backups/keel/rows, RESTIC_PASSWORD: example}}`))
 	h.run("keel apply -f secret.yaml")
-	h.afterwards("keel volume rm rows --yes; keel delete secret backups; rm -r /var/backups/keel")
+	h.afterwards("while pgrep -qx restic; do sleep 1; done; keel volume rm rows --yes; keel delete secret backups; rm -r /var/backups/keel")
 
 	declare := func(command string) {
 		h.jail("store", "network: {address: 10.77.0.200/22}, "+rowStore(command, ", backup: {secret: backups, every: 1h}"))

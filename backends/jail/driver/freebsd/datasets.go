@@ -158,9 +158,17 @@ func quotaOf(bytes int64) string {
 	return fmt.Sprintf("quota=%d", bytes)
 }
 
-// refquotaOf is quotaOf for a volume. Its snapshots must not count, or taking one would make its jail run out of
-// space later, and deleting files would not help.
-func refquotaOf(bytes int64) string { return "ref" + quotaOf(bytes) }
+// limitOf returns the property that limits a dataset. The snapshots of a volume must not count, or taking one
+// would make its jail run out of space later, and deleting files would not help.
+func (d datasets) limitOf(name string, bytes int64) string {
+	if d.isVolume(name) {
+		return "ref" + quotaOf(bytes)
+	}
+
+	return quotaOf(bytes)
+}
+
+func (d datasets) isVolume(name string) bool { return path.Dir(name) == snapshots(d).volumes() }
 
 // convertQuota gives a refquota to a volume that an earlier Keel has limited with a quota.
 func (m *system) convertQuota(ctx context.Context, volume string) error {
@@ -221,11 +229,11 @@ func (d datasets) create(ctx context.Context, name string, quota int64, fill fun
 	}
 
 	if fill == nil {
-		_, err := d.do(ctx, zfsPath, "create", "-o", refquotaOf(quota), name)
+		_, err := d.do(ctx, zfsPath, "create", "-o", d.limitOf(name, quota), name)
 		return err
 	}
 
-	staged, err := d.stage(ctx, quota)
+	staged, err := d.stage(ctx, d.limitOf(name, quota))
 	if err != nil {
 		return err
 	}
@@ -268,11 +276,11 @@ func (d datasets) stagingName(ctx context.Context) (string, error) {
 	return name, d.createParent(ctx, name)
 }
 
-// stage creates a temporary dataset.
-func (d datasets) stage(ctx context.Context, quota int64) (string, error) {
+// stage creates a temporary dataset. limit is a result of limitOf or quotaOf.
+func (d datasets) stage(ctx context.Context, limit string) (string, error) {
 	name, err := d.stagingName(ctx)
 	if err == nil {
-		_, err = d.do(ctx, zfsPath, "create", "-o", refquotaOf(quota), name)
+		_, err = d.do(ctx, zfsPath, "create", "-o", limit, name)
 	}
 
 	return name, err
@@ -338,15 +346,12 @@ func (d datasets) destroy(ctx context.Context, name string) error {
 
 func (d datasets) SetQuota(ctx context.Context, name string, quota int64) error {
 	var err error
-
-	property := quotaOf(quota)
-	if path.Dir(name) == snapshots(d).volumes() {
-		property = refquotaOf(quota)
+	if d.isVolume(name) {
 		err = d.convertQuota(ctx, name)
 	}
 
 	if err == nil {
-		_, err = d.do(ctx, zfsPath, "set", property, name)
+		_, err = d.do(ctx, zfsPath, "set", d.limitOf(name, quota), name)
 	}
 
 	if err != nil {

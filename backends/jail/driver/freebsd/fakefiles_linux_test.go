@@ -42,7 +42,7 @@ func (h *fakeHost) zfs(args ...string) response {
 			if h.datasets[parent] == nil && parent != "." {
 				h.datasets[parent] = &fakeDataset{origin: "-"}
 				_ = os.MkdirAll(h.root+"/"+parent, 0o755)
-				if quota, ok := strings.CutPrefix(args[len(args)-2], "refquota="); ok && parent == last {
+				if _, quota, ok := strings.Cut(args[len(args)-2], "quota="); ok && parent == last {
 					h.datasets[parent].quota = quota
 				}
 			}

@@ -194,7 +194,7 @@ func (s snapshots) Add(ctx context.Context, name, volume string, fill func(strin
 		return err
 	}
 
-	staged, err := datasets(s).stage(ctx, 0)
+	staged, err := datasets(s).stage(ctx, quotaOf(0))
 	if err != nil {
 		return err
 	}
