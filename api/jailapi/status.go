@@ -1,7 +1,9 @@
 package jailapi
 
 import (
+	"cmp"
 	"fmt"
+	"strconv"
 	"time"
 
 	"github.com/tlspu/keel/api/jail"
@@ -66,6 +68,20 @@ type JailStatus struct {
 	Limits    Limits         `json:"limits" yaml:"limits"`
 }
 
+// Cause reports why a jail is in its phase: its last error, or how its command exited.
+func (j *JailStatus) Cause() string {
+	if reason := cmp.Or(j.LastError, j.Message); reason != "" {
+		return reason
+	}
+
+	exited := j.Phase == BackOff || j.Phase == Stopped
+	if exited && j.LastExit != nil {
+		return j.LastExit.String()
+	}
+
+	return ""
+}
+
 // A Record is what the agent has stored of a jail. Spec is nil if the record is unreadable.
 type Record struct {
 	Spec     *jail.Jail `json:"spec,omitempty" yaml:"spec,omitempty"`
@@ -116,6 +132,21 @@ type Volume struct {
 	Backup *BackupStatus `json:"backup,omitempty" yaml:"backup,omitempty"`
 	// Node is only set by a control plane.
 	Node string `json:"node,omitempty" yaml:"node,omitempty"`
+}
+
+// SizeText formats Size as documents have it, such as 8G. It is empty without a quota.
+func (v Volume) SizeText() string {
+	bytes := v.Size
+	if bytes == 0 {
+		return ""
+	}
+
+	unit := 0
+	for ; unit < 4 && bytes%1024 == 0; unit++ {
+		bytes /= 1024
+	}
+
+	return strconv.FormatInt(bytes, 10) + []string{"", "K", "M", "G", "T"}[unit]
 }
 
 // Applied is the response of PutJail.

@@ -20,13 +20,13 @@ const (
 
 // A Source reads the current state of a fleet. It must fail rather than return outdated data.
 // It is never called concurrently.
-type Source func(ctx context.Context) ([]Table, error)
+type Source func(ctx context.Context) (Fleet, error)
 
 // snapshot holds the last successful read, and the error of a later one.
 type snapshot struct {
-	tables []Table
-	Time   time.Time
-	Error  string
+	fleet Fleet
+	Time  time.Time
+	Error string
 }
 
 // poller reads a Source while a browser is watching. All tabs share the result, and no
@@ -49,8 +49,8 @@ func (p *poller) read(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 
-	tables, err := p.source(ctx)
-	next := snapshot{tables: tables, Time: p.now()}
+	fleet, err := p.source(ctx)
+	next := snapshot{fleet: fleet, Time: p.now()}
 	if err != nil {
 		next = *p.latest.Load()
 		next.Error = report.OneLine(err)

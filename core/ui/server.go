@@ -4,29 +4,47 @@ import (
 	"context"
 	"crypto/rand"
 	"crypto/subtle"
-	"embed"
 	"fmt"
-	"html/template"
 	"net"
 	"net/http"
 	"net/url"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/tlspu/keel/core/daemon"
+	"github.com/tlspu/keel/core/localfile"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
 )
-
-//go:embed page.html static
-var files embed.FS
 
 const contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
 
 // Options are the settings of keel ui that all backends share.
 type Options struct {
 	Port int `flag:"port" usage:"TCP port; on 127.0.0.1; defaults to a free one"`
+
+	TokenFile string `flag:"token-file" usage:"file with the token of the URL; with --port, links then survive a restart; defaults to a random token"`
+}
+
+// token returns the secret first part of every URL.
+func (o Options) token(ctx context.Context) (string, error) {
+	if o.TokenFile == "" {
+		return rand.Text(), nil
+	}
+
+	content, err := localfile.ReadFile(ctx, o.TokenFile)
+	if err != nil {
+		return "", fmt.Errorf("--token-file: %w", err)
+	}
+
+	token := strings.TrimSpace(string(content))
+	if !regexp.MustCompile(`^\w{26,}$`).MatchString(token) {
+		return "", fmt.Errorf("%s must hold at least 26 letters and digits: create it with openssl rand -hex 16", o.TokenFile)
+	}
+
+	return token, nil
 }
 
 // Command returns keel ui for one backend, whose run function calls Serve.
@@ -35,8 +53,9 @@ func Command(settings func() any, run func(context.Context, plugin.Env, any) err
 		Name:           "ui",
 		DefaultBackend: "kubernetes",
 		Summary:        "watch a fleet in the browser",
-		Long: `Serve a live, read-only overview of a fleet on 127.0.0.1, and print its URL. The
-URL contains a token that is valid until the command exits.
+		Long: `Serve a live, read-only overview of a fleet on 127.0.0.1, and print its URL. It
+lists the problems with a command for each, and every object has its own page.
+The URL contains a token that is valid until the command exits.
 
 The kubernetes backend uses your kubeconfig. The jail backend uses --context-file
 for a cluster, and otherwise the agent on this host.`,
@@ -46,10 +65,15 @@ for a cluster, and otherwise the agent on this host.`,
 	}
 }
 
-// Serve prints the page's URL and serves it until ctx is cancelled. title names the fleet.
+// Serve prints the page's URL and serves it until ctx is cancelled.
 // An error of the first read is returned, so that wrong credentials show in the terminal.
-func Serve(ctx context.Context, env plugin.Env, o Options, title string, source Source) error {
-	p, err := newPoller(ctx, source, env.Now)
+func Serve(ctx context.Context, env plugin.Env, o Options, site Site) error {
+	token, err := o.token(ctx)
+	if err != nil {
+		return report.Invalid(err)
+	}
+
+	p, err := newPoller(ctx, site.Source, env.Now)
 	if err != nil {
 		return err
 	}
@@ -59,9 +83,8 @@ func Serve(ctx context.Context, env plugin.Env, o Options, title string, source 
 		return report.Invalid(fmt.Errorf("%w: choose another --port", err))
 	}
 
-	token := rand.Text()
 	server := daemon.New(env.Log)
-	server.Add("port", listener, protect(token, newHandler(title, p)))
+	server.Add("port", listener, protect(token, newHandler(site, "/"+token+"/", p)))
 
 	if _, err := fmt.Fprintf(env.Out, "http://%s/%s/\n", listener.Addr(), token); err != nil {
 		server.Close()
@@ -96,33 +119,4 @@ func protect(token string, next http.Handler) http.Handler {
 			next.ServeHTTP(w, r)
 		}
 	})
-}
-
-func newHandler(title string, p *poller) http.Handler {
-	page := template.Must(template.ParseFS(files, "page.html"))
-	mux := http.NewServeMux()
-	mux.Handle("GET /static/{file}", http.FileServerFS(files))
-
-	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, r *http.Request) {
-		latest, stale := p.get()
-		query := r.URL.Query()
-		sections := make([]section, len(latest.tables))
-
-		for i, t := range latest.tables {
-			sections[i] = newSection(t, query)
-		}
-
-		w.Header().Set("Content-Type", "text/html; charset=utf-8")
-
-		// This fails only if the browser has gone.
-		_ = page.Execute(w, map[string]any{
-			"Title":    title,
-			"Snapshot": latest,
-			"Stale":    stale,
-			"Query":    query,
-			"Sections": sections,
-		})
-	})
-
-	return mux
 }

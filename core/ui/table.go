@@ -1,43 +1,52 @@
-// Package ui serves the read-only web page of keel ui. A backend describes its fleet as
-// tables, and this package sorts, filters, paginates and renders them.
 package ui
 
 import (
-	"cmp"
-	"maps"
-	"net/url"
+	"fmt"
 	"slices"
-	"strconv"
 	"strings"
+	"time"
 )
 
-// pageSize is the number of rows that a table shows at once.
-const pageSize = 50
+// maxLinks is the number of links that a cell shows. The filter finds the others too.
+const maxLinks = 4
 
 // State is the health of a cell. Greater values are worse.
 type State uint8
 
 // The states. The zero value marks a plain cell.
 const (
-	OK State = iota + 1
-	Pending
+	OK      State = iota + 1
+	Pending       // it waits, or is changing
+	Warning       // it may still work, or its state is unknown
 	Failed
 )
 
-// String returns the CSS class.
+// String returns the CSS class, which also gives the state its symbol.
 func (s State) String() string {
-	return [...]string{"plain", "ok", "pending", "failed"}[s]
+	return [...]string{"plain", "ok", "pending", "warning", "failed"}[s]
 }
 
-// A Table is one section of the page. All its text is escaped when it is rendered.
+// A Table is one section of a page.
 type Table struct {
 	Title   string
 	Columns []string
-	// GridFrom, unless it is 0, is the first of the columns that show only a symbol for their
-	// State. Their Text becomes a tooltip.
-	GridFrom int
-	Rows     []Row
+	// Grid has further columns, one for each object. They show only a symbol for their State, and
+	// their Text becomes a tooltip.
+	Grid []Ref
+	Rows []Row
+	// Ordered keeps the order of the rows, as for a history. Otherwise the worst come first.
+	Ordered bool
+	// Empty is shown in place of no rows. It defaults to "None."
+	Empty string
+
+	limit int // rows at a time, if not rowsPerPage
 }
+
+// Add appends a row.
+func (t *Table) Add(cells ...Cell) { t.Rows = append(t.Rows, Row{Cells: cells}) }
+
+// IsGrid reports whether a column shows symbols.
+func (t Table) IsGrid(column int) bool { return column >= len(t.Columns) }
 
 // A Row has one cell for each column.
 type Row struct {
@@ -46,12 +55,53 @@ type Row struct {
 	Keywords string
 }
 
+func (r Row) state() (worst State) {
+	for _, c := range r.Cells {
+		worst = max(worst, c.State)
+	}
+
+	return worst
+}
+
 // A Cell is one value.
 type Cell struct {
 	Text  string
 	State State
 	Bar   *Bar
+	Span  *Span
+	Links []Ref
+	// Lines are shown below the text as they are, such as the steps of a plan.
+	Lines    []string
+	Remedies []Remedy
 }
+
+// Text returns a plain cell.
+func Text(value any) Cell { return Cell{Text: fmt.Sprint(value)} }
+
+// Link returns a cell that leads to the pages of objects. It leaves out empty names.
+func Link(kind string, names ...string) (c Cell) {
+	for _, name := range names {
+		if name != "" {
+			c.Links = append(c.Links, Ref{Kind: kind, Name: name})
+		}
+	}
+
+	return c
+}
+
+// Progress returns a cell such as 2/3, with a bar.
+func Progress(value, total int) Cell {
+	return Cell{Text: fmt.Sprintf("%d/%d", value, total), Bar: &Bar{Value: int64(value), Max: int64(total)}}
+}
+
+// IsEmpty reports whether the cell shows nothing.
+func (c Cell) IsEmpty() bool { return c.Text == "" && len(c.Links)+len(c.Lines) == 0 }
+
+// ShownLinks returns the first few links.
+func (c Cell) ShownLinks() []Ref { return c.Links[:min(len(c.Links), maxLinks)] }
+
+// HiddenLinks returns the number of the others.
+func (c Cell) HiddenLinks() int { return len(c.Links) - len(c.ShownLinks()) }
 
 // A Bar shows Value as a share of Max.
 type Bar struct {
@@ -59,15 +109,25 @@ type Bar struct {
 	Max   int64
 }
 
-func (r Row) state() (worst State) {
-	for _, c := range r.Cells {
-		worst = max(worst, c.State)
-	}
-	return worst
+// A Span is a stretch of a timeline, in percent of its length.
+type Span struct {
+	Start int
+	Width int
 }
 
-// IsGrid reports whether a column shows symbols.
-func (t Table) IsGrid(column int) bool { return t.GridFrom > 0 && column >= t.GridFrom }
+// NewSpan places the time from start to end on a timeline from first to last. An instant stays visible.
+func NewSpan(start, end, first, last time.Time) *Span {
+	const minWidth = 2
+
+	percent := func(t time.Time) int {
+		share := t.Sub(first).Seconds() / max(last.Sub(first).Seconds(), 1)
+		return int(100 * min(max(share, 0), 1))
+	}
+
+	from := min(percent(start), 100-minWidth)
+
+	return &Span{Start: from, Width: max(percent(end)-from, minWidth)}
+}
 
 // matches reports whether the row contains all words, which must be in lower case. A symbol
 // stands for the name of its column.
@@ -77,75 +137,21 @@ func (t Table) matches(r Row, words []string) bool {
 	}
 
 	texts := []string{r.Keywords}
+
 	for i, c := range r.Cells {
 		texts = append(texts, c.Text)
+		texts = append(texts, c.Lines...)
+
+		for _, link := range c.Links {
+			texts = append(texts, link.Name)
+		}
+
 		if t.IsGrid(i) && c.State != 0 {
-			texts = append(texts, t.Columns[i])
+			texts = append(texts, t.Grid[i-len(t.Columns)].Name)
 		}
 	}
 
 	text := strings.ToLower(strings.Join(texts, " "))
+
 	return !slices.ContainsFunc(words, func(word string) bool { return !strings.Contains(text, word) })
-}
-
-// section is the part of a Table that one request shows.
-type section struct {
-	Table
-	ID string
-
-	Total   int // regardless of the filter, like Failed and Pending
-	Failed  int
-	Pending int
-
-	First   int // row number, from 1
-	Last    int
-	Matched int
-
-	Previous string // relative URL, like Next
-	Next     string
-}
-
-// newSection applies the query parameters q, problems, and the page number under the table's ID.
-func newSection(t Table, query url.Values) section {
-	s := section{Table: t, ID: strings.ToLower(t.Title), Total: len(t.Rows)}
-	words := strings.Fields(strings.ToLower(query.Get("q")))
-	var byState [Failed + 1][]Row
-	var counts [Failed + 1]int
-
-	for _, r := range t.Rows {
-		state := cmp.Or(r.state(), OK)
-		counts[state]++
-
-		hidden := state == OK && query.Has("problems")
-		if !hidden && t.matches(r, words) {
-			byState[state] = append(byState[state], r)
-		}
-	}
-
-	rows := slices.Concat(byState[Failed], byState[Pending], byState[OK])
-	s.Failed = counts[Failed]
-	s.Pending = counts[Pending]
-	s.Matched = len(rows)
-
-	pages := (len(rows) + pageSize - 1) / pageSize
-	page, _ := strconv.Atoi(query.Get(s.ID)) // anything else is the first page
-	page = max(1, min(page, pages))
-
-	link := func(page int) string {
-		if page < 1 || page > pages {
-			return ""
-		}
-
-		next := maps.Clone(query)
-		next.Set(s.ID, strconv.Itoa(page))
-		return "?" + next.Encode() + "#" + s.ID
-	}
-
-	s.First = (page-1)*pageSize + 1
-	s.Last = min(page*pageSize, len(rows))
-	s.Previous = link(page - 1)
-	s.Next = link(page + 1)
-	s.Rows = rows[s.First-1 : s.Last]
-
-	return s
 }

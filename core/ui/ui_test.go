@@ -12,23 +12,42 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/google/go-cmp/cmp"
 )
 
-func serve(t *testing.T, method, target string, tables ...Table) *httptest.ResponseRecorder {
+// fixedFleet shows one page as its overview, and as that of any node but "gone".
+type fixedFleet struct{ page Page }
+
+func (f fixedFleet) Overview() Page { return f.page }
+func (f fixedFleet) Outage() Remedy { return Remedy{Purpose: "Check", Command: "ping"} }
+
+func (f fixedFleet) Page(_ context.Context, object Ref) (Page, bool) {
+	return f.page, object.Name != "gone"
+}
+
+func serve(t *testing.T, method, target string, s snapshot) *httptest.ResponseRecorder {
 	t.Helper()
-	p, err := newPoller(t.Context(), func(context.Context) ([]Table, error) { return tables, nil }, time.Now)
-	if err != nil {
-		t.Fatal(err)
-	}
+
+	p, _ := newPoller(t.Context(), func(context.Context) (Fleet, error) { return nil, nil }, time.Now)
+	p.latest.Store(&s)
+
 	w := httptest.NewRecorder()
-	protect("TOKEN", newHandler("fleet", p)).ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), method, target, nil))
+	handler := protect("TOKEN", newHandler(Site{Kinds: []string{"Node"}}, "/TOKEN/", p))
+	handler.ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), method, target, nil))
+
 	return w
 }
+
+func current(page Page) snapshot { return snapshot{fleet: fixedFleet{page}, Time: time.Now()} }
 
 func TestAccess(t *testing.T) {
 	for request, want := range map[string]int{
 		"GET http://127.0.0.1:1/TOKEN/":               http.StatusOK,
 		"GET http://localhost:2/TOKEN/static/page.js": http.StatusOK,
+		"GET http://127.0.0.1/TOKEN/node/a.b":         http.StatusOK,
+		"GET http://127.0.0.1/TOKEN/node/gone":        http.StatusNotFound,
+		"GET http://127.0.0.1/node/a.b":               http.StatusForbidden,
 		"GET http://[::1]:3/TOKEN":                    http.StatusFound,
 		"GET http://127.0.0.1/":                       http.StatusForbidden,
 		"GET http://127.0.0.1/TOKE/":                  http.StatusForbidden,
@@ -39,7 +58,7 @@ func TestAccess(t *testing.T) {
 		"POST http://127.0.0.1/TOKEN/":                http.StatusMethodNotAllowed,
 	} {
 		method, target, _ := strings.Cut(request, " ")
-		if w := serve(t, method, target); w.Code != want || w.Header().Get("Content-Security-Policy") == "" || w.Header().Get("Referrer-Policy") == "" {
+		if w := serve(t, method, target, current(Page{})); w.Code != want || w.Header().Get("Content-Security-Policy") == "" || w.Header().Get("Referrer-Policy") == "" {
 			t.Errorf("%s: got %d with %v, want %d", request, w.Code, w.Header(), want)
 		}
 	}
@@ -47,16 +66,73 @@ func TestAccess(t *testing.T) {
 
 func TestValuesAreEscaped(t *testing.T) {
 	const evil = `"'><evil>`
-	row := Row{Cells: []Cell{{Text: evil}, {Text: evil, State: Failed}, {Text: evil, Bar: &Bar{}}, {Text: evil, State: OK}}}
-	table := Table{Title: evil, Columns: []string{evil, evil, evil, evil}, GridFrom: 3, Rows: []Row{row}}
-	page := serve(t, http.MethodGet, "http://localhost/TOKEN/?q="+url.QueryEscape(evil), table).Body.String()
-	if strings.Contains(page, "<evil") || !strings.Contains(page, "<progress") || !strings.HasSuffix(page, "</html>\n") {
-		t.Error(page)
+
+	object := Ref{Kind: evil, Name: evil}
+	remedies := []Remedy{{Purpose: evil, Command: evil}}
+	cell := Cell{Text: evil, State: Failed, Bar: &Bar{}, Span: &Span{}, Links: []Ref{object}, Lines: []string{evil}}
+
+	table := Table{Title: evil, Columns: []string{evil}, Grid: []Ref{object}}
+	table.Add(cell, cell)
+
+	page := Page{
+		Status:   cell,
+		Problems: []Problem{{Title: evil, Objects: []Ref{object}, Cause: evil, Remedies: remedies}},
+		Facts:    []Fact{{Name: evil, Value: cell}},
+		Tables:   []Table{table, {Empty: evil}},
+	}
+
+	target := "http://localhost/TOKEN/node/" + url.PathEscape(evil) + "?q=" + url.QueryEscape(evil)
+
+	html := serve(t, http.MethodGet, target, current(page)).Body.String()
+	if strings.Contains(html, "<evil") || !strings.Contains(html, "<code>") || !strings.HasSuffix(html, "</html>\n") {
+		t.Error(html)
+	}
+}
+
+func TestStaleDataIsAProblem(t *testing.T) {
+	for age, want := range map[time.Duration]bool{0: true, time.Minute: false} {
+		s := current(Page{})
+		s.Time = s.Time.Add(-age)
+
+		html := serve(t, http.MethodGet, "http://localhost/TOKEN/", s).Body.String()
+		if got := strings.Contains(html, "No problems"); got != want {
+			t.Errorf("after %s:\n%s", age, html)
+		}
+	}
+}
+
+func TestProblems_Merge(t *testing.T) {
+	motd := Ref{Kind: "NodeConfig", Name: "motd"}
+	sshd := Ref{Kind: "NodeConfig", Name: "sshd"}
+	a := Ref{Kind: "Node", Name: "a"}
+	b := Ref{Kind: "Node", Name: "b"}
+
+	var ps Problems
+	ps.Merge(Problem{Objects: []Ref{motd}, Cause: "full"}, a)
+	ps.Merge(Problem{Objects: []Ref{sshd}, Cause: "full"}, a)
+	ps.Merge(Problem{Objects: []Ref{motd}, Cause: "full", State: Failed}, b)
+	ps.Merge(Problem{Objects: []Ref{sshd}, Cause: "locked"}, b)
+
+	want := []Problem{
+		{Objects: []Ref{motd, a, b}, Cause: "full", State: Failed},
+		{Objects: []Ref{sshd, a}, Cause: "full"},
+		{Objects: []Ref{sshd, b}, Cause: "locked"},
+	}
+	if diff := cmp.Diff(want, ps.List); diff != "" {
+		t.Error(diff)
+	}
+}
+
+func TestShell(t *testing.T) {
+	got := Shell("keel", "--as=a@b", "", "$(reboot)", "it's", "a\n")
+
+	if want := `keel --as=a@b '' '$(reboot)' 'it'\''s' 'a` + "\n'"; got != want {
+		t.Errorf("got %s, want %s", got, want)
 	}
 }
 
 func TestSection(t *testing.T) {
-	table := Table{Title: "Nodes", Columns: []string{"Name", "sshd"}, GridFrom: 1}
+	table := Table{Title: "Nodes", Columns: []string{"Name"}, Grid: []Ref{{Name: "sshd"}}}
 	for i := range 5000 {
 		table.Rows = append(table.Rows, Row{Cells: []Cell{{Text: fmt.Sprint("n", i)}, {}}, Keywords: fmt.Sprint("zone=", i%2)})
 	}
@@ -64,22 +140,22 @@ func TestSection(t *testing.T) {
 	table.Rows[4000].Cells[1] = Cell{State: Pending}
 	table.Rows[4999].Cells[1] = Cell{State: Failed, Text: "Disk full"}
 	for query, want := range map[string]string{
-		"":                          "n4999 50/5000 ?nodes=2#nodes",
-		"nodes=-3":                  "n4999 50/5000 ?nodes=2#nodes",
-		"nodes=9223372036854775807": "n4949 50/5000 ",
-		"problems=on":               "n4999 2/2 ",
-		"q=sshd":                    "n4999 3/3 ",
-		"q=FULL+disk":               "n4999 1/1 ",
-		"q=zone%3D0":                "n4000 50/2500 ?nodes=2&q=zone%3D0#nodes",
-		"q=zone%3D0+disk":           " 0/0 ",
+		"":                               "n4999 50/5000 ?page-nodes=2#nodes",
+		"page-nodes=-3":                  "n4999 50/5000 ?page-nodes=2#nodes",
+		"page-nodes=9223372036854775807": "n4949 50/5000 ",
+		"problems=on":                    "n4999 2/2 ",
+		"q=sshd":                         "n4999 3/3 ",
+		"q=FULL+disk":                    "n4999 1/1 ",
+		"q=zone%3D0":                     "n4000 50/2500 ?page-nodes=2&q=zone%3D0#nodes",
+		"q=zone%3D0+disk":                " 0/0 ",
 	} {
 		values, _ := url.ParseQuery(query)
 		s, first := newSection(table, values), ""
 		if len(s.Rows) > 0 {
 			first = s.Rows[0].Cells[0].Text
 		}
-		if got := fmt.Sprintf("%s %d/%d %s", first, len(s.Rows), s.Matched, s.Next); got != want || s.Failed != 1 {
-			t.Errorf("%q: got %q with %d failed, want %q", query, got, s.Failed, want)
+		if got := fmt.Sprintf("%s %d/%d %s", first, len(s.Rows), s.Matched, s.Next); got != want || s.Counts[0] != (count{Failed, 1}) {
+			t.Errorf("%q: got %q with %v, want %q", query, got, s.Counts, want)
 		}
 	}
 }
@@ -87,14 +163,14 @@ func TestSection(t *testing.T) {
 func TestStaleness(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var server atomic.Value
-		p, _ := newPoller(t.Context(), func(ctx context.Context) ([]Table, error) {
+		p, _ := newPoller(t.Context(), func(ctx context.Context) (Fleet, error) {
 			switch server.Load() {
 			case "refuses":
 				return nil, errors.New("connection refused")
 			case "hangs":
 				<-ctx.Done()
 			}
-			return []Table{{}}, ctx.Err()
+			return fixedFleet{}, ctx.Err()
 		}, time.Now)
 		go func() { _ = p.run(t.Context()) }()
 		for _, step := range []struct {
@@ -106,7 +182,7 @@ func TestStaleness(t *testing.T) {
 				p.get()
 				<-time.After(time.Second)
 			}
-			if s, stale := p.get(); stale != (step.server != "works") || len(s.tables) != 1 {
+			if s, stale := p.get(); stale != (step.server != "works") || s.fleet == nil {
 				t.Errorf("the server %s: stale = %t, %+v", step.server, stale, s)
 			}
 		}

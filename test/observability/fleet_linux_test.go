@@ -16,6 +16,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/tlspu/keel/test/browser"
 	"github.com/tlspu/keel/test/kubetest"
 	"github.com/tlspu/keel/test/parts"
 )
@@ -53,7 +54,7 @@ func TestSoakObservability(t *testing.T) {
 	f.startJails(t)
 	t.Run("prometheus", f.testPrometheus)
 	t.Run("rollout-status", f.testRolloutStatus)
-	b := f.startBrowser(t)
+	b := browser.Start(t)
 	t.Run("jails", func(t *testing.T) { f.testJailUI(t, b) })
 	t.Run("kubernetes", func(t *testing.T) { f.testKubernetesUI(t, b) })
 }

@@ -2,6 +2,7 @@ package observability
 
 import (
 	"fmt"
+	"net"
 	"net/http"
 	"os"
 	"regexp"
@@ -12,105 +13,243 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/util/workqueue"
+
+	"github.com/tlspu/keel/test/browser"
 )
 
 const urlPattern = `(http://127.0.0.1:\d+/\w+/)\n`
 
-// expectNoLeaks checks for secrets and external requests. The console would also show any
-// request that the content security policy has blocked.
-func (b *browser) expectNoLeaks(t *testing.T) {
+// expectNoLeaks visits the current page and all that it links to.
+func expectNoLeaks(t *testing.T, b *browser.Browser) {
 	t.Helper()
-	if html := b.eval(t, "document.documentElement.outerHTML"); strings.Contains(html, secret) || strings.Contains(html, "PRIVATE KEY") {
-		t.Error("the page shows a secret")
-	}
-	var console []struct{ Source, Message string }
-	b.call(t, "/se/log", object{"type": "browser"}, &console)
-	for _, entry := range console {
-		if entry.Source != "network" || !strings.HasPrefix(entry.Message, "http://127.0.0.1:") {
-			t.Errorf("console: %s", entry.Message)
-		}
+
+	start := b.Eval(t, "location.href")
+	links := b.Eval(t, `[...new Set([...document.querySelectorAll("td a")].map(a => a.href))].join(" ")`)
+
+	for _, url := range append(strings.Fields(links), start) {
+		b.Open(t, url)
+		b.Await(t, "#problems", "^Problems")
+		b.ExpectNoLeaks(t, secret, "PRIVATE KEY")
 	}
 }
 
-func (f *fleet) testJailUI(t *testing.T, b *browser) {
-	b.open(t, f.start(t, "env -u KEEL_CONTEXT keel ui --backend jail --socket host-1/run/socket").await(t, urlPattern))
-	b.await(t, "main", "^Jails .* web-. Running")
+func (f *fleet) testJailUI(t *testing.T, b *browser.Browser) {
+	b.Open(t, f.start(t, "env -u KEEL_CONTEXT keel ui --backend jail --socket host-1/run/socket").await(t, urlPattern))
+	b.Await(t, "#jails", "^Jails .* web-. Running")
+	expectNoLeaks(t, b)
 
 	ui := f.start(t, "keel ui --backend jail --context-file cluster/operator.json")
-	b.open(t, ui.await(t, urlPattern))
-	b.await(t, "#services", "web Ready 3/3")
-	b.await(t, "#volumes", "host-. 8G db-0")
-	b.await(t, "#ingresses", "shop Failing shop.example.com web host-1 .*nginx")
+	b.Open(t, ui.await(t, urlPattern))
+	b.Await(t, "#services", "web Ready 3/3")
+	b.Await(t, "#volumes", "host-. 8G db-0")
+	b.Await(t, "#ingresses", "shop Failing shop.example.com web host-1 .*nginx")
+	b.Await(t, "#problems", "Ingress failing shop the memory driver")
+	f.sh(t, "unset KEEL_CONTEXT; "+b.Command(t, "get ingresses"))
+
 	f.jailAgents[2].signal(syscall.SIGKILL)
-	b.await(t, "#nodes tbody", `^host-3 Dead .* host-1 Alive .* GiB`)
-	b.screenshot(t, "jails")
-	b.expectNoLeaks(t)
+	b.Await(t, "#problems tbody", "^Node down host-3 .* systemctl status keel-jail-agent")
+	b.Await(t, "#nodes tbody", `^host-3 Dead .* host-1 Alive .* GiB`)
+	expectNoLeaks(t, b)
 
 	f.controlPlane.signal(syscall.SIGKILL)
-	b.await(t, "#status", "^Stale data from .*no control plane is available")
+	b.Await(t, "#status", "^Stale data from .*no control plane is available")
+	b.Await(t, "#problems tbody", "^No current data .* systemctl status keel-controlplane")
+
 	ui.signal(syscall.SIGTERM)
-	b.await(t, "#status", "^Stale data: keel ui is not responding")
+	b.Await(t, "#status", "^Stale data: keel ui is not responding")
 }
 
-func (f *fleet) testKubernetesUI(t *testing.T, b *browser) {
+func (f *fleet) testKubernetesUI(t *testing.T, b *browser.Browser) {
 	f.sh(t, "keel ui --as alice 2>&1 | grep forbidden")
+
 	guide, err := os.ReadFile(f.repo + "/docs/guides/ui.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	f.sh(t, regexp.MustCompile("kubectl create clusterrole [^`]*").FindString(string(guide)))
-	f.eventually(t, "kubectl auth can-i --as alice watch nodes")
-	url := f.start(t, "keel ui --as alice").await(t, urlPattern)
-	b.open(t, url)
-	b.await(t, "#failures tbody", "^motd web-3 .*directory")
-	b.await(t, "#nodeconfigs tbody", "^motd Failed 5/6 .* registry-ca RolloutPaused 1/4 .* backup Applied 2/2 .* 6/6")
-	b.await(t, "#nodes tbody", "^web-3 Ready Running web-2 Ready Running web-4 Ready Running db-1")
-	b.screenshot(t, "kubernetes")
 
+	// The controller of this fleet has its Lease in another namespace.
+	grant := regexp.MustCompile("kubectl create clusterrole [^`]*").FindString(string(guide))
+	f.sh(t, strings.ReplaceAll(grant, "keel-system", "default"))
+	f.eventually(t, "kubectl auth can-i --as alice watch nodes; kubectl auth can-i --as alice get lease/keel-controlplane")
+
+	url := f.start(t, "keel ui --as alice").await(t, urlPattern)
+	b.Open(t, url)
+	b.Await(t, "#problems tbody", "^No controller .* NodeConfig failed motd, web-3 .*directory.* Rollout paused registry-ca")
+	b.Await(t, "#problems h2", "^Problems 3 ") // so none is about a permission
+	b.Await(t, "#nodeconfigs tbody", "^motd Failed 5/6 .* registry-ca RolloutPaused 1/4 .* backup Applied 2/2 .* 6/6")
+	b.Await(t, "#nodes tbody", "^web-3 Ready Running web-2 Ready Running web-4 Ready Running db-1")
+	expectNoLeaks(t, b)
+
+	steps := []struct {
+		name string
+		test func(*testing.T, *browser.Browser)
+	}{
+		{"keyboard", f.testKeyboard},
+		{"colour", testWithoutColour},
+		{"agents", f.testMissingAgents},
+		{"permissions", f.testPermissions},
+		{"stable-urls", f.testStableURLs},
+		{"outage", f.testOutage},
+		{"scale", f.testScale},
+	}
+	for _, step := range steps {
+		t.Run(step.name, func(t *testing.T) {
+			b.Open(t, url)
+			step.test(t, b)
+		})
+	}
+}
+
+func (f *fleet) testKeyboard(t *testing.T, b *browser.Browser) {
+	b.TabTo(t, `button[aria-label*="rollout resume"]`)
+	b.Press(t, browser.Enter)
+
+	if got, want := b.Clipboard(t), "keel rollout resume nodeconfig/registry-ca --as alice"; got != want {
+		t.Errorf("copied %q, want %q", got, want)
+	}
+
+	// The focus stays with its link when another row takes that place.
+	b.TabTo(t, `#nodes a[href$="/node/web-2"]`)
+	f.sh(t, "kubectl cordon db-1")
+	b.Await(t, "#nodes tbody", "^web-3 Ready Running db-1 Cordoned")
+	b.Press(t, browser.Enter)
+	b.Await(t, "h1", "^Node web-2 Ready$")
+	f.sh(t, "kubectl uncordon db-1")
+
+	b.Await(t, "#configuration", "registry-ca Waiting .* no controller gives it a turn. It would: .*/etc/registry.crt")
+	b.Await(t, "#events", "motd Changed web-2: ")
+
+	b.Follow(t, "nodeconfig/registry-ca")
+	b.Await(t, "#waves tbody", "^1 To come 1 waiting 2 To come 2 waiting$")
+
+	b.Press(t, "/web-4")
+	b.Await(t, "#nodes tbody", "^web-4 Waiting [^-]*-[^-]*-[^-]*$")
+}
+
+// testWithoutColour requires a symbol of its own for each state, in badges and in the grid.
+func testWithoutColour(t *testing.T, b *browser.Browser) {
+	const symbols = `[...new Set([...document.querySelectorAll(".badge, .symbol:not(.plain)")]
+		.map(e => e.classList[1] + getComputedStyle(e, "::before").content))].sort().join(" ")`
+
+	if got, want := b.Eval(t, symbols), `failed"✕" ok"✓" pending"…"`; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+
+	b.ScreenshotWithoutColour(t, "grey")
+}
+
+func (f *fleet) testMissingAgents(t *testing.T, b *browser.Browser) {
 	f.sh(t, "kubectl delete pod db-2 --force")
 	f.addAgentPod(t, "db-2", false) // any tenant could create this one
 	f.setPodReady(t, "web-1", corev1.ConditionFalse)
-	b.await(t, "#nodes", "^Nodes 6 1 failed 4 pending .* db-2 Ready No Pod web-1 Ready NotReady ")
+
+	b.Await(t, "#problems", "Agent missing db-2 .* Agent not ready web-1 ")
+	b.Await(t, "#nodes", "^Nodes 6 3 failed .* db-2 Ready No Pod web-1 Ready NotReady ")
+	b.Await(t, "#nodeconfigs", "backup Pending 1/2 .* db-2: its agent has no ready Pod")
+}
+
+func (f *fleet) testPermissions(t *testing.T, b *browser.Browser) {
 	f.sh(t, `kubectl create clusterrole no-pods --verb=get,list,watch --resource=nodes,nodeconfigs,nodestates,rolloutpolicies
 kubectl create clusterrolebinding no-pods --clusterrole=no-pods --user=bob --user=carol
 kubectl create clusterrole list-pods --verb=list --resource=pods
 kubectl create clusterrolebinding list-pods --clusterrole=list-pods --user=carol`)
 	f.eventually(t, "kubectl auth can-i --as bob watch nodes; kubectl auth can-i --as carol list pods -A")
-	for _, user := range []string{"bob", "carol"} {
-		b.open(t, f.start(t, "keel ui --as "+user).await(t, urlPattern))
-		b.await(t, "#nodes tbody", "^web-3 Ready Unknown")
-	}
-	b.open(t, url)
 
+	for _, user := range []string{"bob", "carol"} {
+		b.Open(t, f.start(t, "keel ui --as "+user).await(t, urlPattern))
+		b.Await(t, "#nodes tbody", "^web-3 Ready Unknown")
+		b.Await(t, "#problems", "Agents unknown .* KataConfigs unknown .* Controller unknown")
+
+		b.Follow(t, "node/web-3")
+		b.Await(t, "#events", "Unknown: you may not")
+	}
+}
+
+func (f *fleet) testStableURLs(t *testing.T, b *browser.Browser) {
+	_, port, _ := net.SplitHostPort(freeAddress(t))
+	command := "keel ui --token-file ui.token --port " + port
+
+	f.sh(t, "echo short >ui.token; "+command+" 2>&1 | grep 'at least 26'; openssl rand -hex 16 >ui.token")
+
+	ui := f.start(t, command)
+	b.Open(t, ui.await(t, urlPattern)+"nodeconfig/later")
+	b.Await(t, "main", "There is no such NodeConfig")
+
+	ui.signal(syscall.SIGTERM)
+	b.Await(t, "#status", "keel ui is not responding")
+
+	f.start(t, command)
+	f.sh(t, `echo '{apiVersion: keel.tlspu.io/v1alpha1, kind: NodeConfig, metadata: {name: later},
+  spec: {type: file, mode: Audit, params: {path: /etc/later, content: x}}}' | sed '1i---' | kubectl apply -f -`)
+	b.Await(t, "#nodes tbody", "^db-1 Drifted .* Audit mode: content")
+
+	f.sh(t, b.Command(t, "Enforce"))
+	b.Await(t, "#nodes tbody", "db-1 Applied")
+
+	f.sh(t, "kubectl delete nodeconfig later")
+	b.Await(t, "main", "There is no such NodeConfig")
+}
+
+func (f *fleet) testOutage(t *testing.T, b *browser.Browser) {
 	f.sh(t, `kubectl patch nodeconfig motd --type merge -p '{"spec": {"params": {"path": "<img src=//example.com>"}}}'`)
-	b.await(t, "#failures tbody", "^motd db-1 and 5 more .*<img src=//example.com>")
-	b.expectNoLeaks(t)
+	b.Await(t, "#problems tbody", "motd, db-1, db-2, web-1 and 3 more .*<img src=//example.com>")
+	b.ExpectNoLeaks(t)
 
 	f.API.Stop()
-	b.await(t, "body", "Stale data from .* web-3")
-	b.screenshot(t, "stale")
+	b.Await(t, "body", "Stale data from .* No current data .* web-3")
+	b.Screenshot(t, "stale")
+
 	if err := f.API.Start(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	f.eventually(t, "kubectl cordon db-2")
-	b.await(t, "body", "Live .* db-2 Cordoned")
 
+	f.eventually(t, "kubectl cordon db-2")
+	b.Await(t, "body", "Live .* db-2 Cordoned")
+}
+
+// testScale adds nodes of which every second one is down.
+func (f *fleet) testScale(t *testing.T, b *browser.Browser) {
 	nodes := 120
 	if os.Getenv("KEEL_SOAK") == "1" {
 		nodes = 5000
 	}
+
 	workqueue.ParallelizeUntil(t.Context(), 16, nodes-6, func(i int) {
-		name := fmt.Sprintf("batch-%04d", i)
-		if err := f.Do(t.Context(), f.Admin(), http.MethodPost, "/api/v1/nodes", readyNode(name, "batch"), nil); err != nil {
+		node := readyNode(fmt.Sprintf("batch-%04d", i), "batch")
+		if i%2 == 0 {
+			node.Status.Conditions[0].Status = corev1.ConditionUnknown
+		}
+
+		if err := f.Do(t.Context(), f.Admin(), http.MethodPost, "/api/v1/nodes", node, nil); err != nil {
 			t.Error(err)
 		}
-		f.addAgentPod(t, name, true)
+
+		if i%2 == 1 {
+			f.addAgentPod(t, node.Name, true)
+		}
 	})
-	b.await(t, "#nodes", fmt.Sprintf("^Nodes %d 6 failed .* db-1 .* batch-0000 .* 1–50 of", nodes))
-	start := time.Now()
-	b.open(t, b.eval(t, `document.querySelector("a[rel=next]").href`))
-	b.await(t, "#nodes nav", "^51–100 of")
-	t.Logf("a page of %d nodes took %s", nodes, time.Since(start))
-	b.typeInto(t, "input[name=q]", "pool=batch 0107")
-	b.await(t, "#nodes tbody", "^batch-0107 Ready Running$")
+
+	down := (nodes - 6) / 2
+	b.Await(t, "#problems", fmt.Sprintf("Node down batch-0000, batch-0002, batch-0004, batch-0006 and %d more", down-4))
+	b.Await(t, "#nodes", fmt.Sprintf("^Nodes %d %d failed .* batch-0000 .* 1–50 of", nodes, down+6))
+	b.Screenshot(t, "scale")
+
+	overview := b.Eval(t, "location.href")
+	pages := map[string]string{
+		"?page-nodes=2":   "51–100 of",
+		"nodeconfig/motd": fmt.Sprintf("Nodes %d .* 1–50 of", nodes),
+		"node/batch-0000": "Node down batch-0000 The Node",
+	}
+
+	for page, want := range pages {
+		start := time.Now()
+
+		b.Open(t, overview+page)
+		b.Await(t, "main", want)
+		t.Logf("%s took %s with %d nodes", page, time.Since(start).Round(time.Millisecond), nodes)
+	}
+
+	b.Open(t, overview)
+	b.Press(t, "/pool=batch 0107")
+	b.Await(t, "#nodes tbody", "^batch-0107 Ready Running$")
 }

@@ -133,7 +133,7 @@ func (s *Settings) settled(first, now *jailapi.JailStatus) (bool, error) {
 	}
 
 	return true, fmt.Errorf("%s; the spec is stored and the %s keeps trying (see keel get jails %s)",
-		cmp.Or(cause(now), string(now.Phase)), s.server(), now.Name)
+		cmp.Or(now.Cause(), string(now.Phase)), s.server(), now.Name)
 }
 
 // stoppedError returns nil if a jail in phase Stopped was meant to stop, or has finished its work.
@@ -261,7 +261,7 @@ func (s *Settings) server() string {
 // state formats the phase of a jail and its cause.
 func state(now *jailapi.JailStatus) string {
 	text := string(now.Phase)
-	if why := cause(now); why != "" {
+	if why := now.Cause(); why != "" {
 		text += ": " + why
 	}
 

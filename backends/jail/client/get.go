@@ -34,7 +34,7 @@ func getJails(ctx context.Context, env plugin.Env, name string) (plugin.Listing,
 			volumes[i] = v.Name
 		}
 
-		message := cmp.Or(cause(&jail), jail.FailedUpdate, jail.Warning, jail.Limits.NotEnforced)
+		message := cmp.Or(jail.Cause(), jail.FailedUpdate, jail.Warning, jail.Limits.NotEnforced)
 
 		memory := string(jail.Limits.Memory)
 		if jail.Limits.SoftMemory {
@@ -70,20 +70,6 @@ func phase(j *jailapi.JailStatus) string {
 	return string(j.Phase)
 }
 
-// cause reports why a jail is in its phase: its last error, or how its command exited.
-func cause(j *jailapi.JailStatus) string {
-	if reason := cmp.Or(j.LastError, j.Message); reason != "" {
-		return reason
-	}
-
-	exited := j.Phase == jailapi.BackOff || j.Phase == jailapi.Stopped
-	if exited && j.LastExit != nil {
-		return j.LastExit.String()
-	}
-
-	return ""
-}
-
 func lastExit(e *jailapi.Exit) string {
 	switch {
 	case e == nil:
@@ -111,7 +97,7 @@ func getVolumes(ctx context.Context, env plugin.Env, name string) (plugin.Listin
 	volumes, listing, err := list[jailapi.Volume](ctx, settingsOf(env), jailapi.GetVolumes, jailapi.GetVolume, name)
 	listing.Rows = [][]string{{"NAME", "SIZE", "JAILS"}}
 	for _, v := range volumes {
-		listing.Rows = append(listing.Rows, []string{v.Name, size(v.Size), strings.Join(v.Jails, ",")})
+		listing.Rows = append(listing.Rows, []string{v.Name, v.SizeText(), strings.Join(v.Jails, ",")})
 	}
 
 	if slices.ContainsFunc(volumes, func(v jailapi.Volume) bool { return v.Backup != nil }) {
@@ -124,20 +110,6 @@ func getVolumes(ctx context.Context, env plugin.Env, name string) (plugin.Listin
 
 	settingsOf(env).addNodeColumn(listing, func(i int) string { return volumes[i].Node })
 	return listing, err
-}
-
-// size formats bytes as documents have them: 8G.
-func size(bytes int64) string {
-	if bytes == 0 {
-		return ""
-	}
-
-	unit := 0
-	for ; unit < 4 && bytes%1024 == 0; unit++ {
-		bytes /= 1024
-	}
-
-	return strconv.FormatInt(bytes, 10) + []string{"", "K", "M", "G", "T"}[unit]
 }
 
 // list requests all objects from one endpoint, or the named one from another. The Listing has no

@@ -99,6 +99,13 @@ type kataSummary struct {
 	message string
 }
 
+// stalled is false for a missing source, because GitOps tools may create it after the KataConfig.
+func (s kataSummary) stalled() bool {
+	invalid := s.reason == reasonInvalidReference || s.reason == reasonInvalidContent
+
+	return s.counts.Failed > 0 || s.reason == reasonRolloutHalted || s.reason == reasonRolloutStalled || invalid
+}
+
 // summarizeDelivery counts the Nodes that c selects and reports the most severe state.
 func summarizeDelivery(c *kataClaim, all kataClaims, nodes map[string]*nodeInfo, timedOut func(*nodeInfo) bool) kataSummary {
 	var counts v1alpha1.NodeCounts

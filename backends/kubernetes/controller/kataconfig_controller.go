@@ -193,11 +193,7 @@ func (r *KataConfigReconciler) patchStatus(ctx context.Context, kc, base *v1alph
 	kc.Status.Counts = &s.counts
 	ready := newKataCondition(kc, v1alpha1.KataConfigReady, s.reason, s.message)
 	meta.SetStatusCondition(&kc.Status.Conditions, ready)
-
-	// A missing source is not stalled: GitOps tools may create it after the KataConfig.
-	invalid := s.reason == reasonInvalidReference || s.reason == reasonInvalidContent
-	stalled := s.counts.Failed > 0 || s.reason == reasonRolloutHalted || s.reason == reasonRolloutStalled || invalid
-	setReadiness(&kc.Status.Conditions, ready, stalled)
+	setReadiness(&kc.Status.Conditions, ready, s.stalled())
 
 	counts := map[string]int32{
 		"ready":   s.counts.Ready,

@@ -3,6 +3,7 @@ package controller
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"time"
 
 	"k8s.io/apimachinery/pkg/api/meta"
@@ -14,21 +15,32 @@ import (
 	"github.com/tlspu/keel/backends/kubernetes/rollout"
 )
 
-// ConfigSurvey is the state of one NodeConfig across the cluster.
+// LeaseName is the name of the Lease that a running controller renews.
+const LeaseName = component
+
+// ConfigSurvey is the state of one NodeConfig or KataConfig across the cluster.
 type ConfigSurvey struct {
-	Name    string
+	Name string
+	// Subject is the NodeConfig, or the RolloutSubject of the KataConfig. It is read-only.
+	Subject *v1alpha1.NodeConfig
 	Counts  v1alpha1.NodeCounts
 	Ready   metav1.Condition
 	Stalled bool
+	// BadSource is true if the source of a KataConfig is missing, unreadable or invalid.
+	BadSource bool
 	// Nodes has an entry for each selected node.
 	Nodes map[string]NodeSurvey
 }
 
-// NodeSurvey is the state of one NodeConfig on one node.
+// NodeSurvey is the state of one NodeConfig or KataConfig on one node.
 type NodeSurvey struct {
 	// Reason is Applied or Failed. Any other value counts as pending.
 	Reason  v1alpha1.Reason
 	Message string
+	// Reported is the agent's own reason, such as Drifted, and Time that of its result. Both are zero
+	// without a result for the current generation, and for a KataConfig.
+	Reported v1alpha1.Reason
+	Time     time.Time
 }
 
 // CacheOptions configures a cache that holds only what Survey and the reconcilers need.
@@ -37,9 +49,15 @@ func CacheOptions() cache.Options {
 }
 
 // Survey evaluates all NodeConfigs by the controller's rules, in no particular order. It uses
-// the agents' results, so it works without a running controller.
-func Survey(ctx context.Context, c client.Reader, policy *v1alpha1.RolloutPolicy, now time.Time) ([]ConfigSurvey, error) {
-	nodes, err := listNodes(ctx, c)
+// the agents' results, so it works without a running controller. If agentDown is nil, all agents count as alive.
+func Survey(
+	ctx context.Context,
+	c client.Reader,
+	policy *v1alpha1.RolloutPolicy,
+	agentDown func(node string) bool,
+	now time.Time,
+) ([]ConfigSurvey, error) {
+	nodes, err := surveyNodes(ctx, c, agentDown)
 	if err != nil {
 		return nil, err
 	}
@@ -62,6 +80,7 @@ func Survey(ctx context.Context, c client.Reader, policy *v1alpha1.RolloutPolicy
 
 		surveys[i] = ConfigSurvey{
 			Name:    nc.Name,
+			Subject: nc,
 			Counts:  *s.Counts,
 			Ready:   *meta.FindStatusCondition(s.Conditions, v1alpha1.ReadyCondition),
 			Stalled: meta.IsStatusConditionTrue(s.Conditions, v1alpha1.StalledCondition),
@@ -75,9 +94,108 @@ func Survey(ctx context.Context, c client.Reader, policy *v1alpha1.RolloutPolicy
 				reason = v1alpha1.ReasonSuspended
 			}
 
-			surveys[i].Nodes[r.name] = NodeSurvey{Reason: reason, Message: cmp.Or(detail, string(reason))}
+			surveys[i].Nodes[r.name] = NodeSurvey{
+				Reason:   reason,
+				Message:  cmp.Or(detail, string(reason)),
+				Reported: r.Reason,
+				Time:     r.LastRunTime.Time,
+			}
 		}
 	}
 
 	return surveys, nil
+}
+
+func surveyNodes(ctx context.Context, c client.Reader, agentDown func(string) bool) (map[string]*nodeInfo, error) {
+	nodes, err := listNodes(ctx, c)
+	for name, n := range nodes {
+		n.agentDown = agentDown != nil && agentDown(name)
+	}
+
+	return nodes, err
+}
+
+// SurveyKata is Survey for KataConfigs. The state of a source and the timeouts are those that a
+// controller has last written to the status.
+func SurveyKata(
+	ctx context.Context,
+	c client.Reader,
+	policy *v1alpha1.RolloutPolicy,
+	agentDown func(node string) bool,
+) ([]ConfigSurvey, error) {
+	nodes, err := surveyNodes(ctx, c, agentDown)
+	if err != nil {
+		return nil, err
+	}
+
+	claims, err := listKataClaims(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+
+	var configs v1alpha1.KataConfigList
+	if err := c.List(ctx, &configs); err != nil {
+		return nil, fmt.Errorf("list KataConfigs: %w", err)
+	}
+
+	surveys := make([]ConfigSurvey, len(configs.Items))
+	for i := range configs.Items {
+		surveys[i] = surveyKataConfig(&configs.Items[i], claims, nodes, policy)
+	}
+
+	return surveys, nil
+}
+
+func surveyKataConfig(
+	kc *v1alpha1.KataConfig,
+	claims kataClaims,
+	nodes map[string]*nodeInfo,
+	policy *v1alpha1.RolloutPolicy,
+) ConfigSurvey {
+	own := newKataClaim(kc)
+	subject := kc.RolloutSubject()
+	inTime := func(*nodeInfo) bool { return false }
+
+	s := summarizeDelivery(own, claims, nodes, inTime).during(rollout.Progress(policy, subject))
+	stored := meta.FindStatusCondition(kc.Status.Conditions, v1alpha1.StalledCondition)
+	timedOut := s.reason == reasonPending && stored != nil && stored.ObservedGeneration == kc.Generation
+
+	switch {
+	case !kc.DeletionTimestamp.IsZero():
+		s.reason = reasonPending
+		s.message = "it is deleted once its nodes have removed the file"
+	case s.reason == "":
+		s.reason = reasonPending
+		s.message = "no controller has read its source yet"
+	case timedOut:
+		s.reason = stored.Reason
+		s.message = stored.Message
+	}
+
+	survey := ConfigSurvey{
+		Name:      kc.Name,
+		Subject:   subject,
+		Counts:    s.counts,
+		Ready:     newKataCondition(kc, v1alpha1.ReadyCondition, s.reason, s.message),
+		Stalled:   s.stalled() || timedOut,
+		BadSource: own.source.reason != "" && !own.source.available(),
+		Nodes:     map[string]NodeSurvey{},
+	}
+
+	for name, n := range nodes {
+		if !own.selector.Matches(n.labels) {
+			continue
+		}
+
+		switch reason, message := deliveryState(n, &own.claim, cmp.Or(claims.oldest(n), &own.claim), false); reason {
+		case reasonReady:
+			survey.Nodes[name] = NodeSurvey{Reason: v1alpha1.ReasonApplied, Message: string(v1alpha1.ReasonApplied)}
+		case reasonPending:
+			survey.Nodes[name] = NodeSurvey{Reason: reasonPending, Message: message}
+		default:
+			survey.Nodes[name] = NodeSurvey{Reason: v1alpha1.ReasonFailed, Message: message}
+		}
+	}
+
+	return survey
 }

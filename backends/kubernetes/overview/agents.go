@@ -1,92 +1,117 @@
 package overview
 
 import (
-	"context"
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
-	"k8s.io/apimachinery/pkg/watch"
+	"k8s.io/apimachinery/pkg/selection"
+	utilruntime "k8s.io/apimachinery/pkg/util/runtime"
 	"sigs.k8s.io/controller-runtime/pkg/cache"
-	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/tlspu/keel/core/ui"
 )
 
-// agents maps each node with an agent's Pod to whether one is ready. It is nil if the Pods are
-// unknown. Agents send no heartbeats, so only their Pods show that a result is still being checked.
-type agents map[string]bool
+const (
+	nameLabel = "app.kubernetes.io/name"
+	nodeAgent = "keel-node-agent"
+	kataAgent = "keel-kata-agent"
 
-// agentPods caches the node agents' Pods in all namespaces, with only the fields that newAgents reads.
-func agentPods() cache.ByObject {
-	return cache.ByObject{
-		Label: labels.SelectorFromSet(labels.Set{"app.kubernetes.io/name": "keel-node-agent"}),
-		Transform: func(obj any) (any, error) {
-			if pod, ok := obj.(*corev1.Pod); ok {
-				pod.ManagedFields = nil
-				pod.Spec = corev1.PodSpec{NodeName: pod.Spec.NodeName, HostPID: pod.Spec.HostPID}
-				pod.Status = corev1.PodStatus{Conditions: pod.Status.Conditions}
-			}
+	defaultNamespace = "keel-system"
+)
 
-			return obj, nil
-		},
-	}
+// agents are the Pods of one DaemonSet. Agents send no heartbeats, so only their Pods show that a
+// result is still being checked.
+type agents struct {
+	name string // of the DaemonSet
+	// namespace is that of the Pods, or where the manifests would put them.
+	namespace string
+	// pods has the best Pod of each node. It is nil if the Pods are unknown.
+	pods map[string]*corev1.Pod
 }
 
-// mayWatchPods reports whether the user has both permissions that an informer needs.
-func mayWatchPods(ctx context.Context, c client.WithWatch) (bool, error) {
-	var pods corev1.PodList
-	err := c.List(ctx, &pods, client.Limit(1))
-	if err == nil {
-		options := &client.ListOptions{Raw: &metav1.ListOptions{ResourceVersion: pods.ResourceVersion}}
+// agentPods caches the agents' Pods in all namespaces, with only the fields that agents reads.
+func agentPods() cache.ByObject {
+	isAgent, err := labels.NewRequirement(nameLabel, selection.In, []string{nodeAgent, kataAgent})
+	utilruntime.Must(err)
 
-		var w watch.Interface
-		w, err = c.Watch(ctx, &pods, options)
-		if err == nil {
-			w.Stop()
+	trim := func(obj any) (any, error) {
+		if pod, ok := obj.(*corev1.Pod); ok {
+			pod.ManagedFields = nil
+			pod.Spec = corev1.PodSpec{NodeName: pod.Spec.NodeName, HostPID: pod.Spec.HostPID}
+			pod.Status = corev1.PodStatus{Conditions: pod.Status.Conditions, Reason: waitingReason(pod)}
+		}
+
+		return obj, nil
+	}
+
+	return cache.ByObject{Label: labels.NewSelector().Add(*isAgent), Transform: trim}
+}
+
+// waitingReason returns why a Pod does not run, such as CrashLoopBackOff, or "".
+func waitingReason(pod *corev1.Pod) string {
+	for _, container := range pod.Status.ContainerStatuses {
+		if waiting := container.State.Waiting; waiting != nil {
+			return waiting.Reason
 		}
 	}
 
-	if apierrors.IsForbidden(err) {
-		return false, nil
-	}
-
-	return err == nil, err
+	return pod.Status.Reason
 }
 
-func newAgents(pods []corev1.Pod) agents {
-	a := agents{}
-	for i := range pods {
-		pod := &pods[i]
+// newAgents picks the Pods of a DaemonSet. list is nil if the user may not watch Pods.
+func newAgents(name, namespace string, list *corev1.PodList) agents {
+	a := agents{name: name, namespace: namespace}
+	if list == nil {
+		return a
+	}
+
+	a.pods = map[string]*corev1.Pod{}
+
+	for i := range list.Items {
+		pod := &list.Items[i]
 
 		// Anyone can copy the label, but Pod Security admits hostPID only in privileged namespaces.
-		if !pod.Spec.HostPID {
+		if !pod.Spec.HostPID || pod.Labels[nameLabel] != name {
 			continue
 		}
 
-		ready := slices.ContainsFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool {
-			return c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
-		})
-		a[pod.Spec.NodeName] = a[pod.Spec.NodeName] || ready
+		a.namespace = pod.Namespace
+
+		if !isReady(a.pods[pod.Spec.NodeName]) {
+			a.pods[pod.Spec.NodeName] = pod
+		}
 	}
 
 	return a
 }
 
-// status describes a node's agent. Its absence is a problem only if a NodeConfig selects the node.
-func (a agents) status(node string, selected bool) ui.Cell {
-	ready, exists := a[node]
+func isReady(pod *corev1.Pod) bool {
+	if pod == nil || pod.DeletionTimestamp != nil {
+		return false
+	}
+
+	return slices.ContainsFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool {
+		return c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
+	})
+}
+
+// down reports whether a node is known to have no living agent.
+func (a agents) down(node string) bool { return a.pods != nil && !isReady(a.pods[node]) }
+
+// status describes a node's agent. Its absence is a problem only if the node needs one.
+func (a agents) status(node string, needed bool) ui.Cell {
+	pod := a.pods[node]
+
 	switch {
-	case a == nil:
-		return ui.Cell{Text: "Unknown: may not watch Pods"}
-	case ready:
+	case a.pods == nil:
+		return ui.Cell{Text: "Unknown"}
+	case isReady(pod):
 		return ui.Cell{Text: "Running", State: ui.OK}
-	case exists:
-		return ui.Cell{Text: "NotReady", State: ui.Pending}
-	case selected:
-		return ui.Cell{Text: "No Pod", State: ui.Pending}
+	case pod != nil:
+		return ui.Cell{Text: "NotReady", State: ui.Failed}
+	case needed:
+		return ui.Cell{Text: "No Pod", State: ui.Failed}
 	}
 
 	return ui.Cell{Text: "No Pod"}

@@ -18,9 +18,12 @@ import (
 // Nodes reports that its resource version is too old, and listing them fails.
 func emptyCluster(expired <-chan struct{}) http.HandlerFunc {
 	discovery := map[string]string{
-		"/api":    `{"versions": ["v1"]}`,
-		"/apis":   `{"groups": [{"name": "keel.tlspu.io", "versions": [{"groupVersion": "keel.tlspu.io/v1alpha1", "version": "v1alpha1"}]}]}`,
-		"/api/v1": `{"groupVersion": "v1", "resources": [{"name": "nodes", "kind": "Node"}, {"name": "pods", "kind": "Pod", "namespaced": true}]}`,
+		"/api": `{"versions": ["v1"]}`,
+		"/apis": `{"groups": [{"name": "coordination.k8s.io", "versions": [{"groupVersion": "coordination.k8s.io/v1", "version": "v1"}]},
+			{"name": "keel.tlspu.io", "versions": [{"groupVersion": "keel.tlspu.io/v1alpha1", "version": "v1alpha1"}]}]}`,
+		"/api/v1": `{"groupVersion": "v1", "resources": [{"name": "nodes", "kind": "Node"}, {"name": "pods", "kind": "Pod", "namespaced": true},
+			{"name": "events", "kind": "Event", "namespaced": true}]}`,
+		"/apis/coordination.k8s.io/v1": `{"groupVersion": "coordination.k8s.io/v1", "resources": [{"name": "leases", "kind": "Lease", "namespaced": true}]}`,
 		"/apis/keel.tlspu.io/v1alpha1": `{"groupVersion": "keel.tlspu.io/v1alpha1", "resources": [{"name": "nodeconfigs", "kind": "NodeConfig"},
 			{"name": "nodestates", "kind": "NodeState"}, {"name": "rolloutpolicies", "kind": "RolloutPolicy"}]}`,
 	}

@@ -256,6 +256,11 @@ func (r *revision) wave() (number, remaining int) {
 		}
 	}
 
+	return waveAfter(passed)
+}
+
+// waveAfter is wave for the moment at which so many nodes have passed.
+func waveAfter(passed int) (number, remaining int) {
 	// Each wave is twice as large as the one before, so waves 1 to n have 2^n - 1 nodes.
 	number = bits.Len(uint(passed + 1))
 	return number, (1 << number) - 1 - passed

@@ -203,7 +203,7 @@ func (s *session) survey(
 		return s.kataSurvey(ctx, nc.Generation)
 	}
 
-	surveys, err := controller.Survey(ctx, s, policy, time.Time{})
+	surveys, err := controller.Survey(ctx, s, policy, nil, time.Time{})
 	for i, survey := range surveys {
 		if survey.Name == nc.Name && survey.Ready.ObservedGeneration == nc.Generation {
 			return &surveys[i], nil

@@ -44,7 +44,7 @@ func planUndo(nc *v1alpha1.NodeConfig, nodes []*rollout.Node, releaseNewNodes bo
 		}
 	}
 
-	history := summarizeHistory(nc, nodes)
+	history := rollout.History(nc, nodes)
 
 	// Without any record, the nodes may still have had content from before spec.rollout was set.
 	neverApplied := len(good) == 0 && len(history) > 0 && history[0].Generation == 1
@@ -101,7 +101,7 @@ func (p *undoPlan) destination(r v1alpha1.NodeRollout) string {
 }
 
 // describe says what becomes of one node. A node that stays as it should gets no sentence.
-func (p *undoPlan) describe(nc *v1alpha1.NodeConfig, n *rollout.Node, history []*revisionSummary) (outcomes []string) {
+func (p *undoPlan) describe(nc *v1alpha1.NodeConfig, n *rollout.Node, history []*rollout.RevisionSummary) (outcomes []string) {
 	r := n.Report(nc)
 	destination := p.destination(r)
 
@@ -125,7 +125,7 @@ func (p *undoPlan) describe(nc *v1alpha1.NodeConfig, n *rollout.Node, history []
 		outcomes = append(outcomes, "keeps what cannot be undone: "+r.Irreversible)
 	}
 
-	failedElsewhere := slices.ContainsFunc(history, func(s *revisionSummary) bool {
+	failedElsewhere := slices.ContainsFunc(history, func(s *rollout.RevisionSummary) bool {
 		return s.Revision == destination && len(s.RolledBack) > 0
 	})
 

@@ -1,15 +1,17 @@
-package client
+package overview
 
 import (
 	"testing"
 	"time"
+
+	"github.com/google/go-cmp/cmp"
 
 	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/core/ui"
 )
 
-func TestJailRow_state(t *testing.T) {
+func TestJailStatus(t *testing.T) {
 	exited := func(code *int, reason string) jailapi.JailStatus {
 		return jailapi.JailStatus{Phase: jailapi.Stopped, LastExit: &jailapi.Exit{Code: code, Reason: reason}}
 	}
@@ -29,23 +31,23 @@ func TestJailRow_state(t *testing.T) {
 		"failed liveness probe": {exited(new(0), "liveness probe failed"), ui.Failed},
 		"keel stop":             {stopped, ui.OK},
 	} {
-		if got := jailRow(tt.jail)[1].State; got != tt.want {
+		if got := jailStatus(tt.jail).State; got != tt.want {
 			t.Errorf("%s: got %s, want %s", name, got, tt.want)
 		}
 	}
 }
 
-func TestIngressRow_certificate(t *testing.T) {
+func TestCertificateStatus(t *testing.T) {
 	now := time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
 	for expires, want := range map[time.Time]ui.Cell{
 		{}:                    {Text: "none"},
 		now:                   {Text: "expired 2030-01-01", State: ui.Failed},
-		now.AddDate(0, 0, 9):  {Text: "expires 2030-01-10", State: ui.Pending},
+		now.AddDate(0, 0, 9):  {Text: "expires 2030-01-10", State: ui.Warning},
 		now.AddDate(0, 0, 10): {Text: "expires 2030-01-11", State: ui.OK},
 	} {
 		var ingress clusterapi.Ingress
 		ingress.Expires = expires
-		if got := ingressRow(ingress, now)[5]; got != want {
+		if got := certificateStatus(ingress, now); !cmp.Equal(got, want) {
 			t.Errorf("got %+v, want %+v", got, want)
 		}
 	}

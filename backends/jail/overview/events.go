@@ -1,0 +1,51 @@
+package overview
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/core/ui"
+)
+
+// eventTable lists the events of some objects, the newest first. Those of the cluster have the zero Ref.
+func (f *fleet) eventTable(concerns func(ui.Ref) bool) ui.Table {
+	t := ui.Table{Title: "Events", Columns: []string{"Time", "Object", "Reason", "Message"}, Ordered: true}
+
+	for _, e := range slices.Backward(f.events) {
+		object := objectOf(e)
+		if !concerns(object) {
+			continue
+		}
+
+		name := ui.Text(e.Object)
+		if object.Kind != "" {
+			name = ui.Link(object.Kind, object.Name)
+		}
+
+		t.Add(ui.Text(ui.Time(e.Time)), name, ui.Text(e.Reason), ui.Text(e.Message))
+	}
+
+	return t
+}
+
+func objectOf(e clusterapi.Event) ui.Ref {
+	prefix, name, _ := strings.Cut(e.Object, "/")
+
+	for _, kind := range Kinds() {
+		if strings.EqualFold(kind, prefix) {
+			return ui.Ref{Kind: kind, Name: name}
+		}
+	}
+
+	return ui.Ref{}
+}
+
+// withEvents adds the events of some objects to the tables of a page. A single host records none.
+func (f *fleet) withEvents(tables []ui.Table, objects ...ui.Ref) []ui.Table {
+	if !f.IsCluster {
+		return tables
+	}
+
+	return append(tables, f.eventTable(func(object ui.Ref) bool { return slices.Contains(objects, object) }))
+}

@@ -1,0 +1,253 @@
+// Package overview has the pages of keel ui for a jail cluster or a single host. They show only
+// statuses, because documents may hold secrets in their files, environment or command.
+package overview
+
+import (
+	"context"
+	"runtime"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/core/ui"
+)
+
+const (
+	nodeKind    = "Node"
+	serviceKind = "Service"
+	ingressKind = "Ingress"
+	jailKind    = "Jail"
+	volumeKind  = "Volume"
+)
+
+// maxHistories limits the requests of one read for the revisions of failed Services.
+const maxHistories = 20
+
+// Kinds returns the kinds of the objects that have pages.
+func Kinds() []string { return []string{nodeKind, serviceKind, ingressKind, jailKind, volumeKind} }
+
+// A Server is a control plane, or the agent of a single host.
+type Server struct {
+	// Get decodes the response of an endpoint. It is called concurrently.
+	Get       func(ctx context.Context, pattern, name string, into any) error
+	IsCluster bool
+	// Flags make another keel command reach the same server.
+	Flags []string
+}
+
+// fleet is the result of one read. Its lists are sorted by name, and its events by age.
+type fleet struct {
+	Server
+	now time.Time
+
+	nodes     []clusterapi.Node
+	services  []clusterapi.Service
+	ingresses []clusterapi.Ingress
+	jails     []jailapi.JailStatus
+	volumes   []jailapi.Volume
+	events    []clusterapi.Event
+
+	nodeByName map[string]*clusterapi.Node
+	jailByName map[string]*jailapi.JailStatus
+	replicas   map[string][]jailapi.JailStatus // by Service; every Service has an entry
+	hasVolumes map[string]bool                 // by node
+	halted     map[string]bool                 // by Service
+
+	overview ui.Page
+}
+
+// Read returns the current state.
+func Read(ctx context.Context, server Server, now time.Time) (ui.Fleet, error) {
+	f := &fleet{Server: server, now: now, halted: map[string]bool{}}
+	lists := map[string]any{jailapi.GetJails: &f.jails, jailapi.GetVolumes: &f.volumes}
+
+	if server.IsCluster {
+		lists[clusterapi.GetNodes] = &f.nodes
+		lists[clusterapi.GetServices] = &f.services
+		lists[clusterapi.GetIngresses] = &f.ingresses
+		lists[clusterapi.GetEvents] = &f.events
+	}
+
+	for pattern, into := range lists {
+		if err := server.Get(ctx, pattern, "", into); err != nil {
+			return nil, err
+		}
+	}
+
+	f.index()
+	f.findHalts(ctx)
+	f.overview = f.newOverview()
+
+	return f, nil
+}
+
+func (f *fleet) index() {
+	f.nodeByName = map[string]*clusterapi.Node{}
+	for i := range f.nodes {
+		f.nodeByName[f.nodes[i].Name] = &f.nodes[i]
+	}
+
+	f.hasVolumes = map[string]bool{}
+	for _, v := range f.volumes {
+		f.hasVolumes[v.Node] = true
+	}
+
+	f.replicas = map[string][]jailapi.JailStatus{}
+	for _, s := range f.services {
+		f.replicas[s.Name] = nil
+	}
+
+	f.jailByName = map[string]*jailapi.JailStatus{}
+	for i, j := range f.jails {
+		f.jailByName[j.Name] = &f.jails[i]
+
+		if service := f.serviceOf(j.Name); service != "" {
+			f.replicas[service] = append(f.replicas[service], j)
+		}
+	}
+}
+
+// serviceOf returns the Service that a jail such as web-0 is a replica of, or "".
+func (f *fleet) serviceOf(jail string) string {
+	i := strings.LastIndex(jail, "-")
+	if i < 0 {
+		return ""
+	}
+
+	_, isService := f.replicas[jail[:i]]
+	if _, err := strconv.Atoi(jail[i+1:]); err != nil || !isService {
+		return ""
+	}
+
+	return jail[:i]
+}
+
+// findHalts tells a halted update, which needs an undo, from one that was rolled back, which an
+// undo would take back one revision too far. If that stays unknown, the pages suggest no undo.
+func (f *fleet) findHalts(ctx context.Context) {
+	for _, s := range f.services {
+		if s.Failure == "" || len(f.halted) == maxHistories {
+			continue
+		}
+
+		var revisions []clusterapi.Revision
+		_ = f.Get(ctx, clusterapi.GetRevisions, s.Name, &revisions)
+
+		f.halted[s.Name] = slices.ContainsFunc(revisions, func(r clusterapi.Revision) bool {
+			return r.Current && r.State == clusterapi.Halted
+		})
+	}
+}
+
+// Overview implements ui.Fleet.
+func (f *fleet) Overview() ui.Page { return f.overview }
+
+func (f *fleet) newOverview() ui.Page {
+	var ps ui.Problems
+
+	f.addOutage(&ps)
+	addEach(&ps, f.nodes, f.addNodeProblems)
+	addEach(&ps, f.services, f.addServiceProblems)
+	addEach(&ps, f.ingresses, f.addIngressProblems)
+	addEach(&ps, f.volumes, f.addVolumeProblems)
+	addEach(&ps, f.jails, f.addJailProblems)
+
+	page := ui.Page{Problems: ps.List}
+	if f.IsCluster {
+		page.Tables = []ui.Table{f.nodeTable(), f.serviceTable(), f.ingressTable()}
+	}
+
+	page.Tables = append(page.Tables, f.jailTable("Jails", f.jails), f.volumeTable(f.volumes))
+	if f.IsCluster {
+		page.Tables = append(page.Tables, f.eventTable(func(ui.Ref) bool { return true }))
+	}
+
+	return page
+}
+
+// Page implements ui.Fleet.
+func (f *fleet) Page(ctx context.Context, object ui.Ref) (ui.Page, bool) {
+	name := object.Name
+
+	switch object.Kind {
+	case nodeKind:
+		if n := f.nodeByName[name]; n != nil {
+			return f.nodePage(*n), true
+		}
+	case jailKind:
+		if j := f.jailByName[name]; j != nil {
+			return f.jailPage(*j), true
+		}
+	case serviceKind:
+		if i := slices.IndexFunc(f.services, func(s clusterapi.Service) bool { return s.Name == name }); i >= 0 {
+			return f.servicePage(ctx, f.services[i]), true
+		}
+	case ingressKind:
+		if i := slices.IndexFunc(f.ingresses, func(i clusterapi.Ingress) bool { return i.Name == name }); i >= 0 {
+			return f.ingressPage(f.ingresses[i]), true
+		}
+	case volumeKind:
+		if i := slices.IndexFunc(f.volumes, func(v jailapi.Volume) bool { return v.Name == name }); i >= 0 {
+			return f.volumePage(ctx, f.volumes[i]), true
+		}
+	}
+
+	return ui.Page{}, false
+}
+
+// Outage implements ui.Fleet.
+func (f *fleet) Outage() ui.Remedy {
+	if !f.IsCluster {
+		return daemonStatus("Check the agent", "keel-jail-agent", runtime.GOOS)
+	}
+
+	platform := ""
+	if len(f.nodes) > 0 {
+		platform = f.nodes[0].Platform // the best guess
+	}
+
+	return daemonStatus("Jails keep running meanwhile. On the control plane's host", "keel-controlplane", platform)
+}
+
+// daemonStatus takes the name of a systemd unit, and a platform such as freebsd/amd64.
+func daemonStatus(purpose, unit, platform string) ui.Remedy {
+	command := ui.Shell("systemctl", "status", unit)
+	if strings.HasPrefix(platform, "freebsd") {
+		command = ui.Shell("service", strings.ReplaceAll(unit, "-", "_"), "status")
+	}
+
+	return ui.Remedy{Purpose: purpose, Command: command}
+}
+
+// keel returns a command for the same server.
+func (f *fleet) keel(purpose string, args ...string) ui.Remedy {
+	return ui.Remedy{Purpose: purpose, Command: ui.Shell(slices.Concat([]string{"keel"}, args, f.Flags)...)}
+}
+
+// isSilent reports whether what the control plane knows of a node may be outdated.
+func (f *fleet) isSilent(node string) bool {
+	n := f.nodeByName[node]
+	return n != nil && n.Status != clusterapi.Alive
+}
+
+// isLost reports whether an operator has given a node up, and it has not returned.
+func (f *fleet) isLost(node string) bool { return f.isSilent(node) && f.nodeByName[node].Lost }
+
+func addEach[T any](ps *ui.Problems, objects []T, add func(*ui.Problems, T)) {
+	for _, object := range objects {
+		add(ps, object)
+	}
+}
+
+func filter[T any](objects []T, keep func(T) bool) (kept []T) {
+	for _, object := range objects {
+		if keep(object) {
+			kept = append(kept, object)
+		}
+	}
+
+	return kept
+}

@@ -1,0 +1,98 @@
+package overview
+
+import (
+	"cmp"
+	"strings"
+	"time"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/core/ui"
+)
+
+// expiryWarning matches the alert KeelIngressCertificateExpiring.
+const expiryWarning = 10 * 24 * time.Hour
+
+func ingressStatus(i clusterapi.Ingress) ui.Cell {
+	switch {
+	case i.LastError != "":
+		return ui.Cell{Text: "Failing", State: ui.Failed}
+	case i.Ready:
+		return ui.Cell{Text: "Ready", State: ui.OK}
+	}
+
+	return ui.Cell{Text: "Not ready", State: ui.Warning}
+}
+
+func certificateStatus(i clusterapi.Ingress, now time.Time) ui.Cell {
+	date := i.Expires.UTC().Format(time.DateOnly)
+
+	switch left := i.Expires.Sub(now); {
+	case i.Expires.IsZero():
+		return ui.Cell{Text: "none"}
+	case left <= 0:
+		return ui.Cell{Text: "expired " + date, State: ui.Failed}
+	case left < expiryWarning:
+		return ui.Cell{Text: "expires " + date, State: ui.Warning}
+	}
+
+	return ui.Cell{Text: "expires " + date, State: ui.OK}
+}
+
+func (f *fleet) ingressTable() ui.Table {
+	t := ui.Table{
+		Title:   "Ingresses",
+		Columns: []string{"Name", "Status", "Hosts", "Service", "Node", "Certificate", "Message"},
+	}
+
+	for _, i := range f.ingresses {
+		t.Add(
+			ui.Link(ingressKind, i.Name),
+			ingressStatus(i),
+			ui.Text(strings.Join(i.Hosts, ", ")),
+			ui.Link(serviceKind, i.Backend.Service),
+			ui.Link(nodeKind, i.Node),
+			certificateStatus(i, f.now),
+			ui.Text(cmp.Or(i.LastError, i.Message)),
+		)
+	}
+
+	return t
+}
+
+func (f *fleet) addIngressProblems(ps *ui.Problems, i clusterapi.Ingress) {
+	add := func(state ui.State, title, cause, purpose string) {
+		remedy := f.keel(purpose, "get", "ingresses", i.Name, "-o", "yaml")
+		p := ui.Problem{State: state, Title: title, Cause: cause, Remedies: []ui.Remedy{remedy}}
+
+		ps.Merge(p, ui.Ref{Kind: ingressKind, Name: i.Name})
+	}
+
+	if status := ingressStatus(i); status.State != ui.OK {
+		add(status.State, "Ingress "+strings.ToLower(status.Text), cmp.Or(i.LastError, i.Message), "Inspect it")
+	}
+
+	if status := certificateStatus(i, f.now); status.State > ui.OK {
+		add(status.State, "Certificate", "It "+status.Text+".", "Apply a new one, or see why its renewal fails")
+	}
+}
+
+func (f *fleet) ingressPage(i clusterapi.Ingress) ui.Page {
+	var ps ui.Problems
+	if n := f.nodeByName[i.Node]; n != nil {
+		f.addNodeProblems(&ps, *n)
+	}
+
+	f.addIngressProblems(&ps, i)
+
+	return ui.Page{
+		Status:   ingressStatus(i),
+		Problems: ps.List,
+		Facts: []ui.Fact{
+			{Name: "Hosts", Value: ui.Text(strings.Join(i.Hosts, ", "))},
+			{Name: "Service", Value: ui.Link(serviceKind, i.Backend.Service)},
+			{Name: "Node", Value: ui.Link(nodeKind, i.Node)},
+			{Name: "Certificate", Value: certificateStatus(i, f.now)},
+			{Name: "Waits for", Value: ui.Text(i.Message)},
+		},
+	}
+}

@@ -1,0 +1,162 @@
+package overview
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/ui"
+)
+
+func jailStatus(j jailapi.JailStatus) ui.Cell {
+	status := ui.Cell{Text: string(j.Phase), State: ui.Pending}
+	stopped := j.Phase == jailapi.Stopped
+
+	switch {
+	case j.LastError != "", j.Phase == jailapi.BackOff, j.Phase == jailapi.Unknown:
+		status.State = ui.Failed
+	case j.Ready, stopped && j.Record.Stopped, stopped && succeeded(j.LastExit):
+		status.State = ui.OK
+	case stopped && j.LastExit != nil:
+		status.State = ui.Failed
+	case j.Phase == jailapi.Running:
+		status.Text += ", not ready"
+	}
+
+	if j.FailedUpdate != "" || j.Warning != "" {
+		status.State = max(status.State, ui.Warning)
+	}
+
+	return status
+}
+
+// succeeded is false after a failed liveness probe, which is a Reason.
+func succeeded(e *jailapi.Exit) bool {
+	return e != nil && e.Code != nil && *e.Code == 0 && e.Reason == ""
+}
+
+func jailMessage(j jailapi.JailStatus) string { return cmp.Or(j.Cause(), j.FailedUpdate, j.Warning) }
+
+func (f *fleet) jailTable(title string, jails []jailapi.JailStatus) ui.Table {
+	t := ui.Table{Title: title, Columns: []string{"Name", "Status", "Node", "Address", "Restarts", "Message"}}
+
+	for _, j := range jails {
+		t.Add(
+			ui.Link(jailKind, j.Name),
+			jailStatus(j),
+			ui.Link(nodeKind, j.Node),
+			ui.Text(j.Address),
+			ui.Text(j.Restarts),
+			ui.Text(jailMessage(j)),
+		)
+	}
+
+	return f.withoutNodes(t)
+}
+
+// withoutNodes drops the column Node on a single host.
+func (f *fleet) withoutNodes(t ui.Table) ui.Table {
+	if f.IsCluster {
+		return t
+	}
+
+	column := slices.Index(t.Columns, nodeKind)
+	t.Columns = slices.Delete(t.Columns, column, column+1)
+
+	for i, row := range t.Rows {
+		t.Rows[i].Cells = slices.Delete(row.Cells, column, column+1)
+	}
+
+	return t
+}
+
+// addProblemsOfJails includes those of their nodes.
+func (f *fleet) addProblemsOfJails(ps *ui.Problems, jails []jailapi.JailStatus) {
+	for _, n := range f.nodes {
+		if slices.ContainsFunc(jails, func(j jailapi.JailStatus) bool { return j.Node == n.Name }) {
+			f.addNodeProblems(ps, n)
+		}
+	}
+
+	addEach(ps, jails, f.addJailProblems)
+}
+
+func (f *fleet) addJailProblems(ps *ui.Problems, j jailapi.JailStatus) {
+	if f.isSilent(j.Node) {
+		return // the node has the problem
+	}
+
+	status := jailStatus(j)
+	p := ui.Problem{State: status.State, Cause: jailMessage(j), Remedies: []ui.Remedy{f.jailRemedy(j)}}
+
+	switch {
+	case status.State == ui.Failed:
+		p.Title = "Jail failing"
+	case j.FailedUpdate != "":
+		p.Title = "Update taken back"
+		p.Cause = j.FailedUpdate
+	case j.Warning != "":
+		p.Title = "Jail at risk"
+		p.Cause = j.Warning
+	case status.State == ui.Pending && f.serviceOf(j.Name) == "": // a Service says what it waits for
+		p.Title = "Jail not ready"
+	default:
+		return
+	}
+
+	p.Cause = cmp.Or(p.Cause, "Its phase is "+string(j.Phase)+".")
+	ps.Merge(p, ui.Ref{Kind: jailKind, Name: j.Name})
+}
+
+// jailRemedy looks for the cause where it is: on the node, in the jail's output, or in its status.
+func (f *fleet) jailRemedy(j jailapi.JailStatus) ui.Remedy {
+	hasRun := j.Running || j.LastExit != nil
+
+	switch {
+	case f.isSilent(j.Node):
+		return daemonStatus("On "+j.Node, "keel-jail-agent", f.nodeByName[j.Node].Platform)
+	case f.IsCluster && j.Node == "":
+		return f.keel("Find a node with room", "get", "nodes", "-o", "wide")
+	case hasRun && !j.PullFailed:
+		return f.keel("Read the output of "+j.Name, "logs", j.Name, "--tail", "50")
+	}
+
+	return f.keel("Inspect "+j.Name, "get", "jails", j.Name, "-o", "yaml")
+}
+
+func (f *fleet) jailPage(j jailapi.JailStatus) ui.Page {
+	volumes := filter(f.volumes, func(v jailapi.Volume) bool { return slices.Contains(v.Jails, j.Name) })
+
+	var ps ui.Problems
+	f.addProblemsOfJails(&ps, []jailapi.JailStatus{j})
+	addEach(&ps, volumes, f.addVolumeProblems)
+
+	facts := []ui.Fact{
+		{Name: "Message", Value: ui.Text(jailMessage(j))},
+		{Name: "Service", Value: ui.Link(serviceKind, f.serviceOf(j.Name))},
+		{Name: "Node", Value: ui.Link(nodeKind, j.Node)},
+		{Name: "Address", Value: ui.Text(j.Address)},
+		{Name: "Restarts", Value: ui.Text(j.Restarts)},
+	}
+
+	if j.Record.Spec != nil {
+		facts = append(facts, ui.Fact{Name: "Image", Value: ui.Text(report.ShortDigests(j.Record.Spec.Spec.Image))})
+	}
+
+	if j.StartedAt != nil {
+		facts = append(facts, ui.Fact{Name: "Started", Value: ui.Text(ui.Time(*j.StartedAt))})
+	}
+
+	if j.LastExit != nil {
+		facts = append(facts, ui.Fact{Name: "Last exit", Value: ui.Text(strings.TrimSpace(j.LastExit.String()))})
+	}
+
+	return ui.Page{
+		Status:   jailStatus(j),
+		Problems: ps.List,
+		Facts:    facts,
+		Tables:   f.withEvents([]ui.Table{f.volumeTable(volumes)}, ui.Ref{Kind: jailKind, Name: j.Name}),
+	}
+}

@@ -1,0 +1,182 @@
+package overview
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/core/ui"
+)
+
+func nodeStatus(n clusterapi.Node) ui.Cell {
+	status := ui.Cell{Text: n.Status, State: ui.OK}
+
+	switch {
+	case n.Status == clusterapi.Unknown, n.Status == clusterapi.Alive && n.Message != "":
+		status.State = ui.Warning
+	case n.Status != clusterapi.Alive:
+		status.State = ui.Failed
+	case n.Cordoned:
+		status.State = ui.Pending
+	}
+
+	if n.Cordoned {
+		status.Text += ", cordoned"
+	}
+
+	if n.Lost {
+		status.Text += ", declared lost"
+	}
+
+	return status
+}
+
+func reservedCPU(n clusterapi.Node) ui.Cell {
+	return ui.Cell{
+		Text: fmt.Sprintf("%g/%g", float64(n.Committed.CPU)/100, float64(n.Capacity.CPU)/100),
+		Bar:  &ui.Bar{Value: n.Committed.CPU, Max: n.Capacity.CPU},
+	}
+}
+
+func reservedMemory(n clusterapi.Node) ui.Cell {
+	return ui.Cell{
+		Text: fmt.Sprintf("%.1f/%.1f GiB", float64(n.Committed.Memory)/(1<<30), float64(n.Capacity.Memory)/(1<<30)),
+		Bar:  &ui.Bar{Value: n.Committed.Memory, Max: n.Capacity.Memory},
+	}
+}
+
+func labels(n clusterapi.Node) string {
+	var pairs []string
+	for _, key := range slices.Sorted(maps.Keys(n.Labels)) {
+		pairs = append(pairs, key+"="+n.Labels[key])
+	}
+
+	return strings.Join(pairs, ", ")
+}
+
+func (f *fleet) nodeTable() ui.Table {
+	t := ui.Table{
+		Title:   "Nodes",
+		Columns: []string{"Name", "Status", "Address", "Jails", "Reserved CPU", "Reserved memory", "Message"},
+	}
+
+	for _, n := range f.nodes {
+		cells := []ui.Cell{
+			ui.Link(nodeKind, n.Name),
+			nodeStatus(n),
+			ui.Text(n.Address),
+			ui.Text(len(n.Jails)),
+			reservedCPU(n),
+			reservedMemory(n),
+			ui.Text(n.Message),
+		}
+
+		t.Rows = append(t.Rows, ui.Row{Cells: cells, Keywords: n.Platform + " " + labels(n)})
+	}
+
+	return t
+}
+
+func (f *fleet) nodePage(n clusterapi.Node) ui.Page {
+	jails := filter(f.jails, func(j jailapi.JailStatus) bool { return j.Node == n.Name })
+	volumes := filter(f.volumes, func(v jailapi.Volume) bool { return v.Node == n.Name })
+
+	var ps ui.Problems
+	if f.isSilent(n.Name) {
+		f.addOutage(&ps)
+	}
+
+	f.addNodeProblems(&ps, n)
+	addEach(&ps, volumes, f.addVolumeProblems)
+	addEach(&ps, jails, f.addJailProblems)
+
+	events := f.eventTable(func(object ui.Ref) bool {
+		isItsJail := object.Kind == jailKind && slices.Contains(n.Jails, object.Name)
+		return isItsJail || object == ui.Ref{Kind: nodeKind, Name: n.Name}
+	})
+
+	return ui.Page{
+		Status:   nodeStatus(n),
+		Problems: ps.List,
+		Facts: []ui.Fact{
+			{Name: "Address", Value: ui.Text(n.Address)},
+			{Name: "Subnet", Value: ui.Text(n.Subnet)},
+			{Name: "Platform", Value: ui.Text(n.Platform)},
+			{Name: "Labels", Value: ui.Text(labels(n))},
+			{Name: "Reserved CPU", Value: reservedCPU(n)},
+			{Name: "Reserved memory", Value: reservedMemory(n)},
+			{Name: "Ingresses", Value: ui.Link(ingressKind, n.Ingresses...)},
+			{Name: "Yet to leave", Value: ui.Text(strings.Join(n.Leaving, ", "))},
+			{Name: "Not the cluster's", Value: ui.Text(strings.Join(n.Unmanaged, ", "))},
+		},
+		Tables: []ui.Table{f.jailTable("Jails", jails), f.volumeTable(volumes), events},
+	}
+}
+
+// addOutage explains why the jails of dead nodes stay where they are.
+func (f *fleet) addOutage(ps *ui.Problems) {
+	changes := filter(f.events, func(e clusterapi.Event) bool {
+		return e.Reason == clusterapi.MovesSuspended || e.Reason == clusterapi.MovesResumed
+	})
+
+	hasSilentNode := slices.ContainsFunc(f.nodes, func(n clusterapi.Node) bool { return f.isSilent(n.Name) })
+	if len(changes) == 0 || !hasSilentNode {
+		return
+	}
+
+	if last := changes[len(changes)-1]; last.Reason == clusterapi.MovesSuspended {
+		ps.Add(ui.Problem{
+			State:    ui.Failed,
+			Title:    "Nothing moves",
+			Cause:    "At " + ui.Time(last.Time) + ", " + last.Message,
+			Remedies: []ui.Remedy{f.keel("Find the nodes, and check the network to them", "get", "nodes")},
+		})
+	}
+}
+
+func (f *fleet) addNodeProblems(ps *ui.Problems, n clusterapi.Node) {
+	p := ui.Problem{
+		State:    nodeStatus(n).State,
+		Cause:    n.Message,
+		Remedies: []ui.Remedy{daemonStatus("On "+n.Name, "keel-jail-agent", n.Platform)},
+	}
+
+	hasVolumes := f.hasVolumes[n.Name]
+
+	switch {
+	case f.isLost(n.Name) && hasVolumes:
+		return // each of its volumes has the problem
+	case f.isLost(n.Name):
+		p.State = ui.Warning
+		p.Title = "Node lost"
+		p.Cause = "It was declared lost, and has no volume left to recover."
+		p.Remedies = []ui.Remedy{f.keel("Once you are sure that it stays off", "cluster", "remove-node", n.Name, "--yes")}
+	case n.Status == clusterapi.Held:
+		p.Title = "Node held"
+		p.Remedies = []ui.Remedy{f.keel("Let it converge to the restored store", "cluster", "accept", n.Name)}
+	case n.Status == clusterapi.Unknown:
+		p.Title = "Node unknown"
+		p.Cause = "The control plane waits for its first heartbeat."
+	case n.Status != clusterapi.Alive:
+		p.Title = "Node down"
+		p.Cause = "It sends no heartbeats: the host is down or cut off, or its agent has stopped. Its jails may still run."
+
+		if hasVolumes {
+			p.Cause += " Those with volumes wait for it."
+			p.Remedies = append(p.Remedies, f.keel("If "+n.Name+" will not return", "cluster", "declare-lost", n.Name))
+		}
+
+		if n.Message != "" {
+			p.Cause += " Last message: " + n.Message
+		}
+	case n.Message != "":
+		p.Title = "Node in trouble"
+	default:
+		return
+	}
+
+	ps.Merge(p, ui.Ref{Kind: nodeKind, Name: n.Name})
+}

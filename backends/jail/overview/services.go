@@ -1,0 +1,216 @@
+package overview
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/ui"
+)
+
+const unknown = "Unknown"
+
+// availability judges a Service by its replicas. Those of a silent node may still serve.
+func (f *fleet) availability(s clusterapi.Service) ui.Cell {
+	ready := len(s.Endpoints)
+	mayServe := slices.ContainsFunc(f.replicas[s.Name], func(j jailapi.JailStatus) bool {
+		isUnknown := j.Phase == jailapi.Unknown || j.Stale
+		return isUnknown && !f.isLost(j.Node)
+	})
+
+	switch {
+	case s.Converged:
+		return ui.Cell{Text: "Ready", State: ui.OK}
+	case ready >= s.Replicas:
+		return ui.Cell{Text: "Not converged", State: ui.Pending}
+	case ready > 0:
+		return ui.Cell{Text: "Degraded", State: ui.Warning}
+	case mayServe:
+		return ui.Cell{Text: unknown, State: ui.Failed}
+	}
+
+	return ui.Cell{Text: "Unavailable", State: ui.Failed}
+}
+
+func (f *fleet) serviceStatus(s clusterapi.Service) ui.Cell {
+	status := f.availability(s)
+	if s.Failure != "" {
+		status.Text += ", update failed"
+		status.State = max(status.State, ui.Warning)
+	}
+
+	if f.halted[s.Name] {
+		status.State = ui.Failed
+	}
+
+	return status
+}
+
+func (f *fleet) serviceTable() ui.Table {
+	t := ui.Table{Title: "Services", Columns: []string{"Name", "Status", "Ready", "Updated", "Address", "Message"}}
+
+	for _, s := range f.services {
+		t.Add(
+			ui.Link(serviceKind, s.Name),
+			f.serviceStatus(s),
+			ui.Progress(len(s.Endpoints), s.Replicas),
+			ui.Text(s.Updated),
+			ui.Text(s.Address),
+			ui.Text(cmp.Or(s.Message, s.Failure)),
+		)
+	}
+
+	return t
+}
+
+// availabilityProblem says what a Service that has not converged lacks, or waits for.
+func (f *fleet) availabilityProblem(s clusterapi.Service) (ui.Problem, bool) {
+	status := f.availability(s)
+
+	p := ui.Problem{
+		State:    status.State,
+		Title:    "Service " + strings.ToLower(status.Text),
+		Objects:  []ui.Ref{{Kind: serviceKind, Name: s.Name}},
+		Cause:    fmt.Sprintf("%d of %d replicas are ready", len(s.Endpoints), s.Replicas),
+		Remedies: []ui.Remedy{f.serviceRemedy(s)},
+	}
+
+	if status.Text == unknown {
+		p.Title = "Service may be down"
+		p.Cause = "No replica is known to be ready, but those that do not report may still serve"
+	}
+
+	if s.Message != "" {
+		p.Cause += "; " + s.Message
+	}
+
+	waits := status.State == ui.Pending && s.Message != "" && s.Failure == ""
+
+	return p, waits || status.State >= ui.Warning
+}
+
+func (f *fleet) addServiceProblems(ps *ui.Problems, s clusterapi.Service) {
+	if p, exists := f.availabilityProblem(s); exists {
+		ps.Add(p)
+	}
+
+	if s.Failure == "" {
+		return
+	}
+
+	argument := "service/" + s.Name
+	p := ui.Problem{
+		State:    ui.Warning,
+		Title:    "Update failed",
+		Objects:  []ui.Ref{{Kind: serviceKind, Name: s.Name}},
+		Cause:    s.Failure,
+		Remedies: []ui.Remedy{f.keel("See the revisions, then apply a corrected one", "rollout", "history", argument)},
+	}
+
+	if f.halted[s.Name] {
+		p.State = ui.Failed
+		p.Title = "Update halted"
+		p.Remedies = append(p.Remedies, f.keel("Return to the last good one", "rollout", "undo", argument))
+	}
+
+	ps.Add(p)
+}
+
+// serviceRemedy is that of the first replica that is not ready.
+func (f *fleet) serviceRemedy(s clusterapi.Service) ui.Remedy {
+	for _, j := range f.replicas[s.Name] {
+		if !j.Ready {
+			return f.jailRemedy(j)
+		}
+	}
+
+	return f.keel("Follow it", "rollout", "status", "service/"+s.Name)
+}
+
+func (f *fleet) servicePage(ctx context.Context, s clusterapi.Service) ui.Page {
+	replicas := f.replicas[s.Name]
+
+	var ps ui.Problems
+	f.addServiceProblems(&ps, s)
+	f.addProblemsOfJails(&ps, replicas)
+
+	volumes := filter(f.volumes, func(v jailapi.Volume) bool {
+		return slices.ContainsFunc(v.Jails, func(jail string) bool { return f.serviceOf(jail) == s.Name })
+	})
+	addEach(&ps, volumes, f.addVolumeProblems)
+
+	tables := []ui.Table{f.revisionTable(ctx, s), f.jailTable("Replicas", replicas)}
+	if len(volumes) > 0 {
+		tables = append(tables, f.volumeTable(volumes))
+	}
+
+	events := f.eventTable(func(object ui.Ref) bool {
+		isReplica := object.Kind == jailKind && f.serviceOf(object.Name) == s.Name
+		return isReplica || object == ui.Ref{Kind: serviceKind, Name: s.Name}
+	})
+
+	return ui.Page{
+		Status:   f.serviceStatus(s),
+		Problems: ps.List,
+		Facts: []ui.Fact{
+			{Name: "Ready", Value: ui.Progress(len(s.Endpoints), s.Replicas)},
+			{Name: "Differs", Value: ui.Text(difference(s, len(replicas)))},
+			{Name: "Waits for", Value: ui.Text(s.Message)},
+			{Name: "Address", Value: ui.Text(s.Address)},
+			{Name: "Ports", Value: ui.Text(strings.Join(s.Ports, ", "))},
+		},
+		Tables: append(tables, events),
+	}
+}
+
+// difference says how the replicas that exist differ from those that are declared.
+func difference(s clusterapi.Service, existing int) string {
+	var parts []string
+
+	if outdated := s.Replicas - s.Updated; outdated > 0 {
+		parts = append(parts, fmt.Sprintf("%d of %d replicas have yet to get revision %d", outdated, s.Replicas, s.Revision))
+	}
+
+	if surplus := existing - s.Replicas; surplus > 0 {
+		parts = append(parts, fmt.Sprintf("%d surplus replicas have yet to stop", surplus))
+	}
+
+	if s.Failure != "" {
+		parts = append(parts, fmt.Sprintf("the last update has failed, and revision %d is current", s.Revision))
+	}
+
+	return cmp.Or(strings.Join(parts, "; "), fmt.Sprintf("nothing: all replicas are assigned revision %d", s.Revision))
+}
+
+func (f *fleet) revisionTable(ctx context.Context, s clusterapi.Service) ui.Table {
+	t := ui.Table{Title: "Revisions", Columns: []string{"Revision", "State", "Created", "Image", "Cause"}, Ordered: true}
+
+	var revisions []clusterapi.Revision
+	if err := f.Get(ctx, clusterapi.GetRevisions, s.Name, &revisions); err != nil {
+		t.Empty = "Unknown: " + report.OneLine(err)
+	}
+
+	states := map[string]ui.State{
+		clusterapi.Complete:    ui.OK,
+		clusterapi.Progressing: ui.Pending,
+		clusterapi.Halted:      ui.Failed,
+		clusterapi.RolledBack:  ui.Failed,
+	}
+
+	for _, r := range slices.Backward(revisions) {
+		number := ui.Text(r.Number)
+		if r.Current {
+			number.Text += " (current)"
+		}
+
+		state := ui.Cell{Text: r.State, State: states[r.State]}
+		t.Add(number, state, ui.Text(ui.Time(r.Created)), ui.Text(report.ShortDigests(r.Image)), ui.Text(r.Cause))
+	}
+
+	return t
+}

@@ -1,0 +1,226 @@
+package overview
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/ui"
+)
+
+// maxBackupDelay matches the alert KeelBackupOverdue.
+const maxBackupDelay = 2 * time.Hour
+
+// declaredBackup returns what a jail of the volume declares, or the zero value.
+func (f *fleet) declaredBackup(v jailapi.Volume) jail.Backup {
+	for _, name := range v.Jails {
+		j := f.jailByName[name]
+		if j == nil || j.Record.Spec == nil {
+			continue
+		}
+
+		for _, declared := range j.Record.Spec.Spec.Volumes {
+			if declared.Name == v.Name && declared.Backup.IsSet() {
+				return declared.Backup
+			}
+		}
+	}
+
+	return jail.Backup{}
+}
+
+// isOverdue gives a backup time to finish: until the next one is due, but no longer than the alert does.
+func (f *fleet) isOverdue(v jailapi.Volume) bool {
+	delay := maxBackupDelay
+	if every, err := f.declaredBackup(v).Interval(); err == nil {
+		delay = min(delay, every)
+	}
+
+	return f.now.Sub(v.Backup.Due) > delay
+}
+
+func (f *fleet) backupStatus(v jailapi.Volume) ui.Cell {
+	switch {
+	case v.Backup == nil && (f.isSilent(v.Node) || f.declaredBackup(v).IsSet()):
+		return ui.Cell{Text: unknown}
+	case v.Backup == nil:
+		return ui.Cell{Text: "Not declared"}
+	case f.isOverdue(v):
+		return ui.Cell{Text: "Overdue", State: ui.Failed}
+	case v.Backup.Error != "":
+		return ui.Cell{Text: "Failing", State: ui.Failed}
+	case v.Backup.Last == nil, f.now.After(v.Backup.Due):
+		return ui.Cell{Text: "Due", State: ui.Pending}
+	}
+
+	return ui.Cell{Text: "Current", State: ui.OK}
+}
+
+func (f *fleet) volumeStatus(v jailapi.Volume) ui.Cell {
+	switch {
+	case f.isLost(v.Node):
+		return ui.Cell{Text: "Node is lost", State: ui.Failed}
+	case f.isSilent(v.Node):
+		return ui.Cell{Text: "Node is " + f.nodeByName[v.Node].Status, State: ui.Failed}
+	case len(v.Jails) == 0:
+		return ui.Cell{Text: "Unused"}
+	}
+
+	return ui.Cell{Text: "In use", State: ui.OK}
+}
+
+func lastBackup(v jailapi.Volume) string {
+	switch {
+	case v.Backup == nil:
+		return ""
+	case v.Backup.Last == nil:
+		return "never"
+	}
+
+	return ui.Time(*v.Backup.Last)
+}
+
+func (f *fleet) volumeTable(volumes []jailapi.Volume) ui.Table {
+	t := ui.Table{Title: "Volumes", Columns: []string{"Name", "Status", "Node", "Size", "Jails", "Backup", "Last backup"}}
+
+	for _, v := range volumes {
+		t.Add(
+			ui.Link(volumeKind, v.Name),
+			f.volumeStatus(v),
+			ui.Link(nodeKind, v.Node),
+			ui.Text(v.SizeText()),
+			ui.Link(jailKind, v.Jails...),
+			f.backupStatus(v),
+			ui.Text(lastBackup(v)),
+		)
+	}
+
+	return f.withoutNodes(t)
+}
+
+func (f *fleet) lostVolumeProblem(v jailapi.Volume) ui.Problem {
+	p := ui.Problem{
+		State:   ui.Failed,
+		Title:   "Volume lost",
+		Objects: []ui.Ref{{Kind: volumeKind, Name: v.Name}, {Kind: nodeKind, Name: v.Node}},
+		Cause:   "Its node was declared lost. Its jails wait until it is recovered, or the node returns.",
+		Remedies: []ui.Remedy{
+			f.keel("List its backups", "volume", "backups", v.Name),
+			f.keel("Start from the latest, and give up what was written since", "volume", "recover", v.Name, "--yes"),
+		},
+	}
+
+	if !f.declaredBackup(v).IsSet() {
+		p.Cause = "Its node was declared lost, and no jail declares a backup of it."
+		p.Remedies = []ui.Remedy{
+			f.keel("Recover the node's other volumes first. Then, to discard the rest, add --yes to",
+				"cluster", "remove-node", v.Node, "--discard-volumes"),
+		}
+	}
+
+	return p
+}
+
+func (f *fleet) addVolumeProblems(ps *ui.Problems, v jailapi.Volume) {
+	if f.isLost(v.Node) {
+		ps.Add(f.lostVolumeProblem(v))
+		return
+	}
+
+	status := f.backupStatus(v)
+	if status.State != ui.Failed {
+		return
+	}
+
+	cause := "It has no backup."
+	if v.Backup.Last != nil {
+		cause = "The last backup is from " + lastBackup(v) + "."
+	}
+
+	if f.isOverdue(v) {
+		cause += " One was due at " + ui.Time(v.Backup.Due) + "."
+	}
+
+	if v.Backup.Error != "" {
+		cause += " The last attempt failed: " + v.Backup.Error + "."
+	}
+
+	remedy := f.keel("Back it up now", "volume", "backup", v.Name)
+	if f.isSilent(v.Node) {
+		cause += " That is as far as its silent node has reported."
+		remedy = daemonStatus("On "+v.Node, "keel-jail-agent", f.nodeByName[v.Node].Platform)
+	}
+
+	ps.Add(ui.Problem{
+		State:    ui.Failed,
+		Title:    "Backup " + strings.ToLower(status.Text),
+		Objects:  []ui.Ref{{Kind: volumeKind, Name: v.Name}},
+		Cause:    cause,
+		Remedies: []ui.Remedy{remedy},
+	})
+}
+
+func (f *fleet) volumePage(ctx context.Context, v jailapi.Volume) ui.Page {
+	var ps ui.Problems
+	if n := f.nodeByName[v.Node]; n != nil {
+		f.addNodeProblems(&ps, *n)
+	}
+
+	f.addVolumeProblems(&ps, v)
+
+	jails := ui.Link(jailKind, v.Jails...)
+	facts := []ui.Fact{
+		{Name: "Node", Value: ui.Link(nodeKind, v.Node)},
+		{Name: "Size", Value: ui.Text(v.SizeText())},
+		{Name: "Jails", Value: jails},
+		{Name: "Backup", Value: f.backupStatus(v)},
+		{Name: "Last backup", Value: ui.Text(lastBackup(v))},
+	}
+
+	// Listing the backups would open the repository at every refresh.
+	if v.Backup != nil {
+		next := ui.Text(ui.Time(v.Backup.Due))
+		next.Remedies = []ui.Remedy{f.keel("List the earlier ones", "volume", "backups", v.Name)}
+
+		facts = append(facts, ui.Fact{Name: "Next backup due", Value: next})
+	}
+
+	objects := slices.Concat(jails.Links, []ui.Ref{{Kind: volumeKind, Name: v.Name}, {Kind: nodeKind, Name: v.Node}})
+
+	status := f.volumeStatus(v)
+	if backup := f.backupStatus(v); backup.State == ui.Failed {
+		status.Text += ", backup " + strings.ToLower(backup.Text)
+		status.State = ui.Failed
+	}
+
+	return ui.Page{
+		Status:   status,
+		Problems: ps.List,
+		Facts:    facts,
+		Tables:   f.withEvents([]ui.Table{f.snapshotTable(ctx, v)}, objects...),
+	}
+}
+
+func (f *fleet) snapshotTable(ctx context.Context, v jailapi.Volume) ui.Table {
+	t := ui.Table{Title: "Snapshots", Columns: []string{"Name", "Created", "Cause", "Volumes"}, Ordered: true}
+
+	if f.isSilent(v.Node) {
+		t.Empty = "Unknown: they are on node " + v.Node + "."
+		return t
+	}
+
+	var snapshots []jailapi.Snapshot
+	if err := f.Get(ctx, jailapi.GetSnapshots, v.Name, &snapshots); err != nil {
+		t.Empty = "Unknown: " + report.OneLine(err)
+	}
+
+	for _, s := range slices.Backward(snapshots) {
+		t.Add(ui.Text(s.Name), ui.Text(ui.Time(s.Created)), ui.Text(s.Cause), ui.Link(volumeKind, s.Volumes...))
+	}
+
+	return t
+}

@@ -1,0 +1,79 @@
+package rollout
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+)
+
+// RevisionSummary is what the nodes remember of one revision.
+type RevisionSummary struct {
+	Revision   string `json:"revision"`
+	Generation int64  `json:"generation"`
+	// Time is when the first node reached an outcome for it. It is zero if none has yet.
+	Time time.Time `json:"time,omitzero"`
+	// The nodes that enforce it, that wait for it, and on which it has failed or was undone.
+	Current    []string `json:"current"`
+	Waiting    []string `json:"waiting"`
+	RolledBack []string `json:"rolledBack"`
+}
+
+// History returns the revisions that any node knows, oldest first.
+func History(nc *v1alpha1.NodeConfig, nodes []*Node) []*RevisionSummary {
+	byID := map[string]*RevisionSummary{}
+
+	find := func(id string, generation int64) *RevisionSummary {
+		if byID[id] == nil {
+			byID[id] = &RevisionSummary{Revision: id, Current: []string{}, Waiting: []string{}, RolledBack: []string{}}
+		}
+
+		byID[id].Generation = max(byID[id].Generation, generation)
+
+		return byID[id]
+	}
+
+	for _, n := range nodes {
+		r := n.Report(nc)
+
+		for _, record := range r.History {
+			summary := find(record.Revision, record.Generation)
+
+			if summary.Time.IsZero() || record.Time.Time.Before(summary.Time) {
+				summary.Time = record.Time.UTC()
+			}
+			if record.Phase != v1alpha1.PhaseUpdated {
+				summary.RolledBack = append(summary.RolledBack, n.Name)
+			}
+		}
+
+		if r.CurrentRevision != "" {
+			summary := find(r.CurrentRevision, 0)
+			summary.Current = append(summary.Current, n.Name)
+		}
+
+		if r.Phase == v1alpha1.PhaseWaiting || r.Phase == v1alpha1.PhaseUpdating {
+			summary := find(r.UpdateRevision, r.ObservedGeneration)
+			summary.Waiting = append(summary.Waiting, n.Name)
+		}
+	}
+
+	untried := func(s *RevisionSummary) int {
+		if s.Time.IsZero() {
+			return 1
+		}
+
+		return 0
+	}
+
+	return slices.SortedFunc(maps.Values(byID), func(a, b *RevisionSummary) int {
+		return cmp.Or(
+			cmp.Compare(a.Generation, b.Generation),
+			cmp.Compare(untried(a), untried(b)),
+			a.Time.Compare(b.Time),
+			cmp.Compare(a.Revision, b.Revision),
+		)
+	})
+}

@@ -1,0 +1,128 @@
+package ui
+
+import (
+	"cmp"
+	"context"
+	"embed"
+	"html/template"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+)
+
+// detailTimeout limits how long the page of an object waits for the server.
+const detailTimeout = 3 * time.Second
+
+//go:embed page.html static
+var files embed.FS
+
+// A Site is what a backend shows.
+type Site struct {
+	Title  string   // names the fleet
+	Kinds  []string // of the objects that have pages
+	Source Source
+}
+
+type handler struct {
+	site     Site
+	poller   *poller
+	template *template.Template
+}
+
+// view is the input of page.html.
+type view struct {
+	Page
+	Title    string
+	Object   Ref // zero on the overview
+	Query    url.Values
+	Snapshot *snapshot
+	Stale    bool
+
+	ProblemSection *section // nil if the object does not exist
+	Sections       []section
+}
+
+// newHandler serves the pages. root is the path at which a browser reaches them, and ends with a slash.
+func newHandler(site Site, root string, p *poller) http.Handler {
+	functions := template.FuncMap{
+		"root": func() string { return root },
+		"time": Time,
+	}
+
+	h := &handler{
+		site:     site,
+		poller:   p,
+		template: template.Must(template.New("page.html").Funcs(functions).ParseFS(files, "page.html")),
+	}
+
+	mux := http.NewServeMux()
+	mux.Handle("GET /static/{file}", http.FileServerFS(files))
+	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, r *http.Request) { h.serve(w, r, Ref{}) })
+
+	for _, kind := range site.Kinds {
+		mux.HandleFunc("GET /"+strings.ToLower(kind)+"/{name}", func(w http.ResponseWriter, r *http.Request) {
+			h.serve(w, r, Ref{Kind: kind, Name: r.PathValue("name")})
+		})
+	}
+
+	return mux
+}
+
+func (h *handler) serve(w http.ResponseWriter, r *http.Request, object Ref) {
+	latest, stale := h.poller.get()
+	page, exists := pageOf(r.Context(), latest.fleet, object)
+
+	v := view{
+		Page:     page,
+		Title:    h.site.Title,
+		Object:   object,
+		Query:    r.URL.Query(),
+		Snapshot: latest,
+		Stale:    stale,
+	}
+
+	w.Header().Set("Content-Type", "text/html; charset=utf-8")
+
+	if exists {
+		v.addSections()
+	} else {
+		w.WriteHeader(http.StatusNotFound)
+	}
+
+	_ = h.template.Execute(w, v) // fails only if the browser has gone
+}
+
+func pageOf(ctx context.Context, fleet Fleet, object Ref) (Page, bool) {
+	if object == (Ref{}) {
+		return fleet.Overview(), true
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, detailTimeout)
+	defer cancel()
+
+	return fleet.Page(ctx, object)
+}
+
+func (v *view) addSections() {
+	problems := v.Problems
+
+	// Old data must never read as "No problems".
+	if v.Stale {
+		outage := Problem{
+			State:    Failed,
+			Title:    "No current data",
+			Cause:    cmp.Or(v.Snapshot.Error, "waiting for the server"),
+			Remedies: []Remedy{v.Snapshot.fleet.Outage()},
+		}
+
+		problems = slices.Concat([]Problem{outage}, problems)
+	}
+
+	v.ProblemSection = new(newSection(problemTable(problems), v.Query))
+
+	for _, t := range v.Tables {
+		v.Sections = append(v.Sections, newSection(t, v.Query))
+	}
+}

@@ -1,0 +1,138 @@
+// Package ui serves the read-only web pages of keel ui. A backend describes its fleet as problems
+// and tables, and this package sorts, filters, paginates and renders them.
+package ui
+
+import (
+	"context"
+	"net/url"
+	"regexp"
+	"strings"
+	"time"
+)
+
+// A Fleet is the result of one read. Its methods are called concurrently, and their results are not modified.
+type Fleet interface {
+	// Overview returns the first screen.
+	Overview() Page
+	// Page returns the page of an object, or false if there is no such object. It may ask the server
+	// for details until ctx is done, and shows an error in place of those that it does not get.
+	Page(ctx context.Context, object Ref) (Page, bool)
+	// Outage returns what to do if the server has stopped answering since this read.
+	Outage() Remedy
+}
+
+// A Ref names an object that has a page.
+type Ref struct {
+	Kind string // as in a document, such as NodeConfig
+	Name string
+}
+
+// Path returns the URL of the page relative to the overview, such as nodeconfig/motd.
+func (r Ref) Path() string { return strings.ToLower(r.Kind) + "/" + url.PathEscape(r.Name) }
+
+// A Page is the overview, or describes one object. All its text is escaped when it is rendered.
+type Page struct {
+	Status   Cell // of the object
+	Problems []Problem
+	Facts    []Fact
+	Tables   []Table
+}
+
+// A Fact is a property of an object. An empty one is not shown.
+type Fact struct {
+	Name  string
+	Value Cell
+}
+
+// A Problem needs an operator, or explains a wait. Objects with the same cause share one.
+type Problem struct {
+	State    State
+	Title    string // a few words, such as "Node down"
+	Objects  []Ref
+	Cause    string
+	Remedies []Remedy
+}
+
+// A Remedy is a command that addresses a problem.
+type Remedy struct {
+	Purpose string // such as "Read its log"
+	Command string // from Shell
+}
+
+// Problems collects problems in the order in which they are added.
+type Problems struct {
+	List []Problem
+
+	index map[problemKey]int
+}
+
+type problemKey struct {
+	scope Ref
+	title string
+	cause string
+}
+
+// Add adds a problem of some objects.
+func (ps *Problems) Add(p Problem) { ps.List = append(ps.List, p) }
+
+// Merge adds an object to the problem with the same title, cause and first object as p. If there is
+// none yet, p becomes it, so the remedies are those for the first object that has the problem.
+func (ps *Problems) Merge(p Problem, object Ref) {
+	key := problemKey{title: p.Title, cause: p.Cause}
+	if len(p.Objects) > 0 {
+		key.scope = p.Objects[0]
+	}
+
+	if ps.index == nil {
+		ps.index = map[problemKey]int{}
+	}
+
+	if _, exists := ps.index[key]; !exists {
+		ps.index[key] = len(ps.List)
+		ps.Add(p)
+	}
+
+	merged := &ps.List[ps.index[key]]
+	merged.Objects = append(merged.Objects, object)
+	merged.State = max(merged.State, p.State)
+}
+
+func problemTable(problems []Problem) Table {
+	t := Table{
+		Title:   "Problems",
+		Columns: []string{"Problem", "Where", "Cause, and what to do"},
+		Empty:   "No problems.",
+		limit:   problemsPerPage,
+	}
+
+	for _, p := range problems {
+		t.Add(Cell{Text: p.Title, State: p.State}, Cell{Links: p.Objects}, Cell{Text: p.Cause, Remedies: p.Remedies})
+	}
+
+	return t
+}
+
+var plainWord = regexp.MustCompile(`^[\w@%+=:,./-]+$`)
+
+// Shell returns a command line for a POSIX shell, whatever the words contain.
+func Shell(words ...string) string {
+	quoted := make([]string, len(words))
+
+	for i, word := range words {
+		quoted[i] = word
+		if !plainWord.MatchString(word) {
+			quoted[i] = "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
+		}
+	}
+
+	return strings.Join(quoted, " ")
+}
+
+// Time formats a time in UTC, as the commands and logs do. The zero time is "".
+func Time(t time.Time) string {
+	if t.IsZero() {
+		return ""
+	}
+
+	return t.UTC().Format(time.DateTime + " UTC")
+}
