@@ -98,13 +98,20 @@ func (f *fixture) testKata(t *testing.T) {
 	kubetest.Await(t, "the manual delivery is torn down", func() bool { return hostFile(t, manual, kataFile) == "" })
 }
 
+// helmUpgrade returns the first command of the upgrade guide.
+func helmUpgrade(t *testing.T) string {
+	command, _, _ := strings.Cut(codeBlocks(t, "guides/upgrade.md", "Kubernetes", "sh"), "\n")
+
+	return command
+}
+
 func (f *fixture) testUpgrade(t *testing.T) {
 	for _, n := range f.Nodes {
 		n.LoadImage(t, machine.KeelArchive(t), image+":v2.0.0")
 	}
 	// The next version's CRDs have another category.
 	f.run(t, `sed -i '/^    categories:/a\    - upgraded' keel/deploy/kubernetes/crd/*; keel/tools/release/kubernetes.sh . v2.0.0 keel`)
-	f.run(t, strings.ReplaceAll(codeBlocks(t, quickStart, "Upgrade", "sh"), version, "v2.0.0"))
+	f.run(t, strings.ReplaceAll(helmUpgrade(t), version, "v2.0.0"))
 	expectMatch(t, f.run(t, "kubectl get crd nodeconfigs.keel.tlspu.io -o jsonpath={.spec.names.categories}"), "upgraded")
 	if images := f.run(t, "kubectl -n keel-system get pods -o jsonpath='{.items[*].spec.containers[*].image}'"); strings.Count(images, ":v2") != 4 {
 		t.Errorf("want two new agents and two new controllers, got %s", images)
@@ -126,7 +133,7 @@ func (f *fixture) testUninstall(t *testing.T) {
 
 	// Going back to an older chart relies on this keeping the CRDs, whoever wrote them last.
 	f.run(t, "kubectl replace -f keel/deploy/kubernetes/crd")
-	f.run(t, strings.TrimSpace(codeBlocks(t, quickStart, "Upgrade", "sh"))+" --set crds.install=false")
+	f.run(t, helmUpgrade(t)+" --set crds.install=false")
 	if after := state(); after != before {
 		t.Errorf("objects or files changed from\n%s\nto\n%s", before, after)
 	}

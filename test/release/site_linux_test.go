@@ -34,7 +34,8 @@ func TestSite(t *testing.T) {
 			t.Errorf("%s loads %s", page, resource)
 		}
 
-		if block := unrenderedBlock.FindString(codeOrDiagram.ReplaceAllString(html, "")); block != "" {
+		_, article, _ := strings.Cut(html, "<article")
+		if block := unrenderedBlock.FindString(codeOrDiagram.ReplaceAllString(article, "")); block != "" {
 			t.Errorf("%s shows %q as text: check the blank lines and the indentation", page, block)
 		}
 
@@ -48,6 +49,10 @@ func TestSite(t *testing.T) {
 		got := len(regexp.MustCompile(`aria-roledescription="(flowchart|sequence|stateDiagram)`).FindAllString(drawn, -1))
 		if got != want {
 			t.Errorf("%s: Mermaid has drawn %d of %d diagrams", page, got, want)
+		}
+
+		if strings.Contains(drawn, "Unsupported markdown") {
+			t.Errorf("%s: Mermaid takes a label for Markdown, such as a list", page)
 		}
 	}
 

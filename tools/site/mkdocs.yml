@@ -15,7 +15,6 @@ theme:
   icon:
     logo: material/sail-boat
   features:
-    - navigation.indexes
     - navigation.sections
     - navigation.tabs
     - navigation.top
@@ -23,11 +22,11 @@ theme:
   palette:
     - media: "(prefers-color-scheme: light)"
       scheme: default
-      primary: blue grey
+      primary: indigo
       toggle: {icon: material/weather-night, name: Switch to dark mode}
     - media: "(prefers-color-scheme: dark)"
       scheme: slate
-      primary: blue grey
+      primary: indigo
       toggle: {icon: material/weather-sunny, name: Switch to light mode}
 
 extra:
