@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/test/doctest"
 )
 
 // samples returns the number of objects in the samples.
@@ -32,6 +33,15 @@ func TestSamples_areAccepted(t *testing.T) {
 	out := s.Kubectl(t, "", "apply", "--dry-run=server", "-f", "samples")
 	if n, all := strings.Count(out, " created (server dry run)\n"), samples(t); n != all || n != strings.Count(out, "\n") {
 		t.Errorf("%d of the samples would be created, want %d:\n%s", n, all, out)
+	}
+}
+
+func TestReference_examplesAreAccepted(t *testing.T) {
+	s := deploy(t)
+
+	for _, page := range []string{"kata", "nodeconfig", "rolloutpolicy"} {
+		example := doctest.Section(t, "docs/reference/"+page+".md", "Example").Code(t, "yaml")
+		s.Kubectl(t, example, "apply", "--dry-run=server", "-f", "-")
 	}
 }
 
