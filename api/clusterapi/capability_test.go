@@ -33,6 +33,9 @@ func updateFields() map[int][]string {
 	`), Version3: strings.Fields(`
 		Assignments.logins Assignment.secrets BoundSecrets.values BoundSecrets.logins
 		Endpoints.otherPorts Endpoints.addresses Endpoints.aliases Port.number Port.udp Delta.addresses
+	`), VersionMoves: strings.Fields(`
+		Assignments.transfers Transfer.step Transfer.volumes Transfer.peer Transfer.jails
+		Peer.name Peer.address Peer.key
 	`)}
 }
 

@@ -160,6 +160,8 @@ type Report struct {
 	Pulls    map[string]Pull      `json:"pulls,omitempty"` // for the Images of the assignments
 
 	Ingress IngressReport `json:"ingress,omitzero"`
+
+	Transfers map[string]TransferState `json:"transfers,omitempty"` // for those of the assignments
 }
 
 // A Pull is the state of an image that a node fetches before an update.
@@ -198,6 +200,9 @@ type Assignments struct {
 	Images []string `json:"images,omitempty"`
 	// Logins are those for the Images, by reference.
 	Logins map[string]jail.Logins `json:"logins,omitempty"`
+
+	// Transfers are the node's parts in moves of volumes, by the ID of the move.
+	Transfers map[string]Transfer `json:"transfers,omitempty"`
 }
 
 // An Assignment is one version of a jail. Generations are unique, but not ordered.

@@ -19,7 +19,8 @@ import (
 //     parameters mount.*
 //   - 3: 2026-12-26: what applications need; see the fields whose Since is 3
 //   - 4: 2026-12-26: updateTrial, and the backup of a volume
-const CapabilityVersion = 4
+//   - 5: 2026-12-26: moving volumes
+const CapabilityVersion = 5
 
 // Spec is the declared state of a jail. Fields that a Kubernetes container also has use
 // its names and meaning. To add one, see docs/develop/adding-a-jail-field.md.

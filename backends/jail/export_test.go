@@ -102,6 +102,7 @@ type (
 	StoredSecret = storedSecret
 	RetiredRoot  = retiredRoot
 	BackupRecord = backupRecord
+	Fence        = fence
 )
 
 var (
@@ -109,6 +110,7 @@ var (
 	SecretFormat  = secretFormat
 	RetiredFormat = retiredFormat
 	BackupFormat  = backupFormat
+	FenceFormat   = fenceFormat
 )
 
 // RecordUnhealthy records a failed liveness probe.

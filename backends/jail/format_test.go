@@ -41,6 +41,7 @@ func TestState_keepsItsKeys(t *testing.T) {
 	statetest.CheckFiles[jail.StoredSecret](t, jail.SecretFormat(), "testdata/state-*/*.secret.json")
 	statetest.CheckFiles[jail.RetiredRoot](t, jail.RetiredFormat(), "testdata/state-*/*.retired.json")
 	statetest.CheckFiles[jail.BackupRecord](t, jail.BackupFormat(), "testdata/state-*/*.backup.json")
+	statetest.CheckFiles[jail.Fence](t, jail.FenceFormat(), "testdata/state-*/*.fence.json")
 }
 
 // openState opens a state directory as the agent does, with the simulated host in it.

@@ -210,6 +210,8 @@ func (m *Manager) submit(
 		return run, false, err
 	}
 
+	m.dropStaleFences(ctx, j)
+
 	run, err = m.workers.submit(ctx, j.Metadata.Name, func(ctx context.Context, w *worker) (err error) {
 		recorded, err = m.record(ctx, w, req)
 		return err
@@ -221,6 +223,10 @@ func (m *Manager) submit(
 // record admits a spec and hands it to the jail's worker. It reports whether the record changed.
 func (m *Manager) record(ctx context.Context, w *worker, req request) (changed bool, err error) {
 	err = m.admission.admit(ctx, m.host, req, func(record Record) (err error) {
+		if err := m.options.Store.checkNoFence(req.jail); err != nil {
+			return err
+		}
+
 		changed, err = w.update(ctx, record)
 		if err == nil {
 			w.target.successorErr = nil

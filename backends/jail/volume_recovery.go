@@ -87,6 +87,11 @@ func (m *Manager) RecoverVolume(ctx context.Context, volume, id string, secret B
 
 	err = m.withVolumes(ctx, "a recovery", []string{volume}, func(ctx context.Context, claim *volumeClaim) error {
 		kept, err := m.importVolume(ctx, claim, true, extract)
+		if err == nil {
+			// A move that has failed must neither keep the jails off this content, nor delete it.
+			err = m.options.Store.removeFence(volume)
+		}
+
 		if err != nil || kept == "" {
 			return err
 		}

@@ -113,6 +113,10 @@ func (m *Manager) deleteVolume(ctx context.Context, name string) error {
 
 	m.host.forget()
 
+	if err == nil || errors.Is(err, driver.ErrNotFound) {
+		err = errors.Join(err, m.options.Store.removeFence(name))
+	}
+
 	switch {
 	case errors.Is(err, driver.ErrNotFound):
 		return noVolume(name)

@@ -55,6 +55,12 @@ components:
                         - "null"
                 position:
                     $ref: '#/components/schemas/Position'
+                transfers:
+                    additionalProperties:
+                        $ref: '#/components/schemas/Transfer'
+                    type:
+                        - object
+                        - "null"
             type: object
         Backend:
             properties:
@@ -323,6 +329,40 @@ components:
                         - object
                         - "null"
             type: object
+        Move:
+            properties:
+                bytes:
+                    type: integer
+                failure:
+                    type: string
+                from:
+                    type: string
+                id:
+                    type: string
+                jails:
+                    items:
+                        type: string
+                    type:
+                        - array
+                        - "null"
+                obstacle:
+                    type: string
+                phase:
+                    type: string
+                to:
+                    type: string
+                volumes:
+                    items:
+                        type: string
+                    type:
+                        - array
+                        - "null"
+            type: object
+        MoveRequest:
+            properties:
+                to:
+                    type: string
+            type: object
         Network:
             properties:
                 clusterCIDR:
@@ -409,6 +449,15 @@ components:
                         - array
                         - "null"
             type: object
+        Peer:
+            properties:
+                address:
+                    type: string
+                key:
+                    type: string
+                name:
+                    type: string
+            type: object
         Port:
             properties:
                 containerPort:
@@ -474,6 +523,12 @@ components:
                         - "null"
                 synced:
                     $ref: '#/components/schemas/Position'
+                transfers:
+                    additionalProperties:
+                        $ref: '#/components/schemas/TransferState'
+                    type:
+                        - object
+                        - "null"
                 volumes:
                     items:
                         $ref: jail-agent.openapi.yaml#/components/schemas/Volume
@@ -565,6 +620,38 @@ components:
                 ttl:
                     description: nanoseconds
                     type: integer
+            type: object
+        Transfer:
+            properties:
+                jails:
+                    items:
+                        $ref: jail.schema.json
+                    type:
+                        - array
+                        - "null"
+                peer:
+                    $ref: '#/components/schemas/Peer'
+                step:
+                    type: string
+                volumes:
+                    items:
+                        type: string
+                    type:
+                        - array
+                        - "null"
+            type: object
+        TransferState:
+            properties:
+                bytes:
+                    type: integer
+                caughtUp:
+                    type: boolean
+                done:
+                    type: boolean
+                error:
+                    type: string
+                step:
+                    type: string
             type: object
         UndoRequest:
             properties:
@@ -2643,6 +2730,72 @@ paths:
                                 type:
                                     - array
                                     - "null"
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+    /volumes/{name}/move:
+        delete:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Move'
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+        get:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Move'
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+                - certificate:
+                    - viewer
+        parameters:
+            - in: path
+              name: name
+              required: true
+              schema:
+                type: string
+        post:
+            requestBody:
+                content:
+                    application/json:
+                        schema:
+                            $ref: '#/components/schemas/MoveRequest'
+                description: The request
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Move'
                     description: Success
                 default:
                     content:

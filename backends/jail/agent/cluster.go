@@ -146,7 +146,8 @@ func platform(d driver.Driver) string {
 	return cmp.Or(d.OS, "memory") + "/" + runtime.GOARCH
 }
 
-// remote returns the endpoints for the control plane. Specs only change through heartbeats.
+// remote returns the endpoints for the control plane, and that for the target of a move. Specs
+// only change through heartbeats.
 func (a *api) remote(ctx context.Context) http.Handler {
 	mux := http.NewServeMux()
 	local := a.local(ctx)
@@ -165,7 +166,7 @@ func (a *api) remote(ctx context.Context) http.Handler {
 
 	mux.Handle(clusterapi.ResolveImage, a.handle(a.resolveImage))
 
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	fromControlPlane := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if pki.PeerOf(r.TLS, a.now()).Role != clusterapi.RoleControlPlane {
 			a.sendError(w, r, &statusError{http.StatusForbidden, "only the control plane may use a node's API"})
 			return
@@ -174,6 +175,12 @@ func (a *api) remote(ctx context.Context) http.Handler {
 		daemon.MarkAuthenticated(r)
 		mux.ServeHTTP(w, r)
 	})
+
+	all := http.NewServeMux()
+	all.Handle("/", fromControlPlane)
+	all.HandleFunc(clusterapi.SendVolume, a.sendVolume)
+
+	return all
 }
 
 func (a *api) resolveImage(ctx context.Context, r request) (int, any, error) {

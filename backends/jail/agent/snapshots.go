@@ -140,8 +140,9 @@ func (u *upload) Read(p []byte) (n int, err error) {
 
 // A download is a response body that may be slow, but must not stall.
 type download struct {
-	w     http.ResponseWriter
-	begun bool
+	w       http.ResponseWriter
+	flushes bool // each write is sent at once
+	begun   bool
 }
 
 func (d *download) Write(p []byte) (int, error) {
@@ -155,7 +156,12 @@ func (d *download) Write(p []byte) (int, error) {
 	stalled := time.AfterFunc(stallTimeout, func() { _ = control.SetWriteDeadline(time.Unix(1, 0)) })
 	defer stalled.Stop()
 
-	return d.w.Write(p)
+	n, err := d.w.Write(p)
+	if err == nil && d.flushes {
+		err = control.Flush()
+	}
+
+	return n, err
 }
 
 func (a *api) exportVolume(w http.ResponseWriter, r *http.Request) {

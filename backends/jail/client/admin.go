@@ -25,6 +25,7 @@ type adminSettings struct {
 
 	ForNode        string `flag:"node" for:"cluster-token" usage:"one node of the cluster; only it can use the token, to get a new key and keep its volumes"`
 	DiscardVolumes bool   `flag:"discard-volumes" for:"cluster-remove-node" usage:"give up the node's volumes; its stateful replicas start elsewhere with empty ones"`
+	MoveVolumes    bool   `flag:"move-volumes" for:"cluster-drain" usage:"also move volumes with their jails, which are stopped for a moment"`
 }
 
 type adminFunc func(context.Context, plugin.Env, *adminSettings) error
@@ -54,7 +55,7 @@ func adminCommands() []plugin.Command {
 		Formerly: "drain",
 		Args:     "NODE...",
 		Summary:  "cordon nodes and move their stateless jails",
-		Example:  "  keel cluster drain node-1",
+		Example:  "  keel cluster drain node-1\n  keel cluster drain node-1 --move-volumes --timeout 1h",
 		Run:      adminFunc(drain).run,
 	}, {
 		Name:    "cluster label",
@@ -182,6 +183,10 @@ func drain(ctx context.Context, env plugin.Env, s *adminSettings) error {
 		if _, err := s.call(ctx, clusterapi.Cordon, name, nil); err != nil {
 			return fmt.Errorf("cordon node %s: %w", name, err)
 		}
+	}
+
+	if s.MoveVolumes {
+		return forEach("node", false, drainWithVolumes)(ctx, env, &s.Settings)
 	}
 
 	return changeEach("node", clusterapi.Drain)(ctx, env, s)

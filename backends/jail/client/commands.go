@@ -25,6 +25,7 @@ func Commands() []plugin.Command {
 		volumeCommands(),
 		snapshotCommands(),
 		backupCommands(),
+		moveCommands(),
 		adminCommands(),
 	)
 }

@@ -99,6 +99,7 @@ func TestCheckedInStores_loseNothing(t *testing.T) {
 	statetest.CheckFiles[state.IngressRecord](t, format, files+"/ingress-*", documents...)
 	statetest.CheckFiles[state.VolumeRecord](t, format, files+"/volume-*")
 	statetest.CheckFiles[state.Relocation](t, format, files+"/relocation-*")
+	statetest.CheckFiles[state.MoveRecord](t, format, files+"/move-*")
 	statetest.CheckFiles[state.SecretRecord](t, format, files+"/secret-*")
 	statetest.CheckFiles[clusterapi.Identity](t, format, files+"/identity-*")
 	statetest.CheckFiles[state.TokenRecord](t, format, files+"/token-*")
@@ -306,6 +307,19 @@ func TestWriteState(t *testing.T) {
 		// As if the leader had been killed during a recovery.
 		relocation := state.Relocation{Node: "a", Volumes: []string{"recovered"}, Empty: []string{"given-up"}}
 		second.cluster.Journal().Put(state.RelocationKey, relocation)
+
+		second.cluster.Journal().Put(state.MovePrefix+"1f", state.MoveRecord{
+			ID:       "1f",
+			Sequence: 31,
+			Volumes:  []string{"recovered"},
+			Jails:    map[string]uint64{"db": 30},
+			From:     "lost",
+			FromKey:  "00",
+			To:       "a",
+			ToKey:    "01",
+			Phase:    clusterapi.MoveReverting,
+			Failure:  "node lost is Dead",
+		})
 
 		must(0, os.WriteFile(set.StateDir+"/cluster.backup", must(second.snapshot()), 0o600))
 	})

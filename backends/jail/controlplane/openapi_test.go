@@ -49,6 +49,10 @@ var bodies = map[string][2]any{
 	jailapi.GetUsage:   {nil, []jailapi.Usage{}},
 	jailapi.GetVolumes: {nil, []jailapi.Volume{}}, jailapi.GetVolume: {nil, jailapi.Volume{}}, jailapi.DeleteVolume: {}, jailapi.GetImages: {nil, []jailapi.Image{}},
 
+	clusterapi.MoveVolume: {clusterapi.MoveRequest{}, clusterapi.Move{}},
+	clusterapi.GetMove:    {nil, clusterapi.Move{}},
+	clusterapi.CancelMove: {nil, clusterapi.Move{}},
+
 	jailapi.GetBackups:     {nil, []jailapi.Backup{}},
 	jailapi.FindBackups:    {nil, []jailapi.Backup{}},
 	jailapi.RecoverVolume:  {nil, jailapi.Recovered{}},

@@ -51,6 +51,10 @@ func (s *server) routes() map[string]route {
 		jailapi.GetVolumes: {readers, list(volumes, cluster.Volumes.List)},
 		jailapi.GetVolume:  {readers, get(volumes, cluster.Volumes.Get)},
 
+		clusterapi.MoveVolume: {operators, moveVolume},
+		clusterapi.GetMove:    {readers, get((*cluster.Cluster).Moves, cluster.Moves.Get)},
+		clusterapi.CancelMove: {operators, cancelMove},
+
 		clusterapi.GetServices:   {readers, list(services, cluster.Services.List)},
 		clusterapi.GetService:    {readers, get(services, cluster.Services.Get)},
 		clusterapi.PutService:    {operators, s.putService},

@@ -54,6 +54,7 @@ type Member struct {
 
 	cluster    string // the fingerprint of the CA
 	kernelPath *proxy.KernelPath
+	transfers  *transfers
 
 	wakeHeartbeat wait.Signal
 	wakeSave      wait.Signal
@@ -107,6 +108,7 @@ func New(options Options) (*Member, error) {
 	}
 
 	m.kernelPath = proxy.NewKernelPath(options.gateway().Addr(), options.Now, m.wakeNetwork.Notify)
+	m.transfers = newTransfers(options, m.wakeJails.Notify)
 
 	return m, nil
 }

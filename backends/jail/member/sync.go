@@ -30,8 +30,12 @@ func (m *Member) syncJails(ctx context.Context) {
 	images := newPuller(m.Images, m.wakeJails.Notify)
 	defer images.running.Wait()
 
+	defer m.transfers.running.Wait()
+
 	for {
 		if assignments := m.assignments(); assignments != nil {
+			// The jails may need a fence lifted, and the inventory must have the volumes of a finished step.
+			inventory.Transfers = m.transfers.sync(ctx, assignments.Transfers)
 			inventory.Pulls = images.sync(ctx, assignments.Images, assignments.Logins)
 			inventory.Errors = m.converge(ctx, assignments.Jails, changes)
 

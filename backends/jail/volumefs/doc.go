@@ -1,5 +1,5 @@
-// Package volumefs copies, exports and imports the files of volumes. It trusts neither the files, which a
-// running jail may change at any moment, nor an archive.
+// Package volumefs copies, exports, imports and transfers the files of volumes. It trusts neither the files,
+// which a running jail may change at any moment, nor an archive, nor a sender.
 package volumefs
 
 // entryCost is the space that is charged for each file, so that a limit in bytes also bounds inodes.

@@ -140,13 +140,17 @@ func xattrRecords(path string) (map[string]string, error) {
 		return nil, &fs.PathError{Op: "list the extended attributes of", Path: path, Err: err}
 	}
 
+	return portableRecords(path, names, func(name string) ([]byte, error) { return getXattr(path, name) })
+}
+
+func portableRecords(path string, names []string, get func(name string) ([]byte, error)) (map[string]string, error) {
 	records := map[string]string{}
 	for _, name := range names {
 		if !isPortable(name) {
 			continue
 		}
 
-		value, err := getXattr(path, name)
+		value, err := get(name)
 		if err != nil {
 			return nil, &fs.PathError{Op: "read an extended attribute of", Path: path, Err: err}
 		}

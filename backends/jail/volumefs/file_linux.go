@@ -22,10 +22,8 @@ func (r *round) copyFile(ctx context.Context, parent int, name, to string, st *u
 	}
 	defer from.Close() //nolint:errcheck // read-only
 
-	// A write through a memory mapping only updates the change time if its page is clean.
 	if r.live {
-		err := unix.SyncFileRange(int(from.Fd()), 0, 0, unix.SYNC_FILE_RANGE_WRITE_AND_WAIT)
-		if err != nil {
+		if err := flush(from); err != nil {
 			return &fs.PathError{Op: "flush", Path: name, Err: err}
 		}
 	}
@@ -152,15 +150,13 @@ func copyXattrs(from *os.File, to string) error {
 		return nil
 	}
 
-	fd := int(from.Fd())
-
-	list, err := readSized(func(buffer []byte) (int, error) { return unix.Flistxattr(fd, buffer) })
+	names, err := listFileXattrs(from)
 	if err != nil {
 		return err
 	}
 
-	for _, name := range splitNames(list) {
-		value, err := readSized(func(buffer []byte) (int, error) { return unix.Fgetxattr(fd, name, buffer) })
+	for _, name := range names {
+		value, err := getFileXattr(from, name)
 		if err != nil {
 			return err
 		}

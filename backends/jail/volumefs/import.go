@@ -166,10 +166,7 @@ func (i *importer) add(ctx context.Context, header *tar.Header, content io.Reade
 		return err
 	}
 
-	maps.DeleteFunc(header.PAXRecords, func(key, _ string) bool {
-		xattr, isXattr := strings.CutPrefix(key, paxXattr)
-		return !isXattr || !isPortable(xattr)
-	})
+	keepPortableXattrs(header)
 
 	if err := i.charge(int64(entryCost + recordsSize(header))); err != nil {
 		return err
@@ -193,7 +190,7 @@ func (i *importer) add(ctx context.Context, header *tar.Header, content io.Reade
 	case tar.TypeFifo:
 		err = makeFIFO(file)
 	case tar.TypeLink:
-		return i.link(header.Linkname, name)
+		return hardLink(i.dir, header.Linkname, name)
 	default:
 		return badArchive(errors.New("it has a device node or an unknown type of entry"))
 	}
@@ -207,6 +204,14 @@ func (i *importer) add(ctx context.Context, header *tar.Header, content io.Reade
 	}
 
 	return setAttributes(file, header)
+}
+
+// keepPortableXattrs removes all other records from a header.
+func keepPortableXattrs(header *tar.Header) {
+	maps.DeleteFunc(header.PAXRecords, func(key, _ string) bool {
+		xattr, isXattr := strings.CutPrefix(key, paxXattr)
+		return !isXattr || !isPortable(xattr)
+	})
 }
 
 func recordsSize(header *tar.Header) (size int) {
@@ -289,14 +294,14 @@ func (i *importer) makeDirectory(name string) error {
 	return os.Chmod(dir, 0o755)
 }
 
-func (i *importer) link(target, name string) error {
+func hardLink(dir, target, name string) error {
 	target, err := localName(target)
 	if err != nil {
 		return err
 	}
 
 	// Unlike link(2) on FreeBSD, this never follows a symlink.
-	root, err := os.OpenRoot(i.dir)
+	root, err := os.OpenRoot(dir)
 	if err != nil {
 		return err
 	}
@@ -329,7 +334,7 @@ func (i *importer) writeFile(ctx context.Context, name string, size int64, conte
 			return errors.Join(badArchive(err), file.Close())
 		}
 
-		err = errors.Join(ctx.Err(), i.writeSparse(file, chunk, offset))
+		err = errors.Join(ctx.Err(), writeSparse(file, chunk, offset, i.charge))
 	}
 
 	if err == nil {
@@ -340,7 +345,7 @@ func (i *importer) writeFile(ctx context.Context, name string, size int64, conte
 }
 
 // writeSparse writes data at an offset, but for its blocks of zeros.
-func (i *importer) writeSparse(file *os.File, data []byte, offset int64) error {
+func writeSparse(file *os.File, data []byte, offset int64, charge func(bytes int64) error) error {
 	var zeros [holeSize]byte
 
 	for start := 0; start < len(data); {
@@ -353,7 +358,7 @@ func (i *importer) writeSparse(file *os.File, data []byte, offset int64) error {
 			end += len(block)
 		}
 
-		if err := i.charge(int64(end - start)); err != nil {
+		if err := charge(int64(end - start)); err != nil {
 			return err
 		}
 

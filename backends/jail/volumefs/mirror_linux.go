@@ -2,14 +2,12 @@ package volumefs
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io/fs"
 	"math"
 	"os"
 	"path/filepath"
 	"slices"
-	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -17,12 +15,6 @@ import (
 )
 
 const (
-	// maxRounds limits the rounds of Mirror.Approach.
-	maxRounds = 4
-
-	// smallRemainder is the number of bytes that is not worth another round.
-	smallRemainder = 8 << 20
-
 	// maxStamps limits the memory of a Mirror to about 300 MB. Further files are copied in each round.
 	maxStamps = 2_000_000
 )
@@ -43,13 +35,6 @@ type Mirror struct {
 	reflinks      bool
 	tracksChanges bool             // see tracksChanges
 	stamps        map[string]stamp // of the originals, by the path of the copy
-}
-
-// A stamp changes whenever its file does.
-type stamp struct {
-	inode   uint64
-	size    int64
-	changed unix.Timespec
 }
 
 // NewMirror creates the parents of the copies. reserve is the number of bytes that must stay free. It
@@ -201,9 +186,6 @@ type round struct {
 	unchecked int64 // bytes written since the last check of the space
 }
 
-// errChanged means that a file was replaced while it was being copied.
-var errChanged = errors.New("it has changed during the copy")
-
 // update makes to a copy of the entry name in the directory parent.
 func (r *round) update(ctx context.Context, parent int, name, to string) error {
 	if err := ctx.Err(); err != nil {
@@ -211,12 +193,7 @@ func (r *round) update(ctx context.Context, parent int, name, to string) error {
 	}
 
 	err := r.updateEntry(ctx, parent, name, to)
-
-	// EWOULDBLOCK is the result of a lease.
-	transient := []error{errChanged, unix.ENOENT, unix.ELOOP, unix.ENOTDIR, unix.ENXIO, unix.EWOULDBLOCK}
-	isTransient := slices.ContainsFunc(transient, func(target error) bool { return errors.Is(err, target) })
-
-	if r.live && isTransient {
+	if r.live && isTransient(err) {
 		return r.remove(to)
 	}
 
@@ -247,14 +224,13 @@ func (r *round) updateEntry(ctx context.Context, parent int, name, to string) er
 		return os.Link(first, to)
 	}
 
-	current := stamp{inode: st.Ino, size: st.Size, changed: st.Ctim}
+	current := stampOf(&st)
 	if r.stamps[to] != current {
 		if err := r.replace(ctx, parent, name, to, &st); err != nil {
 			return err
 		}
 
-		isSettled := time.Duration(now.Nano()-st.Ctim.Nano()) > settleTime
-		if r.live && isSettled && len(r.stamps) < maxStamps {
+		if r.live && current.isSettled(now) && len(r.stamps) < maxStamps {
 			r.stamps[to] = current
 		}
 	}
@@ -277,36 +253,13 @@ func (r *round) remove(to string) error {
 	return os.RemoveAll(to)
 }
 
-// open opens the entry that st describes.
-func open(parent int, name string, st *unix.Stat_t) (*os.File, error) {
-	fd, err := unix.Openat(parent, name, unix.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
-	if err != nil {
-		return nil, &fs.PathError{Op: "open", Path: name, Err: err}
-	}
-
-	var opened unix.Stat_t
-	err = unix.Fstat(fd, &opened)
-
-	isSame := opened.Ino == st.Ino && opened.Mode&unix.S_IFMT == st.Mode&unix.S_IFMT
-	if err == nil && !isSame {
-		err = errChanged
-	}
-
-	if err != nil {
-		_ = unix.Close(fd)
-		return nil, &fs.PathError{Op: "open", Path: name, Err: err}
-	}
-
-	return os.NewFile(uintptr(fd), name), nil
-}
-
 func (r *round) updateDirectory(ctx context.Context, parent int, name, to string, st *unix.Stat_t) error {
 	if parent == unix.AT_FDCWD {
 		r.device = st.Dev
 	}
 
 	if st.Dev != r.device {
-		return fmt.Errorf("directory %q is on another file system: unmount that: %w", name, driver.ErrBusy)
+		return errMountPoint(name)
 	}
 
 	dir, err := open(parent, name, st)
@@ -396,18 +349,12 @@ func (r *round) replace(ctx context.Context, parent int, name, to string, st *un
 }
 
 func copySymlink(parent int, name, to string) error {
-	target := make([]byte, unix.PathMax)
-
-	length, err := unix.Readlinkat(parent, name, target)
-	if errors.Is(err, unix.EINVAL) {
-		return errChanged
-	}
-
+	target, err := readSymlink(parent, name)
 	if err != nil {
 		return err
 	}
 
-	return unix.Symlink(string(target[:length]), to)
+	return unix.Symlink(target, to)
 }
 
 // charge checks the space from time to time, before bytes are written. The originals may be growing, and

@@ -3,6 +3,7 @@ package volumefs
 import (
 	"errors"
 	"io/fs"
+	"os"
 	"strings"
 	"syscall"
 
@@ -16,21 +17,21 @@ func identify(info fs.FileInfo) (id fileID, linked bool) {
 	return fileID{device: st.Dev, inode: st.Ino}, st.Nlink > 1
 }
 
-// listXattrs returns the attributes of the user namespace. See extattr(2) for the format.
 func listXattrs(path string) ([]string, error) {
-	size, err := unix.LlistxattrNS(path, unix.EXTATTR_NAMESPACE_USER, nil)
-	if errors.Is(err, unix.EOPNOTSUPP) {
-		return nil, nil
-	}
+	return userXattrNames(func(buffer []byte) (int, error) {
+		return unix.LlistxattrNS(path, unix.EXTATTR_NAMESPACE_USER, buffer)
+	})
+}
 
-	if err != nil || size == 0 {
-		return nil, err
-	}
+func listFileXattrs(file *os.File) ([]string, error) {
+	return userXattrNames(func(buffer []byte) (int, error) {
+		return unix.FlistxattrNS(int(file.Fd()), unix.EXTATTR_NAMESPACE_USER, buffer)
+	})
+}
 
-	list := make([]byte, size)
-	if _, err := unix.LlistxattrNS(path, unix.EXTATTR_NAMESPACE_USER, list); err != nil {
-		return nil, err
-	}
+// userXattrNames returns the attributes of the user namespace. See extattr(2) for the format.
+func userXattrNames(call func(buffer []byte) (int, error)) ([]string, error) {
+	list, err := readSized(call)
 
 	var names []string
 	for len(list) > 0 {
@@ -39,19 +40,37 @@ func listXattrs(path string) ([]string, error) {
 		list = list[end:]
 	}
 
-	return names, nil
+	return names, err
 }
 
 func getXattr(path, name string) ([]byte, error) {
-	size, err := unix.Lgetxattr(path, name, nil)
-	if err != nil || size == 0 {
+	return readSized(func(buffer []byte) (int, error) { return unix.Lgetxattr(path, name, buffer) })
+}
+
+func getFileXattr(file *os.File, name string) ([]byte, error) {
+	return readSized(func(buffer []byte) (int, error) { return unix.Fgetxattr(int(file.Fd()), name, buffer) })
+}
+
+// readSized asks a system call for the size of its result, and then for the result.
+func readSized(call func(buffer []byte) (int, error)) ([]byte, error) {
+	var buffer []byte
+
+	size, err := call(nil)
+	if err == nil && size > 0 {
+		buffer = make([]byte, size)
+		size, err = call(buffer)
+	}
+
+	switch {
+	case errors.Is(err, unix.EOPNOTSUPP):
+		return nil, nil
+	case errors.Is(err, unix.ENOATTR):
+		return nil, errChanged
+	case err != nil:
 		return nil, err
 	}
 
-	value := make([]byte, size)
-	_, err = unix.Lgetxattr(path, name, value)
-
-	return value, err
+	return buffer[:size], nil
 }
 
 // setXattr leaves out the capabilities and ACLs of Linux.
@@ -78,3 +97,11 @@ func changeTime(info fs.FileInfo) int64 {
 
 // tracksChanges is true because volumes are on ZFS, where data only reaches a snapshot together with its times.
 func tracksChanges(string) bool { return true }
+
+// stampsNeedFlush is true because ZFS updates the change time when it writes out a page of a memory mapping.
+const stampsNeedFlush = true
+
+func flush(file *os.File) error { return file.Sync() }
+
+// syncFileSystem has nothing to do: ZFS writes out its cache within seconds.
+func syncFileSystem(string) error { return nil }

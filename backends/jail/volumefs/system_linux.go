@@ -1,7 +1,9 @@
 package volumefs
 
 import (
+	"errors"
 	"io/fs"
+	"os"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -49,4 +51,41 @@ func ownerOf(info fs.FileInfo) (uid, gid int) {
 // changeTime returns the ctime of a file, in nanoseconds.
 func changeTime(info fs.FileInfo) int64 {
 	return info.Sys().(*syscall.Stat_t).Ctim.Nano()
+}
+
+// stampsNeedFlush is true if the change time of a file may lack writes that have not been flushed.
+const stampsNeedFlush = false
+
+// flush makes sure that every later write changes the stamp of a file, and that earlier ones have ended.
+func flush(file *os.File) error {
+	// A write through a memory mapping only updates the change time if its page is clean.
+	if err := unix.SyncFileRange(int(file.Fd()), 0, 0, unix.SYNC_FILE_RANGE_WRITE_AND_WAIT); err != nil {
+		return err
+	}
+
+	_, _ = file.Seek(0, unix.SEEK_DATA) // only for the lock that it takes
+
+	return nil
+}
+
+// syncFileSystem writes out what is cached for the file system of a directory.
+func syncFileSystem(dir string) error {
+	file, err := os.Open(dir)
+	if err != nil {
+		return err
+	}
+
+	return errors.Join(unix.Syncfs(int(file.Fd())), file.Close())
+}
+
+func listFileXattrs(file *os.File) ([]string, error) {
+	list, err := readSized(func(buffer []byte) (int, error) {
+		return unix.Flistxattr(int(file.Fd()), buffer)
+	})
+
+	return splitNames(list), err
+}
+
+func getFileXattr(file *os.File, name string) ([]byte, error) {
+	return readSized(func(buffer []byte) (int, error) { return unix.Fgetxattr(int(file.Fd()), name, buffer) })
 }

@@ -129,6 +129,7 @@ func (c *Cluster) Tick(elapsed time.Duration) {
 		return
 	}
 
+	advanceMoves(snapshot)
 	carryOut(c.state, scheduler.Decide(snapshot))
 
 	// The network comes first, because it skips the services that are settled.

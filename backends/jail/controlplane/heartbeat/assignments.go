@@ -61,9 +61,11 @@ func (m *Monitor) assignments(node *state.Node) *clusterapi.Assignments {
 		all.Jails[name] = m.assignment(node, jail)
 
 		if service := m.state.Services[jail.Service]; service != nil && service.MustPull(node, jail) {
-			m.addPull(all, node, service)
+			m.addPull(all, node, service.Image.Ref, &service.Document.Spec.Template)
 		}
 	}
+
+	m.addTransfers(all, node)
 
 	slices.Sort(all.Images)
 	all.Images = slices.Compact(all.Images)
@@ -117,11 +119,11 @@ func (m *Monitor) assignment(node *state.Node, jail *state.Jail) clusterapi.Assi
 	return assignment
 }
 
-// addPull tells a node to fetch the image of a service's update.
-func (m *Monitor) addPull(all *clusterapi.Assignments, node *state.Node, service *state.Service) {
-	all.Images = append(all.Images, service.Image.Ref)
+// addPull tells a node to fetch an image that it is going to need for a spec.
+func (m *Monitor) addPull(all *clusterapi.Assignments, node *state.Node, ref string, spec *apijail.Spec) {
+	all.Images = append(all.Images, ref)
 
-	logins := m.state.Secrets.Logins(&service.Document.Spec.Template, node)
+	logins := m.state.Secrets.Logins(spec, node)
 	if len(logins) == 0 || node.Capability < clusterapi.Version3 {
 		return
 	}
@@ -131,9 +133,9 @@ func (m *Monitor) addPull(all *clusterapi.Assignments, node *state.Node, service
 	}
 
 	// Services may share an image, and which one comes first must not depend on the order of a map.
-	merged := append(all.Logins[service.Image.Ref], logins...)
+	merged := append(all.Logins[ref], logins...)
 	slices.SortFunc(merged, bytes.Compare)
-	all.Logins[service.Image.Ref] = slices.CompactFunc(merged, bytes.Equal)
+	all.Logins[ref] = slices.CompactFunc(merged, bytes.Equal)
 }
 
 func (m *Monitor) volumesWithData(jail *state.Jail) (names []string) {

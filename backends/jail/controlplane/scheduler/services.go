@@ -1,6 +1,7 @@
 package scheduler
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/tlspu/keel/api/clusterapi"
@@ -95,7 +96,7 @@ func (d *serviceDraft) checkDependencies() {
 		return
 	}
 
-	d.awaited = d.cluster.Awaited(&d.service.Document.Spec.Template)
+	d.awaited = cmp.Or(d.cluster.Awaited(&d.service.Document.Spec.Template), d.awaitedMove())
 	if d.awaited != "" {
 		d.service.Progress = d.snapshot.Now
 		d.add(Step{Action: Await, Name: d.service.Name()})

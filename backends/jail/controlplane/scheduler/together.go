@@ -44,6 +44,11 @@ func misfitOfAll(node *state.Node, jails []*state.Jail) string {
 		return reason
 	}
 
+	return misfitTogether(node, jails)
+}
+
+// misfitTogether is misfitOfAll, whether or not the node takes new work.
+func misfitTogether(node *state.Node, jails []*state.Jail) string {
 	target := newHost(node)
 
 	for _, jail := range jails {

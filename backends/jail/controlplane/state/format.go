@@ -91,6 +91,8 @@ func (s schema) add(records *Records, key string, data []byte) error {
 		return addTo(s, &records.Ingresses, key, data)
 	case VolumePrefix:
 		return addTo(s, &records.Volumes, key, data)
+	case MovePrefix:
+		return addTo(s, &records.Moves, key, data)
 	case SecretPrefix:
 		return addTo(s, &records.Secrets, key, data)
 	case IdentityPrefix:
@@ -188,6 +190,11 @@ func MarkRestored(stored map[string][]byte) error {
 	for name, node := range records.Nodes {
 		node.Restored = true
 		stored[NodePrefix+name] = Encode(node)
+	}
+
+	// The nodes may have got further with a move, so its steps could delete the wrong copy.
+	for id := range records.Moves {
+		delete(stored, MovePrefix+id)
 	}
 
 	return nil

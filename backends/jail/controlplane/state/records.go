@@ -49,6 +49,7 @@ type Records struct {
 	Services   map[string]ServiceRecord
 	Ingresses  map[string]IngressRecord
 	Volumes    map[string]VolumeRecord
+	Moves      map[string]MoveRecord
 	Secrets    map[string]SecretRecord
 	Identities map[string]clusterapi.Identity
 	Tokens     map[string]TokenRecord

@@ -28,6 +28,7 @@ type State struct {
 	Services   map[string]*Service
 	Ingresses  map[string]*Ingress
 	Volumes    Volumes
+	Moves      map[string]*Move // by ID
 	Secrets    Secrets
 	Ranking    Ranking
 	Survey     Survey
@@ -78,6 +79,7 @@ func New(
 		Services:     make(map[string]*Service, len(records.Services)),
 		Ingresses:    map[string]*Ingress{},
 		Volumes:      newVolumes(records.Volumes),
+		Moves:        loadMoves(records.Moves),
 		Secrets:      newSecrets(key, records.Secrets),
 		Ranking:      newRanking(),
 		Events:       newEvents(journal, clock, records.Events),

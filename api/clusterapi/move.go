@@ -1,0 +1,109 @@
+package clusterapi
+
+import (
+	"net/netip"
+
+	"github.com/tlspu/keel/api/jail"
+)
+
+// The endpoints for moving volumes. {name} is a volume.
+const (
+	// MoveVolume takes a MoveRequest, and returns the Move that it has begun or that is under way.
+	MoveVolume = "POST /volumes/{name}/move"
+	// GetMove returns the last Move of a volume.
+	GetMove = "GET /volumes/{name}/move"
+	// CancelMove ends a move whose target has not taken over yet, and returns it.
+	CancelMove = "DELETE /volumes/{name}/move"
+	// SendVolume is served by the source of the move ?move=, and only to its target. The response is the
+	// stream of volumefs.Send.
+	SendVolume = "GET /volumes/{name}/transfer"
+)
+
+// VersionMoves is the capability version that introduced [Assignments.Transfers].
+const VersionMoves = 5
+
+// The reasons of the events of a move.
+const (
+	VolumeMoving     = "VolumeMoving"
+	VolumeMoved      = "VolumeMoved"
+	VolumeMoveFailed = "VolumeMoveFailed"
+)
+
+// A MoveRequest names the target of a move. Without one, the control plane chooses.
+type MoveRequest struct {
+	To string `json:"to,omitempty"`
+}
+
+// A MovePhase is how far a move has got.
+type MovePhase string
+
+// The phases of a move that succeeds, in order.
+const (
+	MoveCopying   MovePhase = "Copying"   // the jails run on the source
+	MoveStopping  MovePhase = "Stopping"  // the source removes the jails, and sends the rest
+	MoveSwitching MovePhase = "Switching" // the target takes over, but some records may still name the source
+	MoveStarting  MovePhase = "Starting"  // the source keeps its copy until the jails are ready on the target
+	MoveCleaning  MovePhase = "Cleaning"  // the source deletes its copy
+	MoveDone      MovePhase = "Done"
+)
+
+// The phases of a move that fails, in order.
+const (
+	MoveReverting  MovePhase = "Reverting"  // the source confirms that it has the volumes, and may use them again
+	MoveDiscarding MovePhase = "Discarding" // the target deletes what it has received
+	MoveFailed     MovePhase = "Failed"
+)
+
+// A Move is the status of volumes that go to another node together, with their jails.
+type Move struct {
+	ID      string    `json:"id"` // empty if the volume was on the target already
+	Volumes []string  `json:"volumes"`
+	Jails   []string  `json:"jails"`
+	From    string    `json:"from"`
+	To      string    `json:"to"`
+	Phase   MovePhase `json:"phase"`
+	Bytes   int64     `json:"bytes,omitempty"`   // received so far, while the transfer lasts
+	Failure string    `json:"failure,omitempty"` // why it was given up
+	// Obstacle is why a node cannot do its part at present. The move continues once it can.
+	Obstacle string `json:"obstacle,omitempty"`
+}
+
+// A TransferStep is what one node has to do for a move. A fenced copy of a volume is one that no jail may use.
+type TransferStep string
+
+// The steps of a transfer.
+const (
+	Send    TransferStep = "send"    // let the peer read the volumes
+	Finish  TransferStep = "finish"  // fence the volumes once their jails are gone, and send the rest
+	Receive TransferStep = "receive" // read the volumes from the peer into fenced copies
+	Keep    TransferStep = "keep"    // lift the fences of this move
+	Discard TransferStep = "discard" // delete the copies that this move has fenced
+)
+
+// A Transfer is one node's part in a move.
+type Transfer struct {
+	Step    TransferStep `json:"step"`
+	Volumes []string     `json:"volumes"`
+	Peer    Peer         `json:"peer,omitzero"` // for Send, Finish and Receive
+
+	// Jails are those that will follow, for Receive. The node fails the step if it would not permit one.
+	Jails []*jail.Jail `json:"jails,omitempty"`
+}
+
+// A Peer is the other node of a transfer.
+type Peer struct {
+	Name    string         `json:"name"`
+	Address netip.AddrPort `json:"address"`
+	Key     string         `json:"key"` // see Identity
+}
+
+// A TransferState is how far a node has got with a step.
+type TransferState struct {
+	Step  TransferStep `json:"step"`
+	Done  bool         `json:"done,omitempty"` // for Finish: the volumes are fenced
+	Error string       `json:"error,omitempty"`
+
+	// These are only set for Receive.
+	Bytes    int64 `json:"bytes,omitempty"`
+	CaughtUp bool  `json:"caughtUp,omitempty"` // stopping the jails later would not shorten their downtime
+}

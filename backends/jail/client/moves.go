@@ -1,0 +1,231 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
+)
+
+type moveSettings struct {
+	Settings
+	Cancel bool `flag:"cancel" usage:"give up the move of the volume, unless the other node has taken over"`
+}
+
+func moveCommands() []plugin.Command {
+	return []plugin.Command{{
+		Name:    "volume move",
+		Args:    "NAME [NODE]",
+		Summary: "move a volume and its jails to another node",
+		Long: `Move a volume to another node of the cluster, together with its jails and their
+other volumes. It is copied while the jails run. They are then stopped, the rest
+is copied, and they start on the other node. The old copy is deleted with its
+snapshots once they are ready. Without NODE, the control plane chooses one.
+
+If the move fails before the other node has taken over, the jails run where they
+were. It continues if this command is interrupted.`,
+		Example:  "  keel volume move db-0-data node-2 --timeout 1h\n  keel volume move db-0-data --cancel",
+		Settings: func() any { return &moveSettings{Settings: settings()} },
+		Complete: completeVolumes,
+		Run:      moveVolume,
+	}}
+}
+
+func moveVolume(ctx context.Context, env plugin.Env, settings any) error {
+	s := settings.(*moveSettings)
+
+	hasTarget := len(env.Args) == 2 && !s.Cancel
+	if len(env.Args) != 1 && !hasTarget {
+		return usage("name one volume, and either its new node or --cancel")
+	}
+
+	if s.Node != "" {
+		return usage("name the new node after the volume, without --node")
+	}
+
+	if _, err := s.connect(ctx); err != nil {
+		return err
+	}
+
+	volume := env.Args[0]
+	if s.Cancel {
+		return s.cancelMove(ctx, env, volume)
+	}
+
+	var request clusterapi.MoveRequest
+	if hasTarget {
+		request.To = env.Args[1]
+	}
+
+	move, err := fetch[clusterapi.Move](ctx, &s.Settings, clusterapi.MoveVolume, volume, request)
+	if err != nil {
+		return err
+	}
+
+	return s.completeMove(ctx, env, volume, move)
+}
+
+func (s *Settings) cancelMove(ctx context.Context, env plugin.Env, volume string) error {
+	move, err := fetch[clusterapi.Move](ctx, s, clusterapi.CancelMove, volume, nil)
+	if err == nil {
+		move, err = s.awaitMove(ctx, env, volume, move)
+	}
+
+	if err == nil {
+		_, _ = fmt.Fprintf(env.Out, "%s stays on %s%s\n", strings.Join(move.Volumes, ", "), move.From, remainder(move))
+	}
+
+	return err
+}
+
+// completeMove waits for a move, and prints its result.
+func (s *Settings) completeMove(ctx context.Context, env plugin.Env, volume string, move clusterapi.Move) error {
+	if move.ID == "" {
+		_, _ = fmt.Fprintf(env.Out, "%s is on %s already\n", volume, move.To)
+		return nil
+	}
+
+	move, err := s.awaitMove(ctx, env, volume, move)
+	if err != nil {
+		return err
+	}
+
+	if move.Failure != "" {
+		return fmt.Errorf("%s: volume %s stays on %s%s", move.Failure, volume, move.From, remainder(move))
+	}
+
+	_, _ = fmt.Fprintf(env.Out, "moved %s from %s to %s%s\n",
+		strings.Join(move.Volumes, ", "), move.From, move.To, remainder(move))
+
+	return nil
+}
+
+// remainder describes what the control plane has yet to do for a move whose result is known.
+func remainder(move clusterapi.Move) string {
+	if move.Obstacle == "" {
+		return ""
+	}
+
+	return " (the cleanup has to wait: " + move.Obstacle + ")"
+}
+
+// awaitMove returns a move once it has ended, or once its result is known and a node holds up the rest.
+func (s *Settings) awaitMove(
+	ctx context.Context, env plugin.Env, volume string, move clusterapi.Move,
+) (clusterapi.Move, error) {
+	err := s.poll(ctx, env, "volume/"+volume, func(ctx context.Context) (string, bool, error) {
+		latest, err := fetch[clusterapi.Move](ctx, s, clusterapi.GetMove, volume, nil)
+		if err != nil {
+			return "", false, err
+		}
+
+		if latest.ID != move.ID {
+			return "", false, errors.New("another move of the volume has begun: see keel get events")
+		}
+
+		move = latest
+
+		hasEnded := move.Phase == clusterapi.MoveDone || move.Phase == clusterapi.MoveFailed
+		isDecided := move.Phase == clusterapi.MoveCleaning || move.Failure != ""
+		isHeldUp := isDecided && move.Obstacle != ""
+
+		return strings.TrimSuffix(describeMove(move)+"; "+move.Obstacle, "; "), hasEnded || isHeldUp, nil
+	})
+
+	return move, err
+}
+
+func describeMove(move clusterapi.Move) string {
+	switch move.Phase {
+	case clusterapi.MoveCopying:
+		return fmt.Sprintf("copying to %s, %d MiB so far", move.To, move.Bytes>>20)
+	case clusterapi.MoveStopping:
+		return "stopping its jails, and copying the rest"
+	case clusterapi.MoveSwitching, clusterapi.MoveStarting:
+		return fmt.Sprintf("starting its jails on %s, while %s keeps the old copy", move.To, move.From)
+	case clusterapi.MoveCleaning:
+		return "deleting the old copy on " + move.From
+	default:
+		return "giving up: " + move.Failure
+	}
+}
+
+// drainWithVolumes moves one volume at a time, so that the replicas of a service do not stop together. It skips
+// a volume that cannot move, but ends at one whose move fails, because its jails may be down.
+func drainWithVolumes(ctx context.Context, env plugin.Env, s *Settings, node string) drift.Result {
+	result := drift.Result{Target: "node/" + node}
+
+	response, err := fetch[clusterapi.Change](ctx, s, clusterapi.Drain, node, nil)
+	result.Changed = response.Changed
+
+	var volumes []jailapi.Volume
+	if err == nil {
+		volumes, err = fetch[[]jailapi.Volume](ctx, s, jailapi.GetVolumes, "", nil)
+	}
+
+	var refusals []error
+
+	// A jail that has been deleted may have needed several of its volumes together.
+	var forUnused string
+
+	for _, volume := range volumes {
+		var move clusterapi.Move
+
+		if len(volume.Jails) > 0 {
+			move, err = s.leave(ctx, volume, node, "")
+		} else {
+			move, err = s.leave(ctx, volume, node, forUnused)
+			forUnused = cmp.Or(forUnused, move.To)
+		}
+
+		if exitCode(err) == report.ExitConflict {
+			refusals = append(refusals, err)
+			err = nil
+		}
+
+		if err == nil && move.ID != "" {
+			result.Changed = true
+			err = s.completeMove(ctx, env, volume.Name, move)
+		}
+
+		if err != nil {
+			break
+		}
+	}
+
+	if err == nil {
+		err = s.awaitDrain(ctx, env, node)
+	}
+
+	result.Err = errors.Join(append(refusals, err)...)
+
+	return result
+}
+
+// leave begins the move of a volume from a node, unless it has left with another volume. It then returns the
+// zero value.
+func (s *Settings) leave(ctx context.Context, volume jailapi.Volume, node, to string) (clusterapi.Move, error) {
+	// An interrupted drain may have left a move whose jails are still starting.
+	last, err := fetch[clusterapi.Move](ctx, s, clusterapi.GetMove, volume.Name, nil)
+	if err == nil && last.From == node && last.Phase == clusterapi.MoveStarting {
+		return last, nil
+	}
+
+	if volume.Node != node {
+		return clusterapi.Move{}, nil
+	}
+
+	volume, err = fetch[jailapi.Volume](ctx, s, jailapi.GetVolume, volume.Name, nil)
+	if err != nil || volume.Node != node {
+		return clusterapi.Move{}, err
+	}
+
+	return fetch[clusterapi.Move](ctx, s, clusterapi.MoveVolume, volume.Name, clusterapi.MoveRequest{To: to})
+}

@@ -1,0 +1,263 @@
+package cluster
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/api/document"
+	"github.com/tlspu/keel/backends/jail/controlplane/identity"
+	"github.com/tlspu/keel/backends/jail/controlplane/reject"
+	"github.com/tlspu/keel/backends/jail/controlplane/scheduler"
+	"github.com/tlspu/keel/backends/jail/controlplane/state"
+)
+
+// maxFailure limits the bytes of an error that a node can have stored.
+const maxFailure = 1000
+
+// Moves handles the requests to move volumes to other nodes.
+type Moves struct {
+	state      *state.State
+	identities *identity.Registry
+}
+
+// Moves handles the requests to move volumes.
+func (c *Cluster) Moves() Moves { return Moves{state: c.state, identities: c.identities} }
+
+// Begin starts to move a volume, with everything that has to stay with it. If to is empty, it chooses the
+// node. It returns a move that is under way instead, if that has the same target.
+func (m Moves) Begin(volume, to string) (clusterapi.Move, error) {
+	source := m.state.Nodes[m.state.Volumes.Recorded[volume]]
+
+	switch {
+	case source == nil:
+		return clusterapi.Move{}, reject.Missing("volume", volume)
+	case to != "" && m.state.Nodes[to] == nil:
+		return clusterapi.Move{}, reject.Missing("node", to)
+	}
+
+	volumes, jails := m.state.Cargo(volume)
+
+	if other := m.underWay(volumes); other != nil {
+		isSame := other.Failure == "" && slices.Contains(other.Volumes, volume) && cmp.Or(to, other.To) == other.To
+		if isSame {
+			return m.status(other), nil
+		}
+
+		return clusterapi.Move{}, errUnderWay(other)
+	}
+
+	if to == source.Name {
+		return clusterapi.Move{Volumes: volumes, From: to, To: to, Phase: clusterapi.MoveDone}, nil
+	}
+
+	target, reason := m.pickTarget(source, volumes, jails, to)
+	if target == "" {
+		return clusterapi.Move{}, reject.Conflict.Errorf("volume %s cannot move: %s", volume, reason)
+	}
+
+	return m.status(m.add(source.Name, target, volumes, jails)), nil
+}
+
+// underWay returns a move that has yet to settle which copy of one of the volumes counts, or nil.
+func (m Moves) underWay(volumes []string) *state.Move {
+	for _, volume := range volumes {
+		move := m.state.LastMove(volume)
+		if move == nil || move.Ended() || move.In(clusterapi.MoveCleaning, clusterapi.MoveDiscarding) {
+			continue
+		}
+
+		// The source may be lost, and never answer.
+		isRecovered := move.Phase == clusterapi.MoveReverting && m.state.Volumes.Recorded[volume] != move.From
+		if !isRecovered {
+			return move
+		}
+	}
+
+	return nil
+}
+
+func errUnderWay(move *state.Move) error {
+	volume := move.Volumes[0]
+
+	switch {
+	case move.Transfers():
+		return reject.Conflict.Errorf("volume %s is on its way to node %s: wait, or run keel volume move %[1]s --cancel",
+			volume, move.To)
+	case move.Phase == clusterapi.MoveReverting:
+		return reject.Conflict.Errorf("the last move of volume %s has failed, and waits for node %s: try again afterwards",
+			volume, move.From)
+	default:
+		return reject.Conflict.Errorf(
+			"node %s has taken over volume %s, and node %s keeps the old copy until the jails are ready: "+
+				"wait, or give that copy up with keel volume rm %[2]s --node %[3]s --yes", move.To, volume, move.From)
+	}
+}
+
+func (m Moves) pickTarget(source *state.Node, volumes []string, jails []*state.Jail, to string) (node, reason string) {
+	if reason := scheduler.Immovable(m.state, source, volumes, jails); reason != "" {
+		return "", reason
+	}
+
+	for _, jail := range jails {
+		if jail.Requested != "" && to == "" {
+			return "", "jail " + jail.Name() + " was applied with --node: name its new node to keel volume move"
+		}
+	}
+
+	return scheduler.PickTarget(m.state, source, volumes, jails, to)
+}
+
+func (m Moves) add(from, to string, volumes []string, jails []*state.Jail) *state.Move {
+	source, _ := m.identities.Get(from) // without a key, the nodes refuse each other
+	target, _ := m.identities.Get(to)
+
+	record := state.MoveRecord{
+		Volumes: volumes,
+		Jails:   map[string]uint64{},
+		From:    from,
+		FromKey: source.Key,
+		To:      to,
+		ToKey:   target.Key,
+	}
+
+	for _, jail := range jails {
+		record.Jails[jail.Name()] = jail.Generation
+	}
+
+	move := m.state.AddMove(record)
+	recordMoveEvent(m.state, move, clusterapi.VolumeMoving, "")
+
+	return move
+}
+
+// Cancel gives up the move of a volume, unless its target has taken over.
+func (m Moves) Cancel(volume string) (clusterapi.Move, error) {
+	move := m.state.LastMove(volume)
+
+	switch {
+	case move == nil:
+		return clusterapi.Move{}, reject.Missing("move of volume", volume)
+	case move.Transfers():
+		advanceMove(m.state, move, clusterapi.MoveReverting, "it was cancelled")
+	case move.Failure == "":
+		return clusterapi.Move{}, reject.Conflict.Errorf("node %s has taken over volume %s already: move it back instead",
+			move.To, volume)
+	}
+
+	return m.status(move), nil
+}
+
+// Get returns the last move of a volume.
+func (m Moves) Get(volume string) (clusterapi.Move, error) {
+	move := m.state.LastMove(volume)
+	if move == nil {
+		return clusterapi.Move{}, reject.Missing("move of volume", volume)
+	}
+
+	return m.status(move), nil
+}
+
+func (m Moves) status(move *state.Move) clusterapi.Move {
+	status := clusterapi.Move{
+		ID:       move.ID,
+		Volumes:  move.Volumes,
+		Jails:    state.SortedKeys(move.Jails),
+		From:     move.From,
+		To:       move.To,
+		Phase:    move.Phase,
+		Failure:  move.Failure,
+		Obstacle: cmp.Or(m.nodeObstacle(move, move.From), m.nodeObstacle(move, move.To), m.jailObstacle(move)),
+	}
+
+	if target := m.state.Nodes[move.To]; target != nil {
+		status.Bytes = move.ProgressOf(target).Bytes
+	}
+
+	return status
+}
+
+func (m Moves) nodeObstacle(move *state.Move, name string) string {
+	node := m.state.Nodes[name]
+	if node == nil || move.StepOf(name) == "" {
+		return ""
+	}
+
+	if !node.Alive() {
+		return "node " + name + " is " + node.Status
+	}
+
+	if problem := cmp.Or(move.ProgressOf(node).Error, node.Report.Problem); problem != "" {
+		return "node " + name + ": " + problem
+	}
+
+	return ""
+}
+
+func (m Moves) jailObstacle(move *state.Move) string {
+	if move.Phase != clusterapi.MoveStarting {
+		return ""
+	}
+
+	jail := scheduler.Unready(m.state, move)
+	if jail == nil {
+		return ""
+	}
+
+	if failure := observedStatus(m.state, jail).LastError; failure != "" {
+		return "jail " + jail.Name() + ": " + failure
+	}
+
+	return ""
+}
+
+// advanceMoves takes each move as far as the reports of its nodes allow.
+func advanceMoves(snapshot scheduler.Snapshot) {
+	cluster := snapshot.State
+
+	for _, id := range state.SortedKeys(cluster.Moves) {
+		move := cluster.Moves[id]
+
+		for !move.Ended() {
+			phase, failure := scheduler.NextPhase(snapshot, move)
+			if phase == move.Phase {
+				break
+			}
+
+			advanceMove(cluster, move, phase, failure)
+		}
+
+		isRelevant := func(volume string) bool {
+			return cluster.Volumes.Recorded[volume] != "" && cluster.LastMove(volume) == move
+		}
+
+		if move.Ended() && !slices.ContainsFunc(move.Volumes, isRelevant) {
+			cluster.ForgetMove(move)
+		}
+	}
+}
+
+func advanceMove(cluster *state.State, move *state.Move, phase clusterapi.MovePhase, failure string) {
+	// The record of the previous phase has committed this, so any prefix of these writes is completed later.
+	if phase == clusterapi.MoveStarting {
+		cluster.HandOver(move)
+		recordMoveEvent(cluster, move, clusterapi.VolumeMoved, "")
+	}
+
+	failure = document.Cut(failure, maxFailure)
+	cluster.AdvanceMove(move, phase, failure)
+
+	if failure != "" {
+		recordMoveEvent(cluster, move, clusterapi.VolumeMoveFailed, failure)
+	}
+}
+
+func recordMoveEvent(cluster *state.State, move *state.Move, reason, failure string) {
+	message := strings.TrimSuffix(fmt.Sprintf("from %s to %s: %s", move.From, move.To, failure), ": ")
+
+	for _, volume := range move.Volumes {
+		cluster.Events.Record("volume/"+volume, reason, "%s", message)
+	}
+}

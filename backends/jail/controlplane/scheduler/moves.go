@@ -1,0 +1,371 @@
+package scheduler
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/controlplane/state"
+)
+
+// NextPhase returns the phase that a move should be in, and the cause if it has to be given up.
+func NextPhase(snapshot Snapshot, move *state.Move) (phase clusterapi.MovePhase, failure string) {
+	cluster := snapshot.State
+	source := cluster.Nodes[move.From]
+	target := cluster.Nodes[move.To]
+
+	hasDone := func(node *state.Node) bool { return node != nil && move.ProgressOf(node).Done }
+
+	switch move.Phase {
+	case clusterapi.MoveCopying, clusterapi.MoveStopping:
+		return nextTransferPhase(snapshot, move)
+	case clusterapi.MoveSwitching, clusterapi.MoveStarting:
+		return nextTakeoverPhase(cluster, move)
+	case clusterapi.MoveCleaning:
+		if source == nil || hasDone(source) {
+			return clusterapi.MoveDone, ""
+		}
+	case clusterapi.MoveReverting:
+		if hasDone(source) && hasAll(source, move.Volumes) {
+			return clusterapi.MoveDiscarding, ""
+		}
+
+		// What the target has received may be the last copy, so it stays.
+		if source == nil || hasDone(source) {
+			return clusterapi.MoveFailed, ""
+		}
+	case clusterapi.MoveDiscarding:
+		if target == nil || hasDone(target) {
+			return clusterapi.MoveFailed, ""
+		}
+	}
+
+	return move.Phase, ""
+}
+
+func nextTransferPhase(snapshot Snapshot, move *state.Move) (phase clusterapi.MovePhase, failure string) {
+	if failure := transferFailure(snapshot, move); failure != "" {
+		return clusterapi.MoveReverting, failure
+	}
+
+	source := snapshot.State.Nodes[move.From]
+	target := snapshot.State.Nodes[move.To]
+	if !source.Alive() || !target.Alive() {
+		return move.Phase, ""
+	}
+
+	_, jails := snapshot.State.Cargo(move.Volumes[0])
+
+	lacksImage := func(jail *state.Jail) bool {
+		return jail.Image.Local == "" && !target.Report.Pulls[jail.Image.Ref].Done
+	}
+
+	received := move.ProgressOf(target)
+	canStop := received.CaughtUp && !slices.ContainsFunc(jails, lacksImage)
+
+	// The word of the target alone would not do: only the source knows that its jails are gone.
+	canSwitch := received.Done && move.ProgressOf(source).Done
+
+	switch {
+	case move.Phase == clusterapi.MoveCopying && canStop:
+		return clusterapi.MoveStopping, ""
+	case move.Phase == clusterapi.MoveStopping && canSwitch:
+		return clusterapi.MoveSwitching, ""
+	default:
+		return move.Phase, ""
+	}
+}
+
+// transferFailure returns why a move cannot get to the point where its target takes over, or "".
+func transferFailure(snapshot Snapshot, move *state.Move) string {
+	cluster := snapshot.State
+
+	for _, name := range []string{move.From, move.To} {
+		if failure := nodeFailure(snapshot, move, name); failure != "" {
+			return failure
+		}
+	}
+
+	volumes, jails := cluster.Cargo(move.Volumes[0])
+
+	generations := map[string]uint64{}
+	for _, jail := range jails {
+		generations[jail.Name()] = jail.Generation
+	}
+
+	hasLeftSource := func(volume string) bool {
+		return cluster.Volumes.Recorded[volume] != move.From || !cluster.Volumes.HasData(volume)
+	}
+
+	sameVolumes := slices.Equal(volumes, move.Volumes) && !slices.ContainsFunc(volumes, hasLeftSource)
+	if !sameVolumes || !maps.Equal(generations, move.Jails) {
+		return "the volumes or their jails have changed meanwhile"
+	}
+
+	target := cluster.Nodes[move.To]
+	if !target.Alive() {
+		return "" // a new leader has yet to hear from it
+	}
+
+	if reason := jailsMisfit(target, jails); reason != "" {
+		return fmt.Sprintf("node %s no longer fits: %s", target.Name, reason)
+	}
+
+	for _, jail := range jails {
+		failure := target.Report.Pulls[jail.Image.Ref].Error
+		if failure != "" && move.ProgressOf(target).Step != "" {
+			return fmt.Sprintf("node %s cannot pull the image of jail %s: %s", target.Name, jail.Name(), failure)
+		}
+	}
+
+	return ""
+}
+
+func nodeFailure(snapshot Snapshot, move *state.Move, name string) string {
+	node := snapshot.State.Nodes[name]
+	if node == nil {
+		return "node " + name + " was removed"
+	}
+
+	progress := move.ProgressOf(node)
+	isOverdue := snapshot.Now-max(move.Since, node.Since) >= snapshot.MaxWithdrawal
+
+	switch {
+	case node.Status == clusterapi.Unknown:
+		return ""
+	case !node.Alive():
+		return "node " + name + " is " + node.Status
+	case progress.Error != "":
+		return "node " + name + ": " + progress.Error
+	case progress.Step == "" && isOverdue:
+		return "node " + name + ": " + cmp.Or(node.Report.Problem, "it does not act on its assignments")
+	default:
+		return ""
+	}
+}
+
+// nextTakeoverPhase never goes back by itself, because the target may have acknowledged writes. It only does
+// once an operator has given up the target's volumes.
+func nextTakeoverPhase(cluster *state.State, move *state.Move) (phase clusterapi.MovePhase, failure string) {
+	target := cluster.Nodes[move.To]
+	if target == nil {
+		return clusterapi.MoveReverting, "node " + move.To + " was removed"
+	}
+
+	if move.Phase == clusterapi.MoveSwitching {
+		return clusterapi.MoveStarting, ""
+	}
+
+	for _, volume := range move.Volumes {
+		if cluster.Volumes.Recorded[volume] != move.To || !cluster.Volumes.HasData(volume) {
+			return clusterapi.MoveReverting, fmt.Sprintf("volume %s was given up on node %s", volume, move.To)
+		}
+	}
+
+	if !target.Alive() || !move.ProgressOf(target).Done || !hasAll(target, move.Volumes) {
+		return move.Phase, ""
+	}
+
+	if Unready(cluster, move) == nil || !keepsCopy(cluster.Nodes[move.From], move) {
+		return clusterapi.MoveCleaning, ""
+	}
+
+	return move.Phase, ""
+}
+
+// Unready returns the first jail of a move that is not ready on the target, or nil.
+func Unready(cluster *state.State, move *state.Move) *state.Jail {
+	_, jails := cluster.Cargo(move.Volumes[0])
+
+	for _, jail := range jails {
+		if !cluster.Ready(jail) {
+			return jail
+		}
+	}
+
+	return nil
+}
+
+// keepsCopy is false once an operator has deleted all that the source has kept. source may be nil.
+func keepsCopy(source *state.Node, move *state.Move) bool {
+	if source == nil {
+		return false
+	}
+
+	hasInventory := source.Alive() && source.Report.Capacity.Memory > 0
+
+	return !hasInventory || listedVolume(source, move.Volumes) != ""
+}
+
+func hasAll(node *state.Node, volumes []string) bool {
+	return !slices.ContainsFunc(volumes, func(volume string) bool {
+		return listedVolume(node, []string{volume}) == ""
+	})
+}
+
+// listedVolume returns one of the volumes that a node has, or "".
+func listedVolume(node *state.Node, volumes []string) string {
+	for _, volume := range node.Report.Volumes {
+		if slices.Contains(volumes, volume.Name) {
+			return volume.Name
+		}
+	}
+
+	return ""
+}
+
+// Immovable returns why the result of [state.State.Cargo] cannot leave its node, or "".
+func Immovable(cluster *state.State, source *state.Node, volumes []string, jails []*state.Jail) string {
+	switch {
+	case !source.Alive():
+		return fmt.Sprintf("node %s is %s: try again when it is back", source.Name, source.Status)
+	case source.Capability < clusterapi.VersionMoves:
+		return fmt.Sprintf("the agent on %s is too old: upgrade Keel there", source.Name)
+	}
+
+	for _, jail := range jails {
+		if reason := immovableJail(cluster, jail); reason != "" {
+			return "jail " + jail.Name() + " " + reason
+		}
+	}
+
+	for _, name := range volumes {
+		// The list of a node's volumes may be older than the states of its jails.
+		runsOnIt := func(jail *state.Jail) bool {
+			isRunning := source.Report.Jails[jail.Name()].Status.Running
+
+			return isRunning && slices.Contains(slices.Collect(jail.BoundVolumes), name)
+		}
+
+		exists := hasAll(source, []string{name}) || slices.ContainsFunc(jails, runsOnIt)
+		if !exists || !cluster.Volumes.HasData(name) || cluster.Volumes.Recorded[name] != source.Name {
+			return fmt.Sprintf("node %s does not have volume %s: see keel get jails", source.Name, name)
+		}
+	}
+
+	for _, volume := range source.Report.Volumes {
+		for _, user := range volume.Jails {
+			if slices.Contains(volumes, volume.Name) && hasUnmanagedJail(source, user) {
+				return fmt.Sprintf("jail %s uses volume %s, and is not the cluster's: delete it on its node",
+					user, volume.Name)
+			}
+		}
+	}
+
+	return ""
+}
+
+func immovableJail(cluster *state.State, jail *state.Jail) string {
+	spec := &jail.Document.Spec
+	service := cluster.Services[jail.Service]
+
+	// The target would start the current generation, without the trial that an update gets.
+	isUpdating := service != nil && service.Rollout.State == clusterapi.Progressing
+	running := cluster.Nodes[jail.Node].Report.Jails[jail.Name()].Generation
+
+	switch {
+	case slices.ContainsFunc(spec.Volumes, func(volume apijail.Volume) bool { return volume.HostPath != "" }):
+		return "uses a directory of its host: delete it first"
+	case service == nil && spec.Restart() != apijail.Always:
+		return "would run its command a second time: delete it first"
+	case cluster.FailedUpdate(jail) != "":
+		return "has taken an update back: apply a version that works first"
+	case jail.Deleting || jail.Waiting || isUpdating:
+		return "is being changed: try again afterwards"
+	case running != 0 && running != jail.Generation:
+		return "does not run its current version: see keel get jails " + jail.Name()
+	default:
+		return ""
+	}
+}
+
+// PickTarget returns the best node for the result of [state.State.Cargo], or the reason why none fits. If
+// requested is set, only that node is considered.
+func PickTarget(
+	cluster *state.State, source *state.Node, volumes []string, jails []*state.Jail, requested string,
+) (best, reason string) {
+	var rejected rejections
+	fewest := 0
+
+	for node := range cluster.Ranking.All {
+		notRequested := requested != "" && node.Name != requested
+		if node == source || notRequested {
+			continue
+		}
+
+		obstacle := cmp.Or(unschedulable(node), volumesMisfit(cluster, source, node, volumes), jailsMisfit(node, jails))
+		if obstacle != "" && requested != "" {
+			return "", "node " + requested + " does not fit: " + obstacle
+		}
+
+		if obstacle != "" {
+			rejected.admit(node, obstacle)
+			continue
+		}
+
+		if siblings := countSiblings(node, jails); best == "" || siblings < fewest {
+			best = node.Name
+			fewest = siblings
+		}
+	}
+
+	switch {
+	case best != "":
+		return best, ""
+	case len(rejected.counts) == 0:
+		return "", "there is no other node"
+	default:
+		return "", rejected.String()
+	}
+}
+
+func volumesMisfit(cluster *state.State, source, target *state.Node, volumes []string) string {
+	for _, move := range cluster.Moves {
+		isShared := func(volume string) bool { return slices.Contains(volumes, volume) }
+
+		if move.StepOf(target.Name) != "" && slices.ContainsFunc(move.Volumes, isShared) {
+			return "still cleaning up after an earlier move"
+		}
+	}
+
+	listed := listedVolume(target, volumes)
+	switch {
+	case target.Capability < clusterapi.VersionMoves:
+		return "its agent is too old"
+	case target.Report.Platform != source.Report.Platform:
+		return "wrong platform"
+	case listed != "":
+		return "it has another volume " + listed
+	default:
+		return ""
+	}
+}
+
+// jailsMisfit returns why a node cannot take all of the jails, or "".
+func jailsMisfit(node *state.Node, jails []*state.Jail) string {
+	for _, jail := range jails {
+		if !node.Understands(jail.Needs) {
+			return "its agent is too old"
+		}
+	}
+
+	return misfitTogether(node, jails)
+}
+
+// awaitedMove returns why the update of a service has to wait for a move, or "".
+func (d *serviceDraft) awaitedMove() string {
+	if len(d.cluster.Moves) == 0 {
+		return ""
+	}
+
+	for _, index := range state.SortedKeys(d.service.Replicas) {
+		if replica := d.service.Replicas[index]; d.cluster.IsMoving(replica) {
+			return "waiting for the move of " + replica.Name()
+		}
+	}
+
+	return ""
+}

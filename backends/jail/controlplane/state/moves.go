@@ -1,0 +1,293 @@
+package state
+
+import (
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/tlspu/keel/api/clusterapi"
+)
+
+// MovePrefix is followed by the ID of a move.
+const MovePrefix = "move/"
+
+// A MoveRecord describes volumes that go to another node. It is kept until they are moved again or deleted.
+type MoveRecord struct {
+	ID       string            `json:"id"`
+	Sequence uint64            `json:"sequence"` // orders moves
+	Volumes  []string          `json:"volumes"`
+	Jails    map[string]uint64 `json:"jails,omitempty"` // their generations when it began
+
+	From    string `json:"from"`
+	FromKey string `json:"fromKey"` // see clusterapi.Identity
+	To      string `json:"to"`
+	ToKey   string `json:"toKey"`
+
+	Phase   clusterapi.MovePhase `json:"phase"`
+	Failure string               `json:"failure,omitzero"`
+}
+
+// A Move is a move during one term.
+type Move struct {
+	MoveRecord
+
+	Since time.Duration // when it entered its phase
+}
+
+func loadMoves(records map[string]MoveRecord) map[string]*Move {
+	moves := make(map[string]*Move, len(records))
+	for id, record := range records {
+		moves[id] = &Move{MoveRecord: record}
+	}
+
+	return moves
+}
+
+// In reports whether the move is in one of the phases.
+func (m *Move) In(phases ...clusterapi.MovePhase) bool {
+	return slices.Contains(phases, m.Phase)
+}
+
+// Transfers reports whether data is still on its way.
+func (m *Move) Transfers() bool {
+	return m.In(clusterapi.MoveCopying, clusterapi.MoveStopping)
+}
+
+// Ended reports whether both nodes have done their part.
+func (m *Move) Ended() bool { return m.In(clusterapi.MoveDone, clusterapi.MoveFailed) }
+
+// Carries reports whether a jail uses one of the volumes.
+func (m *Move) Carries(jail *Jail) bool {
+	for volume := range jail.BoundVolumes {
+		if slices.Contains(m.Volumes, volume) {
+			return true
+		}
+	}
+
+	return false
+}
+
+// Suspends reports whether a jail must exist on neither node.
+func (m *Move) Suspends(jail *Jail) bool {
+	return m.In(clusterapi.MoveStopping, clusterapi.MoveSwitching) && m.Carries(jail)
+}
+
+// StepOf returns what a node has to do in the current phase, or "".
+func (m *Move) StepOf(node string) clusterapi.TransferStep {
+	var source, target clusterapi.TransferStep
+
+	switch m.Phase {
+	case clusterapi.MoveCopying:
+		source = clusterapi.Send
+		target = clusterapi.Receive
+	case clusterapi.MoveStopping:
+		source = clusterapi.Finish
+		target = clusterapi.Receive
+	case clusterapi.MoveStarting:
+		target = clusterapi.Keep
+	case clusterapi.MoveCleaning:
+		source = clusterapi.Discard
+	case clusterapi.MoveReverting:
+		source = clusterapi.Keep
+	case clusterapi.MoveDiscarding:
+		target = clusterapi.Discard
+	}
+
+	switch node {
+	case m.From:
+		return source
+	case m.To:
+		return target
+	default:
+		return ""
+	}
+}
+
+// ProgressOf returns what a node has last reported about its current step, or the zero value.
+func (m *Move) ProgressOf(node *Node) clusterapi.TransferState {
+	if reported := node.Report.Transfers[m.ID]; reported.Step == m.StepOf(node.Name) {
+		return reported
+	}
+
+	return clusterapi.TransferState{}
+}
+
+// LastMove returns the latest move of a volume, or nil.
+func (s *State) LastMove(volume string) (last *Move) {
+	for _, move := range s.Moves {
+		isLater := last == nil || move.Sequence > last.Sequence
+		if isLater && slices.Contains(move.Volumes, volume) {
+			last = move
+		}
+	}
+
+	return last
+}
+
+// IsMoving reports whether the volumes of a jail are being transferred. It must not be updated meanwhile,
+// because a node that has removed it could not take the update back.
+func (s *State) IsMoving(jail *Jail) bool {
+	for _, move := range s.Moves {
+		if move.Transfers() && move.Carries(jail) {
+			return true
+		}
+	}
+
+	return false
+}
+
+// Cargo returns what has to move together with a volume: the jails that use it, their other volumes, the
+// volumes of the same groups, and so on. Both lists are sorted.
+func (s *State) Cargo(volume string) (volumes []string, jails []*Jail) {
+	node := s.Nodes[s.Volumes.Recorded[volume]]
+	if node == nil {
+		return nil, nil
+	}
+
+	wanted := map[string]bool{volume: true}
+	isWanted := func(volume string) bool { return wanted[volume] }
+	isUnrecorded := func(volume string) bool { return s.Volumes.Recorded[volume] != node.Name }
+
+	var sets [][]string // of volumes that one jail needs
+	for _, jail := range node.Jails {
+		sets = append(sets, slices.Collect(jail.BoundVolumes))
+	}
+
+	for _, jail := range s.absentUsers(node) {
+		sets = append(sets, slices.DeleteFunc(slices.Collect(jail.BoundVolumes), isUnrecorded))
+	}
+
+	for known := 0; known < len(wanted); {
+		known = len(wanted)
+
+		for _, set := range sets {
+			if !slices.ContainsFunc(set, isWanted) {
+				continue
+			}
+
+			for _, other := range set {
+				wanted[other] = true
+			}
+		}
+
+		s.Volumes.addGroupMembers(wanted)
+	}
+
+	for _, name := range SortedKeys(node.Jails) {
+		if jail := node.Jails[name]; slices.ContainsFunc(slices.Collect(jail.BoundVolumes), isWanted) {
+			jails = append(jails, jail)
+		}
+	}
+
+	return SortedKeys(wanted), jails
+}
+
+// absentUsers returns the jails that may need volumes of a node later: pending ones, and the replicas that a
+// service has had. They could never start again if their volumes were on different nodes.
+func (s *State) absentUsers(node *Node) (jails []*Jail) {
+	for _, jail := range s.Standalone {
+		if jail.Node == "" {
+			jails = append(jails, jail)
+		}
+	}
+
+	for volume, home := range s.Volumes.Recorded {
+		if home != node.Name {
+			continue
+		}
+
+		// The volume of a replica is named SERVICE-INDEX-NAME, and both names may have hyphens.
+		parts := strings.Split(volume, "-")
+		for i, part := range parts {
+			service := s.Services[strings.Join(parts[:i], "-")]
+
+			if index, err := strconv.Atoi(part); err == nil && service != nil {
+				jails = append(jails, service.Replica(index))
+			}
+		}
+	}
+
+	return jails
+}
+
+func (v Volumes) addGroupMembers(volumes map[string]bool) {
+	groups := map[string]bool{}
+	for volume := range volumes {
+		groups[v.groups[volume]] = true
+	}
+
+	for volume, group := range v.groups {
+		if groups[group] {
+			volumes[volume] = true
+		}
+	}
+}
+
+// AddMove stores a new move, and sets its ID, sequence and phase.
+func (s *State) AddMove(record MoveRecord) *Move {
+	record.ID = strconv.FormatUint(s.journal.nextGeneration(), 16)
+	record.Sequence = s.journal.Revision()
+
+	move := &Move{MoveRecord: record}
+	s.Moves[move.ID] = move
+	s.AdvanceMove(move, clusterapi.MoveCopying, "")
+
+	return move
+}
+
+// AdvanceMove stores the next phase of a move. It keeps the first failure.
+func (s *State) AdvanceMove(move *Move, phase clusterapi.MovePhase, failure string) {
+	move.Phase = phase
+	move.Since = s.Now
+
+	if move.Failure == "" {
+		move.Failure = failure
+	}
+
+	s.journal.Put(MovePrefix+move.ID, move.MoveRecord)
+
+	for _, name := range []string{move.From, move.To} {
+		if node := s.Nodes[name]; node != nil {
+			node.Changed = s.journal.Revision()
+			s.unsettleServicesOn(node)
+		}
+	}
+}
+
+// HandOver assigns the volumes of a move and their jails to its target. It continues where an earlier term
+// was interrupted.
+func (s *State) HandOver(move *Move) {
+	for _, volume := range move.Volumes {
+		if s.Volumes.Recorded[volume] == move.From {
+			s.saveVolume(volume, VolumeRecord{Node: move.To})
+		}
+	}
+
+	source := s.Nodes[move.From]
+	if source == nil {
+		return
+	}
+
+	for _, name := range SortedKeys(source.Jails) {
+		if !move.Carries(source.Jails[name]) {
+			continue
+		}
+
+		next := source.Jails[name].Next()
+		next.Node = move.To
+
+		if next.Requested != "" {
+			next.Requested = move.To
+		}
+
+		s.stopServing(name, source)
+		s.SaveJail(next)
+	}
+}
+
+// ForgetMove deletes the record of a move that has ended.
+func (s *State) ForgetMove(move *Move) {
+	s.journal.Delete(MovePrefix + move.ID)
+	delete(s.Moves, move.ID)
+}

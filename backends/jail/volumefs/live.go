@@ -1,0 +1,91 @@
+package volumefs
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"slices"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/tlspu/keel/backends/jail/driver"
+)
+
+const (
+	// maxRounds limits the rounds of copying before the originals have to stop changing.
+	maxRounds = 4
+
+	// smallRemainder is the number of bytes that is not worth another round.
+	smallRemainder = 8 << 20
+)
+
+// A stamp changes whenever its file does.
+type stamp struct {
+	inode   uint64
+	size    int64
+	changed unix.Timespec
+}
+
+func stampOf(st *unix.Stat_t) stamp {
+	return stamp{inode: st.Ino, size: st.Size, changed: st.Ctim}
+}
+
+// isSettled reports whether a stamp that was taken after now can be relied on.
+func (s stamp) isSettled(now unix.Timespec) bool {
+	return time.Duration(now.Nano()-s.changed.Nano()) > settleTime
+}
+
+// errChanged means that a file was replaced while it was being copied.
+var errChanged = errors.New("it has changed during the copy")
+
+// isTransient reports whether an error may be due to a jail that is changing its files.
+func isTransient(err error) bool {
+	// EWOULDBLOCK is the result of a lease, and EMLINK is FreeBSD's ELOOP for O_NOFOLLOW.
+	transient := []error{errChanged, unix.ENOENT, unix.ELOOP, unix.EMLINK, unix.ENOTDIR, unix.ENXIO, unix.EWOULDBLOCK}
+
+	return slices.ContainsFunc(transient, func(target error) bool { return errors.Is(err, target) })
+}
+
+func errMountPoint(name string) error {
+	return fmt.Errorf("directory %q is on another file system: unmount that: %w", name, driver.ErrBusy)
+}
+
+// open opens the entry that st describes.
+func open(parent int, name string, st *unix.Stat_t) (*os.File, error) {
+	fd, err := unix.Openat(parent, name, unix.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return nil, &fs.PathError{Op: "open", Path: name, Err: err}
+	}
+
+	var opened unix.Stat_t
+	err = unix.Fstat(fd, &opened)
+
+	isSame := opened.Ino == st.Ino && opened.Mode&unix.S_IFMT == st.Mode&unix.S_IFMT
+	if err == nil && !isSame {
+		err = errChanged
+	}
+
+	if err != nil {
+		_ = unix.Close(fd)
+		return nil, &fs.PathError{Op: "open", Path: name, Err: err}
+	}
+
+	return os.NewFile(uintptr(fd), name), nil
+}
+
+func readSymlink(parent int, name string) (string, error) {
+	target := make([]byte, unix.PathMax)
+
+	length, err := unix.Readlinkat(parent, name, target)
+	if errors.Is(err, unix.EINVAL) {
+		return "", errChanged
+	}
+
+	if err != nil {
+		return "", err
+	}
+
+	return string(target[:length]), nil
+}

@@ -1,0 +1,606 @@
+package volumefs
+
+import (
+	"archive/tar"
+	"bufio"
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"math"
+	"os"
+	"path"
+	"slices"
+	"strconv"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// A transfer is a series of operations, each of which is framed as an entry of a tar archive. TypeDir,
+// TypeSymlink, TypeFifo and TypeLink create what they describe. These are the others.
+const (
+	opRemove     = 'R' // a file, or an empty directory
+	opOpen       = 'O' // a file, which is created if necessary, and gets the length paxPosition
+	opFill       = 'H' // has data for a hole of the open file, at paxPosition
+	opOverwrite  = 'W' // is like opFill, but for data
+	opAttributes = 'A' // of the open file, or else of a directory
+	opAlive      = 'P' // shows that the sender is at work
+	opRound      = 'Q' // ends a round
+	opCaughtUp   = 'U' // ends a round, after which further ones would not leave less to do
+	opEnd        = 'E' // ends the round that has made the copy exact
+	opError      = 'F' // has the error of the sender as its Linkname
+
+	paxPosition = "KEEL.position"
+)
+
+const (
+	// blockSize is the unit in which changes are found and sent.
+	blockSize = 256 << 10
+
+	// maxItems limits the files and blocks of a transfer, and thereby the sender's memory to about 2 GB.
+	maxItems = 8_000_000
+
+	// maxName leaves room for the directory of the receiver in a path.
+	maxName = unix.PathMax - 256
+
+	// itemsPerSignOfLife is the number of files and blocks between two opAlive.
+	itemsPerSignOfLife = 256
+
+	// roundPause is the time between two rounds once the receiver has caught up.
+	roundPause = 2 * time.Second
+)
+
+// Send keeps a receiver's copy of a directory up to date while that is changing. The caller closes quiet once
+// nothing changes it any more. Send then makes the copy exact, and returns. An empty dir stands for a
+// simulated volume.
+//
+// It only reads the files whose change time has moved, and only sends the blocks that differ. It keeps what
+// Export and Import do, and follows no symlink. The receiver learns of an error too.
+func Send(ctx context.Context, dir string, to io.Writer, quiet <-chan struct{}) error {
+	s := &sender{
+		dir:           dir,
+		output:        bufio.NewWriterSize(to, blockSize),
+		quiet:         quiet,
+		tracksChanges: tracksChanges(dir),
+		top:           &sentEntry{kind: unix.S_IFDIR, children: map[string]*sentEntry{}},
+		buffer:        make([]byte, blockSize),
+		zeros:         make([]byte, blockSize),
+	}
+
+	s.archive = tar.NewWriter(s.output)
+
+	err := s.run(ctx)
+	if err != nil {
+		// The connection may be the cause.
+		_ = s.archive.WriteHeader(&tar.Header{Typeflag: opError, Name: ".", Linkname: err.Error()})
+		_ = s.output.Flush()
+	}
+
+	return err
+}
+
+type sender struct {
+	dir           string
+	output        *bufio.Writer
+	archive       *tar.Writer
+	quiet         <-chan struct{}
+	tracksChanges bool
+	top           *sentEntry
+	buffer        []byte
+	zeros         []byte
+}
+
+// A sentEntry describes what the receiver has under one name.
+type sentEntry struct {
+	kind     uint32 // such as unix.S_IFDIR; 0 for a further hard link
+	name     string // only if it has further hard links
+	original *sentEntry
+
+	stamp    stamp              // of the file that it equals, if that can be relied on
+	xattrs   []string           // their names
+	blocks   map[int64]checksum // by offset; all others are zeros
+	children map[string]*sentEntry
+}
+
+// A checksum is the first half of a SHA-256.
+type checksum [sha256.Size / 2]byte
+
+func (s *sender) isQuiet() bool {
+	select {
+	case <-s.quiet:
+		return true
+	default:
+		return false
+	}
+}
+
+func (s *sender) run(ctx context.Context) error {
+	previous := int64(math.MaxInt64)
+	caughtUp := false
+
+	for number := 0; !s.isQuiet(); number++ {
+		read, err := s.round(ctx, true)
+		if err != nil {
+			return err
+		}
+
+		// The first round may have found everything too young to rely on.
+		stagnates := number > 1 && read >= previous
+		caughtUp = caughtUp || read < smallRemainder || stagnates || number+1 >= maxRounds || !s.tracksChanges
+		previous = read
+
+		if err := s.endRound(ctx, caughtUp); err != nil {
+			return err
+		}
+	}
+
+	if _, err := s.round(ctx, false); err != nil {
+		return err
+	}
+
+	return s.signal(opEnd)
+}
+
+func (s *sender) endRound(ctx context.Context, caughtUp bool) error {
+	if !caughtUp {
+		return s.signal(opRound)
+	}
+
+	if err := s.signal(opCaughtUp); err != nil {
+		return err
+	}
+
+	pause, cancel := context.WithTimeout(ctx, roundPause)
+	defer cancel()
+
+	select {
+	case <-s.quiet:
+	case <-pause.Done():
+	}
+
+	return ctx.Err()
+}
+
+// signal sends an operation without arguments at once.
+func (s *sender) signal(op byte) error {
+	if err := s.archive.WriteHeader(&tar.Header{Typeflag: op, Name: "."}); err != nil {
+		return err
+	}
+
+	return s.output.Flush()
+}
+
+// round updates the copy once, and returns the number of bytes that it has read.
+func (s *sender) round(ctx context.Context, live bool) (read int64, err error) {
+	if s.dir == "" {
+		return 0, nil
+	}
+
+	var st unix.Stat_t
+	if err := unix.Lstat(s.dir, &st); err != nil {
+		return 0, &fs.PathError{Op: "stat", Path: s.dir, Err: err}
+	}
+
+	dir, err := open(unix.AT_FDCWD, s.dir, &st)
+	if err != nil {
+		return 0, err
+	}
+	defer dir.Close() //nolint:errcheck // read-only
+
+	r := &sendRound{sender: s, live: live, device: st.Dev, originals: map[fileID]*sentEntry{}}
+	err = r.sendChildren(ctx, dir, ".", s.top, &st)
+
+	return r.read, err
+}
+
+// A sendRound reaches the files only through the descriptors of their parents, because a jail could replace
+// any part of a path with a symlink. Whenever it skips one, the sentEntry still describes the copy.
+type sendRound struct {
+	*sender
+
+	live      bool // the files may change
+	device    uint64
+	originals map[fileID]*sentEntry // the first name of each file with hard links
+	items     int
+	read      int64
+}
+
+// A place is one name in a directory.
+type place struct {
+	parent   int // a descriptor
+	base     string
+	name     string // in the volume
+	siblings map[string]*sentEntry
+}
+
+func (p place) sent() *sentEntry { return p.siblings[p.base] }
+
+// count is called for each file, and each block that is read.
+func (r *sendRound) count(ctx context.Context) error {
+	r.items++
+
+	switch {
+	case r.items > maxItems:
+		return fmt.Errorf("it has more than %d files and blocks: use keel volume export and import", maxItems)
+	case r.items%itemsPerSignOfLife == 0:
+		return errors.Join(ctx.Err(), r.signal(opAlive))
+	default:
+		return ctx.Err()
+	}
+}
+
+func (r *sendRound) sendChildren(ctx context.Context, dir *os.File, name string, sent *sentEntry, st *unix.Stat_t) error {
+	children, err := dir.Readdirnames(-1)
+	if err != nil {
+		return err
+	}
+
+	slices.Sort(children)
+
+	at := func(base string) place {
+		return place{parent: int(dir.Fd()), base: base, name: path.Join(name, base), siblings: sent.children}
+	}
+
+	for base := range sent.children {
+		if _, exists := slices.BinarySearch(children, base); exists {
+			continue
+		}
+
+		if err := r.remove(at(base)); err != nil {
+			return err
+		}
+	}
+
+	for _, base := range children {
+		if r.live && r.isQuiet() {
+			return nil // the jails are down, and the last round has to look at the rest anyway
+		}
+
+		err := r.sendEntry(ctx, at(base))
+		if canWait := r.live && isTransient(err); err != nil && !canWait {
+			return err
+		}
+	}
+
+	if r.live {
+		return nil // new files would change the time of the directory, and inherit its ACL
+	}
+
+	xattrs, err := fileXattrRecords(dir)
+	if err != nil {
+		return err
+	}
+
+	return r.archive.WriteHeader(headerOf(opAttributes, name, st, xattrs))
+}
+
+// remove removes what the receiver has in a place, if anything.
+func (r *sendRound) remove(p place) error {
+	sent := p.sent()
+	if sent == nil {
+		return nil
+	}
+
+	for base := range sent.children {
+		err := r.remove(place{base: base, name: p.name + "/" + base, siblings: sent.children})
+		if err != nil {
+			return err
+		}
+	}
+
+	delete(p.siblings, p.base)
+
+	return r.archive.WriteHeader(&tar.Header{Typeflag: opRemove, Name: p.name})
+}
+
+// replace puts something new into a place.
+func (r *sendRound) replace(p place, entry *sentEntry, header *tar.Header) error {
+	if err := r.remove(p); err != nil {
+		return err
+	}
+
+	p.siblings[p.base] = entry
+
+	return r.archive.WriteHeader(header)
+}
+
+func (r *sendRound) sendEntry(ctx context.Context, p place) error {
+	if err := r.count(ctx); err != nil {
+		return err
+	}
+
+	if len(p.name) > maxName {
+		return fmt.Errorf("the name %.200q is too long", p.name)
+	}
+
+	var now unix.Timespec
+	if err := unix.ClockGettime(unix.CLOCK_REALTIME, &now); err != nil {
+		return err
+	}
+
+	var st unix.Stat_t
+	if err := unix.Fstatat(p.parent, p.base, &st, unix.AT_SYMLINK_NOFOLLOW); err != nil {
+		return &fs.PathError{Op: "stat", Path: p.name, Err: err}
+	}
+
+	id := fileID{device: st.Dev, inode: st.Ino}
+	if original := r.originals[id]; original != nil {
+		return r.sendLink(p, original)
+	}
+
+	var err error
+
+	switch kindOf(&st) {
+	case unix.S_IFDIR:
+		return r.sendDirectory(ctx, p, &st)
+	case unix.S_IFREG:
+		err = r.sendFile(ctx, p, &st)
+	case unix.S_IFLNK, unix.S_IFIFO:
+		err = r.sendSpecial(p, &st)
+	default:
+		return r.remove(p) // a socket or a device node
+	}
+
+	if err != nil {
+		return err
+	}
+
+	sent := p.sent()
+	sent.stamp = stamp{}
+
+	if current := stampOf(&st); r.tracksChanges && current.isSettled(now) {
+		sent.stamp = current
+	}
+
+	if st.Nlink > 1 {
+		sent.name = p.name
+		r.originals[id] = sent
+	}
+
+	return nil
+}
+
+func kindOf(st *unix.Stat_t) uint32 { return uint32(st.Mode & unix.S_IFMT) }
+
+func (e *sentEntry) isCurrent(st *unix.Stat_t) bool {
+	return e != nil && e.stamp == stampOf(st)
+}
+
+func (r *sendRound) sendLink(p place, original *sentEntry) error {
+	if sent := p.sent(); sent != nil && sent.original == original {
+		return nil
+	}
+
+	header := &tar.Header{Typeflag: tar.TypeLink, Name: p.name, Linkname: original.name}
+
+	return r.replace(p, &sentEntry{original: original}, header)
+}
+
+func (r *sendRound) sendDirectory(ctx context.Context, p place, st *unix.Stat_t) error {
+	if st.Dev != r.device {
+		return errMountPoint(p.name)
+	}
+
+	dir, err := open(p.parent, p.base, st)
+	if err != nil {
+		return err
+	}
+	defer dir.Close() //nolint:errcheck // read-only
+
+	if sent := p.sent(); sent == nil || sent.kind != unix.S_IFDIR {
+		empty := &sentEntry{kind: unix.S_IFDIR, children: map[string]*sentEntry{}}
+		if err := r.replace(p, empty, &tar.Header{Typeflag: tar.TypeDir, Name: p.name}); err != nil {
+			return err
+		}
+	}
+
+	return r.sendChildren(ctx, dir, p.name, p.sent(), st)
+}
+
+// sendSpecial sends a symlink or a FIFO.
+func (r *sendRound) sendSpecial(p place, st *unix.Stat_t) (err error) {
+	if p.sent().isCurrent(st) {
+		return nil
+	}
+
+	header := headerOf(tar.TypeFifo, p.name, st, nil)
+
+	if kindOf(st) == unix.S_IFLNK {
+		header.Typeflag = tar.TypeSymlink
+
+		header.Linkname, err = readSymlink(p.parent, p.base)
+		if err != nil {
+			return err
+		}
+	}
+
+	return r.replace(p, &sentEntry{kind: kindOf(st)}, header)
+}
+
+// sendFile may update st.
+func (r *sendRound) sendFile(ctx context.Context, p place, st *unix.Stat_t) error {
+	if !stampsNeedFlush && p.sent().isCurrent(st) {
+		r.items += len(p.sent().blocks)
+		return nil
+	}
+
+	file, err := open(p.parent, p.base, st)
+	if err != nil {
+		return err
+	}
+	defer file.Close() //nolint:errcheck // read-only
+
+	if r.live || stampsNeedFlush {
+		if err := flush(file); err != nil {
+			return &fs.PathError{Op: "flush", Path: p.name, Err: err}
+		}
+	}
+
+	if stampsNeedFlush {
+		if err := unix.Fstat(int(file.Fd()), st); err != nil {
+			return &fs.PathError{Op: "stat", Path: p.name, Err: err}
+		}
+
+		if p.sent().isCurrent(st) {
+			r.items += len(p.sent().blocks)
+			return nil
+		}
+	}
+
+	return r.sendChangedFile(ctx, p, file, st)
+}
+
+func (r *sendRound) sendChangedFile(ctx context.Context, p place, file *os.File, st *unix.Stat_t) error {
+	xattrs, err := fileXattrRecords(file)
+	if err != nil {
+		return err
+	}
+
+	// The receiver never removes an extended attribute.
+	names := slices.Sorted(maps.Keys(xattrs))
+	sent := p.sent()
+	if sent == nil || sent.kind != unix.S_IFREG || !slices.Equal(sent.xattrs, names) {
+		if err := r.remove(p); err != nil {
+			return err
+		}
+
+		p.siblings[p.base] = &sentEntry{kind: unix.S_IFREG, xattrs: names}
+	}
+
+	if err := r.archive.WriteHeader(positioned(opOpen, p.name, st.Size)); err != nil {
+		return err
+	}
+
+	// This is never transient, because the sentEntry no longer describes the copy.
+	if err := r.sendBlocks(ctx, file, st.Size, p.sent()); err != nil {
+		return fmt.Errorf("file %q: %s", p.name, err.Error())
+	}
+
+	return r.archive.WriteHeader(headerOf(opAttributes, p.name, st, xattrs))
+}
+
+// sendBlocks sends the blocks among the first size bytes of a file that differ from those of the copy.
+func (r *sendRound) sendBlocks(ctx context.Context, file *os.File, size int64, sent *sentEntry) error {
+	previous := sent.blocks
+	sent.blocks = map[int64]checksum{}
+
+	for offset := int64(0); offset < size; {
+		if err := r.count(ctx); err != nil {
+			return err
+		}
+
+		block := r.buffer[:min(blockSize, size-offset)]
+
+		length, err := file.ReadAt(block, offset)
+		if err != nil && !errors.Is(err, io.EOF) {
+			return err
+		}
+
+		clear(block[length:]) // the file has shrunk, so its stamp is outdated too
+		r.read += int64(length)
+
+		if bytes.Equal(block, r.zeros[:len(block)]) {
+			offset = skipHole(file, offset+int64(len(block)), size)
+			continue
+		}
+
+		if err := r.sendBlock(block, offset, previous, sent); err != nil {
+			return err
+		}
+
+		offset += int64(len(block))
+	}
+
+	for offset := range previous {
+		if _, hasData := sent.blocks[offset]; hasData || offset >= size {
+			continue
+		}
+
+		if err := r.write(opOverwrite, offset, r.zeros[:min(blockSize, size-offset)]); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+func (r *sendRound) sendBlock(block []byte, offset int64, previous map[int64]checksum, sent *sentEntry) error {
+	hash := sha256.Sum256(block)
+	sum := checksum(hash[:])
+	sent.blocks[offset] = sum
+
+	before, hadData := previous[offset]
+	switch {
+	case !hadData:
+		return r.write(opFill, offset, block)
+	case before != sum:
+		return r.write(opOverwrite, offset, block)
+	default:
+		return nil
+	}
+}
+
+// skipHole returns the offset of the first block from offset on that may have data.
+func skipHole(file *os.File, offset, size int64) int64 {
+	data, err := file.Seek(offset, unix.SEEK_DATA)
+
+	switch {
+	case errors.Is(err, unix.ENXIO):
+		return size
+	case err != nil:
+		return offset
+	default:
+		return max(offset, data-data%blockSize)
+	}
+}
+
+func (r *sendRound) write(op byte, offset int64, data []byte) error {
+	header := positioned(op, ".", offset)
+	header.Size = int64(len(data))
+
+	if err := r.archive.WriteHeader(header); err != nil {
+		return err
+	}
+
+	_, err := r.archive.Write(data)
+
+	return err
+}
+
+func positioned(op byte, name string, position int64) *tar.Header {
+	return &tar.Header{
+		Typeflag:   op,
+		Name:       name,
+		PAXRecords: map[string]string{paxPosition: strconv.FormatInt(position, 10)},
+	}
+}
+
+func headerOf(op byte, name string, st *unix.Stat_t, xattrs map[string]string) *tar.Header {
+	return &tar.Header{
+		Format:     tar.FormatPAX,
+		Typeflag:   op,
+		Name:       name,
+		Mode:       int64(st.Mode &^ unix.S_IFMT),
+		Uid:        int(st.Uid),
+		Gid:        int(st.Gid),
+		ModTime:    time.Unix(st.Mtim.Unix()),
+		PAXRecords: xattrs,
+	}
+}
+
+// fileXattrRecords is xattrRecords for an open file.
+func fileXattrRecords(file *os.File) (map[string]string, error) {
+	names, err := listFileXattrs(file)
+	if err != nil {
+		return nil, &fs.PathError{Op: "list the extended attributes of", Path: file.Name(), Err: err}
+	}
+
+	return portableRecords(file.Name(), names, func(name string) ([]byte, error) {
+		return getFileXattr(file, name)
+	})
+}
