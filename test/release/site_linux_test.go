@@ -9,13 +9,16 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/tlspu/keel/core/wait"
+	"github.com/tlspu/keel/test/browser"
 	"github.com/tlspu/keel/test/parts"
 )
 
 // TestSite builds the documentation site, and uses it in a browser that can reach no other host.
 func TestSite(t *testing.T) {
-	parts.Need(t, "mkdocs", "mdbook-mermaid", "chromium")
+	parts.Need(t, "mkdocs", "mdbook-mermaid")
 	trackInputs(t, "docs", "tools/site")
 
 	site := t.TempDir()
@@ -28,7 +31,9 @@ func TestSite(t *testing.T) {
 	unrenderedBlock := regexp.MustCompile("(?m)^(<p>)? *(```|\\| |- \\w|1\\. )")
 	codeOrDiagram := regexp.MustCompile(`(?s)<pre.*?</pre>|<div class="diagram">.*?</div>`)
 
-	var diagrams int
+	b := browser.Start(t)
+
+	var pagesWithDiagrams int
 	for page, html := range sitePages(t, site) {
 		if resource := foreignResource.FindString(html); resource != "" {
 			t.Errorf("%s loads %s", page, resource)
@@ -39,28 +44,40 @@ func TestSite(t *testing.T) {
 			t.Errorf("%s shows %q as text: check the blank lines and the indentation", page, block)
 		}
 
-		want := strings.Count(html, `class="diagram"`)
-		if want == 0 {
-			continue
-		}
-
-		diagrams += want
-		drawn := browse(t, server.URL+page)
-		got := len(regexp.MustCompile(`aria-roledescription="(flowchart|sequence|stateDiagram)`).FindAllString(drawn, -1))
-		if got != want {
-			t.Errorf("%s: Mermaid has drawn %d of %d diagrams", page, got, want)
-		}
-
-		if strings.Contains(drawn, "Unsupported markdown") {
-			t.Errorf("%s: Mermaid takes a label for Markdown, such as a list", page)
+		if strings.Contains(html, `class="diagram"`) {
+			pagesWithDiagrams++
+			expectDiagrams(t, b, server.URL+page)
 		}
 	}
 
-	if diagrams == 0 {
+	if pagesWithDiagrams == 0 {
 		t.Error("the site has no diagrams")
 	}
 
-	expectMatch(t, read(t, site+"/search/search_index.json"), `concepts/rollouts/#the-watchdog`)
+	b.Open(t, server.URL+"/?q=watchdog")
+	b.Await(t, ".md-search-result", "matching documents.*The watchdog")
+	b.ExpectNoLeaks(t)
+}
+
+// expectDiagrams requires Mermaid to understand each diagram of a page.
+func expectDiagrams(t *testing.T, b *browser.Browser, url string) {
+	t.Helper()
+
+	const allDrawn = `!document.querySelector(".diagram:not(:has(> svg[aria-roledescription]))")`
+
+	b.Open(t, url)
+	err := wait.Poll{Interval: 100 * time.Millisecond, Timeout: time.Minute}.Until(t.Context(), func() (bool, error) {
+		return b.Eval(t, allDrawn) == "true", nil
+	})
+	if err != nil {
+		t.Errorf("%s: waiting for the diagrams: %v", url, err)
+	}
+
+	// Mermaid draws its errors, such as that about a label that looks like a list.
+	drawn := b.Eval(t, `[...document.querySelectorAll(".diagram")].map(diagram => diagram.textContent)`)
+	if problem := regexp.MustCompile(`Syntax error|Unsupported markdown`).FindString(drawn); problem != "" {
+		t.Errorf("%s has a diagram that shows %q", url, problem)
+	}
 }
 
 // sitePages returns the HTML of each page by the path of its URL.
@@ -91,25 +108,4 @@ func read(t *testing.T, path string) string {
 	}
 
 	return string(data)
-}
-
-// browse returns the HTML of a page after its scripts have run.
-func browse(t *testing.T, url string) string {
-	t.Helper()
-
-	args := []string{
-		"--headless",
-		"--disable-gpu",
-		"--disable-dev-shm-usage",
-		"--disable-component-update",
-		"--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
-		"--user-data-dir=" + t.TempDir(),
-		"--virtual-time-budget=10000",
-		"--dump-dom",
-	}
-	if os.Geteuid() == 0 {
-		args = append(args, "--no-sandbox") // it does not start as root otherwise
-	}
-
-	return run(t, ".", "chromium", append(args, url)...)
 }
