@@ -54,6 +54,7 @@ type fleet struct {
 	jailByName map[string]*jailapi.JailStatus
 	replicas   map[string][]jailapi.JailStatus // by Service; every Service has an entry
 	hasVolumes map[string]bool                 // by node
+	moves      map[string]clusterapi.Move      // by volume
 	halted     map[string]bool                 // by Service
 
 	overview ui.Page
@@ -79,6 +80,7 @@ func Read(ctx context.Context, server Server, now time.Time) (ui.Fleet, error) {
 
 	f.index()
 	f.findHalts(ctx)
+	f.findMoves(ctx)
 	f.overview = f.newOverview()
 
 	return f, nil

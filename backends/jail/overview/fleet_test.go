@@ -41,6 +41,14 @@ func TestProblems(t *testing.T) {
 		return responses{jailapi.GetVolumes: `[{"name": "v", "node": "a", "backup": ` + status + `}]`}
 	}
 
+	move := func(status string) responses {
+		return responses{
+			jailapi.GetVolumes:   `[{"name": "v", "node": "a"}]`,
+			clusterapi.GetEvents: `[{"object": "volume/v", "reason": "VolumeMoving"}]`,
+			clusterapi.GetMove:   `{"from": "a", "to": "b", ` + status + `}`,
+		}
+	}
+
 	tests := []struct {
 		name    string
 		changes responses
@@ -85,6 +93,10 @@ func TestProblems(t *testing.T) {
 			responses{clusterapi.GetNodes: `[{"name": "a", "status": "Held"}]`},
 			[]string{"Node held: keel cluster accept a"},
 		},
+		{"a finished move", move(`"phase": "Done"`), nil},
+		{"a move", move(`"phase": "Copying"`), []string{"Volume moving: keel volume move v b"}},
+		{"a stuck move", move(`"phase": "Starting", "obstacle": "x"`), []string{"Move waits: keel volume move v b"}},
+		{"a failed move", move(`"phase": "Failed", "failure": "x"`), []string{"Move failed: keel volume move v b"}},
 		{"a backup that may be running", backup(`{"due": "2030-01-01T11:00:00Z"}`), nil},
 		{"an overdue backup", backup(`{"due": "2030-01-01T09:00:00Z"}`), []string{"Backup overdue: keel volume backup v"}},
 		{

@@ -126,6 +126,8 @@ func (f *fleet) lostVolumeProblem(v jailapi.Volume) ui.Problem {
 }
 
 func (f *fleet) addVolumeProblems(ps *ui.Problems, v jailapi.Volume) {
+	f.addMoveProblem(ps, v.Name)
+
 	if f.isLost(v.Node) {
 		ps.Add(f.lostVolumeProblem(v))
 		return
