@@ -32,13 +32,21 @@ type mover struct {
 	fences map[string]string // the move, by volume
 	full   bool
 	states map[string]clusterapi.TransferState // lost with its agent
+
+	// superseded has the replicas that were recovered elsewhere while it was lost.
+	superseded map[string]bool
 }
 
 func withMoves(s *simulation) *moveSimulation {
 	m := &moveSimulation{simulation: s.useMachines(), movers: map[string]*mover{}, acknowledged: map[string]int{}}
 
 	for _, h := range s.hosts {
-		m.movers[h.name] = &mover{simulatedHost: h, rows: map[string]int{}, fences: map[string]string{}}
+		m.movers[h.name] = &mover{
+			simulatedHost: h,
+			rows:          map[string]int{},
+			fences:        map[string]string{},
+			superseded:    map[string]bool{},
+		}
 	}
 
 	return m
@@ -153,6 +161,10 @@ func (s *moveSimulation) observe() {
 
 	for _, h := range s.movers {
 		for name, p := range h.machine.processes {
+			if h.superseded[name] && !s.isReachable(h.simulatedHost) {
+				continue
+			}
+
 			if other := writers[name]; other != "" {
 				s.violate("%s is on %s and on %s", name, other, h.name)
 			}
@@ -231,6 +243,65 @@ func TestSoakModel_moves(t *testing.T) {
 	}
 }
 
+// TestSoakModel_movesAndRecoveries adds lost nodes to the histories of TestSoakModel_moves. Their old copies may
+// run on, but only where no client reaches them.
+func TestSoakModel_movesAndRecoveries(t *testing.T) {
+	recovered := 0
+
+	forEachHistory(t, 100, func(plain *simulation, random *rand.Rand) error {
+		s := withMoves(plain)
+		s.deployDatabase(2, "v1")
+		s.run(6)
+
+		for range 60 {
+			s.disturb(random)
+
+			if random.IntN(2) == 0 && s.recoverReplica(fmt.Sprint("db-", random.IntN(2))) {
+				recovered++
+			}
+
+			s.run(random.IntN(4))
+		}
+
+		return s.heal()
+	})
+
+	if recovered < 20 {
+		t.Errorf("only %d replicas were recovered", recovered)
+	}
+}
+
+// recoverReplica declares all dead nodes lost, and reports whether a replica was then recovered from a backup.
+func (s *moveSimulation) recoverReplica(name string) bool {
+	for _, h := range s.hosts {
+		_, _ = s.Nodes().DeclareLost(h.name) // only a dead one can be
+	}
+
+	must(s.Secrets().Apply(secretDoc("backups", map[string]string{apijail.PasswordKey: "hunter2"})))
+
+	plan, err := s.beginRecovery(RecoveryRequest{Volume: name + "-data", Secret: "backups"})
+	if err != nil {
+		return false
+	}
+
+	destination := s.movers[plan.Node]
+
+	for _, source := range plan.Sources {
+		delete(destination.fences, source.Volume)
+
+		s.acknowledged[source.Volume] /= 2
+		destination.rows[source.Volume] = s.acknowledged[source.Volume]
+	}
+
+	must(s.Recoveries().Complete(plan))
+	s.commit(s.Journal().TakeWrites())
+
+	s.movers[plan.From].superseded[name] = true
+	delete(destination.superseded, name)
+
+	return true
+}
+
 func (s *moveSimulation) disturb(random *rand.Rand) {
 	h := s.movers[s.hosts[random.IntN(len(s.hosts))].name]
 	volume := fmt.Sprintf("db-%d-data", random.IntN(2))
@@ -271,7 +342,8 @@ func (s *moveSimulation) disturb(random *rand.Rand) {
 	}
 }
 
-func (s *moveSimulation) settle() error {
+// heal ends all faults, and checks that the service recovers.
+func (s *moveSimulation) heal() error {
 	for _, h := range s.movers {
 		h.setPower(true)
 		h.full = false
@@ -290,14 +362,23 @@ func (s *moveSimulation) settle() error {
 		}
 	}
 
+	if s.working("db", "v2") != 2 {
+		return fmt.Errorf("the service has not recovered: %+v", must(s.Services().Get("db")))
+	}
+
+	return nil
+}
+
+// settle is heal, after which each volume must have one copy.
+func (s *moveSimulation) settle() error {
+	if err := s.heal(); err != nil {
+		return err
+	}
+
 	for volume, node := range s.state.Volumes.Recorded {
 		if s.copies(volume) != node || len(s.movers[node].fences) > 0 {
 			return fmt.Errorf("%s is on %s, want %s without fences", volume, s.copies(volume), node)
 		}
-	}
-
-	if s.working("db", "v2") != 2 {
-		return fmt.Errorf("the service has not recovered: %+v", must(s.Services().Get("db")))
 	}
 
 	return nil

@@ -49,9 +49,19 @@ type BackupSource struct {
 	Schedule string
 }
 
+// tiedTo returns the volumes that must be on the same node as one, beginning with itself, and their jails.
+func (r Recoveries) tiedTo(volume string) (volumes []string, jails []*state.Jail) {
+	others, _ := r.state.Cargo(volume)
+	others = slices.DeleteFunc(others, func(other string) bool { return other == volume })
+
+	volumes = append([]string{volume}, others...)
+
+	return volumes, r.state.UsersOf(volumes)
+}
+
 // Locate returns a node that can list the backups of a volume whose own node cannot, and their repository.
 func (r Recoveries) Locate(request RecoveryRequest) (node string, source BackupSource, err error) {
-	_, jails := r.state.TiedTo(request.Volume)
+	_, jails := r.tiedTo(request.Volume)
 
 	source, err = r.sourceOf(request.Volume, jails, request.Secret)
 	if err != nil {
@@ -66,7 +76,7 @@ func (r Recoveries) Locate(request RecoveryRequest) (node string, source BackupS
 // Plan changes nothing. It refuses a recovery that could lead to two copies in use, or to an empty volume that
 // nobody has asked for.
 func (r Recoveries) Plan(request RecoveryRequest) (RecoveryPlan, error) {
-	volumes, jails := r.state.TiedTo(request.Volume)
+	volumes, jails := r.tiedTo(request.Volume)
 
 	plan := RecoveryPlan{request: request, jails: jails}
 
@@ -223,8 +233,8 @@ func (r Recoveries) sourceOf(volume string, jails []*state.Jail, secret string) 
 		return source, reject.Invalid.Errorf("no jail declares volume %s: name the Secret of its repository with --secret",
 			volume)
 	default:
-		return source, reject.Conflict.Errorf("volume %s has no backup: to give up its data, add --start-empty %[1]s",
-			volume)
+		return source, reject.Conflict.Errorf("no jail declares a backup for volume %s: "+
+			"name its repository with --secret, or give up its data with --start-empty %[1]s", volume)
 	}
 
 	values, err := r.state.Secrets.Lookup(source.Secret)
@@ -251,7 +261,7 @@ func (r Recoveries) destination(request RecoveryRequest, jails []*state.Jail) (s
 		return request.Node, nil
 	}
 
-	node, reason := scheduler.PickForAll(r.state, jails, request.Node)
+	node, reason := scheduler.Group{Jails: jails, Requested: request.Node}.Pick(r.state)
 	if node == "" {
 		return "", reject.NoCapacity.Errorf("%s, for the jails of volume %s", reason, request.Volume)
 	}
@@ -304,7 +314,7 @@ func (r Recoveries) confirm(restored RecoveryPlan) (RecoveryPlan, error) {
 			return restored, changed
 		}
 
-		_, restored.jails = r.state.TiedTo(request.Volume)
+		_, restored.jails = r.tiedTo(request.Volume)
 
 		return restored, nil
 	}

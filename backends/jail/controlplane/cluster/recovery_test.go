@@ -67,20 +67,23 @@ func (s *simulation) recover(request RecoveryRequest) error {
 	return second(s.Recoveries().Complete(plan))
 }
 
-// checkOneWriter fails if clients can reach two copies of a volume in use. The clients on a lost host do not count.
+// isReachable reports whether a client has a route to a host. The clients on a lost host do not count.
+func (s *simulation) isReachable(server *simulatedHost) bool {
+	return slices.ContainsFunc(s.hosts, func(client *simulatedHost) bool {
+		hasRoute := client == server || client.network.Routes[server.subnet].IsValid()
+
+		return hasRoute && !s.state.Nodes[client.name].Lost
+	})
+}
+
+// checkOneWriter fails if clients can reach two copies of a volume in use.
 func (s *simulation) checkOneWriter() error {
 	volumesOf := map[string][]string{"db-0": {"db-0-data"}, "writer": {"files", "index"}, "reader": {"files"}}
 	writers := map[string]string{}
 
 	for _, server := range s.hosts {
-		reachable := slices.ContainsFunc(s.hosts, func(client *simulatedHost) bool {
-			hasRoute := client == server || client.network.Routes[server.subnet].IsValid()
-
-			return hasRoute && !s.state.Nodes[client.name].Lost
-		})
-
 		for jail, running := range server.machine.processes {
-			if !reachable || !running.works() {
+			if !s.isReachable(server) || !running.works() {
 				continue
 			}
 
@@ -291,7 +294,7 @@ func TestRecovery_givesUpOnlyWhatIsNamed(t *testing.T) {
 
 	for _, tt := range []struct{ startEmpty, want string }{
 		{"", "volume media is the directory /srv/media of the lost host"},
-		{"media", "volume cache has no backup: to give up its data, add --start-empty cache"},
+		{"media", "give up its data with --start-empty cache"},
 		{"media cache db-0-dat", "volume db-0-dat was not lost with files"},
 		{"media cache", "<nil>"},
 	} {

@@ -287,39 +287,14 @@ func immovableJail(cluster *state.State, jail *state.Jail) string {
 func PickTarget(
 	cluster *state.State, source *state.Node, volumes []string, jails []*state.Jail, requested string,
 ) (best, reason string) {
-	var rejected rejections
-	fewest := 0
-
-	for node := range cluster.Ranking.All {
-		notRequested := requested != "" && node.Name != requested
-		if node == source || notRequested {
-			continue
-		}
-
-		obstacle := cmp.Or(unschedulable(node), volumesMisfit(cluster, source, node, volumes), jailsMisfit(node, jails))
-		if obstacle != "" && requested != "" {
-			return "", "node " + requested + " does not fit: " + obstacle
-		}
-
-		if obstacle != "" {
-			rejected.admit(node, obstacle)
-			continue
-		}
-
-		if siblings := countSiblings(node, jails); best == "" || siblings < fewest {
-			best = node.Name
-			fewest = siblings
-		}
+	group := Group{
+		Jails:     jails,
+		Requested: requested,
+		source:    source,
+		obstacle:  func(node *state.Node) string { return volumesMisfit(cluster, source, node, volumes) },
 	}
 
-	switch {
-	case best != "":
-		return best, ""
-	case len(rejected.counts) == 0:
-		return "", "there is no other node"
-	default:
-		return "", rejected.String()
-	}
+	return group.Pick(cluster)
 }
 
 func volumesMisfit(cluster *state.State, source, target *state.Node, volumes []string) string {
@@ -342,17 +317,6 @@ func volumesMisfit(cluster *state.State, source, target *state.Node, volumes []s
 	default:
 		return ""
 	}
-}
-
-// jailsMisfit returns why a node cannot take all of the jails, or "".
-func jailsMisfit(node *state.Node, jails []*state.Jail) string {
-	for _, jail := range jails {
-		if !node.Understands(jail.Needs) {
-			return "its agent is too old"
-		}
-	}
-
-	return misfitTogether(node, jails)
 }
 
 // awaitedMove returns why the update of a service has to wait for a move, or "".

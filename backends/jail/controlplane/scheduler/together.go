@@ -1,59 +1,74 @@
 package scheduler
 
 import (
+	"cmp"
 	"math"
 
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// PickForAll returns the best node for jails that must stay together, wherever their volumes are now, or the
-// reason why none fits. If only is not empty, no other node is considered.
-func PickForAll(cluster *state.State, jails []*state.Jail, only string) (best, reason string) {
+// A Group is jails that must stay together, and go to another node with their volumes.
+type Group struct {
+	Jails     []*state.Jail
+	Requested string // if it is set, only this node is considered
+
+	source   *state.Node              // is not considered; may be nil
+	obstacle func(*state.Node) string // returns what else speaks against a node, or ""; may be nil
+}
+
+// Pick returns the best node, wherever the volumes are now, or the reason why none fits.
+func (g Group) Pick(cluster *state.State) (best, reason string) {
 	var rejected rejections
 
-	for _, jail := range jails {
-		if jail.Needs.Version > rejected.needs.Version {
-			rejected.needs = jail.Needs
-		}
-	}
-
-	lowest := math.MaxInt
+	fewest := math.MaxInt
 
 	for node := range cluster.Ranking.All {
-		if only != "" && only != node.Name {
+		notRequested := g.Requested != "" && node.Name != g.Requested
+		if node == g.source || notRequested {
 			continue
 		}
 
-		cost := countSiblings(node, jails)
-		if cost < lowest && rejected.admit(node, misfitOfAll(node, jails)) {
+		obstacle := g.misfit(node)
+		if obstacle != "" && g.Requested != "" {
+			return "", "node " + g.Requested + " does not fit: " + obstacle
+		}
+
+		if siblings := countSiblings(node, g.Jails); rejected.admit(node, obstacle) && siblings < fewest {
 			best = node.Name
-			lowest = cost
+			fewest = siblings
 		}
 	}
 
-	if best == "" {
+	switch {
+	case best != "":
+		return best, ""
+	case len(rejected.counts) == 0:
+		return "", "there is no other node"
+	default:
 		return "", rejected.String()
 	}
-
-	return best, ""
 }
 
-// misfitOfAll returns why a node cannot take all jails, or "".
-func misfitOfAll(node *state.Node, jails []*state.Jail) string {
-	if reason := unschedulable(node); reason != "" {
-		return reason
+func (g Group) misfit(node *state.Node) string {
+	reason := unschedulable(node)
+	if reason == "" && g.obstacle != nil {
+		reason = g.obstacle(node)
 	}
 
-	return misfitTogether(node, jails)
+	return cmp.Or(reason, jailsMisfit(node, g.Jails))
 }
 
-// misfitTogether is misfitOfAll, whether or not the node takes new work.
-func misfitTogether(node *state.Node, jails []*state.Jail) string {
+// jailsMisfit returns why a node cannot take all of the jails, or "".
+func jailsMisfit(node *state.Node, jails []*state.Jail) string {
 	target := newHost(node)
 
 	for _, jail := range jails {
 		if jail.Node == node.Name {
 			continue
+		}
+
+		if !node.Understands(jail.Needs) {
+			return "its agent is too old"
 		}
 
 		if reason := misfit(target, jail, nil); reason != "" {
