@@ -54,18 +54,24 @@ func rowStore(command, backup string) string {
 		readinessProbe: {exec: {command: [sh, -c, "test ! -e /data/damaged && nc -z 127.0.0.1 80"]}, timeoutSeconds: 30}`
 }
 
-func TestData_survivesARestoreAnUpdateAndTheLossOfItsVolume(t *testing.T) {
-	h := hosts(t, 1)[0]
-
+// enableBackups permits a repository on the host, and writes its Secret to secret.yaml.
+func (h host) enableBackups() {
 	h.run("command -v restic || pkg install -y restic")
 	h.run("mkdir -p /var/backups/keel; sysrc keel_jail_agent_allow_backup_path=/var/backups/keel")
+	h.afterwards("rm -r /var/backups/keel")
 	h.run("service keel_jail_agent restart")
 	h.eventually("keel get jails")
 
 	h.write("secret.yaml", []byte(`{apiVersion: keel/v1, kind: Secret, metadata: {name: backups},
 		stringData: {RESTIC_REPOSITORY: /var/backups/keel/rows, RESTIC_PASSWORD: example}}`))
+}
+
+func TestData_survivesARestoreAnUpdateAndTheLossOfItsVolume(t *testing.T) {
+	h := hosts(t, 1)[0]
+
+	h.enableBackups()
 	h.run("keel apply -f secret.yaml")
-	h.afterwards("while pgrep -qx restic; do sleep 1; done; keel volume rm rows --yes; keel delete secret backups; rm -r /var/backups/keel")
+	h.afterwards("while pgrep -qx restic; do sleep 1; done; keel volume rm rows --yes; keel delete secret backups")
 
 	declare := func(command string) {
 		h.jail("store", "network: {address: 10.77.0.200/22}, "+rowStore(command, ", backup: {secret: backups, every: 1h}"))

@@ -210,3 +210,16 @@ func (h host) jail(name, spec string) {
 	h.write(name+".yaml", []byte(head+"metadata: {name: "+name+"}\nspec: {restartPolicy: Always, "+spec+"}\n"))
 	h.afterwards("! keel get jails " + name + " || keel delete jail " + name + " --wait")
 }
+
+// copyTo replaces a directory on another host.
+func (h host) copyTo(other host, dir string) {
+	h.Helper()
+
+	// The last line keeps the end of the archive from being trimmed.
+	archive := strings.TrimSuffix(h.run("tar -cf - -C "+dir+" .; echo end"), "end")
+
+	out, err := other.try("rm -rf "+dir+"; mkdir "+dir+"; tar -xf - -C "+dir, strings.NewReader(archive))
+	if err != nil {
+		h.Fatalf("copy %s: %v: %s", dir, err, out)
+	}
+}

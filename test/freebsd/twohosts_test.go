@@ -173,6 +173,50 @@ func TestCluster_revertsABadVersion(t *testing.T) {
 	first.prints(client+"get http://web", "v1")
 }
 
+func TestCluster_movesAVolumeAndRecoversIt(t *testing.T) {
+	first, second := cluster(t)
+
+	for _, node := range []host{first, second} {
+		node.enableBackups()
+	}
+
+	first.run(operator + "keel apply -f secret.yaml")
+	first.afterwards(operator + "keel volume rm store-0-rows --yes; keel delete secret backups")
+
+	template := rowStore("[/bin/workload, rows, v1]", ", backup: {secret: backups, every: 1h}")
+	first.write("store.yaml", []byte(`{apiVersion: keel/v1, kind: Service, metadata: {name: store},
+		spec: {replicas: 1, port: 80, minReadySeconds: 0, template: {restartPolicy: Always, `+template+`}}}`))
+
+	first.afterwards(operator + "keel delete service store --wait")
+	first.run(operator + "keel cluster cordon node-1; keel apply -f store.yaml --wait; keel cluster uncordon node-1")
+	observer := first.observeRows(first.client("node-0"), "http://store")
+
+	t.Log("a move")
+	first.eventually(operator + "keel get volumes | grep 'store-0-rows .*Z '")
+	first.run(operator + "keel volume move store-0-rows node-1 --timeout 10m")
+	observer.check()
+
+	first.run("cp acknowledged captured\n" + operator + "keel volume backup store-0-rows")
+
+	// This stands in for storage that both hosts reach.
+	second.copyTo(first, "/var/backups/keel/rows")
+
+	t.Log("the node is lost, while its jail runs on")
+	second.run("service keel_jail_agent stop")
+	first.eventually(operator + "keel cluster declare-lost node-1")
+	first.eventually("! " + observer.client + " get http://store")
+	observer.expectOnly("captured")
+
+	first.prints(operator+"keel volume recover store-0-rows --yes --timeout 10m", "jail store-0 is ready on node-0")
+	observer.check()
+
+	t.Log("it returns")
+	second.run("service keel_jail_agent start")
+	first.eventually(operator + "keel get nodes | grep 'node-1 .*Alive'")
+	second.run("! jls -j keel-store-0; keel volume rm store-0-rows --yes")
+	observer.check()
+}
+
 func TestCluster_ingress(t *testing.T) {
 	first, second := cluster(t)
 	first.startService("Relay")
