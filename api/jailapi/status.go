@@ -235,8 +235,8 @@ func (p Progress) String() string {
 }
 
 // HasSucceeded reports whether the command of a jail has exited with 0, and stays so.
-func (s *JailStatus) HasSucceeded() bool {
-	exitedWithZero := s.LastExit != nil && s.LastExit.Code != nil && *s.LastExit.Code == 0
+func (j *JailStatus) HasSucceeded() bool {
+	exitedWithZero := j.LastExit != nil && j.LastExit.Code != nil && *j.LastExit.Code == 0
 
-	return s.Phase == Stopped && !s.Record.Stopped && exitedWithZero
+	return j.Phase == Stopped && !j.Record.Stopped && exitedWithZero
 }

@@ -51,7 +51,7 @@ func TestUpgrade(t *testing.T) {
 	before := o.workloads()
 
 	o.operate(o.commands(upgradeGuide, "A jail cluster"))
-	o.host.upgrade(current)
+	o.upgrade(current)
 	o.settle()
 	o.expectNoFailure("the upgrade of the control plane")
 
