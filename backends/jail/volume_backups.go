@@ -61,11 +61,13 @@ func (s backupSource) describe() []jailapi.Backup {
 
 // extract fills a directory with a backup that needs at most budget bytes.
 func (s backupSource) extract(ctx context.Context, backup restic.Backup, dir string, budget int64) error {
-	err := s.repository.Read(ctx, backup.ID, func(archive io.Reader) error {
-		return volumefs.Import(ctx, archive, dir, budget)
-	})
-	if err != nil {
-		return err
+	if !backup.Empty {
+		err := s.repository.Read(ctx, backup.ID, func(archive io.Reader) error {
+			return volumefs.Import(ctx, archive, dir, budget)
+		})
+		if err != nil {
+			return err
+		}
 	}
 
 	return volumefs.SetOwner(dir, backup.Top.UID, backup.Top.GID, backup.Top.Mode)

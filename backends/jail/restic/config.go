@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net/url"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -81,6 +82,15 @@ func ParseConfig(data apijail.SecretData) (Config, error) {
 
 	if storage.prefix == "/" && filepath.Clean(repository) != repository {
 		return Config{}, errors.New("must have a clean absolute path in " + apijail.RepositoryKey)
+	}
+
+	// The error of restic would quote the part that is wrong, which is usually the password.
+	_, address, _ := strings.Cut(repository, ":")
+	isURL := storage.prefix != "/" && strings.Contains(address, "://")
+
+	if _, err := url.Parse(address); isURL && err != nil {
+		return Config{}, fmt.Errorf("must have a valid URL in %s: percent-encode the special characters of a password",
+			apijail.RepositoryKey)
 	}
 
 	return Config{variables: data}, nil

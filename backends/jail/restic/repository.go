@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strconv"
@@ -25,6 +27,12 @@ const (
 	volumeTag = "keel-volume="
 	seriesTag = "keel-series="
 	topTag    = "keel-top="
+)
+
+// restic refuses to store nothing, so the backup of an empty volume has a tag, and a file in place of its content.
+const (
+	emptyTag    = "keel-empty"
+	placeholder = ".keel-empty"
 )
 
 // A Repository runs restic for one Config.
@@ -48,6 +56,7 @@ type Backup struct {
 	Host    string
 	Created time.Time
 	Top     Top
+	Empty   bool // the volume had no content; Store ignores this
 
 	// Parent is only for Store. It is the ID of an earlier backup, if all files that have changed since then have
 	// another size or modification time. Without it, all files are read.
@@ -77,10 +86,29 @@ func (r Repository) Store(ctx context.Context, dir string, b Backup) (id string,
 	args := []string{
 		"backup", "--json", "--quiet",
 		"--host", b.Host,
-		"--time", b.Created.Local().Format(time.DateTime),
+		"--time", b.Created.UTC().Format(time.DateTime),
 		"--tag", volumeTag + b.Volume,
 		"--tag", seriesTag + b.Series,
 		"--tag", topTag + top,
+	}
+
+	empty, err := isEmpty(dir)
+	if err != nil {
+		return "", 0, err
+	}
+
+	if empty {
+		dir, err = os.MkdirTemp("", "keel-backup-")
+		if err != nil {
+			return "", 0, err
+		}
+		defer os.RemoveAll(dir) //nolint:errcheck // it takes no space
+
+		if err := os.WriteFile(filepath.Join(dir, placeholder), nil, 0o600); err != nil {
+			return "", 0, err
+		}
+
+		args = append(args, "--tag", emptyTag)
 	}
 
 	if b.Parent == "" {
@@ -114,6 +142,26 @@ func (r Repository) Store(ctx context.Context, dir string, b Backup) (id string,
 	}
 
 	return summary.ID, summary.Size, err
+}
+
+// isEmpty reports whether a directory has nothing but sockets, which restic skips.
+func isEmpty(dir string) (bool, error) {
+	file, err := os.Open(dir)
+	if err != nil {
+		return false, err
+	}
+	defer file.Close() //nolint:errcheck // read-only
+
+	for {
+		entries, err := file.ReadDir(1)
+		if errors.Is(err, io.EOF) {
+			return true, nil
+		}
+
+		if err != nil || entries[0].Type() != fs.ModeSocket {
+			return false, err
+		}
+	}
 }
 
 func isID(text string) bool {
@@ -180,6 +228,8 @@ func (r Repository) List(ctx context.Context, volume string) ([]Backup, error) {
 }
 
 func (b *Backup) readTags(tags []string) {
+	b.Empty = slices.Contains(tags, emptyTag)
+
 	for _, tag := range tags {
 		if series, ok := strings.CutPrefix(tag, seriesTag); ok {
 			b.Series = series

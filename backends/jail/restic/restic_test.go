@@ -47,6 +47,7 @@ func TestParseConfig(t *testing.T) {
 		{"a path that leads out", secretData("/srv/backups/../../etc"), "clean absolute path"},
 		{"a command", secretData("/srv", "RESTIC_PASSWORD_COMMAND=id"), "has the key RESTIC_PASSWORD_COMMAND"},
 		{"a library", secretData("/srv", "LD_PRELOAD=/x"), "has the key LD_PRELOAD"},
+		{"a password that ends the host", secretData("rest:http://user:" + password + "/2@host/"), "percent-encode"},
 		{"no password", secretData("/srv", "RESTIC_PASSWORD="), "a value for RESTIC_PASSWORD"},
 		{"a newline", secretData("/srv", "RESTIC_PASSWORD="+password+"\n"), "without a newline"},
 	}
@@ -177,6 +178,22 @@ func TestRepository_retentionTouchesOnlyOneSeries(t *testing.T) {
 	dir, err := f.restore(made[0].ID)
 	expectError(t, err, "")
 	f.shell("cmp file " + dir + "/file")
+}
+
+func TestRepository_storesAnEmptyVolume(t *testing.T) {
+	f := newFixture(t)
+	expectError(t, f.Init(t.Context()), "")
+	f.shell("rm file")
+
+	_, err := f.store("own")
+	expectError(t, err, "")
+
+	listed, err := f.List(t.Context(), "data")
+	expectError(t, err, "")
+
+	if len(listed) != 1 || !listed[0].Empty {
+		t.Errorf("got %+v, want one empty backup", listed)
+	}
 }
 
 func TestRepository_badInput(t *testing.T) {

@@ -3,6 +3,7 @@ package restic
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -94,7 +95,9 @@ func (r Repository) stream(ctx context.Context, dir string, out io.Writer, args 
 	var stderr limitedBuffer
 
 	argv := append([]string{"/bin/sh", "-c", launcher, dir, "--cache-dir", r.CacheDir}, args...)
-	cmd := command.Cmd{Argv: argv, Env: r.Config.environment()}
+
+	// --time takes no zone, and a local time is ambiguous when daylight saving time ends.
+	cmd := command.Cmd{Argv: argv, Env: append(r.Config.environment(), "TZ=UTC")}
 
 	status, err := command.Exec{}.Attach(running, cmd, command.Streams{In: input, Out: out, Err: &stderr})
 
@@ -118,6 +121,8 @@ func (r Repository) stream(ctx context.Context, dir string, out io.Writer, args 
 func (r Repository) summary(stderr []byte) string {
 	const maxLength = 500
 
+	stderr = decodeMessages(stderr)
+
 	// Earlier lines are retries, and a stack trace may follow.
 	if fatal := bytes.LastIndex(stderr, []byte("Fatal:")); fatal >= 0 {
 		stderr = stderr[fatal:]
@@ -126,6 +131,29 @@ func (r Repository) summary(stderr []byte) string {
 	text := strings.Join(strings.Fields(r.Config.redact(string(stderr))), " ")
 
 	return document.Printable(document.Cut(text, maxLength))
+}
+
+// decodeMessages replaces the lines of JSON that restic 0.18 prints with their text. Their escapes would hide the
+// values of a Secret from the redaction.
+func decodeMessages(stderr []byte) (decoded []byte) {
+	for line := range bytes.Lines(stderr) {
+		var entry struct {
+			Message string `json:"message"`
+			Error   struct {
+				Message string `json:"message"`
+			} `json:"error"`
+		}
+
+		_ = json.Unmarshal(line, &entry) // other lines stay as they are
+
+		if text := entry.Message + entry.Error.Message; text != "" {
+			line = []byte(text + "\n")
+		}
+
+		decoded = append(decoded, line...)
+	}
+
+	return decoded
 }
 
 // run returns the output of restic. It removes the locks of dead processes if those are in the way.
