@@ -31,22 +31,29 @@ func (p *backupParents) directoryOf(volume string) string {
 func (p *backupParents) beginCensuses(ctx context.Context, plans []backupPlan) map[string]*volumefs.Census {
 	censuses := map[string]*volumefs.Census{}
 	for _, plan := range plans {
-		censuses[plan.volume] = volumefs.BeginCensus(ctx, p.directoryOf(plan.volume))
+		censuses[plan.volume] = volumefs.BeginCensus(ctx, p.directoryOf(plan.volume), p.get(plan.volume).census)
 	}
 
 	return censuses
 }
 
-// take is called after the snapshot. It returns the ID of the backup that restic can compare with, or "". That is
-// then forgotten, because it may be the cause if the backup fails.
-func (p *backupParents) take(ctx context.Context, volume, repository string) string {
+// take returns the ID of the backup that restic can compare the snapshot of a census with, or "". That is then
+// forgotten, because it may be the cause if the backup fails.
+func (p *backupParents) take(volume, repository string, census *volumefs.Census) string {
 	parent := p.forget(volume)
 
-	if parent.repository != repository || !parent.census.RevealsChanges(ctx, p.directoryOf(volume)) {
+	if parent.repository != repository || !parent.census.RevealsChanges(census) {
 		return ""
 	}
 
 	return parent.id
+}
+
+func (p *backupParents) get(volume string) backupParent {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	return p.byVolume[volume]
 }
 
 func (p *backupParents) put(volume string, parent backupParent) {

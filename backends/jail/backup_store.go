@@ -23,6 +23,9 @@ type backupRecord struct {
 	Repository string    `json:"repository,omitempty"` // see restic.Config.Fingerprint
 	Last       time.Time `json:"last,omitzero"`
 	Bytes      int64     `json:"bytes,omitempty"`
+
+	// Dated is the time that the last backup has in the repository, if that is later than Last.
+	Dated time.Time `json:"dated,omitzero"`
 }
 
 func backupFormat() statefile.Format { return statefile.Format{Version: 1} }

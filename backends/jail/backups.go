@@ -67,6 +67,10 @@ func (p backupPlan) secret() BackupSecret {
 	return BackupSecret{Name: p.Secret, Values: p.secrets()}
 }
 
+func (p backupPlan) sharesSchedule(other backupPlan) bool {
+	return p.jail.name() == other.jail.name() && p.Every == other.Every
+}
+
 // backupPlans returns the backups that a jail declares.
 func (r Record) backupPlans() (plans []backupPlan) {
 	for _, v := range r.Spec.Spec.Volumes {
@@ -185,6 +189,26 @@ func (b *backups) isDue(ctx context.Context, plan backupPlan) bool {
 	return status.Last == nil || !now.Before(status.Due) || clockWentBack
 }
 
+// due returns the backups that should begin now, by jail. A volume takes those with its schedule along, because
+// a recovery needs one instant of them all. After one failure, their times would otherwise never meet again.
+func (b *backups) due(ctx context.Context) map[string][]backupPlan {
+	all := b.plans()
+
+	due := slices.DeleteFunc(slices.Clone(all), func(plan backupPlan) bool {
+		return plan.jail.Trial != nil || !b.isDue(ctx, plan)
+	})
+
+	byJail := map[string][]backupPlan{}
+
+	for _, plan := range all {
+		if slices.ContainsFunc(due, plan.sharesSchedule) {
+			byJail[plan.jail.name()] = append(byJail[plan.jail.name()], plan)
+		}
+	}
+
+	return byJail
+}
+
 // run starts the backups that are due, until ctx is done.
 func (b *backups) run(ctx context.Context) {
 	if b.options.Driver.OS == "" {
@@ -192,15 +216,7 @@ func (b *backups) run(ctx context.Context) {
 	}
 
 	for wait.Sleep(ctx, interval) == nil {
-		byJail := map[string][]backupPlan{}
-
-		for _, plan := range b.plans() {
-			if plan.jail.Trial == nil && b.isDue(ctx, plan) {
-				byJail[plan.jail.name()] = append(byJail[plan.jail.name()], plan)
-			}
-		}
-
-		for _, plans := range byJail {
+		for _, plans := range b.due(ctx) {
 			// One that is still running is not started again.
 			claim, err := b.claim(plans)
 			if err != nil {
@@ -251,20 +267,35 @@ func (b *backups) backUp(ctx context.Context, plans []backupPlan) (made []jailap
 		defer unpin()
 	}
 
-	for _, census := range censuses {
-		census.End()
+	for volume, census := range censuses {
+		censuses[volume] = census.End(ctx)
 	}
 
+	results := map[string]error{}
+
 	for _, plan := range plans {
-		result := captureErr
+		results[plan.volume] = captureErr
 
 		if captureErr == nil {
 			var backup jailapi.Backup
 
-			backup, result = b.store(ctx, plan, captured, censuses[plan.volume])
+			backup, results[plan.volume] = b.store(ctx, plan, captured, censuses[plan.volume])
 			if backup.ID != "" {
 				made = append(made, backup)
 			}
+		}
+	}
+
+	for _, plan := range plans {
+		result := results[plan.volume]
+
+		// The last instant that all volumes have must stay until they have another one.
+		holdsBack := func(other backupPlan) bool {
+			return other.sharesSchedule(plan) && results[other.volume] != nil
+		}
+
+		if !slices.ContainsFunc(plans, holdsBack) {
+			result = b.applyRetention(ctx, plan)
 		}
 
 		if running.Err() == nil {
@@ -281,8 +312,33 @@ func (b *backups) backUp(ctx context.Context, plans []backupPlan) (made []jailap
 	return made, err
 }
 
+// A capturedVolumes is the temporary snapshot of a backup.
+type capturedVolumes struct {
+	snapshot string
+	taken    time.Time
+	dated    time.Time // the time that its backups get
+}
+
+// dateOf returns the time for the backups of a snapshot. It is later than that of the earlier ones, even if the
+// clock has gone back: the retention would otherwise remove the newest, and a recovery would pass it over.
+func (b *backups) dateOf(plans []backupPlan, taken time.Time) time.Time {
+	dated := taken
+
+	for _, plan := range plans {
+		record, _ := b.options.Store.loadBackup(plan.volume) // its backup reports the error
+
+		for _, earlier := range []time.Time{record.Last, record.Dated} {
+			if !dated.After(earlier) {
+				dated = earlier.Add(time.Second)
+			}
+		}
+	}
+
+	return dated
+}
+
 // capture takes a temporary snapshot, which stays until unpin is called.
-func (b *backups) capture(ctx context.Context, plans []backupPlan) (jailapi.Snapshot, func(), error) {
+func (b *backups) capture(ctx context.Context, plans []backupPlan) (capturedVolumes, func(), error) {
 	var volumes []string
 	for _, plan := range plans {
 		volumes = append(volumes, plan.volume)
@@ -290,12 +346,12 @@ func (b *backups) capture(ctx context.Context, plans []backupPlan) (jailapi.Snap
 
 	claim, err := b.snapshots.claims.claim("a backup", volumes...)
 	if err != nil {
-		return jailapi.Snapshot{}, nil, err
+		return capturedVolumes{}, nil, err
 	}
 	defer claim.release()
 
 	if err := b.registry.checkNoTrial(volumes, ""); err != nil {
-		return jailapi.Snapshot{}, nil, err
+		return capturedVolumes{}, nil, err
 	}
 
 	taken, err := b.snapshots.take(ctx, causeTransfer, volumes, b.options.BackupPause)
@@ -305,18 +361,19 @@ func (b *backups) capture(ctx context.Context, plans []backupPlan) (jailapi.Snap
 	}
 
 	if err != nil {
-		return jailapi.Snapshot{}, nil, err
+		return capturedVolumes{}, nil, err
 	}
 
 	// The name may be ahead of the clock.
-	taken.Created = b.options.Now().UTC().Truncate(time.Second)
+	now := b.options.Now().UTC().Truncate(time.Second)
+	captured := capturedVolumes{snapshot: taken.Name, taken: now, dated: b.dateOf(plans, now)}
 
-	return taken.Snapshot, b.snapshots.pin(taken.Name), nil
+	return captured, b.snapshots.pin(taken.Name), nil
 }
 
-// store backs up one volume of a snapshot, and applies its retention. It returns the backup even if that fails.
+// store backs up one volume of a snapshot. It returns the backup even if it cannot record that.
 func (b *backups) store(
-	ctx context.Context, plan backupPlan, captured jailapi.Snapshot, census *volumefs.Census,
+	ctx context.Context, plan backupPlan, captured capturedVolumes, census *volumefs.Census,
 ) (jailapi.Backup, error) {
 	repository, err := b.repository(plan.secret())
 	if err != nil {
@@ -335,13 +392,13 @@ func (b *backups) store(
 
 	defer turn.release()
 
-	backup := restic.Backup{Volume: plan.volume, Series: record.Series, Host: b.options.Node, Created: captured.Created}
+	backup := restic.Backup{Volume: plan.volume, Series: record.Series, Host: b.options.Node, Created: captured.dated}
 	fingerprint := repository.Config.Fingerprint()
 	dataset := volumeDataset(b.options.Pool, plan.volume)
 
-	backup.Parent = b.parents.take(ctx, plan.volume, fingerprint)
+	backup.Parent = b.parents.take(plan.volume, fingerprint, census)
 
-	err = b.options.Driver.Snapshots.Read(ctx, captured.Name, dataset, func(dir string) (err error) {
+	err = b.options.Driver.Snapshots.Read(ctx, captured.snapshot, dataset, func(dir string) (err error) {
 		backup.Top.UID, backup.Top.GID, backup.Top.Mode, err = volumefs.Owner(dir)
 		if err != nil {
 			return err
@@ -363,18 +420,33 @@ func (b *backups) store(
 	b.parents.put(plan.volume, backupParent{id: backup.ID, repository: fingerprint, census: census})
 
 	record.Repository = fingerprint
-	record.Last = captured.Created
-	made := describeBackup(backup, record)
+	record.Last = captured.taken
+	record.Dated = time.Time{}
 
-	if err := b.options.Store.saveBackup(ctx, plan.volume, record); err != nil {
-		return made, err
+	if captured.dated.After(captured.taken) {
+		record.Dated = captured.dated
 	}
 
-	if err := repository.Forget(ctx, record.Series, plan.Keep); err != nil {
-		return made, fmt.Errorf("the backup is complete, but older ones were not removed: %w", err)
+	return describeBackup(backup, record), b.options.Store.saveBackup(ctx, plan.volume, record)
+}
+
+// applyRetention removes the backups of a volume that its plan does not keep.
+func (b *backups) applyRetention(ctx context.Context, plan backupPlan) error {
+	repository, repositoryErr := b.repository(plan.secret())
+	record, recordErr := b.series(ctx, plan.volume)
+
+	err := errors.Join(repositoryErr, recordErr)
+	if err == nil {
+		err = b.turnOf(repository).with(ctx, func() error {
+			return repository.Forget(ctx, record.Series, plan.Keep)
+		})
 	}
 
-	return made, nil
+	if err != nil {
+		return fmt.Errorf("the backup is complete, but older ones were not removed: %w", err)
+	}
+
+	return nil
 }
 
 // shortBackupID is the length of the IDs that restic prints.

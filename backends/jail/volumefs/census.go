@@ -21,17 +21,18 @@ const (
 // errUncertain ends a walk.
 var errUncertain = errors.New("a change may not show")
 
-// A Census describes the files of a directory at the time of a snapshot. It can tell later whether sizes and
-// modification times reveal all changes since then. They need not, because a jail can set them, and the
-// copy in a snapshot has neither the inode nor the change time of its original.
+// A Census describes the files of a directory just before and just after a snapshot. Two of them tell whether
+// sizes and modification times reveal all changes between their snapshots. They need not, because a jail can set
+// them, and the copy in a snapshot has neither the inode nor the change time of its original.
 type Census struct {
+	dir   string
 	seed  maphash.Seed
-	files map[uint64]uint64 // the hashes of what is hidden, by the hash of what is visible
-
-	// The snapshot was taken between these.
+	files map[uint64]uint64 // the hashes of what is hidden, or unsettled, by the hash of what is visible
 	began time.Time
-	ended time.Time
 }
+
+// unsettled stands for a file whose content in the snapshot is not known.
+const unsettled = 0
 
 // visible is what a copy has in common with its original.
 type visible struct {
@@ -46,21 +47,52 @@ type hidden struct {
 	changed int64
 }
 
-// BeginCensus is called before a snapshot, and End after it. It returns nil if the directory has too many files,
-// cannot be read, or is on a file system that does not record every change.
-func BeginCensus(ctx context.Context, dir string) *Census {
+// BeginCensus is called before a snapshot, and End after it. previous is the census to compare with later, or nil.
+// It returns nil if the directory has too many files, cannot be read, or is on a file system that does not record
+// every change.
+func BeginCensus(ctx context.Context, dir string, previous *Census) *Census {
 	if !tracksChanges(dir) {
 		return nil
 	}
 
-	c := &Census{seed: maphash.MakeSeed(), files: map[uint64]uint64{}, began: fileClock()}
+	c := &Census{dir: dir, seed: maphash.MakeSeed(), files: map[uint64]uint64{}, began: fileClock()}
+	if previous != nil {
+		c.seed = previous.seed
+	}
 
-	err := walkFiles(ctx, dir, func(seen visible, unseen hidden) error {
-		if len(c.files) >= maxCensusFiles {
+	return c.count(ctx, func(_, current uint64) uint64 { return current })
+}
+
+// End completes a census once the snapshot has been taken. Like c, the result may be nil.
+func (c *Census) End(ctx context.Context) *Census {
+	if c == nil {
+		return nil
+	}
+
+	return c.count(ctx, func(before, current uint64) uint64 {
+		if before != current {
+			return unsettled
+		}
+
+		return current
+	})
+}
+
+// count sets the entry of each file to what merge returns. It returns c, or nil after an error.
+func (c *Census) count(ctx context.Context, merge func(before, current uint64) uint64) *Census {
+	earliest := c.began.Add(-settleTime).UnixNano()
+
+	err := walkFiles(ctx, c.dir, func(seen visible, unseen hidden) error {
+		if len(c.files) > maxCensusFiles {
 			return errUncertain
 		}
 
-		c.files[maphash.Comparable(c.seed, seen)] = maphash.Comparable(c.seed, unseen)
+		key := maphash.Comparable(c.seed, seen)
+		c.files[key] = merge(c.files[key], maphash.Comparable(c.seed, unseen))
+
+		if seen.modified >= earliest && seen.modified <= fileClock().Add(settleTime).UnixNano() {
+			c.files[key] = unsettled // it may be written again within the same tick
+		}
 
 		return nil
 	})
@@ -71,37 +103,21 @@ func BeginCensus(ctx context.Context, dir string) *Census {
 	return c
 }
 
-// End notes that the snapshot has been taken. c may be nil.
-func (c *Census) End() {
-	if c != nil {
-		c.ended = fileClock()
-	}
-}
-
-// RevealsChanges reports whether each file that has changed since the snapshot has another size or modification
-// time than it has there. Call it after the next snapshot. c may be nil.
-func (c *Census) RevealsChanges(ctx context.Context, dir string) bool {
-	if c == nil {
+// RevealsChanges reports whether each file that differs between the snapshots of two censuses has another size or
+// modification time. Both may be nil.
+func (c *Census) RevealsChanges(next *Census) bool {
+	if c == nil || next == nil || c.seed != next.seed {
 		return false
 	}
 
-	earliest := c.began.Add(-settleTime).UnixNano()
-	latest := c.ended.Add(settleTime).UnixNano()
-
-	err := walkFiles(ctx, dir, func(seen visible, unseen hidden) error {
-		before, looksTheSame := c.files[maphash.Comparable(c.seed, seen)]
-
-		isDisguised := looksTheSame && before != maphash.Comparable(c.seed, unseen)
-		wasBeingWritten := seen.modified >= earliest && seen.modified <= latest
-
-		if isDisguised || wasBeingWritten {
-			return errUncertain
+	for key, after := range next.files {
+		before, looksTheSame := c.files[key]
+		if looksTheSame && (before == unsettled || before != after) {
+			return false
 		}
+	}
 
-		return nil
-	})
-
-	return err == nil
+	return true
 }
 
 // fileClock returns the time that a file would get.

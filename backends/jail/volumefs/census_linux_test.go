@@ -8,20 +8,33 @@ import (
 )
 
 func TestCensus_knowsWhenTimesHideAChange(t *testing.T) {
-	const prepare = `mkdir one two; echo 1 >one/file; echo 2 >two/file; touch -d 2020-01-01 one/file two/file`
+	const (
+		prepare  = `mkdir one two; echo 1 >one/file; echo 2 >two/file; touch -d 2020-01-01 one/file two/file`
+		newFile  = "echo 3 >new; touch -d 2020-01-01 new"
+		disguise = "echo 4 >other; touch -d 2020-01-01 other; mv other "
+	)
 
 	for _, tt := range []struct {
-		name     string
-		change   string
+		name string
+
+		// These run during the first snapshot, between the two, and just after the second.
+		first   string
+		between string
+		second  string
+
 		revealed bool
 	}{
-		{"nothing", ":", true},
-		{"a later write", "echo 3 >one/file; touch -d tomorrow one/file", true},
-		{"a new file with an old time", "echo 3 >new; touch -d 2020-01-01 new", true},
-		{"a deleted file", "rm one/file", true},
-		{"a write whose time is set back", "echo 3 >one/new; touch -d 2020-01-01 one/new; mv one/new one/file", false},
-		{"swapped directories", "mv one three; mv two one", false},
-		{"a write at the time of the snapshot", "echo 3 >one/file; touch -r began one/file", false},
+		{name: "nothing", revealed: true},
+		{name: "a later write", between: "echo 3 >one/file", revealed: true},
+		{name: "a file that keeps growing", first: "echo >>one/file", between: "echo >>one/file", revealed: true},
+		{name: "a new file with an old time", between: newFile, revealed: true},
+		{name: "a deleted file", between: "rm one/file", revealed: true},
+		{name: "a write whose time is set back", between: disguise + "one/file"},
+		{name: "swapped directories", between: "mv one three; mv two one"},
+		{name: "a write at the time of the snapshot", first: "echo 3 >one/file"},
+		{name: "a disguise during the second snapshot", second: disguise + "one/file"},
+		{name: "a disguised file that came during the first", first: newFile, between: disguise + "new"},
+		{name: "a disguised file that goes after the second", between: disguise + "one/file", second: "rm one/file"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			dir := t.TempDir()
@@ -37,16 +50,20 @@ func TestCensus_knowsWhenTimesHideAChange(t *testing.T) {
 
 			run(prepare)
 
-			census := volumefs.BeginCensus(t.Context(), dir)
-			run("mkdir began")
-			census.End()
+			first := volumefs.BeginCensus(t.Context(), dir, nil)
+			run(tt.first)
+			first = first.End(t.Context())
 
-			run(tt.change)
+			run(tt.between)
+
+			second := volumefs.BeginCensus(t.Context(), dir, first)
+			run(tt.second)
+			second = second.End(t.Context())
 
 			// On a file system that does not record every change, there is no census.
-			want := tt.revealed && census != nil
+			want := tt.revealed && first != nil
 
-			if got := census.RevealsChanges(t.Context(), dir); got != want {
+			if got := first.RevealsChanges(second); got != want {
 				t.Errorf("got %t, want %t", got, want)
 			}
 		})

@@ -1,0 +1,127 @@
+package jail_test
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/test/parts"
+)
+
+// A backupHost is a simulated host with the real restic. All its snapshots have the files of one directory.
+type backupHost struct {
+	*fixture
+
+	files      string
+	unreadable string       // a volume
+	offset     atomic.Int64 // of its clock
+}
+
+type snapshotsWithFiles struct {
+	driver.Snapshots
+
+	host *backupHost
+}
+
+func (s snapshotsWithFiles) Read(_ context.Context, _, volume string, read func(string) error) error {
+	if filepath.Base(volume) == s.host.unreadable {
+		return errFault
+	}
+
+	return read(s.host.files)
+}
+
+// newBackupHost runs a jail whose volumes each keep their last hourly backup.
+func newBackupHost(t *testing.T, volumes ...string) *backupHost {
+	parts.Need(t, "restic")
+	t.Parallel()
+
+	h := &backupHost{fixture: newFixture(t), files: t.TempDir()}
+	h.do(os.WriteFile(h.files+"/rows", []byte("precious"), 0o600))
+	h.wrap = func(d *driver.Driver) { d.Snapshots = snapshotsWithFiles{d.Snapshots, h} }
+
+	repository := t.TempDir()
+
+	options := h.options()
+	options.Node = "node"
+	options.Allowed.BackupPaths = []string{repository}
+	options.BackupCache = t.TempDir()
+	options.Now = func() time.Time { return time.Now().Add(time.Duration(h.offset.Load())) }
+	options.Done = func(drift.Result) {}
+
+	var err error
+	h.manager, err = jail.NewManager(t.Context(), options)
+	h.do(err)
+
+	values := map[string]string{apijail.RepositoryKey: repository, apijail.PasswordKey: "hunter2"}
+	h.do(h.manager.RecordSecret(t.Context(), secretDoc(values)))
+
+	var running sync.WaitGroup
+	running.Go(func() { _ = h.manager.Run(t.Context()) })
+	t.Cleanup(running.Wait)
+
+	document := spec("web", withVolumes(volumes...))
+	for i := range document.Spec.Volumes {
+		document.Spec.Volumes[i].Backup = apijail.Backup{Secret: "db", Every: "1h", Keep: apijail.Retention{Last: 1}}
+	}
+
+	result, err := h.manager.Apply(t.Context(), document, false)
+	h.do(errors.Join(err, result.Err))
+
+	return h
+}
+
+func (h *backupHost) backUpAfter(elapsed time.Duration) {
+	h.offset.Add(int64(elapsed))
+	h.manager.BackUpWhatIsDue(h.Context())
+}
+
+// instants returns the times of a volume's backups in the repository.
+func (h *backupHost) instants(volume string) (times []time.Time) {
+	h.Helper()
+
+	backups, err := h.manager.Backups(h.Context(), volume)
+	h.do(err)
+
+	for _, backup := range backups {
+		times = append(times, backup.Created)
+	}
+
+	return times
+}
+
+func TestBackups_volumesWithOneScheduleAlwaysShareAnInstant(t *testing.T) {
+	h := newBackupHost(t, "data", "wal")
+
+	_, err := h.manager.TakeBackup(t.Context(), "data")
+	h.do(err)
+
+	h.unreadable = "wal"
+	h.backUpAfter(61 * time.Minute)
+	h.equal("the last instant of both, after a failure", h.instants("data")[:1], h.instants("wal"))
+
+	h.unreadable = ""
+	h.backUpAfter(2 * time.Minute)
+	h.equal("instants after the next attempt", h.instants("data"), h.instants("wal"))
+}
+
+func TestBackups_theNewestStaysAfterTheClockWentBack(t *testing.T) {
+	h := newBackupHost(t, "data")
+
+	for range 3 {
+		made, err := h.manager.TakeBackup(t.Context(), "data")
+		h.do(err)
+		h.equal("instants", h.instants("data"), []time.Time{made[0].Created})
+
+		h.offset.Add(int64(-24 * time.Hour))
+	}
+}
