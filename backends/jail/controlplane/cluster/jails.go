@@ -110,7 +110,8 @@ func (j Jails) nextGeneration(wanted state.JailRecord) (*state.Jail, error) {
 	}
 
 	if j.state.IsMoving(next) {
-		return nil, reject.Conflict.Errorf("the volumes of jail %s are being moved: apply it again afterwards", next.Name())
+		return nil, reject.Conflict.Errorf("the volumes of jail %s are being moved: apply it again afterwards",
+			next.Name())
 	}
 
 	if next.Node != "" {

@@ -49,6 +49,8 @@ type process struct {
 	probeLag   int  // for how many seconds it stays ready after it has failed
 	inTouch    int  // for how many seconds it has worked while its host sent heartbeats
 	announced  bool // the control plane has had the time to learn that it works
+
+	failedUpdate string
 }
 
 func (p *process) works() bool {
@@ -153,6 +155,8 @@ func (p *process) status() jailapi.JailStatus {
 		Ready:    p.ready(),
 		Restarts: p.restarts,
 		Address:  p.address.String(),
+
+		FailedUpdate: p.failedUpdate,
 	}
 }
 

@@ -89,6 +89,10 @@ func (r Recoveries) Plan(request RecoveryRequest) (RecoveryPlan, error) {
 		return plan, err
 	}
 
+	if err := r.checkVersions(jails); err != nil {
+		return plan, err
+	}
+
 	for _, volume := range missing {
 		neverCreated := volume != request.Volume && !r.state.Volumes.HasData(volume)
 		if neverCreated || slices.Contains(request.StartEmpty, volume) {
@@ -174,6 +178,29 @@ func (r Recoveries) checkStartEmpty(plan RecoveryPlan, missing []string) error {
 		if !slices.Contains(known, volume) {
 			return reject.Invalid.Errorf("volume %s was not lost with %s: leave it out of --start-empty",
 				volume, plan.request.Volume)
+		}
+	}
+
+	return nil
+}
+
+// checkVersions refuses to start a version that has failed its trial, because it would get no other.
+func (r Recoveries) checkVersions(jails []*state.Jail) error {
+	for _, jail := range jails {
+		node := r.state.Nodes[jail.Node]
+		if node == nil || !node.Lost || r.state.FailedUpdate(jail) == "" {
+			continue
+		}
+
+		service := r.state.Services[jail.Service]
+
+		switch {
+		case service == nil:
+			return reject.Conflict.Errorf("jail %s has taken an update back: delete it, recover each of its volumes "+
+				"with --secret and --node, and apply a version that works", jail.Name())
+		case service.Template == jail.Template:
+			return reject.Conflict.Errorf("jail %s has taken an update back: apply a version that works first",
+				jail.Name())
 		}
 	}
 

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"slices"
+	"time"
 
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/reject"
@@ -99,6 +100,22 @@ func (c backupChoice) complete(source BackupSource) error {
 	}
 
 	c.chosen[volume] = latest
+
+	return c.checkRecent(append(companions, volume), latest)
+}
+
+// checkRecent refuses an instant that would give up more than the last backup of a volume.
+func (c backupChoice) checkRecent(volumes []string, instant jailapi.Backup) error {
+	for _, volume := range volumes {
+		later := slices.DeleteFunc(slices.Clone(c.available[volume]), func(backup jailapi.Backup) bool {
+			return backup.Host != instant.Host || !backup.Created.After(instant.Created)
+		})
+
+		if len(later) > 1 {
+			return reject.Invalid.Errorf("volume %s has %d later backups than the last instant that all volumes have, %s: "+
+				"give an ID for each volume, from keel volume backups", volume, len(later), instant.Created.Format(time.RFC3339))
+		}
+	}
 
 	return nil
 }

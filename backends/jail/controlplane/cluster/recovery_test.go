@@ -342,13 +342,68 @@ func TestRecovery_doesNotSpreadAHaltedUpdate(t *testing.T) {
 	contains(t, s.state.Ready(s.state.Jails[spared]), "true")
 }
 
+// takeUpdateBack makes the host of a jail report that it has returned to the previous version.
+func (s *simulation) takeUpdateBack(jail string) {
+	s.hostOf(jail).machine.processes[jail].failedUpdate = "the update was taken back"
+	s.run(3)
+}
+
+func TestRecovery_doesNotStartAVersionThatWasTakenBack(t *testing.T) {
+	s := withData()
+	request := RecoveryRequest{Volume: "files"}
+
+	home := s.hostOf("writer")
+
+	s.takeUpdateBack("writer")
+	s.lose(home)
+	contains(t, s.recover(request), "jail writer has taken an update back")
+
+	must(0, s.Jails().Delete("writer", ""))
+	s.run(3)
+
+	node := s.otherHosts(home)[0].name
+	for _, volume := range []string{"files", "index"} {
+		contains(t, s.recover(RecoveryRequest{Volume: volume, Secret: "backups", Node: node}), "<nil>")
+	}
+
+	must(0, s.applyJail("writer", "", sharing("", "files", "index"), backedUp))
+	s.run(4)
+	contains(t, s.running()["writer"], node)
+	contains(t, s.checkNoEmptyStart(), "<nil>")
+}
+
+func TestRecovery_ofAReplicaThatHasTakenItsUpdateBack(t *testing.T) {
+	s := withData()
+	request := RecoveryRequest{Volume: "db-0-data"}
+
+	must(0, s.applyService("db", 1, neverReady, backedUp))
+	s.run(6)
+	contains(t, s.hostOf("db-0").machine.processes["db-0"].image, neverReady)
+
+	s.takeUpdateBack("db-0")
+	s.lose(s.hostOf("db-0"))
+	contains(t, s.recover(request), "jail db-0 has taken an update back")
+
+	must(0, s.applyService("db", 1, "v1", backedUp))
+	s.run(3)
+	contains(t, s.recover(request), "<nil>")
+
+	for range 10 {
+		s.run(1)
+
+		if jail := s.state.Jails["db-0"]; jail.Node != "" {
+			contains(t, jail.Image.Ref, "v1")
+		}
+	}
+
+	contains(t, s.converge("db"), "true")
+}
+
 func TestRecovery_onANodeThatWasInstalledAgain(t *testing.T) {
 	s := withData()
 	home := s.hostOf("db-0")
 
-	clear(home.machine.volumes)
-	clear(home.machine.processes)
-	s.run(4)
+	s.reinstall(home)
 
 	contains(t, s.recover(RecoveryRequest{Volume: "db-0-data"}), "<nil>")
 	contains(t, s.converge("db"), "true")
@@ -417,11 +472,16 @@ func TestRecoveryPlan_Choose(t *testing.T) {
 	}{
 		{name: "the latest", data: "b1 a2 a3", wal: "b1 a2 a3", want: "[data-a3 wal-a3]"},
 		{name: "lost between two uploads", data: "a2 a3", wal: "a2", want: "[data-a2 wal-a2]"},
+		{name: "one has kept failing", data: "a1 a2 a3", wal: "a1", want: "volume data has 2 later backups"},
+		{name: "the first has kept failing", data: "a1", wal: "a1 a2 a3", want: "volume wal has 2 later backups"},
+		{name: "an old instant is named", data: "a1 a2 a3", wal: "a1", ids: "data-a1", want: "[data-a1 wal-a1]"},
 		{name: "other schedules", data: "a2 a3", wal: "a2", apart: true, want: "[data-a3 wal-a2]"},
 		{name: "lost before its first backup", data: "b1 b2", wal: "b1 b2", want: "[data-b2 wal-b2]"},
 		{name: "an earlier copy ran on", data: "a1 b2", wal: "a1 b2", want: "backups of several volumes named data"},
 		{name: "one is named", data: "a1 b2", wal: "a1 b2", ids: "wal-a1", want: "[data-a1 wal-a1]"},
 		{name: "never together", data: "a1", wal: "a2", want: "wal has no backup from the same instant"},
+		{name: "only an earlier copy has both", data: "b1 a2", wal: "b1", want: "wal has no backup from the same instant"},
+		{name: "the same time on another host", data: "a2", wal: "b2", want: "wal has no backup from the same instant"},
 		{name: "both are named", data: "a1", wal: "a2", ids: "data-a1 wal-a2", want: "[data-a1 wal-a2]"},
 		{name: "two of one volume", data: "a1 a2", wal: "a2", ids: "data-a1 data-a2", want: "name one"},
 		{name: "an unknown ID", data: "a1", wal: "a1", ids: "data-a7", want: `has no backup "data-a7"`},

@@ -33,7 +33,8 @@ func (g Group) Pick(cluster *state.State) (best, reason string) {
 			return "", "node " + g.Requested + " does not fit: " + obstacle
 		}
 
-		if siblings := countSiblings(node, g.Jails); rejected.admit(node, obstacle) && siblings < fewest {
+		siblings := countSiblings(node, g.Jails)
+		if rejected.admit(node, obstacle) && siblings < fewest {
 			best = node.Name
 			fewest = siblings
 		}
