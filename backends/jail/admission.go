@@ -126,11 +126,8 @@ func (a *admission) admit(ctx context.Context, host *hostCache, req request, acc
 		return fmt.Errorf("apply jail %s: %w", name, err)
 	}
 
-	for _, plan := range wanted.backupPlans() {
-		// A dry run may be about to create the Secret.
-		if _, err := a.options.Allowed.checkBackup(plan.secret()); err != nil && plan.secrets() != nil {
-			return fmt.Errorf("apply jail %s: %w", name, err)
-		}
+	if err := a.checkBackups(listed, old, wanted); err != nil {
+		return fmt.Errorf("apply jail %s: %w", name, err)
 	}
 
 	if err := a.checkTrial(old, wanted); err != nil {

@@ -49,6 +49,26 @@ func (a *admission) checkSpec(wanted Record) error {
 	return nil
 }
 
+// checkBackups rejects a repository that is invalid or not allowed. That must not keep a jail down that has come
+// from another node with its volume, so each of its backups reports the error instead.
+func (a *admission) checkBackups(l *listing, old, wanted Record) error {
+	for _, plan := range wanted.backupPlans() {
+		_, hasVolume := l.datasets.value[volumeDataset(a.options.Pool, plan.volume)]
+		hasArrived := hasVolume && old.Spec == nil && !wanted.isStandalone()
+
+		// A dry run may be about to create the Secret.
+		if hasArrived || plan.secrets() == nil {
+			continue
+		}
+
+		if _, err := a.options.Allowed.checkBackup(plan.secret()); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
 // checkUsers rejects accounts that an existing root lacks, before the workload is stopped for them.
 func (a *admission) checkUsers(old, wanted Record) error {
 	root := a.options.Driver.Datasets.Path(rootDataset(a.options.Pool, old.rootName()))

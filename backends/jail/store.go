@@ -168,7 +168,7 @@ func (s *Store) Save(ctx context.Context, r *Record) error {
 
 	err := write()
 
-	mayUseReserve := r.Phase == Stopped || r.Phase.tearsDown()
+	mayUseReserve := r.Phase == Stopped || r.Phase.tearsDown() || r.Trial.isUnderWay()
 	if host.IsNoSpace(err) && mayUseReserve {
 		_, _ = s.files.Remove(reserveFile) // if this fails, so does the write
 		err = write()
@@ -186,8 +186,8 @@ const (
 	reserveSize = 2 << 20
 )
 
-// reserve sets space aside, so that a jail that has filled the disk can still be stopped or
-// deleted. The content is random, because the file system may compress it.
+// reserve sets space aside, so that a jail that has filled the disk can still be stopped,
+// deleted or taken back. The content is random, because the file system may compress it.
 func (s *Store) reserve(ctx context.Context) error {
 	_, err := s.files.Lstat(reserveFile)
 	if host.IsMissing(err) {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/volumefs"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/core/wait"
@@ -230,8 +231,13 @@ func (p *plan) revert() error {
 		return nil
 	}
 
-	p.returnToPrevious(fmt.Sprintf("the update was taken back with its data, because %s; what it wrote is in snapshot %s",
-		trial.Failure, t.copying.snapshot))
+	remains := "is in snapshot " + t.copying.snapshot
+	if t.copying.snapshot == "" {
+		remains = "was discarded for lack of space"
+	}
+
+	p.returnToPrevious(fmt.Sprintf("the update was taken back with its data, because %s; what it wrote %s",
+		trial.Failure, remains))
 
 	return nil
 }
@@ -390,7 +396,8 @@ func (s *snapshotter) takeForTrial(ctx context.Context, volumes []string) (name 
 	return snapshot.Name, nil
 }
 
-// restoreForTrial restores the volumes of a stopped jail, and returns the snapshot of what they had.
+// restoreForTrial restores the volumes of a stopped jail, and returns the snapshot of what they had. If there is
+// no space to keep that, it returns "": a version that has filled the disk must not keep the previous one down.
 func (s *snapshotter) restoreForTrial(ctx context.Context, snapshot string, volumes []string) (kept string, err error) {
 	claim, err := s.claimForTrial(ctx, volumes, true)
 	if err != nil {
@@ -400,5 +407,41 @@ func (s *snapshotter) restoreForTrial(ctx context.Context, snapshot string, volu
 	defer s.prune(ctx)
 	defer claim.release()
 
-	return s.replaceContent(ctx, snapshot, volumes, nil)
+	kept, err = s.replaceContent(ctx, snapshot, volumes, nil)
+	if !errors.Is(err, driver.ErrNoSpace) || s.options.Driver.OS == "" {
+		return kept, err
+	}
+
+	if err := s.discardContent(ctx, snapshot, volumes); err != nil {
+		return "", err
+	}
+
+	kept, err = s.replaceContent(ctx, snapshot, volumes, nil)
+	if err != nil {
+		return "", err
+	}
+
+	_ = s.destroy(ctx, kept, volumes...) // it is empty, and the retention removes it otherwise
+
+	return "", nil
+}
+
+// discardContent empties the claimed volumes of a stopped jail, if a snapshot has all of them.
+func (s *snapshotter) discardContent(ctx context.Context, snapshot string, volumes []string) error {
+	drv := s.options.Driver
+
+	for _, dataset := range s.datasets(volumes) {
+		err := drv.Snapshots.Read(ctx, snapshot, dataset, func(string) error { return nil })
+		if err != nil {
+			return err
+		}
+	}
+
+	for _, dataset := range s.datasets(volumes) {
+		if err := volumefs.Clear(drv.Datasets.Path(dataset)); err != nil {
+			return err
+		}
+	}
+
+	return nil
 }

@@ -409,6 +409,30 @@ func TestTrial_nothingRunsUntilTheDataIsRestored(t *testing.T) {
 	})
 }
 
+func TestTrial_keepsAMoveFromTakingTheNewVersion(t *testing.T) {
+	runTrial(t, func(h *trialHost) {
+		expect := func(want string) {
+			t.Helper()
+
+			err := h.manager.CheckDeparture(h.Context(), jail.Move{ID: "1", Volumes: []string{"data"}})
+			if !strings.Contains(fmt.Sprint(err), want) {
+				t.Errorf("got %v, want %s", err, want)
+			}
+		}
+
+		h.deploy(oldVersion)
+		h.do(h.update(unreadyVersion.jail()))
+		h.elapse(30 * time.Second)
+		expect("is being updated")
+
+		h.elapse(2 * time.Minute)
+		expect("has taken an update back")
+
+		h.deploy(goodVersion)
+		expect("<nil>")
+	})
+}
+
 func TestTrial_requestsMeanwhile(t *testing.T) {
 	runTrial(t, func(h *trialHost) {
 		h.deploy(oldVersion)

@@ -42,9 +42,15 @@ func (m *Manager) CheckDeparture(ctx context.Context, move Move) error {
 			continue
 		}
 
-		if record.Phase == Stopped {
+		// The other node would start the assigned version, without a trial.
+		switch {
+		case record.Phase == Stopped:
 			return fmt.Errorf("jail %s is stopped, and would start on the other node: run keel start %[1]s first",
 				record.name())
+		case record.Trial != nil || record.Next != nil:
+			return fmt.Errorf("jail %s is being updated: try again afterwards", record.name())
+		case record.FailedUpdate != "":
+			return fmt.Errorf("jail %s has taken an update back: apply a version that works first", record.name())
 		}
 
 		if err := m.options.checkRootHasNoData(ctx, record); err != nil {
@@ -55,9 +61,10 @@ func (m *Manager) CheckDeparture(ctx context.Context, move Move) error {
 	return nil
 }
 
-// CheckArrival returns why this host would not permit a jail.
+// CheckArrival returns why this host would not admit a jail, as far as that is known without its image.
 func (m *Manager) CheckArrival(j *apijail.Jail) error {
-	if err := m.options.Allowed.checkSandbox(&j.Spec); err != nil {
+	err := errors.Join(m.options.Allowed.checkSandbox(&j.Spec), m.options.checkPorts(j.Spec.Ports))
+	if err != nil {
 		return fmt.Errorf("jail %s: %w", j.Metadata.Name, err)
 	}
 

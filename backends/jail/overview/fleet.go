@@ -27,7 +27,9 @@ const (
 const maxHistories = 20
 
 // Kinds returns the kinds of the objects that have pages.
-func Kinds() []string { return []string{nodeKind, serviceKind, ingressKind, jailKind, volumeKind} }
+func Kinds() []string {
+	return []string{nodeKind, serviceKind, ingressKind, jailKind, volumeKind}
+}
 
 // A Server is a control plane, or the agent of a single host.
 type Server struct {
@@ -184,15 +186,18 @@ func (f *fleet) Page(ctx context.Context, object ui.Ref) (ui.Page, bool) {
 			return f.jailPage(*j), true
 		}
 	case serviceKind:
-		if i := slices.IndexFunc(f.services, func(s clusterapi.Service) bool { return s.Name == name }); i >= 0 {
+		i := slices.IndexFunc(f.services, func(s clusterapi.Service) bool { return s.Name == name })
+		if i >= 0 {
 			return f.servicePage(ctx, f.services[i]), true
 		}
 	case ingressKind:
-		if i := slices.IndexFunc(f.ingresses, func(i clusterapi.Ingress) bool { return i.Name == name }); i >= 0 {
+		i := slices.IndexFunc(f.ingresses, func(i clusterapi.Ingress) bool { return i.Name == name })
+		if i >= 0 {
 			return f.ingressPage(f.ingresses[i]), true
 		}
 	case volumeKind:
-		if i := slices.IndexFunc(f.volumes, func(v jailapi.Volume) bool { return v.Name == name }); i >= 0 {
+		i := slices.IndexFunc(f.volumes, func(v jailapi.Volume) bool { return v.Name == name })
+		if i >= 0 {
 			return f.volumePage(ctx, f.volumes[i]), true
 		}
 	}
@@ -236,7 +241,9 @@ func (f *fleet) isSilent(node string) bool {
 }
 
 // isLost reports whether an operator has given a node up, and it has not returned.
-func (f *fleet) isLost(node string) bool { return f.isSilent(node) && f.nodeByName[node].Lost }
+func (f *fleet) isLost(node string) bool {
+	return f.isSilent(node) && f.nodeByName[node].Lost
+}
 
 func addEach[T any](ps *ui.Problems, objects []T, add func(*ui.Problems, T)) {
 	for _, object := range objects {

@@ -26,7 +26,8 @@ func ingressStatus(i clusterapi.Ingress) ui.Cell {
 func certificateStatus(i clusterapi.Ingress, now time.Time) ui.Cell {
 	date := i.Expires.UTC().Format(time.DateOnly)
 
-	switch left := i.Expires.Sub(now); {
+	left := i.Expires.Sub(now)
+	switch {
 	case i.Expires.IsZero():
 		return ui.Cell{Text: "none"}
 	case left <= 0:

@@ -37,7 +37,9 @@ func succeeded(e *jailapi.Exit) bool {
 	return e != nil && e.Code != nil && *e.Code == 0 && e.Reason == ""
 }
 
-func jailMessage(j jailapi.JailStatus) string { return cmp.Or(j.Cause(), j.FailedUpdate, j.Warning) }
+func jailMessage(j jailapi.JailStatus) string {
+	return cmp.Or(j.Cause(), j.FailedUpdate, j.Warning)
+}
 
 func (f *fleet) jailTable(title string, jails []jailapi.JailStatus) ui.Table {
 	t := ui.Table{Title: title, Columns: []string{"Name", "Status", "Node", "Address", "Restarts", "Message"}}

@@ -153,7 +153,14 @@ func (f *fleet) addNodeProblems(ps *ui.Problems, n clusterapi.Node) {
 		p.State = ui.Warning
 		p.Title = "Node lost"
 		p.Cause = "It was declared lost, and has no volume left to recover."
-		p.Remedies = []ui.Remedy{f.keel("Once you are sure that it stays off", "cluster", "remove-node", n.Name, "--yes")}
+
+		p.Remedies = []ui.Remedy{f.keel(
+			"Once you are sure that it stays off",
+			"cluster",
+			"remove-node",
+			n.Name,
+			"--yes",
+		)}
 	case n.Status == clusterapi.Held:
 		p.Title = "Node held"
 		p.Remedies = []ui.Remedy{f.keel("Let it converge to the restored store", "cluster", "accept", n.Name)}

@@ -18,6 +18,7 @@ const unknown = "Unknown"
 // availability judges a Service by its replicas. Those of a silent node may still serve.
 func (f *fleet) availability(s clusterapi.Service) ui.Cell {
 	ready := len(s.Endpoints)
+
 	mayServe := slices.ContainsFunc(f.replicas[s.Name], func(j jailapi.JailStatus) bool {
 		isUnknown := j.Phase == jailapi.Unknown || j.Stale
 		return isUnknown && !f.isLost(j.Node)
@@ -142,6 +143,7 @@ func (f *fleet) servicePage(ctx context.Context, s clusterapi.Service) ui.Page {
 	volumes := filter(f.volumes, func(v jailapi.Volume) bool {
 		return slices.ContainsFunc(v.Jails, func(jail string) bool { return f.serviceOf(jail) == s.Name })
 	})
+
 	addEach(&ps, volumes, f.addVolumeProblems)
 
 	tables := []ui.Table{f.revisionTable(ctx, s), f.jailTable("Replicas", replicas)}
@@ -173,7 +175,8 @@ func difference(s clusterapi.Service, existing int) string {
 	var parts []string
 
 	if outdated := s.Replicas - s.Updated; outdated > 0 {
-		parts = append(parts, fmt.Sprintf("%d of %d replicas have yet to get revision %d", outdated, s.Replicas, s.Revision))
+		parts = append(parts, fmt.Sprintf("%d of %d replicas have yet to get revision %d",
+			outdated, s.Replicas, s.Revision))
 	}
 
 	if surplus := existing - s.Replicas; surplus > 0 {
@@ -188,7 +191,11 @@ func difference(s clusterapi.Service, existing int) string {
 }
 
 func (f *fleet) revisionTable(ctx context.Context, s clusterapi.Service) ui.Table {
-	t := ui.Table{Title: "Revisions", Columns: []string{"Revision", "State", "Created", "Image", "Cause"}, Ordered: true}
+	t := ui.Table{
+		Title:   "Revisions",
+		Columns: []string{"Revision", "State", "Created", "Image", "Cause"},
+		Ordered: true,
+	}
 
 	var revisions []clusterapi.Revision
 	if err := f.Get(ctx, clusterapi.GetRevisions, s.Name, &revisions); err != nil {

@@ -85,7 +85,10 @@ func lastBackup(v jailapi.Volume) string {
 }
 
 func (f *fleet) volumeTable(volumes []jailapi.Volume) ui.Table {
-	t := ui.Table{Title: "Volumes", Columns: []string{"Name", "Status", "Node", "Size", "Jails", "Backup", "Last backup"}}
+	t := ui.Table{
+		Title:   "Volumes",
+		Columns: []string{"Name", "Status", "Node", "Size", "Jails", "Backup", "Last backup"},
+	}
 
 	for _, v := range volumes {
 		t.Add(
@@ -116,6 +119,7 @@ func (f *fleet) lostVolumeProblem(v jailapi.Volume) ui.Problem {
 
 	if !f.declaredBackup(v).IsSet() {
 		p.Cause = "Its node was declared lost, and no jail declares a backup of it."
+
 		p.Remedies = []ui.Remedy{
 			f.keel("Recover the node's other volumes first. Then, to discard the rest, add --yes to",
 				"cluster", "remove-node", v.Node, "--discard-volumes"),

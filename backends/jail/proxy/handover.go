@@ -82,7 +82,8 @@ func (i *inheritance) add(file *os.File) {
 		i.udp = map[netip.AddrPort]net.PacketConn{}
 	}
 
-	if socket, err := net.FileListener(file); err == nil {
+	socket, err := net.FileListener(file)
+	if err == nil {
 		i.tcp[addressOf(socket.Addr())] = socket.(*net.TCPListener)
 	} else if socket, err := net.FilePacketConn(file); err == nil {
 		i.udp[addressOf(socket.LocalAddr())] = socket

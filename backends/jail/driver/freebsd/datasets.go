@@ -168,7 +168,9 @@ func (d datasets) limitOf(name string, bytes int64) string {
 	return quotaOf(bytes)
 }
 
-func (d datasets) isVolume(name string) bool { return path.Dir(name) == snapshots(d).volumes() }
+func (d datasets) isVolume(name string) bool {
+	return path.Dir(name) == snapshots(d).volumes()
+}
 
 // convertQuota gives a refquota to a volume that an earlier Keel has limited with a quota.
 func (m *system) convertQuota(ctx context.Context, volume string) error {
