@@ -216,7 +216,7 @@ func (h host) copyTo(other host, dir string) {
 	h.Helper()
 
 	// The last line keeps the end of the archive from being trimmed.
-	archive := strings.TrimSuffix(h.run("tar -cf - -C "+dir+" .; echo end"), "end")
+	archive := strings.TrimSuffix(h.run("tar -cf - -C "+dir+" . 2>/dev/null; echo end"), "end")
 
 	out, err := other.try("rm -rf "+dir+"; mkdir "+dir+"; tar -xf - -C "+dir, strings.NewReader(archive))
 	if err != nil {
