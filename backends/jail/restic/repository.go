@@ -3,6 +3,7 @@ package restic
 import (
 	"bytes"
 	"context"
+	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -17,6 +18,7 @@ import (
 	"time"
 
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/core/host"
 )
 
 // queryTimeout limits the commands that transfer no data of a volume.
@@ -98,16 +100,24 @@ func (r Repository) Store(ctx context.Context, dir string, b Backup) (id string,
 	}
 
 	if empty {
-		dir, err = os.MkdirTemp("", "keel-backup-")
+		temporary, err := host.OpenTree(os.TempDir())
 		if err != nil {
 			return "", 0, err
 		}
-		defer os.RemoveAll(dir) //nolint:errcheck // it takes no space
+		defer temporary.Close() //nolint:errcheck // its writes are complete
 
-		if err := os.WriteFile(filepath.Join(dir, placeholder), nil, 0o600); err != nil {
+		name := "keel-backup-" + rand.Text()
+		if _, err := temporary.Mkdir(name, 0o700); err != nil {
+			return "", 0, err
+		}
+		defer temporary.RemoveFlat(name) //nolint:errcheck // it takes no space
+
+		_, err = temporary.Put(ctx, name+"/"+placeholder, strings.NewReader(""), host.Attr{Private: true})
+		if err != nil {
 			return "", 0, err
 		}
 
+		dir = filepath.Join(os.TempDir(), name)
 		args = append(args, "--tag", emptyTag)
 	}
 
