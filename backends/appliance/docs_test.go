@@ -96,7 +96,7 @@ func TestPage_fieldTablesAreFresh(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	fieldtable.Check(t, referencePage, []string{"Description"}, schema.fields(""), *update)
+	fieldtable.Check(t, referencePage, []string{"Description"}, schema.fields(""))
 }
 
 // The examples after the first show only some sections.

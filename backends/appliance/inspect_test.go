@@ -16,6 +16,7 @@ import (
 	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/test/appliancetest"
 	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/golden"
 )
 
 // runInspect runs "keel inspect" and returns its exit code and its output with ROOT in
@@ -84,15 +85,7 @@ func TestInspect_golden(t *testing.T) {
 		code, document, summary := runInspect(t, inspectSettings{Root: absolute})
 		for name, got := range map[string]string{fmt.Sprintf("inspect.%d.yaml", code): document, "inspect.txt": summary} {
 			name = filepath.Join(filepath.Dir(root), name)
-			if *update {
-				if err := os.WriteFile(name, []byte(got), 0o644); err != nil {
-					t.Fatal(err)
-				}
-			}
-			want, err := os.ReadFile(name)
-			if diff := cmp.Diff(string(want), got); err != nil || diff != "" {
-				t.Errorf("%s: %v (-want +got):\n%s", name, err, diff)
-			}
+			golden.Check(t, name, got)
 		}
 	}
 }

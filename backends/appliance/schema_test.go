@@ -3,19 +3,16 @@ package appliance
 import (
 	"bytes"
 	"encoding/json"
-	"flag"
 	"os"
 	"strings"
 	"testing"
 
-	"github.com/google/go-cmp/cmp"
 	"github.com/santhosh-tekuri/jsonschema/v6"
 
 	apispec "github.com/tlspu/keel/api/appliance"
 	"github.com/tlspu/keel/api/document"
+	"github.com/tlspu/keel/test/golden"
 )
-
-var update = flag.Bool("update", false, "write the JSON Schema")
 
 const schemaFile = "../../docs/reference/instance.schema.json"
 
@@ -24,18 +21,8 @@ func TestJSONSchema_isFresh(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if *update {
-		if err := os.WriteFile(schemaFile, made, 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
-	committed, err := os.ReadFile(schemaFile)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if diff := cmp.Diff(string(committed), string(made)); diff != "" {
-		t.Errorf("%s: run go test ./backends/appliance -update (-file +made):\n%s", schemaFile, diff)
-	}
+
+	golden.Check(t, schemaFile, string(made))
 }
 
 // TestJSONSchema_agrees gives the documents of the parser's tests to the JSON Schema. It

@@ -118,5 +118,5 @@ func TestPage_fieldTablesAreFresh(t *testing.T) {
 		fields = append(fields, fieldtable.Field{Path: doc.Path, Cells: []string{description, fmt.Sprint(doc.Change)}})
 	}
 
-	fieldtable.Check(t, pageOf(apijail.Kind), []string{"Description", "A change"}, fields, *update)
+	fieldtable.Check(t, pageOf(apijail.Kind), []string{"Description", "A change"}, fields)
 }

@@ -3,21 +3,17 @@ package jail_test
 import (
 	"bytes"
 	"encoding/json"
-	"flag"
 	"fmt"
 	"maps"
-	"os"
 	"slices"
 	"strings"
 	"testing"
 
-	"github.com/google/go-cmp/cmp"
 	"github.com/santhosh-tekuri/jsonschema/v6"
 
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/test/golden"
 )
-
-var update = flag.Bool("update", false, "write the generated files")
 
 func schemaFile(kind string) string {
 	return "../../docs/reference/" + strings.ToLower(kind) + ".schema.json"
@@ -29,18 +25,8 @@ func TestSchemas_areFresh(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if *update {
-			if err := os.WriteFile(schemaFile(kind), made, 0o644); err != nil {
-				t.Fatal(err)
-			}
-		}
-		committed, err := os.ReadFile(schemaFile(kind))
-		if err != nil {
-			t.Fatal(err)
-		}
-		if diff := cmp.Diff(string(committed), string(made)); diff != "" {
-			t.Errorf("%s: run go test ./backends/jail -update (-file +made):\n%s", schemaFile(kind), diff)
-		}
+
+		golden.Check(t, schemaFile(kind), string(made))
 	}
 }
 

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"encoding/json"
 	"errors"
-	"flag"
 	"fmt"
 	"io/fs"
 	"os"
@@ -21,9 +20,8 @@ import (
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/golden"
 )
-
-var update = flag.Bool("update", false, "rewrite the goldens")
 
 const diffCases = "../../test/fixtures/diff"
 
@@ -123,7 +121,7 @@ func (c goldenCase) golden(name, got string) {
 	c.t.Helper()
 	path := filepath.Join(c.target, name)
 	optional := name == "err.txt" || filepath.Ext(name) == ".json"
-	if *update {
+	if *golden.Update {
 		stale, _ := filepath.Glob(filepath.Join(c.target, strings.Split(name, ".")[0]+".*"+filepath.Ext(name)))
 		for _, old := range stale {
 			if err := os.Remove(old); err != nil {

@@ -15,6 +15,7 @@ import (
 	"github.com/tlspu/keel/cmd/cli/internal/config"
 	"github.com/tlspu/keel/cmd/cli/internal/output"
 	"github.com/tlspu/keel/plugins/all"
+	"github.com/tlspu/keel/test/golden"
 )
 
 const generated = "<!-- Made from the code by `make generate`; do not edit. -->\n\n"
@@ -45,7 +46,7 @@ func TestReference_isFresh(t *testing.T) {
 			got[filepath.Base(file)] = string(content)
 		}
 	}
-	if *update {
+	if *golden.Update {
 		if err := os.MkdirAll(dir, 0o755); err != nil {
 			t.Fatal(err)
 		}

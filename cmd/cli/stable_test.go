@@ -17,6 +17,7 @@ import (
 	"github.com/tlspu/keel/cmd/cli/internal/explain"
 	"github.com/tlspu/keel/cmd/cli/internal/output"
 	"github.com/tlspu/keel/plugins/all"
+	"github.com/tlspu/keel/test/golden"
 )
 
 const stableList = "testdata/stable.txt"
@@ -43,7 +44,7 @@ func TestReference_keepsStableNames(t *testing.T) {
 	}
 
 	merged := slices.Compact(slices.Sorted(slices.Values(slices.Concat(promised, current))))
-	if *update {
+	if *golden.Update {
 		if err := os.WriteFile(stableList, []byte(strings.Join(merged, "")), 0o644); err != nil {
 			t.Fatal(err)
 		}

@@ -97,7 +97,7 @@ func backends() *plugin.Registry[plugin.Backend] {
 	return r
 }
 
-//go:generate go test . -run ^TestNodeConfigSchema_isFresh$ -write-schema
+//go:generate go test . -run ^TestNodeConfigSchema_isFresh$ -update
 
 func handlers() *plugin.Registry[handler.Handler] {
 	r := plugin.NewRegistry[handler.Handler]("handler")

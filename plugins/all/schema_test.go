@@ -3,21 +3,18 @@ package all
 import (
 	"bytes"
 	"encoding/json"
-	"flag"
 	"os"
 	"path/filepath"
 	"testing"
 
-	"github.com/google/go-cmp/cmp"
 	"github.com/santhosh-tekuri/jsonschema/v6"
 
 	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/backends/kubernetes/crd"
+	"github.com/tlspu/keel/test/golden"
 )
 
 const schemaFile = "../../docs/reference/nodeconfig.schema.json"
-
-var writeSchema = flag.Bool("write-schema", false, "write "+schemaFile)
 
 func TestNodeConfigSchema_isFresh(t *testing.T) {
 	schema, err := crd.EditorSchema(handlers())
@@ -26,17 +23,11 @@ func TestNodeConfigSchema_isFresh(t *testing.T) {
 	}
 
 	made, err := json.MarshalIndent(schema, "", "  ")
-	if err == nil && *writeSchema {
-		err = os.WriteFile(schemaFile, made, 0o644)
-	}
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	committed, _ := os.ReadFile(schemaFile)
-	if diff := cmp.Diff(string(committed), string(made)); diff != "" {
-		t.Errorf("run make generate (-file +made):\n%s", diff)
-	}
+	golden.Check(t, schemaFile, string(made))
 }
 
 func TestNodeConfigSchema_knowsTheParameters(t *testing.T) {

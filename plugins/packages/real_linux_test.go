@@ -2,7 +2,6 @@ package packages
 
 import (
 	"embed"
-	"flag"
 	"os"
 	"path/filepath"
 	"strings"
@@ -12,11 +11,10 @@ import (
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/golden"
 	"github.com/tlspu/keel/test/parts"
 	"github.com/tlspu/keel/test/recorded"
 )
-
-var update = flag.Bool("update", false, "rewrite the transcripts of package managers")
 
 //go:embed testdata/*.sh
 var scripts embed.FS
@@ -129,7 +127,7 @@ func (r inRoot) boot(t *testing.T) (root string, run command.Runner) {
 // This records the output for tests on other machines.
 func TestManagers_contractInARoot(t *testing.T) {
 	for _, r := range append(inARoot(), providedTdnf()...) {
-		if r.name == "apt" && !*update {
+		if r.name == "apt" && !*golden.Update {
 			continue // TestApt_onAHost runs it
 		}
 		t.Run(r.name, func(t *testing.T) {
@@ -141,7 +139,7 @@ func TestManagers_contractInARoot(t *testing.T) {
 				Handler: with(managers()), Root: root, Run: machine, Version: release, Whole: whole(r.name),
 				Publish: func(t testing.TB) { shell(t, run, r.packages, "publish keel-tool 3 provides keel-virtual") },
 			})
-			if *update && !t.Failed() {
+			if *golden.Update && !t.Failed() {
 				if err := os.WriteFile(filepath.Join("testdata", r.name+".txt"), []byte(machine.Transcript.String()), 0o644); err != nil {
 					t.Error(err)
 				}

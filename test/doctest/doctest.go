@@ -11,16 +11,15 @@
 package doctest
 
 import (
-	"flag"
 	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
 	"sync"
 	"testing"
-)
 
-var update = flag.Bool("update", false, "rewrite the output that the documentation shows")
+	"github.com/tlspu/keel/test/golden"
+)
 
 // top is the root of the checkout, as seen from a package in test.
 const top = "../.."
@@ -182,7 +181,7 @@ func (x Text) Check(t testing.TB, printed string) string {
 	for i, e := range examples {
 		switch {
 		case !e.hasOutput || matches(e.output, outputs[i]):
-		case *update:
+		case *golden.Update:
 			x.rewrite(t, i, outputs[i])
 		default:
 			t.Errorf("%s is out of date: run this test with -update.\n%s\nThe page shows:\n%s\nThe commands print:\n%s",

@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/tlspu/keel/test/golden"
 )
 
 func TestMatches(t *testing.T) {
@@ -115,8 +117,8 @@ func TestCheck_reportsAndUpdatesStaleOutput(t *testing.T) {
 		t.Errorf("want two errors, got %q", recorder.errors)
 	}
 
-	*update = true
-	defer func() { *update = false }()
+	*golden.Update = true
+	defer func() { *golden.Update = false }()
 	section.Check(t, printed)
 
 	want := strings.NewReplacer("~~~text\nold\n", "```text\nnew\n", "~~~text\n", "```text\nnew again\n", "~~~", "```").

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/google/go-cmp/cmp"
+	"github.com/tlspu/keel/test/golden"
 )
 
 var tablePattern = regexp.MustCompile(`(<!-- Generated table of: (.*) -->\n\n)(?:\|.*\n)*`)
@@ -30,8 +30,8 @@ func (f Field) topLevel() string {
 }
 
 // Check fails the test unless the tables of a page have exactly these fields. columns are the
-// headings of their Cells. With update, it rewrites the tables first.
-func Check(t *testing.T, path string, columns []string, fields []Field, update bool) {
+// headings of their Cells. With -update, it rewrites the tables.
+func Check(t *testing.T, path string, columns []string, fields []Field) {
 	t.Helper()
 
 	data, err := os.ReadFile(path)
@@ -55,17 +55,7 @@ func Check(t *testing.T, path string, columns []string, fields []Field, update b
 		}
 	}
 
-	if update {
-		if err := os.WriteFile(path, []byte(fresh), 0o644); err != nil {
-			t.Fatal(err)
-		}
-
-		return
-	}
-
-	if diff := cmp.Diff(string(data), fresh); diff != "" {
-		t.Errorf("%s: run this test with -update (-file +made):\n%s", path, diff)
-	}
+	golden.Check(t, path, fresh)
 }
 
 func render(names, columns []string, fields []Field) string {

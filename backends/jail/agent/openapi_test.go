@@ -1,12 +1,10 @@
 package agent
 
 import (
-	"flag"
 	"go/ast"
 	"go/parser"
 	"go/token"
 	"maps"
-	"os"
 	"path/filepath"
 	"reflect"
 	"regexp"
@@ -16,14 +14,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/google/go-cmp/cmp"
 	"gopkg.in/yaml.v3"
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/test/golden"
 )
-
-var update = flag.Bool("update", false, "write the description of the node API")
 
 const openAPIFile = "docs/reference/jail-agent.openapi.yaml"
 
@@ -255,16 +251,5 @@ func TestOpenAPI(t *testing.T) {
 		t.Fatal(err)
 	}
 	text := "# Made from api/jailapi by go test ./backends/jail/agent -update; do not edit.\n" + string(made)
-	if *update {
-		if err := os.WriteFile("../../../"+openAPIFile, []byte(text), 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
-	file, err := os.ReadFile("../../../" + openAPIFile)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if diff := cmp.Diff(text, string(file)); diff != "" {
-		t.Errorf("run go test ./backends/jail/agent -update (-made +file):\n%s", diff)
-	}
+	golden.Check(t, "../../../"+openAPIFile, text)
 }

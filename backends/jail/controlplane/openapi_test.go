@@ -1,10 +1,7 @@
 package controlplane
 
 import (
-	"bytes"
-	"flag"
 	"fmt"
-	"os"
 	"reflect"
 	"regexp"
 	"strings"
@@ -14,9 +11,8 @@ import (
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/test/golden"
 )
-
-var update = flag.Bool("update", false, "write the description of the cluster API")
 
 // bodies has the request and the response of each endpoint.
 var bodies = map[string][2]any{
@@ -147,10 +143,5 @@ func TestOpenAPI(t *testing.T) {
 		"openapi": "3.1.0", "info": object{"title": "The cluster API of Keel", "version": "1"}, "paths": paths,
 		"components": object{"schemas": components, "securitySchemes": object{"certificate": object{"type": "mutualTLS"}}},
 	}, jailapi.YAML)))
-	if *update {
-		must(0, os.WriteFile(file, want, 0o644))
-	}
-	if !bytes.Equal(must(os.ReadFile(file)), want) {
-		t.Errorf("%s is outdated: run %s", file, command)
-	}
+	golden.Check(t, file, string(want))
 }

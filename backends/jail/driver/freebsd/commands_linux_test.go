@@ -3,20 +3,15 @@ package freebsd
 import (
 	"context"
 	"errors"
-	"flag"
-	"os"
 	"slices"
 	"strings"
 	"testing"
 
-	"github.com/google/go-cmp/cmp"
-
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/test/golden"
 )
-
-var update = flag.Bool("update", false, "rewrite testdata/commands.txt")
 
 // A listed runner records each command line once, in the order of first use.
 type listed struct {
@@ -98,18 +93,7 @@ func TestDriver_commands(t *testing.T) {
 	}
 	const file = "testdata/commands.txt"
 	got := strings.Join(l.lines, "\n") + "\n"
-	if *update {
-		if err := os.WriteFile(file, []byte(got), 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
-	want, err := os.ReadFile(file)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if diff := cmp.Diff(string(want), got); diff != "" {
-		t.Errorf("run go test ./backends/jail/driver/freebsd -update (-file +made):\n%s", diff)
-	}
+	golden.Check(t, file, got)
 }
 
 func TestAttach_passesOnALowMTU(t *testing.T) {

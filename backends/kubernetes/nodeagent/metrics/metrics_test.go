@@ -1,11 +1,9 @@
 package metrics
 
 import (
-	"flag"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
-	"os"
 	"runtime"
 	"strings"
 	"sync"
@@ -13,9 +11,9 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
-)
 
-var update = flag.Bool("update", false, "rewrite the golden")
+	"github.com/tlspu/keel/test/golden"
+)
 
 var noon = time.Date(2026, 10, 15, 12, 0, 0, 0, time.UTC)
 
@@ -58,18 +56,7 @@ func TestMetrics_golden(t *testing.T) {
 	const file = "testdata/metrics.txt"
 	got := strings.Join(scrape(t, populated()), "\n") + "\n"
 	got = strings.Replace(got, runtime.Version(), "go1.x", 1)
-	if *update {
-		if err := os.WriteFile(file, []byte(got), 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
-	want, err := os.ReadFile(file)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if diff := cmp.Diff(string(want), got); diff != "" {
-		t.Errorf("metrics (-want +got):\n%s", diff)
-	}
+	golden.Check(t, file, got)
 }
 
 func TestMetrics(t *testing.T) {
