@@ -63,3 +63,32 @@ func (c *validator) dependencies(list document.Path, all []Dependency) {
 		c.require(known, at.Key("condition"), string(dependency.Condition), "must be Started, Ready or Completed")
 	}
 }
+
+// FindCycle returns a chain of names through which something with these dependencies would wait for
+// itself, or nil. The chain begins and ends with name. dependenciesOf returns those of the others.
+func FindCycle(name string, dependencies []Dependency, dependenciesOf func(name string) []Dependency) []string {
+	visited := map[string]bool{}
+
+	var visit func(dependencies []Dependency, path []string) []string
+	visit = func(dependencies []Dependency, path []string) []string {
+		for _, dependency := range dependencies {
+			chain := append(slices.Clip(path), dependency.Name)
+			if dependency.Name == name {
+				return chain
+			}
+
+			if visited[dependency.Name] {
+				continue
+			}
+
+			visited[dependency.Name] = true
+			if cycle := visit(dependenciesOf(dependency.Name), chain); cycle != nil {
+				return cycle
+			}
+		}
+
+		return nil
+	}
+
+	return visit(dependencies, []string{name})
+}

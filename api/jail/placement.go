@@ -93,6 +93,15 @@ func CheckLabel(key, value string) error {
 	return nil
 }
 
+// LabelPairs returns each label as KEY=VALUE, in the order of the keys.
+func LabelPairs(labels map[string]string) (pairs []string) {
+	for _, key := range slices.Sorted(maps.Keys(labels)) {
+		pairs = append(pairs, key+"="+labels[key])
+	}
+
+	return pairs
+}
+
 func nodeSelectorSchema() Schema {
 	return Schema{
 		"type":                 "object",

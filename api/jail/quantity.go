@@ -75,6 +75,22 @@ func (m Memory) Bytes() (int64, error) {
 	return n * unit, nil
 }
 
+// MemoryOf returns a number of bytes in the largest unit that is exact, such as 8G. It returns "" unless
+// the number is positive.
+func MemoryOf(bytes int64) Memory {
+	if bytes <= 0 {
+		return ""
+	}
+
+	units := []string{"", "K", "M", "G", "T"}
+	for len(units) > 1 && bytes%1024 == 0 {
+		bytes /= 1024
+		units = units[1:]
+	}
+
+	return Memory(strconv.FormatInt(bytes, 10) + units[0])
+}
+
 // Number allows a number in documents.
 func (Memory) Number() {}
 

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/tlspu/keel/api/document"
@@ -252,4 +254,18 @@ func (s *Service) Replica(index int) Jail {
 	}
 
 	return Jail{APIVersion: APIVersion, Kind: Kind, Metadata: Metadata{Name: name}, Spec: spec}
+}
+
+// SplitReplicaName returns the service and the index of the replica that would have a name, such as
+// web-0. ok is false if no replica can have it, as for web and web-01.
+func SplitReplicaName(name string) (service string, index int, ok bool) {
+	dash := strings.LastIndexByte(name, '-')
+	suffix := name[dash+1:]
+
+	index, err := strconv.Atoi(suffix)
+	if dash <= 0 || err != nil || strconv.Itoa(index) != suffix {
+		return "", 0, false
+	}
+
+	return name[:dash], index, true
 }

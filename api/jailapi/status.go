@@ -3,7 +3,6 @@ package jailapi
 import (
 	"cmp"
 	"fmt"
-	"strconv"
 	"time"
 
 	"github.com/tlspu/keel/api/jail"
@@ -135,19 +134,7 @@ type Volume struct {
 }
 
 // SizeText formats Size as documents have it, such as 8G. It is empty without a quota.
-func (v Volume) SizeText() string {
-	bytes := v.Size
-	if bytes == 0 {
-		return ""
-	}
-
-	unit := 0
-	for ; unit < 4 && bytes%1024 == 0; unit++ {
-		bytes /= 1024
-	}
-
-	return strconv.FormatInt(bytes, 10) + []string{"", "K", "M", "G", "T"}[unit]
-}
+func (v Volume) SizeText() string { return string(jail.MemoryOf(v.Size)) }
 
 // Applied is the response of PutJail.
 type Applied struct {

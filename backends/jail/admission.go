@@ -114,31 +114,9 @@ func (a *admission) admit(ctx context.Context, host *hostCache, req request, acc
 	}
 
 	// First everything that concerns only this jail, and may be slow.
-	inPlace := false
-	if old.Spec != nil {
-		inPlace, err = a.checkUpdate(ctx, listed, old, wanted, req.recreate)
-		if err != nil {
-			return err
-		}
-	}
-
-	if err := a.checkSpec(wanted); err != nil {
-		return fmt.Errorf("apply jail %s: %w", name, err)
-	}
-
-	if err := a.checkBackups(listed, old, wanted); err != nil {
-		return fmt.Errorf("apply jail %s: %w", name, err)
-	}
-
-	if err := a.checkTrial(old, wanted); err != nil {
-		return fmt.Errorf("apply jail %s: %w", name, err)
-	}
-
-	// The worker repeats this once the image is here, and also if the listing has failed.
-	if old.Spec != nil && !inPlace && !old.Phase.tearsDown() {
-		if err := a.options.checkSuccessor(ctx, old, wanted, listed.datasets.value); err != nil {
-			return err
-		}
+	inPlace, err := a.checkAlone(ctx, listed, old, wanted, req.recreate)
+	if err != nil {
+		return err
 	}
 
 	spaceErr := a.checkSpace(ctx, listed, req.jail)
@@ -166,6 +144,41 @@ func (a *admission) admit(ctx context.Context, host *hostCache, req request, acc
 	}
 
 	return accept(record)
+}
+
+// checkAlone makes the checks that do not depend on other jails. It reports whether an existing jail
+// can be changed in place.
+func (a *admission) checkAlone(
+	ctx context.Context,
+	listed *listing,
+	old, wanted Record,
+	recreate bool,
+) (inPlace bool, err error) {
+	if old.Spec != nil {
+		inPlace, err = a.checkUpdate(ctx, listed, old, wanted, recreate)
+		if err != nil {
+			return false, err
+		}
+	}
+
+	if err := a.checkSpec(wanted); err != nil {
+		return false, fmt.Errorf("apply jail %s: %w", wanted.name(), err)
+	}
+
+	if err := a.checkBackups(listed, old, wanted); err != nil {
+		return false, fmt.Errorf("apply jail %s: %w", wanted.name(), err)
+	}
+
+	if err := a.checkTrial(old, wanted); err != nil {
+		return false, fmt.Errorf("apply jail %s: %w", wanted.name(), err)
+	}
+
+	if old.Spec == nil || inPlace || old.Phase.tearsDown() {
+		return inPlace, nil
+	}
+
+	// The worker repeats this once the image is here, and also if the listing has failed.
+	return false, a.options.checkSuccessor(ctx, old, wanted, listed.datasets.value)
 }
 
 // checkChangeable returns an error if no spec can be applied to a jail now, or not by this owner.

@@ -3,7 +3,6 @@ package jail
 import (
 	"context"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -18,8 +17,8 @@ const dependencyInterval = 250 * time.Millisecond
 // An obstacle is a dependency that has not reached its condition. The zero value is none.
 type obstacle struct {
 	reason string
-	// passing is false if the dependency is missing or failing, so that a client need not wait for it.
-	passing bool
+	// transient is false if the dependency is missing or failing, so that a client need not wait for it.
+	transient bool
 }
 
 // awaiting returns the record of a new or changed spec, which starts only after its dependencies. In a
@@ -64,7 +63,7 @@ func (r *registry) obstacleOf(record Record, now time.Time) obstacle {
 		return obstacle{
 			reason: fmt.Sprintf("waiting for jail %s to be %s, which is %s",
 				dependency.Name, strings.ToLower(string(dependency.Awaits())), phase),
-			passing: onItsWay && status.LastError == "",
+			transient: onItsWay && status.LastError == "",
 		}
 	}
 
@@ -112,7 +111,7 @@ func (p *plan) awaitDependencies() error {
 
 func (o obstacle) wait(now time.Time) error {
 	delay := time.Second
-	if o.passing {
+	if o.transient {
 		delay = dependencyInterval
 	}
 
@@ -121,32 +120,23 @@ func (o obstacle) wait(now time.Time) error {
 
 // checkCycle rejects a jail that would wait for itself. It is called with a.mu held.
 func (a *admission) checkCycle(wanted Record) error {
-	visited := map[string]bool{}
-
-	var visit func(record Record, path []string) error
-	visit = func(record Record, path []string) error {
-		for _, dependency := range record.Spec.Spec.DependsOn {
-			chain := append(slices.Clip(path), dependency.Name)
-			if dependency.Name == wanted.name() {
-				return refuse(ErrInvalid, "spec.dependsOn: the jails would wait for each other: %s: remove one of these",
-					strings.Join(chain, " -> "))
-			}
-
-			other, _ := a.registry.get(dependency.Name)
-			specs := other.record.withNext()
-			if len(specs) == 0 || visited[dependency.Name] {
-				continue
-			}
-
-			visited[dependency.Name] = true
-
-			if err := visit(specs[len(specs)-1], chain); err != nil {
-				return err
-			}
-		}
-
+	cycle := apijail.FindCycle(wanted.name(), wanted.Spec.Spec.DependsOn, a.registry.dependenciesOf)
+	if cycle == nil {
 		return nil
 	}
 
-	return visit(wanted, []string{wanted.name()})
+	return refuse(ErrInvalid, "spec.dependsOn: the jails would wait for each other: %s: remove one of these",
+		strings.Join(cycle, " -> "))
+}
+
+// dependenciesOf returns the dependencies in the latest spec of a jail, which need not exist.
+func (r *registry) dependenciesOf(name string) []apijail.Dependency {
+	jail, _ := r.get(name)
+
+	records := jail.record.withNext()
+	if len(records) == 0 {
+		return nil
+	}
+
+	return records[len(records)-1].Spec.Spec.DependsOn
 }

@@ -272,7 +272,7 @@ func (p *plan) volumeSize(field string, v apijail.Volume) {
 		size, _ := v.Size.Bytes() // records are valid
 
 		return t.Driver.Datasets.Create(ctx, dataset, size, func(dir string) error {
-			image := t.Driver.Datasets.Path(imageDataset(t.Pool, t.rec.imageID()))
+			image := t.imagePath(t.rec)
 			return rootfs.CopyDirectory(image, v.MountPath, dir, t.rec.command().User)
 		})
 	}, nil)

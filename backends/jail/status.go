@@ -44,7 +44,6 @@ func (m *Manager) Status() []jailapi.JailStatus {
 	list := make([]jailapi.JailStatus, len(snapshots))
 	for i, s := range snapshots {
 		list[i] = s.statusAt(now, m.since, shuttingDown)
-		list[i].ObservedSince = m.since
 	}
 
 	return list
@@ -57,15 +56,14 @@ func (m *Manager) StatusOf(name string) (status jailapi.JailStatus, exists bool)
 		return status, false
 	}
 
-	status = s.statusAt(m.options.Now(), m.since, m.workers.shuttingDown.Load())
-	status.ObservedSince = m.since
-
-	return status, true
+	return s.statusAt(m.options.Now(), m.since, m.workers.shuttingDown.Load()), true
 }
 
 // statusAt adds what changes between two runs to the status.
 func (s *snapshot) statusAt(now, agentStarted time.Time, shuttingDown bool) jailapi.JailStatus {
 	status := s.status
+	status.ObservedSince = agentStarted
+
 	if left := s.backoff.Until.Sub(now); left > 0 && !status.Running {
 		status.Backoff = jailapi.Backoff{
 			RetryIn: new(int(left / time.Second)),
@@ -228,7 +226,7 @@ func (t *target) activity() (message string, progressing bool) {
 	case t.run.pulling != "":
 		return t.run.pulling, true
 	case t.run.obstacle.reason != "":
-		return t.run.obstacle.reason, t.run.obstacle.passing
+		return t.run.obstacle.reason, t.run.obstacle.transient
 	case t.rec.Trial.isUnderWay() && !t.run.shutdown:
 		return t.rec.Trial.activity(), true
 	case t.rec.Next != nil && !t.run.shutdown:

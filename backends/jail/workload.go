@@ -110,7 +110,7 @@ func (t *target) config() (driver.Config, error) {
 	}
 
 	if needsDefault(hostsPath) {
-		imageRoot := t.Driver.Datasets.Path(imageDataset(t.Pool, t.rec.imageID()))
+		imageRoot := t.imagePath(t.rec)
 
 		hosts, provided, err := t.hostsFiles.fileOf(t.rec, imageRoot, c.Root)
 		if err != nil {

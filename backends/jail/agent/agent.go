@@ -145,22 +145,11 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 		return err
 	}
 
-	if s.KeepSnapshots < 1 {
-		return report.Invalid(errors.New("keep-snapshots must be at least 1"))
+	if err := s.checkLimits(); err != nil {
+		return report.Invalid(err)
 	}
 
-	if s.BackupPause < time.Millisecond || s.BackupPause > jailapi.LongestPause {
-		return report.Invalid(fmt.Errorf("backup-max-pause must be from 1ms to %s", jailapi.LongestPause))
-	}
-
-	allowed := jail.Permissions{
-		HostPaths:    s.HostPaths,
-		Devices:      s.Devices,
-		Capabilities: s.Capabilities,
-		Sysctls:      s.Sysctls,
-		BackupPaths:  s.BackupPaths,
-	}
-
+	allowed := s.permissions()
 	if err := allowed.Validate(); err != nil {
 		return report.Invalid(err)
 	}
@@ -178,13 +167,10 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 	}
 
 	if s.Driver == "linux" {
-		// Bridges, cgroups and the firewall belong to the host, whatever the state directory.
-		_, tree, unlock, err := openState(ctx, linux.RunDir)
-		if err != nil {
-			return fmt.Errorf("only one agent per host can use the linux driver: %w", err)
+		if err := a.lockLinuxHost(ctx); err != nil {
+			return err
 		}
 
-		a.close = append(a.close, unlock, func() { _ = tree.Close() })
 		s.Pool = linux.Pool
 	}
 
@@ -252,15 +238,33 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 		return nil
 	}
 
-	membership.Manager = a.manager
-	membership.Images = a.images
+	return a.openMember(ctx, *membership, s.ingressSettings, dir)
+}
 
-	membership.Ingress, err = a.openIngress(ctx, s.ingressSettings, dir)
+// lockLinuxHost excludes other agents. Bridges, cgroups and the firewall belong to the host, whatever
+// the state directory.
+func (a *agent) lockLinuxHost(ctx context.Context) error {
+	_, tree, unlock, err := openState(ctx, linux.RunDir)
+	if err != nil {
+		return fmt.Errorf("only one agent per host can use the linux driver: %w", err)
+	}
+
+	a.close = append(a.close, unlock, func() { _ = tree.Close() })
+
+	return nil
+}
+
+// openMember sets up the parts that only the node of a cluster has.
+func (a *agent) openMember(ctx context.Context, o member.Options, s ingressSettings, dir string) (err error) {
+	o.Manager = a.manager
+	o.Images = a.images
+
+	o.Ingress, err = a.openIngress(ctx, s, dir)
 	if err != nil {
 		return err
 	}
 
-	a.member, err = member.New(*membership)
+	a.member, err = member.New(o)
 
 	return err
 }

@@ -5,6 +5,7 @@ package agent
 import (
 	"context"
 	"errors"
+	"fmt"
 	"runtime"
 	"time"
 
@@ -122,6 +123,29 @@ func defaultSettings() settings {
 		MetricsAddr:     "127.0.0.1:7623",
 		HealthAddr:      "127.0.0.1:7623",
 		ingressSettings: defaultIngress(),
+	}
+}
+
+// checkLimits returns an error that names a setting which is out of range.
+func (s settings) checkLimits() error {
+	if s.KeepSnapshots < 1 {
+		return errors.New("keep-snapshots must be at least 1")
+	}
+
+	if s.BackupPause < time.Millisecond || s.BackupPause > jailapi.LongestPause {
+		return fmt.Errorf("backup-max-pause must be from 1ms to %s", jailapi.LongestPause)
+	}
+
+	return nil
+}
+
+func (s settings) permissions() jail.Permissions {
+	return jail.Permissions{
+		HostPaths:    s.HostPaths,
+		Devices:      s.Devices,
+		Capabilities: s.Capabilities,
+		Sysctls:      s.Sysctls,
+		BackupPaths:  s.BackupPaths,
 	}
 }
 

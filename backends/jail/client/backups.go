@@ -133,5 +133,5 @@ func backupColumns(status *jailapi.BackupStatus) []string {
 		return []string{"never", "", status.Error}
 	}
 
-	return []string{status.Last.Format(time.RFC3339), fmt.Sprintf("%.1fM", float64(status.Bytes)/(1<<20)), status.Error}
+	return []string{status.Last.Format(time.RFC3339), mebibytes(&status.Bytes), status.Error}
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"net/http"
 	"net/url"
 	"path"
@@ -245,22 +244,12 @@ func getNodes(ctx context.Context, env plugin.Env, name string) (plugin.Listing,
 			strings.Join(node.Leaving, ","),
 			strings.Join(node.Unmanaged, ","),
 			strings.Join(node.Ingresses, ","),
-			labelList(node.Labels),
+			strings.Join(apijail.LabelPairs(node.Labels), ","),
 			node.Message,
 		})
 	}
 
 	return listing, err
-}
-
-// labelList formats labels as KEY=VALUE,KEY=VALUE.
-func labelList(labels map[string]string) string {
-	var pairs []string
-	for _, key := range slices.Sorted(maps.Keys(labels)) {
-		pairs = append(pairs, key+"="+labels[key])
-	}
-
-	return strings.Join(pairs, ",")
 }
 
 func getIdentities(ctx context.Context, env plugin.Env, name string) (plugin.Listing, error) {

@@ -7,12 +7,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
 
 	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
@@ -36,9 +36,9 @@ func (s *Settings) replicas(ctx context.Context, service string) ([]jailapi.Jail
 		return nil, err
 	}
 
-	replicaName := regexp.MustCompile("^" + regexp.QuoteMeta(service) + "-(0|[1-9][0-9]*)$")
 	jails = slices.DeleteFunc(jails, func(jail jailapi.JailStatus) bool {
-		return jail.Node == "" || !replicaName.MatchString(jail.Name)
+		owner, _, isReplica := apijail.SplitReplicaName(jail.Name)
+		return jail.Node == "" || !isReplica || owner != service
 	})
 
 	if len(jails) == 0 {

@@ -64,7 +64,7 @@ func rolloutStatus(ctx context.Context, env plugin.Env, name string, settings an
 
 // awaitRollout returns the revision of a service once that has converged.
 func (s *Settings) awaitRollout(ctx context.Context, env plugin.Env, name string) (revision int, err error) {
-	err = s.poll(ctx, env, "service/"+name, func(ctx context.Context) (string, bool, error) {
+	err = s.poll(ctx, env, servicePrefix+name, func(ctx context.Context) (string, bool, error) {
 		service, err := fetch[clusterapi.Service](ctx, s, clusterapi.GetService, name, nil)
 		if err != nil {
 			return "", false, err

@@ -57,20 +57,8 @@ func cores(n float32) apijail.CPU {
 	return apijail.CPU(strconv.FormatFloat(float64(n), 'f', -1, 32))
 }
 
-// size returns bytes in the largest unit that is exact, or "" for none.
-func size(bytes types.UnitBytes) apijail.Memory {
-	if bytes <= 0 {
-		return ""
-	}
-
-	units := []string{"", "K", "M", "G", "T"}
-	for len(units) > 1 && bytes%1024 == 0 {
-		bytes /= 1024
-		units = units[1:]
-	}
-
-	return apijail.Memory(strconv.FormatInt(int64(bytes), 10) + units[0])
-}
+// size returns "" for none.
+func size(bytes types.UnitBytes) apijail.Memory { return apijail.MemoryOf(int64(bytes)) }
 
 func (s *service) convertSecurity() {
 	config := &s.config

@@ -63,12 +63,8 @@ func Load(ctx context.Context, source Source) (*types.Project, []Finding, error)
 func withoutValue(err error) error {
 	text := err.Error()
 
-	for _, lastWords := range []string{
-		"with another $.",
-		"Invalid template",
-		"unterminated quoted value",
-		"in variable name",
-	} {
+	endings := []string{"with another $.", "Invalid template", "unterminated quoted value", "in variable name"}
+	for _, lastWords := range endings {
 		if before, _, found := strings.Cut(text, lastWords); found {
 			text = before + lastWords
 		}

@@ -205,9 +205,8 @@ func (s *service) copyFile(source, target string) bool {
 // addVolume adds the volume for a source of Compose. In a cluster, it keeps its name in every replica, and
 // ties its users to one node.
 func (s *service) addVolume(volume apijail.Volume, source string) {
-	if slices.ContainsFunc(s.spec.Volumes, func(other apijail.Volume) bool {
-		return other.Name == volume.Name
-	}) {
+	sameName := func(other apijail.Volume) bool { return other.Name == volume.Name }
+	if slices.ContainsFunc(s.spec.Volumes, sameName) {
 		s.fail(s.key("volumes"), "mounts %s twice, but a jail has each volume at one path: use two volumes", source)
 	}
 

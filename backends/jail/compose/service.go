@@ -54,6 +54,7 @@ func (c *converter) convertService(config types.ServiceConfig) {
 	s.convertImage()
 	s.convertProcess()
 	s.convertRestart()
+	s.checkDeploy()
 	s.convertHealthcheck()
 	s.convertDependencies()
 	s.convertResources()
@@ -271,7 +272,10 @@ func (s *service) convertRestart() {
 	if strings.Contains(s.config.Restart, ":") {
 		s.warn(s.key("restart"), "the number of attempts is left out: %s", harmlessKeys()["max_attempts"])
 	}
+}
 
+// checkDeploy reports the keys below deploy that nothing converts.
+func (s *service) checkDeploy() {
 	deploy := s.config.Deploy
 	if deploy == nil {
 		return

@@ -2,11 +2,11 @@ package overview
 
 import (
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
 	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/core/ui"
 )
@@ -48,14 +48,7 @@ func reservedMemory(n clusterapi.Node) ui.Cell {
 	}
 }
 
-func labels(n clusterapi.Node) string {
-	var pairs []string
-	for _, key := range slices.Sorted(maps.Keys(n.Labels)) {
-		pairs = append(pairs, key+"="+n.Labels[key])
-	}
-
-	return strings.Join(pairs, ", ")
-}
+func labels(n clusterapi.Node) string { return strings.Join(apijail.LabelPairs(n.Labels), ", ") }
 
 func (f *fleet) nodeTable() ui.Table {
 	t := ui.Table{

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tlspu/keel/api/jail"
+	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/core/ui"
@@ -16,7 +16,7 @@ import (
 const maxBackupDelay = 2 * time.Hour
 
 // declaredBackup returns what a jail of the volume declares, or the zero value.
-func (f *fleet) declaredBackup(v jailapi.Volume) jail.Backup {
+func (f *fleet) declaredBackup(v jailapi.Volume) apijail.Backup {
 	for _, name := range v.Jails {
 		j := f.jailByName[name]
 		if j == nil || j.Record.Spec == nil {
@@ -30,7 +30,7 @@ func (f *fleet) declaredBackup(v jailapi.Volume) jail.Backup {
 		}
 	}
 
-	return jail.Backup{}
+	return apijail.Backup{}
 }
 
 // isOverdue gives a backup time to finish: until the next one is due, but no longer than the alert does.

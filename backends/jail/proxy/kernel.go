@@ -12,10 +12,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 )
 
-const (
-	// maxProbeRate, in replicas per second, bounds the load that one node causes.
-	maxProbeRate = 200
-)
+// maxProbeRate, in replicas per second, bounds the load that one node causes.
+const maxProbeRate = 200
 
 // A KernelPath chooses the replicas to which the kernel sends flows. The kernel cannot try another
 // one, so they are probed all the time. It is safe for concurrent use.
@@ -156,7 +154,7 @@ func (k *KernelPath) probe(ctx context.Context, replica *probed) {
 	k.mu.Unlock()
 
 	// The address of a removed replica may have passed to another program, which must not be troubled.
-	if removed && k.dialer.probe(ctx, netip.AddrPortFrom(address.Addr(), closedPort)) != unanswered {
+	if removed && k.dialer.reaches(ctx, address.Addr()) {
 		return
 	}
 

@@ -3,10 +3,10 @@ package proxy
 import (
 	"math/rand/v2"
 	"net/netip"
-	"strconv"
 	"strings"
 
 	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
 )
 
 // How long a client may cache an address, in seconds. That of a replica must expire before an update stops it.
@@ -100,16 +100,8 @@ func replicaAddresses(service clusterapi.Endpoints) (addresses []netip.Addr) {
 func (p *Proxy) lookupReplica(name string) nameRecord {
 	replica, parent, hasParent := strings.Cut(name, ".")
 
-	dash := strings.LastIndexByte(replica, '-')
-	if dash < 0 {
-		return nameRecord{}
-	}
-
-	service := replica[:dash]
-	index, err := strconv.Atoi(replica[dash+1:])
-
-	wellFormed := err == nil && strconv.Itoa(index) == replica[dash+1:]
-	if !wellFormed || (hasParent && parent != service) {
+	service, index, isReplica := apijail.SplitReplicaName(replica)
+	if !isReplica || (hasParent && parent != service) {
 		return nameRecord{}
 	}
 

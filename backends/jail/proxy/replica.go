@@ -75,21 +75,26 @@ func (d dialer) probe(ctx context.Context, address netip.AddrPort) answer {
 	}
 }
 
+// reaches reports whether a jail may be reachable, without troubling its program.
+func (d dialer) reaches(ctx context.Context, jail netip.Addr) bool {
+	return d.probe(ctx, netip.AddrPortFrom(jail, closedPort)) != unanswered
+}
+
 // examine probes a replica's own port and another at once. It is unreachable only if neither
 // answers, because a busy program may ignore its own.
 func (d dialer) examine(ctx context.Context, address netip.AddrPort) (accepts, reachable bool) {
 	if address.Port() == 0 { // it has no TCP port
-		reachable = d.probe(ctx, netip.AddrPortFrom(address.Addr(), closedPort)) != unanswered
+		reachable = d.reaches(ctx, address.Addr())
 
 		return reachable, reachable
 	}
 
-	other := make(chan answer, 1)
-	go func() { other <- d.probe(ctx, netip.AddrPortFrom(address.Addr(), closedPort)) }()
+	reached := make(chan bool, 1)
+	go func() { reached <- d.reaches(ctx, address.Addr()) }()
 
 	own := d.probe(ctx, address)
 
-	return own == accepted, own != unanswered || <-other != unanswered
+	return own == accepted, own != unanswered || <-reached
 }
 
 // A replica is what the relay has found out about one address. It is probed only while it is avoided,
@@ -196,7 +201,7 @@ func (r *replica) probe(ctx context.Context) {
 
 // answers reports whether the jail is reachable. Its program is only troubled if there is a doubt.
 func (r *replica) answers(ctx context.Context) bool {
-	if !r.avoided.Load() && r.dialer.probe(ctx, netip.AddrPortFrom(r.address.Addr(), closedPort)) != unanswered {
+	if !r.avoided.Load() && r.dialer.reaches(ctx, r.address.Addr()) {
 		return true
 	}
 

@@ -3,8 +3,6 @@ package cluster
 import (
 	"bytes"
 	"encoding/json"
-	"slices"
-	"strconv"
 	"strings"
 
 	apijail "github.com/tlspu/keel/api/jail"
@@ -33,45 +31,21 @@ func list[Object, Status any](objects map[string]Object, status func(Object) Sta
 
 // owner returns the service whose replica would have this name, or "".
 func owner(jail string) string {
-	dash := strings.LastIndexByte(jail, '-')
-	suffix := jail[dash+1:]
-
-	index, err := strconv.Atoi(suffix)
-	if dash <= 0 || err != nil || strconv.Itoa(index) != suffix {
-		return ""
-	}
-
-	return jail[:dash]
+	service, _, _ := apijail.SplitReplicaName(jail)
+	return service
 }
 
 // checkCycle rejects a service or a jail that would wait for itself.
 func checkCycle(cluster *state.State, name string, spec *apijail.Spec) error {
-	visited := map[string]bool{}
+	dependenciesOf := func(other string) []apijail.Dependency { return specOf(cluster, other).DependsOn }
 
-	var visit func(spec *apijail.Spec, path []string) error
-	visit = func(spec *apijail.Spec, path []string) error {
-		for _, dependency := range spec.DependsOn {
-			chain := append(slices.Clip(path), dependency.Name)
-			if dependency.Name == name {
-				return reject.Invalid.Errorf("dependsOn: they would wait for each other: %s: remove one of these",
-					strings.Join(chain, " -> "))
-			}
-
-			if visited[dependency.Name] {
-				continue
-			}
-
-			visited[dependency.Name] = true
-
-			if err := visit(specOf(cluster, dependency.Name), chain); err != nil {
-				return err
-			}
-		}
-
+	cycle := apijail.FindCycle(name, spec.DependsOn, dependenciesOf)
+	if cycle == nil {
 		return nil
 	}
 
-	return visit(spec, []string{name})
+	return reject.Invalid.Errorf("dependsOn: they would wait for each other: %s: remove one of these",
+		strings.Join(cycle, " -> "))
 }
 
 // specOf returns the spec of the service or else the jail with a name, or an empty one.

@@ -47,7 +47,7 @@ func startFailure(snapshot Snapshot, jail *state.Jail) string {
 
 // relocate takes the next step for a jail that its node cannot start. It reports false if the jail
 // has nowhere else to go.
-func (d *draft) relocate(jail *state.Jail, cause string, siblings map[string]int) (hopeful bool) {
+func (d *draft) relocate(jail *state.Jail, cause string, siblings map[string]int) (hasAlternative bool) {
 	if !d.cluster.Nodes[jail.Node].Failed(jail) {
 		d.add(Step{
 			Action: Shun,

@@ -278,10 +278,10 @@ func (d *serviceDraft) checkStart(replica *state.Jail) {
 	}
 
 	steps := len(d.plan)
-	hopeful := d.relocate(replica, cause, d.siblings)
+	hasAlternative := d.relocate(replica, cause, d.siblings)
 	d.relocating = d.relocating || len(d.plan) > steps
 
-	if !hopeful && replica.Template == d.service.Template {
+	if !hasAlternative && replica.Template == d.service.Template {
 		d.fail("%s cannot start on %s: %s", replica.Name(), replica.Node, cause)
 	}
 }

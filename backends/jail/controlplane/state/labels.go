@@ -3,6 +3,8 @@ package state
 import (
 	"slices"
 	"strings"
+
+	apijail "github.com/tlspu/keel/api/jail"
 )
 
 // Labels are those of a node, as KEY=VALUE,KEY=VALUE in the order of the keys. Unlike a map, they keep a
@@ -11,12 +13,7 @@ type Labels string
 
 // NewLabels takes labels that are valid, and so contain neither a comma nor an equals sign.
 func NewLabels(byKey map[string]string) Labels {
-	var pairs []string
-	for _, key := range SortedKeys(byKey) {
-		pairs = append(pairs, key+"="+byKey[key])
-	}
-
-	return Labels(strings.Join(pairs, ","))
+	return Labels(strings.Join(apijail.LabelPairs(byKey), ","))
 }
 
 // Map returns the labels by key.

@@ -18,7 +18,7 @@ type Node struct {
 	Report *clusterapi.Report
 	Seen   clusterapi.Position // the newest state of the store that it has received
 
-	Revoked bool          // its key is
+	Revoked bool          // its key has been revoked
 	Since   time.Duration // when it got its Status
 	Heard   time.Duration // when its last heartbeat arrived
 

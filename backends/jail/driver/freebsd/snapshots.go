@@ -374,7 +374,9 @@ func (s snapshots) localProperties(ctx context.Context, volume string) ([]string
 		property, value, _ := strings.Cut(strings.TrimSuffix(line, "\n"), "\t")
 
 		isUnset := value == "0" && (strings.HasSuffix(property, "quota") || strings.HasSuffix(property, "reservation"))
-		if property != "quota" && property != "refquota" && property != "mountpoint" && !isUnset {
+		isLeftOut := slices.Contains([]string{"quota", "refquota", "mountpoint"}, property)
+
+		if !isLeftOut && !isUnset {
 			options = append(options, "-o", property+"="+value)
 		}
 	}

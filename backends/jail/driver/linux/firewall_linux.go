@@ -245,11 +245,11 @@ func (r ruleset) chain(
 
 func (f firewall) addForwardChain(r ruleset) {
 	forward := r.chain("forward", nftables.ChainTypeFilter, nftables.ChainHookForward, nftables.ChainPriorityFilter)
-	forward(matchConntrack(expr.CtKeySTATE, expr.CtStateBitESTABLISHED|expr.CtStateBitRELATED), accept())
+	forward(matchEstablished(), accept())
 
 	// An invalid packet of a replica is not translated back. Its client would answer with a reset.
 	if f.Cluster.IsValid() {
-		forward(matchSource(f.Cluster), matchInvalid(), verdict(expr.VerdictDrop, ""))
+		forward(matchSource(f.Cluster), matchInvalid(), drop())
 	}
 
 	forward(matchPublished(), accept())
@@ -275,7 +275,7 @@ func (f firewall) addForwardChain(r ruleset) {
 		forward(matchSource(f.Cluster), matchSubnet(destinationOffset, f.Cluster), reversePath, accept())
 	}
 
-	forward(matchToJail(), verdict(expr.VerdictDrop, ""))
+	forward(matchToJail(), drop())
 }
 
 // addInputChain keeps everything but the host and its default bridge away from the virtual IPs, and
@@ -290,24 +290,24 @@ func (f firewall) addInputChain(r ruleset) {
 	}
 
 	vips(matchPublished(), accept())
-	vips(matchConntrack(expr.CtKeySTATE, expr.CtStateBitESTABLISHED|expr.CtStateBitRELATED), accept())
+	vips(matchEstablished(), accept())
 	vips(matchMeta(expr.MetaKeyL4PROTO, []byte{unix.IPPROTO_ICMP}), accept())
 
 	// A packet misses its translation if it is invalid, or arrives just as the table is replaced.
 	// A reset would end a good connection, whereas a dropped packet is sent again.
 	for _, frontend := range f.Frontends {
-		vips(matchFrontend(frontend), verdict(expr.VerdictDrop, ""))
+		vips(matchFrontend(frontend), drop())
 	}
 
 	vips(matchProtocol("tcp"), []expr.Any{&expr.Reject{Type: unix.NFT_REJECT_TCP_RST}})
-	vips(verdict(expr.VerdictDrop, ""))
+	vips(drop())
 
 	toVIP := matchSubnet(destinationOffset, f.Services)
 
 	input := r.chain("input", nftables.ChainTypeFilter, nftables.ChainHookInput, nftables.ChainPriorityFilter)
 	input(toVIP, matchFromDefaultBridge(), verdict(expr.VerdictJump, "vips"))
-	input(toVIP, matchMeta(expr.MetaKeyIIFNAME, []byte("lo\x00")), verdict(expr.VerdictJump, "vips"))
-	input(toVIP, verdict(expr.VerdictDrop, ""))
+	input(toVIP, matchFromLoopback(), verdict(expr.VerdictJump, "vips"))
+	input(toVIP, drop())
 }
 
 func (f firewall) addMasquerading(r ruleset) {
@@ -391,6 +391,8 @@ func (f firewall) addPublishedPorts(r ruleset, onBridge func(apijail.Port) bool)
 
 func accept() []expr.Any { return verdict(expr.VerdictAccept, "") }
 
+func drop() []expr.Any { return verdict(expr.VerdictDrop, "") }
+
 func matchFromJail() []expr.Any {
 	return matchMeta(expr.MetaKeyIIFNAME, []byte(bridgePrefix))
 }
@@ -408,6 +410,14 @@ func matchPublished() []expr.Any {
 
 func matchInvalid() []expr.Any {
 	return matchConntrack(expr.CtKeySTATE, expr.CtStateBitINVALID)
+}
+
+func matchEstablished() []expr.Any {
+	return matchConntrack(expr.CtKeySTATE, expr.CtStateBitESTABLISHED|expr.CtStateBitRELATED)
+}
+
+func matchFromLoopback() []expr.Any {
+	return matchMeta(expr.MetaKeyIIFNAME, []byte("lo\x00"))
 }
 
 func matchFromDefaultBridge() []expr.Any {

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -215,6 +216,33 @@ func createNetns(path string) error {
 
 		return unix.Mount("/proc/thread-self/ns/net", path, "", unix.MS_BIND, "")
 	})
+}
+
+// onOwnThread calls f on a thread that may enter another network namespace. host is its original one.
+func onOwnThread(f func(host *os.File) error) error {
+	done := make(chan error, 1)
+
+	go func() {
+		runtime.LockOSThread()
+
+		host, err := os.Open("/proc/thread-self/ns/net")
+		if err != nil {
+			done <- err
+			return
+		}
+		defer host.Close() //nolint:errcheck // read-only
+
+		err = f(host)
+
+		// A thread that cannot return stays locked, and exits with this goroutine.
+		if unix.Setns(int(host.Fd()), unix.CLONE_NEWNET) == nil {
+			runtime.UnlockOSThread()
+		}
+
+		done <- err
+	}()
+
+	return <-done
 }
 
 func (j jails) removeDir(name string) error {

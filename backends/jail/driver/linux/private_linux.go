@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"github.com/google/nftables"
-	"github.com/google/nftables/expr"
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/core/host"
@@ -52,8 +51,8 @@ func addLoopbackGuard(r ruleset) {
 	loopback := netip.MustParsePrefix("127.0.0.0/8")
 
 	guard := r.chain("loopback", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, nftables.ChainPriorityRaw)
-	guard(matchFromJail(), matchSubnet(destinationOffset, loopback), verdict(expr.VerdictDrop, ""))
-	guard(matchFromJail(), matchSource(loopback), verdict(expr.VerdictDrop, ""))
+	guard(matchFromJail(), matchSubnet(destinationOffset, loopback), drop())
+	guard(matchFromJail(), matchSource(loopback), drop())
 }
 
 // routeLoopback lets packets from 127.0.0.1 cross the bridges, as long as a port needs that.

@@ -5,10 +5,8 @@ import (
 	"errors"
 	"net"
 	"os"
-	"runtime"
 
 	"github.com/google/nftables"
-	"github.com/google/nftables/expr"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
@@ -26,9 +24,9 @@ func (q quarantine) Impose(_ context.Context, l driver.Link) (err error) {
 		rules.conn.AddTable(rules.table)
 
 		input := rules.chain("input", nftables.ChainTypeFilter, nftables.ChainHookInput, nftables.ChainPriorityFilter)
-		input(matchMeta(expr.MetaKeyIIFNAME, []byte("lo\x00")), accept())
-		input(matchConntrack(expr.CtKeySTATE, expr.CtStateBitESTABLISHED|expr.CtStateBitRELATED), accept())
-		input(verdict(expr.VerdictDrop, ""))
+		input(matchFromLoopback(), accept())
+		input(matchEstablished(), accept())
+		input(drop())
 	})
 }
 
@@ -102,31 +100,4 @@ func (q quarantine) inNamespace(jail string, f func() error) error {
 
 		return f()
 	})
-}
-
-// onOwnThread calls f on a thread that may enter another network namespace. host is its original one.
-func onOwnThread(f func(host *os.File) error) error {
-	done := make(chan error, 1)
-
-	go func() {
-		runtime.LockOSThread()
-
-		host, err := os.Open("/proc/thread-self/ns/net")
-		if err != nil {
-			done <- err
-			return
-		}
-		defer host.Close() //nolint:errcheck // read-only
-
-		err = f(host)
-
-		// A thread that cannot return stays locked, and exits with this goroutine.
-		if unix.Setns(int(host.Fd()), unix.CLONE_NEWNET) == nil {
-			runtime.UnlockOSThread()
-		}
-
-		done <- err
-	}()
-
-	return <-done
 }
