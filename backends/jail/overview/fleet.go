@@ -6,11 +6,11 @@ import (
 	"context"
 	"runtime"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/core/ui"
 )
@@ -116,17 +116,12 @@ func (f *fleet) index() {
 
 // serviceOf returns the Service that a jail such as web-0 is a replica of, or "".
 func (f *fleet) serviceOf(jail string) string {
-	i := strings.LastIndex(jail, "-")
-	if i < 0 {
+	service, _, isReplica := apijail.SplitReplicaName(jail)
+	if _, isService := f.replicas[service]; !isReplica || !isService {
 		return ""
 	}
 
-	_, isService := f.replicas[jail[:i]]
-	if _, err := strconv.Atoi(jail[i+1:]); err != nil || !isService {
-		return ""
-	}
-
-	return jail[:i]
+	return service
 }
 
 // findHalts tells a halted update, which needs an undo, from one that was rolled back, which an

@@ -93,6 +93,11 @@ func TestProblems(t *testing.T) {
 			responses{clusterapi.GetNodes: `[{"name": "a", "status": "Held"}]`},
 			[]string{"Node held: keel cluster accept a"},
 		},
+		{
+			"a jail whose name only resembles that of a replica",
+			responses{jailapi.GetJails: `[{"name": "db-01", "node": "a", "phase": "Pending"}]`},
+			[]string{"Jail not ready: keel get jails db-01 -o yaml"},
+		},
 		{"a finished move", move(`"phase": "Done"`), nil},
 		{"a move", move(`"phase": "Copying"`), []string{"Volume moving: keel volume move v b"}},
 		{"a stuck move", move(`"phase": "Starting", "obstacle": "x"`), []string{"Move waits: keel volume move v b"}},
