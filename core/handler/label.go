@@ -115,11 +115,13 @@ func (t *target) wrongLabels(ctx context.Context, run command.Runner) (wrong []r
 func (t *target) observeLabels(ctx context.Context) (declared, observed drift.State) {
 	wrong, err := t.wrongLabels(ctx, t.host.Query())
 
-	switch field := (drift.Path{labelField}); {
+	state := func(value any) drift.State { return drift.State{{Path: drift.Path{labelField}, Value: value}} }
+
+	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return drift.State{{Path: field, Value: drift.Skip{Reason: "restorecon is not installed"}}}, nil
+		return state(drift.Skip{Reason: "restorecon is not installed"}), nil
 	case err != nil:
-		return drift.State{{Path: field, Value: "as in the policy"}}, drift.State{{Path: field, Value: drift.UnknownFrom(err)}}
+		return state("as in the policy"), state(drift.UnknownFrom(err))
 	}
 
 	for _, w := range wrong {
@@ -139,7 +141,8 @@ func (t *target) relabel(ctx context.Context) (changed bool, err error) {
 	}
 
 	for _, w := range wrong {
-		if err := t.host.undo.Add(ctx, &host.UndoRecord{Command: []string{"chcon", "-h", "--", w.from, w.file}}); err != nil {
+		undo := &host.UndoRecord{Command: []string{"chcon", "-h", "--", w.from, w.file}}
+		if err := t.host.undo.Add(ctx, undo); err != nil {
 			return changed, err
 		}
 		if _, err := t.host.run.Run(ctx, command.Cmd{Argv: []string{"restorecon", "--", w.file}}); err != nil {

@@ -15,11 +15,11 @@ const HealthField = "units"
 
 // health returns the HealthField entries of the unhealthy units.
 func (p Pending) health(ctx context.Context, units Units) (declared, observed drift.State) {
-	if len(units.all()) == 0 || !booted(p.View) {
+	if len(units.All()) == 0 || !booted(p.View) {
 		return nil, nil
 	}
 
-	for _, name := range units.all() {
+	for _, name := range units.All() {
 		var value any
 		s, err := command.Systemd(p.Query).State(ctx, name)
 		switch {

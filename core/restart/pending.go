@@ -70,11 +70,12 @@ type Units struct {
 	Reload  []string `json:"reload"`
 }
 
-func (u Units) all() []string { return slices.Concat(u.Restart, u.Reload) }
+// All returns the units to restart, and then those to reload.
+func (u Units) All() []string { return slices.Concat(u.Restart, u.Reload) }
 
 // With returns u and the units of other that it lacks.
 func (u Units) With(other Units) Units {
-	known := u.all()
+	known := u.All()
 	isKnown := func(unit string) bool { return slices.Contains(known, unit) }
 
 	return Units{
@@ -184,7 +185,7 @@ func (p Pending) step(units Units, update func(context.Context, *Record) error) 
 		},
 	}
 
-	none := len(units.all()) == 0
+	none := len(units.All()) == 0
 	switch {
 	case none:
 		step.Text = "reload the systemd configuration"
@@ -270,12 +271,12 @@ func (r *restartRun) verify(ctx context.Context) error {
 // that is stopped, masked or missing. Those are not errors, because the change itself may
 // fix them.
 func (p Pending) dryRun(ctx context.Context, units Units) error {
-	if len(units.all()) == 0 && booted(p.View) {
+	if len(units.All()) == 0 && booted(p.View) {
 		_, err := p.manager().UnitsLoadedAt(ctx)
 		return err
 	}
 
-	for i, name := range units.all() {
+	for i, name := range units.All() {
 		s, err := p.manager().State(ctx, name)
 		if err != nil {
 			return err

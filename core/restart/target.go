@@ -107,7 +107,7 @@ func (t *target) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error)
 	})
 
 	reload := t.reloads() || (open && rec.reloads())
-	if len(t.units.all()) == 0 && (!reload || !booted(t.pending.View)) {
+	if len(t.units.All()) == 0 && (!reload || !booted(t.pending.View)) {
 		if reload {
 			t.pending.noteNotBooted()
 		}
@@ -179,7 +179,7 @@ func (t *target) withJournal(
 	rec := t.newRecord(before)
 
 	needed := "systemd may need a daemon-reload"
-	if all := t.units.all(); len(all) > 0 {
+	if all := t.units.All(); len(all) > 0 {
 		needed = strings.Join(all, ", ") + " may need a restart"
 	}
 
@@ -253,7 +253,7 @@ func (t *target) newRecord(before Record) Record {
 	rec := Record{
 		Phase:      Ensuring,
 		Units:      map[string]string{},
-		Order:      t.units.all(),
+		Order:      t.units.All(),
 		Reload:     true,
 		Dependents: before.Dependents,
 	}
@@ -295,7 +295,7 @@ func (t *target) syncRecord(ctx context.Context, rec *Record) error {
 // that has left the record stays out of it.
 func (t *target) syncUnits(rec *Record) (added []string) {
 	units := map[string]string{}
-	for _, unit := range t.units.all() {
+	for _, unit := range t.units.All() {
 		was, known := rec.name(unit)
 		id, pending := rec.Units[was]
 		if pending || !known {
@@ -307,7 +307,7 @@ func (t *target) syncUnits(rec *Record) (added []string) {
 	}
 
 	rec.Units = units
-	rec.Order = t.units.all()
+	rec.Order = t.units.All()
 	t.setReloads(rec)
 
 	return added

@@ -53,7 +53,7 @@ func (t *Transaction) snapshot(ctx context.Context, u *Update) error {
 		}
 	}
 
-	for _, name := range slices.Concat(u.Units.Restart, u.Units.Reload) { // may be aliases
+	for _, name := range u.Units.All() { // may be aliases
 		s, err := t.systemd().State(ctx, name)
 		if err != nil {
 			return err
@@ -299,7 +299,7 @@ func (r *reverter) restartListedUnits(ctx context.Context) (touched []string) {
 	client := r.systemd()
 	units := r.update.Units
 
-	for i, unit := range slices.Concat(units.Restart, units.Reload) {
+	for i, unit := range units.All() {
 		s, err := client.State(ctx, unit)
 		if err != nil {
 			r.note(err)

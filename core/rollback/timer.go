@@ -139,7 +139,7 @@ func (t *Transaction) diagnose(ctx context.Context, u Update) string {
 	defer cancel()
 
 	checker := restart.Pending{Run: t.run, Verifier: u.verifier()}
-	for _, unit := range slices.Concat(u.Units.Restart, u.Units.Reload) {
+	for _, unit := range u.Units.All() {
 		if failure, ok := errors.AsType[*systemd.UnitError](checker.CheckUnit(ctx, unit)); ok {
 			return unit + ": " + failure.Error()
 		}
@@ -150,7 +150,7 @@ func (t *Transaction) diagnose(ctx context.Context, u Update) string {
 
 // lists reports whether unit is one of Units.
 func (u Update) lists(unit string) bool {
-	return slices.ContainsFunc(slices.Concat(u.Units.Restart, u.Units.Reload), func(name string) bool {
+	return slices.ContainsFunc(u.Units.All(), func(name string) bool {
 		return systemd.FullName(name) == systemd.FullName(unit)
 	})
 }

@@ -99,9 +99,13 @@ func (d desired) checkOverlap(req handler.Request, members manifest) error {
 	var replaced []string
 
 	for _, name := range slices.Sorted(maps.Keys(members)) {
-		_, missing := req.Files.Lstat(path.Join(d.path, name))
-		if same, _ := d.matches(req.Files, name, members[name]); !same && missing == nil {
-			replaced = append(replaced, path.Join(d.path, name))
+		file := path.Join(d.path, name)
+		if _, err := req.Files.Lstat(file); err != nil {
+			continue
+		}
+
+		if same, _ := d.matches(req.Files, name, members[name]); !same {
+			replaced = append(replaced, file)
 		}
 	}
 

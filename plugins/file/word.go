@@ -21,7 +21,10 @@ type word struct {
 func readWord(p *params, want desired) (filePart, error) {
 	w := word{text: p.text("word"), match: p.pattern("match"), all: p.Flag("all"), absent: want.absent}
 
-	if p.Params["match"] == "" || p.Params["line"]+p.Params["replace"]+p.Params["after"]+p.Params["before"]+p.Params["create"] != "" {
+	isSet := func(name string) bool { return p.Params[name] != "" }
+
+	hasOthers := slices.ContainsFunc([]string{"line", "replace", "after", "before", "create"}, isSet)
+	if !isSet("match") || hasOthers {
 		p.Fail("word", "requires match, and cannot be combined with line, replace, after, before or create")
 	}
 

@@ -147,8 +147,12 @@ func (t tdnf) Do(ctx context.Context, c handler.Call, change Change) error {
 
 func (tdnf) install(ctx context.Context, c handler.Call, change Change) error {
 	plan, err := query(ctx, c.Request, change.specs("=", "tdnf", "--assumeno", "install")...)
-	if exit, ok := errors.AsType[*command.ExitError](err); err != nil && (!ok || !strings.Contains(exit.Stderr, "Error(1032)")) {
-		return err // other than the answer no
+
+	exit, exited := errors.AsType[*command.ExitError](err)
+	declined := exited && strings.Contains(exit.Stderr, "Error(1032)") // the answer no
+
+	if err != nil && !declined {
+		return err
 	}
 
 	if others := tdnfRemoves(plan); len(others) > 0 {

@@ -162,3 +162,14 @@ func (h Group) Ensure(ctx context.Context, c handler.Call) (changed bool, err er
 	err = transaction(ctx, c, append(argv, "--", g.name)...)
 	return err == nil, err
 }
+
+// withPrimaryGroup returns the names of the users whose primary group has an ID.
+func withPrimaryGroup(users accounts.List, gid string) (names []string) {
+	for entry := range users.Entries() {
+		if len(entry) > gidField && entry[gidField] == gid {
+			names = append(names, entry[0])
+		}
+	}
+
+	return names
+}

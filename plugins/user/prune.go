@@ -168,11 +168,5 @@ func usersOf(req handler.Request, group []string) ([]string, error) {
 
 	names := slices.DeleteFunc(accounts.Members(group), func(name string) bool { return name == "" })
 
-	for entry := range users.Entries() {
-		if len(entry) > gidField && entry[gidField] == group[uidField] {
-			names = append(names, entry[0])
-		}
-	}
-
-	return names, nil
+	return append(names, withPrimaryGroup(users, group[uidField])...), nil
 }

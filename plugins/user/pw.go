@@ -175,10 +175,8 @@ func checkNotPrimary(files *host.View, group string) error {
 		return err
 	}
 
-	for entry := range users.Entries() {
-		if len(entry) > gidField && entry[gidField] == strconv.Itoa(gid) {
-			return fmt.Errorf("group %s is the primary group of user %s: remove that user first", group, entry[0])
-		}
+	if members := withPrimaryGroup(users, strconv.Itoa(gid)); len(members) > 0 {
+		return fmt.Errorf("group %s is the primary group of user %s: remove that user first", group, members[0])
 	}
 
 	return nil
@@ -210,11 +208,7 @@ func checkGroupNotShared(files *host.View, user string) error {
 			return err
 		}
 
-		for entry := range users.Entries() {
-			if len(entry) > gidField && entry[gidField] == strconv.Itoa(gid) {
-				sharing = append(sharing, entry[0])
-			}
-		}
+		sharing = append(sharing, withPrimaryGroup(users, strconv.Itoa(gid))...)
 	}
 
 	at := slices.Index(sharing, user)

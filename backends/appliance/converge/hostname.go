@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/tlspu/keel/backends/appliance/access"
 	"github.com/tlspu/keel/backends/appliance/conf"
 	"github.com/tlspu/keel/backends/appliance/observe"
 	"github.com/tlspu/keel/backends/appliance/observe/network"
@@ -107,7 +106,7 @@ func planRename(ctx context.Context, p *plan, old, name string) error {
 
 // checkSudoAfterRename refuses a name for which sudoers has no administrator.
 func checkSudoAfterRename(p *plan, name string) {
-	machine, err := access.Read(p.host, system.AcceptedKeys(p.host))
+	machine, err := readAccess(p.host)
 	if err != nil {
 		p.warn("cannot tell whether sudo depends on the old name: " + err.Error())
 		return

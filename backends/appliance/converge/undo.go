@@ -7,11 +7,9 @@ import (
 	"os"
 	"strings"
 
-	"github.com/tlspu/keel/backends/appliance/access"
 	"github.com/tlspu/keel/backends/appliance/conf"
 	"github.com/tlspu/keel/backends/appliance/firewall"
 	"github.com/tlspu/keel/backends/appliance/observe"
-	"github.com/tlspu/keel/backends/appliance/observe/system"
 	"github.com/tlspu/keel/backends/appliance/session"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/host"
@@ -19,6 +17,8 @@ import (
 	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/core/rollback"
 )
+
+var errTooLate = errors.New("too late: the last apply is being reverted")
 
 // Confirm keeps the changes of the last apply, if the caller's login proves that the host can still be
 // reached. It reports whether there was something to confirm. The caller holds the host lock.
@@ -29,7 +29,7 @@ func Confirm(ctx context.Context, env plugin.Env) (confirmed bool, err error) {
 		case err != nil, phase == rollback.Idle:
 			return err
 		case phase == rollback.Aborted:
-			return errors.New("too late: the last apply is being reverted")
+			return errTooLate
 		case phase == rollback.Reverted:
 			result := tx.Result()
 			return fmt.Errorf("too late: the last apply was reverted: %s",
@@ -75,7 +75,7 @@ func commit(env plugin.Env, tx *rollback.Transaction) error {
 
 	err = tx.Commit()
 	if host.IsMissing(err) {
-		return errors.New("too late: the last apply is being reverted")
+		return errTooLate
 	}
 
 	return err
@@ -156,8 +156,8 @@ func checkUndo(ctx context.Context, h observe.Host, files map[string]string) err
 }
 
 func checkRestoredAccounts(now, after observe.Host) error {
-	current, currentErr := access.Read(now, system.AcceptedKeys(now))
-	restored, restoredErr := access.Read(after, system.AcceptedKeys(after))
+	current, currentErr := readAccess(now)
+	restored, restoredErr := readAccess(after)
 
 	if understood := currentErr == nil && restoredErr == nil; understood {
 		return current.CheckBecoming(restored)

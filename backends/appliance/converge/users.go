@@ -30,6 +30,11 @@ func accountFiles() (files []string) {
 	return files
 }
 
+// readAccess returns who can log in to a host.
+func readAccess(h observe.Host) (access.Host, error) {
+	return access.Read(h, system.AcceptedKeys(h))
+}
+
 // usersInSafeOrder returns the declared users, those with the most access first. An administrator
 // is then in place before another one loses access.
 func usersInSafeOrder(h observe.Host) []string {
@@ -44,7 +49,7 @@ func usersInSafeOrder(h observe.Host) []string {
 	}
 	defer release()
 
-	machine, _ := access.Read(h, system.AcceptedKeys(h))
+	machine, _ := readAccess(h)
 	level := func(name string) access.Level { return machine.Level(declaredAccount(h.Spec, machine, name)) }
 
 	slices.SortStableFunc(names, func(a, b string) int { return cmp.Compare(level(b), level(a)) })
@@ -106,7 +111,7 @@ func planUser(ctx context.Context, p *plan) error {
 		return err
 	}
 
-	machine, err := access.Read(p.host, system.AcceptedKeys(p.host))
+	machine, err := readAccess(p.host)
 	if err != nil {
 		return fmt.Errorf("cannot tell who can log in: %w", err)
 	}

@@ -53,8 +53,11 @@ func ReadStatus(ctx context.Context, h observe.Host) (s Status, problem *drift.U
 
 	files := h.ReadFile(ChecksFile).Text + "\n" + h.ReadFile(ManifestLink).Text
 	for _, match := range checkName.FindAllStringSubmatch(files, -1) {
-		if !slices.Contains(loaded, match[1][:min(len(match[1]), nameColumn)]) && !slices.Contains(loaded, match[1]) {
-			s.Missing = append(s.Missing, match[1])
+		name := match[1]
+		abbreviated := name[:min(len(name), nameColumn)]
+
+		if !slices.Contains(loaded, name) && !slices.Contains(loaded, abbreviated) {
+			s.Missing = append(s.Missing, name)
 		}
 	}
 
