@@ -1,6 +1,8 @@
 package v1alpha1
 
 import (
+	"cmp"
+
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 )
@@ -167,6 +169,15 @@ type NodeRollout struct {
 	// +kubebuilder:validation:MaxItems=5
 	History []RevisionRecord `json:"history"`
 }
+
+// Concerns reports whether the content that the node is to get is that of a revision, even if it has
+// another ID by now.
+func (r NodeRollout) Concerns(revision string) bool {
+	return r.UpdateRevision == revision || r.FirstRevision == revision
+}
+
+// OriginalRevision returns the ID under which the node first saw the content of UpdateRevision.
+func (r NodeRollout) OriginalRevision() string { return cmp.Or(r.FirstRevision, r.UpdateRevision) }
 
 // RevisionRecord is what became of one revision on one node.
 type RevisionRecord struct {

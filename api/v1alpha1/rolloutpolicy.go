@@ -232,6 +232,9 @@ type RolloutProgress struct {
 	Leaving bool `json:"leaving,omitempty"`
 }
 
+// Is reports whether a rollout is in a state. p may be nil, which is in none.
+func (p *RolloutProgress) Is(state RolloutState) bool { return p != nil && p.State == state }
+
 // Undo halts a rollout, and rolls back all nodes that its revision has changed.
 type Undo struct {
 	// Revision is the last good revision, if nodes have a record of one. New nodes that have it

@@ -19,13 +19,16 @@ import (
 	"github.com/tlspu/keel/api/kata"
 )
 
-const (
-	nameLabel = "app.kubernetes.io/name"
-	nodeAgent = "keel-node-agent"
-	kataAgent = "keel-kata-agent"
+// NameLabel is the label of Keel's Pods that tells which component they run.
+const NameLabel = "app.kubernetes.io/name"
 
-	agentDownMessage = "its agent has no ready Pod, so nothing checks the node"
+// The values of NameLabel for the agents, and the names of their DaemonSets.
+const (
+	NodeAgent = "keel-node-agent"
+	KataAgent = "keel-kata-agent"
 )
+
+const agentDownMessage = "its agent has no ready Pod, so nothing checks the node"
 
 // AgentPods tells from the Pods of a DaemonSet which nodes have a living agent. Agents make no
 // requests at rest, so their last result looks the same whether or not anyone still checks it.
@@ -41,17 +44,14 @@ func (s settings) agentPods() (node, kataPods AgentPods) {
 		return AgentPods{}, AgentPods{}
 	}
 
-	return AgentPods{Namespace: s.LeaseNamespace, Name: nodeAgent},
-		AgentPods{Namespace: kata.DefaultNamespace, Name: kataAgent}
+	return AgentPods{Namespace: s.LeaseNamespace, Name: NodeAgent},
+		AgentPods{Namespace: kata.DefaultNamespace, Name: KataAgent}
 }
 
 // +kubebuilder:rbac:groups="",resources=pods,verbs=list;watch
 
 // agentPodCache caches the Pods of the agents, with only the fields that AgentPods reads.
 func agentPodCache() cache.ByObject {
-	isAgent, err := labels.NewRequirement(nameLabel, selection.In, []string{nodeAgent, kataAgent})
-	utilruntime.Must(err)
-
 	trim := func(obj any) (any, error) {
 		if pod, ok := obj.(*corev1.Pod); ok {
 			pod.ManagedFields = nil
@@ -63,7 +63,7 @@ func agentPodCache() cache.ByObject {
 		return obj, nil
 	}
 
-	return cache.ByObject{Label: labels.NewSelector().Add(*isAgent), Transform: trim}
+	return cache.ByObject{Label: AgentSelector(), Transform: trim}
 }
 
 // down returns a function that reports whether a node lacks a living agent.
@@ -74,7 +74,7 @@ func (a AgentPods) down(ctx context.Context, c client.Reader) (func(node string)
 
 	var pods corev1.PodList
 
-	err := c.List(ctx, &pods, client.InNamespace(a.Namespace), client.MatchingLabels{nameLabel: a.Name},
+	err := c.List(ctx, &pods, client.InNamespace(a.Namespace), client.MatchingLabels{NameLabel: a.Name},
 		client.UnsafeDisableDeepCopy)
 	if err != nil {
 		return nil, fmt.Errorf("list the Pods of %s: %w", a.Name, err)
@@ -82,7 +82,7 @@ func (a AgentPods) down(ctx context.Context, c client.Reader) (func(node string)
 
 	alive := make(map[string]bool, len(pods.Items))
 	for i := range pods.Items {
-		if pod := &pods.Items[i]; isAlive(pod) {
+		if pod := &pods.Items[i]; IsAlive(pod) {
 			alive[pod.Spec.NodeName] = true
 		}
 	}
@@ -97,9 +97,18 @@ func (a AgentPods) listNodes(ctx context.Context, c client.Reader) (map[string]*
 		return nil, err
 	}
 
+	return listNodesWithAgents(ctx, c, isDown)
+}
+
+// listNodesWithAgents returns all cached Nodes by name. If agentDown is nil, all agents count as alive.
+func listNodesWithAgents(
+	ctx context.Context,
+	c client.Reader,
+	agentDown func(node string) bool,
+) (map[string]*nodeInfo, error) {
 	nodes, err := listNodes(ctx, c)
 	for name, n := range nodes {
-		n.agentDown = isDown(name)
+		n.agentDown = agentDown != nil && agentDown(name)
 	}
 
 	return nodes, err
@@ -112,16 +121,27 @@ func (a AgentPods) watch(b *builder.Builder, enqueue handler.EventHandler) *buil
 	}
 
 	changed := predicate.Funcs{UpdateFunc: func(e event.UpdateEvent) bool {
-		return isAlive(e.ObjectOld.(*corev1.Pod)) != isAlive(e.ObjectNew.(*corev1.Pod))
+		return IsAlive(e.ObjectOld.(*corev1.Pod)) != IsAlive(e.ObjectNew.(*corev1.Pod))
 	}}
 
 	return b.Watches(&corev1.Pod{}, enqueue, builder.WithPredicates(changed))
 }
 
-func isAlive(pod *corev1.Pod) bool {
-	ready := slices.ContainsFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool {
+// AgentSelector selects the Pods of both agents.
+func AgentSelector() labels.Selector {
+	isAgent, err := labels.NewRequirement(NameLabel, selection.In, []string{NodeAgent, KataAgent})
+	utilruntime.Must(err)
+
+	return labels.NewSelector().Add(*isAgent)
+}
+
+// IsAlive reports whether the Pod of an agent is ready, and is not being deleted. pod may be nil.
+func IsAlive(pod *corev1.Pod) bool {
+	if pod == nil || pod.DeletionTimestamp != nil {
+		return false
+	}
+
+	return slices.ContainsFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool {
 		return c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
 	})
-
-	return ready && pod.DeletionTimestamp == nil
 }

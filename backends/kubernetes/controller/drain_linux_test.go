@@ -208,7 +208,7 @@ func TestNodeIsReadyOnlyWithAnAgentPod(t *testing.T) {
 	e.createNode("agentless", corev1.ConditionTrue, map[string]string{"agentless": "yes"})
 	e.do(http.MethodPatch, nodeConfigPath+"/agentless/status", resultPatch("agentless", ""), nil)
 
-	labels := map[string]string{nameLabel: nodeAgent}
+	labels := map[string]string{NameLabel: NodeAgent}
 	e.ServiceAccount(t, "default", "agentless")
 	e.createPod("default", "not-an-agent", "agentless", "agentless", labels)
 	e.startManager()

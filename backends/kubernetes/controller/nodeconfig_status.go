@@ -193,13 +193,12 @@ func summarize(
 }
 
 func isHalted(progress *v1alpha1.RolloutProgress) bool {
-	return progress != nil && progress.State == v1alpha1.RolloutHalted
+	return progress.Is(v1alpha1.RolloutHalted)
 }
 
 // isStuck reports whether a rollout needs an operator.
 func isStuck(progress *v1alpha1.RolloutProgress) bool {
-	stalled := progress != nil && progress.State == v1alpha1.RolloutStalled
-	return stalled || isHalted(progress)
+	return progress.Is(v1alpha1.RolloutStalled) || isHalted(progress)
 }
 
 // countResults counts the nodes by state, and describes the first node for each reason.

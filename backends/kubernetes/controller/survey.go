@@ -57,7 +57,7 @@ func Survey(
 	agentDown func(node string) bool,
 	now time.Time,
 ) ([]ConfigSurvey, error) {
-	nodes, err := surveyNodes(ctx, c, agentDown)
+	nodes, err := listNodesWithAgents(ctx, c, agentDown)
 	if err != nil {
 		return nil, err
 	}
@@ -106,15 +106,6 @@ func Survey(
 	return surveys, nil
 }
 
-func surveyNodes(ctx context.Context, c client.Reader, agentDown func(string) bool) (map[string]*nodeInfo, error) {
-	nodes, err := listNodes(ctx, c)
-	for name, n := range nodes {
-		n.agentDown = agentDown != nil && agentDown(name)
-	}
-
-	return nodes, err
-}
-
 // SurveyKata is Survey for KataConfigs. The state of a source and the timeouts are those that a
 // controller has last written to the status.
 func SurveyKata(
@@ -123,7 +114,7 @@ func SurveyKata(
 	policy *v1alpha1.RolloutPolicy,
 	agentDown func(node string) bool,
 ) ([]ConfigSurvey, error) {
-	nodes, err := surveyNodes(ctx, c, agentDown)
+	nodes, err := listNodesWithAgents(ctx, c, agentDown)
 	if err != nil {
 		return nil, err
 	}

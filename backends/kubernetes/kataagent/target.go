@@ -120,7 +120,7 @@ func (t *target) Observe(ctx context.Context) (declared, observed drift.State, e
 	}
 
 	if err := t.checkVersion(); err != nil {
-		return nil, nil, fmt.Errorf("%w; leaving %s unchanged", err, path)
+		return nil, nil, leavingUnchanged(err)
 	}
 
 	field := func(name string, want, got any) {
@@ -251,7 +251,7 @@ func readDesired(ctx context.Context, server nodeAPI, fresh bool) (n node, want 
 	}
 
 	if err := n.checkFormats(); err != nil {
-		return n, want, fmt.Errorf("%w; leaving %s unchanged", err, path)
+		return n, want, leavingUnchanged(err)
 	}
 
 	text, ok := n.keys[kata.RefAnnotation]
@@ -261,7 +261,7 @@ func readDesired(ctx context.Context, server nodeAPI, fresh bool) (n node, want 
 
 	want.ref, err = kata.ParseRef(text)
 	if err != nil {
-		return n, want, fmt.Errorf("%w; leaving %s unchanged", err, path)
+		return n, want, leavingUnchanged(err)
 	}
 
 	want.content, err = server.source(ctx, want.ref, fresh)
@@ -270,10 +270,14 @@ func readDesired(ctx context.Context, server nodeAPI, fresh bool) (n node, want 
 	}
 
 	if err := katasource.Validate(want.ref, want.content); err != nil {
-		return n, want, fmt.Errorf("%w; leaving %s unchanged", err, path)
+		return n, want, leavingUnchanged(err)
 	}
 
 	return n, want, nil
+}
+
+func leavingUnchanged(cause error) error {
+	return fmt.Errorf("%w; leaving %s unchanged", cause, path)
 }
 
 // unitToRestart returns the unit that needs a restart, or "". One is needed for content

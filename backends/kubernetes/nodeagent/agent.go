@@ -276,7 +276,8 @@ func (a *agent) sync(ctx context.Context) error {
 	firstDocument := len(changed) > 0 && len(changed) == len(a.catalog.entries)
 	a.inventoried = a.inventoried && len(deleted) == 0 && !firstDocument
 
-	if incomplete == nil && !a.inventoried && !a.settings.DryRun && a.runner.rootErr == nil {
+	mayChangeHost := !a.settings.DryRun && a.runner.rootErr == nil
+	if incomplete == nil && !a.inventoried && mayChangeHost {
 		a.inventoried = true
 		a.adoptDeleted(ctx)
 
@@ -346,7 +347,7 @@ func (a *agent) finishRun(ctx context.Context, res drift.Result) {
 
 	a.recordRun(o)
 	a.reporter.report(ctx, o)
-	a.buryTombstone(ctx, o)
+	a.removeTombstone(ctx, o)
 
 	if o.config == nil && o.Err == nil && !a.settings.DryRun {
 		a.forget(o.Target) // orphaned restarts are complete

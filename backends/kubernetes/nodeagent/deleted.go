@@ -85,10 +85,12 @@ func (a *agent) release(ctx context.Context, list *inventory.List) {
 	}
 }
 
-// buryTombstone forgets a deleted NodeConfig once it is pruned.
-func (a *agent) buryTombstone(ctx context.Context, o outcome) {
+// removeTombstone forgets a deleted NodeConfig once it is pruned.
+func (a *agent) removeTombstone(ctx context.Context, o outcome) {
 	current := a.catalog.entries[o.Target].config
-	if !o.converged || current == nil || !current.Deleted || current != o.config {
+
+	ranTombstone := current != nil && current.Deleted && current == o.config
+	if !ranTombstone || !o.converged {
 		return
 	}
 

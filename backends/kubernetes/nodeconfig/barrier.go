@@ -86,7 +86,13 @@ func (s staged) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error) 
 }
 
 func restartsOrChecksUnits(step drift.Step) bool {
-	return len(step.Writes) == 1 && (step.Writes[0][0] == restart.Field || step.Writes[0][0] == restart.HealthField)
+	if len(step.Writes) != 1 {
+		return false
+	}
+
+	field := step.Writes[0][0]
+
+	return field == restart.Field || field == restart.HealthField
 }
 
 // immediate returns a deferred step that is done and verified at its place in the plan.

@@ -32,9 +32,11 @@ func (c *Config) leave(list *inventory.List) {
 	c.inputs += " leaving"
 }
 
+func (h *Host) inventory() *inventory.Store { return inventory.Open(h.Tree, h.Handlers) }
+
 // inventoryOf returns the list of a NodeConfig, or nil if it has never been applied to the host.
 func (h *Host) inventoryOf(name string) (*inventory.List, error) {
-	list, err := inventory.Open(h.Tree, h.Handlers).Load(FileName(name))
+	list, err := h.inventory().Load(FileName(name))
 	if err != nil || list.Name == "" {
 		return nil, err
 	}
@@ -44,7 +46,7 @@ func (h *Host) inventoryOf(name string) (*inventory.List, error) {
 
 // Inventories returns the lists of the NodeConfigs that came from h.Source.
 func (h *Host) Inventories() ([]*inventory.List, error) {
-	lists, err := inventory.Open(h.Tree, h.Handlers).Lists()
+	lists, err := h.inventory().Lists()
 
 	return slices.DeleteFunc(lists, func(list *inventory.List) bool { return list.Owner.Source != h.Source }), err
 }
@@ -64,7 +66,7 @@ func (h *Host) Disown(ctx context.Context, c *Config) error {
 	list.Owner.Prune = false
 	list.Owner.Rollout = nil
 
-	return inventory.Open(h.Tree, h.Handlers).Save(ctx, FileName(c.Name), list)
+	return h.inventory().Save(ctx, FileName(c.Name), list)
 }
 
 // Tombstone returns the Config that prunes a deleted NodeConfig. With needsGrant it has a rollout, even if
@@ -109,7 +111,7 @@ func (h *Host) Release(ctx context.Context, list *inventory.List) (labels []stri
 
 // RemoveInventory removes the list of a NodeConfig.
 func (h *Host) RemoveInventory(ctx context.Context, name string) error {
-	return inventory.Open(h.Tree, h.Handlers).Remove(ctx, FileName(name))
+	return h.inventory().Remove(ctx, FileName(name))
 }
 
 // Units returns the units that a run of a rendered NodeConfig may restart or reload.

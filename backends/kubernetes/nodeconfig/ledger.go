@@ -57,7 +57,7 @@ func (h *Host) ledger(id string, c *Config, spec v1alpha1.NodeConfigSpec) *ledge
 	l := &ledger{
 		host:   h,
 		config: c,
-		store:  inventory.Open(h.Tree, h.Handlers),
+		store:  h.inventory(),
 		note:   func(note string) { h.env.Note(id, hidden.text(note)) },
 		prune:  spec.Prune,
 	}

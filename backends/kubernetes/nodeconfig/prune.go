@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 
 	"github.com/tlspu/keel/api/v1alpha1"
@@ -65,13 +64,12 @@ func (l *ledger) mayDeclare(r v1alpha1.Resource, e inventory.Entry) bool {
 	}
 
 	_, partial := claims.Of(h, r.Params)
-	hasTemplates := slices.ContainsFunc(slices.Collect(maps.Values(r.Params)), v1alpha1.IsTemplate)
-
-	if isUnknown := partial || (hasVersions(e) && hasTemplates); isUnknown {
+	isUnknown := partial || (hasVersions(e) && hasTemplates(r.Params))
+	if isUnknown {
 		return hasDefaultName(e.Resource, e.Handler)
 	}
 
-	return slices.ContainsFunc(l.objects(r, restart.Units{}), func(o object) bool { return o.key == cmp.Or(e.Key, e.ID) })
+	return slices.ContainsFunc(l.objects(r, restart.Units{}), func(o object) bool { return o.key == e.CurrentKey() })
 }
 
 // isGone reports whether nothing of an entry is known to be left on the host, or another NodeConfig has it.
@@ -213,16 +211,16 @@ func (p pruner) Plan(ctx context.Context, r drift.Report) (steps []drift.Step, e
 
 // editsFileOf reports whether a step applies a resource to the file of which an entry is a line, word or block.
 func (l *ledger) editsFileOf(s drift.Step, e inventory.Entry) bool {
-	isPart := len(e.Claims) == 2 && !hasVersions(e) && e.Handler != "keys"
+	isText := e.IsPart() && !hasVersions(e) && e.Handler != "keys"
 	changesResource := !s.Recheck && len(s.Writes) > 0 && s.Writes[0][0] != LeftBehindField
 
-	if !isPart || !changesResource {
+	if !isText || !changesResource {
 		return false
 	}
 
 	return slices.ContainsFunc(l.declared, func(o object) bool {
 		isApplied := o.Resource == "" || o.Resource == s.Writes[0][0] // the short form has no name
-		return isApplied && len(o.Claims) == 2 && o.Claims[0] == e.Claims[0]
+		return isApplied && o.IsPart() && o.Claims[0] == e.Claims[0]
 	})
 }
 
@@ -326,7 +324,7 @@ func (l *ledger) prepare(ctx context.Context, group []inventory.Entry) (all []*i
 			return nil, err
 		}
 
-		restoration, err := l.leaveToHeir(ctx, others, e, o)
+		restoration, err := l.leaveToSuccessor(ctx, others, e, o)
 		if restoration == nil && err == nil {
 			restoration, err = o.Prepare(ctx, e.Label, func(files []string) ([]string, error) {
 				return unclaimedOrOwn(others, e, files)
@@ -406,7 +404,7 @@ func claimantOf(list *inventory.List) *claims.Claimant {
 // unclaimedOrOwn returns the files that nobody claims. Others may share the file of which e is a part.
 func unclaimedOrOwn(others *claims.Registry, e inventory.Entry, files []string) ([]string, error) {
 	free, err := others.Unclaimed(files)
-	if len(e.Claims) == 2 && !claims.IsArchive(e.Claims) && len(files) == 1 {
+	if e.IsPart() && !claims.IsArchive(e.Claims) && len(files) == 1 {
 		return files, err
 	}
 
@@ -445,10 +443,10 @@ func (p pruner) pruneGroup(ctx context.Context, group []inventory.Entry) (change
 	p.noteKept(restorations)
 
 	for _, r := range restorations {
-		if r.Heir == "" {
+		if r.Successor == "" {
 			continue
 		}
-		if err := r.Bequeath(ctx, r.Heir); err != nil {
+		if err := r.CopyHistoryTo(ctx, r.Successor); err != nil {
 			return changed, err
 		}
 	}

@@ -93,7 +93,7 @@ func (h *Host) namedInventory(name string) (*inventory.List, error) {
 		return list, err
 	}
 
-	lists, _ := inventory.Open(h.Tree, h.Handlers).Lists()
+	lists, _ := h.inventory().Lists()
 
 	names := []string{}
 	for _, list := range lists {

@@ -17,6 +17,10 @@ import (
 // skipped reports whether the condition of a rendered resource is false.
 func skipped(r v1alpha1.Resource) bool { return r.When == "false" }
 
+func hasTemplates(params map[string]string) bool {
+	return slices.ContainsFunc(slices.Collect(maps.Values(params)), v1alpha1.IsTemplate)
+}
+
 // withResources returns spec with the rendered resources of list.
 func withResources(spec v1alpha1.NodeConfigSpec, list []v1alpha1.Resource) v1alpha1.NodeConfigSpec {
 	if len(spec.Resources) == 0 {
@@ -113,9 +117,7 @@ func declarationsOf(
 
 	for _, r := range spec.AllResources() {
 		h, err := handlers.Lookup(r.Type)
-		isFinal := !slices.ContainsFunc(slices.Collect(maps.Values(r.Params)), v1alpha1.IsTemplate)
-
-		if err == nil && isFinal && !skipped(r) {
+		if err == nil && !hasTemplates(r.Params) && !skipped(r) {
 			declarations.Add(h, r.Params, slices.Concat(spec.Services, spec.Reload, followers[baseName(r.Name)]))
 		}
 	}

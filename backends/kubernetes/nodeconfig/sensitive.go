@@ -164,8 +164,11 @@ func (r redactor) text(text string) string {
 
 // err returns err without secrets. A Wait stays a Wait.
 func (r redactor) err(err error) error {
+	exit, exited := errors.AsType[*command.ExitError](err)
+	isWait := errors.As(err, new(*drift.Wait))
+
 	// A command may have read a secret from a file, and print it in any form.
-	if exit, ok := errors.AsType[*command.ExitError](err); ok && len(exit.Cmd.Argv) > 0 && !errors.As(err, new(*drift.Wait)) {
+	if exited && len(exit.Cmd.Argv) > 0 && !isWait {
 		return fmt.Errorf("%s failed with exit status %d; its output is withheld", exit.Cmd.Argv[0], exit.Code)
 	}
 

@@ -26,10 +26,10 @@ func hasDefaultName(name, handlerName string) bool {
 	return name != "" && baseName(name) == handlerName
 }
 
-// likenesses are the reasons to take an object for a version of an entry, the strongest first.
-func likenesses() []func(o *object, e inventory.Entry) bool {
+// versionMatchers are the reasons to take an object for a version of an entry, the strongest first.
+func versionMatchers() []func(o *object, e inventory.Entry) bool {
 	return []func(o *object, e inventory.Entry) bool{
-		func(o *object, e inventory.Entry) bool { return o.key == cmp.Or(e.Key, e.ID) },
+		func(o *object, e inventory.Entry) bool { return o.key == e.CurrentKey() },
 		func(o *object, e inventory.Entry) bool { return o.Script != "" && o.Script == e.Script },
 		func(o *object, e inventory.Entry) bool { return o.Undo != "" && o.Undo == e.Undo },
 		(*object).hasPlaceOf,
@@ -59,10 +59,10 @@ func (l *ledger) findPredecessors() {
 	taken := map[string]string{} // IDs by key; commands with the same guard are one object
 	free := slices.Clone(l.list.Entries)
 
-	for _, isLike := range likenesses() {
+	for _, matches := range versionMatchers() {
 		for _, o := range open {
 			i := slices.IndexFunc(free, func(e inventory.Entry) bool {
-				return e.Handler == o.Handler && isLike(o, e)
+				return e.Handler == o.Handler && matches(o, e)
 			})
 
 			if i < 0 || taken[o.key] != "" {
@@ -92,7 +92,7 @@ func (l *ledger) findPredecessors() {
 
 // isUnrelatedTo reports whether a command has only its name or position in common with an entry.
 func (o *object) isUnrelatedTo(e inventory.Entry) bool {
-	sameGuard := o.key == cmp.Or(e.Key, e.ID)
+	sameGuard := o.key == e.CurrentKey()
 	sameUndo := o.Undo != "" && o.Undo == e.Undo
 
 	return !sameGuard && !sameUndo && o.Script != e.Script
@@ -159,8 +159,8 @@ func (c *Config) commandsOf(
 	return commands
 }
 
-// leaveToHeir returns nil unless a NodeConfig declares an object under another identity.
-func (l *ledger) leaveToHeir(
+// leaveToSuccessor returns nil unless a NodeConfig declares an object under another identity.
+func (l *ledger) leaveToSuccessor(
 	ctx context.Context,
 	others *claims.Registry,
 	e inventory.Entry,
@@ -173,7 +173,7 @@ func (l *ledger) leaveToHeir(
 		return l.leavePart(ctx, others, e, o)
 	}
 
-	holder, heir := others.Runner(e.Script)
+	holder, successor := others.Runner(e.Script)
 	if holder == "" {
 		return nil, nil
 	}
@@ -183,17 +183,17 @@ func (l *ledger) leaveToHeir(
 		return nil, fmt.Errorf("read the inventory: %w", err)
 	}
 
-	heir = cmp.Or(claimantOf(list).Commands[e.Script], heir)
+	successor = cmp.Or(claimantOf(list).Commands[e.Script], successor)
 
 	// What it has derived from the pruned files must still go.
 	if e.Follower && len(e.Claims) == 0 {
-		return o.Repeat(e.Label, heir), nil
+		return o.Repeat(e.Label, successor), nil
 	}
 
-	return o.LeaveTo(e.Label, holder, heir), nil
+	return o.LeaveTo(e.Label, holder, successor), nil
 }
 
-// leavePart is leaveToHeir for a part of a file. One that Keel has changed already is no heir:
+// leavePart is leaveToSuccessor for a part of a file. One that Keel has changed already is no successor:
 // each of the two has its own edit.
 func (l *ledger) leavePart(
 	ctx context.Context,
@@ -204,7 +204,7 @@ func (l *ledger) leavePart(
 	spec, err := l.spec(e)
 
 	overlapper, ok := spec.Handler.(handler.Overlapper)
-	if !ok || len(e.Claims) != 2 {
+	if !ok || !e.IsPart() {
 		return nil, err
 	}
 
@@ -222,11 +222,11 @@ func (l *ledger) leavePart(
 			continue
 		}
 
-		heir, err := l.store.Object(id, spec.Handler, request)
+		successor, err := l.store.Object(id, spec.Handler, request)
 		if err != nil {
 			return nil, err
 		}
-		if !heir.Changed() {
+		if !successor.Changed() {
 			return o.LeaveTo(e.Label, part.Holder, id), nil
 		}
 	}

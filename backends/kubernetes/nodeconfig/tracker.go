@@ -221,7 +221,10 @@ func (l *ledger) update(ctx context.Context) error {
 
 	// A crash may have kept a change from being sealed.
 	for _, o := range l.declared {
-		if known := l.known(o.ID); known.ID != "" && known.Digest != o.Digest && next.Find(o.ID).Digest == o.Digest {
+		known := l.known(o.ID)
+
+		hasNewParams := known.ID != "" && known.Digest != o.Digest
+		if hasNewParams && next.Find(o.ID).Digest == o.Digest {
 			if err := l.seal(ctx, o); err != nil {
 				return err
 			}

@@ -1,24 +1,14 @@
 package overview
 
 import (
-	"slices"
-
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/labels"
-	"k8s.io/apimachinery/pkg/selection"
-	utilruntime "k8s.io/apimachinery/pkg/util/runtime"
 	"sigs.k8s.io/controller-runtime/pkg/cache"
 
+	"github.com/tlspu/keel/backends/kubernetes/controller"
 	"github.com/tlspu/keel/core/ui"
 )
 
-const (
-	nameLabel = "app.kubernetes.io/name"
-	nodeAgent = "keel-node-agent"
-	kataAgent = "keel-kata-agent"
-
-	defaultNamespace = "keel-system"
-)
+const defaultNamespace = "keel-system"
 
 // agents are the Pods of one DaemonSet. Agents send no heartbeats, so only their Pods show that a
 // result is still being checked.
@@ -32,9 +22,6 @@ type agents struct {
 
 // agentPods caches the agents' Pods in all namespaces, with only the fields that agents reads.
 func agentPods() cache.ByObject {
-	isAgent, err := labels.NewRequirement(nameLabel, selection.In, []string{nodeAgent, kataAgent})
-	utilruntime.Must(err)
-
 	trim := func(obj any) (any, error) {
 		if pod, ok := obj.(*corev1.Pod); ok {
 			pod.ManagedFields = nil
@@ -45,7 +32,7 @@ func agentPods() cache.ByObject {
 		return obj, nil
 	}
 
-	return cache.ByObject{Label: labels.NewSelector().Add(*isAgent), Transform: trim}
+	return cache.ByObject{Label: controller.AgentSelector(), Transform: trim}
 }
 
 // waitingReason returns why a Pod does not run, such as CrashLoopBackOff, or "".
@@ -72,13 +59,13 @@ func newAgents(name, namespace string, list *corev1.PodList) agents {
 		pod := &list.Items[i]
 
 		// Anyone can copy the label, but Pod Security admits hostPID only in privileged namespaces.
-		if !pod.Spec.HostPID || pod.Labels[nameLabel] != name {
+		if !pod.Spec.HostPID || pod.Labels[controller.NameLabel] != name {
 			continue
 		}
 
 		a.namespace = pod.Namespace
 
-		if !isReady(a.pods[pod.Spec.NodeName]) {
+		if !controller.IsAlive(a.pods[pod.Spec.NodeName]) {
 			a.pods[pod.Spec.NodeName] = pod
 		}
 	}
@@ -86,18 +73,8 @@ func newAgents(name, namespace string, list *corev1.PodList) agents {
 	return a
 }
 
-func isReady(pod *corev1.Pod) bool {
-	if pod == nil || pod.DeletionTimestamp != nil {
-		return false
-	}
-
-	return slices.ContainsFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool {
-		return c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
-	})
-}
-
 // down reports whether a node is known to have no living agent.
-func (a agents) down(node string) bool { return a.pods != nil && !isReady(a.pods[node]) }
+func (a agents) down(node string) bool { return a.pods != nil && !controller.IsAlive(a.pods[node]) }
 
 // status describes a node's agent. Its absence is a problem only if the node needs one.
 func (a agents) status(node string, needed bool) ui.Cell {
@@ -106,7 +83,7 @@ func (a agents) status(node string, needed bool) ui.Cell {
 	switch {
 	case a.pods == nil:
 		return ui.Cell{Text: "Unknown"}
-	case isReady(pod):
+	case controller.IsAlive(pod):
 		return ui.Cell{Text: "Running", State: ui.OK}
 	case pod != nil:
 		return ui.Cell{Text: "NotReady", State: ui.Failed}

@@ -245,8 +245,8 @@ func (c *connection) readLists(ctx context.Context, s *clusterState) error {
 	s.nodes = nodes.Items
 	s.nodeStates = states.Items
 	s.events = events.Items
-	s.nodeAgents = newAgents(nodeAgent, defaultNamespace, pods)
-	s.kataAgents = newAgents(kataAgent, kata.DefaultNamespace, pods)
+	s.nodeAgents = newAgents(controller.NodeAgent, defaultNamespace, pods)
+	s.kataAgents = newAgents(controller.KataAgent, kata.DefaultNamespace, pods)
 
 	return nil
 }

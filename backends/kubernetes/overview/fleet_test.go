@@ -49,13 +49,13 @@ func healthyCluster() *clusterState {
 		})
 
 		pods.Items = append(pods.Items, corev1.Pod{
-			ObjectMeta: metav1.ObjectMeta{Name: "agent-" + name, Namespace: "ops", Labels: map[string]string{nameLabel: nodeAgent}},
+			ObjectMeta: metav1.ObjectMeta{Name: "agent-" + name, Namespace: "ops", Labels: map[string]string{controller.NameLabel: controller.NodeAgent}},
 			Spec:       corev1.PodSpec{NodeName: name, HostPID: true},
 			Status:     corev1.PodStatus{Conditions: []corev1.PodCondition{{Type: corev1.PodReady, Status: "True"}}},
 		})
 	}
 
-	s.nodeAgents = newAgents(nodeAgent, defaultNamespace, &pods)
+	s.nodeAgents = newAgents(controller.NodeAgent, defaultNamespace, &pods)
 
 	return s
 }

@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/controller"
 	"github.com/tlspu/keel/backends/kubernetes/rollout"
 	"github.com/tlspu/keel/core/ui"
 )
@@ -33,7 +34,7 @@ func (f *fleet) nodePage(m *member) ui.Page {
 	}
 
 	events := f.eventTable(func(e *corev1.Event) bool {
-		isFromItsAgent := e.Source.Component == nodeAgent && e.Source.Host == m.Name
+		isFromItsAgent := e.Source.Component == controller.NodeAgent && e.Source.Host == m.Name
 		return isFromItsAgent || involved(e) == m.ref()
 	})
 

@@ -50,7 +50,7 @@ func (f *fleet) controllerProblem() ui.Problem {
 		Cause: cause + ". Rollouts and KataConfigs stand still, and kubectl shows outdated statuses.",
 		Remedies: []ui.Remedy{
 			f.remedy("See why", "kubectl", "describe", "deployments,pods", "-n", f.nodeAgents.namespace,
-				"-l", nameLabel+"="+controller.LeaseName),
+				"-l", controller.NameLabel+"="+controller.LeaseName),
 		},
 	}
 }
@@ -141,7 +141,7 @@ func (f *fleet) configProblem(c *config) (ui.Problem, bool) {
 		c.progress.State == v1alpha1.RolloutFinished
 
 	switch {
-	case c.progress != nil && c.progress.State == v1alpha1.RolloutHalted:
+	case c.progress.Is(v1alpha1.RolloutHalted):
 		return f.haltProblem(c), true
 	case c.Subject.Spec.Suspend:
 		p.Title = "Suspended"
@@ -252,7 +252,7 @@ func (f *fleet) addResultProblem(ps *ui.Problems, c *config, m *member) {
 
 // haltedBy reports whether the message of a halted rollout is about the node: the first failure, or the undo.
 func (c *config) haltedBy(m *member) bool {
-	if c.progress == nil || c.progress.State != v1alpha1.RolloutHalted {
+	if !c.progress.Is(v1alpha1.RolloutHalted) {
 		return false
 	}
 

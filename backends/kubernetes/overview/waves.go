@@ -32,7 +32,7 @@ func (f *fleet) waveTable(c *config, timeline rollout.Timeline) ui.Table {
 		t.Empty = "No node has reported the latest revision."
 	}
 
-	halted := c.progress != nil && c.progress.State == v1alpha1.RolloutHalted
+	halted := c.progress.Is(v1alpha1.RolloutHalted)
 	heldBack := 0
 
 	begun := slices.DeleteFunc(slices.Clone(timeline.Waves), func(w rollout.Wave) bool {

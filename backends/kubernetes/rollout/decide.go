@@ -198,7 +198,7 @@ func (d *decider) identify(nc *v1alpha1.NodeConfig, report v1alpha1.NodeRollout)
 		return report.UpdateRevision
 	}
 
-	return cmp.Or(report.FirstRevision, report.UpdateRevision)
+	return report.OriginalRevision()
 }
 
 // corrected reports whether a node on which r failed has other content now. Templates may give it
@@ -211,7 +211,7 @@ func (d *decider) corrected(r *revision) bool {
 		}
 
 		report := n.Report(r.config)
-		sameContent := report.UpdateRevision == r.Revision || report.FirstRevision == r.Revision
+		sameContent := report.Concerns(r.Revision)
 		current := report.UpdateRevision != "" && report.ObservedGeneration >= r.ObservedGeneration
 
 		return current && !sameContent && !failed(report)
@@ -540,8 +540,7 @@ func (d *decider) awaitFailedNodes(r *revision) error {
 
 	for _, n := range d.Nodes {
 		report := n.Report(r.config)
-		hasRevision := report.UpdateRevision == r.Revision || report.FirstRevision == r.Revision
-		upToDate := hasRevision && report.ObservedGeneration == r.config.Generation
+		upToDate := report.Concerns(r.Revision) && report.ObservedGeneration == r.config.Generation
 		goesFirst := r.failedBefore(n) || failedEarlier[n.Name]
 
 		if goesFirst && !upToDate {
@@ -588,7 +587,7 @@ func (d *decider) awaitReports(r *revision) error {
 	selector := Selector(r.config)
 	for _, n := range d.Nodes {
 		report := n.Report(r.config)
-		hasRevision := report.UpdateRevision == r.Revision || report.FirstRevision == r.Revision
+		hasRevision := report.Concerns(r.Revision)
 
 		current := report.ObservedGeneration == r.config.Generation &&
 			(hasRevision || report.Phase == v1alpha1.PhaseIdle)

@@ -77,3 +77,14 @@ func History(nc *v1alpha1.NodeConfig, nodes []*Node) []*RevisionSummary {
 		)
 	})
 }
+
+// MostCommon returns the revision with the highest count, or "". In a tie, the lowest ID wins.
+func MostCommon(counts map[string]int) (best string) {
+	for _, revision := range slices.Sorted(maps.Keys(counts)) {
+		if counts[revision] > counts[best] {
+			best = revision
+		}
+	}
+
+	return best
+}

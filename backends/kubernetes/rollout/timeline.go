@@ -1,8 +1,6 @@
 package rollout
 
 import (
-	"cmp"
-	"maps"
 	"slices"
 	"time"
 
@@ -67,7 +65,7 @@ func NewTimeline(policy *v1alpha1.RolloutPolicy, nc *v1alpha1.NodeConfig, nodes 
 
 	for _, n := range nodes {
 		report := n.Report(nc)
-		hasRevision := report.UpdateRevision == t.Revision || report.FirstRevision == t.Revision
+		hasRevision := report.Concerns(t.Revision)
 		outcome, hadTurn := turnOf(n, nc, progress)
 
 		switch {
@@ -90,23 +88,17 @@ func NewTimeline(policy *v1alpha1.RolloutPolicy, nc *v1alpha1.NodeConfig, nodes 
 }
 
 // reportedRevision returns the revision of the current generation that most nodes report.
-func reportedRevision(nc *v1alpha1.NodeConfig, nodes []*Node) (revision string) {
+func reportedRevision(nc *v1alpha1.NodeConfig, nodes []*Node) string {
 	counts := map[string]int{}
 
 	for _, n := range nodes {
 		report := n.Report(nc)
 		if report.ObservedGeneration == nc.Generation && report.UpdateRevision != "" {
-			counts[cmp.Or(report.FirstRevision, report.UpdateRevision)]++
+			counts[report.OriginalRevision()]++
 		}
 	}
 
-	for _, id := range slices.Sorted(maps.Keys(counts)) {
-		if counts[id] > counts[revision] {
-			revision = id
-		}
-	}
-
-	return revision
+	return MostCommon(counts)
 }
 
 // turnOf returns the outcome of a node's turn, or false if it has had none or is in the middle of it.

@@ -199,7 +199,7 @@ func (m *Manager) checkRecoveries(ctx context.Context) (recovered []string) {
 		case s.Unrecovered == nil:
 			delete(m.recovering, name)
 		case firstFailure(ctx, m.checks(&s.Unrecovered.Attempt)) == nil:
-			s.recover()
+			s.markRecovered()
 			_ = m.save(ctx, s) // logged
 			recovered = append(recovered, name)
 		default:

@@ -39,7 +39,7 @@ func (m *Manager) begin(ctx context.Context, s *state, c *nodeconfig.Config) (er
 	units := m.host.Units(c)
 	s.Probation = nil
 
-	allUnits := slices.Concat(units.Restart, units.Reload)
+	allUnits := units.All()
 	a.Sensitive = c.Sensitive() || slices.ContainsFunc(allUnits, m.host.Claims.SensitiveUnit)
 
 	for _, r := range []*nodeconfig.Revision{s.Current, s.Previous} { // a rollback brings their secrets back

@@ -71,7 +71,7 @@ func (m *Manager) evaluate(ctx context.Context, c *nodeconfig.Config) evaluation
 // noteRevision remembers under which ID the node first saw some content. Only the node can tell that
 // the content is the same, because no hash of a Secret may leave it.
 func (m *Manager) noteRevision(ctx context.Context, s *state, r *nodeconfig.Revision, retry int64) {
-	seen := sighting{FirstID: r.ID, LatestID: r.ID, Checksum: r.Checksum, Retry: retry}
+	seen := seenContent{FirstID: r.ID, LatestID: r.ID, Checksum: r.Checksum, Retry: retry}
 
 	if s.Seen.Checksum == seen.Checksum && s.Seen.Retry == seen.Retry {
 		seen.FirstID = s.Seen.FirstID

@@ -187,7 +187,7 @@ func (m *Manager) unitCheck(unit string, verifier systemd.Verifier) Check {
 
 // activeUnits returns the listed units that are running.
 func (m *Manager) activeUnits(ctx context.Context, units restart.Units) (active []string, err error) {
-	for _, unit := range slices.Concat(units.Restart, units.Reload) {
+	for _, unit := range units.All() {
 		s, err := command.Systemd(m.Env.Run).State(ctx, unit)
 		if err != nil {
 			return nil, err
@@ -307,7 +307,7 @@ func (m *Manager) takeBaseline(ctx context.Context, s *state, units restart.Unit
 	}
 
 	b.Running, err = m.activeUnits(ctx, units)
-	for _, unit := range slices.Concat(units.Restart, units.Reload) {
+	for _, unit := range units.All() {
 		if s.Damage != nil && slices.Contains(s.Damage.Running, unit) {
 			b.Running = append(b.Running, unit)
 		}

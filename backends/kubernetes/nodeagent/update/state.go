@@ -49,7 +49,7 @@ type state struct {
 	// Probation is the watch over the units of the latest update.
 	Probation *probationRecord `json:"probation,omitempty"`
 
-	Seen    sighting       `json:"seen,omitzero"`
+	Seen    seenContent    `json:"seen,omitzero"`
 	History []historyEntry `json:"history,omitempty"` // oldest first
 
 	Attempt    *attempt  `json:"attempt,omitempty"`
@@ -65,8 +65,8 @@ type state struct {
 	lost    error // the stored state was unreadable
 }
 
-// sighting is the latest content that the node has seen.
-type sighting struct {
+// seenContent is the latest content that the node has seen.
+type seenContent struct {
 	FirstID  string `json:"firstID"`
 	LatestID string `json:"latestID"`
 	Checksum string `json:"checksum"`
@@ -183,8 +183,8 @@ func (s *state) addHistory(revision string, generation int64, phase v1alpha1.Pha
 	s.History = history[max(0, len(history)-v1alpha1.MaxHistory):]
 }
 
-// recover records that the checks pass again after the latest rollback.
-func (s *state) recover() {
+// markRecovered records that the checks pass again after the latest rollback.
+func (s *state) markRecovered() {
 	if last := len(s.Failures) - 1; last >= 0 {
 		f := &s.Failures[last]
 		f.Phase = v1alpha1.PhaseRolledBack

@@ -88,7 +88,7 @@ func TestState_storedFormat(t *testing.T) {
 		Unproven:     true,
 		RanBefore:    []string{"a.service"},
 		Irreversible: "package nginx",
-		Seen:         sighting{FirstID: "0f", LatestID: "2f", Checksum: "1f", Retry: 1},
+		Seen:         seenContent{FirstID: "0f", LatestID: "2f", Checksum: "1f", Retry: 1},
 		History: []historyEntry{
 			{Revision: "0f", Generation: 2, Phase: v1alpha1.PhaseRolledBack, Time: time.Date(2026, 10, 15, 11, 0, 0, 0, time.UTC)},
 		},

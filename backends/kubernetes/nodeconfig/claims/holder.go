@@ -62,7 +62,7 @@ func (r *Registry) Holder(identity []string) string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	paths := resolver{view: r.view, directories: map[string]resource{}}
+	paths := r.freshResolver()
 	wanted := paths.of(identity)
 
 	for _, id := range slices.Sorted(maps.Keys(r.members)) {
@@ -99,6 +99,11 @@ func (r *Registry) claimants() (all []*Claimant) {
 	return all
 }
 
+// freshResolver returns a resolver that shares no cache with the registry, and so sees the host as it is now.
+func (r *Registry) freshResolver() resolver {
+	return resolver{view: r.view, directories: map[string]resource{}}
+}
+
 // Runner returns the name of a NodeConfig that has a script, and the ID of its command. Both may be "".
 func (r *Registry) Runner(script string) (name, id string) {
 	for _, c := range r.claimants() {
@@ -118,7 +123,7 @@ type Part struct {
 
 // Parts returns the claims within a file.
 func (r *Registry) Parts(file string) (parts []Part) {
-	paths := resolver{view: r.view, directories: map[string]resource{}}
+	paths := r.freshResolver()
 	wanted := paths.file(file)
 
 	for _, c := range r.claimants() {

@@ -89,7 +89,7 @@ func (r *Registry) Listed(id string, files []string) (file, by string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	paths := resolver{view: r.view, directories: map[string]resource{}}
+	paths := r.freshResolver()
 
 	for _, other := range slices.Sorted(maps.Keys(r.members)) {
 		if other == id {

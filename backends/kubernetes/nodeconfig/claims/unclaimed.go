@@ -66,7 +66,7 @@ func (r *Registry) Unclaimed(files []string) (free []string, unknown error) {
 		unknown = fmt.Errorf("home directories are unknown, so a file may belong to a user's NodeConfig: %w", err)
 	}
 
-	paths := resolver{view: r.view, directories: map[string]resource{}} // symlinks may have changed since Set
+	paths := r.freshResolver() // symlinks may have changed since Set
 	taken := map[resource]bool{}
 	spelled := map[resource]string{}
 

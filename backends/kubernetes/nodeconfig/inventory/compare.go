@@ -63,8 +63,10 @@ func fileCondition(records []*host.UndoRecord, after, now host.Fingerprint) Cond
 	original := records[0].File
 	newest := records[len(records)-1]
 
+	hasEarlierContent := newest.File.SHA256 == "" || newest.File.SHA256 == now.SHA256
+
 	switch {
-	case now.Is(original) && (newest.File.SHA256 == "" || newest.File.SHA256 == now.SHA256):
+	case now.Is(original) && hasEarlierContent:
 		return Reverted
 	case now.Equal(after), now.Is(newest.File): // the latter is halfway restored
 		return Intact
@@ -180,7 +182,6 @@ func (o *Object) liveCondition(ctx context.Context) (Condition, error) {
 // Irreversible reports whether a rollback cannot bring back what a handler prunes.
 func Irreversible(h handler.Handler, e Entry) bool {
 	_, restores := h.(handler.Restorer)
-	editsFile := len(e.Claims) > 1
 
-	return restores && !editsFile
+	return restores && !e.IsPart()
 }

@@ -12,6 +12,7 @@
 package inventory
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"path"
@@ -86,6 +87,13 @@ type Entry struct {
 	Left   bool `json:"left,omitempty"`
 	Pruned bool `json:"pruned,omitempty"`
 }
+
+// CurrentKey returns the ID that the object would get today.
+func (e Entry) CurrentKey() string { return cmp.Or(e.Key, e.ID) }
+
+// IsPart reports whether the object shares its path with others, as a line in a file or an archive in
+// a directory does. Its first claim is then that path.
+func (e Entry) IsPart() bool { return len(e.Claims) == 2 }
 
 // Find returns the entry with an ID, or nil.
 func (l *List) Find(id string) *Entry {

@@ -131,18 +131,18 @@ func (o *Object) Forget(ctx context.Context) error {
 	return o.store.remove(ctx, o.file())
 }
 
-// Bequeath copies the history to another object, which stands for the same thing from now on. It must have
+// CopyHistoryTo copies the history to another object, which stands for the same thing from now on. It must have
 // no copies of files. The history of an object that Keel has changed stays as it is.
-func (o *Object) Bequeath(ctx context.Context, id string) error {
-	heir, err := o.store.Object(id, o.handler, o.request)
-	if err != nil || heir.Changed() {
+func (o *Object) CopyHistoryTo(ctx context.Context, id string) error {
+	successor, err := o.store.Object(id, o.handler, o.request)
+	if err != nil || successor.Changed() {
 		return err
 	}
 
-	heir.history = o.history
-	heir.Pruning = false
+	successor.history = o.history
+	successor.Pruning = false
 
-	return heir.save(ctx)
+	return successor.save(ctx)
 }
 
 // EditedLines returns the lines that Keel has added to shared files, or removed from them.

@@ -25,8 +25,8 @@ type Restoration struct {
 	*Object
 	// Kept says what stays on the host, and why. Each entry completes the sentence "keeping ...".
 	Kept []string
-	// Heir is the ID of an object in another NodeConfig that takes over the history, or "".
-	Heir string
+	// Successor is the ID of an object in another NodeConfig that takes over the history, or "".
+	Successor string
 
 	label string
 	files map[string]bool // those to restore
@@ -82,18 +82,18 @@ func (o *Object) Prepare(ctx context.Context, label string, unclaimed Unclaimed)
 	return r, err
 }
 
-// LeaveTo prepares to leave the object to the NodeConfig holder, which declares it under the ID heir.
-func (o *Object) LeaveTo(label, holder, heir string) *Restoration {
-	r := &Restoration{Object: o, label: label, Heir: heir}
+// LeaveTo prepares to leave the object to the NodeConfig holder, which declares it under the ID successor.
+func (o *Object) LeaveTo(label, holder, successor string) *Restoration {
+	r := &Restoration{Object: o, label: label, Successor: successor}
 	r.keep(label, "NodeConfig "+holder+" declares it")
 
 	return r
 }
 
 // Repeat prepares to run a command that follows other resources once more, in the place of its undo script.
-// The object with the ID heir still needs its effect.
-func (o *Object) Repeat(label, heir string) *Restoration {
-	return &Restoration{Object: o, label: label, Heir: heir, files: map[string]bool{}}
+// The object with the ID successor still needs its effect.
+func (o *Object) Repeat(label, successor string) *Restoration {
+	return &Restoration{Object: o, label: label, Successor: successor, files: map[string]bool{}}
 }
 
 // Acts reports whether there is anything to restore.
@@ -251,7 +251,7 @@ func restoreByHandler(ctx context.Context, c handler.Call, all []*Restoration) e
 
 		if undoer, ok := r.handler.(handler.Undoer); ok && r.Ran {
 			c.Params = r.Params
-			if r.Heir != "" {
+			if r.Successor != "" {
 				c.Params = handler.Replace(r.Params, map[string]string{}, "undo")
 			}
 

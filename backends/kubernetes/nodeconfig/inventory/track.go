@@ -10,8 +10,8 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// maxCasualBackup limits the files that are copied for a NodeConfig that does not ask for pruning, in bytes.
-const maxCasualBackup = 1 << 20
+// maxBackupWithoutPrune limits the files that are copied for a NodeConfig that does not ask for pruning, in bytes.
+const maxBackupWithoutPrune = 1 << 20
 
 // A Change follows one call of a handler on an object.
 type Change struct {
@@ -173,7 +173,7 @@ func (c *Change) mayCopy(change host.Change) bool {
 	if c.WasSecret {
 		return false
 	}
-	if !c.KeepAll && (change.Removal || change.Size > maxCasualBackup) {
+	if !c.KeepAll && (change.Removal || change.Size > maxBackupWithoutPrune) {
 		return false
 	}
 
@@ -246,8 +246,8 @@ func (c *Change) Seal(ctx context.Context, changed, succeeded bool) error {
 	return c.save(ctx)
 }
 
-func (c *Change) sealSnapshot(ctx context.Context, isKeels bool) error {
-	if c.Before == nil || (!isKeels && c.After != "") {
+func (c *Change) sealSnapshot(ctx context.Context, isOwnChange bool) error {
+	if c.Before == nil || (!isOwnChange && c.After != "") {
 		return nil
 	}
 
@@ -281,8 +281,8 @@ func (c *Change) sealFiles(all bool) error {
 			}
 
 			// Content that Keel has only found must not pass for its own.
-			isKeels := !known || c.rewritten[file] || c.resumed
-			if !isKeels && now.SHA256 != "" {
+			isOwnChange := !known || c.rewritten[file] || c.resumed
+			if !isOwnChange && now.SHA256 != "" {
 				now.SHA256 = state.SHA256
 			}
 

@@ -112,9 +112,9 @@ func (s *session) progress(ctx context.Context) (line string, done bool, err err
 
 	progress := rollout.Progress(policy, nc)
 	switch {
-	case counts.Matched == 0, progress != nil && progress.State == v1alpha1.RolloutHalted:
+	case counts.Matched == 0, progress.Is(v1alpha1.RolloutHalted):
 		return s.outcome(ctx, nc, policy)
-	case progress != nil && progress.State == v1alpha1.RolloutStalled:
+	case progress.Is(v1alpha1.RolloutStalled):
 		err := fmt.Errorf("the rollout has stalled: %s; to try at once, run: keel rollout retry %s",
 			progress.Message, s.argument())
 		return "", false, &report.ExitError{Code: report.ExitFailed, Err: err}
@@ -149,7 +149,7 @@ func (s *session) outcome(
 	}
 
 	progress := rollout.Progress(policy, nc)
-	halted := progress != nil && progress.State == v1alpha1.RolloutHalted && current.Counts.Matched > 0
+	halted := progress.Is(v1alpha1.RolloutHalted) && current.Counts.Matched > 0
 
 	unfinished := slices.IndexFunc(groups, func(g *planGroup) bool {
 		return g.Phase != v1alpha1.PhaseUpdated

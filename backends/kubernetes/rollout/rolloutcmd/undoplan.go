@@ -1,7 +1,6 @@
 package rolloutcmd
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -35,7 +34,7 @@ func planUndo(nc *v1alpha1.NodeConfig, nodes []*rollout.Node, releaseNewNodes bo
 		return nil, fmt.Errorf("nothing to undo: no node reports a revision for generation %d", nc.Generation)
 	}
 
-	plan := &undoPlan{revision: mostCommon(latest), outcomes: map[string][]string{}}
+	plan := &undoPlan{revision: rollout.MostCommon(latest), outcomes: map[string][]string{}}
 
 	good := map[string]int{}
 	for _, n := range nodes {
@@ -48,7 +47,7 @@ func planUndo(nc *v1alpha1.NodeConfig, nodes []*rollout.Node, releaseNewNodes bo
 
 	// Without any record, the nodes may still have had content from before spec.rollout was set.
 	neverApplied := len(good) == 0 && len(history) > 0 && history[0].Generation == 1
-	plan.Revision = mostCommon(good)
+	plan.Revision = rollout.MostCommon(good)
 	plan.ReleaseNewNodes = releaseNewNodes || neverApplied
 
 	effective := false
@@ -57,7 +56,7 @@ func planUndo(nc *v1alpha1.NodeConfig, nodes []*rollout.Node, releaseNewNodes bo
 		r := n.Report(nc)
 		effective = effective || r.Phase != v1alpha1.PhaseUpdated || canUndo(nc, n)
 
-		id := cmp.Or(r.FirstRevision, r.UpdateRevision)
+		id := r.OriginalRevision()
 		if r.UpdateRevision == plan.revision && !slices.Contains(plan.rollouts, id) {
 			plan.rollouts = append(plan.rollouts, id)
 		}
@@ -73,17 +72,6 @@ func planUndo(nc *v1alpha1.NodeConfig, nodes []*rollout.Node, releaseNewNodes bo
 	}
 
 	return plan, nil
-}
-
-// mostCommon returns the key with the highest count, or "".
-func mostCommon(counts map[string]int) (best string) {
-	for _, key := range slices.Sorted(maps.Keys(counts)) {
-		if counts[key] > counts[best] {
-			best = key
-		}
-	}
-
-	return best
 }
 
 // canUndo reports whether a node has the undo log of its current revision.
