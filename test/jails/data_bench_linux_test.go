@@ -11,7 +11,7 @@ import (
 )
 
 // volumeDirectory is where the volume of bootWithVolume is on its host.
-const volumeDirectory = "/var/db/keel/data/volumes/data/fs"
+const volumeDirectory = "/var/db/keel/data/volumes+data/fs"
 
 // seconds returns how long a script takes.
 func (h host) seconds(script string) float64 {
