@@ -72,7 +72,7 @@ func (a *admission) checkBackups(l *listing, old, wanted Record) error {
 // checkUsers rejects accounts that an existing root lacks, before the workload is stopped for them.
 func (a *admission) checkUsers(old, wanted Record) error {
 	root := a.options.Driver.Datasets.Path(rootDataset(a.options.Pool, old.rootName()))
-	if _, err := rootfs.LookupUser(root, "root"); err != nil || a.options.Driver.OS == "" {
+	if _, err := rootfs.LookupUser(root, "root"); err != nil || a.options.Driver.IsSimulated() {
 		return nil //nolint:nilerr // there are no accounts to check yet; the start reports an unknown one
 	}
 

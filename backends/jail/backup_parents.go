@@ -20,29 +20,29 @@ type backupParents struct {
 type backupParent struct {
 	id         string
 	repository string // see restic.Config.Fingerprint
-	census     *volumefs.Census
+	index      *volumefs.Index
 }
 
 func (p *backupParents) directoryOf(volume string) string {
 	return p.options.Driver.Datasets.Path(volumeDataset(p.options.Pool, volume))
 }
 
-// beginCensuses is called before the snapshot of a backup. The result is by volume, and may contain nil.
-func (p *backupParents) beginCensuses(ctx context.Context, plans []backupPlan) map[string]*volumefs.Census {
-	censuses := map[string]*volumefs.Census{}
+// beginIndexes is called before the snapshot of a backup. The result is by volume, and may contain nil.
+func (p *backupParents) beginIndexes(ctx context.Context, plans []backupPlan) map[string]*volumefs.Index {
+	indexes := map[string]*volumefs.Index{}
 	for _, plan := range plans {
-		censuses[plan.volume] = volumefs.BeginCensus(ctx, p.directoryOf(plan.volume), p.get(plan.volume).census)
+		indexes[plan.volume] = volumefs.BeginIndex(ctx, p.directoryOf(plan.volume), p.get(plan.volume).index)
 	}
 
-	return censuses
+	return indexes
 }
 
-// take returns the ID of the backup that restic can compare the snapshot of a census with, or "". That is then
+// take returns the ID of the backup that restic can compare the snapshot of an index with, or "". That is then
 // forgotten, because it may be the cause if the backup fails.
-func (p *backupParents) take(volume, repository string, census *volumefs.Census) string {
+func (p *backupParents) take(volume, repository string, index *volumefs.Index) string {
 	parent := p.forget(volume)
 
-	if parent.repository != repository || !parent.census.RevealsChanges(census) {
+	if parent.repository != repository || !parent.index.RevealsChanges(index) {
 		return ""
 	}
 

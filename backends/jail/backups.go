@@ -211,7 +211,7 @@ func (b *backups) due(ctx context.Context) map[string][]backupPlan {
 
 // run starts the backups that are due, until ctx is done.
 func (b *backups) run(ctx context.Context) {
-	if b.options.Driver.OS == "" {
+	if b.options.Driver.IsSimulated() {
 		return // a simulation has no files
 	}
 
@@ -260,15 +260,15 @@ func (b *backups) backUp(ctx context.Context, plans []backupPlan) (made []jailap
 	defer cancel()
 	defer b.snapshots.prune(context.WithoutCancel(ctx))
 
-	censuses := b.parents.beginCensuses(ctx, plans)
+	indexes := b.parents.beginIndexes(ctx, plans)
 
 	captured, unpin, captureErr := b.capture(ctx, plans)
 	if captureErr == nil {
 		defer unpin()
 	}
 
-	for volume, census := range censuses {
-		censuses[volume] = census.End(ctx)
+	for volume, index := range indexes {
+		indexes[volume] = index.End(ctx)
 	}
 
 	results := map[string]error{}
@@ -279,7 +279,7 @@ func (b *backups) backUp(ctx context.Context, plans []backupPlan) (made []jailap
 		if captureErr == nil {
 			var backup jailapi.Backup
 
-			backup, results[plan.volume] = b.store(ctx, plan, captured, censuses[plan.volume])
+			backup, results[plan.volume] = b.store(ctx, plan, captured, indexes[plan.volume])
 			if backup.ID != "" {
 				made = append(made, backup)
 			}
@@ -373,7 +373,7 @@ func (b *backups) capture(ctx context.Context, plans []backupPlan) (capturedVolu
 
 // store backs up one volume of a snapshot. It returns the backup even if it cannot record that.
 func (b *backups) store(
-	ctx context.Context, plan backupPlan, captured capturedVolumes, census *volumefs.Census,
+	ctx context.Context, plan backupPlan, captured capturedVolumes, index *volumefs.Index,
 ) (jailapi.Backup, error) {
 	repository, err := b.repository(plan.secret())
 	if err != nil {
@@ -396,10 +396,10 @@ func (b *backups) store(
 	fingerprint := repository.Config.Fingerprint()
 	dataset := volumeDataset(b.options.Pool, plan.volume)
 
-	backup.Parent = b.parents.take(plan.volume, fingerprint, census)
+	backup.Parent = b.parents.take(plan.volume, fingerprint, index)
 
 	err = b.options.Driver.Snapshots.Read(ctx, captured.snapshot, dataset, func(dir string) (err error) {
-		backup.Top.UID, backup.Top.GID, backup.Top.Mode, err = volumefs.Owner(dir)
+		backup.Root.UID, backup.Root.GID, backup.Root.Mode, err = volumefs.Owner(dir)
 		if err != nil {
 			return err
 		}
@@ -417,7 +417,7 @@ func (b *backups) store(
 		return jailapi.Backup{}, err
 	}
 
-	b.parents.put(plan.volume, backupParent{id: backup.ID, repository: fingerprint, census: census})
+	b.parents.put(plan.volume, backupParent{id: backup.ID, repository: fingerprint, index: index})
 
 	record.Repository = fingerprint
 	record.Last = captured.taken

@@ -26,7 +26,7 @@ func checkOverlap(network driver.Net, link driver.Link) error {
 // checkPorts fails if a program of the host listens on one of the ports. Forwarding would
 // silently divert its traffic.
 func (o *Options) checkPorts(ports []apijail.Port) error {
-	if o.Driver.OS == "" {
+	if o.Driver.IsSimulated() {
 		return nil
 	}
 

@@ -271,7 +271,7 @@ func (p *prober) probe(ctx context.Context, record Record, probe *apijail.Probe,
 	switch {
 	case probe.Exec != nil:
 		return p.probeExec(ctx, record, probe.Exec.Command)
-	case p.options.Driver.OS == "":
+	case p.options.Driver.IsSimulated():
 		return nil // the address of a simulated jail may belong to a real machine
 	case probe.HTTPGet != nil:
 		return probeHTTP(ctx, dial, "http://"+address(probe.HTTPGet.Port)+probe.HTTPGet.Path)

@@ -18,7 +18,7 @@ import (
 // checkSuccessor returns why the root of a jail must not be destroyed for a successor: that could not
 // start, or data would be lost. datasets is a listing of the host.
 func (o *Options) checkSuccessor(ctx context.Context, old, next Record, datasets map[string]driver.Dataset) error {
-	if o.Driver.OS == "" {
+	if o.Driver.IsSimulated() {
 		return nil // a simulation has no files
 	}
 
@@ -188,7 +188,7 @@ func (r Record) volumeWarning() string {
 // keepImageVolumes adds the step that moves the data of VOLUMEs out of a root that is about to be replaced.
 func (p *plan) keepImageVolumes(field string) {
 	t := p.t
-	if t.rec.Phase != Replacing || t.Driver.OS == "" || t.rec.Next.isStatelessReplica() {
+	if t.rec.Phase != Replacing || t.Driver.IsSimulated() || t.rec.Next.isStatelessReplica() {
 		return
 	}
 

@@ -408,7 +408,7 @@ func (s *snapshotter) restoreForTrial(ctx context.Context, snapshot string, volu
 	defer claim.release()
 
 	kept, err = s.replaceContent(ctx, snapshot, volumes, nil)
-	if !errors.Is(err, driver.ErrNoSpace) || s.options.Driver.OS == "" {
+	if !errors.Is(err, driver.ErrNoSpace) || s.options.Driver.IsSimulated() {
 		return kept, err
 	}
 

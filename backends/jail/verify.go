@@ -61,7 +61,7 @@ func (m *Manager) VerifyBackup(ctx context.Context, volume string, patience time
 
 // run removes the copy that a killed agent has left.
 func (v *verifier) run(ctx context.Context) {
-	if v.manager.options.Driver.OS == "" {
+	if v.manager.options.Driver.IsSimulated() {
 		return // a simulation has no backups
 	}
 

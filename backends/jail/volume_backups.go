@@ -70,7 +70,7 @@ func (s backupSource) extract(ctx context.Context, backup restic.Backup, dir str
 		}
 	}
 
-	return volumefs.SetOwner(dir, backup.Top.UID, backup.Top.GID, backup.Top.Mode)
+	return volumefs.SetOwner(dir, backup.Root.UID, backup.Root.GID, backup.Root.Mode)
 }
 
 // Backups returns those of all volumes with this name in the volume's repository, the oldest first.

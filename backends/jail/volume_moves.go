@@ -92,7 +92,7 @@ func (m *Manager) SendVolume(ctx context.Context, volume string, to io.Writer, f
 			return err
 		}
 
-		if drv.OS == "" {
+		if drv.IsSimulated() {
 			return volumefs.Send(ctx, "", to, fenced)
 		}
 
@@ -191,7 +191,7 @@ func (m *Manager) receive(ctx context.Context, volume string, stream io.Reader, 
 		return volumefs.Receive(ctx, stream, volumefs.Reception{Dir: dir, Free: free, CaughtUp: caughtUp})
 	}
 
-	if drv.OS == "" { // a simulation does not call fill
+	if drv.IsSimulated() { // a simulation does not call fill
 		if err := fill(""); err != nil {
 			return err
 		}
@@ -212,7 +212,7 @@ func (m *Manager) receive(ctx context.Context, volume string, stream io.Reader, 
 
 // checkRootHasNoData refuses a jail that has written to a VOLUME of its image which is not in a volume.
 func (o *Options) checkRootHasNoData(ctx context.Context, record Record) error {
-	if o.Driver.OS == "" {
+	if o.Driver.IsSimulated() {
 		return nil
 	}
 

@@ -216,7 +216,7 @@ func (m *Manager) ImportVolume(ctx context.Context, volume string, replace bool,
 		return restored, refuse(ErrInvalid, "the name of volume %s %v", document.Quote(volume), err)
 	}
 
-	if m.options.Driver.OS == "" {
+	if m.options.Driver.IsSimulated() {
 		return restored, refuse(driver.ErrUnsupported, "a simulated volume has no files")
 	}
 

@@ -37,8 +37,7 @@ var (
 // Calls for different jails and datasets may be concurrent, also with listings. The caller makes
 // only one call at a time of Network and ConfigureCluster, and only one of Mounts.Mount.
 type Driver struct {
-	// OS is the operating system that images must be built for. It is empty for a
-	// simulation, which has no files and no real network.
+	// OS is the operating system that images must be built for. It is empty for a simulation.
 	OS string
 	// QuotaNotEnforced explains why dataset quotas are recorded but not enforced, if so.
 	QuotaNotEnforced string
@@ -76,6 +75,9 @@ type Driver struct {
 	// dataset.
 	NewImage func(image, dataset string) string
 }
+
+// IsSimulated reports whether the driver has no files and no real network.
+func (d Driver) IsSimulated() bool { return d.OS == "" }
 
 // Jails runs jails. It uses host names of jails and knows nothing of specs.
 type Jails interface {

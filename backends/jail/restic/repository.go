@@ -28,7 +28,7 @@ const queryTimeout = 3 * time.Minute
 const (
 	volumeTag = "keel-volume="
 	seriesTag = "keel-series="
-	topTag    = "keel-top="
+	rootTag   = "keel-top="
 )
 
 // restic refuses to store nothing, so the backup of an empty volume has a tag, and a file in place of its content.
@@ -43,8 +43,8 @@ type Repository struct {
 	CacheDir string // private
 }
 
-// A Top has the attributes of a volume's own directory. restic only stores what is in it.
-type Top struct {
+// A RootDir has the attributes of a volume's own directory. restic only stores what is in it.
+type RootDir struct {
 	UID  int
 	GID  int
 	Mode fs.FileMode
@@ -57,7 +57,7 @@ type Backup struct {
 	Series  string // distinguishes the volume from others with its name
 	Host    string
 	Created time.Time
-	Top     Top
+	Root    RootDir
 	Empty   bool // the volume had no content; Store ignores this
 
 	// Parent is only for Store. It is the ID of an earlier backup, if all files that have changed since then have
@@ -83,7 +83,7 @@ func (r Repository) Init(ctx context.Context) error {
 // Store backs up a directory that does not change, and describes it as b. It returns the ID, and the size of
 // the files.
 func (r Repository) Store(ctx context.Context, dir string, b Backup) (id string, size int64, err error) {
-	top := fmt.Sprintf("%d:%d:%o", b.Top.UID, b.Top.GID, uint32(b.Top.Mode))
+	root := fmt.Sprintf("%d:%d:%o", b.Root.UID, b.Root.GID, uint32(b.Root.Mode))
 
 	args := []string{
 		"backup", "--json", "--quiet",
@@ -91,7 +91,7 @@ func (r Repository) Store(ctx context.Context, dir string, b Backup) (id string,
 		"--time", b.Created.UTC().Format(time.DateTime),
 		"--tag", volumeTag + b.Volume,
 		"--tag", seriesTag + b.Series,
-		"--tag", topTag + top,
+		"--tag", rootTag + root,
 	}
 
 	empty, err := isEmpty(dir)
@@ -222,7 +222,7 @@ func (r Repository) List(ctx context.Context, volume string) ([]Backup, error) {
 			Volume:  volume,
 			Host:    entry.Host,
 			Created: entry.Time.UTC(),
-			Top:     Top{Mode: 0o700},
+			Root:    RootDir{Mode: 0o700},
 		}
 
 		backup.readTags(entry.Tags)
@@ -245,9 +245,9 @@ func (b *Backup) readTags(tags []string) {
 			b.Series = series
 		}
 
-		var top Top
-		if _, err := fmt.Sscanf(tag, topTag+"%d:%d:%o", &top.UID, &top.GID, &top.Mode); err == nil {
-			b.Top = top
+		var root RootDir
+		if _, err := fmt.Sscanf(tag, rootTag+"%d:%d:%o", &root.UID, &root.GID, &root.Mode); err == nil {
+			b.Root = root
 		}
 	}
 }

@@ -127,7 +127,7 @@ func (f *fixture) store(series string) (restic.Backup, error) {
 		Series:  series,
 		Host:    "node",
 		Created: f.now,
-		Top:     restic.Top{UID: 70, GID: 71, Mode: 0o750 | os.ModeSetgid},
+		Root:    restic.RootDir{UID: 70, GID: 71, Mode: 0o750 | os.ModeSetgid},
 	}
 
 	var err error

@@ -169,28 +169,6 @@ func copyXattrs(from *os.File, to string) error {
 	return nil
 }
 
-// readSized asks a system call for the size of its result, and then for the result.
-func readSized(call func(buffer []byte) (int, error)) ([]byte, error) {
-	var buffer []byte
-
-	size, err := call(nil)
-	if err == nil && size > 0 {
-		buffer = make([]byte, size)
-		size, err = call(buffer)
-	}
-
-	switch {
-	case errors.Is(err, unix.ENOTSUP):
-		return nil, nil
-	case errors.Is(err, unix.ERANGE), errors.Is(err, unix.ENODATA):
-		return nil, errChanged
-	case err != nil:
-		return nil, err
-	}
-
-	return buffer[:size], nil
-}
-
 // splitNames leaves out the second name under which XFS shows each ACL to root.
 func splitNames(list []byte) []string {
 	names := strings.FieldsFunc(string(list), func(r rune) bool { return r == 0 })

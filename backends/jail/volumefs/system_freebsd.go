@@ -1,7 +1,6 @@
 package volumefs
 
 import (
-	"errors"
 	"io/fs"
 	"os"
 	"strings"
@@ -10,12 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// identify returns the identity of a file, and whether it has several hard links.
-func identify(info fs.FileInfo) (id fileID, linked bool) {
-	st := info.Sys().(*syscall.Stat_t)
-
-	return fileID{device: st.Dev, inode: st.Ino}, st.Nlink > 1
-}
+// errNoXattr is the error for an extended attribute that a file does not have.
+const errNoXattr = unix.ENOATTR
 
 func listXattrs(path string) ([]string, error) {
 	return userXattrNames(func(buffer []byte) (int, error) {
@@ -43,36 +38,6 @@ func userXattrNames(call func(buffer []byte) (int, error)) ([]string, error) {
 	return names, err
 }
 
-func getXattr(path, name string) ([]byte, error) {
-	return readSized(func(buffer []byte) (int, error) { return unix.Lgetxattr(path, name, buffer) })
-}
-
-func getFileXattr(file *os.File, name string) ([]byte, error) {
-	return readSized(func(buffer []byte) (int, error) { return unix.Fgetxattr(int(file.Fd()), name, buffer) })
-}
-
-// readSized asks a system call for the size of its result, and then for the result.
-func readSized(call func(buffer []byte) (int, error)) ([]byte, error) {
-	var buffer []byte
-
-	size, err := call(nil)
-	if err == nil && size > 0 {
-		buffer = make([]byte, size)
-		size, err = call(buffer)
-	}
-
-	switch {
-	case errors.Is(err, unix.EOPNOTSUPP):
-		return nil, nil
-	case errors.Is(err, unix.ENOATTR):
-		return nil, errChanged
-	case err != nil:
-		return nil, err
-	}
-
-	return buffer[:size], nil
-}
-
 // setXattr leaves out the capabilities and ACLs of Linux.
 func setXattr(path, name string, value []byte) error {
 	if !strings.HasPrefix(name, userXattrs) {
@@ -80,14 +45,6 @@ func setXattr(path, name string, value []byte) error {
 	}
 
 	return unix.Lsetxattr(path, name, value, 0)
-}
-
-func makeFIFO(path string) error { return unix.Mkfifo(path, 0o600) }
-
-func ownerOf(info fs.FileInfo) (uid, gid int) {
-	st := info.Sys().(*syscall.Stat_t)
-
-	return int(st.Uid), int(st.Gid)
 }
 
 // changeTime returns the ctime of a file, in nanoseconds.

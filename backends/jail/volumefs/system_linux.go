@@ -12,12 +12,8 @@ import (
 // blockUnit is the unit of st_blocks.
 const blockUnit = 512
 
-// identify returns the identity of a file, and whether it has several hard links.
-func identify(info fs.FileInfo) (id fileID, linked bool) {
-	st := info.Sys().(*syscall.Stat_t)
-
-	return fileID{device: st.Dev, inode: st.Ino}, st.Nlink > 1
-}
+// errNoXattr is the error for an extended attribute that a file does not have.
+const errNoXattr = unix.ENODATA
 
 // allocatedShare returns the bytes that a file occupies, divided among its hard links.
 func allocatedShare(info fs.FileInfo) int64 {
@@ -32,20 +28,8 @@ func listXattrs(path string) ([]string, error) {
 	return splitNames(list), err
 }
 
-func getXattr(path, name string) ([]byte, error) {
-	return readSized(func(buffer []byte) (int, error) { return unix.Lgetxattr(path, name, buffer) })
-}
-
 func setXattr(path, name string, value []byte) error {
 	return unix.Lsetxattr(path, name, value, 0)
-}
-
-func makeFIFO(path string) error { return unix.Mkfifo(path, 0o600) }
-
-func ownerOf(info fs.FileInfo) (uid, gid int) {
-	st := info.Sys().(*syscall.Stat_t)
-
-	return int(st.Uid), int(st.Gid)
 }
 
 // changeTime returns the ctime of a file, in nanoseconds.
@@ -84,8 +68,4 @@ func listFileXattrs(file *os.File) ([]string, error) {
 	})
 
 	return splitNames(list), err
-}
-
-func getFileXattr(file *os.File, name string) ([]byte, error) {
-	return readSized(func(buffer []byte) (int, error) { return unix.Fgetxattr(int(file.Fd()), name, buffer) })
 }

@@ -38,7 +38,7 @@ func (m Moves) Begin(volume, to string) (clusterapi.Move, error) {
 		return clusterapi.Move{}, reject.Missing("node", to)
 	}
 
-	volumes, jails := m.state.Cargo(volume)
+	volumes, jails := m.state.Colocated(volume)
 
 	if other := m.underWay(volumes); other != nil {
 		isSame := other.Failure == "" && slices.Contains(other.Volumes, volume) && cmp.Or(to, other.To) == other.To

@@ -51,7 +51,7 @@ type BackupSource struct {
 
 // tiedTo returns the volumes that must be on the same node as one, beginning with itself, and their jails.
 func (r Recoveries) tiedTo(volume string) (volumes []string, jails []*state.Jail) {
-	others, _ := r.state.Cargo(volume)
+	others, _ := r.state.Colocated(volume)
 	others = slices.DeleteFunc(others, func(other string) bool { return other == volume })
 
 	volumes = append([]string{volume}, others...)

@@ -13,7 +13,7 @@ const maxEvictions = 3
 // startFailure returns why the live node of a jail cannot start it, or "". A command that exits is
 // no such failure, because it would do so anywhere.
 func startFailure(snapshot Snapshot, jail *state.Jail) string {
-	age := snapshot.Now - jail.Trial.Since
+	age := snapshot.Now - jail.Observed.Since
 	node := snapshot.State.Nodes[jail.Node]
 
 	assigned := node != nil && !jail.Deleting && !jail.Waiting && jail.Generation != 0
@@ -82,7 +82,7 @@ func (d *draft) losesNothing(jail *state.Jail) bool {
 		reported := report.Jails[jail.Name()]
 		neverPulled := reported.Generation == 0 || reported.Status.PullFailed
 
-		return jail.Movable() && neverPulled && !jail.Trial.Ran
+		return jail.Movable() && neverPulled && !jail.Observed.Ran
 	}
 
 	// A node that is only slow may be creating the volumes right now.

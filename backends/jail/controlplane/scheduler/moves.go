@@ -57,7 +57,7 @@ func nextTransferPhase(snapshot Snapshot, move *state.Move) (phase clusterapi.Mo
 		return move.Phase, ""
 	}
 
-	_, jails := snapshot.State.Cargo(move.Volumes[0])
+	_, jails := snapshot.State.Colocated(move.Volumes[0])
 
 	lacksImage := func(jail *state.Jail) bool {
 		return jail.Image.Local == "" && !target.Report.Pulls[jail.Image.Ref].Done
@@ -89,7 +89,7 @@ func transferFailure(snapshot Snapshot, move *state.Move) string {
 		}
 	}
 
-	volumes, jails := cluster.Cargo(move.Volumes[0])
+	volumes, jails := cluster.Colocated(move.Volumes[0])
 
 	generations := map[string]uint64{}
 	for _, jail := range jails {
@@ -178,7 +178,7 @@ func nextTakeoverPhase(cluster *state.State, move *state.Move) (phase clusterapi
 
 // Unready returns the first jail of a move that is not ready on the target, or nil.
 func Unready(cluster *state.State, move *state.Move) *state.Jail {
-	_, jails := cluster.Cargo(move.Volumes[0])
+	_, jails := cluster.Colocated(move.Volumes[0])
 
 	for _, jail := range jails {
 		if !cluster.Ready(jail) {
@@ -217,7 +217,7 @@ func listedVolume(node *state.Node, volumes []string) string {
 	return ""
 }
 
-// Immovable returns why the result of [state.State.Cargo] cannot leave its node, or "".
+// Immovable returns why the result of [state.State.Colocated] cannot leave its node, or "".
 func Immovable(cluster *state.State, source *state.Node, volumes []string, jails []*state.Jail) string {
 	switch {
 	case !source.Alive():
@@ -282,7 +282,7 @@ func immovableJail(cluster *state.State, jail *state.Jail) string {
 	}
 }
 
-// PickTarget returns the best node for the result of [state.State.Cargo], or the reason why none fits. If
+// PickTarget returns the best node for the result of [state.State.Colocated], or the reason why none fits. If
 // requested is set, only that node is considered.
 func PickTarget(
 	cluster *state.State, source *state.Node, volumes []string, jails []*state.Jail, requested string,

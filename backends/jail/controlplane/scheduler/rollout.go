@@ -51,14 +51,14 @@ func (d *serviceDraft) crash(replica *state.Jail) string {
 		return failure
 	}
 
-	if replica.Trial.Crash != "" {
-		return replica.Trial.Crash
+	if replica.Observed.Crash != "" {
+		return replica.Observed.Crash
 	}
 
 	// A command may exit too fast to be seen running. At first, though, the exit may be that of
 	// the previous generation.
 	reported := node.Report.Jails[replica.Name()]
-	hadTime := d.snapshot.Now-max(replica.Trial.Since, d.service.Progress) >= d.snapshot.Patience
+	hadTime := d.snapshot.Now-max(replica.Observed.Since, d.service.Progress) >= d.snapshot.Patience
 	current := node.Alive() && reported.Generation == replica.Generation
 
 	if hadTime && current && state.HasExited(&reported.Status) {
@@ -154,7 +154,7 @@ func (d *serviceDraft) isRedundant(node *state.Node, successor *state.Jail) bool
 	}
 
 	// A node that has just returned still sends traffic to its copy.
-	waited := d.snapshot.Now - max(successor.Trial.ReadySince, node.Since)
+	waited := d.snapshot.Now - max(successor.Observed.ReadySince, node.Since)
 	if waited >= d.snapshot.MaxWithdrawal {
 		return true
 	}
@@ -175,7 +175,7 @@ func Recheck(snapshot Snapshot, service *state.Service) time.Duration {
 			return snapshot.Now + snapshot.Patience
 		}
 
-		readySince = max(readySince, replica.Trial.ReadySince)
+		readySince = max(readySince, replica.Observed.ReadySince)
 	}
 
 	if service.Rollout.State == clusterapi.Complete || len(service.Replicas) == 0 {

@@ -18,7 +18,7 @@ type Jail struct {
 	Revision  uint64        // of this generation; 0 if it is from an earlier term
 	Reason    string        // why it cannot be placed or moved
 	Withdrawn time.Duration // the time at which it stopped getting new connections; 0 if it gets them
-	Trial     Trial
+	Observed  Observation
 	Evictions int // how often it has left a node that could not start it
 
 	// Assigned caches the document as it is sent to the node, so that deltas only compare pointers.
@@ -105,7 +105,7 @@ func (s *State) SaveJail(jail *Jail) {
 	jail.Generation = s.journal.nextGeneration()
 	s.journal.Put(JailPrefix+jail.Name(), &jail.JailRecord)
 	jail.Revision = s.journal.Revision()
-	jail.Trial = Trial{Since: s.Now}
+	jail.Observed = Observation{Since: s.Now}
 
 	if old := s.Jails[jail.Name()]; old != nil {
 		s.leaveCopy(old, jail.Node)

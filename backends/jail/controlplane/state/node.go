@@ -135,7 +135,7 @@ func (s *State) SetStatus(node *Node, status string) {
 	s.unsettleServicesOn(node)
 
 	for _, jail := range node.Jails {
-		jail.Trial.interrupt()
+		jail.Observed.interrupt()
 	}
 }
 
@@ -189,7 +189,7 @@ func (s *State) observeJails(node *Node, previous *clusterapi.Report) {
 
 		current := after.Generation == jail.Generation
 		if current {
-			jail.Trial.observe(&after.Status, s.Now)
+			jail.Observed.observe(&after.Status, s.Now)
 		}
 
 		service := s.Services[jail.Service]
@@ -251,5 +251,5 @@ func isDownloading(service *Service, replica *Jail, before, after *clusterapi.Re
 	was := before.Jails[replica.Name()].Status
 	is := after.Jails[replica.Name()].Status
 
-	return !replica.Trial.Ran && was.Progressing && is.Progressing && was.Message != is.Message
+	return !replica.Observed.Ran && was.Progressing && is.Progressing && was.Message != is.Message
 }

@@ -93,7 +93,7 @@ func (s *State) beginPhase(service *Service) {
 	service.Progress = s.Now
 
 	for _, replica := range service.Replicas {
-		replica.Trial.Crash = ""
+		replica.Observed.Crash = ""
 
 		if node := s.Nodes[replica.Node]; node != nil && replica.Image != service.Image {
 			node.Changed = s.journal.Revision()

@@ -7,7 +7,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/volumefs"
 )
 
-func TestCensus_knowsWhenTimesHideAChange(t *testing.T) {
+func TestIndex_knowsWhenTimesHideAChange(t *testing.T) {
 	const (
 		prepare  = `mkdir one two; echo 1 >one/file; echo 2 >two/file; touch -d 2020-01-01 one/file two/file`
 		newFile  = "echo 3 >new; touch -d 2020-01-01 new"
@@ -50,17 +50,17 @@ func TestCensus_knowsWhenTimesHideAChange(t *testing.T) {
 
 			run(prepare)
 
-			first := volumefs.BeginCensus(t.Context(), dir, nil)
+			first := volumefs.BeginIndex(t.Context(), dir, nil)
 			run(tt.first)
 			first = first.End(t.Context())
 
 			run(tt.between)
 
-			second := volumefs.BeginCensus(t.Context(), dir, first)
+			second := volumefs.BeginIndex(t.Context(), dir, first)
 			run(tt.second)
 			second = second.End(t.Context())
 
-			// On a file system that does not record every change, there is no census.
+			// On a file system that does not record every change, there is no index.
 			want := tt.revealed && first != nil
 
 			if got := first.RevealsChanges(second); got != want {

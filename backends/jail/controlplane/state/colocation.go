@@ -6,9 +6,9 @@ import (
 	"strings"
 )
 
-// Cargo returns what has to move together with a volume: the jails that use it, their other volumes, the
+// Colocated returns what has to move together with a volume: the jails that use it, their other volumes, the
 // volumes of the same groups, and so on. Both lists are sorted.
-func (s *State) Cargo(volume string) (volumes []string, jails []*Jail) {
+func (s *State) Colocated(volume string) (volumes []string, jails []*Jail) {
 	node := s.Nodes[s.Volumes.Recorded[volume]]
 	if node == nil {
 		return nil, nil
@@ -93,7 +93,7 @@ func (v Volumes) addGroupMembers(volumes map[string]bool) {
 	}
 }
 
-// UsersOf returns the jails that need one of the volumes, by name. Unlike Cargo, it includes pending ones.
+// UsersOf returns the jails that need one of the volumes, by name. Unlike Colocated, it includes pending ones.
 func (s *State) UsersOf(volumes []string) (jails []*Jail) {
 	isWanted := func(volume string) bool { return slices.Contains(volumes, volume) }
 

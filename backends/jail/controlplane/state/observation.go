@@ -13,9 +13,9 @@ import (
 // observationLag is how long an agent may take to notice that a command has exited.
 const observationLag = 5 * time.Second
 
-// A Trial is how one generation of a jail has behaved. A new leader starts it anew, so it only ever
+// An Observation is how one generation of a jail has behaved. A new leader starts it anew, so it only ever
 // asks for more proof. Times are on the clock of [State.Now].
-type Trial struct {
+type Observation struct {
 	Since      time.Duration // when the generation was saved
 	ReadySince time.Duration // only valid while the jail is ready
 	Ran        bool          // its command has been seen running
@@ -28,36 +28,36 @@ type Trial struct {
 }
 
 // observe takes in a report about this generation.
-func (t *Trial) observe(status *jailapi.JailStatus, now time.Duration) {
+func (o *Observation) observe(status *jailapi.JailStatus, now time.Duration) {
 	if status.Progressing {
-		t.ready = false
+		o.ready = false
 		return
 	}
 
 	agent := status.ObservedSince.Unix()
-	restarted := t.counting && agent == t.agent && status.Restarts > t.restarts
-	exited := t.Ran && HasExited(status)
+	restarted := o.counting && agent == o.agent && status.Restarts > o.restarts
+	exited := o.Ran && HasExited(status)
 
 	if restarted || exited {
-		t.ready = false
-		t.Crash = DescribeExit(status)
+		o.ready = false
+		o.Crash = DescribeExit(status)
 	}
 
-	if status.Ready && !t.ready {
-		t.ReadySince = now
+	if status.Ready && !o.ready {
+		o.ReadySince = now
 	}
 
-	t.ready = status.Ready
-	t.Ran = t.Ran || status.Running
-	t.counting = t.Ran
-	t.agent = agent
-	t.restarts = status.Restarts
+	o.ready = status.Ready
+	o.Ran = o.Ran || status.Running
+	o.counting = o.Ran
+	o.agent = agent
+	o.restarts = status.Restarts
 }
 
 // interrupt forgets what a silent node can no longer vouch for.
-func (t *Trial) interrupt() {
-	t.ready = false
-	t.counting = false
+func (o *Observation) interrupt() {
+	o.ready = false
+	o.counting = false
 }
 
 // HasExited reports whether a jail's command has ended by itself.
@@ -122,7 +122,7 @@ func (s *State) Proven(service *Service, replica *Jail) bool {
 		return true
 	}
 
-	return s.Nodes[replica.Node].Heard-replica.Trial.ReadySince >= service.ProofTime()
+	return s.Nodes[replica.Node].Heard-replica.Observed.ReadySince >= service.ProofTime()
 }
 
 // FailedUpdate returns why its node has taken this generation of a jail back, or "".

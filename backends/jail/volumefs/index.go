@@ -14,17 +14,17 @@ const (
 	// change again within the same tick of the file system's clock, which is a second at most.
 	settleTime = 1100 * time.Millisecond
 
-	// maxCensusFiles limits the memory of a Census to about 10 MB.
-	maxCensusFiles = 250_000
+	// maxIndexedFiles limits the memory of an Index to about 10 MB.
+	maxIndexedFiles = 250_000
 )
 
 // errUncertain ends a walk.
 var errUncertain = errors.New("a change may not show")
 
-// A Census describes the files of a directory just before and just after a snapshot. Two of them tell whether
+// An Index describes the files of a directory just before and just after a snapshot. Two of them tell whether
 // sizes and modification times reveal all changes between their snapshots. They need not, because a jail can set
 // them, and the copy in a snapshot has neither the inode nor the change time of its original.
-type Census struct {
+type Index struct {
 	dir   string
 	seed  maphash.Seed
 	files map[uint64]uint64 // the hashes of what is hidden, or unsettled, by the hash of what is visible
@@ -47,29 +47,29 @@ type hidden struct {
 	changed int64
 }
 
-// BeginCensus is called before a snapshot, and End after it. previous is the census to compare with later, or nil.
+// BeginIndex is called before a snapshot, and End after it. previous is the index to compare with later, or nil.
 // It returns nil if the directory has too many files, cannot be read, or is on a file system that does not record
 // every change.
-func BeginCensus(ctx context.Context, dir string, previous *Census) *Census {
+func BeginIndex(ctx context.Context, dir string, previous *Index) *Index {
 	if !tracksChanges(dir) {
 		return nil
 	}
 
-	c := &Census{dir: dir, seed: maphash.MakeSeed(), files: map[uint64]uint64{}, began: fileClock()}
+	x := &Index{dir: dir, seed: maphash.MakeSeed(), files: map[uint64]uint64{}, began: fileClock()}
 	if previous != nil {
-		c.seed = previous.seed
+		x.seed = previous.seed
 	}
 
-	return c.count(ctx, func(_, current uint64) uint64 { return current })
+	return x.count(ctx, func(_, current uint64) uint64 { return current })
 }
 
-// End completes a census once the snapshot has been taken. Like c, the result may be nil.
-func (c *Census) End(ctx context.Context) *Census {
-	if c == nil {
+// End completes an index once the snapshot has been taken. Like x, the result may be nil.
+func (x *Index) End(ctx context.Context) *Index {
+	if x == nil {
 		return nil
 	}
 
-	return c.count(ctx, func(before, current uint64) uint64 {
+	return x.count(ctx, func(before, current uint64) uint64 {
 		if before != current {
 			return unsettled
 		}
@@ -78,20 +78,20 @@ func (c *Census) End(ctx context.Context) *Census {
 	})
 }
 
-// count sets the entry of each file to what merge returns. It returns c, or nil after an error.
-func (c *Census) count(ctx context.Context, merge func(before, current uint64) uint64) *Census {
-	earliest := c.began.Add(-settleTime).UnixNano()
+// count sets the entry of each file to what merge returns. It returns x, or nil after an error.
+func (x *Index) count(ctx context.Context, merge func(before, current uint64) uint64) *Index {
+	earliest := x.began.Add(-settleTime).UnixNano()
 
-	err := walkFiles(ctx, c.dir, func(seen visible, unseen hidden) error {
-		if len(c.files) > maxCensusFiles {
+	err := walkFiles(ctx, x.dir, func(seen visible, unseen hidden) error {
+		if len(x.files) > maxIndexedFiles {
 			return errUncertain
 		}
 
-		key := maphash.Comparable(c.seed, seen)
-		c.files[key] = merge(c.files[key], maphash.Comparable(c.seed, unseen))
+		key := maphash.Comparable(x.seed, seen)
+		x.files[key] = merge(x.files[key], maphash.Comparable(x.seed, unseen))
 
 		if seen.modified >= earliest && seen.modified <= fileClock().Add(settleTime).UnixNano() {
-			c.files[key] = unsettled // it may be written again within the same tick
+			x.files[key] = unsettled // it may be written again within the same tick
 		}
 
 		return nil
@@ -100,18 +100,18 @@ func (c *Census) count(ctx context.Context, merge func(before, current uint64) u
 		return nil
 	}
 
-	return c
+	return x
 }
 
-// RevealsChanges reports whether each file that differs between the snapshots of two censuses has another size or
+// RevealsChanges reports whether each file that differs between the snapshots of two indexes has another size or
 // modification time. Both may be nil.
-func (c *Census) RevealsChanges(next *Census) bool {
-	if c == nil || next == nil || c.seed != next.seed {
+func (x *Index) RevealsChanges(next *Index) bool {
+	if x == nil || next == nil || x.seed != next.seed {
 		return false
 	}
 
 	for key, after := range next.files {
-		before, looksTheSame := c.files[key]
+		before, looksTheSame := x.files[key]
 		if looksTheSame && (before == unsettled || before != after) {
 			return false
 		}
