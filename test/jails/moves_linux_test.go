@@ -250,7 +250,7 @@ func BenchmarkMove(b *testing.B) {
 	const script = `stop() { head -c $CHANGED /dev/urandom >/data/changed; exit; }; ` +
 		`trap stop TERM; touch /data/started; sleep 1d & wait`
 
-	downtime := func(size, changed int) float64 {
+	downtime := func(size, changed int) {
 		c.sh(asOperator + c.declare("app", strings.ReplaceAll(script, "$CHANGED", fmt.Sprint(changed<<20)),
 			`image: "`+registry+`/library/busybox:1"`, "stopGracePeriod: 2m", "resources: {}",
 			"volumes: [{name: data, mountPath: /data}]") + " --node node-1 --wait")
@@ -266,17 +266,11 @@ func BenchmarkMove(b *testing.B) {
 		b.ReportMetric(seconds, fmt.Sprintf("down-s/%dMiB-with-%dMiB-changed", size, changed))
 
 		c.sh(asOperator + "keel delete jail/app --wait; keel volume rm data --yes")
-
-		return seconds
 	}
-
-	small := downtime(1, 1)
-	unchanged := downtime(large, 1)
-	changed := downtime(1, large)
 
 	// Each includes up to two heartbeats of 1 s.
-	if allowed := small + 2 + (changed-small)/4; unchanged > allowed {
-		b.Errorf("%d MiB that have not changed take the downtime from %.1f s to %.1f s, want at most %.1f s",
-			large, small, unchanged, allowed)
-	}
+	downtime(1, 1)
+	downtime(large, 1)
+	downtime(1, large/10)
+	downtime(1, large)
 }

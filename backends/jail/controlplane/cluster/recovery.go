@@ -188,7 +188,7 @@ func (r Recoveries) checkStartEmpty(plan RecoveryPlan, missing []string) error {
 func (r Recoveries) checkVersions(jails []*state.Jail) error {
 	for _, jail := range jails {
 		node := r.state.Nodes[jail.Node]
-		if node == nil || !node.Lost || r.state.FailedUpdate(jail) == "" {
+		if node == nil || !node.Lost || jail.FailedUpdate == "" {
 			continue
 		}
 

@@ -358,6 +358,11 @@ func TestRecovery_doesNotStartAVersionThatWasTakenBack(t *testing.T) {
 	s.lose(home)
 	contains(t, s.recover(request), "jail writer has taken an update back")
 
+	// The lost node cannot tell a new leader.
+	s.restart()
+	s.run(4)
+	contains(t, s.recover(request), "jail writer has taken an update back")
+
 	must(0, s.Jails().Delete("writer", ""))
 	s.run(3)
 

@@ -270,7 +270,7 @@ func serviceObstacle(cluster *state.State, service *state.Service) string {
 		hasProblem := !ready || replica.Reason != ""
 
 		switch {
-		case updated && (!ready || cluster.FailedUpdate(replica) != ""):
+		case updated && (!ready || replica.FailedUpdate != ""):
 			return replica.Name() + ": " + replicaProblem(cluster, replica)
 		case !updated && hasProblem && ofOutdated == "":
 			ofOutdated = replica.Name() + ": " + replicaProblem(cluster, replica)

@@ -271,7 +271,7 @@ func immovableJail(cluster *state.State, jail *state.Jail) string {
 		return "uses a directory of its host: delete it first"
 	case service == nil && spec.Restart() != apijail.Always:
 		return "would run its command a second time: delete it first"
-	case cluster.FailedUpdate(jail) != "":
+	case jail.FailedUpdate != "":
 		return "has taken an update back: apply a version that works first"
 	case jail.Deleting || jail.Waiting || isUpdating:
 		return "is being changed: try again afterwards"

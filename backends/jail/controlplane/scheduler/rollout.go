@@ -47,7 +47,7 @@ func (d *serviceDraft) crash(replica *state.Jail) string {
 		return ""
 	}
 
-	if failure := d.cluster.FailedUpdate(replica); failure != "" {
+	if failure := replica.FailedUpdate; failure != "" {
 		return failure
 	}
 

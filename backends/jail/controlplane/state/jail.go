@@ -54,6 +54,7 @@ func (j *Jail) Name() string { return j.Document.Metadata.Name }
 func (j *Jail) Next() *Jail {
 	next := &Jail{JailRecord: j.JailRecord, Resources: j.Resources, Needs: j.Needs, Reason: j.Reason}
 	next.Generation = 0
+	next.FailedUpdate = ""
 	next.Evictions = j.Evictions
 
 	return next

@@ -190,6 +190,7 @@ func (s *State) observeJails(node *Node, previous *clusterapi.Report) {
 		current := after.Generation == jail.Generation
 		if current {
 			jail.Observed.observe(&after.Status, s.Now)
+			s.noteFailedUpdate(jail, after.Status.FailedUpdate)
 		}
 
 		service := s.Services[jail.Service]

@@ -114,7 +114,7 @@ func (s *State) Proven(service *Service, replica *Jail) bool {
 	}
 
 	// The previous version serves, under the name of the new one.
-	if replica.Template == service.Template && s.FailedUpdate(replica) != "" {
+	if replica.Template == service.Template && replica.FailedUpdate != "" {
 		return false
 	}
 
@@ -125,12 +125,13 @@ func (s *State) Proven(service *Service, replica *Jail) bool {
 	return s.Nodes[replica.Node].Heard-replica.Observed.ReadySince >= service.ProofTime()
 }
 
-// FailedUpdate returns why its node has taken this generation of a jail back, or "".
-func (s *State) FailedUpdate(jail *Jail) string {
-	node := s.Nodes[jail.Node]
-	if node == nil || node.Report.Jails[jail.Name()].Generation != jail.Generation {
-		return ""
+// noteFailedUpdate stores what a node reports about the trial of this generation of a jail.
+func (s *State) noteFailedUpdate(jail *Jail, reported string) {
+	reason := document.Cut(reported, maxMessage)
+	if reason == jail.FailedUpdate {
+		return
 	}
 
-	return document.Cut(node.Report.Jails[jail.Name()].Status.FailedUpdate, maxMessage)
+	jail.FailedUpdate = reason
+	s.journal.Put(JailPrefix+jail.Name(), &jail.JailRecord)
 }

@@ -111,6 +111,9 @@ type JailRecord struct {
 	// Waiting keeps a standalone jail's document from its node until its dependencies are met.
 	Waiting bool `json:"waiting,omitzero"`
 
+	// FailedUpdate is why its node has taken this generation back, or "". A lost node could not repeat it.
+	FailedUpdate string `json:"failedUpdate,omitzero"`
+
 	// Secrets are the [apijail.SecretValues] that this generation runs with.
 	Secrets secret.Sealed `json:"secrets,omitzero"`
 
