@@ -15,7 +15,8 @@ const (
 	causeRestore = "before-restore"
 	causeUpdate  = "before-update"
 
-	// causeTransfer is that of a snapshot that only exists during an export or an import.
+	// causeTransfer is that of a snapshot that only exists during a backup, an export or an import.
+	// Nothing else can name it, and the next agent removes it.
 	causeTransfer = "transfer"
 )
 

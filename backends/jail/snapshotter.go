@@ -138,13 +138,14 @@ func (s *snapshotter) take(
 		return err
 	}
 
+	options := driver.TakeOptions{
+		PauseLimit: maxPause,
+		Hold:       hold,
+		Volatile:   cause == causeTransfer,
+	}
+
 	snapshot, err := s.create(ctx, cause, volumes, func(name string) error {
-		return s.options.Driver.Snapshots.Take(
-			ctx,
-			name,
-			s.datasets(volumes),
-			driver.Pause{Limit: maxPause, Hold: hold},
-		)
+		return s.options.Driver.Snapshots.Take(ctx, name, s.datasets(volumes), options)
 	})
 
 	if errors.Is(err, driver.ErrPauseExceeded) {

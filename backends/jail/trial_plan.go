@@ -376,7 +376,7 @@ func (s *snapshotter) takeForTrial(ctx context.Context, volumes []string) (name 
 	}
 
 	snapshot, err := s.create(ctx, causeUpdate, volumes, func(name string) error {
-		return drv.Snapshots.Take(ctx, name, s.datasets(volumes), driver.Pause{})
+		return drv.Snapshots.Take(ctx, name, s.datasets(volumes), driver.TakeOptions{})
 	})
 	if err != nil {
 		return "", explainSpace(err)

@@ -248,7 +248,7 @@ func TestSnapshots_areNewerThanAllOthersAfterTheClockWentBack(t *testing.T) {
 		volumes := []string{pool + "/keel/volumes/old"}
 
 		for _, name := range []string{"20990101-000000-manual", "20000101-000000-transfer", "foreign"} {
-			b.do(b.machine.Driver().Snapshots.Take(b.Context(), name, volumes, driver.Pause{}))
+			b.do(b.machine.Driver().Snapshots.Take(b.Context(), name, volumes, driver.TakeOptions{}))
 		}
 	}
 

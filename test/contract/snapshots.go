@@ -138,9 +138,9 @@ func (b *snapshotFixture) content() (content []string) {
 }
 
 func (b *snapshotFixture) take(name string, volumes ...string) error {
-	return b.d.Snapshots.Take(b.Context(), name, volumes, driver.Pause{
-		Limit: time.Minute,
-		Hold:  func(_ context.Context, capture func([]string) error) error { return capture(nil) },
+	return b.d.Snapshots.Take(b.Context(), name, volumes, driver.TakeOptions{
+		PauseLimit: time.Minute,
+		Hold:       func(_ context.Context, capture func([]string) error) error { return capture(nil) },
 	})
 }
 

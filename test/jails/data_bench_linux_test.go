@@ -72,7 +72,7 @@ func (h host) rewriteFiles(count int) {
 func BenchmarkBackup(b *testing.B) {
 	const (
 		rounds = 3
-		plain  = "HOME=/root RESTIC_PASSWORD=example restic -r /srv/plain "
+		plain  = "HOME=/root TMPDIR=/tmp RESTIC_PASSWORD=example restic -r /srv/plain "
 	)
 
 	onEachFileSystem(b, func(b *testing.B, node host) {

@@ -25,7 +25,7 @@ type Snapshots interface {
 	// Take captures volumes at one instant, while jails may write to them. The snapshot appears with
 	// all of them or not at all. ErrNotFound: a volume is missing. ErrExists: the name is taken.
 	// It may also return ErrNoSpace and ErrPauseExceeded.
-	Take(ctx context.Context, name string, volumes []string, pause Pause) error
+	Take(ctx context.Context, name string, volumes []string, options TakeOptions) error
 
 	// Add makes a snapshot of what fill writes to a private directory. The volume is not changed.
 	// ErrExists: the name is taken. ErrUnsupported: this is a simulation.
@@ -51,14 +51,18 @@ type Snapshots interface {
 	Destroy(ctx context.Context, name, volume string) error
 }
 
-// A Pause lets a driver without atomic snapshots suspend the jails that write to the volumes.
-type Pause struct {
-	// Limit is the time after which the jails resume, even if the agent has been killed.
-	Limit time.Duration
+// TakeOptions are for a driver without atomic snapshots, which copies the volumes and pauses their jails.
+type TakeOptions struct {
+	// PauseLimit is the time after which the jails resume, even if the agent has been killed.
+	PauseLimit time.Duration
 
 	// Hold calls capture with the jails to suspend, and keeps others from writing until that
 	// returns. Nil means that nothing writes.
 	Hold func(ctx context.Context, capture func(jails []string) error) error
+
+	// Volatile allows a power failure to damage the snapshot, which spares writing it to the disk. The
+	// next agent must not read it.
+	Volatile bool
 }
 
 // A Restoration describes a restore.

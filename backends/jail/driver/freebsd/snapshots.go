@@ -138,7 +138,7 @@ func (s snapshots) List(ctx context.Context) (map[string][]string, error) {
 }
 
 // Take needs no pause: one zfs snapshot command is atomic.
-func (s snapshots) Take(ctx context.Context, name string, volumes []string, _ driver.Pause) error {
+func (s snapshots) Take(ctx context.Context, name string, volumes []string, _ driver.TakeOptions) error {
 	all, err := s.inventory(ctx)
 	if err != nil {
 		return err

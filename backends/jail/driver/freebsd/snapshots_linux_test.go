@@ -94,7 +94,7 @@ func TestSnapshots_keepWhatTheOperatorHasAdded(t *testing.T) {
 	restoration := driver.Restoration{Snapshot: "one", Volumes: []string{volume}, Keep: "kept"}
 
 	p.must(d.Datasets.Create(t.Context(), volume, 0, nil))
-	p.must(d.Snapshots.Take(t.Context(), "one", restoration.Volumes, driver.Pause{}))
+	p.must(d.Snapshots.Take(t.Context(), "one", restoration.Volumes, driver.TakeOptions{}))
 
 	p.zfs("create -o mountpoint=none " + volume + "/child")
 
@@ -144,7 +144,7 @@ func TestSoakKilledRestore(t *testing.T) {
 	}
 
 	write("good")
-	p.must(d.Snapshots.Take(t.Context(), "good", volumes, driver.Pause{}))
+	p.must(d.Snapshots.Take(t.Context(), "good", volumes, driver.TakeOptions{}))
 
 	for commands, killed := 0, true; killed; commands += stride {
 		write("damaged")
@@ -213,12 +213,12 @@ func TestSnapshots_doNotCountAgainstTheSize(t *testing.T) {
 	}
 
 	p.zfs("create -p -o quota=16M " + volume) // as an earlier Keel did
-	p.must(d.Snapshots.Take(t.Context(), "one", []string{volume}, driver.Pause{}))
+	p.must(d.Snapshots.Take(t.Context(), "one", []string{volume}, driver.TakeOptions{}))
 	expect("none 16M")
 
 	p.zfs("set quota=48M " + volume)
 	p.must(d.Datasets.SetQuota(t.Context(), volume, 32<<20))
-	p.must(d.Snapshots.Take(t.Context(), "two", []string{volume}, driver.Pause{}))
+	p.must(d.Snapshots.Take(t.Context(), "two", []string{volume}, driver.TakeOptions{}))
 	expect("48M 32M")
 
 	if all, err := d.Datasets.List(t.Context()); err != nil || all[volume].Quota != 32<<20 {

@@ -103,13 +103,18 @@ func (s snapshots) build(name string, fill func(dir string) error) error {
 	return err
 }
 
-// moveDurably renames a directory, and syncs both parents. It creates the new one if necessary.
-func moveDurably(from, to string) error {
+// move renames a directory. It creates the new parent if necessary.
+func move(from, to string) error {
 	if err := os.MkdirAll(filepath.Dir(to), 0o700); err != nil {
 		return err
 	}
 
-	if err := os.Rename(from, to); err != nil {
+	return os.Rename(from, to)
+}
+
+// moveDurably is like move, and syncs both parents.
+func moveDurably(from, to string) error {
+	if err := move(from, to); err != nil {
 		return err
 	}
 
@@ -125,7 +130,7 @@ func (s snapshots) publish(tmp, name string) error {
 	return moveDurably(tmp, s.dir(name))
 }
 
-func (s snapshots) Take(ctx context.Context, name string, volumes []string, pause driver.Pause) (err error) {
+func (s snapshots) Take(ctx context.Context, name string, volumes []string, options driver.TakeOptions) (err error) {
 	defer wrap(&err, "take snapshot", name)
 
 	return s.build(name, func(tmp string) error {
@@ -146,8 +151,12 @@ func (s snapshots) Take(ctx context.Context, name string, volumes []string, paus
 			return err
 		}
 
-		if err := s.capture(ctx, mirror, pause); err != nil {
+		if err := s.capture(ctx, mirror, options); err != nil {
 			return err
+		}
+
+		if options.Volatile {
+			return move(tmp, s.dir(name))
 		}
 
 		return s.publish(tmp, name)
@@ -155,8 +164,8 @@ func (s snapshots) Take(ctx context.Context, name string, volumes []string, paus
 }
 
 // capture copies as much as it can while the jails run, and the remainder while they are suspended.
-func (s snapshots) capture(ctx context.Context, mirror *volumefs.Mirror, pause driver.Pause) error {
-	if pause.Hold == nil {
+func (s snapshots) capture(ctx context.Context, mirror *volumefs.Mirror, options driver.TakeOptions) error {
+	if options.Hold == nil {
 		return mirror.Finish(ctx)
 	}
 
@@ -164,8 +173,8 @@ func (s snapshots) capture(ctx context.Context, mirror *volumefs.Mirror, pause d
 		return err
 	}
 
-	return pause.Hold(ctx, func(names []string) error {
-		return jails(s).whileFrozen(ctx, names, pause.Limit, mirror.Finish)
+	return options.Hold(ctx, func(names []string) error {
+		return jails(s).whileFrozen(ctx, names, options.PauseLimit, mirror.Finish)
 	})
 }
 

@@ -42,7 +42,7 @@ func TestSnapshots_withReflinks(t *testing.T) {
 	must(t, d.Datasets.Create(t.Context(), volumeA, 0, nil))
 	shell(t, "fallocate -l 500M "+d.Datasets.Path(volumeA)+"/large")
 
-	must(t, d.Snapshots.Take(t.Context(), "one", []string{volumeA}, driver.Pause{}))
+	must(t, d.Snapshots.Take(t.Context(), "one", []string{volumeA}, driver.TakeOptions{}))
 	must(t, d.Snapshots.Restore(t.Context(), driver.Restoration{Snapshot: "one", Volumes: []string{volumeA}, Keep: "two"}))
 }
 
@@ -58,11 +58,11 @@ func TestSnapshots_checkTheSpaceFirst(t *testing.T) {
 
 	must(t, d.Datasets.Create(t.Context(), volumeA, 0, nil))
 	shell(t, "head -c 18M /dev/zero >"+file)
-	must(t, d.Snapshots.Take(t.Context(), "one", []string{volumeA}, driver.Pause{}))
+	must(t, d.Snapshots.Take(t.Context(), "one", []string{volumeA}, driver.TakeOptions{}))
 
 	disturb := func() error { return errors.New("the jail was disturbed") }
 
-	takeErr := d.Snapshots.Take(t.Context(), "two", []string{volumeA}, driver.Pause{
+	takeErr := d.Snapshots.Take(t.Context(), "two", []string{volumeA}, driver.TakeOptions{
 		Hold: func(context.Context, func([]string) error) error { return disturb() },
 	})
 
@@ -89,13 +89,13 @@ func TestSnapshots_aMountedVolumeIsNotRestored(t *testing.T) {
 
 	d := openIn(t, t.TempDir())
 	must(t, d.Datasets.Create(t.Context(), volumeA, 0, nil))
-	must(t, d.Snapshots.Take(t.Context(), "one", []string{volumeA}, driver.Pause{}))
+	must(t, d.Snapshots.Take(t.Context(), "one", []string{volumeA}, driver.TakeOptions{}))
 
 	inside := d.Datasets.Path(volumeA) + "/inside"
 	shell(t, "mkdir "+inside+"; mount -t tmpfs none "+inside)
 	defer shell(t, "umount "+inside)
 
-	takeErr := d.Snapshots.Take(t.Context(), "two", []string{volumeA}, driver.Pause{Limit: time.Second})
+	takeErr := d.Snapshots.Take(t.Context(), "two", []string{volumeA}, driver.TakeOptions{PauseLimit: time.Second})
 
 	restoration := driver.Restoration{Snapshot: "one", Volumes: []string{volumeA}, Keep: "two"}
 	restoreErr := d.Snapshots.Restore(t.Context(), restoration)

@@ -42,16 +42,16 @@ func (d snapshots) List(ctx context.Context) (map[string][]string, error) {
 }
 
 // Take pauses like the Linux driver, but suspends nothing.
-func (d snapshots) Take(ctx context.Context, name string, volumes []string, pause driver.Pause) error {
+func (d snapshots) Take(ctx context.Context, name string, volumes []string, options driver.TakeOptions) error {
 	capture := func([]string) error {
 		return d.m.change(ctx, "take snapshot", "", func(s *state) error { return s.capture(name, volumes) })
 	}
 
-	if pause.Hold == nil {
+	if options.Hold == nil {
 		return capture(nil)
 	}
 
-	return pause.Hold(ctx, capture)
+	return options.Hold(ctx, capture)
 }
 
 func (s *state) capture(name string, volumes []string) error {
