@@ -268,7 +268,7 @@ func BenchmarkMove(b *testing.B) {
 		c.sh(asOperator + "keel delete jail/app --wait; keel volume rm data --yes")
 	}
 
-	// Each includes up to two heartbeats of 1 s.
+	// Each includes the waits for heartbeats, which are a second apart.
 	downtime(1, 1)
 	downtime(large, 1)
 	downtime(1, large/10)
