@@ -9,7 +9,6 @@ import (
 	"io"
 	"io/fs"
 	"maps"
-	"math"
 	"os"
 	"path"
 	"path/filepath"
@@ -56,7 +55,7 @@ func Import(ctx context.Context, from io.Reader, dir string, budget int64) error
 
 	i := &importer{
 		dir:         dir,
-		input:       &io.LimitedReader{R: plain, N: math.MaxInt64},
+		input:       &meter{Reader: plain},
 		budget:      budget,
 		directories: map[string]*tar.Header{".": nil},
 		buffer:      make([]byte, 256*holeSize),
@@ -76,9 +75,31 @@ func Import(ctx context.Context, from io.Reader, dir string, budget int64) error
 
 func badArchive(cause error) error { return fmt.Errorf("%w: %w", ErrBadArchive, cause) }
 
+// A meter counts the bytes that have been read.
+type meter struct {
+	io.Reader
+
+	total int64
+	zeros int64 // at their end
+}
+
+func (m *meter) Read(p []byte) (int, error) {
+	length, err := m.Reader.Read(p)
+
+	data := len(bytes.TrimRight(p[:length], "\x00"))
+	if data > 0 {
+		m.zeros = 0
+	}
+
+	m.zeros += int64(length - data)
+	m.total += int64(length)
+
+	return length, err
+}
+
 type importer struct {
 	dir    string
-	input  *io.LimitedReader // only counts
+	input  *meter
 	buffer []byte
 
 	budget int64
@@ -95,11 +116,11 @@ func (i *importer) extract(ctx context.Context) error {
 	archive := tar.NewReader(i.input)
 
 	for ctx.Err() == nil {
-		before := i.input.N
+		before := i.input.total
 
 		header, err := archive.Next()
 		if errors.Is(err, io.EOF) {
-			return i.checkEnd(before - i.input.N)
+			return i.checkEnd(i.input.total - before)
 		}
 
 		if err != nil {
@@ -118,15 +139,18 @@ func (i *importer) extract(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// checkEnd gets the number of bytes after the last entry. archive/tar accepts an archive that was cut off there.
+// checkEnd gets the number of bytes after the last entry. archive/tar accepts an archive that was cut off there,
+// or after the extended header of the next one.
 func (i *importer) checkEnd(length int64) error {
-	if length < endMarkerSize {
+	if min(length, i.input.zeros) < endMarkerSize {
 		return badArchive(errors.New("it is incomplete"))
 	}
 
 	// Reading to the end makes the decompressor verify its checksum.
-	_, err := io.CopyN(io.Discard, i.input, maxPadding)
-	if err == nil {
+	padding, err := io.CopyN(io.Discard, i.input, maxPadding)
+
+	// Damage may have left zeros in the place of a header.
+	if err == nil || i.input.zeros < padding {
 		err = errors.New("other data follows its end")
 	}
 

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -274,6 +275,23 @@ func TestImport_readsWhatTarWrites(t *testing.T) {
 	expectSame(t, from, to)
 }
 
+func TestImport_refusesAnExportThatIsCutOffAnywhere(t *testing.T) {
+	t.Parallel()
+
+	from := t.TempDir()
+	shell(t, from, "echo one >a; head -c 2048 /dev/zero >b; echo three >c")
+
+	var archive bytes.Buffer
+	must(t, volumefs.Export(t.Context(), from, &archive))
+
+	for length := 0; length < archive.Len(); length += 256 {
+		err := volumefs.Import(t.Context(), bytes.NewReader(archive.Bytes()[:length]), t.TempDir(), 1<<20)
+		if !errors.Is(err, volumefs.ErrBadArchive) {
+			t.Errorf("%d of %d bytes: got %v, want ErrBadArchive", length, archive.Len(), err)
+		}
+	}
+}
+
 // archiveOf gives each regular file as many bytes as its Size.
 func archiveOf(t *testing.T, headers ...tar.Header) []byte {
 	var buffer bytes.Buffer
@@ -324,6 +342,8 @@ func TestImport_refusesBadArchives(t *testing.T) {
 		{"text", []byte(strings.Repeat("not an archive\n", 99)), bad},
 		{"cut in a file", complete[:700], bad},
 		{"cut between files", complete[:1024], bad},
+		{"a header that has become zeros", slices.Concat(complete[:1024], make([]byte, 1024), complete), bad},
+		{"two archives", slices.Concat(complete, archiveOf(t, file("c"))), bad},
 		{"wrong checksum", compressed.Bytes(), bad},
 		{"parent directory", archiveOf(t, file("../host/file")), bad},
 		{"absolute name", archiveOf(t, file("/file")), bad},
