@@ -14,6 +14,7 @@ import (
 	"github.com/moby/sys/user"
 
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/volumefs"
 	"github.com/tlspu/keel/core/host"
 )
 
@@ -113,7 +114,7 @@ func FindChanged(ctx context.Context, root, image, dir string, skip []string) (c
 
 	skip = resolveAll(root, skip)
 
-	err = fs.WalkDir(files.FS(), path.Clean("."+start), func(name string, entry fs.DirEntry, err error) error {
+	err = volumefs.WalkLive(files, path.Clean("."+start), func(name string, entry fs.DirEntry, err error) error {
 		name = path.Join("/", name)
 
 		switch {

@@ -133,7 +133,7 @@ func walkFiles(ctx context.Context, dir string, visit func(visible, hidden) erro
 	}
 	defer root.Close() //nolint:errcheck // read-only
 
-	return fs.WalkDir(root.FS(), ".", func(path string, entry fs.DirEntry, err error) error {
+	return WalkLive(root, ".", func(path string, entry fs.DirEntry, err error) error {
 		if err != nil || !entry.Type().IsRegular() {
 			return errors.Join(err, ctx.Err())
 		}
