@@ -51,6 +51,13 @@ type backupFailure struct {
 	retry   time.Time
 }
 
+// errRetention is wrapped by the failure of an attempt that has made its backup.
+var errRetention = errors.New("the backup is complete, but older ones were not removed")
+
+func (f backupFailure) isPausing(now time.Time) bool {
+	return now.Before(f.retry) && f.retry.Sub(now) <= f.pause
+}
+
 // A backupPlan is the declared backup of a volume.
 type backupPlan struct {
 	apijail.Backup
@@ -120,7 +127,7 @@ func (b *backups) planOf(volume string) (backupPlan, error) {
 func (b *backups) repository(secret BackupSecret) (restic.Repository, error) {
 	config, err := b.options.Allowed.checkBackup(secret)
 
-	return restic.Repository{Config: config, CacheDir: b.options.BackupCache}, err
+	return restic.Repository{Config: config}, err
 }
 
 // series returns the record of a volume's backups, and creates it if necessary.
@@ -163,16 +170,20 @@ func (b *backups) status(ctx context.Context, plan backupPlan) jailapi.BackupSta
 	return status
 }
 
+func (b *backups) failureOf(volume string) backupFailure {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	return b.failures[volume]
+}
+
 // isDue reports whether a backup should begin now.
 func (b *backups) isDue(ctx context.Context, plan backupPlan) bool {
 	now := b.options.Now()
 	status := b.status(ctx, plan)
+	failure := b.failureOf(plan.volume)
 
-	b.mu.Lock()
-	failure := b.failures[plan.volume]
-	b.mu.Unlock()
-
-	isPausing := now.Before(failure.retry) && failure.retry.Sub(now) <= failure.pause
+	isPausing := failure.isPausing(now) && !errors.Is(failure.err, errRetention)
 	if isPausing && sameJSON(failure.secrets, plan.secrets()) {
 		return false
 	}
@@ -209,16 +220,59 @@ func (b *backups) due(ctx context.Context) map[string][]backupPlan {
 	return byJail
 }
 
-// run starts the backups that are due, until ctx is done.
+// A backupJob needs the slots of its plans. Its result is in their statuses.
+type backupJob struct {
+	plans   []backupPlan
+	perform func(context.Context)
+}
+
+// jobs returns what should begin now. A retention that has failed does not wait for the next backup, because it
+// would then meet the lock of another host with the same schedule again.
+func (b *backups) jobs(ctx context.Context) (jobs []backupJob) {
+	due := b.due(ctx)
+
+	for _, plans := range due {
+		backUp := func(ctx context.Context) { _, _ = b.backUp(ctx, plans) }
+		jobs = append(jobs, backupJob{plans: plans, perform: backUp})
+	}
+
+	for _, plan := range b.plans() {
+		failure := b.failureOf(plan.volume)
+
+		needsRetry := errors.Is(failure.err, errRetention) && !failure.isPausing(b.options.Now())
+		if needsRetry && due[plan.jail.name()] == nil {
+			retry := func(ctx context.Context) { b.retryRetention(ctx, plan) }
+			jobs = append(jobs, backupJob{plans: []backupPlan{plan}, perform: retry})
+		}
+	}
+
+	return jobs
+}
+
+// retryRetention does nothing if a backup has been attempted meanwhile.
+func (b *backups) retryRetention(ctx context.Context, plan backupPlan) {
+	if !errors.Is(b.failureOf(plan.volume).err, errRetention) {
+		return
+	}
+
+	limited, cancel := context.WithTimeout(ctx, copyTimeout)
+	defer cancel()
+
+	if err := b.applyRetention(limited, plan); ctx.Err() == nil {
+		b.note(plan, err)
+	}
+}
+
+// run starts the jobs that are due, until ctx is done.
 func (b *backups) run(ctx context.Context) {
 	if b.options.Driver.IsSimulated() {
 		return // a simulation has no files
 	}
 
 	for wait.Sleep(ctx, interval) == nil {
-		for _, plans := range b.due(ctx) {
+		for _, job := range b.jobs(ctx) {
 			// One that is still running is not started again.
-			claim, err := b.claim(plans)
+			claim, err := b.claim(job.plans)
 			if err != nil {
 				continue
 			}
@@ -227,8 +281,8 @@ func (b *backups) run(ctx context.Context) {
 				defer claim.release()
 
 				_ = recovered(func() error {
-					_, err := b.backUp(ctx, plans)
-					return err // it is in the status
+					job.perform(ctx)
+					return nil
 				})
 			})
 
@@ -407,8 +461,15 @@ func (b *backups) store(
 		backup.ID, record.Bytes, err = repository.Store(ctx, dir, backup)
 
 		// A repository that had a backup and is gone may only be unmounted. A new one would hide that.
-		if restic.IsMissing(err) && record.Repository != fingerprint && repository.Init(ctx) == nil {
+		if !restic.MayBeMissing(err) || record.Repository == fingerprint {
+			return err
+		}
+
+		switch createErr := repository.Create(ctx, b.options.Node); {
+		case createErr == nil:
 			backup.ID, record.Bytes, err = repository.Store(ctx, dir, backup)
+		case !errors.Is(createErr, restic.ErrNotCreated):
+			err = createErr
 		}
 
 		return err
@@ -443,7 +504,7 @@ func (b *backups) applyRetention(ctx context.Context, plan backupPlan) error {
 	}
 
 	if err != nil {
-		return fmt.Errorf("the backup is complete, but older ones were not removed: %w", err)
+		return fmt.Errorf("%w: %w", errRetention, err)
 	}
 
 	return nil
@@ -487,7 +548,12 @@ func (b *backups) note(plan backupPlan, err error) {
 		return
 	}
 
-	pause := min(max(2*b.failures[plan.volume].pause, minBackupRetry), maxBackupRetry)
+	previous := b.failures[plan.volume]
+	if errors.Is(previous.err, errRetention) != errors.Is(err, errRetention) {
+		previous = backupFailure{}
+	}
+
+	pause := min(max(2*previous.pause, minBackupRetry), maxBackupRetry)
 
 	b.failures[plan.volume] = backupFailure{
 		err:     err,

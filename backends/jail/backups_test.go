@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"os"
+	"os/exec"
 	"path/filepath"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -14,6 +16,7 @@ import (
 	"github.com/tlspu/keel/backends/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/wait"
 	"github.com/tlspu/keel/test/parts"
 )
 
@@ -22,6 +25,7 @@ type backupHost struct {
 	*fixture
 
 	files      string
+	repository string
 	unreadable string       // a volume
 	offset     atomic.Int64 // of its clock
 }
@@ -45,16 +49,13 @@ func newBackupHost(t *testing.T, volumes ...string) *backupHost {
 	parts.Need(t, "restic")
 	t.Parallel()
 
-	h := &backupHost{fixture: newFixture(t), files: t.TempDir()}
+	h := &backupHost{fixture: newFixture(t), files: t.TempDir(), repository: t.TempDir()}
 	h.do(os.WriteFile(h.files+"/rows", []byte("precious"), 0o600))
 	h.wrap = func(d *driver.Driver) { d.Snapshots = snapshotsWithFiles{d.Snapshots, h} }
 
-	repository := t.TempDir()
-
 	options := h.options()
 	options.Node = "node"
-	options.Allowed.BackupPaths = []string{repository}
-	options.BackupCache = t.TempDir()
+	options.Allowed.BackupPaths = []string{h.repository}
 	options.Now = func() time.Time { return time.Now().Add(time.Duration(h.offset.Load())) }
 	options.Done = func(drift.Result) {}
 
@@ -62,7 +63,7 @@ func newBackupHost(t *testing.T, volumes ...string) *backupHost {
 	h.manager, err = jail.NewManager(t.Context(), options)
 	h.do(err)
 
-	values := map[string]string{apijail.RepositoryKey: repository, apijail.PasswordKey: "hunter2"}
+	values := map[string]string{apijail.RepositoryKey: h.repository, apijail.PasswordKey: "hunter2"}
 	h.do(h.manager.RecordSecret(t.Context(), secretDoc(values)))
 
 	var running sync.WaitGroup
@@ -124,4 +125,42 @@ func TestBackups_theNewestStaysAfterTheClockWentBack(t *testing.T) {
 
 		h.offset.Add(int64(-24 * time.Hour))
 	}
+}
+
+// beginOtherBackup returns once another restic has a lock. That keeps a retention out, but no backup.
+func (h *backupHost) beginOtherBackup() (end func()) {
+	other := exec.CommandContext(h.Context(), "restic", "--no-cache", "--repo", h.repository, "backup", "--stdin")
+	other.Env = []string{apijail.PasswordKey + "=hunter2"}
+
+	input, err := other.StdinPipe()
+	h.do(errors.Join(err, other.Start()))
+
+	h.do(wait.Poll{Interval: 50 * time.Millisecond, Timeout: time.Minute}.Until(h.Context(), func() (bool, error) {
+		locks, err := os.ReadDir(h.repository + "/locks")
+		return len(locks) > 0 && !strings.Contains(locks[0].Name(), "tmp"), err
+	}))
+
+	return func() {
+		_, err := input.Write([]byte("rows"))
+		h.do(errors.Join(err, input.Close(), other.Wait()))
+	}
+}
+
+// The replicas of a Service have the same schedule, so the next backup would meet the same lock.
+func TestBackups_theRetentionIsTriedAgainBeforeTheNextBackup(t *testing.T) {
+	h := newBackupHost(t, "data")
+
+	_, err := h.manager.TakeBackup(t.Context(), "data")
+	h.do(err)
+
+	end := h.beginOtherBackup()
+	h.backUpAfter(61 * time.Minute)
+	end()
+
+	status := h.manager.BackupStatuses(t.Context())["data"]
+	h.equal("locked", strings.Contains(status.Error, "already locked"), true)
+
+	h.backUpAfter(2 * time.Minute)
+	h.equal("instants", h.instants("data"), []time.Time{*status.Last})
+	h.equal("error", h.manager.BackupStatuses(t.Context())["data"].Error, "")
 }

@@ -122,8 +122,8 @@ func (m *Manager) RecordUnhealthy(ctx context.Context, name, reason string) erro
 
 // BackUpWhatIsDue does what Run does regularly on a real host.
 func (m *Manager) BackUpWhatIsDue(ctx context.Context) {
-	for _, plans := range m.backups.due(ctx) {
-		_, _ = m.backups.backUp(ctx, plans) // the status has the error
+	for _, job := range m.backups.jobs(ctx) {
+		job.perform(ctx)
 	}
 }
 

@@ -41,9 +41,6 @@ type Options struct {
 	// KeepSnapshots is how many snapshots of each cause a volume keeps. Zero means DefaultKeepSnapshots.
 	KeepSnapshots int
 
-	// BackupCache is a private directory for restic's cache.
-	BackupCache string
-
 	// BackupPause limits the pause of a jail for the snapshot of a backup.
 	BackupPause time.Duration
 

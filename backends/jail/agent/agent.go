@@ -225,7 +225,6 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 		Options:     drift.Options{Hook: s.hook},
 
 		KeepSnapshots: s.KeepSnapshots,
-		BackupCache:   dir + "/restic",
 		BackupPause:   s.BackupPause,
 	})
 	if err != nil {

@@ -38,10 +38,7 @@ const (
 )
 
 // A Repository runs restic for one Config.
-type Repository struct {
-	Config   Config
-	CacheDir string // private
-}
+type Repository struct{ Config Config }
 
 // A RootDir has the attributes of a volume's own directory. restic only stores what is in it.
 type RootDir struct {
@@ -63,21 +60,6 @@ type Backup struct {
 	// Parent is only for Store. It is the ID of an earlier backup, if all files that have changed since then have
 	// another size or modification time. Without it, all files are read.
 	Parent string
-}
-
-// IsMissing reports whether an error may mean that the repository has not been created.
-func IsMissing(err error) bool {
-	return says(err, "Is there a repository at the following location?")
-}
-
-// Init creates the repository. restic refuses to replace one.
-func (r Repository) Init(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
-	defer cancel()
-
-	_, err := r.run(ctx, "/", "init")
-
-	return err
 }
 
 // Store backs up a directory that does not change, and describes it as b. It returns the ID, and the size of

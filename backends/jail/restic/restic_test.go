@@ -78,6 +78,7 @@ type fixture struct {
 	restic.Repository
 
 	path   string
+	cache  string
 	volume string
 	now    time.Time
 }
@@ -87,6 +88,7 @@ func newFixture(t *testing.T) *fixture {
 	t.Parallel()
 
 	f := &fixture{T: t, path: t.TempDir() + "/repository", volume: t.TempDir(), now: time.Unix(1_800_000_000, 0).UTC()}
+	f.cache = t.TempDir()
 	f.Repository = f.open(secretData(f.path))
 	f.shell("echo precious >file")
 
@@ -97,13 +99,13 @@ func (f *fixture) open(data apijail.SecretData) restic.Repository {
 	config, err := restic.ParseConfig(data)
 	expectError(f.T, err, "")
 
-	return restic.Repository{Config: config, CacheDir: f.TempDir()}
+	return restic.Repository{Config: config}
 }
 
 func (f *fixture) command(script string) *exec.Cmd {
 	cmd := exec.Command("sh", "-ec", script)
 	cmd.Dir = f.volume
-	cmd.Env = append(os.Environ(), "RESTIC_REPOSITORY="+f.path, "RESTIC_PASSWORD="+password, "RESTIC_CACHE_DIR="+f.CacheDir)
+	cmd.Env = append(os.Environ(), "RESTIC_REPOSITORY="+f.path, "RESTIC_PASSWORD="+password, "RESTIC_CACHE_DIR="+f.cache)
 
 	return cmd
 }
@@ -147,11 +149,11 @@ func (f *fixture) restore(id string) (dir string, err error) {
 func TestRepository_retentionTouchesOnlyOneSeries(t *testing.T) {
 	f := newFixture(t)
 
-	if _, err := f.store("lost"); !restic.IsMissing(err) {
+	if _, err := f.store("lost"); !restic.MayBeMissing(err) {
 		t.Fatalf("without a repository: %v", err)
 	}
 
-	expectError(t, f.Init(t.Context()), "")
+	expectError(t, f.Create(t.Context(), "node"), "")
 
 	var made []restic.Backup
 	for _, series := range []string{"lost", "own", "own"} {
@@ -182,7 +184,7 @@ func TestRepository_retentionTouchesOnlyOneSeries(t *testing.T) {
 
 func TestRepository_storesAnEmptyVolume(t *testing.T) {
 	f := newFixture(t)
-	expectError(t, f.Init(t.Context()), "")
+	f.shell("restic init")
 	f.shell("rm file")
 
 	_, err := f.store("own")
@@ -198,7 +200,7 @@ func TestRepository_storesAnEmptyVolume(t *testing.T) {
 
 func TestRepository_badInput(t *testing.T) {
 	f := newFixture(t)
-	expectError(t, f.Init(t.Context()), "")
+	f.shell("restic init")
 
 	backup, err := f.store("own")
 	expectError(t, err, "")
