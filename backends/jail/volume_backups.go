@@ -132,7 +132,7 @@ func (m *Manager) RestoreBackup(ctx context.Context, volume, id string) (restore
 
 	restored.Volumes = []string{volume}
 
-	err = m.withVolumes(ctx, "a restore", restored.Volumes, func(ctx context.Context, claim *volumeClaim) (err error) {
+	err = m.withUnfenced(ctx, "a restore", restored.Volumes, func(ctx context.Context, claim *volumeClaim) (err error) {
 		restored.Kept, err = m.importVolume(ctx, claim, true, extract)
 		return err
 	})

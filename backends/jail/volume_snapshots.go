@@ -98,6 +98,22 @@ func (m *Manager) withVolumes(
 	})
 }
 
+// withUnfenced is withVolumes for an operation that replaces their content. A move has already sent that of a
+// fenced copy, and would delete the new one.
+func (m *Manager) withUnfenced(
+	ctx context.Context, activity string, volumes []string, operation func(context.Context, *volumeClaim) error,
+) error {
+	return m.withVolumes(ctx, activity, volumes, func(ctx context.Context, claim *volumeClaim) error {
+		for _, volume := range volumes {
+			if err := m.options.Store.checkUnfenced(volume); err != nil {
+				return err
+			}
+		}
+
+		return operation(ctx, claim)
+	})
+}
+
 // withClaim claims volumes for an operation, and applies the retention afterwards. The operation is
 // cancelled with ctx and with Run, and has ended when this returns.
 func (m *Manager) withClaim(
@@ -168,7 +184,7 @@ func (m *Manager) RestoreVolume(ctx context.Context, volume, name string, only b
 		snapshot.Volumes = []string{volume}
 	}
 
-	err = m.withVolumes(ctx, "a restore", snapshot.Volumes, func(ctx context.Context, claim *volumeClaim) (err error) {
+	err = m.withUnfenced(ctx, "a restore", snapshot.Volumes, func(ctx context.Context, claim *volumeClaim) (err error) {
 		restored, err = m.snapshots.restore(ctx, claim, name)
 		return err
 	})
@@ -224,7 +240,7 @@ func (m *Manager) ImportVolume(ctx context.Context, volume string, replace bool,
 		return volumefs.Import(ctx, from, dir, budget)
 	}
 
-	err := m.withVolumes(ctx, "an import", restored.Volumes, func(ctx context.Context, claim *volumeClaim) (err error) {
+	err := m.withUnfenced(ctx, "an import", restored.Volumes, func(ctx context.Context, claim *volumeClaim) (err error) {
 		restored.Kept, err = m.importVolume(ctx, claim, replace, extract)
 		return err
 	})

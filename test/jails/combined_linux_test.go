@@ -174,3 +174,63 @@ func TestMove_refusals(t *testing.T) {
 	c.fails(asOperator+"keel cluster drain node-1 --move-volumes --timeout 30s",
 		"(?s)moved pages from node-1.*jail job would run its command a second time")
 }
+
+func TestMove_whileItsJailChanges(t *testing.T) {
+	t.Parallel()
+
+	c := bootForMoves(t)
+	source := c.nodes[0]
+	target := c.nodes[1]
+
+	declare := func(name, script, volumes string) string {
+		image := `image: "` + registry + `/library/cache:1"`
+
+		return asOperator + c.declare(name, script, image, "stopGracePeriod: 0s", "volumes: "+volumes) + " --node node-1"
+	}
+
+	c.push("cache", "cache:1")
+	source.sh("mkdir /srv/files; echo '  allow-host-path: [/srv/files]' >>/etc/keel/keel.yaml")
+	source.sh("systemctl restart keel-jail-agent")
+
+	t.Log("a directory of the host")
+	c.sh(declare("bound", "sleep 1d", "[{name: own, mountPath: /a}, {name: files, mountPath: /b, hostPath: /srv/files}]") +
+		" --wait")
+	c.fails(asOperator+"keel volume move own node-2", "uses a directory of its host")
+
+	const volumes = "[{name: data, mountPath: /data}]"
+
+	c.sh(declare("app", "sleep 1d", volumes) + " --wait; keel exec app -- sh -c 'echo precious >/data/rows'")
+
+	// The move cannot get ahead, but does not fail either.
+	beginMove := func() (resume func()) {
+		target.sh("nft 'add table inet slow; add chain inet slow in { type filter hook input priority 0; }; " +
+			"add rule inet slow in ip saddr 192.0.2.11 ct bytes > 1000000 limit rate over 20 kbytes/second drop'")
+		c.eventually(asOperator + "keel volume move data node-2 --timeout 2s 2>&1 | grep 'copying to'")
+
+		return func() { target.sh("nft delete table inet slow") }
+	}
+
+	source.sh("head -c 30M /dev/urandom >/var/db/keel/data/volumes+data/fs/large")
+
+	t.Log("an update, and data in a VOLUME of the image")
+
+	resume := beginMove()
+	c.fails(declare("app", "sleep 2d", volumes), "are being moved")
+	source.sh("keel exec --user root app -- sh -c 'mkdir -p /cache; echo precious >/cache/dump'")
+	c.eventually(asOperator + "keel get events | grep 'would lose its data in /cache'")
+	resume()
+
+	c.eventually(asOperator + "keel volume move data node-2 2>&1 | grep 'would lose its data in /cache'")
+	source.sh("keel exec --user root app -- rm /cache/dump")
+
+	t.Log("a deletion")
+
+	resume = beginMove()
+	c.sh(asOperator + "keel delete jail/app --wait")
+	c.eventually(asOperator + "keel get events | grep 'have changed meanwhile'")
+	resume()
+
+	c.eventually(declare("app", "sleep 1d", volumes) + " --wait")
+	source.prints("keel exec app -- cat /data/rows", "^precious$")
+	target.eventually("! ls /var/db/keel /var/db/keel/data | grep -E 'volumes|fence'")
+}

@@ -246,6 +246,7 @@ var images = map[string]struct {
 	config v1.Config
 }{
 	"busybox": {loadLayer("busybox"), v1.Config{User: "nobody", WorkingDir: "/tmp"}},
+	"cache":   {loadLayer("busybox"), v1.Config{Volumes: map[string]struct{}{"/cache": {}}}},
 	"nginx":   {loadLayer("nginx"), v1.Config{Cmd: []string{"nginx", "-g", "daemon off;"}, StopSignal: "SIGQUIT"}},
 	"postgres": {loadLayer("postgres"), v1.Config{
 		Entrypoint: []string{"docker-entrypoint.sh"}, Cmd: []string{"postgres"}, Env: []string{"PGDATA=/var/lib/postgresql/data"}, StopSignal: "SIGINT",

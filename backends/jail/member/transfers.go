@@ -215,9 +215,8 @@ func (t *transfers) send(task *transferTask, first clusterapi.TransferStep) {
 		t.update(func() { task.serving = true })
 	}
 
-	select {
-	case <-task.finish:
-	case <-task.ctx.Done():
+	if err := t.awaitFinish(task); err != nil {
+		t.conclude(task, err)
 		return
 	}
 
@@ -230,6 +229,31 @@ func (t *transfers) send(task *transferTask, first clusterapi.TransferStep) {
 	}
 
 	t.conclude(task, err)
+}
+
+// awaitFinish keeps checking that the jails can leave. A copy may take hours, in which one of them is stopped, or
+// first writes to a VOLUME of its image.
+func (t *transfers) awaitFinish(task *transferTask) error {
+	copying, stop := context.WithCancel(task.ctx)
+	defer stop()
+
+	go func() {
+		defer stop()
+
+		select {
+		case <-task.finish:
+		case <-copying.Done():
+		}
+	}()
+
+	for wait.Sleep(copying, syncInterval) == nil {
+		// The jails are deleted once the move finishes, which may make a check fail.
+		if err := t.Manager.CheckDeparture(copying, task.move); err != nil && copying.Err() == nil {
+			return err
+		}
+	}
+
+	return task.ctx.Err()
 }
 
 // A Stream sends one volume to the target of a move.

@@ -220,3 +220,32 @@ func TestTransfers_refuseWhatWouldFailLater(t *testing.T) {
 
 	target.await("m4", clusterapi.Receive, source, failsWith("--allow-capability"))
 }
+
+func TestTransfers_checkTheJailsAgainWhileTheyCopy(t *testing.T) {
+	t.Parallel()
+
+	source, target := beginMove(t)
+	must(source.Manager.Stop(t.Context(), "db"))
+
+	source.await("m1", clusterapi.Send, target, func(state clusterapi.TransferState) bool {
+		return strings.Contains(state.Error, "jail db is stopped")
+	})
+}
+
+// The source's stream has ended by then, so the target would start without what was restored.
+func TestTransfers_leaveNoGapForARestore(t *testing.T) {
+	source, target := beginMove(t)
+
+	source.await("m1", clusterapi.Keep, target, isDone)
+	target.await("m1", clusterapi.Discard, source, isDone)
+
+	snapshot := must(source.Manager.TakeSnapshot(t.Context(), "data", time.Second))
+
+	must(source.Manager.Delete(t.Context(), "db"))
+	source.await("m2", clusterapi.Finish, target, isDone)
+
+	_, err := source.Manager.RestoreVolume(t.Context(), "data", snapshot.Name, false)
+	if !errors.Is(err, driver.ErrBusy) {
+		t.Errorf("got %v, want ErrBusy", err)
+	}
+}
