@@ -12,6 +12,8 @@ const (
 	MoveVolume = "POST /volumes/{name}/move"
 	// GetMove returns the last Move of a volume.
 	GetMove = "GET /volumes/{name}/move"
+	// GetMoves lists the []Move that are under way, and the last one of each volume, the oldest first.
+	GetMoves = "GET /moves"
 	// CancelMove ends a move whose target has not taken over yet, and returns it.
 	CancelMove = "DELETE /volumes/{name}/move"
 	// SendVolume is served by the source of the move ?move=, and only to its target. The response is the
@@ -28,6 +30,9 @@ const (
 	VolumeMoved      = "VolumeMoved"
 	VolumeMoveFailed = "VolumeMoveFailed"
 )
+
+// MoveCancelled is the Failure of a move that an operator has cancelled.
+const MoveCancelled = "it was cancelled"
 
 // A MoveRequest names the target of a move. Without one, the control plane chooses.
 type MoveRequest struct {

@@ -131,6 +131,8 @@ type Volume struct {
 	Backup *BackupStatus `json:"backup,omitempty" yaml:"backup,omitempty"`
 	// Node is only set by a control plane.
 	Node string `json:"node,omitempty" yaml:"node,omitempty"`
+	// Missing is set by a control plane if the volume had data, and its node is alive and does not list it.
+	Missing bool `json:"missing,omitempty" yaml:"missing,omitempty"`
 }
 
 // SizeText formats Size as documents have it, such as 8G. It is empty without a quota.

@@ -641,6 +641,9 @@ components:
                     items:
                         type: string
                     type: array
+                missing:
+                    description: Missing is set by a control plane if the volume had data, and its node is alive and does not list it.
+                    type: boolean
                 name:
                     type: string
                 node:

@@ -1113,6 +1113,31 @@ paths:
                                 $ref: jail-agent.openapi.yaml#/components/schemas/Error
                     description: An error
             security: []
+    /moves:
+        get:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                items:
+                                    $ref: '#/components/schemas/Move'
+                                type:
+                                    - array
+                                    - "null"
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+                - certificate:
+                    - viewer
+        parameters: []
     /nodes:
         get:
             responses:

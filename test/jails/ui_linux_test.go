@@ -24,7 +24,19 @@ type watchedCluster struct {
 func TestUI(t *testing.T) {
 	t.Parallel()
 
-	w := watchedCluster{observed: bootObserved(t, shortTimings()), browser: browser.Start(t), workstation: t.TempDir()}
+	w := watch(t, bootObserved(t, shortTimings()))
+	w.browser.Await(t, "#services", "db Ready 1/1 .* fast Ready 3/3 .* web Ready 3/3")
+
+	w.watchSilentAgent()
+	w.watchRollback()
+	w.watchHalt()
+	w.watchBackup()
+	w.watchOutage()
+}
+
+// watch opens the first screen.
+func watch(t *testing.T, o *observed) watchedCluster {
+	w := watchedCluster{observed: o, browser: browser.Start(t), workstation: t.TempDir()}
 
 	var context object
 	w.must(json.Unmarshal([]byte(w.sh("cat "+operatorContext)), &context))
@@ -36,13 +48,8 @@ func TestUI(t *testing.T) {
 
 	w.url = browser.Serve(t, w.command("exec keel ui --backend jail --context-file operator.json"))
 	w.browser.Open(t, w.url)
-	w.browser.Await(t, "#services", "db Ready 1/1 .* fast Ready 3/3 .* web Ready 3/3")
 
-	w.watchSilentAgent()
-	w.watchRollback()
-	w.watchHalt()
-	w.watchBackup()
-	w.watchOutage()
+	return w
 }
 
 func (w watchedCluster) command(script string) *exec.Cmd {

@@ -47,6 +47,7 @@ var bodies = map[string][2]any{
 
 	clusterapi.MoveVolume: {clusterapi.MoveRequest{}, clusterapi.Move{}},
 	clusterapi.GetMove:    {nil, clusterapi.Move{}},
+	clusterapi.GetMoves:   {nil, []clusterapi.Move{}},
 	clusterapi.CancelMove: {nil, clusterapi.Move{}},
 
 	jailapi.GetBackups:     {nil, []jailapi.Backup{}},

@@ -53,6 +53,7 @@ func (s *server) routes() map[string]route {
 
 		clusterapi.MoveVolume: {operators, moveVolume},
 		clusterapi.GetMove:    {readers, get((*cluster.Cluster).Moves, cluster.Moves.Get)},
+		clusterapi.GetMoves:   {readers, list((*cluster.Cluster).Moves, cluster.Moves.List)},
 		clusterapi.CancelMove: {operators, cancelMove},
 
 		clusterapi.GetServices:   {readers, list(services, cluster.Services.List)},

@@ -129,7 +129,7 @@ func TestRoutes_enforceRoles(t *testing.T) {
 		{"foreign", foreign, ``},
 		{"the node", f.enrol("node", "x"), common + `|.*/heartbeat`},
 		{"another node", f.enrol("node", "y"), common},
-		{"viewer", f.enrol("viewer", "bob"), common + `|GET /events|GET .*/(revisions|snapshots|move)|GET (/nodes/{node})?/(nodes|services|ingresses|jails|secrets|volumes|images|usage)(/{name})?`},
+		{"viewer", f.enrol("viewer", "bob"), common + `|GET /(events|moves)|GET .*/(revisions|snapshots|move)|GET (/nodes/{node})?/(nodes|services|ingresses|jails|secrets|volumes|images|usage)(/{name})?`},
 		{"operator", operator, common + `|(GET|PUT|DELETE) .*|POST .*(diff|cordon|drain|accept|labels|revoke|tokens|undo|restart|exec|snapshots|backups|restore|verify|find|recover|lost|move)`},
 	} {
 		client := f.client(tt.credentials)

@@ -171,7 +171,7 @@ func (m *Member) checkVolumes(ctx context.Context, required []string) error {
 	for _, name := range required {
 		if !slices.ContainsFunc(existing, func(volume jailapi.Volume) bool { return volume.Name == name }) {
 			return fmt.Errorf("volume %s had data, but is missing on this node: "+
-				"bring it back, or start with an empty one by running keel volume rm %[1]s --yes", name)
+				"bring it back with keel volume recover %[1]s, or start with an empty one by running keel volume rm %[1]s --yes", name)
 		}
 	}
 

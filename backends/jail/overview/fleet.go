@@ -40,7 +40,7 @@ type Server struct {
 	Flags []string
 }
 
-// fleet is the result of one read. Its lists are sorted by name, and its events by age.
+// fleet is the result of one read. Its lists are sorted by name, and its moves and events by age.
 type fleet struct {
 	Server
 	now time.Time
@@ -50,27 +50,29 @@ type fleet struct {
 	ingresses []clusterapi.Ingress
 	jails     []jailapi.JailStatus
 	volumes   []jailapi.Volume
+	moves     []clusterapi.Move
 	events    []clusterapi.Event
 
 	nodeByName map[string]*clusterapi.Node
 	jailByName map[string]*jailapi.JailStatus
 	replicas   map[string][]jailapi.JailStatus // by Service; every Service has an entry
 	hasVolumes map[string]bool                 // by node
-	moves      map[string]clusterapi.Move      // by volume
-	halted     map[string]bool                 // by Service
+	lastMove   map[string]clusterapi.Move      // by volume
+	halts      map[string]halt                 // by Service
 
 	overview ui.Page
 }
 
 // Read returns the current state.
 func Read(ctx context.Context, server Server, now time.Time) (ui.Fleet, error) {
-	f := &fleet{Server: server, now: now, halted: map[string]bool{}}
+	f := &fleet{Server: server, now: now, halts: map[string]halt{}}
 	lists := map[string]any{jailapi.GetJails: &f.jails, jailapi.GetVolumes: &f.volumes}
 
 	if server.IsCluster {
 		lists[clusterapi.GetNodes] = &f.nodes
 		lists[clusterapi.GetServices] = &f.services
 		lists[clusterapi.GetIngresses] = &f.ingresses
+		lists[clusterapi.GetMoves] = &f.moves
 		lists[clusterapi.GetEvents] = &f.events
 	}
 
@@ -81,8 +83,9 @@ func Read(ctx context.Context, server Server, now time.Time) (ui.Fleet, error) {
 	}
 
 	f.index()
+	f.indexMoves()
+	f.findVolumeUsers()
 	f.findHalts(ctx)
-	f.findMoves(ctx)
 	f.overview = f.newOverview()
 
 	return f, nil
@@ -124,20 +127,31 @@ func (f *fleet) serviceOf(jail string) string {
 	return service
 }
 
+// halt is what the revisions of a Service say about its failed update.
+type halt struct {
+	isHalted bool
+	canUndo  bool // an earlier revision has worked
+}
+
 // findHalts tells a halted update, which needs an undo, from one that was rolled back, which an
 // undo would take back one revision too far. If that stays unknown, the pages suggest no undo.
 func (f *fleet) findHalts(ctx context.Context) {
 	for _, s := range f.services {
-		if s.Failure == "" || len(f.halted) == maxHistories {
+		// One that has converged was rolled back, and must not use up the requests.
+		if s.Failure == "" || s.Converged || len(f.halts) == maxHistories {
 			continue
 		}
 
 		var revisions []clusterapi.Revision
 		_ = f.Get(ctx, clusterapi.GetRevisions, s.Name, &revisions)
 
-		f.halted[s.Name] = slices.ContainsFunc(revisions, func(r clusterapi.Revision) bool {
-			return r.Current && r.State == clusterapi.Halted
-		})
+		isHalted := func(r clusterapi.Revision) bool { return r.Current && r.State == clusterapi.Halted }
+		isGood := func(r clusterapi.Revision) bool { return r.State == clusterapi.Complete }
+
+		f.halts[s.Name] = halt{
+			isHalted: slices.ContainsFunc(revisions, isHalted),
+			canUndo:  slices.ContainsFunc(revisions, isGood),
+		}
 	}
 }
 

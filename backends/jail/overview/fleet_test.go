@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+	"strings"
 	"testing"
 	"time"
 
@@ -12,6 +13,7 @@ import (
 
 	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/core/ui"
 )
 
 // responses are JSON bodies by endpoint.
@@ -25,9 +27,57 @@ func (r responses) get(_ context.Context, pattern, _ string, into any) error {
 	return json.Unmarshal([]byte(r[pattern]), into)
 }
 
-func TestProblems(t *testing.T) {
-	now := time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
+// problemsOf returns the first screen of a cluster at noon. Later responses replace earlier ones.
+func problemsOf(t *testing.T, layers ...responses) []ui.Problem {
+	t.Helper()
 
+	server := responses{}
+	for _, layer := range layers {
+		maps.Copy(server, layer)
+	}
+
+	f, err := Read(t.Context(), Server{Get: server.get, IsCluster: true}, time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	return f.Overview().Problems
+}
+
+// summarize returns the title and the last remedy of each problem.
+func summarize(problems []ui.Problem) (lines []string) {
+	for _, p := range problems {
+		lines = append(lines, fmt.Sprintf("%s: %s", p.Title, p.Remedies[len(p.Remedies)-1].Command))
+	}
+
+	return lines
+}
+
+func TestHeldNode_namesTheJailsThatAcceptingDeletes(t *testing.T) {
+	problems := problemsOf(t, responses{clusterapi.GetNodes: `[{"name": "a", "status": "Held", "leaving": ["db-0"]}]`})
+
+	if p := problems[0]; !strings.Contains(p.Cause, "deletes db-0") || strings.Contains(p.Remedies[0].Command, "accept") {
+		t.Errorf("%+v", p)
+	}
+}
+
+func TestHalt_isFoundBehindManyRollbacks(t *testing.T) {
+	var rolledBack string
+	for i := range maxHistories {
+		rolledBack += fmt.Sprintf(`{"name": "app%d", "converged": true, "failure": "bad"}, `, i)
+	}
+
+	problems := summarize(problemsOf(t, responses{
+		clusterapi.GetServices:  `[` + rolledBack + `{"name": "db", "failure": "bad"}]`,
+		clusterapi.GetRevisions: `[{"state": "Complete"}, {"current": true, "state": "Halted"}]`,
+	}))
+
+	if got := problems[len(problems)-1]; got != "Update halted: keel rollout undo service/db" {
+		t.Error(got)
+	}
+}
+
+func TestProblems(t *testing.T) {
 	healthy := responses{
 		clusterapi.GetNodes:    `[{"name": "a", "status": "Alive"}]`,
 		clusterapi.GetServices: `[{"name": "db", "replicas": 1, "endpoints": ["x"], "converged": true}]`,
@@ -41,12 +91,11 @@ func TestProblems(t *testing.T) {
 		return responses{jailapi.GetVolumes: `[{"name": "v", "node": "a", "backup": ` + status + `}]`}
 	}
 
-	move := func(status string) responses {
-		return responses{
-			jailapi.GetVolumes:   `[{"name": "v", "node": "a"}]`,
-			clusterapi.GetEvents: `[{"object": "volume/v", "reason": "VolumeMoving"}]`,
-			clusterapi.GetMove:   `{"from": "a", "to": "b", ` + status + `}`,
-		}
+	const halted = `[{"name": "db", "replicas": 1, "endpoints": ["x"], "failure": "bad"}]`
+
+	crashing := func(started string) responses {
+		return responses{jailapi.GetJails: `[{"name": "db-0", "node": "a", "phase": "Running", "ready": true,
+			"restarts": 7, "lastExit": {"code": 137}, "startedAt": "` + started + `"}]`}
 	}
 
 	tests := []struct {
@@ -85,8 +134,27 @@ func TestProblems(t *testing.T) {
 		},
 		{
 			"a halt does",
-			responses{clusterapi.GetServices: afterAFailure, clusterapi.GetRevisions: `[{"current": true, "state": "Halted"}]`},
+			responses{
+				clusterapi.GetServices:  halted,
+				clusterapi.GetRevisions: `[{"state": "Complete"}, {"current": true, "state": "Halted"}]`,
+			},
 			[]string{"Update halted: keel rollout undo service/db"},
+		},
+		{
+			"unless no revision has ever worked",
+			responses{clusterapi.GetServices: halted, clusterapi.GetRevisions: `[{"current": true, "state": "Halted"}]`},
+			[]string{"Update halted: keel rollout history service/db"},
+		},
+		{
+			"a replica that is ready between its crashes",
+			crashing("2030-01-01T11:58:00Z"),
+			[]string{"Jail keeps crashing: keel logs db-0 --tail 50"},
+		},
+		{"one that has calmed down", crashing("2030-01-01T11:00:00Z"), nil},
+		{
+			"a jail that does not go away",
+			responses{jailapi.GetJails: `[{"name": "old", "node": "a", "phase": "Deleting", "ready": true}]`},
+			[]string{"Jail not ready: keel get jails old -o yaml"},
 		},
 		{
 			"a held node",
@@ -98,10 +166,6 @@ func TestProblems(t *testing.T) {
 			responses{jailapi.GetJails: `[{"name": "db-01", "node": "a", "phase": "Pending"}]`},
 			[]string{"Jail not ready: keel get jails db-01 -o yaml"},
 		},
-		{"a finished move", move(`"phase": "Done"`), nil},
-		{"a move", move(`"phase": "Copying"`), []string{"Volume moving: keel volume move v b"}},
-		{"a stuck move", move(`"phase": "Starting", "obstacle": "x"`), []string{"Move waits: keel volume move v b"}},
-		{"a failed move", move(`"phase": "Failed", "failure": "x"`), []string{"Move failed: keel volume move v b"}},
 		{"a backup that may be running", backup(`{"due": "2030-01-01T11:00:00Z"}`), nil},
 		{"an overdue backup", backup(`{"due": "2030-01-01T09:00:00Z"}`), []string{"Backup overdue: keel volume backup v"}},
 		{
@@ -112,20 +176,7 @@ func TestProblems(t *testing.T) {
 	}
 
 	for _, tt := range tests {
-		server := maps.Clone(healthy)
-		maps.Copy(server, tt.changes)
-
-		f, err := Read(t.Context(), Server{Get: server.get, IsCluster: true}, now)
-		if err != nil {
-			t.Fatal(err)
-		}
-
-		var got []string
-		for _, p := range f.Overview().Problems {
-			got = append(got, fmt.Sprintf("%s: %s", p.Title, p.Remedies[len(p.Remedies)-1].Command))
-		}
-
-		if diff := cmp.Diff(tt.want, got); diff != "" {
+		if diff := cmp.Diff(tt.want, summarize(problemsOf(t, healthy, tt.changes))); diff != "" {
 			t.Errorf("%s: %s", tt.name, diff)
 		}
 	}

@@ -2,21 +2,30 @@ package overview
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/core/ui"
 )
 
-func jailStatus(j jailapi.JailStatus) ui.Cell {
+// A jail keeps crashing if it has been restarted this often, and its latest start is this recent.
+const (
+	crashLoopRestarts = 3
+	crashLoopUptime   = 10 * time.Minute
+)
+
+func jailStatus(j jailapi.JailStatus, now time.Time) ui.Cell {
 	status := ui.Cell{Text: string(j.Phase), State: ui.Pending}
 	stopped := j.Phase == jailapi.Stopped
 
 	switch {
 	case j.LastError != "", j.Phase == jailapi.BackOff, j.Phase == jailapi.Unknown:
 		status.State = ui.Failed
+	case j.Phase == jailapi.Deleting:
 	case j.Ready, stopped && j.Record.Stopped, stopped && succeeded(j.LastExit):
 		status.State = ui.OK
 	case stopped && j.LastExit != nil:
@@ -25,11 +34,19 @@ func jailStatus(j jailapi.JailStatus) ui.Cell {
 		status.Text += ", not ready"
 	}
 
-	if j.FailedUpdate != "" || j.Warning != "" {
+	if j.FailedUpdate != "" || j.Warning != "" || keepsCrashing(j, now) {
 		status.State = max(status.State, ui.Warning)
 	}
 
 	return status
+}
+
+// keepsCrashing notices a jail that is ready for a while between its failures.
+func keepsCrashing(j jailapi.JailStatus, now time.Time) bool {
+	hasCrashed := j.LastExit != nil && !succeeded(j.LastExit)
+	isYoung := j.StartedAt != nil && now.Sub(*j.StartedAt) < crashLoopUptime
+
+	return hasCrashed && isYoung && j.Restarts >= crashLoopRestarts
 }
 
 // succeeded is false after a failed liveness probe, which is a Reason.
@@ -47,7 +64,7 @@ func (f *fleet) jailTable(title string, jails []jailapi.JailStatus) ui.Table {
 	for _, j := range jails {
 		t.Add(
 			ui.Link(jailKind, j.Name),
-			jailStatus(j),
+			jailStatus(j, f.now),
 			ui.Link(nodeKind, j.Node),
 			ui.Text(j.Address),
 			ui.Text(j.Restarts),
@@ -90,12 +107,15 @@ func (f *fleet) addJailProblems(ps *ui.Problems, j jailapi.JailStatus) {
 		return // the node has the problem
 	}
 
-	status := jailStatus(j)
+	status := jailStatus(j, f.now)
 	p := ui.Problem{State: status.State, Cause: jailMessage(j), Remedies: []ui.Remedy{f.jailRemedy(j)}}
 
 	switch {
 	case status.State == ui.Failed:
 		p.Title = "Jail failing"
+	case keepsCrashing(j, f.now):
+		p.Title = "Jail keeps crashing"
+		p.Cause = fmt.Sprintf("It was restarted %d times. The last time: %s", j.Restarts, j.LastExit)
 	case j.FailedUpdate != "":
 		p.Title = "Update taken back"
 		p.Cause = j.FailedUpdate
@@ -141,6 +161,7 @@ func (f *fleet) jailPage(j jailapi.JailStatus) ui.Page {
 		{Name: "Node", Value: ui.Link(nodeKind, j.Node)},
 		{Name: "Address", Value: ui.Text(j.Address)},
 		{Name: "Restarts", Value: ui.Text(j.Restarts)},
+		{Name: "Limits not enforced", Value: ui.Text(j.Limits.NotEnforced)},
 	}
 
 	if j.Record.Spec != nil {
@@ -156,7 +177,7 @@ func (f *fleet) jailPage(j jailapi.JailStatus) ui.Page {
 	}
 
 	return ui.Page{
-		Status:   jailStatus(j),
+		Status:   jailStatus(j, f.now),
 		Problems: ps.List,
 		Facts:    facts,
 		Tables:   f.withEvents([]ui.Table{f.volumeTable(volumes)}, ui.Ref{Kind: jailKind, Name: j.Name}),

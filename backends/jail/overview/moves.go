@@ -1,64 +1,88 @@
 package overview
 
 import (
-	"cmp"
-	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/core/ui"
 )
 
-// maxMoves limits the requests of one read for the moves of volumes.
-const maxMoves = 20
+// failedMoveAge is how long a move that was given up stays a problem. Nothing but another move would clear it.
+const failedMoveAge = time.Hour
 
-// findMoves reads the latest moves. There is no list of them, so the events say which volumes to ask about.
-func (f *fleet) findMoves(ctx context.Context) {
-	f.moves = map[string]clusterapi.Move{}
+func (f *fleet) indexMoves() {
+	f.lastMove = map[string]clusterapi.Move{}
 
-	for _, e := range slices.Backward(f.events) {
-		volume := objectOf(e).Name
-
-		_, isKnown := f.moves[volume]
-		if e.Reason != clusterapi.VolumeMoving || isKnown || len(f.moves) == maxMoves {
-			continue
+	for _, move := range f.moves {
+		for _, volume := range move.Volumes {
+			f.lastMove[volume] = move
 		}
-
-		var move clusterapi.Move
-		_ = f.Get(ctx, clusterapi.GetMove, volume, &move) // the volume may be gone, and the events show the rest
-
-		f.moves[volume] = move
 	}
 }
 
-func (f *fleet) addMoveProblem(ps *ui.Problems, volume string) {
-	move := f.moves[volume]
-	if move.Phase == "" || move.Phase == clusterapi.MoveDone {
+// isMoving is true until the jails of a volume are ready on the target, or the move is given up.
+func isMoving(move clusterapi.Move) bool {
+	return canBeCancelled(move) || move.Phase == clusterapi.MoveSwitching || move.Phase == clusterapi.MoveStarting
+}
+
+func canBeCancelled(move clusterapi.Move) bool {
+	return move.Phase == clusterapi.MoveCopying || move.Phase == clusterapi.MoveStopping
+}
+
+// needsAnotherAttempt is false once the volume has left the source in another way, as by a recovery.
+func (f *fleet) needsAnotherAttempt(v jailapi.Volume, move clusterapi.Move) bool {
+	if move.Failure == clusterapi.MoveCancelled || v.Node != move.From {
+		return false
+	}
+
+	return slices.ContainsFunc(f.events, func(e clusterapi.Event) bool {
+		isRecentFailure := e.Reason == clusterapi.VolumeMoveFailed && f.now.Sub(e.Time) < failedMoveAge
+		return isRecentFailure && objectOf(e) == ui.Ref{Kind: volumeKind, Name: v.Name}
+	})
+}
+
+func (f *fleet) addMoveProblem(ps *ui.Problems, v jailapi.Volume) {
+	move := f.lastMove[v.Name]
+
+	p := ui.Problem{
+		State: ui.Pending,
+		Title: "Volume moving",
+		Cause: fmt.Sprintf("The move from %s to %s is in the phase %s", move.From, move.To, move.Phase),
+	}
+
+	if move.Failure != "" {
+		p.Cause = fmt.Sprintf("The move from %s to %s was given up: %s", move.From, move.To, move.Failure)
+	}
+
+	// The command follows a move that is under way. At any other time it is refused, or begins another.
+	switch {
+	case move.Phase == "", move.Phase == clusterapi.MoveDone:
+		return
+	case isMoving(move):
+		p.Remedies = []ui.Remedy{f.keel("Follow it", "volume", "move", v.Name, move.To)}
+	case move.Phase != clusterapi.MoveFailed:
+		p.Remedies = []ui.Remedy{f.keel("Check the nodes that have to clean up", "get", "nodes")}
+	case f.needsAnotherAttempt(v, move):
+		p.State = ui.Warning
+		p.Title = "Move failed"
+		p.Remedies = []ui.Remedy{f.keel("Correct that, and try again", "volume", "move", v.Name, move.To)}
+	default:
 		return
 	}
 
-	p := ui.Problem{
-		State:    ui.Pending,
-		Title:    "Volume moving",
-		Objects:  []ui.Ref{{Kind: volumeKind, Name: volume}},
-		Cause:    fmt.Sprintf("The move from %s to %s is in the phase %s", move.From, move.To, move.Phase),
-		Remedies: []ui.Remedy{f.keel("Follow it", "volume", "move", volume, move.To)},
-	}
-
-	switch {
-	case move.Failure != "":
-		p.State = ui.Warning
-		p.Title = "Move failed"
-		p.Remedies[0].Purpose = "Try again"
-	case move.Obstacle != "":
+	if move.Obstacle != "" {
 		p.State = ui.Warning
 		p.Title = "Move waits"
+		p.Cause += "; " + move.Obstacle
 	}
 
-	if reason := cmp.Or(move.Obstacle, move.Failure); reason != "" {
-		p.Cause += ": " + reason
+	if canBeCancelled(move) {
+		p.Remedies = append(p.Remedies, f.keel("Give it up", "volume", "move", v.Name, "--cancel"))
 	}
 
+	p.Objects = []ui.Ref{{Kind: volumeKind, Name: v.Name}}
 	ps.Add(p)
 }

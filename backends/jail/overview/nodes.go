@@ -130,6 +130,16 @@ func (f *fleet) addOutage(ps *ui.Problems) {
 	}
 }
 
+// heldCause says what an operator loses by accepting a node too early.
+func heldCause(n clusterapi.Node) string {
+	cause := "The store is older than this node. Accepting it changes its jails to the stored documents"
+	if len(n.Leaving) > 0 {
+		cause += ", and deletes " + strings.Join(n.Leaving, ", ")
+	}
+
+	return cause + "."
+}
+
 func (f *fleet) addNodeProblems(ps *ui.Problems, n clusterapi.Node) {
 	p := ui.Problem{
 		State:    nodeStatus(n).State,
@@ -156,7 +166,12 @@ func (f *fleet) addNodeProblems(ps *ui.Problems, n clusterapi.Node) {
 		)}
 	case n.Status == clusterapi.Held:
 		p.Title = "Node held"
-		p.Remedies = []ui.Remedy{f.keel("Let it converge to the restored store", "cluster", "accept", n.Name)}
+		p.Cause = heldCause(n)
+
+		p.Remedies = []ui.Remedy{
+			f.keel("See what the store lacks", "get", "nodes", n.Name, "-o", "wide"),
+			f.keel("Only after you have applied all your documents again", "cluster", "accept", n.Name),
+		}
 	case n.Status == clusterapi.Unknown:
 		p.Title = "Node unknown"
 		p.Cause = "The control plane waits for its first heartbeat."

@@ -45,7 +45,7 @@ func (f *fleet) serviceStatus(s clusterapi.Service) ui.Cell {
 		status.State = max(status.State, ui.Warning)
 	}
 
-	if f.halted[s.Name] {
+	if f.halts[s.Name].isHalted {
 		status.State = ui.Failed
 	}
 
@@ -113,10 +113,15 @@ func (f *fleet) addServiceProblems(ps *ui.Problems, s clusterapi.Service) {
 		Remedies: []ui.Remedy{f.keel("See the revisions, then apply a corrected one", "rollout", "history", argument)},
 	}
 
-	if f.halted[s.Name] {
+	halt := f.halts[s.Name]
+	if halt.isHalted {
 		p.State = ui.Failed
 		p.Title = "Update halted"
-		p.Remedies = append(p.Remedies, f.keel("Return to the last good one", "rollout", "undo", argument))
+	}
+
+	if halt.isHalted && halt.canUndo {
+		undo := f.keel("Return to the last good one, if that can still read the data", "rollout", "undo", argument)
+		p.Remedies = append(p.Remedies, undo)
 	}
 
 	ps.Add(p)

@@ -31,7 +31,7 @@ func TestJailStatus(t *testing.T) {
 		"failed liveness probe": {exited(new(0), "liveness probe failed"), ui.Failed},
 		"keel stop":             {stopped, ui.OK},
 	} {
-		if got := jailStatus(tt.jail).State; got != tt.want {
+		if got := jailStatus(tt.jail, time.Time{}).State; got != tt.want {
 			t.Errorf("%s: got %s, want %s", name, got, tt.want)
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/core/report"
@@ -14,6 +15,28 @@ import (
 
 // maxBackupDelay matches the alert KeelBackupOverdue.
 const maxBackupDelay = 2 * time.Hour
+
+// findVolumeUsers adds the jails that a node has not reported with a volume. A control plane that has restarted
+// has no report of a dead node at all, and its volumes would seem to have neither jails nor backups.
+func (f *fleet) findVolumeUsers() {
+	byName := map[string]*jailapi.Volume{}
+	for i := range f.volumes {
+		byName[f.volumes[i].Name] = &f.volumes[i]
+	}
+
+	for _, j := range f.jails {
+		if j.Record.Spec == nil {
+			continue
+		}
+
+		for _, declared := range j.Record.Spec.Spec.Volumes {
+			v := byName[declared.Name]
+			if v != nil && declared.HostPath == "" && !slices.Contains(v.Jails, j.Name) {
+				v.Jails = append(v.Jails, j.Name)
+			}
+		}
+	}
+}
 
 // declaredBackup returns what a jail of the volume declares, or the zero value.
 func (f *fleet) declaredBackup(v jailapi.Volume) apijail.Backup {
@@ -66,6 +89,12 @@ func (f *fleet) volumeStatus(v jailapi.Volume) ui.Cell {
 		return ui.Cell{Text: "Node is lost", State: ui.Failed}
 	case f.isSilent(v.Node):
 		return ui.Cell{Text: "Node is " + f.nodeByName[v.Node].Status, State: ui.Failed}
+	case isMoving(f.lastMove[v.Name]):
+		return ui.Cell{Text: "Moving to " + f.lastMove[v.Name].To, State: ui.Pending}
+	case f.isMissing(v):
+		return ui.Cell{Text: "Missing", State: ui.Failed}
+	case v.Missing: // that is also true of a directory of the host
+		return ui.Cell{Text: "Unused, not on its node"}
 	case len(v.Jails) == 0:
 		return ui.Cell{Text: "Unused"}
 	}
@@ -105,35 +134,70 @@ func (f *fleet) volumeTable(volumes []jailapi.Volume) ui.Table {
 	return f.withoutNodes(t)
 }
 
-func (f *fleet) lostVolumeProblem(v jailapi.Volume) ui.Problem {
+// isMissing reports whether jails wait for a volume that their node no longer has.
+func (f *fleet) isMissing(v jailapi.Volume) bool { return v.Missing && len(v.Jails) > 0 }
+
+func (f *fleet) recoveryRemedies(v jailapi.Volume) []ui.Remedy {
+	return []ui.Remedy{
+		f.keel("List its backups", "volume", "backups", v.Name),
+		f.keel("Start from the latest, and give up what was written since", "volume", "recover", v.Name, "--yes"),
+	}
+}
+
+func (f *fleet) missingVolumeProblem(v jailapi.Volume) ui.Problem {
 	p := ui.Problem{
-		State:   ui.Failed,
-		Title:   "Volume lost",
-		Objects: []ui.Ref{{Kind: volumeKind, Name: v.Name}, {Kind: nodeKind, Name: v.Node}},
-		Cause:   "Its node was declared lost. Its jails wait until it is recovered, or the node returns.",
-		Remedies: []ui.Remedy{
-			f.keel("List its backups", "volume", "backups", v.Name),
-			f.keel("Start from the latest, and give up what was written since", "volume", "recover", v.Name, "--yes"),
-		},
+		State:    ui.Failed,
+		Title:    "Volume missing",
+		Objects:  []ui.Ref{{Kind: volumeKind, Name: v.Name}, {Kind: nodeKind, Name: v.Node}},
+		Cause:    "It had data, but its node no longer has it. Check first that the node's disks are mounted.",
+		Remedies: f.recoveryRemedies(v),
 	}
 
 	if !f.declaredBackup(v).IsSet() {
-		p.Cause = "Its node was declared lost, and no jail declares a backup of it."
+		p.Cause += " No jail declares a backup of it."
+		p.Remedies = []ui.Remedy{f.keel("See what the node has", "get", "volumes", "--node", v.Node)}
+	}
 
-		p.Remedies = []ui.Remedy{
-			f.keel("Recover the node's other volumes first. Then, to discard the rest, add --yes to",
-				"cluster", "remove-node", v.Node, "--discard-volumes"),
-		}
+	return p
+}
+
+func (f *fleet) lostVolumeProblem(v jailapi.Volume) ui.Problem {
+	p := ui.Problem{
+		State:    ui.Failed,
+		Title:    "Volume lost",
+		Objects:  []ui.Ref{{Kind: volumeKind, Name: v.Name}, {Kind: nodeKind, Name: v.Node}},
+		Cause:    "Its node was declared lost. Its jails wait until it is recovered, or the node returns.",
+		Remedies: f.recoveryRemedies(v),
+	}
+
+	removeNode := func(purpose string) []ui.Remedy {
+		return []ui.Remedy{f.keel("Recover the node's other volumes first. Then, "+purpose+", add --yes to",
+			"cluster", "remove-node", v.Node, "--discard-volumes")}
+	}
+
+	switch move := f.lastMove[v.Name]; {
+	case move.Phase == clusterapi.MoveStarting && !f.isLost(move.From):
+		p.Cause = "Its node was declared lost during a move. " + move.From + " still has the copy from which that began."
+		p.Remedies = removeNode("to return to that copy")
+	case !f.declaredBackup(v).IsSet():
+		p.Cause = "Its node was declared lost, and no jail declares a backup of it."
+		p.Remedies = removeNode("to discard the rest")
 	}
 
 	return p
 }
 
 func (f *fleet) addVolumeProblems(ps *ui.Problems, v jailapi.Volume) {
-	f.addMoveProblem(ps, v.Name)
-
 	if f.isLost(v.Node) {
 		ps.Add(f.lostVolumeProblem(v))
+		return
+	}
+
+	f.addMoveProblem(ps, v)
+
+	// The target of a move lists the volume a moment after it has taken over.
+	if f.isMissing(v) && !isMoving(f.lastMove[v.Name]) {
+		ps.Add(f.missingVolumeProblem(v))
 		return
 	}
 

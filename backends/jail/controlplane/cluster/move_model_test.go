@@ -496,6 +496,14 @@ func TestMove_letsAnUpdateWait(t *testing.T) {
 	}
 }
 
+func TestMove_isListed(t *testing.T) {
+	s := moveUntil(t, clusterapi.MoveStopping)
+
+	if all := s.Moves().List(); len(all) != 1 || all[0].ID != s.status().ID {
+		t.Errorf("%+v", all)
+	}
+}
+
 func TestMove_isForgottenByARestoredStore(t *testing.T) {
 	s := moveUntil(t, clusterapi.MoveStopping)
 	s.restore(maps.Clone(s.disk))

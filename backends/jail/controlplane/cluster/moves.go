@@ -3,6 +3,7 @@ package cluster
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -141,7 +142,7 @@ func (m Moves) Cancel(volume string) (clusterapi.Move, error) {
 	case move == nil:
 		return clusterapi.Move{}, reject.Missing("move of volume", volume)
 	case move.Transfers():
-		advanceMove(m.state, move, clusterapi.MoveReverting, "it was cancelled")
+		advanceMove(m.state, move, clusterapi.MoveReverting, clusterapi.MoveCancelled)
 	case move.Failure == "":
 		return clusterapi.Move{}, reject.Conflict.Errorf("node %s has taken over volume %s already: move it back instead",
 			move.To, volume)
@@ -158,6 +159,18 @@ func (m Moves) Get(volume string) (clusterapi.Move, error) {
 	}
 
 	return m.status(move), nil
+}
+
+// List returns all moves that are still recorded, the oldest first.
+func (m Moves) List() []clusterapi.Move {
+	byAge := func(a, b *state.Move) int { return cmp.Compare(a.Sequence, b.Sequence) }
+
+	all := []clusterapi.Move{}
+	for _, move := range slices.SortedFunc(maps.Values(m.state.Moves), byAge) {
+		all = append(all, m.status(move))
+	}
+
+	return all
 }
 
 func (m Moves) status(move *state.Move) clusterapi.Move {

@@ -408,10 +408,14 @@ func TestRecovery_onANodeThatWasInstalledAgain(t *testing.T) {
 	s := withData()
 	home := s.hostOf("db-0")
 
+	contains(t, must(s.Volumes().Get("db-0-data")).Missing, "false")
+
 	s.reinstall(home)
+	contains(t, must(s.Volumes().Get("db-0-data")).Missing, "true")
 
 	contains(t, s.recover(RecoveryRequest{Volume: "db-0-data"}), "<nil>")
 	contains(t, s.converge("db"), "true")
+	contains(t, must(s.Volumes().Get("db-0-data")).Missing, "false")
 	contains(t, s.running()["db-0"], home.name)
 	contains(t, s.checkNoEmptyStart(), "<nil>")
 }

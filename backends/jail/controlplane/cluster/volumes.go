@@ -36,11 +36,13 @@ func (v Volumes) Get(name string) (jailapi.Volume, error) {
 	for _, volume := range node.Report.Volumes {
 		if volume.Name == name {
 			volume.Node = node.Name
+			volume.Missing = false // a node does not decide that
+
 			return volume, nil
 		}
 	}
 
-	return jailapi.Volume{Name: name, Node: node.Name}, nil
+	return jailapi.Volume{Name: name, Node: node.Name, Missing: v.Lost(name, node.Name)}, nil
 }
 
 // Locate returns the node that a request for a volume goes to. node is the one that it names, or empty.
