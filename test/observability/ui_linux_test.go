@@ -104,8 +104,10 @@ func (f *fleet) testKeyboard(t *testing.T, b *browser.Browser) {
 	b.TabTo(t, `button[aria-label*="rollout resume"]`)
 	b.Press(t, browser.Enter)
 
-	if got, want := b.Clipboard(t), "keel rollout resume nodeconfig/registry-ca --as alice"; got != want {
-		t.Errorf("copied %q, want %q", got, want)
+	// keel ui was given neither a kubeconfig nor a context, but another shell may have other ones.
+	want := regexp.MustCompile(`^keel rollout resume nodeconfig/registry-ca --kubeconfig \S+ --context \S+ --as alice$`)
+	if got := b.Clipboard(t); !want.MatchString(got) {
+		t.Errorf("copied %q, want %s", got, want)
 	}
 
 	// The focus stays with its link when another row takes that place.
@@ -178,16 +180,23 @@ func (f *fleet) testStableURLs(t *testing.T, b *browser.Browser) {
 	ui.signal(syscall.SIGTERM)
 	b.Await(t, "#status", "keel ui is not responding")
 
-	f.start(t, command)
+	ui = f.start(t, command)
 	f.sh(t, `echo '{apiVersion: keel.tlspu.io/v1alpha1, kind: NodeConfig, metadata: {name: later},
   spec: {type: file, mode: Audit, params: {path: /etc/later, content: x}}}' | sed '1i---' | kubectl apply -f -`)
 	b.Await(t, "#nodes tbody", "^db-1 Drifted .* Audit mode: content")
 
-	f.sh(t, b.Command(t, "Enforce"))
-	b.Await(t, "#nodes tbody", "db-1 Applied")
+	f.sh(t, "unset KUBECONFIG; "+b.Command(t, "Enforce"))
+	b.Await(t, "#nodes tbody", "db-1 Waiting .* no controller gives it a turn")
 
 	f.sh(t, "kubectl delete nodeconfig later")
 	b.Await(t, "main", "There is no such NodeConfig")
+
+	// The other backend has no such path at all.
+	ui.signal(syscall.SIGTERM)
+	b.Await(t, "#status", "keel ui is not responding")
+
+	f.start(t, "env -u KEEL_CONTEXT "+command+" --backend jail --socket host-1/run/socket").await(t, urlPattern)
+	b.Await(t, "#status", "keel ui has no such page")
 }
 
 func (f *fleet) testOutage(t *testing.T, b *browser.Browser) {

@@ -28,6 +28,8 @@ type ConfigSurvey struct {
 	Stalled bool
 	// BadSource is true if the source of a KataConfig is missing, unreadable or invalid.
 	BadSource bool
+	// Deleting is true while a KataConfig waits for its nodes to remove the file.
+	Deleting bool
 	// Nodes has an entry for each selected node.
 	Nodes map[string]NodeSurvey
 }
@@ -170,6 +172,7 @@ func surveyKataConfig(
 		Ready:     newKataCondition(kc, v1alpha1.ReadyCondition, s.reason, s.message),
 		Stalled:   s.stalled() || timedOut,
 		BadSource: own.source.reason != "" && !own.source.available(),
+		Deleting:  !kc.DeletionTimestamp.IsZero(),
 		Nodes:     map[string]NodeSurvey{},
 	}
 

@@ -42,6 +42,8 @@ func serve(ctx context.Context, env plugin.Env, flags any) error {
 		}
 	}
 
+	connectionFlags := newShell(s.Pinned())
+
 	klog.SetLogger(logr.Discard()) // the page shows the errors
 	log.SetLogger(logr.Discard())
 
@@ -65,7 +67,7 @@ func serve(ctx context.Context, env plugin.Env, flags any) error {
 			return nil, kubeclient.ExitError(err)
 		}
 
-		return newFleet(state, newShell(s.Flags)), nil
+		return newFleet(state, connectionFlags), nil
 	}
 
 	return ui.Serve(ctx, env, s.Options, ui.Site{

@@ -34,6 +34,17 @@ type member struct {
 
 func (m *member) ref() ui.Ref { return ui.Ref{Kind: nodeKind, Name: m.Name} }
 
+// troubles returns the conditions of the Node that are bad news.
+func (m *member) troubles() (conditions []corev1.NodeCondition) {
+	for _, c := range m.object.Status.Conditions {
+		if c.Status == corev1.ConditionTrue && isTrouble(c.Type) {
+			conditions = append(conditions, c)
+		}
+	}
+
+	return conditions
+}
+
 // config is a NodeConfig or a KataConfig.
 type config struct {
 	controller.ConfigSurvey
@@ -174,12 +185,13 @@ func (f *fleet) nodeTable() ui.Table {
 
 func (f *fleet) nodeStatus(m *member) ui.Cell {
 	slot, hasSlot := f.slots[m.Name]
+	troubles := m.troubles()
 
 	switch {
 	case !m.Ready:
 		return ui.Cell{Text: "NotReady", State: ui.Failed}
-	case m.Pressure != "":
-		return ui.Cell{Text: string(m.Pressure), State: ui.Failed}
+	case len(troubles) > 0:
+		return ui.Cell{Text: string(troubles[0].Type), State: ui.Failed}
 	case slot.Draining:
 		return ui.Cell{Text: "Draining for " + slot.Grant.NodeConfig, State: ui.Pending}
 	case hasSlot:

@@ -86,6 +86,22 @@ func TestProblems(t *testing.T) {
 		return func(s *clusterState) { s.policy.Status.Rollouts = []v1alpha1.RolloutProgress{{State: state}} }
 	}
 
+	withPruning := func(state v1alpha1.RolloutState) func(*clusterState) {
+		return func(s *clusterState) {
+			s.policy.Status.Prunable = []v1alpha1.Prunable{{Name: "old", UID: "1"}}
+			s.policy.Status.Rollouts = []v1alpha1.RolloutProgress{
+				{UID: v1alpha1.Tombstone("old", "1", nil).UID, ObservedGeneration: 1, State: state},
+			}
+		}
+	}
+
+	pendingWith := func(change func(*clusterState)) func(*clusterState) {
+		return func(s *clusterState) {
+			withResult("Pending", "")(s)
+			change(s)
+		}
+	}
+
 	tests := []struct {
 		name   string
 		change func(*clusterState)
@@ -93,7 +109,29 @@ func TestProblems(t *testing.T) {
 	}{
 		{"healthy", func(*clusterState) {}, ""},
 		{"a good condition", withCondition("EtcdIsVoter"), ""},
-		{"a progressing rollout", withRollout(v1alpha1.RolloutProgressing), ""},
+		{"a progressing rollout", pendingWith(withRollout(v1alpha1.RolloutProgressing)), ""},
+		{
+			"a ready agent that reports nothing",
+			withResult("Pending", ""),
+			"Not applied [{NodeConfig motd} {Node b}]: kubectl logs agent-b -n ops",
+		},
+		{
+			"a missing one is only one problem",
+			pendingWith(func(s *clusterState) { delete(s.nodeAgents.pods, "b") }),
+			"Agent missing [{Node b}]: kubectl describe daemonset keel-node-agent -n ops",
+		},
+		{
+			"drift",
+			withResult(v1alpha1.ReasonFailed, v1alpha1.ReasonDrifted),
+			`Drift [{NodeConfig motd} {Node b}]: kubectl patch nodeconfig/motd --type=merge -p '{"spec":{"mode":"Enforce","rollout":{}}}'`,
+		},
+		{
+			"a KataConfig that cannot be deleted",
+			func(s *clusterState) {
+				s.kataConfigs = []controller.ConfigSurvey{{Name: "kata", Subject: &v1alpha1.NodeConfig{}, Deleting: true}}
+			},
+			"Deletion waits [{KataConfig kata}]: kubectl describe kataconfig/kata",
+		},
 		{"pressure", withCondition(corev1.NodePIDPressure), "PIDPressure [{Node b}]: kubectl describe node b"},
 		{
 			"all nodes are down, and so their agents",
@@ -139,13 +177,13 @@ func TestProblems(t *testing.T) {
 		},
 		{
 			"a deleted NodeConfig cannot be pruned",
-			func(s *clusterState) {
-				s.policy.Status.Prunable = []v1alpha1.Prunable{{Name: "old", UID: "1"}}
-				s.policy.Status.Rollouts = []v1alpha1.RolloutProgress{
-					{UID: v1alpha1.Tombstone("old", "1", nil).UID, ObservedGeneration: 1, State: v1alpha1.RolloutHalted},
-				}
-			},
+			withPruning(v1alpha1.RolloutHalted),
 			"Pruning halted []: kubectl get rolloutpolicy default -o yaml",
+		},
+		{
+			"or only on some nodes",
+			withPruning(v1alpha1.RolloutFinished),
+			"Pruning failed []: kubectl get rolloutpolicy default -o yaml",
 		},
 	}
 
@@ -162,6 +200,18 @@ func TestProblems(t *testing.T) {
 		if diff := cmp.Diff(want, got); diff != "" {
 			t.Errorf("%s: %s", tt.name, diff)
 		}
+	}
+}
+
+func TestNodeStatus_showsEachTrouble(t *testing.T) {
+	s := healthyCluster()
+
+	status := &s.nodes[0].Status
+	status.Conditions = append(status.Conditions, corev1.NodeCondition{Type: "KernelDeadlock", Status: "True"})
+
+	f := newFleet(s, nil)
+	if diff := cmp.Diff(ui.Cell{Text: "KernelDeadlock", State: ui.Failed}, f.nodeStatus(f.members[0])); diff != "" {
+		t.Error(diff)
 	}
 }
 

@@ -26,12 +26,19 @@ func (f *fleet) problems(members []*member, configs []*config) []ui.Problem {
 	}
 
 	for _, c := range configs {
-		if p, exists := f.configProblem(c); exists {
+		p, hasProblem := f.configProblem(c)
+		if hasProblem {
 			ps.Add(p)
 		}
 
+		explainsWaits := hasProblem || c.progress.Is(v1alpha1.RolloutProgressing)
+
 		for _, m := range members {
 			f.addResultProblem(&ps, c, m)
+
+			if !explainsWaits {
+				f.addPendingProblem(&ps, c, m)
+			}
 		}
 	}
 
@@ -67,10 +74,8 @@ func (f *fleet) addNodeProblems(ps *ui.Problems, m *member) {
 		return
 	}
 
-	for _, c := range m.object.Status.Conditions {
-		if c.Status == corev1.ConditionTrue && isTrouble(c.Type) {
-			add(ui.Failed, string(c.Type), cmp.Or(c.Message, "The Node has this condition."))
-		}
+	for _, c := range m.troubles() {
+		add(ui.Failed, string(c.Type), cmp.Or(c.Message, "The Node has this condition."))
 	}
 
 	f.addAgentProblem(ps, m, f.nodeAgents, f.needsNodeAgent(m))
@@ -147,6 +152,10 @@ func (f *fleet) configProblem(c *config) (ui.Problem, bool) {
 		p.Title = "Suspended"
 		p.Cause = "No node checks or applies it while spec.suspend is true."
 		p.Remedies = []ui.Remedy{f.patch("Resume it", c, `{"spec":{"suspend":false}}`)}
+	case c.Deleting:
+		p.Title = "Deletion waits"
+		p.Cause = c.Ready.Message
+		p.Remedies = []ui.Remedy{f.remedy("Inspect it", "kubectl", "describe", c.argument())}
 	case !isUnderWay:
 		return f.waitProblem(c), true
 	case c.BadSource, c.Stalled && c.Counts.Failed == 0:
@@ -236,10 +245,11 @@ func (f *fleet) addResultProblem(ps *ui.Problems, c *config, m *member) {
 	case result.Reason == v1alpha1.ReasonRebootRequired:
 		p.State = ui.Warning
 		p.Title = "Reboot required"
-		remedy = f.remedy("Drain "+m.Name+", then reboot it", "kubectl", "drain", m.Name, "--ignore-daemonsets")
+		remedy = f.remedy("Drain "+m.Name+", then reboot and uncordon it", "kubectl", "drain", m.Name, "--ignore-daemonsets")
 	case result.Reported == v1alpha1.ReasonDrifted:
 		p.Title = "Drift"
-		remedy = f.patch("Let Keel correct it on all nodes", c, `{"spec":{"mode":"Enforce"}}`)
+		// Without a rollout, all nodes would change at once. The patch keeps the settings of an existing one.
+		remedy = f.patch("Let Keel correct it on all nodes, in waves", c, `{"spec":{"mode":"Enforce","rollout":{}}}`)
 	case result.Reported == v1alpha1.ReasonInvalid, result.Reported == v1alpha1.ReasonConflict:
 		remedy = f.remedy("Correct it", "kubectl", "edit", c.argument())
 	case pod != nil:
@@ -248,6 +258,30 @@ func (f *fleet) addResultProblem(ps *ui.Problems, c *config, m *member) {
 
 	p.Remedies = []ui.Remedy{remedy}
 	ps.Merge(p, m.ref())
+}
+
+// addPendingProblem adds a node that waits although nothing else explains it. That usually ends within
+// seconds, but lasts if its agent is stuck or may not write its results.
+func (f *fleet) addPendingProblem(ps *ui.Problems, c *config, m *member) {
+	result := c.Nodes[m.Name]
+
+	isPending := resultState(result) == ui.Pending && result.Reason != v1alpha1.ReasonRebootRequired
+	if !isPending || !m.Ready || c.agents.down(m.Name) {
+		return
+	}
+
+	remedy := f.remedy("Read its events", "kubectl", "describe", c.argument())
+	if pod := c.agents.pods[m.Name]; pod != nil {
+		remedy = f.agentLog(pod)
+	}
+
+	ps.Merge(ui.Problem{
+		State:    ui.Pending,
+		Title:    "Not applied",
+		Objects:  []ui.Ref{c.ref()},
+		Cause:    result.Message,
+		Remedies: []ui.Remedy{remedy},
+	}, m.ref())
 }
 
 // haltedBy reports whether the message of a halted rollout is about the node: the first failure, or the undo.
@@ -277,8 +311,16 @@ func (f *fleet) pruningProblems() (problems []ui.Problem) {
 			Remedies: []ui.Remedy{f.showPolicy()},
 		}
 
-		if progress.State == v1alpha1.RolloutHalted || progress.State == v1alpha1.RolloutStalled {
+		switch progress.State {
+		case v1alpha1.RolloutStalled:
 			p.State = ui.Failed
+		case v1alpha1.RolloutHalted, v1alpha1.RolloutFinished: // a finished one is only recorded if nodes have failed
+			p.State = ui.Failed
+			p.Cause += ". Create it again, correct it, and delete it once more."
+		}
+
+		if progress.State == v1alpha1.RolloutFinished {
+			p.Title = "Pruning failed"
 		}
 
 		problems = append(problems, p)

@@ -63,18 +63,24 @@ function show(page) {
   (moved ?? section).focus({ preventScroll: true });
 }
 
+function showStale(cause) {
+  status.className = "stale";
+  status.textContent = "Stale data: " + cause;
+  document.title = "Stale data · Keel";
+  document.querySelector("#problems .card p")?.replaceChildren("Unknown.");
+}
+
 async function refresh() {
   const request = ++latestRequest;
   const page = await fetchPage().catch(() => null);
   if (request !== latestRequest) return;
 
-  if (page) {
-    show(page);
+  if (!page) {
+    showStale("keel ui is not responding. If you restarted it, open its new URL.");
+  } else if (!page.querySelector("main")) {
+    showStale("keel ui has no such page any more. Open the URL that it printed.");
   } else {
-    status.className = "stale";
-    status.textContent = "Stale data: keel ui is not responding. If you restarted it, open its new URL.";
-    document.title = "Stale data · Keel";
-    document.querySelector("#problems .card p")?.replaceChildren("Unknown.");
+    show(page);
   }
 
   if (!document.hidden) refreshIn(interval);

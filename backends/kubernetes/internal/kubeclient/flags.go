@@ -1,7 +1,10 @@
 package kubeclient
 
 import (
+	"cmp"
 	"errors"
+	"os"
+	"path/filepath"
 
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
@@ -18,6 +21,29 @@ type Flags struct {
 
 // Config loads the configuration by kubectl's rules.
 func (f Flags) Config() (*rest.Config, error) {
+	config, err := f.loader().ClientConfig()
+	if clientcmd.IsEmptyConfig(err) {
+		err = errors.New("no kubeconfig found: set --kubeconfig or $KUBECONFIG")
+	}
+
+	return config, err
+}
+
+// Pinned returns flags that select the same cluster in another shell, and after kubectl config use-context.
+// A $KUBECONFIG with several files has no flag.
+func (f Flags) Pinned() Flags {
+	if files := filepath.SplitList(os.Getenv(clientcmd.RecommendedConfigPathEnvVar)); len(files) == 1 {
+		f.Kubeconfig = cmp.Or(f.Kubeconfig, files[0])
+	}
+
+	if raw, err := f.loader().RawConfig(); err == nil { // Config reports the error
+		f.Context = cmp.Or(f.Context, raw.CurrentContext)
+	}
+
+	return f
+}
+
+func (f Flags) loader() clientcmd.ClientConfig {
 	rules := clientcmd.NewDefaultClientConfigLoadingRules()
 	rules.ExplicitPath = f.Kubeconfig
 
@@ -26,10 +52,5 @@ func (f Flags) Config() (*rest.Config, error) {
 	overrides.Context.AuthInfo = f.User
 	overrides.AuthInfo.Impersonate = f.As
 
-	config, err := clientcmd.NewNonInteractiveDeferredLoadingClientConfig(rules, overrides).ClientConfig()
-	if clientcmd.IsEmptyConfig(err) {
-		err = errors.New("no kubeconfig found: set --kubeconfig or $KUBECONFIG")
-	}
-
-	return config, err
+	return clientcmd.NewNonInteractiveDeferredLoadingClientConfig(rules, overrides)
 }
