@@ -84,12 +84,12 @@ func TestRestore_onAFullDisk(t *testing.T) {
 	for _, filler := range []string{"100M", "60M"} {
 		node.sh("rm -f /var/db/keel/filler; fallocate -l " + filler + " /var/db/keel/filler")
 		node.fails(restore, "not enough space")
+		node.fails(recoverData, "belongs to jail app") // before it reads the backup
 		node.prints(identity, "^"+before+"$")
 		node.prints(leftovers, "^$")
 	}
 
 	t.Log("a recovery over an existing copy, which a move has fenced")
-	node.fails(recoverData, "belongs to jail app")
 	node.sh("keel exec app -- touch /data/newer; keel delete jail/app --wait; keel volume rm spool --yes")
 	node.write("/var/db/keel/data.fence.json", `{"formatVersion": 1, "move": "1", "peer": "other"}`)
 
