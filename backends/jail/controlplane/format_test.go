@@ -424,6 +424,21 @@ func populate(c *cluster.Cluster, operator string) {
 		c.Tick(time.Hour)
 	}
 
+	// The other replica takes its update back.
+	c.Stage()()
+
+	assignment = must(c.Heartbeats().Receive("a", beat)).Assignments.Jails["db-1"]
+	beat.Report = new(*beat.Report)
+	beat.Report.Jails = maps.Clone(beat.Report.Jails)
+
+	beat.Report.Jails["db-1"] = clusterapi.JailState{
+		Generation: assignment.Generation,
+		Status:     jailapi.JailStatus{FailedUpdate: "its trial has failed"},
+	}
+
+	must(c.Heartbeats().Receive("a", beat))
+	c.Tick(0)
+
 	beat.Store = clusterapi.Position{Term: "lost", Revision: 7}
 	_, _ = c.Heartbeats().Receive("a", beat) // it is held
 	c.Tick(0)
