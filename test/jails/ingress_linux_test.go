@@ -86,6 +86,10 @@ func bootWebsite(t testing.TB, heartbeatInterval string) website {
 		n.write("/etc/systemd/system/keel-jail-agent.service.d/test.conf", unit)
 		n.follow("", httpsTutorial, "Prepare the hosts")
 	}
+
+	// A reader of the first tutorial already has a running agent.
+	w.nodes[2].sh("systemctl start keel-jail-agent")
+
 	w.edge.write("/etc/systemd/system/keel-controlplane.service.d/test.conf", "[Service]\nEnvironment=KEEL_CONTROLPLANE_HEARTBEAT_INTERVAL="+heartbeatInterval)
 	output := strings.Fields(w.edge.follow("", httpsTutorial, "Start the control plane"))
 	for i, token := range output[len(output)-3:] {

@@ -243,7 +243,7 @@ func (s *Settings) unreachable(ctx context.Context, err error) error {
 	case errors.Is(err, fs.ErrPermission):
 		text = at + "permission denied: run keel as root, or as the user of the agent"
 	case errors.Is(err, fs.ErrNotExist), strings.Contains(err.Error(), "connection refused"):
-		text = at + "not running: start it with keel jail-agent, or specify its socket with --socket"
+		text = at + "not running: start its service (keel-jail-agent with systemd), or specify its socket with --socket"
 		if os.Getenv("KEEL_CONTEXT") != "" {
 			text += "; this command ignores KEEL_CONTEXT, so run it on the jail's node"
 		}

@@ -149,7 +149,8 @@ func TestGet_withoutAnAgent(t *testing.T) {
 	for _, socket := range []string{filepath.Join(dir, "none"), left} {
 		kind := client.Kinds()[0]
 		_, err := kind.Get(t.Context(), plugin.Env{Settings: &client.Settings{Socket: socket}}, "")
-		want := "jail agent at " + socket + ": not running: start it with keel jail-agent, or specify its socket with --socket"
+		want := "jail agent at " + socket + ": not running: start its service (keel-jail-agent with systemd), " +
+			"or specify its socket with --socket"
 		if code(err) != 32 || err.Error() != want {
 			t.Errorf("exit %d: %v", code(err), err)
 		}

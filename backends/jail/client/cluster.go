@@ -22,8 +22,12 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-var errNoContext = errors.New("this needs the control plane of a jail cluster: set --context-file or KEEL_CONTEXT; " +
-	"for a Kubernetes cluster, use kubectl")
+// contextHint names the file that a control plane with the default state directory writes.
+const contextHint = "set --context-file or KEEL_CONTEXT to a context file, " +
+	"such as /var/db/keel-controlplane/operator.json"
+
+var errNoContext = errors.New("this needs the control plane of a jail cluster: " + contextHint +
+	"; for a Kubernetes cluster, use kubectl")
 
 // connect returns the client for --context-file, and renews its certificate if that is due.
 func (s *Settings) connect(ctx context.Context) (*clusterclient.Client, error) {
@@ -215,8 +219,8 @@ func getServices(ctx context.Context, env plugin.Env, name string) (plugin.Listi
 func getNodes(ctx context.Context, env plugin.Env, name string) (plugin.Listing, error) {
 	nodes, listing, err := list[clusterapi.Node](ctx, settingsOf(env), clusterapi.GetNodes, clusterapi.GetNode, name)
 	if errors.Is(err, errNoContext) {
-		return listing, usage("keel get nodes lists the hosts of a jail cluster: set --context-file or KEEL_CONTEXT; " +
-			"for Kubernetes nodes, use kubectl get nodes, or keel ui to see their NodeConfigs")
+		return listing, usage("keel get nodes lists the hosts of a jail cluster: " + contextHint +
+			"; for Kubernetes nodes, use kubectl get nodes, or keel ui to see their NodeConfigs")
 	}
 
 	listing.Wide = []string{"ADDRESS", "PLATFORM", "CPU", "MEMORY", "LEAVING", "UNMANAGED", "INGRESSES", "LABELS"}

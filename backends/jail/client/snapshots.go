@@ -9,6 +9,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -238,7 +239,7 @@ func restoreVolume(ctx context.Context, env plugin.Env, settings any) error {
 	if !s.Yes {
 		volumes, err := s.volumesOf(ctx, volume, snapshot)
 		if err != nil {
-			return err
+			return suggestBackup(err, snapshot)
 		}
 
 		if s.SkipOthers {
@@ -253,10 +254,25 @@ func restoreVolume(ctx context.Context, env plugin.Env, settings any) error {
 
 	restored, err := copyData[jailapi.Restored](ctx, &s.Settings, jailapi.RestoreVolume, volume, query, nil)
 	if err != nil {
-		return err
+		return suggestBackup(err, snapshot)
 	}
 
 	return printRestored(env.Out, "restored", restored)
+}
+
+// backupIDPattern matches the short and the full IDs of restic.
+var backupIDPattern = regexp.MustCompile(`^[0-9a-f]{8,64}$`)
+
+// suggestBackup adds a remedy to err if the snapshot that was not found looks like a backup.
+func suggestBackup(err error, snapshot string) error {
+	exit, ok := errors.AsType[*report.ExitError](err)
+
+	notFound := ok && exit.Code == report.ExitNotFound
+	if !notFound || !backupIDPattern.MatchString(snapshot) {
+		return err
+	}
+
+	return &report.ExitError{Code: exit.Code, Err: fmt.Errorf("%w; to restore a backup, add --from-backup", err)}
 }
 
 func printRestored(out io.Writer, verb string, restored jailapi.Restored) error {
