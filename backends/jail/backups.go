@@ -461,16 +461,15 @@ func (b *backups) store(
 		backup.ID, record.Bytes, err = repository.Store(ctx, dir, backup)
 
 		// A repository that had a backup and is gone may only be unmounted. A new one would hide that.
-		if !restic.MayBeMissing(err) || record.Repository == fingerprint {
+		if !restic.IsMissing(err) || record.Repository == fingerprint {
 			return err
 		}
 
-		switch createErr := repository.Create(ctx, b.options.Node); {
-		case createErr == nil:
-			backup.ID, record.Bytes, err = repository.Store(ctx, dir, backup)
-		case !errors.Is(createErr, restic.ErrNotCreated):
-			err = createErr
+		if err := b.create(ctx, repository); err != nil {
+			return err
 		}
+
+		backup.ID, record.Bytes, err = repository.Store(ctx, dir, backup)
 
 		return err
 	})
@@ -489,6 +488,15 @@ func (b *backups) store(
 	}
 
 	return describeBackup(backup, record), b.options.Store.saveBackup(ctx, plan.volume, record)
+}
+
+// create makes a repository. The replicas of a new Service all find theirs missing at the same time.
+func (b *backups) create(ctx context.Context, repository restic.Repository) error {
+	if b.options.WithLease == nil {
+		return repository.Create(ctx)
+	}
+
+	return b.options.WithLease(ctx, repository.Config.Fingerprint(), repository.Create)
 }
 
 // applyRetention removes the backups of a volume that its plan does not keep.

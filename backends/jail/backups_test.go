@@ -28,12 +28,19 @@ type backupHost struct {
 	repository string
 	unreadable string       // a volume
 	offset     atomic.Int64 // of its clock
+	volatile   atomic.Bool  // the last snapshot
 }
 
 type snapshotsWithFiles struct {
 	driver.Snapshots
 
 	host *backupHost
+}
+
+func (s snapshotsWithFiles) Take(ctx context.Context, name string, volumes []string, o driver.TakeOptions) error {
+	s.host.volatile.Store(o.Volatile)
+
+	return s.Snapshots.Take(ctx, name, volumes, o)
 }
 
 func (s snapshotsWithFiles) Read(_ context.Context, _, volume string, read func(string) error) error {
@@ -163,4 +170,16 @@ func TestBackups_theRetentionIsTriedAgainBeforeTheNextBackup(t *testing.T) {
 	h.backUpAfter(2 * time.Minute)
 	h.equal("instants", h.instants("data"), []time.Time{*status.Last})
 	h.equal("error", h.manager.BackupStatuses(t.Context())["data"].Error, "")
+}
+
+func TestSnapshots_onlyTemporaryOnesSkipTheSync(t *testing.T) {
+	h := newBackupHost(t, "data")
+
+	_, err := h.manager.TakeBackup(t.Context(), "data")
+	h.do(err)
+	h.equal("that of a backup is volatile", h.volatile.Load(), true)
+
+	_, err = h.manager.TakeSnapshot(t.Context(), "data", time.Minute)
+	h.do(err)
+	h.equal("that of an operator is volatile", h.volatile.Load(), false)
 }

@@ -44,6 +44,9 @@ type Options struct {
 	// BackupPause limits the pause of a jail for the snapshot of a backup.
 	BackupPause time.Duration
 
+	// WithLease, if set, calls create while no other node of the cluster creates the same backup repository.
+	WithLease func(ctx context.Context, repository string, create func(context.Context) error) error
+
 	// LastLines, if set, returns the end of a jail's output, by its name on the host.
 	LastLines func(name string) string
 

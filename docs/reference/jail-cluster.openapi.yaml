@@ -329,6 +329,16 @@ components:
                         - object
                         - "null"
             type: object
+        Lease:
+            properties:
+                holder:
+                    type: string
+            type: object
+        LeaseRequest:
+            properties:
+                repository:
+                    type: string
+            type: object
         Move:
             properties:
                 bytes:
@@ -1338,6 +1348,59 @@ paths:
             security:
                 - certificate:
                     - operator
+    /nodes/{name}/lease:
+        delete:
+            requestBody:
+                content:
+                    application/json:
+                        schema:
+                            $ref: '#/components/schemas/LeaseRequest'
+                description: The request
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Lease'
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - node
+        parameters:
+            - in: path
+              name: name
+              required: true
+              schema:
+                type: string
+        put:
+            requestBody:
+                content:
+                    application/json:
+                        schema:
+                            $ref: '#/components/schemas/LeaseRequest'
+                description: The request
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Lease'
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - node
     /nodes/{name}/lost:
         parameters:
             - in: path

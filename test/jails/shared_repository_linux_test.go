@@ -26,6 +26,7 @@ func TestBackups_ofReplicas(t *testing.T) {
 		c.eventually(asOperator + fmt.Sprintf("keel exec store-%d -- test -s /data/name", i))
 	}
 
+	// One may meet the lock of another's retention.
 	t.Log(c.sh(asOperator + "for i in 0 1 2; do keel volume backup store-$i-data & done; wait"))
 
 	for i := range c.nodes {

@@ -199,15 +199,12 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 	if err != nil {
 		return err
 	}
-	if membership != nil {
-		subnet = membership.Subnet
-	}
 
 	if err := makeDir(dir + hostsDir); err != nil {
 		return err
 	}
 
-	a.manager, err = jail.NewManager(ctx, jail.Options{
+	options := jail.Options{
 		Driver:      a.drv,
 		Store:       jail.NewStore(state),
 		Pool:        s.Pool,
@@ -226,7 +223,14 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 
 		KeepSnapshots: s.KeepSnapshots,
 		BackupPause:   s.BackupPause,
-	})
+	}
+
+	if membership != nil {
+		options.Subnet = membership.Subnet
+		options.WithLease = membership.Client.WithLease
+	}
+
+	a.manager, err = jail.NewManager(ctx, options)
 	if err != nil {
 		return err
 	}

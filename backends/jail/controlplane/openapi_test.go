@@ -45,6 +45,9 @@ var bodies = map[string][2]any{
 	jailapi.GetUsage:   {nil, []jailapi.Usage{}},
 	jailapi.GetVolumes: {nil, []jailapi.Volume{}}, jailapi.GetVolume: {nil, jailapi.Volume{}}, jailapi.DeleteVolume: {}, jailapi.GetImages: {nil, []jailapi.Image{}},
 
+	clusterapi.AcquireLease: {clusterapi.LeaseRequest{}, clusterapi.Lease{}},
+	clusterapi.ReleaseLease: {clusterapi.LeaseRequest{}, clusterapi.Lease{}},
+
 	clusterapi.MoveVolume: {clusterapi.MoveRequest{}, clusterapi.Move{}},
 	clusterapi.GetMove:    {nil, clusterapi.Move{}},
 	clusterapi.GetMoves:   {nil, []clusterapi.Move{}},

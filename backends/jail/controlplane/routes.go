@@ -35,6 +35,8 @@ func (s *server) routes() map[string]route {
 		clusterapi.Join:          {anyone, s.join},
 		clusterapi.Renew:         {members, s.renew},
 		clusterapi.PostHeartbeat: {ownNode, s.heartbeat},
+		clusterapi.AcquireLease:  {ownNode, s.acquireLease},
+		clusterapi.ReleaseLease:  {ownNode, releaseLease},
 
 		clusterapi.GetNodes:    {readers, list(nodes, cluster.Nodes.List)},
 		clusterapi.GetNode:     {readers, get(nodes, cluster.Nodes.Get)},

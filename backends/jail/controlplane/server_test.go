@@ -127,7 +127,7 @@ func TestRoutes_enforceRoles(t *testing.T) {
 		{"another key", must(f.ca.Issue("operator", "alice", time.Now())), `POST /join`},
 		{"expired", expired, ``},
 		{"foreign", foreign, ``},
-		{"the node", f.enrol("node", "x"), common + `|.*/heartbeat`},
+		{"the node", f.enrol("node", "x"), common + `|.*/(heartbeat|lease)`},
 		{"another node", f.enrol("node", "y"), common},
 		{"viewer", f.enrol("viewer", "bob"), common + `|GET /(events|moves)|GET .*/(revisions|snapshots|move)|GET (/nodes/{node})?/(nodes|services|ingresses|jails|secrets|volumes|images|usage)(/{name})?`},
 		{"operator", operator, common + `|(GET|PUT|DELETE) .*|POST .*(diff|cordon|drain|accept|labels|revoke|tokens|undo|restart|exec|snapshots|backups|restore|verify|find|recover|lost|move)`},
@@ -143,7 +143,11 @@ func TestRoutes_enforceRoles(t *testing.T) {
 			if err == nil {
 				err = clusterclient.ReadError(res)
 			}
-			if got != regexp.MustCompile("^("+tt.allowed+")$").MatchString(pattern) {
+
+			want := regexp.MustCompile("^(" + tt.allowed + ")$").MatchString(pattern)
+			isForbiddenLease := strings.HasSuffix(pattern, "/lease") && tt.name == "operator"
+
+			if got != (want && !isForbiddenLease) {
 				t.Errorf("%s: %s: allowed = %t (%v)", tt.name, pattern, got, err)
 			}
 		}

@@ -25,6 +25,8 @@ type term struct {
 	cluster *cluster.Cluster
 	wake    wait.Signal // requests a pass before the next tick
 
+	leases leases
+
 	commitMu sync.Mutex // acquired before mu
 	commit   store.Commit
 	records  map[string][]byte // as stored

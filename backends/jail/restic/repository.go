@@ -62,6 +62,27 @@ type Backup struct {
 	Parent string
 }
 
+// IsMissing reports whether an error says that restic has found no repository. It may also be out of reach.
+func IsMissing(err error) bool {
+	return says(err, "Is there a repository at the following location?")
+}
+
+// Create makes the repository, unless it exists.
+//
+// restic does not lock a location that has no repository yet. Hosts that create one at the same time all succeed,
+// and leave keys that do not fit its configuration.
+func (r Repository) Create(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+
+	_, err := r.run(ctx, "/", "init")
+	if says(err, "already initialized", "config file already exists") {
+		return nil
+	}
+
+	return err
+}
+
 // Store backs up a directory that does not change, and describes it as b. It returns the ID, and the size of
 // the files.
 func (r Repository) Store(ctx context.Context, dir string, b Backup) (id string, size int64, err error) {

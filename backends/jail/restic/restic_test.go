@@ -149,11 +149,12 @@ func (f *fixture) restore(id string) (dir string, err error) {
 func TestRepository_retentionTouchesOnlyOneSeries(t *testing.T) {
 	f := newFixture(t)
 
-	if _, err := f.store("lost"); !restic.MayBeMissing(err) {
+	if _, err := f.store("lost"); !restic.IsMissing(err) {
 		t.Fatalf("without a repository: %v", err)
 	}
 
-	expectError(t, f.Create(t.Context(), "node"), "")
+	expectError(t, f.Create(t.Context()), "")
+	expectError(t, f.Create(t.Context()), "") // as a node does that has waited for another one
 
 	var made []restic.Backup
 	for _, series := range []string{"lost", "own", "own"} {

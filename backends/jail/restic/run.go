@@ -38,13 +38,7 @@ const (
 const launcher = `cd "$0" || exit
 exec 3<&0
 (cat <&3; kill -INT 0) >/dev/null 2>&1 &
-exec restic "$@" 3<&- `
-
-// One of these follows the launcher.
-const (
-	noInput          = "</dev/null"
-	newPasswordInput = "<<EOF\n$" + newPasswordKey + "\nEOF"
-)
+exec restic "$@" 3<&- </dev/null`
 
 // A failure is an exit status of restic.
 type failure struct {
@@ -100,14 +94,9 @@ func (r Repository) stream(ctx context.Context, dir string, out io.Writer, args 
 
 	var stderr limitedBuffer
 
-	script := launcher + noInput
-	if _, isSet := r.Config.variables[newPasswordKey]; isSet {
-		script = launcher + newPasswordInput
-	}
-
 	// The path of the cache has the ID of the repository, which restic does not check. A forged one could have
 	// it write and delete files in any directory.
-	argv := append([]string{"/bin/sh", "-c", script, dir, "--no-cache"}, args...)
+	argv := append([]string{"/bin/sh", "-c", launcher, dir, "--no-cache"}, args...)
 
 	// --time takes no zone, and a local time is ambiguous when daylight saving time ends.
 	cmd := command.Cmd{Argv: argv, Env: append(r.Config.environment(), "TZ=UTC")}

@@ -1,0 +1,46 @@
+package clusterclient
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/core/wait"
+)
+
+// leaseInterval is the time between two requests for a lease that another node holds.
+const leaseInterval = 500 * time.Millisecond
+
+// WithLease calls create while no other node may create the same backup repository. It waits for another
+// holder as long as a lease can last. The client must be that of a node.
+func (c *Client) WithLease(ctx context.Context, repository string, create func(context.Context) error) error {
+	node := c.context.Load().Name
+	request := clusterapi.LeaseRequest{Repository: repository}
+
+	var lease clusterapi.Lease
+
+	poll := wait.Poll{Interval: leaseInterval, Timeout: clusterapi.LeaseDuration}
+	err := poll.Until(ctx, func() (bool, error) {
+		err := c.Call(ctx, clusterapi.AcquireLease, node, request, &lease)
+
+		return lease.Holder == node, err
+	})
+
+	switch {
+	case errors.Is(err, wait.ErrTimeout):
+		return fmt.Errorf("node %s is still creating the repository: see the backups of its volumes", lease.Holder)
+	case err != nil:
+		return fmt.Errorf("the control plane has not permitted creating the repository: %w", err)
+	}
+
+	// The response may have taken a minute.
+	limited, cancel := context.WithTimeout(ctx, clusterapi.LeaseDuration/2)
+	defer cancel()
+
+	err = create(limited)
+	_ = c.Call(ctx, clusterapi.ReleaseLease, node, request, &lease) // otherwise it expires
+
+	return err
+}
