@@ -247,12 +247,16 @@ func TestOutput_continuesAfterItsWriterIsKilled(t *testing.T) {
 		t.Fatalf("the writers are %v", writers)
 	}
 
+	// Until the signal has ended all its threads, the writer could still read a line and take it along.
 	s.must(syscall.Kill(writers[0], syscall.SIGKILL))
+	s.until("gone", func() bool { return syscall.Kill(writers[0], 0) != nil })
 	s.proceed("killed")
 
-	if status := s.exited("a"); status != 0 || s.output("a") != "one\ntwo\n" {
-		t.Errorf("status %d, output %q", status, s.output("a"))
+	if status := s.exited("a"); status != 0 {
+		t.Errorf("status %d", status)
 	}
+
+	s.until("written", func() bool { return s.output("a") == "one\ntwo\n" })
 }
 
 func TestOutput_ofAChildDoesNotDelayTheExitForEver(t *testing.T) {
