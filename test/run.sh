@@ -33,9 +33,16 @@ has_c_compiler() {
 	printf '#include <stdlib.h>\nint main(void) { return 0; }\n' | $(go env CC) -x c -o /dev/null - 2>/dev/null
 }
 
+# Neither these packages nor their tests start a goroutine. The race detector could find nothing in
+# them, and makes their parsers and models ten times slower.
+sequential='/keel/(api|tools)(/|$)|/(cmd/keel|test/repo|jail/compose|controlplane/cluster)$'
+
 run_unit_tests() {
 	printf '/test/%s$\n' $suites >"$work/system"
-	packages=$(go list work | grep -v -f "$work/system")
+	go list work | grep -v -f "$work/system" >"$work/unit"
+
+	run -p 3 $(grep -E "$sequential" "$work/unit")
+	packages=$(grep -v -E "$sequential" "$work/unit")
 
 	if has_c_compiler; then
 		# By default, every process with the race detector sleeps before it exits.

@@ -75,7 +75,6 @@ func TestKata_restarts(t *testing.T) {
 		})
 	}
 	w.run("killed", w.killedAtAnyMoment)
-	w.run("between actions", w.betweenActions)
 	w.run("controller", func() {
 		var end func()
 		w.install(k0sVariants[0].unit)
@@ -94,6 +93,10 @@ func TestKata_restarts(t *testing.T) {
 		})
 		w.awaitDeleted()
 	})
+}
+
+func TestKata_killedBetweenActions(t *testing.T) {
+	newKataFixture(t).betweenActions()
 }
 
 // expectRestarts runs the steps, and checks and prints their restart counts.
