@@ -54,7 +54,9 @@ type reader struct {
 
 func (r *reader) fail(v *Value, code Code, path Path, reason string) {
 	aboutKey := code == Unknown || code == Repeated
-	if r.Secret && len(path) > 0 && (aboutKey || !isPlainKey(path[len(path)-1])) {
+	hasSuspectKey := len(path) > 0 && (aboutKey || !isPlainKey(path[len(path)-1]))
+
+	if r.Secret && hasSuspectKey {
 		path = path[:len(path)-1] // the key may be misplaced text
 		if code == Repeated {
 			reason = "a key " + reason

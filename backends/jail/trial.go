@@ -172,9 +172,8 @@ func (a *admission) checkTrial(old, wanted Record) error {
 		return a.Name == b.Name && a.MountPath == b.MountPath && a.HostPath == b.HostPath
 	}
 
-	if old.Spec != nil &&
-		wanted.asksForTrial(old) &&
-		!slices.EqualFunc(old.Spec.Spec.Volumes, spec.Volumes, sameMount) {
+	isTrial := old.Spec != nil && wanted.asksForTrial(old)
+	if isTrial && !slices.EqualFunc(old.Spec.Spec.Volumes, spec.Volumes, sameMount) {
 		return refuse(ErrInvalid, "spec.updateTrial: a change of the volumes cannot be taken back: "+
 			"make it in an update of its own, without updateTrial")
 	}
