@@ -87,6 +87,9 @@ func TestBackups(t *testing.T) {
 	testBadBackups(node)
 	observer.check()
 
+	testKilledRestic(node)
+	observer.check()
+
 	peer.sh("systemctl stop rows")
 	node.prints(node.commands(backupGuide, "Go back to a backup"), "restored postgres-data; the previous content is in")
 	node.fails("keel volume recover postgres-data --secret backups --yes", "exists, and belongs to jail postgres")
@@ -142,4 +145,34 @@ func testBadBackups(node host) {
 	node.sh("keel exec postgres -- sh -c ': >$PGDATA/postgresql.auto.conf'; keel volume backup postgres-data")
 
 	node.prints("keel get jails postgres -o yaml | grep ^pid", "^"+pid+"$")
+}
+
+// testKilledRestic kills restic and the agent together, as a shortage of memory can.
+func testKilledRestic(node host) {
+	node.Log("a dead restic has left its lock")
+	node.sh(resticVariables + `systemd-run -u other -E HOME -E RESTIC_REPOSITORY -E RESTIC_PASSWORD \
+		-E AWS_ACCESS_KEY_ID -E AWS_SECRET_ACCESS_KEY sh -c 'sleep 1d | restic backup --stdin'`)
+	node.eventually(resticVariables + "restic -q list locks --no-lock | grep .")
+	node.sh("systemctl kill -s KILL other")
+	node.eventually("! pgrep -x restic")
+	node.sh("keel volume backup postgres-data")
+
+	for _, step := range []struct{ command, restic string }{
+		{"backup", "backup"},
+		{"backup", "forget"},
+		{"verify", "snapshots"},
+		{"verify", "dump"},
+	} {
+		node.Logf("killed in restic %s", step.restic)
+		node.sh(fmt.Sprintf(`keel volume %s postgres-data >/dev/null 2>&1 &
+			until pkill -STOP -f '^restic --no-cache %s'; do kill -0 $!; done
+			%s
+			pkill -KILL -x restic || :`, step.command, step.restic, sigkillAgent))
+
+		node.eventually("keel volume verify postgres-data")
+	}
+
+	node.sh("keel volume backup postgres-data")
+	node.sh(resticVariables + "restic check")
+	node.prints("ls /var/db/keel/data /var/db/keel/run /run/keel-jails/jails | grep -c _verify || :", "^0$")
 }
