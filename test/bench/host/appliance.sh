@@ -18,13 +18,12 @@ users:
     groups: [adm]
     authorized_keys: [ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIClyuwRNlt8ocboDTJXeJ3C5AkuU3SZvuAFKk9wlbrcA]
 locale: {timezone: Europe/Lisbon, lang: C.UTF-8}
-security: {alerts: ops@example.org}
 appliance: {name: core}
 overlays: {app: enabled}
 END
 keel spec apply --system-only --stability-window 0s >&2
 {
-	for file in /etc/hostname /etc/hosts /etc/aliases /etc/default/locale /home/ops/.ssh/authorized_keys /etc/keel/monit/keel-manifest.conf; do
+	for file in /etc/hostname /etc/hosts /etc/default/locale /home/ops/.ssh/authorized_keys /etc/keel/monit/keel-manifest.conf; do
 		printf "file { '%s': content => '%s\n' }\n" $file "$(cat $file)"
 	done
 	echo "file { '/etc/localtime': ensure => link, target => '/usr/share/zoneinfo/Europe/Lisbon' }"
