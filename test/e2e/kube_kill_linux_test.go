@@ -19,7 +19,7 @@ const (
 	// maxLifetime is how long an agent runs at most before it is killed. Edits in the meantime
 	// keep it busy from its start.
 	maxLifetime = 6 * time.Second
-	// killDuration bounds the campaign. A slower machine gets fewer kills.
+	// killDuration ends the campaign once a kill has interrupted something. A slower machine gets fewer kills.
 	killDuration = time.Minute
 )
 
@@ -169,9 +169,13 @@ func TestKube_killedAtAnyMoment(t *testing.T) {
 	}
 
 	a := l.agent("killed-1", h.Host, "")
-	open, began := 0, time.Now()
+	began := time.Now()
+	open := 0
+
+	isEnough := func() bool { return open > 0 && time.Since(began) >= killDuration }
+
 	n := 0
-	for ; n < kills && time.Since(began) < killDuration; n++ {
+	for ; n < kills && !isEnough(); n++ {
 		l.choose()
 		l.one()
 		a.start()
