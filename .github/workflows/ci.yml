@@ -31,6 +31,6 @@ jobs:
       - name: Test
         run: >-
           docker run --rm --init --privileged --cgroupns=host
-          --volume /tmp --volume /lib/modules:/lib/modules:ro
+          --volume /tmp --volume /var/cache/keel-tests --volume /lib/modules:/lib/modules:ro
           --volume "$PWD:$PWD" --workdir "$PWD"
           golang:1.26-bookworm .ci/run ${{ matrix.suite }}
