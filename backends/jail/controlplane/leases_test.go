@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -52,20 +53,50 @@ func TestLeases(t *testing.T) {
 	expect("beside a node at its limit", "more", "one", "one")
 }
 
-func TestWithLease_excludesOtherNodes(t *testing.T) {
-	f := start(t)
+// nodeClient enrols a node, and returns the client that its agent would use.
+func (f *fixture) nodeClient(name string) *clusterclient.Client {
+	f.enrol(clusterapi.RoleNode, name)
 
-	node := func(name string) *clusterclient.Client {
-		f.enrol(clusterapi.RoleNode, name)
+	client := clusterclient.New(must(clusterclient.Load(f.settings.StateDir+"/"+name)), "", time.Minute)
+	f.Cleanup(client.Close)
 
-		client := clusterclient.New(must(clusterclient.Load(f.settings.StateDir+"/"+name)), "", time.Minute)
-		t.Cleanup(client.Close)
+	return client
+}
 
-		return client
+func TestWithLease_endsTheWorkBeforeTheLease(t *testing.T) {
+	node := start(t).nodeClient("one")
+	expires := time.Now().Add(clusterapi.LeaseDuration)
+
+	var deadline time.Time
+
+	err := node.WithLease(t.Context(), "shared", func(ctx context.Context) error {
+		deadline, _ = ctx.Deadline()
+
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
 	}
 
-	one := node("one")
-	two := node("two")
+	if deadline.IsZero() || deadline.After(expires) {
+		t.Errorf("the work may go on until %v, but the lease can expire at %v", deadline, expires)
+	}
+}
+
+// The control plane keeps each name in memory.
+func TestWithLease_refusesALongName(t *testing.T) {
+	node := start(t).nodeClient("one")
+
+	err := node.WithLease(t.Context(), strings.Repeat("x", 1024), func(context.Context) error { return nil })
+	if err == nil || !strings.Contains(err.Error(), "too large") {
+		t.Errorf("got %v, want a refusal", err)
+	}
+}
+
+func TestWithLease_excludesOtherNodes(t *testing.T) {
+	f := start(t)
+	one := f.nodeClient("one")
+	two := f.nodeClient("two")
 
 	errCreated := errors.New("created")
 	create := func(context.Context) error { return errCreated }

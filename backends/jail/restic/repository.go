@@ -76,6 +76,8 @@ func (r Repository) Create(ctx context.Context) error {
 	defer cancel()
 
 	_, err := r.run(ctx, "/", "init")
+
+	// The exit code is 1, as for other failures. These messages are the same from restic 0.14 to 0.19.
 	if says(err, "already initialized", "config file already exists") {
 		return nil
 	}
