@@ -2,6 +2,7 @@ package repo
 
 import (
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -67,4 +68,18 @@ func TestSuites_allRunInTheWorkflow(t *testing.T) {
 	if diff := cmp.Diff(want, workflow.Jobs["test"].Strategy.Matrix["suite"]); diff != "" {
 		t.Errorf("the matrix of ci.yml (-want +got):\n%s", diff)
 	}
+}
+
+func TestRaceDetector_skipsOnlyPackagesWithoutGoroutines(t *testing.T) {
+	_, rest, _ := strings.Cut(read(t, "test/run.sh"), "\nsequential='")
+	pattern, _, _ := strings.Cut(rest, "'")
+
+	sequential := regexp.MustCompile(pattern)
+	startsGoroutine := regexp.MustCompile(`(?m)^\s*go \S+\(|\.(Go|Parallel|AfterFunc)\(`)
+
+	goFiles(t, func(name, source string) {
+		if sequential.MatchString(module+"/"+path.Dir(name)) && startsGoroutine.MatchString(source) {
+			t.Errorf("%s starts a goroutine: remove its package from the list in test/run.sh", name)
+		}
+	})
 }
