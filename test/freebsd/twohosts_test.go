@@ -57,7 +57,8 @@ func (h host) service(command, dataPath string) {
 	h.write("web.yaml", fmt.Appendf(nil, document, dataPath, command))
 }
 
-const applyService = operator + "keel apply -f web.yaml --wait"
+// applyService allows for emulated hosts, on which an update can take the default of five minutes.
+const applyService = operator + "keel apply -f web.yaml --wait --timeout 15m"
 
 func (h host) startService(dataPath string) {
 	h.Helper()
