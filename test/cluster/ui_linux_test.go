@@ -23,8 +23,11 @@ func TestUI(t *testing.T) {
 	f := installOn(t, 3)
 	f.keepImage(t)
 
+	// With $KUBECONFIG, each command in the screenshots would have a temporary path.
+	f.run(t, `mkdir -p .kube; cp "$KUBECONFIG" .kube/config`)
+
 	ui := exec.Command(f.keel+"/keel", "ui")
-	ui.Env = []string{"KUBECONFIG=" + f.kubeconfig}
+	ui.Env = []string{"HOME=" + f.dir}
 
 	w := watchedCluster{
 		fixture: f,
