@@ -43,5 +43,7 @@ for tool; do
 		unzip -p "$temp/$package" 'pkg-*.tar.zst' | tar -x --zstd --no-same-owner -C "$temp" "bin/$tool"
 		mv "$temp/bin/$tool" "$target"
 	fi
-	[ "$target" = "$bin/$tool" ] || ln -sf "$target" "$bin/$tool"
+
+	# A link within the cache is relative, because each checkout may reach it by another path.
+	[ "$target" = "$bin/$tool" ] || ln -sf "${target#"$bin"/}" "$bin/$tool"
 done
