@@ -130,6 +130,10 @@ func (r *Supervisor) Last(name string) (run Run, err error) {
 		return run, err
 	}
 
+	if run.PID == noProcess {
+		return Run{}, nil
+	}
+
 	info, err := r.files.Lstat(pathOf(name, "pid"))
 	if errors.Is(err, fs.ErrNotExist) { // removed just now
 		return Run{}, nil
@@ -208,6 +212,21 @@ func (r *Supervisor) Start(
 	}
 
 	return err
+}
+
+// noProcess is the recorded process ID of a start that was withdrawn.
+const noProcess = 0
+
+// Withdraw keeps an interrupted Start from running its command later. If the command has begun, nothing changes.
+// So what Last returns afterwards is the only command that the caller has to end.
+func (r *Supervisor) Withdraw(name string) error {
+	// The script runs the command only if it can create this link itself.
+	err := syscall.Symlink(strconv.Itoa(noProcess), r.path+pathOf(name, "pid"))
+	if err == nil || errors.Is(err, fs.ErrExist) || errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+
+	return fmt.Errorf("withdraw an interrupted start: %w", err)
 }
 
 // Clear removes the record of the last command, but not its output.

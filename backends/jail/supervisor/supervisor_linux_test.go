@@ -296,3 +296,40 @@ func TestRuns_fullDisk(t *testing.T) {
 		}
 	})
 }
+
+func TestWithdraw(t *testing.T) {
+	s := open(t, t.TempDir())
+	s.must(s.Withdraw("never-started"))
+
+	pid := s.start("running", "exec sleep 1000")
+	s.must(s.Withdraw("running"))
+
+	if run := s.run("running"); run.PID != pid || run.Parent == 0 {
+		t.Errorf("the record of a running command has become %+v", run)
+	}
+
+	var late *exec.Cmd
+
+	interrupt := func(_ context.Context, argv []string) error {
+		late = exec.CommandContext(t.Context(), argv[0], argv[1:]...)
+
+		return context.Canceled
+	}
+
+	trace := filepath.Join(t.TempDir(), "trace")
+	if err := s.Start(t.Context(), "late", []string{"touch", trace}, interrupt); !errors.Is(err, context.Canceled) {
+		t.Fatal(err)
+	}
+
+	s.must(s.Withdraw("late"))
+	s.must(late.Run())
+
+	if _, err := os.Stat(trace); err == nil {
+		t.Error("the command has run")
+	}
+
+	// An exit status would count as a failure of the command.
+	if run := s.run("late"); run != (supervisor.Run{}) {
+		t.Errorf("a withdrawn start has the record %+v", run)
+	}
+}

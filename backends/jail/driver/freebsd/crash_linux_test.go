@@ -5,14 +5,18 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"os/exec"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/wait"
 )
 
 // A dying runner ends with the agent: at one command, before or after it has run.
@@ -157,5 +161,93 @@ func TestDriver_killedAtEveryCommand(t *testing.T) {
 				t.Errorf("the agent was killed at only %d commands", n-1)
 			}
 		})
+	}
+}
+
+// runnerFunc is a fakeHost whose commands pass through a function.
+type runnerFunc struct {
+	*fakeHost
+
+	run func(context.Context, command.Cmd) ([]byte, error)
+}
+
+func (r runnerFunc) Run(ctx context.Context, c command.Cmd) ([]byte, error) { return r.run(ctx, c) }
+
+// interruptStart makes the jail, and returns the supervisor that a killed agent has detached for its command.
+// That has not begun to run.
+func interruptStart(t *testing.T, h *fakeHost, argv []string) (supervisor *exec.Cmd) {
+	options := h.options()
+	options.Run = runnerFunc{h, func(ctx context.Context, c command.Cmd) ([]byte, error) {
+		if c.Argv[0] != daemonPath {
+			return h.Run(ctx, c)
+		}
+
+		supervisor = exec.Command(c.Argv[2], c.Argv[3:]...)
+		supervisor.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+
+		return nil, errKilled
+	}}
+
+	if err := up(t.Context(), New(options), argv); !errors.Is(err, errKilled) {
+		t.Fatal(err)
+	}
+
+	return supervisor
+}
+
+// resume starts a supervisor, and waits until it has given up or the jail has one more process.
+func resume(t *testing.T, h *fakeHost, supervisor *exec.Cmd) {
+	before := len(h.processes())
+
+	if err := supervisor.Start(); err != nil {
+		t.Fatal(err)
+	}
+
+	exited := make(chan error, 1)
+	go func() { exited <- supervisor.Wait() }()
+
+	t.Cleanup(func() { _ = syscall.Kill(-supervisor.Process.Pid, syscall.SIGKILL) })
+
+	poll := wait.Poll{Interval: 5 * time.Millisecond, Timeout: time.Minute}
+	err := poll.Until(t.Context(), func() (bool, error) {
+		return len(exited) > 0 || len(h.processes()) > before, nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// On a busy host, the supervisor of an interrupted start may get its turn at any moment of the next start.
+func TestStart_afterAnInterruptedOneRunsOneCommand(t *testing.T) {
+	sleep := blockingCommand(t)
+
+	for delay := 1; ; delay++ {
+		h := newFakeHost(t)
+		late := interruptStart(t, h, sleep)
+		commands := 0
+
+		options := h.options()
+		options.Run = runnerFunc{h, func(ctx context.Context, c command.Cmd) ([]byte, error) {
+			out, err := h.Run(ctx, c)
+
+			commands++
+			if commands == delay {
+				resume(t, h, late)
+			}
+
+			return out, err
+		}}
+
+		if err := New(options).Jails.Start(t.Context(), "keel-web", driver.Command{Argv: sleep}); err != nil {
+			t.Fatal(err)
+		}
+
+		if running := h.processes(); len(running) != 1 {
+			t.Errorf("resumed after command %d, the jail has the processes %v", delay, running)
+		}
+
+		if commands < delay {
+			return
+		}
 	}
 }

@@ -23,10 +23,17 @@ func (j jails) Start(ctx context.Context, name string, c driver.Command) error {
 
 func (j jails) start(ctx context.Context, name string, c driver.Command) error {
 	there, err := j.find(ctx, name)
-	if err == nil {
-		err = j.signal(ctx, name, "KILL") // pkill misses a command that has not entered the jail yet
-	}
 	if err != nil {
+		return err
+	}
+
+	// Its command could otherwise begin once the jail was found empty, and run beside the new one.
+	if err := j.Runs.Withdraw(name); err != nil {
+		return err
+	}
+
+	// pkill misses a command that has not entered the jail yet.
+	if err := j.signal(ctx, name, "KILL"); err != nil {
 		return err
 	}
 
