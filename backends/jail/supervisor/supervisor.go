@@ -214,19 +214,23 @@ func (r *Supervisor) Start(
 	return err
 }
 
-// noProcess is the recorded process ID of a start that was withdrawn.
+// noProcess is the recorded process ID of a start that was cancelled.
 const noProcess = 0
 
-// Withdraw keeps an interrupted Start from running its command later. If the command has begun, nothing changes.
-// So what Last returns afterwards is the only command that the caller has to end.
-func (r *Supervisor) Withdraw(name string) error {
+// CancelStart keeps an interrupted Start from running its command later. If the command has begun, nothing
+// changes. So what Last returns afterwards is the only command that the caller has to end.
+func (r *Supervisor) CancelStart(name string) error {
 	// The script runs the command only if it can create this link itself.
 	err := syscall.Symlink(strconv.Itoa(noProcess), r.path+pathOf(name, "pid"))
-	if err == nil || errors.Is(err, fs.ErrExist) || errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
 
-	return fmt.Errorf("withdraw an interrupted start: %w", err)
+	switch {
+	case err == nil, errors.Is(err, fs.ErrExist), host.IsMissing(err):
+		return nil
+	case host.IsNoSpace(err):
+		return nil // the script cannot create it either, and deleting a jail must not need space
+	default:
+		return fmt.Errorf("cancel an interrupted start: %w", err)
+	}
 }
 
 // Clear removes the record of the last command, but not its output.

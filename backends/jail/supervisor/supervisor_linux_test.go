@@ -297,12 +297,12 @@ func TestRuns_fullDisk(t *testing.T) {
 	})
 }
 
-func TestWithdraw(t *testing.T) {
+func TestCancelStart(t *testing.T) {
 	s := open(t, t.TempDir())
-	s.must(s.Withdraw("never-started"))
+	s.must(s.CancelStart("never-started"))
 
 	pid := s.start("running", "exec sleep 1000")
-	s.must(s.Withdraw("running"))
+	s.must(s.CancelStart("running"))
 
 	if run := s.run("running"); run.PID != pid || run.Parent == 0 {
 		t.Errorf("the record of a running command has become %+v", run)
@@ -321,7 +321,7 @@ func TestWithdraw(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	s.must(s.Withdraw("late"))
+	s.must(s.CancelStart("late"))
 	s.must(late.Run())
 
 	if _, err := os.Stat(trace); err == nil {
@@ -330,6 +330,28 @@ func TestWithdraw(t *testing.T) {
 
 	// An exit status would count as a failure of the command.
 	if run := s.run("late"); run != (supervisor.Run{}) {
-		t.Errorf("a withdrawn start has the record %+v", run)
+		t.Errorf("a cancelled start has the record %+v", run)
 	}
+}
+
+// An operator must be able to delete the jail that has filled the disk.
+func TestCancelStart_withoutSpace(t *testing.T) {
+	parts.Need(t, "root")
+
+	dir := t.TempDir()
+	if err := syscall.Mount("keel-test", dir, "tmpfs", 0, "nr_inodes=16"); err != nil {
+		parts.Missing(t, "mounts", err.Error())
+	}
+
+	t.Cleanup(func() { _ = syscall.Unmount(dir, syscall.MNT_DETACH) })
+
+	s := open(t, dir)
+	s.must(os.MkdirAll(dir+"/late/last", 0o700))
+
+	var full error
+	for full == nil {
+		_, full = os.MkdirTemp(dir+"/late", "filler")
+	}
+
+	s.must(s.CancelStart("late"))
 }

@@ -27,8 +27,8 @@ func (j jails) start(ctx context.Context, name string, c driver.Command) error {
 		return err
 	}
 
-	// Its command could otherwise begin once the jail was found empty, and run beside the new one.
-	if err := j.Runs.Withdraw(name); err != nil {
+	// The command of an interrupted start could begin once the jail was found empty, and run beside the new one.
+	if err := j.Runs.CancelStart(name); err != nil {
 		return err
 	}
 

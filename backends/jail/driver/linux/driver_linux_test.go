@@ -79,6 +79,23 @@ func openClean(t *testing.T) driver.Driver {
 	return d
 }
 
+// interruptStart returns the supervisor that a killed agent has detached for a command. That has not begun to run.
+func interruptStart(t *testing.T, name string, argv ...string) (late *exec.Cmd) {
+	runs, err := supervisor.Open(t.Context(), "/var/db/keel/run")
+	must(t, err)
+
+	err = runs.Start(t.Context(), name, argv, func(_ context.Context, argv []string) error {
+		late = exec.CommandContext(t.Context(), argv[0], argv[1:]...)
+
+		return context.Canceled
+	})
+	if !errors.Is(err, context.Canceled) {
+		t.Fatal(err)
+	}
+
+	return late
+}
+
 func traffic() *contract.Traffic {
 	return &contract.Traffic{
 		Serve: "nc -ll -p 80 -e hostname",
@@ -140,6 +157,22 @@ func TestDriver(t *testing.T) {
 			}
 			must(t, d.Jails.Start(t.Context(), "ka", driver.Command{Argv: sleep}))
 			shell(t, "! pgrep -fx 'sleep 1234'")
+		})
+		t.Run("an interrupted start does not run after the jail was destroyed", func(t *testing.T) {
+			d := openClean(t)
+			start(t, d, "ka")
+			must(t, d.Jails.Stop(t.Context(), "ka"))
+			shell(t, "until test -h /var/db/keel/run/ka/last/exit; do :; done")
+
+			trace := t.TempDir() + "/trace"
+			late := interruptStart(t, "ka", "touch", trace)
+
+			must(t, d.Jails.Destroy(t.Context(), "ka"))
+			must(t, late.Run())
+
+			if _, err := os.Stat(trace); err == nil {
+				t.Error("the command has run")
+			}
 		})
 		t.Run("a cancelled exec leaves no process", func(t *testing.T) {
 			d := openClean(t)

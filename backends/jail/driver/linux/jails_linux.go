@@ -265,6 +265,11 @@ func (j jails) removeDir(name string) error {
 func (j jails) kill(ctx context.Context, name, prefix string) (err error) {
 	defer wrap(&err, "wait for", "the processes to exit")
 
+	// The container of an interrupted start could appear once the jail was found empty.
+	if err := j.Runs.CancelStart(name); err != nil {
+		return err
+	}
+
 	return startStopPoll().Until(ctx, func() (bool, error) {
 		containers, err := os.ReadDir(j.dir(name) + "/runc")
 		if err != nil && !host.IsMissing(err) {
