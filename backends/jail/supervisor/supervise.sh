@@ -4,7 +4,7 @@
 #
 # Usage: supervise.sh DIRECTORY START KEEL COMMAND [ARGUMENT...]
 #
-# START is a FIFO in DIRECTORY. If it is gone, a later start has replaced this one.
+# START is a FIFO in DIRECTORY. If it is gone, this start was cancelled or replaced.
 # The records are the symlinks parent, pid and exit in DIRECTORY: the text of a symlink appears at
 # once and needs no space. The program KEEL adds the output to the log beside DIRECTORY.
 
@@ -35,7 +35,9 @@ exec </dev/null >&5 2>&1 4<&- 5>&-
 
 # The command gets these signals as usual. This shell outlives them.
 trap : HUP INT QUIT TERM
-/bin/sh -c 'ln -s $$ pid && cd / && exec "$@"' sh "$@"
+
+# The agent removes START and then reads pid. So either it sees this process, or this one gives up.
+/bin/sh -c 'ln -s $$ pid && [ -p "$1" ] && shift && cd / && exec "$@"' sh "$pipe" "$@"
 status=$?
 
 # Whoever sees the exit status wants to read the last lines. A child that the command has left

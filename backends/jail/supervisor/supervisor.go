@@ -220,17 +220,36 @@ const noProcess = 0
 // CancelStart keeps an interrupted Start from running its command later. If the command has begun, nothing
 // changes. So what Last returns afterwards is the only command that the caller has to end.
 func (r *Supervisor) CancelStart(name string) error {
-	// The script runs the command only if it can create this link itself.
-	err := syscall.Symlink(strconv.Itoa(noProcess), r.path+pathOf(name, "pid"))
+	// The script runs the command only if it can create this link itself. Its failure then is no exit status.
+	linkErr := syscall.Symlink(strconv.Itoa(noProcess), r.path+pathOf(name, "pid"))
 
-	switch {
-	case err == nil, errors.Is(err, fs.ErrExist), host.IsMissing(err):
-		return nil
-	case host.IsNoSpace(err):
-		return nil // the script cannot create it either, and deleting a jail must not need space
-	default:
-		return fmt.Errorf("cancel an interrupted start: %w", err)
+	// It also needs its pipe. That stops it if there was no space for the link, or once Clear has removed it.
+	pipeErr := r.removePipe(name)
+
+	for _, err := range []error{linkErr, pipeErr} {
+		switch {
+		case err == nil, errors.Is(err, fs.ErrExist), host.IsMissing(err):
+		case host.IsNoSpace(err), host.IsReadOnly(err): // the script cannot write either, and a jail must still stop
+		default:
+			return fmt.Errorf("cancel an interrupted start: %w", err)
+		}
 	}
+
+	return nil
+}
+
+// removePipe removes the FIFO of the last Start. A command that has begun keeps it open.
+func (r *Supervisor) removePipe(name string) error {
+	dir := r.path + pathOf(name, "")
+
+	entries, err := os.ReadDir(dir)
+	for _, entry := range entries {
+		if entry.Type() == fs.ModeNamedPipe {
+			return os.Remove(dir + entry.Name())
+		}
+	}
+
+	return err
 }
 
 // Clear removes the record of the last command, but not its output.

@@ -322,7 +322,7 @@ func TestCancelStart(t *testing.T) {
 	}
 
 	s.must(s.CancelStart("late"))
-	s.must(late.Run())
+	_ = late.Run() // it gives up
 
 	if _, err := os.Stat(trace); err == nil {
 		t.Error("the command has run")
@@ -334,8 +334,63 @@ func TestCancelStart(t *testing.T) {
 	}
 }
 
-// An operator must be able to delete the jail that has filled the disk.
-func TestCancelStart_withoutSpace(t *testing.T) {
+// stallStart interrupts a start whose supervisor stalls just before it records the process ID.
+// resume lets that finish, and reports whether the command has run.
+func (s fixture) stallStart(name string) (resume func() (ran bool)) {
+	const stallingLn = `#!/bin/sh
+		[ "$3" != pid ] || { : >"$0.stalled"; read -r _ <&9; }
+		PATH=${PATH#*:} exec ln "$@"`
+
+	dir := s.TempDir()
+	s.must(os.WriteFile(dir+"/ln", []byte(stallingLn), 0o700))
+
+	stall, release, err := os.Pipe()
+	s.must(err)
+	s.Cleanup(func() { _, _ = stall.Close(), release.Close() })
+
+	var late *exec.Cmd
+
+	err = s.Start(s.Context(), name, []string{"touch", dir + "/trace"}, func(_ context.Context, argv []string) error {
+		late = exec.CommandContext(s.Context(), argv[0], argv[1:]...)
+		late.Env = append(os.Environ(), "PATH="+dir+":"+os.Getenv("PATH"))
+		late.ExtraFiles = []*os.File{9 - 3: stall}
+		s.must(late.Start())
+
+		return context.Canceled
+	})
+	if !errors.Is(err, context.Canceled) {
+		s.Fatal(err)
+	}
+
+	exists := func(file string) bool {
+		_, err := os.Stat(dir + file)
+		return err == nil
+	}
+
+	s.until("stalled", func() bool { return exists("/ln.stalled") })
+
+	return func() bool {
+		s.must(release.Close())
+		s.must(late.Wait())
+
+		return exists("/trace")
+	}
+}
+
+func TestCancelStart_holdsWhileTheRecordIsRemoved(t *testing.T) {
+	s := open(t, t.TempDir())
+	resume := s.stallStart("late")
+
+	s.must(s.CancelStart("late"))
+	s.must(os.Remove(s.dir + "/late/last/pid")) // as Clear does before it removes the directory
+
+	if resume() {
+		t.Error("the command has run")
+	}
+}
+
+// openOnTmpfs returns a fixture on a file system with few inodes.
+func openOnTmpfs(t *testing.T) fixture {
 	parts.Need(t, "root")
 
 	dir := t.TempDir()
@@ -345,13 +400,33 @@ func TestCancelStart_withoutSpace(t *testing.T) {
 
 	t.Cleanup(func() { _ = syscall.Unmount(dir, syscall.MNT_DETACH) })
 
-	s := open(t, dir)
-	s.must(os.MkdirAll(dir+"/late/last", 0o700))
+	return open(t, dir)
+}
+
+// An operator must be able to delete the jail that has filled the disk.
+func TestCancelStart_withoutSpace(t *testing.T) {
+	s := openOnTmpfs(t)
+	resume := s.stallStart("late")
 
 	var full error
 	for full == nil {
-		_, full = os.MkdirTemp(dir+"/late", "filler")
+		_, full = os.MkdirTemp(s.dir+"/late", "filler")
 	}
+
+	s.must(s.CancelStart("late"))
+	s.must(syscall.Mount("", s.dir, "", syscall.MS_REMOUNT, "nr_inodes=32"))
+
+	if resume() {
+		t.Error("the command has run once there was space")
+	}
+}
+
+// A jail must stop even if the disk has failed.
+func TestCancelStart_readOnly(t *testing.T) {
+	s := openOnTmpfs(t)
+	s.must(os.MkdirAll(s.dir+"/late/last", 0o700))
+	s.must(syscall.Mkfifo(s.dir+"/late/last/start", 0o600))
+	s.must(syscall.Mount("", s.dir, "", syscall.MS_REMOUNT|syscall.MS_RDONLY, ""))
 
 	s.must(s.CancelStart("late"))
 }

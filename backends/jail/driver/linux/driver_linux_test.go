@@ -168,7 +168,7 @@ func TestDriver(t *testing.T) {
 			late := interruptStart(t, "ka", "touch", trace)
 
 			must(t, d.Jails.Destroy(t.Context(), "ka"))
-			must(t, late.Run())
+			_ = late.Run() // it gives up
 
 			if _, err := os.Stat(trace); err == nil {
 				t.Error("the command has run")
