@@ -251,3 +251,47 @@ func TestStart_afterAnInterruptedOneRunsOneCommand(t *testing.T) {
 		}
 	}
 }
+
+// A command that is slow to enter its jail would read the description of its successor.
+func TestDestroy_endsACommandThatHasNotEntered(t *testing.T) {
+	t.Parallel()
+
+	h := newFakeHost(t)
+	sleep := blockingCommand(t)
+
+	slow := h.options()
+	slow.Enter = append([]string{"/bin/sh", "-c", `kill -STOP $$; exec "$@"`, "sh"}, slow.Enter...)
+	d := New(slow)
+
+	if err := up(t.Context(), d, sleep); err != nil {
+		t.Fatal(err)
+	}
+
+	first, err := h.runs.Last("keel-web")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	if err := errors.Join(d.Jails.Destroy(t.Context(), "keel-web"), up(t.Context(), New(h.options()), sleep)); err != nil {
+		t.Fatal(err)
+	}
+
+	if syscall.Kill(first.PID, syscall.SIGKILL) == nil {
+		t.Error("the first command has survived its jail")
+	}
+}
+
+func TestDestroy_cancelsAnInterruptedStart(t *testing.T) {
+	h := newFakeHost(t)
+	late := interruptStart(t, h, blockingCommand(t))
+
+	if err := New(h.options()).Jails.Destroy(t.Context(), "keel-web"); err != nil {
+		t.Fatal(err)
+	}
+
+	resume(t, h, late)
+
+	if run, err := h.runs.Last("keel-web"); run.PID != 0 || err != nil {
+		t.Errorf("got %+v, %v, want no process", run, err)
+	}
+}

@@ -24,7 +24,7 @@ func (f failing) Run(_ context.Context, c command.Cmd) ([]byte, error) {
 		return []byte(`{"jail-information": {"jail": [{"jid":3,"path":"/zroot/ka","name":"ka"}]}}`), nil
 	case c.Argv[0] == mountPath:
 		return []byte("/v /p/d nullfs rw 0 0\n"), nil
-	case c.Argv[0] == zfsPath && c.Query:
+	case c.Argv[0] == psPath, c.Argv[0] == zfsPath && c.Query:
 		return nil, nil
 	case c.Query:
 		return []byte(bridge), nil
@@ -73,7 +73,12 @@ func TestMessages(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.stderr, func(t *testing.T) {
-			err := tt.do(t.Context(), New(Options{Run: failing{stderr: tt.stderr}, Root: t.TempDir(), Pool: "zroot", waitTimeout: time.Millisecond}))
+			options := newFakeHost(t).options()
+			options.Run = failing{stderr: tt.stderr}
+			options.Root = t.TempDir()
+			options.waitTimeout = time.Millisecond
+
+			err := tt.do(t.Context(), New(options))
 			got := err
 			if err != nil {
 				got = other

@@ -404,6 +404,10 @@ func (j jails) destroy(ctx context.Context, name string) error {
 		return err
 	}
 
+	if err := j.killCommand(ctx, name); err != nil {
+		return err
+	}
+
 	// Unlike -r, -R does not read /etc/jail.conf, which may be invalid.
 	if _, err := j.do(ctx, jailPath, "-R", name); err != nil {
 		return classify(err, driver.ErrNotFound, "not found")

@@ -27,13 +27,7 @@ func (j jails) start(ctx context.Context, name string, c driver.Command) error {
 		return err
 	}
 
-	// The command of an interrupted start could begin once the jail was found empty, and run beside the new one.
-	if err := j.Runs.CancelStart(name); err != nil {
-		return err
-	}
-
-	// pkill misses a command that has not entered the jail yet.
-	if err := j.signal(ctx, name, "KILL"); err != nil {
+	if err := j.killCommand(ctx, name); err != nil {
 		return err
 	}
 
@@ -74,6 +68,16 @@ func (j jails) start(ctx context.Context, name string, c driver.Command) error {
 	}
 
 	return err
+}
+
+// killCommand ends the last command of a jail, even if it has not begun or has not entered the jail yet.
+// pkill and jail(8) miss such a command, which would then run beside the next one.
+func (j jails) killCommand(ctx context.Context, name string) error {
+	if err := j.Runs.CancelStart(name); err != nil {
+		return err
+	}
+
+	return j.signal(ctx, name, "KILL")
 }
 
 // killLeftovers kills the processes of a jail, except those of Exec. It reports whether there were none.
