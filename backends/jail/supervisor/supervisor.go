@@ -240,16 +240,20 @@ func (r *Supervisor) CancelStart(name string) error {
 
 // removePipe removes the FIFO of the last Start. A command that has begun keeps it open.
 func (r *Supervisor) removePipe(name string) error {
-	dir := r.path + pathOf(name, "")
+	entries, err := os.ReadDir(r.path + pathOf(name, ""))
+	if err != nil {
+		return err
+	}
 
-	entries, err := os.ReadDir(dir)
 	for _, entry := range entries {
 		if entry.Type() == fs.ModeNamedPipe {
-			return os.Remove(dir + entry.Name())
+			_, err := r.files.Remove(pathOf(name, entry.Name()))
+
+			return err
 		}
 	}
 
-	return err
+	return nil
 }
 
 // Clear removes the record of the last command, but not its output.
