@@ -53,7 +53,7 @@ func TestProbe_waitsForACommandThatItsLimitHasPaused(t *testing.T) {
 	}
 
 	runLiveAfter(t, pausing, func(b *live) {
-		for name, cpu := range map[string]apijail.CPU{"limited": "0.2", "free": ""} {
+		apply := func(name string, cpu apijail.CPU) {
 			_, err := b.manager.Apply(b.Context(), spec(name, func(s *apijail.Spec) {
 				assigned(s)
 				s.Resources.CPU = cpu
@@ -62,10 +62,20 @@ func TestProbe_waitsForACommandThatItsLimitHasPaused(t *testing.T) {
 			b.do(err)
 		}
 
+		apply("limited", "0.2")
+		apply("free", "")
+		apply("limited-later", "")
+		apply("freed-later", "0.2")
+		b.elapse(5 * time.Second)
+
+		apply("limited-later", "0.2")
+		apply("freed-later", "")
 		b.elapse(2 * time.Minute)
 
 		b.equal("restarts with a limit", b.statusOf("limited").Restarts, 0)
+		b.equal("restarts with a limit that was added", b.statusOf("limited-later").Restarts, 0)
 		b.equal("restarted without one", b.statusOf("free").Restarts > 0, true)
+		b.equal("restarted after it was removed", b.statusOf("freed-later").Restarts > 0, true)
 	})
 }
 

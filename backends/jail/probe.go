@@ -41,6 +41,10 @@ type watch struct {
 
 	// resumed is closed at the end of the latest pause for a snapshot. It is nil before the first.
 	resumed atomic.Pointer[chan struct{}]
+
+	// grace is the time.Duration that a probe gets beyond its timeout. It follows the CPU limit, which
+	// changes without a restart. A new watch for that would begin as not ready.
+	grace atomic.Int64
 }
 
 // readiness returns why the command is not ready, or "", and whether its readiness probe has had a
@@ -82,6 +86,8 @@ func (p *prober) update(ctx context.Context, previous *watch, t *target) *watch 
 	running := began && t.rec.Phase.wantsRunning() && !t.halted()
 	if previous != nil {
 		if running && previous.covers(t) {
+			previous.grace.Store(int64(p.grace(t.rec)))
+
 			return previous
 		}
 
@@ -94,6 +100,8 @@ func (p *prober) update(ctx context.Context, previous *watch, t *target) *watch 
 
 	ctx, cancel := context.WithCancel(ctx)
 	w := &watch{record: t.rec, started: t.history.Started, cancel: cancel}
+	w.grace.Store(int64(p.grace(t.rec)))
+
 	if !p.tasks.tryStart(func(context.Context) { p.watch(ctx, w) }) {
 		cancel()
 		return nil
@@ -227,7 +235,7 @@ func (p *prober) probeBetweenPauses(ctx context.Context, w *watch, probe *apijai
 			}
 		}
 
-		err := p.probe(ctx, w.record, probe, w.record.Trial.is(Probing))
+		err := p.probe(ctx, w.record, probe, time.Duration(w.grace.Load()), w.record.Trial.is(Probing))
 		if err == nil || w.resumed.Load() == pause {
 			return err
 		}
@@ -250,14 +258,21 @@ func (p *prober) failLiveness(watching context.Context, name string, cause error
 	})
 }
 
-// probe runs a probe once. isolated is set for a jail that the host cannot connect to.
-func (p *prober) probe(ctx context.Context, record Record, probe *apijail.Probe, isolated bool) error {
-	timeout := seconds(cmp.Or(probe.TimeoutSeconds, apijail.DefaultProbeTimeoutSeconds))
-	if record.Spec.Spec.Resources.CPU != "" {
-		timeout += p.options.Driver.CPULimitPause // a command that its own limit holds up is not unhealthy
+// grace returns how long a jail's probes get beyond their timeout. A command that its own limit holds up is
+// not unhealthy.
+func (p *prober) grace(record Record) time.Duration {
+	if record.Spec.Spec.Resources.CPU == "" {
+		return 0
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+	return p.options.Driver.CPULimitPause
+}
+
+// probe runs a probe once. isolated is set for a jail that the host cannot connect to.
+func (p *prober) probe(ctx context.Context, record Record, probe *apijail.Probe, grace time.Duration, isolated bool) error {
+	timeout := seconds(cmp.Or(probe.TimeoutSeconds, apijail.DefaultProbeTimeoutSeconds))
+
+	ctx, cancel := context.WithTimeout(ctx, timeout+grace)
 	defer cancel()
 
 	link := linkOf("", &record)

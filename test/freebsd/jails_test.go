@@ -104,10 +104,13 @@ func TestJail_cpuLimitFailsNoProbe(t *testing.T) {
 	h := hosts(t, 1)[0]
 
 	h.jail("busy", `image: base/system, command: [/bin/workload, busy], resources: {cpu: 0.2},
-		livenessProbe: {httpGet: {port: 80, path: /}, initialDelaySeconds: 10, periodSeconds: 1, failureThreshold: 1}`)
+		livenessProbe: {httpGet: {port: 80, path: /burn}, initialDelaySeconds: 20, periodSeconds: 1, failureThreshold: 1}`)
 	h.run("keel apply -f busy.yaml --wait")
 
-	h.run("timeout 45 pwait $(pgrep -j keel-busy) && exit 1; test $? = 124")
+	pid := h.run("pgrep -j keel-busy workload")
+	h.eventually("test $(rctl -u jail:keel-busy | sed -n s/^cputime=//p) -ge 10")
+
+	h.prints("pgrep -j keel-busy workload", `\A`+pid+`\z`)
 	h.prints("keel get jails busy", `busy +Running +true +0 `)
 }
 

@@ -1,7 +1,7 @@
 // Command workload is what the tests run in their jails.
 //
 //	workload serve TEXT   answer HTTP requests on port 80 with TEXT, the host name and the client's address
-//	workload busy         the same, while it uses all CPU time that it gets
+//	workload busy         the same; after a request for /burn, it uses all CPU time that it gets
 //	workload share        the same, once seven processes have read one shared segment, as in PostgreSQL
 //	workload rows TEXT    like serve; a request for /row/N stores that row in /data/rows, and /rows lists them
 //	workload get URL      print the answer of an HTTP or HTTPS server
@@ -17,6 +17,7 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"sync"
 	"syscall"
 	"time"
 )
@@ -34,7 +35,10 @@ func main() {
 	case "serve":
 		serve(os.Args[2])
 	case "busy":
-		go burn()
+		// Burning from the start would delay the listener by several pauses of a CPU limit.
+		begin := sync.OnceFunc(func() { go burn() })
+		http.HandleFunc("/burn", func(http.ResponseWriter, *http.Request) { begin() })
+
 		serve("busy")
 	case "share":
 		share()
