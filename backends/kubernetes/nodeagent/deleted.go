@@ -60,6 +60,9 @@ func (a *agent) disown(ctx context.Context, c *nodeconfig.Config) {
 		return
 	}
 
+	// Also during shutdown: the NodeConfig may be deleted before the next agent sees it.
+	ctx = context.WithoutCancel(ctx)
+
 	if err := a.runner.host.Disown(ctx, c); err != nil {
 		a.env.Log.Error("failed to update the inventory", "target", c.Name, "err", err)
 	}
@@ -73,6 +76,10 @@ func (a *agent) release(ctx context.Context, list *inventory.List) {
 	}
 
 	labels, err := a.runner.host.Release(ctx, list)
+	if err != nil && ctx.Err() != nil {
+		return // the next agent reports it
+	}
+
 	if err != nil {
 		a.env.Log.Error("failed to update the inventory", "target", list.Name, "err", err)
 	}

@@ -1,6 +1,7 @@
 package nodeagent
 
 import (
+	"context"
 	"os"
 	"strings"
 	"testing"
@@ -55,6 +56,54 @@ func TestAgent_prunesADeletedNodeConfig(t *testing.T) {
 	if got := strings.Join(w.states(t), " "); strings.Contains(got, "a.json") || strings.Contains(got, "b.json") {
 		t.Errorf("statuses: %s", got)
 	}
+}
+
+// stopping returns the context of an agent that has just received SIGTERM.
+func stopping(t *testing.T) context.Context {
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+
+	return ctx
+}
+
+func TestAgent_leavesADeletionToTheNextAgentWhenItStops(t *testing.T) {
+	w := newDirFixture(t)
+	w.write(t, "a.yaml", nodetest.Doc("a", "one"))
+	w.pass(t)
+
+	lists, err := w.agent.runner.host.Inventories()
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	w.remove(t, "a.yaml")
+	w.agent.release(stopping(t), lists[0])
+	w.stop(t)
+
+	w.write(t, "b.yaml", nodetest.Doc("b", "one"))
+	w.later(t, time.Minute)
+
+	log := w.log.String()
+	if strings.Contains(log, "level=ERROR") || strings.Count(log, "left changes behind") != 1 {
+		t.Errorf("want one report and no error, got\n%s", log)
+	}
+}
+
+func TestAgent_recordsTheEndOfPruningWhenItStops(t *testing.T) {
+	w := newDirFixture(t)
+	w.write(t, "a.yaml", pruningDoc("a"))
+	w.write(t, "b.yaml", nodetest.Doc("b", "one"))
+	w.pass(t)
+
+	withoutPruning := *w.agent.catalog.entries["b"].config
+	withoutPruning.Name = "a"
+
+	w.agent.disown(stopping(t), &withoutPruning)
+	w.stop(t)
+
+	w.remove(t, "a.yaml")
+	w.later(t, 2*time.Minute)
+	w.expectFiles(t, map[string]bool{"a": true})
 }
 
 func TestAgent_prunesNothingAfterAnAccident(t *testing.T) {
