@@ -107,8 +107,12 @@ func TestJail_cpuLimitFailsNoProbe(t *testing.T) {
 		livenessProbe: {httpGet: {port: 80, path: /burn}, initialDelaySeconds: 20, periodSeconds: 1, failureThreshold: 1}`)
 	h.run("keel apply -f busy.yaml --wait")
 
+	// The kernel's count may include an earlier jail of this name.
+	const cpuSeconds = "rctl -u jail:keel-busy | sed -n s/^cputime=//p"
+
 	pid := h.run("pgrep -j keel-busy workload")
-	h.eventually("test $(rctl -u jail:keel-busy | sed -n s/^cputime=//p) -ge 10")
+	before := h.run(cpuSeconds)
+	h.eventually("test $(" + cpuSeconds + ") -ge $((" + before + " + 10))")
 
 	h.prints("pgrep -j keel-busy workload", `\A`+pid+`\z`)
 	h.prints("keel get jails busy", `busy +Running +true +0 `)

@@ -17,6 +17,7 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"runtime"
 	"sync"
 	"syscall"
 	"time"
@@ -89,9 +90,10 @@ func storeRow(w http.ResponseWriter, r *http.Request) {
 	_, _ = fmt.Fprintln(w, "stored")
 }
 
+// burn yields in each round. Otherwise it could starve the server on a host with one CPU.
 func burn() {
 	for {
-		_ = os.Getpid()
+		runtime.Gosched()
 	}
 }
 
