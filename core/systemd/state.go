@@ -43,8 +43,19 @@ func (s State) AutoRestarting() bool {
 }
 
 // StartedSince reports whether the unit has a different invocation than the given one.
+//
+// The ID of an rc.d service lists its processes, separated by commas. Workers and supervised
+// programs come and go without a restart, so none of the earlier processes may be left.
 func (s State) StartedSince(invocationID string) bool {
-	return s.InvocationID != "" && s.InvocationID != invocationID
+	earlier := strings.Split(invocationID, ",")
+
+	for part := range strings.SplitSeq(s.InvocationID, ",") {
+		if slices.Contains(earlier, part) {
+			return false
+		}
+	}
+
+	return s.InvocationID != ""
 }
 
 // Succeeded reports whether the unit is a oneshot that finished successfully.

@@ -55,6 +55,28 @@ func TestVerifier_Await(t *testing.T) {
 	}
 }
 
+func TestState_StartedSince(t *testing.T) {
+	tests := []struct {
+		name        string
+		before, now string
+		want        bool
+	}{
+		{"the same invocation", "a", "a", false},
+		{"another invocation", "a", "b", true},
+		{"the first invocation", "", "a", true},
+		{"unloaded", "a", "", false},
+		{"a worker was replaced", "10,11", "10,12", false},
+		{"a worker with a lower process ID was replaced", "5,10", "10,12", false},
+		{"all processes were replaced", "10,11", "101,110", true},
+	}
+
+	for _, tt := range tests {
+		if got := (State{InvocationID: tt.now}).StartedSince(tt.before); got != tt.want {
+			t.Errorf("%s: got %t", tt.name, got)
+		}
+	}
+}
+
 func TestVerifier_CrashLooping(t *testing.T) {
 	for _, tt := range []struct {
 		state State
