@@ -151,7 +151,11 @@ func TestRuns_exitStatus(t *testing.T) {
 // The supervisor of an earlier command does not record its exit as that of the next one.
 func TestRuns_startedAgain(t *testing.T) {
 	s := open(t, t.TempDir())
-	first := s.start("a", "exec sleep 1000")
+
+	// Until the command has begun, the next start would cancel it.
+	first := s.start("a", "echo begun; exec sleep 1000")
+	s.until("begun", func() bool { return s.output("a") != "" })
+
 	second := s.start("a", "exec sleep 1000")
 	s.must(syscall.Kill(first, syscall.SIGKILL))
 	s.until("without the first parent", func() bool { return len(parents(t, s.dir)) == shellsPerCommand })
