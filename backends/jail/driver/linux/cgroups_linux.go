@@ -89,6 +89,37 @@ func (c cgroups) processes(group string) ([]string, error) {
 	return readFields(c.dir("pids", group) + "/cgroup.procs")
 }
 
+// kill sends SIGKILL to the processes in those containers of a jail whose names have a prefix,
+// and reports whether there were any.
+func (c cgroups) kill(name, prefix string) (found bool, err error) {
+	entries, err := os.ReadDir(c.dir("pids", name))
+	if err != nil && !host.IsMissing(err) {
+		return false, err
+	}
+
+	for _, entry := range entries {
+		if !entry.IsDir() || !strings.HasPrefix(entry.Name(), prefix) {
+			continue
+		}
+
+		pids, err := c.processes(name + "/" + entry.Name())
+		if err != nil {
+			return false, err
+		}
+
+		for _, text := range pids {
+			found = true
+
+			// A process of another PID namespace is listed as 0, which would mean our own group.
+			if pid, _ := strconv.Atoi(text); pid > 0 {
+				_ = unix.Kill(pid, unix.SIGKILL) // it may have exited
+			}
+		}
+	}
+
+	return found, nil
+}
+
 func (c cgroups) oomKills(group string) (n int) {
 	words, _ := readFields(c.file(group, "memory.oom_control", "memory.events"))
 	if i := slices.Index(words, "oom_kill"); i >= 0 && i+1 < len(words) {

@@ -27,6 +27,7 @@ type system struct {
 	cgroups cgroups
 	run     command.Exec
 
+	sessions     *sessions
 	cgroupParent parentGuard
 	restoring    sync.Mutex // held while restoringDir changes
 }
@@ -57,7 +58,7 @@ func New(o Options) (driver.Driver, error) {
 			o.DataDir)
 	}
 
-	s := &system{Options: o, cgroups: detectCgroups()}
+	s := &system{Options: o, cgroups: detectCgroups(), sessions: newSessions()}
 	s.cgroups.thawAll()
 
 	return driver.Driver{

@@ -96,6 +96,43 @@ func interruptStart(t *testing.T, name string, argv ...string) (late *exec.Cmd) 
 	return late
 }
 
+// execApart runs a script in its own container, and waits for the first line that it or runc prints.
+// The channel delivers the error of Exec.
+func execApart(t *testing.T, d driver.Driver, name, script string) <-chan error {
+	output, writer := io.Pipe()
+	t.Cleanup(func() { _ = output.Close() })
+
+	result := make(chan error, 1)
+
+	go func() {
+		session := driver.Command{Argv: []string{"sh", "-c", script}, Apart: true}
+		_, err := d.Jails.Exec(t.Context(), name, session, command.Streams{Out: writer, Err: io.Discard})
+
+		_ = writer.CloseWithError(err)
+		result <- err
+	}()
+
+	_, err := output.Read(make([]byte, 1))
+	must(t, err)
+
+	return result
+}
+
+// stallSessions makes runc print a line and then hang, before it creates the container of a session.
+func stallSessions(t *testing.T) {
+	runc, err := exec.LookPath("runc")
+	must(t, err)
+
+	script := `#!/bin/sh
+case "$*" in *" run --bundle "*) echo; exec sleep 4321; esac
+exec ` + runc + ` "$@"`
+
+	const firstInPath = "/usr/local/sbin/runc"
+
+	must(t, os.WriteFile(firstInPath, []byte(script), 0o755))
+	t.Cleanup(func() { must(t, os.Remove(firstInPath)) })
+}
+
 func traffic() *contract.Traffic {
 	return &contract.Traffic{
 		Serve: "nc -ll -p 80 -e hostname",
@@ -185,6 +222,38 @@ func TestDriver(t *testing.T) {
 				t.Errorf("got %v", err)
 			}
 			shell(t, "! pgrep -f 'sleep [4]321'")
+		})
+		t.Run("destroying a jail ends a session that has no container yet", func(t *testing.T) {
+			d := openClean(t)
+			start(t, d, "ka")
+
+			stallSessions(t)
+			result := execApart(t, d, "ka", "true")
+
+			must(t, d.Jails.Destroy(t.Context(), "ka"))
+			shell(t, "! pgrep -fx 'sleep 4321'")
+
+			if err := <-result; err == nil || !strings.Contains(err.Error(), "the jail was stopped") {
+				t.Errorf("the session ended with %v", err)
+			}
+		})
+		t.Run("destroying a jail waits for no client of a session", func(t *testing.T) {
+			d := openClean(t)
+			start(t, d, "ka")
+
+			execApart(t, d, "ka", "yes") // nobody reads the rest
+			must(t, d.Jails.Destroy(t.Context(), "ka"))
+			shell(t, "! pgrep -x yes")
+		})
+		t.Run("destroying a jail kills the containers that runc has lost", func(t *testing.T) {
+			d := openClean(t)
+			start(t, d, "ka")
+
+			execApart(t, open(t), "ka", "echo; sleep 4321") // of an earlier agent
+			shell(t, "cd "+linux.RunDir+"/jails/ka; rm -r runc pid")
+
+			must(t, d.Jails.Destroy(t.Context(), "ka"))
+			shell(t, "! pgrep -fx 'sleep (1234|4321)'")
 		})
 		t.Run("an unreadable run directory affects one jail", func(t *testing.T) {
 			d := openClean(t)

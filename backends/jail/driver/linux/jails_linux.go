@@ -260,7 +260,7 @@ func (j jails) removeDir(name string) error {
 	return os.RemoveAll(j.dir(name))
 }
 
-// kill removes the containers of a jail whose names have a prefix, and waits until its command is gone.
+// kill removes the containers of a jail whose names have a prefix, and waits until their processes are gone.
 // It repeats that, because a slow runc may create its container in the meantime.
 func (j jails) kill(ctx context.Context, name, prefix string) (err error) {
 	defer wrap(&err, "wait for", "the processes to exit")
@@ -288,7 +288,10 @@ func (j jails) kill(ctx context.Context, name, prefix string) (err error) {
 			}
 		}
 
-		return !j.state(name).Alive, nil
+		// runc does not know a container whose creation was interrupted, or whose state was removed.
+		found, err := j.cgroups.kill(name, prefix)
+
+		return !found && !j.state(name).Alive, err
 	})
 }
 
@@ -419,21 +422,16 @@ func (j jails) Stop(_ context.Context, name string) error {
 func (j jails) Exec(ctx context.Context, name string, c driver.Command, s command.Streams) (status int, err error) {
 	defer wrap(&err, "run", c.Argv[0]+" in jail "+name)
 
-	b, err := j.load(name)
-	if err != nil {
-		return 0, err
+	s.Raw = true // runc allocates the terminal that the command sees
+	if c.Apart || !j.state(name).Alive {
+		return j.runAlone(ctx, name, c, s)
 	}
 
-	dir, err := os.MkdirTemp(j.dir(name), "exec")
+	b, dir, err := j.prepareExec(name)
 	if err != nil {
 		return 0, err
 	}
 	defer os.RemoveAll(dir) //nolint:errcheck // Destroy removes what is left
-
-	s.Raw = true // runc allocates the terminal that the command sees
-	if c.Apart || !j.state(name).Alive {
-		return j.runAlone(ctx, name, dir, b, c, s)
-	}
 
 	p, err := process(b, c, s.Terminal != nil)
 	if err == nil {
@@ -465,20 +463,46 @@ func (j jails) Exec(ctx context.Context, name string, c driver.Command, s comman
 	return status, err
 }
 
+// prepareExec returns a jail, and a new directory for the files that runc needs for one command in it.
+func (j jails) prepareExec(name string) (b bundle, dir string, err error) {
+	b, err = j.load(name)
+	if err != nil {
+		return b, "", err
+	}
+
+	dir, err = os.MkdirTemp(j.dir(name), "exec")
+
+	return b, dir, err
+}
+
 // runAlone runs a command in its own container, which does not depend on the jail's command.
-func (j jails) runAlone(ctx context.Context, name, dir string, b bundle, c driver.Command, s command.Streams) (int, error) {
+func (j jails) runAlone(ctx context.Context, name string, c driver.Command, s command.Streams) (int, error) {
+	ctx, end, err := j.sessions.begin(ctx, name)
+	if err != nil {
+		return 0, err
+	}
+	defer end()
+
+	b, dir, err := j.prepareExec(name)
+	if err != nil {
+		return 0, err
+	}
+	defer os.RemoveAll(dir) //nolint:errcheck // Destroy removes what is left
+
 	container := filepath.Base(dir)
 	if err := j.writeConfig(ctx, name, container, dir, b, c, s.Terminal != nil); err != nil {
-		return 0, err
+		return 0, cmp.Or(context.Cause(ctx), err)
 	}
 
 	status, err := j.run.Attach(ctx, command.Cmd{Argv: j.runc(name, "run", "--bundle", dir, container)}, s)
 	if err != nil {
 		remove := command.Cmd{Argv: j.runc(name, "delete", "--force", container)}
 		_, _ = j.run.Run(context.WithoutCancel(ctx), remove) // Destroy tries again
+
+		return 0, cmp.Or(context.Cause(ctx), err)
 	}
 
-	return status, err
+	return status, nil
 }
 
 func (j jails) Destroy(ctx context.Context, name string) (err error) {
@@ -486,6 +510,13 @@ func (j jails) Destroy(ctx context.Context, name string) (err error) {
 
 	b, err := j.load(name)
 	if err != nil {
+		return err
+	}
+
+	lift := j.sessions.bar(name)
+	defer lift()
+
+	if err := j.sessions.stop(ctx, name); err != nil {
 		return err
 	}
 
