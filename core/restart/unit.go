@@ -164,6 +164,9 @@ func (p *restarter) afterRestart(ctx context.Context, name string, s systemd.Sta
 		return p.drop(ctx, name, skipReason(inactiveAfterRestart))
 	case s.InvocationID == "" && s.ActiveState == "inactive":
 		return p.unloaded(ctx, name, s)
+	case p.usesRC():
+		return fmt.Errorf("its script reported success, but a process from before the restart still runs (PID %s): "+
+			"stop that process, and run service %s onestart", strings.ReplaceAll(old, ",", " or "), rcd.Name(name))
 	}
 
 	return fmt.Errorf("systemctl reported success, but the unit, %s, still has InvocationID %q: it was not restarted",

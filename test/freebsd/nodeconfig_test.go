@@ -85,6 +85,51 @@ func TestNodeConfig_restartsAService(t *testing.T) {
 	h.run("keel node restarts drop test; rm /tmp/other")
 }
 
+// sleeper is a supervised service whose argument is a setting. Another setting can add to its stop.
+const sleeper = `#!/bin/sh
+. /etc/rc.subr
+name=${0##*/}
+rcvar=${name}_enable
+load_rc_config $name
+. /tmp/sleeper.conf
+pidfile=/var/run/$name.pid
+command=/usr/sbin/daemon
+command_args="-f -r -P $pidfile -p /var/run/$name.child /bin/sleep $seconds"
+run_rc_command "$1"
+`
+
+func TestNodeConfig_restartReplacesEveryProcess(t *testing.T) {
+	h := hosts(t, 1)[0]
+	h.afterwards(`rm -rf /usr/local/etc/rc.conf.d/db /usr/local/etc/rc.conf.d/app
+		for name in db app; do service $name onestop || :; rm -f /usr/local/etc/rc.d/$name; done`)
+	h.run("mkdir -p /usr/local/etc/rc.conf.d; echo seconds=1000 >/tmp/sleeper.conf")
+
+	for _, name := range []string{"db", "app"} {
+		h.write("/usr/local/etc/rc.d/"+name, []byte(sleeper))
+		h.run("chmod +x /usr/local/etc/rc.d/" + name + "; service " + name + " onestart >/dev/null 2>&1")
+	}
+
+	sleeping := func(services, seconds string) string {
+		return "services: [" + services + `], type: file, params: {path: /tmp/sleeper.conf, content: "seconds=` + seconds + `"}`
+	}
+
+	const program = "ps -o args= -p $(cat /var/run/app.child)"
+
+	// The program of app exits when db stops, and daemon starts it again with its old argument.
+	h.write("/usr/local/etc/rc.conf.d/db", []byte("stop_postcmd='pkill -F /var/run/app.child'\n"))
+	h.converge(sleeping("db, app", "2000"))
+	h.prints(program, "sleep 2000")
+
+	// The script reports success, and leaves daemon running.
+	h.write("/usr/local/etc/rc.conf.d/app", []byte("restart_cmd='pkill -F /var/run/app.child'\n"))
+	h.declare(sleeping("app", "3000"))
+	h.fails(apply, "its script reported success, but a process from before the restart still runs")
+
+	h.run("service app onestop; service app onestart >/dev/null 2>&1")
+	h.run(apply)
+	h.prints(program, "sleep 3000")
+}
+
 func TestNodeConfig_reloadsAndRestartsPF(t *testing.T) {
 	h := hosts(t, 1)[0]
 	h.run("cp /etc/pf.conf pf.conf.saved")
