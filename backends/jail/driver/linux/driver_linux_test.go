@@ -118,18 +118,18 @@ func execApart(t *testing.T, d driver.Driver, name, script string) <-chan error 
 	return result
 }
 
-// stallSessions makes runc print a line and then hang, before it creates the container of a session.
-func stallSessions(t *testing.T) {
+// beforeRunc runs a script before each call of runc whose arguments contain words.
+func beforeRunc(t *testing.T, words, script string) {
 	runc, err := exec.LookPath("runc")
 	must(t, err)
 
-	script := `#!/bin/sh
-case "$*" in *" run --bundle "*) echo; exec sleep 4321; esac
-exec ` + runc + ` "$@"`
+	wrapper := fmt.Sprintf(`#!/bin/sh
+case "$* " in *" %s "*) %s; esac
+exec %s "$@"`, words, script, runc)
 
 	const firstInPath = "/usr/local/sbin/runc"
 
-	must(t, os.WriteFile(firstInPath, []byte(script), 0o755))
+	must(t, os.WriteFile(firstInPath, []byte(wrapper), 0o755))
 	t.Cleanup(func() { must(t, os.Remove(firstInPath)) })
 }
 
@@ -227,7 +227,7 @@ func TestDriver(t *testing.T) {
 			d := openClean(t)
 			start(t, d, "ka")
 
-			stallSessions(t)
+			beforeRunc(t, "run --bundle", "echo; exec sleep 4321")
 			result := execApart(t, d, "ka", "true")
 
 			must(t, d.Jails.Destroy(t.Context(), "ka"))
@@ -236,6 +236,26 @@ func TestDriver(t *testing.T) {
 			if err := <-result; err == nil || !strings.Contains(err.Error(), "the jail was stopped") {
 				t.Errorf("the session ended with %v", err)
 			}
+		})
+		t.Run("no session begins while a jail is destroyed", func(t *testing.T) {
+			d := openClean(t)
+			start(t, d, "ka")
+
+			shell(t, "mkfifo /tmp/deleting /tmp/resume")
+			beforeRunc(t, "delete --force main", "echo >/tmp/deleting; cat /tmp/resume")
+
+			destroyed := make(chan error)
+			go func() { destroyed <- d.Jails.Destroy(t.Context(), "ka") }()
+			shell(t, "cat /tmp/deleting")
+
+			session := driver.Command{Argv: []string{"true"}, Apart: true}
+			_, err := d.Jails.Exec(t.Context(), "ka", session, command.Streams{Out: io.Discard, Err: io.Discard})
+			if !errors.Is(err, driver.ErrNotFound) {
+				t.Errorf("got %v, want ErrNotFound", err)
+			}
+
+			shell(t, "echo >/tmp/resume")
+			must(t, <-destroyed)
 		})
 		t.Run("destroying a jail waits for no client of a session", func(t *testing.T) {
 			d := openClean(t)
@@ -254,6 +274,28 @@ func TestDriver(t *testing.T) {
 
 			must(t, d.Jails.Destroy(t.Context(), "ka"))
 			shell(t, "! pgrep -fx 'sleep (1234|4321)'")
+		})
+		t.Run("the mount of a killed runc blocks neither start nor destruction", func(t *testing.T) {
+			d := openClean(t)
+			start(t, d, "ka")
+
+			leaveMount := func(container string) {
+				dir := linux.RunDir + "/jails/ka/runc/" + container
+				shell(t, "mkdir -p "+dir+"; cd "+dir+"; touch runc.abcdef; mount --bind /bin/true runc.abcdef")
+			}
+
+			leaveMount("main")
+			must(t, d.Jails.Start(t.Context(), "ka", driver.Command{Argv: sleep}))
+
+			if list, err := d.Jails.List(t.Context()); err != nil || !list["ka"].Alive {
+				t.Errorf("got %+v, %v, want it alive", list, err)
+			}
+
+			leaveMount("exec1")
+			must(t, d.Jails.Destroy(t.Context(), "ka"))
+
+			leaveMount("exec2") // after an earlier Keel has failed to remove the rest
+			must(t, d.Jails.Forget(t.Context(), "ka"))
 		})
 		t.Run("an unreadable run directory affects one jail", func(t *testing.T) {
 			d := openClean(t)

@@ -254,10 +254,21 @@ func (j jails) removeDir(name string) error {
 		return err
 	}
 
+	j.unmountRunc(name, "")
 	j.unmountTmpfs(name)
 	_ = unix.Unmount(j.netns(name), unix.MNT_DETACH) // RemoveAll fails if it is still mounted
 
 	return os.RemoveAll(j.dir(name))
+}
+
+// unmountRunc removes the mounts that a killed runc has left in the containers whose names have a prefix.
+// runc 1.1 mounts its own binary in its state directory for a moment while it starts a process.
+func (j jails) unmountRunc(name, prefix string) {
+	mounts, _ := filepath.Glob(j.dir(name) + "/runc/" + prefix + "*/runc.*") // the pattern is valid
+
+	for _, mount := range mounts {
+		_ = unix.Unmount(mount, unix.MNT_DETACH) // removing the directory fails if it is still mounted
+	}
 }
 
 // kill removes the containers of a jail whose names have a prefix, and waits until their processes are gone.
@@ -277,6 +288,8 @@ func (j jails) kill(ctx context.Context, name, prefix string) (err error) {
 		}
 
 		_ = j.signal(name, mainContainer, readPID(j.dir(name)), unix.SIGKILL) // in case runc lost its state
+		j.unmountRunc(name, prefix)
+
 		for _, c := range containers {
 			if !strings.HasPrefix(c.Name(), prefix) {
 				continue
