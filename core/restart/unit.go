@@ -165,8 +165,10 @@ func (p *restarter) afterRestart(ctx context.Context, name string, s systemd.Sta
 	case s.InvocationID == "" && s.ActiveState == "inactive":
 		return p.unloaded(ctx, name, s)
 	case p.usesRC():
-		return fmt.Errorf("its script reported success, but a process from before the restart still runs (PID %s): "+
-			"stop that process, and run service %s onestart", strings.ReplaceAll(old, ",", " or "), rcd.Name(name))
+		return p.withDropHint(fmt.Errorf(
+			"its script reported success, but a process from before the restart still runs (PID %s): "+
+				"stop the service and start it again",
+			strings.Join(s.LeftOver(old), ", ")))
 	}
 
 	return fmt.Errorf("systemctl reported success, but the unit, %s, still has InvocationID %q: it was not restarted",

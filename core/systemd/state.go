@@ -47,15 +47,15 @@ func (s State) AutoRestarting() bool {
 // The ID of an rc.d service lists its processes, separated by commas. Workers and supervised
 // programs come and go without a restart, so none of the earlier processes may be left.
 func (s State) StartedSince(invocationID string) bool {
+	return s.InvocationID != "" && len(s.LeftOver(invocationID)) == 0
+}
+
+// LeftOver returns the processes of an rc.d service that it had in the given invocation, and still has.
+func (s State) LeftOver(invocationID string) []string {
 	earlier := strings.Split(invocationID, ",")
+	isNew := func(pid string) bool { return !slices.Contains(earlier, pid) }
 
-	for part := range strings.SplitSeq(s.InvocationID, ",") {
-		if slices.Contains(earlier, part) {
-			return false
-		}
-	}
-
-	return s.InvocationID != ""
+	return slices.DeleteFunc(strings.Split(s.InvocationID, ","), isNew)
 }
 
 // Succeeded reports whether the unit is a oneshot that finished successfully.

@@ -123,7 +123,7 @@ func TestNodeConfig_restartReplacesEveryProcess(t *testing.T) {
 	// The script reports success, and leaves daemon running.
 	h.write("/usr/local/etc/rc.conf.d/app", []byte("restart_cmd='pkill -F /var/run/app.child'\n"))
 	h.declare(sleeping("app", "3000"))
-	h.fails(apply, "its script reported success, but a process from before the restart still runs")
+	h.fails(apply, `a process from before the restart still runs \(PID `+h.run("cat /var/run/app.pid")+`\)`)
 
 	h.run("service app onestop; service app onestart >/dev/null 2>&1")
 	h.run(apply)
