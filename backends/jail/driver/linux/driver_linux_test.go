@@ -96,17 +96,28 @@ func interruptStart(t *testing.T, name string, argv ...string) (late *exec.Cmd) 
 	return late
 }
 
-// execApart runs a script in its own container, and waits for the first line that it or runc prints.
+// apart returns a script that runs in its own container.
+func apart(script string) driver.Command {
+	return driver.Command{Argv: []string{"sh", "-c", script}, Apart: true}
+}
+
+// beginSession runs a command in the jail ka, and waits for the first line that it or runc prints.
 // The channel delivers the error of Exec.
-func execApart(t *testing.T, d driver.Driver, name, script string) <-chan error {
+func beginSession(t *testing.T, d driver.Driver, session driver.Command) <-chan error {
 	output, writer := io.Pipe()
 	t.Cleanup(func() { _ = output.Close() })
+
+	streams := command.Streams{Out: writer, Err: io.Discard}
+	if session.Terminal != "" {
+		sizes := make(chan command.Size, 1)
+		sizes <- command.Size{Rows: 24, Columns: 80}
+		streams.Terminal = sizes
+	}
 
 	result := make(chan error, 1)
 
 	go func() {
-		session := driver.Command{Argv: []string{"sh", "-c", script}, Apart: true}
-		_, err := d.Jails.Exec(t.Context(), name, session, command.Streams{Out: writer, Err: io.Discard})
+		_, err := d.Jails.Exec(t.Context(), "ka", session, streams)
 
 		_ = writer.CloseWithError(err)
 		result <- err
@@ -228,7 +239,7 @@ func TestDriver(t *testing.T) {
 			start(t, d, "ka")
 
 			beforeRunc(t, "run --bundle", "echo; exec sleep 4321")
-			result := execApart(t, d, "ka", "true")
+			result := beginSession(t, d, apart("true"))
 
 			must(t, d.Jails.Destroy(t.Context(), "ka"))
 			shell(t, "! pgrep -fx 'sleep 4321'")
@@ -248,8 +259,7 @@ func TestDriver(t *testing.T) {
 			go func() { destroyed <- d.Jails.Destroy(t.Context(), "ka") }()
 			shell(t, "cat /tmp/deleting")
 
-			session := driver.Command{Argv: []string{"true"}, Apart: true}
-			_, err := d.Jails.Exec(t.Context(), "ka", session, command.Streams{Out: io.Discard, Err: io.Discard})
+			_, err := d.Jails.Exec(t.Context(), "ka", apart("true"), command.Streams{Out: io.Discard, Err: io.Discard})
 			if !errors.Is(err, driver.ErrNotFound) {
 				t.Errorf("got %v, want ErrNotFound", err)
 			}
@@ -261,7 +271,7 @@ func TestDriver(t *testing.T) {
 			d := openClean(t)
 			start(t, d, "ka")
 
-			execApart(t, d, "ka", "yes") // nobody reads the rest
+			beginSession(t, d, apart("yes")) // nobody reads the rest
 			must(t, d.Jails.Destroy(t.Context(), "ka"))
 			shell(t, "! pgrep -x yes")
 		})
@@ -269,11 +279,27 @@ func TestDriver(t *testing.T) {
 			d := openClean(t)
 			start(t, d, "ka")
 
-			execApart(t, open(t), "ka", "echo; sleep 4321") // of an earlier agent
+			beginSession(t, open(t), apart("echo; sleep 4321")) // of an earlier agent
 			shell(t, "cd "+linux.RunDir+"/jails/ka; rm -r runc pid")
 
 			must(t, d.Jails.Destroy(t.Context(), "ka"))
 			shell(t, "! pgrep -fx 'sleep (1234|4321)'")
+		})
+		t.Run("a terminal session that hangs in its start keeps no dead jail alive", func(t *testing.T) {
+			d := openClean(t)
+			start(t, d, "ka")
+
+			// Like runc while it waits for the terminal, this reaps no child that dies in the jail.
+			beforeRunc(t, "exec --pid-file", `exec nsenter --target "$(cat "$2/../pid")" --pid --no-fork \
+				sh -c 'sleep 4321 & printf .; exec sleep 4321'`)
+			result := beginSession(t, d, driver.Command{Argv: []string{"sh"}, Terminal: "xterm"})
+
+			must(t, d.Jails.Stop(t.Context(), "ka"))
+			shell(t, "timeout 20 sh -c 'until test -h /var/db/keel/run/ka/last/exit; do sleep 0.05; done'")
+
+			if err := <-result; err == nil || !strings.Contains(err.Error(), "the jail was stopped") {
+				t.Errorf("the session ended with %v", err)
+			}
 		})
 		t.Run("the mount of a killed runc blocks neither start nor destruction", func(t *testing.T) {
 			d := openClean(t)

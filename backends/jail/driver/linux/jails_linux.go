@@ -455,11 +455,15 @@ func (j jails) Exec(ctx context.Context, name string, c driver.Command, s comman
 	}
 
 	// Killing runc would leave the process running, so kill the process and let runc reap it.
-	running, stop := context.WithCancel(context.WithoutCancel(ctx))
-	defer stop()
+	running, stop := context.WithCancelCause(context.WithoutCancel(ctx))
+	defer stop(nil)
+
+	if s.Terminal != nil {
+		go j.stopIfJailExits(running, name, dir, stop)
+	}
 
 	unregister := context.AfterFunc(ctx, func() {
-		defer stop()
+		defer stop(nil)
 
 		_ = startStopPoll().Until(running, func() (bool, error) {
 			return false, j.signal(name, mainContainer, -readPID(dir), unix.SIGKILL)
@@ -473,7 +477,35 @@ func (j jails) Exec(ctx context.Context, name string, c driver.Command, s comman
 		return status, ctx.Err()
 	}
 
-	return status, err
+	if err != nil {
+		return 0, cmp.Or(context.Cause(running), err)
+	}
+
+	return status, nil
+}
+
+// stopIfJailExits calls stop if the jail's command exits before runc has written a PID to dir.
+//
+// Until then runc waits for the terminal of its child, even if that has died, and does not reap it.
+// The kernel does not let the jail's init exit beside that zombie, so a dead jail would count as alive.
+func (j jails) stopIfJailExits(ctx context.Context, name, dir string, stop context.CancelCauseFunc) {
+	poll := startStopPoll()
+	poll.Timeout = 0 // a paused or throttled jail may take long
+
+	_ = poll.Until(ctx, func() (bool, error) { // ctx ends with the session
+		pids, err := j.cgroups.processes(name + "/" + mainContainer)
+		hasExited := err == nil && len(pids) == 0
+
+		if readPID(dir) != 0 {
+			return true, nil
+		}
+
+		if hasExited {
+			stop(errJailStopped)
+		}
+
+		return hasExited, nil
+	})
 }
 
 // prepareExec returns a jail, and a new directory for the files that runc needs for one command in it.
