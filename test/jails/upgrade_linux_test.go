@@ -5,6 +5,9 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/miekg/dns"
 
 	"github.com/tlspu/keel/test/parts"
 )
@@ -25,6 +28,24 @@ func (o *observed) workloads() string {
 	}
 
 	return strings.Join(all, "\n")
+}
+
+// lastingResolver returns a function that resolves a name in a jail on a node. Like nginx, it keeps its socket.
+func (o *observed) lastingResolver(node int) (resolve func()) {
+	from := o.clients[node].Load()
+
+	socket, err := from.node.DialFrom(o.Context(), from.pid, "udp", "10.79.0.1:53")
+	o.must(err)
+	o.Cleanup(func() { _ = socket.Close() })
+
+	return func() {
+		client := dns.Client{Timeout: 10 * time.Second}
+		query := new(dns.Msg).SetQuestion("web.svc.keel.", dns.TypeA)
+
+		if _, _, err := client.ExchangeWithConn(query, &dns.Conn{Conn: socket}); err != nil {
+			o.Errorf("a resolver that keeps its socket, on node-%d: %v", node+1, err)
+		}
+	}
 }
 
 // TestUpgrade has the default timings until the upgrade is complete.
@@ -56,11 +77,16 @@ func TestUpgrade(t *testing.T) {
 	o.expectNoFailure("the upgrade of the control plane")
 
 	for i, node := range o.nodes {
+		resolve := o.lastingResolver(i)
+		resolve()
+
 		node.upgrade(current)
 
 		o.eventually(asOperator + fmt.Sprintf("keel get nodes node-%d -o yaml | grep '^capability: [2-9]'", i+1))
 		o.settle()
 		o.operate(o.commands(upgradeGuide, "Check a node"))
+
+		resolve()
 		o.expectNoFailure(fmt.Sprint("the upgrade of node-", i+1))
 	}
 

@@ -11,6 +11,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
 )
@@ -35,6 +36,7 @@ func (n network) configureCluster(ctx context.Context, c driver.Cluster, address
 	}
 
 	clearFlows(ended)
+	n.firstRules.Do(func() { clearUntranslatedQueries(clusterapi.DNSAddress(c.Services)) })
 
 	// Peers only accept traffic from the cluster's range, so the host needs an address there
 	// even while it has no jail.
