@@ -138,12 +138,8 @@ func (f *fixture) ServeDNS(w dns.ResponseWriter, query *dns.Msg) {
 
 func newFixture(t *testing.T) *fixture {
 	f := &fixture{T: t, setup: setup{Dir: t.TempDir(), Zone: t.TempDir(), Token: token, Hosts: []string{"example.com", "*.example.com"}}}
-	first := must(net.Listen("tcp", "127.0.0.1:0"))
-	f.DNS = first.Addr().String()
-	for _, l := range []net.Listener{first, must(net.Listen("tcp", strings.Replace(f.DNS, ".1:", ".2:", 1)))} {
-		t.Cleanup(func() { _ = l.Close() })
-		go func() { _ = dns.ActivateAndServe(l, nil, f) }()
-	}
+	f.startNameServers()
+
 	// Pebble marks an order as replaced in the background, and later reads the mark without a lock.
 	// It logs in between, so the logger's mutex orders the two. A bare io.Discard would bypass it.
 	quiet, store := log.New(io.MultiWriter(io.Discard), "", 0), db.NewMemoryStore()
@@ -159,6 +155,57 @@ func newFixture(t *testing.T) *fixture {
 	t.Cleanup(server.Close)
 	f.Directory = server.URL + wfe.DirectoryPath
 	return f
+}
+
+// startNameServers finds a port that is free on both addresses, and sets DNS.
+func (f *fixture) startNameServers() {
+	var err error
+
+	for range 100 {
+		var port string
+
+		port, err = f.startNameServer("127.0.0.1:0")
+		if err == nil {
+			_, err = f.startNameServer("127.0.0.2:" + port)
+		}
+
+		if err == nil {
+			f.DNS = "127.0.0.1:" + port
+			return
+		}
+	}
+
+	f.Fatal(err)
+}
+
+// startNameServer answers over TCP, and sends the clients of UDP there. If the UDP port were free,
+// another test could get it, or a client, which would then take its own query for the answer.
+func (f *fixture) startNameServer(address string) (port string, err error) {
+	tcp, err := net.Listen("tcp", address)
+	if err != nil {
+		return "", err
+	}
+	f.Cleanup(func() { _ = tcp.Close() })
+
+	udp, err := net.ListenPacket("udp", tcp.Addr().String())
+	if err != nil {
+		return "", err
+	}
+	f.Cleanup(func() { _ = udp.Close() })
+
+	truncate := dns.HandlerFunc(func(w dns.ResponseWriter, query *dns.Msg) {
+		res := new(dns.Msg).SetReply(query)
+		res.Truncated = true
+
+		_ = w.WriteMsg(res)
+	})
+
+	go func() { _ = dns.ActivateAndServe(tcp, nil, f) }()
+	go func() { _ = dns.ActivateAndServe(nil, udp, truncate) }()
+
+	_, port, err = net.SplitHostPort(tcp.Addr().String())
+
+	return port, err
 }
 
 // Paths of pebble.
