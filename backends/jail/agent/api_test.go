@@ -72,6 +72,9 @@ func newAPIFixture(t *testing.T, open bool) *apiFixture {
 	b.api = &api{log: slog.New(slog.DiscardHandler), manager: manager, drv: drv, now: time.Now, timeout: time.Minute}
 	server := httptest.NewUnstartedServer(b.api.shared())
 	server.Config.ReadTimeout = reading
+	// Both default to ReadTimeout, which would close the connection of a test that is slow.
+	server.Config.IdleTimeout = time.Minute
+	server.Config.ReadHeaderTimeout = time.Minute
 	server.Start()
 	b.url = server.URL
 	ctx, cancel := context.WithCancel(t.Context())
