@@ -171,6 +171,9 @@ func TestCluster_revertsABadVersion(t *testing.T) {
 	first.fails(applyService, "was rolled back")
 	stop(1) // the request that the replica is answering when it exits
 
+	// apply fails as soon as the rollback is decided. Until the nodes hear of that, the bad replica
+	// can restart and answer.
+	first.eventually(operator + `keel get services web -o json | grep '"converged": true'`)
 	first.prints(client+"get http://web", "v1")
 }
 
