@@ -102,6 +102,21 @@ func (h host) observe(workload, url string) (stop func(tolerated int)) {
 	}
 }
 
+// observesOnly requires one version to answer the next requests of the running observer. They take
+// 20 seconds or more, so they also meet a replica that answers only between its crashes.
+func (h host) observesOnly(version string) {
+	h.Helper()
+
+	const requests = 40
+
+	// The request that is under way does not count.
+	from := h.run("echo $(($(wc -l <observed) + 2))")
+	answers := fmt.Sprintf("tail -n +%s observed | head -n %d", from, requests)
+
+	h.eventually(fmt.Sprintf("test $(%s | wc -l) -eq %d", answers, requests))
+	h.prints(answers, `\A(`+version+` .*\n?)+\z`)
+}
+
 func TestCluster_servesAndUpdates(t *testing.T) {
 	for _, dataPath := range []string{"Relay", "Kernel"} {
 		t.Run(dataPath, func(t *testing.T) {
@@ -125,9 +140,9 @@ func TestCluster_servesAndUpdates(t *testing.T) {
 			stop := second.observe(fromSecond, "http://web")
 			first.service("[/bin/workload, serve, v2]", dataPath)
 			first.run(applyService)
-			stop(0)
 
-			second.prints(fromSecond+"get http://web", "v2")
+			second.observesOnly("v2")
+			stop(0)
 		})
 	}
 }
@@ -169,12 +184,13 @@ func TestCluster_revertsABadVersion(t *testing.T) {
 	first.service(`[/bin/timeout, "8", /bin/workload, serve, v2]`, "Relay")
 	stop := first.observe(client, "http://web")
 	first.fails(applyService, "was rolled back")
-	stop(1) // the request that the replica is answering when it exits
 
 	// apply fails as soon as the rollback is decided. Until the nodes hear of that, the bad replica
 	// can restart and answer.
 	first.eventually(operator + `keel get services web -o json | grep '"converged": true'`)
-	first.prints(client+"get http://web", "v1")
+
+	first.observesOnly("v1")
+	stop(1) // the request that the replica is answering when it exits
 }
 
 func TestCluster_movesAVolumeAndRecoversIt(t *testing.T) {
