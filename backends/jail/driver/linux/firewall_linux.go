@@ -138,6 +138,10 @@ func (n network) updateFirewall(ctx context.Context, change func(*firewall)) (er
 	forgetChangedFlows(old, f.Targets, !intact)
 	forgetChangedFlows(f.Targets, old, !intact)
 
+	if !intact {
+		f.forgetUntranslatedFlows()
+	}
+
 	if err := os.WriteFile(forwardingFile, []byte("1"), 0); err != nil {
 		return err
 	}
@@ -175,6 +179,39 @@ func forgetUDPFlows(ports []apijail.Port) {
 			_, _ = netlink.ConntrackDeleteFilters(netlink.ConntrackTable, unix.AF_INET, &filter)
 		}
 	}
+}
+
+// forgetUntranslatedFlows repairs the UDP flows that jails began while the table was missing. The kernel
+// translates only new flows, so these would reach no virtual IP and no other machine while they keep sending.
+// It is best effort, like forgetUDPFlows.
+func (f firewall) forgetUntranslatedFlows() {
+	addresses, _ := addressesByInterface()
+
+	var sources untranslatedFrom
+	for _, bridge := range f.Bridges {
+		sources = append(sources, addresses.Bridges[bridge]...)
+	}
+
+	_, _ = netlink.ConntrackDeleteFilters(netlink.ConntrackTable, unix.AF_INET, sources)
+}
+
+// untranslatedFrom matches the UDP flows from some subnets that are neither masqueraded nor redirected.
+type untranslatedFrom []netip.Prefix
+
+func (subnets untranslatedFrom) MatchConntrackFlow(tracked *netlink.ConntrackFlow) bool {
+	request := tracked.Forward
+	reply := tracked.Reverse
+
+	isMasqueraded := !reply.DstIP.Equal(request.SrcIP)
+	isRedirected := !reply.SrcIP.Equal(request.DstIP) || reply.SrcPort != request.DstPort
+
+	if request.Protocol != unix.IPPROTO_UDP || isMasqueraded || isRedirected {
+		return false
+	}
+
+	source, _ := netip.AddrFromSlice(request.SrcIP)
+
+	return slices.ContainsFunc(subnets, func(subnet netip.Prefix) bool { return subnet.Contains(source.Unmap()) })
 }
 
 // load replaces the table in one transaction. Jails reach the outside and their own bridge.
