@@ -157,6 +157,17 @@ func TestProblems(t *testing.T) {
 			[]string{"Jail not ready: keel get jails old -o yaml"},
 		},
 		{
+			"an earlier update does not hide that a jail is not ready",
+			responses{jailapi.GetJails: `[{"name": "app", "node": "a", "phase": "Running", "failedUpdate": "bad"}]`},
+			[]string{"Update taken back: keel get jails app -o yaml", "Jail not ready: keel get jails app -o yaml"},
+		},
+		{
+			"nor that a firewall blocks it",
+			responses{jailapi.GetJails: `[{"name": "app", "node": "a", "phase": "Running", "ready": true,
+				"failedUpdate": "bad", "warning": "blocked"}]`},
+			[]string{"Update taken back: keel get jails app -o yaml", "Jail at risk: keel get jails app -o yaml"},
+		},
+		{
 			"a held node",
 			responses{clusterapi.GetNodes: `[{"name": "a", "status": "Held"}]`},
 			[]string{"Node held: keel cluster accept a"},

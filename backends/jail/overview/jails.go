@@ -19,6 +19,16 @@ const (
 )
 
 func jailStatus(j jailapi.JailStatus, now time.Time) ui.Cell {
+	status := phaseStatus(j)
+	if j.FailedUpdate != "" || j.Warning != "" || keepsCrashing(j, now) {
+		status.State = max(status.State, ui.Warning)
+	}
+
+	return status
+}
+
+// phaseStatus is the status of a jail without its warnings.
+func phaseStatus(j jailapi.JailStatus) ui.Cell {
 	status := ui.Cell{Text: string(j.Phase), State: ui.Pending}
 	stopped := j.Phase == jailapi.Stopped
 
@@ -32,10 +42,6 @@ func jailStatus(j jailapi.JailStatus, now time.Time) ui.Cell {
 		status.State = ui.Failed
 	case j.Phase == jailapi.Running:
 		status.Text += ", not ready"
-	}
-
-	if j.FailedUpdate != "" || j.Warning != "" || keepsCrashing(j, now) {
-		status.State = max(status.State, ui.Warning)
 	}
 
 	return status
@@ -107,29 +113,35 @@ func (f *fleet) addJailProblems(ps *ui.Problems, j jailapi.JailStatus) {
 		return // the node has the problem
 	}
 
-	status := jailStatus(j, f.now)
-	p := ui.Problem{State: status.State, Cause: jailMessage(j), Remedies: []ui.Remedy{f.jailRemedy(j)}}
+	add := func(state ui.State, title, cause string) {
+		p := ui.Problem{State: state, Title: title, Cause: cause, Remedies: []ui.Remedy{f.jailRemedy(j)}}
+		ps.Merge(p, ui.Ref{Kind: jailKind, Name: j.Name})
+	}
 
-	switch {
-	case status.State == ui.Failed:
-		p.Title = "Jail failing"
-	case keepsCrashing(j, f.now):
-		p.Title = "Jail keeps crashing"
-		p.Cause = fmt.Sprintf("It was restarted %d times. The last time: %s", j.Restarts, j.LastExit)
-	case j.FailedUpdate != "":
-		p.Title = "Update taken back"
-		p.Cause = j.FailedUpdate
-	case j.Warning != "":
-		p.Title = "Jail at risk"
-		p.Cause = j.Warning
-	case status.State == ui.Pending && f.serviceOf(j.Name) == "": // a Service says what it waits for
-		p.Title = "Jail not ready"
-	default:
+	state := phaseStatus(j).State
+	phase := "Its phase is " + string(j.Phase) + "."
+
+	if state == ui.Failed {
+		add(state, "Jail failing", cmp.Or(jailMessage(j), phase))
 		return
 	}
 
-	p.Cause = cmp.Or(p.Cause, "Its phase is "+string(j.Phase)+".")
-	ps.Merge(p, ui.Ref{Kind: jailKind, Name: j.Name})
+	// These two can last for months, so they must hide nothing else.
+	if j.FailedUpdate != "" {
+		add(ui.Warning, "Update taken back", j.FailedUpdate)
+	}
+
+	if j.Warning != "" {
+		add(ui.Warning, "Jail at risk", j.Warning)
+	}
+
+	switch {
+	case keepsCrashing(j, f.now):
+		cause := fmt.Sprintf("It was restarted %d times. The last time: %s", j.Restarts, j.LastExit)
+		add(ui.Warning, "Jail keeps crashing", cause)
+	case state == ui.Pending && f.serviceOf(j.Name) == "": // a Service says what it waits for
+		add(state, "Jail not ready", cmp.Or(j.Cause(), phase))
+	}
 }
 
 // jailRemedy looks for the cause where it is: on the node, in the jail's output, or in its status.
