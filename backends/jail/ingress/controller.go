@@ -260,7 +260,20 @@ func (c *Controller) converge(ctx context.Context, want *desired) (map[string]cl
 		}
 	}
 
+	c.addJailWarning(states)
+
 	return states, nil
+}
+
+// addJailWarning passes on the warning of nginx's jail, which the cluster does not list. The sites stay ready,
+// because the firewall that it names may admit them by a rule that Keel does not recognize.
+func (c *Controller) addJailWarning(states map[string]clusterapi.IngressState) {
+	warning := c.nginx.server.status().Warning
+
+	for name, state := range states {
+		state.Message = cmp.Or(state.Message, warning)
+		states[name] = state
+	}
 }
 
 // shortenKeepAlive acts once for each start of nginx. The sites work without it.

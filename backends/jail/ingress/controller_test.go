@@ -210,6 +210,10 @@ func TestController(t *testing.T) {
 			f.jail.LastError = "host port 80/tcp is not available"
 			f.expect("a", "false nginx jail: host port", old)
 		},
+		"another firewall": func(f *fixture, old string) {
+			f.jail.Warning = "a chain drops forwarded packets"
+			f.expect("a", "true a chain drops forwarded packets", old)
+		},
 		"lost files": func(f *fixture, old string) {
 			must(0, errors.Join(f.remove(f.Context()), f.nginx.files.prune(nil)))
 			f.expect("a", "false nginx jail: command exited", "")

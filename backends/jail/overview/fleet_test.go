@@ -168,6 +168,11 @@ func TestProblems(t *testing.T) {
 			[]string{"Update taken back: keel get jails app -o yaml", "Jail at risk: keel get jails app -o yaml"},
 		},
 		{
+			"an Ingress behind another firewall",
+			responses{clusterapi.GetIngresses: `[{"name": "shop", "ready": true, "message": "blocked"}]`},
+			[]string{"Ingress at risk: keel get ingresses shop -o yaml"},
+		},
+		{
 			"a held node",
 			responses{clusterapi.GetNodes: `[{"name": "a", "status": "Held"}]`},
 			[]string{"Node held: keel cluster accept a"},

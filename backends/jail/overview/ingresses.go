@@ -16,6 +16,8 @@ func ingressStatus(i clusterapi.Ingress) ui.Cell {
 	switch {
 	case i.LastError != "":
 		return ui.Cell{Text: "Failing", State: ui.Failed}
+	case i.Ready && i.Message != "":
+		return ui.Cell{Text: "At risk", State: ui.Warning}
 	case i.Ready:
 		return ui.Cell{Text: "Ready", State: ui.OK}
 	}
@@ -93,7 +95,7 @@ func (f *fleet) ingressPage(i clusterapi.Ingress) ui.Page {
 			{Name: "Service", Value: ui.Link(serviceKind, i.Backend.Service)},
 			{Name: "Node", Value: ui.Link(nodeKind, i.Node)},
 			{Name: "Certificate", Value: certificateStatus(i, f.now)},
-			{Name: "Waits for", Value: ui.Text(i.Message)},
+			{Name: "Message", Value: ui.Text(i.Message)},
 		},
 	}
 }
