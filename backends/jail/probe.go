@@ -324,7 +324,7 @@ func probeHTTP(ctx context.Context, dial driver.DialFunc, url string) error {
 
 	res, err := transport.RoundTrip(req)
 	if err != nil {
-		return errors.New(document.Cut(err.Error(), 200))
+		return withoutResponse(err)
 	}
 
 	_ = res.Body.Close()
@@ -334,4 +334,16 @@ func probeHTTP(ctx context.Context, dial driver.DialFunc, url string) error {
 	}
 
 	return nil
+}
+
+// withoutResponse replaces the errors in which net/http quotes what a jail has sent. That may be a Secret.
+func withoutResponse(err error) error {
+	isNetwork := errors.As(err, new(net.Error)) // this includes the timeout
+	isClosed := errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
+
+	if isNetwork || isClosed {
+		return err
+	}
+
+	return errors.New("the response is not valid HTTP")
 }
