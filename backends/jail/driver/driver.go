@@ -284,7 +284,7 @@ type Net struct {
 	Ports map[string][]apijail.Port
 	// FirewallModified is true if Keel's rules are not as the driver left them.
 	FirewallModified bool
-	// Blocked, if set, says how another firewall of the host keeps the jails from other machines.
+	// Blocked, if set, says how another firewall of the host keeps the jails from other machines or from Services.
 	Blocked string
 }
 

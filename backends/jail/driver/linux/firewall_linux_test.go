@@ -3,6 +3,7 @@ package linux_test
 import (
 	"fmt"
 	"net/netip"
+	"strings"
 	"testing"
 
 	"github.com/tlspu/keel/backends/jail/driver"
@@ -35,52 +36,115 @@ func attachEmptyJail(t *testing.T, d driver.Driver) {
 	}))
 }
 
+// The UDP servers of echoCluster.
+var (
+	echoResolver = netip.MustParseAddrPort("10.79.0.1:53")
+	echoService  = netip.MustParseAddrPort("10.79.0.2:7")
+	echoOutside  = netip.MustParseAddrPort(contract.NeighbourAddress + ":7")
+)
+
+// echoCluster makes the host a node, whose resolver and Service echo what they receive.
+func echoCluster(t *testing.T, d driver.Driver) driver.Cluster {
+	cluster := driver.Cluster{
+		Jails:    netip.MustParsePrefix("10.78.0.0/16"),
+		Services: netip.MustParsePrefix("10.79.0.0/16"),
+		Subnet:   netip.MustParsePrefix("10.78.0.0/24"),
+		VIPs:     []netip.Addr{echoResolver.Addr(), echoService.Addr()},
+		Frontends: []driver.Frontend{
+			{Address: echoResolver, Protocol: "udp"},
+			{Address: echoService, Protocol: "udp", Replicas: []netip.AddrPort{echoOutside}},
+		},
+	}
+
+	must(t, d.ConfigureCluster(t.Context(), cluster, nil))
+
+	traffic().Neighbour(t)
+	shell(t, "systemd-run nsenter --net=/run/netns/neighbour socat UDP-RECVFROM:7,fork PIPE")
+	shell(t, fmt.Sprintf("systemd-run socat UDP-RECVFROM:%d,bind=%s,fork PIPE", driver.RelayPort, echoResolver.Addr()))
+
+	return cluster
+}
+
+// echoes reports whether a UDP server answers the jail ka.
+func echoes(t *testing.T, server netip.AddrPort, sourcePort, attempts int) bool {
+	const script = `for i in $(seq %d); do
+		echo ping | nsenter --net=%s/jails/ka/netns socat - UDP:%s,sourceport=%d 2>&1 | grep -x ping && break
+		sleep 0.1
+	done`
+
+	return strings.Contains(shell(t, fmt.Sprintf(script, attempts, linux.RunDir, server, sourcePort)), "ping")
+}
+
 func TestFirewall_repairsTheFlowsThatBeganWithoutIt(t *testing.T) {
 	machine.OnHost(t, machine.Options{Root: "jails-root", Containers: true}, func(t *testing.T) {
-		resolver := netip.MustParseAddrPort("10.79.0.1:53")
-		service := netip.MustParseAddrPort("10.79.0.2:7")
-		outside := netip.MustParseAddrPort(contract.NeighbourAddress + ":7")
-
-		cluster := driver.Cluster{
-			Jails:    netip.MustParsePrefix("10.78.0.0/16"),
-			Services: netip.MustParsePrefix("10.79.0.0/16"),
-			Subnet:   netip.MustParsePrefix("10.78.0.0/24"),
-			VIPs:     []netip.Addr{resolver.Addr(), service.Addr()},
-			Frontends: []driver.Frontend{
-				{Address: resolver, Protocol: "udp"},
-				{Address: service, Protocol: "udp", Replicas: []netip.AddrPort{outside}},
-			},
-		}
-
 		d := open(t)
 		attachEmptyJail(t, d)
-		must(t, d.ConfigureCluster(t.Context(), cluster, nil))
+		cluster := echoCluster(t, d)
 
-		traffic().Neighbour(t)
-		shell(t, "systemd-run nsenter --net=/run/netns/neighbour socat UDP-RECVFROM:7,fork PIPE")
-		shell(t, fmt.Sprintf("systemd-run socat UDP-RECVFROM:%d,bind=%s,fork PIPE", driver.RelayPort, resolver.Addr()))
-
-		answers := func(server netip.AddrPort, sourcePort, attempts int) bool {
-			const script = `for i in $(seq %d); do
-				echo ping | nsenter --net=%s/jails/ka/netns socat - UDP:%s,sourceport=%d 2>&1 | grep -x ping && break
-				sleep 0.1
-			done`
-
-			return shell(t, fmt.Sprintf(script, attempts, linux.RunDir, server, sourcePort)) == "ping"
-		}
-
-		for _, server := range []netip.AddrPort{resolver, service, outside} {
-			if !answers(server, 4000, 20) {
+		for _, server := range []netip.AddrPort{echoResolver, echoService, echoOutside} {
+			if !echoes(t, server, 4000, 20) {
 				t.Fatalf("%s does not answer at all", server)
 			}
 
 			shell(t, reloadFirewall)
-			answers(server, 4001, 1)
+			echoes(t, server, 4001, 1)
 			must(t, d.ConfigureCluster(t.Context(), cluster, nil))
 
-			if !answers(server, 4001, 20) {
+			if !echoes(t, server, 4001, 20) {
 				t.Errorf("%s does not answer a client that has kept its port", server)
 			}
 		}
+	})
+}
+
+func TestFirewall_namesAnotherThatDropsIncomingPackets(t *testing.T) {
+	machine.OnHost(t, machine.Options{Root: "jails-root", Containers: true}, func(t *testing.T) {
+		d := open(t)
+		attachEmptyJail(t, d)
+
+		expectWarning := func(want string) {
+			t.Helper()
+
+			listed, err := d.Network.List(t.Context())
+			must(t, err)
+
+			if !strings.Contains(listed.Blocked, want) || (want == "") != (listed.Blocked == "") {
+				t.Errorf("the warning is %q, want %q", listed.Blocked, want)
+			}
+		}
+
+		// Like ufw after "ufw route allow", this firewall admits only what the host forwards.
+		shell(t, `nft 'add table inet site
+			add chain inet site input { type filter hook input priority 0; policy drop; }
+			add chain inet site routed { type filter hook forward priority 0; policy drop; }
+			add chain inet site user-forward
+			add rule inet site routed oifname "keel*" accept
+			add rule inet site routed jump user-forward
+			add rule inet site user-forward iifname "keel*" accept'`)
+
+		t.Log("the jails of a single host need nothing from it")
+		expectWarning("")
+
+		t.Log("those of a node do")
+		echoCluster(t, d)
+
+		const remedy = `iifname "keel*" meta l4proto { tcp, udp } th dport 7625 accept`
+		expectWarning("inet site input drops incoming packets")
+		expectWarning(remedy)
+
+		if echoes(t, echoResolver, 4000, 1) {
+			t.Error("the resolver answers through the firewall")
+		}
+
+		shell(t, "nft 'add rule inet site input "+remedy+"'")
+		expectWarning("")
+
+		if !echoes(t, echoResolver, 4000, 20) {
+			t.Error("the resolver does not answer after the remedy")
+		}
+
+		t.Log("that remedy does nothing for forwarded packets")
+		shell(t, "nft 'flush chain inet site routed; flush chain inet site user-forward'")
+		expectWarning("inet site routed drops forwarded packets")
 	})
 }

@@ -146,7 +146,7 @@ func (n network) List(ctx context.Context) (out driver.Net, err error) {
 // withFirewall completes a listing of interfaces.
 func (n network) withFirewall(ctx context.Context, out driver.Net) (driver.Net, error) {
 	state, intact, err := n.readFirewall()
-	out.Blocked = n.otherFirewall(ctx)
+	out.Blocked = n.otherFirewall(ctx, state)
 	out.Ports = map[string][]apijail.Port{}
 	out.FirewallModified = !intact && len(out.Links) > 0
 

@@ -11,49 +11,99 @@ import (
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
 
+	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/command"
 )
 
-// A packet must pass every table, so Keel's rules cannot overrule another firewall that drops what the
-// host forwards, as those of Docker and ufw do. A firewall with a rule that names a bridge of Keel was
-// written with the jails in mind, and is not reported.
-const (
-	blockedTraffic = "drops forwarded packets, so other machines reach no published port and the jail reaches none of them"
-	iptablesRemedy = "run iptables -I FORWARD -i keel+ -j ACCEPT; iptables -I FORWARD -o keel+ -j ACCEPT"
-)
+// A hook is a netfilter hook that the packets of jails pass.
+//
+// A packet must pass every table, so Keel's rules cannot overrule another firewall that drops it, as those
+// of Docker and ufw do. A firewall whose rules for a hook name a bridge of Keel was written with the jails
+// in mind, and is not reported.
+type hook struct {
+	number nftables.ChainHook
+	name   string // of its chain in iptables
+	other  string // the name of the other hook
+	effect string
 
-// otherFirewall explains how another firewall blocks the jails. It returns "" if none is known to.
-func (n network) otherFirewall(ctx context.Context) string {
-	if chain := droppingChain(); chain != nil {
-		return describeChain(chain)
+	iptablesRemedy string
+	nftablesRules  string
+}
+
+func forwardHook() hook {
+	return hook{
+		number: *nftables.ChainHookForward,
+		name:   "FORWARD",
+		other:  "INPUT",
+		effect: "drops forwarded packets, so other machines reach no published port and the jail reaches none of them",
+
+		iptablesRemedy: "iptables -I FORWARD -i keel+ -j ACCEPT; iptables -I FORWARD -o keel+ -j ACCEPT",
+		nftablesRules:  `the rules iifname "keel*" accept and oifname "keel*" accept`,
+	}
+}
+
+// inputHook leads to the resolver and the relay of a node.
+func inputHook() hook {
+	admit := func(protocol string) string {
+		return fmt.Sprintf("iptables -I INPUT -i keel+ -p %s --dport %d -j ACCEPT", protocol, driver.RelayPort)
 	}
 
-	if n.legacyTableDrops(ctx) {
-		remedy := strings.ReplaceAll(iptablesRemedy, "iptables", "iptables-legacy")
+	return hook{
+		number: *nftables.ChainHookInput,
+		name:   "INPUT",
+		other:  "FORWARD",
+		effect: "drops incoming packets, so the jail reaches neither DNS nor the relay of Services",
 
-		return fmt.Sprintf("the policy of the host's FORWARD chain %s: %s", blockedTraffic, remedy)
+		iptablesRemedy: admit("tcp") + "; " + admit("udp"),
+		nftablesRules:  fmt.Sprintf(`the rule iifname "keel*" meta l4proto { tcp, udp } th dport %d accept`, driver.RelayPort),
+	}
+}
+
+// otherFirewall explains how another firewall blocks the jails. It returns "" if none is known to.
+func (n network) otherFirewall(ctx context.Context, own firewall) string {
+	hooks := []hook{forwardHook()}
+	if own.Services.IsValid() {
+		hooks = append(hooks, inputHook())
+	}
+
+	legacy := n.legacyRules(ctx)
+
+	for _, h := range hooks {
+		if chain := h.droppingChain(); chain != nil {
+			return h.describeChain(chain)
+		}
+
+		if h.legacyTableDrops(legacy) {
+			return h.describePolicy("iptables-legacy")
+		}
 	}
 
 	return ""
 }
 
-func describeChain(chain *nftables.Chain) string {
+// describePolicy gives the remedy for a variant of iptables.
+func (h hook) describePolicy(program string) string {
+	remedy := strings.ReplaceAll(h.iptablesRemedy, "iptables", program)
+
+	return fmt.Sprintf("the policy of the host's %s chain %s: run %s", h.name, h.effect, remedy)
+}
+
+func (h hook) describeChain(chain *nftables.Chain) string {
 	family := "ip"
 	if chain.Table.Family == nftables.TableFamilyINet {
 		family = "inet"
 	}
 
 	name := fmt.Sprintf("%s %s %s", family, chain.Table.Name, chain.Name)
-	if name == "ip filter FORWARD" {
-		return fmt.Sprintf("the policy of the host's FORWARD chain %s: %s", blockedTraffic, iptablesRemedy)
+	if name == "ip filter "+h.name {
+		return h.describePolicy("iptables")
 	}
 
-	return fmt.Sprintf(`the policy of the host's nftables chain %s %s: add the rules iifname "keel*" accept and `+
-		`oifname "keel*" accept to it`, name, blockedTraffic)
+	return fmt.Sprintf("the policy of the host's nftables chain %s %s: add %s to it", name, h.effect, h.nftablesRules)
 }
 
-// droppingChain returns a chain that drops forwarded IPv4 packets by default, or nil.
-func droppingChain() *nftables.Chain {
+// droppingChain returns a chain that drops the hook's IPv4 packets by default, or nil.
+func (h hook) droppingChain() *nftables.Chain {
 	conn, err := connect()
 	if err != nil {
 		return nil // the listing reports that nftables cannot be read
@@ -62,18 +112,33 @@ func droppingChain() *nftables.Chain {
 
 	for _, family := range []nftables.TableFamily{nftables.TableFamilyIPv4, nftables.TableFamilyINet} {
 		chains, _ := conn.ListChainsOfTableFamily(family)
+		chains = slices.DeleteFunc(chains, h.bypasses)
 
 		for _, chain := range chains {
-			forwards := chain.Hooknum != nil && *chain.Hooknum == *nftables.ChainHookForward
 			drops := chain.Policy != nil && *chain.Policy == nftables.ChainPolicyDrop
 
-			if forwards && drops && !mentionsJails(conn, chain.Table, chains) {
+			if drops && !mentionsJails(conn, chain.Table, chains) {
 				return chain
 			}
 		}
 	}
 
 	return nil
+}
+
+// bypasses reports whether a chain is for the packets of another hook.
+func (h hook) bypasses(chain *nftables.Chain) bool {
+	if chain.Hooknum != nil {
+		return *chain.Hooknum != h.number
+	}
+
+	return h.namesOther(chain.Name)
+}
+
+// namesOther recognizes a chain of the other hook by its name, such as ufw-user-forward. Following the jumps
+// instead would need every rule to be decoded.
+func (h hook) namesOther(chain string) bool {
+	return strings.Contains(strings.ToUpper(chain), h.other)
 }
 
 // mentionsJails reports whether a rule of a table compares something with the name of a bridge.
@@ -100,14 +165,27 @@ func mentionsJails(conn *nftables.Conn, table *nftables.Table, chains []*nftable
 	return false
 }
 
-// legacyTableDrops is droppingChain for the iptables that came before nftables.
-func (n network) legacyTableDrops(ctx context.Context) bool {
+// legacyRules returns the filter table of the iptables that came before nftables, or "".
+func (n network) legacyRules(ctx context.Context) string {
 	tables, _ := os.ReadFile("/proc/net/ip_tables_names") // missing without the module
 	if !slices.Contains(strings.Fields(string(tables)), "filter") {
-		return false
+		return ""
 	}
 
 	rules, _ := n.run.Run(ctx, command.Cmd{Argv: []string{"iptables-legacy-save", "-t", "filter"}, Query: true})
 
-	return bytes.Contains(rules, []byte(":FORWARD DROP")) && !bytes.Contains(rules, []byte(" "+bridgePrefix))
+	return string(rules)
+}
+
+// legacyTableDrops is droppingChain for the output of iptables-save.
+func (h hook) legacyTableDrops(rules string) bool {
+	for line := range strings.Lines(rules) {
+		chain, rule, _ := strings.Cut(strings.TrimPrefix(line, "-A "), " ")
+
+		if strings.Contains(rule, " "+bridgePrefix) && !h.namesOther(chain) {
+			return false
+		}
+	}
+
+	return strings.Contains(rules, ":"+h.name+" DROP")
 }
