@@ -3,6 +3,7 @@ package linux_test
 import (
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 
@@ -146,5 +147,30 @@ func TestFirewall_namesAnotherThatDropsIncomingPackets(t *testing.T) {
 		t.Log("that remedy does nothing for forwarded packets")
 		shell(t, "nft 'flush chain inet site routed; flush chain inet site user-forward'")
 		expectWarning("inet site routed drops forwarded packets")
+	})
+}
+
+func TestPrerequisites_acceptTheRemedyForAnotherFirewall(t *testing.T) {
+	machine.OnHost(t, machine.Options{Root: "jails-root", Containers: true}, func(t *testing.T) {
+		prerequisites := linux.Prerequisites(t.TempDir())
+		isFirewall := func(p driver.Prerequisite) bool { return p.Name == "firewall" }
+		firewall := prerequisites[slices.IndexFunc(prerequisites, isFirewall)]
+
+		shell(t, `nft 'add table inet site
+			add chain inet site routed { type filter hook forward priority 0; policy drop; }'`)
+
+		_, warning := firewall.Check(t.Context())
+
+		for _, rule := range []string{`iifname "keel*" accept`, `oifname "keel*" accept`} {
+			if warning == nil || !strings.Contains(warning.Error(), rule) {
+				t.Errorf("the warning is %v, want the rule %s", warning, rule)
+			}
+
+			shell(t, "nft 'add rule inet site routed "+rule+"'")
+		}
+
+		if missing, err := firewall.Check(t.Context()); missing != "" || err != nil {
+			t.Errorf("after the remedy: got %q and %v, want no complaint", missing, err)
+		}
 	})
 }

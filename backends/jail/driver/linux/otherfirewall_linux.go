@@ -35,7 +35,7 @@ func forwardHook() hook {
 		number: *nftables.ChainHookForward,
 		name:   "FORWARD",
 		other:  "INPUT",
-		effect: "drops forwarded packets, so other machines reach no published port and the jail reaches none of them",
+		effect: "drops forwarded packets, so other machines reach no published port and no jail reaches them",
 
 		iptablesRemedy: "iptables -I FORWARD -i keel+ -j ACCEPT; iptables -I FORWARD -o keel+ -j ACCEPT",
 		nftablesRules:  `the rules iifname "keel*" accept and oifname "keel*" accept`,
@@ -69,7 +69,8 @@ func (n network) otherFirewall(ctx context.Context, own firewall) string {
 	legacy := n.legacyRules(ctx)
 
 	for _, h := range hooks {
-		if chain := h.droppingChain(); chain != nil {
+		chain, _ := h.droppingChain() // the listing reports that nftables cannot be read
+		if chain != nil {
 			return h.describeChain(chain)
 		}
 
@@ -103,27 +104,31 @@ func (h hook) describeChain(chain *nftables.Chain) string {
 }
 
 // droppingChain returns a chain that drops the hook's IPv4 packets by default, or nil.
-func (h hook) droppingChain() *nftables.Chain {
+func (h hook) droppingChain() (*nftables.Chain, error) {
 	conn, err := connect()
 	if err != nil {
-		return nil // the listing reports that nftables cannot be read
+		return nil, err
 	}
 	defer conn.CloseLasting() //nolint:errcheck // read-only
 
 	for _, family := range []nftables.TableFamily{nftables.TableFamilyIPv4, nftables.TableFamilyINet} {
-		chains, _ := conn.ListChainsOfTableFamily(family)
+		chains, err := conn.ListChainsOfTableFamily(family)
+		if err != nil {
+			return nil, err
+		}
+
 		chains = slices.DeleteFunc(chains, h.bypasses)
 
 		for _, chain := range chains {
 			drops := chain.Policy != nil && *chain.Policy == nftables.ChainPolicyDrop
 
 			if drops && !mentionsJails(conn, chain.Table, chains) {
-				return chain
+				return chain, nil
 			}
 		}
 	}
 
-	return nil
+	return nil, nil
 }
 
 // bypasses reports whether a chain is for the packets of another hook.

@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/google/nftables"
 	"golang.org/x/sys/unix"
 
 	"github.com/tlspu/keel/backends/jail/driver"
@@ -110,18 +109,12 @@ func checkFileSystem(dir string) (string, error) {
 // checkFirewall looks for another table that drops forwarded packets, as Docker's and ufw's do.
 // Keel's own table cannot override that.
 func checkFirewall(context.Context) (string, error) {
-	chains, err := new(nftables.Conn).ListChains()
-	for _, c := range chains {
-		ipv4 := c.Table.Family == nftables.TableFamilyIPv4 || c.Table.Family == nftables.TableFamilyINet
-		forwards := c.Hooknum != nil && *c.Hooknum == *nftables.ChainHookForward
-		drops := c.Policy != nil && *c.Policy == nftables.ChainPolicyDrop
+	forward := forwardHook()
 
-		if ipv4 && forwards && drops {
-			return "", fmt.Errorf(
-				"chain %s of table %s drops forwarded packets by default: make sure that it accepts traffic to and from keel*",
-				c.Name, c.Table.Name)
-		}
+	chain, err := forward.droppingChain()
+	if chain == nil {
+		return "", err
 	}
 
-	return "", err
+	return "", errors.New(forward.describeChain(chain))
 }
