@@ -191,11 +191,13 @@ func TestRecipe_keepsTheOperatorsRules(t *testing.T) {
 	h.run("cp /etc/pf.conf pf.conf.saved")
 	h.afterwards("cp pf.conf.saved /etc/pf.conf; service pf restart")
 
+	// The SSH connection that starts pf is older than the rules. pf has missed its handshake, and so its
+	// window scale: without sloppy, it would drop packets as out of the window.
 	h.write("/etc/pf.conf", []byte(`scrub in all
 block log all # by default
 pass on lo0
-pass out flags any # also for a connection that is older than the rules
-pass in proto tcp to port 22 flags any
+pass out flags any keep state (sloppy)
+pass in proto tcp to port 22 flags any keep state (sloppy)
 block in from 198.18.0.2
 `))
 
