@@ -1,11 +1,15 @@
 package linux_test
 
 import (
+	"errors"
 	"fmt"
 	"net/netip"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/driver/linux"
@@ -150,11 +154,18 @@ func TestFirewall_namesAnotherThatDropsIncomingPackets(t *testing.T) {
 	})
 }
 
+func firewallPrerequisite(t *testing.T) driver.Prerequisite {
+	t.Helper()
+
+	prerequisites := linux.Prerequisites(t.TempDir())
+	isFirewall := func(p driver.Prerequisite) bool { return p.Name == "firewall" }
+
+	return prerequisites[slices.IndexFunc(prerequisites, isFirewall)]
+}
+
 func TestPrerequisites_acceptTheRemedyForAnotherFirewall(t *testing.T) {
 	machine.OnHost(t, machine.Options{Root: "jails-root", Containers: true}, func(t *testing.T) {
-		prerequisites := linux.Prerequisites(t.TempDir())
-		isFirewall := func(p driver.Prerequisite) bool { return p.Name == "firewall" }
-		firewall := prerequisites[slices.IndexFunc(prerequisites, isFirewall)]
+		firewall := firewallPrerequisite(t)
 
 		shell(t, `nft 'add table inet site
 			add chain inet site routed { type filter hook forward priority 0; policy drop; }'`)
@@ -173,4 +184,20 @@ func TestPrerequisites_acceptTheRemedyForAnotherFirewall(t *testing.T) {
 			t.Errorf("after the remedy: got %q and %v, want no complaint", missing, err)
 		}
 	})
+}
+
+func TestPrerequisites_anUnreadableFirewallIsUnknown(t *testing.T) {
+	firewall := firewallPrerequisite(t)
+
+	// Capabilities belong to a thread. This one stays locked, so it ends with the test.
+	runtime.LockOSThread()
+
+	var none [2]unix.CapUserData
+	if err := unix.Capset(&unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, &none[0]); err != nil {
+		t.Fatal(err)
+	}
+
+	if _, err := firewall.Check(t.Context()); !errors.Is(err, unix.EPERM) {
+		t.Errorf("got %v, want %v", err, unix.EPERM)
+	}
 }
