@@ -109,12 +109,13 @@ func TestJail_cpuLimitFailsNoProbe(t *testing.T) {
 
 	// The kernel's count may include an earlier jail of this name.
 	const cpuSeconds = "rctl -u jail:keel-busy | sed -n s/^cputime=//p"
+	const server = "pgrep -j keel-busy -f 'workload busy'"
 
-	pid := h.run("pgrep -j keel-busy workload")
+	pid := h.run(server)
 	before := h.run(cpuSeconds)
 	h.eventually("test $(" + cpuSeconds + ") -ge $((" + before + " + 10))")
 
-	h.prints("pgrep -j keel-busy workload", `\A`+pid+`\z`)
+	h.prints(server, `\A`+pid+`\z`)
 	h.prints("keel get jails busy", `busy +Running +true +0 `)
 }
 

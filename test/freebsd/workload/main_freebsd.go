@@ -37,7 +37,7 @@ func main() {
 		serve(os.Args[2])
 	case "busy":
 		// Burning from the start would delay the listener by several pauses of a CPU limit.
-		begin := sync.OnceFunc(func() { go burn() })
+		begin := sync.OnceFunc(burn)
 		http.HandleFunc("/burn", func(http.ResponseWriter, *http.Request) { begin() })
 
 		serve("busy")
@@ -52,6 +52,8 @@ func main() {
 		})
 
 		serve(os.Args[2])
+	case "spin":
+		spin()
 	case "read":
 		read()
 	case "get":
@@ -90,8 +92,13 @@ func storeRow(w http.ResponseWriter, r *http.Request) {
 	_, _ = fmt.Fprintln(w, "stored")
 }
 
-// burn yields in each round. Otherwise it could starve the server on a host with one CPU.
+// burn uses CPU time in another process, so that only a limit delays the server. On a host with one CPU,
+// a busy goroutine can starve it for seconds, even one that yields.
 func burn() {
+	check(exec.Command(os.Args[0], "spin").Start())
+}
+
+func spin() {
 	for {
 		runtime.Gosched()
 	}
