@@ -326,6 +326,14 @@ const (
 	DefaultProbeFailureThreshold = 3
 )
 
+// FreeBSDProbeGraceSeconds is what each probe of a jail with a CPU limit gets beyond its timeout on FreeBSD.
+// It allows for an answer that spans three pauses.
+//
+// The kernel lets a busy jail run for two seconds, and then stops it until its average use has decayed;
+// see racctd in sys/kern/kern_racct.c. On one CPU, that takes 3 seconds under a limit of 20%, and 6 under
+// one of 1%. Each tripling of the CPUs that the jail keeps busy adds about a second.
+const FreeBSDProbeGraceSeconds = 30
+
 // A TCPSocketAction succeeds if the port accepts a connection.
 type TCPSocketAction struct {
 	Port int `json:"port" yaml:"port"`

@@ -47,7 +47,7 @@ func (throttled) Exec(ctx context.Context, _ string, _ driver.Command, _ command
 func TestProbe_waitsForACommandThatItsLimitHasPaused(t *testing.T) {
 	pausing := func(b *fixture) {
 		b.wrap = func(d *driver.Driver) {
-			d.CPULimitPause = 10 * time.Second
+			d.CPULimitDelay = 10 * time.Second
 			d.Jails = throttled{d.Jails}
 		}
 	}

@@ -265,7 +265,7 @@ func (p *prober) grace(record Record) time.Duration {
 		return 0
 	}
 
-	return p.options.Driver.CPULimitPause
+	return p.options.Driver.CPULimitDelay
 }
 
 // probe runs a probe once. isolated is set for a jail that the host cannot connect to.

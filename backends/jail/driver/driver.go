@@ -44,8 +44,8 @@ type Driver struct {
 	// SoftMemoryLimits is true if a memory limit kills nothing unless Limits.HardMemory is set.
 	// Otherwise every memory limit is hard.
 	SoftMemoryLimits bool
-	// CPULimitPause is how long a CPU limit can keep a process from running.
-	CPULimitPause time.Duration
+	// CPULimitDelay is how much later a CPU limit can make a healthy process answer.
+	CPULimitDelay time.Duration
 
 	Jails    Jails
 	Datasets Datasets

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
@@ -243,7 +244,12 @@ func (m *machine) apply(h *simulatedHost, name string, assignment clusterapi.Ass
 	p.restartAt = restartAt
 
 	if probe := spec.ReadinessProbe; probe != nil {
-		p.probeLag = probe.PeriodSeconds * probe.FailureThreshold
+		attempt := probe.PeriodSeconds
+		if spec.Resources.CPU != "" && h.report.Platform == "freebsd/amd64" {
+			attempt += apijail.FreeBSDProbeGraceSeconds
+		}
+
+		p.probeLag = attempt * probe.FailureThreshold
 	}
 
 	return ""

@@ -72,7 +72,7 @@ func (d *serviceDraft) crash(replica *state.Jail) string {
 func (d *serviceDraft) deadline() time.Duration {
 	spec := &d.service.Document.Spec
 
-	deadline := spec.ProgressDeadline() + d.service.ProofTime() + 2*d.snapshot.MinWithdrawal
+	deadline := spec.ProgressDeadline() + d.longestProofTime() + 2*d.snapshot.MinWithdrawal
 	if probe := spec.Template.ReadinessProbe; probe != nil {
 		deadline += time.Duration(probe.InitialDelaySeconds) * time.Second
 	}
@@ -89,6 +89,15 @@ func (d *serviceDraft) deadline() time.Duration {
 	}
 
 	return deadline
+}
+
+func (d *serviceDraft) longestProofTime() time.Duration {
+	longest := d.service.ProofTime(nil)
+	for _, replica := range d.service.Replicas {
+		longest = max(longest, d.service.ProofTime(d.cluster.Nodes[replica.Node]))
+	}
+
+	return longest
 }
 
 func (d *serviceDraft) proven(replica *state.Jail) bool {
@@ -169,18 +178,19 @@ func Recheck(snapshot Snapshot, service *state.Service) time.Duration {
 		return soon
 	}
 
-	var readySince time.Duration
+	var provenAt time.Duration
 	for _, replica := range service.Replicas {
 		if !snapshot.State.Ready(replica) {
 			return snapshot.Now + snapshot.Patience
 		}
 
-		readySince = max(readySince, replica.Observed.ReadySince)
+		proofTime := service.ProofTime(snapshot.State.Nodes[replica.Node])
+		provenAt = max(provenAt, replica.Observed.ReadySince+proofTime)
 	}
 
 	if service.Rollout.State == clusterapi.Complete || len(service.Replicas) == 0 {
 		return 0
 	}
 
-	return max(soon, readySince+service.ProofTime())
+	return max(soon, provenAt)
 }

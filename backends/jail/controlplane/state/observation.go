@@ -2,6 +2,7 @@ package state
 
 import (
 	"cmp"
+	"strings"
 	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
@@ -76,9 +77,9 @@ func DescribeExit(status *jailapi.JailStatus) string {
 	return document.Cut(status.LastExit.String(), maxMessage)
 }
 
-// ProofTime returns how long a replica must be reported as ready. It is longer than minReadySeconds,
-// unless that is 0, because probes and reports take time to show a failure.
-func (s *Service) ProofTime() time.Duration {
+// ProofTime returns how long a replica must be reported as ready on a node, which may be nil. It is longer
+// than minReadySeconds, unless that is 0, because probes and reports take time to show a failure.
+func (s *Service) ProofTime(node *Node) time.Duration {
 	minReady := s.Document.Spec.MinReady()
 	if minReady == 0 {
 		return 0
@@ -87,17 +88,26 @@ func (s *Service) ProofTime() time.Duration {
 	template := &s.Document.Spec.Template
 	reportLag := min(minReady, observationLag)
 
-	return minReady + max(reportLag, probeLag(template.ReadinessProbe), probeLag(template.LivenessProbe))
+	grace := 0
+	if template.Resources.CPU != "" && node.runsFreeBSD() {
+		grace = apijail.FreeBSDProbeGraceSeconds
+	}
+
+	return minReady + max(reportLag, probeLag(template.ReadinessProbe, grace), probeLag(template.LivenessProbe, grace))
+}
+
+func (n *Node) runsFreeBSD() bool {
+	return n != nil && n.Report != nil && strings.HasPrefix(n.Report.Platform, "freebsd/")
 }
 
 // probeLag returns how long a probe, which may be nil, can take to reach its failure threshold.
-func probeLag(probe *apijail.Probe) time.Duration {
+func probeLag(probe *apijail.Probe, graceSeconds int) time.Duration {
 	if probe == nil {
 		return 0
 	}
 
 	period := cmp.Or(probe.PeriodSeconds, apijail.DefaultProbePeriodSeconds)
-	timeout := cmp.Or(probe.TimeoutSeconds, apijail.DefaultProbeTimeoutSeconds)
+	timeout := cmp.Or(probe.TimeoutSeconds, apijail.DefaultProbeTimeoutSeconds) + graceSeconds
 	threshold := cmp.Or(probe.FailureThreshold, apijail.DefaultProbeFailureThreshold)
 
 	// The product of the largest valid values would overflow a Duration.
@@ -122,7 +132,9 @@ func (s *State) Proven(service *Service, replica *Jail) bool {
 		return true
 	}
 
-	return s.Nodes[replica.Node].Heard-replica.Observed.ReadySince >= service.ProofTime()
+	node := s.Nodes[replica.Node]
+
+	return node.Heard-replica.Observed.ReadySince >= service.ProofTime(node)
 }
 
 // noteFailedUpdate stores what a node reports about the trial of this generation of a jail.

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 )
 
@@ -25,8 +26,36 @@ func TestProofTime(t *testing.T) {
 		var service Service
 		service.Document.Spec = apijail.ServiceSpec{MinReadySeconds: &tt.minReady, Template: tt.template}
 
-		if got := service.ProofTime(); got != tt.want {
+		if got := service.ProofTime(nil); got != tt.want {
 			t.Errorf("%s: got %s, want %s", tt.name, got, tt.want)
+		}
+	}
+}
+
+// A version that hangs must fail its probe before the update goes on.
+func TestProofTime_allowsForACPULimitOnFreeBSD(t *testing.T) {
+	tests := []struct {
+		platform string
+		cpu      apijail.CPU
+		want     time.Duration
+	}{
+		{"freebsd/amd64", "0.2", 133 * time.Second},
+		{"freebsd/arm64", "2", 133 * time.Second},
+		{"freebsd/amd64", "", 43 * time.Second},
+		{"linux/amd64", "0.2", 43 * time.Second},
+	}
+
+	for _, tt := range tests {
+		template := apijail.Template{ReadinessProbe: &apijail.Probe{}}
+		template.Resources.CPU = tt.cpu
+
+		var service Service
+		service.Document.Spec = apijail.ServiceSpec{MinReadySeconds: new(10), Template: template}
+
+		node := &Node{Report: &clusterapi.Report{Platform: tt.platform}}
+
+		if got := service.ProofTime(node); got != tt.want {
+			t.Errorf("%s with cpu %q: got %s, want %s", tt.platform, tt.cpu, got, tt.want)
 		}
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/supervisor"
 	"github.com/tlspu/keel/core/command"
@@ -48,7 +49,7 @@ func New(o Options) driver.Driver {
 	return driver.Driver{
 		OS:               "freebsd",
 		SoftMemoryLimits: true,
-		CPULimitPause:    cpuLimitPause,
+		CPULimitDelay:    apijail.FreeBSDProbeGraceSeconds * time.Second,
 		Jails:            jails{h},
 		Datasets:         datasets{h},
 		Mounts:           mounts{h},

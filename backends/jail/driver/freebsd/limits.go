@@ -8,15 +8,10 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/command"
 )
-
-// cpuLimitPause is how long pcpu:deny can stop a process. Once a second, the kernel decides whether
-// a process that is over its limit may run again; see racctd in sys/kern/kern_racct.c.
-const cpuLimitPause = 10 * time.Second
 
 // The resource and action of Keel's rctl(8) rules.
 //

@@ -165,10 +165,11 @@ func TestLimits_killOnlyOnRequest(t *testing.T) {
 	}
 }
 
-// The kernel has been seen to stop a process that is over its CPU limit for three seconds.
-func TestLimits_probesAllowForPauses(t *testing.T) {
-	if pause := New(Options{}).CPULimitPause; pause.Seconds() <= 3 {
-		t.Errorf("probes get %s more", pause)
+// Under a limit of 1%, a healthy server has been seen to answer after 14 seconds: two pauses of six
+// seconds, and the turn between them.
+func TestLimits_probesAllowForSeveralPauses(t *testing.T) {
+	if delay := New(Options{}).CPULimitDelay; delay.Seconds() <= 14 {
+		t.Errorf("probes get %s more", delay)
 	}
 }
 
