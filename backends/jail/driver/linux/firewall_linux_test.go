@@ -123,6 +123,8 @@ func TestFirewall_namesAnotherThatDropsIncomingPackets(t *testing.T) {
 			add chain inet site input { type filter hook input priority 0; policy drop; }
 			add chain inet site routed { type filter hook forward priority 0; policy drop; }
 			add chain inet site user-forward
+			add chain inet site user-output
+			add rule inet site user-output oifname "keel0" accept
 			add rule inet site routed oifname "keel*" accept
 			add rule inet site routed jump user-forward
 			add rule inet site user-forward iifname "keel*" accept'`)

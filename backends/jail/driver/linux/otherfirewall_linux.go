@@ -23,8 +23,9 @@ import (
 type hook struct {
 	number nftables.ChainHook
 	name   string // of its chain in iptables
-	other  string // the name of the other hook
 	effect string
+
+	others []string // words in the names of chains that its packets do not pass
 
 	iptablesRemedy string
 	nftablesRules  string
@@ -34,7 +35,7 @@ func forwardHook() hook {
 	return hook{
 		number: *nftables.ChainHookForward,
 		name:   "FORWARD",
-		other:  "INPUT",
+		others: []string{"INPUT", "OUTPUT"},
 		effect: "drops forwarded packets, so other machines reach no published port and no jail reaches them",
 
 		iptablesRemedy: "iptables -I FORWARD -i keel+ -j ACCEPT; iptables -I FORWARD -o keel+ -j ACCEPT",
@@ -51,7 +52,7 @@ func inputHook() hook {
 	return hook{
 		number: *nftables.ChainHookInput,
 		name:   "INPUT",
-		other:  "FORWARD",
+		others: []string{"FORWARD", "OUTPUT", "DOCKER"},
 		effect: "drops incoming packets, so the jail reaches neither DNS nor the relay of Services",
 
 		iptablesRemedy: admit("tcp") + "; " + admit("udp"),
@@ -140,10 +141,12 @@ func (h hook) bypasses(chain *nftables.Chain) bool {
 	return h.namesOther(chain.Name)
 }
 
-// namesOther recognizes a chain of the other hook by its name, such as ufw-user-forward. Following the jumps
+// namesOther recognizes a chain of another hook by its name, such as ufw-user-forward. Following the jumps
 // instead would need every rule to be decoded.
 func (h hook) namesOther(chain string) bool {
-	return strings.Contains(strings.ToUpper(chain), h.other)
+	name := strings.ToUpper(chain)
+
+	return slices.ContainsFunc(h.others, func(word string) bool { return strings.Contains(name, word) })
 }
 
 // mentionsJails reports whether a rule of a table compares something with the name of a bridge.
@@ -187,7 +190,8 @@ func (h hook) legacyTableDrops(rules string) bool {
 	for line := range strings.Lines(rules) {
 		chain, rule, _ := strings.Cut(strings.TrimPrefix(line, "-A "), " ")
 
-		if strings.Contains(rule, " "+bridgePrefix) && !h.namesOther(chain) {
+		namesBridge := strings.Contains(rule, "-i "+bridgePrefix) || strings.Contains(rule, "-o "+bridgePrefix)
+		if namesBridge && !h.namesOther(chain) {
 			return false
 		}
 	}

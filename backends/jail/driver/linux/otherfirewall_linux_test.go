@@ -16,6 +16,9 @@ func TestLegacyTableDrops(t *testing.T) {
 		{"no rule for jails", dropping + "-A INPUT -i lo -j ACCEPT\n", true, true},
 		{"a route of ufw", dropping + "-A ufw-user-forward -i keel0 -j ACCEPT\n", true, false},
 		{"the relay", dropping + "-A INPUT -i keel+ -p tcp -m tcp --dport 7625 -j ACCEPT\n", false, true},
+		{"a rule of Docker", dropping + "-A DOCKER-USER -i keel+ -j ACCEPT\n", true, false},
+		{"an output rule", dropping + "-A ufw-user-output -o keel0 -j ACCEPT\n", true, true},
+		{"a comment", dropping + "-A INPUT -m comment --comment keel-agent -j ACCEPT\n", true, true},
 		{"a chain for both", dropping + "-A trusted -i keel+ -j ACCEPT\n", false, false},
 	}
 
