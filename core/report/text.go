@@ -3,6 +3,7 @@ package report
 import (
 	"errors"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/tlspu/keel/api/document"
@@ -28,6 +29,13 @@ func Lines(err error) []string {
 
 // OneLine returns an error's text on one line, or "" for nil.
 func OneLine(err error) string { return strings.Join(Lines(err), "; ") }
+
+// JoinMessages puts the messages that are not empty on one line.
+func JoinMessages(messages ...string) string {
+	isEmpty := func(message string) bool { return message == "" }
+
+	return strings.Join(slices.DeleteFunc(slices.Clone(messages), isEmpty), "; ")
+}
 
 // Named adds a name to the start of each line of an error, unless it is there already.
 func Named(name string, err error) error {

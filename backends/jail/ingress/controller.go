@@ -271,7 +271,7 @@ func (c *Controller) addJailWarning(states map[string]clusterapi.IngressState) {
 	warning := c.nginx.server.status().Warning
 
 	for name, state := range states {
-		state.Message = cmp.Or(state.Message, warning)
+		state.Message = report.JoinMessages(state.Message, warning)
 		states[name] = state
 	}
 }

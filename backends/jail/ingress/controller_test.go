@@ -213,6 +213,12 @@ func TestController(t *testing.T) {
 		"another firewall": func(f *fixture, old string) {
 			f.jail.Warning = "a chain drops forwarded packets"
 			f.expect("a", "true a chain drops forwarded packets", old)
+
+			f.declare("a", func(s *apijail.IngressSpec) {
+				s.TLS = apijail.TLS{Email: "a@b.test"}
+				s.Aliases = []string{"*.new.test"}
+			})
+			f.expect("a", "waiting for a certificate; a chain drops", old)
 		},
 		"lost files": func(f *fixture, old string) {
 			must(0, errors.Join(f.remove(f.Context()), f.nginx.files.prune(nil)))

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -194,6 +195,21 @@ func TestProblems(t *testing.T) {
 	for _, tt := range tests {
 		if diff := cmp.Diff(tt.want, summarize(problemsOf(t, healthy, tt.changes))); diff != "" {
 			t.Errorf("%s: %s", tt.name, diff)
+		}
+	}
+}
+
+func TestProblems_anErrorHidesNoWarning(t *testing.T) {
+	tests := map[string]string{
+		jailapi.GetJails:        `[{"name": "app", "phase": "BackOff", "lastError": "failed", "warning": "blocked"}]`,
+		clusterapi.GetIngresses: `[{"name": "shop", "lastError": "failed", "message": "blocked"}]`,
+	}
+
+	for endpoint, response := range tests {
+		problems := problemsOf(t, responses{endpoint: response})
+
+		if !slices.ContainsFunc(problems, func(p ui.Problem) bool { return p.Cause == "failed; blocked" }) {
+			t.Errorf("%s: got %+v", endpoint, problems)
 		}
 	}
 }

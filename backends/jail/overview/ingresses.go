@@ -1,11 +1,11 @@
 package overview
 
 import (
-	"cmp"
 	"strings"
 	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/core/ui"
 )
 
@@ -55,7 +55,7 @@ func (f *fleet) ingressTable() ui.Table {
 			ui.Link(serviceKind, i.Backend.Service),
 			ui.Link(nodeKind, i.Node),
 			certificateStatus(i, f.now),
-			ui.Text(cmp.Or(i.LastError, i.Message)),
+			ui.Text(report.JoinMessages(i.LastError, i.Message)),
 		)
 	}
 
@@ -71,7 +71,7 @@ func (f *fleet) addIngressProblems(ps *ui.Problems, i clusterapi.Ingress) {
 	}
 
 	if status := ingressStatus(i); status.State != ui.OK {
-		add(status.State, "Ingress "+strings.ToLower(status.Text), cmp.Or(i.LastError, i.Message), "Inspect it")
+		add(status.State, "Ingress "+strings.ToLower(status.Text), report.JoinMessages(i.LastError, i.Message), "Inspect it")
 	}
 
 	if status := certificateStatus(i, f.now); status.State > ui.OK {

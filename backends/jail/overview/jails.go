@@ -122,7 +122,9 @@ func (f *fleet) addJailProblems(ps *ui.Problems, j jailapi.JailStatus) {
 	phase := "Its phase is " + string(j.Phase) + "."
 
 	if state == ui.Failed {
-		add(state, "Jail failing", cmp.Or(jailMessage(j), phase))
+		cause := cmp.Or(j.Cause(), j.FailedUpdate, phase)
+		add(state, "Jail failing", report.JoinMessages(cause, j.Warning))
+
 		return
 	}
 
