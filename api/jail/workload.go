@@ -326,13 +326,23 @@ const (
 	DefaultProbeFailureThreshold = 3
 )
 
-// FreeBSDProbeGraceSeconds is what each probe of a jail with a CPU limit gets beyond its timeout on FreeBSD.
-// It allows for an answer that spans three pauses.
-//
-// The kernel lets a busy jail run for two seconds, and then stops it until its average use has decayed;
-// see racctd in sys/kern/kern_racct.c. On one CPU, that takes 3 seconds under a limit of 20%, and 6 under
-// one of 1%. Each tripling of the CPUs that the jail keeps busy adds about a second.
-const FreeBSDProbeGraceSeconds = 30
+// MaxProbeLagSeconds bounds [Probe.LagSeconds]. The product of the largest valid settings would overflow
+// a time.Duration.
+const MaxProbeLagSeconds = 24 * 60 * 60
+
+// LagSeconds returns how long a probe, which may be nil, can take to reach its failure threshold, if each
+// attempt gets graceSeconds beyond its timeout.
+func (p *Probe) LagSeconds(graceSeconds int) int {
+	if p == nil {
+		return 0
+	}
+
+	period := cmp.Or(p.PeriodSeconds, DefaultProbePeriodSeconds)
+	timeout := cmp.Or(p.TimeoutSeconds, DefaultProbeTimeoutSeconds) + graceSeconds
+	threshold := cmp.Or(p.FailureThreshold, DefaultProbeFailureThreshold)
+
+	return min(threshold*(period+timeout), MaxProbeLagSeconds)
+}
 
 // A TCPSocketAction succeeds if the port accepts a connection.
 type TCPSocketAction struct {

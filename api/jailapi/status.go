@@ -41,11 +41,14 @@ type JailStatus struct {
 	Ready bool `json:"ready" yaml:"ready"`
 	// Stale is true if Ready is false only for want of a recent result, as after a pause of the agent.
 	Stale bool `json:"stale,omitempty" yaml:"stale,omitempty"`
+	// ProbeLagSeconds is how long the probes can take to notice that the command has stopped working. It
+	// includes the image's HEALTHCHECK, and the allowance for a CPU limit.
+	ProbeLagSeconds int `json:"probeLagSeconds,omitempty" yaml:"probeLagSeconds,omitempty"`
 	// Progressing is true while the agent pulls an image or stops an outdated command.
 	Progressing bool `json:"progressing,omitempty" yaml:"progressing,omitempty"`
 	// Message explains why the jail is not ready, if that is not an error.
 	Message string `json:"message,omitempty" yaml:"message,omitempty"`
-	// Warning names something that keeps a running jail from doing its job, or from keeping its data.
+	// Warning names something that keeps a jail from doing its job, or from keeping its data.
 	Warning string `json:"warning,omitempty" yaml:"warning,omitempty"`
 	// FailedUpdate explains why the jail has returned to its previous version. It stays until the next apply.
 	FailedUpdate string `json:"failedUpdate,omitempty" yaml:"failedUpdate,omitempty"`

@@ -1,6 +1,7 @@
 package jail
 
 import (
+	"bufio"
 	"cmp"
 	"context"
 	"errors"
@@ -86,7 +87,7 @@ func (p *prober) update(ctx context.Context, previous *watch, t *target) *watch 
 	running := began && t.rec.Phase.wantsRunning() && !t.halted()
 	if previous != nil {
 		if running && previous.covers(t) {
-			previous.grace.Store(int64(p.grace(t.rec)))
+			previous.grace.Store(int64(t.probeGrace()))
 
 			return previous
 		}
@@ -100,7 +101,7 @@ func (p *prober) update(ctx context.Context, previous *watch, t *target) *watch 
 
 	ctx, cancel := context.WithCancel(ctx)
 	w := &watch{record: t.rec, started: t.history.Started, cancel: cancel}
-	w.grace.Store(int64(p.grace(t.rec)))
+	w.grace.Store(int64(t.probeGrace()))
 
 	if !p.tasks.tryStart(func(context.Context) { p.watch(ctx, w) }) {
 		cancel()
@@ -258,21 +259,43 @@ func (p *prober) failLiveness(watching context.Context, name string, cause error
 	})
 }
 
-// grace returns how long a jail's probes get beyond their timeout. A command that its own limit holds up is
-// not unhealthy.
-func (p *prober) grace(record Record) time.Duration {
-	if record.Spec.Spec.Resources.CPU == "" {
+// probeGrace returns how long the jail's probes get beyond their timeout. A command that its own limit holds
+// up is not unhealthy.
+func (t *target) probeGrace() time.Duration {
+	limits := t.limitStatus()
+	if limits.CPU == "" || limits.NotEnforced != "" {
 		return 0
 	}
 
-	return p.options.Driver.CPULimitDelay
+	return t.Driver.CPULimitDelay
+}
+
+// graceFor returns the grace that applies to a probe, which may be nil. The kernel accepts connections for a
+// paused process, so a TCP probe needs none.
+func graceFor(probe *apijail.Probe, grace time.Duration) time.Duration {
+	if probe == nil || probe.TCPSocket != nil {
+		return 0
+	}
+
+	return grace
+}
+
+// probeLagSeconds returns how long the slower of the jail's probes can take to notice a failure.
+func (t *target) probeLagSeconds() int {
+	lag := func(probe *apijail.Probe) int {
+		grace := graceFor(probe, t.probeGrace())
+
+		return probe.LagSeconds(int(grace.Seconds()))
+	}
+
+	return max(lag(t.rec.readinessProbe()), lag(t.rec.Spec.Spec.LivenessProbe))
 }
 
 // probe runs a probe once. isolated is set for a jail that the host cannot connect to.
 func (p *prober) probe(ctx context.Context, record Record, probe *apijail.Probe, grace time.Duration, isolated bool) error {
 	timeout := seconds(cmp.Or(probe.TimeoutSeconds, apijail.DefaultProbeTimeoutSeconds))
 
-	ctx, cancel := context.WithTimeout(ctx, timeout+grace)
+	ctx, cancel := context.WithTimeout(ctx, timeout+graceFor(probe, grace))
 	defer cancel()
 
 	link := linkOf("", &record)
@@ -320,20 +343,50 @@ func probeHTTP(ctx context.Context, dial driver.DialFunc, url string) error {
 		return err
 	}
 
-	transport := &http.Transport{DialContext: dial, DisableKeepAlives: true, MaxResponseHeaderBytes: 64 << 10}
-
-	res, err := transport.RoundTrip(req)
+	conn, err := dial(ctx, "tcp", req.URL.Host)
 	if err != nil {
-		return withoutResponse(err)
+		return err
+	}
+	defer conn.Close() //nolint:errcheck // the answer decides
+
+	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
+	defer stop()
+
+	status, err := exchange(conn, req)
+	if err != nil {
+		return cmp.Or(ctx.Err(), withoutResponse(err))
 	}
 
-	_ = res.Body.Close()
-
-	if res.StatusCode < http.StatusOK || res.StatusCode >= http.StatusBadRequest {
-		return fmt.Errorf("HTTP status %d", res.StatusCode)
+	if status < http.StatusOK || status >= http.StatusBadRequest {
+		return fmt.Errorf("HTTP status %d", status)
 	}
 
 	return nil
+}
+
+// exchange sends a request, and returns the status of its final response. An http.Transport would log the
+// greeting of a server that speaks first, which may hold a Secret.
+func exchange(conn net.Conn, req *http.Request) (status int, err error) {
+	const maxHeaderBytes = 64 << 10
+
+	req.Close = true
+	if err := req.Write(conn); err != nil {
+		return 0, err
+	}
+
+	responses := bufio.NewReader(io.LimitReader(conn, maxHeaderBytes))
+
+	for {
+		res, err := http.ReadResponse(responses, req) //nolint:bodyclose // that would read the whole body
+		if err != nil {
+			return 0, err
+		}
+
+		isInterim := res.StatusCode < http.StatusOK && res.StatusCode != http.StatusSwitchingProtocols
+		if !isInterim {
+			return res.StatusCode, nil
+		}
+	}
 }
 
 // withoutResponse replaces the errors in which net/http quotes what a jail has sent. That may be a Secret.

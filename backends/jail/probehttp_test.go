@@ -1,9 +1,11 @@
 package jail
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"io"
+	"log"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -19,7 +21,8 @@ func TestProbeHTTP_quotesNoResponse(t *testing.T) {
 		{"a bad header", "HTTP/1.1 200 OK\r\nhunter2\r\n\r\n", malformed},
 		{"a bad length", "HTTP/1.1 200 OK\r\nContent-Length: hunter2\r\n\r\n", malformed},
 		{"a reason", "HTTP/1.1 500 hunter2\r\n\r\n", "HTTP status 500"},
-		{"nothing", "", "EOF"},
+		{"an interim response", "HTTP/1.1 103 Early Hints\r\n\r\nHTTP/1.1 404 Not Found\r\n\r\n", "HTTP status 404"},
+		{"nothing", "", "unexpected EOF"},
 	}
 
 	for _, tt := range tests {
@@ -51,5 +54,43 @@ func TestProbeHTTP_namesANetworkError(t *testing.T) {
 		if err := probeHTTP(t.Context(), dial, "http://127.0.0.1"); !errors.Is(err, cause) {
 			t.Errorf("got %v, want %v", err, cause)
 		}
+	}
+}
+
+func TestProbeHTTP_logsNoGreeting(t *testing.T) {
+	var logged bytes.Buffer
+	defer log.SetOutput(log.Writer())
+	log.SetOutput(&logged)
+
+	// Whether an http.Transport logs it depends on which of its goroutines comes first.
+	for range 500 {
+		client, server := net.Pipe()
+		dial := func(context.Context, string, string) (net.Conn, error) { return client, nil }
+
+		go func() { _, _ = io.WriteString(server, "password=hunter2\r\n") }()
+		go func() { _, _ = io.Copy(io.Discard, server) }()
+
+		if probeHTTP(t.Context(), dial, "http://127.0.0.1:80") == nil {
+			t.Fatal("the probe succeeds")
+		}
+	}
+
+	if logged.Len() > 0 {
+		t.Errorf("the log has %.200s", &logged)
+	}
+}
+
+func TestProbeHTTP_endsWithItsContext(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+
+	server := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		cancel()
+		<-r.Context().Done()
+	}))
+	defer server.Close()
+
+	if err := probeHTTP(ctx, new(net.Dialer).DialContext, server.URL); !errors.Is(err, context.Canceled) {
+		t.Errorf("got %v, want %v", err, context.Canceled)
 	}
 }

@@ -1,7 +1,6 @@
 package jail
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +11,7 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/image"
 	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/report"
 )
 
 // maxObservationAge is how long a jail counts as ready after it was last seen running. It allows
@@ -151,15 +151,17 @@ func (t *target) status() jailapi.JailStatus {
 		OOMKills:   t.history.OOMKills,
 		PullFailed: t.lacksImage(),
 
-		FailedUpdate: t.rec.FailedUpdate,
+		FailedUpdate:    t.rec.FailedUpdate,
+		ProbeLagSeconds: t.probeLagSeconds(),
 	}
 
 	s.Message, s.Progressing = t.activity()
 	s.Progressing = s.Progressing && (t.lastErr == nil || t.rec.Trial.is(Probing)) // an error ends the trial
 	s.Ready = s.Phase == jailapi.Running && s.Message == ""
 
-	if s.Running {
-		s.Warning = cmp.Or(t.history.blocked, t.rec.volumeWarning())
+	// Another firewall may be why the command keeps exiting.
+	if s.Running || s.Phase == jailapi.BackOff {
+		s.Warning = report.JoinMessages(t.history.blocked, t.rec.volumeWarning())
 	}
 
 	if t.rec.Image != nil {

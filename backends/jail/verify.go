@@ -215,8 +215,7 @@ func (v *verifier) awaitReady(ctx context.Context, t *target, patience time.Dura
 	var unready error
 
 	err := wait.Poll{Interval: time.Second, Timeout: patience}.Until(ctx, func() (bool, error) {
-		prober := v.manager.workers.prober
-		unready = prober.probe(ctx, t.rec, probe, prober.grace(t.rec), true)
+		unready = v.manager.workers.prober.probe(ctx, t.rec, probe, t.probeGrace(), true)
 
 		// An exec probe also runs without the command.
 		jails, err := t.Driver.Jails.List(ctx)

@@ -44,6 +44,9 @@ components:
                 pid:
                     description: of the command, on the host
                     type: integer
+                probeLagSeconds:
+                    description: ProbeLagSeconds is how long the probes can take to notice that the command has stopped working. It includes the image's HEALTHCHECK, and the allowance for a CPU limit.
+                    type: integer
                 progressing:
                     description: Progressing is true while the agent pulls an image or stops an outdated command.
                     type: boolean
@@ -76,7 +79,7 @@ components:
                         $ref: '#/components/schemas/MountedState'
                     type: array
                 warning:
-                    description: Warning names something that keeps a running jail from doing its job, or from keeping its data.
+                    description: Warning names something that keeps a jail from doing its job, or from keeping its data.
                     type: string
             required:
                 - backoff
@@ -305,6 +308,9 @@ components:
                 pid:
                     description: of the command, on the host
                     type: integer
+                probeLagSeconds:
+                    description: ProbeLagSeconds is how long the probes can take to notice that the command has stopped working. It includes the image's HEALTHCHECK, and the allowance for a CPU limit.
+                    type: integer
                 progressing:
                     description: Progressing is true while the agent pulls an image or stops an outdated command.
                     type: boolean
@@ -333,7 +339,7 @@ components:
                         $ref: '#/components/schemas/MountedState'
                     type: array
                 warning:
-                    description: Warning names something that keeps a running jail from doing its job, or from keeping its data.
+                    description: Warning names something that keeps a jail from doing its job, or from keeping its data.
                     type: string
             required:
                 - backoff

@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"github.com/tlspu/keel/api/clusterapi"
-	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
@@ -33,6 +32,9 @@ type machine struct {
 	off        bool // it has no power
 	agentDown  bool
 	noRegistry bool
+
+	// hiddenLag is the lag in seconds of a probe that no document shows, such as an image's HEALTHCHECK.
+	hiddenLag int
 
 	processes map[string]*process // by jail
 	images    map[string]bool
@@ -157,7 +159,8 @@ func (p *process) status() jailapi.JailStatus {
 		Restarts: p.restarts,
 		Address:  p.address.String(),
 
-		FailedUpdate: p.failedUpdate,
+		FailedUpdate:    p.failedUpdate,
+		ProbeLagSeconds: p.probeLag,
 	}
 }
 
@@ -244,13 +247,10 @@ func (m *machine) apply(h *simulatedHost, name string, assignment clusterapi.Ass
 	p.restartAt = restartAt
 
 	if probe := spec.ReadinessProbe; probe != nil {
-		attempt := probe.PeriodSeconds
-		if spec.Resources.CPU != "" && h.report.Platform == "freebsd/amd64" {
-			attempt += apijail.FreeBSDProbeGraceSeconds
-		}
-
-		p.probeLag = attempt * probe.FailureThreshold
+		p.probeLag = probe.PeriodSeconds * probe.FailureThreshold
 	}
+
+	p.probeLag = max(p.probeLag, m.hiddenLag)
 
 	return ""
 }

@@ -309,41 +309,6 @@ func TestUpdate_waitsUntilASlowProbeWouldHaveFailed(t *testing.T) {
 	contains(t, must(s.Services().Get("web")).Failure, "was rolled back")
 }
 
-func TestUpdate_waitsForTheProbesOfALimitedReplicaOnFreeBSD(t *testing.T) {
-	for image, wantRollback := range map[string]bool{failsLater: true, "v2": false} {
-		s := simulate(3).useMachines()
-		for _, h := range s.hosts {
-			h.report.Platform = "freebsd/amd64"
-		}
-
-		apply := func(version string) {
-			doc, resolved := serviceDoc("web", 1, version)
-			resolved.Platform = ""
-
-			doc.Spec.MinReadySeconds = new(lifetime)
-			doc.Spec.ProgressDeadlineSeconds = 15
-			doc.Spec.Template.Resources.CPU = "0.2"
-			doc.Spec.Template.ReadinessProbe = &apijail.Probe{
-				HTTPGet:          &apijail.HTTPGetAction{Path: "/", Port: 80},
-				PeriodSeconds:    1,
-				FailureThreshold: 2,
-			}
-
-			must(s.Services().Apply(doc, resolved))
-		}
-
-		apply("v1")
-		contains(t, s.converge("web"), "true")
-
-		apply(image)
-		s.serveUntil(t, s.webHasConverged)
-
-		if failure := must(s.Services().Get("web")).Failure; (failure != "") != wantRollback {
-			t.Errorf("%s: the failure is %q, want a rollback: %t", image, failure, wantRollback)
-		}
-	}
-}
-
 func TestUpdate_givesUpNoReplicaForOneThatFitsNowhere(t *testing.T) {
 	s := serving(t, 2)
 	s.deploy("web", 1, rejected)

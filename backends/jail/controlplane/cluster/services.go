@@ -275,8 +275,7 @@ func serviceObstacle(cluster *state.State, service *state.Service) string {
 		case !updated && hasProblem && ofOutdated == "":
 			ofOutdated = replica.Name() + ": " + replicaProblem(cluster, replica)
 		case updated && proving == "" && !cluster.Proven(service, replica):
-			proofTime := service.ProofTime(cluster.Nodes[replica.Node])
-			proving = fmt.Sprintf("%s: must stay ready for %s", replica.Name(), proofTime)
+			proving = fmt.Sprintf("%s: must stay ready for %s", replica.Name(), service.ProofTime(replica))
 		}
 	}
 

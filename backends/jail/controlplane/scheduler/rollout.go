@@ -32,11 +32,24 @@ func (d *serviceDraft) checkNewReplicas() {
 		}
 	}
 
-	isLate := !d.snapshot.Frozen && d.snapshot.Now-d.service.Progress > d.deadline()
+	isLate := !d.snapshot.Frozen && d.snapshot.Now-d.lastProgress() > d.deadline()
 	if isLate && !d.allProven() && !d.anyProving() {
 		d.fail("no progress for %s", d.service.Document.Spec.ProgressDeadline())
 		d.timedOut = true
 	}
+}
+
+// lastProgress includes the end of a proof, which an interruption may have put off until after the deadline.
+func (d *serviceDraft) lastProgress() time.Duration {
+	last := d.service.Progress
+
+	for _, replica := range d.service.Replicas {
+		if replica.Template == d.service.Template && d.proven(replica) {
+			last = max(last, replica.Observed.ReadySince+d.service.ProofTime(replica))
+		}
+	}
+
+	return last
 }
 
 // crash returns how the command of a new replica has ended, or "".
@@ -94,7 +107,7 @@ func (d *serviceDraft) deadline() time.Duration {
 func (d *serviceDraft) longestProofTime() time.Duration {
 	longest := d.service.ProofTime(nil)
 	for _, replica := range d.service.Replicas {
-		longest = max(longest, d.service.ProofTime(d.cluster.Nodes[replica.Node]))
+		longest = max(longest, d.service.ProofTime(replica))
 	}
 
 	return longest
@@ -107,9 +120,14 @@ func (d *serviceDraft) proven(replica *state.Jail) bool {
 // anyProving reports whether a new replica is ready, and only has to stay so. It gets the time for that,
 // even if it had to wait for room.
 func (d *serviceDraft) anyProving() bool {
+	// Replicas that keep beginning anew must not cover for each other for ever.
+	latestStart := d.lastProgress() + d.deadline()
+
 	for _, replica := range d.service.Replicas {
 		isNew := replica.Template == d.service.Template && replica.Withdrawn == 0 && !replica.Deleting
-		if isNew && d.cluster.Ready(replica) && !d.proven(replica) {
+		isProving := d.cluster.Ready(replica) && !d.proven(replica)
+
+		if isNew && isProving && replica.Observed.ReadySince <= latestStart {
 			return true
 		}
 	}
@@ -184,8 +202,7 @@ func Recheck(snapshot Snapshot, service *state.Service) time.Duration {
 			return snapshot.Now + snapshot.Patience
 		}
 
-		proofTime := service.ProofTime(snapshot.State.Nodes[replica.Node])
-		provenAt = max(provenAt, replica.Observed.ReadySince+proofTime)
+		provenAt = max(provenAt, replica.Observed.ReadySince+service.ProofTime(replica))
 	}
 
 	if service.Rollout.State == clusterapi.Complete || len(service.Replicas) == 0 {

@@ -1,8 +1,6 @@
 package state
 
 import (
-	"cmp"
-	"strings"
 	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
@@ -21,6 +19,7 @@ type Observation struct {
 	ReadySince time.Duration // only valid while the jail is ready
 	Ran        bool          // its command has been seen running
 	Crash      string        // how its command has ended, if it has
+	ProbeLag   time.Duration // how long its probes take to fail, as its agent said while it was ready
 
 	ready    bool
 	counting bool  // restarts is valid
@@ -46,6 +45,10 @@ func (o *Observation) observe(status *jailapi.JailStatus, now time.Duration) {
 
 	if status.Ready && !o.ready {
 		o.ReadySince = now
+	}
+
+	if status.Ready {
+		o.ProbeLag = seconds(min(status.ProbeLagSeconds, apijail.MaxProbeLagSeconds))
 	}
 
 	o.ready = status.Ready
@@ -77,44 +80,29 @@ func DescribeExit(status *jailapi.JailStatus) string {
 	return document.Cut(status.LastExit.String(), maxMessage)
 }
 
-// ProofTime returns how long a replica must be reported as ready on a node, which may be nil. It is longer
-// than minReadySeconds, unless that is 0, because probes and reports take time to show a failure.
-func (s *Service) ProofTime(node *Node) time.Duration {
+// ProofTime returns how long a replica, which may be nil, must be reported as ready. It is longer than
+// minReadySeconds, unless that is 0, because probes and reports take time to show a failure.
+func (s *Service) ProofTime(replica *Jail) time.Duration {
 	minReady := s.Document.Spec.MinReady()
 	if minReady == 0 {
 		return 0
 	}
 
+	// An older agent does not report the lag of its probes.
 	template := &s.Document.Spec.Template
+	probeLag := seconds(max(template.ReadinessProbe.LagSeconds(0), template.LivenessProbe.LagSeconds(0)))
+
+	// Only the agent knows the image's HEALTHCHECK, and what its kernel does at a CPU limit.
+	if replica != nil && replica.Template == s.Template {
+		probeLag = max(probeLag, replica.Observed.ProbeLag)
+	}
+
 	reportLag := min(minReady, observationLag)
 
-	grace := 0
-	if template.Resources.CPU != "" && node.runsFreeBSD() {
-		grace = apijail.FreeBSDProbeGraceSeconds
-	}
-
-	return minReady + max(reportLag, probeLag(template.ReadinessProbe, grace), probeLag(template.LivenessProbe, grace))
+	return minReady + max(reportLag, probeLag)
 }
 
-func (n *Node) runsFreeBSD() bool {
-	return n != nil && n.Report != nil && strings.HasPrefix(n.Report.Platform, "freebsd/")
-}
-
-// probeLag returns how long a probe, which may be nil, can take to reach its failure threshold.
-func probeLag(probe *apijail.Probe, graceSeconds int) time.Duration {
-	if probe == nil {
-		return 0
-	}
-
-	period := cmp.Or(probe.PeriodSeconds, apijail.DefaultProbePeriodSeconds)
-	timeout := cmp.Or(probe.TimeoutSeconds, apijail.DefaultProbeTimeoutSeconds) + graceSeconds
-	threshold := cmp.Or(probe.FailureThreshold, apijail.DefaultProbeFailureThreshold)
-
-	// The product of the largest valid values would overflow a Duration.
-	const maxSeconds = 24 * 60 * 60
-
-	return time.Duration(min(threshold*(period+timeout), maxSeconds)) * time.Second
-}
+func seconds(n int) time.Duration { return time.Duration(n) * time.Second }
 
 // Proven reports whether a replica is ready and, during an update, has been for long enough. Only
 // time that a heartbeat has confirmed counts.
@@ -132,9 +120,7 @@ func (s *State) Proven(service *Service, replica *Jail) bool {
 		return true
 	}
 
-	node := s.Nodes[replica.Node]
-
-	return node.Heard-replica.Observed.ReadySince >= service.ProofTime(node)
+	return s.Nodes[replica.Node].Heard-replica.Observed.ReadySince >= service.ProofTime(replica)
 }
 
 // noteFailedUpdate stores what a node reports about the trial of this generation of a jail.

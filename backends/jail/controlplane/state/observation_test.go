@@ -1,11 +1,12 @@
 package state
 
 import (
+	"math"
 	"testing"
 	"time"
 
-	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
 )
 
 func TestProofTime(t *testing.T) {
@@ -32,30 +33,27 @@ func TestProofTime(t *testing.T) {
 	}
 }
 
-// A version that hangs must fail its probe before the update goes on.
-func TestProofTime_allowsForACPULimitOnFreeBSD(t *testing.T) {
+func TestProofTime_followsTheLagThatTheAgentReports(t *testing.T) {
 	tests := []struct {
-		platform string
-		cpu      apijail.CPU
-		want     time.Duration
+		name   string
+		status jailapi.JailStatus
+		want   time.Duration
 	}{
-		{"freebsd/amd64", "0.2", 133 * time.Second},
-		{"freebsd/arm64", "2", 133 * time.Second},
-		{"freebsd/amd64", "", 43 * time.Second},
-		{"linux/amd64", "0.2", 43 * time.Second},
+		{"a slower probe", jailapi.JailStatus{Ready: true, ProbeLagSeconds: 180}, 190 * time.Second},
+		{"an older agent", jailapi.JailStatus{Ready: true}, 43 * time.Second},
+		{"never ready", jailapi.JailStatus{ProbeLagSeconds: 180}, 43 * time.Second},
+		{"an absurd lag", jailapi.JailStatus{Ready: true, ProbeLagSeconds: math.MaxInt}, 24*time.Hour + 10*time.Second},
 	}
 
 	for _, tt := range tests {
-		template := apijail.Template{ReadinessProbe: &apijail.Probe{}}
-		template.Resources.CPU = tt.cpu
-
 		var service Service
-		service.Document.Spec = apijail.ServiceSpec{MinReadySeconds: new(10), Template: template}
+		service.Document.Spec.Template.ReadinessProbe = &apijail.Probe{}
 
-		node := &Node{Report: &clusterapi.Report{Platform: tt.platform}}
+		var replica Jail
+		replica.Observed.observe(&tt.status, 0)
 
-		if got := service.ProofTime(node); got != tt.want {
-			t.Errorf("%s with cpu %q: got %s, want %s", tt.platform, tt.cpu, got, tt.want)
+		if got := service.ProofTime(&replica); got != tt.want {
+			t.Errorf("%s: got %s, want %s", tt.name, got, tt.want)
 		}
 	}
 }

@@ -13,7 +13,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/supervisor"
 	"github.com/tlspu/keel/core/command"
@@ -49,7 +48,7 @@ func New(o Options) driver.Driver {
 	return driver.Driver{
 		OS:               "freebsd",
 		SoftMemoryLimits: true,
-		CPULimitDelay:    apijail.FreeBSDProbeGraceSeconds * time.Second,
+		CPULimitDelay:    cpuLimitDelay,
 		Jails:            jails{h},
 		Datasets:         datasets{h},
 		Mounts:           mounts{h},

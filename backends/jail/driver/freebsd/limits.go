@@ -8,10 +8,18 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/command"
 )
+
+// cpuLimitDelay allows for an answer that spans three pauses of pcpu:deny.
+//
+// The kernel lets a busy jail run for two seconds, and then stops it until its average use has decayed;
+// see racctd in sys/kern/kern_racct.c. On one CPU, that takes 3 seconds under a limit of 20%, and 6 under
+// one of 1%. Each tripling of the CPUs that the jail keeps busy adds about a second.
+const cpuLimitDelay = 30 * time.Second
 
 // The resource and action of Keel's rctl(8) rules.
 //
