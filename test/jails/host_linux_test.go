@@ -248,6 +248,12 @@ var images = map[string]struct {
 	"busybox": {loadLayer("busybox"), v1.Config{User: "nobody", WorkingDir: "/tmp"}},
 	"cache":   {loadLayer("busybox"), v1.Config{Volumes: map[string]struct{}{"/cache": {}}}},
 	"nginx":   {loadLayer("nginx"), v1.Config{Cmd: []string{"nginx", "-g", "daemon off;"}, StopSignal: "SIGQUIT"}},
+	"checked": {loadLayer("nginx"), v1.Config{Healthcheck: &v1.HealthConfig{
+		Test:     []string{"CMD-SHELL", "test ! -e /broken"},
+		Interval: 5 * time.Second,
+		Timeout:  3 * time.Second,
+		Retries:  4,
+	}}},
 	"postgres": {loadLayer("postgres"), v1.Config{
 		Entrypoint: []string{"docker-entrypoint.sh"}, Cmd: []string{"postgres"}, Env: []string{"PGDATA=/var/lib/postgresql/data"}, StopSignal: "SIGINT",
 	}},

@@ -156,7 +156,7 @@ func (o *observed) tryBadVersion(bad badVersion) {
 func TestBadVersions(t *testing.T) {
 	t.Parallel()
 
-	o := bootObserved(t, shortTimings(), "nginx:moving")
+	o := bootObserved(t, shortTimings(), "nginx:moving", "checked:1")
 	for _, bad := range badVersions() {
 		o.tryBadVersion(bad)
 	}
@@ -167,6 +167,7 @@ func TestBadVersions(t *testing.T) {
 
 	o.imageThatCannotBePulled()
 	o.tagThatHasMoved()
+	o.imageThatFailsItsHealthcheck()
 }
 
 func (o *observed) imageThatCannotBePulled() {
@@ -203,6 +204,33 @@ func (o *observed) tagThatHasMoved() {
 	o.operate(o.commands(clusterGuide, "Undo an update"))
 	o.prints(variable, "^nginx:second$")
 	o.expectNoFailure("during restarts")
+}
+
+// imageThatFailsItsHealthcheck updates a Service without a port, whose readiness probe comes with its image.
+// The bad version counts as ready for 20 seconds, which nothing in the Service shows.
+func (o *observed) imageThatFailsItsHealthcheck() {
+	const nginx = "exec nginx -g 'daemon off;'"
+
+	worker := o.service("worker", 1, "")
+	delete(specOf(worker), "port")
+
+	template := templateOf(worker)
+	template["image"] = registry + "/library/checked:1"
+	template["command"] = shell(nginx)
+
+	o.operate(o.applying(worker) + " --wait")
+	before := fmt.Sprint(o.processes("worker"))
+
+	template["command"] = shell("(sleep 3; touch /broken) & " + nginx)
+	specOf(worker)["minReadySeconds"] = 5
+	specOf(worker)["progressDeadlineSeconds"] = 4
+
+	o.fails(asOperator+o.applying(worker)+" --wait", "was rolled back to revision 1.*HEALTHCHECK")
+	o.settle()
+
+	if after := fmt.Sprint(o.processes("worker")); after != before {
+		o.Errorf("the worker was %s, and is now %s", before, after)
+	}
 }
 
 // TestDefaultTimings repeats the faults that once caused outages, with no setting changed.
