@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
-	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/claims"
+	"github.com/tlspu/keel/backends/nodeconfig"
+	"github.com/tlspu/keel/backends/nodeconfig/claims"
 	"github.com/tlspu/keel/test/nodetest"
 )
 

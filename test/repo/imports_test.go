@@ -59,10 +59,12 @@ var rules = []rule{
 		from: in("backends"), may: never("plugins", "cmd", "github.com/spf13/viper")},
 	{name: "backends do not use cobra", // kubectl's drain library links it
 		from: in("backends"), may: never("github.com/spf13/cobra"), direct: true},
-	{name: "backends do not import each other, but for backends/acme",
+	{name: "backends do not import each other, but for backends/acme and backends/nodeconfig",
 		from: in("backends"), may: func(from, to string, _ bool) bool {
-			return !under(to, "backends") || backend(to) == backend(from) || under(to, "backends/acme")
+			return !under(to, "backends") || backend(to) == backend(from) || under(to, "backends/acme", "backends/nodeconfig")
 		}},
+	{name: "NodeConfigs work on any host, without a Kubernetes client",
+		from: in("backends/nodeconfig"), may: never("k8s.io/client-go", "k8s.io/kubectl", "sigs.k8s.io/controller-runtime")},
 	{name: "only plugins/all imports backends and plugins",
 		from: not(in("plugins/all", "cmd/keel", "test", "tools/gendocs")), may: never("plugins/all")},
 	{name: "plugins know neither backends nor the command line",

@@ -13,9 +13,9 @@ import (
 	"time"
 
 	apispec "github.com/tlspu/keel/api/appliance"
-	"github.com/tlspu/keel/backends/appliance/access"
 	"github.com/tlspu/keel/backends/appliance/manifest"
 	"github.com/tlspu/keel/backends/appliance/observe"
+	"github.com/tlspu/keel/core/accounts/access"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
 )

@@ -11,10 +11,9 @@ import (
 
 	apispec "github.com/tlspu/keel/api/appliance"
 	"github.com/tlspu/keel/api/document"
-	"github.com/tlspu/keel/backends/appliance/access"
 	"github.com/tlspu/keel/backends/appliance/observe"
-	"github.com/tlspu/keel/backends/appliance/observe/system"
 	"github.com/tlspu/keel/core/accounts"
+	"github.com/tlspu/keel/core/accounts/access"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
@@ -32,7 +31,19 @@ func accountFiles() (files []string) {
 
 // readAccess returns who can log in to a host.
 func readAccess(h observe.Host) (access.Host, error) {
-	return access.Read(h, system.AcceptedKeys(h))
+	return access.Read(access.Source{Files: h.Files, KeyFiles: keyFiles{h}, Now: h.Now()})
+}
+
+// keyFiles reads files as sshd does, even if they are not text.
+type keyFiles struct{ host observe.Host }
+
+func (k keyFiles) Read(name string, limit int64) ([]byte, error) {
+	text, err := k.host.ReadExact(name, limit)
+	if staged, ok := k.host.Staged[k.host.ResolveLinks(name)]; ok { // undo records have no symlinks
+		text = staged
+	}
+
+	return []byte(text), err
 }
 
 // usersInSafeOrder returns the declared users, those with the most access first. An administrator

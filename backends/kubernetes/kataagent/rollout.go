@@ -18,7 +18,7 @@ import (
 	kubesource "github.com/tlspu/keel/backends/kubernetes/nodeagent/source/kube"
 	kubestatus "github.com/tlspu/keel/backends/kubernetes/nodeagent/status/kube"
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent/update"
-	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
+	"github.com/tlspu/keel/backends/nodeconfig"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/rollback"
 )

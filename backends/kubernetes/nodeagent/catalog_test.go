@@ -4,8 +4,8 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
-	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/facts"
+	"github.com/tlspu/keel/backends/nodeconfig"
+	"github.com/tlspu/keel/backends/nodeconfig/facts"
 )
 
 func TestAgent_waitsForFactsAndNodeConfigs(t *testing.T) {

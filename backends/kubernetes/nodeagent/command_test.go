@@ -11,7 +11,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
+	"github.com/tlspu/keel/backends/nodeconfig"
 	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/core/restart"
 	"github.com/tlspu/keel/test/contract"

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/claims"
+	"github.com/tlspu/keel/backends/nodeconfig/claims"
 	"github.com/tlspu/keel/core/handler"
 	filehandler "github.com/tlspu/keel/plugins/file"
 	"github.com/tlspu/keel/test/nodetest"

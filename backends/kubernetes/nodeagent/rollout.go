@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent/update"
-	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
+	"github.com/tlspu/keel/backends/nodeconfig"
 )
 
 // The agent is the update.Catalog of its update.Manager.

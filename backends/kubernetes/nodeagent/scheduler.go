@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent/update"
-	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
+	"github.com/tlspu/keel/backends/nodeconfig"
 	"github.com/tlspu/keel/core/drift"
 )
 

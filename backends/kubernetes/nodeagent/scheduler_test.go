@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent/source"
-	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
+	"github.com/tlspu/keel/backends/nodeconfig"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/test/nodetest"
 )

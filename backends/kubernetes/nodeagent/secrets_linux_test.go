@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
+	"github.com/tlspu/keel/backends/nodeconfig"
 	fileplugin "github.com/tlspu/keel/plugins/file"
 	"github.com/tlspu/keel/test/kubetest"
 )

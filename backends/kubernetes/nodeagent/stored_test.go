@@ -11,8 +11,8 @@ import (
 
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent/status/file"
-	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
-	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/claims"
+	"github.com/tlspu/keel/backends/nodeconfig"
+	"github.com/tlspu/keel/backends/nodeconfig/claims"
 	"github.com/tlspu/keel/core/rollback"
 	"github.com/tlspu/keel/test/nodetest"
 	"github.com/tlspu/keel/test/statetest"

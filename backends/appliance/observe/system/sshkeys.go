@@ -1,37 +1,31 @@
 package system
 
 import (
-	"cmp"
 	"context"
 	"fmt"
-	"io/fs"
-	"path"
 	"strings"
 
 	apispec "github.com/tlspu/keel/api/appliance"
 	"github.com/tlspu/keel/backends/appliance/observe"
 	"github.com/tlspu/keel/core/accounts"
+	"github.com/tlspu/keel/core/accounts/access"
 	"github.com/tlspu/keel/core/drift"
-	"github.com/tlspu/keel/core/host"
 )
 
 // keyPolicy describes how sshd finds authorized keys.
 type keyPolicy struct {
-	config      accounts.SSHDConfig
-	passwords   map[string]accounts.Password
-	strictModes bool
-	// owners is false for a tree that was copied without its ownership.
-	owners  bool
-	problem *drift.Unknown // set if the files do not determine which keys are accepted
+	config    accounts.SSHDConfig
+	passwords map[string]accounts.Password
+	trust     access.FileTrust
+	problem   *drift.Unknown // set if the files do not determine which keys are accepted
 }
 
 // loadKeyPolicy reads the files.
 func loadKeyPolicy(h observe.Host) keyPolicy {
-	passwd, err := h.Files.Stat("/etc/passwd")
-	p := keyPolicy{owners: err == nil && passwd.UID == 0}
-	p.config, err = accounts.LoadSSHDConfig(h.Files)
+	config, err := accounts.LoadSSHDConfig(h.Files)
+
+	p := keyPolicy{config: config, trust: access.NewFileTrust(h.Files, config)}
 	p.passwords, _ = accounts.LoadPasswords(h.Files) // only root may read them
-	p.strictModes = !strings.EqualFold(cmp.Or(p.config.Values("StrictModes")...), "no")
 
 	if err != nil {
 		p.problem = observe.ReadError(h.DisplayPath(accounts.SSHDConfigFile), err)
@@ -76,21 +70,11 @@ func checkRunningSSHD(ctx context.Context, h observe.Host, config accounts.SSHDC
 	return nil
 }
 
-// An account holds what sshd checks the permissions of key files against.
-type account struct {
-	name         string
-	home         string
-	uid          int
-	gid          int
-	groups       []string
-	privateGroup bool // Debian's sshd allows such a group to write
-}
-
 // authorizedKeys reads the keys that sshd accepts for a user, with their options.
-func (p keyPolicy) authorizedKeys(h observe.Host, user account) observe.Reading {
-	r := observe.Found(nil, "", "users", user.name, "authorized_keys")
+func (p keyPolicy) authorizedKeys(h observe.Host, user access.Account) observe.Reading {
+	r := observe.Found(nil, "", "users", user.Name, "authorized_keys")
 	var keys, sources []string
-	files, err := p.config.KeyFiles(user.name, user.home, user.uid)
+	files, err := p.config.KeyFiles(user.Name, user.Home, user.UID)
 
 	for _, name := range files {
 		file := h.ReadFile(name)
@@ -123,15 +107,15 @@ func (p keyPolicy) authorizedKeys(h observe.Host, user account) observe.Reading 
 		r.Value = keys
 	}
 
-	r.Unlisted = keys == nil && user.name != "root"
+	r.Unlisted = keys == nil && user.Name != "root"
 
 	// An unknown field blocks writes, which must not prevent revoking a denied user's keys.
 	revoked := h.Spec.Get(r.Path...) != nil && len(h.Spec.Strings(r.Path...)) == 0
 	if err == nil && keys != nil && !revoked {
-		err = p.config.CheckLogin(user.name, user.uid, user.groups)
+		err = p.config.CheckLogin(user.Name, user.UID, user.AllGroups())
 
-		if password, known := p.passwords[user.name]; known && err == nil {
-			err = p.config.CheckAccount(user.name, password, h.Now())
+		if password, known := p.passwords[user.Name]; known && err == nil {
+			err = p.config.CheckAccount(user.Name, password, h.Now())
 		}
 	}
 
@@ -140,7 +124,7 @@ func (p keyPolicy) authorizedKeys(h observe.Host, user account) observe.Reading 
 		r.Value = *p.problem
 	case err != nil:
 		r.Value = *observe.Unknownf(drift.Unsupported, "%v", err)
-	case p.config.HasKeysCommand(user.name):
+	case p.config.HasKeysCommand(user.Name):
 		r.Value = *observe.Unknownf(drift.Unsupported, "sshd has an AuthorizedKeysCommand, which can accept other keys")
 	}
 
@@ -170,93 +154,16 @@ func listKeys(text string) (keys []string, hasOtherLines bool) {
 	return keys, hasOtherLines
 }
 
-// rejects returns why sshd ignores a key file, or "". It reads the file as the user, and with
-// StrictModes nobody else may write to it or to its directories up to the home directory.
-func (p keyPolicy) rejects(h observe.Host, user account, file string) string {
-	for name := file; name != "/"; name = path.Dir(name) {
-		info, err := h.Files.Stat(name)
-		if err != nil {
-			return observe.ReadError(h.DisplayPath(name), err).Reason
-		}
-
-		unsafe := p.strictModes && p.writableByOthers(user, info)
-		unreadable := p.owners && !user.mayRead(info)
-		if unsafe || unreadable {
-			return fmt.Sprintf("%s has mode %04o and owner %d", h.DisplayPath(name), info.Mode().Perm(), info.UID)
-		}
-
-		if name == user.home {
-			break
-		}
-	}
-
-	return ""
-}
-
-// writableByOthers reports whether anyone but the user and root can change a file.
-func (p keyPolicy) writableByOthers(user account, info host.Info) bool {
-	if info.Mode()&0o002 != 0 {
-		return true
-	}
-	if !p.owners {
-		return false
-	}
-
-	ownGroup := info.GID == user.gid && user.privateGroup
-	groupWrites := info.Mode()&0o020 != 0 && !ownGroup
-	ownedByOther := info.UID != 0 && info.UID != user.uid
-
-	return groupWrites || ownedByOther
-}
-
-// mayRead reports whether the user may be able to read a file, or to search a directory.
-func (user account) mayRead(info host.Info) bool {
-	if user.uid == 0 || info.ACL {
-		return true
-	}
-
-	permission := fs.FileMode(0o4)
-	if info.IsDir() {
-		permission = 0o1
-	}
+// rejects returns why sshd ignores a key file, or "".
+func (p keyPolicy) rejects(h observe.Host, user access.Account, file string) string {
+	cause := p.trust.Distrusts(user, file)
 
 	switch {
-	case info.UID == user.uid:
-		permission <<= 6
-	case info.GID == user.gid:
-		permission <<= 3
+	case cause == nil:
+		return ""
+	case cause.Err != nil:
+		return observe.ReadError(h.DisplayPath(cause.Path), cause.Err).Reason
 	}
 
-	return info.Mode()&permission != 0
-}
-
-// AcceptedKeys returns the keys in the files that sshd trusts, by user. What cannot be read is omitted.
-func AcceptedKeys(h observe.Host) map[string][]string {
-	policy := loadKeyPolicy(h)
-	groups := readGroupFile(h)
-	users, _ := accounts.Users().Load(h.Files)
-
-	all := map[string][]string{}
-	for entry := range users.Entries() {
-		if len(entry) < 7 {
-			continue
-		}
-
-		user := groups.account(entry)
-		files, _ := policy.config.ForGroups(user.groups).KeyFiles(user.name, user.home, user.uid)
-
-		for _, name := range files {
-			text, err := h.ReadExact(name, 1<<20)
-			if staged, ok := h.Staged[h.ResolveLinks(name)]; ok { // undo records have no symlinks
-				text = staged
-			}
-
-			if err == nil && policy.rejects(h, user, name) == "" {
-				keys, _ := listKeys(text)
-				all[user.name] = append(all[user.name], keys...)
-			}
-		}
-	}
-
-	return all
+	return fmt.Sprintf("%s has mode %04o and owner %d", h.DisplayPath(cause.Path), cause.Info.Mode().Perm(), cause.Info.UID)
 }

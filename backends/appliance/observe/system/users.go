@@ -10,6 +10,7 @@ import (
 	"github.com/tlspu/keel/backends/appliance/conf"
 	"github.com/tlspu/keel/backends/appliance/observe"
 	"github.com/tlspu/keel/core/accounts"
+	"github.com/tlspu/keel/core/accounts/access"
 	"github.com/tlspu/keel/core/drift"
 )
 
@@ -100,14 +101,15 @@ func readGroupFile(h observe.Host) groupFile {
 }
 
 // account returns the user of a regular entry of passwd(5).
-func (g groupFile) account(entry []string) account {
-	name := entry[0]
-	primary := g.nameOf[entry[3]]
-
-	user := account{name: name, home: path.Join("/", entry[5]), privateGroup: primary == name}
-	user.uid, _ = accounts.Number(entry[2]) // validated by Irregular
-	user.gid, _ = accounts.Number(entry[3])
-	user.groups = append(slices.Clone(g.groupsOf[name]), primary)
+func (g groupFile) account(entry []string) access.Account {
+	user := access.Account{
+		Name:    entry[0],
+		Home:    path.Join("/", entry[5]),
+		Primary: g.nameOf[entry[3]],
+		Groups:  g.groupsOf[entry[0]],
+	}
+	user.UID, _ = accounts.Number(entry[2]) // validated by Irregular
+	user.GID, _ = accounts.Number(entry[3])
 
 	return user
 }

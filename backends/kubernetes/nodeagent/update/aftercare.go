@@ -6,7 +6,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
+	"github.com/tlspu/keel/backends/nodeconfig"
 	"github.com/tlspu/keel/core/systemd"
 )
 

@@ -11,7 +11,7 @@ import (
 
 	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
 	kubesource "github.com/tlspu/keel/backends/kubernetes/nodeagent/source/kube"
-	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/facts"
+	"github.com/tlspu/keel/backends/nodeconfig/facts"
 	"github.com/tlspu/keel/test/kubetest"
 )
 

@@ -1,21 +1,13 @@
 package access
 
 import (
-	"maps"
+	"strings"
 	"testing"
-
-	"github.com/tlspu/keel/test/appliancetest"
 )
 
 // TestCheckChange takes root's keys away on hosts where ops may or may not be a way in.
 func TestCheckChange(t *testing.T) {
-	type tree = appliancetest.Tree
-
-	const (
-		key    = "ssh-ed25519 AAAA"
-		config = "etc/ssh/sshd_config"
-		rule   = "ops ALL=(ALL) NOPASSWD: ALL\n"
-	)
+	const rule = "ops ALL=(ALL) NOPASSWD: ALL\n"
 
 	tests := []struct {
 		name    string
@@ -27,6 +19,20 @@ func TestCheckChange(t *testing.T) {
 		{"through an alias", tree{"etc/sudoers": "User_Alias A = eve, ops\nA ALL = (root) NOPASSWD:ALL\n"}, key, false},
 		{"ops has a password", tree{"etc/shadow": "ops:$y$x:1:0:99999:7:::\n", "etc/sudoers": "ops ALL=(ALL) ALL"}, "", false},
 		{"root could not log in before", tree{config: "PermitRootLogin no\n"}, "", false},
+		{"the key is only for this machine", nil, `from="127.0.0.1,::1" ` + key, true},
+		{"the key is for a network", nil, `from="10.0.0.0/8" ` + key, false},
+		{"the key expires later", nil, `expiry-time="20990101" ` + key, false},
+		{"the key is cut off", nil, key[:40], true},
+		{"the key is commented out", nil, "# " + key, true},
+		{"the key has an unknown option", nil, "no-such-option " + key, true},
+		{"ops has no shell", tree{"etc/passwd": rootEntry + "ops:x:1000:1000::/home/ops:/sbin/nologin\n"}, key, true},
+		{"ops is not in the group", tree{"etc/group": "sudo:x:27:eve\n"}, key, true},
+		{"it is its primary group", tree{"etc/group": "sudo:x:1000:\n"}, key, false},
+		{
+			"sshd accepts no passwords",
+			tree{"etc/shadow": "ops:$y$x:1:0:99999:7:::\n", config: "PasswordAuthentication no\nKbdInteractiveAuthentication no\n"},
+			"", true,
+		},
 		{"ops has no key", nil, "", true},
 		{"the key has a command", nil, `command="/bin/true" ` + key, true},
 		{"the key has expired", nil, `expiry-time="20200101" ` + key, true},
@@ -61,20 +67,7 @@ func TestCheckChange(t *testing.T) {
 		},
 	}
 	for _, tt := range tests {
-		files := tree{
-			"etc/passwd":   "root:x:0:0::/root:/bin/sh\nops:x:1000:1000::/home/ops:/bin/sh\n",
-			"etc/group":    "sudo:x:27:ops\n",
-			"etc/shadow":   "root:*:1:0:99999:7:::\nops:!:1:0:99999:7:::\n",
-			"etc/sudoers":  "%sudo\tALL=(ALL:ALL) NOPASSWD: ALL\n",
-			"etc/hostname": "blog\n",
-			config:         "UsePAM yes\n",
-		}
-		maps.Copy(files, tt.files)
-
-		host, err := Read(appliancetest.HostAt(t, files.Write(t), nil), map[string][]string{"root": {key}, "ops": {tt.opsKey}})
-		if err != nil {
-			t.Fatal(err)
-		}
+		host := newMachine(tree{opsKeys: tt.opsKey}, tt.files).read(t)
 
 		root := host.Accounts["root"]
 		root.Keys = nil
@@ -93,32 +86,70 @@ func TestCheckChange_groups(t *testing.T) {
 		keys    []string
 		refused bool
 	}{
-		{"Match Group web\nForceCommand internal-sftp", []string{"sudo", "adm"}, []string{"ssh-rsa A"}, false},
-		{"Match Group web\nForceCommand internal-sftp", []string{"sudo", "web"}, []string{"ssh-rsa A"}, true},
-		{"Match Group web\nChrootDirectory /srv", []string{"sudo", "web"}, []string{"ssh-rsa A"}, true},
-		{"Match Group web\nPubkeyAuthentication no", []string{"sudo", "web"}, []string{"ssh-rsa A"}, true},
-		{"Match Group web\nAuthorizedKeysFile /etc/keys/%u", []string{"sudo", "web"}, []string{"ssh-rsa A"}, true},
+		{"Match Group web\nForceCommand internal-sftp", []string{"sudo", "adm"}, []string{key}, false},
+		{"Match Group web\nForceCommand internal-sftp", []string{"sudo", "web"}, []string{key}, true},
+		{"Match Group web\nChrootDirectory /srv", []string{"sudo", "web"}, []string{key}, true},
+		{"Match Group web\nPubkeyAuthentication no", []string{"sudo", "web"}, []string{key}, true},
+		{"Match Group web\nAuthorizedKeysFile /etc/keys/%u", []string{"sudo", "web"}, []string{key}, true},
 		{"PubkeyAuthentication no\nMatch Address 10.*\nPubkeyAuthentication yes", nil, nil, true},
 		{"AuthorizedKeysCommand /usr/bin/keys", nil, nil, true},
 	}
 	for _, tt := range tests {
-		files := appliancetest.Tree{
-			"etc/passwd":          "ops:x:1000:1000::/home/ops:/bin/sh\n",
-			"etc/group":           "sudo:x:27:ops\n",
-			"etc/sudoers":         "%sudo ALL=(ALL:ALL) NOPASSWD: ALL\n",
-			"etc/ssh/sshd_config": tt.config,
-		}
-
-		host, err := Read(appliancetest.HostAt(t, files.Write(t), nil), map[string][]string{"ops": tt.keys})
-		if err != nil {
-			t.Fatal(err)
-		}
+		host := newMachine(tree{
+			"etc/passwd": "ops:x:1000:1000::/home/ops:/bin/sh\n",
+			"etc/shadow": "ops:*:1:0:99999:7:::\n",
+			config:       tt.config,
+			opsKeys:      strings.Join(tt.keys, "\n"),
+		}).read(t)
 
 		ops := host.Accounts["ops"]
 		ops.Groups = tt.groups
 
 		if err := host.CheckChange(ops); (err != nil) != tt.refused {
 			t.Errorf("%q, groups %v: got %v", tt.config, tt.groups, err)
+		}
+	}
+}
+
+func TestCheckChange_lastUser(t *testing.T) {
+	for sshd, refused := range map[string]bool{"": true, "AuthorizedKeysCommand /usr/bin/keys": false} {
+		host := newMachine(tree{rootKeys: "", "etc/sudoers": "", config: "UsePAM yes\n" + sshd}).read(t)
+
+		ops := host.Accounts["ops"]
+		ops.Keys = nil
+
+		if err := host.CheckChange(ops); (err != nil) != refused {
+			t.Errorf("with %q: got %v", sshd, err)
+		}
+	}
+}
+
+func TestCheckChange_sharedKeys(t *testing.T) {
+	host := newMachine(tree{"etc/passwd": rootEntry + "sync:x:0:0::/root:/sbin/nologin\n"}).read(t)
+
+	other := host.Accounts["sync"]
+	other.Keys = nil
+
+	if err := host.CheckChange(other); err == nil || !strings.Contains(err.Error(), "shares its keys") {
+		t.Errorf("got %v", err)
+	}
+	if len(host.Accounts["root"].Keys) == 0 {
+		t.Error("the check has changed the host")
+	}
+}
+
+func TestCheckBecoming(t *testing.T) {
+	hosts := map[Level]Host{
+		Admin: newMachine().read(t),
+		Login: newMachine(tree{rootKeys: "", "etc/sudoers": ""}).read(t),
+		None:  newMachine(tree{rootKeys: "", opsKeys: ""}).read(t),
+	}
+
+	for from, before := range hosts {
+		for to, after := range hosts {
+			if err := before.CheckBecoming(after); (err != nil) != (to < from) {
+				t.Errorf("from level %d to %d: got %v", from, to, err)
+			}
 		}
 	}
 }

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/claims"
+	"github.com/tlspu/keel/backends/nodeconfig/claims"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
@@ -231,7 +231,7 @@ func TestResources_killedAtEveryStep(t *testing.T) {
 }
 
 func TestResources_purgeSparesUnpackedFiles(t *testing.T) {
-	archive, err := os.ReadFile("../../../plugins/download/testdata/tool.zip")
+	archive, err := os.ReadFile("../../plugins/download/testdata/tool.zip")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -20,8 +20,8 @@ import (
 
 	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/claims"
-	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/template"
+	"github.com/tlspu/keel/backends/nodeconfig/claims"
+	"github.com/tlspu/keel/backends/nodeconfig/template"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/plugin"

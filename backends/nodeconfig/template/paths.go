@@ -4,7 +4,7 @@ import (
 	"errors"
 	"text/template/parse"
 
-	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/facts"
+	"github.com/tlspu/keel/backends/nodeconfig/facts"
 )
 
 // staticPath returns the data path of a node, or nil if it depends on variables or

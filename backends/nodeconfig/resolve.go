@@ -14,8 +14,8 @@ import (
 
 	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/facts"
-	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/template"
+	"github.com/tlspu/keel/backends/nodeconfig/facts"
+	"github.com/tlspu/keel/backends/nodeconfig/template"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/plugin"
 )

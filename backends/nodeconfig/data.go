@@ -7,7 +7,7 @@ import (
 	"fmt"
 
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/template"
+	"github.com/tlspu/keel/backends/nodeconfig/template"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/report"
 )

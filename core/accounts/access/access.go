@@ -1,4 +1,5 @@
-// Package access decides whether a change to an account would lock the administrators out.
+// Package access decides who can log in to a host over SSH, and whether a change would lock the
+// administrators out.
 package access
 
 import (
@@ -7,12 +8,9 @@ import (
 	"maps"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
-	"github.com/tlspu/keel/backends/appliance/conf"
-	"github.com/tlspu/keel/backends/appliance/observe"
 	"github.com/tlspu/keel/core/accounts"
 )
 
@@ -30,6 +28,7 @@ const (
 type Account struct {
 	Name    string
 	UID     int
+	GID     int
 	Home    string
 	Shell   string
 	Primary string   // group
@@ -38,7 +37,8 @@ type Account struct {
 	accounts.Password
 }
 
-func (a Account) allGroups() []string { return append(slices.Clone(a.Groups), a.Primary) }
+// AllGroups returns the supplementary groups and the primary one.
+func (a Account) AllGroups() []string { return append(slices.Clone(a.Groups), a.Primary) }
 
 // A Host has the accounts of a machine by name, and its policies.
 type Host struct {
@@ -50,70 +50,9 @@ type Host struct {
 	now     time.Time
 }
 
-// Read returns the accounts and policies. keysOf returns the keys that sshd accepts for a user.
-func Read(h observe.Host, keysOf map[string][]string) (host Host, err error) {
-	host = Host{Accounts: map[string]Account{}, now: h.Now()}
-	host.Name = conf.FirstWord(strings.Join(conf.Lines(h.ReadFile("/etc/hostname").Text), "\n"))
-
-	host.sshd, err = accounts.LoadSSHDConfig(h.Files)
-	if err != nil {
-		return host, err
-	}
-
-	host.sudoers, err = accounts.LoadSudoers(h.Files)
-	if err != nil {
-		return host, err
-	}
-
-	passwords, err := accounts.LoadPasswords(h.Files)
-	if err != nil {
-		return host, err
-	}
-
-	users, err := accounts.Users().Load(h.Files)
-	if err != nil {
-		return host, err
-	}
-
-	groups, err := accounts.Groups().Load(h.Files)
-	if err != nil {
-		return host, err
-	}
-
-	for entry := range users.Entries() {
-		if _, seen := host.Accounts[entry[0]]; !seen && len(entry) >= 7 {
-			account := newAccount(entry, groups)
-			account.Keys = keysOf[account.Name]
-			account.Password = passwords[account.Name]
-
-			host.Accounts[account.Name] = account
-		}
-	}
-
-	return host, nil
-}
-
-func newAccount(entry []string, groups accounts.List) Account {
-	a := Account{Name: entry[0], UID: -1, Home: entry[5], Shell: entry[6]}
-	if uid, err := strconv.Atoi(entry[2]); err == nil {
-		a.UID = uid
-	}
-
-	for group := range groups.Entries() {
-		if group[2] == entry[3] && a.Primary == "" {
-			a.Primary = group[0]
-		}
-		if slices.Contains(accounts.Members(group), a.Name) {
-			a.Groups = append(a.Groups, group[0])
-		}
-	}
-
-	return a
-}
-
 // Level returns what an account can do, as far as the host's files show that it works.
 func (h Host) Level(a Account) Level {
-	groups := a.allGroups()
+	groups := a.AllGroups()
 	sshd := h.sshd.ForGroups(groups)
 
 	confined, _ := sshd.Confines(a.Name)
@@ -137,7 +76,7 @@ func (h Host) Level(a Account) Level {
 
 // possibleLevel is like Level, but assumes the best where the files leave a doubt.
 func (h Host) possibleLevel(a Account) Level {
-	groups := a.allGroups()
+	groups := a.AllGroups()
 	sshd := h.sshd.ForGroups(groups)
 	conditional := sshd.DependsOnConnection(a.Name)
 
@@ -165,13 +104,13 @@ func (h Host) isEnabled(a Account) bool {
 
 // hasCredentials reports whether an account has a key or password that leads to its shell.
 func (h Host) hasCredentials(a Account) bool {
-	hasPassword := a.Usable && h.sshd.ForGroups(a.allGroups()).AcceptsPassword(a.Name, a.UID)
+	hasPassword := a.Usable && h.sshd.ForGroups(a.AllGroups()).AcceptsPassword(a.Name, a.UID)
 	return hasPassword || slices.ContainsFunc(a.Keys, h.opensShell)
 }
 
 // keyFiles returns where sshd looks for the keys of an account, or nil if nowhere or if that is unknown.
 func (h Host) keyFiles(a Account) []string {
-	files, _ := h.sshd.ForGroups(a.allGroups()).KeyFiles(a.Name, a.Home, a.UID)
+	files, _ := h.sshd.ForGroups(a.AllGroups()).KeyFiles(a.Name, a.Home, a.UID)
 	return files
 }
 

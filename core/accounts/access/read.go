@@ -1,0 +1,139 @@
+package access
+
+import (
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/tlspu/keel/core/accounts"
+	"github.com/tlspu/keel/core/host"
+)
+
+// maxKeyFile limits an authorized_keys file, in bytes.
+const maxKeyFile = 1 << 20
+
+// Files is the part of host.View that this package needs.
+type Files interface {
+	accounts.DirFiles
+	Stat(name string) (host.Info, error)
+}
+
+// A Source gives Read the files of a host, as they are or as a change would leave them.
+type Source struct {
+	Files Files
+	// KeyFiles reads the content of authorized_keys files. If it is nil, Files does.
+	KeyFiles accounts.Files
+	// Now decides which accounts and keys have expired.
+	Now time.Time
+}
+
+// Read returns the accounts and policies of a host. It fails if one of their files is unreadable, except
+// for a file with keys: those then count as no way in.
+func Read(from Source) (h Host, err error) {
+	if from.KeyFiles == nil {
+		from.KeyFiles = from.Files
+	}
+
+	h = Host{Name: hostname(from.Files), Accounts: map[string]Account{}, now: from.Now}
+
+	h.sshd, err = accounts.LoadSSHDConfig(from.Files)
+	if err != nil {
+		return h, err
+	}
+
+	h.sudoers, err = accounts.LoadSudoers(from.Files)
+	if err != nil {
+		return h, err
+	}
+
+	passwords, err := accounts.LoadPasswords(from.Files)
+	if err != nil {
+		return h, err
+	}
+
+	users, err := accounts.Users().Load(from.Files)
+	if err != nil {
+		return h, err
+	}
+
+	groups, err := accounts.Groups().Load(from.Files)
+	if err != nil {
+		return h, err
+	}
+
+	trust := NewFileTrust(from.Files, h.sshd)
+
+	for entry := range users.Entries() {
+		if _, seen := h.Accounts[entry[0]]; seen || len(entry) < 7 {
+			continue
+		}
+
+		account := newAccount(entry, groups)
+		account.Password = passwords[account.Name]
+
+		for _, file := range h.keyFiles(account) {
+			text, err := from.KeyFiles.Read(file, maxKeyFile)
+			if err == nil && trust.Distrusts(account, file) == nil {
+				account.Keys = append(account.Keys, validKeys(string(text))...)
+			}
+		}
+
+		h.Accounts[account.Name] = account
+	}
+
+	return h, nil
+}
+
+// hostname returns the static name of a host. If it is unknown, no rule of sudo for a named host applies.
+func hostname(files Files) string {
+	const maxSize = 1 << 20
+
+	text, _ := files.Read("/etc/hostname", maxSize)
+
+	for line := range strings.Lines(string(text)) {
+		if words := strings.Fields(line); len(words) > 0 && words[0][0] != '#' {
+			return words[0]
+		}
+	}
+
+	return ""
+}
+
+func newAccount(entry []string, groups accounts.List) Account {
+	a := Account{Name: entry[0], UID: -1, GID: -1, Home: path.Join("/", entry[5]), Shell: entry[6]}
+	if uid, err := strconv.Atoi(entry[2]); err == nil {
+		a.UID = uid
+	}
+	if gid, err := strconv.Atoi(entry[3]); err == nil {
+		a.GID = gid
+	}
+
+	for group := range groups.Entries() {
+		if group[2] == entry[3] && a.Primary == "" {
+			a.Primary = group[0]
+		}
+		if slices.Contains(accounts.Members(group), a.Name) {
+			a.Groups = append(a.Groups, group[0])
+		}
+	}
+
+	return a
+}
+
+// validKeys returns the lines of an authorized_keys file that sshd accepts.
+func validKeys(text string) (keys []string) {
+	for line := range strings.Lines(text) {
+		line = strings.TrimLeft(strings.TrimRight(line, " \t\r\n"), " \t")
+		if line == "" || line[0] == '#' {
+			continue
+		}
+
+		if key, ok := accounts.ParseKey(line); ok && key.Complete() && key.ValidOptions() {
+			keys = append(keys, key.Line)
+		}
+	}
+
+	return keys
+}

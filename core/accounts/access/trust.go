@@ -1,0 +1,97 @@
+package access
+
+import (
+	"cmp"
+	"io/fs"
+	"path"
+	"strings"
+
+	"github.com/tlspu/keel/core/accounts"
+	"github.com/tlspu/keel/core/host"
+)
+
+// FileTrust holds the rules by which sshd ignores a file with keys.
+type FileTrust struct {
+	files       Files
+	strictModes bool
+	// owners is false for a tree that was copied without its ownership.
+	owners bool
+}
+
+// NewFileTrust returns the rules of a host.
+func NewFileTrust(files Files, sshd accounts.SSHDConfig) FileTrust {
+	passwd, err := files.Stat("/etc/passwd")
+
+	return FileTrust{
+		files:       files,
+		strictModes: !strings.EqualFold(cmp.Or(sshd.Values("StrictModes")...), "no"),
+		owners:      err == nil && passwd.UID == 0,
+	}
+}
+
+// A Distrusted is the file or directory because of which sshd ignores a file with keys.
+type Distrusted struct {
+	Path string
+	Info host.Info // has the wrong mode or owner
+	Err  error     // is set instead if those are unknown
+}
+
+// Distrusts returns why sshd ignores a key file, or nil. It reads the file as the user, and with
+// StrictModes nobody else may write to it or to its directories up to the home directory.
+func (t FileTrust) Distrusts(a Account, file string) *Distrusted {
+	for name := file; name != "/"; name = path.Dir(name) {
+		info, err := t.files.Stat(name)
+		if err != nil {
+			return &Distrusted{Path: name, Err: err}
+		}
+
+		unsafe := t.strictModes && t.writableByOthers(a, info)
+		unreadable := t.owners && !a.mayRead(info)
+		if unsafe || unreadable {
+			return &Distrusted{Path: name, Info: info}
+		}
+
+		if name == a.Home {
+			break
+		}
+	}
+
+	return nil
+}
+
+// writableByOthers reports whether anyone but the user and root can change a file.
+func (t FileTrust) writableByOthers(a Account, info host.Info) bool {
+	if info.Mode()&0o002 != 0 {
+		return true
+	}
+	if !t.owners {
+		return false
+	}
+
+	ownGroup := info.GID == a.GID && a.Primary == a.Name // Debian's sshd allows such a group to write
+	groupWrites := info.Mode()&0o020 != 0 && !ownGroup
+	ownedByOther := info.UID != 0 && info.UID != a.UID
+
+	return groupWrites || ownedByOther
+}
+
+// mayRead reports whether the user may be able to read a file, or to search a directory.
+func (a Account) mayRead(info host.Info) bool {
+	if a.UID == 0 || info.ACL {
+		return true
+	}
+
+	permission := fs.FileMode(0o4)
+	if info.IsDir() {
+		permission = 0o1
+	}
+
+	switch {
+	case info.UID == a.UID:
+		permission <<= 6
+	case info.GID == a.GID:
+		permission <<= 3
+	}
+
+	return info.Mode()&permission != 0
+}
