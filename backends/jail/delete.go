@@ -5,50 +5,66 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/drift"
 )
 
+// A teardownPlan adds the steps that remove a jail from the host, for good or for its successor.
+type teardownPlan struct{ *plan }
+
+// proceed stops nothing unless the deletion can complete.
+func (p teardownPlan) proceed(ctx context.Context) error {
+	if p.seen.command.alive && p.t.stopping.signalled.IsZero() {
+		if err := p.t.Driver.Datasets.CanDestroy(ctx, p.t.rootDataset()); err != nil {
+			return err
+		}
+	}
+
+	if done, err := p.stop(); !done {
+		return err
+	}
+
+	return p.withBackoff("deletion continues", p.delete)
+}
+
 // delete removes a jail but no volume. The link goes first, because the host would get
 // it back as an orphan. The record goes last, because a delete continues from it after
 // a crash. A failed step ends the attempt.
-func (p *plan) delete() {
+func (p teardownPlan) delete() {
 	const field = "delete"
 	d := p.t.Driver
 	t := p.t
 
-	if p.drifts("network", "link") {
+	if p.seen.network.link.drifts() {
 		link := linkName(t.name())
-		p.try(field, "detach "+p.host, writes("network"),
+		p.try(field, "detach "+p.host, writes(fieldNetwork),
 			func(ctx context.Context) error { return d.Network.Detach(ctx, link) }, nil)
 	}
 
-	if p.drifts("root") {
-		p.try(field, "destroy jail "+p.host, writes("root"), p.destroy, nil)
+	if p.seen.root.drifts() {
+		p.try(field, "destroy jail "+p.host, writes(fieldRoot), p.destroy, nil)
 	}
-	if p.observed("mounts") != nil {
-		p.try(field, "unmount other file systems below "+t.rootPath(), nil, p.unmountOthers, nil)
+	if p.seen.otherMounts {
+		p.try(field, "unmount other file systems below "+t.rootPath(), nil, p.t.mounts().unmountAll, nil)
 	}
 
-	for i := len(p.spec.Volumes) - 1; i >= 0; i-- {
-		v := p.spec.Volumes[i]
-		if p.drifts("volumes", v.Name) {
-			p.try(field, fmt.Sprintf("unmount %s from %s", v.MountPath, p.host), writes("volumes", v.Name),
-				func(ctx context.Context) error { return t.unmount(ctx, v) }, nil)
+	for _, v := range slices.Backward(p.seen.volumes) {
+		if v.mounted.drifts() {
+			p.try(field, fmt.Sprintf("unmount %s from %s", v.MountPath, p.host), writes(fieldVolumes, v.Name),
+				func(ctx context.Context) error { return t.mounts().unmount(ctx, v.Volume) }, nil)
 		}
 	}
 
-	if p.drifts("dataset") {
+	if p.seen.dataset.drifts() {
 		p.keepImageVolumes(field)
 
 		dataset := t.rootDataset()
-		p.try(field, "destroy dataset "+dataset, writes("dataset"), p.destroyRoot, nil)
+		p.try(field, "destroy dataset "+dataset, writes(fieldDataset), p.destroyRoot, nil)
 	}
 
-	if p.drifts("resources") {
-		p.try(field, "remove limits of "+p.host, writes("resources"),
+	if p.seen.limits.drifts() {
+		p.try(field, "remove limits of "+p.host, writes(fieldResources),
 			func(ctx context.Context) error { return d.Jails.RemoveLimits(ctx, p.host) }, nil)
 	}
 
@@ -57,24 +73,24 @@ func (p *plan) delete() {
 
 // removeRecord removes the record and the output once an observation shows that nothing else
 // is left.
-func (p *plan) removeRecord(ctx context.Context) error {
+func (p teardownPlan) removeRecord(ctx context.Context) error {
 	p.t.host.forget()
 
-	declared, observed, err := p.t.Observe(ctx)
+	seen, err := p.t.observe(ctx)
 	if err != nil {
 		return err
 	}
 
-	for _, f := range drift.Compare(declared, observed) {
-		leftOver := f.Verdict != drift.Same && f.Verdict != drift.NotDeclared && f.Verdict != drift.NotCompared
-		if !leftOver || f.Path.String() == "record" {
-			continue
-		}
-		if f.Verdict == drift.Unreadable {
-			return fmt.Errorf("whether %s is gone is unknown: %s", f.Path, f.Reason)
-		}
+	seen.record = nil // only that may be left
+	left := seen.sides()
 
-		return fmt.Errorf("%s is still there: %s", f.Path, drift.Text(f.Observed))
+	for _, f := range drift.Compare(left.declared, left.observed) {
+		switch f.Verdict {
+		case drift.Unreadable:
+			return fmt.Errorf("whether %s is gone is unknown: %s", f.Path, f.Reason)
+		case drift.Drift:
+			return fmt.Errorf("%s is still there: %s", f.Path, drift.Text(f.Observed))
+		}
 	}
 
 	if err := p.t.Driver.Network.Prune(ctx); err != nil {
@@ -92,27 +108,8 @@ func (p *plan) removeRecord(ctx context.Context) error {
 	return p.t.remove()
 }
 
-// unmountOthers unmounts everything below the root, deepest first, because the jail or an
-// operator has mounted something that would keep the volumes or the root busy.
-func (p *plan) unmountOthers(ctx context.Context) error {
-	return unmountBelow(ctx, p.t.Driver.Mounts, p.t.rootPath())
-}
-
-func unmountBelow(ctx context.Context, drv driver.Mounts, root string) error {
-	mounts, err := drv.List(ctx)
-	slices.SortStableFunc(mounts, func(a, b driver.Mounted) int { return len(b.Target) - len(a.Target) })
-
-	for _, m := range mounts {
-		if strings.HasPrefix(m.Target, root+"/") {
-			err = errors.Join(err, ignore(drv.Unmount(ctx, m.Target), driver.ErrNotMounted))
-		}
-	}
-
-	return err
-}
-
 // destroyRoot destroys the root, or leaves it to the collector if a dying jail still holds it.
-func (p *plan) destroyRoot(ctx context.Context) error {
+func (p teardownPlan) destroyRoot(ctx context.Context) error {
 	t := p.t
 	err := t.Driver.Datasets.Destroy(ctx, t.rootDataset())
 	if errors.Is(err, driver.ErrDying) {

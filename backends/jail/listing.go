@@ -39,6 +39,16 @@ func (l *listing) dataset(name string) (set driver.Dataset, exists bool, err err
 	return set, exists, l.datasets.err
 }
 
+// command returns the state of a jail's command, or why that is unknown.
+func (l *listing) command(jail string) (driver.Running, error) {
+	running := l.jails.value[jail]
+	if running.Unknown != "" {
+		return running, errors.New(running.Unknown)
+	}
+
+	return running, l.jails.err
+}
+
 type result[T any] struct {
 	value T
 	err   error

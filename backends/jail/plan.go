@@ -11,52 +11,54 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// plan collects the steps of one run.
+// A plan collects the steps of one run. It decides what the jail needs, and stops it if necessary. The other
+// steps come from a provisionPlan, a teardownPlan or a trialPlan.
 type plan struct {
 	t     *target
-	r     drift.Report
+	seen  observation
 	spec  *apijail.Spec
 	host  string // name of the jail on the host
 	steps []drift.Step
 	armed bool // a step has begun the backoff
-	stuck bool // the jail could not be removed
 }
 
-// Plan returns the steps for a report. While any field is unknown it changes nothing.
+// Plan returns the steps for the last observation, of which r is the report. While any
+// field is unknown it changes nothing.
 func (t *target) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error) {
 	if err := unknown(r); err != nil {
 		return nil, err
 	}
 
-	p := &plan{t: t, r: r, spec: &t.rec.Spec.Spec, host: HostName(t.name())}
-	root := p.observed("root")
-	successor := p.observed("recreate")
+	p := &plan{t: t, seen: t.seen, spec: &t.rec.Spec.Spec, host: HostName(t.name())}
+	root := p.seen.root
+	hasSuccessor := p.seen.successor != nil
+	hasNextImage := hasSuccessor && p.seen.successor.hasImage
 
 	var err error
 	switch {
-	case root != nil && root != t.rootPath():
+	case root.exists() && root.value() != t.rootPath():
 		const foreign = "%s is a jail that Keel did not create, its root is %v: remove it, or choose another name"
-		p.refuse("manage "+p.host, fmt.Sprintf(foreign, p.host, root))
+		p.refuse("manage "+p.host, fmt.Sprintf(foreign, p.host, root.value()))
 
 	case t.tearsDown():
-		err = p.teardown(ctx)
+		err = teardownPlan{p}.proceed(ctx)
 
 	case t.rec.Trial.isUnderWay():
-		err = p.continueTrial()
+		err = trialPlan{p}.proceed()
 
-	case successor == imagePresent && !t.isHeldUp(*t.rec.Next):
+	case hasNextImage && !t.isHeldUp(*t.rec.Next):
 		err = p.replace(ctx)
 
 	default:
 		// The current jail stays managed while the image of its successor is pulled.
 		err = p.converge()
-		if successor == imageMissing && !drift.Acts(p.steps) {
+		if hasSuccessor && !hasNextImage && !drift.Acts(p.steps) {
 			p.steps = nil
 			err = nil
 			p.obtainImage(t.rec.Next)
 		}
 
-		if successor == imagePresent && len(p.steps) == 0 && err == nil {
+		if hasNextImage && len(p.steps) == 0 && err == nil {
 			err = t.run.obstacle.wait(t.Now())
 		}
 	}
@@ -100,35 +102,20 @@ func (p *plan) replace(ctx context.Context) error {
 	return err
 }
 
-// teardown plans a deletion. It stops nothing unless the deletion can complete.
-func (p *plan) teardown(ctx context.Context) error {
-	if p.observed("running") == true && p.t.stopping.signalled.IsZero() {
-		if err := p.t.Driver.Datasets.CanDestroy(ctx, p.t.rootDataset()); err != nil {
-			return err
-		}
-	}
-
-	if done, err := p.stop(); !done {
-		return err
-	}
-
-	return p.withBackoff("deletion continues", p.delete)
-}
-
 // converge plans for a jail that is not being deleted.
 func (p *plan) converge() error {
 	t := p.t
-	exists := p.observed("root") != nil
+	exists := p.seen.root.exists()
 
 	switch {
 	case t.hasFinished():
 		p.finish()
 		return nil
-	case t.halted() && (p.drifts("root") || p.drifts("network")):
+	case t.halted() && p.seen.isOnHost():
 		return p.halt()
 	case t.halted() || t.rec.Phase == Finished:
 		return nil
-	case !exists && p.drifts("image") && p.drifts("dataset"):
+	case !exists && p.seen.image.drifts() && p.seen.dataset.drifts():
 		p.obtainImage(&t.rec)
 		return nil
 	case t.rec.AwaitsDependencies:
@@ -141,22 +128,22 @@ func (p *plan) converge() error {
 		return nil
 	}
 
-	conflict := p.observed("network", "conflict")
+	conflict := p.seen.network.conflict
 	switch {
-	case conflict != nil && (p.drifts("network") || t.rec.Phase == Restarting):
-		p.refuse(attachText(t.link()), fmt.Sprint(conflict))
+	case conflict != nil && (p.seen.network.linkDrifts() || t.rec.Phase == Restarting):
+		p.refuse(attachText(t.link()), conflict.Error())
 	case t.rec.Phase == Restarting:
 		return p.halt()
 	case t.rec.Trial.is(Preparing) && exists:
 		return p.halt()
 	case t.rec.Trial.is(Preparing):
-		return p.prepareTrial()
+		return trialPlan{p}.prepare()
 	case !exists:
-		return p.withBackoff("is created again", p.provision)
-	case p.drifts("running"):
-		return p.withBackoff("is started again", p.restart)
+		return p.withBackoff("is created again", p.provisioning().create)
+	case p.seen.command.running.drifts():
+		return p.withBackoff("is started again", p.provisioning().restart)
 	default:
-		p.repair()
+		p.provisioning().repair()
 	}
 
 	return nil
@@ -183,13 +170,13 @@ func unknown(r drift.Report) error {
 // otherImage adds a note if the root file system is a clone of another image. It may
 // contain data, so it stays.
 func (p *plan) otherImage() {
-	if p.drifts("image") && !p.drifts("dataset") {
+	if p.seen.image.drifts() && !p.seen.dataset.drifts() {
 		p.steps = append(p.steps, drift.Step{
 			Text:   "make " + p.host + " from " + p.spec.Image,
-			Writes: writes("image"),
+			Writes: writes(fieldImage),
 			Note: fmt.Sprintf(
 				"its root file system is a clone of %v: delete the jail and apply it again (its volumes stay)",
-				p.observed("image")),
+				p.seen.image.value()),
 		})
 	}
 }
@@ -197,9 +184,8 @@ func (p *plan) otherImage() {
 // refuseLostVolume refuses to replace a volume that is gone by an empty one, and reports whether there is
 // one.
 func (p *plan) refuseLostVolume() bool {
-	for _, v := range p.spec.Volumes {
-		at := []string{"volumes", v.Name, "size"}
-		if p.observed(at...) == nil && v.HostPath == "" && p.t.rec.hasUsed(v.Name) {
+	for _, v := range p.seen.volumes {
+		if v.quota.isMissing() && p.t.rec.hasUsed(v.Name) {
 			const lost = " had this volume, and it is gone: restore it, or import its pool. " +
 				"For an empty one, delete the jail and apply it again"
 			p.refuse("create volume "+volumeDataset(p.t.Pool, v.Name), p.t.name()+lost)
@@ -222,28 +208,11 @@ func (p *plan) withBackoff(what string, steps func()) error {
 	why := ""
 	if p.t.lastErr != nil {
 		why = fmt.Sprintf(", the last attempt failed: %v", p.t.lastErr)
-	} else if status := p.observed("exit"); status != nil {
-		why = fmt.Sprintf(", command exited with status %v", status)
+	} else if p.seen.command.exited {
+		why = fmt.Sprintf(", command exited with status %v", p.seen.command.exitStatus())
 	}
 
 	return &drift.Wait{Until: pause.Until, Reason: p.t.name() + " " + what + " after a backoff" + why}
-}
-
-// observed returns the value of a field on the host.
-func (p *plan) observed(path ...string) any {
-	f, _ := p.r.At(path)
-	return f.Observed
-}
-
-// drifts reports whether a field, or one below it, has drifted.
-func (p *plan) drifts(path ...string) bool {
-	for _, f := range p.r {
-		if f.Verdict == drift.Drift && drift.Path(path).Covers(f.Path) {
-			return true
-		}
-	}
-
-	return false
 }
 
 // writes returns the paths for a step.

@@ -16,21 +16,30 @@ import (
 // up is the field of all steps that bring a jail up.
 const up = "jail"
 
-// provision creates the jail, or completes what is left of it. An existing root file
+// A provisionPlan adds the steps that create, start and repair a jail.
+type provisionPlan struct {
+	*plan
+
+	stuck bool // the jail could not be removed after a failed step
+}
+
+func (p *plan) provisioning() *provisionPlan { return &provisionPlan{plan: p} }
+
+// create creates the jail, or completes what is left of it. An existing root file
 // system, as after a reboot of the host, is used and never removed. A failed step
 // undoes all others, but volumes stay.
-func (p *plan) provision() {
+func (p *provisionPlan) create() {
 	// The mount of a directory that was replaced, as by a restore, would be in the way of the new one.
-	if slices.ContainsFunc(p.spec.Volumes, p.isOutdated) {
-		p.advance(up, "unmount everything below "+p.t.rootPath(), p.unmountOthers)
+	if slices.ContainsFunc(p.seen.volumes, func(v volumeObservation) bool { return v.outdated }) {
+		p.advance(up, "unmount everything below "+p.t.rootPath(), p.t.mounts().unmountAll)
 		return // the next round provisions it
 	}
 
 	if p.t.rec.Phase != Creating {
-		p.provisioning()
+		p.recordCreating()
 	}
 
-	if p.drifts("dataset") {
+	if p.seen.dataset.drifts() {
 		p.cloneRoot()
 	}
 
@@ -39,11 +48,7 @@ func (p *plan) provision() {
 	p.bringUp(true)
 }
 
-func (p *plan) isOutdated(v apijail.Volume) bool {
-	return p.observed("outdatedMount", v.Name) != nil
-}
-
-func (p *plan) cloneRoot() {
+func (p *provisionPlan) cloneRoot() {
 	datasets := p.t.Driver.Datasets
 	root := p.t.rootDataset()
 	image := imageDataset(p.t.Pool, p.t.rec.imageID())
@@ -52,10 +57,11 @@ func (p *plan) cloneRoot() {
 	clone := func(ctx context.Context) error { return datasets.Clone(ctx, image, root, quota) }
 	undo := func(ctx context.Context) error { return ignore(datasets.Destroy(ctx, root), driver.ErrNotFound) }
 
-	p.try(up, fmt.Sprintf("clone %s to %s", image, root), []drift.Path{{"dataset"}, {"image"}, {"quota"}}, clone, undo)
+	affected := []drift.Path{{fieldDataset}, {fieldImage}, {fieldQuota}}
+	p.try(up, fmt.Sprintf("clone %s to %s", image, root), affected, clone, undo)
 }
 
-func (p *plan) createJail() {
+func (p *provisionPlan) createJail() {
 	create := func(ctx context.Context) error {
 		config, err := p.t.config()
 		if err != nil {
@@ -72,38 +78,21 @@ func (p *plan) createJail() {
 		return err
 	}
 
-	p.try(up, "create jail "+p.host, writes("root"), create, undo)
+	p.try(up, "create jail "+p.host, writes(fieldRoot), create, undo)
 }
 
-// provisioning records that the declared command has not been started yet.
-func (p *plan) provisioning() {
+// recordCreating records that the declared command has not been started yet.
+func (p *provisionPlan) recordCreating() {
 	p.try(up, "record that "+p.t.name()+" is being created", nil, func(ctx context.Context) error {
 		return p.t.save(ctx, p.t.rec.in(Creating))
 	}, nil)
 }
 
-// destroy kills all processes of the jail and removes it, if it exists.
-func (p *plan) destroy(ctx context.Context) error {
-	return ignore(p.t.Driver.Jails.Destroy(ctx, p.host), driver.ErrNotFound)
-}
-
-// unmount removes the mounts of a volume in the jail. There is another one than usual if a
-// symlink in its path was changed.
-func (t *target) unmount(ctx context.Context, v apijail.Volume) error {
-	mounts, err := listMounts(ctx, t.Driver.Mounts.List)
-	errs := []error{err}
-	for _, place := range t.places(mounts, v) {
-		errs = append(errs, ignore(t.Driver.Mounts.Unmount(ctx, place), driver.ErrNotMounted))
-	}
-
-	return errors.Join(errs...)
-}
-
 // restart starts a jail that exists without a process. A failure undoes nothing: the
 // next run continues.
-func (p *plan) restart() {
-	for _, v := range p.spec.Volumes {
-		if p.drifts("volumes", v.Name, "mounted") {
+func (p *provisionPlan) restart() {
+	for _, v := range p.seen.volumes {
+		if v.mounted.drifts() {
 			text := fmt.Sprintf("destroy jail %s, to mount %s before it is created again", p.host, v.Name)
 			p.do(up, text, everything(), p.destroy, nil)
 
@@ -117,7 +106,7 @@ func (p *plan) restart() {
 
 // bringUp adds what an existing jail lacks, and starts its command last. In a jail that this plan
 // has created, a failure undoes the steps.
-func (p *plan) bringUp(created bool) {
+func (p *provisionPlan) bringUp(created bool) {
 	drv := p.t.Driver
 	link := p.t.link()
 	detach := func(ctx context.Context) error { return drv.Network.Detach(ctx, link.Name) }
@@ -128,16 +117,16 @@ func (p *plan) bringUp(created bool) {
 		undoLimit = func(ctx context.Context) error { return drv.Jails.RemoveLimits(ctx, p.host) }
 	}
 
-	if bridge, other := p.otherLink(link); other {
-		p.try(up, fmt.Sprintf("detach %s from %v", p.host, bridge), nil, detach, nil)
+	if p.seen.network.hasOtherLink() {
+		p.try(up, fmt.Sprintf("detach %s from %s", p.host, p.seen.network.bridge.value()), nil, detach, nil)
 	}
 
-	if p.drifts("network") {
-		p.try(up, attachText(link), writes("network"), p.attach(link), undoAttach)
+	if p.seen.network.linkDrifts() {
+		p.try(up, attachText(link), writes(fieldNetwork), p.attach(link), undoAttach)
 	}
 
-	if p.drifts("resources") {
-		p.try(up, p.limitText(), writes("resources"), p.limit, undoLimit)
+	if p.seen.limits.drifts() {
+		p.try(up, p.limitText(), writes(fieldResources), p.limit, undoLimit)
 	}
 
 	if p.t.rec.Trial.is(Probing) {
@@ -156,12 +145,12 @@ func (p *plan) bringUp(created bool) {
 }
 
 // start starts the command, and then records that.
-func (p *plan) start(isRestart bool) {
+func (p *provisionPlan) start(isRestart bool) {
 	t := p.t
 	cmd := t.rec.command()
 	started := false
 
-	p.try(up, fmt.Sprintf("start %s in %s", cmd.Argv[0], p.host), writes("running"), func(ctx context.Context) error {
+	p.try(up, fmt.Sprintf("start %s in %s", cmd.Argv[0], p.host), writes(fieldRunning), func(ctx context.Context) error {
 		if t.Driver.QuotaNotEnforced != "" {
 			_ = t.Store.reserve(ctx) // the next start tries again
 		}
@@ -181,16 +170,16 @@ func (p *plan) start(isRestart bool) {
 		return nil
 	}, nil)
 
-	p.provisioned(&started)
+	p.recordStarted(&started)
 }
 
-// provisioned records that the jail was started. It has its own field: a running jail
+// recordStarted records that the jail was started. It has its own field: a running jail
 // is not stopped because its record cannot be written.
-func (p *plan) provisioned(started *bool) {
+func (p *provisionPlan) recordStarted(started *bool) {
 	p.steps = append(p.steps, drift.Step{
 		Field:  "record",
 		Text:   "record that " + p.t.name() + " was started",
-		Writes: writes("provisioned"),
+		Writes: writes(fieldProvisioned),
 		Do: func(ctx context.Context) (bool, error) {
 			if !*started || p.t.rec.Phase != Creating {
 				return false, nil
@@ -203,33 +192,33 @@ func (p *plan) provisioned(started *bool) {
 // volumes creates and mounts missing volumes in the order of the spec. The record has a
 // volume before the jail can write to it. Nothing is mounted while the jail exists: its
 // processes could replace the mount point by a symlink that leads out of it.
-func (p *plan) volumes() {
-	for _, v := range p.spec.Volumes {
-		if p.drifts("volumes", v.Name, "size") {
+func (p *provisionPlan) volumes() {
+	for _, v := range p.seen.volumes {
+		if v.quota.drifts() {
 			p.volumeSize(up, v)
 		}
 
-		if !p.drifts("volumes", v.Name, "mounted") {
+		if !v.mounted.drifts() {
 			continue
 		}
 
-		mount := func(ctx context.Context) error { return p.mount(ctx, v) }
+		mount := func(ctx context.Context) error { return p.mount(ctx, v.Volume) }
 
 		undo := func(ctx context.Context) error {
 			if p.stuck {
 				return nil // its command may be running, and needs the volume
 			}
 
-			return p.t.unmount(ctx, v)
+			return p.t.mounts().unmount(ctx, v.Volume)
 		}
 
 		source := cmp.Or(v.HostPath, volumeDataset(p.t.Pool, v.Name))
 		text := fmt.Sprintf("mount %s at %s of %s", source, v.MountPath, p.host)
-		p.try(up, text, writes("volumes", v.Name, "mounted"), mount, undo)
+		p.try(up, text, writes(fieldVolumes, v.Name, fieldMounted), mount, undo)
 	}
 }
 
-func (p *plan) mount(ctx context.Context, v apijail.Volume) error {
+func (p *provisionPlan) mount(ctx context.Context, v apijail.Volume) error {
 	t := p.t
 	if v.HostPath == "" && !t.rec.hasUsed(v.Name) {
 		next := t.rec
@@ -239,26 +228,22 @@ func (p *plan) mount(ctx context.Context, v apijail.Volume) error {
 		}
 	}
 
-	if err := t.unmount(ctx, v); err != nil {
+	if err := t.mounts().unmount(ctx, v); err != nil {
 		return err
 	}
 
-	if err := t.Allowed.checkHostPath(t.rec.Spec, v.HostPath); err != nil {
-		return err
-	}
-
-	return t.Driver.Mounts.Mount(ctx, t.volumePath(v), t.rootPath(), v.MountPath, v.ReadOnly)
+	return t.mounts().mount(ctx, v)
 }
 
 // volumeSize creates a volume, or sets the quota of an existing one. Neither is ever
 // undone.
 // A new volume starts as a copy of the image's directory at its mount path.
-func (p *plan) volumeSize(field string, v apijail.Volume) {
+func (p *provisionPlan) volumeSize(field string, v volumeObservation) {
 	t := p.t
-	at := []string{"volumes", v.Name, "size"}
+	at := []string{fieldVolumes, v.Name, fieldSize}
 	dataset := volumeDataset(t.Pool, v.Name)
 
-	if p.observed(at...) != nil {
+	if v.quota.exists() {
 		p.setQuota(field, dataset, v.Size, at...)
 		return
 	}
@@ -278,19 +263,19 @@ func (p *plan) volumeSize(field string, v apijail.Volume) {
 	}, nil)
 }
 
-func (p *plan) setQuota(field, dataset string, quota apijail.Memory, at ...string) {
+func (p *provisionPlan) setQuota(field, dataset string, quota apijail.Memory, at ...string) {
 	size, _ := quota.Bytes() // records are valid
 	p.do(field, fmt.Sprintf("set quota of %s to %d bytes", dataset, size), writes(at...),
 		func(ctx context.Context) error { return p.t.Driver.Datasets.SetQuota(ctx, dataset, size) }, nil)
 }
 
 // publish forwards the declared host ports and repairs the firewall, if either has drifted.
-func (p *plan) publish(field string) {
-	if !p.drifts("ports") && !p.drifts("firewall") {
+func (p *provisionPlan) publish(field string) {
+	if !p.seen.network.ports.drifts() && !p.seen.network.firewallModified {
 		return
 	}
 
-	affected := []drift.Path{{"ports"}, {"firewall"}}
+	affected := []drift.Path{{fieldPorts}, {fieldFirewall}}
 	p.do(field, "update the firewall rules of "+p.host, affected, func(ctx context.Context) error {
 		if err := p.t.checkPorts(p.spec.Ports); err != nil {
 			// The firewall is still repaired, but must not divert the host's own traffic.
@@ -301,21 +286,11 @@ func (p *plan) publish(field string) {
 	}, nil)
 }
 
-// otherLink reports whether the jail has a link that must be replaced, because it leads
-// to another bridge or has other MACs.
-func (p *plan) otherLink(want driver.Link) (bridge any, other bool) {
-	bridge = p.observed("network", "bridge")
-	attached := bridge != nil && bridge != ""
-	differs := bridge != want.Bridge || p.drifts("network", "macs")
-
-	return bridge, attached && differs
-}
-
 func attachText(l driver.Link) string {
 	return fmt.Sprintf("attach %s to %s by %s with %s", l.Jail, l.Bridge, l.Name, l.Address)
 }
 
-func (p *plan) attach(l driver.Link) action {
+func (p *provisionPlan) attach(l driver.Link) action {
 	return func(ctx context.Context) error {
 		if err := p.t.Driver.Network.EnsureBridge(ctx, l.Bridge); err != nil {
 			return err
@@ -324,29 +299,29 @@ func (p *plan) attach(l driver.Link) action {
 	}
 }
 
-func (p *plan) limitText() string {
+func (p *provisionPlan) limitText() string {
 	cpu := cmp.Or(p.spec.Resources.CPU, "any")
 	memory := cmp.Or(p.spec.Resources.Memory, "any amount")
 
 	return fmt.Sprintf("limit %s to %s cpu and %s of memory", p.host, cpu, memory)
 }
 
-func (p *plan) limit(ctx context.Context) error {
+func (p *provisionPlan) limit(ctx context.Context) error {
 	return p.t.Driver.Jails.SetLimits(ctx, p.host, limitsOf(p.spec))
 }
 
 // repair fixes what can be fixed while the jail runs.
-func (p *plan) repair() {
-	for _, v := range p.spec.Volumes {
-		at := []string{"volumes", v.Name}
+func (p *provisionPlan) repair() {
+	for _, v := range p.seen.volumes {
+		at := []string{fieldVolumes, v.Name}
 		switch {
-		case p.isOutdated(v) && v.HostPath != "":
+		case v.outdated && v.HostPath != "":
 			p.steps = append(p.steps, drift.Step{
 				Text:   fmt.Sprintf("mount %s at %s", v.HostPath, v.MountPath),
 				Writes: writes(at...),
 				Note:   fmt.Sprintf("it was replaced on the host: %s sees that after a restart", p.host),
 			})
-		case p.drifts(append(at, "mounted")...):
+		case v.mounted.drifts():
 			p.steps = append(p.steps, drift.Step{
 				Text:   fmt.Sprintf("mount %s at %s", v.Name, v.MountPath),
 				Writes: writes(at...),
@@ -354,35 +329,36 @@ func (p *plan) repair() {
 					"%s runs without it, and what it has written there since would be hidden: save that, then stop its command",
 					p.host),
 			})
-		case p.drifts(append(at, "size")...):
+		case v.quota.drifts():
 			p.volumeSize("", v)
 		}
 	}
 
 	link := p.t.link()
-	bridge, other := p.otherLink(link)
+	bridge := p.seen.network.bridge.value()
+
 	switch {
-	case !p.drifts("network"):
-	case other:
+	case !p.seen.network.linkDrifts():
+	case p.seen.network.hasOtherLink():
 		p.steps = append(p.steps, drift.Step{
 			Text:   attachText(link),
-			Writes: writes("network"),
+			Writes: writes(fieldNetwork),
 			Note:   fmt.Sprintf("%s keeps its link to %v until it is started again", p.host, bridge),
 		})
 	default:
-		p.do("", attachText(link), writes("network"), p.attach(link), nil)
+		p.do("", attachText(link), writes(fieldNetwork), p.attach(link), nil)
 	}
 
-	if p.drifts("resources") {
-		p.do("", p.limitText(), writes("resources"), p.limit, nil)
+	if p.seen.limits.drifts() {
+		p.do("", p.limitText(), writes(fieldResources), p.limit, nil)
 	}
 
 	p.publish("")
 
-	if p.drifts("quota") {
-		p.setQuota("", p.t.rootDataset(), p.spec.Resources.EphemeralStorage, "quota")
+	if p.seen.quota.drifts() {
+		p.setQuota("", p.t.rootDataset(), p.spec.Resources.EphemeralStorage, fieldQuota)
 	}
-	if p.drifts("provisioned") {
-		p.provisioned(new(true))
+	if p.seen.command.recorded.drifts() {
+		p.recordStarted(new(true))
 	}
 }

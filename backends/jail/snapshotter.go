@@ -317,7 +317,7 @@ func (s *snapshotter) hasLeft(ctx context.Context, name string) bool {
 
 		left = t.run.evicted && t.history.listErr == nil && t.history.Root == ""
 		if left {
-			t.unmountVolumes(ctx) // a failed start may have left them mounted without a jail
+			t.mounts().unmountVolumes(ctx) // a failed start may have left them mounted without a jail
 		}
 
 		return nil

@@ -193,12 +193,11 @@ func (t *target) lacksImage() bool {
 func (t *target) volumeStatus() []jailapi.MountedState {
 	var volumes []jailapi.MountedState
 	for _, v := range t.rec.Spec.Spec.Volumes {
-		mounted, _ := t.report.At(drift.Path{"volumes", v.Name, "mounted"})
 		volumes = append(volumes, jailapi.MountedState{
 			Name:      v.Name,
 			MountPath: v.MountPath,
 			Size:      v.Size,
-			Mounted:   mounted.Observed == true,
+			Mounted:   t.seen.isMounted(v.Name),
 		})
 	}
 
@@ -208,10 +207,7 @@ func (t *target) volumeStatus() []jailapi.MountedState {
 func (t *target) limitStatus() jailapi.Limits {
 	resources := t.rec.Spec.Spec.Resources
 	limits := jailapi.Limits{CPU: resources.CPU, Memory: resources.Memory, QuotaNotEnforced: t.Driver.QuotaNotEnforced}
-
-	if pids, _ := t.report.At(drift.Path{"resources", "pids"}); pids.Verdict == drift.NotCompared {
-		limits.NotEnforced = pids.Reason
-	}
+	limits.NotEnforced = t.seen.limits.notEnforced
 
 	limited := resources.Memory != "" && limits.NotEnforced == ""
 	limits.SoftMemory = limited && t.Driver.SoftMemoryLimits && !resources.HardMemoryLimit

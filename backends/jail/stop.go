@@ -2,9 +2,9 @@ package jail
 
 import (
 	"context"
-	"slices"
 	"time"
 
+	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/drift"
 )
 
@@ -19,7 +19,7 @@ func (p *plan) stop() (done bool, err error) {
 	passed := t.Now().Sub(t.stopping.signalled)
 
 	switch {
-	case p.observed("running") != true || grace == 0 || t.rec.Trial.is(Reverting):
+	case !p.seen.command.alive || grace == 0 || t.rec.Trial.is(Reverting):
 		return true, nil
 
 	case t.stopping.signalled.IsZero():
@@ -56,7 +56,7 @@ func (p *plan) halt() error {
 			return err
 		}
 
-		t.unmountVolumes(ctx) // the operator may now replace one, which FreeBSD would not notice
+		t.mounts().unmountVolumes(ctx) // the operator may now replace one, which FreeBSD would not notice
 
 		return t.Driver.Network.Prune(ctx)
 	}, nil)
@@ -78,11 +78,9 @@ func (p *plan) halt() error {
 	return nil
 }
 
-// unmountVolumes unmounts the volumes of a jail that does not exist. A busy mount can stay.
-func (t *target) unmountVolumes(ctx context.Context) {
-	for _, v := range slices.Backward(t.rec.Spec.Spec.Volumes) {
-		_ = t.unmount(ctx, v)
-	}
+// destroy kills all processes of the jail and removes it, if it exists.
+func (p *plan) destroy(ctx context.Context) error {
+	return ignore(p.t.Driver.Jails.Destroy(ctx, p.host), driver.ErrNotFound)
 }
 
 // finish records that the restart policy leaves the command stopped.

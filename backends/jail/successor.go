@@ -186,7 +186,7 @@ func (r Record) volumeWarning() string {
 }
 
 // keepImageVolumes adds the step that moves the data of VOLUMEs out of a root that is about to be replaced.
-func (p *plan) keepImageVolumes(field string) {
+func (p teardownPlan) keepImageVolumes(field string) {
 	t := p.t
 	if t.rec.Phase != Replacing || t.Driver.IsSimulated() || t.rec.Next.isStatelessReplica() {
 		return

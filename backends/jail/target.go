@@ -34,8 +34,8 @@ type target struct {
 	history  history
 	copying  *backgroundCopy // of its trial, or nil
 	backoff  drift.BackoffState
-	report   drift.Report // of the last run
-	lastErr  error        // of the last run that did more than wait
+	seen     observation // the last one
+	lastErr  error       // of the last run that did more than wait
 
 	managedSince time.Time
 
@@ -43,7 +43,7 @@ type target struct {
 	// attempt until the next request.
 	successorErr error
 
-	observing sync.Mutex // Observe may be called concurrently, and updates history and backoff
+	observing sync.Mutex // Observe may be called concurrently, and updates seen, history and backoff
 }
 
 // runState is reset for each run.
@@ -112,12 +112,10 @@ func (t *target) lastLines() string {
 
 // ran records the result of a run, and returns its error in terms of the jail.
 func (t *target) ran(r drift.Result) error {
-	t.report = r.Last()
-
 	// The engine reports what still differs after successful steps as an error.
 	waiting := errors.As(r.Err, new(*drift.Wait))
 	stepsSucceeded := r.Changed && !slices.ContainsFunc(r.Steps, drift.Outcome.Failed)
-	stillDiffers := r.Err != nil && !waiting && stepsSucceeded && t.report.Count(drift.Unreadable) == 0
+	stillDiffers := r.Err != nil && !waiting && stepsSucceeded && r.Last().Count(drift.Unreadable) == 0
 	exitedAtOnce := exited(t.history.Running) && t.history.lastExit != nil && !t.tearsDown()
 
 	switch {

@@ -23,8 +23,11 @@ const (
 	claimPatience = 10 * time.Second
 )
 
-// continueTrial plans for a jail whose trial is under way.
-func (p *plan) continueTrial() error {
+// A trialPlan adds the steps that take an update through the stages of its Trial.
+type trialPlan struct{ *plan }
+
+// proceed plans for a jail whose trial is under way.
+func (p trialPlan) proceed() error {
 	switch p.t.rec.Trial.Stage {
 	case Probing:
 		return p.probe()
@@ -37,7 +40,7 @@ func (p *plan) continueTrial() error {
 }
 
 // setStage adds the step that stores a change of the trial.
-func (p *plan) setStage(text string, change func(*Trial)) {
+func (p trialPlan) setStage(text string, change func(*Trial)) {
 	t := p.t
 
 	p.advance("", text, func(ctx context.Context) error {
@@ -53,16 +56,16 @@ func (p *plan) setStage(text string, change func(*Trial)) {
 	})
 }
 
-func (p *plan) failTrial(reason string) {
+func (p trialPlan) fail(reason string) {
 	p.setStage("record that the update of "+p.t.name()+" has failed", func(trial *Trial) {
 		trial.Stage = Reverting
 		trial.Failure = document.Printable(reason)
 	})
 }
 
-// prepareTrial takes the snapshot of a jail that does not exist on the host. Without one, the new version
+// prepare takes the snapshot of a jail that does not exist on the host. Without one, the new version
 // never starts.
-func (p *plan) prepareTrial() error {
+func (p trialPlan) prepare() error {
 	t := p.t
 	volumes := t.rec.managedVolumes()
 
@@ -75,7 +78,7 @@ func (p *plan) prepareTrial() error {
 		return err
 
 	case t.copying.err != nil:
-		p.failTrial("no snapshot could be taken: " + report.OneLine(t.copying.err))
+		p.fail("no snapshot could be taken: " + report.OneLine(t.copying.err))
 
 	default:
 		snapshot := t.copying.snapshot
@@ -92,39 +95,39 @@ func (p *plan) prepareTrial() error {
 
 // probe starts the new version once, and waits for its result. It repairs nothing, because that could end
 // the quarantine.
-func (p *plan) probe() error {
+func (p trialPlan) probe() error {
 	t := p.t
 
-	if reason := p.trialFailure(); reason != "" {
-		p.failTrial(reason)
+	if reason := p.failure(); reason != "" {
+		p.fail(reason)
 		return nil
 	}
 
 	switch {
-	case t.halted() && p.drifts("root"):
+	case t.halted() && p.seen.root.drifts():
 		return p.halt() // the next agent takes the update back
 	case t.halted():
-		return t.awaitTrial()
+		return p.await()
 	case p.refuseLostVolume():
-	case p.observed("root") == nil:
-		p.provision()
-	case p.observed("running") != true:
-		p.restart()
-	case p.drifts("provisioned"):
-		p.provisioned(new(true))
-	case t.hasPassedTrial():
+	case !p.seen.root.exists():
+		p.provisioning().create()
+	case !p.seen.command.alive:
+		p.provisioning().restart()
+	case p.seen.command.recorded.drifts():
+		p.provisioning().recordStarted(new(true))
+	case p.hasPassed():
 		p.setStage("record that the update of "+t.name()+" has passed", func(trial *Trial) {
 			trial.Stage = Admitting
 		})
 	default:
-		return t.awaitTrial()
+		return p.await()
 	}
 
 	return nil
 }
 
-// trialFailure returns why the new version has failed, or "".
-func (p *plan) trialFailure() string {
+// failure returns why the new version has failed, or "".
+func (p trialPlan) failure() string {
 	t := p.t
 	timeout := t.rec.Spec.Spec.UpdateTrial.Timeout()
 
@@ -136,13 +139,13 @@ func (p *plan) trialFailure() string {
 		return ""
 	case !t.rec.Phase.wantsRunning():
 		return "the jail was stopped or restarted during the trial"
-	case p.observed("exit") != nil:
+	case p.seen.command.exited:
 		return t.history.lastExit.String()
-	case t.rec.Phase == Started && p.observed("root") == nil:
+	case t.rec.Phase == Started && !p.seen.root.exists():
 		return "the trial was interrupted, as by a reboot"
 	case t.rec.Phase == Creating && t.lastErr != nil && !t.history.Alive:
 		return "it could not start: " + report.OneLine(t.lastErr)
-	case elapsed > timeout && !t.hasPassedTrial():
+	case elapsed > timeout && !p.hasPassed():
 		unready, _ := t.run.watch.readiness()
 		return fmt.Sprintf("it has not passed within %s: %s", timeout, cmp.Or(unready, "it has just become ready"))
 	}
@@ -150,15 +153,16 @@ func (p *plan) trialFailure() string {
 	return ""
 }
 
-// hasPassedTrial reports whether the current command has been ready for long enough.
-func (t *target) hasPassedTrial() bool {
+// hasPassed reports whether the current command has been ready for long enough.
+func (p trialPlan) hasPassed() bool {
+	t := p.t
 	w := t.run.watch
 
 	return w != nil && w.covers(t) && time.Duration(w.readyFor.Load()) >= t.rec.Spec.Spec.UpdateTrial.MinReady()
 }
 
-func (t *target) awaitTrial() error {
-	return &drift.Wait{Until: t.Now().Add(trialInterval), Reason: t.rec.Trial.activity()}
+func (p trialPlan) await() error {
+	return &drift.Wait{Until: p.t.Now().Add(trialInterval), Reason: p.t.rec.Trial.activity()}
 }
 
 // activity describes the stage in a status.
@@ -174,11 +178,11 @@ func (t *Trial) activity() string {
 }
 
 // admit lets traffic reach the new version, and ends the trial.
-func (p *plan) admit() {
+func (p trialPlan) admit() {
 	t := p.t
 
-	if p.observed("running") == true {
-		p.publish("") // before the jail counts as ready
+	if p.seen.command.alive {
+		p.provisioning().publish("") // before the jail counts as ready
 	}
 
 	p.advance("", "let traffic reach "+p.host, func(ctx context.Context) error {
@@ -195,12 +199,12 @@ func (p *plan) admit() {
 
 // revert kills the new version, restores the data, and only then returns to the previous version. After a
 // crash it restores the data again, which is harmless because nothing has run on it.
-func (p *plan) revert() error {
+func (p trialPlan) revert() error {
 	t := p.t
 	trial := t.rec.Trial
 	volumes := t.rec.managedVolumes()
 
-	if p.drifts("root") || p.drifts("network") {
+	if p.seen.isOnHost() {
 		return p.halt()
 	}
 
@@ -242,7 +246,7 @@ func (p *plan) revert() error {
 	return nil
 }
 
-func (p *plan) returnToPrevious(message string) {
+func (p trialPlan) returnToPrevious(message string) {
 	t := p.t
 
 	p.advance("", "return to the previous version of "+t.name(), func(ctx context.Context) error {
@@ -268,12 +272,12 @@ type backgroundCopy struct {
 }
 
 // awaitCopy plans to start a backgroundCopy, and then returns a Wait until t.copying has its result.
-func (p *plan) awaitCopy(text string, work func(context.Context) (snapshot string, err error)) (done bool, err error) {
+func (p trialPlan) awaitCopy(text string, work func(context.Context) (snapshot string, err error)) (done bool, err error) {
 	t := p.t
 
 	if t.copying == nil {
 		p.advance("", text, func(ctx context.Context) error {
-			t.unmountVolumes(ctx) // a reboot or a failed start may have left them mounted
+			t.mounts().unmountVolumes(ctx) // a reboot or a failed start may have left them mounted
 
 			return t.startCopy(work)
 		})
@@ -285,7 +289,7 @@ func (p *plan) awaitCopy(text string, work func(context.Context) (snapshot strin
 	case <-t.copying.done:
 		return true, nil
 	default:
-		return false, t.awaitTrial()
+		return false, p.await()
 	}
 }
 

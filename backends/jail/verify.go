@@ -179,12 +179,7 @@ func (t *target) startAlone(ctx context.Context) error {
 	}
 
 	for _, v := range spec.Volumes {
-		if err := t.Allowed.checkHostPath(t.rec.Spec, v.HostPath); err != nil {
-			return err
-		}
-
-		err := drv.Mounts.Mount(ctx, t.volumePath(v), t.rootPath(), v.MountPath, v.ReadOnly)
-		if err != nil {
+		if err := t.mounts().mount(ctx, v); err != nil {
 			return err
 		}
 	}
