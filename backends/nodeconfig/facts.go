@@ -63,11 +63,10 @@ func (s *factSettings) Host() (root, execMode string) { return s.Root, "" }
 // FactsCommand returns the facts command.
 func FactsCommand() plugin.Command {
 	return plugin.Command{
-		Name:     "node facts",
-		Formerly: "facts",
-		Summary:  "print the facts of this node",
-		Long:     `Print all facts of this node, or only the given ones. Use the same names as in templates.`,
-		Args:     "[FACT...]",
+		Name:    "node facts",
+		Summary: "print the facts of this node",
+		Long:    `Print all facts of this node, or only the given ones. Use the same names as in templates.`,
+		Args:    "[FACT...]",
 		Example: "  keel node facts --facts facts.yaml\n" +
 			"  keel node facts .OS.ID .Node.Labels -o json",
 		Settings: func() any { return &factSettings{Root: "/", Output: "text"} },

@@ -37,9 +37,8 @@ func (s *dropSettings) Host() (root, execMode string) { return s.Root, "" }
 // RestartsCommand returns the restarts command.
 func RestartsCommand() plugin.Command {
 	return plugin.Command{
-		Name:     "node restarts",
-		Formerly: "restarts",
-		Summary:  "list pending service restarts",
+		Name:    "node restarts",
+		Summary: "list pending service restarts",
 		Long: `List the service restarts that NodeConfig changes have left pending on a host.
 An unreadable record is listed as broken, and the exit code is 2.`,
 		Example: "  keel node restarts\n" +

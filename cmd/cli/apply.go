@@ -26,7 +26,7 @@ type applySettings struct {
 }
 
 func (a *app) applyCommand() *cobra.Command {
-	kindSettings, structs := a.newKindSettings()
+	kindSettings, structs := a.catalog().newKindSettings()
 	s := &applySettings{
 		hostSettings: localHost(),
 		LockTimeout:  defaultLockTimeout,
@@ -73,12 +73,12 @@ func (a *app) apply(ctx context.Context, s *applySettings) error {
 
 	env.LockTimeout = s.LockTimeout
 
-	docs, err := a.readDocuments(ctx, s.Files)
+	docs, err := a.documents().read(ctx, s.Files)
 	if err != nil {
 		return err
 	}
 
-	batches := a.batches(docs)
+	batches := a.catalog().batches(docs)
 	run := applyRun{app: a, applySettings: s, env: env, results: report.Results{DryRun: s.DryRun}}
 	if s.Output == output.FormatText {
 		run.results.Out = a.out

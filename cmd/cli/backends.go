@@ -25,25 +25,12 @@ type candidate struct {
 	command plugin.Command
 }
 
-// backends returns all backends, sorted by name.
-func (a *app) backends() []plugin.Backend {
-	var backends []plugin.Backend
-
-	for _, name := range a.set.Backends.Names() {
-		backend, _ := a.set.Backends.Lookup(name) // the name comes from Names
-		backend.Name = name
-		backends = append(backends, backend)
-	}
-
-	return backends
-}
-
 // addBackendCommands registers the backends' commands. Multi-word names such as "spec
 // apply" become nested commands.
 func (a *app) addBackendCommands(root *cobra.Command) {
 	commands := map[string][]candidate{}
 
-	for _, backend := range a.backends() {
+	for _, backend := range a.catalog().backends() {
 		for _, command := range backend.Commands {
 			commands[command.Name] = append(commands[command.Name], candidate{
 				backend: backend.Name,

@@ -42,14 +42,14 @@ func (a *app) command() *cobra.Command {
 		a.diffCommand(),
 		a.validateCommand(),
 		a.handlersCommand(),
-		a.explainCommand(),
+		explainer{catalog: a.catalog(), out: a.out}.command(),
 	)
 
-	if kinds := a.objects(func(k plugin.Kind) bool { return k.Get != nil }); len(kinds) > 0 {
+	if kinds := a.catalog().objects(func(k plugin.Kind) bool { return k.Get != nil }); len(kinds) > 0 {
 		root.AddCommand(a.getCommand(kinds))
 	}
 
-	if kinds := a.objects(func(k plugin.Kind) bool { return k.Delete != nil }); len(kinds) > 0 {
+	if kinds := a.catalog().objects(func(k plugin.Kind) bool { return k.Delete != nil }); len(kinds) > 0 {
 		root.AddCommand(a.deleteCommand(kinds))
 	}
 
@@ -60,7 +60,6 @@ func (a *app) command() *cobra.Command {
 	root.AddCommand(a.backendsCommand(), a.versionCommand(), exitCodesTopic())
 	a.addBackendCommands(root)
 	a.addRolloutCommand(root)
-	a.addMovedCommands(root)
 	root.SetHelpCommand(helpCommand())
 	root.InitDefaultHelpCmd()
 	root.InitDefaultCompletionCmd(a.args...)

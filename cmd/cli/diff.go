@@ -2,7 +2,6 @@ package cli
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io/fs"
 	"runtime"
@@ -14,7 +13,6 @@ import (
 	apidoc "github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/cmd/cli/internal/output"
 	"github.com/tlspu/keel/core/drift"
-	"github.com/tlspu/keel/core/localfile"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
 )
@@ -40,7 +38,7 @@ type diffSettings struct {
 }
 
 func (a *app) diffCommand() *cobra.Command {
-	kindSettings, structs := a.newKindSettings()
+	kindSettings, structs := a.catalog().newKindSettings()
 	s := &diffSettings{
 		hostSettings: localHost(),
 		Spec:         apispec.DefaultPath,
@@ -96,11 +94,11 @@ func (a *app) diff(ctx context.Context, s *diffSettings) error {
 
 	var docs []document
 	if len(s.Files) > 0 {
-		docs, err = a.readDocuments(ctx, s.Files)
+		docs, err = a.documents().read(ctx, s.Files)
 	} else {
 		comparison.Spec = s.Spec
 		comparison.Quiet = true
-		docs, err = a.readSpec(ctx, s.Spec)
+		docs, err = a.documents().readSpec(ctx, s.Spec)
 	}
 
 	if err != nil {
@@ -128,7 +126,7 @@ func (a *app) diff(ctx context.Context, s *diffSettings) error {
 		}
 	}
 
-	for _, b := range a.batches(docs) {
+	for _, b := range a.catalog().batches(docs) {
 		env.Settings = s.kindSettings[b.kind.Name]
 		targets, errs := b.targets(ctx, env)
 
@@ -177,36 +175,4 @@ func (b batch) targets(ctx context.Context, env plugin.Env) (targets []drift.Tar
 	}
 
 	return nil, []error{err}
-}
-
-// readSpec reads path as an instance spec. It returns nil if the file does not exist.
-func (a *app) readSpec(ctx context.Context, path string) ([]document, error) {
-	if _, err := a.kinds().Lookup(instanceKind); err != nil {
-		return nil, usagef("no documents specified: use -f")
-	}
-
-	data, err := localfile.ReadInput(ctx, path, a.in)
-	switch {
-	case ctx.Err() != nil:
-		return nil, ctx.Err()
-	case errors.Is(err, fs.ErrNotExist) && !localfile.IsSymlink(path):
-		return nil, nil
-	case errors.Is(err, fs.ErrNotExist):
-		return []document{unreadable(path, errors.New("is a dangling symlink"))}, nil
-	case err != nil:
-		return []document{unreadable(path, err)}, nil
-	}
-
-	docs, err := split(localfile.InputName(path), data)
-	if err != nil {
-		return []document{unreadable(path, err)}, nil
-	}
-	if len(docs) > 1 {
-		return []document{unreadable(path, fmt.Errorf("holds %d documents, want one", len(docs)))}, nil
-	}
-
-	// use this kind even if the document is invalid
-	docs[0].kind = instanceKind
-	docs[0].err = nil
-	return docs, nil
 }

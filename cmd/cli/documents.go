@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"io/fs"
 	"os"
 	"runtime"
 	"slices"
@@ -40,16 +42,26 @@ func (d document) is(kind plugin.Kind) bool {
 	return kind.Name == d.kind && version != nil && version.Text == kind.APIVersion
 }
 
-// readDocuments reads the arguments of -f in the order given, or returns when ctx is cancelled. An
-// unreadable source becomes an entry with an error, so that the others are still processed.
-func (a *app) readDocuments(ctx context.Context, names []string) ([]document, error) {
-	return localfile.Await(ctx, func() ([]document, error) { return a.openAll(ctx, names) })
+// A documentReader reads the files, directories and standard input that a command line names.
+type documentReader struct {
+	stdin io.Reader
+	kinds documentKinds
 }
 
-func (a *app) openAll(ctx context.Context, names []string) ([]document, error) {
+func (a *app) documents() documentReader {
+	return documentReader{stdin: a.in, kinds: a.catalog().kinds()}
+}
+
+// read reads the arguments of -f in the order given, or returns when ctx is cancelled. An
+// unreadable source becomes an entry with an error, so that the others are still processed.
+func (r documentReader) read(ctx context.Context, names []string) ([]document, error) {
+	return localfile.Await(ctx, func() ([]document, error) { return r.openAll(ctx, names) })
+}
+
+func (r documentReader) openAll(ctx context.Context, names []string) ([]document, error) {
 	var docs []document
 	for _, name := range names {
-		found, err := a.open(ctx, name)
+		found, err := r.open(ctx, name)
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
@@ -61,18 +73,17 @@ func (a *app) openAll(ctx context.Context, names []string) ([]document, error) {
 		docs = append(docs, found...)
 	}
 
-	kinds := a.kinds()
 	for i := range docs {
 		d := &docs[i]
 		if d.err == nil {
-			if _, err := kinds.of(*d); err != nil {
+			if _, err := r.kinds.of(*d); err != nil {
 				d.err = err
 				d.code = report.ExitInvalid
 			}
 		}
 
 		if d.noKind {
-			d.err = fmt.Errorf("%w%s", d.err, kindHint(kinds.Names()))
+			d.err = fmt.Errorf("%w%s", d.err, kindHint(r.kinds.Names()))
 		}
 	}
 
@@ -106,13 +117,13 @@ func kindHint(names []string) string {
 }
 
 // open reads one argument of -f.
-func (a *app) open(ctx context.Context, name string) ([]document, error) {
+func (r documentReader) open(ctx context.Context, name string) ([]document, error) {
 	info, err := os.Stat(name)
 	if err == nil && info.IsDir() && name != "-" {
-		return a.openDirectory(ctx, name)
+		return r.openDirectory(ctx, name)
 	}
 
-	data, err := localfile.ReadInput(ctx, name, a.in)
+	data, err := localfile.ReadInput(ctx, name, r.stdin)
 	if err != nil {
 		return nil, err
 	}
@@ -122,7 +133,7 @@ func (a *app) open(ctx context.Context, name string) ([]document, error) {
 
 // openDirectory reads the files of a directory. An invalid file does not hide the
 // others.
-func (a *app) openDirectory(ctx context.Context, name string) ([]document, error) {
+func (r documentReader) openDirectory(ctx context.Context, name string) ([]document, error) {
 	files, err := listDirectory(name)
 	if err != nil {
 		return nil, err
@@ -149,6 +160,38 @@ func (a *app) openDirectory(ctx context.Context, name string) ([]document, error
 	return slices.Concat(found...), ctx.Err()
 }
 
+// readSpec reads path as an instance spec. It returns nil if the file does not exist.
+func (r documentReader) readSpec(ctx context.Context, path string) ([]document, error) {
+	if _, err := r.kinds.Lookup(instanceKind); err != nil {
+		return nil, usagef("no documents specified: use -f")
+	}
+
+	data, err := localfile.ReadInput(ctx, path, r.stdin)
+	switch {
+	case ctx.Err() != nil:
+		return nil, ctx.Err()
+	case errors.Is(err, fs.ErrNotExist) && !localfile.IsSymlink(path):
+		return nil, nil
+	case errors.Is(err, fs.ErrNotExist):
+		return []document{unreadable(path, errors.New("is a dangling symlink"))}, nil
+	case err != nil:
+		return []document{unreadable(path, err)}, nil
+	}
+
+	docs, err := split(localfile.InputName(path), data)
+	if err != nil {
+		return []document{unreadable(path, err)}, nil
+	}
+	if len(docs) > 1 {
+		return []document{unreadable(path, fmt.Errorf("holds %d documents, want one", len(docs)))}, nil
+	}
+
+	// use this kind even if the document is invalid
+	docs[0].kind = instanceKind
+	docs[0].err = nil
+	return docs, nil
+}
+
 // unreadable returns the entry for an unreadable source.
 func unreadable(source string, err error) document {
 	source = localfile.InputName(source)
@@ -172,82 +215,11 @@ func (k documentKinds) of(d document) (plugin.Kind, error) {
 	return k.Lookup(d.kind)
 }
 
-// kinds panics on duplicate names.
-func (a *app) kinds() documentKinds {
-	kinds := documentKinds{Registry: plugin.NewRegistry[plugin.Kind]("kind")}
-
-	for _, kind := range a.allKinds() {
-		switch {
-		case kind.Validate == nil:
-		case kind.APIVersion != "":
-			kinds.versioned = append(kinds.versioned, kind)
-		default:
-			kinds.Register(kind.Name, kind)
-
-			for _, data := range kind.Data {
-				kinds.Register(data, kind)
-			}
-		}
-	}
-
-	return kinds
-}
-
-// allKinds returns the kinds of all backends, also those without documents.
-func (a *app) allKinds() []plugin.Kind {
-	var kinds []plugin.Kind
-	for _, backend := range a.backends() {
-		kinds = append(kinds, backend.Kinds...)
-	}
-
-	return kinds
-}
-
-// newKindSettings allocates the settings struct of every kind and returns them both by
-// kind name and as a list.
-func (a *app) newKindSettings() (byKind map[string]any, all []any) {
-	byKind = map[string]any{}
-	for _, kind := range a.allKinds() {
-		if kind.Settings != nil {
-			byKind[kind.Name] = kind.Settings()
-			all = append(all, byKind[kind.Name])
-		}
-	}
-
-	return byKind, all
-}
-
 // batch holds the documents of one kind. indexes gives their positions in the input.
 type batch struct {
 	kind    plugin.Kind
 	docs    []plugin.Doc
 	indexes []int
-}
-
-// batches groups documents by kind, in order of first appearance.
-func (a *app) batches(docs []document) []batch {
-	kinds := a.kinds()
-	var list []batch
-	number := map[string]int{}
-
-	for at, d := range docs {
-		if d.err != nil {
-			continue
-		}
-
-		kind, _ := kinds.of(d) // checked by readDocuments
-		i, ok := number[kind.Name]
-		if !ok {
-			i = len(list)
-			number[kind.Name] = i
-			list = append(list, batch{kind: kind})
-		}
-
-		list[i].docs = append(list[i].docs, d.doc)
-		list[i].indexes = append(list[i].indexes, at)
-	}
-
-	return list
 }
 
 // validate validates the documents of a batch. It returns one entry for each, nil if it is

@@ -87,7 +87,7 @@ func TestDocuments_split(t *testing.T) {
 			b := newFixture(t)
 			t.Chdir(b.dir)
 			b.write("f", tt.data)
-			docs, err := b.app(io.Discard, io.Discard).readDocuments(t.Context(), []string{"f"})
+			docs, err := b.app(io.Discard, io.Discard).documents().read(t.Context(), []string{"f"})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -117,7 +117,7 @@ func TestDocuments_directory(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	docs, err := b.app(io.Discard, io.Discard).readDocuments(t.Context(), []string{dir})
+	docs, err := b.app(io.Discard, io.Discard).documents().read(t.Context(), []string{dir})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -140,7 +140,7 @@ func TestDocuments_directory(t *testing.T) {
 
 func TestDocuments_directoryWithoutDocuments(t *testing.T) {
 	b := newFixture(t)
-	docs, err := b.app(io.Discard, io.Discard).readDocuments(t.Context(), []string{b.dir})
+	docs, err := b.app(io.Discard, io.Discard).documents().read(t.Context(), []string{b.dir})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -158,7 +158,7 @@ func TestDocuments_size(t *testing.T) {
 		t.Fatal(err)
 	}
 	b.in = io.MultiReader(strings.NewReader("kind: Note\n"), zeros{})
-	docs, err := b.app(io.Discard, io.Discard).readDocuments(t.Context(), []string{fits, sparse, "-"})
+	docs, err := b.app(io.Discard, io.Discard).documents().read(t.Context(), []string{fits, sparse, "-"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -186,7 +186,7 @@ func TestDocuments_aPipeThatIsNamedIsRead(t *testing.T) {
 	}
 	written := make(chan error, 1)
 	go func() { written <- os.WriteFile(path, []byte("kind: Note\n"), 0) }()
-	docs, err := b.app(io.Discard, io.Discard).readDocuments(t.Context(), []string{path})
+	docs, err := b.app(io.Discard, io.Discard).documents().read(t.Context(), []string{path})
 	if err := errors.Join(err, <-written); err != nil {
 		t.Fatal(err)
 	}
@@ -201,7 +201,7 @@ func TestDocuments_specialFilesAreRefused(t *testing.T) {
 	for path, want := range map[string]string{
 		"/proc/kmsg": "kernel file", "/proc/self/stat": "kernel file", "/dev/zero": "neither a regular file nor a pipe", "/dev/tty": "neither a regular file nor a pipe",
 	} {
-		docs, err := b.app(io.Discard, io.Discard).readDocuments(t.Context(), []string{path})
+		docs, err := b.app(io.Discard, io.Discard).documents().read(t.Context(), []string{path})
 		if err != nil || len(docs) != 1 || docs[0].err == nil || !strings.Contains(docs[0].err.Error(), want) || docs[0].code != report.ExitUnreadable {
 			t.Errorf("%s: %+v, %v", path, docs, err)
 		}

@@ -21,7 +21,13 @@ const helpWidth = 60
 
 const handlerExamples = "https://github.com/tlspu/keel/blob/main/docs/reference/handlers.md"
 
-func (a *app) explainCommand() *cobra.Command {
+// An explainer is keel explain.
+type explainer struct {
+	catalog catalog
+	out     io.Writer
+}
+
+func (e explainer) command() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "explain KIND[.FIELD...]|HANDLER[.PARAMETER]",
 		Short: "Explain the fields of a kind or the parameters of a handler",
@@ -32,7 +38,7 @@ Given a handler, explain its parameters: the keys below spec.params in a
 NodeConfig with the handler's name as spec.type. "service" is the handler;
 the kind is "Service" or "services".
 
-Kinds: ` + strings.Join(a.schemaKinds(), ", ") + ".",
+Kinds: ` + strings.Join(e.catalog.schemaKinds(), ", ") + ".",
 		Example: "  keel explain nodeconfig.spec.rollout\n" +
 			"  keel explain jail.spec.volumes\n" +
 			"  keel explain instance.monitor.notify\n" +
@@ -44,25 +50,25 @@ Kinds: ` + strings.Join(a.schemaKinds(), ", ") + ".",
 
 			return nil
 		},
-		ValidArgsFunction: a.completeExplain,
+		ValidArgsFunction: e.complete,
 	}
 
 	format := addFormatFlag(cmd)
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
-		return a.explain(args[0], *format == output.FormatJSON)
+		return e.explain(args[0], *format == output.FormatJSON)
 	}
 
 	return cmd
 }
 
 // explain prints the documentation of a topic such as "jail.spec" or "file.mode".
-func (a *app) explain(topic string, asJSON bool) error {
+func (e explainer) explain(topic string, asJSON bool) error {
 	words := strings.Split(topic, ".")
 	name := words[0]
 	path := words[1:]
 
-	schema, isKind := a.findSchema(name)
-	h, err := a.set.Handlers.Lookup(name)
+	schema, isKind := e.catalog.findSchema(name)
+	h, err := e.catalog.set.Handlers.Lookup(name)
 	isHandler := err == nil
 
 	// Where a name is both, "service.spec" can only mean the kind.
@@ -72,25 +78,25 @@ func (a *app) explain(topic string, asJSON bool) error {
 
 	switch {
 	case isHandler:
-		return a.explainHandler(h, path, asJSON)
+		return e.explainHandler(h, path, asJSON)
 	case isKind:
-		return a.explainKind(schema, path, asJSON)
+		return e.explainKind(schema, path, asJSON)
 	default:
-		return a.unknownTopic(name)
+		return e.unknownTopic(name)
 	}
 }
 
-func (a *app) unknownTopic(name string) error {
-	for _, kind := range a.allKinds() {
+func (e explainer) unknownTopic(name string) error {
+	for _, kind := range e.catalog.allKinds() {
 		if kind.Validate == nil && hasName(name)(kind) {
 			return usagef("%s are not declared in documents: see keel get %s -o yaml", kind.Plural, kind.Plural)
 		}
 	}
 
-	return &usageError{plugin.Unknown("kind or handler", name, a.topics())}
+	return &usageError{plugin.Unknown("kind or handler", name, e.topics())}
 }
 
-func (a *app) explainKind(schema plugin.Schema, path []string, asJSON bool) error {
+func (e explainer) explainKind(schema plugin.Schema, path []string, asJSON bool) error {
 	root, err := documentation(schema)
 	if err != nil {
 		return err
@@ -102,15 +108,15 @@ func (a *app) explainKind(schema plugin.Schema, path []string, asJSON bool) erro
 	}
 
 	if asJSON {
-		return report.WriteJSON(a.out, field)
+		return report.WriteJSON(e.out, field)
 	}
 
-	_, err = io.WriteString(a.out, field.Text(schema.Kind, path))
+	_, err = io.WriteString(e.out, field.Text(schema.Kind, path))
 
 	return err
 }
 
-func (a *app) explainHandler(h handler.Handler, path []string, asJSON bool) error {
+func (e explainer) explainHandler(h handler.Handler, path []string, asJSON bool) error {
 	params := parameters(h)
 
 	if len(path) > 0 {
@@ -125,21 +131,21 @@ func (a *app) explainHandler(h handler.Handler, path []string, asJSON bool) erro
 	}
 
 	if asJSON {
-		return report.WriteJSON(a.out, params)
+		return report.WriteJSON(e.out, params)
 	}
 
 	if len(params) == 0 {
-		return report.WriteTable(a.out, [][]string{{h.Name() + " does not describe its parameters"}})
+		return report.WriteTable(e.out, [][]string{{h.Name() + " does not describe its parameters"}})
 	}
 
 	rows := parameterRows(params)
 	rows = append(rows, []string{"Examples for the built-in handlers: " + handlerExamples})
 
-	if schema, isKind := a.findSchema(h.Name()); isKind {
+	if schema, isKind := e.catalog.findSchema(h.Name()); isKind {
 		rows = append(rows, []string{"For the kind of the same name: keel explain " + schema.Kind})
 	}
 
-	return report.WriteTable(a.out, rows)
+	return report.WriteTable(e.out, rows)
 }
 
 func parameterRows(params []parameter) [][]string {
@@ -181,42 +187,13 @@ func documentation(schema plugin.Schema) (explain.Field, error) {
 	return explain.Parse(schema.Kind, loaded)
 }
 
-func (a *app) schemas() []plugin.Schema {
-	var schemas []plugin.Schema
-	for _, backend := range a.backends() {
-		schemas = append(schemas, backend.Schemas...)
-	}
-
-	return schemas
-}
-
-func (a *app) schemaKinds() []string {
-	var kinds []string
-	for _, schema := range a.schemas() {
-		kinds = append(kinds, schema.Kind)
-	}
-
-	return kinds
-}
-
 // topics returns the names of all kinds and handlers.
-func (a *app) topics() []string {
-	return append(a.schemaKinds(), a.set.Handlers.Names()...)
+func (e explainer) topics() []string {
+	return append(e.catalog.schemaKinds(), e.catalog.set.Handlers.Names()...)
 }
 
-// findSchema looks a kind up by its name or an alias, in any case.
-func (a *app) findSchema(name string) (plugin.Schema, bool) {
-	for _, schema := range a.schemas() {
-		if strings.EqualFold(name, schema.Kind) || slices.Contains(schema.Aliases, strings.ToLower(name)) {
-			return schema, true
-		}
-	}
-
-	return plugin.Schema{}, false
-}
-
-// completeExplain completes the name of a kind or handler, and after a dot the name of a field.
-func (a *app) completeExplain(_ *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective) {
+// complete completes the name of a kind or handler, and after a dot the name of a field.
+func (e explainer) complete(_ *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective) {
 	if len(args) > 0 {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
@@ -224,7 +201,7 @@ func (a *app) completeExplain(_ *cobra.Command, args []string, typed string) ([]
 	words := strings.Split(typed, ".")
 	if len(words) == 1 {
 		var topics []string
-		for _, topic := range a.topics() {
+		for _, topic := range e.topics() {
 			topics = append(topics, strings.ToLower(topic))
 		}
 
@@ -234,7 +211,7 @@ func (a *app) completeExplain(_ *cobra.Command, args []string, typed string) ([]
 	parent := words[:len(words)-1]
 
 	var paths []string
-	for _, name := range a.fieldNames(parent[0], parent[1:]) {
+	for _, name := range e.fieldNames(parent[0], parent[1:]) {
 		paths = append(paths, strings.Join(parent, ".")+"."+name)
 	}
 
@@ -242,8 +219,8 @@ func (a *app) completeExplain(_ *cobra.Command, args []string, typed string) ([]
 }
 
 // fieldNames returns the names below a path of a kind, or nil if there is no such path.
-func (a *app) fieldNames(kind string, path []string) []string {
-	schema, ok := a.findSchema(kind)
+func (e explainer) fieldNames(kind string, path []string) []string {
+	schema, ok := e.catalog.findSchema(kind)
 	if !ok {
 		return nil
 	}

@@ -28,7 +28,7 @@ func everyKindName(t *testing.T) []string {
 	t.Helper()
 
 	names := []string{"Manifest"}
-	for _, kind := range (&app{set: all.Set()}).allKinds() {
+	for _, kind := range (catalog{set: all.Set()}).allKinds() {
 		if kind.Validate != nil {
 			names = append(names, kind.Name)
 		}

@@ -295,7 +295,7 @@ func (b *fixture) instance(_ context.Context, _ plugin.Env, docs []plugin.Doc) (
 // shop has the settings of Orders and Bills, which go to an agent.
 type shop struct {
 	Address string        `flag:"shop" env:"KEEL_SHOP" for:"apply|diff|get|delete" usage:"address of the shop"`
-	Wait    time.Duration `flag:"patience" for:"apply" usage:"wait for the order"`
+	Wait    time.Duration `flag:"order-timeout" for:"apply" usage:"wait for the order"`
 }
 
 func (b *fixture) shop() any { return &shop{Address: "here"} }

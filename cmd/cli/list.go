@@ -173,7 +173,7 @@ func (a *app) listBackends() (any, [][]string) {
 	entries := []backendEntry{}
 	rows := [][]string{{"BACKEND", "KINDS", "SUBCOMMANDS", "SUMMARY"}}
 
-	for _, backend := range a.backends() {
+	for _, backend := range a.catalog().backends() {
 		entry := newBackendEntry(backend)
 
 		entries = append(entries, entry)

@@ -30,7 +30,7 @@ type getSettings struct {
 }
 
 func (a *app) getCommand(kinds objectKinds) *cobra.Command {
-	kindSettings, structs := a.newKindSettings()
+	kindSettings, structs := a.catalog().newKindSettings()
 	s := &getSettings{Output: output.FormatText}
 
 	cmd := &cobra.Command{
@@ -49,7 +49,7 @@ one in the usage line. Use -o yaml or -o json for the full objects.`,
 
 	run := func(cmd *cobra.Command, args []string) error {
 		args = splitRefs(args)
-		if err := a.rejectExternalKind("get", args); err != nil {
+		if err := a.catalog().rejectExternalKind("get", args); err != nil {
 			return err
 		}
 
@@ -96,100 +96,6 @@ func (a *app) printListing(found plugin.Listing, form string) error {
 	return report.WriteTable(a.out, rows)
 }
 
-func (a *app) deleteCommand(kinds objectKinds) *cobra.Command {
-	kindSettings, structs := a.newKindSettings()
-	s := &documentSettings{}
-
-	cmd := &cobra.Command{
-		Use:     "delete (-f FILE|DIR|- | " + strings.Join(kinds.names(), "|") + " NAME...) [flags]",
-		Short:   "Delete objects managed by an agent",
-		Example: "  keel delete jails web",
-
-		SuggestFor: []string{"destroy", "remove", "rm"},
-		Long: `Delete objects by name, or those declared in the given documents. Only the kind
-and name of a document are used. Each object is reported as "deleted" or "error".
-A single name needs no kind if only one object has it.`,
-		Args:                  cobra.ArbitraryArgs,
-		DisableFlagsInUseLine: true,
-	}
-
-	cmd.ValidArgsFunction = a.completeObjects(kinds, kindSettings, structs)
-
-	run := func(cmd *cobra.Command, args []string) error {
-		args = splitRefs(args)
-		if err := a.rejectExternalKind("delete", args); err != nil {
-			return err
-		}
-
-		var objects []object
-		var err error
-
-		switch {
-		case len(s.Files) == 0:
-			objects, err = a.namedObjects(cmd.Context(), kinds, args, kindSettings)
-		case len(args) == 0:
-			objects, err = a.declaredObjects(cmd.Context(), kinds, s.Files)
-		default:
-			err = usagef("-f and object names are mutually exclusive")
-		}
-
-		if err != nil {
-			return err
-		}
-
-		return a.delete(cmd.Context(), objects, kindSettings)
-	}
-
-	return a.withSettings(cmd, "delete", run, append([]any{s}, structs...)...)
-}
-
-// declaredObjects returns the objects that the documents in files declare.
-func (a *app) declaredObjects(ctx context.Context, kinds objectKinds, files []string) ([]object, error) {
-	docs, err := a.readDocuments(ctx, files)
-	if err != nil {
-		return nil, err
-	}
-
-	return kinds.declared(docs), nil
-}
-
-// namedObjects returns the objects in the arguments KIND NAME..., or in a single NAME.
-func (a *app) namedObjects(
-	ctx context.Context,
-	kinds objectKinds,
-	args []string,
-	settings map[string]any,
-) ([]object, error) {
-	onlyName := len(args) == 1 && args[0] != "" && !slices.ContainsFunc(a.allKinds(), hasName(args[0]))
-	if onlyName {
-		found, err := a.findObject(ctx, kinds, args[0], settings)
-
-		return []object{found}, err
-	}
-
-	if len(args) < 2 {
-		return nil, usagef("specify a kind and a name, or documents with -f")
-	}
-
-	for _, kind := range a.allKinds() {
-		if kind.DeletedBy != "" && hasName(args[0])(kind) {
-			return nil, usagef("kind %q has its own command: use keel %s", args[0], kind.DeletedBy)
-		}
-	}
-
-	kind, _, err := kinds.parse(args)
-	if err != nil {
-		return nil, err
-	}
-
-	var objects []object
-	for _, name := range args[1:] {
-		objects = append(objects, object{kind: kind, name: name})
-	}
-
-	return objects, nil
-}
-
 // An object identifies something to delete, or holds the error from its document.
 type object struct {
 	kind plugin.Kind
@@ -199,67 +105,8 @@ type object struct {
 
 func (o object) id() string { return strings.ToLower(o.kind.Name) + "/" + o.name }
 
-// findObject returns the only object with a name. A failed query is an error, because it could
-// hide a second one.
-func (a *app) findObject(ctx context.Context, kinds objectKinds, name string, settings map[string]any) (object, error) {
-	env := a.env(a.log())
-	var found []object
-	for _, kind := range kinds {
-		env.Settings = settings[kind.Name]
-		_, err := kind.Get(ctx, env, name)
-
-		switch codeOf(err) {
-		case 0:
-			found = append(found, object{kind: kind, name: name})
-		case report.ExitNotFound:
-		case report.ExitUsage: // the flags may exclude a kind
-		default:
-			return object{}, err
-		}
-	}
-
-	switch len(found) {
-	case 0:
-		return object{kind: kinds[0], name: name}, nil // whose Delete reports that
-	case 1:
-		return found[0], nil
-	}
-
-	return object{}, usagef("%q is ambiguous: specify %s or %s", name, found[0].id(), found[1].id())
-}
-
-// delete deletes objects, one after another.
-func (a *app) delete(ctx context.Context, objects []object, settings map[string]any) error {
-	env := a.env(a.log())
-	env.Note = a.warn
-	results := report.Results{Out: a.out, Deleting: true}
-
-	for _, o := range objects {
-		switch {
-		case o.err.Err != nil:
-			results.Add(o.err)
-		case ctx.Err() != nil:
-			results.NotStarted(o.id())
-		default:
-			env.Settings = settings[o.kind.Name]
-			err := o.kind.Delete(ctx, env, o.name)
-			results.Add(drift.Result{Target: o.id(), Changed: err == nil, Err: err})
-		}
-	}
-
-	if ctx.Err() != nil {
-		return ctx.Err()
-	}
-
-	return silentExit(results.Code())
-}
-
 // objectKinds are the kinds that get or delete can be used with.
 type objectKinds []plugin.Kind
-
-func (a *app) objects(with func(plugin.Kind) bool) objectKinds {
-	return slices.DeleteFunc(a.allKinds(), func(k plugin.Kind) bool { return !with(k) })
-}
 
 func (l objectKinds) names() []string {
 	names := make([]string, len(l))
@@ -275,21 +122,6 @@ func hasName(name string) func(plugin.Kind) bool {
 	return func(k plugin.Kind) bool {
 		return strings.EqualFold(name, k.Plural) || strings.EqualFold(name, k.Name)
 	}
-}
-
-// rejectExternalKind returns an error if the arguments [KIND] [NAME...] name a kind whose objects
-// another program gets and deletes.
-func (a *app) rejectExternalKind(verb string, args []string) error {
-	if len(args) == 0 {
-		return nil
-	}
-
-	kinds := a.objects(func(k plugin.Kind) bool { return k.ManagedBy != "" })
-	if at := slices.IndexFunc(kinds, hasName(args[0])); at >= 0 {
-		return usagef("%s live %s %s %s", kinds[at].Plural, kinds[at].ManagedBy, verb, kinds[at].Plural)
-	}
-
-	return nil
 }
 
 // parse parses the arguments [KIND] [NAME...], and returns the first name. A single argument

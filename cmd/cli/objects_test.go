@@ -116,7 +116,7 @@ func TestKindSettings(t *testing.T) {
 	b := newFixture(t)
 	file := b.write("orders.yaml", "kind: Order\nname: a\n")
 	t.Setenv("KEEL_SHOP", "there")
-	if code, _, errs := b.run("apply", "-f", file, "--patience", "3s"); code != 0 {
+	if code, _, errs := b.run("apply", "-f", file, "--order-timeout", "3s"); code != 0 {
 		t.Fatalf("exit %d: %s", code, errs)
 	}
 	if diff := cmp.Diff(&shop{"there", 3 * time.Second}, b.env.Settings); diff != "" {
@@ -132,7 +132,7 @@ func TestKindSettings(t *testing.T) {
 			t.Error(diff)
 		}
 	}
-	if code, _, errs := b.run("get", "--patience", "3s"); code != 1 || !strings.Contains(errs, "unknown flag: --patience") {
+	if code, _, errs := b.run("get", "--order-timeout", "3s"); code != 1 || !strings.Contains(errs, "unknown flag: --order-timeout") {
 		t.Errorf("exit %d: %s", code, errs)
 	}
 }

@@ -29,7 +29,7 @@ type rolloutKinds []plugin.RolloutKind
 // addRolloutCommand adds keel rollout, unless no backend has rollouts.
 func (a *app) addRolloutCommand(root *cobra.Command) {
 	var kinds rolloutKinds
-	for _, backend := range a.backends() {
+	for _, backend := range a.catalog().backends() {
 		// The first kind decides the default of a shared flag. A timeout that suits a Service would cut
 		// short the wait for a fleet of nodes.
 		if slices.ContainsFunc(backend.Rollouts, func(kind plugin.RolloutKind) bool { return kind.Default }) {

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"flag"
 	"fmt"
 	"io/fs"
 	"os"
@@ -17,13 +18,13 @@ import (
 	"github.com/tlspu/keel/cmd/cli/internal/explain"
 	"github.com/tlspu/keel/cmd/cli/internal/output"
 	"github.com/tlspu/keel/plugins/all"
-	"github.com/tlspu/keel/test/golden"
 )
 
 const stableList = "testdata/stable.txt"
 
-// TestReference_keepsStableNames holds the promise of docs/reference/stability.md. With -update it
-// adds new names to the list, but never removes one.
+var promise = flag.Bool("promise", false, "for a release: add all names of this build to "+stableList)
+
+// TestReference_keepsStableNames holds the promise of docs/reference/stability.md.
 func TestReference_keepsStableNames(t *testing.T) {
 	data, err := os.ReadFile(stableList)
 	if err != nil {
@@ -39,23 +40,17 @@ func TestReference_keepsStableNames(t *testing.T) {
 
 	for _, line := range promised {
 		if !slices.Contains(current, line) {
-			t.Errorf("this is stable, but gone: %sOnly if no release has had it, delete it from cmd/cli/%s", line, stableList)
+			t.Errorf("this is stable, but gone: %s", line)
 		}
 	}
 
-	merged := slices.Compact(slices.Sorted(slices.Values(slices.Concat(promised, current))))
-	if *golden.Update {
-		if err := os.WriteFile(stableList, []byte(strings.Join(merged, "")), 0o644); err != nil {
-			t.Fatal(err)
-		}
-
+	if !*promise {
 		return
 	}
 
-	for _, line := range merged {
-		if !slices.Contains(promised, line) {
-			t.Errorf("this is new: %sRun make generate to add it to cmd/cli/%s", line, stableList)
-		}
+	merged := slices.Compact(slices.Sorted(slices.Values(slices.Concat(promised, current))))
+	if err := os.WriteFile(stableList, []byte(strings.Join(merged, "")), 0o644); err != nil {
+		t.Fatal(err)
 	}
 }
 
@@ -118,7 +113,7 @@ func kindFields(t *testing.T) []string {
 	t.Helper()
 
 	var names []string
-	for _, schema := range (&app{set: all.Set()}).schemas() {
+	for _, schema := range (catalog{set: all.Set()}).schemas() {
 		root, err := documentation(schema)
 		if err != nil {
 			t.Fatal(err)

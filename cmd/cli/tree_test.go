@@ -70,24 +70,6 @@ func TestTree_groupsSayWhatTheyAreFor(t *testing.T) {
 	}
 }
 
-func TestTree_oldSpellingsSayWhereTheCommandWent(t *testing.T) {
-	for line, want := range map[string]string{
-		"cordon node-1":           "keel cluster cordon",
-		"uncordon node-1":         "keel cluster uncordon",
-		"drain a --timeout 1m":    "keel cluster drain",
-		"snapshot save file":      "keel cluster backup or keel cluster restore",
-		"snapshot --help":         "keel cluster backup or keel cluster restore",
-		"facts -o json":           "keel node facts",
-		"restarts drop sshd":      "keel node restarts",
-		"delete-volume web --yes": "keel volume rm",
-	} {
-		code, out, errs := newFixture(t).runReal(strings.Fields(line)...)
-		if code != report.ExitUsage || out != "" || !strings.HasSuffix(errs, "has moved: use "+want+"\n") {
-			t.Errorf("keel %s: exit %d, out %q, err %q", line, code, out, errs)
-		}
-	}
-}
-
 // Units, manifests, scripts and other programs rely on these command lines.
 func TestTree_keepsEstablishedSpellings(t *testing.T) {
 	for _, line := range []string{

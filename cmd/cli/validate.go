@@ -29,7 +29,7 @@ type validateSettings struct {
 }
 
 func (a *app) validateCommand() *cobra.Command {
-	kindSettings, structs := a.newKindSettings()
+	kindSettings, structs := a.catalog().newKindSettings()
 	s := &validateSettings{Output: output.FormatText}
 
 	cmd := &cobra.Command{
@@ -66,7 +66,7 @@ type validationResult struct {
 // validate checks documents. It prints a line on standard output for each valid one,
 // and errors on standard error.
 func (a *app) validate(ctx context.Context, s *validateSettings, kindSettings map[string]any) error {
-	docs, err := a.readDocuments(ctx, s.Files)
+	docs, err := a.documents().read(ctx, s.Files)
 	if err != nil {
 		return err
 	}
@@ -120,7 +120,7 @@ func (a *app) validateDocuments(ctx context.Context, docs []document, kindSettin
 	env.Note = a.warn
 	env.ReadErr = readErrors(docs)
 
-	for _, b := range a.batches(docs) {
+	for _, b := range a.catalog().batches(docs) {
 		env.Settings = kindSettings[b.kind.Name]
 		errs, err := b.validate(ctx, env)
 		if err != nil {

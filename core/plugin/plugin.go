@@ -97,8 +97,6 @@ func (l Listing) Names() []string {
 // backends have the same Command, --backend selects one before flags are parsed.
 type Command struct {
 	Name string
-	// Formerly is the top-level command that this one replaces. Running that says where it went.
-	Formerly string
 	// Hidden leaves a command that only Keel itself runs out of help, completion and the reference.
 	Hidden bool
 	// DefaultBackend is the default of --backend; one of the backends with this Command sets

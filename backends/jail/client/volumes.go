@@ -25,10 +25,9 @@ func volumeCommands() []plugin.Command {
 		Settings: kindSettings,
 		Run:      printTable(getVolumes),
 	}, {
-		Name:     "volume rm",
-		Formerly: "delete-volume",
-		Args:     "NAME",
-		Summary:  "destroy a volume and its data",
+		Name:    "volume rm",
+		Args:    "NAME",
+		Summary: "destroy a volume and its data",
 		Long: `Destroy a volume of jails with its data and its snapshots. Deleting a jail keeps
 its volumes, so that the next jail of that name has them.
 

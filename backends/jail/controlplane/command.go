@@ -86,7 +86,6 @@ keel controlplane --backend kubernetes --help.`,
 		},
 	}, {
 		Name:     "cluster restore",
-		Formerly: "snapshot",
 		Args:     "FILE",
 		Summary:  "restore a backup of the control plane into an empty store",
 		Long:     "Restore a file from keel cluster backup into an empty store. Without flags, this is the\nstore that the settings file or the environment selects for keel controlplane.",
