@@ -9,7 +9,6 @@ var unwanted = []struct{ pkg, why string }{
 	{"github.com/aws", "a cloud's SDK"},
 	{"github.com/Azure", "a cloud's SDK"},
 	{"github.com/cpuguy83/go-md2man", "only tools/gendocs renders man pages"},
-	{"github.com/santhosh-tekuri/jsonschema", "it compiles five schemas in init; compose-go uses it after v2.6.4"},
 	{"testing", "test code"},
 }
 
