@@ -101,9 +101,3 @@ func Marshal(v any, contentType string) ([]byte, error) {
 	text, err := json.MarshalIndent(v, "", "  ")
 	return append(text, '\n'), err
 }
-
-// An Error is the body of a response with status 400 or more. The text names the object,
-// and describes what is wrong and what to do.
-type Error struct {
-	Error string `json:"error" yaml:"error"`
-}

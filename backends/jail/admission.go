@@ -15,9 +15,6 @@ import (
 	"github.com/tlspu/keel/backends/jail/image"
 )
 
-// ErrInvalid is wrapped by errors for a spec that is well-formed but cannot run on this host.
-var ErrInvalid = errors.New("invalid for this host")
-
 // queryTimeout limits the queries of an admission. A client is waiting, so a host that does not
 // respond is left for the jail's worker to report.
 const queryTimeout = jailapi.ResponseTimeout / 2
@@ -93,7 +90,7 @@ func (a *admission) admit(ctx context.Context, host *hostCache, req request, acc
 	case old.Trial.isUnderWay() && unchanged:
 		return accept(old)
 	case old.Trial.isUnderWay():
-		return refuse(driver.ErrBusy, "apply jail %s: it is %s: apply it again afterwards", name, old.Trial.activity())
+		return driver.ErrBusy.Withf("apply jail %s: it is %s: apply it again afterwards", name, old.Trial.activity())
 	}
 
 	old.FailedUpdate = ""
@@ -192,10 +189,10 @@ func checkChangeable(current snapshot, j *apijail.Jail) error {
 	case old.Spec == nil:
 		return nil
 	case old.Spec.Metadata.Labels[clusterapi.ClusterLabel] != j.Metadata.Labels[clusterapi.ClusterLabel]:
-		return refuse(driver.ErrExists,
+		return driver.ErrExists.Withf(
 			"jail %s has another owner: change a cluster's jail with --context-file, and a local jail without it", name)
 	case old.Phase == Deleting:
-		return refuse(driver.ErrBusy, "apply jail %s: it is being deleted, apply it again when it is gone", name)
+		return driver.ErrBusy.Withf("apply jail %s: it is being deleted, apply it again when it is gone", name)
 	}
 
 	return nil
@@ -227,7 +224,7 @@ func (a *admission) checkUpdate(
 		return false, immutable
 	}
 
-	return false, refuse(driver.ErrBusy, "the jail's image changed during this request: apply it again")
+	return false, driver.ErrBusy.Withf("the jail's image changed during this request: apply it again")
 }
 
 // merge returns what to store: wanted itself for a new jail, and otherwise the old record with
@@ -280,7 +277,7 @@ func (a *admission) lockVolume(name string) (unlock func(), err error) {
 	defer a.mu.Unlock()
 
 	if users := a.registry.volumeUsers(name); len(users) > 0 {
-		return nil, refuse(driver.ErrBusy, "volume %s belongs to the jail %s: delete a jail before its volumes",
+		return nil, driver.ErrBusy.Withf("volume %s belongs to the jail %s: delete a jail before its volumes",
 			name, strings.Join(users, " and the jail "))
 	}
 
@@ -300,7 +297,7 @@ func (a *admission) lockImage(ref, id string) (unlock func(), err error) {
 	defer a.mu.Unlock()
 
 	if users := a.registry.imageUsers(id); len(users) > 0 {
-		return nil, refuse(driver.ErrBusy, "image %s is in use: delete these jails first: %s",
+		return nil, driver.ErrBusy.Withf("image %s is in use: delete these jails first: %s",
 			ref, strings.Join(users, ", "))
 	}
 
@@ -310,7 +307,7 @@ func (a *admission) lockImage(ref, id string) (unlock func(), err error) {
 // markRemoving is called with a.mu held.
 func (a *admission) markRemoving(dataset, what string) (unlock func(), err error) {
 	if a.removing[dataset] {
-		return nil, refuse(driver.ErrBusy, "%s is still being deleted", what)
+		return nil, driver.ErrBusy.Withf("%s is still being deleted", what)
 	}
 
 	a.removing[dataset] = true

@@ -36,7 +36,7 @@ func (a *admission) assignAddress(l *listing, old Record, j *apijail.Jail) (stri
 		}
 	}
 
-	return "", refuse(driver.ErrNoSpace,
+	return "", driver.ErrNoSpace.Withf(
 		"subnet %s has no free address: set spec.network.address, or give the agent a larger --subnet", subnet)
 }
 
@@ -95,12 +95,12 @@ func (a *admission) checkConflicts(l *listing, old, wanted Record) error {
 // checkRemovals rejects a jail whose image or volume is being deleted.
 func (a *admission) checkRemovals(wanted Record) error {
 	if a.removing[imageDataset(a.options.Pool, wanted.imageID())] {
-		return refuse(driver.ErrBusy, "image %s is being deleted: try again afterwards", wanted.Spec.Spec.Image)
+		return driver.ErrBusy.Withf("image %s is being deleted: try again afterwards", wanted.Spec.Spec.Image)
 	}
 
 	for _, volume := range wanted.managedVolumes() {
 		if a.removing[volumeDataset(a.options.Pool, volume)] {
-			return refuse(driver.ErrBusy, "volume %s is being deleted: try again afterwards", volume)
+			return driver.ErrBusy.Withf("volume %s is being deleted: try again afterwards", volume)
 		}
 	}
 
@@ -111,23 +111,23 @@ func (a *admission) checkRemovals(wanted Record) error {
 func checkLinks(mine, its driver.Link, name, other string) error {
 	switch {
 	case its.Name == mine.Name:
-		return refuse(driver.ErrExists,
+		return driver.ErrExists.Withf(
 			"metadata.name: the interfaces of jails %s and %s would have the same name: choose another name", other, name)
 
 	case its.Address.Addr() == mine.Address.Addr():
-		return refuse(driver.ErrExists,
+		return driver.ErrExists.Withf(
 			"spec.network.address: %s is that of jail %s already: choose another address", mine.Address.Addr(), other)
 
 	case its.Gateway.Addr() == mine.Address.Addr():
-		return refuse(driver.ErrExists,
+		return driver.ErrExists.Withf(
 			"spec.network.address: %s is the gateway of jail %s: choose another address", mine.Address.Addr(), other)
 
 	case its.Address.Addr() == mine.Gateway.Addr():
-		return refuse(driver.ErrExists,
+		return driver.ErrExists.Withf(
 			"spec.network.address: its gateway %s is jail %s: choose another network", mine.Gateway.Addr(), other)
 
 	case its.Bridge != mine.Bridge && its.Address.Overlaps(mine.Address):
-		return refuse(driver.ErrExists,
+		return driver.ErrExists.Withf(
 			"spec.network.address: its subnet overlaps that of jail %s on %s: choose another subnet", other, its.Bridge)
 	}
 
@@ -138,7 +138,7 @@ func checkLinks(mine, its driver.Link, name, other string) error {
 func checkPublished(j, other *apijail.Jail) error {
 	for _, port := range j.Spec.Ports {
 		if slices.ContainsFunc(other.Spec.Ports, port.Conflicts) {
-			return refuse(driver.ErrExists, "spec.ports: jail %s already publishes host port %d/%s: choose another hostPort",
+			return driver.ErrExists.Withf("spec.ports: jail %s already publishes host port %d/%s: choose another hostPort",
 				other.Metadata.Name, port.HostPort, port.Network())
 		}
 	}
@@ -162,14 +162,14 @@ func checkSharedVolumes(j, other *apijail.Jail) error {
 		itsSize, _ := its.Size.Bytes()
 
 		if mySize != itsSize {
-			return refuse(driver.ErrExists,
+			return driver.ErrExists.Withf(
 				"spec.volumes: volume %s has size %s in jail %s, and cannot have %s here: "+
 					"declare the same size, or another volume",
 				its.Name, cmp.Or(its.Size, "none"), other.Metadata.Name, cmp.Or(mine.Size, "none"))
 		}
 
 		if hasVolumeInside(j, mine) || hasVolumeInside(other, its) {
-			return refuse(driver.ErrExists,
+			return driver.ErrExists.Withf(
 				"spec.volumes: jail %s shares volume %s, so no other volume may be mounted in it: mount that elsewhere",
 				other.Metadata.Name, its.Name)
 		}

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/rootfs"
 )
@@ -13,21 +14,21 @@ import (
 func (a *admission) checkSpec(wanted Record) error {
 	spec := &wanted.Spec.Spec
 	if argv := wanted.command().Argv; len(argv) == 0 || argv[0] == "" {
-		return refuse(ErrInvalid, "image %s has no default command: set spec.command", spec.Image)
+		return jailapi.Invalid.Errorf("image %s has no default command: set spec.command", spec.Image)
 	}
 
 	if len(spec.Parameters) > 0 && a.options.Driver.OS == "linux" {
-		return refuse(ErrInvalid,
+		return jailapi.Invalid.Errorf(
 			"spec.parameters only apply to FreeBSD: remove them; a Linux jail has its own System V IPC")
 	}
 
 	if slices.ContainsFunc(spec.Ports, apijail.Port.OnLoopback) && a.options.Driver.OS == "freebsd" {
-		return refuse(ErrInvalid, "spec.ports: hostIP 127.0.0.1 only works on Linux: for a private port, use the "+
+		return jailapi.Invalid.Errorf("spec.ports: hostIP 127.0.0.1 only works on Linux: for a private port, use the "+
 			"address of the jail's bridge, such as %s", apijail.Gateway(a.options.Subnet).Addr())
 	}
 
 	if len(spec.NodeSelector) > 0 {
-		return refuse(ErrInvalid, "spec.nodeSelector only applies to a cluster: remove it, or use --context-file")
+		return jailapi.Invalid.Errorf("spec.nodeSelector only applies to a cluster: remove it, or use --context-file")
 	}
 
 	for _, volume := range spec.Volumes {
@@ -42,7 +43,7 @@ func (a *admission) checkSpec(wanted Record) error {
 
 	if check := a.options.Driver.CheckSandbox; check != nil {
 		if err := check(wanted.sandbox(a.options.Driver.OS)); err != nil {
-			return refuse(ErrInvalid, "%v", err)
+			return jailapi.Invalid.Errorf("%v", err)
 		}
 	}
 
@@ -77,7 +78,7 @@ func (a *admission) checkUsers(old, wanted Record) error {
 	}
 
 	if err := checkAccounts(root, wanted); err != nil {
-		return refuse(ErrInvalid, "%v", err)
+		return jailapi.Invalid.Errorf("%v", err)
 	}
 
 	return nil
@@ -108,7 +109,7 @@ func (a *admission) checkSpace(ctx context.Context, l *listing, j *apijail.Jail)
 		return nil
 	}
 
-	return refuse(driver.ErrNoSpace,
+	return driver.ErrNoSpace.Withf(
 		"spec.volumes: new volumes need %.1fG, and pool %s has %.1fG free: declare smaller ones, or free space",
 		requested/(1<<30), a.options.Pool, float64(free)/(1<<30))
 }

@@ -119,7 +119,7 @@ func (b *backups) planOf(volume string) (backupPlan, error) {
 		}
 	}
 
-	return backupPlan{}, refuse(driver.ErrNotFound,
+	return backupPlan{}, driver.ErrNotFound.Withf(
 		"no jail has started with a backup for volume %q: apply one that has spec.volumes.backup", volume)
 }
 

@@ -23,7 +23,7 @@ func (m *Manager) Compare(ctx context.Context, j *apijail.Jail, recreate bool) (
 	// The same dry run may be about to create a Secret, so the client checks that they exist.
 	secrets, err := secret.Bind(&j.Spec, m.secrets.lookup)
 	if err != nil && !errors.Is(err, secret.ErrMissing) {
-		return c, refuse(ErrInvalid, "%v", err)
+		return c, jailapi.Invalid.Errorf("%v", err)
 	}
 
 	req, err := m.admission.resolve(ctx, j, secrets, recreate)
@@ -58,7 +58,7 @@ func (m *Manager) Compare(ctx context.Context, j *apijail.Jail, recreate bool) (
 	s.document(j, cmp.Or(old.Spec, &apijail.Jail{}))
 
 	switch {
-	case errors.Is(rejected, driver.ErrNoSpace), errors.Is(rejected, ErrInvalid):
+	case errors.Is(rejected, driver.ErrNoSpace), jailapi.ReasonOf(rejected) == jailapi.Invalid:
 		c.Failure = report.OneLine(rejected)
 	case rejected != nil:
 		c.Conflict = report.OneLine(rejected)

@@ -125,7 +125,7 @@ func (a *admission) checkCycle(wanted Record) error {
 		return nil
 	}
 
-	return refuse(ErrInvalid, "spec.dependsOn: the jails would wait for each other: %s: remove one of these",
+	return jailapi.Invalid.Errorf("spec.dependsOn: the jails would wait for each other: %s: remove one of these",
 		strings.Join(cycle, " -> "))
 }
 

@@ -1,7 +1,6 @@
 package jail_test
 
 import (
-	"errors"
 	"testing"
 	"time"
 
@@ -115,7 +114,7 @@ func TestDependsOn_cycle(t *testing.T) {
 	b.do(b.manager.Record(t.Context(), dependent("a", "b", "")))
 	b.do(b.manager.Record(t.Context(), dependent("b", "c", "")))
 
-	if err := b.manager.Record(t.Context(), dependent("c", "a", "")); !errors.Is(err, jail.ErrInvalid) {
-		t.Errorf("got %v, want ErrInvalid", err)
+	if err := b.manager.Record(t.Context(), dependent("c", "a", "")); jailapi.ReasonOf(err) != jailapi.Invalid {
+		t.Errorf("got %v, want Invalid", err)
 	}
 }

@@ -13,7 +13,7 @@ import (
 func checkOverlap(network driver.Net, link driver.Link) error {
 	for _, name := range slices.Sorted(maps.Keys(network.Host)) {
 		if i := slices.IndexFunc(network.Host[name], link.Address.Overlaps); i >= 0 {
-			return refuse(driver.ErrExists,
+			return driver.ErrExists.Withf(
 				"subnet %s overlaps %s of the host's interface %s: choose an unused subnet in spec.network.address, "+
 					"or with the agent's setting subnet in /etc/keel/keel.yaml",
 				link.Address.Masked(), network.Host[name][i], name)
@@ -32,7 +32,7 @@ func (o *Options) checkPorts(ports []apijail.Port) error {
 
 	for _, port := range ports {
 		if err := driver.CheckPort(port); err != nil {
-			return refuse(driver.ErrExists, "host port %d/%s is not available: %v: choose another hostPort or hostIP",
+			return driver.ErrExists.Withf("host port %d/%s is not available: %v: choose another hostPort or hostIP",
 				port.HostPort, port.Network(), err)
 		}
 	}

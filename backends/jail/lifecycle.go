@@ -40,7 +40,7 @@ func (m *Manager) control(ctx context.Context, name string, next func(Record) Re
 		}
 
 		if record.Phase.tearsDown() {
-			return refuse(driver.ErrBusy, "jail %s is being deleted or recreated: try again afterwards", name)
+			return driver.ErrBusy.Withf("jail %s is being deleted or recreated: try again afterwards", name)
 		}
 
 		changed, err = w.update(ctx, next(record))

@@ -28,9 +28,9 @@ func (b *fixture) settle() {
 
 func (b *fixture) first() jailapi.JailStatus { return b.manager.Status()[0] }
 
-func (b *fixture) rejects(j *apijail.Jail, kind error, text string) {
+func (b *fixture) rejects(j *apijail.Jail, kind jailapi.Reason, text string) {
 	b.Helper()
-	if err := b.manager.Record(b.Context(), j); !errors.Is(err, kind) || !strings.Contains(fmt.Sprint(err), text) {
+	if err := b.manager.Record(b.Context(), j); jailapi.ReasonOf(err) != kind || !strings.Contains(fmt.Sprint(err), text) {
 		b.Errorf("got %v, want %v with %q", err, kind, text)
 	}
 }
@@ -42,7 +42,7 @@ func TestApply_overlapWithTheHost(t *testing.T) {
 		b.do(b.machine.AddInterface(t.Context(), "em0", netip.MustParsePrefix(address)))
 		b.pass(0)
 		b.fails("web", "interface em0") // it appeared after the apply
-		b.rejects(spec("db", func(s *apijail.Spec) { s.Network.Address = "10.0.60.6/24" }), driver.ErrExists, "interface em0")
+		b.rejects(spec("db", func(s *apijail.Spec) { s.Network.Address = "10.0.60.6/24" }), jailapi.Conflict, "interface em0")
 		b.equal("host", b.contents(), []string(nil))
 	}
 }
@@ -51,7 +51,7 @@ func TestDelete_removesGatewayPortsAndOtherMounts(t *testing.T) {
 	b := newFixture(t)
 	ports := func(s *apijail.Spec) { s.Ports = []apijail.Port{{ContainerPort: 80, HostPort: 8080}} }
 	b.up("web", ports)
-	b.rejects(spec("db", func(s *apijail.Spec) { ports(s); s.Network.Address = "" }), driver.ErrExists, "already publishes")
+	b.rejects(spec("db", func(s *apijail.Spec) { ports(s); s.Network.Address = "" }), jailapi.Conflict, "already publishes")
 	b.do(b.machine.Driver().Jails.Destroy(t.Context(), "keel-web"))
 	b.do(b.machine.Driver().Mounts.Mount(t.Context(), b.dir, "/tank/keel/jails/web", "/var/db/other", false))
 	b.do(b.manager.RecordDelete(t.Context(), "web"))
@@ -105,7 +105,7 @@ func TestApply_assignsAddresses(t *testing.T) {
 		got = append(got, s.Address)
 	}
 	b.equal("addresses", got, []string{"10.77.0.3", "10.77.0.2", "10.77.0.4", "10.77.0.5", "10.77.0.6"})
-	b.rejects(spec("f", auto), driver.ErrNoSpace, "no free address")
+	b.rejects(spec("f", auto), jailapi.NoCapacity, "no free address")
 }
 
 func TestApply_volumeAccounting(t *testing.T) {
@@ -116,7 +116,7 @@ func TestApply_volumeAccounting(t *testing.T) {
 		s.Volumes = []apijail.Volume{{Name: "web-data", MountPath: "/a", Size: "8G"}, {Name: "b", MountPath: "/b", Size: "1G"}, {Name: "c", MountPath: "/c", Size: "2G"}}
 	})
 	b.do(b.machine.SetSpace(t.Context(), 3<<30-1))
-	b.rejects(db, driver.ErrNoSpace, "need 3.0G")
+	b.rejects(db, jailapi.NoCapacity, "need 3.0G")
 	b.do(b.machine.SetSpace(t.Context(), 3<<30))
 	b.do(b.manager.Record(t.Context(), db))
 }
@@ -129,9 +129,9 @@ func TestApply_hostPath(t *testing.T) {
 			s.Volumes = []apijail.Volume{{Name: "h", MountPath: "/h", HostPath: b.dir + path}}
 		}
 	}
-	b.rejects(spec("web", mount("/allowed2")), jail.ErrInvalid, "not allowed")
-	b.rejects(spec("web", mount("/allowed/link")), jail.ErrInvalid, "symlink")
-	b.rejects(spec("web", mount("/allowed/none")), jail.ErrInvalid, "existing directory")
+	b.rejects(spec("web", mount("/allowed2")), jailapi.Invalid, "not allowed")
+	b.rejects(spec("web", mount("/allowed/link")), jailapi.Invalid, "symlink")
+	b.rejects(spec("web", mount("/allowed/none")), jailapi.Invalid, "existing directory")
 	b.up("web", mount("/allowed/a"))
 	b.do(errors.Join(b.machine.Reboot(t.Context()), os.Remove(b.dir+"/allowed/a"), os.Symlink("/etc", b.dir+"/allowed/a")))
 	b.pass(time.Minute)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/image"
 	"github.com/tlspu/keel/backends/jail/secret"
@@ -171,7 +172,7 @@ func (m *Manager) Run(ctx context.Context) error {
 func (m *Manager) Apply(ctx context.Context, j *apijail.Jail, recreate bool) (drift.Result, error) {
 	secrets, err := secret.Bind(&j.Spec, m.secrets.lookup)
 	if err != nil {
-		return drift.Result{}, refuse(ErrInvalid, "apply jail %s: %v", j.Metadata.Name, err)
+		return drift.Result{}, jailapi.Invalid.Errorf("apply jail %s: %v", j.Metadata.Name, err)
 	}
 
 	run, recorded, err := m.submit(ctx, j, secrets, recreate)

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/restic"
 )
 
@@ -70,12 +71,12 @@ func (p Permissions) Validate() error {
 func (p Permissions) checkBackup(secret BackupSecret) (restic.Config, error) {
 	config, err := restic.ParseConfig(secret.Values)
 	if err != nil {
-		return config, refuse(ErrInvalid, "for a backup, secret %s %v", secret.Name, err)
+		return config, jailapi.Invalid.Errorf("for a backup, secret %s %v", secret.Name, err)
 	}
 
 	path := config.LocalPath()
 	if path != "" && !slices.ContainsFunc(p.BackupPaths, func(dir string) bool { return within(path, dir) }) {
-		return config, refuse(ErrInvalid,
+		return config, jailapi.Invalid.Errorf(
 			"the repository in secret %s is a directory that is not allowed: add it to the agent's --allow-backup-path",
 			secret.Name)
 	}
@@ -88,19 +89,19 @@ func (p Permissions) checkSandbox(spec *apijail.Spec) error {
 	capabilities := slices.Concat(apijail.DefaultCapabilities(), p.Capabilities)
 	for _, name := range spec.SecurityContext.Capabilities.Add {
 		if !slices.Contains(capabilities, name) {
-			return refuse(ErrInvalid, "capability %s is not allowed: add it to the agent's --allow-capability", name)
+			return jailapi.Invalid.Errorf("capability %s is not allowed: add it to the agent's --allow-capability", name)
 		}
 	}
 
 	for _, device := range spec.Devices {
 		if !slices.ContainsFunc(p.Devices, func(dir string) bool { return within(device.HostPath, dir) }) {
-			return refuse(ErrInvalid, "device %s is not allowed: add it to the agent's --allow-device", device.HostPath)
+			return jailapi.Invalid.Errorf("device %s is not allowed: add it to the agent's --allow-device", device.HostPath)
 		}
 	}
 
 	for _, sysctl := range spec.SecurityContext.Sysctls {
 		if !p.allowsSysctl(sysctl.Name) {
-			return refuse(ErrInvalid, "sysctl %s is not allowed: add it to the agent's --allow-sysctl", sysctl.Name)
+			return jailapi.Invalid.Errorf("sysctl %s is not allowed: add it to the agent's --allow-sysctl", sysctl.Name)
 		}
 	}
 
@@ -127,27 +128,27 @@ func (p Permissions) checkHostPath(j *apijail.Jail, path string) error {
 
 	allowed := slices.ContainsFunc(p.HostPaths, func(dir string) bool { return within(path, dir) })
 	if !agentsOwn && !allowed {
-		return refuse(ErrInvalid, "hostPath %s is not allowed: add it to the agent's --allow-host-path", path)
+		return jailapi.Invalid.Errorf("hostPath %s is not allowed: add it to the agent's --allow-host-path", path)
 	}
 
 	source := p.hostSource(path)
 
 	resolved, err := filepath.EvalSymlinks(source)
 	if errors.Is(err, fs.ErrNotExist) {
-		return refuse(ErrInvalid, "hostPath %s must be an existing directory or file: create it", path)
+		return jailapi.Invalid.Errorf("hostPath %s must be an existing directory or file: create it", path)
 	}
 	if err != nil {
-		return refuse(ErrInvalid, "hostPath %s: %v", path, err)
+		return jailapi.Invalid.Errorf("hostPath %s: %v", path, err)
 	}
 
 	if resolved != source {
-		return refuse(ErrInvalid, "hostPath %s contains a symlink: name the real path", path)
+		return jailapi.Invalid.Errorf("hostPath %s contains a symlink: name the real path", path)
 	}
 
 	// A socket, such as Docker's or the agent's, would be root on the host.
 	info, err := os.Stat(source)
 	if err != nil || (!info.IsDir() && !info.Mode().IsRegular()) {
-		return refuse(ErrInvalid, "hostPath %s must be a directory or a regular file", path)
+		return jailapi.Invalid.Errorf("hostPath %s must be a directory or a regular file", path)
 	}
 
 	return nil

@@ -63,7 +63,7 @@ func (m *Manager) affectedBy(doc *apijail.Secret, replacing []string) (ids []str
 		}
 
 		if err != nil {
-			return nil, refuse(driver.ErrBusy, "%s", secret.CannotUse(id, err))
+			return nil, driver.ErrBusy.Withf("%s", secret.CannotUse(id, err))
 		}
 
 		if !sameJSON(bound, record.Secrets) {
@@ -110,7 +110,7 @@ func (m *Manager) Secrets() []jailapi.SecretStatus {
 func (m *Manager) Secret(name string) (jailapi.SecretStatus, error) {
 	entry, exists := m.secrets.get(name)
 	if !exists {
-		return jailapi.SecretStatus{}, refuse(driver.ErrNotFound,
+		return jailapi.SecretStatus{}, driver.ErrNotFound.Withf(
 			"there is no secret %s: keel get secrets lists them", document.Quote(name))
 	}
 
@@ -147,7 +147,7 @@ func (m *Manager) DeleteSecret(name string) error {
 	}
 
 	if len(status.UsedBy) > 0 {
-		return refuse(driver.ErrBusy, "secret %s is in use: delete or change %s first",
+		return driver.ErrBusy.Withf("secret %s is in use: delete or change %s first",
 			name, strings.Join(status.UsedBy, ", "))
 	}
 

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
 )
@@ -86,7 +87,7 @@ func TestSecret_staysWhileItIsUsed(t *testing.T) {
 	b.start()
 	b.equal("secrets", len(b.manager.Secrets()), 0)
 
-	if _, err := b.manager.Apply(t.Context(), spec("web", usingPassword), false); !errors.Is(err, jail.ErrInvalid) {
+	if _, err := b.manager.Apply(t.Context(), spec("web", usingPassword), false); jailapi.ReasonOf(err) != jailapi.Invalid {
 		t.Errorf("got %v", err)
 	}
 }
@@ -113,7 +114,7 @@ func TestSecret_isNeverShown(t *testing.T) {
 func TestNodeSelector_isRejectedOnOneHost(t *testing.T) {
 	selecting := func(s *apijail.Spec) { s.NodeSelector = map[string]string{"disk": "ssd"} }
 
-	if err := newFixture(t).manager.Record(t.Context(), spec("web", selecting)); !errors.Is(err, jail.ErrInvalid) {
+	if err := newFixture(t).manager.Record(t.Context(), spec("web", selecting)); jailapi.ReasonOf(err) != jailapi.Invalid {
 		t.Errorf("got %v", err)
 	}
 }

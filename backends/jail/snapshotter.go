@@ -149,7 +149,7 @@ func (s *snapshotter) take(
 	})
 
 	if errors.Is(err, driver.ErrPauseExceeded) {
-		err = refuse(driver.ErrPauseExceeded, "the snapshot needs a longer pause than %s, so jail %s has resumed: "+
+		err = driver.ErrPauseExceeded.Withf("the snapshot needs a longer pause than %s, so jail %s has resumed: "+
 			"try again when it writes less, or raise --max-pause", maxPause, strings.Join(s.writers(volumes), " and jail "))
 	}
 
@@ -206,7 +206,7 @@ func (s *snapshotter) holdWriters(
 	for _, name := range writers {
 		w, err := s.workers.acquire(waiting, name)
 		if err != nil {
-			return 0, refuse(driver.ErrBusy, "jail %s is being changed: try again afterwards", name)
+			return 0, driver.ErrBusy.Withf("jail %s is being changed: try again afterwards", name)
 		}
 		defer s.workers.release(w)
 
@@ -231,7 +231,7 @@ func (s *snapshotter) holdWriters(
 	}
 
 	if !slices.Equal(writers, s.writers(volumes)) {
-		return 0, refuse(driver.ErrBusy, "the jails of volume %s have changed meanwhile: try again", volumes[0])
+		return 0, driver.ErrBusy.Withf("the jails of volume %s have changed meanwhile: try again", volumes[0])
 	}
 
 	if len(watches) == 0 {
@@ -298,7 +298,7 @@ func (s *snapshotter) awaitEviction(ctx context.Context, volumes []string) error
 		return len(remaining) == 0, nil
 	})
 	if errors.Is(err, context.DeadlineExceeded) {
-		return refuse(driver.ErrBusy, "jail %s has not stopped: see keel get jails %[1]s", remaining[0])
+		return driver.ErrBusy.Withf("jail %s has not stopped: see keel get jails %[1]s", remaining[0])
 	}
 
 	return err

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/statefile"
 )
@@ -51,7 +52,7 @@ type storedCapability struct {
 }
 
 // ErrUnreadable is wrapped by the error for a jail whose record cannot be read.
-var ErrUnreadable = errors.New("fix it, or move it away and Keel no longer manages the jail")
+var ErrUnreadable = jailapi.NewError(jailapi.Conflict, "fix it, or move it away and Keel no longer manages the jail")
 
 // Load returns all records by name, and for each that cannot be read the reason. Keel
 // deletes jails according to records, so nothing is known of a jail without a readable one.
@@ -113,10 +114,10 @@ func (s *Store) read(name string) (Record, error) {
 
 	switch {
 	case statefile.IsNewer(err):
-		return Record{}, refuse(ErrUnreadable, "record %v; until then the jail is left as it is", err)
+		return Record{}, ErrUnreadable.Withf("record %v; until then the jail is left as it is", err)
 
 	case stored.Capability > apijail.CapabilityVersion:
-		return Record{}, refuse(ErrUnreadable,
+		return Record{}, ErrUnreadable.Withf(
 			"record %s was written by a newer Keel (capability version %d, this build has %d): "+
 				"upgrade Keel; until then the jail is left as it is",
 			file, stored.Capability, apijail.CapabilityVersion)

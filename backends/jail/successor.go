@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/rootfs"
 	"github.com/tlspu/keel/core/host"
@@ -27,7 +28,7 @@ func (o *Options) checkSuccessor(ctx context.Context, old, next Record, datasets
 	}
 
 	if err := checkImage(o.imagePath(next), next); err != nil {
-		return refuse(ErrInvalid, "jail %s stays as it is, because it could not start from %s: %v",
+		return jailapi.Invalid.Errorf("jail %s stays as it is, because it could not start from %s: %v",
 			old.name(), next.Spec.Spec.Image, err)
 	}
 
@@ -120,7 +121,7 @@ func (o *Options) checkImageVolumes(ctx context.Context, old, next Record, recei
 		}
 
 		if file != "" {
-			return refuse(driver.ErrBusy,
+			return driver.ErrBusy.Withf(
 				"jail %s stays as it is, because recreating it would delete its data in %s, a VOLUME of the image (such as %q): %s",
 				old.name(), dir, file, remedy)
 		}

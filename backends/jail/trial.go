@@ -8,6 +8,7 @@ import (
 
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
 )
 
@@ -164,7 +165,7 @@ func (a *admission) checkTrial(old, wanted Record) error {
 	}
 
 	if spec.ReadinessProbe.Exec == nil && a.options.Driver.Quarantine.Dialer(driver.Link{}) == nil {
-		return refuse(ErrInvalid, "spec.updateTrial: a jail has no network during a trial on %s: use an exec readinessProbe",
+		return jailapi.Invalid.Errorf("spec.updateTrial: a jail has no network during a trial on %s: use an exec readinessProbe",
 			a.options.Driver.OS)
 	}
 
@@ -174,7 +175,7 @@ func (a *admission) checkTrial(old, wanted Record) error {
 
 	isTrial := old.Spec != nil && wanted.asksForTrial(old)
 	if isTrial && !slices.EqualFunc(old.Spec.Spec.Volumes, spec.Volumes, sameMount) {
-		return refuse(ErrInvalid, "spec.updateTrial: a change of the volumes cannot be taken back: "+
+		return jailapi.Invalid.Errorf("spec.updateTrial: a change of the volumes cannot be taken back: " +
 			"make it in an update of its own, without updateTrial")
 	}
 
@@ -189,7 +190,7 @@ func checkVolumesUnshared(wanted, other Record) error {
 
 	for _, volume := range wanted.managedVolumes() {
 		if slices.Contains(other.managedVolumes(), volume) {
-			return refuse(driver.ErrExists, "spec.volumes: jail %s uses volume %s too, and an updateTrial could take back "+
+			return driver.ErrExists.Withf("spec.volumes: jail %s uses volume %s too, and an updateTrial could take back "+
 				"what the other jail writes: declare another volume, or remove the updateTrial", other.name(), volume)
 		}
 	}
@@ -210,7 +211,7 @@ func (r *registry) checkNoTrial(volumes []string, snapshot string) error {
 
 		for _, volume := range record.managedVolumes() {
 			if slices.Contains(volumes, volume) {
-				return refuse(driver.ErrBusy, "volume %s is busy with an update of jail %s: try again afterwards",
+				return driver.ErrBusy.Withf("volume %s is busy with an update of jail %s: try again afterwards",
 					volume, record.name())
 			}
 		}

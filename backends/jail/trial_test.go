@@ -12,6 +12,7 @@ import (
 
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/driver/memory"
@@ -512,7 +513,7 @@ func TestTrial_refusesWhatItCouldNotTakeBack(t *testing.T) {
 
 		moved := goodVersion.jail()
 		moved.Spec.Volumes[0].MountPath = "/elsewhere"
-		h.is(h.update(moved), jail.ErrInvalid)
+		h.equal("reason", jailapi.ReasonOf(h.update(moved)), jailapi.Invalid)
 
 		for want, edit := range map[string]func(*apijail.Spec){
 			"needs a readinessProbe": func(s *apijail.Spec) { s.ReadinessProbe = nil },

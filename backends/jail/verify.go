@@ -39,10 +39,10 @@ func (m *Manager) VerifyBackup(ctx context.Context, volume string, patience time
 
 	switch {
 	case probe == nil:
-		return nil, refuse(ErrInvalid, "jail %s has no readinessProbe, which would show that a backup works",
+		return nil, jailapi.Invalid.Errorf("jail %s has no readinessProbe, which would show that a backup works",
 			plan.jail.name())
 	case probe.Exec == nil && m.options.Driver.Quarantine.Dialer(driver.Link{}) == nil:
-		return nil, refuse(ErrInvalid, "jail %s needs an exec readinessProbe for this on %s",
+		return nil, jailapi.Invalid.Errorf("jail %s needs an exec readinessProbe for this on %s",
 			plan.jail.name(), m.options.Driver.OS)
 	}
 
@@ -163,7 +163,7 @@ func (v *verifier) extractLatest(ctx context.Context, volume, dir string) (jaila
 		}
 	}
 
-	return jailapi.Backup{}, refuse(driver.ErrNotFound, "volume %s has no backup yet: run keel volume backup %[1]s",
+	return jailapi.Backup{}, driver.ErrNotFound.Withf("volume %s has no backup yet: run keel volume backup %[1]s",
 		volume)
 }
 

@@ -33,7 +33,7 @@ func (c *volumeClaims) claim(activity string, volumes ...string) (*volumeClaim, 
 
 	for _, volume := range volumes {
 		if other := c.claims[volume]; other != nil {
-			return nil, refuse(driver.ErrBusy, "volume %s is busy with %s: try again afterwards",
+			return nil, driver.ErrBusy.Withf("volume %s is busy with %s: try again afterwards",
 				volume, other.activity)
 		}
 	}

@@ -52,7 +52,7 @@ func (s *Store) checkUnfenced(volume string) error {
 		return err
 	}
 
-	return refuse(driver.ErrBusy, "this copy of volume %s is part of a move, and node %s may have a newer one: "+
+	return driver.ErrBusy.Withf("this copy of volume %s is part of a move, and node %s may have a newer one: "+
 		"wait for the move; to use this copy anyway, remove %[1]s%[3]s from the agent's state directory",
 		volume, record.Peer, fenceSuffix)
 }

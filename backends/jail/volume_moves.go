@@ -165,7 +165,7 @@ func (m *Manager) prepareReception(ctx context.Context, move Move, volume string
 	case exists && record.Move == move.ID:
 		return true, nil
 	case exists:
-		return false, refuse(driver.ErrExists, "it has another volume %s: remove that with keel volume rm --node",
+		return false, driver.ErrExists.Withf("it has another volume %s: remove that with keel volume rm --node",
 			volume)
 	}
 
@@ -204,7 +204,7 @@ func (m *Manager) receive(ctx context.Context, volume string, stream io.Reader, 
 
 	if !received {
 		return errors.Join(m.options.Store.removeFence(volume),
-			refuse(driver.ErrExists, "another volume %s has appeared meanwhile", volume))
+			driver.ErrExists.Withf("another volume %s has appeared meanwhile", volume))
 	}
 
 	return nil

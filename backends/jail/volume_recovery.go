@@ -23,18 +23,18 @@ type BackupSecret struct {
 // foreignSource is backupSource for a volume that no jail has to declare.
 func (m *Manager) foreignSource(ctx context.Context, volume string, secret BackupSecret) (backupSource, error) {
 	if err := apijail.CheckName(volume); err != nil {
-		return backupSource{}, refuse(ErrInvalid, "the name of volume %s %v", document.Quote(volume), err)
+		return backupSource{}, jailapi.Invalid.Errorf("the name of volume %s %v", document.Quote(volume), err)
 	}
 
 	if secret.Name == "" {
-		return backupSource{}, refuse(ErrInvalid, "the repository of volume %s is unknown: name its Secret with --secret",
+		return backupSource{}, jailapi.Invalid.Errorf("the repository of volume %s is unknown: name its Secret with --secret",
 			volume)
 	}
 
 	if secret.Values == nil {
 		values, err := m.secrets.lookup(secret.Name)
 		if err != nil {
-			return backupSource{}, refuse(ErrInvalid, "%v", err)
+			return backupSource{}, jailapi.Invalid.Errorf("%v", err)
 		}
 
 		secret.Values = values
@@ -121,7 +121,7 @@ func (m *Manager) checkRecoverable(ctx context.Context, volume string) error {
 		return nil
 	}
 
-	return refuse(driver.ErrExists,
+	return driver.ErrExists.Withf(
 		"volume %s exists, and belongs to jail %s: replace its content with keel volume restore --from-backup",
 		volume, strings.Join(users, " and jail "))
 }
@@ -133,13 +133,13 @@ func (s backupSource) choose(volume, id string) (restic.Backup, error) {
 	}
 
 	if len(s.backups) == 0 {
-		return restic.Backup{}, refuse(driver.ErrNotFound,
+		return restic.Backup{}, driver.ErrNotFound.Withf(
 			"the repository has no backup of a volume named %s: check the name and the Secret", volume)
 	}
 
 	latest, certain := jailapi.LatestBackup(s.describe(), "")
 	if !certain {
-		return restic.Backup{}, refuse(ErrInvalid,
+		return restic.Backup{}, jailapi.Invalid.Errorf(
 			"the repository has backups of several volumes named %s: give an ID from keel volume backups %[1]s", volume)
 	}
 
@@ -150,7 +150,7 @@ func (s backupSource) choose(volume, id string) (restic.Backup, error) {
 func (s backupSource) find(volume, id string) (restic.Backup, error) {
 	index := slices.IndexFunc(s.backups, func(b restic.Backup) bool { return strings.HasPrefix(b.ID, id) })
 	if index < 0 || len(id) < shortBackupID {
-		return restic.Backup{}, refuse(driver.ErrNotFound,
+		return restic.Backup{}, driver.ErrNotFound.Withf(
 			"volume %s has no backup %q: keel volume backups %[1]s lists them", volume, id)
 	}
 

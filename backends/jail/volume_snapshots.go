@@ -46,7 +46,7 @@ func (m *Manager) findSnapshot(ctx context.Context, volume, name string) (jailap
 
 	snapshot, exists := snapshotList(all).find(name)
 	if !exists {
-		return snapshot, refuse(driver.ErrNotFound, "volume %s has no snapshot %s: keel volume snapshots %[1]s lists them",
+		return snapshot, driver.ErrNotFound.Withf("volume %s has no snapshot %s: keel volume snapshots %[1]s lists them",
 			volume, document.Quote(name))
 	}
 
@@ -229,11 +229,11 @@ func (m *Manager) ImportVolume(ctx context.Context, volume string, replace bool,
 	restored := jailapi.Restored{Volumes: []string{volume}}
 
 	if err := apijail.CheckName(volume); err != nil {
-		return restored, refuse(ErrInvalid, "the name of volume %s %v", document.Quote(volume), err)
+		return restored, jailapi.Invalid.Errorf("the name of volume %s %v", document.Quote(volume), err)
 	}
 
 	if m.options.Driver.IsSimulated() {
-		return restored, refuse(driver.ErrUnsupported, "a simulated volume has no files")
+		return restored, driver.ErrUnsupported.Withf("a simulated volume has no files")
 	}
 
 	extract := func(ctx context.Context, dir string, budget int64) error {
@@ -293,7 +293,7 @@ func (m *Manager) importVolume(
 	}
 
 	if !replace {
-		return "", refuse(driver.ErrExists, "volume %s exists: replace its content with --replace, or choose another name",
+		return "", driver.ErrExists.Withf("volume %s exists: replace its content with --replace, or choose another name",
 			volume)
 	}
 

@@ -130,5 +130,5 @@ func (m *Manager) deleteVolume(ctx context.Context, name string) error {
 }
 
 func noVolume(name string) error {
-	return refuse(driver.ErrNotFound, "there is no volume %s: keel get volumes lists them", document.Quote(name))
+	return driver.ErrNotFound.Withf("there is no volume %s: keel get volumes lists them", document.Quote(name))
 }

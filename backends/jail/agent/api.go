@@ -46,7 +46,7 @@ type request struct {
 	replacing []string
 }
 
-// An endpoint handles a request for the named object. statusOf maps its error to an HTTP
+// An endpoint handles a request for the named object. reasonOf maps its error to an HTTP
 // status.
 type endpoint func(ctx context.Context, r request) (status int, response any, err error)
 
@@ -85,18 +85,18 @@ func (a *api) shared() *http.ServeMux {
 		"POST /restore/{name}",
 	}
 	for _, pattern := range patterns {
-		mux.HandleFunc(pattern, a.always(http.StatusNotImplemented,
+		mux.HandleFunc(pattern, a.always(jailapi.NotImplemented,
 			"this version of keel does not replicate volumes, and has its backups below /volumes"))
 	}
 
-	mux.HandleFunc("/", a.always(http.StatusNotFound, "the jail agent has no such endpoint"))
+	mux.HandleFunc("/", a.always(jailapi.NotFound, "the jail agent has no such endpoint"))
 	return mux
 }
 
 // always returns a handler that always fails with the given status.
-func (a *api) always(status int, why string) http.HandlerFunc {
+func (a *api) always(reason jailapi.Reason, why string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		a.sendError(w, r, &statusError{status, fmt.Sprintf("%s %s: %s", r.Method, document.Printable(r.URL.Path), why)})
+		a.sendError(w, r, reason.Errorf("%s %s: %s", r.Method, document.Printable(r.URL.Path), why))
 	}
 }
 
@@ -168,40 +168,21 @@ func (a *api) send(w http.ResponseWriter, r *http.Request, status int, body any)
 
 // sendError sends an error.
 func (a *api) sendError(w http.ResponseWriter, r *http.Request, err error) {
-	a.send(w, r, statusOf(err), jailapi.Error{Error: err.Error()})
+	a.send(w, r, int(reasonOf(err)), jailapi.Error{Message: err.Error()})
 }
 
-// An statusError is an error with a status.
-type statusError struct {
-	status int
-	text   string
-}
-
-func (e *statusError) Error() string { return e.text }
-
-func statusOf(err error) int {
-	var with *statusError
-	var immutable *apijail.ImmutableError
+// reasonOf is [jailapi.ReasonOf], and also classifies the errors of archives, registries, restic and validation.
+func reasonOf(err error) jailapi.Reason {
 	switch {
-	case errors.As(err, &with):
-		return with.status
-	case errors.Is(err, jail.ErrInvalid), errors.Is(err, volumefs.ErrBadArchive):
-		return http.StatusBadRequest
+	case errors.Is(err, volumefs.ErrBadArchive):
+		return jailapi.Invalid
 	case errors.As(err, new(*image.PullError)), errors.Is(err, restic.ErrFailed):
-		return http.StatusBadGateway
-	case errors.Is(err, driver.ErrNotFound):
-		return http.StatusNotFound
-	case errors.Is(err, driver.ErrNoSpace):
-		return http.StatusInsufficientStorage
-	case errors.As(err, &immutable),
-		errors.Is(err, driver.ErrExists),
-		errors.Is(err, driver.ErrBusy),
-		errors.Is(err, driver.ErrPauseExceeded),
-		errors.Is(err, jail.ErrUnreadable):
-		return http.StatusConflict
+		return jailapi.UpstreamFailed
+	case errors.As(err, new(*apijail.ImmutableError)):
+		return jailapi.Conflict
+	default:
+		return jailapi.ReasonOf(err)
 	}
-
-	return http.StatusInternalServerError
 }
 
 // maxBody is the maximum size of a document.
@@ -211,14 +192,11 @@ const maxBody = 256 << 10
 func read(w http.ResponseWriter, r *http.Request) ([]byte, error) {
 	text, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBody))
 	if large := (*http.MaxBytesError)(nil); errors.As(err, &large) {
-		return nil, &statusError{
-			http.StatusRequestEntityTooLarge,
-			fmt.Sprintf("the document is larger than %d KiB", maxBody>>10),
-		}
+		return nil, jailapi.TooLarge.Errorf("the document is larger than %d KiB", maxBody>>10)
 	}
 
 	if err != nil {
-		return nil, &statusError{http.StatusBadRequest, "the request is incomplete: " + err.Error()}
+		return nil, jailapi.Invalid.Errorf("the request is incomplete: %v", err)
 	}
 
 	return text, nil
@@ -242,7 +220,7 @@ func readJail(name string, body []byte) (*apijail.Jail, error) {
 		err = fmt.Errorf("metadata.name: is %s, but the request is for jail %s", j.Metadata.Name, document.Quote(name))
 	}
 	if err != nil {
-		return nil, &statusError{http.StatusBadRequest, err.Error()}
+		return nil, jailapi.Invalid.Errorf("%v", err)
 	}
 
 	return j, nil
@@ -305,10 +283,7 @@ func unlessBusy(ctx context.Context, err error) error {
 		return err
 	}
 
-	return &statusError{
-		http.StatusServiceUnavailable,
-		"the jail agent is " + why + ", and has changed nothing: try again",
-	}
+	return jailapi.Unavailable.Errorf("the jail agent is %s, and has changed nothing: try again", why)
 }
 
 func (a *api) list(context.Context, request) (int, any, error) {
@@ -337,7 +312,7 @@ func (a *api) known(name string) (*jailapi.JailStatus, error) {
 }
 
 func noJail(name string) error {
-	return &statusError{http.StatusNotFound, "there is no jail " + document.Quote(name) + ": keel get jails lists them"}
+	return jailapi.NotFound.Errorf("there is no jail %s: keel get jails lists them", document.Quote(name))
 }
 
 func (a *api) get(_ context.Context, r request) (int, any, error) {
@@ -349,10 +324,7 @@ func (a *api) get(_ context.Context, r request) (int, any, error) {
 func (a *api) remove(ctx context.Context, r request) (int, any, error) {
 	now := a.find(r.name)
 	if now != nil && a.member != nil && a.member.Owns(*now) {
-		return 0, nil, &statusError{
-			http.StatusConflict,
-			"jail " + r.name + " belongs to the cluster: delete it with --context-file",
-		}
+		return 0, nil, jailapi.Conflict.Errorf("jail %s belongs to the cluster: delete it with --context-file", r.name)
 	}
 
 	res, err := a.manager.Delete(ctx, r.name)
@@ -405,10 +377,7 @@ func (a *api) volume(ctx context.Context, r request) (int, any, error) {
 
 	i := slices.IndexFunc(all, func(v jailapi.Volume) bool { return v.Name == r.name })
 	if i < 0 {
-		return 0, nil, &statusError{
-			http.StatusNotFound,
-			"there is no volume " + document.Quote(r.name) + ": keel get volumes lists them",
-		}
+		return 0, nil, jailapi.NotFound.Errorf("there is no volume %s: keel get volumes lists them", document.Quote(r.name))
 	}
 
 	return http.StatusOK, all[i], nil

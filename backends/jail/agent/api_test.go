@@ -212,13 +212,13 @@ func TestAPI_volumes(t *testing.T) {
 		t.Error(err)
 	}
 	for _, name := range []string{"none", "../jails/web", "a/b", "web-data@x", ""} {
-		if err := b.api.manager.DeleteVolume(t.Context(), name); statusOf(err) != 404 || !strings.HasSuffix(err.Error(), "keel get volumes lists them") {
+		if err := b.api.manager.DeleteVolume(t.Context(), name); reasonOf(err) != 404 || !strings.HasSuffix(err.Error(), "keel get volumes lists them") {
 			t.Errorf("%q: %v", name, err)
 		}
 	}
 	b.gives(jailapi.DeleteJail, "web", "", 200, "")
 	b.must(b.machine.MarkBusy(t.Context(), "tank/keel/volumes/web-data", true))
-	if err := b.api.manager.DeleteVolume(t.Context(), "web-data"); statusOf(err) != 409 || !strings.Contains(err.Error(), "volume web-data is mounted, or a process uses it") {
+	if err := b.api.manager.DeleteVolume(t.Context(), "web-data"); reasonOf(err) != 409 || !strings.Contains(err.Error(), "volume web-data is mounted, or a process uses it") {
 		t.Error(err)
 	}
 	b.machine.Fail("list datasets", "", errors.New("no response"))

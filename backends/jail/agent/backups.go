@@ -33,7 +33,7 @@ func (a *api) restoreBackup(_ http.ResponseWriter, r *http.Request) (any, error)
 func (a *api) verifyBackup(_ http.ResponseWriter, r *http.Request) (any, error) {
 	patience, err := time.ParseDuration(r.URL.Query().Get("wait"))
 	if err != nil || patience <= 0 {
-		return nil, &statusError{http.StatusBadRequest, "the time to wait for the probe must be a duration, such as 5m"}
+		return nil, jailapi.Invalid.Errorf("the time to wait for the probe must be a duration, such as 5m")
 	}
 
 	return a.manager.VerifyBackup(r.Context(), r.PathValue("name"), patience)
@@ -66,7 +66,7 @@ func backupSecret(w http.ResponseWriter, r *http.Request) (jail.BackupSecret, er
 	// The error of the decoder could quote a value.
 	err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxValues)).Decode(&secret.Values)
 	if err != nil && !errors.Is(err, io.EOF) {
-		return secret, &statusError{http.StatusBadRequest, "the body is not the content of a Secret"}
+		return secret, jailapi.Invalid.Errorf("the body is not the content of a Secret")
 	}
 
 	return secret, nil

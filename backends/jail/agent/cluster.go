@@ -168,7 +168,7 @@ func (a *api) remote(ctx context.Context) http.Handler {
 
 	fromControlPlane := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if pki.PeerOf(r.TLS, a.now()).Role != clusterapi.RoleControlPlane {
-			a.sendError(w, r, &statusError{http.StatusForbidden, "only the control plane may use a node's API"})
+			a.sendError(w, r, jailapi.Forbidden.Errorf("only the control plane may use a node's API"))
 			return
 		}
 
@@ -186,7 +186,7 @@ func (a *api) remote(ctx context.Context) http.Handler {
 func (a *api) resolveImage(ctx context.Context, r request) (int, any, error) {
 	var logins apijail.Logins
 	if len(r.body) > 0 && json.Unmarshal(r.body, &logins) != nil {
-		return 0, nil, &statusError{http.StatusBadRequest, "the body is not a list of registry logins"}
+		return 0, nil, jailapi.Invalid.Errorf("the body is not a list of registry logins")
 	}
 
 	img, err := a.images.Resolve(image.WithLogins(ctx, logins), r.name, true)

@@ -3,7 +3,6 @@ package agent
 import (
 	"context"
 	"encoding/json"
-	"fmt"
 	"io"
 	"net/http"
 
@@ -31,7 +30,7 @@ func (a *api) pruneImages(ctx context.Context, _ request) (int, any, error) {
 func beginTransfer(w http.ResponseWriter, r *http.Request) (ref string, err error) {
 	ref = r.PathValue("name")
 	if err := apijail.CheckImage(ref); err != nil {
-		return "", &statusError{http.StatusBadRequest, fmt.Sprintf("image %s %v", document.Quote(ref), err)}
+		return "", jailapi.Invalid.Errorf("image %s %v", document.Quote(ref), err)
 	}
 
 	return ref, liftDeadlines(w)
@@ -40,7 +39,7 @@ func beginTransfer(w http.ResponseWriter, r *http.Request) (ref string, err erro
 func (a *api) pullImage(w http.ResponseWriter, r *http.Request) {
 	ref, err := beginTransfer(w, r)
 	if apijail.IsBaseImage(ref) {
-		err = &statusError{http.StatusBadRequest, "names below base/ are local: use keel image import"}
+		err = jailapi.Invalid.Errorf("names below base/ are local: use keel image import")
 	}
 
 	var img *image.Image

@@ -69,7 +69,7 @@ func parseSelection(query url.Values, now time.Time) (s supervisor.Selection, er
 
 	s.Tail, err = strconv.Atoi(cmp.Or(query.Get("tail"), "-1"))
 	if err != nil {
-		return s, &statusError{http.StatusBadRequest, "tail must be a number of lines"}
+		return s, jailapi.Invalid.Errorf("tail must be a number of lines")
 	}
 
 	since := query.Get("since")
@@ -85,7 +85,7 @@ func parseSelection(query url.Values, now time.Time) (s supervisor.Selection, er
 	s.Since, err = time.Parse(time.RFC3339, since)
 	if err != nil {
 		const invalid = "since must be a duration such as 10m, or a time such as 2026-12-26T15:04:05Z"
-		return s, &statusError{http.StatusBadRequest, invalid}
+		return s, jailapi.Invalid.Errorf(invalid)
 	}
 
 	return s, nil
@@ -154,16 +154,14 @@ func (a *api) readExec(w http.ResponseWriter, r *http.Request) (*jailapi.Exec, e
 	err = yaml.Unmarshal(text, request)
 	switch {
 	case err != nil:
-		return nil, &statusError{http.StatusBadRequest, err.Error()}
+		return nil, jailapi.Invalid.Errorf("%v", err)
 	case len(request.Command) == 0 || request.Command[0] == "":
-		return nil, &statusError{http.StatusBadRequest, "command: name a command"}
+		return nil, jailapi.Invalid.Errorf("command: name a command")
 	case r.Header.Get("Upgrade") != request.Upgrade():
-		return nil, &statusError{http.StatusBadRequest, "the request lacks the header Upgrade: " + request.Upgrade()}
+		return nil, jailapi.Invalid.Errorf("the request lacks the header Upgrade: %s", request.Upgrade())
 	case !now.Running && !a.isCrashing(now):
-		return nil, &statusError{
-			http.StatusConflict,
-			fmt.Sprintf("jail %s is not running, it is %s: see keel get jails %s", now.Name, now.Phase, now.Name),
-		}
+		return nil, jailapi.Conflict.Errorf("jail %s is not running, it is %s: see keel get jails %s",
+			now.Name, now.Phase, now.Name)
 	}
 
 	return request, nil

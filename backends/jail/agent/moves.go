@@ -4,6 +4,7 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/core/daemon"
 	"github.com/tlspu/keel/core/pki"
 )
@@ -20,7 +21,7 @@ func (a *api) sendVolume(w http.ResponseWriter, r *http.Request) {
 
 	stream, err := a.member.OpenStream(peer, r.URL.Query().Get("move"), volume)
 	if err != nil {
-		a.sendError(w, r, &statusError{http.StatusForbidden, err.Error()})
+		a.sendError(w, r, jailapi.Forbidden.Errorf("%v", err))
 		return
 	}
 

@@ -168,8 +168,8 @@ func (s schemas) of(t reflect.Type) object {
 	s.all[t.Name()] = schema
 	for _, f := range reflect.VisibleFields(t) {
 		key, options, _ := strings.Cut(f.Tag.Get("yaml"), ",")
-		if key == "" {
-			continue // its fields are listed themselves
+		if key == "" || key == "-" {
+			continue // not sent, or its fields are listed themselves
 		}
 		property := s.of(f.Type)
 		in := t

@@ -2,30 +2,28 @@ package agent
 
 import (
 	"context"
-	"fmt"
 	"net/http"
 
 	"github.com/tlspu/keel/api/document"
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
 )
 
 // readSecret reads the document of the named Secret.
 func readSecret(r request) (*apijail.Secret, error) {
 	value, err := document.ReadOne(r.body)
 	if err != nil || value == nil { // the error could quote the body
-		return nil, &statusError{http.StatusBadRequest, "the body is not a document in YAML or JSON"}
+		return nil, jailapi.Invalid.Errorf("the body is not a document in YAML or JSON")
 	}
 
 	doc, err := apijail.ReadSecret(value)
 	if err != nil {
-		return nil, &statusError{http.StatusBadRequest, err.Error()}
+		return nil, jailapi.Invalid.Errorf("%v", err)
 	}
 
 	if doc.Metadata.Name != r.name {
-		text := fmt.Sprintf("metadata.name: is %s, but the request is for secret %s",
+		return nil, jailapi.Invalid.Errorf("metadata.name: is %s, but the request is for secret %s",
 			doc.Metadata.Name, document.Quote(r.name))
-
-		return nil, &statusError{http.StatusBadRequest, text}
 	}
 
 	return doc, nil

@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"net/http"
 	"time"
@@ -76,8 +75,7 @@ func parseMaxPause(r *http.Request) (time.Duration, error) {
 
 	limit, err := time.ParseDuration(text)
 	if err != nil || limit < time.Millisecond || limit > jailapi.LongestPause {
-		invalid := fmt.Sprintf("the maximum pause must be a duration from 1ms to %s", jailapi.LongestPause)
-		return 0, &statusError{http.StatusBadRequest, invalid}
+		return 0, jailapi.Invalid.Errorf("the maximum pause must be a duration from 1ms to %s", jailapi.LongestPause)
 	}
 
 	return limit, nil

@@ -205,25 +205,26 @@ const maxError = 64 << 10
 
 // responseError returns the error in a response.
 func responseError(res *http.Response) error {
-	var body jailapi.Error
+	body := jailapi.Error{Reason: jailapi.Reason(res.StatusCode)}
+
 	text, _ := io.ReadAll(io.LimitReader(res.Body, maxError)) // the status is enough
-	if err := yaml.Unmarshal(text, &body); err != nil || body.Error == "" {
-		body.Error = "the jail agent responded with " + document.Printable(res.Status) + ": see its log"
+	if err := yaml.Unmarshal(text, &body); err != nil || body.Message == "" {
+		body.Message = "the jail agent responded with " + document.Printable(res.Status) + ": see its log"
 	}
 
 	code := report.ExitFailed
-	switch res.StatusCode {
-	case http.StatusBadRequest, http.StatusRequestEntityTooLarge:
+	switch body.Reason {
+	case jailapi.Invalid, jailapi.TooLarge:
 		code = report.ExitInvalid
-	case http.StatusNotFound:
+	case jailapi.NotFound:
 		code = report.ExitNotFound
-	case http.StatusConflict:
+	case jailapi.Conflict:
 		code = report.ExitConflict
-	case http.StatusServiceUnavailable:
+	case jailapi.Unavailable:
 		code = report.ExitUnreachable
 	}
 
-	return &report.ExitError{Code: code, Err: errors.New(body.Error)}
+	return &report.ExitError{Code: code, Err: &body}
 }
 
 // unreachable returns the error for an agent that did not respond.

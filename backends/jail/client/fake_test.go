@@ -75,7 +75,7 @@ func newFake(t *testing.T) string {
 
 func response(w http.ResponseWriter, status int, body any) {
 	if text, ok := body.(string); ok {
-		body = jailapi.Error{Error: text}
+		body = jailapi.Error{Message: text}
 	}
 	data, _ := jailapi.Marshal(body, jailapi.YAML)
 	w.WriteHeader(status)

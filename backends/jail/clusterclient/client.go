@@ -200,11 +200,11 @@ func (c *Client) Call(ctx context.Context, pattern, name string, body, into any)
 	return json.Unmarshal(data, into)
 }
 
-// ReadError returns the error in a response, and closes it.
+// ReadError returns the *[jailapi.Error] in a response, and closes it.
 func ReadError(res *http.Response) error {
 	var body jailapi.Error
 	_ = json.NewDecoder(io.LimitReader(res.Body, 64<<10)).Decode(&body) // the status is enough
 	_ = res.Body.Close()
 
-	return errors.New(cmp.Or(body.Error, res.Status))
+	return jailapi.NewError(jailapi.Reason(res.StatusCode), cmp.Or(body.Message, res.Status))
 }

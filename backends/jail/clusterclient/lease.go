@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/core/wait"
 )
 
@@ -32,7 +33,8 @@ func (c *Client) WithLease(ctx context.Context, repository string, create func(c
 	case errors.Is(err, wait.ErrTimeout):
 		return fmt.Errorf("node %s is still creating the repository: see the backups of its volumes", lease.Holder)
 	case err != nil:
-		return fmt.Errorf("the control plane has not permitted creating the repository: %w", err)
+		// Its reason is about this node, not about the request that needs the lease.
+		return jailapi.Internal.Errorf("the control plane has not permitted creating the repository: %v", err)
 	}
 
 	// The response may have taken a minute.

@@ -8,7 +8,6 @@ import (
 	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/cluster"
-	"github.com/tlspu/keel/backends/jail/controlplane/reject"
 	"github.com/tlspu/keel/core/daemon"
 	"github.com/tlspu/keel/core/pki"
 )
@@ -96,10 +95,10 @@ func (s *server) serveRoute(route route, w http.ResponseWriter, req *http.Reques
 func (s *server) authorize(r *request, required access) error {
 	if r.term == nil || r.ctx.Err() != nil {
 		if err := s.health.Ready(); err != nil {
-			return reject.Unavailable.Errorf("%v", err)
+			return jailapi.Unavailable.Errorf("%v", err)
 		}
 
-		return reject.Unavailable.Errorf("lost access to the store, which may lack a quorum or disk space")
+		return jailapi.Unavailable.Errorf("lost access to the store, which may lack a quorum or disk space")
 	}
 
 	if required == anyone {
@@ -111,7 +110,7 @@ func (s *server) authorize(r *request, required access) error {
 	}
 
 	if !required.allows(r) {
-		return reject.Forbidden.Errorf("%s %s may not use %s", r.peer.Role, r.peer.Name, r.Pattern)
+		return jailapi.Forbidden.Errorf("%s %s may not use %s", r.peer.Role, r.peer.Name, r.Pattern)
 	}
 
 	if r.peer.Role != clusterapi.RoleViewer { // who must not be able to displace nodes
@@ -123,8 +122,8 @@ func (s *server) authorize(r *request, required access) error {
 
 func (r *request) respond(body any, err error) {
 	if err != nil {
-		r.status = statusOf(err)
-		body = jailapi.Error{Error: err.Error()}
+		r.status = int(jailapi.ReasonOf(err))
+		body = jailapi.Error{Message: err.Error()}
 	}
 
 	if body == nil {
@@ -138,7 +137,7 @@ func (r *request) respond(body any, err error) {
 
 func (r *request) decode(into any, limit int64) error {
 	if err := json.NewDecoder(http.MaxBytesReader(r.w, r.Body, limit)).Decode(into); err != nil {
-		return reject.Invalid.Errorf("decode the request: %v", err)
+		return jailapi.Invalid.Errorf("decode the request: %v", err)
 	}
 
 	return nil

@@ -19,7 +19,6 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/clusterclient"
 	"github.com/tlspu/keel/backends/jail/controlplane/cluster"
-	"github.com/tlspu/keel/backends/jail/controlplane/reject"
 	"github.com/tlspu/keel/core/pki"
 	"github.com/tlspu/keel/core/wait"
 )
@@ -45,7 +44,7 @@ func (s *server) streamToNode(r *request, name, pattern, object string, body io.
 	}
 
 	if node.Status == clusterapi.Dead {
-		return nil, reject.NodeUnreachable.Errorf(
+		return nil, jailapi.UpstreamFailed.Errorf(
 			"node %s is Dead: %s",
 			name,
 			cmp.Or(node.Message, "see keel get nodes"),
@@ -86,14 +85,26 @@ func (s *server) streamToNode(r *request, name, pattern, object string, body io.
 
 	res, err := clusterclient.NewTransport(config, timeout).RoundTrip(req)
 	if err != nil {
-		return nil, reject.NodeUnreachable.Errorf("node %s is unreachable: %v", name, err)
+		return nil, jailapi.UpstreamFailed.Errorf("node %s is unreachable: %v", name, err)
 	}
 
 	if !slices.Contains(expected, res.StatusCode) {
-		return nil, &nodeError{node: name, status: res.StatusCode, cause: clusterclient.ReadError(res)}
+		return nil, nodeError(name, clusterclient.ReadError(res))
 	}
 
 	return res, nil
+}
+
+// nodeError returns what a client is told about an unexpected response of a node.
+func nodeError(node string, response error) error {
+	reason := jailapi.ReasonOf(response)
+
+	// Clients would take these for a success, or for a standby.
+	if reason < http.StatusBadRequest || reason == jailapi.Unavailable {
+		reason = jailapi.UpstreamFailed
+	}
+
+	return reason.Errorf("node %s: %v", node, response)
 }
 
 // forward streams a node's response.
@@ -140,7 +151,7 @@ func (r *request) locateJail() (err error) {
 	r.peek(func(c *cluster.Cluster) { status, err = c.Jails().Get(r.name) })
 
 	if err == nil && status.Node == "" {
-		err = reject.Conflict.Errorf("jail %s is pending: %s", r.name, status.Message)
+		err = jailapi.Conflict.Errorf("jail %s is pending: %s", r.name, status.Message)
 	}
 
 	r.node = status.Node
@@ -167,7 +178,7 @@ func (s *server) exec(r *request) (any, error) {
 
 	command, err := io.ReadAll(http.MaxBytesReader(r.w, r.Body, maxDocument))
 	if err != nil {
-		return nil, reject.Invalid.Errorf("read the request: %v", err)
+		return nil, jailapi.Invalid.Errorf("read the request: %v", err)
 	}
 
 	res, err := s.sendToNode(r, r.node, jailapi.ExecJail, r.name, command)
@@ -178,7 +189,7 @@ func (s *server) exec(r *request) (any, error) {
 
 	node, upgraded := res.Body.(io.ReadWriter)
 	if !upgraded {
-		return nil, reject.NodeUnreachable.Errorf("node %s did not switch protocols", r.node)
+		return nil, jailapi.UpstreamFailed.Errorf("node %s did not switch protocols", r.node)
 	}
 
 	operator, buffered, err := http.NewResponseController(r.w).Hijack()
@@ -246,7 +257,7 @@ func (s *server) deleteVolume(r *request) (any, error) {
 	res, nodeErr := s.callNode(r, r.node, jailapi.DeleteVolume, r.name)
 	if nodeErr == nil {
 		_ = res.Body.Close() // the status says it all
-	} else if statusOf(nodeErr) != http.StatusNotFound {
+	} else if jailapi.ReasonOf(nodeErr) != jailapi.NotFound {
 		return nil, nodeErr
 	}
 
@@ -281,10 +292,10 @@ func (s *server) resolve(r *request, spec *apijail.Spec, node string) (clusterap
 
 	var body []byte
 
-	lastErr := reject.NodeUnreachable.Errorf("no node is alive to resolve image %s: see keel get nodes", ref)
+	lastErr := jailapi.UpstreamFailed.Errorf("no node is alive to resolve image %s: see keel get nodes", ref)
 	if len(logins) > 0 {
 		body = []byte(compact(logins))
-		lastErr = reject.NodeUnreachable.Errorf("no node may get the login to resolve image %s: "+
+		lastErr = jailapi.UpstreamFailed.Errorf("no node may get the login to resolve image %s: "+
 			"one must be alive, uncordoned and up to date, and match the nodeSelector", ref)
 	}
 

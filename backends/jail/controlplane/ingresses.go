@@ -7,7 +7,6 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/cluster"
-	"github.com/tlspu/keel/backends/jail/controlplane/reject"
 	"github.com/tlspu/keel/core/pki"
 )
 
@@ -32,7 +31,7 @@ func checkValidity(tls apijail.TLS, now time.Time) error {
 	}
 
 	if now.After(leaf.NotAfter) || now.Before(leaf.NotBefore) {
-		return reject.Invalid.Errorf("spec.tls.certificate: is only valid from %s to %s",
+		return jailapi.Invalid.Errorf("spec.tls.certificate: is only valid from %s to %s",
 			leaf.NotBefore.Format(time.RFC3339), leaf.NotAfter.Format(time.RFC3339))
 	}
 

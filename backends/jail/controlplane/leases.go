@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
-	"github.com/tlspu/keel/backends/jail/controlplane/reject"
+	"github.com/tlspu/keel/api/jailapi"
 )
 
 // These limit the memory that one node can take.
@@ -40,7 +40,7 @@ func (l *leases) acquire(repository, node string, now time.Time) (clusterapi.Lea
 	}
 
 	if !isHeld && l.countOf(node) >= maxLeasesPerNode {
-		return clusterapi.Lease{}, reject.NoCapacity.Errorf(
+		return clusterapi.Lease{}, jailapi.NoCapacity.Errorf(
 			"node %s is creating %d other repositories", node, maxLeasesPerNode)
 	}
 

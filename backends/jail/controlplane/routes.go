@@ -7,7 +7,6 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/cluster"
 	"github.com/tlspu/keel/backends/jail/controlplane/identity"
-	"github.com/tlspu/keel/backends/jail/controlplane/reject"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
@@ -166,7 +165,7 @@ func revoke(r *request) (any, error) {
 }
 
 func noSuchEndpoint(*request) (any, error) {
-	return nil, reject.NotFound.Errorf(
+	return nil, jailapi.NotFound.Errorf(
 		"the control plane has no such endpoint: use --node, or run the command on the node without --context-file")
 }
 

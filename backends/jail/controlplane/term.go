@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/cluster"
-	"github.com/tlspu/keel/backends/jail/controlplane/reject"
 	"github.com/tlspu/keel/backends/jail/controlplane/store"
 	"github.com/tlspu/keel/core/wait"
 )
@@ -99,7 +99,7 @@ func (t *term) flush(revision uint64) error {
 
 	if err != nil {
 		t.cancel(err)
-		return reject.Unavailable.Errorf("%v: the change may not have been stored", err)
+		return jailapi.Unavailable.Errorf("%v: the change may not have been stored", err)
 	}
 
 	for _, write := range writes {

@@ -11,28 +11,27 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/cluster"
-	"github.com/tlspu/keel/backends/jail/controlplane/reject"
 )
 
 // readDocument reads the body of a request, which must describe the object that its path names.
 func readDocument[T any](r *request, read func(*document.Value) (*T, error)) (*T, error) {
 	value, err := parseBody(r)
 	if err != nil {
-		return nil, reject.Invalid.Errorf("%v", err)
+		return nil, jailapi.Invalid.Errorf("%v", err)
 	}
 
 	doc, err := read(value)
 	if err != nil {
-		return nil, reject.Invalid.Errorf("%v", err)
+		return nil, jailapi.Invalid.Errorf("%v", err)
 	}
 
 	if value.Get("metadata").Get("name").Text != r.name {
-		return nil, reject.Invalid.Errorf("metadata.name: must be %q, as in the request's path", r.name)
+		return nil, jailapi.Invalid.Errorf("metadata.name: must be %q, as in the request's path", r.name)
 	}
 
 	const maxExpanded = 2 * maxDocument // aliases and escapes could exceed etcd's limit
 	if len(compact(doc)) > maxExpanded {
-		return nil, reject.TooLarge.Errorf("the expanded document is larger than %d KiB", maxExpanded>>10)
+		return nil, jailapi.TooLarge.Errorf("the expanded document is larger than %d KiB", maxExpanded>>10)
 	}
 
 	return doc, nil
@@ -158,7 +157,7 @@ func (s *server) restartService(r *request) (any, error) {
 
 	ref := stored.Spec.Template.Image
 	if ref == "" {
-		return nil, reject.Missing("service", r.name)
+		return nil, clusterapi.Missing("service", r.name)
 	}
 
 	image, err := s.resolve(r, &stored.Spec.Template, "")

@@ -11,23 +11,24 @@ import (
 	"time"
 
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/core/command"
 )
 
 // Errors that callers check for. A driver wraps them with the name of the object. After
 // any other error it is unknown whether the object exists.
 var (
-	ErrNotFound   = errors.New("not found")
-	ErrExists     = errors.New("exists already")
-	ErrBusy       = errors.New("busy")
+	ErrNotFound   = jailapi.NewError(jailapi.NotFound, "not found")
+	ErrExists     = jailapi.NewError(jailapi.Conflict, "exists already")
+	ErrBusy       = jailapi.NewError(jailapi.Conflict, "busy")
 	ErrNotMounted = errors.New("not mounted")
-	ErrNoSpace    = errors.New("not enough space")
+	ErrNoSpace    = jailapi.NewError(jailapi.NoCapacity, "not enough space")
 	// ErrDying means that a removed jail still holds its root, which the kernel will release
 	// by itself. On FreeBSD that takes over a minute if the jail had a TCP connection.
 	ErrDying = errors.New("held by a dying jail")
 	// ErrUnsupported: this host cannot do it, and no retry can. The text reports why, and
 	// what an operator can do.
-	ErrUnsupported = errors.New("not supported by this host")
+	ErrUnsupported = jailapi.NewError(jailapi.Internal, "not supported by this host")
 )
 
 // A Driver provides jails on one operating system. Every call has its own deadline, may

@@ -2,15 +2,16 @@ package driver
 
 import (
 	"context"
-	"errors"
 	"time"
+
+	"github.com/tlspu/keel/api/jailapi"
 )
 
 // ReservedSpace is the number of bytes that images and snapshots leave for running jails and their records.
 const ReservedSpace = 256 << 20
 
 // ErrPauseExceeded means that a snapshot needed a longer pause than it was allowed.
-var ErrPauseExceeded = errors.New("the pause was too long")
+var ErrPauseExceeded = jailapi.NewError(jailapi.Conflict, "the pause was too long")
 
 // Snapshots keeps earlier states of volumes. A snapshot has a name of lower-case letters, digits and
 // hyphens, and holds one or more volumes, which are named by their datasets. It keeps owners, modes,

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	apijail "github.com/tlspu/keel/api/jail"
-	"github.com/tlspu/keel/backends/jail/controlplane/reject"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
@@ -44,7 +44,7 @@ func checkCycle(cluster *state.State, name string, spec *apijail.Spec) error {
 		return nil
 	}
 
-	return reject.Invalid.Errorf("dependsOn: they would wait for each other: %s: remove one of these",
+	return jailapi.Invalid.Errorf("dependsOn: they would wait for each other: %s: remove one of these",
 		strings.Join(cycle, " -> "))
 }
 
@@ -63,7 +63,7 @@ func specOf(cluster *state.State, name string) *apijail.Spec {
 
 func checkBridge(name string) error {
 	if name != "" && name != apijail.DefaultBridge {
-		return reject.Invalid.Errorf("network.bridge: a cluster only routes %s: remove the field",
+		return jailapi.Invalid.Errorf("network.bridge: a cluster only routes %s: remove the field",
 			apijail.DefaultBridge)
 	}
 

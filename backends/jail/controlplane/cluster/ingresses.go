@@ -6,7 +6,7 @@ import (
 
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
-	"github.com/tlspu/keel/backends/jail/controlplane/reject"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/scheduler"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
@@ -35,7 +35,7 @@ func (i Ingresses) Check(document *apijail.Ingress) error {
 		}
 
 		if err := service.Document.Spec.CheckBackendPort(backend.Service, backend.Port); err != nil {
-			return reject.Conflict.Errorf("%v", err)
+			return jailapi.Conflict.Errorf("%v", err)
 		}
 	}
 
@@ -44,7 +44,7 @@ func (i Ingresses) Check(document *apijail.Ingress) error {
 
 func (i Ingresses) checkNode(name, node string) error {
 	if node != "" && i.state.Nodes[node] == nil {
-		return reject.Missing("node", node)
+		return clusterapi.Missing("node", node)
 	}
 
 	old := i.state.Ingresses[name]
@@ -52,9 +52,9 @@ func (i Ingresses) checkNode(name, node string) error {
 	case old == nil, i.leavesDeadNode(old.Node, node):
 		return nil
 	case old.Deleting:
-		return reject.Conflict.Errorf("ingress %s is being deleted: apply it again when it is gone", name)
+		return jailapi.Conflict.Errorf("ingress %s is being deleted: apply it again when it is gone", name)
 	case node != "" && old.Node != "" && node != old.Node:
-		return reject.Conflict.Errorf("ingress %s is on node %s: delete it first to move it", name, old.Node)
+		return jailapi.Conflict.Errorf("ingress %s is on node %s: delete it first to move it", name, old.Node)
 	default:
 		return nil
 	}
@@ -77,7 +77,7 @@ func (i Ingresses) checkHosts(document *apijail.Ingress) error {
 
 		for _, host := range i.state.Ingresses[other].Document.Spec.Hosts() {
 			if slices.Contains(hosts, host) {
-				return reject.Conflict.Errorf(
+				return jailapi.Conflict.Errorf(
 					"host %s belongs to ingress %s: remove it there, or add your backend to its spec.paths", host, other)
 			}
 		}
@@ -94,7 +94,7 @@ func (i Ingresses) Apply(document *apijail.Ingress) (changed bool, err error) {
 
 	for _, route := range document.Spec.Routes() {
 		if service := route.Backend.Service; i.state.Services[service] == nil {
-			return false, reject.Invalid.Errorf("the cluster has no service %q: apply it before the ingress", service)
+			return false, jailapi.Invalid.Errorf("the cluster has no service %q: apply it before the ingress", service)
 		}
 	}
 
@@ -127,7 +127,7 @@ func (i Ingresses) Apply(document *apijail.Ingress) (changed bool, err error) {
 func (i Ingresses) Delete(name string) (changed bool, err error) {
 	ingress := i.state.Ingresses[name]
 	if ingress == nil {
-		return false, reject.Missing("ingress", name)
+		return false, clusterapi.Missing("ingress", name)
 	}
 
 	record := ingress.IngressRecord
@@ -156,7 +156,7 @@ func (i Ingresses) List() []clusterapi.Ingress {
 func (i Ingresses) Get(name string) (clusterapi.Ingress, error) {
 	ingress := i.state.Ingresses[name]
 	if ingress == nil {
-		return clusterapi.Ingress{}, reject.Missing("ingress", name)
+		return clusterapi.Ingress{}, clusterapi.Missing("ingress", name)
 	}
 
 	return i.status(ingress), nil

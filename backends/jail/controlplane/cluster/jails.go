@@ -8,7 +8,6 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/heartbeat"
-	"github.com/tlspu/keel/backends/jail/controlplane/reject"
 	"github.com/tlspu/keel/backends/jail/controlplane/scheduler"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
@@ -23,12 +22,12 @@ type Jails struct {
 func (j Jails) Check(document *apijail.Jail, node string, recreate bool) error {
 	name := document.Metadata.Name
 	if service := owner(name); j.state.Services[service] != nil {
-		return reject.Invalid.Errorf(
+		return jailapi.Invalid.Errorf(
 			"the name %s is reserved for a replica of service %s: choose another name", name, service)
 	}
 
 	if node != "" && j.state.Nodes[node] == nil {
-		return reject.Missing("node", node)
+		return clusterapi.Missing("node", node)
 	}
 
 	old := j.state.Jails[name]
@@ -36,12 +35,12 @@ func (j Jails) Check(document *apijail.Jail, node string, recreate bool) error {
 	case old == nil || old.Node == "":
 		// No node has seen it, so anything may change.
 	case old.Deleting:
-		return reject.Conflict.Errorf("jail %s is being deleted: apply it again when it is gone", name)
+		return jailapi.Conflict.Errorf("jail %s is being deleted: apply it again when it is gone", name)
 	case node != "" && node != old.Node:
-		return reject.Conflict.Errorf("jail %s is on node %s: delete it first to move it", name, old.Node)
+		return jailapi.Conflict.Errorf("jail %s is on node %s: delete it first to move it", name, old.Node)
 	case !recreate:
 		if err := apijail.Transition(&old.Document, document); err != nil {
-			return reject.Conflict.Errorf("%v", err)
+			return jailapi.Conflict.Errorf("%v", err)
 		}
 	}
 
@@ -110,7 +109,7 @@ func (j Jails) nextGeneration(wanted state.JailRecord) (*state.Jail, error) {
 	}
 
 	if j.state.IsMoving(next) {
-		return nil, reject.Conflict.Errorf("the volumes of jail %s are being moved: apply it again afterwards",
+		return nil, jailapi.Conflict.Errorf("the volumes of jail %s are being moved: apply it again afterwards",
 			next.Name())
 	}
 
@@ -130,12 +129,12 @@ func (j Jails) nextGeneration(wanted state.JailRecord) (*state.Jail, error) {
 func (j Jails) checkUpdateFits(next *state.Jail) error {
 	node := j.state.Nodes[next.Node]
 	if node.Status == clusterapi.Dead || node.Status == clusterapi.Unknown {
-		return reject.Conflict.Errorf(
+		return jailapi.Conflict.Errorf(
 			"jail %s is on node %s, which is %s: try again when it is back", next.Name(), node.Name, node.Status)
 	}
 
 	if reason := scheduler.Misfit(j.state, node, next); reason != "" {
-		return reject.NoCapacity.Errorf("jail %s would not fit its node %s: %s", next.Name(), node.Name, reason)
+		return jailapi.NoCapacity.Errorf("jail %s would not fit its node %s: %s", next.Name(), node.Name, reason)
 	}
 
 	return nil
@@ -147,11 +146,11 @@ func (j Jails) Delete(name, node string) error {
 
 	switch {
 	case jail == nil:
-		return reject.Missing("jail", name)
+		return clusterapi.Missing("jail", name)
 	case node != "" && node != cmp.Or(jail.Node, jail.Requested):
-		return reject.Conflict.Errorf("jail %s is not on node %s: see keel get jails %s", name, node, name)
+		return jailapi.Conflict.Errorf("jail %s is not on node %s: see keel get jails %s", name, node, name)
 	case jail.Service != "":
-		return reject.Conflict.Errorf("jail %s is a replica: scale or delete service %s", name, jail.Service)
+		return jailapi.Conflict.Errorf("jail %s is a replica: scale or delete service %s", name, jail.Service)
 	}
 
 	carryOut(j.state, scheduler.Delete(j.state, jail))
@@ -178,7 +177,7 @@ func (j Jails) List() []jailapi.JailStatus {
 func (j Jails) Get(name string) (jailapi.JailStatus, error) {
 	jail := j.state.Jails[name]
 	if jail == nil {
-		return jailapi.JailStatus{}, reject.Missing("jail", name)
+		return jailapi.JailStatus{}, clusterapi.Missing("jail", name)
 	}
 
 	return jailStatus(j.state, jail), nil

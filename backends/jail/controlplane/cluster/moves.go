@@ -9,8 +9,8 @@ import (
 
 	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/api/document"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/identity"
-	"github.com/tlspu/keel/backends/jail/controlplane/reject"
 	"github.com/tlspu/keel/backends/jail/controlplane/scheduler"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
@@ -34,9 +34,9 @@ func (m Moves) Begin(volume, to string) (clusterapi.Move, error) {
 
 	switch {
 	case source == nil:
-		return clusterapi.Move{}, reject.Missing("volume", volume)
+		return clusterapi.Move{}, clusterapi.Missing("volume", volume)
 	case to != "" && m.state.Nodes[to] == nil:
-		return clusterapi.Move{}, reject.Missing("node", to)
+		return clusterapi.Move{}, clusterapi.Missing("node", to)
 	}
 
 	volumes, jails := m.state.Colocated(volume)
@@ -56,7 +56,7 @@ func (m Moves) Begin(volume, to string) (clusterapi.Move, error) {
 
 	target, reason := m.pickTarget(source, volumes, jails, to)
 	if target == "" {
-		return clusterapi.Move{}, reject.Conflict.Errorf("volume %s cannot move: %s", volume, reason)
+		return clusterapi.Move{}, jailapi.Conflict.Errorf("volume %s cannot move: %s", volume, reason)
 	}
 
 	return m.status(m.add(source.Name, target, volumes, jails)), nil
@@ -85,13 +85,13 @@ func errUnderWay(move *state.Move) error {
 
 	switch {
 	case move.Transfers():
-		return reject.Conflict.Errorf("volume %s is on its way to node %s: wait, or run keel volume move %[1]s --cancel",
+		return jailapi.Conflict.Errorf("volume %s is on its way to node %s: wait, or run keel volume move %[1]s --cancel",
 			volume, move.To)
 	case move.Phase == clusterapi.MoveReverting:
-		return reject.Conflict.Errorf("the last move of volume %s has failed, and waits for node %s: try again afterwards",
+		return jailapi.Conflict.Errorf("the last move of volume %s has failed, and waits for node %s: try again afterwards",
 			volume, move.From)
 	default:
-		return reject.Conflict.Errorf(
+		return jailapi.Conflict.Errorf(
 			"node %s has taken over volume %s, and node %s keeps the old copy until the jails are ready: "+
 				"wait, or give that copy up with keel volume rm %[2]s --node %[3]s --yes", move.To, volume, move.From)
 	}
@@ -140,11 +140,11 @@ func (m Moves) Cancel(volume string) (clusterapi.Move, error) {
 
 	switch {
 	case move == nil:
-		return clusterapi.Move{}, reject.Missing("move of volume", volume)
+		return clusterapi.Move{}, clusterapi.Missing("move of volume", volume)
 	case move.Transfers():
 		advanceMove(m.state, move, clusterapi.MoveReverting, clusterapi.MoveCancelled)
 	case move.Failure == "":
-		return clusterapi.Move{}, reject.Conflict.Errorf("node %s has taken over volume %s already: move it back instead",
+		return clusterapi.Move{}, jailapi.Conflict.Errorf("node %s has taken over volume %s already: move it back instead",
 			move.To, volume)
 	}
 
@@ -155,7 +155,7 @@ func (m Moves) Cancel(volume string) (clusterapi.Move, error) {
 func (m Moves) Get(volume string) (clusterapi.Move, error) {
 	move := m.state.LastMove(volume)
 	if move == nil {
-		return clusterapi.Move{}, reject.Missing("move of volume", volume)
+		return clusterapi.Move{}, clusterapi.Missing("move of volume", volume)
 	}
 
 	return m.status(move), nil

@@ -9,9 +9,9 @@ import (
 
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/heartbeat"
 	"github.com/tlspu/keel/backends/jail/controlplane/identity"
-	"github.com/tlspu/keel/backends/jail/controlplane/reject"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
@@ -87,7 +87,7 @@ func (n Nodes) subnetFor(request clusterapi.JoinRequest) (netip.Prefix, error) {
 func (n Nodes) find(name string) (*state.Node, error) {
 	node := n.state.Nodes[name]
 	if node == nil {
-		return nil, reject.Missing("node", name)
+		return nil, clusterapi.Missing("node", name)
 	}
 
 	return node, nil
@@ -147,12 +147,12 @@ func (n Nodes) Label(name string, request clusterapi.LabelRequest) (changed bool
 		labels[key] = request.Set[key]
 
 		if err := apijail.CheckLabel(key, labels[key]); err != nil {
-			return false, reject.Invalid.Errorf("label %q %v", key+"="+labels[key], err)
+			return false, jailapi.Invalid.Errorf("label %q %v", key+"="+labels[key], err)
 		}
 	}
 
 	if len(labels) > maxLabels {
-		return false, reject.Invalid.Errorf("node %s would have more than %d labels: remove some", name, maxLabels)
+		return false, jailapi.Invalid.Errorf("node %s would have more than %d labels: remove some", name, maxLabels)
 	}
 
 	record := node.NodeRecord
@@ -174,7 +174,7 @@ func (n Nodes) Accept(name string) (changed bool, err error) {
 	}
 
 	if node.Status != clusterapi.Held {
-		return false, reject.Conflict.Errorf("node %s is %s: wait for its heartbeat", name, node.Status)
+		return false, jailapi.Conflict.Errorf("node %s is %s: wait for its heartbeat", name, node.Status)
 	}
 
 	return n.edit(name, func(record *state.NodeRecord) {
@@ -190,7 +190,7 @@ func (n Nodes) DeclareLost(name string) (changed bool, err error) {
 	}
 
 	if node.Status != clusterapi.Dead {
-		return false, reject.Conflict.Errorf(
+		return false, jailapi.Conflict.Errorf(
 			"node %s is %s, and only a Dead one can be lost: to leave a node that works, drain it", name, node.Status)
 	}
 
@@ -209,13 +209,13 @@ func (n Nodes) Remove(name string, discardVolumes bool) (changed bool, err error
 	}
 
 	if node.Status != clusterapi.Dead {
-		return false, reject.Conflict.Errorf(
+		return false, jailapi.Conflict.Errorf(
 			"node %s is %s: drain it, stop its agent and wait until it is Dead", name, node.Status)
 	}
 
 	volumes := n.volumesWithData(name)
 	if len(volumes) > 0 && !discardVolumes {
-		return false, reject.Conflict.Errorf(
+		return false, jailapi.Conflict.Errorf(
 			"node %s has the volumes %s: to keep them, let it join again with keel cluster token --node %[1]s, "+
 				"or run keel cluster declare-lost %[1]s and keel volume recover; "+
 				"to start its replicas elsewhere with empty volumes, add --discard-volumes",

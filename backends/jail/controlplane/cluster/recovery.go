@@ -6,8 +6,8 @@ import (
 
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/heartbeat"
-	"github.com/tlspu/keel/backends/jail/controlplane/reject"
 	"github.com/tlspu/keel/backends/jail/controlplane/scheduler"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
@@ -129,7 +129,7 @@ func (r Recoveries) findMissing(plan *RecoveryPlan, volumes []string) (missing [
 			missing = append(missing, volume)
 			err = r.requireIsolated(home)
 		case !home.Alive():
-			err = reject.Conflict.Errorf("node %s is %s, but may still write to volume %s: "+
+			err = jailapi.Conflict.Errorf("node %s is %s, but may still write to volume %s: "+
 				"if it is gone, run keel cluster declare-lost %[1]s", home.Name, home.Status, volume)
 		case Volumes{r.state}.Lost(volume, home.Name):
 			plan.From = home.Name
@@ -145,7 +145,7 @@ func (r Recoveries) findMissing(plan *RecoveryPlan, volumes []string) (missing [
 	}
 
 	if len(missing) == 0 {
-		return nil, reject.Conflict.Errorf(
+		return nil, jailapi.Conflict.Errorf(
 			"volume %s is on node %s, which is Alive: replace its content with keel volume restore --from-backup",
 			plan.request.Volume, plan.request.Node)
 	}
@@ -168,7 +168,7 @@ func (r Recoveries) checkStartEmpty(plan RecoveryPlan, missing []string) error {
 			known = append(known, volume.Name)
 
 			if !slices.Contains(plan.request.StartEmpty, volume.Name) {
-				return reject.Conflict.Errorf("volume %s is the directory %s of the lost host: "+
+				return jailapi.Conflict.Errorf("volume %s is the directory %s of the lost host: "+
 					"to use that of the new one, add --start-empty %[1]s", volume.Name, volume.HostPath)
 			}
 		}
@@ -176,7 +176,7 @@ func (r Recoveries) checkStartEmpty(plan RecoveryPlan, missing []string) error {
 
 	for _, volume := range plan.request.StartEmpty {
 		if !slices.Contains(known, volume) {
-			return reject.Invalid.Errorf("volume %s was not lost with %s: leave it out of --start-empty",
+			return jailapi.Invalid.Errorf("volume %s was not lost with %s: leave it out of --start-empty",
 				volume, plan.request.Volume)
 		}
 	}
@@ -196,10 +196,10 @@ func (r Recoveries) checkVersions(jails []*state.Jail) error {
 
 		switch {
 		case service == nil:
-			return reject.Conflict.Errorf("jail %s has taken an update back: delete it, recover each of its volumes "+
+			return jailapi.Conflict.Errorf("jail %s has taken an update back: delete it, recover each of its volumes "+
 				"with --secret and --node, and apply a version that works", jail.Name())
 		case service.Template == jail.Template:
-			return reject.Conflict.Errorf("jail %s has taken an update back: apply a version that works first",
+			return jailapi.Conflict.Errorf("jail %s has taken an update back: apply a version that works first",
 				jail.Name())
 		}
 	}
@@ -210,7 +210,7 @@ func (r Recoveries) checkVersions(jails []*state.Jail) error {
 // confineTo makes the node of a volume the destination.
 func (p *RecoveryPlan) confineTo(node, volume string) error {
 	if p.request.Node != "" && p.request.Node != node {
-		return reject.Conflict.Errorf("volume %s belongs on node %s, which is Alive: leave out --node", volume, node)
+		return jailapi.Conflict.Errorf("volume %s belongs on node %s, which is Alive: leave out --node", volume, node)
 	}
 
 	p.request.Node = node
@@ -220,7 +220,7 @@ func (p *RecoveryPlan) confineTo(node, volume string) error {
 
 func (r Recoveries) requireIsolated(lost *state.Node) error {
 	if err := r.monitor.CheckIsolated(lost); err != nil {
-		return &NotIsolatedError{reject.Conflict.Errorf("%v", err)}
+		return &NotIsolatedError{jailapi.Conflict.Errorf("%v", err)}
 	}
 
 	return nil
@@ -257,16 +257,16 @@ func (r Recoveries) sourceOf(volume string, jails []*state.Jail, secret string) 
 	switch {
 	case source.Secret != "":
 	case len(jails) == 0:
-		return source, reject.Invalid.Errorf("no jail declares volume %s: name the Secret of its repository with --secret",
+		return source, jailapi.Invalid.Errorf("no jail declares volume %s: name the Secret of its repository with --secret",
 			volume)
 	default:
-		return source, reject.Conflict.Errorf("no jail declares a backup for volume %s: "+
+		return source, jailapi.Conflict.Errorf("no jail declares a backup for volume %s: "+
 			"name its repository with --secret, or give up its data with --start-empty %[1]s", volume)
 	}
 
 	values, err := r.state.Secrets.Lookup(source.Secret)
 	if err != nil {
-		return source, reject.Invalid.Errorf("%v", err)
+		return source, jailapi.Invalid.Errorf("%v", err)
 	}
 
 	source.Values = values
@@ -277,11 +277,11 @@ func (r Recoveries) sourceOf(volume string, jails []*state.Jail, secret string) 
 // destination returns a node that fits all jails, because it gets the Secret of their backups.
 func (r Recoveries) destination(request RecoveryRequest, jails []*state.Jail) (string, error) {
 	if request.Node != "" && r.state.Nodes[request.Node] == nil {
-		return "", reject.Missing("node", request.Node)
+		return "", clusterapi.Missing("node", request.Node)
 	}
 
 	if len(jails) == 0 && request.Node == "" {
-		return "", reject.Invalid.Errorf("no jail declares volume %s: choose a node with --node", request.Volume)
+		return "", jailapi.Invalid.Errorf("no jail declares volume %s: choose a node with --node", request.Volume)
 	}
 
 	if len(jails) == 0 {
@@ -290,7 +290,7 @@ func (r Recoveries) destination(request RecoveryRequest, jails []*state.Jail) (s
 
 	node, reason := scheduler.Group{Jails: jails, Requested: request.Node}.Pick(r.state)
 	if node == "" {
-		return "", reject.NoCapacity.Errorf("%s, for the jails of volume %s", reason, request.Volume)
+		return "", jailapi.NoCapacity.Errorf("%s, for the jails of volume %s", reason, request.Volume)
 	}
 
 	return node, nil
@@ -332,7 +332,7 @@ func (r Recoveries) confirm(restored RecoveryPlan) (RecoveryPlan, error) {
 	request := restored.request
 	request.Node = restored.Node
 
-	changed := reject.Conflict.Errorf("volume %s or its jails have changed meanwhile: run the command again",
+	changed := jailapi.Conflict.Errorf("volume %s or its jails have changed meanwhile: run the command again",
 		request.Volume)
 
 	// A node that gets back its own volumes may already report them.
@@ -347,7 +347,7 @@ func (r Recoveries) confirm(restored RecoveryPlan) (RecoveryPlan, error) {
 	}
 
 	if from := r.state.Nodes[restored.From]; from != nil && !from.Lost {
-		return restored, reject.Conflict.Errorf("node %s has returned, and its volumes stay in use: "+
+		return restored, jailapi.Conflict.Errorf("node %s has returned, and its volumes stay in use: "+
 			"remove the copy with keel volume rm %s --node %s --yes", from.Name, request.Volume, restored.Node)
 	}
 

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/api/jailapi"
-	"github.com/tlspu/keel/backends/jail/controlplane/reject"
 )
 
 // Choose returns one backup for each of the Sources. available has the backups by volume, the oldest first, and
@@ -51,7 +50,7 @@ func (c backupChoice) takeNamed(id string) error {
 		}
 
 		if other, taken := c.chosen[source.Volume]; taken && other.ID != id {
-			return reject.Invalid.Errorf("%s and %s are both backups of volume %s: name one",
+			return jailapi.Invalid.Errorf("%s and %s are both backups of volume %s: name one",
 				other.ID, id, source.Volume)
 		}
 
@@ -60,7 +59,7 @@ func (c backupChoice) takeNamed(id string) error {
 		return nil
 	}
 
-	return reject.NotFound.Errorf("volume %s has no backup %q: keel volume backups %[1]s lists them",
+	return jailapi.NotFound.Errorf("volume %s has no backup %q: keel volume backups %[1]s lists them",
 		c.plan.request.Volume, id)
 }
 
@@ -73,7 +72,7 @@ func (c backupChoice) complete(source BackupSource) error {
 
 	backups := c.available[volume]
 	if len(backups) == 0 {
-		return reject.NotFound.Errorf("the repository has no backup of volume %s: "+
+		return jailapi.NotFound.Errorf("the repository has no backup of volume %s: "+
 			"check the Secret %s, or give up its data with --start-empty %[1]s", volume, source.Secret)
 	}
 
@@ -86,7 +85,7 @@ func (c backupChoice) complete(source BackupSource) error {
 	}
 
 	if _, certain := jailapi.LatestBackup(backups, c.plan.From); !certain {
-		return reject.Invalid.Errorf(
+		return jailapi.Invalid.Errorf(
 			"the repository has backups of several volumes named %s: give an ID from keel volume backups %[1]s", volume)
 	}
 
@@ -112,7 +111,7 @@ func (c backupChoice) checkRecent(volumes []string, instant jailapi.Backup) erro
 		})
 
 		if len(later) > 1 {
-			return reject.Invalid.Errorf("volume %s has %d later backups than the last instant that all volumes have, %s: "+
+			return jailapi.Invalid.Errorf("volume %s has %d later backups than the last instant that all volumes have, %s: "+
 				"give an ID for each volume, from keel volume backups", volume, len(later), instant.Created.Format(time.RFC3339))
 		}
 	}
@@ -134,7 +133,7 @@ func (c backupChoice) companionsOf(source BackupSource) (volumes []string) {
 func (c backupChoice) takeSameInstant(volume string, other jailapi.Backup) error {
 	index := c.indexOfInstant(volume, other)
 	if index < 0 {
-		return reject.Invalid.Errorf("volume %s has no backup from the same instant as backup %s of %s: "+
+		return jailapi.Invalid.Errorf("volume %s has no backup from the same instant as backup %s of %s: "+
 			"add an ID from keel volume backups %[1]s", volume, other.ID, other.Volume)
 	}
 

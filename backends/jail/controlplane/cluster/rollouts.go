@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"github.com/tlspu/keel/api/clusterapi"
-	"github.com/tlspu/keel/backends/jail/controlplane/reject"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/scheduler"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
@@ -124,9 +124,9 @@ func (s Services) findChangeable(name string) (*state.Service, error) {
 
 	switch {
 	case service == nil:
-		return nil, reject.Missing("service", name)
+		return nil, clusterapi.Missing("service", name)
 	case service.Deleting:
-		return nil, reject.Conflict.Errorf("service %s is being deleted", name)
+		return nil, jailapi.Conflict.Errorf("service %s is being deleted", name)
 	default:
 		return service, nil
 	}
@@ -141,7 +141,7 @@ func (s Services) Restart(name, reference string, image clusterapi.Image) (chang
 	}
 
 	if service.Document.Spec.Template.Image != reference {
-		return false, reject.Conflict.Errorf("the image of service %s has just changed: try again", name)
+		return false, jailapi.Conflict.Errorf("the image of service %s has just changed: try again", name)
 	}
 
 	secrets, err := bindSecrets(s.state, &service.Document.Spec.Template)
@@ -177,7 +177,7 @@ func (s Services) Undo(name string, number int) (changed bool, err error) {
 
 	earlier, exists := service.Earlier(cmp.Or(number, service.Rollout.Good))
 	if !exists {
-		return false, reject.Conflict.Errorf(
+		return false, jailapi.Conflict.Errorf(
 			"service %s has no such revision to return to: see keel rollout history service/%[1]s", name)
 	}
 
@@ -211,7 +211,7 @@ func (s Services) tryAgain(service *state.Service, next state.ServiceRecord) (ch
 func (s Services) History(name string) ([]clusterapi.Revision, error) {
 	service := s.state.Services[name]
 	if service == nil {
-		return nil, reject.Missing("service", name)
+		return nil, clusterapi.Missing("service", name)
 	}
 
 	current := revisionStatus(service.Current())

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
-	"github.com/tlspu/keel/backends/jail/controlplane/reject"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 	"github.com/tlspu/keel/backends/jail/secret"
 	"github.com/tlspu/keel/core/report"
@@ -84,7 +84,7 @@ func (s Secrets) serviceUser(service *state.Service, secretName string) secretUs
 // affectedBy returns the users that would get other values from a document, each with those values.
 func (s Secrets) affectedBy(document *apijail.Secret, replacing []string) (affected []secretUser, err error) {
 	if !s.state.Secrets.HasKey() {
-		return nil, reject.Conflict.Errorf("%v: give each one the same --secret-key-file, with the output of "+
+		return nil, jailapi.Conflict.Errorf("%v: give each one the same --secret-key-file, with the output of "+
 			"openssl rand -base64 32, and restart it", secret.ErrNoKey)
 	}
 
@@ -97,7 +97,7 @@ func (s Secrets) affectedBy(document *apijail.Secret, replacing []string) (affec
 		switch {
 		case secret.IsAboutAnother(err, name), secret.IsExpected(err, user.id, replacing):
 		case err != nil:
-			return nil, reject.Conflict.Errorf("%s", secret.CannotUse(user.id, err))
+			return nil, jailapi.Conflict.Errorf("%s", secret.CannotUse(user.id, err))
 		case sealed.Digest != user.sealed.Digest && user.update != nil:
 			user.sealed = sealed
 			affected = append(affected, user)
@@ -176,7 +176,7 @@ func (s Secrets) Delete(name string) (changed bool, err error) {
 	}
 
 	if len(status.UsedBy) > 0 {
-		return false, reject.Conflict.Errorf("secret %s is in use: delete or change %s first",
+		return false, jailapi.Conflict.Errorf("secret %s is in use: delete or change %s first",
 			name, strings.Join(status.UsedBy, ", "))
 	}
 
@@ -199,7 +199,7 @@ func (s Secrets) List() []jailapi.SecretStatus {
 func (s Secrets) Get(name string) (jailapi.SecretStatus, error) {
 	stored := s.state.Secrets.ByName[name]
 	if stored == nil {
-		return jailapi.SecretStatus{}, reject.Missing("secret", name)
+		return jailapi.SecretStatus{}, clusterapi.Missing("secret", name)
 	}
 
 	_, readErr := s.state.Secrets.Lookup(name)
@@ -241,7 +241,7 @@ func (s Secrets) CheckReadable() error {
 func (s Secrets) Logins(spec *apijail.Spec) (apijail.Logins, error) {
 	logins, err := secret.Logins(spec, s.state.Secrets.Lookup)
 	if err != nil {
-		return nil, reject.Invalid.Errorf("%v", err)
+		return nil, jailapi.Invalid.Errorf("%v", err)
 	}
 
 	return logins, nil
@@ -251,7 +251,7 @@ func (s Secrets) Logins(spec *apijail.Spec) (apijail.Logins, error) {
 func bindSecrets(cluster *state.State, spec *apijail.Spec) (secret.Sealed, error) {
 	sealed, err := cluster.Secrets.Bind(spec, cluster.Secrets.Lookup)
 	if err != nil {
-		return sealed, reject.Invalid.Errorf("%v", err)
+		return sealed, jailapi.Invalid.Errorf("%v", err)
 	}
 
 	return sealed, nil

@@ -9,7 +9,7 @@ import (
 
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
-	"github.com/tlspu/keel/backends/jail/controlplane/reject"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 	"github.com/tlspu/keel/backends/jail/secret"
 )
@@ -55,7 +55,7 @@ func (s Services) checkIngresses(document *apijail.Service) error {
 	for _, name := range state.SortedKeys(s.state.Ingresses) {
 		for _, route := range s.state.Ingresses[name].Document.Spec.Routes() {
 			if route.Backend.Service == old.Name() && slices.Contains(removed, route.Backend.Port) {
-				return reject.Conflict.Errorf("ingress %s uses port %d of service %s: change the ingress first",
+				return jailapi.Conflict.Errorf("ingress %s uses port %d of service %s: change the ingress first",
 					name, route.Backend.Port, old.Name())
 			}
 		}
@@ -67,7 +67,7 @@ func (s Services) checkIngresses(document *apijail.Service) error {
 func (s Services) checkReplicaNames(service string) error {
 	for jail := range s.state.Standalone {
 		if strings.HasPrefix(jail, service) && owner(jail) == service {
-			return reject.Invalid.Errorf("jail %s has the name of a replica: delete it, or rename the service", jail)
+			return jailapi.Invalid.Errorf("jail %s has the name of a replica: delete it, or rename the service", jail)
 		}
 	}
 
@@ -79,12 +79,12 @@ func checkServiceUpdate(old *state.Service, spec *apijail.ServiceSpec) error {
 
 	switch {
 	case old.Deleting:
-		return reject.Conflict.Errorf("service %s is being deleted: apply it again when it is gone", old.Name())
+		return jailapi.Conflict.Errorf("service %s is being deleted: apply it again when it is gone", old.Name())
 	case stored.MainPort() != spec.MainPort(), !apijail.SameVolumes(stored.Template.Volumes, spec.Template.Volumes):
-		return reject.Conflict.Errorf(
+		return jailapi.Conflict.Errorf(
 			"the first TCP port and volumes of service %s cannot change: delete it and apply it again", old.Name())
 	case spec.UpdateStrategy != apijail.RollingUpdate && !same(stored.Template, spec.Template):
-		return reject.Conflict.Errorf(
+		return jailapi.Conflict.Errorf(
 			"the template of service %s cannot change: set spec.updateStrategy to RollingUpdate", old.Name())
 	default:
 		return nil
@@ -150,7 +150,7 @@ func (s Services) create(document *apijail.Service, image clusterapi.Image, secr
 func (s Services) Delete(name string) (changed bool, err error) {
 	service := s.state.Services[name]
 	if service == nil {
-		return false, reject.Missing("service", name)
+		return false, clusterapi.Missing("service", name)
 	}
 
 	record := service.ServiceRecord
@@ -180,7 +180,7 @@ func (s Services) List() []clusterapi.Service { return list(s.state.Services, s.
 func (s Services) Get(name string) (clusterapi.Service, error) {
 	service := s.state.Services[name]
 	if service == nil {
-		return clusterapi.Service{}, reject.Missing("service", name)
+		return clusterapi.Service{}, clusterapi.Missing("service", name)
 	}
 
 	return s.status(service), nil

@@ -7,7 +7,6 @@ import (
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
-	"github.com/tlspu/keel/backends/jail/controlplane/reject"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
@@ -30,7 +29,7 @@ func (v Volumes) List() []jailapi.Volume {
 func (v Volumes) Get(name string) (jailapi.Volume, error) {
 	node := v.state.Nodes[v.state.Volumes.Recorded[name]]
 	if node == nil {
-		return jailapi.Volume{}, reject.Missing("volume", name)
+		return jailapi.Volume{}, clusterapi.Missing("volume", name)
 	}
 
 	for _, volume := range node.Report.Volumes {
@@ -53,9 +52,9 @@ func (v Volumes) Locate(name, node string) (string, error) {
 	case node != "":
 		return node, nil
 	case len(nodes) == 0:
-		return "", reject.Missing("volume", name)
+		return "", clusterapi.Missing("volume", name)
 	case len(nodes) > 1:
-		return "", reject.Conflict.Errorf("volume %s is on the nodes %s: choose one with --node",
+		return "", jailapi.Conflict.Errorf("volume %s is on the nodes %s: choose one with --node",
 			name, strings.Join(nodes, " and "))
 	}
 
@@ -69,9 +68,9 @@ func (v Volumes) LocateImport(name, node string) (string, error) {
 
 	switch {
 	case len(nodes) == 0 && node == "":
-		return "", reject.Invalid.Errorf("volume %s is new: choose its node with --node", name)
+		return "", jailapi.Invalid.Errorf("volume %s is new: choose its node with --node", name)
 	case len(nodes) > 0 && node != "" && !slices.Contains(nodes, node):
-		return "", reject.Conflict.Errorf("volume %s is on node %s: leave out --node, or choose another name",
+		return "", jailapi.Conflict.Errorf("volume %s is on node %s: leave out --node, or choose another name",
 			name, nodes[0])
 	}
 
@@ -88,7 +87,7 @@ func (v Volumes) CheckUnused(name, nodeName string) error {
 	for _, jail := range state.SortedKeys(node.Jails) {
 		declared := node.Jails[jail].Document.Spec.Volumes
 		if slices.ContainsFunc(declared, func(volume apijail.Volume) bool { return volume.Name == name }) {
-			return reject.Conflict.Errorf("volume %s is in use: delete jail %s first", name, jail)
+			return jailapi.Conflict.Errorf("volume %s is in use: delete jail %s first", name, jail)
 		}
 	}
 

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
-	"github.com/tlspu/keel/backends/jail/controlplane/reject"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
@@ -72,14 +72,14 @@ func (h *Hub) Receive(node string, beat clusterapi.Heartbeat) (Response, error) 
 	h.mu.RUnlock()
 
 	if box == nil {
-		return response, reject.Missing("node", node)
+		return response, clusterapi.Missing("node", node)
 	}
 
 	box.mu.Lock()
 	defer box.mu.Unlock()
 
 	if beat.Address != box.address && !box.dead {
-		return response, reject.Conflict.Errorf(
+		return response, jailapi.Conflict.Errorf(
 			"node %s is already active at %s: each host needs its own --node-id and state directory", node, box.address)
 	}
 
@@ -98,7 +98,7 @@ func (h *Hub) Receive(node string, beat clusterapi.Heartbeat) (Response, error) 
 
 	box.held = !h.history.Includes(published.position, beat.Store) && beat.Store != box.outgoing.accepted
 	if box.held {
-		return response, reject.Unavailable.Errorf("%s", HeldMessage(node))
+		return response, jailapi.Unavailable.Errorf("%s", HeldMessage(node))
 	}
 
 	response.Assignments = box.assignmentsFor(beat)

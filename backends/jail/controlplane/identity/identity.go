@@ -10,7 +10,7 @@ import (
 
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
-	"github.com/tlspu/keel/backends/jail/controlplane/reject"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 	"github.com/tlspu/keel/core/pki"
 )
@@ -54,7 +54,7 @@ func (r *Registry) List() []clusterapi.Identity {
 func (r *Registry) Get(name string) (clusterapi.Identity, error) {
 	identity, exists := r.identities[name]
 	if !exists {
-		return identity, reject.Missing("identity", name)
+		return identity, clusterapi.Missing("identity", name)
 	}
 
 	return identity, nil
@@ -77,7 +77,7 @@ func (r *Registry) Authenticate(peer pki.Peer) error {
 	defer r.mu.RUnlock()
 
 	if r.identities[peer.Name] != presented {
-		return reject.Unauthenticated.Errorf("the client certificate is missing, expired or revoked: join with a new token")
+		return jailapi.Unauthenticated.Errorf("the client certificate is missing, expired or revoked: join with a new token")
 	}
 
 	return nil
@@ -123,29 +123,29 @@ func (r *Registry) CheckJoin(
 	var err error
 	switch {
 	case !now.Before(token.Expires), usedUp:
-		err = reject.Unauthenticated.Errorf("the token is invalid, expired or used: create one with keel cluster token")
+		err = jailapi.Unauthenticated.Errorf("the token is invalid, expired or used: create one with keel cluster token")
 	case nameErr != nil:
-		err = reject.Invalid.Errorf("name %q %v", request.Name, nameErr)
+		err = jailapi.Invalid.Errorf("name %q %v", request.Name, nameErr)
 	case token.Node != "" && token.Node != request.Name:
-		err = reject.Invalid.Errorf("the token is for node %s, not %s: set --node-id", token.Node, request.Name)
+		err = jailapi.Invalid.Errorf("the token is for node %s, not %s: set --node-id", token.Node, request.Name)
 	case len(request.PublicKey) != ed25519.PublicKeySize:
-		err = reject.Invalid.Errorf("the key is not an Ed25519 public key")
+		err = jailapi.Invalid.Errorf("the key is not an Ed25519 public key")
 	case (token.Role == clusterapi.RoleNode) != request.Address.Addr().Is4():
-		err = reject.Invalid.Errorf(
+		err = jailapi.Invalid.Errorf(
 			"the token has the role %s: hosts join with a node token and an IPv4 address, users with another role", token.Role)
 	case previous.Revoked && previous.Key == joining.Key && nodeExists:
-		err = reject.Unauthenticated.Errorf(
+		err = jailapi.Unauthenticated.Errorf(
 			"the key of %s is revoked: delete cluster-credentials.json in its state directory, and join with a token from keel cluster token --node %[1]s",
 			request.Name)
 	case previous.Revoked && previous.Key == joining.Key:
-		err = reject.Unauthenticated.Errorf(
+		err = jailapi.Unauthenticated.Errorf(
 			"the key of %s is revoked: delete its credentials file and join again", request.Name)
 	case nameTaken && nodeExists:
-		err = reject.Conflict.Errorf(
+		err = jailapi.Conflict.Errorf(
 			"the name %s belongs to another node: choose another name, or give that node a new key with a token from keel cluster token --node %[1]s, which keeps its volumes",
 			request.Name)
 	case nameTaken:
-		err = reject.Conflict.Errorf(
+		err = jailapi.Conflict.Errorf(
 			"the name %s belongs to another %s: choose another name, or revoke that one first",
 			request.Name, previous.Role)
 	}

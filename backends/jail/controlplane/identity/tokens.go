@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
-	"github.com/tlspu/keel/backends/jail/controlplane/reject"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 	"github.com/tlspu/keel/core/pki"
 )
@@ -24,12 +24,12 @@ func tokenID(hash string) string { return hash[:12] }
 func (r *Registry) AddToken(secret, creator string, request clusterapi.TokenRequest, now time.Time) error {
 	roles := []string{clusterapi.RoleNode, clusterapi.RoleOperator, clusterapi.RoleViewer}
 	if request.TTL <= 0 || request.TTL > MaxTokenTTL || !slices.Contains(roles, request.Role) {
-		return reject.Invalid.Errorf(
+		return jailapi.Invalid.Errorf(
 			"a token needs a ttl greater than 0 and at most %gh, and the role node, operator or viewer", MaxTokenTTL.Hours())
 	}
 
 	if request.Node != "" && request.Role != clusterapi.RoleNode {
-		return reject.Invalid.Errorf("only a token with the role node can be for a node")
+		return jailapi.Invalid.Errorf("only a token with the role node can be for a node")
 	}
 
 	if now.Sub(r.prunedAt).Abs() > pruneInterval {
@@ -38,7 +38,7 @@ func (r *Registry) AddToken(secret, creator string, request clusterapi.TokenRequ
 	}
 
 	if r.identities[creator].Revoked { // since its request was authenticated
-		return reject.Unauthenticated.Errorf("%s is revoked", creator)
+		return jailapi.Unauthenticated.Errorf("%s is revoked", creator)
 	}
 
 	r.putToken(fingerprint(secret), state.TokenRecord{
@@ -76,14 +76,14 @@ func (r *Registry) Token(id string) (clusterapi.Token, error) {
 		}
 	}
 
-	return clusterapi.Token{}, reject.Missing("token", id)
+	return clusterapi.Token{}, clusterapi.Missing("token", id)
 }
 
 // DeleteToken revokes the token with an ID. It does not affect an identity that has used it.
 func (r *Registry) DeleteToken(id string) (changed bool, err error) {
 	found := r.deleteTokens(func(hash string, _ state.TokenRecord) bool { return tokenID(hash) == id })
 	if !found {
-		return false, reject.Missing("token", id)
+		return false, clusterapi.Missing("token", id)
 	}
 
 	return true, nil

@@ -6,7 +6,7 @@ import (
 	"net/netip"
 
 	"github.com/tlspu/keel/api/clusterapi"
-	"github.com/tlspu/keel/backends/jail/controlplane/reject"
+	"github.com/tlspu/keel/api/jailapi"
 )
 
 // Ranges are the IPv4 networks of a cluster. They never change.
@@ -21,7 +21,7 @@ func (r Ranges) CheckNodeAddress(address netip.AddrPort) error {
 	internal := r.ClusterCIDR.Contains(ip) || r.ServiceCIDR.Contains(ip)
 
 	if !ip.Is4() || ip.IsUnspecified() || internal {
-		return reject.Invalid.Errorf(
+		return jailapi.Invalid.Errorf(
 			"node address %s must be an IPv4 address outside cluster-cidr and service-cidr: set --advertise-addr", address)
 	}
 
@@ -38,7 +38,7 @@ func (s *State) FreeSubnet(node string, wanted netip.Prefix) (netip.Prefix, erro
 	})
 
 	if !found {
-		return netip.Prefix{}, reject.NoCapacity.Errorf(
+		return netip.Prefix{}, jailapi.NoCapacity.Errorf(
 			"cluster-cidr %s has no free subnet for node %s: remove an unused node", s.ClusterCIDR, node)
 	}
 
@@ -63,7 +63,7 @@ func (s *State) FreeVIP(service string) (netip.Addr, error) {
 	})
 
 	if !found {
-		return vip, reject.NoCapacity.Errorf("service-cidr %s has no free address: delete a service", pool)
+		return vip, jailapi.NoCapacity.Errorf("service-cidr %s has no free address: delete a service", pool)
 	}
 
 	return vip, nil

@@ -1,0 +1,67 @@
+package jailapi
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+)
+
+// A Reason classifies an [Error]. Its value is the HTTP status of the response.
+type Reason int
+
+// The reasons why a request fails.
+const (
+	Invalid         Reason = http.StatusBadRequest            // the request is wrong, or not allowed on this host
+	Unauthenticated Reason = http.StatusUnauthorized          // the certificate or token is not valid
+	Forbidden       Reason = http.StatusForbidden             // the role does not allow the request
+	NotFound        Reason = http.StatusNotFound              // the object or the endpoint does not exist
+	Conflict        Reason = http.StatusConflict              // the state of the object does not allow the request
+	TooLarge        Reason = http.StatusRequestEntityTooLarge // the request exceeds a size limit
+	Internal        Reason = http.StatusInternalServerError   // any failure without another reason
+	NotImplemented  Reason = http.StatusNotImplemented        // the endpoint is reserved
+	UpstreamFailed  Reason = http.StatusBadGateway            // a node, a registry or a backup repository has failed
+	Unavailable     Reason = http.StatusServiceUnavailable    // try again later, or at another control plane
+	NoCapacity      Reason = http.StatusInsufficientStorage   // space, memory, CPU or addresses are used up
+)
+
+// An Error is the body of a response with status 400 or more. The text names the object,
+// and describes what is wrong and what to do.
+type Error struct {
+	Reason  Reason `json:"-" yaml:"-"` // sent as the status
+	Message string `json:"error" yaml:"error"`
+
+	sentinel error
+}
+
+// NewError returns a sentinel, for callers that must tell errors with the same reason apart.
+func NewError(reason Reason, message string) *Error {
+	return &Error{Reason: reason, Message: message}
+}
+
+// Errorf returns an *[Error] with this reason. It wraps none of its arguments.
+func (r Reason) Errorf(format string, args ...any) error {
+	return NewError(r, fmt.Sprintf(format, args...))
+}
+
+// Withf returns an *[Error] with the reason of e and another message. It matches e in [errors.Is].
+func (e *Error) Withf(format string, args ...any) error {
+	return &Error{Reason: e.Reason, Message: fmt.Sprintf(format, args...), sentinel: e}
+}
+
+func (e *Error) Error() string { return e.Message }
+
+// Unwrap returns the receiver of [Error.Withf], or nil.
+func (e *Error) Unwrap() error { return e.sentinel }
+
+// ReasonOf returns the reason of the first *[Error] that err wraps, or else [Internal]. It returns 0 for nil.
+func ReasonOf(err error) Reason {
+	if err == nil {
+		return 0
+	}
+
+	if known, ok := errors.AsType[*Error](err); ok {
+		return known.Reason
+	}
+
+	return Internal
+}
