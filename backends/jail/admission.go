@@ -179,7 +179,7 @@ func (a *admission) checkAlone(
 }
 
 // checkChangeable returns an error if no spec can be applied to a jail now, or not by this owner.
-func checkChangeable(current snapshot, j *apijail.Jail) error {
+func checkChangeable(current entry, j *apijail.Jail) error {
 	name := j.Metadata.Name
 	old := current.record
 

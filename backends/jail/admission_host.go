@@ -32,12 +32,12 @@ func (a *admission) checkSpec(wanted Record) error {
 	}
 
 	for _, volume := range spec.Volumes {
-		if err := a.options.Allowed.checkHostPath(wanted.Spec, volume.HostPath); err != nil {
+		if err := a.options.Allowed.CheckHostPath(wanted.Spec, volume.HostPath); err != nil {
 			return err
 		}
 	}
 
-	if err := a.options.Allowed.checkSandbox(spec); err != nil {
+	if err := a.options.Allowed.CheckSandbox(spec); err != nil {
 		return err
 	}
 
@@ -62,7 +62,7 @@ func (a *admission) checkBackups(l *listing, old, wanted Record) error {
 			continue
 		}
 
-		if _, err := a.options.Allowed.checkBackup(plan.secret()); err != nil {
+		if _, err := a.options.Allowed.CheckBackup(plan.Secret, plan.secrets()); err != nil {
 			return err
 		}
 	}

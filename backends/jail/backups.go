@@ -13,6 +13,7 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/internal/task"
 	"github.com/tlspu/keel/backends/jail/restic"
 	"github.com/tlspu/keel/backends/jail/volumefs"
 	"github.com/tlspu/keel/core/drift"
@@ -34,13 +35,13 @@ const firstBackupPatience = 10 * time.Minute
 type backups struct {
 	options   *Options
 	registry  *registry
-	tasks     *tasks
+	tasks     *task.Group
 	snapshots *snapshotter
 	parents   *backupParents
 
 	mu           sync.Mutex
 	failures     map[string]backupFailure // by volume
-	repositories map[string]lock          // by fingerprint; restic's retention needs a repository for itself
+	repositories map[string]task.Lock     // by fingerprint; restic's retention needs a repository for itself
 }
 
 // A backupFailure is the result of a volume's last attempt. A new agent tries again at once.
@@ -125,7 +126,7 @@ func (b *backups) planOf(volume string) (backupPlan, error) {
 
 // repository checks the permission again, because the operator may have withdrawn it.
 func (b *backups) repository(secret BackupSecret) (restic.Repository, error) {
-	config, err := b.options.Allowed.checkBackup(secret)
+	config, err := b.options.Allowed.CheckBackup(secret.Name, secret.Values)
 
 	return restic.Repository{Config: config}, err
 }
@@ -277,10 +278,10 @@ func (b *backups) run(ctx context.Context) {
 				continue
 			}
 
-			started := b.tasks.tryStart(func(ctx context.Context) {
+			started := b.tasks.TryStart(func(ctx context.Context) {
 				defer claim.release()
 
-				_ = recovered(func() error {
+				_ = task.Recovered(func() error {
 					job.perform(ctx)
 					return nil
 				})
@@ -440,11 +441,11 @@ func (b *backups) store(
 	}
 
 	turn := b.turnOf(repository)
-	if err := turn.acquire(ctx); err != nil {
+	if err := turn.Acquire(ctx); err != nil {
 		return jailapi.Backup{}, err
 	}
 
-	defer turn.release()
+	defer turn.Release()
 
 	backup := restic.Backup{Volume: plan.volume, Series: record.Series, Host: b.options.Node, Created: captured.dated}
 	fingerprint := repository.Config.Fingerprint()
@@ -506,7 +507,7 @@ func (b *backups) applyRetention(ctx context.Context, plan backupPlan) error {
 
 	err := errors.Join(repositoryErr, recordErr)
 	if err == nil {
-		err = b.turnOf(repository).with(ctx, func() error {
+		err = b.turnOf(repository).With(ctx, func() error {
 			return repository.Forget(ctx, record.Series, plan.Keep)
 		})
 	}
@@ -532,13 +533,13 @@ func describeBackup(backup restic.Backup, record backupRecord) jailapi.Backup {
 	}
 }
 
-func (b *backups) turnOf(repository restic.Repository) lock {
+func (b *backups) turnOf(repository restic.Repository) task.Lock {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
 	fingerprint := repository.Config.Fingerprint()
 	if b.repositories[fingerprint] == nil {
-		b.repositories[fingerprint] = newLock()
+		b.repositories[fingerprint] = task.NewLock()
 	}
 
 	return b.repositories[fingerprint]

@@ -11,7 +11,7 @@ import (
 
 // ConfigureCluster sets up routes and virtual IPs.
 func (m *Manager) ConfigureCluster(ctx context.Context, c driver.Cluster) error {
-	return m.tasks.call(ctx, func(ctx context.Context) error {
+	return m.tasks.Call(ctx, func(ctx context.Context) error {
 		defer m.host.forget()
 
 		return configureCluster(ctx, m.options.Driver, c)

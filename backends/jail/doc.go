@@ -9,5 +9,5 @@
 //  3. A run observes the host (observe.go), plans the steps for the Phase (plan.go) and performs
 //     them. The worker then publishes the status in the registry (registry.go).
 //
-// Workers run concurrently. What they share is in listing.go, shared.go and throttle.go.
+// Workers run concurrently. What they share is in listing.go, throttle.go and driver.Share.
 package jail

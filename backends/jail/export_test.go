@@ -39,7 +39,7 @@ func (m *Manager) edit(ctx context.Context, name string, change edit) error {
 }
 
 func (m *Manager) recordSpec(ctx context.Context, j *apijail.Jail, recreate bool) error {
-	secrets, err := secret.Bind(&j.Spec, m.secrets.lookup)
+	secrets, err := secret.Bind(&j.Spec, m.secrets.Lookup)
 	if err != nil {
 		return err
 	}
@@ -77,7 +77,7 @@ func (m *Manager) RecordPhase(ctx context.Context, name string, phase Phase) err
 
 // RecordSecret stores a Secret, as an agent does that is killed before it updates the jails.
 func (m *Manager) RecordSecret(ctx context.Context, doc *apijail.Secret) error {
-	_, err := m.secrets.put(ctx, doc.Metadata.Name, storedSecret{Labels: doc.Metadata.Labels, Data: doc.Values()})
+	_, err := m.secrets.Put(ctx, doc)
 
 	return err
 }
@@ -99,7 +99,6 @@ var ResolvConf = resolvConf
 
 type (
 	StoredRecord = storedRecord
-	StoredSecret = storedSecret
 	RetiredRoot  = retiredRoot
 	BackupRecord = backupRecord
 	Fence        = fence
@@ -107,7 +106,6 @@ type (
 
 var (
 	RecordFormat  = recordFormat
-	SecretFormat  = secretFormat
 	RetiredFormat = retiredFormat
 	BackupFormat  = backupFormat
 	FenceFormat   = fenceFormat

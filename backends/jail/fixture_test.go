@@ -16,6 +16,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/driver/memory"
 	jailimage "github.com/tlspu/keel/backends/jail/image"
+	"github.com/tlspu/keel/backends/jail/permission"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
 )
@@ -64,7 +65,7 @@ func (b *fixture) options() jail.Options {
 	}
 	return jail.Options{
 		Driver: drv, Store: b.store(), Pool: pool, Node: b.node, Subnet: netip.MustParsePrefix("10.77.0.0/29"), MinReady: 5 * time.Second,
-		Images: b.images, Allowed: jail.Permissions{HostPaths: []string{b.dir + "/allowed", "/usr"}},
+		Images: b.images, Allowed: permission.Policy{HostPaths: []string{b.dir + "/allowed", "/usr"}},
 		Options:   b.runOptions,
 		HostsDir:  b.hostsDir,
 		LastLines: func(string) string { return b.output },

@@ -38,7 +38,6 @@ func TestState_keepsItsKeys(t *testing.T) {
 	spec := reflect.TypeFor[apijail.Spec]()
 
 	statetest.CheckFiles[jail.StoredRecord](t, jail.RecordFormat(), "testdata/state-*/*.jail.json", spec)
-	statetest.CheckFiles[jail.StoredSecret](t, jail.SecretFormat(), "testdata/state-*/*.secret.json")
 	statetest.CheckFiles[jail.RetiredRoot](t, jail.RetiredFormat(), "testdata/state-*/*.retired.json")
 	statetest.CheckFiles[jail.BackupRecord](t, jail.BackupFormat(), "testdata/state-*/*.backup.json")
 	statetest.CheckFiles[jail.Fence](t, jail.FenceFormat(), "testdata/state-*/*.fence.json")

@@ -10,6 +10,7 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/image"
+	"github.com/tlspu/keel/backends/jail/internal/task"
 	"github.com/tlspu/keel/core/drift"
 )
 
@@ -27,8 +28,8 @@ func (m *Manager) Images(ctx context.Context) ([]jailapi.Image, error) {
 // DeleteImage removes an image by name or digest. It returns ErrBusy if a jail uses it. It treats
 // the end of ctx like DeleteVolume.
 func (m *Manager) DeleteImage(ctx context.Context, ref string) error {
-	err := m.tasks.call(ctx, func(ctx context.Context) error { return m.deleteImage(ctx, ref) })
-	if errors.Is(err, errContinues) {
+	err := m.tasks.Call(ctx, func(ctx context.Context) error { return m.deleteImage(ctx, ref) })
+	if errors.Is(err, task.ErrContinues) {
 		return fmt.Errorf("image %s is still being deleted: see keel get images", ref)
 	}
 
@@ -55,11 +56,11 @@ func (m *Manager) deleteImage(ctx context.Context, ref string) error {
 func (m *Manager) PruneImages(ctx context.Context) (jailapi.Pruned, error) {
 	var pruned jailapi.Pruned
 
-	err := m.tasks.call(ctx, func(ctx context.Context) (err error) {
+	err := m.tasks.Call(ctx, func(ctx context.Context) (err error) {
 		pruned, err = m.pruneImages(ctx)
 		return err
 	})
-	if errors.Is(err, errContinues) {
+	if errors.Is(err, task.ErrContinues) {
 		return jailapi.Pruned{}, errors.New("images are still being deleted: see keel get images")
 	}
 	if err != nil {

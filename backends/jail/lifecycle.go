@@ -107,7 +107,7 @@ func (m *Manager) recordDeletion(ctx context.Context, w *worker) error {
 // Shutdown begins to stop all jails gracefully, for a host that is shutting down. It is not
 // recorded, so the next Manager starts them again.
 func (m *Manager) Shutdown(ctx context.Context) error {
-	return m.tasks.call(ctx, func(context.Context) error {
+	return m.tasks.Call(ctx, func(context.Context) error {
 		m.workers.shutDown()
 		return nil
 	})

@@ -12,7 +12,10 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/image"
+	"github.com/tlspu/keel/backends/jail/internal/task"
+	"github.com/tlspu/keel/backends/jail/permission"
 	"github.com/tlspu/keel/backends/jail/secret"
+	"github.com/tlspu/keel/backends/jail/usage"
 	"github.com/tlspu/keel/core/drift"
 )
 
@@ -28,7 +31,7 @@ type Options struct {
 	Subnet netip.Prefix
 
 	// Allowed is what jails may use of the host.
-	Allowed Permissions
+	Allowed permission.Policy
 
 	// ResolvConfs are the host's resolver configurations, in order of preference.
 	ResolvConfs []string
@@ -70,17 +73,18 @@ type Options struct {
 //
 // Methods that change something wait until Run is running, and return drift.ErrStopped after it.
 type Manager struct {
+	Usage *usage.Meter
+
 	options   *Options
 	since     time.Time
-	tasks     *tasks
+	tasks     *task.Group
 	host      *hostCache
 	registry  *registry
-	secrets   *secretStore
+	secrets   *secret.Store
 	admission *admission
 	workers   *workerPool
 	collector *collector
 	presence  *presenceCheck
-	disk      *diskUsage
 	snapshots *snapshotter
 	backups   *backups
 	verifier  *verifier
@@ -94,19 +98,19 @@ func NewManager(ctx context.Context, o Options) (*Manager, error) {
 		return nil, err
 	}
 
-	secrets, err := o.Store.loadSecrets()
+	secrets, err := secret.OpenStore(o.Store.files)
 	if err != nil {
 		return nil, err
 	}
 
-	o.Driver = shareDriver(o.Driver)
+	o.Driver = driver.Share(o.Driver)
 	o.Done = oneAtATime(o.Done)
 	o.KeepSnapshots = cmp.Or(o.KeepSnapshots, DefaultKeepSnapshots)
 
 	m := &Manager{
 		options:   &o,
 		since:     o.Now(),
-		tasks:     newTasks(),
+		tasks:     task.NewGroup(),
 		registry:  newRegistry(),
 		secrets:   secrets,
 		collector: &collector{options: &o},
@@ -115,10 +119,16 @@ func NewManager(ctx context.Context, o Options) (*Manager, error) {
 	m.host = newHostCache(m.options, m.registry)
 	m.admission = newAdmission(m.options, m.registry)
 	m.presence = &presenceCheck{options: m.options, registry: m.registry}
-	m.disk = &diskUsage{options: m.options, tasks: m.tasks, registry: m.registry}
 	m.workers = newWorkerPool(m.options, m.tasks, m.host, m.registry, m.secrets)
 	m.snapshots = m.workers.snapshots
-	m.verifier = &verifier{manager: m, turn: newLock()}
+	m.verifier = &verifier{manager: m, turn: task.NewLock()}
+
+	m.Usage = usage.NewMeter(usage.Options{
+		Host:  o.Driver.Meter,
+		Jails: func() []usage.Jail { return m.registry.metered(o.Pool) },
+		Tasks: m.tasks,
+		Now:   o.Now,
+	})
 
 	m.backups = &backups{
 		options:      m.options,
@@ -127,7 +137,7 @@ func NewManager(ctx context.Context, o Options) (*Manager, error) {
 		snapshots:    m.snapshots,
 		parents:      &backupParents{options: m.options, byVolume: map[string]backupParent{}},
 		failures:     map[string]backupFailure{},
-		repositories: map[string]lock{},
+		repositories: map[string]task.Lock{},
 	}
 
 	for name, record := range records {
@@ -155,7 +165,7 @@ func oneAtATime(done func(drift.Result)) func(drift.Result) {
 // Run manages the jails until ctx is done. It returns ctx.Err() once nothing is changing any more.
 // The jails keep running. Call it once.
 func (m *Manager) Run(ctx context.Context) error {
-	m.tasks.run(
+	m.tasks.Run(
 		ctx, m.workers.dispatch, m.collector.run, m.presence.run, m.snapshots.run, m.backups.run,
 		m.verifier.run,
 	)
@@ -170,7 +180,7 @@ func (m *Manager) Run(ctx context.Context) error {
 //
 // With recreate, a jail is replaced if an immutable field or its image's digest has changed.
 func (m *Manager) Apply(ctx context.Context, j *apijail.Jail, recreate bool) (drift.Result, error) {
-	secrets, err := secret.Bind(&j.Spec, m.secrets.lookup)
+	secrets, err := secret.Bind(&j.Spec, m.secrets.Lookup)
 	if err != nil {
 		return drift.Result{}, jailapi.Invalid.Errorf("apply jail %s: %v", j.Metadata.Name, err)
 	}

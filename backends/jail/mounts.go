@@ -26,7 +26,7 @@ func (t *target) mounts() jailMounts {
 // source returns the directory of a volume on the host.
 func (m jailMounts) source(v apijail.Volume) string {
 	if v.HostPath != "" {
-		return m.options.Allowed.hostSource(v.HostPath)
+		return m.options.Allowed.HostSource(v.HostPath)
 	}
 
 	return m.options.Driver.Datasets.Path(volumeDataset(m.options.Pool, v.Name))
@@ -91,7 +91,7 @@ func (m jailMounts) hasOthers(table map[string]string) bool {
 
 // mount mounts a volume, unless the operator has withdrawn the permission for its host path.
 func (m jailMounts) mount(ctx context.Context, v apijail.Volume) error {
-	if err := m.options.Allowed.checkHostPath(m.jail, v.HostPath); err != nil {
+	if err := m.options.Allowed.CheckHostPath(m.jail, v.HostPath); err != nil {
 		return err
 	}
 

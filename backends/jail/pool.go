@@ -7,6 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/tlspu/keel/backends/jail/internal/task"
+	"github.com/tlspu/keel/backends/jail/secret"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/wait"
 )
@@ -23,10 +25,10 @@ const (
 // worker on behalf of another jail.
 type workerPool struct {
 	options    *Options
-	tasks      *tasks
+	tasks      *task.Group
 	host       *hostCache
 	registry   *registry
-	secrets    *secretStore
+	secrets    *secret.Store
 	hostsFiles *hostsFiles
 	prober     *prober
 	claims     *volumeClaims
@@ -40,7 +42,7 @@ type workerPool struct {
 	workers map[string]*worker // by name
 }
 
-func newWorkerPool(o *Options, tasks *tasks, host *hostCache, registry *registry, secrets *secretStore) *workerPool {
+func newWorkerPool(o *Options, tasks *task.Group, host *hostCache, registry *registry, secrets *secret.Store) *workerPool {
 	p := &workerPool{
 		options:     o,
 		tasks:       tasks,
@@ -89,7 +91,7 @@ func (p *workerPool) add(name string) *worker {
 
 	w := p.workers[name]
 	if w == nil {
-		w = &worker{name: name, pool: p, turn: newLock()}
+		w = &worker{name: name, pool: p, turn: task.NewLock()}
 		p.workers[name] = w
 	}
 
@@ -100,7 +102,7 @@ func (p *workerPool) add(name string) *worker {
 func (p *workerPool) acquire(ctx context.Context, name string) (*worker, error) {
 	for {
 		w := p.add(name)
-		if err := w.turn.acquire(ctx); err != nil {
+		if err := w.turn.Acquire(ctx); err != nil {
 			return nil, err
 		}
 
@@ -112,7 +114,7 @@ func (p *workerPool) acquire(ctx context.Context, name string) (*worker, error) 
 			return w, nil
 		}
 
-		w.turn.release() // it was removed meanwhile
+		w.turn.Release() // it was removed meanwhile
 	}
 }
 
@@ -125,7 +127,7 @@ func (p *workerPool) release(w *worker) {
 		delete(p.workers, w.name)
 	}
 
-	w.turn.release()
+	w.turn.Release()
 
 	if w.schedule.requested || !w.schedule.waitUntil.IsZero() {
 		p.rescheduled.Notify()
@@ -166,7 +168,7 @@ func (p *workerPool) submit(ctx context.Context, name string, change edit) (pend
 	run := pendingRun{name: name, result: make(chan drift.Result, 1)}
 	edited := make(chan error, 1)
 
-	err := p.tasks.start(ctx, func(running context.Context) {
+	err := p.tasks.Start(ctx, func(running context.Context) {
 		w, err := p.acquire(ctx, name)
 		if err != nil {
 			edited <- err
@@ -180,7 +182,7 @@ func (p *workerPool) submit(ctx context.Context, name string, change edit) (pend
 		}
 
 		p.host.forget()
-		err = recovered(func() error { return change(running, w) })
+		err = task.Recovered(func() error { return change(running, w) })
 		edited <- err
 
 		if err == nil {
@@ -282,7 +284,7 @@ func (p *workerPool) takeDue(now time.Time, regular bool) []*worker {
 
 	var due []*worker
 	for _, w := range p.workers {
-		if w.schedule.due(now, regular) && w.turn.tryAcquire() {
+		if w.schedule.due(now, regular) && w.turn.TryAcquire() {
 			w.regular = regular
 			due = append(due, w)
 		}
@@ -297,7 +299,7 @@ func (p *workerPool) takeDue(now time.Time, regular bool) []*worker {
 
 // startRun runs a worker in the background, and then ends its turn.
 func (p *workerPool) startRun(w *worker) {
-	started := p.tasks.tryStart(func(ctx context.Context) {
+	started := p.tasks.TryStart(func(ctx context.Context) {
 		defer p.release(w)
 
 		p.run(ctx, w)

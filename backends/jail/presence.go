@@ -30,7 +30,7 @@ func (c *presenceCheck) run(ctx context.Context) {
 func (c *presenceCheck) check(ctx context.Context) {
 	began := c.options.Now()
 
-	overdue := slices.DeleteFunc(c.registry.all(), func(s *snapshot) bool {
+	overdue := slices.DeleteFunc(c.registry.all(), func(s *entry) bool {
 		return s.watch == nil || began.Sub(s.lastSeen()) < overdueAfter
 	})
 
@@ -52,7 +52,7 @@ func (c *presenceCheck) check(ctx context.Context) {
 }
 
 // lastSeen returns when the command was last observed, by its worker or by the presenceCheck.
-func (s *snapshot) lastSeen() time.Time {
+func (s *entry) lastSeen() time.Time {
 	if s.watch != nil {
 		if seen := s.watch.seen.Load(); seen != nil && seen.After(s.observed) {
 			return *seen

@@ -1,14 +1,11 @@
 package jail
 
 import (
-	"bufio"
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"net"
-	"net/http"
 	"net/netip"
 	"sync"
 	"sync/atomic"
@@ -16,7 +13,8 @@ import (
 
 	"github.com/tlspu/keel/api/document"
 	apijail "github.com/tlspu/keel/api/jail"
-	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/internal/task"
+	"github.com/tlspu/keel/backends/jail/probe"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/wait"
 )
@@ -25,7 +23,7 @@ import (
 // one delays nothing.
 type prober struct {
 	options *Options
-	tasks   *tasks
+	tasks   *task.Group
 	workers *workerPool
 }
 
@@ -103,7 +101,7 @@ func (p *prober) update(ctx context.Context, previous *watch, t *target) *watch 
 	w := &watch{record: t.rec, started: t.history.Started, cancel: cancel}
 	w.grace.Store(int64(t.probeGrace()))
 
-	if !p.tasks.tryStart(func(context.Context) { p.watch(ctx, w) }) {
+	if !p.tasks.TryStart(func(context.Context) { p.watch(ctx, w) }) {
 		cancel()
 		return nil
 	}
@@ -292,10 +290,10 @@ func (t *target) probeLagSeconds() int {
 }
 
 // probe runs a probe once. isolated is set for a jail that the host cannot connect to.
-func (p *prober) probe(ctx context.Context, record Record, probe *apijail.Probe, grace time.Duration, isolated bool) error {
-	timeout := seconds(cmp.Or(probe.TimeoutSeconds, apijail.DefaultProbeTimeoutSeconds))
+func (p *prober) probe(ctx context.Context, record Record, check *apijail.Probe, grace time.Duration, isolated bool) error {
+	timeout := seconds(cmp.Or(check.TimeoutSeconds, apijail.DefaultProbeTimeoutSeconds))
 
-	ctx, cancel := context.WithTimeout(ctx, timeout+graceFor(probe, grace))
+	ctx, cancel := context.WithTimeout(ctx, timeout+graceFor(check, grace))
 	defer cancel()
 
 	link := linkOf("", &record)
@@ -307,20 +305,15 @@ func (p *prober) probe(ctx context.Context, record Record, probe *apijail.Probe,
 	}
 
 	switch {
-	case probe.Exec != nil:
-		return p.probeExec(ctx, record, probe.Exec.Command)
+	case check.Exec != nil:
+		return p.probeExec(ctx, record, check.Exec.Command)
 	case p.options.Driver.IsSimulated():
 		return nil // the address of a simulated jail may belong to a real machine
-	case probe.HTTPGet != nil:
-		return probeHTTP(ctx, dial, "http://"+address(probe.HTTPGet.Port)+probe.HTTPGet.Path)
+	case check.HTTPGet != nil:
+		return probe.HTTP(ctx, dial, "http://"+address(check.HTTPGet.Port)+check.HTTPGet.Path)
 	}
 
-	conn, err := dial(ctx, "tcp", address(probe.TCPSocket.Port))
-	if err != nil {
-		return err
-	}
-
-	return conn.Close()
+	return probe.TCP(ctx, dial, address(check.TCPSocket.Port))
 }
 
 func (p *prober) probeExec(ctx context.Context, record Record, argv []string) error {
@@ -334,69 +327,4 @@ func (p *prober) probeExec(ctx context.Context, record Record, argv []string) er
 	}
 
 	return err
-}
-
-// probeHTTP uses no proxy and follows no redirect, which a jail could point at the host.
-func probeHTTP(ctx context.Context, dial driver.DialFunc, url string) error {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
-	if err != nil {
-		return err
-	}
-
-	conn, err := dial(ctx, "tcp", req.URL.Host)
-	if err != nil {
-		return err
-	}
-	defer conn.Close() //nolint:errcheck // the answer decides
-
-	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
-	defer stop()
-
-	status, err := exchange(conn, req)
-	if err != nil {
-		return cmp.Or(ctx.Err(), withoutResponse(err))
-	}
-
-	if status < http.StatusOK || status >= http.StatusBadRequest {
-		return fmt.Errorf("HTTP status %d", status)
-	}
-
-	return nil
-}
-
-// exchange sends a request, and returns the status of its final response. An http.Transport would log the
-// greeting of a server that speaks first, which may hold a Secret.
-func exchange(conn net.Conn, req *http.Request) (status int, err error) {
-	const maxHeaderBytes = 64 << 10
-
-	req.Close = true
-	if err := req.Write(conn); err != nil {
-		return 0, err
-	}
-
-	responses := bufio.NewReader(io.LimitReader(conn, maxHeaderBytes))
-
-	for {
-		res, err := http.ReadResponse(responses, req) //nolint:bodyclose // that would read the whole body
-		if err != nil {
-			return 0, err
-		}
-
-		isInterim := res.StatusCode < http.StatusOK && res.StatusCode != http.StatusSwitchingProtocols
-		if !isInterim {
-			return res.StatusCode, nil
-		}
-	}
-}
-
-// withoutResponse replaces the errors in which net/http quotes what a jail has sent. That may be a Secret.
-func withoutResponse(err error) error {
-	isNetwork := errors.As(err, new(net.Error)) // this includes the timeout
-	isClosed := errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
-
-	if isNetwork || isClosed {
-		return err
-	}
-
-	return errors.New("the response is not valid HTTP")
 }

@@ -6,26 +6,26 @@ import (
 	"sync"
 )
 
-// A registry has the latest snapshot of each jail. Workers write it. Everybody else reads it, and
+// A registry has the latest entry of each jail. Workers write it. Everybody else reads it, and
 // therefore never waits for a worker.
 type registry struct {
-	mu        sync.Mutex
-	snapshots map[string]*snapshot // by name
-	version   uint64               // see specVersion
+	mu      sync.Mutex
+	entries map[string]*entry // by name
+	version uint64            // see specVersion
 }
 
-func newRegistry() *registry { return &registry{snapshots: map[string]*snapshot{}} }
+func newRegistry() *registry { return &registry{entries: map[string]*entry{}} }
 
-func (r *registry) put(name string, s *snapshot) {
+func (r *registry) put(name string, s *entry) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	if old := r.snapshots[name]; old == nil || old.record.Spec != s.record.Spec {
+	if old := r.entries[name]; old == nil || old.record.Spec != s.record.Spec {
 		r.version++
 	}
 
 	s.status.Name = name
-	r.snapshots[name] = s
+	r.entries[name] = s
 }
 
 func (r *registry) remove(name string) {
@@ -33,7 +33,7 @@ func (r *registry) remove(name string) {
 	defer r.mu.Unlock()
 
 	r.version++
-	delete(r.snapshots, name)
+	delete(r.entries, name)
 }
 
 // specVersion returns a number that changes when a jail is added or removed, or gets another spec.
@@ -44,26 +44,26 @@ func (r *registry) specVersion() uint64 {
 	return r.version
 }
 
-// get returns the snapshot of a jail, or the zero value and false.
-func (r *registry) get(name string) (snapshot, bool) {
+// get returns the entry of a jail, or the zero value and false.
+func (r *registry) get(name string) (entry, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	if s, ok := r.snapshots[name]; ok {
+	if s, ok := r.entries[name]; ok {
 		return *s, true
 	}
 
-	return snapshot{}, false
+	return entry{}, false
 }
 
-// all returns the snapshots, sorted by name. Do not change them.
-func (r *registry) all() []*snapshot {
+// all returns the entries, sorted by name. Do not change them.
+func (r *registry) all() []*entry {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	all := make([]*snapshot, 0, len(r.snapshots))
-	for _, name := range slices.Sorted(maps.Keys(r.snapshots)) {
-		all = append(all, r.snapshots[name])
+	all := make([]*entry, 0, len(r.entries))
+	for _, name := range slices.Sorted(maps.Keys(r.entries)) {
+		all = append(all, r.entries[name])
 	}
 
 	return all

@@ -31,9 +31,7 @@ func (m *Manager) ApplySecret(
 		return slices.Contains(replacing, id)
 	})
 
-	stored := storedSecret{Labels: doc.Metadata.Labels, Data: doc.Values()}
-
-	change.Changed, err = m.secrets.put(ctx, doc.Metadata.Name, stored)
+	change.Changed, err = m.secrets.Put(ctx, doc)
 	if err != nil {
 		return change, err
 	}
@@ -52,7 +50,7 @@ func (m *Manager) ApplySecret(
 
 // affectedBy returns the IDs of the jails that would get new values from a Secret.
 func (m *Manager) affectedBy(doc *apijail.Secret, replacing []string) (ids []string, err error) {
-	lookup := secret.Lookup(m.secrets.lookup).With(doc.Metadata.Name, doc.Values())
+	lookup := secret.Lookup(m.secrets.Lookup).With(doc.Metadata.Name, doc.Values())
 
 	for _, record := range m.secretUsers(doc.Metadata.Name) {
 		id := targetID(record.name())
@@ -85,7 +83,7 @@ func (m *Manager) secretUsers(name string) []Record {
 func (m *Manager) CompareSecret(doc *apijail.Secret, replacing ...string) jailapi.Comparison {
 	affected, conflict := m.affectedBy(doc, replacing)
 	status, _ := m.Secret(doc.Metadata.Name) // a new one has none
-	stored, _ := m.secrets.get(doc.Metadata.Name)
+	stored, _ := m.secrets.Get(doc.Metadata.Name)
 
 	comparison := secret.Compare(doc, status, stored.Data, conflict)
 	comparison.Steps = append(comparison.Steps, secret.UpdateSteps(affected)...)
@@ -97,7 +95,7 @@ func (m *Manager) CompareSecret(doc *apijail.Secret, replacing ...string) jailap
 func (m *Manager) Secrets() []jailapi.SecretStatus {
 	all := []jailapi.SecretStatus{}
 
-	for _, name := range m.secrets.names() {
+	for _, name := range m.secrets.Names() {
 		if status, err := m.Secret(name); err == nil {
 			all = append(all, status)
 		}
@@ -108,7 +106,7 @@ func (m *Manager) Secrets() []jailapi.SecretStatus {
 
 // Secret describes one Secret, or returns ErrNotFound.
 func (m *Manager) Secret(name string) (jailapi.SecretStatus, error) {
-	entry, exists := m.secrets.get(name)
+	entry, exists := m.secrets.Get(name)
 	if !exists {
 		return jailapi.SecretStatus{}, driver.ErrNotFound.Withf(
 			"there is no secret %s: keel get secrets lists them", document.Quote(name))
@@ -119,13 +117,13 @@ func (m *Manager) Secret(name string) (jailapi.SecretStatus, error) {
 		Labels: entry.Labels,
 		Keys:   secret.Keys(entry.Data),
 		UsedBy: []string{},
-		Error:  report.OneLine(entry.readErr),
+		Error:  report.OneLine(entry.Err),
 	}
 
 	for _, record := range m.secretUsers(name) {
 		status.UsedBy = append(status.UsedBy, targetID(record.name()))
 
-		current, err := secret.Bind(&record.Spec.Spec, m.secrets.lookup)
+		current, err := secret.Bind(&record.Spec.Spec, m.secrets.Lookup)
 
 		differs := err == nil && !sameJSON(current, record.Secrets)
 		if differs || errors.Is(err, secret.ErrMissing) {
@@ -151,7 +149,7 @@ func (m *Manager) DeleteSecret(name string) error {
 			name, strings.Join(status.UsedBy, ", "))
 	}
 
-	return m.secrets.remove(name)
+	return m.secrets.Remove(name)
 }
 
 // refreshSecrets records the current values of the jail's Secrets, which restarts its command.
@@ -165,7 +163,7 @@ func (w *worker) refreshSecrets(ctx context.Context) error {
 		return nil
 	}
 
-	next := current.refreshed(w.pool.secrets.lookup)
+	next := current.refreshed(w.pool.secrets.Lookup)
 
 	changed, err := w.update(ctx, next)
 	for _, record := range next.withNext() {

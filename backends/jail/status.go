@@ -18,8 +18,8 @@ import (
 // for three passes that were slow or skipped.
 const maxObservationAge = 4 * interval
 
-// A snapshot is the published state of a jail. It never changes.
-type snapshot struct {
+// An entry is the published state of a jail. It never changes.
+type entry struct {
 	status   jailapi.JailStatus
 	record   Record
 	readErr  error // why the record cannot be read
@@ -30,19 +30,19 @@ type snapshot struct {
 }
 
 // unreadable returns the state of a jail whose record cannot be read.
-func unreadable(err error) *snapshot {
-	return &snapshot{status: jailapi.JailStatus{Phase: jailapi.Unknown, LastError: err.Error()}, readErr: err}
+func unreadable(err error) *entry {
+	return &entry{status: jailapi.JailStatus{Phase: jailapi.Unknown, LastError: err.Error()}, readErr: err}
 }
 
 // Status returns what is known of every jail since its last run, sorted by name. It never
 // waits for a run or for the host. Do not change what the results point to.
 func (m *Manager) Status() []jailapi.JailStatus {
-	snapshots := m.registry.all()
+	entries := m.registry.all()
 	now := m.options.Now()
 	shuttingDown := m.workers.shuttingDown.Load()
 
-	list := make([]jailapi.JailStatus, len(snapshots))
-	for i, s := range snapshots {
+	list := make([]jailapi.JailStatus, len(entries))
+	for i, s := range entries {
 		list[i] = s.statusAt(now, m.since, shuttingDown)
 	}
 
@@ -60,7 +60,7 @@ func (m *Manager) StatusOf(name string) (status jailapi.JailStatus, exists bool)
 }
 
 // statusAt adds what changes between two runs to the status.
-func (s *snapshot) statusAt(now, agentStarted time.Time, shuttingDown bool) jailapi.JailStatus {
+func (s *entry) statusAt(now, agentStarted time.Time, shuttingDown bool) jailapi.JailStatus {
 	status := s.status
 	status.ObservedSince = agentStarted
 
@@ -122,9 +122,9 @@ func (m *Manager) Unmanaged(ctx context.Context) ([]string, error) {
 	return strays, err
 }
 
-// snapshot returns the state of the jail after its last observation.
-func (t *target) snapshot() *snapshot {
-	return &snapshot{
+// entry returns the state of the jail after its last observation.
+func (t *target) entry() *entry {
+	return &entry{
 		status:   t.status(),
 		record:   t.rec,
 		backoff:  t.backoff,

@@ -233,7 +233,7 @@ func (t *target) moveImageVolumes(ctx context.Context) error {
 // seedVolume creates a volume of the successor from the root, if it takes the place of a VOLUME with data.
 func (t *target) seedVolume(ctx context.Context, v apijail.Volume) error {
 	overlaps := slices.ContainsFunc(imageVolumes(t.rec, *t.rec.Next), func(dir string) bool {
-		return within(dir, v.MountPath) || within(v.MountPath, dir)
+		return rootfs.Within(dir, v.MountPath) || rootfs.Within(v.MountPath, dir)
 	})
 
 	if !overlaps {
@@ -276,5 +276,5 @@ func volumePaths(volumes []apijail.Volume) (paths []string) {
 
 // coveredBy reports whether file is one of dirs, or below one.
 func coveredBy(file string, dirs []string) bool {
-	return slices.ContainsFunc(dirs, func(dir string) bool { return within(path.Clean(file), dir) })
+	return slices.ContainsFunc(dirs, func(dir string) bool { return rootfs.Within(path.Clean(file), dir) })
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/internal/task"
 	"github.com/tlspu/keel/backends/jail/volumefs"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/report"
@@ -300,7 +301,7 @@ func (t *target) startCopy(work func(context.Context) (string, error)) error {
 	cancelled := make(chan struct{})
 	copying := &backgroundCopy{cancel: func() { close(cancelled) }, done: make(chan struct{})}
 
-	started := workers.tasks.tryStart(func(ctx context.Context) {
+	started := workers.tasks.TryStart(func(ctx context.Context) {
 		defer workers.wake(name)
 		defer close(copying.done)
 
@@ -312,7 +313,7 @@ func (t *target) startCopy(work func(context.Context) (string, error)) error {
 			cancel()
 		}()
 
-		copying.err = recovered(func() (err error) {
+		copying.err = task.Recovered(func() (err error) {
 			copying.snapshot, err = work(ctx)
 			return err
 		})

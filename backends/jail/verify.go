@@ -12,6 +12,7 @@ import (
 
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/internal/task"
 	"github.com/tlspu/keel/backends/jail/rootfs"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/wait"
@@ -24,7 +25,7 @@ const copyPrefix = "_verify-"
 // link, so its name is all that shows what has to be removed.
 type verifier struct {
 	manager *Manager
-	turn    lock
+	turn    task.Lock
 }
 
 // VerifyBackup restores the latest backups of a jail's volumes into a temporary copy of the jail that has no
@@ -48,8 +49,8 @@ func (m *Manager) VerifyBackup(ctx context.Context, volume string, patience time
 
 	var used []jailapi.Backup
 
-	err = m.tasks.during(ctx, func(ctx context.Context) error {
-		return m.verifier.turn.with(ctx, func() (err error) {
+	err = m.tasks.During(ctx, copyTimeout, func(ctx context.Context) error {
+		return m.verifier.turn.With(ctx, func() (err error) {
 			used, err = m.verifier.verify(ctx, plan.jail, patience)
 
 			return errors.Join(err, m.verifier.removeCopies(context.WithoutCancel(ctx)))
@@ -65,7 +66,7 @@ func (v *verifier) run(ctx context.Context) {
 		return // a simulation has no backups
 	}
 
-	if err := v.turn.with(ctx, func() error { return v.removeCopies(ctx) }); err != nil {
+	if err := v.turn.With(ctx, func() error { return v.removeCopies(ctx) }); err != nil {
 		v.manager.options.Done(drift.Result{Target: "verify", Err: err})
 	}
 }

@@ -92,7 +92,7 @@ func (m *Manager) TakeBackup(ctx context.Context, volume string) (made []jailapi
 		return plan.jail.name() != wanted.jail.name()
 	})
 
-	err = m.tasks.during(ctx, func(ctx context.Context) error {
+	err = m.tasks.During(ctx, copyTimeout, func(ctx context.Context) error {
 		var claim *volumeClaim
 
 		// A backup that is running may lack what the operator wants to save, so this one follows it.

@@ -163,7 +163,7 @@ func (m *Manager) KeepVolumes(_ context.Context, move Move) error {
 
 // DiscardVolumes deletes the volumes that have the fence of a move, with their snapshots.
 func (m *Manager) DiscardVolumes(ctx context.Context, move Move) error {
-	return m.tasks.during(ctx, func(ctx context.Context) error {
+	return m.tasks.During(ctx, copyTimeout, func(ctx context.Context) error {
 		fenced, err := m.fencedBy(move)
 
 		for _, volume := range fenced {

@@ -63,7 +63,7 @@ func (m *Manager) CheckDeparture(ctx context.Context, move Move) error {
 
 // CheckArrival returns why this host would not admit a jail, as far as that is known without its image.
 func (m *Manager) CheckArrival(j *apijail.Jail) error {
-	err := errors.Join(m.options.Allowed.checkSandbox(&j.Spec), m.options.checkPorts(j.Spec.Ports))
+	err := errors.Join(m.options.Allowed.CheckSandbox(&j.Spec), m.options.checkPorts(j.Spec.Ports))
 	if err != nil {
 		return fmt.Errorf("jail %s: %w", j.Metadata.Name, err)
 	}

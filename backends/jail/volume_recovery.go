@@ -32,7 +32,7 @@ func (m *Manager) foreignSource(ctx context.Context, volume string, secret Backu
 	}
 
 	if secret.Values == nil {
-		values, err := m.secrets.lookup(secret.Name)
+		values, err := m.secrets.Lookup(secret.Name)
 		if err != nil {
 			return backupSource{}, jailapi.Invalid.Errorf("%v", err)
 		}

@@ -119,7 +119,7 @@ func (m *Manager) withUnfenced(
 func (m *Manager) withClaim(
 	ctx context.Context, activity string, volumes []string, operation func(context.Context, *volumeClaim) error,
 ) error {
-	return m.tasks.during(ctx, func(ctx context.Context) error {
+	return m.tasks.During(ctx, copyTimeout, func(ctx context.Context) error {
 		claim, err := m.snapshots.claims.claim(activity, volumes...)
 		if err != nil {
 			return err

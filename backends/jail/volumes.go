@@ -12,6 +12,7 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/internal/task"
 	"github.com/tlspu/keel/core/drift"
 )
 
@@ -79,8 +80,8 @@ func (m *Manager) DeleteVolume(ctx context.Context, name string) error {
 		return noVolume(name)
 	}
 
-	err := m.tasks.call(ctx, func(ctx context.Context) error { return m.deleteVolume(ctx, name) })
-	if errors.Is(err, errContinues) {
+	err := m.tasks.Call(ctx, func(ctx context.Context) error { return m.deleteVolume(ctx, name) })
+	if errors.Is(err, task.ErrContinues) {
 		return fmt.Errorf("volume %s is still being deleted: see keel get volumes", name)
 	}
 

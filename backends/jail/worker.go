@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/internal/task"
 	"github.com/tlspu/keel/core/drift"
 )
 
@@ -18,7 +19,7 @@ const runTimeout = 5 * time.Minute
 type worker struct {
 	name string
 	pool *workerPool
-	turn lock
+	turn task.Lock
 
 	// These belong to the holder of the turn. Without target and readErr, the jail has no record.
 	target  *target
@@ -107,7 +108,7 @@ func (w *worker) publish() {
 		return
 	}
 
-	current := w.target.snapshot()
+	current := w.target.entry()
 
 	// A changed probe gets its own watch at the end of the run, and has no result until then.
 	if w.watch != nil && w.watch.hasReadinessProbeOf(w.target.rec) {

@@ -90,7 +90,7 @@ func (t *target) config() (driver.Config, error) {
 	}
 
 	// The operator may have withdrawn a permission since the spec was admitted.
-	if err := t.Allowed.checkSandbox(spec); err != nil {
+	if err := t.Allowed.CheckSandbox(spec); err != nil {
 		return c, err
 	}
 

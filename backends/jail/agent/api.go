@@ -291,7 +291,7 @@ func (a *api) list(context.Context, request) (int, any, error) {
 }
 
 func (a *api) usage(ctx context.Context, _ request) (int, any, error) {
-	return http.StatusOK, a.manager.MeasureUsage(ctx), nil
+	return http.StatusOK, a.manager.Usage.Measure(ctx), nil
 }
 
 // find returns the status of a jail, or nil.

@@ -14,6 +14,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/driver/freebsd"
 	"github.com/tlspu/keel/backends/jail/driver/linux"
+	"github.com/tlspu/keel/backends/jail/permission"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/dns01"
 	"github.com/tlspu/keel/core/drift"
@@ -139,8 +140,8 @@ func (s settings) checkLimits() error {
 	return nil
 }
 
-func (s settings) permissions() jail.Permissions {
-	return jail.Permissions{
+func (s settings) permissions() permission.Policy {
+	return permission.Policy{
 		HostPaths:    s.HostPaths,
 		Devices:      s.Devices,
 		Capabilities: s.Capabilities,

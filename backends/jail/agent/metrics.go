@@ -104,7 +104,7 @@ func newUsageMetrics(ctx context.Context, manager *jail.Manager) *usageMetrics {
 			ctx, cancel := context.WithTimeout(ctx, usageTimeout)
 			defer cancel()
 
-			return manager.Usage(ctx)
+			return manager.Usage.Latest(ctx)
 		},
 		cpu:     perJail("keel_jail_cpu_seconds_total", "CPU time of a jail's processes."),
 		memory:  perJail("keel_jail_memory_bytes", "Memory that a jail's processes use."),

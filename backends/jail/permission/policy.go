@@ -1,4 +1,6 @@
-package jail
+// Package permission has the allow-lists of a jail agent, and checks specs against them. A refusal is
+// jailapi.Invalid, and names the setting that would allow it.
+package permission
 
 import (
 	"errors"
@@ -12,10 +14,11 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/restic"
+	"github.com/tlspu/keel/backends/jail/rootfs"
 )
 
-// Permissions are what the operator of a host allows its jails, beyond the default sandbox.
-type Permissions struct {
+// A Policy is what the operator of a host allows its jails, beyond the default sandbox.
+type Policy struct {
 	HostPaths    []string // files and directories that may be mounted, with everything below them
 	Devices      []string // devices, and directories with everything below them
 	Capabilities []string // such as NET_ADMIN
@@ -26,7 +29,7 @@ type Permissions struct {
 }
 
 // Validate returns an error that names the agent's setting with an invalid entry.
-func (p Permissions) Validate() error {
+func (p Policy) Validate() error {
 	for _, path := range p.HostPaths {
 		if !filepath.IsAbs(path) {
 			return fmt.Errorf("allow-host-path %q: must be an absolute path", path)
@@ -34,7 +37,7 @@ func (p Permissions) Validate() error {
 	}
 
 	for _, path := range p.BackupPaths {
-		overlaps := func(dir string) bool { return within(path, dir) || within(dir, path) }
+		overlaps := func(dir string) bool { return rootfs.Within(path, dir) || rootfs.Within(dir, path) }
 
 		if !filepath.IsAbs(path) || filepath.Clean(path) != path {
 			return fmt.Errorf("allow-backup-path %q: must be a clean absolute path", path)
@@ -47,7 +50,7 @@ func (p Permissions) Validate() error {
 	}
 
 	for _, path := range p.Devices {
-		if !within(filepath.Clean(path), "/dev") {
+		if !rootfs.Within(filepath.Clean(path), "/dev") {
 			return fmt.Errorf("allow-device %q: must be a path below /dev", path)
 		}
 	}
@@ -67,25 +70,25 @@ func (p Permissions) Validate() error {
 	return nil
 }
 
-// checkBackup returns the repository of a backup, unless that is a directory that is not allowed.
-func (p Permissions) checkBackup(secret BackupSecret) (restic.Config, error) {
-	config, err := restic.ParseConfig(secret.Values)
+// CheckBackup returns the repository of a backup, unless that is a directory that is not allowed.
+func (p Policy) CheckBackup(secret string, values apijail.SecretData) (restic.Config, error) {
+	config, err := restic.ParseConfig(values)
 	if err != nil {
-		return config, jailapi.Invalid.Errorf("for a backup, secret %s %v", secret.Name, err)
+		return config, jailapi.Invalid.Errorf("for a backup, secret %s %v", secret, err)
 	}
 
 	path := config.LocalPath()
-	if path != "" && !slices.ContainsFunc(p.BackupPaths, func(dir string) bool { return within(path, dir) }) {
+	if path != "" && !slices.ContainsFunc(p.BackupPaths, func(dir string) bool { return rootfs.Within(path, dir) }) {
 		return config, jailapi.Invalid.Errorf(
 			"the repository in secret %s is a directory that is not allowed: add it to the agent's --allow-backup-path",
-			secret.Name)
+			secret)
 	}
 
 	return config, nil
 }
 
-// checkSandbox rejects the capabilities, devices and sysctls that are not allowed.
-func (p Permissions) checkSandbox(spec *apijail.Spec) error {
+// CheckSandbox rejects the capabilities, devices and sysctls that are not allowed.
+func (p Policy) CheckSandbox(spec *apijail.Spec) error {
 	capabilities := slices.Concat(apijail.DefaultCapabilities(), p.Capabilities)
 	for _, name := range spec.SecurityContext.Capabilities.Add {
 		if !slices.Contains(capabilities, name) {
@@ -94,7 +97,7 @@ func (p Permissions) checkSandbox(spec *apijail.Spec) error {
 	}
 
 	for _, device := range spec.Devices {
-		if !slices.ContainsFunc(p.Devices, func(dir string) bool { return within(device.HostPath, dir) }) {
+		if !slices.ContainsFunc(p.Devices, func(dir string) bool { return rootfs.Within(device.HostPath, dir) }) {
 			return jailapi.Invalid.Errorf("device %s is not allowed: add it to the agent's --allow-device", device.HostPath)
 		}
 	}
@@ -108,7 +111,7 @@ func (p Permissions) checkSandbox(spec *apijail.Spec) error {
 	return nil
 }
 
-func (p Permissions) allowsSysctl(name string) bool {
+func (p Policy) allowsSysctl(name string) bool {
 	return slices.ContainsFunc(p.Sysctls, func(pattern string) bool {
 		prefix, isPrefix := strings.CutSuffix(pattern, "*")
 
@@ -116,9 +119,9 @@ func (p Permissions) allowsSysctl(name string) bool {
 	})
 }
 
-// checkHostPath rejects a file or directory of the host that is not allowed. Symlinks could lead out
+// CheckHostPath rejects a file or directory of the host that is not allowed. Symlinks could lead out
 // of an allowed directory. An empty path is accepted.
-func (p Permissions) checkHostPath(j *apijail.Jail, path string) error {
+func (p Policy) CheckHostPath(j *apijail.Jail, path string) error {
 	if path == "" {
 		return nil
 	}
@@ -126,12 +129,12 @@ func (p Permissions) checkHostPath(j *apijail.Jail, path string) error {
 	// Clients cannot use this name, and jails from a control plane have its label.
 	agentsOwn := j.Metadata.Name == apijail.IngressJail && len(j.Metadata.Labels) == 0
 
-	allowed := slices.ContainsFunc(p.HostPaths, func(dir string) bool { return within(path, dir) })
+	allowed := slices.ContainsFunc(p.HostPaths, func(dir string) bool { return rootfs.Within(path, dir) })
 	if !agentsOwn && !allowed {
 		return jailapi.Invalid.Errorf("hostPath %s is not allowed: add it to the agent's --allow-host-path", path)
 	}
 
-	source := p.hostSource(path)
+	source := p.HostSource(path)
 
 	resolved, err := filepath.EvalSymlinks(source)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -154,10 +157,10 @@ func (p Permissions) checkHostPath(j *apijail.Jail, path string) error {
 	return nil
 }
 
-// hostSource returns what is mounted for a hostPath. That is the path itself, unless the operator has
+// HostSource returns what is mounted for a hostPath. That is the path itself, unless the operator has
 // allowed exactly this symlink to a file, such as /etc/localtime, and no jail could have planted it or
 // one that it leads to.
-func (p Permissions) hostSource(path string) string {
+func (p Policy) HostSource(path string) string {
 	const maxSymlinks = 8
 
 	if !slices.Contains(p.HostPaths, path) {
@@ -193,15 +196,13 @@ func (p Permissions) hostSource(path string) string {
 
 // isOutOfReach reports whether a path belongs to the system, and so lies neither in a volume nor in a
 // directory that a jail may mount.
-func (p Permissions) isOutOfReach(path string) bool {
+func (p Policy) isOutOfReach(path string) bool {
 	inAllowedDirectory := slices.ContainsFunc(p.HostPaths, func(dir string) bool {
-		return dir != path && within(path, dir)
+		return dir != path && rootfs.Within(path, dir)
 	})
 
-	return !inAllowedDirectory && coveredBy(path, []string{p.system + "/etc", p.system + "/usr"})
-}
+	clean := filepath.Clean(path)
+	inSystem := rootfs.Within(clean, p.system+"/etc") || rootfs.Within(clean, p.system+"/usr")
 
-// within reports whether path is dir or below it.
-func within(path, dir string) bool {
-	return strings.HasPrefix(path+"/", strings.TrimSuffix(dir, "/")+"/")
+	return inSystem && !inAllowedDirectory
 }

@@ -1,4 +1,4 @@
-package jail
+package probe
 
 import (
 	"bytes"
@@ -13,7 +13,7 @@ import (
 	"testing"
 )
 
-func TestProbeHTTP_quotesNoResponse(t *testing.T) {
+func TestHTTP_quotesNoResponse(t *testing.T) {
 	const malformed = "the response is not valid HTTP"
 
 	tests := []struct{ name, response, wantErr string }{
@@ -39,7 +39,7 @@ func TestProbeHTTP_quotesNoResponse(t *testing.T) {
 			}))
 			defer server.Close()
 
-			err := probeHTTP(t.Context(), new(net.Dialer).DialContext, server.URL)
+			err := HTTP(t.Context(), new(net.Dialer).DialContext, server.URL)
 			if err == nil || err.Error() != tt.wantErr {
 				t.Errorf("got %v, want %q", err, tt.wantErr)
 			}
@@ -47,17 +47,17 @@ func TestProbeHTTP_quotesNoResponse(t *testing.T) {
 	}
 }
 
-func TestProbeHTTP_namesANetworkError(t *testing.T) {
+func TestHTTP_namesANetworkError(t *testing.T) {
 	for _, cause := range []error{&net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}, context.DeadlineExceeded} {
 		dial := func(context.Context, string, string) (net.Conn, error) { return nil, cause }
 
-		if err := probeHTTP(t.Context(), dial, "http://127.0.0.1"); !errors.Is(err, cause) {
+		if err := HTTP(t.Context(), dial, "http://127.0.0.1"); !errors.Is(err, cause) {
 			t.Errorf("got %v, want %v", err, cause)
 		}
 	}
 }
 
-func TestProbeHTTP_logsNoGreeting(t *testing.T) {
+func TestHTTP_logsNoGreeting(t *testing.T) {
 	var logged bytes.Buffer
 	defer log.SetOutput(log.Writer())
 	log.SetOutput(&logged)
@@ -70,7 +70,7 @@ func TestProbeHTTP_logsNoGreeting(t *testing.T) {
 		go func() { _, _ = io.WriteString(server, "password=hunter2\r\n") }()
 		go func() { _, _ = io.Copy(io.Discard, server) }()
 
-		if probeHTTP(t.Context(), dial, "http://127.0.0.1:80") == nil {
+		if HTTP(t.Context(), dial, "http://127.0.0.1:80") == nil {
 			t.Fatal("the probe succeeds")
 		}
 	}
@@ -80,7 +80,7 @@ func TestProbeHTTP_logsNoGreeting(t *testing.T) {
 	}
 }
 
-func TestProbeHTTP_endsWithItsContext(t *testing.T) {
+func TestHTTP_endsWithItsContext(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 
@@ -90,7 +90,7 @@ func TestProbeHTTP_endsWithItsContext(t *testing.T) {
 	}))
 	defer server.Close()
 
-	if err := probeHTTP(ctx, new(net.Dialer).DialContext, server.URL); !errors.Is(err, context.Canceled) {
+	if err := HTTP(ctx, new(net.Dialer).DialContext, server.URL); !errors.Is(err, context.Canceled) {
 		t.Errorf("got %v, want %v", err, context.Canceled)
 	}
 }

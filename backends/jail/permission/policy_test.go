@@ -1,4 +1,4 @@
-package jail
+package permission
 
 import (
 	"errors"
@@ -8,11 +8,12 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 )
 
-func TestPermissions_checkSandbox(t *testing.T) {
-	allowed := Permissions{
+func TestPolicy_checkSandbox(t *testing.T) {
+	allowed := Policy{
 		Devices:      []string{"/dev/net/tun", "/dev/dri"},
 		Capabilities: []string{"NET_ADMIN"},
 		Sysctls:      []string{"net.core.somaxconn", "net.ipv4.*"},
@@ -48,13 +49,13 @@ func TestPermissions_checkSandbox(t *testing.T) {
 	}
 
 	for _, tt := range tests {
-		if err := allowed.checkSandbox(&tt.spec); (err == nil) != tt.want {
+		if err := allowed.CheckSandbox(&tt.spec); (err == nil) != tt.want {
 			t.Errorf("%s: got %v", tt.name, err)
 		}
 	}
 }
 
-func TestPermissions_followOnlyTheOperatorsSymlink(t *testing.T) {
+func TestPolicy_followOnlyTheOperatorsSymlink(t *testing.T) {
 	dir, err := filepath.EvalSymlinks(t.TempDir())
 	if err != nil {
 		t.Fatal(err)
@@ -104,15 +105,15 @@ func TestPermissions_followOnlyTheOperatorsSymlink(t *testing.T) {
 	}
 
 	for _, tt := range tests {
-		err := Permissions{HostPaths: tt.allowed, system: dir}.checkHostPath(&apijail.Jail{}, tt.path)
+		err := Policy{HostPaths: tt.allowed, system: dir}.CheckHostPath(&apijail.Jail{}, tt.path)
 		if !strings.Contains(fmt.Sprint(err), tt.want) {
 			t.Errorf("%s: got %v, want %s", tt.name, err, tt.want)
 		}
 	}
 }
 
-func TestPermissions_Validate(t *testing.T) {
-	for setting, invalid := range map[string]Permissions{
+func TestPolicy_Validate(t *testing.T) {
+	for setting, invalid := range map[string]Policy{
 		"allow-host-path":  {HostPaths: []string{"srv"}},
 		"allow-device":     {Devices: []string{"/dev/.."}},
 		"allow-capability": {Capabilities: []string{"CAP_NET_ADMIN"}},
@@ -120,6 +121,14 @@ func TestPermissions_Validate(t *testing.T) {
 	} {
 		if err := invalid.Validate(); !strings.HasPrefix(fmt.Sprint(err), setting) {
 			t.Errorf("%s: got %v", setting, err)
+		}
+	}
+}
+
+func TestCheckHostPath_exemptsOnlyTheAgentsOwnJail(t *testing.T) {
+	for i, m := range []apijail.Metadata{{Name: "ingress"}, {Name: "web"}, {Name: "ingress", Labels: map[string]string{clusterapi.ClusterLabel: "x"}}} {
+		if err := new(Policy).CheckHostPath(&apijail.Jail{Metadata: m}, "/etc"); (err == nil) != (i == 0) {
+			t.Errorf("%v: %v", m, err)
 		}
 	}
 }

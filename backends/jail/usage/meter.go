@@ -1,0 +1,224 @@
+// Package usage measures what the jails of a host consume.
+package usage
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/internal/task"
+	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/wait"
+)
+
+const (
+	// cpuWindow is the time over which Measure averages the use of the CPU.
+	cpuWindow = time.Second
+
+	// diskTimeout is how long Measure waits for the disk usage, before it takes the previous one.
+	diskTimeout = 5 * time.Second
+
+	// diskInterval is how long Latest keeps the disk usage, which may need a walk through every file.
+	diskInterval = 5 * time.Minute
+)
+
+var errNoMeter = errors.New("a simulated host measures nothing")
+
+// A Jail names what is measured of one.
+type Jail struct {
+	Name     string
+	HostName string
+	Root     string   // a dataset; empty: its datasets are unknown
+	Volumes  []string // datasets
+}
+
+// Options of a Meter.
+type Options struct {
+	Host  driver.Meter  // nil: nothing can be measured
+	Jails func() []Jail // sorted by name
+	Tasks *task.Group
+	Now   func() time.Time
+}
+
+// A Meter measures jails. It is safe for concurrent use.
+type Meter struct {
+	options *Options
+	disk    *diskUsage
+}
+
+// NewMeter returns a Meter that has measured nothing yet.
+func NewMeter(o Options) *Meter {
+	return &Meter{options: &o, disk: &diskUsage{options: &o}}
+}
+
+// Latest returns what the jails consume, sorted by name, without Cores. It does not wait for the disk
+// usage: that is the last one known, and is measured again in the background if it is old.
+func (m *Meter) Latest(ctx context.Context) []jailapi.Usage {
+	m.disk.measure(diskInterval)
+
+	processes, err := m.processUsage(ctx)
+
+	return m.describeUsage(processes, err)
+}
+
+// Measure is like Latest, but takes a second or more to find current values.
+func (m *Meter) Measure(ctx context.Context) []jailapi.Usage {
+	diskMeasured := m.disk.measure(0)
+
+	processes, err := m.processRates(ctx)
+
+	ctx, cancel := context.WithTimeout(ctx, diskTimeout)
+	defer cancel()
+
+	select {
+	case <-diskMeasured:
+	case <-ctx.Done():
+	}
+
+	return m.describeUsage(processes, err)
+}
+
+// processUsage returns the usage of all jails, by their names on the host.
+func (m *Meter) processUsage(ctx context.Context) (map[string]driver.Usage, error) {
+	if m.options.Host == nil {
+		return nil, errNoMeter
+	}
+
+	var names []string
+	for _, jail := range m.options.Jails() {
+		names = append(names, jail.HostName)
+	}
+
+	return m.options.Host.Processes(ctx, names)
+}
+
+// processRates is processUsage with Cores.
+func (m *Meter) processRates(ctx context.Context) (map[string]driver.Usage, error) {
+	began := m.options.Now()
+
+	first, err := m.processUsage(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	if err := wait.Sleep(ctx, cpuWindow); err != nil {
+		return nil, err
+	}
+
+	elapsed := max(m.options.Now().Sub(began), cpuWindow)
+
+	second, err := m.processUsage(ctx)
+	for name, usage := range second {
+		if usage.Cores == nil {
+			spent := max(0, usage.CPUTime-first[name].CPUTime)
+			usage.Cores = new(spent.Seconds() / elapsed.Seconds())
+			second[name] = usage
+		}
+	}
+
+	return second, err
+}
+
+func (m *Meter) describeUsage(processes map[string]driver.Usage, processErr error) []jailapi.Usage {
+	disk, diskErr := m.disk.last()
+
+	all := []jailapi.Usage{}
+	for _, jail := range m.options.Jails() {
+		usage := jailapi.Usage{Name: jail.Name, Error: report.OneLine(errors.Join(processErr, diskErr))}
+
+		if measured, known := processes[jail.HostName]; known {
+			usage.Cores = measured.Cores
+			usage.CPUSeconds = new(measured.CPUTime.Seconds())
+			usage.MemoryBytes = &measured.Memory
+		}
+
+		if jail.Root != "" {
+			usage.RootBytes = sumOf(disk, jail.Root)
+			usage.VolumeBytes = sumOf(disk, jail.Volumes...)
+		}
+
+		all = append(all, usage)
+	}
+
+	return all
+}
+
+// sumOf returns nil if one of the datasets has not been measured.
+func sumOf(used map[string]int64, datasets ...string) *int64 {
+	var sum int64
+	for _, name := range datasets {
+		bytes, known := used[name]
+		if !known {
+			return nil
+		}
+
+		sum += bytes
+	}
+
+	return &sum
+}
+
+// diskUsage has the last measurement of the roots and volumes, and makes one at a time.
+type diskUsage struct {
+	options *Options
+
+	mu       sync.Mutex
+	used     map[string]int64 // by dataset; never changed
+	err      error
+	measured time.Time
+	running  chan struct{} // closed at the end of the measurement in progress; nil: none
+}
+
+func (d *diskUsage) last() (map[string]int64, error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	return d.used, d.err
+}
+
+// measure begins a measurement, unless one is in progress or younger than maxAge. The channel is
+// closed when there is nothing to wait for.
+func (d *diskUsage) measure(maxAge time.Duration) <-chan struct{} {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	if d.running != nil {
+		return d.running
+	}
+
+	done := make(chan struct{})
+
+	due := d.options.Host != nil && d.options.Now().Sub(d.measured).Abs() >= maxAge
+	if due && d.options.Tasks.TryStart(d.run) {
+		d.running = done
+	} else {
+		close(done)
+	}
+
+	return done
+}
+
+func (d *diskUsage) run(ctx context.Context) {
+	var datasets []string
+	for _, jail := range d.options.Jails() {
+		if jail.Root != "" {
+			datasets = append(datasets, jail.Root)
+			datasets = append(datasets, jail.Volumes...)
+		}
+	}
+
+	used, err := d.options.Host.Disk(ctx, datasets)
+
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	d.used = used
+	d.err = err
+	d.measured = d.options.Now()
+
+	close(d.running)
+	d.running = nil
+}
