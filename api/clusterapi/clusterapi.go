@@ -1,6 +1,4 @@
-// Package clusterapi defines the HTTP API of the jail control plane. The control plane also
-// serves the jail, volume and secret endpoints of package jailapi for the whole cluster, and below
-// /nodes/{node} for one node.
+// Package clusterapi defines the messages of the jail control plane. Its endpoints are in package jailapi.
 package clusterapi
 
 import (
@@ -9,38 +7,6 @@ import (
 
 	"github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
-)
-
-// The endpoints, as patterns of [net/http.ServeMux].
-const (
-	Join          = "POST /join"
-	Renew         = "POST /renew"
-	PostHeartbeat = "POST /nodes/{name}/heartbeat"
-	GetNodes      = "GET /nodes"
-	GetNode       = "GET /nodes/{name}"
-	DeleteNode    = "DELETE /nodes/{name}"
-	Cordon        = "POST /nodes/{name}/cordon"
-	Uncordon      = "POST /nodes/{name}/uncordon"
-	Drain         = "POST /nodes/{name}/drain"
-	Accept        = "POST /nodes/{name}/accept"
-	DeclareLost   = "POST /nodes/{name}/lost"
-	Label         = "POST /nodes/{name}/labels"
-	GetServices   = "GET /services"
-	GetService    = "GET /services/{name}"
-	PutService    = "PUT /services/{name}"
-	DiffService   = "POST /services/{name}/diff"
-	DeleteService = "DELETE /services/{name}"
-	CreateToken   = "POST /tokens"
-	GetTokens     = "GET /tokens"
-	GetToken      = "GET /tokens/{name}"
-	DeleteToken   = "DELETE /tokens/{name}"
-	GetIdentities = "GET /identities"
-	GetIdentity   = "GET /identities/{name}"
-	Revoke        = "POST /identities/{name}/revoke"
-	GetSnapshot   = "GET /snapshot"
-	// ResolveImage is served by nodes, which have the registry credentials. The body is empty, or
-	// the [jail.Logins] of a spec.
-	ResolveImage = "POST /images/{name}/resolve"
 )
 
 // Roles of certificates.

@@ -6,15 +6,6 @@ import (
 	"github.com/tlspu/keel/api/jail"
 )
 
-// The endpoints for Ingresses.
-const (
-	GetIngresses  = "GET /ingresses"
-	GetIngress    = "GET /ingresses/{name}"
-	PutIngress    = "PUT /ingresses/{name}"
-	DiffIngress   = "POST /ingresses/{name}/diff"
-	DeleteIngress = "DELETE /ingresses/{name}"
-)
-
 // An IngressAssignment is one version of an Ingress. It may contain a private key.
 type IngressAssignment struct {
 	Generation uint64        `json:"generation"`

@@ -6,21 +6,6 @@ import (
 	"github.com/tlspu/keel/api/jail"
 )
 
-// The endpoints for moving volumes. {name} is a volume.
-const (
-	// MoveVolume takes a MoveRequest, and returns the Move that it has begun or that is under way.
-	MoveVolume = "POST /volumes/{name}/move"
-	// GetMove returns the last Move of a volume.
-	GetMove = "GET /volumes/{name}/move"
-	// GetMoves lists the []Move that are under way, and the last one of each volume, the oldest first.
-	GetMoves = "GET /moves"
-	// CancelMove ends a move whose target has not taken over yet, and returns it.
-	CancelMove = "DELETE /volumes/{name}/move"
-	// SendVolume is served by the source of the move ?move=, and only to its target. The response is the
-	// stream of volumefs.Send.
-	SendVolume = "GET /volumes/{name}/transfer"
-)
-
 // VersionMoves is the capability version that introduced [Assignments.Transfers].
 const VersionMoves = 5
 

@@ -2,14 +2,6 @@ package clusterapi
 
 import "time"
 
-// The endpoints for the updates of services, and for events.
-const (
-	GetRevisions   = "GET /services/{name}/revisions"
-	UndoService    = "POST /services/{name}/undo"
-	RestartService = "POST /services/{name}/restart"
-	GetEvents      = "GET /events"
-)
-
 // DiscardVolumes is a query parameter of DeleteNode. Unless it is "true", a node with volumes stays.
 const DiscardVolumes = "discardVolumes"
 

@@ -30,7 +30,7 @@ type Error struct {
 	Reason  Reason `json:"-" yaml:"-"` // sent as the status
 	Message string `json:"error" yaml:"error"`
 
-	sentinel error
+	cause error
 }
 
 // NewError returns a sentinel, for callers that must tell errors with the same reason apart.
@@ -38,20 +38,22 @@ func NewError(reason Reason, message string) *Error {
 	return &Error{Reason: reason, Message: message}
 }
 
-// Errorf returns an *[Error] with this reason. It wraps none of its arguments.
+// Errorf returns an *[Error] with this reason. It takes precedence over that of an error wrapped with %w.
 func (r Reason) Errorf(format string, args ...any) error {
-	return NewError(r, fmt.Sprintf(format, args...))
+	err := fmt.Errorf(format, args...)
+
+	return &Error{Reason: r, Message: err.Error(), cause: err}
 }
 
 // Withf returns an *[Error] with the reason of e and another message. It matches e in [errors.Is].
 func (e *Error) Withf(format string, args ...any) error {
-	return &Error{Reason: e.Reason, Message: fmt.Sprintf(format, args...), sentinel: e}
+	return &Error{Reason: e.Reason, Message: fmt.Sprintf(format, args...), cause: e}
 }
 
 func (e *Error) Error() string { return e.Message }
 
-// Unwrap returns the receiver of [Error.Withf], or nil.
-func (e *Error) Unwrap() error { return e.sentinel }
+// Unwrap returns the cause, which is not sent to clients.
+func (e *Error) Unwrap() error { return e.cause }
 
 // ReasonOf returns the reason of the first *[Error] that err wraps, or else [Internal]. It returns 0 for nil.
 func ReasonOf(err error) Reason {

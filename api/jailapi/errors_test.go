@@ -16,7 +16,7 @@ func TestReasonOf(t *testing.T) {
 		errors.New("a bug"):                jailapi.Internal,
 		fmt.Errorf("jail a: %w", busy):     jailapi.Conflict,
 		busy.Withf("jail a is in use"):     jailapi.Conflict,
-		jailapi.Invalid.Errorf("%v", busy): jailapi.Invalid,
+		jailapi.Invalid.Errorf("%w", busy): jailapi.Invalid,
 	}
 
 	for err, want := range reasons {

@@ -1,5 +1,5 @@
-// Package jailapi defines the node API: HTTP between a jail agent and its clients, over the
-// agent's Unix socket.
+// Package jailapi defines the HTTP API of jail agents and control planes. [Endpoints] says
+// who may call what.
 //
 // Bodies are YAML, or JSON if the header Accept requests it. Requests may have either.
 // Names are as in package jail. A response with status 400 or more has an [Error].
@@ -71,9 +71,9 @@ const (
 	DeleteVolume = "DELETE /volumes/{name}"
 )
 
-// Endpoint returns the method and the path of an endpoint. name is ignored if the endpoint
+// Expand returns the method and the path of an endpoint. name is ignored if the endpoint
 // has none.
-func Endpoint(pattern, name string) (method, path string) {
+func Expand(pattern, name string) (method, path string) {
 	method, path, _ = strings.Cut(pattern, " ")
 	return method, strings.Replace(path, "{name}", url.PathEscape(name), 1)
 }

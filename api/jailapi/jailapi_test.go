@@ -59,13 +59,13 @@ func TestJailStatus_keys(t *testing.T) {
 	}
 }
 
-func TestEndpoint(t *testing.T) {
+func TestExpand(t *testing.T) {
 	for _, tt := range []struct{ pattern, name, want string }{
 		{GetJails, "web", "GET /jails"},
 		{PutJail, "web", "PUT /jails/web"},
 		{GetLogs, "../a b", "GET /jails/..%2Fa%20b/logs"},
 	} {
-		if method, path := Endpoint(tt.pattern, tt.name); method+" "+path != tt.want {
+		if method, path := Expand(tt.pattern, tt.name); method+" "+path != tt.want {
 			t.Errorf("%s of %q: %s %s, want %s", tt.pattern, tt.name, method, path, tt.want)
 		}
 	}

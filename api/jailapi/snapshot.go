@@ -24,20 +24,6 @@ const (
 	ImportVolume = "PUT /volumes/{name}/archive"
 )
 
-// CopiesData reports whether the response of an endpoint may take longer than ResponseTimeout, because that
-// depends on the size of a volume or on a repository.
-// Such a request is cancelled if its client disconnects.
-func CopiesData(pattern string) bool {
-	switch pattern {
-	case TakeSnapshot, DeleteSnapshot, RestoreVolume, ExportVolume, ImportVolume:
-		return true
-	case GetBackups, TakeBackup, RestoreBackup, VerifyBackup, FindBackups, RecoverVolume:
-		return true
-	}
-
-	return false
-}
-
 // Limits of the pause of a jail for a snapshot.
 const (
 	DefaultMaxPause = 5 * time.Second

@@ -445,14 +445,16 @@ func (a *agent) run(ctx context.Context) error {
 		timeout: jailapi.ResponseTimeout - 2*time.Second,
 	}
 
-	a.server.Add("socket", a.socket, api.local(running))
+	handlers := api.handlers(running)
+	a.server.Add("socket", a.socket, api.local(handlers))
+
 	var others sync.WaitGroup
 	if a.member != nil {
 		a.server.AddTLS(
 			"advertise-addr",
 			a.nodeListener,
 			pki.ServerTLS(a.member.Client.Credentials),
-			api.remote(running),
+			api.remote(handlers),
 		)
 
 		others.Go(func() { a.member.Run(running) })

@@ -51,11 +51,12 @@ type apiFixture struct {
 	gate    *gate
 	api     *api
 	url     string
+	now     func() time.Time
 }
 
 func newAPIFixture(t *testing.T, open bool) *apiFixture {
 	t.Helper()
-	b := &apiFixture{T: t, dir: t.TempDir(), machine: memory.New(time.Now)}
+	b := &apiFixture{T: t, dir: t.TempDir(), machine: memory.New(time.Now), now: time.Now}
 	drv := b.machine.Driver()
 	b.gate = &gate{Jails: drv.Jails, began: make(chan struct{}, 1), open: make(chan struct{})}
 	if open {
@@ -69,8 +70,8 @@ func newAPIFixture(t *testing.T, open bool) *apiFixture {
 		Driver: drv, Store: jail.NewStore(files), Pool: "tank", Now: time.Now, Done: func(drift.Result) {},
 	})
 	b.must(err)
-	b.api = &api{log: slog.New(slog.DiscardHandler), manager: manager, drv: drv, now: time.Now, timeout: time.Minute}
-	server := httptest.NewUnstartedServer(b.api.shared())
+	b.api = &api{log: slog.New(slog.DiscardHandler), manager: manager, drv: drv, now: func() time.Time { return b.now() }, timeout: time.Minute}
+	server := httptest.NewUnstartedServer(b.api.local(b.api.handlers(t.Context())))
 	server.Config.ReadTimeout = reading
 	// Both default to ReadTimeout, which would close the connection of a test that is slow.
 	server.Config.IdleTimeout = time.Minute
@@ -99,7 +100,7 @@ func (b *apiFixture) must(err error) {
 // request sends a request and returns the status and body of the response.
 func (b *apiFixture) request(pattern, name, body string) (int, string) {
 	b.Helper()
-	method, path := jailapi.Endpoint(pattern, name)
+	method, path := jailapi.Expand(pattern, name)
 	req, err := http.NewRequestWithContext(b.Context(), method, b.url+path, strings.NewReader(body))
 	b.must(err)
 	res, err := http.DefaultClient.Do(req)
@@ -146,10 +147,6 @@ func TestAPI_badInput(t *testing.T) {
 		{"POST /backup/{name}", "1", "", 501, "does not replicate"},
 		{"POST /restore/{name}", "1", "", 501, "does not replicate"},
 		{"PATCH /jails/{name}", "web", "", 404, "PATCH /jails/web: the jail agent has no such endpoint"},
-		// These are only for the socket of the agent.
-		{jailapi.ExecJail, "web", "command: [/bin/sh]", 404, "no such endpoint"},
-		{jailapi.GetLogs, "web", "", 404, "no such endpoint"},
-		{jailapi.DeleteVolume, "web-data", "", 404, "no such endpoint"},
 	} {
 		b.gives(tt.pattern, tt.name, tt.body, tt.status, tt.want)
 	}
@@ -279,7 +276,7 @@ func TestAPI_deleteAndApply(t *testing.T) {
 		for status := 0; status != 200; status, _ = b.request(jailapi.PutJail, "web", text) {
 		}
 	})
-	b.api.now = func() time.Time { again(); return time.Now() } // requested between two attempts
+	b.now = func() time.Time { again(); return time.Now() } // requested between two attempts
 	b.gives(jailapi.DeleteJail, "web", "", 200, "{}")
 	b.gives(jailapi.GetJail, "web", "", 200, "phase: Running")
 }

@@ -18,43 +18,43 @@ import (
 	"github.com/tlspu/keel/core/command"
 )
 
-func (a *api) listBackups(_ http.ResponseWriter, r *http.Request) (any, error) {
-	return a.manager.Backups(r.Context(), r.PathValue("name"))
+func (h volumeHandlers) listBackups(_ http.ResponseWriter, r *http.Request) (any, error) {
+	return h.manager.Backups(r.Context(), r.PathValue("name"))
 }
 
-func (a *api) takeBackup(_ http.ResponseWriter, r *http.Request) (any, error) {
-	return a.manager.TakeBackup(r.Context(), r.PathValue("name"))
+func (h volumeHandlers) takeBackup(_ http.ResponseWriter, r *http.Request) (any, error) {
+	return h.manager.TakeBackup(r.Context(), r.PathValue("name"))
 }
 
-func (a *api) restoreBackup(_ http.ResponseWriter, r *http.Request) (any, error) {
-	return a.manager.RestoreBackup(r.Context(), r.PathValue("name"), r.URL.Query().Get("backup"))
+func (h volumeHandlers) restoreBackup(_ http.ResponseWriter, r *http.Request) (any, error) {
+	return h.manager.RestoreBackup(r.Context(), r.PathValue("name"), r.URL.Query().Get("backup"))
 }
 
-func (a *api) verifyBackup(_ http.ResponseWriter, r *http.Request) (any, error) {
-	patience, err := time.ParseDuration(r.URL.Query().Get("wait"))
-	if err != nil || patience <= 0 {
+func (h volumeHandlers) verifyBackup(_ http.ResponseWriter, r *http.Request) (any, error) {
+	timeout, err := time.ParseDuration(r.URL.Query().Get("wait"))
+	if err != nil || timeout <= 0 {
 		return nil, jailapi.Invalid.Errorf("the time to wait for the probe must be a duration, such as 5m")
 	}
 
-	return a.manager.VerifyBackup(r.Context(), r.PathValue("name"), patience)
+	return h.manager.VerifyBackup(r.Context(), r.PathValue("name"), timeout)
 }
 
-func (a *api) findBackups(w http.ResponseWriter, r *http.Request) (any, error) {
+func (h volumeHandlers) findBackups(w http.ResponseWriter, r *http.Request) (any, error) {
 	secret, err := backupSecret(w, r)
 	if err != nil {
 		return nil, err
 	}
 
-	return a.manager.FindBackups(r.Context(), r.PathValue("name"), secret)
+	return h.manager.FindBackups(r.Context(), r.PathValue("name"), secret)
 }
 
-func (a *api) recoverVolume(w http.ResponseWriter, r *http.Request) (any, error) {
+func (h volumeHandlers) recoverVolume(w http.ResponseWriter, r *http.Request) (any, error) {
 	secret, err := backupSecret(w, r)
 	if err != nil {
 		return nil, err
 	}
 
-	return a.manager.RecoverVolume(r.Context(), r.PathValue("name"), r.URL.Query().Get("backup"), secret)
+	return h.manager.RecoverVolume(r.Context(), r.PathValue("name"), r.URL.Query().Get("backup"), secret)
 }
 
 // backupSecret returns the Secret that a request names, with the values that a control plane has sent.

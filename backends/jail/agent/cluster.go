@@ -3,12 +3,10 @@ package agent
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
 	"net"
-	"net/http"
 	"net/netip"
 	"runtime"
 	"strconv"
@@ -17,14 +15,10 @@ import (
 
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
-	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/clusterclient"
 	"github.com/tlspu/keel/backends/jail/driver"
-	"github.com/tlspu/keel/backends/jail/image"
 	"github.com/tlspu/keel/backends/jail/member"
 	"github.com/tlspu/keel/backends/jail/proxy"
-	"github.com/tlspu/keel/core/daemon"
-	"github.com/tlspu/keel/core/pki"
 	"github.com/tlspu/keel/core/report"
 )
 
@@ -144,63 +138,4 @@ func (a *agent) join(ctx context.Context, s clusterSettings, dir, name string) (
 
 func platform(d driver.Driver) string {
 	return cmp.Or(d.OS, "memory") + "/" + runtime.GOARCH
-}
-
-// remote returns the endpoints for the control plane, and that for the target of a move. Specs
-// only change through heartbeats.
-func (a *api) remote(ctx context.Context) http.Handler {
-	mux := http.NewServeMux()
-	local := a.local(ctx)
-
-	patterns := []string{
-		jailapi.GetJails, jailapi.GetJail, jailapi.GetLogs, jailapi.GetImages, jailapi.GetVolumes,
-		jailapi.GetVolume, jailapi.DeleteVolume, jailapi.ExecJail, jailapi.RestartJail, jailapi.GetUsage,
-		jailapi.GetSnapshots, jailapi.TakeSnapshot, jailapi.DeleteSnapshot, jailapi.RestoreVolume,
-		jailapi.ExportVolume, jailapi.ImportVolume,
-		jailapi.GetBackups, jailapi.TakeBackup, jailapi.RestoreBackup, jailapi.VerifyBackup,
-		jailapi.FindBackups, jailapi.RecoverVolume,
-	}
-	for _, pattern := range patterns {
-		mux.Handle(pattern, local)
-	}
-
-	mux.Handle(clusterapi.ResolveImage, a.handle(a.resolveImage))
-
-	fromControlPlane := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if pki.PeerOf(r.TLS, a.now()).Role != clusterapi.RoleControlPlane {
-			a.sendError(w, r, jailapi.Forbidden.Errorf("only the control plane may use a node's API"))
-			return
-		}
-
-		daemon.MarkAuthenticated(r)
-		mux.ServeHTTP(w, r)
-	})
-
-	all := http.NewServeMux()
-	all.Handle("/", fromControlPlane)
-	all.HandleFunc(clusterapi.SendVolume, a.sendVolume)
-
-	return all
-}
-
-func (a *api) resolveImage(ctx context.Context, r request) (int, any, error) {
-	var logins apijail.Logins
-	if len(r.body) > 0 && json.Unmarshal(r.body, &logins) != nil {
-		return 0, nil, jailapi.Invalid.Errorf("the body is not a list of registry logins")
-	}
-
-	img, err := a.images.Resolve(image.WithLogins(ctx, logins), r.name, true)
-	if err != nil {
-		return 0, nil, err
-	}
-
-	resolved := clusterapi.Image{Ref: r.name, Platform: platform(a.drv)}
-	if img.Repository == "" {
-		resolved.Local = img.Digest
-	}
-	if !strings.Contains(r.name, "@") {
-		resolved.Ref += "@" + img.Digest
-	}
-
-	return http.StatusOK, resolved, nil
 }

@@ -3,15 +3,11 @@ package agent
 import (
 	"archive/tar"
 	"bytes"
-	"crypto/x509"
-	"crypto/x509/pkix"
 	"errors"
 	"io"
-	"net/http/httptest"
 	"os"
 	"runtime"
 	"testing"
-	"time"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/empty"
@@ -19,24 +15,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/mutate"
 
 	"github.com/tlspu/keel/api/clusterapi"
-	"github.com/tlspu/keel/core/pki"
 )
-
-// Not even the control plane can put a spec, which only changes through heartbeats.
-func TestRemote_servesOnlyTheControlPlane(t *testing.T) {
-	handler := (&api{now: time.Now}).remote(t.Context())
-	for role, want := range map[string]int{"": 403, "node": 403, "viewer": 403, "operator": 403, "controlplane": 405} {
-		w, r := httptest.NewRecorder(), httptest.NewRequest("PUT", "https://node/jails/web", nil)
-		if role != "" {
-			r.TLS.VerifiedChains = [][]*x509.Certificate{{{
-				Subject: pkix.Name{Organization: []string{role}}, PublicKey: pki.NewKey().Public(), NotAfter: time.Now().Add(time.Hour),
-			}}}
-		}
-		if handler.ServeHTTP(w, r); w.Code != want {
-			t.Errorf("role %q: got %d, want %d", role, w.Code, want)
-		}
-	}
-}
 
 // ociArchive returns an image without layers.
 func ociArchive(s *testHost, version string) io.Reader {
@@ -60,7 +39,7 @@ func TestResolveImage_pinsAnImportedImage(t *testing.T) {
 	const tag = "127.0.0.1:1/app:1"
 	pin := func(version string) clusterapi.Image {
 		s.must(a.images.Import(ctx, tag, ociArchive(s, version)))
-		_, resolved, err := (&api{images: a.images, drv: a.drv}).resolveImage(ctx, request{name: tag})
+		_, resolved, err := imageHandlers{images: a.images, drv: a.drv}.resolve(ctx, request{name: tag})
 		s.must(err)
 		return resolved.(clusterapi.Image)
 	}

@@ -5,75 +5,108 @@ import (
 	"encoding/json"
 	"io"
 	"net/http"
+	"strings"
 
+	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/api/document"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail"
+	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/image"
 )
 
-func (a *api) listImages(ctx context.Context, _ request) (int, any, error) {
-	list, err := a.manager.Images(ctx)
+// imageHandlers serve the images of the host.
+type imageHandlers struct {
+	manager *jail.Manager
+	images  *image.Store
+	drv     driver.Driver
+}
+
+func (h imageHandlers) list(ctx context.Context, _ request) (int, any, error) {
+	list, err := h.manager.Images(ctx)
 	return http.StatusOK, list, err
 }
 
-func (a *api) removeImage(ctx context.Context, r request) (int, any, error) {
-	return http.StatusOK, struct{}{}, unlessBusy(ctx, a.manager.DeleteImage(ctx, r.name))
+func (h imageHandlers) remove(ctx context.Context, r request) (int, any, error) {
+	return http.StatusOK, struct{}{}, unlessBusy(ctx, h.manager.DeleteImage(ctx, r.name))
 }
 
-func (a *api) pruneImages(ctx context.Context, _ request) (int, any, error) {
-	pruned, err := a.manager.PruneImages(ctx)
+func (h imageHandlers) prune(ctx context.Context, _ request) (int, any, error) {
+	pruned, err := h.manager.PruneImages(ctx)
 	return http.StatusOK, pruned, unlessBusy(ctx, err)
 }
 
-// beginTransfer validates the image's name, and lifts the server's deadlines.
-func beginTransfer(w http.ResponseWriter, r *http.Request) (ref string, err error) {
+// imageName returns the valid name in the path.
+func imageName(r *http.Request) (ref string, err error) {
 	ref = r.PathValue("name")
 	if err := apijail.CheckImage(ref); err != nil {
 		return "", jailapi.Invalid.Errorf("image %s %v", document.Quote(ref), err)
 	}
 
-	return ref, liftDeadlines(w)
+	return ref, nil
 }
 
-func (a *api) pullImage(w http.ResponseWriter, r *http.Request) {
-	ref, err := beginTransfer(w, r)
+func (h imageHandlers) pull(w http.ResponseWriter, r *http.Request) error {
+	ref, err := imageName(r)
 	if apijail.IsBaseImage(ref) {
 		err = jailapi.Invalid.Errorf("names below base/ are local: use keel image import")
 	}
 
 	var img *image.Image
 	if err == nil {
-		img, err = a.images.Resolve(r.Context(), ref, true)
+		img, err = h.images.Resolve(r.Context(), ref, true)
 	}
 
 	if err != nil {
-		a.sendError(w, r, err)
-		return
+		return err
 	}
 
 	w.Header().Set("Content-Type", jailapi.JSON)
 	out := json.NewEncoder(&stream{w, http.NewResponseController(w)})
 
-	send := func(p jailapi.Progress) { _ = out.Encode(p) } // a disconnect cancels the request
-	if err := a.images.Pull(r.Context(), ref, img, send); err != nil {
-		send(jailapi.Progress{Digest: img.Digest, Error: err.Error()})
+	report := func(p jailapi.Progress) { _ = out.Encode(p) } // a disconnect cancels the request
+	if err := h.images.Pull(r.Context(), ref, img, report); err != nil {
+		report(jailapi.Progress{Digest: img.Digest, Error: err.Error()})
 	}
+
+	return nil
 }
 
-func (a *api) importImage(w http.ResponseWriter, r *http.Request) {
-	ref, err := beginTransfer(w, r)
+func (h imageHandlers) importArchive(w http.ResponseWriter, r *http.Request) error {
+	ref, err := imageName(r)
 	if err == nil {
-		err = a.images.Import(r.Context(), ref, r.Body)
+		err = h.images.Import(r.Context(), ref, r.Body)
 	}
 
 	// A client that is still sending would see a broken pipe instead of the response.
 	_, _ = io.CopyN(io.Discard, r.Body, 4<<30)
 
 	if err != nil {
-		a.sendError(w, r, err)
-		return
+		return err
 	}
 
-	a.send(w, r, http.StatusOK, struct{}{})
+	return send(w, r, http.StatusOK, struct{}{})
+}
+
+func (h imageHandlers) resolve(ctx context.Context, r request) (int, any, error) {
+	var logins apijail.Logins
+	if len(r.body) > 0 && json.Unmarshal(r.body, &logins) != nil {
+		return 0, nil, jailapi.Invalid.Errorf("the body is not a list of registry logins")
+	}
+
+	img, err := h.images.Resolve(image.WithLogins(ctx, logins), r.name, true)
+	if err != nil {
+		return 0, nil, err
+	}
+
+	resolved := clusterapi.Image{Ref: r.name, Platform: platform(h.drv)}
+	if img.Repository == "" {
+		resolved.Local = img.Digest
+	}
+	if !strings.Contains(r.name, "@") {
+		resolved.Ref += "@" + img.Digest
+	}
+
+	return http.StatusOK, resolved, nil
 }

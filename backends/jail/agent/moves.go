@@ -1,28 +1,31 @@
 package agent
 
 import (
+	"log/slog"
 	"net/http"
 	"time"
 
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/member"
 	"github.com/tlspu/keel/core/daemon"
 	"github.com/tlspu/keel/core/pki"
 )
 
-// sendVolume serves clusterapi.SendVolume.
-func (a *api) sendVolume(w http.ResponseWriter, r *http.Request) {
-	if err := liftDeadlines(w); err != nil {
-		a.sendError(w, r, err)
-		return
-	}
+// moveHandlers serve the target of a move.
+type moveHandlers struct {
+	log    *slog.Logger
+	member *member.Member
+	now    func() time.Time
+}
 
-	peer := pki.PeerOf(r.TLS, a.now())
+// sendVolume serves jailapi.SendVolume.
+func (h moveHandlers) sendVolume(w http.ResponseWriter, r *http.Request) error {
+	peer := pki.PeerOf(r.TLS, h.now())
 	volume := r.PathValue("name")
 
-	stream, err := a.member.OpenStream(peer, r.URL.Query().Get("move"), volume)
+	stream, err := h.member.OpenStream(peer, r.URL.Query().Get("move"), volume)
 	if err != nil {
-		a.sendError(w, r, jailapi.Forbidden.Errorf("%v", err))
-		return
+		return jailapi.Forbidden.Errorf("%v", err)
 	}
 
 	daemon.MarkAuthenticated(r)
@@ -34,10 +37,12 @@ func (a *api) sendVolume(w http.ResponseWriter, r *http.Request) {
 
 	switch {
 	case err == nil:
-		a.log.Info("volume sent", "volume", volume, "node", peer.Name)
+		h.log.Info("volume sent", "volume", volume, "node", peer.Name)
 	case body.begun:
-		a.log.Warn("cannot send a volume", "volume", volume, "node", peer.Name, "err", err) // the stream says so too
+		h.log.Warn("cannot send a volume", "volume", volume, "node", peer.Name, "err", err) // the stream says so too
 	default:
-		a.sendError(w, r, err)
+		return err
 	}
+
+	return nil
 }

@@ -4,10 +4,8 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
-	"maps"
 	"path/filepath"
 	"reflect"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -226,9 +224,9 @@ func (s schemas) endpoint(pattern string) object {
 func TestOpenAPI(t *testing.T) {
 	s := schemas{readSource(t), object{}}
 	paths := object{}
-	isEndpoint := regexp.MustCompile(`^[A-Z]+ /`)
-	for _, pattern := range slices.Sorted(maps.Keys(s.source)) {
-		if !isEndpoint.MatchString(pattern) {
+	for _, e := range jailapi.Endpoints() {
+		pattern := e.Pattern
+		if !e.Allows(jailapi.Local) {
 			continue
 		}
 		if _, ok := bodies[pattern]; !ok {

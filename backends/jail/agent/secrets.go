@@ -2,12 +2,18 @@ package agent
 
 import (
 	"context"
+	"github.com/tlspu/keel/backends/jail"
 	"net/http"
 
 	"github.com/tlspu/keel/api/document"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 )
+
+// secretHandlers serve the Secrets of the host.
+type secretHandlers struct {
+	manager *jail.Manager
+}
 
 // readSecret reads the document of the named Secret.
 func readSecret(r request) (*apijail.Secret, error) {
@@ -29,36 +35,36 @@ func readSecret(r request) (*apijail.Secret, error) {
 	return doc, nil
 }
 
-func (a *api) putSecret(ctx context.Context, r request) (int, any, error) {
+func (h secretHandlers) put(ctx context.Context, r request) (int, any, error) {
 	doc, err := readSecret(r)
 	if err != nil {
 		return 0, nil, err
 	}
 
-	change, err := a.manager.ApplySecret(ctx, doc, r.replacing...)
+	change, err := h.manager.ApplySecret(ctx, doc, r.replacing...)
 
 	return http.StatusOK, change, err
 }
 
-func (a *api) diffSecret(_ context.Context, r request) (int, any, error) {
+func (h secretHandlers) diff(_ context.Context, r request) (int, any, error) {
 	doc, err := readSecret(r)
 	if err != nil {
 		return 0, nil, err
 	}
 
-	return http.StatusOK, a.manager.CompareSecret(doc, r.replacing...), nil
+	return http.StatusOK, h.manager.CompareSecret(doc, r.replacing...), nil
 }
 
-func (a *api) listSecrets(context.Context, request) (int, any, error) {
-	return http.StatusOK, a.manager.Secrets(), nil
+func (h secretHandlers) list(context.Context, request) (int, any, error) {
+	return http.StatusOK, h.manager.Secrets(), nil
 }
 
-func (a *api) getSecret(_ context.Context, r request) (int, any, error) {
-	status, err := a.manager.Secret(r.name)
+func (h secretHandlers) get(_ context.Context, r request) (int, any, error) {
+	status, err := h.manager.Secret(r.name)
 
 	return http.StatusOK, status, err
 }
 
-func (a *api) removeSecret(_ context.Context, r request) (int, any, error) {
-	return http.StatusOK, struct{}{}, a.manager.DeleteSecret(r.name)
+func (h secretHandlers) remove(_ context.Context, r request) (int, any, error) {
+	return http.StatusOK, struct{}{}, h.manager.DeleteSecret(r.name)
 }

@@ -3,7 +3,6 @@ package agent
 import (
 	"bufio"
 	"context"
-	"errors"
 	"io"
 	"net/http"
 	"time"
@@ -14,55 +13,25 @@ import (
 // stallTimeout ends an export or an import whose client has stopped, because it keeps the volume busy.
 const stallTimeout = 2 * time.Minute
 
-// copyEndpoints returns the endpoints for which jailapi.CopiesData is true.
-func (a *api) copyEndpoints() map[string]http.HandlerFunc {
-	return map[string]http.HandlerFunc{
-		jailapi.TakeSnapshot:   a.handleCopy(a.takeSnapshot),
-		jailapi.DeleteSnapshot: a.handleCopy(a.deleteSnapshot),
-		jailapi.RestoreVolume:  a.handleCopy(a.restoreVolume),
-		jailapi.ImportVolume:   a.handleCopy(a.importVolume),
-		jailapi.ExportVolume:   a.exportVolume,
-		jailapi.GetBackups:     a.handleCopy(a.listBackups),
-		jailapi.TakeBackup:     a.handleCopy(a.takeBackup),
-		jailapi.RestoreBackup:  a.handleCopy(a.restoreBackup),
-		jailapi.FindBackups:    a.handleCopy(a.findBackups),
-		jailapi.RecoverVolume:  a.handleCopy(a.recoverVolume),
-		jailapi.VerifyBackup:   a.handleCopy(a.verifyBackup),
-	}
-}
-
-func liftDeadlines(w http.ResponseWriter) error {
-	control := http.NewResponseController(w)
-
-	return errors.Join(control.SetReadDeadline(time.Time{}), control.SetWriteDeadline(time.Time{}))
-}
-
-// handleCopy is like handle, without its time limits.
-func (a *api) handleCopy(do func(http.ResponseWriter, *http.Request) (any, error)) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
-		if err := liftDeadlines(w); err != nil {
-			a.sendError(w, r, err)
-			return
-		}
-
+// logged returns a handler that logs each failure and each change, because the client may be gone by then.
+func (h volumeHandlers) logged(do func(http.ResponseWriter, *http.Request) (any, error)) handler {
+	return func(w http.ResponseWriter, r *http.Request) error {
 		response, err := do(w, r)
 		if err != nil {
-			a.log.Warn("request failed", "method", r.Method, "path", r.URL.Path, "err", err)
-			a.sendError(w, r, err)
-
-			return
+			h.log.Warn("request failed", "method", r.Method, "path", r.URL.Path, "err", err)
+			return err
 		}
 
 		if r.Method != http.MethodGet {
-			a.log.Info("request completed", "method", r.Method, "path", r.URL.Path, "result", response)
+			h.log.Info("request completed", "method", r.Method, "path", r.URL.Path, "result", response)
 		}
 
-		a.send(w, r, http.StatusOK, response)
+		return send(w, r, http.StatusOK, response)
 	}
 }
 
-func (a *api) listSnapshots(ctx context.Context, r request) (int, any, error) {
-	list, err := a.manager.Snapshots(ctx, r.name)
+func (h volumeHandlers) listSnapshots(ctx context.Context, r request) (int, any, error) {
+	list, err := h.manager.Snapshots(ctx, r.name)
 
 	return http.StatusOK, list, err
 }
@@ -81,29 +50,29 @@ func parseMaxPause(r *http.Request) (time.Duration, error) {
 	return limit, nil
 }
 
-func (a *api) takeSnapshot(_ http.ResponseWriter, r *http.Request) (any, error) {
+func (h volumeHandlers) takeSnapshot(_ http.ResponseWriter, r *http.Request) (any, error) {
 	maxPause, err := parseMaxPause(r)
 	if err != nil {
 		return nil, err
 	}
 
-	return a.manager.TakeSnapshot(r.Context(), r.PathValue("name"), maxPause)
+	return h.manager.TakeSnapshot(r.Context(), r.PathValue("name"), maxPause)
 }
 
-func (a *api) deleteSnapshot(_ http.ResponseWriter, r *http.Request) (any, error) {
-	return a.manager.DeleteSnapshot(r.Context(), r.PathValue("name"), r.URL.Query().Get("snapshot"))
+func (h volumeHandlers) deleteSnapshot(_ http.ResponseWriter, r *http.Request) (any, error) {
+	return h.manager.DeleteSnapshot(r.Context(), r.PathValue("name"), r.URL.Query().Get("snapshot"))
 }
 
-func (a *api) restoreVolume(_ http.ResponseWriter, r *http.Request) (any, error) {
+func (h volumeHandlers) restoreVolume(_ http.ResponseWriter, r *http.Request) (any, error) {
 	query := r.URL.Query()
 
-	return a.manager.RestoreVolume(r.Context(), r.PathValue("name"), query.Get("snapshot"), query.Get("only") == "true")
+	return h.manager.RestoreVolume(r.Context(), r.PathValue("name"), query.Get("snapshot"), query.Get("only") == "true")
 }
 
-func (a *api) importVolume(w http.ResponseWriter, r *http.Request) (any, error) {
+func (h volumeHandlers) importVolume(w http.ResponseWriter, r *http.Request) (any, error) {
 	body := &upload{body: r.Body, control: http.NewResponseController(w)}
 
-	restored, err := a.manager.ImportVolume(
+	restored, err := h.manager.ImportVolume(
 		r.Context(),
 		r.PathValue("name"),
 		r.URL.Query().Get("replace") == "true",
@@ -162,35 +131,29 @@ func (d *download) Write(p []byte) (int, error) {
 	return n, err
 }
 
-func (a *api) exportVolume(w http.ResponseWriter, r *http.Request) {
+func (h volumeHandlers) exportVolume(w http.ResponseWriter, r *http.Request) error {
 	body := &download{w: w}
-	buffered := bufio.NewWriterSize(body, 256<<10)
+	archive := bufio.NewWriterSize(body, 256<<10)
 
 	maxPause, err := parseMaxPause(r)
 	if err == nil {
-		err = liftDeadlines(w)
-	}
-
-	if err == nil {
-		err = a.manager.ExportVolume(
+		err = h.manager.ExportVolume(
 			r.Context(),
 			r.PathValue("name"),
 			r.URL.Query().Get("snapshot"),
 			maxPause,
-			buffered,
+			archive,
 		)
 	}
 
 	if err == nil {
-		err = buffered.Flush()
+		err = archive.Flush()
 	}
 
-	switch {
-	case err == nil:
-	case body.begun:
-		a.log.Warn("request failed", "method", r.Method, "path", r.URL.Path, "err", err)
+	if err != nil && body.begun {
+		h.log.Warn("request failed", "method", r.Method, "path", r.URL.Path, "err", err)
 		panic(http.ErrAbortHandler) // the client sees that the archive is not complete
-	default:
-		a.sendError(w, r, err)
 	}
+
+	return err
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/clusterclient"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/localfile"
@@ -41,13 +42,13 @@ func adminCommands() []plugin.Command {
 		Args:    "NODE...",
 		Summary: "keep new jails off nodes",
 		Example: "  keel cluster cordon node-1",
-		Run:     changeEach("node", clusterapi.Cordon).run,
+		Run:     changeEach("node", jailapi.CordonNode).run,
 	}, {
 		Name:    "cluster uncordon",
 		Args:    "NODE...",
 		Summary: "allow new jails on nodes again",
 		Example: "  keel cluster uncordon node-1",
-		Run:     changeEach("node", clusterapi.Uncordon).run,
+		Run:     changeEach("node", jailapi.UncordonNode).run,
 	}, {
 		Name:    "cluster drain",
 		Args:    "NODE...",
@@ -67,13 +68,13 @@ placed on a node that has its labels. Jails that are already there stay.`,
 		Args:    "NODE...",
 		Summary: "let held nodes converge to a restored store",
 		Example: "  keel cluster accept node-1",
-		Run:     changeEach("node", clusterapi.Accept).run,
+		Run:     changeEach("node", jailapi.AcceptNode).run,
 	}, {
 		Name:    "cluster revoke",
 		Args:    "NAME...",
 		Summary: "revoke the certificates of users or nodes",
 		Example: "  keel cluster revoke alice",
-		Run:     changeEach("identity", clusterapi.Revoke).run,
+		Run:     changeEach("identity", jailapi.Revoke).run,
 	}, {
 		Name:    "cluster declare-lost",
 		Args:    "NODE...",
@@ -84,7 +85,7 @@ Their volumes can then be recovered elsewhere with keel volume recover.
 If such a node returns, it stops the jails that run elsewhere by then, and keeps
 their volumes. It then gets its route back.`,
 		Example: "  keel cluster declare-lost node-1",
-		Run:     changeEach("node", clusterapi.DeclareLost).run,
+		Run:     changeEach("node", jailapi.DeclareLost).run,
 	}, {
 		Name:    "cluster remove-node",
 		Args:    "NODE...",
@@ -127,14 +128,14 @@ does it contain the file systems of jails or the data in volumes.`,
 func changeEach(noun, pattern string) adminFunc {
 	change := func(ctx context.Context, env plugin.Env, s *Settings, name string) drift.Result {
 		response, err := fetch[clusterapi.Change](ctx, s, pattern, name, nil)
-		if err == nil && pattern == clusterapi.Drain {
+		if err == nil && pattern == jailapi.DrainNode {
 			err = s.awaitDrain(ctx, env, name)
 		}
 
 		return drift.Result{Target: noun + "/" + name, Changed: response.Changed, Err: err}
 	}
 
-	deleting := pattern == clusterapi.DeleteNode
+	deleting := pattern == jailapi.DeleteNode
 	run := forEach(noun, deleting, change)
 
 	return func(ctx context.Context, env plugin.Env, s *adminSettings) error {
@@ -163,7 +164,7 @@ func label(ctx context.Context, env plugin.Env, s *adminSettings) error {
 	}
 
 	change := func(ctx context.Context, _ plugin.Env, s *Settings, name string) drift.Result {
-		response, err := fetch[clusterapi.Change](ctx, s, clusterapi.Label, name, request)
+		response, err := fetch[clusterapi.Change](ctx, s, jailapi.LabelNode, name, request)
 
 		return drift.Result{Target: "node/" + name, Changed: response.Changed, Err: err}
 	}
@@ -176,7 +177,7 @@ func label(ctx context.Context, env plugin.Env, s *adminSettings) error {
 // drain cordons all nodes first, so that no jail moves to one that is drained next.
 func drain(ctx context.Context, env plugin.Env, s *adminSettings) error {
 	for _, name := range env.Args {
-		if _, err := s.call(ctx, clusterapi.Cordon, name, nil); err != nil {
+		if _, err := s.call(ctx, jailapi.CordonNode, name, nil); err != nil {
 			return fmt.Errorf("cordon node %s: %w", name, err)
 		}
 	}
@@ -185,12 +186,12 @@ func drain(ctx context.Context, env plugin.Env, s *adminSettings) error {
 		return forEach("node", false, drainWithVolumes)(ctx, env, &s.Settings)
 	}
 
-	return changeEach("node", clusterapi.Drain)(ctx, env, s)
+	return changeEach("node", jailapi.DrainNode)(ctx, env, s)
 }
 
 func (s *Settings) awaitDrain(ctx context.Context, env plugin.Env, name string) error {
 	return s.poll(ctx, env, "node/"+name, func(ctx context.Context) (string, bool, error) {
-		node, err := fetch[clusterapi.Node](ctx, s, clusterapi.GetNode, name, nil)
+		node, err := fetch[clusterapi.Node](ctx, s, jailapi.GetNode, name, nil)
 
 		done := node.Status == clusterapi.Alive && len(node.Leaving) == 0
 		left := slices.Concat(node.Jails, node.Unmanaged)
@@ -223,11 +224,11 @@ func removeNodes(ctx context.Context, env plugin.Env, s *adminSettings) error {
 		s.query = "?" + clusterapi.DiscardVolumes + "=true"
 	}
 
-	return changeEach("node", clusterapi.DeleteNode)(ctx, env, s)
+	return changeEach("node", jailapi.DeleteNode)(ctx, env, s)
 }
 
 func createToken(ctx context.Context, env plugin.Env, s *adminSettings) error {
-	token, err := fetch[string](ctx, &s.Settings, clusterapi.CreateToken, "", clusterapi.TokenRequest{
+	token, err := fetch[string](ctx, &s.Settings, jailapi.CreateToken, "", clusterapi.TokenRequest{
 		Role: s.Role,
 		TTL:  s.TTL,
 		Node: s.ForNode,
@@ -240,7 +241,7 @@ func createToken(ctx context.Context, env plugin.Env, s *adminSettings) error {
 }
 
 func getTokens(ctx context.Context, env plugin.Env, id string) (plugin.Listing, error) {
-	all, listing, err := list[clusterapi.Token](ctx, settingsOf(env), clusterapi.GetTokens, clusterapi.GetToken, id)
+	all, listing, err := list[clusterapi.Token](ctx, settingsOf(env), jailapi.GetTokens, jailapi.GetToken, id)
 	listing.Rows = [][]string{{"ID", "ROLE", "EXPIRES", "CREATED-BY", "USED-BY"}}
 	for _, token := range all {
 		listing.Rows = append(listing.Rows, []string{
@@ -256,7 +257,7 @@ func removeToken(ctx context.Context, env plugin.Env, id string) error {
 		return usage("specify the ID from keel get tokens, not the token itself")
 	}
 
-	_, err := settingsOf(env).call(ctx, clusterapi.DeleteToken, id, nil)
+	_, err := settingsOf(env).call(ctx, jailapi.DeleteToken, id, nil)
 	return err
 }
 
@@ -280,7 +281,7 @@ func backUp(ctx context.Context, env plugin.Env, s *adminSettings) error {
 	}
 
 	var snapshot []byte
-	if err := client.Call(ctx, clusterapi.GetSnapshot, "", nil, &snapshot); err != nil {
+	if err := client.Call(ctx, jailapi.BackUpStore, "", nil, &snapshot); err != nil {
 		return err
 	}
 

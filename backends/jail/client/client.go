@@ -150,13 +150,15 @@ func (s *Settings) send(
 		}
 	}
 
-	method, path := jailapi.Endpoint(pattern, name)
-	if s.Context != "" && jailapi.CopiesData(pattern) {
+	method, path := jailapi.Expand(pattern, name)
+	endpoint := jailapi.Lookup(pattern)
+
+	if s.Context != "" && endpoint.Response == jailapi.LongRunning {
 		return s.streamToCluster(ctx, method, path+query, content)
 	}
 
-	if s.Context != "" || s.Node != "" || !nodeResource(path) {
-		return s.sendToCluster(ctx, method, path+query, body, headers...)
+	if s.Context != "" || s.Node != "" || !endpoint.Allows(jailapi.Local) {
+		return s.sendToCluster(ctx, endpoint, method, path+query, body, headers...)
 	}
 
 	req, err := http.NewRequestWithContext(ctx, method, "http://keel"+path+query, content)
@@ -173,7 +175,7 @@ func (s *Settings) send(
 	transport := &http.Transport{
 		DisableKeepAlives:     true,
 		DisableCompression:    true,
-		ResponseHeaderTimeout: requestTimeout,
+		ResponseHeaderTimeout: endpoint.HeaderTimeout(requestTimeout),
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return (&net.Dialer{Timeout: dialTimeout}).DialContext(ctx, "unix", s.Socket)
 		},
@@ -181,10 +183,6 @@ func (s *Settings) send(
 
 	if upload {
 		req.Header.Set("Content-Type", "application/octet-stream")
-	}
-
-	if upload || jailapi.CopiesData(pattern) {
-		transport.ResponseHeaderTimeout = 0 // it takes as long as it takes
 	}
 
 	res, err := transport.RoundTrip(req)

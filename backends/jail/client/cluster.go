@@ -16,6 +16,7 @@ import (
 
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/clusterclient"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
@@ -63,7 +64,7 @@ func (c *connection) get(ctx context.Context, path string) (*clusterclient.Clien
 
 // sendToCluster is send for a control plane.
 func (s *Settings) sendToCluster(
-	ctx context.Context, method, path string, body any, headers ...string,
+	ctx context.Context, endpoint jailapi.Endpoint, method, path string, body any, headers ...string,
 ) (*http.Response, error) {
 	client, err := s.connect(ctx)
 	if err != nil {
@@ -71,7 +72,7 @@ func (s *Settings) sendToCluster(
 	}
 
 	if s.Node != "" {
-		if !nodeResource(path) {
+		if endpoint.Route == jailapi.NotRouted {
 			return nil, usage("--node only applies to jails, volumes and images")
 		}
 
@@ -85,18 +86,6 @@ func (s *Settings) sendToCluster(
 	}
 
 	return res, err
-}
-
-// nodeResource reports whether an agent serves the path.
-func nodeResource(path string) bool {
-	return slices.ContainsFunc([]string{
-		"/jails",
-		"/volumes",
-		"/images",
-		"/usage",
-		"/secrets",
-		"/shutdown",
-	}, func(prefix string) bool { return strings.HasPrefix(path, prefix) })
 }
 
 func fetch[T any](ctx context.Context, s *Settings, pattern, name string, body any) (result T, err error) {
@@ -150,10 +139,10 @@ func serviceKind() plugin.Kind {
 	return clusterKind[apijail.Service, clusterapi.Service]{
 		name:     apijail.ServiceKind,
 		read:     apijail.ReadService,
-		get:      clusterapi.GetService,
-		put:      clusterapi.PutService,
-		diff:     clusterapi.DiffService,
-		delete:   clusterapi.DeleteService,
+		get:      jailapi.GetService,
+		put:      jailapi.PutService,
+		diff:     jailapi.DiffService,
+		delete:   jailapi.DeleteService,
 		progress: serviceProgress,
 		failure:  serviceFailure,
 		dryRun: func(ctx context.Context, env plugin.Env, doc *apijail.Service) error {
@@ -177,7 +166,7 @@ func serviceFailure(s clusterapi.Service) error {
 }
 
 func getEvents(ctx context.Context, env plugin.Env, object string) (plugin.Listing, error) {
-	events, err := fetch[[]clusterapi.Event](ctx, settingsOf(env), clusterapi.GetEvents, "", nil)
+	events, err := fetch[[]clusterapi.Event](ctx, settingsOf(env), jailapi.GetEvents, "", nil)
 
 	events = slices.DeleteFunc(events, func(event clusterapi.Event) bool {
 		return object != "" && event.Object != object && path.Base(event.Object) != object
@@ -195,7 +184,7 @@ func getEvents(ctx context.Context, env plugin.Env, object string) (plugin.Listi
 
 func getServices(ctx context.Context, env plugin.Env, name string) (plugin.Listing, error) {
 	all, listing, err := list[clusterapi.Service](
-		ctx, settingsOf(env), clusterapi.GetServices, clusterapi.GetService, name,
+		ctx, settingsOf(env), jailapi.GetServices, jailapi.GetService, name,
 	)
 
 	listing.Rows = [][]string{{"NAME", "READY", "UPDATED", "ADDRESS", "ENDPOINTS", "PORTS", "MESSAGE"}}
@@ -217,7 +206,7 @@ func getServices(ctx context.Context, env plugin.Env, name string) (plugin.Listi
 }
 
 func getNodes(ctx context.Context, env plugin.Env, name string) (plugin.Listing, error) {
-	nodes, listing, err := list[clusterapi.Node](ctx, settingsOf(env), clusterapi.GetNodes, clusterapi.GetNode, name)
+	nodes, listing, err := list[clusterapi.Node](ctx, settingsOf(env), jailapi.GetNodes, jailapi.GetNode, name)
 	if errors.Is(err, errNoContext) {
 		return listing, usage("keel get nodes lists the hosts of a jail cluster: " + contextHint +
 			"; for Kubernetes nodes, use kubectl get nodes, or keel ui to see their NodeConfigs")
@@ -258,7 +247,7 @@ func getNodes(ctx context.Context, env plugin.Env, name string) (plugin.Listing,
 
 func getIdentities(ctx context.Context, env plugin.Env, name string) (plugin.Listing, error) {
 	all, listing, err := list[clusterapi.Identity](
-		ctx, settingsOf(env), clusterapi.GetIdentities, clusterapi.GetIdentity, name,
+		ctx, settingsOf(env), jailapi.GetIdentities, jailapi.GetIdentity, name,
 	)
 
 	listing.Rows = [][]string{{"NAME", "ROLE", "REVOKED"}}

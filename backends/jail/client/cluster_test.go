@@ -53,9 +53,9 @@ func TestApplyService_failsIfAnotherDocumentConverged(t *testing.T) {
 	for want, steps := range map[string][]jailapi.Step{"<nil>": nil, "has replaced the spec": {{Text: "store the document"}}} {
 		s := kind.Settings().(*client.Settings)
 		s.Wait, s.Context = true, fakeControlPlane(t, map[string]any{
-			clusterapi.PutService:  clusterapi.Change{Changed: true},
-			clusterapi.GetService:  clusterapi.Service{Converged: true},
-			clusterapi.DiffService: jailapi.Comparison{Steps: steps},
+			jailapi.PutService:  clusterapi.Change{Changed: true},
+			jailapi.GetService:  clusterapi.Service{Converged: true},
+			jailapi.DiffService: jailapi.Comparison{Steps: steps},
 		})
 		r := kind.Apply(t.Context(), plugin.Env{Settings: s, Err: io.Discard}, read(t, "a.yaml", examples(t)["Service"]), false)
 		if !strings.Contains(fmt.Sprint(r.Err), want) {
@@ -70,14 +70,14 @@ func TestDrain_cordonsAllNodesFirst(t *testing.T) {
 	drain := commands[slices.IndexFunc(commands, func(c plugin.Command) bool { return c.Name == "cluster drain" })]
 	s := drain.Settings()
 	reflect.ValueOf(s).Elem().FieldByName("Context").SetString(fakeControlPlane(t, map[string]any{
-		clusterapi.Cordon: http.HandlerFunc(func(http.ResponseWriter, *http.Request) { cordoned.Add(1) }),
-		clusterapi.Drain: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		jailapi.CordonNode: http.HandlerFunc(func(http.ResponseWriter, *http.Request) { cordoned.Add(1) }),
+		jailapi.DrainNode: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if cordoned.Load() != 2 {
 				t.Errorf("%s came before both nodes were cordoned", r.URL)
 			}
 			_, _ = io.WriteString(w, "{}")
 		}),
-		clusterapi.GetNode: clusterapi.Node{Status: clusterapi.Alive},
+		jailapi.GetNode: clusterapi.Node{Status: clusterapi.Alive},
 	}))
 	if err := drain.Run(t.Context(), plugin.Env{Args: []string{"a", "b"}, Out: io.Discard, Err: io.Discard}, s); err != nil {
 		t.Error(err)
@@ -102,8 +102,8 @@ func TestTimeout_zeroMeansNoLimit(t *testing.T) {
 	s := kind.Settings().(*client.Settings)
 	s.Timeout = 0
 	s.Context = fakeControlPlane(t, map[string]any{
-		clusterapi.DeleteService: clusterapi.Change{Changed: true},
-		clusterapi.GetService:    http.NotFoundHandler(),
+		jailapi.DeleteService: clusterapi.Change{Changed: true},
+		jailapi.GetService:    http.NotFoundHandler(),
 	})
 
 	if err := kind.Delete(t.Context(), plugin.Env{Settings: s, Err: io.Discard}, "web"); err != nil {

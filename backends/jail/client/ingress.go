@@ -10,6 +10,7 @@ import (
 
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
 )
@@ -20,10 +21,10 @@ func ingressKind() plugin.Kind {
 		read:   apijail.ReadIngress,
 		order:  afterWorkloads,
 		dryRun: checkBackends,
-		get:    clusterapi.GetIngress,
-		put:    clusterapi.PutIngress,
-		diff:   clusterapi.DiffIngress,
-		delete: clusterapi.DeleteIngress,
+		get:    jailapi.GetIngress,
+		put:    jailapi.PutIngress,
+		diff:   jailapi.DiffIngress,
+		delete: jailapi.DeleteIngress,
 		progress: func(i clusterapi.Ingress) (string, bool) {
 			return cmp.Or(i.LastError, i.Message), i.Ready
 		},
@@ -61,7 +62,7 @@ func checkBackends(ctx context.Context, env plugin.Env, doc *apijail.Ingress) er
 }
 
 func requireService(ctx context.Context, s *Settings, name string) error {
-	_, err := s.call(ctx, clusterapi.GetService, name, nil)
+	_, err := s.call(ctx, jailapi.GetService, name, nil)
 	if exitCode(err) == report.ExitNotFound {
 		return &report.ExitError{Code: report.ExitInvalid, Err: fmt.Errorf("%w: apply it before the ingress", err)}
 	}
@@ -71,7 +72,7 @@ func requireService(ctx context.Context, s *Settings, name string) error {
 
 func getIngresses(ctx context.Context, env plugin.Env, name string) (plugin.Listing, error) {
 	all, listing, err := list[clusterapi.Ingress](
-		ctx, settingsOf(env), clusterapi.GetIngresses, clusterapi.GetIngress, name,
+		ctx, settingsOf(env), jailapi.GetIngresses, jailapi.GetIngress, name,
 	)
 
 	listing.Rows = [][]string{{"NAME", "READY", "HOSTS", "BACKEND", "NODE", "EXPIRES", "MESSAGE"}}

@@ -64,7 +64,7 @@ func moveVolume(ctx context.Context, env plugin.Env, settings any) error {
 		request.To = env.Args[1]
 	}
 
-	move, err := fetch[clusterapi.Move](ctx, &s.Settings, clusterapi.MoveVolume, volume, request)
+	move, err := fetch[clusterapi.Move](ctx, &s.Settings, jailapi.MoveVolume, volume, request)
 	if err != nil {
 		return err
 	}
@@ -73,7 +73,7 @@ func moveVolume(ctx context.Context, env plugin.Env, settings any) error {
 }
 
 func (s *Settings) cancelMove(ctx context.Context, env plugin.Env, volume string) error {
-	move, err := fetch[clusterapi.Move](ctx, s, clusterapi.CancelMove, volume, nil)
+	move, err := fetch[clusterapi.Move](ctx, s, jailapi.CancelMove, volume, nil)
 	if err == nil {
 		move, err = s.awaitMove(ctx, env, volume, move)
 	}
@@ -121,7 +121,7 @@ func (s *Settings) awaitMove(
 	ctx context.Context, env plugin.Env, volume string, move clusterapi.Move,
 ) (clusterapi.Move, error) {
 	err := s.poll(ctx, env, "volume/"+volume, func(ctx context.Context) (string, bool, error) {
-		latest, err := fetch[clusterapi.Move](ctx, s, clusterapi.GetMove, volume, nil)
+		latest, err := fetch[clusterapi.Move](ctx, s, jailapi.GetMove, volume, nil)
 		if err != nil {
 			return "", false, err
 		}
@@ -162,7 +162,7 @@ func describeMove(move clusterapi.Move) string {
 func drainWithVolumes(ctx context.Context, env plugin.Env, s *Settings, node string) drift.Result {
 	result := drift.Result{Target: "node/" + node}
 
-	response, err := fetch[clusterapi.Change](ctx, s, clusterapi.Drain, node, nil)
+	response, err := fetch[clusterapi.Change](ctx, s, jailapi.DrainNode, node, nil)
 	result.Changed = response.Changed
 
 	var volumes []jailapi.Volume
@@ -213,7 +213,7 @@ func drainWithVolumes(ctx context.Context, env plugin.Env, s *Settings, node str
 // zero value.
 func (s *Settings) leave(ctx context.Context, volume jailapi.Volume, node, to string) (clusterapi.Move, error) {
 	// An interrupted drain may have left a move whose jails are still starting.
-	last, err := fetch[clusterapi.Move](ctx, s, clusterapi.GetMove, volume.Name, nil)
+	last, err := fetch[clusterapi.Move](ctx, s, jailapi.GetMove, volume.Name, nil)
 	if err == nil && last.From == node && last.Phase == clusterapi.MoveStarting {
 		return last, nil
 	}
@@ -227,5 +227,5 @@ func (s *Settings) leave(ctx context.Context, volume jailapi.Volume, node, to st
 		return clusterapi.Move{}, err
 	}
 
-	return fetch[clusterapi.Move](ctx, s, clusterapi.MoveVolume, volume.Name, clusterapi.MoveRequest{To: to})
+	return fetch[clusterapi.Move](ctx, s, jailapi.MoveVolume, volume.Name, clusterapi.MoveRequest{To: to})
 }

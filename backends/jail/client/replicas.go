@@ -11,7 +11,6 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/core/drift"
@@ -27,7 +26,7 @@ const maxFollowed = 100
 
 // replicas returns the jails of a service that have a node.
 func (s *Settings) replicas(ctx context.Context, service string) ([]jailapi.JailStatus, error) {
-	if _, err := s.call(ctx, clusterapi.GetService, service, nil); err != nil {
+	if _, err := s.call(ctx, jailapi.GetService, service, nil); err != nil {
 		return nil, err
 	}
 
@@ -80,7 +79,7 @@ func (s *Settings) execTarget(ctx context.Context, argument string) (string, err
 // restart restarts a jail where it is, or all replicas of a service in turn.
 func (s *Settings) restart(ctx context.Context, env plugin.Env, argument string) drift.Result {
 	if service, isService := strings.CutPrefix(argument, servicePrefix); isService {
-		_, err := s.call(ctx, clusterapi.RestartService, service, nil)
+		_, err := s.call(ctx, jailapi.RestartService, service, nil)
 		result := drift.Result{Target: argument, Changed: err == nil, Err: err}
 
 		if err == nil && s.Wait {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/api/document"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
 )
@@ -65,7 +66,7 @@ func rolloutStatus(ctx context.Context, env plugin.Env, name string, settings an
 // awaitRollout returns the revision of a service once that has converged.
 func (s *Settings) awaitRollout(ctx context.Context, env plugin.Env, name string) (revision int, err error) {
 	err = s.poll(ctx, env, servicePrefix+name, func(ctx context.Context) (string, bool, error) {
-		service, err := fetch[clusterapi.Service](ctx, s, clusterapi.GetService, name, nil)
+		service, err := fetch[clusterapi.Service](ctx, s, jailapi.GetService, name, nil)
 		if err != nil {
 			return "", false, err
 		}
@@ -80,7 +81,7 @@ func (s *Settings) awaitRollout(ctx context.Context, env plugin.Env, name string
 }
 
 func rolloutHistory(ctx context.Context, env plugin.Env, name string, settings any) error {
-	revisions, err := fetch[[]clusterapi.Revision](ctx, settings.(*Settings), clusterapi.GetRevisions, name, nil)
+	revisions, err := fetch[[]clusterapi.Revision](ctx, settings.(*Settings), jailapi.GetRevisions, name, nil)
 	if err != nil {
 		return err
 	}
@@ -108,7 +109,7 @@ func rolloutUndo(ctx context.Context, env plugin.Env, name string, settings any)
 	s := settings.(*undoSettings)
 	request := clusterapi.UndoRequest{Revision: s.ToRevision}
 
-	change, err := fetch[clusterapi.Change](ctx, &s.Settings, clusterapi.UndoService, name, request)
+	change, err := fetch[clusterapi.Change](ctx, &s.Settings, jailapi.UndoService, name, request)
 	if err != nil {
 		return err
 	}
@@ -124,7 +125,7 @@ func rolloutUndo(ctx context.Context, env plugin.Env, name string, settings any)
 }
 
 func rolloutRestart(ctx context.Context, env plugin.Env, name string, settings any) error {
-	if _, err := settings.(*Settings).call(ctx, clusterapi.RestartService, name, nil); err != nil {
+	if _, err := settings.(*Settings).call(ctx, jailapi.RestartService, name, nil); err != nil {
 		return err
 	}
 

@@ -59,7 +59,7 @@ func (s *topSettings) usage(ctx context.Context) ([]jailapi.Usage, error) {
 		return fetch[[]jailapi.Usage](ctx, &s.Settings, jailapi.GetUsage, "", nil)
 	}
 
-	nodes, err := fetch[[]clusterapi.Node](ctx, &s.Settings, clusterapi.GetNodes, "", nil)
+	nodes, err := fetch[[]clusterapi.Node](ctx, &s.Settings, jailapi.GetNodes, "", nil)
 	if err != nil {
 		return nil, err
 	}

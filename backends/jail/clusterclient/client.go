@@ -84,7 +84,7 @@ func (c *Client) Renew(ctx context.Context, now time.Time) error {
 	}
 
 	var grant clusterapi.Grant
-	if err := c.Call(ctx, clusterapi.Renew, "", nil, &grant); err != nil {
+	if err := c.Call(ctx, jailapi.Renew, "", nil, &grant); err != nil {
 		return err
 	}
 
@@ -181,7 +181,7 @@ func (c *Client) Call(ctx context.Context, pattern, name string, body, into any)
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 
-	method, path := jailapi.Endpoint(pattern, name)
+	method, path := jailapi.Expand(pattern, name)
 	res, err := c.Do(ctx, method, path, body)
 	if err != nil {
 		return err

@@ -139,7 +139,7 @@ func redeem(ctx context.Context, joining Context, secret string) (grant clustera
 	client := New(joining, "", jailapi.ResponseTimeout)
 	defer client.Close()
 
-	err = client.Call(ctx, clusterapi.Join, "", clusterapi.JoinRequest{
+	err = client.Call(ctx, jailapi.Join, "", clusterapi.JoinRequest{
 		Secret:    secret,
 		Name:      joining.Name,
 		PublicKey: joining.PublicKey(),

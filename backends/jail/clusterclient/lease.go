@@ -24,7 +24,7 @@ func (c *Client) WithLease(ctx context.Context, repository string, create func(c
 
 	poll := wait.Poll{Interval: leaseInterval, Timeout: clusterapi.LeaseDuration}
 	err := poll.Until(ctx, func() (bool, error) {
-		err := c.Call(ctx, clusterapi.AcquireLease, node, request, &lease)
+		err := c.Call(ctx, jailapi.AcquireLease, node, request, &lease)
 
 		return lease.Holder == node, err
 	})
@@ -34,7 +34,7 @@ func (c *Client) WithLease(ctx context.Context, repository string, create func(c
 		return fmt.Errorf("node %s is still creating the repository: see the backups of its volumes", lease.Holder)
 	case err != nil:
 		// Its reason is about this node, not about the request that needs the lease.
-		return jailapi.Internal.Errorf("the control plane has not permitted creating the repository: %v", err)
+		return jailapi.Internal.Errorf("the control plane has not permitted creating the repository: %w", err)
 	}
 
 	// The response may have taken a minute.
@@ -42,7 +42,7 @@ func (c *Client) WithLease(ctx context.Context, repository string, create func(c
 	defer cancel()
 
 	err = create(limited)
-	_ = c.Call(ctx, clusterapi.ReleaseLease, node, request, &lease) // otherwise it expires
+	_ = c.Call(ctx, jailapi.ReleaseLease, node, request, &lease) // otherwise it expires
 
 	return err
 }

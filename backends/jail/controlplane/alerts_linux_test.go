@@ -15,8 +15,8 @@ import (
 
 	"gopkg.in/yaml.v3"
 
-	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/core/daemon"
 	"github.com/tlspu/keel/test/parts"
 )
@@ -128,7 +128,7 @@ func (f *fixture) applyServiceThatFitsNoNode() {
 	}
 	service.Spec.Template.Resources.CPU = "64"
 
-	must(0, f.operator.Call(f.Context(), clusterapi.PutService, "web", service, new(any)))
+	must(0, f.operator.Call(f.Context(), jailapi.PutService, "web", service, new(any)))
 }
 
 // clusterAlerts returns the names of the shipped alerts for the control plane.

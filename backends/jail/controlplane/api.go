@@ -31,33 +31,27 @@ type request struct {
 	status int    // of the response
 }
 
-// access is the permission that a route requires.
-type access int
-
-const (
-	operators access = iota
-	readers
-	ownNode
-	members
-	anyone
-)
-
-func (a access) allows(r *request) bool {
+// callers returns the roles of an authenticated request.
+func (r *request) callers() jailapi.Callers {
 	switch r.peer.Role {
 	case clusterapi.RoleOperator:
-		return a != ownNode
+		return jailapi.Operator
 	case clusterapi.RoleViewer:
-		return a == readers || a == members
+		return jailapi.Viewer
 	case clusterapi.RoleNode:
-		return a == members || (a == ownNode && r.name == r.peer.Name)
+		if r.name == r.peer.Name {
+			return jailapi.AnyNode | jailapi.NamedNode
+		}
+
+		return jailapi.AnyNode
 	default:
-		return false
+		return 0
 	}
 }
 
 func (s *server) handler() http.Handler {
 	mux := http.NewServeMux()
-	for pattern, route := range s.routes() {
+	for pattern, route := range s.routes(jailapi.Endpoints()) {
 		mux.HandleFunc(pattern, func(w http.ResponseWriter, req *http.Request) {
 			s.serveRoute(route, w, req)
 		})
@@ -78,7 +72,11 @@ func (s *server) serveRoute(route route, w http.ResponseWriter, req *http.Reques
 		status:  http.StatusOK,
 	}
 
-	err := s.authorize(r, route.access)
+	err := s.authorize(r, route.Endpoint)
+	if err == nil {
+		err = route.LiftDeadlines(w)
+	}
+
 	if err != nil {
 		r.respond(nil, err)
 	} else {
@@ -87,12 +85,13 @@ func (s *server) serveRoute(route route, w http.ResponseWriter, req *http.Reques
 
 	s.requests.WithLabelValues(req.Pattern, strconv.Itoa(r.status)).Observe(s.env.Now().Sub(start).Seconds())
 
-	if route.access == operators && r.peer.Name != "" {
+	isPrivileged := route.Allows(jailapi.Operator) && !route.Allows(jailapi.Viewer)
+	if isPrivileged && r.peer.Name != "" {
 		s.env.Log.Info("request", "user", r.peer.Name, "method", r.Method, "path", r.URL.Path, "status", r.status)
 	}
 }
 
-func (s *server) authorize(r *request, required access) error {
+func (s *server) authorize(r *request, endpoint jailapi.Endpoint) error {
 	if r.term == nil || r.ctx.Err() != nil {
 		if err := s.health.Ready(); err != nil {
 			return jailapi.Unavailable.Errorf("%v", err)
@@ -101,7 +100,7 @@ func (s *server) authorize(r *request, required access) error {
 		return jailapi.Unavailable.Errorf("lost access to the store, which may lack a quorum or disk space")
 	}
 
-	if required == anyone {
+	if endpoint.Allows(jailapi.Anonymous) {
 		return nil
 	}
 
@@ -109,7 +108,7 @@ func (s *server) authorize(r *request, required access) error {
 		return err
 	}
 
-	if !required.allows(r) {
+	if !endpoint.Allows(r.callers()) {
 		return jailapi.Forbidden.Errorf("%s %s may not use %s", r.peer.Role, r.peer.Name, r.Pattern)
 	}
 

@@ -126,7 +126,7 @@ func TestNewerControlPlane_neitherSendsNorStopsWhatAnAgentDoesNotUnderstand(t *t
 		})
 	}
 	awaitService := func(want string) {
-		await(f, clusterapi.GetService, "web", want, func(s clusterapi.Service) string {
+		await(f, jailapi.GetService, "web", want, func(s clusterapi.Service) string {
 			return fmt.Sprintf("converged %t, %d serving: %s", s.Converged, len(s.Endpoints), s.Message)
 		})
 	}
@@ -140,7 +140,7 @@ func TestNewerControlPlane_neitherSendsNorStopsWhatAnAgentDoesNotUnderstand(t *t
 	}
 	web.Spec.MinReadySeconds = new(0)
 	f.expect(jailapi.PutJail, "app", app, "<nil>")
-	f.expect(clusterapi.PutService, "web", web, "<nil>")
+	f.expect(jailapi.PutService, "web", web, "<nil>")
 	awaitJail("app", "Running, ready true")
 	awaitService("converged true")
 
@@ -158,7 +158,7 @@ func TestNewerControlPlane_neitherSendsNorStopsWhatAnAgentDoesNotUnderstand(t *t
 	app.Spec.WorkingDir = "/srv"
 	web.Spec.Template.WorkingDir = "/srv"
 	f.expect(jailapi.PutJail, "app", app, "<nil>")
-	f.expect(clusterapi.PutService, "web", web, "<nil>")
+	f.expect(jailapi.PutService, "web", web, "<nil>")
 
 	// apply --wait waits for Ready and Converged, and diff compares them too.
 	awaitJail("app", "Pending, ready false: "+tooOld)

@@ -41,7 +41,7 @@ func (f *fixture) addNode() (beat func() int) {
 	beat = func() int {
 		u := clusterapi.Update{Assignments: new(clusterapi.Assignments)}
 		r := &clusterapi.Report{Images: []string{"base/app"}, Capacity: clusterapi.Resources{CPU: 1600, Memory: 16 << 30}}
-		must(0, client.Call(f.Context(), clusterapi.PostHeartbeat, "x", clusterapi.Heartbeat{Capability: 1, Address: nodeAddress, Report: r}, &u))
+		must(0, client.Call(f.Context(), jailapi.PostHeartbeat, "x", clusterapi.Heartbeat{Capability: 1, Address: nodeAddress, Report: r}, &u))
 		return len(u.Assignments.Jails)
 	}
 	beat()
@@ -174,7 +174,7 @@ func TestSnapshot_movesBetweenStores(t *testing.T) {
 			node := f.client(f.enrol("node", "x"))
 			f.eventually(func() error {
 				var u clusterapi.Update
-				err := node.Call(t.Context(), clusterapi.PostHeartbeat, "x", clusterapi.Heartbeat{Address: nodeAddress, Report: new(clusterapi.Report)}, &u)
+				err := node.Call(t.Context(), jailapi.PostHeartbeat, "x", clusterapi.Heartbeat{Address: nodeAddress, Report: new(clusterapi.Report)}, &u)
 				if err == nil && !slices.Equal(u.Servers, f.settings.Advertise) {
 					err = fmt.Errorf("the node learns the control planes %v", u.Servers)
 				}

@@ -132,7 +132,7 @@ func TestCheckedInStates_areServed(t *testing.T) {
 
 				return text
 			})
-			await(f, clusterapi.GetNode, "a", "true [acme own] {450 2684354560}", func(node clusterapi.Node) string {
+			await(f, jailapi.GetNode, "a", "true [acme own] {450 2684354560}", func(node clusterapi.Node) string {
 				return fmt.Sprint(node.Cordoned, node.Ingresses, node.Committed)
 			})
 			// Only the state directory has the key.
@@ -145,7 +145,7 @@ func TestCheckedInStates_areServed(t *testing.T) {
 			}
 
 			await(f, jailapi.GetVolume, "db-1-data", "on a", func(v jailapi.Volume) string { return "on " + v.Node })
-			await(f, clusterapi.GetIdentity, "mallory", "true", func(id clusterapi.Identity) string { return fmt.Sprint(id.Revoked) })
+			await(f, jailapi.GetIdentity, "mallory", "true", func(id clusterapi.Identity) string { return fmt.Sprint(id.Revoked) })
 		}
 	}
 }

@@ -56,7 +56,7 @@ func (s *server) streamToNode(r *request, name, pattern, object string, body io.
 		return r.cluster.Identities().Authenticate(pki.PeerOf(&state, s.env.Now()))
 	}
 
-	method, path := jailapi.Endpoint(pattern, object)
+	method, path := jailapi.Expand(pattern, object)
 	url := "https://" + node.Address + path + "?" + r.URL.RawQuery
 
 	req, err := http.NewRequestWithContext(r.Context(), method, url, body)
@@ -66,22 +66,20 @@ func (s *server) streamToNode(r *request, name, pattern, object string, body io.
 
 	req.Header.Set("Accept", jailapi.JSON)
 
-	req.Close = pattern != jailapi.ExecJail
+	endpoint := jailapi.Lookup(pattern)
+	req.Close = endpoint.Response != jailapi.Upgraded
 
 	expected := []int{http.StatusOK}
-	switch pattern {
-	case jailapi.RestartJail:
+	switch {
+	case pattern == jailapi.RestartJail:
 		expected = append(expected, http.StatusAccepted)
-	case jailapi.ExecJail:
+	case endpoint.Response == jailapi.Upgraded:
 		expected = []int{http.StatusSwitchingProtocols}
 		req.Header.Set("Connection", "Upgrade")
 		req.Header.Set("Upgrade", r.Header.Get("Upgrade"))
 	}
 
-	timeout := jailapi.ResponseTimeout
-	if jailapi.CopiesData(pattern) {
-		timeout = 0 // TCP keep-alives notice a lost node
-	}
+	timeout := endpoint.HeaderTimeout(jailapi.ResponseTimeout) // without one, TCP keep-alives notice a lost node
 
 	res, err := clusterclient.NewTransport(config, timeout).RoundTrip(req)
 	if err != nil {
@@ -125,7 +123,6 @@ func relayResponse(r *request, res *http.Response) {
 
 	r.w.Header().Set("Content-Type", res.Header.Get("Content-Type"))
 	control := http.NewResponseController(r.w)
-	_ = control.SetWriteDeadline(time.Time{}) // logs may be followed for days
 
 	buffer := make([]byte, 32<<10)
 	for control.Flush() == nil {
@@ -159,8 +156,13 @@ func (r *request) locateJail() (err error) {
 	return err
 }
 
-// forwardToJail returns an endpoint that the node of a jail answers.
-func (s *server) forwardToJail(pattern string) endpoint {
+// forwardToNode returns a handler that asks the node in the path.
+func (s *server) forwardToNode(pattern string) handler {
+	return func(r *request) (any, error) { return nil, s.forward(r, pattern) }
+}
+
+// forwardToJail returns a handler that asks the node of a jail.
+func (s *server) forwardToJail(pattern string) handler {
 	return func(r *request) (any, error) {
 		if err := r.locateJail(); err != nil {
 			return nil, err
@@ -300,7 +302,7 @@ func (s *server) resolve(r *request, spec *apijail.Spec, node string) (clusterap
 	}
 
 	for _, name := range candidates {
-		res, err := s.sendToNode(r, name, clusterapi.ResolveImage, ref, body)
+		res, err := s.sendToNode(r, name, jailapi.ResolveImage, ref, body)
 		if err == nil {
 			return readImage(res, name, ref)
 		}

@@ -16,47 +16,47 @@ import (
 
 // bodies has the request and the response of each endpoint.
 var bodies = map[string][2]any{
-	clusterapi.Join: {clusterapi.JoinRequest{}, clusterapi.Grant{}}, clusterapi.Renew: {nil, clusterapi.Grant{}},
-	clusterapi.PostHeartbeat: {clusterapi.Heartbeat{}, clusterapi.Update{}},
-	clusterapi.GetNodes:      {nil, []clusterapi.Node{}}, clusterapi.GetNode: {nil, clusterapi.Node{}},
-	clusterapi.Cordon: {nil, clusterapi.Change{}}, clusterapi.Uncordon: {nil, clusterapi.Change{}}, clusterapi.Drain: {nil, clusterapi.Change{}},
-	clusterapi.Accept: {nil, clusterapi.Change{}}, clusterapi.DeleteNode: {nil, clusterapi.Change{}}, clusterapi.Revoke: {nil, clusterapi.Change{}},
-	clusterapi.GetServices: {nil, []clusterapi.Service{}}, clusterapi.GetService: {nil, clusterapi.Service{}}, clusterapi.DeleteService: {nil, clusterapi.Change{}},
-	clusterapi.GetIngresses: {nil, []clusterapi.Ingress{}}, clusterapi.GetIngress: {nil, clusterapi.Ingress{}}, clusterapi.DeleteIngress: {nil, clusterapi.Change{}},
-	clusterapi.PutIngress: {apijail.Ingress{}, clusterapi.Change{}}, clusterapi.DiffIngress: {apijail.Ingress{}, jailapi.Comparison{}},
-	clusterapi.PutService: {apijail.Service{}, clusterapi.Change{}}, clusterapi.DiffService: {apijail.Service{}, jailapi.Comparison{}},
-	clusterapi.GetIdentities: {nil, []clusterapi.Identity{}}, clusterapi.GetIdentity: {nil, clusterapi.Identity{}},
-	clusterapi.GetTokens: {nil, []clusterapi.Token{}}, clusterapi.GetToken: {nil, clusterapi.Token{}}, clusterapi.DeleteToken: {nil, clusterapi.Change{}},
-	clusterapi.Label:          {clusterapi.LabelRequest{}, clusterapi.Change{}},
-	jailapi.PutSecret:         {apijail.Secret{}, jailapi.SecretChange{}},
-	jailapi.DiffSecret:        {apijail.Secret{}, jailapi.Comparison{}},
-	jailapi.GetSecrets:        {nil, []jailapi.SecretStatus{}},
-	jailapi.GetSecret:         {nil, jailapi.SecretStatus{}},
-	jailapi.DeleteSecret:      {nil, clusterapi.Change{}},
-	clusterapi.GetRevisions:   {nil, []clusterapi.Revision{}},
-	clusterapi.UndoService:    {clusterapi.UndoRequest{}, clusterapi.Change{}},
-	clusterapi.RestartService: {nil, clusterapi.Change{}},
-	clusterapi.GetEvents:      {nil, []clusterapi.Event{}},
-	jailapi.RestartJail:       {nil, jailapi.Applied{}},
-	jailapi.ExecJail:          {jailapi.Exec{}, nil},
-	clusterapi.CreateToken:    {clusterapi.TokenRequest{}, ""}, clusterapi.GetSnapshot: {nil, []byte{}},
+	jailapi.Join: {clusterapi.JoinRequest{}, clusterapi.Grant{}}, jailapi.Renew: {nil, clusterapi.Grant{}},
+	jailapi.PostHeartbeat: {clusterapi.Heartbeat{}, clusterapi.Update{}},
+	jailapi.GetNodes:      {nil, []clusterapi.Node{}}, jailapi.GetNode: {nil, clusterapi.Node{}},
+	jailapi.CordonNode: {nil, clusterapi.Change{}}, jailapi.UncordonNode: {nil, clusterapi.Change{}}, jailapi.DrainNode: {nil, clusterapi.Change{}},
+	jailapi.AcceptNode: {nil, clusterapi.Change{}}, jailapi.DeleteNode: {nil, clusterapi.Change{}}, jailapi.Revoke: {nil, clusterapi.Change{}},
+	jailapi.GetServices: {nil, []clusterapi.Service{}}, jailapi.GetService: {nil, clusterapi.Service{}}, jailapi.DeleteService: {nil, clusterapi.Change{}},
+	jailapi.GetIngresses: {nil, []clusterapi.Ingress{}}, jailapi.GetIngress: {nil, clusterapi.Ingress{}}, jailapi.DeleteIngress: {nil, clusterapi.Change{}},
+	jailapi.PutIngress: {apijail.Ingress{}, clusterapi.Change{}}, jailapi.DiffIngress: {apijail.Ingress{}, jailapi.Comparison{}},
+	jailapi.PutService: {apijail.Service{}, clusterapi.Change{}}, jailapi.DiffService: {apijail.Service{}, jailapi.Comparison{}},
+	jailapi.GetIdentities: {nil, []clusterapi.Identity{}}, jailapi.GetIdentity: {nil, clusterapi.Identity{}},
+	jailapi.GetTokens: {nil, []clusterapi.Token{}}, jailapi.GetToken: {nil, clusterapi.Token{}}, jailapi.DeleteToken: {nil, clusterapi.Change{}},
+	jailapi.LabelNode:      {clusterapi.LabelRequest{}, clusterapi.Change{}},
+	jailapi.PutSecret:      {apijail.Secret{}, jailapi.SecretChange{}},
+	jailapi.DiffSecret:     {apijail.Secret{}, jailapi.Comparison{}},
+	jailapi.GetSecrets:     {nil, []jailapi.SecretStatus{}},
+	jailapi.GetSecret:      {nil, jailapi.SecretStatus{}},
+	jailapi.DeleteSecret:   {nil, clusterapi.Change{}},
+	jailapi.GetRevisions:   {nil, []clusterapi.Revision{}},
+	jailapi.UndoService:    {clusterapi.UndoRequest{}, clusterapi.Change{}},
+	jailapi.RestartService: {nil, clusterapi.Change{}},
+	jailapi.GetEvents:      {nil, []clusterapi.Event{}},
+	jailapi.RestartJail:    {nil, jailapi.Applied{}},
+	jailapi.ExecJail:       {jailapi.Exec{}, nil},
+	jailapi.CreateToken:    {clusterapi.TokenRequest{}, ""}, jailapi.BackUpStore: {nil, []byte{}},
 	jailapi.GetJails: {nil, []jailapi.JailStatus{}}, jailapi.GetJail: {nil, jailapi.JailStatus{}}, jailapi.DeleteJail: {}, jailapi.GetLogs: {},
 	jailapi.PutJail: {apijail.Jail{}, jailapi.Applied{}}, jailapi.DiffJail: {apijail.Jail{}, jailapi.Comparison{}},
 	jailapi.GetUsage:   {nil, []jailapi.Usage{}},
 	jailapi.GetVolumes: {nil, []jailapi.Volume{}}, jailapi.GetVolume: {nil, jailapi.Volume{}}, jailapi.DeleteVolume: {}, jailapi.GetImages: {nil, []jailapi.Image{}},
 
-	clusterapi.AcquireLease: {clusterapi.LeaseRequest{}, clusterapi.Lease{}},
-	clusterapi.ReleaseLease: {clusterapi.LeaseRequest{}, clusterapi.Lease{}},
+	jailapi.AcquireLease: {clusterapi.LeaseRequest{}, clusterapi.Lease{}},
+	jailapi.ReleaseLease: {clusterapi.LeaseRequest{}, clusterapi.Lease{}},
 
-	clusterapi.MoveVolume: {clusterapi.MoveRequest{}, clusterapi.Move{}},
-	clusterapi.GetMove:    {nil, clusterapi.Move{}},
-	clusterapi.GetMoves:   {nil, []clusterapi.Move{}},
-	clusterapi.CancelMove: {nil, clusterapi.Move{}},
+	jailapi.MoveVolume: {clusterapi.MoveRequest{}, clusterapi.Move{}},
+	jailapi.GetMove:    {nil, clusterapi.Move{}},
+	jailapi.GetMoves:   {nil, []clusterapi.Move{}},
+	jailapi.CancelMove: {nil, clusterapi.Move{}},
 
 	jailapi.GetBackups:     {nil, []jailapi.Backup{}},
 	jailapi.FindBackups:    {nil, []jailapi.Backup{}},
 	jailapi.RecoverVolume:  {nil, jailapi.Recovered{}},
-	clusterapi.DeclareLost: {nil, clusterapi.Change{}},
+	jailapi.DeclareLost:    {nil, clusterapi.Change{}},
 	jailapi.TakeBackup:     {nil, []jailapi.Backup{}},
 	jailapi.RestoreBackup:  {nil, jailapi.Restored{}},
 	jailapi.VerifyBackup:   {nil, []jailapi.Backup{}},
@@ -117,8 +117,8 @@ func TestOpenAPI(t *testing.T) {
 		}
 		return object{"description": description, "content": object{jailapi.JSON: object{"schema": schema(reflect.TypeOf(value), components)}}}
 	}
-	roles := map[access][]string{operators: {"operator"}, readers: {"operator", "viewer"}, ownNode: {"node"}, members: {"operator", "viewer", "node"}}
-	routes := new(server).routes()
+	roles := map[string]jailapi.Callers{"operator": jailapi.Operator, "viewer": jailapi.Viewer, "node": jailapi.AnyNode | jailapi.NamedNode}
+	routes := new(server).routes(jailapi.Endpoints())
 	delete(routes, "/")
 	for pattern, route := range routes {
 		types, ok := bodies[strings.Replace(pattern, "/nodes/{node}", "", 1)]
@@ -126,8 +126,10 @@ func TestOpenAPI(t *testing.T) {
 			t.Errorf("bodies lacks %s", pattern)
 		}
 		var security, parameters []object
-		for _, role := range roles[route.access] {
-			security = append(security, object{"certificate": []string{role}})
+		for _, role := range []string{"operator", "viewer", "node"} {
+			if route.Allows(roles[role]) {
+				security = append(security, object{"certificate": []string{role}})
+			}
 		}
 		for _, name := range regexp.MustCompile(`{(\w+)}`).FindAllStringSubmatch(pattern, -1) {
 			parameters = append(parameters, object{"name": name[1], "in": "path", "required": true, "schema": object{"type": "string"}})

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"net/http"
 	"net/url"
 	"time"
 
@@ -53,8 +52,6 @@ func (s *server) listBackups(r *request) (any, error) {
 }
 
 func (s *server) findBackups(r *request) (any, error) {
-	_ = http.NewResponseController(r.w).SetWriteDeadline(time.Time{}) // the node limits the time
-
 	var node string
 	var source cluster.BackupSource
 	var err error
@@ -70,8 +67,6 @@ func (s *server) findBackups(r *request) (any, error) {
 
 // recoverVolume changes the cluster only after the destination has all the data.
 func (s *server) recoverVolume(r *request) (any, error) {
-	_ = http.NewResponseController(r.w).SetWriteDeadline(time.Time{}) // it takes as long as the data needs
-
 	plan, err := planRecovery(r)
 	if err != nil {
 		return nil, err

@@ -10,16 +10,59 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// An endpoint returns the response body, or nil if it has written the response itself.
-type endpoint func(*request) (any, error)
+// A handler returns the response body, or nil if it has written the response itself.
+type handler func(*request) (any, error)
 
 type route struct {
-	access access
-	handle endpoint
+	jailapi.Endpoint
+
+	handle handler
 }
 
-// routes returns the whole API by pattern.
-func (s *server) routes() map[string]route {
+// routes returns what a control plane serves of the endpoints, by pattern.
+func (s *server) routes(endpoints []jailapi.Endpoint) map[string]route {
+	handlers := s.handlers()
+	routes := map[string]route{"/": {jailapi.Endpoint{Callers: jailapi.Members}, noSuchEndpoint}}
+
+	for _, e := range endpoints {
+		if !e.Allows(jailapi.ClusterCallers) {
+			continue
+		}
+
+		handle := handlers[e.Pattern]
+		if handle == nil {
+			handle = s.forwarder(e)
+		}
+
+		if handle != nil {
+			routes[e.Pattern] = route{e, handle}
+		}
+
+		switch {
+		case e.Route == jailapi.ToNamedNode:
+			routes[onNode(e.Pattern)] = route{e, s.forwardToNode(e.Pattern)}
+		case e.Route != jailapi.NotRouted && handle != nil:
+			routes[onNode(e.Pattern)] = route{e, handle}
+		}
+	}
+
+	return routes
+}
+
+// forwarder returns nil unless the object of a request determines its node.
+func (s *server) forwarder(e jailapi.Endpoint) handler {
+	switch e.Route {
+	case jailapi.ToJail:
+		return s.forwardToJail(e.Pattern)
+	case jailapi.ToVolume:
+		return s.forwardToVolume(e.Pattern)
+	default:
+		return nil
+	}
+}
+
+// handlers has the endpoints for which a control plane does more than forward the request.
+func (s *server) handlers() map[string]handler {
 	var (
 		nodes      = (*cluster.Cluster).Nodes
 		jails      = (*cluster.Cluster).Jails
@@ -30,112 +73,76 @@ func (s *server) routes() map[string]route {
 		identities = (*cluster.Cluster).Identities
 	)
 
-	routes := map[string]route{
-		clusterapi.Join:          {anyone, s.join},
-		clusterapi.Renew:         {members, s.renew},
-		clusterapi.PostHeartbeat: {ownNode, s.heartbeat},
-		clusterapi.AcquireLease:  {ownNode, s.acquireLease},
-		clusterapi.ReleaseLease:  {ownNode, releaseLease},
+	return map[string]handler{
+		jailapi.Join:          s.join,
+		jailapi.Renew:         s.renew,
+		jailapi.PostHeartbeat: s.heartbeat,
+		jailapi.AcquireLease:  s.acquireLease,
+		jailapi.ReleaseLease:  releaseLease,
 
-		clusterapi.GetNodes:    {readers, list(nodes, cluster.Nodes.List)},
-		clusterapi.GetNode:     {readers, get(nodes, cluster.Nodes.Get)},
-		clusterapi.Cordon:      {operators, change(nodes, cluster.Nodes.Cordon)},
-		clusterapi.Uncordon:    {operators, change(nodes, cluster.Nodes.Uncordon)},
-		clusterapi.Drain:       {operators, change(nodes, cluster.Nodes.Drain)},
-		clusterapi.Accept:      {operators, change(nodes, cluster.Nodes.Accept)},
-		clusterapi.DeclareLost: {operators, change(nodes, cluster.Nodes.DeclareLost)},
-		clusterapi.Label:       {operators, labelNode},
-		clusterapi.DeleteNode:  {operators, removeNode},
+		jailapi.GetNodes:     list(nodes, cluster.Nodes.List),
+		jailapi.GetNode:      get(nodes, cluster.Nodes.Get),
+		jailapi.CordonNode:   change(nodes, cluster.Nodes.Cordon),
+		jailapi.UncordonNode: change(nodes, cluster.Nodes.Uncordon),
+		jailapi.DrainNode:    change(nodes, cluster.Nodes.Drain),
+		jailapi.AcceptNode:   change(nodes, cluster.Nodes.Accept),
+		jailapi.DeclareLost:  change(nodes, cluster.Nodes.DeclareLost),
+		jailapi.LabelNode:    labelNode,
+		jailapi.DeleteNode:   removeNode,
 
-		jailapi.GetJails:   {readers, list(jails, cluster.Jails.List)},
-		jailapi.GetJail:    {readers, get(jails, cluster.Jails.Get)},
-		jailapi.GetVolumes: {readers, list(volumes, cluster.Volumes.List)},
-		jailapi.GetVolume:  {readers, get(volumes, cluster.Volumes.Get)},
+		jailapi.GetJails:   list(jails, cluster.Jails.List),
+		jailapi.GetJail:    get(jails, cluster.Jails.Get),
+		jailapi.PutJail:    s.putJail,
+		jailapi.DiffJail:   diffJail,
+		jailapi.DeleteJail: deleteJail,
+		jailapi.ExecJail:   s.exec,
 
-		clusterapi.MoveVolume: {operators, moveVolume},
-		clusterapi.GetMove:    {readers, get((*cluster.Cluster).Moves, cluster.Moves.Get)},
-		clusterapi.GetMoves:   {readers, list((*cluster.Cluster).Moves, cluster.Moves.List)},
-		clusterapi.CancelMove: {operators, cancelMove},
+		jailapi.GetVolumes:    list(volumes, cluster.Volumes.List),
+		jailapi.GetVolume:     get(volumes, cluster.Volumes.Get),
+		jailapi.DeleteVolume:  s.deleteVolume,
+		jailapi.ImportVolume:  s.importVolume,
+		jailapi.GetBackups:    s.listBackups,
+		jailapi.FindBackups:   s.findBackups,
+		jailapi.RecoverVolume: s.recoverVolume,
 
-		clusterapi.GetServices:   {readers, list(services, cluster.Services.List)},
-		clusterapi.GetService:    {readers, get(services, cluster.Services.Get)},
-		clusterapi.PutService:    {operators, s.putService},
-		clusterapi.DiffService:   {operators, diffService},
-		clusterapi.DeleteService: {operators, change(services, cluster.Services.Delete)},
+		jailapi.MoveVolume: moveVolume,
+		jailapi.GetMove:    get((*cluster.Cluster).Moves, cluster.Moves.Get),
+		jailapi.GetMoves:   list((*cluster.Cluster).Moves, cluster.Moves.List),
+		jailapi.CancelMove: cancelMove,
 
-		clusterapi.GetRevisions:   {readers, get(services, cluster.Services.History)},
-		clusterapi.UndoService:    {operators, undoService},
-		clusterapi.RestartService: {operators, s.restartService},
-		clusterapi.GetEvents:      {readers, list((*cluster.Cluster).Events, (*state.Events).List)},
+		jailapi.GetServices:   list(services, cluster.Services.List),
+		jailapi.GetService:    get(services, cluster.Services.Get),
+		jailapi.PutService:    s.putService,
+		jailapi.DiffService:   diffService,
+		jailapi.DeleteService: change(services, cluster.Services.Delete),
 
-		clusterapi.GetIngresses:  {readers, list(ingresses, cluster.Ingresses.List)},
-		clusterapi.GetIngress:    {readers, get(ingresses, cluster.Ingresses.Get)},
-		clusterapi.PutIngress:    {operators, s.putIngress},
-		clusterapi.DiffIngress:   {operators, s.diffIngress},
-		clusterapi.DeleteIngress: {operators, change(ingresses, cluster.Ingresses.Delete)},
+		jailapi.GetRevisions:   get(services, cluster.Services.History),
+		jailapi.UndoService:    undoService,
+		jailapi.RestartService: s.restartService,
+		jailapi.GetEvents:      list((*cluster.Cluster).Events, (*state.Events).List),
 
-		jailapi.GetSecrets:   {readers, list(secrets, cluster.Secrets.List)},
-		jailapi.GetSecret:    {readers, get(secrets, cluster.Secrets.Get)},
-		jailapi.PutSecret:    {operators, putSecret},
-		jailapi.DiffSecret:   {operators, diffSecret},
-		jailapi.DeleteSecret: {operators, change(secrets, cluster.Secrets.Delete)},
+		jailapi.GetIngresses:  list(ingresses, cluster.Ingresses.List),
+		jailapi.GetIngress:    get(ingresses, cluster.Ingresses.Get),
+		jailapi.PutIngress:    s.putIngress,
+		jailapi.DiffIngress:   s.diffIngress,
+		jailapi.DeleteIngress: change(ingresses, cluster.Ingresses.Delete),
 
-		clusterapi.GetIdentities: {operators, list(identities, (*identity.Registry).List)},
-		clusterapi.GetIdentity:   {operators, get(identities, (*identity.Registry).Get)},
-		clusterapi.Revoke:        {operators, revoke},
-		clusterapi.CreateToken:   {operators, s.createToken},
-		clusterapi.GetTokens:     {operators, list(identities, (*identity.Registry).Tokens)},
-		clusterapi.GetToken:      {operators, get(identities, (*identity.Registry).Token)},
-		clusterapi.DeleteToken:   {operators, change(identities, (*identity.Registry).DeleteToken)},
+		jailapi.GetSecrets:   list(secrets, cluster.Secrets.List),
+		jailapi.GetSecret:    get(secrets, cluster.Secrets.Get),
+		jailapi.PutSecret:    putSecret,
+		jailapi.DiffSecret:   diffSecret,
+		jailapi.DeleteSecret: change(secrets, cluster.Secrets.Delete),
 
-		clusterapi.GetSnapshot: {operators, func(r *request) (any, error) { return r.snapshot() }},
+		jailapi.GetIdentities: list(identities, (*identity.Registry).List),
+		jailapi.GetIdentity:   get(identities, (*identity.Registry).Get),
+		jailapi.Revoke:        revoke,
+		jailapi.CreateToken:   s.createToken,
+		jailapi.GetTokens:     list(identities, (*identity.Registry).Tokens),
+		jailapi.GetToken:      get(identities, (*identity.Registry).Token),
+		jailapi.DeleteToken:   change(identities, (*identity.Registry).DeleteToken),
 
-		"/": {members, noSuchEndpoint},
+		jailapi.BackUpStore: func(r *request) (any, error) { return r.snapshot() },
 	}
-
-	// These may name a node. Logs may contain secrets, and a diff confirms guessed ones, so viewers
-	// get neither.
-	optionalNode := map[string]endpoint{
-		jailapi.PutJail:      s.putJail,
-		jailapi.DiffJail:     diffJail,
-		jailapi.DeleteJail:   deleteJail,
-		jailapi.GetLogs:      s.forwardToJail(jailapi.GetLogs),
-		jailapi.RestartJail:  s.forwardToJail(jailapi.RestartJail),
-		jailapi.ExecJail:     s.exec,
-		jailapi.DeleteVolume: s.deleteVolume,
-
-		jailapi.TakeSnapshot:   s.forwardToVolume(jailapi.TakeSnapshot),
-		jailapi.DeleteSnapshot: s.forwardToVolume(jailapi.DeleteSnapshot),
-		jailapi.RestoreVolume:  s.forwardToVolume(jailapi.RestoreVolume),
-		jailapi.ExportVolume:   s.forwardToVolume(jailapi.ExportVolume),
-		jailapi.ImportVolume:   s.importVolume,
-		jailapi.GetBackups:     s.listBackups,
-		jailapi.FindBackups:    s.findBackups,
-		jailapi.RecoverVolume:  s.recoverVolume,
-		jailapi.TakeBackup:     s.forwardToVolume(jailapi.TakeBackup),
-		jailapi.RestoreBackup:  s.forwardToVolume(jailapi.RestoreBackup),
-		jailapi.VerifyBackup:   s.forwardToVolume(jailapi.VerifyBackup),
-	}
-	for pattern, handle := range optionalNode {
-		routes[pattern] = route{operators, handle}
-		routes[onNode(pattern)] = route{operators, handle}
-	}
-
-	listSnapshots := route{readers, s.forwardToVolume(jailapi.GetSnapshots)}
-	routes[jailapi.GetSnapshots] = listSnapshots
-	routes[onNode(jailapi.GetSnapshots)] = listSnapshots
-
-	// With a node, these are answered by that node.
-	forwarded := []string{
-		jailapi.GetJails, jailapi.GetJail, jailapi.GetVolumes, jailapi.GetVolume, jailapi.GetImages, jailapi.GetUsage,
-	}
-	for _, pattern := range forwarded {
-		routes[onNode(pattern)] = route{readers, func(r *request) (any, error) {
-			return nil, s.forward(r, pattern)
-		}}
-	}
-
-	return routes
 }
 
 // onNode turns "GET /jails" into "GET /nodes/{node}/jails".
@@ -190,22 +197,22 @@ func modify(r *request, f func(*cluster.Cluster) (changed bool, err error)) (any
 	})
 }
 
-// list makes an endpoint of a method of one part of the cluster.
-func list[Part, Status any](part func(*cluster.Cluster) Part, method func(Part) []Status) endpoint {
+// list makes a handler of a method of one part of the cluster.
+func list[Part, Status any](part func(*cluster.Cluster) Part, method func(Part) []Status) handler {
 	return func(r *request) (any, error) {
 		return query(r, func(c *cluster.Cluster) (any, error) { return method(part(c)), nil })
 	}
 }
 
 // get is like list, for a method that reads the object in the request's path.
-func get[Part, Status any](part func(*cluster.Cluster) Part, method func(Part, string) (Status, error)) endpoint {
+func get[Part, Status any](part func(*cluster.Cluster) Part, method func(Part, string) (Status, error)) handler {
 	return func(r *request) (any, error) {
 		return query(r, func(c *cluster.Cluster) (any, error) { return method(part(c), r.name) })
 	}
 }
 
 // change is like list, for a method that changes the object in the request's path.
-func change[Part any](part func(*cluster.Cluster) Part, method func(Part, string) (bool, error)) endpoint {
+func change[Part any](part func(*cluster.Cluster) Part, method func(Part, string) (bool, error)) handler {
 	return func(r *request) (any, error) {
 		return modify(r, func(c *cluster.Cluster) (bool, error) { return method(part(c), r.name) })
 	}

@@ -32,16 +32,16 @@ func (f *fixture) expect(pattern, name string, body any, want string) {
 func TestSafety_suppliedKeyIsNeverShown(t *testing.T) {
 	f := start(t)
 	f.addNode()
-	must(0, f.operator.Call(t.Context(), clusterapi.PutService, "x", apijail.Service{
+	must(0, f.operator.Call(t.Context(), jailapi.PutService, "x", apijail.Service{
 		APIVersion: apijail.APIVersion, Kind: apijail.ServiceKind, Metadata: apijail.Metadata{Name: "x"}, Spec: apijail.ServiceSpec{Port: 80, Template: jailDoc("", "").Spec},
 	}, new(any)))
 	pair, other := suppliedTLS(time.Now()), suppliedTLS(time.Now())
 	doc := apijail.Ingress{APIVersion: apijail.APIVersion, Kind: apijail.IngressKind, Metadata: apijail.Metadata{Name: "x"}, Spec: apijail.IngressSpec{
 		Host: "a.site.keel", Backend: apijail.Backend{Service: "x", Port: 80}, TLS: suppliedTLS(time.Now().AddDate(-1, 0, 0)),
 	}}
-	f.expect(clusterapi.PutIngress, "x", doc, "only valid")
+	f.expect(jailapi.PutIngress, "x", doc, "only valid")
 	doc.Spec.TLS = pair
-	f.expect(clusterapi.PutIngress, "x", doc, "<nil>")
+	f.expect(jailapi.PutIngress, "x", doc, "<nil>")
 	check := func(where, text string) {
 		if strings.Contains(text, strings.Split(pair.Key, "\n")[1][22:36]) { // after the constant prefix
 			t.Errorf("%s shows the key: %s", where, text)
@@ -51,8 +51,8 @@ func TestSafety_suppliedKeyIsNeverShown(t *testing.T) {
 		pair, other, {Certificate: pair.Certificate + pair.Key, Key: pair.Key}, {Certificate: other.Certificate, Key: pair.Key},
 		{Certificate: pair.Key, Key: pair.Certificate}, {Certificate: pair.Certificate, Key: strings.ReplaceAll(pair.Key, "\n", " ")},
 	} {
-		for pattern := range f.routes() {
-			if strings.HasPrefix(pattern, "GET") && pattern != clusterapi.GetSnapshot || pattern == clusterapi.DiffIngress || pattern == clusterapi.PutIngress {
+		for pattern := range f.routes(jailapi.Endpoints()) {
+			if strings.HasPrefix(pattern, "GET") && pattern != jailapi.BackUpStore || pattern == jailapi.DiffIngress || pattern == jailapi.PutIngress {
 				var body json.RawMessage
 				err := f.operator.Call(t.Context(), strings.ReplaceAll(pattern, "{node}", "x"), "x", doc, &body)
 				check(pattern, fmt.Sprint(string(body), err))
@@ -63,7 +63,7 @@ func TestSafety_suppliedKeyIsNeverShown(t *testing.T) {
 }
 
 func TestSafety_deposedLeaderReportsNoSuccess(t *testing.T) {
-	for _, pattern := range []string{jailapi.PutJail, clusterapi.Uncordon, jailapi.DeleteVolume, clusterapi.GetSnapshot} {
+	for _, pattern := range []string{jailapi.PutJail, jailapi.UncordonNode, jailapi.DeleteVolume, jailapi.BackUpStore} {
 		f := start(t)
 		f.addNode()
 		must(0, f.put("x"))
@@ -95,14 +95,14 @@ func TestSafety_nodeIsNotTrusted(t *testing.T) {
 	current.Store(new(f.enrol("node", "y")))
 	f.expect("GET /nodes/x/jails", "", nil, "not x.node.keel")
 	current.Store(&joined.Credentials)
-	f.expect(clusterapi.Revoke, "x", nil, "<nil>")
+	f.expect(jailapi.Revoke, "x", nil, "<nil>")
 	f.expect("GET /nodes/x/jails", "", nil, "revoked")
 }
 
 func TestSafety_badInput(t *testing.T) {
 	f := start(t)
 	f.expect(jailapi.PutJail, "other", jailDoc("app", ""), "as in the request's path")
-	f.expect(clusterapi.Join, "", clusterapi.JoinRequest{Name: strings.Repeat("x", 8<<10)}, "too large")
+	f.expect(jailapi.Join, "", clusterapi.JoinRequest{Name: strings.Repeat("x", 8<<10)}, "too large")
 	_, joinErr := clusterclient.Join(t.Context(), f.contextFile(), f.settings.Advertise, "0000.secret", "a", netip.AddrPort{})
 	open := func(endpoints ...string) error {
 		_, err := storeSettings{StateDir: t.TempDir(), Store: "etcd", EtcdEndpoints: endpoints}.open()

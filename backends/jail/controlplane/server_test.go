@@ -112,7 +112,7 @@ func (f *fixture) enrol(role, name string) pki.Credentials {
 func TestRoutes_enforceRoles(t *testing.T) {
 	f := start(t)
 	operator, revoked := f.enrol("operator", "alice"), f.enrol("operator", "mallory")
-	must(0, f.operator.Call(t.Context(), clusterapi.Revoke, "mallory", nil, new(any)))
+	must(0, f.operator.Call(t.Context(), jailapi.Revoke, "mallory", nil, new(any)))
 	expired, foreign := operator, operator
 	expired.Certificate = must(f.ca.Sign(operator.PublicKey(), "operator", "alice", time.Now().Add(-2*pki.Lifetime)))
 	foreign.Certificate = must(must(pki.NewCA(time.Now())).Sign(operator.PublicKey(), "operator", "alice", time.Now()))
@@ -133,8 +133,8 @@ func TestRoutes_enforceRoles(t *testing.T) {
 		{"operator", operator, common + `|GET .*|(PUT|DELETE) .*/({name}|archive|snapshots|move)|POST .*(diff|cordon|drain|accept|labels|revoke|tokens|undo|restart|exec|snapshots|backups|restore|verify|find|recover|lost|move)`},
 	} {
 		client := f.client(tt.credentials)
-		for pattern := range f.routes() {
-			method, path := jailapi.Endpoint(strings.ReplaceAll(pattern, "{node}", "x"), "x")
+		for pattern := range f.routes(jailapi.Endpoints()) {
+			method, path := jailapi.Expand(strings.ReplaceAll(pattern, "{node}", "x"), "x")
 			if pattern == "/" {
 				method, path = "GET", "/unknown"
 			}
@@ -165,7 +165,7 @@ func TestCertificates(t *testing.T) {
 		t.Error("the certificate was not renewed")
 	}
 	beat := func() error {
-		return node.Call(t.Context(), clusterapi.PostHeartbeat, "x", clusterapi.Heartbeat{Address: nodeAddress}, new(any))
+		return node.Call(t.Context(), jailapi.PostHeartbeat, "x", clusterapi.Heartbeat{Address: nodeAddress}, new(any))
 	}
 	must(0, beat())
 	if f.skew.Store(int64(2 * pki.Lifetime)); !strings.Contains(fmt.Sprint(beat()), "expired") {

@@ -3,17 +3,14 @@ package controlplane
 import (
 	"io"
 	"net/http"
-	"time"
 
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/cluster"
 )
 
-// forwardToVolume returns an endpoint that the node of a volume answers.
-func (s *server) forwardToVolume(pattern string) endpoint {
+// forwardToVolume returns a handler that asks the node of a volume.
+func (s *server) forwardToVolume(pattern string) handler {
 	return func(r *request) (any, error) {
-		_ = http.NewResponseController(r.w).SetWriteDeadline(time.Time{}) // an error may take long too
-
 		var err error
 		r.peek(func(c *cluster.Cluster) { r.node, err = c.Volumes().Locate(r.name, r.node) })
 
@@ -27,10 +24,6 @@ func (s *server) forwardToVolume(pattern string) endpoint {
 
 // importVolume passes an archive on to a node, without storing it.
 func (s *server) importVolume(r *request) (any, error) {
-	control := http.NewResponseController(r.w)
-	_ = control.SetReadDeadline(time.Time{}) // the node ends an upload that stalls
-	_ = control.SetWriteDeadline(time.Time{})
-
 	var err error
 	r.peek(func(c *cluster.Cluster) { r.node, err = c.Volumes().LocateImport(r.name, r.node) })
 

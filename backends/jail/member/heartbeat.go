@@ -77,7 +77,7 @@ func (m *Member) sendHeartbeat(ctx context.Context, talk *conversation) error {
 	talk.attach(&beat, observed)
 
 	var update clusterapi.Update
-	if err := m.Client.Call(ctx, clusterapi.PostHeartbeat, m.Name, beat, &update); err != nil {
+	if err := m.Client.Call(ctx, jailapi.PostHeartbeat, m.Name, beat, &update); err != nil {
 		if errors.As(err, new(*clusterapi.UnknownFieldError)) {
 			talk.updateErr = err
 		}

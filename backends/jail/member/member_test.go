@@ -158,7 +158,7 @@ func TestReceive_remembersOtherControlPlanes(t *testing.T) {
 	must(0, m.receiveAndSave(t, clusterapi.Update{Assignments: new(clusterapi.Assignments), Servers: []string{"127.0.0.1:2"}}))
 	must(0, m.receiveAndSave(t, clusterapi.Update{Network: new(clusterapi.Network)}))
 	o.Client = clusterclient.New(clusterclient.Context{Servers: []string{"127.0.0.1:1"}, Credentials: o.Client.Credentials()}, "", 0)
-	if err := must(New(o)).Client.Call(t.Context(), clusterapi.Renew, "", nil, nil); !strings.Contains(fmt.Sprint(err), "127.0.0.1:2") {
+	if err := must(New(o)).Client.Call(t.Context(), jailapi.Renew, "", nil, nil); !strings.Contains(fmt.Sprint(err), "127.0.0.1:2") {
 		t.Errorf("got %v", err)
 	}
 }

@@ -75,7 +75,7 @@ func (t *transfers) receive(task *transferTask, transfer clusterapi.Transfer) er
 func (t *transfers) connect(
 	ctx context.Context, task *transferTask, source clusterapi.Peer, volume string,
 ) (io.ReadCloser, error) {
-	method, path := jailapi.Endpoint(clusterapi.SendVolume, volume)
+	method, path := jailapi.Expand(jailapi.SendVolume, volume)
 	address := "https://" + source.Address.String() + path + "?move=" + url.QueryEscape(task.move.ID)
 
 	req, err := http.NewRequestWithContext(ctx, method, address, nil)

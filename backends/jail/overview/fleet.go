@@ -69,11 +69,11 @@ func Read(ctx context.Context, server Server, now time.Time) (ui.Fleet, error) {
 	lists := map[string]any{jailapi.GetJails: &f.jails, jailapi.GetVolumes: &f.volumes}
 
 	if server.IsCluster {
-		lists[clusterapi.GetNodes] = &f.nodes
-		lists[clusterapi.GetServices] = &f.services
-		lists[clusterapi.GetIngresses] = &f.ingresses
-		lists[clusterapi.GetMoves] = &f.moves
-		lists[clusterapi.GetEvents] = &f.events
+		lists[jailapi.GetNodes] = &f.nodes
+		lists[jailapi.GetServices] = &f.services
+		lists[jailapi.GetIngresses] = &f.ingresses
+		lists[jailapi.GetMoves] = &f.moves
+		lists[jailapi.GetEvents] = &f.events
 	}
 
 	for pattern, into := range lists {
@@ -143,7 +143,7 @@ func (f *fleet) findHalts(ctx context.Context) {
 		}
 
 		var revisions []clusterapi.Revision
-		_ = f.Get(ctx, clusterapi.GetRevisions, s.Name, &revisions)
+		_ = f.Get(ctx, jailapi.GetRevisions, s.Name, &revisions)
 
 		isHalted := func(r clusterapi.Revision) bool { return r.Current && r.State == clusterapi.Halted }
 		isGood := func(r clusterapi.Revision) bool { return r.State == clusterapi.Complete }

@@ -12,7 +12,6 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/core/ui"
 )
@@ -55,7 +54,7 @@ func summarize(problems []ui.Problem) (lines []string) {
 }
 
 func TestHeldNode_namesTheJailsThatAcceptingDeletes(t *testing.T) {
-	problems := problemsOf(t, responses{clusterapi.GetNodes: `[{"name": "a", "status": "Held", "leaving": ["db-0"]}]`})
+	problems := problemsOf(t, responses{jailapi.GetNodes: `[{"name": "a", "status": "Held", "leaving": ["db-0"]}]`})
 
 	if p := problems[0]; !strings.Contains(p.Cause, "deletes db-0") || strings.Contains(p.Remedies[0].Command, "accept") {
 		t.Errorf("%+v", p)
@@ -69,8 +68,8 @@ func TestHalt_isFoundBehindManyRollbacks(t *testing.T) {
 	}
 
 	problems := summarize(problemsOf(t, responses{
-		clusterapi.GetServices:  `[` + rolledBack + `{"name": "db", "failure": "bad"}]`,
-		clusterapi.GetRevisions: `[{"state": "Complete"}, {"current": true, "state": "Halted"}]`,
+		jailapi.GetServices:  `[` + rolledBack + `{"name": "db", "failure": "bad"}]`,
+		jailapi.GetRevisions: `[{"state": "Complete"}, {"current": true, "state": "Halted"}]`,
 	}))
 
 	if got := problems[len(problems)-1]; got != "Update halted: keel rollout undo service/db" {
@@ -80,9 +79,9 @@ func TestHalt_isFoundBehindManyRollbacks(t *testing.T) {
 
 func TestProblems(t *testing.T) {
 	healthy := responses{
-		clusterapi.GetNodes:    `[{"name": "a", "status": "Alive"}]`,
-		clusterapi.GetServices: `[{"name": "db", "replicas": 1, "endpoints": ["x"], "converged": true}]`,
-		jailapi.GetJails:       `[{"name": "db-0", "node": "a", "phase": "Running", "ready": true}]`,
+		jailapi.GetNodes:    `[{"name": "a", "status": "Alive"}]`,
+		jailapi.GetServices: `[{"name": "db", "replicas": 1, "endpoints": ["x"], "converged": true}]`,
+		jailapi.GetJails:    `[{"name": "db-0", "node": "a", "phase": "Running", "ready": true}]`,
 	}
 
 	const withoutEndpoints = `[{"name": "db", "replicas": 1}]`
@@ -108,42 +107,42 @@ func TestProblems(t *testing.T) {
 		{
 			"the replica of a silent node may still serve",
 			responses{
-				clusterapi.GetNodes:    `[{"name": "a", "status": "Dead", "platform": "freebsd/amd64"}]`,
-				clusterapi.GetServices: withoutEndpoints,
-				jailapi.GetJails:       `[{"name": "db-0", "node": "a", "phase": "Unknown"}]`,
+				jailapi.GetNodes:    `[{"name": "a", "status": "Dead", "platform": "freebsd/amd64"}]`,
+				jailapi.GetServices: withoutEndpoints,
+				jailapi.GetJails:    `[{"name": "db-0", "node": "a", "phase": "Unknown"}]`,
 			},
 			[]string{"Node down: service keel_jail_agent status", "Service may be down: service keel_jail_agent status"},
 		},
 		{
 			"that of a lost node does not",
 			responses{
-				clusterapi.GetNodes:    `[{"name": "a", "status": "Dead", "lost": true}]`,
-				clusterapi.GetServices: withoutEndpoints,
-				jailapi.GetJails:       `[{"name": "db-0", "node": "a", "phase": "Unknown"}]`,
+				jailapi.GetNodes:    `[{"name": "a", "status": "Dead", "lost": true}]`,
+				jailapi.GetServices: withoutEndpoints,
+				jailapi.GetJails:    `[{"name": "db-0", "node": "a", "phase": "Unknown"}]`,
 			},
 			[]string{"Node lost: keel cluster remove-node a --yes", "Service unavailable: systemctl status keel-jail-agent"},
 		},
 		{
 			"no node has room",
-			responses{clusterapi.GetServices: withoutEndpoints, jailapi.GetJails: `[{"name": "db-0", "phase": "Pending"}]`},
+			responses{jailapi.GetServices: withoutEndpoints, jailapi.GetJails: `[{"name": "db-0", "phase": "Pending"}]`},
 			[]string{"Service unavailable: keel get nodes -o wide"},
 		},
 		{
 			"a rollback needs no undo",
-			responses{clusterapi.GetServices: afterAFailure, clusterapi.GetRevisions: `[{"state": "RolledBack"}]`},
+			responses{jailapi.GetServices: afterAFailure, jailapi.GetRevisions: `[{"state": "RolledBack"}]`},
 			[]string{"Update failed: keel rollout history service/db"},
 		},
 		{
 			"a halt does",
 			responses{
-				clusterapi.GetServices:  halted,
-				clusterapi.GetRevisions: `[{"state": "Complete"}, {"current": true, "state": "Halted"}]`,
+				jailapi.GetServices:  halted,
+				jailapi.GetRevisions: `[{"state": "Complete"}, {"current": true, "state": "Halted"}]`,
 			},
 			[]string{"Update halted: keel rollout undo service/db"},
 		},
 		{
 			"unless no revision has ever worked",
-			responses{clusterapi.GetServices: halted, clusterapi.GetRevisions: `[{"current": true, "state": "Halted"}]`},
+			responses{jailapi.GetServices: halted, jailapi.GetRevisions: `[{"current": true, "state": "Halted"}]`},
 			[]string{"Update halted: keel rollout history service/db"},
 		},
 		{
@@ -170,12 +169,12 @@ func TestProblems(t *testing.T) {
 		},
 		{
 			"an Ingress behind another firewall",
-			responses{clusterapi.GetIngresses: `[{"name": "shop", "ready": true, "message": "blocked"}]`},
+			responses{jailapi.GetIngresses: `[{"name": "shop", "ready": true, "message": "blocked"}]`},
 			[]string{"Ingress at risk: keel get ingresses shop -o yaml"},
 		},
 		{
 			"a held node",
-			responses{clusterapi.GetNodes: `[{"name": "a", "status": "Held"}]`},
+			responses{jailapi.GetNodes: `[{"name": "a", "status": "Held"}]`},
 			[]string{"Node held: keel cluster accept a"},
 		},
 		{
@@ -201,8 +200,8 @@ func TestProblems(t *testing.T) {
 
 func TestProblems_anErrorHidesNoWarning(t *testing.T) {
 	tests := map[string]string{
-		jailapi.GetJails:        `[{"name": "app", "phase": "BackOff", "lastError": "failed", "warning": "blocked"}]`,
-		clusterapi.GetIngresses: `[{"name": "shop", "lastError": "failed", "message": "blocked"}]`,
+		jailapi.GetJails:     `[{"name": "app", "phase": "BackOff", "lastError": "failed", "warning": "blocked"}]`,
+		jailapi.GetIngresses: `[{"name": "shop", "lastError": "failed", "message": "blocked"}]`,
 	}
 
 	for endpoint, response := range tests {

@@ -203,7 +203,7 @@ func (f *fleet) revisionTable(ctx context.Context, s clusterapi.Service) ui.Tabl
 	}
 
 	var revisions []clusterapi.Revision
-	if err := f.Get(ctx, clusterapi.GetRevisions, s.Name, &revisions); err != nil {
+	if err := f.Get(ctx, jailapi.GetRevisions, s.Name, &revisions); err != nil {
 		t.Empty = "Unknown: " + report.OneLine(err)
 	}
 

@@ -5,7 +5,6 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/api/jailapi"
 )
 
@@ -16,21 +15,21 @@ func TestVolumeProblems(t *testing.T) {
 	}
 
 	move := func(status string) responses {
-		return responses{clusterapi.GetMoves: `[{"volumes": ["v"], "from": "a", "to": "b", ` + status + `}]`}
+		return responses{jailapi.GetMoves: `[{"volumes": ["v"], "from": "a", "to": "b", ` + status + `}]`}
 	}
 
 	failedAt := func(clock string) responses {
 		event := `[{"object": "volume/v", "reason": "VolumeMoveFailed", "time": "2030-01-01T` + clock + `:00Z"}]`
-		return responses{clusterapi.GetEvents: event}
+		return responses{jailapi.GetEvents: event}
 	}
 
 	// The volume lists no jails, as when the control plane has no report of it.
 	healthy := responses{
-		clusterapi.GetNodes: `[{"name": "a", "status": "Alive"}, {"name": "b", "status": "Alive"}]`,
-		jailapi.GetVolumes:  `[{"name": "v", "node": "a"}]`,
+		jailapi.GetNodes:   `[{"name": "a", "status": "Alive"}, {"name": "b", "status": "Alive"}]`,
+		jailapi.GetVolumes: `[{"name": "v", "node": "a"}]`,
 	}
 
-	lost := responses{clusterapi.GetNodes: `[{"name": "a", "status": "Dead", "lost": true}]`}
+	lost := responses{jailapi.GetNodes: `[{"name": "a", "status": "Dead", "lost": true}]`}
 	missing := responses{jailapi.GetVolumes: `[{"name": "v", "node": "a", "missing": true}]`}
 	onB := responses{jailapi.GetVolumes: `[{"name": "v", "node": "b"}]`}
 	backedUp := declaring(`{"name": "v", "backup": {"secret": "s3", "every": "1h"}}`)
@@ -47,7 +46,7 @@ func TestVolumeProblems(t *testing.T) {
 		{"lost for good", []responses{lost, notBackedUp}, "Volume lost: keel cluster remove-node a --discard-volumes"},
 		{
 			"lost while its source has a copy that is newer than the backup",
-			[]responses{lost, backedUp, {clusterapi.GetMoves: `[{"volumes": ["v"], "from": "b", "phase": "Starting"}]`}},
+			[]responses{lost, backedUp, {jailapi.GetMoves: `[{"volumes": ["v"], "from": "b", "phase": "Starting"}]`}},
 			"Volume lost: keel cluster remove-node a --discard-volumes",
 		},
 		{"missing", []responses{missing, backedUp}, "Volume missing: keel volume recover v --yes"},

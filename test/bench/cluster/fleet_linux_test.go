@@ -103,9 +103,9 @@ func startFleet(b *testing.B, size int) *fleet {
 		n.heartbeat.Capability = apijail.CapabilityVersion
 		var token string
 		var grant clusterapi.Grant
-		must(0, f.call(clusterapi.CreateToken, "", clusterapi.TokenRequest{Role: clusterapi.RoleNode, TTL: time.Hour}, &token))
+		must(0, f.call(jailapi.CreateToken, "", clusterapi.TokenRequest{Role: clusterapi.RoleNode, TTL: time.Hour}, &token))
 		_, secret, _ := strings.Cut(token, ".")
-		must(0, f.call(clusterapi.Join, "", clusterapi.JoinRequest{Secret: secret, Name: n.name, PublicKey: own.PublicKey(), Address: n.heartbeat.Address}, &grant))
+		must(0, f.call(jailapi.Join, "", clusterapi.JoinRequest{Secret: secret, Name: n.name, PublicKey: own.PublicKey(), Address: n.heartbeat.Address}, &grant))
 		own.Certificate, n.subnet = grant.Certificate, grant.Subnet
 		n.client, f.nodes[i] = clusterclient.New(own, "", time.Minute), n
 		n.report = clusterapi.Report{Images: []string{"base/app"}, Capacity: clusterapi.Resources{CPU: 12800, Memory: 1 << 40}, Jails: map[string]clusterapi.JailState{}}
@@ -211,7 +211,7 @@ func (n *node) act(u clusterapi.Update) {
 
 // apply stores a service with 100 replicas.
 func (f *fleet) apply(name string) {
-	must(0, f.call(clusterapi.PutService, name, apijail.Service{
+	must(0, f.call(jailapi.PutService, name, apijail.Service{
 		APIVersion: apijail.APIVersion, Kind: apijail.ServiceKind, Metadata: apijail.Metadata{Name: name},
 		Spec: apijail.ServiceSpec{Replicas: 100, Port: 80, Template: apijail.Template{
 			Image: "base/app", Command: []string{"/app"}, Resources: apijail.Resources{CPU: "0.5", Memory: "64M"}, RestartPolicy: apijail.Always,
@@ -255,7 +255,7 @@ func BenchmarkScale(b *testing.B) {
 
 	await(b, "all replicas", time.Second, func() bool {
 		var all []clusterapi.Service
-		return f.running.Load() == jails && f.call(clusterapi.GetServices, "", nil, &all) == nil &&
+		return f.running.Load() == jails && f.call(jailapi.GetServices, "", nil, &all) == nil &&
 			!slices.ContainsFunc(all, func(s clusterapi.Service) bool { return !s.Converged })
 	})
 

@@ -7,27 +7,40 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net/http"
 	"net/url"
 	"strconv"
+	"sync"
 	"time"
 
 	"gopkg.in/yaml.v3"
 
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail"
+	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/supervisor"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/wait"
 )
 
+// sessionHandlers connect a client with the output of a jail, or with a command in it.
+type sessionHandlers struct {
+	log      *slog.Logger
+	jails    jailHandlers
+	drv      driver.Driver
+	runs     *supervisor.Supervisor
+	now      func() time.Time
+	commands *sync.RWMutex // see api
+}
+
 // logs sends the output of a jail, at the client's speed.
-func (a *api) logs(ctx context.Context, w http.ResponseWriter, r *http.Request) {
+func (h sessionHandlers) logs(ctx context.Context, w http.ResponseWriter, r *http.Request) error {
 	name := r.PathValue("name")
 
-	selection, err := parseSelection(r.URL.Query(), a.now())
+	selection, err := parseSelection(r.URL.Query(), h.now())
 	if err == nil {
-		_, err = a.known(name)
+		_, err = h.jails.known(name)
 	}
 
 	if err == nil {
@@ -35,31 +48,29 @@ func (a *api) logs(ctx context.Context, w http.ResponseWriter, r *http.Request) 
 	}
 
 	if err != nil {
-		a.sendError(w, r, err)
-		return
+		return err
 	}
 
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	out := &stream{w, http.NewResponseController(w)}
 
-	err = out.control.SetWriteDeadline(time.Time{})
-	if err == nil {
-		_, err = out.Write(nil) // flush the headers
-	}
+	_, err = out.Write(nil) // flush the headers
 
 	reading, cancel := context.WithCancel(r.Context())
 	defer cancel()
 	defer context.AfterFunc(ctx, cancel)()
 
 	if err == nil {
-		err = a.runs.CopyOutput(reading, jail.HostName(name), out, selection)
+		err = h.runs.CopyOutput(reading, jail.HostName(name), out, selection)
 	}
 	if err != nil && r.Context().Err() == nil {
-		a.log.Warn("cannot send the output of a jail", "target", name, "err", err)
+		h.log.Warn("cannot send the output of a jail", "target", name, "err", err)
 	}
 	if err != nil || ctx.Err() != nil {
 		panic(http.ErrAbortHandler) // the client sees that the result is not complete
 	}
+
+	return nil
 }
 
 // parseSelection reads the query of jailapi.GetLogs.
@@ -104,20 +115,18 @@ func (s *stream) Write(p []byte) (int, error) {
 
 // exec runs a command in a running jail until it exits, its client disconnects, or ctx is
 // done.
-func (a *api) exec(ctx context.Context, w http.ResponseWriter, r *http.Request) {
-	a.commands.RLock()
-	defer a.commands.RUnlock()
+func (h sessionHandlers) exec(ctx context.Context, w http.ResponseWriter, r *http.Request) error {
+	h.commands.RLock()
+	defer h.commands.RUnlock()
 
-	request, err := a.readExec(w, r)
+	request, err := h.readExec(w, r)
 	if err != nil {
-		a.sendError(w, r, err)
-		return
+		return err
 	}
 
 	conn, buf, err := http.NewResponseController(w).Hijack()
 	if err != nil {
-		a.sendError(w, r, err)
-		return
+		return err
 	}
 	defer conn.Close() //nolint:errcheck // everything was sent
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
@@ -125,22 +134,24 @@ func (a *api) exec(ctx context.Context, w http.ResponseWriter, r *http.Request) 
 	_, err = fmt.Fprintf(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %s\r\n\r\n",
 		jailapi.Protocol)
 	if err != nil {
-		return
+		return nil // the client is gone
 	}
 
 	frames := jailapi.NewFrames(buf, conn)
-	status, err := a.attach(ctx, frames, r.PathValue("name"), request)
+	status, err := h.attach(ctx, frames, r.PathValue("name"), request)
 	if err != nil {
 		_ = frames.Send(jailapi.Failed, []byte(err.Error()))
-		return
+		return nil
 	}
 
 	_ = frames.Send(jailapi.Exited, []byte(strconv.Itoa(status)))
+
+	return nil
 }
 
 // readExec returns the command of a request for a running jail.
-func (a *api) readExec(w http.ResponseWriter, r *http.Request) (*jailapi.Exec, error) {
-	now, err := a.known(r.PathValue("name"))
+func (h sessionHandlers) readExec(w http.ResponseWriter, r *http.Request) (*jailapi.Exec, error) {
+	now, err := h.jails.known(r.PathValue("name"))
 	if err != nil {
 		return nil, err
 	}
@@ -159,7 +170,7 @@ func (a *api) readExec(w http.ResponseWriter, r *http.Request) (*jailapi.Exec, e
 		return nil, jailapi.Invalid.Errorf("command: name a command")
 	case r.Header.Get("Upgrade") != request.Upgrade():
 		return nil, jailapi.Invalid.Errorf("the request lacks the header Upgrade: %s", request.Upgrade())
-	case !now.Running && !a.isCrashing(now):
+	case !now.Running && !h.isCrashing(now):
 		return nil, jailapi.Conflict.Errorf("jail %s is not running, it is %s: see keel get jails %s",
 			now.Name, now.Phase, now.Name)
 	}
@@ -171,27 +182,27 @@ func (a *api) readExec(w http.ResponseWriter, r *http.Request) (*jailapi.Exec, e
 const crashWindow = time.Minute
 
 // isCrashing reports whether a jail's command has exited, and has not become ready since.
-func (a *api) isCrashing(status *jailapi.JailStatus) bool {
+func (h sessionHandlers) isCrashing(status *jailapi.JailStatus) bool {
 	if status == nil || status.LastExit == nil || status.Ready {
 		return false
 	}
 
-	startedRecently := status.StartedAt != nil && a.now().Sub(*status.StartedAt) < crashWindow
+	startedRecently := status.StartedAt != nil && h.now().Sub(*status.StartedAt) < crashWindow
 
 	return status.Phase == jailapi.BackOff || startedRecently
 }
 
 // attach runs the command with the streams of its client.
-func (a *api) attach(ctx context.Context, frames *jailapi.Frames, name string, request *jailapi.Exec) (int, error) {
+func (h sessionHandlers) attach(ctx context.Context, frames *jailapi.Frames, name string, request *jailapi.Exec) (int, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
 	in, typed := io.Pipe()
 	streams := command.Streams{In: in, Out: frames.Writer(jailapi.Stdout), Err: frames.Writer(jailapi.Stderr)}
 	sizes := make(chan command.Size, 1)
-	cmd := a.manager.Command(name, request.Command)
+	cmd := h.jails.manager.Command(name, request.Command)
 	cmd.User = cmp.Or(request.User, cmd.User)
-	cmd.Apart = a.isCrashing(a.find(name))
+	cmd.Apart = h.isCrashing(h.jails.find(name))
 
 	if t := request.Terminal; t != nil {
 		streams.Terminal = sizes
@@ -210,7 +221,7 @@ func (a *api) attach(ctx context.Context, frames *jailapi.Frames, name string, r
 		keepAlive(ctx, frames)
 	}()
 
-	return a.drv.Jails.Exec(ctx, jail.HostName(name), cmd, streams)
+	return h.drv.Jails.Exec(ctx, jail.HostName(name), cmd, streams)
 }
 
 // receive passes on what the client sends, until it closes the connection.

@@ -1,0 +1,41 @@
+package agent
+
+import (
+	"context"
+	"log/slog"
+	"net/http"
+	"slices"
+
+	"github.com/tlspu/keel/api/document"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail"
+)
+
+// volumeHandlers serve volumes, and their snapshots and backups.
+type volumeHandlers struct {
+	log     *slog.Logger
+	manager *jail.Manager
+}
+
+func (h volumeHandlers) list(ctx context.Context, _ request) (int, any, error) {
+	all, err := h.manager.Volumes(ctx)
+	return http.StatusOK, all, err
+}
+
+func (h volumeHandlers) get(ctx context.Context, r request) (int, any, error) {
+	all, err := h.manager.Volumes(ctx)
+	if err != nil {
+		return 0, nil, err
+	}
+
+	i := slices.IndexFunc(all, func(v jailapi.Volume) bool { return v.Name == r.name })
+	if i < 0 {
+		return 0, nil, jailapi.NotFound.Errorf("there is no volume %s: keel get volumes lists them", document.Quote(r.name))
+	}
+
+	return http.StatusOK, all[i], nil
+}
+
+func (h volumeHandlers) remove(ctx context.Context, r request) (int, any, error) {
+	return http.StatusOK, struct{}{}, unlessBusy(ctx, h.manager.DeleteVolume(ctx, r.name))
+}
