@@ -13,6 +13,7 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/image"
+	"github.com/tlspu/keel/backends/jail/volume"
 )
 
 // queryTimeout limits the queries of an admission. A client is waiting, so a host that does not
@@ -42,6 +43,8 @@ type request struct {
 	image    *image.Image // nil for a base image
 	recreate bool
 }
+
+func (r request) volumes() []string { return Record{Spec: r.jail}.managedVolumes() }
 
 // resolve validates a spec and finds its image. A jail keeps its digest until it is recreated. It
 // may contact a registry, so it is called before the jail's turn.
@@ -270,28 +273,20 @@ func (a *admission) checkDestroy(ctx context.Context, record Record) error {
 	return nil
 }
 
-// lockVolume allows a volume to be deleted, or returns ErrBusy. No jail that declares it is admitted
+// lockVolume allows a volume to be deleted, unless check fails. No jail that declares it is admitted
 // until unlock is called.
-func (a *admission) lockVolume(name string) (unlock func(), err error) {
+func (a *admission) lockVolume(name string, check func() error) (unlock func(), err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
-	if users := a.registry.volumeUsers(name); len(users) > 0 {
-		return nil, driver.ErrBusy.Withf("volume %s belongs to the jail %s: delete a jail before its volumes",
-			name, strings.Join(users, " and the jail "))
+	if err := check(); err != nil {
+		return nil, err
 	}
 
-	for _, s := range a.registry.all() {
-		if s.readErr != nil {
-			return nil, fmt.Errorf("volume %s may belong to jail %s: %w: %w",
-				name, s.status.Name, s.readErr, driver.ErrBusy)
-		}
-	}
-
-	return a.markRemoving(volumeDataset(a.options.Pool, name), "volume "+name)
+	return a.markRemoving(volume.Dataset(a.options.Pool, name), "volume "+name)
 }
 
-// lockImage is like lockVolume. ref is the name of the image in errors.
+// lockImage is like lockVolume, and returns ErrBusy for an image in use. ref is the name of the image in errors.
 func (a *admission) lockImage(ref, id string) (unlock func(), err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -8,6 +8,7 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/volume"
 )
 
 // assignAddress returns "" for a spec with an address. Otherwise it returns the jail's earlier
@@ -98,9 +99,9 @@ func (a *admission) checkRemovals(wanted Record) error {
 		return driver.ErrBusy.Withf("image %s is being deleted: try again afterwards", wanted.Spec.Spec.Image)
 	}
 
-	for _, volume := range wanted.managedVolumes() {
-		if a.removing[volumeDataset(a.options.Pool, volume)] {
-			return driver.ErrBusy.Withf("volume %s is being deleted: try again afterwards", volume)
+	for _, name := range wanted.managedVolumes() {
+		if a.removing[volume.Dataset(a.options.Pool, name)] {
+			return driver.ErrBusy.Withf("volume %s is being deleted: try again afterwards", name)
 		}
 	}
 

@@ -8,6 +8,7 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/rootfs"
+	"github.com/tlspu/keel/backends/jail/volume"
 )
 
 // checkSpec rejects what this agent cannot or may not run.
@@ -53,16 +54,16 @@ func (a *admission) checkSpec(wanted Record) error {
 // checkBackups rejects a repository that is invalid or not allowed. That must not keep a jail down that has come
 // from another node with its volume, so each of its backups reports the error instead.
 func (a *admission) checkBackups(l *listing, old, wanted Record) error {
-	for _, plan := range wanted.backupPlans() {
-		_, hasVolume := l.datasets.value[volumeDataset(a.options.Pool, plan.volume)]
+	for _, backup := range wanted.backups() {
+		_, hasVolume := l.datasets.value[volume.Dataset(a.options.Pool, backup.Volume)]
 		hasArrived := hasVolume && old.Spec == nil && !wanted.isStandalone()
 
 		// A dry run may be about to create the Secret.
-		if hasArrived || plan.secrets() == nil {
+		if hasArrived || backup.Values == nil {
 			continue
 		}
 
-		if _, err := a.options.Allowed.CheckBackup(plan.Secret, plan.secrets()); err != nil {
+		if _, err := a.options.Allowed.CheckBackup(backup.Secret, backup.Values); err != nil {
 			return err
 		}
 	}
@@ -73,7 +74,7 @@ func (a *admission) checkBackups(l *listing, old, wanted Record) error {
 // checkUsers rejects accounts that an existing root lacks, before the workload is stopped for them.
 func (a *admission) checkUsers(old, wanted Record) error {
 	root := a.options.Driver.Datasets.Path(rootDataset(a.options.Pool, old.rootName()))
-	if _, err := rootfs.LookupUser(root, "root"); err != nil || a.options.Driver.IsSimulated() {
+	if _, err := rootfs.LookupUser(root, "root"); err != nil {
 		return nil //nolint:nilerr // there are no accounts to check yet; the start reports an unknown one
 	}
 
@@ -92,10 +93,10 @@ func (a *admission) checkSpace(ctx context.Context, l *listing, j *apijail.Jail)
 	}
 
 	requested := 0.0 // a sum of int64 could overflow
-	for _, volume := range j.Spec.Volumes {
-		_, exists := l.datasets.value[volumeDataset(a.options.Pool, volume.Name)]
-		if !exists && volume.HostPath == "" {
-			size, _ := volume.Size.Bytes() // requests are valid
+	for _, v := range j.Spec.Volumes {
+		_, exists := l.datasets.value[volume.Dataset(a.options.Pool, v.Name)]
+		if !exists && v.HostPath == "" {
+			size, _ := v.Size.Bytes() // requests are valid
 			requested += float64(size)
 		}
 	}

@@ -14,7 +14,7 @@ func TestCheckPorts_findsAListenerOnOneAddress(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = l.Close() })
-	o := Options{Driver: driver.Driver{OS: "linux"}}
+	o := Options{Driver: driver.Driver{CheckPort: driver.CheckPort}}
 	if o.checkPorts([]apijail.Port{{HostPort: l.Addr().(*net.TCPAddr).Port}}) == nil {
 		t.Error("the port counts as free")
 	}

@@ -19,7 +19,7 @@ func BenchmarkManager_pass(b *testing.B) {
 	for _, jails := range []int{10, 100, 1000} {
 		b.Run(fmt.Sprint(jails), func(b *testing.B) {
 			now := time.Unix(1_800_000_000, 0)
-			m := memory.New(func() time.Time { return now })
+			m := memory.New(b.TempDir(), func() time.Time { return now })
 			files, err := host.OpenTree(b.TempDir())
 			if err != nil {
 				b.Fatal(err)

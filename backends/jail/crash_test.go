@@ -31,7 +31,7 @@ func openCrashHost(t testing.TB, dir string) crashHost {
 	files, err := host.OpenTree(dir)
 	s.do(err)
 	t.Cleanup(func() { _ = files.Close() })
-	s.machine, err = memory.Open(memory.Disk{Files: files, Pool: pool}, time.Now)
+	s.machine, err = memory.Open(memory.Disk{Files: files, Dir: dir, Pool: pool}, time.Now)
 	s.do(err)
 	return s
 }

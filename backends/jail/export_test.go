@@ -100,15 +100,11 @@ var ResolvConf = resolvConf
 type (
 	StoredRecord = storedRecord
 	RetiredRoot  = retiredRoot
-	BackupRecord = backupRecord
-	Fence        = fence
 )
 
 var (
 	RecordFormat  = recordFormat
 	RetiredFormat = retiredFormat
-	BackupFormat  = backupFormat
-	FenceFormat   = fenceFormat
 )
 
 // RecordUnhealthy records a failed liveness probe.
@@ -116,13 +112,6 @@ func (m *Manager) RecordUnhealthy(ctx context.Context, name, reason string) erro
 	return m.edit(ctx, name, func(ctx context.Context, w *worker) error {
 		return w.target.save(ctx, w.target.rec.unhealthy(reason))
 	})
-}
-
-// BackUpWhatIsDue does what Run does regularly on a real host.
-func (m *Manager) BackUpWhatIsDue(ctx context.Context) {
-	for _, job := range m.backups.jobs(ctx) {
-		job.perform(ctx)
-	}
 }
 
 func (m *Manager) ImageUsers(id string) []string { return m.registry.imageUsers(id) }

@@ -44,7 +44,7 @@ type fixture struct {
 
 func newFixture(t *testing.T) *fixture {
 	b := &fixture{T: t, dir: t.TempDir(), now: time.Unix(1_800_000_000, 0)}
-	b.machine = memory.New(func() time.Time { return b.now })
+	b.machine = memory.New(t.TempDir(), func() time.Time { return b.now })
 	b.do(b.machine.AddImage(b.Context(), pool+"/keel/"+image))
 	b.start()
 	return b

@@ -39,8 +39,6 @@ func TestState_keepsItsKeys(t *testing.T) {
 
 	statetest.CheckFiles[jail.StoredRecord](t, jail.RecordFormat(), "testdata/state-*/*.jail.json", spec)
 	statetest.CheckFiles[jail.RetiredRoot](t, jail.RetiredFormat(), "testdata/state-*/*.retired.json")
-	statetest.CheckFiles[jail.BackupRecord](t, jail.BackupFormat(), "testdata/state-*/*.backup.json")
-	statetest.CheckFiles[jail.Fence](t, jail.FenceFormat(), "testdata/state-*/*.fence.json")
 }
 
 // openState opens a state directory as the agent does, with the simulated host in it.
@@ -56,7 +54,7 @@ func openState(t *testing.T, dir string) *fixture {
 	b.do(err)
 	t.Cleanup(func() { _ = files.Close() })
 
-	b.machine, err = memory.Open(memory.Disk{Files: files, Pool: pool}, func() time.Time { return b.now })
+	b.machine, err = memory.Open(memory.Disk{Files: files, Dir: dir, Pool: pool}, func() time.Time { return b.now })
 	b.do(err)
 
 	b.images, err = jailimage.Open(jailimage.Options{

@@ -26,12 +26,8 @@ func checkOverlap(network driver.Net, link driver.Link) error {
 // checkPorts fails if a program of the host listens on one of the ports. Forwarding would
 // silently divert its traffic.
 func (o *Options) checkPorts(ports []apijail.Port) error {
-	if o.Driver.IsSimulated() {
-		return nil
-	}
-
 	for _, port := range ports {
-		if err := driver.CheckPort(port); err != nil {
+		if err := o.Driver.CheckPort(port); err != nil {
 			return driver.ErrExists.Withf("host port %d/%s is not available: %v: choose another hostPort or hostIP",
 				port.HostPort, port.Network(), err)
 		}

@@ -25,8 +25,8 @@ func (m *Manager) Images(ctx context.Context) ([]jailapi.Image, error) {
 	return list, err
 }
 
-// DeleteImage removes an image by name or digest. It returns ErrBusy if a jail uses it. It treats
-// the end of ctx like DeleteVolume.
+// DeleteImage removes an image by name or digest. It returns ErrBusy if a jail uses it. If ctx is done
+// before, it does nothing; if ctx is done afterwards, the deletion continues, and the error reports it.
 func (m *Manager) DeleteImage(ctx context.Context, ref string) error {
 	err := m.tasks.Call(ctx, func(ctx context.Context) error { return m.deleteImage(ctx, ref) })
 	if errors.Is(err, task.ErrContinues) {
@@ -52,7 +52,7 @@ func (m *Manager) deleteImage(ctx context.Context, ref string) error {
 }
 
 // PruneImages removes the images that no jail uses and that could be pulled again, and the layers that no
-// image has. It treats the end of ctx like DeleteVolume.
+// image has. It treats the end of ctx like DeleteImage.
 func (m *Manager) PruneImages(ctx context.Context) (jailapi.Pruned, error) {
 	var pruned jailapi.Pruned
 

@@ -1,10 +1,11 @@
 package jail
 
 import (
-	"cmp"
 	"context"
+	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -16,6 +17,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/permission"
 	"github.com/tlspu/keel/backends/jail/secret"
 	"github.com/tlspu/keel/backends/jail/usage"
+	"github.com/tlspu/keel/backends/jail/volume"
 	"github.com/tlspu/keel/core/drift"
 )
 
@@ -42,7 +44,7 @@ type Options struct {
 	// MinReady is how long a command without a readiness probe must run to be ready.
 	MinReady time.Duration
 
-	// KeepSnapshots is how many snapshots of each cause a volume keeps. Zero means DefaultKeepSnapshots.
+	// KeepSnapshots is how many snapshots of each cause a volume keeps. Zero means volume.DefaultKeepSnapshots.
 	KeepSnapshots int
 
 	// BackupPause limits the pause of a jail for the snapshot of a backup.
@@ -73,7 +75,8 @@ type Options struct {
 //
 // Methods that change something wait until Run is running, and return drift.ErrStopped after it.
 type Manager struct {
-	Usage *usage.Meter
+	Volumes *volume.Host
+	Usage   *usage.Meter
 
 	options   *Options
 	since     time.Time
@@ -85,9 +88,6 @@ type Manager struct {
 	workers   *workerPool
 	collector *collector
 	presence  *presenceCheck
-	snapshots *snapshotter
-	backups   *backups
-	verifier  *verifier
 }
 
 // NewManager reads the records. It does not access the host. A jail whose record cannot be
@@ -105,7 +105,6 @@ func NewManager(ctx context.Context, o Options) (*Manager, error) {
 
 	o.Driver = driver.Share(o.Driver)
 	o.Done = oneAtATime(o.Done)
-	o.KeepSnapshots = cmp.Or(o.KeepSnapshots, DefaultKeepSnapshots)
 
 	m := &Manager{
 		options:   &o,
@@ -120,8 +119,6 @@ func NewManager(ctx context.Context, o Options) (*Manager, error) {
 	m.admission = newAdmission(m.options, m.registry)
 	m.presence = &presenceCheck{options: m.options, registry: m.registry}
 	m.workers = newWorkerPool(m.options, m.tasks, m.host, m.registry, m.secrets)
-	m.snapshots = m.workers.snapshots
-	m.verifier = &verifier{manager: m, turn: task.NewLock()}
 
 	m.Usage = usage.NewMeter(usage.Options{
 		Host:  o.Driver.Meter,
@@ -130,15 +127,8 @@ func NewManager(ctx context.Context, o Options) (*Manager, error) {
 		Now:   o.Now,
 	})
 
-	m.backups = &backups{
-		options:      m.options,
-		registry:     m.registry,
-		tasks:        m.tasks,
-		snapshots:    m.snapshots,
-		parents:      &backupParents{options: m.options, byVolume: map[string]backupParent{}},
-		failures:     map[string]backupFailure{},
-		repositories: map[string]task.Lock{},
-	}
+	m.Volumes = volume.NewHost(m.volumeOptions())
+	m.workers.volumes = m.Volumes
 
 	for name, record := range records {
 		m.workers.add(name).manage(record)
@@ -149,6 +139,28 @@ func NewManager(ctx context.Context, o Options) (*Manager, error) {
 	}
 
 	return m, nil
+}
+
+func (m *Manager) volumeOptions() volume.Options {
+	o := m.options
+
+	return volume.Options{
+		Driver:         o.Driver,
+		Pool:           o.Pool,
+		Node:           o.Node,
+		Files:          o.Store.files,
+		Jails:          volumeUsers{options: o, registry: m.registry, admission: m.admission, workers: m.workers},
+		Copies:         jailCopies{options: o, registry: m.registry, host: m.host, prober: m.workers.prober},
+		Secrets:        m.secrets.Lookup,
+		Allowed:        o.Allowed,
+		Tasks:          m.tasks,
+		OpenRepository: volume.Restic,
+		KeepSnapshots:  o.KeepSnapshots,
+		BackupPause:    o.BackupPause,
+		WithLease:      o.WithLease,
+		Done:           o.Done,
+		Now:            o.Now,
+	}
 }
 
 func oneAtATime(done func(drift.Result)) func(drift.Result) {
@@ -165,10 +177,7 @@ func oneAtATime(done func(drift.Result)) func(drift.Result) {
 // Run manages the jails until ctx is done. It returns ctx.Err() once nothing is changing any more.
 // The jails keep running. Call it once.
 func (m *Manager) Run(ctx context.Context) error {
-	m.tasks.Run(
-		ctx, m.workers.dispatch, m.collector.run, m.presence.run, m.snapshots.run, m.backups.run,
-		m.verifier.run,
-	)
+	m.tasks.Run(ctx, m.workers.dispatch, m.collector.run, m.presence.run, m.Volumes.Run)
 
 	return ctx.Err()
 }
@@ -221,7 +230,7 @@ func (m *Manager) submit(
 		return run, false, err
 	}
 
-	m.dropStaleFences(ctx, j)
+	m.Volumes.Moves.DropStaleFences(ctx, req.volumes())
 
 	run, err = m.workers.submit(ctx, j.Metadata.Name, func(ctx context.Context, w *worker) (err error) {
 		recorded, err = m.record(ctx, w, req)
@@ -234,7 +243,7 @@ func (m *Manager) submit(
 // record admits a spec and hands it to the jail's worker. It reports whether the record changed.
 func (m *Manager) record(ctx context.Context, w *worker, req request) (changed bool, err error) {
 	err = m.admission.admit(ctx, m.host, req, func(record Record) (err error) {
-		if err := m.options.Store.checkNoFence(req.jail); err != nil {
+		if err := m.Volumes.Guard.CheckUnfenced(req.volumes()); err != nil {
 			return err
 		}
 
@@ -256,4 +265,24 @@ func (m *Manager) record(ctx context.Context, w *worker, req request) (changed b
 // storing is the step that records a spec.
 func storing(j *apijail.Jail) drift.Step {
 	return drift.Step{Text: "store the document of " + j.Metadata.Name}
+}
+
+// sharing returns a note for each volume that another jail declares too: a copied document
+// may still have the name of the other's volume.
+func (m *Manager) sharing(j *apijail.Jail) []drift.Outcome {
+	var notes []drift.Outcome
+	for _, v := range j.Spec.Volumes {
+		others := slices.DeleteFunc(m.registry.volumeUsers(v.Name), func(name string) bool {
+			return name == j.Metadata.Name
+		})
+
+		if len(others) > 0 && v.HostPath == "" {
+			notes = append(notes, drift.Outcome{Step: drift.Step{
+				Text: fmt.Sprintf("share volume %s with jail %s", v.Name, strings.Join(others, " and jail ")),
+				Note: "they write to the same files",
+			}})
+		}
+	}
+
+	return notes
 }

@@ -79,7 +79,7 @@ func TestApply_refuses(t *testing.T) {
 // Clients are not blocked beyond their deadline.
 func TestManager_hangingHost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := memory.New(time.Now)
+		m := memory.New(t.TempDir(), time.Now)
 		if err := m.AddImage(t.Context(), pool+"/keel/volumes/old"); err != nil {
 			t.Fatal(err)
 		}
@@ -118,7 +118,7 @@ func TestManager_hangingHost(t *testing.T) {
 			}
 		})
 		contextAware(func(ctx context.Context) {
-			if err := k.DeleteVolume(ctx, "old"); err == nil || !strings.Contains(err.Error(), "volume old is still being deleted") {
+			if err := k.Volumes.Catalog.Delete(ctx, "old"); err == nil || !strings.Contains(err.Error(), "volume old is still being deleted") {
 				t.Errorf("delete: %v", err)
 			}
 		})
@@ -145,7 +145,7 @@ func TestApply_sharedVolumeOfOneSize(t *testing.T) {
 // TestManager_run covers the passes, its clock, and calls from outside.
 func TestManager_run(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := memory.New(time.Now)
+		m := memory.New(t.TempDir(), time.Now)
 		if err := m.AddImage(t.Context(), "tank/keel/"+image); err != nil {
 			t.Fatal(err)
 		}

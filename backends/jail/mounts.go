@@ -9,6 +9,7 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/volume"
 )
 
 // jailMounts finds, makes and removes the mounts below the root of one jail. Where a method takes a
@@ -29,7 +30,7 @@ func (m jailMounts) source(v apijail.Volume) string {
 		return m.options.Allowed.HostSource(v.HostPath)
 	}
 
-	return m.options.Driver.Datasets.Path(volumeDataset(m.options.Pool, v.Name))
+	return m.options.Driver.Datasets.Path(volume.Dataset(m.options.Pool, v.Name))
 }
 
 // places returns where a volume is mounted in the jail.

@@ -25,8 +25,6 @@ func rootName(name string, instance int) string {
 	return fmt.Sprintf("%s.%d", name, instance)
 }
 
-func volumeDataset(pool, volume string) string { return pool + "/keel/volumes/" + volume }
-
 // HostName returns the name of a jail on its host.
 func HostName(name string) string { return "keel-" + name }
 

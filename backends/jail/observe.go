@@ -9,6 +9,7 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/volume"
 	"github.com/tlspu/keel/core/drift"
 )
 
@@ -209,7 +210,7 @@ func (o observer) volume(v apijail.Volume) volumeObservation {
 	seen.outdated = seen.mounted.drifts() && t.mounts().isOutdated(table, v)
 
 	if v.HostPath == "" {
-		seen.quota = o.quota(volumeDataset(t.Pool, v.Name), v.Size)
+		seen.quota = o.quota(volume.Dataset(t.Pool, v.Name), v.Size)
 	}
 
 	return seen

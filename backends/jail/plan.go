@@ -8,6 +8,7 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/volume"
 	"github.com/tlspu/keel/core/drift"
 )
 
@@ -188,7 +189,7 @@ func (p *plan) refuseLostVolume() bool {
 		if v.quota.isMissing() && p.t.rec.hasUsed(v.Name) {
 			const lost = " had this volume, and it is gone: restore it, or import its pool. " +
 				"For an empty one, delete the jail and apply it again"
-			p.refuse("create volume "+volumeDataset(p.t.Pool, v.Name), p.t.name()+lost)
+			p.refuse("create volume "+volume.Dataset(p.t.Pool, v.Name), p.t.name()+lost)
 
 			return true
 		}

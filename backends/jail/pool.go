@@ -9,6 +9,7 @@ import (
 
 	"github.com/tlspu/keel/backends/jail/internal/task"
 	"github.com/tlspu/keel/backends/jail/secret"
+	"github.com/tlspu/keel/backends/jail/volume"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/wait"
 )
@@ -31,8 +32,7 @@ type workerPool struct {
 	secrets    *secret.Store
 	hostsFiles *hostsFiles
 	prober     *prober
-	claims     *volumeClaims
-	snapshots  *snapshotter
+	volumes    *volume.Host
 	throttle   throttle
 
 	rescheduled  wait.Signal // a worker is due before the next regular pass
@@ -50,14 +50,12 @@ func newWorkerPool(o *Options, tasks *task.Group, host *hostCache, registry *reg
 		registry:    registry,
 		secrets:     secrets,
 		hostsFiles:  &hostsFiles{options: o, registry: registry},
-		claims:      newVolumeClaims(),
 		throttle:    newThrottle(),
 		rescheduled: wait.NewSignal(),
 		workers:     map[string]*worker{},
 	}
 
 	p.prober = &prober{options: o, tasks: tasks, workers: p}
-	p.snapshots = newSnapshotter(o, registry, p)
 
 	return p
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"net"
 	"net/netip"
 	"sync"
 	"sync/atomic"
@@ -299,7 +298,7 @@ func (p *prober) probe(ctx context.Context, record Record, check *apijail.Probe,
 	link := linkOf("", &record)
 	address := func(port int) string { return netip.AddrPortFrom(link.Address.Addr(), uint16(port)).String() }
 
-	dial := new(net.Dialer).DialContext
+	dial := p.options.Driver.Dial
 	if isolated {
 		dial = p.options.Driver.Quarantine.Dialer(link)
 	}
@@ -307,8 +306,6 @@ func (p *prober) probe(ctx context.Context, record Record, check *apijail.Probe,
 	switch {
 	case check.Exec != nil:
 		return p.probeExec(ctx, record, check.Exec.Command)
-	case p.options.Driver.IsSimulated():
-		return nil // the address of a simulated jail may belong to a real machine
 	case check.HTTPGet != nil:
 		return probe.HTTP(ctx, dial, "http://"+address(check.HTTPGet.Port)+check.HTTPGet.Path)
 	}

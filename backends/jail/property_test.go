@@ -68,7 +68,7 @@ func FuzzManager(f *testing.F) {
 		}
 		defer func() { _ = os.RemoveAll(dir) }()
 		synctest.Test(t, func(t *testing.T) {
-			c := &chaos{T: t, random: rand.New(rand.NewPCG(seed, 0)), dir: dir, machine: memory.New(time.Now), declared: map[string][]*apijail.Jail{}}
+			c := &chaos{T: t, random: rand.New(rand.NewPCG(seed, 0)), dir: dir, machine: memory.New(t.TempDir(), time.Now), declared: map[string][]*apijail.Jail{}}
 			defer func() {
 				if t.Failed() {
 					t.Logf("what happened:\n%s", strings.Join(c.log, "\n"))

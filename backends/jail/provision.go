@@ -9,7 +9,7 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
-	"github.com/tlspu/keel/backends/jail/rootfs"
+	"github.com/tlspu/keel/backends/jail/volume"
 	"github.com/tlspu/keel/core/drift"
 )
 
@@ -212,7 +212,7 @@ func (p *provisionPlan) volumes() {
 			return p.t.mounts().unmount(ctx, v.Volume)
 		}
 
-		source := cmp.Or(v.HostPath, volumeDataset(p.t.Pool, v.Name))
+		source := cmp.Or(v.HostPath, volume.Dataset(p.t.Pool, v.Name))
 		text := fmt.Sprintf("mount %s at %s of %s", source, v.MountPath, p.host)
 		p.try(up, text, writes(fieldVolumes, v.Name, fieldMounted), mount, undo)
 	}
@@ -241,7 +241,7 @@ func (p *provisionPlan) mount(ctx context.Context, v apijail.Volume) error {
 func (p *provisionPlan) volumeSize(field string, v volumeObservation) {
 	t := p.t
 	at := []string{fieldVolumes, v.Name, fieldSize}
-	dataset := volumeDataset(t.Pool, v.Name)
+	dataset := volume.Dataset(t.Pool, v.Name)
 
 	if v.quota.exists() {
 		p.setQuota(field, dataset, v.Size, at...)
@@ -249,16 +249,11 @@ func (p *provisionPlan) volumeSize(field string, v volumeObservation) {
 	}
 
 	p.try(field, "create volume "+dataset, writes(at...), func(ctx context.Context) error {
-		// The backups of a lost volume with this name must outlast the retention of the new one.
-		if err := t.Store.forgetBackup(v.Name); err != nil {
-			return err
-		}
-
 		size, _ := v.Size.Bytes() // records are valid
 
-		return t.Driver.Datasets.Create(ctx, dataset, size, func(dir string) error {
+		return t.workers.volumes.Catalog.Create(ctx, v.Name, size, func(dir string) error {
 			image := t.imagePath(t.rec)
-			return rootfs.CopyDirectory(image, v.MountPath, dir, t.rec.command().User)
+			return t.Driver.CopyDirectory(image, v.MountPath, dir, t.rec.command().User)
 		})
 	}, nil)
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/image"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/report"
@@ -114,7 +115,7 @@ func (m *Manager) Observed() bool {
 // does not manage them.
 func (m *Manager) Unmanaged(ctx context.Context) ([]string, error) {
 	all, err := m.options.Driver.Datasets.List(ctx)
-	strays := slices.DeleteFunc(below(all, rootDataset(m.options.Pool, "")), func(name string) bool {
+	strays := slices.DeleteFunc(driver.NamesBelow(all, rootDataset(m.options.Pool, "")), func(name string) bool {
 		_, known := m.registry.get(name)
 		return known
 	})

@@ -19,9 +19,9 @@ import (
 // A Store keeps the records of jails, private and synced, in the top directory of a tree:
 //
 //	NAME.jail.json      the Record of a jail
-//	NAME.secret.json    a Secret
-//	NAME.backup.json    what is known about the backups of a volume
 //	ROOT.retired.json   the root of a deleted jail, which still has to be destroyed
+//
+// Packages secret and volume keep their files in the same directory.
 //
 // Only one agent may use it at a time. It is safe for concurrent use, but for two calls for one jail.
 type Store struct{ files *host.Tree }

@@ -147,7 +147,7 @@ func TestStore_newerRecord(t *testing.T) {
 				_, applyErr := b.manager.Apply(b.Context(), spec("a", nil), true)
 				_, stopErr := b.manager.Stop(b.Context(), "a")
 				_, deleteErr := b.manager.Delete(b.Context(), "a")
-				volumeErr := b.manager.DeleteVolume(b.Context(), "a-data")
+				volumeErr := b.manager.Volumes.Catalog.Delete(b.Context(), "a-data")
 				statusErr := errors.New(b.statusOf("a").LastError)
 
 				for _, err := range []error{applyErr, stopErr, deleteErr, volumeErr, statusErr} {

@@ -13,16 +13,13 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/rootfs"
+	"github.com/tlspu/keel/backends/jail/volume"
 	"github.com/tlspu/keel/core/host"
 )
 
 // checkSuccessor returns why the root of a jail must not be destroyed for a successor: that could not
 // start, or data would be lost. datasets is a listing of the host.
 func (o *Options) checkSuccessor(ctx context.Context, old, next Record, datasets map[string]driver.Dataset) error {
-	if o.Driver.IsSimulated() {
-		return nil // a simulation has no files
-	}
-
 	if _, hasRoot := datasets[rootDataset(o.Pool, old.rootName())]; !hasRoot {
 		return nil
 	}
@@ -38,7 +35,7 @@ func (o *Options) checkSuccessor(ctx context.Context, old, next Record, datasets
 // existingVolumes returns the names of the volumes of a record that are in a listing.
 func (o *Options) existingVolumes(r Record, datasets map[string]driver.Dataset) []string {
 	return slices.DeleteFunc(r.managedVolumes(), func(name string) bool {
-		_, exists := datasets[volumeDataset(o.Pool, name)]
+		_, exists := datasets[volume.Dataset(o.Pool, name)]
 		return !exists
 	})
 }
@@ -144,7 +141,7 @@ func (o *Options) findWritten(ctx context.Context, r Record, dir string, except 
 		return "", err
 	}
 
-	file, err := rootfs.FindChanged(ctx, o.Driver.Datasets.Path(dataset), o.imagePath(r), dir, skip)
+	file, err := o.Driver.FindChanged(ctx, o.Driver.Datasets.Path(dataset), o.imagePath(r), dir, skip)
 	if err != nil {
 		return "", fmt.Errorf("look for data in %s of jail %s: %w", dir, r.name(), err)
 	}
@@ -189,7 +186,7 @@ func (r Record) volumeWarning() string {
 // keepImageVolumes adds the step that moves the data of VOLUMEs out of a root that is about to be replaced.
 func (p teardownPlan) keepImageVolumes(field string) {
 	t := p.t
-	if t.rec.Phase != Replacing || t.Driver.IsSimulated() || t.rec.Next.isStatelessReplica() {
+	if t.rec.Phase != Replacing || t.rec.Next.isStatelessReplica() {
 		return
 	}
 
@@ -247,8 +244,8 @@ func (t *target) seedVolume(ctx context.Context, v apijail.Volume) error {
 
 	size, _ := v.Size.Bytes() // records are valid
 
-	return t.Driver.Datasets.Create(ctx, volumeDataset(t.Pool, v.Name), size, func(dir string) error {
-		return rootfs.CopyDirectory(t.rootPath(), v.MountPath, dir, t.rec.command().User)
+	return t.Driver.Datasets.Create(ctx, volume.Dataset(t.Pool, v.Name), size, func(dir string) error {
+		return t.Driver.CopyDirectory(t.rootPath(), v.MountPath, dir, t.rec.command().User)
 	})
 }
 

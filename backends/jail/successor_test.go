@@ -12,6 +12,8 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/image"
+	"github.com/tlspu/keel/backends/jail/rootfs"
+	"github.com/tlspu/keel/backends/jail/volume"
 )
 
 // directories are datasets that are always mounted.
@@ -28,7 +30,7 @@ func (directories) Mount(context.Context, string) error { return nil }
 // withDatabase returns a host and the record of its jail db, which has written to the VOLUME /data.
 func withDatabase(t *testing.T) (*Options, Record) {
 	datasets := directories{parent: t.TempDir()}
-	options := &Options{Pool: "tank", Driver: driver.Driver{OS: "linux", Datasets: datasets}}
+	options := &Options{Pool: "tank", Driver: driver.Driver{OS: "linux", Datasets: datasets, FindChanged: rootfs.FindChanged}}
 
 	record := Record{
 		Spec:    &apijail.Jail{Metadata: apijail.Metadata{Name: "db"}},
@@ -56,7 +58,7 @@ func withDatabase(t *testing.T) (*Options, Record) {
 func TestCheckSuccessor(t *testing.T) {
 	const accepted = "<nil>"
 
-	volume := func(name, path string) []apijail.Volume { return []apijail.Volume{{Name: name, MountPath: path}} }
+	mounting := func(name, path string) []apijail.Volume { return []apijail.Volume{{Name: name, MountPath: path}} }
 
 	tests := []struct {
 		name    string
@@ -65,8 +67,8 @@ func TestCheckSuccessor(t *testing.T) {
 		want    string
 	}{
 		{name: "the same spec", want: "would delete its data in /data"},
-		{name: "a new volume", spec: apijail.Spec{Volumes: volume("new", "/data")}, want: accepted},
-		{name: "an existing volume", spec: apijail.Spec{Volumes: volume("old", "/data")}, want: "would delete"},
+		{name: "a new volume", spec: apijail.Spec{Volumes: mounting("new", "/data")}, want: accepted},
+		{name: "an existing volume", spec: apijail.Spec{Volumes: mounting("old", "/data")}, want: "would delete"},
 		{name: "a tmpfs", spec: apijail.Spec{Tmpfs: []apijail.Tmpfs{{MountPath: "/data"}}}, want: accepted},
 		{name: "a missing user", spec: apijail.Spec{User: "app"}, want: "unable to find user app"},
 		{name: "a missing program", spec: apijail.Spec{Command: []string{"other"}}, want: "has no program other"},
@@ -75,14 +77,14 @@ func TestCheckSuccessor(t *testing.T) {
 		{
 			name:    "a replica with another volume",
 			replica: true,
-			spec:    apijail.Spec{Volumes: volume("old", "/other")},
+			spec:    apijail.Spec{Volumes: mounting("old", "/other")},
 			want:    "create the Service again",
 		},
 	}
 
 	for _, tt := range tests {
 		options, old := withDatabase(t)
-		datasets := map[string]driver.Dataset{rootDataset("tank", "db"): {}, volumeDataset("tank", "old"): {}}
+		datasets := map[string]driver.Dataset{rootDataset("tank", "db"): {}, volume.Dataset("tank", "old"): {}}
 
 		next := old
 		next.Spec = &apijail.Jail{Metadata: old.Spec.Metadata, Spec: tt.spec}

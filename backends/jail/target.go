@@ -25,7 +25,7 @@ type target struct {
 	host       *hostCache
 	registry   *registry
 	hostsFiles *hostsFiles
-	snapshots  *snapshotter
+	workers    *workerPool
 	rec        Record
 
 	// The rest is not stored. A new agent begins without it.

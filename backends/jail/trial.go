@@ -197,25 +197,3 @@ func checkVolumesUnshared(wanted, other Record) error {
 
 	return nil
 }
-
-// checkNoTrial returns ErrBusy if an update needs one of the volumes. With a snapshot, that is only so if it
-// may have to restore that.
-func (r *registry) checkNoTrial(volumes []string, snapshot string) error {
-	for _, record := range r.records() {
-		trial := record.Trial
-		needsVolumes := trial.isUnderWay() || (trial != nil && record.Phase != Stopped)
-
-		if !needsVolumes || (snapshot != "" && snapshot != trial.Snapshot) {
-			continue
-		}
-
-		for _, volume := range record.managedVolumes() {
-			if slices.Contains(volumes, volume) {
-				return driver.ErrBusy.Withf("volume %s is busy with an update of jail %s: try again afterwards",
-					volume, record.name())
-			}
-		}
-	}
-
-	return nil
-}

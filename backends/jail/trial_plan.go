@@ -3,26 +3,19 @@ package jail
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
 	"github.com/tlspu/keel/api/document"
-	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/internal/task"
-	"github.com/tlspu/keel/backends/jail/volumefs"
+	"github.com/tlspu/keel/backends/jail/volume"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/core/wait"
 )
 
-const (
-	// trialInterval is how often a jail on trial is observed.
-	trialInterval = 500 * time.Millisecond
-
-	// claimPatience is how long a trial waits for another operation on its volumes, while the jail is down.
-	claimPatience = 10 * time.Second
-)
+// trialInterval is how often a jail on trial is observed.
+const trialInterval = 500 * time.Millisecond
 
 // A trialPlan adds the steps that take an update through the stages of its Trial.
 type trialPlan struct{ *plan }
@@ -71,7 +64,7 @@ func (p trialPlan) prepare() error {
 	volumes := t.rec.managedVolumes()
 
 	done, err := p.awaitCopy("take a snapshot of the volumes of "+t.name(), func(ctx context.Context) (string, error) {
-		return t.snapshots.takeForTrial(ctx, volumes)
+		return t.workers.volumes.Trials.Prepare(ctx, volumes)
 	})
 
 	switch {
@@ -215,7 +208,7 @@ func (p trialPlan) revert() error {
 	}
 
 	done, err := p.awaitCopy("restore snapshot "+trial.Snapshot, func(ctx context.Context) (string, error) {
-		return t.snapshots.restoreForTrial(ctx, trial.Snapshot, volumes)
+		return t.workers.volumes.Trials.Revert(ctx, trial.Snapshot, volumes)
 	})
 
 	switch {
@@ -295,7 +288,7 @@ func (p trialPlan) awaitCopy(text string, work func(context.Context) (snapshot s
 }
 
 func (t *target) startCopy(work func(context.Context) (string, error)) error {
-	workers := t.snapshots.workers
+	workers := t.workers
 	name := t.name()
 
 	cancelled := make(chan struct{})
@@ -305,11 +298,11 @@ func (t *target) startCopy(work func(context.Context) (string, error)) error {
 		defer workers.wake(name)
 		defer close(copying.done)
 
-		ctx, cancel := context.WithTimeout(ctx, copyTimeout)
+		ctx, cancel := context.WithTimeout(ctx, volume.CopyTimeout)
 		defer cancel()
 
 		go func() {
-			_ = wait.Signal(cancelled).Wait(ctx, copyTimeout) // whichever ends it
+			_ = wait.Signal(cancelled).Wait(ctx, volume.CopyTimeout) // whichever ends it
 			cancel()
 		}()
 
@@ -342,111 +335,4 @@ func (t *target) needsCopy() bool {
 	isPreparing := t.rec.Trial.is(Preparing) && !t.halted()
 
 	return !t.tearsDown() && (isPreparing || t.rec.Trial.is(Reverting))
-}
-
-// claimForTrial waits briefly for volumes. Their jails stay stopped until the claim is released, even one that
-// is applied meanwhile, if evicts is set.
-func (s *snapshotter) claimForTrial(ctx context.Context, volumes []string, evicts bool) (claim *volumeClaim, err error) {
-	poll := wait.Poll{Interval: 100 * time.Millisecond, Timeout: claimPatience}
-
-	_ = poll.Until(ctx, func() (bool, error) {
-		claim, err = s.claims.claim("an update", volumes...)
-		return err == nil, nil // which explains a timeout better
-	})
-
-	if err != nil {
-		return nil, err
-	}
-
-	claim.setEviction(evicts)
-
-	return claim, nil
-}
-
-// takeForTrial captures the volumes of a stopped jail, unless there would be no space to restore them.
-func (s *snapshotter) takeForTrial(ctx context.Context, volumes []string) (name string, err error) {
-	claim, err := s.claimForTrial(ctx, volumes, false)
-	if err != nil {
-		return "", err
-	}
-
-	defer s.prune(ctx)
-	defer claim.release()
-
-	drv := s.options.Driver
-
-	freeBefore, err := drv.Datasets.Free(ctx)
-	if err != nil {
-		return "", err
-	}
-
-	snapshot, err := s.create(ctx, causeUpdate, volumes, func(name string) error {
-		return drv.Snapshots.Take(ctx, name, s.datasets(volumes), driver.TakeOptions{})
-	})
-	if err != nil {
-		return "", explainSpace(err)
-	}
-
-	// A restore costs as much as the snapshot has.
-	free, err := drv.Datasets.Free(ctx)
-	if cost := max(0, freeBefore-free); err == nil && free-cost < driver.ReservedSpace {
-		err = explainSpace(fmt.Errorf("%w to restore it: that needs %d MiB, %d MiB are free, and %d MiB must stay free",
-			driver.ErrNoSpace, cost>>20, free>>20, driver.ReservedSpace>>20))
-	}
-
-	if err != nil {
-		return "", errors.Join(err, s.destroy(ctx, snapshot.Name, volumes...))
-	}
-
-	return snapshot.Name, nil
-}
-
-// restoreForTrial restores the volumes of a stopped jail, and returns the snapshot of what they had. If there is
-// no space to keep that, it returns "": a version that has filled the disk must not keep the previous one down.
-func (s *snapshotter) restoreForTrial(ctx context.Context, snapshot string, volumes []string) (kept string, err error) {
-	claim, err := s.claimForTrial(ctx, volumes, true)
-	if err != nil {
-		return "", err
-	}
-
-	defer s.prune(ctx)
-	defer claim.release()
-
-	kept, err = s.replaceContent(ctx, snapshot, volumes, nil)
-	if !errors.Is(err, driver.ErrNoSpace) || s.options.Driver.IsSimulated() {
-		return kept, err
-	}
-
-	if err := s.discardContent(ctx, snapshot, volumes); err != nil {
-		return "", err
-	}
-
-	kept, err = s.replaceContent(ctx, snapshot, volumes, nil)
-	if err != nil {
-		return "", err
-	}
-
-	_ = s.destroy(ctx, kept, volumes...) // it is empty, and the retention removes it otherwise
-
-	return "", nil
-}
-
-// discardContent empties the claimed volumes of a stopped jail, if a snapshot has all of them.
-func (s *snapshotter) discardContent(ctx context.Context, snapshot string, volumes []string) error {
-	drv := s.options.Driver
-
-	for _, dataset := range s.datasets(volumes) {
-		err := drv.Snapshots.Read(ctx, snapshot, dataset, func(string) error { return nil })
-		if err != nil {
-			return err
-		}
-	}
-
-	for _, dataset := range s.datasets(volumes) {
-		if err := volumefs.Clear(drv.Datasets.Path(dataset)); err != nil {
-			return err
-		}
-	}
-
-	return nil
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/tlspu/keel/backends/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/driver/memory"
+	"github.com/tlspu/keel/backends/jail/volume"
 	"github.com/tlspu/keel/core/drift"
 )
 
@@ -57,8 +58,7 @@ type dataObserver struct {
 	machine *memory.Host
 
 	mu       sync.Mutex
-	writers  map[int]string // the command that has written each content
-	running  string         // the command that was started last
+	running  string // the command that was started last
 	exposed  map[string]bool
 	starts   map[string]int
 	problems []string
@@ -82,7 +82,7 @@ func (j observedJails) Start(ctx context.Context, name string, c driver.Command)
 	o.running = c.Argv[0]
 	o.starts[o.running]++
 
-	writer := o.writers[o.machine.Serial(dataVolume)]
+	writer := contentOf(o.machine, dataVolume)
 	if o.running == oldVersion.command && writer != "" && writer != o.running {
 		o.problems = append(o.problems, "the old version has started on the data of "+writer)
 	}
@@ -91,10 +91,7 @@ func (j observedJails) Start(ctx context.Context, name string, c driver.Command)
 		o.exposed[o.running] = true
 	}
 
-	err := o.machine.Write(context.WithoutCancel(ctx), dataVolume)
-	o.writers[o.machine.Serial(dataVolume)] = o.running
-
-	return err
+	return setContent(o.machine, dataVolume, o.running)
 }
 
 type observedQuarantine struct {
@@ -120,13 +117,12 @@ type trialHost struct {
 
 func runTrial(t *testing.T, test func(*trialHost)) {
 	synctest.Test(t, func(t *testing.T) {
-		machine := memory.New(time.Now)
+		machine := memory.New(t.TempDir(), time.Now)
 
 		h := &trialHost{
 			live: &live{fixture: &fixture{T: t, dir: t.TempDir(), machine: machine}},
 			observer: &dataObserver{
 				machine: machine,
-				writers: map[int]string{},
 				exposed: map[string]bool{},
 				starts:  map[string]int{},
 			},
@@ -198,7 +194,7 @@ func (h *trialHost) serves(v version, failure string) {
 	h.observer.mu.Lock()
 	defer h.observer.mu.Unlock()
 
-	h.equal("last writer", h.observer.writers[h.machine.Serial(dataVolume)], strings.Fields(v.command)[0])
+	h.equal("last writer", contentOf(h.machine, dataVolume), strings.Fields(v.command)[0])
 	h.equal("versions that could be reached", h.observer.exposed, map[string]bool{
 		oldVersion.command:           true,
 		strings.Fields(v.command)[0]: true,
@@ -307,7 +303,7 @@ func (h *trialHost) interrupt(next version, change int, afterwards bool) (reache
 		defer mu.Unlock()
 
 		onlyReads := strings.HasPrefix(op, "list") || op == "exec" || op == "check dataset" || op == "get free space"
-		if onlyReads || op == "write" {
+		if onlyReads {
 			return memory.Fault{}
 		}
 
@@ -398,10 +394,10 @@ func TestTrial_nothingRunsUntilTheDataIsRestored(t *testing.T) {
 			h.Errorf("got %+v", status)
 		}
 
-		_, err := h.manager.DeleteSnapshot(h.Context(), "data", h.snapshotNames("data")[1])
+		_, err := h.manager.Volumes.Snapshots.Delete(h.Context(), "data", h.snapshotNames("data")[1])
 		h.is(err, driver.ErrBusy)
 
-		_, err = h.manager.DeleteSnapshot(h.Context(), "data", manual)
+		_, err = h.manager.Volumes.Snapshots.Delete(h.Context(), "data", manual)
 		h.do(err)
 
 		h.machine.Fail("restore", "", nil)
@@ -415,7 +411,7 @@ func TestTrial_keepsAMoveFromTakingTheNewVersion(t *testing.T) {
 		expect := func(want string) {
 			t.Helper()
 
-			err := h.manager.CheckDeparture(h.Context(), jail.Move{ID: "1", Volumes: []string{"data"}})
+			err := h.manager.CheckDeparture(h.Context(), volume.Move{ID: "1", Volumes: []string{"data"}})
 			if !strings.Contains(fmt.Sprint(err), want) {
 				t.Errorf("got %v, want %s", err, want)
 			}
@@ -445,7 +441,7 @@ func TestTrial_requestsMeanwhile(t *testing.T) {
 		h.do(h.update(unreadyVersion.jail()))
 		h.is(h.update(goodVersion.jail()), driver.ErrBusy)
 
-		_, err := h.manager.RestoreVolume(h.Context(), "data", manual, false)
+		_, err := h.manager.Volumes.Snapshots.Restore(h.Context(), "data", manual, false)
 		h.is(err, driver.ErrBusy)
 
 		_, err = h.manager.Stop(h.Context(), "db")

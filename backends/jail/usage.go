@@ -2,6 +2,7 @@ package jail
 
 import (
 	"github.com/tlspu/keel/backends/jail/usage"
+	"github.com/tlspu/keel/backends/jail/volume"
 )
 
 // metered describes the jails to a usage.Meter.
@@ -21,8 +22,8 @@ func (r *registry) metered(pool string) (jails []usage.Jail) {
 }
 
 func (r Record) volumeDatasets(pool string) (names []string) {
-	for _, volume := range r.managedVolumes() {
-		names = append(names, volumeDataset(pool, volume))
+	for _, name := range r.managedVolumes() {
+		names = append(names, volume.Dataset(pool, name))
 	}
 
 	return names

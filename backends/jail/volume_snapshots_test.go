@@ -2,7 +2,9 @@ package jail_test
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
+	"os"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -10,9 +12,9 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
-	"github.com/tlspu/keel/backends/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/driver/memory"
+	"github.com/tlspu/keel/backends/jail/volume"
 	"github.com/tlspu/keel/core/command"
 )
 
@@ -38,7 +40,7 @@ func (b *live) applyWith(name string, edit func(*apijail.Spec)) {
 func (b *live) snapshot(volume string) jailapi.Taken {
 	b.Helper()
 
-	taken, err := b.manager.TakeSnapshot(b.Context(), volume, time.Minute)
+	taken, err := b.manager.Volumes.Snapshots.Take(b.Context(), volume, time.Minute)
 	b.do(err)
 
 	return taken
@@ -47,7 +49,7 @@ func (b *live) snapshot(volume string) jailapi.Taken {
 func (b *fixture) snapshotNames(volume string) (names []string) {
 	b.Helper()
 
-	snapshots, err := b.manager.Snapshots(b.Context(), volume)
+	snapshots, err := b.manager.Volumes.Snapshots.List(b.Context(), volume)
 	b.do(err)
 
 	for _, snapshot := range snapshots {
@@ -57,19 +59,29 @@ func (b *fixture) snapshotNames(volume string) (names []string) {
 	return names
 }
 
-// content returns numbers that change when volumes are written to.
-func (b *fixture) content(volumes ...string) (serials []int) {
-	for _, volume := range volumes {
-		serials = append(serials, b.machine.Serial(pool+"/keel/volumes/"+volume))
+// contentOf returns what setContent has written to a dataset, or "".
+func contentOf(machine *memory.Host, dataset string) string {
+	data, _ := os.ReadFile(machine.Driver().Datasets.Path(dataset) + "/rows")
+
+	return string(data)
+}
+
+func setContent(machine *memory.Host, dataset, text string) error {
+	return os.WriteFile(machine.Driver().Datasets.Path(dataset)+"/rows", []byte(text), 0o600)
+}
+
+func (b *fixture) content(volumes ...string) (texts []string) {
+	for _, name := range volumes {
+		texts = append(texts, contentOf(b.machine, volume.Dataset(pool, name)))
 	}
 
-	return serials
+	return texts
 }
 
 // writeTo changes volumes, and returns their content.
-func (b *fixture) writeTo(volumes ...string) []int {
+func (b *fixture) writeTo(volumes ...string) []string {
 	for _, volume := range volumes {
-		b.do(b.machine.Write(b.Context(), pool+"/keel/volumes/"+volume))
+		b.do(setContent(b.machine, pool+"/keel/volumes/"+volume, rand.Text()))
 	}
 
 	return b.content(volumes...)
@@ -93,14 +105,14 @@ func TestRestoreVolume_restoresWhatWasCapturedTogether(t *testing.T) {
 		_, err := b.manager.Stop(b.Context(), "stopped")
 		b.do(err)
 
-		good := b.content("data", "wal")
+		good := b.writeTo("data", "wal")
 		taken := b.snapshot("data")
 		b.equal("volumes", taken.Volumes, []string{"data", "wal"})
 
 		damaged := b.writeTo("data", "wal")
 		web := b.statusOf("web").PID
 
-		restored, err := b.manager.RestoreVolume(b.Context(), "wal", taken.Name, false)
+		restored, err := b.manager.Volumes.Snapshots.Restore(b.Context(), "wal", taken.Name, false)
 		b.do(err)
 		b.equal("content", b.content("data", "wal"), good)
 		b.equal("PID of another jail", b.statusOf("web").PID, web)
@@ -108,9 +120,9 @@ func TestRestoreVolume_restoresWhatWasCapturedTogether(t *testing.T) {
 		b.running("archiver", true)
 		b.running("stopped", false)
 
-		_, err = b.manager.RestoreVolume(b.Context(), "data", restored.Kept, true)
+		_, err = b.manager.Volumes.Snapshots.Restore(b.Context(), "data", restored.Kept, true)
 		b.do(err)
-		b.equal("content", b.content("data", "wal"), []int{damaged[0], good[1]})
+		b.equal("content", b.content("data", "wal"), []string{damaged[0], good[1]})
 	})
 }
 
@@ -122,7 +134,7 @@ func TestRestoreVolume_aFailureStartsTheJailAgain(t *testing.T) {
 
 		b.do(b.machine.MarkBusy(b.Context(), pool+"/keel/volumes/data", true))
 
-		_, err := b.manager.RestoreVolume(b.Context(), "data", taken.Name, false)
+		_, err := b.manager.Volumes.Snapshots.Restore(b.Context(), "data", taken.Name, false)
 		b.is(err, driver.ErrBusy)
 		b.equal("content", b.content("data"), current)
 		b.running("db", true)
@@ -136,7 +148,7 @@ func TestRestoreVolume_keepsEverythingElseOffTheVolume(t *testing.T) {
 
 		b.delay("restore", "")
 		b.begin(func() {
-			_, err := b.manager.RestoreVolume(b.Context(), "data", taken.Name, false)
+			_, err := b.manager.Volumes.Snapshots.Restore(b.Context(), "data", taken.Name, false)
 			b.is(err, nil)
 		})
 		b.elapse(5 * time.Second)
@@ -150,10 +162,10 @@ func TestRestoreVolume_keepsEverythingElseOffTheVolume(t *testing.T) {
 		b.running("late", false)
 		b.equal("message", b.statusOf("db").Message, "a volume is being restored")
 
-		_, err = b.manager.TakeSnapshot(b.Context(), "data", time.Second)
+		_, err = b.manager.Volumes.Snapshots.Take(b.Context(), "data", time.Second)
 		b.is(err, driver.ErrBusy)
 
-		_, err = b.manager.DeleteSnapshot(b.Context(), "data", taken.Name)
+		_, err = b.manager.Volumes.Snapshots.Delete(b.Context(), "data", taken.Name)
 		b.is(err, driver.ErrBusy)
 
 		b.elapse(slow)
@@ -222,7 +234,7 @@ func TestSnapshots_retention(t *testing.T) {
 		other := b.snapshot("pages").Name
 
 		var manual []string
-		for range jail.DefaultKeepSnapshots + 2 {
+		for range volume.DefaultKeepSnapshots + 2 {
 			manual = append(manual, b.snapshot("data").Name)
 		}
 
@@ -231,8 +243,8 @@ func TestSnapshots_retention(t *testing.T) {
 
 		// Restores displace neither their source nor each other's last state.
 		var kept []string
-		for range jail.DefaultKeepSnapshots + 1 {
-			restored, err := b.manager.RestoreVolume(b.Context(), "data", manual[0], false)
+		for range volume.DefaultKeepSnapshots + 1 {
+			restored, err := b.manager.Volumes.Snapshots.Restore(b.Context(), "data", manual[0], false)
 			b.do(err)
 
 			kept = append(kept, restored.Kept)
@@ -268,19 +280,19 @@ func TestDeleteVolume_takesItsSnapshotsAlong(t *testing.T) {
 		b.applyWith("db", withVolumes("data", "wal"))
 		taken := b.snapshot("data")
 
-		b.is(b.manager.DeleteVolume(b.Context(), "data"), driver.ErrBusy)
+		b.is(b.manager.Volumes.Catalog.Delete(b.Context(), "data"), driver.ErrBusy)
 		b.equal("snapshots", b.snapshotNames("data"), []string{taken.Name})
 
 		_, err := b.manager.Delete(b.Context(), "db")
 		b.do(err)
 		b.elapse(time.Minute)
-		b.do(b.manager.DeleteVolume(b.Context(), "data"))
+		b.do(b.manager.Volumes.Catalog.Delete(b.Context(), "data"))
 
-		_, err = b.manager.Snapshots(b.Context(), "data")
+		_, err = b.manager.Volumes.Snapshots.List(b.Context(), "data")
 		b.is(err, driver.ErrNotFound)
 		b.equal("snapshots of the other volume", b.snapshotNames("wal"), []string{taken.Name})
 
-		_, err = b.manager.RestoreVolume(b.Context(), "wal", "../x", false)
+		_, err = b.manager.Volumes.Snapshots.Restore(b.Context(), "wal", "../x", false)
 		if err == nil || !strings.Contains(err.Error(), "keel volume snapshots wal") {
 			b.Errorf("got %v", err)
 		}

@@ -2,134 +2,145 @@ package jail
 
 import (
 	"context"
-	"errors"
-	"fmt"
-	"maps"
 	"slices"
-	"strings"
+	"time"
 
-	"github.com/tlspu/keel/api/document"
-	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
-	"github.com/tlspu/keel/backends/jail/internal/task"
-	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/backends/jail/volume"
 )
 
-// Volumes queries the host for all volumes, and returns them sorted by name.
-func (m *Manager) Volumes(ctx context.Context) ([]jailapi.Volume, error) {
-	all, err := m.options.Driver.Datasets.List(ctx)
-	if err != nil {
-		return nil, err
-	}
-
-	backups := m.BackupStatuses(ctx)
-
-	volumes := []jailapi.Volume{}
-	for _, name := range below(all, volumeDataset(m.options.Pool, "")) {
-		size := all[volumeDataset(m.options.Pool, name)].Quota
-		volume := jailapi.Volume{Name: name, Size: size, Jails: m.registry.volumeUsers(name)}
-
-		if status, declared := backups[name]; declared {
-			volume.Backup = &status
-		}
-
-		volumes = append(volumes, volume)
-	}
-
-	return volumes, nil
+// volumeUsers implements volume.Jails.
+type volumeUsers struct {
+	options   *Options
+	registry  *registry
+	admission *admission
+	workers   *workerPool
 }
 
-// below returns the names of the jails or volumes whose datasets begin with parent, sorted.
-// Others may have created datasets inside those.
-func below(all map[string]driver.Dataset, parent string) (names []string) {
-	for _, dataset := range slices.Sorted(maps.Keys(all)) {
-		if name, ok := strings.CutPrefix(dataset, parent); ok && apijail.CheckName(name) == nil {
-			names = append(names, name)
+func (u volumeUsers) List() (jails []volume.Jail) {
+	now := u.options.Now()
+
+	for _, e := range u.registry.all() {
+		jails = append(jails, e.asVolumeUser(now))
+	}
+
+	return jails
+}
+
+func (s *entry) asVolumeUser(now time.Time) volume.Jail {
+	jail := volume.Jail{Name: s.status.Name, Unreadable: s.readErr}
+	if s.readErr != nil {
+		return jail
+	}
+
+	record := s.record
+	jail.Ready = s.statusAt(now, time.Time{}, false).Ready
+	jail.Volumes = volumesOf(record.withPrevious())
+
+	jail.Backups = slices.DeleteFunc(record.backups(), func(backup volume.DeclaredBackup) bool {
+		return record.Phase == Deleting || !record.hasUsed(backup.Volume)
+	})
+
+	if trial := record.Trial; trial != nil {
+		jail.Trial = &volume.Trial{
+			Postponed: !trial.isUnderWay() && record.Phase == Stopped,
+			Snapshot:  trial.Snapshot,
 		}
+	}
+
+	return jail
+}
+
+// volumesOf returns the managed volumes of several versions of a jail. Names may repeat.
+func volumesOf(versions []Record) (names []string) {
+	for _, version := range versions {
+		names = append(names, version.managedVolumes()...)
 	}
 
 	return names
 }
 
-// sharing returns a note for each volume that another jail declares too: a copied document
-// may still have the name of the other's volume.
-func (m *Manager) sharing(j *apijail.Jail) []drift.Outcome {
-	var notes []drift.Outcome
-	for _, v := range j.Spec.Volumes {
-		others := slices.DeleteFunc(m.registry.volumeUsers(v.Name), func(name string) bool {
-			return name == j.Metadata.Name
-		})
-
-		if len(others) > 0 && v.HostPath == "" {
-			notes = append(notes, drift.Outcome{Step: drift.Step{
-				Text: fmt.Sprintf("share volume %s with jail %s", v.Name, strings.Join(others, " and jail ")),
-				Note: "they write to the same files",
-			}})
+// backups returns those that the jail declares.
+func (r Record) backups() (backups []volume.DeclaredBackup) {
+	for _, v := range r.Spec.Spec.Volumes {
+		if v.Backup.IsSet() {
+			values := r.Secrets.Values[v.Backup.Secret]
+			backups = append(backups, volume.DeclaredBackup{Backup: v.Backup, Volume: v.Name, Values: values})
 		}
 	}
 
-	return notes
+	return backups
 }
 
-// DeleteVolume destroys a volume with its data and its snapshots. ErrNotFound: there is none.
-// ErrBusy: a jail declares it, or may declare it. If ctx is done before, it does nothing; if ctx is done
-// afterwards, the deletion continues, and the error reports it.
-func (m *Manager) DeleteVolume(ctx context.Context, name string) error {
-	if err := apijail.CheckName(name); err != nil {
-		return noVolume(name)
-	}
-
-	err := m.tasks.Call(ctx, func(ctx context.Context) error { return m.deleteVolume(ctx, name) })
-	if errors.Is(err, task.ErrContinues) {
-		return fmt.Errorf("volume %s is still being deleted: see keel get volumes", name)
-	}
-
-	return err
+func (u volumeUsers) Reserve(name string, check func() error) (release func(), err error) {
+	return u.admission.lockVolume(name, check)
 }
 
-func (m *Manager) deleteVolume(ctx context.Context, name string) error {
-	unlock, err := m.admission.lockVolume(name)
-	if err != nil {
-		return err
-	}
-	defer unlock()
+// Hold takes the turns of the jails.
+func (u volumeUsers) Hold(ctx context.Context, jails []string, capture func([]string) error) (running bool, err error) {
+	waiting, cancel := context.WithTimeout(ctx, jailapi.ResponseTimeout)
+	defer cancel()
 
-	claim, err := m.snapshots.claims.claim("its deletion", name, backupSlot(name))
-	if err != nil {
-		return err
-	}
-	defer claim.release()
+	var hostNames []string
+	var watches []*watch
 
-	m.backups.parents.forget(name)
+	// The sorted order keeps two snapshots from waiting for each other.
+	for _, name := range jails {
+		w, err := u.workers.acquire(waiting, name)
+		if err != nil {
+			return false, driver.ErrBusy.Withf("jail %s is being changed: try again afterwards", name)
+		}
+		defer u.workers.release(w)
 
-	err = m.destroySnapshots(ctx, name)
-	if err == nil {
-		err = m.options.Store.forgetBackup(name)
-	}
+		hostNames = append(hostNames, HostName(name))
 
-	if err == nil {
-		err = m.options.Driver.Datasets.Destroy(ctx, volumeDataset(m.options.Pool, name))
-	}
-
-	m.host.forget()
-
-	if err == nil || errors.Is(err, driver.ErrNotFound) {
-		err = errors.Join(err, m.options.Store.removeFence(name))
+		if w.watch != nil {
+			watches = append(watches, w.watch)
+		}
 	}
 
-	switch {
-	case errors.Is(err, driver.ErrNotFound):
-		return noVolume(name)
-	case errors.Is(err, driver.ErrBusy):
-		return fmt.Errorf("volume %s is mounted, or a process uses it: end that first: %w", name, err)
-	case err != nil:
-		return fmt.Errorf("delete volume %s: %w", name, err)
+	resumed := make(chan struct{})
+	defer close(resumed)
+
+	for _, w := range watches {
+		w.resumed.Store(&resumed)
 	}
 
-	return nil
+	return len(watches) > 0, capture(hostNames)
 }
 
-func noVolume(name string) error {
-	return driver.ErrNotFound.Withf("there is no volume %s: keel get volumes lists them", document.Quote(name))
+// Evict runs the jail once.
+func (u volumeUsers) Evict(ctx context.Context, name string) bool {
+	left := false
+
+	_, err := u.workers.do(ctx, name, func(ctx context.Context, w *worker) error {
+		t := w.target
+		if t == nil {
+			left = true
+			return nil
+		}
+
+		left = t.run.evicted && t.history.listErr == nil && t.history.Root == ""
+		if left {
+			t.mounts().unmountVolumes(ctx) // a failed start may have left them mounted without a jail
+		}
+
+		return nil
+	})
+
+	return err == nil && left
 }
+
+func (u volumeUsers) Readmit(ctx context.Context, name string) {
+	// After an error, the next regular pass starts it.
+	_, _ = u.workers.do(ctx, name, func(_ context.Context, w *worker) error {
+		if w.target != nil {
+			w.target.skipBackoff()
+		}
+
+		return nil
+	})
+}
+
+func (u volumeUsers) DatasetsChanged() { u.workers.host.forget() }

@@ -52,7 +52,7 @@ func (w *worker) manage(record Record) {
 		host:       w.pool.host,
 		registry:   w.pool.registry,
 		hostsFiles: w.pool.hostsFiles,
-		snapshots:  w.pool.snapshots,
+		workers:    w.pool,
 		rec:        record,
 
 		managedSince: w.pool.options.Now(),
@@ -189,7 +189,7 @@ func (w *worker) ensure(ctx context.Context) drift.Result {
 	w.target.run = runState{
 		regular:    w.regular,
 		shutdown:   w.pool.shuttingDown.Load(),
-		evicted:    w.pool.claims.evicts(w.target.rec),
+		evicted:    w.pool.volumes.Guard.Evicts(volumesOf(w.target.rec.withNext())),
 		watch:      w.watch,
 		beforeStep: beforeStep,
 	}

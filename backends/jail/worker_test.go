@@ -36,7 +36,7 @@ type live struct {
 // then runs the test with a new one.
 func runLiveAfter(t *testing.T, prepare func(*fixture), test func(*live)) {
 	synctest.Test(t, func(t *testing.T) {
-		b := &live{fixture: &fixture{T: t, dir: t.TempDir(), machine: memory.New(time.Now)}}
+		b := &live{fixture: &fixture{T: t, dir: t.TempDir(), machine: memory.New(t.TempDir(), time.Now)}}
 		for _, dataset := range []string{image, "base/unused", "volumes/old"} {
 			b.do(b.machine.AddImage(t.Context(), pool+"/keel/"+dataset))
 		}
@@ -121,7 +121,7 @@ func TestWorkers_aSlowOperationDelaysNoOtherJail(t *testing.T) {
 		operation, object string
 		request           func(*live)
 	}{
-		{"destroy dataset", "volumes/old", func(b *live) { _ = b.manager.DeleteVolume(b.Context(), "old") }},
+		{"destroy dataset", "volumes/old", func(b *live) { _ = b.manager.Volumes.Catalog.Delete(b.Context(), "old") }},
 		{"destroy dataset", "base/unused", func(b *live) { _ = b.manager.DeleteImage(b.Context(), "base/unused") }},
 		{"destroy dataset", "jails/db", func(b *live) { _, _ = b.manager.Delete(b.Context(), "db") }},
 		{"check dataset", "jails/db", func(b *live) { _, _ = b.manager.Delete(b.Context(), "db") }},
@@ -275,7 +275,7 @@ func TestWorkers_nothingStartsToUseWhatIsBeingDeleted(t *testing.T) {
 		})
 
 		b.delay("destroy dataset", "")
-		b.begin(func() { b.equal("delete volume", b.manager.DeleteVolume(b.Context(), "old"), nil) })
+		b.begin(func() { b.equal("delete volume", b.manager.Volumes.Catalog.Delete(b.Context(), "old"), nil) })
 		b.begin(func() { b.equal("delete image", b.manager.DeleteImage(b.Context(), "base/unused"), nil) })
 
 		for _, j := range []*apijail.Jail{withVolume, withImage} {

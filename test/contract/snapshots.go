@@ -19,10 +19,6 @@ type SnapshotHost struct {
 	Driver driver.Driver
 	Pool   string // such as zroot; the scenarios use the volumes contract-a and contract-b
 	Root   string // where the test sees the host's file system; empty: at /
-
-	// Write gives a volume new content, and Content describes that. They are only set for a simulation.
-	Write   func(volume string) error
-	Content func(volume string) string
 }
 
 // Snapshots runs the contract of driver.Snapshots. Each scenario removes what it has created.
@@ -37,10 +33,7 @@ func Snapshots(t *testing.T, h SnapshotHost) {
 		{"a restore keeps what it replaces, and all other snapshots", (*snapshotFixture).backAndForth},
 		{"a restore whose jails do not stop changes nothing", (*snapshotFixture).notStopped},
 		{"volumes leave a snapshot one by one", (*snapshotFixture).partial},
-	}
-
-	if h.Write == nil {
-		scenarios = append(scenarios, scenario{"content is added, read and restored", (*snapshotFixture).added})
+		{"content is added, read and restored", (*snapshotFixture).added},
 	}
 
 	for _, s := range scenarios {
@@ -109,11 +102,7 @@ func (b *snapshotFixture) write() []string {
 	b.Helper()
 
 	for _, volume := range b.both() {
-		if b.host.Write != nil {
-			b.do(b.host.Write(volume))
-		} else {
-			b.do(os.WriteFile(b.file(volume), []byte(rand.Text()), 0o600))
-		}
+		b.do(os.WriteFile(b.file(volume), []byte(rand.Text()), 0o600))
 	}
 
 	return b.content()
@@ -123,11 +112,6 @@ func (b *snapshotFixture) content() (content []string) {
 	b.Helper()
 
 	for _, volume := range b.both() {
-		if b.host.Content != nil {
-			content = append(content, b.host.Content(volume))
-			continue
-		}
-
 		data, err := os.ReadFile(b.file(volume))
 		b.do(err)
 

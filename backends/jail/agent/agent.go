@@ -76,7 +76,7 @@ func (a *agent) listen(ctx context.Context, s settings) (err error) {
 	registry.MustRegister(newUsageMetrics(ctx, a.manager))
 
 	registry.MustRegister(newBackupMetrics(func() map[string]jailapi.BackupStatus {
-		return a.manager.BackupStatuses(ctx)
+		return a.manager.Volumes.Backups.Statuses(ctx)
 	}))
 
 	if a.member != nil {

@@ -56,7 +56,7 @@ type apiFixture struct {
 
 func newAPIFixture(t *testing.T, open bool) *apiFixture {
 	t.Helper()
-	b := &apiFixture{T: t, dir: t.TempDir(), machine: memory.New(time.Now), now: time.Now}
+	b := &apiFixture{T: t, dir: t.TempDir(), machine: memory.New(t.TempDir(), time.Now), now: time.Now}
 	drv := b.machine.Driver()
 	b.gate = &gate{Jails: drv.Jails, began: make(chan struct{}, 1), open: make(chan struct{})}
 	if open {
@@ -201,21 +201,21 @@ func TestAPI_volumes(t *testing.T) {
 	if _, response := b.request(jailapi.PutJail, "copy", copied); strings.Contains(response, "share volume") {
 		t.Errorf("unchanged, and it reports again:\n%s", response)
 	}
-	if err := b.api.manager.DeleteVolume(t.Context(), "web-data"); !errors.Is(err, driver.ErrBusy) || !strings.Contains(err.Error(), "belongs to the jail copy and the jail web") {
+	if err := b.api.manager.Volumes.Catalog.Delete(t.Context(), "web-data"); !errors.Is(err, driver.ErrBusy) || !strings.Contains(err.Error(), "belongs to the jail copy and the jail web") {
 		t.Error(err)
 	}
 	b.gives(jailapi.DeleteJail, "copy", "", 200, "")
-	if err := b.api.manager.DeleteVolume(t.Context(), "web-data"); !errors.Is(err, driver.ErrBusy) || !strings.Contains(err.Error(), "belongs to the jail web") {
+	if err := b.api.manager.Volumes.Catalog.Delete(t.Context(), "web-data"); !errors.Is(err, driver.ErrBusy) || !strings.Contains(err.Error(), "belongs to the jail web") {
 		t.Error(err)
 	}
 	for _, name := range []string{"none", "../jails/web", "a/b", "web-data@x", ""} {
-		if err := b.api.manager.DeleteVolume(t.Context(), name); reasonOf(err) != 404 || !strings.HasSuffix(err.Error(), "keel get volumes lists them") {
+		if err := b.api.manager.Volumes.Catalog.Delete(t.Context(), name); reasonOf(err) != 404 || !strings.HasSuffix(err.Error(), "keel get volumes lists them") {
 			t.Errorf("%q: %v", name, err)
 		}
 	}
 	b.gives(jailapi.DeleteJail, "web", "", 200, "")
 	b.must(b.machine.MarkBusy(t.Context(), "tank/keel/volumes/web-data", true))
-	if err := b.api.manager.DeleteVolume(t.Context(), "web-data"); reasonOf(err) != 409 || !strings.Contains(err.Error(), "volume web-data is mounted, or a process uses it") {
+	if err := b.api.manager.Volumes.Catalog.Delete(t.Context(), "web-data"); reasonOf(err) != 409 || !strings.Contains(err.Error(), "volume web-data is mounted, or a process uses it") {
 		t.Error(err)
 	}
 	b.machine.Fail("list datasets", "", errors.New("no response"))

@@ -12,22 +12,22 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/tlspu/keel/api/jailapi"
-	"github.com/tlspu/keel/backends/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/restic"
+	"github.com/tlspu/keel/backends/jail/volume"
 	"github.com/tlspu/keel/core/command"
 )
 
 func (h volumeHandlers) listBackups(_ http.ResponseWriter, r *http.Request) (any, error) {
-	return h.manager.Backups(r.Context(), r.PathValue("name"))
+	return h.manager.Volumes.Backups.List(r.Context(), r.PathValue("name"))
 }
 
 func (h volumeHandlers) takeBackup(_ http.ResponseWriter, r *http.Request) (any, error) {
-	return h.manager.TakeBackup(r.Context(), r.PathValue("name"))
+	return h.manager.Volumes.Backups.Take(r.Context(), r.PathValue("name"))
 }
 
 func (h volumeHandlers) restoreBackup(_ http.ResponseWriter, r *http.Request) (any, error) {
-	return h.manager.RestoreBackup(r.Context(), r.PathValue("name"), r.URL.Query().Get("backup"))
+	return h.manager.Volumes.Backups.Restore(r.Context(), r.PathValue("name"), r.URL.Query().Get("backup"))
 }
 
 func (h volumeHandlers) verifyBackup(_ http.ResponseWriter, r *http.Request) (any, error) {
@@ -36,7 +36,7 @@ func (h volumeHandlers) verifyBackup(_ http.ResponseWriter, r *http.Request) (an
 		return nil, jailapi.Invalid.Errorf("the time to wait for the probe must be a duration, such as 5m")
 	}
 
-	return h.manager.VerifyBackup(r.Context(), r.PathValue("name"), timeout)
+	return h.manager.Volumes.Verifier.Verify(r.Context(), r.PathValue("name"), timeout)
 }
 
 func (h volumeHandlers) findBackups(w http.ResponseWriter, r *http.Request) (any, error) {
@@ -45,7 +45,7 @@ func (h volumeHandlers) findBackups(w http.ResponseWriter, r *http.Request) (any
 		return nil, err
 	}
 
-	return h.manager.FindBackups(r.Context(), r.PathValue("name"), secret)
+	return h.manager.Volumes.Backups.Find(r.Context(), r.PathValue("name"), secret)
 }
 
 func (h volumeHandlers) recoverVolume(w http.ResponseWriter, r *http.Request) (any, error) {
@@ -54,14 +54,14 @@ func (h volumeHandlers) recoverVolume(w http.ResponseWriter, r *http.Request) (a
 		return nil, err
 	}
 
-	return h.manager.RecoverVolume(r.Context(), r.PathValue("name"), r.URL.Query().Get("backup"), secret)
+	return h.manager.Volumes.Backups.Recover(r.Context(), r.PathValue("name"), r.URL.Query().Get("backup"), secret)
 }
 
 // backupSecret returns the Secret that a request names, with the values that a control plane has sent.
-func backupSecret(w http.ResponseWriter, r *http.Request) (jail.BackupSecret, error) {
+func backupSecret(w http.ResponseWriter, r *http.Request) (volume.BackupSecret, error) {
 	const maxValues = 1 << 20 // in bytes
 
-	secret := jail.BackupSecret{Name: r.URL.Query().Get("secret")}
+	secret := volume.BackupSecret{Name: r.URL.Query().Get("secret")}
 
 	// The error of the decoder could quote a value.
 	err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxValues)).Decode(&secret.Values)

@@ -10,11 +10,11 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/api/jailapi"
-	"github.com/tlspu/keel/backends/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/driver/freebsd"
 	"github.com/tlspu/keel/backends/jail/driver/linux"
 	"github.com/tlspu/keel/backends/jail/permission"
+	"github.com/tlspu/keel/backends/jail/volume"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/dns01"
 	"github.com/tlspu/keel/core/drift"
@@ -114,7 +114,7 @@ func defaultSettings() settings {
 	return settings{
 		stateSettings:   defaultState(),
 		Subnet:          defaultSubnet,
-		KeepSnapshots:   jail.DefaultKeepSnapshots,
+		KeepSnapshots:   volume.DefaultKeepSnapshots,
 		BackupPause:     jailapi.DefaultMaxPause,
 		MinReady:        5 * time.Second,
 		MaxImageSize:    "16G",

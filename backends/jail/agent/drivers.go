@@ -53,7 +53,7 @@ func drivers() *plugin.Registry[driverFactory] {
 	})
 
 	r.Register("memory", func(h driverOptions) (driver.Driver, error) {
-		m, err := memory.Open(memory.Disk{Files: h.State, Pool: h.Pool, Runs: h.Runs}, h.Now)
+		m, err := memory.Open(memory.Disk{Files: h.State, Dir: h.Dir, Pool: h.Pool, Runs: h.Runs}, h.Now)
 		if err != nil {
 			return driver.Driver{}, err
 		}

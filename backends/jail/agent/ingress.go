@@ -118,7 +118,7 @@ func (a *agent) openIngress(ctx context.Context, s ingressSettings, dir string) 
 		Jails:            a.drv.Jails,
 		Certificates:     acme.NewManager(certificates),
 		ShortenKeepAlive: a.drv.ShortenKeepAlive,
-		Simulated:        a.drv.IsSimulated(),
+		Unsupported:      a.drv.NoIngress,
 		Log:              a.log,
 		Now:              a.env.Now,
 	}), nil

@@ -18,12 +18,12 @@ type volumeHandlers struct {
 }
 
 func (h volumeHandlers) list(ctx context.Context, _ request) (int, any, error) {
-	all, err := h.manager.Volumes(ctx)
+	all, err := h.manager.Volumes.Catalog.List(ctx)
 	return http.StatusOK, all, err
 }
 
 func (h volumeHandlers) get(ctx context.Context, r request) (int, any, error) {
-	all, err := h.manager.Volumes(ctx)
+	all, err := h.manager.Volumes.Catalog.List(ctx)
 	if err != nil {
 		return 0, nil, err
 	}
@@ -37,5 +37,5 @@ func (h volumeHandlers) get(ctx context.Context, r request) (int, any, error) {
 }
 
 func (h volumeHandlers) remove(ctx context.Context, r request) (int, any, error) {
-	return http.StatusOK, struct{}{}, unlessBusy(ctx, h.manager.DeleteVolume(ctx, r.name))
+	return http.StatusOK, struct{}{}, unlessBusy(ctx, h.manager.Volumes.Catalog.Delete(ctx, r.name))
 }

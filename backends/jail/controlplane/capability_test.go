@@ -43,7 +43,7 @@ func (f *fixture) runMember() *jail.Manager {
 	credentials := f.enrol("node", "x")
 	subnet := must(clusterclient.Load(f.settings.StateDir + "/x")).Subnet
 
-	machine := memory.New(time.Now)
+	machine := memory.New(t.TempDir(), time.Now)
 	must(0, machine.AddImage(ctx, "zroot/keel/base/app"))
 	images := must(image.Open(image.Options{Driver: machine.Driver(), Parent: "zroot/keel", Dir: f.TempDir()}))
 	f.Cleanup(func() { _ = images.Close() })
@@ -72,7 +72,7 @@ func (f *fixture) runMember() *jail.Manager {
 			Jail:         new(apijail.Jail),
 			Files:        tempTree(),
 			Certificates: acme.NewManager(acme.Options{}),
-			Simulated:    true,
+			Unsupported:  machine.Driver().NoIngress,
 			Log:          log,
 		}),
 		Log: log,

@@ -42,6 +42,8 @@ type Driver struct {
 	OS string
 	// QuotaNotEnforced explains why dataset quotas are recorded but not enforced, if so.
 	QuotaNotEnforced string
+	// NoIngress explains why the host cannot serve an Ingress, if so.
+	NoIngress string
 	// SoftMemoryLimits is true if a memory limit kills nothing unless Limits.HardMemory is set.
 	// Otherwise every memory limit is hard.
 	SoftMemoryLimits bool
@@ -55,6 +57,15 @@ type Driver struct {
 
 	Snapshots  Snapshots
 	Quarantine Quarantine
+
+	// Dial connects from the host to a jail.
+	Dial DialFunc
+	// CheckPort returns an error if a program of the host listens on a port.
+	CheckPort func(apijail.Port) error
+	// CopyDirectory fills a new volume from a root or an image. See rootfs.CopyDirectory.
+	CopyDirectory func(root, path, to, owner string) error
+	// FindChanged returns a file that a jail has written to its root, or "". See rootfs.FindChanged.
+	FindChanged func(ctx context.Context, root, image, dir string, skip []string) (string, error)
 
 	// Meter is nil for a simulation.
 	Meter Meter
@@ -76,9 +87,6 @@ type Driver struct {
 	// dataset.
 	NewImage func(image, dataset string) string
 }
-
-// IsSimulated reports whether the driver has no files and no real network.
-func (d Driver) IsSimulated() bool { return d.OS == "" }
 
 // Jails runs jails. It uses host names of jails and knows nothing of specs.
 type Jails interface {

@@ -1,6 +1,13 @@
 package driver
 
-import "context"
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+
+	apijail "github.com/tlspu/keel/api/jail"
+)
 
 // Listings are the calls that tell the state of a host.
 type Listings struct {
@@ -29,4 +36,16 @@ type Scope struct {
 	Link     string
 	Datasets []string
 	Mounts   bool // all of them
+}
+
+// NamesBelow returns the names of the jails or volumes whose datasets begin with parent, sorted.
+// Others may have created datasets inside those.
+func NamesBelow(all map[string]Dataset, parent string) (names []string) {
+	for _, dataset := range slices.Sorted(maps.Keys(all)) {
+		if name, ok := strings.CutPrefix(dataset, parent); ok && apijail.CheckName(name) == nil {
+			names = append(names, name)
+		}
+	}
+
+	return names
 }

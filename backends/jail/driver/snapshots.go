@@ -29,11 +29,11 @@ type Snapshots interface {
 	Take(ctx context.Context, name string, volumes []string, options TakeOptions) error
 
 	// Add makes a snapshot of what fill writes to a private directory. The volume is not changed.
-	// ErrExists: the name is taken. ErrUnsupported: this is a simulation.
+	// ErrExists: the name is taken.
 	Add(ctx context.Context, name, volume string, fill func(dir string) error) error
 
 	// Read calls read with a directory that has a volume's content in a snapshot, and must not be
-	// changed. ErrNotFound: the snapshot lacks the volume. ErrUnsupported: this is a simulation.
+	// changed. ErrNotFound: the snapshot lacks the volume.
 	Read(ctx context.Context, name, volume string, read func(dir string) error) error
 
 	// Restore replaces the content of volumes with that in a snapshot. All snapshots stay. ErrNotFound:

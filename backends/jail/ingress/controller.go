@@ -35,9 +35,9 @@ type Options struct {
 	// notice that the replica of a connection is gone.
 	ShortenKeepAlive func(pid int) error
 
-	Simulated bool // the driver cannot run nginx
-	Log       *slog.Logger
-	Now       func() time.Time
+	Unsupported string // why the host cannot run nginx, if so
+	Log         *slog.Logger
+	Now         func() time.Time
 }
 
 // A Controller converges nginx and the certificates to the assignments of a node.
@@ -214,8 +214,8 @@ func blocked(state clusterapi.IngressState, cause error) clusterapi.IngressState
 // converge returns the state of every assigned Ingress, and an error that affects all of them.
 func (c *Controller) converge(ctx context.Context, want *desired) (map[string]clusterapi.IngressState, error) {
 	documents, states := validate(want.Ingresses)
-	if c.options.Simulated {
-		return states, errors.New("the memory driver cannot run nginx: use a Linux or FreeBSD node")
+	if c.options.Unsupported != "" {
+		return states, errors.New(c.options.Unsupported)
 	}
 
 	issued := c.options.Certificates.Sync(ctx, certificateRequests(documents))

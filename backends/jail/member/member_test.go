@@ -72,7 +72,7 @@ func TestReceive_actsOnlyOnSavedAssignmentsOfItsCluster(t *testing.T) {
 
 // simulatedHost returns the options of a Manager whose host has the image base/app.
 func simulatedHost(t *testing.T) jail.Options {
-	machine, tree := memory.New(time.Now), must(host.OpenTree(t.TempDir()))
+	machine, tree := memory.New(t.TempDir(), time.Now), must(host.OpenTree(t.TempDir()))
 	t.Cleanup(func() { _ = tree.Close() })
 	must(0, machine.AddImage(t.Context(), "zroot/keel/base/app"))
 	return jail.Options{
@@ -174,7 +174,7 @@ func TestSyncJails_aBusyJailDelaysNoOtherAssignment(t *testing.T) {
 	const slow = 29 * time.Second // just below the timeout of a command
 
 	synctest.Test(t, func(t *testing.T) {
-		machine := memory.New(time.Now)
+		machine := memory.New(t.TempDir(), time.Now)
 		must(0, machine.AddImage(t.Context(), "zroot/keel/base/app"))
 		machine.InjectFaults(func(op, name string) memory.Fault {
 			if op == "start" && name == "keel-busy" {

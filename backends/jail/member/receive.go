@@ -57,7 +57,7 @@ func (t *transfers) receive(task *transferTask, transfer clusterapi.Transfer) er
 		}
 
 		streams.Go(func() {
-			if err := t.Manager.ReceiveVolume(ctx, task.move, volume, connect, caughtUp); err != nil {
+			if err := t.Manager.Volumes.Moves.Receive(ctx, task.move, volume, connect, caughtUp); err != nil {
 				fail(fmt.Errorf("receive volume %s: %w", volume, err))
 				return
 			}

@@ -64,7 +64,7 @@ func (m *Member) syncJails(ctx context.Context) {
 
 // takeInventory leaves the report as it is if it fails.
 func (m *Member) takeInventory(ctx context.Context, inventory *clusterapi.Report) error {
-	volumes, err := m.Manager.Volumes(ctx)
+	volumes, err := m.Manager.Volumes.Catalog.List(ctx)
 	if err != nil {
 		return err
 	}
@@ -163,7 +163,7 @@ func (m *Member) checkVolumes(ctx context.Context, required []string) error {
 		return nil
 	}
 
-	existing, err := m.Manager.Volumes(ctx)
+	existing, err := m.Manager.Volumes.Catalog.List(ctx)
 	if err != nil {
 		return err
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/backends/jail"
+	"github.com/tlspu/keel/backends/jail/volume"
 	"github.com/tlspu/keel/core/pki"
 	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/core/wait"
@@ -34,7 +35,7 @@ type transfers struct {
 
 // A transferTask performs one step. One that sends also performs clusterapi.Finish, because its streams go on.
 type transferTask struct {
-	move   jail.Move
+	move   volume.Move
 	ctx    context.Context
 	cancel context.CancelFunc
 	ended  chan struct{}
@@ -128,7 +129,7 @@ func (t *transfers) start(
 	ctx context.Context, id string, transfer clusterapi.Transfer, previous *transferTask,
 ) *transferTask {
 	task := &transferTask{
-		move:   jail.Move{ID: id, Volumes: transfer.Volumes, Peer: transfer.Peer.Name},
+		move:   volume.Move{ID: id, Volumes: transfer.Volumes, Peer: transfer.Peer.Name},
 		ended:  make(chan struct{}),
 		finish: wait.NewSignal(),
 		fenced: make(chan struct{}),
@@ -159,9 +160,9 @@ func (t *transfers) perform(task *transferTask, transfer clusterapi.Transfer) {
 	case clusterapi.Receive:
 		t.conclude(task, t.receive(task, transfer))
 	case clusterapi.Keep:
-		t.repeat(task, t.Manager.KeepVolumes)
+		t.repeat(task, t.Manager.Volumes.Moves.Keep)
 	case clusterapi.Discard:
-		t.repeat(task, t.Manager.DiscardVolumes)
+		t.repeat(task, t.Manager.Volumes.Moves.Discard)
 	default:
 		t.conclude(task, errors.New("the agent is too old for the step "+string(transfer.Step)))
 	}
@@ -190,7 +191,7 @@ func (t *transfers) conclude(task *transferTask, err error) {
 }
 
 // repeat performs a step that the move cannot do without, until it succeeds.
-func (t *transfers) repeat(task *transferTask, step func(context.Context, jail.Move) error) {
+func (t *transfers) repeat(task *transferTask, step func(context.Context, volume.Move) error) {
 	for {
 		err := step(task.ctx, task.move)
 		t.conclude(task, err)
@@ -223,7 +224,7 @@ func (t *transfers) send(task *transferTask, first clusterapi.TransferStep) {
 	// A stream that began now would copy everything while the jails are down.
 	t.update(func() { task.serving = false })
 
-	err := t.Manager.FenceVolumes(task.ctx, task.move)
+	err := t.Manager.Volumes.Moves.Fence(task.ctx, task.move)
 	if err == nil {
 		close(task.fenced)
 	}
@@ -304,5 +305,5 @@ func (s *Stream) Send(ctx context.Context, to io.Writer, interrupt func()) error
 	})
 	defer stop()
 
-	return s.manager.SendVolume(ctx, s.volume, to, s.task.fenced)
+	return s.manager.Volumes.Moves.Send(ctx, s.volume, to, s.task.fenced)
 }

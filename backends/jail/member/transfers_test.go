@@ -98,7 +98,9 @@ func (n movingNode) start() error {
 	return err
 }
 
-func (n movingNode) hasVolume() bool { return len(must(n.Manager.Volumes(n.t.Context()))) > 0 }
+func (n movingNode) hasVolume() bool {
+	return len(must(n.Manager.Volumes.Catalog.List(n.t.Context()))) > 0
+}
 
 // beginMove returns two nodes that are copying the volume of a running jail, in the move m1.
 func beginMove(t *testing.T) (source, target movingNode) {
@@ -239,12 +241,12 @@ func TestTransfers_leaveNoGapForARestore(t *testing.T) {
 	source.await("m1", clusterapi.Keep, target, isDone)
 	target.await("m1", clusterapi.Discard, source, isDone)
 
-	snapshot := must(source.Manager.TakeSnapshot(t.Context(), "data", time.Second))
+	snapshot := must(source.Manager.Volumes.Snapshots.Take(t.Context(), "data", time.Second))
 
 	must(source.Manager.Delete(t.Context(), "db"))
 	source.await("m2", clusterapi.Finish, target, isDone)
 
-	_, err := source.Manager.RestoreVolume(t.Context(), "data", snapshot.Name, false)
+	_, err := source.Manager.Volumes.Snapshots.Restore(t.Context(), "data", snapshot.Name, false)
 	if !errors.Is(err, driver.ErrBusy) {
 		t.Errorf("got %v, want ErrBusy", err)
 	}

@@ -62,11 +62,6 @@ type Backup struct {
 	Parent string
 }
 
-// IsMissing reports whether an error says that restic has found no repository. It may also be out of reach.
-func IsMissing(err error) bool {
-	return says(err, "Is there a repository at the following location?")
-}
-
 // Create makes the repository, unless it exists.
 //
 // restic does not lock a location that has no repository yet. Hosts that create one at the same time all succeed,

@@ -149,7 +149,7 @@ func (f *fixture) restore(id string) (dir string, err error) {
 func TestRepository_retentionTouchesOnlyOneSeries(t *testing.T) {
 	f := newFixture(t)
 
-	if _, err := f.store("lost"); !restic.IsMissing(err) {
+	if _, err := f.store("lost"); !errors.Is(err, restic.ErrMissing) {
 		t.Fatalf("without a repository: %v", err)
 	}
 
@@ -209,10 +209,10 @@ func TestRepository_badInput(t *testing.T) {
 	_, err = f.open(secretData(f.path, "RESTIC_PASSWORD=other")).List(t.Context(), "data")
 	expectError(t, err, "wrong password")
 
-	impatient, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+	limited, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 	defer cancel()
 
-	_, err = f.open(secretData("rest:http://user:"+password+"-2@127.0.0.1:1/")).List(impatient, "data")
+	_, err = f.open(secretData("rest:http://user:"+password+"-2@127.0.0.1:1/")).List(limited, "data")
 	expectError(t, err, "restic has failed")
 
 	t.Log("a lock of a living restic, and then of a dead one")

@@ -18,6 +18,9 @@ import (
 // ErrFailed is wrapped by the error of a restic that has run, or is not installed.
 var ErrFailed = errors.New("restic has failed")
 
+// ErrMissing matches the failure of a restic that has found no repository. That may also be out of reach.
+var ErrMissing = errors.New("there is no repository")
+
 // InstallHint is the remedy if the host has no restic.
 const InstallHint = "install the package restic, version 0.14 or later"
 
@@ -50,6 +53,10 @@ type failure struct {
 func (f *failure) Error() string { return fmt.Sprintf("%v: %s", ErrFailed, f.message) }
 
 func (f *failure) Unwrap() error { return ErrFailed }
+
+func (f *failure) Is(target error) bool {
+	return target == ErrMissing && says(f, "Is there a repository at the following location?")
+}
 
 // says reports whether restic has failed with one of the texts. Before 0.17, its exit status is always 1.
 func says(err error, texts ...string) bool {

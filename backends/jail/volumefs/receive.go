@@ -24,8 +24,7 @@ const spaceCheckInterval = 64 << 20
 
 // A Reception describes the receiving end of a transfer.
 type Reception struct {
-	// Dir is an empty private directory, which the caller removes after an error. It is empty for a
-	// simulated volume.
+	// Dir is an empty private directory, which the caller removes after an error.
 	Dir string
 
 	// Free returns the number of bytes that may still be written.
@@ -108,10 +107,8 @@ func errBroken(cause error) error {
 
 // endRound syncs, so that little is left for the time in which the jails are down.
 func (r *receiver) endRound(caughtUp bool) error {
-	if r.Dir != "" {
-		if err := syncFileSystem(r.Dir); err != nil {
-			return err
-		}
+	if err := syncFileSystem(r.Dir); err != nil {
+		return err
 	}
 
 	if caughtUp {
@@ -204,7 +201,7 @@ func (r *receiver) changeEntry(header *tar.Header) error {
 	}
 
 	isTop := name == "." && header.Typeflag != opAttributes
-	if r.Dir == "" || isTop || !r.directories[path.Dir(name)] {
+	if isTop || !r.directories[path.Dir(name)] {
 		return badArchive(fmt.Errorf("entry %.200q is not in a directory of the volume", name))
 	}
 

@@ -56,8 +56,7 @@ const (
 )
 
 // Send keeps a receiver's copy of a directory up to date while that is changing. The caller closes quiet once
-// nothing changes it any more. Send then makes the copy exact, and returns. An empty dir stands for a
-// simulated volume.
+// nothing changes it any more. Send then makes the copy exact, and returns.
 //
 // It only reads the files whose change time has moved, and only sends the blocks that differ. It keeps what
 // Export and Import do, and follows no symlink. The receiver learns of an error too.
@@ -177,10 +176,6 @@ func (s *sender) signal(op byte) error {
 
 // round updates the copy once, and returns the number of bytes that it has read.
 func (s *sender) round(ctx context.Context, live bool) (read int64, err error) {
-	if s.dir == "" {
-		return 0, nil
-	}
-
 	var st unix.Stat_t
 	if err := unix.Lstat(s.dir, &st); err != nil {
 		return 0, &fs.PathError{Op: "stat", Path: s.dir, Err: err}

@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -14,6 +15,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/rootfs"
 	"github.com/tlspu/keel/backends/jail/supervisor"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/host"
@@ -55,6 +57,10 @@ func New(o Options) driver.Driver {
 		Network:          network{h},
 		Snapshots:        snapshots{h},
 		Quarantine:       quarantine{h},
+		Dial:             new(net.Dialer).DialContext,
+		CheckPort:        driver.CheckPort,
+		CopyDirectory:    rootfs.CopyDirectory,
+		FindChanged:      rootfs.FindChanged,
 		Meter:            meter{h},
 		ConfigureCluster: network{h}.configureCluster,
 		CheckSandbox:     checkSandbox,

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -15,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/rootfs"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/statefile"
@@ -71,6 +73,10 @@ func New(o Options) (driver.Driver, error) {
 		Network:          network{s},
 		Snapshots:        snapshots{s},
 		Quarantine:       quarantine{s},
+		Dial:             new(net.Dialer).DialContext,
+		CheckPort:        driver.CheckPort,
+		CopyDirectory:    rootfs.CopyDirectory,
+		FindChanged:      rootfs.FindChanged,
 		Meter:            meter{s},
 		Narrow:           s.narrow,
 		ConfigureCluster: network{s}.configureCluster,

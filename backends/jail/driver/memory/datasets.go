@@ -32,7 +32,7 @@ func (d datasets) Free(ctx context.Context) (free int64, err error) {
 	return free, err
 }
 
-func (datasets) Path(name string) string { return "/" + name }
+func (d datasets) Path(name string) string { return d.m.realPath("/" + name) }
 
 func (d datasets) Mount(ctx context.Context, name string) error {
 	return d.m.read(ctx, "mount dataset", func(s *state) error {
@@ -62,13 +62,25 @@ func (d datasets) CanDestroy(ctx context.Context, name string) error {
 	return d.m.do(ctx, "check dataset", name, func(*state) error { return nil })
 }
 
-// Create does not call fill, because simulated datasets have no files.
-func (d datasets) Create(ctx context.Context, name string, quota int64, _ func(string) error) error {
-	return d.m.change(ctx, "create dataset", name, func(s *state) error {
-		if _, ok := s.Datasets[name]; !ok {
-			s.add(name, quota, "")
-		}
-		return nil
+// Create only calls fill for a new volume, because other datasets have no files.
+func (d datasets) Create(ctx context.Context, name string, quota int64, fill func(string) error) error {
+	if !isVolume(name) || d.m.Serial(name) != 0 {
+		fill = nil
+	}
+
+	return d.m.stage(fill, func(dir string) error {
+		return d.m.changeFiles(ctx, "create dataset", name, func(s *state) error {
+			if s.Datasets[name] != nil {
+				return nil
+			}
+
+			serial, err := d.m.adopt(dir)
+			if err == nil {
+				s.Datasets[name] = &dataset{Serial: serial, Quota: quota}
+			}
+
+			return err
+		})
 	})
 }
 
@@ -85,7 +97,7 @@ func (d datasets) SetQuota(ctx context.Context, name string, quota int64) error 
 }
 
 func (d datasets) Destroy(ctx context.Context, name string) error {
-	return d.m.change(ctx, "destroy dataset", name, func(s *state) error {
+	return d.m.changeFiles(ctx, "destroy dataset", name, func(s *state) error {
 		set, ok := s.Datasets[name]
 		switch {
 		case !ok:

@@ -24,12 +24,14 @@ import (
 // before each operation, so no lock is needed.
 type Disk struct {
 	Files *host.Tree             // the agent's directory
+	Dir   string                 // the path of Files
 	Pool  string                 // parent dataset of Keel's
 	Runs  *supervisor.Supervisor // for the output of commands; nil: none
 }
 
 const (
 	stateFile  = "/memory.json"
+	filesDir   = "/memory"
 	eventsFile = "/memory.events"
 )
 
@@ -39,9 +41,14 @@ func stateFormat() statefile.Format {
 
 // Open returns the machine on a disk, or an empty one.
 func Open(d Disk, now func() time.Time) (*Host, error) {
-	m := New(now)
+	m := New(d.Dir+filesDir, now)
 	m.disk = &d
-	return m, d.load(&m.state)
+
+	if err := d.load(&m.state); err != nil {
+		return nil, err
+	}
+
+	return m, errors.Join(removeAll(m.dir+stagingDir), m.settle())
 }
 
 func (d *Disk) load(s *state) error {
@@ -75,7 +82,7 @@ func (d *Disk) save(ctx context.Context, s *state) error {
 
 // Crash makes the command of a jail exit with status 1. The agent sees it in its next pass.
 func (d *Disk) Crash(name string) error {
-	s := New(nil).state
+	s := New(d.Dir+filesDir, nil).state
 	if err := d.load(&s); err != nil {
 		return err
 	}

@@ -27,7 +27,7 @@ func disk(t *testing.T) (d memory.Disk, dir string) {
 	output, err := supervisor.Open(t.Context(), runs)
 	must(t, err)
 	t.Cleanup(func() { must(t, errors.Join(files.Close(), output.Close())) })
-	return memory.Disk{Files: files, Pool: "tank", Runs: output}, dir
+	return memory.Disk{Files: files, Dir: dir, Pool: "tank", Runs: output}, dir
 }
 
 func must(t *testing.T, err error) {

@@ -4,6 +4,7 @@ package memory
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -18,6 +19,7 @@ import (
 // A Host is a host in memory. All its Drivers share one state, so a restarted agent
 // finds earlier jails. It is safe for concurrent use.
 type Host struct {
+	dir    string // see files.go
 	now    func() time.Time
 	disk   *Disk // nil: the state is lost with the process
 	mu     sync.Mutex
@@ -28,7 +30,7 @@ type Host struct {
 	listeners sync.Map // loopback address by simulated address
 }
 
-// state is the content of a snapshot.
+// state is what a Disk stores.
 type state struct {
 	Events    int64                     `json:"events"`    // see Disk
 	Serial    int                       `json:"serial"`    // of the newest dataset or process
@@ -58,20 +60,23 @@ type dataset struct {
 	Busy       bool      `json:"busy"`
 }
 
-// New returns an empty machine. Commands that end by the clock read it from now.
-func New(now func() time.Time) *Host {
+// New returns an empty machine, which keeps the files of its volumes in a directory of its own. Commands that
+// end by the clock read it from now.
+func New(dir string, now func() time.Time) *Host {
 	return &Host{
+		dir:    dir,
 		now:    now,
 		failed: map[[2]string]error{},
 		state: state{
-			Space:    1 << 40,
-			Jails:    map[string]*jailState{},
-			Limits:   map[string]driver.Limits{},
-			Datasets: map[string]*dataset{},
-			Bridges:  map[string][]netip.Prefix{},
-			Ports:    map[string][]apijail.Port{},
-			Host:     map[string][]netip.Prefix{},
-			Links:    map[string]driver.Link{},
+			Space:     1 << 40,
+			Jails:     map[string]*jailState{},
+			Limits:    map[string]driver.Limits{},
+			Datasets:  map[string]*dataset{},
+			Bridges:   map[string][]netip.Prefix{},
+			Ports:     map[string][]apijail.Port{},
+			Host:      map[string][]netip.Prefix{},
+			Snapshots: map[string]map[string]int{},
+			Links:     map[string]driver.Link{},
 		},
 	}
 }
@@ -85,6 +90,11 @@ func (m *Host) Driver() driver.Driver {
 		Network:          network{m},
 		Snapshots:        snapshots{m},
 		Quarantine:       quarantine{m},
+		Dial:             dialJail,
+		CheckPort:        func(apijail.Port) error { return nil },      // it publishes none on the real machine
+		CopyDirectory:    func(_, _, _, _ string) error { return nil }, // images and roots are empty
+		FindChanged:      func(context.Context, string, string, string, []string) (string, error) { return "", nil },
+		NoIngress:        "the memory driver cannot run nginx: use a Linux or FreeBSD node",
 		Sockets:          network{m},
 		ConfigureCluster: network{m}.configureCluster,
 		NewImage: func(image, _ string) string {
@@ -98,7 +108,7 @@ func (m *Host) read(ctx context.Context, op string, f func(*state) error) error 
 	return m.do(ctx, op, "", f)
 }
 
-// change runs f and saves a snapshot, even after an error: that may leave a partial
+// change runs f and saves the state, even after an error: that may leave a partial
 // change.
 func (m *Host) change(ctx context.Context, op, object string, f func(*state) error) error {
 	return m.do(ctx, op, object, func(s *state) error {
@@ -108,6 +118,18 @@ func (m *Host) change(ctx context.Context, op, object string, f func(*state) err
 		}
 
 		return err
+	})
+}
+
+// changeFiles is change for an operation that may concern volumes or snapshots.
+func (m *Host) changeFiles(ctx context.Context, op, object string, f func(*state) error) error {
+	return m.do(ctx, op, object, func(s *state) error {
+		err := f(s)
+		if failed := m.disk.save(ctx, s); failed != nil {
+			return failed
+		}
+
+		return errors.Join(err, m.settle())
 	})
 }
 
@@ -157,7 +179,7 @@ func (m *Host) locked(ctx context.Context, f func(*state) error) error {
 
 // AddImage adds an image.
 func (m *Host) AddImage(ctx context.Context, name string) error {
-	return m.change(ctx, "add image", name, func(s *state) error {
+	return m.changeFiles(ctx, "add image", name, func(s *state) error {
 		s.add(name, 0, "")
 		return nil
 	})

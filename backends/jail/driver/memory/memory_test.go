@@ -13,7 +13,7 @@ import (
 func TestHost_contract(t *testing.T) {
 	machines := map[*testing.T]*memory.Host{}
 	made := func(t *testing.T) driver.Driver {
-		m := memory.New(time.Now)
+		m := memory.New(t.TempDir(), time.Now)
 		machines[t] = m
 		if err := m.AddImage(t.Context(), "tank/keel/base/x"); err != nil {
 			t.Fatal(err)
@@ -45,7 +45,7 @@ func TestHost_contract(t *testing.T) {
 }
 
 func TestHost_injectedFaults(t *testing.T) {
-	m := memory.New(time.Now)
+	m := memory.New(t.TempDir(), time.Now)
 	if err := m.AddImage(t.Context(), "base"); err != nil {
 		t.Fatal(err)
 	}

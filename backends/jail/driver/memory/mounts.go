@@ -14,6 +14,10 @@ type mounts struct{ m *Host }
 func (n mounts) List(ctx context.Context) (list []driver.Mounted, err error) {
 	err = n.m.read(ctx, "list mounts", func(s *state) error {
 		list = slices.Clone(s.Mounts)
+		for i := range list {
+			list[i].Source = n.m.realPath(list[i].Source)
+		}
+
 		return nil
 	})
 
@@ -24,7 +28,9 @@ func (n mounts) List(ctx context.Context) (list []driver.Mounted, err error) {
 func (n mounts) Place(root, path string) (string, error) { return root + path, nil }
 
 func (n mounts) Mount(ctx context.Context, source, root, path string, _ bool) error {
+	source = n.m.storedPath(source)
 	target := root + path
+
 	return n.m.change(ctx, "mount", target, func(s *state) error {
 		for _, there := range s.Mounts {
 			switch {

@@ -1,8 +1,12 @@
 package memory
 
 import (
+	"bufio"
 	"context"
+	"io"
 	"maps"
+	"net"
+	"net/http"
 	"net/netip"
 	"slices"
 
@@ -101,4 +105,19 @@ func (n network) Prune(ctx context.Context) error {
 		maps.DeleteFunc(s.Ports, func(link string, _ []apijail.Port) bool { return s.Links[link].Name == "" })
 		return nil
 	})
+}
+
+// dialJail connects to a stand-in that passes every probe. The address may belong to a real machine.
+func dialJail(context.Context, string, string) (net.Conn, error) {
+	client, server := net.Pipe()
+
+	go func() {
+		defer server.Close() //nolint:errcheck // it never fails
+
+		if _, err := http.ReadRequest(bufio.NewReader(server)); err == nil {
+			_, _ = io.WriteString(server, "HTTP/1.0 200 OK\r\n\r\n") // the client may have left
+		}
+	}()
+
+	return client, nil
 }

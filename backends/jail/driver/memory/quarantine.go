@@ -2,7 +2,6 @@ package memory
 
 import (
 	"context"
-	"net"
 
 	"github.com/tlspu/keel/backends/jail/driver"
 )
@@ -41,10 +40,7 @@ func (q quarantine) Lift(ctx context.Context, l driver.Link) error {
 	})
 }
 
-// Dialer refuses every connection, because the address of a simulated jail may belong to a real machine.
-func (quarantine) Dialer(driver.Link) driver.DialFunc {
-	return func(context.Context, string, string) (net.Conn, error) { return nil, driver.ErrUnsupported }
-}
+func (quarantine) Dialer(driver.Link) driver.DialFunc { return dialJail }
 
 // EnableLoopback has nothing to do, because a simulated jail has no interfaces.
 func (quarantine) EnableLoopback(context.Context, string) error { return nil }

@@ -9,23 +9,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 )
 
-// A simulated volume has no files. Its serial number stands for its content.
 type snapshots struct{ m *Host }
-
-// Write simulates a change of the content of a dataset, which gets a new Serial.
-func (m *Host) Write(ctx context.Context, name string) error {
-	return m.change(ctx, "write", name, func(s *state) error {
-		set, ok := s.Datasets[name]
-		if !ok {
-			return driver.ErrNotFound
-		}
-
-		s.Serial++
-		set.Serial = s.Serial
-
-		return nil
-	})
-}
 
 func (d snapshots) List(ctx context.Context) (map[string][]string, error) {
 	list := map[string][]string{}
@@ -44,7 +28,7 @@ func (d snapshots) List(ctx context.Context) (map[string][]string, error) {
 // Take pauses like the Linux driver, but suspends nothing.
 func (d snapshots) Take(ctx context.Context, name string, volumes []string, options driver.TakeOptions) error {
 	capture := func([]string) error {
-		return d.m.change(ctx, "take snapshot", "", func(s *state) error { return s.capture(name, volumes) })
+		return d.m.changeFiles(ctx, "take snapshot", "", func(s *state) error { return d.capture(ctx, s, name, volumes) })
 	}
 
 	if options.Hold == nil {
@@ -54,23 +38,21 @@ func (d snapshots) Take(ctx context.Context, name string, volumes []string, opti
 	return options.Hold(ctx, capture)
 }
 
-func (s *state) capture(name string, volumes []string) error {
+func (d snapshots) capture(ctx context.Context, s *state, name string, volumes []string) (err error) {
 	if s.Snapshots[name] != nil {
 		return driver.ErrExists
 	}
 
 	serials := map[string]int{}
 	for _, volume := range volumes {
-		set, ok := s.Datasets[volume]
-		if !ok {
+		if s.Datasets[volume] == nil {
 			return driver.ErrNotFound
 		}
 
-		serials[volume] = set.Serial
-	}
-
-	if s.Snapshots == nil {
-		s.Snapshots = map[string]map[string]int{}
+		serials[volume], err = d.m.duplicate(ctx, d.m.volumePath(volume))
+		if err != nil {
+			return err
+		}
 	}
 
 	s.Snapshots[name] = serials
@@ -78,16 +60,39 @@ func (s *state) capture(name string, volumes []string) error {
 	return nil
 }
 
-func errNoFiles() error {
-	return fmt.Errorf("%w: a simulated volume has no files", driver.ErrUnsupported)
+func (d snapshots) Add(ctx context.Context, name, volume string, fill func(string) error) error {
+	return d.m.stage(fill, func(dir string) error {
+		return d.m.changeFiles(ctx, "add snapshot", volume, func(s *state) error {
+			if s.Snapshots[name] != nil {
+				return driver.ErrExists
+			}
+
+			serial, err := d.m.adopt(dir)
+			if err == nil {
+				s.Snapshots[name] = map[string]int{volume: serial}
+			}
+
+			return err
+		})
+	})
 }
 
-func (snapshots) Add(context.Context, string, string, func(string) error) error {
-	return errNoFiles()
-}
+func (d snapshots) Read(ctx context.Context, name, volume string, read func(string) error) error {
+	var serial int
 
-func (snapshots) Read(context.Context, string, string, func(string) error) error {
-	return errNoFiles()
+	err := d.m.do(ctx, "read snapshot", volume, func(s *state) error {
+		serial = s.Snapshots[name][volume]
+		if serial == 0 {
+			return driver.ErrNotFound
+		}
+
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+
+	return read(d.m.contentPath(serial))
 }
 
 func (d snapshots) Restore(ctx context.Context, r driver.Restoration) error {
@@ -100,7 +105,7 @@ func (d snapshots) Restore(ctx context.Context, r driver.Restoration) error {
 		return err
 	}
 
-	return d.m.change(ctx, "restore", "", func(s *state) error {
+	return d.m.changeFiles(ctx, "restore", "", func(s *state) error {
 		if err := s.checkRestoration(r); err != nil {
 			return err
 		}
@@ -111,12 +116,20 @@ func (d snapshots) Restore(ctx context.Context, r driver.Restoration) error {
 			}
 		}
 
-		if err := s.capture(r.Keep, r.Volumes); err != nil {
+		restored := map[string]int{}
+		for _, volume := range r.Volumes {
+			restored[volume], err = d.m.duplicate(ctx, d.m.contentPath(s.Snapshots[r.Snapshot][volume]))
+			if err != nil {
+				return err
+			}
+		}
+
+		if err := d.capture(ctx, s, r.Keep, r.Volumes); err != nil {
 			return err
 		}
 
 		for _, volume := range r.Volumes {
-			s.Datasets[volume].Serial = s.Snapshots[r.Snapshot][volume]
+			s.Datasets[volume].Serial = restored[volume]
 		}
 
 		return nil
@@ -137,11 +150,11 @@ func (s *state) checkRestoration(r driver.Restoration) error {
 	return nil
 }
 
-// Recover has nothing to do, because a simulated restore is one step.
+// Recover has nothing to do, because Open completes an interrupted restore.
 func (snapshots) Recover(context.Context) error { return nil }
 
 func (d snapshots) Destroy(ctx context.Context, name, volume string) error {
-	return d.m.change(ctx, "destroy snapshot", "", func(s *state) error {
+	return d.m.changeFiles(ctx, "destroy snapshot", "", func(s *state) error {
 		if s.Snapshots[name][volume] == 0 {
 			return driver.ErrNotFound
 		}

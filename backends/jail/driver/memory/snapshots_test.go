@@ -1,7 +1,6 @@
 package memory_test
 
 import (
-	"strconv"
 	"testing"
 	"time"
 
@@ -10,12 +9,10 @@ import (
 )
 
 func TestSnapshots_contract(t *testing.T) {
-	host := memory.New(time.Now)
+	host := memory.New(t.TempDir(), time.Now)
 
 	contract.Snapshots(t, contract.SnapshotHost{
-		Driver:  host.Driver(),
-		Pool:    "tank",
-		Write:   func(volume string) error { return host.Write(t.Context(), volume) },
-		Content: func(volume string) string { return strconv.Itoa(host.Serial(volume)) },
+		Driver: host.Driver(),
+		Pool:   "tank",
 	})
 }

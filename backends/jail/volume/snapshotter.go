@@ -1,4 +1,4 @@
-package jail
+package volume
 
 import (
 	"context"
@@ -25,10 +25,8 @@ const evictionTimeout = 3 * time.Minute
 // outside the jails' turns, and only take those for a moment, so a long copy does not keep a jail from being
 // restarted.
 type snapshotter struct {
-	options  *Options
-	registry *registry
-	workers  *workerPool
-	claims   *volumeClaims
+	options *Options
+	guard   *Guard
 
 	unsettled wait.Signal // a restore may be unfinished
 
@@ -37,23 +35,39 @@ type snapshotter struct {
 	pinned map[string]bool // the temporary snapshots that are being read without a claim
 }
 
-func newSnapshotter(o *Options, registry *registry, workers *workerPool) *snapshotter {
+func newSnapshotter(o *Options, guard *Guard) *snapshotter {
 	return &snapshotter{
 		options:   o,
-		registry:  registry,
-		workers:   workers,
-		claims:    workers.claims,
+		guard:     guard,
 		unsettled: wait.NewSignal(),
 		naming:    map[string]bool{},
 		pinned:    map[string]bool{},
 	}
 }
 
+// with acquires volumes for a request, and applies the retention afterwards. The work is cancelled with ctx and
+// with the agent, and has ended when this returns.
+func (s *snapshotter) with(
+	ctx context.Context, op operation, volumes []string, work func(context.Context, *volumeClaim) error,
+) error {
+	return s.options.Tasks.During(ctx, CopyTimeout, func(ctx context.Context) error {
+		claim, err := s.guard.acquire(ctx, op, volumes...)
+		if err != nil {
+			return err
+		}
+
+		defer s.prune(context.WithoutCancel(ctx))
+		defer claim.release()
+
+		return work(ctx, claim)
+	})
+}
+
 // run cleans up after an earlier agent and after failed restores, until ctx is done.
 func (s *snapshotter) run(ctx context.Context) {
 	for failed := false; ctx.Err() == nil; {
 		err := s.options.Driver.Snapshots.Recover(ctx)
-		s.workers.host.forget()
+		s.options.Jails.DatasetsChanged()
 
 		if err != nil || failed {
 			s.options.Done(drift.Result{Target: "snapshots", Err: err})
@@ -82,7 +96,7 @@ func (s *snapshotter) list(ctx context.Context) (snapshotList, error) {
 
 func (s *snapshotter) datasets(volumes []string) (datasets []string) {
 	for _, volume := range volumes {
-		datasets = append(datasets, volumeDataset(s.options.Pool, volume))
+		datasets = append(datasets, Dataset(s.options.Pool, volume))
 	}
 
 	return datasets
@@ -164,27 +178,13 @@ func explainSpace(err error) error {
 	return err
 }
 
-// users returns the sorted names of the jails that declare one of the volumes.
-func (s *snapshotter) users(volumes []string) (names []string) {
-	for _, volume := range volumes {
-		names = append(names, s.registry.volumeUsers(volume)...)
-	}
-
-	slices.Sort(names)
-
-	return slices.Compact(names)
-}
-
-// writers is like users, but includes the jails whose volumes are unknown.
-func (s *snapshotter) writers(volumes []string) []string {
-	names := s.users(volumes)
-	for _, jail := range s.registry.all() {
-		if jail.readErr != nil {
-			names = append(names, jail.status.Name)
+// writers returns the sorted names of the jails that declare one of the volumes, or whose volumes are unknown.
+func (s *snapshotter) writers(volumes []string) (names []string) {
+	for _, jail := range s.options.Jails.List() {
+		if jail.Unreadable != nil || jail.declaresAny(volumes...) {
+			names = append(names, jail.Name)
 		}
 	}
-
-	slices.Sort(names)
 
 	return names
 }
@@ -196,49 +196,26 @@ func (s *snapshotter) holdWriters(
 ) (paused time.Duration, err error) {
 	writers := s.writers(volumes)
 
-	waiting, cancel := context.WithTimeout(ctx, jailapi.ResponseTimeout)
-	defer cancel()
+	running, err := s.options.Jails.Hold(ctx, writers, func(hostNames []string) error {
+		began := s.options.Now()
 
-	var hostNames []string
-	var watches []*watch
-
-	// The sorted order keeps two snapshots from waiting for each other.
-	for _, name := range writers {
-		w, err := s.workers.acquire(waiting, name)
-		if err != nil {
-			return 0, driver.ErrBusy.Withf("jail %s is being changed: try again afterwards", name)
+		if err := capture(hostNames); err != nil {
+			return err
 		}
-		defer s.workers.release(w)
 
-		hostNames = append(hostNames, HostName(name))
+		paused = s.options.Now().Sub(began)
 
-		if w.watch != nil {
-			watches = append(watches, w.watch)
+		if !slices.Equal(writers, s.writers(volumes)) {
+			return driver.ErrBusy.Withf("the jails of volume %s have changed meanwhile: try again", volumes[0])
 		}
-	}
 
-	resumed := make(chan struct{})
-	defer close(resumed)
-
-	for _, w := range watches {
-		w.resumed.Store(&resumed)
-	}
-
-	began := s.options.Now()
-
-	if err := capture(hostNames); err != nil {
+		return nil
+	})
+	if err != nil || !running {
 		return 0, err
 	}
 
-	if !slices.Equal(writers, s.writers(volumes)) {
-		return 0, driver.ErrBusy.Withf("the jails of volume %s have changed meanwhile: try again", volumes[0])
-	}
-
-	if len(watches) == 0 {
-		return 0, nil
-	}
-
-	return s.options.Now().Sub(began), nil
+	return paused, nil
 }
 
 // restore replaces the content of claimed volumes. Their jails run until everything is prepared, and start
@@ -266,7 +243,7 @@ func (s *snapshotter) restore(ctx context.Context, claim *volumeClaim, snapshot 
 func (s *snapshotter) replaceContent(
 	ctx context.Context, snapshot string, volumes []string, unmount func(context.Context) error,
 ) (kept string, err error) {
-	defer s.workers.host.forget()
+	defer s.options.Jails.DatasetsChanged()
 
 	replaced, err := s.create(ctx, causeRestore, volumes, func(name string) error {
 		return s.options.Driver.Snapshots.Restore(ctx, driver.Restoration{
@@ -289,11 +266,11 @@ func (s *snapshotter) awaitEviction(ctx context.Context, volumes []string) error
 	ctx, cancel := context.WithTimeout(ctx, evictionTimeout)
 	defer cancel()
 
-	remaining := s.users(volumes)
+	remaining := usersOf(s.options.Jails.List(), volumes...)
 	poll := wait.Poll{Interval: 10 * time.Millisecond, MaxInterval: time.Second}
 
 	err := poll.Until(ctx, func() (bool, error) {
-		remaining = slices.DeleteFunc(remaining, func(name string) bool { return s.hasLeft(ctx, name) })
+		remaining = slices.DeleteFunc(remaining, func(name string) bool { return s.options.Jails.Evict(ctx, name) })
 
 		return len(remaining) == 0, nil
 	})
@@ -304,50 +281,21 @@ func (s *snapshotter) awaitEviction(ctx context.Context, volumes []string) error
 	return err
 }
 
-// hasLeft reports whether an evicted jail has stopped and has no volume mounted. It also runs the jail once.
-func (s *snapshotter) hasLeft(ctx context.Context, name string) bool {
-	left := false
-
-	_, err := s.workers.do(ctx, name, func(ctx context.Context, w *worker) error {
-		t := w.target
-		if t == nil {
-			left = true
-			return nil
-		}
-
-		left = t.run.evicted && t.history.listErr == nil && t.history.Root == ""
-		if left {
-			t.mounts().unmountVolumes(ctx) // a failed start may have left them mounted without a jail
-		}
-
-		return nil
-	})
-
-	return err == nil && left
-}
-
 // readmit starts the jails of the volumes without a backoff.
 func (s *snapshotter) readmit(ctx context.Context, volumes []string) {
 	ctx, cancel := context.WithTimeout(ctx, jailapi.ResponseTimeout)
 	defer cancel()
 
-	for _, name := range s.users(volumes) {
-		// After an error, the next regular pass starts it.
-		_, _ = s.workers.do(ctx, name, func(_ context.Context, w *worker) error {
-			if w.target != nil {
-				w.target.skipBackoff()
-			}
-
-			return nil
-		})
+	for _, name := range usersOf(s.options.Jails.List(), volumes...) {
+		s.options.Jails.Readmit(ctx, name)
 	}
 }
 
 // destroy removes a snapshot of claimed volumes.
 func (s *snapshotter) destroy(ctx context.Context, name string, volumes ...string) error {
 	for _, dataset := range s.datasets(volumes) {
-		err := ignore(s.options.Driver.Snapshots.Destroy(ctx, name, dataset), driver.ErrNotFound)
-		if err != nil {
+		err := s.options.Driver.Snapshots.Destroy(ctx, name, dataset)
+		if err != nil && !errors.Is(err, driver.ErrNotFound) {
 			return err
 		}
 	}
@@ -377,12 +325,12 @@ func (s *snapshotter) isPinned(name string) bool {
 	return s.pinned[name]
 }
 
-// prune applies the retention. It skips volumes that are claimed, and logs its errors.
+// prune applies the retention. It skips what it cannot acquire, and logs its errors.
 func (s *snapshotter) prune(ctx context.Context) {
 	all, _ := s.list(ctx) // the next snapshot reports that
 
 	for _, snapshot := range all.expired(s.options.KeepSnapshots) {
-		claim, err := s.claims.claim("the removal of a snapshot", snapshot.Volumes...)
+		claim, err := s.guard.acquire(ctx, removingSnapshot(snapshot.Name), snapshot.Volumes...)
 		if err != nil {
 			continue
 		}

@@ -1,4 +1,4 @@
-package jail
+package volume
 
 import (
 	"context"
@@ -21,7 +21,7 @@ type BackupSecret struct {
 }
 
 // foreignSource is backupSource for a volume that no jail has to declare.
-func (m *Manager) foreignSource(ctx context.Context, volume string, secret BackupSecret) (backupSource, error) {
+func (b *Backups) foreignSource(ctx context.Context, volume string, secret BackupSecret) (backupSource, error) {
 	if err := apijail.CheckName(volume); err != nil {
 		return backupSource{}, jailapi.Invalid.Errorf("the name of volume %s %v", document.Quote(volume), err)
 	}
@@ -32,7 +32,7 @@ func (m *Manager) foreignSource(ctx context.Context, volume string, secret Backu
 	}
 
 	if secret.Values == nil {
-		values, err := m.secrets.Lookup(secret.Name)
+		values, err := b.options.Secrets(secret.Name)
 		if err != nil {
 			return backupSource{}, jailapi.Invalid.Errorf("%v", err)
 		}
@@ -40,7 +40,7 @@ func (m *Manager) foreignSource(ctx context.Context, volume string, secret Backu
 		secret.Values = values
 	}
 
-	repository, err := m.backups.repository(secret)
+	repository, err := b.options.repository(secret)
 	if err != nil {
 		return backupSource{}, err
 	}
@@ -50,17 +50,17 @@ func (m *Manager) foreignSource(ctx context.Context, volume string, secret Backu
 	return backupSource{repository: repository, backups: backups}, err
 }
 
-// FindBackups is like Backups, but needs no jail that declares the volume.
-func (m *Manager) FindBackups(ctx context.Context, volume string, secret BackupSecret) ([]jailapi.Backup, error) {
-	source, err := m.foreignSource(ctx, volume, secret)
+// Find is like List, but needs no jail that declares the volume.
+func (b *Backups) Find(ctx context.Context, volume string, secret BackupSecret) ([]jailapi.Backup, error) {
+	source, err := b.foreignSource(ctx, volume, secret)
 
 	return source.describe(), err
 }
 
-// RecoverVolume creates a volume from a backup, which is the latest one if id is empty. An earlier copy that no
+// Recover creates a volume from a backup, which is the latest one if id is empty. An earlier copy that no
 // jail declares is replaced, and kept as a snapshot. Nothing changes until the whole backup has been read.
-func (m *Manager) RecoverVolume(ctx context.Context, volume, id string, secret BackupSecret) (jailapi.Recovered, error) {
-	source, err := m.foreignSource(ctx, volume, secret)
+func (b *Backups) Recover(ctx context.Context, volume, id string, secret BackupSecret) (jailapi.Recovered, error) {
+	source, err := b.foreignSource(ctx, volume, secret)
 	if err != nil {
 		return jailapi.Recovered{}, err
 	}
@@ -72,7 +72,7 @@ func (m *Manager) RecoverVolume(ctx context.Context, volume, id string, secret B
 
 	// A jail may be applied while the backup is being read.
 	extract := func(ctx context.Context, dir string, budget int64) error {
-		if err := m.checkRecoverable(ctx, volume); err != nil {
+		if err := b.checkRecoverable(ctx, volume); err != nil {
 			return err
 		}
 
@@ -80,16 +80,16 @@ func (m *Manager) RecoverVolume(ctx context.Context, volume, id string, secret B
 			return err
 		}
 
-		return m.checkRecoverable(ctx, volume)
+		return b.checkRecoverable(ctx, volume)
 	}
 
 	recovered := jailapi.Recovered{Backups: []jailapi.Backup{describeBackup(backup, backupRecord{})}}
 
-	err = m.withVolumes(ctx, "a recovery", []string{volume}, func(ctx context.Context, claim *volumeClaim) error {
-		kept, err := m.importVolume(ctx, claim, true, extract)
+	err = b.snapshots.with(ctx, recovering(), []string{volume}, func(ctx context.Context, claim *volumeClaim) error {
+		kept, err := b.snapshots.importVolume(ctx, claim, true, extract)
 		if err == nil {
 			// A move that has failed must neither keep the jails off this content, nor delete it.
-			err = m.options.Store.removeFence(volume)
+			err = b.options.store().removeFence(volume)
 		}
 
 		if err != nil || kept == "" {
@@ -99,25 +99,25 @@ func (m *Manager) RecoverVolume(ctx context.Context, volume, id string, secret B
 		recovered.Kept = map[string]string{volume: kept}
 
 		// The retention must not take the backups of the earlier copy for those of this volume.
-		return m.options.Store.forgetBackup(volume)
+		return b.options.store().forgetBackup(volume)
 	})
 
 	return recovered, err
 }
 
 // checkRecoverable refuses to replace the data of a jail.
-func (m *Manager) checkRecoverable(ctx context.Context, volume string) error {
-	users := m.registry.volumeUsers(volume)
+func (b *Backups) checkRecoverable(ctx context.Context, volume string) error {
+	users := usersOf(b.options.Jails.List(), volume)
 	if len(users) == 0 {
 		return nil
 	}
 
-	datasets, err := m.options.Driver.Datasets.List(ctx)
+	datasets, err := b.options.Driver.Datasets.List(ctx)
 	if err != nil {
 		return err
 	}
 
-	if _, exists := datasets[volumeDataset(m.options.Pool, volume)]; !exists {
+	if _, exists := datasets[Dataset(b.options.Pool, volume)]; !exists {
 		return nil
 	}
 

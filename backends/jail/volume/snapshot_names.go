@@ -1,4 +1,4 @@
-package jail
+package volume
 
 import (
 	"maps"
@@ -44,7 +44,7 @@ func parseSnapshots(listed map[string][]string, pool string) snapshotList {
 
 		snapshot := jailapi.Snapshot{Name: name, Created: created, Cause: cause}
 		for _, dataset := range listed[name] {
-			snapshot.Volumes = append(snapshot.Volumes, strings.TrimPrefix(dataset, volumeDataset(pool, "")))
+			snapshot.Volumes = append(snapshot.Volumes, strings.TrimPrefix(dataset, Dataset(pool, "")))
 		}
 
 		list = append(list, snapshot)

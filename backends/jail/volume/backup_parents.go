@@ -1,4 +1,4 @@
-package jail
+package volume
 
 import (
 	"context"
@@ -24,14 +24,14 @@ type backupParent struct {
 }
 
 func (p *backupParents) directoryOf(volume string) string {
-	return p.options.Driver.Datasets.Path(volumeDataset(p.options.Pool, volume))
+	return p.options.Driver.Datasets.Path(Dataset(p.options.Pool, volume))
 }
 
 // beginIndexes is called before the snapshot of a backup. The result is by volume, and may contain nil.
 func (p *backupParents) beginIndexes(ctx context.Context, plans []backupPlan) map[string]*volumefs.Index {
 	indexes := map[string]*volumefs.Index{}
 	for _, plan := range plans {
-		indexes[plan.volume] = volumefs.BeginIndex(ctx, p.directoryOf(plan.volume), p.get(plan.volume).index)
+		indexes[plan.Volume] = volumefs.BeginIndex(ctx, p.directoryOf(plan.Volume), p.get(plan.Volume).index)
 	}
 
 	return indexes

@@ -1,4 +1,4 @@
-package jail
+package volume
 
 import (
 	"context"
@@ -12,11 +12,18 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// BackupStatuses returns the state of the backups by volume. It waits for neither the host nor a repository.
-func (m *Manager) BackupStatuses(ctx context.Context) map[string]jailapi.BackupStatus {
+// Backups serves the requests for backups, and restores and recovers volumes from them.
+type Backups struct {
+	options   *Options
+	snapshots *snapshotter
+	scheduler *backupScheduler
+}
+
+// Statuses returns the state of the backups by volume. It waits for neither the host nor a repository.
+func (b *Backups) Statuses(ctx context.Context) map[string]jailapi.BackupStatus {
 	statuses := map[string]jailapi.BackupStatus{}
-	for _, plan := range m.backups.plans() {
-		statuses[plan.volume] = m.backups.status(ctx, plan)
+	for _, plan := range b.scheduler.plans() {
+		statuses[plan.Volume] = b.scheduler.status(ctx, plan)
 	}
 
 	return statuses
@@ -24,23 +31,23 @@ func (m *Manager) BackupStatuses(ctx context.Context) map[string]jailapi.BackupS
 
 // A backupSource is the repository of a volume, and what that has for the volume's name.
 type backupSource struct {
-	repository restic.Repository
+	repository allowedRepository
 	record     backupRecord
 	backups    []restic.Backup
 }
 
-func (m *Manager) backupSource(ctx context.Context, volume string) (source backupSource, err error) {
-	plan, err := m.backups.planOf(volume)
+func (b *Backups) backupSource(ctx context.Context, volume string) (source backupSource, err error) {
+	plan, err := b.scheduler.planOf(volume)
 	if err != nil {
 		return source, err
 	}
 
-	source.repository, err = m.backups.repository(plan.secret())
+	source.repository, err = b.options.repository(plan.secret())
 	if err != nil {
 		return source, err
 	}
 
-	source.record, err = m.backups.series(ctx, volume)
+	source.record, err = b.scheduler.series(ctx, volume)
 	if err != nil {
 		return source, err
 	}
@@ -73,31 +80,31 @@ func (s backupSource) extract(ctx context.Context, backup restic.Backup, dir str
 	return volumefs.SetOwner(dir, backup.Root.UID, backup.Root.GID, backup.Root.Mode)
 }
 
-// Backups returns those of all volumes with this name in the volume's repository, the oldest first.
+// List returns those of all volumes with this name in the volume's repository, the oldest first.
 // ErrNotFound: no jail declares a backup for it. Like the other methods, it may return restic.ErrFailed.
-func (m *Manager) Backups(ctx context.Context, volume string) ([]jailapi.Backup, error) {
-	source, err := m.backupSource(ctx, volume)
+func (b *Backups) List(ctx context.Context, volume string) ([]jailapi.Backup, error) {
+	source, err := b.backupSource(ctx, volume)
 
 	return source.describe(), err
 }
 
-// TakeBackup backs up a volume at once, with the other volumes of its jail that declare a backup.
-func (m *Manager) TakeBackup(ctx context.Context, volume string) (made []jailapi.Backup, err error) {
-	wanted, err := m.backups.planOf(volume)
+// Take backs up a volume at once, with the other volumes of its jail that declare a backup.
+func (b *Backups) Take(ctx context.Context, volume string) (made []jailapi.Backup, err error) {
+	wanted, err := b.scheduler.planOf(volume)
 	if err != nil {
 		return nil, err
 	}
 
-	plans := slices.DeleteFunc(m.backups.plans(), func(plan backupPlan) bool {
-		return plan.jail.name() != wanted.jail.name()
+	plans := slices.DeleteFunc(b.scheduler.plans(), func(plan backupPlan) bool {
+		return plan.jail.Name != wanted.jail.Name
 	})
 
-	err = m.tasks.During(ctx, copyTimeout, func(ctx context.Context) error {
+	err = b.options.Tasks.During(ctx, CopyTimeout, func(ctx context.Context) error {
 		var claim *volumeClaim
 
 		// A backup that is running may lack what the operator wants to save, so this one follows it.
 		err := wait.Poll{Interval: 200 * time.Millisecond}.Until(ctx, func() (bool, error) {
-			claim, _ = m.backups.claim(plans) // the only error is that it is busy
+			claim, _ = b.scheduler.guard.claimBackupSlots(plans) // the only error is that it is busy
 			return claim != nil, nil
 		})
 		if err != nil {
@@ -105,7 +112,7 @@ func (m *Manager) TakeBackup(ctx context.Context, volume string) (made []jailapi
 		}
 		defer claim.release()
 
-		made, err = m.backups.backUp(ctx, plans)
+		made, err = b.scheduler.backUp(ctx, plans)
 
 		return err
 	})
@@ -113,10 +120,10 @@ func (m *Manager) TakeBackup(ctx context.Context, volume string) (made []jailapi
 	return made, err
 }
 
-// RestoreBackup is like RestoreVolume, for one of the volume's Backups. Nothing changes until all of that has
+// Restore is like Snapshots.Restore, for one of the volume's backups. Nothing changes until all of that has
 // been read.
-func (m *Manager) RestoreBackup(ctx context.Context, volume, id string) (restored jailapi.Restored, err error) {
-	source, err := m.backupSource(ctx, volume)
+func (b *Backups) Restore(ctx context.Context, volume, id string) (restored jailapi.Restored, err error) {
+	source, err := b.backupSource(ctx, volume)
 	if err != nil {
 		return restored, err
 	}
@@ -132,10 +139,12 @@ func (m *Manager) RestoreBackup(ctx context.Context, volume, id string) (restore
 
 	restored.Volumes = []string{volume}
 
-	err = m.withUnfenced(ctx, "a restore", restored.Volumes, func(ctx context.Context, claim *volumeClaim) (err error) {
-		restored.Kept, err = m.importVolume(ctx, claim, true, extract)
+	restore := func(ctx context.Context, claim *volumeClaim) (err error) {
+		restored.Kept, err = b.snapshots.importVolume(ctx, claim, true, extract)
 		return err
-	})
+	}
+
+	err = b.snapshots.with(ctx, replacing("a restore"), restored.Volumes, restore)
 
 	return restored, err
 }

@@ -1,0 +1,69 @@
+package jail
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/volume"
+)
+
+// CheckDeparture returns why the volumes of a move, or their jails, cannot leave this host.
+func (m *Manager) CheckDeparture(ctx context.Context, move volume.Move) error {
+	if err := m.Volumes.Guard.CheckUnfenced(move.Volumes); err != nil {
+		return err
+	}
+
+	for _, record := range m.registry.records() {
+		isMoving := func(volume string) bool { return slices.Contains(move.Volumes, volume) }
+		if !slices.ContainsFunc(record.managedVolumes(), isMoving) {
+			continue
+		}
+
+		// The other node would start the assigned version, without a trial.
+		switch {
+		case record.Phase == Stopped:
+			return fmt.Errorf("jail %s is stopped, and would start on the other node: run keel start %[1]s first",
+				record.name())
+		case record.Trial != nil || record.Next != nil:
+			return fmt.Errorf("jail %s is being updated: try again afterwards", record.name())
+		case record.FailedUpdate != "":
+			return fmt.Errorf("jail %s has taken an update back: apply a version that works first", record.name())
+		}
+
+		if err := m.options.checkRootHasNoData(ctx, record); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// CheckArrival returns why this host would not admit a jail, as far as that is known without its image.
+func (m *Manager) CheckArrival(j *apijail.Jail) error {
+	err := errors.Join(m.options.Allowed.CheckSandbox(&j.Spec), m.options.checkPorts(j.Spec.Ports))
+	if err != nil {
+		return fmt.Errorf("jail %s: %w", j.Metadata.Name, err)
+	}
+
+	return nil
+}
+
+// checkRootHasNoData refuses a jail that has written to a VOLUME of its image which is not in a volume.
+func (o *Options) checkRootHasNoData(ctx context.Context, record Record) error {
+	for _, dir := range imageVolumes(record) {
+		file, err := o.findWritten(ctx, record, dir, nil)
+		if err != nil {
+			return err
+		}
+
+		if file != "" {
+			return fmt.Errorf("jail %s would lose its data in %s, a VOLUME of the image (such as %q): "+
+				"declare a volume or a tmpfs at that path first", record.name(), dir, file)
+		}
+	}
+
+	return nil
+}

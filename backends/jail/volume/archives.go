@@ -1,0 +1,75 @@
+package volume
+
+import (
+	"context"
+	"io"
+	"time"
+
+	"github.com/tlspu/keel/api/document"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/volumefs"
+)
+
+// Archives exports and imports volumes as tar archives.
+type Archives struct {
+	options   *Options
+	snapshots *snapshotter
+	named     *Snapshots
+}
+
+// Export writes a volume as a tar archive: as it is in the named snapshot, or else in a temporary one.
+// After an error, the archive is empty or incomplete.
+func (a *Archives) Export(ctx context.Context, volume, name string, maxPause time.Duration, to io.Writer) error {
+	var err error
+	if name == "" {
+		_, err = a.options.existingVolumes(ctx, volume)
+	} else {
+		_, err = a.named.find(ctx, volume, name)
+	}
+
+	if err != nil {
+		return err
+	}
+
+	export := func(ctx context.Context, claim *volumeClaim) error {
+		if name == "" {
+			temporary, err := a.snapshots.take(ctx, causeTransfer, claim.volumes, maxPause)
+			if err != nil {
+				return err
+			}
+
+			name = temporary.Name
+		}
+
+		return a.options.Driver.Snapshots.Read(ctx, name, Dataset(a.options.Pool, volume), func(dir string) error {
+			return volumefs.Export(ctx, dir, to)
+		})
+	}
+
+	return a.snapshots.with(ctx, reading("an export"), []string{volume}, export)
+}
+
+// Import creates a volume from a tar archive. With replace, it restores an existing one from the
+// archive, like Snapshots.Restore; without, that is ErrExists. Nothing changes until the whole archive has been
+// extracted. It may also return volumefs.ErrBadArchive and ErrNoSpace.
+func (a *Archives) Import(ctx context.Context, volume string, replace bool, from io.Reader) (jailapi.Restored, error) {
+	restored := jailapi.Restored{Volumes: []string{volume}}
+
+	if err := apijail.CheckName(volume); err != nil {
+		return restored, jailapi.Invalid.Errorf("the name of volume %s %v", document.Quote(volume), err)
+	}
+
+	extract := func(ctx context.Context, dir string, budget int64) error {
+		return volumefs.Import(ctx, from, dir, budget)
+	}
+
+	restore := func(ctx context.Context, claim *volumeClaim) (err error) {
+		restored.Kept, err = a.snapshots.importVolume(ctx, claim, replace, extract)
+		return err
+	}
+
+	err := a.snapshots.with(ctx, replacing("an import"), restored.Volumes, restore)
+
+	return restored, err
+}

@@ -1,0 +1,269 @@
+package volume_test
+
+import (
+	"context"
+	"errors"
+	"os"
+	"testing"
+	"time"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/restic"
+	"github.com/tlspu/keel/backends/jail/volume"
+)
+
+// backUpAndLeave backs up data for a jail that is then deleted.
+func (f *fixture) backUpAndLeave() {
+	f.Helper()
+	f.declare("data")
+	f.do(errorOf(f.Backups.Take(f.ctx, "data")))
+	f.jails.all = nil
+}
+
+func (f *fixture) backUpAfter(elapsed time.Duration) {
+	f.offset += elapsed
+	f.BackUpWhatIsDue(f.ctx)
+}
+
+// hasMade checks the number of all backups so far, once more time has passed.
+func (f *fixture) hasMade(want int, elapsed time.Duration) {
+	f.Helper()
+	f.backUpAfter(elapsed)
+	f.equal("backups made", len(f.repository.archives), want)
+}
+
+func (f *fixture) recover(id string) (jailapi.Recovered, error) {
+	return f.Backups.Recover(f.ctx, "data", id, volume.BackupSecret{Name: "backups"})
+}
+
+func TestBackups_schedule(t *testing.T) {
+	scenarios{
+		"the agent makes them by itself": func(f *fixture) {
+			f.declare("data")
+			f.runFor(8 * time.Second)
+			f.equal("backups", len(f.repository.backups), 1)
+			f.equal("snapshots", len(f.snapshots()), 0)
+		},
+
+		"they follow the interval, also after a restart or a wrong clock": func(f *fixture) {
+			f.declare("data")
+			f.hasMade(1, 0)
+			f.restart()
+			f.hasMade(1, 59*time.Minute)
+			f.hasMade(2, time.Minute)
+			f.hasMade(3, -24*time.Hour)
+			f.equal("the one that is kept", f.repository.backups[0].ID, "00000002")
+		},
+
+		"the first waits a while for the jail": func(f *fixture) {
+			f.declare("data").Ready = false
+			f.hasMade(0, 0)
+			f.hasMade(1, 10*time.Minute)
+		},
+
+		"none is due before an update has passed": func(f *fixture) {
+			f.declare("data").Trial = &volume.Trial{Postponed: true}
+			f.hasMade(0, 0)
+		},
+
+		"a new repository needs one at once": func(f *fixture) {
+			f.declare("data")
+			f.hasMade(1, 0)
+
+			f.secret[apijail.RepositoryKey] = []byte("rest:https://example.org/")
+			f.hasMade(2, 0)
+		},
+
+		"a failure is shown, and tried again after a pause": func(f *fixture) {
+			f.declare("data")
+			f.repository.during = func() error { return errFault }
+			f.hasMade(0, 0)
+
+			status := f.Backups.Statuses(f.ctx)["data"]
+			f.equal("status", status, jailapi.BackupStatus{Due: status.Due, Error: "injected"})
+
+			f.repository.during = nil
+			f.hasMade(0, time.Second)
+			f.hasMade(1, time.Minute)
+		},
+	}.run(t)
+}
+
+func TestBackups(t *testing.T) {
+	scenarios{
+		"a repository that has vanished is not created again": func(f *fixture) {
+			f.backUpAndLeave()
+			f.repository.exists = false
+
+			f.declare("data")
+			f.is(errorOf(f.Backups.Take(f.ctx, "data")), restic.ErrMissing)
+		},
+
+		"a node only creates a repository with the lease": func(f *fixture) {
+			f.options.WithLease = func(context.Context, string, func(context.Context) error) error { return errFault }
+			f.restart()
+
+			f.declare("data")
+			f.is(errorOf(f.Backups.Take(f.ctx, "data")), errFault)
+		},
+
+		"a permission can be withdrawn": func(f *fixture) {
+			f.options.Allowed.BackupPaths = nil
+			f.restart()
+
+			f.declare("data")
+			f.fails(errorOf(f.Backups.Take(f.ctx, "data")), "--allow-backup-path")
+			f.fails(errorOf(f.Backups.List(f.ctx, "data")), "--allow-backup-path")
+			f.fails(errorOf(f.recover("")), "--allow-backup-path")
+		},
+
+		"the volume and its snapshot stay during the upload": func(f *fixture) {
+			f.repository.during = func() error {
+				f.jails.all = nil
+				f.Prune(f.ctx)
+				f.equal("busy", errors.Is(f.Catalog.Delete(f.ctx, "data"), driver.ErrBusy), true)
+
+				return nil
+			}
+
+			f.backUpAndLeave()
+		},
+
+		"every file is read if times may hide a change": func(f *fixture) {
+			f.backUpAndLeave()
+
+			info, err := os.Stat(f.path("data") + "/rows")
+			f.do(err)
+			f.do(os.Rename(f.path("wal")+"/rows", f.path("data")+"/rows"))
+			f.do(os.Chtimes(f.path("data")+"/rows", info.ModTime(), info.ModTime()))
+
+			f.backUpAndLeave()
+			f.equal("parent", f.repository.backups[0].Parent, "")
+		},
+
+		"a restore needs the whole ID and the whole backup": func(f *fixture) {
+			f.backUpAndLeave()
+			f.declare("data")
+			f.write("data", "second")
+
+			f.is(errorOf(f.Backups.Restore(f.ctx, "data", "")), driver.ErrNotFound)
+
+			f.repository.during = func() error { return errFault }
+			f.is(errorOf(f.Backups.Restore(f.ctx, "data", firstBackup)), errFault)
+			f.has("data", "second")
+
+			f.repository.during = nil
+			f.do(errorOf(f.Backups.Restore(f.ctx, "data", firstBackup)))
+			f.has("data", "first")
+		},
+	}.run(t)
+}
+
+func TestBackups_ofALostVolumeOutlastItsSuccessor(t *testing.T) {
+	all := scenarios{
+		"created":  func(f *fixture) { f.create("data", "empty") },
+		"imported": func(f *fixture) { f.do(errorOf(f.Archives.Import(f.ctx, "data", false, f.archive("wal")))) },
+		"moved": func(f *fixture) {
+			f.do(f.receive(f.stream("wal")))
+			f.do(f.Moves.Keep(f.ctx, move))
+		},
+	}
+
+	for name, replace := range all {
+		all[name] = func(f *fixture) {
+			f.backUpAndLeave()
+			f.lose("data")
+			replace(f)
+			f.backUpAndLeave()
+
+			f.fails(errorOf(f.recover("")), "backups of several volumes")
+			f.do(errorOf(f.recover(firstBackup)))
+			f.has("data", "first")
+		}
+	}
+
+	all.run(t)
+}
+
+func TestBackups_Recover(t *testing.T) {
+	scenarios{
+		"there must be a backup": func(f *fixture) {
+			f.is(errorOf(f.recover("")), driver.ErrNotFound)
+		},
+
+		"an earlier copy is kept, without its fence and its series": func(f *fixture) {
+			f.backUpAndLeave()
+			f.write("data", "obsolete")
+			f.fence()
+
+			recovered, err := f.recover("")
+			f.do(err)
+			f.has("data", "first")
+			f.isFenced(false)
+			f.equal("snapshots", f.snapshots(), []string{recovered.Kept["data"]})
+
+			f.backUpAndLeave()
+			f.equal("backups", len(f.repository.backups), 2)
+		},
+
+		"a failure leaves the fence": func(f *fixture) {
+			f.backUpAndLeave()
+			f.fence()
+			f.repository.during = func() error { return errFault }
+
+			f.is(errorOf(f.recover("")), errFault)
+			f.isFenced(true)
+		},
+
+		"the data of a jail is not replaced, even if that is applied meanwhile": func(f *fixture) {
+			f.backUpAndLeave()
+			f.write("data", "second")
+
+			f.repository.during = func() error {
+				f.declare("data")
+				return nil
+			}
+
+			f.is(errorOf(f.recover("")), driver.ErrExists)
+
+			f.repository.during = func() error { return errFault }
+			f.is(errorOf(f.recover("")), driver.ErrExists)
+			f.has("data", "second")
+		},
+	}.run(t)
+}
+
+func TestVerifier(t *testing.T) {
+	scenarios{
+		"the copy runs on the backup, decides, and is removed": func(f *fixture) {
+			f.backUpAndLeave()
+			f.declare("data")
+			f.write("data", "second")
+
+			for _, result := range []error{nil, errFault} {
+				f.copies.unready = result
+				f.is(errorOf(f.Verifier.Verify(f.ctx, "data", time.Minute)), result)
+				f.equal("content of the copy", f.copies.content, "first")
+				f.equal("the copy exists", f.copies.exists, false)
+				f.has("data", "second")
+			}
+		},
+
+		"the backup of a namesake proves nothing": func(f *fixture) {
+			f.backUpAndLeave()
+			f.lose("data")
+			f.create("data", "other")
+
+			f.declare("data")
+			f.fails(errorOf(f.Verifier.Verify(f.ctx, "data", time.Minute)), "has no backup yet")
+		},
+
+		"nor does a copy without a backup": func(f *fixture) {
+			db := f.declare("data")
+			f.copies.onPrepare = func() { db.Backups = nil }
+			f.is(errorOf(f.Verifier.Verify(f.ctx, "data", time.Minute)), driver.ErrNotFound)
+		},
+	}.run(t)
+}

@@ -1,0 +1,163 @@
+package volume
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/tlspu/keel/api/document"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/internal/task"
+)
+
+// A Catalog lists, creates and deletes volumes.
+type Catalog struct {
+	options   *Options
+	guard     *Guard
+	snapshots *snapshotter
+	backups   *Backups
+	parents   *backupParents
+}
+
+// List queries the host for all volumes, and returns them sorted by name.
+func (c *Catalog) List(ctx context.Context) ([]jailapi.Volume, error) {
+	all, err := c.options.Driver.Datasets.List(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	backups := c.backups.Statuses(ctx)
+	jails := c.options.Jails.List()
+
+	volumes := []jailapi.Volume{}
+	for _, name := range driver.NamesBelow(all, Dataset(c.options.Pool, "")) {
+		size := all[Dataset(c.options.Pool, name)].Quota
+		volume := jailapi.Volume{Name: name, Size: size, Jails: usersOf(jails, name)}
+
+		if status, declared := backups[name]; declared {
+			volume.Backup = &status
+		}
+
+		volumes = append(volumes, volume)
+	}
+
+	return volumes, nil
+}
+
+// Create is driver.Datasets.Create for a volume that an admitted jail lacks. It acquires nothing, because it
+// leaves an existing volume as it is.
+func (c *Catalog) Create(ctx context.Context, name string, quota int64, fill func(dir string) error) error {
+	// The backups of a lost volume with this name must outlast the retention of the new one.
+	if err := c.options.store().forgetBackup(name); err != nil {
+		return err
+	}
+
+	return c.options.Driver.Datasets.Create(ctx, Dataset(c.options.Pool, name), quota, fill)
+}
+
+// Delete destroys a volume with its data and its snapshots. ErrNotFound: there is none.
+// ErrBusy: a jail declares it, or may declare it. If ctx is done before, it does nothing; if ctx is done
+// afterwards, the deletion continues, and the error reports it.
+func (c *Catalog) Delete(ctx context.Context, name string) error {
+	if err := apijail.CheckName(name); err != nil {
+		return noVolume(name)
+	}
+
+	err := c.options.Tasks.Call(ctx, func(ctx context.Context) error {
+		claim, err := c.guard.acquire(ctx, deleting(), name)
+		if err != nil {
+			return err
+		}
+		defer claim.release()
+
+		return c.destroy(ctx, name)
+	})
+	if errors.Is(err, task.ErrContinues) {
+		return fmt.Errorf("volume %s is still being deleted: see keel get volumes", name)
+	}
+
+	return err
+}
+
+// destroy deletes a claimed volume.
+func (c *Catalog) destroy(ctx context.Context, name string) error {
+	c.parents.forget(name)
+
+	err := c.destroySnapshots(ctx, name)
+	if err == nil {
+		err = c.options.store().forgetBackup(name)
+	}
+
+	if err == nil {
+		err = c.options.Driver.Datasets.Destroy(ctx, Dataset(c.options.Pool, name))
+	}
+
+	c.options.Jails.DatasetsChanged()
+
+	if err == nil || errors.Is(err, driver.ErrNotFound) {
+		err = errors.Join(err, c.options.store().removeFence(name))
+	}
+
+	switch {
+	case errors.Is(err, driver.ErrNotFound):
+		return noVolume(name)
+	case errors.Is(err, driver.ErrBusy):
+		return fmt.Errorf("volume %s is mounted, or a process uses it: end that first: %w", name, err)
+	case err != nil:
+		return fmt.Errorf("delete volume %s: %w", name, err)
+	}
+
+	return nil
+}
+
+func noVolume(name string) error {
+	return driver.ErrNotFound.Withf("there is no volume %s: keel get volumes lists them", document.Quote(name))
+}
+
+// destroySnapshots removes a claimed volume from all snapshots.
+func (c *Catalog) destroySnapshots(ctx context.Context, volume string) error {
+	all, err := c.snapshots.list(ctx)
+	if err != nil {
+		return err
+	}
+
+	for _, snapshot := range all.of(volume) {
+		if err := c.snapshots.destroy(ctx, snapshot.Name, volume); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// existingVolumes returns the names of all volumes, or ErrNotFound if required is not among them.
+func (o *Options) existingVolumes(ctx context.Context, required string) ([]string, error) {
+	all, err := o.Driver.Datasets.List(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	names := driver.NamesBelow(all, Dataset(o.Pool, ""))
+	if !slices.Contains(names, required) {
+		return nil, noVolume(required)
+	}
+
+	return names, nil
+}
+
+func (o *Options) hasVolume(ctx context.Context, volume string) (bool, error) {
+	all, err := o.Driver.Datasets.List(ctx)
+	if err != nil {
+		return false, err
+	}
+
+	dataset, exists := all[Dataset(o.Pool, volume)]
+	if dataset.Unknown != "" {
+		return false, fmt.Errorf("volume %s is unknown: %s", volume, dataset.Unknown)
+	}
+
+	return exists, nil
+}

@@ -1,0 +1,32 @@
+package volume
+
+import (
+	"context"
+)
+
+// BackUpWhatIsDue does what Run does regularly.
+func (h *Host) BackUpWhatIsDue(ctx context.Context) {
+	for _, job := range h.scheduler.jobs(ctx) {
+		job.perform(ctx)
+	}
+}
+
+// Prune does what follows each request.
+func (h *Host) Prune(ctx context.Context) { h.snapshotter.prune(ctx) }
+
+// Occupy begins an operation that takes its time.
+func (g *Guard) Occupy(ctx context.Context, volume string) (end func(), err error) {
+	claim, err := g.acquire(ctx, operation{activity: "a test", ignores: ^claimed}, volume)
+
+	return claim.release, err
+}
+
+// TryNewOperation is an operation whose author has thought of no guard.
+func (g *Guard) TryNewOperation(ctx context.Context, volumes ...string) error {
+	claim, err := g.acquire(ctx, operation{}, volumes...)
+	if err == nil {
+		claim.release()
+	}
+
+	return err
+}

@@ -1,0 +1,168 @@
+package volume_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/restic"
+	"github.com/tlspu/keel/backends/jail/volume"
+	"github.com/tlspu/keel/backends/jail/volumefs"
+)
+
+type fakeJails struct {
+	all      []volume.Jail
+	reserved map[string]bool
+	events   []string
+
+	onHold  func()
+	onEvict func() (left bool)
+}
+
+func (j *fakeJails) List() []volume.Jail { return j.all }
+
+func (j *fakeJails) Reserve(name string, check func() error) (func(), error) {
+	if err := check(); err != nil {
+		return nil, err
+	}
+
+	if j.reserved[name] {
+		return nil, driver.ErrBusy
+	}
+
+	j.reserved[name] = true
+
+	return func() { delete(j.reserved, name) }, nil
+}
+
+func (j *fakeJails) Hold(_ context.Context, jails []string, capture func([]string) error) (bool, error) {
+	j.events = append(j.events, "hold "+strings.Join(jails, " "))
+
+	if j.onHold != nil {
+		j.onHold()
+	}
+
+	return true, capture(jails)
+}
+
+func (j *fakeJails) Evict(_ context.Context, jail string) bool {
+	j.events = append(j.events, "evict "+jail)
+
+	return j.onEvict == nil || j.onEvict()
+}
+
+func (j *fakeJails) Readmit(_ context.Context, jail string) {
+	j.events = append(j.events, "readmit "+jail)
+}
+
+func (j *fakeJails) DatasetsChanged() {}
+
+// fakeCopies has one copy of the first jail.
+type fakeCopies struct {
+	fixture   *fixture
+	exists    bool
+	content   string // that it has started on
+	unready   error
+	onPrepare func()
+}
+
+func (c *fakeCopies) Prepare(string) (volume.Copy, error) {
+	if c.onPrepare != nil {
+		c.onPrepare()
+	}
+
+	return c, nil
+}
+
+func (c *fakeCopies) Start(_ context.Context, restore func(volume, dir string) error) error {
+	c.exists = true
+
+	for _, backup := range c.fixture.jails.all[0].Backups {
+		dir := c.fixture.TempDir()
+		if err := restore(backup.Volume, dir); err != nil {
+			return err
+		}
+
+		c.content = contentOf(dir)
+	}
+
+	return nil
+}
+
+func (c *fakeCopies) AwaitReady(context.Context, time.Duration) error { return c.unready }
+
+func (c *fakeCopies) RemoveAll(context.Context) error {
+	c.exists = false
+
+	return nil
+}
+
+// A fakeRepository only knows the retention rule "last: 1".
+type fakeRepository struct {
+	exists   bool
+	backups  []restic.Backup
+	archives map[string][]byte // by ID; never removed
+
+	during func() error // each transfer
+}
+
+func (r *fakeRepository) Create(context.Context) error {
+	r.exists = true
+
+	return nil
+}
+
+func (r *fakeRepository) disturb() error {
+	if r.during == nil {
+		return nil
+	}
+
+	return r.during()
+}
+
+func (r *fakeRepository) Store(ctx context.Context, dir string, b restic.Backup) (string, int64, error) {
+	if !r.exists {
+		return "", 0, restic.ErrMissing
+	}
+
+	var archive bytes.Buffer
+	if err := errors.Join(r.disturb(), volumefs.Export(ctx, dir, &archive)); err != nil {
+		return "", 0, err
+	}
+
+	b.ID = fmt.Sprintf("%08x", len(r.archives))
+	r.archives[b.ID] = archive.Bytes()
+	r.backups = append(r.backups, b)
+
+	slices.SortStableFunc(r.backups, func(a, b restic.Backup) int { return a.Created.Compare(b.Created) })
+
+	return b.ID, int64(archive.Len()), nil
+}
+
+func (r *fakeRepository) List(_ context.Context, name string) ([]restic.Backup, error) {
+	return slices.DeleteFunc(slices.Clone(r.backups), func(b restic.Backup) bool { return b.Volume != name }), nil
+}
+
+func (r *fakeRepository) Read(_ context.Context, id string, extract func(io.Reader) error) error {
+	return errors.Join(extract(bytes.NewReader(r.archives[id])), r.disturb())
+}
+
+func (r *fakeRepository) Forget(_ context.Context, series string, _ apijail.Retention) error {
+	last := map[string]string{}
+	for _, b := range r.backups {
+		last[b.Series] = b.ID
+	}
+
+	r.backups = slices.DeleteFunc(r.backups, func(b restic.Backup) bool {
+		return b.Series == series && b.ID != last[series]
+	})
+
+	return nil
+}

@@ -1,0 +1,102 @@
+package volume
+
+import (
+	"context"
+	"errors"
+
+	"github.com/tlspu/keel/backends/jail/driver"
+)
+
+// DropStaleFences removes those that a killed agent has left without a volume. If it cannot, they stay.
+func (m *Moves) DropStaleFences(ctx context.Context, volumes []string) {
+	for _, volume := range volumes {
+		if m.options.store().checkUnfenced(volume) == nil {
+			continue
+		}
+
+		claim, err := m.guard.acquire(ctx, reading("the check of its fence"), volume)
+		if err != nil {
+			continue
+		}
+
+		if exists, err := m.options.hasVolume(ctx, volume); err == nil && !exists {
+			_ = m.options.store().removeFence(volume)
+		}
+
+		claim.release()
+	}
+}
+
+// Fence waits until no jail declares the volumes of a move, and then keeps all jails off them, also after
+// a restart.
+func (m *Moves) Fence(ctx context.Context, move Move) error {
+	for _, volume := range move.Volumes {
+		if err := m.fence(ctx, move, volume); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+func (m *Moves) fence(ctx context.Context, move Move, volume string) error {
+	claim, err := m.guard.acquire(ctx, fencing(), volume)
+	if err != nil {
+		if users := usersOf(m.options.Jails.List(), volume); len(users) > 0 {
+			return driver.ErrBusy.Withf("jail %s is still there after %s: see keel get jails on its node",
+				users[0], evictionTimeout)
+		}
+
+		return err
+	}
+	defer claim.release()
+
+	return m.options.store().saveFence(ctx, volume, fence{Move: move.ID, Peer: move.Peer})
+}
+
+// Keep lifts the fences of a move.
+func (m *Moves) Keep(ctx context.Context, move Move) (err error) {
+	for _, volume := range move.Volumes {
+		lift := func() error { return m.options.store().removeFence(volume) }
+
+		err = errors.Join(err, m.ifFenced(ctx, unfencing(), move, volume, lift))
+	}
+
+	return err
+}
+
+// Discard deletes the volumes that have the fence of a move, with their snapshots.
+func (m *Moves) Discard(ctx context.Context, move Move) error {
+	return m.options.Tasks.During(ctx, CopyTimeout, func(ctx context.Context) error {
+		var errs []error
+
+		for _, volume := range move.Volumes {
+			err := m.ifFenced(ctx, deleting(), move, volume, func() error { return m.catalog.destroy(ctx, volume) })
+			if !errors.Is(err, driver.ErrNotFound) {
+				errs = append(errs, err)
+			}
+		}
+
+		return errors.Join(errs...)
+	})
+}
+
+// ifFenced acquires a volume for work if it has the fence of a move, and otherwise leaves it alone.
+func (m *Moves) ifFenced(ctx context.Context, op operation, move Move, volume string, work func() error) error {
+	claim, refusal := m.guard.acquire(ctx, op, volume)
+	if refusal == nil {
+		defer claim.release()
+	}
+
+	// Until now, a recovery could replace the content and lift the fence.
+	record, err := m.options.store().loadFence(volume)
+
+	switch {
+	case err != nil || record.Move != move.ID:
+		return err
+	case refusal != nil:
+		return refusal
+	}
+
+	return work()
+}

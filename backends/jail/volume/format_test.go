@@ -1,0 +1,12 @@
+package volume
+
+import (
+	"testing"
+
+	"github.com/tlspu/keel/test/statetest"
+)
+
+func TestState_keepsItsKeys(t *testing.T) {
+	statetest.CheckFiles[backupRecord](t, backupFormat(), "../testdata/state-*/*.backup.json")
+	statetest.CheckFiles[fence](t, fenceFormat(), "../testdata/state-*/*.fence.json")
+}

@@ -1,0 +1,227 @@
+package volume
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/core/wait"
+)
+
+// A Guard decides who may use a volume now. Its claims are not stored: the driver completes an interrupted
+// restore by itself.
+type Guard struct {
+	options *Options
+
+	mu     sync.Mutex
+	claims map[string]*volumeClaim // by volume or backupSlot
+}
+
+// A volumeClaim is what one operation has acquired.
+type volumeClaim struct {
+	guard        *Guard
+	volumes      []string
+	activity     string
+	reservations []func() // see Jails.Reserve
+	evicts       bool     // guarded by guard.mu
+}
+
+// acquire is the only way for an operation to get volumes. It gets all of them or none. A refusal wraps
+// driver.ErrBusy, unless a fence is unreadable. Otherwise call release.
+func (g *Guard) acquire(ctx context.Context, op operation, volumes ...string) (*volumeClaim, error) {
+	const retryInterval = 10 * time.Millisecond
+
+	ctx, cancel := context.WithTimeout(ctx, op.timeout)
+	defer cancel()
+
+	for {
+		claim := &volumeClaim{guard: g, volumes: volumes, activity: op.activity}
+
+		refusing, err := claim.pass(op)
+		if err == nil {
+			return claim, nil
+		}
+
+		claim.release()
+
+		if op.awaits&refusing == 0 || wait.Sleep(ctx, retryInterval) != nil {
+			return nil, err // which explains a timeout better
+		}
+	}
+}
+
+// pass returns the first guard that refuses. Those that take something come first, so that the other two are
+// checked while the operation has the volumes.
+func (c *volumeClaim) pass(op operation) (refusing guards, err error) {
+	checks := []struct {
+		guard guards
+		check func() error
+	}{
+		{declared, c.reserve},
+		{claimed, func() error { return c.occupy(op.keys(c.volumes)) }},
+		{onTrial, func() error { return c.guard.checkNoTrial(c.volumes, op.onlySnapshot) }},
+		{fenced, func() error { return c.guard.CheckUnfenced(c.volumes) }},
+	}
+
+	for _, next := range checks {
+		if !op.heeds(next.guard) {
+			continue
+		}
+
+		if err := next.check(); err != nil {
+			return next.guard, err
+		}
+	}
+
+	return 0, nil
+}
+
+// keys returns what an operation on volumes occupies.
+func (o operation) keys(volumes []string) []string {
+	keys := slices.Clone(volumes)
+
+	if o.excludesBackups {
+		for _, volume := range volumes {
+			keys = append(keys, backupSlot(volume))
+		}
+	}
+
+	return keys
+}
+
+// backupSlot is claimed instead of a volume while restic reads a snapshot of that. An update or a restore can
+// go ahead meanwhile.
+func backupSlot(volume string) string { return volume + "'s backup" }
+
+// claimBackupSlots gives no access to the volumes. It returns driver.ErrBusy if one of the backups is running.
+func (g *Guard) claimBackupSlots(plans []backupPlan) (*volumeClaim, error) {
+	var slots []string
+	for _, plan := range plans {
+		slots = append(slots, backupSlot(plan.Volume))
+	}
+
+	claim := &volumeClaim{guard: g, activity: "restic"}
+	if err := claim.occupy(slots); err != nil {
+		return nil, err
+	}
+
+	return claim, nil
+}
+
+func (c *volumeClaim) reserve() error {
+	for _, volume := range c.volumes {
+		release, err := c.guard.options.Jails.Reserve(volume, func() error { return c.guard.checkUndeclared(volume) })
+		if err != nil {
+			return err
+		}
+
+		c.reservations = append(c.reservations, release)
+	}
+
+	return nil
+}
+
+func (c *volumeClaim) occupy(keys []string) error {
+	c.guard.mu.Lock()
+	defer c.guard.mu.Unlock()
+
+	for _, key := range keys {
+		if other := c.guard.claims[key]; other != nil {
+			return driver.ErrBusy.Withf("volume %s is busy with %s: try again afterwards", key, other.activity)
+		}
+	}
+
+	for _, key := range keys {
+		c.guard.claims[key] = c
+	}
+
+	return nil
+}
+
+func (c *volumeClaim) endReservations() {
+	for _, release := range c.reservations {
+		release()
+	}
+
+	c.reservations = nil
+}
+
+func (c *volumeClaim) release() {
+	c.endReservations()
+
+	c.guard.mu.Lock()
+	defer c.guard.mu.Unlock()
+
+	maps.DeleteFunc(c.guard.claims, func(_ string, owner *volumeClaim) bool { return owner == c })
+}
+
+// setEviction determines whether the jails that declare the volumes must stay stopped, from their next run on.
+func (c *volumeClaim) setEviction(evicts bool) {
+	c.guard.mu.Lock()
+	defer c.guard.mu.Unlock()
+
+	c.evicts = evicts
+}
+
+// Evicts reports whether a jail with these volumes must stay stopped, because one is being restored.
+func (g *Guard) Evicts(volumes []string) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+
+	return slices.ContainsFunc(volumes, func(volume string) bool {
+		return g.claims[volume] != nil && g.claims[volume].evicts
+	})
+}
+
+func (g *Guard) checkUndeclared(volume string) error {
+	jails := g.options.Jails.List()
+
+	if users := usersOf(jails, volume); len(users) > 0 {
+		return driver.ErrBusy.Withf("volume %s belongs to the jail %s: delete a jail before its volumes",
+			volume, strings.Join(users, " and the jail "))
+	}
+
+	for _, jail := range jails {
+		if jail.Unreadable != nil {
+			return fmt.Errorf("volume %s may belong to jail %s: %w: %w", volume, jail.Name, jail.Unreadable, driver.ErrBusy)
+		}
+	}
+
+	return nil
+}
+
+// checkNoTrial refuses volumes that an update needs. With a snapshot, that is only so if it may have to restore that.
+func (g *Guard) checkNoTrial(volumes []string, snapshot string) error {
+	for _, jail := range g.options.Jails.List() {
+		needsVolumes := jail.Trial != nil && !jail.Trial.Postponed
+		if !needsVolumes || (snapshot != "" && snapshot != jail.Trial.Snapshot) {
+			continue
+		}
+
+		for _, volume := range volumes {
+			if jail.declaresAny(volume) {
+				return driver.ErrBusy.Withf("volume %s is busy with an update of jail %s: try again afterwards",
+					volume, jail.Name)
+			}
+		}
+	}
+
+	return nil
+}
+
+// CheckUnfenced returns driver.ErrBusy if a move keeps jails off one of the volumes, and another error if that is
+// unknown.
+func (g *Guard) CheckUnfenced(volumes []string) error {
+	for _, volume := range volumes {
+		if err := g.options.store().checkUnfenced(volume); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}

@@ -1,0 +1,69 @@
+package volume
+
+import (
+	"context"
+	"errors"
+
+	"github.com/tlspu/keel/backends/jail/driver"
+)
+
+// An extractor fills an empty directory with content that needs at most budget bytes.
+type extractor func(ctx context.Context, dir string, budget int64) error
+
+// importVolume creates a claimed volume with foreign content, or restores it from that.
+func (s *snapshotter) importVolume(
+	ctx context.Context, claim *volumeClaim, replace bool, fill extractor,
+) (kept string, err error) {
+	drv := s.options.Driver
+	volume := claim.volumes[0]
+	dataset := Dataset(s.options.Pool, volume)
+
+	all, listErr := drv.Datasets.List(ctx)
+	free, freeErr := drv.Datasets.Free(ctx)
+
+	if err := errors.Join(listErr, freeErr); err != nil {
+		return "", err
+	}
+
+	existing, exists := all[dataset]
+
+	budget := free - driver.ReservedSpace
+	if existing.Quota > 0 && drv.QuotaNotEnforced == "" {
+		budget = min(budget, existing.Quota)
+	}
+
+	extracted := false
+	extract := func(dir string) error {
+		extracted = true
+		return fill(ctx, dir, budget)
+	}
+
+	if !exists {
+		defer s.options.Jails.DatasetsChanged()
+
+		if err := s.options.store().forgetBackup(volume); err != nil {
+			return "", err
+		}
+
+		// A jail may have created it since the listing.
+		if err := drv.Datasets.Create(ctx, dataset, 0, extract); err != nil || extracted {
+			return "", err
+		}
+	}
+
+	if !replace {
+		return "", driver.ErrExists.Withf("volume %s exists: replace its content with --replace, or choose another name",
+			volume)
+	}
+
+	imported, err := s.create(ctx, causeTransfer, claim.volumes, func(name string) error {
+		return drv.Snapshots.Add(ctx, name, dataset, extract)
+	})
+	if err != nil {
+		return "", err
+	}
+
+	restored, err := s.restore(ctx, claim, imported.Name)
+
+	return restored.Kept, err
+}

@@ -1,0 +1,80 @@
+package volume
+
+import (
+	"context"
+	"slices"
+
+	apijail "github.com/tlspu/keel/api/jail"
+)
+
+// Jails is what volumes need of the jails of their host. It is called concurrently.
+type Jails interface {
+	// List returns all jails, sorted by name. It does not wait for any.
+	List() []Jail
+
+	// Reserve calls check while no jail is being admitted. Unless that fails, no jail that declares the volume is
+	// admitted until release is called. It returns driver.ErrBusy if the volume is reserved already.
+	Reserve(volume string, check func() error) (release func(), err error)
+
+	// Hold calls capture with the driver's names of the sorted jails. Meanwhile none of them is started or
+	// probed. It reports whether any is running.
+	Hold(ctx context.Context, jails []string, capture func(hostNames []string) error) (running bool, err error)
+
+	// Evict takes a step towards stopping a jail that [Guard.Evicts]. It reports whether the jail has stopped,
+	// and has no volume mounted.
+	Evict(ctx context.Context, jail string) (left bool)
+
+	// Readmit starts a jail that was evicted, without a backoff.
+	Readmit(ctx context.Context, jail string)
+
+	// DatasetsChanged says that earlier listings of the host are out of date.
+	DatasetsChanged()
+}
+
+// A Jail is a user of volumes.
+type Jail struct {
+	Name  string
+	Ready bool
+
+	// Unreadable is why its record cannot be read. It may then use any volume.
+	Unreadable error
+
+	// Volumes includes those of its next version, and of the one that it may return to.
+	Volumes []string
+
+	// Backups are those of the volumes that it has used.
+	Backups []DeclaredBackup
+
+	// Trial is nil unless it has an update that can be taken back.
+	Trial *Trial
+}
+
+// A DeclaredBackup is the backup that a jail asks for.
+type DeclaredBackup struct {
+	apijail.Backup
+
+	Volume string
+	Values apijail.SecretData // of its Secret
+}
+
+// A Trial is an update of a jail that can be taken back with its data.
+type Trial struct {
+	Postponed bool   // it begins when the jail is started, and needs no volume until then
+	Snapshot  string // the one to return to; empty: not taken yet
+}
+
+func (j Jail) declaresAny(volumes ...string) bool {
+	return slices.ContainsFunc(volumes, func(volume string) bool { return slices.Contains(j.Volumes, volume) })
+}
+
+// usersOf returns the names of the jails that declare one of the volumes. It is never nil.
+func usersOf(jails []Jail, volumes ...string) []string {
+	names := []string{}
+	for _, jail := range jails {
+		if jail.declaresAny(volumes...) {
+			names = append(names, jail.Name)
+		}
+	}
+
+	return names
+}

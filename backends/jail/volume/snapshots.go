@@ -1,0 +1,129 @@
+package volume
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/tlspu/keel/api/document"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/driver"
+)
+
+// Snapshots serves the requests for the snapshots that an operator can name.
+type Snapshots struct {
+	options   *Options
+	snapshots *snapshotter
+}
+
+// List returns those of a volume, the oldest first. ErrNotFound: there is no trace of the volume.
+func (s *Snapshots) List(ctx context.Context, volume string) ([]jailapi.Snapshot, error) {
+	all, err := s.snapshots.list(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	own := slices.DeleteFunc(all.of(volume), func(s jailapi.Snapshot) bool {
+		return s.Cause == causeTransfer
+	})
+
+	if len(own) > 0 {
+		return own, nil
+	}
+
+	_, err = s.options.existingVolumes(ctx, volume)
+
+	return []jailapi.Snapshot{}, err
+}
+
+// find returns a snapshot that has a volume, or ErrNotFound.
+func (s *Snapshots) find(ctx context.Context, volume, name string) (jailapi.Snapshot, error) {
+	all, err := s.List(ctx, volume)
+	if err != nil {
+		return jailapi.Snapshot{}, err
+	}
+
+	snapshot, exists := snapshotList(all).find(name)
+	if !exists {
+		return snapshot, driver.ErrNotFound.Withf("volume %s has no snapshot %s: keel volume snapshots %[1]s lists them",
+			volume, document.Quote(name))
+	}
+
+	return snapshot, nil
+}
+
+// companions returns a volume and the other existing volumes of its jails, sorted.
+func (s *Snapshots) companions(ctx context.Context, volume string) ([]string, error) {
+	existing, err := s.options.existingVolumes(ctx, volume)
+	if err != nil {
+		return nil, err
+	}
+
+	wanted := []string{volume}
+	for _, jail := range s.options.Jails.List() {
+		if jail.declaresAny(volume) {
+			wanted = append(wanted, jail.Volumes...)
+		}
+	}
+
+	return slices.DeleteFunc(existing, func(name string) bool { return !slices.Contains(wanted, name) }), nil
+}
+
+// Take captures a volume and all other volumes of its jails at one instant. The jails may be paused
+// for up to maxPause. It may return ErrNotFound, ErrBusy, ErrNoSpace and ErrPauseExceeded of package driver.
+func (s *Snapshots) Take(ctx context.Context, volume string, maxPause time.Duration) (jailapi.Taken, error) {
+	var taken jailapi.Taken
+
+	volumes, err := s.companions(ctx, volume)
+	if err != nil {
+		return taken, err
+	}
+
+	err = s.snapshots.with(ctx, reading("a snapshot"), volumes, func(ctx context.Context, _ *volumeClaim) (err error) {
+		taken, err = s.snapshots.take(ctx, causeManual, volumes, maxPause)
+		return err
+	})
+
+	return taken, err
+}
+
+// Delete destroys a snapshot of a volume, also for its other volumes, and returns it.
+func (s *Snapshots) Delete(ctx context.Context, volume, name string) (jailapi.Snapshot, error) {
+	snapshot, err := s.find(ctx, volume, name)
+	if err != nil {
+		return snapshot, err
+	}
+
+	remove := func(ctx context.Context, _ *volumeClaim) error {
+		// Half a snapshot would restore half a state.
+		return s.snapshots.destroy(context.WithoutCancel(ctx), name, snapshot.Volumes...)
+	}
+
+	err = s.snapshots.with(ctx, removingSnapshot(name), snapshot.Volumes, remove)
+
+	return snapshot, err
+}
+
+// Restore restores all volumes of a snapshot, or only the named one. It stops their jails, keeps the
+// content that it replaces as a new snapshot, and starts the jails again. It changes all volumes or none.
+func (s *Snapshots) Restore(ctx context.Context, volume, name string, only bool) (jailapi.Restored, error) {
+	var restored jailapi.Restored
+
+	snapshot, err := s.find(ctx, volume, name)
+	if err != nil {
+		return restored, err
+	}
+
+	if only {
+		snapshot.Volumes = []string{volume}
+	}
+
+	restore := func(ctx context.Context, claim *volumeClaim) (err error) {
+		restored, err = s.snapshots.restore(ctx, claim, name)
+		return err
+	}
+
+	err = s.snapshots.with(ctx, replacing("a restore"), snapshot.Volumes, restore)
+
+	return restored, err
+}

@@ -1,0 +1,108 @@
+package volume
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/volumefs"
+)
+
+// Trials keeps and restores the data of a jail whose update can be taken back.
+type Trials struct {
+	options   *Options
+	guard     *Guard
+	snapshots *snapshotter
+}
+
+// Prepare captures the volumes of a stopped jail, unless there would be no space to restore them. It returns
+// the name of the snapshot.
+func (t *Trials) Prepare(ctx context.Context, volumes []string) (name string, err error) {
+	claim, err := t.guard.acquire(ctx, updating(), volumes...)
+	if err != nil {
+		return "", err
+	}
+
+	defer t.snapshots.prune(ctx)
+	defer claim.release()
+
+	drv := t.options.Driver
+
+	freeBefore, err := drv.Datasets.Free(ctx)
+	if err != nil {
+		return "", err
+	}
+
+	snapshot, err := t.snapshots.create(ctx, causeUpdate, volumes, func(name string) error {
+		return drv.Snapshots.Take(ctx, name, t.snapshots.datasets(volumes), driver.TakeOptions{})
+	})
+	if err != nil {
+		return "", explainSpace(err)
+	}
+
+	// A restore costs as much as the snapshot has.
+	free, err := drv.Datasets.Free(ctx)
+	if cost := max(0, freeBefore-free); err == nil && free-cost < driver.ReservedSpace {
+		err = explainSpace(fmt.Errorf("%w to restore it: that needs %d MiB, %d MiB are free, and %d MiB must stay free",
+			driver.ErrNoSpace, cost>>20, free>>20, driver.ReservedSpace>>20))
+	}
+
+	if err != nil {
+		return "", errors.Join(err, t.snapshots.destroy(ctx, snapshot.Name, volumes...))
+	}
+
+	return snapshot.Name, nil
+}
+
+// Revert restores the volumes of a stopped jail, and returns the snapshot of what they had. If there is
+// no space to keep that, it returns "": a version that has filled the disk must not keep the previous one down.
+func (t *Trials) Revert(ctx context.Context, snapshot string, volumes []string) (kept string, err error) {
+	claim, err := t.guard.acquire(ctx, updating(), volumes...)
+	if err != nil {
+		return "", err
+	}
+
+	defer t.snapshots.prune(ctx)
+	defer claim.release()
+
+	claim.setEviction(true) // also of a jail that is applied meanwhile
+
+	kept, err = t.snapshots.replaceContent(ctx, snapshot, volumes, nil)
+	if !errors.Is(err, driver.ErrNoSpace) {
+		return kept, err
+	}
+
+	if err := t.discardContent(ctx, snapshot, volumes); err != nil {
+		return "", err
+	}
+
+	kept, err = t.snapshots.replaceContent(ctx, snapshot, volumes, nil)
+	if err != nil {
+		return "", err
+	}
+
+	_ = t.snapshots.destroy(ctx, kept, volumes...) // it is empty, and the retention removes it otherwise
+
+	return "", nil
+}
+
+// discardContent empties the claimed volumes of a stopped jail, if a snapshot has all of them.
+func (t *Trials) discardContent(ctx context.Context, snapshot string, volumes []string) error {
+	drv := t.options.Driver
+
+	for _, dataset := range t.snapshots.datasets(volumes) {
+		err := drv.Snapshots.Read(ctx, snapshot, dataset, func(string) error { return nil })
+		if err != nil {
+			return err
+		}
+	}
+
+	for _, dataset := range t.snapshots.datasets(volumes) {
+		if err := volumefs.Clear(drv.Datasets.Path(dataset)); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
