@@ -42,6 +42,9 @@ type request struct {
 	secrets  apijail.BoundSecrets
 	image    *image.Image // nil for a base image
 	recreate bool
+
+	// onlySecrets is set if the spec has been admitted before, with other values.
+	onlySecrets bool
 }
 
 func (r request) volumes() []string { return Record{Spec: r.jail}.managedVolumes() }
@@ -96,7 +99,11 @@ func (a *admission) admit(ctx context.Context, host *hostCache, req request, acc
 		return driver.ErrBusy.Withf("apply jail %s: it is %s: apply it again afterwards", name, old.Trial.activity())
 	}
 
-	old.FailedUpdate = ""
+	// New values say nothing about a document that has failed.
+	if !req.onlySecrets || old.FailedSecrets != nil {
+		old.FailedUpdate = ""
+		old.FailedSecrets = nil
+	}
 
 	if old.Next == nil && unchanged {
 		return accept(old)
@@ -114,7 +121,7 @@ func (a *admission) admit(ctx context.Context, host *hostCache, req request, acc
 	}
 
 	// First everything that concerns only this jail, and may be slow.
-	inPlace, err := a.checkAlone(ctx, listed, old, wanted, req.recreate)
+	inPlace, err := a.checkAlone(ctx, listed, old, wanted, req)
 	if err != nil {
 		return err
 	}
@@ -152,10 +159,10 @@ func (a *admission) checkAlone(
 	ctx context.Context,
 	listed *listing,
 	old, wanted Record,
-	recreate bool,
+	req request,
 ) (inPlace bool, err error) {
 	if old.Spec != nil {
-		inPlace, err = a.checkUpdate(ctx, listed, old, wanted, recreate)
+		inPlace, err = a.checkUpdate(ctx, listed, old, wanted, req.recreate)
 		if err != nil {
 			return false, err
 		}
@@ -165,7 +172,8 @@ func (a *admission) checkAlone(
 		return false, fmt.Errorf("apply jail %s: %w", wanted.name(), err)
 	}
 
-	if err := a.checkBackups(listed, old, wanted); err != nil {
+	// Once a Secret names another repository, backups must fail rather than go on to the old one.
+	if err := a.checkBackups(listed, old, wanted); err != nil && !req.onlySecrets {
 		return false, fmt.Errorf("apply jail %s: %w", wanted.name(), err)
 	}
 

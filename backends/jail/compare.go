@@ -21,7 +21,7 @@ import (
 // nothing and does not wait for running jails.
 func (m *Manager) Compare(ctx context.Context, j *apijail.Jail, recreate bool) (c jailapi.Comparison, err error) {
 	// The same dry run may be about to create a Secret, so the client checks that they exist.
-	secrets, err := secret.Bind(&j.Spec, m.secrets.Lookup)
+	secrets, err := secret.Bind(&j.Spec, m.Secrets.store.Lookup)
 	if err != nil && !errors.Is(err, secret.ErrMissing) {
 		return c, jailapi.Invalid.Errorf("%v", err)
 	}

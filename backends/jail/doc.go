@@ -10,4 +10,6 @@
 //     them. The worker then publishes the status in the registry (registry.go).
 //
 // Workers run concurrently. What they share is in listing.go, throttle.go and driver.Share.
+//
+// The data of the jails belongs to package volume. volumes.go and copies.go give that its view of them.
 package jail

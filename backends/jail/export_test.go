@@ -39,7 +39,7 @@ func (m *Manager) edit(ctx context.Context, name string, change edit) error {
 }
 
 func (m *Manager) recordSpec(ctx context.Context, j *apijail.Jail, recreate bool) error {
-	secrets, err := secret.Bind(&j.Spec, m.secrets.Lookup)
+	secrets, err := secret.Bind(&j.Spec, m.Secrets.store.Lookup)
 	if err != nil {
 		return err
 	}
@@ -50,7 +50,7 @@ func (m *Manager) recordSpec(ctx context.Context, j *apijail.Jail, recreate bool
 	}
 
 	return m.edit(ctx, j.Metadata.Name, func(ctx context.Context, w *worker) error {
-		_, err := m.record(ctx, w, req)
+		_, err := w.admit(ctx, req)
 		return err
 	})
 }
@@ -77,7 +77,7 @@ func (m *Manager) RecordPhase(ctx context.Context, name string, phase Phase) err
 
 // RecordSecret stores a Secret, as an agent does that is killed before it updates the jails.
 func (m *Manager) RecordSecret(ctx context.Context, doc *apijail.Secret) error {
-	_, err := m.secrets.Put(ctx, doc)
+	_, err := m.Secrets.store.Put(ctx, doc)
 
 	return err
 }

@@ -75,6 +75,7 @@ type Options struct {
 //
 // Methods that change something wait until Run is running, and return drift.ErrStopped after it.
 type Manager struct {
+	Secrets *Secrets
 	Volumes *volume.Host
 	Usage   *usage.Meter
 
@@ -83,7 +84,6 @@ type Manager struct {
 	tasks     *task.Group
 	host      *hostCache
 	registry  *registry
-	secrets   *secret.Store
 	admission *admission
 	workers   *workerPool
 	collector *collector
@@ -111,14 +111,14 @@ func NewManager(ctx context.Context, o Options) (*Manager, error) {
 		since:     o.Now(),
 		tasks:     task.NewGroup(),
 		registry:  newRegistry(),
-		secrets:   secrets,
 		collector: &collector{options: &o},
 	}
 
 	m.host = newHostCache(m.options, m.registry)
 	m.admission = newAdmission(m.options, m.registry)
 	m.presence = &presenceCheck{options: m.options, registry: m.registry}
-	m.workers = newWorkerPool(m.options, m.tasks, m.host, m.registry, m.secrets)
+	m.workers = newWorkerPool(m.options, m.tasks, m.host, m.registry, m.admission, secrets)
+	m.Secrets = &Secrets{store: secrets, registry: m.registry, workers: m.workers}
 
 	m.Usage = usage.NewMeter(usage.Options{
 		Host:  o.Driver.Meter,
@@ -151,7 +151,7 @@ func (m *Manager) volumeOptions() volume.Options {
 		Files:          o.Store.files,
 		Jails:          volumeUsers{options: o, registry: m.registry, admission: m.admission, workers: m.workers},
 		Copies:         jailCopies{options: o, registry: m.registry, host: m.host, prober: m.workers.prober},
-		Secrets:        m.secrets.Lookup,
+		Secrets:        m.Secrets.store.Lookup,
 		Allowed:        o.Allowed,
 		Tasks:          m.tasks,
 		OpenRepository: volume.Restic,
@@ -189,7 +189,7 @@ func (m *Manager) Run(ctx context.Context) error {
 //
 // With recreate, a jail is replaced if an immutable field or its image's digest has changed.
 func (m *Manager) Apply(ctx context.Context, j *apijail.Jail, recreate bool) (drift.Result, error) {
-	secrets, err := secret.Bind(&j.Spec, m.secrets.Lookup)
+	secrets, err := secret.Bind(&j.Spec, m.Secrets.store.Lookup)
 	if err != nil {
 		return drift.Result{}, jailapi.Invalid.Errorf("apply jail %s: %v", j.Metadata.Name, err)
 	}
@@ -233,33 +233,11 @@ func (m *Manager) submit(
 	m.Volumes.Moves.DropStaleFences(ctx, req.volumes())
 
 	run, err = m.workers.submit(ctx, j.Metadata.Name, func(ctx context.Context, w *worker) (err error) {
-		recorded, err = m.record(ctx, w, req)
+		recorded, err = w.admit(ctx, req)
 		return err
 	})
 
 	return run, recorded, err
-}
-
-// record admits a spec and hands it to the jail's worker. It reports whether the record changed.
-func (m *Manager) record(ctx context.Context, w *worker, req request) (changed bool, err error) {
-	err = m.admission.admit(ctx, m.host, req, func(record Record) (err error) {
-		if err := m.Volumes.Guard.CheckUnfenced(req.volumes()); err != nil {
-			return err
-		}
-
-		changed, err = w.update(ctx, record)
-		if err == nil {
-			w.target.successorErr = nil
-		}
-
-		return err
-	})
-
-	if err == nil && req.image != nil {
-		m.options.Images.Retry(req.image)
-	}
-
-	return changed, err
 }
 
 // storing is the step that records a spec.

@@ -29,6 +29,7 @@ type workerPool struct {
 	tasks      *task.Group
 	host       *hostCache
 	registry   *registry
+	admission  *admission
 	secrets    *secret.Store
 	hostsFiles *hostsFiles
 	prober     *prober
@@ -42,12 +43,15 @@ type workerPool struct {
 	workers map[string]*worker // by name
 }
 
-func newWorkerPool(o *Options, tasks *task.Group, host *hostCache, registry *registry, secrets *secret.Store) *workerPool {
+func newWorkerPool(
+	o *Options, tasks *task.Group, host *hostCache, registry *registry, admission *admission, secrets *secret.Store,
+) *workerPool {
 	p := &workerPool{
 		options:     o,
 		tasks:       tasks,
 		host:        host,
 		registry:    registry,
+		admission:   admission,
 		secrets:     secrets,
 		hostsFiles:  &hostsFiles{options: o, registry: registry},
 		throttle:    newThrottle(),

@@ -53,6 +53,9 @@ type Record struct {
 	// FailedUpdate explains why a trial has returned to this version.
 	FailedUpdate string `json:"failedUpdate,omitempty"`
 
+	// FailedSecrets are the new values that the FailedUpdate had. Only an apply tries them again.
+	FailedSecrets *apijail.BoundSecrets `json:"failedSecrets,omitempty"`
+
 	// Next replaces this record after its image is present and this jail is removed.
 	Next *Record `json:"next,omitempty"`
 }

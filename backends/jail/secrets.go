@@ -14,24 +14,38 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
+// Secrets manages those that were applied to this host. It is safe for concurrent use.
+//
 // A record has its own copy of the values that its jail runs with. Each run compares that with the
 // Secrets, so a change reaches the jails even if the agent is killed right after it was stored.
+type Secrets struct {
+	store    *secret.Store
+	registry *registry
+	workers  *workerPool
+}
 
-// ApplySecret stores a valid Secret, and begins to update the jails that use it. It returns ErrBusy if
-// one of them could not run with it. For replacing, see [jailapi.Replacing].
-func (m *Manager) ApplySecret(
+// Apply stores a valid Secret, and begins to update the jails that use it. It returns ErrBusy if
+// one of them could not run with it. If a jail is not admitted with the new values, the Secret is stored,
+// and the error names that jail. For replacing, see [jailapi.Replacing].
+func (s *Secrets) Apply(
 	ctx context.Context, doc *apijail.Secret, replacing ...string,
 ) (change jailapi.SecretChange, err error) {
-	change.Updated, err = m.affectedBy(doc, replacing)
+	change.Updated, err = s.affectedBy(doc, replacing)
 	if err != nil {
 		return change, err
+	}
+
+	for _, id := range change.Updated {
+		if slices.Contains(replacing, id) {
+			s.workers.expectDocument(strings.TrimPrefix(id, idPrefix))
+		}
 	}
 
 	change.Updated = slices.DeleteFunc(change.Updated, func(id string) bool {
 		return slices.Contains(replacing, id)
 	})
 
-	change.Changed, err = m.secrets.Put(ctx, doc)
+	change.Changed, err = s.store.Put(ctx, doc)
 	if err != nil {
 		return change, err
 	}
@@ -39,20 +53,28 @@ func (m *Manager) ApplySecret(
 	for _, id := range change.Updated {
 		change.Changed = true
 
-		// After this the status says that the jail restarts. If it fails, the next run repeats it.
-		_, _ = m.workers.submit(ctx, strings.TrimPrefix(id, idPrefix), func(ctx context.Context, w *worker) error {
-			return w.refreshSecrets(ctx)
-		})
+		err = errors.Join(err, s.update(ctx, strings.TrimPrefix(id, idPrefix)))
 	}
 
-	return change, nil
+	return change, err
+}
+
+// update gives a jail the current values, even if they have failed a trial. Afterwards its status shows the update.
+func (s *Secrets) update(ctx context.Context, name string) (refusal error) {
+	// If the jail's turn does not come, its next run finds the new values.
+	_, _ = s.workers.submit(ctx, name, func(ctx context.Context, w *worker) error {
+		refusal = w.refreshSecrets(ctx, true)
+		return refusal
+	})
+
+	return refusal
 }
 
 // affectedBy returns the IDs of the jails that would get new values from a Secret.
-func (m *Manager) affectedBy(doc *apijail.Secret, replacing []string) (ids []string, err error) {
-	lookup := secret.Lookup(m.secrets.Lookup).With(doc.Metadata.Name, doc.Values())
+func (s *Secrets) affectedBy(doc *apijail.Secret, replacing []string) (ids []string, err error) {
+	lookup := secret.Lookup(s.store.Lookup).With(doc.Metadata.Name, doc.Values())
 
-	for _, record := range m.secretUsers(doc.Metadata.Name) {
+	for _, record := range s.users(doc.Metadata.Name) {
 		id := targetID(record.name())
 
 		bound, err := secret.Bind(&record.Spec.Spec, lookup)
@@ -64,7 +86,7 @@ func (m *Manager) affectedBy(doc *apijail.Secret, replacing []string) (ids []str
 			return nil, driver.ErrBusy.Withf("%s", secret.CannotUse(id, err))
 		}
 
-		if !sameJSON(bound, record.Secrets) {
+		if !record.isSettledOn(bound) {
 			ids = append(ids, id)
 		}
 	}
@@ -72,18 +94,18 @@ func (m *Manager) affectedBy(doc *apijail.Secret, replacing []string) (ids []str
 	return slices.Compact(ids), nil
 }
 
-// secretUsers returns the records that refer to a Secret of this host, sorted by name.
-func (m *Manager) secretUsers(name string) []Record {
-	return slices.DeleteFunc(m.registry.records(), func(record Record) bool {
+// users returns the records that refer to a Secret of this host, sorted by name.
+func (s *Secrets) users(name string) []Record {
+	return slices.DeleteFunc(s.registry.records(), func(record Record) bool {
 		return !record.usesLocalSecrets() || !record.Spec.Spec.UsesSecret(name)
 	})
 }
 
-// CompareSecret returns what ApplySecret would do.
-func (m *Manager) CompareSecret(doc *apijail.Secret, replacing ...string) jailapi.Comparison {
-	affected, conflict := m.affectedBy(doc, replacing)
-	status, _ := m.Secret(doc.Metadata.Name) // a new one has none
-	stored, _ := m.secrets.Get(doc.Metadata.Name)
+// Compare returns what Apply would do.
+func (s *Secrets) Compare(doc *apijail.Secret, replacing ...string) jailapi.Comparison {
+	affected, conflict := s.affectedBy(doc, replacing)
+	status, _ := s.Get(doc.Metadata.Name) // a new one has none
+	stored, _ := s.store.Get(doc.Metadata.Name)
 
 	comparison := secret.Compare(doc, status, stored.Data, conflict)
 	comparison.Steps = append(comparison.Steps, secret.UpdateSteps(affected)...)
@@ -91,12 +113,12 @@ func (m *Manager) CompareSecret(doc *apijail.Secret, replacing ...string) jailap
 	return comparison
 }
 
-// Secrets describes the Secrets of this host, sorted by name.
-func (m *Manager) Secrets() []jailapi.SecretStatus {
+// List describes the Secrets of this host, sorted by name.
+func (s *Secrets) List() []jailapi.SecretStatus {
 	all := []jailapi.SecretStatus{}
 
-	for _, name := range m.secrets.Names() {
-		if status, err := m.Secret(name); err == nil {
+	for _, name := range s.store.Names() {
+		if status, err := s.Get(name); err == nil {
 			all = append(all, status)
 		}
 	}
@@ -104,9 +126,9 @@ func (m *Manager) Secrets() []jailapi.SecretStatus {
 	return all
 }
 
-// Secret describes one Secret, or returns ErrNotFound.
-func (m *Manager) Secret(name string) (jailapi.SecretStatus, error) {
-	entry, exists := m.secrets.Get(name)
+// Get describes one Secret, or returns ErrNotFound.
+func (s *Secrets) Get(name string) (jailapi.SecretStatus, error) {
+	entry, exists := s.store.Get(name)
 	if !exists {
 		return jailapi.SecretStatus{}, driver.ErrNotFound.Withf(
 			"there is no secret %s: keel get secrets lists them", document.Quote(name))
@@ -120,10 +142,10 @@ func (m *Manager) Secret(name string) (jailapi.SecretStatus, error) {
 		Error:  report.OneLine(entry.Err),
 	}
 
-	for _, record := range m.secretUsers(name) {
+	for _, record := range s.users(name) {
 		status.UsedBy = append(status.UsedBy, targetID(record.name()))
 
-		current, err := secret.Bind(&record.Spec.Spec, m.secrets.Lookup)
+		current, err := secret.Bind(&record.Spec.Spec, s.store.Lookup)
 
 		differs := err == nil && !sameJSON(current, record.Secrets)
 		if differs || errors.Is(err, secret.ErrMissing) {
@@ -137,9 +159,9 @@ func (m *Manager) Secret(name string) (jailapi.SecretStatus, error) {
 	return status, nil
 }
 
-// DeleteSecret returns ErrNotFound, or ErrBusy if a jail refers to the Secret.
-func (m *Manager) DeleteSecret(name string) error {
-	status, err := m.Secret(name)
+// Delete returns ErrNotFound, or ErrBusy if a jail refers to the Secret.
+func (s *Secrets) Delete(name string) error {
+	status, err := s.Get(name)
 	if err != nil {
 		return err
 	}
@@ -149,30 +171,7 @@ func (m *Manager) DeleteSecret(name string) error {
 			name, strings.Join(status.UsedBy, ", "))
 	}
 
-	return m.secrets.Remove(name)
-}
-
-// refreshSecrets records the current values of the jail's Secrets, which restarts its command.
-func (w *worker) refreshSecrets(ctx context.Context) error {
-	if w.target == nil || w.target.tearsDown() || w.target.rec.Trial.isUnderWay() {
-		return nil
-	}
-
-	current := w.target.rec
-	if !slices.ContainsFunc(current.withNext(), Record.usesLocalSecrets) {
-		return nil
-	}
-
-	next := current.refreshed(w.pool.secrets.Lookup)
-
-	changed, err := w.update(ctx, next)
-	for _, record := range next.withNext() {
-		if changed && record.Image != nil {
-			w.pool.options.Images.Retry(record.Image) // the login may be new
-		}
-	}
-
-	return err
+	return s.store.Remove(name)
 }
 
 // usesLocalSecrets is false for a jail of a cluster, which gets its values from the control plane.
@@ -181,27 +180,6 @@ func (r Record) usesLocalSecrets() bool {
 	refersToSecrets := len(spec.SecretKeys())+len(spec.ImagePullSecrets)+len(spec.BackupKeys()) > 0
 
 	return refersToSecrets && r.Phase != Deleting && r.isStandalone()
-}
-
-// refreshed returns the record, and its successor, with the current values of their Secrets. While one
-// is missing or unreadable, a jail keeps the values that it has.
-func (r Record) refreshed(lookup secret.Lookup) Record {
-	successor := r.Next
-
-	bound, err := secret.Bind(&r.Spec.Spec, lookup)
-	if err == nil && !sameJSON(bound, r.Secrets) {
-		r = r.withSpec(r.Spec, bound)
-	}
-
-	if successor != nil {
-		r.Next = new(*successor)
-
-		if bound, err := secret.Bind(&successor.Spec.Spec, lookup); err == nil {
-			r.Next.Secrets = bound
-		}
-	}
-
-	return r
 }
 
 // effectiveSpec returns the spec with the values of its Secrets.

@@ -39,13 +39,13 @@ func TestSecret_changeSurvivesTheAgent(t *testing.T) {
 
 	b.do(b.manager.RecordSecret(t.Context(), secretDoc(map[string]string{"password": "second-hunter2"})))
 	b.start()
-	b.equal("outdated", b.manager.Secrets()[0].Outdated, []string{"jail/web"})
+	b.equal("outdated", b.manager.Secrets.List()[0].Outdated, []string{"jail/web"})
 	b.settle()
 
 	b.running("web", true)
 	b.equal("has restarted", b.manager.Status()[0].PID != pid, true)
 	b.equal("environment", b.manager.Command("web", nil).Env, []string{"PASSWORD=second-hunter2"})
-	b.equal("outdated", b.manager.Secrets()[0].Outdated, []string(nil))
+	b.equal("outdated", b.manager.Secrets.List()[0].Outdated, []string(nil))
 }
 
 func TestSecret_changeLeavesAStoppedJailStopped(t *testing.T) {
@@ -66,26 +66,26 @@ func TestSecret_thatIsDamagedRestartsNothing(t *testing.T) {
 	b.settle()
 
 	b.equal("process", b.manager.Status()[0].PID, pid)
-	b.equal("error", b.manager.Secrets()[0].Error, "the file of secret db is damaged: apply it again")
+	b.equal("error", b.manager.Secrets.List()[0].Error, "the file of secret db is damaged: apply it again")
 }
 
 func TestSecret_staysWhileItIsUsed(t *testing.T) {
 	b, _ := withSecret(t)
 
 	for _, values := range []map[string]string{nil, {"password": "not\x00text"}} {
-		if _, err := b.manager.ApplySecret(t.Context(), secretDoc(values)); !errors.Is(err, driver.ErrBusy) {
+		if _, err := b.manager.Secrets.Apply(t.Context(), secretDoc(values)); !errors.Is(err, driver.ErrBusy) {
 			t.Errorf("%q: got %v", values, err)
 		}
 	}
 
-	if err := b.manager.DeleteSecret("db"); !errors.Is(err, driver.ErrBusy) {
+	if err := b.manager.Secrets.Delete("db"); !errors.Is(err, driver.ErrBusy) {
 		t.Errorf("got %v", err)
 	}
 
 	b.do(b.manager.Record(t.Context(), spec("web", nil)))
-	b.do(b.manager.DeleteSecret("db"))
+	b.do(b.manager.Secrets.Delete("db"))
 	b.start()
-	b.equal("secrets", len(b.manager.Secrets()), 0)
+	b.equal("secrets", len(b.manager.Secrets.List()), 0)
 
 	if _, err := b.manager.Apply(t.Context(), spec("web", usingPassword), false); jailapi.ReasonOf(err) != jailapi.Invalid {
 		t.Errorf("got %v", err)
@@ -102,10 +102,10 @@ func TestSecret_isNeverShown(t *testing.T) {
 	b.do(err)
 
 	status := b.manager.Status()[0]
-	changed := b.manager.CompareSecret(secretDoc(map[string]string{"password": "second-hunter2"}))
+	changed := b.manager.Secrets.Compare(secretDoc(map[string]string{"password": "second-hunter2"}))
 	b.equal("steps", fmt.Sprint(changed.Steps), "[{store the secret changed } {update jail/web changed }]")
 
-	shown := fmt.Sprint(comparison, changed, status.LastExit, *status.Record.Spec, b.manager.Secrets(), b.took("web"))
+	shown := fmt.Sprint(comparison, changed, status.LastExit, *status.Record.Spec, b.manager.Secrets.List(), b.took("web"))
 	if strings.Contains(shown, "hunter2") {
 		t.Error(shown)
 	}
@@ -123,15 +123,15 @@ func TestSecret_losesAKeyIfItsUserIsAboutToChange(t *testing.T) {
 	b, pid := withSecret(t)
 	renamed := secretDoc(map[string]string{"renamed": "second-hunter2"})
 
-	if _, err := b.manager.ApplySecret(t.Context(), renamed, "jail/other"); !errors.Is(err, driver.ErrBusy) {
+	if _, err := b.manager.Secrets.Apply(t.Context(), renamed, "jail/other"); !errors.Is(err, driver.ErrBusy) {
 		t.Errorf("got %v", err)
 	}
 
-	_, err := b.manager.ApplySecret(t.Context(), renamed, "jail/web")
+	_, err := b.manager.Secrets.Apply(t.Context(), renamed, "jail/web")
 	b.do(err)
 	b.settle()
 
 	b.equal("process", b.manager.Status()[0].PID, pid)
 	b.equal("environment", b.manager.Command("web", nil).Env, []string{"PASSWORD=first-hunter2"})
-	b.equal("outdated", b.manager.Secrets()[0].Outdated, []string{"jail/web"})
+	b.equal("outdated", b.manager.Secrets.List()[0].Outdated, []string{"jail/web"})
 }

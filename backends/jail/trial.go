@@ -125,6 +125,10 @@ func (r Record) reverted(message string) Record {
 	previous.Next = r.Next
 	previous.HadSecrets = r.HadSecrets || r.Spec.Spec.Sensitive()
 
+	if r.triesNewSecrets() {
+		previous.FailedSecrets = new(r.Secrets)
+	}
+
 	// A control plane only sends traffic to the generation that it has assigned.
 	if !r.isStandalone() {
 		document := *previous.Spec

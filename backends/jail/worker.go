@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"sync/atomic"
 	"time"
 
 	"github.com/tlspu/keel/backends/jail/driver"
@@ -27,7 +28,8 @@ type worker struct {
 	watch   *watch // of the running command, or nil
 	regular bool   // the next run is part of a regular pass
 
-	schedule schedule // guarded by pool.mu
+	schedule  schedule                  // guarded by pool.mu
+	announced atomic.Pointer[time.Time] // see workerPool.expectDocument
 }
 
 // exists reports whether the jail has a record, readable or not.
@@ -72,6 +74,29 @@ func (w *worker) drop() {
 	w.target = nil
 	w.readErr = nil
 	w.pool.registry.remove(w.name)
+}
+
+// admit stores the record that a request leads to. It reports whether the record changed.
+func (w *worker) admit(ctx context.Context, req request) (changed bool, err error) {
+	err = w.pool.admission.admit(ctx, w.pool.host, req, func(record Record) (err error) {
+		if err := w.pool.volumes.Guard.CheckUnfenced(req.volumes()); err != nil {
+			return err
+		}
+
+		changed, err = w.update(ctx, record)
+		if err == nil {
+			w.target.successorErr = nil
+			w.announced.Store(nil)
+		}
+
+		return err
+	})
+
+	if err == nil && req.image != nil {
+		w.pool.options.Images.Retry(req.image) // the login may be new
+	}
+
+	return changed, err
 }
 
 // update stores a record on an operator's request, and reports whether it differs from the current
@@ -130,7 +155,7 @@ func (w *worker) run(ctx context.Context) drift.Result {
 	}
 
 	if w.target != nil {
-		refreshErr := w.refreshSecrets(ctx)
+		refreshErr := w.refreshSecrets(ctx, false)
 
 		result = w.ensure(ctx)
 		if result.Err == nil {

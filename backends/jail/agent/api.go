@@ -36,7 +36,7 @@ type api struct {
 func (a *api) handlers(ctx context.Context) map[string]handler {
 	jails := jailHandlers{manager: a.manager, member: a.member, now: a.now}
 	images := imageHandlers{manager: a.manager, images: a.images, drv: a.drv}
-	secrets := secretHandlers{manager: a.manager}
+	secrets := secretHandlers{secrets: a.manager.Secrets}
 	volumes := volumeHandlers{log: a.log, manager: a.manager}
 	moves := moveHandlers{log: a.log, member: a.member, now: a.now}
 

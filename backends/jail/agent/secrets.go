@@ -12,7 +12,7 @@ import (
 
 // secretHandlers serve the Secrets of the host.
 type secretHandlers struct {
-	manager *jail.Manager
+	secrets *jail.Secrets
 }
 
 // readSecret reads the document of the named Secret.
@@ -41,7 +41,7 @@ func (h secretHandlers) put(ctx context.Context, r request) (int, any, error) {
 		return 0, nil, err
 	}
 
-	change, err := h.manager.ApplySecret(ctx, doc, r.replacing...)
+	change, err := h.secrets.Apply(ctx, doc, r.replacing...)
 
 	return http.StatusOK, change, err
 }
@@ -52,19 +52,19 @@ func (h secretHandlers) diff(_ context.Context, r request) (int, any, error) {
 		return 0, nil, err
 	}
 
-	return http.StatusOK, h.manager.CompareSecret(doc, r.replacing...), nil
+	return http.StatusOK, h.secrets.Compare(doc, r.replacing...), nil
 }
 
 func (h secretHandlers) list(context.Context, request) (int, any, error) {
-	return http.StatusOK, h.manager.Secrets(), nil
+	return http.StatusOK, h.secrets.List(), nil
 }
 
 func (h secretHandlers) get(_ context.Context, r request) (int, any, error) {
-	status, err := h.manager.Secret(r.name)
+	status, err := h.secrets.Get(r.name)
 
 	return http.StatusOK, status, err
 }
 
 func (h secretHandlers) remove(_ context.Context, r request) (int, any, error) {
-	return http.StatusOK, struct{}{}, h.manager.DeleteSecret(r.name)
+	return http.StatusOK, struct{}{}, h.secrets.Delete(r.name)
 }

@@ -169,7 +169,12 @@ func (s *Settings) awaitUser(ctx context.Context, env plugin.Env, user string) e
 			return true, err
 		}
 
-		return s.settled(&first, now)
+		done, err := s.settled(&first, now)
+		if done && now.FailedUpdate != "" && now.FailedUpdate != first.FailedUpdate {
+			err = errors.Join(errors.New(now.FailedUpdate), err)
+		}
+
+		return done, err
 	})
 }
 
