@@ -55,7 +55,6 @@ test: $(TOOLS)/gotestsum ## run the unit, contract and model tests, and each pro
 	@PATH='$(TOOLS)':"$$PATH" test/run.sh main
 
 test-system: $(TOOLS)/gotestsum ## run the system suites in full; for one, add SUITE=jails; needs make parts
-	@test/parts/earlier.sh '$(CACHE)'
 	@PATH='$(TOOLS)':"$$PATH" test/run.sh system $(SUITE)
 
 test-freebsd: ## test on disposable FreeBSD hosts: FREEBSD_HOSTS='root@a root@b' FREEBSD_BASE=base.txz

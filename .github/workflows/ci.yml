@@ -22,7 +22,6 @@ jobs:
     steps:
       - uses: actions/checkout@v4
         with:
-          fetch-depth: 0 # the upgrade tests build an earlier commit
           persist-credentials: false
       - name: Free disk space
         run: sudo rm -rf /usr/local/lib/android /usr/share/dotnet

@@ -12,7 +12,7 @@ import (
 )
 
 // updateFields lists what a control plane sends to an agent, by the capability version that
-// introduced it. Agents of these versions exist, so a list never changes. The fields of specs have
+// introduced it. The list of a released version never changes. The fields of specs have
 // their version in package jail.
 func updateFields() map[int][]string {
 	return map[int][]string{1: strings.Fields(`
@@ -28,12 +28,9 @@ func updateFields() map[int][]string {
 		Network.delta Network.hash Network.position Network.clusterCIDR Network.serviceCIDR
 		Network.routes Network.services
 		Endpoints.vip Endpoints.replicas
-	`), Version2: strings.Fields(`
 		Assignments.images Assignment.volumes Endpoints.standby Endpoints.kernel
-	`), Version3: strings.Fields(`
 		Assignments.logins Assignment.secrets BoundSecrets.values BoundSecrets.logins
 		Endpoints.otherPorts Endpoints.addresses Endpoints.aliases Port.number Port.udp Delta.addresses
-	`), VersionMoves: strings.Fields(`
 		Assignments.transfers Transfer.step Transfer.volumes Transfer.peer Transfer.jails
 		Peer.name Peer.address Peer.key
 	`)}

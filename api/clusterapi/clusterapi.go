@@ -248,14 +248,6 @@ func OnPort(addresses []netip.AddrPort, port uint16) (moved []netip.AddrPort) {
 	return moved
 }
 
-// Version2 is the capability version that introduced [Endpoints.Standby], [Endpoints.Kernel],
-// [Assignments.Images], [Assignment.Volumes] and HTTP-01.
-const Version2 = 2
-
-// Version3 is the capability version that introduced Secrets, services with other ports than one of
-// TCP, [Endpoints.Addresses] and [Endpoints.Aliases].
-const Version3 = 3
-
 // An Image is a resolved image reference.
 type Image struct {
 	Ref      string `json:"ref"`                // with a digest, unless it is a base image

@@ -6,9 +6,6 @@ import (
 	"github.com/tlspu/keel/api/jail"
 )
 
-// VersionMoves is the capability version that introduced [Assignments.Transfers].
-const VersionMoves = 5
-
 // The reasons of the events of a move.
 const (
 	VolumeMoving     = "VolumeMoving"

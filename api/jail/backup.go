@@ -35,19 +35,19 @@ func (Backup) fields() []field {
 			Key: "secret",
 			Description: "The name of a Secret with the keys " + RepositoryKey + " and " + PasswordKey +
 				", and the credentials of the storage. The jail does not get them.",
-			Since:  4,
+			Since:  1,
 			Schema: matching(labelPattern),
 		},
 		{
 			Key:         "every",
 			Description: "The time between two backups, from 1m to 744h.",
-			Since:       4,
+			Since:       1,
 			Schema:      matching(`([0-9]+[hms])+`),
 		},
 		{
 			Key:         "keep",
 			Description: "Which backups stay, as with the options of restic forget. Default: all.",
-			Since:       4,
+			Since:       1,
 		},
 	}
 }
@@ -63,7 +63,7 @@ type Retention struct {
 
 func (Retention) fields() []field {
 	rule := func(key, description string) field {
-		return field{Key: key, Description: description, Since: 4, Schema: integer(0, maxKeptBackups)}
+		return field{Key: key, Description: description, Since: 1, Schema: integer(0, maxKeptBackups)}
 	}
 
 	return []field{

@@ -6,9 +6,9 @@ import (
 	"testing"
 )
 
-// Agents of version 1 exist, so it never gains a field.
+// A released version never gains a field.
 func TestIngressFields_haveACapabilityVersion(t *testing.T) {
-	const wantInVersion1 = 15
+	const wantInVersion1 = 18
 
 	inVersion1 := 0
 	eachMember("", reflect.TypeFor[IngressSpec](), "", func(path string, m member) {
@@ -33,9 +33,8 @@ func TestIngressFields_haveACapabilityVersion(t *testing.T) {
 // A control plane only checks the capability version of the template.
 func TestServiceFields_doNotReachAgentsUnchecked(t *testing.T) {
 	onlyForTheControlPlane := []string{"replicas", "updateStrategy", "minReadySeconds", "progressDeadlineSeconds"}
-	understoodByEveryAgent := []string{"port"}
-	withheldAsEndpoints := []string{"dataPath", "ports"}
-	known := slices.Concat(onlyForTheControlPlane, understoodByEveryAgent, withheldAsEndpoints, []string{"template"})
+	understoodByEveryAgent := []string{"port", "dataPath", "ports"}
+	known := slices.Concat(onlyForTheControlPlane, understoodByEveryAgent, []string{"template"})
 
 	for _, m := range members(reflect.TypeFor[ServiceSpec](), "") {
 		if !slices.Contains(known, m.Key) {
@@ -45,32 +44,10 @@ func TestServiceFields_doNotReachAgentsUnchecked(t *testing.T) {
 	}
 }
 
-func TestRequiredCapability_ofOmissionsAndParameters(t *testing.T) {
-	limits := Resources{CPU: "1", Memory: "64M"}
-
-	tests := map[string]struct {
-		spec Spec
-		want int
-	}{
-		"both limits":        {Spec{Image: "a", Resources: limits}, 1},
-		"no quota":           {Spec{Image: "a", Volumes: []Volume{{Name: "data"}}}, 3},
-		"no limit":           {Spec{Image: "a"}, 2},
-		"no cpu limit":       {Spec{Image: "a", Resources: Resources{Memory: "64M"}}, 2},
-		"an old parameter":   {Spec{Resources: limits, Parameters: map[string]string{"sysvshm": "new"}}, 1},
-		"a new parameter":    {Spec{Resources: limits, Parameters: map[string]string{"mount.procfs": "true"}}, 2},
-		"a command in PATH":  {Spec{Resources: limits, Command: []string{"sleep"}}, 3},
-		"a file in a volume": {Spec{Files: []File{{Path: "/v/a"}}, Volumes: []Volume{{MountPath: "/v"}}}, 3},
-	}
-
-	if got, _ := (Spec{Image: "a", Resources: limits}).RequiredCapability(); got != 3 {
-		t.Errorf("no restart policy: got %d, want 3", got)
-	}
-
-	for name, tt := range tests {
-		tt.spec.RestartPolicy = Always
-
-		if got, _ := tt.spec.RequiredCapability(); got != tt.want {
-			t.Errorf("%s: got %d, want %d", name, got, tt.want)
+func TestParameters_haveACapabilityVersion(t *testing.T) {
+	for key, p := range parameters() {
+		if p.since < 1 || p.since > CapabilityVersion {
+			t.Errorf("%s needs a since from 1 to CapabilityVersion", key)
 		}
 	}
 }

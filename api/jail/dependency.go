@@ -35,13 +35,13 @@ func (Dependency) fields() []field {
 		{
 			Key:         "name",
 			Description: "A jail of the same host. In a cluster, a Service or a Jail.",
-			Since:       3,
+			Since:       1,
 			Schema:      matching(labelPattern),
 		},
 		{
 			Key:         "condition",
 			Description: "Started, Ready, or Completed for a command that has exited with status 0 and is not restarted.",
-			Since:       3,
+			Since:       1,
 			Default:     Ready,
 			Schema:      Schema{"enum": conditions()},
 		},

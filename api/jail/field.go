@@ -188,42 +188,11 @@ func yieldSetFields(at document.Path, parent reflect.Value, yield func(document.
 func (s Spec) RequiredCapability() (version int, field string) {
 	version, field = requiredCapability(s)
 
-	raise := func(needed int, by string) {
-		if needed > version {
-			version = needed
-			field = by
-		}
-	}
-
 	for _, key := range slices.Sorted(maps.Keys(s.Parameters)) {
-		raise(parameters()[key].since, "parameters."+key)
-	}
-
-	// An agent of version 1 requires both limits.
-	unlimited := s.Resources.CPU == "" || s.Resources.Memory == ""
-	if unlimited && version > 0 {
-		raise(2, "resources without cpu or memory")
-	}
-
-	if slices.ContainsFunc(s.Ports, Port.OnLoopback) {
-		raise(3, "a port on 127.0.0.1")
-	}
-
-	// Before version 3, these were required.
-	if s.RestartPolicy == "" && version > 0 {
-		raise(3, "an omitted restartPolicy")
-	}
-
-	if slices.ContainsFunc(s.Volumes, func(v Volume) bool { return v.Size == "" && v.HostPath == "" }) {
-		raise(3, "a volume without size")
-	}
-
-	if len(s.Command) > 0 && !strings.HasPrefix(s.Command[0], "/") {
-		raise(3, "command without an absolute path")
-	}
-
-	if s.hasFileInVolume() {
-		raise(3, "files in a volume")
+		if since := parameters()[key].since; since > version {
+			version = since
+			field = "parameters." + key
+		}
 	}
 
 	return version, field

@@ -88,20 +88,20 @@ func (IngressSpec) fields() []field {
 		{
 			Key:         "maxBodySize",
 			Description: "The largest request body, such as 10M. A larger one gets 413. Default: no limit.",
-			Since:       2,
+			Since:       1,
 			Schema:      sizeSchema(),
 		},
 		{
 			Key:         "readTimeoutSeconds",
 			Description: "How long a backend may send nothing. The client then gets 504, or its stream ends.",
-			Since:       2,
+			Since:       1,
 			Default:     DefaultReadTimeoutSeconds,
 			Schema:      integer(0, maxSeconds),
 		},
 		{
 			Key:         "writeTimeoutSeconds",
 			Description: "How long an upload or a download may stall.",
-			Since:       2,
+			Since:       1,
 			Default:     DefaultWriteTimeoutSeconds,
 			Schema:      integer(0, maxSeconds),
 		},

@@ -21,12 +21,12 @@ func (HostAlias) fields() []field {
 		{
 			Key:         "ip",
 			Description: "An IP address, or " + HostGateway + " for the address of the host on the jail's bridge.",
-			Since:       3,
+			Since:       1,
 		},
 		{
 			Key:         "hostnames",
 			Description: "The names of that address.",
-			Since:       3,
+			Since:       1,
 			Schema:      hostnamesSchema(),
 		},
 	}

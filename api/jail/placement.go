@@ -26,13 +26,13 @@ func (Requests) fields() []field {
 			Key: "cpu",
 			Description: "Cores, at most the limit. Default: the limit, or without one " +
 				string(DefaultCPURequest) + ".",
-			Since:  3,
+			Since:  1,
 			Schema: cpuSchema(),
 		},
 		{
 			Key:         "memory",
 			Description: "At most the limit. Default: the limit, or without one " + string(DefaultMemoryRequest) + ".",
-			Since:       3,
+			Since:       1,
 			Schema:      sizeSchema(),
 		},
 	}

@@ -26,23 +26,23 @@ func (SecurityContext) fields() []field {
 		{
 			Key:         "capabilities",
 			Description: "Changes to the default capabilities. Only a process that runs as root has any.",
-			Since:       3,
+			Since:       1,
 		},
 		{
 			Key:         "allowPrivilegeEscalation",
 			Description: "With false, setuid programs and file capabilities have no effect.",
-			Since:       3,
+			Since:       1,
 			Default:     true,
 		},
 		{
 			Key:         "readOnlyRootFilesystem",
 			Description: "Makes everything read-only except volumes, tmpfs and /dev.",
-			Since:       3,
+			Since:       1,
 		},
 		{
 			Key:         "sysctls",
 			Description: "Settings of the jail's network stack. Each needs the agent's --allow-sysctl.",
-			Since:       3,
+			Since:       1,
 		},
 	}
 }
@@ -58,13 +58,13 @@ func (Capabilities) fields() []field {
 		{
 			Key:         "add",
 			Description: "Names such as NET_ADMIN. One that is not a default needs the agent's --allow-capability.",
-			Since:       3,
+			Since:       1,
 			Schema:      Schema{"type": "array", "items": Schema{"enum": KnownCapabilities()}},
 		},
 		{
 			Key:         "drop",
 			Description: "Names such as CHOWN, or ALL for all that are not added.",
-			Since:       3,
+			Since:       1,
 			Schema:      Schema{"type": "array", "items": Schema{"enum": append(KnownCapabilities(), allCapabilities)}},
 		},
 	}
@@ -119,13 +119,13 @@ func (Sysctl) fields() []field {
 		{
 			Key:         "name",
 			Description: "Such as net.ipv4.ip_forward.",
-			Since:       3,
+			Since:       1,
 			Schema:      matching(sysctlPattern),
 		},
 		{
 			Key:         "value",
 			Description: `The value, as a string: "1".`,
-			Since:       3,
+			Since:       1,
 		},
 	}
 }
@@ -146,19 +146,19 @@ func (Device) fields() []field {
 		{
 			Key:         "hostPath",
 			Description: "A device such as /dev/net/tun, or a directory of devices such as /dev/dri.",
-			Since:       3,
+			Since:       1,
 			Schema:      matching(`/dev/.+`),
 		},
 		{
 			Key:         "mountPath",
 			Description: "Its path in the jail, below /dev. Default: hostPath.",
-			Since:       3,
+			Since:       1,
 			Schema:      matching(`/dev/.+`),
 		},
 		{
 			Key:         "readOnly",
 			Description: "Forbids opening it for writing.",
-			Since:       3,
+			Since:       1,
 		},
 	}
 }
@@ -181,19 +181,19 @@ func (Tmpfs) fields() []field {
 		{
 			Key:         "mountPath",
 			Description: "An absolute path in the jail, as for a volume, or on Linux /dev/shm. It cannot contain a volume.",
-			Since:       3,
+			Since:       1,
 			Schema:      anyOf(mountPathSchema(), Schema{"const": SharedMemory}),
 		},
 		{
 			Key:         "size",
 			Description: "The most that it may hold. On Linux its content also counts as the jail's memory.",
-			Since:       3,
+			Since:       1,
 			Schema:      sizeSchema(),
 		},
 		{
 			Key:         "mode",
 			Description: "The octal mode of its root directory, which belongs to root.",
-			Since:       3,
+			Since:       1,
 			Default:     defaultTmpfsMode,
 			Schema:      matching(`0*[01]?[0-7]{1,3}`),
 		},
@@ -225,7 +225,7 @@ func (Lifecycle) fields() []field {
 		{
 			Key:         "stopSignal",
 			Description: "Such as SIGQUIT. Default: the image's, or SIGTERM.",
-			Since:       3,
+			Since:       1,
 			Schema:      matching(stopSignalPattern),
 		},
 	}
@@ -326,11 +326,4 @@ func (c *validator) tmpfs(at document.Path, t Tmpfs, earlier []Tmpfs, s *Spec) {
 
 	inFile := slices.ContainsFunc(s.Files, func(f File) bool { return within(t.MountPath, f.Path) })
 	c.require(!inFile, at.Key("mountPath"), t.MountPath, "overlaps a file")
-}
-
-// hasFileInVolume reports whether one of the files lies in a volume.
-func (s Spec) hasFileInVolume() bool {
-	return slices.ContainsFunc(s.Files, func(f File) bool {
-		return slices.ContainsFunc(s.Volumes, func(v Volume) bool { return within(f.Path, v.MountPath) })
-	})
 }

@@ -122,7 +122,7 @@ func (ValueSource) fields() []field {
 		{
 			Key:         "secretKeyRef",
 			Description: "One value of a Secret, which must exist. A change of that value restarts the command too.",
-			Since:       3,
+			Since:       1,
 		},
 	}
 }
@@ -138,13 +138,13 @@ func (SecretKeyRef) fields() []field {
 		{
 			Key:         "name",
 			Description: "The name of the Secret.",
-			Since:       3,
+			Since:       1,
 			Schema:      matching(labelPattern),
 		},
 		{
 			Key:         "key",
 			Description: "The key in its stringData or data.",
-			Since:       3,
+			Since:       1,
 			Schema:      matching(secretKeyPattern),
 		},
 	}
@@ -165,7 +165,7 @@ func (SecretRef) fields() []field {
 		{
 			Key:         "name",
 			Description: "The name of the Secret.",
-			Since:       3,
+			Since:       1,
 			Schema:      matching(labelPattern),
 		},
 	}

@@ -13,14 +13,8 @@ import (
 // the new version as its Since.
 //
 // History:
-//   - 1: 2026-12-26: the first version
-//   - 2: 2026-12-26: standby replicas, the kernel path, pulls before an update, required volumes,
-//     HTTP-01, and the limits of an Ingress; optional limits, resources.hardMemoryLimit, and the
-//     parameters mount.*
-//   - 3: 2026-12-26: what applications need; see the fields whose Since is 3
-//   - 4: 2026-12-26: updateTrial, and the backup of a volume
-//   - 5: 2026-12-26: moving volumes
-const CapabilityVersion = 5
+//   - 1: the first version
+const CapabilityVersion = 1
 
 // Spec is the declared state of a jail. Fields that a Kubernetes container also has use
 // its names and meaning. To add one, see docs/develop/adding-a-jail-field.md.
@@ -75,13 +69,13 @@ func (Spec) fields() []field {
 			Key: "imagePullSecrets",
 			Description: "Secrets with the key " + LoginKey + ". Their registry logins are preferred to those of " +
 				"the host.",
-			Since:  3,
+			Since:  1,
 			Change: InPlace,
 		},
 		{
 			Key:         "nodeSelector",
 			Description: "Only in a cluster: the labels that a node must have to get the jail.",
-			Since:       3,
+			Since:       1,
 			Change:      InPlace,
 			Schema:      nodeSelectorSchema(),
 		},
@@ -146,21 +140,21 @@ func (Spec) fields() []field {
 		{
 			Key:         "hostname",
 			Description: "The host name that the jail's programs see. Default: the name of the jail.",
-			Since:       3,
+			Since:       1,
 			Change:      Restart,
 			Schema:      matching(hostnamePattern),
 		},
 		{
 			Key:         "hostAliases",
 			Description: "Additional entries of /etc/hosts.",
-			Since:       3,
+			Since:       1,
 			Change:      Restart,
 		},
 		{
 			Key: "dependsOn",
 			Description: "What a new or changed jail waits for before it starts. A restart after a crash or a " +
 				"reboot does not wait.",
-			Since:  3,
+			Since:  1,
 			Change: InPlace,
 		},
 		{
@@ -194,7 +188,7 @@ func (Spec) fields() []field {
 			Key: "updateTrial",
 			Description: "Tries an update on a snapshot of the volumes, while only the readiness probe can connect. " +
 				"If that fails, the previous version and its data are restored. {} selects the defaults.",
-			Since:  4,
+			Since:  1,
 			Change: InPlace,
 		},
 		{
@@ -221,7 +215,7 @@ func (Spec) fields() []field {
 		{
 			Key:         "imageHealthcheck",
 			Description: "Whether the image's HEALTHCHECK is the readiness probe if none is declared.",
-			Since:       3,
+			Since:       1,
 			Default:     true,
 			Change:      InPlace,
 		},
@@ -230,31 +224,31 @@ func (Spec) fields() []field {
 			Description: "Whether a small init is PID 1, which forwards signals and reaps orphans. With false, " +
 				"the command is PID 1; only Linux can do that. Default: true, unless the program is /init or " +
 				"/sbin/init.",
-			Since:  3,
+			Since:  1,
 			Change: Restart,
 		},
 		{
 			Key:         "lifecycle",
 			Description: "How the command is stopped.",
-			Since:       3,
+			Since:       1,
 			Change:      Restart,
 		},
 		{
 			Key:         "securityContext",
 			Description: "Linux only: what the jail's processes may do.",
-			Since:       3,
+			Since:       1,
 			Change:      Restart,
 		},
 		{
 			Key:         "devices",
 			Description: "Linux only: devices of the host. Each needs the agent's --allow-device.",
-			Since:       3,
+			Since:       1,
 			Change:      Restart,
 		},
 		{
 			Key:         "tmpfs",
 			Description: "File systems in memory. They begin empty, whatever the image has there.",
-			Since:       3,
+			Since:       1,
 			Change:      Restart,
 		},
 	}
@@ -347,14 +341,14 @@ func (Network) fields() []field {
 		{
 			Key:         "domain",
 			Description: "The application that the jail belongs to. It sees the aliases of the jails with the same domain.",
-			Since:       3,
+			Since:       1,
 			Change:      Restart,
 			Schema:      matching(labelPattern),
 		},
 		{
 			Key:         "aliases",
 			Description: "Further names of the jail, for the jails with the same domain.",
-			Since:       3,
+			Since:       1,
 			Change:      InPlace,
 			Schema:      hostnamesSchema(),
 		},
@@ -403,7 +397,7 @@ func (Resources) fields() []field {
 			Key: "hardMemoryLimit",
 			Description: "Makes FreeBSD kill a process at the memory limit, as Linux always does. FreeBSD counts " +
 				"shared memory once for each process, so do not use it for PostgreSQL.",
-			Since:  2,
+			Since:  1,
 			Change: InPlace,
 		},
 		{
@@ -426,7 +420,7 @@ func (Resources) fields() []field {
 		{
 			Key:         "requests",
 			Description: "What a cluster reserves for the jail on its node. A single host reserves nothing.",
-			Since:       3,
+			Since:       1,
 			Change:      InPlace,
 		},
 	}

@@ -29,14 +29,14 @@ func (UpdateTrial) fields() []field {
 		{
 			Key:         "timeoutSeconds",
 			Description: "How long the new version has to pass, including any migration of its data.",
-			Since:       4,
+			Since:       1,
 			Default:     defaultTrialTimeout,
 			Schema:      integer(0, maxTrialSeconds),
 		},
 		{
 			Key:         "minReadySeconds",
 			Description: "How long its readiness probe must succeed without a failure. It runs every second.",
-			Since:       4,
+			Since:       1,
 			Default:     defaultTrialMinReady,
 			Schema:      integer(0, maxTrialSeconds),
 		},

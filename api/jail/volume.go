@@ -62,21 +62,21 @@ func (Volume) fields() []field {
 			Key: "shared",
 			Description: "In a cluster: all replicas, Services and Jails that name the volume use the same one, " +
 				"and run on its node. Without it, each replica has its own.",
-			Since:  3,
+			Since:  1,
 			Change: InPlace,
 		},
 		{
 			Key: "group",
 			Description: "In a cluster: volumes of one group are created on the same node. Use it for shared " +
 				"volumes that a later jail will need together.",
-			Since:  3,
+			Since:  1,
 			Change: InPlace,
 			Schema: matching(labelPattern),
 		},
 		{
 			Key:         "backup",
 			Description: "Copies the volume to a restic repository regularly.",
-			Since:       4,
+			Since:       1,
 			Change:      InPlace,
 		},
 	}

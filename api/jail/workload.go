@@ -65,7 +65,7 @@ func (EnvVar) fields() []field {
 		{
 			Key:         "valueFrom",
 			Description: "Instead of value. In the arguments of the command, $(NAME) then stands for the value.",
-			Since:       3,
+			Since:       1,
 		},
 	}
 }
@@ -146,7 +146,7 @@ func (File) fields() []field {
 		{
 			Key:         "valueFrom",
 			Description: "Instead of content. The file then counts as sensitive.",
-			Since:       3,
+			Since:       1,
 		},
 	}
 }
@@ -483,12 +483,12 @@ func parameters() map[string]parameter {
 		"mount.fdescfs": {
 			pattern:     "true|false",
 			description: `Whether /dev/fd lists all open files, as bash and Java need: "true" or "false".`,
-			since:       2,
+			since:       1,
 		},
 		"mount.procfs": {
 			pattern:     "true|false",
 			description: `Whether /proc is mounted, and lists the jail's processes: "true" or "false".`,
-			since:       2,
+			since:       1,
 		},
 	}
 }

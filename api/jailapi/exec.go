@@ -12,23 +12,12 @@ import (
 type Exec struct {
 	Command  []string  `json:"command" yaml:"command"`
 	Terminal *Terminal `json:"terminal,omitempty" yaml:"terminal,omitempty"` // nil: the command gets no terminal
-	// User is USER[:GROUP] of the jail, by name or ID. Default: that of the jail's command. It needs the
-	// header "Upgrade: keel-exec/2".
+	// User is USER[:GROUP] of the jail, by name or ID. Default: that of the jail's command.
 	User string `json:"user,omitempty" yaml:"user,omitempty"`
 }
 
 // Protocol is the value of the header Upgrade.
 const Protocol = "keel-exec"
-
-// Upgrade returns the header Upgrade for a request. An agent that would ignore User, and perhaps run
-// the command as root, refuses it.
-func (e Exec) Upgrade() string {
-	if e.User != "" {
-		return Protocol + "/2"
-	}
-
-	return Protocol
-}
 
 // Terminal describes the client's terminal.
 type Terminal struct {

@@ -149,7 +149,7 @@ func (o *Options) findWritten(ctx context.Context, r Record, dir string, except 
 	return file, nil
 }
 
-// imageVolumes returns the VOLUMEs of both images. Earlier builds have not recorded those of the old one.
+// imageVolumes returns the VOLUMEs of the images of the records.
 func imageVolumes(records ...Record) []string {
 	var all []string
 	for _, r := range records {

@@ -1,10 +1,7 @@
 package host
 
 import (
-	"context"
-	"errors"
 	"fmt"
-	"io"
 
 	"golang.org/x/sys/unix"
 )
@@ -19,34 +16,6 @@ func (t *Tree) Append(path string, data []byte) error {
 	}
 
 	return pathError("append to", path, err)
-}
-
-// Rotate rotates a log by copy and truncate: it saves the last max bytes as older, then
-// empties path. Data appended during the call may be lost. path is emptied even if older
-// cannot be written, so that a log cannot fill the disk.
-func (t *Tree) Rotate(ctx context.Context, path, older string, max int64) error {
-	fd, err := t.openLog(path, unix.O_RDWR)
-	if err != nil {
-		return pathError("cut", path, err)
-	}
-	defer closeFD(fd)
-
-	info, err := fstat(fd, path)
-	if err == nil {
-		last := io.NewSectionReader(readerAt(fd), info.size-max, max)
-		if info.size < max {
-			last = io.NewSectionReader(readerAt(fd), 0, info.size)
-		}
-
-		_, err = t.Put(ctx, older, last, Attr{Private: true})
-	}
-
-	if err != nil && ctx.Err() != nil {
-		return pathError("cut", path, err)
-	}
-
-	truncateErr := retryEINTR(func() error { return unix.Ftruncate(fd, 0) })
-	return pathError("cut", path, errors.Join(err, truncateErr))
 }
 
 // openLog opens a regular file for writing.

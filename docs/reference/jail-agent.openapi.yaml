@@ -202,7 +202,7 @@ components:
                     $ref: '#/components/schemas/Terminal'
                     description: 'nil: the command gets no terminal'
                 user:
-                    description: 'User is USER[:GROUP] of the jail, by name or ID. Default: that of the jail''s command. It needs the header "Upgrade: keel-exec/2".'
+                    description: 'User is USER[:GROUP] of the jail, by name or ID. Default: that of the jail''s command.'
                     type: string
             required:
                 - command

@@ -44,11 +44,8 @@ func (h host) install(path string) {
 }
 
 func bootCluster(t testing.TB, tags ...string) cluster {
-	return bootClusterWith(t, parts.Keel(t)+"/keel", tags...)
-}
+	keel := parts.Keel(t) + "/keel"
 
-// bootClusterWith installs a binary that is in a temporary directory of the test.
-func bootClusterWith(t testing.TB, keel string, tags ...string) cluster {
 	c := cluster{network: machine.NewSwitch(t, "192.0.2.254/24")}
 	for i := range 3 {
 		c.nodes = append(c.nodes, bootWith(t, map[string]string{installed: keel}))

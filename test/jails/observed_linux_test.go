@@ -38,17 +38,11 @@ type observed struct {
 	*observer
 	timings
 
-	fastPath string
 	versions int // that have been used
 }
 
 func bootObserved(t testing.TB, timings timings, tags ...string) *observed {
-	return bootCluster(t, tags...).runObserved(timings, "Kernel")
-}
-
-// runObserved starts the cluster and its services. fastPath is the dataPath of fast, or empty.
-func (c cluster) runObserved(timings timings, fastPath string) *observed {
-	t := c.TB
+	c := bootCluster(t, tags...)
 
 	c.write("/etc/keel/keel.yaml", `controlplane: {advertise-addr: ["192.0.2.2:7620"], `+timings.controlPlane+"}")
 	c.sh("systemctl enable --now keel-controlplane")
@@ -61,7 +55,7 @@ func (c cluster) runObserved(timings timings, fastPath string) *observed {
 		}
 	})
 
-	o := &observed{observer: &observer{cluster: c}, timings: timings, fastPath: fastPath}
+	o := &observed{observer: &observer{cluster: c}, timings: timings}
 
 	db := o.service("db", 1, "root /data; dav_methods PUT; autoindex on; autoindex_format json;")
 	templateOf(db)["volumes"] = []object{{"name": "data", "mountPath": "/data", "size": "1G"}}
@@ -118,8 +112,8 @@ func (o *observed) site(name string) object {
 	o.versions++
 
 	site := o.service(name, 3, fmt.Sprintf(`return 200 "version-%d $hostname $remote_addr";`, o.versions))
-	if name == "fast" && o.fastPath != "" {
-		specOf(site)["dataPath"] = o.fastPath
+	if name == "fast" {
+		specOf(site)["dataPath"] = "Kernel"
 	}
 
 	return site

@@ -46,7 +46,6 @@ func Missing(t testing.TB, name, how string) {
 // "services-root" with the services of an appliance, which are off. "node-root" has
 // containerd, runc and CNI plugins. "zfs-fuse" and "prometheus" are
 // unpacked Debian packages, and "pebble" is the ACME test server itself.
-// "earlier-keel" is what the upgrade tests start from, see earlier.sh.
 // All tests share them and must not write to them.
 func Dir(name string) string {
 	return filepath.Join(cache(), name)
@@ -99,10 +98,6 @@ func find(name string) error {
 		"podman-root", "zfs-fuse", "prometheus":
 		if _, err := os.Stat(filepath.Join(Dir(name), ".complete")); err != nil {
 			return fmt.Errorf("build it once with `make parts` as root")
-		}
-	case "earlier-keel":
-		if _, err := os.Stat(filepath.Join(Dir(name), ".complete")); err != nil {
-			return fmt.Errorf("run the test with `make test-system`, which builds it")
 		}
 	case "pebble":
 		if _, err := os.Stat(Dir(name)); err != nil {

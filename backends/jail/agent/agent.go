@@ -31,7 +31,6 @@ import (
 	"github.com/tlspu/keel/core/pki"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
-	"github.com/tlspu/keel/core/wait"
 )
 
 // An agent manages the jails of one host.
@@ -424,9 +423,6 @@ func hostID(root string) (string, error) {
 	return os.Hostname()
 }
 
-// rotateInterval is the time between two checks of the output of jails.
-const rotateInterval = 5 * time.Second
-
 // run manages the jails and serves requests until ctx is done.
 func (a *agent) run(ctx context.Context) error {
 	defer a.release()
@@ -460,8 +456,6 @@ func (a *agent) run(ctx context.Context) error {
 		others.Go(func() { a.member.Run(running) })
 	}
 
-	others.Go(func() { a.trim(running) })
-
 	err := a.server.Run(running, func(ctx context.Context) error {
 		defer stop()
 
@@ -482,19 +476,6 @@ func (a *agent) run(ctx context.Context) error {
 	a.log.Info("agent stopped; jails keep running")
 
 	return err
-}
-
-// trim limits the output of the commands of an earlier build, until ctx is done.
-func (a *agent) trim(ctx context.Context) {
-	lastErr := ""
-	for wait.Sleep(ctx, rotateInterval) == nil {
-		text := report.OneLine(a.runs.Trim(ctx))
-		if text != lastErr && text != "" && ctx.Err() == nil {
-			a.log.Warn("cannot rotate jail logs", "err", text)
-		}
-
-		lastErr = text
-	}
 }
 
 // report logs the result of a run: each change, and an error or a wait once.

@@ -83,7 +83,6 @@ func (a *agent) join(ctx context.Context, s clusterSettings, dir, name string) (
 	if saved.Certificate == nil && len(s.Join) == 0 && s.Token == "" {
 		// In case the host has left a cluster.
 		proxy.Process{Socket: dir + proxySocket}.Stop(ctx)
-		proxy.Process{Socket: dir + earlierProxySocket}.Stop(ctx)
 
 		return nil, nil
 	}
@@ -130,7 +129,6 @@ func (a *agent) join(ctx context.Context, s clusterSettings, dir, name string) (
 	o.Name = name
 	o.Subnet = saved.Subnet
 	o.Client = clusterclient.New(saved, path, heartbeatTimeout)
-	o.StopEarlierProxy = proxy.Process{Socket: dir + earlierProxySocket}.Stop
 	o.Proxy, err = a.openProxy(ctx, dir)
 
 	return o, err

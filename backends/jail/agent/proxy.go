@@ -40,10 +40,6 @@ func proxyCommand() plugin.Command {
 const (
 	proxyDir    = "/proxy"
 	proxySocket = proxyDir + "/admin"
-
-	// earlierProxySocket is that of builds whose proxy cannot pass on its sockets. On Linux, the first of them
-	// listen on the ports of the services, so they can keep serving until the kernel redirects those.
-	earlierProxySocket = proxyDir + "/socket"
 )
 
 // openProxy returns the service proxy. That of a simulated host runs in this process.
@@ -81,7 +77,6 @@ func (a *agent) openProxy(ctx context.Context, stateDir string) (member.Proxy, e
 		Output:  func() string { return runs.LastLines(name) },
 		Start: func(ctx context.Context) error {
 			a.log.Info("starting the service proxy")
-			_ = runs.Trim(ctx) // best effort
 
 			// The agent names the version, because the file may have been upgraded since it started.
 			return runs.Start(ctx, name, []string{self, "jail-agent", "proxy", socket, version}, detach)

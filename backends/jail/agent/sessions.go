@@ -168,8 +168,8 @@ func (h sessionHandlers) readExec(w http.ResponseWriter, r *http.Request) (*jail
 		return nil, jailapi.Invalid.Errorf("%v", err)
 	case len(request.Command) == 0 || request.Command[0] == "":
 		return nil, jailapi.Invalid.Errorf("command: name a command")
-	case r.Header.Get("Upgrade") != request.Upgrade():
-		return nil, jailapi.Invalid.Errorf("the request lacks the header Upgrade: %s", request.Upgrade())
+	case r.Header.Get("Upgrade") != jailapi.Protocol:
+		return nil, jailapi.Invalid.Errorf("the request lacks the header Upgrade: %s", jailapi.Protocol)
 	case !now.Running && !h.isCrashing(now):
 		return nil, jailapi.Conflict.Errorf("jail %s is not running, it is %s: see keel get jails %s",
 			now.Name, now.Phase, now.Name)

@@ -81,7 +81,7 @@ func (s *execSettings) run(ctx context.Context, env plugin.Env, name string, arg
 		request.Terminal.Columns, request.Terminal.Rows, _ = term.GetSize(int(tty.Fd())) // 0: unknown
 	}
 
-	res, err := s.send(ctx, jailapi.ExecJail, name, "", request, "Connection", "Upgrade", "Upgrade", request.Upgrade())
+	res, err := s.send(ctx, jailapi.ExecJail, name, "", request, "Connection", "Upgrade", "Upgrade", jailapi.Protocol)
 	if err != nil {
 		return err
 	}

@@ -260,7 +260,7 @@ func TestNewerBackup_isNotRestored(t *testing.T) {
 	}
 }
 
-// fullSpec has every field of capability version 1, in combinations that need not be valid.
+// fullSpec has many fields, in combinations that need not be valid.
 const fullSpec = `{
 	"image": "registry.test/app:1", "command": ["/app"], "args": ["-v"], "user": "80:80", "workingDir": "/srv",
 	"env": [{"name": "PASSWORD", "value": "example", "sensitive": true}],
@@ -300,6 +300,14 @@ func TestWriteState(t *testing.T) {
 		loaded.Nodes = map[string]state.NodeRecord{
 			"lost": {Name: "lost", Subnet: netip.MustParsePrefix("10.1.3.0/24"), Restored: true},
 		}
+		loaded.Services = map[string]state.ServiceRecord{"proven": {
+			Document: apijail.Service{
+				Metadata: apijail.Metadata{Name: "proven"},
+				Spec:     apijail.ServiceSpec{Template: jailDoc("proven", "example").Spec},
+			},
+			VIP:     config.Ranges.ServiceCIDR.Addr().Next().Next(),
+			Rollout: state.Rollout{Revision: 2, State: clusterapi.Complete, Good: 1},
+		}}
 		second.cluster = must(cluster.New(config, "second", loaded))
 
 		populate(second.cluster, must(clusterclient.Load(set.StateDir+"/operator.json")).Name)
@@ -446,6 +454,7 @@ func populate(c *cluster.Cluster, operator string) {
 	must(c.Nodes().Drain("a"))
 	must(c.Nodes().DeclareLost("lost"))
 
+	must(c.Services().Restart("proven", leaving.Spec.Image, image))
 	must(0, c.Jails().Delete("leaving", ""))
 	must(c.Ingresses().Delete("own"))
 	must(c.Services().Delete("retired"))

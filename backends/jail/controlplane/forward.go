@@ -298,7 +298,7 @@ func (s *server) resolve(r *request, spec *apijail.Spec, node string) (clusterap
 	if len(logins) > 0 {
 		body = []byte(compact(logins))
 		lastErr = jailapi.UpstreamFailed.Errorf("no node may get the login to resolve image %s: "+
-			"one must be alive, uncordoned and up to date, and match the nodeSelector", ref)
+			"one must be alive and uncordoned, and match the nodeSelector", ref)
 	}
 
 	for _, name := range candidates {

@@ -38,9 +38,6 @@ type Options struct {
 	Ingress   *ingress.Controller
 	Log       *slog.Logger
 	Now       func() time.Time
-
-	// StopEarlierProxy is optional. It is called once Proxy and the host's network have been set up.
-	StopEarlierProxy func(context.Context)
 }
 
 // A Proxy serves virtual IPs and DNS: a [proxy.Process], or in a simulation a [proxy.Proxy].

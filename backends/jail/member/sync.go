@@ -194,15 +194,9 @@ func (m *Member) resumeNetwork(ctx context.Context) {
 }
 
 func (m *Member) syncNetwork(ctx context.Context) {
-	stopEarlierProxy := m.StopEarlierProxy
-
 	for {
 		if network := m.current().Network; network.ClusterCIDR.IsValid() {
-			if m.configureNetwork(ctx, network) && stopEarlierProxy != nil {
-				stopEarlierProxy(ctx)
-				stopEarlierProxy = nil
-			}
-
+			m.configureNetwork(ctx, network)
 			m.wakeProxy.Notify() // it can now bind new virtual IPs
 		}
 
@@ -212,7 +206,7 @@ func (m *Member) syncNetwork(ctx context.Context) {
 	}
 }
 
-func (m *Member) configureNetwork(ctx context.Context, network clusterapi.Network) (succeeded bool) {
+func (m *Member) configureNetwork(ctx context.Context, network clusterapi.Network) {
 	want := driver.Cluster{
 		Jails:    network.ClusterCIDR,
 		Services: network.ServiceCIDR,
@@ -242,8 +236,6 @@ func (m *Member) configureNetwork(ctx context.Context, network clusterapi.Networ
 
 	m.configured = network.Position
 	m.networkErr = err
-
-	return err == nil
 }
 
 // isNews reports whether an error is worth logging: it is no repetition, and not due to a shutdown.

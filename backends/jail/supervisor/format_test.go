@@ -7,7 +7,7 @@ import (
 	"github.com/tlspu/keel/core/statefile"
 )
 
-// testdata/state-v1 is the directory of an earlier build. Never edit it.
+// testdata/state-v1 is a directory in the current format.
 func TestOpen_readsVersion1(t *testing.T) {
 	dir := t.TempDir()
 	if err := os.CopyFS(dir, os.DirFS("testdata/state-v1")); err != nil {

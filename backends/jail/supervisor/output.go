@@ -4,15 +4,12 @@ import (
 	"bufio"
 	"bytes"
 	"context"
-	"errors"
-	"fmt"
 	"io"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/tlspu/keel/backends/jail/supervisor/logfile"
-	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/wait"
 )
 
@@ -30,34 +27,6 @@ func (r *Supervisor) Print(name, line string) error {
 	_, err := log.Write([]byte(line + "\n"))
 
 	return err
-}
-
-// Trim cuts the output of commands that an earlier build has started. They write to their file
-// directly, which grows until the next call. Other files never get that large.
-func (r *Supervisor) Trim(ctx context.Context) error {
-	const limit = logfile.MaxSize * 3 / 2
-
-	names, err := r.jails()
-	if err != nil {
-		return err
-	}
-
-	var errs []error
-	for _, name := range names {
-		file := logOf(name)
-		info, err := r.files.Lstat(file)
-		if host.IsMissing(err) || (err == nil && info.Size() < limit) {
-			continue
-		}
-		if err == nil {
-			err = r.files.Rotate(ctx, file, file+logfile.OlderSuffix, logfile.MaxSize)
-		}
-		if err != nil {
-			errs = append(errs, fmt.Errorf("output of %s: %w", name, err))
-		}
-	}
-
-	return errors.Join(errs...)
 }
 
 // A Selection says which output to copy, and how.

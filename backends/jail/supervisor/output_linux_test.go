@@ -90,7 +90,7 @@ func TestOutput_isUnchanged(t *testing.T) {
 func TestOutput_selection(t *testing.T) {
 	s := open(t, t.TempDir())
 	s.must(os.Mkdir(s.dir+"/a", 0o700))
-	s.must(os.WriteFile(s.dir+"/a/output.1", []byte("of an earlier build\n2026-01-01T10:00:00.000000000Z F one\n"), 0o600))
+	s.must(os.WriteFile(s.dir+"/a/output.1", []byte("a damaged record\n2026-01-01T10:00:00.000000000Z F one\n"), 0o600))
 	s.must(os.WriteFile(s.dir+"/a/output", []byte(`2026-01-01T11:00:00.000000000Z P t
 2026-01-01T12:00:00.000000000Z F wo
 2026-01-01T13:00:00.000000000Z F three
@@ -103,10 +103,10 @@ func TestOutput_selection(t *testing.T) {
 		selection supervisor.Selection
 		want      string
 	}{
-		{"all", supervisor.Selection{Tail: -1}, "of an earlier build\none\ntwo\nthree\n"},
+		{"all", supervisor.Selection{Tail: -1}, "a damaged record\none\ntwo\nthree\n"},
 		{"no line", supervisor.Selection{Tail: 0}, ""},
 		{"lines of both files", supervisor.Selection{Tail: 3}, "one\ntwo\nthree\n"},
-		{"more lines than there are", supervisor.Selection{Tail: 9}, "of an earlier build\none\ntwo\nthree\n"},
+		{"more lines than there are", supervisor.Selection{Tail: 9}, "a damaged record\none\ntwo\nthree\n"},
 		{"since", supervisor.Selection{Tail: -1, Since: at(11)}, "two\nthree\n"},
 		{"since the middle of a line", supervisor.Selection{Tail: -1, Since: at(12)}, "three\n"},
 		{"since, in another zone", supervisor.Selection{Tail: -1, Since: at(13).In(time.FixedZone("", 7200))}, "three\n"},
@@ -124,7 +124,7 @@ func TestOutput_selection(t *testing.T) {
 	}
 }
 
-// No agent takes part: nothing calls Trim.
+// No agent takes part.
 func TestOutput_ofAFloodIsBoundedAndComplete(t *testing.T) {
 	const last = 5 * linesPerFile
 
@@ -266,24 +266,4 @@ func TestOutput_ofAChildDoesNotDelayTheExitForEver(t *testing.T) {
 
 	s.proceed("exited")
 	s.until("written", func() bool { return s.output("a") == "child\n" })
-}
-
-func TestTrim_cutsTheOutputOfAnEarlierBuild(t *testing.T) {
-	s := open(t, t.TempDir())
-	s.must(os.Mkdir(s.dir+"/b", 0o700)) // it has written nothing
-	s.must(os.Mkdir(s.dir+"/c", 0o700))
-	s.must(os.WriteFile(s.dir+"/c/output", []byte(strings.Repeat("x", 13<<20)+"\n"), 0o600))
-
-	// The error of one jail does not affect the next.
-	s.must(os.Symlink("a", s.dir+"/a"))
-	err := s.Trim(t.Context())
-	s.must(os.Remove(s.dir + "/a"))
-
-	if err == nil || !strings.HasPrefix(err.Error(), "output of a: ") || strings.Contains(err.Error(), "output of b") {
-		t.Errorf("got %v", err)
-	}
-
-	if n := len(s.output("c")); n != logfile.MaxSize {
-		t.Errorf("%d bytes are left", n)
-	}
 }

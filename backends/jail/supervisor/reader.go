@@ -192,7 +192,7 @@ func (r *logReader) readFile(ctx context.Context, log *openLog, visit func(logfi
 	}
 
 	if info, err := log.file.Stat(); err == nil && info.Size() < log.offset {
-		log.offset = 0 // see Trim
+		log.offset = 0 // someone has truncated the file
 	}
 
 	for ctx.Err() == nil {
@@ -207,7 +207,7 @@ func (r *logReader) readFile(ctx context.Context, log *openLog, visit func(logfi
 		case len(complete) > 0:
 			log.offset += int64(len(complete))
 			err = visitLines(complete, visit)
-		case n == len(r.buffer): // only an earlier build has stored such long lines
+		case n == len(r.buffer): // only a damaged file has such long lines
 			log.offset += int64(n)
 			err = visit(logfile.Record{Kind: logfile.Partial, Text: r.buffer})
 		default:

@@ -535,29 +535,3 @@ func TestLyingNode_getsNoSecrets(t *testing.T) {
 		})
 	}
 }
-
-func TestVersion1Agent_getsNoNewField(t *testing.T) {
-	s := deployed(t)
-	old := s.hosts[0]
-	old.heartbeat.Capability = 1
-	old.heartbeat.NetworkHash = ""
-	old.heartbeat.Network = clusterapi.Position{}
-
-	s.hosts[1].cut = true
-	s.deploy("db", 1, "v2")
-
-	for range 10 {
-		s.run(1)
-
-		network := string(encode(old.network))
-		if strings.Contains(network, "standby") || old.received.Images != nil {
-			t.Fatalf("got %s and %+v", network, old.received)
-		}
-	}
-
-	contains(t, old.received.Jails["db-0"].Volumes, "[]")
-
-	old.heartbeat.Capability = clusterapi.Version2
-	s.run(2)
-	contains(t, len(old.network.Services["web"].Standby), "1")
-}

@@ -530,8 +530,6 @@ func TestMove_refusals(t *testing.T) {
 	for want, prepare := range map[string]func(*moveSimulation){
 		"node node-1 is Dead":   func(s *moveSimulation) { s.hosts[0].cut = true },
 		"does not fit: Dead":    func(s *moveSimulation) { s.hosts[1].cut = true },
-		"node-1 is too old":     func(s *moveSimulation) { s.hosts[0].heartbeat.Capability = clusterapi.VersionMoves - 1 },
-		"its agent is too old":  func(s *moveSimulation) { s.hosts[1].heartbeat.Capability = clusterapi.VersionMoves - 1 },
 		"insufficient memory":   func(s *moveSimulation) { s.hosts[1].report.Capacity.Memory = 1 },
 		"wrong platform":        func(s *moveSimulation) { s.hosts[1].report.Platform = "freebsd/amd64" },
 		"it has another volume": func(s *moveSimulation) { s.hosts[1].machine.volumes["db-0-log"] = true },

@@ -378,7 +378,6 @@ func (n Nodes) possibleResolvers(workload string, spec *apijail.Spec) []*state.N
 		case !node.Labels.Match(spec.NodeSelector):
 		case !hasLogins:
 			eligible = append(eligible, node)
-		case node.Capability < clusterapi.Version3:
 		case runs(node, workload):
 			own = append(own, node)
 		case node.Restored || (node.Alive() && !node.Cordoned):

@@ -2,11 +2,8 @@ package cluster
 
 import (
 	"fmt"
-	"reflect"
-	"strings"
 	"testing"
 
-	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 )
 
@@ -74,55 +71,4 @@ func TestNames_ofReplicasThatAreNotReadyAndOfAliases(t *testing.T) {
 	must(0, s.applyService("peers", 1, neverReady, aliased))
 	s.run(10)
 	contains(t, len(s.hosts[0].network.Services["peers"].Addresses), "1")
-}
-
-func TestVersion2Agent_getsOnlyTheFirstTCPPort(t *testing.T) {
-	s := simulate(2).useMachines()
-	old := s.hosts[0]
-	old.heartbeat.Capability = clusterapi.Version2
-
-	run := func() {
-		for range 15 {
-			s.reconcile()
-
-			// The delta that it is about to get.
-			beat := old.heartbeat
-			beat.ReportHash = beat.ReportBase
-			sent := string(encode(must(s.Heartbeats().Receive(old.name, beat)).Network))
-
-			for _, key := range []string{"otherPorts", "addresses", "aliases", `:0"`} {
-				if strings.Contains(sent, key) {
-					t.Fatalf("got %s", sent)
-				}
-			}
-
-			for _, h := range s.hosts {
-				s.beat(h, false)
-				h.sync()
-			}
-		}
-	}
-
-	must(0, s.applyPorts("web", "v1", tcp(80), udp(53)))
-	must(0, s.applyPorts("worker", "v1", tcp(80)))
-	run()
-	contains(t, must(s.Services().Get("web")).Message, "the agent on node-1 is too old for the field ports")
-
-	// It misses that a service has come back without its port.
-	old.cut = true
-
-	must(s.Services().Delete("worker"))
-	s.run(15)
-	must(0, s.applyPorts("worker", "v1"))
-	s.run(1)
-
-	old.cut = false
-
-	run()
-	contains(t, len(old.network.Services), "1")
-
-	old.heartbeat.Capability = clusterapi.Version3
-	contains(t, s.converge("web"), "true")
-	s.run(2)
-	contains(t, reflect.DeepEqual(&old.network, s.monitor.Network()), "true")
 }

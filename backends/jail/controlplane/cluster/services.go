@@ -227,11 +227,6 @@ func (s Services) status(service *state.Service) clusterapi.Service {
 		}
 	}
 
-	needs := networkRequirement(&service.Document.Spec)
-	if oldest := s.state.Survey.Oldest; oldest != nil && !oldest.Understands(needs) {
-		status.Message = needs.Unmet(oldest.Name)
-	}
-
 	status.Converged = status.Message == "" && s.state.Propagated(service)
 
 	return status
@@ -244,18 +239,6 @@ func addressText(address netip.AddrPort) string {
 	}
 
 	return address.String()
-}
-
-// networkRequirement returns what every node needs in order to serve a service to its jails.
-func networkRequirement(spec *apijail.ServiceSpec) state.Requirement {
-	switch {
-	case len(spec.AllPorts()) != 1 || spec.MainPort() == 0:
-		return state.Requirement{Version: clusterapi.Version3, Field: "ports"}
-	case spec.DataPath == apijail.Kernel:
-		return state.Requirement{Version: clusterapi.Version2, Field: "dataPath"}
-	default:
-		return state.Requirement{}
-	}
 }
 
 // serviceObstacle returns what a service is waiting for, or "". New replicas come first, because

@@ -60,7 +60,7 @@ func (m *Monitor) assignments(node *state.Node) *clusterapi.Assignments {
 
 		all.Jails[name] = m.assignment(node, jail)
 
-		if service := m.state.Services[jail.Service]; service != nil && service.MustPull(node, jail) {
+		if service := m.state.Services[jail.Service]; service != nil && service.MustPull(jail) {
 			m.addPull(all, node, service.Image.Ref, &service.Document.Spec.Template)
 		}
 	}
@@ -112,9 +112,7 @@ func (m *Monitor) assignment(node *state.Node, jail *state.Jail) clusterapi.Assi
 		assignment.Secrets.Logins = m.state.Secrets.Logins(&jail.Document.Spec, node)
 	}
 
-	if node.Capability >= clusterapi.Version2 {
-		assignment.Volumes = m.volumesWithData(jail)
-	}
+	assignment.Volumes = m.volumesWithData(jail)
 
 	return assignment
 }
@@ -124,7 +122,7 @@ func (m *Monitor) addPull(all *clusterapi.Assignments, node *state.Node, ref str
 	all.Images = append(all.Images, ref)
 
 	logins := m.state.Secrets.Logins(spec, node)
-	if len(logins) == 0 || node.Capability < clusterapi.Version3 {
+	if len(logins) == 0 {
 		return
 	}
 

@@ -2,7 +2,6 @@ package heartbeat
 
 import (
 	"slices"
-	"strings"
 	"sync"
 
 	"github.com/tlspu/keel/api/clusterapi"
@@ -15,56 +14,7 @@ const maxNetworkVersions = 128
 type networkFeed struct {
 	position clusterapi.Position
 	versions []version // oldest first
-	sections sync.Map  // of func() section, by sectionKey
-}
-
-type sectionKey struct {
-	base   string // the hash; "" for the whole network
-	suffix string // see hashSuffix
-}
-
-// hashSuffix marks the hash of a network that lacks the fields of later capability versions. It makes
-// an upgraded agent fetch the whole network.
-func hashSuffix(capability int) string {
-	switch {
-	case capability < clusterapi.Version2:
-		return "-v1"
-	case capability < clusterapi.Version3:
-		return "-v2"
-	default:
-		return ""
-	}
-}
-
-// forOldAgent returns a copy without what an agent before capability version 3 would refuse. Such an
-// agent only serves the first TCP port of each service.
-func forOldAgent(network clusterapi.Network, capability int) *clusterapi.Network {
-	if network.Delta != nil {
-		network.Delta = new(*network.Delta)
-		network.Delta.Addresses = nil
-	}
-
-	services := make(map[string]clusterapi.Endpoints, len(network.Services))
-
-	for name, endpoints := range network.Services {
-		known := clusterapi.Endpoints{VIP: endpoints.VIP, Replicas: endpoints.Replicas}
-		if capability >= clusterapi.Version2 {
-			known.Standby = endpoints.Standby
-			known.Kernel = endpoints.Kernel
-		}
-
-		switch {
-		case endpoints.VIP.Port() != 0:
-			services[name] = known
-		case network.Delta != nil: // an earlier service with this name may have had a port
-			network.Delta.Removed = append(slices.Clip(network.Delta.Removed), name)
-		}
-	}
-
-	network.Services = services
-	network.Hash += hashSuffix(capability)
-
-	return &network
+	sections sync.Map  // of func() section, by the hash of its base; "" for the whole network
 }
 
 type version struct {
@@ -110,37 +60,22 @@ func (f *networkFeed) next(latest version) *networkFeed {
 	}
 }
 
-// hasNewsFor reports whether a node lacks this version, in the form that its agent understands.
-func (f *networkFeed) hasNewsFor(beat clusterapi.Heartbeat) bool {
-	_, form, isReduced := strings.Cut(beat.NetworkHash, "-")
-	upgraded := isReduced && "-"+form != hashSuffix(beat.Capability)
-
-	return beat.Network != f.position || upgraded
-}
-
 // since returns what a node with the given version lacks. It is safe for concurrent use.
-func (f *networkFeed) since(hash string, capability int) section {
-	suffix := hashSuffix(capability)
-	key := sectionKey{base: strings.TrimSuffix(hash, suffix), suffix: suffix}
-
-	if cached, exists := f.sections.Load(key); exists {
+func (f *networkFeed) since(hash string) section {
+	if cached, exists := f.sections.Load(hash); exists {
 		return cached.(func() section)()
 	}
 
 	latest := f.versions[len(f.versions)-1]
-	base := slices.IndexFunc(f.versions, func(v version) bool { return v.network.Hash == key.base })
+	base := slices.IndexFunc(f.versions, func(v version) bool { return v.network.Hash == hash })
 	if base < 0 {
-		key.base = ""
+		hash = ""
 	}
 
-	cached, _ := f.sections.LoadOrStore(key, sync.OnceValue(func() section {
+	cached, _ := f.sections.LoadOrStore(hash, sync.OnceValue(func() section {
 		network := latest.network
 		if base >= 0 {
 			network = latest.since(f.versions[base])
-		}
-
-		if suffix != "" {
-			network = forOldAgent(*network, capability)
 		}
 
 		return newSection(network)

@@ -103,8 +103,8 @@ func (h *Hub) Receive(node string, beat clusterapi.Heartbeat) (Response, error) 
 
 	response.Assignments = box.assignmentsFor(beat)
 
-	if published.network != nil && published.network.hasNewsFor(beat) {
-		changes := published.network.since(beat.NetworkHash, beat.Capability)
+	if published.network != nil && published.network.position != beat.Network {
+		changes := published.network.since(beat.NetworkHash)
 		response.Network = changes.network
 		response.encodedNetwork = changes.json
 	}

@@ -129,10 +129,6 @@ func (m *Monitor) Observe(elapsed time.Duration) {
 			count.alive++
 			survey.OldestNetwork = min(survey.OldestNetwork, member.networkRevision(term))
 
-			if survey.Oldest == nil || node.Capability <= survey.Oldest.Capability {
-				survey.Oldest = node
-			}
-
 			if len(node.Report.Errors) > 0 {
 				survey.Troubled = append(survey.Troubled, node)
 			}

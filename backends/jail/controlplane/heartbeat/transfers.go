@@ -19,7 +19,7 @@ func (m *Monitor) addTransfers(all *clusterapi.Assignments, node *state.Node) {
 		}
 
 		step := move.StepOf(node.Name)
-		if step == "" || node.Capability < clusterapi.VersionMoves {
+		if step == "" {
 			continue
 		}
 

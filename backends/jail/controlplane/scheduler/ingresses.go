@@ -4,7 +4,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
@@ -114,8 +113,6 @@ func ingressObstacle(target host, spec *apijail.IngressSpec) string {
 	switch {
 	case lacksProvider && hasWildcard:
 		return "no DNS provider for a wildcard: set dns-provider and dns-credentials on an agent"
-	case lacksProvider && node.Capability < clusterapi.Version2:
-		return "the agent is too old for HTTP-01: upgrade Keel there"
 	case target.anyPortTaken(apijail.IngressPorts(), apijail.IngressJail):
 		return "host port 80 or 443 in use"
 	default:

@@ -219,11 +219,8 @@ func listedVolume(node *state.Node, volumes []string) string {
 
 // Immovable returns why the result of [state.State.Colocated] cannot leave its node, or "".
 func Immovable(cluster *state.State, source *state.Node, volumes []string, jails []*state.Jail) string {
-	switch {
-	case !source.Alive():
+	if !source.Alive() {
 		return fmt.Sprintf("node %s is %s: try again when it is back", source.Name, source.Status)
-	case source.Capability < clusterapi.VersionMoves:
-		return fmt.Sprintf("the agent on %s is too old: upgrade Keel there", source.Name)
 	}
 
 	for _, jail := range jails {
@@ -308,8 +305,6 @@ func volumesMisfit(cluster *state.State, source, target *state.Node, volumes []s
 
 	listed := listedVolume(target, volumes)
 	switch {
-	case target.Capability < clusterapi.VersionMoves:
-		return "its agent is too old"
 	case target.Report.Platform != source.Report.Platform:
 		return "wrong platform"
 	case listed != "":

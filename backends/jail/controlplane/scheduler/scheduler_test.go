@@ -80,6 +80,7 @@ func (s scene) declare(replicas int, template uint64, edits ...edit) *state.Serv
 			Spec:     apijail.ServiceSpec{Replicas: replicas, Port: 80, Template: newSpec(edits)},
 		},
 		Template: template,
+		Rollout:  state.Rollout{Revision: 1, State: clusterapi.Complete},
 	})
 
 	return s.State.Services["web"]

@@ -139,7 +139,7 @@ func (d *serviceDraft) successor(update progress) *state.Jail {
 
 // pulled reports whether a node has the image of the update, and otherwise why it cannot get it.
 func (d *serviceDraft) pulled(node *state.Node, old *state.Jail) (done bool, failure string) {
-	if !d.service.MustPull(node, old) {
+	if !d.service.MustPull(old) {
 		return true, ""
 	}
 

@@ -88,7 +88,7 @@ func (s *Service) ProofTime(replica *Jail) time.Duration {
 		return 0
 	}
 
-	// An older agent does not report the lag of its probes.
+	// This is the estimate until a replica has been ready.
 	template := &s.Document.Spec.Template
 	probeLag := seconds(max(template.ReadinessProbe.LagSeconds(0), template.LivenessProbe.LagSeconds(0)))
 

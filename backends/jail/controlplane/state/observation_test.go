@@ -40,7 +40,7 @@ func TestProofTime_followsTheLagThatTheAgentReports(t *testing.T) {
 		want   time.Duration
 	}{
 		{"a slower probe", jailapi.JailStatus{Ready: true, ProbeLagSeconds: 180}, 190 * time.Second},
-		{"an older agent", jailapi.JailStatus{Ready: true}, 43 * time.Second},
+		{"no reported lag", jailapi.JailStatus{Ready: true}, 43 * time.Second},
 		{"never ready", jailapi.JailStatus{ProbeLagSeconds: 180}, 43 * time.Second},
 		{"an absurd lag", jailapi.JailStatus{Ready: true, ProbeLagSeconds: math.MaxInt}, 24*time.Hour + 10*time.Second},
 	}

@@ -105,11 +105,11 @@ func (s *State) beginPhase(service *Service) {
 func (s *Service) Stateful() bool { return len(s.Document.Spec.Template.Volumes) > 0 }
 
 // MustPull reports whether the node of a replica has to fetch an image before the replica is replaced.
-func (s *Service) MustPull(node *Node, replica *Jail) bool {
+func (s *Service) MustPull(replica *Jail) bool {
 	fromRegistry := s.Image.Local == ""
 	updating := s.Rollout.State == clusterapi.Progressing
 
-	return updating && fromRegistry && replica.Image != s.Image && node.Capability >= clusterapi.Version2
+	return updating && fromRegistry && replica.Image != s.Image
 }
 
 // ForgetService deletes the record of a service that has no replicas.
@@ -128,10 +128,6 @@ func (s *State) indexService(record ServiceRecord) {
 	if service == nil {
 		service = &Service{Replicas: map[int]*Jail{}}
 		s.Services[name] = service
-	}
-
-	if record.Rollout.Revision == 0 { // from before there were revisions
-		record.Rollout = Rollout{Revision: 1, State: clusterapi.Complete}
 	}
 
 	template := replicaTemplate(&record)

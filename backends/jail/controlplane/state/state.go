@@ -53,7 +53,6 @@ type State struct {
 type Survey struct {
 	Held     []*Node
 	Troubled []*Node // alive, and reporting errors
-	Oldest   *Node   // the live node whose agent has the lowest capability version, or nil
 
 	// Silent is true while a node is dead that may still be running, with the endpoints that it had.
 	Silent bool

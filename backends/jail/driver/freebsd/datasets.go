@@ -172,29 +172,6 @@ func (d datasets) isVolume(name string) bool {
 	return path.Dir(name) == snapshots(d).volumes()
 }
 
-// convertQuota gives a refquota to a volume that an earlier Keel has limited with a quota.
-func (m *system) convertQuota(ctx context.Context, volume string) error {
-	out, err := m.query(ctx, zfsPath, "get", "-Hp", "-o", "value", "quota,refquota", volume)
-	if err != nil {
-		return err
-	}
-
-	quota, refquota, _ := strings.Cut(strings.TrimSpace(out), "\n")
-
-	isFromOperator := refquota != "0" && refquota != quota
-	if quota == "0" || isFromOperator {
-		return nil
-	}
-
-	if _, err := m.do(ctx, zfsPath, "set", "refquota="+quota, volume); err != nil {
-		return err
-	}
-
-	_, err = m.do(ctx, zfsPath, "set", quotaOf(0), volume)
-
-	return err
-}
-
 // createParent creates the parent of a dataset.
 func (d datasets) createParent(ctx context.Context, name string) error {
 	// Another jail may be creating the same parent.
@@ -347,16 +324,7 @@ func (d datasets) destroy(ctx context.Context, name string) error {
 }
 
 func (d datasets) SetQuota(ctx context.Context, name string, quota int64) error {
-	var err error
-	if d.isVolume(name) {
-		err = d.convertQuota(ctx, name)
-	}
-
-	if err == nil {
-		_, err = d.do(ctx, zfsPath, "set", d.limitOf(name, quota), name)
-	}
-
-	if err != nil {
+	if _, err := d.do(ctx, zfsPath, "set", d.limitOf(name, quota), name); err != nil {
 		return fmt.Errorf("set quota of %s: %w", name, classify(err, driver.ErrNotFound, noDataset))
 	}
 

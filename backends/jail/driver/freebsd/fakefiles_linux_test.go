@@ -1,7 +1,6 @@
 package freebsd
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"os"
@@ -23,9 +22,6 @@ func (h *fakeHost) zfs(args ...string) response {
 		}
 		if slices.Contains(args, "userrefs") && d != nil {
 			return response{out: last + "\t-\n"}
-		}
-		if slices.Contains(args, "quota,refquota") && d != nil {
-			return response{out: "0\n" + cmp.Or(d.quota, "0") + "\n"}
 		}
 		return h.zfsGet(last)
 	case "snapshot":

@@ -148,12 +148,6 @@ func (s snapshots) Take(ctx context.Context, name string, volumes []string, _ dr
 		return err
 	}
 
-	for _, volume := range volumes {
-		if err := s.convertQuota(ctx, volume); err != nil {
-			return err
-		}
-	}
-
 	return s.snapshot(ctx, name, volumes)
 }
 

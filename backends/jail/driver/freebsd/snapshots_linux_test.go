@@ -212,7 +212,8 @@ func TestSnapshots_doNotCountAgainstTheSize(t *testing.T) {
 		}
 	}
 
-	p.zfs("create -p -o quota=16M " + volume) // as an earlier Keel did
+	p.zfs("create -p " + volume)
+	p.must(d.Datasets.SetQuota(t.Context(), volume, 16<<20))
 	p.must(d.Snapshots.Take(t.Context(), "one", []string{volume}, driver.TakeOptions{}))
 	expect("none 16M")
 

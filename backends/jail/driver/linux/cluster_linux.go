@@ -11,7 +11,6 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
 )
@@ -36,7 +35,6 @@ func (n network) configureCluster(ctx context.Context, c driver.Cluster, address
 	}
 
 	clearFlows(ended)
-	n.firstRules.Do(func() { clearUntranslatedQueries(clusterapi.DNSAddress(c.Services)) })
 
 	// Peers only accept traffic from the cluster's range, so the host needs an address there
 	// even while it has no jail.

@@ -32,7 +32,6 @@ type system struct {
 	sessions     *sessions
 	cgroupParent parentGuard
 	restoring    sync.Mutex // held while restoringDir changes
-	firstRules   sync.Once  // follows this agent's first rules for a cluster
 }
 
 // New returns the driver, and removes what interrupted operations left behind. Only one agent

@@ -50,7 +50,7 @@ const (
 	forwardingFile = "/proc/sys/net/ipv4/ip_forward"
 
 	// rulesRevision is part of the digest. A new value makes an upgraded agent load its rules.
-	rulesRevision = "2"
+	rulesRevision = "1"
 )
 
 func table() *nftables.Table {
@@ -319,12 +319,6 @@ func (f firewall) addForwardChain(r ruleset) {
 // those from the programs of the host that listen on all addresses.
 func (f firewall) addInputChain(r ruleset) {
 	vips := r.chain("vips", "", nil, nil)
-
-	// The input of an earlier build has no frontends, and its proxy listens on the ports of the services. It has to
-	// be reached until the agent has configured the cluster again.
-	if !f.Subnet.IsValid() {
-		vips(accept())
-	}
 
 	vips(matchPublished(), accept())
 	vips(matchEstablished(), accept())

@@ -108,24 +108,6 @@ func (f flowFilter) MatchConntrackFlow(tracked *netlink.ConntrackFlow) bool {
 	return slices.Contains(f, driver.Flow{VIP: vip.Unmap(), Replica: replica.Unmap(), UDP: isUDP})
 }
 
-// clearUntranslatedQueries makes the clients of an earlier build's resolver follow the rules. That listened on
-// port 53 itself, and the kernel would send their queries there for as long as they keep their sockets.
-// It is best effort, like forgetUDPFlows.
-func clearUntranslatedQueries(resolver netip.Addr) {
-	_, _ = netlink.ConntrackDeleteFilters(netlink.ConntrackTable, unix.AF_INET, untranslatedFilter{resolver})
-}
-
-// An untranslatedFilter matches the UDP flows to an address that have kept their destination port.
-type untranslatedFilter struct{ address netip.Addr }
-
-func (f untranslatedFilter) MatchConntrackFlow(tracked *netlink.ConntrackFlow) bool {
-	destination, _ := netip.AddrFromSlice(tracked.Forward.DstIP)
-	isUDP := tracked.Forward.Protocol == unix.IPPROTO_UDP
-	isTranslated := tracked.Reverse.SrcPort != tracked.Forward.DstPort
-
-	return isUDP && destination.Unmap() == f.address && !isTranslated
-}
-
 // shortenKeepAlive changes the network namespace of a process, unless that is the host's.
 func shortenKeepAlive(pid int) error {
 	return onOwnThread(func(host *os.File) error { return setKeepAlive(host, pid) })

@@ -7,8 +7,7 @@
 //	2026-12-26T15:04:05.123456789Z P a line that the next record continues
 //	2026-12-26T15:04:05.123456789Z R 1234
 //
-// The third kind begins a file after a rotation. Any other line is from a command that an earlier
-// build has started, and has no time.
+// The third kind begins a file after a rotation. Any other line is damaged, and has no time.
 package logfile
 
 import (

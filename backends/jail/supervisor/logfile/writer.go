@@ -208,7 +208,7 @@ func (w *Writer) rotate(current fs.FileInfo) error {
 	return err
 }
 
-// endLastLine completes a record that a power cut or an earlier build has left without a newline.
+// endLastLine completes a record that a power cut has left without a newline.
 func (w *Writer) endLastLine() {
 	file, err := w.open()
 	if err != nil {
