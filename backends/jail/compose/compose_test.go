@@ -314,3 +314,33 @@ func TestConvert_applicationsDoNotCollide(t *testing.T) {
 		}
 	}
 }
+
+func TestConvert_dropsNoRecentKeySilently(t *testing.T) {
+	const watch = `develop: {watch: [{path: ., action: sync, target: /app, initial_sync: true}]}`
+
+	tests := []struct {
+		file    string
+		key     string
+		refused bool
+	}{
+		{oneService(`build: {context: ., provenance: true, sbom: true}`), "services.web.build", false},
+		{oneService(watch), "services.web.develop", false},
+		{oneService(`umask: "0000"`), "services.web.umask", true},
+		{oneService(`use_api_socket: true`), "services.web.use_api_socket", true},
+		{oneService(`pre_start: [{command: [migrate]}]`), "services.web.pre_start", true},
+		{oneService(`networks: {default: {use_service_name_alias: false}}`), "use_service_name_alias", true},
+		{oneService(`models: [llm]`) + `models: {llm: {model: ai/small}}`, "services.web.models", true},
+		{oneService(``) + `jobs: {nightly: {image: app, triggers: {manual: true}}}`, "jobs", true},
+	}
+
+	for _, tt := range tests {
+		result, err := convert(t, tt.file, false)
+
+		refused := strings.Contains(fmt.Sprint(err), tt.key+": is not supported")
+		warned := err == nil && strings.Contains(fmt.Sprint(result.Warnings), tt.key)
+
+		if refused != tt.refused || warned == tt.refused {
+			t.Errorf("%s: got %v, and the warnings %v", tt.key, err, result.Warnings)
+		}
+	}
+}
