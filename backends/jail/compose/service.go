@@ -127,8 +127,8 @@ func (s *service) addService() {
 		},
 	}
 
-	if patience := s.startupSeconds(); patience > apijail.DefaultProgressDeadlineSeconds {
-		doc.Spec.ProgressDeadlineSeconds = min(patience, maxSeconds)
+	if timeout := s.startupSeconds(); timeout > apijail.DefaultProgressDeadlineSeconds {
+		doc.Spec.ProgressDeadlineSeconds = min(timeout, maxSeconds)
 	}
 
 	s.report(doc.Validate())

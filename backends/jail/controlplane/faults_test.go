@@ -155,7 +155,7 @@ func TestConnectionFlood_keepsNodesConnected(t *testing.T) {
 	}
 }
 
-func TestSnapshot_movesBetweenStores(t *testing.T) {
+func TestBackup_movesBetweenStores(t *testing.T) {
 	etcd := storeSettings{StateDir: t.TempDir(), Store: "etcd", EtcdPrefix: "/keel", EtcdEndpoints: []string{parts.StartEtcd(t)}}
 	f := start(t)
 	user, path := f.enrol("operator", "alice"), t.TempDir()+"/snapshot"
@@ -163,7 +163,7 @@ func TestSnapshot_movesBetweenStores(t *testing.T) {
 		must(0, f.put(fmt.Sprint("app", i)))
 	}
 	for _, to := range []storeSettings{etcd, {StateDir: t.TempDir(), Store: "bolt"}} {
-		must(0, os.WriteFile(path, must(f.term.Load().snapshot()), 0o600))
+		must(0, os.WriteFile(path, must(f.term.Load().backup()), 0o600))
 		env := plugin.Env{Args: []string{path}, Out: io.Discard}
 		must(0, restore(t.Context(), env, to))
 		if err := restore(t.Context(), env, to); !strings.Contains(fmt.Sprint(err), "not empty") {
@@ -199,7 +199,7 @@ func TestLostStore_doesNotBecomeANewCluster(t *testing.T) {
 		t.Fatalf("got %v", err)
 	}
 	path := t.TempDir() + "/snapshot"
-	must(0, os.WriteFile(path, must(f.term.Load().snapshot()), 0o600))
+	must(0, os.WriteFile(path, must(f.term.Load().backup()), 0o600))
 	must(0, restore(t.Context(), plugin.Env{Args: []string{path}, Out: io.Discard}, set.storeSettings))
 	start(t, func(s *settings) { s.StateDir = set.StateDir }).jails()
 }

@@ -238,9 +238,9 @@ func TestNewerStore_isNotTakenOverByAStandby(t *testing.T) {
 func TestNewerBackup_isNotRestored(t *testing.T) {
 	backups := map[string][]byte{"the file": []byte(`{"formatVersion":999,"records":[]}`)}
 	for key, record := range newerRecords() {
-		content := snapshotContent{Records: map[string]json.RawMessage{state.CAKey: state.Encode(pki.Credentials{})}}
+		content := backupContent{Records: map[string]json.RawMessage{state.CAKey: state.Encode(pki.Credentials{})}}
 		content.Records[key] = json.RawMessage(record)
-		backups[key] = must(snapshotFormat().Encode(content))
+		backups[key] = must(backupFormat().Encode(content))
 	}
 
 	for what, content := range backups {
@@ -329,7 +329,7 @@ func TestWriteState(t *testing.T) {
 			Failure:  "node lost is Dead",
 		})
 
-		must(0, os.WriteFile(set.StateDir+"/cluster.backup", must(second.snapshot()), 0o600))
+		must(0, os.WriteFile(set.StateDir+"/cluster.backup", must(second.backup()), 0o600))
 	})
 
 	restored := storeSettings{StateDir: t.TempDir(), Store: "bolt"}

@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// isolationPatience is how long a recovery waits for the nodes to drop their routes to a lost one.
-	isolationPatience = 15 * time.Second
+	// isolationTimeout is how long a recovery waits for the nodes to drop their routes to a lost one.
+	isolationTimeout = 15 * time.Second
 
 	maxBackupList = 32 << 20 // in bytes
 )
@@ -109,7 +109,7 @@ func (s *server) recoverVolume(r *request) (any, error) {
 
 // planRecovery waits a while for a node that was only just declared lost.
 func planRecovery(r *request) (plan cluster.RecoveryPlan, err error) {
-	poll := wait.Poll{Interval: 100 * time.Millisecond, Timeout: isolationPatience}
+	poll := wait.Poll{Interval: 100 * time.Millisecond, Timeout: isolationTimeout}
 
 	_ = poll.Until(r.Context(), func() (bool, error) { // err says what it has waited for
 		err = r.do(func(c *cluster.Cluster) (err error) {

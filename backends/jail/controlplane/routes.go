@@ -141,7 +141,7 @@ func (s *server) handlers() map[string]handler {
 		jailapi.GetToken:      get(identities, (*identity.Registry).Token),
 		jailapi.DeleteToken:   change(identities, (*identity.Registry).DeleteToken),
 
-		jailapi.BackUpStore: func(r *request) (any, error) { return r.snapshot() },
+		jailapi.BackUpStore: func(r *request) (any, error) { return r.backup() },
 	}
 }
 

@@ -12,9 +12,9 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// submitPatience is how long a pass waits for the Manager to accept a change. It is longer than the
+// submitTimeout is how long a pass waits for the Manager to accept a change. It is longer than the
 // Manager waits for a run, so that changes normally take effect in the order of the pass.
-const submitPatience = 2 * time.Second
+const submitTimeout = 2 * time.Second
 
 // A handover passes assignments to the Manager, over many passes. A change may have to wait for a
 // busy jail or a slow registry. It then continues in the background, and delays no other jail.
@@ -91,7 +91,7 @@ func (h *handover) submit(ctx context.Context, name string, assignment clusterap
 	attempt := h.late[name]
 	if attempt == nil || !reflect.DeepEqual(attempt.assignment, assignment) {
 		attempt = h.start(assignment, change)
-		_ = wait.Signal(attempt.done).Wait(ctx, submitPatience) // the change ends with ctx too
+		_ = wait.Signal(attempt.done).Wait(ctx, submitTimeout) // the change ends with ctx too
 	}
 
 	if !attempt.finished() {

@@ -21,8 +21,8 @@ import (
 )
 
 const (
-	// connectPatience is how long the source of a move may take to learn of it.
-	connectPatience = 20 * time.Second
+	// connectTimeout is how long the source of a move may take to learn of it.
+	connectTimeout = 20 * time.Second
 
 	// stallTimeout ends a transfer whose sender is connected, but silent.
 	stallTimeout = 2 * time.Minute
@@ -87,7 +87,7 @@ func (t *transfers) connect(
 	req.Header.Set("Accept", jailapi.JSON)
 
 	transport := t.transportTo(source)
-	poll := wait.Poll{Interval: 100 * time.Millisecond, MaxInterval: time.Second, Timeout: connectPatience}
+	poll := wait.Poll{Interval: 100 * time.Millisecond, MaxInterval: time.Second, Timeout: connectTimeout}
 
 	var res *http.Response
 	var refusal error

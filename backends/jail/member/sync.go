@@ -182,9 +182,9 @@ func (m *Member) checkVolumes(ctx context.Context, required []string) error {
 // may only send connections to the proxy once that listens, and the Ingress may only use what the kernel has.
 func (m *Member) resumeNetwork(ctx context.Context) {
 	// What hangs must not hold up the rest for long.
-	const patience = 15 * time.Second
+	const timeout = 15 * time.Second
 
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
 	if network := m.current().Network; network.ClusterCIDR.IsValid() {

@@ -16,8 +16,8 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// keepPatience is how long a pass waits for fences to be lifted, so that their jails start in the same pass.
-const keepPatience = time.Second
+// keepTimeout is how long a pass waits for fences to be lifted, so that their jails start in the same pass.
+const keepTimeout = time.Second
 
 // ErrNoPermission is returned for a request to send a volume that no assignment covers.
 var ErrNoPermission = errors.New("the control plane has not permitted this transfer")
@@ -57,7 +57,7 @@ func newTransfers(options Options, changed func()) *transfers {
 // sync sets the wanted transfers, and returns their states.
 func (t *transfers) sync(ctx context.Context, wanted map[string]clusterapi.Transfer) map[string]clusterapi.TransferState {
 	for _, task := range t.assign(ctx, wanted) {
-		_ = wait.Signal(task.ended).Wait(ctx, keepPatience) // a later pass reports the result
+		_ = wait.Signal(task.ended).Wait(ctx, keepTimeout) // a later pass reports the result
 	}
 
 	t.mu.Lock()

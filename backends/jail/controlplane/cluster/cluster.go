@@ -114,23 +114,23 @@ func (c *Cluster) Tick(elapsed time.Duration) {
 		return
 	}
 
-	snapshot := scheduler.Snapshot{
+	input := scheduler.Input{
 		State:         c.state,
 		Now:           c.state.Now,
 		Frozen:        c.monitor.Frozen(),
-		Patience:      c.timing.NodeTimeout / 3,
+		ErrorTimeout:  c.timing.NodeTimeout / 3,
 		MinWithdrawal: 2 * c.timing.Interval,
 		MaxWithdrawal: 2 * c.timing.NodeTimeout,
 	}
 
-	c.noteTimeouts(snapshot)
+	c.noteTimeouts(input)
 
 	if !c.state.TakeChanged() {
 		return
 	}
 
-	advanceMoves(snapshot)
-	carryOut(c.state, scheduler.Decide(snapshot))
+	advanceMoves(input)
+	carryOut(c.state, scheduler.Decide(input))
 
 	// The network comes first, because it skips the services that are settled.
 	c.monitor.UpdateNetwork()
@@ -138,20 +138,20 @@ func (c *Cluster) Tick(elapsed time.Duration) {
 	for _, service := range c.state.Services {
 		if !service.Settled {
 			service.Settled = scheduler.Settled(c.state, service)
-			service.Recheck = scheduler.Recheck(snapshot, service)
+			service.Recheck = scheduler.Recheck(input, service)
 		}
 	}
 }
 
 // noteTimeouts requests a pass for whatever depends on the time.
-func (c *Cluster) noteTimeouts(snapshot scheduler.Snapshot) {
-	if snapshot.Now >= c.nextPass {
-		c.nextPass = snapshot.Now + snapshot.Patience
+func (c *Cluster) noteTimeouts(input scheduler.Input) {
+	if input.Now >= c.nextPass {
+		c.nextPass = input.Now + input.ErrorTimeout
 		c.state.Touch()
 	}
 
 	for _, service := range c.state.Services {
-		if service.Recheck != 0 && snapshot.Now >= service.Recheck {
+		if service.Recheck != 0 && input.Now >= service.Recheck {
 			service.Settled = false
 			c.state.Touch()
 		}

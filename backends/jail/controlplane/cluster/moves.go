@@ -227,14 +227,14 @@ func (m Moves) jailObstacle(move *state.Move) string {
 }
 
 // advanceMoves takes each move as far as the reports of its nodes allow.
-func advanceMoves(snapshot scheduler.Snapshot) {
-	cluster := snapshot.State
+func advanceMoves(input scheduler.Input) {
+	cluster := input.State
 
 	for _, id := range state.SortedKeys(cluster.Moves) {
 		move := cluster.Moves[id]
 
 		for !move.Ended() {
-			phase, failure := scheduler.NextPhase(snapshot, move)
+			phase, failure := scheduler.NextPhase(input, move)
 			if phase == move.Phase {
 				break
 			}

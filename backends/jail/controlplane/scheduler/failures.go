@@ -12,18 +12,18 @@ const maxEvictions = 3
 
 // startFailure returns why the live node of a jail cannot start it, or "". A command that exits is
 // no such failure, because it would do so anywhere.
-func startFailure(snapshot Snapshot, jail *state.Jail) string {
-	age := snapshot.Now - jail.Observed.Since
-	node := snapshot.State.Nodes[jail.Node]
+func startFailure(input Input, jail *state.Jail) string {
+	age := input.Now - jail.Observed.Since
+	node := input.State.Nodes[jail.Node]
 
 	assigned := node != nil && !jail.Deleting && !jail.Waiting && jail.Generation != 0
-	if age < snapshot.Patience || !assigned {
+	if age < input.ErrorTimeout || !assigned {
 		return ""
 	}
 
 	// What a node says right after its return may be left over from its outage.
-	attended := min(age, snapshot.Now-node.Since)
-	if !node.Alive() || attended < snapshot.Patience || !node.Understands(jail.Needs) {
+	attended := min(age, input.Now-node.Since)
+	if !node.Alive() || attended < input.ErrorTimeout || !node.Understands(jail.Needs) {
 		return ""
 	}
 
@@ -36,9 +36,9 @@ func startFailure(snapshot Snapshot, jail *state.Jail) string {
 		return ""
 	case reported.Generation == jail.Generation:
 		return status.LastError
-	case snapshot.State.Reached(node.Report.Synced, jail.Revision):
+	case input.State.Reached(node.Report.Synced, jail.Revision):
 		return node.Report.Errors[jail.Name()]
-	case attended >= snapshot.MaxWithdrawal:
+	case attended >= input.MaxWithdrawal:
 		return cmp.Or(node.Report.Errors[jail.Name()], node.Report.Problem, "it does not act on its assignments")
 	default:
 		return ""

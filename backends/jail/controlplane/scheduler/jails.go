@@ -8,13 +8,13 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-func (d *draft) decideStandaloneJails(snapshot Snapshot) {
+func (d *draft) decideStandaloneJails(input Input) {
 	var names []string
 	for name, jail := range d.cluster.Standalone {
 		moving := jail.Node == "" || evicting(d.cluster, jail) || stranded(d.cluster, jail)
 		hasNextStep := jail.Deleting || moving || d.canRelease(jail)
 
-		if hasNextStep || startFailure(snapshot, jail) != "" {
+		if hasNextStep || startFailure(input, jail) != "" {
 			names = append(names, name)
 		}
 	}
@@ -33,7 +33,7 @@ func (d *draft) decideStandaloneJails(snapshot Snapshot) {
 			continue
 		}
 
-		cause := startFailure(snapshot, jail)
+		cause := startFailure(input, jail)
 		if cause != "" && !evicting(d.cluster, jail) && !stranded(d.cluster, jail) {
 			d.relocate(jail, cause, nil)
 			continue

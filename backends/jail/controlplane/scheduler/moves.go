@@ -12,8 +12,8 @@ import (
 )
 
 // NextPhase returns the phase that a move should be in, and the cause if it has to be given up.
-func NextPhase(snapshot Snapshot, move *state.Move) (phase clusterapi.MovePhase, failure string) {
-	cluster := snapshot.State
+func NextPhase(input Input, move *state.Move) (phase clusterapi.MovePhase, failure string) {
+	cluster := input.State
 	source := cluster.Nodes[move.From]
 	target := cluster.Nodes[move.To]
 
@@ -21,7 +21,7 @@ func NextPhase(snapshot Snapshot, move *state.Move) (phase clusterapi.MovePhase,
 
 	switch move.Phase {
 	case clusterapi.MoveCopying, clusterapi.MoveStopping:
-		return nextTransferPhase(snapshot, move)
+		return nextTransferPhase(input, move)
 	case clusterapi.MoveSwitching, clusterapi.MoveStarting:
 		return nextTakeoverPhase(cluster, move)
 	case clusterapi.MoveCleaning:
@@ -46,18 +46,18 @@ func NextPhase(snapshot Snapshot, move *state.Move) (phase clusterapi.MovePhase,
 	return move.Phase, ""
 }
 
-func nextTransferPhase(snapshot Snapshot, move *state.Move) (phase clusterapi.MovePhase, failure string) {
-	if failure := transferFailure(snapshot, move); failure != "" {
+func nextTransferPhase(input Input, move *state.Move) (phase clusterapi.MovePhase, failure string) {
+	if failure := transferFailure(input, move); failure != "" {
 		return clusterapi.MoveReverting, failure
 	}
 
-	source := snapshot.State.Nodes[move.From]
-	target := snapshot.State.Nodes[move.To]
+	source := input.State.Nodes[move.From]
+	target := input.State.Nodes[move.To]
 	if !source.Alive() || !target.Alive() {
 		return move.Phase, ""
 	}
 
-	_, jails := snapshot.State.Colocated(move.Volumes[0])
+	_, jails := input.State.Colocated(move.Volumes[0])
 
 	lacksImage := func(jail *state.Jail) bool {
 		return jail.Image.Local == "" && !target.Report.Pulls[jail.Image.Ref].Done
@@ -80,11 +80,11 @@ func nextTransferPhase(snapshot Snapshot, move *state.Move) (phase clusterapi.Mo
 }
 
 // transferFailure returns why a move cannot get to the point where its target takes over, or "".
-func transferFailure(snapshot Snapshot, move *state.Move) string {
-	cluster := snapshot.State
+func transferFailure(input Input, move *state.Move) string {
+	cluster := input.State
 
 	for _, name := range []string{move.From, move.To} {
-		if failure := nodeFailure(snapshot, move, name); failure != "" {
+		if failure := nodeFailure(input, move, name); failure != "" {
 			return failure
 		}
 	}
@@ -124,14 +124,14 @@ func transferFailure(snapshot Snapshot, move *state.Move) string {
 	return ""
 }
 
-func nodeFailure(snapshot Snapshot, move *state.Move, name string) string {
-	node := snapshot.State.Nodes[name]
+func nodeFailure(input Input, move *state.Move, name string) string {
+	node := input.State.Nodes[name]
 	if node == nil {
 		return "node " + name + " was removed"
 	}
 
 	progress := move.ProgressOf(node)
-	isOverdue := snapshot.Now-max(move.Since, node.Since) >= snapshot.MaxWithdrawal
+	isOverdue := input.Now-max(move.Since, node.Since) >= input.MaxWithdrawal
 
 	switch {
 	case node.Status == clusterapi.Unknown:

@@ -32,7 +32,7 @@ func (d *serviceDraft) checkNewReplicas() {
 		}
 	}
 
-	isLate := !d.snapshot.Frozen && d.snapshot.Now-d.lastProgress() > d.deadline()
+	isLate := !d.input.Frozen && d.input.Now-d.lastProgress() > d.deadline()
 	if isLate && !d.allProven() && !d.anyProving() {
 		d.fail("no progress for %s", d.service.Document.Spec.ProgressDeadline())
 		d.timedOut = true
@@ -71,7 +71,7 @@ func (d *serviceDraft) crash(replica *state.Jail) string {
 	// A command may exit too fast to be seen running. At first, though, the exit may be that of
 	// the previous generation.
 	reported := node.Report.Jails[replica.Name()]
-	hadTime := d.snapshot.Now-max(replica.Observed.Since, d.service.Progress) >= d.snapshot.Patience
+	hadTime := d.input.Now-max(replica.Observed.Since, d.service.Progress) >= d.input.ErrorTimeout
 	current := node.Alive() && reported.Generation == replica.Generation
 
 	if hadTime && current && state.HasExited(&reported.Status) {
@@ -85,7 +85,7 @@ func (d *serviceDraft) crash(replica *state.Jail) string {
 func (d *serviceDraft) deadline() time.Duration {
 	spec := &d.service.Document.Spec
 
-	deadline := spec.ProgressDeadline() + d.longestProofTime() + 2*d.snapshot.MinWithdrawal
+	deadline := spec.ProgressDeadline() + d.longestProofTime() + 2*d.input.MinWithdrawal
 	if probe := spec.Template.ReadinessProbe; probe != nil {
 		deadline += time.Duration(probe.InitialDelaySeconds) * time.Second
 	}
@@ -97,7 +97,7 @@ func (d *serviceDraft) deadline() time.Duration {
 	// Withdrawing may take until its limit, which is no fault of the new template.
 	for _, replica := range d.service.Replicas {
 		if replica.Withdrawn != 0 {
-			return deadline + d.snapshot.MaxWithdrawal
+			return deadline + d.input.MaxWithdrawal
 		}
 	}
 
@@ -176,30 +176,30 @@ func (d *serviceDraft) dropCopies(wanted int) {
 
 func (d *serviceDraft) isRedundant(node *state.Node, successor *state.Jail) bool {
 	// A silent node may know of no other address than that of the copy.
-	if !d.proven(successor) || d.snapshot.Frozen || d.cluster.Survey.Silent {
+	if !d.proven(successor) || d.input.Frozen || d.cluster.Survey.Silent {
 		return false
 	}
 
 	// A node that has just returned still sends traffic to its copy.
-	waited := d.snapshot.Now - max(successor.Observed.ReadySince, node.Since)
-	if waited >= d.snapshot.MaxWithdrawal {
+	waited := d.input.Now - max(successor.Observed.ReadySince, node.Since)
+	if waited >= d.input.MaxWithdrawal {
 		return true
 	}
 
-	return waited >= d.snapshot.MinWithdrawal && d.cluster.Propagated(&d.service)
+	return waited >= d.input.MinWithdrawal && d.cluster.Propagated(&d.service)
 }
 
 // Recheck returns when the passing of time alone may call for a step, or 0 if it cannot.
-func Recheck(snapshot Snapshot, service *state.Service) time.Duration {
-	soon := snapshot.Now + snapshot.MinWithdrawal/8
+func Recheck(input Input, service *state.Service) time.Duration {
+	soon := input.Now + input.MinWithdrawal/8
 	if !service.Settled {
 		return soon
 	}
 
 	var provenAt time.Duration
 	for _, replica := range service.Replicas {
-		if !snapshot.State.Ready(replica) {
-			return snapshot.Now + snapshot.Patience
+		if !input.State.Ready(replica) {
+			return input.Now + input.ErrorTimeout
 		}
 
 		provenAt = max(provenAt, replica.Observed.ReadySince+service.ProofTime(replica))

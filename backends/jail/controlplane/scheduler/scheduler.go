@@ -1,7 +1,7 @@
 // Package scheduler decides what a jail cluster should place, replace and stop.
 //
-// Its functions are pure: they read a snapshot, change nothing, and return the same result for the
-// same snapshot. The caller carries out the [Plan].
+// Its functions are pure: they read an input, change nothing, and return the same result for the
+// same input. The caller carries out the [Plan].
 package scheduler
 
 import (
@@ -11,16 +11,16 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// A Snapshot is everything that a decision depends on.
-type Snapshot struct {
+// An Input is everything that a decision depends on.
+type Input struct {
 	State *state.State
 	Now   time.Duration // on the clock of state.State.Now
 
 	// Frozen keeps replicas on their nodes and suspends updates, because many nodes are silent.
 	Frozen bool
 
-	// Patience is how long a node may report an error about a jail before that counts as a failure.
-	Patience time.Duration
+	// ErrorTimeout is how long a node may report an error about a jail before that counts as a failure.
+	ErrorTimeout time.Duration
 
 	// A ready replica is out of rotation for at least MinWithdrawal before it stops. It then stops
 	// as soon as all nodes have its service's endpoints, and at the latest after MaxWithdrawal.
@@ -74,14 +74,14 @@ type Plan []Step
 
 // Decide returns the next steps towards the declared state. It skips settled services, so its cost
 // depends on what has changed rather than on the number of replicas in the cluster.
-func Decide(snapshot Snapshot) Plan {
-	draft := newDraft(snapshot.State)
+func Decide(input Input) Plan {
+	draft := newDraft(input.State)
 
 	draft.decideIngresses()
-	draft.decideStandaloneJails(snapshot)
+	draft.decideStandaloneJails(input)
 
 	var unsettled []string
-	for name, service := range snapshot.State.Services {
+	for name, service := range input.State.Services {
 		if !service.Settled {
 			unsettled = append(unsettled, name)
 		}
@@ -90,7 +90,7 @@ func Decide(snapshot Snapshot) Plan {
 	slices.Sort(unsettled)
 
 	for _, name := range unsettled {
-		newServiceDraft(draft, snapshot, snapshot.State.Services[name]).decide()
+		newServiceDraft(draft, input, input.State.Services[name]).decide()
 	}
 
 	return draft.plan

@@ -15,9 +15,9 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// A scene builds a snapshot. Each jail needs one core, and a workingDir needs capability version 2.
+// A scene builds an input. Each jail needs one core, and a workingDir needs capability version 2.
 type scene struct {
-	Snapshot
+	Input
 }
 
 func newScene(t *testing.T) scene {
@@ -41,7 +41,7 @@ func newScene(t *testing.T) scene {
 		t.Fatal(err)
 	}
 
-	return scene{Snapshot{State: cluster, Now: time.Hour, MinWithdrawal: time.Second, MaxWithdrawal: time.Minute, Patience: time.Second}}
+	return scene{Input{State: cluster, Now: time.Hour, MinWithdrawal: time.Second, MaxWithdrawal: time.Minute, ErrorTimeout: time.Second}}
 }
 
 func (s scene) node(name string, cores int64) *state.Node {
@@ -386,12 +386,12 @@ func TestDecide(t *testing.T) {
 			tt.setUp(s)
 			before := s.dump(t)
 
-			if got := describe(Decide(s.Snapshot)); !slices.Equal(got, tt.want) {
+			if got := describe(Decide(s.Input)); !slices.Equal(got, tt.want) {
 				t.Errorf("got:\n%s\nwant:\n%s", strings.Join(got, "\n"), strings.Join(tt.want, "\n"))
 			}
 
 			if after := s.dump(t); after != before {
-				t.Errorf("the snapshot changed from\n%s\nto\n%s", before, after)
+				t.Errorf("the input changed from\n%s\nto\n%s", before, after)
 			}
 		})
 	}

@@ -41,7 +41,7 @@ func outdated(cluster *state.State, service *state.Service, replica *state.Jail)
 type serviceDraft struct {
 	*draft
 
-	snapshot Snapshot
+	input    Input
 	service  state.Service  // a copy with its own Replicas
 	siblings map[string]int // the number of replicas on each node
 	noFit    string         // why no further replica fits
@@ -52,12 +52,12 @@ type serviceDraft struct {
 	relocating bool // a replica is on its way from a node that cannot start it
 }
 
-func newServiceDraft(cluster *draft, snapshot Snapshot, service *state.Service) *serviceDraft {
+func newServiceDraft(cluster *draft, input Input, service *state.Service) *serviceDraft {
 	size := max(len(service.Replicas), service.Document.Spec.Replicas)
 
-	d := &serviceDraft{draft: cluster, snapshot: snapshot, service: *service}
+	d := &serviceDraft{draft: cluster, input: input, service: *service}
 	d.service.Replicas = make(map[int]*state.Jail, size)
-	d.siblings = make(map[string]int, min(size, len(snapshot.State.Nodes)))
+	d.siblings = make(map[string]int, min(size, len(input.State.Nodes)))
 	d.plan = slices.Grow(d.plan, size-len(service.Replicas))
 
 	for index, replica := range service.Replicas {
@@ -98,7 +98,7 @@ func (d *serviceDraft) checkDependencies() {
 
 	d.awaited = cmp.Or(d.cluster.Awaited(&d.service.Document.Spec.Template), d.awaitedMove())
 	if d.awaited != "" {
-		d.service.Progress = d.snapshot.Now
+		d.service.Progress = d.input.Now
 		d.add(Step{Action: Await, Name: d.service.Name()})
 	}
 }
@@ -267,12 +267,12 @@ func (d *serviceDraft) mustLeaveDeadNode(replica *state.Jail) bool {
 		return false
 	}
 
-	return node.CutOff() || !d.snapshot.Frozen
+	return node.CutOff() || !d.input.Frozen
 }
 
 // checkStart moves a replica that its node cannot start. If no other node can, its update fails.
 func (d *serviceDraft) checkStart(replica *state.Jail) {
-	cause := startFailure(d.snapshot, replica)
+	cause := startFailure(d.input, replica)
 	if cause == "" {
 		return
 	}
@@ -333,17 +333,17 @@ func (d *serviceDraft) withdraw(replica *state.Jail) (canStop bool) {
 
 	withdrawn := *replica
 	if withdrawn.Withdrawn == 0 {
-		withdrawn.Withdrawn = d.snapshot.Now
+		withdrawn.Withdrawn = d.input.Now
 	}
 
 	d.service.Replicas[replica.Index] = &withdrawn
 
-	waited := d.snapshot.Now - withdrawn.Withdrawn
-	if !d.cluster.Ready(replica) || waited >= d.snapshot.MaxWithdrawal {
+	waited := d.input.Now - withdrawn.Withdrawn
+	if !d.cluster.Ready(replica) || waited >= d.input.MaxWithdrawal {
 		return true
 	}
 
-	return waited >= d.snapshot.MinWithdrawal && d.cluster.Propagated(&d.service)
+	return waited >= d.input.MinWithdrawal && d.cluster.Propagated(&d.service)
 }
 
 // restoreExcept puts the wanted replicas back into rotation, but for one, which may be nil.

@@ -19,7 +19,7 @@ func (d *serviceDraft) replaceNext(wanted int) {
 	update := d.progress(wanted)
 
 	var successor *state.Jail
-	paused := d.snapshot.Frozen || d.relocating || d.failure != "" || d.awaited != ""
+	paused := d.input.Frozen || d.relocating || d.failure != "" || d.awaited != ""
 	if update.next != nil && !update.halted && !paused {
 		successor = d.successor(update)
 	}

@@ -21,21 +21,21 @@ import (
 	"github.com/tlspu/keel/core/statefile"
 )
 
-// snapshotContent is stored with gzip, whose checksum detects damage.
-type snapshotContent struct {
+// backupContent is stored with gzip, whose checksum detects damage.
+type backupContent struct {
 	Records map[string]json.RawMessage `json:"records"` // by key, each with its own version
 }
 
-func snapshotFormat() statefile.Format { return statefile.Format{Version: 1} }
+func backupFormat() statefile.Format { return statefile.Format{Version: 1} }
 
-// snapshot returns a backup of all durable records.
-func (t *term) snapshot() ([]byte, error) {
+// backup returns a backup of all durable records.
+func (t *term) backup() ([]byte, error) {
 	fence := t.peek(func(c *cluster.Cluster) { c.Journal().Fence() })
 	if err := t.flush(fence); err != nil { // a deposed leader has old records
 		return nil, err
 	}
 
-	content := snapshotContent{Records: map[string]json.RawMessage{}}
+	content := backupContent{Records: map[string]json.RawMessage{}}
 	t.commitMu.Lock()
 
 	for key, data := range t.records {
@@ -44,7 +44,7 @@ func (t *term) snapshot() ([]byte, error) {
 
 	t.commitMu.Unlock()
 
-	data, err := snapshotFormat().Encode(content)
+	data, err := backupFormat().Encode(content)
 	if err != nil {
 		return nil, err
 	}
@@ -62,8 +62,8 @@ func (t *term) snapshot() ([]byte, error) {
 	return compressed.Bytes(), nil
 }
 
-// readSnapshot returns the records of a backup. It fails unless this build can load all of them.
-func readSnapshot(path string) (map[string][]byte, error) {
+// readBackup returns the records of a backup. It fails unless this build can load all of them.
+func readBackup(path string) (map[string][]byte, error) {
 	compressed, err := os.ReadFile(path)
 	if err != nil {
 		return nil, err
@@ -79,8 +79,8 @@ func readSnapshot(path string) (map[string][]byte, error) {
 		return nil, err
 	}
 
-	var content snapshotContent
-	err = snapshotFormat().Decode("it", data, &content)
+	var content backupContent
+	err = backupFormat().Decode("it", data, &content)
 	if statefile.IsNewer(err) {
 		return nil, err
 	}
@@ -108,7 +108,7 @@ func restore(ctx context.Context, env plugin.Env, set storeSettings) error {
 		return &report.ExitError{Code: report.ExitUsage, Err: errors.New("specify one snapshot file")}
 	}
 
-	records, err := readSnapshot(env.Args[0])
+	records, err := readBackup(env.Args[0])
 	if err != nil {
 		return report.Invalid(fmt.Errorf("read snapshot %s: %w", env.Args[0], err))
 	}
