@@ -124,7 +124,7 @@ func SameVolumes(a, b []Volume) bool {
 	})
 }
 
-func (c *validator) backup(at document.Path, v Volume) {
+func (c volumeValidator) backup(at document.Path, v Volume) {
 	if !v.Backup.IsSet() {
 		return
 	}

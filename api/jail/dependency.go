@@ -48,7 +48,7 @@ func (Dependency) fields() []field {
 	}
 }
 
-func (c *validator) dependencies(list document.Path, all []Dependency) {
+func (c specValidator) dependencies(list document.Path, all []Dependency) {
 	for i, dependency := range all {
 		at := list.Item(i)
 		c.check(BadName, at.Key("name"), dependency.Name, CheckName(dependency.Name))

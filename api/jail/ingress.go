@@ -232,7 +232,7 @@ func ReadIngress(v *document.Value) (*Ingress, error) { return read[Ingress](v) 
 
 // Validate returns all problems of an ingress from any source.
 func (i *Ingress) Validate() document.Problems {
-	c := &validator{}
+	c := ingressValidator{&validator{}}
 	c.head(i.APIVersion, i.Kind, IngressKind, i.Metadata)
 	at := document.Path{"spec"}.Key
 	s := &i.Spec
@@ -278,7 +278,10 @@ func (i *Ingress) Validate() document.Problems {
 	return c.problems
 }
 
-func (c *validator) route(at document.Path, r Route, earlier []Route) {
+// ingressValidator checks the routes and the certificate of an Ingress.
+type ingressValidator struct{ *validator }
+
+func (c ingressValidator) route(at document.Path, r Route, earlier []Route) {
 	const clean = "must be a clean path such as /api, without a trailing slash, of at most %d letters, digits and /._~@:+-"
 
 	valid := len(r.Prefix) <= maxPrefix && matches(prefixPattern, r.Prefix) && path.Clean(r.Prefix) == r.Prefix
@@ -290,12 +293,12 @@ func (c *validator) route(at document.Path, r Route, earlier []Route) {
 	c.backend(at.Key("backend"), r.Backend)
 }
 
-func (c *validator) backend(at document.Path, b Backend) {
+func (c ingressValidator) backend(at document.Path, b Backend) {
 	c.check(BadName, at.Key("service"), b.Service, CheckName(b.Service))
 	c.port(at.Key("port"), b.Port)
 }
 
-func (c *validator) tls(at document.Path, t TLS, hosts []string) {
+func (c ingressValidator) tls(at document.Path, t TLS, hosts []string) {
 	switch {
 	case t.Email != "" && t.Certificate == "" && t.Key == "":
 		c.check(BadEmail, at.Key("email"), t.Email, checkEmail(t.Email))
@@ -307,7 +310,7 @@ func (c *validator) tls(at document.Path, t TLS, hosts []string) {
 }
 
 // certificate validates a supplied certificate, which must be for all hosts.
-func (c *validator) certificate(at document.Path, t TLS, hosts []string) {
+func (c ingressValidator) certificate(at document.Path, t TLS, hosts []string) {
 	leaf, err := t.Leaf()
 	if err != nil {
 		cause := strings.TrimPrefix(err.Error(), "tls: ")

@@ -87,7 +87,7 @@ func Read(v *document.Value) (*Jail, error) {
 			"is reserved for the jail that serves Ingresses: choose another name")
 	}
 
-	c.newWorkload(document.Path{"spec"}, &j.Spec, v.Get("spec"))
+	specValidator{&c}.newWorkload(document.Path{"spec"}, &j.Spec, v.Get("spec"))
 
 	if len(c.problems) > 0 {
 		return nil, v.Locate(nil, c.problems).Err()

@@ -45,8 +45,11 @@ func hostnamesSchema() Schema {
 	return Schema{"type": "array", "items": matching(hostnamePattern)}
 }
 
+// networkValidator checks the addresses, names and ports of a jail.
+type networkValidator struct{ *validator }
+
 // names validates the names of a jail, and those that it gives to other addresses.
-func (c *validator) names(at document.Path, s *Spec) {
+func (c networkValidator) names(at document.Path, s *Spec) {
 	if s.Hostname != "" {
 		c.hostname(at.Key("hostname"), s.Hostname)
 		c.require(len(s.Hostname) <= maxHostname, at.Key("hostname"), s.Hostname, "is longer than 64 characters")
@@ -59,7 +62,7 @@ func (c *validator) names(at document.Path, s *Spec) {
 	c.aliases(at.Key("network"), s.Network)
 }
 
-func (c *validator) hostAlias(at document.Path, alias HostAlias) {
+func (c networkValidator) hostAlias(at document.Path, alias HostAlias) {
 	address, err := netip.ParseAddr(alias.IP)
 	isAddress := err == nil && address.Zone() == ""
 
@@ -71,7 +74,7 @@ func (c *validator) hostAlias(at document.Path, alias HostAlias) {
 	}
 }
 
-func (c *validator) aliases(at document.Path, n Network) {
+func (c networkValidator) aliases(at document.Path, n Network) {
 	if n.Domain != "" {
 		c.check(BadName, at.Key("domain"), n.Domain, CheckName(n.Domain))
 	}
@@ -85,7 +88,7 @@ func (c *validator) aliases(at document.Path, n Network) {
 	}
 }
 
-func (c *validator) hostname(at document.Path, name string) {
+func (c networkValidator) hostname(at document.Path, name string) {
 	valid := len(name) <= maxDNSName && matches(hostnamePattern, name)
 	c.require(valid, at, name, "must be a host name of letters, digits, hyphens, underscores and dots")
 }

@@ -39,7 +39,7 @@ func (Requests) fields() []field {
 }
 
 // placement validates what only the scheduler of a cluster reads.
-func (c *validator) placement(at document.Path, s *Spec) {
+func (c specValidator) placement(at document.Path, s *Spec) {
 	for _, key := range slices.Sorted(maps.Keys(s.NodeSelector)) {
 		value := s.NodeSelector[key]
 		c.check(document.Invalid, at.Key("nodeSelector").Key(key), value, CheckLabel(key, value))
@@ -54,7 +54,7 @@ func (c *validator) placement(at document.Path, s *Spec) {
 	}
 }
 
-func (c *validator) requests(at document.Path, r Resources) {
+func (c specValidator) requests(at document.Path, r Resources) {
 	const aboveLimit = "must not be more than the limit"
 
 	if request := r.Requests.CPU; request != "" {

@@ -86,7 +86,7 @@ const maxServicePorts = 100
 // reservedPorts are those of a virtual IP through which an Ingress bypasses the relay.
 func reservedPorts() []int { return []int{7626, 7627} }
 
-func (c *validator) servicePorts(at document.Path, s *ServiceSpec) {
+func (c serviceValidator) servicePorts(at document.Path, s *ServiceSpec) {
 	if s.Port != 0 {
 		c.port(at.Key("port"), s.Port)
 		c.require(len(s.Ports) == 0, at.Key("port"), "", "does not apply together with ports: move it there")
@@ -104,7 +104,7 @@ func (c *validator) servicePorts(at document.Path, s *ServiceSpec) {
 	}
 }
 
-func (c *validator) servicePort(at document.Path, p ServicePort, earlier []ServicePort) {
+func (c serviceValidator) servicePort(at document.Path, p ServicePort, earlier []ServicePort) {
 	number := strconv.Itoa(p.Port)
 
 	c.port(at.Key("port"), p.Port)

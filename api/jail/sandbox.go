@@ -231,8 +231,11 @@ func (Lifecycle) fields() []field {
 	}
 }
 
+// sandboxValidator checks what a jail may use of the kernel.
+type sandboxValidator struct{ *validator }
+
 // sandbox validates what a jail may do, and its stop signal.
-func (c *validator) sandbox(at document.Path, s *Spec) {
+func (c sandboxValidator) sandbox(at document.Path, s *Spec) {
 	security := at.Key("securityContext")
 	c.capabilities(security.Key("capabilities"), s.SecurityContext.Capabilities)
 	c.sysctls(security.Key("sysctls"), s.SecurityContext.Sysctls)
@@ -251,7 +254,7 @@ func (c *validator) sandbox(at document.Path, s *Spec) {
 	}
 }
 
-func (c *validator) capabilities(at document.Path, declared Capabilities) {
+func (c sandboxValidator) capabilities(at document.Path, declared Capabilities) {
 	const unknown = "must be a capability in upper case and without CAP_, such as NET_ADMIN"
 
 	for i, name := range declared.Add {
@@ -265,7 +268,7 @@ func (c *validator) capabilities(at document.Path, declared Capabilities) {
 	}
 }
 
-func (c *validator) sysctls(list document.Path, declared []Sysctl) {
+func (c sandboxValidator) sysctls(list document.Path, declared []Sysctl) {
 	for i, sysctl := range declared {
 		at := list.Item(i)
 
@@ -282,7 +285,7 @@ func (c *validator) sysctls(list document.Path, declared []Sysctl) {
 	}
 }
 
-func (c *validator) device(at document.Path, d Device, earlier []Device) {
+func (c sandboxValidator) device(at document.Path, d Device, earlier []Device) {
 	const notADevice = "must be a clean path below /dev, such as /dev/net/tun"
 
 	c.require(isDevicePath(d.HostPath), at.Key("hostPath"), d.HostPath, notADevice)
@@ -296,7 +299,7 @@ func isDevicePath(p string) bool {
 	return strings.HasPrefix(p, "/dev/") && path.Clean(p) == p && !strings.ContainsRune(p, 0)
 }
 
-func (c *validator) tmpfs(at document.Path, t Tmpfs, earlier []Tmpfs, s *Spec) {
+func (c sandboxValidator) tmpfs(at document.Path, t Tmpfs, earlier []Tmpfs, s *Spec) {
 	if t.Size != "" {
 		_, err := t.Size.Bytes()
 		c.check(BadMemory, at.Key("size"), string(t.Size), err)

@@ -175,7 +175,7 @@ func (SecretRef) fields() []field {
 const LoginKey = ".dockerconfigjson"
 
 // valueSource checks the source, which may be nil, of a variable or a file whose own value is in a key.
-func (c *validator) valueSource(at document.Path, source *ValueSource, key, value string) {
+func (c specValidator) valueSource(at document.Path, source *ValueSource, key, value string) {
 	if source == nil {
 		return
 	}
@@ -190,7 +190,7 @@ func (c *validator) valueSource(at document.Path, source *ValueSource, key, valu
 }
 
 // valuesAreGiven checks that each item of a written list has either a key or valueFrom.
-func (c *validator) valuesAreGiven(at document.Path, list *document.Value, key string) {
+func (c specValidator) valuesAreGiven(at document.Path, list *document.Value, key string) {
 	if list == nil {
 		return
 	}

@@ -142,7 +142,7 @@ func ReadService(v *document.Value) (*Service, error) {
 		c.port(document.Path{"spec", "port"}, s.Spec.Port)
 	}
 
-	c.newWorkload(document.Path{"spec", "template"}, &s.Spec.Template, v.Get("spec").Get("template"))
+	specValidator{&c}.newWorkload(document.Path{"spec", "template"}, &s.Spec.Template, v.Get("spec").Get("template"))
 
 	if len(c.problems) > 0 {
 		return nil, v.Locate(nil, c.problems).Err()
@@ -159,7 +159,7 @@ const (
 
 // Validate returns all problems of a service from any source.
 func (s *Service) Validate() document.Problems {
-	c := &validator{}
+	c := serviceValidator{&validator{}}
 	c.head(s.APIVersion, s.Kind, ServiceKind, s.Metadata)
 	name := s.Metadata.Name
 	at := document.Path{"spec"}
@@ -207,7 +207,7 @@ func (s *Service) Validate() document.Problems {
 	t := &s.Spec.Template
 	at = at.Key("template")
 	c.template(at, t)
-	c.workload(at, t)
+	specValidator{c.validator}.workload(at, t)
 
 	for i, v := range t.Volumes {
 		full := len(name) + replicaName + len("-") + len(v.Name)
@@ -221,8 +221,11 @@ func (s *Service) Validate() document.Problems {
 	return c.problems
 }
 
+// serviceValidator checks what a Service adds to its template.
+type serviceValidator struct{ *validator }
+
 // template rejects the fields that only a single jail may have.
-func (c *validator) template(at document.Path, t *Template) {
+func (c serviceValidator) template(at document.Path, t *Template) {
 	for path, f := range setFields(*t) {
 		if problem := f.NotInTemplate; problem != nil {
 			c.fail(problem.Code, slices.Concat(at, path), "", problem.Reason)

@@ -254,8 +254,11 @@ func (Spec) fields() []field {
 	}
 }
 
+// specValidator checks the spec of a jail, or a template.
+type specValidator struct{ *validator }
+
 // workload checks everything in a spec but its address.
-func (c *validator) workload(at document.Path, s *Spec) {
+func (c specValidator) workload(at document.Path, s *Spec) {
 	c.check(BadImage, at.Key("image"), s.Image, CheckImage(s.Image))
 
 	if len(s.Command) > 0 || IsBaseImage(s.Image) {
@@ -264,14 +267,16 @@ func (c *validator) workload(at document.Path, s *Spec) {
 
 	c.arguments(at.Key("args"), s.Args)
 	c.process(at, s)
-	c.sandbox(at, s)
-	c.connectivity(at, s)
-	c.names(at, s)
+	sandboxValidator{c.validator}.sandbox(at, s)
+
+	network := networkValidator{c.validator}
+	network.connectivity(at, s)
+	network.names(at, s)
 	c.dependencies(at.Key("dependsOn"), s.DependsOn)
 
 	c.probe(at.Key("readinessProbe"), s.ReadinessProbe)
 	c.probe(at.Key("livenessProbe"), s.LivenessProbe)
-	c.network(at.Key("network"), s.Network)
+	network.network(at.Key("network"), s.Network)
 	c.resources(at.Key("resources"), s.Resources)
 	c.placement(at, s)
 
@@ -288,7 +293,7 @@ func (c *validator) workload(at document.Path, s *Spec) {
 	_, err := s.StopGracePeriod.Duration()
 	c.check(BadPeriod, at.Key("stopGracePeriod"), string(s.StopGracePeriod), err)
 
-	c.volumes(at.Key("volumes"), s.Volumes)
+	volumeValidator{c.validator}.volumes(at.Key("volumes"), s.Volumes)
 	c.updateTrial(at, s)
 }
 
@@ -355,7 +360,7 @@ func (Network) fields() []field {
 	}
 }
 
-func (c *validator) network(at document.Path, n Network) {
+func (c networkValidator) network(at document.Path, n Network) {
 	if n.VNET != nil && !*n.VNET {
 		c.fail(BadNetwork, at.Key("vnet"), "", "must be true: jails that share the host's network are not supported")
 	}
@@ -426,7 +431,7 @@ func (Resources) fields() []field {
 	}
 }
 
-func (c *validator) resources(at document.Path, r Resources) {
+func (c specValidator) resources(at document.Path, r Resources) {
 	if r.CPU != "" {
 		_, err := r.CPU.Percent()
 		c.check(BadCPU, at.Key("cpu"), string(r.CPU), err)
@@ -449,7 +454,7 @@ func (c *validator) resources(at document.Path, r Resources) {
 
 // newWorkload checks the rules that only apply to a document as it is read. They are not part of
 // Validate, so that a record stays readable when a rule is added.
-func (c *validator) newWorkload(at document.Path, s *Spec, written *document.Value) {
+func (c specValidator) newWorkload(at document.Path, s *Spec, written *document.Value) {
 	c.valuesAreGiven(at.Key("env"), written.Get("env"), "value")
 	c.valuesAreGiven(at.Key("files"), written.Get("files"), "content")
 

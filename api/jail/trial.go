@@ -54,7 +54,7 @@ func (t UpdateTrial) MinReady() time.Duration {
 }
 
 // updateTrial checks the trial of a spec, which is at the given path.
-func (c *validator) updateTrial(spec document.Path, s *Spec) {
+func (c specValidator) updateTrial(spec document.Path, s *Spec) {
 	trial := s.UpdateTrial
 	if trial == nil {
 		return

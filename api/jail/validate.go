@@ -9,7 +9,8 @@ import (
 	"github.com/tlspu/keel/api/document"
 )
 
-// validator collects problems.
+// A validator collects problems, and has the checks that all kinds share. Each part of a document has its
+// own type for its rules, such as specValidator.
 type validator struct{ problems document.Problems }
 
 func (c *validator) fail(code document.Code, path document.Path, value, reason string) {
@@ -52,7 +53,7 @@ func (j *Jail) Validate() document.Problems {
 		)
 	}
 
-	c.workload(document.Path{"spec"}, &j.Spec)
+	specValidator{c}.workload(document.Path{"spec"}, &j.Spec)
 	return c.problems
 }
 
@@ -121,7 +122,7 @@ func CheckImage(image string) error {
 // declare one that no record can hold.
 const maxCommand = 64 << 10
 
-func (c *validator) command(at document.Path, argv []string) {
+func (c specValidator) command(at document.Path, argv []string) {
 	if len(argv) == 0 {
 		c.fail(BadCommand, at, "", "is empty: give the program and its arguments")
 		return
@@ -134,7 +135,7 @@ func (c *validator) command(at document.Path, argv []string) {
 	c.arguments(at, argv)
 }
 
-func (c *validator) arguments(at document.Path, argv []string) {
+func (c specValidator) arguments(at document.Path, argv []string) {
 	size := 0
 	for i, arg := range argv {
 		size += len(arg) + 1

@@ -92,7 +92,10 @@ func (v Volume) String() string {
 	return text
 }
 
-func (c *validator) volumes(volumes document.Path, list []Volume) {
+// volumeValidator checks the volumes of a jail, and their backups.
+type volumeValidator struct{ *validator }
+
+func (c volumeValidator) volumes(volumes document.Path, list []Volume) {
 	for i, v := range list {
 		at := volumes.Item(i).Key
 		c.check(BadName, at("name"), v.Name, CheckName(v.Name))
@@ -123,7 +126,7 @@ func (c *validator) volumes(volumes document.Path, list []Volume) {
 }
 
 // volumeSource checks that a volume has at most one of a size and a directory of the host.
-func (c *validator) volumeSource(at document.Path, v Volume, earlier []Volume) {
+func (c volumeValidator) volumeSource(at document.Path, v Volume, earlier []Volume) {
 	switch {
 	case v.HostPath != "":
 		c.require(v.Size == "", at.Key("size"), "", "does not apply to a hostPath: remove it")

@@ -511,7 +511,7 @@ const (
 )
 
 // process validates what the command runs with.
-func (c *validator) process(at document.Path, s *Spec) {
+func (c specValidator) process(at document.Path, s *Spec) {
 	c.require(s.User == "" || matches(userPattern, s.User), at.Key("user"), s.User, badUser)
 
 	if dir := s.WorkingDir; dir != "" {
@@ -537,7 +537,7 @@ func (c *validator) process(at document.Path, s *Spec) {
 }
 
 // envVar quotes nothing, because even the name may be NAME=secret.
-func (c *validator) envVar(at document.Path, e EnvVar, earlier []EnvVar) {
+func (c specValidator) envVar(at document.Path, e EnvVar, earlier []EnvVar) {
 	c.require(matches(envPattern, e.Name), at.Key("name"), "", "must be a variable name, such as PGDATA")
 
 	repeated := slices.ContainsFunc(earlier, func(other EnvVar) bool { return other.Name == e.Name })
@@ -548,7 +548,7 @@ func (c *validator) envVar(at document.Path, e EnvVar, earlier []EnvVar) {
 	c.valueSource(at, e.ValueFrom, "value", e.Value)
 }
 
-func (c *validator) file(at document.Path, f File, earlier []File, volumes []Volume) {
+func (c specValidator) file(at document.Path, f File, earlier []File, volumes []Volume) {
 	_, err := f.Perm()
 	c.check(document.Invalid, at.Key("mode"), f.Mode, err)
 	c.check(BadMountPath, at.Key("path"), f.Path, CheckMountPath(f.Path))
@@ -566,7 +566,7 @@ func (c *validator) file(at document.Path, f File, earlier []File, volumes []Vol
 	c.valueSource(at, f.ValueFrom, "content", f.Content)
 }
 
-func (c *validator) parameters(at document.Path, declared map[string]string) {
+func (c specValidator) parameters(at document.Path, declared map[string]string) {
 	for _, key := range slices.Sorted(maps.Keys(declared)) {
 		allowed, known := parameters()[key]
 		if !known {
@@ -582,7 +582,7 @@ func (c *validator) parameters(at document.Path, declared map[string]string) {
 }
 
 // connectivity validates published ports and DNS settings.
-func (c *validator) connectivity(at document.Path, s *Spec) {
+func (c networkValidator) connectivity(at document.Path, s *Spec) {
 	for i, port := range s.Ports {
 		c.publishedPort(at.Key("ports").Item(i), port, s.Ports[:i])
 	}
@@ -592,7 +592,7 @@ func (c *validator) connectivity(at document.Path, s *Spec) {
 	}
 }
 
-func (c *validator) publishedPort(at document.Path, p Port, earlier []Port) {
+func (c networkValidator) publishedPort(at document.Path, p Port, earlier []Port) {
 	c.port(at.Key("containerPort"), p.ContainerPort)
 	c.port(at.Key("hostPort"), p.HostPort)
 
@@ -606,7 +606,7 @@ func (c *validator) publishedPort(at document.Path, p Port, earlier []Port) {
 	c.require(!repeated, at.Key("hostPort"), strconv.Itoa(p.HostPort), "is published twice")
 }
 
-func (c *validator) dnsConfig(at document.Path, dns *DNSConfig) {
+func (c networkValidator) dnsConfig(at document.Path, dns *DNSConfig) {
 	count := len(dns.Nameservers)
 	c.require(count >= 1 && count <= 3, at.Key("nameservers"), "", "must list one to three addresses")
 
@@ -627,7 +627,7 @@ func isUnicast(text string) bool {
 
 const maxProbeValue = 86400
 
-func (c *validator) probe(at document.Path, p *Probe) {
+func (c specValidator) probe(at document.Path, p *Probe) {
 	if p == nil {
 		return
 	}
@@ -662,6 +662,6 @@ func (c *validator) probe(at document.Path, p *Probe) {
 	c.probeValue(at.Key("failureThreshold"), p.FailureThreshold)
 }
 
-func (c *validator) probeValue(at document.Path, n int) {
+func (c specValidator) probeValue(at document.Path, n int) {
 	c.require(n >= 0 && n <= maxProbeValue, at, strconv.Itoa(n), fmt.Sprintf("must be from 0 to %d", maxProbeValue))
 }

@@ -9,10 +9,10 @@ import (
 )
 
 // eventTable lists the events of some objects, the newest first. Those of the cluster have the zero Ref.
-func (f *fleet) eventTable(concerns func(ui.Ref) bool) ui.Table {
+func (pg *pages) eventTable(concerns func(ui.Ref) bool) ui.Table {
 	t := ui.Table{Title: "Events", Columns: []string{"Time", "Object", "Reason", "Message"}, Ordered: true}
 
-	for _, e := range slices.Backward(f.events) {
+	for _, e := range slices.Backward(pg.fleet.events) {
 		object := objectOf(e)
 		if !concerns(object) {
 			continue
@@ -42,10 +42,10 @@ func objectOf(e clusterapi.Event) ui.Ref {
 }
 
 // withEvents adds the events of some objects to the tables of a page. A single host records none.
-func (f *fleet) withEvents(tables []ui.Table, objects ...ui.Ref) []ui.Table {
-	if !f.IsCluster {
+func (pg *pages) withEvents(tables []ui.Table, objects ...ui.Ref) []ui.Table {
+	if !pg.fleet.IsCluster {
 		return tables
 	}
 
-	return append(tables, f.eventTable(func(object ui.Ref) bool { return slices.Contains(objects, object) }))
+	return append(tables, pg.eventTable(func(object ui.Ref) bool { return slices.Contains(objects, object) }))
 }

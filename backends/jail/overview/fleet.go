@@ -4,9 +4,7 @@ package overview
 
 import (
 	"context"
-	"runtime"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
@@ -59,8 +57,6 @@ type fleet struct {
 	hasVolumes map[string]bool                 // by node
 	lastMove   map[string]clusterapi.Move      // by volume
 	halts      map[string]halt                 // by Service
-
-	overview ui.Page
 }
 
 // Read returns the current state.
@@ -86,9 +82,11 @@ func Read(ctx context.Context, server Server, now time.Time) (ui.Fleet, error) {
 	f.indexMoves()
 	f.findVolumeUsers()
 	f.findHalts(ctx)
-	f.overview = f.newOverview()
 
-	return f, nil
+	pg := &pages{fleet: f, diagnosis: diagnosis{fleet: f}}
+	pg.overview = pg.newOverview()
+
+	return pg, nil
 }
 
 func (f *fleet) index() {
@@ -153,89 +151,6 @@ func (f *fleet) findHalts(ctx context.Context) {
 			canUndo:  slices.ContainsFunc(revisions, isGood),
 		}
 	}
-}
-
-// Overview implements ui.Fleet.
-func (f *fleet) Overview() ui.Page { return f.overview }
-
-func (f *fleet) newOverview() ui.Page {
-	var ps ui.Problems
-
-	f.addOutage(&ps)
-	addEach(&ps, f.nodes, f.addNodeProblems)
-	addEach(&ps, f.services, f.addServiceProblems)
-	addEach(&ps, f.ingresses, f.addIngressProblems)
-	addEach(&ps, f.volumes, f.addVolumeProblems)
-	addEach(&ps, f.jails, f.addJailProblems)
-
-	page := ui.Page{Problems: ps.List}
-	if f.IsCluster {
-		page.Tables = []ui.Table{f.nodeTable(), f.serviceTable(), f.ingressTable()}
-	}
-
-	page.Tables = append(page.Tables, f.jailTable("Jails", f.jails), f.volumeTable(f.volumes))
-	if f.IsCluster {
-		page.Tables = append(page.Tables, f.eventTable(func(ui.Ref) bool { return true }))
-	}
-
-	return page
-}
-
-// Page implements ui.Fleet.
-func (f *fleet) Page(ctx context.Context, object ui.Ref) (ui.Page, bool) {
-	name := object.Name
-
-	switch object.Kind {
-	case nodeKind:
-		if n := f.nodeByName[name]; n != nil {
-			return f.nodePage(*n), true
-		}
-	case jailKind:
-		if j := f.jailByName[name]; j != nil {
-			return f.jailPage(*j), true
-		}
-	case serviceKind:
-		i := slices.IndexFunc(f.services, func(s clusterapi.Service) bool { return s.Name == name })
-		if i >= 0 {
-			return f.servicePage(ctx, f.services[i]), true
-		}
-	case ingressKind:
-		i := slices.IndexFunc(f.ingresses, func(i clusterapi.Ingress) bool { return i.Name == name })
-		if i >= 0 {
-			return f.ingressPage(f.ingresses[i]), true
-		}
-	case volumeKind:
-		i := slices.IndexFunc(f.volumes, func(v jailapi.Volume) bool { return v.Name == name })
-		if i >= 0 {
-			return f.volumePage(ctx, f.volumes[i]), true
-		}
-	}
-
-	return ui.Page{}, false
-}
-
-// Outage implements ui.Fleet.
-func (f *fleet) Outage() ui.Remedy {
-	if !f.IsCluster {
-		return daemonStatus("Check the agent", "keel-jail-agent", runtime.GOOS)
-	}
-
-	platform := ""
-	if len(f.nodes) > 0 {
-		platform = f.nodes[0].Platform // the best guess
-	}
-
-	return daemonStatus("Jails keep running meanwhile. On the control plane's host", "keel-controlplane", platform)
-}
-
-// daemonStatus takes the name of a systemd unit, and a platform such as freebsd/amd64.
-func daemonStatus(purpose, unit, platform string) ui.Remedy {
-	command := ui.Shell("systemctl", "status", unit)
-	if strings.HasPrefix(platform, "freebsd") {
-		command = ui.Shell("service", strings.ReplaceAll(unit, "-", "_"), "status")
-	}
-
-	return ui.Remedy{Purpose: purpose, Command: command}
 }
 
 // keel returns a command for the same server.

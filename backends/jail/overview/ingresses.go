@@ -41,20 +41,20 @@ func certificateStatus(i clusterapi.Ingress, now time.Time) ui.Cell {
 	return ui.Cell{Text: "expires " + date, State: ui.OK}
 }
 
-func (f *fleet) ingressTable() ui.Table {
+func (pg *pages) ingressTable() ui.Table {
 	t := ui.Table{
 		Title:   "Ingresses",
 		Columns: []string{"Name", "Status", "Hosts", "Service", "Node", "Certificate", "Message"},
 	}
 
-	for _, i := range f.ingresses {
+	for _, i := range pg.fleet.ingresses {
 		t.Add(
 			ui.Link(ingressKind, i.Name),
 			ingressStatus(i),
 			ui.Text(strings.Join(i.Hosts, ", ")),
 			ui.Link(serviceKind, i.Backend.Service),
 			ui.Link(nodeKind, i.Node),
-			certificateStatus(i, f.now),
+			certificateStatus(i, pg.fleet.now),
 			ui.Text(report.JoinMessages(i.LastError, i.Message)),
 		)
 	}
@@ -62,9 +62,9 @@ func (f *fleet) ingressTable() ui.Table {
 	return t
 }
 
-func (f *fleet) addIngressProblems(ps *ui.Problems, i clusterapi.Ingress) {
+func (d diagnosis) addIngressProblems(ps *ui.Problems, i clusterapi.Ingress) {
 	add := func(state ui.State, title, cause, purpose string) {
-		remedy := f.keel(purpose, "get", "ingresses", i.Name, "-o", "yaml")
+		remedy := d.fleet.keel(purpose, "get", "ingresses", i.Name, "-o", "yaml")
 		p := ui.Problem{State: state, Title: title, Cause: cause, Remedies: []ui.Remedy{remedy}}
 
 		ps.Merge(p, ui.Ref{Kind: ingressKind, Name: i.Name})
@@ -74,18 +74,18 @@ func (f *fleet) addIngressProblems(ps *ui.Problems, i clusterapi.Ingress) {
 		add(status.State, "Ingress "+strings.ToLower(status.Text), report.JoinMessages(i.LastError, i.Message), "Inspect it")
 	}
 
-	if status := certificateStatus(i, f.now); status.State > ui.OK {
+	if status := certificateStatus(i, d.fleet.now); status.State > ui.OK {
 		add(status.State, "Certificate", "It "+status.Text+".", "Apply a new one, or see why its renewal fails")
 	}
 }
 
-func (f *fleet) ingressPage(i clusterapi.Ingress) ui.Page {
+func (pg *pages) ingressPage(i clusterapi.Ingress) ui.Page {
 	var ps ui.Problems
-	if n := f.nodeByName[i.Node]; n != nil {
-		f.addNodeProblems(&ps, *n)
+	if n := pg.fleet.nodeByName[i.Node]; n != nil {
+		pg.diagnosis.addNodeProblems(&ps, *n)
 	}
 
-	f.addIngressProblems(&ps, i)
+	pg.diagnosis.addIngressProblems(&ps, i)
 
 	return ui.Page{
 		Status:   ingressStatus(i),
@@ -94,7 +94,7 @@ func (f *fleet) ingressPage(i clusterapi.Ingress) ui.Page {
 			{Name: "Hosts", Value: ui.Text(strings.Join(i.Hosts, ", "))},
 			{Name: "Service", Value: ui.Link(serviceKind, i.Backend.Service)},
 			{Name: "Node", Value: ui.Link(nodeKind, i.Node)},
-			{Name: "Certificate", Value: certificateStatus(i, f.now)},
+			{Name: "Certificate", Value: certificateStatus(i, pg.fleet.now)},
 			{Name: "Message", Value: ui.Text(i.Message)},
 		},
 	}

@@ -64,13 +64,13 @@ func jailMessage(j jailapi.JailStatus) string {
 	return cmp.Or(j.Cause(), j.FailedUpdate, j.Warning)
 }
 
-func (f *fleet) jailTable(title string, jails []jailapi.JailStatus) ui.Table {
+func (pg *pages) jailTable(title string, jails []jailapi.JailStatus) ui.Table {
 	t := ui.Table{Title: title, Columns: []string{"Name", "Status", "Node", "Address", "Restarts", "Message"}}
 
 	for _, j := range jails {
 		t.Add(
 			ui.Link(jailKind, j.Name),
-			jailStatus(j, f.now),
+			jailStatus(j, pg.fleet.now),
 			ui.Link(nodeKind, j.Node),
 			ui.Text(j.Address),
 			ui.Text(j.Restarts),
@@ -78,12 +78,12 @@ func (f *fleet) jailTable(title string, jails []jailapi.JailStatus) ui.Table {
 		)
 	}
 
-	return f.withoutNodes(t)
+	return pg.withoutNodes(t)
 }
 
 // withoutNodes drops the column Node on a single host.
-func (f *fleet) withoutNodes(t ui.Table) ui.Table {
-	if f.IsCluster {
+func (pg *pages) withoutNodes(t ui.Table) ui.Table {
+	if pg.fleet.IsCluster {
 		return t
 	}
 
@@ -98,23 +98,23 @@ func (f *fleet) withoutNodes(t ui.Table) ui.Table {
 }
 
 // addProblemsOfJails includes those of their nodes.
-func (f *fleet) addProblemsOfJails(ps *ui.Problems, jails []jailapi.JailStatus) {
-	for _, n := range f.nodes {
+func (d diagnosis) addProblemsOfJails(ps *ui.Problems, jails []jailapi.JailStatus) {
+	for _, n := range d.fleet.nodes {
 		if slices.ContainsFunc(jails, func(j jailapi.JailStatus) bool { return j.Node == n.Name }) {
-			f.addNodeProblems(ps, n)
+			d.addNodeProblems(ps, n)
 		}
 	}
 
-	addEach(ps, jails, f.addJailProblems)
+	addEach(ps, jails, d.addJailProblems)
 }
 
-func (f *fleet) addJailProblems(ps *ui.Problems, j jailapi.JailStatus) {
-	if f.isSilent(j.Node) {
+func (d diagnosis) addJailProblems(ps *ui.Problems, j jailapi.JailStatus) {
+	if d.fleet.isSilent(j.Node) {
 		return // the node has the problem
 	}
 
 	add := func(state ui.State, title, cause string) {
-		p := ui.Problem{State: state, Title: title, Cause: cause, Remedies: []ui.Remedy{f.jailRemedy(j)}}
+		p := ui.Problem{State: state, Title: title, Cause: cause, Remedies: []ui.Remedy{d.jailRemedy(j)}}
 		ps.Merge(p, ui.Ref{Kind: jailKind, Name: j.Name})
 	}
 
@@ -138,40 +138,40 @@ func (f *fleet) addJailProblems(ps *ui.Problems, j jailapi.JailStatus) {
 	}
 
 	switch {
-	case keepsCrashing(j, f.now):
+	case keepsCrashing(j, d.fleet.now):
 		cause := fmt.Sprintf("It was restarted %d times. The last time: %s", j.Restarts, j.LastExit)
 		add(ui.Warning, "Jail keeps crashing", cause)
-	case state == ui.Pending && f.serviceOf(j.Name) == "": // a Service says what it waits for
+	case state == ui.Pending && d.fleet.serviceOf(j.Name) == "": // a Service says what it waits for
 		add(state, "Jail not ready", cmp.Or(j.Cause(), phase))
 	}
 }
 
 // jailRemedy looks for the cause where it is: on the node, in the jail's output, or in its status.
-func (f *fleet) jailRemedy(j jailapi.JailStatus) ui.Remedy {
+func (d diagnosis) jailRemedy(j jailapi.JailStatus) ui.Remedy {
 	hasRun := j.Running || j.LastExit != nil
 
 	switch {
-	case f.isSilent(j.Node):
-		return daemonStatus("On "+j.Node, "keel-jail-agent", f.nodeByName[j.Node].Platform)
-	case f.IsCluster && j.Node == "":
-		return f.keel("Find a node with room", "get", "nodes", "-o", "wide")
+	case d.fleet.isSilent(j.Node):
+		return daemonStatus("On "+j.Node, "keel-jail-agent", d.fleet.nodeByName[j.Node].Platform)
+	case d.fleet.IsCluster && j.Node == "":
+		return d.fleet.keel("Find a node with room", "get", "nodes", "-o", "wide")
 	case hasRun && !j.PullFailed:
-		return f.keel("Read the output of "+j.Name, "logs", j.Name, "--tail", "50")
+		return d.fleet.keel("Read the output of "+j.Name, "logs", j.Name, "--tail", "50")
 	}
 
-	return f.keel("Inspect "+j.Name, "get", "jails", j.Name, "-o", "yaml")
+	return d.fleet.keel("Inspect "+j.Name, "get", "jails", j.Name, "-o", "yaml")
 }
 
-func (f *fleet) jailPage(j jailapi.JailStatus) ui.Page {
-	volumes := filter(f.volumes, func(v jailapi.Volume) bool { return slices.Contains(v.Jails, j.Name) })
+func (pg *pages) jailPage(j jailapi.JailStatus) ui.Page {
+	volumes := filter(pg.fleet.volumes, func(v jailapi.Volume) bool { return slices.Contains(v.Jails, j.Name) })
 
 	var ps ui.Problems
-	f.addProblemsOfJails(&ps, []jailapi.JailStatus{j})
-	addEach(&ps, volumes, f.addVolumeProblems)
+	pg.diagnosis.addProblemsOfJails(&ps, []jailapi.JailStatus{j})
+	addEach(&ps, volumes, pg.diagnosis.addVolumeProblems)
 
 	facts := []ui.Fact{
 		{Name: "Message", Value: ui.Text(jailMessage(j))},
-		{Name: "Service", Value: ui.Link(serviceKind, f.serviceOf(j.Name))},
+		{Name: "Service", Value: ui.Link(serviceKind, pg.fleet.serviceOf(j.Name))},
 		{Name: "Node", Value: ui.Link(nodeKind, j.Node)},
 		{Name: "Address", Value: ui.Text(j.Address)},
 		{Name: "Restarts", Value: ui.Text(j.Restarts)},
@@ -191,9 +191,9 @@ func (f *fleet) jailPage(j jailapi.JailStatus) ui.Page {
 	}
 
 	return ui.Page{
-		Status:   jailStatus(j, f.now),
+		Status:   jailStatus(j, pg.fleet.now),
 		Problems: ps.List,
 		Facts:    facts,
-		Tables:   f.withEvents([]ui.Table{f.volumeTable(volumes)}, ui.Ref{Kind: jailKind, Name: j.Name}),
+		Tables:   pg.withEvents([]ui.Table{pg.volumeTable(volumes)}, ui.Ref{Kind: jailKind, Name: j.Name}),
 	}
 }

@@ -33,19 +33,19 @@ func canBeCancelled(move clusterapi.Move) bool {
 }
 
 // needsAnotherAttempt is false once the volume has left the source in another way, as by a recovery.
-func (f *fleet) needsAnotherAttempt(v jailapi.Volume, move clusterapi.Move) bool {
+func (d diagnosis) needsAnotherAttempt(v jailapi.Volume, move clusterapi.Move) bool {
 	if move.Failure == clusterapi.MoveCancelled || v.Node != move.From {
 		return false
 	}
 
-	return slices.ContainsFunc(f.events, func(e clusterapi.Event) bool {
-		isRecentFailure := e.Reason == clusterapi.VolumeMoveFailed && f.now.Sub(e.Time) < failedMoveAge
+	return slices.ContainsFunc(d.fleet.events, func(e clusterapi.Event) bool {
+		isRecentFailure := e.Reason == clusterapi.VolumeMoveFailed && d.fleet.now.Sub(e.Time) < failedMoveAge
 		return isRecentFailure && objectOf(e) == ui.Ref{Kind: volumeKind, Name: v.Name}
 	})
 }
 
-func (f *fleet) addMoveProblem(ps *ui.Problems, v jailapi.Volume) {
-	move := f.lastMove[v.Name]
+func (d diagnosis) addMoveProblem(ps *ui.Problems, v jailapi.Volume) {
+	move := d.fleet.lastMove[v.Name]
 
 	p := ui.Problem{
 		State: ui.Pending,
@@ -62,13 +62,13 @@ func (f *fleet) addMoveProblem(ps *ui.Problems, v jailapi.Volume) {
 	case move.Phase == "", move.Phase == clusterapi.MoveDone:
 		return
 	case isMoving(move):
-		p.Remedies = []ui.Remedy{f.keel("Follow it", "volume", "move", v.Name, move.To)}
+		p.Remedies = []ui.Remedy{d.fleet.keel("Follow it", "volume", "move", v.Name, move.To)}
 	case move.Phase != clusterapi.MoveFailed:
-		p.Remedies = []ui.Remedy{f.keel("Check the nodes that have to clean up", "get", "nodes")}
-	case f.needsAnotherAttempt(v, move):
+		p.Remedies = []ui.Remedy{d.fleet.keel("Check the nodes that have to clean up", "get", "nodes")}
+	case d.needsAnotherAttempt(v, move):
 		p.State = ui.Warning
 		p.Title = "Move failed"
-		p.Remedies = []ui.Remedy{f.keel("Correct that, and try again", "volume", "move", v.Name, move.To)}
+		p.Remedies = []ui.Remedy{d.fleet.keel("Correct that, and try again", "volume", "move", v.Name, move.To)}
 	default:
 		return
 	}
@@ -80,7 +80,7 @@ func (f *fleet) addMoveProblem(ps *ui.Problems, v jailapi.Volume) {
 	}
 
 	if canBeCancelled(move) {
-		p.Remedies = append(p.Remedies, f.keel("Give it up", "volume", "move", v.Name, "--cancel"))
+		p.Remedies = append(p.Remedies, d.fleet.keel("Give it up", "volume", "move", v.Name, "--cancel"))
 	}
 
 	p.Objects = []ui.Ref{{Kind: volumeKind, Name: v.Name}}

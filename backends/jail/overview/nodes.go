@@ -50,13 +50,13 @@ func reservedMemory(n clusterapi.Node) ui.Cell {
 
 func labels(n clusterapi.Node) string { return strings.Join(apijail.LabelPairs(n.Labels), ", ") }
 
-func (f *fleet) nodeTable() ui.Table {
+func (pg *pages) nodeTable() ui.Table {
 	t := ui.Table{
 		Title:   "Nodes",
 		Columns: []string{"Name", "Status", "Address", "Jails", "Reserved CPU", "Reserved memory", "Message"},
 	}
 
-	for _, n := range f.nodes {
+	for _, n := range pg.fleet.nodes {
 		cells := []ui.Cell{
 			ui.Link(nodeKind, n.Name),
 			nodeStatus(n),
@@ -73,20 +73,20 @@ func (f *fleet) nodeTable() ui.Table {
 	return t
 }
 
-func (f *fleet) nodePage(n clusterapi.Node) ui.Page {
-	jails := filter(f.jails, func(j jailapi.JailStatus) bool { return j.Node == n.Name })
-	volumes := filter(f.volumes, func(v jailapi.Volume) bool { return v.Node == n.Name })
+func (pg *pages) nodePage(n clusterapi.Node) ui.Page {
+	jails := filter(pg.fleet.jails, func(j jailapi.JailStatus) bool { return j.Node == n.Name })
+	volumes := filter(pg.fleet.volumes, func(v jailapi.Volume) bool { return v.Node == n.Name })
 
 	var ps ui.Problems
-	if f.isSilent(n.Name) {
-		f.addOutage(&ps)
+	if pg.fleet.isSilent(n.Name) {
+		pg.diagnosis.addOutage(&ps)
 	}
 
-	f.addNodeProblems(&ps, n)
-	addEach(&ps, volumes, f.addVolumeProblems)
-	addEach(&ps, jails, f.addJailProblems)
+	pg.diagnosis.addNodeProblems(&ps, n)
+	addEach(&ps, volumes, pg.diagnosis.addVolumeProblems)
+	addEach(&ps, jails, pg.diagnosis.addJailProblems)
 
-	events := f.eventTable(func(object ui.Ref) bool {
+	events := pg.eventTable(func(object ui.Ref) bool {
 		isItsJail := object.Kind == jailKind && slices.Contains(n.Jails, object.Name)
 		return isItsJail || object == ui.Ref{Kind: nodeKind, Name: n.Name}
 	})
@@ -105,17 +105,17 @@ func (f *fleet) nodePage(n clusterapi.Node) ui.Page {
 			{Name: "Yet to leave", Value: ui.Text(strings.Join(n.Leaving, ", "))},
 			{Name: "Not the cluster's", Value: ui.Text(strings.Join(n.Unmanaged, ", "))},
 		},
-		Tables: []ui.Table{f.jailTable("Jails", jails), f.volumeTable(volumes), events},
+		Tables: []ui.Table{pg.jailTable("Jails", jails), pg.volumeTable(volumes), events},
 	}
 }
 
 // addOutage explains why the jails of dead nodes stay where they are.
-func (f *fleet) addOutage(ps *ui.Problems) {
-	changes := filter(f.events, func(e clusterapi.Event) bool {
+func (d diagnosis) addOutage(ps *ui.Problems) {
+	changes := filter(d.fleet.events, func(e clusterapi.Event) bool {
 		return e.Reason == clusterapi.MovesSuspended || e.Reason == clusterapi.MovesResumed
 	})
 
-	hasSilentNode := slices.ContainsFunc(f.nodes, func(n clusterapi.Node) bool { return f.isSilent(n.Name) })
+	hasSilentNode := slices.ContainsFunc(d.fleet.nodes, func(n clusterapi.Node) bool { return d.fleet.isSilent(n.Name) })
 	if len(changes) == 0 || !hasSilentNode {
 		return
 	}
@@ -125,7 +125,7 @@ func (f *fleet) addOutage(ps *ui.Problems) {
 			State:    ui.Failed,
 			Title:    "Nothing moves",
 			Cause:    "At " + ui.Time(last.Time) + ", " + last.Message,
-			Remedies: []ui.Remedy{f.keel("Find the nodes, and check the network to them", "get", "nodes")},
+			Remedies: []ui.Remedy{d.fleet.keel("Find the nodes, and check the network to them", "get", "nodes")},
 		})
 	}
 }
@@ -140,24 +140,24 @@ func heldCause(n clusterapi.Node) string {
 	return cause + "."
 }
 
-func (f *fleet) addNodeProblems(ps *ui.Problems, n clusterapi.Node) {
+func (d diagnosis) addNodeProblems(ps *ui.Problems, n clusterapi.Node) {
 	p := ui.Problem{
 		State:    nodeStatus(n).State,
 		Cause:    n.Message,
 		Remedies: []ui.Remedy{daemonStatus("On "+n.Name, "keel-jail-agent", n.Platform)},
 	}
 
-	hasVolumes := f.hasVolumes[n.Name]
+	hasVolumes := d.fleet.hasVolumes[n.Name]
 
 	switch {
-	case f.isLost(n.Name) && hasVolumes:
+	case d.fleet.isLost(n.Name) && hasVolumes:
 		return // each of its volumes has the problem
-	case f.isLost(n.Name):
+	case d.fleet.isLost(n.Name):
 		p.State = ui.Warning
 		p.Title = "Node lost"
 		p.Cause = "It was declared lost, and has no volume left to recover."
 
-		p.Remedies = []ui.Remedy{f.keel(
+		p.Remedies = []ui.Remedy{d.fleet.keel(
 			"Once you are sure that it stays off",
 			"cluster",
 			"remove-node",
@@ -169,8 +169,8 @@ func (f *fleet) addNodeProblems(ps *ui.Problems, n clusterapi.Node) {
 		p.Cause = heldCause(n)
 
 		p.Remedies = []ui.Remedy{
-			f.keel("See what the store lacks", "get", "nodes", n.Name, "-o", "wide"),
-			f.keel("Only after you have applied all your documents again", "cluster", "accept", n.Name),
+			d.fleet.keel("See what the store lacks", "get", "nodes", n.Name, "-o", "wide"),
+			d.fleet.keel("Only after you have applied all your documents again", "cluster", "accept", n.Name),
 		}
 	case n.Status == clusterapi.Unknown:
 		p.Title = "Node unknown"
@@ -181,7 +181,8 @@ func (f *fleet) addNodeProblems(ps *ui.Problems, n clusterapi.Node) {
 
 		if hasVolumes {
 			p.Cause += " Those with volumes wait for it."
-			p.Remedies = append(p.Remedies, f.keel("If "+n.Name+" will not return", "cluster", "declare-lost", n.Name))
+			p.Remedies = append(p.Remedies,
+				d.fleet.keel("If "+n.Name+" will not return", "cluster", "declare-lost", n.Name))
 		}
 
 		if n.Message != "" {

@@ -52,13 +52,13 @@ func (f *fleet) serviceStatus(s clusterapi.Service) ui.Cell {
 	return status
 }
 
-func (f *fleet) serviceTable() ui.Table {
+func (pg *pages) serviceTable() ui.Table {
 	t := ui.Table{Title: "Services", Columns: []string{"Name", "Status", "Ready", "Updated", "Address", "Message"}}
 
-	for _, s := range f.services {
+	for _, s := range pg.fleet.services {
 		t.Add(
 			ui.Link(serviceKind, s.Name),
-			f.serviceStatus(s),
+			pg.fleet.serviceStatus(s),
 			ui.Progress(len(s.Endpoints), s.Replicas),
 			ui.Text(s.Updated),
 			ui.Text(s.Address),
@@ -70,15 +70,15 @@ func (f *fleet) serviceTable() ui.Table {
 }
 
 // availabilityProblem says what a Service that has not converged lacks, or waits for.
-func (f *fleet) availabilityProblem(s clusterapi.Service) (ui.Problem, bool) {
-	status := f.availability(s)
+func (d diagnosis) availabilityProblem(s clusterapi.Service) (ui.Problem, bool) {
+	status := d.fleet.availability(s)
 
 	p := ui.Problem{
 		State:    status.State,
 		Title:    "Service " + strings.ToLower(status.Text),
 		Objects:  []ui.Ref{{Kind: serviceKind, Name: s.Name}},
 		Cause:    fmt.Sprintf("%d of %d replicas are ready", len(s.Endpoints), s.Replicas),
-		Remedies: []ui.Remedy{f.serviceRemedy(s)},
+		Remedies: []ui.Remedy{d.serviceRemedy(s)},
 	}
 
 	if status.Text == unknown {
@@ -95,8 +95,8 @@ func (f *fleet) availabilityProblem(s clusterapi.Service) (ui.Problem, bool) {
 	return p, waits || status.State >= ui.Warning
 }
 
-func (f *fleet) addServiceProblems(ps *ui.Problems, s clusterapi.Service) {
-	if p, exists := f.availabilityProblem(s); exists {
+func (d diagnosis) addServiceProblems(ps *ui.Problems, s clusterapi.Service) {
+	if p, exists := d.availabilityProblem(s); exists {
 		ps.Add(p)
 	}
 
@@ -106,21 +106,23 @@ func (f *fleet) addServiceProblems(ps *ui.Problems, s clusterapi.Service) {
 
 	argument := "service/" + s.Name
 	p := ui.Problem{
-		State:    ui.Warning,
-		Title:    "Update failed",
-		Objects:  []ui.Ref{{Kind: serviceKind, Name: s.Name}},
-		Cause:    s.Failure,
-		Remedies: []ui.Remedy{f.keel("See the revisions, then apply a corrected one", "rollout", "history", argument)},
+		State:   ui.Warning,
+		Title:   "Update failed",
+		Objects: []ui.Ref{{Kind: serviceKind, Name: s.Name}},
+		Cause:   s.Failure,
+		Remedies: []ui.Remedy{
+			d.fleet.keel("See the revisions, then apply a corrected one", "rollout", "history", argument),
+		},
 	}
 
-	halt := f.halts[s.Name]
+	halt := d.fleet.halts[s.Name]
 	if halt.isHalted {
 		p.State = ui.Failed
 		p.Title = "Update halted"
 	}
 
 	if halt.isHalted && halt.canUndo {
-		undo := f.keel("Return to the last good one, if that can still read the data", "rollout", "undo", argument)
+		undo := d.fleet.keel("Return to the last good one, if that can still read the data", "rollout", "undo", argument)
 		p.Remedies = append(p.Remedies, undo)
 	}
 
@@ -128,41 +130,41 @@ func (f *fleet) addServiceProblems(ps *ui.Problems, s clusterapi.Service) {
 }
 
 // serviceRemedy is that of the first replica that is not ready.
-func (f *fleet) serviceRemedy(s clusterapi.Service) ui.Remedy {
-	for _, j := range f.replicas[s.Name] {
+func (d diagnosis) serviceRemedy(s clusterapi.Service) ui.Remedy {
+	for _, j := range d.fleet.replicas[s.Name] {
 		if !j.Ready {
-			return f.jailRemedy(j)
+			return d.jailRemedy(j)
 		}
 	}
 
-	return f.keel("Follow it", "rollout", "status", "service/"+s.Name)
+	return d.fleet.keel("Follow it", "rollout", "status", "service/"+s.Name)
 }
 
-func (f *fleet) servicePage(ctx context.Context, s clusterapi.Service) ui.Page {
-	replicas := f.replicas[s.Name]
+func (pg *pages) servicePage(ctx context.Context, s clusterapi.Service) ui.Page {
+	replicas := pg.fleet.replicas[s.Name]
 
 	var ps ui.Problems
-	f.addServiceProblems(&ps, s)
-	f.addProblemsOfJails(&ps, replicas)
+	pg.diagnosis.addServiceProblems(&ps, s)
+	pg.diagnosis.addProblemsOfJails(&ps, replicas)
 
-	volumes := filter(f.volumes, func(v jailapi.Volume) bool {
-		return slices.ContainsFunc(v.Jails, func(jail string) bool { return f.serviceOf(jail) == s.Name })
+	volumes := filter(pg.fleet.volumes, func(v jailapi.Volume) bool {
+		return slices.ContainsFunc(v.Jails, func(jail string) bool { return pg.fleet.serviceOf(jail) == s.Name })
 	})
 
-	addEach(&ps, volumes, f.addVolumeProblems)
+	addEach(&ps, volumes, pg.diagnosis.addVolumeProblems)
 
-	tables := []ui.Table{f.revisionTable(ctx, s), f.jailTable("Replicas", replicas)}
+	tables := []ui.Table{pg.revisionTable(ctx, s), pg.jailTable("Replicas", replicas)}
 	if len(volumes) > 0 {
-		tables = append(tables, f.volumeTable(volumes))
+		tables = append(tables, pg.volumeTable(volumes))
 	}
 
-	events := f.eventTable(func(object ui.Ref) bool {
-		isReplica := object.Kind == jailKind && f.serviceOf(object.Name) == s.Name
+	events := pg.eventTable(func(object ui.Ref) bool {
+		isReplica := object.Kind == jailKind && pg.fleet.serviceOf(object.Name) == s.Name
 		return isReplica || object == ui.Ref{Kind: serviceKind, Name: s.Name}
 	})
 
 	return ui.Page{
-		Status:   f.serviceStatus(s),
+		Status:   pg.fleet.serviceStatus(s),
 		Problems: ps.List,
 		Facts: []ui.Fact{
 			{Name: "Ready", Value: ui.Progress(len(s.Endpoints), s.Replicas)},
@@ -195,7 +197,7 @@ func difference(s clusterapi.Service, existing int) string {
 	return cmp.Or(strings.Join(parts, "; "), fmt.Sprintf("nothing: all replicas are assigned revision %d", s.Revision))
 }
 
-func (f *fleet) revisionTable(ctx context.Context, s clusterapi.Service) ui.Table {
+func (pg *pages) revisionTable(ctx context.Context, s clusterapi.Service) ui.Table {
 	t := ui.Table{
 		Title:   "Revisions",
 		Columns: []string{"Revision", "State", "Created", "Image", "Cause"},
@@ -203,7 +205,7 @@ func (f *fleet) revisionTable(ctx context.Context, s clusterapi.Service) ui.Tabl
 	}
 
 	var revisions []clusterapi.Revision
-	if err := f.Get(ctx, jailapi.GetRevisions, s.Name, &revisions); err != nil {
+	if err := pg.fleet.Get(ctx, jailapi.GetRevisions, s.Name, &revisions); err != nil {
 		t.Empty = "Unknown: " + report.OneLine(err)
 	}
 

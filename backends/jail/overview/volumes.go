@@ -113,7 +113,7 @@ func lastBackup(v jailapi.Volume) string {
 	return ui.Time(*v.Backup.Last)
 }
 
-func (f *fleet) volumeTable(volumes []jailapi.Volume) ui.Table {
+func (pg *pages) volumeTable(volumes []jailapi.Volume) ui.Table {
 	t := ui.Table{
 		Title:   "Volumes",
 		Columns: []string{"Name", "Status", "Node", "Size", "Jails", "Backup", "Last backup"},
@@ -122,64 +122,64 @@ func (f *fleet) volumeTable(volumes []jailapi.Volume) ui.Table {
 	for _, v := range volumes {
 		t.Add(
 			ui.Link(volumeKind, v.Name),
-			f.volumeStatus(v),
+			pg.fleet.volumeStatus(v),
 			ui.Link(nodeKind, v.Node),
 			ui.Text(v.SizeText()),
 			ui.Link(jailKind, v.Jails...),
-			f.backupStatus(v),
+			pg.fleet.backupStatus(v),
 			ui.Text(lastBackup(v)),
 		)
 	}
 
-	return f.withoutNodes(t)
+	return pg.withoutNodes(t)
 }
 
 // isMissing reports whether jails wait for a volume that their node no longer has.
 func (f *fleet) isMissing(v jailapi.Volume) bool { return v.Missing && len(v.Jails) > 0 }
 
-func (f *fleet) recoveryRemedies(v jailapi.Volume) []ui.Remedy {
+func (d diagnosis) recoveryRemedies(v jailapi.Volume) []ui.Remedy {
 	return []ui.Remedy{
-		f.keel("List its backups", "volume", "backups", v.Name),
-		f.keel("Start from the latest, and give up what was written since", "volume", "recover", v.Name, "--yes"),
+		d.fleet.keel("List its backups", "volume", "backups", v.Name),
+		d.fleet.keel("Start from the latest, and give up what was written since", "volume", "recover", v.Name, "--yes"),
 	}
 }
 
-func (f *fleet) missingVolumeProblem(v jailapi.Volume) ui.Problem {
+func (d diagnosis) missingVolumeProblem(v jailapi.Volume) ui.Problem {
 	p := ui.Problem{
 		State:    ui.Failed,
 		Title:    "Volume missing",
 		Objects:  []ui.Ref{{Kind: volumeKind, Name: v.Name}, {Kind: nodeKind, Name: v.Node}},
 		Cause:    "It had data, but its node no longer has it. Check first that the node's disks are mounted.",
-		Remedies: f.recoveryRemedies(v),
+		Remedies: d.recoveryRemedies(v),
 	}
 
-	if !f.declaredBackup(v).IsSet() {
+	if !d.fleet.declaredBackup(v).IsSet() {
 		p.Cause += " No jail declares a backup of it."
-		p.Remedies = []ui.Remedy{f.keel("See what the node has", "get", "volumes", "--node", v.Node)}
+		p.Remedies = []ui.Remedy{d.fleet.keel("See what the node has", "get", "volumes", "--node", v.Node)}
 	}
 
 	return p
 }
 
-func (f *fleet) lostVolumeProblem(v jailapi.Volume) ui.Problem {
+func (d diagnosis) lostVolumeProblem(v jailapi.Volume) ui.Problem {
 	p := ui.Problem{
 		State:    ui.Failed,
 		Title:    "Volume lost",
 		Objects:  []ui.Ref{{Kind: volumeKind, Name: v.Name}, {Kind: nodeKind, Name: v.Node}},
 		Cause:    "Its node was declared lost. Its jails wait until it is recovered, or the node returns.",
-		Remedies: f.recoveryRemedies(v),
+		Remedies: d.recoveryRemedies(v),
 	}
 
 	removeNode := func(purpose string) []ui.Remedy {
-		return []ui.Remedy{f.keel("Recover the node's other volumes first. Then, "+purpose+", add --yes to",
+		return []ui.Remedy{d.fleet.keel("Recover the node's other volumes first. Then, "+purpose+", add --yes to",
 			"cluster", "remove-node", v.Node, "--discard-volumes")}
 	}
 
-	switch move := f.lastMove[v.Name]; {
-	case move.Phase == clusterapi.MoveStarting && !f.isLost(move.From):
+	switch move := d.fleet.lastMove[v.Name]; {
+	case move.Phase == clusterapi.MoveStarting && !d.fleet.isLost(move.From):
 		p.Cause = "Its node was declared lost during a move. " + move.From + " still has the copy from which that began."
 		p.Remedies = removeNode("to return to that copy")
-	case !f.declaredBackup(v).IsSet():
+	case !d.fleet.declaredBackup(v).IsSet():
 		p.Cause = "Its node was declared lost, and no jail declares a backup of it."
 		p.Remedies = removeNode("to discard the rest")
 	}
@@ -187,21 +187,21 @@ func (f *fleet) lostVolumeProblem(v jailapi.Volume) ui.Problem {
 	return p
 }
 
-func (f *fleet) addVolumeProblems(ps *ui.Problems, v jailapi.Volume) {
-	if f.isLost(v.Node) {
-		ps.Add(f.lostVolumeProblem(v))
+func (d diagnosis) addVolumeProblems(ps *ui.Problems, v jailapi.Volume) {
+	if d.fleet.isLost(v.Node) {
+		ps.Add(d.lostVolumeProblem(v))
 		return
 	}
 
-	f.addMoveProblem(ps, v)
+	d.addMoveProblem(ps, v)
 
 	// The target of a move lists the volume a moment after it has taken over.
-	if f.isMissing(v) && !isMoving(f.lastMove[v.Name]) {
-		ps.Add(f.missingVolumeProblem(v))
+	if d.fleet.isMissing(v) && !isMoving(d.fleet.lastMove[v.Name]) {
+		ps.Add(d.missingVolumeProblem(v))
 		return
 	}
 
-	status := f.backupStatus(v)
+	status := d.fleet.backupStatus(v)
 	if status.State != ui.Failed {
 		return
 	}
@@ -211,7 +211,7 @@ func (f *fleet) addVolumeProblems(ps *ui.Problems, v jailapi.Volume) {
 		cause = "The last backup is from " + lastBackup(v) + "."
 	}
 
-	if f.isOverdue(v) {
+	if d.fleet.isOverdue(v) {
 		cause += " One was due at " + ui.Time(v.Backup.Due) + "."
 	}
 
@@ -219,10 +219,10 @@ func (f *fleet) addVolumeProblems(ps *ui.Problems, v jailapi.Volume) {
 		cause += " The last attempt failed: " + v.Backup.Error + "."
 	}
 
-	remedy := f.keel("Back it up now", "volume", "backup", v.Name)
-	if f.isSilent(v.Node) {
+	remedy := d.fleet.keel("Back it up now", "volume", "backup", v.Name)
+	if d.fleet.isSilent(v.Node) {
 		cause += " That is as far as its silent node has reported."
-		remedy = daemonStatus("On "+v.Node, "keel-jail-agent", f.nodeByName[v.Node].Platform)
+		remedy = daemonStatus("On "+v.Node, "keel-jail-agent", d.fleet.nodeByName[v.Node].Platform)
 	}
 
 	ps.Add(ui.Problem{
@@ -234,35 +234,35 @@ func (f *fleet) addVolumeProblems(ps *ui.Problems, v jailapi.Volume) {
 	})
 }
 
-func (f *fleet) volumePage(ctx context.Context, v jailapi.Volume) ui.Page {
+func (pg *pages) volumePage(ctx context.Context, v jailapi.Volume) ui.Page {
 	var ps ui.Problems
-	if n := f.nodeByName[v.Node]; n != nil {
-		f.addNodeProblems(&ps, *n)
+	if n := pg.fleet.nodeByName[v.Node]; n != nil {
+		pg.diagnosis.addNodeProblems(&ps, *n)
 	}
 
-	f.addVolumeProblems(&ps, v)
+	pg.diagnosis.addVolumeProblems(&ps, v)
 
 	jails := ui.Link(jailKind, v.Jails...)
 	facts := []ui.Fact{
 		{Name: "Node", Value: ui.Link(nodeKind, v.Node)},
 		{Name: "Size", Value: ui.Text(v.SizeText())},
 		{Name: "Jails", Value: jails},
-		{Name: "Backup", Value: f.backupStatus(v)},
+		{Name: "Backup", Value: pg.fleet.backupStatus(v)},
 		{Name: "Last backup", Value: ui.Text(lastBackup(v))},
 	}
 
 	// Listing the backups would open the repository at every refresh.
 	if v.Backup != nil {
 		next := ui.Text(ui.Time(v.Backup.Due))
-		next.Remedies = []ui.Remedy{f.keel("List the earlier ones", "volume", "backups", v.Name)}
+		next.Remedies = []ui.Remedy{pg.fleet.keel("List the earlier ones", "volume", "backups", v.Name)}
 
 		facts = append(facts, ui.Fact{Name: "Next backup due", Value: next})
 	}
 
 	objects := slices.Concat(jails.Links, []ui.Ref{{Kind: volumeKind, Name: v.Name}, {Kind: nodeKind, Name: v.Node}})
 
-	status := f.volumeStatus(v)
-	if backup := f.backupStatus(v); backup.State == ui.Failed {
+	status := pg.fleet.volumeStatus(v)
+	if backup := pg.fleet.backupStatus(v); backup.State == ui.Failed {
 		status.Text += ", backup " + strings.ToLower(backup.Text)
 		status.State = ui.Failed
 	}
@@ -271,20 +271,20 @@ func (f *fleet) volumePage(ctx context.Context, v jailapi.Volume) ui.Page {
 		Status:   status,
 		Problems: ps.List,
 		Facts:    facts,
-		Tables:   f.withEvents([]ui.Table{f.snapshotTable(ctx, v)}, objects...),
+		Tables:   pg.withEvents([]ui.Table{pg.snapshotTable(ctx, v)}, objects...),
 	}
 }
 
-func (f *fleet) snapshotTable(ctx context.Context, v jailapi.Volume) ui.Table {
+func (pg *pages) snapshotTable(ctx context.Context, v jailapi.Volume) ui.Table {
 	t := ui.Table{Title: "Snapshots", Columns: []string{"Name", "Created", "Cause", "Volumes"}, Ordered: true}
 
-	if f.isSilent(v.Node) {
+	if pg.fleet.isSilent(v.Node) {
 		t.Empty = "Unknown: they are on node " + v.Node + "."
 		return t
 	}
 
 	var snapshots []jailapi.Snapshot
-	if err := f.Get(ctx, jailapi.GetSnapshots, v.Name, &snapshots); err != nil {
+	if err := pg.fleet.Get(ctx, jailapi.GetSnapshots, v.Name, &snapshots); err != nil {
 		t.Empty = "Unknown: " + report.OneLine(err)
 	}
 

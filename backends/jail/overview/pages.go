@@ -1,0 +1,107 @@
+package overview
+
+import (
+	"context"
+	"runtime"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/core/ui"
+)
+
+// pages lays out a fleet and its problems. It implements ui.Fleet.
+type pages struct {
+	fleet     *fleet
+	diagnosis diagnosis
+	overview  ui.Page
+}
+
+// A diagnosis finds the problems of a fleet, and their remedies.
+type diagnosis struct {
+	fleet *fleet
+}
+
+// Overview implements ui.Fleet.
+func (pg *pages) Overview() ui.Page { return pg.overview }
+
+func (pg *pages) newOverview() ui.Page {
+	var ps ui.Problems
+
+	pg.diagnosis.addOutage(&ps)
+	addEach(&ps, pg.fleet.nodes, pg.diagnosis.addNodeProblems)
+	addEach(&ps, pg.fleet.services, pg.diagnosis.addServiceProblems)
+	addEach(&ps, pg.fleet.ingresses, pg.diagnosis.addIngressProblems)
+	addEach(&ps, pg.fleet.volumes, pg.diagnosis.addVolumeProblems)
+	addEach(&ps, pg.fleet.jails, pg.diagnosis.addJailProblems)
+
+	page := ui.Page{Problems: ps.List}
+	if pg.fleet.IsCluster {
+		page.Tables = []ui.Table{pg.nodeTable(), pg.serviceTable(), pg.ingressTable()}
+	}
+
+	page.Tables = append(page.Tables, pg.jailTable("Jails", pg.fleet.jails), pg.volumeTable(pg.fleet.volumes))
+	if pg.fleet.IsCluster {
+		page.Tables = append(page.Tables, pg.eventTable(func(ui.Ref) bool { return true }))
+	}
+
+	return page
+}
+
+// Page implements ui.Fleet.
+func (pg *pages) Page(ctx context.Context, object ui.Ref) (ui.Page, bool) {
+	name := object.Name
+
+	switch object.Kind {
+	case nodeKind:
+		if n := pg.fleet.nodeByName[name]; n != nil {
+			return pg.nodePage(*n), true
+		}
+	case jailKind:
+		if j := pg.fleet.jailByName[name]; j != nil {
+			return pg.jailPage(*j), true
+		}
+	case serviceKind:
+		i := slices.IndexFunc(pg.fleet.services, func(s clusterapi.Service) bool { return s.Name == name })
+		if i >= 0 {
+			return pg.servicePage(ctx, pg.fleet.services[i]), true
+		}
+	case ingressKind:
+		i := slices.IndexFunc(pg.fleet.ingresses, func(i clusterapi.Ingress) bool { return i.Name == name })
+		if i >= 0 {
+			return pg.ingressPage(pg.fleet.ingresses[i]), true
+		}
+	case volumeKind:
+		i := slices.IndexFunc(pg.fleet.volumes, func(v jailapi.Volume) bool { return v.Name == name })
+		if i >= 0 {
+			return pg.volumePage(ctx, pg.fleet.volumes[i]), true
+		}
+	}
+
+	return ui.Page{}, false
+}
+
+// Outage implements ui.Fleet.
+func (pg *pages) Outage() ui.Remedy {
+	if !pg.fleet.IsCluster {
+		return daemonStatus("Check the agent", "keel-jail-agent", runtime.GOOS)
+	}
+
+	platform := ""
+	if len(pg.fleet.nodes) > 0 {
+		platform = pg.fleet.nodes[0].Platform // the best guess
+	}
+
+	return daemonStatus("Jails keep running meanwhile. On the control plane's host", "keel-controlplane", platform)
+}
+
+// daemonStatus takes the name of a systemd unit, and a platform such as freebsd/amd64.
+func daemonStatus(purpose, unit, platform string) ui.Remedy {
+	command := ui.Shell("systemctl", "status", unit)
+	if strings.HasPrefix(platform, "freebsd") {
+		command = ui.Shell("service", strings.ReplaceAll(unit, "-", "_"), "status")
+	}
+
+	return ui.Remedy{Purpose: purpose, Command: command}
+}
