@@ -12,17 +12,12 @@ import (
 	"github.com/tlspu/keel/core/restart"
 )
 
-func isBarrier(h handler.Handler) bool {
-	_, is := h.(handler.Barrier)
-	return is
-}
-
 // checkBarriers allows one restart in the list of a NodeConfig that has something to restart.
 func checkBarriers(problems *document.Problems, spec v1alpha1.NodeConfigSpec, handlers *plugin.Registry[handler.Handler]) {
 	seen := false
 
 	for at, r := range spec.AllResources() {
-		if h, _ := handlers.Lookup(r.Type); !isBarrier(h) {
+		if h, _ := handlers.Lookup(r.Type); !handler.Describe(h, r.Params).Barrier {
 			continue
 		}
 

@@ -42,7 +42,7 @@ type Config struct {
 	Digest       string                  // covers the spec and the sensitive annotation; empty if Err is set
 	Interval     time.Duration
 	Suspend      bool
-	claims       []string
+	claims       []handler.Claim
 	declarations claims.Declarations
 	commands     map[string]string // see claims.Claimant
 	partial      bool              // claims may be incomplete
@@ -54,9 +54,9 @@ type Config struct {
 	Deleted      bool              // see Tombstone
 	Audit        bool
 	Rollout      *v1alpha1.Rollout
-	inputs       string   // with a Rollout: digests of the spec and its data, for Revision
-	retained     []string // see Retaining
-	readOnly     string   // see ReadOnly
+	inputs       string          // with a Rollout: digests of the spec and its data, for Revision
+	retained     []handler.Claim // see Retaining
+	readOnly     string          // see ReadOnly
 	// Set by Resolve.
 	Excluded        bool
 	Leaving         bool // instead of Excluded, if there is something to prune
@@ -120,7 +120,7 @@ func newConfig(source string, doc v1alpha1.Document, handlers *plugin.Registry[h
 
 	h, _ := handlers.Lookup(nc.Spec.Type) // validateSpec reports an unknown type
 	unknown, known := unknownParams(h, nc.Spec.Params)
-	_, lenient := h.(handler.Lenient)
+	lenient := handler.Describe(h, nc.Spec.Params).Lenient
 
 	if lenient {
 		for _, key := range unknown {
@@ -212,7 +212,7 @@ func validateSpec(problems *document.Problems, spec v1alpha1.NodeConfigSpec, han
 			continue
 		}
 
-		if _, lenient := h.(handler.Lenient); !lenient || len(spec.Resources) > 0 {
+		if len(spec.Resources) > 0 || !handler.Describe(h, r.Params).Lenient {
 			rejectUnknown(problems, at, h, r.Params)
 		}
 
@@ -381,7 +381,7 @@ func unknownParams(h handler.Handler, params map[string]string) (unknown, known 
 	return unknown, known
 }
 
-// Warn logs the unknown parameters that a handler.Lenient ignores.
+// Warn logs the unknown parameters that a lenient handler ignores.
 func Warn(log *slog.Logger, source string, doc v1alpha1.Document, handlers *plugin.Registry[handler.Handler]) {
 	spec := doc.NodeConfig.Spec
 	h, _ := handlers.Lookup(spec.Type)
@@ -440,7 +440,7 @@ func (c *Config) Subject() string {
 		return ""
 	}
 
-	return handler.DescribeClaim(c.claims[0])
+	return c.claims[0].Short()
 }
 
 // Claimant returns what the claims registry needs to know about c.
@@ -461,7 +461,7 @@ func (c *Config) Claimant() *claims.Claimant {
 		claimant.Partial = c.partial
 
 		if c.retained != nil {
-			claimant.Claims = claims.Join([][]string{c.claims, c.retained})
+			claimant.Claims = slices.Concat(c.claims, c.retained)
 		}
 	}
 

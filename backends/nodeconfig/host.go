@@ -177,7 +177,7 @@ func (h *Host) sequence(
 
 		var written []string
 		if !skipped(r) {
-			written = claims.Files(resourceHandler, r.Params)
+			written = claims.Files(handler.Describe(resourceHandler, r.Params).Claims())
 		}
 
 		afterRestart = afterRestart || res.barrier
@@ -202,7 +202,9 @@ func (h *Host) resource(
 	r v1alpha1.Resource,
 	tracker handler.Tracker,
 ) *resource {
-	if barrier := isBarrier(resourceHandler); barrier || skipped(r) {
+	described := handler.Describe(resourceHandler, r.Params)
+
+	if barrier := described.Barrier; barrier || skipped(r) {
 		nothing := idle{s.id, "when is false"}
 		if barrier {
 			nothing.reason = ""
@@ -238,7 +240,7 @@ func (h *Host) resource(
 	return &resource{
 		name:    r.Name,
 		target:  target,
-		watches: watches(resourceHandler, r.Params),
+		watches: described.Watches,
 		plain:   handler.IsPlain(resourceHandler),
 	}
 }

@@ -1,7 +1,6 @@
 package nodeconfig
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,7 +10,6 @@ import (
 	"k8s.io/apimachinery/pkg/api/equality"
 
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/backends/nodeconfig/claims"
 	"github.com/tlspu/keel/backends/nodeconfig/inventory"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/restart"
@@ -35,17 +33,6 @@ type ledger struct {
 	noted   bool // see noteLeftBehind
 }
 
-// An object is an entry of the inventory that the spec declares.
-type object struct {
-	inventory.Entry
-	handler handler.Handler
-	params  map[string]string
-
-	key string // its ID unless it takes over that of an earlier version
-	// displaces is set for a command that has only its name or position in common with that version.
-	displaces bool
-}
-
 // ledger returns the ledger for a rendered spec. It is nil for a KataConfig, whose agent removes its one
 // file by itself.
 func (h *Host) ledger(id string, c *Config, spec v1alpha1.NodeConfigSpec) *ledger {
@@ -65,8 +52,15 @@ func (h *Host) ledger(id string, c *Config, spec v1alpha1.NodeConfigSpec) *ledge
 	for _, r := range spec.AllResources() {
 		if skipped(r) {
 			l.skipped = append(l.skipped, r)
-		} else {
-			l.declared = append(l.declared, l.objects(r, restart.Units{Restart: spec.Services, Reload: spec.Reload})...)
+			continue
+		}
+
+		for _, o := range l.objects(r) {
+			if len(spec.Services)+len(spec.Reload) > 0 {
+				o.Units = restart.Units{Restart: spec.Services, Reload: spec.Reload}
+			}
+
+			l.declared = append(l.declared, o)
 		}
 	}
 
@@ -81,69 +75,8 @@ func (l *ledger) load() {
 }
 
 // objects returns what a resource manages.
-func (l *ledger) objects(r v1alpha1.Resource, units restart.Units) (objects []object) {
-	h, err := l.host.env.Handlers.Lookup(r.Type)
-	if err != nil {
-		return nil
-	}
-
-	for _, params := range handler.Split(h, r.Params) {
-		all, _ := claims.Of(h, params)
-		o := object{handler: h, params: params}
-
-		o.Entry = inventory.Entry{
-			Handler:   r.Type,
-			Resource:  r.Name,
-			Claims:    claims.Identity(all),
-			Files:     claims.Files(h, params),
-			Digest:    inventory.ID(fmt.Sprintf("%s %q", r.Type, params)),
-			Absent:    params["ensure"] == "absent" || params["remove"] != "",
-			Follower:  len(watches(h, params)) > 0,
-			Sensitive: l.config.sensitive,
-			Secret:    l.config.secretResources[r.Name] && params["ensure"] != "absent",
-		}
-
-		if len(units.Restart)+len(units.Reload) > 0 {
-			o.Units = units
-		}
-		if o.identify(l.config) {
-			objects = append(objects, o)
-		}
-	}
-
-	return objects
-}
-
-// identify sets the ID and the label. It returns false for a resource that leaves nothing on a host.
-func (o *object) identify(c *Config) bool {
-	_, isCommand := o.handler.(handler.Undoer)
-
-	switch {
-	case len(o.Claims) > 0:
-		o.ID = inventory.ID(o.Claims...)
-	case isCommand && o.Follower:
-		o.ID = inventory.ID(c.Name, o.Resource)
-	case isCommand:
-		o.ID = inventory.ID(c.Name, o.params["unless"])
-	default:
-		return false
-	}
-
-	o.key = o.ID
-
-	if isCommand {
-		o.Script = inventory.ID(o.params["command"])
-	}
-	if undo := o.params["undo"]; isCommand && undo != "" {
-		o.Undo = inventory.ID(undo)
-	}
-
-	o.Label = "command " + cmp.Or(o.Resource, c.Name)
-	if len(o.Claims) > 0 {
-		o.Label = redactor{values: c.Hidden}.text(claims.Describe(o.Claims))
-	}
-
-	return true
+func (l *ledger) objects(r v1alpha1.Resource) []object {
+	return l.config.objects(r, l.host.env.Handlers)
 }
 
 func (l *ledger) declares(id string) bool {

@@ -3,7 +3,6 @@ package nodeconfig
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
 
 	"github.com/tlspu/keel/api/v1alpha1"
@@ -69,7 +68,7 @@ func (l *ledger) mayDeclare(r v1alpha1.Resource, e inventory.Entry) bool {
 		return hasDefaultName(e.Resource, e.Handler)
 	}
 
-	return slices.ContainsFunc(l.objects(r, restart.Units{}), func(o object) bool { return o.key == e.CurrentKey() })
+	return slices.ContainsFunc(l.objects(r), func(o object) bool { return o.key == e.CurrentKey() })
 }
 
 // isGone reports whether nothing of an entry is known to be left on the host, or another NodeConfig has it.
@@ -86,15 +85,14 @@ func (l *ledger) isGone(ctx context.Context, e inventory.Entry) bool {
 		return true
 	}
 
-	if len(e.Claims) > 0 {
-		file, isFile := claims.CutFile(e.Claims[0])
-		if _, err := l.host.Tree.Lstat(file); isFile && host.IsMissing(err) {
+	if file := e.Claim.Location(); file != "" {
+		if _, err := l.host.Tree.Lstat(file); host.IsMissing(err) {
 			return true
 		}
 	}
 
 	if !o.Changed() {
-		return len(e.Claims) == 0 // a command that has never run
+		return e.Claim.IsZero() // a command that has never run
 	}
 
 	condition, err := o.Condition(ctx)
@@ -123,7 +121,7 @@ func (l *ledger) withPruned(units restart.Units, files []string) (_ restart.Unit
 // A pruner is a target that also reports or prunes what its NodeConfig has left behind.
 type pruner struct {
 	drift.Planner
-	*ledger
+	ledger *ledger
 	// resources are told about pruned ones that they watch.
 	resources *sequence
 }
@@ -145,9 +143,9 @@ func (p pruner) Observe(ctx context.Context) (declared, observed drift.State, er
 		return nil, nil, err
 	}
 
-	if err := p.unreadable(); err != nil {
+	if err := p.ledger.unreadable(); err != nil {
 		field := drift.Field{Path: drift.Path{LeftBehindField}, Value: drift.Skip{Reason: err.Error()}}
-		if p.prune {
+		if p.ledger.prune {
 			return nil, nil, err
 		}
 
@@ -156,15 +154,15 @@ func (p pruner) Observe(ctx context.Context) (declared, observed drift.State, er
 
 	seen := map[string]bool{}
 
-	for _, e := range p.leftBehind(ctx) {
+	for _, e := range p.ledger.leftBehind(ctx) {
 		path := drift.Path{LeftBehindField, e.Label}
 
 		switch {
 		case seen[e.Label]:
-		case p.prunes(e):
+		case p.ledger.prunes(e):
 			declared = append(declared, drift.Field{Path: path})
 			observed = append(observed, drift.Field{Path: path, Value: "no longer declared"})
-		case p.prune:
+		case p.ledger.prune:
 			declared = append(declared, drift.Field{Path: path, Value: drift.Skip{Reason: "left behind, because when is false"}})
 		default:
 			declared = append(declared, drift.Field{Path: path, Value: drift.Skip{Reason: leftBehindHint}})
@@ -209,30 +207,32 @@ func (p pruner) Plan(ctx context.Context, r drift.Report) (steps []drift.Step, e
 	return steps, err
 }
 
-// editsFileOf reports whether a step applies a resource to the file of which an entry is a line, word or block.
-func (l *ledger) editsFileOf(s drift.Step, e inventory.Entry) bool {
-	isText := e.IsPart() && !hasVersions(e) && e.Handler != "keys"
+// editsFileOf reports whether a step applies a resource to the file of an entry that has to be pruned before that.
+func (p pruner) editsFileOf(s drift.Step, e inventory.Entry) bool {
+	comesFirst := e.PruneEarly && e.Claim.IsPart()
 	changesResource := !s.Recheck && len(s.Writes) > 0 && s.Writes[0][0] != LeftBehindField
 
-	if !isText || !changesResource {
+	if !comesFirst || !changesResource {
 		return false
 	}
 
-	return slices.ContainsFunc(l.declared, func(o object) bool {
+	return slices.ContainsFunc(p.ledger.declared, func(o object) bool {
 		isApplied := o.Resource == "" || o.Resource == s.Writes[0][0] // the short form has no name
-		return isApplied && o.IsPart() && o.Claims[0] == e.Claims[0]
+		return isApplied && o.Claim.In == e.Claim.In
 	})
 }
 
 // groups returns the entries to prune by their resource, in the reverse order of their declaration.
-// Commands follow the files that they read, and precede the packages and users that they need.
-func (l *ledger) groups(ctx context.Context) (groups [][]inventory.Entry) {
-	entries := slices.DeleteFunc(l.leftBehind(ctx), func(e inventory.Entry) bool { return !l.prunes(e) })
+// An Undoer follows the files that it reads, and precedes the packages and users that it needs.
+func (p pruner) groups(ctx context.Context) (groups [][]inventory.Entry) {
+	stays := func(e inventory.Entry) bool { return !p.ledger.prunes(e) }
+
+	entries := slices.DeleteFunc(p.ledger.leftBehind(ctx), stays)
 	slices.Reverse(entries)
-	slices.SortStableFunc(entries, func(a, b inventory.Entry) int { return cmp.Compare(l.rank(a), l.rank(b)) })
+	slices.SortStableFunc(entries, func(a, b inventory.Entry) int { return cmp.Compare(p.rank(a), p.rank(b)) })
 
 	for i, e := range entries {
-		if i > 0 && l.belongTogether(entries[i-1], e) {
+		if i > 0 && p.belongTogether(entries[i-1], e) {
 			groups[len(groups)-1] = append(groups[len(groups)-1], e)
 		} else {
 			groups = append(groups, []inventory.Entry{e})
@@ -242,12 +242,12 @@ func (l *ledger) groups(ctx context.Context) (groups [][]inventory.Entry) {
 	return groups
 }
 
-func (l *ledger) rank(e inventory.Entry) int {
-	h, _ := l.host.env.Handlers.Lookup(e.Handler)
-	_, isCommand := h.(handler.Undoer)
+func (p pruner) rank(e inventory.Entry) int {
+	h, _ := p.ledger.host.env.Handlers.Lookup(e.Handler)
+	_, undoes := h.(handler.Undoer)
 
 	switch {
-	case isCommand:
+	case undoes:
 		return 1
 	case inventory.Irreversible(h, e):
 		return 2
@@ -257,16 +257,15 @@ func (l *ledger) rank(e inventory.Entry) int {
 }
 
 // belongTogether reports whether a handler restores two objects in one step, as it does keys and packages.
-func (l *ledger) belongTogether(a, b inventory.Entry) bool {
-	h, _ := l.host.env.Handlers.Lookup(a.Handler)
-	_, splits := h.(handler.Splitter)
+func (p pruner) belongTogether(a, b inventory.Entry) bool {
+	h, _ := p.ledger.host.env.Handlers.Lookup(a.Handler)
 	_, restores := h.(handler.Restorer)
 
-	return splits && restores && a.Handler == b.Handler && slices.Equal(a.Files, b.Files)
+	return restores && a.PruneTogether && b.PruneTogether && a.Handler == b.Handler && slices.Equal(a.Files, b.Files)
 }
 
 func (p pruner) step(group []inventory.Entry) drift.Step {
-	h, _ := p.host.env.Handlers.Lookup(group[0].Handler)
+	h, _ := p.ledger.host.env.Handlers.Lookup(group[0].Handler)
 
 	var labels []string
 	var writes []drift.Path
@@ -290,7 +289,7 @@ func (p pruner) step(group []inventory.Entry) drift.Step {
 		Do: func(ctx context.Context) (bool, error) {
 			changed, err := p.pruneGroup(ctx, group)
 			if group[0].Sensitive {
-				err = redactor{values: p.config.Hidden}.err(err)
+				err = redactor{values: p.ledger.config.Hidden}.err(err)
 			}
 
 			return changed, err
@@ -299,122 +298,30 @@ func (p pruner) step(group []inventory.Entry) drift.Step {
 }
 
 // prepare decides what becomes of the entries. It leaves out those that other NodeConfigs have.
-func (l *ledger) prepare(ctx context.Context, group []inventory.Entry) (all []*inventory.Restoration, err error) {
-	others, err := l.otherClaims()
+func (p pruner) prepare(ctx context.Context, group []inventory.Entry) (all []*inventory.Restoration, err error) {
+	h, err := newHandover(p.ledger)
 	if err != nil {
-		return nil, err
-	}
-	if _, err := others.Unclaimed(nil); err != nil {
 		return nil, err
 	}
 
 	for _, e := range group {
-		holder, err := l.listedBy(e.ID)
-		if err != nil {
-			return nil, fmt.Errorf("read the inventory: %w", err)
-		}
-
-		if holder := cmp.Or(holder, others.Holder(e.Claims)); holder != "" {
-			l.note(fmt.Sprintf("keeping %s: NodeConfig %s declares it", e.Label, holder))
-			continue
-		}
-
-		o, err := l.open(e)
+		restoration, err := h.decide(ctx, e)
 		if err != nil {
 			return nil, err
 		}
 
-		restoration, err := l.leaveToSuccessor(ctx, others, e, o)
-		if restoration == nil && err == nil {
-			restoration, err = o.Prepare(ctx, e.Label, func(files []string) ([]string, error) {
-				return unclaimedOrOwn(others, e, files)
-			})
+		if restoration != nil {
+			all = append(all, restoration)
 		}
-		if err != nil {
-			return nil, err
-		}
-
-		if !o.Changed() && (e.Absent || len(e.Claims) == 0) {
-			restoration.Kept = nil // there is nothing to keep
-		}
-
-		all = append(all, restoration)
 	}
 
 	return all, nil
 }
 
-// otherClaims returns the claims on the host without those that this NodeConfig is giving up.
-func (l *ledger) otherClaims() (*claims.Registry, error) {
-	own := &claims.Claimant{Name: l.config.Name}
-
-	var lists [][]string
-	for _, o := range l.declared {
-		list, _ := claims.Of(o.handler, o.params)
-		lists = append(lists, list)
-	}
-
-	own.Claims = claims.Join(lists)
-
-	registry := l.host.Claims.Replacing(l.config.Name, own)
-	if !l.host.cli {
-		return registry, nil
-	}
-
-	registry.Complete(l.host.env.ReadErr, l.host.env.Now())
-
-	// The CLI may not have been given the documents of the other NodeConfigs.
-	stored, err := l.store.Lists()
-	if err != nil {
-		return nil, fmt.Errorf("read the inventory: %w", err)
-	}
-
-	for _, list := range stored {
-		if !registry.Has(list.Name) {
-			registry.Set(list.Name, claimantOf(list))
-		}
-	}
-
-	return registry, nil
-}
-
-// claimantOf returns what a NodeConfig has claimed in its last run.
-func claimantOf(list *inventory.List) *claims.Claimant {
-	claimant := &claims.Claimant{Name: list.Name, Commands: map[string]string{}}
-
-	var lists [][]string
-
-	for _, e := range list.Entries {
-		if e.Left {
-			continue
-		}
-
-		lists = append(lists, e.Claims)
-
-		if e.Script != "" {
-			claimant.Commands[e.Script] = e.ID
-		}
-	}
-
-	claimant.Claims = claims.Join(lists)
-
-	return claimant
-}
-
-// unclaimedOrOwn returns the files that nobody claims. Others may share the file of which e is a part.
-func unclaimedOrOwn(others *claims.Registry, e inventory.Entry, files []string) ([]string, error) {
-	free, err := others.Unclaimed(files)
-	if e.IsPart() && !claims.IsArchive(e.Claims) && len(files) == 1 {
-		return files, err
-	}
-
-	return free, err
-}
-
-func (l *ledger) noteKept(restorations []*inventory.Restoration) {
+func (p pruner) noteKept(restorations []*inventory.Restoration) {
 	for _, r := range restorations {
 		for _, kept := range r.Kept {
-			l.note("keeping " + kept)
+			p.ledger.note("keeping " + kept)
 		}
 	}
 }
@@ -422,7 +329,7 @@ func (l *ledger) noteKept(restorations []*inventory.Restoration) {
 // pruneGroup restores the entries, marks them, and forgets their histories. After a crash, the bookkeeper
 // does the last.
 func (p pruner) pruneGroup(ctx context.Context, group []inventory.Entry) (changed bool, err error) {
-	if err := p.host.Claims.Settled(p.host.env.Now()); err != nil {
+	if err := p.ledger.host.Claims.Settled(p.ledger.host.env.Now()); err != nil {
 		return false, err
 	}
 
@@ -451,12 +358,12 @@ func (p pruner) pruneGroup(ctx context.Context, group []inventory.Entry) (change
 		}
 	}
 
-	next := p.next(false)
+	next := p.ledger.next(false)
 	for _, e := range group {
 		next.Find(e.ID).Pruned = true
 	}
 
-	if err := p.save(ctx, next); err != nil {
+	if err := p.ledger.save(ctx, next); err != nil {
 		return changed, err
 	}
 
@@ -470,16 +377,16 @@ func (p pruner) pruneGroup(ctx context.Context, group []inventory.Entry) (change
 }
 
 func (p pruner) restore(ctx context.Context, group []inventory.Entry, restorations []*inventory.Restoration) error {
-	defer p.host.Handlers.ForgetQueries()
+	defer p.ledger.host.Handlers.ForgetQueries()
 
-	spec, err := p.spec(group[0])
+	spec, err := p.ledger.spec(group[0])
 	if err != nil {
 		return err
 	}
 
 	if inventory.Irreversible(spec.Handler, group[0]) {
 		record := &host.UndoRecord{Irreversible: "pruning " + group[0].Label}
-		if err := p.host.Handlers.UndoLog().Add(ctx, record); err != nil {
+		if err := p.ledger.host.Handlers.UndoLog().Add(ctx, record); err != nil {
 			return err
 		}
 	}
@@ -488,5 +395,5 @@ func (p pruner) restore(ctx context.Context, group []inventory.Entry, restoratio
 		return err
 	}
 
-	return inventory.Restore(ctx, p.host.Handlers.Call(ctx, spec), restorations)
+	return inventory.Restore(ctx, p.ledger.host.Handlers.Call(ctx, spec), restorations)
 }

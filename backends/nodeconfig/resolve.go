@@ -358,7 +358,7 @@ func (f *renderer) checkExposure(d handler.Describer, shown map[string]string) {
 		}
 	}
 
-	if !slices.Equal(d.Claims(shown), d.Claims(f.Params)) {
+	if !slices.Equal(d.Describe(shown).Claims(), d.Describe(f.Params).Claims()) {
 		f.fail(fmt.Errorf(
 			"%s.params: the name of the managed resource must not come from a Secret: it is shown in plans and messages",
 			f.at))

@@ -69,9 +69,9 @@ func baseName(name string) string {
 func resourceClaims(
 	spec v1alpha1.NodeConfigSpec,
 	handlers *plugin.Registry[handler.Handler],
-) (lists [][]string, partial bool) {
+) (lists [][]handler.Claim, partial bool) {
 	for _, r := range spec.AllResources() {
-		var list []string
+		var list []handler.Claim
 		unknown := !skipped(r)
 
 		h, err := handlers.Lookup(r.Type)
@@ -88,7 +88,7 @@ func resourceClaims(
 
 func (c *Config) setClaims(spec v1alpha1.NodeConfigSpec, handlers *plugin.Registry[handler.Handler]) {
 	lists, partial := resourceClaims(spec, handlers)
-	c.claims = claims.Join(lists)
+	c.claims = slices.Concat(lists...)
 	c.partial = partial
 	c.commands = c.commandsOf(spec, handlers)
 	c.declarations = declarationsOf(spec, handlers, c.marked)
@@ -110,7 +110,7 @@ func declarationsOf(
 
 	for _, r := range spec.AllResources() {
 		h, _ := handlers.Lookup(r.Type)
-		for _, name := range watches(h, r.Params) {
+		for _, name := range handler.Describe(h, r.Params).Watches {
 			followers[name] = append(followers[name], fmt.Sprint(r.Params))
 		}
 	}
@@ -138,7 +138,7 @@ func checkRelations(problems *document.Problems, spec v1alpha1.NodeConfigSpec, h
 		named := r.Name != "" && spec.Resources[len(names)].Name != ""
 		h, _ := handlers.Lookup(r.Type)
 
-		watched := watches(h, r.Params)
+		watched := handler.Describe(h, r.Params).Watches
 		if len(watched) > 0 && r.Name != "" && !named {
 			problems.Add(at.Key("name"),
 				"is required for a resource that runs on changes: a pending run is recorded under it")
@@ -169,16 +169,7 @@ func checkRelations(problems *document.Problems, spec v1alpha1.NodeConfigSpec, h
 	}
 }
 
-func watches(h handler.Handler, params map[string]string) []string {
-	if f, ok := h.(handler.Follower); ok {
-		return f.Watches(params)
-	}
-	return nil
-}
-
 // ManagesPackages reports whether one of the resources is a package.
 func (c *Config) ManagesPackages() bool {
-	return slices.ContainsFunc(c.claims, func(claim string) bool {
-		return strings.HasPrefix(claim, "package:")
-	})
+	return slices.ContainsFunc(c.claims, func(claim handler.Claim) bool { return claim.Kind == handler.KindPackage })
 }

@@ -26,7 +26,7 @@ type Revision struct {
 	ID string `json:"id"`
 	// Checksum covers the rendered resources and units, which also depend on facts.
 	Checksum string          `json:"checksum"`
-	Claims   []string        `json:"claims"`
+	Claims   []handler.Claim `json:"claims"`
 	Content  revisionContent `json:"content"`
 }
 

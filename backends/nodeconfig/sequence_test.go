@@ -199,8 +199,9 @@ func TestResources_secrets(t *testing.T) {
 }
 
 func TestResources_conflictWithAnotherNodeConfig(t *testing.T) {
-	lists := [][]string{{"part:/a", "line:x"}, {"package:curl"}}
-	if claim, _, _ := claims.Overlap([][]string{claims.Join(lists), {"package:curl"}}); claim != "package curl" {
+	curl := handler.Claim{Kind: handler.KindPackage, Name: "curl"}
+	lists := [][]handler.Claim{{handler.Shared("/a"), handler.Part("/a", "line", "x"), curl}, {curl}}
+	if claim, _, _ := claims.Overlap(lists); claim != "package curl" {
 		t.Errorf("a line hides the claim of the next resource: got %q", claim)
 	}
 }

@@ -2,9 +2,11 @@ package nodeconfig
 
 import (
 	"reflect"
+	"slices"
 	"testing"
 
 	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/statefile"
 	"github.com/tlspu/keel/test/statetest"
@@ -39,7 +41,7 @@ func TestRevision_storedFormat(t *testing.T) {
 		Type:   "file",
 		Params: map[string]string{"path": "/etc/motd", "content": "not UTF-8: \xff"},
 		Resources: []v1alpha1.Resource{
-			{Name: "key", Type: "file", Params: map[string]string{"path": "/etc/key"}, When: "true"},
+			{Name: "key", Type: "file", Params: map[string]string{"path": "/etc/key", "content": "\xff"}, When: "true"},
 		},
 		Services: []string{"a.service"},
 		Reload:   []string{"b.service"},
@@ -53,7 +55,7 @@ func TestRevision_storedFormat(t *testing.T) {
 	statetest.Check(t, "node-agent", path, format, Revision{
 		ID:       revisionID("uid", &v1alpha1.Rollout{Retry: 1}, "inputs"),
 		Checksum: checksum(spec, true),
-		Claims:   []string{"path:/etc/motd"},
+		Claims:   []handler.Claim{handler.Path("/etc/motd"), handler.Part("/etc/hosts", "line", "^127")},
 		Content:  config.content(spec),
 	})
 
@@ -68,10 +70,7 @@ func TestRevision_storedFormat(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		spec.Prune = revision.Content.Prune // which the first records lack
-
-		// Later records leave out a value that no resource uses.
-		hidesAll := len(restored.Hidden) == len(revision.Content.Hidden)
+		hidesAll := slices.Equal(restored.Hidden, config.Hidden)
 		isSecret := restored.sensitive && restored.secretResources["key"] && hidesAll
 
 		if !reflect.DeepEqual(restored.Spec, spec) || !isSecret {

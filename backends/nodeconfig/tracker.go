@@ -5,17 +5,15 @@ import (
 	"errors"
 
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/backends/nodeconfig/claims"
 	"github.com/tlspu/keel/backends/nodeconfig/inventory"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
-	"github.com/tlspu/keel/core/restart"
 )
 
 // A tracker adds the changes of one resource to the inventory.
 type tracker struct {
-	*ledger
+	ledger   *ledger
 	resource v1alpha1.Resource
 }
 
@@ -34,7 +32,7 @@ func (t tracker) Track(ctx context.Context, req handler.Request) (handler.Tracki
 	r.Params = req.Params
 
 	tracking := &tracking{ledger: t.ledger}
-	tracking.err = tracking.begin(ctx, req, t.objects(r, restart.Units{}))
+	tracking.err = tracking.begin(ctx, req, t.ledger.objects(r))
 
 	if mustWait := errors.As(tracking.err, new(*drift.Wait)); mustWait {
 		return nil, tracking.err
@@ -80,17 +78,11 @@ func (l *ledger) change(ctx context.Context, req handler.Request, o object, repa
 		return nil, err
 	}
 
-	describesFile := false
-	if len(o.Claims) > 0 {
-		_, describesFile = claims.CutFile(o.Claims[0])
-	}
-
 	return history.Change(ctx, inventory.Options{
-		Params:        o.params,
-		Repair:        repair,
-		KeepAll:       l.prune,
-		DescribesFile: describesFile,
-		WasSecret:     l.known(o.ID).Secret,
+		Declared:  o.described,
+		Repair:    repair,
+		KeepAll:   l.prune,
+		WasSecret: l.known(o.ID).Secret,
 	})
 }
 
@@ -139,7 +131,7 @@ func (t *tracking) Done(ctx context.Context, changed bool, failure error) error 
 // bookkeeper is the outermost target of a NodeConfig. It brings the inventory up to date after a run.
 type bookkeeper struct {
 	drift.Planner
-	*ledger
+	ledger *ledger
 }
 
 // keeping returns the target with bookkeeping, unless l is nil.
@@ -154,30 +146,30 @@ func (l *ledger) keeping(target drift.Planner) drift.Planner {
 func (b bookkeeper) Texts(ctx context.Context) drift.Texts { return drift.TextsOf(ctx, b.Planner) }
 
 func (b bookkeeper) Forget() {
-	b.load()
+	b.ledger.load()
 	drift.Forget(b.Planner)
 }
 
 // Bookkeeping implements drift.Bookkeeper.
 func (b bookkeeper) Bookkeeping(ctx context.Context) func(context.Context) error {
-	if b.loadErr != nil {
+	if b.ledger.loadErr != nil {
 		return nil
 	}
 
-	next := b.afterRun(ctx)
-	if b.isStored(next) {
+	next := b.ledger.afterRun(ctx)
+	if b.ledger.isStored(next) {
 		b.noteLeftBehind(next)
 		return nil
 	}
 
 	return func(ctx context.Context) error {
 		b.noteLeftBehind(next)
-		return b.tolerate(b.update(ctx))
+		return b.ledger.tolerate(b.ledger.update(ctx))
 	}
 }
 
 // noteLeftBehind tells the user of keel apply, who sees no status.
-func (l *ledger) noteLeftBehind(list *inventory.List) {
+func (b bookkeeper) noteLeftBehind(list *inventory.List) {
 	var labels []string
 
 	for _, e := range list.Entries {
@@ -186,9 +178,9 @@ func (l *ledger) noteLeftBehind(list *inventory.List) {
 		}
 	}
 
-	if len(labels) > 0 && l.host.cli && !l.noted {
-		l.noted = true
-		l.note("left behind: " + handler.Listed(labels))
+	if len(labels) > 0 && b.ledger.host.cli && !b.ledger.noted {
+		b.ledger.noted = true
+		b.ledger.note("left behind: " + handler.Listed(labels))
 	}
 }
 

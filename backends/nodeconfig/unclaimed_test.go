@@ -23,7 +23,7 @@ func TestKind_purge(t *testing.T) {
 		name, file, text, want string // a file on the host
 	}{
 		{"no agent", "/var/lib/keel/restart/notes", "", ""},
-		{"an agent", claims.File, `{"formatVersion":1,"nodeConfigs":[{"name":"b","claims":["path:/etc/jobs/agent"]}]}`, "purge /etc/jobs of old: some NodeConfigs of this host are unknown, so a file may belong to one of them: an agent manages this host: "},
+		{"an agent", claims.File, `{"formatVersion":1,"nodeConfigs":[{"name":"b","claims":[{"kind":"path","name":"/etc/jobs/agent"}]}]}`, "purge /etc/jobs of old: some NodeConfigs of this host are unknown, so a file may belong to one of them: an agent manages this host: "},
 	} {
 		w := newFixture(t)
 		w.Env.Handlers.Register("file", filehandler.New())

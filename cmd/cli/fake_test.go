@@ -418,7 +418,7 @@ type stamp struct{}
 func (stamp) Name() string                                                    { return "stamp" }
 func (stamp) Validate(map[string]string) error                                { return nil }
 func (stamp) Ensure(context.Context, string, map[string]string) (bool, error) { return false, nil }
-func (stamp) Claims(map[string]string) []string                               { return nil }
+func (stamp) Describe(map[string]string) handler.Resource                     { return handler.Resource{} }
 func (stamp) Params() []handler.Param {
 	return []handler.Param{
 		{Name: "path", Kind: "path", Required: true, Help: "where"},

@@ -10,7 +10,6 @@ import (
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
-	"github.com/tlspu/keel/core/statefile"
 	"github.com/tlspu/keel/core/systemd"
 )
 
@@ -46,16 +45,16 @@ type Request struct {
 	// WithholdOutput is set if the NodeConfig has Secrets, which any command may read from a file and
 	// print. Sensitive implies it.
 	WithholdOutput bool
-	// Triggered is set if a resource that a Follower watches has changed since the
-	// Follower's last success, or is about to.
+	// Triggered is set if one of Resource.Watches has changed since this resource's
+	// last success, or is about to.
 	Triggered bool
 	// Verifier checks that started systemd units stay up.
 	Verifier systemd.Verifier
-	// Unclaimed filters files down to those that no other target claims (see Describer). It
+	// Unclaimed filters files down to those that no other target claims (see Claim). It
 	// returns an error if the claims are not fully known, in which case no file may be
 	// removed.
 	Unclaimed func(files []string) ([]string, error)
-	// Listed returns the first of the files that the manifest of another target lists (see Describer),
+	// Listed returns the first of the files that the manifest of another target lists (see KindArchive),
 	// and that target's name. Both are empty if there is none. It may be nil.
 	Listed func(files []string) (file, by string)
 }
@@ -91,6 +90,9 @@ type Call struct {
 	// Note reports one sentence to the operator that is worth knowing but not an error.
 	// It must not contain file content. Notes of Tree go there too.
 	Note func(sentence string)
+	// StillNeeded is set for Undo if another NodeConfig runs the same Script when its resources change. Do
+	// not take its effect back then, but bring it up to date with the pruned files.
+	StillNeeded bool
 
 	root string
 	undo host.Recorders
@@ -136,84 +138,20 @@ func (c Call) RepeatAfterRollback(ctx context.Context, argv ...string) error {
 	return c.undo.Record(ctx, host.Change{UndoRecord: host.UndoRecord{Command: argv, Deferred: true, Repeat: true}})
 }
 
-// Param describes one parameter, for help, docs, warnings and keel explain. Kind is one
-// of string, text, bool, int, duration, mode, path, user, list, enum:a|b|c.
-type Param struct {
-	Name     string
-	Kind     string
-	Default  string
-	Help     string
-	Required bool
-	// Policy marks a parameter that says how to make a change, and not what the result is.
-	// Declarations that differ only in these are equal.
-	Policy bool
+// A Previewer is a Handler that can show a change in more detail than its fields do.
+type Previewer interface {
+	// Preview returns what Ensure would do now. It changes nothing, and is not called if the
+	// parameters are sensitive.
+	Preview(ctx context.Context, l Request) (Preview, error)
 }
 
-// Describer is a Handler that lists its parameters and what it owns on the machine.
-// Every handler in plugins/all implements it.
-//
-// The first claim is the managed object itself, such as "package:nginx".
-// "path:/etc/motd" is the path; "file:/etc/motd" is the file it leads to through
-// symlinks; "path:~deploy/.ssh" is in the home of a user, as the machine has it. Two
-// targets with the same claim conflict, unless they declare the same. "part:/etc/hosts" is a part of the
-// file: it goes with other parts, but not with a path or file. The claims that follow it
-// report which part, such as "line:^127", and are compared only within that file.
-// After the part of a directory, "manifest:FILE" protects files in it from a purge: FILE is in
-// ManifestFormat. Until it can be read, all files are protected.
-type Describer interface {
-	Params() []Param
-	Claims(params map[string]string) []string
-}
-
-// ManifestFormat returns the format of the file that a "manifest:" claim names. Its key "files"
-// holds an object whose keys are the relative paths of the protected files.
-func ManifestFormat() statefile.Format {
-	return statefile.Format{Version: 1, MaxSize: 64 << 20}
-}
-
-// A Splitter is a Describer whose parameters can name several objects, such as packages.
-type Splitter interface {
-	// Split returns the parameters for each object alone, in one spelling. They need not be valid.
-	Split(params map[string]string) []map[string]string
-}
-
-// A Barrier is a Handler that manages nothing. The services of its NodeConfig restart at its place in the
-// list, instead of at the end.
-type Barrier interface {
-	RestartsServices()
-}
-
-// A Follower is a Handler that acts when earlier resources of its NodeConfig change. See
-// Request.Triggered.
-type Follower interface {
-	// Watches returns the names of those resources.
-	Watches(params map[string]string) []string
-}
-
-// An Action is a Handler whose step is better described by what it does than by its fields.
-type Action interface {
-	// Step returns one short line for plans and errors. It is not called if the parameters
-	// are sensitive.
-	Step(params map[string]string) string
-}
-
-// A Commander is a Handler that changes the machine by running programs.
-type Commander interface {
-	// Commands returns the command lines that Ensure would run now. It changes nothing.
-	Commands(ctx context.Context, l Request) ([][]string, error)
-}
-
-// Lenient is a Describer whose unknown parameters cause a warning instead of an error. It
-// exists for compatibility, and new handlers should not implement it.
-type Lenient interface {
-	IgnoresUnknownParams()
-}
-
-// A Texter is a Handler that manages text: that of its first field. Texts returns it before and after Ensure, and
-// changes nothing. It is not called if the parameters are sensitive. Withhold text that
-// not every user of the machine may read.
-type Texter interface {
-	Texts(ctx context.Context, l Request) drift.Texts
+// A Preview shows a change that has not been made. Each of its fields is optional.
+type Preview struct {
+	// Texts has the file that is or contains the object, before and after the change. It stands for the
+	// handler's first field. Withhold text that not every user of the machine may read.
+	Texts drift.Texts
+	// Commands are the argument vectors of the programs that make the change.
+	Commands [][]string
 }
 
 // RebootRequiredError is returned by Ensure when the boot configuration is in place but the

@@ -47,7 +47,9 @@ func (l lamp) Observe(ctx context.Context, look Request) (declared, observed dri
 
 func (lamp) Params() []Param { return []Param{{Name: "color"}, {Name: "watts"}} }
 
-func (lamp) Claims(map[string]string) []string { return []string{"lamp:desk", "file:/dev/lamp"} }
+func (lamp) Describe(map[string]string) Resource {
+	return Manages(Object{ID: Claim{Kind: "lamp", Name: "desk"}, Also: []Claim{File("/dev/lamp")}})
+}
 
 // Run responds to the query.
 func (l lamp) Run(context.Context, command.Cmd) ([]byte, error) {

@@ -25,15 +25,6 @@ func Below(name string, state drift.State) drift.State {
 	return below
 }
 
-// Split returns the parameters for each object that they name. See Splitter.
-func Split(h Handler, params map[string]string) []map[string]string {
-	if s, ok := h.(Splitter); ok {
-		return s.Split(params)
-	}
-
-	return []map[string]string{params}
-}
-
 // Replace returns a copy of params with other entries in the place of the given keys. Empty values of
 // with are left out.
 func Replace(params, with map[string]string, keys ...string) map[string]string {

@@ -64,18 +64,19 @@ const labelField = "selinuxLabel"
 
 // ownFiles returns the existing files that the resource manages as a whole, on a machine with SELinux.
 func (t *target) ownFiles() (files []string) {
-	described, ok := t.spec.Handler.(Describer)
-	if !ok || !t.spec.CompareLabels || !t.host.hasSELinux() {
+	if !t.spec.CompareLabels || !t.host.hasSELinux() {
 		return nil
 	}
 
-	for _, claim := range described.Claims(t.spec.Params) {
-		kind, file, _ := strings.Cut(claim, ":")
-		if (kind != "path" && kind != "file") || !path.IsAbs(file) || strings.HasPrefix(file, "/proc/") {
+	for _, claim := range Describe(t.spec.Handler, t.spec.Params).Claims() {
+		file := claim.Name
+
+		isWhole := claim.Kind == KindPath || claim.Kind == KindFile
+		if !isWhole || !path.IsAbs(file) || strings.HasPrefix(file, "/proc/") {
 			continue
 		}
 
-		if resolved, err := t.host.tree.Resolve(file); err == nil && kind == "file" {
+		if resolved, err := t.host.tree.Resolve(file); err == nil && claim.Kind == KindFile {
 			file = resolved
 		}
 		if _, err := t.host.tree.Lstat(file); err == nil && !slices.Contains(files, file) {

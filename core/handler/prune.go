@@ -18,41 +18,41 @@ func (c Call) ToRedo(argv ...string) {
 	}
 }
 
-// A Snapshot is the state of an object, in a form that only its handler knows. It has "ensure": "absent" if
+// An ObjectState is the state of an object, in a form that only its handler knows. It has "ensure": "absent" if
 // the object does not exist. It may hold secrets.
-type Snapshot map[string]string
+type ObjectState map[string]string
 
 // Absent reports whether the object does not exist.
-func (s Snapshot) Absent() bool { return s["ensure"] == "absent" }
+func (s ObjectState) Absent() bool { return s["ensure"] == "absent" }
 
-// A Restorer is a Handler that prunes by itself, because restoring files or lines would not do. For
-// other handlers, pruning reverts what Call.Tree and Call.OnRollback have recorded.
+// A Restorer is a Describer that prunes an object by returning it to an earlier state, because restoring files
+// or lines would not do. For a handler that is neither this nor an Undoer, pruning reverts what Call.Tree and
+// Call.OnRollback have recorded.
 type Restorer interface {
-	// Snapshot returns the state of one object, or nil if the recorded changes suffice. The
-	// parameters are those of Split, or an earlier Snapshot.
-	Snapshot(ctx context.Context, l Request) (Snapshot, error)
+	// Capture returns the state of one object, or nil if the recorded changes suffice. The
+	// parameters are its Object.Params, or an earlier result.
+	Capture(ctx context.Context, l Request) (ObjectState, error)
 
-	// Restore returns the objects of one resource to their snapshots. It may be repeated.
-	Restore(ctx context.Context, c Call, snapshots []Snapshot) error
+	// Restore returns an object to its state, or several with Object.PruneTogether. It may be repeated.
+	Restore(ctx context.Context, c Call, states []ObjectState) error
 }
 
-// A Checker is a Handler with a validate parameter. Pruning runs it on a file whose lines it restores.
-type Checker interface {
-	// Check returns an error if the command in c.Params rejects the file at path.
-	Check(ctx context.Context, c Call, path string) error
-}
-
-// An Overlapper is a Handler whose claims within a file can mean the same text in other words.
-type Overlapper interface {
-	// Overlaps reports whether the claim other covers an object with the claim own, which has added or
-	// removed lines in file.
-	Overlaps(l Request, file, own, other string, lines []string) (bool, error)
-}
-
-// An Undoer is a Handler whose parameters say how to prune its change.
+// An Undoer is a Describer that needs only the parameters of an object to prune it. Ensure should call
+// Call.OnRollback before its change: otherwise Keel forgets the change if it is killed right after it.
 type Undoer interface {
-	// Undo runs once the files of its NodeConfig are pruned. It may be repeated.
+	// Undo takes back what Ensure has changed, in the place of the commands from Call.OnRollback. It gets
+	// the latest Object.Params, and runs once the files of its NodeConfig are pruned. It may be repeated.
 	Undo(ctx context.Context, c Call) error
+}
+
+// A LineEditor is a Describer whose objects are lines of a shared file, which pruning restores.
+type LineEditor interface {
+	// Check returns an error if an Object.Validator rejects the restored copy of a file at path.
+	Check(ctx context.Context, c Call, validator, path string) error
+
+	// Overlaps reports whether other, a part of the same file, covers in other words the object own,
+	// which has added or removed lines.
+	Overlaps(l Request, own, other Claim, lines []string) (bool, error)
 }
 
 // KeptError is returned by Restore and Undo for what stays on the host. Pruning reports it, and goes on.
@@ -87,14 +87,14 @@ func (t *target) ensureTracked(ctx context.Context) (bool, error) {
 		return t.spec.Handler.Ensure(ctx, t.call(ctx, nil))
 	}
 
-	each := Split(t.spec.Handler, t.spec.Params)
-	if _, restores := t.spec.Handler.(Restorer); restores || len(each) == 1 {
-		each = []map[string]string{t.spec.Params}
+	objects := Describe(t.spec.Handler, t.spec.Params).Objects
+	if _, restores := t.spec.Handler.(Restorer); restores || len(objects) < 2 {
+		objects = []Object{{Params: t.spec.Params}}
 	}
 
-	return EnsureEach(each, func(params map[string]string) (bool, error) {
+	return EnsureEach(objects, func(o Object) (bool, error) {
 		request := t.request()
-		request.Params = params
+		request.Params = o.Params
 
 		tracking, err := t.spec.Tracker.Track(ctx, request)
 		if err != nil {
@@ -102,7 +102,7 @@ func (t *target) ensureTracked(ctx context.Context) (bool, error) {
 		}
 
 		call := t.call(ctx, tracking)
-		call.Params = params
+		call.Params = o.Params
 
 		changed, err := t.spec.Handler.Ensure(ctx, call)
 		if changed || err != nil {

@@ -145,17 +145,24 @@ func (t *target) Observe(ctx context.Context) (declared, observed drift.State, e
 	return declared, observed, err
 }
 
-// Texts withholds everything if the parameters are sensitive.
+// Texts returns the preview of a file. It withholds everything if the parameters are sensitive.
 func (t *target) Texts(ctx context.Context) drift.Texts {
-	h, ok := t.spec.Handler.(Texter)
+	h, ok := t.spec.Handler.(Previewer)
+	isInFile := func(o Object) bool { return o.ID.Location() != "" }
+
 	switch {
-	case !ok:
+	case !ok, !slices.ContainsFunc(Describe(t.spec.Handler, t.spec.Params).Objects, isInFile):
 		return drift.Texts{}
 	case t.spec.Sensitive:
 		return drift.Texts{Withheld: "it is sensitive"}
 	}
 
-	return h.Texts(ctx, t.request())
+	preview, err := h.Preview(ctx, t.request())
+	if err != nil {
+		return drift.Texts{Withheld: err.Error()}
+	}
+
+	return preview.Texts
 }
 
 func (t *target) Plan(_ context.Context, r drift.Report) ([]drift.Step, error) {
@@ -235,10 +242,8 @@ func (t *target) call(ctx context.Context, tracking Tracking) Call {
 
 // subject returns the first claim, or else the name of the handler.
 func subject(s Spec) string {
-	if d, ok := s.Handler.(Describer); ok {
-		if claims := d.Claims(s.Params); len(claims) > 0 {
-			return DescribeClaim(claims[0])
-		}
+	if claims := Describe(s.Handler, s.Params).Claims(); len(claims) > 0 {
+		return claims[0].Short()
 	}
 
 	return s.Handler.Name()
@@ -247,8 +252,8 @@ func subject(s Spec) string {
 // text describes the step: the first claim and the fields that differ. If nothing is
 // declared to exist, the step removes.
 func text(s Spec, r drift.Report) string {
-	if action, ok := s.Handler.(Action); ok && !s.Sensitive {
-		return action.Step(s.Params)
+	if step := Describe(s.Handler, s.Params).Step; step != "" && !s.Sensitive {
+		return step
 	}
 
 	verb := "remove"
@@ -269,14 +274,4 @@ func text(s Spec, r drift.Report) string {
 	}
 
 	return verb + " " + subject(s) + " (" + strings.Join(fields, ", ") + ")"
-}
-
-// DescribeClaim returns a claim for a message, such as "/etc/motd" or "package curl".
-func DescribeClaim(claim string) string {
-	kind, what, _ := strings.Cut(claim, ":")
-	if kind == "path" || kind == "file" || kind == "part" {
-		return what
-	}
-
-	return strings.Replace(claim, ":", " ", 1)
 }

@@ -34,11 +34,11 @@ type handler struct {
 // view is the input of page.html.
 type view struct {
 	Page
-	Title    string
-	Object   Ref // zero on the overview
-	Query    url.Values
-	Snapshot *snapshot
-	Stale    bool
+	Title   string
+	Object  Ref // zero on the overview
+	Query   url.Values
+	Reading *reading
+	Stale   bool
 
 	ProblemSection *section // nil if the object does not exist
 	Sections       []section
@@ -75,12 +75,12 @@ func (h *handler) serve(w http.ResponseWriter, r *http.Request, object Ref) {
 	page, exists := pageOf(r.Context(), latest.fleet, object)
 
 	v := view{
-		Page:     page,
-		Title:    h.site.Title,
-		Object:   object,
-		Query:    r.URL.Query(),
-		Snapshot: latest,
-		Stale:    stale,
+		Page:    page,
+		Title:   h.site.Title,
+		Object:  object,
+		Query:   r.URL.Query(),
+		Reading: latest,
+		Stale:   stale,
 	}
 
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
@@ -113,8 +113,8 @@ func (v *view) addSections() {
 		outage := Problem{
 			State:    Failed,
 			Title:    "No current data",
-			Cause:    cmp.Or(v.Snapshot.Error, "waiting for the server"),
-			Remedies: []Remedy{v.Snapshot.fleet.Outage()},
+			Cause:    cmp.Or(v.Reading.Error, "waiting for the server"),
+			Remedies: []Remedy{v.Reading.fleet.Outage()},
 		}
 
 		problems = slices.Concat([]Problem{outage}, problems)

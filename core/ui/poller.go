@@ -22,8 +22,8 @@ const (
 // It is never called concurrently.
 type Source func(ctx context.Context) (Fleet, error)
 
-// snapshot holds the last successful read, and the error of a later one.
-type snapshot struct {
+// reading holds the last successful read, and the error of a later one.
+type reading struct {
 	fleet Fleet
 	Time  time.Time
 	Error string
@@ -35,13 +35,13 @@ type poller struct {
 	source Source
 	now    func() time.Time
 	wanted wait.Signal
-	latest atomic.Pointer[snapshot]
+	latest atomic.Pointer[reading]
 }
 
 // newPoller makes the first read.
 func newPoller(ctx context.Context, source Source, now func() time.Time) (*poller, error) {
 	p := &poller{source: source, now: now, wanted: wait.NewSignal()}
-	p.latest.Store(&snapshot{})
+	p.latest.Store(&reading{})
 	return p, p.read(ctx)
 }
 
@@ -50,7 +50,7 @@ func (p *poller) read(ctx context.Context) error {
 	defer cancel()
 
 	fleet, err := p.source(ctx)
-	next := snapshot{fleet: fleet, Time: p.now()}
+	next := reading{fleet: fleet, Time: p.now()}
 	if err != nil {
 		next = *p.latest.Load()
 		next.Error = report.OneLine(err)
@@ -60,8 +60,8 @@ func (p *poller) read(ctx context.Context) error {
 	return err
 }
 
-// get returns the latest snapshot and requests a new one.
-func (p *poller) get() (s *snapshot, stale bool) {
+// get returns the latest reading and requests a new one.
+func (p *poller) get() (s *reading, stale bool) {
 	p.wanted.Notify()
 
 	s = p.latest.Load()

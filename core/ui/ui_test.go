@@ -26,7 +26,7 @@ func (f fixedFleet) Page(_ context.Context, object Ref) (Page, bool) {
 	return f.page, object.Name != "gone"
 }
 
-func serve(t *testing.T, method, target string, s snapshot) *httptest.ResponseRecorder {
+func serve(t *testing.T, method, target string, s reading) *httptest.ResponseRecorder {
 	t.Helper()
 
 	p, _ := newPoller(t.Context(), func(context.Context) (Fleet, error) { return nil, nil }, time.Now)
@@ -39,7 +39,7 @@ func serve(t *testing.T, method, target string, s snapshot) *httptest.ResponseRe
 	return w
 }
 
-func current(page Page) snapshot { return snapshot{fleet: fixedFleet{page}, Time: time.Now()} }
+func current(page Page) reading { return reading{fleet: fixedFleet{page}, Time: time.Now()} }
 
 func TestAccess(t *testing.T) {
 	for request, want := range map[string]int{

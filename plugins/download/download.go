@@ -28,16 +28,17 @@ func (Handler) Name() string { return "download" }
 // Reversible implements handler.Reverter.
 func (Handler) Reversible(map[string]string, drift.Report) bool { return true }
 
-// Claims returns the file, or the unpacked files and a share of their directory, which several
-// archives may use.
-func (Handler) Claims(params map[string]string) []string {
+// Describe returns the file, or the unpacked files in their directory, which several archives may use.
+func (Handler) Describe(params map[string]string) handler.Resource {
+	id := handler.Path(params["path"])
+
 	if unpack := params["unpack"]; unpack != "" && unpack != "false" {
 		// Invalid or unrendered parameters name a manifest that does not exist.
 		want, _ := read(&handler.Values{Params: params})
-		return []string{"part:" + params["path"], "manifest:" + want.manifestFile()}
+		id = handler.Part(params["path"], handler.KindArchive, want.manifestFile())
 	}
 
-	return []string{"path:" + params["path"]}
+	return handler.Manages(handler.Object{ID: id})
 }
 
 // Validate names every missing or invalid parameter.

@@ -20,6 +20,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tlspu/keel/backends/nodeconfig"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/test/contract"
@@ -93,16 +94,19 @@ func TestHandler_contract(t *testing.T) {
 	defer secure.Close()
 	ca := string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: secure.Certificate().Raw}))
 	c := contract.Handlers{
-		New: func() handler.Handler { return New() }, Reversible: true,
+		Kind: nodeconfig.Kind(),
+		New:  func() handler.Handler { return New() }, Reversible: true,
 		Doc: "../../docs/reference/handlers.md", May: []string{stateDir},
 		Good: []contract.Good{
-			{Name: "a file", Params: with([]byte("new"), params{"mode": "0755", "timeout": "1m", "maxMiB": "1", "owner": fmt.Sprint(os.Geteuid()), "group": fmt.Sprint(os.Getegid())}), Setup: contract.Files("opt/x", "old")},
+			{Name: "a file", Replacement: map[string]string{"path": "/opt/y"},
+				Params: with([]byte("new"), params{"mode": "0755", "timeout": "1m", "maxMiB": "1", "owner": fmt.Sprint(os.Geteuid()), "group": fmt.Sprint(os.Getegid())}), Setup: contract.Files("opt/x", "old")},
 			{Name: "only the mode", Params: with(nil, params{"mode": "0755", "url": "http://127.0.0.1:1"}), Setup: contract.Files("opt/x", "")},
 			{Name: "a given CA", Params: with(nil, params{"url": secure.URL, "ca": ca})},
 			{Name: "a CA of the host", Params: with(nil, params{"url": secure.URL}), Setup: contract.Files("etc/ssl/cert.pem", ca)},
 			{Name: "a proxy", Params: with(nil, params{"url": "http://127.0.0.1:1", "proxy": with(nil, nil)["url"]})},
-			{Name: "an archive", Params: with(tarball(t, "./", "./v1/bin/", "./v1/bin/a", "v1/bin/b->a", "v1/bin/c=>v1/bin/a", "v1/pipe|"),
-				params{"unpack": "true", "stripComponents": "1", "include": "bin"})},
+			{Name: "an archive", Inexact: true,
+				Params: with(tarball(t, "./", "./v1/bin/", "./v1/bin/a", "v1/bin/b->a", "v1/bin/c=>v1/bin/a", "v1/pipe|"),
+					params{"unpack": "true", "stripComponents": "1", "include": "bin"})},
 		},
 	}
 	for key, value := range (params{"url": "ftp://example.com/x", "sha256": "abc", "path": "/opt/../x", "mode": "4755", "include": "a", "ca": "x", "proxy": "x", "maxMiB": "0"}) {

@@ -29,9 +29,9 @@ func (Handler) Params() []handler.Param {
 	}
 }
 
-// Claims returns the path.
-func (Handler) Claims(params map[string]string) []string {
-	return []string{"path:" + params["path"]}
+// Describe returns the one object that the parameters manage: the path.
+func (Handler) Describe(params map[string]string) handler.Resource {
+	return handler.Manages(handler.Object{ID: handler.Path(params["path"])})
 }
 
 // Validate names missing and invalid parameters. It does not access the machine. Values

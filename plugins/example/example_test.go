@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/tlspu/keel/backends/nodeconfig"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/test/contract"
 )
@@ -30,11 +31,13 @@ func TestHandler_contract(t *testing.T) {
 		}
 	}
 	contract.Handler(t, contract.Handlers{
-		New: func() handler.Handler { return New() },
-		Doc: "page.md",
+		Kind: nodeconfig.Kind(),
+		New:  func() handler.Handler { return New() },
+		Doc:  "page.md",
 		Good: []contract.Good{
 			{Name: "a new link", Params: zone, Setup: etc("", "")},
-			{Name: "another link", Params: zone, Setup: etc("../usr/share/zoneinfo/UTC", "")},
+			{Name: "another link", Replacement: map[string]string{"path": "/etc/other"},
+				Params: zone, Setup: etc("../usr/share/zoneinfo/UTC", "")},
 			{Name: "a file in its place", Params: zone, Setup: etc("", "TZif")},
 			{Name: "the link is right", Params: zone, Setup: etc(zone["target"], ""), Met: true},
 		},

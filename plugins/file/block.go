@@ -50,9 +50,13 @@ func (Block) Params() []handler.Param {
 	}, partParams()...)
 }
 
-// Claims returns a part of the file: the block with this marker.
-func (Block) Claims(params map[string]string) []string {
-	return []string{"part:" + params["path"], "block:" + cmp.Or(params["marker"], defaultMarker)}
+// Describe returns a part of the file: the block with this marker.
+func (Block) Describe(params map[string]string) handler.Resource {
+	return handler.Manages(handler.Object{
+		ID:         handler.Part(params["path"], "block", cmp.Or(params["marker"], defaultMarker)),
+		Absent:     params["ensure"] == "absent",
+		PruneEarly: true,
+	})
 }
 
 // block is the declared block: its lines with both markers.

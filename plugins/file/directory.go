@@ -68,9 +68,14 @@ func (Directory) Params() []handler.Param {
 	}
 }
 
-// Claims returns the path and the directory that it leads to.
-func (Directory) Claims(params map[string]string) []string {
-	return []string{"path:" + params["path"], "file:" + params["path"]}
+// Describe returns the path and the directory that it leads to.
+func (Directory) Describe(params map[string]string) handler.Resource {
+	return handler.Manages(handler.Object{
+		ID:        handler.Path(params["path"]),
+		Also:      []handler.Claim{handler.File(params["path"])},
+		Absent:    params["ensure"] == "absent",
+		Container: true,
+	})
 }
 
 // Validate names every missing or invalid parameter.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/tlspu/keel/backends/nodeconfig"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/test/contract"
@@ -25,10 +26,12 @@ func packaged(_ context.Context, _ handler.Request, files []string) (unowned []s
 func TestDirectory_contract(t *testing.T) {
 	purge := map[string]string{"path": "/etc/cron.d", "purge": "true"}
 	contract.Handler(t, contract.Handlers{
-		New: func() handler.Handler { return NewDirectory(packaged) },
-		Doc: "../../docs/reference/handlers.md",
+		Kind: nodeconfig.Kind(),
+		New:  func() handler.Handler { return NewDirectory(packaged) },
+		Doc:  "../../docs/reference/handlers.md",
 		Good: []contract.Good{
-			{Name: "a new directory", Params: map[string]string{"path": "/srv/www/data", "mode": "0750"}},
+			{Name: "a new directory", Replacement: map[string]string{"path": "/srv/www/other"},
+				Params: map[string]string{"path": "/srv/www/data", "mode": "0750"}},
 			{Name: "its mode", Params: map[string]string{"path": "/srv", "mode": "0700"}, Setup: setup(entry{path: "srv/"})},
 			{Name: "its owner", Params: map[string]string{"path": "/srv", "owner": "1", "group": "2"}, Setup: setup(entry{path: "srv/"}), Needs: []string{"root"}},
 			{Name: "it is right", Params: map[string]string{"path": "/srv", "mode": "0755"}, Setup: setup(entry{path: "srv/", mode: 0o755}), Met: true},

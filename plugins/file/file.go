@@ -78,20 +78,22 @@ func (Handler) Params() []handler.Param {
 	}
 }
 
-// Claims returns the path. If symlinks are followed, it also returns the file that the
+// Describe returns the path. If symlinks are followed, it also claims the file that the
 // path leads to. A file without content can be shared with lines and blocks.
-func (Handler) Claims(params map[string]string) []string {
-	if attributesOnly(params) {
-		return []string{"part:" + params["path"], "attributes:" + params["path"]}
+func (Handler) Describe(params map[string]string) handler.Resource {
+	name := params["path"]
+	o := handler.Object{ID: handler.Path(name), Absent: params["ensure"] == "absent"}
+	followsLinks := params["link"] != "replace" && params["link"] != "refuse" // even if it is unknown
+
+	switch {
+	case attributesOnly(params):
+		o.ID = handler.Part(name, "attributes", name)
+		o.PruneEarly = true
+	case followsLinks && !o.Absent:
+		o.Also = []handler.Claim{handler.File(name)}
 	}
 
-	claims := []string{"path:" + params["path"]}
-	link := params["link"]
-	if params["ensure"] != "absent" && link != "replace" && link != "refuse" { // even if it is unknown
-		claims = append(claims, "file:"+params["path"])
-	}
-
-	return claims
+	return handler.Resource{Objects: []handler.Object{o}, Lenient: true}
 }
 
 // Validate names every missing or invalid parameter.
@@ -201,6 +203,3 @@ func remove(tree *host.Tree, want desired) (changed bool, err error) {
 
 	return tree.Remove(want.path)
 }
-
-// IgnoresUnknownParams implements handler.Lenient.
-func (Handler) IgnoresUnknownParams() {}

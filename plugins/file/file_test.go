@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tlspu/keel/backends/nodeconfig"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
@@ -160,6 +161,7 @@ func TestHandler_contract(t *testing.T) {
 	me := []string{"owner", fmt.Sprint(os.Geteuid()), "group", fmt.Sprint(os.Getegid())}
 	secret := "BEGIN PRIVATE KEY 5f2c"
 	contract.Handler(t, contract.Handlers{
+		Kind:    nodeconfig.Kind(),
 		New:     func() handler.Handler { return New() },
 		Machine: func(testing.TB, string) command.Runner { return accepts },
 		Doc:     "../../docs/reference/handlers.md",
@@ -167,7 +169,8 @@ func TestHandler_contract(t *testing.T) {
 		Good: []contract.Good{
 			{Name: "only a mode", Params: map[string]string{"path": "/etc/f", "mode": "0600"}, Setup: contract.Files("etc/f", "kept")},
 			{Name: "a new file in a new directory", Params: with("path", "/etc/deep/down/motd")},
-			{Name: "other content", Params: with(), Setup: setup(entry{path: "etc/motd", content: "old\n"})},
+			{Name: "other content", Replacement: map[string]string{"path": "/etc/other"},
+				Params: with(), Setup: setup(entry{path: "etc/motd", content: "old\n"})},
 			{Name: "another mode", Params: with("mode", "0600"), Setup: setup(entry{path: "etc/motd", content: "hello\n"})},
 			{Name: "nothing to do", Params: with(), Setup: setup(entry{path: "etc/motd", content: "hello\n", mode: 0o640}), Met: true},
 			{Name: "everything named", Params: with(append(me, "mode", "640", "ensure", "present", "link", "refuse")...)},

@@ -59,34 +59,41 @@ func keyLines(text string) (lines []string) {
 	return lines
 }
 
-// Claims returns a part of the file: each key.
-func (Keys) Claims(params map[string]string) []string {
-	claims := []string{"part:" + params["path"]}
+// Describe returns parts of the file: each key.
+func (Keys) Describe(params map[string]string) handler.Resource {
+	var objects []handler.Object
 
-	for _, line := range keyLines(params["set"] + "\n" + params["remove"]) {
-		if key, _, ok := structured.CutKey(line); ok {
-			claims = append(claims, "key:"+key.String())
-		} else {
-			claims = append(claims, "key:") // unknown until its template is rendered
-		}
-	}
-
-	return claims
-}
-
-// Split implements handler.Splitter.
-func (Keys) Split(params map[string]string) (each []map[string]string) {
 	for _, param := range []string{"set", "remove"} {
 		for _, line := range keyLines(params[param]) {
-			if s, err := readSetting(line, param == "remove"); err == nil {
-				line = s.String()
-			}
-
-			each = append(each, handler.Replace(params, map[string]string{param: line}, "set", "remove"))
+			objects = append(objects, describeKey(params, param, line))
 		}
 	}
 
-	return each
+	if len(objects) == 0 { // a purge must still spare the file
+		return handler.Manages(handler.Object{Also: []handler.Claim{handler.Shared(params["path"])}})
+	}
+
+	return handler.Manages(objects...)
+}
+
+// describeKey returns the object for one line of the parameter set or remove.
+func describeKey(params map[string]string, param, line string) handler.Object {
+	name := "" // unknown until its template is rendered
+	if key, _, ok := structured.CutKey(line); ok {
+		name = key.String()
+	}
+
+	absent := param == "remove"
+	if s, err := readSetting(line, absent); err == nil {
+		line = s.String()
+	}
+
+	return handler.Object{
+		ID:            handler.Part(params["path"], "key", name),
+		Params:        handler.Replace(params, map[string]string{param: line}, "set", "remove"),
+		Absent:        absent,
+		PruneTogether: true,
+	}
 }
 
 // Validate names every missing or invalid parameter.

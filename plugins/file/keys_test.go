@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tlspu/keel/backends/nodeconfig"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
@@ -36,13 +37,15 @@ func TestKeys_contract(t *testing.T) {
 	config := setup(entry{path: "/etc/a.toml", content: "old = 1 # why\n", mode: 0o600})
 
 	contract.Handler(t, contract.Handlers{
+		Kind:       nodeconfig.Kind(),
 		New:        func() handler.Handler { return Keys{} },
 		Machine:    func(testing.TB, string) command.Runner { return accepts },
 		Doc:        "../../docs/reference/handlers.md",
 		May:        []string{"/run/keel"},
 		Reversible: true,
 		Good: []contract.Good{
-			{Name: "both", Params: values{"path": "/etc/a.toml", "set": "a.b = 2", "remove": "old", "validate": "true %s"}, Setup: config},
+			{Name: "both", Replacement: map[string]string{"set": "c = 3", "remove": "none"},
+				Params: values{"path": "/etc/a.toml", "set": "a.b = 2", "remove": "old", "validate": "true %s"}, Setup: config},
 			{Name: "a new file", Params: values{"path": "/etc/d/a", "set": "a = [b]", "format": "json", "create": "true"}},
 			{Name: "in place", Params: values{"path": "/etc/a.toml", "set": "old = 1"}, Setup: config, Met: true},
 			{Name: "no file", Params: values{"path": "/etc/a.yaml", "remove": "a"}, Met: true},
@@ -127,12 +130,14 @@ func TestPermissions_contract(t *testing.T) {
 	gid := fmt.Sprint(os.Getegid())
 
 	contract.Handler(t, contract.Handlers{
+		Kind:       nodeconfig.Kind(),
 		New:        func() handler.Handler { return Permissions{} },
 		Doc:        "../../docs/reference/handlers.md",
 		May:        []string{"/pki"},
 		Reversible: true,
 		Good: []contract.Good{
-			{Name: "octal", Params: values{"path": "/pki/**/*.key", "mode": "0600", "owner": uid, "group": gid}, Setup: keys},
+			{Name: "octal", Replacement: map[string]string{"path": "/other/*"},
+				Params: values{"path": "/pki/**/*.key", "mode": "0600", "owner": uid, "group": gid}, Setup: keys},
 			{Name: "symbolic", Params: values{"path": "/pki/**", "mode": "o=", "type": "any"}, Setup: keys},
 			{Name: "no match", Params: values{"path": "/none/*", "mode": "go-w"}, Met: true},
 		},

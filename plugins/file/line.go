@@ -64,13 +64,24 @@ func (Line) Params() []handler.Param {
 	}, partParams()...)
 }
 
-// Claims returns a part of the file: the lines that match.
-func (Line) Claims(params map[string]string) []string {
+const (
+	kindLine handler.Kind = "line"
+	kindWord handler.Kind = "word"
+)
+
+// Describe returns a part of the file: the lines that match, or a word in them.
+func (Line) Describe(params map[string]string) handler.Resource {
+	id := handler.Part(params["path"], kindLine, cmp.Or(params["match"], params["line"]))
 	if text, ok := params["word"]; ok {
-		return []string{"part:" + params["path"], "word:" + wordName(text) + " in " + params["match"]}
+		id = handler.Part(params["path"], kindWord, wordName(text)+" in "+params["match"])
 	}
 
-	return []string{"part:" + params["path"], "line:" + cmp.Or(params["match"], params["line"])}
+	return handler.Manages(handler.Object{
+		ID:         id,
+		Validator:  params["validate"],
+		Absent:     params["ensure"] == "absent",
+		PruneEarly: true,
+	})
 }
 
 // line is the declared line.

@@ -44,9 +44,9 @@ func (Link) Params() []handler.Param {
 	}
 }
 
-// Claims returns the path.
-func (Link) Claims(params map[string]string) []string {
-	return []string{"path:" + params["path"]}
+// Describe returns the path.
+func (Link) Describe(params map[string]string) handler.Resource {
+	return handler.Manages(handler.Object{ID: handler.Path(params["path"])})
 }
 
 // Validate names every missing or invalid parameter.

@@ -3,6 +3,7 @@ package file
 import (
 	"testing"
 
+	"github.com/tlspu/keel/backends/nodeconfig"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/test/contract"
 )
@@ -10,11 +11,13 @@ import (
 func TestLink_contract(t *testing.T) {
 	zone := map[string]string{"path": "/etc/localtime", "target": "/usr/share/zoneinfo/UTC"}
 	contract.Handler(t, contract.Handlers{
-		New: func() handler.Handler { return Link{} },
-		Doc: "../../docs/reference/handlers.md",
+		Kind: nodeconfig.Kind(),
+		New:  func() handler.Handler { return Link{} },
+		Doc:  "../../docs/reference/handlers.md",
 		Good: []contract.Good{
 			{Name: "a new symlink, and its directory", Params: zone},
-			{Name: "another symlink", Params: zone, Setup: setup(entry{path: "etc/localtime", link: "../zone"})},
+			{Name: "another symlink", Replacement: map[string]string{"path": "/etc/other"},
+				Params: zone, Setup: setup(entry{path: "etc/localtime", link: "../zone"})},
 			{Name: "a file in its place", Params: map[string]string{"path": "/etc/localtime", "target": "x", "force": "true"}, Setup: setup(entry{path: "etc/localtime", content: "TZif"})},
 			{Name: "the symlink is right", Params: zone, Setup: setup(entry{path: "etc/localtime", link: zone["target"]}), Met: true},
 		},

@@ -240,16 +240,16 @@ func TestHandler_claims(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
 		params map[string]string
-		want   []string
+		want   []handler.Claim
 	}{
-		{"what a symlink leads to", map[string]string{"path": "/a"}, []string{"path:/a", "file:/a"}},
-		{"the same, said", map[string]string{"path": "/a", "link": "follow", "ensure": "present"}, []string{"path:/a", "file:/a"}},
-		{"a symlink to be replaced", map[string]string{"path": "/a", "link": "replace"}, []string{"path:/a"}},
-		{"no link", map[string]string{"path": "/a", "link": "refuse"}, []string{"path:/a"}},
-		{"a symlink to be removed", map[string]string{"path": "/a", "ensure": "absent"}, []string{"path:/a"}},
+		{"what a symlink leads to", map[string]string{"path": "/a"}, []handler.Claim{handler.Path("/a"), handler.File("/a")}},
+		{"the same, said", map[string]string{"path": "/a", "link": "follow", "ensure": "present"}, []handler.Claim{handler.Path("/a"), handler.File("/a")}},
+		{"a symlink to be replaced", map[string]string{"path": "/a", "link": "replace"}, []handler.Claim{handler.Path("/a")}},
+		{"no link", map[string]string{"path": "/a", "link": "refuse"}, []handler.Claim{handler.Path("/a")}},
+		{"a symlink to be removed", map[string]string{"path": "/a", "ensure": "absent"}, []handler.Claim{handler.Path("/a")}},
 	} {
-		if got := New().Claims(tt.params); !slices.Equal(got, tt.want) {
-			t.Errorf("%s: %q, want %q", tt.name, got, tt.want)
+		if got := New().Describe(tt.params).Claims(); !slices.Equal(got, tt.want) {
+			t.Errorf("%s: %#v, want %#v", tt.name, got, tt.want)
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tlspu/keel/backends/nodeconfig"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
@@ -20,12 +21,14 @@ func TestLine_contract(t *testing.T) {
 	port := map[string]string{"path": "/etc/sshd_config", "line": "Port 2222", "match": "^#?Port "}
 	sshd := setup(entry{path: "/etc/sshd_config", content: config})
 	contract.Handler(t, contract.Handlers{
+		Kind:    nodeconfig.Kind(),
 		New:     func() handler.Handler { return NewLine() },
 		Machine: func(testing.TB, string) command.Runner { return accepts },
 		Doc:     "../../docs/reference/handlers.md",
 		May:     []string{"/run/keel"},
 		Good: []contract.Good{
-			{Name: "validated", Params: map[string]string{"path": "/etc/f", "line": "new", "validate": "true %s"}, Setup: setup(entry{path: "/etc/f", content: "old\n"})},
+			{Name: "validated", Replacement: map[string]string{"line": "other"},
+				Params: map[string]string{"path": "/etc/f", "line": "new", "validate": "true %s"}, Setup: setup(entry{path: "/etc/f", content: "old\n"})},
 			{Name: "a new file", Params: map[string]string{"path": "/etc/d/f", "line": "new", "create": "true"}},
 			{Name: "a replacement", Params: map[string]string{"path": "/etc/sshd_config", "match": "(Login) yes", "replace": "${1} no", "all": "true"}, Setup: sshd},
 			{Name: "a word", Params: map[string]string{"path": "/etc/sshd_config", "match": "^Match ", "word": "LocalPort=22"}, Setup: sshd},
@@ -64,19 +67,22 @@ func TestLine_contract(t *testing.T) {
 func TestBlock_contract(t *testing.T) {
 	hosts := setup(entry{path: "/etc/hosts", content: "127.0.0.1 localhost\n", mode: 0o640})
 	contract.Handler(t, contract.Handlers{
+		Kind:    nodeconfig.Kind(),
 		New:     func() handler.Handler { return NewBlock() },
 		Machine: func(testing.TB, string) command.Runner { return accepts },
 		Doc:     "../../docs/reference/handlers.md",
 		May:     []string{"/run/keel"},
 		Good: []contract.Good{
-			{Name: "validated", Params: map[string]string{"path": "/etc/f", "content": "new", "validate": "true %s"}, Setup: setup(entry{path: "/etc/f", content: "old\n"})},
+			{Name: "validated", Replacement: map[string]string{"marker": "# {mark} other"},
+				Params: map[string]string{"path": "/etc/f", "content": "new", "validate": "true %s"}, Setup: setup(entry{path: "/etc/f", content: "old\n"})},
 			{Name: "a new file", Params: map[string]string{"path": "/etc/f", "content": "new", "create": "true", "after": "x"}},
 			{Name: "at the start", Params: map[string]string{"path": "/etc/hosts", "content": "new", "before": "^"}, Setup: hosts},
 			{Name: "a new block", Params: map[string]string{"path": "/etc/hosts", "content": "10.0.0.1 db\n10.0.0.2 web\n"}, Setup: hosts},
 			{Name: "a block of its own marker", Params: map[string]string{"path": "/etc/hosts", "content": "10.0.0.1 db", "marker": "; {mark} db"},
 				Setup: setup(entry{path: "/etc/hosts", content: "; BEGIN db\nold\n; END db\n# BEGIN Keel\n# END Keel"})},
-			{Name: "a block that goes", Params: map[string]string{"path": "/etc/hosts", "ensure": "absent"},
-				Setup: setup(entry{path: "/etc/hosts", content: "a\n# BEGIN Keel\nb\n# END Keel\nc"})},
+			{Name: "a block that goes", Inexact: true,
+				Params: map[string]string{"path": "/etc/hosts", "ensure": "absent"},
+				Setup:  setup(entry{path: "/etc/hosts", content: "a\n# BEGIN Keel\nb\n# END Keel\nc"})},
 			{Name: "a block that is there", Params: map[string]string{"path": "/etc/hosts", "content": "b"}, Met: true,
 				Setup: setup(entry{path: "/etc/hosts", content: "# BEGIN Keel\r\nb\r\n# END Keel"})},
 		},

@@ -56,9 +56,11 @@ func (Permissions) Params() []handler.Param {
 	}
 }
 
-// Claims returns the pattern. Which files it matches is only known on the host.
-func (Permissions) Claims(params map[string]string) []string {
-	return []string{"permissions:" + cmp.Or(params["type"], "file") + " " + params["path"]}
+// Describe returns the pattern. Which files it matches is only known on the host.
+func (Permissions) Describe(params map[string]string) handler.Resource {
+	pattern := cmp.Or(params["type"], "file") + " " + params["path"]
+
+	return handler.Manages(handler.Object{ID: handler.Claim{Kind: "permissions", Name: pattern}})
 }
 
 // Validate names every missing or invalid parameter.

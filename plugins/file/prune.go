@@ -16,8 +16,8 @@ import (
 // Keys and words share their lines and tables with others, and blocks have lines such as "}" in common. So
 // restoring lines could break a file.
 
-// Snapshot implements handler.Restorer.
-func (Keys) Snapshot(_ context.Context, req handler.Request) (handler.Snapshot, error) {
+// Capture implements handler.Restorer.
+func (Keys) Capture(_ context.Context, req handler.Request) (handler.ObjectState, error) {
 	params := req.Params
 	key, _, _ := structured.CutKey(cmp.Or(params["key"], params["set"], params["remove"]))
 
@@ -31,42 +31,42 @@ func (Keys) Snapshot(_ context.Context, req handler.Request) (handler.Snapshot, 
 		return nil, &handler.ParamError{Key: params["path"], Err: err}
 	}
 
-	snapshot := pick(params, "path", "format", "validate")
-	snapshot["key"] = key.String()
+	state := pick(params, "path", "format", "validate")
+	state["key"] = key.String()
 
 	value, exists := content.Get(key)
 	if exists {
-		snapshot["value"] = structured.Literal(value)
+		state["value"] = structured.Literal(value)
 	} else {
-		snapshot["ensure"] = "absent"
+		state["ensure"] = "absent"
 	}
 
-	return snapshot, nil
+	return state, nil
 }
 
 // Restore implements handler.Restorer. It writes the file once.
-func (h Keys) Restore(ctx context.Context, c handler.Call, snapshots []handler.Snapshot) error {
+func (h Keys) Restore(ctx context.Context, c handler.Call, states []handler.ObjectState) error {
 	var set, remove, kept []string
 
-	for _, snapshot := range snapshots {
-		value := snapshot["value"]
+	for _, state := range states {
+		value := state["value"]
 		parsed, err := structured.ParseValue(value)
 
 		switch {
-		case snapshot.Absent(), value == "null", value == "{}": // Keel writes no empty value
-			remove = append(remove, snapshot["key"])
+		case state.Absent(), value == "null", value == "{}": // Keel writes no empty value
+			remove = append(remove, state["key"])
 		case err != nil || structured.Literal(parsed) != value:
-			kept = append(kept, "key "+snapshot["key"]+" in "+snapshot["path"])
+			kept = append(kept, "key "+state["key"]+" in "+state["path"])
 		default:
-			set = append(set, snapshot["key"]+" = "+value)
+			set = append(set, state["key"]+" = "+value)
 		}
 	}
 
-	c.Params = pick(snapshots[0], "path", "format", "validate")
+	c.Params = pick(states[0], "path", "format", "validate")
 	c.Params["set"] = strings.Join(set, "\n")
 	c.Params["remove"] = strings.Join(remove, "\n")
 
-	if len(kept) < len(snapshots) {
+	if len(kept) < len(states) {
 		if _, err := h.Ensure(ctx, c); err != nil {
 			return err
 		}
@@ -79,12 +79,12 @@ func (h Keys) Restore(ctx context.Context, c handler.Call, snapshots []handler.S
 	return nil
 }
 
-// Snapshot implements handler.Restorer.
-func (Block) Snapshot(_ context.Context, req handler.Request) (handler.Snapshot, error) {
-	snapshot := pick(req.Params, "path", "marker", "validate", "before", "after")
-	snapshot["ensure"] = "absent"
+// Capture implements handler.Restorer.
+func (Block) Capture(_ context.Context, req handler.Request) (handler.ObjectState, error) {
+	state := pick(req.Params, "path", "marker", "validate", "before", "after")
+	state["ensure"] = "absent"
 
-	p, err := readBlock(&params{&handler.Values{Params: snapshot}})
+	p, err := readBlock(&params{&handler.Values{Params: state}})
 	if err != nil {
 		return nil, err
 	}
@@ -98,32 +98,32 @@ func (Block) Snapshot(_ context.Context, req handler.Request) (handler.Snapshot,
 
 	switch {
 	case err != nil:
-		snapshot["markers"] = "broken" // equals no state that Keel leaves
+		state["markers"] = "broken" // equals no state that Keel leaves
 	case len(at) > 0:
-		delete(snapshot, "ensure")
+		delete(state, "ensure")
 
 		var content strings.Builder
 		for _, l := range t[at[0]+1 : at[1]] {
 			content.WriteString(l.text + "\n")
 		}
 
-		snapshot["content"] = content.String()
+		state["content"] = content.String()
 	}
 
-	return snapshot, nil
+	return state, nil
 }
 
 // Restore implements handler.Restorer.
-func (h Block) Restore(ctx context.Context, c handler.Call, snapshots []handler.Snapshot) error {
-	c.Params = snapshots[0]
+func (h Block) Restore(ctx context.Context, c handler.Call, states []handler.ObjectState) error {
+	c.Params = states[0]
 
 	_, err := h.Ensure(ctx, c)
 	return err
 }
 
-// Snapshot implements handler.Restorer, for a word. Its "words" has a line for each line that matches, with
+// Capture implements handler.Restorer, for a word. Its "words" has a line for each line that matches, with
 // the words of the same name. If all are equal it has one, which stands for any number of lines.
-func (Line) Snapshot(_ context.Context, req handler.Request) (handler.Snapshot, error) {
+func (Line) Capture(_ context.Context, req handler.Request) (handler.ObjectState, error) {
 	if req.Params["word"] == "" {
 		return nil, nil
 	}
@@ -149,21 +149,21 @@ func (Line) Snapshot(_ context.Context, req handler.Request) (handler.Snapshot, 
 		lists = distinct
 	}
 
-	snapshot := pick(req.Params, "path", "match", "validate", "word")
-	snapshot["words"] = strings.Join(lists, "\n")
+	state := pick(req.Params, "path", "match", "validate", "word")
+	state["words"] = strings.Join(lists, "\n")
 
-	return snapshot, nil
+	return state, nil
 }
 
 // Restore implements handler.Restorer.
-func (Line) Restore(ctx context.Context, c handler.Call, snapshots []handler.Snapshot) error {
-	c.Params = snapshots[0]
+func (Line) Restore(ctx context.Context, c handler.Call, states []handler.ObjectState) error {
+	c.Params = states[0]
 
 	_, err := partHandler(readEarlierWords).Ensure(ctx, c)
 	return err
 }
 
-// earlierWords is the part that returns the words of one name to a snapshot.
+// earlierWords is the part that returns the words of one name to a state.
 type earlierWords struct {
 	word
 	lists []string
@@ -242,29 +242,30 @@ func (w word) withSameName(line string) (found []string) {
 	return found
 }
 
-// Check implements handler.Checker.
-func (Line) Check(ctx context.Context, c handler.Call, path string) error {
-	return desired{validate: strings.Fields(c.Params["validate"])}.check(ctx, c, path)
+// Check implements handler.LineEditor.
+func (Line) Check(ctx context.Context, c handler.Call, validator, path string) error {
+	return desired{validate: strings.Fields(validator)}.check(ctx, c, path)
 }
 
-// Overlaps implements handler.Overlapper. A claim does not say whether it has a line or an expression.
-func (Line) Overlaps(req handler.Request, file, own, other string, lines []string) (bool, error) {
-	t, err := readText(req, file)
+// Overlaps implements handler.LineEditor. A claim does not say whether it has a line or an expression.
+func (Line) Overlaps(req handler.Request, own, other handler.Claim, lines []string) (bool, error) {
+	t, err := readText(req, own.In)
 	if err != nil {
 		return false, err
 	}
 
-	if pattern, isLine := strings.CutPrefix(other, "line:"); isLine {
+	if other.Kind == kindLine {
+		pattern := other.Name
 		isLiteral := slices.ContainsFunc(t, func(l textLine) bool { return l.text == pattern })
 		matches := !isLiteral && slices.ContainsFunc(lines, matcher(pattern))
 
 		return matches || slices.Contains(lines, pattern), nil
 	}
 
-	ownName, ownPattern, _ := strings.Cut(own, " in ")
-	name, pattern, _ := strings.Cut(other, " in ")
+	ownName, ownPattern, _ := strings.Cut(own.Name, " in ")
+	name, pattern, _ := strings.Cut(other.Name, " in ")
 
-	if name != ownName || !strings.HasPrefix(name, "word:") {
+	if own.Kind != kindWord || other.Kind != kindWord || name != ownName {
 		return false, nil
 	}
 

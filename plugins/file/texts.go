@@ -11,12 +11,17 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// Texts returns the content of the file.
-func (Handler) Texts(_ context.Context, req handler.Request) drift.Texts {
+// Preview implements handler.Previewer, with the content of the file.
+func (Handler) Preview(_ context.Context, req handler.Request) (handler.Preview, error) {
 	want, err := parse(req)
 	if err != nil {
-		return drift.Texts{Withheld: err.Error()}
+		return handler.Preview{}, err
 	}
+
+	return handler.Preview{Texts: fileTexts(req, want)}, nil
+}
+
+func fileTexts(req handler.Request, want desired) drift.Texts {
 	if want.keepContent {
 		return drift.Texts{}
 	}
@@ -40,13 +45,17 @@ func (Handler) Texts(_ context.Context, req handler.Request) drift.Texts {
 	return shown
 }
 
-// Texts returns the content of the whole file.
-func (read partHandler) Texts(_ context.Context, req handler.Request) drift.Texts {
+// Preview implements handler.Previewer, with the content of the whole file.
+func (read partHandler) Preview(_ context.Context, req handler.Request) (handler.Preview, error) {
 	p, err := read(&params{req.Values()})
 	if err != nil {
-		return drift.Texts{Withheld: err.Error()}
+		return handler.Preview{}, err
 	}
 
+	return handler.Preview{Texts: partTexts(req, p)}, nil
+}
+
+func partTexts(req handler.Request, p filePart) drift.Texts {
 	edit, err := p.load(req.Files)
 	switch {
 	case err != nil:

@@ -19,7 +19,7 @@ func TestTexts(t *testing.T) {
 	withheld := func(reason string) drift.Texts { return drift.Texts{Withheld: reason} }
 	tests := []struct {
 		name    string
-		handler handler.Texter
+		handler handler.Previewer
 		before  entry
 		params  map[string]string
 		want    drift.Texts
@@ -42,7 +42,7 @@ func TestTexts(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			got := tt.handler.Texts(t.Context(), call(t, rooted(t, tt.before), tt.params).Request)
+			got := previewTexts(t, tt.handler, call(t, rooted(t, tt.before), tt.params).Request)
 			if diff := cmp.Diff(tt.want, got); diff != "" {
 				t.Error(diff)
 			}
@@ -53,8 +53,19 @@ func TestTexts(t *testing.T) {
 // What is in a directory that is closed to others may be secret, whatever its mode.
 func TestTexts_privateDirectory(t *testing.T) {
 	root := rooted(t, entry{path: "etc/app/", mode: 0o700}, entry{path: "etc/app/token", content: "old"})
-	got := New().Texts(t.Context(), call(t, root, with("path", "/etc/app/token")).Request)
+	got := previewTexts(t, New(), call(t, root, with("path", "/etc/app/token")).Request)
 	if diff := cmp.Diff(drift.Texts{Withheld: "not every user may enter /etc/app (mode 0700)"}, got); diff != "" {
 		t.Error(diff)
 	}
+}
+
+func previewTexts(t *testing.T, h handler.Previewer, req handler.Request) drift.Texts {
+	t.Helper()
+
+	preview, err := h.Preview(t.Context(), req)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	return preview.Texts
 }

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/handler"
 )
 
 // write creates a file in a root, with its parent directories.
@@ -34,10 +35,14 @@ func files(pairs ...string) func(testing.TB, string) {
 // fake responds as sysctl, modprobe and the kernel of a root do.
 type fake struct{ root string }
 
-func (f fake) Run(_ context.Context, c command.Cmd) ([]byte, error) {
+func (f fake) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 	fail := func(text string) ([]byte, error) { return nil, &command.ExitError{Cmd: c, Code: 1, Stderr: text} }
 	name := c.Argv[len(c.Argv)-1]
-	if !c.Live {
+	prunes := slices.Contains(c.Env, handler.PruneVariable+"=1")
+	if prunes && c.Argv[0] == "sh" {
+		return f.script(ctx, c)
+	}
+	if !c.Live && !prunes {
 		return nil, fmt.Errorf("run %s: it must be refused in a chroot", c)
 	}
 	switch strings.Join(c.Argv[:len(c.Argv)-1], " ") {
@@ -65,6 +70,20 @@ func (f fake) Run(_ context.Context, c command.Cmd) ([]byte, error) {
 		return nil, f.module(c, name)
 	}
 	return nil, fmt.Errorf("run %s: it is not known here", c)
+}
+
+// script runs an undo script on the files of the root.
+func (f fake) script(ctx context.Context, c command.Cmd) ([]byte, error) {
+	c.Argv = slices.Clone(c.Argv)
+	c.Argv[2] = "rmmod() { false; }; " + strings.ReplaceAll(c.Argv[2], "/proc/modules", f.root+"/proc/modules")
+
+	for i, arg := range c.Argv {
+		if filepath.IsAbs(arg) {
+			c.Argv[i] = f.root + arg
+		}
+	}
+
+	return command.Exec{}.Run(ctx, c)
 }
 
 // module loads or unloads a module.

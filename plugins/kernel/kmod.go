@@ -46,21 +46,21 @@ func (Kmod) Params() []handler.Param {
 	}
 }
 
-// Claims returns the module and its files.
-func (Kmod) Claims(params map[string]string) []string {
-	name := normalizeName(params["module"])
-	if !isModule(name) {
-		return []string{"kmod:" + params["module"]}
+// Describe returns the module and its files.
+func (Kmod) Describe(params map[string]string) handler.Resource {
+	m := module{name: normalizeName(params["module"])}
+	o := handler.Object{
+		ID:     handler.Claim{Kind: "kmod", Name: params["module"]},
+		Params: handler.Replace(params, map[string]string{"module": m.name}, "module"),
+		Absent: params["ensure"] == "absent",
 	}
 
-	m := module{name: name}
-	return []string{"kmod:" + name, "path:" + m.boot(false).path, "path:" + m.options(false).path}
-}
+	if isModule(m.name) {
+		o.ID.Name = m.name
+		o.Also = []handler.Claim{handler.Path(m.boot(false).path), handler.Path(m.options(false).path)}
+	}
 
-// Split implements handler.Splitter, for the one spelling of the name.
-func (Kmod) Split(params map[string]string) []map[string]string {
-	own := map[string]string{"module": normalizeName(params["module"])}
-	return []map[string]string{handler.Replace(params, own, "module")}
+	return handler.Manages(o)
 }
 
 // Validate names every missing or invalid parameter.

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tlspu/keel/backends/nodeconfig"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
@@ -28,25 +29,31 @@ func load(module string, more ...string) map[string]string {
 
 func TestKmod_contract(t *testing.T) {
 	contract.Handler(t, contract.Handlers{
+		Kind:       nodeconfig.Kind(),
 		New:        func() handler.Handler { return Kmod{} },
 		Machine:    func(_ testing.TB, root string) command.Runner { return fake{root} },
 		Reversible: true,
 		Doc:        "../../docs/reference/handlers.md",
 		May:        []string{"/proc/modules"},
 		Good: []contract.Good{
-			{Name: "load", Params: load("br-netfilter"), Setup: files(modules, dummy, release, "6.1")},
-			{Name: "load with parameters", Params: load("nf_conntrack", "parameters", "hashsize=65536 acct=1"), Setup: files(modules, "", release, "6.1", "etc/modprobe.d/x", "")},
+			{Name: "load", Kept: []string{"loaded"},
+				Replacement: map[string]string{"module": "overlay"},
+				Params:      load("br-netfilter"), Setup: files(modules, dummy, release, "6.1")},
+			{Name: "load with parameters", Kept: []string{"loaded"},
+				Params: load("nf_conntrack", "parameters", "hashsize=65536 acct=1"), Setup: files(modules, "", release, "6.1", "etc/modprobe.d/x", "")},
 			{Name: "on a root that does not run", Params: load("br_netfilter", "ensure", "present", "parameters", "x=1")},
 			{Name: "built in", Params: load("nf-conntrack"),
 				Setup: files(modules, "", release, "6.1\n", "lib/modules/6.1/modules.builtin", "kernel/net/netfilter/nf_conntrack.ko\n")},
-			{Name: "an alias", Params: load("ip_conntrack"),
-				Setup: files(modules, "", release, "6.1", "lib/modules/6.1/modules.alias", "# aliases\nalias ip_conntrack nf_conntrack\n")},
+			{Name: "an alias", Kept: []string{"loaded"},
+				Params: load("ip_conntrack"),
+				Setup:  files(modules, "", release, "6.1", "lib/modules/6.1/modules.alias", "# aliases\nalias ip_conntrack nf_conntrack\n")},
 			{Name: "an alias of what is built in", Params: load("ip_conntrack"),
 				Setup: files(modules, "", release, "6.1", "sys/module/nf_conntrack/x", "",
 					"lib/modules/6.1/modules.builtin.modinfo", "a.b=c\x00nf_conntrack.alias=ip_conntrack\x00")},
 			{Name: "block what is loaded", Params: load("dummy", "ensure", "absent"),
 				Setup: files(modules, dummy, release, "6.1", "etc/modules-load.d/keel-dummy.conf", "dummy")},
-			{Name: "a secret", Params: load("dummy", "parameters", "numdummies=2"), Sensitive: true, Setup: files(modules, "", release, "6.1", "etc/modprobe.d/x", "")},
+			{Name: "a secret", Kept: []string{"loaded"},
+				Params: load("dummy", "parameters", "numdummies=2"), Sensitive: true, Setup: files(modules, "", release, "6.1", "etc/modprobe.d/x", "")},
 		},
 		Bad: []contract.Bad{
 			{Name: "no module", Key: "module", Params: load("")},

@@ -51,32 +51,24 @@ func (Sysctl) Params() []handler.Param {
 	}
 }
 
-// Claims returns each setting and its file.
-func (Sysctl) Claims(params map[string]string) (claims []string) {
-	for name := range assignments(params) {
-		key, err := parseKey(name)
-		if err != nil {
-			claims = append(claims, "sysctl:"+name)
-		} else {
-			claims = append(claims, "sysctl:"+key.String(), "path:"+key.file())
-		}
-	}
+// Describe returns each setting and its file.
+func (Sysctl) Describe(params map[string]string) handler.Resource {
+	var objects []handler.Object
 
-	return claims
-}
-
-// Split implements handler.Splitter.
-func (Sysctl) Split(params map[string]string) (each []map[string]string) {
 	for name, value := range assignments(params) {
+		o := handler.Object{ID: handler.Claim{Kind: "sysctl", Name: name}}
 		if key, err := parseKey(name); err == nil {
-			name = key.String()
+			o.ID.Name = key.String()
+			o.Also = []handler.Claim{handler.Path(key.file())}
 		}
 
-		own := map[string]string{"key": name, "value": normalizeValue(value)}
-		each = append(each, handler.Replace(params, own, "key", "value", "values"))
+		own := map[string]string{"key": o.ID.Name, "value": normalizeValue(value)}
+		o.Params = handler.Replace(params, own, "key", "value", "values")
+
+		objects = append(objects, o)
 	}
 
-	return each
+	return handler.Manages(objects...)
 }
 
 // assignments yields the declared keys and values, without validating them.
@@ -256,13 +248,13 @@ func (Sysctl) Observe(ctx context.Context, req handler.Request) (declared, obser
 		return declared, observed, nil
 	}
 
-	snap, err := takeSnapshot(ctx, req, list)
+	survey, err := surveySysctls(ctx, req, list)
 	if err != nil {
 		return nil, nil, err
 	}
 
 	for _, s := range list {
-		want, got := s.observe(ctx, req, snap)
+		want, got := s.observe(ctx, req, survey)
 		declared = append(declared, handler.Below(s.label, want)...)
 		observed = append(observed, handler.Below(s.label, got)...)
 	}
@@ -270,8 +262,8 @@ func (Sysctl) Observe(ctx context.Context, req handler.Request) (declared, obser
 	return declared, observed, nil
 }
 
-// A snapshot holds what the settings of one resource need to read only once.
-type snapshot struct {
+// A sysctlSurvey holds what the settings of one resource need to read only once.
+type sysctlSurvey struct {
 	running  bool
 	live     map[string]string // may lack keys
 	files    []configFile      // in the order in which they are read at boot
@@ -283,10 +275,10 @@ type configFile struct {
 	text string
 }
 
-func takeSnapshot(ctx context.Context, req handler.Request, list []sysctl) (snap snapshot, err error) {
-	snap.running, err = running(req.Files)
+func surveySysctls(ctx context.Context, req handler.Request, list []sysctl) (survey sysctlSurvey, err error) {
+	survey.running, err = running(req.Files)
 	if err != nil {
-		return snap, err
+		return survey, err
 	}
 
 	first := list[0].key.file()
@@ -297,38 +289,38 @@ func takeSnapshot(ctx context.Context, req handler.Request, list []sysctl) (snap
 	}
 
 	readLater := func(name string) bool { return name > path.Base(first) }
-	snap.filesErr = eachConfigFile(req.Files, "sysctl", readLater, func(name, text string) {
-		snap.files = append(snap.files, configFile{name: name, text: text})
+	survey.filesErr = eachConfigFile(req.Files, "sysctl", readLater, func(name, text string) {
+		survey.files = append(survey.files, configFile{name: name, text: text})
 	})
 
-	if !snap.running || len(list) == 1 {
-		return snap, nil
+	if !survey.running || len(list) == 1 {
+		return survey, nil
 	}
 
 	// A key that this query fails to read is queried on its own, for a precise error.
 	out, _ := req.Query.Run(ctx, command.Cmd{Argv: argv, Query: true, Live: true})
-	snap.live = map[string]string{}
+	survey.live = map[string]string{}
 	for line := range strings.Lines(string(out)) {
 		if key, value, ok := strings.Cut(line, " = "); ok {
-			snap.live[key] = normalizeValue(snap.live[key] + " " + value)
+			survey.live[key] = normalizeValue(survey.live[key] + " " + value)
 		}
 	}
 
-	return snap, nil
+	return survey, nil
 }
 
-func (s sysctl) observe(ctx context.Context, req handler.Request, snap snapshot) (declared, observed drift.State) {
+func (s sysctl) observe(ctx context.Context, req handler.Request, survey sysctlSurvey) (declared, observed drift.State) {
 	boot, found := s.config(req.Sensitive).observe(req.Files, s.value)
-	file, value := s.override(snap.files)
-	if snap.filesErr != nil {
-		found = drift.Field{Path: boot.Path, Value: drift.UnknownFrom(snap.filesErr)}
+	file, value := s.override(survey.files)
+	if survey.filesErr != nil {
+		found = drift.Field{Path: boot.Path, Value: drift.UnknownFrom(survey.filesErr)}
 	} else if file != "" {
 		found.Value = displayValue("overridden with "+value, req.Sensitive)
 		found.Note = file + " is read later and sets another value: remove the line there"
 	}
 
 	live := drift.Field{Path: drift.Path{"live"}, Value: boot.Value}
-	if !snap.running {
+	if !survey.running {
 		live.Value = drift.Skip{Reason: stopped, Value: boot.Value}
 		return drift.State{boot, live}, drift.State{found}
 	}
@@ -336,7 +328,7 @@ func (s sysctl) observe(ctx context.Context, req handler.Request, snap snapshot)
 	declared = drift.State{boot, live}
 	now := drift.Field{Path: live.Path}
 
-	if value := snap.live[s.key.String()]; value != "" {
+	if value := survey.live[s.key.String()]; value != "" {
 		now.Value = displayValue(value, req.Sensitive)
 		return declared, drift.State{found, now}
 	}
@@ -452,12 +444,12 @@ func (Sysctl) Ensure(ctx context.Context, c handler.Call) (changed bool, err err
 func (s sysctl) ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
 	c.Query = c.Run // without a cache
 
-	snap, err := takeSnapshot(ctx, c.Request, []sysctl{s})
+	survey, err := surveySysctls(ctx, c.Request, []sysctl{s})
 	if err != nil {
 		return false, err
 	}
 
-	report := drift.Compare(s.observe(ctx, c.Request, snap))
+	report := drift.Compare(s.observe(ctx, c.Request, survey))
 	if err := report.Refusal(); err != nil || report.InSync() {
 		return false, err
 	}

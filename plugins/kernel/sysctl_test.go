@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tlspu/keel/backends/nodeconfig"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
@@ -23,6 +24,7 @@ const (
 
 func TestSysctl_contract(t *testing.T) {
 	c := contract.Handlers{
+		Kind:       nodeconfig.Kind(),
 		New:        func() handler.Handler { return Sysctl{} },
 		Machine:    func(_ testing.TB, root string) command.Runner { return fake{root} },
 		Reversible: true,
@@ -30,7 +32,8 @@ func TestSysctl_contract(t *testing.T) {
 		May:        []string{"/proc/sys", "/run/keel"},
 		Good: []contract.Good{
 			{Name: "on a running root", Params: set("net.ipv4.ip_forward", "1"), Setup: files(forward, "0\n", release, "6.1")},
-			{Name: "several keys", Setup: files(forward, "0\n", rmem, "1\t2\t3\n", release, "6.1"),
+			{Name: "several keys", Replacement: map[string]string{"values": "net.other = 1"},
+				Setup:  files(forward, "0\n", rmem, "1\t2\t3\n", release, "6.1"),
 				Params: map[string]string{"values": "# comment\nnet.ipv4.ip_forward=1\nnet.none = 1\nnet.ipv4.tcp_rmem = 4 5 6", "ignoreMissing": "true"}},
 			{Name: "only the file", Params: set("net/ipv4/ip_forward", "1"), Setup: files(forward, "1\n", release, "6.1")},
 			{Name: "only live", Params: set("net.ipv4.ip_forward", "1"),

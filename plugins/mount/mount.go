@@ -70,9 +70,13 @@ func (Handler) Params() []handler.Param {
 	}
 }
 
-// Claims returns the mount point and a share of /etc/fstab.
-func (Handler) Claims(params map[string]string) []string {
-	return []string{"mount:" + params["path"], "part:" + fstabPath}
+// Describe returns the mount point, with a share of /etc/fstab.
+func (Handler) Describe(params map[string]string) handler.Resource {
+	return handler.Manages(handler.Object{
+		ID:     handler.Claim{Kind: "mount", Name: params["path"]},
+		Also:   []handler.Claim{handler.Shared(fstabPath)},
+		Absent: params["ensure"] == "absent",
+	})
 }
 
 // Validate names every missing or invalid parameter.

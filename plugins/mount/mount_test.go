@@ -4,9 +4,11 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
+	"github.com/tlspu/keel/backends/nodeconfig"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
@@ -30,6 +32,12 @@ func fake(_ testing.TB, root string) command.Runner {
 			return state, nil
 		case a[0] == "mount":
 			return nil, os.WriteFile(file, []byte(listing(a[2], a[4])), 0o644)
+		case slices.Contains(a, undoRemount):
+			return nil, os.WriteFile(file, []byte(listing("ext4", a[4])), 0o644)
+		case slices.Contains(a, undoUnmount):
+			return nil, os.WriteFile(file, []byte(listing("ext4", "rw")), 0o644)
+		case slices.Contains(a, undoSwapoff):
+			return nil, os.WriteFile(file, []byte(a[3]), 0o644)
 		case a[0] == "swapon":
 			return nil, os.WriteFile(file, []byte(a[2]), 0o644)
 		}
@@ -53,7 +61,8 @@ func data(key, value string) params {
 
 func runContract(t *testing.T, h handler.Handler, good []contract.Good, bad []contract.Bad) {
 	c := contract.Handlers{
-		New: func() handler.Handler { return h }, Machine: fake, Good: good, Bad: bad,
+		Kind: nodeconfig.Kind(),
+		New:  func() handler.Handler { return h }, Machine: fake, Good: good, Bad: bad,
 		Reversible: true,
 		Doc:        "../../docs/reference/handlers.md", May: []string{"/live", "/data"},
 	}
@@ -73,7 +82,8 @@ func TestMount_contract(t *testing.T) {
 	runContract(t, Handler{}, []contract.Good{
 		{Name: "new", Params: data("options", "nodev"), Setup: booted()},
 		{Name: "over files", Params: data("hideContent", "true"), Setup: booted("data/x", "")},
-		{Name: "offline", Params: data("options", "nodev")},
+		{Name: "offline", Replacement: map[string]string{"path": "/other"},
+			Params: data("options", "nodev")},
 		{Name: "in place", Params: data("ensure", "present"), Setup: existing, Met: true},
 		{Name: "remount", Params: data("options", "ro"), Setup: existing},
 		{Name: "remounted by hand", Params: data("options", "nodev"), Setup: booted("live", listing("ext4", "rw"), fstabPath, "/dev/a /data ext4 nodev\n")},
@@ -84,6 +94,7 @@ func TestMount_contract(t *testing.T) {
 func TestSwap_contract(t *testing.T) {
 	runContract(t, Swap{}, []contract.Good{
 		{Name: "on", Params: params{"path": "/swap"}, Setup: booted()},
+		{Name: "offline", Params: params{"path": "/swap"}, Replacement: params{"path": "/other"}},
 		{Name: "all off", Params: params{"ensure": "absent"}, Setup: booted("live", "/swap", "etc/fstab", "/swap none swap sw\n")},
 		{Name: "another stays on", Params: params{"path": "/other", "ensure": "absent"}, Setup: booted("live", "/swap"), Met: true},
 	}, []contract.Bad{{Name: "no path", Key: "path", Params: params{}}})

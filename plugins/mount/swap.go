@@ -43,13 +43,22 @@ func (Swap) Params() []handler.Param {
 	}
 }
 
-// Claims returns the area and a share of /etc/fstab. The claim on /proc/swaps makes "all swap"
+// Describe returns the area, with a share of /etc/fstab. The claim on /proc/swaps makes "all swap"
 // conflict with any single area.
-func (Swap) Claims(params map[string]string) []string {
-	if path, ok := params["path"]; ok {
-		return []string{"swap:" + path, "part:/proc/swaps", "part:" + fstabPath}
+func (Swap) Describe(params map[string]string) handler.Resource {
+	areas := handler.Shared("/proc/swaps")
+
+	name, isSingle := params["path"]
+	if !isSingle {
+		name = "all"
+		areas = handler.Path("/proc/swaps")
 	}
-	return []string{"swap:all", "path:/proc/swaps", "part:" + fstabPath}
+
+	return handler.Manages(handler.Object{
+		ID:     handler.Claim{Kind: "swap", Name: name},
+		Also:   []handler.Claim{areas, handler.Shared(fstabPath)},
+		Absent: params["ensure"] == "absent",
+	})
 }
 
 // Validate names every missing or invalid parameter.

@@ -76,35 +76,33 @@ func (Handler) Params() []handler.Param {
 	}
 }
 
-// Claims returns each package.
-func (Handler) Claims(params map[string]string) (claims []string) {
+// Describe returns each package.
+func (Handler) Describe(params map[string]string) handler.Resource {
+	r := handler.Resource{Lenient: true}
+
+	add := func(name string, own map[string]string) {
+		r.Objects = append(r.Objects, handler.Object{
+			ID:            handler.Claim{Kind: handler.KindPackage, Name: name},
+			Params:        own,
+			Absent:        params["ensure"] == "absent",
+			PruneTogether: true,
+		})
+	}
+
 	names := params["names"]
 	if names == "" || strings.Contains(names, "{{") {
-		return []string{"package:" + cmp.Or(names, params["name"])}
+		add(cmp.Or(names, params["name"]), params)
+		return r
 	}
 
 	for _, word := range handler.List(names) {
-		name, _, _ := strings.Cut(word, "=")
-		claims = append(claims, "package:"+name)
-	}
-
-	return claims
-}
-
-// Split implements handler.Splitter.
-func (Handler) Split(params map[string]string) (each []map[string]string) {
-	if params["names"] == "" {
-		return []map[string]string{params}
-	}
-
-	for _, word := range handler.List(params["names"]) {
 		name, version, _ := strings.Cut(word, "=")
 		own := map[string]string{"name": name, "version": cmp.Or(version, params["version"])}
 
-		each = append(each, handler.Replace(params, own, "names", "version"))
+		add(name, handler.Replace(params, own, "names", "version"))
 	}
 
-	return each
+	return r
 }
 
 // Validate reports all missing or invalid parameters.
@@ -298,6 +296,3 @@ func (s packageState) declared() any {
 
 	return "any"
 }
-
-// IgnoresUnknownParams implements handler.Lenient.
-func (Handler) IgnoresUnknownParams() {}

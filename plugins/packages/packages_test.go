@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tlspu/keel/backends/nodeconfig"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/plugin"
@@ -58,16 +59,22 @@ func TestHandler_contract(t *testing.T) {
 		return contract.Bad{Name: name, Key: key, Params: p}
 	}
 	contract.Handler(t, contract.Handlers{
+		Kind:    nodeconfig.Kind(),
 		New:     func() handler.Handler { return withFake() },
 		Machine: func(_ testing.TB, root string) command.Runner { return newFakeMachine(root) },
 		Doc:     "../../docs/reference/handlers.md",
 		May:     []string{"/var/lib/fake"},
 		Good: []contract.Good{
-			{Name: "install", Params: params{"name": "keel-tool", "manager": "fake", "lockTimeout": "1m"}, Setup: machine("")},
-			{Name: "another version, which is to be held", Params: params{"name": "keel-tool", "version": "1-1", "hold": "true"}, Setup: machine("keel-tool 2-1 held\n")},
-			{Name: "several", Params: params{"names": "keel-tool=1-1 keel-user", "hold": "true"}, Setup: machine("keel-tool 2-1 held\n")},
-			{Name: "the latest", Params: params{"name": "keel-tool", "ensure": "latest"}, Setup: machine("keel-tool 1-1\n")},
-			{Name: "remove after an interrupted run", Params: params{"name": "keel-tool", "ensure": "absent"}, Setup: machine("keel-tool 1-1\ninterrupted yes\n")},
+			{Name: "install", Replacement: params{"name": "keel-rival", "ensure": "absent"},
+				Params: params{"name": "keel-tool", "manager": "fake", "lockTimeout": "1m"}, Setup: machine("")},
+			{Name: "another version, which is to be held", Kept: []string{"version"},
+				Params: params{"name": "keel-tool", "version": "1-1", "hold": "true"}, Setup: machine("keel-tool 2-1 held\n")},
+			{Name: "several", Kept: []string{"keel-tool.version"},
+				Params: params{"names": "keel-tool=1-1 keel-user", "hold": "true"}, Setup: machine("keel-tool 2-1 held\n")},
+			{Name: "the latest", Kept: []string{"version"},
+				Params: params{"name": "keel-tool", "ensure": "latest"}, Setup: machine("keel-tool 1-1\n")},
+			{Name: "remove after an interrupted run", Inexact: true,
+				Params: params{"name": "keel-tool", "ensure": "absent"}, Setup: machine("keel-tool 1-1\ninterrupted yes\n")},
 			{Name: "it is there", Params: params{"name": "keel-tool", "ensure": "present"}, Setup: machine("keel-tool 1-1 held\n"), Met: true},
 			{Name: "it is not there", Params: params{"name": "keel-tool", "ensure": "absent"}, Setup: machine("keel-user 1-1\n"), Met: true},
 		},

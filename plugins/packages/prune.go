@@ -9,8 +9,8 @@ import (
 	"github.com/tlspu/keel/core/handler"
 )
 
-// Snapshot implements handler.Restorer. It has no version, so pruning never upgrades or downgrades.
-func (h Handler) Snapshot(ctx context.Context, req handler.Request) (handler.Snapshot, error) {
+// Capture implements handler.Restorer. It has no version, so pruning never upgrades or downgrades.
+func (h Handler) Capture(ctx context.Context, req handler.Request) (handler.ObjectState, error) {
 	identity := map[string]string{"name": req.Params["name"], "manager": req.Params["manager"]}
 	req.Params = handler.Replace(nil, identity)
 
@@ -24,30 +24,30 @@ func (h Handler) Snapshot(ctx context.Context, req handler.Request) (handler.Sna
 		return nil, err
 	}
 
-	snapshot := handler.Snapshot(req.Params)
+	state := handler.ObjectState(req.Params)
 	if found[0].Present {
-		snapshot["hold"] = strconv.FormatBool(found[0].Held)
+		state["hold"] = strconv.FormatBool(found[0].Held)
 	} else {
-		snapshot["ensure"] = "absent"
+		state["ensure"] = "absent"
 	}
 
-	return snapshot, nil
+	return state, nil
 }
 
 // neededByOthers matches how the package managers refuse to remove a dependency.
 var neededByOthers = regexp.MustCompile(`(?i)depends on|dependency problems|needed by|required by`)
 
 // Restore implements handler.Restorer. Packages are removed together, because they may need each other.
-func (h Handler) Restore(ctx context.Context, c handler.Call, snapshots []handler.Snapshot) error {
+func (h Handler) Restore(ctx context.Context, c handler.Call, states []handler.ObjectState) error {
 	var added []string
 
-	for _, snapshot := range snapshots {
-		if snapshot.Absent() {
-			added = append(added, snapshot["name"])
+	for _, state := range states {
+		if state.Absent() {
+			added = append(added, state["name"])
 			continue
 		}
 
-		c.Params = snapshot
+		c.Params = state
 		if _, err := h.Ensure(ctx, c); err != nil {
 			return err
 		}
@@ -60,8 +60,8 @@ func (h Handler) Restore(ctx context.Context, c handler.Call, snapshots []handle
 	c.Params = handler.Replace(nil, map[string]string{
 		"names":   strings.Join(added, " "),
 		"ensure":  "absent",
-		"hold":    releaseHold(ctx, h, c.Request, snapshots),
-		"manager": snapshots[0]["manager"],
+		"hold":    releaseHold(ctx, h, c.Request, states),
+		"manager": states[0]["manager"],
 	})
 
 	_, err := h.Ensure(ctx, c)
@@ -73,11 +73,11 @@ func (h Handler) Restore(ctx context.Context, c handler.Call, snapshots []handle
 }
 
 // releaseHold returns "false" if one of the packages is held, and otherwise "": not every manager has holds.
-func releaseHold(ctx context.Context, h Handler, req handler.Request, snapshots []handler.Snapshot) string {
-	for _, snapshot := range snapshots {
-		req.Params = snapshot
+func releaseHold(ctx context.Context, h Handler, req handler.Request, states []handler.ObjectState) string {
+	for _, state := range states {
+		req.Params = state
 
-		if now, err := h.Snapshot(ctx, req); err == nil && now["hold"] == "true" {
+		if now, err := h.Capture(ctx, req); err == nil && now["hold"] == "true" {
 			return "false"
 		}
 	}

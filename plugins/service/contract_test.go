@@ -10,6 +10,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/tlspu/keel/backends/nodeconfig"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
@@ -48,6 +49,9 @@ type booted struct {
 }
 
 func (b booted) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
+	if c.Argv[0] == "sh" && strings.HasPrefix(c.Argv[2], "systemctl stop") { // takes back a start
+		c.Argv = []string{"systemctl", "stop", "--", c.Argv[3]}
+	}
 	if slices.Contains([]string{"show", "start", "stop", "daemon-reload"}, c.Argv[1]) {
 		return b.Systemd.Run(ctx, c)
 	}
@@ -122,9 +126,10 @@ func TestHandler_contract(t *testing.T) {
 func suite() contract.Handlers {
 	running := image(map[string]string{"run/systemd/system/x": ""})
 	c := contract.Handlers{
-		New: func() handler.Handler { return New() },
-		Doc: "../../docs/reference/handlers.md",
-		May: []string{"/etc/systemd/system"},
+		Kind: nodeconfig.Kind(),
+		New:  func() handler.Handler { return New() },
+		Doc:  "../../docs/reference/handlers.md",
+		May:  []string{"/etc/systemd/system"},
 		Bad: []contract.Bad{
 			{Name: "no unit", Key: "unit", Params: map[string]string{"enabled": "true"}},
 			{Name: "an option for a unit", Key: "unit", Params: set("--root=/x", "enabled", "true")},
@@ -139,7 +144,8 @@ func suite() contract.Handlers {
 	c.Good = []contract.Good{
 		{Name: "enable", Params: set("web", "enabled", "true", "active", "true"), Setup: image(nil)},
 		{Name: "several units", Params: map[string]string{"units": "web, none, new", "enabled": "true", "ignoreMissing": "true"}, Setup: image(nil)},
-		{Name: "enable and start", Params: map[string]string{"units": "new.service", "ignoreMissing": "true", "enabled": "true", "active": "true"}, Setup: running},
+		{Name: "enable and start", Replacement: map[string]string{"units": "web.service"},
+			Params: map[string]string{"units": "new.service", "ignoreMissing": "true", "enabled": "true", "active": "true"}, Setup: running},
 		{Name: "stop and mask", Params: set("web", "active", "false", "masked", "true"), Setup: running},
 		{Name: "unmask and enable an instance", Params: set("web@a.service", "enabled", "true", "masked", "false"),
 			Setup: image(map[string]string{own + "web@a.service": "-> /dev/null"})},

@@ -8,20 +8,19 @@ import (
 )
 
 // Restart marks the place in a list of resources at which the services of the NodeConfig restart. It is
-// a handler.Barrier, so the NodeConfig does the work.
+// a barrier, so the NodeConfig does the work.
 type Restart struct{ handler.AlwaysReversible }
 
 // Name returns "restart".
 func (Restart) Name() string { return "restart" }
 
-// RestartsServices implements handler.Barrier.
-func (Restart) RestartsServices() {}
-
 // Params returns none: the units are those in spec.services and spec.reload.
 func (Restart) Params() []handler.Param { return nil }
 
-// Claims returns none.
-func (Restart) Claims(map[string]string) []string { return nil }
+// Describe returns a barrier.
+func (Restart) Describe(map[string]string) handler.Resource {
+	return handler.Resource{Barrier: true}
+}
 
 // Validate accepts everything.
 func (Restart) Validate(map[string]string) error { return nil }

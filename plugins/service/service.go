@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/tlspu/keel/core/drift"
@@ -60,28 +59,25 @@ func (Handler) Params() []handler.Param {
 	}
 }
 
-// Claims returns each unit with its type.
-func (Handler) Claims(params map[string]string) (claims []string) {
+// Describe returns each unit with its type.
+func (Handler) Describe(params map[string]string) handler.Resource {
 	units := handler.List(params["units"])
 	if len(units) == 0 {
 		units = []string{params["unit"]}
 	}
 
+	var objects []handler.Object
+
 	for _, unit := range units {
-		claims = append(claims, "unit:"+systemd.FullName(unit))
+		name := systemd.FullName(unit)
+
+		objects = append(objects, handler.Object{
+			ID:     handler.Claim{Kind: "unit", Name: name},
+			Params: handler.Replace(params, map[string]string{"unit": name}, "unit", "units"),
+		})
 	}
 
-	return claims
-}
-
-// Split implements handler.Splitter.
-func (h Handler) Split(params map[string]string) (each []map[string]string) {
-	for _, claim := range h.Claims(params) {
-		own := map[string]string{"unit": strings.TrimPrefix(claim, "unit:")}
-		each = append(each, handler.Replace(params, own, "unit", "units"))
-	}
-
-	return each
+	return handler.Manages(objects...)
 }
 
 // Validate names every missing or invalid parameter.

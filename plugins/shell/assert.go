@@ -68,12 +68,9 @@ func (Assert) Params() []handler.Param {
 	}
 }
 
-// Claims returns none.
-func (Assert) Claims(map[string]string) []string { return nil }
-
-// Step implements handler.Action.
-func (Assert) Step(params map[string]string) string {
-	return "check " + strconv.Quote(document.Cut(strings.TrimSpace(params["command"]), 48))
+// Describe returns no objects.
+func (Assert) Describe(params map[string]string) handler.Resource {
+	return handler.Resource{Step: "check " + excerpt(params["command"])}
 }
 
 // Validate names every missing or invalid parameter.

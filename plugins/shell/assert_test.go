@@ -5,12 +5,14 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tlspu/keel/backends/nodeconfig"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/test/contract"
 )
 
 func TestAssert_contract(t *testing.T) {
 	contract.Handler(t, contract.Handlers{
+		Kind:       nodeconfig.Kind(),
 		New:        func() handler.Handler { return Assert{} },
 		Machine:    inRoot,
 		Doc:        "../../docs/reference/handlers.md",

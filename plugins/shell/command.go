@@ -7,11 +7,9 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
-	"strconv"
 	"strings"
 	"time"
 
-	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
@@ -78,22 +76,18 @@ func (Handler) Params() []handler.Param {
 	}
 }
 
-// Claims returns a shared claim on the created path. What else a command changes is unknown.
-func (Handler) Claims(params map[string]string) []string {
+// Describe returns the script, with a share of the created path. What else it changes is unknown.
+func (Handler) Describe(params map[string]string) handler.Resource {
+	o := handler.Object{Script: &handler.Script{Text: params["command"], Undo: params["undo"], Guard: params["unless"]}}
 	if creates, ok := params["creates"]; ok {
-		return []string{"part:" + creates, "command:creates " + creates}
+		o.ID = handler.Part(creates, "command", "creates "+creates)
 	}
-	return nil
-}
 
-// Watches implements handler.Follower.
-func (Handler) Watches(params map[string]string) []string {
-	return handler.List(params["onChange"])
-}
-
-// Step implements handler.Action.
-func (Handler) Step(params map[string]string) string {
-	return "run " + strconv.Quote(document.Cut(strings.TrimSpace(params["command"]), 48))
+	return handler.Resource{
+		Objects: []handler.Object{o},
+		Watches: handler.List(params["onChange"]),
+		Step:    "run " + excerpt(params["command"]),
+	}
 }
 
 // Reversible implements handler.Reverter.
@@ -134,6 +128,10 @@ func (Handler) Undo(ctx context.Context, c handler.Call) error {
 	}
 
 	script := c.Params["undo"]
+	if c.StillNeeded {
+		script = ""
+	}
+
 	if script == "" && !repeatable(c.Params) {
 		return &handler.KeptError{Reason: "it has no undo script"}
 	}

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tlspu/keel/backends/nodeconfig"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
@@ -26,11 +27,13 @@ func inRoot(_ testing.TB, root string) command.Runner {
 
 func TestHandler_contract(t *testing.T) {
 	c := contract.Handlers{
-		New: func() handler.Handler { return New() }, Machine: inRoot,
+		Kind: nodeconfig.Kind(),
+		New:  func() handler.Handler { return New() }, Machine: inRoot,
 		Doc: "../../docs/reference/handlers.md", May: []string{"/done", "/var/lib/keel/failed-commands"}, NoClaims: true,
 		Good: []contract.Good{
-			{Name: "creates", Params: params{"command": "mkdir out", "creates": "/out", "timeout": "1m", "undo": "rmdir out"}},
-			{Name: "unless", Params: params{"command": "mkdir done", "unless": "test -e done"}},
+			{Name: "creates", Replacement: params{"command": "mkdir new", "creates": "/new", "undo": "rmdir new"},
+				Params: params{"command": "mkdir out", "creates": "/out", "timeout": "1m", "undo": "rmdir out"}},
+			{Name: "unless", Params: params{"command": "mkdir done", "unless": "test -e done"}, Kept: []string{"state"}},
 			{Name: "not triggered", Params: params{"command": "false", "onChange": "a"}, Met: true},
 		},
 		Bad: []contract.Bad{

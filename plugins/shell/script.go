@@ -6,9 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"strconv"
 	"strings"
 	"time"
 
+	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/core/accounts"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/handler"
@@ -68,3 +70,6 @@ func explain(param string, stdout []byte, err error, timeout time.Duration, sens
 
 	return command.Diagnosed(err, output, fmt.Sprintf("%s failed with exit status %d", param, exit.Code))
 }
+
+// excerpt quotes the start of a script.
+func excerpt(script string) string { return strconv.Quote(document.Cut(strings.TrimSpace(script), 48)) }

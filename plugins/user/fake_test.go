@@ -75,7 +75,10 @@ func (f fake) Run(_ context.Context, c command.Cmd) ([]byte, error) {
 		if c.Argv[i] == "-L" {
 			entry[1] = "!" + entry[1]
 		}
-		if slices.Contains([]string{"-m", "-M", "-r", "-a", "-L"}, c.Argv[i]) {
+		if c.Argv[i] == "-U" {
+			entry[1] = strings.TrimPrefix(entry[1], "!")
+		}
+		if slices.Contains([]string{"-m", "-M", "-r", "-a", "-L", "-U"}, c.Argv[i]) {
 			continue
 		}
 		value := c.Argv[i+1]

@@ -47,9 +47,12 @@ func (Group) Params() []handler.Param {
 	}
 }
 
-// Claims returns the group.
-func (Group) Claims(params map[string]string) []string {
-	return []string{"group:" + params["name"]}
+// Describe returns the group.
+func (Group) Describe(params map[string]string) handler.Resource {
+	return handler.Manages(handler.Object{
+		ID:     handler.Claim{Kind: "group", Name: params["name"]},
+		Absent: params["ensure"] == "absent",
+	})
 }
 
 // Validate names every missing or invalid parameter.

@@ -10,16 +10,16 @@ import (
 	"github.com/tlspu/keel/core/handler"
 )
 
-// In a Snapshot, entryKey holds the line of the account, so that any change to it shows. memberPrefix
+// In an ObjectState, entryKey holds the line of the account, so that any change to it shows. memberPrefix
 // and the name of a group say whether a user is in it.
 const (
 	entryKey     = "entry"
 	memberPrefix = "member:"
 )
 
-// Snapshot implements handler.Restorer. The SSH keys are a file, and are restored as one.
-func (Handler) Snapshot(ctx context.Context, req handler.Request) (handler.Snapshot, error) {
-	snapshot := handler.Snapshot{"name": req.Params["name"]}
+// Capture implements handler.Restorer. The SSH keys are a file, and are restored as one.
+func (Handler) Capture(ctx context.Context, req handler.Request) (handler.ObjectState, error) {
+	state := handler.ObjectState{"name": req.Params["name"]}
 
 	found, err := desired{name: req.Params["name"]}.observe(ctx, req)
 	if err != nil {
@@ -27,46 +27,46 @@ func (Handler) Snapshot(ctx context.Context, req handler.Request) (handler.Snaps
 	}
 
 	if found.entry == nil {
-		snapshot["ensure"] = "absent"
-		return snapshot, nil
+		state["ensure"] = "absent"
+		return state, nil
 	}
 
-	snapshot[entryKey] = strings.Join(found.entry[uidField:], ":")
+	state[entryKey] = strings.Join(found.entry[uidField:], ":")
 
 	for key, value := range req.Params {
 		switch group, isMembership := strings.CutPrefix(key, memberPrefix); {
 		case isMembership:
-			found.addMemberships(snapshot, []string{group})
+			found.addMemberships(state, []string{group})
 		case key == "groups" && req.Params["append"] == "true":
-			found.addMemberships(snapshot, handler.List(value))
+			found.addMemberships(state, handler.List(value))
 		case key == "groups":
-			found.addMemberships(snapshot, slices.Concat(handler.List(value), found.member))
+			found.addMemberships(state, slices.Concat(handler.List(value), found.member))
 		case key == "group":
-			snapshot[key] = found.entry[gidField]
+			state[key] = found.entry[gidField]
 		case key == "shell":
-			snapshot[key] = found.entry[shellField]
+			state[key] = found.entry[shellField]
 		case key == "passwordLocked":
 			hash, err := passwordHash(req.Files, found.entry)
 			if err != nil {
 				return nil, err
 			}
 
-			snapshot[key] = strconv.FormatBool(withoutLock(hash) != hash)
+			state[key] = strconv.FormatBool(withoutLock(hash) != hash)
 		}
 	}
 
-	return snapshot, nil
+	return state, nil
 }
 
-func (o *observation) addMemberships(snapshot handler.Snapshot, groups []string) {
+func (o *observation) addMemberships(state handler.ObjectState, groups []string) {
 	for _, group := range groups {
-		snapshot[memberPrefix+group] = strconv.FormatBool(slices.Contains(o.member, group))
+		state[memberPrefix+group] = strconv.FormatBool(slices.Contains(o.member, group))
 	}
 }
 
 // Restore implements handler.Restorer. A home directory stays.
-func (h Handler) Restore(ctx context.Context, c handler.Call, snapshots []handler.Snapshot) error {
-	before := snapshots[0]
+func (h Handler) Restore(ctx context.Context, c handler.Call, states []handler.ObjectState) error {
+	before := states[0]
 
 	found, err := desired{name: before["name"]}.observe(ctx, c.Request)
 	if err != nil {
@@ -93,8 +93,8 @@ func (h Handler) Restore(ctx context.Context, c handler.Call, snapshots []handle
 	return err
 }
 
-// earlierGroups returns the current groups of a user, corrected by those that a snapshot has.
-func earlierGroups(current []string, before handler.Snapshot) []string {
+// earlierGroups returns the current groups of a user, corrected by those that a state has.
+func earlierGroups(current []string, before handler.ObjectState) []string {
 	groups := slices.DeleteFunc(slices.Clone(current), func(group string) bool {
 		return before[memberPrefix+group] == "false"
 	})
@@ -108,28 +108,28 @@ func earlierGroups(current []string, before handler.Snapshot) []string {
 	return groups
 }
 
-// Snapshot implements handler.Restorer.
-func (Group) Snapshot(_ context.Context, req handler.Request) (handler.Snapshot, error) {
+// Capture implements handler.Restorer.
+func (Group) Capture(_ context.Context, req handler.Request) (handler.ObjectState, error) {
 	name := req.Params["name"]
 
 	entry, err := groupEntry(req, name)
 	if entry == nil {
-		return handler.Snapshot{"name": name, "ensure": "absent"}, err
+		return handler.ObjectState{"name": name, "ensure": "absent"}, err
 	}
 
-	return handler.Snapshot{"name": name, "gid": entry[uidField]}, nil
+	return handler.ObjectState{"name": name, "gid": entry[uidField]}, nil
 }
 
 // Restore implements handler.Restorer.
-func (h Group) Restore(ctx context.Context, c handler.Call, snapshots []handler.Snapshot) error {
-	c.Params = snapshots[0]
+func (h Group) Restore(ctx context.Context, c handler.Call, states []handler.ObjectState) error {
+	c.Params = states[0]
 
 	entry, err := groupEntry(c.Request, c.Params["name"])
 	if err != nil {
 		return err
 	}
 
-	if entry != nil && snapshots[0].Absent() {
+	if entry != nil && states[0].Absent() {
 		users, err := usersOf(c.Request, entry)
 		if err != nil {
 			return err

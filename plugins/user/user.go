@@ -89,16 +89,17 @@ func (Handler) Params() []handler.Param {
 	}
 }
 
-// Claims returns the user, and the files with its SSH keys.
-func (Handler) Claims(params map[string]string) []string {
+// Describe returns the user, and the files with its SSH keys.
+func (Handler) Describe(params map[string]string) handler.Resource {
 	name := params["name"]
-	claims := []string{"user:" + name}
+	o := handler.Object{ID: handler.Claim{Kind: "user", Name: name}, Absent: params["ensure"] == "absent"}
+
 	if _, ok := params["authorizedKeys"]; ok && name != "" {
-		file := "path:" + keysOf(cmp.Or(params["home"], "~"+name))
-		claims = append(claims, file, file+"2")
+		file := keysOf(cmp.Or(params["home"], "~"+name))
+		o.Also = []handler.Claim{handler.Path(file), handler.Path(file + "2")}
 	}
 
-	return claims
+	return handler.Manages(o)
 }
 
 // Reversible implements handler.Reverter. SSH keys are restored, but not the account itself.
@@ -336,33 +337,33 @@ func (Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err er
 	return changed || wrote, err
 }
 
-// Commands implements handler.Commander.
-func (Handler) Commands(ctx context.Context, req handler.Request) (commands [][]string, err error) {
+// Preview implements handler.Previewer, with the commands for the account.
+func (Handler) Preview(ctx context.Context, req handler.Request) (p handler.Preview, err error) {
 	want, err := read(req.Values())
 	if err != nil {
-		return nil, err
+		return p, err
 	}
 
 	is, err := want.observe(ctx, req)
 	if err != nil {
-		return nil, err
+		return p, err
 	}
 
 	if is.partial != nil {
-		commands = append(commands, []string{"userdel", "--", want.name})
+		p.Commands = append(p.Commands, []string{"userdel", "--", want.name})
 	}
 
 	argv := want.command(is, drift.Compare(is.declared, is.observed))
 	if argv == nil {
-		return commands, nil
+		return p, nil
 	}
 
-	commands = append(commands, argv)
+	p.Commands = append(p.Commands, argv)
 	if argv[0] == "useradd" {
-		commands = append(commands, want.markFinished())
+		p.Commands = append(p.Commands, want.markFinished())
 	}
 
-	return commands, nil
+	return p, nil
 }
 
 // markFinished returns the command that removes the comment of a user who is being created.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/tlspu/keel/backends/nodeconfig"
 	"github.com/tlspu/keel/core/accounts"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
@@ -37,19 +38,23 @@ const keysFile = "home/bob/.ssh/authorized_keys"
 
 func TestHandler_contract(t *testing.T) {
 	c := contract.Handlers{
+		Kind:    nodeconfig.Kind(),
 		New:     func() handler.Handler { return Handler{} },
 		Machine: func(_ testing.TB, root string) command.Runner { return fake{root: root} },
 		Doc:     "../../docs/reference/handlers.md",
 		May:     []string{"/etc/passwd", "/etc/group", "/home/eve"},
 		Good: []contract.Good{
-			{Name: "a new user", Params: with("eve"), Setup: prepared()},
+			{Name: "a new user", Replacement: map[string]string{"name": "ann"},
+				Params: with("eve"), Setup: prepared()},
 			{Name: "a new user with everything", Setup: prepared(),
 				Params: with("eve", "uid", "1200", "group", "bob", "groups", "sudo, adm", "shell", "/bin/bash", "home", "/home/eve", "authorizedKeys", public("eve"), "ensure", "present")},
-			{Name: "a new user whose useradd was killed", Params: with("eve", "uid", "1200"),
-				Setup: prepared("etc/passwd", passwd+"eve:x:1200:1000:"+homeless+":/home/eve:/bin/sh\n")},
+			{Name: "a new user whose useradd was killed", Inexact: true,
+				Params: with("eve", "uid", "1200"),
+				Setup:  prepared("etc/passwd", passwd+"eve:x:1200:1000:"+homeless+":/home/eve:/bin/sh\n")},
 			{Name: "a new user whose group is still there", Params: with("eve"), Setup: prepared("etc/group", group+"eve:x:1300:bob\n")},
-			{Name: "a new user without home whose useradd was killed", Params: with("eve", "home", "/nonexistent"),
-				Setup: prepared("etc/passwd", passwd+"eve:x:1200:1000:"+unfinished+":/nonexistent:/bin/sh\n")},
+			{Name: "a new user without home whose useradd was killed", Inexact: true,
+				Params: with("eve", "home", "/nonexistent"),
+				Setup:  prepared("etc/passwd", passwd+"eve:x:1200:1000:"+unfinished+":/nonexistent:/bin/sh\n")},
 			{Name: "a user who is there", Params: with("bob", "uid", "1000", "group", "1000", "groups", "sudo", "shell", "/bin/sh", "home", "/home/bob"), Setup: prepared(), Met: true},
 			{Name: "other groups and shell", Params: with("bob", "groups", "adm", "shell", "/bin/bash", "group", "adm"), Setup: prepared()},
 			{Name: "one more group", Params: with("bob", "groups", "adm", "append", "true"), Setup: prepared()},
@@ -83,7 +88,7 @@ func TestHandler_contract(t *testing.T) {
 				}
 			}},
 			{Name: "secret keys", Params: with("bob", "authorizedKeys", public("bob")), Sensitive: true, Setup: prepared()},
-			{Name: "remove", Params: with("bob", "ensure", "absent"), Setup: prepared()},
+			{Name: "remove", Params: with("bob", "ensure", "absent"), Setup: prepared(), Kept: []string{"user"}},
 			{Name: "never there", Params: with("eve", "ensure", "absent"), Setup: prepared(), Met: true},
 		},
 		Bad: []contract.Bad{
@@ -113,15 +118,17 @@ func TestHandler_contract(t *testing.T) {
 }
 
 func TestGroup_contract(t *testing.T) {
-	groups := contract.Files("etc/group", group)
+	groups := contract.Files("etc/group", group, "etc/passwd", "")
 	c := contract.Handlers{
+		Kind:    nodeconfig.Kind(),
 		New:     func() handler.Handler { return Group{} },
 		Machine: func(_ testing.TB, root string) command.Runner { return fake{root: root} },
 		Doc:     "../../docs/reference/handlers.md",
 		May:     []string{"/etc/group"},
 		Good: []contract.Good{
 			{Name: "with a GID", Params: with("ops", "gid", "1200"), Setup: groups},
-			{Name: "a system group", Params: with("ops", "system", "true"), Setup: groups},
+			{Name: "a system group", Replacement: map[string]string{"name": "dev"},
+				Params: with("ops", "system", "true"), Setup: groups},
 			{Name: "remove", Params: with("adm", "ensure", "absent"), Setup: groups},
 		},
 		Bad: []contract.Bad{

@@ -12,6 +12,7 @@ import (
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/test/parts"
 )
 
@@ -19,6 +20,9 @@ import (
 type Handlers struct {
 	// New returns the handler, as in plugins/all.
 	New func() handler.Handler
+	// Kind is nodeconfig.Kind(), through which the suite replaces and removes resources. It cannot import
+	// that package, whose own tests use this one.
+	Kind plugin.Kind
 	// Machine returns a real or fake Runner for the machine at root; nil if the handler
 	// runs no commands.
 	Machine func(t testing.TB, root string) command.Runner
@@ -51,6 +55,13 @@ type Good struct {
 	Met bool
 	// Sensitive marks the calls as sensitive.
 	Sensitive bool
+	// Replacement has the parameters to override so that the resource manages other objects. One case
+	// needs it, unless the handler manages none.
+	Replacement map[string]string
+	// Kept names the fields that pruning does not take back, such as "live".
+	Kept []string
+	// Inexact compares only the verdicts after pruning, because a value such as a line number may differ.
+	Inexact bool
 	// Needs lists parts that this case requires.
 	Needs []string
 }
@@ -77,6 +88,7 @@ func Handler(t *testing.T, c Handlers) {
 	t.Run("the page holds the table of Params", s.documented)
 	t.Run("a missing required param is named", s.required)
 	t.Run("a bad param is named and touches nothing", s.bad)
+	t.Run("a case has a replacement", s.replaceable)
 
 	for _, g := range c.Good {
 		t.Run(g.Name, func(t *testing.T) {
@@ -90,6 +102,13 @@ func Handler(t *testing.T, c Handlers) {
 			})
 
 			t.Run("a Reverter records how to undo it", func(t *testing.T) { s.undo(t, g) })
+			t.Run("each object stands alone", func(t *testing.T) { s.objects(t, g) })
+			t.Run("removing it takes it back", func(t *testing.T) { s.removed(t, g) })
+
+			if g.Replacement != nil {
+				t.Run("replacing it takes it back", func(t *testing.T) { s.replaced(t, g) })
+			}
+
 			t.Run("before Ensure", func(t *testing.T) { s.target(t, g, false) })
 			t.Run("after Ensure", func(t *testing.T) { s.target(t, g, true) })
 
@@ -156,7 +175,7 @@ func (s *handlers) make(t testing.TB) described {
 
 	h, ok := s.New().(described)
 	if !ok {
-		t.Fatal("the handler is not handler.Described")
+		t.Fatal("the handler is not a handler.Describer")
 	}
 
 	return h

@@ -21,7 +21,7 @@ var (
 	handlerName = regexp.MustCompile(`^[a-z][a-z0-9]*(-[a-z0-9]+)*$`)
 	paramName   = regexp.MustCompile(`^[a-z][A-Za-z0-9]*$`)
 	paramKind   = regexp.MustCompile(`^(string|text|bool|int|duration|mode|path|user|list|enum:[^|]+(\|[^|]+)+)$`)
-	claim       = regexp.MustCompile(`^[a-z]+:.+$`)
+	claimKind   = regexp.MustCompile(`^[a-z]+$`)
 )
 
 func (s *handlers) name(t *testing.T) {
@@ -161,7 +161,7 @@ func (s *handlers) bad(t *testing.T) {
 				t.Errorf("Observe: got error %v, want one that names %s", err, b.Key)
 			}
 
-			m.handler.Claims(b.Params) // must not panic
+			m.handler.Describe(b.Params) // must not panic
 
 			if n := m.run.attempts(); n > 0 {
 				t.Errorf("%d commands were run for it", n)
@@ -256,23 +256,23 @@ func allSame(ctx context.Context, t testing.TB, m machine) bool {
 
 func (s *handlers) claims(t *testing.T, g Good) {
 	m := s.prepare(t, g)
-	claims := m.handler.Claims(m.params)
+	claims := m.handler.Describe(m.params).Claims()
 	if len(claims) == 0 && !s.NoClaims {
 		t.Error("it claims nothing")
 	}
 
-	if again := m.handler.Claims(m.params); !slices.Equal(again, claims) {
+	if again := m.handler.Describe(m.params).Claims(); !slices.Equal(again, claims) {
 		t.Errorf("the claims are %q and then %q", claims, again)
 	}
 
 	owned := slices.Clone(s.May)
 	for _, c := range claims {
-		if !claim.MatchString(c) {
-			t.Errorf("the claim %q has not the form kind:name", c)
+		if !claimKind.MatchString(string(c.Kind)) || c.Name == "" {
+			t.Errorf("the claim %q needs a lower-case kind and a name", c)
 		}
 
-		if kind, path, _ := strings.Cut(c, ":"); kind == "path" || kind == "part" {
-			path = expandHome(t, m.root, path)
+		if c.Kind == handler.KindPath || c.Kind == handler.KindShared {
+			path := expandHome(t, m.root, c.Name)
 			owned = append(owned, path, follow(t, m.root, path))
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tlspu/keel/backends/nodeconfig"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
@@ -19,7 +20,9 @@ import (
 // installs a tool with a command and writes its settings file.
 type tool struct {
 	params   []handler.Param
-	claims   []string
+	id       func(name string) handler.Claim
+	also     []handler.Claim
+	undo     string // the program
 	validate func(params map[string]string) error
 	ensure   func(h *tool, ctx context.Context, c handler.Call) (changed bool, err error)
 	observe  func(h *tool, ctx context.Context, l handler.Request) (declared, observed drift.State, err error)
@@ -31,16 +34,27 @@ func newTool() *tool {
 			{Name: "name", Kind: "string", Required: true, Help: "The tool."},
 			{Name: "settings", Kind: "text", Help: "What its settings file holds."},
 		},
-		claims:   []string{"tool:x", "path:/etc/tool"},
+		id:       func(name string) handler.Claim { return handler.Claim{Kind: "tool", Name: name} },
+		also:     []handler.Claim{handler.Path("/etc/tool")},
+		undo:     "remove",
 		validate: validateTool,
 		ensure:   (*tool).install,
 		observe:  (*tool).look,
 	}
 }
 
-func (*tool) Name() string                              { return "tool" }
-func (h *tool) Params() []handler.Param                 { return h.params }
-func (h *tool) Claims(map[string]string) []string       { return h.claims }
+func (*tool) Name() string              { return "tool" }
+func (h *tool) Params() []handler.Param { return h.params }
+
+func (h *tool) Describe(params map[string]string) handler.Resource {
+	return handler.Manages(handler.Object{ID: h.id(params["name"]), Also: h.also})
+}
+
+func (h *tool) Undo(ctx context.Context, c handler.Call) error {
+	_, err := c.Run.Run(ctx, command.Cmd{Argv: []string{h.undo, c.Params["name"]}})
+	return err
+}
+
 func (h *tool) Validate(params map[string]string) error { return h.validate(params) }
 func (h *tool) Ensure(ctx context.Context, c handler.Call) (bool, error) {
 	return h.ensure(h, ctx, c)
@@ -112,6 +126,8 @@ func (m toolMachine) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 			return nil, &command.ExitError{Cmd: c, Code: 1}
 		}
 		return nil, nil
+	case "remove":
+		return nil, os.RemoveAll(path)
 	case "add":
 		return nil, errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, nil, 0o644))
 	}
@@ -168,9 +184,16 @@ func brokenHandlers() map[string]struct {
 		"describes what nobody uses": {func(h *tool) { h.params = append(h.params, handler.Param{Name: "colour", Kind: "string", Help: "x"}) }, "used by no good case"},
 		"has an odd kind":            {func(h *tool) { h.params[0].Kind = "colour" }, "of no known kind"},
 		"has no help":                {func(h *tool) { h.params[0].Help = "" }, "needs help"},
-		"claims nothing":             {func(h *tool) { h.claims = nil }, "it claims nothing"},
-		"claims too little":          {func(h *tool) { h.claims = h.claims[:1] }, "/etc/tool changed and is claimed by none"},
-		"claims in no form":          {func(h *tool) { h.claims = append(h.claims, "tool") }, "has not the form"},
+		"claims nothing": {func(h *tool) {
+			h.id = func(string) handler.Claim { return handler.Claim{} }
+			h.also = nil
+		}, "it claims nothing"},
+		"has one ID for all objects": {func(h *tool) {
+			h.id = func(string) handler.Claim { return handler.Claim{Kind: "tool", Name: "x"} }
+		}, "the replaced resource is not taken back"},
+		"undoes nothing":    {func(h *tool) { h.undo = "has" }, "the removed resource is not taken back"},
+		"claims too little": {func(h *tool) { h.also = nil }, "/etc/tool changed and is claimed by none"},
+		"claims in no form": {func(h *tool) { h.also = append(h.also, handler.Claim{Kind: "tool"}) }, "needs a lower-case kind and a name"},
 		"writes outside of root": {func(h *tool) {
 			h.ensure = func(h *tool, ctx context.Context, c handler.Call) (bool, error) {
 				changed, err := h.install(ctx, c)
@@ -262,6 +285,7 @@ func toolSuite(t *testing.T, change func(*tool)) {
 		t.Fatal(err)
 	}
 	Handler(t, Handlers{
+		Kind: nodeconfig.Kind(),
 		New: func() handler.Handler {
 			h := newTool()
 			change(h)
@@ -271,7 +295,8 @@ func toolSuite(t *testing.T, change func(*tool)) {
 		Doc:     page,
 		May:     []string{"/lib/tools"},
 		Good: []Good{
-			{Name: "new", Params: map[string]string{"name": "x", "settings": "colour = blue\n"}},
+			{Name: "new", Replacement: map[string]string{"name": "y"}, Kept: []string{"settings"},
+				Params: map[string]string{"name": "x", "settings": "colour = blue\n"}},
 			{Name: "sensitive", Params: map[string]string{"name": "x", "settings": "token = 1234\n"}, Sensitive: true},
 		},
 		Bad: []Bad{{Name: "no name", Key: "name", Params: map[string]string{"settings": "x"}}},

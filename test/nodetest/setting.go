@@ -79,9 +79,9 @@ func (Setting) Params() []handler.Param {
 	return []handler.Param{{Name: "path"}, {Name: "value", Kind: "text"}}
 }
 
-// Claims implements handler.Described.
-func (Setting) Claims(params map[string]string) []string {
-	return []string{"path:" + params["path"]}
+// Describe implements handler.Describer.
+func (Setting) Describe(params map[string]string) handler.Resource {
+	return handler.Resource{Objects: []handler.Object{{ID: handler.Path(params["path"])}}, Lenient: true}
 }
 
 // writeOnly is a Setting that cannot observe.
@@ -113,6 +113,3 @@ func Doc(name, value string) string {
 	return "---\napiVersion: keel.tlspu.io/v1alpha1\nkind: NodeConfig\nmetadata: {name: " + name + "}\n" +
 		"spec: {type: setting, params: {path: /etc/" + name + ", value: " + value + "}}\n"
 }
-
-// IgnoresUnknownParams implements handler.Lenient.
-func (Setting) IgnoresUnknownParams() {}

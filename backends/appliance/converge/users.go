@@ -237,7 +237,7 @@ func (u userPlan) commands(ctx context.Context, values params) (lines []string, 
 		return nil, err
 	}
 
-	commander, ok := h.(handler.Commander)
+	previewer, ok := h.(handler.Previewer)
 	if !ok {
 		return nil, errors.New("the user handler of this binary does not list its commands")
 	}
@@ -245,8 +245,8 @@ func (u userPlan) commands(ctx context.Context, values params) (lines []string, 
 	err = withTree(u.Env.Root, func(tree *host.Tree) error {
 		request := handler.Request{Params: values, Files: &tree.View, Query: command.NewReadOnly(u.Env.Run)}
 
-		all, err := commander.Commands(ctx, request)
-		for _, argv := range all {
+		preview, err := previewer.Preview(ctx, request)
+		for _, argv := range preview.Commands {
 			lines = append(lines, command.Cmd{Argv: argv}.String())
 		}
 

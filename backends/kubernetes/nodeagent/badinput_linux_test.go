@@ -11,10 +11,9 @@ import (
 	"testing"
 	"time"
 
+	"gopkg.in/yaml.v3"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-
-	"gopkg.in/yaml.v3"
 
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/core/drift"
@@ -61,7 +60,7 @@ func (loud) Name() string { return "loud" }
 
 func (loud) Validate(map[string]string) error { return nil }
 
-func (loud) Claims(map[string]string) []string { return nil }
+func (loud) Describe(map[string]string) handler.Resource { return handler.Resource{} }
 
 func (loud) Ensure(context.Context, handler.Call) (bool, error) {
 	return false, errors.New("it says: " + strings.Repeat("no ", 1<<20/3))

@@ -32,7 +32,7 @@ func (counter) Name() string { return "counter" }
 
 func (counter) Validate(map[string]string) error { return nil }
 
-func (counter) Claims(map[string]string) []string { return nil }
+func (counter) Describe(map[string]string) handler.Resource { return handler.Resource{} }
 
 func (c counter) Observe(_ context.Context, l handler.Request) (declared, observed drift.State, err error) {
 	c.runs.Add(1)

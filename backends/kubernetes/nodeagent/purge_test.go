@@ -91,7 +91,7 @@ func TestAgent_leavesItsClaims(t *testing.T) {
 	w.later(t, w.settings.DefaultInterval)
 	w.stop(t)
 	got, err := os.ReadFile(file)
-	if want := `{"formatVersion":1,"nodeConfigs":[{"name":"a","claims":["path:/etc/a"]}]}` + "\n"; string(got) != want || err != nil {
+	if want := `{"formatVersion":1,"nodeConfigs":[{"name":"a","claims":[{"kind":"path","name":"/etc/a"}]}]}` + "\n"; string(got) != want || err != nil {
 		t.Errorf("recorded %s, %v, want %s", got, err, want)
 	}
 	w = purger(t)

@@ -5,7 +5,6 @@ package claims
 import (
 	"path"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/tlspu/keel/api/v1alpha1"
@@ -20,7 +19,7 @@ type Claimant struct {
 	Source       string // the document, for messages
 	Created      time.Time
 	Digest       string // of the spec; empty if the NodeConfig does not apply to this node
-	Claims       []string
+	Claims       []handler.Claim
 	Declarations Declarations
 	Partial      bool  // Claims may be incomplete
 	Err          error // set if the NodeConfig is invalid
@@ -49,86 +48,53 @@ func (c *Claimant) equivalent(before *Claimant) bool {
 	return c.Digest == before.Digest && c.Partial == before.Partial && slices.Equal(c.Claims, before.Claims)
 }
 
-// CutFile returns the path of a claim on a file.
-func CutFile(claim string) (file string, ok bool) {
-	for _, kind := range []string{pathClaim, fileClaim, partClaim} {
-		if file, ok := strings.CutPrefix(claim, kind); ok {
-			return file, true
-		}
-	}
-
-	return "", false
-}
-
 // Of returns the claims of a handler's parameters, even invalid ones. partial is true if a
 // claim is missing because it is templated or malformed.
-func Of(h handler.Handler, params map[string]string) (claims []string, partial bool) {
-	d, ok := h.(handler.Describer)
-	if !ok {
+func Of(h handler.Handler, params map[string]string) (claims []handler.Claim, partial bool) {
+	if _, ok := h.(handler.Describer); !ok {
 		return nil, true
 	}
 
-	claims = staticClaims(d, params)
-	return claims, len(claims) < len(d.Claims(params))
+	all := handler.Describe(h, params).Claims()
+	claims = Known(all)
+
+	return claims, len(claims) < len(all)
 }
 
-// staticClaims returns the claims that are neither templated nor malformed. If a file is
-// dropped, so are its parts.
-func staticClaims(d handler.Describer, params map[string]string) []string {
-	fileUnknown := false
-	return slices.DeleteFunc(d.Claims(params), func(claim string) bool {
-		_, what, _ := strings.Cut(claim, ":")
-		file, isFile := CutFile(claim)
-		_, _, inHome := accounts.InHome(file)
+// Known returns the claims that are neither templated nor malformed. If a file is dropped, so are its parts.
+func Known(claims []handler.Claim) []handler.Claim {
+	return slices.DeleteFunc(slices.Clone(claims), func(claim handler.Claim) bool { return !isKnown(claim) })
+}
 
-		rooted := path.IsAbs(file) || inHome
-		badPath := isFile && (!rooted || len(file) > maxPath)
-		drop := fileUnknown || v1alpha1.IsTemplate(claim) || what == "" || badPath
+func isKnown(claim handler.Claim) bool {
+	if claim.Name == "" || v1alpha1.IsTemplate(claim.Name) || v1alpha1.IsTemplate(claim.In) {
+		return false
+	}
 
-		fileUnknown = fileUnknown || (drop && strings.HasPrefix(claim, partClaim))
-		return drop
-	})
+	file := claim.Location()
+	_, _, inHome := accounts.InHome(file)
+	rooted := path.IsAbs(file) || inHome
+
+	return file == "" || (rooted && len(file) <= maxPath)
 }
 
 // maxPath is the longest path that can be claimed, in bytes.
 const maxPath = 4095
 
-// Files returns the files that a handler writes, according to its claims.
-func Files(h handler.Handler, params map[string]string) (files []string) {
-	d, ok := h.(handler.Describer)
-	if !ok {
-		return nil
-	}
-
-	for _, claim := range staticClaims(d, params) {
-		if file, is := CutFile(claim); is {
-			files = append(files, file)
+// Files returns the known paths among claims.
+func Files(claims []handler.Claim) (files []string) {
+	for _, claim := range claims {
+		if claim.IsFile() && isKnown(claim) {
+			files = append(files, claim.Name)
 		}
 	}
 
 	return files
 }
 
-// Join combines the claims of several resources. Claims within a file come last, so that
-// they do not capture those of the next resource.
-func Join(lists [][]string) []string {
-	var whole, parts []string
-	for _, list := range lists {
-		i := slices.IndexFunc(list, func(claim string) bool { return strings.HasPrefix(claim, partClaim) })
-		if i < 0 {
-			i = len(list)
-		}
-
-		whole = append(whole, list[:i]...)
-		parts = append(parts, list[i:]...)
-	}
-
-	return append(whole, parts...)
-}
-
 // Overlap describes the first claim that conflicts between two of the lists, with their
 // indexes, or "". It compares paths literally.
-func Overlap(lists [][]string) (text string, first, second int) {
+func Overlap(lists [][]handler.Claim) (text string, first, second int) {
 	if len(lists) < 2 {
 		return "", 0, 0
 	}
@@ -145,7 +111,7 @@ func Overlap(lists [][]string) (text string, first, second int) {
 			by, ok := held[on.resource]
 			shared := by.shares && on.shares
 			if ok && by.list != i && !shared {
-				return handler.DescribeClaim(on.text), by.list, i
+				return on.named.Short(), by.list, i
 			}
 
 			held[on.resource] = holder{i, on.shares}
@@ -158,15 +124,15 @@ func Overlap(lists [][]string) (text string, first, second int) {
 // Paths returns the claimed files on a host, and the files that symlinks among them lead to.
 func (c *Claimant) Paths(view *host.View) (paths []string) {
 	for _, claim := range c.Claims {
-		file, ok := resolver{view: view}.cut(claim)
-		if !ok {
+		if !claim.IsFile() {
 			continue
 		}
 
+		file := resolver{view: view}.location(claim)
 		paths = append(paths, file)
 
 		resolved, err := view.Resolve(file)
-		if err == nil && resolved != file && !strings.HasPrefix(claim, pathClaim) {
+		if err == nil && resolved != file && claim.Kind != handler.KindPath {
 			paths = append(paths, resolved)
 		}
 	}

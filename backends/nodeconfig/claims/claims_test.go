@@ -18,9 +18,26 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
+// parse reads claims of the form KIND:NAME. Those after a shared file are its parts.
+func parse(texts []string) []handler.Claim {
+	claims := []handler.Claim{}
+	in := ""
+
+	for _, text := range texts {
+		kind, name, _ := strings.Cut(text, ":")
+		claims = append(claims, handler.Claim{Kind: handler.Kind(kind), Name: name, In: in})
+
+		if handler.Kind(kind) == handler.KindShared {
+			in = name
+		}
+	}
+
+	return claims
+}
+
 // claiming returns a config with claims, created at an hour; 0: unknown.
 func claiming(name string, created int, claims ...string) *Claimant {
-	c := &Claimant{Name: name, Source: name + ".yaml", Claims: claims}
+	c := &Claimant{Name: name, Source: name + ".yaml", Claims: parse(claims)}
 	if created > 0 {
 		c.Created = time.Date(2026, 10, 15, created, 0, 0, 0, time.UTC)
 	}
@@ -92,8 +109,8 @@ func TestClaims(t *testing.T) {
 			[]string{"b: /etc/round/x belongs to the older NodeConfig a (a.yaml): remove it from one of them, or declare the same in both"}},
 		{"the same name elsewhere", []*Claimant{claiming("a", 0, "path:/etc/x"), claiming("b", 0, "path:/srv/x")}, nil},
 		{"a package is no path", []*Claimant{claiming("a", 0, "path:/x"), claiming("b", 0, "package:/x")}, nil},
-		{"one of several", []*Claimant{claiming("a", 0, "x"), claiming("b", 0, "w", "x"), claiming("c", 0, "w")},
-			[]string{"b: x belongs to the older NodeConfig a (a.yaml): remove it from one of them, or declare the same in both"}},
+		{"one of several", []*Claimant{claiming("a", 0, "port:x"), claiming("b", 0, "port:w", "port:x"), claiming("c", 0, "port:w")},
+			[]string{"b: port x belongs to the older NodeConfig a (a.yaml): remove it from one of them, or declare the same in both"}},
 		{"a link that is followed to it", []*Claimant{claiming("a", 0, "path:/etc/x", "file:/etc/x"), claiming("b", 0, "path:/etc/l", "file:/etc/l")},
 			[]string{"b: /etc/l belongs to the older NodeConfig a (a.yaml, as /etc/x): remove it from one of them, or declare the same in both"}},
 		{"what a link leads to", []*Claimant{claiming("a", 0, "path:/link/l", "file:/link/l"), claiming("b", 0, "path:/etc/x")},
@@ -106,15 +123,15 @@ func TestClaims(t *testing.T) {
 		{"an older invalid one", []*Claimant{invalid(claiming("a", 0, "path:/etc/x")), claiming("b", 0, "path:/etc/x")},
 			[]string{"b: /etc/x belongs to the older NodeConfig a (a.yaml): that one is invalid or unreadable: correct or delete it first"}},
 		{"a younger invalid one", []*Claimant{claiming("a", 0, "path:/etc/x"), invalid(claiming("b", 0, "path:/etc/x", "path:/etc/y")), claiming("c", 0, "path:/etc/y")}, nil},
-		{"two parts of a file", []*Claimant{claiming("a", 0, "part:/etc/x", "line:^Port"), claiming("b", 0, "part:/link/l", "line:^User"), claiming("c", 0, "part:/etc/x", "block:^Port")}, nil},
-		{"one part twice, through a link", []*Claimant{claiming("a", 0, "part:/etc/x", "line:^Port"), claiming("b", 0, "part:/link/l", "line:^Port")},
+		{"two parts of a file", []*Claimant{claiming("a", 0, "shared:/etc/x", "line:^Port"), claiming("b", 0, "shared:/link/l", "line:^User"), claiming("c", 0, "shared:/etc/x", "block:^Port")}, nil},
+		{"one part twice, through a link", []*Claimant{claiming("a", 0, "shared:/etc/x", "line:^Port"), claiming("b", 0, "shared:/link/l", "line:^Port")},
 			[]string{"b: line ^Port belongs to the older NodeConfig a (a.yaml): remove it from one of them, or declare the same in both"}},
-		{"the same part of two files", []*Claimant{claiming("a", 0, "part:/etc/x", "line:^Port"), claiming("b", 0, "part:/srv/x", "line:^Port")}, nil},
-		{"a part and the whole file", []*Claimant{claiming("a", 0, "part:/etc/x", "line:^Port"), claiming("b", 0, "path:/link/x"), claiming("c", 0, "part:/etc/x", "line:^User")},
+		{"the same part of two files", []*Claimant{claiming("a", 0, "shared:/etc/x", "line:^Port"), claiming("b", 0, "shared:/srv/x", "line:^Port")}, nil},
+		{"a part and the whole file", []*Claimant{claiming("a", 0, "shared:/etc/x", "line:^Port"), claiming("b", 0, "path:/link/x"), claiming("c", 0, "shared:/etc/x", "line:^User")},
 			[]string{"b: /link/x belongs to the older NodeConfig a (a.yaml, as /etc/x): remove it from one of them, or declare the same in both"}},
-		{"the whole file and a part, which a link leads to", []*Claimant{claiming("a", 0, "path:/etc/x", "file:/etc/x"), claiming("b", 0, "part:/etc/l", "line:^Port")},
+		{"the whole file and a part, which a link leads to", []*Claimant{claiming("a", 0, "path:/etc/x", "file:/etc/x"), claiming("b", 0, "shared:/etc/l", "line:^Port")},
 			[]string{"b: /etc/l belongs to the older NodeConfig a (a.yaml, as /etc/x): remove it from one of them, or declare the same in both"}},
-		{"a part, and the link to its file", []*Claimant{claiming("a", 0, "part:/etc/l", "line:^Port"), claiming("b", 0, "path:/etc/l")},
+		{"a part, and the link to its file", []*Claimant{claiming("a", 0, "shared:/etc/l", "line:^Port"), claiming("b", 0, "path:/etc/l")},
 			[]string{"b: /etc/l belongs to the older NodeConfig a (a.yaml): remove it from one of them, or declare the same in both"}},
 		{"twice in one", []*Claimant{claiming("a", 0, "path:/etc/x", "path:/link/x")}, nil},
 	} {
@@ -211,7 +228,7 @@ func TestClaims_unclaimed(t *testing.T) {
 			claims.Set("a", claiming("a", 0, "path:/etc/a"))
 			claims.Set("b", claiming("b", 0, "path:/link/b", "package:b"))
 			claims.Set("l", claiming("l", 0, "path:/srv/l", "file:/link/l"))
-			claims.Set("p", claiming("p", 0, "part:/link/p", "line:x"))
+			claims.Set("p", claiming("p", 0, "shared:/link/p", "line:x"))
 		}, []string{"/etc/c"}, "some NodeConfigs of this host are unknown"},
 		{"all are known", func() { claims.Complete(nil, time.Time{}) }, []string{"/etc/c"}, ""},
 		{"one is vague", func() { claims.Set("c", partial) }, nil, "the resources of NodeConfig c are unknown"},
@@ -268,23 +285,18 @@ func TestClaims_homes(t *testing.T) {
 	}
 }
 
-// claimer takes its claims from a comma-separated parameter.
-type claimer struct{ handler.Describer }
-
-func (claimer) Claims(params map[string]string) []string { return strings.Split(params["claims"], ",") }
-
 // A part of a file that is not known yet claims nothing: it would be compared with parts
 // of every other file.
 func TestOwned_parts(t *testing.T) {
 	for claims, want := range map[string][]string{
-		"part:/etc/x,line:a":           {"part:/etc/x", "line:a"},
-		"part:/etc/x,line:{{ .a }}":    {"part:/etc/x"},
-		"part:/{{ .a }},line:a":        {},
-		"part:etc/x,line:a":            {},
+		"shared:/etc/x,line:a":         {"shared:/etc/x", "line:a"},
+		"shared:/etc/x,line:{{ .a }}":  {"shared:/etc/x"},
+		"shared:/{{ .a }},line:a":      {},
+		"shared:etc/x,line:a":          {},
 		"path:/{{ .a }},package:nginx": {"package:nginx"},
 		"path:~bob/.ssh,path:~/x":      {"path:~bob/.ssh"},
 	} {
-		if diff := cmp.Diff(want, staticClaims(claimer{}, map[string]string{"claims": claims})); diff != "" {
+		if diff := cmp.Diff(parse(want), Known(parse(strings.Split(claims, ",")))); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", claims, diff)
 		}
 	}

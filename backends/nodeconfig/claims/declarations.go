@@ -5,34 +5,16 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/tlspu/keel/core/handler"
 )
 
 // Declarations say what a NodeConfig declares for each of its claims. Two NodeConfigs share a claim if
 // they declare the same. A claim without an entry is never shared.
-type Declarations map[string]declaration
+type Declarations map[handler.Claim]declaration
 
 // A declaration is a digest. The zero value is shared with nobody.
 type declaration [16]byte
-
-// eachClaim calls f with each claim, and with a key that tells apart equal claims within different files.
-func eachClaim(texts []string, f func(text, key string)) {
-	within := ""
-
-	for _, text := range texts {
-		if strings.HasPrefix(text, partClaim) {
-			within = text
-		}
-
-		if _, isFile := CutFile(text); isFile {
-			f(text, text)
-		} else {
-			f(text, within+"\x00"+text)
-		}
-	}
-}
 
 // Add records the declarations of a resource. Its parameters must be final, and hold no secret.
 //
@@ -43,20 +25,17 @@ func (d Declarations) Add(h handler.Handler, params map[string]string, reactions
 		return
 	}
 
-	for _, item := range handler.Split(h, params) {
-		texts := staticClaims(described, item)
-		if len(texts) == 0 {
-			continue
-		}
+	for _, o := range handler.Describe(h, params).Objects {
+		parts := append([]string{h.Name()}, statedParams(described, o.Params)...)
 
-		parts := append([]string{h.Name()}, statedParams(described, item)...)
-
-		if _, isFile := CutFile(texts[0]); isFile && h.Name() != "directory" {
+		if o.ID.Location() != "" && !o.Container {
 			parts = append(parts, slices.Sorted(slices.Values(reactions))...)
 		}
 
 		sum := sha256.Sum256(fmt.Appendf(nil, "%q", parts))
-		eachClaim(texts, func(_, key string) { d[key] = declaration(sum[:]) })
+		for _, claim := range Known(o.Claims()) {
+			d[claim] = declaration(sum[:])
+		}
 	}
 }
 
@@ -75,11 +54,13 @@ func statedParams(d handler.Describer, params map[string]string) (stated []strin
 }
 
 // Over returns the declarations of d for its claims, and those of older for all others.
-func (d Declarations) Over(claims []string, older Declarations) Declarations {
+func (d Declarations) Over(claims []handler.Claim, older Declarations) Declarations {
 	merged := Declarations{}
-
 	maps.Copy(merged, older)
-	eachClaim(claims, func(_, key string) { merged[key] = d[key] })
+
+	for _, claim := range claims {
+		merged[claim] = d[claim]
+	}
 
 	return merged
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/statefile"
 )
@@ -27,9 +28,9 @@ type fileContent struct {
 
 // record is one entry in File.
 type record struct {
-	Name    string    `json:"name"`
-	Created time.Time `json:"created,omitzero"`
-	Claims  []string  `json:"claims"`
+	Name    string          `json:"name"`
+	Created time.Time       `json:"created,omitzero"`
+	Claims  []handler.Claim `json:"claims"`
 }
 
 // errNotLoaded marks a claimant that is known only from File.

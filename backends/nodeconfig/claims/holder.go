@@ -4,40 +4,18 @@ import (
 	"cmp"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/tlspu/keel/core/handler"
 )
 
-// Identity returns those claims of one object that tell it from all others.
-func Identity(claims []string) []string {
-	switch {
-	case len(claims) == 0:
-		return nil
-	case strings.HasPrefix(claims[0], partClaim):
-		return claims[:min(2, len(claims))]
-	default:
-		return claims[:1]
+// Identity returns the claim that tells an object from all others. It is zero if there is none.
+func Identity(o handler.Object) handler.Claim {
+	if o.ID.IsZero() || isKnown(o.ID) {
+		return o.ID
 	}
-}
 
-// IsArchive reports whether an identity is that of an unpacked archive. It changes with each version.
-func IsArchive(identity []string) bool {
-	return len(identity) == 2 && strings.HasPrefix(identity[1], manifestClaim)
-}
-
-// Describe returns an identity for a message, such as "package curl" or "key a.b in /etc/c.toml".
-func Describe(identity []string) string {
-	switch {
-	case len(identity) == 1:
-		return handler.DescribeClaim(identity[0])
-	case IsArchive(identity):
-		return "archive in " + handler.DescribeClaim(identity[0])
-	case strings.HasSuffix(identity[1], handler.DescribeClaim(identity[0])):
-		return handler.DescribeClaim(identity[1])
-	default:
-		return handler.DescribeClaim(identity[1]) + " in " + handler.DescribeClaim(identity[0])
-	}
+	// Rendered text can still look like a template. The file of such a part has to stand for it.
+	return cmp.Or(Known(o.Claims())...)
 }
 
 // Replacing returns a copy of the registry in which a NodeConfig has other claims.
@@ -58,16 +36,16 @@ func (r *Registry) Replacing(id string, claimant *Claimant) *Registry {
 }
 
 // Holder returns the name of a NodeConfig that claims an object, or "".
-func (r *Registry) Holder(identity []string) string {
+func (r *Registry) Holder(id handler.Claim) string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
 	paths := r.freshResolver()
-	wanted := paths.of(identity)
+	wanted := paths.of(handler.Object{ID: id}.Claims())
 
-	for _, id := range slices.Sorted(maps.Keys(r.members)) {
-		config := r.members[id].config
-		if IsArchive(identity) && slices.Contains(config.Claims, identity[1]) {
+	for _, name := range slices.Sorted(maps.Keys(r.members)) {
+		config := r.members[name].config
+		if id.Kind == handler.KindArchive && slices.Contains(config.Claims, id) {
 			return cmp.Or(config.Name, config.Source)
 		}
 
@@ -117,8 +95,8 @@ func (r *Registry) Runner(script string) (name, id string) {
 
 // A Part is a claim within a file.
 type Part struct {
-	Holder   string
-	Identity []string
+	Holder string
+	Claim  handler.Claim
 }
 
 // Parts returns the claims within a file.
@@ -127,18 +105,9 @@ func (r *Registry) Parts(file string) (parts []Part) {
 	wanted := paths.file(file)
 
 	for _, c := range r.claimants() {
-		within := "" // the claim on the file, while the claims are about it
-
-		for _, text := range c.Claims {
-			other, isFile := paths.cut(text)
-
-			switch {
-			case isFile && strings.HasPrefix(text, partClaim) && paths.file(other) == wanted:
-				within = text
-			case isFile:
-				within = ""
-			case within != "":
-				parts = append(parts, Part{Holder: c.Name, Identity: []string{within, text}})
+		for _, claim := range c.Claims {
+			if claim.IsPart() && paths.file(paths.location(claim)) == wanted {
+				parts = append(parts, Part{Holder: c.Name, Claim: claim})
 			}
 		}
 	}

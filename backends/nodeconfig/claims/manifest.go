@@ -5,25 +5,15 @@ import (
 	"maps"
 	"path"
 	"slices"
-	"strings"
 
 	"github.com/tlspu/keel/core/handler"
 )
 
-// manifestClaim follows the partClaim of a directory, and names a list of files in it. See
-// handler.Describer.
-const manifestClaim = "manifest:"
-
-// manifests yields the manifests among claims, each after its directory.
-func manifests(claims []string) iter.Seq2[string, string] {
+// manifests yields the directory and the manifest of each archive among claims.
+func manifests(claims []handler.Claim) iter.Seq2[string, string] {
 	return func(yield func(dir, manifest string) bool) {
-		dir := ""
-
 		for _, claim := range claims {
-			manifest, ok := strings.CutPrefix(claim, manifestClaim)
-			if !ok {
-				dir, _ = CutFile(claim)
-			} else if !yield(dir, manifest) {
+			if claim.Kind == handler.KindArchive && !yield(claim.In, claim.Name) {
 				return
 			}
 		}
@@ -49,7 +39,7 @@ func (r resolver) listed(dir, manifest string) map[resource]bool {
 }
 
 // withoutListed removes from files those that the manifests among claims protect.
-func (r resolver) withoutListed(files, claims []string) []string {
+func (r resolver) withoutListed(files []string, claims []handler.Claim) []string {
 	for dir, manifest := range manifests(claims) {
 		listed := r.listed(dir, manifest)
 

@@ -14,15 +14,6 @@ import (
 	"github.com/tlspu/keel/core/systemd"
 )
 
-// Prefixes of file claims: the path itself, the file that it resolves to, and a shared
-// claim on both. The claims after a "part:" claim, such as "line:^Port", are exclusive
-// within that file.
-const (
-	pathClaim = "path:"
-	fileClaim = "file:"
-	partClaim = "part:"
-)
-
 // Registry detects NodeConfigs that claim the same resource; the oldest one owns it, together
 // with those that declare the same.
 // Paths are compared after resolving symlinks and mounts.
@@ -52,9 +43,9 @@ type Registry struct {
 type member struct {
 	id       string
 	config   *Claimant
-	known    []string     // the last complete list of claims
-	declared Declarations // for known
-	seen     int          // Registry.changes when the claims were resolved
+	known    []handler.Claim // the last complete list of claims
+	declared Declarations    // for known
+	seen     int             // Registry.changes when the claims were resolved
 	claims   []claim
 	conflict error
 }
@@ -62,7 +53,7 @@ type member struct {
 // claim is a resolved claim.
 type claim struct {
 	resource
-	text        string
+	named       handler.Claim
 	shares      bool
 	declaration declaration
 }
@@ -281,7 +272,7 @@ func (m *member) acquire(owners map[resource]owner) (conflict error) {
 			if m.config.Err != nil {
 				return nil
 			}
-			return by.conflictError(on.text)
+			return by.conflictError(on.named)
 		}
 	}
 
@@ -300,10 +291,10 @@ type owner struct {
 	claim
 }
 
-func (o owner) conflictError(claim string) error {
+func (o owner) conflictError(claim handler.Claim) error {
 	as := ""
-	if handler.DescribeClaim(o.text) != handler.DescribeClaim(claim) {
-		as = ", as " + handler.DescribeClaim(o.text)
+	if o.named.Short() != claim.Short() {
+		as = ", as " + o.named.Short()
 	}
 
 	where := ""
@@ -316,5 +307,5 @@ func (o owner) conflictError(claim string) error {
 		advice = "that one is invalid or unreadable: correct or delete it first"
 	}
 
-	return fmt.Errorf("%s belongs to the older NodeConfig %s%s: %s", handler.DescribeClaim(claim), o.config.Name, where, advice)
+	return fmt.Errorf("%s belongs to the older NodeConfig %s%s: %s", claim.Short(), o.config.Name, where, advice)
 }

@@ -2,9 +2,9 @@ package claims
 
 import (
 	"path"
-	"strings"
 
 	"github.com/tlspu/keel/core/accounts"
+	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
 )
 
@@ -21,48 +21,58 @@ type resolver struct {
 	directories map[string]resource
 }
 
-// cut returns the path of a file claim, with ~user expanded.
-func (r resolver) cut(claim string) (file string, ok bool) {
-	file, ok = CutFile(claim)
+// location returns the path of a claim, with ~user expanded.
+func (r resolver) location(claim handler.Claim) string {
+	file := claim.Location()
 	if user, rest, is := accounts.InHome(file); is {
 		home, _ := accounts.Home(r.view, user) // Unclaimed reports an error
 		file = home + "/" + rest
 	}
 
-	return file, ok
+	return file
 }
 
 // of resolves claims that nobody can share by declaring the same.
-func (r resolver) of(texts []string) []claim { return r.declared(texts, nil) }
+func (r resolver) of(list []handler.Claim) []claim { return r.declared(list, nil) }
 
-func (r resolver) declared(texts []string, declarations Declarations) (claims []claim) {
-	within := resource{}
-
-	eachClaim(texts, func(text, key string) {
-		add := func(on resource, shares bool) {
-			claims = append(claims, claim{resource: on, text: text, shares: shares, declaration: declarations[key]})
+func (r resolver) declared(list []handler.Claim, declarations Declarations) (claims []claim) {
+	for _, named := range list {
+		for _, on := range r.resources(named) {
+			claims = append(claims, claim{
+				resource:    on,
+				named:       named,
+				shares:      named.Kind == handler.KindShared,
+				declaration: declarations[named],
+			})
 		}
-
-		file, isFile := r.cut(text)
-
-		switch {
-		case strings.HasPrefix(text, manifestClaim): // conflicts with nothing
-		case !isFile:
-			add(resource{directory: within.directory, rest: within.rest + text}, false)
-		case strings.HasPrefix(text, partClaim):
-			within = r.file(file)
-			add(r.path(file), true)
-			add(within, true)
-
-			within.rest += "\x00" // cannot occur in a path
-		case strings.HasPrefix(text, fileClaim):
-			add(r.file(file), false)
-		default:
-			add(r.path(file), false)
-		}
-	})
+	}
 
 	return claims
+}
+
+// resources returns what a claim occupies.
+func (r resolver) resources(claim handler.Claim) []resource {
+	file := r.location(claim)
+
+	switch claim.Kind {
+	case handler.KindArchive:
+		return nil
+	case handler.KindPath:
+		return []resource{r.path(file)}
+	case handler.KindFile:
+		return []resource{r.file(file)}
+	case handler.KindShared:
+		return []resource{r.path(file), r.file(file)}
+	}
+
+	var at resource
+	if claim.IsPart() {
+		at = r.file(file)
+	}
+
+	at.rest += "\x00" + claim.Short() // NUL cannot occur in a path
+
+	return []resource{at}
 }
 
 // file resolves symlinks in name, falling back to the path itself.

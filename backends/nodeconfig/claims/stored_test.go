@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/test/statetest"
 )
 
@@ -11,6 +12,6 @@ func TestFile_storedFormat(t *testing.T) {
 	statetest.Check(t, "node-agent", File, fileFormat(), fileContent{NodeConfigs: []record{{
 		Name:    "motd",
 		Created: time.Date(2026, 10, 15, 12, 0, 0, 0, time.UTC),
-		Claims:  []string{"path:/etc/motd"},
+		Claims:  []handler.Claim{handler.Path("/etc/motd"), handler.Part("/etc/hosts", "line", "^127")},
 	}}})
 }

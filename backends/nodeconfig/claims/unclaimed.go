@@ -114,8 +114,8 @@ func (r *Registry) used(t resolver) map[resource]bool {
 	used := map[resource]bool{}
 	for _, m := range r.members {
 		for _, claim := range m.config.Claims {
-			if file, ok := t.cut(claim); ok {
-				for _, link := range r.view.Symlinks(file) {
+			if claim.IsFile() {
+				for _, link := range r.view.Symlinks(t.location(claim)) {
 					used[t.path(link)] = true
 				}
 			}

@@ -90,7 +90,7 @@ func (o *Object) restCondition(ctx context.Context) (Condition, error) {
 	case o.Ran:
 		state = Intact
 	case o.Before != nil:
-		state, err = o.snapshotCondition(ctx)
+		state, err = o.stateCondition(ctx)
 	case o.hasCommands():
 		state, err = o.liveCondition(ctx)
 	}
@@ -125,8 +125,8 @@ func (o *Object) editCondition() (worst Condition, err error) {
 	return worst, nil
 }
 
-func (o *Object) snapshotCondition(ctx context.Context) (Condition, error) {
-	now, err := o.snapshot(ctx, o.Before)
+func (o *Object) stateCondition(ctx context.Context) (Condition, error) {
+	now, err := o.capture(ctx, o.Before)
 
 	switch {
 	case err != nil:
@@ -183,5 +183,5 @@ func (o *Object) liveCondition(ctx context.Context) (Condition, error) {
 func Irreversible(h handler.Handler, e Entry) bool {
 	_, restores := h.(handler.Restorer)
 
-	return restores && !e.IsPart()
+	return restores && !e.Claim.IsPart()
 }

@@ -63,9 +63,9 @@ type Entry struct {
 	Label    string `json:"label"` // for messages, such as "user ops"
 	Handler  string `json:"handler"`
 	Resource string `json:"resource,omitempty"` // its name in spec.resources
-	// Claims identify the object, and Files are all that its handler claims.
-	Claims []string `json:"claims,omitempty"`
-	Files  []string `json:"files,omitempty"`
+	// Claim identifies the object, and is zero for some scripts. Files are all that it claims.
+	Claim handler.Claim `json:"claim,omitzero"`
+	Files []string      `json:"files,omitempty"`
 	// Units have to read the object again after a change.
 	Units restart.Units `json:"units,omitzero"`
 	// Digest covers the parameters. It is stored after a successful run, so a later change with the
@@ -73,14 +73,18 @@ type Entry struct {
 	Digest string `json:"digest,omitempty"`
 	// Key is the ID that the object would get today, if it has taken over that of an earlier version.
 	Key string `json:"key,omitempty"`
-	// Script and Undo are digests of the scripts of a command.
+	// Script and Undo are digests of the texts of a handler.Script.
 	Script string `json:"script,omitempty"`
 	Undo   string `json:"undo,omitempty"`
 
-	Absent    bool `json:"absent,omitempty"`    // it was declared with ensure: absent
+	Absent    bool `json:"absent,omitempty"`    // it was declared not to exist
 	Follower  bool `json:"follower,omitempty"`  // it only reacts to other resources
 	Sensitive bool `json:"sensitive,omitempty"` // its NodeConfig has Secrets
 	Secret    bool `json:"secret,omitempty"`    // it has held Secret data after a successful run
+
+	// These are as in handler.Object.
+	PruneEarly    bool `json:"pruneEarly,omitempty"`
+	PruneTogether bool `json:"pruneTogether,omitempty"`
 
 	// Left is set once the NodeConfig no longer declares the object, and Pruned once that has
 	// been dealt with. The entry stays until its units have restarted.
@@ -91,9 +95,11 @@ type Entry struct {
 // CurrentKey returns the ID that the object would get today.
 func (e Entry) CurrentKey() string { return cmp.Or(e.Key, e.ID) }
 
-// IsPart reports whether the object shares its path with others, as a line in a file or an archive in
-// a directory does. Its first claim is then that path.
-func (e Entry) IsPart() bool { return len(e.Claims) == 2 }
+// IsScript reports whether the object is the effect of a handler.Script.
+func (e Entry) IsScript() bool { return e.Script != "" }
+
+// IsArchive reports whether the object is an unpacked archive.
+func (e Entry) IsArchive() bool { return e.Claim.Kind == handler.KindArchive }
 
 // Find returns the entry with an ID, or nil.
 func (l *List) Find(id string) *Entry {

@@ -22,12 +22,12 @@ type history struct {
 	// Secret is set if the object has held Secret data.
 	Secret bool `json:"secret,omitempty"`
 
-	// Validate is the latest validate parameter.
-	Validate string `json:"validate,omitempty"`
+	// Validator is the latest handler.Object.Validator.
+	Validator string `json:"validator,omitempty"`
 
 	// Before is the state that a handler.Restorer found, and After a digest of the one that it left.
-	Before handler.Snapshot `json:"before,omitempty"`
-	After  string           `json:"after,omitempty"`
+	Before handler.ObjectState `json:"before,omitempty"`
+	After  string              `json:"after,omitempty"`
 
 	// Files says how Keel left the files that the log has.
 	Files []sealedFile `json:"files,omitempty"`
@@ -75,6 +75,9 @@ type Object struct {
 
 // ID returns the ID of the object that some texts identify.
 func ID(identity ...string) string { return digest(identity) }
+
+// IDOf returns the ID of the object that a claim identifies.
+func IDOf(claim handler.Claim) string { return ID(string(claim.Kind), claim.Name, claim.In) }
 
 func digest(value any) string {
 	sum := sha256.Sum256(fmt.Appendf(nil, "%q", value))
@@ -185,8 +188,8 @@ func (o *Object) discardLog() error {
 	return tree.RemoveFlat(trash)
 }
 
-// snapshot returns the state of the object for a handler.Restorer, and otherwise nil.
-func (o *Object) snapshot(ctx context.Context, params map[string]string) (handler.Snapshot, error) {
+// capture returns the state of the object for a handler.Restorer, and otherwise nil.
+func (o *Object) capture(ctx context.Context, params map[string]string) (handler.ObjectState, error) {
 	restorer, ok := o.handler.(handler.Restorer)
 	if !ok {
 		return nil, nil
@@ -195,7 +198,7 @@ func (o *Object) snapshot(ctx context.Context, params map[string]string) (handle
 	request := o.request
 	request.Params = params
 
-	return restorer.Snapshot(ctx, request)
+	return restorer.Capture(ctx, request)
 }
 
 // fileRecords returns the records of the log for each path, and the paths, oldest first.

@@ -175,9 +175,8 @@ func (r *Restoration) restoreEdits(ctx context.Context, c handler.Call) error {
 		}
 
 		attr := host.Attr{Base: current}
-		if checker, ok := r.handler.(handler.Checker); ok && r.Validate != "" {
-			c.Params = map[string]string{"validate": r.Validate}
-			attr.Check = func(ctx context.Context, path string) error { return checker.Check(ctx, c, path) }
+		if editor, ok := r.handler.(handler.LineEditor); ok && r.Validator != "" {
+			attr.Check = func(ctx context.Context, path string) error { return editor.Check(ctx, c, r.Validator, path) }
 		}
 
 		if _, err := c.Tree.Put(ctx, string(e.Path), bytes.NewReader(reverted), attr); err != nil {
@@ -242,28 +241,26 @@ func (r *Restoration) run(ctx context.Context, c handler.Call, argv []string) er
 }
 
 func restoreByHandler(ctx context.Context, c handler.Call, all []*Restoration) error {
-	var snapshots []handler.Snapshot
+	var states []handler.ObjectState
 
 	for _, r := range all {
 		if r.Before != nil {
-			snapshots = append(snapshots, r.Before)
+			states = append(states, r.Before)
 		}
 
 		if undoer, ok := r.handler.(handler.Undoer); ok && r.Ran {
 			c.Params = r.Params
-			if r.Successor != "" {
-				c.Params = handler.Replace(r.Params, map[string]string{}, "undo")
-			}
+			c.StillNeeded = r.Successor != ""
 
 			return undoer.Undo(ctx, c)
 		}
 	}
 
-	if len(snapshots) == 0 {
+	if len(states) == 0 {
 		return nil
 	}
 
-	return all[0].handler.(handler.Restorer).Restore(ctx, c, snapshots)
+	return all[0].handler.(handler.Restorer).Restore(ctx, c, states)
 }
 
 // removeEmptyFiles removes the shared files and the directories that Keel has created, unless they hold

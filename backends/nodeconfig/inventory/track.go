@@ -18,23 +18,22 @@ type Change struct {
 	*Object
 	Options
 
-	bySnapshot bool
-	touched    map[string]bool
-	rewritten  map[string]bool // those of touched whose content changes
-	resumed    bool            // a crash has kept a rewrite from being sealed
-	byPath     map[string][]*host.UndoRecord
+	captured  bool
+	touched   map[string]bool
+	rewritten map[string]bool // those of touched whose content changes
+	resumed   bool            // a crash has kept a rewrite from being sealed
+	byPath    map[string][]*host.UndoRecord
 }
 
 // Options describe a Change.
 type Options struct {
-	Params map[string]string
+	// Declared is the object as its handler describes it now.
+	Declared handler.Object
 	// Repair is set if the host has matched these parameters before. What a repair replaces is drift,
 	// and is not kept.
 	Repair bool
 	// KeepAll also keeps large files, and removed ones.
 	KeepAll bool
-	// DescribesFile is set if the files say all there is to know about the object.
-	DescribesFile bool
 	// WasSecret is set if the object has held Secret data, even if Keel has never had to change it.
 	WasSecret bool
 }
@@ -54,12 +53,12 @@ func (o *Object) Change(ctx context.Context, options Options) (*Change, error) {
 		return c, nil
 	}
 
-	before, err := o.snapshot(ctx, options.Params)
+	before, err := o.capture(ctx, options.Declared.Params)
 	if err != nil || before == nil {
 		return c, err
 	}
 
-	c.bySnapshot = true
+	c.captured = true
 
 	// Parameters that are new have values to keep too.
 	merged := before
@@ -80,15 +79,17 @@ func (o *Object) Change(ctx context.Context, options Options) (*Change, error) {
 
 // Record implements host.Recorder. It keeps only the first of the changes that have the same way back.
 func (c *Change) Record(ctx context.Context, change host.Change) error {
-	_, isUndoer := c.handler.(handler.Undoer)
-
-	switch {
-	case isUndoer:
+	if c.needsUndo() {
 		c.Ran = true
 		c.noteParams()
 
-		return c.save(ctx)
-	case c.Repair:
+		if err := c.save(ctx); err != nil || change.File == nil {
+			return err
+		}
+	}
+
+	switch {
+	case c.Repair, c.Declared.Script != nil:
 		return nil
 	case change.File == nil:
 		return c.recordCommand(ctx, change)
@@ -97,6 +98,14 @@ func (c *Change) Record(ctx context.Context, change host.Change) error {
 	default:
 		return c.recordFile(ctx, change)
 	}
+}
+
+// needsUndo reports whether a handler.Undoer has to take the change back. Every run of a script may have a
+// new effect, but the repair of another object only brings back what was there.
+func (c *Change) needsUndo() bool {
+	_, isUndoer := c.handler.(handler.Undoer)
+
+	return isUndoer && (c.Declared.Script != nil || !c.Repair)
 }
 
 func (c *Change) recordCommand(ctx context.Context, change host.Change) error {
@@ -115,9 +124,9 @@ func (c *Change) recordEdit(ctx context.Context, change host.Change) (err error)
 	e := edit{Path: change.File.Path, Created: change.File.Absent}
 
 	switch {
-	case c.bySnapshot && !e.Created:
+	case c.captured && !e.Created:
 		return nil
-	case !c.bySnapshot:
+	case !c.captured:
 		e.Before, e.After, err = change.Texts()
 	}
 
@@ -177,7 +186,7 @@ func (c *Change) mayCopy(change host.Change) bool {
 		return false
 	}
 
-	other, err := c.store.Object(ID("path:"+string(change.File.Path)), nil, handler.Request{})
+	other, err := c.store.Object(IDOf(handler.Path(string(change.File.Path))), nil, handler.Request{})
 	return err == nil && !other.Secret
 }
 
@@ -201,25 +210,27 @@ func (c *Change) noteParams() {
 	_, isUndoer := c.handler.(handler.Undoer)
 
 	c.Secret = c.Secret || c.request.Sensitive
-	c.Validate = c.Params["validate"]
-	c.history.Params = nil
+	c.Validator = c.Declared.Validator
+	c.Params = nil
 
-	if isUndoer || (!c.request.Sensitive && !c.DescribesFile) {
-		c.history.Params = c.Params
+	// The files say all there is to know about such an object.
+	isInFile := c.Declared.ID.Location() != ""
+
+	if isUndoer || (!c.request.Sensitive && !isInFile) {
+		c.Params = c.Declared.Params
 	}
 }
 
 // Seal stores the state in which the object is now, so that later changes by others can be told from
 // Keel's. After a failure it leaves out what the handler has not touched.
 func (c *Change) Seal(ctx context.Context, changed, succeeded bool) error {
-	_, isUndoer := c.handler.(handler.Undoer)
 	unrecorded := !c.Repair && !c.Changed()
 
-	if changed && (isUndoer || unrecorded) {
+	if changed && (c.needsUndo() || unrecorded) {
 		c.Ran = true
 	}
 
-	if err := c.sealSnapshot(ctx, changed || succeeded); err != nil {
+	if err := c.sealState(ctx, changed || succeeded); err != nil {
 		return err
 	}
 
@@ -239,19 +250,19 @@ func (c *Change) Seal(ctx context.Context, changed, succeeded bool) error {
 	c.Pruning = false
 	c.Rewriting = c.resumed && !succeeded
 
-	if succeeded || c.history.Params == nil {
+	if succeeded || c.Params == nil {
 		c.noteParams()
 	}
 
 	return c.save(ctx)
 }
 
-func (c *Change) sealSnapshot(ctx context.Context, isOwnChange bool) error {
+func (c *Change) sealState(ctx context.Context, isOwnChange bool) error {
 	if c.Before == nil || (!isOwnChange && c.After != "") {
 		return nil
 	}
 
-	now, err := c.snapshot(ctx, c.Before)
+	now, err := c.capture(ctx, c.Before)
 	if err != nil {
 		return err
 	}

@@ -144,7 +144,7 @@ func TestWaitingNodeKeepsItsRevision(t *testing.T) {
 	n.restart()
 	n.Edit(t, "edited")
 	n.expect(v1alpha1.PhaseWaiting, "old")
-	if claims := n.manager.Enforced(n.Desired("one")).Claims; !slices.Contains(claims, "path:/etc/one") {
+	if claims := n.manager.Enforced(n.Desired("one")).Claims; !slices.Contains(claims, handler.Path("/etc/one")) {
 		t.Errorf("the claims are %v", claims)
 	}
 

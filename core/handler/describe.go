@@ -1,0 +1,119 @@
+package handler
+
+// A Describer is a Handler that lists its parameters and says what they manage. Conflicts, purges and
+// pruning rely on that. Every handler in plugins/all implements it.
+type Describer interface {
+	Params() []Param
+	// Describe needs no machine. It also gets parameters that are invalid or have templates, and must not
+	// change them.
+	Describe(params map[string]string) Resource
+}
+
+// Param describes one parameter, for help, docs, warnings and keel explain. Kind is one
+// of string, text, bool, int, duration, mode, path, user, list, enum:a|b|c.
+type Param struct {
+	Name     string
+	Kind     string
+	Default  string
+	Help     string
+	Required bool
+	// Policy marks a parameter that says how to make a change, and not what the result is.
+	// Declarations that differ only in these are equal.
+	Policy bool
+}
+
+// A Resource describes one set of parameters.
+type Resource struct {
+	// Objects are what it manages. One that leaves nothing on a machine has none.
+	Objects []Object
+	// Watches names the earlier resources of its NodeConfig on whose changes it acts. See Request.Triggered.
+	Watches []string
+	// Step is one short line for plans and errors, if that says more than the fields that differ. It is not
+	// shown if the parameters are sensitive.
+	Step string
+	// Barrier makes the services of its NodeConfig restart at its place in the list, instead of at the end.
+	Barrier bool
+	// Lenient turns unknown parameters from an error into a warning. New handlers should not set it.
+	Lenient bool
+}
+
+// An Object is one thing that a resource manages, such as a file, a key in a file or a package. It has its own
+// history, and is pruned once no resource declares it.
+type Object struct {
+	// ID tells it from all others: a resource with another ID manages another object. If it is zero,
+	// only a Script has a history.
+	ID Claim
+	// Also lists what else it owns, such as the file that makes a setting permanent.
+	Also []Claim
+	// Params declare this object alone, in one spelling. If they are nil, those of the resource do.
+	Params map[string]string
+	// Script is set if the object is the effect of a script. Its handler must be an Undoer.
+	Script *Script
+	// Validator is kept for LineEditor.Check. If it is empty, there is no check.
+	Validator string
+
+	// Absent is set if it is declared not to exist.
+	Absent bool
+	// Container is set for a path that only holds other objects. NodeConfigs can share it even if they
+	// restart different services.
+	Container bool
+	// PruneEarly is set for a part of a file whose place another part may take, such as a line. It is
+	// pruned before the next change to that file, instead of after all resources.
+	PruneEarly bool
+	// PruneTogether asks for one call of Restorer.Restore for neighbouring objects with the same files.
+	PruneTogether bool
+}
+
+// A Script has an effect that Keel cannot see. So an edited script is not pruned, but taken for a later version
+// of the one with which it has one of these texts in common. Only their digests are compared and stored.
+type Script struct {
+	Text string
+	// Undo takes its effect back. It may be empty.
+	Undo string
+	// Guard detects its effect. It identifies a script that has no ID, and whose resource watches no other.
+	Guard string
+}
+
+// Manages returns the description of a resource that has nothing but objects.
+func Manages(objects ...Object) Resource { return Resource{Objects: objects} }
+
+// Describe returns the description of a resource, in which all objects have Params. It is zero if h is nil or no
+// Describer.
+func Describe(h Handler, params map[string]string) Resource {
+	d, ok := h.(Describer)
+	if !ok {
+		return Resource{}
+	}
+
+	r := d.Describe(params)
+	for i, o := range r.Objects {
+		if o.Params == nil {
+			r.Objects[i].Params = params
+		}
+	}
+
+	return r
+}
+
+// Claims returns the claims of all objects. Parts come after a share of their file.
+func (r Resource) Claims() (claims []Claim) {
+	shared := ""
+
+	for _, o := range r.Objects {
+		for _, claim := range append([]Claim{o.ID}, o.Also...) {
+			if claim.IsPart() && claim.In != shared {
+				shared = claim.In
+				claims = append(claims, Shared(shared))
+			}
+
+			if !claim.IsZero() {
+				claims = append(claims, claim)
+			}
+		}
+	}
+
+	return claims
+}
+
+// Claims is Resource.Claims for one object.
+func (o Object) Claims() []Claim { return Manages(o).Claims() }
