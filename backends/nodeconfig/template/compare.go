@@ -40,7 +40,7 @@ func (r *Run) same(function string, a, b any) (bool, error) {
 	}
 
 	s, _ := a.(string)
-	return a == b, r.spend(len(s))
+	return a == b, r.budget.spend(len(s))
 }
 
 // ordered returns a function that compares two numbers. Strings are rejected: "9" would
@@ -84,7 +84,7 @@ func (r *Run) semverCompare(constraint, version string) (bool, error) {
 		return false, failure("semverCompare", "the text is not a semantic version like 1.30.2")
 	}
 
-	return c.Check(v), r.spend(len(constraint) + len(version))
+	return c.Check(v), r.budget.spend(len(constraint) + len(version))
 }
 
 func isNumber(v any) bool { return kind(v) == "a number" }
@@ -218,7 +218,7 @@ func (r *Run) plain(function string, v any) (any, error) {
 		return nil, tooLong(function)
 	}
 
-	return v, r.spend(size)
+	return v, r.budget.spend(size)
 }
 
 // toJSON encodes a value as JSON.
@@ -236,7 +236,7 @@ func (r *Run) toJSON(v any) (string, error) {
 		return "", failure("toJson", "the value cannot be encoded")
 	}
 
-	return r.result("toJson", string(bytes.TrimSuffix(b.Bytes(), []byte("\n"))))
+	return r.budget.result("toJson", string(bytes.TrimSuffix(b.Bytes(), []byte("\n"))))
 }
 
 // toYAML encodes a value as YAML without the final newline.
@@ -251,5 +251,5 @@ func (r *Run) toYAML(v any) (string, error) {
 		return "", failure("toYaml", "the value cannot be encoded")
 	}
 
-	return r.result("toYaml", string(bytes.TrimSuffix(b, []byte("\n"))))
+	return r.budget.result("toYaml", string(bytes.TrimSuffix(b, []byte("\n"))))
 }

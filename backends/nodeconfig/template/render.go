@@ -4,9 +4,6 @@
 package template
 
 import (
-	"fmt"
-	"math"
-	"strings"
 	"text/template"
 
 	"github.com/tlspu/keel/api/v1alpha1"
@@ -61,8 +58,7 @@ type Object struct {
 type Run struct {
 	data     Data
 	callable template.FuncMap
-	steps    int
-	work     int
+	budget   budget
 	secret   bool
 }
 
@@ -104,7 +100,7 @@ func (r *Run) run(value string) (string, error) {
 		}
 	}
 
-	w := &writer{run: r}
+	w := &writer{budget: &r.budget}
 	if err := t.Execute(w, &root{r}); err != nil {
 		return "", err
 	}
@@ -125,63 +121,4 @@ func Check(value string, d Data) error {
 	}
 
 	return nil
-}
-
-// count counts actions.
-func (r *Run) count(n int) (string, error) {
-	r.steps += n
-	if r.steps > maxSteps {
-		return "", &funcError{
-			text: fmt.Sprintf("the templates of this NodeConfig run more than %d actions", maxSteps),
-			safe: true,
-		}
-	}
-
-	return "", nil
-}
-
-// spend charges n bytes against maxWork.
-func (r *Run) spend(n int) error {
-	r.work = add(r.work, n)
-	if r.work > maxWork {
-		return &funcError{
-			text: fmt.Sprintf("the templates of this NodeConfig handle more than %d MiB", maxWork>>20),
-			safe: true,
-		}
-	}
-
-	return nil
-}
-
-// add is saturating addition of non-negative numbers.
-func add(a, b int) int { return a + min(b, math.MaxInt-a) }
-
-// times is saturating multiplication.
-func times(a, b int) int {
-	if a > 0 && b > math.MaxInt/a {
-		return math.MaxInt
-	}
-	return a * b
-}
-
-// A writer receives the output of a template and rejects more than MaxOutput.
-type writer struct {
-	run  *Run
-	text strings.Builder
-}
-
-func (w *writer) Write(p []byte) (int, error) {
-	if w.text.Len()+len(p) > MaxOutput {
-		return 0, tooLong("")
-	}
-
-	if err := w.run.spend(len(p)); err != nil {
-		return 0, err
-	}
-
-	return w.text.Write(p)
-}
-
-func tooLong(function string) error {
-	return &funcError{function: function, text: fmt.Sprintf("gives more than %d MiB", MaxOutput>>20), safe: true}
 }

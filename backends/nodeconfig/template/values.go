@@ -21,7 +21,7 @@ type container interface {
 
 // hooks returns the functions that compile inserts.
 func (r *Run) hooks() map[string]any {
-	return map[string]any{fieldHook: r.field, emitHook: r.emit, rangeHook: r.each, countHook: r.count}
+	return map[string]any{fieldHook: r.field, emitHook: r.emit, rangeHook: r.each, countHook: r.budget.count}
 }
 
 // field looks up a value by a path of names.
@@ -67,7 +67,7 @@ func (r *Run) field(from any, names ...string) (any, error) {
 		}
 	}
 
-	if err := r.spend(size(from)); err != nil {
+	if err := r.budget.spend(size(from)); err != nil {
 		return nil, err
 	}
 
