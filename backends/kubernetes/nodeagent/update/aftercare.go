@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/backends/nodeconfig"
+	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/systemd"
 )
 
@@ -17,6 +18,19 @@ const (
 	minRecoveryPause = 5 * time.Second
 	maxRecoveryPause = 2 * time.Minute
 )
+
+// aftercare follows updates that have ended: a committed one may still fail, and a node may recover late
+// from a rollback. Its maps are by NodeConfig name.
+type aftercare struct {
+	env     plugin.Env
+	catalog Catalog
+	host    *nodeconfig.Host
+	store   *store
+	health  healthChecker
+
+	probations map[string]*probation
+	lateErrors map[string]lateError
+}
 
 // probation watches the units of a committed update while other nodes may be following its example.
 // It makes no requests to the API server.
@@ -53,56 +67,44 @@ type recoveryTimer struct {
 	pause time.Duration
 }
 
-// newProbation returns the probation of an update that is about to commit, or nil if it needs none.
-func (m *Manager) newProbation(a *attempt, unitChecks []Check) *probationRecord {
-	if m.Coordinator == nil || len(unitChecks) == 0 {
-		return nil
+// startProbation begins to watch the units of an update, unless record is nil.
+func (a *aftercare) startProbation(name string, record *probationRecord, checks []Check) {
+	if record != nil {
+		a.probations[name] = &probation{probationRecord: record, checks: checks}
 	}
-
-	record := &probationRecord{
-		Checksum:  a.Revision.Checksum,
-		Until:     m.Env.Now().Add(a.Rollout.ProgressDeadline()),
-		Boot:      bootOf(m.Env.Root),
-		Sensitive: a.Sensitive,
-	}
-
-	for _, c := range unitChecks {
-		record.Units = append(record.Units, c.Name)
-	}
-
-	return record
 }
 
-// startProbation begins to watch the units of an update, unless record is nil.
-func (m *Manager) startProbation(name string, record *probationRecord, checks []Check) {
-	if record != nil {
-		m.probations[name] = &probation{probationRecord: record, checks: checks}
-	}
+func (a *aftercare) endProbation(name string) { delete(a.probations, name) }
+
+// forget drops the probation and the error of a NodeConfig.
+func (a *aftercare) forget(name string) {
+	a.endProbation(name)
+	delete(a.lateErrors, name)
 }
 
 // resumeProbations continues what an earlier agent was watching. A boot ends a probation, because a
 // unit may then start late, or on demand.
-func (m *Manager) resumeProbations() {
-	for name, record := range m.storedProbations {
+func (a *aftercare) resumeProbations() {
+	for name, record := range a.store.storedProbations {
 		switch {
 		case record.Failure != "":
-			m.lateErrors[name] = record.lastingError()
-		case record.Boot == bootOf(m.Env.Root):
-			m.startProbation(name, record, m.resumedChecks(record))
+			a.lateErrors[name] = record.lastingError()
+		case record.Boot == bootOf(a.env.Root):
+			a.startProbation(name, record, a.resumedChecks(record))
 		}
 	}
 
-	clear(m.storedProbations)
+	clear(a.store.storedProbations)
 }
 
-func (m *Manager) resumedChecks(record *probationRecord) (checks []Check) {
-	verifier := m.host.Verifier
+func (a *aftercare) resumedChecks(record *probationRecord) (checks []Check) {
+	verifier := a.host.Verifier
 	if record.Sensitive {
 		verifier.Sensitive = func(string) bool { return true }
 	}
 
 	for _, unit := range record.Units {
-		checks = append(checks, m.unitCheck(unit, verifier))
+		checks = append(checks, a.health.unitCheck(unit, verifier))
 	}
 
 	return checks
@@ -113,31 +115,31 @@ func (r *probationRecord) lastingError() lateError {
 }
 
 // failProbation ends a probation with an error, which stays for as long as the content does.
-func (m *Manager) failProbation(ctx context.Context, name string, cause error) {
-	record := m.probations[name].probationRecord
+func (a *aftercare) failProbation(ctx context.Context, name string, cause error) {
+	record := a.probations[name].probationRecord
 	record.Failure = nodeconfig.Truncate(describe(cause), maxMessage)
 
-	m.lateErrors[name] = record.lastingError()
-	delete(m.probations, name)
+	a.lateErrors[name] = record.lastingError()
+	delete(a.probations, name)
 
-	c := m.Catalog.Desired(name)
+	c := a.catalog.Desired(name)
 	if c == nil {
 		return
 	}
 
-	if s := m.stateOf(c); s.Probation != nil {
+	if s := a.store.stateOf(c); s.Probation != nil {
 		s.Probation = record
-		_ = m.save(ctx, s) // logged
+		_ = a.store.save(ctx, s) // logged
 	}
 }
 
 // checkProbations returns the NodeConfigs whose units have failed.
-func (m *Manager) checkProbations(ctx context.Context) (failed []string) {
-	now := m.Env.Now()
+func (a *aftercare) checkProbations(ctx context.Context) (failed []string) {
+	now := a.env.Now()
 
-	for name, p := range m.probations {
+	for name, p := range a.probations {
 		if now.After(p.Until) {
-			delete(m.probations, name)
+			delete(a.probations, name)
 		}
 		if now.After(p.Until) || now.Before(p.next) {
 			continue
@@ -148,7 +150,7 @@ func (m *Manager) checkProbations(ctx context.Context) (failed []string) {
 		down := errors.Is(err, errUnitInactive)
 
 		if crashed || (down && p.wasDown) {
-			m.failProbation(ctx, name, err)
+			a.failProbation(ctx, name, err)
 			failed = append(failed, name)
 		}
 
@@ -159,25 +161,16 @@ func (m *Manager) checkProbations(ctx context.Context) (failed []string) {
 	return failed
 }
 
-// RecordRun adds the error of a run to the node's report, or removes it if message is empty. s is
-// what Select returned for that run.
-func (m *Manager) RecordRun(name string, s Selection, message string) {
-	r, reported := m.reports[name]
-	if !reported || s.Held != nil || r.GrantID == 0 {
-		return
+// noteRun keeps the error of a run, which is empty after a success, unless that content has a lasting one.
+func (a *aftercare) noteRun(name, checksum, message string) {
+	if late := a.lateErrors[name]; !late.lasting || late.checksum != checksum {
+		a.lateErrors[name] = lateError{checksum: checksum, message: message}
 	}
-
-	if late := m.lateErrors[name]; !late.lasting || late.checksum != s.checksum {
-		m.lateErrors[name] = lateError{checksum: s.checksum, message: message}
-	}
-
-	r.Error = m.lateError(name, s.checksum)
-	m.publish(name, &r)
 }
 
 // lateError returns the message for NodeRollout.Error.
-func (m *Manager) lateError(name, checksum string) string {
-	if late := m.lateErrors[name]; late.checksum == checksum {
+func (a *aftercare) lateError(name, checksum string) string {
+	if late := a.lateErrors[name]; late.checksum == checksum {
 		return nodeconfig.Truncate(late.message, maxMessage)
 	}
 
@@ -186,25 +179,25 @@ func (m *Manager) lateError(name, checksum string) string {
 
 // checkRecoveries corrects the reports of rollbacks that were complete, but whose checks passed late,
 // for example because the API server was down. It returns the NodeConfigs concerned.
-func (m *Manager) checkRecoveries(ctx context.Context) (recovered []string) {
-	for name, timer := range m.recovering {
-		c := m.Catalog.Desired(name)
-		if c == nil || m.Env.Now().Before(timer.next) {
+func (a *aftercare) checkRecoveries(ctx context.Context) (recovered []string) {
+	for name, timer := range a.store.recovering {
+		c := a.catalog.Desired(name)
+		if c == nil || a.env.Now().Before(timer.next) {
 			continue
 		}
 
-		s := m.stateOf(c)
+		s := a.store.stateOf(c)
 
 		switch {
 		case s.Unrecovered == nil:
-			delete(m.recovering, name)
-		case firstFailure(ctx, m.checks(&s.Unrecovered.Attempt)) == nil:
+			delete(a.store.recovering, name)
+		case firstFailure(ctx, a.health.checks(&s.Unrecovered.Attempt)) == nil:
 			s.markRecovered()
-			_ = m.save(ctx, s) // logged
+			_ = a.store.save(ctx, s) // logged
 			recovered = append(recovered, name)
 		default:
 			pause := min(max(2*timer.pause, minRecoveryPause), maxRecoveryPause)
-			m.recovering[name] = recoveryTimer{next: m.Env.Now().Add(pause), pause: pause}
+			a.store.recovering[name] = recoveryTimer{next: a.env.Now().Add(pause), pause: pause}
 		}
 	}
 

@@ -42,9 +42,9 @@ func TestProbation(t *testing.T) {
 			var observed error
 
 			checks := []Check{{Name: "app.service", Run: func(context.Context, bool) error { return observed }}}
-			committed := &attempt{Revision: n.manager.stateOf(n.Desired("one")).Current}
+			committed := &attempt{Revision: n.manager.store.stateOf(n.Desired("one")).Current}
 
-			n.manager.startProbation("one", n.manager.newProbation(committed, checks), checks)
+			n.manager.aftercare.startProbation("one", n.manager.newProbation(committed, checks), checks)
 
 			for _, observed = range test.observations {
 				now = now.Add(probationInterval)
@@ -57,7 +57,7 @@ func TestProbation(t *testing.T) {
 			if (n.report.Error != "") != test.wantError {
 				t.Errorf("got the error %q, want one: %t", n.report.Error, test.wantError)
 			}
-			if got := n.manager.lateError("one", "other checksum"); got != "" {
+			if got := n.manager.aftercare.lateError("one", "other checksum"); got != "" {
 				t.Errorf("other content has the error %q", got)
 			}
 		})
@@ -162,16 +162,17 @@ func TestProbation_ofASensitiveUpdateQuotesNoLog(t *testing.T) {
 		n.Systemd.Add(t, "app.service", contract.SystemdUnit{Type: "simple"})
 		n.Systemd.Change(t, func(s *contract.SystemdState) { s.Units["app.service"].Active = "failed" })
 
-		n.manager.Env.Run = command.RunnerFunc(func(ctx context.Context, c command.Cmd) ([]byte, error) {
+		n.Env.Run = command.RunnerFunc(func(ctx context.Context, c command.Cmd) ([]byte, error) {
 			if c.Argv[0] == "journalctl" {
 				return []byte(`{"MESSAGE":"bad value"}`), nil
 			}
 
 			return n.Systemd.Run(ctx, c)
 		})
+		n.restart()
 
 		record := &probationRecord{Units: []string{"app.service"}, Sensitive: sensitive}
-		message := describe(runChecks(t.Context(), n.manager.resumedChecks(record), true)[0])
+		message := describe(runChecks(t.Context(), n.manager.aftercare.resumedChecks(record), true)[0])
 
 		if strings.Contains(message, "bad value") == sensitive {
 			t.Errorf("sensitive: %t; got %s", sensitive, message)
@@ -190,12 +191,12 @@ func TestPassingChecksDoNotHideAnIncompleteRollback(t *testing.T) {
 
 	result := rollback.Result{Cause: "kubelet crashed", Problems: []string{"/etc/two was not restored"}}
 
-	s := n.manager.stateOf(c)
+	s := n.manager.store.stateOf(c)
 	s.Attempt = &attempt{Revision: revision}
 	s.recordRollback(n.Env.Now(), result, nil)
 	s.Attempt = nil
 
-	if err := n.manager.save(t.Context(), s); err != nil {
+	if err := n.manager.store.save(t.Context(), s); err != nil {
 		t.Fatal(err)
 	}
 

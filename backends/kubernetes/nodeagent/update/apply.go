@@ -4,16 +4,12 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/nodeconfig"
-	"github.com/tlspu/keel/core/drift"
-	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/core/rollback"
@@ -35,7 +31,7 @@ func (m *Manager) sentinelTime() time.Time {
 // begin stores the attempt and arms the watchdog.
 func (m *Manager) begin(ctx context.Context, s *state, c *nodeconfig.Config) (err error) {
 	a := s.Attempt
-	tx := m.transaction(s.Name)
+	tx := m.store.transaction(s.Name)
 	units := m.host.Units(c)
 	s.Probation = nil
 
@@ -59,7 +55,7 @@ func (m *Manager) begin(ctx context.Context, s *state, c *nodeconfig.Config) (er
 		Journals:         nodeconfig.Journals(s.Name),
 	}
 
-	a.baseline, err = m.takeBaseline(ctx, s, units)
+	a.baseline, err = m.health.takeBaseline(ctx, s, units)
 	if err != nil {
 		return err
 	}
@@ -74,7 +70,7 @@ func (m *Manager) begin(ctx context.Context, s *state, c *nodeconfig.Config) (er
 			u.Active = append(u.Active, systemd.FullName(unit))
 		}
 
-		if err := m.save(ctx, s); err != nil {
+		if err := m.store.save(ctx, s); err != nil {
 			return err
 		}
 
@@ -83,7 +79,7 @@ func (m *Manager) begin(ctx context.Context, s *state, c *nodeconfig.Config) (er
 
 	a.Sentinel = m.sentinelTime()
 	s.GrantID = 0
-	if err := m.save(ctx, s); err != nil {
+	if err := m.store.save(ctx, s); err != nil {
 		return err
 	}
 
@@ -97,7 +93,7 @@ func (m *Manager) complete(ctx context.Context, s *state) {
 		m.publish(s.Name, new(s.updating()))
 	}
 
-	tx := m.transaction(s.Name)
+	tx := m.store.transaction(s.Name)
 	lastErr := ""
 	for ctx.Err() == nil {
 		phase, err := tx.Phase()
@@ -240,18 +236,18 @@ func (m *Manager) conclude(ctx context.Context, s *state) {
 	s.Attempt = nil
 
 	if s.Probation == nil { // an earlier agent may have stored one just before a rollback
-		delete(m.probations, s.Name)
+		m.aftercare.endProbation(s.Name)
 	}
 
 	if s.lost == nil || len(s.Failures) > 0 {
-		_ = m.save(ctx, s) // logged
+		_ = m.store.save(ctx, s) // logged
 	}
 
-	if err := m.transaction(s.Name).Close(ctx); err != nil {
+	if err := m.store.transaction(s.Name).Close(ctx); err != nil {
 		m.Env.Log.Error("failed to remove the rollback watchdog", "target", s.Name, "err", err)
 	}
-	if _, unsaved := m.unsaved[s.Name]; unsaved { // the watchdog's binary has freed some space
-		_ = m.save(ctx, s) // logged
+	if _, unsaved := m.store.unsaved[s.Name]; unsaved { // the watchdog's binary has freed some space
+		_ = m.store.save(ctx, s) // logged
 	}
 
 	m.Catalog.Invalidate(s.Name)
@@ -264,7 +260,7 @@ func (m *Manager) attempt(ctx context.Context, s *state, tx *rollback.Transactio
 		return errors.New("the agent's record of the update is lost")
 	}
 
-	r := &run{Manager: m, state: s, tx: tx, checks: m.checks(s.Attempt)}
+	r := &run{manager: m, state: s, tx: tx, checks: m.health.checks(s.Attempt)}
 
 	rebooting, err := tx.Rebooting()
 	if err != nil {
@@ -297,7 +293,7 @@ func (m *Manager) attempt(ctx context.Context, s *state, tx *rollback.Transactio
 
 		s.Attempt.AwaitingReboot = true
 		s.Attempt.RebootFields = driftedFields(applied.Last())
-		_ = m.save(ctx, s) // logged
+		_ = m.store.save(ctx, s) // logged
 	}
 
 	if err := r.verify(ctx); err != nil {
@@ -308,228 +304,45 @@ func (m *Manager) attempt(ctx context.Context, s *state, tx *rollback.Transactio
 		return err
 	}
 
-	m.startProbation(s.Name, s.Probation, r.unitChecks)
+	m.aftercare.startProbation(s.Name, s.Probation, r.unitChecks)
 	m.applied[s.Name] = applied
 	return nil
 }
 
-// run is one process's work on a pending update.
-type run struct {
-	*Manager
-	state  *state
-	tx     *rollback.Transaction
-	checks []Check
-	// unitChecks are those for the listed units, once the change is applied.
-	unitChecks []Check
-}
+// awaitRecovery verifies the effect of a rollback: the checks that passed before the update
+// must pass again.
+func (m *Manager) awaitRecovery(ctx context.Context, a *attempt) error {
+	deadline := m.Env.Now().Add(min(recoveryTimeout, a.Rollout.ProgressDeadline()))
+	checks := m.health.checks(a)
 
-// interrupted returns an error once the update must not continue.
-func (r *run) interrupted(ctx context.Context) error {
-	r.Catalog.Sync(ctx)
-	c := r.Catalog.Desired(r.state.Name)
-	if r.Catalog.Deleted(r.state.Name) || (c != nil && c.UID != r.state.UID) {
-		return errors.New("the NodeConfig was deleted")
-	}
-
-	phase, err := r.tx.Check(ctx)
-	if err != nil {
-		return err
-	}
-	if phase != rollback.Pending {
-		return errDecided
-	}
-
-	return ctx.Err()
-}
-
-// pause waits for the next check.
-func (r *run) pause(ctx context.Context) error {
-	_ = wait.Sleep(ctx, checkInterval) // interrupted checks ctx
-
-	return r.interrupted(ctx)
-}
-
-// lock takes the host lock unless the watchdog has taken over, so that the agent never
-// writes after a rollback.
-func (r *run) lock(ctx context.Context) (func(), error) {
-	unlock, err := r.Env.Lock(ctx, r.host.Tree, rollback.AgentLockHolder)
-	if err != nil {
-		return nil, err
-	}
-
-	if err := r.interrupted(ctx); err != nil {
-		unlock()
-		return nil, err
-	}
-
-	return unlock, nil
-}
-
-// apply changes the host while the checks run in the background. The Err of the result is nil
-// or asks for a reboot.
-func (r *run) apply(ctx context.Context) (*Applied, error) {
-	monitor, stop := context.WithCancel(ctx)
-
-	var monitoring sync.WaitGroup
-	defer monitoring.Wait()
-	defer stop()
-
-	checks, _ := splitSlow(r.checks)
-	monitoring.Go(func() {
-		for monitor.Err() == nil {
-			_, _ = probe(monitor, r.tx, checks, false) // the watchdog gets the result
-			_ = wait.Sleep(monitor, checkInterval)
-		}
-	})
-
-	for r.Catalog.Desired(r.state.Name) == nil { // a new agent has not synced yet
-		if err := r.pause(ctx); err != nil {
-			return nil, err
-		}
-	}
-
-	c, err := r.Catalog.Desired(r.state.Name).Writable().At(r.state.Attempt.Revision)
-	if err != nil {
-		return nil, err
-	}
-
-	listed := r.host.Units(c) // those of pruned objects are unknown afterwards
-
-	h := r.host.Recording(r.tx.Log())
-	h.Verifier.Interrupt = func() error { return r.interrupted(ctx) }
-
-	if r.state.Attempt.Sensitive {
-		h.Verifier.Sensitive = func(string) bool { return true }
-	}
-
-	options := drift.Options{
-		Lock: r.lock,
-		Hook: func(context.Context, int, drift.Step, *drift.Outcome) error { return r.interrupted(ctx) },
-	}
-
-	res := drift.Ensure(ctx, h.Target(c.Name, c), options)
-	for errors.As(res.Err, new(*drift.Wait)) { // such as for the lock of a package manager
-		if err := r.pause(ctx); err != nil {
-			return nil, err
-		}
-
-		res = drift.Ensure(ctx, h.Target(c.Name, c), options)
-	}
-
-	if res.Err != nil && !onlyNeedsReboot(res) {
-		return nil, res.Err
-	}
-
-	units, err := r.activeUnits(ctx, listed)
-	units = slices.Concat(units, r.state.Attempt.Running)
-	slices.Sort(units)
-
-	for _, unit := range slices.Compact(units) {
-		r.unitChecks = append(r.unitChecks, r.unitCheck(unit, h.Verifier))
-	}
-
-	return &Applied{res, h.Restarted}, err
-}
-
-func onlyNeedsReboot(res drift.Result) bool {
-	needsReboot := func(err error) bool { return errors.As(err, new(*handler.RebootRequiredError)) }
-	failedOtherwise := func(o drift.Outcome) bool { return o.Failed() && !needsReboot(o.Err) }
-
-	return needsReboot(res.Err) && !slices.ContainsFunc(res.Steps, failedOtherwise)
-}
-
-// awaitEmptyNode has the controller drain the node once more. The change may have taken minutes, in
-// which someone can have uncordoned it.
-func (r *run) awaitEmptyNode(ctx context.Context) error {
-	start := r.Env.Now()
-	patience := r.state.Attempt.Rollout.ProgressDeadline() / 2
-	checks, _ := splitSlow(r.checks)
-
-	report := r.state.updating()
-	report.RebootRequest = start.UnixMilli() // so that an earlier confirmation does not count
-	r.publish(r.state.Name, &report)
-
-	defer r.publish(r.state.Name, new(r.state.updating()))
-
-	for !r.Coordinator.RebootConfirmed(report.RebootRequest) {
-		if r.Env.Now().Sub(start) > patience {
-			return fmt.Errorf("not rebooted, because the controller did not find the node empty within %s", patience)
-		}
-
-		// The watchdog gets any other failure. The boot could hide this one.
-		if _, failure := probe(ctx, r.tx, checks, false); isDecisive(failure) {
-			return failure
-		}
-
-		if err := r.pause(ctx); err != nil {
-			return err
-		}
-	}
-
-	return nil
-}
-
-// reboot restarts the host, and waits for that to end this process.
-func (r *run) reboot(ctx context.Context) error {
-	r.Env.Log.Warn("rebooting to complete the update", "target", r.state.Name)
-	err := r.tx.Reboot(ctx)
-	if requested, _ := r.tx.Rebooting(); requested && err != nil { // the shutdown may have killed the command
-		r.Env.Log.Warn("the reboot command failed; waiting until the deadline", "target", r.state.Name, "err", err)
-		err = nil
-	}
-
-	for err == nil {
-		err = r.pause(ctx)
-	}
-
-	return err
-}
-
-// verify returns once all checks have passed without a break for minReadySeconds.
-func (r *run) verify(ctx context.Context) error {
-	a := r.state.Attempt
-
-	// The units come first, because they know the cause.
-	checks, stop := r.inBackground(ctx, slices.Concat(r.unitChecks, r.checks), a.Rollout.MinReady())
-	defer stop()
-
-	var healthySince time.Time
 	for {
-		now := r.Env.Now()
-		confirmed, failure := probe(ctx, r.tx, checks, true)
-		switch {
-		case isDecisive(failure):
-			return failure
-		case failure != nil:
-			healthySince = time.Time{}
-		case healthySince.IsZero():
-			healthySince = now
-		}
+		m.Catalog.Sync(ctx)
 
-		if failure == nil && confirmed && now.Sub(healthySince) >= a.Rollout.MinReady() {
-			return r.recordProof(ctx)
-		}
-
-		if err := r.pause(ctx); err != nil {
+		err := firstFailure(ctx, checks)
+		if err == nil || ctx.Err() != nil || m.Env.Now().After(deadline) {
 			return err
 		}
+
+		_ = wait.Sleep(ctx, checkInterval) // the next round checks ctx
 	}
 }
 
-// recordProof stores what the update proves, and what it has yet to prove, before it is committed. The
-// agent may die in between.
-func (r *run) recordProof(ctx context.Context) error {
-	s := r.state
-
-	if r.provesNothing(ctx, s.Attempt) {
-		s.Attempt.Unproven = true
+// newProbation returns the probation of an update that is about to commit, or nil if it needs none.
+func (m *Manager) newProbation(a *attempt, unitChecks []Check) *probationRecord {
+	if m.Coordinator == nil || len(unitChecks) == 0 {
+		return nil
 	}
 
-	s.Probation = r.newProbation(s.Attempt, r.unitChecks)
-
-	if s.Attempt.Unproven || s.Probation != nil {
-		_ = r.save(ctx, s) // logged
+	record := &probationRecord{
+		Checksum:  a.Revision.Checksum,
+		Until:     m.Env.Now().Add(a.Rollout.ProgressDeadline()),
+		Boot:      bootOf(m.Env.Root),
+		Sensitive: a.Sensitive,
 	}
 
-	return r.interrupted(ctx)
+	for _, c := range unitChecks {
+		record.Units = append(record.Units, c.Name)
+	}
+
+	return record
 }

@@ -58,7 +58,7 @@ func (b *backgroundCheck) run(ctx context.Context) {
 
 // inBackground returns checks that all answer at once. Each slow one passes twice in the course of
 // minReady, because some changes take effect late. Call stop to end them.
-func (m *Manager) inBackground(ctx context.Context, checks []Check, minReady time.Duration) (_ []Check, stop func()) {
+func (h healthChecker) inBackground(ctx context.Context, checks []Check, minReady time.Duration) (_ []Check, stop func()) {
 	const (
 		minValidity = 15 * time.Second
 		// lead lets the second run end before minReady does.
@@ -74,7 +74,7 @@ func (m *Manager) inBackground(ctx context.Context, checks []Check, minReady tim
 		b := &backgroundCheck{
 			check:    c,
 			validity: max(minReady-lead, minValidity),
-			now:      m.Env.Now,
+			now:      h.env.Now,
 			start:    func(f func(context.Context)) { running.Go(func() { f(ctx) }) },
 		}
 

@@ -24,7 +24,7 @@ type evaluation struct {
 
 // evaluate decides which revision of a NodeConfig the node enforces now, and what it reports.
 func (m *Manager) evaluate(ctx context.Context, c *nodeconfig.Config) evaluation {
-	s := m.stateOf(c)
+	s := m.store.stateOf(c)
 	s.leaving = c.Leaving
 
 	revision, err := m.revisionOf(c)
@@ -63,7 +63,7 @@ func (m *Manager) evaluate(ctx context.Context, c *nodeconfig.Config) evaluation
 	e.Granted = s.GrantID != 0
 	e.checksum = revision.Checksum
 	e.report = s.report(c.Generation, revision.ID, v1alpha1.PhaseUpdated, s.Note)
-	e.report.Error = m.lateError(c.Name, revision.Checksum)
+	e.report.Error = m.aftercare.lateError(c.Name, revision.Checksum)
 
 	return e
 }
@@ -79,7 +79,7 @@ func (m *Manager) noteRevision(ctx context.Context, s *state, r *nodeconfig.Revi
 
 	if seen != s.Seen && m.Coordinator != nil && s.lost == nil {
 		s.Seen = seen
-		_ = m.save(ctx, s) // logged
+		_ = m.store.save(ctx, s) // logged
 	}
 }
 
@@ -167,7 +167,7 @@ func (m *Manager) pruneRebootFields(ctx context.Context, s *state, r drift.Repor
 	left := slices.DeleteFunc(slices.Clone(s.RebootFields), corrected)
 	if len(left) < len(s.RebootFields) {
 		s.RebootFields = left
-		_ = m.save(ctx, s) // logged
+		_ = m.store.save(ctx, s) // logged
 	}
 }
 
@@ -218,7 +218,7 @@ func (m *Manager) release(ctx context.Context, s *state) {
 		s.Current = nil
 		s.Previous = nil
 		s.GrantID = 0
-		_ = m.save(ctx, s) // logged
+		_ = m.store.save(ctx, s) // logged
 	}
 }
 
@@ -235,7 +235,7 @@ func (m *Manager) current(c *nodeconfig.Config, s *state) (stored *nodeconfig.Co
 // adopt commits a revision that needs no change to the host.
 func (m *Manager) adopt(ctx context.Context, c *nodeconfig.Config, s *state, r *nodeconfig.Revision) {
 	same := s.Current != nil && s.Current.ID == r.ID && s.Current.Checksum == r.Checksum
-	_, unsaved := m.unsaved[c.Name]
+	_, unsaved := m.store.unsaved[c.Name]
 	if same && !unsaved && s.Disruptive == c.Rollout.Disruption.Drains() {
 		return
 	}
@@ -253,7 +253,7 @@ func (m *Manager) adopt(ctx context.Context, c *nodeconfig.Config, s *state, r *
 
 	s.Current = r
 	s.Disruptive = c.Rollout.Disruption.Drains()
-	_ = m.save(ctx, s) // logged, and retried by the next run
+	_ = m.store.save(ctx, s) // logged, and retried by the next run
 	m.Catalog.Invalidate(c.Name)
 }
 

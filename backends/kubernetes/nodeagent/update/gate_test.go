@@ -139,12 +139,12 @@ func TestLateRecoveryCorrectsTheReport(t *testing.T) {
 	now := n.Env.Now()
 	outage := errors.New("connection refused")
 
-	s := n.manager.stateOf(c)
+	s := n.manager.store.stateOf(c)
 	s.Attempt = &attempt{Revision: revision}
 	s.recordRollback(now, rollback.Result{Cause: "kubelet crashed"}, outage)
 	s.Attempt = nil
 
-	if err := n.manager.save(t.Context(), s); err != nil {
+	if err := n.manager.store.save(t.Context(), s); err != nil {
 		t.Fatal(err)
 	}
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/restart"
 	"github.com/tlspu/keel/core/rollback"
 	"github.com/tlspu/keel/core/systemd"
@@ -74,22 +75,28 @@ var errCannotRun = errors.New("command not found or not executable")
 
 var errUnitInactive = errors.New("unit is inactive")
 
-// checks returns the checks of an attempt, without the skipped ones.
-func (m *Manager) checks(a *attempt) []Check {
-	return slices.DeleteFunc(m.allChecks(a), func(c Check) bool { return slices.Contains(a.Skipped, c.Name) })
+// A healthChecker judges a node before, during and after an update.
+type healthChecker struct {
+	env  plugin.Env
+	gate Gate // may be nil
 }
 
-func (m *Manager) allChecks(a *attempt) (checks []Check) {
-	if m.Gate != nil {
-		for _, c := range m.Gate.Checks(a.Node) {
-			checks = append(checks, m.explained(c, a))
+// checks returns the checks of an attempt, without the skipped ones.
+func (h healthChecker) checks(a *attempt) []Check {
+	return slices.DeleteFunc(h.allChecks(a), func(c Check) bool { return slices.Contains(a.Skipped, c.Name) })
+}
+
+func (h healthChecker) allChecks(a *attempt) (checks []Check) {
+	if h.gate != nil {
+		for _, c := range h.gate.Checks(a.Node) {
+			checks = append(checks, h.explained(c, a))
 		}
 	}
 
 	for i, script := range a.Rollout.HealthChecks {
 		checks = append(checks, Check{
 			Name: fmt.Sprintf("%s%d]", scriptPrefix, i),
-			Run:  func(ctx context.Context, _ bool) error { return m.runScript(ctx, script, a.Sensitive) },
+			Run:  func(ctx context.Context, _ bool) error { return h.runScript(ctx, script, a.Sensitive) },
 		})
 	}
 
@@ -108,7 +115,7 @@ func (m *Manager) allChecks(a *attempt) (checks []Check) {
 }
 
 // explained returns c with the most helpful error that the attempt may report.
-func (m *Manager) explained(c Check, a *attempt) Check {
+func (h healthChecker) explained(c Check, a *attempt) Check {
 	run := c.Run
 
 	c.Run = func(ctx context.Context, applied bool) error {
@@ -124,7 +131,7 @@ func (m *Manager) explained(c Check, a *attempt) Check {
 		}
 
 		for _, unit := range a.Running {
-			if cause := c.Explain(ctx, command.Systemd(m.Env.Run), unit); cause != "" {
+			if cause := c.Explain(ctx, command.Systemd(h.env.Run), unit); cause != "" {
 				return errors.New(cause)
 			}
 		}
@@ -136,8 +143,8 @@ func (m *Manager) explained(c Check, a *attempt) Check {
 }
 
 // runScript runs one of spec.rollout.healthChecks. If sensitive is set, the error omits its output.
-func (m *Manager) runScript(ctx context.Context, script string, sensitive bool) error {
-	_, err := m.Env.Run.Run(ctx, command.Cmd{
+func (h healthChecker) runScript(ctx context.Context, script string, sensitive bool) error {
+	_, err := h.env.Run.Run(ctx, command.Cmd{
 		Argv:  []string{"sh", "-c", "exec >/dev/null\n" + script},
 		Query: true,
 	})
@@ -156,8 +163,8 @@ func (m *Manager) runScript(ctx context.Context, script string, sensitive bool) 
 }
 
 // unitCheck fails while a unit is down, and each time that systemd has had to restart it.
-func (m *Manager) unitCheck(unit string, verifier systemd.Verifier) Check {
-	client := command.Systemd(m.Env.Run)
+func (h healthChecker) unitCheck(unit string, verifier systemd.Verifier) Check {
+	client := command.Systemd(h.env.Run)
 	restarts := math.MaxInt
 
 	run := func(ctx context.Context, _ bool) error {
@@ -186,9 +193,9 @@ func (m *Manager) unitCheck(unit string, verifier systemd.Verifier) Check {
 }
 
 // activeUnits returns the listed units that are running.
-func (m *Manager) activeUnits(ctx context.Context, units restart.Units) (active []string, err error) {
+func (h healthChecker) activeUnits(ctx context.Context, units restart.Units) (active []string, err error) {
 	for _, unit := range units.All() {
-		s, err := command.Systemd(m.Env.Run).State(ctx, unit)
+		s, err := command.Systemd(h.env.Run).State(ctx, unit)
 		if err != nil {
 			return nil, err
 		}
@@ -255,9 +262,9 @@ func firstFailure(ctx context.Context, checks []Check) error {
 }
 
 // nodeBaseline retries, so that one lost request does not fail an update.
-func (m *Manager) nodeBaseline(ctx context.Context) (b NodeBaseline, err error) {
-	for attempt := 1; m.Gate != nil; attempt++ {
-		b, err = m.Gate.Baseline(ctx)
+func (h healthChecker) nodeBaseline(ctx context.Context) (b NodeBaseline, err error) {
+	for attempt := 1; h.gate != nil; attempt++ {
+		b, err = h.gate.Baseline(ctx)
 		if err == nil || attempt == baselineAttempts {
 			break
 		}
@@ -270,14 +277,14 @@ func (m *Manager) nodeBaseline(ctx context.Context) (b NodeBaseline, err error) 
 
 // takeBaseline runs the checks before anything is changed. What an earlier update broke is
 // not excused.
-func (m *Manager) takeBaseline(ctx context.Context, s *state, units restart.Units) (b baseline, err error) {
-	b.Node, err = m.nodeBaseline(ctx)
+func (h healthChecker) takeBaseline(ctx context.Context, s *state, units restart.Units) (b baseline, err error) {
+	b.Node, err = h.nodeBaseline(ctx)
 	if err != nil {
 		return b, err
 	}
 
 	s.Attempt.Node = b.Node
-	checks := m.checks(s.Attempt)
+	checks := h.checks(s.Attempt)
 
 	for attempt := 1; len(checks) > 0; attempt++ {
 		var retry []Check
@@ -295,7 +302,7 @@ func (m *Manager) takeBaseline(ctx context.Context, s *state, units restart.Unit
 			case attempt < baselineAttempts:
 				retry = append(retry, checks[i])
 			default:
-				m.Env.Log.Warn("skipping a health check that fails before the update", "target", s.Name, "err", err)
+				h.env.Log.Warn("skipping a health check that fails before the update", "target", s.Name, "err", err)
 				b.Skipped = append(b.Skipped, name)
 			}
 		}
@@ -306,7 +313,7 @@ func (m *Manager) takeBaseline(ctx context.Context, s *state, units restart.Unit
 		}
 	}
 
-	b.Running, err = m.activeUnits(ctx, units)
+	b.Running, err = h.activeUnits(ctx, units)
 	for _, unit := range units.All() {
 		if s.Damage != nil && slices.Contains(s.Damage.Running, unit) {
 			b.Running = append(b.Running, unit)
@@ -318,10 +325,10 @@ func (m *Manager) takeBaseline(ctx context.Context, s *state, units restart.Unit
 
 // provesNothing reports whether the node was too unhealthy for its update to test the revision. A
 // script that only passes with the change does test it.
-func (m *Manager) provesNothing(ctx context.Context, a *attempt) bool {
+func (h healthChecker) provesNothing(ctx context.Context, a *attempt) bool {
 	var scripts []Check
 
-	for _, c := range m.allChecks(a) {
+	for _, c := range h.allChecks(a) {
 		if c.Optional || !slices.Contains(a.Skipped, c.Name) {
 			continue
 		}
@@ -338,24 +345,6 @@ func (m *Manager) provesNothing(ctx context.Context, a *attempt) bool {
 	defer cancel()
 
 	return a.Node.underPressure() || errors.Join(runChecks(ctx, scripts, true)...) != nil
-}
-
-// awaitRecovery verifies the effect of a rollback: the checks that passed before the update
-// must pass again.
-func (m *Manager) awaitRecovery(ctx context.Context, a *attempt) error {
-	deadline := m.Env.Now().Add(min(recoveryTimeout, a.Rollout.ProgressDeadline()))
-	checks := m.checks(a)
-
-	for {
-		m.Catalog.Sync(ctx)
-
-		err := firstFailure(ctx, checks)
-		if err == nil || ctx.Err() != nil || m.Env.Now().After(deadline) {
-			return err
-		}
-
-		_ = wait.Sleep(ctx, checkInterval) // the next round checks ctx
-	}
 }
 
 // probe runs the checks once and passes the result to the watchdog. It returns the first

@@ -51,12 +51,12 @@ type Manager struct {
 	// the watchdog of a host, and the controller lets one of them update at a time.
 	Kata bool
 
-	host *nodeconfig.Host
-	*store
-	applied    map[string]*Applied             // not yet returned by Select
-	reports    map[string]v1alpha1.NodeRollout // as published, of the updated ones
-	probations map[string]*probation
-	lateErrors map[string]lateError
+	host      *nodeconfig.Host
+	store     *store
+	health    healthChecker
+	aftercare *aftercare
+	applied   map[string]*Applied             // not yet returned by Select
+	reports   map[string]v1alpha1.NodeRollout // as published, of the updated ones
 }
 
 // Applied describes the changes of a committed update.
@@ -96,10 +96,19 @@ func (m *Manager) Open(h *nodeconfig.Host) (err error) {
 	m.host = h
 	m.applied = map[string]*Applied{}
 	m.reports = map[string]v1alpha1.NodeRollout{}
-	m.probations = map[string]*probation{}
-	m.lateErrors = map[string]lateError{}
+	m.health = healthChecker{env: m.Env, gate: m.Gate}
 	m.store, err = openStore(h.Tree, m.Env, m.owns)
-	m.resumeProbations()
+
+	m.aftercare = &aftercare{
+		env:        m.Env,
+		catalog:    m.Catalog,
+		host:       h,
+		store:      m.store,
+		health:     m.health,
+		probations: map[string]*probation{},
+		lateErrors: map[string]lateError{},
+	}
+	m.aftercare.resumeProbations()
 
 	return err
 }
@@ -115,7 +124,7 @@ func (m *Manager) Enforced(c *nodeconfig.Config) *nodeconfig.Revision {
 		return nil
 	}
 
-	return m.stateOf(c).Current
+	return m.store.stateOf(c).Current
 }
 
 // manages reports whether c has a rollout. If c is invalid, its history decides.
@@ -124,16 +133,16 @@ func (m *Manager) manages(c *nodeconfig.Config) bool {
 		return false
 	}
 
-	brokenButKnown := c.Err != nil && m.has(c.Name)
+	brokenButKnown := c.Err != nil && m.store.has(c.Name)
 	return c.Rollout != nil || brokenButKnown
 }
 
 // Select returns what a run of the rendered NodeConfig c must do, and publishes the node's
 // report. It changes only Keel's own files.
 func (m *Manager) Select(ctx context.Context, c *nodeconfig.Config) Selection {
-	if !m.manages(c) || (c.Excluded && !m.has(c.Name)) {
+	if !m.manages(c) || (c.Excluded && !m.store.has(c.Name)) {
 		if c != nil && c.Audit {
-			m.release(ctx, m.stateOf(c))
+			m.release(ctx, m.store.stateOf(c))
 			m.publish(c.Name, nil)
 		} else if c != nil {
 			m.forget(c.Name)
@@ -165,11 +174,10 @@ func (m *Manager) publish(name string, r *v1alpha1.NodeRollout) {
 }
 
 func (m *Manager) forget(name string) {
-	if m.has(name) {
-		m.delete(name)
+	if m.store.has(name) {
+		m.store.delete(name)
 		delete(m.applied, name)
-		delete(m.probations, name)
-		delete(m.lateErrors, name)
+		m.aftercare.forget(name)
 	}
 
 	m.publish(name, nil)
@@ -179,16 +187,16 @@ func (m *Manager) forget(name string) {
 // Coordinator it updates all candidates that are waiting. It blocks until the outcome is known,
 // so that no other NodeConfig changes the host meanwhile, and returns the names to run next.
 func (m *Manager) Advance(ctx context.Context, candidates []string) (finished []string) {
-	for _, s := range m.takeInterrupted() {
+	for _, s := range m.store.takeInterrupted() {
 		m.Env.Log.Info("resuming an interrupted update", "target", s.Name)
 		m.complete(ctx, s)
 		finished = append(finished, s.Name)
 	}
 
-	finished = append(finished, m.checkProbations(ctx)...)
-	finished = append(finished, m.checkRecoveries(ctx)...)
+	finished = append(finished, m.aftercare.checkProbations(ctx)...)
+	finished = append(finished, m.aftercare.checkRecoveries(ctx)...)
 
-	known := m.names()
+	known := m.store.names()
 	grant := v1alpha1.Grant{}
 	if m.Coordinator != nil {
 		known = append(known, m.Coordinator.Rollouts()...)
@@ -252,8 +260,7 @@ func (m *Manager) update(ctx context.Context, name string, g v1alpha1.Grant) boo
 		}
 	}
 
-	delete(m.probations, name)
-	delete(m.lateErrors, name)
+	m.aftercare.forget(name)
 	m.Env.Log.Info("update started", "target", name, "revision", e.revision.ID, "rollback", g.Rollback)
 
 	err := m.begin(ctx, s, c)
@@ -266,4 +273,18 @@ func (m *Manager) update(ctx context.Context, name string, g v1alpha1.Grant) boo
 	}
 
 	return true
+}
+
+// RecordRun adds the error of a run to the node's report, or removes it if message is empty. s is
+// what Select returned for that run.
+func (m *Manager) RecordRun(name string, s Selection, message string) {
+	r, reported := m.reports[name]
+	if !reported || s.Held != nil || r.GrantID == 0 {
+		return
+	}
+
+	m.aftercare.noteRun(name, s.checksum, message)
+
+	r.Error = m.aftercare.lateError(name, s.checksum)
+	m.publish(name, &r)
 }
