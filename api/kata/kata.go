@@ -24,9 +24,8 @@ const (
 	// Keel's controller uses it.
 	OwnerAnnotation = "keel.tlspu.io/kata-config-owner"
 	// RolloutAnnotation holds NAME/GENERATION of a KataConfig with spec.rollout. The agent then
-	// writes new content only under a grant. Earlier agents expect the Hash of the content that
-	// they may write, so they write nothing.
-	RolloutAnnotation = "keel.tlspu.io/kata-config-approved"
+	// writes new content only under a grant.
+	RolloutAnnotation = "keel.tlspu.io/kata-config-rollout"
 	// AppliedAnnotation holds the Hash of the content that the agent last restarted the
 	// service for, or Absent.
 	AppliedAnnotation = "5spot.finos.org/kata-config-applied"
@@ -77,7 +76,7 @@ type Ref struct {
 }
 
 // ParseRef parses and validates RefAnnotation. It ignores unknown fields, such as
-// destPath from older controllers. The error wraps a *FieldError for each invalid field.
+// destPath from 5-Spot's older controllers. The error wraps a *FieldError for each invalid field.
 func ParseRef(text string) (Ref, error) {
 	var r Ref
 	if err := parse(text, r.fields()); err != nil {

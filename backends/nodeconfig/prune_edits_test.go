@@ -366,7 +366,7 @@ func TestPrune_keepsAChangedFileOfAnEarlierArchive(t *testing.T) {
 	}
 }
 
-// This is what a host looks like after an upgrade from a Keel without an inventory.
+// Keel never has to write the file, so it has no history that marks it as secret.
 func TestInventory_keepsNoCopyOfASecretThatWasInPlace(t *testing.T) {
 	const secret = "apiVersion: v1\nkind: Secret\nmetadata: {name: s, namespace: ns}\nstringData: {key: swordfish}\n"
 

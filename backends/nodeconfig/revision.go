@@ -163,18 +163,11 @@ func convertValues[To, From string | []byte](values map[string]From) map[string]
 func checksum(spec v1alpha1.NodeConfigSpec, sensitive bool) string {
 	sum := sha256.New()
 	for _, r := range spec.AllResources() {
-		sum.Write(packed([]any{r.Name, r.Type, r.When, r.Params}))
-
-		if len(r.Items) > 0 { // only then, so that earlier revisions keep their IDs
-			sum.Write(packed([]any{r.Items}))
-		}
+		sum.Write(packed([]any{r.Name, r.Type, r.When, r.Params, r.Items}))
 	}
 
-	if spec.Prune {
-		sum.Write(packed([]any{"prune"}))
-	}
+	sum.Write(packed([]any{spec.Services, spec.Reload, strconv.FormatBool(spec.Prune), strconv.FormatBool(sensitive)}))
 
-	sum.Write(packed([]any{spec.Services, spec.Reload, strconv.FormatBool(sensitive)}))
 	return hex.EncodeToString(sum.Sum(nil))
 }
 

@@ -30,8 +30,8 @@ const (
 	rebootTimeout = 10 * time.Minute
 )
 
-// snapshot records the state that a rollback has to restore besides the undo log.
-func (t *Transaction) snapshot(ctx context.Context, u *Update) error {
+// noteRunningState records the state that a rollback has to restore besides the undo log.
+func (t *Transaction) noteRunningState(ctx context.Context, u *Update) error {
 	const properties = "ActiveState,UnitFileState,Transient,PartOf,BindsTo,Requires"
 
 	units, err := t.systemd().Show(ctx, properties, "*.service", "*.socket", "*.timer", "*.path")

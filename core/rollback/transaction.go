@@ -224,7 +224,7 @@ func (t *Transaction) Begin(ctx context.Context, u Update) error {
 		return err
 	}
 
-	if err := t.snapshot(ctx, &u); err != nil {
+	if err := t.noteRunningState(ctx, &u); err != nil {
 		return err
 	}
 
@@ -245,7 +245,7 @@ func (t *Transaction) Begin(ctx context.Context, u Update) error {
 
 // BeginRevert aborts the previous update after it was committed.
 func (t *Transaction) BeginRevert(ctx context.Context, u Update, cause string) error {
-	if err := t.snapshot(ctx, &u); err != nil {
+	if err := t.noteRunningState(ctx, &u); err != nil {
 		return err
 	}
 

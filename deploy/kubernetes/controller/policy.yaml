@@ -45,7 +45,7 @@ spec:
       expression: >-
         request.resource.resource == 'nodes'
         ? ['5spot.finos.org/kata-config', '5spot.finos.org/kata-config-ref', 'keel.tlspu.io/kata-config-owner',
-        'keel.tlspu.io/kata-config-approved', 'keel.tlspu.io/cordoned-for', 'keel.tlspu.io/protected-by',
+        'keel.tlspu.io/kata-config-rollout', 'keel.tlspu.io/cordoned-for', 'keel.tlspu.io/protected-by',
         'cluster-autoscaler.kubernetes.io/scale-down-disabled', 'karpenter.sh/do-not-disrupt'] : []
     - name: own
       expression: "request.resource.resource == 'kataconfigs' ? ['keel.tlspu.io/kata-config'] : []"

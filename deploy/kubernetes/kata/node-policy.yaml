@@ -41,7 +41,7 @@ spec:
         + variables.annotations.map(k, k).filter(k, variables.annotations[?k] != variables.oldAnnotations[?k])
         + variables.oldAnnotations.map(k, k).filter(k, !(k in variables.annotations))
   validations:
-    - expression: "!variables.changed.exists(k, k in ['5spot.finos.org/kata-config-ref', 'keel.tlspu.io/kata-config-owner', 'keel.tlspu.io/kata-config-approved'])"
+    - expression: "!variables.changed.exists(k, k in ['5spot.finos.org/kata-config-ref', 'keel.tlspu.io/kata-config-owner', 'keel.tlspu.io/kata-config-rollout'])"
       reason: Forbidden
       message: 'only the controller may change the annotations 5spot.finos.org/kata-config-ref and keel.tlspu.io/kata-config-owner'
     - expression: >-
