@@ -119,6 +119,7 @@ func TestOpen_refuses(t *testing.T) {
 	s.fails(elsewhere, "agent.sock: another agent is listening on it: stop it, or name another path")
 	s.must(os.WriteFile(dir+"/run/file", nil, 0o600))
 	s.must(os.Mkdir(dir+"/shared", 0o755))
+	s.must(os.Chmod(dir+"/shared", 0o755)) // whatever the umask is
 	for _, tt := range []struct {
 		change func(*settings)
 		want   string

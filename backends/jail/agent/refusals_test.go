@@ -1,0 +1,119 @@
+package agent
+
+import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/acme"
+	"github.com/tlspu/keel/backends/jail/clusterclient"
+	"github.com/tlspu/keel/backends/jail/ingress"
+	"github.com/tlspu/keel/backends/jail/member"
+	"github.com/tlspu/keel/core/pki"
+)
+
+func TestAPI_refusesWithoutQuotingSecrets(t *testing.T) {
+	b := newAPIFixture(t, true)
+
+	const secret = "{apiVersion: keel/v1, kind: Secret, metadata: {name: db}, stringData: {password: hunter2}}"
+
+	b.gives(jailapi.PutSecret, "db", secret, 200, "")
+	b.gives(jailapi.PutJail, "web", doc("web", 5), 200, "")
+
+	labelled := strings.Replace(doc("db", 6), "{name: db}", "{name: db, labels: {"+clusterapi.ClusterLabel+": x}}", 1)
+
+	for _, tt := range []struct {
+		pattern, name, body string
+		status              int
+		want                string
+	}{
+		{jailapi.GetSecret, "db", "", 200, "password"},
+		{jailapi.DiffSecret, "db", strings.Replace(secret, "hunter2", "hunter3", 1), 200, "password"},
+		{jailapi.PutSecret, "other", secret, 400, "metadata.name"},
+		{jailapi.PutSecret, "db", "password: *hunter2", 400, "not a document"},
+		{jailapi.PutSecret, "db", doc("db", 6), 400, ""},
+		{jailapi.FindBackups, "data", `{"password": hunter2}`, 400, "not the content of a Secret"},
+		{jailapi.PutJail, "db", labelled, 400, "only a control plane"},
+		{jailapi.DeleteVolume, "web-data", "", 409, "belongs to the jail web"},
+		{jailapi.ImportVolume, "web-data", "", 409, "--replace"},
+		{jailapi.TakeSnapshot + "?maxPause=1h", "web-data", "", 400, "maximum pause"},
+		{jailapi.ExportVolume + "?maxPause=0s", "web-data", "", 400, "maximum pause"},
+		{jailapi.ExportVolume, "none", "", 404, "no volume"},
+		{jailapi.VerifyBackup + "?wait=0s", "web-data", "", 400, "must be a duration"},
+		{jailapi.ImportImage, "base/../volumes", "", 400, "image"},
+		{jailapi.PullImage, "base/x", "", 400, "are local"},
+		{jailapi.GetLogs, "x/../../etc", "", 404, "no jail"},
+		{jailapi.ExecJail, "none", "command: [sh]", 404, "no jail"},
+		{jailapi.ExecJail, "web", "command: []", 400, "name a command"},
+		{jailapi.ExecJail, "web", "command: [sh]", 400, "Upgrade"},
+	} {
+		status, response := b.request(tt.pattern, tt.name, tt.body)
+		if status != tt.status || !strings.Contains(response, tt.want) || strings.Contains(response, "hunter") {
+			t.Errorf("%s %s: got %d, want %d and %q:\n%s", tt.pattern, tt.name, status, tt.status, tt.want, response)
+		}
+	}
+}
+
+func TestAPI_leavesTheClustersJailsAndVolumesToIt(t *testing.T) {
+	b := newAPIFixture(t, true)
+
+	ca, err := pki.NewCA(time.Now())
+	b.must(err)
+
+	node, err := member.New(member.Options{
+		Client:    clusterclient.New(clusterclient.Context{Credentials: ca}, "", 0),
+		StateFile: t.TempDir() + "/state",
+		Ingress:   ingress.New(ingress.Options{Jail: new(apijail.Jail), Certificates: acme.NewManager(acme.Options{})}),
+	})
+	b.must(err)
+
+	owned, err := readJail("web", []byte(doc("web", 5)))
+	b.must(err)
+
+	owned.Metadata.Labels = map[string]string{clusterapi.ClusterLabel: pki.Fingerprint(ca.CA), clusterapi.GenerationLabel: "1"}
+	_, err = b.api.manager.Apply(t.Context(), owned, false)
+	b.must(err)
+
+	b.api.member = node
+	handlers := b.api.handlers(t.Context())
+
+	for pattern, want := range map[string]jailapi.Reason{jailapi.DeleteJail: jailapi.Conflict, jailapi.SendVolume: jailapi.Forbidden} {
+		r := httptest.NewRequest(http.MethodGet, "/", nil)
+		r.SetPathValue("name", "web")
+
+		if err := handlers[pattern](httptest.NewRecorder(), r); reasonOf(err) != want {
+			t.Errorf("%s: got %v, want status %d", pattern, err, want)
+		}
+	}
+}
+
+func TestJoin_refusesCopiedOrUnreadableCredentials(t *testing.T) {
+	s := newTestHost(t)
+	dir := t.TempDir()
+	path := dir + "/cluster-credentials.json"
+
+	refuses := func(want string) {
+		a := new(agent)
+		defer a.release()
+
+		_, err := a.join(t.Context(), clusterSettings{Advertise: "127.0.0.1:0"}, dir, "b")
+		if !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("got %v, want %s", err, want)
+		}
+	}
+
+	copied := clusterclient.Context{Name: "a", Servers: []string{"127.0.0.1:1"}}
+	copied.Credentials = pki.Credentials{Key: pki.NewKey(), Certificate: []byte("of a")}
+	s.must(copied.Save(t.Context(), path))
+	refuses("belongs to node a, not b")
+
+	s.must(os.WriteFile(path, []byte("{"), 0o600))
+	refuses("is not a cluster context")
+}
