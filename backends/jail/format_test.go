@@ -31,7 +31,7 @@ import (
 	"github.com/tlspu/keel/test/statetest"
 )
 
-// The directories testdata/state-* are state directories of earlier builds. Never edit them.
+// testdata/state-v1 is a whole state directory. state-v1-optional has single records with the fields that it lacks.
 
 func TestState_keepsItsKeys(t *testing.T) {
 	// The tests of package api/jail guard the keys of fields that a spec has gained since.
