@@ -132,3 +132,23 @@ func TestDelete_waitsWhileTheHostIsUnknown(t *testing.T) {
 	b.ok("web")
 	b.equal("records", b.records(), []string(nil))
 }
+
+func TestCollector_needsAMarkThatNamesTheRoot(t *testing.T) {
+	b := newFixture(t)
+	b.pass(0)
+	b.do(b.machine.AddImage(t.Context(), "tank/keel/jails/web"))
+	b.write("web.retired.json", `{"formatVersion":1,"root":"other"}`)
+
+	b.manager.Collect(t.Context())
+	b.equal("the root exists", b.has("dataset tank/keel/jails/web quota=0"), true)
+}
+
+func TestContinue_leavesANewJailWithTheName(t *testing.T) {
+	runLive(t, func(b *live) {
+		b.apply("web")
+
+		_, err := b.manager.Continue(b.Context(), "web")
+		b.is(err, driver.ErrNotFound)
+		b.running("web", true)
+	})
+}

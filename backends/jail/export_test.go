@@ -7,6 +7,7 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/secret"
+	"github.com/tlspu/keel/backends/jail/volume"
 	"github.com/tlspu/keel/core/drift"
 )
 
@@ -115,3 +116,5 @@ func (m *Manager) RecordUnhealthy(ctx context.Context, name, reason string) erro
 }
 
 func (m *Manager) ImageUsers(id string) []string { return m.registry.imageUsers(id) }
+
+func (m *Manager) VolumeOptions() volume.Options { return m.volumeOptions() }

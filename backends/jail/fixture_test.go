@@ -1,6 +1,7 @@
 package jail_test
 
 import (
+	"fmt"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -33,7 +34,8 @@ type fixture struct {
 	machine    *memory.Host
 	dir        string // of the records
 	runOptions drift.Options
-	wrap       func(*driver.Driver) // nil: use the machine's own driver
+	wrap       func(*driver.Driver)     // nil: use the machine's own driver
+	allowed    func(*permission.Policy) // may change what the agent allows
 	node       string
 	hostsDir   string
 	images     *jailimage.Store // nil: only base images
@@ -63,9 +65,15 @@ func (b *fixture) options() jail.Options {
 	if b.wrap != nil {
 		b.wrap(&drv)
 	}
+
+	allowed := permission.Policy{HostPaths: []string{b.dir + "/allowed", "/usr"}}
+	if b.allowed != nil {
+		b.allowed(&allowed)
+	}
+
 	return jail.Options{
 		Driver: drv, Store: b.store(), Pool: pool, Node: b.node, Subnet: netip.MustParsePrefix("10.77.0.0/29"), MinReady: 5 * time.Second,
-		Images: b.images, Allowed: permission.Policy{HostPaths: []string{b.dir + "/allowed", "/usr"}},
+		Images: b.images, Allowed: allowed,
 		Options:   b.runOptions,
 		HostsDir:  b.hostsDir,
 		LastLines: func(string) string { return b.output },
@@ -224,4 +232,12 @@ func (b *fixture) fixStore() {
 	file := filepath.Join(b.dir, "web.jail.json")
 	b.do(os.RemoveAll(file))
 	b.do(os.Rename(file+".away", file))
+}
+
+func (b *fixture) says(err error, want string) {
+	b.Helper()
+
+	if !strings.Contains(fmt.Sprint(err), want) {
+		b.Errorf("got %v, want %s", err, want)
+	}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/permission"
 	"github.com/tlspu/keel/core/drift"
 )
 
@@ -318,4 +319,22 @@ func TestStatus_omitsTheOutputOfSensitiveJails(t *testing.T) {
 		b.do(err)
 		b.equal("output in the status", strings.Contains(string(text), b.output), !sensitive)
 	}
+}
+
+func TestPermissions_areCheckedAtEachStart(t *testing.T) {
+	privileged := func(s *apijail.Spec) { s.SecurityContext.Capabilities.Add = []string{"NET_ADMIN"} }
+
+	b := newFixture(t)
+	b.says(b.manager.Record(t.Context(), spec("web", privileged)), "--allow-capability")
+	b.says(b.manager.CheckArrival(spec("web", privileged)), "--allow-capability")
+
+	b.allowed = func(p *permission.Policy) { p.Capabilities = []string{"NET_ADMIN"} }
+	b.start()
+	b.up("web", privileged)
+
+	b.allowed = nil
+	b.do(b.machine.Reboot(t.Context()))
+	b.start()
+	b.pass(time.Minute)
+	b.fails("web", "--allow-capability")
 }

@@ -157,3 +157,14 @@ func TestStatus_exitOfARestartWithTheSameStartTime(t *testing.T) {
 		t.Errorf("last exit: %v", exit)
 	}
 }
+
+func TestProbes_overTheNetworkPassOnASimulatedHost(t *testing.T) {
+	runLive(t, func(b *live) {
+		b.applyWith("web", func(s *apijail.Spec) {
+			s.ReadinessProbe = &apijail.Probe{HTTPGet: &apijail.HTTPGetAction{Path: "/", Port: 80}}
+		})
+
+		b.elapse(10 * time.Second)
+		b.equal("ready", b.statusOf("web").Ready, true)
+	})
+}

@@ -541,3 +541,29 @@ func TestTrial_keepsThePreviousImage(t *testing.T) {
 		h.equal("users", h.manager.ImageUsers(image), []string{"db"})
 	})
 }
+
+func TestTrial_emptiesNoVolumeWhoseSnapshotIsUnreadable(t *testing.T) {
+	runTrial(t, func(h *trialHost) {
+		h.deploy(oldVersion)
+		h.machine.Fail("restore", "", driver.ErrNoSpace)
+		h.machine.Fail("read snapshot", dataVolume, errFault)
+		h.deploy(unreadyVersion)
+
+		h.running("db", false)
+		h.equal("content", h.content("data"), []string{unreadyVersion.command})
+	})
+}
+
+func TestTrial_failsAtAReboot(t *testing.T) {
+	runTrial(t, func(h *trialHost) {
+		h.deploy(oldVersion)
+		h.do(h.update(goodVersion.jail()))
+		h.elapse(time.Second)
+
+		h.stop()
+		h.do(h.machine.Reboot(h.Context()))
+		h.startAgent()
+		h.elapse(time.Minute)
+		h.serves(oldVersion, "interrupted")
+	})
+}

@@ -63,6 +63,8 @@ var rules = []rule{
 		from: in("backends"), may: func(from, to string, _ bool) bool {
 			return !under(to, "backends") || backend(to) == backend(from) || under(to, "backends/acme", "backends/nodeconfig")
 		}},
+	{name: "volumes see jails only through an interface",
+		from: in("backends/jail/volume"), may: func(_, to string, _ bool) bool { return to != "backends/jail" }},
 	{name: "NodeConfigs work on any host, without a Kubernetes client",
 		from: in("backends/nodeconfig"), may: never("k8s.io/client-go", "k8s.io/kubectl", "sigs.k8s.io/controller-runtime")},
 	{name: "only plugins/all imports backends and plugins",

@@ -132,3 +132,37 @@ func TestCheckHostPath_exemptsOnlyTheAgentsOwnJail(t *testing.T) {
 		}
 	}
 }
+
+func TestPolicy_keepsBackupsInTheirDirectories(t *testing.T) {
+	policy := Policy{BackupPaths: []string{"/srv/backups"}}
+
+	for location, allowed := range map[string]bool{
+		"/srv/backups/db":           true,
+		"rest:https://example.org/": true,
+		"/srv/backups2":             false,
+		"/srv":                      false,
+		"/srv/backups/../../etc":    false,
+	} {
+		values := apijail.SecretData{apijail.RepositoryKey: []byte(location), apijail.PasswordKey: []byte("x")}
+
+		if _, err := policy.CheckBackup("backups", values); (err == nil) != allowed {
+			t.Errorf("%s: got %v", location, err)
+		}
+	}
+
+	for _, path := range []string{"backups", "/other/../srv/www", "/srv", "/srv/www/backups"} {
+		policy := Policy{BackupPaths: []string{path}, HostPaths: []string{"/srv/www"}}
+		if policy.Validate() == nil {
+			t.Errorf("%s is a valid place for backups", path)
+		}
+	}
+}
+
+func TestCheckHostPath_needsAFileOrADirectory(t *testing.T) {
+	for path, want := range map[string]string{"/dev/null": "a regular file", "/dev/missing": "an existing directory"} {
+		err := Policy{HostPaths: []string{"/dev"}}.CheckHostPath(&apijail.Jail{}, path)
+		if !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("%s: got %v, want %s", path, err, want)
+		}
+	}
+}

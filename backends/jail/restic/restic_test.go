@@ -40,6 +40,8 @@ func TestParseConfig(t *testing.T) {
 		{"directory", secretData("/srv/backups"), ""},
 		{"S3", secretData("s3:host/bucket", "AWS_ACCESS_KEY_ID=a", "AWS_SECRET_ACCESS_KEY=b"), ""},
 		{"S3 with the host's role", secretData("s3:host/bucket"), "a value for AWS_ACCESS_KEY_ID"},
+		{"Azure with the host's identity", secretData("azure:c:/", "AZURE_ACCOUNT_NAME=a"), "AZURE_ACCOUNT_KEY"},
+		{"NUL", secretData("/srv", "RESTIC_PASSWORD=a\x00b"), "one line of text"},
 		{"a program", secretData("rclone:x"), "begins with"},
 		{"the host's SSH key", secretData("sftp:host:/x"), "begins with"},
 		{"a socket of the host", secretData("rest:http+unix:///run/x"), "begins with"},

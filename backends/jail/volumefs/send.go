@@ -61,17 +61,7 @@ const (
 // It only reads the files whose change time has moved, and only sends the blocks that differ. It keeps what
 // Export and Import do, and follows no symlink. The receiver learns of an error too.
 func Send(ctx context.Context, dir string, to io.Writer, quiet <-chan struct{}) error {
-	s := &sender{
-		dir:           dir,
-		output:        bufio.NewWriterSize(to, blockSize),
-		quiet:         quiet,
-		tracksChanges: tracksChanges(dir),
-		top:           &sentEntry{kind: unix.S_IFDIR, children: map[string]*sentEntry{}},
-		buffer:        make([]byte, blockSize),
-		zeros:         make([]byte, blockSize),
-	}
-
-	s.archive = tar.NewWriter(s.output)
+	s := newSender(dir, to, quiet)
 
 	err := s.run(ctx)
 	if err != nil {
@@ -92,6 +82,22 @@ type sender struct {
 	top           *sentEntry
 	buffer        []byte
 	zeros         []byte
+}
+
+func newSender(dir string, to io.Writer, quiet <-chan struct{}) *sender {
+	s := &sender{
+		dir:           dir,
+		output:        bufio.NewWriterSize(to, blockSize),
+		quiet:         quiet,
+		tracksChanges: tracksChanges(dir),
+		top:           &sentEntry{kind: unix.S_IFDIR, children: map[string]*sentEntry{}},
+		buffer:        make([]byte, blockSize),
+		zeros:         make([]byte, blockSize),
+	}
+
+	s.archive = tar.NewWriter(s.output)
+
+	return s
 }
 
 // A sentEntry describes what the receiver has under one name.

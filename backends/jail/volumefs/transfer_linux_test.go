@@ -200,3 +200,27 @@ func TestReceive_containsAHostileSender(t *testing.T) {
 		}
 	}
 }
+
+func TestReceive_checksEachBlock(t *testing.T) {
+	op := func(kind byte, position string, size int64) tar.Header {
+		return tar.Header{Typeflag: kind, Name: "file", Size: size, PAXRecords: map[string]string{"KEEL.position": position}}
+	}
+
+	for _, tt := range []struct {
+		name    string
+		block   tar.Header
+		wantErr error
+	}{
+		{"before the file", op('W', "-1", 1), volumefs.ErrBadArchive},
+		{"too large", op('W', "0", 1<<20), volumefs.ErrBadArchive},
+		{"without the space", op('W', "0", 100<<10), driver.ErrNoSpace},
+	} {
+		small := reception(t.TempDir())
+		small.Free = func() (int64, error) { return 50 << 10, nil }
+
+		stream := archiveOf(t, op('O', "0", 0), tt.block, op('E', "0", 0))
+		if err := volumefs.Receive(t.Context(), bytes.NewReader(stream), small); !errors.Is(err, tt.wantErr) {
+			t.Errorf("%s: got %v, want %v", tt.name, err, tt.wantErr)
+		}
+	}
+}

@@ -377,3 +377,30 @@ func TestImport_refusesBadArchives(t *testing.T) {
 		})
 	}
 }
+
+func TestClear_followsNoSymlink(t *testing.T) {
+	parent := t.TempDir()
+	shell(t, parent, "mkdir -p volume/dir host; touch volume/.hidden volume/dir/file host/file; ln -s ../host volume/link")
+
+	must(t, volumefs.Clear(parent+"/volume"))
+
+	if got := shell(t, parent, "find host volume"); got != "host\nhost/file\nvolume\n" {
+		t.Errorf("what is left:\n%s", got)
+	}
+}
+
+func TestImportAndReceive_dropTheAttributesOfAHost(t *testing.T) {
+	const opaque = "trusted.overlay.opaque"
+
+	entry := func(kind byte) tar.Header {
+		return tar.Header{Typeflag: kind, Name: ".", PAXRecords: map[string]string{"SCHILY.xattr." + opaque: "y"}}
+	}
+
+	dir := t.TempDir()
+	must(t, volumefs.Import(t.Context(), bytes.NewReader(archiveOf(t, entry(tar.TypeDir))), dir, 1<<20))
+	must(t, volumefs.Receive(t.Context(), bytes.NewReader(archiveOf(t, entry('A'), entry('E'))), reception(dir)))
+
+	if _, err := unix.Lgetxattr(dir, opaque, nil); err == nil {
+		t.Error("the directory has " + opaque)
+	}
+}

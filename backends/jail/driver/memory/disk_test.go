@@ -3,8 +3,10 @@ package memory_test
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -131,5 +133,30 @@ memory driver: it exited with status 3
 `
 	if diff := cmp.Diff(want, out.String()); diff != "" {
 		t.Error(diff)
+	}
+}
+
+func TestOpen_completesAnInterruptedChangeOfFiles(t *testing.T) {
+	const volume = "tank/keel/volumes/data"
+
+	disk, dir := disk(t)
+	m, err := memory.Open(disk, time.Now)
+	must(t, err)
+
+	datasets := m.Driver().Datasets
+	must(t, datasets.Create(t.Context(), volume, 0, func(dir string) error { return os.Mkdir(dir+"/new", 0o700) }))
+
+	// The state was saved, and the old content is still in place. Other content was never saved.
+	path := datasets.Path(volume)
+	unsaved := fmt.Sprint(dir, "/memory/content/", m.Serial(volume)+1)
+
+	must(t, os.Rename(path, fmt.Sprint(dir, "/memory/content/", m.Serial(volume))))
+	must(t, errors.Join(os.MkdirAll(path+"/old", 0o700), os.MkdirAll(unsaved+"/dir", 0o700)))
+
+	_, err = memory.Open(disk, time.Now)
+	must(t, err)
+
+	if files, _ := filepath.Glob(dir + "/memory/*/*/*"); !slices.Equal(files, []string{path + "/new"}) {
+		t.Errorf("got %v", files)
 	}
 }

@@ -1,0 +1,137 @@
+package restic
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"testing"
+
+	apijail "github.com/tlspu/keel/api/jail"
+)
+
+// scripted returns a Repository whose restic is a shell script, for what the real one does not do on demand.
+// calls returns the arguments so far, a line for each call.
+func scripted(t *testing.T, script string) (r Repository, calls func() string) {
+	dir := t.TempDir()
+
+	program := "#!/bin/sh\necho \"$*\" >>\"$0.calls\"\n" + script
+	if err := os.WriteFile(dir+"/restic", []byte(program), 0o700); err != nil {
+		t.Fatal(err)
+	}
+
+	r.Config.variables = apijail.SecretData{
+		"PATH":                 []byte(dir + ":/usr/bin:/bin"),
+		apijail.RepositoryKey:  []byte("rest:http://user:in-the-url@host/"),
+		apijail.PasswordKey:    []byte("hunter2"),
+		"RESTIC_REST_PASSWORD": []byte("hunter2-longer"),
+	}
+
+	return r, func() string {
+		text, _ := os.ReadFile(dir + "/restic.calls")
+
+		return string(text)
+	}
+}
+
+func TestRepository_withAScriptedProgram(t *testing.T) {
+	const stored = `echo '{"snapshot_id": "0123abcd"}'`
+
+	store := func(parent string) func(Repository) error {
+		return func(r Repository) error {
+			_, _, err := r.Store(t.Context(), "/", Backup{Parent: parent})
+			return err
+		}
+	}
+
+	read := func(result error) func(Repository) error {
+		return func(r Repository) error {
+			return r.Read(t.Context(), "0123abcd", func(archive io.Reader) error {
+				_, err := io.Copy(io.Discard, archive)
+				return errors.Join(err, result)
+			})
+		}
+	}
+
+	forget := func(last int) func(Repository) error {
+		return func(r Repository) error { return r.Forget(t.Context(), "own", apijail.Retention{Last: last}) }
+	}
+
+	list := func(r Repository) error {
+		_, err := r.List(t.Context(), "data")
+		return err
+	}
+
+	create := func(r Repository) error { return r.Create(t.Context()) }
+
+	for _, tt := range []struct {
+		name     string
+		script   string
+		try      func(Repository) error
+		wantErr  string
+		wantCall string
+	}{
+		{"without a parent all files are read", stored, store(""), "<nil>", "--force ."},
+		{"with one only the changed ones", stored, store("abc"), "<nil>", "--parent abc"},
+		{"an incomplete backup is removed", stored + `; [ $2 = forget ] || exit 3`, store(""), "failed", "forget 0123abcd"},
+		{"no ID is no backup", "", store(""), "has not reported a backup", ""},
+		{"an option is no ID", `echo '{"snapshot_id": "--0123abcd"}'`, store(""), "has not reported a backup", ""},
+		{"the retention names its series", "", forget(2), "<nil>", "--tag keel-series=own --keep-last 2"},
+		{"no retention removes nothing", "exit 1", forget(0), "<nil>", ""},
+		{"only dead locks are removed", "echo repository is already locked >&2; exit 1", forget(1), "locked", "unlock\n"},
+		{"an unreadable list is not empty", "echo '[{'", list, "is not JSON", ""},
+		{"nor is a failed one", "echo []; exit 1", list, "failed", "--tag keel-volume=data"},
+		{"a dump fails at its end", "echo archive; exit 1", read(nil), "failed", ""},
+		{"an extraction fails", "", read(errors.New("disk full")), "disk full", ""},
+		{"there is no cache", "", create, "<nil>", "--no-cache init"},
+		{"the program is missing", "exit 127", create, InstallHint, ""},
+		{
+			"no credential is shown", "echo hunter2 hunter2-longer in-the-url >&2; exit 1", create,
+			"failed: $RESTIC_PASSWORD $RESTIC_REST_PASSWORD ***", "",
+		},
+	} {
+		repository, calls := scripted(t, tt.script)
+
+		err := tt.try(repository)
+		if !strings.Contains(fmt.Sprint(err), tt.wantErr) || errors.Is(err, ErrMissing) {
+			t.Errorf("%s: got %v, want %s", tt.name, err, tt.wantErr)
+		}
+
+		if !strings.Contains(calls(), tt.wantCall) || strings.Contains(calls(), "hunter2") {
+			t.Errorf("%s: got the calls %q, want %q", tt.name, calls(), tt.wantCall)
+		}
+	}
+}
+
+func TestList_sortsAndDropsForgedIDs(t *testing.T) {
+	repository, _ := scripted(t, `echo '[
+		{"id": "aaaaaaaa", "time": "2002-01-01T00:00:00Z"},
+		{"id": "bbbbbbbb", "time": "2001-01-01T00:00:00Z"},
+		{"id": "--password-command=id"}, {"id": "abc"}, {"id": "aaaaaaaa:/etc"}]'`)
+
+	backups, err := repository.List(t.Context(), "data")
+	if err != nil || len(backups) != 2 || backups[0].ID != "bbbbbbbb" || backups[0].Root.Mode != 0o700 {
+		t.Errorf("got %+v, %v", backups, err)
+	}
+}
+
+func TestConfig_describesTheLocation(t *testing.T) {
+	at := func(location string) Config {
+		return Config{variables: apijail.SecretData{apijail.RepositoryKey: []byte(location)}}
+	}
+
+	remote := at("rest:http://user:one@host/a")
+
+	if remote.Fingerprint() != at("rest:http://user:two@host/a").Fingerprint() {
+		t.Error("the fingerprint could confirm the guess of a password")
+	}
+
+	if remote.Fingerprint() == at("rest:http://user:one@host/b").Fingerprint() {
+		t.Error("two repositories have one fingerprint")
+	}
+
+	if local := at("/srv").LocalPath(); local != "/srv" || remote.LocalPath() != "" {
+		t.Errorf("the local paths are %q and %q", local, remote.LocalPath())
+	}
+}
