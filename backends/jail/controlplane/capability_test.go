@@ -43,7 +43,7 @@ func (f *fixture) runMember() *jail.Manager {
 	credentials := f.enrol("node", "x")
 	subnet := must(clusterclient.Load(f.settings.StateDir + "/x")).Subnet
 
-	machine := memory.New(t.TempDir(), time.Now)
+	machine := memory.New(f.TempDir(), time.Now)
 	must(0, machine.AddImage(ctx, "zroot/keel/base/app"))
 	images := must(image.Open(image.Options{Driver: machine.Driver(), Parent: "zroot/keel", Dir: f.TempDir()}))
 	f.Cleanup(func() { _ = images.Close() })

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net/http"
 	"slices"
 	"strings"
@@ -23,18 +24,29 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
+// A forwarder answers the requests that need a node.
+type forwarder struct {
+	credentials func() pki.Credentials // of the control plane
+	now         func() time.Time
+	log         *slog.Logger
+}
+
+func (s *server) forwarder() forwarder {
+	return forwarder{credentials: s.credentials, now: s.env.Now, log: s.env.Log}
+}
+
 // callNode sends a request to a live node. The caller closes the response body.
-func (s *server) callNode(r *request, name, pattern, object string) (*http.Response, error) {
-	return s.sendToNode(r, name, pattern, object, nil)
+func (f forwarder) callNode(r *request, name, pattern, object string) (*http.Response, error) {
+	return f.sendToNode(r, name, pattern, object, nil)
 }
 
 // sendToNode is callNode for a request that may have a body.
-func (s *server) sendToNode(r *request, name, pattern, object string, body []byte) (*http.Response, error) {
-	return s.streamToNode(r, name, pattern, object, bytes.NewReader(body))
+func (f forwarder) sendToNode(r *request, name, pattern, object string, body []byte) (*http.Response, error) {
+	return f.streamToNode(r, name, pattern, object, bytes.NewReader(body))
 }
 
 // streamToNode is sendToNode for a body of any size.
-func (s *server) streamToNode(r *request, name, pattern, object string, body io.Reader) (*http.Response, error) {
+func (f forwarder) streamToNode(r *request, name, pattern, object string, body io.Reader) (*http.Response, error) {
 	var node clusterapi.Node
 	var err error
 	r.peek(func(c *cluster.Cluster) { node, err = c.Nodes().Get(name) })
@@ -51,9 +63,9 @@ func (s *server) streamToNode(r *request, name, pattern, object string, body io.
 		)
 	}
 
-	config := s.credentials().ClientTLS(clusterapi.RoleNode, name)
+	config := f.credentials().ClientTLS(clusterapi.RoleNode, name)
 	config.VerifyConnection = func(state tls.ConnectionState) error {
-		return r.cluster.Identities().Authenticate(pki.PeerOf(&state, s.env.Now()))
+		return r.cluster.Identities().Authenticate(pki.PeerOf(&state, f.now()))
 	}
 
 	method, path := jailapi.Expand(pattern, object)
@@ -106,8 +118,8 @@ func nodeError(node string, response error) error {
 }
 
 // forward streams a node's response.
-func (s *server) forward(r *request, pattern string) error {
-	res, err := s.callNode(r, r.node, pattern, r.name)
+func (f forwarder) forward(r *request, pattern string) error {
+	res, err := f.callNode(r, r.node, pattern, r.name)
 	if err != nil {
 		return err
 	}
@@ -156,24 +168,36 @@ func (r *request) locateJail() (err error) {
 	return err
 }
 
+// byRoute returns nil unless the object of a request determines its node.
+func (f forwarder) byRoute(e jailapi.Endpoint) handler {
+	switch e.Route {
+	case jailapi.ToJail:
+		return f.forwardToJail(e.Pattern)
+	case jailapi.ToVolume:
+		return f.forwardToVolume(e.Pattern)
+	default:
+		return nil
+	}
+}
+
 // forwardToNode returns a handler that asks the node in the path.
-func (s *server) forwardToNode(pattern string) handler {
-	return func(r *request) (any, error) { return nil, s.forward(r, pattern) }
+func (f forwarder) forwardToNode(pattern string) handler {
+	return func(r *request) (any, error) { return nil, f.forward(r, pattern) }
 }
 
 // forwardToJail returns a handler that asks the node of a jail.
-func (s *server) forwardToJail(pattern string) handler {
+func (f forwarder) forwardToJail(pattern string) handler {
 	return func(r *request) (any, error) {
 		if err := r.locateJail(); err != nil {
 			return nil, err
 		}
 
-		return nil, s.forward(r, pattern)
+		return nil, f.forward(r, pattern)
 	}
 }
 
 // exec connects an operator with a command on a node.
-func (s *server) exec(r *request) (any, error) {
+func (f forwarder) exec(r *request) (any, error) {
 	if err := r.locateJail(); err != nil {
 		return nil, err
 	}
@@ -183,7 +207,7 @@ func (s *server) exec(r *request) (any, error) {
 		return nil, jailapi.Invalid.Errorf("read the request: %v", err)
 	}
 
-	res, err := s.sendToNode(r, r.node, jailapi.ExecJail, r.name, command)
+	res, err := f.sendToNode(r, r.node, jailapi.ExecJail, r.name, command)
 	if err != nil {
 		return nil, err
 	}
@@ -201,7 +225,7 @@ func (s *server) exec(r *request) (any, error) {
 	defer operator.Close() //nolint:errcheck // everything was sent
 
 	r.status = http.StatusSwitchingProtocols
-	s.env.Log.Info("exec", "user", r.peer.Name, "jail", r.name, "node", r.node) // arguments may be secret
+	f.log.Info("exec", "user", r.peer.Name, "jail", r.name, "node", r.node) // arguments may be secret
 
 	const switching = "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: " + jailapi.Protocol +
 		"\r\n\r\n"
@@ -227,7 +251,7 @@ func (s *server) exec(r *request) (any, error) {
 	return nil, nil
 }
 
-func (s *server) deleteVolume(r *request) (any, error) {
+func (f forwarder) deleteVolume(r *request) (any, error) {
 	var discarded bool
 
 	err := r.do(func(c *cluster.Cluster) error {
@@ -256,7 +280,7 @@ func (s *server) deleteVolume(r *request) (any, error) {
 		return struct{}{}, err
 	}
 
-	res, nodeErr := s.callNode(r, r.node, jailapi.DeleteVolume, r.name)
+	res, nodeErr := f.callNode(r, r.node, jailapi.DeleteVolume, r.name)
 	if nodeErr == nil {
 		_ = res.Body.Close() // the status says it all
 	} else if jailapi.ReasonOf(nodeErr) != jailapi.NotFound {
@@ -273,7 +297,7 @@ func (s *server) deleteVolume(r *request) (any, error) {
 }
 
 // resolve has one node pin the digest of a spec's image for the whole cluster. node may be empty.
-func (s *server) resolve(r *request, spec *apijail.Spec, node string) (clusterapi.Image, error) {
+func (f forwarder) resolve(r *request, spec *apijail.Spec, node string) (clusterapi.Image, error) {
 	ref := spec.Image
 	if apijail.IsBaseImage(ref) {
 		return clusterapi.Image{Ref: ref, Local: ref}, nil
@@ -302,7 +326,7 @@ func (s *server) resolve(r *request, spec *apijail.Spec, node string) (clusterap
 	}
 
 	for _, name := range candidates {
-		res, err := s.sendToNode(r, name, jailapi.ResolveImage, ref, body)
+		res, err := f.sendToNode(r, name, jailapi.ResolveImage, ref, body)
 		if err == nil {
 			return readImage(res, name, ref)
 		}

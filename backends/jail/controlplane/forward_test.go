@@ -1,9 +1,18 @@
 package controlplane
 
 import (
+	"encoding/json"
+	"net/http"
+	"net/http/httptest"
+	"net/netip"
+	"strings"
 	"testing"
+	"time"
 
+	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/clusterclient"
+	"github.com/tlspu/keel/core/pki"
 )
 
 func TestNodeError_isNeitherSuccessNorStandby(t *testing.T) {
@@ -12,4 +21,45 @@ func TestNodeError_isNeitherSuccessNorStandby(t *testing.T) {
 			t.Errorf("%d: got %d, want %d", status, got, want)
 		}
 	}
+}
+
+// echoNode joins as the node x, whose agent answers each request with its method and path.
+func (f *fixture) echoNode(serving func(own pki.Credentials) pki.Credentials) {
+	agent := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		_ = json.NewEncoder(w).Encode(r.Method + " " + r.URL.Path)
+	}))
+
+	address := netip.MustParseAddrPort(agent.Listener.Addr().String())
+	token := must(f.newToken(f.term.Load(), "", clusterapi.TokenRequest{Role: clusterapi.RoleNode, TTL: time.Hour}))
+	joined := must(clusterclient.Join(f.Context(), f.TempDir()+"/x", f.settings.Advertise, token, "x", address))
+
+	agent.TLS = pki.ServerTLS(func() pki.Credentials { return serving(joined.Credentials) })
+	agent.StartTLS()
+	f.Cleanup(agent.Close)
+}
+
+func TestForward_followsTheTable(t *testing.T) {
+	f := start(t)
+	f.echoNode(func(own pki.Credentials) pki.Credentials { return own })
+
+	for _, e := range jailapi.Endpoints() {
+		onlyForwarded := e.Route == jailapi.ToNamedNode || (e.Route != jailapi.NotRouted && f.handlers()[e.Pattern] == nil)
+		if !onlyForwarded {
+			continue
+		}
+
+		var got string
+
+		err := f.operator.Call(t.Context(), strings.Replace(e.Pattern, " ", " /nodes/x", 1), "db", nil, &got)
+		if method, path := jailapi.Expand(e.Pattern, "db"); got != method+" "+path {
+			t.Errorf("%s: got %q, %v", e.Pattern, got, err)
+		}
+	}
+}
+
+func TestForward_refusesANodeWithAnotherKey(t *testing.T) {
+	f := start(t)
+	f.echoNode(func(pki.Credentials) pki.Credentials { return must(f.ca.Issue(clusterapi.RoleNode, "x", time.Now())) })
+
+	f.expect("GET /nodes/x/jails", "", nil, "revoked")
 }

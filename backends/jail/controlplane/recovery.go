@@ -34,7 +34,7 @@ func recoveryRequest(r *request) cluster.RecoveryRequest {
 }
 
 // listBackups asks the node of a volume, or another one if that cannot know them.
-func (s *server) listBackups(r *request) (any, error) {
+func (f forwarder) listBackups(r *request) (any, error) {
 	var isGone bool
 
 	r.peek(func(c *cluster.Cluster) {
@@ -45,13 +45,13 @@ func (s *server) listBackups(r *request) (any, error) {
 	})
 
 	if isGone {
-		return s.findBackups(r)
+		return f.findBackups(r)
 	}
 
-	return s.forwardToVolume(jailapi.GetBackups)(r)
+	return f.forwardToVolume(jailapi.GetBackups)(r)
 }
 
-func (s *server) findBackups(r *request) (any, error) {
+func (f forwarder) findBackups(r *request) (any, error) {
 	var node string
 	var source cluster.BackupSource
 	var err error
@@ -62,11 +62,11 @@ func (s *server) findBackups(r *request) (any, error) {
 		return nil, err
 	}
 
-	return askRepository[[]jailapi.Backup](s, r, node, jailapi.FindBackups, source, "")
+	return askRepository[[]jailapi.Backup](f, r, node, jailapi.FindBackups, source, "")
 }
 
 // recoverVolume changes the cluster only after the destination has all the data.
-func (s *server) recoverVolume(r *request) (any, error) {
+func (f forwarder) recoverVolume(r *request) (any, error) {
 	plan, err := planRecovery(r)
 	if err != nil {
 		return nil, err
@@ -76,7 +76,7 @@ func (s *server) recoverVolume(r *request) (any, error) {
 
 	for _, source := range plan.Sources {
 		available[source.Volume], err = askRepository[[]jailapi.Backup](
-			s, r, plan.Node, jailapi.FindBackups, source, "",
+			f, r, plan.Node, jailapi.FindBackups, source, "",
 		)
 		if err != nil {
 			return nil, err
@@ -91,7 +91,7 @@ func (s *server) recoverVolume(r *request) (any, error) {
 	result := jailapi.Recovered{Node: plan.Node, Backups: chosen, Kept: map[string]string{}}
 
 	for i, source := range plan.Sources {
-		one, err := askRepository[jailapi.Recovered](s, r, plan.Node, jailapi.RecoverVolume, source, chosen[i].ID)
+		one, err := askRepository[jailapi.Recovered](f, r, plan.Node, jailapi.RecoverVolume, source, chosen[i].ID)
 		if err != nil {
 			return nil, err
 		}
@@ -125,13 +125,13 @@ func planRecovery(r *request) (plan cluster.RecoveryPlan, err error) {
 
 // askRepository has a node use the repository of a volume, and returns its response. backup may be empty.
 func askRepository[T any](
-	s *server, r *request, node, pattern string, source cluster.BackupSource, backup string,
+	f forwarder, r *request, node, pattern string, source cluster.BackupSource, backup string,
 ) (response T, err error) {
 	forwarded := *r
 	forwarded.Request = r.Clone(r.Context())
 	forwarded.URL.RawQuery = url.Values{"secret": {source.Secret}, "backup": {backup}}.Encode()
 
-	res, err := s.sendToNode(&forwarded, node, pattern, source.Volume, []byte(compact(source.Values)))
+	res, err := f.sendToNode(&forwarded, node, pattern, source.Volume, []byte(compact(source.Values)))
 	if err != nil {
 		return response, err
 	}

@@ -21,6 +21,7 @@ type route struct {
 
 // routes returns what a control plane serves of the endpoints, by pattern.
 func (s *server) routes(endpoints []jailapi.Endpoint) map[string]route {
+	forwarder := s.forwarder()
 	handlers := s.handlers()
 	routes := map[string]route{"/": {jailapi.Endpoint{Callers: jailapi.Members}, noSuchEndpoint}}
 
@@ -31,7 +32,7 @@ func (s *server) routes(endpoints []jailapi.Endpoint) map[string]route {
 
 		handle := handlers[e.Pattern]
 		if handle == nil {
-			handle = s.forwarder(e)
+			handle = forwarder.byRoute(e)
 		}
 
 		if handle != nil {
@@ -40,25 +41,13 @@ func (s *server) routes(endpoints []jailapi.Endpoint) map[string]route {
 
 		switch {
 		case e.Route == jailapi.ToNamedNode:
-			routes[onNode(e.Pattern)] = route{e, s.forwardToNode(e.Pattern)}
+			routes[onNode(e.Pattern)] = route{e, forwarder.forwardToNode(e.Pattern)}
 		case e.Route != jailapi.NotRouted && handle != nil:
 			routes[onNode(e.Pattern)] = route{e, handle}
 		}
 	}
 
 	return routes
-}
-
-// forwarder returns nil unless the object of a request determines its node.
-func (s *server) forwarder(e jailapi.Endpoint) handler {
-	switch e.Route {
-	case jailapi.ToJail:
-		return s.forwardToJail(e.Pattern)
-	case jailapi.ToVolume:
-		return s.forwardToVolume(e.Pattern)
-	default:
-		return nil
-	}
 }
 
 // handlers has the endpoints for which a control plane does more than forward the request.
@@ -72,6 +61,8 @@ func (s *server) handlers() map[string]handler {
 		secrets    = (*cluster.Cluster).Secrets
 		identities = (*cluster.Cluster).Identities
 	)
+
+	forwarder := s.forwarder()
 
 	return map[string]handler{
 		jailapi.Join:          s.join,
@@ -95,15 +86,15 @@ func (s *server) handlers() map[string]handler {
 		jailapi.PutJail:    s.putJail,
 		jailapi.DiffJail:   diffJail,
 		jailapi.DeleteJail: deleteJail,
-		jailapi.ExecJail:   s.exec,
+		jailapi.ExecJail:   forwarder.exec,
 
 		jailapi.GetVolumes:    list(volumes, cluster.Volumes.List),
 		jailapi.GetVolume:     get(volumes, cluster.Volumes.Get),
-		jailapi.DeleteVolume:  s.deleteVolume,
-		jailapi.ImportVolume:  s.importVolume,
-		jailapi.GetBackups:    s.listBackups,
-		jailapi.FindBackups:   s.findBackups,
-		jailapi.RecoverVolume: s.recoverVolume,
+		jailapi.DeleteVolume:  forwarder.deleteVolume,
+		jailapi.ImportVolume:  forwarder.importVolume,
+		jailapi.GetBackups:    forwarder.listBackups,
+		jailapi.FindBackups:   forwarder.findBackups,
+		jailapi.RecoverVolume: forwarder.recoverVolume,
 
 		jailapi.MoveVolume: moveVolume,
 		jailapi.GetMove:    get((*cluster.Cluster).Moves, cluster.Moves.Get),

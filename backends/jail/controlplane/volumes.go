@@ -9,7 +9,7 @@ import (
 )
 
 // forwardToVolume returns a handler that asks the node of a volume.
-func (s *server) forwardToVolume(pattern string) handler {
+func (f forwarder) forwardToVolume(pattern string) handler {
 	return func(r *request) (any, error) {
 		var err error
 		r.peek(func(c *cluster.Cluster) { r.node, err = c.Volumes().Locate(r.name, r.node) })
@@ -18,18 +18,18 @@ func (s *server) forwardToVolume(pattern string) handler {
 			return nil, err
 		}
 
-		return nil, s.forward(r, pattern)
+		return nil, f.forward(r, pattern)
 	}
 }
 
 // importVolume passes an archive on to a node, without storing it.
-func (s *server) importVolume(r *request) (any, error) {
+func (f forwarder) importVolume(r *request) (any, error) {
 	var err error
 	r.peek(func(c *cluster.Cluster) { r.node, err = c.Volumes().LocateImport(r.name, r.node) })
 
 	var res *http.Response
 	if err == nil {
-		res, err = s.streamToNode(r, r.node, jailapi.ImportVolume, r.name, io.NopCloser(r.Body))
+		res, err = f.streamToNode(r, r.node, jailapi.ImportVolume, r.name, io.NopCloser(r.Body))
 	}
 
 	if err != nil {

@@ -103,7 +103,7 @@ func (s *server) imageOfJail(r *request, doc *apijail.Jail) (image clusterapi.Im
 		return image, nil
 	}
 
-	return s.resolve(r, &doc.Spec, cmp.Or(r.node, status.Node))
+	return s.forwarder().resolve(r, &doc.Spec, cmp.Or(r.node, status.Node))
 }
 
 func deleteJail(r *request) (any, error) {
@@ -134,7 +134,7 @@ func (s *server) putService(r *request) (any, error) {
 	ref := doc.Spec.Template.Image
 	resolves := ref != stored.Spec.Template.Image || r.recreate()
 	if resolves {
-		image, err = s.resolve(r, &doc.Spec.Template, "")
+		image, err = s.forwarder().resolve(r, &doc.Spec.Template, "")
 		if err != nil {
 			return nil, err
 		}
@@ -160,7 +160,7 @@ func (s *server) restartService(r *request) (any, error) {
 		return nil, clusterapi.Missing("service", r.name)
 	}
 
-	image, err := s.resolve(r, &stored.Spec.Template, "")
+	image, err := s.forwarder().resolve(r, &stored.Spec.Template, "")
 	if err != nil {
 		return nil, err
 	}
