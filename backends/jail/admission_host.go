@@ -14,7 +14,7 @@ import (
 // checkSpec rejects what this agent cannot or may not run.
 func (a *admission) checkSpec(wanted Record) error {
 	spec := &wanted.Spec.Spec
-	if argv := wanted.command().Argv; len(argv) == 0 || argv[0] == "" {
+	if argv := wanted.workload().Command().Argv; len(argv) == 0 || argv[0] == "" {
 		return jailapi.Invalid.Errorf("image %s has no default command: set spec.command", spec.Image)
 	}
 
@@ -43,7 +43,7 @@ func (a *admission) checkSpec(wanted Record) error {
 	}
 
 	if check := a.options.Driver.CheckSandbox; check != nil {
-		if err := check(wanted.sandbox(a.options.Driver.OS)); err != nil {
+		if err := check(wanted.workload().Sandbox(a.options.Driver.OS)); err != nil {
 			return jailapi.Invalid.Errorf("%v", err)
 		}
 	}
@@ -78,7 +78,7 @@ func (a *admission) checkUsers(old, wanted Record) error {
 		return nil //nolint:nilerr // there are no accounts to check yet; the start reports an unknown one
 	}
 
-	if err := checkAccounts(root, wanted); err != nil {
+	if err := wanted.workload().CheckAccounts(root); err != nil {
 		return jailapi.Invalid.Errorf("%v", err)
 	}
 

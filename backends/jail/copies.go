@@ -43,7 +43,7 @@ func (c jailCopies) Prepare(name string) (volume.Copy, error) {
 		return nil, fmt.Errorf("copy jail %s: %w", name, driver.ErrNotFound)
 	}
 
-	switch probe := original.readinessProbe(); {
+	switch probe := original.workload().ReadinessProbe(); {
 	case probe == nil:
 		return nil, jailapi.Invalid.Errorf(
 			"jail %s has no readinessProbe, which would show that a backup works", name)
@@ -113,7 +113,7 @@ func (c jailCopy) createVolumes(ctx context.Context, restore func(volume, dir st
 				return restore(v.Name, dir)
 			}
 
-			return t.Driver.CopyDirectory(t.imagePath(t.rec), v.MountPath, dir, t.rec.command().User)
+			return t.Driver.CopyDirectory(t.imagePath(t.rec), v.MountPath, dir, t.rec.workload().Command().User)
 		}
 
 		dataset := volume.Dataset(t.Pool, t.rec.Spec.Spec.Volumes[i].Name)
@@ -160,12 +160,12 @@ func (c jailCopy) startAlone(ctx context.Context) error {
 		return err
 	}
 
-	return drv.Jails.Start(ctx, name, t.rec.command())
+	return drv.Jails.Start(ctx, name, t.rec.workload().Command())
 }
 
 func (c jailCopy) AwaitReady(ctx context.Context, timeout time.Duration) error {
 	t := c.target
-	probe := t.rec.readinessProbe()
+	probe := t.rec.workload().ReadinessProbe()
 
 	var unready error
 

@@ -96,8 +96,6 @@ func (m *Manager) Collect(ctx context.Context) { m.collector.collect(ctx) }
 
 func LinkName(name string) string { return linkName(name) }
 
-var ResolvConf = resolvConf
-
 type (
 	StoredRecord = storedRecord
 	RetiredRoot  = retiredRoot

@@ -16,6 +16,7 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/naming"
 	"github.com/tlspu/keel/backends/jail/permission"
 	"github.com/tlspu/keel/core/drift"
 )
@@ -303,7 +304,7 @@ func TestResolvConf_skipsUnreachableServers(t *testing.T) {
 	b := newFixture(t)
 	b.write("stub", "nameserver 127.0.0.53\nnameserver ::1\n")
 	b.write("upstream", "search example.org\nnameserver 192.0.2.53\n")
-	got, err := jail.ResolvConf(nil, []string{b.dir + "/none", b.dir + "/stub", b.dir + "/upstream"})
+	got, err := naming.ResolvConf(nil, []string{b.dir + "/none", b.dir + "/stub", b.dir + "/upstream"})
 	b.do(err)
 	b.equal("content", got, "nameserver 192.0.2.53\nsearch example.org\n")
 }

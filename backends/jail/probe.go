@@ -74,7 +74,7 @@ func (w *watch) covers(t *target) bool {
 }
 
 func (w *watch) hasReadinessProbeOf(record Record) bool {
-	return sameJSON(w.record.readinessProbe(), record.readinessProbe())
+	return sameJSON(w.record.workload().ReadinessProbe(), record.workload().ReadinessProbe())
 }
 
 // update returns the watch that a jail needs after a run, or nil. It stops the previous one, which
@@ -124,7 +124,7 @@ func (p *prober) watch(ctx context.Context, w *watch) {
 		probes.Go(func() { p.watchLiveness(ctx, w) })
 	}
 
-	if w.record.readinessProbe() != nil {
+	if w.record.workload().ReadinessProbe() != nil {
 		p.watchReadiness(ctx, w)
 		return
 	}
@@ -144,7 +144,7 @@ func (p *prober) watchLiveness(ctx context.Context, w *watch) {
 }
 
 func (p *prober) watchReadiness(ctx context.Context, w *watch) {
-	p.poll(ctx, w, w.record.readinessProbe(), false, func(err error) {
+	p.poll(ctx, w, w.record.workload().ReadinessProbe(), false, func(err error) {
 		reason := ""
 		if err != nil {
 			reason = "readiness probe failed: " + err.Error()
@@ -161,7 +161,7 @@ func (p *prober) watchReadiness(ctx context.Context, w *watch) {
 // watchTrial runs the readiness probe every second, and tolerates no failure. There is no liveness probe,
 // because a migration may take longer than that allows.
 func (p *prober) watchTrial(ctx context.Context, w *watch) {
-	probe := *w.record.readinessProbe()
+	probe := *w.record.workload().ReadinessProbe()
 	probe.PeriodSeconds = 1
 	probe.FailureThreshold = 1
 
@@ -285,7 +285,7 @@ func (t *target) probeLagSeconds() int {
 		return probe.LagSeconds(int(grace.Seconds()))
 	}
 
-	return max(lag(t.rec.readinessProbe()), lag(t.rec.Spec.Spec.LivenessProbe))
+	return max(lag(t.rec.workload().ReadinessProbe()), lag(t.rec.Spec.Spec.LivenessProbe))
 }
 
 // probe runs a probe once. isolated is set for a jail that the host cannot connect to.
@@ -314,8 +314,8 @@ func (p *prober) probe(ctx context.Context, record Record, check *apijail.Probe,
 }
 
 func (p *prober) probeExec(ctx context.Context, record Record, argv []string) error {
-	cmd := record.command()
-	cmd.Argv = record.withSecretsIn(argv)
+	cmd := record.workload().Command()
+	cmd.Argv = record.workload().WithSecretsIn(argv)
 
 	discard := command.Streams{Out: io.Discard, Err: io.Discard}
 	status, err := p.options.Driver.Jails.Exec(ctx, HostName(record.name()), cmd, discard)

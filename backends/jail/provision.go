@@ -147,7 +147,7 @@ func (p *provisionPlan) bringUp(created bool) {
 // start starts the command, and then records that.
 func (p *provisionPlan) start(isRestart bool) {
 	t := p.t
-	cmd := t.rec.command()
+	cmd := t.rec.workload().Command()
 	started := false
 
 	p.try(up, fmt.Sprintf("start %s in %s", cmd.Argv[0], p.host), writes(fieldRunning), func(ctx context.Context) error {
@@ -253,7 +253,7 @@ func (p *provisionPlan) volumeSize(field string, v volumeObservation) {
 
 		return t.workers.volumes.Catalog.Create(ctx, v.Name, size, func(dir string) error {
 			image := t.imagePath(t.rec)
-			return t.Driver.CopyDirectory(image, v.MountPath, dir, t.rec.command().User)
+			return t.Driver.CopyDirectory(image, v.MountPath, dir, t.rec.workload().Command().User)
 		})
 	}, nil)
 }

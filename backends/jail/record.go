@@ -114,12 +114,12 @@ func (r Record) replacing(existing []string) Record {
 
 // withSpec returns the record after a change that needs no new root.
 func (r Record) withSpec(j *apijail.Jail, secrets apijail.BoundSecrets) Record {
-	old := r.effectiveSpec()
+	old := r.workload().EffectiveSpec()
 	r.Spec = j
 	r.Secrets = secrets
 	r.Next = nil
 
-	needsRestart := apijail.NeedsRestart(old, r.effectiveSpec())
+	needsRestart := apijail.NeedsRestart(old, r.workload().EffectiveSpec())
 	if r.AwaitsDependencies || needsRestart {
 		r = r.awaiting()
 	}
@@ -129,7 +129,7 @@ func (r Record) withSpec(j *apijail.Jail, secrets apijail.BoundSecrets) Record {
 		return r // the next start uses the new spec
 	case needsRestart:
 		return r.in(Restarting)
-	case r.Phase == Failed && !sameJSON(old, r.effectiveSpec()):
+	case r.Phase == Failed && !sameJSON(old, r.workload().EffectiveSpec()):
 		return r.in(Restarting)
 	case r.Phase == Finished && !r.staysStopped(r.ExitCode):
 		return r.in(Started)
@@ -241,7 +241,7 @@ func (r Record) validate(name string) error {
 
 	hasAddress := apijail.CheckAddress(r.address()) == nil
 	hasImage := (r.Image == nil) == apijail.IsBaseImage(r.Spec.Spec.Image)
-	hasCommand := len(r.command().Argv) > 0
+	hasCommand := len(r.workload().Command().Argv) > 0
 
 	if !hasAddress || !hasImage || !hasCommand {
 		return errors.New("lacks the address, image or command that was resolved at apply")

@@ -117,7 +117,15 @@ func TestSecret_changeGetsATrial(t *testing.T) {
 		},
 
 		"a failed version with other Secrets stays failed": func(h *trialHost) {
-			h.deploy(unreadyVersion)
+			both := secretDoc(map[string]string{"password": "0", "other": "1"})
+			h.do(h.manager.RecordSecret(h.Context(), both))
+
+			next := checkingVersion.jail()
+			usingPassword(&next.Spec)
+			next.Spec.Env[0].ValueFrom.SecretKeyRef.Key = "other"
+
+			_, err := h.manager.Apply(h.Context(), next, false)
+			h.do(err)
 			h.settlesOn("0", 1, true)
 		},
 

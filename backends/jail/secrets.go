@@ -181,15 +181,3 @@ func (r Record) usesLocalSecrets() bool {
 
 	return refersToSecrets && r.Phase != Deleting && r.isStandalone()
 }
-
-// effectiveSpec returns the spec with the values of its Secrets.
-func (r Record) effectiveSpec() *apijail.Spec {
-	return new(r.Spec.Spec.WithSecrets(r.Secrets.Values))
-}
-
-// withSecretsIn expands $(NAME) in the arguments of a probe, as in those of the command.
-func (r Record) withSecretsIn(argv []string) []string {
-	probe := apijail.Spec{Command: argv, Env: r.Spec.Spec.Env}
-
-	return probe.WithSecrets(r.Secrets.Values).Command
-}

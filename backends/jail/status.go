@@ -82,7 +82,7 @@ func (s *entry) statusAt(now, agentStarted time.Time, shuttingDown bool) jailapi
 	case age > maxObservationAge:
 		status.Message = fmt.Sprintf("its command has not been observed for %s", age.Round(time.Second))
 		status.Stale = !s.watch.failsReadiness()
-	case s.record.readinessProbe() != nil:
+	case s.record.workload().ReadinessProbe() != nil:
 		var probed bool
 		status.Message, probed = s.watch.readiness()
 		status.Stale = !probed && status.StartedAt != nil && status.StartedAt.Before(agentStarted)
@@ -101,7 +101,7 @@ func (m *Manager) Observed() bool {
 			return false
 		}
 
-		if s.status.Ready && s.record.readinessProbe() != nil {
+		if s.status.Ready && s.record.workload().ReadinessProbe() != nil {
 			if _, probed := s.watch.readiness(); !probed {
 				return false
 			}
@@ -248,7 +248,7 @@ func (t *target) activity() (message string, progressing bool) {
 		return "", true
 	case h.Starting:
 		return "starting", false
-	case justStarted && t.rec.readinessProbe() == nil:
+	case justStarted && t.rec.workload().ReadinessProbe() == nil:
 		return "starting", false
 	}
 

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"path"
 	"slices"
 	"strings"
 
@@ -14,7 +12,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/rootfs"
 	"github.com/tlspu/keel/backends/jail/volume"
-	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/backends/jail/workload"
 )
 
 // checkSuccessor returns why the root of a jail must not be destroyed for a successor: that could not
@@ -24,7 +22,7 @@ func (o *Options) checkSuccessor(ctx context.Context, old, next Record, datasets
 		return nil
 	}
 
-	if err := checkImage(o.imagePath(next), next); err != nil {
+	if err := next.workload().CheckImage(o.imagePath(next)); err != nil {
 		return jailapi.Invalid.Errorf("jail %s stays as it is, because it could not start from %s: %v",
 			old.name(), next.Spec.Spec.Image, err)
 	}
@@ -51,47 +49,6 @@ func (o *Options) imagePath(r Record) string {
 	return o.Driver.Datasets.Path(imageDataset(o.Pool, r.imageID()))
 }
 
-// checkImage returns what an image lacks for a jail. It accepts an image that is not here yet.
-func checkImage(image string, r Record) error {
-	if _, err := os.Stat(image); host.IsMissing(err) {
-		return nil
-	}
-
-	spec := &r.Spec.Spec
-	cmd := r.command()
-
-	// The accounts may come from a volume.
-	if !coveredBy("/etc/passwd", volumePaths(spec.Volumes)) {
-		if err := checkAccounts(image, r); err != nil {
-			return err
-		}
-	}
-
-	for _, file := range spec.Files {
-		if !coveredBy(file.Path, volumePaths(spec.Volumes)) && rootfs.IsDirectory(image, file.Path) {
-			return fmt.Errorf("file %s is a directory in the image", file.Path)
-		}
-	}
-
-	return rootfs.FindProgram(image, cmd, mountPaths(spec))
-}
-
-// checkAccounts returns an error if a root lacks the user of a jail or the owner of one of its files.
-func checkAccounts(root string, r Record) error {
-	users := []string{r.command().User}
-	for _, file := range r.Spec.Spec.Files {
-		users = append(users, file.Owner)
-	}
-
-	for _, user := range users {
-		if _, err := rootfs.LookupUser(root, user); err != nil {
-			return err
-		}
-	}
-
-	return nil
-}
-
 // checkImageVolumes fails if a jail has written to a VOLUME of its image that lies in its root, unless the
 // successor has a tmpfs there, or one of the volumes that will get the data.
 func (o *Options) checkImageVolumes(ctx context.Context, old, next Record, receivers []apijail.Volume) error {
@@ -106,7 +63,7 @@ func (o *Options) checkImageVolumes(ctx context.Context, old, next Record, recei
 			"and create the Service again with a volume there"
 	}
 
-	handled := volumePaths(receivers)
+	handled := workload.VolumePaths(receivers)
 	for _, tmpfs := range next.Spec.Spec.Tmpfs {
 		handled = append(handled, tmpfs.MountPath)
 	}
@@ -131,9 +88,9 @@ func (o *Options) checkImageVolumes(ctx context.Context, old, next Record, recei
 // directories in except.
 func (o *Options) findWritten(ctx context.Context, r Record, dir string, except []string) (string, error) {
 	dataset := rootDataset(o.Pool, r.rootName())
-	skip := slices.Concat(mountPaths(&r.Spec.Spec), except)
+	skip := slices.Concat(workload.MountPaths(&r.Spec.Spec), except)
 
-	if coveredBy(dir, skip) {
+	if rootfs.CoveredBy(dir, skip) {
 		return "", nil
 	}
 
@@ -163,18 +120,13 @@ func imageVolumes(records ...Record) []string {
 	return slices.Compact(all)
 }
 
-// inRoot returns those of the directories that no mount of the jail covers.
-func (r Record) inRoot(dirs []string) []string {
-	return slices.DeleteFunc(dirs, func(dir string) bool { return coveredBy(dir, mountPaths(&r.Spec.Spec)) })
-}
-
 // volumeWarning names the VOLUMEs that nothing protects, or returns "".
 func (r Record) volumeWarning() string {
 	if !r.isStatelessReplica() {
 		return ""
 	}
 
-	dirs := r.inRoot(imageVolumes(r))
+	dirs := r.workload().InRoot(imageVolumes(r))
 	if len(dirs) == 0 {
 		return ""
 	}
@@ -194,7 +146,7 @@ func (p teardownPlan) keepImageVolumes(field string) {
 		return // what a failed version has written must not keep it in place
 	}
 
-	if dirs := t.rec.inRoot(imageVolumes(t.rec, *t.rec.Next)); len(dirs) > 0 {
+	if dirs := t.rec.workload().InRoot(imageVolumes(t.rec, *t.rec.Next)); len(dirs) > 0 {
 		text := fmt.Sprintf("keep the data in %s of %s", strings.Join(dirs, ", "), p.host)
 		p.try(field, text, nil, t.moveImageVolumes, nil)
 	}
@@ -245,33 +197,6 @@ func (t *target) seedVolume(ctx context.Context, v apijail.Volume) error {
 	size, _ := v.Size.Bytes() // records are valid
 
 	return t.Driver.Datasets.Create(ctx, volume.Dataset(t.Pool, v.Name), size, func(dir string) error {
-		return t.Driver.CopyDirectory(t.rootPath(), v.MountPath, dir, t.rec.command().User)
+		return t.Driver.CopyDirectory(t.rootPath(), v.MountPath, dir, t.rec.workload().Command().User)
 	})
-}
-
-// mountPaths returns the paths in a jail whose content does not come from its root.
-func mountPaths(spec *apijail.Spec) []string {
-	paths := volumePaths(spec.Volumes)
-	for _, tmpfs := range spec.Tmpfs {
-		paths = append(paths, tmpfs.MountPath)
-	}
-
-	for _, file := range spec.Files {
-		paths = append(paths, file.Path)
-	}
-
-	return paths
-}
-
-func volumePaths(volumes []apijail.Volume) (paths []string) {
-	for _, v := range volumes {
-		paths = append(paths, v.MountPath)
-	}
-
-	return paths
-}
-
-// coveredBy reports whether file is one of dirs, or below one.
-func coveredBy(file string, dirs []string) bool {
-	return slices.ContainsFunc(dirs, func(dir string) bool { return rootfs.Within(path.Clean(file), dir) })
 }

@@ -116,27 +116,3 @@ func TestStatus_warnsOfAVolumeThatAReplicaLoses(t *testing.T) {
 		t.Errorf("a replica with a tmpfs: got %q", warning)
 	}
 }
-
-// The name of the program is in steps and errors, which viewers can read.
-func TestCommand_keepsSecretsOutOfTheProgram(t *testing.T) {
-	source := &apijail.ValueSource{SecretKeyRef: apijail.SecretKeyRef{Name: "db", Key: "password"}}
-
-	record := Record{
-		Spec: &apijail.Jail{Spec: apijail.Spec{
-			Args: []string{"--password=$(PASSWORD)", "$(PASSWORD)"},
-			Env:  []apijail.EnvVar{{Name: "PASSWORD", ValueFrom: source}},
-		}},
-		Secrets: apijail.BoundSecrets{Values: apijail.SecretValues{"db": {"password": []byte("hunter2")}}},
-	}
-
-	for want, entrypoint := range map[string][]string{
-		"[--password=$(PASSWORD) hunter2]":    nil,
-		"[server --password=hunter2 hunter2]": {"server"},
-	} {
-		record.Image = &image.Image{Entrypoint: entrypoint}
-
-		if got := fmt.Sprint(record.command().Argv); got != want {
-			t.Errorf("got %s, want %s", got, want)
-		}
-	}
-}

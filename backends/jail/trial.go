@@ -103,7 +103,7 @@ func (r Record) trialAfter(old Record, newRoot bool) *Trial {
 	case old.Trial.is(Preparing): // old has never run
 		return &Trial{Stage: Preparing, Previous: old.Trial.Previous, NewRoot: newRoot || old.Trial.NewRoot}
 
-	case !newRoot && !apijail.NeedsRestart(old.effectiveSpec(), r.effectiveSpec()):
+	case !newRoot && !apijail.NeedsRestart(old.workload().EffectiveSpec(), r.workload().EffectiveSpec()):
 		return nil
 	}
 

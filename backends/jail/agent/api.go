@@ -37,7 +37,7 @@ func (a *api) handlers(ctx context.Context) map[string]handler {
 	jails := jailHandlers{manager: a.manager, member: a.member, now: a.now}
 	images := imageHandlers{manager: a.manager, images: a.images, drv: a.drv}
 	secrets := secretHandlers{secrets: a.manager.Secrets}
-	volumes := volumeHandlers{log: a.log, manager: a.manager}
+	volumes := volumeHandlers{log: a.log, volumes: a.manager.Volumes}
 	moves := moveHandlers{log: a.log, member: a.member, now: a.now}
 
 	sessions := sessionHandlers{

@@ -19,15 +19,15 @@ import (
 )
 
 func (h volumeHandlers) listBackups(_ http.ResponseWriter, r *http.Request) (any, error) {
-	return h.manager.Volumes.Backups.List(r.Context(), r.PathValue("name"))
+	return h.volumes.Backups.List(r.Context(), r.PathValue("name"))
 }
 
 func (h volumeHandlers) takeBackup(_ http.ResponseWriter, r *http.Request) (any, error) {
-	return h.manager.Volumes.Backups.Take(r.Context(), r.PathValue("name"))
+	return h.volumes.Backups.Take(r.Context(), r.PathValue("name"))
 }
 
 func (h volumeHandlers) restoreBackup(_ http.ResponseWriter, r *http.Request) (any, error) {
-	return h.manager.Volumes.Backups.Restore(r.Context(), r.PathValue("name"), r.URL.Query().Get("backup"))
+	return h.volumes.Backups.Restore(r.Context(), r.PathValue("name"), r.URL.Query().Get("backup"))
 }
 
 func (h volumeHandlers) verifyBackup(_ http.ResponseWriter, r *http.Request) (any, error) {
@@ -36,7 +36,7 @@ func (h volumeHandlers) verifyBackup(_ http.ResponseWriter, r *http.Request) (an
 		return nil, jailapi.Invalid.Errorf("the time to wait for the probe must be a duration, such as 5m")
 	}
 
-	return h.manager.Volumes.Verifier.Verify(r.Context(), r.PathValue("name"), timeout)
+	return h.volumes.Verifier.Verify(r.Context(), r.PathValue("name"), timeout)
 }
 
 func (h volumeHandlers) findBackups(w http.ResponseWriter, r *http.Request) (any, error) {
@@ -45,7 +45,7 @@ func (h volumeHandlers) findBackups(w http.ResponseWriter, r *http.Request) (any
 		return nil, err
 	}
 
-	return h.manager.Volumes.Backups.Find(r.Context(), r.PathValue("name"), secret)
+	return h.volumes.Backups.Find(r.Context(), r.PathValue("name"), secret)
 }
 
 func (h volumeHandlers) recoverVolume(w http.ResponseWriter, r *http.Request) (any, error) {
@@ -54,7 +54,7 @@ func (h volumeHandlers) recoverVolume(w http.ResponseWriter, r *http.Request) (a
 		return nil, err
 	}
 
-	return h.manager.Volumes.Backups.Recover(r.Context(), r.PathValue("name"), r.URL.Query().Get("backup"), secret)
+	return h.volumes.Backups.Recover(r.Context(), r.PathValue("name"), r.URL.Query().Get("backup"), secret)
 }
 
 // backupSecret returns the Secret that a request names, with the values that a control plane has sent.

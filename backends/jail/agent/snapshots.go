@@ -31,7 +31,7 @@ func (h volumeHandlers) logged(do func(http.ResponseWriter, *http.Request) (any,
 }
 
 func (h volumeHandlers) listSnapshots(ctx context.Context, r request) (int, any, error) {
-	list, err := h.manager.Volumes.Snapshots.List(ctx, r.name)
+	list, err := h.volumes.Snapshots.List(ctx, r.name)
 
 	return http.StatusOK, list, err
 }
@@ -56,23 +56,23 @@ func (h volumeHandlers) takeSnapshot(_ http.ResponseWriter, r *http.Request) (an
 		return nil, err
 	}
 
-	return h.manager.Volumes.Snapshots.Take(r.Context(), r.PathValue("name"), maxPause)
+	return h.volumes.Snapshots.Take(r.Context(), r.PathValue("name"), maxPause)
 }
 
 func (h volumeHandlers) deleteSnapshot(_ http.ResponseWriter, r *http.Request) (any, error) {
-	return h.manager.Volumes.Snapshots.Delete(r.Context(), r.PathValue("name"), r.URL.Query().Get("snapshot"))
+	return h.volumes.Snapshots.Delete(r.Context(), r.PathValue("name"), r.URL.Query().Get("snapshot"))
 }
 
 func (h volumeHandlers) restoreVolume(_ http.ResponseWriter, r *http.Request) (any, error) {
 	query := r.URL.Query()
 
-	return h.manager.Volumes.Snapshots.Restore(r.Context(), r.PathValue("name"), query.Get("snapshot"), query.Get("only") == "true")
+	return h.volumes.Snapshots.Restore(r.Context(), r.PathValue("name"), query.Get("snapshot"), query.Get("only") == "true")
 }
 
 func (h volumeHandlers) importVolume(w http.ResponseWriter, r *http.Request) (any, error) {
 	body := &upload{body: r.Body, control: http.NewResponseController(w)}
 
-	restored, err := h.manager.Volumes.Archives.Import(
+	restored, err := h.volumes.Archives.Import(
 		r.Context(),
 		r.PathValue("name"),
 		r.URL.Query().Get("replace") == "true",
@@ -137,7 +137,7 @@ func (h volumeHandlers) exportVolume(w http.ResponseWriter, r *http.Request) err
 
 	maxPause, err := parseMaxPause(r)
 	if err == nil {
-		err = h.manager.Volumes.Archives.Export(
+		err = h.volumes.Archives.Export(
 			r.Context(),
 			r.PathValue("name"),
 			r.URL.Query().Get("snapshot"),

@@ -8,22 +8,22 @@ import (
 
 	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/api/jailapi"
-	"github.com/tlspu/keel/backends/jail"
+	"github.com/tlspu/keel/backends/jail/volume"
 )
 
 // volumeHandlers serve volumes, and their snapshots and backups.
 type volumeHandlers struct {
 	log     *slog.Logger
-	manager *jail.Manager
+	volumes *volume.Host
 }
 
 func (h volumeHandlers) list(ctx context.Context, _ request) (int, any, error) {
-	all, err := h.manager.Volumes.Catalog.List(ctx)
+	all, err := h.volumes.Catalog.List(ctx)
 	return http.StatusOK, all, err
 }
 
 func (h volumeHandlers) get(ctx context.Context, r request) (int, any, error) {
-	all, err := h.manager.Volumes.Catalog.List(ctx)
+	all, err := h.volumes.Catalog.List(ctx)
 	if err != nil {
 		return 0, nil, err
 	}
@@ -37,5 +37,5 @@ func (h volumeHandlers) get(ctx context.Context, r request) (int, any, error) {
 }
 
 func (h volumeHandlers) remove(ctx context.Context, r request) (int, any, error) {
-	return http.StatusOK, struct{}{}, unlessBusy(ctx, h.manager.Volumes.Catalog.Delete(ctx, r.name))
+	return http.StatusOK, struct{}{}, unlessBusy(ctx, h.volumes.Catalog.Delete(ctx, r.name))
 }

@@ -1,0 +1,95 @@
+// Package workload works out what a jail runs, from its spec, its image and its Secrets.
+package workload
+
+import (
+	"cmp"
+	"slices"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/image"
+)
+
+// A Workload is one version of a jail. Its methods change nothing that it points to.
+type Workload struct {
+	Spec    *apijail.Spec
+	Image   *image.Image // nil for a base image
+	Secrets apijail.SecretValues
+}
+
+// EffectiveSpec returns the spec with the values of its Secrets.
+func (w Workload) EffectiveSpec() *apijail.Spec {
+	return new(w.Spec.WithSecrets(w.Secrets))
+}
+
+// WithSecretsIn expands $(NAME) in the arguments of a probe, as in those of the command.
+func (w Workload) WithSecretsIn(argv []string) []string {
+	probe := apijail.Spec{Command: argv, Env: w.Spec.Env}
+
+	return probe.WithSecrets(w.Secrets).Command
+}
+
+// Command combines the spec with the image's defaults, by the rules of a Kubernetes container.
+func (w Workload) Command() driver.Command {
+	spec := w.EffectiveSpec()
+	img := cmp.Or(w.Image, &image.Image{})
+
+	c := driver.Command{
+		User:       cmp.Or(spec.User, img.User),
+		Dir:        cmp.Or(spec.WorkingDir, img.WorkingDir),
+		Env:        slices.Clone(img.Env),
+		StopSignal: cmp.Or(spec.Lifecycle.StopSignal, img.StopSignal),
+	}
+
+	switch {
+	case len(spec.Command) > 0:
+		c.Argv = slices.Concat(spec.Command, spec.Args)
+	case len(spec.Args) > 0:
+		c.Argv = slices.Concat(img.Entrypoint, spec.Args)
+
+		// The first argument is then the program, whose name appears in messages.
+		if len(img.Entrypoint) == 0 {
+			c.Argv[0] = w.Spec.Args[0]
+		}
+	default:
+		c.Argv = slices.Concat(img.Entrypoint, img.Cmd)
+	}
+
+	for _, e := range spec.Env {
+		c.Env = append(c.Env, e.Name+"="+e.Value)
+	}
+
+	return c
+}
+
+// Sandbox returns how the jail differs from the default one, on a host with this operating system.
+func (w Workload) Sandbox(system string) driver.Sandbox {
+	spec := w.Spec
+	security := spec.SecurityContext
+
+	// s6-overlay, OpenRC and BusyBox's init refuse to run as another process than PID 1.
+	bringsInit := system == "linux" && slices.Contains([]string{"/init", "/sbin/init"}, w.Command().Argv[0])
+
+	return driver.Sandbox{
+		NoInit:          isFalse(spec.Init) || (spec.Init == nil && bringsInit),
+		Capabilities:    security.Capabilities,
+		NoNewPrivileges: isFalse(security.AllowPrivilegeEscalation),
+		ReadOnlyRoot:    security.ReadOnlyRootFilesystem,
+		Sysctls:         security.Sysctls,
+		Devices:         spec.Devices,
+		Tmpfs:           spec.Tmpfs,
+	}
+}
+
+// isFalse reports whether an optional field is declared as false.
+func isFalse(value *bool) bool { return value != nil && !*value }
+
+// ReadinessProbe returns the declared probe, or else the image's HEALTHCHECK, or nil.
+func (w Workload) ReadinessProbe() *apijail.Probe {
+	spec := w.Spec
+	if spec.ReadinessProbe != nil || w.Image == nil || isFalse(spec.ImageHealthcheck) {
+		return spec.ReadinessProbe
+	}
+
+	return w.Image.Healthcheck.Probe()
+}
