@@ -1,6 +1,6 @@
 #!/bin/sh
-# Runs tests through gotestsum, and ends with the 20 slowest. With CI=true, a skipped test
-# or a missing race detector is a failure.
+# Runs tests through gotestsum, and ends with a summary. CI=true adds the race detector and the
+# checks of builds, and makes a skipped test a failure.
 #
 # Usage: run.sh main               all unit, contract and model tests, and the main scenarios
 #        run.sh system [SUITE...]  the given system suites, or all of them
@@ -11,26 +11,34 @@
 # shellcheck disable=SC2046,SC2086
 set -eu
 
+# Tests create the files of a host, and expect them to have the modes that they ask for.
+umask 022
+
 suites=$(awk '/^[a-z]/ { print $1 }' test/suites.txt | uniq)
+cores=$(getconf _NPROCESSORS_ONLN)
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 status=0
 
+is_ci() { [ "${CI:-}" = true ]; }
+
 # run passes its arguments to go test. A failure is remembered, so that the rest still runs.
 # make lint runs vet. Many tests wait for a real part, so more packages run than there are cores.
 run() {
-	gotestsum --format-hide-empty-pkg --jsonfile "$work/last" -- -vet=off -timeout 60m "$@" || status=1
+	gotestsum --format-hide-empty-pkg --hide-summary=skipped --jsonfile "$work/last" -- -vet=off -timeout 60m "$@" || status=1
 	cat "$work/last" >>"$work/events"
 }
 
 # prebuild makes the binary and the image that all suites share.
 prebuild() {
-	export KEEL_TEST_BINARY="$PWD/bin/keel" KEEL_TEST_IMAGE="$work/image.tar"
-	make -s build image IMAGE_FILE="$KEEL_TEST_IMAGE" IMAGE_ARCH="$(go env GOARCH)" >/dev/null
-}
+	export KEEL_TEST_BINARY="$PWD/bin/keel"
+	make -s build
 
-has_c_compiler() {
-	printf '#include <stdlib.h>\nint main(void) { return 0; }\n' | $(go env CC) -x c -o /dev/null - 2>/dev/null
+	# Only root can boot the hosts that run the image.
+	if [ "$(id -u)" = 0 ]; then
+		export KEEL_TEST_IMAGE="$work/image.tar"
+		make -s image IMAGE_FILE="$KEEL_TEST_IMAGE" IMAGE_ARCH="$(go env GOARCH)" >/dev/null
+	fi
 }
 
 # Neither these packages nor their tests start a goroutine. The race detector could find nothing in
@@ -41,19 +49,16 @@ run_unit_tests() {
 	printf '/test/%s$\n' $suites >"$work/system"
 	go list work | grep -v -f "$work/system" >"$work/unit"
 
-	run -p 3 $(grep -E "$sequential" "$work/unit")
-	packages=$(grep -v -E "$sequential" "$work/unit")
-
-	if has_c_compiler; then
-		# By default, every process with the race detector sleeps before it exits.
-		export CGO_ENABLED=1 GORACE=atexit_sleep_ms=0
-		run -race -p 4 $packages
+	if ! is_ci; then
+		run -p "$((cores + 2))" $(cat "$work/unit")
 		return
 	fi
 
-	echo 'The race detector needs a C compiler: apt-get install gcc libc6-dev' >&2
-	[ "${CI:-}" != true ] || exit 1
-	run -p 4 $packages
+	run -p 3 $(grep -E "$sequential" "$work/unit")
+
+	# By default, every process with the race detector sleeps before it exits.
+	export CGO_ENABLED=1 GORACE=atexit_sleep_ms=0
+	run -race -p 4 $(grep -v -E "$sequential" "$work/unit")
 }
 
 # run_suites PARALLEL PATTERN SUITE... runs the matching tests of system suites. Keel is another
@@ -90,7 +95,7 @@ system)
 	[ $# -gt 0 ] || set -- $suites
 	prebuild
 	# Whole suites boot several hosts each. On fewer cores, their timeouts would measure each other.
-	run_suites "$(($(getconf _NPROCESSORS_ONLN) / 2 + 1))" . "$@"
+	run_suites "$((cores / 2 + 1))" . "$@"
 	;;
 *)
 	echo 'Usage: run.sh main | system [SUITE...]' >&2
@@ -98,11 +103,17 @@ system)
 	;;
 esac
 
-echo
-echo 'The 20 slowest tests:'
-gotestsum tool slowest --jsonfile "$work/events" --threshold 0 --num 20
+if is_ci; then
+	printf '\nThe 20 slowest tests:\n'
+	gotestsum tool slowest --jsonfile "$work/events" --threshold 0 --num 20
+fi
 
-if [ "${CI:-}" = true ] && grep -q '"Action":"skip".*"Test":' "$work/events"; then
+echo
+go run ./tools/testsummary <"$work/events"
+
+if ! is_ci; then
+	echo 'To run the rest, with the race detector, as root on Debian: CI=true make parts test test-system'
+elif grep -q '"Action":"skip".*"Test":' "$work/events"; then
 	echo 'Skipped tests are not allowed with CI=true.' >&2
 	exit 1
 fi

@@ -1,6 +1,8 @@
 package appliance
 
 import (
+	"cmp"
+	"fmt"
 	"maps"
 	"os"
 	"strings"
@@ -17,9 +19,12 @@ const adminKey = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIBBBBBBBBBBBBBBBBBBBBBBBBB
 func adminHost(t *testing.T) (files appliancetest.Tree, spec string) {
 	t.Helper()
 
+	// sshd accepts the files of the user, and those of root.
+	uid := cmp.Or(os.Geteuid(), 1000)
+
 	files, spec = appliancetest.Example(t, "../..")
 	maps.Copy(files, appliancetest.Tree{
-		"etc/passwd":                    "ops:x:1000:1000::/home/ops:/bin/sh\n",
+		"etc/passwd":                    fmt.Sprintf("ops:x:%d:1000::/home/ops:/bin/sh\n", uid),
 		"etc/group":                     "ops:x:1000:\nsudo:x:27:ops\n",
 		"etc/shadow":                    "ops:*:1:0:99999:7:::\n",
 		"etc/sudoers":                   "%sudo ALL=(ALL) NOPASSWD: ALL\n",

@@ -7,6 +7,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/tlspu/keel/test/parts"
 )
 
 // build compiles the main package in dir and returns the program's path.
@@ -37,6 +39,8 @@ func run(t *testing.T, program string, args ...string) (code int, stdout, stderr
 }
 
 func TestKeel_isBuiltStaticAndStamped(t *testing.T) {
+	parts.Need(t, "CI=true")
+
 	keel := build(t, ".", "-ldflags", "-s -w -X github.com/tlspu/keel/cmd/cli.version=v1.2.3 -X github.com/tlspu/keel/cmd/cli.commit=abc")
 	if code, out, errs := run(t, keel, "version"); code != 0 || !strings.HasPrefix(out, "keel v1.2.3\ncommit abc\ngo1.") || errs != "" {
 		t.Errorf("exit %d, out %q, err %q", code, out, errs)
@@ -87,6 +91,8 @@ func (Handler) Ensure(ctx context.Context, root string, params map[string]string
 // TestKeel_privateBuild builds the example of the package comment as a separate module,
 // and runs it.
 func TestKeel_privateBuild(t *testing.T) {
+	parts.Need(t, "CI=true")
+
 	dir := t.TempDir()
 	private := filepath.Join(dir, "private")
 	write := func(name, content string) {

@@ -17,11 +17,22 @@ func TestDocs(t *testing.T) {
 		t.Fatal(err)
 	}
 
+	// The modes in a checkout depend on the umask of its owner, and Keel judges SSH keys by them as sshd does.
+	copies := t.TempDir()
+	for name, source := range map[string]string{
+		"/examples": "/docs/examples",
+		"/root":     "/test/fixtures/diff/appliance-static/root",
+	} {
+		if err := os.CopyFS(copies+name, os.DirFS(top+source)); err != nil {
+			t.Fatal(err)
+		}
+	}
+
 	env := append(os.Environ(),
 		"PATH="+keel(t)+":"+os.Getenv("PATH"),
 		"KEEL_CONFIG=/dev/null",
-		"EXAMPLES="+top+"/docs/examples",
-		"ROOT="+top+"/test/fixtures/diff/appliance-static/root",
+		"EXAMPLES="+copies+"/examples",
+		"ROOT="+copies+"/root",
 	)
 
 	for _, name := range []string{

@@ -4,6 +4,7 @@
 # $KEEL_BIN. It runs as any user and without a network. A test compares its output with
 # the docs.
 set -eu
+umask 022 # the output shows the modes of files
 top=$(cd "$(dirname "$0")/../.." && pwd)
 PATH=${KEEL_BIN:-$top/bin}:$PATH
 

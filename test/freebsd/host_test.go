@@ -18,8 +18,8 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// patience is how long an emulated machine may take for one step, such as a reboot.
-const patience = 6 * time.Minute
+// stepTimeout is how long an emulated machine may take for one step, such as a reboot.
+const stepTimeout = 6 * time.Minute
 
 // A host is a FreeBSD machine on which root can log in with SSH.
 type host struct {
@@ -96,7 +96,7 @@ func guide(t *testing.T, section string) string {
 
 // try runs a script, which ends at the first failure, and returns its output.
 func (h host) try(script string, input io.Reader) (string, error) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(h.Context()), 5*patience)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(h.Context()), 5*stepTimeout)
 	defer cancel()
 
 	quoted := "'" + strings.ReplaceAll(script, "'", `'\''`) + "'"
@@ -146,7 +146,7 @@ func (h host) eventually(script string) {
 	h.Helper()
 
 	var out string
-	err := wait.Poll{Interval: time.Second, Timeout: patience}.Until(h.Context(), func() (done bool, _ error) {
+	err := wait.Poll{Interval: time.Second, Timeout: stepTimeout}.Until(h.Context(), func() (done bool, _ error) {
 		var failed error
 		out, failed = h.try(script, nil)
 

@@ -15,7 +15,8 @@ import (
 
 // Need skips t, or fails it if CI=true, unless every named dependency exists. A name is
 // "root", a directory that Dir knows, "cgroup2" or "mounted root" (mounts of this process),
-// "/dev/fuse", "/dev/loop-control", a command that Path knows, or a command on PATH.
+// "/dev/fuse", "/dev/loop-control", a command that Path knows, or a command on PATH. A slow check
+// of the build needs "CI=true".
 func Need(t testing.TB, names ...string) {
 	t.Helper()
 
@@ -85,6 +86,10 @@ func find(name string) error {
 	case "root":
 		if os.Geteuid() != 0 {
 			return fmt.Errorf("run the tests as root")
+		}
+	case "CI=true":
+		if os.Getenv("CI") != "true" {
+			return fmt.Errorf("set it to run the checks that build Keel again")
 		}
 	case "/dev/fuse":
 		if _, err := os.Stat(name); err != nil {

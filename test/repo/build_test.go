@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/tlspu/keel/test/parts"
 )
 
 // build runs the Makefile's build command in a checkout, with another version, and
@@ -31,6 +33,8 @@ func build(t *testing.T, checkout, version string) string {
 }
 
 func TestBuild_isStaticStampedAndReproducible(t *testing.T) {
+	parts.Need(t, "CI=true")
+
 	const version = "v1.2.3-4-gabc"
 	binary := build(t, top, version)
 	f, err := elf.Open(binary)

@@ -29,6 +29,8 @@ func openIn(t *testing.T, dir string) driver.Driver {
 }
 
 func TestSnapshots_contract(t *testing.T) {
+	parts.Need(t, "root") // destroying a dataset unmounts it
+
 	contract.Snapshots(t, contract.SnapshotHost{Driver: openIn(t, t.TempDir()), Pool: linux.Pool})
 }
 
