@@ -31,7 +31,10 @@ as_user() {
 chown $user "$home" "$home/keel"
 
 # The user reuses what root has downloaded and compiled, but cannot change it.
-CGO_ENABLED=0 go list -trimpath -buildvcs=false -export -test work >/dev/null
+export CGO_ENABLED=0 GOFLAGS='-trimpath -buildvcs=false'
+go list -export -test work >/dev/null
+GOWORK=off go -C tools/dev list -export gotest.tools/gotestsum >/dev/null
+
 mount --bind -o ro "$(go env GOROOT)" "$home/goroot"
 mount --bind -o ro "$(go env GOMODCACHE)" "$home/modules"
 mount -t overlay -o "lowerdir=$(go env GOCACHE),upperdir=$home/upper,workdir=$home/work" overlay "$home/cache"

@@ -200,10 +200,10 @@ func (c *campaign) step() {
 	spec := c.mutate()
 	c.declare(spec)
 
-	before := c.snapshot()
+	before := c.readFiles()
 	plan, planCode := c.run(apply + " --dry-run")
 	out, code := c.run(apply)
-	after := c.snapshot()
+	after := c.readFiles()
 
 	check := func(err error) {
 		c.t.Helper()
@@ -269,9 +269,9 @@ func (c *campaign) checkLogins(logins map[string]bool, code int) error {
 }
 
 // undo returns an error unless keel spec undo restores the files, and the host works as before.
-func (c *campaign) undo(before snapshot) error {
+func (c *campaign) undo(before hostFiles) error {
 	out, code := c.run("keel spec undo")
-	if changed := before.changed(c.snapshot()); code != 0 || len(changed) > 0 {
+	if changed := before.changed(c.readFiles()); code != 0 || len(changed) > 0 {
 		return fmt.Errorf("undo exits %d, and leaves %q:\n%s", code, changed, out)
 	}
 

@@ -60,7 +60,7 @@ func TestUpgrade(t *testing.T) {
 
 	next := append(current, 0)
 
-	o := bootCluster(t).runObserved(defaultTimings(), "")
+	o := bootObserved(t, defaultTimings())
 	before := o.workloads()
 
 	o.operate(o.commands(upgradeGuide, "A jail cluster"))

@@ -12,19 +12,19 @@ import (
 	"syscall"
 )
 
-// A file is what a snapshot knows of a path.
+// A file is what hostFiles knows of a path.
 type file struct {
 	attributes string
 	content    string // or the target of a symlink
 }
 
-type snapshot map[string]file
+type hostFiles map[string]file
 
-// snapshot reads the configuration and the home directories.
-func (h host) snapshot() snapshot {
+// readFiles reads the configuration and the home directories.
+func (h host) readFiles() hostFiles {
 	h.t.Helper()
 
-	s := snapshot{}
+	s := hostFiles{}
 
 	for _, dir := range []string{"/etc", "/home", "/root"} {
 		h.must(filepath.Walk(h.Root()+dir, func(path string, info fs.FileInfo, err error) error {
@@ -56,7 +56,7 @@ func (h host) snapshot() snapshot {
 }
 
 // changed returns the paths that differ.
-func (s snapshot) changed(other snapshot) (paths []string) {
+func (s hostFiles) changed(other hostFiles) (paths []string) {
 	all := maps.Clone(s)
 	maps.Copy(all, other)
 
@@ -78,7 +78,7 @@ var commandEffects = map[string]*regexp.Regexp{
 }
 
 // checkPlan returns an error unless the output of a dry run tells exactly how s became after.
-func (s snapshot) checkPlan(plan string, after snapshot) error {
+func (s hostFiles) checkPlan(plan string, after hostFiles) error {
 	predicted, err := s.patch(plan)
 	if err != nil {
 		return err
@@ -121,7 +121,7 @@ func sameLines(shown, actual string) bool {
 var hunkHeader = regexp.MustCompile(`^@@ -\d+(?:,\d+)? \+(\d+)(,0)?`)
 
 // patch applies the indented diffs in a plan, and returns the new contents by path.
-func (s snapshot) patch(plan string) (map[string]string, error) {
+func (s hostFiles) patch(plan string) (map[string]string, error) {
 	contents := map[string]string{}
 	path := ""
 	at := 0
