@@ -13,7 +13,6 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	apispec "github.com/tlspu/keel/api/appliance"
-
 	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/backends/appliance/observe"
 	"github.com/tlspu/keel/core/command"
@@ -182,4 +181,10 @@ func Example(tb testing.TB, top string) (files Tree, spec string) {
 	}
 
 	return files, read("instance.yaml")
+}
+
+// ProcStat returns the content of /proc/PID/stat for a process without a terminal. started is in clock ticks.
+func ProcStat(pid int, name string, parent, started int) string {
+	return fmt.Sprintf("%d (%s) S %d 7 7 0 -1 4194560 11 12 13 14 15 16 17 18 20 0 1 0 %d 8724480 900\n",
+		pid, name, parent, started)
 }

@@ -20,3 +20,63 @@ func TestCheckTunnels_withoutWireGuardTools(t *testing.T) {
 		}
 	}
 }
+
+func TestClosed(t *testing.T) {
+	rules := Ruleset{"tcp dport { 22, 80 } accept", `iifname "wg0" tcp dport 6379 accept`}
+	sockets := `tcp LISTEN 0 1 0.0.0.0:22 0.0.0.0:*
+udp UNCONN 0 0 0.0.0.0:80 0.0.0.0:*
+udp UNCONN 0 0 [::]:546 [::]:*
+tcp LISTEN 0 1 127.0.0.1:3306 0.0.0.0:*
+tcp LISTEN 0 1 0.0.0.0:6379 0.0.0.0:*
+`
+
+	closed, err := rules.Closed(t.Context(), appliancetest.HostAt(t, t.TempDir(), outputs{"ss": sockets}))
+	if err != nil || len(closed) != 2 || closed[0].Port != 80 || closed[1].Port != 6379 {
+		t.Errorf("got %v, %v", closed, err)
+	}
+
+	_, err = rules.Closed(t.Context(), appliancetest.HostAt(t, t.TempDir(), outputs{}))
+	expectError(t, "ss fails", err, "cannot list")
+}
+
+func TestCheckTunnels(t *testing.T) {
+	const (
+		config = "etc/wireguard/wg0.conf"
+		up     = "sys/class/net/wg0"
+		atBoot = "etc/systemd/system/multi-user.target.wants/wg-quick@wg0.service"
+
+		listens = "[Interface]\nListenPort = 51999\n"
+		peer    = "[Peer]\nPublicKey = AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=\n"
+		dials   = peer + "Endpoint = 192.0.2.9:51820\n"
+	)
+
+	wg := outputs{"wg show all": "wg0\t40000\n", "wg show wg0": "40000\n"}
+
+	tests := []struct {
+		name    string
+		files   tree
+		run     outputs
+		process string // on the closed port 40000
+		refused bool
+	}{
+		{"no tunnel", nil, nil, "avahi-daemon", false},
+		{"OpenVPN", nil, nil, "openvpn", true},
+		{"WireGuard in the kernel", nil, wg, "", true},
+		{"it is up", tree{config: listens, up: "directory"}, nil, "", true},
+		{"it starts at boot", tree{config: listens, atBoot: ""}, nil, "", true},
+		{"it is unused", tree{config: listens}, nil, "", false},
+		{"its port is open", tree{config: "[Interface]\nListenPort = 51820\n", up: "directory"}, nil, "", false},
+		{"it only dials out", tree{config: "[Interface]\n" + dials, up: "directory"}, wg, "wireguard-go", false},
+		{"it also listens", tree{config: listens + dials, up: "directory"}, nil, "", true},
+		{"it waits on a random port", tree{config: "[Interface]\n" + peer, up: "directory"}, wg, "", true},
+		{"its files are unknown", tree{"etc/wireguard": "-> wireguard"}, nil, "", true},
+	}
+	for _, tt := range tests {
+		h := appliancetest.HostAt(t, tt.files.Write(t), tt.run)
+		closed := []observe.Listener{{Protocol: "udp", Port: 40000, Process: tt.process}}
+
+		if err := (Ruleset{"udp dport 51820 accept"}).CheckTunnels(t.Context(), h, closed); (err != nil) != tt.refused {
+			t.Errorf("%s: got %v", tt.name, err)
+		}
+	}
+}

@@ -53,7 +53,15 @@ func newNode(t *testing.T, rollout string) *node {
 	return n
 }
 
-func (n *node) Sync(context.Context)                         {}
+// Sync also plays the watchdog of runUpdate, for which the Manager waits after an abort.
+func (n *node) Sync(ctx context.Context) {
+	tx := n.manager.store.transaction("one")
+
+	if phase, _ := tx.Phase(); phase == rollback.Aborted && n.stopAgent != nil {
+		must(n.t, tx.Revert(ctx))
+	}
+}
+
 func (n *node) Deleted(string) bool                          { return false }
 func (n *node) Invalidate(string)                            {}
 func (n *node) Rollouts() []string                           { return nil }

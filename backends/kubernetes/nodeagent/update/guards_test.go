@@ -1,0 +1,281 @@
+package update
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/nodeconfig/claims"
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/restart"
+	"github.com/tlspu/keel/core/rollback"
+	"github.com/tlspu/keel/test/nodetest"
+)
+
+func must(t *testing.T, err error) {
+	t.Helper()
+
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+const withSecret = "secrets: [{namespace: ns, name: s, as: s}], rollout: {}"
+
+// attemptAtDesired returns the state of a node that is about to apply what is declared.
+func (n *node) attemptAtDesired() *state {
+	c := n.Desired("one")
+
+	revision, err := c.Revision()
+	must(n.t, err)
+
+	s := n.manager.store.stateOf(c)
+	s.Attempt = &attempt{Revision: revision, Rollout: *c.Rollout}
+
+	return s
+}
+
+func TestBegin_isSensitiveIfAnyRevisionIs(t *testing.T) {
+	for _, holder := range []string{"none", "next", "current", "previous", "a neighbour"} {
+		n := newNode(t, "rollout: {}")
+		n.declare("{{ .Secrets.s.key }}", withSecret)
+		secret := n.attemptAtDesired().Attempt.Revision
+
+		if holder != "next" {
+			n.declare("new", "services: [a.service], rollout: {}")
+		}
+
+		s := n.attemptAtDesired()
+
+		switch holder {
+		case "current":
+			s.Current = secret
+		case "previous":
+			s.Previous = secret
+		case "a neighbour":
+			n.manager.host.Claims.Set("two", &claims.Claimant{SensitiveUnits: []string{"a.service"}})
+		}
+
+		_ = n.manager.begin(t.Context(), s, n.Desired("one")) // there is no systemd
+
+		if s.Attempt.Sensitive != (holder != "none") {
+			t.Errorf("with a Secret in %s: sensitive is %t", holder, s.Attempt.Sensitive)
+		}
+	}
+}
+
+func TestBegin_rollsBackOnlyWithAnUndoLog(t *testing.T) {
+	n := newNode(t, "rollout: {}")
+
+	s := n.attemptAtDesired()
+	s.Attempt.Grant.Rollback = true
+
+	if err := n.manager.begin(t.Context(), s, n.Desired("one")); !strings.Contains(fmt.Sprint(err), "no undo log") {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestChecks_ofASensitiveUpdateQuoteNothing(t *testing.T) {
+	failure := &command.ExitError{Code: 1, Stderr: "swordfish"}
+	quoting := Check{Name: "runtime", QuotesConfig: true, Run: func(context.Context, bool) error { return failure }}
+
+	h := healthChecker{gate: &node{checks: []Check{quoting}}}
+	h.env.Run = command.RunnerFunc(func(context.Context, command.Cmd) ([]byte, error) { return nil, failure })
+
+	for _, sensitive := range []bool{false, true} {
+		a := &attempt{Sensitive: sensitive, Rollout: v1alpha1.Rollout{HealthChecks: []string{"script"}}}
+
+		for _, err := range runChecks(t.Context(), h.checks(a), true) {
+			if err == nil || strings.Contains(err.Error(), "swordfish") == sensitive {
+				t.Errorf("sensitive: %t; got %v", sensitive, err)
+			}
+		}
+	}
+}
+
+func TestTakeBaseline_excusesNeitherTyposNorEarlierDamage(t *testing.T) {
+	for status, damage := range map[int]*baseline{127: nil, 1: {}} {
+		var h healthChecker
+		h.env.Log = nodetest.Log(t)
+		h.env.Run = command.RunnerFunc(func(context.Context, command.Cmd) ([]byte, error) {
+			return nil, &command.ExitError{Code: status}
+		})
+
+		a := &attempt{Rollout: v1alpha1.Rollout{HealthChecks: []string{"script"}}}
+
+		before, err := h.takeBaseline(t.Context(), &state{Attempt: a, Damage: damage}, restart.Units{})
+		must(t, err)
+
+		a.baseline = before
+
+		for _, applied := range []bool{false, true} {
+			if err := errors.Join(runChecks(t.Context(), h.checks(a), applied)...); (err != nil) != applied {
+				t.Errorf("exit status %d, applied: %t; got %v", status, applied, err)
+			}
+		}
+	}
+}
+
+func TestRecord_keepsNoCopyOfARemovedSecret(t *testing.T) {
+	n := newNode(t, "rollout: {}")
+	n.declare("{{ .Secrets.s.key }}", withSecret)
+	secret := n.attemptAtDesired().Attempt.Revision
+
+	n.spec = "type: setting, params: {path: /etc/two, value: new}, prune: true, rollout: {}"
+	s := n.attemptAtDesired()
+	s.Current = secret
+
+	tx := n.manager.store.transaction("one")
+	must(t, tx.Log().Save(t.Context(), "/etc/one"))
+
+	n.manager.record(t.Context(), s, tx, rollback.Committed, nil)
+
+	records, err := tx.Log().Records()
+	must(t, err)
+
+	hasCopy := slices.ContainsFunc(records, func(r *host.UndoRecord) bool { return r.File != nil })
+	if hasCopy || s.Previous != nil || s.Irreversible == "" {
+		t.Errorf("has a copy: %t; previous revision %v; irreversible: %q", hasCopy, s.Previous, s.Irreversible)
+	}
+}
+
+func TestRun_writesNothingOnceItIsDecided(t *testing.T) {
+	for name, tt := range map[string]struct {
+		change  func(*run)
+		wantErr string
+	}{
+		"the watchdog has taken over": {func(*run) {}, "was aborted"},
+		"the NodeConfig is another":   {func(r *run) { r.state.UID = "deleted" }, "was deleted"},
+	} {
+		n := waitingNode(t)
+		r := &run{manager: n.manager, state: n.attemptAtDesired(), tx: n.manager.store.transaction("one")}
+
+		must(t, r.tx.Save(t.Context(), string(rollback.Aborted), rollback.Update{}))
+		tt.change(r)
+
+		if _, err := r.lock(t.Context()); !strings.Contains(fmt.Sprint(err), tt.wantErr) {
+			t.Errorf("%s: got %v", name, err)
+		}
+	}
+}
+
+type reversible struct {
+	nodetest.Setting
+	handler.AlwaysReversible
+}
+
+// broken is a setting that fails after its change.
+type broken struct{ reversible }
+
+func (b broken) Ensure(ctx context.Context, c handler.Call) (bool, error) {
+	changed, err := b.Setting.Ensure(ctx, c)
+	return changed, errors.Join(err, errors.New("it is broken"))
+}
+
+func TestFailedUpdateIsRolledBackAndNotRepeated(t *testing.T) {
+	crashes := func(_ context.Context, applied bool) error {
+		if applied {
+			return &decisiveError{errors.New("it is broken")}
+		}
+
+		return nil
+	}
+
+	for name, sabotage := range map[string]func(*node){
+		"a handler fails": func(n *node) { n.Env.Handlers.Register("next", broken{reversible{Setting: n.Handler}}) },
+		"a check fails": func(n *node) {
+			n.Env.Handlers.Register("next", reversible{Setting: n.Handler})
+			n.checks = []Check{{Name: "app", Run: crashes}}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+
+			n := newNode(t, "rollout: {}")
+			sabotage(n)
+
+			n.spec = "type: next, params: {path: /etc/one, value: new}, rollout: {minReadySeconds: 0}"
+			n.expect(v1alpha1.PhaseWaiting, "old")
+
+			n.runUpdate()
+			n.expect(v1alpha1.PhaseRolledBack, "old")
+
+			if strings.Contains(n.report.Message, "unhealthy for") {
+				t.Errorf("it was not rolled back at once: %s", n.report.Message)
+			}
+
+			n.grant.ID = 2
+			n.expect(v1alpha1.PhaseRolledBack, "old")
+
+			n.grant.ID = 0
+			n.spec = strings.Replace(n.spec, "minReadySeconds: 0", "retry: 1", 1)
+			n.expect(v1alpha1.PhaseWaiting, "old")
+		})
+	}
+}
+
+func TestRecordRollback_remembersEarlierDamage(t *testing.T) {
+	n := waitingNode(t)
+
+	s := n.attemptAtDesired()
+	s.Damage = &baseline{}
+	s.recordRollback(n.Env.Now(), rollback.Result{Cause: "a test"}, nil)
+	s.Attempt = nil
+
+	must(t, n.manager.store.save(t.Context(), s))
+	n.expect(v1alpha1.PhaseFailed, "old")
+
+	n.declare("old", "rollout: {}")
+	n.expect(v1alpha1.PhaseWaiting, "old") // although the host matches
+}
+
+func TestEnforcingAgainNeedsAGrant(t *testing.T) {
+	for spec, phase := range map[string]v1alpha1.Phase{
+		"mode: Audit":                         "",
+		"nodeSelector: {matchLabels: {a: b}}": v1alpha1.PhaseIdle,
+	} {
+		n := newNode(t, "rollout: {}")
+		n.Edit(t, "edited")
+
+		n.declare("old", "rollout: {}, "+spec)
+		n.expect(phase, "edited")
+
+		n.declare("old", "rollout: {}")
+		n.expect(v1alpha1.PhaseWaiting, "edited")
+	}
+}
+
+func TestStateOf_belongsToOneUID(t *testing.T) {
+	n := newNode(t, "rollout: {}")
+
+	recreated := n.Desired("one")
+	recreated.UID = "other"
+
+	if got := n.manager.Enforced(recreated); got != nil {
+		t.Errorf("the revision %s of a deleted NodeConfig is enforced", got.ID)
+	}
+}
+
+func TestDrainNeedsACluster(t *testing.T) {
+	n := newNode(t, "rollout: {}")
+	n.manager.Coordinator = nil
+	n.declare("new", "rollout: {disruption: Drain}")
+
+	if s := n.manager.Select(t.Context(), n.Desired("one")); !strings.Contains(fmt.Sprint(s.Held), "needs a cluster") {
+		t.Errorf("got %v", s.Held)
+	}
+}
+
+func TestGrantOfTheOtherAgentIsIgnored(t *testing.T) {
+	n := waitingNode(t)
+	n.manager.Kata = true
+	n.grant = v1alpha1.Grant{ID: 1, NodeConfig: "one", Revision: n.report.UpdateRevision}
+
+	n.expect(v1alpha1.PhaseWaiting, "old")
+}

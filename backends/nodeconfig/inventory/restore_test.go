@@ -1,0 +1,502 @@
+package inventory
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/test/contract"
+)
+
+func must(t *testing.T, err error) {
+	t.Helper()
+
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+const file = "/etc/a"
+
+// A fixture is a host with one object, whose handler is played by the test.
+type fixture struct {
+	t       *testing.T
+	root    string
+	tree    *host.Tree
+	store   *Store
+	spec    handler.Spec
+	options Options
+	claimed bool // by another NodeConfig
+	ran     []command.Cmd
+	runErr  error
+}
+
+func newFixture(t *testing.T) *fixture {
+	f := &fixture{t: t, root: t.TempDir()}
+	f.tree = contract.Open(t, f.root)
+	f.store = Open(f.tree, handler.NewHost(f.root, f.tree, f))
+	f.options.Declared.ID = handler.Path(file)
+	f.write("old\n")
+
+	return f
+}
+
+func (f *fixture) Run(_ context.Context, c command.Cmd) ([]byte, error) {
+	f.ran = append(f.ran, c)
+	return nil, f.runErr
+}
+
+// write changes the file behind Keel's back.
+func (f *fixture) write(content string) { contract.Files(file, content)(f.t, f.root) }
+
+// read returns "" if the file is missing.
+func (f *fixture) read() string {
+	content, _ := os.ReadFile(f.root + file)
+	return string(content)
+}
+
+func (f *fixture) object() *Object {
+	o, err := f.store.Object(IDOf(f.options.Declared.ID), f.spec.Handler, f.store.host.Request(f.spec))
+	must(f.t, err)
+
+	return o
+}
+
+// ensure tracks a change.
+func (f *fixture) ensure(do func(*host.Tree, *Change) error) {
+	ctx := f.t.Context()
+
+	change, err := f.object().Change(ctx, f.options)
+	must(f.t, err)
+	must(f.t, do(f.tree.WithUndo(ctx, change), change))
+	must(f.t, change.Seal(ctx, true, true))
+}
+
+func (f *fixture) putWith(content string, attr host.Attr) {
+	f.ensure(func(tree *host.Tree, _ *Change) error {
+		_, err := tree.Put(f.t.Context(), file, strings.NewReader(content), attr)
+		return err
+	})
+}
+
+func (f *fixture) put(content string) { f.putWith(content, host.Attr{}) }
+
+// edit changes the file as one that is shared.
+func (f *fixture) edit(content string) { f.putWith(content, host.Attr{Shared: true}) }
+
+func (f *fixture) remove() {
+	f.ensure(func(tree *host.Tree, _ *Change) error {
+		_, err := tree.Remove(file)
+		return err
+	})
+}
+
+func (f *fixture) recordCommand() {
+	f.ensure(func(_ *host.Tree, c *Change) error {
+		return c.Record(f.t.Context(), host.Change{UndoRecord: host.UndoRecord{Command: []string{"undo"}}})
+	})
+}
+
+// prune returns why something is kept.
+func (f *fixture) prune() (kept string, err error) {
+	ctx := f.t.Context()
+
+	r, err := f.object().Prepare(ctx, file, func(files []string) ([]string, error) {
+		return slices.DeleteFunc(files, func(string) bool { return f.claimed }), nil
+	})
+	if err != nil {
+		return "", err
+	}
+
+	if r.Acts() {
+		err = Restore(ctx, f.store.host.Call(ctx, f.spec), []*Restoration{r})
+	}
+
+	return strings.Join(r.Kept, "\n"), err
+}
+
+func (f *fixture) expectPruned(wantKept string) {
+	f.t.Helper()
+
+	kept, err := f.prune()
+	if err != nil || (kept == "") != (wantKept == "") || !strings.Contains(kept, wantKept) {
+		f.t.Errorf("kept %q with the error %v, want %q", kept, err, wantKept)
+	}
+}
+
+// stored returns the content of all files of the inventory, and checks that they are private.
+func (f *fixture) stored() string {
+	var all []byte
+
+	must(f.t, filepath.Walk(f.root+Dir, func(name string, info fs.FileInfo, err error) error {
+		if err == nil && info.Mode()&0o077 != 0 {
+			f.t.Errorf("%s has mode %v", name, info.Mode())
+		}
+
+		content, _ := os.ReadFile(name)
+		all = append(all, content...)
+
+		return err
+	}))
+
+	return string(all)
+}
+
+const (
+	changedSince = "someone has changed it"
+	noCopy       = "there is no copy"
+)
+
+func TestRestore_files(t *testing.T) {
+	for name, tt := range map[string]struct {
+		history func(*fixture)
+		want    string
+		kept    string
+	}{
+		"untouched": {func(*fixture) {}, "old\n", "it was there before"},
+		"replaced twice": {func(f *fixture) {
+			f.put("new")
+			f.put("newer")
+		}, "old\n", ""},
+		"created": {func(f *fixture) {
+			must(f.t, os.Remove(f.root+file))
+			f.put("new")
+		}, "", ""},
+		"rewritten by someone": {func(f *fixture) {
+			f.put("new")
+			f.write("theirs")
+		}, "theirs", changedSince},
+		"then a run finds that content": {func(f *fixture) {
+			f.put("new")
+			f.write("theirs")
+			f.put("theirs")
+		}, "theirs", changedSince},
+		"someone changes the mode": {func(f *fixture) {
+			f.put("new")
+			must(f.t, os.Chmod(f.root+file, 0o700))
+		}, "new", changedSince},
+		"claimed by another": {func(f *fixture) {
+			f.put("new")
+			f.claimed = true
+		}, "new", ""},
+		"drift does not return": {func(f *fixture) {
+			f.options.Repair = true
+			f.put("declared")
+		}, "declared", "it was there before"},
+		"removed without prune": {(*fixture).remove, "", noCopy},
+		"removed with it": {func(f *fixture) {
+			f.options.KeepAll = true
+			f.remove()
+		}, "old\n", ""},
+		"too large, and Keel's own content is no original": {func(f *fixture) {
+			f.write(strings.Repeat("x", maxBackupWithoutPrune+1))
+			f.put("new")
+			f.put("newer")
+		}, "newer", noCopy},
+		"a Secret was in place": {func(f *fixture) {
+			f.options.WasSecret = true
+			f.put("new")
+		}, "new", noCopy},
+		"another object replaces a Secret": {func(f *fixture) {
+			f.spec.Sensitive = true
+			f.put("swordfish")
+
+			f.spec.Sensitive = false
+			f.options.Declared.ID = handler.Path("/etc")
+			f.put("new")
+		}, "new", noCopy},
+		"a line beside someone's": {func(f *fixture) {
+			f.edit("old\nours\n")
+			f.write("theirs\nold\nours\n")
+		}, "theirs\nold\n", ""},
+		"a line that someone has changed": {func(f *fixture) {
+			f.edit("ours\n")
+			f.write("theirs\n")
+		}, "theirs\n", changedSince},
+		"a new file that someone has added to": {func(f *fixture) {
+			must(f.t, os.Remove(f.root+file))
+			f.edit("ours\n")
+			f.write("ours\ntheirs\n")
+		}, "theirs\n", ""},
+		"a change without a record": {func(f *fixture) {
+			f.ensure(func(*host.Tree, *Change) error { return nil })
+		}, "old\n", "cannot take this change back"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t)
+			tt.history(f)
+			f.expectPruned(tt.kept)
+
+			if got := f.read(); got != tt.want {
+				t.Errorf("the file has %.40q, want %q", got, tt.want)
+			}
+		})
+	}
+}
+
+func TestRestore_removesOnlyTheEmptyFilesThatKeelCreated(t *testing.T) {
+	for _, created := range []bool{false, true} {
+		f := newFixture(t)
+		f.write("")
+
+		if created {
+			must(t, os.Remove(f.root+file))
+		}
+
+		f.edit("ours\n")
+		f.expectPruned("")
+
+		if _, err := f.tree.Lstat(file); host.IsMissing(err) != created {
+			t.Errorf("created: %t; got %v", created, err)
+		}
+	}
+}
+
+// A setting is a value in the running system.
+type setting struct {
+	handler.Handler
+	value string
+	err   error
+}
+
+func (s *setting) Observe(context.Context, handler.Request) (declared, observed drift.State, err error) {
+	exists := drift.Field{Path: drift.Path{"exists"}, Value: true}
+	value := drift.Path{"value"}
+
+	return drift.State{exists, {Path: value, Value: "new"}}, drift.State{exists, {Path: value, Value: s.value}}, s.err
+}
+
+// manage makes the object one that is in no file.
+func (f *fixture) manage(h handler.Handler) {
+	f.spec.Handler = h
+	f.options.Declared = handler.Object{
+		ID:     handler.Claim{Kind: "setting", Name: "a"},
+		Params: map[string]string{"password": "swordfish"},
+	}
+}
+
+func (f *fixture) set(s *setting, value string) {
+	f.ensure(func(*host.Tree, *Change) error {
+		s.value = value
+		return nil
+	})
+}
+
+func TestRestore_runsCommandsOnlyIfAllIsIntact(t *testing.T) {
+	for name, tt := range map[string]struct {
+		setting setting
+		content string
+		runs    int
+	}{
+		"intact":           {setting{value: "new"}, "new", 1},
+		"another value":    {setting{value: "theirs"}, "new", 0},
+		"another file":     {setting{value: "new"}, "theirs", 0},
+		"an unknown value": {setting{value: "new", err: fs.ErrPermission}, "new", 0},
+	} {
+		f := newFixture(t)
+		f.manage(&tt.setting)
+
+		f.put("new")
+		f.recordCommand()
+		f.recordCommand()
+		f.write(tt.content)
+
+		if _, err := f.prune(); len(f.ran) != tt.runs || !errors.Is(err, tt.setting.err) {
+			t.Errorf("%s: ran %v, with the error %v", name, f.ran, err)
+		}
+		if len(f.ran) > 0 && !slices.Contains(f.ran[0].Env, handler.PruneVariable+"=1") {
+			t.Errorf("%s: the command does not know that it prunes", name)
+		}
+	}
+}
+
+// The caller withholds the output of a command by the type of its error.
+func TestRestore_quotesNoOutputThatIsWithheld(t *testing.T) {
+	for _, withheld := range []bool{false, true} {
+		f := newFixture(t)
+		f.spec.WithholdOutput = withheld
+		f.runErr = &command.ExitError{Code: 1, Stderr: "swordfish"}
+		f.recordCommand()
+
+		if _, err := f.prune(); err == nil || errors.As(err, new(*command.ExitError)) != withheld {
+			t.Errorf("withheld: %t; got %v", withheld, err)
+		}
+	}
+}
+
+type restorer struct{ *setting }
+
+func (r restorer) Capture(context.Context, handler.Request) (handler.ObjectState, error) {
+	return handler.ObjectState{"value": r.value}, r.err
+}
+
+func (r restorer) Restore(_ context.Context, _ handler.Call, states []handler.ObjectState) error {
+	r.value = states[0]["value"]
+	return nil
+}
+
+func TestRestore_returnsToTheFirstState(t *testing.T) {
+	for now, want := range map[setting]string{
+		{value: "newer"}:                        "old",
+		{value: "theirs"}:                       "theirs",
+		{value: "newer", err: fs.ErrPermission}: "newer",
+	} {
+		s := &setting{value: "old"}
+
+		f := newFixture(t)
+		f.manage(restorer{s})
+		f.set(s, "new")
+		f.set(s, "newer")
+
+		*s = now
+
+		if _, err := f.prune(); s.value != want || !errors.Is(err, now.err) {
+			t.Errorf("from %+v: got %q, %v, want %q", now, s.value, err, want)
+		}
+	}
+}
+
+type undoer struct{ *setting }
+
+func (u undoer) Undo(context.Context, handler.Call) error {
+	u.value = "undone"
+	return nil
+}
+
+func TestRestore_undoesARepairOnlyOfAScript(t *testing.T) {
+	for _, tt := range []struct {
+		script *handler.Script
+		repair bool
+		want   string
+	}{
+		{nil, false, "undone"},
+		{nil, true, "new"},
+		{&handler.Script{}, true, "undone"},
+	} {
+		s := &setting{}
+
+		f := newFixture(t)
+		f.manage(undoer{s})
+		f.options.Declared.Script = tt.script
+		f.options.Repair = tt.repair
+
+		f.recordCommand()
+		f.set(s, "new")
+
+		if _, err := f.prune(); s.value != tt.want || len(f.ran) > 0 || err != nil {
+			t.Errorf("%+v: got %q after %v, with the error %v", tt, s.value, f.ran, err)
+		}
+	}
+}
+
+// A strictEditor rejects every file.
+type strictEditor struct {
+	handler.Handler
+	handler.LineEditor
+}
+
+func (strictEditor) Check(_ context.Context, _ handler.Call, validator, _ string) error {
+	return errors.New(validator + " rejects it")
+}
+
+func TestRestore_validatesLines(t *testing.T) {
+	f := newFixture(t)
+	f.spec.Handler = strictEditor{}
+	f.options.Declared.Validator = "visudo"
+	f.edit("ours\n")
+
+	if _, err := f.prune(); !strings.Contains(fmt.Sprint(err), "visudo rejects it") || f.read() != "ours\n" {
+		t.Errorf("got %q, %v", f.read(), err)
+	}
+}
+
+func TestRestore_canBeRolledBack(t *testing.T) {
+	f := newFixture(t)
+	f.put("new")
+
+	log := f.tree.UndoLog("/var/lib/keel/undo")
+	f.store = Open(f.tree, f.store.host.WithUndo(log))
+
+	f.expectPruned("")
+	must(t, f.object().Forget(t.Context()))
+
+	if got := f.stored(); got != "" {
+		t.Errorf("the inventory still has %q", got)
+	}
+
+	records, err := log.Records()
+	must(t, err)
+
+	for _, record := range slices.Backward(records) {
+		must(t, log.Restore(t.Context(), record))
+	}
+
+	if condition, err := f.object().Condition(t.Context()); f.read() != "new" || condition != Intact {
+		t.Errorf("got %q in condition %d, %v", f.read(), condition, err)
+	}
+}
+
+func TestChange_storesNoSensitiveParameters(t *testing.T) {
+	for _, sensitive := range []bool{false, true} {
+		f := newFixture(t)
+		f.manage(&setting{})
+		f.spec.Sensitive = sensitive
+		f.put("new")
+
+		if got := f.stored(); strings.Contains(got, "swordfish") == sensitive {
+			t.Errorf("sensitive: %t; stored %s", sensitive, got)
+		}
+	}
+}
+
+func TestCopyHistoryTo_keepsThatOfTheSuccessor(t *testing.T) {
+	f := newFixture(t)
+	f.edit("old\nfirst\n")
+	first := f.object()
+
+	f.options.Declared.ID = handler.Part(file, "line", "second")
+	f.edit("old\nfirst\nsecond\n")
+	must(t, first.CopyHistoryTo(t.Context(), f.object().id))
+
+	if got := f.object().EditedLines(); !slices.Equal(got, []string{"second"}) {
+		t.Errorf("the successor has edited %q", got)
+	}
+}
+
+func TestStore_damagedIsNotEmpty(t *testing.T) {
+	f := newFixture(t)
+	contract.Files(listDir+"/a.json", "{", objectDir+"/a.json", "{", objectDir+"/b/00000001.json", "{")(t, f.root)
+
+	if _, err := f.store.Lists(); err == nil {
+		t.Error("no error for a list")
+	}
+
+	for _, id := range []string{"a", "b"} {
+		if _, err := f.store.Object(id, nil, handler.Request{}); err == nil {
+			t.Errorf("no error for the object %s", id)
+		}
+	}
+}
+
+func TestRestore_takesBackTheFilesOfAnUndoerToo(t *testing.T) {
+	s := &setting{}
+
+	f := newFixture(t)
+	f.manage(undoer{s})
+	f.put("new")
+	f.expectPruned("")
+
+	if s.value != "undone" || f.read() != "old\n" {
+		t.Errorf("got the value %q and the file %q", s.value, f.read())
+	}
+}

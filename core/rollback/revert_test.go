@@ -1,0 +1,285 @@
+package rollback
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/restart"
+	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/statetest"
+)
+
+func TestRevert_needsAnAbort(t *testing.T) {
+	f := newFixture(t)
+	f.begin(Update{})
+	f.change("/etc/a", "new")
+
+	must(t, f.tx.Revert(t.Context()))
+	must(t, f.tx.Commit())
+	must(t, f.tx.Revert(t.Context()))
+	f.expectFile("/etc/a", "new")
+
+	must(t, f.tx.Close(t.Context()))
+	must(t, f.tx.BeginRevert(t.Context(), Update{}, "undone"))
+	must(t, f.tx.Revert(t.Context()))
+	f.expectFile("/etc/a", "old")
+}
+
+func TestRevert_undoesEachRecordOnceAndInOrder(t *testing.T) {
+	f := newFixture(t)
+	f.write("/earlier-journal", "work")
+	f.begin(Update{Journals: []string{"/earlier-journal", "/journal"}})
+
+	f.write("/journal", "work")
+	f.change("/etc/a", "new")
+	f.change("/etc/a", "newer")
+	f.record(host.UndoRecord{Command: []string{"2"}})
+	f.record(host.UndoRecord{Command: []string{"1"}})
+	f.record(host.UndoRecord{Command: []string{"3"}, Deferred: true})
+	f.record(host.UndoRecord{Command: []string{"4"}, Deferred: true, Repeat: true})
+	f.record(host.UndoRecord{Command: []string{"5"}, Deferred: true, Repeat: true})
+
+	if problems := f.rollBack(); problems != "" || strings.Join(f.ran, "") != "12345" {
+		t.Errorf("ran %q, with the problems %q", f.ran, problems)
+	}
+
+	f.expectFile("/etc/a", "old")
+	f.expectFile("/journal", "")
+	f.expectFile("/earlier-journal", "work")
+}
+
+func TestRevert_neverClaimsMoreThanItDid(t *testing.T) {
+	for name, damage := range map[string]func(*fixture){
+		"an irreversible change": func(f *fixture) { f.record(host.UndoRecord{Irreversible: "a package"}) },
+		"a command fails":        func(f *fixture) { f.record(host.UndoRecord{Command: []string{"false"}}) },
+		"the log is gone":        func(f *fixture) { must(f.t, os.RemoveAll(f.root+f.tx.path("undo"))) },
+		"a record is damaged":    func(f *fixture) { f.write(f.tx.path("undo/00000001.json"), "{") },
+		"it may not reboot":      func(f *fixture) { f.write(f.tx.path(rebootDone), "") },
+		"a unit stays down": func(f *fixture) {
+			f.systemd.Change(f.t, func(s *contract.SystemdState) { s.Units["a.service"].Fails = 9 })
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t)
+			f.onReboot = func() { t.Fatal("the host has rebooted") }
+			f.systemd.Add(t, "a.service", contract.SystemdUnit{Type: "simple"})
+
+			f.begin(Update{Units: restart.Units{Restart: []string{"a.service"}}})
+			f.change("/etc/a", "new")
+			damage(f)
+
+			if f.rollBack() == "" {
+				t.Error("the rollback reports no problem")
+			}
+		})
+	}
+}
+
+func TestResult_thatIsLostIsAProblem(t *testing.T) {
+	for _, content := range []string{"{", `{"formatVersion":1,"deadline":1}`} {
+		f := newFixture(t)
+		f.write(f.tx.path(string(Reverted)), content)
+
+		if result := f.tx.Result(); len(result.Problems) == 0 {
+			t.Errorf("%s: got %+v", content, result)
+		}
+	}
+}
+
+func TestRevert_withholdsOutputThatMayBeSecret(t *testing.T) {
+	for update, shown := range map[string]bool{
+		`{"formatVersion":1,"sensitive":false}`: true,
+		`{"formatVersion":1,"sensitive":true}`:  false,
+		"damaged":                               false,
+	} {
+		f := newFixture(t)
+		f.record(host.UndoRecord{Command: []string{"false"}})
+		f.write(f.tx.path(string(Pending)), update)
+
+		if problems := f.rollBack(); strings.Contains(problems, "swordfish") != shown {
+			t.Errorf("%s: got %q", update, problems)
+		}
+	}
+}
+
+func TestRevert_startsOnlyWhatRanBefore(t *testing.T) {
+	f := newFixture(t)
+	f.systemd.Add(t, "running.service", contract.SystemdUnit{Type: "simple"})
+	f.systemd.Add(t, "killed.service", contract.SystemdUnit{Type: "simple"})
+	f.systemd.Add(t, "stopped.service", contract.SystemdUnit{})
+
+	f.begin(Update{Units: restart.Units{Restart: []string{"running.service", "killed.service", "stopped.service"}}})
+	f.change("/etc/a", "new")
+	f.systemd.Change(t, func(s *contract.SystemdState) { s.Units["killed.service"].Active = "inactive" })
+	f.rollBack()
+
+	want := []string{"daemon-reload", "restart running.service", "start killed.service"}
+	if diff := cmp.Diff(want, f.systemd.Log(t)); diff != "" {
+		t.Errorf("systemd (-want +got):\n%s", diff)
+	}
+}
+
+func TestRevert_bootsIntoTheRestoredFilesOnce(t *testing.T) {
+	ctx, shutdown := context.WithCancel(t.Context())
+	defer shutdown()
+
+	f := newFixture(t)
+	f.onReboot = shutdown
+
+	f.begin(Update{MayReboot: true})
+	f.change("/etc/a", "new")
+	f.write(f.tx.path(rebootDone), "")
+	must(t, f.tx.Abort(ctx, "a test"))
+
+	if err := f.tx.Revert(ctx); !errors.Is(err, context.Canceled) {
+		t.Fatalf("got %v, want a shutdown", err)
+	}
+
+	f.expectFile("/etc/a", "old")
+	f.expectPhase(Aborted)
+
+	f.boot()
+	f.onReboot = func() { t.Fatal("the host has rebooted again") }
+
+	if problems := f.rollBack(); problems != "" {
+		t.Error(problems)
+	}
+}
+
+func TestUndo_protectsLaterChanges(t *testing.T) {
+	refuseOld := func(files map[string]string) error {
+		if maps.Equal(files, map[string]string{"/etc/b": "old"}) {
+			return errors.New("refused")
+		}
+
+		return nil
+	}
+
+	for name, tt := range map[string]struct {
+		options UndoOptions
+		wantA   string
+		wantB   string
+	}{
+		"by default":            {UndoOptions{}, "later", "old"},
+		"with force":            {UndoOptions{Force: true}, "old", "old"},
+		"files belong together": {UndoOptions{Together: []string{"/etc/a", "/etc/b"}}, "later", "new"},
+		"other files do":        {UndoOptions{Together: []string{"/etc/b", "/etc/c"}}, "later", "old"},
+		"a check refuses":       {UndoOptions{Check: refuseOld}, "later", "new"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t)
+			f.change("/etc/a", "new")
+			f.change("/etc/b", "new")
+			must(t, f.tx.Log().Seal(t.Context(), false))
+			f.write("/etc/a", "later")
+
+			result, err := f.tx.Undo(t.Context(), tt.options)
+			if (err != nil) != (tt.options.Check != nil) || slices.Contains(result.Changed, "/etc/a") == tt.options.Force {
+				t.Errorf("got %+v, %v", result, err)
+			}
+
+			f.expectFile("/etc/a", tt.wantA)
+			f.expectFile("/etc/b", tt.wantB)
+		})
+	}
+}
+
+func TestOpenSpec_leavesNewerStateAlone(t *testing.T) {
+	f := newFixture(t)
+	statetest.PutNewer(t, f.root+SpecDir+"/pending")
+
+	_, err := OpenSpec(f.tx.tree, f)
+	statetest.ExpectNewer(t, err)
+}
+
+// The second attempt at the newer record would otherwise overwrite the original.
+func TestUndo_skipsTheOlderRecordsOfAFileThatFails(t *testing.T) {
+	f := newFixture(t)
+	f.change("/etc/a", "new")
+	f.change("/etc/a", "newer")
+
+	records, err := f.tx.Log().Records()
+	must(t, err)
+
+	records[1].File.SHA256 = "of another copy"
+
+	r := reverter{Transaction: f.tx, log: f.tx.Log()}
+	if errors.Join(r.undo(t.Context(), records, func(*host.UndoRecord) bool { return true })...) == nil {
+		t.Error("a damaged copy was restored")
+	}
+
+	f.expectFile("/etc/a", "newer")
+}
+
+func TestRevert_waitsForAPackageManager(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		f.begin(Update{})
+		f.change("/etc/a", "new")
+
+		remaining := 3
+
+		f.tx.run = command.RunnerFunc(func(ctx context.Context, c command.Cmd) ([]byte, error) {
+			if remaining == 0 || !slices.Contains(c.Argv, "keel-*.service") {
+				return f.Run(ctx, c)
+			}
+
+			remaining--
+			f.expectFile("/etc/a", "new")
+
+			return []byte("Id=-.slice\nActiveState=active\n\n" +
+				"Id=keel-apt.service\nActiveState=active\nTransient=yes\nRuntimeMaxUSec=1h\n"), nil
+		})
+
+		if problems := f.rollBack(); problems != "" || remaining > 0 {
+			t.Errorf("it ended %d polls early, with the problems %q", remaining, problems)
+		}
+	})
+}
+
+func TestRevert_killsOnlyAnAgentThatHoldsTheLock(t *testing.T) {
+	for who, killed := range map[string]bool{AgentLockHolder: true, "keel apply": false} {
+		holder := exec.CommandContext(t.Context(), "cat")
+
+		input, err := holder.StdinPipe()
+		must(t, err)
+		must(t, holder.Start())
+
+		synctest.Test(t, func(t *testing.T) {
+			ctx, cancel := context.WithTimeout(t.Context(), agentGracePeriod+time.Second)
+			defer cancel()
+
+			f := newFixture(t)
+
+			unlock, err := f.tx.tree.Lock(ctx, who)
+			must(t, err)
+
+			defer unlock()
+
+			f.write("/run/keel/lock", fmt.Sprintln(holder.Process.Pid, who))
+
+			if f.tx.Revert(ctx) == nil {
+				t.Error("the rollback did not wait for the lock")
+			}
+		})
+
+		must(t, input.Close())
+
+		if err := holder.Wait(); (err != nil) != killed {
+			t.Errorf("%s ended with %v", who, err)
+		}
+	}
+}
