@@ -17,9 +17,21 @@ func TestApplySecret_waitsForTheTrialOfItsUser(t *testing.T) {
 
 	doc := read(t, "db.yaml", "{apiVersion: keel/v1, kind: Secret, metadata: {name: db}, stringData: {a: b}}")
 
-	for earlier, want := range map[string]string{"": "jail/web: " + failure, failure: ""} {
-		reverted := phase(jailapi.Running, "")
-		reverted.FailedUpdate = failure
+	const outdated = "jail/web: it still has the earlier values: see keel get jails web, and apply the Secret again"
+
+	for name, tt := range map[string]struct {
+		before   string // the failed update in the first status
+		after    string
+		outdated []string
+		want     string
+	}{
+		"it fails":                       {"", failure, []string{"jail/web"}, "jail/web: " + failure},
+		"a document has failed long ago": {failure, failure, []string{"jail/other"}, ""},
+		"it fails at once":               {failure, failure, []string{"jail/web"}, outdated},
+		"another trial was under way":    {"", "", []string{"jail/web"}, outdated},
+	} {
+		settled := phase(jailapi.Running, "")
+		settled.FailedUpdate = tt.after
 
 		kinds := client.Kinds()
 		kind := kinds[slices.IndexFunc(kinds, func(k plugin.Kind) bool { return k.Name == "Secret" })]
@@ -29,13 +41,14 @@ func TestApplySecret_waitsForTheTrialOfItsUser(t *testing.T) {
 		s.Socket = listen(t, handler(
 			respond(http.StatusOK, jailapi.SecretStatus{}),
 			respond(http.StatusOK, jailapi.SecretChange{Updated: []string{"jail/web"}}),
-			respond(http.StatusOK, jailapi.JailStatus{Name: "web", Progressing: true, FailedUpdate: earlier}),
-			respond(http.StatusOK, reverted),
+			respond(http.StatusOK, jailapi.JailStatus{Name: "web", Progressing: true, FailedUpdate: tt.before}),
+			respond(http.StatusOK, settled),
+			respond(http.StatusOK, jailapi.SecretStatus{Outdated: tt.outdated}),
 		))
 
 		result := kind.Apply(t.Context(), plugin.Env{Settings: s, Err: io.Discard}, doc, false)
-		if got := report.OneLine(result.Err); got != want {
-			t.Errorf("got %q, want %q", got, want)
+		if got := report.OneLine(result.Err); got != tt.want {
+			t.Errorf("%s: got %q, want %q", name, got, tt.want)
 		}
 	}
 }

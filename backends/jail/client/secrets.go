@@ -95,7 +95,7 @@ func applySecret(ctx context.Context, env plugin.Env, doc plugin.Doc, dryRun boo
 	}
 
 	for _, user := range change.Updated {
-		if err := s.awaitUser(ctx, env, user); err != nil {
+		if err := s.awaitUser(ctx, env, target.name, user); err != nil {
 			result.Err = errors.Join(result.Err, fmt.Errorf("%s: %w", user, err))
 		}
 	}
@@ -149,7 +149,7 @@ func workloadOf(doc plugin.Doc) (string, *apijail.Spec) {
 }
 
 // awaitUser waits for the update of an object such as jail/db or service/web.
-func (s *Settings) awaitUser(ctx context.Context, env plugin.Env, user string) error {
+func (s *Settings) awaitUser(ctx context.Context, env plugin.Env, secretName, user string) error {
 	if service, isService := strings.CutPrefix(user, servicePrefix); isService {
 		_, err := s.awaitRollout(ctx, env, service)
 
@@ -164,7 +164,7 @@ func (s *Settings) awaitUser(ctx context.Context, env plugin.Env, user string) e
 		return err
 	}
 
-	return s.await(ctx, env, &first, func(now *jailapi.JailStatus, err error) (bool, error) {
+	err = s.await(ctx, env, &first, func(now *jailapi.JailStatus, err error) (bool, error) {
 		if err != nil {
 			return true, err
 		}
@@ -176,6 +176,26 @@ func (s *Settings) awaitUser(ctx context.Context, env plugin.Env, user string) e
 
 		return done, err
 	})
+	if err != nil {
+		return err
+	}
+
+	return s.checkDelivered(ctx, secretName, first.Name)
+}
+
+// checkDelivered fails unless a jail has the current values of a Secret. That it is ready does not prove this:
+// another update may have been under way, or this one was taken back before the wait began.
+func (s *Settings) checkDelivered(ctx context.Context, secretName, jail string) error {
+	status, err := fetch[jailapi.SecretStatus](ctx, s, jailapi.GetSecret, secretName, nil)
+	if err != nil {
+		return err
+	}
+
+	if slices.Contains(status.Outdated, id(jail)) {
+		return fmt.Errorf("it still has the earlier values: see keel get jails %s, and apply the Secret again", jail)
+	}
+
+	return nil
 }
 
 // checkSecrets requires the keys that a spec refers to to exist, or to be created by the same dry run.
