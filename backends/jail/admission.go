@@ -45,6 +45,9 @@ type request struct {
 
 	// onlySecrets is set if the spec has been admitted before, with other values.
 	onlySecrets bool
+
+	// successor stays the Record.Next of a jail whose current version gets new values. It is nil otherwise.
+	successor *Record
 }
 
 func (r request) volumes() []string { return Record{Spec: r.jail}.managedVolumes() }
@@ -148,6 +151,10 @@ func (a *admission) admit(ctx context.Context, host *hostCache, req request, acc
 	record, err := a.merge(old, wanted, inPlace)
 	if err != nil {
 		return err
+	}
+
+	if req.successor != nil {
+		record.Next = req.successor
 	}
 
 	return accept(record)

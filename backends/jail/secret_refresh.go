@@ -1,8 +1,8 @@
 package jail
 
 import (
-	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -32,31 +32,48 @@ func (w *worker) expectsDocument() bool {
 	return announced != nil && w.pool.options.Now().Sub(*announced).Abs() < documentTimeout
 }
 
-// refreshSecrets admits the jail's latest spec again if the values of its Secrets have changed, as a control
-// plane would assign it again. requested is set for an operator's apply, and not for a regular run.
+// refreshSecrets admits the jail's specs again if the values of their Secrets have changed, as a control
+// plane would assign them again. requested is set for an operator's apply, and not for a regular run.
 func (w *worker) refreshSecrets(ctx context.Context, requested bool) error {
 	if w.target == nil || w.target.tearsDown() || w.target.rec.Trial.isUnderWay() {
 		return nil
 	}
 
-	latest := cmp.Or(w.target.rec.Next, &w.target.rec)
-	if !latest.usesLocalSecrets() {
+	if w.target.rec.Next == nil {
+		return w.refreshVersion(ctx, w.target.rec, requested)
+	}
+
+	err := w.refreshVersion(ctx, *w.target.rec.Next, requested)
+
+	// The successor may never get its image, so the current version needs the values too. But a trial has to be
+	// able to return to those that are known to work.
+	hasTrial := func(r Record) bool { return r.Spec.Spec.UpdateTrial != nil }
+	if slices.ContainsFunc(w.target.rec.withNext(), hasTrial) {
+		return err
+	}
+
+	return errors.Join(err, w.refreshVersion(ctx, w.target.rec, requested))
+}
+
+// refreshVersion is refreshSecrets for the jail's record, or for its successor.
+func (w *worker) refreshVersion(ctx context.Context, version Record, requested bool) error {
+	if !version.usesLocalSecrets() {
 		return nil
 	}
 
-	bound, err := secret.Bind(&latest.Spec.Spec, w.pool.secrets.Lookup)
-	if err != nil || latest.isSettledOn(bound) {
+	bound, err := secret.Bind(&version.Spec.Spec, w.pool.secrets.Lookup)
+	if err != nil || version.isSettledOn(bound) {
 		return nil //nolint:nilerr // while a Secret is missing or unreadable, a jail keeps the values that it has
 	}
 
-	hasFailed := sameJSON(latest.FailedSecrets, bound)
-	isEarly := latest.Spec.Spec.UpdateTrial != nil && w.expectsDocument()
+	hasFailed := sameJSON(version.FailedSecrets, bound)
+	isEarly := version.Spec.Spec.UpdateTrial != nil && w.expectsDocument()
 
 	if !requested && (hasFailed || isEarly) {
 		return nil
 	}
 
-	req := request{jail: latest.Spec, image: latest.Image, secrets: bound, onlySecrets: true}
+	req := request{jail: version.Spec, image: version.Image, secrets: bound, onlySecrets: true, successor: version.Next}
 	if _, err := w.admit(ctx, req); err != nil {
 		return fmt.Errorf("%w; until then jail %s keeps the earlier values of its Secrets", err, w.name)
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
@@ -134,4 +135,40 @@ func TestSecret_losesAKeyIfItsUserIsAboutToChange(t *testing.T) {
 	b.equal("process", b.manager.Status()[0].PID, pid)
 	b.equal("environment", b.manager.Command("web", nil).Env, []string{"PASSWORD=first-hunter2"})
 	b.equal("outdated", b.manager.Secrets.List()[0].Outdated, []string{"jail/web"})
+}
+
+func TestSecret_reachesAJailWhoseSuccessorIsStuck(t *testing.T) {
+	for name, change := range map[string]func(*apijail.Spec){"with it": usingPassword, "without it": nil} {
+		t.Run(name, func(t *testing.T) {
+			runTrial(t, func(h *trialHost) {
+				h.setPassword("first")
+
+				current := spec("web", usingPassword)
+				current.Spec.Volumes = checkingVersion.jail().Spec.Volumes
+
+				_, err := h.manager.Apply(h.Context(), current, false)
+				h.do(err)
+
+				next := spec("web", change)
+				next.Spec.Image = "base/next"
+				next.Spec.Volumes = current.Spec.Volumes
+
+				_, err = h.manager.Apply(h.Context(), next, true)
+				h.do(err)
+
+				pid := h.statusOf("web").PID
+
+				h.setPassword("second")
+				h.elapse(time.Minute)
+				h.equal("running", h.statusOf("web").Running, true)
+				h.equal("has restarted", h.statusOf("web").PID != pid, true)
+				h.equal("environment", h.manager.Command("web", nil).Env, []string{"PASSWORD=second"})
+				h.equal("outdated", h.manager.Secrets.List()[0].Outdated, []string(nil))
+
+				h.do(h.machine.AddImage(h.Context(), pool+"/keel/base/next"))
+				h.elapse(10 * time.Minute)
+				h.equal("image", h.statusOf("web").Record.Spec.Spec.Image, "base/next")
+			})
+		})
+	}
 }
