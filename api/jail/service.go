@@ -207,7 +207,7 @@ func (s *Service) Validate() document.Problems {
 	t := &s.Spec.Template
 	at = at.Key("template")
 	c.template(at, t)
-	specValidator{c.validator}.workload(at, t)
+	specValidator(c).workload(at, t)
 
 	for i, v := range t.Volumes {
 		full := len(name) + replicaName + len("-") + len(v.Name)

@@ -267,9 +267,9 @@ func (c specValidator) workload(at document.Path, s *Spec) {
 
 	c.arguments(at.Key("args"), s.Args)
 	c.process(at, s)
-	sandboxValidator{c.validator}.sandbox(at, s)
+	sandboxValidator(c).sandbox(at, s)
 
-	network := networkValidator{c.validator}
+	network := networkValidator(c)
 	network.connectivity(at, s)
 	network.names(at, s)
 	c.dependencies(at.Key("dependsOn"), s.DependsOn)
@@ -293,7 +293,7 @@ func (c specValidator) workload(at document.Path, s *Spec) {
 	_, err := s.StopGracePeriod.Duration()
 	c.check(BadPeriod, at.Key("stopGracePeriod"), string(s.StopGracePeriod), err)
 
-	volumeValidator{c.validator}.volumes(at.Key("volumes"), s.Volumes)
+	volumeValidator(c).volumes(at.Key("volumes"), s.Volumes)
 	c.updateTrial(at, s)
 }
 

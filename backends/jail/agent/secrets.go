@@ -2,12 +2,12 @@ package agent
 
 import (
 	"context"
-	"github.com/tlspu/keel/backends/jail"
 	"net/http"
 
 	"github.com/tlspu/keel/api/document"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail"
 )
 
 // secretHandlers serve the Secrets of the host.
