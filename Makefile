@@ -87,7 +87,8 @@ parts: ## as root on Debian: install and build what tests need
 # The linter compiles all dependencies for each platform, so for FreeBSD it reads only the
 # packages that have files for it. Each checkout has its own lint cache: cached findings keep
 # their absolute paths, and those of another checkout match none of the exclusions.
-LINT = GOLANGCI_LINT_CACHE='$(CURDIR)/bin/lint-cache' '$(CACHE)/bin/golangci-lint' run --allow-parallel-runners --build-tags freebsd_vm
+LINT_CACHE := $(CURDIR)/bin/lint-cache
+LINT = GOLANGCI_LINT_CACHE='$(LINT_CACHE)' '$(CACHE)/bin/golangci-lint' run --allow-parallel-runners --build-tags freebsd_vm
 FREEBSD_PACKAGES = $(sort $(dir $(shell find api backends cmd core plugins -name '*_freebsd*.go' -o -name '*_other.go')))
 
 lint: ## run golangci-lint on both modules, and check that everything compiles for FreeBSD

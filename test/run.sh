@@ -5,7 +5,7 @@
 # Usage: run.sh main               all unit, contract and model tests, and the main scenarios
 #        run.sh system [SUITE...]  the given system suites, or all of them
 #
-# test/suites.txt lists the system suites and their main scenarios.
+# test/suites.txt lists the system suites and their main scenarios, and test/slow.txt the suite "slow".
 #
 # Lists of packages and suites are split into words on purpose.
 # shellcheck disable=SC2046,SC2086
@@ -15,6 +15,7 @@ set -eu
 umask 022
 
 suites=$(awk '/^[a-z]/ { print $1 }' test/suites.txt | uniq)
+slow_tests="^($(awk '/^[a-z]/ { print $2 }' test/slow.txt | paste -s -d '|' -))\$"
 cores=$(getconf _NPROCESSORS_ONLN)
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
@@ -45,20 +46,24 @@ prebuild() {
 # them, and makes their parsers and models ten times slower.
 sequential='/keel/(api|tools)(/|$)|/(cmd/keel|test/repo|jail/compose|controlplane/cluster)$'
 
+# run_packages is run for packages that are no system suite.
+run_packages() {
+	if is_ci; then
+		# By default, every process with the race detector sleeps before it exits.
+		export CGO_ENABLED=1 GORACE=atexit_sleep_ms=0
+		set -- -race "$@"
+	fi
+
+	run -p "$((cores + 2))" "$@"
+	export CGO_ENABLED=0
+}
+
 run_unit_tests() {
 	printf '/test/%s$\n' $suites >"$work/system"
 	go list work | grep -v -f "$work/system" >"$work/unit"
 
-	if ! is_ci; then
-		run -p "$((cores + 2))" $(cat "$work/unit")
-		return
-	fi
-
-	run -p 3 $(grep -E "$sequential" "$work/unit")
-
-	# By default, every process with the race detector sleeps before it exits.
-	export CGO_ENABLED=1 GORACE=atexit_sleep_ms=0
-	run -race -p 4 $(grep -v -E "$sequential" "$work/unit")
+	run -p "$((cores + 1))" $(grep -E "$sequential" "$work/unit")
+	run_packages -skip "$slow_tests" $(grep -v -E "$sequential" "$work/unit")
 }
 
 # run_suites PARALLEL PATTERN SUITE... runs the matching tests of system suites. Keel is another
@@ -69,7 +74,6 @@ run_suites() {
 	pattern=$2
 	shift 2
 
-	export CGO_ENABLED=0
 	run -count=1 -p "$parallel" -run "$pattern" $(printf './test/%s\n' "$@")
 }
 
@@ -86,16 +90,24 @@ main)
 system)
 	shift
 	for suite; do
-		if ! printf '%s\n' $suites | grep -qxF -- "$suite"; then
-			echo "There is no system suite $suite. Choose from:" $suites >&2
+		if ! printf '%s\n' $suites slow | grep -qxF -- "$suite"; then
+			echo "There is no system suite $suite. Choose from:" $suites slow >&2
 			exit 2
 		fi
 	done
 
-	[ $# -gt 0 ] || set -- $suites
-	prebuild
-	# Whole suites boot several hosts each. On fewer cores, their timeouts would measure each other.
-	run_suites "$((cores / 2 + 1))" . "$@"
+	[ $# -gt 0 ] || set -- $suites slow
+	packages=$(printf '%s\n' "$@" | sed '/^slow$/d')
+
+	if [ -n "$packages" ]; then
+		prebuild
+		# Whole suites boot several hosts each. On fewer cores, their timeouts would measure each other.
+		run_suites "$((cores / 2 + 1))" . $packages
+	fi
+
+	if printf '%s\n' "$@" | grep -qx slow; then
+		run_packages -count=1 -run "$slow_tests" $(awk '/^[a-z]/ { print "./" $1 }' test/slow.txt | uniq)
+	fi
 	;;
 *)
 	echo 'Usage: run.sh main | system [SUITE...]' >&2

@@ -15,8 +15,8 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        # The empty name, then every suite of test/suites.txt.
-        suite: ["", appliance, cluster, e2e, jails, kubetest, machine, manifests, observability, release, rollback]
+        # The empty name, then every suite of test/suites.txt, and that of test/slow.txt.
+        suite: ["", appliance, cluster, e2e, jails, kubetest, machine, manifests, observability, release, rollback, slow]
     runs-on: ubuntu-latest
     timeout-minutes: 120
     steps:

@@ -47,6 +47,31 @@ func TestSuites_listScenariosThatExist(t *testing.T) {
 	}
 }
 
+// make test skips these by name in all packages, so a namesake in another one would never run.
+func TestSuites_listSlowScenariosWithUniqueNames(t *testing.T) {
+	declaration := regexp.MustCompile(`\nfunc (Test\w+)\(`)
+
+	packages := map[string][]string{} // by test
+	goFiles(t, func(name, source string) {
+		for _, match := range declaration.FindAllStringSubmatch(source, -1) {
+			packages[match[1]] = append(packages[match[1]], path.Dir(name))
+		}
+	})
+
+	for line := range strings.Lines(read(t, "test/slow.txt")) {
+		if strings.HasPrefix(line, "#") {
+			continue
+		}
+
+		dir, test, _ := strings.Cut(line, " ")
+		test = strings.TrimSpace(test)
+
+		if !slices.Equal(packages[test], []string{dir}) {
+			t.Errorf("%s is in %v, want it only in %s", test, packages[test], dir)
+		}
+	}
+}
+
 func TestSuites_allRunInTheWorkflow(t *testing.T) {
 	var workflow struct {
 		Jobs map[string]struct {
@@ -59,7 +84,7 @@ func TestSuites_allRunInTheWorkflow(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	want := []string{""} // lint, verify and make test
+	want := []string{"", "slow"} // the first is lint, verify and make test
 	for suite := range systemSuites(t) {
 		want = append(want, suite)
 	}
