@@ -191,6 +191,7 @@ func TestConvert_errorsNameTheKey(t *testing.T) {
 		`stop_grace_period: 1h`:                   "services.web.stop_grace_period:",
 		`ports: ["80:80"], scale: 2`:              "services.web.ports:",
 		`deploy: {placement: {constraints: [a]}}`: "services.web.deploy.placement:",
+		`environment: {A: *hunter2}`:              "unknown anchor",
 		`environment: {A: "hunter2${"}`:           "services.web.environment.A",
 	}
 

@@ -63,7 +63,14 @@ func Load(ctx context.Context, source Source) (*types.Project, []Finding, error)
 func withoutValue(err error) error {
 	text := err.Error()
 
-	endings := []string{"with another $.", "Invalid template", "unterminated quoted value", "in variable name"}
+	endings := []string{
+		"with another $.",
+		"Invalid template",
+		"unterminated quoted value",
+		"in variable name",
+		"unknown anchor",
+	}
+
 	for _, lastWords := range endings {
 		if before, _, found := strings.Cut(text, lastWords); found {
 			text = before + lastWords
