@@ -6,6 +6,7 @@ import (
 	"slices"
 	"testing"
 
+	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/client"
 	"github.com/tlspu/keel/core/plugin"
@@ -30,6 +31,9 @@ func TestApplySecret_waitsForTheTrialOfItsUser(t *testing.T) {
 		"it fails at once":               {failure, failure, []string{"jail/web"}, outdated},
 		"another trial was under way":    {"", "", []string{"jail/web"}, outdated},
 	} {
+		first := jailapi.JailStatus{Name: "web", Progressing: true, FailedUpdate: tt.before}
+		first.Record.Spec = &apijail.Jail{Spec: apijail.Spec{UpdateTrial: &apijail.UpdateTrial{}}}
+
 		settled := phase(jailapi.Running, "")
 		settled.FailedUpdate = tt.after
 
@@ -37,11 +41,10 @@ func TestApplySecret_waitsForTheTrialOfItsUser(t *testing.T) {
 		kind := kinds[slices.IndexFunc(kinds, func(k plugin.Kind) bool { return k.Name == "Secret" })]
 
 		s, _ := kind.Settings().(*client.Settings)
-		s.Wait = true
 		s.Socket = listen(t, handler(
 			respond(http.StatusOK, jailapi.SecretStatus{}),
 			respond(http.StatusOK, jailapi.SecretChange{Updated: []string{"jail/web"}}),
-			respond(http.StatusOK, jailapi.JailStatus{Name: "web", Progressing: true, FailedUpdate: tt.before}),
+			respond(http.StatusOK, first),
 			respond(http.StatusOK, settled),
 			respond(http.StatusOK, jailapi.SecretStatus{Outdated: tt.outdated}),
 		))

@@ -64,7 +64,8 @@ func secretTargets(_ context.Context, env plugin.Env, docs []plugin.Doc) ([]drif
 	return list, nil
 }
 
-// applySecret stores a Secret. With --wait, it waits for the jails and services that get new values.
+// applySecret stores a Secret. It waits for the jails that try the new values, and with --wait for all
+// jails and services that get them.
 func applySecret(ctx context.Context, env plugin.Env, doc plugin.Doc, dryRun bool) drift.Result {
 	parsed, err := apijail.ReadSecret(doc.Value)
 	if err != nil {
@@ -88,10 +89,6 @@ func applySecret(ctx context.Context, env plugin.Env, doc plugin.Doc, dryRun boo
 		Changed: change.Changed,
 		Steps:   outcomes(secret.UpdateSteps(change.Updated)),
 		Err:     err,
-	}
-
-	if !s.Wait {
-		return result
 	}
 
 	for _, user := range change.Updated {
@@ -151,6 +148,10 @@ func workloadOf(doc plugin.Doc) (string, *apijail.Spec) {
 // awaitUser waits for the update of an object such as jail/db or service/web.
 func (s *Settings) awaitUser(ctx context.Context, env plugin.Env, secretName, user string) error {
 	if service, isService := strings.CutPrefix(user, servicePrefix); isService {
+		if !s.Wait {
+			return nil
+		}
+
 		_, err := s.awaitRollout(ctx, env, service)
 
 		return err
@@ -162,6 +163,12 @@ func (s *Settings) awaitUser(ctx context.Context, env plugin.Env, secretName, us
 	first, err := fetch[jailapi.JailStatus](ctx, s, jailapi.GetJail, strings.TrimPrefix(user, id("")), nil)
 	if err != nil || first.Record.Stopped {
 		return err
+	}
+
+	// A failed trial leaves the jail ready on the earlier values, which nobody would notice.
+	hasTrial := first.Record.Spec != nil && first.Record.Spec.Spec.UpdateTrial != nil
+	if !s.Wait && !hasTrial {
+		return nil
 	}
 
 	err = s.await(ctx, env, &first, func(now *jailapi.JailStatus, err error) (bool, error) {
