@@ -438,3 +438,16 @@ func FuzzValue(f *testing.F) {
 		}
 	})
 }
+
+// The argument of a question may appear in the process list.
+func TestValue_asksTheHostNothingAfterASecret(t *testing.T) {
+	for _, question := range []string{"hasFile", "hasPackage", "hasUnit", `hasSetting "/etc/app"`} {
+		if _, _, err := New(secretData()).Value("{{ " + question + ` "public" }}`); err != nil {
+			t.Errorf("%s without a Secret: %v", question, err)
+		}
+
+		if _, _, err := New(secretData()).Value("{{ " + question + " .Secrets.db.password }}"); err == nil {
+			t.Errorf("%s accepts a Secret", question)
+		}
+	}
+}

@@ -1,0 +1,80 @@
+package derived
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/tlspu/keel/backends/appliance/firewall"
+	"github.com/tlspu/keel/backends/appliance/observe"
+)
+
+// newHost returns an offline host with the given files.
+func newHost(t *testing.T, files map[string]string) observe.Host {
+	t.Helper()
+
+	root := t.TempDir()
+	must(t, os.Chmod(root, 0o755))
+
+	for name, text := range files {
+		must(t, os.MkdirAll(filepath.Dir(root+name), 0o755))
+		must(t, os.WriteFile(root+name, []byte(text), 0o644))
+	}
+
+	h, release, err := observe.Host{Root: root}.Open()
+	must(t, err)
+	t.Cleanup(release)
+
+	return h
+}
+
+func TestCompareFile_tellsEditedFromUnreadable(t *testing.T) {
+	h := newHost(t, map[string]string{"/same": "drop", "/edited": "drop, accept", "/damaged": "\x00"})
+
+	for name, want := range map[string]any{
+		"/same":    "rules",
+		"/edited":  "a file that differs from it",
+		"/missing": nil,
+		"/damaged": *h.ReadFile("/damaged").Problem,
+	} {
+		if diff := cmp.Diff(want, compareFile(h, name, "rules", "drop", nil).observed); diff != "" {
+			t.Errorf("%s (-want +got):\n%s", name, diff)
+		}
+	}
+}
+
+func TestFirewallPersistent_needsEveryPart(t *testing.T) {
+	for _, replaced := range []string{"", firewall.UnitFile, firewall.DropInFile, firewall.UnitLink} {
+		h := newHost(t, map[string]string{firewall.UnitFile: firewall.Unit, firewall.DropInFile: firewall.DropIn})
+		must(t, os.MkdirAll(filepath.Dir(h.Root+firewall.UnitLink), 0o755))
+		must(t, os.Symlink(firewall.UnitFile, h.Root+firewall.UnitLink))
+
+		if replaced != "" {
+			must(t, os.Remove(h.Root+replaced))
+			must(t, os.WriteFile(h.Root+replaced, []byte("[Unit]\n"), 0o644))
+		}
+
+		if got := firewallPersistent(t.Context(), h, nil).observed; got != (replaced == "") {
+			t.Errorf("with %q replaced: persistent = %v", replaced, got)
+		}
+	}
+}
+
+func TestReadUnits_neverTakesUnreadableForDisabled(t *testing.T) {
+	h := newHost(t, map[string]string{"/etc/systemd/system/web.service": ""})
+	must(t, os.Symlink("loop.wants", h.Root+"/etc/systemd/system/loop.wants"))
+
+	if units, err := ReadUnits(t.Context(), h, []string{"web.service"}); err == nil {
+		t.Errorf("ReadUnits = %v, want an error", units)
+	}
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+
+	if err != nil {
+		t.Fatal(err)
+	}
+}

@@ -1,0 +1,91 @@
+package naming
+
+import (
+	"errors"
+	"io/fs"
+	"net/netip"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	apijail "github.com/tlspu/keel/api/jail"
+)
+
+func newJail(name, ip, bridge, domain string, aliases ...string) Jail {
+	spec := &apijail.Spec{}
+	spec.Network.Bridge = bridge
+	spec.Network.Domain = domain
+	spec.Network.Aliases = aliases
+
+	return Jail{Name: name, Address: netip.MustParsePrefix(ip + "/24"), Spec: spec}
+}
+
+func TestWriteHosts_keepsOtherJailsFromTakingAName(t *testing.T) {
+	dir := t.TempDir()
+	jails := []Jail{
+		newJail("shop-db", "10.0.0.2", "", "shop", "db", "LOCALHOST"),
+		newJail("blog-db", "10.0.0.3", "", "blog", "db"),
+		newJail("db", "10.0.0.4", "", ""),
+		newJail("apart", "10.0.1.2", "other", "shop", "db"),
+	}
+	must(t, WriteHosts(dir, jails, true))
+
+	for i, want := range map[int][]string{
+		0: {"10.0.0.2 db", "10.0.0.2 shop-db", "10.0.0.3 blog-db"},
+		1: {"10.0.0.2 shop-db", "10.0.0.3 blog-db", "10.0.0.3 db"},
+		3: {"10.0.1.2 apart", "10.0.1.2 db"},
+	} {
+		data, err := os.ReadFile(jails[i].SharedHosts(dir))
+		must(t, err)
+
+		var got []string
+		for line := range strings.Lines(string(data)) {
+			got = append(got, strings.TrimSpace(line))
+		}
+
+		slices.Sort(got)
+
+		if diff := cmp.Diff(slices.Concat(want, loopbackHosts()), got); diff != "" {
+			t.Errorf("%s (-want +got):\n%s", jails[i].Name, diff)
+		}
+	}
+}
+
+func TestWriteHosts_prunesOnlyIfAllJailsAreKnown(t *testing.T) {
+	dir := t.TempDir()
+	jail := newJail("web", "10.0.0.2", "", "")
+	must(t, WriteHosts(dir, []Jail{jail}, true))
+
+	for _, complete := range []bool{false, true} {
+		must(t, WriteHosts(dir, nil, complete))
+
+		if _, err := os.Stat(jail.SharedHosts(dir)); errors.Is(err, fs.ErrNotExist) != complete {
+			t.Errorf("complete = %v: Stat = %v", complete, err)
+		}
+	}
+}
+
+func TestResolvConf_skipsMissingButNotUnreadableFiles(t *testing.T) {
+	dir := t.TempDir()
+	file := dir + "/resolv.conf"
+	must(t, os.WriteFile(file, []byte("nameserver 127.0.0.53\nnameserver 192.0.2.1\n"), 0o600))
+
+	if got, err := ResolvConf(nil, []string{dir + "/missing", file}); got != "nameserver 192.0.2.1\n" {
+		t.Errorf("after a missing file: %q, %v", got, err)
+	}
+
+	if got, err := ResolvConf(nil, []string{dir, file}); err == nil {
+		t.Errorf("after an unreadable file: %q, want an error", got)
+	}
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+
+	if err != nil {
+		t.Fatal(err)
+	}
+}

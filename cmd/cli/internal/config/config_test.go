@@ -1,0 +1,97 @@
+package config
+
+import (
+	"log/slog"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+)
+
+type applySettings struct {
+	Root   string `flag:"root"`
+	DryRun bool   `flag:"dry-run"`
+	Mode   string `flag:"mode" enum:"audit|enforce"`
+	Server string `flag:"server" unless:"root"`
+}
+
+// A loadCase has the sources of the settings of a command named apply.
+type loadCase struct {
+	file  string
+	env   string // NAME=VALUE, without the command's prefix
+	flags string
+	want  string
+}
+
+func (c loadCase) load(t *testing.T) (applySettings, error) {
+	t.Helper()
+
+	path := t.TempDir() + "/keel.yaml"
+	must(t, os.WriteFile(path, []byte(c.file), 0o600))
+	t.Setenv("KEEL_CONFIG", path)
+
+	if name, value, ok := strings.Cut(c.env, "="); ok {
+		t.Setenv("KEEL_APPLY_"+name, value)
+	}
+
+	cmd := &cobra.Command{Use: "apply", Annotations: map[string]string{AnnotationSection: "apply"}}
+	cmd.Flags().String("config", "", "")
+	new(cobra.Command).AddCommand(cmd)
+
+	got := applySettings{Root: "default"}
+	settings := SettingsOf("apply", &got)
+	AddFlags(cmd, settings)
+	must(t, cmd.ParseFlags(strings.Fields(c.flags)))
+
+	loader := Loader{Log: slog.New(slog.DiscardHandler)}
+	err := loader.Load(t.Context(), cmd, "apply", settings)
+
+	return got, err
+}
+
+func TestLoad_prefersTheNearestSource(t *testing.T) {
+	for _, c := range []loadCase{
+		{want: "default"},
+		{file: "apply: {root: file}", want: "file"},
+		{file: "apply: {root: file}", env: "ROOT=env", want: "env"},
+		{file: "apply: {root: file}", env: "ROOT=env", flags: "--root=flag", want: "flag"},
+	} {
+		t.Run(c.want, func(t *testing.T) {
+			if got, err := c.load(t); err != nil || got.Root != c.want {
+				t.Errorf("root = %q, %v", got.Root, err)
+			}
+		})
+	}
+}
+
+// A mistake that is ignored could turn a dry run into a real one, or change another machine.
+func TestLoad_refusesMistakes(t *testing.T) {
+	for _, c := range []loadCase{
+		{file: "apply: {dryrun: true}", want: "unknown key"},
+		{file: "apply: {dry-run: sure}", want: "true or false"},
+		{file: "apply: {dry-run: true, dry-run: false}", want: "settings file"},
+		{file: "apply: dry-run", want: "mapping of settings"},
+		{file: "[apply]", want: "mapping of sections"},
+		{file: "apply: {root: [a]}", want: "must be a string"},
+		{env: "DRYRUN=true", want: "no such setting"},
+		{flags: "--mode=audti", want: "must be one of"},
+		{flags: "--root=-", want: "standard input"},
+		{flags: "--root=a --server=b", want: "cannot be used together"},
+		{flags: "--config=missing.yaml", want: "missing.yaml"},
+	} {
+		t.Run(c.want, func(t *testing.T) {
+			if _, err := c.load(t); err == nil || !strings.Contains(err.Error(), c.want) {
+				t.Errorf("Load = %v", err)
+			}
+		})
+	}
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+
+	if err != nil {
+		t.Fatal(err)
+	}
+}
