@@ -228,3 +228,26 @@ func TestSafety(t *testing.T) {
 		})
 	}
 }
+
+func TestApply_waitsForTheMoveOfItsVolumes(t *testing.T) {
+	withVolume := func(spec *apijail.Spec) { spec.Volumes = []apijail.Volume{{Name: "files", MountPath: "/files"}} }
+	larger := func(spec *apijail.Spec) { spec.Resources.CPU = "2" }
+
+	s := simulate(2)
+	s.run(2)
+	must(0, s.applyJail("app", "node-1", withVolume))
+	s.state.AddMove(state.MoveRecord{Volumes: []string{"files"}, From: "node-1", To: "node-2"})
+
+	contains(t, s.applyJail("app", "", withVolume, larger), "being moved")
+	contains(t, s.applyJail("app", "", withVolume), "<nil>")
+	contains(t, s.applyJail("other", ""), "<nil>")
+}
+
+func TestLocateImport_refusesASecondCopy(t *testing.T) {
+	s := simulate(2)
+	must(s.Services().Apply(serviceDoc("db", 1, "v1")))
+	s.run(5)
+
+	contains(t, second(s.Volumes().LocateImport("db-0-data", "node-2")), "is on node node-1")
+	contains(t, second(s.Volumes().LocateImport("new", "")), "choose its node")
+}
