@@ -1,0 +1,23 @@
+package report
+
+import (
+	"bytes"
+	"strings"
+	"testing"
+
+	"github.com/tlspu/keel/core/drift"
+)
+
+func TestTextDiff_showsOnlyWhatItMay(t *testing.T) {
+	for name, texts := range map[string]drift.Texts{
+		"public":   {Declared: []byte("swordfish\n")},
+		"withheld": {Declared: []byte("swordfish\n"), Withheld: "it is sensitive"},
+		"binary":   {Observed: []byte("swordfish\x00")},
+		"large":    {Declared: bytes.Repeat([]byte("swordfish\n"), maxDiffLines+1)},
+	} {
+		got := strings.Join(TextDiff(texts), "")
+		if strings.Contains(got, "swordfish") != (name == "public") {
+			t.Errorf("%s: got %.80q", name, got)
+		}
+	}
+}
