@@ -37,6 +37,18 @@ func runInspect(t *testing.T, s inspectSettings) (code int, document, summary st
 	return code, strings.ReplaceAll(out.String(), s.Root, "ROOT"), strings.ReplaceAll(errs.String(), s.Root, "ROOT")
 }
 
+// copyRoot gives a fixture the usual modes. Those in a checkout depend on a umask, and decide which keys sshd reads.
+func copyRoot(t *testing.T, fixture string) string {
+	t.Helper()
+
+	root := filepath.Join(t.TempDir(), filepath.Base(filepath.Dir(fixture)))
+	if err := os.CopyFS(root, os.DirFS(fixture)); err != nil {
+		t.Fatal(err)
+	}
+
+	return root
+}
+
 // TestInspect_roundTrip: a document that inspect writes has no drift from the host it
 // describes. It declares everything that diff observes, or the report explains why not. Neither
 // changes the host.
@@ -47,10 +59,7 @@ func TestInspect_roundTrip(t *testing.T) {
 	}
 	const cannot = ": not inferred: not valid in a spec"
 	for _, root := range roots {
-		root, err := filepath.Abs(root)
-		if err != nil {
-			t.Fatal(err)
-		}
+		root := copyRoot(t, root)
 		before := contract.Snapshot(t, root)
 		_, document, summary := runInspect(t, inspectSettings{Root: root})
 		if strings.Contains(document+summary, "hunter2") {
@@ -78,11 +87,7 @@ func TestInspect_golden(t *testing.T) {
 		t.Fatalf("%d roots, %v", len(roots), err)
 	}
 	for _, root := range roots {
-		absolute, err := filepath.Abs(root)
-		if err != nil {
-			t.Fatal(err)
-		}
-		code, document, summary := runInspect(t, inspectSettings{Root: absolute})
+		code, document, summary := runInspect(t, inspectSettings{Root: copyRoot(t, root)})
 		for name, got := range map[string]string{fmt.Sprintf("inspect.%d.yaml", code): document, "inspect.txt": summary} {
 			name = filepath.Join(filepath.Dir(root), name)
 			golden.Check(t, name, got)

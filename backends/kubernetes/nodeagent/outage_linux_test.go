@@ -17,7 +17,7 @@ import (
 
 // Without the API server the agent still reconciles everything on its interval and
 // makes pending restarts. Afterwards it reports the results once.
-func TestCluster_outage(t *testing.T) {
+func TestCluster_agentSurvivesAnOutage(t *testing.T) {
 	t.Parallel()
 	w := newDebugFixture(t, kubetest.Start(t, kubetest.Options{}))
 	var inside, most atomic.Int64
