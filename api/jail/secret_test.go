@@ -25,6 +25,7 @@ func TestReadSecret_quotesNoValue(t *testing.T) {
 	tests := map[string]string{
 		`stringData: {"a hunter2": x}`:                               "has an invalid key",
 		`stringData: hunter2`:                                        "must be a mapping",
+		`data: {"a hunter2": x}`:                                     "has an invalid key",
 		`stringData: {a: [hunter2]}`:                                 "must be a string",
 		`data: {a: hunter2}`:                                         "must be base64",
 		`data: {a: aHVudGVyMg==}, stringData: {a: hunter2}`:          "is in stringData too",

@@ -105,3 +105,9 @@ func FuzzParse_data(f *testing.F) {
 		}
 	})
 }
+
+func TestDataRef_keyTellsKindsAndNamespacesApart(t *testing.T) {
+	if got := (DataRef{Namespace: "a", Name: "b"}).Key(SecretKind); got != "Secret a/b" {
+		t.Errorf("got %q", got)
+	}
+}

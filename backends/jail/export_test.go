@@ -116,3 +116,6 @@ func (m *Manager) RecordUnhealthy(ctx context.Context, name, reason string) erro
 func (m *Manager) ImageUsers(id string) []string { return m.registry.imageUsers(id) }
 
 func (m *Manager) VolumeOptions() volume.Options { return m.volumeOptions() }
+
+// RemoveImage is DeleteImage without Run.
+func (m *Manager) RemoveImage(ctx context.Context, ref string) error { return m.deleteImage(ctx, ref) }

@@ -172,3 +172,17 @@ func TestSecret_reachesAJailWhoseSuccessorIsStuck(t *testing.T) {
 		})
 	}
 }
+
+func TestSecret_staysHiddenInTheOutputOfLaterVersions(t *testing.T) {
+	b, _ := withSecret(t)
+	b.output = "the password is first-hunter2"
+
+	for _, argument := range []string{"second", "third"} {
+		b.do(b.manager.Record(t.Context(), spec("web", func(s *apijail.Spec) { s.Args = []string{argument} })))
+		b.settle()
+		b.do(b.machine.MarkExited(t.Context(), "keel-web", 1))
+		b.pass(0)
+
+		b.equal("output", b.first().LastExit.Output, "")
+	}
+}

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -116,4 +117,29 @@ func TestJoin_refusesCopiedOrUnreadableCredentials(t *testing.T) {
 
 	s.must(os.WriteFile(path, []byte("{"), 0o600))
 	refuses("is not a cluster context")
+}
+
+func TestSettings_refuseUnsafeValues(t *testing.T) {
+	for want, edit := range map[string]func(*settings){
+		"<nil>":                func(*settings) {},
+		"must be an https URL": func(s *settings) { s.ACMEDirectory = "http://ca.example.net" },
+		"no PEM certificate":   func(s *settings) { s.ACMECA = "/etc/passwd" },
+		"keep-snapshots":       func(s *settings) { s.KeepSnapshots = 0 },
+		"backup-max-pause":     func(s *settings) { s.BackupPause = jailapi.LongestPause + 1 },
+	} {
+		s := defaultSettings()
+		edit(&s)
+
+		_, err := s.acmeOptions(t.Context())
+		if got := fmt.Sprint(errors.Join(err, s.checkLimits())); !strings.Contains(got, want) {
+			t.Errorf("got %s, want %s", got, want)
+		}
+	}
+}
+
+func TestResolveImage_quotesNoLogin(t *testing.T) {
+	_, _, err := imageHandlers{}.resolve(t.Context(), request{body: []byte("hunter2")})
+	if fmt.Sprint(err) != "the body is not a list of registry logins" {
+		t.Errorf("got %v", err)
+	}
 }

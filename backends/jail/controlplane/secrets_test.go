@@ -5,6 +5,9 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
 )
 
 func TestLoadSecretKey(t *testing.T) {
@@ -38,5 +41,29 @@ func TestLoadSecretKey(t *testing.T) {
 	set.SecretKeyFile = t.TempDir() + "/missing"
 	if _, err := set.loadSecretKey(t.Context()); err == nil {
 		t.Error("a named file was created")
+	}
+}
+
+func TestMakeDir_isPrivate(t *testing.T) {
+	dir := t.TempDir() + "/state"
+	must(0, makeDir(dir))
+
+	if mode := must(os.Stat(dir)).Mode().Perm(); mode != 0o700 {
+		t.Errorf("got the mode %v", mode)
+	}
+}
+
+func TestCompare_withholdsWhatEitherSideMarks(t *testing.T) {
+	spec := func(sensitive bool) apijail.Spec {
+		return apijail.Spec{Env: []apijail.EnvVar{{Name: "A"}, {Name: "B", Value: "hunter2", Sensitive: sensitive}}}
+	}
+
+	for _, declared := range []bool{false, true} {
+		for _, stored := range []bool{false, true} {
+			text := compact(compare(spec(declared), spec(stored), true, jailapi.Field{}, nil))
+			if strings.Contains(text, "hunter2") == (declared || stored) {
+				t.Errorf("declared %t, stored %t: got %s", declared, stored, text)
+			}
+		}
 	}
 }

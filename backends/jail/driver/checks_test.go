@@ -1,7 +1,10 @@
 package driver_test
 
 import (
+	"fmt"
 	"net"
+	"net/netip"
+	"slices"
 	"testing"
 
 	apijail "github.com/tlspu/keel/api/jail"
@@ -57,5 +60,37 @@ func TestCheckPort_findsAListenerOfTheHost(t *testing.T) {
 
 	if err := driver.CheckPort(apijail.Port{HostIP: "127.0.0.1"}); err != nil {
 		t.Errorf("a port of the kernel's choice: %v", err)
+	}
+}
+
+func TestNamesBelow_leavesOutForeignDatasets(t *testing.T) {
+	all := map[string]driver.Dataset{"p/jails/a": {}, "p/jails/a/theirs": {}, "p/volumes/b": {}, "tank": {}}
+	if got := driver.NamesBelow(all, "p/jails/"); !slices.Equal(got, []string{"a"}) {
+		t.Errorf("got %v", got)
+	}
+}
+
+func TestBridge_losesOnlyUnusedAddressesOfKeel(t *testing.T) {
+	prefix := netip.MustParsePrefix
+
+	network := driver.Net{
+		Bridges: map[string][]netip.Prefix{"keel0": {prefix("10.0.0.1/24"), prefix("10.0.1.1/24"), prefix("10.0.2.9/24")}},
+		Links:   map[string]driver.Link{"a": {Bridge: "keel0", Address: prefix("10.0.0.2/24")}},
+	}
+	if got := fmt.Sprint(network.UnusedGateways("keel0")); got != "[10.0.1.1/24]" {
+		t.Errorf("unused gateways: %s", got)
+	}
+
+	cluster := driver.Cluster{Services: prefix("10.1.0.0/16"), VIPs: []netip.Addr{netip.MustParseAddr("10.1.0.1")}}
+	aliases := []netip.Prefix{prefix("10.1.0.1/32"), prefix("10.1.0.2/32"), prefix("10.1.0.3/24"), prefix("192.0.2.1/32")}
+
+	if got := fmt.Sprint(cluster.AliasChanges(aliases)); got != "[] [10.1.0.2/32]" {
+		t.Errorf("added and removed aliases: %s", got)
+	}
+}
+
+func TestTmpfsOptions(t *testing.T) {
+	if got := driver.TmpfsOptions(apijail.Tmpfs{Mode: "0700", Size: "1K"}); got != "mode=0700,size=1024" {
+		t.Errorf("got %s", got)
 	}
 }

@@ -71,3 +71,17 @@ func TestIsPeer_comparesTheName(t *testing.T) {
 		}
 	}
 }
+
+func TestConverge_replacesNoLostVolumeWithAnEmptyOne(t *testing.T) {
+	o := options(t)
+	o.Manager = must(jail.NewManager(t.Context(), simulatedHost(t)))
+	background(t, func(ctx context.Context) { _ = o.Manager.Run(ctx) })
+
+	problems := must(New(o)).converge(t.Context(), map[string]clusterapi.Assignment{
+		"db": {Generation: 1, Jail: doc("db"), Volumes: []string{"lost"}},
+	}, newHandover())
+
+	if _, exists := o.Manager.StatusOf("db"); exists || !strings.Contains(problems["db"], "volume lost had data") {
+		t.Errorf("the jail exists: %t; got %v", exists, problems)
+	}
+}

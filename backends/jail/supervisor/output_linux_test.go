@@ -267,3 +267,19 @@ func TestOutput_ofAChildDoesNotDelayTheExitForEver(t *testing.T) {
 	s.proceed("exited")
 	s.until("written", func() bool { return s.output("a") == "child\n" })
 }
+
+func TestOutput_isPrivate(t *testing.T) {
+	s := open(t, t.TempDir())
+	s.must(s.Print("printed", "hunter2"))
+	s.start("started", "echo hunter2")
+	s.exited("started")
+
+	for _, name := range []string{"printed", "started/last"} {
+		info, err := os.Stat(s.dir + "/" + name)
+		s.must(err)
+
+		if info.Mode().Perm() != 0o700 {
+			t.Errorf("%s has the mode %v", name, info.Mode())
+		}
+	}
+}

@@ -1,10 +1,16 @@
 package workload
 
 import (
+	"errors"
 	"fmt"
+	"os"
+	"strings"
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
+
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/image"
 )
 
@@ -28,6 +34,54 @@ func TestCommand_keepsSecretsOutOfTheProgram(t *testing.T) {
 
 		if got := fmt.Sprint(w.Command().Argv); got != want {
 			t.Errorf("got %s, want %s", got, want)
+		}
+	}
+}
+
+func TestSandbox_keepsTheRestrictions(t *testing.T) {
+	dropAll := apijail.Capabilities{Drop: []string{"ALL"}}
+
+	for _, tt := range []struct {
+		declared apijail.SecurityContext
+		want     driver.Sandbox
+	}{
+		{apijail.SecurityContext{AllowPrivilegeEscalation: new(true)}, driver.Sandbox{}},
+		{apijail.SecurityContext{AllowPrivilegeEscalation: new(false)}, driver.Sandbox{NoNewPrivileges: true}},
+		{apijail.SecurityContext{ReadOnlyRootFilesystem: true}, driver.Sandbox{ReadOnlyRoot: true}},
+		{apijail.SecurityContext{Capabilities: dropAll}, driver.Sandbox{Capabilities: dropAll}},
+	} {
+		w := Workload{Spec: &apijail.Spec{Command: []string{"app"}, SecurityContext: tt.declared}}
+		if diff := cmp.Diff(tt.want, w.Sandbox("linux")); diff != "" {
+			t.Errorf("(-want +got):\n%s", diff)
+		}
+	}
+}
+
+func TestCommand_neverFallsBackToRoot(t *testing.T) {
+	for declared, want := range map[string]string{"": "www", "db": "db"} {
+		w := Workload{Spec: &apijail.Spec{User: declared}, Image: &image.Image{User: "www"}}
+		if got := w.Command().User; got != want {
+			t.Errorf("got the user %q, want %q", got, want)
+		}
+	}
+}
+
+func TestCheckImage(t *testing.T) {
+	root := t.TempDir()
+	if err := errors.Join(os.Mkdir(root+"/etc", 0o700), os.WriteFile(root+"/app", nil, 0o755)); err != nil {
+		t.Fatal(err)
+	}
+
+	for want, spec := range map[string]apijail.Spec{
+		"<nil>":          {},
+		"no-user":        {User: "no-user"},
+		"no-owner":       {Files: []apijail.File{{Path: "/a", Owner: "no-owner"}}},
+		"no-program":     {Command: []string{"/no-program"}},
+		"is a directory": {Files: []apijail.File{{Path: "/etc"}}},
+	} {
+		w := Workload{Spec: &spec, Image: &image.Image{Cmd: []string{"/app"}}}
+		if err := w.CheckImage(root); !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("got %v, want %s", err, want)
 		}
 	}
 }

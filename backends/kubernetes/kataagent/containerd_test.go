@@ -13,6 +13,7 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent/update"
 	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/systemd"
 )
 
 // withJournal returns the fixture's systemd, whose units have all logged one message.
@@ -115,6 +116,30 @@ func TestTarget_publishesARollback(t *testing.T) {
 
 		if failure.Reason != wantReason || file != "-" || w.restarts(t) != 0 {
 			t.Errorf("%s: got the failure %+v and the file %q", phase, failure, file)
+		}
+	}
+}
+
+// Once the reference is gone, it is unknown whether the content came from a Secret.
+func TestTarget_withholdsTheLogOfARelease(t *testing.T) {
+	for _, release := range []bool{false, true} {
+		x := &target{desired: desiredState{release: release}}
+		if got := x.restarter(service).Verifier.Sensitive(service); got != release {
+			t.Errorf("release %t: sensitive is %t", release, got)
+		}
+	}
+}
+
+func TestWithContainerdError_revealsNoWithheldLog(t *testing.T) {
+	const cause = "containerd: failed to load TOML"
+
+	w := newFixture(t, t.TempDir())
+	x := &target{run: w.withJournal(cause)}
+
+	for _, log := range [][]string{nil, {"giving up"}} {
+		err := x.withContainerdError(t.Context(), &systemd.UnitError{Unit: service, Log: log})
+		if strings.Contains(err.Error(), cause) != (log != nil) {
+			t.Errorf("with the log %q: got %v", log, err)
 		}
 	}
 }

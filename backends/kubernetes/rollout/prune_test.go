@@ -87,3 +87,12 @@ func TestDeletionPrunesOnlyOnceItIsConfirmed(t *testing.T) {
 		})
 	}
 }
+
+func TestVanished_leavesOutWhatExists(t *testing.T) {
+	c := Cluster{Policy: &v1alpha1.RolloutPolicy{}, Configs: []v1alpha1.NodeConfig{{ObjectMeta: metav1.ObjectMeta{Name: "kept"}}}}
+	c.Policy.Status.Prunable = []v1alpha1.Prunable{{Name: "kept"}, {Name: "gone"}, {Name: "confirmed", DeletionTime: &metav1.Time{}}}
+
+	if got := c.Vanished(); len(got) != 1 || got[0].Name != "gone" {
+		t.Errorf("got %v", got)
+	}
+}

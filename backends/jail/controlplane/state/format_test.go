@@ -64,3 +64,19 @@ func TestDecode_migratesEachRecordFromItsVersion(t *testing.T) {
 		}
 	}
 }
+
+func TestMarkRestored_distrustsNodesAndDropsMoves(t *testing.T) {
+	stored := map[string][]byte{
+		NodePrefix + "a": Encode(NodeRecord{Name: "a"}),
+		MovePrefix + "1": Encode(MoveRecord{From: "a"}),
+		RestoringKey:     Encode(struct{}{}),
+	}
+	expect(t, "moves before", len(must(Decode(stored)).Moves), 1)
+
+	must(0, MarkRestored(stored))
+	records := must(Decode(stored))
+
+	expect(t, "restored", records.Nodes["a"].Restored, true)
+	expect(t, "moves", len(records.Moves), 0)
+	expect(t, "restoring", records.Restoring, true)
+}

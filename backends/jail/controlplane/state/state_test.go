@@ -358,3 +358,29 @@ func TestArchive_keepsTheLastGoodRevision(t *testing.T) {
 	expect(t, "kept", kept, true)
 	expect(t, "revisions", len(service.Revisions), maxRevisions)
 }
+
+func TestAwaited_countsOnlyTheLatestVersion(t *testing.T) {
+	s, service := readyService()
+	spec := &apijail.Spec{DependsOn: []apijail.Dependency{{Name: "web", Condition: "Ready"}}}
+	expect(t, "before", s.Awaited(spec), "")
+
+	service.Template++
+	expect(t, "after an update", s.Awaited(spec), "waiting for service web to be ready")
+}
+
+func TestUnderstands(t *testing.T) {
+	var node Node
+	node.Capability = 2
+
+	for version, want := range map[int]bool{1: true, 2: true, 3: false} {
+		expect(t, fmt.Sprint(version), node.Understands(Requirement{Version: version}), want)
+	}
+}
+
+func TestFence_writes(t *testing.T) {
+	journal := twoNodes().journal
+	journal.TakeWrites()
+	journal.Fence()
+
+	expect(t, "has writes", len(journal.TakeWrites()) > 0, true)
+}

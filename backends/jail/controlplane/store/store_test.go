@@ -89,3 +89,12 @@ func TestBolt_detectsCorruption(t *testing.T) {
 		}
 	}
 }
+
+func TestBolt_isPrivate(t *testing.T) {
+	path := t.TempDir() + "/db"
+	must(0, must(OpenBolt(path)).Close())
+
+	if mode := must(os.Stat(path)).Mode(); mode != 0o600 {
+		t.Errorf("got the mode %v", mode)
+	}
+}

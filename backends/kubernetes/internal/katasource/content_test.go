@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/api/kata"
+	"github.com/tlspu/keel/api/v1alpha1"
 )
 
 func TestPerm_keepsASecretPrivate(t *testing.T) {
@@ -24,6 +25,20 @@ func TestValidate_refusesWithoutQuoting(t *testing.T) {
 		got := fmt.Sprint(Validate(kata.Ref{Kind: kata.Secret}, []byte(content)))
 		if !strings.Contains(got, want) || strings.Contains(got, "swordfish") {
 			t.Errorf("Validate = %s, want %q and no content", got, want)
+		}
+	}
+}
+
+func TestNodeConfig_keepsASecretASecret(t *testing.T) {
+	for kind, mode := range map[string]string{kata.Secret: "0600", kata.ConfigMap: "0644"} {
+		var kc v1alpha1.KataConfig
+		kc.Spec.Source.Kind = kind
+
+		nc, _ := NodeConfig(&kc, []byte("swordfish"))
+		fromSecret := len(nc.Spec.Secrets) > 0
+
+		if nc.Spec.Params["mode"] != mode || fromSecret != (kind == kata.Secret) || strings.Contains(fmt.Sprint(nc), "swordfish") {
+			t.Errorf("%s: got %+v", kind, nc.Spec)
 		}
 	}
 }

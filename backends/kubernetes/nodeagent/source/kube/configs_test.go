@@ -188,3 +188,11 @@ func TestObject_slim(t *testing.T) {
 		}
 	}
 }
+
+func TestAbsent_onlyOnceSynced(t *testing.T) {
+	for _, synced := range []bool{false, true} {
+		if got := (&configStore{synced: synced}).absent("a"); got != synced {
+			t.Errorf("synced %t: got %t", synced, got)
+		}
+	}
+}

@@ -56,3 +56,29 @@ func TestData_responses(t *testing.T) {
 		}
 	}
 }
+
+func TestData_onlyFromAllowedNamespaces(t *testing.T) {
+	for namespace, allowed := range map[string]bool{"app": true, "app-2": false, "kube-system": false, "": false} {
+		watching := false
+
+		d := &dataStore{namespaces: []string{"app"}, watches: map[string]*dataWatch{}}
+		d.start = func(kubeclient.Watch) func() {
+			watching = true
+
+			return func() { watching = false }
+		}
+
+		key := "Secret " + namespace + "/db"
+		d.watch([]string{key})
+
+		if _, err := d.find(key); err == nil || errors.Is(err, source.ErrNotSynced) != allowed || watching != allowed {
+			t.Errorf("%s: watching is %t, got %v", key, watching, err)
+		}
+
+		d.watch(nil)
+
+		if _, err := d.find(key); err == nil || watching {
+			t.Errorf("%s, no longer wanted: watching is %t, got %v", key, watching, err)
+		}
+	}
+}

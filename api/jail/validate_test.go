@@ -1,0 +1,97 @@
+package jail
+
+import (
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/x509"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+)
+
+func TestRead_protectsDataAndTheHost(t *testing.T) {
+	volume := func(fields string) string { return "volumes: [{name: v, mountPath: /v, " + fields + "}]" }
+
+	const (
+		backup = "backup: {secret: s, every: 1h}"
+		probe  = ", readinessProbe: {tcpSocket: {port: 1}}"
+		trial  = probe + ", updateTrial: {}"
+	)
+
+	for _, tt := range []struct{ fields, want string }{
+		{volume(backup) + trial, "<nil>"},
+		{volume("hostPath: /srv, " + backup), "does not apply to a hostPath"},
+		{volume("backup: {secret: ../s, every: 1h}"), "backup.secret"},
+		{volume("backup: {secret: s, every: 59s}"), "from 1m to 744h"},
+		{volume("backup: {secret: s, every: 745h}"), "from 1m to 744h"},
+		{volume("backup: {secret: s, every: 1h, keep: {last: -1}}"), "keep.last"},
+		{volume("group: ../g"), "volumes[0].group"},
+		{volume("hostPath: /"), "clean absolute path"},
+		{volume("hostPath: /srv}, {name: w, mountPath: /w, hostPath: /srv"), "is mounted twice"},
+		{volume("hostPath: /srv") + trial, "needs a volume"},
+		{volume("shared: true") + trial, "cannot restore a shared volume"},
+		{volume("") + trial + ", restartPolicy: Never", "needs restartPolicy Always"},
+		{volume("") + ", updateTrial: {}", "needs a readinessProbe"},
+		{volume("") + probe + ", updateTrial: {timeoutSeconds: 9, minReadySeconds: 9}", "must be longer"},
+		{volume("") + probe + ", updateTrial: {minReadySeconds: -1}", "must be from 0"},
+		{`files: [{path: /a, content: (withheld), sensitive: true}]`, "placeholder"},
+		{`files: [{path: /a, content: x}, {path: /a/b, content: x}]`, "overlaps"},
+		{`files: [{path: /a, content: x, owner: "-l"}]`, "must be a user"},
+		{`files: [{path: /a, content: hunter2, valueFrom: {secretKeyRef: {name: a, key: b}}}]`, "does not apply together"},
+		{`env: [{name: A, valueFrom: {secretKeyRef: {name: ../a, key: b}}}]`, "secretKeyRef.name"},
+		{`env: [{name: A, valueFrom: {secretKeyRef: {name: a, key: hunter2!}}}]`, "secretKeyRef.key"},
+		{`imagePullSecrets: [{name: ../a}]`, "imagePullSecrets[0]"},
+		{`hostname: "a\nb"`, "must be a host name"},
+		{`hostAliases: [{ip: "::1", hostnames: ["a\nb"]}]`, "must be a host name"},
+		{`hostAliases: [{ip: "fe80::1%a\nb", hostnames: [a]}]`, "must be an IP address"},
+		{`network: {domain: a, aliases: ["a b"]}`, "must be a host name"},
+		{`network: {domain: "a b"}`, "network.domain"},
+		{`workingDir: ../a`, "workingDir"},
+		{`tmpfs: [{mountPath: /run, size: "1M,suid"}]`, "tmpfs[0].size"},
+	} {
+		_, err := Read(documentOf(t, "Jail", "spec: {image: a, "+tt.fields+"}"))
+		if got := fmt.Sprint(err); !strings.Contains(got, tt.want) || strings.Contains(got, "hunter2") {
+			t.Errorf("%s: got %s, want %s", tt.fields, got, tt.want)
+		}
+	}
+}
+
+// selfSigned returns a certificate and its key in PEM.
+func selfSigned(t *testing.T, host string) (certificate, key string) {
+	t.Helper()
+
+	public, private, keyErr := ed25519.GenerateKey(nil)
+	template := &x509.Certificate{DNSNames: []string{host}}
+	signed, signErr := x509.CreateCertificate(rand.Reader, template, template, public, private)
+	encoded, encodeErr := x509.MarshalPKCS8PrivateKey(private)
+
+	if err := errors.Join(keyErr, signErr, encodeErr); err != nil {
+		t.Fatal(err)
+	}
+
+	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: signed})),
+		string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: encoded}))
+}
+
+func TestReadIngress_checksTheCertificateAndQuotesNoKey(t *testing.T) {
+	certificate, key := selfSigned(t, "a.example.net")
+	_, otherKey := selfSigned(t, "a.example.net")
+
+	for _, tt := range []struct{ fields, key, want string }{
+		{"host: a.example.net", key, "<nil>"},
+		{"host: a.example.net", otherKey, "a certificate and its key"},
+		{"host: b.example.net", key, "is not valid for"},
+		{"host: '*.example.net'", key, "is not valid for"},
+		{"host: a.example.net, aliases: [b.example.net]", key, "is not valid for"},
+		{"host: a.example.net, maxBodySize: '1; include x'", key, "maxBodySize"},
+	} {
+		spec := fmt.Sprintf("spec: {%s, backend: {service: a, port: 1}, tls: {certificate: %q, key: %q}}", tt.fields, certificate, tt.key)
+
+		_, err := ReadIngress(documentOf(t, IngressKind, spec))
+		if got := fmt.Sprint(err); !strings.Contains(got, tt.want) || strings.Contains(got, "BEGIN PRIVATE") {
+			t.Errorf("%s: got %s, want %s", tt.fields, got, tt.want)
+		}
+	}
+}

@@ -1,0 +1,37 @@
+package jail
+
+import (
+	"maps"
+	"testing"
+)
+
+func TestReplica_sharesOnlySharedVolumes(t *testing.T) {
+	service := Service{Metadata: Metadata{Name: "db"}}
+	service.Spec.Template.Volumes = []Volume{{Name: "data"}, {Name: "common", Shared: true}}
+
+	for index, want := range []string{"db-0-data", "db-1-data"} {
+		if got := service.Replica(index).Spec.Volumes; got[0].Name != want || got[1].Name != "common" {
+			t.Errorf("replica %d has %v", index, got)
+		}
+	}
+}
+
+func TestSameVolumes_ignoresOnlyBackups(t *testing.T) {
+	for volume, want := range map[Volume]bool{
+		{Backup: Backup{Every: "1h"}}: true,
+		{Name: "other"}:               false,
+		{ReadOnly: true}:              false,
+		{HostPath: "/srv"}:            false,
+	} {
+		if got := SameVolumes([]Volume{{}}, []Volume{volume}); got != want {
+			t.Errorf("%#v: got %t", volume, got)
+		}
+	}
+}
+
+func TestRetention_dropsNoRule(t *testing.T) {
+	got := maps.Collect(Retention{Last: 1, Hourly: 2, Daily: 3, Weekly: 4, Monthly: 5}.Rules)
+	if !maps.Equal(got, map[string]int{"last": 1, "hourly": 2, "daily": 3, "weekly": 4, "monthly": 5}) {
+		t.Errorf("got %v", got)
+	}
+}

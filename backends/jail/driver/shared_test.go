@@ -1,0 +1,52 @@
+package driver
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+)
+
+// A gate counts the calls that have reached it, and holds them until their context ends.
+type gate struct{ calls atomic.Int32 }
+
+func (g *gate) hold(ctx context.Context) error {
+	g.calls.Add(1)
+	<-ctx.Done()
+
+	return ctx.Err()
+}
+
+type gatedMounts struct {
+	Mounts
+	*gate
+}
+
+func (g gatedMounts) Mount(ctx context.Context, _, _, _ string, _ bool) error { return g.hold(ctx) }
+
+type gatedDatasets struct {
+	Datasets
+	*gate
+}
+
+func (g gatedDatasets) Create(ctx context.Context, _ string, _ int64, _ func(string) error) error {
+	return g.hold(ctx)
+}
+
+func TestShare_makesConflictingCallsTakeTurns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var mounts, datasets gate
+		d := Share(Driver{Mounts: gatedMounts{gate: &mounts}, Datasets: gatedDatasets{gate: &datasets}})
+
+		for _, volume := range []string{"a", "a", "b"} {
+			go func() { _ = d.Mounts.Mount(t.Context(), volume, "/root", "/data", false) }()
+			go func() { _ = d.Datasets.Create(t.Context(), volume, 0, nil) }()
+		}
+
+		synctest.Wait()
+
+		if mounts.calls.Load() != 1 || datasets.calls.Load() != 2 {
+			t.Errorf("got %d mounts and %d creations at once, want 1 and 2", mounts.calls.Load(), datasets.calls.Load())
+		}
+	})
+}

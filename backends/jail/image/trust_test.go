@@ -1,0 +1,41 @@
+package image_test
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"runtime"
+	"strings"
+	"testing"
+
+	"github.com/tlspu/keel/backends/jail/image"
+)
+
+func TestImport_cannotClaimADigest(t *testing.T) {
+	f := newFixture(t)
+	saved := f.dockerArchive(sharedLayer())
+
+	err := f.store.Import(t.Context(), "localhost/app@sha256:"+strings.Repeat("a", 64), bytes.NewReader(saved))
+	if !strings.Contains(fmt.Sprint(err), "cannot claim a digest") || f.count() != 0 {
+		t.Errorf("got %v and %d images", err, f.count())
+	}
+}
+
+func TestPull_keepsLayersPrivate(t *testing.T) {
+	f := newFixture(t)
+	f.push("linux", runtime.GOARCH, sharedLayer())
+	f.mustPull()
+
+	for _, path := range []string{f.dir + "/tmp", f.dir + "/layers", f.cached(sharedLayer())} {
+		if info, err := os.Stat(path); err != nil || info.Mode()&0o077 != 0 {
+			t.Errorf("%s is not private: %v", path, err)
+		}
+	}
+}
+
+func TestOpen_refusesACAFileWithoutCertificates(t *testing.T) {
+	_, err := image.Open(image.Options{Dir: t.TempDir(), CAFile: "/etc/passwd"})
+	if !strings.Contains(fmt.Sprint(err), "no PEM certificate") {
+		t.Errorf("got %v", err)
+	}
+}
