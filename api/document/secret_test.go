@@ -1,0 +1,49 @@
+package document
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestDecode_namesNoKeyThatMayBeTheRestOfASecret(t *testing.T) {
+	for text, shown := range map[string]bool{"{value: a, hunter2: b}": true, "{value: a,hunter2}": false} {
+		v, err := ReadOne([]byte(text))
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		var into struct {
+			Value     string `yaml:"value"`
+			Sensitive bool   `yaml:"sensitive,omitempty"`
+		}
+
+		if err := (Decoder{}).Decode(v, &into).Err(); err == nil || strings.Contains(err.Error(), "hunter2") != shown {
+			t.Errorf("%s: got %v", text, err)
+		}
+	}
+}
+
+func TestRead_quotesNoUnquotedPassword(t *testing.T) {
+	for _, text := range []string{"a: *hunter2", "a: @hunter2"} {
+		if _, err := Read([]byte(text)); err == nil || strings.Contains(err.Error(), "hunter2") {
+			t.Errorf("%s: got %v", text, err)
+		}
+	}
+}
+
+func TestMerger_quotesNoTag(t *testing.T) {
+	for text, valid := range map[string]bool{"a: '!hunter2'": true, "a: !hunter2": false, "a: !hunter2 [b]": false} {
+		v, err := ReadOne([]byte(text))
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		var m merger
+
+		m.value(v, nil)
+
+		if err := m.problems.Err(); (err == nil) != valid || (err != nil && strings.Contains(err.Error(), "hunter2")) {
+			t.Errorf("%s: got %v", text, err)
+		}
+	}
+}
