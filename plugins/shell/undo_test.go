@@ -1,0 +1,31 @@
+package shell
+
+import (
+	"os"
+	"testing"
+
+	"github.com/tlspu/keel/test/contract"
+)
+
+func TestUndo_runsOnlyWhatIsSafe(t *testing.T) {
+	for name, tt := range map[string]struct {
+		params            params
+		stillNeeded, runs bool
+	}{
+		"an undo script":     {params: params{"command": "true", "creates": "/a", "undo": ">ran"}, runs: true},
+		"still needed":       {params: params{"command": "true", "creates": "/a", "undo": ">ran"}, stillNeeded: true},
+		"no undo script":     {params: params{"command": ">ran", "creates": "/a"}},
+		"a follower":         {params: params{"command": ">ran", "onChange": "a"}, runs: true},
+		"a guarded follower": {params: params{"command": ">ran", "onChange": "a", "unless": "true"}},
+		"a broken guard":     {params: params{"command": ">ran", "onChange": "a", "unless": "if"}},
+	} {
+		root := t.TempDir()
+		c := contract.Call(t, root, inRoot(t, root), tt.params)
+		c.StillNeeded = tt.stillNeeded
+
+		undoErr := New().Undo(t.Context(), c)
+		if _, err := os.Stat(root + "/ran"); (err == nil) != tt.runs {
+			t.Errorf("%s: ran = %t, %v", name, err == nil, undoErr)
+		}
+	}
+}

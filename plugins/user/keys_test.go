@@ -1,0 +1,150 @@
+package user
+
+import (
+	"fmt"
+	"io/fs"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/tlspu/keel/core/accounts"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/test/contract"
+)
+
+func must(t *testing.T, err error) {
+	t.Helper()
+
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// ownAccount returns a root in which bob has the IDs of this process, so that the
+// test needs no privileges. more is pairs of names and contents.
+func ownAccount(t *testing.T, more ...string) string {
+	t.Helper()
+
+	root := t.TempDir()
+	entry := fmt.Sprintf("bob:x:%d:%d::/home/bob:/bin/sh\n", os.Geteuid(), os.Getegid())
+	contract.Files("etc/passwd", entry, "etc/group", group, "bin/sh", "", keysFile, public("old")+"\n")(t, root)
+	contract.Files(more...)(t, root)
+
+	return root
+}
+
+func keysCall(t *testing.T, root, keys string) handler.Call {
+	return contract.Call(t, root, fake{root: root}, with("bob", "authorizedKeys", keys))
+}
+
+func TestEnsure_replacesKeysOnlyIfThatDecidesWhoLogsIn(t *testing.T) {
+	const (
+		config   = "etc/ssh/sshd_config"
+		twoFiles = "AuthorizedKeysFile .ssh/authorized_keys /etc/keys\n"
+	)
+
+	for _, tt := range []struct {
+		name  string
+		files []string
+		home  fs.FileMode
+		want  string
+	}{
+		{"no other keys", []string{config, twoFiles}, 0o755, "<nil>"},
+		{"other keys", []string{config, twoFiles, "etc/keys", public("eve")}, 0o755, "also accepts"},
+		{"unreadable other keys", []string{config, twoFiles, "etc/keys/x", ""}, 0o755, "/etc/keys"},
+		{"an unused file", []string{config, "AuthorizedKeysFile /etc/keys\n"}, 0o755, "does not read"},
+		{"an unreadable configuration", []string{config + "/x", ""}, 0o755, "sshd_config"},
+		{"unreadable keys", []string{keysFile, strings.Repeat("#", maxKeys+1)}, 0o755, "authorized_keys"},
+		{"the group can write the home", nil, 0o775, "sshd ignores"},
+		{"others can write the home", nil, 0o757, "sshd ignores"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			root := ownAccount(t, tt.files...)
+			must(t, os.Chmod(root+"/home/bob", tt.home))
+			before := contract.Snapshot(t, root)
+
+			_, err := Handler{}.Ensure(t.Context(), keysCall(t, root, public("new")))
+			if !strings.Contains(fmt.Sprint(err), tt.want) {
+				t.Errorf("got %v, want %q", err, tt.want)
+			}
+			if err != nil {
+				before.Unchanged(t, root, "a refusal")
+			}
+		})
+	}
+}
+
+func TestEnsure_makesKeysPrivate(t *testing.T) {
+	for name, damage := range map[string]func(dir string) error{
+		"missing":              os.RemoveAll,
+		"a writable directory": func(dir string) error { return os.Chmod(dir, 0o770) },
+		"a writable file":      func(dir string) error { return os.Chmod(dir+"/authorized_keys", 0o606) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			root := ownAccount(t)
+			must(t, damage(root+"/home/bob/.ssh"))
+
+			_, err := Handler{}.Ensure(t.Context(), keysCall(t, root, public("old")))
+			must(t, err)
+
+			for file, want := range map[string]fs.FileMode{"home/bob/.ssh": 0o700, keysFile: 0o600} {
+				info, err := os.Stat(root + "/" + file)
+				must(t, err)
+
+				if info.Mode().Perm() != want {
+					t.Errorf("%s has the mode %s", file, info.Mode())
+				}
+			}
+		})
+	}
+}
+
+func TestEnsure_revokesTheSecondFileOfKeys(t *testing.T) {
+	for content, stays := range map[string]bool{"# none": true, public("eve"): false, strings.Repeat("#", maxKeys+1): false} {
+		root := ownAccount(t, keysFile+"2", content)
+		_, err := Handler{}.Ensure(t.Context(), keysCall(t, root, public("old")))
+		must(t, err)
+
+		if _, err := os.Stat(root + "/" + keysFile + "2"); (err == nil) != stays {
+			t.Errorf("%.20s: got %v", content, err)
+		}
+	}
+}
+
+func TestObserve_withholdsSensitiveKeys(t *testing.T) {
+	for _, sensitive := range []bool{false, true} {
+		c := keysCall(t, ownAccount(t), public("new"))
+		c.Sensitive = sensitive
+
+		declared, observed, err := Handler{}.Observe(t.Context(), c.Request)
+		must(t, err)
+
+		for who, state := range map[string]drift.State{"new": declared, "old": observed} {
+			key, _ := accounts.ParseKey(public(who))
+			if strings.Contains(fmt.Sprint(state), key.String()) == sensitive {
+				t.Errorf("sensitive = %t: got %v", sensitive, state)
+			}
+		}
+	}
+}
+
+func TestParseKeys_refusesOptionsThatSSHDRejects(t *testing.T) {
+	for options, valid := range map[string]bool{`from="192.0.2.0/24"`: true, `from="192.0.2.1/24"`: false, "restrcit": false} {
+		if _, err := parseKeys(options + " " + public("bob")); (err == nil) != valid {
+			t.Errorf("%s: got %v", options, err)
+		}
+	}
+}
+
+func TestKeyFile_acceptsNoOtherOwner(t *testing.T) {
+	info, err := contract.View(t, ownAccount(t)).Stat("/" + keysFile)
+	must(t, err)
+
+	for uid, want := range map[int]bool{0: true, 1000: true, 1001: false} {
+		info.UID = uid
+		if got := (&keyFile{uid: 1000}).acceptable(info, false); got != want {
+			t.Errorf("owner %d: got %t", uid, got)
+		}
+	}
+}
