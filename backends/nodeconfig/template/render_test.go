@@ -101,6 +101,7 @@ func TestValue_functions(t *testing.T) {
 		{`{{ b64enc "a:b" }} {{ b64dec "YTpi" }}`, "YTpi a:b"},
 		{`{{ sha256sum "a" }}`, "ca978112ca1bbdcafac231b39a23dc4da786eff8147c4e72b9807785afee48bb"},
 		{`{{ quote "a\"b\n" }} {{ quote 7 }}`, `"a\"b\n" "7"`},
+		{`{{ shellQuote "a'; $(id)" }}`, `'a'\''; $(id)'`},
 		{`{{ join "+" (split "," "a,b,,c") }} {{ len (split "," "") }}`, "a+b++c 1"},
 		{`{{ default "d" "" }}{{ "v" | default "d" }}`, "dv"},
 		{`{{ required "no role" .Node.Labels.role }}{{ required "m" 0 }}`, "web0"},

@@ -1,0 +1,106 @@
+package converge
+
+import (
+	"context"
+	"io/fs"
+	"testing"
+
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/test/appliancetest"
+)
+
+func TestChangesAccess_onlyForTasksThatCanLockOut(t *testing.T) {
+	o := options(t, withFirewall+"\n"+renamed+"\nusers: {ops: {shell: /bin/sh}}", nil, nil)
+	want := map[string]bool{"instance.hostname": false, "users.ops": true, "derived.firewall": true, "overlays.cache": true}
+	o.Selection.States["cache"] = "disabled"
+
+	for _, task := range newTasks(&o) {
+		affects, ok := want[task.id]
+		if !ok {
+			continue
+		}
+
+		delete(want, task.id)
+
+		task.plan = func(_ context.Context, p *plan) error {
+			p.changes = []drift.Step{action("change", nil)}
+			return nil
+		}
+		if got := ChangesAccess(t.Context(), []drift.Planner{task}); got != affects {
+			t.Errorf("%s: got %t", task.id, got)
+		}
+	}
+
+	if len(want) > 0 {
+		t.Errorf("no tasks for %v", want)
+	}
+}
+
+func TestTargets_onlyWhatIsSelected(t *testing.T) {
+	o := options(t, withFirewall+"\n"+renamed, nil, nil)
+
+	for name, want := range map[string]string{"users": "does not declare", "firewall.enabled": "on its own", "instance": ""} {
+		var err error
+
+		o.Only, err = Select(o.Host.Spec, []string{name})
+		expectError(t, name, err, want)
+
+		if all := Targets(o); err == nil && (len(all) != 1 || all[0].ID() != "instance.hostname") {
+			t.Errorf("%s: got %d targets", name, len(all))
+		}
+	}
+}
+
+func TestPlanFQDN_takesNoNameOfAnotherHost(t *testing.T) {
+	for want, changes := range map[string]files{
+		"":                            {"etc/hostname": "blog\n", "etc/hosts": "127.0.1.1 blog\n"},
+		"no name of its own":          {"etc/hostname": "localhost\n"},
+		"not an address of this host": {"etc/hostname": "blog\n", "etc/hosts": "203.0.113.9 blog.example.org\n"},
+	} {
+		o := options(t, "instance: {fqdn: blog.example.org}", changes, nil)
+		expectError(t, "fqdn", refusal(t, o, "instance.fqdn", false), want)
+	}
+}
+
+func TestPlanReadOnly_leavesTheFilesOfOthers(t *testing.T) {
+	at := drift.Path{"database", "server", "read_only"}
+
+	for _, tt := range []struct{ role, dropIn, defaults, want string }{
+		{"primary", readOnlyMarker, "--read-only", ""},
+		{"primary", "# mine", "--read-only", "would reject writes"},
+		{"replica", readOnlyMarker, "", ""},
+		{"replica", "# mine", "", "not written by keel"},
+	} {
+		spec := "database: {server: {engine: mariadb, role: primary}}"
+		o := options(t, spec, files{readOnlyDropIn: tt.dropIn}, appliancetest.Outputs{"mariadbd": tt.defaults})
+
+		// The plan takes the role from the declared value of read_only.
+		readOnly := drift.Field{Path: at, Value: tt.role == "replica"}
+		role := drift.Field{Path: drift.Path{"database", "server", "role"}, Value: "primary"}
+		task := &task{Options: &o, fields: []drift.Path{at}, plan: planReadOnly}
+
+		p, err := task.newPlan(t.Context(), drift.State{readOnly}, drift.State{readOnly, role})
+		must(t, err)
+		expectError(t, tt.role+" with "+tt.dropIn, p.err, tt.want)
+	}
+}
+
+func TestSteps_doNothingThatTheJournalCannotUndo(t *testing.T) {
+	for _, broken := range []bool{false, true} {
+		env := adminHost(t, nil)
+
+		journal := &Journal{Env: env}
+		if broken {
+			journal.once.Do(func() { journal.err = fs.ErrPermission })
+		}
+
+		p := &plan{task: &task{Options: &Options{Env: env, Journal: journal}}}
+		change := action("change", func(context.Context) error { return nil })
+
+		for i, step := range []drift.Step{p.undoneBy(change, "a"), p.undoneLastBy(change, "a"), p.saving(change, "/etc/passwd")} {
+			if changed, err := step.Do(t.Context()); changed == broken {
+				t.Errorf("step %d, broken = %t: got %t, %v", i, broken, changed, err)
+			}
+		}
+	}
+}

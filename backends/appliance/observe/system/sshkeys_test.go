@@ -1,0 +1,37 @@
+package system
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/tlspu/keel/test/appliancetest"
+)
+
+func TestReadUsers_accessIsUnknownUnlessTheFilesDecide(t *testing.T) {
+	const (
+		config  = "etc/ssh/sshd_config"
+		entry   = "root:x:0:0::/root:/bin/sh\n"
+		unknown = "users.root.authorized_keys ? "
+	)
+
+	for _, tt := range []struct{ file, content, want string }{
+		{config, "UsePAM yes\n", "users.root.authorized_keys (an unrecognized key"},
+		{config, "AuthorizedKeysCommand /bin/keys\n", unknown},
+		{config, "PubkeyAuthentication no\n", unknown},
+		{config, "DenyUsers root\n", unknown},
+		{config, "NoSuchKeyword yes\n", unknown},
+		{config + "/x", "", unknown},
+		{"root/.ssh/authorized_keys2/x", "", unknown},
+		{"etc/shadow", "root:*:1:0:99999:7::1:\n", unknown},
+		{"etc/group", "#sudo:x:27:root\n", "run grpck"},
+	} {
+		files := appliancetest.Tree{"etc/passwd": entry, "etc/group": "", "root/.ssh/authorized_keys": "hunter2 AAAA\n"}
+		files[tt.file] = tt.content
+		root := files.Write(t)
+
+		got := appliancetest.FormatReadings(root, ReadUsers(t.Context(), appliancetest.HostAt(t, root, nil)))
+		if !strings.Contains(got, tt.want) || strings.Contains(got, "hunter2") {
+			t.Errorf("%s with %q: got\n%s", tt.file, tt.content, got)
+		}
+	}
+}

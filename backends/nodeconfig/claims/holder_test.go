@@ -1,0 +1,129 @@
+package claims
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/test/contract"
+)
+
+// hostWith returns a registry that knows all NodeConfigs, on a host with the given
+// pairs of names and contents.
+func hostWith(t *testing.T, files ...string) (_ *Registry, root string) {
+	root = t.TempDir()
+	contract.Files(files...)(t, root)
+
+	r := NewRegistry(contract.View(t, root))
+	r.Complete(nil, time.Time{})
+
+	return r, root
+}
+
+func holding(name string, id handler.Claim) *Claimant {
+	return &Claimant{Name: name, Claims: handler.Object{ID: id}.Claims()}
+}
+
+func TestHolder_findsWhoStillDeclaresAnObject(t *testing.T) {
+	line, archive := handler.Part("/etc/b", "line", "x"), handler.Part("/srv", handler.KindArchive, "/manifest")
+
+	r := NewRegistry(linked(t))
+	r.Set("file", holding("file", handler.Path("/etc/a")))
+	r.Set("line", holding("line", line))
+	r = r.Replacing("archive", holding("archive", archive))
+
+	for id, want := range map[handler.Claim]string{
+		handler.Path("/link/a"):             "file",
+		handler.Part("/etc/a", "line", "x"): "file",
+		handler.Path("/etc/b"):              "line",
+		line:                                "line",
+		archive:                             "archive",
+		handler.Part("/etc/b", "line", "y"): "",
+		handler.Path("/etc/c"):              "",
+	} {
+		if got := r.Holder(id); got != want {
+			t.Errorf("%v: got %q, want %q", id, got, want)
+		}
+	}
+
+	if got := r.Parts("/link/b"); !slices.Equal(got, []Part{{"line", line}}) {
+		t.Errorf("got the parts %v", got)
+	}
+}
+
+func TestUnclaimed_sparesWhatAnArchiveMayHold(t *testing.T) {
+	const intact = `{"formatVersion": 1, "files": {"a": {}}}`
+
+	for manifest, want := range map[string][]string{intact: {"/opt/b", "/c"}, "{": {"/c"}} {
+		r, _ := hostWith(t, "manifest", manifest, "opt/a", "", "opt/b", "", "c", "")
+		r.Set("one", holding("one", handler.Part("/opt", handler.KindArchive, "/manifest")))
+
+		if got, err := r.Unclaimed([]string{"/opt/a", "/opt/b", "/c"}); err != nil || !slices.Equal(got, want) {
+			t.Errorf("%s: got %q, %v", manifest, got, err)
+		}
+		if _, by := r.Listed("two", []string{"/opt/a"}); (by == "one") != (manifest == intact) {
+			t.Errorf("%s: listed by %q", manifest, by)
+		}
+	}
+}
+
+func TestUnclaimed_isUnknownWhileAClaimMayBeMissing(t *testing.T) {
+	partial, _ := hostWith(t)
+	partial.Set("one", &Claimant{Partial: true})
+
+	homeless, _ := hostWith(t, "etc/passwd/x", "")
+
+	for name, r := range map[string]*Registry{"not synced": NewRegistry(linked(t)), "partial": partial, "no homes": homeless} {
+		if _, err := r.Replacing("two", new(Claimant)).Unclaimed([]string{"/a"}); err == nil {
+			t.Errorf("%s: the file counts as unclaimed", name)
+		}
+	}
+}
+
+func TestSettled_waitsAfterEachChange(t *testing.T) {
+	now := time.Date(2026, 10, 15, 12, 0, 0, 0, time.UTC)
+
+	for name, change := range map[string]func(*Registry){
+		"an edit":   func(r *Registry) { r.Set("one", holding("one", handler.Path("/a"))) },
+		"an outage": func(r *Registry) { r.Complete(fs.ErrClosed, now) },
+	} {
+		r, _ := hostWith(t)
+		change(r)
+		r.Complete(nil, now)
+
+		if early, late := r.Settled(now.Add(time.Second)), r.Settled(now.Add(quietPeriod)); early == nil || late != nil {
+			t.Errorf("%s: got %v, then %v", name, early, late)
+		}
+	}
+}
+
+func TestGuard_noticesASymlinkThatJoinsTwoClaims(t *testing.T) {
+	r, root := hostWith(t, "etc/a", "")
+	second := holding("two", handler.Path("/link/a"))
+	r.Set("one", holding("one", handler.Path("/etc/a")))
+	r.Set("two", second)
+
+	reached := errors.New("the target is reached")
+	guarded := r.Guard(drift.Refused("two", reached), "two", second)
+
+	if _, _, err := guarded.Observe(t.Context()); !errors.Is(err, reached) {
+		t.Fatalf("without a conflict: %v", err)
+	}
+	if err := os.Symlink("etc", root+"/link"); err != nil {
+		t.Fatal(err)
+	}
+
+	_, planErr := guarded.Plan(t.Context(), nil)
+	_, _, observeErr := guarded.Observe(t.Context())
+
+	for _, err := range []error{planErr, observeErr} {
+		if err == nil || errors.Is(err, reached) {
+			t.Errorf("with a conflict: %v", err)
+		}
+	}
+}
