@@ -1,6 +1,7 @@
 package jail_test
 
 import (
+	"context"
 	"errors"
 	"strings"
 	"testing"
@@ -151,4 +152,29 @@ func TestContinue_leavesANewJailWithTheName(t *testing.T) {
 		b.is(err, driver.ErrNotFound)
 		b.running("web", true)
 	})
+}
+
+// hookedDestroy calls a function instead of destroying a dataset.
+type hookedDestroy struct {
+	driver.Datasets
+	instead func()
+}
+
+func (d hookedDestroy) Destroy(context.Context, string) error {
+	d.instead()
+	return nil
+}
+
+func TestDelete_keepsTheRecordIfTheResultIsUnknown(t *testing.T) {
+	b := newFixture(t)
+	b.up("web", nil)
+	b.do(b.manager.RecordDelete(t.Context(), "web"))
+
+	breakListing := func() { b.machine.Fail("list datasets", "", errors.New("no response")) }
+	b.wrap = func(d *driver.Driver) { d.Datasets = hookedDestroy{d.Datasets, breakListing} }
+	b.start()
+	b.pass(0)
+
+	b.fails("web", "no response")
+	b.equal("records", b.records(), []string{"web.jail.json"})
 }

@@ -345,3 +345,22 @@ func TestConvert_dropsNoRecentKeySilently(t *testing.T) {
 		}
 	}
 }
+
+func TestConvert_refusesToWeakenAService(t *testing.T) {
+	for _, tt := range []struct{ keys, rest, want string }{
+		{`runtime: runsc`, "", "jails run with runc"},
+		{`devices: ["/dev/fuse:/dev/fuse:w"]`, "", "can always read"},
+		{`volumes: [{type: tmpfs, target: /t, read_only: true}]`, "", "cannot be read-only"},
+		{`volumes: [{type: bind, source: /srv, target: /d, bind: {propagation: shared}}]`, "", "bind.propagation"},
+		{`volumes: ["/d"], scale: 2`, "", "would share the volume"},
+		{`volumes: ["db:/d"]`, `volumes: {db: {driver: ceph}}`, "mount the storage on the host"},
+		{`networks: [lan]`, `networks: {lan: {driver: macvlan}}`, "jails are on a bridge"},
+		{`secrets: [s]`, `secrets: {s: {environment: NO_SUCH_VARIABLE}}`, "is not set"},
+		{`secrets: [s]`, `secrets: {s: {file: missing}}`, "no such file"},
+	} {
+		_, err := convert(t, "services: {web: {image: app, "+tt.keys+"}}\n"+tt.rest, false)
+		if !strings.Contains(fmt.Sprint(err), tt.want) {
+			t.Errorf("%s: got %v, want %q", tt.keys, err, tt.want)
+		}
+	}
+}

@@ -135,3 +135,21 @@ func TestConfig_describesTheLocation(t *testing.T) {
 		t.Errorf("the local paths are %q and %q", local, remote.LocalPath())
 	}
 }
+
+func TestStore_keepsThePlaceholderOfAnEmptyVolumePrivate(t *testing.T) {
+	r, calls := scripted(t, `ls -ld "$PWD" >>"$0.calls"; echo '{"snapshot_id": "0123abcd"}'`)
+
+	_, _, err := r.Store(t.Context(), t.TempDir(), Backup{})
+	if err != nil || !strings.Contains(calls(), "drwx------") {
+		t.Errorf("got %v after %s", err, calls())
+	}
+}
+
+func TestReadTags_restoresTheSeriesAndTheOwner(t *testing.T) {
+	var b Backup
+	b.readTags([]string{seriesTag + "own", rootTag + "7:8:750", rootTag + "0:damaged"})
+
+	if b.Series != "own" || b.Empty || b.Root != (RootDir{UID: 7, GID: 8, Mode: 0o750}) {
+		t.Errorf("got %+v", b)
+	}
+}

@@ -59,6 +59,53 @@ func TestSafety(t *testing.T) {
 			must(s.Services().Delete("web"))
 			contains(t, second(s.Services().Apply(serviceDoc("web", 1, "v1"))), "being deleted")
 		},
+		"conflicting moves": func(t *testing.T, s *simulation) {
+			contains(t, second(s.Moves().Begin("typo", "")), "no volume")
+			contains(t, second(s.Moves().Begin("db-0-data", "typo")), "no node")
+
+			must(s.Moves().Begin("db-0-data", "node-1"))
+			contains(t, len(s.state.Moves), "0")
+
+			move := s.state.AddMove(state.MoveRecord{Volumes: []string{"db-0-data"}, From: "node-1", To: "node-2"})
+			must(s.Moves().Begin("db-0-data", "node-2"))
+			contains(t, len(s.state.Moves), "1")
+			contains(t, second(s.Moves().Begin("db-0-data", "node-1")), "on its way")
+
+			s.state.AdvanceMove(move, clusterapi.MoveReverting, "a test")
+			contains(t, second(s.Moves().Begin("db-0-data", "node-2")), "has failed")
+		},
+		"a volume on two nodes": func(t *testing.T, s *simulation) {
+			contains(t, must(s.Volumes().Locate("db-0-data", "")), "node-1")
+
+			for _, h := range s.hosts {
+				h.report.Volumes = []jailapi.Volume{{Name: "unrecorded"}}
+			}
+
+			s.run(2)
+			contains(t, second(s.Volumes().Locate("unrecorded", "")), "choose one")
+		},
+		"registry logins stay on the selected nodes": func(t *testing.T, s *simulation) {
+			zone := map[string]string{"zone": "in"}
+			spec := &apijail.Spec{ImagePullSecrets: []apijail.SecretRef{{Name: "registry"}}, NodeSelector: zone}
+			contains(t, s.Nodes().Resolvers("app", spec, "node-1"), "[]")
+
+			must(s.Nodes().Label("node-1", clusterapi.LabelRequest{Set: zone}))
+			contains(t, s.Nodes().Resolvers("app", spec, "node-1"), "[node-1]")
+
+			s.hosts[0].cut = true
+			s.run(8)
+			contains(t, s.Nodes().Resolvers("app", spec, ""), "[]")
+		},
+		"a restart that comes too late": func(t *testing.T, s *simulation) {
+			contains(t, second(s.Services().Restart("web", "v0", clusterapi.Image{})), "has just changed")
+
+			must(s.Services().Delete("web"))
+			contains(t, second(s.Services().Restart("web", "v1", clusterapi.Image{})), "being deleted")
+		},
+		"a new node with the address of a jail": func(t *testing.T, s *simulation) {
+			request := clusterapi.JoinRequest{Name: "new", Address: netip.MustParseAddrPort("10.0.22.5:1")}
+			contains(t, second(s.Nodes().subnetFor(request)), "outside cluster-cidr")
+		},
 		"a dead node": func(t *testing.T, s *simulation) {
 			s.hosts[0].cut = true
 			s.run(8)

@@ -15,6 +15,7 @@ import (
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/restart"
 	"github.com/tlspu/keel/core/rollback"
+	"github.com/tlspu/keel/test/contract"
 	"github.com/tlspu/keel/test/nodetest"
 )
 
@@ -278,4 +279,37 @@ func TestGrantOfTheOtherAgentIsIgnored(t *testing.T) {
 	n.grant = v1alpha1.Grant{ID: 1, NodeConfig: "one", Revision: n.report.UpdateRevision}
 
 	n.expect(v1alpha1.PhaseWaiting, "old")
+}
+
+func TestRun_quotesNoLogWhileItReplacesASecret(t *testing.T) {
+	for _, sensitive := range []bool{false, true} {
+		t.Run(fmt.Sprint(sensitive), func(t *testing.T) {
+			t.Parallel()
+
+			n := newNode(t, "rollout: {}")
+			n.journal = `{"MESSAGE":"bad value"}`
+			n.Env.Handlers.Register("next", reversible{Setting: n.Handler})
+
+			if sensitive {
+				n.declare("{{ .Secrets.s.key }}", withSecret)
+
+				s := n.attemptAtDesired()
+				s.Current = s.Attempt.Revision
+				s.Attempt = nil
+				must(t, n.manager.store.save(t.Context(), s))
+			}
+
+			n.spec = "type: next, params: {path: /etc/one, value: new}, services: [a.service], rollout: {}"
+			n.expect(v1alpha1.PhaseWaiting, "old")
+
+			n.Systemd.Change(t, func(s *contract.SystemdState) { s.Units["a.service"].Fails = 1 })
+			n.runUpdate()
+			n.manager.Select(t.Context(), n.Desired("one"))
+
+			message := n.report.Message
+			if !strings.Contains(message, "a.service") || strings.Contains(message, "bad value") == sensitive {
+				t.Errorf("got %+v", n.report)
+			}
+		})
+	}
 }

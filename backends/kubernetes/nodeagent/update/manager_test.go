@@ -32,6 +32,7 @@ type node struct {
 	spec    string
 	checks  []Check
 	before  NodeBaseline
+	journal string // what journalctl prints during runUpdate
 	// occupied keeps the controller from confirming a reboot, and ends the update at that point.
 	occupied  bool
 	stopAgent func()
@@ -202,6 +203,8 @@ func (n *node) runUpdate() (rebooted bool) {
 		case slices.Contains(c.Argv, "reboot.target"):
 			rebooted = true
 			shutdown()
+		case c.Argv[0] == "journalctl":
+			return []byte(n.journal), nil
 		case c.Argv[0] == "systemctl":
 			return n.Systemd.Run(ctx, c)
 		}

@@ -1,0 +1,47 @@
+package acme
+
+import (
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/x509"
+	"encoding/pem"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"strings"
+	"testing"
+)
+
+func TestOrder_acceptsOnlyTheRequestedNames(t *testing.T) {
+	t.Parallel()
+
+	for names, wantErr := range map[string]string{
+		"*.example.com example.com":             "",
+		"example.com":                           "it is for",
+		"example.com example.org":               "it is for",
+		"example.com *.example.com example.org": "it is for",
+	} {
+		f := newFixture(t)
+		f.override(download, func(w http.ResponseWriter, r *http.Request) {
+			res := httptest.NewRecorder()
+			f.pebble.ServeHTTP(res, r)
+
+			block, _ := pem.Decode(res.Body.Bytes())
+			leaf := must(x509.ParseCertificate(block.Bytes))
+			leaf.DNSNames = strings.Fields(names)
+			leaf.SignatureAlgorithm = x509.PureEd25519
+
+			key := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
+			block.Bytes = must(x509.CreateCertificate(rand.Reader, leaf, &x509.Certificate{}, leaf.PublicKey, key))
+
+			w.Header().Set("Content-Type", "application/pem-certificate-chain")
+			_ = pem.Encode(w, block)
+		})
+
+		f.expect(0, 1, wantErr)
+
+		if _, err := os.Stat(f.Dir + "/site.pem"); (err == nil) != (wantErr == "") {
+			t.Errorf("%s: the stored certificate: %v", names, err)
+		}
+	}
+}

@@ -1,0 +1,49 @@
+package volumefs
+
+import (
+	"archive/tar"
+	"errors"
+	"strings"
+	"testing"
+
+	"github.com/tlspu/keel/backends/jail/driver"
+)
+
+func TestImport_limitsWhatDirectoriesCost(t *testing.T) {
+	large := map[string]string{paxXattr + "user.a": strings.Repeat("x", 1<<16)}
+
+	for _, tt := range []struct {
+		header tar.Header
+		memory int
+		budget int64
+		want   error
+	}{
+		{tar.Header{Name: "a", PAXRecords: large}, 0, 1 << 30, nil},
+		{tar.Header{Name: "a", PAXRecords: large}, 0, 1 << 16, driver.ErrNoSpace},
+		{tar.Header{Name: "a", PAXRecords: large}, maxDirectoryMemory - 1024, 1 << 30, ErrBadArchive},
+		{tar.Header{Name: "a"}, maxDirectoryMemory, 1 << 30, ErrBadArchive},
+		{tar.Header{Name: "a/b/c/d"}, 0, 2 * entryCost, driver.ErrNoSpace},
+		{tar.Header{Name: strings.Repeat("a/", 2100)}, 0, 1 << 30, ErrBadArchive},
+	} {
+		i := importer{dir: t.TempDir(), memory: tt.memory, budget: tt.budget, directories: map[string]*tar.Header{".": nil}}
+		tt.header.Typeflag = tar.TypeDir
+
+		if err := i.add(t.Context(), &tt.header, nil); !errors.Is(err, tt.want) {
+			t.Errorf("%.10s, memory %d, budget %d: got %.200v, want %v", tt.header.Name, tt.memory, tt.budget, err, tt.want)
+		}
+	}
+}
+
+func TestTransfer_limitsTheNumberOfFiles(t *testing.T) {
+	for _, r := range []*receiver{{entries: 2 * maxItems}, {memory: maxDirectoryMemory + 1}} {
+		if err := r.admit(); !errors.Is(err, ErrBadArchive) {
+			t.Errorf("%d entries in %d bytes: got %v", r.entries, r.memory, err)
+		}
+	}
+
+	for items, wantErr := range map[int]bool{0: false, maxItems: true} {
+		if err := (&sendRound{items: items}).count(t.Context()); (err != nil) != wantErr {
+			t.Errorf("after %d items: got %v", items, err)
+		}
+	}
+}
