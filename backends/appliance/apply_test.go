@@ -170,3 +170,18 @@ func TestApply_interrupted(t *testing.T) {
 		}
 	}
 }
+
+// A conf that cannot be read may hold the only copy of generated secrets.
+func TestApply_keepsAnUnreadableConf(t *testing.T) {
+	oversized := strings.Repeat("#", 2<<20) // which even root fails to read
+	root := appliancetest.Tree{"etc/inithooks.conf": oversized}.Write(t)
+
+	code, out := runApply(t, root, "version: 1\nsecrets: {db_password: {generate: true}}", applySettings{})
+	if code == 0 || !strings.Contains(out, "/etc/inithooks.conf") {
+		t.Errorf("exit %d: %s; want a failure that names the conf", code, out)
+	}
+
+	if got, err := os.ReadFile(root + "/etc/inithooks.conf"); string(got) != oversized {
+		t.Errorf("the conf has %d bytes, %v, want it unchanged", len(got), err)
+	}
+}

@@ -1,6 +1,7 @@
 package statefile_test
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
@@ -176,5 +177,18 @@ func TestDecode_strictRefusesUnknownKeys(t *testing.T) {
 		if classify(err) != want {
 			t.Errorf("%s: got %v, want %s", content, err, want)
 		}
+	}
+}
+
+// deniedFiles cannot open anything, even for root.
+type deniedFiles struct{}
+
+func (deniedFiles) Open(string) (*os.File, error) { return nil, os.ErrPermission }
+
+// A file that cannot be read may belong to a newer release.
+func TestCheckReplaceable_refusesAnUnreadableFile(t *testing.T) {
+	err := format.CheckReplaceable(deniedFiles{}, "/state.json")
+	if !errors.Is(err, os.ErrPermission) {
+		t.Errorf("got %v, want %v", err, os.ErrPermission)
 	}
 }

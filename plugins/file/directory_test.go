@@ -206,3 +206,18 @@ func TestDirectory_neverPurges(t *testing.T) {
 		}
 	}
 }
+
+// A target that is still changing may be about to claim one of the files.
+func TestDirectory_purgeWaitsForOtherTargets(t *testing.T) {
+	root, c := purged(t)
+	unsettled := &drift.Wait{Reason: "other targets are changing"}
+	c.Settled = func() error { return unsettled }
+	before := contract.Snapshot(t, root)
+
+	changed, err := NewDirectory(packaged).Ensure(t.Context(), c)
+	if changed || !errors.Is(err, unsettled) {
+		t.Errorf("got %v, %v, want false, %v", changed, err, unsettled)
+	}
+
+	before.Unchanged(t, root, "a waiting purge")
+}

@@ -259,3 +259,14 @@ func TestDesiredAssignment_sameClusterTwice(t *testing.T) {
 		}
 	}
 }
+
+// An exclusive claim overrides other programs, but not other controllers.
+func TestConflict_exclusiveClaimOnAnotherControllersNode(t *testing.T) {
+	exclusive := &claim{owner: ownerRef{kataScope(), "a"}, ref: testRef("a"), exclusive: true}
+	n := &nodeInfo{kataAnnotations: kataAnnotations{ref: testRef("b").String(), owner: ownedByMachine("x", "y")}}
+
+	const want = "owned by ScheduledMachine x/edge/y"
+	if got := conflict(n, exclusive); got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
