@@ -11,8 +11,10 @@ import (
 
 func TestCollect_unknownIsNotAbsent(t *testing.T) {
 	good, invalid, nameless := secretDocument("a"), secretDocument("a"), secretDocument("a")
-	invalid.Valid, invalid.Err = false, fs.ErrInvalid
-	nameless.Data.Name, nameless.Err = "", fs.ErrInvalid
+	invalid.Valid = false
+	invalid.Err = fs.ErrInvalid
+	nameless.Data.Name = ""
+	nameless.Err = fs.ErrInvalid
 
 	for _, tt := range []struct {
 		docs     []*DataDocument
