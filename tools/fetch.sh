@@ -18,6 +18,7 @@ need() {
 for tool; do
 	case $tool in
 	actionlint) package=actionlint-1.7.12-h8bc977c_0 sum=1fff5ee0d83045ef90104ca83f52b4c44feb4ab2036fc7903fe9733f50721209 ;;
+	docker-compose) package=docker-compose-5.5.1-hfc2019e_0 sum=3e0d851dd1a79de75ae7b07d4821179dac2724d870a76b207a6832670bec1bc0 ;;
 	golangci-lint) package=golangci-lint-2.12.2-hfc2019e_0 sum=7947f722958f24886f976d5dd82e2d2699c9a8f560f6427573a6545db051792b ;;
 	goreleaser) package=goreleaser-2.11.2-ha770c72_0 sum=15fee50a1091dc27ee5ff3cd91052d19c0beab3d3394f899c2190e882109d756 ;;
 	helm) package=kubernetes-helm-4.2.0-h519d9b9_0 sum=3ffe57d53a8e727ac8c896efad0c2cd334bda2aa9d79332a0b63beccbbff693b ;;
