@@ -232,7 +232,7 @@ func validateSpec(problems *document.Problems, spec v1alpha1.NodeConfigSpec, han
 	listed.Item = nil
 
 	checkRelations(problems, spec, handlers)
-	checkRollout(problems, spec)
+	checkRollout(problems, spec, handlers)
 
 	for field, units := range spec.Units() {
 		for i, unit := range *units {

@@ -7,7 +7,9 @@ import (
 
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/nodeconfig/inventory"
+	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/restart"
+	"github.com/tlspu/keel/core/systemd"
 )
 
 func (c *Config) isKataConfig() bool { return strings.HasPrefix(c.Name, v1alpha1.KataRolloutPrefix) }
@@ -120,4 +122,22 @@ func (h *Host) Units(c *Config) restart.Units {
 	units, _, _ := h.ledger(c.Name, c, spec).withPruned(restart.Units{Restart: spec.Services, Reload: spec.Reload}, nil)
 
 	return units
+}
+
+// RequiredUnits returns those of Units that must still be active after the run, if they were before it.
+// Pruning may stop or remove the others.
+func (h *Host) RequiredUnits(c *Config) restart.Units {
+	spec, _ := c.Unpack() // a run reports the error
+	l := h.ledger(c.Name, c, spec)
+
+	isPruned := func(unit string) bool {
+		claim := handler.Claim{Kind: handler.KindUnit, Name: systemd.FullName(unit)}
+
+		return l != nil && slices.ContainsFunc(l.left(), func(e inventory.Entry) bool { return e.Claim == claim && l.prunes(e) })
+	}
+
+	return restart.Units{
+		Restart: slices.DeleteFunc(slices.Clone(spec.Services), isPruned),
+		Reload:  slices.DeleteFunc(slices.Clone(spec.Reload), isPruned),
+	}
 }

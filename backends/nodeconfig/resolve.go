@@ -154,7 +154,7 @@ func (c *Config) render(spec *v1alpha1.NodeConfigSpec, in Inputs, handlers *plug
 
 	var problems document.Problems
 	checkRelations(&problems, shown, handlers)
-	checkRollout(&problems, shown)
+	checkRollout(&problems, shown, handlers)
 
 	*spec = withResources(*spec, rendered)
 	errs = append(errs, problems.Err(), unitsErr)

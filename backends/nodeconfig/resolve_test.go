@@ -131,7 +131,7 @@ func TestRevision_keepsOnlySecretsInUse(t *testing.T) {
 		"prune: true, resources: [" + publicFile + "]":     true,
 		"type: file, params: {path: /key, ensure: absent}": true,
 	} {
-		if got := before.RemovesSecret(revision(next)); got != want {
+		if got := before.RemovesSecret(revision(next), w.Env.Handlers); got != want {
 			t.Errorf("%s: removes a secret = %t", next, got)
 		}
 	}

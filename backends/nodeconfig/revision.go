@@ -1,6 +1,7 @@
 package nodeconfig
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
@@ -97,32 +98,43 @@ func mentions(spec v1alpha1.NodeConfigSpec, text string) bool {
 }
 
 // RemovesSecret reports whether updating from r to next removes a file with Secret data. r may be nil.
-func (r *Revision) RemovesSecret(next *Revision) bool {
+func (r *Revision) RemovesSecret(next *Revision, handlers *plugin.Registry[handler.Handler]) bool {
 	if r == nil {
 		return false
 	}
 
+	objectsOf := func(resource v1alpha1.Resource) []handler.Object {
+		h, _ := handlers.Lookup(resource.Type) // an unknown type manages nothing
+		return handler.Describe(h, resource.Params).Objects
+	}
+
 	nextSpec := next.Content.spec()
-	remaining := map[string]bool{} // by path: whether it still exists
+	remaining := map[string]bool{} // by place: whether it still exists
 
 	for _, resource := range nextSpec.AllResources() {
-		file := resource.Params["path"]
-		remaining[file] = remaining[file] || resource.Params["ensure"] != "absent"
+		for _, o := range objectsOf(resource) {
+			remaining[placeOf(o)] = remaining[placeOf(o)] || !o.Absent
+		}
 	}
 
 	spec := r.Content.spec()
 
 	for _, resource := range spec.AllResources() {
-		exists, declared := remaining[resource.Params["path"]]
-		removed := !exists && (declared || nextSpec.Prune)
+		for _, o := range objectsOf(resource) {
+			exists, declared := remaining[placeOf(o)]
+			removed := !exists && (declared || nextSpec.Prune)
 
-		if removed && r.Content.SecretResources[resource.Name] {
-			return true
+			if removed && r.Content.SecretResources[resource.Name] {
+				return true
+			}
 		}
 	}
 
 	return false
 }
+
+// placeOf returns the file of an object, or else its name.
+func placeOf(o handler.Object) string { return cmp.Or(o.ID.Location(), o.ID.Short()) }
 
 func (c revisionContent) spec() v1alpha1.NodeConfigSpec {
 	spec := v1alpha1.NodeConfigSpec{
@@ -261,11 +273,17 @@ func Journals(name string) []string {
 }
 
 // checkRollout rejects resources that change a host without a new revision.
-func checkRollout(problems *document.Problems, spec v1alpha1.NodeConfigSpec) {
+func checkRollout(problems *document.Problems, spec v1alpha1.NodeConfigSpec, handlers *plugin.Registry[handler.Handler]) {
+	if spec.Rollout == nil {
+		return
+	}
+
 	for at, r := range spec.AllResources() {
-		if spec.Rollout != nil && r.Type == "package" && r.Params["ensure"] == "latest" {
-			problems.Add(at.Key("params").Key("ensure"),
-				"latest would upgrade all nodes outside the rollout: pin a version, or remove spec.rollout")
+		h, _ := handlers.Lookup(r.Type) // validateSpec reports an unknown type
+
+		if key := handler.Describe(h, r.Params).Floating; key != "" {
+			problems.Add(at.Key("params").Key(key),
+				"%s would upgrade all nodes outside the rollout: pin a version, or remove spec.rollout", r.Params[key])
 		}
 	}
 }

@@ -25,6 +25,8 @@ const (
 	KindArchive Kind = "archive"
 	// KindPackage is a package of the operating system.
 	KindPackage Kind = "package"
+	// KindUnit is a unit of the init system, by its full name.
+	KindUnit Kind = "unit"
 )
 
 // A Claim names one thing on a machine. Two resources with the same claim conflict, unless they declare the

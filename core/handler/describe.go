@@ -33,6 +33,9 @@ type Resource struct {
 	Step string
 	// Barrier makes the services of its NodeConfig restart at its place in the list, instead of at the end.
 	Barrier bool
+	// Floating names a parameter whose value means something else over time, such as the latest version. A
+	// rollout rejects it.
+	Floating string
 	// Lenient turns unknown parameters from an error into a warning. New handlers should not set it.
 	Lenient bool
 }

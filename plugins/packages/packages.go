@@ -79,6 +79,9 @@ func (Handler) Params() []handler.Param {
 // Describe returns each package.
 func (Handler) Describe(params map[string]string) handler.Resource {
 	r := handler.Resource{Lenient: true}
+	if params["ensure"] == "latest" {
+		r.Floating = "ensure"
+	}
 
 	add := func(name string, own map[string]string) {
 		r.Objects = append(r.Objects, handler.Object{

@@ -72,7 +72,7 @@ func (Handler) Describe(params map[string]string) handler.Resource {
 		name := systemd.FullName(unit)
 
 		objects = append(objects, handler.Object{
-			ID:     handler.Claim{Kind: "unit", Name: name},
+			ID:     handler.Claim{Kind: handler.KindUnit, Name: name},
 			Params: handler.Replace(params, map[string]string{"unit": name}, "unit", "units"),
 		})
 	}

@@ -55,7 +55,7 @@ func (m *Manager) begin(ctx context.Context, s *state, c *nodeconfig.Config) (er
 		Journals:         nodeconfig.Journals(s.Name),
 	}
 
-	a.baseline, err = m.health.takeBaseline(ctx, s, units)
+	a.baseline, err = m.health.takeBaseline(ctx, s, m.host.RequiredUnits(c))
 	if err != nil {
 		return err
 	}
@@ -152,7 +152,7 @@ func (m *Manager) record(ctx context.Context, s *state, tx *rollback.Transaction
 		return
 	}
 
-	removesSecret := s.Current.RemovesSecret(s.Attempt.Revision)
+	removesSecret := s.Current.RemovesSecret(s.Attempt.Revision, m.Env.Handlers)
 	if removesSecret {
 		m.discardUndoLog(ctx, tx)
 	}
