@@ -177,7 +177,13 @@ func (w *write) needs() need {
 	openToOthers := w.attr.Mode == nil && f.info.mode&0o077 != 0
 	leaky := w.attr.Private && (f.acl != nil || openToOthers)
 
+	// Whoever has owned the file in between may still have it open for writing.
+	earlier := w.attr.restore
+	regainsPrivileges := earlier != nil && earlier.isPrivileged()
+
 	switch {
+	case regainsPrivileges:
+		return newFile
 	case !leaky && !w.meaning.differs(f):
 		return nothing
 	case w.attr.Private || f.info.Links > 1:

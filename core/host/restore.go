@@ -102,7 +102,7 @@ func (l *UndoLog) openBackup(r *UndoRecord) (*file, error) {
 		return nil, pathError("open backup", name, err)
 	}
 
-	sum, err := checksum(f.fd)
+	sum, err := f.checksum()
 	if err == nil && sum != r.File.SHA256 {
 		err = fmt.Errorf("backup %s is corrupt", name)
 	}
@@ -152,7 +152,7 @@ func RevertEdit(before, after, current string) string {
 	inserted := make([]string, len(now)+1) // before each line of now, and at the end
 	changed := false
 
-	for _, op := range difflib.NewMatcher(edited, original).GetOpCodes() {
+	for _, op := range lineChanges(edited, original) {
 		if op.Tag == 'e' { // equal
 			continue
 		}
@@ -193,6 +193,35 @@ func RevertEdit(before, after, current string) string {
 	return strings.Join(inserted, "")
 }
 
+// lineChanges returns how to get from a to b. The search is quadratic, so in long texts all between the
+// first and the last difference counts as replaced.
+func lineChanges(a, b []string) []difflib.OpCode {
+	const maxSearched = 10_000 // lines
+
+	if max(len(a), len(b)) <= maxSearched {
+		return difflib.NewMatcher(a, b).GetOpCodes()
+	}
+
+	start := 0
+	for start < min(len(a), len(b)) && a[start] == b[start] {
+		start++
+	}
+
+	endA := len(a)
+	endB := len(b)
+
+	for min(endA, endB) > start && a[endA-1] == b[endB-1] {
+		endA--
+		endB--
+	}
+
+	return []difflib.OpCode{
+		{Tag: 'e', I2: start, J2: start},
+		{Tag: 'r', I1: start, I2: endA, J1: start, J2: endB},
+		{Tag: 'e', I1: endA, I2: len(a), J1: endB, J2: len(b)},
+	}
+}
+
 // terminatedLines splits a text into lines that all end with a newline.
 func terminatedLines(text string) (lines []string) {
 	for line := range strings.Lines(text) {
@@ -218,7 +247,7 @@ func surplusLines(lines, base []string) map[string]int {
 // that is gone, it is where that line would be.
 func positionsIn(now, earlier []string) []int {
 	position := make([]int, len(earlier)+1)
-	for _, op := range difflib.NewMatcher(earlier, now).GetOpCodes() {
+	for _, op := range lineChanges(earlier, now) {
 		for i := op.I1; i <= op.I2; i++ {
 			position[i] = min(op.J1+i-op.I1, op.J2)
 		}

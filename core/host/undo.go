@@ -3,8 +3,6 @@ package host
 import (
 	"bytes"
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
@@ -92,6 +90,8 @@ type Change struct {
 	Input io.ReadSeeker
 	// Removal is set if nothing takes the place of File.
 	Removal bool
+	// Uncopied is the path of a file that is too large to copy. The change is then Irreversible.
+	Uncopied string
 }
 
 // attachments returns the readers of c, rewound, by the suffix of their files.
@@ -294,6 +294,12 @@ func (l *UndoLog) Files() (paths []string, err error) {
 	return append(paths, l.dir), err
 }
 
+// Original returns the content that a file has lost, or nil if it is larger than max bytes.
+func (l *UndoLog) Original(r *UndoRecord, max int64) ([]byte, error) {
+	_, content, err := l.tree.Load(l.path(r.number, ".old"), false, max)
+	return content, err
+}
+
 // Clear removes the log.
 func (l *UndoLog) Clear() error {
 	l.last = 0
@@ -340,19 +346,43 @@ func (t *Tree) record(p *dirEntry, c change) error {
 		}
 		defer f.close()
 
-		state.Xattrs, err = readXattrs(f.fd)
-		if err == nil && state.Mode.IsRegular() && !c.metadataOnly {
-			recorded.Old = all(f.fd)
-			recorded.Size = f.info.Size()
-			state.SHA256, err = checksum(f.fd)
-		}
-
-		if err != nil {
+		if err := recorded.attach(f, c.metadataOnly); err != nil {
 			return fmt.Errorf("save undo record: %w", err)
 		}
 	}
 
 	return t.undo(recorded)
+}
+
+// attach adds the attributes and the content of an open file or directory to its record.
+func (c *Change) attach(f *file, metadataOnly bool) (err error) {
+	state := c.File
+
+	state.Xattrs, err = readXattrs(f.fd)
+
+	// Privileges may return only with the content that had them.
+	needsContent := state.Mode.IsRegular() && (!metadataOnly || state.isPrivileged())
+	if err != nil || !needsContent {
+		return err
+	}
+
+	if f.isOversized() {
+		*c = Change{Uncopied: string(state.Path)}
+		c.Irreversible = c.Uncopied + ", which is too large to copy"
+
+		return nil
+	}
+
+	c.Old = f.asOpened()
+	c.Size = f.info.Size()
+	state.SHA256, err = f.checksum()
+
+	return err
+}
+
+// isPrivileged reports whether a program runs with more rights than its caller has.
+func (s *FileState) isPrivileged() bool {
+	return s.Mode&(fs.ModeSetuid|fs.ModeSetgid) != 0 || s.Xattrs["security.capability"] != nil
 }
 
 // recordMetadata saves the owner and mode of path.
@@ -376,10 +406,4 @@ func (p *dirEntry) openEither() (*file, error) {
 		return p.openDirectory()
 	}
 	return p.open()
-}
-
-func checksum(fd int) (string, error) {
-	sum := sha256.New()
-	_, err := io.Copy(sum, all(fd))
-	return hex.EncodeToString(sum.Sum(nil)), err
 }

@@ -40,7 +40,8 @@ func (f Fingerprint) Is(s *FileState) bool {
 	return f.SameMetadata(recorded) && (s.SHA256 == "" || s.SHA256 == f.SHA256)
 }
 
-// Fingerprint returns the state of a path. It does not follow a symlink at its end.
+// Fingerprint returns the state of a path. It does not follow a symlink at its end. For a file of more
+// than 1 GiB, or a large one that is mostly holes, SHA256 has the size and the time of the last write.
 func (v *View) Fingerprint(path string) (f Fingerprint, err error) {
 	p, err := v.walk(path, walkOptions{})
 	if IsMissing(err) {
@@ -71,7 +72,12 @@ func (v *View) Fingerprint(path string) (f Fingerprint, err error) {
 	}
 	defer file.close()
 
-	f.SHA256, err = checksum(file.fd)
+	if file.isOversized() {
+		f.SHA256 = file.stamp()
+		return f, nil
+	}
+
+	f.SHA256, err = file.checksum()
 	return f, err
 }
 

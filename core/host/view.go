@@ -3,6 +3,7 @@ package host
 import (
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path"
@@ -244,7 +245,15 @@ func (v *View) list(path string) ([]string, error) {
 // namesIn returns the names in an open directory, sorted, and closes it.
 func namesIn(fd int) ([]string, error) {
 	dir := os.NewFile(uintptr(fd), "directory")
-	names, err := dir.Readdirnames(-1)
+	names, err := dir.Readdirnames(maxNames + 1)
+
+	switch {
+	case errors.Is(err, io.EOF):
+		err = nil
+	case len(names) > maxNames:
+		err = fmt.Errorf("has more than the %d entries that are read", maxNames)
+	}
+
 	if err := errors.Join(err, dir.Close()); err != nil {
 		return nil, err
 	}

@@ -1,0 +1,54 @@
+package host
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"io"
+
+	"golang.org/x/sys/unix"
+)
+
+// Users can make their files as large as they like, and Keel reads those under the host lock.
+const (
+	// maxCopied is the size of the largest file that is hashed or copied for a record, in bytes.
+	maxCopied = 1 << 30
+	// maxSparse is the same for a file that is mostly holes, and so costs its owner nothing.
+	maxSparse = 4 << 20
+	// maxNames limits the entries of a directory that is listed.
+	maxNames = 1_000_000
+)
+
+// isOversized reports whether a regular file must be neither hashed nor copied.
+func (f *file) isOversized() bool {
+	return f.info.size > maxCopied || (f.info.size > maxSparse && f.isMostlyHoles())
+}
+
+func (f *file) isMostlyHoles() bool {
+	const blockSize = 512 // of st_blocks
+
+	var st unix.Stat_t
+	if err := unix.Fstat(f.fd, &st); err != nil || st.Blocks*blockSize > f.info.size/16 {
+		return false
+	}
+
+	// A compressed file has few blocks too.
+	hole, err := unix.Seek(f.fd, 0, unix.SEEK_HOLE)
+
+	return err == nil && hole < f.info.size
+}
+
+// asOpened reads no more than the file held when it was opened, however it grows.
+func (f *file) asOpened() io.ReadSeeker { return io.NewSectionReader(readerAt(f.fd), 0, f.info.size) }
+
+func (f *file) checksum() (string, error) {
+	sum := sha256.New()
+	_, err := io.Copy(sum, f.asOpened())
+
+	return hex.EncodeToString(sum.Sum(nil)), err
+}
+
+// stamp stands in for the checksum of an oversized file.
+func (f *file) stamp() string {
+	return fmt.Sprintf("%d bytes, modified at %d", f.info.size, f.info.modTime.UnixNano())
+}
