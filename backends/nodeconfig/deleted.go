@@ -98,7 +98,7 @@ func Tombstone(list *inventory.List, needsGrant bool) *Config {
 
 // Release records that a deleted NodeConfig no longer needs its objects. It returns those that it leaves behind.
 func (h *Host) Release(ctx context.Context, list *inventory.List) (labels []string, err error) {
-	l := h.ledger(list.Name, &Config{Name: list.Name}, v1alpha1.NodeConfigSpec{})
+	l := h.storedLedger(list.Name)
 
 	for _, e := range l.leftBehind(ctx) {
 		labels = append(labels, e.Label)
@@ -111,9 +111,24 @@ func (h *Host) Release(ctx context.Context, list *inventory.List) (labels []stri
 	return nil, h.RemoveInventory(ctx, list.Name)
 }
 
-// RemoveInventory removes the list of a NodeConfig.
+// storedLedger returns the ledger of a NodeConfig without its document.
+func (h *Host) storedLedger(name string) *ledger {
+	return h.ledger(name, &Config{Name: name}, v1alpha1.NodeConfigSpec{})
+}
+
+// RemoveInventory removes the list of a NodeConfig, except for what pruning has kept.
 func (h *Host) RemoveInventory(ctx context.Context, name string) error {
-	return h.inventory().Remove(ctx, FileName(name))
+	list, err := h.inventoryOf(name)
+	if list == nil {
+		return err
+	}
+
+	kept := slices.DeleteFunc(list.Entries, func(e inventory.Entry) bool { return e.Kept == "" })
+	if len(kept) == 0 {
+		return h.inventory().Remove(ctx, FileName(name))
+	}
+
+	return h.inventory().Save(ctx, FileName(name), &inventory.List{Name: name, Entries: kept})
 }
 
 // Units returns the units that a run of a rendered NodeConfig may restart or reload.

@@ -329,9 +329,24 @@ func (h *Host) verifier(sensitive bool) systemd.Verifier {
 // AgentState is the default directory for status files.
 const AgentState = "/var/lib/keel/node-agent"
 
-// unclaimed wraps claims.Registry.Unclaimed. The CLI also excludes the files that an
-// agent has claimed, so that its error lists only removable files.
+// unclaimed returns the files that a purge may remove.
 func (h *Host) unclaimed(files []string) (free []string, unknown error) {
+	free, unknown = h.unclaimedByDocuments(files)
+	if len(free) == 0 || unknown != nil {
+		return free, unknown
+	}
+
+	all, err := h.owners()
+	if err != nil {
+		return free, err
+	}
+
+	return all.Unclaimed(free)
+}
+
+// unclaimedByDocuments wraps claims.Registry.Unclaimed. The CLI also excludes the files that an
+// agent has claimed, so that its error lists only removable files.
+func (h *Host) unclaimedByDocuments(files []string) (free []string, unknown error) {
 	if !h.cli {
 		return h.Claims.Unclaimed(files)
 	}

@@ -32,6 +32,7 @@ func Kind() plugin.Kind {
 type Settings struct {
 	Facts              string `flag:"facts" for:"apply|diff|validate" usage:"for NodeConfigs: file with additional facts"`
 	AllowUnknownParams bool   `flag:"allow-unknown-params" for:"apply|diff|validate" usage:"for file and package NodeConfigs: accept an unknown parameter that resembles a known one"`
+	AllowLoss          bool   `flag:"allow-loss" for:"apply" usage:"for NodeConfigs: let pruning destroy a password or run an undo script, although not all documents of the host are given"`
 	NoRestart          bool   `flag:"no-restart" for:"apply" usage:"for NodeConfigs: restart no services, and drop pending restarts; for building an image"`
 
 	StabilityWindow time.Duration `flag:"stability-window" for:"apply|diff" usage:"for NodeConfigs: how long a started service must stay active"`
@@ -182,6 +183,10 @@ func targets(ctx context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Ta
 		case set.data[i].Err != nil:
 			list = append(list, drift.Refused(set.data[i].source, report.Invalid(set.data[i].Err)))
 		}
+	}
+
+	if env.ReadOnly {
+		list = append(list, h.remains(ctx, set.configs)...)
 	}
 
 	return list, nil

@@ -71,7 +71,7 @@ func (h *Host) ledger(id string, c *Config, spec v1alpha1.NodeConfigSpec) *ledge
 
 func (l *ledger) load() {
 	l.list, l.loadErr = l.store.Load(FileName(l.config.Name))
-	l.findPredecessors()
+	identifyArchives(l.declared, l.list)
 }
 
 // objects returns what a resource manages.
@@ -161,8 +161,12 @@ func (l *ledger) known(id string) inventory.Entry {
 }
 
 func (l *ledger) owner() inventory.Owner {
-	if l.host.Source == "" {
+	switch {
+	case l.host.Source != "":
+	case l.list.Owner.Source != "": // the CLI does not take it from an agent
 		return l.list.Owner
+	default:
+		return inventory.Owner{Rollout: l.config.Rollout}
 	}
 
 	owner := inventory.Owner{Source: l.host.Source, UID: l.config.UID, Prune: l.config.prunesOnDeletion()}
@@ -187,15 +191,11 @@ func (l *ledger) save(ctx context.Context, next *inventory.List) error {
 		}
 	}
 
-	if err := l.forgetDisplaced(ctx); err != nil {
-		return err
-	}
 	if err := l.store.Save(ctx, FileName(l.config.Name), next); err != nil {
 		return err
 	}
 
 	l.list = next
-	l.findPredecessors()
 
 	return nil
 }

@@ -3,6 +3,8 @@ package nodeconfig
 import (
 	"cmp"
 	"fmt"
+	"slices"
+	"strings"
 
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/nodeconfig/claims"
@@ -16,10 +18,6 @@ type object struct {
 	inventory.Entry
 	handler   handler.Handler
 	described handler.Object
-
-	key string // its ID unless it takes over that of an earlier version
-	// displaces is set for a script that has only its name or position in common with that version.
-	displaces bool
 }
 
 // objects returns what a resource of c leaves on a host.
@@ -37,7 +35,7 @@ func (c *Config) objects(r v1alpha1.Resource, handlers *plugin.Registry[handler.
 			Files:         claims.Files(described.Claims()),
 			Digest:        inventory.ID(fmt.Sprintf("%s %q", r.Type, described.Params)),
 			Absent:        described.Absent,
-			Follower:      len(resource.Watches) > 0,
+			Watches:       resource.Watches,
 			Sensitive:     c.sensitive,
 			Secret:        c.secretResources[r.Name] && !described.Absent,
 			PruneEarly:    described.PruneEarly,
@@ -52,31 +50,97 @@ func (c *Config) objects(r v1alpha1.Resource, handlers *plugin.Registry[handler.
 	return objects
 }
 
-// identify sets the ID, the label and the digests of a script. It returns false if nothing identifies the object.
+// identify sets the ID, the label and the traits. It returns false if nothing identifies the object.
 func (o *object) identify(c *Config) bool {
+	o.ID = inventory.IDOf(o.Claim)
+	o.Label = redactor{values: c.Hidden}.text(o.Claim.String())
+
 	script := o.described.Script
-	o.Label = o.Handler + " " + cmp.Or(o.Resource, c.Name)
-
-	switch {
-	case !o.Claim.IsZero():
-		o.ID = inventory.IDOf(o.Claim)
-		o.Label = redactor{values: c.Hidden}.text(o.Claim.String())
-	case script == nil:
-		return false
-	case o.Follower:
-		o.ID = inventory.ID(c.Name, o.Resource)
-	default:
-		o.ID = inventory.ID(c.Name, script.Guard)
+	if script == nil {
+		return !o.Claim.IsZero()
 	}
 
-	o.key = o.ID
-
-	if script != nil {
-		o.Script = inventory.ID(script.Text)
+	o.ID = inventory.ID(c.Name, o.Resource)
+	if hasDefaultName(o.Resource, o.Handler) { // which is only a position
+		o.ID = inventory.ID(c.Name, o.Handler, script.Guard)
 	}
-	if script != nil && script.Undo != "" {
-		o.Undo = inventory.ID(script.Undo)
+
+	if o.Claim.IsZero() {
+		o.Label = o.Handler + " " + cmp.Or(o.Resource, c.Name)
+	}
+
+	for _, trait := range script.Traits() {
+		o.Traits = append(o.Traits, inventory.ID(trait))
 	}
 
 	return true
+}
+
+func hasDefaultName(name, handlerName string) bool { return strings.HasPrefix(name, handlerName+"[") }
+
+// is reports whether an entry stands for the object.
+func (o *object) is(e inventory.Entry) bool {
+	if o.IsArchive() {
+		return o.Claim == e.Claim
+	}
+
+	return o.ID == e.ID
+}
+
+// identifyArchives gives each declared archive the ID, and so the history, of the one that it replaces in its
+// directory. Pruning that one would bring back what both have overwritten.
+func identifyArchives(declared []object, list *inventory.List) {
+	var changed []*object
+
+	free := slices.DeleteFunc(slices.Clone(list.Entries), func(e inventory.Entry) bool { return !e.IsArchive() })
+
+	take := func(o *object, matches func(inventory.Entry) bool) bool {
+		i := slices.IndexFunc(free, matches)
+		if i >= 0 {
+			o.ID = free[i].ID
+			free = slices.Delete(free, i, i+1)
+		}
+
+		return i >= 0
+	}
+
+	for i := range declared {
+		if o := &declared[i]; o.IsArchive() && !take(o, o.is) {
+			changed = append(changed, o)
+		}
+	}
+
+	for _, o := range changed {
+		inDirectory := func(e inventory.Entry) bool { return !e.Left && e.Claim.In == o.Claim.In }
+		hasName := func(e inventory.Entry) bool { return inDirectory(e) && e.Resource == o.Resource }
+
+		if take(o, hasName) || take(o, inDirectory) {
+			continue
+		}
+
+		// A later version may have taken over this ID.
+		for list.Find(o.ID) != nil {
+			o.ID = inventory.ID(o.ID)
+		}
+	}
+}
+
+// commandsOf returns claims.Claimant.Commands.
+func (c *Config) commandsOf(spec v1alpha1.NodeConfigSpec, handlers *plugin.Registry[handler.Handler]) map[string]string {
+	commands := map[string]string{}
+
+	for _, r := range spec.AllResources() {
+		h, _ := handlers.Lookup(r.Type)
+		if _, mayHaveScripts := h.(handler.Undoer); !mayHaveScripts || skipped(r) {
+			continue
+		}
+
+		for _, o := range c.objects(r, handlers) {
+			for _, trait := range o.Traits {
+				commands[trait] = o.ID
+			}
+		}
+	}
+
+	return commands
 }

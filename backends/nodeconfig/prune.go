@@ -3,7 +3,10 @@ package nodeconfig
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/nodeconfig/claims"
@@ -14,40 +17,13 @@ import (
 	"github.com/tlspu/keel/core/restart"
 )
 
-// LeftBehindField is the parent of the fields for what a NodeConfig no longer declares. No resource can
-// have this name.
-const LeftBehindField = "leftBehind"
-
-// LeftBehind returns what a report lists as left behind.
-func LeftBehind(r drift.Report) (labels []string) {
-	for _, f := range r {
-		if len(f.Path) == 2 && f.Path[0] == LeftBehindField {
-			labels = append(labels, f.Path[1])
-		}
-	}
-
-	return labels
-}
-
-// leftBehind returns the entries that are no longer declared, and still have to be reported or pruned.
-func (l *ledger) leftBehind(ctx context.Context) []inventory.Entry {
-	entries := slices.DeleteFunc(l.left(), func(e inventory.Entry) bool {
-		return e.Pruned || (!l.prunes(e) && l.isGone(ctx, e))
-	})
-
-	// A command that follows other resources is worth mentioning only with them.
-	leader := func(e inventory.Entry) bool { return !e.Follower }
-	if !l.prune && !slices.ContainsFunc(entries, leader) {
-		return nil
-	}
-
-	return entries
-}
-
 // prunes reports whether an entry that is left is to be pruned. A when that asks about the host may be
 // false because of the resource itself, and the two would take turns.
 func (l *ledger) prunes(e inventory.Entry) bool {
-	return l.prune && !slices.ContainsFunc(l.skipped, func(r v1alpha1.Resource) bool { return l.mayDeclare(r, e) })
+	mayDeclare := func(r v1alpha1.Resource) bool { return l.mayDeclare(r, e) }
+	isOpen := e.Kept == "" || e.Pruned
+
+	return l.prune && isOpen && !slices.ContainsFunc(l.skipped, mayDeclare)
 }
 
 // mayDeclare reports whether a resource whose when is false could be that of an entry. Its templates are
@@ -63,40 +39,16 @@ func (l *ledger) mayDeclare(r v1alpha1.Resource, e inventory.Entry) bool {
 	}
 
 	_, partial := claims.Of(h, r.Params)
-	isUnknown := partial || (hasVersions(e) && hasTemplates(r.Params))
+	hasVersions := e.IsScript() || e.IsArchive()
+
+	isUnknown := partial || (hasVersions && hasTemplates(r.Params))
 	if isUnknown {
 		return hasDefaultName(e.Resource, e.Handler)
 	}
 
-	return slices.ContainsFunc(l.objects(r), func(o object) bool { return o.key == e.CurrentKey() })
-}
-
-// isGone reports whether nothing of an entry is known to be left on the host, or another NodeConfig has it.
-func (l *ledger) isGone(ctx context.Context, e inventory.Entry) bool {
-	if holder, _ := l.listedBy(e.ID); holder != "" {
-		return true
-	}
-
-	o, err := l.open(e)
-	if err != nil {
-		return false
-	}
-	if e.Absent && !o.OwnsFiles() {
-		return true
-	}
-
-	if file := e.Claim.Location(); file != "" {
-		if _, err := l.host.Tree.Lstat(file); host.IsMissing(err) {
-			return true
-		}
-	}
-
-	if !o.Changed() {
-		return e.Claim.IsZero() // a command that has never run
-	}
-
-	condition, err := o.Condition(ctx)
-	return err == nil && condition == inventory.Reverted
+	return slices.ContainsFunc(l.objects(r), func(o object) bool {
+		return o.is(e) || slices.ContainsFunc(o.Traits, func(trait string) bool { return slices.Contains(e.Traits, trait) })
+	})
 }
 
 // withPruned returns the units and the files of a spec, together with those of what it prunes.
@@ -154,11 +106,17 @@ func (p pruner) Observe(ctx context.Context) (declared, observed drift.State, er
 
 	seen := map[string]bool{}
 
-	for _, e := range p.ledger.leftBehind(ctx) {
+	// Of two entries with one label, one that has yet to be pruned counts.
+	entries := p.ledger.leftBehind(ctx)
+	slices.SortStableFunc(entries, func(a, b inventory.Entry) int { return cmp.Compare(a.Kept, b.Kept) })
+
+	for _, e := range entries {
 		path := drift.Path{LeftBehindField, e.Label}
 
 		switch {
 		case seen[e.Label]:
+		case e.Kept != "":
+			declared = append(declared, keptField(p.ledger.config.Name, e))
 		case p.ledger.prunes(e):
 			declared = append(declared, drift.Field{Path: path})
 			observed = append(observed, drift.Field{Path: path, Value: "no longer declared"})
@@ -176,8 +134,7 @@ func (p pruner) Observe(ctx context.Context) (declared, observed drift.State, er
 
 const leftBehindHint = "left behind; set prune: true to take it back"
 
-// Plan prunes after the declared resources have succeeded. Only a part of a file comes right before the
-// next change to that file, because its successor may be the same line.
+// Plan prunes after the declared resources have succeeded, except for what mustPrecede one of them.
 func (p pruner) Plan(ctx context.Context, r drift.Report) (steps []drift.Step, err error) {
 	own := slices.DeleteFunc(slices.Clone(r), func(f drift.Finding) bool { return f.Path[0] == LeftBehindField })
 
@@ -191,12 +148,17 @@ func (p pruner) Plan(ctx context.Context, r drift.Report) (steps []drift.Step, e
 	}
 
 	for _, group := range groups {
-		at := slices.IndexFunc(steps, func(s drift.Step) bool { return p.editsFileOf(s, group[0]) })
+		at := slices.IndexFunc(steps, func(s drift.Step) bool { return p.mustPrecede(s, group[0]) })
 		if at < 0 {
 			at = len(steps)
 		}
 
-		steps = slices.Insert(steps, at, p.step(group))
+		step, stepErr := p.step(ctx, group)
+		if stepErr != nil {
+			return nil, stepErr
+		}
+
+		steps = slices.Insert(steps, at, step)
 	}
 
 	// In one field, a failure skips all that follows.
@@ -207,25 +169,26 @@ func (p pruner) Plan(ctx context.Context, r drift.Report) (steps []drift.Step, e
 	return steps, err
 }
 
-// editsFileOf reports whether a step applies a resource to the file of an entry that has to be pruned before that.
-func (p pruner) editsFileOf(s drift.Step, e inventory.Entry) bool {
-	comesFirst := e.PruneEarly && e.Claim.IsPart()
-	changesResource := !s.Recheck && len(s.Writes) > 0 && s.Writes[0][0] != LeftBehindField
-
-	if !comesFirst || !changesResource {
+// mustPrecede reports whether an entry has to be pruned before a step: one that may need its place, or runs a
+// command that watches it, and would otherwise run twice.
+func (p pruner) mustPrecede(s drift.Step, e inventory.Entry) bool {
+	if s.Recheck || len(s.Writes) == 0 || s.Writes[0][0] == LeftBehindField {
 		return false
 	}
 
 	return slices.ContainsFunc(p.ledger.declared, func(o object) bool {
 		isApplied := o.Resource == "" || o.Resource == s.Writes[0][0] // the short form has no name
-		return isApplied && o.Claim.In == e.Claim.In
+		isAlike := o.Claim.In == e.Claim.In && (e.Claim.IsPart() || o.Claim.Kind == e.Claim.Kind)
+		needsPlace := e.PruneEarly && isAlike
+
+		return isApplied && (needsPlace || slices.Contains(o.Watches, baseName(e.Resource)))
 	})
 }
 
 // groups returns the entries to prune by their resource, in the reverse order of their declaration.
 // An Undoer follows the files that it reads, and precedes the packages and users that it needs.
 func (p pruner) groups(ctx context.Context) (groups [][]inventory.Entry) {
-	stays := func(e inventory.Entry) bool { return !p.ledger.prunes(e) }
+	stays := func(e inventory.Entry) bool { return e.Pruned || !p.ledger.prunes(e) }
 
 	entries := slices.DeleteFunc(p.ledger.leftBehind(ctx), stays)
 	slices.Reverse(entries)
@@ -264,7 +227,7 @@ func (p pruner) belongTogether(a, b inventory.Entry) bool {
 	return restores && a.PruneTogether && b.PruneTogether && a.Handler == b.Handler && slices.Equal(a.Files, b.Files)
 }
 
-func (p pruner) step(group []inventory.Entry) drift.Step {
+func (p pruner) step(ctx context.Context, group []inventory.Entry) (drift.Step, error) {
 	h, _ := p.ledger.host.env.Handlers.Lookup(group[0].Handler)
 
 	var labels []string
@@ -275,105 +238,176 @@ func (p pruner) step(group []inventory.Entry) drift.Step {
 		writes = append(writes, drift.Path{LeftBehindField, e.Label})
 	}
 
+	redacted := func(err error) error {
+		if !group[0].Sensitive {
+			return err
+		}
+
+		return redactor{values: p.ledger.config.Hidden}.err(err)
+	}
+
+	// An earlier step may remove the cause of an error, so Do decides again.
+	decisions, preview, previewErr := p.preview(ctx, group)
+	if errors.As(previewErr, new(*LossError)) {
+		return drift.Step{}, previewErr
+	}
+
 	return drift.Step{
 		Text:         "prune " + handler.Listed(labels),
+		Detail:       strings.Join(preview.Actions, ", "),
+		Texts:        preview.Texts,
 		Writes:       writes,
 		CauseFirst:   true,
 		Irreversible: inventory.Irreversible(h, group[0]),
-		DryRun: func(ctx context.Context) error {
-			restorations, err := p.prepare(ctx, group)
-			p.noteKept(restorations)
-
-			return err
+		DryRun: func(context.Context) error {
+			p.noteKept(decisions)
+			return redacted(previewErr)
 		},
 		Do: func(ctx context.Context) (bool, error) {
-			changed, err := p.pruneGroup(ctx, group)
-			if group[0].Sensitive {
-				err = redactor{values: p.ledger.config.Hidden}.err(err)
+			if previewErr != nil {
+				if _, _, err := p.preview(ctx, group); err != nil {
+					return false, redacted(err)
+				}
 			}
 
-			return changed, err
+			changed, err := p.pruneGroup(ctx, group)
+
+			return changed, redacted(err)
 		},
-	}
+	}, nil
 }
 
-// prepare decides what becomes of the entries. It leaves out those that other NodeConfigs have.
-func (p pruner) prepare(ctx context.Context, group []inventory.Entry) (all []*inventory.Restoration, err error) {
-	h, err := newHandover(p.ledger)
+// A LossError refuses to destroy what may only have moved to a document that has yet to be applied.
+type LossError struct {
+	Label  string
+	Loss   string   // see handler.Preview
+	Unseen []string // the NodeConfigs of the host whose documents were not given
+}
+
+func (e *LossError) Error() string {
+	return fmt.Sprintf("if %s is pruned, %s, and it may have moved to a NodeConfig that was not given (%s): "+
+		"apply that one first, or all together, or pass --allow-loss", e.Label, e.Loss, handler.Listed(e.Unseen))
+}
+
+// preview returns what pruneGroup would do now.
+func (p pruner) preview(ctx context.Context, group []inventory.Entry) ([]decision, inventory.Preview, error) {
+	l := p.ledger
+
+	decisions, unseen, err := p.decide(ctx, group)
+	if err != nil || len(acting(decisions)) == 0 {
+		return decisions, inventory.Preview{}, err
+	}
+
+	preview, err := inventory.PreviewOf(ctx, acting(decisions))
+
+	// An agent has all documents, and keel node prune is an order.
+	hasConsent := !l.host.cli || l.config.Deleted || settings(l.host.env).AllowLoss
+	if preview.Loss != "" && len(unseen) > 0 && !hasConsent {
+		err = &LossError{Label: group[0].Label, Loss: preview.Loss, Unseen: unseen}
+	}
+
+	return decisions, preview, err
+}
+
+// decide returns what becomes of the entries, and owners.unseen. It fails unless all claims are known.
+func (p pruner) decide(ctx context.Context, group []inventory.Entry) (all []decision, unseen []string, err error) {
+	d, err := p.ledger.decider()
 	if err != nil {
-		return nil, err
+		return nil, nil, err
+	}
+	if _, err := d.owners.Unclaimed(nil); err != nil {
+		return nil, nil, err
 	}
 
 	for _, e := range group {
-		restoration, err := h.decide(ctx, e)
+		one, err := d.decide(ctx, e)
 		if err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 
-		if restoration != nil {
-			all = append(all, restoration)
+		all = append(all, one)
+	}
+
+	return all, d.owners.unseen, nil
+}
+
+func acting(decisions []decision) (restorations []*inventory.Restoration) {
+	for _, d := range decisions {
+		if d.acts() {
+			restorations = append(restorations, d.restoration)
 		}
 	}
 
-	return all, nil
+	return restorations
 }
 
-func (p pruner) noteKept(restorations []*inventory.Restoration) {
-	for _, r := range restorations {
-		for _, kept := range r.Kept {
+func (p pruner) noteKept(decisions []decision) {
+	for _, d := range decisions {
+		for _, kept := range d.kept() {
 			p.ledger.note("keeping " + kept)
 		}
+
+		if d.heir.name != "" && d.kept() == nil && !d.acts() {
+			p.ledger.note(fmt.Sprintf("keeping %s: NodeConfig %s declares it", d.entry.Label, d.heir.name))
+		}
 	}
 }
 
-// pruneGroup restores the entries, marks them, and forgets their histories. After a crash, the bookkeeper
-// does the last.
 func (p pruner) pruneGroup(ctx context.Context, group []inventory.Entry) (changed bool, err error) {
 	if err := p.ledger.host.Claims.Settled(p.ledger.host.env.Now()); err != nil {
 		return false, err
 	}
 
-	restorations, err := p.prepare(ctx, group)
+	decisions, _, err := p.decide(ctx, group)
 	if err != nil {
 		return false, err
 	}
 
-	acting := slices.DeleteFunc(slices.Clone(restorations), func(r *inventory.Restoration) bool { return !r.Acts() })
-	changed = len(acting) > 0
-
+	changed = len(acting(decisions)) > 0
 	if changed {
-		if err := p.restore(ctx, group, acting); err != nil {
+		if err := p.restore(ctx, group, acting(decisions)); err != nil {
 			return true, err
 		}
 	}
 
-	p.noteKept(restorations)
+	p.noteKept(decisions)
 
-	for _, r := range restorations {
-		if r.Successor == "" {
+	return changed, p.record(ctx, decisions)
+}
+
+// record marks the entries as pruned, and forgets their histories. After a crash, the bookkeeper does the last.
+func (p pruner) record(ctx context.Context, decisions []decision) error {
+	next := p.ledger.next(false)
+
+	for _, d := range decisions {
+		e := next.Find(d.entry.ID)
+		e.Pruned = true
+		e.Restored = d.acts()
+		e.Kept = redactor{values: p.ledger.config.Hidden}.text(handler.Listed(d.kept()))
+		e.Shared = d.heir.unseen
+
+		if d.heir.id == "" {
 			continue
 		}
-		if err := r.CopyHistoryTo(ctx, r.Successor); err != nil {
-			return changed, err
+		if err := d.restoration.CopyHistoryTo(ctx, d.heir.id); err != nil {
+			return err
 		}
-	}
-
-	next := p.ledger.next(false)
-	for _, e := range group {
-		next.Find(e.ID).Pruned = true
 	}
 
 	if err := p.ledger.save(ctx, next); err != nil {
-		return changed, err
+		return err
 	}
 
-	for _, r := range restorations {
-		if err := r.Forget(ctx); err != nil {
-			return changed, err
+	for _, d := range decisions {
+		if d.restoration == nil {
+			continue
+		}
+		if err := d.restoration.Forget(ctx); err != nil {
+			return err
 		}
 	}
 
-	return changed, nil
+	return nil
 }
 
 func (p pruner) restore(ctx context.Context, group []inventory.Entry, restorations []*inventory.Restoration) error {

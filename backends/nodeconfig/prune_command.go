@@ -21,7 +21,7 @@ type pruneSettings struct {
 	Root        string        `flag:"root" usage:"root directory of the host"`
 	ExecMode    string        `flag:"exec-mode" usage:"how to run commands on the host" enum:"auto|direct|chroot|nsenter"`
 	DryRun      bool          `flag:"dry-run" usage:"show the planned changes without making them"`
-	Keep        bool          `flag:"keep" usage:"leave the host as it is, and only stop reporting what is left behind"`
+	Keep        bool          `flag:"keep" usage:"acknowledge what is kept or left behind: leave the host as it is, and stop reporting it"`
 	LockTimeout time.Duration `flag:"lock-timeout" usage:"how long to wait for the host lock; 0 fails immediately"`
 
 	StabilityWindow time.Duration `flag:"stability-window" usage:"how long a started service must stay active"`
@@ -36,7 +36,8 @@ func PruneCommand() plugin.Command {
 		Name:    "node prune",
 		Summary: "take back what a NodeConfig has done on this host",
 		Long: `Remove what a NodeConfig has created on this host, and restore what it has replaced.
-It keeps what another NodeConfig declares, and what someone has changed since.
+It keeps what another NodeConfig declares, and what someone has changed since,
+and never gives back access. keel diff shows what it keeps until you run it with --keep.
 There is no rollout. An agent that still has the NodeConfig applies it again.`,
 		Args:    "NAME",
 		Example: "  keel node prune motd --dry-run\n  keel node prune motd",
@@ -110,7 +111,13 @@ func (h *Host) pruneAll(ctx context.Context, list *inventory.List, dryRun bool) 
 		if o.Step.Internal || (!dryRun && !o.Changed) {
 			continue
 		}
-		if _, err := fmt.Fprintln(h.env.Out, document.Printable(o.Step.Text)); err != nil {
+
+		text := document.Printable(o.Step.Text) + "\n"
+		if dryRun {
+			text += report.StepTexts(o.Step)
+		}
+
+		if _, err := fmt.Fprint(h.env.Out, text); err != nil {
 			return err
 		}
 	}
@@ -124,7 +131,7 @@ func (h *Host) pruneAll(ctx context.Context, list *inventory.List, dryRun bool) 
 
 // keepLeftBehind drops the entries that a NodeConfig no longer declared in its last run.
 func (h *Host) keepLeftBehind(ctx context.Context, list *inventory.List, dryRun bool) error {
-	l := h.ledger(list.Name, &Config{Name: list.Name}, v1alpha1.NodeConfigSpec{})
+	l := h.storedLedger(list.Name)
 	next := &inventory.List{Name: list.Name, Owner: list.Owner}
 
 	for _, e := range list.Entries {
@@ -145,6 +152,10 @@ func (h *Host) keepLeftBehind(ctx context.Context, list *inventory.List, dryRun 
 
 	if dryRun {
 		return nil
+	}
+
+	if len(next.Entries) == 0 && next.Owner.Source == "" {
+		return h.inventory().Remove(ctx, FileName(list.Name))
 	}
 
 	return l.save(ctx, next)

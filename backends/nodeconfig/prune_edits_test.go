@@ -42,12 +42,12 @@ func successors() map[string][2]string {
 			`{type: line, params: {path: /etc/grub, match: ^ARGS, word: b=1}}`,
 		},
 		"another unless": {
-			`{type: command, params: {unless: test -e etc/disk, ` + disk + `}}`,
-			`{type: command, params: {unless: test -f etc/disk, ` + disk + `}}`,
+			`{name: disk, type: command, params: {unless: test -e etc/disk, ` + disk + `}}`,
+			`{name: disk, type: command, params: {unless: test -f etc/disk, ` + disk + `}}`,
 		},
 		"another guard": {
-			`{type: command, params: {unless: test -e etc/disk, ` + disk + `}}`,
-			`{type: command, params: {creates: /etc/disk, ` + disk + `}}`,
+			`{name: disk, type: command, params: {unless: test -e etc/disk, ` + disk + `}}`,
+			`{name: renamed, type: command, params: {creates: /etc/disk, ` + disk + `}}`,
 		},
 		"another name for a follower": {
 			`{name: f, type: file, params: {path: /etc/new, content: x}},
@@ -106,7 +106,7 @@ func TestPrune_doesNotUndoANewVersion(t *testing.T) {
 	const install = `{%s type: command, params: {unless: "grep -qsx VALUE etc/tool || exit 1",
 		command: echo VALUE >etc/tool, undo: "rm etc/tool # VALUE"}}`
 
-	for _, name := range []string{"", "name: tool,"} {
+	for _, name := range []string{"name: command,", "name: tool,"} {
 		w := newUsedHost(t)
 		before := listing(t, w.Env.Root)
 
@@ -202,23 +202,6 @@ func TestPrune_restoresWordsExactly(t *testing.T) {
 	}
 }
 
-func TestPrune_aKeyThatWasEmptyOrADate(t *testing.T) {
-	w := newUsedHost(t)
-	contract.Files("etc/a.yaml", "a: null\nb: {}\nc: 1\n", "etc/b.toml", "date = 2020-01-01\nother = 1\n")(t, w.Env.Root)
-
-	w.converge(t, pruned("one",
-		`{type: keys, params: {path: /etc/a.yaml, set: [a = 2, b = 2, c = 2]}}`,
-		`{type: keys, params: {path: /etc/b.toml, set: [date = 2, other = 2]}}`))
-
-	notes := w.converge(t, pruned("one"))
-	if want := "keeping key date in /etc/b.toml: Keel cannot write its earlier value"; notes != want {
-		t.Errorf("got notes %q", notes)
-	}
-
-	w.expect(t, "/etc/a.yaml", "c: 1\n")
-	w.expect(t, "/etc/b.toml", "date = 2\nother = 1\n")
-}
-
 func TestPrune_keepsALineUntilItsSuccessorsTurn(t *testing.T) {
 	w := newUsedHost(t)
 	pair := successors()["a line gets a match"]
@@ -266,7 +249,7 @@ func TestPrune_repeatsACommandOnlyIfItsGuardAllows(t *testing.T) {
 
 func TestPrune_theLastToGoRunsASharedFollower(t *testing.T) {
 	const recipe = `{name: ca, type: file, params: {path: /certs/ca, content: ca}},
-		{name: bundle, type: command, params: {onChange: ca, command: "cat certs/* >bundle || true"}}`
+		{name: bundle, type: command, params: {onChange: ca, command: "cat certs/* >bundle || true", undo: ": >bundle"}}`
 
 	w := newUsedHost(t)
 	w.converge(t, pruned("a", recipe), pruned("b", recipe))

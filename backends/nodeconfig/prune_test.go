@@ -28,6 +28,7 @@ func setUpUsedHost(t testing.TB, dir string) {
 
 	contract.Files(
 		"etc/kept", "kept",
+		"etc/private", "by hand",
 		"etc/old", "by hand",
 		"etc/doomed", "by hand",
 		"etc/lines", "# by hand\nPort 22\nweak 1\nstrong\nweak 2\n",
@@ -116,7 +117,7 @@ func changes() map[string]string {
 		"replaced file": `{type: file, params: {path: /etc/old, content: "VALUE", mode: "060VALUE"}}`,
 		"removed file":  `{type: file, params: {path: /etc/doomed, ensure: absent}}`,
 		"equal file":    `{type: file, params: {path: /etc/kept, content: kept}}`,
-		"mode":          `{type: file, params: {path: /etc/lines, mode: "060VALUE"}}`,
+		"mode":          `{type: file, params: {path: /etc/private, mode: "060VALUE"}}`,
 		"directory":     `{type: directory, params: {path: /etc/made/below}}`,
 		"purge":         `{type: directory, params: {path: /etc/jobs, purge: true}}`,
 		"link":          `{type: link, params: {path: /etc/link, target: "/nowhere/VALUE"}}`,
@@ -132,7 +133,7 @@ func changes() map[string]string {
 		"same table":    `{type: keys, params: {path: /etc/app.toml, set: x.y.c = VALUE}}`,
 		"replaced key":  `{type: keys, params: {path: /etc/app.toml, set: debug.level = lVALUE}}`,
 		"created keys":  `{type: keys, params: {path: /etc/new.json, set: a.b = VALUE, create: true}}`,
-		"command":       `{type: command, params: {creates: /etc/ran, command: touch etc/ran, undo: rm -f etc/ran}}`,
+		"command":       `{name: ran, type: command, params: {creates: /etc/ran, command: touch etc/ran, undo: rm -f etc/ran}}`,
 	}
 }
 

@@ -125,6 +125,8 @@ func declarationsOf(
 	return declarations
 }
 
+func hasUndo(o handler.Object) bool { return o.Script != nil && o.Script.Undo != "" }
+
 // checkRelations rejects resources that contradict each other or watch a resource that does
 // not precede them.
 func checkRelations(problems *document.Problems, spec v1alpha1.NodeConfigSpec, handlers *plugin.Registry[handler.Handler]) {
@@ -138,10 +140,16 @@ func checkRelations(problems *document.Problems, spec v1alpha1.NodeConfigSpec, h
 		named := r.Name != "" && spec.Resources[len(names)].Name != ""
 		h, _ := handlers.Lookup(r.Type)
 
-		watched := handler.Describe(h, r.Params).Watches
-		if len(watched) > 0 && r.Name != "" && !named {
+		described := handler.Describe(h, r.Params)
+		watched := described.Watches
+
+		switch {
+		case named, r.Name == "": // the short form has the name of its NodeConfig
+		case len(watched) > 0:
 			problems.Add(at.Key("name"),
 				"is required for a resource that runs on changes: a pending run is recorded under it")
+		case slices.ContainsFunc(described.Objects, hasUndo):
+			problems.Add(at.Key("name"), "is required for a command with undo: it tells an edit from a removal")
 		}
 
 		for _, name := range watched {

@@ -20,6 +20,7 @@ import (
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/plugins/download"
 	"github.com/tlspu/keel/plugins/file"
+	"github.com/tlspu/keel/plugins/packages"
 	"github.com/tlspu/keel/plugins/service"
 	"github.com/tlspu/keel/plugins/shell"
 	"github.com/tlspu/keel/test/contract"
@@ -285,6 +286,8 @@ func TestAudit_changesNothing(t *testing.T) {
 
 func TestRevision_rejected(t *testing.T) {
 	handlers := newRecipeHost(t).Env.Handlers
+	handlers.Register("package", packages.New(plugin.NewRegistry[packages.Manager]("manager")))
+
 	config := func(resource string) *Config {
 		return New("a", nodetest.Read(recipe(resource)+"  rollout: {}\n"), handlers)
 	}

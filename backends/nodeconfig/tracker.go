@@ -3,6 +3,7 @@ package nodeconfig
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/nodeconfig/inventory"
@@ -59,7 +60,9 @@ func (t *tracking) begin(ctx context.Context, req handler.Request, objects []obj
 	}
 
 	for _, o := range objects {
-		o.ID = l.idOf(o)
+		if i := slices.IndexFunc(l.declared, func(other object) bool { return o.is(other.Entry) }); i >= 0 {
+			o.ID = l.declared[i].ID // see identifyArchives
+		}
 
 		change, err := l.change(ctx, req, o, l.known(o.ID).Digest == o.Digest)
 		if err != nil {
@@ -173,7 +176,7 @@ func (b bookkeeper) noteLeftBehind(list *inventory.List) {
 	var labels []string
 
 	for _, e := range list.Entries {
-		if e.Left {
+		if e.Left && !b.ledger.list.Find(e.ID).Pruned {
 			labels = append(labels, e.Label)
 		}
 	}
@@ -200,6 +203,8 @@ func (l *ledger) afterRun(ctx context.Context) *inventory.List {
 	for _, e := range l.leftBehind(ctx) {
 		e.Left = true
 		e.Digest = ""
+		e.Pruned = false
+		e.Restored = false
 		next.Entries = append(next.Entries, e)
 	}
 
@@ -211,21 +216,21 @@ func (l *ledger) afterRun(ctx context.Context) *inventory.List {
 func (l *ledger) update(ctx context.Context) error {
 	next := l.afterRun(ctx)
 
-	// A crash may have kept a change from being sealed.
-	for _, o := range l.declared {
-		known := l.known(o.ID)
-
-		hasNewParams := known.ID != "" && known.Digest != o.Digest
-		if hasNewParams && next.Find(o.ID).Digest == o.Digest {
-			if err := l.seal(ctx, o); err != nil {
+	for _, e := range l.left() {
+		if e.Pruned || next.Find(e.ID) == nil {
+			if err := l.forget(ctx, e); err != nil {
 				return err
 			}
 		}
 	}
 
-	for _, e := range l.left() {
-		if next.Find(e.ID) == nil {
-			if err := l.forget(ctx, e); err != nil {
+	// A crash may have kept a change from being sealed.
+	for _, o := range l.declared {
+		known := l.known(o.ID)
+
+		hasNewParams := (known.ID != "" || o.IsScript()) && known.Digest != o.Digest
+		if hasNewParams && next.Find(o.ID).Digest == o.Digest {
+			if err := l.seal(ctx, o); err != nil {
 				return err
 			}
 		}
@@ -250,20 +255,19 @@ func (l *ledger) seal(ctx context.Context, o object) error {
 	return change.Seal(ctx, false, true)
 }
 
-// forget removes the history of an entry, unless another NodeConfig needs it.
+// forget removes the history of an entry, or leaves it to the NodeConfig that needs it.
 func (l *ledger) forget(ctx context.Context, e inventory.Entry) error {
-	holder, err := l.listedBy(e.ID)
-	if err != nil || holder != "" {
+	heir, err := l.heirOf(e)
+	if err != nil || heir.sharesHistory() {
 		return err
 	}
 
 	o, err := l.open(e)
+	if err == nil && heir.id != "" {
+		err = o.CopyHistoryTo(ctx, heir.id)
+	}
 	if err != nil {
 		return err
-	}
-
-	if isHandedOver := e.Pruned && !o.Pruning; isHandedOver {
-		return nil // to a NodeConfig that has yet to run
 	}
 
 	return o.Forget(ctx)

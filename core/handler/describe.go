@@ -48,7 +48,7 @@ type Object struct {
 	ID Claim
 	// Also lists what else it owns, such as the file that makes a setting permanent.
 	Also []Claim
-	// Params declare this object alone, in one spelling. If they are nil, those of the resource do.
+	// Params declare only this object and what it needs, in one spelling. If they are nil, those of the resource do.
 	Params map[string]string
 	// Script is set if the object is the effect of a script. Its handler must be an Undoer.
 	Script *Script
@@ -60,21 +60,37 @@ type Object struct {
 	// Container is set for a path that only holds other objects. NodeConfigs can share it even if they
 	// restart different services.
 	Container bool
-	// PruneEarly is set for a part of a file whose place another part may take, such as a line. It is
-	// pruned before the next change to that file, instead of after all resources.
+	// Live is set if its commands from Call.OnRollback change the running system. See command.Cmd.Live.
+	Live bool
+	// PruneEarly is set if another object may need its place, such as a line's or a unit's port. It is pruned
+	// before the next change to its file, or else to an object of its kind, instead of after all resources.
 	PruneEarly bool
 	// PruneTogether asks for one call of Restorer.Restore for neighbouring objects with the same files.
 	PruneTogether bool
 }
 
-// A Script has an effect that Keel cannot see. So an edited script is not pruned, but taken for a later version
-// of the one with which it has one of these texts in common. Only their digests are compared and stored.
+// A Script has an effect that Keel cannot see. The name of its resource identifies it, and is required with
+// Undo. It is not pruned while a declared script has one of its texts.
 type Script struct {
 	Text string
 	// Undo takes its effect back. It may be empty.
 	Undo string
-	// Guard detects its effect. It identifies a script that has no ID, and whose resource watches no other.
+	// Guard detects its effect. It may be empty.
 	Guard string
+}
+
+// Traits returns the texts by which a script is recognized after an edit or a move. The first is its Text.
+func (s Script) Traits() []string {
+	traits := []string{"text " + s.Text}
+
+	if s.Undo != "" {
+		traits = append(traits, "undo "+s.Undo)
+	}
+	if s.Guard != "" {
+		traits = append(traits, "guard "+s.Guard)
+	}
+
+	return traits
 }
 
 // Manages returns the description of a resource that has nothing but objects.

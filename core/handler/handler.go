@@ -152,6 +152,8 @@ type Preview struct {
 	Texts drift.Texts
 	// Commands are the argument vectors of the programs that make the change.
 	Commands [][]string
+	// Loss says what pruning destroys for good, such as "its password is lost".
+	Loss string
 }
 
 // RebootRequiredError is returned by Ensure when the boot configuration is in place but the

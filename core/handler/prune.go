@@ -34,6 +34,7 @@ type Restorer interface {
 	Capture(ctx context.Context, l Request) (ObjectState, error)
 
 	// Restore returns an object to its state, or several with Object.PruneTogether. It may be repeated.
+	// It must not give back access or privileges, but return a KeptError with WouldGrant.
 	Restore(ctx context.Context, c Call, states []ObjectState) error
 }
 
@@ -45,6 +46,19 @@ type Undoer interface {
 	Undo(ctx context.Context, c Call) error
 }
 
+// A PrunePreviewer is a Restorer or an Undoer that can show what pruning would do.
+type PrunePreviewer interface {
+	// PreviewPrune gets the arguments of Restore, or the parameters of Undo, and changes nothing. It may
+	// return a preview together with a KeptError.
+	PreviewPrune(ctx context.Context, l Request, states []ObjectState) (Preview, error)
+}
+
+// A Finder is a Describer that can tell when nothing is left of an object that has no path, which ends the
+// reports about it.
+type Finder interface {
+	Exists(ctx context.Context, l Request, id Claim) (bool, error)
+}
+
 // A LineEditor is a Describer whose objects are lines of a shared file, which pruning restores.
 type LineEditor interface {
 	// Check returns an error if an Object.Validator rejects the restored copy of a file at path.
@@ -54,6 +68,9 @@ type LineEditor interface {
 	// which has added or removed lines.
 	Overlaps(l Request, own, other Claim, lines []string) (bool, error)
 }
+
+// WouldGrant is the reason for not restoring something that would let someone in.
+const WouldGrant = "pruning never gives back access or privileges"
 
 // KeptError is returned by Restore and Undo for what stays on the host. Pruning reports it, and goes on.
 type KeptError struct {

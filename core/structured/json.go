@@ -120,7 +120,7 @@ func (jsonSyntax) set(text []byte, key Key, value any) ([]byte, error) {
 
 	depth := len(objects) - 1
 	object := objects[depth]
-	written := Literal(nested(key[depth+1:], value))
+	written := JSON.Spell(nested(key[depth+1:], value))
 
 	if i := object.index(key[depth]); i >= 0 {
 		return splice(text, object.members[i].value, object.members[i].end, written), nil
@@ -164,4 +164,24 @@ func (jsonSyntax) remove(text []byte, key Key) ([]byte, error) {
 	default:
 		return splice(text, members[0].start, members[0].end, ""), nil
 	}
+}
+
+func (jsonSyntax) span(text []byte, key Key) (start, end int, ok bool) {
+	if !json.Valid(text) {
+		return 0, 0, false
+	}
+
+	objects, err := descend(text, key)
+	if err != nil || len(objects) < len(key) {
+		return 0, 0, false
+	}
+
+	parent := objects[len(key)-1]
+
+	i := parent.index(key.name())
+	if i < 0 {
+		return 0, 0, false
+	}
+
+	return parent.members[i].value, parent.members[i].end, true
 }

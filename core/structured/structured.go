@@ -43,6 +43,8 @@ type syntax interface {
 	set(text []byte, key Key, value any) ([]byte, error)
 	// remove deletes a key that exists, and may delete the parents that become empty.
 	remove(text []byte, key Key) ([]byte, error)
+	// span returns where the value of a key begins and ends, unless it is missing or in an inline table.
+	span(text []byte, key Key) (start, end int, ok bool)
 }
 
 func (f Format) syntax() syntax {
@@ -62,12 +64,28 @@ func (f Format) Parse(text []byte) (Table, error) {
 		return Table{}, nil
 	}
 
+	if f != JSON && countItems(text) > maxItems {
+		return nil, fmt.Errorf("it has more than %d lines and items: manage the whole file", maxItems)
+	}
+
 	table, err := f.syntax().parse(text)
 	if err != nil {
 		return nil, fmt.Errorf("it is not valid %s: %w", strings.ToUpper(string(f)), err)
 	}
 
 	return table, nil
+}
+
+// maxItems limits YAML and TOML, whose parsers take quadratic time to find duplicate keys.
+const maxItems = 20_000
+
+// countItems returns an upper bound for the number of values in a text.
+func countItems(text []byte) (n int) {
+	for _, separator := range []string{"\n", "\r", "\u0085", "\u2028", "\u2029", ",", ".", "[", "{"} {
+		n += bytes.Count(text, []byte(separator))
+	}
+
+	return n
 }
 
 // Set returns a text in which a key has a value from ParseValue. It adds missing parents.

@@ -181,7 +181,7 @@ func ParseValue(text string) (any, error) {
 		return nil, errors.New("is a table, or not valid in all formats: " + advice)
 	}
 
-	return value, nil
+	return withSpelling(root, value), nil
 }
 
 // isPortable reports whether each format can hold a value.
@@ -244,29 +244,36 @@ func normalize(value any) any {
 
 // Literal returns a value on one line, as in JSON. Only equal values have the same one.
 func Literal(value any) string {
-	return literal(value, func(name string) string { return quote(name) + ": " })
+	return literal(value, "")
 }
 
-// literal is Literal with another way to begin the entries of a table.
-func literal(value any, entry func(name string) string) string {
+// literal writes a value in a format, or without one for comparing.
+func literal(value any, f Format) string {
 	var items []string
 
 	switch v := value.(type) {
 	case nil:
 		return "null"
+	case spelled:
+		return v.in(f)
 	case string:
 		return quote(v)
 	case float64:
 		return formatFloat(v)
 	case []any:
 		for _, item := range v {
-			items = append(items, literal(item, entry))
+			items = append(items, literal(item, f))
 		}
 
 		return "[" + strings.Join(items, ", ") + "]"
 	case Table:
 		for _, name := range slices.Sorted(maps.Keys(v)) {
-			items = append(items, entry(name)+literal(v[name], entry))
+			entry := quote(name) + ": "
+			if f == TOML {
+				entry = Key{name}.String() + " = "
+			}
+
+			items = append(items, entry+literal(v[name], f))
 		}
 
 		return "{" + strings.Join(items, ", ") + "}"

@@ -114,10 +114,6 @@ func holder(list []statement, key Key) int {
 	return slices.IndexFunc(list, func(s statement) bool { return !s.isHeader && key.hasPrefix(s.key) })
 }
 
-func tomlLiteral(value any) string {
-	return literal(value, func(name string) string { return Key{name}.String() + " = " })
-}
-
 // rewrite writes the value of a statement anew, from the changed content of the text.
 func (s statement) rewrite(text []byte, change func(Table)) ([]byte, error) {
 	content, err := TOML.Parse(text)
@@ -130,7 +126,7 @@ func (s statement) rewrite(text []byte, change func(Table)) ([]byte, error) {
 	value, _ := content.Get(s.key)
 	start, end := s.value(text)
 
-	return splice(text, start, end, tomlLiteral(value)), nil
+	return splice(text, start, end, TOML.Spell(value)), nil
 }
 
 func (tomlSyntax) set(text []byte, key Key, value any) ([]byte, error) {
@@ -144,7 +140,7 @@ func (tomlSyntax) set(text []byte, key Key, value any) ([]byte, error) {
 	}
 
 	line := func(indent string, table Key) string {
-		return indent + key[len(table):].String() + " = " + tomlLiteral(value) + "\n"
+		return indent + key[len(table):].String() + " = " + TOML.Spell(value) + "\n"
 	}
 
 	// A table that has a header or dotted keys cannot be opened again, so the key joins its siblings.
@@ -214,4 +210,17 @@ func (tomlSyntax) remove(text []byte, key Key) ([]byte, error) {
 	}
 
 	return splice(text, start, s.end(text), ""), nil
+}
+
+func (tomlSyntax) span(text []byte, key Key) (start, end int, ok bool) {
+	list, err := readStatements(text)
+
+	i := holder(list, key)
+	if err != nil || i < 0 || len(list[i].key) < len(key) {
+		return 0, 0, false
+	}
+
+	start, end = list[i].value(text)
+
+	return start, end, true
 }

@@ -153,7 +153,7 @@ func yamlScalar(value any) string {
 		}
 	}
 
-	return Literal(value)
+	return YAML.Spell(value)
 }
 
 // blockValue returns what follows the colon of an entry with this indentation, for a key below it.
@@ -180,11 +180,13 @@ func (e yamlEntry) rewriteFlow(text []byte, key Key, change func(Table)) ([]byte
 		return nil, errLayout // its comments would be lost
 	}
 
+	value, _ := content.Get(key)
+	content.set(key, withSpelling(e.value, value))
 	change(content)
 
-	value, _ := content.Get(key)
+	value, _ = content.Get(key)
 
-	return e.rewrite(text, " "+Literal(value))
+	return e.rewrite(text, " "+YAML.Spell(value))
 }
 
 func (yamlSyntax) set(text []byte, key Key, value any) ([]byte, error) {
@@ -258,4 +260,21 @@ func editAsJSON(text []byte, edit func() ([]byte, error)) ([]byte, error) {
 	}
 
 	return edit()
+}
+
+func (yamlSyntax) span(text []byte, key Key) (start, end int, ok bool) {
+	root, _ := readRoot(text) // nil after an error
+	if root != nil && !isBlockMapping(root) {
+		return jsonSyntax{}.span(text, key)
+	}
+
+	entries := entriesTo(root, key)
+	if len(entries) < len(key) {
+		return 0, 0, false
+	}
+
+	start, end = entries[len(key)-1].lines(text)
+	head := bytes.TrimRight(yamlKey.Find(text[start:end]), " \t\n")
+
+	return start + len(head), end, len(head) > 0
 }

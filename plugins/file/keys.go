@@ -129,6 +129,9 @@ func readKeys(p *params) (filePart, error) {
 
 		for i, line := range keyLines(text) {
 			one, err := readSetting(line, param == "remove")
+			if err == nil {
+				err = s.format.Check(one.value)
+			}
 
 			switch {
 			case err != nil:
@@ -235,7 +238,7 @@ func (o *observation) setting(s setting, found any) {
 		return
 	}
 
-	if o.info.Mode()&0o004 == 0 || checkWorldSearchable(o.files, o.want.path) != nil {
+	if o.info.Mode()&0o004 == 0 || handler.CheckWorldSearchable(o.files, o.want.path) != nil {
 		o.observed[len(o.observed)-1].Display = "another value"
 	}
 }

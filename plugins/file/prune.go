@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tlspu/keel/core/accounts"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/structured"
@@ -26,7 +27,9 @@ func (Keys) Capture(_ context.Context, req handler.Request) (handler.ObjectState
 		return nil, err
 	}
 
-	content, err := cmp.Or(structured.Format(params["format"]), structured.FormatOf(params["path"])).Parse(text)
+	format := cmp.Or(structured.Format(params["format"]), structured.FormatOf(params["path"]))
+
+	content, err := format.Parse(text)
 	if err != nil {
 		return nil, &handler.ParamError{Key: params["path"], Err: err}
 	}
@@ -41,42 +44,111 @@ func (Keys) Capture(_ context.Context, req handler.Request) (handler.ObjectState
 		state["ensure"] = "absent"
 	}
 
+	// How a key that Keel has added is written makes no difference.
+	if source, ok := format.Source(text, key); ok && !handler.ObjectState(params).Absent() {
+		state["source"] = source
+	}
+
 	return state, nil
 }
 
 // Restore implements handler.Restorer. It writes the file once.
-func (h Keys) Restore(ctx context.Context, c handler.Call, states []handler.ObjectState) error {
-	var set, remove, kept []string
+func (Keys) Restore(ctx context.Context, c handler.Call, states []handler.ObjectState) error {
+	earlier := &earlierKeys{states: states}
+	err := partHandler(earlier.read).restore(ctx, c, states[0])
 
-	for _, state := range states {
-		value := state["value"]
-		parsed, err := structured.ParseValue(value)
+	return cmp.Or(err, earlier.kept)
+}
 
-		switch {
-		case state.Absent(), value == "null", value == "{}": // Keel writes no empty value
-			remove = append(remove, state["key"])
-		case err != nil || structured.Literal(parsed) != value:
-			kept = append(kept, "key "+state["key"]+" in "+state["path"])
-		default:
-			set = append(set, state["key"]+" = "+value)
+// PreviewPrune implements handler.PrunePreviewer.
+func (Keys) PreviewPrune(_ context.Context, req handler.Request, states []handler.ObjectState) (handler.Preview, error) {
+	earlier := &earlierKeys{states: states}
+	preview, err := partHandler(earlier.read).previewRestore(req, states[0])
+
+	return preview, cmp.Or(err, earlier.kept)
+}
+
+// earlierKeys is the part that returns keys to their states.
+type earlierKeys struct {
+	settings
+	states []handler.ObjectState
+	kept   error // a *handler.KeptError for those that edit has left alone
+}
+
+func (e *earlierKeys) read(p *params) (filePart, error) {
+	want := desired{absent: true} // a missing file stays so
+	p.path(&want)
+	p.validate(&want)
+
+	e.format = cmp.Or(p.Format(), structured.FormatOf(want.path))
+
+	return filePart{desired: want, part: e}, p.Err()
+}
+
+func (e *earlierKeys) edit(t text) (edited text, at []int, err error) {
+	content := t.join()
+	kept := &handler.KeptError{Reason: "Keel cannot write its earlier value"}
+
+	for _, state := range e.states {
+		next, err := e.restoreKey(content, state)
+		if err != nil {
+			kept.Only = append(kept.Only, "key "+state["key"]+" in "+state["path"])
+			e.kept = kept
+
+			continue
 		}
+
+		content = next
 	}
 
-	c.Params = pick(states[0], "path", "format", "validate")
-	c.Params["set"] = strings.Join(set, "\n")
-	c.Params["remove"] = strings.Join(remove, "\n")
+	return split(content), nil, nil
+}
 
-	if len(kept) < len(states) {
-		if _, err := h.Ensure(ctx, c); err != nil {
-			return err
-		}
+func (e *earlierKeys) restoreKey(content []byte, state handler.ObjectState) ([]byte, error) {
+	key, err := structured.ParseKey(state["key"])
+
+	switch {
+	case err != nil:
+		return nil, err
+	case state.Absent():
+		return e.format.Remove(content, key)
+	default:
+		return e.format.SetSource(content, key, state["source"], state["value"])
+	}
+}
+
+// previewRestore shows what restore would do.
+func (read partHandler) previewRestore(req handler.Request, state handler.ObjectState) (handler.Preview, error) {
+	req.Params = state
+
+	p, err := read(&params{req.Values()})
+	if err != nil {
+		return handler.Preview{}, err
 	}
 
-	if len(kept) > 0 {
-		return &handler.KeptError{Only: kept, Reason: "Keel cannot write its earlier value"}
+	edit, err := p.load(req.Files)
+	if err != nil {
+		return handler.Preview{}, err
 	}
 
-	return nil
+	onlyRemoves := state["word"] != "" && state["words"] == ""
+	if !onlyRemoves && accounts.Grants(p.path, string(edit.content), string(edit.next)) {
+		return handler.Preview{}, &handler.KeptError{Reason: handler.WouldGrant}
+	}
+
+	return handler.Preview{Texts: partTexts(req, p)}, nil
+}
+
+// restore returns a part to a state, unless that lets someone in.
+func (read partHandler) restore(ctx context.Context, c handler.Call, state handler.ObjectState) error {
+	if _, err := read.previewRestore(c.Request, state); err != nil {
+		return err
+	}
+
+	c.Params = state
+
+	_, err := read.Ensure(ctx, c)
+	return err
 }
 
 // Capture implements handler.Restorer.
@@ -115,10 +187,12 @@ func (Block) Capture(_ context.Context, req handler.Request) (handler.ObjectStat
 
 // Restore implements handler.Restorer.
 func (h Block) Restore(ctx context.Context, c handler.Call, states []handler.ObjectState) error {
-	c.Params = states[0]
+	return h.restore(ctx, c, states[0])
+}
 
-	_, err := h.Ensure(ctx, c)
-	return err
+// PreviewPrune implements handler.PrunePreviewer.
+func (h Block) PreviewPrune(_ context.Context, req handler.Request, states []handler.ObjectState) (handler.Preview, error) {
+	return h.previewRestore(req, states[0])
 }
 
 // Capture implements handler.Restorer, for a word. Its "words" has a line for each line that matches, with
@@ -157,10 +231,12 @@ func (Line) Capture(_ context.Context, req handler.Request) (handler.ObjectState
 
 // Restore implements handler.Restorer.
 func (Line) Restore(ctx context.Context, c handler.Call, states []handler.ObjectState) error {
-	c.Params = states[0]
+	return partHandler(readEarlierWords).restore(ctx, c, states[0])
+}
 
-	_, err := partHandler(readEarlierWords).Ensure(ctx, c)
-	return err
+// PreviewPrune implements handler.PrunePreviewer.
+func (Line) PreviewPrune(_ context.Context, req handler.Request, states []handler.ObjectState) (handler.Preview, error) {
+	return partHandler(readEarlierWords).previewRestore(req, states[0])
 }
 
 // earlierWords is the part that returns the words of one name to a state.

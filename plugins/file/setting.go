@@ -43,7 +43,7 @@ func (s setting) String() string {
 		return s.key.String()
 	}
 
-	return s.key.String() + " = " + structured.Literal(s.value)
+	return s.key.String() + " = " + structured.YAML.Spell(s.value)
 }
 
 func (s setting) overlaps(other setting) bool {

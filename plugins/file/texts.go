@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"path"
 
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
@@ -84,7 +83,7 @@ func texts(files *host.View, name string, info host.Info, observed, declared []b
 	case info.Mode()&0o004 == 0:
 		err = fmt.Errorf("not every user may read %s (mode %s)", name, octal(info.Mode()))
 	default:
-		err = checkWorldSearchable(files, name)
+		err = handler.CheckWorldSearchable(files, name)
 	}
 
 	if err != nil {
@@ -92,26 +91,4 @@ func texts(files *host.View, name string, info host.Info, observed, declared []b
 	}
 
 	return drift.Texts{Name: name, Observed: observed, Declared: declared}
-}
-
-// checkWorldSearchable returns an error unless all parent directories are world-searchable.
-func checkWorldSearchable(files *host.View, name string) error {
-	dir, err := files.Resolve(name)
-	if err != nil {
-		return err
-	}
-
-	for dir != "/" {
-		dir = path.Dir(dir)
-
-		info, err := files.Stat(dir)
-		if err != nil {
-			return err
-		}
-		if dir != "/" && info.Mode()&0o001 == 0 {
-			return fmt.Errorf("not every user may enter %s (mode %s)", dir, octal(info.Mode()))
-		}
-	}
-
-	return nil
 }

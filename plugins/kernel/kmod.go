@@ -53,6 +53,7 @@ func (Kmod) Describe(params map[string]string) handler.Resource {
 		ID:     handler.Claim{Kind: "kmod", Name: params["module"]},
 		Params: handler.Replace(params, map[string]string{"module": m.name}, "module"),
 		Absent: params["ensure"] == "absent",
+		Live:   true,
 	}
 
 	if isModule(m.name) {

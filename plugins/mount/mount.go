@@ -76,6 +76,7 @@ func (Handler) Describe(params map[string]string) handler.Resource {
 		ID:     handler.Claim{Kind: "mount", Name: params["path"]},
 		Also:   []handler.Claim{handler.Shared(fstabPath)},
 		Absent: params["ensure"] == "absent",
+		Live:   true,
 	})
 }
 

@@ -58,6 +58,7 @@ func (Swap) Describe(params map[string]string) handler.Resource {
 		ID:     handler.Claim{Kind: "swap", Name: name},
 		Also:   []handler.Claim{areas, handler.Shared(fstabPath)},
 		Absent: params["ensure"] == "absent",
+		Live:   true,
 	})
 }
 

@@ -72,8 +72,9 @@ func (Handler) Describe(params map[string]string) handler.Resource {
 		name := systemd.FullName(unit)
 
 		objects = append(objects, handler.Object{
-			ID:     handler.Claim{Kind: handler.KindUnit, Name: name},
-			Params: handler.Replace(params, map[string]string{"unit": name}, "unit", "units"),
+			ID:         handler.Claim{Kind: handler.KindUnit, Name: name},
+			Params:     handler.Replace(params, map[string]string{"unit": name}, "unit", "units"),
+			PruneEarly: params[active] == "true",
 		})
 	}
 

@@ -71,14 +71,16 @@ func (Handler) Params() []handler.Param {
 		{
 			Name: "undo",
 			Kind: "string",
-			Help: `A script that reverts the command. A rollback and pruning run it once all files are restored. Without it, they run a command with onChange again, unless it has creates; for any other it is reported as incomplete.`,
+			Help: `A script that reverts the command, whose resource then needs a name. A rollback and pruning run it once all files are restored. Without it, pruning runs nothing, and a rollback only repeats a command that has onChange and no creates.`,
 		},
 	}
 }
 
 // Describe returns the script, with a share of the created path. What else it changes is unknown.
 func (Handler) Describe(params map[string]string) handler.Resource {
-	o := handler.Object{Script: &handler.Script{Text: params["command"], Undo: params["undo"], Guard: params["unless"]}}
+	guard := cmp.Or(params["creates"], params["unless"])
+
+	o := handler.Object{Script: &handler.Script{Text: params["command"], Undo: params["undo"], Guard: guard}}
 	if creates, ok := params["creates"]; ok {
 		o.ID = handler.Part(creates, "command", "creates "+creates)
 	}
@@ -120,7 +122,19 @@ func repeatAfterRollback(ctx context.Context, c handler.Call, want desired) erro
 	return c.RepeatAfterRollback(ctx, "env", home(c.Files), "sh", "-c", guarded, "sh", want.script, unless)
 }
 
-// Undo implements handler.Undoer. It does what a rollback would.
+// PreviewPrune implements handler.PrunePreviewer.
+func (Handler) PreviewPrune(_ context.Context, req handler.Request, _ []handler.ObjectState) (handler.Preview, error) {
+	script := req.Params["undo"]
+	if script == "" {
+		return handler.Preview{}, &handler.KeptError{Reason: noUndo}
+	}
+
+	return handler.Preview{Commands: [][]string{{"sh", "-ec", script}}, Loss: "its undo script runs"}, nil
+}
+
+const noUndo = "it has no undo script"
+
+// Undo implements handler.Undoer. Without an undo script it runs nothing: the command may be an import.
 func (Handler) Undo(ctx context.Context, c handler.Call) error {
 	want, err := read(c.Values())
 	if err != nil {
@@ -128,24 +142,15 @@ func (Handler) Undo(ctx context.Context, c handler.Call) error {
 	}
 
 	script := c.Params["undo"]
-	if c.StillNeeded {
-		script = ""
-	}
+	isGuarded := want.creates+want.unless != ""
 
-	if script == "" && !repeatable(c.Params) {
-		return &handler.KeptError{Reason: "it has no undo script"}
-	}
-
-	if script == "" {
-		c.Query = c.Run // without a cache
-
-		reason, err := want.due(ctx, c.Request)
-		if err != nil {
-			return &handler.KeptError{Reason: err.Error()}
-		}
-		if reason == "" {
-			return nil
-		}
+	switch {
+	case script == "":
+		return &handler.KeptError{Reason: noUndo}
+	case c.StillNeeded && isGuarded:
+		return &handler.KeptError{Reason: "another resource needs its effect"}
+	case c.StillNeeded:
+		script = want.script
 	}
 
 	if err := repeatAfterRollback(ctx, c, want); err != nil {
@@ -153,17 +158,12 @@ func (Handler) Undo(ctx context.Context, c handler.Call) error {
 	}
 
 	out, err := c.Run.Run(ctx, command.Cmd{
-		Argv:    []string{"sh", "-ec", cmp.Or(script, want.script)},
+		Argv:    []string{"sh", "-ec", script},
 		Env:     []string{home(c.Files)},
 		Timeout: want.timeout,
 		Finish:  true,
 		Unit:    unit,
 	})
-
-	// A command that reads the pruned files may well need them.
-	if script == "" && errors.As(err, new(*command.ExitError)) {
-		return &handler.KeptError{Reason: explain("command", out, err, want.timeout, c.HidesOutput()).Error()}
-	}
 
 	return explain("undo", out, err, want.timeout, c.HidesOutput())
 }

@@ -15,7 +15,9 @@ func TestUndo_runsOnlyWhatIsSafe(t *testing.T) {
 		"an undo script":     {params: params{"command": "true", "creates": "/a", "undo": ">ran"}, runs: true},
 		"still needed":       {params: params{"command": "true", "creates": "/a", "undo": ">ran"}, stillNeeded: true},
 		"no undo script":     {params: params{"command": ">ran", "creates": "/a"}},
-		"a follower":         {params: params{"command": ">ran", "onChange": "a"}, runs: true},
+		"a follower":         {params: params{"command": ">ran", "onChange": "a"}},
+		"a needed follower":  {params: params{"command": ">ran", "onChange": "a", "undo": ":"}, stillNeeded: true, runs: true},
+		"needed and guarded": {params: params{"command": ">ran", "unless": "true", "undo": ":"}, stillNeeded: true},
 		"a guarded follower": {params: params{"command": ">ran", "onChange": "a", "unless": "true"}},
 		"a broken guard":     {params: params{"command": ">ran", "onChange": "a", "unless": "if"}},
 	} {

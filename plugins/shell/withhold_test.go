@@ -30,7 +30,6 @@ func TestFailures_quoteNoOutputThatIsWithheld(t *testing.T) {
 		{"unless", ensure(New()), params{"command": "a", "unless": "b"}},
 		{"assert", ensure(Assert{}), params{"command": "a"}},
 		{"undo", New().Undo, params{"command": "a", "onChange": "b", "undo": "c"}},
-		{"rerun after pruning", New().Undo, params{"command": "a", "onChange": "b"}},
 	} {
 		for _, secrecy := range []string{"public", "sensitive", "withheld"} {
 			c := contract.Call(t, t.TempDir(), failing, tt.params)

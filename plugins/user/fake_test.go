@@ -42,9 +42,15 @@ func prepared(more ...string) func(testing.TB, string) {
 type fake struct {
 	root string
 	kill bool // useradd before it creates the home
+
+	owned   string // what find prints
+	findErr error
 }
 
 func (f fake) Run(_ context.Context, c command.Cmd) ([]byte, error) {
+	if c.Argv[0] == "find" {
+		return []byte(f.owned), f.findErr
+	}
 	if c.Argv[len(c.Argv)-2] != "--" {
 		return nil, fmt.Errorf("run %s: a name could be an option", c)
 	}

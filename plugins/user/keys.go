@@ -117,16 +117,26 @@ func (k *keyFile) read(files *host.View, entry []string, want []accounts.Key) (e
 		return err
 	}
 
-	text, err := files.Read(k.path, maxKeys)
+	info, text, err := files.Load(k.path, true, maxKeys)
 	missing := host.IsMissing(err)
-	if err != nil && !missing {
+
+	switch {
+	case missing: // it has no keys
+	case err != nil:
 		return err
+	case !info.Mode().IsRegular():
+		return fmt.Errorf("read %s: is %s, not a regular file", k.path, info.Kind())
 	}
 
 	k.next, k.found = accounts.MergeKeys(string(text), want)
 	k.readSecondFile(files)
 
-	k.same = k.next == string(text) && k.second == ""
+	isOversized := !missing && text == nil // the user must not keep a key that way
+	if isOversized {
+		k.found = append(k.found, "authorized_keys, which is too large to read")
+	}
+
+	k.same = k.next == string(text) && k.second == "" && !isOversized
 	if k.same && missing {
 		return nil // there are no keys, and none are wanted
 	}

@@ -55,7 +55,6 @@ func TestEnsure_replacesKeysOnlyIfThatDecidesWhoLogsIn(t *testing.T) {
 		{"unreadable other keys", []string{config, twoFiles, "etc/keys/x", ""}, 0o755, "/etc/keys"},
 		{"an unused file", []string{config, "AuthorizedKeysFile /etc/keys\n"}, 0o755, "does not read"},
 		{"an unreadable configuration", []string{config + "/x", ""}, 0o755, "sshd_config"},
-		{"unreadable keys", []string{keysFile, strings.Repeat("#", maxKeys+1)}, 0o755, "authorized_keys"},
 		{"the group can write the home", nil, 0o775, "sshd ignores"},
 		{"others can write the home", nil, 0o757, "sshd ignores"},
 	} {

@@ -1,24 +1,32 @@
 package user
 
 import (
+	"cmp"
 	"context"
+	"fmt"
+	"maps"
+	"path"
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/tlspu/keel/core/accounts"
+	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/handler"
 )
 
-// In an ObjectState, entryKey holds the line of the account, so that any change to it shows. memberPrefix
-// and the name of a group say whether a user is in it.
-const (
-	entryKey     = "entry"
-	memberPrefix = "member:"
-)
+// entryKey holds the line of the account in an ObjectState, so that any change to it shows.
+const entryKey = "entry"
+
+func isMembership(params map[string]string) bool { return params["append"] == "true" }
 
 // Capture implements handler.Restorer. The SSH keys are a file, and are restored as one.
 func (Handler) Capture(ctx context.Context, req handler.Request) (handler.ObjectState, error) {
+	if _, isKeys := req.Params["authorizedKeys"]; isKeys {
+		return nil, nil
+	}
+
 	state := handler.ObjectState{"name": req.Params["name"]}
 
 	found, err := desired{name: req.Params["name"]}.observe(ctx, req)
@@ -26,26 +34,30 @@ func (Handler) Capture(ctx context.Context, req handler.Request) (handler.Object
 		return nil, err
 	}
 
-	if found.entry == nil {
+	exists := found.entry != nil
+
+	if isMembership(req.Params) {
+		state["append"] = "true"
+		state["groups"] = req.Params["groups"]
+		exists = slices.Contains(found.member, state["groups"])
+	}
+
+	if !exists {
 		state["ensure"] = "absent"
+	}
+	if !exists || isMembership(state) {
 		return state, nil
 	}
 
 	state[entryKey] = strings.Join(found.entry[uidField:], ":")
 
-	for key, value := range req.Params {
-		switch group, isMembership := strings.CutPrefix(key, memberPrefix); {
-		case isMembership:
-			found.addMemberships(state, []string{group})
-		case key == "groups" && req.Params["append"] == "true":
-			found.addMemberships(state, handler.List(value))
-		case key == "groups":
-			found.addMemberships(state, slices.Concat(handler.List(value), found.member))
-		case key == "group":
+	for key := range req.Params {
+		switch key {
+		case "group":
 			state[key] = found.entry[gidField]
-		case key == "shell":
+		case "shell":
 			state[key] = found.entry[shellField]
-		case key == "passwordLocked":
+		case "passwordLocked":
 			hash, err := passwordHash(req.Files, found.entry)
 			if err != nil {
 				return nil, err
@@ -58,54 +70,142 @@ func (Handler) Capture(ctx context.Context, req handler.Request) (handler.Object
 	return state, nil
 }
 
-func (o *observation) addMemberships(state handler.ObjectState, groups []string) {
-	for _, group := range groups {
-		state[memberPrefix+group] = strconv.FormatBool(slices.Contains(o.member, group))
-	}
+// A pruning is the declaration that takes back the changes to an account.
+type pruning struct {
+	params map[string]string // nil: there is nothing to do
+	kept   error             // a *handler.KeptError, or nil
+	loss   string            // see handler.Preview
 }
 
 // Restore implements handler.Restorer. A home directory stays.
 func (h Handler) Restore(ctx context.Context, c handler.Call, states []handler.ObjectState) error {
-	before := states[0]
-
-	found, err := desired{name: before["name"]}.observe(ctx, c.Request)
-	if err != nil {
-		return err
+	p, err := planPruning(ctx, c.Request, states[0])
+	if err == nil && p.params != nil {
+		c.Params = p.params
+		_, err = h.Ensure(ctx, c)
 	}
 
-	if found.entry == nil && !before.Absent() {
-		return &handler.KeptError{Reason: "a removed user is not created again, because its password is lost"}
-	}
-
-	c.Params = handler.Replace(nil, map[string]string{
-		"name":           before["name"],
-		"ensure":         before["ensure"],
-		"group":          before["group"],
-		"shell":          before["shell"],
-		"passwordLocked": before["passwordLocked"],
-	})
-
-	if !before.Absent() {
-		c.Params["groups"] = strings.Join(earlierGroups(found.member, before), ",")
-	}
-
-	_, err = h.Ensure(ctx, c)
-	return err
+	return cmp.Or(err, p.kept)
 }
 
-// earlierGroups returns the current groups of a user, corrected by those that a state has.
-func earlierGroups(current []string, before handler.ObjectState) []string {
-	groups := slices.DeleteFunc(slices.Clone(current), func(group string) bool {
-		return before[memberPrefix+group] == "false"
-	})
+// PreviewPrune implements handler.PrunePreviewer.
+func (h Handler) PreviewPrune(
+	ctx context.Context,
+	req handler.Request,
+	states []handler.ObjectState,
+) (preview handler.Preview, err error) {
+	p, err := planPruning(ctx, req, states[0])
+	if err == nil && p.params != nil {
+		req.Params = p.params
+		preview, err = h.Preview(ctx, req)
+	}
 
-	for key, wasMember := range before {
-		if group, ok := strings.CutPrefix(key, memberPrefix); ok && wasMember == "true" {
-			groups = append(groups, group)
+	preview.Loss = p.loss
+
+	return preview, cmp.Or(err, p.kept)
+}
+
+func planPruning(ctx context.Context, req handler.Request, before handler.ObjectState) (pruning, error) {
+	found, err := desired{name: before["name"], absent: true}.observe(ctx, req)
+
+	switch {
+	case err != nil:
+		return pruning{}, err
+	case found.entry == nil && before.Absent():
+		return pruning{}, nil
+	case found.entry == nil:
+		return pruning{kept: &handler.KeptError{Reason: "a removed user is not created again"}}, nil
+	case !before.Absent():
+		return planReturn(req, found.entry, before)
+	case isMembership(before):
+		others := slices.DeleteFunc(found.member, func(group string) bool { return group == before["groups"] })
+		return pruning{params: map[string]string{"name": before["name"], "groups": strings.Join(others, ",")}}, nil
+	default:
+		return planRemoval(ctx, req, found.entry), nil
+	}
+}
+
+// planReturn restores those properties of a user that give it no more than it has now.
+func planReturn(req handler.Request, entry []string, before handler.ObjectState) (pruning, error) {
+	name := entry[0]
+
+	ownGroup, err := groupEntry(req, name)
+	if err != nil {
+		return pruning{}, err
+	}
+
+	wasInOwnGroup := ownGroup != nil && before["group"] == ownGroup[uidField]
+	grants := map[string]bool{
+		"group":          before["group"] != entry[gidField] && !wasInOwnGroup,
+		"shell":          accounts.IsShell(before["shell"]) && !accounts.IsShell(entry[shellField]),
+		"passwordLocked": before["passwordLocked"] == "false",
+	}
+
+	p := pruning{params: map[string]string{"name": name}}
+	kept := &handler.KeptError{Reason: handler.WouldGrant}
+
+	for _, key := range slices.Sorted(maps.Keys(grants)) {
+		switch {
+		case before[key] == "": // it was not managed
+		case grants[key]:
+			kept.Only = append(kept.Only, key+" of user "+name)
+			p.kept = kept
+		default:
+			p.params[key] = before[key]
 		}
 	}
 
-	return groups
+	return p, nil
+}
+
+// planRemoval removes a user, or locks it if the next account would get its UID, and with that its files.
+func planRemoval(ctx context.Context, req handler.Request, entry []string) pruning {
+	name := entry[0]
+	uid := entry[uidField]
+	removal := pruning{params: map[string]string{"name": name, "ensure": "absent"}}
+
+	if hash, err := passwordHash(req.Files, entry); err != nil || withoutLock(hash) != "" {
+		removal.loss = "its password is lost"
+	}
+
+	// See uidForNewUser.
+	home := "/home/" + name
+	if homeReservesUID := strconv.Itoa(ownerOfHome(req.Files, home)) == uid; homeReservesUID {
+		removal.kept = &handler.KeptError{Only: []string{home}, Reason: "the files of the removed user still have UID " + uid}
+		return removal
+	}
+
+	reason := findOwned(ctx, req, "-user", uid)
+	if reason == "" {
+		return removal
+	}
+
+	locked := map[string]string{"name": name, "passwordLocked": "true", "groups": ""}
+	if mayHaveKeys(req.Files, entry) {
+		locked["authorizedKeys"] = ""
+	}
+
+	return pruning{params: locked, kept: &handler.KeptError{Reason: reason + ", so it is only locked"}}
+}
+
+// searchTimeout bounds the search for the files of an account.
+const searchTimeout = 20 * time.Second
+
+// findOwned returns why an ID must not be reused, or "" if no file has it. test is -user or -group.
+func findOwned(ctx context.Context, req handler.Request, test, id string) string {
+	const withoutVolatile = "find . ( -path ./proc -o -path ./sys -o -path ./dev -o -path ./run ) -prune -o"
+
+	argv := append(strings.Fields(withoutVolatile), test, id, "-print", "-quit") // it runs in the host's root
+	out, err := req.Query.Run(ctx, command.Cmd{Argv: argv, Query: true, Timeout: searchTimeout})
+
+	switch {
+	case len(out) > 0:
+		return fmt.Sprintf("it owns %q", path.Join("/", strings.TrimSpace(string(out))))
+	case err != nil:
+		return "it may own files that find did not reach"
+	default:
+		return ""
+	}
 }
 
 // Capture implements handler.Restorer.
@@ -125,22 +225,32 @@ func (h Group) Restore(ctx context.Context, c handler.Call, states []handler.Obj
 	c.Params = states[0]
 
 	entry, err := groupEntry(c.Request, c.Params["name"])
+	if err == nil && entry != nil && states[0].Absent() {
+		err = checkUnused(ctx, c.Request, entry)
+	}
 	if err != nil {
 		return err
 	}
 
-	if entry != nil && states[0].Absent() {
-		users, err := usersOf(c.Request, entry)
-		if err != nil {
-			return err
-		}
-		if len(users) > 0 {
-			return &handler.KeptError{Reason: "it has members: " + handler.Listed(users)}
-		}
-	}
-
 	_, err = h.Ensure(ctx, c)
 	return err
+}
+
+// checkUnused returns a *handler.KeptError if a group has members or files.
+func checkUnused(ctx context.Context, req handler.Request, group []string) error {
+	users, err := usersOf(req, group)
+	if err != nil {
+		return err
+	}
+	if len(users) > 0 {
+		return &handler.KeptError{Reason: "it has members: " + handler.Listed(users)}
+	}
+
+	if reason := findOwned(ctx, req, "-group", group[uidField]); reason != "" {
+		return &handler.KeptError{Reason: reason}
+	}
+
+	return nil
 }
 
 // groupEntry returns the line of a group, or nil.

@@ -3,6 +3,8 @@ package user
 import (
 	"errors"
 	"fmt"
+	"io"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -46,9 +48,97 @@ func TestCapture_storesNoPasswordHash(t *testing.T) {
 	}
 }
 
-func TestEarlierGroups_revertsOnlyItsOwnChanges(t *testing.T) {
-	before := handler.ObjectState{"member:granted": "false", "member:revoked": "true"}
-	if got := earlierGroups([]string{"granted", "other"}, before); !slices.Equal(got, []string{"other", "revoked"}) {
-		t.Errorf("got %q", got)
+func TestPreviewPrune(t *testing.T) {
+	const (
+		plain  = "eve:!:999:4::/srv/eve:/bin/sh"
+		barred = "eve:!hash:999:4::/srv/eve:/sbin/nologin"
+		active = "eve:hash:999:4::/srv/eve:/bin/bash"
+		lock   = "[[usermod -L -G  -- eve]]"
+	)
+
+	created := with("eve", "ensure", "absent")
+
+	for name, tt := range map[string]struct {
+		entry    string
+		before   handler.ObjectState
+		run      fake
+		commands string
+		kept     bool
+		loss     bool
+	}{
+		"without files":   {entry: plain, before: created, commands: "[[userdel -- eve]]"},
+		"with a password": {entry: active, before: created, commands: "[[userdel -- eve]]", loss: true},
+		"with files":      {entry: active, before: created, run: fake{owned: "./srv\n"}, commands: lock, kept: true},
+		"find fails":      {entry: active, before: created, run: fake{findErr: io.EOF}, commands: lock, kept: true},
+		"a membership": {
+			entry:    plain,
+			before:   with("eve", "ensure", "absent", "groups", "sudo", "append", "true"),
+			commands: "[[usermod -G adm -- eve]]",
+		},
+		"another shell":     {entry: active, before: with("eve", "shell", "/bin/sh"), commands: "[[usermod -s /bin/sh -- eve]]"},
+		"was locked":        {entry: active, before: with("eve", "passwordLocked", "true"), commands: "[[usermod -L -- eve]]"},
+		"had a shell":       {entry: barred, before: with("eve", "shell", "/bin/sh"), commands: "[]", kept: true},
+		"was not locked":    {entry: barred, before: with("eve", "passwordLocked", "false"), commands: "[]", kept: true},
+		"was in group sudo": {entry: barred, before: with("eve", "group", "27"), commands: "[]", kept: true},
+		"was removed":       {before: with("eve"), commands: "[]", kept: true},
+	} {
+		root := ownAccount(t, "etc/passwd", passwd+tt.entry+"\n", "etc/group", "adm:x:4:eve\nsudo:x:27:eve\n")
+
+		got, err := Handler{}.PreviewPrune(t.Context(), contract.Call(t, root, tt.run, nil).Request, []handler.ObjectState{tt.before})
+		kept := errors.As(err, new(*handler.KeptError))
+
+		if fmt.Sprint(got.Commands) != tt.commands || kept != tt.kept || (got.Loss != "") != tt.loss {
+			t.Errorf("%s: got %+v, %v", name, got, err)
+		}
+	}
+}
+
+func TestPlanRemoval_takesTheKeysOfALockedUser(t *testing.T) {
+	req := contract.Call(t, ownAccount(t), fake{owned: "./srv"}, nil).Request
+
+	p := planRemoval(t.Context(), req, strings.Split("eve:!:999:4::/home/bob:/bin/sh", ":"))
+	if keys, ok := p.params["authorizedKeys"]; !ok || keys != "" {
+		t.Errorf("got %v", p.params)
+	}
+}
+
+func TestGroup_Restore_keepsAGroupWithFiles(t *testing.T) {
+	root := ownAccount(t, "etc/passwd", passwd)
+	c := contract.Call(t, root, fake{root: root, owned: "./srv"}, nil)
+
+	err := Group{}.Restore(t.Context(), c, []handler.ObjectState{with("adm", "ensure", "absent")})
+	if !errors.As(err, new(*handler.KeptError)) {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestExists_findsEachGrant(t *testing.T) {
+	req := contract.Call(t, ownAccount(t, "home/gone/thesis", ""), nil, nil).Request
+
+	var found []string
+
+	for _, name := range []string{"bob", "gone", "never"} {
+		for _, o := range handler.Describe(Handler{}, with(name, "groups", "sudo,adm", "authorizedKeys", "")).Objects {
+			if exists, _ := (Handler{}).Exists(t.Context(), req, o.ID); exists {
+				found = append(found, o.ID.String())
+			}
+		}
+	}
+
+	if want := []string{"user bob", "membership of bob in sudo", "keys of bob", "user gone"}; !slices.Equal(found, want) {
+		t.Errorf("got %q", found)
+	}
+}
+
+func TestEnsure_revokesTheKeysInAHugeFile(t *testing.T) {
+	root := ownAccount(t)
+
+	if err := os.Truncate(root+"/"+keysFile, 1<<40); err != nil {
+		t.Fatal(err)
+	}
+
+	_, err := Handler{}.Ensure(t.Context(), keysCall(t, root, ""))
+	if info, _ := os.Stat(root + "/" + keysFile); info.Size() != 0 {
+		t.Errorf("the file has %d bytes: %v", info.Size(), err)
 	}
 }

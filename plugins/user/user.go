@@ -89,19 +89,6 @@ func (Handler) Params() []handler.Param {
 	}
 }
 
-// Describe returns the user, and the files with its SSH keys.
-func (Handler) Describe(params map[string]string) handler.Resource {
-	name := params["name"]
-	o := handler.Object{ID: handler.Claim{Kind: "user", Name: name}, Absent: params["ensure"] == "absent"}
-
-	if _, ok := params["authorizedKeys"]; ok && name != "" {
-		file := keysOf(cmp.Or(params["home"], "~"+name))
-		o.Also = []handler.Claim{handler.Path(file), handler.Path(file + "2")}
-	}
-
-	return handler.Manages(o)
-}
-
 // Reversible implements handler.Reverter. SSH keys are restored, but not the account itself.
 func (Handler) Reversible(_ map[string]string, r drift.Report) bool {
 	concernsKeys := func(f drift.Finding) bool {

@@ -56,12 +56,16 @@ func TestHandler_contract(t *testing.T) {
 				Params: with("eve", "home", "/nonexistent"),
 				Setup:  prepared("etc/passwd", passwd+"eve:x:1200:1000:"+unfinished+":/nonexistent:/bin/sh\n")},
 			{Name: "a user who is there", Params: with("bob", "uid", "1000", "group", "1000", "groups", "sudo", "shell", "/bin/sh", "home", "/home/bob"), Setup: prepared(), Met: true},
-			{Name: "other groups and shell", Params: with("bob", "groups", "adm", "shell", "/bin/bash", "group", "adm"), Setup: prepared()},
+			{Name: "other groups and shell", Kept: []string{"groups"},
+				Params: with("bob", "groups", "adm", "shell", "/bin/bash", "group", "adm"), Setup: prepared()},
 			{Name: "one more group", Params: with("bob", "groups", "adm", "append", "true"), Setup: prepared()},
 			{Name: "a system account", Params: with("eve", "system", "true"), Setup: prepared()},
-			{Name: "a locked password", Params: with("bob", "passwordLocked", "true"), Setup: prepared("etc/passwd", strings.Replace(passwd, "bob:x", "bob:hash", 1))},
-			{Name: "no groups", Params: with("bob", "groups", ""), Setup: prepared()},
-			{Name: "keys", Params: with("bob", "authorizedKeys", public("bob")+"\n"+public("eve")+"\n"), Setup: prepared(keysFile, public("mallory"))},
+			{Name: "a locked password", Kept: []string{"passwordLocked"},
+				Params: with("bob", "passwordLocked", "true"), Setup: prepared("etc/passwd", strings.Replace(passwd, "bob:x", "bob:hash", 1))},
+			{Name: "no groups", Kept: []string{"groups"},
+				Params: with("bob", "groups", ""), Setup: prepared()},
+			{Name: "keys", Kept: []string{"authorizedKeys"},
+				Params: with("bob", "authorizedKeys", public("bob")+"\n"+public("eve")+"\n"), Setup: prepared(keysFile, public("mallory"))},
 			{Name: "keys in another home", Params: with("bob", "authorizedKeys", public("bob")), Setup: func(t testing.TB, root string) {
 				t.Helper()
 				prepared("srv/.keep", "", "etc/passwd", strings.Replace(passwd, "/home/bob", "/srv/bob", 1))(t, root)
@@ -70,7 +74,8 @@ func TestHandler_contract(t *testing.T) {
 				}
 			}},
 			{Name: "no keys", Params: with("bob", "authorizedKeys", ""), Setup: prepared(), Met: true},
-			{Name: "keys in the other file of sshd", Params: with("bob", "authorizedKeys", ""), Setup: prepared(keysFile+"2", public("mallory"))},
+			{Name: "keys in the other file of sshd", Kept: []string{"authorizedKeys"},
+				Params: with("bob", "authorizedKeys", ""), Setup: prepared(keysFile+"2", public("mallory"))},
 			{Name: "keys that only root's group can read", Params: with("bob", "authorizedKeys", public("bob")), Setup: func(t testing.TB, root string) {
 				t.Helper()
 				prepared(keysFile, public("bob"))(t, root)
@@ -79,14 +84,15 @@ func TestHandler_contract(t *testing.T) {
 					t.Fatal(err)
 				}
 			}},
-			{Name: "a directory in place of the other file of sshd", Params: with("bob", "authorizedKeys", ""), Setup: func(t testing.TB, root string) {
-				t.Helper()
-				prepared(keysFile, public("mallory"))(t, root)
-				other := filepath.Join(root, keysFile+"2")
-				if err := errors.Join(os.Mkdir(other, 0o755), os.Chown(other, 1000, 1000)); err != nil {
-					t.Fatal(err)
-				}
-			}},
+			{Name: "a directory in place of the other file of sshd", Kept: []string{"authorizedKeys"},
+				Params: with("bob", "authorizedKeys", ""), Setup: func(t testing.TB, root string) {
+					t.Helper()
+					prepared(keysFile, public("mallory"))(t, root)
+					other := filepath.Join(root, keysFile+"2")
+					if err := errors.Join(os.Mkdir(other, 0o755), os.Chown(other, 1000, 1000)); err != nil {
+						t.Fatal(err)
+					}
+				}},
 			{Name: "secret keys", Params: with("bob", "authorizedKeys", public("bob")), Sensitive: true, Setup: prepared()},
 			{Name: "remove", Params: with("bob", "ensure", "absent"), Setup: prepared(), Kept: []string{"user"}},
 			{Name: "never there", Params: with("eve", "ensure", "absent"), Setup: prepared(), Met: true},

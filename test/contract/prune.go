@@ -41,7 +41,11 @@ func (s *handlers) objects(t *testing.T, g Good) {
 			t.Error("it has a Script, but the handler is no Undoer")
 		}
 
-		if diff := cmp.Diff([]handler.Object{o}, handler.Describe(h, o.Params).Objects); diff != "" {
+		again := slices.DeleteFunc(handler.Describe(h, o.Params).Objects, func(other handler.Object) bool {
+			return other.ID.Kind != o.ID.Kind // it may need those
+		})
+
+		if diff := cmp.Diff([]handler.Object{o}, again); diff != "" {
 			t.Errorf("the Params of %s describe something else (-want +got):\n%s", o.ID, diff)
 		}
 	}

@@ -24,7 +24,7 @@ type Claimant struct {
 	Partial      bool  // Claims may be incomplete
 	Err          error // set if the NodeConfig is invalid
 
-	// Commands has the inventory ID of each command, by the digest of its script.
+	// Commands has the inventory ID of each command, by the digests of its handler.Script.Traits.
 	Commands map[string]string
 
 	SensitiveUnits []string // the services of a sensitive NodeConfig

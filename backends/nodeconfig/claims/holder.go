@@ -18,8 +18,8 @@ func Identity(o handler.Object) handler.Claim {
 	return cmp.Or(Known(o.Claims())...)
 }
 
-// Replacing returns a copy of the registry in which a NodeConfig has other claims.
-func (r *Registry) Replacing(id string, claimant *Claimant) *Registry {
+// Clone returns a copy of the registry.
+func (r *Registry) Clone() *Registry {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
@@ -29,8 +29,6 @@ func (r *Registry) Replacing(id string, claimant *Claimant) *Registry {
 	for other, m := range r.members {
 		with.Set(other, m.config)
 	}
-
-	with.Set(id, claimant)
 
 	return with
 }
@@ -82,11 +80,14 @@ func (r *Registry) freshResolver() resolver {
 	return resolver{view: r.view, directories: map[string]resource{}}
 }
 
-// Runner returns the name of a NodeConfig that has a script, and the ID of its command. Both may be "".
-func (r *Registry) Runner(script string) (name, id string) {
-	for _, c := range r.claimants() {
-		if id, ok := c.Commands[script]; ok {
-			return c.Name, id
+// Runner returns the name of a NodeConfig that has a script with one of the traits, and the ID of that script.
+// Both may be "".
+func (r *Registry) Runner(traits ...string) (name, id string) {
+	for _, trait := range traits {
+		for _, c := range r.claimants() {
+			if id, ok := c.Commands[trait]; ok {
+				return c.Name, id
+			}
 		}
 	}
 

@@ -35,7 +35,8 @@ func TestHolder_findsWhoStillDeclaresAnObject(t *testing.T) {
 	r := NewRegistry(linked(t))
 	r.Set("file", holding("file", handler.Path("/etc/a")))
 	r.Set("line", holding("line", line))
-	r = r.Replacing("archive", holding("archive", archive))
+	r = r.Clone()
+	r.Set("archive", holding("archive", archive))
 
 	for id, want := range map[handler.Claim]string{
 		handler.Path("/link/a"):             "file",
@@ -79,7 +80,7 @@ func TestUnclaimed_isUnknownWhileAClaimMayBeMissing(t *testing.T) {
 	homeless, _ := hostWith(t, "etc/passwd/x", "")
 
 	for name, r := range map[string]*Registry{"not synced": NewRegistry(linked(t)), "partial": partial, "no homes": homeless} {
-		if _, err := r.Replacing("two", new(Claimant)).Unclaimed([]string{"/a"}); err == nil {
+		if _, err := r.Clone().Unclaimed([]string{"/a"}); err == nil {
 			t.Errorf("%s: the file counts as unclaimed", name)
 		}
 	}

@@ -31,6 +31,10 @@ func (o *Object) Condition(ctx context.Context) (Condition, error) {
 		return Modified, err
 	}
 
+	for _, file := range o.Lost {
+		files[string(file)] = Intact
+	}
+
 	rest, err := o.restCondition(ctx)
 
 	return slices.Max(slices.AppendSeq([]Condition{rest}, maps.Values(files))), err
@@ -70,11 +74,17 @@ func fileCondition(records []*host.UndoRecord, after, now host.Fingerprint) Cond
 		return Reverted
 	case now.Equal(after), now.Is(newest.File): // the latter is halfway restored
 		return Intact
-	case onlyMetadata(newest) && now.SameMetadata(after):
+	case onlyMetadata(newest) && now.SameMetadata(after) && onlyRestricts(original, now):
 		return Intact
 	default:
 		return Modified
 	}
+}
+
+// onlyRestricts reports whether the original attributes are safe for any content. Another owner would vouch
+// for what is in the file now, and a wider mode would expose it.
+func onlyRestricts(original *host.FileState, now host.Fingerprint) bool {
+	return original.UID == now.UID && original.GID == now.GID && original.Mode&^now.Mode == 0
 }
 
 // restCondition returns the condition of all but the files in the log.

@@ -12,7 +12,6 @@
 package inventory
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"path"
@@ -47,7 +46,7 @@ type List struct {
 	Entries []Entry `json:"entries,omitempty"` // in the order in which they were declared
 }
 
-// Owner is what an agent needs to know once a NodeConfig is deleted. It is zero if only the CLI
+// Owner is what an agent needs to know once a NodeConfig is deleted. It has only Rollout if only the CLI
 // has applied it.
 type Owner struct {
 	// Source names where the agent reads its NodeConfigs.
@@ -71,14 +70,12 @@ type Entry struct {
 	// Digest covers the parameters. It is stored after a successful run, so a later change with the
 	// same parameters is a repair.
 	Digest string `json:"digest,omitempty"`
-	// Key is the ID that the object would get today, if it has taken over that of an earlier version.
-	Key string `json:"key,omitempty"`
-	// Script and Undo are digests of the texts of a handler.Script.
-	Script string `json:"script,omitempty"`
-	Undo   string `json:"undo,omitempty"`
+	// Traits are the digests of handler.Script.Traits.
+	Traits []string `json:"traits,omitempty"`
+	// Watches names the resources to which it reacts.
+	Watches []string `json:"watches,omitempty"`
 
 	Absent    bool `json:"absent,omitempty"`    // it was declared not to exist
-	Follower  bool `json:"follower,omitempty"`  // it only reacts to other resources
 	Sensitive bool `json:"sensitive,omitempty"` // its NodeConfig has Secrets
 	Secret    bool `json:"secret,omitempty"`    // it has held Secret data after a successful run
 
@@ -90,13 +87,17 @@ type Entry struct {
 	// been dealt with. The entry stays until its units have restarted.
 	Left   bool `json:"left,omitempty"`
 	Pruned bool `json:"pruned,omitempty"`
+	// Restored is set with Pruned if that has changed the host.
+	Restored bool `json:"restored,omitempty"`
+
+	// Kept says what pruning has left on the host, and why. Such an entry stays until someone acknowledges it.
+	Kept string `json:"kept,omitempty"`
+	// Shared is set if it was kept for a NodeConfig that may no longer exist.
+	Shared bool `json:"shared,omitempty"`
 }
 
-// CurrentKey returns the ID that the object would get today.
-func (e Entry) CurrentKey() string { return cmp.Or(e.Key, e.ID) }
-
 // IsScript reports whether the object is the effect of a handler.Script.
-func (e Entry) IsScript() bool { return e.Script != "" }
+func (e Entry) IsScript() bool { return len(e.Traits) > 0 }
 
 // IsArchive reports whether the object is an unpacked archive.
 func (e Entry) IsArchive() bool { return e.Claim.Kind == handler.KindArchive }
@@ -140,15 +141,18 @@ func (s *Store) Remove(ctx context.Context, file string) error {
 }
 
 // Lists returns all readable lists, and an error for the others.
-func (s *Store) Lists() (lists []*List, err error) {
+func (s *Store) Lists() ([]*List, error) { return s.ListsExcept(nil) }
+
+// ListsExcept is Lists without those in some files.
+func (s *Store) ListsExcept(skipped map[string]bool) (lists []*List, err error) {
 	files, err := s.tree.List(listDir)
 	if host.IsMissing(err) {
 		return nil, nil
 	}
 
 	for _, file := range files {
-		if strings.HasPrefix(file, ".") {
-			continue // a temporary file
+		if isTemporary := strings.HasPrefix(file, "."); isTemporary || skipped[file] {
+			continue
 		}
 
 		list, loadErr := s.Load(file)

@@ -37,9 +37,15 @@ type history struct {
 	Edits []edit `json:"edits,omitempty"`
 	// Lost are the files whose earlier content was not kept.
 	Lost [][]byte `json:"lost,omitempty"`
+	// Obsolete are the files whose original someone has superseded, before Keel wrote to them again.
+	Obsolete [][]byte `json:"obsolete,omitempty"`
+	// Superseded is the same for a part of a file.
+	Superseded bool `json:"superseded,omitempty"`
 
 	// Ran is set after a change that has no record. Only a handler.Undoer can take it back.
 	Ran bool `json:"ran,omitempty"`
+	// Live is handler.Object.Live.
+	Live bool `json:"live,omitempty"`
 	// Redo holds the commands of handler.Call.ToRedo.
 	Redo [][]string `json:"redo,omitempty"`
 	// Pruning is set once pruning has begun, so that its own changes are not taken for someone else's.
@@ -138,7 +144,7 @@ func (o *Object) Forget(ctx context.Context) error {
 // no copies of files. The history of an object that Keel has changed stays as it is.
 func (o *Object) CopyHistoryTo(ctx context.Context, id string) error {
 	successor, err := o.store.Object(id, o.handler, o.request)
-	if err != nil || successor.Changed() {
+	if err != nil || successor.Changed() || !o.Changed() {
 		return err
 	}
 
@@ -224,6 +230,10 @@ func (o *Object) fileRecords() (byPath map[string][]*host.UndoRecord, paths []st
 // onlyMetadata reports whether a record is for a change of owner or mode, or for a removed directory.
 func onlyMetadata(r *host.UndoRecord) bool {
 	return !r.File.Absent && r.File.SHA256 == "" && r.File.Link == nil
+}
+
+func hasPath(paths [][]byte, file string) bool {
+	return slices.ContainsFunc(paths, func(other []byte) bool { return string(other) == file })
 }
 
 func (o *Object) sealed() map[string]host.Fingerprint {

@@ -61,9 +61,15 @@ func (o *Object) Prepare(ctx context.Context, label string, unclaimed Unclaimed)
 	modified := slices.DeleteFunc(slices.Clone(paths), func(file string) bool { return conditions[file] != Modified })
 
 	// The files of a setting belong together. Those of an archive or a glob do not.
-	if rest == Modified || (len(modified) > 0 && o.hasCommands()) {
+	if rest == Modified || o.Superseded || (len(modified) > 0 && o.hasCommands()) {
 		r.keep(label, "someone has changed it")
 		return r, nil
+	}
+
+	grants, err := o.editsGrantAccess()
+	if err != nil || grants {
+		r.keep(label, handler.WouldGrant)
+		return r, err
 	}
 
 	r.keep(handler.Listed(modified), "someone has changed it")
@@ -73,21 +79,16 @@ func (o *Object) Prepare(ctx context.Context, label string, unclaimed Unclaimed)
 	}
 
 	free, err := unclaimed(slices.DeleteFunc(paths, func(file string) bool { return conditions[file] != Intact }))
-
-	r.files = map[string]bool{}
-	for _, file := range free {
-		r.files[file] = true
+	if err != nil {
+		return nil, err
 	}
 
-	return r, err
+	return r, r.chooseFiles(free)
 }
 
-// LeaveTo prepares to leave the object to the NodeConfig holder, which declares it under the ID successor.
-func (o *Object) LeaveTo(label, holder, successor string) *Restoration {
-	r := &Restoration{Object: o, label: label, Successor: successor}
-	r.keep(label, "NodeConfig "+holder+" declares it")
-
-	return r
+// LeaveTo prepares to pass the history on to the object with the ID successor.
+func (o *Object) LeaveTo(label, successor string) *Restoration {
+	return &Restoration{Object: o, label: label, Successor: successor}
 }
 
 // Repeat prepares to run a command that follows other resources once more, in the place of its undo script.
@@ -97,7 +98,11 @@ func (o *Object) Repeat(label, successor string) *Restoration {
 }
 
 // Acts reports whether there is anything to restore.
-func (r *Restoration) Acts() bool { return r.files != nil }
+func (r *Restoration) Acts() bool {
+	hasMoreThanFiles := len(r.Edits) > 0 || r.Before != nil || r.Ran || r.hasCommands()
+
+	return r.files != nil && (len(r.files) > 0 || hasMoreThanFiles || r.Pruning)
+}
 
 func (r *Restoration) keep(what, why string) {
 	if what != "" {
@@ -139,7 +144,8 @@ func Restore(ctx context.Context, c handler.Call, all []*Restoration) error {
 func noteKept(all []*Restoration, kept *handler.KeptError) {
 	if len(kept.Only) > 0 {
 		for _, what := range kept.Only {
-			all[0].keep(what, kept.Reason)
+			i := slices.IndexFunc(all, func(r *Restoration) bool { return r.label == what })
+			all[max(i, 0)].keep(what, kept.Reason)
 		}
 
 		return
@@ -230,7 +236,12 @@ func (r *Restoration) restoreFile(ctx context.Context, record *host.UndoRecord) 
 }
 
 func (r *Restoration) run(ctx context.Context, c handler.Call, argv []string) error {
-	_, err := c.Run.Run(ctx, command.Cmd{Argv: argv, Env: []string{handler.PruneVariable + "=1"}, Timeout: commandTimeout})
+	_, err := c.Run.Run(ctx, command.Cmd{
+		Argv:    argv,
+		Env:     []string{handler.PruneVariable + "=1"},
+		Timeout: commandTimeout,
+		Live:    r.Live,
+	})
 
 	// The script of the command says nothing to an operator.
 	if exit, ok := errors.AsType[*command.ExitError](err); ok && !c.HidesOutput() {

@@ -153,6 +153,7 @@ func (f *fixture) stored() string {
 }
 
 const (
+	key          = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA\n"
 	changedSince = "someone has changed it"
 	noCopy       = "there is no copy"
 )
@@ -228,6 +229,50 @@ func TestRestore_files(t *testing.T) {
 			f.edit("ours\n")
 			f.write("ours\ntheirs\n")
 		}, "theirs\n", ""},
+		"upgraded, then repaired": {func(f *fixture) {
+			f.put("new")
+			f.write("version 2")
+			f.options.Repair = true
+			f.put("new")
+		}, "new", "obsolete"},
+		"reinstalled, then repaired": {func(f *fixture) {
+			f.put("new")
+			f.write("old\n")
+			f.put("new")
+		}, "old\n", ""},
+		"created, then repaired": {func(f *fixture) {
+			must(f.t, os.Remove(f.root+file))
+			f.put("new")
+			f.write("theirs")
+			f.put("new")
+		}, "", ""},
+		"a newer version waits beside it": {func(f *fixture) {
+			f.put("new")
+			contract.Files(file+".rpmnew", "")(f.t, f.root)
+		}, "new", "obsolete"},
+		"a line that was upgraded, then repaired": {func(f *fixture) {
+			f.options.Declared.ID = handler.Part(file, "line", "ours")
+			f.edit("ours\n")
+			f.write("version 2\n")
+			f.options.Repair = true
+			f.edit("ours\n")
+		}, "ours\n", changedSince},
+		"a revoked key": {func(f *fixture) {
+			f.write(key)
+			f.put("new")
+		}, "new", handler.WouldGrant},
+		"a revoked line": {func(f *fixture) {
+			f.write("old\n" + key)
+			f.edit("old\n")
+		}, "old\n", handler.WouldGrant},
+		"a key that was never revoked": {func(f *fixture) {
+			f.write(key)
+			f.put(key + "more")
+		}, key, ""},
+		"huge": {func(f *fixture) {
+			must(f.t, os.Truncate(f.root+file, 1<<40))
+			f.put("new")
+		}, "new", noCopy},
 		"a change without a record": {func(f *fixture) {
 			f.ensure(func(*host.Tree, *Change) error { return nil })
 		}, "old\n", "cannot take this change back"},
@@ -498,5 +543,106 @@ func TestRestore_takesBackTheFilesOfAnUndoerToo(t *testing.T) {
 
 	if s.value != "undone" || f.read() != "old\n" {
 		t.Errorf("got the value %q and the file %q", s.value, f.read())
+	}
+}
+
+func TestFileCondition_attributesOfOtherContent(t *testing.T) {
+	after := host.Fingerprint{Mode: 0o640, UID: 1, GID: 1, SHA256: "as found"}
+	now := after
+	now.SHA256 = "hers"
+
+	for original, want := range map[*host.FileState]Condition{
+		{Mode: 0o600, UID: 1, GID: 1}: Intact,
+		{Mode: 0o644, UID: 1, GID: 1}: Modified,
+		{Mode: 0o640, UID: 0, GID: 1}: Modified,
+		{Mode: 0o640, UID: 1, GID: 0}: Modified,
+	} {
+		if got := fileCondition([]*host.UndoRecord{{File: original}}, after, now); got != want {
+			t.Errorf("%+v: got %d, want %d", original, got, want)
+		}
+	}
+}
+
+func TestObjection_aSymlinkMayLeadToKeys(t *testing.T) {
+	link := &host.FileState{Path: []byte("/root/.ssh/authorized_keys"), Link: []byte("/old")}
+
+	if got, err := newFixture(t).object().objection(&host.UndoRecord{File: link}); got != handler.WouldGrant {
+		t.Errorf("got %q, %v", got, err)
+	}
+}
+
+func TestRestore_marksCommandsForTheRunningSystem(t *testing.T) {
+	for _, live := range []bool{false, true} {
+		f := newFixture(t)
+		f.options.Declared.Live = live
+		f.recordCommand()
+		f.expectPruned("")
+
+		if f.ran[0].Live != live {
+			t.Errorf("live: %t; ran %+v", live, f.ran)
+		}
+	}
+}
+
+func TestPreviewOf_showsOnlyPublicText(t *testing.T) {
+	for name, tt := range map[string]struct {
+		dir       fs.FileMode
+		original  fs.FileMode
+		current   fs.FileMode
+		sensitive bool
+	}{
+		"public":              {0o755, 0o644, 0o644, false},
+		"a private directory": {0o700, 0o644, 0o644, false},
+		"a private original":  {0o755, 0o600, 0o644, false},
+		"a private file":      {0o755, 0o644, 0o600, false},
+		"from a Secret":       {0o755, 0o644, 0o644, true},
+	} {
+		f := newFixture(t)
+		must(t, os.Chmod(f.root+"/etc", tt.dir))
+		must(t, os.Chmod(f.root+file, tt.original))
+
+		f.spec.Sensitive = tt.sensitive
+		f.putWith("new", host.Attr{Mode: &tt.current})
+		f.spec.Sensitive = false
+
+		r, err := f.object().Prepare(t.Context(), file, func(files []string) ([]string, error) { return files, nil })
+		must(t, err)
+
+		preview, err := PreviewOf(t.Context(), []*Restoration{r})
+		must(t, err)
+
+		want := ""
+		if name == "public" {
+			want = "newold\n"
+		}
+
+		if texts := preview.Texts[0]; string(texts.Observed)+string(texts.Declared) != want || f.read() != "new" {
+			t.Errorf("%s: got %q", name, texts)
+		}
+	}
+}
+
+func (undoer) Params() []handler.Param { return nil }
+
+func (undoer) Describe(params map[string]string) handler.Resource {
+	return handler.Manages(handler.Object{Script: &handler.Script{Text: params["text"]}})
+}
+
+func TestSeal_anotherScriptHasNotRun(t *testing.T) {
+	for text, want := range map[string]bool{"first": true, "second": false} {
+		f := newFixture(t)
+		f.spec.Handler = undoer{&setting{}}
+		f.options.Declared = handler.Describe(f.spec.Handler, map[string]string{"text": "first"}).Objects[0]
+		f.recordCommand()
+
+		f.options.Declared.Script.Text = text
+
+		change, err := f.object().Change(t.Context(), f.options)
+		must(t, err)
+		must(t, change.Seal(t.Context(), false, true))
+
+		if f.object().Ran != want {
+			t.Errorf("%s: ran = %t", text, !want)
+		}
 	}
 }

@@ -23,6 +23,7 @@ type Change struct {
 	rewritten map[string]bool // those of touched whose content changes
 	resumed   bool            // a crash has kept a rewrite from being sealed
 	byPath    map[string][]*host.UndoRecord
+	sealedAs  map[string]host.Fingerprint
 }
 
 // Options describe a Change.
@@ -46,11 +47,12 @@ func (o *Object) Change(ctx context.Context, options Options) (*Change, error) {
 		touched:   map[string]bool{},
 		rewritten: map[string]bool{},
 		resumed:   o.Rewriting,
+		sealedAs:  o.sealed(),
 	}
 	c.byPath, _ = o.fileRecords()
 
 	if options.Repair {
-		return c, nil
+		return c, c.noteSupersededPart(ctx)
 	}
 
 	before, err := o.capture(ctx, options.Declared.Params)
@@ -77,6 +79,50 @@ func (o *Object) Change(ctx context.Context, options Options) (*Change, error) {
 	return c, o.save(ctx)
 }
 
+// noteSupersededPart remembers that a repair overwrites someone's version of a part, which is newer than the
+// original.
+func (c *Change) noteSupersededPart(ctx context.Context) error {
+	if !c.Declared.ID.IsPart() || c.Before.Absent() || c.Superseded {
+		return nil
+	}
+
+	condition, err := c.restCondition(ctx)
+	if err != nil || condition != Modified {
+		return err
+	}
+
+	c.Superseded = true
+
+	return c.save(ctx)
+}
+
+// noteObsoleteFile does the same for a whole file, which may have come with a newer version of its package.
+func (c *Change) noteObsoleteFile(ctx context.Context, found *host.FileState) error {
+	file := string(found.Path)
+	earlier := c.byPath[file]
+
+	if len(earlier) == 0 || c.resumed || c.rewritten[file] || hasPath(c.Obsolete, file) {
+		return nil
+	}
+
+	original := earlier[len(earlier)-1]
+	if original.File.Absent || onlyMetadata(original) {
+		return nil
+	}
+
+	left, isSealed := c.sealedAs[file]
+	isAsKeelLeftIt := found.SHA256 == left.SHA256 && bytes.Equal(found.Link, left.Link)
+	isOriginal := found.SHA256 == original.File.SHA256 && bytes.Equal(found.Link, original.File.Link)
+
+	if !isSealed || isAsKeelLeftIt || isOriginal {
+		return nil
+	}
+
+	c.Obsolete = append(c.Obsolete, found.Path)
+
+	return c.save(ctx)
+}
+
 // Record implements host.Recorder. It keeps only the first of the changes that have the same way back.
 func (c *Change) Record(ctx context.Context, change host.Change) error {
 	if c.needsUndo() {
@@ -88,9 +134,20 @@ func (c *Change) Record(ctx context.Context, change host.Change) error {
 		}
 	}
 
+	if change.File != nil && !onlyMetadata(&change.UndoRecord) {
+		if err := c.noteObsoleteFile(ctx, change.File); err != nil {
+			return err
+		}
+	}
+
+	// One call of a handler.Restorer changes all objects of its resource.
+	isOfSibling := c.captured && !slices.ContainsFunc(c.Declared.Claims(), handler.Claim.IsFile)
+
 	switch {
-	case c.Repair, c.Declared.Script != nil:
+	case c.Repair, c.Declared.Script != nil, isOfSibling:
 		return nil
+	case change.Uncopied != "":
+		return c.recordLoss(ctx, change.Uncopied)
 	case change.File == nil:
 		return c.recordCommand(ctx, change)
 	case change.File.Shared:
@@ -148,7 +205,6 @@ func (c *Change) recordFile(ctx context.Context, change host.Change) error {
 
 	earlier := c.byPath[file]
 	addsContent := len(earlier) == 1 && onlyMetadata(earlier[0]) && change.Old != nil
-	isLost := slices.ContainsFunc(c.Lost, func(lost []byte) bool { return string(lost) == file })
 
 	if !onlyMetadata(&change.UndoRecord) {
 		c.rewritten[file] = true
@@ -162,18 +218,25 @@ func (c *Change) recordFile(ctx context.Context, change host.Change) error {
 		}
 	}
 
-	if isLost || (len(earlier) > 0 && !addsContent) {
+	if hasPath(c.Lost, file) || (len(earlier) > 0 && !addsContent) {
 		return nil
 	}
 
 	if change.Old != nil && !c.mayCopy(change) {
-		c.Lost = append(c.Lost, change.File.Path)
-		return c.save(ctx)
+		return c.recordLoss(ctx, file)
 	}
 
 	c.byPath[file] = append(earlier, &change.UndoRecord)
 
 	return c.append(ctx, change)
+}
+
+func (c *Change) recordLoss(ctx context.Context, file string) error {
+	if !hasPath(c.Lost, file) {
+		c.Lost = append(c.Lost, []byte(file))
+	}
+
+	return c.save(ctx)
 }
 
 // mayCopy reports whether the content of a file may be kept. Files are also removed to free their space,
@@ -211,6 +274,7 @@ func (c *Change) noteParams() {
 
 	c.Secret = c.Secret || c.request.Sensitive
 	c.Validator = c.Declared.Validator
+	c.Live = c.Declared.Live
 	c.Params = nil
 
 	// The files say all there is to know about such an object.
@@ -224,7 +288,12 @@ func (c *Change) noteParams() {
 // Seal stores the state in which the object is now, so that later changes by others can be told from
 // Keel's. After a failure it leaves out what the handler has not touched.
 func (c *Change) Seal(ctx context.Context, changed, succeeded bool) error {
-	unrecorded := !c.Repair && !c.Changed()
+	_, restores := c.handler.(handler.Restorer)
+	unrecorded := !c.Repair && !c.Changed() && !restores
+
+	if !changed && c.isAnotherScript() {
+		c.Ran = false // its undo would destroy something that Keel has not made
+	}
 
 	if changed && (c.needsUndo() || unrecorded) {
 		c.Ran = true
@@ -255,6 +324,19 @@ func (c *Change) Seal(ctx context.Context, changed, succeeded bool) error {
 	}
 
 	return c.save(ctx)
+}
+
+// isAnotherScript reports whether the declared script has only its name in common with the one that has run.
+func (c *Change) isAnotherScript() bool {
+	if c.Declared.Script == nil {
+		return false
+	}
+
+	isDeclared := func(trait string) bool { return slices.Contains(c.Declared.Script.Traits(), trait) }
+
+	return !slices.ContainsFunc(handler.Describe(c.handler, c.Params).Objects, func(ran handler.Object) bool {
+		return ran.Script != nil && slices.ContainsFunc(ran.Script.Traits(), isDeclared)
+	})
 }
 
 func (c *Change) sealState(ctx context.Context, isOwnChange bool) error {

@@ -90,7 +90,7 @@ running="$unit,
 	{type: service, params: {unit: app, enabled: true, active: true}},
 	{type: sysctl, params: {key: net.ipv4.ip_default_ttl, value: '77'}},
 	{type: mount, params: {path: /srv/cache, source: tmpfs, fstype: tmpfs, options: [nodev, nosuid]}},
-	{type: command, params: {creates: /srv/made, command: touch /srv/made, undo: rm -f /srv/made}}"
+	{name: made, type: command, params: {creates: /srv/made, command: touch /srv/made, undo: rm -f /srv/made}}"
 
 expect_running() {
 	systemctl is-active app
@@ -159,6 +159,66 @@ secret() {
 
 	test ! -e /etc/key
 	fails grep -r -e swordfish -e "$(printf swordfish | base64)" /var/lib/keel
+}
+
+key() {
+	ssh-keygen -q -t ed25519 -N '' -f "$1"
+	cat "$1.pub"
+}
+
+access() {
+	useradd -m eve
+	install -d -o eve -m 700 /home/eve/.ssh
+	key revoked >/home/eve/.ssh/authorized_keys
+	install -D -m 4755 /bin/true /srv/tools/helper
+
+	nodeconfig access "prune: true, resources: [
+		{type: user, params: {name: eve, authorizedKeys: '$(key current)'}},
+		{type: user, params: {name: joe, groups: [adm, sudo], append: true, authorizedKeys: '$(key joe)'}},
+		{type: user, params: {name: shop, system: true, groups: adm}},
+		{type: user, params: {name: idle, system: true}},
+		{type: permissions, params: {path: '/srv/tools/**', owner: eve}}]"
+	apply access
+	install -d -o shop /srv/shop
+	echo hers >/srv/tools/helper
+
+	nodeconfig access "prune: true, type: user, params: {name: joe, groups: adm, append: true}"
+	keel apply --dry-run -f access.yaml | tee output
+	grep 'userdel -- idle' output
+	apply access
+
+	cmp current.pub /home/eve/.ssh/authorized_keys
+	test "$(id -Gn joe), $(id -Gn shop), $(stat -c '%U %a' /srv/tools/helper)" = 'joe adm, shop, eve 755'
+	test ! -e /home/joe/.ssh/authorized_keys
+	fails id idle
+
+	keel diff -f access.yaml | tee output
+	grep 'keys of eve.*never gives back' output
+	grep 'user shop.*/srv/shop' output
+	keel node prune --keep access
+	keel diff -f access.yaml | fails grep 'keep access'
+}
+
+# The units exclude each other, as if they listened on one port.
+renamed_unit() {
+	mkdir configs
+
+	for name in first second; do
+		nodeconfig web "prune: true, rollout: {minReadySeconds: 1, unhealthySeconds: 10}, services: [$name], resources: [
+			{type: file, params: {path: /etc/systemd/system/$name.service,
+				content: \"[Service]\\nExecStartPre=flock -n /run/port true\\nExecStart=flock /run/port sleep infinity\"}},
+			{type: service, params: {unit: $name, active: true}}]"
+		cp web.yaml configs
+		agent
+	done
+
+	systemctl is-active second
+	fails systemctl is-active first
+
+	nodeconfig web "prune: true, rollout: {minReadySeconds: 1, unhealthySeconds: 10}, resources: [$motd]"
+	cp web.yaml configs
+	agent
+	fails systemctl is-active second
 }
 
 mkdir "/root/$1"

@@ -23,10 +23,10 @@ func (s TextSettings) TextDiff(ctx context.Context, t drift.Target, r drift.Resu
 		return ""
 	}
 
-	if planned := report.PlannedTexts(r); planned != "" {
-		return planned
-	}
+	return s.declaredTexts(ctx, t, r) + report.PlannedTexts(r)
+}
 
+func (s TextSettings) declaredTexts(ctx context.Context, t drift.Target, r drift.Result) string {
 	texts := drift.TextsOf(ctx, t)
 	if texts.Parts == nil && r.Before[0].Verdict == drift.Drift {
 		return s.format(texts)

@@ -1,0 +1,200 @@
+package inventory
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/host"
+)
+
+// A Preview shows what Restore would do. It has no text or command that may be secret.
+type Preview struct {
+	// Actions are phrases such as "remove /etc/motd".
+	Actions []string
+	Texts   []drift.Texts
+	// Loss is as in handler.Preview.
+	Loss string
+}
+
+// PreviewOf returns what Restore would do with restorations that act, and adds to their Kept.
+func PreviewOf(ctx context.Context, all []*Restoration) (p Preview, err error) {
+	for _, r := range all {
+		if err := p.addEdits(r); err != nil {
+			return p, err
+		}
+		if err := p.addLog(r); err != nil {
+			return p, err
+		}
+	}
+
+	err = p.addHandler(ctx, all)
+
+	return p, err
+}
+
+func (p *Preview) addEdits(r *Restoration) error {
+	for _, e := range r.Edits {
+		current, err := r.text(e.Path)
+		if err != nil {
+			return err
+		}
+
+		if current != nil {
+			p.addTexts(r, drift.Texts{Name: string(e.Path), Observed: current, Declared: e.revertedIn(current)})
+		}
+		if e.Created {
+			p.add("remove %s if it is empty", e.Path)
+		}
+	}
+
+	return nil
+}
+
+func (p *Preview) addLog(r *Restoration) error {
+	for _, record := range slices.Backward(r.records) {
+		if record.File == nil {
+			p.addCommand(r, record.Command)
+			continue
+		}
+
+		if r.files[string(record.File.Path)] {
+			if err := p.addFile(r, record); err != nil {
+				return err
+			}
+		}
+	}
+
+	return nil
+}
+
+func (p *Preview) addFile(r *Restoration, record *host.UndoRecord) error {
+	original := record.File
+	file := string(original.Path)
+
+	switch {
+	case r.isNewDirectory(record):
+		p.add("remove %s if it is empty", file)
+	case original.Absent:
+		p.add("remove %s", file)
+	case original.Link != nil:
+		p.add("link %s to %s", file, original.Link)
+	default:
+		p.add("restore %s (%s %d:%d)", file, original.Mode, original.UID, original.GID)
+	}
+
+	const maxShown = 100 // files, because an archive may have thousands
+	if onlyMetadata(record) || len(p.Texts) >= maxShown {
+		return nil
+	}
+
+	current, earlier, areTexts, err := r.versions(record)
+	texts := drift.Texts{Name: file, Observed: current, Declared: earlier}
+
+	if !original.Absent && original.Mode&0o004 == 0 {
+		texts.Withheld = "not every user may read the original of " + file
+	}
+	if areTexts {
+		p.addTexts(r, texts)
+	}
+
+	return err
+}
+
+func (p *Preview) addHandler(ctx context.Context, all []*Restoration) error {
+	var states []handler.ObjectState
+
+	for _, r := range all {
+		if r.Before != nil {
+			states = append(states, r.Before)
+		}
+	}
+
+	first := all[0]
+	previewer, canPreview := first.handler.(handler.PrunePreviewer)
+
+	switch {
+	case len(states) == 0 && !first.Ran:
+		return nil
+	case first.Successor != "":
+		p.add("update its effect, which is still needed")
+		return nil
+	case !canPreview:
+		p.addStates(all)
+		return nil
+	}
+
+	request := first.request
+	request.Params = first.Params
+
+	preview, err := previewer.PreviewPrune(ctx, request, states)
+
+	p.Loss = preview.Loss
+	p.addTexts(first, preview.Texts)
+
+	for _, argv := range preview.Commands {
+		p.addCommand(first, argv)
+	}
+
+	if kept, ok := errors.AsType[*handler.KeptError](err); ok {
+		noteKept(all, kept)
+		return nil
+	}
+
+	return err
+}
+
+func (p *Preview) addStates(all []*Restoration) {
+	for _, r := range all {
+		if r.Before.Absent() {
+			p.add("remove %s unless it is in use", r.label)
+		} else {
+			p.add("restore %s", r.label)
+		}
+	}
+}
+
+func (p *Preview) add(format string, args ...any) {
+	p.Actions = append(p.Actions, fmt.Sprintf(format, args...))
+}
+
+func (p *Preview) addCommand(r *Restoration, argv []string) {
+	switch {
+	case r.Live: // such scripts say nothing to an operator
+		p.add("revert it in the running system")
+	case r.isSensitive():
+		p.add("run %s", argv[0])
+	default:
+		p.add("run %s", command.Cmd{Argv: argv})
+	}
+}
+
+// addTexts withholds what not every user of the host may read.
+func (p *Preview) addTexts(r *Restoration, texts drift.Texts) {
+	switch {
+	case texts.Withheld != "":
+		texts = drift.Texts{Withheld: texts.Withheld}
+	case bytes.Equal(texts.Observed, texts.Declared):
+		return
+	case r.isSensitive():
+		texts = drift.Texts{Withheld: texts.Name + " is sensitive"}
+	case !isPublic(&r.store.tree.View, texts.Name):
+		texts = drift.Texts{Withheld: "not every user may read " + texts.Name}
+	}
+
+	p.Texts = append(p.Texts, texts)
+}
+
+func (r *Restoration) isSensitive() bool { return r.Secret || r.request.HidesOutput() }
+
+func isPublic(files *host.View, file string) bool {
+	info, err := files.Stat(file)
+	isReadable := host.IsMissing(err) || info.Mode()&0o004 != 0
+
+	return isReadable && handler.CheckWorldSearchable(files, file) == nil
+}

@@ -1,0 +1,155 @@
+package nodeconfig
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/tlspu/keel/backends/nodeconfig/inventory"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/host"
+)
+
+// LeftBehindField is the parent of the fields for what a NodeConfig no longer declares. No resource can
+// have this name.
+const LeftBehindField = "leftBehind"
+
+// LeftBehind returns what a report lists as left behind.
+func LeftBehind(r drift.Report) (labels []string) {
+	for _, f := range r {
+		if len(f.Path) == 2 && f.Path[0] == LeftBehindField {
+			labels = append(labels, f.Path[1])
+		}
+	}
+
+	return labels
+}
+
+// leftBehind returns the entries that are no longer declared, and still have to be reported or pruned.
+func (l *ledger) leftBehind(ctx context.Context) []inventory.Entry {
+	entries := slices.DeleteFunc(l.left(), func(e inventory.Entry) bool {
+		if e.Kept != "" {
+			return !l.isStillKept(ctx, e)
+		}
+
+		return e.Pruned || (!l.prunes(e) && l.isGone(ctx, e))
+	})
+
+	// A command that follows other resources is worth mentioning only with them.
+	leader := func(e inventory.Entry) bool { return len(e.Watches) == 0 || e.Kept != "" }
+	if !l.prune && !slices.ContainsFunc(entries, leader) {
+		return nil
+	}
+
+	return entries
+}
+
+// isStillKept reports whether what pruning has kept is still on the host, and nobody is known to declare it.
+func (l *ledger) isStillKept(ctx context.Context, e inventory.Entry) bool {
+	if l.isMissing(ctx, e) {
+		return false
+	}
+
+	if !e.Shared {
+		return l.host.Claims.Holder(e.Claim) == ""
+	}
+
+	heir, err := l.heirOf(e)
+
+	return err != nil || heir.unseen
+}
+
+// isMissing reports whether the object of an entry certainly does not exist.
+func (l *ledger) isMissing(ctx context.Context, e inventory.Entry) bool {
+	if file := e.Claim.Location(); file != "" {
+		_, err := l.host.Tree.Lstat(file)
+		return host.IsMissing(err)
+	}
+
+	spec, _ := l.spec(e) // an unknown handler finds nothing
+
+	finder, ok := spec.Handler.(handler.Finder)
+	if !ok {
+		return false
+	}
+
+	exists, err := finder.Exists(ctx, l.host.Handlers.Request(spec), e.Claim)
+
+	return err == nil && !exists
+}
+
+// isGone reports whether nothing of an entry is known to be left on the host, or another NodeConfig has it.
+func (l *ledger) isGone(ctx context.Context, e inventory.Entry) bool {
+	if holder, _ := l.listedBy(e.ID); holder != "" || l.isMissing(ctx, e) {
+		return true
+	}
+
+	if e.IsScript() {
+		if heir, _ := l.heirOf(e); heir.id != "" {
+			return true
+		}
+	}
+
+	o, err := l.open(e)
+	if err != nil {
+		return false
+	}
+	if e.Absent && !o.OwnsFiles() {
+		return true
+	}
+
+	if !o.Changed() {
+		return e.Claim.IsZero() // a command that has never run
+	}
+
+	condition, err := o.Condition(ctx)
+	return err == nil && condition == inventory.Reverted
+}
+
+// keptField reports what pruning has kept. It is no drift, because no run would change it.
+func keptField(nodeConfig string, e inventory.Entry) drift.Field {
+	reason := fmt.Sprintf("kept %s; to accept that, run keel node prune --keep %s", e.Kept, nodeConfig)
+
+	return drift.Field{Path: drift.Path{LeftBehindField, e.Label}, Value: drift.Skip{Reason: reason}}
+}
+
+// remains is the target that reports what pruning has kept of a NodeConfig that is gone.
+type remains struct {
+	idle
+	fields drift.State
+}
+
+func (r remains) Observe(context.Context) (declared, observed drift.State, err error) {
+	return r.fields, nil, nil
+}
+
+// remains returns those targets. They have no documents, so every diff of the host shows them.
+func (h *Host) remains(ctx context.Context, given []*Config) (targets []drift.Target) {
+	isGiven := map[string]bool{}
+
+	for _, c := range given {
+		if c != nil {
+			isGiven[FileName(c.Name)] = true
+		}
+	}
+
+	lists, _ := h.inventory().ListsExcept(isGiven) // only root can read them
+
+	for _, list := range lists {
+		if slices.ContainsFunc(list.Entries, func(e inventory.Entry) bool { return e.Kept == "" }) {
+			continue
+		}
+
+		target := remains{idle: idle{id: list.Name}}
+		for _, e := range h.storedLedger(list.Name).leftBehind(ctx) {
+			target.fields = append(target.fields, keptField(list.Name, e))
+		}
+
+		if len(target.fields) > 0 {
+			targets = append(targets, target)
+		}
+	}
+
+	return targets
+}

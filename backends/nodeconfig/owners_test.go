@@ -1,0 +1,257 @@
+package nodeconfig
+
+import (
+	"context"
+	"errors"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/tlspu/keel/backends/nodeconfig/inventory"
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/plugins/service"
+	"github.com/tlspu/keel/test/contract"
+)
+
+const newDisk = `{name: disk, type: command, params: {unless: test -e disk, command: echo rows >disk, undo: echo lost >disk}}`
+
+func (w recipeHost) expectLeftBehind(t *testing.T, doc string, want ...string) {
+	t.Helper()
+
+	if got := LeftBehind(w.diff(t, doc)); !slices.Equal(got, want) {
+		t.Errorf("left behind: %q, want %q", got, want)
+	}
+}
+
+// stored returns the host as keel node prune opens it, and the list of a NodeConfig.
+func (w recipeHost) stored(t *testing.T, name string) (*Host, *inventory.List) {
+	t.Helper()
+
+	h := w.open(t)
+	h.cli = true
+
+	list, err := h.namedInventory(name)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	return h, list
+}
+
+func TestKept_isReportedUntilItIsAcknowledged(t *testing.T) {
+	w := newUsedHost(t)
+
+	w.converge(t, pruned("one", changes()["equal file"], publicFile))
+	contract.Files("motd", "theirs")(t, w.Env.Root)
+
+	for range 2 {
+		w.converge(t, pruned("one"))
+		w.expectLeftBehind(t, pruned("one"), "/etc/kept", "/motd")
+	}
+
+	removeFile(t, w.Env.Root+"/motd")
+	w.expectLeftBehind(t, pruned("one"), "/etc/kept")
+
+	h, list := w.stored(t, "one")
+	if err := h.keepLeftBehind(t.Context(), list, false); err != nil {
+		t.Fatal(err)
+	}
+
+	w.expectLeftBehind(t, pruned("one"))
+}
+
+func TestKept_outlivesItsNodeConfig(t *testing.T) {
+	w := newUsedHost(t)
+	w.converge(t, pruned("one", changes()["equal file"]))
+
+	h, list := w.stored(t, "one")
+
+	res := drift.Ensure(t.Context(), h.Target("one", Tombstone(list, false)), drift.Options{})
+	if err := errors.Join(res.Err, h.RemoveInventory(t.Context(), "one")); err != nil {
+		t.Fatal(err)
+	}
+
+	w.Env.ReadOnly = true
+
+	all, err := targets(t.Context(), w.Env, nil)
+	if len(all) != 1 || len(LeftBehind(drift.Check(t.Context(), all[0]).Before)) != 1 {
+		t.Errorf("got %v, %v", all, err)
+	}
+}
+
+func TestKept_forANodeConfigThatMayBeRenamed(t *testing.T) {
+	w := newUsedHost(t)
+
+	w.converge(t, pruned("old", publicFile))
+	w.converge(t, pruned("new", publicFile))
+	w.converge(t, pruned("new"))
+	w.expectLeftBehind(t, pruned("new"), "/motd")
+
+	w.converge(t, pruned("new"), pruned("old", publicFile))
+	w.expectLeftBehind(t, pruned("new"))
+}
+
+func TestPrune_asksBeforeALossUnlessItKnowsAllDocuments(t *testing.T) {
+	for name, tt := range map[string]struct {
+		runs      [][]string
+		allowLoss bool
+		want      string
+	}{
+		"the other first":  {runs: [][]string{{pruned("b", newDisk)}, {pruned("a")}}, want: "rows\n"},
+		"and then it goes": {runs: [][]string{{pruned("b", newDisk)}, {unpruned("a")}, {pruned("b")}}, want: "lost\n"},
+		"together":         {runs: [][]string{{pruned("a"), pruned("b", publicFile)}}, want: "lost\n"},
+		"allowed":          {runs: [][]string{{pruned("a")}}, allowLoss: true, want: "lost\n"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newUsedHost(t)
+			w.converge(t, pruned("a", newDisk), pruned("b", publicFile))
+
+			if err := w.applyAll(t, pruned("a"))[0]; !errors.As(err, new(*LossError)) {
+				t.Fatalf("got %v", err)
+			}
+
+			w.Env.Settings = &Settings{AllowLoss: tt.allowLoss}
+			for _, docs := range tt.runs {
+				w.converge(t, docs...)
+			}
+
+			w.expect(t, "/disk", tt.want)
+		})
+	}
+}
+
+func TestUndo_needsAName(t *testing.T) {
+	newUsedHost(t).apply(t, pruned("one", strings.Replace(newDisk, "name: disk,", "", 1)), "name: is required")
+}
+
+func TestPurge_sparesWhatWasAppliedSeparately(t *testing.T) {
+	for _, isDamaged := range []bool{false, true} {
+		w := newUsedHost(t)
+		w.converge(t, pruned("a", `{type: file, params: {path: /etc/jobs/a, content: a}}`))
+
+		if isDamaged {
+			contract.Files(inventory.Dir+"/lists/a.json", "{")(t, w.Env.Root)
+		}
+
+		if err := w.applyAll(t, unpruned("b", changes()["purge"]))[0]; (err != nil) != isDamaged {
+			t.Errorf("damaged: %t; got %v", isDamaged, err)
+		}
+
+		w.expect(t, "/etc/jobs/a", "a")
+	}
+}
+
+func TestPrune_repeatsNoImport(t *testing.T) {
+	const plain = `{name: sql, type: file, params: {path: /etc/one.sql, content: x}},
+		{name: import, type: command, params: {onChange: sql, command: printf x >>rows}}`
+
+	withUndo := strings.Replace(plain, ">>rows", ">>rows, undo: rm rows", 1)
+
+	for name, tt := range map[string]struct {
+		first string
+		then  []string
+		want  string
+	}{
+		"dropped":      {plain, []string{pruned("a")}, "x"},
+		"moved":        {withUndo, []string{pruned("a"), pruned("b", withUndo)}, "x"},
+		"another file": {plain, []string{pruned("a", strings.Replace(plain, "one.sql", "two.sql", 1))}, "xx"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newUsedHost(t)
+			w.converge(t, pruned("a", tt.first, publicFile))
+			w.converge(t, tt.then...)
+			w.expect(t, "/rows", tt.want)
+		})
+	}
+}
+
+func TestPrune_updatesWhatASharedCommandDerives(t *testing.T) {
+	const recipe = `{name: ca, type: file, params: {path: /certs/VALUE, content: "VALUE"}},
+		{name: bundle, type: command, params: {onChange: ca, command: "cat certs/* >bundle", undo: rm bundle}}`
+
+	w := newUsedHost(t)
+	w.converge(t, pruned("a", withValue(recipe, 1)), pruned("b", withValue(recipe, 2)))
+	w.converge(t, pruned("a"))
+	w.expect(t, "/bundle", "2")
+}
+
+func TestPrune_dryRunShowsEachChange(t *testing.T) {
+	w := newUsedHost(t)
+	resources := []string{newDisk}
+
+	for name, file := range map[string]string{"replaced line": "lines", "replaced key": "app.toml", "new file": ""} {
+		resources = append(resources, withValue(changes()[name], 1))
+
+		if err := os.Chmod(w.Env.Root+"/etc/"+file, 0o755); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	w.converge(t, pruned("one", resources...))
+
+	h, list := w.stored(t, "one")
+	res := drift.Ensure(t.Context(), h.Target("one", Tombstone(list, false)), drift.Options{DryRun: true})
+
+	shown := report.PlannedTexts(res)
+	for _, o := range res.Steps {
+		shown += o.Step.Text + "\n"
+	}
+
+	for _, want := range []string{"-Port 1\n+Port 22", `+level = "warn"`, "remove /etc/new", "echo lost >disk"} {
+		if !strings.Contains(shown, want) {
+			t.Errorf("%q is not in:\n%s", want, shown)
+		}
+	}
+}
+
+func TestPrune_withholdsSecretsInErrors(t *testing.T) {
+	const secret = "apiVersion: v1\nkind: Secret\nmetadata: {name: s, namespace: ns}\nstringData: {key: swordfish}\n"
+
+	doc := func(resources ...string) string {
+		return strings.Replace(pruned("one", resources...), "prune", "secrets: [{namespace: ns, name: s, as: s}], prune", 1)
+	}
+
+	w := newUsedHost(t)
+	w.converge(t, secret, doc(newDisk))
+
+	run := w.Env.Run
+	w.Env.Run = command.RunnerFunc(func(ctx context.Context, c command.Cmd) ([]byte, error) {
+		if c.Query {
+			return run.Run(ctx, c)
+		}
+
+		return nil, errors.New("swordfish")
+	})
+
+	if err := w.applyAll(t, secret, doc())[0]; err == nil || strings.Contains(err.Error(), "swordfish") {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestPrune_units(t *testing.T) {
+	w := newUsedHost(t)
+	w.Env.Handlers.Register("service", service.New())
+
+	h := w.open(t)
+	config := func(unit string) *Config {
+		return w.resolve(nodeConfig("one", `prune: true, services: [old, new], type: service, params: {active: true, unit: `+unit+`}`), "")
+	}
+
+	before := h.ledger("one", config("old"), config("old").Spec)
+	if err := before.save(t.Context(), before.next(true)); err != nil {
+		t.Fatal(err)
+	}
+
+	renamed := config("new")
+	if got := h.RequiredUnits(renamed).All(); !slices.Equal(got, []string{"new"}) {
+		t.Errorf("required: %q", got)
+	}
+
+	p := pruner{ledger: h.ledger("one", renamed, renamed.Spec)}
+	if !p.mustPrecede(drift.Step{Writes: []drift.Path{{"active"}}}, p.ledger.left()[0]) {
+		t.Error("the new unit starts while the old one holds its port")
+	}
+}

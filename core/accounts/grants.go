@@ -1,0 +1,53 @@
+package accounts
+
+import (
+	"regexp"
+	"strings"
+)
+
+var (
+	// grantingFile matches the paths of the files in which any line may give someone access or privileges.
+	grantingFile = regexp.MustCompile(`/(authorized_keys2?|auth(orized)?_principals|sudoers|doas(\.conf)?)(\.d)?(/|$)` +
+		`|/etc/(passwd|master\.passwd|g?shadow|group|s?hosts\.equiv)$` +
+		`|/\.([rs]hosts|k5login)$|htpasswd$|/polkit-1/`)
+
+	// grantingSetting matches the lines that do so in sshd_config(5).
+	grantingSetting = regexp.MustCompile(`(?i)^((AllowUsers|AllowGroups|TrustedUserCAKeys)\b` +
+		`|(PermitRootLogin|PasswordAuthentication|PermitEmptyPasswords)[\s=]+"?(yes|prohibit|without|forced))`)
+
+	// sudoDirective matches the lines of sudoers(5) that only look like comments.
+	sudoDirective = regexp.MustCompile(`^#(include|\d)`)
+)
+
+// IsAccessFile reports whether a file lists who may log in or become root, such as sudoers.
+func IsAccessFile(file string) bool { return grantingFile.MatchString(file) }
+
+// Grants reports whether the next text of a file has a line that gives someone access or privileges, and
+// that the current one lacks. A public SSH key counts in any file, because sshd can be told to read any.
+func Grants(file, current, next string) bool {
+	present := map[string]bool{}
+	for line := range strings.Lines(current) {
+		present[strings.TrimSpace(line)] = true
+	}
+
+	for line := range strings.Lines(next) {
+		line = strings.TrimSpace(line)
+
+		if !present[line] && lineGrants(file, line) {
+			return true
+		}
+	}
+
+	return false
+}
+
+func lineGrants(file, line string) bool {
+	if IsComment(line) && !sudoDirective.MatchString(line) {
+		return false
+	}
+
+	key, isKey := ParseKey(line)
+	opensSSHD := strings.Contains(file, "sshd_config") && grantingSetting.MatchString(line)
+
+	return IsAccessFile(file) || opensSSHD || (isKey && key.Complete())
+}

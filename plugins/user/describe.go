@@ -1,0 +1,100 @@
+package user
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/core/accounts"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/host"
+)
+
+// Each grant is an object of its own, so that it is reported or pruned when it leaves a user who stays.
+const (
+	kindUser       handler.Kind = "user"       // named "ann"
+	kindMembership handler.Kind = "membership" // named "of ann in sudo"
+	kindKeys       handler.Kind = "keys"       // named "of ann"
+)
+
+// Describe returns the user, its membership in each supplementary group, and its SSH keys.
+func (Handler) Describe(params map[string]string) handler.Resource {
+	name := params["name"]
+
+	account := handler.Object{
+		ID:     handler.Claim{Kind: kindUser, Name: name},
+		Params: maps.Clone(params),
+		Absent: params["ensure"] == "absent",
+	}
+	if name == "" {
+		return handler.Manages(account)
+	}
+
+	delete(account.Params, "authorizedKeys")
+
+	if params["append"] == "true" { // otherwise groups also says where the user must not be
+		delete(account.Params, "groups")
+		delete(account.Params, "append")
+	}
+
+	objects := []handler.Object{account}
+
+	for _, group := range slices.Compact(slices.Sorted(slices.Values(handler.List(params["groups"])))) {
+		objects = append(objects, handler.Object{
+			ID:     handler.Claim{Kind: kindMembership, Name: "of " + name + " in " + group},
+			Params: map[string]string{"name": name, "groups": group, "append": "true"},
+		})
+	}
+
+	if keys, ok := params["authorizedKeys"]; ok {
+		file := keysOf(cmp.Or(params["home"], "~"+name))
+		own := map[string]string{"name": name, "authorizedKeys": keys}
+
+		objects = append(objects, handler.Object{
+			ID:     handler.Claim{Kind: kindKeys, Name: "of " + name},
+			Also:   []handler.Claim{handler.Path(file), handler.Path(file + "2")},
+			Params: handler.Replace(own, map[string]string{"home": params["home"]}),
+		})
+	}
+
+	return handler.Manages(objects...)
+}
+
+// Exists implements handler.Finder. Something is left of a removed user as long as its home is.
+func (Handler) Exists(ctx context.Context, req handler.Request, id handler.Claim) (bool, error) {
+	name, group, _ := strings.Cut(strings.TrimPrefix(id.Name, "of "), " in ")
+
+	found, err := desired{name: name, absent: true}.observe(ctx, req)
+
+	switch {
+	case err != nil:
+		return false, err
+	case id.Kind == kindMembership:
+		return slices.Contains(found.member, group), nil
+	case id.Kind == kindKeys:
+		return found.entry != nil && mayHaveKeys(req.Files, found.entry), nil
+	}
+
+	_, err = req.Files.Lstat("/home/" + name)
+
+	return found.entry != nil || !host.IsMissing(err), nil
+}
+
+func mayHaveKeys(files *host.View, entry []string) bool {
+	first := keysOf(entry[homeField])
+
+	return slices.ContainsFunc([]string{first, first + "2"}, func(file string) bool {
+		text, err := files.Read(file, maxKeys)
+		_, keys := accounts.MergeKeys(string(text), nil)
+
+		return len(keys) > 0 || (err != nil && !host.IsMissing(err))
+	})
+}
+
+// Exists implements handler.Finder.
+func (Group) Exists(_ context.Context, req handler.Request, id handler.Claim) (bool, error) {
+	entry, err := groupEntry(req, id.Name)
+	return entry != nil, err
+}
