@@ -68,6 +68,8 @@ func checkClosedPorts(ctx context.Context, p *plan, ruleset firewall.Ruleset) er
 	}
 
 	p.checkAccess(ruleset.CheckTunnels(ctx, p.host, closed))
+	p.checkAccess(firewall.CheckProtocols(p.host))
+
 	return nil
 }
 

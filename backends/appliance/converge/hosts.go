@@ -96,7 +96,12 @@ func (h hostsFile) rename(text string, r renaming) string {
 		address := conf.FirstWord(entry)
 		indent, names, _ := strings.Cut(entry, address)
 
-		lines[i] = indent + address + r.replace(names) + line[len(entry):]
+		inLine := r
+		if r.name == r.fqdn && !strings.Contains(r.old, ".") && listsHost(r.oldFQDN)(line) {
+			inLine.name = firstLabel(r.name) // or the line would have the qualified name twice
+		}
+
+		lines[i] = indent + address + inLine.replace(names) + line[len(entry):]
 	}
 
 	return strings.Join(lines, "")

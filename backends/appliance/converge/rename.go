@@ -52,7 +52,7 @@ func newRenaming(old, name, oldFQDN, declaredFQDN string) renaming {
 		r.fqdn = firstLabel(name) + "." + domain
 	}
 
-	if declaredFQDN == "" && strings.EqualFold(old, oldFQDN) && strings.Contains(name, ".") {
+	if declaredFQDN == "" && strings.Contains(name, ".") {
 		r.fqdn = name
 	}
 

@@ -80,3 +80,14 @@ func TestCheckTunnels(t *testing.T) {
 		}
 	}
 }
+
+func TestCheckProtocols(t *testing.T) {
+	for want, files := range map[string]tree{
+		"":            {"proc/net/raw": "sl local_address\n 1: 00000000:0001 00000000:0000 07\n"},
+		"drop VRRP":   {"proc/net/raw": " 112: 00000000:0070 00000000:0000 07\n"},
+		"drop OSPF":   {"proc/net/raw6": " 89: 00000000000000000000000000000000:0059 0:0000 07\n"},
+		"cannot list": {"proc/net/raw": "directory"},
+	} {
+		expectError(t, want, CheckProtocols(appliancetest.HostAt(t, files.Write(t), outputs{})), want)
+	}
+}

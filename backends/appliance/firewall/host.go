@@ -245,8 +245,27 @@ func sshAddresses(ctx context.Context, h observe.Host) ([]string, error) {
 		return addresses, nil
 	}
 
-	activated, err := command.Systemd(h.Run).Listeners(ctx, "ssh.socket")
+	activated, err := activatedSSHAddresses(ctx, h)
 	return append(addresses, activated...), err
+}
+
+// activatedSSHAddresses returns where systemd listens in the place of an SSH server.
+func activatedSSHAddresses(ctx context.Context, h observe.Host) (addresses []string, err error) {
+	custom, problem := h.Glob("/etc/systemd/system/*ssh*.socket")
+	if problem != nil {
+		return nil, errors.New(problem.Reason)
+	}
+
+	for _, unit := range append(custom, "ssh.socket", "sshd.socket", "dropbear.socket") {
+		listeners, err := command.Systemd(h.Run).Listeners(ctx, path.Base(unit))
+		if err != nil {
+			return nil, err
+		}
+
+		addresses = append(addresses, slices.DeleteFunc(listeners, path.IsAbs)...) // without Unix sockets
+	}
+
+	return addresses, nil
 }
 
 // configuredSSHAddresses returns where sshd listens after a restart.

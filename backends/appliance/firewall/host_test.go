@@ -29,8 +29,8 @@ func TestCheckSSH(t *testing.T) {
 
 	listens := func(address, process string) outputs {
 		return outputs{
-			"ss -lntpH":  fmt.Sprintf("LISTEN 0 128 %s *:* users:((%q,pid=7,fd=3))\n", address, process),
-			"ssh.socket": "ActiveState=inactive\n",
+			"ss -lntpH": fmt.Sprintf("LISTEN 0 128 %s *:* users:((%q,pid=7,fd=3))\n", address, process),
+			".socket":   "ActiveState=inactive\n",
 		}
 	}
 
@@ -52,8 +52,9 @@ func TestCheckSSH(t *testing.T) {
 		{"it will after a restart", "Port 2222", listens("*:22", "sshd"), closes},
 		{"dropbear", "", listens("*:2222", "dropbear"), closes},
 		{"another server", "", listens("*:2222", "nginx"), ""},
-		{"a socket unit", "", outputs{"ss -": "", "ssh.socket": "ActiveState=active\nListen=[::]:2222 (Stream)\n"}, closes},
-		{"ss fails", "", outputs{"ssh.socket": "ActiveState=inactive\n"}, "cannot determine"},
+		{"that of Fedora", "", outputs{"ss -": "", ".socket": "", "sshd.socket": "ActiveState=active\nListen=[::]:2222 (Stream)\n"}, closes},
+		{"a socket unit", "", outputs{"ss -": "", ".socket": "", "ssh.socket": "ActiveState=active\nListen=[::]:2222 (Stream)\n"}, closes},
+		{"ss fails", "", outputs{".socket": "ActiveState=inactive\n"}, "cannot determine"},
 		{"systemctl fails", "", outputs{"ss -": ""}, "cannot determine"},
 	}
 	for _, tt := range tests {

@@ -244,10 +244,10 @@ func configuredInterfaces(h observe.Host) ([]conf.Interface, *drift.Unknown) {
 	}
 }
 
-// besides returns the managed interfaces that ifupdown does not configure.
-func besides(managed, ifupdown []conf.Interface) []conf.Interface {
+// besides returns the managed interfaces that are not among the known ones.
+func besides(managed, known []conf.Interface) []conf.Interface {
 	return slices.DeleteFunc(managed, func(i conf.Interface) bool {
-		return slices.ContainsFunc(ifupdown, func(other conf.Interface) bool { return other.Name == i.Name })
+		return slices.ContainsFunc(known, func(other conf.Interface) bool { return other.Name == i.Name })
 	})
 }
 
@@ -274,7 +274,9 @@ func managedInterfaces(h observe.Host) ([]conf.Interface, *drift.Unknown) {
 		return nil, networkdProblem // its files may override them
 	}
 
-	return found, cmp.Or(networkdProblem, profileProblem)
+	legacy, legacyProblem := ifcfgInterfaces(h)
+
+	return append(found, besides(legacy, found)...), cmp.Or(networkdProblem, profileProblem, legacyProblem)
 }
 
 // startsAtBoot makes the method of an interface drift if the service that configures it is disabled.
