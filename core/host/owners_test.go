@@ -3,6 +3,7 @@ package host
 import (
 	"context"
 	"errors"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
@@ -252,5 +253,24 @@ func TestWalk_upFromADirectoryThatMoved(t *testing.T) {
 	}
 	if !strings.Contains(err.Error(), "was moved while it was walked") {
 		t.Error(err)
+	}
+}
+
+func TestCrossingOwners_entersOnlyWhatCannotHaveBeenMoved(t *testing.T) {
+	for _, tt := range []struct {
+		below string
+		mode  fs.FileMode
+		want  bool
+	}{
+		{"/srv", 0o755, true},
+		{"/sr", 0o755, false},
+		{"/srv", 0o775, false},
+		{"/srv", 0o757, false},
+	} {
+		w := walk{view: new(View).CrossingOwners(tt.below), names: []string{"srv"}}
+
+		if err := w.mayEnter(directory{fd: -1, uid: 7}, Info{UID: 8, GID: 8, mode: tt.mode}, "a"); (err == nil) != tt.want {
+			t.Errorf("%+v: got %v", tt, err)
+		}
 	}
 }

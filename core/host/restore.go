@@ -26,6 +26,11 @@ func (l *UndoLog) restore(ctx context.Context, r *UndoRecord) error {
 	state := r.File
 	path := string(r.File.Path)
 
+	// While a tree returns to its owner, it has two.
+	if !state.Absent && state.SHA256 == "" && state.Link == nil {
+		tree = tree.CrossingOwners("/")
+	}
+
 	content := io.Reader(strings.NewReader(""))
 	if state.SHA256 != "" {
 		backup, err := l.openBackup(r)

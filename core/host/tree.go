@@ -382,6 +382,14 @@ func (t *Tree) chattr(path string, a Attr) (bool, error) {
 	return t.fixInPlace(f, m, path)
 }
 
+// CrossingOwners is View.CrossingOwners for writing.
+func (t *Tree) CrossingOwners(dir string) *Tree {
+	with := *t
+	with.View = *t.View.CrossingOwners(dir)
+
+	return &with
+}
+
 // WithNotes returns the same Tree with f for its notes. A note is one sentence that an
 // operator should know but that is not an error, such as lost attributes of a file or
 // the holder of the lock. f is called on the caller's goroutine, and never with file

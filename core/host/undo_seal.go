@@ -43,7 +43,7 @@ func (f Fingerprint) Is(s *FileState) bool {
 // Fingerprint returns the state of a path. It does not follow a symlink at its end. For a file of more
 // than 1 GiB, or a large one that is mostly holes, SHA256 has the size and the time of the last write.
 func (v *View) Fingerprint(path string) (f Fingerprint, err error) {
-	p, err := v.walk(path, walkOptions{})
+	p, err := v.CrossingOwners("/").walk(path, walkOptions{})
 	if IsMissing(err) {
 		return Fingerprint{Absent: true}, nil
 	}
@@ -101,7 +101,7 @@ func (l *UndoLog) save(ctx context.Context, options walkOptions, paths []string)
 	tree.own = false // or nothing would be recorded
 
 	for _, path := range paths {
-		p, err := tree.walk(path, options)
+		p, err := tree.CrossingOwners("/").walk(path, options)
 		if err == nil {
 			err = tree.record(p, change{})
 			p.close()

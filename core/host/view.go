@@ -8,6 +8,7 @@ import (
 	"os"
 	"path"
 	"slices"
+	"strings"
 	"sync"
 
 	"golang.org/x/sys/unix"
@@ -51,6 +52,7 @@ type View struct {
 	uid           int    // of Keel
 	sweeper       *sweeper
 	enterRootDirs bool      // see EnteringRootDirs
+	crossBelow    string    // see CrossingOwners
 	routes        *sync.Map // of route, by directory; nil without RememberRoutes
 }
 
@@ -60,6 +62,16 @@ type View struct {
 func (v *View) EnteringRootDirs() *View {
 	with := *v
 	with.enterRootDirs = true
+	return &with
+}
+
+// CrossingOwners returns a View for changing the owner of a whole tree. Below dir, it also goes from a user's
+// directory into that of another owner, unless the user could have moved it there from another directory. She
+// can still have renamed it. The rules for symlinks apply. Closing v closes it.
+func (v *View) CrossingOwners(dir string) *View {
+	with := *v
+	with.crossBelow = strings.TrimSuffix(dir, "/") + "/"
+
 	return &with
 }
 

@@ -324,6 +324,12 @@ func (w *walk) mayEnter(parent directory, child Info, name string) error {
 		return nil
 	}
 
+	mayCross := w.view.crossBelow != "" && strings.HasPrefix(w.join(name), w.view.crossBelow)
+	othersWrite := child.mode&0o002 != 0 || (child.mode&0o020 != 0 && child.GID != 0)
+	if mayCross && !othersWrite {
+		return nil
+	}
+
 	return fmt.Errorf(
 		"%s of user %d lies in a directory of user %d, who may have moved it there: refused; chown one of the two",
 		w.join(name), child.UID, parent.uid)

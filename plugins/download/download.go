@@ -6,6 +6,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"io"
 	"io/fs"
@@ -78,7 +79,7 @@ func (Handler) Observe(ctx context.Context, req handler.Request) (declared, obse
 	}
 
 	declared = state(want.sha256, want.mode.String(), want.owner.String())
-	found, owner, err := inspect(req.Files, want.path)
+	found, owner, err := inspect(ctx, req.Files, want.path, want.maxBytes)
 
 	switch {
 	case host.IsMissing(err):
@@ -86,7 +87,7 @@ func (Handler) Observe(ctx context.Context, req handler.Request) (declared, obse
 	case err != nil:
 		unknown := drift.UnknownFrom(err)
 		return declared, state(unknown, unknown, unknown), nil
-	case req.Sensitive && found.SHA256 != want.sha256:
+	case req.Sensitive && found.SHA256 != want.sha256, found.Size > want.maxBytes:
 		observed = state("other content", found.Mode.String(), owner.String())
 	default:
 		observed = state(cmp.Or(found.SHA256, "not a regular file"), found.Mode.String(), owner.String())
@@ -135,28 +136,32 @@ func attr(mode fs.FileMode) host.Attr { return host.Attr{Mode: &mode, Parents: 0
 // A fingerprint describes a file, symlink or directory. Only files have permissions.
 type fingerprint struct {
 	Mode   fs.FileMode `json:"mode"`
+	Size   int64       `json:"size,omitempty"`
 	SHA256 string      `json:"sha256,omitempty"`
 	Target string      `json:"target,omitempty"`
 }
 
-func inspect(files *host.View, path string) (fingerprint, owner, error) {
+// inspect describes a path. It does not read a file of more than limit bytes.
+func inspect(ctx context.Context, files *host.View, path string, limit int64) (fingerprint, owner, error) {
 	info, err := files.Lstat(path)
 	if err != nil {
 		return fingerprint{}, owner{}, err
 	}
 
-	found, err := fingerprintOf(files, path, info)
+	found, err := fingerprintOf(ctx, files, path, info, limit)
 
 	return found, owner{uid: info.UID, gid: info.GID}, err
 }
 
-func fingerprintOf(files *host.View, path string, info host.Info) (fingerprint, error) {
+func fingerprintOf(ctx context.Context, files *host.View, path string, info host.Info, limit int64) (fingerprint, error) {
 	switch {
 	case info.Mode().Type() == fs.ModeSymlink:
 		target, err := files.Readlink(path)
 		return fingerprint{Mode: fs.ModeSymlink, Target: target}, err
 	case !info.Mode().IsRegular():
 		return fingerprint{Mode: info.Mode().Type()}, nil
+	case info.Size() > limit:
+		return fingerprint{Mode: info.Mode(), Size: info.Size()}, nil
 	}
 
 	f, err := files.Open(path)
@@ -165,15 +170,24 @@ func fingerprintOf(files *host.View, path string, info host.Info) (fingerprint, 
 	}
 	defer f.Close() //nolint:errcheck // only read
 
-	sum, err := checksum(f)
-	return fingerprint{Mode: info.Mode(), SHA256: sum}, err
+	sum, err := checksum(ctx, io.LimitReader(f, limit+1))
+	return fingerprint{Mode: info.Mode(), Size: info.Size(), SHA256: sum}, err
 }
 
-func checksum(r io.Reader) (string, error) {
+func checksum(ctx context.Context, r io.Reader) (string, error) {
+	const chunk = 8 << 20
+
 	sum := sha256.New()
-	if _, err := io.Copy(sum, r); err != nil {
-		return "", fmt.Errorf("read: %w", err)
+
+	for ctx.Err() == nil {
+		_, err := io.CopyN(sum, r, chunk)
+		if errors.Is(err, io.EOF) {
+			return hex.EncodeToString(sum.Sum(nil)), nil
+		}
+		if err != nil {
+			return "", fmt.Errorf("read: %w", err)
+		}
 	}
 
-	return hex.EncodeToString(sum.Sum(nil)), nil
+	return "", ctx.Err()
 }

@@ -14,7 +14,7 @@ func TestManifest_storedFormat(t *testing.T) {
 	archive.sha256 = strings.Repeat("0f", 32)
 
 	statetest.Check(t, "node-agent", archive.manifestFile(), handler.ManifestFormat(), manifestRecord{Files: manifest{
-		"bin/tool": {Mode: 0o755, SHA256: strings.Repeat("1f", 32)},
+		"bin/tool": {Mode: 0o755, Size: 1, SHA256: strings.Repeat("1f", 32)},
 		"bin/link": {Mode: fs.ModeSymlink, Target: "tool"},
 	}})
 }

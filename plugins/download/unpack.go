@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"maps"
 	"os"
@@ -62,7 +63,7 @@ func (d desired) observeArchive(ctx context.Context, files *host.View) any {
 
 	var differ []string
 	for _, name := range slices.Sorted(maps.Keys(members)) {
-		same, err := d.matches(files, name, members[name])
+		same, err := d.matches(ctx, files, name, members[name])
 		if err := errors.Join(err, ctx.Err()); err != nil {
 			return drift.UnknownFrom(err)
 		}
@@ -76,17 +77,21 @@ func (d desired) observeArchive(ctx context.Context, files *host.View) any {
 		return "missing or altered: " + handler.Listed(differ)
 	}
 
+	if dirs := d.misowned(files, members); dirs != nil {
+		return "of another owner: " + handler.Listed(dirs)
+	}
+
 	return unpacked
 }
 
 // matches reports whether a member is in place.
-func (d desired) matches(files *host.View, name string, want fingerprint) (bool, error) {
+func (d desired) matches(ctx context.Context, files *host.View, name string, want fingerprint) (bool, error) {
 	name = path.Join(d.path, name)
 	if want.Mode.IsDir() {
 		name += "/." // a symlink to a directory will do
 	}
 
-	found, owner, err := inspect(files, name)
+	found, owner, err := inspect(ctx, files, name, want.Size)
 	if host.IsMissing(err) {
 		return false, nil
 	}
@@ -95,7 +100,7 @@ func (d desired) matches(files *host.View, name string, want fingerprint) (bool,
 }
 
 // checkOverlap returns an error if unpacking would replace a file of another NodeConfig's archive.
-func (d desired) checkOverlap(req handler.Request, members manifest) error {
+func (d desired) checkOverlap(ctx context.Context, req handler.Request, members manifest) error {
 	var replaced []string
 
 	for _, name := range slices.Sorted(maps.Keys(members)) {
@@ -104,7 +109,7 @@ func (d desired) checkOverlap(req handler.Request, members manifest) error {
 			continue
 		}
 
-		if same, _ := d.matches(req.Files, name, members[name]); !same {
+		if same, _ := d.matches(ctx, req.Files, name, members[name]); !same {
 			replaced = append(replaced, file)
 		}
 	}
@@ -144,7 +149,7 @@ func (h Handler) ensureArchive(ctx context.Context, want desired, c handler.Call
 		err = want.checkDestinations(&tree.View, members)
 	}
 	if err == nil {
-		err = want.checkOverlap(c.Request, members)
+		err = want.checkOverlap(ctx, c.Request, members)
 	}
 	if err != nil {
 		return false, fmt.Errorf("unpack: %w", err)
@@ -155,18 +160,40 @@ func (h Handler) ensureArchive(ctx context.Context, want desired, c handler.Call
 		return false, err
 	}
 
+	return want.extract(ctx, tree, archive, members)
+}
+
+// extract writes the members, and then gives their directories to the owner.
+func (d desired) extract(ctx context.Context, tree *host.Tree, archive *os.File, members manifest) (changed bool, err error) {
+	isNew, err := tree.Mkdir(d.path, 0o755)
+	if err == nil && isNew && !d.owner.isKeel() {
+		_, err = d.owner.take(tree, d.path)
+	}
+	if err != nil {
+		return isNew, err
+	}
+
+	changed = isNew
+
 	err = walkArchive(archive, func(entry member) error {
-		name := want.selected(entry.name)
+		name := d.selected(entry.name)
 		if name == "" {
 			return nil
 		}
 
-		wrote, err := want.write(ctx, tree, path.Join(want.path, name), members[name], entry)
+		wrote, err := d.write(ctx, tree, path.Join(d.path, name), members[name], entry)
 		changed = changed || wrote
 		return err
 	})
+	if err != nil {
+		return changed, err
+	}
 
-	return changed, err
+	given, err := handler.EnsureEach(d.misowned(&tree.View, members), func(dir string) (bool, error) {
+		return d.owner.take(tree, dir)
+	})
+
+	return changed || given, err
 }
 
 // selected returns a member's path relative to the destination, or "" if it is left out.
@@ -224,7 +251,7 @@ func (d desired) scan(ctx context.Context, archive *os.File) (manifest, error) {
 			return fmt.Errorf("member %q occurs twice: check stripComponents", name)
 		}
 
-		members[name], err = d.describe(name, entry, members)
+		members[name], err = d.describe(ctx, name, entry, members)
 		return errors.Join(err, ctx.Err())
 	})
 	if err != nil {
@@ -246,7 +273,7 @@ func (d desired) scan(ctx context.Context, archive *os.File) (manifest, error) {
 }
 
 // describe returns what a member becomes on the host.
-func (d desired) describe(name string, entry member, earlier manifest) (fingerprint, error) {
+func (d desired) describe(ctx context.Context, name string, entry member, earlier manifest) (fingerprint, error) {
 	switch {
 	case entry.mode.IsDir():
 		return fingerprint{Mode: fs.ModeDir}, nil
@@ -259,8 +286,8 @@ func (d desired) describe(name string, entry member, earlier manifest) (fingerpr
 	case !entry.mode.IsRegular():
 		return fingerprint{}, fmt.Errorf("member %q is a device or a pipe: leave it out with include", name)
 	case entry.link == "":
-		sum, err := checksum(entry.content)
-		return fingerprint{Mode: entry.mode & 0o755, SHA256: sum}, err
+		sum, err := checksum(ctx, entry.content)
+		return fingerprint{Mode: entry.mode & 0o755, Size: entry.size, SHA256: sum}, err
 	}
 
 	original := earlier[d.selected(entry.link)]
@@ -337,7 +364,7 @@ func (d desired) write(
 		}
 		defer original.Close() //nolint:errcheck // only read
 
-		entry.content = original
+		entry.content = io.NewSectionReader(original, 0, want.Size)
 	}
 
 	return tree.Put(ctx, to, entry.content, d.owner.attr(want.Mode))

@@ -93,6 +93,8 @@ func TestLine_word(t *testing.T) {
 		{`CMD=quiet`, "a", "present", `CMD="quiet a"`},
 		{`CMD='a=0 b'`, "a=1", "present", `CMD='a=1 b'`},
 		{`CMD="$CMD x=\"a b\""`, "b", "present", `CMD="$CMD x=\"a b\" b"`},
+		{`console=tty0 ro`, "console=ttyS0", "present", `console=tty0 ro console=ttyS0`},
+		{`console=tty0 console=ttyS0,9600`, "console=ttyS0,115200", "present", `console=tty0 console=ttyS0,115200`},
 		{`console=a console=b ro`, "console=c", "present", `console=a console=b ro console=c`},
 		{`CMD="a=0 b a=1"`, "a", "absent", `CMD="b"`},
 		{`CMD="a=0 b a=1"`, "a=1", "absent", `CMD="a=0 b"`},

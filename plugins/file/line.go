@@ -139,6 +139,8 @@ var (
 	groupReference = regexp.MustCompile(`\$(?:\$|\{?(\w+))`)
 	// foreignReference matches the \1 of sed and the \g<1> of Python.
 	foreignReference = regexp.MustCompile(`\\(?:[1-9]|g<)`)
+	// foreignEscape matches what those tools turn into white space.
+	foreignEscape = regexp.MustCompile(`\\[tnr]`)
 )
 
 func (p *params) replacement(l line) string {
@@ -148,6 +150,10 @@ func (p *params) replacement(l line) string {
 	}
 
 	text := p.text("replace")
+	if foreignEscape.MatchString(text) {
+		p.Fail("replace", `has \t, \n or \r, which would be copied as it is: for a tab, write "\t" in YAML's double quotes`)
+	}
+
 	if l.match == nil {
 		return text
 	}

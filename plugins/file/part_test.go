@@ -30,7 +30,7 @@ func TestLine_contract(t *testing.T) {
 			{Name: "validated", Replacement: map[string]string{"line": "other"},
 				Params: map[string]string{"path": "/etc/f", "line": "new", "validate": "true %s"}, Setup: setup(entry{path: "/etc/f", content: "old\n"})},
 			{Name: "a new file", Params: map[string]string{"path": "/etc/d/f", "line": "new", "create": "true"}},
-			{Name: "a replacement", Params: map[string]string{"path": "/etc/sshd_config", "match": "(Login) yes", "replace": "${1} no", "all": "true"}, Setup: sshd},
+			{Name: "a replacement", Kept: []string{"line"}, Params: map[string]string{"path": "/etc/sshd_config", "match": "(Login) yes", "replace": "${1} no", "all": "true"}, Setup: sshd},
 			{Name: "a word", Params: map[string]string{"path": "/etc/sshd_config", "match": "^Match ", "word": "LocalPort=22"}, Setup: sshd},
 			{Name: "a line that is replaced", Params: port, Setup: sshd},
 			{Name: "a line before another", Params: map[string]string{"path": "/etc/sshd_config", "line": "AllowUsers git", "before": "^Match "}, Setup: sshd},
@@ -276,6 +276,14 @@ func TestBlock_namesACarriageReturn(t *testing.T) {
 		err := NewBlock().Validate(map[string]string{"path": "/f", "content": content})
 		if (err == nil) != (want == "") || !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("%q: %v, want %q", content, err, want)
+		}
+	}
+}
+
+func TestLine_refusesAnEscapeInAReplacement(t *testing.T) {
+	for text, valid := range map[string]bool{`a\tb`: false, "a\tb": true} {
+		if err := NewLine().Validate(map[string]string{"path": "/a", "match": "a b", "replace": text}); (err == nil) != valid {
+			t.Errorf("%q: got %v", text, err)
 		}
 	}
 }

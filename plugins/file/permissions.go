@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"path"
+	"slices"
 	"strings"
 
 	"github.com/tlspu/keel/core/accounts"
@@ -133,33 +134,84 @@ type correction struct {
 	attr host.Attr
 }
 
-// corrections returns the matching files that differ. Only the literal directory may be behind a symlink.
-func (w permissions) corrections(ctx context.Context, files *host.View) (list []correction, err error) {
+// A survey is what a pattern finds. One user's file that cannot be changed must not protect all others.
+type survey struct {
+	// corrections has each directory after its content, which it could otherwise make unreachable.
+	corrections []correction
+	// unreachable says why some paths could not be examined.
+	unreachable []error
+	// tree is the directory of a pattern such as /srv/app/**, in which the owners may be mixed, or "".
+	tree string
+}
+
+func (s survey) view(files *host.View) *host.View {
+	if s.tree == "" {
+		return files
+	}
+
+	return files.CrossingOwners(s.tree)
+}
+
+// refusal returns an error if none of the corrections is possible.
+func (s survey) refusal(files *host.View) error {
+	var failures []error
+
+	for _, c := range s.corrections {
+		err := s.view(files).CanChattr(c.path, c.attr)
+		if err == nil {
+			return nil
+		}
+
+		failures = append(failures, err)
+	}
+
+	return summarize(failures)
+}
+
+// summarize returns the first of the errors with the number of the others, or nil.
+func summarize(failures []error) error {
+	if len(failures) < 2 {
+		return cmp.Or(failures...)
+	}
+
+	return fmt.Errorf("%w; %d more files fail", failures[0], len(failures)-1)
+}
+
+// survey finds the matching files that differ. Only the literal directory may be behind a symlink.
+func (w permissions) survey(ctx context.Context, files *host.View) (s survey, err error) {
 	declared, err := w.attr(files, false)
 	if err != nil {
-		return nil, err
+		return s, err
 	}
 
 	dir, names := w.splitPattern()
 
 	dir, err = files.Resolve(dir)
 	if host.IsMissing(err) {
-		return nil, nil
+		return s, nil
 	}
 	if err != nil {
-		return nil, err
+		return s, err
 	}
 
-	walker := globWalker{files: files, seen: map[string]bool{}}
+	if names[0] == "**" {
+		s.tree = dir
+	}
+
+	walker := globWalker{files: s.view(files), seen: map[string]bool{}}
 	walker.found = func(name string, info host.Info) {
 		if attr, differs := w.attrFor(info, declared); differs {
-			list = append(list, correction{path: name, info: info, attr: attr})
+			s.corrections = append(s.corrections, correction{path: name, info: info, attr: attr})
 		}
 	}
 
 	err = walker.walk(ctx, dir, names)
+	s.unreachable = walker.unreachable
 
-	return list, err
+	depth := func(c correction) int { return strings.Count(c.path, "/") }
+	slices.SortStableFunc(s.corrections, func(a, b correction) int { return depth(b) - depth(a) })
+
+	return s, err
 }
 
 // attrFor returns the attributes that a file must have, and whether it has others.
@@ -189,10 +241,11 @@ func (w permissions) attrFor(info host.Info, declared host.Attr) (attr host.Attr
 
 // A globWalker finds the files that match a pattern, without following a symlink.
 type globWalker struct {
-	files   *host.View
-	found   func(name string, info host.Info)
-	seen    map[string]bool
-	visited int
+	files       *host.View
+	found       func(name string, info host.Info)
+	seen        map[string]bool
+	visited     int
+	unreachable []error
 }
 
 func (g *globWalker) walk(ctx context.Context, dir string, pattern []string) error {
@@ -208,7 +261,7 @@ func (g *globWalker) walk(ctx context.Context, dir string, pattern []string) err
 
 		names, err = g.files.List(dir)
 		if err != nil && !host.IsMissing(err) {
-			return err
+			g.unreachable = append(g.unreachable, err)
 		}
 	}
 
@@ -235,7 +288,8 @@ func (g *globWalker) visit(ctx context.Context, name string, pattern []string) e
 		return nil
 	}
 	if err != nil {
-		return err
+		g.unreachable = append(g.unreachable, err)
+		return nil
 	}
 
 	if len(pattern) == 1 && !g.seen[name] {
@@ -268,51 +322,62 @@ func (Permissions) Observe(ctx context.Context, req handler.Request) (declared, 
 	const asDeclared = "as declared"
 
 	seen := observation{}
-	list, err := want.corrections(ctx, req.Files)
+
+	found, err := want.survey(ctx, req.Files)
+	if err == nil && len(found.corrections) == 0 {
+		err = summarize(found.unreachable)
+	}
 
 	var described []string
-	for _, c := range list {
+	for _, c := range found.corrections {
 		described = append(described, fmt.Sprintf("%s (%s %d:%d)", c.path, octal(c.info.Mode()), c.info.UID, c.info.GID))
 	}
 
 	switch {
 	case err != nil:
 		seen.field("files", asDeclared, drift.UnknownFrom(err))
-	case len(list) == 0:
+	case len(described) == 0:
 		seen.field("files", asDeclared, asDeclared)
 	default:
 		seen.field("files", asDeclared, handler.Listed(described))
 	}
 
-	seen.predictRefusal(func() error { return checkCorrections(req.Files, list) })
+	seen.predictRefusal(func() error { return found.refusal(req.Files) })
 
 	return seen.declared, seen.observed, nil
 }
 
-func checkCorrections(files *host.View, list []correction) error {
-	for _, c := range list {
-		if err := files.CanChattr(c.path, c.attr); err != nil {
-			return err
-		}
-	}
-
-	return nil
-}
-
-// Ensure corrects the files, or none if it cannot correct all.
+// Ensure corrects all files that it can, and fails if any is left.
 func (Permissions) Ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
 	want, err := readPermissions(&params{c.Values()})
 	if err != nil {
 		return false, err
 	}
 
-	list, err := want.corrections(ctx, c.Files)
+	found, err := want.survey(ctx, c.Files)
 	if err != nil {
 		return false, err
 	}
-	if err := checkCorrections(c.Files, list); err != nil {
-		return false, err
+
+	tree := c.Tree
+	if found.tree != "" {
+		tree = tree.CrossingOwners(found.tree)
 	}
 
-	return handler.EnsureEach(list, func(one correction) (bool, error) { return c.Tree.Chattr(one.path, one.attr) })
+	failures := found.unreachable
+
+	for _, one := range found.corrections {
+		if err := ctx.Err(); err != nil {
+			return changed, err
+		}
+
+		corrected, err := tree.Chattr(one.path, one.attr)
+		changed = changed || corrected
+
+		if err != nil {
+			failures = append(failures, err)
+		}
+	}
+
+	return changed, summarize(failures)
 }

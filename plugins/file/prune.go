@@ -283,7 +283,7 @@ func (e earlierWords) edit(t text) (edited text, at []int, err error) {
 func (w word) replaceSameName(list string, others []string) string {
 	edited := listedWord.ReplaceAllStringFunc(list, func(spaced string) string {
 		found := strings.TrimLeft(spaced, " \t")
-		if wordName(found) != wordName(w.text) {
+		if !w.hasNameOf(found) {
 			return spaced
 		}
 		if len(others) == 0 {
@@ -307,7 +307,7 @@ func (w word) withSameName(line string) (found []string) {
 	// A line without a list has none.
 	_, _ = editList(line, func(list string) string {
 		for _, match := range listedWord.FindAllStringSubmatch(list, -1) {
-			if wordName(match[1]) == wordName(w.text) {
+			if w.hasNameOf(match[1]) {
 				found = append(found, match[1])
 			}
 		}

@@ -37,10 +37,20 @@ func readWord(p *params, want desired) (filePart, error) {
 	return filePart{desired: want, part: w, sensitive: p.Sensitive}, p.Err()
 }
 
-// wordName returns the part of a word before its value.
+// repeatable matches the kernel arguments that can be given several times, up to the options of their value.
+var repeatable = regexp.MustCompile(
+	`^(console|hugepagesz|memmap|acpi_osi|nameserver|modprobe\.blacklist|systemd\.(mask|wants)` +
+		`|rd\.(lvm\.[lv][vg]|(luks|md)\.uuid|driver\.blacklist))=[^,]*`)
+
+// wordName returns what a word has in common with those that it replaces: usually the part before its value.
 func wordName(text string) string {
 	name, _, _ := strings.Cut(text, "=")
-	return name
+	return cmp.Or(repeatable.FindString(text), name)
+}
+
+// hasNameOf reports whether another word is a form of w.
+func (w word) hasNameOf(other string) bool {
+	return wordName(other) == wordName(w.text) || strings.HasPrefix(other, w.text+"=")
 }
 
 func (w word) declared() (name, value string) { return "word", w.text }
@@ -79,6 +89,11 @@ var (
 
 // editList edits the value of a shell variable, or else the whole line.
 func editList(line string, edit func(list string) string) (string, error) {
+	const maxLine = 8 << 10 // removing words takes quadratic time
+	if len(line) > maxLine {
+		return "", fmt.Errorf("is longer than %d bytes: manage the whole line", maxLine)
+	}
+
 	head := assignment.FindString(line)
 	if head == "" {
 		list := plainList.FindStringSubmatch(line)[1]
@@ -115,13 +130,13 @@ func (w word) inList(list string) string {
 		switch {
 		case found == w.text && !w.absent:
 			return list
-		case w.absent && (found == w.text || wordName(found) == w.text):
+		case w.absent && (found == w.text || strings.HasPrefix(found, w.text+"=")):
 			if at[0] == 0 { // the next word takes its place
 				return w.inList(list[:at[2]] + strings.TrimLeft(list[at[3]:], " \t"))
 			}
 
 			return w.inList(list[:at[0]] + list[at[1]:])
-		case wordName(found) == wordName(w.text):
+		case w.hasNameOf(found):
 			sameName = append(sameName, at)
 		}
 	}
@@ -129,7 +144,7 @@ func (w word) inList(list string) string {
 	switch {
 	case w.absent:
 		return list
-	case len(sameName) == 1: // a name that is there several times, such as console, is a list itself
+	case len(sameName) == 1: // a name that is there several times is a list itself
 		return list[:sameName[0][2]] + w.text + list[sameName[0][3]:]
 	case strings.TrimSpace(list) == "":
 		return w.text

@@ -1,6 +1,7 @@
 package mount
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -179,7 +180,7 @@ func (m mount) observe(ctx context.Context, req handler.Request) (o observation,
 		state = nil
 	}
 
-	o = observeFstab(req.Files, table, func(e entry) bool { return path.Clean(e.path) == m.path }, want)
+	o = observeFstab(req.Files, table, m.matcher(req.Files), want)
 
 	var live drift.Field
 	if booted {
@@ -206,6 +207,30 @@ func (m mount) observe(ctx context.Context, req handler.Request) (o observation,
 	}
 
 	return o, nil
+}
+
+// matcher returns a test for the entries of the mount point, by whichever symlinks they name it.
+func (m mount) matcher(files *host.View) func(entry) bool {
+	mounts, _ := files.Read("/proc/1/mounts", 16<<20) // a root that is not booted has none
+
+	canonical := func(name string) string {
+		// The kernel lists no symlinks, and looking at a mount blocks if its server is down.
+		if !path.IsAbs(name) || bytes.Contains(mounts, []byte(" "+name+" ")) {
+			return name
+		}
+
+		return resolved(files, name)
+	}
+
+	own := canonical(m.path)
+
+	return func(e entry) bool { return canonical(path.Clean(e.path)) == own }
+}
+
+// resolved returns a path without symlinks, or as it is if it leads nowhere.
+func resolved(files *host.View, name string) string {
+	real, _ := files.Resolve(name)
+	return cmp.Or(real, name)
 }
 
 // hiddenContent returns why a new mount would hide files, or "".
@@ -235,10 +260,7 @@ func (m mount) hiddenContent(files *host.View) string {
 // holdsState reports whether mounting or unmounting would replace fstab, the host lock, or the
 // records of restarts and rollbacks.
 func (m mount) holdsState(files *host.View) bool {
-	dir, err := files.Resolve(m.path)
-	if err != nil {
-		dir = m.path
-	}
+	dir := resolved(files, m.path)
 
 	return host.OwnPath(dir) || slices.Contains([]string{"/", "/etc", "/run", "/var", "/var/lib"}, dir)
 }

@@ -241,3 +241,22 @@ func TestMount_optionsAreComparedOrSaidNotToBe(t *testing.T) {
 		}
 	}
 }
+
+func TestEnsure_findsTheEntryThroughASymlink(t *testing.T) {
+	for listed, declared := range map[string]string{"/real/data": "/link/data", "/link/data": "/real/data"} {
+		const other = "tmpfs /real/other tmpfs defaults\n"
+
+		root := t.TempDir()
+		entry := "tmpfs " + listed + " tmpfs defaults\n"
+		contract.Files("etc/fstab", other+entry, "real/data/x", "")(t, root)
+
+		if err := os.Symlink("real", root+"/link"); err != nil {
+			t.Fatal(err)
+		}
+
+		_, err := Handler{}.Ensure(t.Context(), contract.Call(t, root, nil, map[string]string{"path": declared, "ensure": "absent"}))
+		if got, _ := os.ReadFile(root + fstabPath); string(got) != other+"# "+entry {
+			t.Errorf("%s: got %q, %v", declared, got, err)
+		}
+	}
+}

@@ -39,7 +39,9 @@ func TestPrune_onAHost(t *testing.T) {
 	install := func(root string) error { return os.CopyFS(root+"/usr/local/bin", os.DirFS(keel(t))) }
 	h := machine.Boot(t, machine.Options{Prepare: install})
 
-	for _, scenario := range []string{"accounts", "packages", "running_system", "rollback", "secret", "access", "renamed_unit"} {
+	scenarios := []string{"accounts", "packages", "running_system", "rollback", "secret", "access", "renamed_unit", "hostile"}
+
+	for _, scenario := range scenarios {
 		t.Run(scenario, func(t *testing.T) {
 			argv := h.Argv("timeout", "5m", "sh", "-euxc", string(script), "sh", scenario)
 			if out, err := exec.CommandContext(t.Context(), argv[0], argv[1:]...).CombinedOutput(); err != nil {

@@ -221,6 +221,19 @@ renamed_unit() {
 	fails systemctl is-active second
 }
 
+hostile() {
+	mkdir -p /srv/tree/a/b
+	truncate -s 1T /srv/tree/a/b/huge /srv/huge
+
+	nodeconfig hostile "prune: true, resources: [{type: file, params: {path: /srv/huge, content: small}},
+		{type: permissions, params: {path: '/srv/tree/**', type: any, owner: nobody}}]"
+	apply hostile
+	test "$(cat /srv/huge) $(stat -c %U /srv/tree/a/b/huge)" = 'small nobody'
+
+	keel node prune hostile
+	test -z "$(find /srv/tree ! -user root)"
+}
+
 mkdir "/root/$1"
 cd "/root/$1" || exit
 "$1"

@@ -81,6 +81,13 @@ spec:
         match: ^allow(?:users|groups) (ops|ssh-users)$
         equals: ops ssh-users
         message: a Match block keeps ops out, so sshd is not reloaded
+    - name: keys-only
+      type: assert
+      params:
+        command: sshd -T
+        match: ^(?:permitrootlogin|passwordauthentication|kbdinteractiveauthentication) (.*)$
+        equals: "no"
+        message: a line above the block in sshd_config overrides it, so remove that line
     - name: private-config
       type: file
       params: {path: /etc/ssh/sshd_config, mode: "0600", owner: root, group: root}

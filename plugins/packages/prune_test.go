@@ -1,0 +1,68 @@
+package packages
+
+import (
+	"context"
+	"errors"
+	"os"
+	"testing"
+
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/test/contract"
+)
+
+func TestRestore_touchesOnlyWhatKeelHasChanged(t *testing.T) {
+	for name, tt := range map[string]struct {
+		before  string
+		after   string
+		failure string // of a removal
+		want    string
+		kept    bool
+	}{
+		"installed":     {after: "keel-rival 1-1\nkeel-tool 1-1\n", want: "keel-rival 1-1\n"},
+		"and held":      {after: "keel-tool 1-1 held\n"},
+		"upgraded":      {before: "keel-tool 1-1\n", after: "keel-tool 2-1 held\n", want: "keel-tool 2-1\n"},
+		"released":      {before: "keel-tool 1-1 held\n", after: "keel-tool 1-1\n", want: "keel-tool 1-1 held\n"},
+		"needed":        {after: "keel-tool 1-1\n", failure: "it is needed by another", want: "keel-tool 1-1\n", kept: true},
+		"another error": {after: "keel-tool 1-1\n", failure: "the disk is full", want: "keel-tool 1-1\n"},
+	} {
+		root := t.TempDir()
+		machine := newFakeMachine(root)
+
+		run := command.RunnerFunc(func(ctx context.Context, c command.Cmd) ([]byte, error) {
+			if c.Argv[1] == "remove" && tt.failure != "" {
+				return nil, &command.ExitError{Code: 1, Stderr: tt.failure}
+			}
+
+			return machine.Run(ctx, c)
+		})
+
+		params := map[string]string{"name": "keel-tool", "manager": "fake"}
+		contract.Files(fakeDatabase, tt.before)(t, root)
+
+		state, err := withFake().Capture(t.Context(), contract.Call(t, root, run, params).Request)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		contract.Files(fakeDatabase, tt.after)(t, root)
+
+		err = withFake().Restore(t.Context(), contract.Call(t, root, run, nil), []handler.ObjectState{state})
+		got, _ := os.ReadFile(root + fakeDatabase)
+
+		if string(got) != tt.want || (err != nil) != (tt.failure != "") || errors.As(err, new(*handler.KeptError)) != tt.kept {
+			t.Errorf("%s: got %q, %v", name, got, err)
+		}
+	}
+}
+
+// Pruning would remove a package that was captured as absent.
+func TestCapture_unknownIsNotAbsent(t *testing.T) {
+	root := t.TempDir()
+	contract.Files(fakeDatabase+"/unreadable", "")(t, root)
+
+	c := contract.Call(t, root, newFakeMachine(root), map[string]string{"name": "keel-tool", "manager": "fake"})
+	if state, err := withFake().Capture(t.Context(), c.Request); err == nil {
+		t.Errorf("got %v", state)
+	}
+}
