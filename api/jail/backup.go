@@ -129,7 +129,7 @@ func (c volumeValidator) backup(at document.Path, v Volume) {
 		return
 	}
 
-	c.require(v.HostPath == "", at, "", "does not apply to a hostPath: remove it")
+	c.require(v.IsManaged(), at, "", "does not apply to a hostPath, unless that has managed: true")
 	c.check(BadName, at.Key("secret"), v.Backup.Secret, CheckName(v.Backup.Secret))
 
 	_, err := v.Backup.Interval()

@@ -7,6 +7,7 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"time"
 	"unicode"
 
 	"github.com/tlspu/keel/api/document"
@@ -23,7 +24,7 @@ type Ingress struct {
 
 func (Ingress) fields() []field {
 	return documentFields(IngressKind,
-		"Public host names, with a certificate, that lead to Services. It needs a jail cluster.")
+		"Public host names, with a certificate, that lead to Services, or on a single host to Jails.")
 }
 
 // IngressSpec is the declared state of an ingress.
@@ -123,6 +124,20 @@ func (s *IngressSpec) Hosts() []string {
 	return hosts
 }
 
+// CheckHostsAgainst fails if an Ingress with another name has one of the same hosts.
+func (i *Ingress) CheckHostsAgainst(other *Ingress) error {
+	hosts := i.Spec.Hosts()
+
+	for _, host := range other.Spec.Hosts() {
+		if other.Metadata.Name != i.Metadata.Name && slices.Contains(hosts, host) {
+			return fmt.Errorf("host %s belongs to ingress %s: remove it there, or add your backend to its spec.paths",
+				host, other.Metadata.Name)
+		}
+	}
+
+	return nil
+}
+
 // Routes returns Backend, with an empty prefix, and then Paths.
 func (s *IngressSpec) Routes() []Route {
 	return append([]Route{{Backend: s.Backend}}, s.Paths...)
@@ -160,13 +175,13 @@ func (Backend) fields() []field {
 	return []field{
 		{
 			Key:         "service",
-			Description: "The name of a Service.",
+			Description: "The name of a Service, or on a single host of a Jail.",
 			Since:       1,
 			Schema:      matching(labelPattern),
 		},
 		{
 			Key:         "port",
-			Description: "The Service's port.",
+			Description: "The port of the Service, or in the Jail.",
 			Since:       1,
 			Schema:      portSchema(),
 		},
@@ -205,6 +220,21 @@ func (TLS) fields() []field {
 func (t TLS) Leaf() (*x509.Certificate, error) {
 	pair, err := tls.X509KeyPair([]byte(t.Certificate), []byte(t.Key))
 	return pair.Leaf, err
+}
+
+// CheckValidity keeps a supplied certificate that clients would refuse from replacing a good one.
+func (t TLS) CheckValidity(now time.Time) error {
+	leaf, _ := t.Leaf()
+	if leaf == nil { // the certificate comes from ACME
+		return nil
+	}
+
+	if now.After(leaf.NotAfter) || now.Before(leaf.NotBefore) {
+		return fmt.Errorf("spec.tls.certificate: is only valid from %s to %s",
+			leaf.NotBefore.Format(time.RFC3339), leaf.NotAfter.Format(time.RFC3339))
+	}
+
+	return nil
 }
 
 // Covers reports whether a certificate is for a host, which may be a wildcard.

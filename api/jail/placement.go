@@ -114,7 +114,6 @@ func nodeSelectorSchema() Schema {
 // upgrade of the nodes.
 func (s Spec) ForAgent() Spec {
 	s.NodeSelector = nil
-	s.DependsOn = nil
 	s.Resources.Requests = Requests{}
 
 	s.Volumes = slices.Clone(s.Volumes)

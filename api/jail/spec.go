@@ -47,6 +47,11 @@ type Spec struct {
 	Devices          []Device        `json:"devices,omitempty" yaml:"devices,omitempty"`
 	Tmpfs            []Tmpfs         `json:"tmpfs,omitempty" yaml:"tmpfs,omitempty"`
 
+	Stdin        bool   `json:"stdin,omitempty" yaml:"stdin,omitempty"`
+	TTY          bool   `json:"tty,omitempty" yaml:"tty,omitempty"`
+	ImageVolumes bool   `json:"imageVolumes,omitempty" yaml:"imageVolumes,omitempty"`
+	ProjectDir   string `json:"projectDir,omitempty" yaml:"projectDir,omitempty"`
+
 	UpdateTrial *UpdateTrial `json:"updateTrial,omitempty" yaml:"updateTrial,omitempty"`
 
 	ImagePullSecrets []SecretRef       `json:"imagePullSecrets,omitempty" yaml:"imagePullSecrets,omitempty"`
@@ -126,16 +131,15 @@ func (Spec) fields() []field {
 		},
 		{
 			Key:         "ports",
-			Description: "Ports that are published on the host. 127.0.0.1 leads only to those that have it as hostIP.",
+			Description: "Ports that are published on the host.",
 			Since:       1,
 			Change:      InPlace,
 		},
 		{
-			Key: "dnsConfig",
-			Description: "The content of /etc/resolv.conf. Default: the host's, without loopback and IPv6 " +
-				"servers.",
-			Since:  1,
-			Change: Restart,
+			Key:         "dnsConfig",
+			Description: "The name servers and search domains. Default: the host's.",
+			Since:       1,
+			Change:      Restart,
 		},
 		{
 			Key:         "hostname",
@@ -228,6 +232,34 @@ func (Spec) fields() []field {
 			Change: Restart,
 		},
 		{
+			Key:         "stdin",
+			Description: "Linux only: keeps the command's standard input open. Nothing is written to it.",
+			Since:       1,
+			Change:      Restart,
+		},
+		{
+			Key:         "tty",
+			Description: "Linux only: gives the command a terminal, whose output goes to the log.",
+			Since:       1,
+			Change:      Restart,
+		},
+		{
+			Key:           "imageVolumes",
+			Description:   "Not in a cluster: the agent adds a volume for each VOLUME of the image that no mount covers.",
+			Since:         1,
+			Change:        InPlace,
+			NotInTemplate: onlyOnOneHost(),
+		},
+		{
+			Key: "projectDir",
+			Description: "Set by keel compose up on a single host, and refused in a file. A hostPath in this " +
+				"directory needs no --allow-host-path.",
+			Since:         1,
+			Change:        InPlace,
+			Schema:        absolutePath(),
+			NotInTemplate: onlyOnOneHost(),
+		},
+		{
 			Key:         "lifecycle",
 			Description: "How the command is stopped.",
 			Since:       1,
@@ -254,6 +286,21 @@ func (Spec) fields() []field {
 	}
 }
 
+func onlyOnOneHost() *document.Problem {
+	return &document.Problem{Code: document.Invalid, Reason: "only applies to a single host; remove it"}
+}
+
+// SingleHostField returns the first field that is set and that a cluster cannot honour, or "".
+func (s *Spec) SingleHostField() string {
+	for path, f := range setFields(*s) {
+		if f.NotInTemplate != nil && f.NotInTemplate.Reason == onlyOnOneHost().Reason {
+			return path.String()
+		}
+	}
+
+	return ""
+}
+
 // specValidator checks the spec of a jail, or a template.
 type specValidator struct{ *validator }
 
@@ -276,6 +323,9 @@ func (c specValidator) workload(at document.Path, s *Spec) {
 
 	c.probe(at.Key("readinessProbe"), s.ReadinessProbe)
 	c.probe(at.Key("livenessProbe"), s.LivenessProbe)
+	c.require(!s.LivenessProbe.FollowsDocker(), at.Key("livenessProbe").Key("schedule"), "",
+		"only applies to a readinessProbe")
+
 	network.network(at.Key("network"), s.Network)
 	c.resources(at.Key("resources"), s.Resources)
 	c.placement(at, s)
@@ -293,6 +343,10 @@ func (c specValidator) workload(at document.Path, s *Spec) {
 	_, err := s.StopGracePeriod.Duration()
 	c.check(BadPeriod, at.Key("stopGracePeriod"), string(s.StopGracePeriod), err)
 
+	if s.ProjectDir != "" {
+		c.check(BadMountPath, at.Key("projectDir"), s.ProjectDir, CheckMountPath(s.ProjectDir))
+	}
+
 	volumeValidator(c).volumes(at.Key("volumes"), s.Volumes)
 	c.updateTrial(at, s)
 }
@@ -307,8 +361,9 @@ type Network struct {
 	Bridge  string `json:"bridge,omitempty" yaml:"bridge,omitempty"`
 	Address string `json:"address,omitempty" yaml:"address,omitempty"`
 
-	Domain  string   `json:"domain,omitempty" yaml:"domain,omitempty"`
-	Aliases []string `json:"aliases,omitempty" yaml:"aliases,omitempty"`
+	Domain   string   `json:"domain,omitempty" yaml:"domain,omitempty"`
+	Aliases  []string `json:"aliases,omitempty" yaml:"aliases,omitempty"`
+	Networks []string `json:"networks,omitempty" yaml:"networks,omitempty"`
 }
 
 func (Network) fields() []field {
@@ -356,6 +411,15 @@ func (Network) fields() []field {
 			Since:       1,
 			Change:      InPlace,
 			Schema:      hostnamesSchema(),
+		},
+		{
+			Key: "networks",
+			Description: "Not in a cluster: names of networks, as in Compose. Jails of different domains see each " +
+				"other's aliases if they have a network in common.",
+			Since:         1,
+			Change:        Restart,
+			Schema:        Schema{"type": "array", "items": matching(domainPattern)},
+			NotInTemplate: onlyOnOneHost(),
 		},
 	}
 }

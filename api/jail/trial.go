@@ -70,17 +70,17 @@ func (c specValidator) updateTrial(spec document.Path, s *Spec) {
 	checkSeconds("timeoutSeconds", trial.TimeoutSeconds)
 	checkSeconds("minReadySeconds", trial.MinReadySeconds)
 
-	hasVolume := slices.ContainsFunc(s.Volumes, func(v Volume) bool { return v.HostPath == "" })
+	hasVolume := slices.ContainsFunc(s.Volumes, Volume.IsManaged)
 
 	sharesVolume := slices.ContainsFunc(s.Volumes, func(v Volume) bool {
-		return v.HostPath == "" && v.Shared
+		return v.IsManaged() && v.Shared
 	})
 
-	c.require(hasVolume, at, "", "needs a volume that is no hostPath, because it restores only those")
+	c.require(hasVolume, at, "", "needs a volume that is no hostPath, or a managed one, because it restores only those")
 	c.require(!sharesVolume, at, "", "cannot restore a shared volume, which other jails write to meanwhile")
 	c.require(s.Restart() == Always, at, "", "needs restartPolicy Always")
 
-	if s.ReadinessProbe == nil {
+	if !s.ReadinessProbe.HasAction() {
 		c.require(false, at, "", "needs a readinessProbe, which decides whether the new version works")
 		return
 	}

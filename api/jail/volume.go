@@ -2,8 +2,10 @@ package jail
 
 import (
 	"cmp"
+	"crypto/sha256"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/tlspu/keel/api/document"
 )
@@ -15,6 +17,8 @@ type Volume struct {
 	MountPath string `json:"mountPath" yaml:"mountPath"`
 	Size      Memory `json:"size,omitempty" yaml:"size,omitempty"`
 	HostPath  string `json:"hostPath,omitempty" yaml:"hostPath,omitempty"`
+	Create    bool   `json:"create,omitempty" yaml:"create,omitempty"`
+	Managed   bool   `json:"managed,omitempty" yaml:"managed,omitempty"`
 	ReadOnly  bool   `json:"readOnly,omitempty" yaml:"readOnly,omitempty"`
 	Shared    bool   `json:"shared,omitempty" yaml:"shared,omitempty"`
 	Group     string `json:"group,omitempty" yaml:"group,omitempty"`
@@ -49,9 +53,24 @@ func (Volume) fields() []field {
 		{
 			Key: "hostPath",
 			Description: "Instead of size: a directory or regular file of the host, below the agent's " +
-				"--allow-host-path and without symlinks. File systems mounted below it are not included.",
+				"--allow-host-path and without symlinks. On Linux it includes what is mounted below it at the start.",
 			Since:  1,
 			Schema: absolutePath(),
+		},
+		{
+			Key: "create",
+			Description: "Creates a missing hostPath as a directory when the jail gets a new root. Later it is " +
+				"never replaced by an empty one.",
+			Since:  1,
+			Change: InPlace,
+		},
+		{
+			Key: "managed",
+			Description: "Linux only, not in a cluster: snapshots, backups, restores and update trials cover the " +
+				"directory hostPath, under this name. Deleting the volume leaves the directory.",
+			Since:         1,
+			Change:        Restart,
+			NotInTemplate: onlyOnOneHost(),
 		},
 		{
 			Key:         "readOnly",
@@ -80,6 +99,23 @@ func (Volume) fields() []field {
 			Change:      InPlace,
 		},
 	}
+}
+
+// IsManaged reports whether the volume can have snapshots and backups.
+func (v Volume) IsManaged() bool { return v.HostPath == "" || v.Managed }
+
+// ImageVolumeName returns the name of the volume that Spec.ImageVolumes gives a jail for a path.
+func ImageVolumeName(jail, mountPath string) string {
+	return fmt.Sprintf("%s%.4x", imageVolumePrefix(jail), sha256.Sum256([]byte(mountPath)))
+}
+
+// IsImageVolume reports whether the name of a volume is an ImageVolumeName of a jail.
+func IsImageVolume(jail, volume string) bool {
+	return strings.HasPrefix(volume, imageVolumePrefix(jail))
+}
+
+func imageVolumePrefix(jail string) string {
+	return fmt.Sprintf("%.40s-image-%.4x", jail, sha256.Sum256([]byte(jail)))
 }
 
 // String formats the volume for messages, such as "data at /var/db, 8G".
@@ -127,6 +163,9 @@ func (c volumeValidator) volumes(volumes document.Path, list []Volume) {
 
 // volumeSource checks that a volume has at most one of a size and a directory of the host.
 func (c volumeValidator) volumeSource(at document.Path, v Volume, earlier []Volume) {
+	c.require(v.HostPath != "" || !v.Create, at.Key("create"), "", "needs a hostPath")
+	c.require(v.HostPath != "" || !v.Managed, at.Key("managed"), "", "needs a hostPath")
+
 	switch {
 	case v.HostPath != "":
 		c.require(v.Size == "", at.Key("size"), "", "does not apply to a hostPath: remove it")

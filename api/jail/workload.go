@@ -205,8 +205,8 @@ func (Port) fields() []field {
 		},
 		{
 			Key: "hostIP",
-			Description: "An IPv4 address of the host. Default: all but loopback. Only the host and its jails reach a " +
-				"port on the address of a bridge. On Linux it can be 127.0.0.1, for the host alone.",
+			Description: "An address of the host, or 0.0.0.0 or :: for all of one family. Default: all. Only the host " +
+				"and its jails reach a port on the address of a bridge. FreeBSD has only IPv4, without loopback.",
 			Since:    1,
 			Observed: true,
 		},
@@ -224,20 +224,43 @@ func (Port) fields() []field {
 // Network returns "tcp" or "udp".
 func (p Port) Network() string { return strings.ToLower(cmp.Or(p.Protocol, "TCP")) }
 
-// OnLoopback reports whether the port is published on 127.0.0.1.
-func (p Port) OnLoopback() bool { return p.HostIP == "127.0.0.1" }
+// OnLoopback reports whether the port is published for the host alone.
+func (p Port) OnLoopback() bool { return p.Address().IsLoopback() }
 
 // Conflicts reports whether both ports need the same port of the host.
 func (p Port) Conflicts(q Port) bool {
 	samePort := p.HostPort == q.HostPort && p.Network() == q.Network()
-	sameAddress := p.HostIP == q.HostIP || p.HostIP == "" || q.HostIP == ""
+	sameAddress := p.covers(q.Address()) || q.covers(p.Address())
 
 	return samePort && sameAddress
 }
 
+// Address returns HostIP. It is invalid if that is empty.
+func (p Port) Address() netip.Addr {
+	address, _ := netip.ParseAddr(p.HostIP) // validation reports the error
+
+	return address
+}
+
+// covers reports whether the port is published on an address.
+func (p Port) covers(address netip.Addr) bool {
+	own := p.Address()
+	wholeFamily := own.IsUnspecified() && own.Is4() == address.Is4()
+
+	return p.HostIP == "" || own == address || wholeFamily
+}
+
+// IsPortable reports whether FreeBSD can publish the port too.
+func (p Port) IsPortable() bool { return p.HostIP == "" || isUnicast(p.HostIP) }
+
 // String formats the port as [HOSTIP:]HOSTPORT:CONTAINERPORT/PROTOCOL.
 func (p Port) String() string {
-	return strings.TrimPrefix(fmt.Sprintf("%s:%d:%d/%s", p.HostIP, p.HostPort, p.ContainerPort, p.Network()), ":")
+	host := p.HostIP
+	if p.Address().Is6() {
+		host = "[" + host + "]"
+	}
+
+	return strings.TrimPrefix(fmt.Sprintf("%s:%d:%d/%s", host, p.HostPort, p.ContainerPort, p.Network()), ":")
 }
 
 // DNSConfig replaces the host's resolver settings in the jail's resolv.conf.
@@ -261,7 +284,8 @@ func (DNSConfig) fields() []field {
 	}
 }
 
-// A Probe is a periodic health check. Exactly one of TCPSocket, HTTPGet and Exec is set.
+// A Probe is a periodic health check. Exactly one of TCPSocket, HTTPGet and Exec is set, unless it only
+// changes the timing of the image's HEALTHCHECK.
 type Probe struct {
 	TCPSocket           *TCPSocketAction `json:"tcpSocket,omitempty" yaml:"tcpSocket,omitempty"`
 	HTTPGet             *HTTPGetAction   `json:"httpGet,omitempty" yaml:"httpGet,omitempty"`
@@ -270,6 +294,24 @@ type Probe struct {
 	PeriodSeconds       int              `json:"periodSeconds,omitempty" yaml:"periodSeconds,omitempty"`
 	TimeoutSeconds      int              `json:"timeoutSeconds,omitempty" yaml:"timeoutSeconds,omitempty"`
 	FailureThreshold    int              `json:"failureThreshold,omitempty" yaml:"failureThreshold,omitempty"`
+
+	Schedule             string `json:"schedule,omitempty" yaml:"schedule,omitempty"`
+	StartPeriodSeconds   int    `json:"startPeriodSeconds,omitempty" yaml:"startPeriodSeconds,omitempty"`
+	StartIntervalSeconds int    `json:"startIntervalSeconds,omitempty" yaml:"startIntervalSeconds,omitempty"`
+}
+
+// DockerSchedule is the Schedule of a Probe that runs when Docker would run a HEALTHCHECK.
+const DockerSchedule = "Docker"
+
+// DefaultStartIntervalSeconds is that of Docker.
+const DefaultStartIntervalSeconds = 5
+
+// FollowsDocker reports whether a probe, which may be nil, has the DockerSchedule.
+func (p *Probe) FollowsDocker() bool { return p != nil && p.Schedule == DockerSchedule }
+
+// HasAction reports whether a probe, which may be nil, says what to check.
+func (p *Probe) HasAction() bool {
+	return p != nil && (p.TCPSocket != nil || p.HTTPGet != nil || p.Exec != nil)
 }
 
 func (Probe) fields() []field {
@@ -314,6 +356,26 @@ func (Probe) fields() []field {
 			Description: "How many checks in a row must fail.",
 			Since:       1,
 			Default:     DefaultProbeFailureThreshold,
+			Schema:      integer(0, maxProbeValue),
+		},
+		{
+			Key: "schedule",
+			Description: "With Docker, a readiness probe waits a period before every check, also the first, and " +
+				"without an action it adjusts the image's HEALTHCHECK. Default: every second until it succeeds.",
+			Since:  1,
+			Schema: Schema{"enum": []string{DockerSchedule}},
+		},
+		{
+			Key:         "startPeriodSeconds",
+			Description: "With the schedule Docker: how long after the start failures do not count, until the first success.",
+			Since:       1,
+			Schema:      integer(0, maxProbeValue),
+		},
+		{
+			Key:         "startIntervalSeconds",
+			Description: "The time between two checks in the start period.",
+			Since:       1,
+			Default:     DefaultStartIntervalSeconds,
 			Schema:      integer(0, maxProbeValue),
 		},
 	}
@@ -596,8 +658,13 @@ func (c networkValidator) publishedPort(at document.Path, p Port, earlier []Port
 	c.port(at.Key("containerPort"), p.ContainerPort)
 	c.port(at.Key("hostPort"), p.HostPort)
 
-	validIP := p.HostIP == "" || p.OnLoopback() || isUnicast(p.HostIP)
-	c.require(validIP, at.Key("hostIP"), p.HostIP, "must be an IPv4 address of the host")
+	address := p.Address()
+	isSpecial := address.IsLoopback() || address.IsUnspecified()
+	isIPv6 := address.Is6() && address.IsGlobalUnicast()
+	isPlain := !address.Is4In6() && address.Zone() == ""
+
+	validIP := isPlain && (p.IsPortable() || isSpecial || isIPv6)
+	c.require(validIP, at.Key("hostIP"), p.HostIP, "must be an IP address of the host")
 
 	validProtocol := p.Protocol == "" || p.Protocol == "TCP" || p.Protocol == "UDP"
 	c.require(validProtocol, at.Key("protocol"), p.Protocol, "must be TCP or UDP")
@@ -654,7 +721,15 @@ func (c specValidator) probe(at document.Path, p *Probe) {
 		c.arguments(at.Key("exec").Key("command"), argv)
 	}
 
-	c.require(actions == 1, at, "", "must have exactly one of tcpSocket, httpGet and exec")
+	adjustsImage := actions == 0 && p.FollowsDocker()
+	c.require(actions == 1 || adjustsImage, at, "", "must have exactly one of tcpSocket, httpGet and exec")
+
+	usesSchedule := p.Schedule != "" || p.StartPeriodSeconds != 0 || p.StartIntervalSeconds != 0
+	c.require(p.FollowsDocker() || !usesSchedule, at.Key("schedule"), p.Schedule,
+		"must be Docker, or be left out together with startPeriodSeconds and startIntervalSeconds")
+
+	c.probeValue(at.Key("startPeriodSeconds"), p.StartPeriodSeconds)
+	c.probeValue(at.Key("startIntervalSeconds"), p.StartIntervalSeconds)
 
 	c.probeValue(at.Key("initialDelaySeconds"), p.InitialDelaySeconds)
 	c.probeValue(at.Key("periodSeconds"), p.PeriodSeconds)

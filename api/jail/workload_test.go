@@ -33,7 +33,7 @@ func TestRead_workload(t *testing.T) {
 		`args: [-g], user: "80:www", parameters: {sysvshm: new}`:                                         "",
 		`ports: [{containerPort: 53, hostPort: 53}, {containerPort: 53, hostPort: 53, protocol: UDP}]`:   "",
 		`ports: [{containerPort: 1, hostPort: 53}, {containerPort: 2, hostPort: 53, hostIP: 192.0.2.1}]`: "is published twice",
-		`ports: [{containerPort: 1, hostPort: 1, hostIP: 127.0.0.2}]`:                                    "an IPv4 address of the host",
+		`ports: [{containerPort: 1, hostPort: 1, hostIP: 224.0.0.2}]`:                                    "an IP address of the host",
 		`resources: {cpu: 1, memory: 512}`:                                                               "at least 8M",
 		`resources: {cpu: 1, memory: 1G, pids: 1}`:                                                       "must be from 16",
 		`env: [{name: A=hunter2, value: ""}]`:                                                            "must be a variable name",

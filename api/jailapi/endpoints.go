@@ -72,11 +72,11 @@ func Endpoints() []Endpoint {
 		{Pattern: UndoService, Callers: Operator},
 		{Pattern: RestartService, Callers: Operator},
 
-		{Pattern: GetIngresses, Callers: readers},
-		{Pattern: GetIngress, Callers: readers},
-		{Pattern: PutIngress, Callers: Operator},
-		{Pattern: DiffIngress, Callers: Operator},
-		{Pattern: DeleteIngress, Callers: Operator},
+		{Pattern: GetIngresses, Callers: Local | readers},
+		{Pattern: GetIngress, Callers: Local | readers},
+		{Pattern: PutIngress, Callers: Local | Operator},
+		{Pattern: DiffIngress, Callers: Local | Operator},
+		{Pattern: DeleteIngress, Callers: Local | Operator},
 
 		{Pattern: GetNodes, Callers: readers},
 		{Pattern: GetNode, Callers: readers},

@@ -12,7 +12,7 @@ func TestEndpoints_allowEachRoleOnlyItsOwn(t *testing.T) {
 	const (
 		volumeData = `\w+ /volumes(/{name}(/(snapshots|restore|archive|backups.*))?)?`
 		onNodes    = volumeData + `|GET /(jails.*|images|usage)|POST /jails/{name}/(exec|restart)`
-		documents  = `\w+ /(jails|secrets)(/{name}(/diff)?)?`
+		documents  = `\w+ /(jails|secrets|ingresses)(/{name}(/diff)?)?`
 	)
 
 	policy := map[Callers]string{

@@ -41,6 +41,13 @@ type JailStatus struct {
 	Ready bool `json:"ready" yaml:"ready"`
 	// Stale is true if Ready is false only for want of a recent result, as after a pause of the agent.
 	Stale bool `json:"stale,omitempty" yaml:"stale,omitempty"`
+
+	// Unhealthy is set once a probe on Docker's schedule has used up its retries, until it succeeds again.
+	Unhealthy bool `json:"unhealthy,omitempty" yaml:"unhealthy,omitempty"`
+
+	// Blocked is set if the jail is not ready because another firewall drops the traffic to its ports.
+	Blocked bool `json:"blocked,omitempty" yaml:"blocked,omitempty"`
+
 	// ProbeLagSeconds is how long the probes can take to notice that the command has stopped working. It
 	// includes the image's HEALTHCHECK, and the allowance for a CPU limit.
 	ProbeLagSeconds int `json:"probeLagSeconds,omitempty" yaml:"probeLagSeconds,omitempty"`

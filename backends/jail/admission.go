@@ -14,6 +14,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/image"
 	"github.com/tlspu/keel/backends/jail/volume"
+	"github.com/tlspu/keel/backends/jail/workload"
 )
 
 // queryTimeout limits the queries of an admission. A client is waiting, so a host that does not
@@ -52,6 +53,13 @@ type request struct {
 
 func (r request) volumes() []string { return Record{Spec: r.jail}.managedVolumes() }
 
+func (r request) withImage(found *image.Image) request {
+	r.image = found
+	r.jail = workload.WithImageVolumes(r.jail, found)
+
+	return r
+}
+
 // resolve validates a spec and finds its image. A jail keeps its digest until it is recreated. It
 // may contact a registry, so it is called before the jail's turn.
 func (a *admission) resolve(
@@ -69,15 +77,13 @@ func (a *admission) resolve(
 	current, _ := a.registry.get(j.Metadata.Name)
 	for _, record := range slices.Backward(current.record.withNext()) {
 		if record.Spec.Spec.Image == j.Spec.Image && !recreate {
-			req.image = record.Image
-			return req, nil
+			return req.withImage(record.Image), nil
 		}
 	}
 
-	var err error
-	req.image, err = a.options.Images.Resolve(image.WithLogins(ctx, secrets.Logins), j.Spec.Image, recreate)
+	found, err := a.options.Images.Resolve(image.WithLogins(ctx, secrets.Logins), j.Spec.Image, recreate)
 
-	return req, err
+	return req.withImage(found), err
 }
 
 // admit passes the record that a request leads to to accept, or returns why it is rejected. What
@@ -181,6 +187,10 @@ func (a *admission) checkAlone(
 
 	// Once a Secret names another repository, backups must fail rather than go on to the old one.
 	if err := a.checkBackups(listed, old, wanted); err != nil && !req.onlySecrets {
+		return false, fmt.Errorf("apply jail %s: %w", wanted.name(), err)
+	}
+
+	if err := a.checkAdoptions(listed, wanted); err != nil {
 		return false, fmt.Errorf("apply jail %s: %w", wanted.name(), err)
 	}
 

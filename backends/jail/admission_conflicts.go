@@ -71,6 +71,10 @@ func (a *admission) checkConflicts(l *listing, old, wanted Record) error {
 			return err
 		}
 
+		if err := volume.CheckDirectories(wanted.Spec, other.Spec); err != nil {
+			return err
+		}
+
 		if err := checkSharedVolumes(wanted.Spec, other.Spec); err != nil {
 			return err
 		}

@@ -23,9 +23,14 @@ func (a *admission) checkSpec(wanted Record) error {
 			"spec.parameters only apply to FreeBSD: remove them; a Linux jail has its own System V IPC")
 	}
 
-	if slices.ContainsFunc(spec.Ports, apijail.Port.OnLoopback) && a.options.Driver.OS == "freebsd" {
-		return jailapi.Invalid.Errorf("spec.ports: hostIP 127.0.0.1 only works on Linux: for a private port, use the "+
-			"address of the jail's bridge, such as %s", apijail.Gateway(a.options.Subnet).Addr())
+	needsLinux := slices.IndexFunc(spec.Ports, func(port apijail.Port) bool { return !port.IsPortable() })
+	if needsLinux >= 0 && a.options.Driver.OS == "freebsd" {
+		return jailapi.Invalid.Errorf("spec.ports: hostIP %s only works on Linux: for a private port, use the "+
+			"address of the jail's bridge, such as %s", spec.Ports[needsLinux].HostIP, apijail.Gateway(a.options.Subnet).Addr())
+	}
+
+	if field := spec.SingleHostField(); field != "" && !wanted.isStandalone() {
+		return jailapi.Invalid.Errorf("spec.%s only applies to a single host: remove it", field)
 	}
 
 	if len(spec.NodeSelector) > 0 {
@@ -33,7 +38,7 @@ func (a *admission) checkSpec(wanted Record) error {
 	}
 
 	for _, volume := range spec.Volumes {
-		if err := a.options.Allowed.CheckHostPath(wanted.Spec, volume.HostPath); err != nil {
+		if err := a.options.Allowed.CheckHostPath(wanted.Spec, volume); err != nil {
 			return err
 		}
 	}
@@ -45,6 +50,31 @@ func (a *admission) checkSpec(wanted Record) error {
 	if check := a.options.Driver.CheckSandbox; check != nil {
 		if err := check(wanted.workload().Sandbox(a.options.Driver.OS)); err != nil {
 			return jailapi.Invalid.Errorf("%v", err)
+		}
+	}
+
+	return nil
+}
+
+// checkAdoptions rejects a volume that cannot be where the spec says.
+func (a *admission) checkAdoptions(l *listing, wanted Record) error {
+	directories := a.options.Driver.Directories
+
+	for _, v := range wanted.Spec.Spec.Volumes {
+		if err := volume.CheckSource(v, volume.Dataset(a.options.Pool, v.Name), l.datasets.value); err != nil {
+			return err
+		}
+
+		if !v.Managed {
+			continue
+		}
+
+		if directories == nil {
+			return jailapi.Invalid.Errorf("spec.volumes: only Linux can manage hostPath %s: use a volume", v.HostPath)
+		}
+
+		if err := directories.Check(v.HostPath); err != nil {
+			return jailapi.Invalid.Errorf("spec.volumes: %v", err)
 		}
 	}
 

@@ -55,7 +55,7 @@ func (m *Manager) Compare(ctx context.Context, j *apijail.Jail, recreate bool) (
 		return c, err
 	}
 
-	s.document(j, cmp.Or(old.Spec, &apijail.Jail{}))
+	s.document(req.jail, cmp.Or(old.Spec, &apijail.Jail{}))
 
 	switch {
 	case errors.Is(rejected, driver.ErrNoSpace), jailapi.ReasonOf(rejected) == jailapi.Invalid:

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/volume"
@@ -76,7 +77,11 @@ func temporaryCopy(original Record) Record {
 		spec.Hostname = original.name()
 	}
 
-	for i := range spec.Volumes {
+	for i, v := range spec.Volumes {
+		if v.Managed {
+			spec.Volumes[i] = apijail.Volume{MountPath: v.MountPath, ReadOnly: v.ReadOnly}
+		}
+
 		spec.Volumes[i].Name = fmt.Sprint(name, "-", i)
 		spec.Volumes[i].ReadOnly = spec.Volumes[i].ReadOnly || spec.Volumes[i].HostPath != ""
 	}
@@ -104,7 +109,7 @@ func (c jailCopy) createVolumes(ctx context.Context, restore func(volume, dir st
 	t := c.target
 
 	for i, v := range c.original.Spec.Spec.Volumes {
-		if v.HostPath != "" {
+		if !v.IsManaged() {
 			continue
 		}
 

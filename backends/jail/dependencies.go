@@ -3,9 +3,11 @@ package jail
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
+	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/core/drift"
@@ -59,6 +61,10 @@ func (r *registry) obstacleOf(record Record, now time.Time) obstacle {
 
 		phase := status.Phase
 		onItsWay := status.Progressing || phase == jailapi.Running || phase == jailapi.Unknown
+
+		if status.Unhealthy || status.Blocked {
+			return obstacle{reason: fmt.Sprintf("waiting for jail %s: %s", dependency.Name, status.Message)}
+		}
 
 		return obstacle{
 			reason: fmt.Sprintf("waiting for jail %s to be %s, which is %s",
@@ -139,4 +145,38 @@ func (r *registry) dependenciesOf(name string) []apijail.Dependency {
 	}
 
 	return records[len(records)-1].Spec.Spec.DependsOn
+}
+
+// shutdownBudget is the time within which all jails must have stopped. The agent's unit allows a little more.
+const shutdownBudget = 170 * time.Second
+
+// awaitsDependants reports whether a shutdown has to stop another jail first. It never takes the time that this
+// one needs for its own grace period.
+func (t *target) awaitsDependants(grace time.Duration) bool {
+	if !t.run.shutdown {
+		return false
+	}
+
+	passed := t.Now().Sub(*t.workers.shutdownBegan.Load()).Abs()
+
+	return passed+grace < shutdownBudget && hasRunningDependant(t.registry.all(), t.rec, map[string]bool{})
+}
+
+// hasRunningDependant also looks beyond those that do not run, such as a finished migration.
+func hasRunningDependant(jails []*entry, of Record, visited map[string]bool) bool {
+	visited[of.name()] = true
+
+	namesIt := func(d apijail.Dependency) bool {
+		return d.Name == of.name() || d.Name == of.Spec.Metadata.Labels[clusterapi.ServiceLabel]
+	}
+
+	return slices.ContainsFunc(jails, func(other *entry) bool {
+		if other.readErr != nil || visited[other.record.name()] {
+			return false
+		}
+
+		isDependant := slices.ContainsFunc(other.record.Spec.Spec.DependsOn, namesIt)
+
+		return isDependant && (other.status.Running || hasRunningDependant(jails, other.record, visited))
+	})
 }

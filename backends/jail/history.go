@@ -11,12 +11,13 @@ import (
 // history is the observed history of a jail's command.
 type history struct {
 	driver.Running
-	listErr   error         // why the jail could not be listed
-	lastExit  *jailapi.Exit // nil: none since the Manager was made
-	exitedRun time.Time     // the start of the command that had lastExit
-	observed  time.Time     // when the listing began
-	restarts  int
-	blocked   string // see driver.Net.Blocked
+	listErr      error         // why the jail could not be listed
+	lastExit     *jailapi.Exit // nil: none since the Manager was made
+	exitedRun    time.Time     // the start of the command that had lastExit
+	observed     time.Time     // when the listing began
+	restarts     int
+	blocked      string // see driver.Net.Blocked
+	portsBlocked bool
 }
 
 // observe records the state of a jail at now.

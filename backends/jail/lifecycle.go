@@ -104,7 +104,7 @@ func (m *Manager) recordDeletion(ctx context.Context, w *worker) error {
 	return err
 }
 
-// Shutdown begins to stop all jails gracefully, for a host that is shutting down. It is not
+// Shutdown begins to stop all jails gracefully, dependants first, for a host that is shutting down. It is not
 // recorded, so the next Manager starts them again.
 func (m *Manager) Shutdown(ctx context.Context) error {
 	return m.tasks.Call(ctx, func(context.Context) error {

@@ -10,6 +10,7 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/volume"
+	"github.com/tlspu/keel/backends/jail/volumefs"
 )
 
 // jailMounts finds, makes and removes the mounts below the root of one jail. Where a method takes a
@@ -90,9 +91,30 @@ func (m jailMounts) hasOthers(table map[string]string) bool {
 	return false
 }
 
+// createHostPaths creates the missing directories that the spec asks for.
+func (m jailMounts) createHostPaths() error {
+	for _, v := range m.jail.Spec.Volumes {
+		if !v.Create {
+			continue
+		}
+
+		if err := m.options.Allowed.CheckHostPath(m.jail, v); err != nil {
+			return err
+		}
+
+		if err := volumefs.MakeHostPath(v.HostPath); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
 // mount mounts a volume, unless the operator has withdrawn the permission for its host path.
 func (m jailMounts) mount(ctx context.Context, v apijail.Volume) error {
-	if err := m.options.Allowed.CheckHostPath(m.jail, v.HostPath); err != nil {
+	v.Create = false // it must exist by now
+
+	if err := m.options.Allowed.CheckHostPath(m.jail, v); err != nil {
 		return err
 	}
 

@@ -44,6 +44,7 @@ func (t *target) observe(ctx context.Context) (observation, error) {
 
 	t.history.listErr = err
 	t.history.blocked = l.network.value.Blocked
+	t.history.portsBlocked = l.network.value.PortsBlocked
 	t.seen = observer{jail: t, host: l}.observe()
 
 	return t.seen, nil
@@ -209,8 +210,11 @@ func (o observer) volume(v apijail.Volume) volumeObservation {
 	seen.mounted = &property[bool]{want: new(true), have: &isMounted, err: err}
 	seen.outdated = seen.mounted.drifts() && t.mounts().isOutdated(table, v)
 
-	if v.HostPath == "" {
-		seen.quota = o.quota(volume.Dataset(t.Pool, v.Name), v.Size)
+	if v.IsManaged() {
+		dataset := volume.Dataset(t.Pool, v.Name)
+
+		seen.quota = o.quota(dataset, v.Size)
+		seen.quota.err = errors.Join(seen.quota.err, volume.CheckSource(v, dataset, o.host.datasets.value))
 	}
 
 	return seen

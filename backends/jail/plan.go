@@ -186,7 +186,7 @@ func (p *plan) otherImage() {
 // one.
 func (p *plan) refuseLostVolume() bool {
 	for _, v := range p.seen.volumes {
-		if v.quota.isMissing() && p.t.rec.hasUsed(v.Name) {
+		if v.quota.isMissing() && p.t.rec.hasUsed(v.Name) && !v.Managed {
 			const lost = " had this volume, and it is gone: restore it, or import its pool. " +
 				"For an empty one, delete the jail and apply it again"
 			p.refuse("create volume "+volume.Dataset(p.t.Pool, v.Name), p.t.name()+lost)

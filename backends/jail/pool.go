@@ -36,8 +36,8 @@ type workerPool struct {
 	volumes    *volume.Host
 	throttle   throttle
 
-	rescheduled  wait.Signal // a worker is due before the next regular pass
-	shuttingDown atomic.Bool // see Manager.Shutdown
+	rescheduled   wait.Signal               // a worker is due before the next regular pass
+	shutdownBegan atomic.Pointer[time.Time] // see Manager.Shutdown
 
 	mu      sync.Mutex
 	workers map[string]*worker // by name
@@ -239,9 +239,11 @@ func (p *workerPool) wake(name string) {
 	}
 }
 
+func (p *workerPool) isShuttingDown() bool { return p.shutdownBegan.Load() != nil }
+
 // shutDown makes all jails stop, including those that are applied later.
 func (p *workerPool) shutDown() {
-	p.shuttingDown.Store(true)
+	p.shutdownBegan.CompareAndSwap(nil, new(p.options.Now()))
 
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -34,6 +34,9 @@ type watch struct {
 	unready atomic.Pointer[string]    // why the readiness probe fails, or ""; nil before the first result
 	seen    atomic.Pointer[time.Time] // when the presenceCheck last found it running, or nil
 
+	// passedTrial is set if this start of the command has been probed in a trial.
+	passedTrial bool
+
 	// readyFor is the time.Duration for which the readiness probe has succeeded without a failure.
 	readyFor atomic.Int64
 
@@ -98,6 +101,7 @@ func (p *prober) update(ctx context.Context, previous *watch, t *target) *watch 
 
 	ctx, cancel := context.WithCancel(ctx)
 	w := &watch{record: t.rec, started: t.history.Started, cancel: cancel}
+	w.passedTrial = previous != nil && previous.record.Trial.is(Probing) && previous.started.Equal(w.started)
 	w.grace.Store(int64(t.probeGrace()))
 
 	if !p.tasks.TryStart(func(context.Context) { p.watch(ctx, w) }) {
@@ -150,7 +154,7 @@ func (p *prober) watchReadiness(ctx context.Context, w *watch) {
 			reason = "readiness probe failed: " + err.Error()
 		}
 
-		if err != nil && w.record.Spec.Spec.ReadinessProbe == nil {
+		if err != nil && !w.record.Spec.Spec.ReadinessProbe.HasAction() {
 			reason += " (the image's HEALTHCHECK: see spec.imageHealthcheck)"
 		}
 
@@ -162,6 +166,8 @@ func (p *prober) watchReadiness(ctx context.Context, w *watch) {
 // because a migration may take longer than that allows.
 func (p *prober) watchTrial(ctx context.Context, w *watch) {
 	probe := *w.record.workload().ReadinessProbe()
+	probe.Schedule = ""
+	probe.StartPeriodSeconds = 0
 	probe.PeriodSeconds = 1
 	probe.FailureThreshold = 1
 
@@ -192,32 +198,25 @@ func (p *prober) remaining(w *watch, delay time.Duration) time.Duration {
 	return min(delay, w.started.Add(delay).Sub(p.options.Now()))
 }
 
-// poll runs a probe, and reports each success and each failure from the threshold on. An unhealthy
-// command is probed every second, to notice its recovery early.
-func (p *prober) poll(ctx context.Context, w *watch, probe *apijail.Probe, healthy bool, report func(error)) {
-	threshold := cmp.Or(probe.FailureThreshold, apijail.DefaultProbeFailureThreshold)
-	period := seconds(cmp.Or(probe.PeriodSeconds, apijail.DefaultProbePeriodSeconds))
-	delay := p.remaining(w, seconds(probe.InitialDelaySeconds))
-	failures := 0
+// poll runs a probe on its schedule, and reports the results that count.
+func (p *prober) poll(ctx context.Context, w *watch, check *apijail.Probe, healthy bool, report func(error)) {
+	schedule := probe.NewSchedule(check, healthy)
+	uptime := func() time.Duration { return p.options.Now().Sub(w.started) }
+
+	delay := p.remaining(w, schedule.First())
+	if w.passedTrial && check.FollowsDocker() {
+		delay = 0
+	}
 
 	for wait.Sleep(ctx, delay) == nil {
-		err := p.probeBetweenPauses(ctx, w, probe)
-		if err == nil {
-			failures = 0
-			healthy = true
-		} else {
-			failures++
-			healthy = healthy && failures < threshold
-		}
+		began := uptime()
 
-		if err == nil || !healthy {
+		err := p.probeBetweenPauses(ctx, w, check)
+		if schedule.Record(began, err == nil) {
 			report(err)
 		}
 
-		delay = time.Second
-		if healthy {
-			delay = period
-		}
+		delay = schedule.Pause(uptime())
 	}
 }
 

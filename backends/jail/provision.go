@@ -54,7 +54,15 @@ func (p *provisionPlan) cloneRoot() {
 	image := imageDataset(p.t.Pool, p.t.rec.imageID())
 	quota, _ := cmp.Or(p.spec.Resources.EphemeralStorage, apijail.DefaultEphemeralStorage).Bytes()
 
-	clone := func(ctx context.Context) error { return datasets.Clone(ctx, image, root, quota) }
+	clone := func(ctx context.Context) error {
+		// Only now: a directory that is missing after a reboot may be on a disk that was not mounted.
+		if err := p.t.mounts().createHostPaths(); err != nil {
+			return err
+		}
+
+		return datasets.Clone(ctx, image, root, quota)
+	}
+
 	undo := func(ctx context.Context) error { return ignore(datasets.Destroy(ctx, root), driver.ErrNotFound) }
 
 	affected := []drift.Path{{fieldDataset}, {fieldImage}, {fieldQuota}}
@@ -220,7 +228,7 @@ func (p *provisionPlan) volumes() {
 
 func (p *provisionPlan) mount(ctx context.Context, v apijail.Volume) error {
 	t := p.t
-	if v.HostPath == "" && !t.rec.hasUsed(v.Name) {
+	if v.IsManaged() && !t.rec.hasUsed(v.Name) {
 		next := t.rec
 		next.UsedVolumes = append(slices.Clip(next.UsedVolumes), v.Name)
 		if err := t.save(ctx, next); err != nil {
@@ -249,6 +257,10 @@ func (p *provisionPlan) volumeSize(field string, v volumeObservation) {
 	}
 
 	p.try(field, "create volume "+dataset, writes(at...), func(ctx context.Context) error {
+		if v.Managed {
+			return t.workers.volumes.Catalog.Adopt(ctx, v.Name, v.HostPath)
+		}
+
 		size, _ := v.Size.Bytes() // records are valid
 
 		return t.workers.volumes.Catalog.Create(ctx, v.Name, size, func(dir string) error {

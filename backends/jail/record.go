@@ -206,11 +206,11 @@ func (r Record) imageID() string {
 	return r.Spec.Spec.Image
 }
 
-// managedVolumes returns the names of the volumes that are not directories of the host.
+// managedVolumes returns the names of the volumes that can have snapshots.
 func (r Record) managedVolumes() []string {
 	var names []string
 	for _, v := range r.Spec.Spec.Volumes {
-		if v.HostPath == "" {
+		if v.IsManaged() {
 			names = append(names, v.Name)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/image"
@@ -40,7 +41,7 @@ func unreadable(err error) *entry {
 func (m *Manager) Status() []jailapi.JailStatus {
 	entries := m.registry.all()
 	now := m.options.Now()
-	shuttingDown := m.workers.shuttingDown.Load()
+	shuttingDown := m.workers.isShuttingDown()
 
 	list := make([]jailapi.JailStatus, len(entries))
 	for i, s := range entries {
@@ -57,7 +58,7 @@ func (m *Manager) StatusOf(name string) (status jailapi.JailStatus, exists bool)
 		return status, false
 	}
 
-	return s.statusAt(m.options.Now(), m.since, m.workers.shuttingDown.Load()), true
+	return s.statusAt(m.options.Now(), m.since, m.workers.isShuttingDown()), true
 }
 
 // statusAt adds what changes between two runs to the status.
@@ -85,6 +86,7 @@ func (s *entry) statusAt(now, agentStarted time.Time, shuttingDown bool) jailapi
 	case s.record.workload().ReadinessProbe() != nil:
 		var probed bool
 		status.Message, probed = s.watch.readiness()
+		status.Unhealthy = status.Message != "" && probed && s.record.workload().ReadinessProbe().FollowsDocker()
 		status.Stale = !probed && status.StartedAt != nil && status.StartedAt.Before(agentStarted)
 	}
 
@@ -162,7 +164,15 @@ func (t *target) status() jailapi.JailStatus {
 
 	// Another firewall may be why the command keeps exiting.
 	if s.Running || s.Phase == jailapi.BackOff {
-		s.Warning = report.JoinMessages(t.history.blocked, t.rec.volumeWarning())
+		s.Warning = report.JoinMessages(t.history.blocked, t.dnsWarning, t.rec.volumeWarning())
+	}
+
+	isPublic := func(port apijail.Port) bool { return !port.OnLoopback() }
+	if s.Ready && t.history.portsBlocked && slices.ContainsFunc(t.rec.Spec.Spec.Ports, isPublic) {
+		s.Ready = false
+		s.Blocked = true
+		s.Message = t.history.blocked
+		s.Warning = t.rec.volumeWarning()
 	}
 
 	if t.rec.Image != nil {

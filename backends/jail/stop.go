@@ -19,7 +19,13 @@ func (p *plan) stop() (done bool, err error) {
 	passed := t.Now().Sub(t.stopping.signalled)
 
 	switch {
-	case !p.seen.command.alive || grace == 0 || t.rec.Trial.is(Reverting):
+	case !p.seen.command.alive || t.rec.Trial.is(Reverting):
+		return true, nil
+
+	case t.stopping.signalled.IsZero() && t.awaitsDependants(grace):
+		return false, obstacle{reason: "the dependants of " + t.name() + " stop first", transient: true}.wait(t.Now())
+
+	case grace == 0:
 		return true, nil
 
 	case t.stopping.signalled.IsZero():

@@ -38,6 +38,7 @@ type target struct {
 	lastErr  error       // of the last run that did more than wait
 
 	managedSince time.Time
+	dnsWarning   string // from when the jail was created
 
 	// successorErr is why a replacement was abandoned after the jail had stopped. It prevents another
 	// attempt until the next request.

@@ -174,7 +174,7 @@ func (a *admission) checkTrial(old, wanted Record) error {
 	}
 
 	sameMount := func(a, b apijail.Volume) bool {
-		return a.Name == b.Name && a.MountPath == b.MountPath && a.HostPath == b.HostPath
+		return a.Name == b.Name && a.MountPath == b.MountPath && a.HostPath == b.HostPath && a.Managed == b.Managed
 	}
 
 	isTrial := old.Spec != nil && wanted.asksForTrial(old)

@@ -213,7 +213,7 @@ func (w *worker) ensure(ctx context.Context) drift.Result {
 
 	w.target.run = runState{
 		regular:    w.regular,
-		shutdown:   w.pool.shuttingDown.Load(),
+		shutdown:   w.pool.isShuttingDown(),
 		evicted:    w.pool.volumes.Guard.Evicts(volumesOf(w.target.rec.withNext())),
 		watch:      w.watch,
 		beforeStep: beforeStep,

@@ -62,12 +62,32 @@ func (t *target) config() (driver.Config, error) {
 		c.Files = append(c.Files, driver.File{Path: "/etc/hostname", Content: c.Hostname + "\n", Mode: 0o644})
 	}
 
-	content, err := naming.ResolvConf(spec.DNSConfig, t.ResolvConfs)
-	if content != "" && needsDefault("/etc/resolv.conf") {
-		c.Files = append(c.Files, driver.File{Path: "/etc/resolv.conf", Content: content, Mode: 0o644})
+	dns, err := t.dns()
+	c.Resolver = dns.Resolver
+
+	t.dnsWarning = ""
+	if dns.ResolvConf == "" && t.Driver.OS == "freebsd" && len(t.ResolvConfs) > 0 {
+		t.dnsWarning = "the host has no name server that a jail can reach: set spec.dnsConfig"
+	}
+
+	if dns.ResolvConf != "" && needsDefault("/etc/resolv.conf") {
+		c.Files = append(c.Files, driver.File{Path: "/etc/resolv.conf", Content: dns.ResolvConf, Mode: 0o644})
 	}
 
 	return c, err
+}
+
+func (t *target) dns() (naming.DNS, error) {
+	switch {
+	case t.Driver.Maintain == nil, t.HostsDir == "": // a temporary copy must reach nothing
+		content, err := naming.ResolvConf(t.rec.Spec.Spec.DNSConfig, t.ResolvConfs)
+
+		return naming.DNS{ResolvConf: content}, err
+	case t.rec.isStandalone():
+		return namesOf(t.rec).DNS(t.HostsDir, t.ResolvConfs)
+	default:
+		return namesOf(t.rec).DNS("", t.ResolvConfs)
+	}
 }
 
 // Command returns the user, environment and directory of a jail's command, for running

@@ -9,6 +9,9 @@ components:
                     type: string
                 backoff:
                     $ref: '#/components/schemas/Backoff'
+                blocked:
+                    description: Blocked is set if the jail is not ready because another firewall drops the traffic to its ports.
+                    type: boolean
                 changed:
                     description: the record or the host
                     type: boolean
@@ -74,6 +77,9 @@ components:
                     items:
                         $ref: '#/components/schemas/Step'
                     type: array
+                unhealthy:
+                    description: Unhealthy is set once a probe on Docker's schedule has used up its retries, until it succeeds again.
+                    type: boolean
                 volumes:
                     items:
                         $ref: '#/components/schemas/MountedState'
@@ -156,6 +162,10 @@ components:
             required:
                 - bytes
                 - due
+            type: object
+        Change:
+            properties: {}
+            required: []
             type: object
         Comparison:
             description: 'A Comparison is the response of DiffJail: both sides, and what PutJail would do.'
@@ -268,6 +278,16 @@ components:
                 - jails
                 - name
             type: object
+        Ingress:
+            properties:
+                expires:
+                    format: date-time
+                    type: string
+                lastError:
+                    type: string
+            required:
+                - lastError
+            type: object
         JailStatus:
             description: A JailStatus is what the agent knew about a jail after its last run.
             properties:
@@ -276,6 +296,9 @@ components:
                     type: string
                 backoff:
                     $ref: '#/components/schemas/Backoff'
+                blocked:
+                    description: Blocked is set if the jail is not ready because another firewall drops the traffic to its ports.
+                    type: boolean
                 failedUpdate:
                     description: FailedUpdate explains why the jail has returned to its previous version. It stays until the next apply.
                     type: string
@@ -334,6 +357,9 @@ components:
                 startedAt:
                     format: date-time
                     type: string
+                unhealthy:
+                    description: Unhealthy is set once a probe on Docker's schedule has used up its retries, until it succeeds again.
+                    type: boolean
                 volumes:
                     items:
                         $ref: '#/components/schemas/MountedState'
@@ -791,6 +817,165 @@ paths:
                                 $ref: '#/components/schemas/Error'
                     description: An error
             summary: PruneImages removes the pulled images that no jail uses, and unfinished downloads
+    /ingresses:
+        get:
+            description: ""
+            responses:
+                "200":
+                    content:
+                        application/json:
+                            schema:
+                                items:
+                                    $ref: '#/components/schemas/Ingress'
+                                type: array
+                        application/yaml:
+                            schema:
+                                items:
+                                    $ref: '#/components/schemas/Ingress'
+                                type: array
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: ""
+    /ingresses/{name}:
+        delete:
+            description: ""
+            parameters:
+                - in: path
+                  name: name
+                  required: true
+                  schema:
+                    type: string
+            responses:
+                "200":
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Change'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Change'
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: ""
+        get:
+            description: ""
+            parameters:
+                - in: path
+                  name: name
+                  required: true
+                  schema:
+                    type: string
+            responses:
+                "200":
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Ingress'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Ingress'
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: ""
+        put:
+            description: ""
+            parameters:
+                - in: path
+                  name: name
+                  required: true
+                  schema:
+                    type: string
+            requestBody:
+                content:
+                    application/json:
+                        schema:
+                            $ref: ingress.schema.json
+                    application/yaml:
+                        schema:
+                            $ref: ingress.schema.json
+                required: true
+            responses:
+                "200":
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Change'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Change'
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: ""
+    /ingresses/{name}/diff:
+        post:
+            description: ""
+            parameters:
+                - in: path
+                  name: name
+                  required: true
+                  schema:
+                    type: string
+            requestBody:
+                content:
+                    application/json:
+                        schema:
+                            $ref: ingress.schema.json
+                    application/yaml:
+                        schema:
+                            $ref: ingress.schema.json
+                required: true
+            responses:
+                "200":
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Comparison'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Comparison'
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: ""
     /jails:
         get:
             description: GetJails lists []JailStatus, sorted by name.

@@ -127,7 +127,8 @@ func testPrivatePorts(node, peer host) {
 	}
 
 	peer.sh("ip addr add 127.0.0.1/8 dev lo")
-	node.prints("keel delete jail/private --wait; sysctl -n net.ipv4.conf.keel0.route_localnet", "\n0$")
+	node.prints("sysctl -n net.ipv4.conf.keel0.route_localnet", "^0$")
+	node.fails("keel delete jail/private --wait >/dev/null; ss -Hltn | grep ':81 '", "^$")
 }
 
 const inEarly = "nsenter --net=/run/keel-jails/jails/keel-early/netns "

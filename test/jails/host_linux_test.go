@@ -231,11 +231,15 @@ func pushImage(h host, network *machine.Switch, variable, tag string) {
 	config.Env = append(slices.Clip(config.Env), "TAG="+variable)
 	layer, err := image.layer()
 	h.must(err)
+	pushLayers(h, network, "library/"+tag, config, layer)
+}
+
+func pushLayers(h host, network *machine.Switch, tag string, config v1.Config, layers ...v1.Layer) {
 	img, err := mutate.ConfigFile(empty.Image, &v1.ConfigFile{OS: "linux", Architecture: runtime.GOARCH, Config: config})
 	h.must(err)
-	img, err = mutate.AppendLayers(img, layer)
+	img, err = mutate.AppendLayers(img, layers...)
 	h.must(err)
-	ref, err := name.ParseReference(registry + "/library/" + tag)
+	ref, err := name.ParseReference(registry + "/" + tag)
 	h.must(err)
 	h.must(remote.Write(ref, img, remote.WithAuth(&authn.Basic{Username: "ops", Password: "secret"}),
 		remote.WithTransport(&http.Transport{DialContext: network.DialContext, TLSClientConfig: &tls.Config{InsecureSkipVerify: true}})))
@@ -245,24 +249,24 @@ var images = map[string]struct {
 	layer  func() (v1.Layer, error)
 	config v1.Config
 }{
-	"busybox": {loadLayer("busybox"), v1.Config{User: "nobody", WorkingDir: "/tmp"}},
-	"cache":   {loadLayer("busybox"), v1.Config{Volumes: map[string]struct{}{"/cache": {}}}},
-	"nginx":   {loadLayer("nginx"), v1.Config{Cmd: []string{"nginx", "-g", "daemon off;"}, StopSignal: "SIGQUIT"}},
-	"checked": {loadLayer("nginx"), v1.Config{Healthcheck: &v1.HealthConfig{
+	"busybox": {loadLayer("jails-root", "busybox"), v1.Config{User: "nobody", WorkingDir: "/tmp"}},
+	"cache":   {loadLayer("jails-root", "busybox"), v1.Config{Volumes: map[string]struct{}{"/cache": {}}}},
+	"nginx":   {loadLayer("jails-root", "nginx"), v1.Config{Cmd: []string{"nginx", "-g", "daemon off;"}, StopSignal: "SIGQUIT"}},
+	"checked": {loadLayer("jails-root", "nginx"), v1.Config{Healthcheck: &v1.HealthConfig{
 		Test:     []string{"CMD-SHELL", "test ! -e /broken"},
 		Interval: 5 * time.Second,
 		Timeout:  3 * time.Second,
 		Retries:  4,
 	}}},
-	"postgres": {loadLayer("postgres"), v1.Config{
+	"postgres": {loadLayer("jails-root", "postgres"), v1.Config{
 		Entrypoint: []string{"docker-entrypoint.sh"}, Cmd: []string{"postgres"}, Env: []string{"PGDATA=/var/lib/postgresql/data"}, StopSignal: "SIGINT",
 	}},
 }
 
 // loadLayer decompresses in another process, because that is very slow under the race detector.
-func loadLayer(name string) func() (v1.Layer, error) {
+func loadLayer(part, name string) func() (v1.Layer, error) {
 	return sync.OnceValues(func() (v1.Layer, error) {
-		path := parts.Dir("jails-root") + "/images/" + name + ".tar.gz"
+		path := parts.Dir(part) + "/images/" + name + ".tar.gz"
 		data, readErr := os.ReadFile(path)
 		sum, err := exec.Command("sh", "-c", `zcat "$0" | sha256sum`, path).Output()
 		diffID := v1.Hash{Algorithm: "sha256", Hex: fmt.Sprintf("%.64s", sum)}

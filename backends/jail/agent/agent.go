@@ -22,7 +22,10 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/driver/linux"
 	"github.com/tlspu/keel/backends/jail/image"
+	"github.com/tlspu/keel/backends/jail/ingress"
 	"github.com/tlspu/keel/backends/jail/member"
+	"github.com/tlspu/keel/backends/jail/proxy"
+	"github.com/tlspu/keel/backends/jail/rootfs"
 	"github.com/tlspu/keel/backends/jail/supervisor"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/daemon"
@@ -46,6 +49,9 @@ type agent struct {
 	server  *daemon.Server
 	socket  net.Listener
 	close   []func() // in reverse order
+
+	nginx     *ingress.Controller
+	ingresses *ingress.Standalone // empty in a cluster
 
 	member       *member.Member // nil on a standalone host
 	nodeListener net.Listener
@@ -78,9 +84,7 @@ func (a *agent) listen(ctx context.Context, s settings) (err error) {
 		return a.manager.Volumes.Backups.Statuses(ctx)
 	}))
 
-	if a.member != nil {
-		registry.MustRegister(a.member.Ingress.Metrics())
-	}
+	registry.MustRegister(a.nginx.Metrics())
 
 	a.server, err = daemon.Monitor(
 		ctx,
@@ -194,6 +198,9 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 		return err
 	}
 
+	allowed.Private = realPaths(dir, filepath.Dir(s.Socket), linux.RunDir, "/etc/keel")
+	a.ingresses = ingress.OpenStandalone(state)
+
 	membership, err := a.join(ctx, s.clusterSettings, dir, node)
 	if err != nil {
 		return err
@@ -236,11 +243,28 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 
 	a.metrics = newMetrics(a.manager)
 
-	if membership == nil {
-		return nil
+	a.nginx, err = a.openIngress(ctx, s.ingressSettings, dir, membership != nil)
+	if err != nil || membership == nil {
+		return err
 	}
 
-	return a.openMember(ctx, *membership, s.ingressSettings, dir)
+	return a.openMember(*membership)
+}
+
+// realPaths resolves the symlinks in the existing part of each path.
+func realPaths(paths ...string) (resolved []string) {
+	for _, path := range paths {
+		path, _ = filepath.Abs(path) // without a working directory, the agent fails elsewhere
+		existing := rootfs.ExistingPart(path)
+
+		if target, err := filepath.EvalSymlinks(existing); err == nil {
+			path = filepath.Join(target, strings.TrimPrefix(path, existing))
+		}
+
+		resolved = append(resolved, path)
+	}
+
+	return resolved
 }
 
 // lockLinuxHost excludes other agents. Bridges, cgroups and the firewall belong to the host, whatever
@@ -257,14 +281,10 @@ func (a *agent) lockLinuxHost(ctx context.Context) error {
 }
 
 // openMember sets up the parts that only the node of a cluster has.
-func (a *agent) openMember(ctx context.Context, o member.Options, s ingressSettings, dir string) (err error) {
+func (a *agent) openMember(o member.Options) (err error) {
 	o.Manager = a.manager
 	o.Images = a.images
-
-	o.Ingress, err = a.openIngress(ctx, s, dir)
-	if err != nil {
-		return err
-	}
+	o.Ingress = a.nginx
 
 	a.member, err = member.New(o)
 
@@ -307,6 +327,8 @@ func (a *agent) openDriver(ctx context.Context, open driverFactory, s settings, 
 		State: state,
 		Dir:   dir,
 		Now:   a.env.Now,
+
+		OpenProxy: func(dir string) (proxy.Process, error) { return a.openProxyProcess(ctx, dir) },
 	})
 	if err != nil {
 		return err
@@ -439,12 +461,22 @@ func (a *agent) run(ctx context.Context) error {
 		images:  a.images,
 		now:     a.env.Now,
 		timeout: jailapi.ResponseTimeout - 2*time.Second,
+
+		ingresses: ingressHandlers{
+			stored:    a.ingresses,
+			manager:   a.manager,
+			nginx:     a.nginx,
+			inCluster: a.member != nil,
+			now:       a.env.Now,
+		},
 	}
 
 	handlers := api.handlers(running)
 	a.server.Add("socket", a.socket, api.local(handlers))
 
 	var others sync.WaitGroup
+	others.Go(func() { a.maintain(running) })
+
 	if a.member != nil {
 		a.server.AddTLS(
 			"advertise-addr",
@@ -454,6 +486,8 @@ func (a *agent) run(ctx context.Context) error {
 		)
 
 		others.Go(func() { a.member.Run(running) })
+	} else {
+		others.Go(func() { a.ingresses.Run(running, a.manager, a.nginx) })
 	}
 
 	err := a.server.Run(running, func(ctx context.Context) error {
@@ -480,6 +514,8 @@ func (a *agent) run(ctx context.Context) error {
 
 // report logs the result of a run: each change, and an error or a wait once.
 func (a *agent) report(r drift.Result) {
+	a.ingresses.JailsChanged()
+
 	log := a.log.With("target", r.Target)
 	for _, o := range r.Steps {
 		if o.Changed && !o.Undone {

@@ -50,8 +50,9 @@ func testHostIn(t testing.TB, dir string) *testHost {
 		Subnet: "10.77.0.0/22", MaxImageSize: "1G", RegistryTimeout: time.Minute,
 		stateSettings: stateSettings{StateDir: filepath.Join(dir, "state"), Pool: "tank"}, Driver: "memory", Socket: filepath.Join(dir, "run", "agent.sock"),
 		NodeID: "test", MaxConnections: 64, MetricsAddr: "0", HealthAddr: "0",
-		KeepSnapshots: 1,
-		BackupPause:   time.Second,
+		KeepSnapshots:   1,
+		ingressSettings: defaultIngress(),
+		BackupPause:     time.Second,
 	}}
 }
 

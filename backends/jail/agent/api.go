@@ -30,6 +30,8 @@ type api struct {
 	now      func() time.Time
 	timeout  time.Duration // for a bounded response
 	commands sync.RWMutex  // read-locked by each exec, write-locked at shutdown
+
+	ingresses ingressHandlers
 }
 
 // handlers returns the implementation of each endpoint. Logs and commands end with ctx.
@@ -76,6 +78,12 @@ func (a *api) handlers(ctx context.Context) map[string]handler {
 		jailapi.PutSecret:    buffered(secrets.put),
 		jailapi.DiffSecret:   buffered(secrets.diff),
 		jailapi.DeleteSecret: buffered(secrets.remove),
+
+		jailapi.GetIngresses:  buffered(a.ingresses.list),
+		jailapi.GetIngress:    buffered(a.ingresses.get),
+		jailapi.PutIngress:    buffered(a.ingresses.put),
+		jailapi.DiffIngress:   buffered(a.ingresses.diff),
+		jailapi.DeleteIngress: buffered(a.ingresses.remove),
 
 		jailapi.GetVolumes:     buffered(volumes.list),
 		jailapi.GetVolume:      buffered(volumes.get),

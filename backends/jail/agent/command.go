@@ -90,7 +90,7 @@ memory driver simulates a host and needs no privileges.`,
 
 			return a.run(ctx)
 		},
-	}, preflightCommand(), memoryCommand(), enterCommand(), proxyCommand()}
+	}, preflightCommand(), memoryCommand(), enterCommand(), proxyCommand(), consoleCommand()}
 }
 
 func enterCommand() plugin.Command {

@@ -9,6 +9,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver/freebsd"
 	"github.com/tlspu/keel/backends/jail/driver/linux"
 	"github.com/tlspu/keel/backends/jail/driver/memory"
+	"github.com/tlspu/keel/backends/jail/proxy"
 	"github.com/tlspu/keel/backends/jail/supervisor"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
@@ -23,6 +24,8 @@ type driverOptions struct {
 	State *host.Tree             // the directory of the agent
 	Dir   string                 // the path of State
 	Now   func() time.Time
+
+	OpenProxy func(dir string) (proxy.Process, error)
 }
 
 // An driverFactory returns the driver of a host. It changes nothing in jails.
@@ -49,7 +52,23 @@ func drivers() *plugin.Registry[driverFactory] {
 	})
 
 	r.Register("linux", func(h driverOptions) (driver.Driver, error) {
-		return linux.New(linux.Options{DataDir: h.Dir + "/data", RunDir: linux.RunDir, Runs: h.Runs})
+		self, err := os.Executable()
+		if err != nil {
+			return driver.Driver{}, err
+		}
+
+		local, err := h.OpenProxy(localProxyDir)
+		if err != nil {
+			return driver.Driver{}, err
+		}
+
+		return linux.New(linux.Options{
+			DataDir:    h.Dir + "/data",
+			RunDir:     linux.RunDir,
+			Runs:       h.Runs,
+			Console:    []string{self, "jail-agent", "console"},
+			ServeLocal: local.ServeLocal,
+		})
 	})
 
 	r.Register("memory", func(h driverOptions) (driver.Driver, error) {

@@ -78,8 +78,10 @@ func (s ingressSettings) acmeOptions(ctx context.Context) (o acme.Options, err e
 	return o, err
 }
 
-// openIngress returns the controller of a cluster node. The Manager must exist.
-func (a *agent) openIngress(ctx context.Context, s ingressSettings, dir string) (*ingress.Controller, error) {
+// openIngress returns the controller of nginx. The Manager must exist.
+func (a *agent) openIngress(
+	ctx context.Context, s ingressSettings, dir string, inCluster bool,
+) (*ingress.Controller, error) {
 	resources := apijail.Resources{CPU: apijail.CPU(s.IngressCPU), Memory: apijail.Memory(s.IngressMemory)}
 
 	// A state directory that cannot be mounted only matters once the node has an Ingress.
@@ -111,17 +113,23 @@ func (a *agent) openIngress(ctx context.Context, s ingressSettings, dir string) 
 		return nil, err
 	}
 
-	return ingress.New(ingress.Options{
-		Jail:             ingress.JailSpec(a.drv.OS, s.IngressImage, dir+"/ingress", resources),
-		Files:            files,
-		Manager:          a.manager,
-		Jails:            a.drv.Jails,
-		Certificates:     acme.NewManager(certificates),
-		ShortenKeepAlive: a.drv.ShortenKeepAlive,
-		Unsupported:      a.drv.NoIngress,
-		Log:              a.log,
-		Now:              a.env.Now,
-	}), nil
+	options := ingress.Options{
+		Jail:         ingress.JailSpec(a.drv.OS, s.IngressImage, dir+"/ingress", resources),
+		Files:        files,
+		Manager:      a.manager,
+		Jails:        a.drv.Jails,
+		Certificates: acme.NewManager(certificates),
+		CheckPort:    a.drv.CheckPort,
+		Unsupported:  a.drv.NoIngress,
+		Log:          a.log,
+		Now:          a.env.Now,
+	}
+
+	if inCluster {
+		options.ShortenKeepAlive = a.drv.ShortenKeepAlive
+	}
+
+	return ingress.New(options), nil
 }
 
 func (a *agent) openPrivate(dir string) (*host.Tree, error) {

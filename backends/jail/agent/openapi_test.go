@@ -14,6 +14,7 @@ import (
 
 	"gopkg.in/yaml.v3"
 
+	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/test/golden"
@@ -26,23 +27,29 @@ var bodies = map[string]struct {
 	request   any
 	responses map[string]any // by status; nil: no body, or text
 }{
-	jailapi.PutJail:      {apijail.Jail{}, map[string]any{"200": jailapi.Applied{}, "202": jailapi.Applied{}}},
-	jailapi.GetJails:     {nil, map[string]any{"200": []jailapi.JailStatus{}}},
-	jailapi.GetJail:      {nil, map[string]any{"200": jailapi.JailStatus{}}},
-	jailapi.DeleteJail:   {nil, map[string]any{"200": nil, "202": jailapi.JailStatus{}}},
-	jailapi.DiffJail:     {apijail.Jail{}, map[string]any{"200": jailapi.Comparison{}}},
-	jailapi.GetLogs:      {nil, map[string]any{"200": nil}},
-	jailapi.ExecJail:     {jailapi.Exec{}, map[string]any{"101": nil}},
-	jailapi.StopJail:     {nil, map[string]any{"200": jailapi.Applied{}, "202": jailapi.Applied{}}},
-	jailapi.StartJail:    {nil, map[string]any{"200": jailapi.Applied{}, "202": jailapi.Applied{}}},
-	jailapi.RestartJail:  {nil, map[string]any{"200": jailapi.Applied{}, "202": jailapi.Applied{}}},
-	jailapi.Shutdown:     {nil, map[string]any{"200": nil}},
-	jailapi.GetUsage:     {nil, map[string]any{"200": []jailapi.Usage{}}},
-	jailapi.GetImages:    {nil, map[string]any{"200": []jailapi.Image{}}},
-	jailapi.PullImage:    {nil, map[string]any{"200": jailapi.Progress{}}},
-	jailapi.ImportImage:  {nil, map[string]any{"200": nil}},
-	jailapi.PruneImages:  {nil, map[string]any{"200": jailapi.Pruned{}}},
-	jailapi.DeleteImage:  {nil, map[string]any{"200": nil}},
+	jailapi.PutJail:       {apijail.Jail{}, map[string]any{"200": jailapi.Applied{}, "202": jailapi.Applied{}}},
+	jailapi.GetJails:      {nil, map[string]any{"200": []jailapi.JailStatus{}}},
+	jailapi.GetJail:       {nil, map[string]any{"200": jailapi.JailStatus{}}},
+	jailapi.DeleteJail:    {nil, map[string]any{"200": nil, "202": jailapi.JailStatus{}}},
+	jailapi.DiffJail:      {apijail.Jail{}, map[string]any{"200": jailapi.Comparison{}}},
+	jailapi.GetLogs:       {nil, map[string]any{"200": nil}},
+	jailapi.ExecJail:      {jailapi.Exec{}, map[string]any{"101": nil}},
+	jailapi.StopJail:      {nil, map[string]any{"200": jailapi.Applied{}, "202": jailapi.Applied{}}},
+	jailapi.StartJail:     {nil, map[string]any{"200": jailapi.Applied{}, "202": jailapi.Applied{}}},
+	jailapi.RestartJail:   {nil, map[string]any{"200": jailapi.Applied{}, "202": jailapi.Applied{}}},
+	jailapi.Shutdown:      {nil, map[string]any{"200": nil}},
+	jailapi.GetUsage:      {nil, map[string]any{"200": []jailapi.Usage{}}},
+	jailapi.GetImages:     {nil, map[string]any{"200": []jailapi.Image{}}},
+	jailapi.PullImage:     {nil, map[string]any{"200": jailapi.Progress{}}},
+	jailapi.ImportImage:   {nil, map[string]any{"200": nil}},
+	jailapi.PruneImages:   {nil, map[string]any{"200": jailapi.Pruned{}}},
+	jailapi.DeleteImage:   {nil, map[string]any{"200": nil}},
+	jailapi.PutIngress:    {apijail.Ingress{}, map[string]any{"200": clusterapi.Change{}}},
+	jailapi.DiffIngress:   {apijail.Ingress{}, map[string]any{"200": jailapi.Comparison{}}},
+	jailapi.GetIngresses:  {nil, map[string]any{"200": []clusterapi.Ingress{}}},
+	jailapi.GetIngress:    {nil, map[string]any{"200": clusterapi.Ingress{}}},
+	jailapi.DeleteIngress: {nil, map[string]any{"200": clusterapi.Change{}}},
+
 	jailapi.PutSecret:    {apijail.Secret{}, map[string]any{"200": jailapi.SecretChange{}}},
 	jailapi.DiffSecret:   {apijail.Secret{}, map[string]any{"200": jailapi.Comparison{}}},
 	jailapi.GetSecrets:   {nil, map[string]any{"200": []jailapi.SecretStatus{}}},
@@ -131,6 +138,8 @@ func (s schemas) of(t reflect.Type) object {
 	switch {
 	case t == reflect.TypeFor[apijail.Jail]():
 		return object{"$ref": "jail.schema.json"}
+	case t == reflect.TypeFor[apijail.Ingress]():
+		return object{"$ref": "ingress.schema.json"}
 	case t == reflect.TypeFor[apijail.Secret]():
 		return object{"$ref": "secret.schema.json"}
 	case t == reflect.TypeFor[time.Time]():

@@ -7,14 +7,17 @@ import (
 	"net"
 	"os"
 	"runtime"
+	"time"
 
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/driver/linux"
 	"github.com/tlspu/keel/backends/jail/member"
 	"github.com/tlspu/keel/backends/jail/proxy"
 	"github.com/tlspu/keel/backends/jail/supervisor"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/wait"
 )
 
 func proxyCommand() plugin.Command {
@@ -22,8 +25,8 @@ func proxyCommand() plugin.Command {
 		Name:    "jail-agent proxy",
 		Hidden:  true,
 		Args:    "SOCKET VERSION",
-		Summary: "serve the virtual IPs and DNS of a node",
-		Long:    "The agent of a cluster node starts this process, so that connections to services\nsurvive a restart of the agent.",
+		Summary: "serve virtual IPs, DNS and local ports",
+		Long:    "The agent starts this process, so that DNS and the connections that it relays\nsurvive a restart of the agent.",
 		Example: "  keel jail-agent proxy /var/db/keel/proxy/admin v1.0.0",
 		Run: func(ctx context.Context, env plugin.Env, _ any) error {
 			if len(env.Args) != 2 {
@@ -39,7 +42,11 @@ func proxyCommand() plugin.Command {
 
 const (
 	proxyDir    = "/proxy"
-	proxySocket = proxyDir + "/admin"
+	proxySocket = proxyDir + adminSocket
+	adminSocket = "/admin"
+
+	// localProxyDir is that of the process for driver.Local, which ends with the boot like the jails.
+	localProxyDir = linux.RunDir + "/proxy"
 )
 
 // openProxy returns the service proxy. That of a simulated host runs in this process.
@@ -50,23 +57,28 @@ func (a *agent) openProxy(ctx context.Context, stateDir string) (member.Proxy, e
 		return p, nil
 	}
 
+	return a.openProxyProcess(ctx, stateDir+proxyDir)
+}
+
+// openProxyProcess returns the proxy that has its socket and its output in dir. It starts on demand.
+func (a *agent) openProxyProcess(ctx context.Context, dir string) (proxy.Process, error) {
 	self, err := os.Executable()
 	if err != nil {
-		return nil, err
+		return proxy.Process{}, err
 	}
 
-	if err := makeDir(stateDir + proxyDir); err != nil {
-		return nil, err
+	if err := makeDir(dir); err != nil {
+		return proxy.Process{}, err
 	}
 
-	runs, err := supervisor.Open(ctx, stateDir+proxyDir)
+	runs, err := supervisor.Open(ctx, dir)
 	if err != nil {
-		return nil, err
+		return proxy.Process{}, err
 	}
 
 	a.close = append(a.close, func() { _ = runs.Close() })
 	const name = "process"
-	socket := stateDir + proxySocket
+	socket := dir + adminSocket
 
 	// Development builds share one version, but must not share a process that lacks a setting.
 	version := fmt.Sprintf("%s+%d", a.env.Version, apijail.CapabilityVersion)
@@ -76,7 +88,7 @@ func (a *agent) openProxy(ctx context.Context, stateDir string) (member.Proxy, e
 		Version: version,
 		Output:  func() string { return runs.LastLines(name) },
 		Start: func(ctx context.Context) error {
-			a.log.Info("starting the service proxy")
+			a.log.Info("starting the service proxy", "socket", socket)
 
 			// The agent names the version, because the file may have been upgraded since it started.
 			return runs.Start(ctx, name, []string{self, "jail-agent", "proxy", socket, version}, detach)
@@ -92,4 +104,19 @@ func detach(ctx context.Context, argv []string) error {
 
 	_, err := command.Exec{}.Run(ctx, command.Cmd{Argv: append([]string{program, "-f"}, argv...)})
 	return err
+}
+
+// maintain calls the driver's Maintain until ctx is done.
+func (a *agent) maintain(ctx context.Context) {
+	logged := ""
+
+	for a.drv.Maintain != nil && ctx.Err() == nil {
+		problem := report.OneLine(a.drv.Maintain(ctx))
+		if problem != "" && problem != logged && ctx.Err() == nil {
+			a.log.Error("cannot serve the DNS and the local ports of jails", "err", problem)
+		}
+
+		logged = problem
+		_ = wait.Sleep(ctx, time.Second) // the loop checks ctx
+	}
 }

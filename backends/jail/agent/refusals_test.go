@@ -3,9 +3,11 @@ package agent
 import (
 	"errors"
 	"fmt"
+	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -18,6 +20,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/ingress"
 	"github.com/tlspu/keel/backends/jail/member"
 	"github.com/tlspu/keel/core/pki"
+	"github.com/tlspu/keel/core/plugin"
 )
 
 func TestAPI_refusesWithoutQuotingSecrets(t *testing.T) {
@@ -141,5 +144,43 @@ func TestResolveImage_quotesNoLogin(t *testing.T) {
 	_, _, err := imageHandlers{}.resolve(t.Context(), request{body: []byte("hunter2")})
 	if fmt.Sprint(err) != "the body is not a list of registry logins" {
 		t.Errorf("got %v", err)
+	}
+}
+
+func TestJoin_refusesToDropTheIngressesOfTheHost(t *testing.T) {
+	s := newTestHost(t)
+
+	a, err := open(t.Context(), plugin.Env{Log: slog.New(slog.DiscardHandler), Now: time.Now}, s.settings)
+	s.must(err)
+	defer a.release()
+	s.must(a.socket.Close())
+
+	_, err = a.ingresses.Apply(t.Context(), &apijail.Ingress{})
+	s.must(err)
+
+	_, err = a.join(t.Context(), clusterSettings{Token: "any"}, t.TempDir(), "a")
+	if !strings.Contains(fmt.Sprint(err), "delete them first") {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestOpen_keepsProjectsOutOfItsOwnDirectories(t *testing.T) {
+	s := newTestHost(t)
+
+	a, err := open(t.Context(), plugin.Env{Log: slog.New(slog.DiscardHandler), Now: time.Now}, s.settings)
+	s.must(err)
+	defer a.release()
+	s.must(a.socket.Close())
+
+	for _, dir := range []string{s.settings.StateDir, filepath.Dir(s.settings.Socket)} {
+		j, err := readJail("web", fmt.Appendf(nil, `{apiVersion: keel/v1, kind: Jail, metadata: {name: web}, spec: {
+			image: base/x, command: [/x], network: {address: 10.0.0.2/24}, projectDir: %s,
+			volumes: [{name: own, mountPath: /own, hostPath: %[1]s}]}}`, dir))
+		s.must(err)
+
+		comparison, err := a.manager.Compare(t.Context(), j, false)
+		if !strings.Contains(comparison.Failure, "is not allowed") {
+			t.Errorf("%s: got %q, %v", dir, comparison.Failure, err)
+		}
 	}
 }

@@ -81,7 +81,7 @@ func TestKinds_validate(t *testing.T) {
 
 // Apply describes what a Service and an Ingress need.
 func TestKinds_needAControlPlane(t *testing.T) {
-	for _, name := range []string{"Service", "Ingress"} {
+	for name, want := range map[string]string{"Service": "needs the control plane", "Ingress": "jail agent at"} {
 		kinds := client.Kinds()
 		kind := kinds[slices.IndexFunc(kinds, func(k plugin.Kind) bool { return k.Name == name })]
 		doc := read(t, "a.yaml", examples(t)[name])
@@ -90,7 +90,7 @@ func TestKinds_needAControlPlane(t *testing.T) {
 			env.Settings = kind.Settings()
 		}
 		r := kind.Apply(t.Context(), env, doc, false)
-		if id := strings.ToLower(name) + "/" + doc.Value.Get("metadata").Get("name").Text; r.Target != id || r.Err == nil || !strings.Contains(r.Err.Error(), "needs the control plane") {
+		if id := strings.ToLower(name) + "/" + doc.Value.Get("metadata").Get("name").Text; r.Target != id || r.Err == nil || !strings.Contains(r.Err.Error(), want) {
 			t.Errorf("%+v", r)
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
@@ -24,11 +25,21 @@ func superseded(pattern string, body any, now *jailapi.JailStatus) error {
 		return nil
 	}
 
-	want, wantErr := json.Marshal(sent.Redacted().Spec)
-	have, haveErr := json.Marshal(now.Record.Spec.Spec)
+	want, wantErr := json.Marshal(declaredSpec(sent.Redacted()))
+	have, haveErr := json.Marshal(declaredSpec(now.Record.Spec))
 	if err := errors.Join(wantErr, haveErr); err != nil || bytes.Equal(want, have) {
 		return err
 	}
 
 	return errReplaced
+}
+
+// declaredSpec leaves out the volumes that the agent adds.
+func declaredSpec(j *apijail.Jail) apijail.Spec {
+	spec := j.Spec
+	spec.Volumes = slices.DeleteFunc(slices.Clone(spec.Volumes), func(v apijail.Volume) bool {
+		return apijail.IsImageVolume(j.Metadata.Name, v.Name)
+	})
+
+	return spec
 }

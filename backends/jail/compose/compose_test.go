@@ -130,8 +130,11 @@ func TestConvert_keys(t *testing.T) {
 		{`environment: {A: "yes", B: "\tx\n", UNSET: null}`, `{env: [{name: A, value: "yes"}, {name: B, value: "\tx\n"}]}`},
 		{
 			`healthcheck: {test: exit 0, interval: 5s, retries: 9}`,
-			`{readinessProbe: {exec: {command: [/bin/sh, -c, exit 0]}, periodSeconds: 5, timeoutSeconds: 30, failureThreshold: 9}}`,
+			`{readinessProbe: {exec: {command: [/bin/sh, -c, exit 0]}, periodSeconds: 5, timeoutSeconds: 30, failureThreshold: 9,
+			schedule: Docker}}`,
 		},
+		{`healthcheck: {start_period: 1m, start_interval: 2s}`, `{readinessProbe: {schedule: Docker, startPeriodSeconds: 60, startIntervalSeconds: 2}}`},
+		{`tty: true, stdin_open: true`, `{tty: true, stdin: true, imageVolumes: true}`},
 		{`healthcheck: {disable: true}`, `{imageHealthcheck: false}`},
 		{
 			`cpus: 0.1, mem_limit: 1g, mem_reservation: 64m, pids_limit: 50`,
@@ -150,7 +153,7 @@ func TestConvert_keys(t *testing.T) {
 		},
 		{
 			`container_name: my_web, hostname: h, networks: {default: {aliases: [www]}}`,
-			`{hostname: h, network: {domain: shop, aliases: [web, my_web, h, www]}}`,
+			`{hostname: h, network: {domain: shop, aliases: [web, my_web, h, www], networks: [shop_default]}}`,
 		},
 		{`extra_hosts: ["h:host-gateway"]`, `{hostAliases: [{ip: host-gateway, hostnames: [h]}]}`},
 		{`command: redis-server --requirepass redis`, `{args: [redis-server, --requirepass, $(KEEL_ARGUMENT_1)]}`},
@@ -223,7 +226,6 @@ func TestConvert_refusesToJoinWhatWasApart(t *testing.T) {
 
 func TestConvert_warnings(t *testing.T) {
 	tests := map[string]string{
-		`tty: true`:              "services.web.tty: is left out",
 		`ports: [80]`:            "80/tcp is published as port 2",
 		`cap_add: [NET_ADMIN]`:   "--allow-capability NET_ADMIN",
 		`volumes: ["/srv/a:/a"]`: "--allow-host-path /srv/a",

@@ -48,7 +48,6 @@ func isSet(value reflect.Value) bool {
 func harmlessKeys() map[string]string {
 	const (
 		metadata   = "no program reads it here"
-		noTerminal = "the command has no terminal and no input; keel exec -t has both"
 		noSwap     = "a jail with a memory limit never swaps"
 		ownUpdates = "Keel replaces one replica at a time, and goes back if that fails"
 		ownBackoff = "Keel restarts with a growing delay, and does not give up"
@@ -82,8 +81,6 @@ func harmlessKeys() map[string]string {
 		"pull_policy":      "a missing image is pulled, and keel apply --recreate resolves its tag again",
 		"rollback_config":  ownUpdates,
 		"selinux":          "Keel does not label volumes",
-		"stdin_open":       noTerminal,
-		"tty":              noTerminal,
 		"ulimits":          "the jail has the limits of the agent's service",
 		"update_config":    ownUpdates,
 		"window":           ownBackoff,

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"os"
 	"path"
+	"path/filepath"
 	"slices"
 	"strings"
 	"unicode/utf8"
@@ -13,9 +14,12 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/rootfs"
 )
 
 func (s *service) convertMounts() {
+	s.spec.ImageVolumes = !s.cluster
+
 	for _, mount := range s.config.Volumes {
 		s.convertMount(mount)
 	}
@@ -42,7 +46,7 @@ func (s *service) convertMount(mount types.ServiceVolumeConfig) {
 		s.checkOtherKeys(key+".bind", *mount.Bind, "create_host_path", "propagation")
 
 		if !strings.HasSuffix(cmp.Or(mount.Bind.Propagation, "private"), "private") {
-			s.fail(key+".bind.propagation", "is not supported: a jail sees no mounts below a directory of the host")
+			s.fail(key+".bind.propagation", "is not supported: a jail sees only the mounts that exist when it starts")
 		}
 	}
 
@@ -158,10 +162,16 @@ func (s *service) convertBind(mount types.ServiceVolumeConfig) {
 		return
 	}
 
-	_, err := os.Stat(source)
-	if err != nil || s.cluster {
+	if !s.cluster {
+		source = s.realSource(source)
+	}
+
+	switch projectDir := realPath(s.project.WorkingDir); {
+	case s.cluster:
 		s.warn(key, "%s must exist on the host, and the agent needs --allow-host-path %[1]s", source)
-	} else {
+	case projectDir != "/" && rootfs.Within(source, projectDir):
+		s.spec.ProjectDir = projectDir
+	default:
 		s.warn(key, "the agent needs --allow-host-path %s", source)
 	}
 
@@ -174,8 +184,53 @@ func (s *service) convertBind(mount types.ServiceVolumeConfig) {
 		Name:      withHash(name, source),
 		MountPath: mount.Target,
 		HostPath:  source,
+		Create:    !s.cluster && mount.Bind != nil && bool(mount.Bind.CreateHostPath),
 		ReadOnly:  mount.ReadOnly,
 	}, mount.Source)
+}
+
+// realSource resolves the symlinks in a path of the project, except where one of its services could have planted
+// them. The agent refuses those that are left.
+func (c *converter) realSource(source string) string {
+	if !rootfs.Within(source, c.project.WorkingDir) {
+		return source
+	}
+
+	resolved := realPath(c.project.WorkingDir)
+	trusted := true
+
+	for name := range strings.SplitSeq(strings.TrimPrefix(source, c.project.WorkingDir), "/") {
+		trusted = trusted && !c.isWritableByServices(resolved)
+
+		resolved = path.Join(resolved, name)
+		if trusted {
+			resolved = realPath(resolved)
+		}
+	}
+
+	return resolved
+}
+
+func (c *converter) isWritableByServices(dir string) bool {
+	for _, service := range c.project.AllServices() {
+		for _, mount := range service.Volumes {
+			if mount.Type == types.VolumeTypeBind && !mount.ReadOnly && rootfs.Within(dir, realPath(mount.Source)) {
+				return true
+			}
+		}
+	}
+
+	return false
+}
+
+// realPath returns a path without symlinks, or as it is if it leads nowhere.
+func realPath(file string) string {
+	resolved, err := filepath.EvalSymlinks(file)
+	if err != nil {
+		return file
+	}
+
+	return resolved
 }
 
 // copyFile puts a small text file that everyone may read into the document, and reports whether it is one.

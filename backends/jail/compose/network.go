@@ -45,7 +45,7 @@ func (c *converter) checkNetwork(name string) {
 		c.fail(key+".driver", "is not supported: jails are on a bridge of their host")
 	}
 
-	if network.External {
+	if bool(network.External) && c.cluster {
 		c.warn(key+".external", "the services of another application are found by the names of their jails")
 	}
 }
@@ -71,6 +71,10 @@ func (s *service) convertNames() {
 	names := []string{config.Name, config.ContainerName, config.Hostname}
 
 	for _, name := range sortedKeys(config.Networks) {
+		if !s.cluster {
+			s.spec.Network.Networks = append(s.spec.Network.Networks, cmp.Or(s.project.Networks[name].Name, name))
+		}
+
 		if network := config.Networks[name]; network != nil {
 			s.checkOtherKeys(s.key("networks."+name), *network, "aliases")
 			names = append(names, network.Aliases...)
@@ -154,11 +158,7 @@ func (s *service) publish(name string) (ports []apijail.Port) {
 	for _, port := range s.config.Ports {
 		s.checkOtherKeys(s.key("ports"), port, "name", "mode", "host_ip", "target", "published", "protocol")
 
-		converted := apijail.Port{ContainerPort: int(port.Target), HostPort: s.hostPort(name, port)}
-
-		if port.HostIP != "0.0.0.0" {
-			converted.HostIP = port.HostIP
-		}
+		converted := apijail.Port{ContainerPort: int(port.Target), HostPort: s.hostPort(name, port), HostIP: port.HostIP}
 
 		if protocol := strings.ToUpper(port.Protocol); protocol != "TCP" {
 			converted.Protocol = protocol

@@ -180,7 +180,7 @@ func (s *service) hidePasswordsInCommands() {
 		collect(args)
 	}
 
-	if probe := s.spec.ReadinessProbe; probe != nil && len(probe.Exec.Command) > 0 {
+	if probe := s.spec.ReadinessProbe; probe.HasAction() && len(probe.Exec.Command) > 0 {
 		collect(probe.Exec.Command[1:])
 	}
 

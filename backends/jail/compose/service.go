@@ -42,6 +42,7 @@ func (c *converter) convertService(config types.ServiceConfig) {
 	c.checkOtherKeys(s.key(""), config,
 		"name", "profiles", "image", "build", "platform", "runtime",
 		"entrypoint", "command", "user", "working_dir", "init", "stop_signal", "stop_grace_period",
+		"stdin_open", "tty",
 		"environment", "env_file", "secrets", "configs",
 		"restart", "healthcheck", "depends_on", "deploy", "scale",
 		"cpus", "mem_limit", "mem_reservation", "pids_limit",
@@ -183,6 +184,8 @@ func (s *service) convertProcess() {
 	config := &s.config
 	s.spec.User = config.User
 	s.spec.WorkingDir = config.WorkingDir
+	s.spec.Stdin = config.StdinOpen
+	s.spec.TTY = config.Tty
 
 	clearsEntrypoint := config.Entrypoint != nil && strings.Join(config.Entrypoint, "") == ""
 	clearsCommand := config.Command != nil && len(config.Command) == 0
@@ -299,36 +302,43 @@ const (
 	defaultRetries  = 3
 )
 
-// convertHealthcheck needs nothing for start_period and start_interval: a jail is probed every second
-// until it is ready, however long that takes.
 func (s *service) convertHealthcheck() {
 	check := s.config.HealthCheck
-
-	var argv []string
-	switch {
-	case check == nil:
+	if check == nil {
 		return
-	case check.Disable, len(check.Test) > 0 && check.Test[0] == "NONE":
-		s.spec.ImageHealthcheck = new(false)
-		return
-	case len(check.Test) == 0:
-		s.warn(s.key("healthcheck"), "has no test, and is left out: the image's applies as it is")
-		return
-	case check.Test[0] == "CMD-SHELL":
-		argv = append([]string{"/bin/sh", "-c"}, check.Test[1:]...)
-	default:
-		argv = slices.Clone(check.Test[1:])
 	}
 
-	s.spec.ReadinessProbe = &apijail.Probe{
-		Exec:           &apijail.ExecAction{Command: argv},
-		PeriodSeconds:  seconds(check.Interval, defaultInterval),
-		TimeoutSeconds: seconds(check.Timeout, defaultTimeout),
+	if check.Disable || (len(check.Test) > 0 && check.Test[0] == "NONE") {
+		s.spec.ImageHealthcheck = new(false)
+		return
+	}
+
+	probe := &apijail.Probe{
+		Schedule:             apijail.DockerSchedule,
+		PeriodSeconds:        seconds(check.Interval, 0),
+		TimeoutSeconds:       seconds(check.Timeout, 0),
+		StartPeriodSeconds:   seconds(check.StartPeriod, 0),
+		StartIntervalSeconds: seconds(check.StartInterval, 0),
 	}
 
 	if check.Retries != nil {
-		s.spec.ReadinessProbe.FailureThreshold = int(min(*check.Retries, maxSeconds))
+		probe.FailureThreshold = int(min(*check.Retries, maxSeconds))
 	}
+
+	s.spec.ReadinessProbe = probe
+
+	if len(check.Test) == 0 {
+		return // the rest comes from the image
+	}
+
+	argv := slices.Clone(check.Test[1:])
+	if check.Test[0] == "CMD-SHELL" {
+		argv = append([]string{"/bin/sh", "-c"}, argv...)
+	}
+
+	probe.Exec = &apijail.ExecAction{Command: argv}
+	probe.PeriodSeconds = cmp.Or(probe.PeriodSeconds, defaultInterval)
+	probe.TimeoutSeconds = cmp.Or(probe.TimeoutSeconds, defaultTimeout)
 }
 
 // startupSeconds returns how long Compose would wait for the service to become healthy.
@@ -340,7 +350,7 @@ func (s *service) startupSeconds() int {
 
 	attempts := cmp.Or(probe.FailureThreshold, defaultRetries)
 
-	return seconds(s.config.HealthCheck.StartPeriod, 0) + attempts*probe.PeriodSeconds
+	return probe.StartPeriodSeconds + attempts*cmp.Or(probe.PeriodSeconds, defaultInterval)
 }
 
 func (s *service) convertDependencies() {

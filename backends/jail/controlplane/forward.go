@@ -353,3 +353,9 @@ func readImage(res *http.Response, node, ref string) (clusterapi.Image, error) {
 
 	return image, nil
 }
+
+func compact(value any) string {
+	data, _ := json.Marshal(value) // documents consist of plain data
+
+	return string(data)
+}

@@ -23,7 +23,7 @@ func TestCheckValidity(t *testing.T) {
 	now := time.Now()
 	supplied := suppliedTLS(now)
 	for _, years := range []int{-1, 0, 1} {
-		if err := checkValidity(supplied, now.AddDate(years, 0, 0)); (err == nil) != (years == 0) {
+		if err := supplied.CheckValidity(now.AddDate(years, 0, 0)); (err == nil) != (years == 0) {
 			t.Errorf("in %d years: %v", years, err)
 		}
 	}

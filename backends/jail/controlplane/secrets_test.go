@@ -8,6 +8,7 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/internal/docdiff"
 )
 
 func TestLoadSecretKey(t *testing.T) {
@@ -60,7 +61,7 @@ func TestCompare_withholdsWhatEitherSideMarks(t *testing.T) {
 
 	for _, declared := range []bool{false, true} {
 		for _, stored := range []bool{false, true} {
-			text := compact(compare(spec(declared), spec(stored), true, jailapi.Field{}, nil))
+			text := compact(docdiff.Compare(spec(declared), spec(stored), true, jailapi.Field{}, nil))
 			if strings.Contains(text, "hunter2") == (declared || stored) {
 				t.Errorf("declared %t, stored %t: got %s", declared, stored, text)
 			}

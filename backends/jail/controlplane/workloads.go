@@ -11,6 +11,7 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/cluster"
+	"github.com/tlspu/keel/backends/jail/internal/docdiff"
 )
 
 // readDocument reads the body of a request, which must describe the object that its path names.
@@ -192,7 +193,7 @@ func diffJail(r *request) (any, error) {
 		status, missing := c.Jails().Get(r.name)
 		conflict := c.Jails().DryRun(doc, r.node, r.recreate())
 
-		return compare(doc, stored, missing == nil, jailConverged(status), conflict), nil
+		return docdiff.Compare(doc, stored, missing == nil, jailConverged(status), conflict), nil
 	})
 }
 
@@ -221,6 +222,6 @@ func diffService(r *request) (any, error) {
 		status, missing := c.Services().Get(r.name)
 		converged := jailapi.Field{Value: status.Converged}
 
-		return compare(doc, stored, missing == nil, converged, c.Services().Check(doc)), nil
+		return docdiff.Compare(doc, stored, missing == nil, converged, c.Services().Check(doc)), nil
 	})
 }

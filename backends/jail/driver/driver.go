@@ -58,6 +58,12 @@ type Driver struct {
 	Snapshots  Snapshots
 	Quarantine Quarantine
 
+	// Directories is nil if the system cannot make snapshots of them.
+	Directories Directories
+	// Maintain, if set, must be called every second. It restarts what serves the jails' DNS and local ports. Only
+	// such a driver supports Config.Resolver.
+	Maintain func(ctx context.Context) error
+
 	// Dial connects from the host to a jail.
 	Dial DialFunc
 	// CheckPort returns an error if a program of the host listens on a port.
@@ -133,6 +139,9 @@ type Config struct {
 	// Parameters are jail(8) parameters from the allow-list of package api/jail.
 	Parameters map[string]string
 	Sandbox    Sandbox
+
+	// Resolver, if set, answers on port 53 of ResolverIP in the jail.
+	Resolver *Resolver
 }
 
 // A File is provided by the agent. Its content may be secret.
@@ -227,8 +236,22 @@ type Dataset struct {
 	Quota  int64  // in bytes; 0: none
 	Origin string // the image that it is a clone of; empty: none
 
+	// HostPath is the directory that it has adopted, if any. Its Path is then not used.
+	HostPath string
+
 	// Unknown, if set, is why the properties of this dataset could not be read.
 	Unknown string
+}
+
+// Directories lets directories of the host be the content of datasets, so that Snapshots covers them. A restore
+// then needs all mounts of the directory, and of those above and below it, to be gone. Datasets.Destroy leaves it.
+type Directories interface {
+	// Check returns why a directory, which may be missing, could not be captured or restored.
+	Check(dir string) error
+	// Adopt is like Datasets.Create, for an existing directory whose path has no symlinks.
+	Adopt(ctx context.Context, dataset, dir string) error
+	// Open calls use with a path to the content of any dataset, which is valid for that call in this process.
+	Open(dataset string, use func(dir string) error) error
 }
 
 // Mounts mounts volumes in jails.
@@ -295,6 +318,8 @@ type Net struct {
 	FirewallModified bool
 	// Blocked, if set, says how another firewall of the host keeps the jails from other machines or from Services.
 	Blocked string
+	// PortsBlocked is set if that includes the published ports.
+	PortsBlocked bool
 }
 
 // Link connects a jail to a bridge by two interfaces, one on the host and one in the

@@ -16,28 +16,28 @@ const bindsBesideWildcard = runtime.GOOS == "freebsd"
 // CheckPort returns an error if a program of this host listens on a port, so that publishing it
 // would divert that program's clients. Virtual IPs do not count, because they are never forwarded.
 func CheckPort(port apijail.Port) error {
-	addresses, err := publishedAddresses(port)
+	addresses, err := PublishedAddresses(port)
 	if err != nil {
 		return err
 	}
 
 	for _, address := range addresses {
-		if err := tryPort(port, address); err != nil {
+		if err := TryPort(port, address); err != nil {
 			return err
 		}
 	}
 
 	// Otherwise, a listener on all addresses has made one of those fail already.
 	if bindsBesideWildcard && port.Network() == "tcp" {
-		return tryPort(port, netip.IPv4Unspecified())
+		return TryPort(port, netip.IPv4Unspecified())
 	}
 
 	return nil
 }
 
-// publishedAddresses returns the IPv4 addresses of the host on which a port would be published.
-func publishedAddresses(port apijail.Port) ([]netip.Addr, error) {
-	if only, err := netip.ParseAddr(port.HostIP); err == nil {
+// PublishedAddresses returns the hostIP of a port, or the IPv4 addresses of the host that it stands for.
+func PublishedAddresses(port apijail.Port) ([]netip.Addr, error) {
+	if only := port.Address(); only.IsValid() && only != netip.IPv4Unspecified() {
 		return []netip.Addr{only}, nil
 	}
 
@@ -79,15 +79,16 @@ func virtualIPs() (map[netip.Prefix]bool, error) {
 	return virtual, err
 }
 
-// tryPort binds a port on one address, and releases it.
-func tryPort(port apijail.Port, address netip.Addr) (err error) {
+// TryPort binds a port on one address, and releases it.
+func TryPort(port apijail.Port, address netip.Addr) (err error) {
 	target := netip.AddrPortFrom(address, uint16(port.HostPort))
+	network := PortRelay{Protocol: port.Network(), Listen: target}.Network()
 
 	var socket io.Closer
 	if port.Network() == "udp" {
-		socket, err = net.ListenUDP("udp4", net.UDPAddrFromAddrPort(target))
+		socket, err = net.ListenUDP(network, net.UDPAddrFromAddrPort(target))
 	} else {
-		socket, err = net.ListenTCP("tcp4", net.TCPAddrFromAddrPort(target))
+		socket, err = net.ListenTCP(network, net.TCPAddrFromAddrPort(target))
 	}
 
 	if err != nil {

@@ -16,6 +16,8 @@ type Sandbox struct {
 	Sysctls         []apijail.Sysctl     `json:"sysctls,omitempty"`
 	Devices         []apijail.Device     `json:"devices,omitempty"`
 	Tmpfs           []apijail.Tmpfs      `json:"tmpfs,omitempty"`
+	Stdin           bool                 `json:"stdin,omitempty"`
+	TTY             bool                 `json:"tty,omitempty"`
 }
 
 // Unsupported returns an ErrUnsupported for a field of a spec, such as "devices".

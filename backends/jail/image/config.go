@@ -2,6 +2,7 @@ package image
 
 import (
 	"cmp"
+	"encoding/json"
 	"path"
 	"slices"
 	"strings"
@@ -12,13 +13,15 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 )
 
-// A Healthcheck is the HEALTHCHECK of an image. Its start period is left out, because a readiness
-// probe may fail for any time before its first success.
+// A Healthcheck is the HEALTHCHECK of an image.
 type Healthcheck struct {
 	Command         []string `json:"command"`
 	IntervalSeconds int      `json:"intervalSeconds"`
 	TimeoutSeconds  int      `json:"timeoutSeconds"`
 	Retries         int      `json:"retries"`
+
+	StartPeriodSeconds   int `json:"startPeriodSeconds,omitempty"`
+	StartIntervalSeconds int `json:"startIntervalSeconds,omitempty"`
 }
 
 // The defaults of a Dockerfile.
@@ -29,7 +32,7 @@ const (
 )
 
 // newHealthcheck returns nil for an image without one, and for HEALTHCHECK NONE.
-func newHealthcheck(c *v1.HealthConfig) *Healthcheck {
+func newHealthcheck(c *v1.HealthConfig, startInterval time.Duration) *Healthcheck {
 	if c == nil || len(c.Test) < 2 || c.Test[1] == "" {
 		return nil
 	}
@@ -38,6 +41,14 @@ func newHealthcheck(c *v1.HealthConfig) *Healthcheck {
 		IntervalSeconds: wholeSeconds(cmp.Or(c.Interval, defaultHealthInterval)),
 		TimeoutSeconds:  wholeSeconds(cmp.Or(c.Timeout, defaultHealthTimeout)),
 		Retries:         max(1, cmp.Or(c.Retries, defaultHealthRetries)),
+	}
+
+	if c.StartPeriod > 0 {
+		check.StartPeriodSeconds = wholeSeconds(c.StartPeriod)
+	}
+
+	if startInterval > 0 {
+		check.StartIntervalSeconds = wholeSeconds(startInterval)
 	}
 
 	switch c.Test[0] {
@@ -50,6 +61,20 @@ func newHealthcheck(c *v1.HealthConfig) *Healthcheck {
 	}
 
 	return check
+}
+
+// startIntervalOf returns the one setting of a HEALTHCHECK that the library does not decode, or 0.
+func startIntervalOf(img v1.Image) time.Duration {
+	var file struct {
+		Config struct {
+			Healthcheck struct{ StartInterval time.Duration }
+		}
+	}
+
+	text, _ := img.RawConfigFile() // the library has read and decoded it
+	_ = json.Unmarshal(text, &file)
+
+	return file.Config.Healthcheck.StartInterval
 }
 
 // wholeSeconds rounds up, to at least one second and at most a day.
@@ -70,6 +95,10 @@ func (h *Healthcheck) Probe() *apijail.Probe {
 		PeriodSeconds:    h.IntervalSeconds,
 		TimeoutSeconds:   h.TimeoutSeconds,
 		FailureThreshold: h.Retries,
+
+		Schedule:             apijail.DockerSchedule,
+		StartPeriodSeconds:   h.StartPeriodSeconds,
+		StartIntervalSeconds: h.StartIntervalSeconds,
 	}
 }
 

@@ -35,7 +35,7 @@ func TestNewHealthcheck(t *testing.T) {
 	}
 
 	for _, tt := range tests {
-		if diff := cmp.Diff(tt.want, newHealthcheck(tt.config)); diff != "" {
+		if diff := cmp.Diff(tt.want, newHealthcheck(tt.config, 0)); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", tt.name, diff)
 		}
 	}

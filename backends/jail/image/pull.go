@@ -90,8 +90,13 @@ func (s *Store) fetch(ctx context.Context, text string) (v1.Image, *Image, error
 		return nil, nil, err
 	}
 
-	content, err := remote.Image(ref, remote.WithContext(ctx), remote.WithPlatform(s.platform()),
+	found, err := remote.Get(ref, remote.WithContext(ctx), remote.WithPlatform(s.platform()),
 		remote.WithTransport(s.transport), remote.WithAuthFromKeychain(keychainOf(ctx)))
+	if err != nil {
+		return nil, nil, err
+	}
+
+	content, err := s.imageOf(found)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -229,7 +229,7 @@ func (s *Store) describe(img v1.Image) (*Image, error) {
 		WorkingDir:  c.WorkingDir,
 		StopSignal:  c.StopSignal,
 		Volumes:     volumePaths(c.Volumes),
-		Healthcheck: newHealthcheck(c.Healthcheck),
+		Healthcheck: newHealthcheck(c.Healthcheck, startIntervalOf(img)),
 	}
 
 	if encoded, _ := json.Marshal(out); len(encoded) > maxDefaults {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/acme"
 	"github.com/tlspu/keel/backends/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
@@ -35,7 +36,8 @@ type Options struct {
 	// notice that the replica of a connection is gone.
 	ShortenKeepAlive func(pid int) error
 
-	Unsupported string // why the host cannot run nginx, if so
+	CheckPort   func(apijail.Port) error // that of the driver
+	Unsupported string                   // why the host cannot run nginx, if so
 	Log         *slog.Logger
 	Now         func() time.Time
 }
@@ -53,6 +55,9 @@ type Controller struct {
 type desired struct {
 	*clusterapi.Assignments
 	services map[string]clusterapi.Endpoints
+
+	// jails are the backends on a single host, by name. It is nil in a cluster.
+	jails map[string]jailBackend
 }
 
 const (
@@ -86,7 +91,7 @@ func (c *Controller) Update(a *clusterapi.Assignments, network clusterapi.Networ
 		return
 	}
 
-	c.desired.Store(&desired{a, network.Services})
+	c.desired.Store(&desired{Assignments: a, services: network.Services})
 	c.wake.Notify()
 }
 
@@ -109,6 +114,21 @@ func (c *Controller) DirectBackends() map[string]bool {
 	}
 
 	return services
+}
+
+// CheckPorts returns an error if nginx could not start because a program of the host has its ports.
+func (c *Controller) CheckPorts() error {
+	if c.options.Unsupported != "" {
+		return nil // the status says more
+	}
+
+	for _, port := range apijail.IngressPorts() {
+		if err := c.options.CheckPort(port); err != nil {
+			return jailapi.Conflict.Errorf("an Ingress needs port %d of the host: %v: stop that program", port.HostPort, err)
+		}
+	}
+
+	return nil
 }
 
 // Report returns the result of the last pass. It is safe for concurrent use.
@@ -244,7 +264,12 @@ func (c *Controller) converge(ctx context.Context, want *desired) (map[string]cl
 		sites[i].Challenges = c.options.Certificates.Challenges(name)
 
 		var backendErr error
-		sites[i].Routes, backendErr = c.resolve(doc.Spec.Routes(), want.services)
+		if want.jails != nil {
+			sites[i].Routes, backendErr = routeToJails(doc.Spec.Routes(), want.jails)
+		} else {
+			sites[i].Routes, backendErr = c.resolve(doc.Spec.Routes(), want.services)
+		}
+
 		states[name] = describe(sites[i], cert, backendErr, c.options.Now())
 	}
 
@@ -265,13 +290,19 @@ func (c *Controller) converge(ctx context.Context, want *desired) (map[string]cl
 	return states, nil
 }
 
-// addJailWarning passes on the warning of nginx's jail, which the cluster does not list. The sites stay ready,
-// because the firewall that it names may admit them by a rule that Keel does not recognize.
+// addJailWarning passes on the warning of nginx's jail, which the cluster does not list. No site is ready
+// while another firewall drops its traffic.
 func (c *Controller) addJailWarning(states map[string]clusterapi.IngressState) {
-	warning := c.nginx.server.status().Warning
+	status := c.nginx.server.status()
 
 	for name, state := range states {
-		state.Message = report.JoinMessages(state.Message, warning)
+		state.Message = report.JoinMessages(state.Message, status.Warning)
+
+		if status.Blocked {
+			state.Ready = false
+			state.LastError = status.Message
+		}
+
 		states[name] = state
 	}
 }

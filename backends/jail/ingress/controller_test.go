@@ -256,7 +256,8 @@ func TestController(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				vip := netip.MustParseAddrPort("10.79.0.9:80")
 				f := &fixture{T: t, dir: t.TempDir(), desired: desired{
-					&clusterapi.Assignments{Ingresses: map[string]clusterapi.IngressAssignment{}}, map[string]clusterapi.Endpoints{"web": {VIP: vip, Replicas: []netip.AddrPort{vip}}},
+					Assignments: &clusterapi.Assignments{Ingresses: map[string]clusterapi.IngressAssignment{}},
+					services:    map[string]clusterapi.Endpoints{"web": {VIP: vip, Replicas: []netip.AddrPort{vip}}},
 				}}
 				f.restart()
 				f.declare("b")

@@ -38,23 +38,25 @@ func (j Jail) SharedHosts(dir string) string { return dir + "/" + viewOf(j).file
 
 // A hostsView is everything that decides which names a jail sees.
 type hostsView struct {
-	bridge string
-	domain string
-	own    string // the lines from the jail's own spec
+	bridge   string
+	domain   string
+	networks string // separated by spaces
+	own      string // the lines from the jail's own spec
 }
 
 func viewOf(jail Jail) hostsView {
 	spec := jail.Spec
 
 	return hostsView{
-		bridge: cmp.Or(spec.Network.Bridge, apijail.DefaultBridge),
-		domain: spec.Network.Domain,
-		own:    strings.Join(declaredHosts(jail), "\n"),
+		bridge:   cmp.Or(spec.Network.Bridge, apijail.DefaultBridge),
+		domain:   spec.Network.Domain,
+		networks: strings.Join(spec.Network.Networks, " "),
+		own:      strings.Join(declaredHosts(jail), "\n"),
 	}
 }
 
 func (v hostsView) fileName() string {
-	sum := sha256.Sum256([]byte(v.bridge + " " + v.domain + " " + v.own))
+	sum := sha256.Sum256([]byte(v.bridge + " " + v.domain + " " + v.own + "\x00" + v.networks))
 
 	return fmt.Sprintf("%x", sum[:12])
 }
@@ -83,14 +85,17 @@ func declaredHosts(jail Jail) (lines []string) {
 func loopbackHosts() []string { return []string{"127.0.0.1 localhost", "::1 localhost"} }
 
 // lines returns the content of a view's file. A name from the jail's own spec hides an alias, and an
-// alias hides the jail of that name.
+// alias hides the jail of that name. The aliases of other domains hide nothing.
 func (v hostsView) lines(jails []Jail) []string {
 	own := loopbackHosts()
 	if v.own != "" {
 		own = append(own, strings.Split(v.own, "\n")...)
 	}
 
-	var aliases, names []string
+	networks := strings.Fields(v.networks)
+	isShared := func(network string) bool { return slices.Contains(networks, network) }
+
+	var aliases, foreign, names []string
 	for _, jail := range jails {
 		network := &jail.Spec.Network
 		if cmp.Or(network.Bridge, apijail.DefaultBridge) != v.bridge {
@@ -99,14 +104,17 @@ func (v hostsView) lines(jails []Jail) []string {
 
 		names = append(names, jail.ip()+" "+jail.Name)
 
-		if network.Domain == v.domain {
-			for _, alias := range network.Aliases {
+		for _, alias := range network.Aliases {
+			switch {
+			case network.Domain == v.domain:
 				aliases = append(aliases, jail.ip()+" "+alias)
+			case slices.ContainsFunc(network.Networks, isShared):
+				foreign = append(foreign, jail.ip()+" "+alias)
 			}
 		}
 	}
 
-	return withOthers(withOthers(own, aliases), names)
+	return withOthers(withOthers(withOthers(own, aliases), names), foreign)
 }
 
 // withOthers adds the lines for names that first does not have.

@@ -1,11 +1,14 @@
 package naming
 
 import (
+	"cmp"
 	"net/netip"
 	"os"
+	"slices"
 	"strings"
 
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/host"
 )
 
@@ -55,4 +58,45 @@ func usableResolvConf(text string) (servers, options string) {
 	}
 
 	return servers, options
+}
+
+// DNS is how a jail resolves names.
+type DNS struct {
+	ResolvConf string           // empty: it has no name server
+	Resolver   *driver.Resolver // nil: it needs none
+}
+
+// DNS is ResolvConf for a host that can give a jail a resolver. An application gets one, for the programs that do
+// not read /etc/hosts, and so does a jail that could reach none of the host's servers.
+//
+// hostsDir is that of WriteHosts. It is empty in a cluster, whose name server the spec has.
+func (j Jail) DNS(hostsDir string, hostFiles []string) (DNS, error) {
+	declared := cmp.Or(j.Spec.DNSConfig, &apijail.DNSConfig{})
+	inApplication := j.Spec.Network.Domain != ""
+
+	direct, err := ResolvConf(j.Spec.DNSConfig, hostFiles)
+	if err != nil || (direct != "" && !inApplication) {
+		return DNS{ResolvConf: direct}, err
+	}
+
+	isItself := func(server string) bool { return server == driver.ResolverIP }
+	resolver := &driver.Resolver{Servers: slices.DeleteFunc(slices.Clone(declared.Nameservers), isItself)}
+
+	switch {
+	case hostsDir != "":
+		resolver.Hosts = j.SharedHosts(hostsDir)
+	case direct != "":
+		resolver.Domain = cmp.Or(declared.Searches...)
+
+		return DNS{ResolvConf: direct, Resolver: resolver}, nil
+	}
+
+	if direct == "" && len(hostFiles) > 0 {
+		data, _ := os.ReadFile(hostFiles[0]) // ResolvConf has read it, unless it is missing
+		direct = string(data)
+	}
+
+	_, options := usableResolvConf(direct)
+
+	return DNS{ResolvConf: "nameserver " + driver.ResolverIP + "\n" + options, Resolver: resolver}, nil
 }

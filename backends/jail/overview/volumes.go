@@ -31,7 +31,7 @@ func (f *fleet) findVolumeUsers() {
 
 		for _, declared := range j.Record.Spec.Spec.Volumes {
 			v := byName[declared.Name]
-			if v != nil && declared.HostPath == "" && !slices.Contains(v.Jails, j.Name) {
+			if v != nil && declared.IsManaged() && !slices.Contains(v.Jails, j.Name) {
 				v.Jails = append(v.Jails, j.Name)
 			}
 		}

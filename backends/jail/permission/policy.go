@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/restic"
@@ -25,6 +26,9 @@ type Policy struct {
 	Sysctls      []string // names, or prefixes that end in *
 	BackupPaths  []string // directories that may be restic repositories, with everything below them
 
+	// Private are the agent's own directories, without symlinks. A projectDir gives no access to them.
+	Private []string
+
 	system string // the directory that has etc and usr; only tests set it
 }
 
@@ -37,7 +41,7 @@ func (p Policy) Validate() error {
 	}
 
 	for _, path := range p.BackupPaths {
-		overlaps := func(dir string) bool { return rootfs.Within(path, dir) || rootfs.Within(dir, path) }
+		overlaps := func(dir string) bool { return rootfs.Overlap(path, dir) }
 
 		if !filepath.IsAbs(path) || filepath.Clean(path) != path {
 			return fmt.Errorf("allow-backup-path %q: must be a clean absolute path", path)
@@ -120,8 +124,9 @@ func (p Policy) allowsSysctl(name string) bool {
 }
 
 // CheckHostPath rejects a file or directory of the host that is not allowed. Symlinks could lead out
-// of an allowed directory. An empty path is accepted.
-func (p Policy) CheckHostPath(j *apijail.Jail, path string) error {
+// of an allowed directory. Another kind of volume is accepted, and so is a directory that may be created.
+func (p Policy) CheckHostPath(j *apijail.Jail, v apijail.Volume) error {
+	path := v.HostPath
 	if path == "" {
 		return nil
 	}
@@ -130,11 +135,15 @@ func (p Policy) CheckHostPath(j *apijail.Jail, path string) error {
 	agentsOwn := j.Metadata.Name == apijail.IngressJail && len(j.Metadata.Labels) == 0
 
 	allowed := slices.ContainsFunc(p.HostPaths, func(dir string) bool { return rootfs.Within(path, dir) })
-	if !agentsOwn && !allowed {
+	if !agentsOwn && !allowed && !p.isInProject(j, path) {
 		return jailapi.Invalid.Errorf("hostPath %s is not allowed: add it to the agent's --allow-host-path", path)
 	}
 
 	source := p.HostSource(path)
+
+	if v.Create {
+		source = rootfs.ExistingPart(source)
+	}
 
 	resolved, err := filepath.EvalSymlinks(source)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -154,7 +163,30 @@ func (p Policy) CheckHostPath(j *apijail.Jail, path string) error {
 		return jailapi.Invalid.Errorf("hostPath %s must be a directory or a regular file", path)
 	}
 
+	if v.Managed && !info.IsDir() {
+		return jailapi.Invalid.Errorf("hostPath %s is a file, and only a directory can be managed", path)
+	}
+
 	return nil
+}
+
+// isInProject reports whether root has allowed a path by deploying its directory. The operator of a cluster is not
+// root on its nodes.
+func (p Policy) isInProject(j *apijail.Jail, path string) bool {
+	if j.Spec.ProjectDir == "" || j.Metadata.Labels[clusterapi.ClusterLabel] != "" {
+		return false
+	}
+
+	isReserved := slices.ContainsFunc(slices.Concat(p.Private, p.BackupPaths), func(dir string) bool {
+		return rootfs.Overlap(path, dir)
+	})
+
+	// HostSource trusts an allowed symlink because no jail can replace it.
+	holdsTrustedLink := slices.ContainsFunc(p.HostPaths, func(allowed string) bool {
+		return rootfs.Within(allowed, path) && p.isOutOfReach(allowed)
+	})
+
+	return rootfs.Within(path, j.Spec.ProjectDir) && !isReserved && !holdsTrustedLink
 }
 
 // HostSource returns what is mounted for a hostPath. That is the path itself, unless the operator has

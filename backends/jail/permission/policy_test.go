@@ -105,7 +105,7 @@ func TestPolicy_followOnlyTheOperatorsSymlink(t *testing.T) {
 	}
 
 	for _, tt := range tests {
-		err := Policy{HostPaths: tt.allowed, system: dir}.CheckHostPath(&apijail.Jail{}, tt.path)
+		err := Policy{HostPaths: tt.allowed, system: dir}.CheckHostPath(&apijail.Jail{}, apijail.Volume{HostPath: tt.path})
 		if !strings.Contains(fmt.Sprint(err), tt.want) {
 			t.Errorf("%s: got %v, want %s", tt.name, err, tt.want)
 		}
@@ -127,7 +127,7 @@ func TestPolicy_Validate(t *testing.T) {
 
 func TestCheckHostPath_exemptsOnlyTheAgentsOwnJail(t *testing.T) {
 	for i, m := range []apijail.Metadata{{Name: "ingress"}, {Name: "web"}, {Name: "ingress", Labels: map[string]string{clusterapi.ClusterLabel: "x"}}} {
-		if err := new(Policy).CheckHostPath(&apijail.Jail{Metadata: m}, "/etc"); (err == nil) != (i == 0) {
+		if err := new(Policy).CheckHostPath(&apijail.Jail{Metadata: m}, apijail.Volume{HostPath: "/etc"}); (err == nil) != (i == 0) {
 			t.Errorf("%v: %v", m, err)
 		}
 	}
@@ -160,7 +160,7 @@ func TestPolicy_keepsBackupsInTheirDirectories(t *testing.T) {
 
 func TestCheckHostPath_needsAFileOrADirectory(t *testing.T) {
 	for path, want := range map[string]string{"/dev/null": "a regular file", "/dev/missing": "an existing directory"} {
-		err := Policy{HostPaths: []string{"/dev"}}.CheckHostPath(&apijail.Jail{}, path)
+		err := Policy{HostPaths: []string{"/dev"}}.CheckHostPath(&apijail.Jail{}, apijail.Volume{HostPath: path})
 		if !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("%s: got %v, want %s", path, err, want)
 		}

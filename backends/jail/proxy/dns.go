@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/netip"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 	"golang.org/x/net/netutil"
 
 	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/backends/jail/internal/netthread"
 )
 
 const (
@@ -54,9 +56,24 @@ func (p *Proxy) serveDNS(
 		return nil, errors.Join(err, tcp.Close())
 	}
 
+	stop, err = runDNS(ctx, tcp, udp, func(ctx context.Context, network string, query *dns.Msg) *dns.Msg {
+		return p.resolve(ctx, network, query, upstream)
+	})
+	if err == nil {
+		p.dnsSockets = []syscall.Conn{tcp, udp.(syscall.Conn)}
+	}
+
+	return stop, err
+}
+
+// A resolveFunc returns the response to a query that has arrived over "udp" or "tcp".
+type resolveFunc func(ctx context.Context, network string, query *dns.Msg) *dns.Msg
+
+// runDNS takes over two sockets, and answers the queries on them.
+func runDNS(ctx context.Context, tcp net.Listener, udp net.PacketConn, resolve resolveFunc) (stop func(), err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	handler := dns.HandlerFunc(func(client dns.ResponseWriter, query *dns.Msg) {
-		_ = client.WriteMsg(p.resolve(ctx, client.LocalAddr().Network(), query, upstream)) // the client retries
+		_ = client.WriteMsg(resolve(ctx, client.LocalAddr().Network(), query)) // the client retries
 	})
 
 	servers := []*dns.Server{
@@ -87,8 +104,6 @@ func (p *Proxy) serveDNS(
 			return nil, err
 		}
 	}
-
-	p.dnsSockets = []syscall.Conn{tcp, udp.(syscall.Conn)}
 
 	return stop, nil
 }
@@ -124,7 +139,7 @@ func (p *Proxy) resolve(ctx context.Context, network string, query *dns.Msg, ups
 	question := query.Question[0]
 	name, isService := strings.CutSuffix(strings.ToLower(question.Name), "."+clusterapi.Domain+".")
 	if !isService {
-		if forwarded := p.forward(ctx, network, query, upstream); forwarded != nil {
+		if forwarded := p.forwarder.forward(ctx, network, query, upstream); forwarded != nil {
 			return forwarded
 		}
 
@@ -151,17 +166,49 @@ func (p *Proxy) resolve(ctx context.Context, network string, query *dns.Msg, ups
 	return response
 }
 
-// forward returns the response of an upstream server, or nil.
-func (p *Proxy) forward(ctx context.Context, network string, query *dns.Msg, upstream func() []string) *dns.Msg {
-	defer p.forwarding.Add(-1)
+// A forwarder asks upstream servers, for at most maxForwarded queries at a time.
+type forwarder struct {
+	namespace string // the path of the network namespace to ask from; empty: that of this process
+	waiting   atomic.Int32
+}
 
-	if p.forwarding.Add(1) > maxForwarded {
+func (f *forwarder) ask(ctx context.Context, network string, query *dns.Msg, server string) (*dns.Msg, error) {
+	client := dns.Client{Net: network, Timeout: dnsTimeout, UDPSize: maxPacket}
+
+	var conn *dns.Conn
+
+	err := inNamespace(f.namespace, func() (err error) {
+		conn, err = client.DialContext(ctx, server)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close() //nolint:errcheck // the response was read
+
+	response, _, err := client.ExchangeWithConnContext(ctx, query, conn)
+
+	return response, err
+}
+
+func inNamespace(path string, open func() error) error {
+	if path == "" {
+		return open()
+	}
+
+	return netthread.In(path, open)
+}
+
+// forward returns the response of an upstream server, or nil.
+func (f *forwarder) forward(ctx context.Context, network string, query *dns.Msg, upstream func() []string) *dns.Msg {
+	defer f.waiting.Add(-1)
+
+	if f.waiting.Add(1) > maxForwarded {
 		return nil
 	}
 
-	client := dns.Client{Net: network, Timeout: dnsTimeout, UDPSize: maxPacket}
 	for _, server := range upstream() {
-		response, _, err := client.ExchangeContext(ctx, query, server)
+		response, err := f.ask(ctx, network, query, server)
 		if err != nil {
 			continue
 		}

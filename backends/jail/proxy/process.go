@@ -9,6 +9,7 @@ import (
 	"net"
 	"time"
 
+	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/pki"
 	"github.com/tlspu/keel/core/wait"
 )
@@ -204,7 +205,7 @@ func (p Process) start(ctx context.Context) (response, error) {
 	defer cancel()
 
 	var status response
-	err := wait.Poll{Interval: retryInterval}.Until(ctx, func() (bool, error) {
+	err := wait.Poll{Interval: 5 * time.Millisecond, MaxInterval: retryInterval}.Until(ctx, func() (bool, error) {
 		var err error
 		status, err = call(ctx, p.Socket, request{})
 
@@ -221,4 +222,14 @@ func (p Process) start(ctx context.Context) (response, error) {
 // Stop makes the process, if there is one, exit once its connections have finished.
 func (p Process) Stop(ctx context.Context) {
 	_, _ = call(ctx, p.Socket, request{Release: true})
+}
+
+// ServeLocal implements [driver.ServeLocal]. The process only runs while it has something to serve.
+func (p Process) ServeLocal(ctx context.Context, local driver.Local) (map[string]string, error) {
+	if local.IsEmpty() {
+		p.Stop(ctx)
+		return nil, nil
+	}
+
+	return p.Update(ctx, Config{Local: local})
 }

@@ -28,9 +28,10 @@ type Proxy struct {
 	listeners  map[netip.AddrPort]*listener
 	stopDNS    func()
 	dnsSockets []syscall.Conn
+	local      localServers
 	inherited  inheritance // for the next Update
 	relays     sync.WaitGroup
-	forwarding atomic.Int32 // DNS queries
+	forwarder  forwarder
 }
 
 // Config is everything that a Proxy serves.
@@ -41,6 +42,8 @@ type Config struct {
 	Gateway netip.Prefix `json:"gateway"`
 	// Port is optional. All virtual IPs are served on it, in place of the ports of their services.
 	Port uint16 `json:"port,omitempty"`
+
+	Local driver.Local `json:"local,omitzero"`
 }
 
 // Problems holds the reasons why services are not served, by name.
@@ -48,7 +51,7 @@ type Problems map[string]string
 
 // A listener serves one port of a service or, with [Config.Port], all its TCP ports.
 type listener struct {
-	buffers sync.Pool // of *buffer
+	buffers buffers
 	*net.TCPListener
 	sockets    driver.Sockets
 	redirected bool                      // the kernel has changed the port of its connections
@@ -187,7 +190,7 @@ func (p *Proxy) Update(ctx context.Context, config Config) (Problems, error) {
 
 	dnsErr := p.updateDNS(ctx, config.DNS)
 	next := map[netip.AddrPort]*listener{}
-	problems := Problems{}
+	problems := p.local.update(context.WithoutCancel(ctx), config.Local, &p.relays)
 
 	for name, s := range config.Services {
 		if dnsErr != nil {

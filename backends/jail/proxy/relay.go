@@ -25,9 +25,17 @@ const (
 
 type buffer [8 << 10]byte
 
-// accept relays connections, at most maxConnections at a time, until the listener is closed.
-// It returns when the last one is done.
+type buffers struct {
+	pool sync.Pool // of *buffer
+}
+
 func (l *listener) accept(ctx context.Context) {
+	acceptAll(ctx, l.TCPListener, l.relay)
+}
+
+// acceptAll relays connections, at most maxConnections at a time, until the listener is closed.
+// It returns when the last one is done.
+func acceptAll(ctx context.Context, l *net.TCPListener, relay func(ctx context.Context, client *net.TCPConn, turn int)) {
 	slots := make(chan struct{}, maxConnections)
 
 	workers := workerPool{jobs: make(chan func())}
@@ -47,7 +55,7 @@ func (l *listener) accept(ctx context.Context) {
 		slots <- struct{}{}
 
 		workers.run(func() {
-			l.relay(ctx, conn, turn)
+			relay(ctx, conn, turn)
 			_ = conn.Close()
 			<-slots
 		})
@@ -90,7 +98,6 @@ func (w *workerPool) close() {
 	w.running.Wait()
 }
 
-// relay copies in both directions. It passes on a half-close as such, and a failure as a reset.
 func (l *listener) relay(ctx context.Context, client *net.TCPConn, turn int) {
 	server, chosen := l.connect(ctx, client, turn)
 	if server == nil {
@@ -100,9 +107,18 @@ func (l *listener) relay(ctx context.Context, client *net.TCPConn, turn int) {
 	established := &connection{client: client, server: server}
 	watch := time.AfterFunc(watchDelay, func() { chosen.watch(ctx, established) })
 
+	l.buffers.join(client, server)
+
+	if !watch.Stop() {
+		chosen.forget(established)
+	}
+}
+
+// join copies in both directions, and then closes server. It passes on a half-close as such, and a failure as a reset.
+func (b *buffers) join(client, server *net.TCPConn) {
 	var halfClosed atomic.Bool
 	pipe := func(to, from *net.TCPConn) {
-		if l.copy(to, from) != nil {
+		if b.copy(to, from) != nil {
 			reset(to)
 		} else if !halfClosed.Swap(true) { // otherwise Close follows
 			_ = to.CloseWrite()
@@ -114,10 +130,6 @@ func (l *listener) relay(ctx context.Context, client *net.TCPConn, turn int) {
 	pipe(server, client)
 	download.Wait()
 	_ = server.Close()
-
-	if !watch.Stop() {
-		chosen.forget(established)
-	}
 }
 
 func reset(conn *net.TCPConn) {
@@ -189,12 +201,12 @@ func (t *target) choose(turn int, failed []*replica) *replica {
 
 // copy uses a buffer until a read fills it. Only bulk transfers are worth the pipe that io.Copy
 // holds for splice(2) on Linux.
-func (l *listener) copy(to, from *net.TCPConn) error {
-	buf, ok := l.buffers.Get().(*buffer)
+func (b *buffers) copy(to, from *net.TCPConn) error {
+	buf, ok := b.pool.Get().(*buffer)
 	if !ok {
 		buf = new(buffer)
 	}
-	defer l.buffers.Put(buf)
+	defer b.pool.Put(buf)
 
 	for {
 		n, err := from.Read(buf[:])

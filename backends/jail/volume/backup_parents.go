@@ -1,6 +1,7 @@
 package volume
 
 import (
+	"cmp"
 	"context"
 	"sync"
 
@@ -23,15 +24,24 @@ type backupParent struct {
 	index      *volumefs.Index
 }
 
-func (p *backupParents) directoryOf(volume string) string {
-	return p.options.Driver.Datasets.Path(Dataset(p.options.Pool, volume))
-}
-
 // beginIndexes is called before the snapshot of a backup. The result is by volume, and may contain nil.
 func (p *backupParents) beginIndexes(ctx context.Context, plans []backupPlan) map[string]*volumefs.Index {
 	indexes := map[string]*volumefs.Index{}
+	datasets := p.options.Driver.Datasets
+
+	all, err := datasets.List(ctx)
+	if err != nil {
+		return indexes
+	}
+
 	for _, plan := range plans {
-		indexes[plan.Volume] = volumefs.BeginIndex(ctx, p.directoryOf(plan.Volume), p.get(plan.Volume).index)
+		name := Dataset(p.options.Pool, plan.Volume)
+		if all[name].Unknown != "" {
+			continue
+		}
+
+		dir := cmp.Or(all[name].HostPath, datasets.Path(name))
+		indexes[plan.Volume] = volumefs.BeginIndex(ctx, dir, p.get(plan.Volume).index)
 	}
 
 	return indexes

@@ -46,7 +46,7 @@ func (m *Moves) Send(ctx context.Context, volume string, to io.Writer, fenced <-
 			return err
 		}
 
-		return volumefs.Send(ctx, drv.Datasets.Path(dataset), to, fenced)
+		return m.options.withContent(dataset, func(dir string) error { return volumefs.Send(ctx, dir, to, fenced) })
 	})
 }
 

@@ -99,7 +99,7 @@ func (t *Trials) discardContent(ctx context.Context, snapshot string, volumes []
 	}
 
 	for _, dataset := range t.snapshots.datasets(volumes) {
-		if err := volumefs.Clear(drv.Datasets.Path(dataset)); err != nil {
+		if err := t.options.withContent(dataset, volumefs.Clear); err != nil {
 			return err
 		}
 	}

@@ -22,7 +22,7 @@ const (
 // A Pair is a directory and the place of its copy.
 type Pair struct {
 	From string
-	To   string // private, and on the same file system
+	To   string // private; all of a Mirror are on one file system
 }
 
 // A Mirror copies directories in rounds. Each round copies only the files that have changed since the
@@ -50,7 +50,12 @@ func NewMirror(ctx context.Context, trees []Pair, reserve int64) (*Mirror, error
 
 	dir := filepath.Dir(trees[0].To)
 	m.reflinks = hasReflinks(dir)
-	m.tracksChanges = tracksChanges(dir)
+	m.tracksChanges = true
+
+	for _, tree := range trees {
+		m.reflinks = m.reflinks && onSameDevice(tree.From, dir)
+		m.tracksChanges = m.tracksChanges && tracksChanges(tree.From)
+	}
 
 	var needed int64
 	for _, tree := range trees {
@@ -63,6 +68,12 @@ func NewMirror(ctx context.Context, trees []Pair, reserve int64) (*Mirror, error
 	}
 
 	return m, m.checkSpace(needed)
+}
+
+func onSameDevice(a, b string) bool {
+	var first, second unix.Stat_t
+
+	return unix.Stat(a, &first) == nil && unix.Stat(b, &second) == nil && first.Dev == second.Dev
 }
 
 // hasReflinks reports whether files in a directory can share their blocks.

@@ -78,18 +78,36 @@ func (w Workload) Sandbox(system string) driver.Sandbox {
 		Sysctls:         security.Sysctls,
 		Devices:         spec.Devices,
 		Tmpfs:           spec.Tmpfs,
+		Stdin:           spec.Stdin,
+		TTY:             spec.TTY,
 	}
 }
 
 // isFalse reports whether an optional field is declared as false.
 func isFalse(value *bool) bool { return value != nil && !*value }
 
-// ReadinessProbe returns the declared probe, or else the image's HEALTHCHECK, or nil.
+// ReadinessProbe returns the declared probe, or else the image's HEALTHCHECK with the declared timing, or nil.
 func (w Workload) ReadinessProbe() *apijail.Probe {
-	spec := w.Spec
-	if spec.ReadinessProbe != nil || w.Image == nil || isFalse(spec.ImageHealthcheck) {
-		return spec.ReadinessProbe
+	declared := w.Spec.ReadinessProbe
+	if declared.HasAction() {
+		return declared
 	}
 
-	return w.Image.Healthcheck.Probe()
+	if w.Image == nil || isFalse(w.Spec.ImageHealthcheck) {
+		return nil
+	}
+
+	probe := w.Image.Healthcheck.Probe()
+	if probe == nil || declared == nil {
+		return probe
+	}
+
+	probe.InitialDelaySeconds = declared.InitialDelaySeconds
+	probe.PeriodSeconds = cmp.Or(declared.PeriodSeconds, probe.PeriodSeconds)
+	probe.TimeoutSeconds = cmp.Or(declared.TimeoutSeconds, probe.TimeoutSeconds)
+	probe.FailureThreshold = cmp.Or(declared.FailureThreshold, probe.FailureThreshold)
+	probe.StartPeriodSeconds = cmp.Or(declared.StartPeriodSeconds, probe.StartPeriodSeconds)
+	probe.StartIntervalSeconds = cmp.Or(declared.StartIntervalSeconds, probe.StartIntervalSeconds)
+
+	return probe
 }

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"cmp"
-	"slices"
 
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
@@ -68,18 +67,9 @@ func (i Ingresses) leavesDeadNode(from, to string) bool {
 }
 
 func (i Ingresses) checkHosts(document *apijail.Ingress) error {
-	hosts := document.Spec.Hosts()
-
 	for _, other := range state.SortedKeys(i.state.Ingresses) {
-		if other == document.Metadata.Name {
-			continue
-		}
-
-		for _, host := range i.state.Ingresses[other].Document.Spec.Hosts() {
-			if slices.Contains(hosts, host) {
-				return jailapi.Conflict.Errorf(
-					"host %s belongs to ingress %s: remove it there, or add your backend to its spec.paths", host, other)
-			}
+		if err := document.CheckHostsAgainst(&i.state.Ingresses[other].Document); err != nil {
+			return jailapi.Conflict.Errorf("%v", err)
 		}
 	}
 

@@ -22,6 +22,10 @@ func checkSandbox(s driver.Sandbox) error {
 		return driver.Unsupported("securityContext.capabilities", "remove it: FreeBSD has spec.parameters instead")
 	case s.NoNewPrivileges:
 		return driver.Unsupported("securityContext.allowPrivilegeEscalation", "remove it")
+	case s.Stdin:
+		return driver.Unsupported("stdin", "remove it")
+	case s.TTY:
+		return driver.Unsupported("tty", "remove it")
 	case s.ReadOnlyRoot:
 		return driver.Unsupported("securityContext.readOnlyRootFilesystem", "remove it")
 	case len(s.Sysctls) > 0:

@@ -40,6 +40,9 @@ func (d datasets) dir(name string) string {
 	return d.DataDir + "/" + strings.ReplaceAll(strings.TrimPrefix(name, namePrefix), "/", "+")
 }
 
+// datasetIn returns the dataset whose directory has a name.
+func datasetIn(entry string) string { return namePrefix + strings.ReplaceAll(entry, "+", "/") }
+
 func (d datasets) Path(name string) string { return d.dir(name) + contentDir }
 
 func (d datasets) List(context.Context) (_ map[string]driver.Dataset, err error) {
@@ -52,7 +55,7 @@ func (d datasets) List(context.Context) (_ map[string]driver.Dataset, err error)
 			continue
 		}
 
-		name := namePrefix + strings.ReplaceAll(e.Name(), "+", "/")
+		name := datasetIn(e.Name())
 		list[name] = d.describe(name)
 	}
 
@@ -71,7 +74,12 @@ func (d datasets) describe(name string) driver.Dataset {
 		return driver.Dataset{Unknown: err.Error()}
 	}
 
-	return driver.Dataset{Quota: set.Quota, Origin: set.Origin}
+	adopted, err := directories(d).of(name)
+	if err != nil {
+		return driver.Dataset{Unknown: err.Error()}
+	}
+
+	return driver.Dataset{Quota: set.Quota, Origin: set.Origin, HostPath: adopted}
 }
 
 func (d datasets) exists(name string) error {

@@ -29,6 +29,7 @@ type system struct {
 	cgroups cgroups
 	run     command.Exec
 
+	local        *localServer
 	sessions     *sessions
 	cgroupParent parentGuard
 	restoring    sync.Mutex // held while restoringDir changes
@@ -61,6 +62,7 @@ func New(o Options) (driver.Driver, error) {
 	}
 
 	s := &system{Options: o, cgroups: detectCgroups(), sessions: newSessions()}
+	s.local = &localServer{system: s}
 	s.cgroups.thawAll()
 
 	return driver.Driver{
@@ -73,7 +75,9 @@ func New(o Options) (driver.Driver, error) {
 		Snapshots:        snapshots{s},
 		Quarantine:       quarantine{s},
 		Dial:             new(net.Dialer).DialContext,
-		CheckPort:        driver.CheckPort,
+		CheckPort:        s.local.checkPort,
+		Directories:      directories{s},
+		Maintain:         s.local.maintain,
 		CopyDirectory:    rootfs.CopyDirectory,
 		FindChanged:      rootfs.FindChanged,
 		Meter:            meter{s},

@@ -124,14 +124,10 @@ func (n network) updateFirewall(ctx context.Context, change func(*firewall)) (er
 	change(&f)
 
 	if intact && fmt.Sprint(f) == before {
-		return f.routeLoopback() // a bridge may have been created again
+		return nil
 	}
 
 	if err := f.load(); err != nil {
-		return err
-	}
-
-	if err := f.routeLoopback(); err != nil {
 		return err
 	}
 
@@ -151,7 +147,13 @@ func (n network) updateFirewall(ctx context.Context, change func(*firewall)) (er
 		return err
 	}
 
-	return saveState(ctx, n.RunDir+firewallFile, f)
+	if err := saveState(ctx, n.RunDir+firewallFile, f); err != nil {
+		return err
+	}
+
+	_ = n.local.update(ctx) // a jail must stop even without the relay; Publish and Maintain report it
+
+	return nil
 }
 
 // forgetChangedFlows forgets the flows of the targets that are not the same in others, or of all.
@@ -240,10 +242,6 @@ func (f firewall) load() error {
 
 	f.addMasquerading(rules)
 	f.addPublishedPorts(rules, onBridge)
-
-	if f.hasLoopbackPorts() {
-		addLoopbackGuard(rules)
-	}
 
 	if f.Cluster.IsValid() {
 		f.addFrontends(rules)
@@ -362,10 +360,6 @@ func (f firewall) addMasquerading(r ruleset) {
 		postrouting(matchPublished(), matchSource(f.Subnet), matchSubnet(destinationOffset, f.Subnet), masquerade)
 	}
 
-	if f.hasLoopbackPorts() {
-		postrouting(matchPublished(), matchSource(netip.MustParsePrefix("127.0.0.0/8")), matchToJail(), masquerade)
-	}
-
 	postrouting(matchToJail(), accept())
 
 	if f.Cluster.IsValid() {
@@ -376,7 +370,6 @@ func (f firewall) addMasquerading(r ruleset) {
 }
 
 func (f firewall) addPublishedPorts(r ruleset, onBridge func(apijail.Port) bool) {
-	forHost := r.chain("host-ports", "", nil, nil)
 	forJails := r.chain("bridge-ports", "", nil, nil)
 
 	ports := r.chain("ports", "", nil, nil)
@@ -391,8 +384,7 @@ func (f firewall) addPublishedPorts(r ruleset, onBridge func(apijail.Port) bool)
 			rule := forwardPort(p, f.Targets[link].Address.Addr())
 
 			switch {
-			case p.OnLoopback():
-				forHost(rule)
+			case p.OnLoopback(), p.Address().Is6(): // only relayed
 			case onBridge(p):
 				forJails(rule)
 			default:
@@ -415,7 +407,6 @@ func (f firewall) addPublishedPorts(r ruleset, onBridge func(apijail.Port) bool)
 	prerouting(toHost, verdict(expr.VerdictJump, "ports"))
 
 	output := r.chain("output", nftables.ChainTypeNAT, nftables.ChainHookOutput, nftables.ChainPriorityNATDest)
-	output(verdict(expr.VerdictJump, "host-ports"))
 	output(verdict(expr.VerdictJump, "bridge-ports"))
 	output(toHost, verdict(expr.VerdictJump, "ports"))
 }
@@ -470,7 +461,7 @@ func matchPort(protocol string, port uint16) []expr.Any {
 
 func forwardPort(p apijail.Port, to netip.Addr) []expr.Any {
 	rule := matchPort(p.Network(), uint16(p.HostPort))
-	if ip, err := netip.ParseAddr(p.HostIP); err == nil {
+	if ip := p.Address(); ip.IsValid() && !ip.IsUnspecified() {
 		rule = append(rule, matchDestination(ip.AsSlice())...)
 	}
 

@@ -13,6 +13,7 @@ import (
 
 	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/internal/netthread"
 )
 
 // addFrontends sends new flows to a virtual IP to a replica, or else to the proxy.
@@ -110,7 +111,7 @@ func (f flowFilter) MatchConntrackFlow(tracked *netlink.ConntrackFlow) bool {
 
 // shortenKeepAlive changes the network namespace of a process, unless that is the host's.
 func shortenKeepAlive(pid int) error {
-	return onOwnThread(func(host *os.File) error { return setKeepAlive(host, pid) })
+	return netthread.Run(func(host *os.File) error { return setKeepAlive(host, pid) })
 }
 
 // setKeepAlive leaves the calling thread in the network namespace of the process.

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -16,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/internal/netthread"
 	"github.com/tlspu/keel/backends/jail/rootfs"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/host"
@@ -178,7 +178,19 @@ func (j jails) Create(ctx context.Context, c driver.Config) (err error) {
 		return fmt.Errorf("create network namespace: %w", err)
 	}
 
-	return saveState(ctx, j.dir(c.Name)+bundleFile, newBundle(c))
+	if c.Resolver == nil {
+		return saveState(ctx, j.dir(c.Name)+bundleFile, newBundle(c))
+	}
+
+	if err := j.redirectDNS(ctx, c.Name); err != nil {
+		return err
+	}
+
+	if err := saveState(ctx, j.dir(c.Name)+bundleFile, newBundle(c)); err != nil {
+		return err
+	}
+
+	return j.local.update(ctx, j.netns(c.Name))
 }
 
 // writeFile stores a file of a jail at path. Its owner is an account in root.
@@ -209,40 +221,13 @@ func createNetns(path string) error {
 		return err
 	}
 
-	return onOwnThread(func(*os.File) error {
+	return netthread.Run(func(*os.File) error {
 		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
 			return err
 		}
 
 		return unix.Mount("/proc/thread-self/ns/net", path, "", unix.MS_BIND, "")
 	})
-}
-
-// onOwnThread calls f on a thread that may enter another network namespace. host is its original one.
-func onOwnThread(f func(host *os.File) error) error {
-	done := make(chan error, 1)
-
-	go func() {
-		runtime.LockOSThread()
-
-		host, err := os.Open("/proc/thread-self/ns/net")
-		if err != nil {
-			done <- err
-			return
-		}
-		defer host.Close() //nolint:errcheck // read-only
-
-		err = f(host)
-
-		// A thread that cannot return stays locked, and exits with this goroutine.
-		if unix.Setns(int(host.Fd()), unix.CLONE_NEWNET) == nil {
-			runtime.UnlockOSThread()
-		}
-
-		done <- err
-	}()
-
-	return <-done
 }
 
 func (j jails) removeDir(name string) error {
@@ -371,7 +356,7 @@ func (j jails) Start(ctx context.Context, name string, c driver.Command) error {
 		return err
 	}
 
-	if err := j.writeConfig(ctx, name, mainContainer, dir, b, c, false); err != nil {
+	if err := j.writeConfig(ctx, name, mainContainer, dir, b, c, b.Sandbox.TTY); err != nil {
 		return err
 	}
 
@@ -380,6 +365,14 @@ func (j jails) Start(ctx context.Context, name string, c driver.Command) error {
 
 	// --keep preserves the cgroup, and with it the count of OOM kills.
 	argv := j.runc(name, "run", "--keep", "--pid-file", dir+"/pid", "--bundle", dir, mainContainer)
+
+	switch {
+	case b.Sandbox.TTY:
+		argv = slices.Concat(j.Console, []string{"--pty", "--"}, argv)
+	case b.Sandbox.Stdin:
+		argv = slices.Concat(j.Console, []string{"--"}, argv)
+	}
+
 	err = j.Runs.Start(ctx, name, argv, func(ctx context.Context, argv []string) error {
 		_, err := j.run.Run(ctx, command.Cmd{Argv: append([]string{"setsid", "-f"}, argv...)})
 		return err
@@ -577,6 +570,8 @@ func (j jails) Destroy(ctx context.Context, name string) (err error) {
 	if err := detachJail(name); err != nil {
 		return err
 	}
+
+	defer j.local.invalidate()
 
 	return j.removeDir(name)
 }

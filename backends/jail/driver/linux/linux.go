@@ -5,7 +5,10 @@
 // cgroup. Each start is one runc container in them, whose PID 1 is catatonit.
 package linux
 
-import "github.com/tlspu/keel/backends/jail/supervisor"
+import (
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/supervisor"
+)
 
 // Pool is the prefix of dataset names. Linux hosts have no ZFS pool; datasets are directories.
 const Pool = "local"
@@ -18,4 +21,9 @@ type Options struct {
 	DataDir string // for images, roots and volumes; must support overlayfs upper directories
 	RunDir  string // for state that must disappear at reboot
 	Runs    *supervisor.Supervisor
+
+	// Console is the command that runs its arguments with an open input, or after --pty with a terminal.
+	Console []string
+	// ServeLocal may be nil. Jails then have no resolver, and no ports on loopback or IPv6.
+	ServeLocal driver.ServeLocal
 }

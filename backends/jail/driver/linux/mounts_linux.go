@@ -16,6 +16,7 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/rootfs"
 )
 
 type mounts struct{ *system }
@@ -35,6 +36,8 @@ func (m mounts) List(context.Context) (list []driver.Mounted, err error) {
 		source, err := os.Readlink(m.sourceLink(one.Target))
 
 		switch {
+		case err != nil && m.isInHostPath(one.Target):
+			continue // it comes and goes with that
 		case err != nil:
 		case sameFile(source, one.Target):
 			one.Source = source
@@ -46,6 +49,33 @@ func (m mounts) List(context.Context) (list []driver.Mounted, err error) {
 	}
 
 	return list, err
+}
+
+// isHostPath reports whether the mount at target is that of a file or directory of the host.
+func (m mounts) isHostPath(target string) bool {
+	source, err := os.Readlink(m.sourceLink(target))
+
+	return err == nil && !rootfs.Within(source, m.DataDir)
+}
+
+// isInHostPath reports whether a path lies below the mount of a directory of the host.
+func (m mounts) isInHostPath(path string) bool {
+	// Such a mount is below DataDir/DATASET/fs.
+	inRoot := func(dir string) bool { return len(filepath.Dir(filepath.Dir(dir))) > len(m.DataDir) }
+
+	for dir := filepath.Dir(path); inRoot(dir); dir = filepath.Dir(dir) {
+		if mounted, _ := mountinfo.Mounted(dir); mounted && m.isHostPath(dir) {
+			return true
+		}
+	}
+
+	return false
+}
+
+func mountsBelow(dir string) ([]*mountinfo.Info, error) {
+	return mountinfo.GetMounts(func(info *mountinfo.Info) (skip, stop bool) {
+		return !strings.HasPrefix(info.Mountpoint, dir+"/"), false
+	})
 }
 
 func sameFile(a, b string) bool {
@@ -60,6 +90,10 @@ func (mounts) Place(root, path string) (string, error) {
 
 func (m mounts) Mount(ctx context.Context, source, root, path string, readOnly bool) (err error) {
 	defer wrap(&err, "mount", source+" at "+path)
+
+	if err := directories(m).checkSettled(source); err != nil {
+		return err
+	}
 
 	from, err := openPath(source)
 	if err != nil {
@@ -110,7 +144,10 @@ func (m mounts) Mount(ctx context.Context, source, root, path string, readOnly b
 		return err
 	}
 
-	return bind(from, target, readOnly)
+	// Copies of the driver's own mounts would keep other jails from being deleted.
+	recursive := !rootfs.Overlap(source, m.DataDir) && !rootfs.Overlap(source, m.RunDir)
+
+	return bind(from, target, readOnly, recursive)
 }
 
 // makeMountPoint creates a directory or an empty file in a root, whichever the source is.
@@ -208,14 +245,19 @@ func openPath(path string) (int, error) {
 
 // bind sets the mount's flags before it is attached, so that a crash cannot leave a read-only
 // volume writable.
-func bind(from int, target string, readOnly bool) error {
+func bind(from int, target string, readOnly, recursive bool) error {
 	to, err := openPath(target)
 	if err != nil {
 		return err
 	}
 	defer unix.Close(to) //nolint:errcheck // O_PATH
 
-	tree, err := unix.OpenTree(from, "", unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC|unix.AT_EMPTY_PATH)
+	flags := uint(unix.AT_EMPTY_PATH)
+	if recursive {
+		flags |= unix.AT_RECURSIVE
+	}
+
+	tree, err := unix.OpenTree(from, "", unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC|flags)
 	if err != nil {
 		return os.NewSyscallError("open_tree", err)
 	}
@@ -226,7 +268,7 @@ func bind(from int, target string, readOnly bool) error {
 		attr.Attr_set |= unix.MOUNT_ATTR_RDONLY
 	}
 
-	if err := unix.MountSetattr(tree, "", unix.AT_EMPTY_PATH, &attr); err != nil {
+	if err := unix.MountSetattr(tree, "", flags, &attr); err != nil {
 		return os.NewSyscallError("mount_setattr", err)
 	}
 
@@ -249,7 +291,15 @@ func (m mounts) Unmount(ctx context.Context, target string) (err error) {
 		return driver.ErrNotMounted
 	}
 
-	if err := unmount(target); err != nil {
+	err = unmount(target)
+	if errors.Is(err, driver.ErrBusy) && m.isHostPath(target) {
+		// The mounts that came with it have no safe path: another jail may be renaming directories there.
+		if below, _ := mountsBelow(target); len(below) > 0 {
+			err = unix.Unmount(target, unix.UMOUNT_NOFOLLOW|unix.MNT_DETACH)
+		}
+	}
+
+	if err != nil {
 		return err
 	}
 

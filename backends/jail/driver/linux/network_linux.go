@@ -146,12 +146,16 @@ func (n network) List(ctx context.Context) (out driver.Net, err error) {
 // withFirewall completes a listing of interfaces.
 func (n network) withFirewall(ctx context.Context, out driver.Net) (driver.Net, error) {
 	state, intact, err := n.readFirewall()
-	out.Blocked = n.otherFirewall(ctx, state)
+	other := n.otherFirewall(ctx, state)
+
+	out.Blocked = other.explanation
+	out.PortsBlocked = other.dropsForwarded
 	out.Ports = map[string][]apijail.Port{}
-	out.FirewallModified = !intact && len(out.Links) > 0
+	out.FirewallModified = (!intact || other.isDockers) && len(out.Links) > 0
 
 	for link, target := range state.Targets {
-		if intact && out.Links[link].Address == target.Address {
+		isRelayed := n.local.problemOf(target.relayKeys()) == nil
+		if intact && isRelayed && out.Links[link].Address == target.Address {
 			out.Ports[link] = target.Ports
 		}
 	}
@@ -189,6 +193,8 @@ func (n network) EnsureBridge(ctx context.Context, name string) (err error) {
 	if err != nil {
 		return err
 	}
+
+	_ = n.passDocker(ctx) // the listing shows a failure, and Publish reports it
 
 	return netlink.LinkSetUp(bridge)
 }
@@ -372,12 +378,23 @@ func detachJail(name string) error {
 }
 
 func (n network) Publish(ctx context.Context, l driver.Link, ports []apijail.Port) error {
-	return n.updateFirewall(ctx, func(f *firewall) {
-		f.Targets[l.Name] = (portTarget{l.Address, ports})
+	target := portTarget{l.Address, ports}
+
+	err := n.updateFirewall(ctx, func(f *firewall) {
+		f.Targets[l.Name] = target
 		if len(ports) == 0 {
 			delete(f.Targets, l.Name)
 		}
 	})
+	if err != nil {
+		return err
+	}
+
+	if err := n.passDocker(ctx); err != nil || len(ports) == 0 {
+		return err
+	}
+
+	return n.local.update(ctx, target.relayKeys()...)
 }
 
 func (n network) Prune(ctx context.Context) (err error) {

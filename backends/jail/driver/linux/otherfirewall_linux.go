@@ -27,6 +27,7 @@ type hook struct {
 
 	others []string // words in the names of chains that its packets do not pass
 
+	ufwRemedy      string
 	iptablesRemedy string
 	nftablesRules  string
 }
@@ -38,6 +39,7 @@ func forwardHook() hook {
 		others: []string{"INPUT", "OUTPUT"},
 		effect: "drops forwarded packets, so other machines reach no published port and no jail reaches them",
 
+		ufwRemedy:      "ufw route allow in on keel+; ufw route allow out on keel+",
 		iptablesRemedy: "iptables -I FORWARD -i keel+ -j ACCEPT; iptables -I FORWARD -o keel+ -j ACCEPT",
 		nftablesRules:  `the rules iifname "keel*" accept and oifname "keel*" accept`,
 	}
@@ -55,67 +57,132 @@ func inputHook() hook {
 		others: []string{"FORWARD", "OUTPUT", "DOCKER"},
 		effect: "drops incoming packets, so the jail reaches neither DNS nor the relay of Services",
 
+		ufwRemedy:      fmt.Sprintf("ufw allow in on keel+ to any port %d", driver.RelayPort),
 		iptablesRemedy: admit("tcp") + "; " + admit("udp"),
 		nftablesRules:  fmt.Sprintf(`the rule iifname "keel*" meta l4proto { tcp, udp } th dport %d accept`, driver.RelayPort),
 	}
 }
 
-// otherFirewall explains how another firewall blocks the jails. It returns "" if none is known to.
-func (n network) otherFirewall(ctx context.Context, own firewall) string {
-	hooks := []hook{forwardHook()}
-	if own.Services.IsValid() {
-		hooks = append(hooks, inputHook())
-	}
+// A blockade is another firewall that drops the packets of jails. The zero value is none.
+type blockade struct {
+	explanation    string // with a remedy that outlasts a reboot
+	dropsForwarded bool
 
+	iptables  string // the variant that manages it, if any
+	isDockers bool   // no operator has asked for it
+}
+
+func (n network) otherFirewall(ctx context.Context, own firewall) blockade {
 	legacy := n.legacyRules(ctx)
 
-	for _, h := range hooks {
-		chain, _ := h.droppingChain() // the listing reports that nftables cannot be read
-		if chain != nil {
-			return h.describeChain(chain)
-		}
+	found := forwardHook().blockade(legacy)
+	found.dropsForwarded = found.explanation != ""
 
-		if h.legacyTableDrops(legacy) {
-			return h.describePolicy("iptables-legacy")
-		}
+	if found.dropsForwarded || !own.Services.IsValid() {
+		return found
 	}
 
-	return ""
+	return inputHook().blockade(legacy)
 }
 
-// describePolicy gives the remedy for a variant of iptables.
-func (h hook) describePolicy(program string) string {
-	remedy := strings.ReplaceAll(h.iptablesRemedy, "iptables", program)
+func (h hook) blockade(legacyRules string) blockade {
+	chain, neighbours, _ := h.droppingChain() // the listing reports that nftables cannot be read
 
-	return fmt.Sprintf("the policy of the host's %s chain %s: run %s", h.name, h.effect, remedy)
+	switch {
+	case chain != nil:
+		return h.describeChain(chain, neighbours)
+	case h.legacyTableDrops(legacyRules):
+		return h.describePolicy("iptables-legacy", legacyRules)
+	default:
+		return blockade{}
+	}
 }
 
-func (h hook) describeChain(chain *nftables.Chain) string {
+// describePolicy takes a variant of iptables, and a text with the names of its chains.
+func (h hook) describePolicy(program, chains string) blockade {
+	remedy := strings.ReplaceAll(h.iptablesRemedy, "iptables", program) +
+		", and add the same to the rules that the host loads at boot"
+
+	isUFW := strings.Contains(chains, "ufw-user-") // its other chains stay when it is disabled
+	if isUFW {
+		remedy = h.ufwRemedy
+	}
+
+	return blockade{
+		explanation: fmt.Sprintf("the policy of the host's %s chain %s: run %s", h.name, h.effect, remedy),
+		iptables:    program,
+		isDockers:   !isUFW && h.name == "FORWARD" && strings.Contains(chains, "DOCKER-USER"),
+	}
+}
+
+func (h hook) describeChain(chain *nftables.Chain, neighbours []*nftables.Chain) blockade {
 	family := "ip"
 	if chain.Table.Family == nftables.TableFamilyINet {
 		family = "inet"
 	}
 
 	name := fmt.Sprintf("%s %s %s", family, chain.Table.Name, chain.Name)
-	if name == "ip filter "+h.name {
-		return h.describePolicy("iptables")
+	if name != "ip filter "+h.name {
+		return blockade{explanation: fmt.Sprintf(
+			"the policy of the host's nftables chain %s %s: add %s to it, and to the file that it is loaded from at boot",
+			name, h.effect, h.nftablesRules)}
 	}
 
-	return fmt.Sprintf("the policy of the host's nftables chain %s %s: add %s to it", name, h.effect, h.nftablesRules)
+	var names []string
+	for _, neighbour := range neighbours {
+		names = append(names, neighbour.Name)
+	}
+
+	return h.describePolicy("iptables", strings.Join(names, " "))
 }
 
-// droppingChain returns a chain that drops the hook's IPv4 packets by default, or nil.
-func (h hook) droppingChain() (*nftables.Chain, error) {
+// dockerExemption exempts the jails from the policy that Docker sets. It comes after all other rules, so those of
+// the operator still apply, and it opens no way to Docker's containers. Keel's own table protects the jails.
+const dockerExemption = `*filter
+:KEEL-FORWARD - [0:0]
+-A KEEL-FORWARD -o docker0 -j RETURN
+-A KEEL-FORWARD -o br-+ -j RETURN
+-A KEEL-FORWARD -j ACCEPT
+-A FORWARD -i keel+ -j KEEL-FORWARD
+-A FORWARD -o keel+ -j ACCEPT
+COMMIT
+`
+
+// passDocker adds the dockerExemption if it is needed. Any other firewall is left to its operator.
+func (n network) passDocker(ctx context.Context) (err error) {
+	defer wrap(&err, "exempt the jails from", "Docker's firewall")
+
+	other := forwardHook().blockade(n.legacyRules(ctx))
+	if !other.isDockers {
+		return nil
+	}
+
+	// The rules must not pile up if they are there, and could not be decoded.
+	rules, err := n.run.Run(ctx, command.Cmd{Argv: []string{other.iptables, "-w", "-S", "FORWARD"}, Query: true})
+	if err != nil || bytes.Contains(rules, []byte("KEEL-FORWARD")) {
+		return err
+	}
+
+	_, err = n.run.Run(ctx, command.Cmd{
+		Argv:  []string{other.iptables + "-restore", "-w", "--noflush"},
+		Stdin: []byte(dockerExemption),
+	})
+
+	return err
+}
+
+// droppingChain returns a chain that drops the hook's IPv4 packets by default, or nil, and those of its family.
+func (h hook) droppingChain() (dropping *nftables.Chain, neighbours []*nftables.Chain, err error) {
 	conn, err := connect()
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	defer conn.CloseLasting() //nolint:errcheck // read-only
 
 	for _, family := range []nftables.TableFamily{nftables.TableFamilyIPv4, nftables.TableFamilyINet} {
 		chains, err := conn.ListChainsOfTableFamily(family)
 		if err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 
 		chains = slices.DeleteFunc(chains, h.bypasses)
@@ -124,12 +191,12 @@ func (h hook) droppingChain() (*nftables.Chain, error) {
 			drops := chain.Policy != nil && *chain.Policy == nftables.ChainPolicyDrop
 
 			if drops && !mentionsJails(conn, chain.Table, chains) {
-				return chain, nil
+				return chain, chains, nil
 			}
 		}
 	}
 
-	return nil, nil
+	return nil, nil, nil
 }
 
 // bypasses reports whether a chain is for the packets of another hook.

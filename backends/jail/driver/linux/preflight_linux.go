@@ -111,10 +111,15 @@ func checkFileSystem(dir string) (string, error) {
 func checkFirewall(context.Context) (string, error) {
 	forward := forwardHook()
 
-	chain, err := forward.droppingChain()
+	chain, neighbours, err := forward.droppingChain()
 	if chain == nil {
 		return "", err
 	}
 
-	return "", errors.New(forward.describeChain(chain))
+	other := forward.describeChain(chain, neighbours)
+	if other.isDockers {
+		return "", nil // see passDocker
+	}
+
+	return "", errors.New(other.explanation)
 }

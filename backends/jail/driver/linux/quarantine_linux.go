@@ -8,9 +8,9 @@ import (
 
 	"github.com/google/nftables"
 	"github.com/vishvananda/netlink"
-	"golang.org/x/sys/unix"
 
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/internal/netthread"
 )
 
 // A quarantine is a table in the jail's own network namespace. One of the host would not see the frames
@@ -41,13 +41,17 @@ func (q quarantine) Lift(_ context.Context, l driver.Link) (err error) {
 	return err
 }
 
-// replaceTable deletes the table and calls add, in one transaction.
 func (q quarantine) replaceTable(jail string, add func(ruleset)) error {
 	if _, err := jails(q).load(jail); err != nil {
 		return err
 	}
 
-	namespace, err := os.Open(jails(q).netns(jail))
+	return jails(q).replaceTable(jail, &nftables.Table{Family: nftables.TableFamilyINet, Name: "keel-quarantine"}, add)
+}
+
+// replaceTable deletes a table in the network namespace of a jail and calls add, in one transaction.
+func (j jails) replaceTable(jail string, table *nftables.Table, add func(ruleset)) error {
+	namespace, err := os.Open(j.netns(jail))
 	if err != nil {
 		return err
 	}
@@ -58,7 +62,7 @@ func (q quarantine) replaceTable(jail string, add func(ruleset)) error {
 		return err
 	}
 
-	rules := ruleset{conn: conn, table: &nftables.Table{Family: nftables.TableFamilyINet, Name: "keel-quarantine"}}
+	rules := ruleset{conn: conn, table: table}
 	conn.DelTable(conn.AddTable(rules.table))
 	add(rules)
 
@@ -68,7 +72,7 @@ func (q quarantine) replaceTable(jail string, add func(ruleset)) error {
 // Dialer connects from inside the jail's namespace. The host's address would also be that of its other programs.
 func (q quarantine) Dialer(l driver.Link) driver.DialFunc {
 	return func(ctx context.Context, network, address string) (conn net.Conn, err error) {
-		err = q.inNamespace(l.Jail, func() (err error) {
+		err = netthread.In(jails(q).netns(l.Jail), func() (err error) {
 			conn, err = new(net.Dialer).DialContext(ctx, network, address)
 			return err
 		})
@@ -80,24 +84,7 @@ func (q quarantine) Dialer(l driver.Link) driver.DialFunc {
 func (q quarantine) EnableLoopback(_ context.Context, jail string) (err error) {
 	defer wrap(&err, "enable the loopback interface of jail", jail)
 
-	return q.inNamespace(jail, func() error {
+	return netthread.In(jails(q).netns(jail), func() error {
 		return netlink.LinkSetUp(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Name: "lo"}})
-	})
-}
-
-// inNamespace calls f in the network namespace of a jail. Only its own goroutine is there.
-func (q quarantine) inNamespace(jail string, f func() error) error {
-	namespace, err := os.Open(jails(q).netns(jail))
-	if err != nil {
-		return err
-	}
-	defer namespace.Close() //nolint:errcheck // read-only
-
-	return onOwnThread(func(*os.File) error {
-		if err := unix.Setns(int(namespace.Fd()), unix.CLONE_NEWNET); err != nil {
-			return err
-		}
-
-		return f()
 	})
 }

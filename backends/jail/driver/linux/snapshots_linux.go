@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"strings"
 
 	"golang.org/x/sys/unix"
 
@@ -75,7 +74,7 @@ func (s snapshots) List(context.Context) (_ map[string][]string, err error) {
 		}
 
 		for _, member := range members {
-			list[name] = append(list[name], namePrefix+strings.ReplaceAll(member, "+", "/"))
+			list[name] = append(list[name], datasetIn(member))
 		}
 	}
 
@@ -140,8 +139,14 @@ func (s snapshots) Take(ctx context.Context, name string, volumes []string, opti
 				return err
 			}
 
+			content, err := directories(s).open(volume)
+			if err != nil {
+				return err
+			}
+			defer content.Close() //nolint:errcheck // read-only
+
 			trees = append(trees, volumefs.Pair{
-				From: datasets(s).Path(volume),
+				From: volumefs.PathOf(content),
 				To:   s.member(tmp, volume) + contentDir,
 			})
 		}
@@ -272,6 +277,10 @@ func (s snapshots) Restore(ctx context.Context, r driver.Restoration) (err error
 			if err := datasets(s).checkUnused(ctx, volume); err != nil {
 				return err
 			}
+
+			if err := directories(s).keepContent(ctx, volume, s.member(tmp, volume)); err != nil {
+				return err
+			}
 		}
 
 		// The replaced content becomes a snapshot, so it must be on the disk too.
@@ -286,7 +295,7 @@ func (s snapshots) Restore(ctx context.Context, r driver.Restoration) (err error
 			return err
 		}
 
-		return s.finishRestore(r.Keep)
+		return s.finishRestore(ctx, r.Keep)
 	})
 }
 
@@ -319,7 +328,7 @@ func (s snapshots) prepareRestore(ctx context.Context, r driver.Restoration, tmp
 }
 
 // finishRestore performs what is left of a committed restore.
-func (s snapshots) finishRestore(keep string) error {
+func (s snapshots) finishRestore(ctx context.Context, keep string) error {
 	dir := s.DataDir + restoringDir + "/" + keep
 
 	members, err := listDir(dir)
@@ -328,7 +337,7 @@ func (s snapshots) finishRestore(keep string) error {
 	}
 
 	for _, member := range members {
-		if err := swapContent(dir+"/"+member, s.DataDir+"/"+member+contentDir); err != nil {
+		if err := s.swapContent(ctx, datasetIn(member), dir+"/"+member); err != nil {
 			return err
 		}
 	}
@@ -338,7 +347,7 @@ func (s snapshots) finishRestore(keep string) error {
 
 // swapContent moves the live content of a volume to member, and the incoming content from there into its
 // place. It continues wherever an earlier call was interrupted.
-func swapContent(member, live string) error {
+func (s snapshots) swapContent(ctx context.Context, volume, member string) error {
 	err := checkPresent(member + incomingDir)
 	if errors.Is(err, driver.ErrNotFound) {
 		return nil
@@ -348,6 +357,17 @@ func swapContent(member, live string) error {
 		return err
 	}
 
+	adopted, err := directories(s).of(volume)
+	if err != nil {
+		return err
+	}
+
+	// A copy that began again after each deadline might never end.
+	if adopted != "" {
+		return directories(s).refill(context.WithoutCancel(ctx), volume, member)
+	}
+
+	live := datasets(s).Path(volume)
 	if err := moveDurably(live, member+contentDir); err != nil && !host.IsMissing(err) {
 		return err
 	}
@@ -355,7 +375,7 @@ func swapContent(member, live string) error {
 	return moveDurably(member+incomingDir, live)
 }
 
-func (s snapshots) Recover(context.Context) (err error) {
+func (s snapshots) Recover(ctx context.Context) (err error) {
 	defer wrap(&err, "complete", "an interrupted restore")
 
 	s.restoring.Lock()
@@ -363,7 +383,7 @@ func (s snapshots) Recover(context.Context) (err error) {
 
 	unfinished, err := listDir(s.DataDir + restoringDir)
 	for _, keep := range unfinished {
-		err = errors.Join(err, s.finishRestore(keep))
+		err = errors.Join(err, s.finishRestore(ctx, keep))
 	}
 
 	return err

@@ -22,11 +22,12 @@ type bundle struct {
 	Files      []string    `json:"files"`      // paths in the jail
 	StopSignal unix.Signal `json:"stopSignal"` // of the last start
 
-	Sandbox driver.Sandbox `json:"sandbox,omitzero"`
+	Sandbox  driver.Sandbox   `json:"sandbox,omitzero"`
+	Resolver *driver.Resolver `json:"resolver,omitempty"`
 }
 
 func newBundle(c driver.Config) bundle {
-	b := bundle{Hostname: c.Hostname, Root: c.Root, Sandbox: c.Sandbox}
+	b := bundle{Hostname: c.Hostname, Root: c.Root, Sandbox: c.Sandbox, Resolver: c.Resolver}
 	for _, f := range c.Files {
 		b.Files = append(b.Files, f.Path)
 	}
@@ -42,6 +43,10 @@ func process(b bundle, c driver.Command, terminal bool) (*specs.Process, error) 
 	}
 
 	c.Env = append([]string{"HOSTNAME=" + b.Hostname}, c.Env...)
+
+	if terminal && c.Terminal == "" && b.Sandbox.TTY {
+		c.Env = append([]string{"TERM=xterm"}, c.Env...) // as in Docker
+	}
 
 	p := &specs.Process{
 		Terminal:        terminal,

@@ -1,6 +1,7 @@
 package linux
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -89,7 +90,8 @@ func (m meter) Disk(ctx context.Context, names []string) (map[string]int64, erro
 	for _, name := range names {
 		dir := datasets(m).dir(name) + "/upper"
 		if !datasets(m).mayBeClone(name) {
-			dir = datasets(m).Path(name)
+			adopted, _ := directories(m).of(name) // it is then left out
+			dir = cmp.Or(adopted, datasets(m).Path(name))
 		}
 
 		if _, err := os.Lstat(dir); err == nil && byDir[dir] == "" {

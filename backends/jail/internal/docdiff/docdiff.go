@@ -1,4 +1,5 @@
-package controlplane
+// Package docdiff compares a document with its stored version, for keel diff.
+package docdiff
 
 import (
 	"encoding/json"
@@ -9,6 +10,7 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/core/pki"
 	"github.com/tlspu/keel/core/report"
 )
 
@@ -25,8 +27,8 @@ func asTree(doc any) (tree any) {
 	return tree
 }
 
-// compare compares a document with the stored one, and requires the workload to have converged.
-func compare(doc, stored any, exists bool, converged jailapi.Field, conflict error) jailapi.Comparison {
+// Compare compares a document with the stored one, and requires the workload to have converged.
+func Compare(doc, stored any, exists bool, converged jailapi.Field, conflict error) jailapi.Comparison {
 	converged.Path = []string{"converged"}
 	comparison := jailapi.Comparison{
 		Declared: []jailapi.Field{{Path: converged.Path, Value: true}},
@@ -89,4 +91,15 @@ func holdsSecret(value any) bool {
 
 		return fields["sensitive"] == true
 	})
+}
+
+// WithoutPEM replaces the key by a digest, and also the certificate, whose file may include the key.
+func WithoutPEM(doc apijail.Ingress) apijail.Ingress {
+	for _, field := range []*string{&doc.Spec.TLS.Certificate, &doc.Spec.TLS.Key} {
+		if *field != "" {
+			*field = "sha256:" + pki.Fingerprint([]byte(*field))[:16]
+		}
+	}
+
+	return doc
 }

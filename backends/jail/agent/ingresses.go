@@ -1,0 +1,115 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net/http"
+	"time"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/api/document"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail"
+	"github.com/tlspu/keel/backends/jail/ingress"
+	"github.com/tlspu/keel/core/report"
+)
+
+// ingressHandlers change and describe the Ingresses of a single host.
+type ingressHandlers struct {
+	stored    *ingress.Standalone
+	manager   *jail.Manager
+	nginx     *ingress.Controller
+	inCluster bool
+	now       func() time.Time
+}
+
+func (h ingressHandlers) read(r request) (*apijail.Ingress, error) {
+	if h.inCluster {
+		return nil, jailapi.Invalid.Errorf("this host is in a cluster, which has its Ingresses: use --context-file")
+	}
+
+	value, err := document.ReadOne(r.body)
+	if err != nil || value == nil {
+		return nil, jailapi.Invalid.Errorf("%v", cmp.Or(err, errors.New("the document is empty")))
+	}
+
+	doc, err := apijail.ReadIngress(value)
+	switch {
+	case err != nil:
+		return nil, jailapi.Invalid.Errorf("%v", err)
+	case doc.Metadata.Name != r.name:
+		return nil, jailapi.Invalid.Errorf("metadata.name: is %s, but the request is for ingress %s",
+			doc.Metadata.Name, document.Quote(r.name))
+	case doc.Spec.Node != "":
+		return nil, jailapi.Invalid.Errorf("spec.node only applies to a cluster: remove it, or use --context-file")
+	}
+
+	if err := doc.Spec.TLS.CheckValidity(h.now()); err != nil {
+		return nil, jailapi.Invalid.Errorf("%v", err)
+	}
+
+	return doc, nil
+}
+
+// served leaves out the Ingresses of a cluster.
+func (h ingressHandlers) served() clusterapi.IngressReport {
+	if h.inCluster {
+		return clusterapi.IngressReport{}
+	}
+
+	return h.nginx.Report()
+}
+
+func (h ingressHandlers) list(context.Context, request) (int, any, error) {
+	all, err := h.stored.List(h.served())
+
+	return http.StatusOK, all, err
+}
+
+func (h ingressHandlers) get(_ context.Context, r request) (int, any, error) {
+	status, err := h.stored.Get(r.name, h.served())
+
+	return http.StatusOK, status, err
+}
+
+func (h ingressHandlers) put(ctx context.Context, r request) (int, any, error) {
+	doc, err := h.read(r)
+	if err != nil {
+		return 0, nil, err
+	}
+
+	for _, route := range doc.Spec.Routes() {
+		if _, exists := h.manager.StatusOf(route.Backend.Service); !exists {
+			return 0, nil, jailapi.Invalid.Errorf("there is no jail %s: apply it before the ingress", route.Backend.Service)
+		}
+	}
+
+	if err := h.nginx.CheckPorts(); err != nil {
+		return 0, nil, err
+	}
+
+	changed, err := h.stored.Apply(ctx, doc)
+
+	return http.StatusOK, clusterapi.Change{Changed: changed}, err
+}
+
+// diff accepts a missing backend, which a dry run has not created.
+func (h ingressHandlers) diff(_ context.Context, r request) (int, any, error) {
+	doc, err := h.read(r)
+	if err != nil {
+		return 0, nil, err
+	}
+
+	comparison, err := h.stored.Compare(doc, h.served())
+	if comparison.Conflict == "" {
+		comparison.Conflict = report.OneLine(h.nginx.CheckPorts())
+	}
+
+	return http.StatusOK, comparison, err
+}
+
+func (h ingressHandlers) remove(ctx context.Context, r request) (int, any, error) {
+	return http.StatusOK, clusterapi.Change{Changed: true}, h.stored.Delete(ctx, r.name)
+}

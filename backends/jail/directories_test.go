@@ -1,0 +1,111 @@
+package jail_test
+
+import (
+	"context"
+	"errors"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/permission"
+)
+
+// adoptions are driver.Directories that only keep the books.
+type adoptions struct {
+	driver.Datasets
+	driver.Directories
+
+	byDataset map[string]string
+}
+
+func (adoptions) Check(dir string) error {
+	if strings.HasSuffix(dir, "/disks") {
+		return errors.New("has mounts")
+	}
+
+	return nil
+}
+
+func (a adoptions) Adopt(ctx context.Context, dataset, dir string) error {
+	a.byDataset[dataset] = dir
+
+	return a.Create(ctx, dataset, 0, nil)
+}
+
+func (a adoptions) List(ctx context.Context) (map[string]driver.Dataset, error) {
+	all, err := a.Datasets.List(ctx)
+	for dataset, dir := range a.byDataset {
+		all[dataset] = driver.Dataset{HostPath: dir}
+	}
+
+	return all, err
+}
+
+func (b *fixture) binding(name, dir string, managed bool) func(*apijail.Spec) {
+	return func(s *apijail.Spec) {
+		s.Network = apijail.Network{}
+		s.Volumes = []apijail.Volume{
+			{Name: name, MountPath: "/data", HostPath: b.dir + "/allowed/" + dir, Create: true, Managed: managed},
+		}
+	}
+}
+
+func TestHostPath_isOnlyCreatedForANewRoot(t *testing.T) {
+	b := newFixture(t)
+	b.up("web", b.binding("data", "data", false))
+
+	b.do(b.manager.RecordPhase(t.Context(), "web", jail.Stopped))
+	b.settle()
+	b.do(os.Remove(b.dir + "/allowed/data"))
+
+	b.do(b.manager.RecordPhase(t.Context(), "web", jail.Restarting))
+	b.settle()
+	b.says(errors.New(b.first().LastError), "must be an existing directory")
+}
+
+func TestHostPath_isNotCreatedWithoutPermission(t *testing.T) {
+	b := newFixture(t)
+	b.do(b.manager.Record(t.Context(), spec("web", b.binding("data", "data", false))))
+
+	b.allowed = func(p *permission.Policy) { p.HostPaths = nil }
+	b.start()
+	b.pass(0)
+
+	_, err := os.Stat(b.dir + "/allowed")
+	b.says(err, "no such file")
+}
+
+func TestHostPath_managed(t *testing.T) {
+	b := newFixture(t)
+	b.rejects(spec("web", b.binding("data", "data", true)), jailapi.Invalid, "only Linux")
+
+	adopted := map[string]string{}
+	b.wrap = func(d *driver.Driver) {
+		books := adoptions{Datasets: d.Datasets, byDataset: adopted}
+		d.Datasets = books
+		d.Directories = books
+	}
+
+	b.start()
+	b.rejects(spec("web", b.binding("data", "disks", true)), jailapi.Invalid, "has mounts")
+
+	fromCluster := spec("web", b.binding("data", "data", true))
+	fromCluster.Metadata.Labels = map[string]string{clusterapi.ClusterLabel: "any"}
+	b.rejects(fromCluster, jailapi.Invalid, "volumes[0].managed only applies to a single host")
+
+	b.do(b.manager.Record(t.Context(), spec("web", b.binding("data", "data", true))))
+	b.rejects(spec("other", b.binding("data", "other", true)), jailapi.Conflict, "another hostPath")
+
+	b.pass(0)
+	b.equal("adopted", adopted, map[string]string{"tank/keel/volumes/data": b.dir + "/allowed/data"})
+	b.rejects(spec("other", b.binding("data", "other", true)), jailapi.Conflict, "has its data in")
+
+	adopted["tank/keel/volumes/data"] = "/elsewhere"
+	b.pass(settleTime)
+	b.fails("web", "has its data in /elsewhere")
+}

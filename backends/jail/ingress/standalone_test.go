@@ -1,0 +1,105 @@
+package ingress
+
+import (
+	"fmt"
+	"os"
+	"reflect"
+	"strings"
+	"testing"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/test/statetest"
+)
+
+func openStandalone(t *testing.T) (s *Standalone, file string) {
+	dir := t.TempDir()
+
+	tree := must(host.OpenTree(dir))
+	t.Cleanup(func() { _ = tree.Close() })
+
+	return OpenStandalone(tree), dir + standaloneFile
+}
+
+func toWeb(name, hostname string) *apijail.Ingress {
+	return &apijail.Ingress{
+		Metadata: apijail.Metadata{Name: name},
+		Spec: apijail.IngressSpec{
+			Host:    hostname,
+			Backend: apijail.Backend{Service: "web", Port: 80},
+			TLS:     apijail.TLS{Key: "hunter2"},
+		},
+	}
+}
+
+func TestStandalone_stores(t *testing.T) {
+	s, file := openStandalone(t)
+	doc := toWeb("a", "a.example.com")
+	served := clusterapi.IngressReport{States: map[string]clusterapi.IngressState{"a": {Generation: 1, Ready: true}}}
+
+	expect := func(what string, holds bool) {
+		if !holds {
+			t.Errorf("not true: %s", what)
+		}
+	}
+
+	expect("a new host may join a cluster", s.CheckNone() == nil)
+	expect("nginx is left alone without a file", s.desired(nil) == nil)
+
+	expect("the first apply changes", must(s.Apply(t.Context(), doc)))
+	expect("the second does not", !must(s.Apply(t.Context(), doc)))
+	expect("it is ready", must(s.Get("a", served)).Ready)
+	expect("the host may not join", s.CheckNone() != nil)
+	expect("the file is private", must(os.Stat(file)).Mode().Perm() == 0o600)
+	expect("a diff has no key", !strings.Contains(fmt.Sprint(must(s.Compare(doc, served))), "hunter2"))
+
+	_, err := s.Apply(t.Context(), toWeb("b", "A.example.com"))
+	expect("another cannot take its host", err != nil)
+
+	must(s.Apply(t.Context(), toWeb("a", "b.example.com")))
+	expect("a change is not ready at once", !must(s.Get("a", served)).Ready)
+
+	must(0, s.Delete(t.Context(), "a"))
+	expect("it is listed while it is served", must(s.Get("a", served)).Message == "deleting")
+	expect("nginx is told", s.desired(nil) != nil)
+}
+
+func TestStandalone_anUnreadableFileIsNotEmpty(t *testing.T) {
+	for _, content := range []string{"{", statetest.Newer, `{"formatVersion": 1, "generation": 1, "ingresses": {"a": {}}}`} {
+		s, file := openStandalone(t)
+		must(0, os.WriteFile(file, []byte(content), 0o600))
+
+		_, applyErr := s.Apply(t.Context(), toWeb("b", "b.example.com"))
+		_, listErr := s.List(clusterapi.IngressReport{})
+
+		if applyErr == nil || listErr == nil || s.CheckNone() == nil || s.desired(nil) != nil {
+			t.Errorf("%s: apply: %v; list: %v", content, applyErr, listErr)
+		}
+	}
+}
+
+func TestStandalone_routesToNoAddressThatIsBeingGivenUp(t *testing.T) {
+	s, _ := openStandalone(t)
+	doc := toWeb("a", "a.example.com")
+	must(s.Apply(t.Context(), doc))
+
+	for _, deleting := range []bool{false, true} {
+		want := s.desired(func(string) (jailapi.JailStatus, bool) {
+			record := jailapi.Record{Spec: &apijail.Jail{}, Deleting: deleting}
+
+			return jailapi.JailStatus{Address: "10.0.0.2", Ready: true, Record: record}, true
+		})
+
+		routes, err := routeToJails(doc.Spec.Routes(), want.jails)
+		if routes[0].VIP.IsValid() == deleting || (err != nil) != deleting {
+			t.Errorf("deleting is %v: %v, %v", deleting, routes, err)
+		}
+	}
+}
+
+func TestStandalone_keepsItsFormat(t *testing.T) {
+	statetest.CheckFiles[standaloneRecord](t, standaloneFormat(), "testdata/standalone-*.json",
+		reflect.TypeFor[clusterapi.IngressAssignment]())
+}

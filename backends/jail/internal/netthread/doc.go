@@ -1,0 +1,2 @@
+// Package netthread runs a function in another network namespace. The sockets that it opens stay there.
+package netthread

@@ -1,0 +1,203 @@
+package proxy
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"net/netip"
+	"os"
+	"strconv"
+	"strings"
+
+	"github.com/miekg/dns"
+	"golang.org/x/net/netutil"
+	"golang.org/x/time/rate"
+
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/internal/netthread"
+)
+
+const (
+	// queriesPerSecond limits the work that one jail can cause over UDP. The kernel drops what does not fit its queue.
+	queriesPerSecond   = 2000
+	maxJailConnections = 32
+
+	// jailTTL is short, because the address of a deleted jail soon belongs to another.
+	jailTTL = 5
+)
+
+// A jailResolver answers one jail, on sockets in its network namespace. So no other jail can ask in its name or use
+// up its limits, and no firewall of the host is in the way.
+type jailResolver struct {
+	driver.Resolver
+
+	forwarder forwarder
+	upstream  func() []string
+}
+
+func newJailResolver(config driver.JailResolver) *jailResolver {
+	r := &jailResolver{Resolver: config.Resolver, upstream: hostResolvers}
+	if len(config.Servers) == 0 {
+		return r
+	}
+
+	var servers []string
+	for _, server := range config.Servers {
+		servers = append(servers, net.JoinHostPort(server, "53"))
+	}
+
+	// A document must not make the host send to where the jail cannot.
+	r.forwarder.namespace = config.Namespace
+	r.upstream = func() []string { return servers }
+
+	return r
+}
+
+func serveJail(ctx context.Context, config driver.JailResolver) (stop func(), err error) {
+	address := net.JoinHostPort(driver.ResolverIP, strconv.Itoa(driver.ResolverPort))
+
+	var tcp net.Listener
+	var udp net.PacketConn
+
+	err = netthread.In(config.Namespace, func() (err error) {
+		tcp, err = net.Listen("tcp4", address)
+		if err != nil {
+			return err
+		}
+
+		udp, err = net.ListenPacket("udp4", address)
+		if err != nil {
+			_ = tcp.Close()
+		}
+
+		return err
+	})
+	if err != nil {
+		return nil, fmt.Errorf("start the resolver: %w", err)
+	}
+
+	limiter := rate.NewLimiter(queriesPerSecond, maxForwarded)
+	paced := pacedConn{PacketConn: udp, wait: func() error { return limiter.Wait(ctx) }}
+
+	return runDNS(ctx, netutil.LimitListener(tcp, maxJailConnections), paced, newJailResolver(config).resolve)
+}
+
+// A pacedConn waits before each read.
+type pacedConn struct {
+	net.PacketConn
+
+	wait func() error
+}
+
+func (c pacedConn) ReadFrom(data []byte) (int, net.Addr, error) {
+	if err := c.wait(); err != nil {
+		return 0, nil, err
+	}
+
+	return c.PacketConn.ReadFrom(data)
+}
+
+func (r *jailResolver) resolve(ctx context.Context, network string, query *dns.Msg) *dns.Msg {
+	response := new(dns.Msg).SetReply(query)
+	response.RecursionAvailable = true
+
+	if !isLookup(query) {
+		return response.SetRcode(query, dns.RcodeRefused)
+	}
+
+	// The name of a jail must not be sent elsewhere because the file is unreadable.
+	hosts, err := os.ReadFile(r.Hosts)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return response.SetRcode(query, dns.RcodeServerFailure)
+	}
+
+	response.Answer, response.Authoritative = lookupHosts(string(hosts), query.Question[0])
+	if response.Authoritative {
+		response.Truncate(responseLimit(network, query))
+		return response
+	}
+
+	if forwarded := r.forward(ctx, network, query); forwarded != nil {
+		return forwarded
+	}
+
+	return response.SetRcode(query, dns.RcodeServerFailure)
+}
+
+// isLookup is false for what a server may allow only to its own host, such as the transfer of a zone.
+func isLookup(query *dns.Msg) bool {
+	if query.Opcode != dns.OpcodeQuery || len(query.Question) != 1 {
+		return false
+	}
+
+	kind := query.Question[0].Qtype
+
+	return kind != dns.TypeAXFR && kind != dns.TypeIXFR
+}
+
+func (r *jailResolver) forward(ctx context.Context, network string, query *dns.Msg) *dns.Msg {
+	name := query.Question[0].Name
+	if r.Domain == "" || dns.CountLabel(name) != 1 {
+		return r.forwarder.forward(ctx, network, query, r.upstream)
+	}
+
+	qualified := query.Copy()
+	qualified.Question[0].Name = dns.Fqdn(name + r.Domain)
+
+	response := r.forwarder.forward(ctx, network, qualified, r.upstream)
+	if response == nil {
+		return nil
+	}
+
+	response.Question = query.Question
+
+	for _, record := range response.Answer {
+		if strings.EqualFold(record.Header().Name, qualified.Question[0].Name) {
+			record.Header().Name = name
+		}
+	}
+
+	return response
+}
+
+// lookupHosts answers from lines with an address and one name. A name may be known without records of that type.
+func lookupHosts(hosts string, question dns.Question) (records []dns.RR, known bool) {
+	header := dns.RR_Header{Name: question.Name, Rrtype: question.Qtype, Class: dns.ClassINET, Ttl: jailTTL}
+
+	for line := range strings.Lines(hosts) {
+		words := strings.Fields(line)
+		if len(words) < 2 {
+			continue
+		}
+
+		address, err := netip.ParseAddr(words[0])
+		if err != nil {
+			continue
+		}
+
+		name := dns.Fqdn(words[1])
+
+		if question.Qtype == dns.TypePTR {
+			if reverse, _ := dns.ReverseAddr(words[0]); strings.EqualFold(reverse, question.Name) {
+				return []dns.RR{&dns.PTR{Hdr: header, Ptr: name}}, true
+			}
+		}
+
+		if !strings.EqualFold(name, question.Name) {
+			continue
+		}
+
+		known = true
+
+		switch {
+		case question.Qtype == dns.TypeA && address.Is4():
+			records = append(records, &dns.A{Hdr: header, A: address.AsSlice()})
+		case question.Qtype == dns.TypeAAAA && address.Is6():
+			records = append(records, &dns.AAAA{Hdr: header, AAAA: address.AsSlice()})
+		}
+	}
+
+	return records, known
+}

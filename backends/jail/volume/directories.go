@@ -1,0 +1,65 @@
+package volume
+
+import (
+	"cmp"
+	"context"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/rootfs"
+)
+
+// Adopt is like Create, for a volume that is a directory of the host.
+func (c *Catalog) Adopt(ctx context.Context, name, dir string) error {
+	if err := c.options.store().forgetBackup(name); err != nil {
+		return err
+	}
+
+	return c.options.Driver.Directories.Adopt(ctx, Dataset(c.options.Pool, name), dir)
+}
+
+// CheckSource fails if the dataset of a volume has its content elsewhere than a jail would mount it from. Backups
+// would then miss what the jail writes.
+func CheckSource(v apijail.Volume, dataset string, all map[string]driver.Dataset) error {
+	existing, exists := all[dataset]
+	if !v.IsManaged() || !exists || existing.Unknown != "" || existing.HostPath == v.HostPath {
+		return nil
+	}
+
+	return driver.ErrExists.Withf("volume %s has its data in %s: choose another name, or delete it with keel volume rm",
+		v.Name, cmp.Or(existing.HostPath, "the agent's state directory"))
+}
+
+// CheckDirectories fails if two jails mean different things by the name of a volume, or if the trial of one could
+// take back a directory that the other uses.
+func CheckDirectories(j, other *apijail.Jail) error {
+	for _, mine := range j.Spec.Volumes {
+		for _, its := range other.Spec.Volumes {
+			sameVolume := mine.Name == its.Name && mine.IsManaged() && its.IsManaged()
+			if sameVolume && mine.HostPath != its.HostPath {
+				return driver.ErrExists.Withf("spec.volumes: volume %s has another hostPath in jail %s: choose another name",
+					mine.Name, other.Metadata.Name)
+			}
+
+			overlap := mine.HostPath != "" && its.HostPath != "" && rootfs.Overlap(mine.HostPath, its.HostPath)
+			onTrial := (mine.Managed && j.Spec.UpdateTrial != nil) || (its.Managed && other.Spec.UpdateTrial != nil)
+
+			if overlap && onTrial {
+				return driver.ErrExists.Withf("spec.volumes: jail %s mounts %s, and an updateTrial could take back "+
+					"files that both jails use: separate the directories, or remove the updateTrial",
+					other.Metadata.Name, its.HostPath)
+			}
+		}
+	}
+
+	return nil
+}
+
+// withContent calls use with the directory that has the files of a dataset.
+func (o *Options) withContent(dataset string, use func(dir string) error) error {
+	if o.Driver.Directories == nil {
+		return use(o.Driver.Datasets.Path(dataset))
+	}
+
+	return o.Driver.Directories.Open(dataset, use)
+}
