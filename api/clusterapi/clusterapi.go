@@ -295,12 +295,13 @@ type LabelRequest struct {
 
 // A Service is the status of a service.
 type Service struct {
-	Name      string   `json:"name"`
-	Address   string   `json:"address"` // with the first TCP port; empty without any port
-	Ports     []string `json:"ports"`   // such as 53/UDP
-	Replicas  int      `json:"replicas"`
-	Updated   int      `json:"updated"`
-	Endpoints []string `json:"endpoints"`
+	Name      string            `json:"name"`
+	Labels    map[string]string `json:"labels,omitempty"`
+	Address   string            `json:"address"` // with the first TCP port; empty without any port
+	Ports     []string          `json:"ports"`   // such as 53/UDP
+	Replicas  int               `json:"replicas"`
+	Updated   int               `json:"updated"`
+	Endpoints []string          `json:"endpoints"`
 	// Converged is true if exactly the declared replicas are ready, have proved themselves, and nodes
 	// route to them.
 	Converged bool   `json:"converged"`
@@ -308,6 +309,14 @@ type Service struct {
 	Revision  int    `json:"revision"`
 	// Failure says why the last update has failed. It stays until the service is applied again.
 	Failure string `json:"failure,omitempty"`
+	// Volumes and DependsOn are those of the template.
+	Volumes   []jail.Volume     `json:"volumes,omitempty"`
+	DependsOn []jail.Dependency `json:"dependsOn,omitempty"`
+}
+
+// A ScaleRequest changes the number of replicas of a service, and nothing else.
+type ScaleRequest struct {
+	Replicas int `json:"replicas"`
 }
 
 // A Change is the response to a write.

@@ -34,11 +34,12 @@ type IngressState struct {
 
 // An Ingress is the status of an Ingress.
 type Ingress struct {
-	Name    string       `json:"name"`
-	Hosts   []string     `json:"hosts"`
-	Backend jail.Backend `json:"backend"`
-	Paths   []jail.Route `json:"paths"`
-	Node    string       `json:"node"`
+	Name    string            `json:"name"`
+	Labels  map[string]string `json:"labels,omitempty" yaml:"labels,omitempty"`
+	Hosts   []string          `json:"hosts"`
+	Backend jail.Backend      `json:"backend"`
+	Paths   []jail.Route      `json:"paths"`
+	Node    string            `json:"node"`
 	// Ready is true if nginx serves the stored document with a valid certificate, and every backend
 	// has a ready replica. It stays true while a renewal fails.
 	Ready     bool      `json:"ready"`

@@ -207,6 +207,7 @@ func (s *Service) Validate() document.Problems {
 	t := &s.Spec.Template
 	at = at.Key("template")
 	c.template(at, t)
+	c.sharedTrial(at, &s.Spec)
 	specValidator(c).workload(at, t)
 
 	for i, v := range t.Volumes {
@@ -256,7 +257,9 @@ func (s *Service) Replica(index int) Jail {
 		}
 	}
 
-	return Jail{APIVersion: APIVersion, Kind: Kind, Metadata: Metadata{Name: name}, Spec: spec}
+	metadata := Metadata{Name: name, Labels: s.Metadata.inheritedLabels()}
+
+	return Jail{APIVersion: APIVersion, Kind: Kind, Metadata: metadata, Spec: spec}
 }
 
 // SplitReplicaName returns the service and the index of the replica that would have a name, such as

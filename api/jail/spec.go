@@ -54,6 +54,9 @@ type Spec struct {
 
 	UpdateTrial *UpdateTrial `json:"updateTrial,omitempty" yaml:"updateTrial,omitempty"`
 
+	RecreateOnChange bool `json:"recreateOnChange,omitempty" yaml:"recreateOnChange,omitempty"`
+	Standby          bool `json:"standby,omitempty" yaml:"standby,omitempty"`
+
 	ImagePullSecrets []SecretRef       `json:"imagePullSecrets,omitempty" yaml:"imagePullSecrets,omitempty"`
 	NodeSelector     map[string]string `json:"nodeSelector,omitempty" yaml:"nodeSelector,omitempty"`
 
@@ -194,6 +197,20 @@ func (Spec) fields() []field {
 				"If that fails, the previous version and its data are restored. {} selects the defaults.",
 			Since:  1,
 			Change: InPlace,
+		},
+		{
+			Key: "recreateOnChange",
+			Description: "Gives the jail a new root, without --recreate, whenever its spec or Secrets change, except " +
+				"for dependencies, logins, backups and trials. On a host, an apply also follows a tag that a pull has moved.",
+			Since:  1,
+			Change: InPlace,
+		},
+		{
+			Key: "standby",
+			Description: "Linux only: the jail idles, and its command runs when a client attaches to it, as keel " +
+				"compose run does.",
+			Since:  1,
+			Change: Restart,
 		},
 		{
 			Key: "parameters",

@@ -72,12 +72,7 @@ func (c specValidator) updateTrial(spec document.Path, s *Spec) {
 
 	hasVolume := slices.ContainsFunc(s.Volumes, Volume.IsManaged)
 
-	sharesVolume := slices.ContainsFunc(s.Volumes, func(v Volume) bool {
-		return v.IsManaged() && v.Shared
-	})
-
 	c.require(hasVolume, at, "", "needs a volume that is no hostPath, or a managed one, because it restores only those")
-	c.require(!sharesVolume, at, "", "cannot restore a shared volume, which other jails write to meanwhile")
 	c.require(s.Restart() == Always, at, "", "needs restartPolicy Always")
 
 	if !s.ReadinessProbe.HasAction() {
@@ -88,4 +83,13 @@ func (c specValidator) updateTrial(spec document.Path, s *Spec) {
 	earliest := trial.MinReady() + time.Duration(s.ReadinessProbe.InitialDelaySeconds)*time.Second
 	c.require(trial.Timeout() > earliest, at.Key("timeoutSeconds"), "",
 		"must be longer than minReadySeconds and the probe's initialDelaySeconds together")
+}
+
+// sharedTrial rejects replicas that would take back each other's writes. An agent does so for other jails.
+func (c serviceValidator) sharedTrial(template document.Path, s *ServiceSpec) {
+	isShared := func(v Volume) bool { return v.IsManaged() && v.Shared }
+	sharesVolume := s.Replicas > 1 && slices.ContainsFunc(s.Template.Volumes, isShared)
+
+	c.require(s.Template.UpdateTrial == nil || !sharesVolume, template.Key("updateTrial"), "",
+		"cannot restore a shared volume, which other replicas write to meanwhile")
 }

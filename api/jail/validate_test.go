@@ -31,7 +31,6 @@ func TestRead_protectsDataAndTheHost(t *testing.T) {
 		{volume("hostPath: /"), "clean absolute path"},
 		{volume("hostPath: /srv}, {name: w, mountPath: /w, hostPath: /srv"), "is mounted twice"},
 		{volume("hostPath: /srv") + trial, "needs a volume"},
-		{volume("shared: true") + trial, "cannot restore a shared volume"},
 		{volume("") + trial + ", restartPolicy: Never", "needs restartPolicy Always"},
 		{volume("") + ", updateTrial: {}", "needs a readinessProbe"},
 		{volume("") + probe + ", updateTrial: {timeoutSeconds: 9, minReadySeconds: 9}", "must be longer"},

@@ -2,6 +2,7 @@ package jail
 
 import (
 	"maps"
+	"strings"
 	"testing"
 )
 
@@ -33,5 +34,18 @@ func TestRetention_dropsNoRule(t *testing.T) {
 	got := maps.Collect(Retention{Last: 1, Hourly: 2, Daily: 3, Weekly: 4, Monthly: 5}.Rules)
 	if !maps.Equal(got, map[string]int{"last": 1, "hourly": 2, "daily": 3, "weekly": 4, "monthly": 5}) {
 		t.Errorf("got %v", got)
+	}
+}
+
+func TestService_hasNoTrialOnAVolumeThatReplicasShare(t *testing.T) {
+	var service Service
+	service.Spec.Template = Spec{UpdateTrial: &UpdateTrial{}, Volumes: []Volume{{Name: "data", Shared: true}}}
+
+	for replicas, want := range map[int]bool{1: false, 2: true} {
+		service.Spec.Replicas = replicas
+
+		if err := service.Validate().Err(); strings.Contains(err.Error(), "cannot restore a shared volume") != want {
+			t.Errorf("%d replicas: %v", replicas, err)
+		}
 	}
 }

@@ -35,6 +35,7 @@ const (
 // The endpoints for the updates of services, and for events.
 const (
 	GetRevisions   = "GET /services/{name}/revisions"
+	ScaleService   = "POST /services/{name}/scale"
 	UndoService    = "POST /services/{name}/undo"
 	RestartService = "POST /services/{name}/restart"
 	GetEvents      = "GET /events"

@@ -19,13 +19,17 @@ func Endpoints() []Endpoint {
 		{Pattern: DeleteJail, Callers: Local | Operator, Route: NodeScoped},
 		{Pattern: RestartJail, Callers: Local | Operator, Route: ToJail},
 		{Pattern: ExecJail, Callers: Local | Operator, Route: ToJail, Response: Upgraded},
-		{Pattern: StopJail, Callers: Local},
-		{Pattern: StartJail, Callers: Local},
+		{Pattern: StopJail, Callers: Local | Operator, Route: ToJail},
+		{Pattern: StartJail, Callers: Local | Operator, Route: ToJail},
 		{Pattern: Shutdown, Callers: Local},
 
 		// Logs may contain secrets, and a diff confirms guessed ones, so viewers get neither.
 		{Pattern: GetLogs, Callers: Local | Operator, Route: ToJail, Response: Streamed},
 		{Pattern: DiffJail, Callers: Local | Operator, Route: NodeScoped},
+
+		{Pattern: PullSet, Callers: Local, Response: Streamed},
+		{Pattern: CheckSet, Callers: Local | Operator, Route: NodeScoped},
+		{Pattern: LockApplication, Callers: Local | Operator, Response: Streamed},
 
 		{Pattern: GetImages, Callers: Local | readers, Route: ToNamedNode},
 		{Pattern: PullImage, Callers: Local, Response: Streamed},
@@ -69,6 +73,7 @@ func Endpoints() []Endpoint {
 		{Pattern: PutService, Callers: Operator},
 		{Pattern: DiffService, Callers: Operator},
 		{Pattern: DeleteService, Callers: Operator},
+		{Pattern: ScaleService, Callers: Operator},
 		{Pattern: UndoService, Callers: Operator},
 		{Pattern: RestartService, Callers: Operator},
 

@@ -11,8 +11,8 @@ import (
 func TestEndpoints_allowEachRoleOnlyItsOwn(t *testing.T) {
 	const (
 		volumeData = `\w+ /volumes(/{name}(/(snapshots|restore|archive|backups.*))?)?`
-		onNodes    = volumeData + `|GET /(jails.*|images|usage)|POST /jails/{name}/(exec|restart)`
-		documents  = `\w+ /(jails|secrets|ingresses)(/{name}(/diff)?)?`
+		onNodes    = volumeData + `|GET /(jails.*|images|usage)|POST /jails/{name}/(exec|stop|start|restart)`
+		documents  = `\w+ /(jails|secrets|ingresses)(/{name}(/diff)?)?|POST /sets/check|POST /applications/{name}/lock`
 	)
 
 	policy := map[Callers]string{
@@ -22,7 +22,7 @@ func TestEndpoints_allowEachRoleOnlyItsOwn(t *testing.T) {
 		NamedNode:    `\w+ /nodes/{name}/(heartbeat|lease)`,
 		MoveTarget:   `GET /volumes/{name}/transfer`,
 		ControlPlane: onNodes + `|POST /images/{name}/resolve`,
-		Local:        onNodes + `|` + documents + `|POST .*/(stop|start|shutdown|pull|prune)|\w+ /images/{name}`,
+		Local:        onNodes + `|` + documents + `|POST .*/(shutdown|pull|prune)|\w+ /images/{name}`,
 		Viewer: `POST /renew|GET .*/(revisions|snapshots|moves?|events|usage)` +
 			`|GET /(nodes|services|ingresses|jails|secrets|volumes|images)(/{name})?`,
 		Operator: onNodes + `|` + documents + `|.*/moves?` +

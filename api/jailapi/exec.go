@@ -10,10 +10,15 @@ import (
 // Exec is the request of ExecJail. It has the headers "Connection: Upgrade" and "Upgrade:
 // keel-exec".
 type Exec struct {
+	// Command is empty for the own command of a jail on standby.
 	Command  []string  `json:"command" yaml:"command"`
 	Terminal *Terminal `json:"terminal,omitempty" yaml:"terminal,omitempty"` // nil: the command gets no terminal
 	// User is USER[:GROUP] of the jail, by name or ID. Default: that of the jail's command.
 	User string `json:"user,omitempty" yaml:"user,omitempty"`
+	// Env has further variables, as NAME=VALUE.
+	Env []string `json:"env,omitempty" yaml:"env,omitempty"`
+	// Dir is the working directory. Default: that of the jail's command.
+	Dir string `json:"dir,omitempty" yaml:"dir,omitempty"`
 }
 
 // Protocol is the value of the header Upgrade.

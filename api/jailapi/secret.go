@@ -19,6 +19,8 @@ const (
 // Replacing is a query parameter of PutSecret and DiffSecret, and may be repeated. It names an object, such
 // as jail/db, whose document the client is about to send. The object is not updated before that, and may
 // lose a key.
+//
+// For PutJail on a host, the object gives up the ports that this jail needs. DiffIngress ignores its hosts or ports.
 const Replacing = "replacing"
 
 // A SecretStatus describes a Secret without its values.

@@ -53,6 +53,8 @@ type JailStatus struct {
 	ProbeLagSeconds int `json:"probeLagSeconds,omitempty" yaml:"probeLagSeconds,omitempty"`
 	// Progressing is true while the agent pulls an image or stops an outdated command.
 	Progressing bool `json:"progressing,omitempty" yaml:"progressing,omitempty"`
+	// Waiting is true while the latest spec waits for a dependency. An earlier one may still run.
+	Waiting bool `json:"waiting,omitempty" yaml:"waiting,omitempty"`
 	// Message explains why the jail is not ready, if that is not an error.
 	Message string `json:"message,omitempty" yaml:"message,omitempty"`
 	// Warning names something that keeps a jail from doing its job, or from keeping its data.
@@ -75,6 +77,15 @@ type JailStatus struct {
 	Address   string         `json:"address,omitempty" yaml:"address,omitempty"` // without the prefix length
 	Volumes   []MountedState `json:"volumes,omitempty" yaml:"volumes,omitempty"`
 	Limits    Limits         `json:"limits" yaml:"limits"`
+}
+
+// Labels returns those of the jail's document, or nil if its record is unreadable.
+func (j *JailStatus) Labels() map[string]string {
+	if j.Record.Spec == nil {
+		return nil
+	}
+
+	return j.Record.Spec.Metadata.Labels
 }
 
 // Cause reports why a jail is in its phase: its last error, or how its command exited.
@@ -227,6 +238,10 @@ type Progress struct {
 	Total    int64  `json:"total" yaml:"total"`
 	Done     bool   `json:"done,omitempty" yaml:"done,omitempty"`
 	Error    string `json:"error,omitempty" yaml:"error,omitempty"`
+
+	// For and Reason are only set by PullSet: the ID of the jail that needs the image, and the class of Error.
+	For    string `json:"for,omitempty" yaml:"for,omitempty"`
+	Reason Reason `json:"reason,omitempty" yaml:"reason,omitempty"`
 }
 
 func (p Progress) String() string {

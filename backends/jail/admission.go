@@ -26,6 +26,7 @@ const queryTimeout = jailapi.ResponseTimeout / 2
 type admission struct {
 	options  *Options
 	registry *registry
+	vacated  []apijail.Port // in a Rehearsal: those that jails will have given up
 
 	// mu is held from the check for conflicts until the record is in the registry, so that no two
 	// jails get the same address or port. Nothing waits for the driver meanwhile.
@@ -43,6 +44,8 @@ type request struct {
 	secrets  apijail.BoundSecrets
 	image    *image.Image // nil for a base image
 	recreate bool
+	start    bool // see jailapi.Start
+	newRoot  bool // see jailapi.NewRoot
 
 	// onlySecrets is set if the spec has been admitted before, with other values.
 	onlySecrets bool
@@ -74,9 +77,11 @@ func (a *admission) resolve(
 		return req, nil
 	}
 
+	followsTag := j.Spec.RecreateOnChange && a.options.Images.Tagged(j.Spec.Image) != nil
+
 	current, _ := a.registry.get(j.Metadata.Name)
 	for _, record := range slices.Backward(current.record.withNext()) {
-		if record.Spec.Spec.Image == j.Spec.Image && !recreate {
+		if record.Spec.Spec.Image == j.Spec.Image && !recreate && !followsTag {
 			return req.withImage(record.Image), nil
 		}
 	}
@@ -114,8 +119,8 @@ func (a *admission) admit(ctx context.Context, host *hostCache, req request, acc
 		old.FailedSecrets = nil
 	}
 
-	if old.Next == nil && unchanged {
-		return accept(old)
+	if old.Next == nil && unchanged && !req.newRoot {
+		return accept(old.resumedIf(req.start))
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
@@ -163,7 +168,7 @@ func (a *admission) admit(ctx context.Context, host *hostCache, req request, acc
 		record.Next = req.successor
 	}
 
-	return accept(record)
+	return accept(record.resumedIf(req.start || old.isReassigned(req.jail)))
 }
 
 // checkAlone makes the checks that do not depend on other jails. It reports whether an existing jail
@@ -175,7 +180,7 @@ func (a *admission) checkAlone(
 	req request,
 ) (inPlace bool, err error) {
 	if old.Spec != nil {
-		inPlace, err = a.checkUpdate(ctx, listed, old, wanted, req.recreate)
+		inPlace, err = a.checkUpdate(ctx, listed, old, wanted, req)
 		if err != nil {
 			return false, err
 		}
@@ -232,10 +237,13 @@ func (a *admission) checkUpdate(
 	ctx context.Context,
 	l *listing,
 	old, wanted Record,
-	recreate bool,
+	req request,
 ) (inPlace bool, err error) {
 	immutable := apijail.Transition(old.Spec, wanted.Spec)
-	if immutable == nil && old.imageID() == wanted.imageID() && old.Phase != Replacing {
+	needsNewRoot := req.newRoot || old.imageID() != wanted.imageID() ||
+		apijail.NeedsNewRoot(old.workload().EffectiveSpec(), wanted.workload().EffectiveSpec())
+
+	if immutable == nil && !needsNewRoot && old.Phase != Replacing {
 		return true, a.checkUsers(old, wanted)
 	}
 
@@ -246,7 +254,7 @@ func (a *admission) checkUpdate(
 	nothingToLose := awaitsCreation && !hasRoot && l.datasets.err == nil
 
 	switch {
-	case recreate || nothingToLose || old.Next != nil:
+	case req.recreate, wanted.Spec.Spec.RecreateOnChange, nothingToLose, old.Next != nil:
 		return false, a.checkDestroy(ctx, old)
 	case immutable != nil:
 		return false, immutable

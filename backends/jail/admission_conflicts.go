@@ -91,7 +91,7 @@ func (a *admission) checkConflicts(l *listing, old, wanted Record) error {
 
 		isPublished := old.Spec != nil && slices.Contains(old.Spec.Spec.Ports, port)
 
-		return onFutureGateway || isPublished
+		return onFutureGateway || isPublished || slices.ContainsFunc(a.vacated, port.Conflicts)
 	})
 
 	return a.options.checkPorts(newPorts)

@@ -33,6 +33,10 @@ func (a *admission) checkSpec(wanted Record) error {
 		return jailapi.Invalid.Errorf("spec.%s only applies to a single host: remove it", field)
 	}
 
+	if spec.Standby && a.options.Driver.OS == "freebsd" {
+		return jailapi.Invalid.Errorf("spec.standby only works on Linux: use keel compose exec, or run --detach")
+	}
+
 	if len(spec.NodeSelector) > 0 {
 		return jailapi.Invalid.Errorf("spec.nodeSelector only applies to a cluster: remove it, or use --context-file")
 	}

@@ -20,7 +20,7 @@ import (
 // Compare compares a valid spec with the host, and returns what Apply would do. It changes
 // nothing and does not wait for running jails.
 func (m *Manager) Compare(ctx context.Context, j *apijail.Jail, recreate bool) (c jailapi.Comparison, err error) {
-	// The same dry run may be about to create a Secret, so the client checks that they exist.
+	// The same keel diff may have a Secret that does not exist yet.
 	secrets, err := secret.Bind(&j.Spec, m.Secrets.store.Lookup)
 	if err != nil && !errors.Is(err, secret.ErrMissing) {
 		return c, jailapi.Invalid.Errorf("%v", err)
@@ -31,16 +31,25 @@ func (m *Manager) Compare(ctx context.Context, j *apijail.Jail, recreate bool) (
 		return c, err
 	}
 
-	current, _ := m.registry.get(j.Metadata.Name)
+	return m.admission.compare(ctx, newHostCache(m.options, m.registry), req)
+}
+
+func (a *admission) compare(ctx context.Context, host *hostCache, req request) (c jailapi.Comparison, err error) {
+	j := req.jail
+	current, _ := a.registry.get(j.Metadata.Name)
 	old := current.record
 
-	t := &target{Options: m.options, host: newHostCache(m.options, m.registry), registry: m.registry}
-	rejected := m.admission.admit(ctx, t.host, req, func(record Record) error {
+	t := &target{Options: a.options, host: host, registry: a.registry}
+	rejected := a.admit(ctx, t.host, req, func(record Record) error {
 		t.rec = record
 		return nil
 	})
 
-	if rejected != nil {
+	admitted := t.rec
+
+	// The fields of a successor would not be compared with the host.
+	isReplaced := admitted.Next != nil && j.Spec.RecreateOnChange
+	if rejected != nil || isReplaced {
 		t.rec = asIfAdmitted(old, req)
 	}
 
@@ -64,6 +73,10 @@ func (m *Manager) Compare(ctx context.Context, j *apijail.Jail, recreate bool) (
 		c.Conflict = report.OneLine(rejected)
 		s.immutable(rejected)
 	default:
+		if isReplaced {
+			t.rec = admitted
+		}
+
 		stores := !sameJSON(old, t.rec)
 		t.rec = t.rec.released() // the same apply may bring its dependencies
 

@@ -39,16 +39,19 @@ func (m *Manager) edit(ctx context.Context, name string, change edit) error {
 	return change(ctx, w)
 }
 
-func (m *Manager) recordSpec(ctx context.Context, j *apijail.Jail, recreate bool) error {
+func (m *Manager) RecordWith(ctx context.Context, j *apijail.Jail, o ApplyOptions) error {
 	secrets, err := secret.Bind(&j.Spec, m.Secrets.store.Lookup)
 	if err != nil {
 		return err
 	}
 
-	req, err := m.admission.resolve(ctx, j, secrets, recreate)
+	req, err := m.admission.resolve(ctx, j, secrets, o.Recreate)
 	if err != nil {
 		return err
 	}
+
+	req.start = o.Start
+	req.newRoot = o.NewRoot
 
 	return m.edit(ctx, j.Metadata.Name, func(ctx context.Context, w *worker) error {
 		_, err := w.admit(ctx, req)
@@ -57,11 +60,11 @@ func (m *Manager) recordSpec(ctx context.Context, j *apijail.Jail, recreate bool
 }
 
 func (m *Manager) Record(ctx context.Context, j *apijail.Jail) error {
-	return m.recordSpec(ctx, j, false)
+	return m.RecordWith(ctx, j, ApplyOptions{})
 }
 
 func (m *Manager) RecordRecreate(ctx context.Context, j *apijail.Jail) error {
-	return m.recordSpec(ctx, j, true)
+	return m.RecordWith(ctx, j, ApplyOptions{Recreate: true})
 }
 
 func (m *Manager) RecordDelete(ctx context.Context, name string) error {

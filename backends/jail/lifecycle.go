@@ -11,7 +11,7 @@ import (
 // Stop stops a jail gracefully and keeps it stopped, even across reboots. Like Start and
 // Restart, it returns what Apply does, or ErrNotFound.
 func (m *Manager) Stop(ctx context.Context, name string) (drift.Result, error) {
-	return m.control(ctx, name, func(r Record) Record { return r.in(Stopped) })
+	return m.control(ctx, name, Record.stopped)
 }
 
 // Start starts a jail that was stopped, has failed or has finished.
@@ -30,7 +30,7 @@ func (m *Manager) Restart(ctx context.Context, name string) (drift.Result, error
 	return m.control(ctx, name, func(r Record) Record { return r.in(Restarting) })
 }
 
-// control changes the phase of a jail on an operator's request, and runs the jail.
+// control changes the record of a jail on an operator's request, and runs the jail.
 func (m *Manager) control(ctx context.Context, name string, next func(Record) Record) (drift.Result, error) {
 	changed := false
 	result, err := m.workers.do(ctx, name, func(ctx context.Context, w *worker) error {

@@ -189,12 +189,29 @@ func (m *Manager) Run(ctx context.Context) error {
 //
 // With recreate, a jail is replaced if an immutable field or its image's digest has changed.
 func (m *Manager) Apply(ctx context.Context, j *apijail.Jail, recreate bool) (drift.Result, error) {
+	return m.ApplyWith(ctx, j, ApplyOptions{Recreate: recreate})
+}
+
+// ApplyOptions are the query parameters of [jailapi.PutJail].
+type ApplyOptions struct {
+	Recreate  bool
+	Start     bool
+	NewRoot   bool
+	Replacing []string
+}
+
+// ApplyWith is Apply for a jail that is part of a set.
+func (m *Manager) ApplyWith(ctx context.Context, j *apijail.Jail, o ApplyOptions) (drift.Result, error) {
 	secrets, err := secret.Bind(&j.Spec, m.Secrets.store.Lookup)
 	if err != nil {
 		return drift.Result{}, jailapi.Invalid.Errorf("apply jail %s: %v", j.Metadata.Name, err)
 	}
 
-	run, recorded, err := m.submit(ctx, j, secrets, recreate)
+	if err := m.takePorts(ctx, j, o.Replacing); err != nil {
+		return drift.Result{}, err
+	}
+
+	run, recorded, err := m.submit(ctx, j, secrets, o)
 	if err != nil {
 		return drift.Result{}, err
 	}
@@ -213,7 +230,7 @@ func (m *Manager) Apply(ctx context.Context, j *apijail.Jail, recreate bool) (dr
 // Use it to change several jails in a row, so that a slow one does not hold up the rest.
 // The jail gets the given secrets, and none of this host.
 func (m *Manager) Submit(ctx context.Context, j *apijail.Jail, secrets apijail.BoundSecrets, recreate bool) error {
-	run, _, err := m.submit(ctx, j, secrets, recreate)
+	run, _, err := m.submit(ctx, j, secrets, ApplyOptions{Recreate: recreate})
 	if err == nil {
 		run.waitBriefly(ctx)
 	}
@@ -223,12 +240,15 @@ func (m *Manager) Submit(ctx context.Context, j *apijail.Jail, secrets apijail.B
 
 // submit records a spec and begins a run. It reports whether the record changed.
 func (m *Manager) submit(
-	ctx context.Context, j *apijail.Jail, secrets apijail.BoundSecrets, recreate bool,
+	ctx context.Context, j *apijail.Jail, secrets apijail.BoundSecrets, o ApplyOptions,
 ) (run pendingRun, recorded bool, err error) {
-	req, err := m.admission.resolve(ctx, j, secrets, recreate)
+	req, err := m.admission.resolve(ctx, j, secrets, o.Recreate)
 	if err != nil {
 		return run, false, err
 	}
+
+	req.start = o.Start
+	req.newRoot = o.NewRoot
 
 	m.Volumes.Moves.DropStaleFences(ctx, req.volumes())
 
@@ -251,7 +271,11 @@ func (m *Manager) sharing(j *apijail.Jail) []drift.Outcome {
 	var notes []drift.Outcome
 	for _, v := range j.Spec.Volumes {
 		others := slices.DeleteFunc(m.registry.volumeUsers(v.Name), func(name string) bool {
-			return name == j.Metadata.Name
+			other, _ := m.registry.get(name)
+			isIntended := j.Metadata.Application() != "" && other.record.Spec != nil &&
+				other.record.Spec.Metadata.Application() == j.Metadata.Application()
+
+			return name == j.Metadata.Name || isIntended
 		})
 
 		if len(others) > 0 && v.HostPath == "" {

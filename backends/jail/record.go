@@ -103,13 +103,54 @@ func (r Record) replacing(existing []string) Record {
 	next := r.Next.released()
 	next.UsedVolumes = existing
 
-	if r.Phase == Stopped {
+	switch {
+	case r.resumes():
+		next = next.in(Creating)
+	case r.Phase == Stopped:
 		next = next.in(Stopped)
 	}
 
 	r.Next = &next
 
 	return r.in(Replacing)
+}
+
+// stopped returns the record of a jail that an operator has stopped.
+func (r Record) stopped() Record {
+	if r.resumes() {
+		r.Next = new(r.Next.in(Creating))
+	}
+
+	return r.in(Stopped)
+}
+
+// resumedIf makes the latest version of a jail run after its dependencies, even if it was stopped or has exited.
+// An outdated version stays down.
+func (r Record) resumedIf(requested bool) Record {
+	switch {
+	case !requested:
+	case r.Next != nil && r.Phase == Stopped:
+		r.Next = new(r.Next.in(Restarting))
+	case r.Next != nil:
+		r.Next = new(r.Next.in(Creating))
+	case r.Phase.keepsStopped(), r.Phase == Finished:
+		return r.in(Restarting).awaiting()
+	}
+
+	return r
+}
+
+// resumes reports whether the successor will start even if the jail is stopped.
+func (r Record) resumes() bool { return r.Next != nil && r.Next.Phase == Restarting }
+
+// isReassigned reports whether j is a new generation of an application's jail, which is how a control plane
+// passes on jailapi.Start.
+func (r Record) isReassigned(j *apijail.Jail) bool {
+	const generation = clusterapi.GenerationLabel
+
+	isNew := r.Spec != nil && r.Spec.Metadata.Labels[generation] != j.Metadata.Labels[generation]
+
+	return isNew && j.Metadata.Application() != ""
 }
 
 // withSpec returns the record after a change that needs no new root.
@@ -153,7 +194,7 @@ func (r Record) stoppedByOperator() bool {
 		return r.Next.Phase == Stopped
 	}
 
-	return r.Phase == Stopped
+	return r.Phase == Stopped && !r.resumes()
 }
 
 // withNext returns the record and its replacement, which both reserve addresses, ports,

@@ -20,7 +20,10 @@ func schemaFile(kind string) string {
 }
 
 func TestSchemas_areFresh(t *testing.T) {
-	for kind, schema := range apijail.Schemas() {
+	schemas := apijail.Schemas()
+	schemas[apijail.ExtensionKey] = apijail.ExtensionSchema()
+
+	for kind, schema := range schemas {
 		made, err := json.MarshalIndent(schema, "", "  ")
 		if err != nil {
 			t.Fatal(err)

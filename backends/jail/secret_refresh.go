@@ -46,9 +46,8 @@ func (w *worker) refreshSecrets(ctx context.Context, requested bool) error {
 	err := w.refreshVersion(ctx, *w.target.rec.Next, requested)
 
 	// The successor may never get its image, so the current version needs the values too. But a trial has to be
-	// able to return to those that are known to work.
-	hasTrial := func(r Record) bool { return r.Spec.Spec.UpdateTrial != nil }
-	if slices.ContainsFunc(w.target.rec.withNext(), hasTrial) {
+	// able to return to those that are known to work, and a jail can have only one successor.
+	if slices.ContainsFunc(w.target.rec.withNext(), Record.hasCostlyUpdates) {
 		return err
 	}
 
@@ -67,7 +66,7 @@ func (w *worker) refreshVersion(ctx context.Context, version Record, requested b
 	}
 
 	hasFailed := sameJSON(version.FailedSecrets, bound)
-	isEarly := version.Spec.Spec.UpdateTrial != nil && w.expectsDocument()
+	isEarly := version.hasCostlyUpdates() && w.expectsDocument()
 
 	if !requested && (hasFailed || isEarly) {
 		return nil
@@ -79,6 +78,11 @@ func (w *worker) refreshVersion(ctx context.Context, version Record, requested b
 	}
 
 	return nil
+}
+
+// hasCostlyUpdates reports whether new values take more than a restart.
+func (r Record) hasCostlyUpdates() bool {
+	return r.Spec.Spec.UpdateTrial != nil || r.Spec.Spec.RecreateOnChange
 }
 
 // isSettledOn reports whether the record has these values, and no failure of others to forget.

@@ -152,6 +152,7 @@ func (t *target) status() jailapi.JailStatus {
 		Volumes:    t.volumeStatus(),
 		Limits:     t.limitStatus(),
 		OOMKills:   t.history.OOMKills,
+		Waiting:    t.run.obstacle.reason != "",
 		PullFailed: t.lacksImage(),
 
 		FailedUpdate:    t.rec.FailedUpdate,

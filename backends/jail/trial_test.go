@@ -514,7 +514,6 @@ func TestTrial_refusesWhatItCouldNotTakeBack(t *testing.T) {
 		for want, edit := range map[string]func(*apijail.Spec){
 			"needs a readinessProbe": func(s *apijail.Spec) { s.ReadinessProbe = nil },
 			"needs a volume":         func(s *apijail.Spec) { s.Volumes = nil },
-			"shared volume":          func(s *apijail.Spec) { s.Volumes[0].Shared = true },
 			"restartPolicy Always":   func(s *apijail.Spec) { s.RestartPolicy = apijail.Never },
 			"must be longer":         func(s *apijail.Spec) { s.ReadinessProbe.InitialDelaySeconds = 60 },
 		} {

@@ -92,6 +92,10 @@ func (w *worker) admit(ctx context.Context, req request) (changed bool, err erro
 		return err
 	})
 
+	if err == nil && req.start {
+		w.target.skipBackoff()
+	}
+
 	if err == nil && req.image != nil {
 		w.pool.options.Images.Retry(req.image) // the login may be new
 	}

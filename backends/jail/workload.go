@@ -91,12 +91,15 @@ func (t *target) dns() (naming.DNS, error) {
 }
 
 // Command returns the user, environment and directory of a jail's command, for running
-// another program like it.
+// another program like it. Without argv, it is the declared command itself.
 func (m *Manager) Command(name string, argv []string) (c driver.Command) {
 	if current, _ := m.registry.get(name); current.record.Spec != nil {
-		c = current.record.workload().Command()
+		c = current.record.workload().DeclaredCommand()
 	}
 
-	c.Argv = argv
+	if len(argv) > 0 {
+		c.Argv = argv
+	}
+
 	return c
 }

@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -44,6 +45,9 @@ func (a *app) applyCommand() *cobra.Command {
 Each document is reported as "changed", "unchanged" or "error". A failure does
 not stop the other documents. --dry-run prints the planned steps and text diffs
 instead. Applying the same documents again changes nothing.
+
+Jails, Services, Secrets and Ingresses are one set: none is stored until all have
+passed their checks, and --wait begins once all are stored.
 
 A blocked document, for example one waiting for the package manager's lock, is
 retried until it succeeds or times out. It does not delay the others.
@@ -100,16 +104,23 @@ func (a *app) apply(ctx context.Context, s *applySettings) error {
 		}
 	}
 
-	// These may depend on each other across kinds, so they are all sent at the place of the first.
-	remote := slices.DeleteFunc(slices.Clone(batches), batch.changesHost)
+	remote := map[string][]batch{} // by backend
+
+	for _, b := range slices.DeleteFunc(slices.Clone(batches), batch.changesHost) {
+		backend := a.catalog().backendOf(b.kind)
+		remote[backend] = append(remote[backend], b)
+	}
 
 	for _, b := range batches {
 		if b.changesHost() {
 			run.batch(ctx, b)
-		} else {
-			run.submit(ctx, remote)
-			remote = nil
+			continue
 		}
+
+		// These may depend on each other across kinds, so they are all sent at the place of the first.
+		backend := a.catalog().backendOf(b.kind)
+		run.submit(ctx, remote[backend])
+		delete(remote, backend)
 	}
 
 	return run.finish(ctx)
@@ -216,30 +227,27 @@ func (run *applyRun) submissions(ctx context.Context, batches []batch) []submiss
 
 // submit sends the valid documents of the batches to the agent or server that manages them.
 func (run *applyRun) submit(ctx context.Context, batches []batch) {
-	all := run.submissions(ctx, batches)
+	env := run.env
 
-	for _, next := range all {
-		if next.invalid == nil {
-			run.env.Submitted = append(run.env.Submitted, next.doc)
-		}
-	}
+	var kinds []plugin.Kind
+	var docs []plugin.Doc
 
-	for _, next := range all {
+	for _, next := range run.submissions(ctx, batches) {
 		switch {
 		case ctx.Err() != nil:
 			run.results.NotStarted(next.doc.Source)
 		case next.invalid != nil:
 			run.results.Add(drift.Result{Target: next.doc.Source, Err: next.invalid})
+			env.ReadErr = errors.Join(env.ReadErr, next.invalid)
 		default:
-			run.env.Settings = run.kindSettings[next.kind.Name]
-
-			result := next.kind.Apply(ctx, run.env, next.doc, run.results.DryRun)
-			run.results.Add(result)
-
-			if run.results.DryRun && result.Err == nil {
-				run.env.Planned = append(run.env.Planned, next.doc)
-			}
+			kinds = append(kinds, next.kind)
+			docs = append(docs, next.doc)
 		}
+	}
+
+	if len(docs) > 0 {
+		env.Settings = run.kindSettings[kinds[0].Name]
+		kinds[0].Apply(ctx, env, docs, &run.results)
 	}
 }
 

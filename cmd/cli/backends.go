@@ -108,6 +108,12 @@ func (a *app) backendCommand(name string, candidates []candidate) *cobra.Command
 		DisableFlagsInUseLine: true,
 	}
 
+	if command.FlagsFirst {
+		cmd.Use = name + " [flags] " + command.Args
+		cmd.Args = cobra.ArbitraryArgs
+		cmd.Flags().SetInterspersed(false)
+	}
+
 	var settings any
 	if command.Settings != nil {
 		settings = command.Settings()

@@ -145,3 +145,14 @@ func (c catalog) findSchema(name string) (plugin.Schema, bool) {
 
 	return plugin.Schema{}, false
 }
+
+// backendOf returns the name of the backend that has a kind.
+func (c catalog) backendOf(kind plugin.Kind) string {
+	for _, backend := range c.backends() {
+		if slices.ContainsFunc(backend.Kinds, func(k plugin.Kind) bool { return k.Name == kind.Name }) {
+			return backend.Name
+		}
+	}
+
+	return ""
+}

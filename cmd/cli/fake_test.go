@@ -300,7 +300,13 @@ type shop struct {
 
 func (b *fixture) shop() any { return &shop{Address: "here"} }
 
-func (b *fixture) submit(_ context.Context, env plugin.Env, doc plugin.Doc, dryRun bool) drift.Result {
+func (b *fixture) submit(_ context.Context, env plugin.Env, docs []plugin.Doc, results *report.Results) {
+	for _, doc := range docs {
+		results.Add(b.order(env, doc, results.DryRun))
+	}
+}
+
+func (b *fixture) order(env plugin.Env, doc plugin.Doc, dryRun bool) drift.Result {
 	b.env = env
 	n, err := parse(doc)
 	r := drift.Result{Target: "order/" + n.Name, Err: err, Changed: b.have[n.Name] == "" && !dryRun}

@@ -79,7 +79,7 @@ func shutdownSignals() []os.Signal {
 // run executes the command, prints its error and returns the exit code.
 func (a *app) run(ctx context.Context) int {
 	root := a.command()
-	root.SetArgs(a.args)
+	root.SetArgs(withLongGroupFlags(root, a.catalog().backends(), a.args))
 
 	cmd, err := root.ExecuteContextC(ctx)
 	if ctx.Err() != nil && errors.Is(err, context.Canceled) {

@@ -10,6 +10,7 @@ import (
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/report"
 )
 
 // A Doc is one YAML or JSON document of the input.
@@ -52,10 +53,11 @@ type Kind struct {
 	Targets func(ctx context.Context, env Env, docs []Doc) ([]drift.Target, error)
 	// ApplyTargets, if set, replaces Targets in keel apply.
 	ApplyTargets func(ctx context.Context, env Env, docs []Doc) ([]drift.Target, error)
-	// Apply, if set, sends a valid document to an agent or server, and this machine is not
-	// changed. A dry run changes nothing and returns the steps. Targets is then only used
-	// to compare.
-	Apply func(ctx context.Context, env Env, doc Doc, dryRun bool) drift.Result
+	// Apply, if set, sends valid documents to an agent or server, and this machine is not
+	// changed. It is called once, on the kind of the first, with those of all kinds of its backend,
+	// which refer to each other. It adds a result for each, and changes nothing if results.DryRun
+	// is set. Targets is then only used to compare.
+	Apply func(ctx context.Context, env Env, docs []Doc, results *report.Results)
 	// Get returns the objects of an agent or server, or only the one with the name if it
 	// is not empty.
 	Get func(ctx context.Context, env Env, name string) (Listing, error)
@@ -111,6 +113,8 @@ type Command struct {
 	// Env.Args. If it is empty, arguments are an error. The argument "-" is an error unless the
 	// description offers it, as in "FILE|-".
 	Args string
+	// FlagsFirst ends the flags at the first argument, because the rest is another program's.
+	FlagsFirst bool
 	// Complete returns the values of the first argument for a shell that completes it.
 	// Nil: none are known.
 	Complete func(ctx context.Context, env Env, settings any) []string
@@ -152,6 +156,8 @@ type Backend struct {
 	Rollouts []RolloutKind
 	// Groups has the summary of each word that only groups commands, such as "spec" in "spec apply".
 	Groups map[string]string
+	// GroupFlags has, for such a word, the short flags that may precede its subcommand, with their long names.
+	GroupFlags map[string]map[string]string
 }
 
 // Env is what the program passes to a backend.
@@ -178,10 +184,6 @@ type Env struct {
 	// ReadErr is set if some input could not be read, in which case the list of documents
 	// is incomplete.
 	ReadErr error
-	// Planned has the documents that a dry run would have sent to an agent or server so far.
-	Planned []Doc
-	// Submitted has all valid documents of an apply that go to an agent or server.
-	Submitted []Doc
 }
 
 // A Set is everything in one binary.

@@ -84,6 +84,9 @@ components:
                     items:
                         $ref: '#/components/schemas/MountedState'
                     type: array
+                waiting:
+                    description: Waiting is true while the latest spec waits for a dependency. An earlier one may still run.
+                    type: boolean
                 warning:
                     description: Warning names something that keeps a jail from doing its job, or from keeping its data.
                     type: string
@@ -119,49 +122,27 @@ components:
         Backup:
             description: A Backup is a snapshot of one volume in a restic repository.
             properties:
-                created:
-                    format: date-time
+                every:
                     type: string
-                host:
-                    type: string
-                id:
-                    type: string
-                own:
-                    description: Own is false for a backup of another volume with the same name, such as one that was lost.
-                    type: boolean
-                series:
-                    description: Series is the same for the backups of one volume, and differs for another volume with its name.
-                    type: string
-                volume:
+                keep:
+                    $ref: '#/components/schemas/Retention'
+                secret:
                     type: string
             required:
-                - created
-                - host
-                - id
-                - own
-                - series
-                - volume
+                - every
+                - secret
             type: object
-        BackupStatus:
-            description: BackupStatus is the state of the backups of a volume.
+        Capabilities:
             properties:
-                bytes:
-                    description: the size of its files
-                    type: integer
-                due:
-                    description: Due is when the next one should begin, or should have begun.
-                    format: date-time
-                    type: string
-                error:
-                    description: Error is that of the last attempt, including its retention.
-                    type: string
-                last:
-                    description: when the data of the last one was captured
-                    format: date-time
-                    type: string
-            required:
-                - bytes
-                - due
+                add:
+                    items:
+                        type: string
+                    type: array
+                drop:
+                    items:
+                        type: string
+                    type: array
+            required: []
             type: object
         Change:
             properties: {}
@@ -193,6 +174,52 @@ components:
                 - observed
                 - steps
             type: object
+        DNSConfig:
+            properties:
+                nameservers:
+                    items:
+                        type: string
+                    type: array
+                searches:
+                    items:
+                        type: string
+                    type: array
+            required:
+                - nameservers
+            type: object
+        Dependency:
+            properties:
+                condition:
+                    type: string
+                name:
+                    type: string
+            required:
+                - name
+            type: object
+        Device:
+            properties:
+                hostPath:
+                    type: string
+                mountPath:
+                    type: string
+                readOnly:
+                    type: boolean
+            required:
+                - hostPath
+            type: object
+        EnvVar:
+            properties:
+                name:
+                    type: string
+                sensitive:
+                    type: boolean
+                value:
+                    type: string
+                valueFrom:
+                    $ref: '#/components/schemas/ValueSource'
+            required:
+                - name
+            type: object
         Error:
             description: An Error is the body of a response with status 400 or more. The text names the object, and describes what is wrong and what to do.
             properties:
@@ -205,6 +232,15 @@ components:
             description: 'Exec is the request of ExecJail. It has the headers "Connection: Upgrade" and "Upgrade: keel-exec".'
             properties:
                 command:
+                    description: Command is empty for the own command of a jail on standby.
+                    items:
+                        type: string
+                    type: array
+                dir:
+                    description: 'Dir is the working directory. Default: that of the jail''s command.'
+                    type: string
+                env:
+                    description: Env has further variables, as NAME=VALUE.
                     items:
                         type: string
                     type: array
@@ -214,6 +250,15 @@ components:
                 user:
                     description: 'User is USER[:GROUP] of the jail, by name or ID. Default: that of the jail''s command.'
                     type: string
+            required:
+                - command
+            type: object
+        ExecAction:
+            properties:
+                command:
+                    items:
+                        type: string
+                    type: array
             required:
                 - command
             type: object
@@ -260,6 +305,44 @@ components:
                 - path
                 - value
             type: object
+        File:
+            properties:
+                content:
+                    type: string
+                mode:
+                    type: string
+                owner:
+                    type: string
+                path:
+                    type: string
+                sensitive:
+                    type: boolean
+                valueFrom:
+                    $ref: '#/components/schemas/ValueSource'
+            required:
+                - path
+            type: object
+        HTTPGetAction:
+            properties:
+                path:
+                    type: string
+                port:
+                    type: integer
+            required:
+                - port
+            type: object
+        HostAlias:
+            properties:
+                hostnames:
+                    items:
+                        type: string
+                    type: array
+                ip:
+                    type: string
+            required:
+                - hostnames
+                - ip
+            type: object
         Image:
             description: An Image is an unpacked image on the host.
             properties:
@@ -283,6 +366,10 @@ components:
                 expires:
                     format: date-time
                     type: string
+                labels:
+                    additionalProperties:
+                        type: string
+                    type: object
                 lastError:
                     type: string
             required:
@@ -364,6 +451,9 @@ components:
                     items:
                         $ref: '#/components/schemas/MountedState'
                     type: array
+                waiting:
+                    description: Waiting is true while the latest spec waits for a dependency. An earlier one may still run.
+                    type: boolean
                 warning:
                     description: Warning names something that keeps a jail from doing its job, or from keeping its data.
                     type: string
@@ -377,6 +467,12 @@ components:
                 - record
                 - restarts
                 - running
+            type: object
+        Lifecycle:
+            properties:
+                stopSignal:
+                    type: string
+            required: []
             type: object
         Limits:
             description: Limits are the declared limits of a jail.
@@ -396,6 +492,17 @@ components:
                     type: boolean
             required: []
             type: object
+        Metadata:
+            properties:
+                labels:
+                    additionalProperties:
+                        type: string
+                    type: object
+                name:
+                    type: string
+            required:
+                - name
+            type: object
         MountedState:
             description: MountedState is a volume of a jail. Mounted is also false if it is unknown.
             properties:
@@ -413,6 +520,64 @@ components:
                 - name
                 - size
             type: object
+        Network:
+            properties:
+                address:
+                    type: string
+                aliases:
+                    items:
+                        type: string
+                    type: array
+                bridge:
+                    type: string
+                domain:
+                    type: string
+                networks:
+                    items:
+                        type: string
+                    type: array
+                vnet:
+                    type: boolean
+            required: []
+            type: object
+        Port:
+            properties:
+                containerPort:
+                    type: integer
+                hostIP:
+                    type: string
+                hostPort:
+                    type: integer
+                protocol:
+                    type: string
+            required:
+                - containerPort
+                - hostPort
+            type: object
+        Probe:
+            properties:
+                exec:
+                    $ref: '#/components/schemas/ExecAction'
+                failureThreshold:
+                    type: integer
+                httpGet:
+                    $ref: '#/components/schemas/HTTPGetAction'
+                initialDelaySeconds:
+                    type: integer
+                periodSeconds:
+                    type: integer
+                schedule:
+                    type: string
+                startIntervalSeconds:
+                    type: integer
+                startPeriodSeconds:
+                    type: integer
+                tcpSocket:
+                    $ref: '#/components/schemas/TCPSocketAction'
+                timeoutSeconds:
+                    type: integer
+            required: []
+            type: object
         Progress:
             description: Progress is the state of an image pull. The last one has Done or Error set.
             properties:
@@ -425,6 +590,11 @@ components:
                     type: boolean
                 error:
                     type: string
+                for:
+                    description: 'For and Reason are only set by PullSet: the ID of the jail that needs the image, and the class of Error.'
+                    type: string
+                reason:
+                    type: integer
                 total:
                     type: integer
             required:
@@ -483,6 +653,34 @@ components:
             required:
                 - backups
             type: object
+        Refused:
+            properties: {}
+            required: []
+            type: object
+        Requests:
+            properties:
+                cpu:
+                    type: string
+                memory:
+                    type: string
+            required: []
+            type: object
+        Resources:
+            properties:
+                cpu:
+                    type: string
+                ephemeral-storage:
+                    type: string
+                hardMemoryLimit:
+                    type: boolean
+                memory:
+                    type: string
+                pids:
+                    type: integer
+                requests:
+                    $ref: '#/components/schemas/Requests'
+            required: []
+            type: object
         Restored:
             description: Restored is the response of RestoreVolume and ImportVolume.
             properties:
@@ -495,6 +693,20 @@ components:
                     type: array
             required:
                 - volumes
+            type: object
+        Retention:
+            properties:
+                daily:
+                    type: integer
+                hourly:
+                    type: integer
+                last:
+                    type: integer
+                monthly:
+                    type: integer
+                weekly:
+                    type: integer
+            required: []
             type: object
         SecretChange:
             description: A SecretChange is the response of PutSecret.
@@ -509,6 +721,23 @@ components:
             required:
                 - changed
                 - updated
+            type: object
+        SecretKeyRef:
+            properties:
+                key:
+                    type: string
+                name:
+                    type: string
+            required:
+                - key
+                - name
+            type: object
+        SecretRef:
+            properties:
+                name:
+                    type: string
+            required:
+                - name
             type: object
         SecretStatus:
             description: A SecretStatus describes a Secret without its values.
@@ -541,6 +770,102 @@ components:
                 - name
                 - usedBy
             type: object
+        SecurityContext:
+            properties:
+                allowPrivilegeEscalation:
+                    type: boolean
+                capabilities:
+                    $ref: '#/components/schemas/Capabilities'
+                readOnlyRootFilesystem:
+                    type: boolean
+                sysctls:
+                    items:
+                        $ref: '#/components/schemas/Sysctl'
+                    type: array
+            required: []
+            type: object
+        Service:
+            properties:
+                apiVersion:
+                    type: string
+                kind:
+                    type: string
+                metadata:
+                    $ref: '#/components/schemas/Metadata'
+                spec:
+                    $ref: '#/components/schemas/ServiceSpec'
+            required:
+                - apiVersion
+                - kind
+                - metadata
+                - spec
+            type: object
+        ServicePort:
+            properties:
+                port:
+                    type: integer
+                protocol:
+                    type: string
+            required:
+                - port
+            type: object
+        ServiceSpec:
+            properties:
+                dataPath:
+                    type: string
+                minReadySeconds:
+                    type: integer
+                port:
+                    type: integer
+                ports:
+                    items:
+                        $ref: '#/components/schemas/ServicePort'
+                    type: array
+                progressDeadlineSeconds:
+                    type: integer
+                replicas:
+                    type: integer
+                template:
+                    $ref: '#/components/schemas/Spec'
+                updateStrategy:
+                    type: string
+            required:
+                - replicas
+                - template
+            type: object
+        Set:
+            description: A Set is several documents that are about to be applied. Its IDs are such as jail/db.
+            properties:
+                compare:
+                    description: Compare asks for the Comparison of each Verdict.
+                    type: boolean
+                jails:
+                    items:
+                        $ref: jail.schema.json
+                    type: array
+                leaving:
+                    description: Leaving has the IDs of the objects that will be deleted first.
+                    items:
+                        type: string
+                    type: array
+                recreate:
+                    description: Recreate has the IDs of the documents that will be sent with ?recreate=true.
+                    items:
+                        type: string
+                    type: array
+                secrets:
+                    items:
+                        $ref: secret.schema.json
+                    type: array
+                services:
+                    items:
+                        $ref: '#/components/schemas/Service'
+                    type: array
+                start:
+                    description: Start is set if the Jails will be sent with ?start=true.
+                    type: boolean
+            required: []
+            type: object
         Snapshot:
             description: A Snapshot is the state of one or more volumes at one instant.
             properties:
@@ -563,6 +888,111 @@ components:
                 - name
                 - volumes
             type: object
+        Spec:
+            properties:
+                args:
+                    items:
+                        type: string
+                    type: array
+                command:
+                    items:
+                        type: string
+                    type: array
+                dependsOn:
+                    items:
+                        $ref: '#/components/schemas/Dependency'
+                    type: array
+                devices:
+                    items:
+                        $ref: '#/components/schemas/Device'
+                    type: array
+                dnsConfig:
+                    $ref: '#/components/schemas/DNSConfig'
+                env:
+                    items:
+                        $ref: '#/components/schemas/EnvVar'
+                    type: array
+                files:
+                    items:
+                        $ref: '#/components/schemas/File'
+                    type: array
+                generation:
+                    $ref: '#/components/schemas/Refused'
+                hostAliases:
+                    items:
+                        $ref: '#/components/schemas/HostAlias'
+                    type: array
+                hostname:
+                    type: string
+                image:
+                    type: string
+                imageHealthcheck:
+                    type: boolean
+                imagePullSecrets:
+                    items:
+                        $ref: '#/components/schemas/SecretRef'
+                    type: array
+                imageVolumes:
+                    type: boolean
+                init:
+                    type: boolean
+                lifecycle:
+                    $ref: '#/components/schemas/Lifecycle'
+                livenessProbe:
+                    $ref: '#/components/schemas/Probe'
+                network:
+                    $ref: '#/components/schemas/Network'
+                nodeSelector:
+                    additionalProperties:
+                        type: string
+                    type: object
+                parameters:
+                    additionalProperties:
+                        type: string
+                    type: object
+                ports:
+                    items:
+                        $ref: '#/components/schemas/Port'
+                    type: array
+                projectDir:
+                    type: string
+                readinessProbe:
+                    $ref: '#/components/schemas/Probe'
+                recreateOnChange:
+                    type: boolean
+                replicateTo:
+                    $ref: '#/components/schemas/Refused'
+                resources:
+                    $ref: '#/components/schemas/Resources'
+                restartPolicy:
+                    type: string
+                securityContext:
+                    $ref: '#/components/schemas/SecurityContext'
+                standby:
+                    type: boolean
+                stdin:
+                    type: boolean
+                stopGracePeriod:
+                    type: string
+                tmpfs:
+                    items:
+                        $ref: '#/components/schemas/Tmpfs'
+                    type: array
+                tty:
+                    type: boolean
+                updateTrial:
+                    $ref: '#/components/schemas/UpdateTrial'
+                user:
+                    type: string
+                volumes:
+                    items:
+                        $ref: '#/components/schemas/Volume'
+                    type: array
+                workingDir:
+                    type: string
+            required:
+                - image
+            type: object
         Step:
             description: A Step is one action of the agent. Result is as in the output of keel apply.
             properties:
@@ -576,6 +1006,23 @@ components:
             required:
                 - result
                 - text
+            type: object
+        Sysctl:
+            properties:
+                name:
+                    type: string
+                value:
+                    type: string
+            required:
+                - name
+                - value
+            type: object
+        TCPSocketAction:
+            properties:
+                port:
+                    type: integer
+            required:
+                - port
             type: object
         Taken:
             description: Taken is the response of TakeSnapshot.
@@ -617,6 +1064,25 @@ components:
                 - columns
                 - rows
                 - type
+            type: object
+        Tmpfs:
+            properties:
+                mode:
+                    type: string
+                mountPath:
+                    type: string
+                size:
+                    type: string
+            required:
+                - mountPath
+            type: object
+        UpdateTrial:
+            properties:
+                minReadySeconds:
+                    type: integer
+                timeoutSeconds:
+                    type: integer
+            required: []
             type: object
         Usage:
             description: Usage is what a jail consumes. A value that is nil is unknown.
@@ -662,32 +1128,56 @@ components:
                 - rootBytes
                 - volumeBytes
             type: object
+        ValueSource:
+            properties:
+                secretKeyRef:
+                    $ref: '#/components/schemas/SecretKeyRef'
+            required:
+                - secretKeyRef
+            type: object
+        Verdict:
+            description: A Verdict is the result of CheckSet for one document.
+            properties:
+                comparison:
+                    $ref: '#/components/schemas/Comparison'
+                id:
+                    type: string
+                reason:
+                    type: integer
+                refusal:
+                    description: Refusal is the error with which it would be refused, or empty. Reason is the status of that response.
+                    type: string
+            required:
+                - id
+            type: object
         Volume:
             description: A Volume is storage on the host. It outlives jails.
             properties:
                 backup:
-                    $ref: '#/components/schemas/BackupStatus'
+                    $ref: '#/components/schemas/Backup'
                     description: Backup is only set if a jail declares one.
-                jails:
-                    description: that declare it
-                    items:
-                        type: string
-                    type: array
-                missing:
-                    description: Missing is set by a control plane if the volume had data, and its node is alive and does not list it.
+                create:
                     type: boolean
+                group:
+                    type: string
+                hostPath:
+                    type: string
+                managed:
+                    type: boolean
+                mountPath:
+                    type: string
                 name:
                     type: string
-                node:
-                    description: Node is only set by a control plane.
-                    type: string
+                readOnly:
+                    type: boolean
+                shared:
+                    type: boolean
                 size:
                     description: 'the quota in bytes; 0: none'
-                    type: integer
+                    type: string
             required:
-                - jails
+                - mountPath
                 - name
-                - size
             type: object
 info:
     description: HTTP at the Unix socket of a jail agent, see https://github.com/tlspu/keel/blob/main/docs/reference/jail-agent.md
@@ -695,6 +1185,28 @@ info:
     version: "1"
 openapi: 3.1.0
 paths:
+    /applications/{name}/lock:
+        post:
+            description: 'LockApplication holds the advisory lock of an application until the client closes the connection. 409: another client has it.'
+            parameters:
+                - in: path
+                  name: name
+                  required: true
+                  schema:
+                    type: string
+            responses:
+                "200":
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: LockApplication holds the advisory lock of an application until the client closes the connection
     /images:
         get:
             description: GetImages lists []Image, sorted by name. It waits for the host.
@@ -1469,6 +1981,74 @@ paths:
                                 $ref: '#/components/schemas/Error'
                     description: An error
             summary: DiffSecret compares a document with the stored one and changes nothing
+    /sets/check:
+        post:
+            description: CheckSet says whether the Jails and Services of a Set would be accepted in their order, once its Secrets are stored and what is leaving is gone. It changes nothing. The response is a []Verdict.
+            requestBody:
+                content:
+                    application/json:
+                        schema:
+                            $ref: '#/components/schemas/Set'
+                    application/yaml:
+                        schema:
+                            $ref: '#/components/schemas/Set'
+                required: true
+            responses:
+                "200":
+                    content:
+                        application/json:
+                            schema:
+                                items:
+                                    $ref: '#/components/schemas/Verdict'
+                                type: array
+                        application/yaml:
+                            schema:
+                                items:
+                                    $ref: '#/components/schemas/Verdict'
+                                type: array
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: CheckSet says whether the Jails and Services of a Set would be accepted in their order, once its Secrets are stored and what is leaving is gone
+    /sets/pull:
+        post:
+            description: PullSet pulls the images of a Set that the host lacks. The response is a stream of Progress, one JSON value per line, whose last has Done or Error set.
+            requestBody:
+                content:
+                    application/json:
+                        schema:
+                            $ref: '#/components/schemas/Set'
+                    application/yaml:
+                        schema:
+                            $ref: '#/components/schemas/Set'
+                required: true
+            responses:
+                "200":
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Progress'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Progress'
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: PullSet pulls the images of a Set that the host lacks
     /shutdown:
         post:
             description: Shutdown begins to stop all jails gracefully. They start again with the next agent.

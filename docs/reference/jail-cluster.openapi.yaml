@@ -69,6 +69,15 @@ components:
                 service:
                     type: string
             type: object
+        Backup:
+            properties:
+                every:
+                    type: string
+                keep:
+                    $ref: '#/components/schemas/Retention'
+                secret:
+                    type: string
+            type: object
         BoundSecrets:
             properties:
                 logins:
@@ -129,6 +138,13 @@ components:
                     type:
                         - array
                         - "null"
+            type: object
+        Dependency:
+            properties:
+                condition:
+                    type: string
+                name:
+                    type: string
             type: object
         Endpoints:
             properties:
@@ -233,6 +249,12 @@ components:
                         type: string
                     type:
                         - array
+                        - "null"
+                labels:
+                    additionalProperties:
+                        type: string
+                    type:
+                        - object
                         - "null"
                 lastError:
                     type: string
@@ -553,6 +575,19 @@ components:
                 memory:
                     type: integer
             type: object
+        Retention:
+            properties:
+                daily:
+                    type: integer
+                hourly:
+                    type: integer
+                last:
+                    type: integer
+                monthly:
+                    type: integer
+                weekly:
+                    type: integer
+            type: object
         Revision:
             properties:
                 cause:
@@ -576,12 +611,23 @@ components:
                 prefix:
                     type: string
             type: object
+        ScaleRequest:
+            properties:
+                replicas:
+                    type: integer
+            type: object
         Service:
             properties:
                 address:
                     type: string
                 converged:
                     type: boolean
+                dependsOn:
+                    items:
+                        $ref: '#/components/schemas/Dependency'
+                    type:
+                        - array
+                        - "null"
                 endpoints:
                     items:
                         type: string
@@ -590,6 +636,12 @@ components:
                         - "null"
                 failure:
                     type: string
+                labels:
+                    additionalProperties:
+                        type: string
+                    type:
+                        - object
+                        - "null"
                 message:
                     type: string
                 name:
@@ -606,6 +658,12 @@ components:
                     type: integer
                 updated:
                     type: integer
+                volumes:
+                    items:
+                        $ref: '#/components/schemas/Volume'
+                    type:
+                        - array
+                        - "null"
             type: object
         Token:
             properties:
@@ -688,6 +746,29 @@ components:
                 store:
                     $ref: '#/components/schemas/Position'
             type: object
+        Volume:
+            properties:
+                backup:
+                    $ref: '#/components/schemas/Backup'
+                create:
+                    type: boolean
+                group:
+                    type: string
+                hostPath:
+                    type: string
+                managed:
+                    type: boolean
+                mountPath:
+                    type: string
+                name:
+                    type: string
+                readOnly:
+                    type: boolean
+                shared:
+                    type: boolean
+                size:
+                    type: string
+            type: object
     securitySchemes:
         certificate:
             type: mutualTLS
@@ -696,6 +777,26 @@ info:
     version: "1"
 openapi: 3.1.0
 paths:
+    /applications/{name}/lock:
+        parameters:
+            - in: path
+              name: name
+              required: true
+              schema:
+                type: string
+        post:
+            responses:
+                2XX:
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
     /events:
         get:
             responses:
@@ -1077,6 +1178,54 @@ paths:
               schema:
                 type: string
     /jails/{name}/restart:
+        parameters:
+            - in: path
+              name: name
+              required: true
+              schema:
+                type: string
+        post:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Applied
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+    /jails/{name}/start:
+        parameters:
+            - in: path
+              name: name
+              required: true
+              schema:
+                type: string
+        post:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Applied
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+    /jails/{name}/stop:
         parameters:
             - in: path
               name: name
@@ -1686,6 +1835,98 @@ paths:
                         application/json:
                             schema:
                                 $ref: jail-agent.openapi.yaml#/components/schemas/Applied
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+    /nodes/{node}/jails/{name}/start:
+        parameters:
+            - in: path
+              name: node
+              required: true
+              schema:
+                type: string
+            - in: path
+              name: name
+              required: true
+              schema:
+                type: string
+        post:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Applied
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+    /nodes/{node}/jails/{name}/stop:
+        parameters:
+            - in: path
+              name: node
+              required: true
+              schema:
+                type: string
+            - in: path
+              name: name
+              required: true
+              schema:
+                type: string
+        post:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Applied
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+    /nodes/{node}/sets/check:
+        parameters:
+            - in: path
+              name: node
+              required: true
+              schema:
+                type: string
+        post:
+            requestBody:
+                content:
+                    application/json:
+                        schema:
+                            $ref: jail-agent.openapi.yaml#/components/schemas/Set
+                description: The request
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                items:
+                                    $ref: jail-agent.openapi.yaml#/components/schemas/Verdict
+                                type:
+                                    - array
+                                    - "null"
                     description: Success
                 default:
                     content:
@@ -2437,6 +2678,36 @@ paths:
               required: true
               schema:
                 type: string
+    /services/{name}/scale:
+        parameters:
+            - in: path
+              name: name
+              required: true
+              schema:
+                type: string
+        post:
+            requestBody:
+                content:
+                    application/json:
+                        schema:
+                            $ref: '#/components/schemas/ScaleRequest'
+                description: The request
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Change'
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
     /services/{name}/undo:
         parameters:
             - in: path
@@ -2457,6 +2728,35 @@ paths:
                         application/json:
                             schema:
                                 $ref: '#/components/schemas/Change'
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+    /sets/check:
+        parameters: []
+        post:
+            requestBody:
+                content:
+                    application/json:
+                        schema:
+                            $ref: jail-agent.openapi.yaml#/components/schemas/Set
+                description: The request
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                items:
+                                    $ref: jail-agent.openapi.yaml#/components/schemas/Verdict
+                                type:
+                                    - array
+                                    - "null"
                     description: Success
                 default:
                     content:

@@ -8,7 +8,6 @@ import (
 	"github.com/tlspu/keel/backends/appliance"
 	"github.com/tlspu/keel/backends/jail/agent"
 	"github.com/tlspu/keel/backends/jail/client"
-	"github.com/tlspu/keel/backends/jail/compose"
 	"github.com/tlspu/keel/backends/jail/controlplane"
 	"github.com/tlspu/keel/backends/kubernetes/controller"
 	"github.com/tlspu/keel/backends/kubernetes/crd"
@@ -62,13 +61,15 @@ func backends() *plugin.Registry[plugin.Backend] {
 			agent.Commands(dns.Providers()),
 			client.Commands(),
 			controlplane.Commands(),
-			[]plugin.Command{client.UICommand(), compose.Command()},
+			[]plugin.Command{client.UICommand()},
 		),
 		Groups: map[string]string{
 			"cluster": "administer a jail cluster: its nodes, users and backups",
+			"compose": "run the application of a Compose file",
 			"image":   "manage the images of jails",
 			"volume":  "manage the volumes of jails",
 		},
+		GroupFlags: map[string]map[string]string{"compose": client.ComposeFlags()},
 	})
 
 	r.Register("kubernetes", plugin.Backend{

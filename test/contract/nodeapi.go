@@ -116,7 +116,26 @@ spec:
 
 func (b *apiFixture) apply(dryRun bool, change ...string) drift.Result {
 	b.Helper()
-	return b.kind("Jail").Apply(b.Context(), b.env(), b.doc(change...), dryRun)
+	return ApplyOne(b.Context(), b.kind("Jail"), b.env(), b.doc(change...), dryRun)
+}
+
+// ApplyOne sends one document to an agent or server. The error of the result has the exit code.
+func ApplyOne(ctx context.Context, kind plugin.Kind, env plugin.Env, doc plugin.Doc, dryRun bool) drift.Result {
+	results := report.Results{DryRun: dryRun}
+	kind.Apply(ctx, env, []plugin.Doc{doc}, &results)
+
+	printed := results.List[0]
+	result := drift.Result{Target: printed.Target, Changed: printed.Changed}
+
+	for _, step := range printed.Steps {
+		result.Steps = append(result.Steps, drift.Outcome{Step: drift.Step{Text: step.Text}})
+	}
+
+	if printed.Error != "" {
+		result.Err = &report.ExitError{Code: results.Code(), Err: errors.New(printed.Error)}
+	}
+
+	return result
 }
 
 func (b *apiFixture) applied(change ...string) {

@@ -41,8 +41,10 @@ func TestCompose_oneHost(t *testing.T) {
 	peer.servesNewNotes("192.0.2.1:8080")
 	node.prints("keel get jail/notes-worker -o yaml", "restarts: 0")
 
-	node.sh(node.commands(composeGuide, "Keep the documents in Git"))
-	node.fails("(cat notes/keel.yaml; keel get -o yaml; journalctl; ps axww) | grep -Ff notes/password", "^$")
+	node.sh("cd notes; cut -d= -f2 .env >password")
+	node.prints("cd notes; "+node.commands(composeGuide, "Look inside"), "(?m)^notes-db +0")
+	node.prints("cd notes; "+node.commands(composeGuide, "Change it"), "would recreate notes-worker")
+	node.fails("(keel compose -f notes/compose.yaml convert 2>&1; keel get -o yaml; journalctl; ps axww) | grep -Ff notes/password", "^$")
 
 	tests := []struct {
 		name string
@@ -63,18 +65,19 @@ func TestCompose_oneHost(t *testing.T) {
 
 	node.must(node.Reboot(t.Context()))
 	peer.servesNewNotes("192.0.2.1:8080")
+
+	node.prints("cd notes; "+node.commands(composeGuide, "Remove it"), "(?s)deleted +jail/notes-worker.*deleted +jail/notes-db")
 }
 
 // Its password differs, so it only works with its own database.
 func testSecondApplication(node, peer host) {
 	node.sh(`mkdir other; sed s/8080/8081/ notes/compose.yaml >other/compose.yaml
-		DB_PASSWORD=another-one keel convert other/compose.yaml >other.yaml
-		keel apply -f other.yaml --wait`)
+		DB_PASSWORD=another-one keel compose -f other/compose.yaml up --wait`)
 
 	peer.servesNewNotes("192.0.2.1:8081")
 	peer.servesNewNotes("192.0.2.1:8080")
 
-	node.sh("keel delete jail/other-web jail/other-worker jail/other-migrate jail/other-db --wait")
+	node.sh("keel compose -p other down")
 }
 
 // Neither the Secret nor the Jail could change without the other.
@@ -83,12 +86,12 @@ func testRenamedPassword(node, _ host) {
 		node.write("/root/renamed.yaml", "services: {app: {image: "+registry+"/library/busybox:1, command: sleep 1d, "+
 			"init: true, environment: {"+variable+": hunter2}}}")
 
-		node.sh("keel convert -p renamed renamed.yaml | keel apply -f - --dry-run")
-		node.sh("keel convert -p renamed renamed.yaml | keel apply -f - --wait")
+		node.sh("keel compose -p renamed -f renamed.yaml convert --show-secrets | keel apply -f - --dry-run")
+		node.sh("keel compose -p renamed -f renamed.yaml convert --show-secrets | keel apply -f - --wait")
 		node.prints("keel exec renamed-app -- env | grep _PASSWORD", "^"+variable+"=hunter2$")
 	}
 
-	node.sh("keel convert -p renamed renamed.yaml | keel delete -f - --wait")
+	node.sh("keel compose -p renamed -f renamed.yaml convert --show-secrets | keel delete -f - --wait")
 }
 
 func testNames(node, _ host) {
@@ -151,7 +154,6 @@ func testTop(node, _ host) {
 
 	node.sh(node.declare("busy", script, "volumes: [{name: busy, mountPath: /v}]", "resources: {cpu: 0.2}"))
 	node.eventually(`keel top | grep -E '^busy +0\.(0[2-9]|[12].) +3[2-9]\..M +8\..M +4\..M$'`)
-	node.prints(node.commands(composeGuide, "See what it uses"), "(?m)^notes-db +0")
 
 	node.prints("curl -s 127.0.0.1:7623/metrics | grep -cE '^keel_jail_(cpu_seconds_total|.*_bytes).*\"busy\"'", "^4$")
 	node.sh("keel delete jail/busy --wait")
@@ -180,7 +182,7 @@ func TestCompose_cluster(t *testing.T) {
 	c.join("192.0.2.2:7620")
 
 	c.sh(`cp -r /usr/share/keel/examples/compose/notes .; echo DB_PASSWORD=correct-horse >notes/.env`)
-	c.sh(asOperator + c.commands(composeGuide, "Run it on a cluster"))
+	c.sh(asOperator + "cd notes; " + c.commands(composeGuide, "Run it on a cluster"))
 
 	nodeOf := func(jail string) string {
 		return c.sh(asOperator + "keel get jails " + jail + " | grep -o 'node-[0-9]'")

@@ -38,10 +38,10 @@ func bootNotesCluster(t *testing.T) notesCluster {
 	c.sh(asOperator + `cp -r /usr/share/keel/examples/compose/notes .
 		echo DB_PASSWORD=correct-horse >notes/.env
 		sed -i 's/^    PGHOST: db/&\n    PGCONNECT_TIMEOUT: "5"/' notes/compose.yaml
-		keel convert --services notes/compose.yaml |
-			sed -E 's/^( *)shared: true/&\n\1backup: {secret: backups, every: 1h}/' >notes.yaml
+		echo 'volumes: {data: &b {x-keel: {backup: {secret: backups, every: 1h}}}, pages: *b}' >notes/compose.override.yaml
 		keel cluster cordon node-2 node-3
-		keel apply -f backup-secret.yaml -f notes.yaml --wait
+		keel apply -f backup-secret.yaml
+		keel compose --project-directory notes up --wait
 		keel cluster uncordon node-2 node-3`)
 
 	return notesCluster{c}
@@ -123,5 +123,5 @@ func TestCompose_volumesWithFailovers(t *testing.T) {
 	c.sh(asOperator + "keel volume recover notes-pages --yes")
 	expectNoLoss(3)
 
-	c.sh(asOperator + "keel apply -f notes.yaml --wait")
+	c.sh(asOperator + "keel cluster uncordon node-1; cd notes; keel compose up --wait")
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail"
+	"github.com/tlspu/keel/backends/jail/application"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/image"
 	"github.com/tlspu/keel/backends/jail/member"
@@ -38,6 +39,8 @@ type api struct {
 func (a *api) handlers(ctx context.Context) map[string]handler {
 	jails := jailHandlers{manager: a.manager, member: a.member, now: a.now}
 	images := imageHandlers{manager: a.manager, images: a.images, drv: a.drv}
+	sets := setHandlers{manager: a.manager, images: a.images}
+	locks := new(application.Locks)
 	secrets := secretHandlers{secrets: a.manager.Secrets}
 	volumes := volumeHandlers{log: a.log, volumes: a.manager.Volumes}
 	moves := moveHandlers{log: a.log, member: a.member, now: a.now}
@@ -65,6 +68,10 @@ func (a *api) handlers(ctx context.Context) map[string]handler {
 
 		jailapi.GetLogs:  func(w http.ResponseWriter, r *http.Request) error { return sessions.logs(ctx, w, r) },
 		jailapi.ExecJail: func(w http.ResponseWriter, r *http.Request) error { return sessions.exec(ctx, w, r) },
+
+		jailapi.PullSet:         sets.pull,
+		jailapi.CheckSet:        sets.check,
+		jailapi.LockApplication: func(w http.ResponseWriter, r *http.Request) error { return locks.Serve(ctx, w, r) },
 
 		jailapi.GetImages:    buffered(images.list),
 		jailapi.DeleteImage:  buffered(images.remove),

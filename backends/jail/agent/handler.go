@@ -28,6 +28,8 @@ type request struct {
 	name      string
 	body      []byte
 	recreate  bool
+	start     bool
+	newRoot   bool
 	replacing []string
 }
 
@@ -48,6 +50,8 @@ func buffered(do operation) handler {
 			name:      r.PathValue("name"),
 			body:      body,
 			recreate:  query.Get("recreate") == "true",
+			newRoot:   query.Get(jailapi.NewRoot) == "true",
+			start:     query.Get(jailapi.Start) == "true",
 			replacing: query[jailapi.Replacing],
 		})
 		if err != nil {

@@ -55,7 +55,12 @@ func (h jailHandlers) put(ctx context.Context, r request) (int, any, error) {
 		return 0, nil, err
 	}
 
-	res, err := h.manager.Apply(ctx, j, r.recreate)
+	res, err := h.manager.ApplyWith(ctx, j, jail.ApplyOptions{
+		Recreate:  r.recreate,
+		Start:     r.start,
+		NewRoot:   r.newRoot,
+		Replacing: r.replacing,
+	})
 	return h.applied(ctx, r.name, res, err)
 }
 

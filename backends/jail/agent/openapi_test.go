@@ -50,6 +50,10 @@ var bodies = map[string]struct {
 	jailapi.GetIngress:    {nil, map[string]any{"200": clusterapi.Ingress{}}},
 	jailapi.DeleteIngress: {nil, map[string]any{"200": clusterapi.Change{}}},
 
+	jailapi.PullSet:         {jailapi.Set{}, map[string]any{"200": jailapi.Progress{}}},
+	jailapi.CheckSet:        {jailapi.Set{}, map[string]any{"200": []jailapi.Verdict{}}},
+	jailapi.LockApplication: {nil, map[string]any{"200": nil}},
+
 	jailapi.PutSecret:    {apijail.Secret{}, map[string]any{"200": jailapi.SecretChange{}}},
 	jailapi.DiffSecret:   {apijail.Secret{}, map[string]any{"200": jailapi.Comparison{}}},
 	jailapi.GetSecrets:   {nil, map[string]any{"200": []jailapi.SecretStatus{}}},

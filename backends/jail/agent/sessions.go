@@ -163,10 +163,13 @@ func (h sessionHandlers) readExec(w http.ResponseWriter, r *http.Request) (*jail
 
 	request := new(jailapi.Exec)
 	err = yaml.Unmarshal(text, request)
+
+	isOnStandby := now.Record.Spec != nil && now.Record.Spec.Spec.Standby
+
 	switch {
 	case err != nil:
 		return nil, jailapi.Invalid.Errorf("%v", err)
-	case len(request.Command) == 0 || request.Command[0] == "":
+	case len(request.Command) == 0 && !isOnStandby, len(request.Command) > 0 && request.Command[0] == "":
 		return nil, jailapi.Invalid.Errorf("command: name a command")
 	case r.Header.Get("Upgrade") != jailapi.Protocol:
 		return nil, jailapi.Invalid.Errorf("the request lacks the header Upgrade: %s", jailapi.Protocol)
@@ -202,6 +205,8 @@ func (h sessionHandlers) attach(ctx context.Context, frames *jailapi.Frames, nam
 	sizes := make(chan command.Size, 1)
 	cmd := h.jails.manager.Command(name, request.Command)
 	cmd.User = cmp.Or(request.User, cmd.User)
+	cmd.Dir = cmp.Or(request.Dir, cmd.Dir)
+	cmd.Env = append(cmd.Env, request.Env...)
 	cmd.Apart = h.isCrashing(h.jails.find(name))
 
 	if t := request.Terminal; t != nil {

@@ -18,39 +18,15 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// apply sends a Jail to the agent. A jail that is stored and does not run is an error,
-// because the agent may never succeed.
-func apply(ctx context.Context, env plugin.Env, doc plugin.Doc, dryRun bool) drift.Result {
-	jail, err := apijail.Read(doc.Value)
-	if err != nil {
-		return drift.Result{Target: doc.Source, Err: report.Invalid(err)}
-	}
-
-	s := settingsOf(env)
-	if dryRun {
-		if err := checkSecrets(ctx, env, &jail.Spec); err != nil {
-			return drift.Result{Target: id(jail.Metadata.Name), Err: err}
-		}
-
-		return s.plan(ctx, jail)
-	}
-
-	return s.change(ctx, env, jailapi.PutJail, jail.Metadata.Name, jail)
+// A goal is what a command waits for in a jail, besides --wait.
+type goal struct {
+	condition       apijail.Condition // that its dependants need, or empty
+	hasDependencies bool              // all of them are known to have met their conditions
+	mayCrash        bool              // a few times, because it may need a service that is still starting
 }
 
-// plan returns the steps that the agent would take, and why it would refuse them.
-func (s *Settings) plan(ctx context.Context, jail *apijail.Jail) drift.Result {
-	comparison, err := s.compare(ctx, jail)
-
-	switch {
-	case comparison.Conflict != "":
-		err = &report.ExitError{Code: report.ExitConflict, Err: errors.New(comparison.Conflict)}
-	case comparison.Failure != "":
-		err = errors.New(comparison.Failure)
-	}
-
-	return drift.Result{Target: id(jail.Metadata.Name), Steps: outcomes(comparison.Steps), Err: err}
-}
+// toleratedCrashes take about half a minute of backoff.
+const toleratedCrashes = 5
 
 // change sends a request that changes a jail. It waits while the agent is carrying it out, and
 // with --wait until the jail is ready.
@@ -60,15 +36,20 @@ func (s *Settings) change(ctx context.Context, env plugin.Env, pattern, name str
 
 	applied, err := fetch[jailapi.Applied](ctx, s, pattern, name, body)
 	result := drift.Result{Target: id(name), Changed: applied.Changed, Steps: outcomes(applied.Steps), Err: err}
-	if err != nil {
-		return result
+	if err == nil {
+		result.Err = s.follow(ctx, env, pattern, body, &applied.JailStatus, false)
 	}
 
-	if applied.Warning != "" && env.Note != nil {
-		env.Note(id(name), applied.Warning)
-	}
+	return result
+}
 
-	first := &applied.JailStatus
+// follow waits for the outcome of a request. first is the status in its response, and decides unless it is stale.
+func (s *Settings) follow(
+	ctx context.Context, env plugin.Env, pattern string, body any, first *jailapi.JailStatus, isStale bool,
+) error {
+	if first.Warning != "" && env.Note != nil {
+		env.Note(id(first.Name), first.Warning)
+	}
 
 	// After another request than an apply, an update may have failed long ago.
 	isOutcome := pattern == jailapi.PutJail || first.FailedUpdate == ""
@@ -81,13 +62,19 @@ func (s *Settings) change(ctx context.Context, env plugin.Env, pattern, name str
 		return done, err
 	}
 
-	if done, err := settled(first); done {
-		result.Err = err
-
-		return result
+	if done, err := settled(first); done && !isStale {
+		return err
 	}
 
-	result.Err = s.await(ctx, env, first, func(now *jailapi.JailStatus, err error) (bool, error) {
+	if isStale {
+		// await reports a failure of this request.
+		now, _ := fetch[jailapi.JailStatus](ctx, s.poller(), jailapi.GetJail, first.Name, nil)
+		if done, err := settled(&now); done && err == nil {
+			return superseded(pattern, body, &now)
+		}
+	}
+
+	return s.await(ctx, env, first, func(now *jailapi.JailStatus, err error) (bool, error) {
 		if err != nil {
 			return true, err
 		}
@@ -99,32 +86,34 @@ func (s *Settings) change(ctx context.Context, env plugin.Env, pattern, name str
 
 		return done, err
 	})
-
-	return result
 }
 
 // settled reports whether there is no reason to wait any longer, and the error if the jail is
 // not as requested. first is the status in the response to the request.
 func (s *Settings) settled(first, now *jailapi.JailStatus) (bool, error) {
 	switch {
-	case now.Progressing:
+	case now.Progressing, now.Waiting && s.goal.hasDependencies:
 		return false, nil
 	case now.PullFailed:
 		return true, errors.New(now.LastError)
 	}
 
-	if now.LastError == "" {
+	if now.LastError == "" && (!now.Waiting || now.Record.Stopped) {
 		restarted := !now.Ready && now.Restarts > first.Restarts
 		crashed := now.LastExit != nil && (now.Phase == jailapi.BackOff || restarted)
-		readyEnough := now.Ready || !s.Wait
+		needsReady := s.Wait || s.goal.condition == apijail.Ready
 
 		switch {
 		case now.Phase == jailapi.Stopped:
 			return true, s.stoppedError(first, now)
+		case crashed && s.goal.mayCrash && now.Restarts < first.Restarts+toleratedCrashes:
+			return false, nil
 		case crashed:
 			return true, exitError(now)
-		case now.Phase == jailapi.Running && readyEnough:
-			return true, nil
+		case now.Blocked, now.Unhealthy && needsReady:
+			return true, errors.New(state(now))
+		case now.Phase == jailapi.Running:
+			return (now.Ready || !needsReady) && s.goal.condition != apijail.Completed, nil
 		}
 	}
 
@@ -149,7 +138,7 @@ func (s *Settings) stoppedError(first, now *jailapi.JailStatus) error {
 		return nil
 	case exit == nil || now.Message != "":
 		return errors.New(state(now))
-	case exit.Code != nil && *exit.Code == 0:
+	case exit.Code != nil && *exit.Code == 0 && s.goal.condition != apijail.Ready:
 		return nil
 	default:
 		return exitError(now)
@@ -193,8 +182,22 @@ func remove(ctx context.Context, env plugin.Env, name string) error {
 		state(&now), name)
 }
 
-// pollInterval is how often --wait polls the status.
-const pollInterval = 200 * time.Millisecond
+const (
+	// pollInterval is how often --wait polls the status.
+	pollInterval = 200 * time.Millisecond
+
+	// pollStep is the first delay for a jail, and how it grows. Most changes take less than a second.
+	pollStep = 10 * time.Millisecond
+)
+
+// poller returns the settings with which to ask for the status of a jail.
+func (s Settings) poller() *Settings {
+	if !s.pollNode {
+		s.Node = "" // the node itself may still report the previous generation
+	}
+
+	return &s
+}
 
 // await polls a jail's status until done returns true or an error. It prints each new
 // state to standard error, and keeps polling while the agent restarts.
@@ -204,19 +207,14 @@ func (s *Settings) await(
 	now *jailapi.JailStatus,
 	done func(*jailapi.JailStatus, error) (bool, error),
 ) error {
-	poller := *s
-	if !s.pollNode {
-		poller.Node = "" // the node itself may still report the previous generation
-	}
-
 	name := now.Name
 	progress := waitPrinter{out: env.Err, target: id(name)}
 	progress.print(state(now))
 
-	for {
-		_ = wait.Sleep(ctx, pollInterval) // ctx is checked after the request
+	for attempt := time.Duration(1); ; attempt++ {
+		_ = wait.Sleep(ctx, min(attempt*pollStep, pollInterval)) // ctx is checked after the request
 
-		next, err := fetch[jailapi.JailStatus](ctx, &poller, jailapi.GetJail, name, nil)
+		next, err := fetch[jailapi.JailStatus](ctx, s.poller(), jailapi.GetJail, name, nil)
 		switch {
 		case errors.Is(ctx.Err(), context.Canceled):
 			return fmt.Errorf("interrupted while waiting: %s: the %s continues", progress.last, s.server())

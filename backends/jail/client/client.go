@@ -27,14 +27,15 @@ import (
 
 // Settings choose the agent. All kinds and subcommands of this package have them.
 type Settings struct {
-	Socket   string        `flag:"socket" env:"KEEL_SOCKET" for:"ui|apply|diff|get|delete|logs|exec|top|stop|start|restart|image-*|volume-*|jail-agent-shutdown" usage:"for jails: socket of the jail agent"`
+	Socket   string        `flag:"socket" env:"KEEL_SOCKET" for:"ui|apply|diff|get|delete|logs|exec|top|stop|start|restart|image-*|volume-*|compose-*|jail-agent-shutdown" usage:"for jails: socket of the jail agent"`
 	Wait     bool          `flag:"wait" for:"apply|delete|start|restart" usage:"for jails: wait until the jail is ready or deleted"`
 	Recreate bool          `flag:"recreate" for:"apply" usage:"for jails: allow a new image, address or volume list; replaces the root, keeps volume data; resolves the tag of a Service again"`
-	Timeout  time.Duration `flag:"timeout" for:"apply|delete|stop|start|restart|volume-move|cluster-drain|jail-agent-shutdown|rollout-status" usage:"for jails: how long to wait; applies to each object; 0 means no limit"`
-	Context  string        `flag:"context-file" env:"KEEL_CONTEXT" unless:"socket" for:"ui|apply|diff|get|delete|logs|exec|top|restart|volume-*|cluster-*|rollout-*" usage:"for jails: address and credentials of a jail cluster"`
+	Timeout  time.Duration `flag:"timeout" for:"apply|delete|stop|start|restart|volume-move|cluster-drain|jail-agent-shutdown|rollout-status" usage:"for jails: how long to wait; 0 means no limit"`
+	Context  string        `flag:"context-file" env:"KEEL_CONTEXT" unless:"socket" for:"ui|apply|diff|get|delete|logs|exec|top|restart|volume-*|compose-*|cluster-*|rollout-*" usage:"for jails: address and credentials of a jail cluster"`
 	Node     string        `flag:"node" for:"apply|diff|get|delete|logs|exec|top|restart|volume-*" usage:"for jails: one node of the cluster"`
 
 	cluster  *connection
+	goal     goal
 	query    string // of every request
 	pollNode bool   // wait for the status that Node has, not for that of the control plane
 }
@@ -210,8 +211,13 @@ func responseError(res *http.Response) error {
 		body.Message = "the jail agent responded with " + document.Printable(res.Status) + ": see its log"
 	}
 
+	return exitErrorOf(body.Reason, body.Message)
+}
+
+// exitErrorOf returns the refusal of a server with the matching exit code.
+func exitErrorOf(reason jailapi.Reason, message string) error {
 	code := report.ExitFailed
-	switch body.Reason {
+	switch reason {
 	case jailapi.Invalid, jailapi.TooLarge:
 		code = report.ExitInvalid
 	case jailapi.NotFound:
@@ -222,7 +228,7 @@ func responseError(res *http.Response) error {
 		code = report.ExitUnreachable
 	}
 
-	return &report.ExitError{Code: code, Err: &body}
+	return &report.ExitError{Code: code, Err: jailapi.NewError(reason, message)}
 }
 
 // unreachable returns the error for an agent that did not respond.

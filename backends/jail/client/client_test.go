@@ -17,6 +17,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/client"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/test/contract"
 )
 
 // handler serves the test's responses in order, and repeats the last one.
@@ -117,7 +118,7 @@ func TestApplyAndDelete_agentErrors(t *testing.T) {
 			if tt.remove {
 				err = kind.Delete(t.Context(), env, "web")
 			} else {
-				err = kind.Apply(t.Context(), env, jail(t), false).Err
+				err = contract.ApplyOne(t.Context(), kind, env, jail(t), false).Err
 			}
 			if got := strings.ReplaceAll(report.OneLine(err), s.Socket, "SOCKET"); code(err) != tt.want || !strings.HasSuffix(got, tt.wantErr) || tt.wantErr == "" && got != "" {
 				t.Errorf("exit %d, want %d: %s", code(err), tt.want, got)
@@ -178,7 +179,7 @@ func TestApply_interrupted(t *testing.T) {
 		response(w, http.StatusOK, phase(jailapi.Pending, ""))
 		interrupt()
 	}))
-	r := kind.Apply(ctx, plugin.Env{Settings: s, Err: &bytes.Buffer{}}, jail(t), false)
+	r := contract.ApplyOne(ctx, kind, plugin.Env{Settings: s, Err: &bytes.Buffer{}}, jail(t), false)
 	if r.Err == nil || !strings.HasPrefix(r.Err.Error(), "interrupted while waiting: ") || !strings.HasSuffix(r.Err.Error(), ": the agent continues") {
 		t.Errorf("%v", r.Err)
 	}

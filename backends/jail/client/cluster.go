@@ -129,13 +129,13 @@ func (s *Settings) poll(
 	case err == nil || ctx.Err() == nil:
 		return err
 	case errors.Is(ctx.Err(), context.DeadlineExceeded):
-		return fmt.Errorf("not done after %s: %s: the control plane continues", s.Timeout, progress.last)
+		return fmt.Errorf("not done after %s: %s: the %s continues", s.Timeout, progress.last, s.server())
 	default:
-		return fmt.Errorf("%w: %s: the control plane continues", context.Cause(ctx), progress.last)
+		return fmt.Errorf("%w: %s: the %s continues", context.Cause(ctx), progress.last, s.server())
 	}
 }
 
-func serviceKind() plugin.Kind {
+func services() clusterKind[apijail.Service, clusterapi.Service] {
 	return clusterKind[apijail.Service, clusterapi.Service]{
 		name:     apijail.ServiceKind,
 		read:     apijail.ReadService,
@@ -145,10 +145,7 @@ func serviceKind() plugin.Kind {
 		delete:   jailapi.DeleteService,
 		progress: serviceProgress,
 		failure:  serviceFailure,
-		dryRun: func(ctx context.Context, env plugin.Env, doc *apijail.Service) error {
-			return checkSecrets(ctx, env, &doc.Spec.Template)
-		},
-	}.kind("services", getServices)
+	}
 }
 
 func serviceProgress(s clusterapi.Service) (state string, converged bool) {
@@ -201,6 +198,8 @@ func getServices(ctx context.Context, env plugin.Env, name string) (plugin.Listi
 			cmp.Or(service.Failure, service.Message),
 		})
 	}
+
+	groupByApplication(listing, func(i int) map[string]string { return all[i].Labels })
 
 	return listing, err
 }

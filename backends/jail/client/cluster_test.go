@@ -20,6 +20,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/clusterclient"
 	"github.com/tlspu/keel/core/pki"
 	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/test/contract"
 )
 
 // fakeControlPlane serves a fixed response or a handler for each route, and returns the path of its context.
@@ -57,7 +58,7 @@ func TestApplyService_failsIfAnotherDocumentConverged(t *testing.T) {
 			jailapi.GetService:  clusterapi.Service{Converged: true},
 			jailapi.DiffService: jailapi.Comparison{Steps: steps},
 		})
-		r := kind.Apply(t.Context(), plugin.Env{Settings: s, Err: io.Discard}, read(t, "a.yaml", examples(t)["Service"]), false)
+		r := contract.ApplyOne(t.Context(), kind, plugin.Env{Settings: s, Err: io.Discard}, read(t, "a.yaml", examples(t)["Service"]), false)
 		if !strings.Contains(fmt.Sprint(r.Err), want) {
 			t.Errorf("got %v, want %s", r.Err, want)
 		}

@@ -2,12 +2,12 @@ package client
 
 import (
 	"context"
-	"errors"
 	"strings"
 
 	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/application"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
@@ -26,8 +26,6 @@ type clusterKind[Document, Status any] struct {
 	// failure is optional, and returns why waiting for convergence is pointless.
 	failure func(Status) error
 	order   int // see plugin.Kind
-	// dryRun checks that what a document refers to exists, or would be created.
-	dryRun func(context.Context, plugin.Env, *Document) error
 }
 
 func (k clusterKind[D, S]) kind(
@@ -41,7 +39,7 @@ func (k clusterKind[D, S]) kind(
 		Settings: kindSettings,
 		Validate: validate(k.read),
 		Targets:  k.targets,
-		Apply:    k.apply,
+		Apply:    applyAll,
 		Get:      get,
 		Delete:   k.remove,
 	}
@@ -75,44 +73,19 @@ func (k clusterKind[D, S]) targets(_ context.Context, env plugin.Env, docs []plu
 	return list, nil
 }
 
-func (k clusterKind[D, S]) apply(ctx context.Context, env plugin.Env, doc plugin.Doc, dryRun bool) drift.Result {
-	parsed, err := k.read(doc.Value)
-	if err != nil {
-		return drift.Result{Target: doc.Source, Err: report.Invalid(err)}
+func (k clusterKind[D, S]) store(ctx context.Context, env plugin.Env, s *Settings, o application.Object) storedObject {
+	change, err := fetch[clusterapi.Change](ctx, s, k.put, o.Name, o.Document)
+	target := clusterTarget{cluster: s, id: o.ID(), name: o.Name, endpoint: k.diff, doc: o.Document}
+
+	await := func(ctx context.Context) error {
+		if !s.Wait {
+			return nil
+		}
+
+		return k.awaitConvergence(ctx, env, target)
 	}
 
-	target := k.target(env, doc, parsed)
-	if dryRun {
-		steps, err := k.plan(ctx, env, target, parsed)
-
-		return drift.Result{Target: target.id, Steps: steps, Err: err}
-	}
-
-	change, err := fetch[clusterapi.Change](ctx, target.cluster, k.put, target.name, parsed)
-	if err == nil && target.cluster.Wait {
-		err = k.awaitConvergence(ctx, env, target)
-	}
-
-	return drift.Result{Target: target.id, Changed: change.Changed, Err: err}
-}
-
-// plan returns the steps that applying a document would take, or why it would be refused.
-func (k clusterKind[D, S]) plan(
-	ctx context.Context,
-	env plugin.Env,
-	target clusterTarget,
-	parsed *D,
-) ([]drift.Outcome, error) {
-	steps, err := target.plan(ctx)
-	if err != nil {
-		return nil, err
-	}
-
-	if err := k.dryRun(ctx, env, parsed); err != nil {
-		return nil, err
-	}
-
-	return steps, nil
+	return storedObject{Result: drift.Result{Target: o.ID(), Changed: change.Changed, Err: err}, await: await}
 }
 
 func (k clusterKind[D, S]) awaitConvergence(ctx context.Context, env plugin.Env, target clusterTarget) error {
@@ -168,16 +141,6 @@ func (t clusterTarget) ID() string { return t.id }
 
 func (t clusterTarget) compare(ctx context.Context) (jailapi.Comparison, error) {
 	return fetch[jailapi.Comparison](ctx, t.cluster, t.endpoint, t.name, t.doc)
-}
-
-// plan returns the steps of the comparison, or its conflict.
-func (t clusterTarget) plan(ctx context.Context) ([]drift.Outcome, error) {
-	comparison, err := t.compare(ctx)
-	if comparison.Conflict != "" {
-		return nil, &report.ExitError{Code: report.ExitConflict, Err: errors.New(comparison.Conflict)}
-	}
-
-	return outcomes(comparison.Steps), err
 }
 
 func (t clusterTarget) Observe(ctx context.Context) (declared, observed drift.State, err error) {

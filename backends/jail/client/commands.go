@@ -16,7 +16,7 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// Commands returns the subcommands for jails, volumes, images and clusters.
+// Commands returns the subcommands for jails, volumes, images, clusters and Compose applications.
 func Commands() []plugin.Command {
 	return slices.Concat(
 		[]plugin.Command{logsCommand(), execCommand(), topCommand()},
@@ -27,6 +27,10 @@ func Commands() []plugin.Command {
 		backupCommands(),
 		moveCommands(),
 		adminCommands(),
+		composeUpCommands(),
+		composeLifecycleCommands(),
+		composeStatusCommands(),
+		composeSessionCommands(),
 	)
 }
 
@@ -58,20 +62,12 @@ func logsCommand() plugin.Command {
 				return usage("name one jail, as keel get jails lists them")
 			}
 
-			query := fmt.Sprintf("?follow=%t&tail=%d", s.Follow, s.Tail)
-			if s.Since != "" {
-				query += "&since=" + url.QueryEscape(s.Since)
-			}
-			if s.Timestamps {
-				query += "&timestamps=true"
-			}
-
 			var err error
 			service, isService := strings.CutPrefix(env.Args[0], servicePrefix)
 			if isService {
-				err = s.copyReplicas(ctx, env.Out, service, query)
+				err = s.copyReplicas(ctx, env.Out, service)
 			} else {
-				err = s.copy(ctx, env.Out, strings.TrimPrefix(env.Args[0], id("")), query)
+				err = s.copy(ctx, env.Out, strings.TrimPrefix(env.Args[0], id("")))
 			}
 
 			if s.Follow && ctx.Err() != nil {
@@ -84,23 +80,35 @@ func logsCommand() plugin.Command {
 }
 
 // copy copies the output of a jail.
-func (s *logsSettings) copy(ctx context.Context, to io.Writer, name, query string) error {
+func (s *logsSettings) copy(ctx context.Context, to io.Writer, name string) error {
+	query := fmt.Sprintf("?follow=%t&tail=%d", s.Follow, s.Tail)
+	if s.Since != "" {
+		query += "&since=" + url.QueryEscape(s.Since)
+	}
+	if s.Timestamps {
+		query += "&timestamps=true"
+	}
+
 	res, err := s.send(ctx, jailapi.GetLogs, name, query, nil)
 	if err != nil {
 		return err
 	}
 	defer res.Body.Close() //nolint:errcheck // nothing was written
 
-	if report.IsTerminal(to) {
-		to = escapingWriter{to}
-	}
-
-	out := &output{Writer: to}
+	out := &output{Writer: escapedOnTerminal(to)}
 	if _, err := io.Copy(out, res.Body); err != nil && !out.lost {
 		return s.unreachable(ctx, err)
 	}
 
 	return nil
+}
+
+func escapedOnTerminal(out io.Writer) io.Writer {
+	if report.IsTerminal(out) {
+		return escapingWriter{out}
+	}
+
+	return out
 }
 
 // escapingWriter keeps a jail from sending escape sequences to the operator's terminal.

@@ -58,17 +58,16 @@ In a script that reads its own input, add </dev/null.`,
 				return err
 			}
 
-			return s.run(ctx, env, name, env.Args[1:])
+			return s.run(ctx, env, name, jailapi.Exec{Command: env.Args[1:], User: s.User})
 		},
 	}
 }
 
 // run runs a command and returns its exit code as an error without a message.
-func (s *execSettings) run(ctx context.Context, env plugin.Env, name string, argv []string) error {
+func (s *execSettings) run(ctx context.Context, env plugin.Env, name string, request jailapi.Exec) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
-	request := jailapi.Exec{Command: argv, User: s.User}
 	var tty *os.File
 	if s.Terminal {
 		var ok bool

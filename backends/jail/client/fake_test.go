@@ -1,6 +1,7 @@
 package client_test
 
 import (
+	"bytes"
 	"cmp"
 	"fmt"
 	"io"
@@ -59,6 +60,7 @@ func newFake(t *testing.T) string {
 	mux := http.NewServeMux()
 	for pattern, h := range map[string]func(*http.Request) (int, any){
 		jailapi.PutJail: f.put, jailapi.GetJail: f.get, jailapi.GetJails: f.list, jailapi.DeleteJail: f.remove, jailapi.DiffJail: f.diff,
+		jailapi.CheckSet:  f.check,
 		jailapi.GetVolume: f.volume, jailapi.GetVolumes: f.allVolumes, jailapi.DeleteVolume: f.removeVolume,
 	} {
 		mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
@@ -189,6 +191,27 @@ func (f *fake) diff(r *http.Request) (int, any) {
 	field("memory", string(j.Spec.Resources.Memory), string(has.Spec.Resources.Memory))
 	field("volumes", fmt.Sprint(j.Spec.Volumes), fmt.Sprint(has.Spec.Volumes))
 	return http.StatusOK, c
+}
+
+// check takes a set of one jail.
+func (f *fake) check(r *http.Request) (int, any) {
+	text, _ := io.ReadAll(r.Body)
+
+	set, err := jailapi.ReadSet(text)
+	if err != nil {
+		return http.StatusBadRequest, err.Error()
+	}
+
+	name := set.Jails[0].Metadata.Name
+	text, _ = jailapi.Marshal(set.Jails[0], jailapi.YAML)
+
+	r.SetPathValue("name", name)
+	r.Body = io.NopCloser(bytes.NewReader(text))
+
+	status, body := f.diff(r)
+	c := body.(jailapi.Comparison)
+
+	return status, []jailapi.Verdict{{ID: "jail/" + name, Refusal: c.Conflict, Reason: jailapi.Conflict, Comparison: c}}
 }
 
 func (f *fake) volumeNamed(name string) jailapi.Volume {

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/core/plugin"
 )
@@ -26,7 +27,7 @@ func getJails(ctx context.Context, env plugin.Env, name string) (plugin.Listing,
 		ports := ""
 		if jail.Record.Spec != nil {
 			image = jail.Record.Spec.Spec.Image
-			ports = strings.ReplaceAll(strings.Trim(fmt.Sprint(jail.Record.Spec.Spec.Ports), "[]"), " ", ",")
+			ports = portList(jail.Record.Spec.Spec.Ports)
 		}
 
 		volumes := make([]string, len(jail.Volumes))
@@ -59,7 +60,18 @@ func getJails(ctx context.Context, env plugin.Env, name string) (plugin.Listing,
 	}
 
 	settingsOf(env).addNodeColumn(listing, func(i int) string { return jails[i].Node })
+	groupByApplication(listing, func(i int) map[string]string { return jails[i].Labels() })
+
 	return listing, err
+}
+
+func portList(ports []apijail.Port) string {
+	texts := make([]string, len(ports))
+	for i, port := range ports {
+		texts[i] = port.String()
+	}
+
+	return strings.Join(texts, ",")
 }
 
 // phase returns the phase, and when the agent acts again.

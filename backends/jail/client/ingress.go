@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -11,16 +13,16 @@ import (
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/application"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
 )
 
-func ingressKind() plugin.Kind {
+func ingresses() clusterKind[apijail.Ingress, clusterapi.Ingress] {
 	return clusterKind[apijail.Ingress, clusterapi.Ingress]{
 		name:   apijail.IngressKind,
 		read:   apijail.ReadIngress,
 		order:  afterWorkloads,
-		dryRun: checkBackends,
 		get:    jailapi.GetIngress,
 		put:    jailapi.PutIngress,
 		diff:   jailapi.DiffIngress,
@@ -28,43 +30,49 @@ func ingressKind() plugin.Kind {
 		progress: func(i clusterapi.Ingress) (string, bool) {
 			return cmp.Or(i.LastError, i.Message), i.Ready
 		},
-	}.kind("ingresses", getIngresses)
+	}
 }
 
-// checkBackends requires each Service to exist, or to be created by the same dry run.
-func checkBackends(ctx context.Context, env plugin.Env, doc *apijail.Ingress) error {
-	services := map[string]*apijail.Service{}
+func (d *deployment) checkIngress(ctx context.Context, o application.Object) verdict {
+	spec := &o.Document.(*apijail.Ingress).Spec
 
-	for _, planned := range env.Planned {
-		if service, err := apijail.ReadService(planned.Value); err == nil {
-			services[service.Metadata.Name] = service
+	replaced := slices.Concat(d.plan.Remove.OfKind(apijail.IngressKind), d.plan.Store.OfKind(apijail.ServiceKind))
+	v := checkDocument(ctx, d.server.withQuery(url.Values{jailapi.Replacing: replaced.IDs()}), jailapi.DiffIngress, o)
+
+	for _, route := range spec.Routes() {
+		if v.refusal == nil {
+			v.refusal = d.checkBackend(ctx, route.Backend)
 		}
 	}
 
-	for _, route := range doc.Spec.Routes() {
-		backend := route.Backend
+	return v
+}
 
-		planned := services[backend.Service]
-		if planned == nil { // the control plane has checked the port
-			if err := requireService(ctx, settingsOf(env), backend.Service); err != nil {
-				return err
-			}
+// checkBackend requires a backend to exist, or to be part of the deployment. On a single host it is a jail.
+func (d *deployment) checkBackend(ctx context.Context, backend apijail.Backend) error {
+	wanted := application.Object{Kind: apijail.ServiceKind, Metadata: apijail.Metadata{Name: backend.Service}}
+	endpoint := jailapi.GetService
 
-			continue
-		}
+	if d.server.Context == "" {
+		wanted.Kind = apijail.Kind
+		endpoint = jailapi.GetJail
+	}
 
-		if err := planned.Spec.CheckBackendPort(backend.Service, backend.Port); err != nil {
-			return &report.ExitError{Code: report.ExitConflict, Err: err}
+	planned, isPlanned := d.plan.Store.Find(wanted)
+
+	if service, ok := planned.Document.(*apijail.Service); ok {
+		if err := service.Spec.CheckBackendPort(backend.Service, backend.Port); err != nil {
+			return conflict("%w", err)
 		}
 	}
 
-	return nil
-}
+	if isPlanned {
+		return nil
+	}
 
-func requireService(ctx context.Context, s *Settings, name string) error {
-	_, err := s.call(ctx, jailapi.GetService, name, nil)
+	_, err := d.server.call(ctx, endpoint, backend.Service, nil)
 	if exitCode(err) == report.ExitNotFound {
-		return &report.ExitError{Code: report.ExitInvalid, Err: fmt.Errorf("%w: apply it before the ingress", err)}
+		return report.Invalid(fmt.Errorf("%w: apply it before the ingress", err))
 	}
 
 	return err
@@ -98,6 +106,8 @@ func getIngresses(ctx context.Context, env plugin.Env, name string) (plugin.List
 			cmp.Or(ingress.LastError, ingress.Message),
 		})
 	}
+
+	groupByApplication(listing, func(i int) map[string]string { return all[i].Labels })
 
 	return listing, err
 }

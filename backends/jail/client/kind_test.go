@@ -11,6 +11,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/client"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/test/contract"
 )
 
 // examples returns the first document on the reference page of each kind.
@@ -89,7 +90,7 @@ func TestKinds_needAControlPlane(t *testing.T) {
 		if kind.Settings != nil {
 			env.Settings = kind.Settings()
 		}
-		r := kind.Apply(t.Context(), env, doc, false)
+		r := contract.ApplyOne(t.Context(), kind, env, doc, false)
 		if id := strings.ToLower(name) + "/" + doc.Value.Get("metadata").Get("name").Text; r.Target != id || r.Err == nil || !strings.Contains(r.Err.Error(), want) {
 			t.Errorf("%+v", r)
 		}

@@ -89,10 +89,14 @@ func (s *Settings) restart(ctx context.Context, env plugin.Env, argument string)
 		return result
 	}
 
-	name := strings.TrimPrefix(argument, id(""))
+	return s.control(ctx, env, jailapi.RestartJail, strings.TrimPrefix(argument, id("")))
+}
+
+// control stops, starts or restarts a jail where it is.
+func (s *Settings) control(ctx context.Context, env plugin.Env, pattern, name string) drift.Result {
 	onNode := *s
 
-	// The control plane still has the status from before the restart, so the node is asked.
+	// The control plane still has the status from before the request, so the node is asked.
 	if s.Context != "" {
 		status, err := fetch[jailapi.JailStatus](ctx, s, jailapi.GetJail, name, nil)
 		if err != nil {
@@ -103,35 +107,38 @@ func (s *Settings) restart(ctx context.Context, env plugin.Env, argument string)
 		onNode.pollNode = true
 	}
 
-	return onNode.change(ctx, env, jailapi.RestartJail, name, nil)
+	return onNode.change(ctx, env, pattern, name, nil)
 }
 
 // copyReplicas prints the output of all replicas of a service. Each line starts with a replica's name.
-func (s *logsSettings) copyReplicas(ctx context.Context, to io.Writer, service, query string) error {
+func (s *logsSettings) copyReplicas(ctx context.Context, to io.Writer, service string) error {
 	replicas, err := s.replicas(ctx, service)
 	if err != nil {
 		return err
 	}
 
-	if s.Follow && len(replicas) > maxFollowed {
-		return usage(fmt.Sprintf("service %s has more than %d replicas: follow one of them", service, maxFollowed))
+	return s.copyAll(ctx, to, replicas, func(name string) string { return "[" + name + "] " })
+}
+
+// copyAll prints the output of several jails.
+func (s *logsSettings) copyAll(
+	ctx context.Context, to io.Writer, jails []jailapi.JailStatus, prefix func(jail string) string,
+) error {
+	if s.Follow && len(jails) > maxFollowed {
+		return usage(fmt.Sprintf("these are more than %d jails: follow fewer", maxFollowed))
 	}
 
-	if report.IsTerminal(to) {
-		to = escapingWriter{to}
-	}
-
-	lines := &linePrinter{out: to}
-	errs := make([]error, len(replicas))
+	lines := &linePrinter{out: escapedOnTerminal(to)}
+	errs := make([]error, len(jails))
 
 	var copying sync.WaitGroup
-	for i, replica := range replicas {
+	for i, jail := range jails {
 		copying.Go(func() {
 			in, out := io.Pipe()
-			go func() { _ = out.CloseWithError(s.copy(ctx, out, replica.Name, query)) }()
+			go func() { _ = out.CloseWithError(s.copy(ctx, out, jail.Name)) }()
 
-			if err := lines.print(replica.Name, in); err != nil {
-				errs[i] = fmt.Errorf("%s: %w", replica.Name, err)
+			if err := lines.print(prefix(jail.Name), in); err != nil {
+				errs[i] = fmt.Errorf("%s: %w", jail.Name, err)
 			}
 
 			_ = in.Close() // ends the copying if the output is gone
@@ -154,7 +161,7 @@ type linePrinter struct {
 }
 
 // print returns the error of in. It splits a line that is too long to keep in memory.
-func (p *linePrinter) print(name string, in io.Reader) error {
+func (p *linePrinter) print(prefix string, in io.Reader) error {
 	lines := bufio.NewReaderSize(in, 64<<10)
 
 	for {
@@ -167,7 +174,7 @@ func (p *linePrinter) print(name string, in io.Reader) error {
 		}
 
 		p.mu.Lock()
-		_, err = fmt.Fprintf(p.out, "[%s] %s\n", name, line)
+		_, err = fmt.Fprintf(p.out, "%s%s\n", prefix, line)
 		p.mu.Unlock()
 
 		if err != nil {

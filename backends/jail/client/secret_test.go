@@ -11,6 +11,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/client"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/test/contract"
 )
 
 func TestApplySecret_waitsForTheTrialOfItsUser(t *testing.T) {
@@ -49,7 +50,7 @@ func TestApplySecret_waitsForTheTrialOfItsUser(t *testing.T) {
 			respond(http.StatusOK, jailapi.SecretStatus{Outdated: tt.outdated}),
 		))
 
-		result := kind.Apply(t.Context(), plugin.Env{Settings: s, Err: io.Discard}, doc, false)
+		result := contract.ApplyOne(t.Context(), kind, plugin.Env{Settings: s, Err: io.Discard}, doc, false)
 		if got := report.OneLine(result.Err); got != tt.want {
 			t.Errorf("%s: got %q, want %q", name, got, tt.want)
 		}

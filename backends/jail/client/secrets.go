@@ -10,10 +10,10 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/application"
 	"github.com/tlspu/keel/backends/jail/secret"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
-	"github.com/tlspu/keel/core/report"
 )
 
 func secretKind() plugin.Kind {
@@ -25,14 +25,14 @@ func secretKind() plugin.Kind {
 		Settings:   kindSettings,
 		Validate:   validate(apijail.ReadSecret),
 		Targets:    secretTargets,
-		Apply:      applySecret,
+		Apply:      applyAll,
 		Get:        getSecrets,
 		Delete:     removeSecret,
 	}
 }
 
-// forSecrets drops --node, which may be meant for the jails of the same command.
-func (s Settings) forSecrets() *Settings {
+// withoutNode drops --node, which may be meant for the jails of the same command.
+func (s Settings) withoutNode() *Settings {
 	if s.Context != "" {
 		s.Node = ""
 	}
@@ -42,7 +42,7 @@ func (s Settings) forSecrets() *Settings {
 
 func secretTarget(env plugin.Env, doc *apijail.Secret) clusterTarget {
 	return clusterTarget{
-		cluster:  settingsOf(env).forSecrets(),
+		cluster:  settingsOf(env).withoutNode(),
 		id:       "secret/" + doc.Metadata.Name,
 		name:     doc.Metadata.Name,
 		endpoint: jailapi.DiffSecret,
@@ -64,85 +64,42 @@ func secretTargets(_ context.Context, env plugin.Env, docs []plugin.Doc) ([]drif
 	return list, nil
 }
 
-// applySecret stores a Secret. It waits for the jails that try the new values, and with --wait for all
-// jails and services that get them.
-func applySecret(ctx context.Context, env plugin.Env, doc plugin.Doc, dryRun bool) drift.Result {
-	parsed, err := apijail.ReadSecret(doc.Value)
-	if err != nil {
-		return drift.Result{Target: doc.Source, Err: report.Invalid(err)}
-	}
-
-	s := settingsOf(env).forSecrets()
-
-	target := secretTarget(env, parsed)
-	target.cluster.query = s.replacingQuery(ctx, env, parsed)
-
-	if dryRun {
-		steps, err := target.plan(ctx)
-
-		return drift.Result{Target: target.id, Steps: steps, Err: err}
-	}
-
-	change, err := fetch[jailapi.SecretChange](ctx, target.cluster, jailapi.PutSecret, target.name, parsed)
+// storeSecret waits for the other jails that try the new values, and with --wait for all that get them.
+func (d *deployment) storeSecret(ctx context.Context, o application.Object) storedObject {
+	change, err := fetch[jailapi.SecretChange](ctx, d.forSecret(ctx, o), jailapi.PutSecret, o.Name, o.Document)
 	result := drift.Result{
-		Target:  target.id,
+		Target:  o.ID(),
 		Changed: change.Changed,
 		Steps:   outcomes(secret.UpdateSteps(change.Updated)),
 		Err:     err,
 	}
 
-	for _, user := range change.Updated {
-		if err := s.awaitUser(ctx, env, target.name, user); err != nil {
-			result.Err = errors.Join(result.Err, fmt.Errorf("%s: %w", user, err))
+	await := func(ctx context.Context) (failures error) {
+		for _, user := range change.Updated {
+			if err := d.server.withoutNode().awaitUser(ctx, d.env, o.Name, user); err != nil {
+				failures = errors.Join(failures, fmt.Errorf("%s: %w", user, err))
+			}
 		}
+
+		return failures
 	}
 
-	return result
+	return storedObject{Result: result, await: await}
 }
 
-// replacingQuery names the users of a Secret whose documents are in the same apply, and need no key that it
-// loses. They get the new values together with those documents.
-func (s *Settings) replacingQuery(ctx context.Context, env plugin.Env, doc *apijail.Secret) string {
-	values := doc.Values()
-
-	refersToLost := func(ref apijail.SecretKeyRef) bool {
-		_, stays := values[ref.Key]
-
-		return ref.Name == doc.Metadata.Name && !stays
-	}
+// forSecret returns settings that name the users of a Secret which leave, or get the new values together with
+// their own documents.
+func (d *deployment) forSecret(ctx context.Context, o application.Object) *Settings {
+	s := d.server.withoutNode()
 
 	// It may be new, and the next request reports any other error.
-	stored, _ := fetch[jailapi.SecretStatus](ctx, s, jailapi.GetSecret, doc.Metadata.Name, nil)
-	if len(stored.UsedBy) == 0 {
-		return ""
-	}
+	stored, _ := fetch[jailapi.SecretStatus](ctx, s, jailapi.GetSecret, o.Name, nil)
 
-	query := url.Values{}
-	for _, other := range env.Submitted {
-		user, spec := workloadOf(other)
-		if !slices.Contains(stored.UsedBy, user) {
-			continue
-		}
+	users := slices.Concat(d.plan.Remove, d.plan.Store).Where(func(user application.Object) bool {
+		return slices.Contains(stored.UsedBy, user.ID())
+	})
 
-		if !slices.ContainsFunc(slices.Concat(spec.SecretKeys(), spec.LoginKeys()), refersToLost) {
-			query.Add(jailapi.Replacing, user)
-		}
-	}
-
-	return "?" + query.Encode()
-}
-
-// workloadOf returns the ID and the spec of a Jail or a Service. The spec is nil for other documents.
-func workloadOf(doc plugin.Doc) (string, *apijail.Spec) {
-	if jail, err := apijail.Read(doc.Value); err == nil {
-		return id(jail.Metadata.Name), &jail.Spec
-	}
-
-	if service, err := apijail.ReadService(doc.Value); err == nil {
-		return servicePrefix + service.Metadata.Name, &service.Spec.Template
-	}
-
-	return "", nil
+	return s.withQuery(url.Values{jailapi.Replacing: users.IDs()})
 }
 
 // awaitUser waits for the update of an object such as jail/db or service/web.
@@ -205,40 +162,6 @@ func (s *Settings) checkDelivered(ctx context.Context, secretName, jail string) 
 	return nil
 }
 
-// checkSecrets requires the keys that a spec refers to to exist, or to be created by the same dry run.
-func checkSecrets(ctx context.Context, env plugin.Env, spec *apijail.Spec) error {
-	keys := map[string][]string{} // by Secret
-
-	for _, planned := range env.Planned {
-		if doc, err := apijail.ReadSecret(planned.Value); err == nil {
-			keys[doc.Metadata.Name] = secret.Keys(doc.Values())
-		}
-	}
-
-	s := settingsOf(env).forSecrets()
-
-	for _, ref := range slices.Concat(spec.SecretKeys(), spec.LoginKeys(), spec.BackupKeys()) {
-		if _, known := keys[ref.Name]; !known {
-			status, err := fetch[jailapi.SecretStatus](ctx, s, jailapi.GetSecret, ref.Name, nil)
-			if exitCode(err) == report.ExitNotFound {
-				return report.Invalid(secret.Missing(ref.Name))
-			}
-
-			if err != nil {
-				return err
-			}
-
-			keys[ref.Name] = status.Keys
-		}
-
-		if !slices.Contains(keys[ref.Name], ref.Key) {
-			return report.Invalid(fmt.Errorf("%s %w", ref, secret.ErrMissing))
-		}
-	}
-
-	return nil
-}
-
 func getSecrets(ctx context.Context, env plugin.Env, name string) (plugin.Listing, error) {
 	all, listing, err := list[jailapi.SecretStatus](ctx, settingsOf(env), jailapi.GetSecrets, jailapi.GetSecret, name)
 
@@ -254,6 +177,8 @@ func getSecrets(ctx context.Context, env plugin.Env, name string) (plugin.Listin
 			status.Name, strings.Join(status.Keys, ","), strings.Join(status.UsedBy, ","), message,
 		})
 	}
+
+	groupByApplication(listing, func(i int) map[string]string { return all[i].Labels })
 
 	return listing, err
 }

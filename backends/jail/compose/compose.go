@@ -1,4 +1,4 @@
-// Package compose converts a Compose application to Keel documents, for keel convert.
+// Package compose converts a Compose application to Keel documents, for keel compose.
 //
 // Every key is either converted, reported as a warning because leaving it out is harmless, or an
 // error. A key that this package does not know is an error.
@@ -16,6 +16,7 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/application"
 )
 
 // A Finding is a warning or an error. It never contains the value of a variable.
@@ -37,7 +38,25 @@ type Result struct {
 	Secrets []*apijail.Secret
 	// Workloads are *apijail.Jail and *apijail.Service, each after those that it depends on.
 	Workloads []any
+	Ingresses []*apijail.Ingress
 	Warnings  []Finding
+}
+
+// Objects returns all documents, in the order of the fields.
+func (r Result) Objects() (all application.Objects) {
+	for _, doc := range r.Secrets {
+		all = append(all, application.Of(doc))
+	}
+
+	for _, doc := range r.Workloads {
+		all = append(all, application.Of(doc))
+	}
+
+	for _, doc := range r.Ingresses {
+		all = append(all, application.Of(doc))
+	}
+
+	return all
 }
 
 // A converter converts one application.
@@ -48,20 +67,31 @@ type converter struct {
 	hostPorts map[uint32]bool
 	owners    map[string]string // see claim
 
+	extension         apijail.ProjectExtension
+	serviceExtensions map[string]apijail.ServiceExtension
+	protected         map[string]apijail.Backup // by the volume's key or the directory that x-keel names
+
 	result Result
 	errors []error
 }
 
-// Convert returns the documents for one host, or for a cluster. The error joins a Finding for each
-// key that cannot be honoured; the Result then has only warnings.
-func Convert(project *types.Project, cluster bool) (Result, error) {
-	c := &converter{
+func newConverter(project *types.Project, cluster bool) *converter {
+	return &converter{
 		project:   project,
 		cluster:   cluster,
 		passwords: findPasswords(project),
 		hostPorts: publishedPorts(project),
 		owners:    map[string]string{},
+
+		serviceExtensions: map[string]apijail.ServiceExtension{},
+		protected:         map[string]apijail.Backup{},
 	}
+}
+
+// Convert returns the documents for one host, or for a cluster. The error joins a Finding for each
+// key that cannot be honoured; the Result then has only warnings.
+func Convert(project *types.Project, cluster bool) (Result, error) {
+	c := newConverter(project, cluster)
 
 	if len(project.Services) == 0 {
 		c.fail("services", "has no service: if they have profiles, name one with --profile")
@@ -69,6 +99,7 @@ func Convert(project *types.Project, cluster bool) (Result, error) {
 
 	c.checkOtherKeys("", *project, "name", "services", "networks", "volumes", "secrets", "configs")
 	c.checkNetworks()
+	c.readExtensions()
 
 	for _, name := range c.startOrder() {
 		c.convertService(project.Services[name])

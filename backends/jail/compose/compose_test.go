@@ -64,7 +64,7 @@ type documents struct {
 func readBack(t *testing.T, result Result) documents {
 	t.Helper()
 
-	text, err := Marshal((&settings{}).selectFrom(result))
+	text, err := Marshal(result.Objects().Documents())
 	must(t, err)
 
 	values, err := document.Read(text)

@@ -69,7 +69,7 @@ func harmlessKeys() map[string]string {
 		"gw_priority":      oneNetwork,
 		"ipam":             "the agent assigns the addresses",
 		"label_file":       metadata,
-		"labels":           metadata + "; for the routes of a proxy, write an Ingress",
+		"labels":           metadata + "; for the routes of a proxy, use x-keel.ingress",
 		"logging":          "the agent keeps the output for keel logs",
 		"max_attempts":     ownBackoff,
 		"mem_swappiness":   noSwap,
@@ -78,7 +78,6 @@ func harmlessKeys() map[string]string {
 		"oom_kill_disable": "a process is killed at the memory limit",
 		"oom_score_adj":    "the kernel's default applies",
 		"priority":         oneNetwork,
-		"pull_policy":      "a missing image is pulled, and keel apply --recreate resolves its tag again",
 		"rollback_config":  ownUpdates,
 		"selinux":          "Keel does not label volumes",
 		"ulimits":          "the jail has the limits of the agent's service",
@@ -100,7 +99,7 @@ func remedyFor(key string) string {
 	case "internal":
 		return "a jail can always connect to other machines; remove it if that is acceptable"
 	case "placement":
-		return "remove it, and add a nodeSelector to the document"
+		return "remove it: the control plane chooses the nodes"
 	case "group_add":
 		return "name the group in user"
 	default:
@@ -130,6 +129,7 @@ func keyOf(field document.Path) string {
 		"stopGracePeriod": "stop_grace_period",
 		"sysctls":         "sysctls",
 		"tmpfs":           "tmpfs",
+		"updateTrial":     "x-keel.updateTrial",
 		"user":            "user",
 		"volumes":         "volumes",
 		"workingDir":      "working_dir",

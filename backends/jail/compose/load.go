@@ -3,6 +3,7 @@ package compose
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"slices"
 	"strings"
@@ -18,8 +19,15 @@ type Source struct {
 	Name     string   // empty: that of the file, or of its directory
 	EnvFiles []string // none: .env beside the first file
 	Profiles []string
+	Services []string // must exist; their profiles become active
 	Environ  []string // KEY=VALUE; these override EnvFiles
+
+	Directory  string   // of the project; empty: that of the first file
+	AllowFiles []string // see CheckFiles
 }
+
+// ErrNoFile means that no Compose file was named or found.
+var ErrNoFile = errors.New("there is no compose.yaml in this directory or above it: name the Compose file with -f")
 
 // Load reads an application. It returns the library's warnings, such as for a variable that is not
 // set, and is therefore not safe for concurrent use.
@@ -35,20 +43,13 @@ func Load(ctx context.Context, source Source) (*types.Project, []Finding, error)
 
 	logger.SetOutput(io.Discard)
 
-	options, err := cli.NewProjectOptions(source.Files,
-		cli.WithName(source.Name),
-		cli.WithEnv(source.Environ),
-		cli.WithDefaultConfigPath,
-		cli.WithEnvFiles(source.EnvFiles...),
-		cli.WithDotEnv,
-		cli.WithDefaultProfiles(source.Profiles...),
-	)
+	options, err := source.discover()
 	if err != nil {
 		return nil, logged.warnings, withoutValue(err)
 	}
 
 	if len(options.ConfigPaths) == 0 {
-		return nil, nil, errors.New("there is no compose.yaml in this directory: name the Compose file")
+		return nil, nil, ErrNoFile
 	}
 
 	project, err := options.LoadProject(ctx)
@@ -56,7 +57,85 @@ func Load(ctx context.Context, source Source) (*types.Project, []Finding, error)
 		return nil, logged.warnings, withoutValue(err)
 	}
 
-	return project, logged.warnings, nil
+	for _, name := range source.Services {
+		if _, exists := project.AllServices()[name]; !exists {
+			return nil, logged.warnings, fmt.Errorf("the Compose file has no service %q", name)
+		}
+	}
+
+	project, err = withServices(project, source.Services)
+
+	return project, logged.warnings, err
+}
+
+// withServices activates the profiles of services. Unlike the library, it keeps the names of their env files.
+func withServices(project *types.Project, names []string) (*types.Project, error) {
+	enabled, err := project.WithServicesEnabled(names...)
+	if err != nil {
+		return nil, withoutValue(err)
+	}
+
+	original := project.AllServices()
+
+	for name, service := range enabled.Services {
+		service.EnvFiles = original[name].EnvFiles
+		enabled.Services[name] = service
+	}
+
+	return enabled, nil
+}
+
+// discover finds the files as docker compose does: .env may name the Compose files, and their directory may have
+// a further .env.
+func (s Source) discover() (*cli.ProjectOptions, error) {
+	environment := types.NewMapping(s.Environ)
+
+	if names := environment["COMPOSE_ENV_FILES"]; len(s.EnvFiles) == 0 && names != "" {
+		s.EnvFiles = strings.Split(names, ",")
+	}
+
+	var start boundary
+
+	checkDotEnv := func(o *cli.ProjectOptions) error {
+		dir, err := o.GetWorkingDir()
+		start = append(boundary{dir}, s.AllowFiles...)
+
+		if err != nil || len(s.EnvFiles) > 0 {
+			return err
+		}
+
+		return start.check(".env", dir+"/.env")
+	}
+
+	// The project's directory is a permission, so the project must not choose another.
+	checkDirectory := func(o *cli.ProjectOptions) error {
+		dir, err := o.GetWorkingDir()
+		if _, isOperators := environment["COMPOSE_FILE"]; err != nil || isOperators {
+			return err
+		}
+
+		return start.check("COMPOSE_FILE", dir)
+	}
+
+	return cli.NewProjectOptions(s.Files,
+		cli.WithName(s.Name),
+		cli.WithWorkingDirectory(s.Directory),
+		cli.WithEnv(s.Environ),
+
+		checkDotEnv,
+		cli.WithEnvFiles(s.EnvFiles...),
+		cli.WithDotEnv,
+
+		cli.WithConfigFileEnv,
+		checkDirectory,
+		cli.WithDefaultConfigPath,
+
+		checkDotEnv,
+		cli.WithEnvFiles(s.EnvFiles...),
+		cli.WithDotEnv,
+
+		cli.WithDefaultProfiles(s.Profiles...),
+	)
 }
 
 // withoutValue cuts the library's errors before they quote a value, which may be a password.

@@ -94,17 +94,8 @@ func (s *service) convertVolume(mount types.ServiceVolumeConfig) {
 		s.fail(key+".driver_opts", "is not supported: mount the storage on the host, and name its directory")
 	}
 
-	// A name that the file gives is meant to be the same in other applications.
-	name := objectName(volume.Name)
-	if volume.Name == s.project.Name+"_"+mount.Source {
-		name = s.inProject(mount.Source)
-	}
-
+	name := s.volumeName(mount.Source)
 	s.claim(key, "volume", name, volume.Name)
-
-	if volume.External {
-		s.warn(key+".external", "Keel has its own volumes: %s begins empty, unless the host has it already", name)
-	}
 
 	s.checkNothingInside(mount)
 	s.addVolume(apijail.Volume{Name: name, MountPath: mount.Target, ReadOnly: mount.ReadOnly}, mount.Source)
@@ -116,13 +107,8 @@ func (s *service) convertAnonymousVolume(mount types.ServiceVolumeConfig) {
 			mount.Target)
 	}
 
-	name := withHash(s.inProject(s.config.Name+"-"+path.Base(mount.Target)), s.config.Name+" "+mount.Target)
-	if s.isService(s.config) {
-		name = withHash("data", mount.Target) // the replica's name comes before it
-	}
-
 	s.spec.Volumes = append(s.spec.Volumes, apijail.Volume{
-		Name:      name,
+		Name:      s.anonymousName(s.config, mount.Target),
 		MountPath: mount.Target,
 		ReadOnly:  mount.ReadOnly,
 	})
@@ -237,8 +223,10 @@ func realPath(file string) string {
 func (s *service) copyFile(source, target string) bool {
 	const readableByAll = 0o004
 
+	isInProject := boundary{s.project.WorkingDir}.check("", source) == nil
+
 	info, err := os.Stat(source)
-	if err != nil {
+	if err != nil || !isInProject {
 		return false
 	}
 
@@ -273,7 +261,7 @@ func (s *service) addVolume(volume apijail.Volume, source string) {
 		}
 	}
 
-	s.spec.Volumes = append(s.spec.Volumes, volume)
+	s.spec.Volumes = append(s.spec.Volumes, s.withProtection(volume, source))
 }
 
 // isData reports whether it matters which node has a source. Every node has files such as /etc/localtime.

@@ -4,6 +4,8 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"strings"
+
+	apijail "github.com/tlspu/keel/api/jail"
 )
 
 // maxName leaves room for the index of a replica.
@@ -40,6 +42,16 @@ func (c *converter) nameOf(service string) string {
 	return c.inProject(service)
 }
 
+// metadata marks a document as part of the application, and of a service unless that is empty.
+func (c *converter) metadata(name, service string) apijail.Metadata {
+	labels := map[string]string{apijail.ApplicationLabel: c.project.Name}
+	if service != "" {
+		labels[apijail.ComponentLabel] = service
+	}
+
+	return apijail.Metadata{Name: name, Labels: labels}
+}
+
 // inProject returns a name that no other application has. Two hyphens follow a name that has one itself,
 // because db of shop-admin would otherwise be admin-db of shop.
 func (c *converter) inProject(text string) string {
@@ -67,8 +79,9 @@ func (c *converter) jailNames(service string) (names []string) {
 		return []string{c.nameOf(service)}
 	}
 
+	// The first has no number, so that scaling leaves it alone.
 	for i := range min(replicas, maxJails) {
-		names = append(names, fmt.Sprintf("%s-%d", c.nameOf(service), i))
+		names = append(names, strings.TrimSuffix(fmt.Sprintf("%s-%d", c.nameOf(service), i+1), "-1"))
 	}
 
 	return names

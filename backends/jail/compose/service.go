@@ -29,18 +29,18 @@ func (s *service) key(name string) string {
 }
 
 func (c *converter) convertService(config types.ServiceConfig) {
-	s := &service{converter: c, config: config}
+	s := &service{converter: c, config: config, spec: apijail.Spec{RecreateOnChange: true}}
 
 	s.secret = apijail.Secret{
 		APIVersion: apijail.APIVersion,
 		Kind:       apijail.SecretKind,
-		Metadata:   apijail.Metadata{Name: c.nameOf(config.Name)},
+		Metadata:   c.metadata(c.nameOf(config.Name), config.Name),
 	}
 
 	errorsBefore := len(c.errors)
 
 	c.checkOtherKeys(s.key(""), config,
-		"name", "profiles", "image", "build", "platform", "runtime",
+		"name", "profiles", "image", "pull_policy", "build", "platform", "runtime",
 		"entrypoint", "command", "user", "working_dir", "init", "stop_signal", "stop_grace_period",
 		"stdin_open", "tty",
 		"environment", "env_file", "secrets", "configs",
@@ -62,6 +62,7 @@ func (c *converter) convertService(config types.ServiceConfig) {
 	s.convertSecurity()
 	s.convertMounts()
 	s.convertNames()
+	s.convertTrial()
 
 	s.convertEnvironment()
 	s.convertFiles()
@@ -70,6 +71,7 @@ func (c *converter) convertService(config types.ServiceConfig) {
 	// Otherwise the documents lack something, and would be reported again for that.
 	if len(c.errors) == errorsBefore {
 		s.addDocuments()
+		s.addIngress()
 	}
 }
 
@@ -77,6 +79,7 @@ func (s *service) addDocuments() {
 	if len(s.secret.StringData)+len(s.secret.Data) > 0 {
 		s.result.Secrets = append(s.result.Secrets, &s.secret)
 		s.report(s.secret.Validate())
+		s.claim(s.key(""), "secret", s.secret.Metadata.Name, s.config.Name)
 	}
 
 	s.claim(s.key(""), "jail", s.nameOf(s.config.Name), s.config.Name)
@@ -91,7 +94,7 @@ func (s *service) addDocuments() {
 	case replicas == 0:
 		s.warn(s.key("deploy.replicas"), "is 0, so the service has no Jail")
 	case replicas > maxJails:
-		s.fail(s.key("deploy.replicas"), "is more than %d: use --services", maxJails)
+		s.fail(s.key("deploy.replicas"), "is more than %d: use a cluster", maxJails)
 	}
 
 	for _, name := range s.jailNames(s.config.Name) {
@@ -100,7 +103,7 @@ func (s *service) addDocuments() {
 		jail := &apijail.Jail{
 			APIVersion: apijail.APIVersion,
 			Kind:       apijail.Kind,
-			Metadata:   apijail.Metadata{Name: name},
+			Metadata:   s.metadata(name, s.config.Name),
 			Spec:       s.spec,
 		}
 
@@ -111,8 +114,7 @@ func (s *service) addDocuments() {
 	}
 }
 
-// addService adds a Service without ports of its own, so that its name reaches every port of its
-// replicas, as in Compose.
+// addService adds a Service. Without ports of its own, its name reaches every port of its replicas, as in Compose.
 func (s *service) addService() {
 	name := s.nameOf(s.config.Name)
 	s.spec.Ports = s.publish(name)
@@ -120,9 +122,10 @@ func (s *service) addService() {
 	doc := &apijail.Service{
 		APIVersion: apijail.APIVersion,
 		Kind:       apijail.ServiceKind,
-		Metadata:   apijail.Metadata{Name: name},
+		Metadata:   s.metadata(name, s.config.Name),
 		Spec: apijail.ServiceSpec{
 			Replicas:       s.config.GetScale(),
+			Ports:          s.servicePorts(),
 			Template:       s.spec,
 			UpdateStrategy: apijail.RollingUpdate,
 		},
@@ -152,13 +155,36 @@ func (s *service) report(problems document.Problems) {
 	}
 }
 
-func (s *service) convertImage() {
-	config := &s.config
-	s.spec.Image = config.Image
-
+// imageOf returns the reference of a service's image.
+func imageOf(config types.ServiceConfig) string {
 	// Keel reserves the short form for the root file systems of a host.
 	if apijail.IsBaseImage(config.Image) {
-		s.spec.Image = "docker.io/" + config.Image
+		return "docker.io/" + config.Image
+	}
+
+	return config.Image
+}
+
+// Images returns the references that a pull of the named services gets, or else of all active ones.
+func Images(project *types.Project, services []string) (refs []string) {
+	for name, config := range project.Services {
+		isSelected := len(services) == 0 || slices.Contains(services, name)
+		if isSelected && config.Image != "" && config.PullPolicy != types.PullPolicyNever {
+			refs = append(refs, imageOf(config))
+		}
+	}
+
+	slices.Sort(refs)
+
+	return slices.Compact(refs)
+}
+
+func (s *service) convertImage() {
+	config := &s.config
+	s.spec.Image = imageOf(s.config)
+
+	if !slices.Contains([]string{"", "always", "missing", "if_not_present"}, config.PullPolicy) {
+		s.warn(s.key("pull_policy"), "is left out: the image is pulled if it is missing")
 	}
 
 	switch {

@@ -83,7 +83,7 @@ func (f forwarder) streamToNode(r *request, name, pattern, object string, body i
 
 	expected := []int{http.StatusOK}
 	switch {
-	case pattern == jailapi.RestartJail:
+	case pattern == jailapi.RestartJail, pattern == jailapi.StopJail, pattern == jailapi.StartJail:
 		expected = append(expected, http.StatusAccepted)
 	case endpoint.Response == jailapi.Upgraded:
 		expected = []int{http.StatusSwitchingProtocols}
@@ -297,7 +297,9 @@ func (f forwarder) deleteVolume(r *request) (any, error) {
 }
 
 // resolve has one node pin the digest of a spec's image for the whole cluster. node may be empty.
-func (f forwarder) resolve(r *request, spec *apijail.Spec, node string) (clusterapi.Image, error) {
+func (f forwarder) resolve(
+	r *request, spec *apijail.Spec, node string, planned ...*apijail.Secret,
+) (clusterapi.Image, error) {
 	ref := spec.Image
 	if apijail.IsBaseImage(ref) {
 		return clusterapi.Image{Ref: ref, Local: ref}, nil
@@ -309,7 +311,7 @@ func (f forwarder) resolve(r *request, spec *apijail.Spec, node string) (cluster
 
 	r.peek(func(c *cluster.Cluster) {
 		candidates = c.Nodes().Resolvers(r.name, spec, node)
-		logins, err = c.Secrets().Logins(spec)
+		logins, err = c.Secrets().Logins(spec, planned...)
 	})
 
 	if err != nil {

@@ -31,7 +31,7 @@ func (s *server) diffIngress(r *request) (any, error) {
 
 	return query(r, func(c *cluster.Cluster) (any, error) {
 		if conflict == nil {
-			conflict = c.Ingresses().Check(doc)
+			conflict = c.Ingresses().Check(doc, r.replacing()...)
 		}
 
 		status, missing := c.Ingresses().Get(r.name)

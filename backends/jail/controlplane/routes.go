@@ -88,6 +88,9 @@ func (s *server) handlers() map[string]handler {
 		jailapi.DeleteJail: deleteJail,
 		jailapi.ExecJail:   forwarder.exec,
 
+		jailapi.CheckSet:        s.checkSet,
+		jailapi.LockApplication: lockApplication,
+
 		jailapi.GetVolumes:    list(volumes, cluster.Volumes.List),
 		jailapi.GetVolume:     get(volumes, cluster.Volumes.Get),
 		jailapi.DeleteVolume:  forwarder.deleteVolume,
@@ -108,6 +111,7 @@ func (s *server) handlers() map[string]handler {
 		jailapi.DeleteService: change(services, cluster.Services.Delete),
 
 		jailapi.GetRevisions:   get(services, cluster.Services.History),
+		jailapi.ScaleService:   scaleService,
 		jailapi.UndoService:    undoService,
 		jailapi.RestartService: s.restartService,
 		jailapi.GetEvents:      list((*cluster.Cluster).Events, (*state.Events).List),

@@ -9,6 +9,7 @@ import (
 
 	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/application"
 	"github.com/tlspu/keel/backends/jail/controlplane/cluster"
 	"github.com/tlspu/keel/backends/jail/controlplane/store"
 	"github.com/tlspu/keel/core/wait"
@@ -25,7 +26,8 @@ type term struct {
 	cluster *cluster.Cluster
 	wake    wait.Signal // requests a pass before the next tick
 
-	leases leases
+	leases       leases
+	applications application.Locks
 
 	commitMu sync.Mutex // acquired before mu
 	commit   store.Commit

@@ -74,6 +74,10 @@ func (s *server) putJail(r *request) (any, error) {
 			return err
 		}
 
+		if !applied.Changed && r.URL.Query().Get(jailapi.Start) == "true" {
+			applied.Changed = c.Jails().RunAgain(r.name)
+		}
+
 		applied.JailStatus, err = c.Jails().Get(r.name)
 
 		return err
@@ -148,7 +152,12 @@ func (s *server) putService(r *request) (any, error) {
 			image = digest
 		}
 
-		return c.Services().Apply(doc, image)
+		changed, err := c.Services().Apply(doc, image)
+		if err == nil && r.URL.Query().Get(jailapi.NewRoot) == "true" {
+			return c.Services().Restart(r.name, ref, image)
+		}
+
+		return changed, err
 	})
 }
 
@@ -189,12 +198,15 @@ func diffJail(r *request) (any, error) {
 	}
 
 	return query(r, func(c *cluster.Cluster) (any, error) {
-		stored, _ := c.Jails().Stored(r.name)
-		status, missing := c.Jails().Get(r.name)
-		conflict := c.Jails().DryRun(doc, r.node, r.recreate())
-
-		return docdiff.Compare(doc, stored, missing == nil, jailConverged(status), conflict), nil
+		return compareJail(c, doc, c.Jails().DryRun(doc, r.node, r.recreate())), nil
 	})
+}
+
+func compareJail(c *cluster.Cluster, doc *apijail.Jail, conflict error) jailapi.Comparison {
+	stored, _ := c.Jails().Stored(doc.Metadata.Name)
+	status, missing := c.Jails().Get(doc.Metadata.Name)
+
+	return docdiff.Compare(doc, stored, missing == nil, jailConverged(status), conflict)
 }
 
 // jailConverged is true for a jail that is ready, and for a job that has succeeded.
@@ -218,10 +230,13 @@ func diffService(r *request) (any, error) {
 	}
 
 	return query(r, func(c *cluster.Cluster) (any, error) {
-		stored, _ := c.Services().Stored(r.name)
-		status, missing := c.Services().Get(r.name)
-		converged := jailapi.Field{Value: status.Converged}
-
-		return docdiff.Compare(doc, stored, missing == nil, converged, c.Services().Check(doc)), nil
+		return compareService(c, doc, c.Services().Check(doc)), nil
 	})
+}
+
+func compareService(c *cluster.Cluster, doc *apijail.Service, conflict error) jailapi.Comparison {
+	stored, _ := c.Services().Stored(doc.Metadata.Name)
+	status, missing := c.Services().Get(doc.Metadata.Name)
+
+	return docdiff.Compare(doc, stored, missing == nil, jailapi.Field{Value: status.Converged}, conflict)
 }

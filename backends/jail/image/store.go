@@ -181,6 +181,14 @@ func (s *Store) updateIndex(ctx context.Context, change func(map[string]*Image))
 	return nil
 }
 
+// Tagged returns the image that a reference named when it was last pulled or imported, or nil.
+func (s *Store) Tagged(ref string) *Image {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	return s.names[canonical(ref)]
+}
+
 func (s *Store) tag(ctx context.Context, ref string, img *Image) error {
 	return s.updateIndex(ctx, func(names map[string]*Image) { names[canonical(ref)] = img })
 }

@@ -206,6 +206,7 @@ func (r standaloneRecord) status(name string, served clusterapi.IngressReport) c
 
 	return clusterapi.Ingress{
 		Name:      name,
+		Labels:    stored.Ingress.Metadata.Labels,
 		Hosts:     spec.Hosts(),
 		Backend:   spec.Backend,
 		Paths:     spec.Paths,

@@ -10,6 +10,7 @@ import (
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/application"
 	"github.com/tlspu/keel/core/ui"
 )
 
@@ -19,6 +20,8 @@ const (
 	ingressKind = "Ingress"
 	jailKind    = "Jail"
 	volumeKind  = "Volume"
+
+	applicationKind = "Application"
 )
 
 // maxHistories limits the requests of one read for the revisions of failed Services.
@@ -26,7 +29,7 @@ const maxHistories = 20
 
 // Kinds returns the kinds of the objects that have pages.
 func Kinds() []string {
-	return []string{nodeKind, serviceKind, ingressKind, jailKind, volumeKind}
+	return []string{applicationKind, nodeKind, serviceKind, ingressKind, jailKind, volumeKind}
 }
 
 // A Server is a control plane, or the agent of a single host.
@@ -53,6 +56,7 @@ type fleet struct {
 
 	nodeByName map[string]*clusterapi.Node
 	jailByName map[string]*jailapi.JailStatus
+	workloads  application.Objects
 	replicas   map[string][]jailapi.JailStatus // by Service; every Service has an entry
 	hasVolumes map[string]bool                 // by node
 	lastMove   map[string]clusterapi.Move      // by volume
@@ -90,6 +94,10 @@ func Read(ctx context.Context, server Server, now time.Time) (ui.Fleet, error) {
 }
 
 func (f *fleet) index() {
+	f.workloads = application.Reported(f.jails, f.services).Where(func(o application.Object) bool {
+		return o.Application() != ""
+	})
+
 	f.nodeByName = map[string]*clusterapi.Node{}
 	for i := range f.nodes {
 		f.nodeByName[f.nodes[i].Name] = &f.nodes[i]

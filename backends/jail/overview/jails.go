@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/core/ui"
@@ -171,6 +172,7 @@ func (pg *pages) jailPage(j jailapi.JailStatus) ui.Page {
 
 	facts := []ui.Fact{
 		{Name: "Message", Value: ui.Text(jailMessage(j))},
+		{Name: "Application", Value: ui.Link(applicationKind, j.Labels()[apijail.ApplicationLabel])},
 		{Name: "Service", Value: ui.Link(serviceKind, pg.fleet.serviceOf(j.Name))},
 		{Name: "Node", Value: ui.Link(nodeKind, j.Node)},
 		{Name: "Address", Value: ui.Text(j.Address)},

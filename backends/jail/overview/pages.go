@@ -41,6 +41,10 @@ func (pg *pages) newOverview() ui.Page {
 		page.Tables = []ui.Table{pg.nodeTable(), pg.serviceTable(), pg.ingressTable()}
 	}
 
+	if applications := pg.applicationTable(); len(applications.Rows) > 0 {
+		page.Tables = slices.Insert(page.Tables, 0, applications)
+	}
+
 	page.Tables = append(page.Tables, pg.jailTable("Jails", pg.fleet.jails), pg.volumeTable(pg.fleet.volumes))
 	if pg.fleet.IsCluster {
 		page.Tables = append(page.Tables, pg.eventTable(func(ui.Ref) bool { return true }))
@@ -54,6 +58,8 @@ func (pg *pages) Page(ctx context.Context, object ui.Ref) (ui.Page, bool) {
 	name := object.Name
 
 	switch object.Kind {
+	case applicationKind:
+		return pg.applicationPage(name)
 	case nodeKind:
 		if n := pg.fleet.nodeByName[name]; n != nil {
 			return pg.nodePage(*n), true

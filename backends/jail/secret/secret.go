@@ -32,6 +32,15 @@ func (l Lookup) With(name string, data apijail.SecretData) Lookup {
 	}
 }
 
+// WithAll is With for several documents.
+func (l Lookup) WithAll(docs []*apijail.Secret) Lookup {
+	for _, doc := range docs {
+		l = l.With(doc.Metadata.Name, doc.Values())
+	}
+
+	return l
+}
+
 // ErrMissing is wrapped by the error for a reference to a Secret or a key that does not exist.
 var ErrMissing = errors.New("does not exist")
 

@@ -29,8 +29,21 @@ func (w Workload) WithSecretsIn(argv []string) []string {
 	return probe.WithSecrets(w.Secrets).Command
 }
 
-// Command combines the spec with the image's defaults, by the rules of a Kubernetes container.
+// Command returns what the jail is started with.
 func (w Workload) Command() driver.Command {
+	c := w.DeclaredCommand()
+
+	// The image may have no program that only waits, but every jail on Linux has catatonit.
+	if w.Spec.Standby && len(c.Argv) > 0 {
+		c.Argv = []string{"/dev/init", "-P"}
+		c.StopSignal = ""
+	}
+
+	return c
+}
+
+// DeclaredCommand combines the spec with the image's defaults, by the rules of a Kubernetes container.
+func (w Workload) DeclaredCommand() driver.Command {
 	spec := w.EffectiveSpec()
 	img := cmp.Or(w.Image, &image.Image{})
 

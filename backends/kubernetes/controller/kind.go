@@ -24,8 +24,10 @@ func Kind() plugin.Kind {
 }
 
 // apply rejects a KataConfig up front, so that the CLI does not demand root first.
-func apply(_ context.Context, _ plugin.Env, doc plugin.Doc, _ bool) drift.Result {
-	return drift.Result{Target: doc.Source, Err: errKubectl}
+func apply(_ context.Context, _ plugin.Env, docs []plugin.Doc, results *report.Results) {
+	for _, doc := range docs {
+		results.Add(drift.Result{Target: doc.Source, Err: errKubectl})
+	}
 }
 
 var errKubectl = errors.New("a KataConfig belongs in a cluster, not on a machine: use kubectl apply -f or kubectl diff -f")

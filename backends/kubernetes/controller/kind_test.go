@@ -8,6 +8,7 @@ import (
 	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/test/contract"
 )
 
 const kataConfig = `apiVersion: keel.tlspu.io/v1alpha1
@@ -58,5 +59,5 @@ func TestKind(t *testing.T) {
 		_, _, err := target.Observe(t.Context())
 		check(i, err, want[i].text)
 	}
-	check(0, Kind().Apply(t.Context(), plugin.Env{}, docs[0], false).Err, want[0].text) // keel apply needs no root for it
+	check(0, contract.ApplyOne(t.Context(), Kind(), plugin.Env{}, docs[0], false).Err, want[0].text) // keel apply needs no root for it
 }

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"cmp"
+	"slices"
 
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
@@ -16,20 +17,20 @@ type Ingresses struct {
 }
 
 // Check returns the reason why a valid document conflicts with the cluster. It ignores a missing
-// service, which a dry run may not have created.
-func (i Ingresses) Check(document *apijail.Ingress) error {
+// service, which a dry run may not have created, and the objects in replacing.
+func (i Ingresses) Check(document *apijail.Ingress, replacing ...string) error {
 	if err := i.checkNode(document.Metadata.Name, document.Spec.Node); err != nil {
 		return err
 	}
 
-	if err := i.checkHosts(document); err != nil {
+	if err := i.checkHosts(document, replacing); err != nil {
 		return err
 	}
 
 	for _, route := range document.Spec.Routes() {
 		backend := route.Backend
 		service := i.state.Services[backend.Service]
-		if service == nil {
+		if service == nil || slices.Contains(replacing, "service/"+backend.Service) {
 			continue
 		}
 
@@ -66,8 +67,12 @@ func (i Ingresses) leavesDeadNode(from, to string) bool {
 	return node != nil && node.Status == clusterapi.Dead && to != "" && to != from
 }
 
-func (i Ingresses) checkHosts(document *apijail.Ingress) error {
+func (i Ingresses) checkHosts(document *apijail.Ingress, replacing []string) error {
 	for _, other := range state.SortedKeys(i.state.Ingresses) {
+		if slices.Contains(replacing, "ingress/"+other) {
+			continue
+		}
+
 		if err := document.CheckHostsAgainst(&i.state.Ingresses[other].Document); err != nil {
 			return jailapi.Conflict.Errorf("%v", err)
 		}
@@ -156,6 +161,7 @@ func (i Ingresses) status(ingress *state.Ingress) clusterapi.Ingress {
 	spec := &ingress.Document.Spec
 	status := clusterapi.Ingress{
 		Name:    ingress.Name(),
+		Labels:  ingress.Document.Metadata.Labels,
 		Hosts:   spec.Hosts(),
 		Backend: spec.Backend,
 		Paths:   spec.Paths,

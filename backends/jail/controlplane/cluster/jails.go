@@ -38,7 +38,7 @@ func (j Jails) Check(document *apijail.Jail, node string, recreate bool) error {
 		return jailapi.Conflict.Errorf("jail %s is being deleted: apply it again when it is gone", name)
 	case node != "" && node != old.Node:
 		return jailapi.Conflict.Errorf("jail %s is on node %s: delete it first to move it", name, old.Node)
-	case !recreate:
+	case !recreate && !document.Spec.RecreateOnChange:
 		if err := apijail.Transition(&old.Document, document); err != nil {
 			return jailapi.Conflict.Errorf("%v", err)
 		}
@@ -74,6 +74,20 @@ func (j Jails) Apply(
 	j.state.SaveJail(next)
 
 	return true, nil
+}
+
+// RunAgain gives an application's jail a new generation if it is stopped or has exited, and reports whether it did.
+func (j Jails) RunAgain(name string) bool {
+	jail := j.state.Standalone[name]
+	if jail == nil || j.state.IsMoving(jail) || jailStatus(j.state, jail).Phase != jailapi.Stopped {
+		return false
+	}
+
+	next := jail.Next()
+	next.Waiting = len(jail.Document.Spec.DependsOn) > 0
+	j.state.SaveJail(next)
+
+	return true
 }
 
 // DryRun returns the error of Apply, assuming that a new image and the Secrets are available.

@@ -237,9 +237,18 @@ func (s Secrets) CheckReadable() error {
 	return nil
 }
 
-// Logins returns the registry logins of a spec.
-func (s Secrets) Logins(spec *apijail.Spec) (apijail.Logins, error) {
-	logins, err := secret.Logins(spec, s.state.Secrets.Lookup)
+// Check returns why a spec could not get its values once the planned Secrets are stored.
+func (s Secrets) Check(spec *apijail.Spec, planned []*apijail.Secret) error {
+	if _, err := secret.Bind(spec, secret.Lookup(s.state.Secrets.Lookup).WithAll(planned)); err != nil {
+		return jailapi.Invalid.Errorf("%v", err)
+	}
+
+	return nil
+}
+
+// Logins returns the registry logins of a spec, as they are once the planned Secrets are stored.
+func (s Secrets) Logins(spec *apijail.Spec, planned ...*apijail.Secret) (apijail.Logins, error) {
+	logins, err := secret.Logins(spec, secret.Lookup(s.state.Secrets.Lookup).WithAll(planned))
 	if err != nil {
 		return nil, jailapi.Invalid.Errorf("%v", err)
 	}

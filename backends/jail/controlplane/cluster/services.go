@@ -19,8 +19,9 @@ type Services struct {
 	state *state.State
 }
 
-// Check returns the reason why a valid document cannot be applied.
-func (s Services) Check(document *apijail.Service) error {
+// Check returns the reason why a valid document cannot be applied, once the objects with the IDs in leaving
+// are gone.
+func (s Services) Check(document *apijail.Service, leaving ...string) error {
 	old := s.state.Services[document.Metadata.Name]
 	if old == nil {
 		if err := s.checkReplicaNames(document.Metadata.Name); err != nil {
@@ -30,7 +31,7 @@ func (s Services) Check(document *apijail.Service) error {
 		return err
 	}
 
-	if err := s.checkIngresses(document); err != nil {
+	if err := s.checkIngresses(document, leaving); err != nil {
 		return err
 	}
 
@@ -42,7 +43,7 @@ func (s Services) Check(document *apijail.Service) error {
 }
 
 // checkIngresses keeps a port that an Ingress uses from being removed.
-func (s Services) checkIngresses(document *apijail.Service) error {
+func (s Services) checkIngresses(document *apijail.Service, leaving []string) error {
 	old := s.state.Services[document.Metadata.Name]
 	if old == nil {
 		return nil
@@ -53,6 +54,10 @@ func (s Services) checkIngresses(document *apijail.Service) error {
 	})
 
 	for _, name := range state.SortedKeys(s.state.Ingresses) {
+		if slices.Contains(leaving, "ingress/"+name) {
+			continue
+		}
+
 		for _, route := range s.state.Ingresses[name].Document.Spec.Routes() {
 			if route.Backend.Service == old.Name() && slices.Contains(removed, route.Backend.Port) {
 				return jailapi.Conflict.Errorf("ingress %s uses port %d of service %s: change the ingress first",
@@ -77,10 +82,13 @@ func (s Services) checkReplicaNames(service string) error {
 func checkServiceUpdate(old *state.Service, spec *apijail.ServiceSpec) error {
 	stored := &old.Document.Spec
 
+	// A service may get its first port, or lose its last.
+	movesPort := stored.MainPort() != spec.MainPort() && min(stored.MainPort(), spec.MainPort()) != 0
+
 	switch {
 	case old.Deleting:
 		return jailapi.Conflict.Errorf("service %s is being deleted: apply it again when it is gone", old.Name())
-	case stored.MainPort() != spec.MainPort(), !apijail.SameVolumes(stored.Template.Volumes, spec.Template.Volumes):
+	case movesPort, !apijail.SameVolumes(stored.Template.Volumes, spec.Template.Volumes):
 		return jailapi.Conflict.Errorf(
 			"the first TCP port and volumes of service %s cannot change: delete it and apply it again", old.Name())
 	case spec.UpdateStrategy != apijail.RollingUpdate && !same(stored.Template, spec.Template):
@@ -146,6 +154,27 @@ func (s Services) create(document *apijail.Service, image clusterapi.Image, secr
 	return nil
 }
 
+// Scale changes the number of replicas. The service keeps its template, image and Secrets.
+func (s Services) Scale(name string, replicas int) (changed bool, err error) {
+	service := s.state.Services[name]
+	if service == nil {
+		return false, clusterapi.Missing("service", name)
+	}
+
+	next := service.ServiceRecord
+	next.Document.Spec.Replicas = replicas
+
+	if err := next.Document.Validate().Err(); err != nil {
+		return false, jailapi.Invalid.Errorf("%v", err)
+	}
+
+	if err := s.Check(&next.Document); err != nil {
+		return false, err
+	}
+
+	return s.tryAgain(service, next), nil
+}
+
 // Delete starts deleting a service and its replicas. Volumes stay.
 func (s Services) Delete(name string) (changed bool, err error) {
 	service := s.state.Services[name]
@@ -191,10 +220,14 @@ func (s Services) status(service *state.Service) clusterapi.Service {
 
 	status := clusterapi.Service{
 		Name:     service.Name(),
+		Labels:   service.Document.Metadata.Labels,
 		Replicas: declared,
 		Message:  serviceObstacle(s.state, service),
 		Revision: service.Rollout.Revision,
 		Failure:  describeFailure(service.Rollout),
+
+		Volumes:   service.Document.Spec.Template.Volumes,
+		DependsOn: service.Document.Spec.Template.DependsOn,
 	}
 
 	for _, port := range service.Document.Spec.AllPorts() {

@@ -2,6 +2,7 @@ package heartbeat
 
 import (
 	"bytes"
+	"maps"
 	"slices"
 
 	"github.com/tlspu/keel/api/clusterapi"
@@ -158,6 +159,7 @@ func (m *Monitor) documentForNode(jail *state.Jail) *apijail.Jail {
 
 	if jail.Service != "" {
 		document.Metadata.Labels = map[string]string{clusterapi.ServiceLabel: jail.Service}
+		maps.Copy(document.Metadata.Labels, jail.Document.Metadata.Labels)
 	}
 
 	if document.Spec.DNSConfig == nil {

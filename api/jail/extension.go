@@ -1,0 +1,126 @@
+package jail
+
+import (
+	"reflect"
+	"slices"
+)
+
+// ExtensionKey is the key under which a Compose file has what Compose lacks.
+const ExtensionKey = "x-keel"
+
+// A ProjectExtension is x-keel at the top level of a Compose file.
+type ProjectExtension struct {
+	Secrets map[string]map[string]string `json:"secrets,omitempty" yaml:"secrets,omitempty"`
+}
+
+func (ProjectExtension) fields() []field {
+	return []field{{
+		Key: "secrets",
+		Description: "The Secrets of backups by name, each with its keys and values. A backup can also name a " +
+			"Secret that was applied separately.",
+	}}
+}
+
+// A VolumeExtension is x-keel on a volume of a Compose file.
+type VolumeExtension struct {
+	Backup Backup `json:"backup,omitempty,omitzero" yaml:"backup,omitempty"`
+}
+
+func (VolumeExtension) fields() []field {
+	return []field{{Key: "backup", Description: "Copies the volume to a restic repository regularly."}}
+}
+
+// A ServiceExtension is x-keel on a service of a Compose file.
+type ServiceExtension struct {
+	UpdateTrial *UpdateTrial      `json:"updateTrial,omitempty" yaml:"updateTrial,omitempty"`
+	Ingress     *IngressExtension `json:"ingress,omitempty" yaml:"ingress,omitempty"`
+	Binds       []BindExtension   `json:"binds,omitempty" yaml:"binds,omitempty"`
+}
+
+func (ServiceExtension) fields() []field {
+	return []field{
+		{
+			Key: "updateTrial",
+			Description: "Takes an update back, with its data, unless it passes the service's healthcheck. " +
+				"{} selects the defaults.",
+		},
+		{Key: "ingress", Description: "Publishes the service over HTTPS."},
+		{Key: "binds", Description: "The bind directories that hold the service's data. Its updateTrial covers them."},
+	}
+}
+
+// A BindExtension names a bind directory of a service.
+type BindExtension struct {
+	Source string `json:"source" yaml:"source"`
+	Backup Backup `json:"backup,omitempty,omitzero" yaml:"backup,omitempty"`
+}
+
+func (BindExtension) fields() []field {
+	return []field{
+		{Key: "source", Description: "The directory of the host, absolute or relative to the project: ./data."},
+		{Key: "backup", Description: "Copies the directory to a restic repository regularly."},
+	}
+}
+
+// An IngressExtension is an IngressSpec whose backend is the service that has it. Its Paths name other services
+// of the Compose file.
+type IngressExtension struct {
+	Host    string   `json:"host" yaml:"host"`
+	Port    int      `json:"port" yaml:"port"`
+	Aliases []string `json:"aliases,omitempty" yaml:"aliases,omitempty"`
+	Paths   []Route  `json:"paths,omitempty" yaml:"paths,omitempty"`
+	Node    string   `json:"node,omitempty" yaml:"node,omitempty"`
+	TLS     TLS      `json:"tls" yaml:"tls"`
+
+	MaxBodySize         Memory `json:"maxBodySize,omitempty" yaml:"maxBodySize,omitempty"`
+	ReadTimeoutSeconds  int    `json:"readTimeoutSeconds,omitempty" yaml:"readTimeoutSeconds,omitempty"`
+	WriteTimeoutSeconds int    `json:"writeTimeoutSeconds,omitempty" yaml:"writeTimeoutSeconds,omitempty"`
+}
+
+func (IngressExtension) fields() []field {
+	return append(IngressSpec{}.fields(), field{
+		Key:         "port",
+		Description: "The port on which the service speaks HTTP. It need not be published.",
+		Schema:      portSchema(),
+	})
+}
+
+// Spec returns the Ingress for a service. It shares no routes with e.
+func (e *IngressExtension) Spec(service string) IngressSpec {
+	return IngressSpec{
+		Host:                e.Host,
+		Aliases:             e.Aliases,
+		Backend:             Backend{Service: service, Port: e.Port},
+		Paths:               slices.Clone(e.Paths),
+		Node:                e.Node,
+		TLS:                 e.TLS,
+		MaxBodySize:         e.MaxBodySize,
+		ReadTimeoutSeconds:  e.ReadTimeoutSeconds,
+		WriteTimeoutSeconds: e.WriteTimeoutSeconds,
+	}
+}
+
+// ExtensionSchema returns a JSON Schema for Compose files. It checks x-keel, and accepts all other keys.
+func ExtensionSchema() Schema {
+	extended := func(extension reflect.Type) Schema {
+		schema := objectSchema(extension, false)
+		schema["description"] = "What Keel adds to Compose. Docker ignores it."
+
+		return Schema{ExtensionKey: schema}
+	}
+
+	properties := extended(reflect.TypeFor[ProjectExtension]())
+	properties["services"] = Schema{
+		"additionalProperties": Schema{"properties": extended(reflect.TypeFor[ServiceExtension]())},
+	}
+	properties["volumes"] = Schema{
+		"additionalProperties": Schema{"properties": extended(reflect.TypeFor[VolumeExtension]())},
+	}
+
+	return Schema{
+		"$schema":    "https://json-schema.org/draft/2020-12/schema",
+		"title":      ExtensionKey + " in a Compose file",
+		"type":       "object",
+		"properties": properties,
+	}
+}

@@ -1,0 +1,111 @@
+package jailapi
+
+import (
+	"github.com/tlspu/keel/api/document"
+	"github.com/tlspu/keel/api/jail"
+)
+
+// The endpoints with which a client applies several documents as one change.
+const (
+	// PullSet pulls the images of a Set that the host lacks. The response is a stream of Progress, one JSON
+	// value per line, whose last has Done or Error set.
+	PullSet = "POST /sets/pull"
+	// CheckSet says whether the Jails and Services of a Set would be accepted in their order, once its Secrets
+	// are stored and what is leaving is gone. It changes nothing. The response is a []Verdict.
+	CheckSet = "POST /sets/check"
+	// LockApplication holds the advisory lock of an application until the client closes the connection.
+	// 409: another client has it.
+	LockApplication = "POST /applications/{name}/lock"
+)
+
+// Start is a query parameter of PutJail. If it is true, a jail that is stopped or has exited runs again, after
+// its dependencies.
+const Start = "start"
+
+// NewRoot is a query parameter of PutJail on a host, and of PutService. If it is true, a spec with
+// recreateOnChange gets a new root even if it is unchanged.
+const NewRoot = "newRoot"
+
+// MaxSetSize limits the body of a request with a Set, in bytes.
+const MaxSetSize = 8 << 20
+
+// A Set is several documents that are about to be applied. Its IDs are such as jail/db.
+type Set struct {
+	Secrets  []*jail.Secret  `json:"secrets,omitempty" yaml:"secrets,omitempty"`
+	Jails    []*jail.Jail    `json:"jails,omitempty" yaml:"jails,omitempty"`
+	Services []*jail.Service `json:"services,omitempty" yaml:"services,omitempty"`
+
+	// Leaving has the IDs of the objects that will be deleted first.
+	Leaving []string `json:"leaving,omitempty" yaml:"leaving,omitempty"`
+	// Recreate has the IDs of the documents that will be sent with ?recreate=true.
+	Recreate []string `json:"recreate,omitempty" yaml:"recreate,omitempty"`
+	// Start is set if the Jails will be sent with ?start=true.
+	Start bool `json:"start,omitempty" yaml:"start,omitempty"`
+	// Compare asks for the Comparison of each Verdict.
+	Compare bool `json:"compare,omitempty" yaml:"compare,omitempty"`
+}
+
+// A Verdict is the result of CheckSet for one document.
+type Verdict struct {
+	ID string `json:"id" yaml:"id"`
+	// Refusal is the error with which it would be refused, or empty. Reason is the status of that response.
+	Refusal    string     `json:"refusal,omitempty" yaml:"refusal,omitempty"`
+	Reason     Reason     `json:"reason,omitempty" yaml:"reason,omitempty"`
+	Comparison Comparison `json:"comparison,omitzero" yaml:"comparison,omitempty"`
+}
+
+// ReadSet decodes a Set, and validates its documents. The error has the reason Invalid.
+func ReadSet(body []byte) (*Set, error) {
+	value, err := document.ReadOne(body)
+	if err != nil || value == nil { // the error could quote a Secret
+		return nil, Invalid.Errorf("the body is not a set of documents in YAML or JSON")
+	}
+
+	set := new(Set)
+
+	for _, entry := range value.Entries {
+		if err := set.read(entry.Key.Text, entry.Value); err != nil {
+			return nil, Invalid.Errorf("%s: %v", document.Printable(entry.Key.Text), err)
+		}
+	}
+
+	return set, nil
+}
+
+func (s *Set) read(key string, value *document.Value) (err error) {
+	text := func(item *document.Value) (string, error) { return item.Text, nil }
+
+	switch key {
+	case "secrets":
+		s.Secrets, err = readEach(value, jail.ReadSecret)
+	case "jails":
+		s.Jails, err = readEach(value, jail.Read)
+	case "services":
+		s.Services, err = readEach(value, jail.ReadService)
+	case "leaving":
+		s.Leaving, err = readEach(value, text)
+	case "recreate":
+		s.Recreate, err = readEach(value, text)
+	case "start":
+		s.Start = value.Text == "true"
+	case "compare":
+		s.Compare = value.Text == "true"
+	default:
+		err = Invalid.Errorf("is unknown: run the same version of keel as the server")
+	}
+
+	return err
+}
+
+func readEach[T any](list *document.Value, read func(*document.Value) (T, error)) (all []T, err error) {
+	for _, item := range list.Items {
+		one, err := read(item)
+		if err != nil {
+			return nil, err
+		}
+
+		all = append(all, one)
+	}
+
+	return all, nil
+}

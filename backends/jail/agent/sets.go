@@ -1,0 +1,161 @@
+package agent
+
+import (
+	"context"
+	"encoding/json"
+	"io"
+	"net/http"
+	"slices"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail"
+	"github.com/tlspu/keel/backends/jail/application"
+	"github.com/tlspu/keel/backends/jail/image"
+	"github.com/tlspu/keel/core/report"
+)
+
+// setHandlers prepare a change of several documents.
+type setHandlers struct {
+	manager *jail.Manager
+	images  *image.Store
+}
+
+func readSet(w http.ResponseWriter, r *http.Request) (*jailapi.Set, error) {
+	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, jailapi.MaxSetSize))
+	if err != nil {
+		return nil, jailapi.Invalid.Errorf("read the request: %v", err)
+	}
+
+	return jailapi.ReadSet(body)
+}
+
+func (h setHandlers) check(w http.ResponseWriter, r *http.Request) error {
+	set, err := readSet(w, r)
+	if err != nil {
+		return err
+	}
+
+	rehearsal := h.manager.Rehearse(set)
+	verdicts := []jailapi.Verdict{}
+
+	for _, j := range set.Jails {
+		comparison, err := rehearsal.Admit(r.Context(), j)
+
+		verdicts = append(verdicts, jailapi.Verdict{
+			ID:         application.Of(j).ID(),
+			Refusal:    report.OneLine(err),
+			Reason:     reasonOf(err),
+			Comparison: comparison,
+		})
+	}
+
+	// A check that ran out of time has skipped its queries of the host.
+	if err := r.Context().Err(); err != nil {
+		return jailapi.Unavailable.Errorf("the documents could not be checked in time: try again, or apply fewer")
+	}
+
+	return send(w, r, http.StatusOK, verdicts)
+}
+
+func (h setHandlers) pull(w http.ResponseWriter, r *http.Request) error {
+	set, err := readSet(w, r)
+	if err != nil {
+		return err
+	}
+
+	present, err := h.images.List(r.Context())
+	if err != nil {
+		return err
+	}
+
+	w.Header().Set("Content-Type", jailapi.JSON)
+	out := json.NewEncoder(&stream{w, http.NewResponseController(w)})
+
+	p := setPull{
+		set:       set,
+		rehearsal: h.manager.Rehearse(set),
+		images:    h.images,
+		present:   present,
+		report:    func(progress jailapi.Progress) { _ = out.Encode(progress) }, // a disconnect cancels the request
+	}
+
+	p.report(jailapi.Progress{}) // registries may take longer than the client waits for a header
+
+	failed, err := p.run(r.Context())
+	p.report(jailapi.Progress{For: failed, Done: err == nil, Error: report.OneLine(err), Reason: reasonOf(err)})
+
+	return nil
+}
+
+// A setPull gets the images of one set.
+type setPull struct {
+	set       *jailapi.Set
+	rehearsal *jail.Rehearsal
+	images    *image.Store
+	present   []image.Entry
+	report    func(jailapi.Progress)
+
+	downloads []wantedImage
+}
+
+type wantedImage struct {
+	id     string // of the first jail that needs it
+	ref    string
+	image  *image.Image
+	logins apijail.Logins
+}
+
+// run resolves all references before the first download, so that a mistyped one costs no time and moves no tag.
+func (p *setPull) run(ctx context.Context) (failedID string, err error) {
+	for _, j := range p.set.Jails {
+		if err := p.resolve(ctx, j); err != nil {
+			return application.Of(j).ID(), err
+		}
+	}
+
+	for _, d := range p.downloads {
+		err := p.images.Pull(image.WithLogins(ctx, d.logins), d.ref, d.image, func(progress jailapi.Progress) {
+			progress.For = d.id
+			progress.Done = false
+			p.report(progress)
+		})
+		if err != nil {
+			return d.id, err
+		}
+	}
+
+	return "", nil
+}
+
+func (p *setPull) resolve(ctx context.Context, j *apijail.Jail) error {
+	id := application.Of(j).ID()
+	ref := j.Spec.Image
+
+	if slices.ContainsFunc(p.downloads, func(d wantedImage) bool { return d.ref == ref }) {
+		return nil
+	}
+
+	img, logins, err := p.rehearsal.Image(ctx, j)
+
+	switch {
+	case err != nil:
+		return err
+	case img == nil && !p.has(ref):
+		return jailapi.Invalid.Errorf("there is no image %s: create it with keel image import", ref)
+	case img == nil:
+		return nil
+	}
+
+	// An image that is here under another name only gets its tag.
+	needsTag := slices.Contains(p.set.Recreate, id) || p.images.Tagged(ref) == nil
+	if needsTag || !p.has(img.ID()) {
+		p.downloads = append(p.downloads, wantedImage{id: id, ref: ref, image: img, logins: logins})
+	}
+
+	return nil
+}
+
+func (p *setPull) has(imageID string) bool {
+	return slices.ContainsFunc(p.present, func(entry image.Entry) bool { return entry.ID == imageID })
+}

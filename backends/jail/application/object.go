@@ -1,0 +1,221 @@
+// Package application treats several Jails, Services, Secrets and Ingresses as one thing. An application is
+// the objects that have its name in a label; nothing else about it is stored.
+//
+// [NewPlan] decides what a deployment does, without any I/O. Package client carries that out.
+package application
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+)
+
+// An Object is a Jail, Service, Secret or Ingress, either as declared or as a server reports it.
+type Object struct {
+	Kind string
+	apijail.Metadata
+
+	// Spec is that of a Jail, or the template of a Service. It is nil for other kinds, and if it is unreadable.
+	Spec *apijail.Spec
+	// Document is only set for a declared object. It is a pointer, such as *apijail.Jail.
+	Document any
+	// Jails is only set for a reported object. It has the jail itself, or the replicas of a Service.
+	Jails []jailapi.JailStatus
+}
+
+// Of returns the object that a document declares. It panics unless that points to one of the four kinds.
+func Of(document any) Object {
+	switch doc := document.(type) {
+	case *apijail.Jail:
+		return Object{Kind: apijail.Kind, Metadata: doc.Metadata, Spec: &doc.Spec, Document: doc}
+	case *apijail.Service:
+		return Object{Kind: apijail.ServiceKind, Metadata: doc.Metadata, Spec: &doc.Spec.Template, Document: doc}
+	case *apijail.Secret:
+		return Object{Kind: apijail.SecretKind, Metadata: doc.Metadata, Document: doc}
+	case *apijail.Ingress:
+		return Object{Kind: apijail.IngressKind, Metadata: doc.Metadata, Document: doc}
+	default:
+		panic(fmt.Sprintf("application: %T is no document", document))
+	}
+}
+
+// ID returns the kind and the name, such as jail/db.
+func (o Object) ID() string { return strings.ToLower(o.Kind) + "/" + o.Name }
+
+// Component returns the service of the Compose file, or "".
+func (o Object) Component() string { return o.Labels[apijail.ComponentLabel] }
+
+// IsOneOff reports whether keel compose run has created the object.
+func (o Object) IsOneOff() bool { return o.Labels[apijail.OneOffLabel] != "" }
+
+// IsWorkload is true for a Jail or Service whose spec is known.
+func (o Object) IsWorkload() bool { return o.Spec != nil }
+
+// MayRun is false only if all jails of a reported object are known to be stopped.
+func (o Object) MayRun() bool {
+	return slices.ContainsFunc(o.Jails, func(j jailapi.JailStatus) bool { return j.Phase != jailapi.Stopped })
+}
+
+// DependsOn reports whether the object waits for a workload.
+func (o Object) DependsOn(other Object) bool {
+	isOther := func(d apijail.Dependency) bool { return d.Name == other.Name }
+
+	return o.IsWorkload() && other.IsWorkload() && slices.ContainsFunc(o.Spec.DependsOn, isOther)
+}
+
+// Objects is a list of objects. Its methods do not change it.
+type Objects []Object
+
+// Where returns those that match.
+func (all Objects) Where(matches func(Object) bool) (some Objects) {
+	for _, o := range all {
+		if matches(o) {
+			some = append(some, o)
+		}
+	}
+
+	return some
+}
+
+// OfKind returns those of one kind.
+func (all Objects) OfKind(kind string) Objects {
+	return all.Where(func(o Object) bool { return o.Kind == kind })
+}
+
+// OfComponents returns those of some services of the Compose file. "" selects those that belong to none.
+func (all Objects) OfComponents(names ...string) Objects {
+	return all.Where(func(o Object) bool { return slices.Contains(names, o.Component()) })
+}
+
+// Needs returns the most that any of the objects waits for in a workload, or "".
+func (all Objects) Needs(o Object) apijail.Condition {
+	ascending := []apijail.Condition{"", apijail.Started, apijail.Ready, apijail.Completed}
+	most := 0
+
+	for _, dependant := range all.Where(func(other Object) bool { return other.DependsOn(o) }) {
+		for _, dependency := range dependant.Spec.DependsOn {
+			if dependency.Name == o.Name {
+				most = max(most, slices.Index(ascending, dependency.Awaits()))
+			}
+		}
+	}
+
+	return ascending[most]
+}
+
+// WithDependencies returns some of the objects, and all others that they wait for, directly or not.
+func (all Objects) WithDependencies(some Objects) Objects {
+	more := all.Where(func(o Object) bool { return some.Has(o) || some.Needs(o) != "" })
+	if len(more) == len(some) {
+		return more
+	}
+
+	return all.WithDependencies(more)
+}
+
+// Find returns the object with the kind and name of another.
+func (all Objects) Find(like Object) (Object, bool) {
+	i := slices.IndexFunc(all, func(o Object) bool { return o.Kind == like.Kind && o.Name == like.Name })
+	if i < 0 {
+		return Object{}, false
+	}
+
+	return all[i], true
+}
+
+// Has reports whether Find would succeed.
+func (all Objects) Has(like Object) bool {
+	_, found := all.Find(like)
+
+	return found
+}
+
+// IDs returns the ID of each.
+func (all Objects) IDs() (ids []string) {
+	for _, o := range all {
+		ids = append(ids, o.ID())
+	}
+
+	return ids
+}
+
+// Documents returns the Document of each.
+func (all Objects) Documents() (documents []any) {
+	for _, o := range all {
+		documents = append(documents, o.Document)
+	}
+
+	return documents
+}
+
+// Members returns the reported objects of an application. It fails if a jail that may belong to it is unreadable,
+// because that may still run and write.
+func (all Objects) Members(application string) (Objects, error) {
+	prefix := strings.ReplaceAll(application, "_", "-") + "-"
+
+	for _, o := range all.OfKind(apijail.Kind) {
+		if o.Spec == nil && strings.HasPrefix(o.Name, prefix) {
+			return nil, fmt.Errorf("the record of jail %s is unreadable, and it may belong to application %s: "+
+				"see keel get jails %[1]s", o.Name, application)
+		}
+	}
+
+	return all.Where(func(o Object) bool { return o.Application() == application }), nil
+}
+
+// InStartOrder returns the Secrets, then each workload after its dependencies, then the Ingresses.
+func (all Objects) InStartOrder() (ordered Objects) {
+	visited := map[string]bool{}
+
+	var visit func(o Object)
+	visit = func(o Object) {
+		if visited[o.ID()] {
+			return
+		}
+
+		visited[o.ID()] = true
+
+		for _, dependency := range all.Where(o.DependsOn) {
+			visit(dependency)
+		}
+
+		ordered = append(ordered, o)
+	}
+
+	for _, o := range all {
+		visit(o)
+	}
+
+	rank := map[string]int{apijail.SecretKind: -1, apijail.IngressKind: 1}
+	slices.SortStableFunc(ordered, func(a, b Object) int { return cmp.Compare(rank[a.Kind], rank[b.Kind]) })
+
+	return ordered
+}
+
+// StopWaves returns groups whose members can stop at the same time, once the earlier groups have: the
+// Ingresses, then each workload before its dependencies, then the Secrets.
+func (all Objects) StopWaves() []Objects {
+	waves := []Objects{all.OfKind(apijail.IngressKind)}
+
+	for rest := all.Where(Object.IsWorkload); len(rest) > 0; {
+		wave := rest.Where(func(o Object) bool {
+			return !slices.ContainsFunc(rest, func(other Object) bool { return other.DependsOn(o) })
+		})
+
+		// Old and new versions can form a cycle during an update.
+		if len(wave) == 0 {
+			wave = rest
+		}
+
+		waves = append(waves, wave)
+		rest = rest.Where(func(o Object) bool { return !wave.Has(o) })
+	}
+
+	waves = append(waves, all.OfKind(apijail.SecretKind))
+
+	return slices.DeleteFunc(waves, func(wave Objects) bool { return len(wave) == 0 })
+}

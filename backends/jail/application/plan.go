@@ -1,0 +1,203 @@
+package application
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+)
+
+// A Request is a set of documents to deploy.
+type Request struct {
+	Objects Objects
+
+	// Application is empty for documents that need not be all of one. Nothing is removed then, and the rest of
+	// the fields do not apply.
+	Application string
+	// Declared has all services of the Compose file, including those of inactive profiles.
+	Declared []string
+	// Selected has the services whose documents are all in Objects.
+	Selected      []string
+	RemoveOrphans bool
+}
+
+// A Plan is what a deployment does, in the order of its fields.
+type Plan struct {
+	// Orphans belong to services that the Compose file no longer has, and stay.
+	Orphans  Objects
+	Warnings []string
+
+	// Remove is deleted, dependants first.
+	Remove Objects
+	// Stop has the workloads that pass their data on to another, and must not run beside it.
+	Stop Objects
+	// Store has the documents, in start order.
+	Store Objects
+	// Prune has the Secrets that are deleted once nothing uses them.
+	Prune Objects
+
+	existing Objects
+}
+
+// NewPlan compares a request with all objects of a host or cluster. A refusal has the reason Conflict.
+func NewPlan(request Request, existing Objects) (*Plan, error) {
+	p := &Plan{Store: request.Objects.InStartOrder(), existing: existing}
+
+	if request.Application != "" {
+		members, err := existing.Members(request.Application)
+		if err != nil {
+			return nil, jailapi.Conflict.Errorf("%w", err)
+		}
+
+		p.placeUndeclared(request, members)
+		p.Stop = members.Where(p.passesDataOn)
+
+		if err := errors.Join(p.checkOwners(), p.checkOrphans()); err != nil {
+			return nil, jailapi.Conflict.Errorf("%w", err)
+		}
+	}
+
+	p.warnOfDroppedBackups()
+
+	return p, nil
+}
+
+// placeUndeclared decides about the members for which the request has no document.
+func (p *Plan) placeUndeclared(request Request, members Objects) {
+	for _, o := range members {
+		isOrphan := o.Component() != "" && !slices.Contains(request.Declared, o.Component())
+		isObsolete := slices.Contains(request.Selected, o.Component()) && !o.IsOneOff()
+		isFinishedRun := o.IsOneOff() && !o.MayRun()
+
+		switch {
+		case p.Store.Has(o):
+		case o.Kind == apijail.SecretKind:
+			p.Prune = append(p.Prune, o)
+		case isObsolete, request.RemoveOrphans && (isOrphan || isFinishedRun):
+			p.Remove = append(p.Remove, o)
+		case isOrphan:
+			p.Orphans = append(p.Orphans, o)
+		}
+	}
+}
+
+// checkOwners keeps an application from replacing what merely has the same name.
+func (p *Plan) checkOwners() (err error) {
+	for _, o := range p.Store {
+		old, exists := p.existing.Find(o)
+		if !exists || old.Application() == o.Application() {
+			continue
+		}
+
+		err = errors.Join(err, fmt.Errorf("%s exists, and does not belong to application %s: "+
+			"delete it, or choose another --project-name", o.ID(), o.Application()))
+	}
+
+	return err
+}
+
+// checkOrphans refuses a second writer for the data of an orphan, as after a service was renamed. A stopped
+// orphan counts too, because it can be started.
+func (p *Plan) checkOrphans() (err error) {
+	for _, o := range p.Store {
+		for _, volume := range p.newlyWritten(o) {
+			for _, orphan := range p.Orphans.Where(func(other Object) bool { return writes(other, volume) }) {
+				err = errors.Join(err, fmt.Errorf("services.%s.volumes: the orphan %s writes %s too: "+
+					"remove it with --remove-orphans, which keeps the data", o.Component(), orphan.ID(), describe(volume)))
+			}
+		}
+	}
+
+	return err
+}
+
+// passesDataOn reports whether a workload stops writing a volume that another begins to write.
+func (p *Plan) passesDataOn(old Object) bool {
+	next, isUpdated := p.Store.Find(old)
+	isGivenUp := func(volume apijail.Volume) bool { return writes(old, volume) && !writes(next, volume) }
+
+	return isUpdated && slices.ContainsFunc(p.Store, func(other Object) bool {
+		return slices.ContainsFunc(p.newlyWritten(other), isGivenUp)
+	})
+}
+
+// newlyWritten returns the volumes that a declared object would write, and its service does not write yet.
+func (p *Plan) newlyWritten(o Object) []apijail.Volume {
+	siblings := p.existing.Where(func(old Object) bool {
+		return old.Application() == o.Application() && old.Component() == o.Component()
+	})
+
+	return slices.DeleteFunc(volumesOf(o), func(v apijail.Volume) bool {
+		return v.ReadOnly || slices.ContainsFunc(siblings, func(old Object) bool { return writes(old, v) })
+	})
+}
+
+// volumesOf returns a copy of the volumes. Those that each replica has for itself are named as for the first.
+func volumesOf(o Object) []apijail.Volume {
+	switch {
+	case !o.IsWorkload():
+		return nil
+	case o.Kind == apijail.ServiceKind:
+		service := apijail.Service{Metadata: o.Metadata, Spec: apijail.ServiceSpec{Template: *o.Spec}}
+
+		return service.Replica(0).Spec.Volumes
+	default:
+		return slices.Clone(o.Spec.Volumes)
+	}
+}
+
+func writes(o Object, volume apijail.Volume) bool {
+	return slices.ContainsFunc(volumesOf(o), func(v apijail.Volume) bool { return !v.ReadOnly && overlap(v, volume) })
+}
+
+func overlap(a, b apijail.Volume) bool {
+	if a.HostPath == "" || b.HostPath == "" {
+		return describe(a) == describe(b)
+	}
+
+	return strings.HasPrefix(a.HostPath+"/", b.HostPath+"/") || strings.HasPrefix(b.HostPath, a.HostPath+"/")
+}
+
+func describe(v apijail.Volume) string { return cmp.Or(v.HostPath, "volume "+v.Name) }
+
+func (p *Plan) warnOfDroppedBackups() {
+	untouched := p.existing.Where(func(o Object) bool { return !p.Store.Has(o) && !p.Remove.Has(o) })
+	kept := backedUp(slices.Concat(untouched, p.Store))
+
+	for _, data := range backedUp(p.existing) {
+		if !slices.Contains(kept, data) {
+			p.Warnings = append(p.Warnings, "this deployment drops the backup of "+data+
+				": to keep it, declare it again; the existing backups stay in their repository")
+		}
+	}
+}
+
+func backedUp(all Objects) (data []string) {
+	for _, o := range all {
+		for _, v := range volumesOf(o) {
+			if v.Backup.IsSet() && !slices.Contains(data, describe(v)) {
+				data = append(data, describe(v))
+			}
+		}
+	}
+
+	return data
+}
+
+// Existing returns an object as it was before the deployment.
+func (p *Plan) Existing(o Object) (Object, bool) { return p.existing.Find(o) }
+
+// PortHolders returns the other jails of the plan that publish a port which a workload is about to get.
+func (p *Plan) PortHolders(o Object) Objects {
+	isNeeded := func(port apijail.Port) bool { return slices.ContainsFunc(o.Spec.Ports, port.Conflicts) }
+
+	return p.existing.OfKind(apijail.Kind).Where(func(other Object) bool {
+		holdsPort := other.IsWorkload() && slices.ContainsFunc(other.Spec.Ports, isNeeded)
+
+		return holdsPort && other.Name != o.Name && p.Store.Has(other)
+	})
+}

@@ -1,0 +1,136 @@
+package application
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	"gopkg.in/yaml.v3"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+)
+
+// jail returns a Jail of the application shop, with a spec in YAML.
+func jail(service, spec string) Object {
+	doc := &apijail.Jail{Metadata: apijail.Metadata{
+		Name:   "shop-" + service,
+		Labels: map[string]string{apijail.ApplicationLabel: "shop", apijail.ComponentLabel: service},
+	}}
+
+	if err := yaml.Unmarshal([]byte("{"+spec+"}"), &doc.Spec); err != nil {
+		panic(err)
+	}
+
+	return Of(doc)
+}
+
+func labelled(o Object, key, value string) Object {
+	o.Labels[key] = value
+
+	return o
+}
+
+func oneOff(name string, phase jailapi.Phase) Object {
+	o := labelled(labelled(jail(name, ""), apijail.ComponentLabel, "db"), apijail.OneOffLabel, "true")
+	o.Jails = []jailapi.JailStatus{{Phase: phase}}
+
+	return o
+}
+
+func TestNewPlan(t *testing.T) {
+	const (
+		data     = "volumes: [{name: data}]"
+		readOnly = "volumes: [{name: data, readOnly: true}]"
+		backedUp = "volumes: [{name: data, backup: {every: 1h}}]"
+
+		refused = "the orphan jail/shop-old writes"
+		stays   = "orphans [jail/shop-old], remove [], stop [], warn []"
+		nothing = "orphans [], remove [], stop [], warn []"
+	)
+
+	bind := func(dir string) string { return "volumes: [{name: bind, hostPath: " + dir + "}]" }
+	foreign := func(o Object) Object { return labelled(o, apijail.ApplicationLabel, "other") }
+
+	tests := []struct {
+		name          string
+		existing      Objects
+		db            string // its spec; web is declared too
+		removeOrphans bool
+		want          string
+	}{
+		{"renamed", Objects{jail("old", data)}, data, false, refused},
+		{"renamed and removed", Objects{jail("old", data)}, data, true, "orphans [], remove [jail/shop-old]"},
+		{"a reader becomes a writer", Objects{jail("old", data), jail("db", readOnly)}, data, false, refused},
+		{"the same directory", Objects{jail("old", bind("/a"))}, bind("/a"), false, refused},
+		{"a directory inside", Objects{jail("old", bind("/a"))}, bind("/a/b"), false, refused},
+		{"a directory above", Objects{jail("old", bind("/a/b"))}, bind("/a"), false, refused},
+		{"a directory beside", Objects{jail("old", bind("/a"))}, bind("/ab"), false, stays},
+		{"the orphan reads", Objects{jail("old", readOnly)}, data, false, stays},
+		{"the service reads", Objects{jail("old", data)}, readOnly, false, stays},
+		{"they shared it before", Objects{jail("old", data), jail("db", data)}, data, false, stays},
+		{"a volume changes hands", Objects{jail("web", data)}, data, false, "stop [jail/shop-web]"},
+		{"an inactive profile", Objects{jail("debug", "")}, "", true, nothing},
+		{"another application", Objects{foreign(jail("old", ""))}, "", true, nothing},
+		{"a name is taken", Objects{foreign(jail("db", ""))}, "", true, "does not belong to application shop"},
+		{"an unreadable record", Reported([]jailapi.JailStatus{{Name: "shop-old"}}, nil), "", true, "is unreadable"},
+		{"a surplus replica", Objects{labelled(jail("db-2", ""), apijail.ComponentLabel, "db")}, "", false, "remove [jail/shop-db-2]"},
+		{"runs", Objects{oneOff("a", jailapi.Unknown), oneOff("b", jailapi.Stopped)}, "", true, "remove [jail/shop-b]"},
+		{"a backup is dropped", Objects{jail("db", backedUp)}, data, false, "drops the backup of volume data"},
+		{"a backup leaves", Objects{jail("old", backedUp)}, "", true, "drops the backup of volume data"},
+		{"a backup changes hands", Objects{jail("old", backedUp)}, backedUp, true, "warn []"},
+	}
+
+	for _, tt := range tests {
+		plan, err := NewPlan(Request{
+			Objects:       Objects{jail("db", tt.db), jail("web", "")},
+			Application:   "shop",
+			Declared:      []string{"db", "web", "debug"},
+			Selected:      []string{"db", "web"},
+			RemoveOrphans: tt.removeOrphans,
+		}, tt.existing)
+
+		got := fmt.Sprint(err)
+		if err == nil {
+			got = fmt.Sprintf("orphans %v, remove %v, stop %v, warn %v",
+				plan.Orphans.IDs(), plan.Remove.IDs(), plan.Stop.IDs(), plan.Warnings)
+		}
+
+		if !strings.Contains(got, tt.want) {
+			t.Errorf("%s: got %s, want %s", tt.name, got, tt.want)
+		}
+	}
+}
+
+func TestObjects_order(t *testing.T) {
+	all := Objects{
+		Of(&apijail.Ingress{}),
+		jail("a", "dependsOn: [{name: shop-b}]"),
+		jail("b", "dependsOn: [{name: shop-c}]"),
+		jail("c", ""),
+		Of(&apijail.Secret{}),
+	}
+
+	stops := all.IDs()
+	if diff := cmp.Diff(stops, slices.Concat(all.InStartOrder().StopWaves()...).IDs()); diff != "" {
+		t.Error(diff)
+	}
+
+	slices.Reverse(stops)
+
+	if diff := cmp.Diff(stops, all.InStartOrder().IDs()); diff != "" {
+		t.Error(diff)
+	}
+}
+
+func TestReported_leavesTheJailsOfAClusterToIt(t *testing.T) {
+	doc := labelled(jail("db", ""), clusterapi.ClusterLabel, "1").Document.(*apijail.Jail)
+
+	members, err := Reported([]jailapi.JailStatus{{Record: jailapi.Record{Spec: doc}}}, nil).Members("shop")
+	if err != nil || len(members) > 0 {
+		t.Errorf("got %v, %v", members.IDs(), err)
+	}
+}

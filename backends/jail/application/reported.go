@@ -1,0 +1,114 @@
+package application
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+)
+
+// Reported returns the workloads of a host or cluster. A replica is part of its Service, whose Spec has only the
+// volumes and dependencies.
+func Reported(jails []jailapi.JailStatus, services []clusterapi.Service) (all Objects) {
+	indexOf := map[string]int{}
+
+	for i, service := range services {
+		indexOf[service.Name] = i
+		all = append(all, Object{
+			Kind:     apijail.ServiceKind,
+			Metadata: apijail.Metadata{Name: service.Name, Labels: service.Labels},
+			Spec:     &apijail.Spec{Volumes: service.Volumes, DependsOn: service.DependsOn},
+		})
+	}
+
+	for _, jail := range jails {
+		owner, _, _ := apijail.SplitReplicaName(jail.Name)
+		if i, isReplica := indexOf[owner]; isReplica {
+			all[i].Jails = append(all[i].Jails, jail)
+			continue
+		}
+
+		o := Object{Kind: apijail.Kind, Metadata: apijail.Metadata{Name: jail.Name}, Jails: []jailapi.JailStatus{jail}}
+
+		if jail.Record.Spec != nil {
+			o.Spec = &jail.Record.Spec.Spec
+		}
+
+		// To a node, the jails of its cluster belong to no application of its own.
+		if jail.Labels()[clusterapi.ClusterLabel] == "" {
+			o.Labels = jail.Labels()
+		}
+
+		all = append(all, o)
+	}
+
+	return all
+}
+
+// IsUp reports whether a jail of a reported object is ready, or has done its work.
+func (o Object) IsUp() bool {
+	return slices.ContainsFunc(o.Jails, func(j jailapi.JailStatus) bool { return j.Ready || j.HasSucceeded() })
+}
+
+// Jails returns the jails of all reported objects. It is never nil.
+func (all Objects) Jails() []jailapi.JailStatus {
+	jails := []jailapi.JailStatus{}
+	for _, o := range all {
+		jails = append(jails, o.Jails...)
+	}
+
+	return jails
+}
+
+// A Summary counts the jails of an application, without those of keel compose run.
+type Summary struct {
+	Name     string   `json:"name"`
+	Services []string `json:"services"`
+	Jails    int      `json:"jails"`
+	Ready    int      `json:"ready"`
+	Stopped  int      `json:"stopped"` // on request, or because the command has exited
+}
+
+// Summaries returns one for each application, sorted by name. It is never nil.
+func (all Objects) Summaries() []Summary {
+	members := map[string]Objects{}
+
+	for _, o := range all {
+		if o.Application() != "" && !o.IsOneOff() {
+			members[o.Application()] = append(members[o.Application()], o)
+		}
+	}
+
+	summaries := []Summary{}
+	for _, name := range slices.Sorted(maps.Keys(members)) {
+		summaries = append(summaries, summarize(name, members[name]))
+	}
+
+	return summaries
+}
+
+func summarize(name string, members Objects) Summary {
+	summary := Summary{Name: name}
+
+	for _, o := range members {
+		summary.Services = append(summary.Services, o.Component())
+	}
+
+	slices.Sort(summary.Services)
+	summary.Services = slices.Compact(summary.Services)
+
+	for _, jail := range members.Jails() {
+		summary.Jails++
+
+		switch {
+		case jail.Ready:
+			summary.Ready++
+		case jail.Phase == jailapi.Stopped:
+			summary.Stopped++
+		}
+	}
+
+	return summary
+}

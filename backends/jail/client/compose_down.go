@@ -1,0 +1,294 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/application"
+	"github.com/tlspu/keel/backends/jail/compose"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/plugin"
+)
+
+func composeLifecycleCommands() []plugin.Command {
+	control := func(verb, summary string, change func(*project, context.Context, application.Objects) error) plugin.Command {
+		return composeCommand(plugin.Command{
+			Name:    verb,
+			Args:    "[SERVICE...]",
+			Summary: summary,
+			Example: "  keel compose " + verb + " web",
+		}, controlSettings{ProjectSettings: projectSettings(), change: change}, (*controlSettings).run)
+	}
+
+	return []plugin.Command{
+		composeCommand(plugin.Command{
+			Name:    "down",
+			Args:    "[SERVICE...]",
+			Summary: "delete the services, dependants first",
+			Long: `Delete the services, dependants first, with their Secrets and Ingresses.
+Data stays, unless you pass --volumes. External volumes, bind directories and
+the repositories of backups always stay.`,
+			Example: "  keel compose down\n  keel compose -p shop down",
+		}, downSettings{ProjectSettings: projectSettings()}, (*downSettings).run),
+
+		control("stop", "stop the services, dependants first", (*project).stopServices),
+		control("start", "start the services as they were deployed, with their dependencies", (*project).startServices),
+		control("restart", "restart the services as they were deployed", (*project).restartServices),
+	}
+}
+
+type downSettings struct {
+	ProjectSettings
+	Volumes       bool `flag:"volumes" short:"v" usage:"also destroy the volumes of the services, with their data and snapshots"`
+	RemoveOrphans bool `flag:"remove-orphans" usage:"also delete the services that the file no longer has"`
+}
+
+func (s *downSettings) run(ctx context.Context, env plugin.Env) error {
+	find := s.find
+	if s.Volumes {
+		find = s.open // only the file says which are external
+	}
+
+	p, err := find(ctx, env, env.Args)
+	if err != nil {
+		return err
+	}
+
+	unlock, err := p.lock(ctx, env, p.name)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+
+	existing, err := p.inventory(ctx)
+	if err != nil {
+		return err
+	}
+
+	members, err := existing.Members(p.name)
+	if err != nil {
+		return err
+	}
+
+	p.results.Deleting = true
+
+	if inStopOrder(ctx, p.env, s.leaving(p, members), p.results, deleteObject) && s.Volumes {
+		if err := p.deleteVolumes(ctx); err != nil {
+			return err
+		}
+	}
+
+	return p.outcome(ctx)
+}
+
+// leaving returns the members to delete, and warns of the orphans that stay.
+func (s *downSettings) leaving(p *project, members application.Objects) application.Objects {
+	services := p.env.Args
+
+	switch {
+	case p.file == nil && len(services) == 0:
+		return members
+	case p.file == nil:
+		return members.OfComponents(services...)
+	case len(services) == 0:
+		services = append(p.file.ServiceNames(), "")
+	}
+
+	orphans := members.Where(func(o application.Object) bool {
+		_, isDeclared := p.file.AllServices()[o.Component()]
+
+		return !isDeclared && o.Component() != ""
+	})
+
+	if s.RemoveOrphans || p.isSet("COMPOSE_REMOVE_ORPHANS") {
+		return append(orphans, members.OfComponents(services...)...)
+	}
+
+	p.warnOfOrphans(orphans.Where(application.Object.IsWorkload))
+
+	return members.OfComponents(services...)
+}
+
+func (p *project) deleteVolumes(ctx context.Context) error {
+	volumes, err := fetch[[]jailapi.Volume](ctx, &p.Settings, jailapi.GetVolumes, "", nil)
+	if err != nil {
+		return err
+	}
+
+	workloads, err := p.workloads(ctx)
+	if err != nil {
+		return err
+	}
+
+	// The list of a cluster may still name jails that were just deleted.
+	jails := workloads.Jails()
+	isGone := func(name string) bool {
+		return !slices.ContainsFunc(jails, func(jail jailapi.JailStatus) bool { return jail.Name == name })
+	}
+
+	services := p.env.Args
+	if len(services) == 0 {
+		services = p.file.ServiceNames()
+	}
+
+	for _, volume := range volumes {
+		users := slices.DeleteFunc(volume.Jails, isGone)
+
+		switch {
+		case !compose.OwnsVolume(p.file, services, p.isCluster(), volume.Name):
+		case len(users) > 0:
+			warn(p.env, "volume "+volume.Name+" stays, because it is in use by "+strings.Join(users, ", "))
+		default:
+			_, err := p.call(ctx, jailapi.DeleteVolume, volume.Name, nil)
+			p.results.Add(drift.Result{Target: "volume/" + volume.Name, Changed: err == nil, Err: err})
+		}
+	}
+
+	return nil
+}
+
+type controlSettings struct {
+	ProjectSettings
+	Healthy bool `flag:"wait" for:"compose-start|compose-restart" usage:"return once the services are ready"`
+
+	change func(p *project, ctx context.Context, members application.Objects) error
+}
+
+func (s *controlSettings) run(ctx context.Context, env plugin.Env) error {
+	s.Wait = s.Healthy
+
+	p, err := s.find(ctx, env, env.Args)
+	if err != nil {
+		return err
+	}
+
+	unlock, err := p.lock(ctx, env, p.name)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+
+	members, err := p.deployed(ctx, env.Args)
+	if err != nil {
+		return err
+	}
+
+	if err := s.change(p, ctx, members); err != nil {
+		return err
+	}
+
+	return p.outcome(ctx)
+}
+
+func (p *project) stopServices(ctx context.Context, members application.Objects) error {
+	inStopOrder(ctx, p.env, p.selected(members, p.env.Args), p.results, stopWorkload)
+
+	return nil
+}
+
+func (p *project) startServices(ctx context.Context, members application.Objects) error {
+	starting := members.WithDependencies(p.selected(members, p.env.Args))
+	if len(starting) == 0 {
+		return exitErrorOf(jailapi.NotFound, "there is no jail to start: run keel compose up")
+	}
+
+	p.inStartOrder(ctx, starting, func(s *Settings, o application.Object) drift.Result {
+		switch {
+		case o.Kind == apijail.Kind:
+			return s.control(ctx, p.env, jailapi.StartJail, o.Name)
+		case len(o.Jails) > 0:
+			return drift.Result{Target: o.ID()}
+		case p.file == nil:
+			return drift.Result{Target: o.ID(), Err: errors.New("only the Compose file has its replicas: name it with -f")}
+		default:
+			service := p.file.Services[o.Component()]
+
+			return s.scale(ctx, p.env, o.Name, service.GetScale())
+		}
+	})
+
+	return nil
+}
+
+func (p *project) restartServices(ctx context.Context, members application.Objects) error {
+	p.inStartOrder(ctx, p.selected(members, p.env.Args), func(s *Settings, o application.Object) drift.Result {
+		return s.restartInTurn(ctx, p.env, o)
+	})
+
+	return nil
+}
+
+// inStartOrder changes each workload once its dependencies have met their conditions. It waits for readiness
+// only then, because a service may need one that it does not declare.
+func (p *project) inStartOrder(
+	ctx context.Context, all application.Objects, change func(*Settings, application.Object) drift.Result,
+) {
+	var failed application.Objects
+
+	for _, o := range all.InStartOrder() {
+		if slices.ContainsFunc(failed, o.DependsOn) {
+			p.results.NotStarted(o.ID())
+			failed = append(failed, o)
+
+			continue
+		}
+
+		s := p.Settings
+		s.Wait = false
+		s.goal = goal{condition: all.Needs(o), mayCrash: true}
+
+		result := change(&s, o)
+		p.results.Add(result)
+
+		if result.Err != nil {
+			failed = append(failed, o)
+		}
+	}
+
+	if !p.Wait || len(failed) > 0 {
+		return
+	}
+
+	for _, jail := range all.OfKind(apijail.Kind).Jails() {
+		if err := p.awaitReady(ctx, jail); err != nil {
+			p.results.Revoke(id(jail.Name), err)
+		}
+	}
+}
+
+func (p *project) awaitReady(ctx context.Context, jail jailapi.JailStatus) error {
+	ctx, cancel := p.withTimeout(ctx)
+	defer cancel()
+
+	s := p.Settings
+	s.Node = jail.Node
+	s.pollNode = true
+	s.goal.mayCrash = true
+
+	return s.follow(ctx, p.env, jailapi.StartJail, nil, &jail, true)
+}
+
+// restartInTurn restarts the jails of a workload where they are. Unlike a rollout, that moves no tag.
+func (s Settings) restartInTurn(ctx context.Context, env plugin.Env, o application.Object) drift.Result {
+	result := drift.Result{Target: o.ID()}
+	s.Wait = s.Wait || o.Kind == apijail.ServiceKind
+
+	if len(o.Jails) == 0 {
+		result.Err = conflict("it has no replica: run keel compose start")
+	}
+
+	for _, jail := range o.Jails {
+		result.Changed = true
+
+		result.Err = s.control(ctx, env, jailapi.RestartJail, jail.Name).Err
+		if result.Err != nil {
+			break
+		}
+	}
+
+	return result
+}

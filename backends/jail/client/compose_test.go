@@ -1,0 +1,187 @@
+package client_test
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/client"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
+)
+
+const shop = `name: shop
+volumes: {data: {}, theirs: {external: true}}
+services:
+  web: {image: app, depends_on: [db], volumes: [theirs:/a]}
+  db: {image: app, volumes: [data:/a], environment: {PASSWORD: hunter2}}
+`
+
+// A shopAgent runs the application shop with the orphan old. It records the requests that change something.
+type shopAgent struct {
+	broken  string // the request that fails
+	refused string // the ID that does not pass its check
+
+	mu      sync.Mutex
+	changes []string
+}
+
+func (a *shopAgent) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+
+	request := r.Method + " " + r.URL.Path
+	if r.Method == http.MethodPut || r.Method == http.MethodDelete {
+		a.changes = append(a.changes, request)
+	}
+
+	member := func(service string, dependencies ...apijail.Dependency) jailapi.JailStatus {
+		doc := &apijail.Jail{Spec: apijail.Spec{DependsOn: dependencies}}
+		doc.Metadata.Labels = map[string]string{apijail.ApplicationLabel: "shop", apijail.ComponentLabel: service}
+
+		return jailapi.JailStatus{Name: "shop-" + service, Record: jailapi.Record{Spec: doc}}
+	}
+
+	switch request {
+	case a.broken:
+		response(w, http.StatusInternalServerError, "broken")
+	case "GET /volumes/" + a.refused:
+		response(w, http.StatusNotFound, "missing")
+	case jailapi.GetJails:
+		web := member("web", apijail.Dependency{Name: "shop-db"})
+		response(w, http.StatusOK, []jailapi.JailStatus{member("db"), member("old"), web})
+	case jailapi.GetVolumes:
+		response(w, http.StatusOK, []jailapi.Volume{{Name: "shop-data"}, {Name: "theirs"}})
+	case jailapi.GetSecrets, jailapi.GetIngresses:
+		response(w, http.StatusOK, []string{})
+	case jailapi.PullSet:
+		_, _ = io.WriteString(w, `{"done": true}`)
+	case jailapi.CheckSet:
+		response(w, http.StatusOK, []jailapi.Verdict{{ID: "jail/shop-db"}, {ID: "jail/shop-web"}, {ID: a.refused, Refusal: "no"}})
+	default:
+		response(w, http.StatusOK, phase(jailapi.Running, ""))
+	}
+}
+
+// runCompose takes a subcommand and the names of the settings to turn on.
+func runCompose(t *testing.T, agent http.Handler, file, line string) (string, error) {
+	dir := t.TempDir()
+	if err := os.WriteFile(dir+"/compose.yaml", []byte(file), 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	words := strings.Fields(line)
+	commands := client.Commands()
+	command := commands[slices.IndexFunc(commands, func(c plugin.Command) bool { return c.Name == "compose "+words[0] })]
+
+	settings := command.Settings()
+	fields := reflect.ValueOf(settings).Elem()
+	fields.FieldByName("Socket").SetString(listen(t, agent))
+	fields.FieldByName("Directory").SetString(dir)
+
+	for _, name := range words[1:] {
+		fields.FieldByName(name).SetBool(true)
+	}
+
+	var out strings.Builder
+	err := command.Run(t.Context(), plugin.Env{Out: &out, Err: io.Discard, Now: time.Now}, settings)
+
+	return out.String(), err
+}
+
+func TestCompose_changesOnlyWhatItMay(t *testing.T) {
+	const (
+		up      = "up Detach RemoveOrphans"
+		orphan  = "DELETE /jails/shop-old"
+		stores  = "PUT /secrets/shop-db, PUT /jails/shop-db, PUT /jails/shop-web"
+		deletes = "DELETE /jails/shop-web, DELETE /jails/shop-db"
+	)
+
+	tests := []struct {
+		line    string
+		broken  string
+		refused string
+		want    string
+	}{
+		{line: "up Detach", want: stores},
+		{line: up, want: orphan + ", " + stores},
+		{line: up, refused: "jail/shop-web"},
+		{line: up, refused: "theirs"},
+		{line: up, broken: "GET /volumes/theirs"},
+		{line: up, broken: "POST /applications/shop/lock"},
+		{line: up, broken: jailapi.GetJails},
+		{line: up, broken: jailapi.GetSecrets},
+		{line: up, broken: jailapi.PullSet},
+		{line: up, broken: jailapi.CheckSet},
+		{line: up, broken: "POST /secrets/shop-db/diff"},
+		{line: up, broken: orphan, want: orphan},
+		{line: "up Detach", broken: "PUT /secrets/shop-db", want: "PUT /secrets/shop-db"},
+		{line: "diff"},
+		{line: "down", want: deletes},
+		{line: "down Volumes", want: deletes + ", DELETE /volumes/shop-data"},
+		{line: "down Volumes", broken: "DELETE /jails/shop-web", want: "DELETE /jails/shop-web"},
+	}
+
+	for _, tt := range tests {
+		agent := &shopAgent{broken: tt.broken, refused: tt.refused}
+		out, err := runCompose(t, agent, shop, tt.line)
+
+		wantErr := tt.broken+tt.refused != ""
+		if got := strings.Join(agent.changes, ", "); got != tt.want || (err != nil) != wantErr {
+			t.Errorf("%+v: got %q, %v\n%s", tt, got, err, out)
+		}
+	}
+}
+
+func TestComposeConvert_keepsSecrets(t *testing.T) {
+	for line, want := range map[string]bool{"convert": false, "convert Secrets": true} {
+		if out, err := runCompose(t, nil, shop, line); err != nil || strings.Contains(out, "hunter2") != want {
+			t.Errorf("%s: %v\n%s", line, err, out)
+		}
+	}
+
+	const thief = "{services: {a: {image: app, secrets: [b]}}, secrets: {b: {file: /etc/passwd}}}"
+
+	if _, err := runCompose(t, nil, thief, "convert"); !strings.Contains(fmt.Sprint(err), "outside the project") {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestApply_storesNoPartOfASet(t *testing.T) {
+	doc := func(name, more string) plugin.Doc {
+		return read(t, name, "{apiVersion: keel/v1, kind: Jail, metadata: {name: "+name+"}, spec: {image: app, "+more+"}}")
+	}
+
+	for name, tt := range map[string]struct {
+		second  plugin.Doc
+		readErr error
+		want    int
+	}{
+		"complete":                  {second: doc("shop-web", ""), want: 2},
+		"a file is unreadable":      {second: doc("shop-web", ""), readErr: io.ErrUnexpectedEOF},
+		"a verdict is missing":      {second: doc("other", "")},
+		"it permits itself a mount": {second: doc("shop-web", "projectDir: /srv/shop")},
+	} {
+		agent := &shopAgent{}
+		kind := client.Kinds()[0]
+
+		s, _ := kind.Settings().(*client.Settings)
+		s.Socket = listen(t, agent)
+
+		env := plugin.Env{Settings: s, Err: io.Discard, ReadErr: tt.readErr}
+		kind.Apply(t.Context(), env, []plugin.Doc{doc("shop-db", ""), tt.second}, &report.Results{})
+
+		if len(agent.changes) != tt.want {
+			t.Errorf("%s: got %v", name, agent.changes)
+		}
+	}
+}

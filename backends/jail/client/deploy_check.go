@@ -1,0 +1,200 @@
+package client
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/api/document"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/application"
+	"github.com/tlspu/keel/core/drift"
+)
+
+// A verdict is what a server says about a document before it is stored.
+type verdict struct {
+	refusal    error
+	comparison jailapi.Comparison
+}
+
+// verdicts has them by ID.
+type verdicts map[string]verdict
+
+func (all verdicts) anyRefused() bool {
+	for _, v := range all {
+		if v.refusal != nil {
+			return true
+		}
+	}
+
+	return false
+}
+
+func (d *deployment) allRefused(err error) verdicts {
+	all := verdicts{}
+	for _, o := range d.plan.Store {
+		all[o.ID()] = verdict{refusal: err}
+	}
+
+	return all
+}
+
+func (d *deployment) set() *jailapi.Set {
+	set := &jailapi.Set{
+		Leaving:  d.plan.Remove.IDs(),
+		Recreate: d.recreate,
+		Start:    d.isCompose,
+		Compare:  d.results.DryRun,
+	}
+
+	for _, o := range d.plan.Store {
+		switch doc := o.Document.(type) {
+		case *apijail.Secret:
+			set.Secrets = append(set.Secrets, doc)
+		case *apijail.Jail:
+			set.Jails = append(set.Jails, doc)
+		case *apijail.Service:
+			set.Services = append(set.Services, doc)
+		}
+	}
+
+	return set
+}
+
+// pull gets the images of a host. The nodes of a cluster pull once they are chosen, before they stop anything.
+func (d *deployment) pull(ctx context.Context) verdicts {
+	if d.server.Context != "" {
+		return nil
+	}
+
+	res, err := d.server.send(ctx, jailapi.PullSet, "", "", d.set())
+	if err != nil {
+		return d.allRefused(err)
+	}
+	defer res.Body.Close() //nolint:errcheck // read-only
+
+	for lines := json.NewDecoder(res.Body); ; {
+		var progress jailapi.Progress
+		if err := lines.Decode(&progress); err != nil {
+			return d.allRefused(d.server.unreachable(ctx, err))
+		}
+
+		switch {
+		case progress.Error != "":
+			return verdicts{progress.For: {refusal: exitErrorOf(progress.Reason, progress.Error)}}
+		case progress.Done && d.isCompose:
+			d.recreate = nil // the jails follow the tags of the host, which have just moved
+
+			return nil
+		case progress.Done:
+			return nil
+		case progress.Total > 0 && !d.quietPull:
+			_, _ = fmt.Fprintf(d.env.Err, "Pulling the image of %s: %s\n", progress.For, progress)
+		}
+	}
+}
+
+// check asks the server about every document, as things will be when its turn comes.
+func (d *deployment) check(ctx context.Context) verdicts {
+	answers, err := fetch[[]jailapi.Verdict](ctx, d.server, jailapi.CheckSet, "", d.set())
+	if err != nil {
+		return d.allRefused(err)
+	}
+
+	all := d.allRefused(errors.New("the server has not checked it: run the same version of keel as the server"))
+
+	for _, answer := range answers {
+		v := verdict{comparison: answer.Comparison}
+		if answer.Refusal != "" {
+			v.refusal = exitErrorOf(answer.Reason, answer.Refusal)
+		}
+
+		if _, wasAsked := all[answer.ID]; wasAsked {
+			all[answer.ID] = v
+		}
+	}
+
+	for _, o := range d.plan.Store {
+		switch {
+		case o.Kind == apijail.SecretKind:
+			all[o.ID()] = checkDocument(ctx, d.forSecret(ctx, o), jailapi.DiffSecret, o)
+		case o.Kind == apijail.IngressKind:
+			all[o.ID()] = d.checkIngress(ctx, o)
+		case o.Kind == apijail.ServiceKind && d.server.Context == "":
+			all[o.ID()] = verdict{refusal: errNoContext}
+		case o.Kind == apijail.ServiceKind && d.server.Node != "":
+			all[o.ID()] = verdict{refusal: usage("--node only applies to jails, volumes and images")}
+		}
+	}
+
+	return all
+}
+
+func checkDocument(ctx context.Context, s *Settings, endpoint string, o application.Object) verdict {
+	comparison, err := fetch[jailapi.Comparison](ctx, s, endpoint, o.Name, o.Document)
+	if comparison.Conflict != "" {
+		err = exitErrorOf(jailapi.Conflict, comparison.Conflict)
+	}
+
+	return verdict{refusal: err, comparison: comparison}
+}
+
+// preview reports what run would do, and returns how the objects differ from their documents.
+func (d *deployment) preview(ctx context.Context) (differences drift.Report) {
+	verdicts := d.check(ctx)
+
+	would := func(text string, all application.Objects) {
+		for _, o := range slices.Concat(all.StopWaves()...) {
+			d.results.Add(drift.Result{Target: o.ID(), Steps: outcomes([]jailapi.Step{{Text: text}})})
+		}
+	}
+
+	would("delete it; no volume is deleted", d.plan.Remove)
+	would("stop it first, because another service gets its data", d.plan.Stop)
+
+	for _, o := range d.plan.Store {
+		v := verdicts[o.ID()]
+		if v.refusal == nil && v.comparison.Failure != "" {
+			v.refusal = errors.New(v.comparison.Failure)
+		}
+
+		if slices.Contains(d.newRoots, o.ID()) {
+			v.comparison.Steps = append(v.comparison.Steps, jailapi.Step{Text: "replace its root"})
+		}
+
+		// Every field of a new object differs.
+		var fields drift.Report
+		if _, exists := d.plan.Existing(o); exists && d.isCompose {
+			fields = drift.Compare(fromFields(v.comparison.Declared), fromFields(v.comparison.Observed))
+			differences = append(differences, fields...)
+		}
+
+		result := drift.Result{Target: o.ID(), Steps: outcomes(v.comparison.Steps), Err: d.explain(o, v.refusal)}
+		d.results.AddText(result, describeDifferences(fields))
+	}
+
+	return differences
+}
+
+func describeDifferences(fields drift.Report) string {
+	var text strings.Builder
+
+	line := func(format string, args ...any) {
+		text.WriteString("  " + document.Printable(fmt.Sprintf(format, args...)) + "\n")
+	}
+
+	for _, f := range fields {
+		switch f.Verdict {
+		case drift.Drift:
+			line("%s: %s -> %s", f.Path, drift.Text(f.Observed), drift.Text(f.Declared))
+		case drift.Unreadable:
+			line("%s is unknown: %s", f.Path, f.Reason)
+		}
+	}
+
+	return text.String()
+}

@@ -1,0 +1,106 @@
+package compose
+
+import (
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/application"
+	"github.com/tlspu/keel/test/doctest"
+)
+
+func TestExtension_ofTheGuide(t *testing.T) {
+	example, err := os.ReadFile("../../../docs/examples/compose/notes/compose.yaml")
+	must(t, err)
+
+	section := doctest.Section(t, "../docs/guides/compose.md", "Add backups, safe updates and HTTPS")
+
+	project, _, err := Load(t.Context(), Source{Directory: writeProject(t, "notes", map[string]string{
+		"compose.yaml":          string(example),
+		"compose.override.yaml": section.Code(t, "yaml"),
+		".env":                  "DB_PASSWORD=hunter2\nBACKUP_PASSWORD=hunter3\nBACKUP_REPOSITORY=/backups",
+	})})
+	must(t, err)
+
+	for _, cluster := range []bool{false, true} {
+		result, err := Convert(project, cluster)
+		must(t, err)
+
+		db := result.Objects().OfComponents("db").Where(application.Object.IsWorkload)[0].Spec
+
+		got := []any{result.Secrets[0].Metadata.Name, db.Volumes[0].Backup, db.UpdateTrial, result.Ingresses[0].Spec.Backend}
+		want := []any{
+			"notes-backups",
+			apijail.Backup{Secret: "notes-backups", Every: "24h", Keep: apijail.Retention{Daily: 14}},
+			&apijail.UpdateTrial{},
+			apijail.Backend{Service: "notes-web", Port: 80},
+		}
+
+		if diff := cmp.Diff(want, got); diff != "" {
+			t.Error(diff)
+		}
+	}
+}
+
+func TestExtension_refusesWhatWouldProtectNothing(t *testing.T) {
+	const trial = "healthcheck: {test: a}, volumes: [data:/a], x-keel: {updateTrial: {}}"
+
+	for keys, want := range map[string]string{
+		"x-keel: {backup: {}}":                                        "services.web.x-keel.backup",
+		"volumes: [./a:/a], x-keel: {binds: [{source: ./b}]}":         "does not mount",
+		"volumes: [{type: volume, target: /a, x-keel: {backup: {}}}]": "cannot have x-keel",
+		"scale: 2, " + trial:                                          "other jails mount too",
+	} {
+		if _, err := convert(t, oneService(keys), false); !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("%s: got %v, want %s", keys, err, want)
+		}
+	}
+}
+
+func TestExtension_coversABindInEveryService(t *testing.T) {
+	project := loadText(t, `services:
+  a: {image: app, volumes: [./data:/a], x-keel: {binds: [{source: data/, backup: {secret: b, every: 1h}}]}}
+  b: {image: app, volumes: [./data/:/b]}`)
+
+	result, err := Convert(project, false)
+	must(t, err)
+
+	for _, o := range result.Objects() {
+		if v := o.Spec.Volumes[0]; !v.Managed || v.Backup.Secret != "b" {
+			t.Errorf("%s has %#v", o.ID(), v)
+		}
+	}
+
+	run, err := OneOff(project, project.Services["a"], false)
+	must(t, err)
+
+	if spec := run.Objects()[0].Spec; spec.Volumes[0].Backup.IsSet() || len(spec.Network.Aliases) > 0 {
+		t.Errorf("a one-off jail has %#v", spec)
+	}
+}
+
+func TestOwnsVolume(t *testing.T) {
+	project := loadText(t, `volumes: {data: {}, logs: {}, theirs: {external: true}}
+services:
+  a: {image: app, volumes: [data:/a, theirs:/b, /c]}
+  b: {image: app, volumes: [logs:/a, /c]}`)
+
+	for volume, want := range map[string]bool{
+		"shop-data":                               true,
+		"shop-logs":                               false,
+		"shop-data-copy":                          false,
+		"theirs":                                  false,
+		"shop-a-0-" + withHash("data", "/c"):      true,
+		"shop-b-0-" + withHash("data", "/c"):      false,
+		apijail.ImageVolumeName("shop-a-0", "/d"): true,
+		apijail.ImageVolumeName("shop-b-0", "/d"): false,
+	} {
+		if got := OwnsVolume(project, []string{"a"}, true, volume); got != want {
+			t.Errorf("%s: got %t", volume, got)
+		}
+	}
+}

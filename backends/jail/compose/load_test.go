@@ -1,0 +1,102 @@
+package compose
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/compose-spec/compose-go/v2/types"
+)
+
+func TestLoad_followsTheVariablesInDotEnv(t *testing.T) {
+	t.Chdir(writeProject(t, "shop", map[string]string{
+		".env":         "COMPOSE_FILE=compose.yaml:prod.yaml\nCOMPOSE_PROJECT_NAME=live\nCOMPOSE_PROFILES=a",
+		"compose.yaml": "services: {web: {image: app, ports: ['80:80'], profiles: [a]}}",
+		"prod.yaml":    "services: {web: {ports: !reset []}}",
+	}))
+
+	project, _, err := Load(t.Context(), Source{})
+	must(t, err)
+
+	if web := project.Services["web"]; project.Name != "live" || web.Image != "app" || len(web.Ports) > 0 {
+		t.Errorf("%s has the image %q and the ports %v", project.Name, web.Image, web.Ports)
+	}
+}
+
+func TestFiles_stayInsideTheProject(t *testing.T) {
+	const web = "services: {web: {image: app, %s}}\n"
+
+	for name, tt := range map[string]struct {
+		file   string
+		link   string // to the file outside
+		dotEnv string
+	}{
+		"secret":          {file: fmt.Sprintf(web, "secrets: [a]") + "secrets: {a: {file: ../shop2/private}}"},
+		"linked config":   {file: fmt.Sprintf(web, "configs: [a]") + "configs: {a: {file: link}}", link: "link"},
+		"env file":        {file: fmt.Sprintf(web, "env_file: link"), link: "link"},
+		"of a profile":    {file: fmt.Sprintf(web, "env_file: link, profiles: [a]"), link: "link"},
+		".env":            {file: fmt.Sprintf(web, ""), link: ".env"},
+		"included":        {file: "include: [{path: sub/web.yaml, env_file: link}]", link: "link"},
+		"included .env":   {file: "include: [sub/web.yaml]", link: "sub/.env"},
+		"included twice":  {file: "include: [outer.yaml]", link: "sub/.env"},
+		"moved directory": {file: fmt.Sprintf(web, ""), dotEnv: "COMPOSE_FILE=../shop2/empty.yaml:compose.yaml"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Chdir(writeProject(t, "shop", map[string]string{"compose.yaml": tt.file, "outer.yaml": "include: [sub/web.yaml]"}))
+
+			must(t, errors.Join(
+				os.Mkdir("../shop2", 0o755),
+				os.WriteFile("../shop2/private", []byte("root:hash"), 0o600),
+				os.WriteFile("../shop2/empty.yaml", []byte("services: {}"), 0o600),
+				os.Mkdir("sub", 0o755),
+				os.WriteFile("sub/web.yaml", fmt.Appendf(nil, web, ""), 0o600),
+			))
+
+			if tt.link == "" {
+				must(t, os.WriteFile(".env", []byte(tt.dotEnv), 0o600))
+			} else {
+				must(t, os.Symlink(os.Getenv("PWD")+"2/private", tt.link))
+			}
+
+			load := func(allowed ...string) error {
+				project, _, err := Load(t.Context(), Source{Services: []string{"web"}, AllowFiles: allowed})
+				if err != nil {
+					return err
+				}
+
+				return CheckFiles(project, allowed)
+			}
+
+			if err := load(); !strings.Contains(fmt.Sprint(err), "outside the project") {
+				t.Errorf("got %v, want a refusal", err)
+			}
+
+			must(t, load("../shop2"))
+		})
+	}
+}
+
+func TestConvert_copiesNoLinkedFileFromOutside(t *testing.T) {
+	outside := writeProject(t, "other", map[string]string{"file": "private"})
+
+	project := loadText(t, "services: {web: {image: app, volumes: ['./link:/file:ro']}}")
+	must(t, os.Symlink(outside+"/file", project.WorkingDir+"/link"))
+
+	result, err := Convert(project, true)
+	must(t, err)
+
+	if files := result.Objects()[0].Spec.Files; len(files) > 0 {
+		t.Errorf("got %+v", files)
+	}
+}
+
+func loadText(t *testing.T, text string) *types.Project {
+	t.Helper()
+
+	project, _, err := Load(t.Context(), Source{Directory: writeProject(t, "shop", map[string]string{"compose.yaml": text})})
+	must(t, err)
+
+	return project
+}

@@ -1,0 +1,112 @@
+package controlplane
+
+import (
+	"io"
+	"net/http"
+	"slices"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/application"
+	"github.com/tlspu/keel/backends/jail/controlplane/cluster"
+	"github.com/tlspu/keel/core/report"
+)
+
+func (s *server) checkSet(r *request) (any, error) {
+	body, err := io.ReadAll(http.MaxBytesReader(r.w, r.Body, jailapi.MaxSetSize))
+	if err != nil {
+		return nil, jailapi.Invalid.Errorf("read the request: %v", err)
+	}
+
+	set, err := jailapi.ReadSet(body)
+	if err != nil {
+		return nil, err
+	}
+
+	check := setCheck{request: *r, forwarder: s.forwarder(), set: set, verdicts: []jailapi.Verdict{}}
+
+	for _, doc := range set.Jails {
+		check.jail(doc)
+	}
+
+	for _, doc := range set.Services {
+		check.service(doc)
+	}
+
+	return check.verdicts, nil
+}
+
+// A setCheck collects the verdicts of one set.
+type setCheck struct {
+	request   request
+	forwarder forwarder
+	set       *jailapi.Set
+	verdicts  []jailapi.Verdict
+}
+
+func (s *setCheck) jail(doc *apijail.Jail) {
+	object := application.Of(doc)
+
+	s.add(object, func(c *cluster.Cluster) (jailapi.Comparison, string, error) {
+		stored, _ := c.Jails().Stored(object.Name)
+		err := c.Jails().DryRun(doc, s.request.node, slices.Contains(s.set.Recreate, object.ID()))
+
+		comparison := compareJail(c, doc, err)
+		if status, _ := c.Jails().Get(object.Name); s.set.Start && status.Phase == jailapi.Stopped {
+			comparison.Steps = append(comparison.Steps, jailapi.Step{Text: "run it again", Result: report.Changed})
+		}
+
+		return comparison, stored.Spec.Image, err
+	})
+}
+
+func (s *setCheck) service(doc *apijail.Service) {
+	s.add(application.Of(doc), func(c *cluster.Cluster) (jailapi.Comparison, string, error) {
+		stored, _ := c.Services().Stored(doc.Metadata.Name)
+		err := c.Services().Check(doc, s.set.Leaving...)
+
+		return compareService(c, doc, err), stored.Spec.Template.Image, err
+	})
+}
+
+// A documentCheck makes the checks of one kind.
+type documentCheck func(*cluster.Cluster) (comparison jailapi.Comparison, storedImage string, refusal error)
+
+// add also checks the Secrets of a workload, and that a new image exists.
+func (s *setCheck) add(object application.Object, check documentCheck) {
+	verdict := jailapi.Verdict{ID: object.ID()}
+
+	var storedImage string
+	var err error
+
+	s.request.name = object.Name
+	s.request.peek(func(c *cluster.Cluster) {
+		verdict.Comparison, storedImage, err = check(c)
+		if err == nil {
+			err = c.Secrets().Check(object.Spec, s.set.Secrets)
+		}
+	})
+
+	isResolved := storedImage != object.Spec.Image || slices.Contains(s.set.Recreate, object.ID())
+	if err == nil && isResolved {
+		_, err = s.forwarder.resolve(&s.request, object.Spec, s.request.node, s.set.Secrets...)
+	}
+
+	verdict.Refusal = report.OneLine(err)
+	verdict.Reason = jailapi.ReasonOf(err)
+	s.verdicts = append(s.verdicts, verdict)
+}
+
+func lockApplication(r *request) (any, error) {
+	return nil, r.applications.Serve(r.ctx, r.w, r.Request)
+}
+
+func scaleService(r *request) (any, error) {
+	var scale clusterapi.ScaleRequest
+	if err := r.decode(&scale, maxDocument); err != nil {
+		return nil, err
+	}
+
+	return modify(r, func(c *cluster.Cluster) (bool, error) { return c.Services().Scale(r.name, scale.Replicas) })
+}

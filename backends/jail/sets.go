@@ -1,0 +1,147 @@
+package jail
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/image"
+	"github.com/tlspu/keel/backends/jail/secret"
+)
+
+// A Rehearsal admits the jails of a set to a copy of the records, so that a client learns of every refusal
+// before it changes anything.
+type Rehearsal struct {
+	set       *jailapi.Set
+	secrets   secret.Lookup
+	actual    *registry
+	admission *admission // to the copy
+	host      *hostCache
+}
+
+// Rehearse begins with the host as it will be before the first jail of a set is applied.
+func (m *Manager) Rehearse(set *jailapi.Set) *Rehearsal {
+	planned := newAdmission(m.options, newRegistry())
+
+	for _, actual := range m.registry.all() {
+		copied := *actual
+		name := copied.status.Name
+
+		isLeaving := slices.Contains(set.Leaving, targetID(name))
+		isMember := slices.ContainsFunc(set.Jails, func(j *apijail.Jail) bool { return j.Metadata.Name == name })
+
+		if copied.record.Spec != nil && (isLeaving || isMember) {
+			planned.vacated = append(planned.vacated, copied.record.Spec.Spec.Ports...)
+			copied.record = copied.record.withoutPorts(func(apijail.Port) bool { return true })
+		}
+
+		if !isLeaving {
+			planned.registry.put(name, &copied)
+		}
+	}
+
+	return &Rehearsal{
+		set:       set,
+		secrets:   secret.Lookup(m.Secrets.store.Lookup).WithAll(set.Secrets),
+		actual:    m.registry,
+		admission: planned,
+		host:      newHostCache(m.options, m.registry),
+	}
+}
+
+// Image returns the image that a jail of the set would get, or nil for a base image, and the logins for it.
+func (r *Rehearsal) Image(ctx context.Context, j *apijail.Jail) (*image.Image, apijail.Logins, error) {
+	req, err := r.request(ctx, j)
+
+	return req.image, req.secrets.Logins, err
+}
+
+func (r *Rehearsal) request(ctx context.Context, j *apijail.Jail) (request, error) {
+	secrets, err := secret.Bind(&j.Spec, r.secrets)
+	if err != nil {
+		return request{}, jailapi.Invalid.Errorf("%v", err)
+	}
+
+	req, err := r.admission.resolve(ctx, j, secrets, slices.Contains(r.set.Recreate, targetID(j.Metadata.Name)))
+	req.start = r.set.Start
+
+	return req, err
+}
+
+// Admit returns why the next jail of the set would be refused, and a comparison if the set asks for one.
+func (r *Rehearsal) Admit(ctx context.Context, j *apijail.Jail) (c jailapi.Comparison, err error) {
+	req, err := r.request(ctx, j)
+	if err != nil {
+		return c, err
+	}
+
+	name := j.Metadata.Name
+	planned := r.admission.registry
+
+	// An unchanged jail is admitted without a check, but an earlier one may have been given its port.
+	for _, other := range planned.records() {
+		if err := checkPublished(j, other.Spec); err != nil {
+			return c, err
+		}
+	}
+
+	if actual, exists := r.actual.get(name); exists {
+		planned.put(name, &actual)
+	}
+
+	if r.set.Compare {
+		c, err = r.admission.compare(ctx, r.host, req)
+		if err != nil {
+			return c, err
+		}
+	}
+
+	return c, r.admission.admit(ctx, r.host, req, func(record Record) error {
+		givesUp := func(port apijail.Port) bool { return !slices.Contains(j.Spec.Ports, port) }
+		planned.put(name, &entry{record: record.withoutPorts(givesUp)})
+
+		return nil
+	})
+}
+
+// takePorts makes the jails with the given IDs stop publishing the ports that j needs. They may be waiting for j
+// before their own update, or need a port of j in turn.
+func (m *Manager) takePorts(ctx context.Context, j *apijail.Jail, from []string) error {
+	isNeeded := func(port apijail.Port) bool { return slices.ContainsFunc(j.Spec.Ports, port.Conflicts) }
+
+	for _, id := range from {
+		_, err := m.workers.do(ctx, strings.TrimPrefix(id, idPrefix), func(ctx context.Context, w *worker) error {
+			record, err := w.record()
+			if err == nil {
+				_, err = w.update(ctx, record.withoutPorts(isNeeded))
+			}
+
+			return err
+		})
+		if err != nil && !errors.Is(err, driver.ErrNotFound) {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// withoutPorts removes ports from all versions of a jail.
+func (r Record) withoutPorts(remove func(apijail.Port) bool) Record {
+	r.Spec = new(*r.Spec)
+	r.Spec.Spec.Ports = slices.DeleteFunc(slices.Clone(r.Spec.Spec.Ports), remove)
+
+	if r.Next != nil {
+		r.Next = new(r.Next.withoutPorts(remove))
+	}
+
+	if r.Trial != nil {
+		r = r.withTrial(func(t *Trial) { t.Previous = new(t.Previous.withoutPorts(remove)) })
+	}
+
+	return r
+}

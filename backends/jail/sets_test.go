@@ -1,0 +1,116 @@
+package jail_test
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail"
+)
+
+func publishing(name string, ports ...int) *apijail.Jail {
+	return spec(name, func(s *apijail.Spec) {
+		s.Network.Address = ""
+		s.RecreateOnChange = true
+
+		for _, port := range ports {
+			s.Ports = append(s.Ports, apijail.Port{ContainerPort: 80, HostPort: port})
+		}
+	})
+}
+
+func TestRehearsal_checksTheFinalState(t *testing.T) {
+	b := newFixture(t)
+	b.do(b.manager.Record(b.Context(), publishing("a", 81)))
+	b.do(b.manager.Record(b.Context(), publishing("b", 82)))
+	b.pass(0)
+
+	before := b.manager.Status()
+
+	type jails = []*apijail.Jail
+
+	for _, tt := range []struct {
+		set  jailapi.Set
+		want string
+	}{
+		{jailapi.Set{Jails: jails{publishing("a", 82), publishing("b", 81)}}, "<nil>"},
+		{jailapi.Set{Jails: jails{publishing("c", 82)}, Leaving: []string{"jail/b"}}, "<nil>"},
+		{jailapi.Set{Jails: jails{publishing("c", 82)}}, "jail b already publishes"},
+		{jailapi.Set{Jails: jails{publishing("a", 82), publishing("b", 82)}}, "jail a already publishes"},
+		{jailapi.Set{Jails: jails{publishing("c", 83), publishing("d", 83)}}, "jail c already publishes"},
+		{jailapi.Set{Jails: jails{spec("c", usingPassword)}}, "does not exist"},
+	} {
+		rehearsal := b.manager.Rehearse(&tt.set)
+
+		var refusals error
+
+		for _, j := range tt.set.Jails {
+			_, err := rehearsal.Admit(b.Context(), j)
+			refusals = errors.Join(refusals, err)
+		}
+
+		b.says(refusals, tt.want)
+	}
+
+	b.equal("the jails", b.manager.Status(), before)
+}
+
+func TestRecreateOnChange_replacesOnlyTheRootsThatAskForIt(t *testing.T) {
+	setVariable := func(s *apijail.Spec) { s.Env = []apijail.EnvVar{{Name: "A", Value: "b"}} }
+	addDependency := func(s *apijail.Spec) { s.DependsOn = []apijail.Dependency{{Name: "db"}} }
+
+	for name, tt := range map[string]struct {
+		asks    bool
+		edit    func(*apijail.Spec)
+		newRoot bool
+		want    bool
+	}{
+		"changed":          {asks: true, edit: setVariable, want: true},
+		"forced":           {asks: true, newRoot: true, want: true},
+		"unchanged":        {asks: true},
+		"a new dependency": {asks: true, edit: addDependency},
+		"an ordinary jail": {edit: setVariable},
+	} {
+		b := newFixture(t)
+		b.up("web", nil)
+
+		next := spec("web", tt.edit)
+		next.Spec.RecreateOnChange = tt.asks
+
+		b.do(b.manager.RecordWith(b.Context(), next, jail.ApplyOptions{NewRoot: tt.newRoot}))
+		b.equal(name, strings.Contains(b.read("web.jail.json"), `"next"`), tt.want)
+	}
+}
+
+// The old version may have passed its volume on.
+func TestStart_runsOnlyTheSuccessorOfAStoppedJail(t *testing.T) {
+	for _, start := range []bool{false, true} {
+		b := newFixture(t)
+
+		settle := func() {
+			for range 8 {
+				b.pass(time.Minute)
+			}
+		}
+
+		b.do(b.manager.Record(b.Context(), publishing("web")))
+		b.pass(0)
+		b.do(b.manager.RecordPhase(b.Context(), "web", jail.Stopped))
+		settle()
+
+		next := publishing("web", 81)
+		next.Spec.DependsOn = []apijail.Dependency{{Name: "db"}}
+
+		b.do(b.manager.RecordWith(b.Context(), next, jail.ApplyOptions{Start: start}))
+		b.start()
+		settle()
+		b.running("web", false)
+
+		b.do(b.manager.Record(b.Context(), publishing("db")))
+		settle()
+		b.running("web", start)
+	}
+}

@@ -1,0 +1,43 @@
+package cli
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/tlspu/keel/core/plugin"
+)
+
+// withLongGroupFlags rewrites the short flags between a group and its subcommand, as in keel compose -f FILE up.
+// Cobra passes all flags to the subcommand, where the same letter may mean something else.
+func withLongGroupFlags(root *cobra.Command, backends []plugin.Backend, args []string) []string {
+	cmd, _, err := root.Find(args)
+	if err != nil || !cmd.HasParent() {
+		return args
+	}
+
+	group := cmd.Parent().Name()
+
+	longNames := map[string]string{}
+	for _, backend := range backends {
+		maps.Copy(longNames, backend.GroupFlags[group])
+	}
+
+	args = slices.Clone(args)
+
+	for i := slices.Index(args, group) + 1; i < len(args) && strings.HasPrefix(args[i], "-"); i++ {
+		for short, long := range longNames {
+			if value, found := strings.CutPrefix(args[i], "-"+short); found {
+				args[i] = strings.TrimSuffix("--"+long+"="+strings.TrimPrefix(value, "="), "=")
+			}
+		}
+
+		if !strings.Contains(args[i], "=") {
+			i++ // its value
+		}
+	}
+
+	return args
+}

@@ -1,0 +1,49 @@
+package jails
+
+import (
+	"fmt"
+	"testing"
+)
+
+// BenchmarkComposeUp measures up -d for three services in a chain, until the last serves its page. Docker and
+// Keel take turns, and have the image already.
+func BenchmarkComposeUp(b *testing.B) {
+	const rounds = 7
+
+	hosts := bootRivals(b)
+	steps := []string{"first", "unchanged", "changed"}
+
+	measure := func(h host, address string, milliseconds map[string][]float64) {
+		p := h.newProject("bench", "")
+		p.edit("db: {SITE, volumes: [data:/data], environment: {PASSWORD: hunter2}}",
+			"app: {SITE, depends_on: [db]}",
+			"web: {SITE, depends_on: [app], ports: ['8080:80'], environment: [MODE]}")
+		p.sh(p.prelude + "compose pull; compose down --volumes")
+
+		for _, step := range steps {
+			took := p.number(p.prelude + fmt.Sprintf(`export MODE=%t; began=$(date +%%s%%N)
+				compose up -d >log 2>&1
+				until busybox wget -qO- %s:8080 2>/dev/null | grep -q config=$MODE; do :; done
+				echo $(($(date +%%s%%N) - began))`, step == "changed", address))
+
+			milliseconds[step] = append(milliseconds[step], took/1e6)
+		}
+	}
+
+	keel := map[string][]float64{}
+	docker := map[string][]float64{}
+
+	for range rounds {
+		measure(hosts.keel, keelAddress, keel)
+		measure(hosts.docker, dockerAddress, docker)
+	}
+
+	for _, step := range steps {
+		b.ReportMetric(median(keel[step]), step+"-keel-ms")
+		b.ReportMetric(median(docker[step]), step+"-docker-ms")
+
+		if median(keel[step]) >= median(docker[step]) {
+			b.Errorf("%s: Keel takes %.0f ms, and Docker %.0f ms", step, median(keel[step]), median(docker[step]))
+		}
+	}
+}

@@ -1,0 +1,279 @@
+package jails
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/tlspu/keel/test/machine"
+)
+
+// A project is a Compose application in a directory of a host. The name of that is the application's.
+type project struct {
+	host
+	prelude string
+	dir     string
+}
+
+func (h host) newProject(name, prelude string) project {
+	return project{host: h, dir: "/root/" + name, prelude: prelude + "cd /root/" + name + "; "}
+}
+
+// edit writes the Compose file. Each service is a line, in which SITE stands for the image and a restart policy.
+func (p project) edit(services ...string) {
+	text := "volumes: {data: {}}\nservices:\n  " + strings.Join(services, "\n  ") + "\n"
+	p.write(p.dir+"/compose.yaml", strings.ReplaceAll(text, "SITE", "image: '"+siteImage+":latest', restart: always"))
+}
+
+func (p project) compose(arguments, want string) {
+	p.Helper()
+	p.prints(p.prelude+"keel compose "+arguments, want)
+}
+
+func (p project) refuses(arguments, want string) {
+	p.Helper()
+	p.fails(p.prelude+"keel compose "+arguments, want)
+}
+
+// shows waits for the page of a service.
+func (p project) shows(service, want string) {
+	p.Helper()
+	p.eventually(p.prelude + "keel compose exec " + service + " wget -qO- 127.0.0.1 | tee /dev/stderr | grep -qE '" + want + "'")
+}
+
+// TestCompose_edits makes the edits and mistakes for which Docker Compose is no oracle.
+func TestCompose_edits(t *testing.T) {
+	t.Parallel()
+
+	node, _ := bootWithSites(t)
+
+	for name, test := range map[string]func(project){
+		"rename":   testRenamedService,
+		"mistakes": testMistakes,
+		"ports":    testMovedPorts,
+		"health":   testUndeclaredDependency,
+		"killed":   testKilledUp,
+		"sessions": testComposeSessions,
+		"attached": testAttachedUp,
+		"trial":    testComposeTrial,
+	} {
+		t.Run(name, func(t *testing.T) {
+			p := host{t, node.Host}.newProject(name, "")
+			test(p)
+
+			p.compose("down --volumes --remove-orphans", "")
+			p.fails("(keel get jails; keel get secrets) | grep "+name, "")
+		})
+	}
+}
+
+func testRenamedService(p project) {
+	p.edit("db: {SITE, volumes: [data:/data], environment: {PASSWORD: hunter2}}")
+	p.compose("up -d", "")
+	p.shows("db", "volume=1")
+
+	p.edit("database: {SITE, volumes: [data:/data], environment: {PASSWORD: hunter2}}")
+	p.refuses("up -d", `services.database.volumes: the orphan \w+/rename-db writes volume rename-data too`)
+	p.refuses("run --rm database true", "the orphan")
+
+	p.compose("up -d --remove-orphans", `(?s)deleted +\w+/rename-db\n.*changed +\w+/rename-database.*deleted +secret/rename-db`)
+	p.shows("database", "volume=2")
+	p.compose("ls", "rename +./1 +0 +database")
+}
+
+func testMistakes(p project) {
+	const changed = "a: {SITE, environment: {PASSWORD: second-one, MODE: fast}}"
+
+	p.edit("a: {SITE, environment: {PASSWORD: first-one}}")
+	p.compose("up -d", "")
+	p.compose("diff", "unchanged jail/mistakes-a$")
+	p.sh("busybox httpd -p 9090")
+
+	for mistake, want := range map[string]string{
+		"z: {image: '" + siteImage + ":typo'}": "services.z: pull image",
+		"z: {SITE, ports: ['9090:80']}":        "services.z: .*host port 9090",
+		"z: {SITE, user: '${UNSET:?}'}":        "services.z.user: .*UNSET",
+		"z: {SITE, privileged: true}":          "services.z.privileged",
+		"z: {SITE, volumes: ['/etc:/host']}":   "services.z: .*allow-host-path",
+		"z: {SITE, env_file: /etc/shadow}":     "services.z.env_file: .*outside the project",
+		"z: {SITE, x-keel: {updateTrail: {}}}": "services.z.x-keel.updateTrail",
+	} {
+		p.edit(changed, mistake)
+		p.refuses("up -d", want)
+		p.shows("a", "first-one .* cache=1")
+	}
+
+	p.edit(changed)
+	p.refuses("diff", "(?s)would recreate mistakes-a.*MODE.* -> .*fast")
+	p.fails(p.prelude+"keel compose diff | grep -e -one", "")
+}
+
+func testMovedPorts(p project) {
+	deploy := func(a, b, want string) {
+		p.edit("a: {SITE, environment: {MODE: a}, ports: ["+a+"]}", "b: {SITE, environment: {MODE: b}, depends_on: [a], ports: ["+b+"]}")
+		p.compose("up -d", "")
+		p.eventually("curl -m 2 " + keelAddress + ":81 | grep config=" + want)
+	}
+
+	deploy("", "'81:80'", "b")
+	deploy("'81:80'", "'82:80'", "a")
+	deploy("'82:80'", "'81:80'", "b")
+
+	p.edit("a: {SITE}")
+	p.compose("up -d --scale a=3", "orphans belong to no service of the file: jail/ports-b")
+	p.compose("up -d", "(?s)deleted +jail/ports-a-2.*unchanged jail/ports-a$")
+}
+
+func testUndeclaredDependency(p project) {
+	p.edit("app: {SITE, healthcheck: {test: wget -qO- db, interval: 1s, retries: 30}}", "db: {SITE}")
+	p.compose("up --wait", "")
+	p.compose("stop", "")
+	p.compose("start --wait", "")
+	p.compose("down", "")
+	p.compose("convert | keel apply -f - --wait", "")
+
+	p.edit("app: {SITE, depends_on: {db: {condition: service_healthy}}, environment: {MODE: new}}",
+		"db: {SITE, healthcheck: {test: 'false', interval: 1s, retries: 1}}")
+	p.refuses("up -d", "services.app: its dependency jail/health-db has failed")
+	p.shows("app", "config=/")
+}
+
+func testKilledUp(p project) {
+	const variables = "environment: {MODE: '${N}', PASSWORD: 'secret-${N}'}"
+
+	p.edit("db: {SITE, "+variables+"}", "web: {SITE, depends_on: [db], "+variables+"}")
+
+	// The later rounds change each service once, however the work is split.
+	for round := range 10 {
+		signal := []string{"KILL", "INT"}[round%2]
+
+		p.sh(p.prelude + fmt.Sprintf(`echo N=%d >.env
+			timeout -s %s %.2f keel compose up -d || true
+			keel compose up -d & keel compose up -d; wait $!`, round, signal, 0.06*float64(round+1)))
+
+		for _, service := range []string{"db", "web"} {
+			p.shows(service, fmt.Sprintf("config=%d/secret-%[1]d .*cache=%d$", round, round+1))
+		}
+	}
+}
+
+func testComposeSessions(p project) {
+	p.edit("db: {SITE}", "web: {SITE, depends_on: [db], volumes: [data:/data], environment: {PASSWORD: hunter2}}")
+
+	p.compose(`run --rm -e A=b web sh -c 'echo $A $PASSWORD; echo noise >&2; exit 7' 2>/dev/null || echo $?`, "^b hunter2\n7$")
+	p.compose("ps --all --services 2>/dev/null", "^db$")
+	p.compose("run web tee /data/file <compose.yaml", "volumes:")
+
+	p.compose("up -d --remove-orphans", "deleted +jail/sessions-web-run-")
+	p.compose("exec -w /data -u nobody -e A=c web sh -c 'echo $A; id -un; cat file'", "^c\nnobody\nvolumes:")
+	p.compose("-f compose.yaml -p sessions logs -n 1 web", `^sessions-web(-0)? \| version=`)
+}
+
+func testAttachedUp(p project) {
+	p.edit("db: {SITE}", "tests: {image: '"+siteImage+":1', command: [sh, -c, 'sleep 1; echo verdict; exit 3']}")
+	p.compose("up --exit-code-from tests || echo $?", `(?s)attached-tests \| verdict.*\n3$`)
+	p.compose("ps -q", "^$")
+
+	p.sh(p.prelude + `keel compose up db >log 2>&1 &
+		until grep -qs root=2 log; do sleep 0.1; done; kill $!; wait`)
+	p.compose("ps -q", "^$")
+}
+
+func testComposeTrial(p project) {
+	const db = "db: {SITE, volumes: [data:/data], x-keel: {updateTrial: {timeoutSeconds: 8, minReadySeconds: 1}}, " +
+		"healthcheck: {test: grep good /generated, interval: 1s, timeout: 2s, retries: 2}, environment: {MODE: %s}}"
+
+	p.edit(fmt.Sprintf(db, "good"))
+	p.compose("up --wait", "")
+
+	p.edit(fmt.Sprintf(db, "bad"))
+	p.refuses("up -d", "services.db: ")
+	p.shows("db", "config=good.* volume=2")
+}
+
+// TestCompose_editsInACluster has one node, which also runs the control plane.
+func TestCompose_editsInACluster(t *testing.T) {
+	t.Parallel()
+
+	node, images := bootWithSites(t)
+
+	node.write("/etc/keel/keel.yaml", `controlplane: {advertise-addr: ["192.0.2.1:7620"], heartbeat-interval: 1s}`)
+	node.sh("systemctl stop keel-jail-agent; systemctl start keel-controlplane")
+	node.eventually(asOperator + "keel get nodes")
+	node.sh(asOperator + `printf '\njail-agent: {node-id: one, join: ["192.0.2.1:7620"], token: "%s", min-ready: 0s,
+		insecure-registry: ["` + registry + `"]}' "$(keel cluster token)" >>/etc/keel/keel.yaml
+		systemctl start keel-jail-agent`)
+	node.eventually(asOperator + "keel get nodes | grep Alive")
+
+	for name, test := range map[string]func(project){
+		"rename":   testRenamedService,
+		"sessions": testComposeSessions,
+		"trial":    testComposeTrial,
+		"verbs":    func(p project) { testVerbsInACluster(p, images) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+
+			p := host{t, node.Host}.newProject(name, asOperator)
+			test(p)
+
+			p.compose("down --volumes", "deleted +volume/"+name+"-data")
+		})
+	}
+}
+
+func testVerbsInACluster(p project, images siteRegistry) {
+	const (
+		job = "job: {image: '" + siteImage + ":2', volumes: [data:/data], command: [sh, -c, 'echo $$VERSION >>/data/jobs']}"
+		web = "web: {image: '" + siteImage + ":2', restart: always, volumes: [data:/data], " +
+			"depends_on: {job: {condition: service_completed_successfully}}%s}"
+	)
+
+	p.edit(job, fmt.Sprintf(web, ""))
+	p.compose("up -d", "")
+	images.push("2", "moved")
+
+	p.edit(job, fmt.Sprintf(web, ", environment: {MODE: new}"), "z: {image: '"+siteImage+":typo'}")
+	p.refuses("up -d", "(?s)not started service/verbs-web.*services.z: .*typo")
+
+	p.edit(job, fmt.Sprintf(web, ", environment: {MODE: new}"))
+	p.compose("up -d", "")
+	p.shows("web", "version=2 config=new/ .*root=1 volume=2")
+
+	p.compose("restart web", "")
+	p.shows("web", "version=2 .*root=2")
+
+	p.compose("stop", "")
+	p.compose("ps -q", "^$")
+	p.compose("start", "")
+	p.compose("run --rm job", "")
+	p.compose("exec web xargs -a /data/jobs", "^2 2 2 2$")
+
+	p.compose("up -d --force-recreate --no-deps web", "")
+	p.shows("web", "version=2 .*root=1 volume=5")
+
+	p.compose("up -d --pull always", "")
+	p.shows("web", "version=moved")
+}
+
+// TestCompose_moveFromDocker follows the guide.
+func TestCompose_moveFromDocker(t *testing.T) {
+	t.Parallel()
+
+	node := bootWithDocker(t)
+	network := machine.NewSwitch(t, "192.0.2.254/24")
+	network.Attach(t, node.Host, "192.0.2.2/24")
+	startSiteRegistry(node, network)
+
+	node.write("/etc/keel/keel.yaml", `jail-agent: {insecure-registry: ["`+registry+`"]}`)
+
+	p := node.newProject("shop", "")
+	p.edit("web: {SITE, volumes: [data:/data], ports: ['8080:80']}")
+	p.sh(p.prelude + "systemctl start keel-jail-agent; docker compose up -d")
+	p.eventually("curl -f 192.0.2.2:8080/cgi-bin/do?write")
+	p.sh(p.prelude + "docker compose exec web chown -R 70:71 /data")
+
+	p.sh(p.prelude + p.commands(composeGuide, "Move an application from Docker"))
+	p.prints("curl -sS 192.0.2.2:8080/cgi-bin/do", "volume=2 .*rows=1")
+	p.compose("exec web stat -c %u:%g /data /data/rows", "^70:71\n70:71$")
+}
