@@ -55,4 +55,6 @@ func TestRecipe_sshHardeningLocksNobodyOut(t *testing.T) {
 	h.expect(applyRecipe, 0)
 	expectRoot("ops")
 	h.expect(applyRecipe, 0, "unchanged")
+
+	h.expect("sed -i '1i PasswordAuthentication yes' /etc/ssh/sshd_config; ! keel diff -f /root/recipe.yaml", 0, "a line above the block")
 }

@@ -646,3 +646,17 @@ func TestSeal_anotherScriptHasNotRun(t *testing.T) {
 		}
 	}
 }
+
+func TestPreviewOf_withholdsTheArgumentsOfASensitiveNodeConfig(t *testing.T) {
+	for _, withheld := range []bool{false, true} {
+		f := newFixture(t)
+		f.spec.WithholdOutput = withheld
+
+		var p Preview
+		p.addCommand(&Restoration{Object: f.object()}, []string{"login", "swordfish"})
+
+		if strings.Contains(p.Actions[0], "swordfish") == withheld {
+			t.Errorf("withheld: %t; got %q", withheld, p.Actions)
+		}
+	}
+}

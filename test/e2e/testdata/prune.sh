@@ -162,8 +162,7 @@ secret() {
 }
 
 key() {
-	ssh-keygen -q -t ed25519 -N '' -f "$1"
-	cat "$1.pub"
+	printf 'ssh-ed25519 %s\n' "$(printf '\0\0\0\13ssh-ed25519\0\0\0 %32s' "$1" | base64)" | tee "$1.pub"
 }
 
 access() {
