@@ -94,6 +94,37 @@ func (f Format) Source(text []byte, key Key) (source string, ok bool) {
 	return f.Spell(value), ok
 }
 
+// Comparable returns a value from ParseValue such that its Literal has all digits of a decimal fraction:
+// version 1.30 is not 1.3.
+func Comparable(value any) any {
+	if s, ok := value.(spelled); ok && isFraction(s.value) {
+		return verbatim(s.text)
+	}
+
+	return value
+}
+
+// Comparable does the same for the value that a text has for a key.
+func (f Format) Comparable(text []byte, key Key, value any) any {
+	if !isFraction(value) {
+		return value
+	}
+
+	source, _ := f.Source(text, key)
+	digits, _, _ := strings.Cut(source, "#")
+
+	if written, err := ParseValue(digits); err == nil && Literal(written) == Literal(value) {
+		return Comparable(written)
+	}
+
+	return value
+}
+
+func isFraction(value any) bool {
+	_, is := value.(float64)
+	return is
+}
+
 // SetSource returns a text in which a key has a value from Source. It fails unless the result has the given
 // Literal there, and all other keys as they were.
 func (f Format) SetSource(text []byte, key Key, source, literal string) ([]byte, error) {

@@ -96,7 +96,9 @@ func (f Format) Set(text []byte, key Key, value any) ([]byte, error) {
 	}
 
 	old, exists, err := table.editable(key)
-	if err != nil || (exists && Literal(old) == Literal(value)) {
+
+	isSet := exists && Literal(f.Comparable(text, key, old)) == Literal(Comparable(value))
+	if err != nil || isSet {
 		return text, err
 	}
 

@@ -195,7 +195,7 @@ func (Keys) Observe(ctx context.Context, req handler.Request) (declared, observe
 	for _, one := range s.list {
 		var found any
 		if value, exists := content.Get(one.key); exists {
-			found = seen.literal(value)
+			found = seen.literal(s.format.Comparable(edit.content, one.key, value))
 		}
 		if readErr != nil {
 			found = drift.UnknownFrom(cmp.Or(editErr, readErr))
@@ -229,7 +229,7 @@ func (o *observation) literal(value any) any {
 func (o *observation) setting(s setting, found any) {
 	var declared any
 	if s.value != nil {
-		declared = o.literal(s.value)
+		declared = o.literal(structured.Comparable(s.value))
 	}
 
 	o.field(s.key.String(), declared, found)

@@ -193,3 +193,19 @@ func TestSymbolicMode(t *testing.T) {
 		}
 	}
 }
+
+func TestKeys_aVersionHasAllItsDigits(t *testing.T) {
+	for file, layout := range map[string]string{"/a.yaml": "v: %s # go\n", "/a.toml": "v = %s\n", "/a.json": `{"v": %s}`} {
+		root := t.TempDir()
+		contract.Files(file, fmt.Sprintf(layout, "1.3"))(t, root)
+
+		for _, version := range []string{"1.30", "1.3"} {
+			spec := handler.Spec{Handler: Keys{}, Params: map[string]string{"path": file, "set": "v = " + version}}
+			res := drift.Ensure(t.Context(), handler.NewHost(root, contract.Open(t, root), nil).Target(spec), drift.Options{})
+
+			if got, _ := os.ReadFile(root + file); res.Err != nil || string(got) != fmt.Sprintf(layout, version) {
+				t.Errorf("%s: got %q, %v", version, got, res.Err)
+			}
+		}
+	}
+}

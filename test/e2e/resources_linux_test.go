@@ -39,7 +39,9 @@ func TestPrune_onAHost(t *testing.T) {
 	install := func(root string) error { return os.CopyFS(root+"/usr/local/bin", os.DirFS(keel(t))) }
 	h := machine.Boot(t, machine.Options{Prepare: install})
 
-	scenarios := []string{"accounts", "packages", "running_system", "rollback", "secret", "access", "renamed_unit", "hostile"}
+	scenarios := []string{
+		"accounts", "packages", "running_system", "rollback", "secret", "access", "renamed_unit", "hostile", "moved",
+	}
 
 	for _, scenario := range scenarios {
 		t.Run(scenario, func(t *testing.T) {

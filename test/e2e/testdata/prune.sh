@@ -233,6 +233,29 @@ hostile() {
 	test -z "$(find /srv/tree ! -user root)"
 }
 
+moved() {
+	user='{type: user, params: {name: kim, groups: adm}}'
+	other='{type: file, params: {path: /etc/other, content: x}}'
+
+	nodeconfig from "prune: true, resources: [$other, $user]"
+	nodeconfig to "prune: true, resources: [$other]"
+	apply from
+	apply to
+	usermod -p hash kim
+
+	nodeconfig from "prune: true, resources: [$other]"
+	nodeconfig to "prune: true, resources: [$other, $user]"
+	apply from 2>&1 | grep 'its password is lost'
+	apply to
+	apply from
+	getent shadow kim | grep :hash:
+	test "$(id -Gn kim)" = 'kim adm'
+
+	keel node prune to
+	fails id kim
+	keel diff -f from.yaml | grep 'kept /home/kim'
+}
+
 mkdir "/root/$1"
 cd "/root/$1" || exit
 "$1"
