@@ -255,6 +255,13 @@ type Image struct {
 	Local    string `json:"local,omitempty"`    // if set, nodes cannot pull it and must list this
 }
 
+// A ResolvedImage is a node's answer to jailapi.ResolveImage.
+type ResolvedImage struct {
+	Image
+
+	Volumes []string `json:"volumes,omitempty"` // the paths of VOLUME
+}
+
 // States of a node.
 const (
 	Alive   = "Alive"

@@ -52,6 +52,8 @@ type Verdict struct {
 	Refusal    string     `json:"refusal,omitempty" yaml:"refusal,omitempty"`
 	Reason     Reason     `json:"reason,omitempty" yaml:"reason,omitempty"`
 	Comparison Comparison `json:"comparison,omitzero" yaml:"comparison,omitempty"`
+	// ImageVolumes has the paths of VOLUME, if a control plane has resolved the image.
+	ImageVolumes []string `json:"imageVolumes,omitempty" yaml:"imageVolumes,omitempty"`
 }
 
 // ReadSet decodes a Set, and validates its documents. The error has the reason Invalid.

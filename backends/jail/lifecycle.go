@@ -34,6 +34,8 @@ func (m *Manager) Restart(ctx context.Context, name string) (drift.Result, error
 func (m *Manager) control(ctx context.Context, name string, next func(Record) Record) (drift.Result, error) {
 	changed := false
 	result, err := m.workers.do(ctx, name, func(ctx context.Context, w *worker) error {
+		w.noticeExit(ctx)
+
 		record, err := w.record()
 		if err != nil {
 			return err

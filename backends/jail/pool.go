@@ -221,6 +221,14 @@ func (p *workerPool) run(ctx context.Context, w *worker) drift.Result {
 
 	w.schedule.running = false
 
+	// Most jobs are short, and a deployment waits for them.
+	if w.runsAJob() {
+		now := p.options.Now()
+		if age := now.Sub(w.target.history.Started).Abs(); age < interval {
+			w.schedule.waitUntil = now.Add(age)
+		}
+	}
+
 	if waiting, ok := errors.AsType[*drift.Wait](result.Err); ok {
 		w.schedule.waitUntil = waiting.Until
 	}

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/internal/task"
 	"github.com/tlspu/keel/core/drift"
@@ -78,6 +79,10 @@ func (w *worker) drop() {
 
 // admit stores the record that a request leads to. It reports whether the record changed.
 func (w *worker) admit(ctx context.Context, req request) (changed bool, err error) {
+	if req.start {
+		w.noticeExit(ctx)
+	}
+
 	err = w.pool.admission.admit(ctx, w.pool.host, req, func(record Record) (err error) {
 		if err := w.pool.volumes.Guard.CheckUnfenced(req.volumes()); err != nil {
 			return err
@@ -179,6 +184,23 @@ func (w *worker) run(ctx context.Context) drift.Result {
 	w.pool.options.Done(result)
 
 	return result
+}
+
+// runsAJob reports whether the command of an application's jail was running, and may exit for good.
+func (w *worker) runsAJob() bool {
+	record, err := w.record()
+	if err != nil || record.Spec.Metadata.Application() == "" {
+		return false
+	}
+
+	return record.Phase == Started && record.Spec.Spec.Restart() != apijail.Always
+}
+
+// noticeExit precedes a request to start, which would do nothing for a job that has exited since the last run.
+func (w *worker) noticeExit(ctx context.Context) {
+	if w.runsAJob() {
+		w.run(ctx)
+	}
 }
 
 // reload reads an unreadable record again. A jail whose record was removed is no longer managed.

@@ -2,6 +2,7 @@ package jails
 
 import (
 	"fmt"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -38,7 +39,8 @@ func (p project) refuses(arguments, want string) {
 // shows waits for the page of a service.
 func (p project) shows(service, want string) {
 	p.Helper()
-	p.eventually(p.prelude + "keel compose exec " + service + " wget -qO- 127.0.0.1 | tee /dev/stderr | grep -qE '" + want + "'")
+	p.eventually(p.prelude + "keel compose -p " + filepath.Base(p.dir) + " exec " + service +
+		" wget -qO- 127.0.0.1 | tee /dev/stderr | grep -qE '" + want + "'")
 }
 
 // TestCompose_edits makes the edits and mistakes for which Docker Compose is no oracle.
@@ -217,7 +219,7 @@ func TestCompose_editsInACluster(t *testing.T) {
 			p := host{t, node.Host}.newProject(name, asOperator)
 			test(p)
 
-			p.compose("down --volumes", "deleted +volume/"+name+"-data")
+			p.compose("down --volumes", "(?s)deleted +volume/"+name+"-data.*deleted +volume/.*-0-image-")
 		})
 	}
 }
@@ -238,7 +240,7 @@ func testVerbsInACluster(p project, images siteRegistry) {
 
 	p.edit(job, fmt.Sprintf(web, ", environment: {MODE: new}"))
 	p.compose("up -d", "")
-	p.shows("web", "version=2 config=new/ .*root=1 volume=2")
+	p.shows("web", "version=2 config=new/ .*root=1 volume=2 cache=2")
 
 	p.compose("restart web", "")
 	p.shows("web", "version=2 .*root=2")

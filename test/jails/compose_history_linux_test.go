@@ -151,7 +151,7 @@ type composeHistory struct {
 
 func newComposeHistory(t *rapid.T, hosts rivals) *composeHistory {
 	const (
-		isChecked = "healthcheck: {test: [CMD, wget, -qO-, 127.0.0.1], interval: 300ms, retries: 50}"
+		isChecked = "healthcheck: {test: [CMD, wget, -qO-, 127.0.0.1], interval: 1s, retries: 50}"
 		needsJob  = "depends_on: {job: {condition: service_completed_successfully}}"
 	)
 

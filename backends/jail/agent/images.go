@@ -108,5 +108,5 @@ func (h imageHandlers) resolve(ctx context.Context, r request) (int, any, error)
 		resolved.Ref += "@" + img.Digest
 	}
 
-	return http.StatusOK, resolved, nil
+	return http.StatusOK, clusterapi.ResolvedImage{Image: resolved, Volumes: img.Volumes}, nil
 }

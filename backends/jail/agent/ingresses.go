@@ -102,7 +102,7 @@ func (h ingressHandlers) diff(_ context.Context, r request) (int, any, error) {
 		return 0, nil, err
 	}
 
-	comparison, err := h.stored.Compare(doc, h.served())
+	comparison, err := h.stored.Compare(doc, h.served(), r.replacing...)
 	if comparison.Conflict == "" {
 		comparison.Conflict = report.OneLine(h.nginx.CheckPorts())
 	}

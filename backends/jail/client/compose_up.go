@@ -236,6 +236,10 @@ func (s *upSettings) prepare(ctx context.Context, p *project, request applicatio
 			d.newRoots = append(d.newRoots, o.ID())
 		}
 
+		if old, exists := existing.Find(o); exists && p.isCluster() {
+			o.DeclareImageVolumes(old.ImageVolumes())
+		}
+
 		if s.NoDeps {
 			dropUnmetDependencies(o.Spec, request.Objects, existing)
 		}

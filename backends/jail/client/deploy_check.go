@@ -13,12 +13,14 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/application"
 	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/report"
 )
 
 // A verdict is what a server says about a document before it is stored.
 type verdict struct {
-	refusal    error
-	comparison jailapi.Comparison
+	refusal      error
+	comparison   jailapi.Comparison
+	imageVolumes []string
 }
 
 // verdicts has them by ID.
@@ -108,7 +110,7 @@ func (d *deployment) check(ctx context.Context) verdicts {
 	all := d.allRefused(errors.New("the server has not checked it: run the same version of keel as the server"))
 
 	for _, answer := range answers {
-		v := verdict{comparison: answer.Comparison}
+		v := verdict{comparison: answer.Comparison, imageVolumes: answer.ImageVolumes}
 		if answer.Refusal != "" {
 			v.refusal = exitErrorOf(answer.Reason, answer.Refusal)
 		}
@@ -131,7 +133,27 @@ func (d *deployment) check(ctx context.Context) verdicts {
 		}
 	}
 
+	if d.isCompose {
+		d.declareImageVolumes(all)
+	}
+
 	return all
+}
+
+// declareImageVolumes gives the new workloads of a cluster the volumes of their images. The others have them
+// already, and a Service cannot get more.
+func (d *deployment) declareImageVolumes(all verdicts) {
+	for _, o := range d.plan.Store.Where(application.Object.IsWorkload) {
+		if _, exists := d.plan.Existing(o); exists || o.IsOneOff() {
+			continue
+		}
+
+		o.DeclareImageVolumes(all[o.ID()].imageVolumes)
+
+		if service, ok := o.Document.(*apijail.Service); ok && len(service.Validate()) > 0 {
+			all[o.ID()] = verdict{refusal: report.Invalid(service.Validate().Err())}
+		}
+	}
 }
 
 func checkDocument(ctx context.Context, s *Settings, endpoint string, o application.Object) verdict {

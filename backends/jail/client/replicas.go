@@ -107,7 +107,18 @@ func (s *Settings) control(ctx context.Context, env plugin.Env, pattern, name st
 		onNode.pollNode = true
 	}
 
-	return onNode.change(ctx, env, pattern, name, nil)
+	result := onNode.change(ctx, env, pattern, name, nil)
+
+	// The next command may rely on what the control plane knows.
+	if result.Err == nil && s.Context != "" && pattern == jailapi.StopJail {
+		result.Err = s.poll(ctx, env, id(name), func(ctx context.Context) (string, bool, error) {
+			now, err := fetch[jailapi.JailStatus](ctx, s, jailapi.GetJail, name, nil)
+
+			return "stopping", now.Phase == jailapi.Stopped || now.Phase == jailapi.Pending, err
+		})
+	}
+
+	return result
 }
 
 // copyReplicas prints the output of all replicas of a service. Each line starts with a replica's name.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/compose-spec/compose-go/v2/types"
 
-	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/application"
 )
 
 // volumeName returns the name of a top-level volume. One that the file gives is meant to be the same in other
@@ -85,7 +85,7 @@ func (c *converter) hasVolume(config types.ServiceConfig, volume string) bool {
 		return found && slices.Contains(prefixes, prefix)
 	}
 
-	isOfImage := func(jail string) bool { return apijail.IsImageVolume(jail, volume) }
+	isOfImage := func(jail string) bool { return application.IsImageVolume(jail, volume) }
 
 	return slices.ContainsFunc(config.Volumes, isMounted) || slices.ContainsFunc(jails, isOfImage)
 }

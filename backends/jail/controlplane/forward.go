@@ -297,12 +297,19 @@ func (f forwarder) deleteVolume(r *request) (any, error) {
 }
 
 // resolve has one node pin the digest of a spec's image for the whole cluster. node may be empty.
-func (f forwarder) resolve(
+func (f forwarder) resolve(r *request, spec *apijail.Spec, node string) (clusterapi.Image, error) {
+	resolved, err := f.inspect(r, spec, node)
+
+	return resolved.Image, err
+}
+
+// inspect is resolve with the logins of Secrets that are not stored yet, and with all that the node says.
+func (f forwarder) inspect(
 	r *request, spec *apijail.Spec, node string, planned ...*apijail.Secret,
-) (clusterapi.Image, error) {
+) (clusterapi.ResolvedImage, error) {
 	ref := spec.Image
 	if apijail.IsBaseImage(ref) {
-		return clusterapi.Image{Ref: ref, Local: ref}, nil
+		return clusterapi.ResolvedImage{Image: clusterapi.Image{Ref: ref, Local: ref}}, nil
 	}
 
 	var candidates []string
@@ -315,7 +322,7 @@ func (f forwarder) resolve(
 	})
 
 	if err != nil {
-		return clusterapi.Image{}, err
+		return clusterapi.ResolvedImage{}, err
 	}
 
 	var body []byte
@@ -336,14 +343,14 @@ func (f forwarder) resolve(
 		lastErr = err
 	}
 
-	return clusterapi.Image{}, lastErr
+	return clusterapi.ResolvedImage{}, lastErr
 }
 
 // readImage lets a node choose the digest, but not the repository.
-func readImage(res *http.Response, node, ref string) (clusterapi.Image, error) {
+func readImage(res *http.Response, node, ref string) (clusterapi.ResolvedImage, error) {
 	defer res.Body.Close() //nolint:errcheck // read-only
 
-	var image clusterapi.Image
+	var image clusterapi.ResolvedImage
 	if err := json.NewDecoder(io.LimitReader(res.Body, 4<<10)).Decode(&image); err != nil {
 		return image, err
 	}

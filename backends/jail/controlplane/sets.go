@@ -90,7 +90,10 @@ func (s *setCheck) add(object application.Object, check documentCheck) {
 
 	isResolved := storedImage != object.Spec.Image || slices.Contains(s.set.Recreate, object.ID())
 	if err == nil && isResolved {
-		_, err = s.forwarder.resolve(&s.request, object.Spec, s.request.node, s.set.Secrets...)
+		var image clusterapi.ResolvedImage
+
+		image, err = s.forwarder.inspect(&s.request, object.Spec, s.request.node, s.set.Secrets...)
+		verdict.ImageVolumes = image.Volumes
 	}
 
 	verdict.Refusal = report.OneLine(err)

@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"reflect"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -151,10 +152,16 @@ func (s *Standalone) CheckNone() error {
 }
 
 // Compare returns what Apply would do. served is the Report of the Controller.
-func (s *Standalone) Compare(doc *apijail.Ingress, served clusterapi.IngressReport) (jailapi.Comparison, error) {
+func (s *Standalone) Compare(
+	doc *apijail.Ingress, served clusterapi.IngressReport, replacing ...string,
+) (jailapi.Comparison, error) {
 	record, err := s.load()
 	if err != nil {
 		return jailapi.Comparison{}, err
+	}
+
+	for _, id := range replacing {
+		delete(record.Ingresses, strings.TrimPrefix(id, "ingress/"))
 	}
 
 	return record.compare(doc, record.status(doc.Metadata.Name, served).Ready), nil

@@ -1,0 +1,56 @@
+package application
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"regexp"
+	"slices"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/image"
+	"github.com/tlspu/keel/backends/jail/workload"
+)
+
+// DeclareImageVolumes adds a volume to the document of a workload for each of these VOLUMEs of its image that no
+// mount covers. On a host the agent does that, but a control plane must know of data to keep its jail in place.
+func (o Object) DeclareImageVolumes(paths []string) {
+	jail := &apijail.Jail{APIVersion: apijail.APIVersion, Kind: apijail.Kind, Metadata: o.Metadata, Spec: *o.Spec}
+	jail.Spec.ImageVolumes = true
+
+	volumes := workload.WithImageVolumes(jail, &image.Image{Volumes: slices.Sorted(slices.Values(paths))}).Spec.Volumes
+
+	for i, v := range volumes {
+		if apijail.IsImageVolume(o.Name, v.Name) {
+			volumes[i].Name = o.imageVolumeName(v.MountPath)
+		}
+	}
+
+	o.Spec.Volumes = volumes
+}
+
+// ImageVolumes returns the paths of the volumes that DeclareImageVolumes has added to a workload.
+func (o Object) ImageVolumes() (paths []string) {
+	for _, v := range o.Spec.Volumes {
+		if v.Name == o.imageVolumeName(v.MountPath) {
+			paths = append(paths, v.MountPath)
+		}
+	}
+
+	return paths
+}
+
+// imageVolumeName is short in a Service, because the name of each replica comes before it.
+func (o Object) imageVolumeName(path string) string {
+	if o.Kind == apijail.Kind {
+		return apijail.ImageVolumeName(o.Name, path)
+	}
+
+	return fmt.Sprintf("image-%.3x", sha256.Sum256([]byte(path)))
+}
+
+// IsImageVolume reports whether a volume holds a VOLUME of the image of a jail, which may be a replica.
+func IsImageVolume(jail, volume string) bool {
+	ofReplica := regexp.MustCompile("^" + regexp.QuoteMeta(jail) + "-image-[0-9a-f]{6}$")
+
+	return apijail.IsImageVolume(jail, volume) || ofReplica.MatchString(volume)
+}

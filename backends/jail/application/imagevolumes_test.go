@@ -1,0 +1,27 @@
+package application
+
+import (
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	apijail "github.com/tlspu/keel/api/jail"
+)
+
+func TestDeclareImageVolumes_areFoundAgain(t *testing.T) {
+	service := &apijail.Service{Metadata: apijail.Metadata{Name: "db"}}
+	service.Spec.Template = *jail("db", "image: app, volumes: [{name: data, mountPath: /data}]").Spec
+
+	o := Of(service)
+	o.DeclareImageVolumes([]string{"/data", "/cache"})
+
+	if diff := cmp.Diff([]string{"/cache"}, o.ImageVolumes()); diff != "" {
+		t.Fatal(diff)
+	}
+
+	for _, v := range service.Replica(1).Spec.Volumes {
+		if IsImageVolume("db-1", v.Name) != (v.MountPath == "/cache") || IsImageVolume("db-0", v.Name) {
+			t.Errorf("%s has the wrong owner", v)
+		}
+	}
+}
