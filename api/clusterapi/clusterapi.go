@@ -315,7 +315,8 @@ type Service struct {
 	Message   string `json:"message"`
 	Revision  int    `json:"revision"`
 	// Failure says why the last update has failed. It stays until the service is applied again.
-	Failure string `json:"failure,omitempty"`
+	Failure  string `json:"failure,omitempty"`
+	Deleting bool   `json:"deleting,omitempty"`
 	// Volumes and DependsOn are those of the template.
 	Volumes   []jail.Volume     `json:"volumes,omitempty"`
 	DependsOn []jail.Dependency `json:"dependsOn,omitempty"`

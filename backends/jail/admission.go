@@ -63,6 +63,16 @@ func (r request) withImage(found *image.Image) request {
 	return r
 }
 
+// reassigns reports whether this is a new generation of an application's jail, which is how a control plane
+// passes on jailapi.Start.
+func (r request) reassigns(old Record) bool {
+	const generation = clusterapi.GenerationLabel
+
+	isNew := old.Spec != nil && old.Spec.Metadata.Labels[generation] != r.jail.Metadata.Labels[generation]
+
+	return isNew && r.jail.Metadata.Application() != ""
+}
+
 // resolve validates a spec and finds its image. A jail keeps its digest until it is recreated. It
 // may contact a registry, so it is called before the jail's turn.
 func (a *admission) resolve(
@@ -168,7 +178,7 @@ func (a *admission) admit(ctx context.Context, host *hostCache, req request, acc
 		record.Next = req.successor
 	}
 
-	return accept(record.resumedIf(req.start || old.isReassigned(req.jail)))
+	return accept(record.resumedIf(req.start || req.reassigns(old)))
 }
 
 // checkAlone makes the checks that do not depend on other jails. It reports whether an existing jail

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/drift"
 )
@@ -28,6 +30,25 @@ func (m *Manager) Start(ctx context.Context, name string) (drift.Result, error) 
 // Restart stops a jail gracefully, if it is running, and starts it.
 func (m *Manager) Restart(ctx context.Context, name string) (drift.Result, error) {
 	return m.control(ctx, name, func(r Record) Record { return r.in(Restarting) })
+}
+
+// SetGrace replaces the grace period of a jail until its next start. It is not stored. Empty restores the spec's.
+func (m *Manager) SetGrace(ctx context.Context, name string, grace apijail.Period) error {
+	if _, err := grace.Duration(); err != nil {
+		return jailapi.Invalid.Errorf("the time to stop %v", err)
+	}
+
+	w, err := m.workers.acquire(ctx, name)
+	if err != nil {
+		return err
+	}
+	defer m.workers.release(w)
+
+	if w.target != nil {
+		w.target.stopping.grace = grace
+	}
+
+	return nil
 }
 
 // control changes the record of a jail on an operator's request, and runs the jail.

@@ -143,16 +143,6 @@ func (r Record) resumedIf(requested bool) Record {
 // resumes reports whether the successor will start even if the jail is stopped.
 func (r Record) resumes() bool { return r.Next != nil && r.Next.Phase == Restarting }
 
-// isReassigned reports whether j is a new generation of an application's jail, which is how a control plane
-// passes on jailapi.Start.
-func (r Record) isReassigned(j *apijail.Jail) bool {
-	const generation = clusterapi.GenerationLabel
-
-	isNew := r.Spec != nil && r.Spec.Metadata.Labels[generation] != j.Metadata.Labels[generation]
-
-	return isNew && j.Metadata.Application() != ""
-}
-
 // withSpec returns the record after a change that needs no new root.
 func (r Record) withSpec(j *apijail.Jail, secrets apijail.BoundSecrets) Record {
 	old := r.workload().EffectiveSpec()

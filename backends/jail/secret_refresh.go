@@ -47,7 +47,7 @@ func (w *worker) refreshSecrets(ctx context.Context, requested bool) error {
 
 	// The successor may never get its image, so the current version needs the values too. But a trial has to be
 	// able to return to those that are known to work, and a jail can have only one successor.
-	if slices.ContainsFunc(w.target.rec.withNext(), Record.hasCostlyUpdates) {
+	if slices.ContainsFunc(w.target.rec.withNext(), hasCostlyUpdates) {
 		return err
 	}
 
@@ -66,7 +66,7 @@ func (w *worker) refreshVersion(ctx context.Context, version Record, requested b
 	}
 
 	hasFailed := sameJSON(version.FailedSecrets, bound)
-	isEarly := version.hasCostlyUpdates() && w.expectsDocument()
+	isEarly := hasCostlyUpdates(version) && w.expectsDocument()
 
 	if !requested && (hasFailed || isEarly) {
 		return nil
@@ -81,7 +81,7 @@ func (w *worker) refreshVersion(ctx context.Context, version Record, requested b
 }
 
 // hasCostlyUpdates reports whether new values take more than a restart.
-func (r Record) hasCostlyUpdates() bool {
+func hasCostlyUpdates(r Record) bool {
 	return r.Spec.Spec.UpdateTrial != nil || r.Spec.Spec.RecreateOnChange
 }
 

@@ -36,7 +36,7 @@ func (m *Manager) Rehearse(set *jailapi.Set) *Rehearsal {
 
 		if copied.record.Spec != nil && (isLeaving || isMember) {
 			planned.vacated = append(planned.vacated, copied.record.Spec.Spec.Ports...)
-			copied.record = copied.record.withoutPorts(func(apijail.Port) bool { return true })
+			copied.record = withoutPorts(copied.record, func(apijail.Port) bool { return true })
 		}
 
 		if !isLeaving {
@@ -102,7 +102,7 @@ func (r *Rehearsal) Admit(ctx context.Context, j *apijail.Jail) (c jailapi.Compa
 
 	return c, r.admission.admit(ctx, r.host, req, func(record Record) error {
 		givesUp := func(port apijail.Port) bool { return !slices.Contains(j.Spec.Ports, port) }
-		planned.put(name, &entry{record: record.withoutPorts(givesUp)})
+		planned.put(name, &entry{record: withoutPorts(record, givesUp)})
 
 		return nil
 	})
@@ -117,7 +117,7 @@ func (m *Manager) takePorts(ctx context.Context, j *apijail.Jail, from []string)
 		_, err := m.workers.do(ctx, strings.TrimPrefix(id, idPrefix), func(ctx context.Context, w *worker) error {
 			record, err := w.record()
 			if err == nil {
-				_, err = w.update(ctx, record.withoutPorts(isNeeded))
+				_, err = w.update(ctx, withoutPorts(record, isNeeded))
 			}
 
 			return err
@@ -131,16 +131,16 @@ func (m *Manager) takePorts(ctx context.Context, j *apijail.Jail, from []string)
 }
 
 // withoutPorts removes ports from all versions of a jail.
-func (r Record) withoutPorts(remove func(apijail.Port) bool) Record {
+func withoutPorts(r Record, remove func(apijail.Port) bool) Record {
 	r.Spec = new(*r.Spec)
 	r.Spec.Spec.Ports = slices.DeleteFunc(slices.Clone(r.Spec.Spec.Ports), remove)
 
 	if r.Next != nil {
-		r.Next = new(r.Next.withoutPorts(remove))
+		r.Next = new(withoutPorts(*r.Next, remove))
 	}
 
 	if r.Trial != nil {
-		r = r.withTrial(func(t *Trial) { t.Previous = new(t.Previous.withoutPorts(remove)) })
+		r = r.withTrial(func(t *Trial) { t.Previous = new(withoutPorts(*t.Previous, remove)) })
 	}
 
 	return r

@@ -1,6 +1,7 @@
 package jail
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -15,7 +16,7 @@ const stopField = "stop"
 // period is over, so that requests for the jail are served meanwhile. After that it reports done.
 func (p *plan) stop() (done bool, err error) {
 	t := p.t
-	grace, _ := p.spec.StopGracePeriod.Duration() // records are valid
+	grace, _ := cmp.Or(t.stopping.grace, p.spec.StopGracePeriod).Duration() // both are valid
 	passed := t.Now().Sub(t.stopping.signalled)
 
 	switch {

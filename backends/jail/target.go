@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/drift"
 )
@@ -63,8 +64,9 @@ type runState struct {
 
 // stopProgress is how far the jail has come in being stopped or torn down.
 type stopProgress struct {
-	signalled   time.Time // when the stop signal was sent; zero after a start
-	rootRetired bool      // the root is left to the collector
+	signalled   time.Time      // when the stop signal was sent; zero after a start
+	grace       apijail.Period // replaces that of the spec, unless it is empty
+	rootRetired bool           // the root is left to the collector
 }
 
 // idPrefix is the prefix of a target's ID.

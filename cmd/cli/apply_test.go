@@ -94,7 +94,7 @@ func TestApply_output(t *testing.T) {
 			have:    map[string]string{"b": "ordered"},
 			docs:    "kind: Order\nname: a\n---\nkind: Order\nname: b\n---\nkind: Order\ninvalid: bad\n",
 			want:    3,
-			wantOut: "changed   order/a\nunchanged order/b\nerror     DIR/notes.yaml document 3: bad\n",
+			wantOut: "error     DIR/notes.yaml document 3: bad\nchanged   order/a\nunchanged order/b\n",
 			after:   map[string]string{"a": "ordered", "b": "ordered"},
 		},
 		{

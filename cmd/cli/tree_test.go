@@ -121,6 +121,9 @@ func TestFlags_meanTheSameEverywhere(t *testing.T) {
 
 	for _, cmd := range everyCommand() {
 		path := cmd.CommandPath()
+		if strings.HasPrefix(path, "keel compose ") { // its flags are those of Docker Compose
+			continue
+		}
 
 		cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
 			valueType := f.Value.Type()

@@ -1142,6 +1142,11 @@ components:
                     $ref: '#/components/schemas/Comparison'
                 id:
                     type: string
+                imageVolumes:
+                    description: ImageVolumes has the paths of VOLUME, if a control plane has resolved the image.
+                    items:
+                        type: string
+                    type: array
                 reason:
                     type: integer
                 refusal:

@@ -622,6 +622,8 @@ components:
                     type: string
                 converged:
                     type: boolean
+                deleting:
+                    type: boolean
                 dependsOn:
                     items:
                         $ref: '#/components/schemas/Dependency'

@@ -54,6 +54,7 @@ func TestCompose_edits(t *testing.T) {
 		"mistakes": testMistakes,
 		"ports":    testMovedPorts,
 		"health":   testUndeclaredDependency,
+		"stubborn": testStubbornService,
 		"killed":   testKilledUp,
 		"sessions": testComposeSessions,
 		"attached": testAttachedUp,
@@ -145,7 +146,7 @@ func testKilledUp(p project) {
 
 	p.edit("db: {SITE, "+variables+"}", "web: {SITE, depends_on: [db], "+variables+"}")
 
-	// The later rounds change each service once, however the work is split.
+	// Each round replaces each service once, however the work is split.
 	for round := range 10 {
 		signal := []string{"KILL", "INT"}[round%2]
 
@@ -157,6 +158,19 @@ func testKilledUp(p project) {
 			p.shows(service, fmt.Sprintf("config=%d/secret-%[1]d .*cache=%d$", round, round+1))
 		}
 	}
+}
+
+// As PID 1, sleep ignores the stop signal.
+func testStubbornService(p project) {
+	p.edit("a: {SITE, command: sleep 1d, stop_grace_period: 2m}")
+	p.compose("up -d", "")
+	p.compose("restart -t 0 --wait-timeout 30", "")
+
+	p.sh(p.prelude + `keel compose down -t 5 &
+		until keel compose ps | grep -q Deleting; do sleep 0.1; done; kill -9 $!`)
+
+	p.compose("up -d --wait-timeout 30", "changed +jail/stubborn-a")
+	p.compose("stop -t 0 --wait-timeout 30", "")
 }
 
 func testComposeSessions(p project) {

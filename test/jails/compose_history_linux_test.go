@@ -104,6 +104,7 @@ func composeAlphabet() map[string]func(h *composeHistory, service string) {
 		"recreate":       command("up -d --force-recreate SERVICE"),
 		"remove orphans": command("up -d --remove-orphans"),
 		"down":           command("down"),
+		"down one":       command("down SERVICE"),
 		"down and wipe":  command("down --volumes"),
 		"stop":           command("stop"),
 		"stop one":       command("stop SERVICE"),

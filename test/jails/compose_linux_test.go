@@ -197,4 +197,16 @@ func TestCompose_cluster(t *testing.T) {
 	c.prints(asOperator+"keel get jails notes-worker-0 -o yaml", "restarts: 0")
 	c.prints(asOperator+"keel top", `notes-db-0 +node-\d +\d\.\d\d +\d+\.\dM`)
 	c.prints(asOperator+"keel exec --user root notes-db-0 -- id -un", "^root$")
+
+	t.Log("the running Service gets an Ingress, and loses it")
+
+	p := c.newProject("notes", asOperator)
+	p.write(p.dir+"/compose.override.yaml", `services: {web: {x-keel: {ingress:
+  {host: notes.example.net, port: 80, node: node-1, tls: {certificate: "${CERT}", key: "${KEY}"}}}}}`)
+	p.sh(p.prelude + `openssl req -x509 -newkey rsa:2048 -nodes -keyout key -out cert -subj /CN=notes \
+			-addext subjectAltName=DNS:notes.example.net
+		CERT=$(cat cert) KEY=$(cat key) keel compose up --wait`)
+
+	c.prints("curl -sS --cacert notes/cert --resolve notes.example.net:443:192.0.2.11 https://notes.example.net", "^note ")
+	p.compose("-f compose.yaml up -d", "deleted +ingress/notes-notes-example-net")
 }

@@ -60,10 +60,10 @@ func (a *api) handlers(ctx context.Context) map[string]handler {
 		jailapi.GetUsage:    buffered(jails.usage),
 		jailapi.PutJail:     buffered(jails.put),
 		jailapi.DiffJail:    buffered(jails.diff),
-		jailapi.DeleteJail:  buffered(jails.remove),
-		jailapi.StopJail:    buffered(jails.control(a.manager.Stop)),
+		jailapi.DeleteJail:  buffered(jails.withGrace(jails.remove)),
+		jailapi.StopJail:    buffered(jails.withGrace(jails.control(a.manager.Stop))),
 		jailapi.StartJail:   buffered(jails.control(a.manager.Start)),
-		jailapi.RestartJail: buffered(jails.control(a.manager.Restart)),
+		jailapi.RestartJail: buffered(jails.withGrace(jails.control(a.manager.Restart))),
 		jailapi.Shutdown:    buffered(jails.shutdown),
 
 		jailapi.GetLogs:  func(w http.ResponseWriter, r *http.Request) error { return sessions.logs(ctx, w, r) },

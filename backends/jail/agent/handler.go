@@ -31,6 +31,7 @@ type request struct {
 	start     bool
 	newRoot   bool
 	replacing []string
+	grace     apijail.Period
 }
 
 // An operation answers a request for the named object.
@@ -52,6 +53,7 @@ func buffered(do operation) handler {
 			recreate:  query.Get("recreate") == "true",
 			newRoot:   query.Get(jailapi.NewRoot) == "true",
 			start:     query.Get(jailapi.Start) == "true",
+			grace:     apijail.Period(query.Get(jailapi.Grace)),
 			replacing: query[jailapi.Replacing],
 		})
 		if err != nil {

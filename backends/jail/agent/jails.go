@@ -76,6 +76,26 @@ func (h jailHandlers) control(do func(context.Context, string) (drift.Result, er
 	}
 }
 
+// withGrace gives an operation that stops a jail the parameter [jailapi.Grace].
+func (h jailHandlers) withGrace(stop operation) operation {
+	return func(ctx context.Context, r request) (int, any, error) {
+		if r.grace == "" {
+			return stop(ctx, r)
+		}
+
+		if err := h.manager.SetGrace(ctx, r.name, r.grace); err != nil {
+			return 0, nil, unlessBusy(ctx, err)
+		}
+
+		status, response, err := stop(ctx, r)
+		if err != nil { // a later stop must not be cut short
+			err = errors.Join(err, h.manager.SetGrace(context.WithoutCancel(ctx), r.name, ""))
+		}
+
+		return status, response, err
+	}
+}
+
 func (h jailHandlers) shutdown(ctx context.Context, _ request) (int, any, error) {
 	return http.StatusOK, struct{}{}, unlessBusy(ctx, h.manager.Shutdown(ctx))
 }

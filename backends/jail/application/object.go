@@ -25,6 +25,8 @@ type Object struct {
 	Document any
 	// Jails is only set for a reported object. It has the jail itself, or the replicas of a Service.
 	Jails []jailapi.JailStatus
+	// Deleting is set for a reported workload that is on its way out.
+	Deleting bool
 }
 
 // Of returns the object that a document declares. It panics unless that points to one of the four kinds.

@@ -20,6 +20,7 @@ func Reported(jails []jailapi.JailStatus, services []clusterapi.Service) (all Ob
 			Kind:     apijail.ServiceKind,
 			Metadata: apijail.Metadata{Name: service.Name, Labels: service.Labels},
 			Spec:     &apijail.Spec{Volumes: service.Volumes, DependsOn: service.DependsOn},
+			Deleting: service.Deleting,
 		})
 	}
 
@@ -31,6 +32,7 @@ func Reported(jails []jailapi.JailStatus, services []clusterapi.Service) (all Ob
 		}
 
 		o := Object{Kind: apijail.Kind, Metadata: apijail.Metadata{Name: jail.Name}, Jails: []jailapi.JailStatus{jail}}
+		o.Deleting = jail.Record.Deleting
 
 		if jail.Record.Spec != nil {
 			o.Spec = &jail.Record.Spec.Spec

@@ -33,13 +33,14 @@ type ProjectSettings struct {
 	EnvFiles    []string `flag:"env-file" usage:"file with variables; default: .env"`
 	Profiles    []string `flag:"profile" usage:"also use the services with this profile"`
 	AllowFiles  []string `flag:"allow-file" env:"KEEL_ALLOW_FILE" usage:"file or directory outside the project that secrets, configs and variables may come from"`
+	Grace       int      `flag:"timeout" short:"t" for:"compose-down|compose-stop|compose-restart" usage:"seconds before a service is killed; -1 means its stop_grace_period"`
 	WaitTimeout int      `flag:"wait-timeout" for:"compose-up|compose-down|compose-run|compose-start|compose-stop|compose-restart" usage:"seconds to wait for the services; 0 means no limit"`
 }
 
 func projectSettings() ProjectSettings {
 	s := settings()
 
-	return ProjectSettings{Settings: s, WaitTimeout: int(s.Timeout.Seconds())}
+	return ProjectSettings{Settings: s, Grace: -1, WaitTimeout: int(s.Timeout.Seconds())}
 }
 
 // composeCommand completes a subcommand of keel compose.
@@ -106,6 +107,14 @@ func (s *ProjectSettings) find(ctx context.Context, env plugin.Env, services []s
 
 func (s *ProjectSettings) named(env plugin.Env, name string) *project {
 	s.Timeout = time.Duration(s.WaitTimeout) * time.Second
+
+	switch {
+	case s.Grace < 0:
+	case s.Context != "":
+		warn(env, "--timeout is ignored in a cluster: each service gets its stop_grace_period")
+	default:
+		s.query = fmt.Sprintf("?%s=%ds", jailapi.Grace, s.Grace)
+	}
 
 	env.Settings = &s.Settings
 	env.Note = func(target, sentence string) { warn(env, target+": "+sentence) }

@@ -58,7 +58,7 @@ func (s *downSettings) run(ctx context.Context, env plugin.Env) error {
 		return err
 	}
 
-	unlock, err := p.lock(ctx, env, p.name)
+	unlock, err := p.lock(ctx)
 	if err != nil {
 		return err
 	}
@@ -166,7 +166,7 @@ func (s *controlSettings) run(ctx context.Context, env plugin.Env) error {
 		return err
 	}
 
-	unlock, err := p.lock(ctx, env, p.name)
+	unlock, err := p.lock(ctx)
 	if err != nil {
 		return err
 	}

@@ -193,7 +193,7 @@ func (s *runSettings) run(ctx context.Context, env plugin.Env) error {
 
 // deploy holds the application's lock only until the services have started.
 func (s *upSettings) deploy(ctx context.Context, p *project, request application.Request) error {
-	unlock, err := p.lock(ctx, p.env, p.name)
+	unlock, err := p.lock(ctx)
 	if err != nil {
 		return err
 	}

@@ -101,7 +101,7 @@ func (s *upSettings) up(ctx context.Context, env plugin.Env) error {
 		return usage("--exit-code-from: no service " + s.ExitCodeFrom + " is being started")
 	}
 
-	unlock, err := p.lock(ctx, env, p.name)
+	unlock, err := p.lock(ctx)
 	if err != nil {
 		return err
 	}
@@ -207,6 +207,10 @@ func (s *upSettings) setScales(file *types.Project) error {
 // prepare plans a request against what is deployed.
 func (s *upSettings) prepare(ctx context.Context, p *project, request application.Request) (*deployment, error) {
 	existing, err := p.inventory(ctx)
+	if err == nil && !p.results.DryRun {
+		existing, err = p.finishDeletions(ctx, existing)
+	}
+
 	if err != nil {
 		return nil, err
 	}

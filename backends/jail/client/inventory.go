@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"slices"
 	"sync"
@@ -34,8 +35,8 @@ func (s *Settings) workloads(ctx context.Context) (all application.Objects, err 
 }
 
 // inventory returns the workloads, Secrets and Ingresses.
-func (s *Settings) inventory(ctx context.Context) (application.Objects, error) {
-	all, err := s.workloads(ctx)
+func (p *project) inventory(ctx context.Context) (application.Objects, error) {
+	all, err := p.workloads(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -44,7 +45,7 @@ func (s *Settings) inventory(ctx context.Context) (application.Objects, error) {
 		all = append(all, application.Object{Kind: kind, Metadata: apijail.Metadata{Name: name, Labels: labels}})
 	}
 
-	secrets, err := fetch[[]jailapi.SecretStatus](ctx, s, jailapi.GetSecrets, "", nil)
+	secrets, err := fetch[[]jailapi.SecretStatus](ctx, &p.Settings, jailapi.GetSecrets, "", nil)
 	if err != nil {
 		return nil, err
 	}
@@ -53,7 +54,7 @@ func (s *Settings) inventory(ctx context.Context) (application.Objects, error) {
 		add(apijail.SecretKind, secret.Name, secret.Labels)
 	}
 
-	ingresses, err := fetch[[]clusterapi.Ingress](ctx, s, jailapi.GetIngresses, "", nil)
+	ingresses, err := fetch[[]clusterapi.Ingress](ctx, &p.Settings, jailapi.GetIngresses, "", nil)
 	for _, ingress := range ingresses {
 		add(apijail.IngressKind, ingress.Name, ingress.Labels)
 	}
@@ -61,16 +62,16 @@ func (s *Settings) inventory(ctx context.Context) (application.Objects, error) {
 	return all, err
 }
 
-// lock waits until no other command changes an application. unlock may be called more than once.
-func (s *Settings) lock(ctx context.Context, env plugin.Env, name string) (unlock func(), err error) {
-	progress := waitPrinter{out: env.Err, target: name}
+// lock waits until no other command changes the application. unlock may be called more than once.
+func (p *project) lock(ctx context.Context) (unlock func(), err error) {
+	progress := waitPrinter{out: p.env.Err, target: p.name}
 
-	waiting, cancel := s.withTimeout(ctx)
+	waiting, cancel := p.withTimeout(ctx)
 	defer cancel()
 
 	for {
 		// An interrupted command keeps the lock until it has finished its step.
-		res, err := s.send(context.WithoutCancel(ctx), jailapi.LockApplication, name, "", nil)
+		res, err := p.send(context.WithoutCancel(ctx), jailapi.LockApplication, p.name, "", nil)
 		if err == nil {
 			return func() { _ = res.Body.Close() }, nil
 		}
@@ -81,6 +82,20 @@ func (s *Settings) lock(ctx context.Context, env plugin.Env, name string) (unloc
 
 		progress.print(err.Error())
 	}
+}
+
+// finishDeletions completes what a killed command has begun, because nothing can be applied to it until then. It
+// returns the objects that remain.
+func (p *project) finishDeletions(ctx context.Context, all application.Objects) (application.Objects, error) {
+	deleting := all.Where(func(o application.Object) bool { return o.Deleting && o.Application() == p.name })
+
+	for _, o := range deleting {
+		if err := deleteObject(ctx, p.env, o).Err; err != nil {
+			return nil, fmt.Errorf("%s: %w", o.ID(), err)
+		}
+	}
+
+	return all.Where(func(o application.Object) bool { return !deleting.Has(o) }), nil
 }
 
 // An action changes one object, and waits for that.

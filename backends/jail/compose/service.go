@@ -58,6 +58,7 @@ func (c *converter) convertService(config types.ServiceConfig) {
 	s.checkDeploy()
 	s.convertHealthcheck()
 	s.convertDependencies()
+
 	s.convertResources()
 	s.convertSecurity()
 	s.convertMounts()

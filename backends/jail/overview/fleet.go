@@ -66,12 +66,11 @@ type fleet struct {
 // Read returns the current state.
 func Read(ctx context.Context, server Server, now time.Time) (ui.Fleet, error) {
 	f := &fleet{Server: server, now: now, halts: map[string]halt{}}
-	lists := map[string]any{jailapi.GetJails: &f.jails, jailapi.GetVolumes: &f.volumes}
+	lists := map[string]any{jailapi.GetJails: &f.jails, jailapi.GetVolumes: &f.volumes, jailapi.GetIngresses: &f.ingresses}
 
 	if server.IsCluster {
 		lists[jailapi.GetNodes] = &f.nodes
 		lists[jailapi.GetServices] = &f.services
-		lists[jailapi.GetIngresses] = &f.ingresses
 		lists[jailapi.GetMoves] = &f.moves
 		lists[jailapi.GetEvents] = &f.events
 	}

@@ -52,14 +52,23 @@ func (pg *pages) ingressTable() ui.Table {
 			ui.Link(ingressKind, i.Name),
 			ingressStatus(i),
 			ui.Text(strings.Join(i.Hosts, ", ")),
-			ui.Link(serviceKind, i.Backend.Service),
+			pg.backendLink(i),
 			ui.Link(nodeKind, i.Node),
 			certificateStatus(i, pg.fleet.now),
 			ui.Text(report.JoinMessages(i.LastError, i.Message)),
 		)
 	}
 
-	return t
+	return pg.withoutNodes(t)
+}
+
+// backendLink leads to a jail on a single host.
+func (pg *pages) backendLink(i clusterapi.Ingress) ui.Cell {
+	if pg.fleet.IsCluster {
+		return ui.Link(serviceKind, i.Backend.Service)
+	}
+
+	return ui.Link(jailKind, i.Backend.Service)
 }
 
 func (d diagnosis) addIngressProblems(ps *ui.Problems, i clusterapi.Ingress) {
@@ -92,7 +101,7 @@ func (pg *pages) ingressPage(i clusterapi.Ingress) ui.Page {
 		Problems: ps.List,
 		Facts: []ui.Fact{
 			{Name: "Hosts", Value: ui.Text(strings.Join(i.Hosts, ", "))},
-			{Name: "Service", Value: ui.Link(serviceKind, i.Backend.Service)},
+			{Name: "Service", Value: pg.backendLink(i)},
 			{Name: "Node", Value: ui.Link(nodeKind, i.Node)},
 			{Name: "Certificate", Value: certificateStatus(i, pg.fleet.now)},
 			{Name: "Message", Value: ui.Text(i.Message)},

@@ -39,6 +39,8 @@ func (pg *pages) newOverview() ui.Page {
 	page := ui.Page{Problems: ps.List}
 	if pg.fleet.IsCluster {
 		page.Tables = []ui.Table{pg.nodeTable(), pg.serviceTable(), pg.ingressTable()}
+	} else if len(pg.fleet.ingresses) > 0 {
+		page.Tables = []ui.Table{pg.ingressTable()}
 	}
 
 	if applications := pg.applicationTable(); len(applications.Rows) > 0 {

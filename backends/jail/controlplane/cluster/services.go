@@ -225,6 +225,7 @@ func (s Services) status(service *state.Service) clusterapi.Service {
 		Message:  serviceObstacle(s.state, service),
 		Revision: service.Rollout.Revision,
 		Failure:  describeFailure(service.Rollout),
+		Deleting: service.Deleting,
 
 		Volumes:   service.Document.Spec.Template.Volumes,
 		DependsOn: service.Document.Spec.Template.DependsOn,
