@@ -250,6 +250,9 @@ func IngressPorts() []Port {
 	return []Port{{ContainerPort: 80, HostPort: 80}, {ContainerPort: 443, HostPort: 443}}
 }
 
+// ConflictsWithIngress reports whether a host cannot have both the port and an Ingress.
+func (p Port) ConflictsWithIngress() bool { return slices.ContainsFunc(IngressPorts(), p.Conflicts) }
+
 const (
 	maxHosts      = 100 // in a certificate of Let's Encrypt
 	maxPaths      = 100

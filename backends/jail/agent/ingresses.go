@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
@@ -86,13 +87,33 @@ func (h ingressHandlers) put(ctx context.Context, r request) (int, any, error) {
 		}
 	}
 
-	if err := h.nginx.CheckPorts(); err != nil {
+	if err := h.checkPorts(doc); err != nil {
 		return 0, nil, err
 	}
 
 	changed, err := h.stored.Apply(ctx, doc)
 
 	return http.StatusOK, clusterapi.Change{Changed: changed}, err
+}
+
+// checkPorts fails if nginx could not get its ports. The Ingress's own application may be about to give them up.
+func (h ingressHandlers) checkPorts(doc *apijail.Ingress) error {
+	application := doc.Metadata.Application()
+
+	for _, status := range h.manager.Status() {
+		other := status.Record.Spec
+		if other == nil || status.Name == apijail.IngressJail {
+			continue
+		}
+
+		isOwn := application != "" && other.Metadata.Application() == application
+		if !isOwn && slices.ContainsFunc(other.Spec.Ports, apijail.Port.ConflictsWithIngress) {
+			return jailapi.Conflict.Errorf("an Ingress needs ports 80 and 443, but jail %s publishes one of them: "+
+				"give that jail another hostPort first", status.Name)
+		}
+	}
+
+	return h.nginx.CheckPorts()
 }
 
 // diff accepts a missing backend, which a dry run has not created.
@@ -104,7 +125,7 @@ func (h ingressHandlers) diff(_ context.Context, r request) (int, any, error) {
 
 	comparison, err := h.stored.Compare(doc, h.served(), r.replacing...)
 	if comparison.Conflict == "" {
-		comparison.Conflict = report.OneLine(h.nginx.CheckPorts())
+		comparison.Conflict = report.OneLine(h.checkPorts(doc))
 	}
 
 	return http.StatusOK, comparison, err

@@ -164,6 +164,11 @@ func (s *service) publish(name string) (ports []apijail.Port) {
 			converted.Protocol = protocol
 		}
 
+		if !s.cluster && converted.ConflictsWithIngress() && len(s.routes()) > 0 {
+			s.fail(s.key("ports"), "publishes port %d, which x-keel.ingress needs: remove it, "+
+				"or write ports: !reset [] in the override file", converted.HostPort)
+		}
+
 		ports = append(ports, converted)
 	}
 

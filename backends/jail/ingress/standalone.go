@@ -71,7 +71,7 @@ func (s *Standalone) load() (standaloneRecord, error) {
 func (s *Standalone) save(ctx context.Context, record standaloneRecord) error {
 	defer s.wake.Notify()
 
-	return standaloneFormat().Save(ctx, s.files, standaloneFile, record, host.Attr{Private: true})
+	return standaloneFormat().Save(ctx, s.files, standaloneFile, record, host.Attr{})
 }
 
 // checkHosts fails if another Ingress has one of the hosts of a document.

@@ -1,7 +1,9 @@
 package compose
 
 import (
+	"fmt"
 	"os"
+	"strings"
 	"testing"
 
 	"github.com/compose-spec/compose-go/v2/types"
@@ -28,5 +30,14 @@ func TestRealSource_followsNoSymlinkThatAServiceCouldPlant(t *testing.T) {
 		if got := c.realSource(dir + "/current" + source); got != want {
 			t.Errorf("%s: got %s, want %s", source, got, want)
 		}
+	}
+}
+
+func TestConvert_leavesItsPortsToAnIngress(t *testing.T) {
+	const exposed = `ports: ["80:80"], x-keel: {ingress: {host: a.example, port: 80, tls: {email: a@a.example}}}`
+
+	_, err := convert(t, oneService(exposed), false)
+	if !strings.Contains(fmt.Sprint(err), "services.web.ports: publishes port 80") {
+		t.Errorf("got %v", err)
 	}
 }
