@@ -195,6 +195,7 @@ func TestCompose_cluster(t *testing.T) {
 
 	c.servesNewNotes("192.0.2.1" + web[len("node-"):] + ":8080")
 	c.prints(asOperator+"keel get jails notes-worker-0 -o yaml", "restarts: 0")
+	c.prints(asOperator+"keel exec notes-web-0 -- nslookup -type=a db. 127.0.0.11", `Name:\s+db\s+Address: 10\.`)
 	c.prints(asOperator+"keel top", `notes-db-0 +node-\d +\d\.\d\d +\d+\.\dM`)
 	c.prints(asOperator+"keel exec --user root notes-db-0 -- id -un", "^root$")
 

@@ -37,12 +37,12 @@ type website struct {
 }
 
 // startCA runs Knot and Pebble. The zone example.org has a second name server, which is down.
-func (c cluster) startCA() {
-	c.install(parts.Dir("pebble"))
+func (h host) startCA() {
+	h.install(parts.Dir("pebble"))
 	const zone = "@ 60 SOA ns ops 1 60 60 60 60\n@ 60 NS ns\nns 60 A 192.0.2.2\n"
-	c.write("/root/example.com.zone", zone+"@ 60 A 192.0.2.11\n_acme-challenge 60 TXT foreign\n_acme-challenge.app 60 CNAME delegated\n")
-	c.write("/root/example.org.zone", zone+"@ 60 NS down\ndown 60 A 192.0.2.13\n")
-	c.write("/root/knot.conf", `server:
+	h.write("/root/example.com.zone", zone+"@ 60 A 192.0.2.11\n_acme-challenge 60 TXT foreign\n_acme-challenge.app 60 CNAME delegated\n")
+	h.write("/root/example.org.zone", zone+"@ 60 NS down\ndown 60 A 192.0.2.13\n")
+	h.write("/root/knot.conf", `server:
   listen: 192.0.2.2@53
   rundir: /root
 database:
@@ -63,10 +63,10 @@ zone:
   - domain: example.com
   - domain: example.org
 `)
-	c.write("/root/pebble.json", `{"pebble": {"listenAddress": ":14000", "managementListenAddress": ":15000", "certificate": "/root/cert", "privateKey": "/root/key", "keyAlgorithm": "ecdsa", "httpPort": 80}}`)
-	c.sh(`systemd-run -u dns knotd -c /root/knot.conf
+	h.write("/root/pebble.json", `{"pebble": {"listenAddress": ":14000", "managementListenAddress": ":15000", "certificate": "/root/cert", "privateKey": "/root/key", "keyAlgorithm": "ecdsa", "httpPort": 80}}`)
+	h.sh(`systemd-run -u dns knotd -c /root/knot.conf
 		systemd-run -u pebble -p StandardOutput=file:/root/pebble.log -E PEBBLE_VA_NOSLEEP=1 -E PEBBLE_AUTHZREUSE=0 pebble -config /root/pebble.json -dnsserver 192.0.2.2:53`)
-	c.eventually(txt + "example.com | grep foreign; curl -f --cacert cert https://192.0.2.2:15000/roots/0 >root.pem; echo 'cacert /root/root.pem' >.curlrc")
+	h.eventually(txt + "example.com | grep foreign; curl -f --cacert cert https://192.0.2.2:15000/roots/0 >root.pem; echo 'cacert /root/root.pem' >.curlrc")
 }
 
 // bootWebsite follows the tutorial until the hosts have joined.

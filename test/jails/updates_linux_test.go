@@ -221,9 +221,9 @@ func (o *observed) imageThatFailsItsHealthcheck() {
 	o.operate(o.applying(worker) + " --wait")
 	before := fmt.Sprint(o.processes("worker"))
 
-	template["command"] = shell("(sleep 3; touch /broken) & " + nginx)
+	template["command"] = shell("(sleep 9; touch /broken) & " + nginx) // after the first check
 	specOf(worker)["minReadySeconds"] = 5
-	specOf(worker)["progressDeadlineSeconds"] = 4
+	specOf(worker)["progressDeadlineSeconds"] = 12
 
 	o.fails(asOperator+o.applying(worker)+" --wait", "was rolled back to revision 1.*HEALTHCHECK")
 	o.settle()

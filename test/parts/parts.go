@@ -100,9 +100,13 @@ func find(name string) error {
 			return fmt.Errorf("run the tests where the kernel has loop devices, and a container has them too")
 		}
 	case "debian-root", "packages-root", "services-root", "guest-root", "jails-root", "node-root", "cloud-root",
-		"podman-root", "docker-root", "zfs-fuse", "prometheus":
+		"podman-root", "docker-root", "apps-root", "zfs-fuse", "prometheus":
 		if _, err := os.Stat(filepath.Join(Dir(name), ".complete")); err != nil {
 			return fmt.Errorf("build it once with `make parts` as root")
+		}
+	case "more-apps-root":
+		if _, err := os.Stat(filepath.Join(Dir(name), ".complete")); err != nil {
+			return fmt.Errorf("build it once with `make parts KEEL_SOAK=1` as root")
 		}
 	case "pebble":
 		if _, err := os.Stat(Dir(name)); err != nil {
