@@ -57,6 +57,7 @@ func descriptions() map[string]string {
 		"hub.api_key": "A reference to the API key, or skip.",
 
 		"security":                       "Alerts and updates.",
+		"security.allow_lockout":         "Whether apply may end the access of the last administrator over SSH.",
 		"security.alerts":                "The email address that receives root's mail and update notices, or skip.",
 		"security.updates_at_first_boot": "force installs pending security updates at first boot, and skip does not.",
 

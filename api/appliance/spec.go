@@ -15,6 +15,7 @@
 package appliance
 
 import (
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"slices"
@@ -257,4 +258,9 @@ func (s *Spec) StaticAddress(family string) string {
 	}
 
 	return ""
+}
+
+// Digest returns a SHA-256 of what the spec declares, in hexadecimal. Comments and layout do not count.
+func (s *Spec) Digest() string {
+	return fmt.Sprintf("%x", sha256.Sum256(fmt.Appendf(nil, "%#v", s.root.Plain())))
 }

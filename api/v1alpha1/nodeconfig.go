@@ -148,6 +148,10 @@ type NodeConfigSpec struct {
 	// only reported as left behind.
 	// +optional
 	Prune bool `json:"prune,omitempty"`
+	// AllowLockout lets a change go ahead although no administrator could log in over SSH afterwards.
+	// Without it, such a change is refused or rolled back.
+	// +optional
+	AllowLockout bool `json:"allowLockout,omitempty"`
 	// Suspend pauses reconciliation on all nodes.
 	// +optional
 	Suspend bool `json:"suspend,omitempty"`

@@ -22,7 +22,10 @@ import (
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/core/systemd"
+	"github.com/tlspu/keel/core/transaction"
 )
+
+const defaultLockTimeout = 5 * time.Minute
 
 // convergeSettings holds the flags of the system phase.
 type convergeSettings struct {
@@ -30,16 +33,11 @@ type convergeSettings struct {
 	SkipNetwork      bool          `flag:"skip-network" for:"spec-apply" usage:"do not report drift in the network section"`
 	DeferCertificate bool          `flag:"defer-certificate" for:"spec-apply" usage:"do not report drift in the tls section"`
 	Only             []string      `flag:"only" for:"spec-apply" usage:"limit the command to this field and its children; a section, or a part such as users.ops; may be repeated"`
-	AllowLockout     bool          `flag:"allow-lockout" for:"apply|spec-apply" usage:"make a change to an appliance even if it ends remote access"`
-	RunRootTools     bool          `flag:"run-root-tools" for:"apply|spec-apply" usage:"with --root, allow running an appliance tree's programs as root; these are useradd, usermod and systemctl"`
+	RunRootTools     bool          `flag:"run-root-tools" for:"apply|spec-apply" usage:"with --root, allow running the programs of that tree as root; for an appliance, these are useradd, usermod and systemctl"`
 }
 
 // targets returns the targets of the system phase.
-func (s *convergeSettings) targets(
-	env plugin.Env,
-	spec *apispec.Spec,
-	journal *converge.Journal,
-) ([]drift.Planner, error) {
+func (s *convergeSettings) targets(env plugin.Env, spec *apispec.Spec, source string) ([]drift.Planner, error) {
 	h := observe.NewHost(env)
 	h.Spec = spec
 	h.Run = command.NewReadOnly(env.Run) // uncached, to see the effect of each change
@@ -68,8 +66,7 @@ func (s *convergeSettings) targets(
 		Diff:            append(targets(spec, h), derived.Targets(h, selection)...),
 		StabilityWindow: s.StabilityWindow,
 		Only:            only,
-		Journal:         journal,
-		AllowLockout:    s.AllowLockout,
+		Source:          source,
 		RunRootTools:    s.RunRootTools,
 	}
 
@@ -90,7 +87,8 @@ type applySettings struct {
 	System        bool          `flag:"system" usage:"run the system phase after writing the conf"`
 	SystemOnly    bool          `flag:"system-only" usage:"run only the system phase"`
 	DryRun        bool          `flag:"dry-run" usage:"show the planned changes without making them"`
-	ConfirmWithin string        `flag:"confirm-within" usage:"revert unless keel spec confirm runs within this time; 0 never does; auto is 5m for changes to access over SSH on a terminal"`
+	AllowLockout  bool          `flag:"allow-lockout" usage:"make a change even if no administrator could log in afterwards"`
+	ConfirmWithin string        `flag:"confirm-within" usage:"revert the changes to this host unless keel confirm runs within this time; 0 never does; auto is 5m for changes to access over SSH on a terminal"`
 	LockTimeout   time.Duration `flag:"lock-timeout" usage:"how long to wait for the host lock; 0 fails immediately"`
 	Output        string        `flag:"output" short:"o" alias:"format" usage:"output format" enum:"text|json"`
 }
@@ -108,8 +106,8 @@ The system phase corrects the host name, FQDN, users, locale, alerts,
 monitoring, overlays and firewall, and makes a MariaDB replica read-only. Drift
 in other fields is listed as not corrected and makes the command fail.
 
---dry-run prints a diff of each file, and each command. keel spec undo restores
-what the last apply changed. A change that would end remote access is refused,
+--dry-run prints a diff of each file, and each command. keel undo takes back
+what an apply has changed. A change that would end remote access is refused,
 unless --confirm-within or --allow-lockout is given.`,
 		Example: "  keel spec apply --system-only --dry-run\n" +
 			"  keel spec apply --system-only --only firewall --confirm-within 2m\n" +
@@ -168,19 +166,18 @@ type applyReport struct {
 		NotCorrected int `json:"not_corrected"`
 		Unknown      int `json:"unknown"`
 	} `json:"counts"`
-	// ConfirmWithin is set if the changes are reverted without keel spec confirm, as in "5m0s".
-	ConfirmWithin string   `json:"confirm_within,omitempty"`
-	Warnings      []string `json:"warnings,omitempty"`
-	ExitCode      int      `json:"exit_code"`
+	transaction.Summary
+	Warnings []string `json:"warnings,omitempty"`
+	ExitCode int      `json:"exit_code"`
 }
 
 // applyRun holds the state of one spec apply.
 type applyRun struct {
 	*applySettings
-	env     plugin.Env
-	spec    *apispec.Spec
-	report  applyReport
-	journal *converge.Journal
+	env    plugin.Env
+	spec   *apispec.Spec
+	report applyReport
+	change *transaction.Transaction
 }
 
 func (a *applyRun) printf(format string, args ...any) {
@@ -204,21 +201,17 @@ func (a *applyRun) run(ctx context.Context, files *host.View) error {
 		a.env.Run = command.NewReadOnly(a.env.Run)
 	}
 
-	h, release, err := observe.NewHost(a.env).Open()
+	tree, err := host.OpenTree(a.env.Root)
 	if err != nil {
 		return err
 	}
-	defer release()
+	defer tree.Close() //nolint:errcheck // all writes are synced
 
-	confirmWithin, err := parseConfirmWithin(a.ConfirmWithin, h)
-	if err != nil {
+	if err := a.begin(tree); err != nil {
 		return err
 	}
 
-	a.journal = &converge.Journal{Env: converge.WithConsent(a.env, a.RunRootTools), ConfirmWithin: confirmWithin}
-	a.AllowLockout = a.AllowLockout || confirmWithin > 0 // the watchdog is the way back
-
-	planners, err := a.targets(a.env, a.spec, a.journal)
+	planners, err := a.targets(a.env, a.spec, a.Spec)
 	if err != nil {
 		return inFile(a.Spec, err)
 	}
@@ -234,12 +227,12 @@ func (a *applyRun) run(ctx context.Context, files *host.View) error {
 		}
 		defer unlock()
 
-		if err := converge.CheckIdle(a.env); err != nil {
+		if err := transaction.CheckIdle(a.env, tree); err != nil {
 			return exitf(report.ExitFailed, "%w", err)
 		}
 
-		if a.ConfirmWithin == autoConfirm && isRemoteTerminal(a.env, h) && converge.ChangesAccess(ctx, planners) {
-			a.journal.ConfirmWithin = defaultConfirmWithin
+		if a.ConfirmWithin == autoConfirm && isRemoteTerminal(a.env, files) && converge.ChangesAccess(ctx, planners) {
+			a.change.ConfirmWithin = defaultConfirmWithin
 		}
 	}
 
@@ -253,7 +246,7 @@ func (a *applyRun) run(ctx context.Context, files *host.View) error {
 
 	if system {
 		convergeErr := a.converge(ctx, planners)
-		if err := errors.Join(convergeErr, a.awaitConfirmation(ctx, h)); err != nil {
+		if err := errors.Join(convergeErr, a.finish(ctx)); err != nil {
 			return err
 		}
 	} else if len(planners) > 0 {
@@ -273,18 +266,39 @@ func (a *applyRun) run(ctx context.Context, files *host.View) error {
 	return &report.ExitError{Code: a.report.ExitCode}
 }
 
-// awaitConfirmation starts the time to confirm, if the watchdog runs. It does not wait.
-func (a *applyRun) awaitConfirmation(ctx context.Context, h observe.Host) error {
-	pending, err := a.journal.Finish(context.WithoutCancel(ctx), h)
-	if err != nil || !pending {
+// begin prepares the transaction of the system phase.
+func (a *applyRun) begin(tree *host.Tree) error {
+	settings := transaction.Settings{AllowLockout: a.AllowLockout}
+	if a.ConfirmWithin != autoConfirm {
+		settings.ConfirmWithin = a.ConfirmWithin
+	}
+
+	options, err := settings.Options(&tree.View, "keel spec apply", a.DryRun)
+	if err != nil {
 		return err
 	}
 
-	a.report.ConfirmWithin = a.journal.ConfirmWithin.String()
-	a.printf("not confirmed: these changes are reverted in %s, or at the next boot.", a.report.ConfirmWithin)
-	a.printf("To keep them, run keel spec confirm in a new SSH connection or on the console.")
+	a.change = transaction.New(converge.WithConsent(a.env, a.RunRootTools), tree, options)
+	a.env = a.change.Env(a.env)
 
 	return nil
+}
+
+// finish ends the transaction, and names the next step. It does not wait for a confirmation.
+func (a *applyRun) finish(ctx context.Context) (err error) {
+	undo := a.change.UndoHint()
+
+	a.report.Summary, err = a.change.Finish(ctx)
+
+	if a.report.Counts.Failed > 0 && undo != "" {
+		a.printf("%s", undo)
+	}
+
+	if a.Output == "text" {
+		_, _ = io.WriteString(a.env.Out, a.report.Notice())
+	}
+
+	return err
 }
 
 // checkChannels warns about secret files that would make keel notify fail later.
@@ -351,7 +365,7 @@ func (a *applyRun) converge(ctx context.Context, planners []drift.Planner) error
 			return err
 		}
 
-		r := drift.Ensure(ctx, p, drift.Options{DryRun: a.DryRun})
+		r := drift.Ensure(ctx, p, drift.Options{DryRun: a.DryRun, Supervisor: a.change})
 		if a.DryRun {
 			results.AddText(r, report.PlannedTexts(r))
 		} else {

@@ -12,7 +12,6 @@ import (
 	"testing"
 
 	apispec "github.com/tlspu/keel/api/appliance"
-	"github.com/tlspu/keel/backends/appliance/converge"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/plugin"
@@ -149,7 +148,7 @@ func TestApply_interrupted(t *testing.T) {
 	for limit, steps := 0, 1; limit <= steps; limit++ {
 		root := files.Write(t)
 		env := applyEnv(t, root, io.Discard)
-		planners, err := new(convergeSettings).targets(env, appliancetest.ParseSpec(t, spec), &converge.Journal{Env: env})
+		planners, err := new(convergeSettings).targets(env, appliancetest.ParseSpec(t, spec), "spec.yaml")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -165,7 +164,7 @@ func TestApply_interrupted(t *testing.T) {
 			}})
 		}
 		code, out := runApply(t, root, spec, applySettings{SystemOnly: true})
-		if diff, err := exec.CommandContext(t.Context(), "diff", "-r", "--no-dereference", "-x", "run", "-x", "last-apply", want, root).CombinedOutput(); code != 0 || err != nil {
+		if diff, err := exec.CommandContext(t.Context(), "diff", "-r", "--no-dereference", "-x", "run", "-x", "history", want, root).CombinedOutput(); code != 0 || err != nil {
 			t.Errorf("after %d steps: exit %d: %s%s", limit, code, out, diff)
 		}
 	}

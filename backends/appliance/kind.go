@@ -10,7 +10,6 @@ import (
 	"fmt"
 
 	apispec "github.com/tlspu/keel/api/appliance"
-	"github.com/tlspu/keel/backends/appliance/converge"
 	"github.com/tlspu/keel/backends/appliance/manifest"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
@@ -33,7 +32,7 @@ func Kind() plugin.Kind {
 		},
 		ApplyTargets: func(_ context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Target, error) {
 			build := func(spec *apispec.Spec) (all []drift.Target, err error) {
-				planners, err := env.Settings.(*convergeSettings).targets(env, spec, &converge.Journal{Env: env})
+				planners, err := env.Settings.(*convergeSettings).targets(env, spec, docs[0].Source)
 				for _, p := range planners {
 					all = append(all, p)
 				}
@@ -66,8 +65,6 @@ func Commands() []plugin.Command {
 		validateCommand(),
 		renderCommand(),
 		applyCommand(),
-		undoCommand(),
-		confirmCommand(),
 		checkCommand(),
 		monitRestartCommand(),
 		notifyCommand(),

@@ -2,12 +2,19 @@ package appliance
 
 import (
 	"cmp"
+	"encoding/json"
 	"fmt"
 	"maps"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
+	"github.com/tlspu/keel/backends/appliance/converge"
+	"github.com/tlspu/keel/core/history"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/transaction/historycmd"
 	"github.com/tlspu/keel/plugins/user"
 	"github.com/tlspu/keel/test/appliancetest"
 	"github.com/tlspu/keel/test/contract"
@@ -71,7 +78,7 @@ func TestUndo_refusesLockout(t *testing.T) {
 		later appliancetest.Tree
 		want  string
 	}{
-		{"sudo is for the new name", appliancetest.Tree{"etc/sudoers": "ops blog=NOPASSWD: ALL\n"}, "no administrator"},
+		{"sudo is for the new name", appliancetest.Tree{"etc/sudoers": "ops blog=NOPASSWD: ALL\n"}, "last administrator"},
 		{"sshd moves to the new port", appliancetest.Tree{"etc/ssh/sshd_config": "Port 81\n"}, "close SSH port 81"},
 	}
 	for _, tt := range tests {
@@ -100,15 +107,33 @@ func TestUndo_refusesLockout(t *testing.T) {
 		var out strings.Builder
 		snapshot := contract.Snapshot(t, root+"/etc")
 
-		err := undoCommand().Run(t.Context(), applyEnv(t, root, &out), &undoSettings{Force: true})
+		err := undo(t, root, &out, `{"Force": true}`)
 		if err == nil || !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%s: %v\n%s", tt.name, err, &out)
 		}
 
 		snapshot.Unchanged(t, root+"/etc", "a refused undo")
 
-		if err := undoCommand().Run(t.Context(), applyEnv(t, root, &out), &undoSettings{AllowLockout: true}); err != nil {
+		if err := undo(t, root, &out, `{"AllowLockout": true}`); err != nil {
 			t.Errorf("%s: %v\n%s", tt.name, err, &out)
 		}
 	}
+}
+
+// undo runs keel undo with settings in JSON.
+func undo(t *testing.T, root string, out *strings.Builder, flags string) error {
+	commands := historycmd.Commands(historycmd.Backends{
+		Redact:        converge.Redact,
+		CheckFirewall: converge.CheckFirewall,
+		IsEnforced:    func(*host.View, *history.Document) bool { return false },
+	})
+
+	c := commands[slices.IndexFunc(commands, func(c plugin.Command) bool { return c.Name == "undo" })]
+	settings := c.Settings()
+
+	if err := json.Unmarshal([]byte(flags), settings); err != nil {
+		t.Fatal(err)
+	}
+
+	return c.Run(t.Context(), applyEnv(t, root, out), settings)
 }

@@ -56,7 +56,7 @@ func TestUndo_offline(t *testing.T) {
 	runApply(t, root, spec, applySettings{SystemOnly: true})
 
 	var out strings.Builder
-	if err := undoCommand().Run(t.Context(), applyEnv(t, root, &out), &undoSettings{}); err != nil {
+	if err := undo(t, root, &out, "{}"); err != nil {
 		t.Fatalf("%v\n%s", err, &out)
 	}
 

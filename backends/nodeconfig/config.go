@@ -53,6 +53,7 @@ type Config struct {
 	prune        bool              // spec.prune, of the latest version even if an earlier revision is enforced
 	Deleted      bool              // see Tombstone
 	Audit        bool
+	AllowLockout bool
 	Rollout      *v1alpha1.Rollout
 	inputs       string          // with a Rollout: digests of the spec and its data, for Revision
 	retained     []handler.Claim // see Retaining
@@ -105,6 +106,7 @@ func newConfig(source string, doc v1alpha1.Document, handlers *plugin.Registry[h
 		c.Handler = MultipleHandlers
 	}
 
+	c.AllowLockout = nc.Spec.AllowLockout
 	c.Audit = nc.Spec.Mode == v1alpha1.ModeAudit
 	if c.Audit {
 		c.readOnly = "drift found in Audit mode"

@@ -85,6 +85,8 @@ func Tombstone(list *inventory.List, needsGrant bool) *Config {
 		Digest:     "deleted",
 		Deleted:    true,
 		prune:      true,
+
+		AllowLockout: list.Owner.AllowLockout,
 	}
 
 	if needsGrant || list.Owner.Rollout != nil {

@@ -15,11 +15,13 @@ import (
 	"github.com/tlspu/keel/backends/nodeconfig/claims"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/history"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/core/restart"
 	"github.com/tlspu/keel/core/systemd"
+	"github.com/tlspu/keel/core/transaction"
 )
 
 // Host is an opened root file system to which NodeConfigs are applied.
@@ -55,7 +57,7 @@ func OpenHost(env plugin.Env) (*Host, error) {
 	h := &Host{
 		env:      env,
 		Tree:     tree,
-		Handlers: handler.NewHost(env.Root, tree, env.Run),
+		Handlers: handler.NewHost(env.Root, tree, env.Run).WithUndo(env.Recorder),
 		Claims:   claims.NewRegistry(&tree.View),
 	}
 
@@ -63,10 +65,10 @@ func OpenHost(env plugin.Env) (*Host, error) {
 	return h, nil
 }
 
-// Recording returns a copy of h whose targets record their changes in log.
-func (h *Host) Recording(log *host.UndoLog) *Host {
+// Recording returns a copy of h whose targets tell a recorder about their changes.
+func (h *Host) Recording(recorder host.Recorder) *Host {
 	with := *h
-	with.Handlers = h.Handlers.WithUndo(log)
+	with.Handlers = h.Handlers.WithUndo(recorder)
 	with.Restarted = 0
 
 	return &with
@@ -75,6 +77,10 @@ func (h *Host) Recording(log *host.UndoLog) *Host {
 // Target returns the target for a NodeConfig with content c. If c is invalid or in
 // conflict according to h.Claims, every run fails.
 func (h *Host) Target(id string, c *Config) drift.Planner {
+	return transaction.WithDocument(h.target(id, c), func() *history.Document { return h.document(c) })
+}
+
+func (h *Host) target(id string, c *Config) drift.Planner {
 	err := h.Claims.Conflict(id)
 	if c.Err != nil && id != c.Source {
 		err = errors.Join(c.SourceErr(), err)
@@ -213,9 +219,15 @@ func (h *Host) resource(
 		return &resource{name: r.Name, barrier: barrier, target: func(bool) drift.Planner { return nothing }}
 	}
 
+	subject := "" // its first claim
+	if len(described.Claims()) == 0 || described.Objects[0].Script != nil {
+		subject = r.Type + " " + path.Join(c.Name, r.Name)
+	}
+
 	target := func(triggered bool) drift.Planner {
 		t := h.Handlers.Target(handler.Spec{
 			ID:             s.id,
+			Subject:        subject,
 			Handler:        resourceHandler,
 			Params:         r.Params,
 			Sensitive:      c.secretResources[r.Name],

@@ -119,6 +119,7 @@ func (l *ledger) spec(e inventory.Entry) (handler.Spec, error) {
 
 	return handler.Spec{
 		ID:             l.config.Name,
+		Subject:        e.Label,
 		Handler:        h,
 		WithholdOutput: e.Sensitive,
 		Verifier:       l.host.verifier(e.Sensitive),
@@ -166,12 +167,13 @@ func (l *ledger) owner() inventory.Owner {
 	case l.list.Owner.Source != "": // the CLI does not take it from an agent
 		return l.list.Owner
 	default:
-		return inventory.Owner{Rollout: l.config.Rollout}
+		return inventory.Owner{Rollout: l.config.Rollout, AllowLockout: l.config.AllowLockout}
 	}
 
 	owner := inventory.Owner{Source: l.host.Source, UID: l.config.UID, Prune: l.config.prunesOnDeletion()}
 	if owner.Prune {
 		owner.Rollout = l.config.Rollout
+		owner.AllowLockout = l.config.AllowLockout
 	}
 
 	return owner

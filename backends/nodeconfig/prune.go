@@ -212,7 +212,7 @@ func (p pruner) rank(e inventory.Entry) int {
 	switch {
 	case undoes:
 		return 1
-	case inventory.Irreversible(h, e):
+	case inventory.StandsAlone(h, e):
 		return 2
 	default:
 		return 0
@@ -256,6 +256,7 @@ func (p pruner) step(ctx context.Context, group []inventory.Entry) (drift.Step, 
 		Text:         "prune " + handler.Listed(labels),
 		Detail:       strings.Join(preview.Actions, ", "),
 		Texts:        preview.Texts,
+		Effects:      func(context.Context) []drift.Effect { return preview.Effects },
 		Writes:       writes,
 		CauseFirst:   true,
 		Irreversible: inventory.Irreversible(h, group[0]),
@@ -418,9 +419,11 @@ func (p pruner) restore(ctx context.Context, group []inventory.Entry, restoratio
 		return err
 	}
 
+	call := p.ledger.host.Handlers.Call(ctx, spec)
+
 	if inventory.Irreversible(spec.Handler, group[0]) {
-		record := &host.UndoRecord{Irreversible: "pruning " + group[0].Label}
-		if err := p.ledger.host.Handlers.UndoLog().Add(ctx, record); err != nil {
+		record := host.UndoRecord{Irreversible: "pruning " + group[0].Label}
+		if err := call.Record(ctx, host.Change{UndoRecord: record}); err != nil {
 			return err
 		}
 	}
@@ -429,5 +432,5 @@ func (p pruner) restore(ctx context.Context, group []inventory.Entry, restoratio
 		return err
 	}
 
-	return inventory.Restore(ctx, p.ledger.host.Handlers.Call(ctx, spec), restorations)
+	return inventory.Restore(ctx, call, restorations)
 }

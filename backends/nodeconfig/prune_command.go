@@ -4,16 +4,18 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/nodeconfig/inventory"
-	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/core/systemd"
+	"github.com/tlspu/keel/core/transaction"
 )
 
 // pruneSettings holds the flags of keel node prune.
@@ -25,6 +27,8 @@ type pruneSettings struct {
 	LockTimeout time.Duration `flag:"lock-timeout" usage:"how long to wait for the host lock; 0 fails immediately"`
 
 	StabilityWindow time.Duration `flag:"stability-window" usage:"how long a started service must stay active"`
+
+	transaction.Settings
 }
 
 // Host returns the root to change.
@@ -38,7 +42,8 @@ func PruneCommand() plugin.Command {
 		Long: `Remove what a NodeConfig has created on this host, and restore what it has replaced.
 It keeps what another NodeConfig declares, and what someone has changed since,
 and never gives back access. keel diff shows what it keeps until you run it with --keep.
-There is no rollout. An agent that still has the NodeConfig applies it again.`,
+It is guarded, checked and recorded like keel apply, so keel undo takes it back.
+An agent that still has the NodeConfig applies it again.`,
 		Args:    "NAME",
 		Example: "  keel node prune motd --dry-run\n  keel node prune motd",
 		Settings: func() any {
@@ -70,21 +75,46 @@ func runPrune(ctx context.Context, env plugin.Env, s *pruneSettings) (err error)
 	h.cli = true
 	h.Verifier.Window = s.StabilityWindow
 
-	unlock, err := env.Lock(ctx, h.Tree, "keel node prune")
+	options, err := s.Options(&h.Tree.View, "keel node prune", s.DryRun)
+	if err != nil {
+		return err
+	}
+
+	change := transaction.New(env, h.Tree, options)
+
+	list, err := h.namedInventory(env.Args[0])
+	if err != nil {
+		return err
+	}
+
+	if s.Keep {
+		return h.locked(ctx, change, list.Name, func(list *inventory.List) error {
+			return h.keepLeftBehind(ctx, list, s.DryRun)
+		})
+	}
+
+	pruneErr := h.Recording(change).pruneAll(ctx, change, list)
+
+	summary, err := change.Finish(ctx)
+	_, _ = io.WriteString(env.Out, summary.Notice())
+
+	return errors.Join(pruneErr, err)
+}
+
+// locked calls f under the host lock, with the list that a NodeConfig has then.
+func (h *Host) locked(ctx context.Context, change *transaction.Transaction, name string, f func(*inventory.List) error) error {
+	unlock, err := change.Lock(ctx)
 	if err != nil {
 		return err
 	}
 	defer unlock()
 
-	list, err := h.namedInventory(env.Args[0])
-	switch {
-	case err != nil:
+	list, err := h.inventoryOf(name)
+	if list == nil {
 		return err
-	case s.Keep:
-		return h.keepLeftBehind(ctx, list, s.DryRun)
-	default:
-		return h.pruneAll(ctx, list, s.DryRun)
 	}
+
+	return f(list)
 }
 
 // namedInventory is inventoryOf with an error that lists the names on the host.
@@ -104,11 +134,12 @@ func (h *Host) namedInventory(name string) (*inventory.List, error) {
 	return nil, fmt.Errorf("NodeConfig %s has nothing on this host; these have: [%s]", name, strings.Join(names, ", "))
 }
 
-func (h *Host) pruneAll(ctx context.Context, list *inventory.List, dryRun bool) error {
-	res := drift.Ensure(ctx, h.Target(list.Name, Tombstone(list, false)), drift.Options{DryRun: dryRun})
+func (h *Host) pruneAll(ctx context.Context, change *transaction.Transaction, list *inventory.List) error {
+	dryRun := change.DryRun
+	res := change.Ensure(ctx, h.Target(list.Name, Tombstone(list, false)))
 
 	for _, o := range res.Steps {
-		if o.Step.Internal || (!dryRun && !o.Changed) {
+		if o.Step.Internal || o.Undone || (!dryRun && !o.Changed) {
 			continue
 		}
 
@@ -126,7 +157,13 @@ func (h *Host) pruneAll(ctx context.Context, list *inventory.List, dryRun bool) 
 		return res.Err
 	}
 
-	return h.RemoveInventory(ctx, list.Name)
+	return h.locked(ctx, change, list.Name, func(list *inventory.List) error {
+		if isAppliedAgain := slices.ContainsFunc(list.Entries, func(e inventory.Entry) bool { return !e.Left }); isAppliedAgain {
+			return nil
+		}
+
+		return h.RemoveInventory(ctx, list.Name)
+	})
 }
 
 // keepLeftBehind drops the entries that a NodeConfig no longer declared in its last run.

@@ -41,6 +41,8 @@ type revisionContent struct {
 	Reload    []string          `json:"reload,omitempty"`
 	Prune     bool              `json:"prune,omitempty"`
 
+	AllowLockout bool `json:"allowLockout,omitempty"`
+
 	Sensitive       bool            `json:"sensitive,omitempty"`
 	SecretResources map[string]bool `json:"secretResources,omitempty"`
 	Hidden          [][]byte        `json:"hidden,omitempty"`
@@ -62,6 +64,7 @@ func (c *Config) content(spec v1alpha1.NodeConfigSpec) revisionContent {
 		Services:        slices.Clone(spec.Services),
 		Reload:          slices.Clone(spec.Reload),
 		Prune:           spec.Prune,
+		AllowLockout:    spec.AllowLockout,
 		Sensitive:       c.sensitive,
 		SecretResources: maps.Clone(c.secretResources),
 	}
@@ -138,11 +141,12 @@ func placeOf(o handler.Object) string { return cmp.Or(o.ID.Location(), o.ID.Shor
 
 func (c revisionContent) spec() v1alpha1.NodeConfigSpec {
 	spec := v1alpha1.NodeConfigSpec{
-		Type:     c.Type,
-		Params:   convertValues[string](c.Params),
-		Services: slices.Clone(c.Services),
-		Reload:   slices.Clone(c.Reload),
-		Prune:    c.Prune,
+		Type:         c.Type,
+		Params:       convertValues[string](c.Params),
+		Services:     slices.Clone(c.Services),
+		Reload:       slices.Clone(c.Reload),
+		Prune:        c.Prune,
+		AllowLockout: c.AllowLockout,
 	}
 
 	for _, r := range c.Resources {
@@ -179,6 +183,10 @@ func checksum(spec v1alpha1.NodeConfigSpec, sensitive bool) string {
 	}
 
 	sum.Write(packed([]any{spec.Services, spec.Reload, strconv.FormatBool(spec.Prune), strconv.FormatBool(sensitive)}))
+
+	if spec.AllowLockout {
+		sum.Write([]byte("allowLockout"))
+	}
 
 	return hex.EncodeToString(sum.Sum(nil))
 }

@@ -218,10 +218,16 @@ func (s *sequence) Plan(ctx context.Context, report drift.Report) ([]drift.Step,
 			continue // when is false
 		}
 
+		effects := planned[0].Effects
+		if own.InSync() {
+			effects = nil
+		}
+
 		steps = append(steps, drift.Step{
 			Text:         "apply " + r.name,
 			Detail:       planned[0].Text,
 			Irreversible: planned[0].Irreversible,
+			Effects:      effects,
 			Writes:       []drift.Path{{r.name}},
 			Recheck:      own.InSync(),
 			Do:           func(ctx context.Context) (bool, error) { return run.apply(ctx, r) },

@@ -46,6 +46,8 @@ func TestRevision_storedFormat(t *testing.T) {
 		Services: []string{"a.service"},
 		Reload:   []string{"b.service"},
 		Prune:    true,
+
+		AllowLockout: true,
 	}
 	config := &Config{sensitive: true, secretResources: map[string]bool{"key": true}, Hidden: []string{"\xff"}}
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"io"
 	"slices"
 	"time"
 
@@ -14,6 +15,7 @@ import (
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/transaction"
 )
 
 type applySettings struct {
@@ -23,6 +25,7 @@ type applySettings struct {
 	LockTimeout time.Duration `flag:"lock-timeout" usage:"how long to wait for the host lock; 0 fails immediately"`
 	Output      string        `flag:"output" short:"o" usage:"output format" enum:"text|json"`
 	output.TextSettings
+	transaction.Settings
 	kindSettings map[string]any // settings of each kind, by name
 }
 
@@ -48,6 +51,10 @@ instead. Applying the same documents again changes nothing.
 
 Jails, Services, Secrets and Ingresses are one set: none is stored until all have
 passed their checks, and --wait begins once all are stored.
+
+Each change to this host goes into keel history, and keel undo takes it back.
+One that would leave no administrator able to log in is refused. A NodeConfig
+with spec.rollout is rolled back unless it passes its health checks.
 
 A blocked document, for example one waiting for the package manager's lock, is
 retried until it succeeds or times out. It does not delay the others.
@@ -90,12 +97,12 @@ func (a *app) apply(ctx context.Context, s *applySettings) error {
 
 	run.env.Note = run.warn
 	run.env.ReadErr = readErrors(docs)
-	if slices.ContainsFunc(batches, batch.changesHost) && !s.DryRun {
+	if slices.ContainsFunc(batches, batch.changesHost) {
 		if err := run.open(); err != nil {
 			return err
 		}
 
-		defer func() { _ = run.tree.Close() }() // only used for locking
+		defer func() { _ = run.tree.Close() }() // all writes are synced
 	}
 
 	for _, input := range docs {
@@ -132,17 +139,19 @@ type applyRun struct {
 	*applySettings
 	env           plugin.Env
 	results       report.Results
-	tree          *host.Tree // for the lock; nil if this host is not changed
-	currentTarget string     // labels warnings printed while waiting for the lock
+	tree          *host.Tree               // nil if this host is not changed
+	transaction   *transaction.Transaction // likewise
+	summary       transaction.Summary
+	currentTarget string // labels warnings printed while waiting for the lock
 }
 
 // changesHost reports whether apply changes the host at --root, and not an agent or
 // server.
 func (b batch) changesHost() bool { return b.kind.Apply == nil }
 
-// open checks permissions and opens the root so that it can be locked.
+// open checks permissions and begins the transaction on the host.
 func (run *applyRun) open() error {
-	if err := run.env.RequireRoot("root"); err != nil {
+	if err := run.env.RequireRoot("root"); err != nil && !run.DryRun {
 		return err
 	}
 
@@ -152,6 +161,15 @@ func (run *applyRun) open() error {
 	}
 
 	run.tree = tree.WithNotes(func(sentence string) { run.warn(run.currentTarget, sentence) })
+
+	options, err := run.Options(&tree.View, "keel apply", run.DryRun)
+	if err != nil {
+		return errors.Join(err, tree.Close())
+	}
+
+	run.transaction = transaction.New(run.env, run.tree, options)
+	run.env = run.transaction.Env(run.env)
+
 	return nil
 }
 
@@ -253,6 +271,8 @@ func (run *applyRun) submit(ctx context.Context, batches []batch) {
 
 // finish prints the JSON document and returns the exit code.
 func (run *applyRun) finish(ctx context.Context) error {
+	run.finishTransaction(ctx)
+
 	code := run.results.Code()
 	if ctx.Err() != nil {
 		code = output.ExitInterrupted
@@ -271,6 +291,24 @@ func (run *applyRun) finish(ctx context.Context) error {
 	return silentExit(code)
 }
 
+// finishTransaction completes the history, and asks for a confirmation if one is due.
+func (run *applyRun) finishTransaction(ctx context.Context) {
+	if run.transaction == nil {
+		return
+	}
+
+	summary, err := run.transaction.Finish(ctx)
+	if err != nil {
+		run.results.Add(drift.Result{Err: err})
+	}
+
+	run.summary = summary
+
+	if run.results.Out != nil && summary.Notice() != "" {
+		_, _ = io.WriteString(run.out, summary.Notice())
+	}
+}
+
 // appliedDocument is the output of apply -o json.
 type appliedDocument struct {
 	Root    string          `json:"root"`
@@ -283,6 +321,7 @@ type appliedDocument struct {
 		Errors     int `json:"error"`
 		NotStarted int `json:"not_started"`
 	} `json:"counts"`
+	transaction.Summary
 	ExitCode int      `json:"exit_code"`
 	Warnings []string `json:"warnings,omitempty"`
 }
@@ -296,6 +335,7 @@ func (run *applyRun) document(code int) appliedDocument {
 		Results:  append([]report.Result{}, results.List...),
 		Warnings: run.warnings.All(),
 		ExitCode: code,
+		Summary:  run.summary,
 	}
 
 	applied.Counts.Changed = results.Count(report.Changed)

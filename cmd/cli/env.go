@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"strconv"
 	"time"
 
 	apidoc "github.com/tlspu/keel/api/document"
@@ -27,6 +29,15 @@ func localHost() hostSettings { return hostSettings{Root: "/", ExecMode: command
 // defaultLockTimeout is how long a run waits for the host's lock.
 const defaultLockTimeout = 5 * time.Minute
 
+// user names who runs the command. Under sudo or doas, that is who has called those.
+func (a *app) user() string {
+	if a.uid == 0 {
+		return cmp.Or(os.Getenv("SUDO_USER"), os.Getenv("DOAS_USER"), "root")
+	}
+
+	return cmp.Or(os.Getenv("USER"), strconv.Itoa(a.uid))
+}
+
 // env returns the Env for a command that accesses no host.
 func (a *app) env(log *slog.Logger) plugin.Env {
 	return plugin.Env{
@@ -37,6 +48,7 @@ func (a *app) env(log *slog.Logger) plugin.Env {
 		Out:      a.out,
 		Err:      a.err,
 		Now:      a.now,
+		User:     a.user(),
 		Log:      log,
 		UID:      a.uid,
 

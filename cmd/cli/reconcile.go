@@ -9,6 +9,7 @@ import (
 
 	apidoc "github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/transaction"
 )
 
 // never is longer than any run of apply.
@@ -24,6 +25,9 @@ type batchRun struct {
 	all       map[string]drift.Target
 	waits     map[string]string // what each target waits for
 	succeeded []drift.Target
+	// postponed targets would lock the administrators out, unless a later one provides another.
+	postponed []drift.Target
+	isLastTry bool
 	changed   bool
 }
 
@@ -43,19 +47,46 @@ func (run *applyRun) targets(ctx context.Context, targets []drift.Target, kind s
 	}
 
 	b.loop.Now = run.now
-	b.loop.Options = drift.Options{DryRun: run.results.DryRun}
+	b.loop.Options = run.transaction.EngineOptions()
 	b.loop.Done = func(r drift.Result) { b.done(ctx, r) }
 
-	if !run.results.DryRun {
-		b.loop.Options.Lock = func(ctx context.Context) (func(), error) {
-			return run.env.Lock(ctx, run.tree, "keel apply")
+	b.runAll(ctx, targets)
+
+	b.isLastTry = true
+	b.runAll(ctx, b.postponed)
+
+	b.recheck(ctx)
+
+	for _, id := range b.ids {
+		if b.pending[id] {
+			run.notStarted(id, b.waits[id])
+		}
+	}
+}
+
+// runAll runs targets in their order. One with a trial has the host to itself.
+func (b *batchRun) runAll(ctx context.Context, targets []drift.Target) {
+	for _, t := range targets {
+		planner, isPlanner := t.(drift.Planner)
+		if !isPlanner || !b.transaction.HasTrial(t) {
+			b.put(ctx, t)
+			continue
+		}
+
+		b.runScheduled(ctx)
+		b.put(ctx, t)
+
+		if ctx.Err() == nil {
+			b.currentTarget = t.ID()
+			b.report(ctx, b.transaction.Ensure(ctx, planner))
 		}
 	}
 
-	for _, t := range targets {
-		b.put(ctx, t)
-	}
+	b.runScheduled(ctx)
+}
 
+// runScheduled makes passes until each scheduled target has a result.
+func (b *batchRun) runScheduled(ctx context.Context) {
 	for b.loop.Schedule.Len() > 0 && ctx.Err() == nil {
 		b.loop.Pass(ctx)
 
@@ -65,16 +96,8 @@ func (run *applyRun) targets(ctx context.Context, targets []drift.Target, kind s
 		}
 
 		select {
-		case <-run.after(next.Sub(run.now())):
+		case <-b.after(next.Sub(b.now())):
 		case <-ctx.Done():
-		}
-	}
-
-	b.recheck(ctx)
-
-	for _, id := range b.ids {
-		if b.pending[id] {
-			run.notStarted(id, b.waits[id])
 		}
 	}
 }
@@ -149,7 +172,21 @@ func (b *batchRun) done(ctx context.Context, r drift.Result) {
 		return
 	}
 
+	b.report(ctx, r)
+}
+
+// report records the result of a target, unless it gets another try after the others.
+func (b *batchRun) report(ctx context.Context, r drift.Result) {
 	t := b.all[r.Target]
+
+	b.loop.Schedule.Remove(r.Target)
+	delete(b.pending, r.Target)
+
+	if transaction.IsLockout(r.Err) && len(r.Steps) == 0 && !b.isLastTry {
+		b.postponed = append(b.postponed, t)
+		return
+	}
+
 	if _, ok := t.(drift.Planner); !ok {
 		r = b.rejectReadOnly(r)
 	}
@@ -159,8 +196,6 @@ func (b *batchRun) done(ctx context.Context, r drift.Result) {
 		text = b.TextDiff(ctx, t, r)
 	}
 
-	b.loop.Schedule.Remove(r.Target)
-	delete(b.pending, r.Target)
 	b.results.AddText(r, text)
 	b.changed = b.changed || r.Changed
 

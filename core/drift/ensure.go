@@ -40,6 +40,8 @@ type Options struct {
 	// is changed. Ensure then drops cached observations (see Forgetter) and observes
 	// again.
 	Lock func(ctx context.Context) (unlock func(), err error)
+	// Supervisor, if set, can refuse a plan, and follows its steps.
+	Supervisor Supervisor
 }
 
 // Check observes and compares. Drift is not an error here.

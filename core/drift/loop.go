@@ -31,7 +31,9 @@ type Loop struct {
 	// Begin, if set, is called before the first run of a pass with the number of due
 	// targets, and before a run by Do.
 	Begin func(ctx context.Context, due int)
-	Poll  time.Duration // interval of Refresh; 0: only for Wake and due targets
+	// End, if set, is called after the last run of a pass.
+	End  func(ctx context.Context)
+	Poll time.Duration // interval of Refresh; 0: only for Wake and due targets
 	// Wakeups, if set, works like Wake without names, once for each element.
 	Wakeups <-chan struct{}
 	// Deadline limits one run without its deferred steps, and then the deferred steps; 0: none.
@@ -237,6 +239,10 @@ func (l *Loop) pass(ctx context.Context) {
 	}
 
 	l.Schedule.align(due)
+
+	if len(due) > 0 && l.End != nil {
+		l.End(ctx)
+	}
 }
 
 // serve runs pending calls.

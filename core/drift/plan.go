@@ -66,6 +66,8 @@ type Step struct {
 	Detail string
 	// Texts are the files that the step changes, for a dry run. They hold no secret.
 	Texts []Texts
+	// Effects, if set, returns what Do would change, as far as that is known beforehand. It changes nothing.
+	Effects func(context.Context) []Effect
 	// Internal steps change only Keel's own records. Irreversible ones survive a rollback.
 	Internal     bool
 	Irreversible bool

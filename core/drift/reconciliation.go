@@ -49,11 +49,13 @@ func Begin(ctx context.Context, t Planner, o Options) *Reconciliation {
 		}
 	}
 
-	for range maxRounds {
-		if more := v.round(ctx); !more {
-			break
+	v.supervised(ctx, func() {
+		for range maxRounds {
+			if more := v.round(ctx); !more {
+				break
+			}
 		}
-	}
+	})
 
 	return v
 }
@@ -86,6 +88,10 @@ func (v *Reconciliation) Finish(ctx context.Context) Result {
 	v.RunDeferred(ctx)
 	v.verify(ctx)
 	v.keepBooks(ctx)
+
+	if v.options.Supervisor != nil {
+		v.res.Err = v.options.Supervisor.Conclude(v.target, v.res.Err)
+	}
 
 	return v.res
 }
@@ -141,7 +147,29 @@ func (v *Reconciliation) locked(ctx context.Context, f func()) {
 		defer unlock()
 	}
 
-	f()
+	v.supervised(ctx, f)
+}
+
+// supervised calls f, and ends the run if the Supervisor objects to what it did.
+func (v *Reconciliation) supervised(ctx context.Context, f func()) {
+	if v.options.Supervisor == nil || v.options.DryRun {
+		f()
+		return
+	}
+
+	reverted, err := v.options.Supervisor.Supervise(ctx, v.target, f)
+	if err == nil {
+		return
+	}
+
+	v.res.Err = err
+	v.deferred = nil
+	v.unverified = nil
+
+	if reverted {
+		Forget(v.target)
+		v.res.MarkUndone()
+	}
 }
 
 // lock takes the lock and drops cached observations: another process may have changed
@@ -163,7 +191,11 @@ func (v *Reconciliation) round(ctx context.Context) (more bool) {
 
 	err := recoverPanic(func() (err error) {
 		steps, err = v.target.Plan(ctx, before)
-		return err
+		if err != nil || v.options.Supervisor == nil || !Acts(steps) {
+			return err
+		}
+
+		return v.options.Supervisor.Admit(ctx, v.target, steps)
 	})
 	if err != nil {
 		v.res.Err = err

@@ -5,6 +5,8 @@ package handler
 
 import (
 	"context"
+	"errors"
+	"slices"
 	"strings"
 
 	"github.com/tlspu/keel/core/command"
@@ -94,12 +96,13 @@ type Call struct {
 	// not take its effect back then, but bring it up to date with the pruned files.
 	StillNeeded bool
 
-	root string
-	undo host.Recorders
-	redo func(argv []string) // may be nil
+	root   string
+	prunes bool
+	undo   host.Recorders
+	redo   func(argv []string) // may be nil
 }
 
-// A Reverter is a Handler whose changes a rollout can undo. Changes through Call.Tree are
+// A Reverter is a Handler whose changes can be undone. Those through Call.Tree and the account tools are
 // recorded automatically; for all others, Ensure must call OnRollback or AfterRollback first.
 // A rollback reports a change of any other Handler as incomplete.
 type Reverter interface {
@@ -133,14 +136,15 @@ func (c Call) AfterRollback(ctx context.Context, argv ...string) error {
 }
 
 // RepeatAfterRollback is like AfterRollback, for a command that derives something from files. Such
-// commands run last, in the order in which they were recorded.
+// commands run last, in the order in which they were recorded. keel undo runs one from Ensure only on request.
 func (c Call) RepeatAfterRollback(ctx context.Context, argv ...string) error {
-	return c.undo.Record(ctx, host.Change{UndoRecord: host.UndoRecord{Command: argv, Deferred: true, Repeat: true}})
+	record := host.UndoRecord{Command: argv, Deferred: true, Repeat: true, Rerun: !c.prunes}
+	return c.undo.Record(ctx, host.Change{UndoRecord: record})
 }
 
 // A Previewer is a Handler that can show a change in more detail than its fields do.
 type Previewer interface {
-	// Preview returns what Ensure would do now. It changes nothing, and is not called if the
+	// Preview returns what Ensure would do now. It changes nothing. Its result is not shown if the
 	// parameters are sensitive.
 	Preview(ctx context.Context, l Request) (Preview, error)
 }
@@ -152,6 +156,8 @@ type Preview struct {
 	Texts drift.Texts
 	// Commands are the argument vectors of the programs that make the change.
 	Commands [][]string
+	// Effects are the changes to files. With Commands, they let a dry run foresee a lockout.
+	Effects []drift.Effect
 	// Loss says what pruning destroys for good, such as "its password is lost".
 	Loss string
 }
@@ -161,3 +167,11 @@ type Preview struct {
 type RebootRequiredError struct{ Reason string }
 
 func (e *RebootRequiredError) Error() string { return "reboot required: " + e.Reason }
+
+// OnlyNeedsReboot reports whether a run has failed with nothing but a *RebootRequiredError.
+func OnlyNeedsReboot(res drift.Result) bool {
+	needsReboot := func(err error) bool { return errors.As(err, new(*RebootRequiredError)) }
+	failedOtherwise := func(o drift.Outcome) bool { return o.Failed() && !needsReboot(o.Err) }
+
+	return needsReboot(res.Err) && !slices.ContainsFunc(res.Steps, failedOtherwise)
+}

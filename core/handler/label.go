@@ -142,8 +142,8 @@ func (t *target) relabel(ctx context.Context) (changed bool, err error) {
 	}
 
 	for _, w := range wrong {
-		undo := &host.UndoRecord{Command: []string{"chcon", "-h", "--", w.from, w.file}}
-		if err := t.host.undo.Add(ctx, undo); err != nil {
+		undo := host.UndoRecord{Command: []string{"chcon", "-h", "--", w.from, w.file}}
+		if err := t.Record(ctx, host.Change{UndoRecord: undo}); err != nil {
 			return changed, err
 		}
 		if _, err := t.host.run.Run(ctx, command.Cmd{Argv: []string{"restorecon", "--", w.file}}); err != nil {

@@ -137,8 +137,10 @@ func (t *target) ensureTracked(ctx context.Context) (bool, error) {
 // Request returns what the handler of s gets to observe the machine.
 func (m *Host) Request(s Spec) Request { return m.target(s).request() }
 
-// Call returns what the handler of s gets to change the machine. Call ForgetQueries after a change.
-func (m *Host) Call(ctx context.Context, s Spec) Call { return m.target(s).call(ctx, nil) }
+// Call returns what the handler of s gets to prune. Call ForgetQueries after a change.
+func (m *Host) Call(ctx context.Context, s Spec) Call {
+	c := m.target(s).call(ctx, nil)
+	c.prunes = true
 
-// UndoLog returns the log of WithUndo, or nil.
-func (m *Host) UndoLog() *host.UndoLog { return m.undo }
+	return c
+}

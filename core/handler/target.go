@@ -5,10 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"reflect"
 	"slices"
 	"strings"
 	"sync"
 
+	"github.com/tlspu/keel/core/accounts/tools"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
@@ -21,7 +23,7 @@ type Host struct {
 	tree  *host.Tree
 	run   command.Runner
 	cache *command.Cache
-	undo  *host.UndoLog
+	undo  host.Recorder // may be nil
 
 	hasSELinux func() bool // turning it on takes a boot
 }
@@ -41,13 +43,6 @@ func NewHost(root string, tree *host.Tree, run command.Runner) *Host {
 	}
 }
 
-// WithUndo returns a copy of m whose handlers record their changes in log.
-func (m *Host) WithUndo(log *host.UndoLog) *Host {
-	with := *m
-	with.undo = log
-	return &with
-}
-
 // Forget drops cached observations. Call it when a pass begins and after others may
 // have changed the machine.
 func (m *Host) Forget() {
@@ -65,6 +60,7 @@ func (m *Host) Query() command.Runner { return command.NewReadOnly(m.cache) }
 // A Spec is one setting of a machine.
 type Spec struct {
 	ID             string
+	Subject        string // names it in the history; empty: its first claim
 	Handler        Handler
 	Params         map[string]string
 	Sensitive      bool
@@ -150,14 +146,17 @@ func (t *target) Texts(ctx context.Context) drift.Texts {
 	h, ok := t.spec.Handler.(Previewer)
 	isInFile := func(o Object) bool { return o.ID.Location() != "" }
 
-	switch {
-	case !ok, !slices.ContainsFunc(Describe(t.spec.Handler, t.spec.Params).Objects, isInFile):
+	if !ok || !slices.ContainsFunc(Describe(t.spec.Handler, t.spec.Params).Objects, isInFile) {
 		return drift.Texts{}
-	case t.spec.Sensitive:
-		return drift.Texts{Withheld: "it is sensitive"}
 	}
 
 	preview, err := h.Preview(ctx, t.request())
+
+	hasText := err != nil || !reflect.ValueOf(preview.Texts).IsZero()
+	if hasText && t.spec.Sensitive {
+		return drift.Texts{Withheld: "it is sensitive"}
+	}
+
 	if err != nil {
 		return drift.Texts{Withheld: err.Error()}
 	}
@@ -176,6 +175,7 @@ func (t *target) Plan(_ context.Context, r drift.Report) ([]drift.Step, error) {
 	reverter, ok := t.spec.Handler.(Reverter)
 	step.Irreversible = !ok || !reverter.Reversible(t.spec.Params, r)
 
+	step.Effects = t.effects
 	step.Do = func(ctx context.Context) (bool, error) {
 		return t.ensure(ctx, step.Irreversible)
 	}
@@ -187,9 +187,9 @@ func (t *target) Plan(_ context.Context, r drift.Report) ([]drift.Step, error) {
 func (t *target) ensure(ctx context.Context, irreversible bool) (bool, error) {
 	defer t.Forget()
 
-	record := &host.UndoRecord{Irreversible: subject(t.spec)}
+	record := host.Change{UndoRecord: host.UndoRecord{Irreversible: t.subject()}}
 	if irreversible {
-		if err := t.host.undo.Add(ctx, record); err != nil {
+		if err := t.Record(ctx, record); err != nil {
 			return false, err
 		}
 	}
@@ -203,7 +203,9 @@ func (t *target) ensure(ctx context.Context, irreversible bool) (bool, error) {
 	}
 
 	if irreversible && !changed {
-		markErr := t.host.undo.MarkDone(record)
+		record.Void = true
+
+		markErr := t.Record(ctx, record)
 		if err == nil {
 			err = markErr
 		}
@@ -228,7 +230,8 @@ func (t *target) call(ctx context.Context, tracking Tracking) Call {
 	}
 
 	if t.host.undo != nil {
-		c.undo = append(c.undo, t.host.undo)
+		c.undo = append(c.undo, t)
+		c.Run = tools.Recording(c.Run, t.host.tree, t)
 	}
 	if tracking != nil {
 		c.undo = append(c.undo, tracking)

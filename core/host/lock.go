@@ -106,6 +106,41 @@ func (t *Tree) LockDirectory(ctx context.Context) (unlock func(), err error) {
 	return sync.OnceFunc(func() { closeFD(fd) }), nil
 }
 
+// LockPath takes a lock on a directory of the host, and waits for it like LockDirectory.
+func (t *Tree) LockPath(ctx context.Context, dir string) (unlock func(), err error) {
+	fd, err := t.await(ctx, dir, func() (int, string, error) { return t.tryLockPath(dir) })
+	if err != nil {
+		return nil, pathError("lock", dir, err)
+	}
+
+	return sync.OnceFunc(func() { closeFD(fd) }), nil
+}
+
+// IsLocked reports whether anyone, even this process, holds the lock of LockPath.
+func (t *Tree) IsLocked(dir string) bool {
+	fd, _, err := t.tryLockPath(dir)
+	if fd >= 0 {
+		closeFD(fd)
+	}
+
+	return err == nil && fd < 0
+}
+
+func (t *Tree) tryLockPath(dir string) (fd int, holder string, err error) {
+	p, err := t.walk(dir+"/.", walkOptions{})
+	if err != nil {
+		return -1, "", err
+	}
+	defer p.close()
+
+	fd, err = p.dir.reopen()
+	if err != nil {
+		return -1, "", err
+	}
+
+	return lockOpen(fd, func(int) string { return "" })
+}
+
 // await calls try until it returns a locked descriptor or ctx is done.
 func (t *Tree) await(ctx context.Context, what string, try func() (fd int, holder string, err error)) (fd int, err error) {
 	poll := time.NewTicker(lockPoll)

@@ -278,11 +278,7 @@ func (w *write) replace(ctx context.Context, t *Tree, tmp *temp) (changed bool, 
 		return false, err
 	}
 
-	var c change
-	if w.attr.Base != nil || w.attr.Shared {
-		c.edited = all(tmp.fd)
-	}
-
+	c := change{next: tmp, shared: w.attr.Base != nil || w.attr.Shared}
 	if err := t.record(w.entry, c); err != nil {
 		return false, err
 	}

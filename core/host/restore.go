@@ -17,14 +17,24 @@ import (
 // Restore returns the path of a file record to its recorded state, and may be repeated. It
 // keeps other programs' later edits to a shared file, and a new directory in which they have
 // put files. It never writes a backup that fails its checksum.
-func (l *UndoLog) Restore(ctx context.Context, r *UndoRecord) error {
-	return pathError("restore", string(r.File.Path), l.restore(ctx, r))
+//
+// The recorders are told what it changes.
+func (l *UndoLog) Restore(ctx context.Context, r *UndoRecord, recorders ...Recorder) error {
+	tree := l.tree.WithUndo(ctx, Recorders(recorders))
+	tree.own = r.IsOwn()
+
+	if tree.own {
+		if err := tree.Preserve(ctx, Recorders(recorders), Replace, r.Path()); err != nil {
+			return err
+		}
+	}
+
+	return pathError("restore", r.Path(), l.restore(ctx, tree, r))
 }
 
-func (l *UndoLog) restore(ctx context.Context, r *UndoRecord) error {
-	tree := l.tree
+func (l *UndoLog) restore(ctx context.Context, tree *Tree, r *UndoRecord) error {
 	state := r.File
-	path := string(r.File.Path)
+	path := r.Path()
 
 	// While a tree returns to its owner, it has two.
 	if !state.Absent && state.SHA256 == "" && state.Link == nil {
@@ -33,17 +43,17 @@ func (l *UndoLog) restore(ctx context.Context, r *UndoRecord) error {
 
 	content := io.Reader(strings.NewReader(""))
 	if state.SHA256 != "" {
-		backup, err := l.openBackup(r)
+		backup, closeBackup, err := l.open(r.Backup, state.SHA256)
 		if err != nil {
 			return err
 		}
-		defer backup.close()
+		defer closeBackup()
 
-		content = all(backup.fd)
+		content = backup
 	}
 
-	if state.Shared {
-		if merged, err := l.restoreShared(ctx, r, content); merged || err != nil {
+	if state.Shared && r.Result != nil {
+		if merged, err := l.restoreShared(ctx, tree, r, content); merged || err != nil {
 			return err
 		}
 	}
@@ -63,7 +73,7 @@ func (l *UndoLog) restore(ctx context.Context, r *UndoRecord) error {
 			return err
 		}
 	case state.SHA256 != "":
-		if _, err := tree.put(ctx, path, content, Attr{restore: state}); err != nil {
+		if _, err := tree.put(ctx, path, content, Attr{restore: state, Shared: state.Shared}); err != nil {
 			return err
 		}
 	}
@@ -71,65 +81,17 @@ func (l *UndoLog) restore(ctx context.Context, r *UndoRecord) error {
 	return tree.restoreMetadata(state)
 }
 
-// Preview returns the text that Restore would leave in a regular file that holds current. A file that
-// it would remove is empty.
-func (l *UndoLog) Preview(r *UndoRecord, current string) (string, error) {
-	if !r.File.Absent && r.File.SHA256 == "" {
-		return current, nil
-	}
-
-	before, err := l.tree.Read(l.path(r.number, ".old"), maxUndoRecord)
-	if err != nil && !r.File.Absent {
-		return "", err
-	}
-	if !r.File.Shared {
-		return string(before), nil
-	}
-
-	written, err := l.tree.Read(l.path(r.number, ".new"), maxUndoRecord)
-	if err != nil || string(written) == current {
-		return string(before), err
-	}
-
-	return RevertEdit(string(before), string(written), current), nil
-}
-
-func (l *UndoLog) openBackup(r *UndoRecord) (*file, error) {
-	name := l.path(r.number, ".old")
-	p, err := l.tree.walk(name, walkOptions{})
-	if err != nil {
-		return nil, err
-	}
-	defer p.close()
-
-	f, err := p.open()
-	if err != nil {
-		return nil, pathError("open backup", name, err)
-	}
-
-	sum, err := f.checksum()
-	if err == nil && sum != r.File.SHA256 {
-		err = fmt.Errorf("backup %s is corrupt", name)
-	}
-	if err != nil {
-		f.close()
-		return nil, err
-	}
-
-	return f, nil
-}
-
 // restoreShared reverts only Keel's own edit if the file has changed since. Otherwise it
 // returns false, and has not read backup.
-func (l *UndoLog) restoreShared(ctx context.Context, r *UndoRecord, backup io.Reader) (bool, error) {
+func (l *UndoLog) restoreShared(ctx context.Context, tree *Tree, r *UndoRecord, backup io.Reader) (bool, error) {
 	path := string(r.File.Path)
 
-	written, err := l.tree.Read(l.path(r.number, ".new"), maxUndoRecord)
+	written, err := l.TextAfter(r)
 	if err != nil {
 		return false, err
 	}
 
-	current, err := l.tree.Read(path, maxUndoRecord)
+	current, err := tree.Read(path, maxUndoText)
 	if IsMissing(err) || (err == nil && bytes.Equal(current, written)) {
 		return false, nil
 	}
@@ -138,7 +100,7 @@ func (l *UndoLog) restoreShared(ctx context.Context, r *UndoRecord, backup io.Re
 	err = cmp.Or(err, backupErr)
 	if err == nil {
 		merged := RevertEdit(string(before), string(written), string(current))
-		_, err = l.tree.put(ctx, path, strings.NewReader(merged), Attr{Base: current})
+		_, err = tree.put(ctx, path, strings.NewReader(merged), Attr{Base: current})
 	}
 
 	return true, err
@@ -284,6 +246,12 @@ func (t *Tree) restoreMetadata(s *FileState) error {
 	differs := f.info.mode != s.Mode || f.info.UID != s.UID || f.info.GID != s.GID
 	if differs && !f.info.IsDir() && f.info.Links > 1 {
 		return fmt.Errorf("has %d hard links, which would all change", f.info.Links)
+	}
+
+	if differs {
+		if err := t.record(p, change{metadataOnly: true}); err != nil {
+			return err
+		}
 	}
 
 	// What could be restored is synced, also after an error.

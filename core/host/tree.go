@@ -341,7 +341,7 @@ func (t *Tree) symlink(text, path string) (bool, error) {
 	}
 	defer closeFD(dir)
 
-	if err := t.record(p, change{}); err != nil {
+	if err := t.record(p, change{link: text}); err != nil {
 		return false, err
 	}
 

@@ -1,40 +1,20 @@
 package host
 
 import (
-	"bytes"
 	"context"
-	"errors"
+	"encoding/json"
 	"fmt"
 	"io"
 	"io/fs"
-	"slices"
-	"strconv"
-	"strings"
-
-	"github.com/tlspu/keel/core/statefile/codec"
 )
 
-// An UndoLog records how to revert changes to a host. Each record is synced before its change
-// is made, so the log is complete whenever the process or the machine stops.
-//
-// The log is a private directory with these files for record N:
-//
-//	N.json   the UndoRecord; renamed to N.done once it is reverted
-//	N.old    the previous content of a regular file
-//	N.new    the content that replaced it, if the file is shared with other programs
-//	N.input  the input of a command
-//	N.after  the Fingerprint of the path after the change, if Seal was called
-//
-// The caller must hold the host lock.
-type UndoLog struct {
-	tree *Tree
-	dir  string
-	last int // the highest record number; 0 until the directory has been read
-}
-
-// An UndoRecord describes one change. Exactly one of File, Command and Irreversible is set.
+// An UndoRecord describes one change. Exactly one of File, Account, Command and Irreversible is set.
 type UndoRecord struct {
-	File *FileState `json:"file,omitempty"`
+	// Number is the position in its log, from 1.
+	Number int `json:"number"`
+
+	File    *FileState    `json:"file,omitempty"`
+	Account *AccountState `json:"account,omitempty"`
 	// Command reverts a change to the running system. It may run more than once.
 	Command []string `json:"command,omitempty"`
 	// Deferred commands run after all other records are reverted, on a booted system.
@@ -42,12 +22,57 @@ type UndoRecord struct {
 	// Repeat marks a Deferred command that runs once more, so that it reads the restored files.
 	// Such commands run last, in their original order.
 	Repeat bool `json:"repeat,omitempty"`
+	// Rerun is set if such a command is the change itself, whose second run is only assumed to take it back.
+	Rerun bool `json:"rerun,omitempty"`
 	// Irreversible names a change that cannot be reverted.
 	Irreversible string `json:"irreversible,omitempty"`
 
-	// Done is set by Records for a record that is already reverted.
-	Done   bool `json:"-"`
-	number int
+	// Document is the name of what asked for the change. Its first record describes it in Source.
+	Document string          `json:"document,omitempty"`
+	Source   json.RawMessage `json:"source,omitempty"`
+	// Subject is the same for the records of one setting, such as "sysctl vm.swappiness".
+	Subject string `json:"subject,omitempty"`
+	// Secret is set if the change wrote the data of a Secret.
+	Secret bool `json:"secret,omitempty"`
+
+	// After is the state in which the change left File. It is nil if that is not known yet; see Seal.
+	After *Fingerprint `json:"after,omitempty"`
+	// Backup and Result locate the content of File before and after the change, if the log has it.
+	Backup *Extent `json:"backup,omitempty"`
+	Result *Extent `json:"result,omitempty"`
+
+	// Done is set once the change is reverted.
+	Done bool `json:"done,omitempty"`
+	// Void is set if it never happened. A Change with Void withdraws the latest Irreversible one.
+	Void bool `json:"void,omitempty"`
+
+	log *UndoLog
+}
+
+// Log returns the log from which r was read.
+func (r *UndoRecord) Log() *UndoLog { return r.log }
+
+// Path returns the path of a file record, and otherwise "".
+func (r *UndoRecord) Path() string {
+	if r.File == nil {
+		return ""
+	}
+
+	return string(r.File.Path)
+}
+
+// IsOwn reports whether r is about one of Keel's own files.
+func (r *UndoRecord) IsOwn() bool { return OwnPath(r.Path()) }
+
+// AccountState is a change to a user or a group. Package accounts/tools defines the fields, which
+// include the hash of a password.
+type AccountState struct {
+	Kind   string            `json:"kind"` // "user" or "group"
+	Name   string            `json:"name"`
+	Before map[string]string `json:"before"`
+	After  map[string]string `json:"after"`
+	// Predicted is set if the tool had not run yet. After then lacks what the tool chooses.
+	Predicted bool `json:"predicted,omitempty"`
 }
 
 // FileState is the state of a path before a change.
@@ -59,18 +84,9 @@ type FileState struct {
 	GID    int               `json:"gid,omitempty"`
 	Xattrs map[string][]byte `json:"xattrs,omitempty"` // including ACLs and labels
 	Link   []byte            `json:"link,omitempty"`
-	SHA256 string            `json:"sha256,omitempty"` // of N.old; empty if the content did not change
+	SHA256 string            `json:"sha256,omitempty"` // of the backup; empty if the content did not change
 	Shared bool              `json:"shared,omitempty"`
 }
-
-// UndoVersion is the format version of an UndoRecord. See package statefile.
-const UndoVersion = 1
-
-// maxUndoRecord limits a record, and a shared file, in bytes.
-const maxUndoRecord = 64 << 20
-
-// UndoLog returns the log in dir, which is created with the first record.
-func (t *Tree) UndoLog(dir string) *UndoLog { return &UndoLog{tree: t.Own(), dir: dir} }
 
 // A Recorder is told about each change to a host before it is made. After an error, it is not made.
 type Recorder interface {
@@ -83,7 +99,7 @@ type Change struct {
 	// Old is the content that a regular file loses, and Size its length in bytes.
 	Old  io.ReadSeeker
 	Size int64
-	// New is the next content of a shared file.
+	// New is the next content of a regular file, if it is known.
 	New io.ReadSeeker
 	// Input is data for Command that must not be an argument. The command gets the path of a
 	// private file with it as its last argument.
@@ -94,35 +110,50 @@ type Change struct {
 	Uncopied string
 }
 
-// attachments returns the readers of c, rewound, by the suffix of their files.
-func (c Change) attachments() (map[string]io.Reader, error) {
-	readers := map[string]io.Reader{}
-
-	for suffix, r := range map[string]io.ReadSeeker{".old": c.Old, ".new": c.New, ".input": c.Input} {
-		if r == nil {
-			continue
-		}
-		if _, err := r.Seek(0, io.SeekStart); err != nil {
-			return nil, err
-		}
-
-		readers[suffix] = r
-	}
-
-	return readers, nil
-}
-
 // Texts returns the content of a shared file before and after the change.
 func (c Change) Texts() (before, after []byte, err error) {
-	readers, err := c.attachments()
-	if err == nil && c.Old != nil {
-		before, err = io.ReadAll(readers[".old"])
-	}
-	if err == nil {
-		after, err = io.ReadAll(readers[".new"])
+	before, err = readFromStart(c.Old)
+	if err != nil {
+		return nil, nil, err
 	}
 
+	after, err = readFromStart(c.New)
+
 	return before, after, err
+}
+
+// readFromStart returns all of r, which may be nil.
+func readFromStart(r io.ReadSeeker) ([]byte, error) {
+	if r == nil {
+		return nil, nil
+	}
+
+	if _, err := r.Seek(0, io.SeekStart); err != nil {
+		return nil, err
+	}
+
+	content, err := io.ReadAll(io.LimitReader(r, maxUndoText+1))
+	if len(content) > maxUndoText {
+		return nil, errTextTooLarge
+	}
+
+	return content, err
+}
+
+// RecorderFunc adapts a function to a Recorder.
+type RecorderFunc func(context.Context, Change) error
+
+// Record calls f.
+func (f RecorderFunc) Record(ctx context.Context, c Change) error { return f(ctx, c) }
+
+// AsShared returns c for a file that others edit too.
+func (c Change) AsShared() Change {
+	if c.File != nil && !c.Removal {
+		c.File = new(*c.File)
+		c.File.Shared = true
+	}
+
+	return c
 }
 
 // Recorders is a Recorder that tells each of its members.
@@ -152,165 +183,13 @@ func (t *Tree) WithUndo(ctx context.Context, recorders ...Recorder) *Tree {
 	return &with
 }
 
-func (l *UndoLog) path(number int, suffix string) string {
-	return fmt.Sprintf("%s/%08d%s", l.dir, number, suffix)
-}
-
-// Add appends a record. It does nothing if l is nil.
-func (l *UndoLog) Add(ctx context.Context, r *UndoRecord) error {
-	return l.add(ctx, r, nil)
-}
-
-// Record implements Recorder. It does nothing if l is nil.
-func (l *UndoLog) Record(ctx context.Context, c Change) error {
-	attachments, err := c.attachments()
-	if err != nil {
-		return fmt.Errorf("save undo record: %w", err)
-	}
-
-	return l.add(ctx, &c.UndoRecord, attachments)
-}
-
-// add writes the attachments by suffix, and then the record.
-func (l *UndoLog) add(ctx context.Context, r *UndoRecord, attachments map[string]io.Reader) error {
-	if l == nil {
-		return nil
-	}
-
-	if l.last == 0 {
-		records, err := l.Records()
-		if err != nil {
-			return err
-		}
-
-		l.last = len(records)
-	}
-
-	r.number = l.last + 1
-	if attachments[".input"] != nil {
-		r.Command = append(slices.Clip(r.Command), l.path(r.number, ".input"))
-	}
-
-	if err := l.write(ctx, r, attachments); err != nil {
-		return fmt.Errorf("save undo record: %w", err)
-	}
-
-	l.last++
-	return nil
-}
-
-// write stores the files of a numbered record. The record itself comes last.
-func (l *UndoLog) write(ctx context.Context, r *UndoRecord, attachments map[string]io.Reader) error {
-	data, err := codec.Encode(UndoVersion, r)
-	if err != nil {
-		return err
-	}
-
-	attr := Attr{Private: true, Parents: 0o700}
-	for suffix, content := range attachments {
-		if _, err := l.tree.Put(ctx, l.path(r.number, suffix), content, attr); err != nil {
-			return err
-		}
-	}
-
-	_, err = l.tree.Put(ctx, l.path(r.number, ".json"), bytes.NewReader(data), attr)
-	return err
-}
-
-// Records returns the readable records, oldest first, and an error for all others. That error
-// wraps a *codec.NewerError if a later release wrote one of them; the log must then be left alone.
-func (l *UndoLog) Records() (records []*UndoRecord, err error) {
-	names, err := l.tree.List(l.dir)
-	if IsMissing(err) {
-		return nil, nil
-	}
-
-	errs := []error{err}
-	last := 0
-	for _, name := range names {
-		stem, suffix, _ := strings.Cut(name, ".")
-		number, err := strconv.Atoi(stem)
-		if err != nil || (suffix != "json" && suffix != "done") {
-			continue
-		}
-		if number != last+1 {
-			errs = append(errs, fmt.Errorf("undo record %s is missing", l.path(last+1, ".json")))
-		}
-
-		last = number
-		r := &UndoRecord{number: number, Done: suffix == "done"}
-
-		if err := l.read(l.dir+"/"+name, r); err != nil {
-			errs = append(errs, err)
-			continue
-		}
-
-		records = append(records, r)
-	}
-
-	return records, errors.Join(errs...)
-}
-
-func (l *UndoLog) read(path string, r *UndoRecord) error {
-	data, err := l.tree.Read(path, maxUndoRecord)
-	if err != nil {
-		return err
-	}
-
-	name := "undo record " + path
-	if err := codec.Decode(name, data, UndoVersion, false, r); err != nil {
-		return err
-	}
-
-	if r.File == nil && len(r.Command) == 0 && r.Irreversible == "" {
-		return &codec.CorruptError{Name: name, Reason: "it describes no change"}
-	}
-
-	return nil
-}
-
-// MarkDone records that r is reverted, or that its change never happened. It does nothing if
-// l is nil.
-func (l *UndoLog) MarkDone(r *UndoRecord) error {
-	if l == nil {
-		return nil
-	}
-
-	r.Done = true
-	return l.tree.Rename(l.path(r.number, ".json"), l.path(r.number, ".done"))
-}
-
-// Files returns the paths of all files of the log, and then that of its directory.
-func (l *UndoLog) Files() (paths []string, err error) {
-	names, err := l.tree.List(l.dir)
-	if IsMissing(err) {
-		return nil, nil
-	}
-
-	for _, name := range names {
-		paths = append(paths, l.dir+"/"+name)
-	}
-
-	return append(paths, l.dir), err
-}
-
-// Original returns the content that a file has lost, or nil if it is larger than max bytes.
-func (l *UndoLog) Original(r *UndoRecord, max int64) ([]byte, error) {
-	_, content, err := l.tree.Load(l.path(r.number, ".old"), false, max)
-	return content, err
-}
-
-// Clear removes the log.
-func (l *UndoLog) Clear() error {
-	l.last = 0
-	return l.tree.RemoveFlat(l.dir)
-}
-
 // A change is what is about to happen to a directory entry.
 type change struct {
 	metadataOnly bool
 	removal      bool
-	edited       io.ReadSeeker // the new content of a shared file
+	shared       bool
+	next         *temp  // the new regular file
+	link         string // the text of the new symlink
 }
 
 // record saves the state of an entry before it is changed.
@@ -325,10 +204,14 @@ func (t *Tree) record(p *dirEntry, c change) error {
 		Mode:   p.info.mode,
 		UID:    p.info.UID,
 		GID:    p.info.GID,
-		Shared: c.edited != nil,
+		Shared: c.shared,
 	}
 
-	recorded := Change{UndoRecord: UndoRecord{File: state}, New: c.edited, Removal: c.removal}
+	recorded := Change{UndoRecord: UndoRecord{File: state}, Removal: c.removal}
+
+	if err := c.predict(p, &recorded); err != nil {
+		return fmt.Errorf("save undo record: %w", err)
+	}
 
 	switch {
 	case state.Absent: // there is nothing more to save
@@ -383,6 +266,29 @@ func (c *Change) attach(f *file, metadataOnly bool) (err error) {
 // isPrivileged reports whether a program runs with more rights than its caller has.
 func (s *FileState) isPrivileged() bool {
 	return s.Mode&(fs.ModeSetuid|fs.ModeSetgid) != 0 || s.Xattrs["security.capability"] != nil
+}
+
+// predict adds the state after the change to its record, where that is certain.
+func (c change) predict(p *dirEntry, recorded *Change) error {
+	switch {
+	case c.removal && !p.info.IsDir():
+		recorded.After = &Fingerprint{Absent: true}
+	case c.link != "":
+		recorded.After = &Fingerprint{Mode: linkType | fs.ModePerm, Link: []byte(c.link)}
+	case c.next != nil:
+		info, err := fstat(c.next.fd, c.next.name)
+		if err != nil {
+			return err
+		}
+
+		recorded.New = all(c.next.fd)
+		recorded.After = &Fingerprint{Mode: info.mode, UID: info.UID, GID: info.GID}
+		recorded.After.SHA256, err = (&file{fd: c.next.fd, info: info}).checksum()
+
+		return err
+	}
+
+	return nil
 }
 
 // recordMetadata saves the owner and mode of path.

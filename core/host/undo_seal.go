@@ -3,11 +3,10 @@ package host
 import (
 	"bytes"
 	"context"
-	"fmt"
-	"io"
+	"errors"
 	"io/fs"
-
-	"github.com/tlspu/keel/core/statefile/codec"
+	"maps"
+	"slices"
 )
 
 // A Fingerprint identifies the state in which a change left a path.
@@ -31,13 +30,24 @@ func (f Fingerprint) SameMetadata(other Fingerprint) bool {
 		return f.Absent == other.Absent
 	}
 
-	return f.Mode == other.Mode && f.UID == other.UID && f.GID == other.GID && bytes.Equal(f.Link, other.Link)
+	if f.Link != nil || other.Link != nil { // the owner and the mode of a symlink have no effect
+		return bytes.Equal(f.Link, other.Link)
+	}
+
+	return f.Mode == other.Mode && f.UID == other.UID && f.GID == other.GID
 }
+
+// Fingerprint returns the recorded state. It has no checksum if the content did not change.
+func (s *FileState) Fingerprint() Fingerprint {
+	return Fingerprint{Absent: s.Absent, Mode: s.Mode, UID: s.UID, GID: s.GID, Link: s.Link, SHA256: s.SHA256}
+}
+
+// OnlyMetadata reports whether the change kept the content of a regular file.
+func (s *FileState) OnlyMetadata() bool { return !s.Absent && s.Mode.IsRegular() && s.SHA256 == "" }
 
 // Is reports whether f is the recorded state.
 func (f Fingerprint) Is(s *FileState) bool {
-	recorded := Fingerprint{Absent: s.Absent, Mode: s.Mode, UID: s.UID, GID: s.GID, Link: s.Link}
-	return f.SameMetadata(recorded) && (s.SHA256 == "" || s.SHA256 == f.SHA256)
+	return f.SameMetadata(s.Fingerprint()) && (s.SHA256 == "" || s.SHA256 == f.SHA256)
 }
 
 // Fingerprint returns the state of a path. It does not follow a symlink at its end. For a file of more
@@ -81,32 +91,19 @@ func (v *View) Fingerprint(path string) (f Fingerprint, err error) {
 	return f, err
 }
 
-// Save records the state of paths that are about to be changed in another way than through
-// WithUndo, such as by a command. List a new directory before its files. Call Seal afterwards.
-func (l *UndoLog) Save(ctx context.Context, paths ...string) error {
-	return l.save(ctx, walkOptions{follow: true}, paths)
-}
-
-// SaveEntries is like Save, but records a symlink and not its target. It does nothing if l is nil.
-func (l *UndoLog) SaveEntries(ctx context.Context, paths ...string) error {
-	if l == nil {
-		return nil
-	}
-
-	return l.save(ctx, walkOptions{}, paths)
-}
-
-func (l *UndoLog) save(ctx context.Context, options walkOptions, paths []string) error {
-	tree := l.tree.WithUndo(ctx, l)
+// Preserve tells a recorder the state of paths that are about to change in another way than through WithUndo,
+// such as by a command. They may be Keel's own. List a new directory before its files.
+func (t *Tree) Preserve(ctx context.Context, to Recorder, last Link, paths ...string) error {
+	tree := t.WithUndo(ctx, to)
 	tree.own = false // or nothing would be recorded
 
 	for _, path := range paths {
-		p, err := tree.CrossingOwners("/").walk(path, options)
+		p, err := tree.CrossingOwners("/").walk(path, walkOptions{follow: last == Follow})
 		if err == nil {
 			err = tree.record(p, change{})
 			p.close()
 		} else if IsMissing(err) {
-			err = l.Add(ctx, &UndoRecord{File: &FileState{Path: []byte(path), Absent: true}})
+			err = tree.record(&dirEntry{path: path}, change{})
 		}
 
 		if err != nil {
@@ -117,133 +114,57 @@ func (l *UndoLog) save(ctx context.Context, options walkOptions, paths []string)
 	return nil
 }
 
-// Seal stores the current state of the paths that were recorded since the last call, which lets
-// Since detect later changes. With shared, a rollback keeps other programs' lines in the text
-// files among them.
-func (l *UndoLog) Seal(ctx context.Context, shared bool) error {
-	records, err := l.Records()
-	if err != nil {
-		return err
-	}
+// Seal completes the records that l has written without UndoRecord.After, from the present state of their
+// paths. Call it as soon as their changes are made.
+func (l *UndoLog) Seal(ctx context.Context) error {
+	records := slices.SortedFunc(maps.Values(l.unsealed), func(a, b *UndoRecord) int { return a.Number - b.Number })
+	clear(l.unsealed)
 
+	var errs []error
 	for _, r := range records {
-		_, err := l.tree.Lstat(l.path(r.number, ".after"))
-		if sealed := err == nil; sealed || r.File == nil || r.Done {
-			continue
-		}
-
-		if err := l.seal(ctx, r, shared); err != nil {
-			return fmt.Errorf("save undo record: %w", err)
-		}
+		errs = append(errs, l.seal(ctx, r))
 	}
 
-	return nil
+	return errors.Join(errors.Join(errs...), l.append(ctx, unsynced, records...))
 }
 
-func (l *UndoLog) seal(ctx context.Context, r *UndoRecord, shared bool) error {
-	path := string(r.File.Path)
+func (l *UndoLog) seal(ctx context.Context, r *UndoRecord) error {
+	now, err := l.stateOf(r)
+	if err != nil {
+		return nil //nolint:nilerr // without After, the path counts as changed by someone else
+	}
 
-	now, err := l.tree.Fingerprint(path)
+	r.After = &now
+	r.Void = now.Is(r.File)
+
+	if r.Void || now.SHA256 == "" || l.resultLimit(r) == 0 {
+		return nil
+	}
+
+	file, err := l.tree.Open(r.Path())
 	if err != nil {
 		return err
 	}
-	if now.Is(r.File) {
-		return l.MarkDone(r)
-	}
+	defer file.Close() //nolint:errcheck // only read
 
-	data, err := codec.Encode(UndoVersion, now)
-	if err != nil {
-		return err
-	}
+	r.Result, err = l.store(ctx, file, l.resultLimit(r))
 
-	attachments := map[string]io.Reader{".after": bytes.NewReader(data)}
-
-	hasBackup := r.File.Absent || r.File.SHA256 != ""
-	if shared && hasBackup && now.SHA256 != "" {
-		content, err := l.tree.Read(path, maxUndoRecord)
-		if err != nil {
-			return err
-		}
-
-		if bytes.IndexByte(content, 0) < 0 {
-			r.File.Shared = true
-			attachments[".new"] = bytes.NewReader(content)
-		}
-	}
-
-	return l.write(ctx, r, attachments)
+	return err
 }
 
-// A Divergence describes what has happened to a path since a recorded change.
-type Divergence int
+// stateOf returns the present state of the path of a record. It reads the content only if that has changed.
+func (l *UndoLog) stateOf(r *UndoRecord) (Fingerprint, error) {
+	if !r.File.OnlyMetadata() {
+		return l.tree.Fingerprint(r.Path())
+	}
 
-// The kinds of Divergence.
-const (
-	// Untouched paths are as the change left them, or as they were before it.
-	Untouched Divergence = iota
-	// Mergeable files have later edits in other lines, which Restore keeps.
-	Mergeable
-	// Conflicting paths have later changes that Restore would destroy, or were never sealed.
-	Conflicting
-)
-
-// Since compares the path of a file record with the state that Seal stored.
-func (l *UndoLog) Since(r *UndoRecord) (Divergence, error) {
-	path := string(r.File.Path)
-
-	now, err := l.tree.Fingerprint(path)
+	p, err := l.tree.CrossingOwners("/").walk(r.Path(), walkOptions{})
 	if err != nil {
-		return Conflicting, pathError("read", path, err)
+		return Fingerprint{}, err
 	}
+	defer p.close()
 
-	isNewDirectory := r.File.Absent && now.Mode.IsDir() // Restore removes it only if it is empty
-	if now.Is(r.File) || isNewDirectory {
-		return Untouched, nil
-	}
-
-	name := l.path(r.number, ".after")
-
-	data, err := l.tree.Read(name, maxUndoRecord)
-	if IsMissing(err) {
-		return Conflicting, nil
-	}
-	if err != nil {
-		return Conflicting, err
-	}
-
-	var after Fingerprint
-	if err := codec.Decode("undo record "+name, data, UndoVersion, false, &after); err != nil {
-		return Conflicting, err
-	}
-
-	switch {
-	case now.Equal(after):
-		return Untouched, nil
-	case r.File.Shared && now.SameMetadata(after):
-		return l.compareLines(r)
-	}
-
-	return Conflicting, nil
-}
-
-// compareLines returns Mergeable if a shared file still has every line that the change added.
-func (l *UndoLog) compareLines(r *UndoRecord) (Divergence, error) {
-	var versions []string
-
-	for _, name := range []string{l.path(r.number, ".old"), l.path(r.number, ".new"), string(r.File.Path)} {
-		text, err := l.tree.Read(name, maxUndoRecord)
-		if err != nil && !IsMissing(err) { // a new file has no backup
-			return Conflicting, err
-		}
-
-		versions = append(versions, string(text))
-	}
-
-	if !HasEdit(versions[0], versions[1], versions[2]) {
-		return Conflicting, nil
-	}
-
-	return Mergeable, nil
+	return Fingerprint{Absent: !p.there, Mode: p.info.mode, UID: p.info.UID, GID: p.info.GID}, nil
 }
 
 // HasEdit reports whether current has every line that the edit from before to after has added.

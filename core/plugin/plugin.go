@@ -10,6 +10,7 @@ import (
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/report"
 )
 
@@ -180,7 +181,12 @@ type Env struct {
 	// but that is not an error. If it is nil, notes are dropped.
 	Note        func(target, sentence string)
 	UID         int           // effective user
+	User        string        // the person or account behind it, for the history
 	LockTimeout time.Duration // maximum wait for the machine's lock
+	// Recorder, if set, must be told about each change to the machine before it is made.
+	Recorder host.Recorder
+	// AllowLockout is set if a change may end the administrators' access.
+	AllowLockout bool
 	// ReadErr is set if some input could not be read, in which case the list of documents
 	// is incomplete.
 	ReadErr error

@@ -218,6 +218,10 @@ func stepOf(o drift.Outcome, dryRun bool) Step {
 		step.Error = o.Step.Note
 	case dryRun:
 		step.Result = WouldChange
+
+		if o.Step.Irreversible {
+			step.Text += " [cannot be undone]"
+		}
 	case o.Skipped:
 		step.Result = "skipped"
 	case o.Undone:

@@ -15,6 +15,8 @@ import (
 	"github.com/tlspu/keel/test/contract"
 )
 
+const heartbeatFile = "/run/keel/rollback-heartbeat"
+
 func must(t *testing.T, err error) {
 	t.Helper()
 
@@ -26,7 +28,7 @@ func must(t *testing.T, err error) {
 // A fixture is a transaction on a host with a fake systemd. Other programs are logged, and "false" fails.
 type fixture struct {
 	t       *testing.T
-	tx      *Transaction
+	tx      *Watchdog
 	root    string
 	systemd contract.Systemd
 	ran     []string
@@ -68,7 +70,7 @@ func (f *fixture) begin(u Update) {
 	u.UnhealthyTimeout = cmp.Or(u.UnhealthyTimeout, time.Hour)
 	f.write(f.tx.unitPath(), fmt.Sprintf(unitTemplate, "keel", f.tx.name))
 
-	must(f.t, os.MkdirAll(f.root+f.tx.path("undo"), 0o700))
+	must(f.t, f.tx.Log().Create())
 	must(f.t, f.tx.noteRunningState(f.t.Context(), &u))
 	must(f.t, f.tx.startTimer(f.t.Context(), false))
 	must(f.t, f.tx.Save(f.t.Context(), string(Pending), u))
@@ -81,11 +83,15 @@ func (f *fixture) write(name, content string) { contract.Files(name, content)(f.
 func (f *fixture) change(name, content string) {
 	f.t.Helper()
 
-	must(f.t, f.tx.Log().Save(f.t.Context(), name))
+	log := f.tx.Log()
+	must(f.t, f.tx.tree.Preserve(f.t.Context(), log, host.Follow, name))
 	f.write(name, content)
+	must(f.t, log.Seal(f.t.Context()))
 }
 
-func (f *fixture) record(r host.UndoRecord) { must(f.t, f.tx.Log().Add(f.t.Context(), &r)) }
+func (f *fixture) record(r host.UndoRecord) {
+	must(f.t, f.tx.Log().Record(f.t.Context(), host.Change{UndoRecord: r}))
+}
 
 func (f *fixture) boot() { must(f.t, os.Remove(f.root+heartbeatFile)) }
 

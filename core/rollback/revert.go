@@ -4,17 +4,17 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"os"
-	"path"
 	"slices"
 	"strings"
 	"time"
 
-	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/accounts/access"
+	"github.com/tlspu/keel/core/history"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/revert"
 	"github.com/tlspu/keel/core/systemd"
 	"github.com/tlspu/keel/core/wait"
 )
@@ -22,19 +22,21 @@ import (
 const (
 	// AgentLockHolder is the name under which the node agent takes the host lock.
 	AgentLockHolder = "keel node-agent"
-	// agentGracePeriod is how long an agent may keep that lock after an abort.
+	// TrialLockHolder is that of a command that has a change on trial.
+	TrialLockHolder = "keel, with a change on trial"
+	// watchdogLockHolder is that of a rollback.
+	watchdogLockHolder = "keel rollback-watchdog"
+	// agentGracePeriod is how long either may keep that lock after an abort.
 	agentGracePeriod = 10 * time.Second
-	// unitTimeout bounds one job of systemd.
-	unitTimeout = 90 * time.Second
 	// rebootTimeout is how long the host may take to begin shutting down.
 	rebootTimeout = 10 * time.Minute
 )
 
 // noteRunningState records the state that a rollback has to restore besides the undo log.
-func (t *Transaction) noteRunningState(ctx context.Context, u *Update) error {
+func (w *Watchdog) noteRunningState(ctx context.Context, u *Update) error {
 	const properties = "ActiveState,UnitFileState,Transient,PartOf,BindsTo,Requires"
 
-	units, err := t.systemd().Show(ctx, properties, "*.service", "*.socket", "*.timer", "*.path")
+	units, err := w.systemd().Show(ctx, properties, "*.service", "*.socket", "*.timer", "*.path")
 	if err != nil {
 		return systemd.WithHint(err, "a rollout needs a host that runs systemd")
 	}
@@ -46,7 +48,7 @@ func (t *Transaction) noteRunningState(ctx context.Context, u *Update) error {
 		dependencies := strings.Fields(unit["PartOf"] + " " + unit["BindsTo"] + " " + unit["Requires"])
 		persistent := unit["UnitFileState"] == "enabled" || slices.ContainsFunc(dependencies, u.lists)
 		running := unit["ActiveState"] == "active" && unit["Transient"] != "yes"
-		isWatchdog := name == Unit || name == SpecUnit
+		isWatchdog := name == Unit || name == ConfirmUnit || name == TrialUnit
 
 		if running && persistent && !isWatchdog && !slices.Contains(u.Active, name) {
 			u.Active = append(u.Active, name)
@@ -54,7 +56,7 @@ func (t *Transaction) noteRunningState(ctx context.Context, u *Update) error {
 	}
 
 	for _, name := range u.Units.All() { // may be aliases
-		s, err := t.systemd().State(ctx, name)
+		s, err := w.systemd().State(ctx, name)
 		if err != nil {
 			return err
 		}
@@ -66,86 +68,85 @@ func (t *Transaction) noteRunningState(ctx context.Context, u *Update) error {
 	}
 
 	u.Journals = slices.DeleteFunc(slices.Clone(u.Journals), func(file string) bool {
-		_, err := t.tree.Lstat(file)
+		_, err := w.tree.Lstat(file)
 		return !host.IsMissing(err) // its work predates the update
 	})
 
 	return nil
 }
 
-func (t *Transaction) cause() string {
+func (w *Watchdog) cause() string {
 	record := causeRecord{Cause: "the update was aborted"}
-	_ = t.Load(causeFile, &record) // see Abort
+	_ = w.Load(causeFile, &record) // see Abort
 
 	return record.Cause
 }
 
-// Revert rolls back an aborted transaction in this process, for when the watchdog cannot run.
-func (t *Transaction) Revert(ctx context.Context) error { return t.revert(ctx, false) }
+// Revert rolls back an aborted update in this process, for when the watchdog cannot run.
+func (w *Watchdog) Revert(ctx context.Context) error { return w.revert(ctx, false) }
+
+// RevertAndClose is Revert, Result and Close. The watchdog may be doing the first at the same time.
+func (w *Watchdog) RevertAndClose(ctx context.Context) (Result, error) {
+	if err := w.Revert(ctx); err != nil {
+		return Result{}, err
+	}
+
+	result := w.Result()
+
+	unlock, err := w.tree.Lock(ctx, watchdogLockHolder)
+	if err != nil {
+		return result, err
+	}
+	defer unlock()
+
+	if phase, err := w.Phase(); err != nil || phase != Reverted { // the next update has begun
+		return result, err
+	}
+
+	return result, errors.Join(w.Close(ctx), w.Delete())
+}
 
 // revert restores as much as it can and stores the Result. It can be interrupted and repeated
 // at any point. With early, it stops before the steps that need a booted system.
-func (t *Transaction) revert(ctx context.Context, early bool) error {
-	unlock, err := t.lock(ctx)
+func (w *Watchdog) revert(ctx context.Context, early bool) error {
+	unlock, err := w.lock(ctx)
 	if err != nil {
 		return err
 	}
 	defer unlock()
 
-	if phase, err := t.Phase(); err != nil || phase != Aborted {
+	if phase, err := w.Phase(); err != nil || phase != Aborted {
 		return err
 	}
 
-	r := reverter{Transaction: t, log: t.Log(), update: Update{Sensitive: true}}
-	r.note(t.Load(string(Aborted), &r.update))
+	r := reverter{Watchdog: w, update: Update{Sensitive: true}}
+	r.note(w.Load(string(Aborted), &r.update))
 
-	_, err = t.tree.Lstat(t.path("undo"))
-	r.note(err)
+	if !early {
+		r.note(w.awaitTransactions(ctx))
+	}
 
-	records, err := r.log.Records()
-	r.note(err)
-
-	if early {
-		r.undo(ctx, records, func(record *host.UndoRecord) bool { return record.File != nil })
+	result := r.takeBack(ctx, early)
+	if early || ctx.Err() != nil {
 		return ctx.Err()
 	}
 
-	r.note(t.awaitTransactions(ctx))
-	r.undo(ctx, records, func(record *host.UndoRecord) bool { return !record.Deferred })
+	w.settle(ctx, result)
 
-	if len(records)+len(r.problems) > 0 { // otherwise nothing was changed, and nothing restarted
-		r.note(t.systemd().DaemonReload(ctx))
-
-		errs := r.undo(ctx, records, func(*host.UndoRecord) bool { return true }) // also retries failures
-		r.note(errs...)
-
-		r.note(r.undoReboot(ctx))
-		r.restoreUnits(ctx)
-	}
-
-	if err := ctx.Err(); err != nil {
-		return err
-	}
-
-	for _, journal := range r.update.Journals {
-		_, err := t.tree.Remove(journal)
-		r.note(err)
-	}
-
-	err = t.Save(ctx, string(Reverted), Result{Cause: t.cause(), Problems: r.problems})
+	err = w.Save(ctx, string(Reverted), result)
 	if err == nil || ctx.Err() != nil {
 		return err
 	}
 
 	// This needs no space. Repeating the rollback would restart the units for as long as the disk is full.
-	return t.tree.Rename(t.path(string(Aborted)), t.path(string(Reverted)))
+	return w.tree.Rename(w.path(string(Aborted)), w.path(string(Reverted)))
 }
 
 // lock takes the host lock, and kills an agent that does not release it.
-func (t *Transaction) lock(ctx context.Context) (unlock func(), err error) {
+func (w *Watchdog) lock(ctx context.Context) (unlock func(), err error) {
 	for {
 		attempt, cancel := context.WithTimeout(ctx, agentGracePeriod)
-		unlock, err = t.tree.Lock(attempt, "keel rollback-watchdog")
+		unlock, err = w.tree.Lock(attempt, watchdogLockHolder)
 		cancel()
 
 		held, ok := errors.AsType[*host.LockedError](err)
@@ -153,8 +154,17 @@ func (t *Transaction) lock(ctx context.Context) (unlock func(), err error) {
 			return unlock, err
 		}
 
+		if phase, _ := w.Phase(); phase != Aborted {
+			continue // the holder has another update
+		}
+
 		agent, err := os.FindProcess(held.PID)
-		if err == nil && held.Who == AgentLockHolder && held.PID > 1 {
+		isSupervised := held.Who == AgentLockHolder
+		if w.name == Trial {
+			isSupervised = held.Who == TrialLockHolder
+		}
+
+		if err == nil && isSupervised && held.PID > 1 {
 			_ = agent.Kill() // the next attempt shows whether it worked
 		}
 	}
@@ -162,9 +172,9 @@ func (t *Transaction) lock(ctx context.Context) (unlock func(), err error) {
 
 // awaitTransactions waits for the package managers and other commands that outlive the agent
 // as transient units. systemd enforces their timeouts.
-func (t *Transaction) awaitTransactions(ctx context.Context) error {
+func (w *Watchdog) awaitTransactions(ctx context.Context) error {
 	return wait.Poll{Interval: time.Second}.Until(ctx, func() (bool, error) {
-		units, err := t.systemd().Show(ctx, "ActiveState,Transient,RuntimeMaxUSec", "keel-*.service")
+		units, err := w.systemd().Show(ctx, "ActiveState,Transient,RuntimeMaxUSec", "keel-*.service")
 		for _, unit := range units {
 			running := unit["Transient"] == "yes" && unit["ActiveState"] != "failed"
 			if running && unit["RuntimeMaxUSec"] != "infinity" {
@@ -178,9 +188,8 @@ func (t *Transaction) awaitTransactions(ctx context.Context) error {
 
 // reverter is one attempt at a rollback.
 type reverter struct {
-	*Transaction
+	*Watchdog
 	update   Update
-	log      *host.UndoLog
 	problems []string
 }
 
@@ -192,62 +201,84 @@ func (r *reverter) note(errs ...error) {
 	}
 }
 
-// undo reverts the selected records, newest first. After a failure it skips the older records
-// of the same file, which a retry would otherwise overwrite with newer content, and those of its
-// directories, which cannot be removed before it.
-func (r *reverter) undo(
-	ctx context.Context,
-	records []*host.UndoRecord,
-	selected func(*host.UndoRecord) bool,
-) (errs []error) {
-	failed := map[string]bool{}
-	for _, record := range undoOrder(records) {
-		blocked := record.File != nil && failed[string(record.File.Path)]
-		if record.Done || !selected(record) || ctx.Err() != nil || blocked {
-			continue
-		}
+// takeBack reverts the log.
+func (r *reverter) takeBack(ctx context.Context, early bool) Result {
+	log := r.Log()
+	records, err := log.Records()
+	r.note(log.CheckExists(), err)
 
-		var err error
-		switch {
-		case record.File != nil:
-			err = r.log.Restore(ctx, record)
-			for p := string(record.File.Path); err != nil && !failed[p]; p = path.Dir(p) {
-				failed[p] = true
-			}
-		case record.Irreversible != "":
-			err = errors.New("cannot be undone: " + record.Irreversible)
-		default:
-			_, err = r.run.Run(ctx, command.Cmd{Argv: record.Command, Timeout: unitTimeout})
-			if exit, ok := errors.AsType[*command.ExitError](err); ok && r.update.Sensitive {
-				err = fmt.Errorf("run %s: exit status %d", record.Command[0], exit.Code)
-			}
-		}
+	documents := history.DocumentsOf(records)
+	r.update.include(documents)
 
-		if err == nil {
-			err = r.log.MarkDone(record)
-		}
+	entry := r.newEntry(documents)
+	defer entry.close(ctx)
 
-		errs = append(errs, err)
+	options := revert.Options{
+		Tree:            r.tree,
+		Run:             r.run,
+		Mode:            revert.Rollback,
+		Recorder:        entry,
+		OnlyOverwritten: !r.update.Late,
+		Sensitive:       r.update.Sensitive,
+	}
+	if r.update.Late {
+		options.Mode = revert.KeepLater
 	}
 
-	return errs
+	plan := revert.New(options, records)
+
+	switch err := r.guard(plan); {
+	case err != nil:
+		r.note(err)
+	case early:
+		plan.RestoreFiles(ctx)
+	default:
+		if len(records)+len(r.problems) > 0 { // otherwise nothing was changed, and nothing restarted
+			errs := plan.Apply(ctx, r.units())
+			r.note(append(plan.Problems(), errs...)...)
+		}
+
+		r.removeJournals(ctx)
+	}
+
+	result := Result{Cause: r.cause(), Problems: r.problems}
+	if r.update.Late && !early {
+		entry.markUndone(ctx, result)
+	}
+
+	if lost := plan.Overwritten(); lost != nil {
+		result.Cause += "; later edits to " + strings.Join(lost, ", ") + " were overwritten, see keel history"
+	}
+
+	return result
 }
 
-// undoOrder returns the records newest first, and then the commands to repeat, oldest first.
-func undoOrder(records []*host.UndoRecord) []*host.UndoRecord {
-	var reverted, repeated []*host.UndoRecord
-
-	for _, record := range records {
-		if record.Repeat {
-			repeated = append(repeated, record)
-		} else {
-			reverted = append(reverted, record)
-		}
+// guard refuses to take back a committed update if the administrators' access now depends on it.
+func (r *reverter) guard(plan *revert.Plan) error {
+	if !r.update.Late || r.update.AllowLockout {
+		return nil
 	}
 
-	slices.Reverse(reverted)
+	return access.CheckDraft(&r.tree.View, plan.Draft(), r.now())
+}
 
-	return append(reverted, repeated...)
+func (r *reverter) units() *revert.Units {
+	return &revert.Units{
+		Run:           r.run,
+		Listed:        r.update.Units,
+		Active:        r.update.Active,
+		Verifier:      r.update.verifier(),
+		BeforeRestart: r.undoReboot,
+	}
+}
+
+func (r *reverter) removeJournals(ctx context.Context) {
+	for _, journal := range r.update.Journals {
+		if ctx.Err() == nil {
+			_, err := r.tree.Remove(journal)
+			r.note(err)
+		}
+	}
 }
 
 // undoReboot boots into the restored files if the update booted into the new ones. In that
@@ -277,101 +308,4 @@ func (r *reverter) undoReboot(ctx context.Context) error {
 	_ = wait.Sleep(ctx, rebootTimeout) // the shutdown cancels ctx
 
 	return cmp.Or(err, errors.New("the host did not reboot"))
-}
-
-// restoreUnits makes the listed units read the restored files, and then starts those that
-// went down with them.
-func (r *reverter) restoreUnits(ctx context.Context) {
-	touched := r.restartListedUnits(ctx)
-	started := r.startActiveUnits(ctx, touched)
-
-	verifier := r.update.verifier()
-	for _, invocation := range started {
-		if err := verifier.Await(ctx, r.systemd(), invocation); err != nil {
-			r.note(fmt.Errorf("%s: %w", invocation.Unit, err))
-		}
-	}
-}
-
-// restartListedUnits restarts or reloads the units of the update, and returns their full names.
-// It leaves out those that were stopped on purpose.
-func (r *reverter) restartListedUnits(ctx context.Context) (touched []string) {
-	client := r.systemd()
-	units := r.update.Units
-
-	for i, unit := range units.All() {
-		s, err := client.State(ctx, unit)
-		if err != nil {
-			r.note(err)
-			continue
-		}
-
-		reload := i >= len(units.Restart)
-		nothingToReload := reload && s.Down()
-		if s.LoadState != "loaded" || s.Stopped() || nothingToReload {
-			continue
-		}
-
-		r.note(client.ResetFailed(ctx, unit))
-		if reload {
-			err = client.Do(ctx, "reload-or-restart", unit)
-		} else {
-			err = r.restart(ctx, unit)
-		}
-
-		touched = append(touched, systemd.FullName(unit))
-		if slices.Contains(r.update.Active, systemd.FullName(unit)) || s.Type == "oneshot" {
-			r.note(err) // any other unit was already broken
-		}
-	}
-
-	return touched
-}
-
-// startActiveUnits starts the units that ran before the update and no longer do. It returns
-// the invocations to verify, which include those of the touched units.
-func (r *reverter) startActiveUnits(ctx context.Context, touched []string) (started []*systemd.Invocation) {
-	client := r.systemd()
-	verifier := r.update.verifier()
-
-	for _, unit := range r.update.Active {
-		s, err := client.State(ctx, unit)
-		switch {
-		case err != nil:
-			// Noted below.
-		case !s.Active() || verifier.CrashLooping(s):
-			r.note(client.ResetFailed(ctx, unit))
-			if s.AutoRestarting() { // a start would wait for RestartSec
-				r.note(client.Do(ctx, "stop", unit))
-			}
-
-			s, err = verifier.Start(ctx, client, unit)
-		case !slices.Contains(touched, unit):
-			continue
-		}
-
-		if err != nil {
-			r.note(fmt.Errorf("start %s: %w", unit, err))
-		} else if !s.Skipped() {
-			started = append(started, verifier.Track(unit, s))
-		}
-	}
-
-	return started
-}
-
-func (r *reverter) restart(ctx context.Context, unit string) error {
-	if strings.HasSuffix(unit, ".socket") {
-		service, err := r.systemd().SocketService(ctx, unit)
-		if err != nil {
-			return err
-		}
-
-		if service != "" {
-			_, err = r.run.Run(ctx, command.Cmd{Argv: systemd.RestartSocketArgv(unit, service), Timeout: unitTimeout})
-			return err
-		}
-	}
-
-	return r.systemd().Do(ctx, "restart", unit)
 }

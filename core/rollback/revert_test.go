@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"os"
 	"os/exec"
 	"slices"
@@ -16,10 +15,11 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/history"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/restart"
 	"github.com/tlspu/keel/test/contract"
-	"github.com/tlspu/keel/test/statetest"
+	"github.com/tlspu/keel/test/hosttest"
 )
 
 func TestRevert_needsAnAbort(t *testing.T) {
@@ -66,7 +66,7 @@ func TestRevert_neverClaimsMoreThanItDid(t *testing.T) {
 		"an irreversible change": func(f *fixture) { f.record(host.UndoRecord{Irreversible: "a package"}) },
 		"a command fails":        func(f *fixture) { f.record(host.UndoRecord{Command: []string{"false"}}) },
 		"the log is gone":        func(f *fixture) { must(f.t, os.RemoveAll(f.root+f.tx.path("undo"))) },
-		"a record is damaged":    func(f *fixture) { f.write(f.tx.path("undo/00000001.json"), "{") },
+		"a record is damaged":    func(f *fixture) { f.write(f.tx.path("undo/records"), "{\n") },
 		"it may not reboot":      func(f *fixture) { f.write(f.tx.path(rebootDone), "") },
 		"a unit stays down": func(f *fixture) {
 			f.systemd.Change(f.t, func(s *contract.SystemdState) { s.Units["a.service"].Fails = 9 })
@@ -159,71 +159,6 @@ func TestRevert_bootsIntoTheRestoredFilesOnce(t *testing.T) {
 	}
 }
 
-func TestUndo_protectsLaterChanges(t *testing.T) {
-	refuseOld := func(files map[string]string) error {
-		if maps.Equal(files, map[string]string{"/etc/b": "old"}) {
-			return errors.New("refused")
-		}
-
-		return nil
-	}
-
-	for name, tt := range map[string]struct {
-		options UndoOptions
-		wantA   string
-		wantB   string
-	}{
-		"by default":            {UndoOptions{}, "later", "old"},
-		"with force":            {UndoOptions{Force: true}, "old", "old"},
-		"files belong together": {UndoOptions{Together: []string{"/etc/a", "/etc/b"}}, "later", "new"},
-		"other files do":        {UndoOptions{Together: []string{"/etc/b", "/etc/c"}}, "later", "old"},
-		"a check refuses":       {UndoOptions{Check: refuseOld}, "later", "new"},
-	} {
-		t.Run(name, func(t *testing.T) {
-			f := newFixture(t)
-			f.change("/etc/a", "new")
-			f.change("/etc/b", "new")
-			must(t, f.tx.Log().Seal(t.Context(), false))
-			f.write("/etc/a", "later")
-
-			result, err := f.tx.Undo(t.Context(), tt.options)
-			if (err != nil) != (tt.options.Check != nil) || slices.Contains(result.Changed, "/etc/a") == tt.options.Force {
-				t.Errorf("got %+v, %v", result, err)
-			}
-
-			f.expectFile("/etc/a", tt.wantA)
-			f.expectFile("/etc/b", tt.wantB)
-		})
-	}
-}
-
-func TestOpenSpec_leavesNewerStateAlone(t *testing.T) {
-	f := newFixture(t)
-	statetest.PutNewer(t, f.root+SpecDir+"/pending")
-
-	_, err := OpenSpec(f.tx.tree, f)
-	statetest.ExpectNewer(t, err)
-}
-
-// The second attempt at the newer record would otherwise overwrite the original.
-func TestUndo_skipsTheOlderRecordsOfAFileThatFails(t *testing.T) {
-	f := newFixture(t)
-	f.change("/etc/a", "new")
-	f.change("/etc/a", "newer")
-
-	records, err := f.tx.Log().Records()
-	must(t, err)
-
-	records[1].File.SHA256 = "of another copy"
-
-	r := reverter{Transaction: f.tx, log: f.tx.Log()}
-	if errors.Join(r.undo(t.Context(), records, func(*host.UndoRecord) bool { return true })...) == nil {
-		t.Error("a damaged copy was restored")
-	}
-
-	f.expectFile("/etc/a", "newer")
-}
-
 func TestRevert_waitsForAPackageManager(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
@@ -269,6 +204,7 @@ func TestRevert_killsOnlyAnAgentThatHoldsTheLock(t *testing.T) {
 
 			defer unlock()
 
+			f.write(f.tx.path(string(Aborted)), "")
 			f.write("/run/keel/lock", fmt.Sprintln(holder.Process.Pid, who))
 
 			if f.tx.Revert(ctx) == nil {
@@ -281,5 +217,62 @@ func TestRevert_killsOnlyAnAgentThatHoldsTheLock(t *testing.T) {
 		if err := holder.Wait(); (err != nil) != killed {
 			t.Errorf("%s ended with %v", who, err)
 		}
+	}
+}
+
+func TestRevert_keepsWhatItOverwritesInTheHistory(t *testing.T) {
+	f := newFixture(t)
+	f.begin(Update{})
+	f.record(host.UndoRecord{Command: []string{"true"}, Source: []byte("{}")})
+	f.change("/etc/a", "new")
+	f.write("/etc/a", "by hand")
+
+	f.rollBack()
+	f.expectFile("/etc/a", "old")
+
+	records, err := history.Open(f.tx.tree).Records(1)
+	must(t, err)
+
+	text, _ := records[0].Log().TextBefore(records[0])
+	if cause := f.tx.Result().Cause; string(text) != "by hand" || !strings.Contains(cause, "/etc/a") {
+		t.Errorf("the history has %q, and the cause is %q", text, cause)
+	}
+}
+
+func TestRevert_needsNoHistory(t *testing.T) {
+	f := newFixture(t)
+	f.write(history.Dir, "not a directory")
+	f.begin(Update{})
+	f.change("/etc/a", "new")
+	f.write("/etc/a", "by hand")
+
+	if problems := f.rollBack(); problems != "" {
+		t.Error(problems)
+	}
+
+	f.expectFile("/etc/a", "old")
+}
+
+func TestRevert_afterTheCommitIsGuardedAndKeepsLaterChanges(t *testing.T) {
+	for _, allowed := range []bool{false, true} {
+		f := newFixture(t)
+		hosttest.Administered(t, f.root)
+		f.write(hosttest.Keys, "")
+
+		f.begin(Update{})
+		f.change(hosttest.Keys, hosttest.Key(1))
+		f.change("/etc/a", "new")
+		must(t, f.tx.Commit())
+		must(t, f.tx.Close(t.Context()))
+
+		f.write("/etc/a", "by hand")
+		must(t, f.tx.BeginRevert(t.Context(), Update{AllowLockout: allowed}, "undone"))
+
+		if f.rollBack() == "" {
+			t.Error("it reports no problem")
+		}
+
+		f.expectFile("/etc/a", "by hand")
+		f.expectFile(hosttest.Keys, map[bool]string{false: hosttest.Key(1)}[allowed])
 	}
 }

@@ -9,13 +9,14 @@ import (
 
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/restart"
 	"github.com/tlspu/keel/core/statefile"
 	"github.com/tlspu/keel/test/contract"
 	"github.com/tlspu/keel/test/statetest"
 )
 
-func open(t *testing.T, root string) *Transaction {
+func open(t *testing.T, root string) *Watchdog {
 	t.Helper()
 
 	tree, err := host.OpenTree(root)
@@ -24,10 +25,10 @@ func open(t *testing.T, root string) *Transaction {
 	}
 	t.Cleanup(func() { _ = tree.Close() })
 
-	return Open(tree, nil, "motd")
+	return Open(tree, plugin.Env{Now: time.Now}, "motd")
 }
 
-func TestTransaction_storedFormat(t *testing.T) {
+func TestWatchdog_storedFormat(t *testing.T) {
 	const owner = "node-agent"
 
 	tx := open(t, t.TempDir())
@@ -39,6 +40,8 @@ func TestTransaction_storedFormat(t *testing.T) {
 		Active:           []string{"a.service"},
 		Window:           5 * time.Second,
 		Sensitive:        true,
+		Late:             true,
+		AllowLockout:     true,
 		MayReboot:        true,
 		Journals:         []string{"/var/lib/keel/restart/motd.json"},
 	})
@@ -53,11 +56,8 @@ func TestTransaction_storedFormat(t *testing.T) {
 		Failure: "a.service failed",
 	})
 
-	statetest.Check(t, "appliance", SpecDir+"/undo/00000001.after", statefile.Format{Version: host.UndoVersion},
-		host.Fingerprint{Absent: true, Mode: 0o640, UID: 1, GID: 2, Link: []byte("motd.old"), SHA256: "0f"})
-
 	// A real record has only one of File, Command and Irreversible.
-	statetest.Check(t, owner, tx.path("undo/00000001.json"), statefile.Format{Version: host.UndoVersion}, host.UndoRecord{
+	statetest.Check(t, owner, tx.path("undo/records"), statefile.Format{Version: host.UndoVersion}, host.UndoRecord{
 		File: &host.FileState{
 			Path:   []byte("/etc/motd"),
 			Absent: true,
@@ -70,13 +70,32 @@ func TestTransaction_storedFormat(t *testing.T) {
 			Shared: true,
 		},
 		Command:      []string{"sysctl", "-w", "vm.swappiness=60"},
+		Rerun:        true,
 		Repeat:       true,
 		Deferred:     true,
 		Irreversible: "a command",
+		Account: &host.AccountState{
+			Kind:      "user",
+			Name:      "ops",
+			Before:    map[string]string{"shell": "/bin/sh"},
+			After:     map[string]string{"shell": "/bin/bash"},
+			Predicted: true,
+		},
+
+		Number:   1,
+		Document: "motd",
+		Source:   []byte(`{"name":"motd"}`),
+		Subject:  "/etc/motd",
+		Secret:   true,
+		After:    &host.Fingerprint{Absent: true, Mode: 0o640, UID: 1, GID: 2, Link: []byte("motd.old"), SHA256: "0f"},
+		Backup:   &host.Extent{Offset: 1, Size: 2},
+		Result:   &host.Extent{Offset: 3, Size: 4},
+		Done:     true,
+		Void:     true,
 	})
 }
 
-func TestTransaction_resumesFromStoredState(t *testing.T) {
+func TestWatchdog_resumesFromStoredState(t *testing.T) {
 	root := t.TempDir()
 	statetest.Install(t, "node-agent", root)
 	tx := open(t, root)
@@ -95,8 +114,8 @@ func TestTransaction_resumesFromStoredState(t *testing.T) {
 	}
 }
 
-func TestTransaction_leavesNewerStateAlone(t *testing.T) {
-	for _, file := range []string{Dir + "/motd/pending", Dir + "/motd/undo/00000001.json", heartbeatFile} {
+func TestWatchdog_leavesNewerStateAlone(t *testing.T) {
+	for _, file := range []string{Dir + "/motd/pending", Dir + "/motd/undo/records", heartbeatFile} {
 		t.Run(file, func(t *testing.T) {
 			root := t.TempDir()
 			contract.Files("/etc/systemd/system/"+Unit, "ExecStart=keel rollback-watchdog motd\n", Dir+"/motd/cause", "")(t, root)

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/tlspu/keel/backends/appliance"
+	"github.com/tlspu/keel/backends/appliance/converge"
 	"github.com/tlspu/keel/backends/jail/agent"
 	"github.com/tlspu/keel/backends/jail/client"
 	"github.com/tlspu/keel/backends/jail/controlplane"
@@ -19,6 +20,7 @@ import (
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/rollback"
+	"github.com/tlspu/keel/core/transaction/historycmd"
 	"github.com/tlspu/keel/plugins/dns"
 	"github.com/tlspu/keel/plugins/download"
 	"github.com/tlspu/keel/plugins/file"
@@ -48,6 +50,19 @@ func backends() *plugin.Registry[plugin.Backend] {
 			"manifest": "check and show the manifests of appliances and overlays",
 			"spec":     "validate, apply and undo an instance spec",
 		},
+	})
+
+	ofBackends := historycmd.Backends{
+		Redact:        converge.Redact,
+		CheckFirewall: converge.CheckFirewall,
+		IsEnforced:    nodeconfig.IsEnforced,
+	}
+
+	r.Register("host", plugin.Backend{
+		Name:     "host",
+		Title:    "Changes to this host",
+		Summary:  "show and take back the changes to a host",
+		Commands: append(historycmd.Commands(ofBackends), rollback.Command()),
 	})
 
 	r.Register("jail", plugin.Backend{
@@ -82,7 +97,6 @@ func backends() *plugin.Registry[plugin.Backend] {
 		Commands: []plugin.Command{
 			overview.Command(),
 			nodeagent.Command(),
-			rollback.Command(),
 			kataagent.Command(),
 			controller.Command(),
 			nodeconfig.FactsCommand(),

@@ -17,7 +17,12 @@ func (Handler) Preview(_ context.Context, req handler.Request) (handler.Preview,
 		return handler.Preview{}, err
 	}
 
-	return handler.Preview{Texts: fileTexts(req, want)}, nil
+	effect := want.effect(req.Files)
+	if !want.keepContent {
+		effect.Content = []byte(want.content)
+	}
+
+	return handler.Preview{Texts: fileTexts(req, want), Effects: []drift.Effect{effect}}, nil
 }
 
 func fileTexts(req handler.Request, want desired) drift.Texts {
@@ -51,7 +56,7 @@ func (read partHandler) Preview(_ context.Context, req handler.Request) (handler
 		return handler.Preview{}, err
 	}
 
-	return handler.Preview{Texts: partTexts(req, p)}, nil
+	return handler.Preview{Texts: partTexts(req, p), Effects: p.effects(req.Files)}, nil
 }
 
 func partTexts(req handler.Request, p filePart) drift.Texts {

@@ -190,6 +190,19 @@ func (h Handler) ensure(ctx context.Context, c handler.Call, want desired) (chan
 	return changed, want.refusal(now)
 }
 
+// Preview implements handler.Previewer, with the commands that stand for the declared settings under systemd.
+func (Handler) Preview(_ context.Context, req handler.Request) (p handler.Preview, err error) {
+	list, err := read(req.Values())
+
+	for _, want := range list {
+		for _, setting := range want.order() {
+			p.Commands = append(p.Commands, []string{"systemctl", verbFor(setting, want.settings[setting]), "--", want.unit})
+		}
+	}
+
+	return p, err
+}
+
 // Reversible implements handler.Reverter. A runtime-only state is not restored.
 func (Handler) Reversible(_ map[string]string, r drift.Report) bool {
 	return !slices.ContainsFunc(r, func(f drift.Finding) bool {

@@ -13,7 +13,7 @@ import (
 )
 
 // Group manages one group with groupadd and groupdel of its root, or with pw on FreeBSD.
-type Group struct{}
+type Group struct{ handler.AlwaysReversible }
 
 // Name returns "group".
 func (Group) Name() string { return "group" }
@@ -152,6 +152,12 @@ func (h Group) Ensure(ctx context.Context, c handler.Call) (changed bool, err er
 	}
 
 	g, _ := readGroup(c.Values()) // Observe has validated them
+	err = transaction(ctx, c, g.command()...)
+
+	return err == nil, err
+}
+
+func (g desiredGroup) command() []string {
 	argv := []string{"groupadd"}
 	switch {
 	case g.absent:
@@ -162,8 +168,13 @@ func (h Group) Ensure(ctx context.Context, c handler.Call) (changed bool, err er
 		argv = append(argv, "-r")
 	}
 
-	err = transaction(ctx, c, append(argv, "--", g.name)...)
-	return err == nil, err
+	return append(argv, "--", g.name)
+}
+
+// Preview implements handler.Previewer, with the command for a group that has drifted.
+func (Group) Preview(_ context.Context, req handler.Request) (handler.Preview, error) {
+	g, err := readGroup(req.Values())
+	return handler.Preview{Commands: [][]string{g.command()}}, err
 }
 
 // withPrimaryGroup returns the names of the users whose primary group has an ID.

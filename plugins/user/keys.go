@@ -1,6 +1,7 @@
 package user
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io/fs"
@@ -285,4 +286,17 @@ func (k keyFile) write(ctx context.Context, tree *host.Tree) (changed bool, err 
 
 	removed, err := tree.Remove(k.second)
 	return changed || removed, err
+}
+
+// keyEffects returns what becomes of the keys of a user, who may not exist yet.
+func (d desired) keyEffects(files *host.View) []drift.Effect {
+	if d.keys == nil {
+		return nil
+	}
+
+	home, _ := accounts.Home(files, d.name) // after an error, it is the usual one
+	file := keysOf(cmp.Or(d.home, home))
+	text, _ := accounts.MergeKeys("", *d.keys)
+
+	return []drift.Effect{{Path: file, Follow: true, Content: []byte(text)}, {Path: file + "2", Absent: true}}
 }

@@ -19,7 +19,7 @@ import (
 )
 
 // Handler manages one user with useradd, usermod and userdel of its root, or with pw on FreeBSD.
-type Handler struct{}
+type Handler struct{ handler.AlwaysReversible }
 
 // Name returns "user".
 func (Handler) Name() string { return "user" }
@@ -87,16 +87,6 @@ func (Handler) Params() []handler.Param {
 			Help:    `Whether the user exists. With absent the home directory stays.`,
 		},
 	}
-}
-
-// Reversible implements handler.Reverter. SSH keys are restored, but not the account itself.
-func (Handler) Reversible(_ map[string]string, r drift.Report) bool {
-	concernsKeys := func(f drift.Finding) bool {
-		return f.Path.String() == "authorizedKeys" || f.Path.String() == "strictModes"
-	}
-
-	account := slices.DeleteFunc(slices.Clone(r), concernsKeys)
-	return account.InSync()
 }
 
 // Validate names every missing or invalid parameter.
@@ -324,7 +314,7 @@ func (Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err er
 	return changed || wrote, err
 }
 
-// Preview implements handler.Previewer, with the commands for the account.
+// Preview implements handler.Previewer, with the commands for the account and the effects on its keys.
 func (Handler) Preview(ctx context.Context, req handler.Request) (p handler.Preview, err error) {
 	want, err := read(req.Values())
 	if err != nil {
@@ -335,6 +325,8 @@ func (Handler) Preview(ctx context.Context, req handler.Request) (p handler.Prev
 	if err != nil {
 		return p, err
 	}
+
+	p.Effects = want.keyEffects(req.Files)
 
 	if is.partial != nil {
 		p.Commands = append(p.Commands, []string{"userdel", "--", want.name})

@@ -38,7 +38,7 @@ func TestAccess_lockoutIsRefused(t *testing.T) {
 
 	h.declare("users: {ops: {authorized_keys: []}}")
 	h.expect("keel apply -f /etc/keel/instance.yaml", 16, "last administrator")
-	h.expect(apply+" --allow-lockout; keel spec undo", 0, "Warning: users.ops: ops is the last administrator")
+	h.expect(apply+" --allow-lockout; keel undo", 0, "Warning: users.ops: ops is the last administrator")
 	h.must(h.administer("ops"))
 }
 
@@ -46,14 +46,10 @@ func TestAccess_undoDoesNotLockOut(t *testing.T) {
 	t.Parallel()
 	h := boot(t, usedhost.Admin)
 
-	// The later change keeps the account files from being restored, so admin would not get sudo back.
-	h.declare("users: {admin: {groups: []}, ops: {groups: [sudo], authorized_keys: [KEY]}}")
-	h.expect(apply+"; usermod -p '*' ops", 0)
-	h.expect("keel spec undo", 16, "no administrator")
+	h.declare("users: {ops: {groups: [sudo], authorized_keys: [KEY]}}")
+	h.expect(apply+"; gpasswd -d admin sudo", 0)
+	h.expect("keel undo --force", 16, "ops is the last administrator")
 	h.must(h.administer("ops"))
-
-	h.expect("keel spec undo --force", 0)
-	h.must(h.administer("admin"))
 }
 
 func TestAccess_confirmation(t *testing.T) {
@@ -74,21 +70,21 @@ func TestAccess_confirmation(t *testing.T) {
 
 	// A script does not wait, and neither does a change that cannot end access.
 	h.declare("users: {admin: {groups: [sudo, adm]}}")
-	inOldLogin("sudo "+apply+"; sudo keel spec confirm", false, "nothing to confirm")
+	inOldLogin("sudo "+apply+"; sudo keel confirm", false, "nothing to confirm")
 	h.declare("locale: {timezone: Asia/Tokyo}")
-	inOldLogin("sudo "+apply+"; sudo keel spec confirm", true, "nothing to confirm")
+	inOldLogin("sudo "+apply+"; sudo keel confirm", true, "nothing to confirm")
 
 	h.declare("users: {admin: {groups: [sudo]}}")
 	inOldLogin("sudo "+apply, true, "reverted in 5m0s")
-	inOldLogin("sudo keel spec confirm", true, "opened before the change")
-	inOldLogin("sudo systemd-run --pipe --wait keel spec confirm", false, "neither a console nor a login")
+	inOldLogin("sudo keel confirm", true, "opened before the change")
+	inOldLogin("sudo systemd-run --pipe --wait keel confirm", false, "neither a console nor a login")
 	h.expect(apply, 16, "not confirmed yet")
 
-	if out, err := h.observer.Run(t.Context(), "admin", "sudo keel spec confirm"); err != nil {
+	if out, err := h.observer.Run(t.Context(), "admin", "sudo keel confirm"); err != nil {
 		t.Fatalf("in a new login: %v: %s", err, out)
 	}
 
-	h.expect("keel diff; test ! -e /etc/systemd/system/keel-spec-rollback.service", 0)
+	h.expect("keel diff; test ! -e /etc/systemd/system/keel-confirm-rollback.service", 0)
 
 	// Keel cannot know that nobody has this key.
 	h.declare("users: {admin: {authorized_keys: [" + otherKey + "]}}")
@@ -98,13 +94,13 @@ func TestAccess_confirmation(t *testing.T) {
 		t.Fatal("the observer still logs in")
 	}
 
-	h.expect("keel spec undo", 0, "restored /home/admin/.ssh/authorized_keys")
+	h.expect("keel undo", 0, "rolled back")
 	h.must(h.administer("admin"))
 
 	h.expect(apply+" --confirm-within 2s", 0)
 	h.eventually(func() error { return h.administer("admin") })
-	h.await("test ! -e /etc/systemd/system/keel-spec-rollback.service")
-	h.expect("keel spec confirm", 16, "was reverted: keel spec confirm did not run in time")
+	h.await("test ! -e /etc/systemd/system/keel-confirm-rollback.service")
+	h.expect("keel confirm", 16, "rolled back: keel confirm did not run in time")
 }
 
 func TestAccess_powerCutBeforeTheConfirmation(t *testing.T) {
@@ -121,8 +117,8 @@ func TestAccess_powerCutBeforeTheConfirmation(t *testing.T) {
 
 	h.must(h.Reboot(t.Context()))
 	h.must(h.administer("admin"))
-	h.await("test ! -e /etc/systemd/system/keel-spec-rollback.service")
-	h.expect("keel spec confirm", 16, "the host restarted unexpectedly during the update\n")
+	h.await("test ! -e /etc/systemd/system/keel-confirm-rollback.service")
+	h.expect("keel confirm", 16, "the host restarted unexpectedly during the update\n")
 }
 
 func TestAccess_throughAWireGuardTunnel(t *testing.T) {

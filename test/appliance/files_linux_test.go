@@ -52,7 +52,20 @@ func (h host) readFiles() hostFiles {
 	delete(s, "/etc/keel/instance.yaml")
 	delete(s, "/etc/aliases.db")
 
+	// The account tools leave backups, and add a member at the end.
+	maps.DeleteFunc(s, func(path string, _ file) bool { return strings.HasSuffix(path, "-") })
+
+	for _, path := range []string{"/etc/group", "/etc/gshadow"} {
+		s[path] = file{attributes: s[path].attributes, content: memberList.ReplaceAllStringFunc(s[path].content, sortMembers)}
+	}
+
 	return s
+}
+
+var memberList = regexp.MustCompile(`\w+(,\w+)+`)
+
+func sortMembers(list string) string {
+	return strings.Join(slices.Sorted(strings.SplitSeq(list, ",")), ",")
 }
 
 // changed returns the paths that differ.

@@ -159,7 +159,7 @@ func TestFirewall_survivesOtherPrograms(t *testing.T) {
 		h.expect("rm -r "+dir, 0)
 	}
 
-	h.expect("keel spec undo; nft list tables", 0, "table inet site")
+	h.expect("keel undo; nft list tables", 0, "table inet site")
 
 	conn, err := h.observer.Dial(t.Context(), 8080)
 	h.must(err)
@@ -206,18 +206,18 @@ func TestUndo_protectsLaterChanges(t *testing.T) {
 	h.converge("0 change(s)")
 
 	h.expect("echo '198.51.100.9 backup' >>/etc/hosts; echo Europe/Rome >/etc/timezone; useradd dana; touch ~ops/notes", 0)
-	h.expect("keel spec undo", 16,
-		"restored /etc/hosts, and kept the lines", "kept /home/ops", "not restored: /etc/timezone has changed since")
+	h.expect("keel undo", 16,
+		"restore /etc/hosts: the lines that have changed since stay", "leave /home/ops", "kept /etc/timezone")
 	h.expect("hostname -f; getent hosts backup; id dana; ! id ops; pwck -qr || test $? = 2", 0, "acme.corp.example")
-	h.expect("keel spec undo --force; keel spec undo", 0, "restored /etc/timezone", "nothing to undo")
+	h.expect("keel undo --force; keel undo", 0, "restore /etc/timezone", "nothing to undo")
 
 	// The kernel's name follows its file.
 	h.declare("instance: {hostname: web2}")
-	h.expect(apply+"; echo web3 >/etc/hostname; hostname web3; keel spec undo", 16, "/etc/hostname has changed")
+	h.expect(apply+"; echo web3 >/etc/hostname; hostname web3; keel undo", 16, "kept /etc/hostname")
 	h.expect("hostname", 0, "web3")
 
-	// The account files are restored together or not at all.
+	// A new user stays once she has a password.
 	h.declare("users: {eve: {shell: /bin/sh}}")
-	h.expect(apply+"; echo eve:secret | chpasswd; keel spec undo", 16, "/etc/shadow has changed", "/etc/passwd must match")
+	h.expect(apply+"; echo eve:secret | chpasswd; keel undo", 16, "kept user eve")
 	h.expect("id eve", 0)
 }

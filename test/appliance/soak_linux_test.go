@@ -268,9 +268,9 @@ func (c *campaign) checkLogins(logins map[string]bool, code int) error {
 	return nil
 }
 
-// undo returns an error unless keel spec undo restores the files, and the host works as before.
+// undo returns an error unless keel undo restores the files, and the host works as before.
 func (c *campaign) undo(before hostFiles) error {
-	out, code := c.run("keel spec undo")
+	out, code := c.run("keel undo")
 	if changed := before.changed(c.readFiles()); code != 0 || len(changed) > 0 {
 		return fmt.Errorf("undo exits %d, and leaves %q:\n%s", code, changed, out)
 	}

@@ -38,9 +38,8 @@ func TestDocs(t *testing.T) {
 	for _, name := range []string{
 		"tutorials/appliance.md",
 		"guides/appliance-ci.md",
-		"guides/appliance-safe-changes.md",
 		"guides/appliance-troubleshooting.md",
-		"guides/pruning.md",
+		"guides/take-a-change-back.md",
 	} {
 		t.Run(filepath.Base(name), func(t *testing.T) {
 			page := doctest.Page(t, "docs/"+name)

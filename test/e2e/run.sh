@@ -78,7 +78,7 @@ show keel spec apply --system-only --root appliance
 fqdn 0
 
 say "The last apply can be undone:"
-show keel spec undo --root appliance
+show keel undo --root appliance
 show cat appliance/etc/hosts
 
 say "Jails are declared too. An agent manages those of a host, here of a simulated one with one image:"

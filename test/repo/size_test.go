@@ -21,7 +21,6 @@ const (
 // oversized has the types and packages that may exceed their limit, each with the reason.
 var oversized = map[string]string{
 	"core/host.View":                         "all reads below a root must share its one walk, which checks symlinks and owners",
-	"core/rollback.Transaction":              "its methods append to or replay one undo log, whose order is what makes a crash safe",
 	"backends/jail/controlplane/state.State": "short accessors that keep the records, their indexes and the journal in step",
 	"test/contract.jailFixture":              "each case of the drivers' contract is a method",
 }

@@ -153,7 +153,7 @@ func TestDamagedState(t *testing.T) {
 	n.awaitFile("/etc/app.conf", original)
 
 	n.beginSlowUpdate("two")
-	n.sh("echo garbage | tee " + stateDir + "undo/*.old; systemctl kill --signal=KILL app")
+	n.sh("echo garbage | tee " + stateDir + "undo/content; systemctl kill --signal=KILL app")
 	n.expectStatus("Failed: rollback incomplete .*backup .* is corrupt")
 	n.expectRunning("two")
 
@@ -166,7 +166,8 @@ func TestDamagedState(t *testing.T) {
 	n.expectStatus("Applied")
 
 	n.apply("exit 1", quick, "{type: user, params: {name: deploy}}")
-	n.expectStatus("Failed: rollback incomplete .cannot be undone: user deploy")
+	n.expectStatus("RolledBack")
+	n.sh("! id deploy; test ! -e /home/deploy; pwck -qr; grpck -r")
 	n.expectRunning("three")
 }
 

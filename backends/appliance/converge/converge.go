@@ -35,10 +35,8 @@ type Options struct {
 	Only []drift.Path
 	// StabilityWindow is how long a started service must stay active.
 	StabilityWindow time.Duration
-	// Journal records the changes.
-	Journal *Journal
-	// AllowLockout turns the refusal of a change that ends remote access into a warning.
-	AllowLockout bool
+	// Source names the spec in the history.
+	Source string
 	// RunRootTools allows running the programs of a root that is not the live system.
 	RunRootTools bool
 
@@ -89,6 +87,7 @@ func newTasks(o *Options) (tasks []*task) {
 	spec := o.Host.Spec
 
 	o.Env = WithConsent(o.Env, o.RunRootTools)
+	o.Env.AllowLockout = o.Env.AllowLockout || spec.Bool("security", "allow_lockout")
 	o.stagedAccounts = map[string]access.Account{}
 
 	add := func(declared bool, id string, plan func(context.Context, *plan) error) *task {

@@ -126,7 +126,7 @@ func TestRedact(t *testing.T) {
 		{monit.ChecksFile, "set mailserver relay username a password hunter2"},
 	}
 	for _, tt := range tests {
-		if got := string(redact(tt.file, tt.text)); strings.Contains(got, "hunter2") {
+		if got := string(Redact(tt.file, tt.text)); strings.Contains(got, "hunter2") {
 			t.Errorf("%s shows %q", tt.file, got)
 		}
 	}

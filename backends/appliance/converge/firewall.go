@@ -143,10 +143,9 @@ func (p *plan) savingTable(step drift.Step) drift.Step {
 
 		script := "table inet keel\ndelete table inet keel\n" + string(table)
 
-		err = p.Journal.record(ctx, false, func(_ *host.Tree, log *host.UndoLog) error {
-			load := host.UndoRecord{Command: []string{"nft", "-f"}}
-			return log.Record(ctx, host.Change{UndoRecord: load, Input: strings.NewReader(script)})
-		})
+		load := host.UndoRecord{Command: []string{"nft", "-f"}}
+
+		err = p.Record(ctx, host.Change{UndoRecord: load, Input: strings.NewReader(script)})
 		if err != nil {
 			return false, err
 		}

@@ -162,7 +162,7 @@ func TestPlan_refusesALockoutUnlessAllowed(t *testing.T) {
 		o := options(t, tt.spec, tt.files, tt.run)
 		expectError(t, tt.spec, refusal(t, o, tt.field, false), tt.want)
 
-		o.AllowLockout = true
+		o.Env.AllowLockout = true
 		expectError(t, tt.spec+", allowed", refusal(t, o, tt.field, false), "")
 	}
 }
@@ -384,7 +384,6 @@ func TestDryRun_remembersWhoHasLostAccess(t *testing.T) {
 
 func TestBegin_waitsForThePrerequisites(t *testing.T) {
 	o := options(t, "", nil, nil)
-	o.Journal = &Journal{Env: o.Env}
 
 	unfinished := &task{Options: &o, id: "derived.overlays", plan: planRecord}
 	p := &plan{task: &task{Options: &o, after: []*task{unfinished}}}

@@ -14,6 +14,7 @@ import (
 	"github.com/tlspu/keel/backends/appliance/conf"
 	"github.com/tlspu/keel/backends/appliance/observe"
 	"github.com/tlspu/keel/backends/appliance/observe/system"
+	"github.com/tlspu/keel/core/accounts/tools"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
@@ -137,7 +138,7 @@ func (p *plan) pretend(context.Context) error {
 func (p *plan) checkAccess(err error) {
 	switch {
 	case err == nil:
-	case p.AllowLockout:
+	case p.Env.AllowLockout:
 		p.warn(err.Error())
 	default:
 		p.fail(fmt.Errorf("%w; to go ahead, use --confirm-within or --allow-lockout", err))
@@ -159,8 +160,8 @@ func (p *plan) begin(ctx context.Context, marker string) error {
 		}
 	}
 
-	if err := p.Journal.begin(ctx); err != nil || len(p.reloads) == 0 {
-		return err
+	if len(p.reloads) == 0 {
+		return nil
 	}
 
 	return p.putState(ctx, marker, "")
@@ -174,11 +175,11 @@ func (t *task) putState(ctx context.Context, name, content string) error {
 	})
 }
 
-// runHandler reconciles one setting with a registered handler. log may be nil.
+// runHandler reconciles one setting with a registered handler. recorder may be nil.
 func (t *task) runHandler(
 	ctx context.Context,
 	tree *host.Tree,
-	log *host.UndoLog,
+	recorder host.Recorder,
 	name string,
 	values params,
 	o drift.Options,
@@ -196,7 +197,7 @@ func (t *task) runHandler(
 		Note:     func(text string) { t.warn(text) },
 	}
 
-	r := drift.Ensure(ctx, handler.NewHost(t.Env.Root, tree, t.Env.Run).WithUndo(log).Target(spec), o)
+	r := drift.Ensure(ctx, handler.NewHost(t.Env.Root, tree, t.Env.Run).WithUndo(recorder).Target(spec), o)
 	if refusal := r.Before.Refusal(); refusal != nil {
 		r.Err = refusal
 	}
@@ -224,8 +225,8 @@ func (p *plan) needsHandler(ctx context.Context, name string, values params) boo
 
 // applyHandler runs a handler, which records its changes.
 func (p *plan) applyHandler(ctx context.Context, name string, values params) (changed bool, err error) {
-	err = p.Journal.record(ctx, !p.generated, func(tree *host.Tree, log *host.UndoLog) error {
-		r := p.runHandler(ctx, tree, log, name, values, drift.Options{})
+	err = withTree(p.Env.Root, func(tree *host.Tree) error {
+		r := p.runHandler(ctx, tree, p, name, values, drift.Options{})
 		changed = r.Changed
 
 		return r.Err
@@ -268,16 +269,12 @@ func (p *plan) saving(step drift.Step, files ...string) drift.Step {
 	do := step.Do
 
 	step.Do = func(ctx context.Context) (changed bool, err error) {
-		err = p.Journal.record(ctx, !step.Internal, func(_ *host.Tree, log *host.UndoLog) (err error) {
-			if err := log.Save(ctx, files...); err != nil {
-				return err
-			}
+		err = withTree(p.Env.Root, func(tree *host.Tree) error { return tree.Preserve(ctx, p, host.Follow, files...) })
+		if err != nil {
+			return false, err
+		}
 
-			changed, err = do(ctx)
-			return err
-		})
-
-		return changed, err
+		return do(ctx)
 	}
 
 	return step
@@ -288,7 +285,7 @@ func (p *plan) recording(step drift.Step, record host.UndoRecord) drift.Step {
 	do := step.Do
 
 	step.Do = func(ctx context.Context) (bool, error) {
-		if err := p.Journal.add(ctx, record); err != nil {
+		if err := p.Record(ctx, host.Change{UndoRecord: record}); err != nil {
 			return false, err
 		}
 
@@ -458,8 +455,10 @@ func action(text string, do func(context.Context) error) drift.Step {
 func (p *plan) command(summary string, timeout time.Duration, argv ...string) drift.Step {
 	c := command.Cmd{Argv: argv, Live: true, Timeout: timeout}
 	return action(fmt.Sprintf("%s (%s)", summary, c), func(ctx context.Context) error {
-		_, err := p.Env.Run.Run(ctx, c)
-		return err
+		return withTree(p.Env.Root, func(tree *host.Tree) error {
+			_, err := tools.Recording(p.Env.Run, tree, p).Run(ctx, c)
+			return err
+		})
 	})
 }
 

@@ -29,7 +29,7 @@ func (p *plan) showText(name, content string) {
 		return
 	}
 
-	texts := drift.Texts{Name: name, Observed: redact(name, before), Declared: redact(name, content)}
+	texts := drift.Texts{Name: name, Observed: Redact(name, before), Declared: Redact(name, content)}
 	if string(texts.Observed) == string(texts.Declared) {
 		texts.Withheld = "only withheld values change in " + name
 	}
@@ -52,9 +52,9 @@ var (
 	ownProgram       = regexp.MustCompile(`"/usr/(?:local/)?bin/(?:keel|systemctl) `)
 )
 
-// redact returns the text of a file without what may be secret. The files that apply edits hold
+// Redact returns the text of a file without what may be secret. The files that apply edits hold
 // no secret of Keel, but their other lines belong to the administrator.
-func redact(name, text string) []byte {
+func Redact(name, text string) []byte {
 	redactLine := redactSetting
 
 	switch {

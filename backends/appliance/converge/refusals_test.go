@@ -5,7 +5,9 @@ import (
 	"io/fs"
 	"testing"
 
+	"github.com/tlspu/keel/backends/appliance/firewall"
 	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/test/appliancetest"
 )
 
@@ -85,16 +87,15 @@ func TestPlanReadOnly_leavesTheFilesOfOthers(t *testing.T) {
 	}
 }
 
-func TestSteps_doNothingThatTheJournalCannotUndo(t *testing.T) {
+func TestSteps_doNothingThatIsNotRecorded(t *testing.T) {
 	for _, broken := range []bool{false, true} {
 		env := adminHost(t, nil)
 
-		journal := &Journal{Env: env}
 		if broken {
-			journal.once.Do(func() { journal.err = fs.ErrPermission })
+			env.Recorder = host.RecorderFunc(func(context.Context, host.Change) error { return fs.ErrPermission })
 		}
 
-		p := &plan{task: &task{Options: &Options{Env: env, Journal: journal}}}
+		p := &plan{task: &task{Options: &Options{Env: env}}}
 		change := action("change", func(context.Context) error { return nil })
 
 		for i, step := range []drift.Step{p.undoneBy(change, "a"), p.undoneLastBy(change, "a"), p.saving(change, "/etc/passwd")} {
@@ -102,5 +103,12 @@ func TestSteps_doNothingThatTheJournalCannotUndo(t *testing.T) {
 				t.Errorf("step %d, broken = %t: got %t, %v", i, broken, changed, err)
 			}
 		}
+	}
+}
+
+func TestCheckFirewall_refusesToCloseSSH(t *testing.T) {
+	for now, want := range map[string]string{"tcp dport 22 accept\n": "close SSH port 22", "tcp dport 80 accept\n": ""} {
+		env := adminHost(t, files{firewall.File: now})
+		expectError(t, now, CheckFirewall(t.Context(), env, map[string]string{firewall.File: "tcp dport 2222 accept\n"}), want)
 	}
 }

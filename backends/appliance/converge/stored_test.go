@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/core/drift"
-	"github.com/tlspu/keel/core/rollback"
 	"github.com/tlspu/keel/test/appliancetest"
 	"github.com/tlspu/keel/test/statetest"
 )
@@ -42,8 +41,4 @@ func TestHookRecord_decidesWhetherHooksRun(t *testing.T) {
 	statetest.PutNewer(t, root+file)
 	_, err = steps(root, enabled)
 	statetest.ExpectNewer(t, err)
-}
-
-func TestFinishedRecord_storedFormat(t *testing.T) {
-	statetest.Check(t, "appliance", rollback.SpecDir+"/"+finishedFile, rollback.Format(), finishedRecord{At: 360000})
 }

@@ -20,15 +20,6 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// accountFiles returns the files that useradd and usermod rewrite, with their backups.
-func accountFiles() (files []string) {
-	for _, name := range []string{"passwd", "shadow", "group", "gshadow", "subuid", "subgid"} {
-		files = append(files, "/etc/"+name, "/etc/"+name+"-")
-	}
-
-	return files
-}
-
 // readAccess returns who can log in to a host.
 func readAccess(h observe.Host) (access.Host, error) {
 	return access.Read(access.Source{Files: h.Files, KeyFiles: keyFiles{h}, Now: h.Now()})
@@ -172,11 +163,9 @@ func (u userPlan) planAccount(ctx context.Context, machine access.Host) error {
 	}
 
 	text := "set " + strings.Join(changes, ", ")
-	files := accountFiles()
 
 	if u.create {
 		text = "create user " + u.name
-		files = append(files, u.newHome(u.home, "/etc/skel")...)
 
 		u.fail(u.checkNotInDirectory(ctx))
 	}
@@ -187,14 +176,12 @@ func (u userPlan) planAccount(ctx context.Context, machine access.Host) error {
 	}
 
 	step := action(fmt.Sprintf("%s (%s)", text, strings.Join(commands, "; ")), func(ctx context.Context) error {
-		// Without the undo log, in which the handler would call its change irreversible.
-		return withTree(u.Env.Root, func(tree *host.Tree) error {
-			return u.runHandler(ctx, tree, nil, "user", values, drift.Options{}).Err
-		})
+		_, err := u.applyHandler(ctx, "user", values)
+		return err
 	})
 
 	u.requireTools("useradd and usermod")
-	u.changes = append(u.changes, u.saving(step, files...))
+	u.changes = append(u.changes, step)
 
 	wouldBeLockedOut := u.create && u.needs("authorized_keys") && machine.RejectsLocked()
 	if wouldBeLockedOut && u.host.Live {
@@ -208,7 +195,7 @@ func (u userPlan) planAccount(ctx context.Context, machine access.Host) error {
 			u.name,
 		)
 
-		u.changes = append(u.changes, u.saving(unlock, accountFiles()...))
+		u.changes = append(u.changes, unlock)
 	}
 
 	return nil
@@ -254,23 +241,6 @@ func (u userPlan) commands(ctx context.Context, values params) (lines []string, 
 	})
 
 	return lines, err
-}
-
-// newHome returns what useradd creates at a path from a template, or nothing if the path exists.
-func (u userPlan) newHome(name, template string) []string {
-	if u.exists(name) {
-		return nil
-	}
-
-	all := []string{name}
-	if info, err := u.host.Files.Lstat(template); err == nil && info.IsDir() {
-		entries, _ := u.host.List(template) // undo then names the home as not empty
-		for _, entry := range entries {
-			all = append(all, u.newHome(path.Join(name, entry), path.Join(template, entry))...)
-		}
-	}
-
-	return all
 }
 
 // planKeys makes authorized_keys hold the declared keys in their order, and keeps its comments.

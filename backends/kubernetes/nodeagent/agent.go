@@ -156,7 +156,7 @@ func (a *agent) reconcile(ctx context.Context) error {
 func (a *agent) close(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), shutdownTimeout)
 	defer cancel()
-	defer a.runner.closeHost()
+	defer a.runner.closeHost(ctx)
 	defer a.runner.changes.release()
 
 	return a.backend.close(ctx)
@@ -180,9 +180,10 @@ func (a *agent) prepare(ctx context.Context) *drift.Loop {
 
 	l.Refresh = a.refresh
 	l.Begin = a.beginPass
+	l.End = func(ctx context.Context) { a.runner.transaction.FinishPass(ctx) }
 	l.Exclusive = a.advanceUpdates
 
-	l.Options = drift.Options{DryRun: a.settings.DryRun, Lock: a.runner.lock, Hook: a.onStep}
+	l.Options = drift.Options{DryRun: a.settings.DryRun, Lock: a.runner.lock, Hook: a.onStep, Supervisor: a.runner.transaction}
 	a.scheduler.target = func(id string) drift.Target { return a.startRun(ctx, id) }
 	l.Done = func(res drift.Result) { a.finishRun(ctx, res) }
 
@@ -202,6 +203,7 @@ func (a *agent) refresh(ctx context.Context) error {
 	a.heartbeat()
 
 	if a.runner.checkRoot(ctx) {
+		a.loop.Options.Supervisor = a.runner.transaction
 		a.openUpdates()
 		a.catalog.hostChanged(a.runner.host)
 		a.scheduler.reset(a.env.Now())

@@ -37,7 +37,7 @@ func TestAgent_dryRunWritesNothing(t *testing.T) {
 	state.Unchanged(t, filepath.Dir(w.settings.ConfigDir), "a dry run")
 	w.Restarts(t)
 	want := "would change restart/gone\n  would restart b.service\n" +
-		"would change a\n  would record that a.service may need a restart\n  would ensure /etc/a (value)\n" +
+		"would change a\n  would record that a.service may need a restart\n  would ensure /etc/a (value) [cannot be undone]\n" +
 		"  would record what must be restarted\n  would restart a.service\n"
 	if diff := cmp.Diff(want, w.out.String()); diff != "" {
 		t.Errorf("output (-want +got):\n%s", diff)

@@ -18,6 +18,7 @@ import (
 	"github.com/tlspu/keel/core/restart"
 	"github.com/tlspu/keel/core/rollback"
 	"github.com/tlspu/keel/core/statefile"
+	"github.com/tlspu/keel/core/transaction"
 )
 
 // runner owns the host. It turns entries into targets, and results into outcomes.
@@ -30,10 +31,12 @@ type runner struct {
 
 	host    *nodeconfig.Host
 	changes *changeLog
-	current string              // the target that was started last
-	rootErr error               // set while the host root cannot be opened
-	active  map[string]*outcome // runs in progress; several may be waiting for their restarts
-	pending map[string]bool     // targets whose last run left a restart pending
+	// transaction makes one entry of the history for each pass.
+	transaction *transaction.Transaction
+	current     string              // the target that was started last
+	rootErr     error               // set while the host root cannot be opened
+	active      map[string]*outcome // runs in progress; several may be waiting for their restarts
+	pending     map[string]bool     // targets whose last run left a restart pending
 }
 
 func newRunner(env plugin.Env, s settings) *runner {
@@ -72,7 +75,12 @@ func (r *runner) openHost(ctx context.Context) error {
 		return errors.Join(err, h.Tree.Close())
 	}
 
-	r.closeHost()
+	r.closeHost(ctx)
+
+	options := transaction.Options{Command: rollback.AgentLockHolder, Agent: true, DryRun: r.dryRun}
+	r.transaction = transaction.New(r.env, h.Tree, options)
+
+	h = h.Recording(r.transaction)
 	r.host = h
 	h.Source = r.source
 	h.Verifier.Window = r.window
@@ -100,8 +108,9 @@ func (r *runner) loadState(h *nodeconfig.Host) error {
 	return rollback.CheckFormats(h.Tree)
 }
 
-func (r *runner) closeHost() {
+func (r *runner) closeHost(ctx context.Context) {
 	if r.host != nil {
+		r.transaction.FinishPass(ctx)
 		_ = r.host.Tree.Close() // all writes have been synced
 	}
 }

@@ -27,7 +27,7 @@ func TestAgent_changeSurvivesKill(t *testing.T) {
 				if w.agent, err = newAgent(t.Context(), w.Env, w.settings); err != nil {
 					t.Fatal(err)
 				}
-				t.Cleanup(w.agent.runner.closeHost)
+				t.Cleanup(func() { w.agent.runner.closeHost(t.Context()) })
 				w.agent.reporter.event, w.loop = events.Event, w.agent.prepare(t.Context())
 			}
 			w.write(t, "a.yaml", nodetest.Doc("a", "one"))

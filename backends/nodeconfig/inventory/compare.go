@@ -189,9 +189,14 @@ func (o *Object) liveCondition(ctx context.Context) (Condition, error) {
 	}
 }
 
+// StandsAlone reports whether an object is no file and no part of one, such as a package or an account.
+func StandsAlone(h handler.Handler, e Entry) bool {
+	_, restores := h.(handler.Restorer)
+	return restores && !e.Claim.IsPart()
+}
+
 // Irreversible reports whether a rollback cannot bring back what a handler prunes.
 func Irreversible(h handler.Handler, e Entry) bool {
-	_, restores := h.(handler.Restorer)
-
-	return restores && !e.Claim.IsPart()
+	_, reverts := h.(handler.Reverter)
+	return StandsAlone(h, e) && !reverts
 }

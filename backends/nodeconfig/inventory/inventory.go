@@ -50,10 +50,11 @@ type List struct {
 // has applied it.
 type Owner struct {
 	// Source names where the agent reads its NodeConfigs.
-	Source  string            `json:"source,omitempty"`
-	UID     types.UID         `json:"uid,omitempty"`
-	Prune   bool              `json:"prune,omitempty"`
-	Rollout *v1alpha1.Rollout `json:"rollout,omitempty"`
+	Source       string            `json:"source,omitempty"`
+	UID          types.UID         `json:"uid,omitempty"`
+	Prune        bool              `json:"prune,omitempty"`
+	Rollout      *v1alpha1.Rollout `json:"rollout,omitempty"`
+	AllowLockout bool              `json:"allowLockout,omitempty"`
 }
 
 // An Entry is an object as one NodeConfig declared it.
@@ -170,7 +171,7 @@ func (s *Store) save(ctx context.Context, file string, record any) error {
 	if err := s.prepare(); err != nil {
 		return err
 	}
-	if err := s.host.UndoLog().SaveEntries(ctx, file); err != nil {
+	if err := s.host.Preserve(ctx, file); err != nil {
 		return err
 	}
 
@@ -191,7 +192,7 @@ func (s *Store) remove(ctx context.Context, file string) error {
 	if _, err := s.tree.Lstat(file); host.IsMissing(err) {
 		return nil
 	}
-	if err := s.host.UndoLog().SaveEntries(ctx, file); err != nil {
+	if err := s.host.Preserve(ctx, file); err != nil {
 		return err
 	}
 

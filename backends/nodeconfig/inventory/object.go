@@ -123,7 +123,7 @@ func (o *Object) save(ctx context.Context) error {
 func (o *Object) Forget(ctx context.Context) error {
 	files, err := o.log.Files()
 	if err == nil {
-		err = o.store.host.UndoLog().SaveEntries(ctx, files...)
+		err = o.store.host.Preserve(ctx, files...)
 	}
 	if err != nil {
 		return err

@@ -77,9 +77,13 @@ func (o *Object) versions(original *host.UndoRecord) (current, earlier []byte, a
 		return current, nil, areTexts, nil
 	}
 
-	earlier, err = o.log.Original(original, maxCompared)
+	if original.Backup != nil && original.Backup.Size > maxCompared {
+		return current, nil, false, nil
+	}
 
-	return current, earlier, areTexts && earlier != nil, err
+	earlier, err = o.log.TextBefore(original)
+
+	return current, earlier, areTexts, err
 }
 
 // editsGrantAccess reports whether taking back the edits to shared files would let someone in.

@@ -13,11 +13,12 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// A Preview shows what Restore would do. It has no text or command that may be secret.
+// A Preview shows what Restore would do. Only its Effects may hold secrets.
 type Preview struct {
 	// Actions are phrases such as "remove /etc/motd".
 	Actions []string
 	Texts   []drift.Texts
+	Effects []drift.Effect
 	// Loss is as in handler.Preview.
 	Loss string
 }
@@ -47,6 +48,7 @@ func (p *Preview) addEdits(r *Restoration) error {
 
 		if current != nil {
 			p.addTexts(r, drift.Texts{Name: string(e.Path), Observed: current, Declared: e.revertedIn(current)})
+			p.Effects = append(p.Effects, drift.Effect{Path: string(e.Path), Content: append([]byte{}, e.revertedIn(current)...)})
 		}
 		if e.Created {
 			p.add("remove %s if it is empty", e.Path)
@@ -60,6 +62,8 @@ func (p *Preview) addLog(r *Restoration) error {
 	for _, record := range slices.Backward(r.records) {
 		if record.File == nil {
 			p.addCommand(r, record.Command)
+			p.Effects = append(p.Effects, drift.Effect{Command: record.Command})
+
 			continue
 		}
 
@@ -80,6 +84,7 @@ func (p *Preview) addFile(r *Restoration, record *host.UndoRecord) error {
 	switch {
 	case r.isNewDirectory(record):
 		p.add("remove %s if it is empty", file)
+		return nil
 	case original.Absent:
 		p.add("remove %s", file)
 	case original.Link != nil:
@@ -88,6 +93,14 @@ func (p *Preview) addFile(r *Restoration, record *host.UndoRecord) error {
 		p.add("restore %s (%s %d:%d)", file, original.Mode, original.UID, original.GID)
 	}
 
+	p.Effects = append(p.Effects, drift.Effect{
+		Path:   file,
+		Absent: original.Absent,
+		Link:   string(original.Link),
+		Mode:   &original.Mode,
+		UID:    &original.UID,
+	})
+
 	const maxShown = 100 // files, because an archive may have thousands
 	if onlyMetadata(record) || len(p.Texts) >= maxShown {
 		return nil
@@ -95,6 +108,7 @@ func (p *Preview) addFile(r *Restoration, record *host.UndoRecord) error {
 
 	current, earlier, areTexts, err := r.versions(record)
 	texts := drift.Texts{Name: file, Observed: current, Declared: earlier}
+	p.Effects[len(p.Effects)-1].Content = earlier
 
 	if !original.Absent && original.Mode&0o004 == 0 {
 		texts.Withheld = "not every user may read the original of " + file
@@ -135,6 +149,7 @@ func (p *Preview) addHandler(ctx context.Context, all []*Restoration) error {
 	preview, err := previewer.PreviewPrune(ctx, request, states)
 
 	p.Loss = preview.Loss
+	p.Effects = append(p.Effects, preview.AllEffects()...)
 	p.addTexts(first, preview.Texts)
 
 	for _, argv := range preview.Commands {

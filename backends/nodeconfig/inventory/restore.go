@@ -202,7 +202,7 @@ func (r *Restoration) restoreLog(ctx context.Context, c handler.Call) error {
 		case record.File == nil:
 			err = r.run(ctx, c, record.Command)
 		case !r.isNewDirectory(record):
-			err = r.restoreFile(ctx, record)
+			err = r.restoreFile(ctx, c, record)
 		}
 
 		if err != nil {
@@ -222,17 +222,13 @@ func (r *Restoration) isNewDirectory(record *host.UndoRecord) bool {
 	return err == nil && info.IsDir()
 }
 
-func (r *Restoration) restoreFile(ctx context.Context, record *host.UndoRecord) error {
+func (r *Restoration) restoreFile(ctx context.Context, c handler.Call, record *host.UndoRecord) error {
 	file := string(record.File.Path)
 	if !r.files[file] {
 		return nil
 	}
 
-	if err := r.store.host.UndoLog().SaveEntries(ctx, file); err != nil {
-		return err
-	}
-
-	return r.log.Restore(ctx, record)
+	return r.log.Restore(ctx, record, c)
 }
 
 func (r *Restoration) run(ctx context.Context, c handler.Call, argv []string) error {
@@ -293,7 +289,7 @@ func (r *Restoration) removeEmptyFiles(ctx context.Context, c handler.Call) erro
 		if !r.isNewDirectory(record) {
 			continue
 		}
-		if err := r.restoreFile(ctx, record); err != nil {
+		if err := r.restoreFile(ctx, c, record); err != nil {
 			return err
 		}
 

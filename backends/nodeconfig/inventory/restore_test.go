@@ -469,6 +469,8 @@ func TestRestore_canBeRolledBack(t *testing.T) {
 	f := newFixture(t)
 	f.put("new")
 
+	f.spec.Subject = "a file"
+
 	log := f.tree.UndoLog("/var/lib/keel/undo")
 	f.store = Open(f.tree, f.store.host.WithUndo(log))
 
@@ -520,7 +522,7 @@ func TestCopyHistoryTo_keepsThatOfTheSuccessor(t *testing.T) {
 
 func TestStore_damagedIsNotEmpty(t *testing.T) {
 	f := newFixture(t)
-	contract.Files(listDir+"/a.json", "{", objectDir+"/a.json", "{", objectDir+"/b/00000001.json", "{")(t, f.root)
+	contract.Files(listDir+"/a.json", "{", objectDir+"/a.json", "{", objectDir+"/b/records", "{\n")(t, f.root)
 
 	if _, err := f.store.Lists(); err == nil {
 		t.Error("no error for a list")

@@ -14,9 +14,10 @@ func TestRecords_storedFormat(t *testing.T) {
 	statetest.Check(t, "node-agent", listDir+"/motd.json", format(), List{
 		Name: "motd",
 		Owner: Owner{
-			Source: "kubernetes",
-			UID:    "uid",
-			Prune:  true,
+			Source:       "kubernetes",
+			UID:          "uid",
+			Prune:        true,
+			AllowLockout: true,
 			Rollout: &v1alpha1.Rollout{
 				Paused:                  true,
 				Disruption:              v1alpha1.DisruptionReboot,

@@ -258,6 +258,10 @@ func (c *Change) append(ctx context.Context, change host.Change) error {
 		return err
 	}
 
+	if err := c.store.host.Preserve(ctx, c.log.RecordsPath()); err != nil {
+		return err
+	}
+
 	c.records = append(c.records, &change.UndoRecord)
 
 	return c.log.Record(ctx, change)

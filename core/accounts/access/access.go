@@ -3,7 +3,6 @@
 package access
 
 import (
-	"errors"
 	"fmt"
 	"maps"
 	"regexp"
@@ -48,6 +47,12 @@ type Host struct {
 	sshd    accounts.SSHDConfig
 	sudoers accounts.Sudoers
 	now     time.Time
+	// programs tells for sshd, sudo and the shells whether they can run. A copy of /etc has none of them, so only
+	// those count as missing that an earlier state had: lost.
+	programs map[string]bool
+	lost     map[string]bool
+	// onlyRoot is set while nologin(5) keeps other users out.
+	onlyRoot bool
 }
 
 // Level returns what an account can do, as far as the host's files show that it works.
@@ -65,7 +70,7 @@ func (h Host) Level(a Account) Level {
 	}
 
 	sudo, needsPassword := h.sudoers.Allows(a.Name, groups, h.Name)
-	sudoWorks := sudo && (a.Usable || !needsPassword)
+	sudoWorks := sudo && !h.lost[SudoProgram] && (a.Usable || !needsPassword)
 
 	if a.UID == 0 || sudoWorks {
 		return Admin
@@ -90,7 +95,7 @@ func (h Host) possibleLevel(a Account) Level {
 		return None
 	}
 
-	if a.UID == 0 || h.sudoers.MayAllow(a.Name, groups) {
+	if a.UID == 0 || (h.sudoers.MayAllow(a.Name, groups) && !h.lost[SudoProgram]) {
 		return Admin
 	}
 
@@ -99,6 +104,10 @@ func (h Host) possibleLevel(a Account) Level {
 
 // isEnabled reports whether an account has a shell, and has neither expired nor been locked.
 func (h Host) isEnabled(a Account) bool {
+	if h.lost[SSHDProgram] || h.lost[a.Shell] || (h.onlyRoot && a.UID != 0) {
+		return false
+	}
+
 	return accounts.IsShell(a.Shell) && h.sshd.CheckAccount(a.Name, a.Password, h.now) == nil
 }
 
@@ -194,20 +203,6 @@ func (h Host) best() (level Level) {
 	}
 
 	return level
-}
-
-// CheckBecoming returns an error if no account of a later state of the host can do what one can now.
-func (h Host) CheckBecoming(after Host) error {
-	now := h.best()
-
-	switch {
-	case after.best() >= now:
-		return nil
-	case now == Admin:
-		return errors.New("no administrator could log in over SSH and become root")
-	}
-
-	return errors.New("no user could log in over SSH")
 }
 
 // RejectsLocked reports whether sshd turns away a new account, whose password is locked.

@@ -147,7 +147,7 @@ func TestCheckBecoming(t *testing.T) {
 
 	for from, before := range hosts {
 		for to, after := range hosts {
-			if err := before.CheckBecoming(after); (err != nil) != (to < from) {
+			if err := before.CheckBecoming(after); (err != nil) != (from == Admin && to < from) {
 				t.Errorf("from level %d to %d: got %v", from, to, err)
 			}
 		}

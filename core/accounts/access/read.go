@@ -1,6 +1,7 @@
 package access
 
 import (
+	"io/fs"
 	"path"
 	"slices"
 	"strconv"
@@ -43,7 +44,7 @@ func Read(from Source) (h Host, err error) {
 		return h, err
 	}
 
-	h.sudoers, err = accounts.LoadSudoers(from.Files)
+	h.sudoers, err = accounts.LoadSudoers(sudoFiles{from.Files})
 	if err != nil {
 		return h, err
 	}
@@ -83,7 +84,48 @@ func Read(from Source) (h Host, err error) {
 		h.Accounts[account.Name] = account
 	}
 
+	h.readPrograms(from.Files)
+
+	_, err = from.Files.Stat("/etc/nologin")
+	h.onlyRoot = err == nil
+
 	return h, nil
+}
+
+// The programs that every login needs, besides its shell.
+const (
+	SSHDProgram = "/usr/sbin/sshd"
+	SudoProgram = "/usr/bin/sudo"
+)
+
+func (h *Host) readPrograms(files Files) {
+	required := map[string]fs.FileMode{SSHDProgram: 0o100, SudoProgram: fs.ModeSetuid}
+	for _, a := range h.Accounts {
+		if path.IsAbs(a.Shell) {
+			required[a.Shell] = 0o001
+		}
+	}
+
+	h.programs = map[string]bool{}
+
+	for name, mode := range required {
+		info, err := files.Stat(name)
+		h.programs[name] = err == nil && info.Mode()&mode != 0
+	}
+}
+
+// sudoFiles hides the files that sudo ignores, because someone other than root can write to them.
+type sudoFiles struct{ Files }
+
+func (s sudoFiles) Read(name string, limit int64) ([]byte, error) {
+	passwd, _ := s.Stat("/etc/passwd") // its owner stands for root in a copied tree
+
+	info, err := s.Stat(name)
+	if err == nil && (info.Mode()&0o002 != 0 || (info.UID != 0 && info.UID != passwd.UID)) {
+		return nil, nil
+	}
+
+	return s.Files.Read(name, limit)
 }
 
 // hostname returns the static name of a host. If it is unknown, no rule of sudo for a named host applies.

@@ -77,6 +77,11 @@ spec:
           spec:
             description: Spec is the desired state.
             properties:
+              allowLockout:
+                description: |-
+                  AllowLockout lets a change go ahead although no administrator could log in over SSH afterwards.
+                  Without it, such a change is refused or rolled back.
+                type: boolean
               configMaps:
                 description: ConfigMaps are available in templates as .ConfigMaps.<as>.<key>.
                 items:

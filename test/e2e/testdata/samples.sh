@@ -104,7 +104,7 @@ round() {
 	"${SAMPLES}_pruned"
 	test -z "$(ls /var/lib/keel/inventory/objects)"
 
-	# What stays is listed in docs/guides/pruning.md.
+	# What stays is listed in docs/reference/pruning.md.
 	listing | diff before - | grep '^[<>]' | grep -vE -f stays >differences || true
 	cat differences
 	test ! -s differences

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/backends/nodeconfig"
+	"github.com/tlspu/keel/core/health"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/systemd"
 )
@@ -36,7 +37,7 @@ type aftercare struct {
 // It makes no requests to the API server.
 type probation struct {
 	*probationRecord
-	checks []Check
+	checks []health.Check
 	next   time.Time
 	// wasDown tolerates one observation of a unit that someone is restarting.
 	wasDown bool
@@ -68,7 +69,7 @@ type recoveryTimer struct {
 }
 
 // startProbation begins to watch the units of an update, unless record is nil.
-func (a *aftercare) startProbation(name string, record *probationRecord, checks []Check) {
+func (a *aftercare) startProbation(name string, record *probationRecord, checks []health.Check) {
 	if record != nil {
 		a.probations[name] = &probation{probationRecord: record, checks: checks}
 	}
@@ -97,17 +98,13 @@ func (a *aftercare) resumeProbations() {
 	clear(a.store.storedProbations)
 }
 
-func (a *aftercare) resumedChecks(record *probationRecord) (checks []Check) {
+func (a *aftercare) resumedChecks(record *probationRecord) (checks []health.Check) {
 	verifier := a.host.Verifier
 	if record.Sensitive {
 		verifier.Sensitive = func(string) bool { return true }
 	}
 
-	for _, unit := range record.Units {
-		checks = append(checks, a.health.unitCheck(unit, verifier))
-	}
-
-	return checks
+	return health.Units(a.env.Run, record.Units, verifier)
 }
 
 func (r *probationRecord) lastingError() lateError {
@@ -117,7 +114,7 @@ func (r *probationRecord) lastingError() lateError {
 // failProbation ends a probation with an error, which stays for as long as the content does.
 func (a *aftercare) failProbation(ctx context.Context, name string, cause error) {
 	record := a.probations[name].probationRecord
-	record.Failure = nodeconfig.Truncate(describe(cause), maxMessage)
+	record.Failure = nodeconfig.Truncate(health.Describe(cause), maxMessage)
 
 	a.lateErrors[name] = record.lastingError()
 	delete(a.probations, name)
@@ -145,9 +142,9 @@ func (a *aftercare) checkProbations(ctx context.Context) (failed []string) {
 			continue
 		}
 
-		err := cmp.Or(runChecks(ctx, p.checks, true)...)
+		err := cmp.Or(health.RunAll(ctx, p.checks, true)...)
 		crashed := errors.As(err, new(*systemd.UnitError))
-		down := errors.Is(err, errUnitInactive)
+		down := errors.Is(err, health.ErrUnitInactive)
 
 		if crashed || (down && p.wasDown) {
 			a.failProbation(ctx, name, err)
@@ -191,7 +188,7 @@ func (a *aftercare) checkRecoveries(ctx context.Context) (recovered []string) {
 		switch {
 		case s.Unrecovered == nil:
 			delete(a.store.recovering, name)
-		case firstFailure(ctx, a.health.checks(&s.Unrecovered.Attempt)) == nil:
+		case health.FirstFailure(ctx, a.health.checks(&s.Unrecovered.Attempt)) == nil:
 			s.markRecovered()
 			_ = a.store.save(ctx, s) // logged
 			recovered = append(recovered, name)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/health"
 	"github.com/tlspu/keel/core/rollback"
 	"github.com/tlspu/keel/core/systemd"
 	"github.com/tlspu/keel/test/contract"
@@ -24,8 +25,8 @@ func TestProbation(t *testing.T) {
 		wantError    bool
 	}{
 		{name: "crashes once", observations: []error{nil, crash, nil}, wantError: true},
-		{name: "exits", observations: []error{errUnitInactive, errUnitInactive}, wantError: true},
-		{name: "is restarted twice", observations: []error{errUnitInactive, nil, errUnitInactive, nil}},
+		{name: "exits", observations: []error{health.ErrUnitInactive, health.ErrUnitInactive}, wantError: true},
+		{name: "is restarted twice", observations: []error{health.ErrUnitInactive, nil, health.ErrUnitInactive, nil}},
 	}
 
 	for _, test := range tests {
@@ -41,7 +42,7 @@ func TestProbation(t *testing.T) {
 
 			var observed error
 
-			checks := []Check{{Name: "app.service", Run: func(context.Context, bool) error { return observed }}}
+			checks := []health.Check{{Name: "app.service", Run: func(context.Context, bool) error { return observed }}}
 			committed := &attempt{Revision: n.manager.store.stateOf(n.Desired("one")).Current}
 
 			n.manager.aftercare.startProbation("one", n.manager.newProbation(committed, checks), checks)
@@ -172,7 +173,7 @@ func TestProbation_ofASensitiveUpdateQuotesNoLog(t *testing.T) {
 		n.restart()
 
 		record := &probationRecord{Units: []string{"app.service"}, Sensitive: sensitive}
-		message := describe(runChecks(t.Context(), n.manager.aftercare.resumedChecks(record), true)[0])
+		message := health.Describe(health.RunAll(t.Context(), n.manager.aftercare.resumedChecks(record), true)[0])
 
 		if strings.Contains(message, "bad value") == sensitive {
 			t.Errorf("sensitive: %t; got %s", sensitive, message)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/nodeconfig"
+	"github.com/tlspu/keel/core/health"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/core/rollback"
@@ -31,7 +32,7 @@ func (m *Manager) sentinelTime() time.Time {
 // begin stores the attempt and arms the watchdog.
 func (m *Manager) begin(ctx context.Context, s *state, c *nodeconfig.Config) (err error) {
 	a := s.Attempt
-	tx := m.store.transaction(s.Name)
+	watchdog := m.store.watchdog(s.Name)
 	units := m.host.Units(c)
 	s.Probation = nil
 
@@ -52,6 +53,7 @@ func (m *Manager) begin(ctx context.Context, s *state, c *nodeconfig.Config) (er
 		Window:           m.host.Verifier.Window,
 		Sensitive:        a.Sensitive,
 		MayReboot:        a.Grant.Disruption == v1alpha1.DisruptionReboot,
+		AllowLockout:     c.AllowLockout,
 		Journals:         nodeconfig.Journals(s.Name),
 	}
 
@@ -74,7 +76,7 @@ func (m *Manager) begin(ctx context.Context, s *state, c *nodeconfig.Config) (er
 			return err
 		}
 
-		return tx.BeginRevert(ctx, u, "the rollout failed on another node, or was undone")
+		return watchdog.BeginRevert(ctx, u, "the rollout failed on another node, or was undone")
 	}
 
 	a.Sentinel = m.sentinelTime()
@@ -83,7 +85,7 @@ func (m *Manager) begin(ctx context.Context, s *state, c *nodeconfig.Config) (er
 		return err
 	}
 
-	return tx.Begin(ctx, u)
+	return watchdog.Begin(ctx, u)
 }
 
 // complete drives a transaction to its end and records the outcome. If ctx is cancelled, it
@@ -93,32 +95,32 @@ func (m *Manager) complete(ctx context.Context, s *state) {
 		m.publish(s.Name, new(s.updating()))
 	}
 
-	tx := m.store.transaction(s.Name)
+	watchdog := m.store.watchdog(s.Name)
 	lastErr := ""
 	for ctx.Err() == nil {
-		phase, err := tx.Phase()
+		phase, err := watchdog.Phase()
 		switch {
 		case err != nil:
 			// Logged below, and retried.
 		case phase == rollback.Pending:
-			if cause := m.attempt(ctx, s, tx); cause != nil && ctx.Err() == nil {
-				err = tx.Abort(ctx, describe(cause))
+			if cause := m.attempt(ctx, s, watchdog); cause != nil && ctx.Err() == nil {
+				err = watchdog.Abort(ctx, health.Describe(cause))
 			}
 		case phase == rollback.Aborted:
 			m.Catalog.Sync(ctx)
-			if tx.EnsureWatchdog(ctx) != nil {
-				err = tx.Revert(ctx)
+			if watchdog.EnsureWatchdog(ctx) != nil {
+				err = watchdog.Revert(ctx)
 			}
 		default:
 			var unhealthy error
-			if phase == rollback.Reverted && s.Attempt != nil && len(tx.Result().Problems) == 0 {
+			if phase == rollback.Reverted && s.Attempt != nil && len(watchdog.Result().Problems) == 0 {
 				unhealthy = m.awaitRecovery(ctx, s.Attempt)
 				if ctx.Err() != nil {
 					return
 				}
 			}
 
-			m.record(ctx, s, tx, phase, unhealthy)
+			m.record(ctx, s, watchdog, phase, unhealthy)
 			m.conclude(ctx, s)
 			return
 		}
@@ -132,32 +134,24 @@ func (m *Manager) complete(ctx context.Context, s *state) {
 	}
 }
 
-// describe drops the context that would crowd the cause out of a status.
-func describe(err error) string {
-	if failure, ok := errors.AsType[*systemd.UnitError](err); ok {
-		return failure.Unit + ": " + failure.Error()
-	}
-	return report.OneLine(err)
-}
-
 // record transfers the outcome of a transaction to the state. unhealthy is a check that
 // still fails after a rollback.
-func (m *Manager) record(ctx context.Context, s *state, tx *rollback.Transaction, phase rollback.Phase, unhealthy error) {
+func (m *Manager) record(ctx context.Context, s *state, watchdog *rollback.Watchdog, phase rollback.Phase, unhealthy error) {
 	if s.Attempt == nil || phase == rollback.Idle { // already recorded, or never begun
 		return
 	}
 
 	if phase != rollback.Committed {
-		s.recordRollback(m.Env.Now(), tx.Result(), unhealthy)
+		s.recordRollback(m.Env.Now(), watchdog.Result(), unhealthy)
 		return
 	}
 
 	removesSecret := s.Current.RemovesSecret(s.Attempt.Revision, m.Env.Handlers)
 	if removesSecret {
-		m.discardUndoLog(ctx, tx)
+		m.discardUndoLog(ctx, watchdog)
 	}
 
-	s.commit(m.Env.Now(), irreversibleChanges(tx))
+	s.commit(m.Env.Now(), irreversibleChanges(watchdog))
 
 	if removesSecret {
 		s.Previous = nil
@@ -168,10 +162,11 @@ func (m *Manager) record(ctx context.Context, s *state, tx *rollback.Transaction
 }
 
 // discardUndoLog gives up the way back from a committed update, because it holds copies of a Secret's files.
-func (m *Manager) discardUndoLog(ctx context.Context, tx *rollback.Transaction) {
-	err := tx.Log().Clear()
+func (m *Manager) discardUndoLog(ctx context.Context, watchdog *rollback.Watchdog) {
+	err := watchdog.Log().Clear()
 	if err == nil {
-		err = tx.Log().Add(ctx, &host.UndoRecord{Irreversible: "the whole update, because it removed a Secret's file"})
+		record := host.UndoRecord{Irreversible: "the whole update, because it removed a Secret's file"}
+		err = watchdog.Log().Record(ctx, host.Change{UndoRecord: record})
 	}
 
 	if err != nil {
@@ -180,14 +175,14 @@ func (m *Manager) discardUndoLog(ctx context.Context, tx *rollback.Transaction) 
 }
 
 // irreversibleChanges names what a rollback of a committed transaction would leave in place.
-func irreversibleChanges(tx *rollback.Transaction) (changes []string) {
-	records, err := tx.Log().Records()
+func irreversibleChanges(watchdog *rollback.Watchdog) (changes []string) {
+	records, err := watchdog.Log().Records()
 	if err != nil {
 		return []string{"unknown, because the undo log is unreadable"}
 	}
 
 	for _, record := range records {
-		if record.Irreversible != "" && !record.Done {
+		if record.Irreversible != "" && !record.Void {
 			changes = append(changes, record.Irreversible)
 		}
 	}
@@ -243,7 +238,7 @@ func (m *Manager) conclude(ctx context.Context, s *state) {
 		_ = m.store.save(ctx, s) // logged
 	}
 
-	if err := m.store.transaction(s.Name).Close(ctx); err != nil {
+	if err := m.store.watchdog(s.Name).Close(ctx); err != nil {
 		m.Env.Log.Error("failed to remove the rollback watchdog", "target", s.Name, "err", err)
 	}
 	if _, unsaved := m.store.unsaved[s.Name]; unsaved { // the watchdog's binary has freed some space
@@ -255,14 +250,14 @@ func (m *Manager) conclude(ctx context.Context, s *state) {
 
 // attempt applies, verifies and commits a pending update. An error is the reason to roll back.
 // Every step can be repeated, so the same code resumes after a restart or a planned boot.
-func (m *Manager) attempt(ctx context.Context, s *state, tx *rollback.Transaction) error {
+func (m *Manager) attempt(ctx context.Context, s *state, watchdog *rollback.Watchdog) error {
 	if s.Attempt == nil {
 		return errors.New("the agent's record of the update is lost")
 	}
 
-	r := &run{manager: m, state: s, tx: tx, checks: m.health.checks(s.Attempt)}
+	r := &run{manager: m, state: s, watchdog: watchdog, checks: m.health.checks(s.Attempt)}
 
-	rebooting, err := tx.Rebooting()
+	rebooting, err := watchdog.Rebooting()
 	if err != nil {
 		return err
 	}
@@ -270,7 +265,7 @@ func (m *Manager) attempt(ctx context.Context, s *state, tx *rollback.Transactio
 		return r.reboot(ctx)
 	}
 
-	if err := tx.EnsureWatchdog(ctx); err != nil {
+	if err := watchdog.EnsureWatchdog(ctx); err != nil {
 		return err
 	}
 
@@ -300,7 +295,7 @@ func (m *Manager) attempt(ctx context.Context, s *state, tx *rollback.Transactio
 		return err
 	}
 
-	if err := tx.Commit(); err != nil {
+	if err := watchdog.Commit(); err != nil {
 		return err
 	}
 
@@ -312,23 +307,11 @@ func (m *Manager) attempt(ctx context.Context, s *state, tx *rollback.Transactio
 // awaitRecovery verifies the effect of a rollback: the checks that passed before the update
 // must pass again.
 func (m *Manager) awaitRecovery(ctx context.Context, a *attempt) error {
-	deadline := m.Env.Now().Add(min(recoveryTimeout, a.Rollout.ProgressDeadline()))
-	checks := m.health.checks(a)
-
-	for {
-		m.Catalog.Sync(ctx)
-
-		err := firstFailure(ctx, checks)
-		if err == nil || ctx.Err() != nil || m.Env.Now().After(deadline) {
-			return err
-		}
-
-		_ = wait.Sleep(ctx, checkInterval) // the next round checks ctx
-	}
+	return health.AwaitRecovery(ctx, m.health.checks(a), a.Rollout.ProgressDeadline(), m.Env.Now, m.Catalog.Sync)
 }
 
 // newProbation returns the probation of an update that is about to commit, or nil if it needs none.
-func (m *Manager) newProbation(a *attempt, unitChecks []Check) *probationRecord {
+func (m *Manager) newProbation(a *attempt, unitChecks []health.Check) *probationRecord {
 	if m.Coordinator == nil || len(unitChecks) == 0 {
 		return nil
 	}

@@ -4,11 +4,13 @@ import (
 	"context"
 	"sync"
 	"time"
+
+	"github.com/tlspu/keel/core/health"
 )
 
 // backgroundCheck runs a Slow check without holding up the heartbeats of an update.
 type backgroundCheck struct {
-	check Check
+	check health.Check
 	// validity is how long a success counts before the check runs again.
 	validity time.Duration
 	now      func() time.Time
@@ -38,11 +40,11 @@ func (b *backgroundCheck) result(context.Context, bool) error {
 		return b.failure
 	}
 
-	return ErrUnconfirmed
+	return health.ErrUnconfirmed
 }
 
 func (b *backgroundCheck) run(ctx context.Context) {
-	err := b.check.runBounded(ctx, true)
+	err := b.check.RunBounded(ctx, true)
 
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -58,7 +60,7 @@ func (b *backgroundCheck) run(ctx context.Context) {
 
 // inBackground returns checks that all answer at once. Each slow one passes twice in the course of
 // minReady, because some changes take effect late. Call stop to end them.
-func (h healthChecker) inBackground(ctx context.Context, checks []Check, minReady time.Duration) (_ []Check, stop func()) {
+func (h healthChecker) inBackground(ctx context.Context, checks []health.Check, minReady time.Duration) (_ []health.Check, stop func()) {
 	const (
 		minValidity = 15 * time.Second
 		// lead lets the second run end before minReady does.
@@ -66,7 +68,7 @@ func (h healthChecker) inBackground(ctx context.Context, checks []Check, minRead
 	)
 
 	ctx, cancel := context.WithCancel(ctx)
-	quick, slow := splitSlow(checks)
+	quick, slow := health.SplitSlow(checks)
 
 	var running sync.WaitGroup
 
@@ -78,7 +80,7 @@ func (h healthChecker) inBackground(ctx context.Context, checks []Check, minRead
 			start:    func(f func(context.Context)) { running.Go(func() { f(ctx) }) },
 		}
 
-		quick = append(quick, Check{Name: c.Name, Run: b.result})
+		quick = append(quick, health.Check{Name: c.Name, Run: b.result})
 	}
 
 	return quick, func() {

@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/core/health"
 	"github.com/tlspu/keel/core/rollback"
 )
 
@@ -31,15 +32,15 @@ func TestUnhealthyNodeGetsTheUpdateButProvesNothing(t *testing.T) {
 
 	tests := []struct {
 		name   string
-		check  Check
+		check  health.Check
 		before NodeBaseline
 		want   bool
 	}{
-		{name: "no pods", check: Check{Name: "new pod", Run: broken, Slow: true}, want: true},
-		{name: "plugin wants a Pod", check: Check{Name: "pod network", Run: broken, Slow: true, Optional: true}},
+		{name: "no pods", check: health.Check{Name: "new pod", Run: broken, Slow: true}, want: true},
+		{name: "plugin wants a Pod", check: health.Check{Name: "pod network", Run: broken, Slow: true, Optional: true}},
 		{
 			name:   "pressure",
-			check:  Check{Name: "Node", Run: func(context.Context, bool) error { return nil }},
+			check:  health.Check{Name: "Node", Run: func(context.Context, bool) error { return nil }},
 			before: NodeBaseline{Problems: []string{"DiskPressure"}},
 			want:   true,
 		},
@@ -50,7 +51,7 @@ func TestUnhealthyNodeGetsTheUpdateButProvesNothing(t *testing.T) {
 			t.Parallel()
 
 			n := waitingNode(t)
-			n.checks = []Check{test.check}
+			n.checks = []health.Check{test.check}
 			n.before = test.before
 
 			n.runUpdate()
@@ -76,7 +77,7 @@ func TestSlowCheckMustPassAfterTheChange(t *testing.T) {
 
 		return err
 	}
-	n.checks = []Check{{Name: "new pod", Run: passesLate, Slow: true}}
+	n.checks = []health.Check{{Name: "new pod", Run: passesLate, Slow: true}}
 
 	n.runUpdate()
 	n.expect(v1alpha1.PhaseUpdated, "new")
@@ -148,7 +149,7 @@ func TestLateRecoveryCorrectsTheReport(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	n.checks = []Check{{Name: "API server", Run: func(context.Context, bool) error { return outage }}}
+	n.checks = []health.Check{{Name: "API server", Run: func(context.Context, bool) error { return outage }}}
 	n.Env.Now = func() time.Time { return now }
 	n.restart()
 	n.expect(v1alpha1.PhaseFailed, "old")
@@ -201,8 +202,8 @@ func TestNodeBaseline_checkConditions(t *testing.T) {
 		node.Status.Conditions = []corev1.NodeCondition{{Type: test.condition, Status: test.status}}
 
 		err := before.checkConditions(node)
-		if (err != nil) != test.wantErr || isDecisive(err) != test.wantDecisive {
-			t.Errorf("%s=%s: got %v, decisive: %t", test.condition, test.status, err, isDecisive(err))
+		if (err != nil) != test.wantErr || health.IsDecisive(err) != test.wantDecisive {
+			t.Errorf("%s=%s: got %v, decisive: %t", test.condition, test.status, err, health.IsDecisive(err))
 		}
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/tlspu/keel/backends/nodeconfig/claims"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/health"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/restart"
 	"github.com/tlspu/keel/core/rollback"
@@ -84,15 +85,15 @@ func TestBegin_rollsBackOnlyWithAnUndoLog(t *testing.T) {
 
 func TestChecks_ofASensitiveUpdateQuoteNothing(t *testing.T) {
 	failure := &command.ExitError{Code: 1, Stderr: "swordfish"}
-	quoting := Check{Name: "runtime", QuotesConfig: true, Run: func(context.Context, bool) error { return failure }}
+	quoting := health.Check{Name: "runtime", QuotesConfig: true, Run: func(context.Context, bool) error { return failure }}
 
-	h := healthChecker{gate: &node{checks: []Check{quoting}}}
+	h := healthChecker{gate: &node{checks: []health.Check{quoting}}}
 	h.env.Run = command.RunnerFunc(func(context.Context, command.Cmd) ([]byte, error) { return nil, failure })
 
 	for _, sensitive := range []bool{false, true} {
 		a := &attempt{Sensitive: sensitive, Rollout: v1alpha1.Rollout{HealthChecks: []string{"script"}}}
 
-		for _, err := range runChecks(t.Context(), h.checks(a), true) {
+		for _, err := range health.RunAll(t.Context(), h.checks(a), true) {
 			if err == nil || strings.Contains(err.Error(), "swordfish") == sensitive {
 				t.Errorf("sensitive: %t; got %v", sensitive, err)
 			}
@@ -116,7 +117,7 @@ func TestTakeBaseline_excusesNeitherTyposNorEarlierDamage(t *testing.T) {
 		a.baseline = before
 
 		for _, applied := range []bool{false, true} {
-			if err := errors.Join(runChecks(t.Context(), h.checks(a), applied)...); (err != nil) != applied {
+			if err := errors.Join(health.RunAll(t.Context(), h.checks(a), applied)...); (err != nil) != applied {
 				t.Errorf("exit status %d, applied: %t; got %v", status, applied, err)
 			}
 		}
@@ -132,12 +133,12 @@ func TestRecord_keepsNoCopyOfARemovedSecret(t *testing.T) {
 	s := n.attemptAtDesired()
 	s.Current = secret
 
-	tx := n.manager.store.transaction("one")
-	must(t, tx.Log().Save(t.Context(), "/etc/one"))
+	watchdog := n.manager.store.watchdog("one")
+	must(t, n.manager.host.Tree.Preserve(t.Context(), watchdog.Log(), host.Follow, "/etc/one"))
 
-	n.manager.record(t.Context(), s, tx, rollback.Committed, nil)
+	n.manager.record(t.Context(), s, watchdog, rollback.Committed, nil)
 
-	records, err := tx.Log().Records()
+	records, err := watchdog.Log().Records()
 	must(t, err)
 
 	hasCopy := slices.ContainsFunc(records, func(r *host.UndoRecord) bool { return r.File != nil })
@@ -155,9 +156,9 @@ func TestRun_writesNothingOnceItIsDecided(t *testing.T) {
 		"the NodeConfig is another":   {func(r *run) { r.state.UID = "deleted" }, "was deleted"},
 	} {
 		n := waitingNode(t)
-		r := &run{manager: n.manager, state: n.attemptAtDesired(), tx: n.manager.store.transaction("one")}
+		r := &run{manager: n.manager, state: n.attemptAtDesired(), watchdog: n.manager.store.watchdog("one")}
 
-		must(t, r.tx.Save(t.Context(), string(rollback.Aborted), rollback.Update{}))
+		must(t, r.watchdog.Save(t.Context(), string(rollback.Aborted), rollback.Update{}))
 		tt.change(r)
 
 		if _, err := r.lock(t.Context()); !strings.Contains(fmt.Sprint(err), tt.wantErr) {
@@ -182,7 +183,7 @@ func (b broken) Ensure(ctx context.Context, c handler.Call) (bool, error) {
 func TestFailedUpdateIsRolledBackAndNotRepeated(t *testing.T) {
 	crashes := func(_ context.Context, applied bool) error {
 		if applied {
-			return &decisiveError{errors.New("it is broken")}
+			return &health.DecisiveError{Err: errors.New("it is broken")}
 		}
 
 		return nil
@@ -192,7 +193,7 @@ func TestFailedUpdateIsRolledBackAndNotRepeated(t *testing.T) {
 		"a handler fails": func(n *node) { n.Env.Handlers.Register("next", broken{reversible{Setting: n.Handler}}) },
 		"a check fails": func(n *node) {
 			n.Env.Handlers.Register("next", reversible{Setting: n.Handler})
-			n.checks = []Check{{Name: "app", Run: crashes}}
+			n.checks = []health.Check{{Name: "app", Run: crashes}}
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

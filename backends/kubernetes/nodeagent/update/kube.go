@@ -17,6 +17,7 @@ import (
 	"github.com/tlspu/keel/backends/kubernetes/internal/cri"
 	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
 	"github.com/tlspu/keel/backends/kubernetes/internal/kubelet"
+	"github.com/tlspu/keel/core/health"
 )
 
 // NodeBaseline is what the status of a Node said before an update.
@@ -66,7 +67,7 @@ func (g KubeGate) Baseline(ctx context.Context) (NodeBaseline, error) {
 }
 
 // Checks implements Gate. A failure names the first check that fails, so causes precede their effects.
-func (g KubeGate) Checks(before NodeBaseline) []Check {
+func (g KubeGate) Checks(before NodeBaseline) []health.Check {
 	runtime := cri.Runtime{Root: g.Root}
 	lease := &leaseCheck{client: g.Client, node: g.Node, now: g.Now}
 
@@ -76,7 +77,7 @@ func (g KubeGate) Checks(before NodeBaseline) []Check {
 
 	status := func(ctx context.Context) error { return g.checkStatus(ctx, before) }
 
-	return []Check{
+	return []health.Check{
 		{Name: "API server", Run: always(g.Client.Dial)},
 		// The kubelet takes up to 40 s to report the loss of its runtime.
 		{Name: "container runtime", Run: always(runtime.Serves), Explain: cri.StartupError, QuotesConfig: true},
@@ -151,15 +152,15 @@ func bootOf(root string) string {
 }
 
 // forwardingCheck catches a popular hardening rule that cuts off all pods.
-func (g KubeGate) forwardingCheck(before NodeBaseline) Check {
-	check := Check{Name: "IP forwarding", Optional: true}
+func (g KubeGate) forwardingCheck(before NodeBaseline) health.Check {
+	check := health.Check{Name: "IP forwarding", Optional: true}
 
 	if before.Boot == "" || before.Boot == bootOf(g.Root) {
 		check.Run = func(context.Context, bool) error {
 			err := checkForwarding()
 			if errors.Is(err, errNoForwarding) {
 				// Waiting would hide it: network plugins turn it on again for each new pod, until the agent's next run.
-				return &decisiveError{err}
+				return &health.DecisiveError{Err: err}
 			}
 
 			return err
@@ -215,7 +216,7 @@ func (b NodeBaseline) checkConditions(node *corev1.Node) error {
 
 		err := fmt.Errorf("%s is %s: %s", c.Type, c.Status, c.Message)
 		if isPressure(string(c.Type)) {
-			return &decisiveError{err} // it lasts for minutes, and pods are being evicted
+			return &health.DecisiveError{Err: err} // it lasts for minutes, and pods are being evicted
 		}
 
 		return err
@@ -343,7 +344,7 @@ func (c *leaseCheck) run(ctx context.Context, applied bool) error {
 	case c.now().Sub(renewed) > limit:
 		return errors.New("the kubelet has stopped renewing it")
 	case applied && renewed.Equal(c.first):
-		return ErrUnconfirmed
+		return health.ErrUnconfirmed
 	}
 
 	return nil

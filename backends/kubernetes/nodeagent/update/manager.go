@@ -11,6 +11,7 @@ import (
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/rollback"
 )
 
 // Coordinator is the agent's connection to the rollout controller.
@@ -111,6 +112,15 @@ func (m *Manager) Open(h *nodeconfig.Host) (err error) {
 	m.aftercare.resumeProbations()
 
 	return err
+}
+
+// command names the agent in the history.
+func (m *Manager) command() string {
+	if m.Kata {
+		return "keel kata-agent"
+	}
+
+	return rollback.AgentLockHolder
 }
 
 // owns reports whether a rollout is this agent's business.

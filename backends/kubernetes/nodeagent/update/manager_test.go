@@ -16,6 +16,7 @@ import (
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/health"
 	"github.com/tlspu/keel/core/rollback"
 	"github.com/tlspu/keel/test/contract"
 	"github.com/tlspu/keel/test/nodetest"
@@ -30,7 +31,7 @@ type node struct {
 	inputs  nodeconfig.Inputs
 	secret  v1alpha1.Data
 	spec    string
-	checks  []Check
+	checks  []health.Check
 	before  NodeBaseline
 	journal string // what journalctl prints during runUpdate
 	// occupied keeps the controller from confirming a reboot, and ends the update at that point.
@@ -56,10 +57,10 @@ func newNode(t *testing.T, rollout string) *node {
 
 // Sync also plays the watchdog of runUpdate, for which the Manager waits after an abort.
 func (n *node) Sync(ctx context.Context) {
-	tx := n.manager.store.transaction("one")
+	watchdog := n.manager.store.watchdog("one")
 
-	if phase, _ := tx.Phase(); phase == rollback.Aborted && n.stopAgent != nil {
-		must(n.t, tx.Revert(ctx))
+	if phase, _ := watchdog.Phase(); phase == rollback.Aborted && n.stopAgent != nil {
+		must(n.t, watchdog.Revert(ctx))
 	}
 }
 
@@ -71,7 +72,7 @@ func (n *node) SetRollout(_ string, r *v1alpha1.NodeRollout) { n.report = r }
 
 func (n *node) Baseline(context.Context) (NodeBaseline, error) { return n.before, nil }
 
-func (n *node) Checks(NodeBaseline) []Check { return slices.Clone(n.checks) }
+func (n *node) Checks(NodeBaseline) []health.Check { return slices.Clone(n.checks) }
 
 func (n *node) RebootConfirmed(request int64) bool {
 	if n.occupied {
@@ -249,7 +250,7 @@ func TestMinReadySecondsStartAgainAfterAFailedCheck(t *testing.T) {
 
 		return nil
 	}
-	n.checks = []Check{{Name: "flapping", Run: flapping}}
+	n.checks = []health.Check{{Name: "flapping", Run: flapping}}
 
 	n.runUpdate()
 	n.expect(v1alpha1.PhaseUpdated, "new")

@@ -6,22 +6,25 @@ import (
 	"fmt"
 	"slices"
 	"sync"
-	"time"
 
+	"github.com/tlspu/keel/backends/nodeconfig"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/health"
+	"github.com/tlspu/keel/core/history"
 	"github.com/tlspu/keel/core/rollback"
+	"github.com/tlspu/keel/core/transaction"
 	"github.com/tlspu/keel/core/wait"
 )
 
 // run is one process's work on a pending update.
 type run struct {
-	manager *Manager
-	state   *state
-	tx      *rollback.Transaction
-	checks  []Check
+	manager  *Manager
+	state    *state
+	watchdog *rollback.Watchdog
+	checks   []health.Check
 	// unitChecks are those for the listed units, once the change is applied.
-	unitChecks []Check
+	unitChecks []health.Check
 }
 
 // interrupted returns an error once the update must not continue.
@@ -32,7 +35,7 @@ func (r *run) interrupted(ctx context.Context) error {
 		return errors.New("the NodeConfig was deleted")
 	}
 
-	phase, err := r.tx.Check(ctx)
+	phase, err := r.watchdog.Check(ctx)
 	if err != nil {
 		return err
 	}
@@ -45,7 +48,7 @@ func (r *run) interrupted(ctx context.Context) error {
 
 // pause waits for the next check.
 func (r *run) pause(ctx context.Context) error {
-	_ = wait.Sleep(ctx, checkInterval) // interrupted checks ctx
+	_ = wait.Sleep(ctx, health.Interval) // interrupted checks ctx
 
 	return r.interrupted(ctx)
 }
@@ -75,11 +78,11 @@ func (r *run) apply(ctx context.Context) (*Applied, error) {
 	defer monitoring.Wait()
 	defer stop()
 
-	checks, _ := splitSlow(r.checks)
+	checks, _ := health.SplitSlow(r.checks)
 	monitoring.Go(func() {
 		for monitor.Err() == nil {
-			_, _ = probe(monitor, r.tx, checks, false) // the watchdog gets the result
-			_ = wait.Sleep(monitor, checkInterval)
+			_, _ = health.Probe(monitor, r.watchdog, checks, false) // the watchdog gets the result
+			_ = wait.Sleep(monitor, health.Interval)
 		}
 	})
 
@@ -96,7 +99,14 @@ func (r *run) apply(ctx context.Context) (*Applied, error) {
 
 	listed := r.manager.host.Units(c) // those of pruned objects are unknown afterwards
 
-	h := r.manager.host.Recording(r.tx.Log())
+	change := transaction.New(r.manager.Env, r.manager.host.Tree, transaction.Options{
+		Command:  r.manager.command(),
+		Agent:    true,
+		Watchdog: r.watchdog,
+	})
+	defer change.FinishPass(ctx)
+
+	h := r.manager.host.Recording(change)
 	h.Verifier.Interrupt = func() error { return r.interrupted(ctx) }
 
 	if r.state.Attempt.Sensitive {
@@ -104,39 +114,43 @@ func (r *run) apply(ctx context.Context) (*Applied, error) {
 	}
 
 	options := drift.Options{
-		Lock: r.lock,
-		Hook: func(context.Context, int, drift.Step, *drift.Outcome) error { return r.interrupted(ctx) },
+		Lock:       r.lock,
+		Supervisor: change,
+		Hook:       func(context.Context, int, drift.Step, *drift.Outcome) error { return r.interrupted(ctx) },
 	}
 
-	res := drift.Ensure(ctx, h.Target(c.Name, c), options)
+	res := drift.Ensure(ctx, r.target(h, c), options)
 	for errors.As(res.Err, new(*drift.Wait)) { // such as for the lock of a package manager
 		if err := r.pause(ctx); err != nil {
 			return nil, err
 		}
 
-		res = drift.Ensure(ctx, h.Target(c.Name, c), options)
+		res = drift.Ensure(ctx, r.target(h, c), options)
 	}
 
-	if res.Err != nil && !onlyNeedsReboot(res) {
+	if res.Err != nil && !handler.OnlyNeedsReboot(res) {
 		return nil, res.Err
 	}
 
-	units, err := r.manager.health.activeUnits(ctx, listed)
-	units = slices.Concat(units, r.state.Attempt.Running)
-	slices.Sort(units)
-
-	for _, unit := range slices.Compact(units) {
-		r.unitChecks = append(r.unitChecks, r.manager.health.unitCheck(unit, h.Verifier))
-	}
+	units, err := health.ActiveUnits(ctx, r.manager.Env.Run, listed.All())
+	r.unitChecks = health.Units(r.manager.Env.Run, slices.Concat(units, r.state.Attempt.Running), h.Verifier)
 
 	return &Applied{res, h.Restarted}, err
 }
 
-func onlyNeedsReboot(res drift.Result) bool {
-	needsReboot := func(err error) bool { return errors.As(err, new(*handler.RebootRequiredError)) }
-	failedOtherwise := func(o drift.Outcome) bool { return o.Failed() && !needsReboot(o.Err) }
+// target returns the target of the update. The history gets the checks that passed before it.
+func (r *run) target(h *nodeconfig.Host, c *nodeconfig.Config) drift.Planner {
+	target := h.Target(c.Name, c)
 
-	return needsReboot(res.Err) && !slices.ContainsFunc(res.Steps, failedOtherwise)
+	return transaction.WithDocument(target, func() *history.Document {
+		d := transaction.DocumentOf(target)
+		if d.Trial != nil {
+			d.Trial.Checks = r.state.Attempt.PassedScripts(d.Trial.Checks)
+			d.Trial.Required = r.state.Attempt.Running
+		}
+
+		return d
+	})
 }
 
 // awaitEmptyNode has the controller drain the node once more. The change may have taken minutes, in
@@ -144,7 +158,7 @@ func onlyNeedsReboot(res drift.Result) bool {
 func (r *run) awaitEmptyNode(ctx context.Context) error {
 	start := r.manager.Env.Now()
 	timeout := r.state.Attempt.Rollout.ProgressDeadline() / 2
-	checks, _ := splitSlow(r.checks)
+	checks, _ := health.SplitSlow(r.checks)
 
 	report := r.state.updating()
 	report.RebootRequest = start.UnixMilli() // so that an earlier confirmation does not count
@@ -158,7 +172,7 @@ func (r *run) awaitEmptyNode(ctx context.Context) error {
 		}
 
 		// The watchdog gets any other failure. The boot could hide this one.
-		if _, failure := probe(ctx, r.tx, checks, false); isDecisive(failure) {
+		if _, failure := health.Probe(ctx, r.watchdog, checks, false); health.IsDecisive(failure) {
 			return failure
 		}
 
@@ -173,8 +187,8 @@ func (r *run) awaitEmptyNode(ctx context.Context) error {
 // reboot restarts the host, and waits for that to end this process.
 func (r *run) reboot(ctx context.Context) error {
 	r.manager.Env.Log.Warn("rebooting to complete the update", "target", r.state.Name)
-	err := r.tx.Reboot(ctx)
-	if requested, _ := r.tx.Rebooting(); requested && err != nil { // the shutdown may have killed the command
+	err := r.watchdog.Reboot(ctx)
+	if requested, _ := r.watchdog.Rebooting(); requested && err != nil { // the shutdown may have killed the command
 		r.manager.Env.Log.Warn("the reboot command failed; waiting until the deadline", "target", r.state.Name, "err", err)
 		err = nil
 	}
@@ -194,27 +208,12 @@ func (r *run) verify(ctx context.Context) error {
 	checks, stop := r.manager.health.inBackground(ctx, slices.Concat(r.unitChecks, r.checks), a.Rollout.MinReady())
 	defer stop()
 
-	var healthySince time.Time
-	for {
-		now := r.manager.Env.Now()
-		confirmed, failure := probe(ctx, r.tx, checks, true)
-		switch {
-		case isDecisive(failure):
-			return failure
-		case failure != nil:
-			healthySince = time.Time{}
-		case healthySince.IsZero():
-			healthySince = now
-		}
-
-		if failure == nil && confirmed && now.Sub(healthySince) >= a.Rollout.MinReady() {
-			return r.recordProof(ctx)
-		}
-
-		if err := r.pause(ctx); err != nil {
-			return err
-		}
+	watch := health.Watch{Watchdog: r.watchdog, MinReady: a.Rollout.MinReady(), Now: r.manager.Env.Now, Pause: r.pause}
+	if err := watch.Until(ctx, checks); err != nil {
+		return err
 	}
+
+	return r.recordProof(ctx)
 }
 
 // recordProof stores what the update proves, and what it has yet to prove, before it is committed. The

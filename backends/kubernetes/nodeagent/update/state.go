@@ -12,6 +12,7 @@ import (
 
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/nodeconfig"
+	"github.com/tlspu/keel/core/health"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/rollback"
@@ -104,10 +105,7 @@ type attempt struct {
 
 // baseline is the health of a node before an update.
 type baseline struct {
-	// Skipped are the checks that failed and are ignored.
-	Skipped []string `json:"skipped,omitempty"`
-	// Deferred are the checks that failed, but must pass once the change is complete.
-	Deferred []string `json:"deferred,omitempty"`
+	health.Baseline
 	// Running are the listed units that must stay active.
 	Running []string     `json:"running,omitempty"`
 	Node    NodeBaseline `json:"node,omitzero"`
@@ -288,9 +286,9 @@ func openStore(tree *host.Tree, env plugin.Env, owns func(name string) bool) (*s
 			continue
 		}
 
-		tx := rollback.Open(tree, env.Run, dir)
+		watchdog := rollback.Open(tree, env, dir)
 		s := new(state)
-		if err := tx.Load(stateFile, s); err != nil || s.Name == "" {
+		if err := watchdog.Load(stateFile, s); err != nil || s.Name == "" {
 			s = &state{Name: dir, lost: err}
 		}
 
@@ -300,7 +298,7 @@ func openStore(tree *host.Tree, env plugin.Env, owns func(name string) bool) (*s
 			st.storedProbations[s.Name] = s.Probation
 		}
 
-		phase, err := tx.Phase()
+		phase, err := watchdog.Phase()
 		if err != nil || phase != rollback.Idle || s.Attempt != nil {
 			st.interrupted = append(st.interrupted, s)
 		}
@@ -324,8 +322,8 @@ func (st *store) takeInterrupted() (states []*state) {
 	return states
 }
 
-func (st *store) transaction(name string) *rollback.Transaction {
-	return rollback.Open(st.tree, st.env.Run, strings.TrimSuffix(nodeconfig.FileName(name), nodeconfig.Suffix))
+func (st *store) watchdog(name string) *rollback.Watchdog {
+	return rollback.Open(st.tree, st.env, strings.TrimSuffix(nodeconfig.FileName(name), nodeconfig.Suffix))
 }
 
 func (st *store) has(name string) bool { return st.known[name] }
@@ -336,7 +334,7 @@ func (st *store) stateOf(c *nodeconfig.Config) *state {
 	s, unsaved := st.unsaved[c.Name]
 	var err error
 	if !unsaved && st.has(c.Name) {
-		err = st.transaction(c.Name).Load(stateFile, &s)
+		err = st.watchdog(c.Name).Load(stateFile, &s)
 	}
 	if err != nil || s.Name != c.Name || s.UID != c.UID {
 		return &state{Name: c.Name, UID: c.UID, lost: err}
@@ -350,7 +348,7 @@ func (st *store) save(ctx context.Context, s *state) error {
 	st.add(s)
 	delete(st.unsaved, s.Name)
 
-	err := st.transaction(s.Name).Save(ctx, stateFile, s)
+	err := st.watchdog(s.Name).Save(ctx, stateFile, s)
 	if err != nil {
 		st.unsaved[s.Name] = *s
 		st.env.Log.Error("failed to store the revision", "target", s.Name, "err", err)
@@ -364,7 +362,7 @@ func (st *store) delete(name string) {
 	delete(st.recovering, name)
 	delete(st.unsaved, name)
 
-	if err := st.transaction(name).Delete(); err != nil {
+	if err := st.watchdog(name).Delete(); err != nil {
 		st.env.Log.Error("failed to remove the stored revision", "target", name, "err", err)
 	}
 }

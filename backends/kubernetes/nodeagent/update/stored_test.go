@@ -6,6 +6,7 @@ import (
 
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/nodeconfig"
+	"github.com/tlspu/keel/core/health"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/rollback"
@@ -32,8 +33,7 @@ func storedRevision(t *testing.T) *nodeconfig.Revision {
 func TestState_storedFormat(t *testing.T) {
 	revision := storedRevision(t)
 	health := baseline{
-		Skipped:  []string{"healthChecks[0]"},
-		Deferred: []string{"healthChecks[1]"},
+		Baseline: health.Baseline{Skipped: []string{"healthChecks[0]"}, Deferred: []string{"healthChecks[1]"}},
 		Running:  []string{"a.service"},
 		Node: NodeBaseline{
 			Problems:    []string{"DiskPressure"},

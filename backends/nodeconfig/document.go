@@ -1,0 +1,57 @@
+package nodeconfig
+
+import (
+	"slices"
+
+	"github.com/tlspu/keel/backends/nodeconfig/claims"
+	"github.com/tlspu/keel/backends/nodeconfig/inventory"
+	"github.com/tlspu/keel/core/history"
+	"github.com/tlspu/keel/core/host"
+)
+
+// document describes a rendered NodeConfig to a transaction.
+func (h *Host) document(c *Config) *history.Document {
+	spec, err := c.Unpack()
+	if err != nil || c.Err != nil || c.Idle() != "" { // it changes nothing
+		return &history.Document{Source: c.Source}
+	}
+
+	d := &history.Document{
+		Source:       c.Source,
+		Digest:       checksum(spec, c.sensitive),
+		AllowLockout: c.AllowLockout,
+		Journals:     Journals(c.Name),
+	}
+
+	if !settings(h.env).NoRestart {
+		d.Units = h.Units(c)
+	}
+
+	d.Sensitive = c.sensitive || h.storedLedger(c.Name).wasSensitive()
+	d.QuietUnits = slices.ContainsFunc(d.Units.All(), h.Claims.SensitiveUnit)
+
+	if r := c.Rollout; r != nil {
+		d.Trial = &history.Trial{
+			Checks:           r.HealthChecks,
+			Required:         h.RequiredUnits(c).All(),
+			MinReady:         r.MinReady(),
+			UnhealthyTimeout: r.UnhealthyTimeout(),
+			Deadline:         r.ProgressDeadline(),
+			Paused:           r.Paused,
+			Drains:           r.Disruption.Drains(),
+		}
+	}
+
+	return d
+}
+
+// wasSensitive reports whether an earlier version of the NodeConfig, whose files may be replaced now, had Secrets.
+func (l *ledger) wasSensitive() bool {
+	return l != nil && slices.ContainsFunc(l.list.Entries, func(e inventory.Entry) bool { return e.Sensitive })
+}
+
+// IsEnforced reports whether the last agent that ran on a host had a document. If that is unknown, it may have.
+func IsEnforced(files *host.View, d *history.Document) bool {
+	agent := claims.NewRegistry(files)
+	return agent.Load() != nil || agent.Has(d.Name)
+}

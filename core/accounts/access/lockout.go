@@ -1,0 +1,83 @@
+package access
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/tlspu/keel/core/host"
+)
+
+// A LockoutError says why no administrator could log in after a change.
+type LockoutError struct{ Reason string }
+
+func (e *LockoutError) Error() string { return e.Reason }
+
+// adminLevel is the level that it takes to administer the host. With a password for root, su will do.
+func (h Host) adminLevel() Level {
+	if h.best() == Login && h.Accounts["root"].Usable {
+		return Login
+	}
+
+	return Admin
+}
+
+// Administrators returns the accounts that can log in and become root, or may be able to, by name.
+func (h Host) Administrators() (all []Account) {
+	needed := h.adminLevel()
+
+	for _, name := range slices.Sorted(maps.Keys(h.Accounts)) {
+		if a := h.Accounts[name]; max(h.Level(a), h.possibleLevel(a)) >= needed {
+			all = append(all, a)
+		}
+	}
+
+	return all
+}
+
+// CheckBecoming returns a *LockoutError if an administrator loses access in a later state of the host, and no
+// other is certain to have it.
+func (h Host) CheckBecoming(after Host) error {
+	after.lost = map[string]bool{}
+	for name, works := range after.programs {
+		after.lost[name] = h.programs[name] && !works
+	}
+
+	needed := h.adminLevel()
+	if after.best() >= needed {
+		return nil
+	}
+
+	for _, before := range h.Administrators() {
+		now, exists := after.Accounts[before.Name]
+		if !exists || h.Level(before) >= needed || after.possibleLevel(now) < needed {
+			return &LockoutError{before.Name +
+				" is the last administrator who can log in over SSH, and would lose that: declare another one first"}
+		}
+	}
+
+	return nil
+}
+
+// CheckFiles is CheckBecoming for the files of the later state.
+func (h Host) CheckFiles(files Files) error {
+	after, err := Read(Source{Files: files, Now: h.now})
+
+	switch {
+	case err == nil:
+		return h.CheckBecoming(after)
+	case len(h.Administrators()) > 0:
+		return &LockoutError{"it would be unknown whether an administrator can log in: " + err.Error()}
+	default:
+		return nil
+	}
+}
+
+// CheckDraft is CheckFiles from the present state. If that is unreadable, the draft may be its repair, and passes.
+func CheckDraft(view *host.View, draft *host.Draft, now time.Time) error {
+	if h, err := Read(Source{Files: host.NewDraft(view), Now: now}); err == nil {
+		return h.CheckFiles(draft)
+	}
+
+	return nil
+}

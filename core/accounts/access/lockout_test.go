@@ -1,0 +1,60 @@
+package access
+
+import (
+	"io/fs"
+	"os"
+	"testing"
+	"time"
+
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/test/hosttest"
+)
+
+func TestCheckDraft(t *testing.T) {
+	const keysCommand = "AuthorizedKeysCommand /usr/bin/keys\n"
+
+	gone := host.Fingerprint{Absent: true}
+	plain := host.Fingerprint{Mode: 0o644}
+
+	for name, tt := range map[string]struct {
+		before  map[string]string
+		path    string
+		state   host.Fingerprint
+		text    []byte
+		refused bool
+	}{
+		"another key":            {nil, hosttest.Keys, plain, []byte(hosttest.Key(3)), false},
+		"no key":                 {nil, hosttest.Keys, gone, nil, true},
+		"no account":             {nil, "/etc/passwd", plain, []byte("root:x:0:0::/root:/bin/sh\n"), true},
+		"no sshd":                {nil, SSHDProgram, gone, nil, true},
+		"no shell":               {nil, "/bin/sh", gone, nil, true},
+		"sudo is not setuid":     {nil, SudoProgram, host.Fingerprint{Mode: 0o755}, nil, true},
+		"nologin":                {nil, "/etc/nologin", plain, []byte{}, true},
+		"a writable rule":        {nil, "/etc/sudoers.d/admins", host.Fingerprint{Mode: 0o666}, nil, true},
+		"a rule of a user":       {nil, "/etc/sudoers.d/admins", host.Fingerprint{Mode: 0o440, UID: 4711}, nil, true},
+		"unknown afterwards":     {nil, "/etc/passwd", gone, nil, true},
+		"certain, then doubtful": {map[string]string{config: keysCommand}, hosttest.Keys, gone, nil, true},
+		"doubtful, then not":     {map[string]string{config: keysCommand, hosttest.Keys: ""}, "/etc/sudoers", gone, nil, true},
+		"doubtful all along":     {map[string]string{config: keysCommand, hosttest.Keys: ""}, "/etc/motd", gone, nil, false},
+		"nobody had sudo":        {map[string]string{"/etc/sudoers": ""}, SSHDProgram, gone, nil, false},
+		"but su worked":          {map[string]string{"/etc/sudoers": "", "/etc/shadow": "root:$y$x:1::::::\n"}, SSHDProgram, gone, nil, true},
+	} {
+		h := hosttest.New(t)
+
+		for _, program := range []string{SSHDProgram, SudoProgram, "/bin/sh"} {
+			h.Write(program, "")
+			h.Must(os.Chmod(h.Root+program, fs.ModeSetuid|0o755))
+		}
+
+		for file, text := range tt.before {
+			h.Write(file, text)
+		}
+
+		draft := host.NewDraft(&h.Tree.View)
+		draft.Stage(tt.path, tt.state, tt.text)
+
+		if err := CheckDraft(&h.Tree.View, draft, time.Now()); (err != nil) != tt.refused {
+			t.Errorf("%s: got %v", name, err)
+		}
+	}
+}

@@ -1,0 +1,166 @@
+// Package session finds out through which login a process was started, from its ancestors in /proc.
+package session
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/tlspu/keel/core/accounts"
+	"github.com/tlspu/keel/core/command"
+)
+
+var errOldConnection = errors.New("this connection was opened before the change, so it proves nothing")
+
+// A Moment is a number of clock ticks since the boot, as in the starttime of proc_pid_stat(5).
+type Moment uint64
+
+// Now returns the current Moment. It starts a process, because /proc/uptime counts from another
+// time in some containers.
+func Now(ctx context.Context, run command.Runner) (Moment, error) {
+	out, err := run.Run(ctx, command.Cmd{Argv: []string{"cat", "/proc/self/stat"}, Query: true})
+	if err != nil {
+		return 0, err
+	}
+
+	p, err := parseStat(string(out))
+	return p.started, err
+}
+
+type process struct {
+	pid      int
+	parent   int
+	name     string
+	terminal int // device number
+	started  Moment
+	title    string
+	// connection is the value of SSH_CONNECTION: client address and port, server address and port.
+	connection []string
+}
+
+func parseStat(text string) (p process, err error) {
+	const (
+		parentField   = 1
+		terminalField = 4
+		startField    = 19
+	)
+
+	head, rest, _ := strings.Cut(text, " (")
+	end := strings.LastIndex(rest, ") ")
+
+	fields := strings.Fields(rest[end+1:])
+	if end < 0 || len(fields) <= startField {
+		return p, errors.New("cannot read the processes in /proc")
+	}
+
+	p.name = rest[:end]
+	p.pid, _ = strconv.Atoi(head)
+	p.parent, _ = strconv.Atoi(fields[parentField])
+	p.terminal, _ = strconv.Atoi(fields[terminalField])
+
+	started, err := strconv.ParseUint(fields[startField], 10, 64)
+	p.started = Moment(started)
+
+	return p, err
+}
+
+func (p process) isSSHServer() bool {
+	return strings.HasPrefix(p.name, "sshd") || p.name == "dropbear"
+}
+
+// isConsole reports whether p is login(1), or has a virtual console or a serial line as its terminal.
+func (p process) isConsole() bool {
+	consoles := []int{4, 5, 204, 229} // majors of tty and ttyS, console, ttyAMA, hvc
+	return p.name == "login" || slices.Contains(consoles, p.terminal>>8&0xfff)
+}
+
+// A Session is a process followed by its ancestors.
+type Session []process
+
+// Of returns the session of a process on a live host.
+func Of(files accounts.Files, pid int) (s Session, err error) {
+	for pid > 0 {
+		p, err := parseStat(processFile(files, pid, "stat"))
+		if err != nil {
+			return s, err
+		}
+
+		p.title = processFile(files, pid, "cmdline")
+
+		_, value, found := strings.Cut(" "+processFile(files, pid, "environ"), " SSH_CONNECTION=")
+		if fields := strings.Fields(value); found && len(fields) >= 4 {
+			p.connection = fields[:4]
+		}
+
+		s = append(s, p)
+		pid = p.parent
+	}
+
+	return s, nil
+}
+
+// processFile returns a file of a process with spaces between its words, or "" if it is unreadable.
+func processFile(files accounts.Files, pid int, name string) string {
+	text, _ := files.Read("/proc/"+strconv.Itoa(pid)+"/"+name, 16<<20)
+	return strings.ReplaceAll(string(text), "\x00", " ")
+}
+
+// OverSSH reports whether the session came from an SSH login, also through sudo or tmux.
+func (s Session) OverSSH() bool {
+	return slices.ContainsFunc(s, func(p process) bool { return p.isSSHServer() || p.connection != nil })
+}
+
+// CheckProvesAccess returns an error unless the session shows that an administrator can get in
+// after the given moment: it is a console, or an SSH connection from another machine that is newer.
+func (s Session) CheckProvesAccess(after Moment) error {
+	server := slices.IndexFunc(s, process.isSSHServer)
+	if server >= 0 {
+		return s.checkConnection(server, after)
+	}
+
+	// A getty becomes login(1), so a parent other than systemd is a server such as tailscaled or telnetd.
+	login := slices.IndexFunc(s, func(p process) bool { return p.name == "login" })
+	isRemote := login >= 0 && login+1 < len(s) && s[login+1].pid != 1
+
+	if isRemote && s[login].started < after {
+		return errOldConnection
+	}
+
+	enteredFromOutside := len(s) > 0 && s[len(s)-1].pid != 1 // as by lxc exec or nsenter
+	isConsole := enteredFromOutside || slices.ContainsFunc(s, process.isConsole)
+
+	if !isConsole {
+		return errors.New("this is neither a console nor a login, but a background job or a terminal multiplexer")
+	}
+
+	return nil
+}
+
+// checkConnection checks the SSH connection that the process at index server belongs to.
+func (s Session) checkConnection(server int, after Moment) error {
+	for _, p := range s[:server] {
+		if p.connection == nil {
+			continue
+		}
+
+		client, _ := netip.ParseAddr(p.connection[0])
+		if client.Unmap().IsLoopback() || p.connection[0] == p.connection[2] {
+			return fmt.Errorf("this login comes from the host itself (%s), so it has not passed the firewall", client)
+		}
+	}
+
+	accepted := s[server].started
+	if monitor := server + 1; monitor < len(s) && strings.Contains(s[monitor].title, "[priv]") {
+		accepted = s[monitor].started // the other process begins after the authentication
+	}
+
+	if accepted < after {
+		return errOldConnection
+	}
+
+	return nil
+}

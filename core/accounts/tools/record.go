@@ -1,0 +1,197 @@
+package tools
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/core/accounts"
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/host"
+)
+
+// unknownID stands in a prediction for a number that the tool chooses.
+const unknownID = "59999"
+
+// usermodKeys returns the options of useradd and usermod that set one field.
+func usermodKeys() map[string]string {
+	return map[string]string{"-u": uidKey, "-g": gidKey, "-c": "comment", "-d": homeKey, "-s": "shell"}
+}
+
+// accountOf returns the account that a command changes, if it has the form TOOL OPTION... -- NAME.
+func accountOf(argv []string) (a Account, ok bool) {
+	if len(argv) < 3 || argv[len(argv)-2] != "--" {
+		return a, false
+	}
+
+	switch name := argv[len(argv)-1]; argv[0] {
+	case "useradd", "usermod", "userdel":
+		return Account{Kind: User, Name: name}, true
+	case "groupadd", "groupdel":
+		return Account{Kind: Group, Name: name}, true
+	}
+
+	return a, false
+}
+
+// Predict returns what a command would do to an account, or nil if it is not one of the tools.
+func Predict(files accounts.Files, argv []string) (*host.AccountState, error) {
+	a, ok := accountOf(argv)
+	if !ok {
+		return nil, nil
+	}
+
+	before, err := a.Read(files)
+	if err != nil {
+		return nil, err
+	}
+
+	after := maps.Clone(before)
+
+	switch {
+	case strings.HasSuffix(argv[0], "del"):
+		clear(after)
+	case before.Exists():
+	case argv[0] == "useradd":
+		after[uidKey] = unknownID
+		after[gidKey] = unknownID
+		after[ownGroupKey] = cmp.Or(before[ownGroupKey], unknownID)
+		after[homeKey] = path.Join("/home", a.Name)
+		after[passwordKey] = "!"
+	case argv[0] == "groupadd":
+		after[gidKey] = unknownID
+	}
+
+	if after.Exists() {
+		err = after.applyOptions(files, argv[1:len(argv)-2])
+	}
+
+	return &host.AccountState{Kind: a.Kind, Name: a.Name, Before: before, After: after, Predicted: true}, err
+}
+
+func (s State) applyOptions(files accounts.Files, options []string) error {
+	keys := usermodKeys()
+	keys["-p"] = passwordKey
+	keys["-e"] = "expiry"
+
+	for i := 0; i < len(options); i++ {
+		option := options[i]
+
+		switch {
+		case option == "-L":
+			s[passwordKey] = "!" + strings.TrimPrefix(s[passwordKey], "!")
+		case option == "-U":
+			s.set(passwordKey, strings.TrimPrefix(s[passwordKey], "!"))
+		case i == len(options)-1: // the others have a value
+		case option == "-G":
+			if !slices.Contains(options, "-a") {
+				maps.DeleteFunc(s, func(key, _ string) bool { return strings.HasPrefix(key, memberPrefix) })
+			}
+
+			i++
+			s.addMembers(strings.Split(options[i], ",")...)
+		case keys[option] != "":
+			i++
+			s.set(keys[option], options[i])
+		}
+	}
+
+	groups, err := readTable(files, groupFile)
+	if named := groups.row(s[gidKey]); named != nil {
+		s[gidKey] = named[2]
+	}
+
+	return err
+}
+
+// Recording returns a runner that tells a recorder what each of the tools is about to change, and what it
+// has changed. A change by pw(8) is recorded as irreversible.
+func Recording(run command.Runner, tree *host.Tree, to host.Recorder) command.Runner {
+	return command.RunnerFunc(func(ctx context.Context, c command.Cmd) (out []byte, err error) {
+		change, err := Predict(tree, c.Argv)
+
+		if usesPW := !c.Query && len(c.Argv) > 3 && c.Argv[0] == "pw"; usesPW {
+			record := host.UndoRecord{Irreversible: strings.Join(c.Argv[:4], " ")}
+			err = to.Record(ctx, host.Change{UndoRecord: record})
+		}
+
+		switch {
+		case err != nil:
+			return nil, err
+		case change == nil:
+			return run.Run(ctx, c)
+		}
+
+		err = Record(ctx, tree, to, *change, func() error {
+			if err := preserveNewHome(ctx, tree, to, c.Argv, change); err != nil {
+				return err
+			}
+
+			out, err = run.Run(ctx, c)
+
+			return err
+		})
+
+		return out, err
+	})
+}
+
+// Record tells a recorder about an intended change, makes it, and then records its result, also after an error.
+func Record(
+	ctx context.Context,
+	files accounts.Files,
+	to host.Recorder,
+	intended host.AccountState,
+	change func() error,
+) error {
+	intended.Predicted = true
+	if err := to.Record(ctx, host.Change{UndoRecord: host.UndoRecord{Account: &intended}}); err != nil {
+		return err
+	}
+
+	changeErr := change()
+
+	after, err := AccountOf(&intended).Read(files)
+	if err == nil {
+		made := host.AccountState{Kind: intended.Kind, Name: intended.Name, Before: intended.Before, After: after}
+		err = to.Record(context.WithoutCancel(ctx), host.Change{UndoRecord: host.UndoRecord{Account: &made}})
+	}
+
+	return errors.Join(changeErr, err)
+}
+
+// preserveNewHome records the files that useradd is about to copy from /etc/skel.
+func preserveNewHome(ctx context.Context, tree *host.Tree, to host.Recorder, argv []string, change *host.AccountState) error {
+	if argv[0] != "useradd" || !slices.Contains(argv, "-m") {
+		return nil
+	}
+
+	home := change.After[homeKey]
+	if !slices.Contains(argv, "-d") {
+		home, _ = accounts.Home(&tree.View, change.Name) // after an error, it is the usual one
+	}
+
+	if _, err := tree.Lstat(home); !host.IsMissing(err) {
+		return nil
+	}
+
+	return tree.Preserve(ctx, to, host.Replace, copiesOf(tree, "/etc/skel", home)...)
+}
+
+// copiesOf returns the paths that copying a template to name creates.
+func copiesOf(tree *host.Tree, template, name string) []string {
+	all := []string{name}
+
+	if info, err := tree.Lstat(template); err == nil && info.IsDir() {
+		entries, _ := tree.List(template) // an undo then names the directory as not empty
+		for _, entry := range entries {
+			all = append(all, copiesOf(tree, path.Join(template, entry), path.Join(name, entry))...)
+		}
+	}
+
+	return all
+}

@@ -1,0 +1,288 @@
+package tools
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/core/accounts"
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/host"
+)
+
+// A Reversal takes one change to an account back, from the state that the account has now.
+type Reversal struct {
+	Account
+	Now  State
+	Want State
+	// Overwrites names the fields whose later changes would be lost.
+	Overwrites []string
+}
+
+// Reverse plans the way back. Fields that the change left alone stay as they are. It fails if the account has
+// been removed since, or if its name or number belongs to another one now.
+func Reverse(files accounts.Files, change *host.AccountState) (r Reversal, err error) {
+	r.Account = AccountOf(change)
+	before := State(change.Before)
+	after := State(change.After)
+
+	r.Now, err = r.Read(files)
+	if err != nil {
+		return r, err
+	}
+
+	r.Want = maps.Clone(r.Now)
+	known := cmp.Or(before[r.idKey()], after[r.idKey()])
+
+	switch {
+	case maps.Equal(before, after), !before.Exists() && !r.Now.Exists():
+		return r, nil
+	case r.Now.Exists() && r.Now[r.idKey()] != known && known != unknownID:
+		return r, fmt.Errorf("it is another %s now, with the number %s", r.Kind, r.Now[r.idKey()])
+	case !before.Exists():
+		r.planRemoval(before, after, change.Predicted)
+		return r, nil
+	case !after.Exists():
+		r.planCreation(before)
+	case !r.Now.Exists():
+		return r, fmt.Errorf("the %s was removed since", r.Kind)
+	default:
+		r.planFields(before, after)
+	}
+
+	return r, r.fitToOthers(files)
+}
+
+func (r *Reversal) idKey() string {
+	if r.Kind == Group {
+		return gidKey
+	}
+
+	return uidKey
+}
+
+func (r *Reversal) planRemoval(before, after State, predicted bool) {
+	r.Want = before
+
+	for _, key := range r.Now.differences(after) {
+		isMembership := strings.HasPrefix(key, memberPrefix)
+		isWithdrawn := isMembership && r.Now[key] == ""
+		isChosen := predicted && !isMembership && key != passwordKey && key != "comment"
+
+		if !isWithdrawn && !isChosen && key != changedKey {
+			r.Overwrites = append(r.Overwrites, key)
+		}
+	}
+}
+
+func (r *Reversal) planCreation(before State) {
+	r.Want = maps.Clone(before)
+	if !r.Now.Exists() {
+		return
+	}
+
+	// An interrupted reversal has created the account, but has not set its password or its ages.
+	hasOtherPassword := r.Now[passwordKey] != "!" && r.Now[passwordKey] != before[passwordKey]
+
+	for _, key := range r.Now.differences(before) {
+		if hasOtherPassword || !slices.Contains(columns(shadowFile), key) {
+			r.Overwrites = append(r.Overwrites, key)
+		}
+	}
+}
+
+func (r *Reversal) planFields(before, after State) {
+	for _, key := range before.differences(after) {
+		changedSince := r.Now[key] != after[key] && r.Now[key] != before[key]
+		if changedSince && key != changedKey {
+			r.Overwrites = append(r.Overwrites, key)
+		}
+
+		r.Want.set(key, before[key])
+	}
+}
+
+// fitToOthers drops the memberships of accounts that are gone, and fails if another one has taken the number.
+func (r *Reversal) fitToOthers(files accounts.Files) error {
+	peers, err := readTable(files, r.files()[0])
+	if err != nil {
+		return err
+	}
+
+	for _, peer := range peers {
+		if !r.Now.Exists() && peer[2] == r.Want[r.idKey()] {
+			return fmt.Errorf("its number %s belongs to %s %s now", peer[2], r.Kind, peer[0])
+		}
+	}
+
+	file := groupFile
+	if r.Kind == Group {
+		file = passwdFile
+	}
+
+	partners, err := readTable(files, file)
+	for _, name := range r.Want.members() {
+		if partners.row(name) == nil {
+			delete(r.Want, memberPrefix+name)
+		}
+	}
+
+	for _, group := range partners {
+		isTaken := r.Now[ownGroupKey] == "" && group[2] == r.Want[ownGroupKey]
+		if isTaken && r.Want[ownGroupKey] != "" {
+			return fmt.Errorf("the number %s of its group belongs to group %s now", group[2], group[0])
+		}
+	}
+
+	return err
+}
+
+// KeepLater leaves the fields in Overwrites as they are. An account is then neither created nor removed.
+func (r *Reversal) KeepLater() {
+	if !r.Want.Exists() && len(r.Overwrites) > 0 {
+		r.Want = r.Now
+		return
+	}
+
+	for _, key := range r.Overwrites {
+		r.Want.set(key, r.Now[key])
+	}
+}
+
+// Commands returns what leads from Now to Want. The hash of a password is never an argument.
+func (r *Reversal) Commands() []command.Cmd {
+	switch {
+	case maps.Equal(r.Now, r.Want):
+		return nil
+	case r.Kind == Group:
+		return r.groupCommands()
+	case !r.Want.Exists():
+		return r.removeUser()
+	case !r.Now.Exists():
+		return slices.Concat(r.ownGroup(), r.userCommand(r.useradd()...), r.shadowCommands())
+	default:
+		return slices.Concat(r.userCommand("usermod"), r.shadowCommands())
+	}
+}
+
+func tool(name string, argv ...string) command.Cmd {
+	return command.Cmd{Argv: slices.Concat(argv, []string{"--", name}), Finish: true}
+}
+
+func (r *Reversal) groupCommands() (all []command.Cmd) {
+	if !r.Want.Exists() {
+		return []command.Cmd{tool(r.Name, "groupdel")}
+	}
+
+	if !r.Now.Exists() {
+		all = append(all, tool(r.Name, "groupadd", "-g", r.Want[gidKey]))
+	}
+
+	if !slices.Equal(r.Now.members(), r.Want.members()) {
+		all = append(all, tool(r.Name, "gpasswd", "-M", strings.Join(r.Want.members(), ",")))
+	}
+
+	return all
+}
+
+// removeUser takes the groups away first, because userdel fails while the user has a process.
+func (r *Reversal) removeUser() (all []command.Cmd) {
+	if len(r.Now.members()) > 0 {
+		all = append(all, tool(r.Name, "usermod", "-G", ""))
+	}
+
+	return slices.Concat(all, []command.Cmd{tool(r.Name, "userdel")}, r.ownGroup())
+}
+
+// ownGroup creates the group with the name of the user, if it must exist and does not.
+func (r *Reversal) ownGroup() []command.Cmd {
+	if r.Want[ownGroupKey] == "" {
+		return nil
+	}
+
+	return []command.Cmd{tool(r.Name, "groupadd", "-f", "-g", r.Want[ownGroupKey])}
+}
+
+func (r *Reversal) useradd() []string {
+	const firstPerson = 1000 // the default UID_MIN of login.defs(5)
+
+	if uid, err := accounts.Number(r.Want[uidKey]); err == nil && uid < firstPerson {
+		return []string{"useradd", "-M", "-r"}
+	}
+
+	return []string{"useradd", "-M"}
+}
+
+// userCommand completes useradd or usermod with the fields that differ.
+func (r *Reversal) userCommand(argv ...string) []command.Cmd {
+	keys := usermodKeys()
+
+	for _, option := range slices.Sorted(maps.Keys(keys)) {
+		if key := keys[option]; r.Now[key] != r.Want[key] {
+			argv = append(argv, option, r.Want[key])
+		}
+	}
+
+	if !slices.Equal(r.Now.members(), r.Want.members()) {
+		argv = append(argv, "-G", strings.Join(r.Want.members(), ","))
+	}
+
+	if len(argv) == 1 {
+		return nil
+	}
+
+	return []command.Cmd{tool(r.Name, argv...)}
+}
+
+func (r *Reversal) shadowCommands() (all []command.Cmd) {
+	keys := columns(shadowFile)
+	if !slices.ContainsFunc(keys, func(key string) bool { return r.Now[key] != r.Want[key] }) {
+		return nil
+	}
+
+	if r.Now[passwordKey] != r.Want[passwordKey] {
+		line := r.Name + ":" + r.Want[passwordKey] + "\n"
+		all = append(all, command.Cmd{Argv: []string{"chpasswd", "-e"}, Stdin: []byte(line), Finish: true})
+	}
+
+	chage := []string{"chage"}
+	for i, option := range []string{"-d", "-m", "-M", "-W", "-I", "-E"} {
+		chage = append(chage, option, cmp.Or(r.Want[keys[i+1]], "-1"))
+	}
+
+	return append(all, tool(r.Name, chage...))
+}
+
+// Combine returns one change with the effect of several to the same account, oldest first. What someone else
+// did between them is not part of it.
+func Combine(changes []*host.AccountState) (sum *host.AccountState) {
+	for i, next := range changes {
+		hasResult := next.Predicted && i+1 < len(changes) && !changes[i+1].Predicted
+		if hasResult {
+			continue
+		}
+
+		if sum == nil {
+			sum = &host.AccountState{Kind: next.Kind, Name: next.Name, Before: State{}, After: State{}}
+			maps.Copy(sum.Before, next.Before)
+			maps.Copy(sum.After, next.Before)
+		}
+
+		before := State(sum.Before)
+		after := State(sum.After)
+
+		for _, key := range State(next.Before).differences(next.After) {
+			if isFirstChange := before.Exists() && before[key] == after[key]; isFirstChange {
+				before.set(key, next.Before[key])
+			}
+
+			after.set(key, next.After[key])
+		}
+
+		sum.Predicted = next.Predicted
+	}
+
+	return sum
+}

@@ -1,0 +1,319 @@
+// Package tools predicts, records and reverts what useradd, usermod, userdel, groupadd and groupdel do to one
+// account. It reads the account files, but only the tools of the shadow suite change them.
+package tools
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/core/accounts"
+	"github.com/tlspu/keel/core/host"
+)
+
+// The kinds of Account.
+const (
+	User  = "user"
+	Group = "group"
+)
+
+const (
+	passwdFile = "/etc/passwd"
+	shadowFile = "/etc/shadow"
+	groupFile  = "/etc/group"
+
+	// maxFile limits each of them, in bytes.
+	maxFile = 16 << 20
+)
+
+// IsAccountFile reports whether a path is one that State describes.
+func IsAccountFile(path string) bool {
+	return path == passwdFile || path == shadowFile || path == groupFile
+}
+
+// An Account is a user or a group.
+type Account struct {
+	Kind string
+	Name string
+}
+
+// AccountOf returns the account of an undo record.
+func AccountOf(change *host.AccountState) Account {
+	return Account{Kind: change.Kind, Name: change.Name}
+}
+
+func (a Account) String() string { return a.Kind + " " + a.Name }
+
+// A State holds the fields of an account that are not empty: those of passwd(5) and shadow(5), or the GID of a
+// group, and its memberships.
+type State map[string]string
+
+// Some keys of a State.
+const (
+	uidKey      = "uid"
+	gidKey      = "gid"
+	homeKey     = "home"
+	passwordKey = "password"
+	changedKey  = "password date"
+
+	// memberPrefix is followed by a group of the user, or a user in the group.
+	memberPrefix = "member "
+	// ownGroupKey has the GID of the group with the name of a user, which useradd and userdel also change.
+	// It is set even if the user does not exist.
+	ownGroupKey = "own group"
+)
+
+// columns returns the key for each field of a file after the name, or "" for one that a State omits.
+func columns(file string) []string {
+	switch file {
+	case passwdFile:
+		return []string{"", uidKey, gidKey, "comment", homeKey, "shell"}
+	case shadowFile:
+		return []string{passwordKey, changedKey, "minimum age", "maximum age", "warning", "inactivity", "expiry", ""}
+	default:
+		return []string{"", gidKey, ""}
+	}
+}
+
+// Exists reports whether there is such an account.
+func (s State) Exists() bool { return s[gidKey] != "" }
+
+// Home returns the home directory of a user.
+func (s State) Home() string { return s[homeKey] }
+
+// UID returns the number of a user.
+func (s State) UID() string { return s[uidKey] }
+
+func (s State) set(key, value string) {
+	if value == "" {
+		delete(s, key)
+	} else {
+		s[key] = value
+	}
+}
+
+// members returns the groups of a user, or the users of a group, sorted.
+func (s State) members() (names []string) {
+	for _, key := range slices.Sorted(maps.Keys(s)) {
+		if name, ok := strings.CutPrefix(key, memberPrefix); ok {
+			names = append(names, name)
+		}
+	}
+
+	return names
+}
+
+func (s State) addMembers(names ...string) {
+	for _, name := range names {
+		if name != "" {
+			s[memberPrefix+name] = "yes"
+		}
+	}
+}
+
+// differences returns the keys whose values differ, sorted.
+func (s State) differences(other State) []string {
+	keys := slices.AppendSeq(slices.Collect(maps.Keys(s)), maps.Keys(other))
+	slices.Sort(keys)
+
+	return slices.DeleteFunc(slices.Compact(keys), func(key string) bool { return s[key] == other[key] })
+}
+
+// A table is an account file, as fields by line.
+type table [][]string
+
+func readTable(files accounts.Files, file string) (t table, err error) {
+	text, err := files.Read(file, maxFile)
+	if err != nil && !host.IsMissing(err) {
+		return nil, err
+	}
+
+	for line := range strings.Lines(string(text)) {
+		fields := strings.Split(strings.TrimRight(line, "\n"), ":")
+		missing := max(len(columns(file))+1-len(fields), 0)
+		t = append(t, append(fields, make([]string, missing)...))
+	}
+
+	return t, nil
+}
+
+// row returns the first line of a name, or nil.
+func (t table) row(name string) []string {
+	for _, row := range t {
+		if row[0] == name {
+			return row
+		}
+	}
+
+	return nil
+}
+
+// files returns the files in which the account has a line.
+func (a Account) files() []string {
+	if a.Kind == Group {
+		return []string{groupFile}
+	}
+
+	return []string{passwdFile, shadowFile}
+}
+
+// Read returns the present state. It fails if a file is unreadable.
+func (a Account) Read(files accounts.Files) (State, error) {
+	s := State{}
+
+	for _, file := range a.files() {
+		t, err := readTable(files, file)
+		if err != nil {
+			return nil, err
+		}
+
+		row := t.row(a.Name)
+		if row == nil {
+			break
+		}
+
+		for i, key := range columns(file) {
+			if key != "" {
+				s.set(key, row[i+1])
+			}
+		}
+	}
+
+	groups, err := readTable(files, groupFile)
+	for _, group := range groups {
+		a.noteGroup(s, group)
+	}
+
+	return s, err
+}
+
+// noteGroup adds what a line of group(5) says about the account.
+func (a Account) noteGroup(s State, group []string) {
+	members := accounts.Members(group)
+
+	if a.Kind == Group {
+		if group[0] == a.Name {
+			s.addMembers(members...)
+		}
+
+		return
+	}
+
+	if group[0] == a.Name {
+		s.set(ownGroupKey, group[2])
+	}
+
+	if s.Exists() && slices.Contains(members, a.Name) && !accounts.IsComment(group[0]) {
+		s.addMembers(group[0])
+	}
+}
+
+// Stage gives the account a state in a draft.
+func (a Account) Stage(draft *host.Draft, s State) error {
+	for _, file := range a.files() {
+		err := stageTable(draft, file, func(t table) table {
+			t = slices.DeleteFunc(t, func(row []string) bool { return row[0] == a.Name })
+			if !s.Exists() {
+				return t
+			}
+
+			return append(t, a.row(file, s))
+		})
+		if err != nil {
+			return err
+		}
+	}
+
+	if a.Kind == Group {
+		return nil
+	}
+
+	return stageTable(draft, groupFile, func(groups table) table { return a.withMemberships(groups, s) })
+}
+
+func (a Account) row(file string, s State) []string {
+	row := []string{a.Name}
+	for _, key := range columns(file) {
+		row = append(row, s[key])
+	}
+
+	if file == groupFile {
+		row[3] = strings.Join(s.members(), ",")
+	}
+
+	return row
+}
+
+// withMemberships returns the groups with a user in exactly those of s.
+func (a Account) withMemberships(groups table, s State) table {
+	for _, group := range groups {
+		members := slices.DeleteFunc(accounts.Members(group), func(name string) bool { return name == a.Name })
+		if s[memberPrefix+group[0]] != "" {
+			members = append(members, a.Name)
+		}
+
+		group[3] = strings.Join(members, ",")
+	}
+
+	if s[ownGroupKey] != "" && groups.row(a.Name) == nil {
+		groups = append(groups, []string{a.Name, "", s[ownGroupKey], ""})
+	}
+
+	return groups
+}
+
+func stageTable(draft *host.Draft, file string, edit func(table) table) error {
+	t, err := readTable(draft, file)
+	if err != nil {
+		return err
+	}
+
+	text := []byte{}
+	for _, row := range edit(t) {
+		text = append(text, strings.Join(row, ":")+"\n"...)
+	}
+
+	info, _ := draft.Stat(file) // zero if it is missing
+	draft.Stage(file, host.Fingerprint{Mode: info.Mode(), UID: info.UID, GID: info.GID}, text)
+
+	return nil
+}
+
+// Describe lists the differences between two states for a person. It shows no password.
+func Describe(before, after State) (lines []string) {
+	bothExist := before.Exists() && after.Exists()
+
+	for _, key := range before.differences(after) {
+		name, isMembership := strings.CutPrefix(key, memberPrefix)
+		isDetail := !bothExist && slices.Contains(columns(shadowFile), key)
+
+		switch {
+		case isDetail, key == ownGroupKey, key == changedKey:
+		case isMembership && after[key] == "":
+			lines = append(lines, "membership: -"+name)
+		case isMembership:
+			lines = append(lines, "membership: +"+name)
+		case key == passwordKey:
+			lines = append(lines, "password: "+passwordStatus(before[key])+" -> "+passwordStatus(after[key]))
+		case bothExist:
+			lines = append(lines, key+": "+before[key]+" -> "+after[key])
+		default:
+			lines = append(lines, key+": "+before[key]+after[key])
+		}
+	}
+
+	return lines
+}
+
+func passwordStatus(hash string) string {
+	switch {
+	case hash == "":
+		return "empty"
+	case hash[0] == '!':
+		return "locked"
+	case hash[0] == '*':
+		return "none"
+	default:
+		return "set"
+	}
+}

@@ -1,0 +1,129 @@
+package tools_test
+
+import (
+	"context"
+	"fmt"
+	"io/fs"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/tlspu/keel/core/accounts/tools"
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/test/hosttest"
+)
+
+// pretend makes the changes of commands, separated by semicolons, in a draft.
+func pretend(h *hosttest.Host, draft *host.Draft, lines string) (changes []*host.AccountState) {
+	for line := range strings.SplitSeq(lines, ";") {
+		change, err := tools.Predict(draft, strings.Fields(line))
+		h.Must(err)
+
+		if change != nil {
+			change.Predicted = false
+			changes = append(changes, change)
+			h.Must(tools.AccountOf(change).Stage(draft, change.After))
+		}
+	}
+
+	return changes
+}
+
+func TestReverse(t *testing.T) {
+	const ages = "chage -d 1 -m 0 -M 99999 -W 7 -I -1 -E -1 -- dana"
+
+	for _, tt := range []struct {
+		change string
+		since  string
+		want   string
+	}{
+		{"usermod -s /bin/bash -- dana", "usermod -G adm -p $y$new -- dana", "[] [usermod -s /bin/sh -- dana]"},
+		{"usermod -s /bin/bash -G sudo -- dana", "usermod -s /bin/zsh -a -G adm -- dana", "[shell] [usermod -G adm -- dana]"},
+		{"usermod -g adm -- dana", "", "[] [usermod -g 1001 -- dana]"},
+		{"usermod -L -- dana", "", "[] [chpasswd -e " + ages + "]"},
+		{"usermod -L -- dana", "usermod -p $y$new -- dana", "[password] []"},
+		{"usermod -L -- dana", "userdel -- dana", "the user was removed since"},
+		{"usermod -G adm -- ops", "userdel -- ops; useradd -u 7 -- ops", "it is another user now, with the number 7"},
+		{"usermod -G adm -- ops", "groupdel -- sudo", `[] [usermod -G "" -- ops]`},
+		{"useradd -u 7 -G sudo -- erin", "useradd -u 8 -- fred", `[] [usermod -G "" -- erin userdel -- erin]`},
+		{"useradd -u 7 -- erin", "usermod -p $y$new -- erin", "[password] []"},
+		{"useradd -u 7 -- erin", "userdel -- erin", "[] []"},
+		{"useradd -u 7 -g 4 -- adm", "", "[] [userdel -- adm groupadd -f -g 4 -- adm]"},
+		{"userdel -- dana", "", "[] [groupadd -f -g 1001 -- dana useradd -M -d /home/dana -g 1001 -s /bin/sh -u 1001 -- dana chpasswd -e " + ages + "]"},
+		{"userdel -- dana", "useradd -u 1001 -g 1001 -s /bin/sh -- dana", "[] [chpasswd -e " + ages + "]"},
+		{"userdel -- ops", "useradd -u 1000 -g 1000 -s /bin/sh -p $y$new -- ops", "[member sudo password password date] []"},
+		{"userdel -- dana", "useradd -u 1001 -- erin", "its number 1001 belongs to user erin now"},
+		{"userdel -- dana", "groupdel -- dana; groupadd -g 1001 -- web", "the number 1001 of its group belongs to group web now"},
+		{"groupdel -- sudo", "", "[] [groupadd -g 27 -- sudo gpasswd -M ops -- sudo]"},
+		{"groupadd -g 7 -- web", "", "[] [groupdel -- web]"},
+		{"groupadd -g 7 -- web", "usermod -G web -- dana", "[member dana] []"},
+	} {
+		h := hosttest.New(t)
+		draft := host.NewDraft(&h.Tree.View)
+
+		changes := pretend(h, draft, tt.change)
+		pretend(h, draft, tt.since)
+
+		r, err := tools.Reverse(draft, changes[0])
+		r.KeepLater()
+
+		got := fmt.Sprint(r.Overwrites, r.Commands())
+		if err != nil {
+			got = err.Error()
+		}
+
+		if got != tt.want {
+			t.Errorf("%s, then %s:\n got %s\nwant %s", tt.change, tt.since, got, tt.want)
+		}
+	}
+}
+
+func TestCombine_leavesOutWhatOthersDidInBetween(t *testing.T) {
+	h := hosttest.New(t)
+	changes := pretend(h, host.NewDraft(&h.Tree.View), "usermod -G adm -- dana; usermod -c Dana -p $y$new -- dana; usermod -L -- dana")
+
+	sum := tools.Combine([]*host.AccountState{changes[0], changes[2]})
+	if got := fmt.Sprint(tools.Describe(sum.Before, sum.After)); got != "[membership: +adm password: set -> locked]" || sum.Before["password"] != "$y$new" {
+		t.Errorf("got %s from %v", got, sum.Before)
+	}
+}
+
+func TestRecording_runsNothingThatItCannotRecord(t *testing.T) {
+	full := host.RecorderFunc(func(context.Context, host.Change) error { return fs.ErrInvalid })
+
+	for _, line := range []string{"userdel -- dana", "groupdel -- adm", "pw userdel -n dana"} {
+		h := hosttest.New(t)
+
+		if _, err := tools.Recording(h, h.Tree, full).Run(t.Context(), command.Cmd{Argv: strings.Fields(line)}); err == nil || h.Ran() != "" {
+			t.Errorf("%s: ran %q, %v", line, h.Ran(), err)
+		}
+	}
+
+	for _, file := range []string{"/etc/passwd", "/etc/shadow", "/etc/group"} {
+		h := hosttest.New(t)
+		h.Must(os.Remove(h.Root + file))
+		h.Must(os.Mkdir(h.Root+file, 0o755))
+
+		if _, err := tools.Recording(h, h.Tree, host.Recorders{}).Run(t.Context(), command.Cmd{Argv: strings.Fields("userdel -- dana")}); err == nil || h.Ran() != "" {
+			t.Errorf("with an unreadable %s: ran %q, %v", file, h.Ran(), err)
+		}
+	}
+}
+
+func TestRecording_claimsOnlyANewHome(t *testing.T) {
+	for home, want := range map[string]string{"/home/erin": "|/home/erin|/home/erin/.profile||", "/home/dana": "||"} {
+		h := hosttest.New(t)
+		h.Write("/etc/skel/.profile", "")
+
+		got := ""
+		recorder := host.RecorderFunc(func(_ context.Context, c host.Change) error {
+			got += c.Path() + "|"
+			return nil
+		})
+
+		if _, err := tools.Recording(h, h.Tree, recorder).Run(t.Context(), command.Cmd{Argv: strings.Fields("useradd -m -d " + home + " -- erin")}); err != nil || got != want {
+			t.Errorf("%s: recorded %s, %v", home, got, err)
+		}
+	}
+}

@@ -1,0 +1,75 @@
+package handler
+
+import (
+	"context"
+
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/host"
+)
+
+// WithUndo returns a copy of m whose handlers tell a recorder, which may be nil, about their changes.
+func (m *Host) WithUndo(recorder host.Recorder) *Host {
+	with := *m
+	with.undo = recorder
+
+	return &with
+}
+
+// Preserve records some of Keel's own files before they change, so that they follow the way back.
+func (m *Host) Preserve(ctx context.Context, paths ...string) error {
+	if m.undo == nil {
+		return nil
+	}
+
+	return m.tree.Preserve(ctx, m.undo, host.Replace, paths...)
+}
+
+// Record implements host.Recorder. It adds what the change belongs to.
+func (t *target) Record(ctx context.Context, c host.Change) error {
+	if t.host.undo == nil {
+		return nil
+	}
+
+	c.Subject = t.subject()
+	c.Secret = t.spec.Sensitive
+
+	return t.host.undo.Record(ctx, c)
+}
+
+func (t *target) subject() string {
+	if t.spec.Subject == "" {
+		t.spec.Subject = subject(t.spec)
+	}
+
+	return t.spec.Subject
+}
+
+// Record implements host.Recorder, for a change that goes through neither Tree nor OnRollback.
+func (c Call) Record(ctx context.Context, change host.Change) error {
+	return c.undo.Record(ctx, change)
+}
+
+// effects returns what is known about the next Ensure.
+func (t *target) effects(ctx context.Context) (effects []drift.Effect) {
+	for _, o := range Describe(t.spec.Handler, t.spec.Params).Objects {
+		if o.Absent && o.ID.Kind == KindPackage {
+			effects = append(effects, drift.Effect{Package: o.ID.Name, Absent: true})
+		}
+	}
+
+	if previewer, ok := t.spec.Handler.(Previewer); ok {
+		preview, _ := previewer.Preview(ctx, t.request()) // Ensure reports the error
+		effects = append(effects, preview.AllEffects()...)
+	}
+
+	return effects
+}
+
+// AllEffects returns the commands, and then Effects.
+func (p Preview) AllEffects() (all []drift.Effect) {
+	for _, argv := range p.Commands {
+		all = append(all, drift.Effect{Command: argv})
+	}
+
+	return append(all, p.Effects...)
+}

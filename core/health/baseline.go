@@ -1,0 +1,78 @@
+package health
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+
+	"github.com/tlspu/keel/core/wait"
+)
+
+// A Baseline names the checks that failed before a change.
+type Baseline struct {
+	// Skipped checks are ignored.
+	Skipped []string `json:"skipped,omitempty"`
+	// Deferred checks must pass once the change is complete.
+	Deferred []string `json:"deferred,omitempty"`
+}
+
+// TakeBaseline runs checks before anything is changed. isOwed, which may be nil, selects those that an earlier
+// change has broken. They are not excused.
+func TakeBaseline(ctx context.Context, checks []Check, isOwed func(name string) bool, log *slog.Logger) (b Baseline) {
+	for attempt := 1; len(checks) > 0; attempt++ {
+		var retry []Check
+
+		for i, err := range RunAll(ctx, checks, false) {
+			switch name := checks[i].Name; {
+			case err == nil:
+			case errors.Is(err, errCannotRun), isOwed != nil && isOwed(name):
+				b.Deferred = append(b.Deferred, name)
+			case attempt < BaselineAttempts:
+				retry = append(retry, checks[i])
+			default:
+				log.Warn("skipping a health check that fails before the update", "err", err)
+				b.Skipped = append(b.Skipped, name)
+			}
+		}
+
+		checks = retry
+		if len(checks) > 0 {
+			_ = wait.Sleep(ctx, Interval) // the checks fail if ctx is done
+		}
+	}
+
+	return b
+}
+
+// Select returns the checks that count.
+func (b Baseline) Select(checks []Check) (selected []Check) {
+	for _, c := range checks {
+		if run := c.Run; slices.Contains(b.Deferred, c.Name) {
+			c.Run = func(ctx context.Context, applied bool) error {
+				if !applied {
+					return nil
+				}
+
+				return run(ctx, applied)
+			}
+		}
+
+		if !slices.Contains(b.Skipped, c.Name) {
+			selected = append(selected, c)
+		}
+	}
+
+	return selected
+}
+
+// PassedScripts filters the argument of Scripts.
+func (b Baseline) PassedScripts(scripts []string) (passed []string) {
+	for i, script := range scripts {
+		if !slices.Contains(slices.Concat(b.Skipped, b.Deferred), scriptName(i)) {
+			passed = append(passed, script)
+		}
+	}
+
+	return passed
+}

@@ -1,0 +1,104 @@
+package health
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/systemd"
+	"github.com/tlspu/keel/core/wait"
+	"github.com/tlspu/keel/test/contract"
+)
+
+var errSick = errors.New("sick")
+
+// answering returns a check with these results, of which the last one repeats.
+func answering(name string, results ...error) Check {
+	return Check{Name: name, Run: func(context.Context, bool) error {
+		next := results[0]
+		results = results[min(1, len(results)-1):]
+
+		return next
+	}}
+}
+
+type healthyBeats int
+
+func (n *healthyBeats) Heartbeat(_ context.Context, failure error) error {
+	if failure == nil {
+		*n++
+	}
+
+	return nil
+}
+
+func TestWatch_needsUnbrokenHealth(t *testing.T) {
+	for want, results := range map[string][]error{
+		"2s 3 <nil>":   {nil},
+		"5s 5 <nil>":   {nil, nil, errSick, nil},
+		"3s 4 <nil>":   {ErrUnconfirmed, ErrUnconfirmed, ErrUnconfirmed, nil},
+		"1s 1 a: sick": {nil, &DecisiveError{Err: errSick}, nil},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var beats healthyBeats
+
+			start := time.Now()
+			pause := func(ctx context.Context) error { return wait.Sleep(ctx, Interval) }
+			err := Watch{Watchdog: &beats, MinReady: 2 * Interval, Now: time.Now, Pause: pause}.Until(t.Context(), []Check{answering("a", results...)})
+
+			if got := fmt.Sprint(time.Since(start), beats, err); got != want {
+				t.Errorf("got %s, want %s", got, want)
+			}
+		})
+	}
+}
+
+func TestTakeBaseline_excusesOnlyWhatWasBrokenAnyway(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		checks := []Check{answering("unlucky", errSick, nil), answering("broken", errSick), answering("typo", errCannotRun), answering("owed", errSick)}
+		b := TakeBaseline(t.Context(), checks, func(name string) bool { return name == "owed" }, slog.New(slog.DiscardHandler))
+
+		during := errors.Join(RunAll(t.Context(), b.Select(checks), false)...)
+		after := RunAll(t.Context(), b.Select(checks), true)
+
+		if fmt.Sprint(b) != "{[broken] [typo owed]}" || during != nil || after[1] == nil || after[2] == nil {
+			t.Errorf("got %v, then %v and %v", b, during, after)
+		}
+
+		if AwaitRecovery(t.Context(), checks, time.Hour, time.Now, func(context.Context) {}) == nil {
+			t.Error("a broken host has recovered")
+		}
+	})
+}
+
+func TestScripts_withholdSensitiveOutput(t *testing.T) {
+	run := command.RunnerFunc(func(context.Context, command.Cmd) ([]byte, error) {
+		return nil, &command.ExitError{Code: 1, Stderr: "hunter2"}
+	})
+
+	for _, sensitive := range []bool{false, true} {
+		err := FirstFailure(t.Context(), Scripts(run, []string{"check"}, sensitive))
+		if err == nil || strings.Contains(err.Error(), "hunter2") == sensitive {
+			t.Errorf("sensitive = %t: got %v", sensitive, err)
+		}
+	}
+}
+
+func TestUnits_passOnlyWhileActive(t *testing.T) {
+	for _, state := range []string{"active", "inactive", "failed", "deactivating"} {
+		units := contract.Systemd{Dir: t.TempDir()}
+		units.Add(t, "a.service", contract.SystemdUnit{Type: "simple"})
+		units.Change(t, func(s *contract.SystemdState) { s.Units["a.service"].Active = state })
+
+		verifier := systemd.Verifier{Sensitive: func(string) bool { return true }}
+		if err := FirstFailure(t.Context(), Units(units, []string{"a.service"}, verifier)); (err == nil) != (state == "active") {
+			t.Errorf("%s: got %v", state, err)
+		}
+	}
+}

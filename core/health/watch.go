@@ -1,0 +1,89 @@
+package health
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"time"
+
+	"github.com/tlspu/keel/core/wait"
+)
+
+// A Watchdog takes a change back unless it hears in time that the checks pass.
+type Watchdog interface {
+	Heartbeat(ctx context.Context, failure error) error
+}
+
+// Probe runs the checks once and passes the result to the watchdog. It returns the first
+// failure, and whether all checks have positive evidence.
+func Probe(ctx context.Context, w Watchdog, checks []Check, applied bool) (confirmed bool, failure error) {
+	errs := RunAll(ctx, checks, applied)
+	for _, err := range errs {
+		outranks := failure == nil || (IsDecisive(err) && !IsDecisive(failure))
+		if outranks && !errors.Is(err, ErrUnconfirmed) {
+			failure = err
+		}
+	}
+
+	heartbeatErr := w.Heartbeat(ctx, failure)
+	return errors.Join(errs...) == nil, cmp.Or(failure, heartbeatErr)
+}
+
+// A Watch follows a complete change until it has proved itself.
+type Watch struct {
+	Watchdog Watchdog
+	MinReady time.Duration
+	Now      func() time.Time
+	// Pause waits for the next round. It must fail once the watchdog has given up.
+	Pause func(context.Context) error
+}
+
+// Until returns nil once all checks have passed without a break for MinReady.
+func (w Watch) Until(ctx context.Context, checks []Check) error {
+	var healthySince time.Time
+
+	for {
+		now := w.Now()
+		confirmed, failure := Probe(ctx, w.Watchdog, checks, true)
+
+		switch {
+		case IsDecisive(failure):
+			return failure
+		case failure != nil:
+			healthySince = time.Time{}
+		case healthySince.IsZero():
+			healthySince = now
+		}
+
+		if failure == nil && confirmed && now.Sub(healthySince) >= w.MinReady {
+			return nil
+		}
+
+		if err := w.Pause(ctx); err != nil {
+			return err
+		}
+	}
+}
+
+// AwaitRecovery verifies the effect of a rollback: the checks must pass again within a minute, and within limit.
+// It calls progress before each round.
+func AwaitRecovery(
+	ctx context.Context,
+	checks []Check,
+	limit time.Duration,
+	now func() time.Time,
+	progress func(context.Context),
+) error {
+	deadline := now().Add(min(recoveryTimeout, limit))
+
+	for {
+		progress(ctx)
+
+		err := FirstFailure(ctx, checks)
+		if err == nil || ctx.Err() != nil || now().After(deadline) {
+			return err
+		}
+
+		_ = wait.Sleep(ctx, Interval) // the next round checks ctx
+	}
+}

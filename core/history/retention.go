@@ -1,0 +1,162 @@
+package history
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/statefile"
+)
+
+// Limits bound a history. The newest entry stays in any case, and so do those that are not decided.
+type Limits struct {
+	// Changes counts the entries that are not routine.
+	Changes int
+	// Routine counts the others: repairs, retries that failed again, and what was rolled back.
+	Routine int
+	// Bytes limits the size of all entries. Routine ones give way first, and never push out others.
+	Bytes int64
+}
+
+// A candidate is an entry that may be removed.
+type candidate struct {
+	number   int
+	size     int64
+	document string // its first
+}
+
+// trim removes entries until the history is within its limits.
+func (s *Store) trim() error {
+	changes, routine, size := s.candidates()
+
+	for {
+		var victim candidate
+
+		isTooLarge := size > s.Limits.Bytes
+		switch {
+		case len(routine) > s.Limits.Routine, isTooLarge && len(routine) > 0:
+			at := oldestOfMostFrequent(routine)
+			victim = routine[at]
+			routine = slices.Delete(routine, at, at+1)
+		case len(changes) > s.Limits.Changes, isTooLarge && len(changes) > 0:
+			victim = changes[0]
+			changes = changes[1:]
+		default:
+			return nil
+		}
+
+		if err := s.remove(victim.number); err != nil {
+			return err
+		}
+
+		size -= victim.size
+	}
+}
+
+// candidates returns the entries that may be removed, oldest first, and their size.
+func (s *Store) candidates() (changes, routine []candidate, size int64) {
+	isUndecided := func(d *Document) bool { return d.Watchdog != "" }
+
+	for e, err := range s.All() {
+		isUnknown := err != nil && !statefile.IsCorrupt(err) && !statefile.IsMissing(err)
+		if isUnknown || s.isRunning(e.Number) || slices.ContainsFunc(e.Documents, isUndecided) {
+			continue
+		}
+
+		c := candidate{number: e.Number, size: s.sizeOf(e.Number)}
+		size += c.size
+
+		if len(e.Documents) > 0 {
+			c.document = e.Documents[0].Name
+		}
+
+		if err == nil && e.isRoutine() {
+			routine = append(routine, c)
+		} else {
+			changes = append(changes, c)
+		}
+	}
+
+	slices.Reverse(changes)
+	slices.Reverse(routine)
+
+	return changes, routine, size
+}
+
+func (s *Store) sizeOf(number int) (size int64) {
+	files, _ := s.Log(number).Files()
+
+	for _, file := range files {
+		info, _ := s.tree.Lstat(file) // what is unreadable counts as empty
+		size += info.Size()
+	}
+
+	return size
+}
+
+// oldestOfMostFrequent lets a document that is repaired all the time push out only its own entries.
+func oldestOfMostFrequent(all []candidate) (at int) {
+	counts := map[string]int{}
+	for _, c := range all {
+		counts[c.document]++
+	}
+
+	for i, c := range all {
+		if counts[c.document] > counts[all[at].document] {
+			at = i
+		}
+	}
+
+	return at
+}
+
+// eraseSecrets keeps only the latest copy of each file with a Secret that a new entry has changed, and none once
+// that file is removed. It adds new such paths to the index.
+func (s *Store) eraseSecrets(ctx context.Context, e *Entry, records []*host.UndoRecord, i *index) (err error) {
+	isSensitive := map[string]bool{}
+	for _, d := range DocumentsOf(records) {
+		isSensitive[d.Name] = d.Sensitive
+	}
+
+	isRemoved := map[string]bool{} // by path; has all that were changed
+
+	for _, r := range records {
+		heldSecret := slices.Contains(i.Secrets, r.Path())
+		mayHoldSecret := r.IsOwn() && isSensitive[r.Document]
+
+		if r.File == nil || r.Void || r.File.OnlyMetadata() {
+			continue
+		}
+
+		if heldSecret || mayHoldSecret || r.Secret {
+			isRemoved[r.Path()] = r.After != nil && r.After.Absent
+		}
+
+		if r.Secret && !heldSecret {
+			i.Secrets = append(i.Secrets, r.Path())
+		}
+	}
+
+	if len(isRemoved) == 0 {
+		return nil
+	}
+
+	// A file that takes the place of a removed one is no Secret.
+	i.Secrets = slices.DeleteFunc(i.Secrets, func(path string) bool { return isRemoved[path] })
+
+	for other := range s.All() {
+		copies, _ := s.Log(other.Number).Records() // as many as are readable
+
+		for _, r := range copies {
+			removed, changed := isRemoved[r.Path()]
+			isObsolete := removed || (changed && other.Number < e.Number)
+
+			if isObsolete && (r.Backup != nil || r.Result != nil) {
+				err = errors.Join(err, r.Log().Erase(ctx, r))
+			}
+		}
+	}
+
+	return err
+}

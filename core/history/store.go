@@ -1,0 +1,330 @@
+package history
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"path"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/statefile"
+)
+
+// Dir is the directory of the history, below the host's root.
+const Dir = "/var/lib/keel/history"
+
+// MaxBackup is the size of the largest file of which the history keeps a copy, in bytes.
+const MaxBackup = 64 << 20
+
+const (
+	indexFile = Dir + "/index.json"
+	entryFile = "/entry.json"
+
+	// lockTimeout bounds the wait for another process that updates the history.
+	lockTimeout = time.Minute
+)
+
+func format() statefile.Format { return statefile.Format{Version: 1, MaxSize: 64 << 20} }
+
+// index is the content of indexFile.
+type index struct {
+	// Last is the highest number that was shown to anyone.
+	Last int `json:"last"`
+	// Secrets are the paths to which Keel has written the data of a Secret.
+	Secrets []string `json:"secrets,omitempty"`
+}
+
+// A Store is the history of one host. Its methods do not need the host lock.
+type Store struct {
+	Limits Limits
+
+	tree *host.Tree
+}
+
+// Open returns the history of a host. It reads nothing yet.
+func Open(tree *host.Tree) *Store {
+	return &Store{Limits: Limits{Changes: 200, Routine: 100, Bytes: 512 << 20}, tree: tree.Own()}
+}
+
+func dirOf(number int) string { return fmt.Sprintf("%s/%08d", Dir, number) }
+
+// Log returns the undo log of a change.
+func (s *Store) Log(number int) *host.UndoLog {
+	log := s.tree.UndoLog(dirOf(number))
+	log.Limits = host.UndoLimits{Backup: MaxBackup, Total: s.Limits.Bytes / 2, Result: 256 << 10}
+
+	return log
+}
+
+// Records returns the records of a change. Unlike its log, it fails if there are none.
+func (s *Store) Records(number int) ([]*host.UndoRecord, error) {
+	records, err := s.Log(number).Records()
+	if err == nil && len(records) == 0 {
+		err = fmt.Errorf("%s has no records", dirOf(number))
+	}
+	if err != nil {
+		return records, fmt.Errorf("change %d is damaged: %w", number, err)
+	}
+
+	return records, nil
+}
+
+// loadIndex takes a damaged index for an empty one, so that it cannot stop all changes.
+func (s *Store) loadIndex() (i index, err error) {
+	err = format().Load(s.tree, indexFile, &i)
+	if statefile.IsMissing(err) || statefile.IsCorrupt(err) {
+		return index{}, nil
+	}
+
+	return i, err
+}
+
+// numbers returns the numbers of the changes, newest first. They include the last one, even if it is missing.
+func (s *Store) numbers() (numbers []int, err error) {
+	names, err := s.tree.List(Dir)
+	if err != nil && !host.IsMissing(err) {
+		return nil, err
+	}
+
+	i, err := s.loadIndex()
+
+	for _, name := range append(names, strconv.Itoa(i.Last)) {
+		if number, err := strconv.Atoi(name); err == nil && number > 0 {
+			numbers = append(numbers, number)
+		}
+	}
+
+	slices.Sort(numbers)
+	slices.Reverse(numbers)
+
+	return slices.Compact(numbers), err
+}
+
+// All yields the entries, newest first. One that is unreadable comes with its error, and has only its Number.
+// That is 0 if the whole history is unreadable.
+func (s *Store) All() iter.Seq2[*Entry, error] {
+	return func(yield func(*Entry, error) bool) {
+		numbers, err := s.numbers()
+		if err != nil {
+			yield(&Entry{}, fmt.Errorf("read the history: %w", err))
+			return
+		}
+
+		for _, number := range numbers {
+			if !yield(s.Load(number)) {
+				return
+			}
+		}
+	}
+}
+
+// Load returns an entry. After an error, it has only its Number.
+func (s *Store) Load(number int) (*Entry, error) {
+	e := new(Entry)
+
+	err := format().Load(s.tree, dirOf(number)+entryFile, e)
+	if err == nil && (e.Number != number || slices.Contains(e.Documents, nil)) {
+		err = &statefile.CorruptError{Name: dirOf(number) + entryFile, Reason: "it describes another change"}
+	}
+	if err == nil && e.Documents == nil {
+		err = s.completeUnfinished(e)
+	}
+
+	switch {
+	case statefile.IsMissing(err):
+		return &Entry{Number: number}, fmt.Errorf("change %d is not in the history: %w", number, err)
+	case err != nil:
+		return &Entry{Number: number}, fmt.Errorf("change %d is unreadable: %w", number, err)
+	}
+
+	return e, nil
+}
+
+// completeUnfinished takes the documents of an entry that has not ended from its log.
+func (s *Store) completeUnfinished(e *Entry) error {
+	result := Interrupted
+	if s.isRunning(e.Number) {
+		result = Running
+	}
+
+	records, err := s.Log(e.Number).Records()
+	e.Documents = DocumentsOf(records)
+
+	for _, d := range e.Documents {
+		d.Result = result
+	}
+
+	return err
+}
+
+func (s *Store) isRunning(number int) bool { return s.tree.IsLocked(dirOf(number)) }
+
+// locked calls f while no other process updates the history.
+func (s *Store) locked(ctx context.Context, f func() error) error {
+	ctx, cancel := context.WithTimeout(ctx, lockTimeout)
+	defer cancel()
+
+	unlock, err := s.tree.LockPath(ctx, Dir)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+
+	return f()
+}
+
+func (s *Store) save(ctx context.Context, e *Entry) error {
+	return format().Save(ctx, s.tree, dirOf(e.Number)+entryFile, e, host.Attr{})
+}
+
+// update calls edit for each readable entry, newest first, and stores those for which it returns true.
+func (s *Store) update(ctx context.Context, edit func(*Entry) (changed bool)) error {
+	if _, err := s.tree.Stat(Dir); host.IsMissing(err) {
+		return nil
+	}
+
+	return s.locked(ctx, func() (errs error) {
+		for e, err := range s.All() {
+			if err == nil && !s.isRunning(e.Number) && edit(e) {
+				errs = errors.Join(errs, s.save(ctx, e))
+			}
+		}
+
+		return errs
+	})
+}
+
+// Settle records what a watchdog has decided about the changes that it had. An empty result keeps theirs.
+func (s *Store) Settle(ctx context.Context, watchdog string, result Result, cause string) error {
+	undone := 0
+
+	err := s.update(ctx, func(e *Entry) (changed bool) {
+		for _, d := range e.Documents {
+			if d.Watchdog != watchdog {
+				continue
+			}
+
+			changed = true
+			d.Watchdog = ""
+
+			if result != "" {
+				d.Result = result
+				d.Error = cause
+				undone = max(undone, e.Undoes)
+			}
+		}
+
+		return changed
+	})
+
+	return errors.Join(err, s.Reopen(ctx, undone))
+}
+
+// A Part names a document in a change.
+type Part struct {
+	Number   int
+	Document string
+}
+
+// SetResults changes the results of finished changes.
+func (s *Store) SetResults(ctx context.Context, results map[Part]Result) error {
+	return s.update(ctx, func(e *Entry) (changed bool) {
+		for _, d := range e.Documents {
+			if result, ok := results[Part{Number: e.Number, Document: d.Name}]; ok {
+				d.Result = result
+				changed = true
+			}
+		}
+
+		return changed
+	})
+}
+
+// Reopen records that a change and its retries are in effect again, because their undo was taken back.
+func (s *Store) Reopen(ctx context.Context, number int) (errs error) {
+	if number == 0 {
+		return nil
+	}
+
+	err := s.update(ctx, func(e *Entry) (changed bool) {
+		for _, d := range e.Documents {
+			if e.Number != number && d.RetryOf != number {
+				continue
+			}
+
+			changed = true
+
+			if d.Result == Undone || d.Result == PartlyUndone {
+				d.Result = Applied
+			}
+		}
+
+		if changed {
+			log := s.Log(e.Number)
+			records, err := log.Records()
+			files := slices.DeleteFunc(records, func(r *host.UndoRecord) bool { return !r.Done || r.File == nil })
+			errs = errors.Join(errs, err, log.SetDone(ctx, false, files...))
+		}
+
+		return changed
+	})
+
+	return errors.Join(err, errs)
+}
+
+// A Version is a document in a change.
+type Version struct {
+	*Document
+	Number int
+}
+
+// Latest returns the last readable change of each document, by name.
+func (s *Store) Latest() map[string]Version {
+	latest := map[string]Version{}
+
+	for e := range s.All() {
+		for _, d := range e.Documents {
+			if _, known := latest[d.Name]; !known {
+				latest[d.Name] = Version{Document: d, Number: e.Number}
+			}
+		}
+	}
+
+	return latest
+}
+
+// SecretPaths returns the paths whose content must not be shown.
+func (s *Store) SecretPaths() ([]string, error) {
+	i, err := s.loadIndex()
+	return i.Secrets, err
+}
+
+// create makes the history's directory. Other users must be able to enter its parent.
+func (s *Store) create() error {
+	if _, err := s.tree.Mkdir(path.Dir(Dir), 0o755); err != nil {
+		return err
+	}
+
+	_, err := s.tree.Mkdir(Dir, 0o700)
+
+	return err
+}
+
+// remove deletes a change in one step.
+func (s *Store) remove(number int) error {
+	const trash = Dir + "/trash"
+
+	if err := s.tree.RemoveFlat(trash); err != nil {
+		return err
+	}
+
+	if err := s.tree.Rename(dirOf(number), trash); err != nil && !host.IsMissing(err) {
+		return err
+	}
+
+	return s.tree.RemoveFlat(trash)
+}

@@ -1,0 +1,199 @@
+package host
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"io/fs"
+	"maps"
+	"path"
+	"slices"
+	"strings"
+)
+
+// A Draft shows the files of a host as planned changes would leave them. It writes nothing, and notes which
+// paths its answers depend on. It is not safe for concurrent use.
+type Draft struct {
+	view   *View
+	staged map[string]stagedFile // by path without symlinks
+	links  map[string]string     // the text of each visited path on the host; empty if it is no symlink
+	listed map[string]bool
+}
+
+type stagedFile struct {
+	Fingerprint
+	content []byte // nil: that on the host
+}
+
+// NewDraft returns a draft without changes.
+func NewDraft(v *View) *Draft {
+	return &Draft{view: v, staged: map[string]stagedFile{}, links: map[string]string{}, listed: map[string]bool{}}
+}
+
+// Clone returns a draft with the same changes, which has visited nothing.
+func (d *Draft) Clone() *Draft {
+	clone := NewDraft(d.view)
+	maps.Copy(clone.staged, d.staged)
+
+	return clone
+}
+
+// Stage gives a path a state, and creates its parents. If content is nil, the file keeps what it has.
+func (d *Draft) Stage(name string, state Fingerprint, content []byte) {
+	name = d.Resolve(name, Replace)
+
+	if content == nil {
+		content = d.staged[name].content
+	} else {
+		sum := sha256.Sum256(content)
+		state.SHA256 = hex.EncodeToString(sum[:])
+	}
+
+	d.staged[name] = stagedFile{Fingerprint: state, content: content}
+
+	if _, err := d.Stat(path.Dir(name)); IsMissing(err) && !state.Absent && name != "/" {
+		d.Stage(path.Dir(name), Fingerprint{Mode: fs.ModeDir | 0o755}, nil)
+	}
+}
+
+// Resolve returns a path without symlinks, except at its end unless last is Follow.
+func (d *Draft) Resolve(name string, last Link) string {
+	const maxLinks = 40
+
+	resolved := "/"
+	rest := strings.Split(name, "/")
+
+	for followed := 0; len(rest) > 0; {
+		next := path.Join(resolved, rest[0])
+		rest = rest[1:]
+
+		text := d.link(next)
+		staysAtLink := len(rest) == 0 && last != Follow
+
+		if text == "" || staysAtLink || followed == maxLinks {
+			resolved = next
+			continue
+		}
+
+		if path.IsAbs(text) {
+			resolved = "/"
+		}
+
+		rest = append(strings.Split(text, "/"), rest...)
+		followed++
+	}
+
+	return resolved
+}
+
+// link visits a path, and returns its text if it is a symlink.
+func (d *Draft) link(name string) string {
+	if _, visited := d.links[name]; !visited {
+		d.links[name], _ = d.view.Readlink(name) // the access itself reports an error
+	}
+
+	if file, staged := d.staged[name]; staged {
+		return string(file.Link)
+	}
+
+	return d.links[name]
+}
+
+// find returns the staged state of a resolved path. Below a removed directory, that is absent.
+func (d *Draft) find(name string) (file stagedFile, staged bool) {
+	for dir := path.Dir(name); dir != "/"; dir = path.Dir(dir) {
+		if parent := d.staged[dir]; parent.Absent {
+			return parent, true
+		}
+	}
+
+	file, staged = d.staged[name]
+
+	return file, staged
+}
+
+// Read is like View.Read.
+func (d *Draft) Read(name string, limit int64) ([]byte, error) {
+	name = d.Resolve(name, Follow)
+
+	switch file, _ := d.find(name); {
+	case file.Absent:
+		return nil, pathError("read", name, fs.ErrNotExist)
+	case file.content != nil:
+		return file.content, nil
+	}
+
+	return d.view.Read(name, limit)
+}
+
+// Stat is like View.Stat.
+func (d *Draft) Stat(name string) (Info, error) {
+	name = d.Resolve(name, Follow)
+
+	switch file, staged := d.find(name); {
+	case !staged:
+		return d.view.Stat(name)
+	case file.Absent:
+		return Info{}, pathError("stat", name, fs.ErrNotExist)
+	default:
+		return Info{UID: file.UID, GID: file.GID, Links: 1, name: path.Base(name), mode: file.Mode}, nil
+	}
+}
+
+// List is like View.List.
+func (d *Draft) List(dir string) ([]string, error) {
+	dir = d.Resolve(dir, Follow)
+	d.listed[dir] = true
+
+	if _, err := d.Stat(dir); err != nil {
+		return nil, err
+	}
+
+	names, err := d.view.List(dir)
+	if err != nil && !IsMissing(err) {
+		return nil, err
+	}
+
+	for name := range d.staged {
+		if path.Dir(name) == dir {
+			names = append(names, path.Base(name))
+		}
+	}
+
+	names = slices.DeleteFunc(names, func(name string) bool { return d.staged[path.Join(dir, name)].Absent })
+	slices.Sort(names)
+
+	return slices.Compact(names), nil
+}
+
+// Fingerprint is like View.Fingerprint.
+func (d *Draft) Fingerprint(name string) (Fingerprint, error) {
+	if file, staged := d.find(d.Resolve(name, Replace)); staged {
+		return file.Fingerprint, nil
+	}
+
+	return d.view.Fingerprint(name)
+}
+
+// Visited returns the paths that the draft has passed so far, parents first. Some may not exist.
+func (d *Draft) Visited() []string { return slices.Sorted(maps.Keys(d.links)) }
+
+// DependsOn reports whether a change to a path without symlinks could alter an answer that d has given.
+func (d *Draft) DependsOn(name string) bool {
+	_, visited := d.links[name]
+	return visited || d.listed[path.Dir(name)]
+}
+
+// Texts returns the staged content by path. A removed file is empty.
+func (d *Draft) Texts() map[string]string {
+	texts := map[string]string{}
+
+	for name, file := range d.staged {
+		if file.Absent {
+			texts[name] = ""
+		} else if file.content != nil {
+			texts[name] = string(file.content)
+		}
+	}
+
+	return texts
+}

@@ -1,0 +1,545 @@
+package host
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"math"
+	"slices"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/tlspu/keel/core/statefile/codec"
+)
+
+// An UndoLog records how to revert changes to a host. Each record is synced before its change
+// is made, so the log is complete whenever the process or the machine stops.
+//
+// The log is a private directory with these files:
+//
+//	records   one UndoRecord on each line; a later line with the same number replaces it
+//	content   the copies of files, one after another
+//	N.input   the input of the command of record N
+//
+// The caller of a method that writes must hold the host lock.
+type UndoLog struct {
+	// Limits must be set before the first record.
+	Limits UndoLimits
+
+	tree *Tree
+	dir  string
+
+	loaded bool
+	last   int   // the highest record number
+	torn   int64 // the length of an incomplete last line
+	stored int64 // bytes of content
+
+	unsealed     map[string]*UndoRecord // by path
+	irreversible *UndoRecord            // the latest one
+}
+
+// UndoLimits bound the copies in a log, in bytes. A file that exceeds them is recorded without its content.
+type UndoLimits struct {
+	// Backup limits the previous content of one file, and Total all content.
+	Backup int64
+	Total  int64
+	// Result limits the new content of a file, which only serves to show the change. That of a shared file
+	// is needed to revert it, and is always kept.
+	Result int64
+}
+
+// An Extent is a part of the content of a log, in bytes.
+type Extent struct {
+	Offset int64 `json:"offset"`
+	Size   int64 `json:"size"`
+}
+
+// UndoVersion is the format version of an UndoRecord. See package statefile.
+const UndoVersion = 1
+
+const (
+	// maxUndoText limits a record, and a shared file, in bytes.
+	maxUndoText = 64 << 20
+
+	recordsFile = "/records"
+	contentFile = "/content"
+)
+
+// ErrNoCopy is returned for content that a log has never had, or has erased.
+var ErrNoCopy = errors.New("there is no copy of its earlier content")
+
+var errTextTooLarge = fmt.Errorf("it is larger than %d MiB", maxUndoText>>20)
+
+// UndoLog returns the log in dir, which is created with the first record.
+func (t *Tree) UndoLog(dir string) *UndoLog {
+	return &UndoLog{
+		Limits:   UndoLimits{Backup: math.MaxInt64, Total: math.MaxInt64},
+		tree:     t.Own(),
+		dir:      dir,
+		unsealed: map[string]*UndoRecord{},
+	}
+}
+
+// Create makes an empty log, unless there is one.
+func (l *UndoLog) Create() error {
+	if _, err := l.tree.Mkdir(l.dir, 0o700); err != nil {
+		return err
+	}
+
+	for _, file := range []string{contentFile, recordsFile} {
+		if err := l.tree.Append(l.dir+file, nil); err != nil {
+			return err
+		}
+	}
+
+	p, err := l.tree.walk(l.dir+recordsFile, walkOptions{})
+	if err != nil {
+		return err
+	}
+	defer p.close()
+
+	dir, err := p.dir.reopen()
+	if err != nil {
+		return err
+	}
+	defer closeFD(dir)
+
+	return syncFD(dir)
+}
+
+// CheckExists returns an error unless the log was created. Records takes a missing log for an empty one.
+func (l *UndoLog) CheckExists() error {
+	_, err := l.tree.Lstat(l.dir + recordsFile)
+	return err
+}
+
+// Record implements Recorder.
+func (l *UndoLog) Record(ctx context.Context, c Change) error {
+	if err := l.record(ctx, c); err != nil {
+		return fmt.Errorf("save undo record in %s: %w", l.dir, err)
+	}
+
+	return nil
+}
+
+func (l *UndoLog) record(ctx context.Context, c Change) error {
+	if c.Void {
+		return l.withdraw(ctx)
+	}
+
+	if err := l.prepare(ctx); err != nil {
+		return err
+	}
+
+	r := new(c.UndoRecord)
+	r.Number = l.last + 1
+
+	if err := l.storeAttachments(ctx, r, c); err != nil {
+		return err
+	}
+
+	lines := []*UndoRecord{r}
+	if earlier := l.unsealed[r.Path()]; earlier != nil { // it left the path as this change finds it
+		earlier.After = new(r.File.Fingerprint())
+		earlier.Result = r.Backup
+		lines = append(lines, earlier)
+	}
+
+	if err := l.append(ctx, synced, lines...); err != nil {
+		return err
+	}
+
+	l.last++
+	delete(l.unsealed, r.Path())
+
+	switch {
+	case r.File != nil && r.After == nil:
+		l.unsealed[r.Path()] = r
+	case r.Irreversible != "":
+		l.irreversible = r
+	}
+
+	return nil
+}
+
+// prepare finds the end of the log, or creates it.
+func (l *UndoLog) prepare(ctx context.Context) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+
+	if !l.loaded {
+		if _, err := l.Records(); err != nil {
+			return err
+		}
+	}
+
+	if l.last == 0 {
+		return l.Create()
+	}
+
+	return nil
+}
+
+func (l *UndoLog) withdraw(ctx context.Context) error {
+	if l.irreversible == nil {
+		return nil
+	}
+
+	l.irreversible.Void = true
+
+	return l.append(ctx, unsynced, l.irreversible)
+}
+
+// storeAttachments writes the readers of c, and notes in r where they are.
+func (l *UndoLog) storeAttachments(ctx context.Context, r *UndoRecord, c Change) (err error) {
+	if c.Input != nil {
+		input, err := readFromStart(c.Input)
+		if err != nil {
+			return err
+		}
+
+		file := fmt.Sprintf("%s/%08d.input", l.dir, r.Number)
+		r.Command = append(slices.Clip(r.Command), file)
+		_, err = l.tree.Put(ctx, file, bytes.NewReader(input), Attr{Private: true})
+
+		return err
+	}
+
+	if c.Old != nil && c.Size <= min(l.Limits.Backup, l.Limits.Total-l.stored) {
+		r.Backup, err = l.store(ctx, c.Old, c.Size)
+	}
+
+	if err == nil && c.New != nil && l.resultLimit(r) > 0 {
+		r.Result, err = l.store(ctx, c.New, l.resultLimit(r))
+	}
+
+	isNeeded := r.Backup != nil || (r.Result != nil && r.File.Shared)
+	if err != nil || !isNeeded {
+		return err
+	}
+
+	return l.update(contentFile, syncFD)
+}
+
+// resultLimit returns how much of the new content of a file is worth keeping.
+func (l *UndoLog) resultLimit(r *UndoRecord) int64 {
+	switch {
+	case r.File.Shared:
+		return maxUndoText
+	case r.Secret, r.IsOwn(), l.stored > l.Limits.Total:
+		return 0
+	default:
+		return l.Limits.Result
+	}
+}
+
+// update opens a file of the log for writing.
+func (l *UndoLog) update(file string, write func(fd int) error) error {
+	fd, err := l.tree.openLog(l.dir+file, unix.O_WRONLY)
+	if err != nil {
+		return err
+	}
+	defer closeFD(fd)
+
+	return write(fd)
+}
+
+// store appends content, and returns nil if it is longer than limit.
+func (l *UndoLog) store(ctx context.Context, content io.ReadSeeker, limit int64) (at *Extent, err error) {
+	if _, err := content.Seek(0, io.SeekStart); err != nil {
+		return nil, err
+	}
+
+	err = l.update(contentFile, func(fd int) error {
+		offset, err := unix.Seek(fd, 0, io.SeekEnd)
+		if err != nil {
+			return err
+		}
+
+		size, err := io.Copy(&writer{fd: fd, ctxErr: ctx.Err}, io.LimitReader(content, limit+1))
+		if err != nil || size > limit {
+			return errors.Join(err, unix.Ftruncate(fd, offset)) // which gives a full disk its space back
+		}
+
+		at = &Extent{Offset: offset, Size: size}
+		l.stored = offset + size
+
+		return nil
+	})
+
+	return at, err
+}
+
+// durability says whether lines must survive a power cut.
+type durability bool
+
+const (
+	synced   durability = true
+	unsynced durability = false
+)
+
+// append writes a line for each record.
+func (l *UndoLog) append(ctx context.Context, sync durability, records ...*UndoRecord) error {
+	if err := ctx.Err(); err != nil || len(records) == 0 {
+		return err
+	}
+
+	var lines []byte
+	for _, r := range records {
+		line, err := codec.Encode(UndoVersion, r)
+		if err != nil {
+			return err
+		}
+
+		lines = append(append(lines, line...), '\n')
+	}
+
+	return l.update(recordsFile, func(fd int) error {
+		end, err := unix.Seek(fd, -l.torn, io.SeekEnd)
+		if err == nil && l.torn > 0 {
+			err = unix.Ftruncate(fd, end)
+		}
+		if err != nil {
+			return err
+		}
+
+		l.torn = 0
+
+		if err := writeFD(fd, lines); err != nil {
+			return errors.Join(err, unix.Ftruncate(fd, end))
+		}
+
+		if sync {
+			return syncFD(fd)
+		}
+
+		return nil
+	})
+}
+
+// Records returns the readable records, oldest first, and an error for all others. That error
+// wraps a *codec.NewerError if a later release wrote one of them; the log must then be left alone.
+func (l *UndoLog) Records() (records []*UndoRecord, err error) {
+	l.last = 0
+	l.torn = 0
+
+	file, err := l.tree.Open(l.dir + recordsFile)
+	l.loaded = IsMissing(err)
+
+	if l.loaded {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close() //nolint:errcheck // only read
+
+	byNumber, err := l.readLines(file)
+
+	for _, number := range slices.Sorted(maps.Keys(byNumber)) {
+		if number != l.last+1 && err == nil {
+			err = fmt.Errorf("undo record %d of %s is missing", l.last+1, l.dir)
+		}
+
+		l.last = number
+		records = append(records, byNumber[number])
+	}
+
+	l.loaded = err == nil
+
+	return records, err
+}
+
+// readLines returns the latest version of each record, and the first error.
+func (l *UndoLog) readLines(file io.Reader) (byNumber map[int]*UndoRecord, firstErr error) {
+	lines := bufio.NewScanner(file)
+	lines.Buffer(nil, maxUndoText)
+	lines.Split(scanWithNewline)
+
+	byNumber = map[int]*UndoRecord{}
+	for n := 1; lines.Scan(); n++ {
+		line := lines.Bytes()
+		r, err := l.decode(fmt.Sprintf("undo record %s%s:%d", l.dir, recordsFile, n), line)
+
+		switch {
+		case errors.As(err, new(*codec.NewerError)):
+			return byNumber, err
+		case isTorn(line):
+			l.torn = int64(len(line))
+		case err == nil:
+			byNumber[r.Number] = r
+		case firstErr == nil:
+			firstErr = err
+		}
+	}
+
+	return byNumber, errors.Join(firstErr, lines.Err())
+}
+
+// isTorn reports whether a crash has cut a line short. Its change was then never made.
+func isTorn(line []byte) bool {
+	return line[len(line)-1] != '\n' && (line[0] == '{' || line[0] == 0)
+}
+
+func scanWithNewline(data []byte, atEOF bool) (advance int, line []byte, err error) {
+	advance, _, err = bufio.ScanLines(data, atEOF)
+	if advance == 0 {
+		return 0, nil, err
+	}
+
+	return advance, data[:advance], err
+}
+
+func (l *UndoLog) decode(name string, line []byte) (*UndoRecord, error) {
+	r := &UndoRecord{log: l}
+	if err := codec.Decode(name, line, UndoVersion, false, r); err != nil {
+		return nil, err
+	}
+
+	if r.File == nil && r.Account == nil && len(r.Command) == 0 && r.Irreversible == "" {
+		return nil, &codec.CorruptError{Name: name, Reason: "it describes no change"}
+	}
+
+	return r, nil
+}
+
+// Len returns how many records l has written, or has found in its last call of Records.
+func (l *UndoLog) Len() int { return l.last }
+
+// SetDone records whether the changes of records are reverted.
+func (l *UndoLog) SetDone(ctx context.Context, done bool, records ...*UndoRecord) error {
+	for _, r := range records {
+		r.Done = done
+	}
+
+	return l.append(ctx, synced, records...)
+}
+
+// Erase overwrites the copies that the log has of the file of a record.
+func (l *UndoLog) Erase(ctx context.Context, r *UndoRecord) error {
+	for _, at := range []*Extent{r.Backup, r.Result} {
+		if at == nil {
+			continue
+		}
+
+		if err := l.update(contentFile, at.zero); err != nil {
+			return err
+		}
+	}
+
+	r.Backup = nil
+	r.Result = nil
+
+	return l.append(ctx, synced, r)
+}
+
+func (e *Extent) zero(fd int) error {
+	size, err := unix.Seek(fd, 0, io.SeekEnd)
+	if err == nil {
+		_, err = unix.Seek(fd, e.Offset, io.SeekStart)
+	}
+
+	for rest := min(e.Size, size-e.Offset); rest > 0 && err == nil; rest -= chunkSize {
+		err = writeFD(fd, make([]byte, min(rest, chunkSize)))
+	}
+
+	return errors.Join(err, syncFD(fd))
+}
+
+// TextBefore returns the content that the file of a record had, or nil if the change replaced none.
+func (l *UndoLog) TextBefore(r *UndoRecord) ([]byte, error) {
+	return l.text(r.Backup, r.File.SHA256)
+}
+
+// TextAfter returns the content that the change wrote, or nil if it wrote none.
+func (l *UndoLog) TextAfter(r *UndoRecord) ([]byte, error) {
+	if r.After == nil {
+		return nil, ErrNoCopy
+	}
+
+	return l.text(r.Result, r.After.SHA256)
+}
+
+func (l *UndoLog) text(at *Extent, sum string) ([]byte, error) {
+	if sum == "" {
+		return nil, nil
+	}
+
+	content, done, err := l.open(at, sum)
+	if err != nil {
+		return nil, err
+	}
+	defer done()
+
+	return readFromStart(content)
+}
+
+// CheckBackup returns an error if Restore would not find the earlier content of a file.
+func (l *UndoLog) CheckBackup(r *UndoRecord) error {
+	if r.File.SHA256 == "" {
+		return nil
+	}
+
+	_, done, err := l.open(r.Backup, r.File.SHA256)
+	if err == nil {
+		done()
+	}
+
+	return err
+}
+
+// open returns a copy if it has the given SHA-256.
+func (l *UndoLog) open(at *Extent, want string) (content io.ReadSeeker, done func(), err error) {
+	if at == nil {
+		return nil, nil, ErrNoCopy
+	}
+
+	file, err := l.tree.Open(l.dir + contentFile)
+	if err != nil {
+		return nil, nil, err
+	}
+
+	sum := sha256.New()
+
+	_, err = io.Copy(sum, io.NewSectionReader(file, at.Offset, at.Size))
+	if err == nil && hex.EncodeToString(sum.Sum(nil)) != want {
+		err = fmt.Errorf("its backup in %s is corrupt", l.dir)
+	}
+	if err != nil {
+		return nil, nil, errors.Join(err, file.Close())
+	}
+
+	return io.NewSectionReader(file, at.Offset, at.Size), func() { _ = file.Close() }, nil
+}
+
+// Files returns the paths of all files of the log, and then that of its directory.
+func (l *UndoLog) Files() (paths []string, err error) {
+	names, err := l.tree.List(l.dir)
+	if IsMissing(err) {
+		return nil, nil
+	}
+
+	for _, name := range names {
+		paths = append(paths, l.dir+"/"+name)
+	}
+
+	return append(paths, l.dir), err
+}
+
+// RecordsPath returns the file that decides what the log holds. Restoring it takes later records back.
+func (l *UndoLog) RecordsPath() string { return l.dir + recordsFile }
+
+// Clear removes the log.
+func (l *UndoLog) Clear() error {
+	l.loaded = false
+	clear(l.unsealed)
+
+	return l.tree.RemoveFlat(l.dir)
+}

@@ -1,0 +1,165 @@
+package host
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+)
+
+const logDir = "/var/lib/keel/undo"
+
+// logged replaces "old" by "new" in each file.
+func logged(t *testing.T, limits *UndoLimits, files ...string) (root string, log *UndoLog) {
+	t.Helper()
+
+	root = t.TempDir()
+	tree := openTree(t, root)
+	log = tree.UndoLog(logDir)
+
+	if limits != nil {
+		log.Limits = *limits
+	}
+
+	for _, file := range files {
+		create(t, root+file, "old", 0o644)
+
+		_, err := tree.WithUndo(t.Context(), log).Put(t.Context(), file, strings.NewReader("new"), Attr{})
+		must(t, err)
+	}
+
+	return root, tree.UndoLog(logDir)
+}
+
+func textOf(t *testing.T, file string) string {
+	t.Helper()
+
+	text, err := os.ReadFile(file)
+	must(t, err)
+
+	return string(text)
+}
+
+func TestUndoLog_damageCostsOneRecord(t *testing.T) {
+	for _, tt := range []struct {
+		file   string
+		damage func(text string) string
+		want   string
+	}{
+		{contentFile, func(text string) string { return "x" + text[1:] }, "is corrupt"},
+		{recordsFile, func(text string) string { return text[1:] }, "is corrupt"},
+		{recordsFile, func(text string) string { return strings.Replace(text, `"file"`, `"x"`, 1) }, "describes no change"},
+		{recordsFile, func(text string) string { return strings.SplitAfter(text, "\n")[1] }, "is missing"},
+	} {
+		root, log := logged(t, nil, "/a", "/b")
+		create(t, root+logDir+tt.file, tt.damage(textOf(t, root+logDir+tt.file)), 0o600)
+
+		records, err := log.Records()
+		for _, r := range records {
+			err = errors.Join(err, log.Restore(t.Context(), r))
+		}
+
+		if got := textOf(t, root+"/a") + textOf(t, root+"/b"); got != "newold" || !strings.Contains(fmt.Sprint(err), tt.want) {
+			t.Errorf("%s: got %s, %v", tt.want, got, err)
+		}
+	}
+}
+
+func TestUndoLog_continuesOnlyAfterATornLine(t *testing.T) {
+	for tail, continues := range map[string]bool{`{"formatVersion":1,"num`: true, "\x00\x00": true, "garbage": false, `{"formatVersion":9}`: false} {
+		root, log := logged(t, nil, "/a")
+		create(t, root+log.RecordsPath(), textOf(t, root+log.RecordsPath())+tail, 0o600)
+
+		addErr := log.Record(t.Context(), Change{UndoRecord: UndoRecord{Irreversible: "a package"}})
+
+		if records, err := log.Records(); (addErr == nil) != continues || (len(records) == 2 && err == nil) != continues {
+			t.Errorf("%q: got %v, then %d records and %v", tail, addErr, len(records), err)
+		}
+	}
+}
+
+func TestUndoLog_keepsToItsLimits(t *testing.T) {
+	for limits, want := range map[UndoLimits]string{
+		{Backup: 3, Total: 99, Result: 3}: "oldnewoldnew",
+		{Backup: 3, Total: 99, Result: 2}: "oldold",
+		{Backup: 3, Total: 5}:             "old",
+		{Backup: 2, Total: 99}:            "",
+	} {
+		if root, _ := logged(t, &limits, "/a", "/b"); textOf(t, root+logDir+contentFile) != want {
+			t.Errorf("%+v: it has %q", limits, textOf(t, root+logDir+contentFile))
+		}
+	}
+}
+
+func TestUndoLog_keepsSecretsToItself(t *testing.T) {
+	root, log := logged(t, &UndoLimits{Backup: 9, Total: 9, Result: 9}, "/a")
+	log.Limits.Result = 9
+
+	secret := UndoRecord{File: &FileState{Path: []byte("/b"), Absent: true}, Secret: true}
+	must(t, log.Record(t.Context(), Change{UndoRecord: secret, New: strings.NewReader("hunter2")}))
+	must(t, log.Record(t.Context(), Change{UndoRecord: UndoRecord{Command: []string{"a"}}, Input: strings.NewReader("input")}))
+
+	records, err := log.Records()
+	must(t, errors.Join(err, log.Erase(t.Context(), records[0])))
+
+	if rest := strings.Trim(textOf(t, root+logDir+contentFile), "\x00"); rest != "" {
+		t.Errorf("it has %q", rest)
+	}
+
+	if err := log.Restore(t.Context(), records[0]); !errors.Is(err, ErrNoCopy) {
+		t.Errorf("restoring an erased file: %v", err)
+	}
+
+	files, _ := log.Files()
+	for _, name := range files {
+		if info, err := os.Stat(root + name); err != nil || info.Mode()&0o077 != 0 {
+			t.Errorf("%s is not private: %v", name, err)
+		}
+	}
+}
+
+func TestUndoLog_Seal_adoptsNoLaterChange(t *testing.T) {
+	root, log := logged(t, nil)
+	must(t, log.tree.Preserve(t.Context(), log, Follow, "/a", "/untouched"))
+
+	create(t, root+"/a", "by Keel", 0o644)
+	must(t, log.Seal(t.Context()))
+
+	want, _ := log.tree.Fingerprint("/a")
+
+	create(t, root+"/a", "by hand", 0o644)
+	must(t, log.Seal(t.Context()))
+
+	if records, _ := log.Records(); !records[0].After.Equal(want) || records[0].Void || !records[1].Void {
+		t.Errorf("got %+v and %+v", records[0], records[1])
+	}
+}
+
+func TestDraft_showsChangesWithoutMakingThem(t *testing.T) {
+	root := t.TempDir()
+	create(t, root+"/real/a", "old", 0o644)
+	create(t, root+"/real/b", "old", 0o644)
+	must(t, os.Symlink("real", root+"/link"))
+
+	d := NewDraft(&openTree(t, root).View)
+	d.Stage("/link/a", Fingerprint{Mode: 0o600}, []byte("new"))
+	d.Stage("/real/b", Fingerprint{Absent: true}, nil)
+	d.Stage("/real/c/d", Fingerprint{Link: []byte("../a")}, nil)
+
+	d = d.Clone()
+	names, _ := d.List("/link")
+	text, _ := d.Read("/link/c/d", 9)
+	info, _ := d.Stat("/real/a")
+	_, err := d.Read("/real/b", 9)
+
+	if got := fmt.Sprintf("%s %s %o %s", names, text, info.Mode(), textOf(t, root+"/real/a")); got != "[a c] new 600 old" || !IsMissing(err) {
+		t.Errorf("got %s, %v", got, err)
+	}
+
+	for name, want := range map[string]bool{"/link": true, "/real/c/d": true, "/real/later": true, "/other": false} {
+		if d.DependsOn(name) != want {
+			t.Errorf("DependsOn(%s) is not %t", name, want)
+		}
+	}
+}

@@ -1,0 +1,249 @@
+package revert
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/core/accounts/tools"
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/host"
+)
+
+// maxText limits the files that are merged or previewed, in bytes.
+const maxText = 1 << 20
+
+const changedSince = "it has changed since"
+
+// A FileReversal has the state of a path before and after an action. A text is nil if the content is large,
+// or stays as it is.
+type FileReversal struct {
+	Now      host.Fingerprint
+	NowText  []byte
+	Want     host.Fingerprint
+	WantText []byte
+
+	merges bool
+}
+
+// decide sets the verb of an action, for the given files.
+func (p *Plan) decide(a *Action, files *host.Draft) {
+	*a = Action{Record: a.Record, later: a.later, older: a.older, held: a.held}
+
+	switch r := a.Record; {
+	case r.File != nil:
+		a.Err = p.decideFile(a, files)
+	case r.Account != nil:
+		p.decideAccount(a, files)
+	case r.Irreversible != "":
+		a.Verb = Impossible
+		a.Object = r.Irreversible
+	default:
+		p.decideCommand(a)
+	}
+
+	if a.held != "" && (a.Acts() || a.Verb == Leave) {
+		a.decline(Keep, a.held)
+	}
+}
+
+func (a *Action) decline(verb Verb, reason string) {
+	a.Verb = verb
+	a.Reason = reason
+}
+
+func (p *Plan) decideFile(a *Action, files *host.Draft) error {
+	r := a.Record
+	a.Object = r.Path()
+	a.File = &FileReversal{Want: r.File.Fingerprint()}
+
+	now, err := files.Fingerprint(a.Object)
+	if err != nil {
+		return err
+	}
+
+	a.File.Now = now
+
+	wasEarlier := func(older *host.UndoRecord) bool { return now.Equal(older.File.Fingerprint()) }
+	isRestored := now.Is(r.File) || (!isAsLeft(r, now) && slices.ContainsFunc(a.older, wasEarlier))
+
+	switch {
+	case isRestored:
+		return nil
+	case r.File.Absent && now.Mode.IsDir():
+		return decideNewDirectory(a, files)
+	case r.File.OnlyMetadata() && !now.Mode.IsRegular():
+		a.decline(Leave, "it is no longer a file")
+		return nil
+	}
+
+	err = r.Log().CheckBackup(r)
+	if errors.Is(err, host.ErrNoCopy) {
+		a.decline(Impossible, err.Error())
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+
+	a.Verb = Restore
+	if r.File.Absent {
+		a.Verb = Remove
+	}
+
+	a.File.readTexts(r, files)
+
+	if !isAsLeft(r, now) {
+		p.decideChangedFile(a)
+	}
+
+	return nil
+}
+
+// isAsLeft reports whether nobody has changed a path since its record.
+func isAsLeft(r *host.UndoRecord, now host.Fingerprint) bool {
+	switch {
+	case r.IsOwn() && (r.After == nil || now.Absent):
+		return true
+	case r.After == nil:
+		return now.Absent && r.File.Mode.IsDir()
+	case r.After.SHA256 == "":
+		return now.SameMetadata(*r.After)
+	default:
+		return now.Equal(*r.After)
+	}
+}
+
+func decideNewDirectory(a *Action, files *host.Draft) error {
+	names, err := files.List(a.Object)
+
+	switch {
+	case err != nil:
+		return err
+	case len(names) > 0:
+		a.decline(Leave, "it has other files")
+	default:
+		a.Verb = Remove
+	}
+
+	return nil
+}
+
+func (f *FileReversal) readTexts(r *host.UndoRecord, files *host.Draft) {
+	if r.File.OnlyMetadata() {
+		f.Want.SHA256 = f.Now.SHA256
+		return
+	}
+
+	if f.Now.SHA256 != "" {
+		f.NowText, _ = files.Read(r.Path(), maxText) // nil if it is too large
+	}
+
+	if r.Backup != nil && r.Backup.Size <= maxText {
+		f.WantText, _ = r.Log().TextBefore(r) // it was checked
+	}
+}
+
+// decideChangedFile deals with a path that is neither as the change found it nor as it left it.
+func (p *Plan) decideChangedFile(a *Action) {
+	r := a.Record
+	f := a.File
+
+	written, err := r.Log().TextAfter(r)
+	hasTexts := err == nil && written != nil && f.NowText != nil && (f.WantText != nil || r.File.Absent)
+	hasLines := r.File.Shared && hasTexts && !bytes.ContainsRune(f.NowText, 0)
+
+	hasOurEdit := hasLines && host.HasEdit(string(f.WantText), string(written), string(f.NowText))
+	mergesCleanly := hasOurEdit && f.Now.SameMetadata(*r.After)
+
+	switch {
+	case mergesCleanly, hasLines && p.Mode == Rollback:
+		a.Verb = Restore
+		a.Reason = "the lines that have changed since stay"
+		f.merges = true
+		f.Want = f.Now
+		f.WantText = []byte(host.RevertEdit(string(f.WantText), string(written), string(f.NowText)))
+	case p.Mode == KeepLater, p.Mode == Overwrite && r.IsOwn():
+		a.decline(Keep, changedSince)
+	default:
+		a.Overwrites = !r.IsOwn()
+	}
+}
+
+func (p *Plan) decideAccount(a *Action, files *host.Draft) {
+	changes := []*host.AccountState{a.Record.Account}
+	for _, r := range a.later {
+		changes = append(changes, r.Account)
+	}
+
+	reversal, err := tools.Reverse(files, tools.Combine(changes))
+	a.Account = &reversal
+	a.Object = reversal.String()
+
+	if err != nil {
+		a.decline(Keep, err.Error())
+		return
+	}
+
+	isChanged := len(reversal.Overwrites) > 0
+	keepsLater := isChanged && p.Mode == KeepLater
+
+	if keepsLater {
+		reversal.KeepLater()
+		a.Reason = changedSince + " (" + strings.Join(reversal.Overwrites, ", ") + ")"
+	}
+
+	switch {
+	case len(reversal.Commands()) == 0 && keepsLater:
+		a.Verb = Keep
+	case len(reversal.Commands()) == 0:
+	case reversal.Want.Exists():
+		a.Verb = Restore
+		a.Partial = keepsLater
+	case reversal.Kind == tools.User:
+		a.Verb = Remove
+		a.Reason = "other files that it owns keep the UID " + reversal.Now.UID()
+	default:
+		a.Verb = Remove
+	}
+
+	a.Overwrites = isChanged && !keepsLater
+}
+
+func (p *Plan) decideCommand(a *Action) {
+	r := a.Record
+	a.Verb = Run
+	a.Object = DescribeCommand(r, p.Sensitive)
+
+	// In a chroot, any other could change the name, the kernel or the firewall of this machine.
+	argv := r.Command
+	onlyChangesLinks := len(argv) > 1 && argv[0] == "systemctl" && (argv[1] == "enable" || argv[1] == "disable")
+
+	switch {
+	case p.Offline && !onlyChangesLinks:
+		a.decline(Impossible, "the root is not the live system")
+	case r.Rerun && p.NoReruns != "":
+		a.Object = r.Subject
+		a.decline(Impossible, p.NoReruns)
+	case p.Superseded[r.Subject] != "" && p.Mode == KeepLater && !r.Rerun:
+		a.decline(Keep, p.Superseded[r.Subject])
+	}
+}
+
+// DescribeCommand returns the command of a record, or what it is for if it may be secret or is a long script.
+func DescribeCommand(r *host.UndoRecord, sensitive bool) string {
+	const maxLength = 100
+
+	text := command.Cmd{Argv: r.Command}.String()
+	if !sensitive && !r.Secret && (len(text) <= maxLength || r.Subject == "") {
+		return text
+	}
+
+	if r.Repeat {
+		return cmp.Or(r.Subject, "a command") + " again"
+	}
+
+	return "the undo of " + cmp.Or(r.Subject, "a command")
+}

@@ -1,0 +1,222 @@
+// Package revert plans and makes the way back from recorded changes. It starts from the present state of the
+// host, and changes accounts only with their tools. keel undo, the lockout guard and the watchdog all use it.
+package revert
+
+import (
+	"slices"
+
+	"github.com/tlspu/keel/core/accounts/tools"
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/host"
+)
+
+// A Mode says what happens to something that someone has changed since.
+type Mode int
+
+// The modes. All of them keep later edits to other lines of a shared file.
+const (
+	// KeepLater leaves it alone.
+	KeepLater Mode = iota
+	// Overwrite restores it.
+	Overwrite
+	// Rollback restores it, but takes only Keel's lines out of a shared file.
+	Rollback
+)
+
+// Options configure a Plan.
+type Options struct {
+	Tree *host.Tree
+	Run  command.Runner
+	Mode Mode
+
+	// Recorder, if set, is told about each change. With OnlyOverwritten it gets only those that overwrite a
+	// later one, and its errors do not stop them.
+	Recorder        host.Recorder
+	OnlyOverwritten bool
+
+	// Offline is set for a root that was running when the changes were made, and no longer is.
+	Offline bool
+	// Sensitive withholds commands and their output.
+	Sensitive bool
+	// NoReruns, unless it is empty, is the reason not to run the commands with UndoRecord.Rerun.
+	NoReruns string
+	// Superseded has the subjects whose commands must not run, each with the reason.
+	Superseded map[string]string
+}
+
+// A Verb is what an Action does.
+type Verb string
+
+// The verbs.
+const (
+	Nothing Verb = ""
+	Restore Verb = "restore"
+	Remove  Verb = "remove"
+	Run     Verb = "run"
+	// Leave is for a directory that has other files.
+	Leave Verb = "leave"
+	// Keep is for what someone has changed since.
+	Keep Verb = "keep"
+	// Impossible is for what cannot be taken back.
+	Impossible Verb = "impossible"
+)
+
+// An Action is the way back from one change.
+type Action struct {
+	Verb Verb
+	// Object is a path, an account or a command.
+	Object string
+	// Reason explains the verb, if that is needed.
+	Reason string
+	// Overwrites is set if a later change is lost, and Partial if a part stays because of one.
+	Overwrites bool
+	Partial    bool
+	// Err is the result of the last attempt.
+	Err error
+
+	// Record is the change.
+	Record *host.UndoRecord
+	// Account is set for an account, and File for a path.
+	Account *tools.Reversal
+	File    *FileReversal
+
+	// later are the other records of an account.
+	later []*host.UndoRecord
+	// older are the earlier records of a path.
+	older []*host.UndoRecord
+	// held is the reason why it must not be made, because of another action.
+	held     string
+	finished bool
+}
+
+// Acts reports whether the action changes the host.
+func (a *Action) Acts() bool { return a.Verb == Restore || a.Verb == Remove || a.Verb == Run }
+
+// Stays reports whether something stays that a later attempt could take back.
+func (a *Action) Stays() bool { return a.Verb == Keep || a.Partial || a.Err != nil }
+
+// A Plan takes changes back. It can be interrupted at any point, and a new one continues.
+type Plan struct {
+	Options
+
+	actions []*Action
+	draft   *host.Draft
+}
+
+// New plans the way back from records, which are in the order of their changes. It changes nothing. The caller
+// must hold the host lock until the plan has run.
+func New(o Options, records []*host.UndoRecord) *Plan {
+	p := &Plan{Options: o, actions: actionsFor(records)}
+
+	p.simulate()
+	if p.holdDependents() {
+		p.simulate()
+	}
+
+	return p
+}
+
+// actionsFor returns the actions in their order: newest first, then the deferred ones, and then the commands
+// to repeat, oldest first.
+func actionsFor(records []*host.UndoRecord) []*Action {
+	var immediate, deferred, repeated []*Action
+
+	byAccount := map[tools.Account]*Action{}
+	byPath := map[string][]*host.UndoRecord{}
+
+	for _, r := range records {
+		a := &Action{Record: r, older: byPath[r.Path()]}
+
+		switch {
+		case r.Void, r.Done:
+		case r.Repeat:
+			repeated = append(repeated, a)
+		case r.Deferred:
+			deferred = append(deferred, a)
+		case r.Account == nil:
+			immediate = append(immediate, a)
+			byPath[r.Path()] = append(a.older, r)
+		case byAccount[tools.AccountOf(r.Account)] == nil:
+			immediate = append(immediate, a)
+			byAccount[tools.AccountOf(r.Account)] = a
+		default:
+			first := byAccount[tools.AccountOf(r.Account)]
+			first.later = append(first.later, r)
+		}
+	}
+
+	slices.Reverse(immediate)
+	slices.Reverse(deferred)
+
+	// Each attempt at a change has recorded its command.
+	isRepetition := func(a, b *Action) bool { return slices.Equal(a.Record.Command, b.Record.Command) }
+
+	return slices.Concat(immediate, slices.CompactFunc(deferred, isRepetition), slices.CompactFunc(repeated, isRepetition))
+}
+
+// simulate decides each action on the files as the earlier ones would leave them.
+func (p *Plan) simulate() {
+	p.draft = host.NewDraft(&p.Tree.View)
+
+	for _, a := range p.actions {
+		p.decide(a, p.draft)
+
+		switch {
+		case !a.Acts():
+		case a.File != nil:
+			p.draft.Stage(a.Object, a.File.Want, a.File.WantText)
+		case a.Account != nil:
+			a.Err = a.Account.Stage(p.draft, a.Account.Want)
+		}
+	}
+}
+
+// holdDependents keeps together what belongs together, and reports whether there is such a thing. The commands
+// of a setting stay with its file, a new home with its user, and Keel's records with what they describe.
+func (p *Plan) holdDependents() (found bool) {
+	if p.Mode == Rollback {
+		return false
+	}
+
+	for _, kept := range p.actions {
+		if !kept.Stays() && kept.Verb != Impossible {
+			continue
+		}
+
+		for _, a := range p.actions {
+			if a.Acts() && a.dependsOn(kept) {
+				a.held = kept.Object + " stays"
+				found = true
+			}
+		}
+	}
+
+	return found
+}
+
+func (a *Action) dependsOn(kept *Action) bool {
+	r := a.Record
+
+	switch {
+	case r.Document != kept.Record.Document:
+		return false
+	case r.IsOwn():
+		return true
+	case r.Subject == "" || r.Subject != kept.Record.Subject:
+		return false
+	case kept.Account != nil:
+		return !kept.Partial && !tools.State(kept.Record.Account.Before).Exists()
+	default:
+		return kept.File != nil && r.Command != nil && !r.Deferred
+	}
+}
+
+// Actions returns what the plan does or has done, in order, without Keel's own files.
+func (p *Plan) Actions() []*Action {
+	return slices.DeleteFunc(slices.Clone(p.actions), func(a *Action) bool {
+		return a.Err == nil && (a.Verb == Nothing || a.Record.IsOwn())
+	})
+}
+
+// Draft returns the files as the plan would leave them.
+func (p *Plan) Draft() *host.Draft { return p.draft.Clone() }

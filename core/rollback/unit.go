@@ -1,0 +1,237 @@
+package rollback
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path"
+	"strings"
+	"time"
+
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/systemd"
+	"github.com/tlspu/keel/core/wait"
+)
+
+const (
+	// Unit is the watchdog's systemd unit. It exists only during an update.
+	Unit = "keel-rollback.service"
+
+	// TrialUnit and ConfirmUnit are those of commands, which may run during a rollout.
+	TrialUnit   = "keel-trial-rollback.service"
+	ConfirmUnit = "keel-confirm-rollback.service"
+
+	// PollInterval is how often the state of a watchdog is checked.
+	PollInterval = 250 * time.Millisecond
+)
+
+// unitTemplate restores files before any service reads them at boot, in ExecStartPre. Units
+// are restarted in ExecStart, because their jobs wait for the rest of the boot.
+const unitTemplate = `# Installed by keel for the duration of one update.
+[Unit]
+Description=Keel rollback watchdog
+DefaultDependencies=no
+IgnoreOnIsolate=yes
+RequiresMountsFor=/var/lib/keel
+After=local-fs.target systemd-remount-fs.service
+Before=sysinit.target network-pre.target shutdown.target
+Conflicts=shutdown.target
+StartLimitIntervalSec=0
+
+[Service]
+ExecStartPre=%[1]s rollback-watchdog --early %[2]s
+ExecStart=%[1]s rollback-watchdog %[2]s
+TimeoutStartSec=5min
+Restart=on-failure
+RestartSec=2
+OOMScoreAdjust=-900
+`
+
+// unit returns the name of the watchdog's unit.
+func (w *Watchdog) unit() string {
+	switch w.name {
+	case Trial:
+		return TrialUnit
+	case Confirm:
+		return ConfirmUnit
+	default:
+		return Unit
+	}
+}
+
+func (w *Watchdog) unitPath() string { return "/etc/systemd/system/" + w.unit() }
+
+func (w *Watchdog) wantsPath() string {
+	return "/etc/systemd/system/sysinit.target.wants/" + w.unit()
+}
+
+func (w *Watchdog) binaryPath() string {
+	return "/var/lib/keel/" + strings.TrimSuffix(w.unit(), ".service")
+}
+
+func (w *Watchdog) install(ctx context.Context) error {
+	self, err := os.Open("/proc/self/exe")
+	if err != nil {
+		return err
+	}
+	defer self.Close() //nolint:errcheck // only read
+
+	tree := w.tree
+	if _, err := tree.Stat("/sys/fs/selinux/enforce"); err == nil { // systemd may not execute var_lib_t
+		tree = tree.WithLabels(func(string, fs.FileMode) (string, error) {
+			return "system_u:object_r:bin_t:s0", nil
+		})
+	}
+
+	if _, err := tree.Put(ctx, w.binaryPath(), self, host.Attr{Mode: new(fs.FileMode(0o700))}); err != nil {
+		return err
+	}
+
+	_, err = w.run.Run(ctx, command.Cmd{Argv: []string{w.binaryPath(), "version"}, Query: true})
+	if err != nil {
+		return fmt.Errorf("programs in %s cannot run; mount it without noexec: %w", path.Dir(w.binaryPath()), err)
+	}
+
+	unit := strings.NewReader(fmt.Sprintf(unitTemplate, w.binaryPath(), w.name))
+	if _, err := w.tree.Put(ctx, w.unitPath(), unit, host.Attr{Mode: new(fs.FileMode(0o644))}); err != nil {
+		return err
+	}
+
+	if _, err := w.tree.Mkdir(path.Dir(w.wantsPath()), 0o755); err != nil {
+		return err
+	}
+
+	if _, err := w.tree.Symlink(w.unitPath(), w.wantsPath()); err != nil {
+		return err
+	}
+
+	return w.systemd().DaemonReload(ctx)
+}
+
+func (w *Watchdog) start(ctx context.Context) error {
+	state, err := systemd.Verifier{}.Start(ctx, w.systemd(), w.unit())
+	if err == nil && !state.Active() {
+		err = fmt.Errorf("it is %s", state.ActiveState)
+	}
+	if err != nil {
+		return fmt.Errorf("start %s: %w", w.unit(), err)
+	}
+
+	return nil
+}
+
+// EnsureWatchdog installs and starts the watchdog unless it is running.
+func (w *Watchdog) EnsureWatchdog(ctx context.Context) error {
+	if state, err := w.systemd().State(ctx, w.unit()); err != nil || state.Active() {
+		return err
+	}
+	if err := w.install(ctx); err != nil {
+		return err
+	}
+
+	return w.start(ctx)
+}
+
+func (w *Watchdog) uninstall(ctx context.Context) error {
+	removed := false
+	for _, file := range []string{w.wantsPath(), w.unitPath(), w.binaryPath(), w.heartbeatFile()} {
+		changed, err := w.tree.Remove(file)
+		removed = removed || changed
+
+		if err != nil {
+			return err
+		}
+	}
+
+	if !removed {
+		return nil
+	}
+
+	return w.systemd().DaemonReload(ctx)
+}
+
+type watchdogSettings struct {
+	Early bool `flag:"early" usage:"only restore the files of an aborted update, and exit"`
+}
+
+// Host returns the root to manage.
+func (*watchdogSettings) Host() (root, execMode string) { return "/", command.Direct }
+
+// Command returns the command that keel-rollback.service runs.
+func Command() plugin.Command {
+	return plugin.Command{
+		Name:    "rollback-watchdog",
+		Hidden:  true,
+		Args:    "NODECONFIG",
+		Summary: "undo an update that the node agent does not confirm",
+		Long: `Undo an update that the node agent does not confirm in time. The agent runs this
+command as keel-rollback.service during each update of a NodeConfig with spec.rollout.
+It removes that unit when it is done. You do not need to run it yourself.`,
+		Example:  "  keel rollback-watchdog kubelet",
+		Settings: func() any { return &watchdogSettings{} },
+		Run:      runWatchdog,
+	}
+}
+
+func runWatchdog(ctx context.Context, env plugin.Env, settings any) error {
+	if len(env.Args) != 1 || !fs.ValidPath(env.Args[0]) || strings.Contains(env.Args[0], "/") {
+		return &report.ExitError{Code: report.ExitUsage, Err: errors.New("specify the name of one NodeConfig")}
+	}
+
+	if err := env.RequireRoot("root"); err != nil {
+		return err
+	}
+
+	tree, err := host.OpenTree(env.Root)
+	if err != nil {
+		return err
+	}
+	defer tree.Close() //nolint:errcheck // all writes are synced
+
+	w := Open(tree, env, env.Args[0])
+
+	err = w.watch(ctx, settings.(*watchdogSettings).Early, env.Log)
+	if ctx.Err() == nil {
+		return err
+	}
+
+	return nil
+}
+
+// watch supervises the update until it is committed or rolled back.
+func (w *Watchdog) watch(ctx context.Context, early bool, log *slog.Logger) error {
+	unit, err := w.tree.Read(w.unitPath(), maxFileSize)
+	if err != nil || !strings.Contains(string(unit), " "+w.name+"\n") {
+		log.Info("no update is in progress", "target", w.name)
+		return nil
+	}
+
+	if err := w.CheckFormat(); err != nil {
+		return err
+	}
+
+	return wait.Poll{Interval: PollInterval}.Until(ctx, func() (done bool, err error) {
+		phase, err := w.Check(ctx)
+		switch {
+		case err != nil:
+			return false, err
+		case phase == Aborted:
+			log.Warn("rolling back", "target", w.name, "cause", w.cause())
+			return early, w.revert(ctx, early)
+		case early, phase == Pending:
+			return early, nil
+		case phase == Reverted:
+			log.Info("rollback finished", "target", w.name, "problems", w.Result().Problems)
+		default:
+			w.release(ctx)
+		}
+
+		return true, w.uninstall(ctx)
+	})
+}

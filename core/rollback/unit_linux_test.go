@@ -1,0 +1,103 @@
+package rollback
+
+import (
+	"context"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/test/contract"
+)
+
+func TestBegin_needsARunningWatchdog(t *testing.T) {
+	for name, tt := range map[string]struct {
+		unit    contract.SystemdUnit
+		noexec  bool
+		wantErr bool
+	}{
+		"it runs":  {},
+		"it fails": {unit: contract.SystemdUnit{Fails: 1}, wantErr: true},
+		"it exits": {unit: contract.SystemdUnit{Type: "oneshot"}, wantErr: true},
+		"noexec":   {noexec: true, wantErr: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t)
+			f.systemd.Add(t, Unit, tt.unit)
+			f.write("/etc/systemd/system/other.service", "")
+			f.change("/etc/a", "of the previous update")
+			f.write(f.tx.path(rebootDone), "")
+
+			f.tx.run = command.RunnerFunc(func(ctx context.Context, c command.Cmd) ([]byte, error) {
+				if tt.noexec && c.Argv[0] == f.tx.binaryPath() {
+					return nil, fs.ErrPermission
+				}
+
+				return f.Run(ctx, c)
+			})
+
+			err := f.tx.Begin(t.Context(), Update{Deadline: time.Hour, UnhealthyTimeout: time.Hour})
+			if (err != nil) != tt.wantErr {
+				t.Fatalf("got %v", err)
+			}
+			if err != nil {
+				return
+			}
+
+			f.expectPhase(Pending)
+			f.change("/etc/b", "new")
+
+			if _, err := f.tx.tree.Stat(f.tx.wantsPath()); err != nil {
+				t.Errorf("the watchdog would not start at boot: %v", err)
+			}
+			if problems := f.rollBack(); problems != "" {
+				t.Error(problems)
+			}
+
+			f.expectFile("/etc/a", "of the previous update")
+		})
+	}
+}
+
+func TestWatch_restoresOnlyFilesEarlyInABoot(t *testing.T) {
+	f := newFixture(t)
+	f.begin(Update{})
+	f.change("/etc/a", "new")
+	f.record(host.UndoRecord{Command: []string{"undo"}})
+	f.boot()
+
+	must(t, f.tx.watch(t.Context(), true, slog.New(slog.DiscardHandler)))
+	f.expectFile("/etc/a", "old")
+	f.expectPhase(Aborted)
+
+	if len(f.ran) > 0 {
+		t.Errorf("ran %q before the system was up", f.ran)
+	}
+
+	must(t, f.tx.watch(t.Context(), false, slog.New(slog.DiscardHandler)))
+	f.expectPhase(Reverted)
+	f.expectFile(f.tx.unitPath(), "")
+}
+
+func TestWatch_leavesTheWatchdogOfAnotherUpdate(t *testing.T) {
+	f := newFixture(t)
+	f.begin(Update{})
+
+	must(t, Open(f.tx.tree, plugin.Env{Run: f}, "other").watch(t.Context(), false, slog.New(slog.DiscardHandler)))
+	f.expectPhase(Pending)
+}
+
+func TestRunWatchdog_takesOnlyAName(t *testing.T) {
+	for _, args := range [][]string{nil, {".."}, {"a/b"}, {"a", "b"}} {
+		err := runWatchdog(t.Context(), plugin.Env{Args: args, Root: t.TempDir()}, &watchdogSettings{})
+
+		if !strings.Contains(fmt.Sprint(err), "specify the name") {
+			t.Errorf("%q: got %v", args, err)
+		}
+	}
+}

@@ -1,0 +1,249 @@
+package transaction
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"io/fs"
+
+	"github.com/tlspu/keel/core/accounts/access"
+	"github.com/tlspu/keel/core/accounts/tools"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/plugin"
+)
+
+// maxPolicyFile limits a file that decides who can log in, in bytes.
+const maxPolicyFile = 16 << 20
+
+// A guard keeps one administrator able to log in after every single change, so that it does not matter when Keel
+// is killed. It looks three times: at the plan, at each change before it is made, and at the host afterwards.
+type guard struct {
+	env  plugin.Env
+	tree *host.Tree
+
+	// planned has the effects of the plans of a dry run.
+	planned *host.Draft
+	// consulted knows which files decide who can log in. It is nil if that may have changed.
+	consulted *host.Draft
+	// before is set from the first change that may concern access until the review.
+	before *baseline
+}
+
+func newGuard(env plugin.Env, tree *host.Tree) *guard {
+	return &guard{env: env, tree: tree, planned: host.NewDraft(&tree.View)}
+}
+
+func (g *guard) forget() { g.consulted = nil }
+
+// read returns who can log in with the files of a draft. If that is unknown, there is nobody to protect: the
+// change may be the repair.
+func (g *guard) read(files *host.Draft) access.Host {
+	g.consulted = files.Clone()
+
+	h, err := access.Read(access.Source{Files: g.consulted, Now: g.env.Now()})
+	if err != nil {
+		return access.Host{}
+	}
+
+	return h
+}
+
+// concerns reports whether a path without symlinks has a say in who can log in.
+func (g *guard) concerns(files *host.Draft, path string) bool {
+	if g.consulted == nil {
+		g.read(files)
+	}
+
+	return g.consulted.DependsOn(path)
+}
+
+// try makes one change in a draft, and returns an error if that locks the administrators out.
+func (g *guard) try(files *host.Draft, stage func() error) error {
+	before := g.read(files)
+	defer g.forget()
+
+	if err := stage(); err != nil {
+		return nil //nolint:nilerr // the files are unreadable, so before has nobody
+	}
+
+	return before.CheckFiles(files)
+}
+
+// foresee checks the known effects of a plan. Those of a dry run count for the later plans.
+func (g *guard) foresee(ctx context.Context, steps []drift.Step, dryRun bool) error {
+	files := g.planned
+	if !dryRun {
+		files = host.NewDraft(&g.tree.View)
+	}
+
+	var commands [][]string
+	var intact *host.Draft // before the first effect on access
+
+	defer func() {
+		if intact != nil {
+			g.forget() // it has read a draft
+		}
+	}()
+
+	for _, e := range drift.EffectsOf(ctx, steps) {
+		commands = append(commands, e.Command)
+
+		stage, concernsAccess := g.staging(files, e)
+		if !concernsAccess {
+			_ = stage() // cannot fail for a file
+			continue
+		}
+
+		if intact == nil {
+			intact = files.Clone()
+		}
+
+		if err := g.try(files, stage); err != nil {
+			g.planned = intact
+			return err
+		}
+	}
+
+	if !concernServers(commands) || len(g.read(files).Administrators()) == 0 {
+		return nil
+	}
+
+	defer g.forget()
+
+	now := readServers(ctx, g.env, g.tree)
+
+	return now.checkBecoming(now.after(commands), false)
+}
+
+// staging returns the function that adds an effect to a draft.
+func (g *guard) staging(files *host.Draft, e drift.Effect) (stage func() error, concernsAccess bool) {
+	if account, _ := tools.Predict(files, e.Command); account != nil {
+		return func() error { return tools.AccountOf(account).Stage(files, account.After) }, true
+	}
+
+	switch e.Package {
+	case "sudo":
+		e.Path = access.SudoProgram
+	case "openssh", "openssh-server", "openssh-client": // Debian's server depends on the client
+		e.Path = access.SSHDProgram
+	}
+
+	if e.Path == "" {
+		return func() error { return nil }, false
+	}
+
+	last := host.Replace
+	if e.Follow {
+		last = host.Follow
+	}
+
+	path := files.Resolve(e.Path, last)
+	stage = func() error {
+		files.Stage(path, stateAfter(files, path, e), contentAfter(files, path, e))
+		return nil
+	}
+
+	return stage, g.concerns(files, path)
+}
+
+// contentAfter returns the content of a file after an effect, with the edits of earlier ones.
+func contentAfter(files *host.Draft, path string, e drift.Effect) []byte {
+	if e.Base == nil {
+		return e.Content
+	}
+
+	current, err := files.Read(path, maxPolicyFile)
+	if err != nil || bytes.Equal(current, e.Base) {
+		return e.Content
+	}
+
+	return []byte(host.RevertEdit(string(e.Content), string(e.Base), string(current))) // the reverse of its reverse
+}
+
+// stateAfter returns the state of a path after an effect.
+func stateAfter(files *host.Draft, path string, e drift.Effect) host.Fingerprint {
+	state := host.Fingerprint{Mode: 0o644}
+
+	switch info, err := files.Stat(path); {
+	case e.Absent:
+		return host.Fingerprint{Absent: true}
+	case e.Link != "":
+		return host.Fingerprint{Mode: fs.ModeSymlink, Link: []byte(e.Link)}
+	case err == nil:
+		state = host.Fingerprint{Mode: info.Mode(), UID: info.UID, GID: info.GID}
+	case e.Content == nil:
+		return host.Fingerprint{Absent: true}
+	}
+
+	if e.Mode != nil {
+		state.Mode = state.Mode.Type() | *e.Mode
+	}
+
+	if e.UID != nil {
+		state.UID = *e.UID
+	}
+
+	return state
+}
+
+// check is called before each change.
+func (g *guard) check(ctx context.Context, c host.Change) error {
+	files := host.NewDraft(&g.tree.View)
+	if c.File != nil && !g.concerns(files, c.Path()) && !isServerUnitFile(c.Path()) {
+		return nil
+	}
+
+	g.remember(ctx)
+	defer g.forget()
+
+	switch {
+	case c.Account != nil && c.Account.Predicted:
+		return g.try(files, func() error { return tools.AccountOf(c.Account).Stage(files, c.Account.After) })
+	case c.After != nil:
+		return g.try(files, func() error { return stageChange(files, c) })
+	default:
+		return nil // the review will tell
+	}
+}
+
+func stageChange(files *host.Draft, c host.Change) error {
+	content, err := readAtMost(c.New, maxPolicyFile)
+	files.Stage(c.Path(), *c.After, content)
+
+	return err
+}
+
+// readAtMost returns the beginning of r, or nil if r is nil.
+func readAtMost(r io.ReadSeeker, limit int64) ([]byte, error) {
+	if r == nil {
+		return nil, nil
+	}
+
+	if _, err := r.Seek(0, io.SeekStart); err != nil {
+		return nil, err
+	}
+
+	return io.ReadAll(io.LimitReader(r, limit))
+}
+
+// remember takes the baseline for the next review, unless there is one.
+func (g *guard) remember(ctx context.Context) {
+	if g.before == nil {
+		who := g.read(host.NewDraft(&g.tree.View))
+		g.before = newBaseline(ctx, g.env, g.tree, who, g.consulted)
+	}
+}
+
+// review returns the baseline, which may be nil, and an error if the administrators have lost access since.
+func (g *guard) review(ctx context.Context, sensitive bool) (before *baseline, err error) {
+	before = g.before
+	if before == nil {
+		return nil, nil
+	}
+
+	g.before = nil
+	g.forget()
+
+	return before, before.check(ctx, sensitive)
+}

@@ -1,0 +1,42 @@
+package transaction
+
+import (
+	"cmp"
+	"errors"
+	"time"
+
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/report"
+)
+
+// Settings are the flags of the commands that change a host.
+type Settings struct {
+	AllowLockout  bool   `flag:"allow-lockout" usage:"make a change even if no administrator could log in afterwards"`
+	ConfirmWithin string `flag:"confirm-within" usage:"revert the changes to this host unless keel confirm runs within this time; such as 5m"`
+	SkipRollout   bool   `flag:"skip-rollout" usage:"ignore spec.rollout, with its health checks and its rollback; for the first boot"`
+}
+
+// Options returns the options for a command on a host. The error has the exit code for wrong usage.
+func (s Settings) Options(files *host.View, command string, dryRun bool) (o Options, err error) {
+	within, err := time.ParseDuration(cmp.Or(s.ConfirmWithin, "0"))
+
+	switch {
+	case err == nil && within == 0:
+	case within < time.Second:
+		err = errors.New("--confirm-within must be 0, or at least 1s, such as 5m")
+	case !Booted(files):
+		err = errors.New("--confirm-within requires a running host with systemd")
+	}
+
+	if err != nil {
+		return o, &report.ExitError{Code: report.ExitUsage, Err: err}
+	}
+
+	return Options{
+		Command:       command,
+		DryRun:        dryRun,
+		AllowLockout:  s.AllowLockout || within > 0, // the watchdog is the way back
+		ConfirmWithin: within,
+		SkipRollout:   s.SkipRollout,
+	}, nil
+}

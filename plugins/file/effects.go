@@ -1,0 +1,74 @@
+package file
+
+import (
+	"context"
+
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/host"
+)
+
+// effect returns what the declared attributes do to a path.
+func (d desired) effect(files *host.View) drift.Effect {
+	uid, _ := d.owner.id(files) // the owner may not exist yet
+	return drift.Effect{Path: d.path, Follow: d.last() == host.Follow, Absent: d.absent, Mode: d.mode, UID: uid}
+}
+
+// Preview implements handler.Previewer, with the effect.
+func (Link) Preview(_ context.Context, req handler.Request) (handler.Preview, error) {
+	want, err := readLink(&params{req.Values()})
+	if err != nil {
+		return handler.Preview{}, err
+	}
+
+	return handler.Preview{Effects: []drift.Effect{{Path: want.path, Link: want.target}}}, nil
+}
+
+// Preview implements handler.Previewer, with the effects.
+func (d Directory) Preview(ctx context.Context, req handler.Request) (p handler.Preview, err error) {
+	want, purge, err := readDirectory(&params{req.Values()})
+	if err != nil {
+		return p, err
+	}
+
+	p.Effects = append(p.Effects, want.effect(req.Files))
+
+	if purge {
+		strays, _ := d.unmanaged(ctx, req, want.path) // Observe reports the error
+		for _, stray := range strays {
+			p.Effects = append(p.Effects, drift.Effect{Path: stray.path, Absent: true})
+		}
+	}
+
+	return p, nil
+}
+
+// Preview implements handler.Previewer, with the effects.
+func (Permissions) Preview(ctx context.Context, req handler.Request) (p handler.Preview, err error) {
+	want, err := readPermissions(&params{req.Values()})
+	if err != nil {
+		return p, err
+	}
+
+	found, _ := want.survey(ctx, req.Files) // Observe reports the error
+	for _, c := range found.corrections {
+		p.Effects = append(p.Effects, drift.Effect{Path: c.path, Mode: c.attr.Mode, UID: c.attr.UID})
+	}
+
+	return p, nil
+}
+
+// effects returns the edit of the file, if there is one. A missing file is empty.
+func (p filePart) effects(files *host.View) []drift.Effect {
+	edit, err := p.load(files)
+	if err != nil || edit.same {
+		return nil
+	}
+
+	return []drift.Effect{{
+		Path:    p.path,
+		Follow:  true,
+		Base:    append([]byte{}, edit.content...),
+		Content: append([]byte{}, edit.next...),
+	}}
+}
