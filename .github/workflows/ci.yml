@@ -16,7 +16,7 @@ jobs:
       fail-fast: false
       matrix:
         # The empty name, then every suite of test/suites.txt, and that of test/slow.txt.
-        suite: ["", appliance, cluster, e2e, jails, kubetest, machine, manifests, observability, release, rollback, slow]
+        suite: ["", appliance, cluster, e2e, hosts, jails, kubetest, machine, manifests, observability, release, rollback, slow]
     runs-on: ubuntu-latest
     timeout-minutes: 120
     steps:

@@ -67,6 +67,14 @@ func (o *Observer) Key() string {
 	return strings.TrimSpace(string(ssh.MarshalAuthorizedKey(o.signer.PublicKey()))) + " observer"
 }
 
+// With returns the same observer with another key.
+func (o *Observer) With(key ssh.Signer) *Observer {
+	with := *o
+	with.signer = key
+
+	return &with
+}
+
 // Dial opens a new TCP connection to a port of the host.
 func (o *Observer) Dial(ctx context.Context, port int) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
