@@ -19,6 +19,8 @@ services:
       test: [CMD, psql, "host=127.0.0.1 password=${DB_PASSWORD}", -c, select]
       interval: 2s
       timeout: 5s
+      start_period: 2m
+      start_interval: 1s
 
   migrate:
     <<: *client
