@@ -30,6 +30,9 @@ func TestRehearsal_checksTheFinalState(t *testing.T) {
 
 	before := b.manager.Status()
 
+	heir := publishing("c")
+	heir.Spec.Network.Address = before[1].Address + "/29"
+
 	type jails = []*apijail.Jail
 
 	for _, tt := range []struct {
@@ -38,6 +41,7 @@ func TestRehearsal_checksTheFinalState(t *testing.T) {
 	}{
 		{jailapi.Set{Jails: jails{publishing("a", 82), publishing("b", 81)}}, "<nil>"},
 		{jailapi.Set{Jails: jails{publishing("c", 82)}, Leaving: []string{"jail/b"}}, "<nil>"},
+		{jailapi.Set{Jails: jails{heir}, Leaving: []string{"jail/b"}}, "<nil>"},
 		{jailapi.Set{Jails: jails{publishing("c", 82)}}, "jail b already publishes"},
 		{jailapi.Set{Jails: jails{publishing("a", 82), publishing("b", 82)}}, "jail a already publishes"},
 		{jailapi.Set{Jails: jails{publishing("c", 83), publishing("d", 83)}}, "jail c already publishes"},
@@ -113,4 +117,31 @@ func TestStart_runsOnlyTheSuccessorOfAStoppedJail(t *testing.T) {
 		settle()
 		b.running("web", start)
 	}
+}
+
+func TestStart_noticesThatAJobHasJustExited(t *testing.T) {
+	job := publishing("job")
+	job.Metadata.Labels = map[string]string{apijail.ApplicationLabel: "shop"}
+	job.Spec.RestartPolicy = apijail.Never
+
+	b := newFixture(t)
+	b.do(b.manager.Record(b.Context(), job))
+	b.pass(0)
+	b.do(b.machine.MarkExited(b.Context(), "keel-job", 1))
+
+	b.do(b.manager.RecordWith(b.Context(), job, jail.ApplyOptions{Start: true}))
+	b.settle()
+	b.running("job", true)
+}
+
+func TestRecreateOnChange_asksNoRegistryForATagOfTheHost(t *testing.T) {
+	b := openState(t, t.TempDir())
+
+	j := publishing("db")
+	j.Spec.Image = b.pullImage() // whose registry is gone afterwards
+	b.do(b.manager.Record(b.Context(), j))
+
+	changed := *j
+	changed.Spec.Args = []string{"-v"}
+	b.do(b.manager.Record(b.Context(), &changed))
 }

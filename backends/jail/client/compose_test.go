@@ -1,9 +1,12 @@
 package client_test
 
 import (
+	"crypto/x509"
+	"encoding/pem"
 	"fmt"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"reflect"
 	"slices"
@@ -142,9 +145,27 @@ func TestCompose_changesOnlyWhatItMay(t *testing.T) {
 	}
 }
 
+// suppliedTLS returns a certificate for example.com with its key, in YAML.
+func suppliedTLS(t *testing.T) string {
+	server := httptest.NewTLSServer(nil)
+	defer server.Close()
+
+	key, err := x509.MarshalPKCS8PrivateKey(server.TLS.Certificates[0].PrivateKey)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	return fmt.Sprintf("{certificate: %q, key: %q}",
+		pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}),
+		pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}))
+}
+
 func TestComposeConvert_keepsSecrets(t *testing.T) {
+	file := shop + "  site: {image: app, x-keel: {ingress: {host: example.com, port: 80, tls: " + suppliedTLS(t) + "}}}"
+
 	for line, want := range map[string]bool{"convert": false, "convert Secrets": true} {
-		if out, err := runCompose(t, nil, shop, line); err != nil || strings.Contains(out, "hunter2") != want {
+		out, err := runCompose(t, nil, file, line)
+		if err != nil || strings.Contains(out, "hunter2") != want || strings.Contains(out, "PRIVATE KEY") != want {
 			t.Errorf("%s: %v\n%s", line, err, out)
 		}
 	}

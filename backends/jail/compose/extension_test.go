@@ -49,13 +49,17 @@ func TestExtension_ofTheGuide(t *testing.T) {
 func TestExtension_refusesWhatWouldProtectNothing(t *testing.T) {
 	const trial = "healthcheck: {test: a}, volumes: [data:/a], x-keel: {updateTrial: {}}"
 
+	const twice = "x-keel: {binds: [{source: a, backup: {secret: a, every: 1h}}, {source: a, backup: {secret: b, every: 1h}}]}"
+
 	for keys, want := range map[string]string{
 		"x-keel: {backup: {}}":                                        "services.web.x-keel.backup",
 		"volumes: [./a:/a], x-keel: {binds: [{source: ./b}]}":         "does not mount",
 		"volumes: [{type: volume, target: /a, x-keel: {backup: {}}}]": "cannot have x-keel",
-		"scale: 2, " + trial:                                          "other jails mount too",
+		"volumes: [./a:/a], x-keel: {binds: [{source: ./a}]}":         "a cluster protects no directory",
+		twice:                "has another backup",
+		"scale: 2, " + trial: "other jails mount too",
 	} {
-		if _, err := convert(t, oneService(keys), false); !strings.Contains(fmt.Sprint(err), want) {
+		if _, err := convert(t, oneService(keys), true); !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("%s: got %v, want %s", keys, err, want)
 		}
 	}

@@ -78,6 +78,20 @@ func TestFiles_stayInsideTheProject(t *testing.T) {
 	}
 }
 
+// An included project has variables of its own, so its paths could lead elsewhere than they seem to.
+func TestFiles_ofANestedIncludeHaveNoVariables(t *testing.T) {
+	project, _, err := Load(t.Context(), Source{Directory: writeProject(t, "shop", map[string]string{
+		"compose.yaml": "include: [outer.yaml]",
+		"outer.yaml":   "include: ['${INNER:-inner.yaml}']",
+		"inner.yaml":   "services: {web: {image: app}}",
+	})})
+	must(t, err)
+
+	if err := CheckFiles(project, nil); !strings.Contains(fmt.Sprint(err), "cannot have variables") {
+		t.Errorf("got %v", err)
+	}
+}
+
 func TestConvert_copiesNoLinkedFileFromOutside(t *testing.T) {
 	outside := writeProject(t, "other", map[string]string{"file": "private"})
 
