@@ -72,11 +72,11 @@ func (r *Rehearsal) request(ctx context.Context, j *apijail.Jail) (request, erro
 	return req, err
 }
 
-// Admit returns why the next jail of the set would be refused, and a comparison if the set asks for one.
-func (r *Rehearsal) Admit(ctx context.Context, j *apijail.Jail) (c jailapi.Comparison, err error) {
+// Admit returns why the next jail of the set would be refused, and in the Verdict how it differs.
+func (r *Rehearsal) Admit(ctx context.Context, j *apijail.Jail) (v jailapi.Verdict, err error) {
 	req, err := r.request(ctx, j)
 	if err != nil {
-		return c, err
+		return v, err
 	}
 
 	name := j.Metadata.Name
@@ -85,27 +85,32 @@ func (r *Rehearsal) Admit(ctx context.Context, j *apijail.Jail) (c jailapi.Compa
 	// An unchanged jail is admitted without a check, but an earlier one may have been given its port.
 	for _, other := range planned.records() {
 		if err := checkPublished(j, other.Spec); err != nil {
-			return c, err
+			return v, err
 		}
 	}
 
-	if actual, exists := r.actual.get(name); exists {
+	actual, exists := r.actual.get(name)
+	if exists {
 		planned.put(name, &actual)
 	}
 
 	if r.set.Compare {
-		c, err = r.admission.compare(ctx, r.host, req)
+		v.Comparison, err = r.admission.compare(ctx, r.host, req)
 		if err != nil {
-			return c, err
+			return v, err
 		}
 	}
 
-	return c, r.admission.admit(ctx, r.host, req, func(record Record) error {
+	err = r.admission.admit(ctx, r.host, req, func(record Record) error {
+		v.Unchanged = sameJSON(actual.record, record)
+
 		givesUp := func(port apijail.Port) bool { return !slices.Contains(j.Spec.Ports, port) }
 		planned.put(name, &entry{record: withoutPorts(record, givesUp)})
 
 		return nil
 	})
+
+	return v, err
 }
 
 // takePorts makes the jails with the given IDs stop publishing the ports that j needs. They may be waiting for j

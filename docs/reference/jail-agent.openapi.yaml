@@ -1152,6 +1152,9 @@ components:
                 refusal:
                     description: Refusal is the error with which it would be refused, or empty. Reason is the status of that response.
                     type: string
+                unchanged:
+                    description: Unchanged is set by an agent whose record of the jail would stay as it is.
+                    type: boolean
             required:
                 - id
             type: object

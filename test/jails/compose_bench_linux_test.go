@@ -42,6 +42,8 @@ func BenchmarkComposeUp(b *testing.B) {
 		b.ReportMetric(median(keel[step]), step+"-keel-ms")
 		b.ReportMetric(median(docker[step]), step+"-docker-ms")
 
+		b.Logf("%s: Keel %.0f ms, Docker %.0f ms", step, keel[step], docker[step])
+
 		if median(keel[step]) >= median(docker[step]) {
 			b.Errorf("%s: Keel takes %.0f ms, and Docker %.0f ms", step, median(keel[step]), median(docker[step]))
 		}

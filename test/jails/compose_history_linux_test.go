@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -225,9 +226,9 @@ func (h *composeHistory) onBoth(script string) bool {
 }
 
 func (h *composeHistory) compose(arguments string) {
-	// Docker abandons an image's VOLUME with its container, and Keel does not. So the sites count anew.
-	if strings.Contains(arguments, "down") || strings.Contains(arguments, "--remove-orphans") {
-		arguments += "; printf x >>flags/epoch"
+	// Docker abandons an image's VOLUME in these commands, and Keel does not. So the sites count anew.
+	if regexp.MustCompile(`^down|^run|--remove-orphans`).MatchString(arguments) {
+		h.onBoth("printf x >>flags/epoch")
 	}
 
 	if !h.onBoth("compose " + arguments) {

@@ -40,14 +40,12 @@ func (h setHandlers) check(w http.ResponseWriter, r *http.Request) error {
 	verdicts := []jailapi.Verdict{}
 
 	for _, j := range set.Jails {
-		comparison, err := rehearsal.Admit(r.Context(), j)
+		verdict, err := rehearsal.Admit(r.Context(), j)
+		verdict.ID = application.Of(j).ID()
+		verdict.Refusal = report.OneLine(err)
+		verdict.Reason = reasonOf(err)
 
-		verdicts = append(verdicts, jailapi.Verdict{
-			ID:         application.Of(j).ID(),
-			Refusal:    report.OneLine(err),
-			Reason:     reasonOf(err),
-			Comparison: comparison,
-		})
+		verdicts = append(verdicts, verdict)
 	}
 
 	// A check that ran out of time has skipped its queries of the host.

@@ -32,8 +32,9 @@ type deployment struct {
 	isCompose bool     // what has exited runs again, and a service may crash while the others start
 	quietPull bool
 
-	blocked application.Objects // by a dependency that has failed
-	failed  application.Objects
+	verdicts verdicts
+	blocked  application.Objects // by a dependency that has failed
+	failed   application.Objects
 }
 
 // applyAll is the Apply of all kinds.
@@ -148,6 +149,8 @@ func (d *deployment) run(ctx context.Context) bool {
 		d.refuse(verdicts)
 		return false
 	}
+
+	d.verdicts = verdicts
 
 	if !d.storeAndWait(ctx) {
 		return false
@@ -316,8 +319,23 @@ func (d *deployment) storeService(ctx context.Context, o application.Object) sto
 	return services().store(ctx, d.env, s, o)
 }
 
+// putJail sends nothing for an unchanged service that runs, unless the command waits for proof. The agent would only
+// observe it, as it does every few seconds anyway, and restart it if necessary.
+func (d *deployment) putJail(ctx context.Context, o application.Object) (jailapi.Applied, error) {
+	old, exists := d.plan.Existing(o)
+
+	isUnchanged := d.verdicts[o.ID()].unchanged && !slices.Contains(d.newRoots, o.ID())
+	staysUp := exists && old.Jails[0].Running && old.Jails[0].LastError == "" && o.Spec.Restart() == apijail.Always
+
+	if isUnchanged && staysUp && d.isCompose && !d.server.Wait {
+		return jailapi.Applied{JailStatus: old.Jails[0]}, nil
+	}
+
+	return fetch[jailapi.Applied](ctx, d.server.withQuery(d.queryOf(o)), jailapi.PutJail, o.Name, o.Document)
+}
+
 func (d *deployment) storeJail(ctx context.Context, o application.Object) storedObject {
-	applied, err := fetch[jailapi.Applied](ctx, d.server.withQuery(d.queryOf(o)), jailapi.PutJail, o.Name, o.Document)
+	applied, err := d.putJail(ctx, o)
 	result := drift.Result{Target: o.ID(), Changed: applied.Changed, Steps: outcomes(applied.Steps), Err: err}
 
 	s := *d.server

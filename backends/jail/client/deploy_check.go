@@ -21,6 +21,7 @@ type verdict struct {
 	refusal      error
 	comparison   jailapi.Comparison
 	imageVolumes []string
+	unchanged    bool
 }
 
 // verdicts has them by ID.
@@ -110,7 +111,7 @@ func (d *deployment) check(ctx context.Context) verdicts {
 	all := d.allRefused(errors.New("the server has not checked it: run the same version of keel as the server"))
 
 	for _, answer := range answers {
-		v := verdict{comparison: answer.Comparison, imageVolumes: answer.ImageVolumes}
+		v := verdict{comparison: answer.Comparison, imageVolumes: answer.ImageVolumes, unchanged: answer.Unchanged}
 		if answer.Refusal != "" {
 			v.refusal = exitErrorOf(answer.Reason, answer.Refusal)
 		}

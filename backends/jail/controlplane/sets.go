@@ -1,9 +1,11 @@
 package controlplane
 
 import (
+	"context"
 	"io"
 	"net/http"
 	"slices"
+	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
@@ -11,6 +13,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/application"
 	"github.com/tlspu/keel/backends/jail/controlplane/cluster"
 	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/wait"
 )
 
 func (s *server) checkSet(r *request) (any, error) {
@@ -102,7 +105,19 @@ func (s *setCheck) add(object application.Object, check documentCheck) {
 }
 
 func lockApplication(r *request) (any, error) {
-	return nil, r.applications.Serve(r.ctx, r.w, r.Request)
+	held, release := context.WithCancel(r.ctx)
+	defer release()
+
+	// The lock must not outlast the operator's certificate.
+	go func() {
+		for wait.Sleep(held, time.Second) == nil {
+			if r.cluster.Identities().Authenticate(r.peer) != nil {
+				release()
+			}
+		}
+	}()
+
+	return nil, r.applications.Serve(held, r.w, r.Request)
 }
 
 func scaleService(r *request) (any, error) {

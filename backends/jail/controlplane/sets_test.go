@@ -1,8 +1,11 @@
 package controlplane
 
 import (
+	"context"
+	"io"
 	"strings"
 	"testing"
+	"time"
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
@@ -41,5 +44,24 @@ func TestCheckSet_judgesWithTheSecretsOfTheSet(t *testing.T) {
 
 	if stored := f.jails(); len(stored) > 0 {
 		t.Errorf("the check has stored %+v", stored)
+	}
+}
+
+func TestLockApplication_endsWhenItsHolderIsRevoked(t *testing.T) {
+	f := start(t)
+
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	defer cancel()
+
+	method, path := jailapi.Expand(jailapi.LockApplication, "shop")
+
+	held := must(f.client(f.enrol("operator", "eve")).Do(ctx, method, path, nil))
+	defer func() { _ = held.Body.Close() }()
+
+	f.expect(jailapi.LockApplication, "shop", nil, "another command")
+	f.expect(jailapi.Revoke, "eve", nil, "<nil>")
+
+	if _, err := io.ReadAll(held.Body); err != nil {
+		t.Error(err)
 	}
 }
