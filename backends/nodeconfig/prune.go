@@ -11,6 +11,7 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/nodeconfig/claims"
 	"github.com/tlspu/keel/backends/nodeconfig/inventory"
+	"github.com/tlspu/keel/core/accounts"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
@@ -179,7 +180,7 @@ func (p pruner) mustPrecede(s drift.Step, e inventory.Entry) bool {
 	return slices.ContainsFunc(p.ledger.declared, func(o object) bool {
 		isApplied := o.Resource == "" || o.Resource == s.Writes[0][0] // the short form has no name
 		isAlike := o.Claim.In == e.Claim.In && (e.Claim.IsPart() || o.Claim.Kind == e.Claim.Kind)
-		needsPlace := e.PruneEarly && isAlike
+		needsPlace := e.PruneEarly && isAlike && !accounts.IsAccessFile(e.Claim.In) // the new key comes first
 
 		return isApplied && (needsPlace || slices.Contains(o.Watches, baseName(e.Resource)))
 	})

@@ -15,6 +15,9 @@ var (
 	grantingSetting = regexp.MustCompile(`(?i)^((AllowUsers|AllowGroups|TrustedUserCAKeys)\b` +
 		`|(PermitRootLogin|PasswordAuthentication|PermitEmptyPasswords)[\s=]+"?(yes|prohibit|without|forced))`)
 
+	// revokingSetting matches those that keep someone out by name.
+	revokingSetting = regexp.MustCompile(`(?i)^(DenyUsers|DenyGroups|RevokedKeys)\b`)
+
 	// sudoDirective matches the lines of sudoers(5) that only look like comments.
 	sudoDirective = regexp.MustCompile(`^#(include|\d)`)
 )
@@ -24,6 +27,7 @@ func IsAccessFile(file string) bool { return grantingFile.MatchString(file) }
 
 // Grants reports whether the next text of a file has a line that gives someone access or privileges, and
 // that the current one lacks. A public SSH key counts in any file, because sshd can be told to read any.
+// So does the loss of a line such as DenyUsers.
 func Grants(file, current, next string) bool {
 	present := map[string]bool{}
 	for line := range strings.Lines(current) {
@@ -34,6 +38,12 @@ func Grants(file, current, next string) bool {
 		line = strings.TrimSpace(line)
 
 		if !present[line] && lineGrants(file, line) {
+			return true
+		}
+	}
+
+	for line := range present {
+		if strings.Contains(file, "sshd_config") && revokingSetting.MatchString(line) && !strings.Contains(next, line) {
 			return true
 		}
 	}

@@ -86,7 +86,7 @@ func TestSSHDConfig_answersWhoMayLogIn(t *testing.T) {
 			"AllowUsers ops\nMatch User ops\nAllowUsers ann",
 			"AllowUsers ann\nMatch Address 10.*\nAllowUsers ops",
 			"Match Address 10.*\nDenyUsers ops",
-			"Match Group !web\nDenyUsers ops",
+			"Match Group *,!web\nDenyUsers ops",
 		},
 	}, {
 		question: "root may log in",
@@ -132,7 +132,7 @@ func TestSSHDConfig_answersWhoMayLogIn(t *testing.T) {
 	}, {
 		question: "the answer depends on the connection",
 		ask:      func(c config) bool { return c.DependsOnConnection("ops") },
-		yes:      []string{"Match Host a\nPermitTTY no", "Match User !ann\nPermitTTY no"},
+		yes:      []string{"Match Host a\nPermitTTY no", "Match User *,!ann Host a\nPermitTTY no"},
 		no:       []string{"Match User ops\nPermitTTY no", "Match User ann Host a\nPermitTTY no"},
 	}, {
 		question: "a command may supply keys",

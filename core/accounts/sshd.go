@@ -182,11 +182,6 @@ func (c SSHDConfig) Values(keyword string) (values []string) {
 func (s sshdSetting) applies(user string) (possibly, certainly bool) {
 	certainly = true
 
-	matches := func(pattern string) bool {
-		ok, _ := path.Match(pattern, user)
-		return ok
-	}
-
 	for i := 0; i < len(s.match); i++ {
 		criterion := strings.ToLower(s.match[i])
 		if criterion == "all" {
@@ -195,9 +190,9 @@ func (s sshdSetting) applies(user string) (possibly, certainly bool) {
 
 		i++ // to the argument of the criterion
 		switch {
-		case criterion != "user" || i == len(s.match) || strings.ContainsAny(s.match[i], "!["):
+		case criterion != "user" || i == len(s.match):
 			certainly = false
-		case !slices.ContainsFunc(strings.Split(s.match[i], ","), matches):
+		case !matchesList(s.match[i], user):
 			return false, false
 		}
 	}

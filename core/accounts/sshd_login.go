@@ -106,6 +106,24 @@ func matchesAny(pattern string, names ...string) bool {
 	})
 }
 
+// matchesList is matchesAny for a list of patterns, in which a negated one wins. See PATTERNS in ssh_config(5).
+func matchesList(list string, names ...string) (matches bool) {
+	for pattern := range strings.SplitSeq(list, ",") {
+		pattern, negated := strings.CutPrefix(pattern, "!")
+		if !matchesAny(pattern, names...) {
+			continue
+		}
+
+		if negated {
+			return false
+		}
+
+		matches = true
+	}
+
+	return matches
+}
+
 // CheckAccount returns an error if sshd rejects a user because of what shadow(5) says.
 func (c SSHDConfig) CheckAccount(user string, password Password, now time.Time) error {
 	switch {
@@ -146,7 +164,7 @@ func (c SSHDConfig) DependsOnConnection(user string) bool {
 }
 
 // ForGroups returns the configuration for a member of exactly these groups, in which the criteria
-// of Match Group are decided, unless they have a negation.
+// of Match Group are decided.
 func (c SSHDConfig) ForGroups(groups []string) SSHDConfig {
 	all := c.settings
 	c.settings = nil
@@ -162,7 +180,6 @@ func (c SSHDConfig) ForGroups(groups []string) SSHDConfig {
 
 // forGroups replaces the criteria that the groups meet with "all". It returns false if they fail one.
 func (s sshdSetting) forGroups(groups []string) (sshdSetting, bool) {
-	isMember := func(pattern string) bool { return matchesAny(pattern, groups...) }
 	s.match = slices.Clone(s.match)
 
 	for i := 0; i+1 < len(s.match); i++ {
@@ -172,10 +189,10 @@ func (s sshdSetting) forGroups(groups []string) (sshdSetting, bool) {
 		}
 
 		i++ // to the argument of the criterion
-		if criterion != "group" || strings.Contains(s.match[i], "!") {
+		if criterion != "group" {
 			continue
 		}
-		if !slices.ContainsFunc(strings.Split(s.match[i], ","), isMember) {
+		if !matchesList(s.match[i], groups...) {
 			return s, false
 		}
 

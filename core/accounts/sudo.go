@@ -22,11 +22,12 @@ type sudoRule struct {
 	who        []string
 	hosts      []string
 	noPassword bool
+	denies     bool
 }
 
 var (
 	sudoAlias     = regexp.MustCompile(`^((?:User|Host)_Alias)\s+(\w+)\s*=(.*)$`)
-	sudoAll       = regexp.MustCompile(`^([^\s=]+)\s+([^\s=]+)\s*=\s*(?:\(\s*(?:ALL|root)\b[^)]*\))?((?:\s*[A-Z_]+\s*:)*)\s*ALL\s*(?:[#,].*)?$`)
+	sudoAll       = regexp.MustCompile(`^([^\s=]+)\s+([^\s=]+)\s*=\s*(?:\(\s*(?:ALL|root)\b[^);]*\))?((?:\s*[A-Z_]+\s*:)*)\s*(!?)ALL\s*(?:#.*|,.+)?$`)
 	sudoInclude   = regexp.MustCompile(`^[@#]include(dir)?\s+"?([^"]+)"?$`)
 	sudoNoAuth    = regexp.MustCompile(`^Defaults\s+!authenticate\b`)
 	listSeparator = regexp.MustCompile(`\s*,\s*`)
@@ -118,6 +119,7 @@ func (s *Sudoers) parse(line string) {
 			who:        strings.Split(rule[1], ","),
 			hosts:      strings.Split(rule[2], ","),
 			noPassword: strings.Contains(rule[3], "NOPASSWD"),
+			denies:     rule[4] == "!",
 		})
 	case sudoNoAuth.MatchString(line):
 		s.authenticating = false
@@ -138,7 +140,7 @@ func (s Sudoers) Allows(user string, groups []string, hostname string) (allowed,
 
 	for _, rule := range slices.Backward(s.rules) { // the last match wins
 		if s.isFor(rule, user, groups) && s.lists(rule.hosts, "Host_Alias", isHost) {
-			return true, s.authenticating && !rule.noPassword
+			return !rule.denies, s.authenticating && !rule.noPassword
 		}
 	}
 
@@ -147,7 +149,7 @@ func (s Sudoers) Allows(user string, groups []string, hostname string) (allowed,
 
 // MayAllow is like Allows for any host, because a rule can also name one by its address or netgroup.
 func (s Sudoers) MayAllow(user string, groups []string) bool {
-	return slices.ContainsFunc(s.rules, func(rule sudoRule) bool { return s.isFor(rule, user, groups) })
+	return slices.ContainsFunc(s.rules, func(rule sudoRule) bool { return !rule.denies && s.isFor(rule, user, groups) })
 }
 
 func (s Sudoers) isFor(rule sudoRule, user string, groups []string) bool {

@@ -10,8 +10,8 @@ import (
 // PruneVariable is in the environment of the commands from Call.OnRollback when they prune.
 const PruneVariable = "KEEL_PRUNE"
 
-// ToRedo names a command that repeats the next change. Call it beside OnRollback. If the change is
-// pruned, and that is rolled back, the command runs once all files are in place again.
+// ToRedo names a command that repeats the next change. Call it before OnRollback. If the change is
+// pruned or undone, and that is taken back, the command runs once all files are in place again.
 func (c Call) ToRedo(argv ...string) {
 	if c.redo != nil {
 		c.redo(argv)

@@ -33,6 +33,11 @@ func (t *target) Record(ctx context.Context, c host.Change) error {
 	c.Subject = t.subject()
 	c.Secret = t.spec.Sensitive
 
+	if c.Command != nil {
+		c.Redo = t.redo
+		t.redo = nil
+	}
+
 	return t.host.undo.Record(ctx, c)
 }
 

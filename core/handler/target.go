@@ -104,6 +104,8 @@ type target struct {
 	// ensured: the next Observe follows a successful Ensure of a handler that cannot
 	// observe. It returns the declared side.
 	ensured bool
+	// redo is for the next record of a command.
+	redo []string
 }
 
 func (t *target) ID() string { return t.spec.ID }
@@ -235,7 +237,14 @@ func (t *target) call(ctx context.Context, tracking Tracking) Call {
 	}
 	if tracking != nil {
 		c.undo = append(c.undo, tracking)
-		c.redo = tracking.Redo
+	}
+
+	c.redo = func(argv []string) {
+		t.redo = argv
+
+		if tracking != nil {
+			tracking.Redo(argv)
+		}
 	}
 
 	c.Tree = t.host.tree.WithNotes(t.spec.Note).WithLabels(t.labels(ctx)).WithUndo(ctx, c.undo...)

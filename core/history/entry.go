@@ -23,6 +23,10 @@ type Entry struct {
 	Time    time.Time `json:"time"`
 	User    string    `json:"user"`
 	Command string    `json:"command"` // such as "keel apply"
+	// Agent is set for a pass of an agent, whose documents only happen to run together.
+	Agent bool `json:"agent,omitempty"`
+	// Records is the length of its log, once it has ended.
+	Records int `json:"records,omitempty"`
 	// Live is set if the host was running, and not an image.
 	Live bool `json:"live,omitempty"`
 	// Undoes is the number of the change that this one takes back, or 0.

@@ -3,6 +3,7 @@ package history
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"strings"
@@ -192,6 +193,12 @@ func TestClose_keepsOnlyTheLastValueOfASecret(t *testing.T) {
 	if copies() != "" {
 		t.Errorf("after the removal it has %q", copies())
 	}
+
+	f.Write(indexFile, "{")
+
+	if paths, _ := f.store.SecretPaths(); len(paths) != 1 {
+		t.Errorf("without the index, it hides %q", paths)
+	}
 }
 
 func TestSettle_ofAnUndoReopensItsChange(t *testing.T) {
@@ -244,6 +251,8 @@ func TestStore_storedFormat(t *testing.T) {
 		Time:    time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC),
 		User:    "ops",
 		Command: "keel apply",
+		Agent:   true,
+		Records: 4,
 		Live:    true,
 		Undoes:  1,
 		Retries: 3,
@@ -273,4 +282,15 @@ func TestStore_storedFormat(t *testing.T) {
 			},
 		}},
 	})
+}
+
+func TestRecords_noticesThatTheLastOnesAreMissing(t *testing.T) {
+	f := newFixture(t)
+	f.entry(change, func(r host.Recorder) error { return errors.Join(f.Put(r, "/a", ""), f.Put(r, "/b", "")) })
+
+	file := f.store.Log(1).RecordsPath()
+	f.Write(file, strings.SplitAfter(f.Read(file), "\n")[0])
+
+	_, err := f.store.Records(1)
+	f.ExpectError(err, "no records after number 1")
 }

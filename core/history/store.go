@@ -60,12 +60,17 @@ func (s *Store) Log(number int) *host.UndoLog {
 	return log
 }
 
-// Records returns the records of a change. Unlike its log, it fails if there are none.
+// Records returns the records of a change. Unlike its log, it fails if the last ones are missing.
 func (s *Store) Records(number int) ([]*host.UndoRecord, error) {
 	records, err := s.Log(number).Records()
-	if err == nil && len(records) == 0 {
-		err = fmt.Errorf("%s has no records", dirOf(number))
+
+	var e Entry
+	_ = format().Load(s.tree, dirOf(number)+entryFile, &e) // Load reports the error
+
+	if err == nil && len(records) < max(e.Records, 1) {
+		err = fmt.Errorf("%s has no records after number %d", dirOf(number), len(records))
 	}
+
 	if err != nil {
 		return records, fmt.Errorf("change %d is damaged: %w", number, err)
 	}
@@ -266,8 +271,8 @@ func (s *Store) Reopen(ctx context.Context, number int) (errs error) {
 		if changed {
 			log := s.Log(e.Number)
 			records, err := log.Records()
-			files := slices.DeleteFunc(records, func(r *host.UndoRecord) bool { return !r.Done || r.File == nil })
-			errs = errors.Join(errs, err, log.SetDone(ctx, false, files...))
+			redone := slices.DeleteFunc(records, func(r *host.UndoRecord) bool { return r.File == nil && r.Redo == nil })
+			errs = errors.Join(errs, err, log.SetDone(ctx, false, redone...))
 		}
 
 		return changed
@@ -300,6 +305,17 @@ func (s *Store) Latest() map[string]Version {
 // SecretPaths returns the paths whose content must not be shown.
 func (s *Store) SecretPaths() ([]string, error) {
 	i, err := s.loadIndex()
+
+	for e := range s.All() { // in case the index was lost
+		records, _ := s.Log(e.Number).Records() // as many as are readable
+
+		for _, r := range records {
+			if r.Secret && r.File != nil && !slices.Contains(i.Secrets, r.Path()) {
+				i.Secrets = append(i.Secrets, r.Path())
+			}
+		}
+	}
+
 	return i.Secrets, err
 }
 

@@ -14,8 +14,6 @@ import (
 // A Writer adds one entry to the history. The entry gets its number with the first record.
 type Writer struct {
 	Entry
-	// Independent is set if the documents only happen to run together, as in a pass of an agent.
-	Independent bool
 
 	store  *Store
 	log    *host.UndoLog
@@ -127,7 +125,7 @@ func (w *Writer) Close(ctx context.Context, documents ...*Document) error {
 // addFailures adds the documents that failed before they changed anything, if others have left the host half
 // changed. Their next attempt then continues this change.
 func (w *Writer) addFailures(documents []*Document, effects map[string][]*host.UndoRecord) {
-	if w.Independent || !slices.ContainsFunc(w.Documents, func(d *Document) bool { return d.Result.InEffect() }) {
+	if w.Agent || !slices.ContainsFunc(w.Documents, func(d *Document) bool { return d.Result.InEffect() }) {
 		return
 	}
 
@@ -142,6 +140,8 @@ func (w *Writer) addFailures(documents []*Document, effects map[string][]*host.U
 
 func (w *Writer) keep(ctx context.Context, records []*host.UndoRecord) error {
 	s := w.store
+	w.Entry.Records = len(records)
+
 	if err := s.save(ctx, &w.Entry); err != nil {
 		return err
 	}

@@ -31,6 +31,14 @@ func (t *Tree) Own() *Tree {
 	return &with
 }
 
+// Foreign is the opposite of Own.
+func (t *Tree) Foreign() *Tree {
+	with := *t
+	with.own = false
+
+	return &with
+}
+
 // notOwn refuses a name that is one of Keel's own directories or is in one, whatever
 // symlinks and mounts lead there. Hard links to Keel's files need no check: Put
 // replaces a file with several hard links instead of writing to it.

@@ -1,7 +1,6 @@
 package host
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -15,8 +14,8 @@ import (
 )
 
 // Restore returns the path of a file record to its recorded state, and may be repeated. It
-// keeps other programs' later edits to a shared file, and a new directory in which they have
-// put files. It never writes a backup that fails its checksum.
+// keeps a new directory in which other programs have put files.
+// It never writes a backup that fails its checksum.
 //
 // The recorders are told what it changes.
 func (l *UndoLog) Restore(ctx context.Context, r *UndoRecord, recorders ...Recorder) error {
@@ -52,12 +51,6 @@ func (l *UndoLog) restore(ctx context.Context, tree *Tree, r *UndoRecord) error 
 		content = backup
 	}
 
-	if state.Shared && r.Result != nil {
-		if merged, err := l.restoreShared(ctx, tree, r, content); merged || err != nil {
-			return err
-		}
-	}
-
 	switch {
 	case state.Absent:
 		if _, err := tree.remove(path); !errors.Is(err, errNotEmpty) {
@@ -79,31 +72,6 @@ func (l *UndoLog) restore(ctx context.Context, tree *Tree, r *UndoRecord) error 
 	}
 
 	return tree.restoreMetadata(state)
-}
-
-// restoreShared reverts only Keel's own edit if the file has changed since. Otherwise it
-// returns false, and has not read backup.
-func (l *UndoLog) restoreShared(ctx context.Context, tree *Tree, r *UndoRecord, backup io.Reader) (bool, error) {
-	path := string(r.File.Path)
-
-	written, err := l.TextAfter(r)
-	if err != nil {
-		return false, err
-	}
-
-	current, err := tree.Read(path, maxUndoText)
-	if IsMissing(err) || (err == nil && bytes.Equal(current, written)) {
-		return false, nil
-	}
-
-	before, backupErr := io.ReadAll(backup)
-	err = cmp.Or(err, backupErr)
-	if err == nil {
-		merged := RevertEdit(string(before), string(written), string(current))
-		_, err = tree.put(ctx, path, strings.NewReader(merged), Attr{Base: current})
-	}
-
-	return true, err
 }
 
 // RevertEdit applies the reverse of the edit from before to after to current, line by line.

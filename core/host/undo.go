@@ -17,6 +17,8 @@ type UndoRecord struct {
 	Account *AccountState `json:"account,omitempty"`
 	// Command reverts a change to the running system. It may run more than once.
 	Command []string `json:"command,omitempty"`
+	// Redo, if set, makes the change again once the files are back in place.
+	Redo []string `json:"redo,omitempty"`
 	// Deferred commands run after all other records are reverted, on a booted system.
 	Deferred bool `json:"deferred,omitempty"`
 	// Repeat marks a Deferred command that runs once more, so that it reads the restored files.

@@ -83,22 +83,16 @@ func TestUndoLog_randomChanges(t *testing.T) {
 	}
 }
 
-func TestUndoLog_keepsLaterEditsToSharedFiles(t *testing.T) {
+func TestRevertEdit_keepsLaterEdits(t *testing.T) {
 	for _, tt := range []struct{ before, written, later, want string }{
-		{"a\nb", "a\nb\nkeel\n", "a\nb\nkeel\n", "a\nb"},
 		{"a\nb\n", "a\nb\nkeel\n", "x\na\nb\nkeel\ny\n", "x\na\nb\ny\n"},
 		{"a\nold\nb\n", "a\nnew\nb\n", "x\na\nnew\nb\n", "x\na\nold\nb\n"},
 		{"a\nswap\nb\n", "a\nb\n", "a\nb\ny\n", "a\nswap\nb\ny\n"},
 		{"a\nb\nc\n", "a\nb\nc\nkeel\n", "keel\na\nb\nc\n", "a\nb\nc\n"},
 		{"a\n", "a\nkeel\n", "y", "y"},
 	} {
-		root := scratch(t)
-		create(t, root+"/hosts", tt.before, 0o644)
-		tree := openTree(t, root)
-		_, err := tree.WithUndo(t.Context(), tree.UndoLog(undoDir)).Put(t.Context(), "/hosts", strings.NewReader(tt.written), Attr{Base: []byte(tt.before)})
-		must(t, cmp.Or(err, os.WriteFile(root+"/hosts", []byte(tt.later), 0)))
-		must(t, restoreAll(t, tree))
-		if got, _ := os.ReadFile(root + "/hosts"); string(got) != tt.want {
+		once := RevertEdit(tt.before, tt.written, tt.later)
+		if got := RevertEdit(tt.before, tt.written, once); got != once || got != tt.want {
 			t.Errorf("%+q: got %q", tt, got)
 		}
 	}

@@ -94,8 +94,7 @@ func (v *View) Fingerprint(path string) (f Fingerprint, err error) {
 // Preserve tells a recorder the state of paths that are about to change in another way than through WithUndo,
 // such as by a command. They may be Keel's own. List a new directory before its files.
 func (t *Tree) Preserve(ctx context.Context, to Recorder, last Link, paths ...string) error {
-	tree := t.WithUndo(ctx, to)
-	tree.own = false // or nothing would be recorded
+	tree := t.Foreign().WithUndo(ctx, to) // or nothing would be recorded
 
 	for _, path := range paths {
 		p, err := tree.CrossingOwners("/").walk(path, walkOptions{follow: last == Follow})
@@ -129,7 +128,7 @@ func (l *UndoLog) Seal(ctx context.Context) error {
 }
 
 func (l *UndoLog) seal(ctx context.Context, r *UndoRecord) error {
-	now, err := l.stateOf(r)
+	now, err := l.tree.Fingerprint(r.Path())
 	if err != nil {
 		return nil //nolint:nilerr // without After, the path counts as changed by someone else
 	}
@@ -137,7 +136,7 @@ func (l *UndoLog) seal(ctx context.Context, r *UndoRecord) error {
 	r.After = &now
 	r.Void = now.Is(r.File)
 
-	if r.Void || now.SHA256 == "" || l.resultLimit(r) == 0 {
+	if r.Void || now.SHA256 == "" || r.File.OnlyMetadata() || l.resultLimit(r) == 0 {
 		return nil
 	}
 
@@ -150,21 +149,6 @@ func (l *UndoLog) seal(ctx context.Context, r *UndoRecord) error {
 	r.Result, err = l.store(ctx, file, l.resultLimit(r))
 
 	return err
-}
-
-// stateOf returns the present state of the path of a record. It reads the content only if that has changed.
-func (l *UndoLog) stateOf(r *UndoRecord) (Fingerprint, error) {
-	if !r.File.OnlyMetadata() {
-		return l.tree.Fingerprint(r.Path())
-	}
-
-	p, err := l.tree.CrossingOwners("/").walk(r.Path(), walkOptions{})
-	if err != nil {
-		return Fingerprint{}, err
-	}
-	defer p.close()
-
-	return Fingerprint{Absent: !p.there, Mode: p.info.mode, UID: p.info.UID, GID: p.info.GID}, nil
 }
 
 // HasEdit reports whether current has every line that the edit from before to after has added.

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"errors"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/tlspu/keel/core/accounts/tools"
@@ -13,7 +14,7 @@ import (
 )
 
 // maxText limits the files that are merged or previewed, in bytes.
-const maxText = 1 << 20
+const maxText = 4 << 20
 
 const changedSince = "it has changed since"
 
@@ -26,6 +27,7 @@ type FileReversal struct {
 	WantText []byte
 
 	merges bool
+	merged []byte // see Options.MergeOwn
 }
 
 // decide sets the verb of an action, for the given files.
@@ -44,8 +46,29 @@ func (p *Plan) decide(a *Action, files *host.Draft) {
 		p.decideCommand(a)
 	}
 
+	if destroys := a.Verb == Remove || a.Verb == Run; destroys && p.Needed != nil && p.Mode == KeepLater {
+		a.held = cmp.Or(a.held, p.Needed(a.Record))
+	}
+
 	if a.held != "" && (a.Acts() || a.Verb == Leave) {
 		a.decline(Keep, a.held)
+	}
+
+	if a.Verb == Keep && a.Record.IsOwn() {
+		p.decideOwnFile(a)
+	}
+}
+
+// decideOwnFile lets Keel's records cover both what stays and what returns.
+func (p *Plan) decideOwnFile(a *Action) {
+	f := a.File
+
+	if !f.Now.Absent && f.WantText != nil && p.MergeOwn != nil {
+		f.merged = p.MergeOwn(a.Object, f.WantText, f.NowText)
+	}
+
+	if f.Now.Absent || f.merged != nil {
+		a.Verb = Restore
 	}
 }
 
@@ -109,11 +132,16 @@ func isAsLeft(r *host.UndoRecord, now host.Fingerprint) bool {
 		return true
 	case r.After == nil:
 		return now.Absent && r.File.Mode.IsDir()
-	case r.After.SHA256 == "":
+	case r.After.SHA256 == "", r.File.OnlyMetadata() && !exposes(r.File, now):
 		return now.SameMetadata(*r.After)
 	default:
 		return now.Equal(*r.After)
 	}
+}
+
+// exposes reports whether restoring a mode or an owner would open later content to others, or vouch for it.
+func exposes(earlier *host.FileState, now host.Fingerprint) bool {
+	return earlier.Mode&^now.Mode != 0 || earlier.UID != now.UID || earlier.GID != now.GID
 }
 
 func decideNewDirectory(a *Action, files *host.Draft) error {
@@ -153,13 +181,12 @@ func (p *Plan) decideChangedFile(a *Action) {
 
 	written, err := r.Log().TextAfter(r)
 	hasTexts := err == nil && written != nil && f.NowText != nil && (f.WantText != nil || r.File.Absent)
-	hasLines := r.File.Shared && hasTexts && !bytes.ContainsRune(f.NowText, 0)
+	hasLines := r.File.Shared && hasTexts && f.Now.Link == nil && !bytes.ContainsRune(f.NowText, 0)
 
 	hasOurEdit := hasLines && host.HasEdit(string(f.WantText), string(written), string(f.NowText))
-	mergesCleanly := hasOurEdit && f.Now.SameMetadata(*r.After)
 
 	switch {
-	case mergesCleanly, hasLines && p.Mode == Rollback:
+	case hasOurEdit, hasLines && p.Mode == Rollback:
 		a.Verb = Restore
 		a.Reason = "the lines that have changed since stay"
 		f.merges = true
@@ -168,7 +195,7 @@ func (p *Plan) decideChangedFile(a *Action) {
 	case p.Mode == KeepLater, p.Mode == Overwrite && r.IsOwn():
 		a.decline(Keep, changedSince)
 	default:
-		a.Overwrites = !r.IsOwn()
+		a.Overwrites = !r.IsOwn() && (p.Mode == Overwrite || !r.File.OnlyMetadata())
 	}
 }
 
@@ -202,14 +229,24 @@ func (p *Plan) decideAccount(a *Action, files *host.Draft) {
 	case reversal.Want.Exists():
 		a.Verb = Restore
 		a.Partial = keepsLater
-	case reversal.Kind == tools.User:
+	case p.Mode == KeepLater && !hasReservedHome(reversal, files):
 		a.Verb = Remove
-		a.Reason = "other files that it owns keep the UID " + reversal.Now.UID()
+		a.Reason = "only if it owns no other files"
+		a.mustOwnNothing = true
 	default:
 		a.Verb = Remove
 	}
 
 	a.Overwrites = isChanged && !keepsLater
+}
+
+// hasReservedHome reports whether a home stays in /home, whose UID the user handler gives to nobody else.
+func hasReservedHome(r tools.Reversal, files *host.Draft) bool {
+	const firstPerson = 1000
+
+	home, err := files.Stat("/home/" + r.Name)
+
+	return err == nil && home.UID >= firstPerson && strconv.Itoa(home.UID) == r.Now.UID()
 }
 
 func (p *Plan) decideCommand(a *Action) {

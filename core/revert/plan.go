@@ -38,6 +38,10 @@ type Options struct {
 	Offline bool
 	// Sensitive withholds commands and their output.
 	Sensitive bool
+	// Needed, if set, returns why something must be neither removed nor taken back by a command, or "".
+	Needed func(*host.UndoRecord) string
+	// MergeOwn, if set, combines two versions of one of Keel's own files, or returns nil if the present one stays.
+	MergeOwn func(path string, earlier, now []byte) []byte
 	// NoReruns, unless it is empty, is the reason not to run the commands with UndoRecord.Rerun.
 	NoReruns string
 	// Superseded has the subjects whose commands must not run, each with the reason.
@@ -85,8 +89,9 @@ type Action struct {
 	// older are the earlier records of a path.
 	older []*host.UndoRecord
 	// held is the reason why it must not be made, because of another action.
-	held     string
-	finished bool
+	held           string
+	mustOwnNothing bool
+	finished       bool
 }
 
 // Acts reports whether the action changes the host.

@@ -85,7 +85,7 @@ func TestPlan_laterChangesToAFile(t *testing.T) {
 		"made private":          {false, written, 0o600, [3]string{written, "old\n", "old\n"}},
 		"shared":                {true, written + "x\n", 0o644, [3]string{"old\nx\n", "old\nx\n", "old\nx\n"}},
 		"a line is revoked":     {true, "new\n", 0o644, [3]string{"", "", ""}},
-		"shared and private":    {true, written + "x\n", 0o600, [3]string{written + "x\n", "old\n", "old\nx\n"}},
+		"shared and private":    {true, written + "x\n", 0o600, [3]string{"old\nx\n", "old\nx\n", "old\nx\n"}},
 		"Keel's line is edited": {true, "old\nnewer\n", 0o644, [3]string{"old\nnewer\n", "old\n", "old\nnewer\n"}},
 		"binary":                {true, written + "\x00", 0o644, [3]string{written + "\x00", "old\n", "old\n"}},
 	} {
@@ -202,6 +202,7 @@ func TestPlan_keepsAChangedUserWithHerKeys(t *testing.T) {
 func TestPlan_commandsThatMustNotRun(t *testing.T) {
 	for want, options := range map[string]Options{
 		"not the live system": {Offline: true},
+		"b declares it":       {Needed: func(*host.UndoRecord) string { return "b declares it" }},
 		"change 9":            {Superseded: map[string]string{"setting": "change 9"}},
 	} {
 		f := newFixture(t)
@@ -259,4 +260,40 @@ func TestUnits_thatStayDownAreAnError(t *testing.T) {
 	if log := fmt.Sprint(f.Systemd.Log(t)); strings.Contains(log, "stopped") {
 		t.Errorf("systemd got %s", log)
 	}
+}
+
+func TestPlan_opensNoLaterContentToOthers(t *testing.T) {
+	for mode, want := range map[fs.FileMode]string{0o600: "kept /a", 0o666: ""} {
+		f := newFixture(t)
+
+		_, err := f.Tree.WithUndo(t.Context(), f).Chattr("/a", host.Attr{Mode: &mode})
+		f.Must(errors.Join(err, f.log.Seal(t.Context()), os.WriteFile(f.Root+"/a", []byte("hunter2"), 0)))
+
+		f.ExpectError(f.revert(Options{}), want)
+	}
+}
+
+func TestPlan_keepsAnAccountThatOwnsFiles(t *testing.T) {
+	f := newFixture(t)
+	f.OnCommand = func(command.Cmd) ([]byte, error) { return []byte("./srv"), nil }
+	f.add(host.UndoRecord{Account: &host.AccountState{Kind: tools.Group, Name: "adm", After: tools.State{"gid": "4"}}})
+
+	if f.ExpectError(f.revert(Options{}), `kept group adm: it owns "/srv"`); f.Ran() != "" {
+		t.Errorf("ran %q", f.Ran())
+	}
+}
+
+func TestPlan_keepsTrackOfWhatReturns(t *testing.T) {
+	f := newFixture(t)
+	f.Write(own, "a")
+	f.Write(own+"2", "original")
+
+	f.byCommand(own, "")
+	f.byCommand(own+"2", "")
+	f.Must(errors.Join(os.Remove(f.Root+own+"2"), f.log.Seal(t.Context())))
+	f.Write(own, "b")
+
+	f.Must(f.revert(Options{MergeOwn: func(_ string, earlier, now []byte) []byte { return append(earlier, now...) }}))
+	f.Expect(own, "ab")
+	f.Expect(own+"2", "original")
 }

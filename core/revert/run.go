@@ -1,6 +1,7 @@
 package revert
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -85,7 +86,7 @@ func (p *Plan) attempt(ctx context.Context, a *Action) {
 	a.finished = a.Err == nil
 
 	// An account shows by itself that it is restored. A rerun is due after each attempt.
-	if a.finished && a.Account == nil && !r.Rerun {
+	if a.finished && a.Account == nil && !r.Rerun && (a.File == nil || a.File.merged == nil) {
 		_ = r.Log().SetDone(context.WithoutCancel(ctx), true, r) // on a full disk, the next plan may repeat it
 	}
 }
@@ -110,16 +111,33 @@ func (p *Plan) recorder(a *Action) host.Recorder {
 }
 
 func (p *Plan) restoreFile(ctx context.Context, a *Action) error {
-	r := *a.Record
-	if !a.File.merges {
-		r.Result = nil // without which Restore replaces the whole file
+	if a.File.merged != nil {
+		err := p.Tree.Preserve(ctx, p.recorder(a), host.Replace, a.Object)
+		if err == nil {
+			_, err = p.Tree.Own().Put(ctx, a.Object, bytes.NewReader(a.File.merged), host.Attr{Private: true})
+		}
+
+		return err
 	}
 
-	return r.Log().Restore(ctx, &r, p.recorder(a))
+	if !a.File.merges {
+		return a.Record.Log().Restore(ctx, a.Record, p.recorder(a))
+	}
+
+	tree := p.Tree.Foreign().WithUndo(ctx, p.recorder(a))
+	_, err := tree.Put(ctx, a.Object, bytes.NewReader(a.File.WantText), host.Attr{Base: a.File.NowText})
+
+	return err
 }
 
 func (p *Plan) restoreAccount(ctx context.Context, a *Action) error {
 	reversal := a.Account
+
+	if a.mustOwnNothing {
+		a.Reason = reversal.KeepOwner(ctx, p.Run)
+		a.Partial = a.Reason != ""
+	}
+
 	change := host.AccountState{Kind: reversal.Kind, Name: reversal.Name, Before: reversal.Now, After: reversal.Want}
 
 	return tools.Record(ctx, p.Tree, p.recorder(a), change, func() error {
@@ -136,9 +154,15 @@ func (p *Plan) restoreAccount(ctx context.Context, a *Action) error {
 func (p *Plan) runCommand(ctx context.Context, a *Action) error {
 	r := a.Record
 
-	back := host.UndoRecord{Irreversible: a.Object}
-	if r.Rerun {
+	var back host.UndoRecord
+
+	switch {
+	case r.Rerun:
 		back = host.UndoRecord{Command: r.Command, Deferred: true, Repeat: true, Rerun: true}
+	case r.Redo != nil:
+		back = host.UndoRecord{Command: r.Redo, Redo: r.Command, Deferred: !r.Repeat, Repeat: !r.Repeat}
+	default:
+		back = host.UndoRecord{Irreversible: a.Object}
 	}
 
 	if err := p.recorder(a).Record(ctx, host.Change{UndoRecord: back}); err != nil {

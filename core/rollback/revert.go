@@ -41,6 +41,9 @@ func (w *Watchdog) noteRunningState(ctx context.Context, u *Update) error {
 		return systemd.WithHint(err, "a rollout needs a host that runs systemd")
 	}
 
+	who, err := access.Read(access.Source{Files: w.tree, Now: w.now()})
+	u.Administered = err == nil && len(who.Administrators()) > 0
+
 	u.Active = slices.Clone(u.Active)
 	for _, name := range slices.Sorted(maps.Keys(units)) {
 		// Other units are started on demand, and may stop by themselves.
@@ -253,9 +256,9 @@ func (r *reverter) takeBack(ctx context.Context, early bool) Result {
 	return result
 }
 
-// guard refuses to take back a committed update if the administrators' access now depends on it.
+// guard refuses to take back an update if the administrators' access now depends on it.
 func (r *reverter) guard(plan *revert.Plan) error {
-	if !r.update.Late || r.update.AllowLockout {
+	if !r.update.Administered || r.update.AllowLockout {
 		return nil
 	}
 

@@ -276,3 +276,20 @@ func TestRevert_afterTheCommitIsGuardedAndKeepsLaterChanges(t *testing.T) {
 		f.expectFile(hosttest.Keys, map[bool]string{false: hosttest.Key(1)}[allowed])
 	}
 }
+
+func TestRevert_keepsWhatTheLastAdministratorNowNeeds(t *testing.T) {
+	const rule = "dana ALL=NOPASSWD: ALL"
+
+	f := newFixture(t)
+	hosttest.Administered(t, f.root)
+
+	f.begin(Update{})
+	f.change("/etc/sudoers.d/dana", rule)
+	f.write(hosttest.Keys, "")
+
+	if problems := f.rollBack(); !strings.Contains(problems, "dana is the last administrator") {
+		t.Errorf("got %q", problems)
+	}
+
+	f.expectFile("/etc/sudoers.d/dana", rule)
+}

@@ -88,7 +88,7 @@ func TestWatch_leavesTheWatchdogOfAnotherUpdate(t *testing.T) {
 	f := newFixture(t)
 	f.begin(Update{})
 
-	must(t, Open(f.tx.tree, plugin.Env{Run: f}, "other").watch(t.Context(), false, slog.New(slog.DiscardHandler)))
+	must(t, Open(f.tx.tree, plugin.Env{Run: f, Now: time.Now}, "other").watch(t.Context(), false, slog.New(slog.DiscardHandler)))
 	f.expectPhase(Pending)
 }
 

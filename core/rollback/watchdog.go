@@ -94,9 +94,11 @@ type Update struct {
 	MayReboot bool `json:"mayReboot"`
 	// Journals are files in which the change leaves unfinished work. A rollback removes them.
 	Journals []string `json:"journals"`
-	// Late is set if the update is taken back after its commit. What has changed since then stays, and the
-	// administrators keep their access unless AllowLockout is set.
-	Late         bool `json:"late,omitempty"`
+	// Administered is set by Begin if an administrator could log in. A rollback then never ends that.
+	Administered bool `json:"administered,omitempty"`
+	// Late is set if the update is taken back after its commit. What has changed since then stays.
+	Late bool `json:"late,omitempty"`
+	// AllowLockout overrides Administered.
 	AllowLockout bool `json:"allowLockout,omitempty"`
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/tlspu/keel/core/accounts/access"
 	"github.com/tlspu/keel/core/accounts/tools"
+	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/history"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
@@ -23,6 +24,7 @@ type baseline struct {
 
 	who      access.Host
 	server   servers
+	hadSudo  bool
 	accounts []host.AccountState
 	files    []host.Change
 	// before and after have visited the files that mattered then.
@@ -39,6 +41,7 @@ func newBaseline(ctx context.Context, env plugin.Env, tree *host.Tree, who acces
 	}
 
 	b.server = readServers(ctx, env, tree)
+	b.hadSudo = len(b.server.active) > 0 && b.sudoAgrees(ctx, administrators)
 	places := []string{"/etc/"}
 
 	for _, a := range administrators {
@@ -92,12 +95,35 @@ func (b *baseline) check(ctx context.Context, sensitive bool) error {
 		return nil
 	}
 
-	b.after = host.NewDraft(&b.tree.View)
-	if err := b.who.CheckFiles(b.after); err != nil || len(b.server.active) == 0 {
+	if err := b.checkFiles(); err != nil || len(b.server.active) == 0 {
 		return err
 	}
 
+	now, _ := access.Read(access.Source{Files: b.after, Now: b.env.Now()}) // CheckFiles has read it
+	if b.hadSudo && !b.sudoAgrees(ctx, now.Administrators()) {
+		return &access.LockoutError{Reason: "sudo would let no administrator become root: check its rules with visudo -c"}
+	}
+
 	return b.server.checkBecoming(readServers(ctx, b.env, b.tree), sensitive)
+}
+
+func (b *baseline) checkFiles() error {
+	b.after = host.NewDraft(&b.tree.View)
+	return b.who.CheckFiles(b.after)
+}
+
+// sudoAgrees asks sudo itself, which knows its syntax best, whether one of the accounts can become root.
+func (b *baseline) sudoAgrees(ctx context.Context, administrators []access.Account) bool {
+	if slices.ContainsFunc(administrators, func(a access.Account) bool { return a.UID == 0 }) {
+		return true
+	}
+
+	return slices.ContainsFunc(administrators, func(a access.Account) bool {
+		argv := []string{access.SudoProgram, "-n", "-l", "-U", a.Name, "/bin/true"}
+		_, err := b.env.Run.Run(ctx, command.Cmd{Argv: argv, Query: true})
+
+		return !errors.As(err, new(*command.ExitError))
+	})
 }
 
 // recordDifferences makes up for the records that the entry lacks, so that a rollback restores access.
@@ -105,7 +131,12 @@ func (b *baseline) recordDifferences(ctx context.Context, entry *history.Writer,
 	records, err := entry.Records()
 	errs := []error{err}
 
-	for _, c := range slices.Concat(b.changedFiles(records), b.changedAccounts(), b.serverCommands()) {
+	missing := slices.Concat(b.changedFiles(records), b.changedAccounts())
+	if slices.ContainsFunc(records, func(r *host.UndoRecord) bool { return r.File == nil && r.Account == nil }) {
+		missing = append(missing, b.serverCommands()...)
+	}
+
+	for _, c := range missing {
 		errs = append(errs, to.Record(ctx, c))
 	}
 

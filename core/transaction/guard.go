@@ -3,6 +3,8 @@ package transaction
 import (
 	"bytes"
 	"context"
+	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 
@@ -16,6 +18,9 @@ import (
 // maxPolicyFile limits a file that decides who can log in, in bytes.
 const maxPolicyFile = 16 << 20
 
+// errForGood marks a lockout that no watchdog could end.
+var errForGood = errors.New("the removal of a package cannot be reverted")
+
 // A guard keeps one administrator able to log in after every single change, so that it does not matter when Keel
 // is killed. It looks three times: at the plan, at each change before it is made, and at the host afterwards.
 type guard struct {
@@ -28,6 +33,8 @@ type guard struct {
 	consulted *host.Draft
 	// before is set from the first change that may concern access until the review.
 	before *baseline
+	// unchecked is set after a command, until the next look at the files.
+	unchecked bool
 }
 
 func newGuard(env plugin.Env, tree *host.Tree) *guard {
@@ -71,7 +78,7 @@ func (g *guard) try(files *host.Draft, stage func() error) error {
 }
 
 // foresee checks the known effects of a plan. Those of a dry run count for the later plans.
-func (g *guard) foresee(ctx context.Context, steps []drift.Step, dryRun bool) error {
+func (g *guard) foresee(ctx context.Context, effects []drift.Effect, dryRun bool) error {
 	files := g.planned
 	if !dryRun {
 		files = host.NewDraft(&g.tree.View)
@@ -86,7 +93,7 @@ func (g *guard) foresee(ctx context.Context, steps []drift.Step, dryRun bool) er
 		}
 	}()
 
-	for _, e := range drift.EffectsOf(ctx, steps) {
+	for _, e := range effects {
 		commands = append(commands, e.Command)
 
 		stage, concernsAccess := g.staging(files, e)
@@ -101,6 +108,11 @@ func (g *guard) foresee(ctx context.Context, steps []drift.Step, dryRun bool) er
 
 		if err := g.try(files, stage); err != nil {
 			g.planned = intact
+
+			if e.Package != "" {
+				err = fmt.Errorf("%w (%w)", err, errForGood)
+			}
+
 			return err
 		}
 	}
@@ -190,12 +202,14 @@ func stateAfter(files *host.Draft, path string, e drift.Effect) host.Fingerprint
 // check is called before each change.
 func (g *guard) check(ctx context.Context, c host.Change) error {
 	files := host.NewDraft(&g.tree.View)
-	if c.File != nil && !g.concerns(files, c.Path()) && !isServerUnitFile(c.Path()) {
+	if c.File != nil && !g.concerns(files, c.Path()) && !isServerFile(c.Path()) {
 		return nil
 	}
 
 	g.remember(ctx)
 	defer g.forget()
+
+	g.unchecked = c.File == nil && c.Account == nil
 
 	switch {
 	case c.Account != nil && c.Account.Predicted:
@@ -233,6 +247,17 @@ func (g *guard) remember(ctx context.Context) {
 		who := g.read(host.NewDraft(&g.tree.View))
 		g.before = newBaseline(ctx, g.env, g.tree, who, g.consulted)
 	}
+}
+
+// recheck returns an error if the last command has ended access through the files.
+func (g *guard) recheck() error {
+	if g.before == nil || !g.unchecked {
+		return nil
+	}
+
+	g.unchecked = false
+
+	return g.before.checkFiles()
 }
 
 // review returns the baseline, which may be nil, and an error if the administrators have lost access since.

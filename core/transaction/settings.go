@@ -33,10 +33,11 @@ func (s Settings) Options(files *host.View, command string, dryRun bool) (o Opti
 	}
 
 	return Options{
-		Command:       command,
-		DryRun:        dryRun,
-		AllowLockout:  s.AllowLockout || within > 0, // the watchdog is the way back
-		ConfirmWithin: within,
-		SkipRollout:   s.SkipRollout,
+		Command:           command,
+		DryRun:            dryRun,
+		AllowLockout:      s.AllowLockout || within > 0, // the watchdog is the way back
+		OnlyUntilReverted: !s.AllowLockout,
+		ConfirmWithin:     within,
+		SkipRollout:       s.SkipRollout,
 	}, nil
 }

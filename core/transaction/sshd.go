@@ -18,7 +18,12 @@ func serverUnits() []string {
 	return []string{"ssh.service", "ssh.socket", "sshd.service", "sshd.socket", "dropbear.service"}
 }
 
-func isServerUnitFile(path string) bool {
+// isServerFile reports whether only the server itself can tell what a change to a path does, as for its own keys.
+func isServerFile(path string) bool {
+	if strings.HasPrefix(path, "/etc/ssh/") {
+		return true
+	}
+
 	return slices.ContainsFunc(serverUnits(), func(unit string) bool { return strings.Contains(path, "/"+unit) })
 }
 

@@ -7,25 +7,19 @@ package transaction
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"path"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
-	"github.com/tlspu/keel/core/accounts/access"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/history"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
-	"github.com/tlspu/keel/core/report"
-	"github.com/tlspu/keel/core/revert"
 	"github.com/tlspu/keel/core/rollback"
-	"github.com/tlspu/keel/core/systemd"
 )
 
 // lockoutPause is how long an agent does not repeat a change that it had to take back.
@@ -43,7 +37,9 @@ type Options struct {
 	// Watchdog, if set, is armed already, and takes back what fails.
 	Watchdog *rollback.Watchdog
 
-	AllowLockout bool
+	// AllowLockout makes the guard only warn. OnlyUntilReverted limits that to what a watchdog can take back.
+	AllowLockout      bool
+	OnlyUntilReverted bool
 	// ConfirmWithin, unless it is 0, has all changes reverted if keel confirm does not follow in that time.
 	ConfirmWithin time.Duration
 	// SkipRollout applies a document without its trial.
@@ -146,12 +142,12 @@ func (t *Transaction) begin() {
 		Time:    t.env.Now(),
 		User:    t.env.User,
 		Command: t.Command,
+		Agent:   t.Agent,
 		Live:    Live(t.env, &t.tree.View),
 		Undoes:  t.Undoes,
 	}
 
 	t.pass = pass{writer: t.store.Write(entry), guard: newGuard(t.env, t.tree), changes: map[string]*change{}}
-	t.writer.Independent = t.Agent
 
 	if !t.DryRun {
 		t.latest = t.store.Latest()
@@ -194,282 +190,6 @@ func (t *Transaction) changeOf(target drift.Target) *change {
 }
 
 func (t *Transaction) guards(c *change) bool { return !t.AllowLockout && !c.AllowLockout }
-
-// Admit implements drift.Supervisor. It refuses a plan that would end the administrators' access.
-func (t *Transaction) Admit(ctx context.Context, target drift.Target, steps []drift.Step) error {
-	c := t.changeOf(target)
-
-	if p := t.paused[c.Name]; p.digest == c.Digest && t.env.Now().Before(p.until) && t.guards(c) {
-		return p.err
-	}
-
-	if err := t.checkIdle(); err != nil {
-		return err
-	}
-
-	err := t.guard.foresee(ctx, steps, t.DryRun)
-	if err != nil && t.guards(c) {
-		return t.withRemedy(err)
-	}
-
-	if err != nil {
-		t.env.Note(target.ID(), err.Error())
-	}
-
-	if !t.DryRun {
-		t.current = c
-	}
-
-	return nil
-}
-
-// checkIdle keeps a command from building on a change that may yet be taken back.
-func (t *Transaction) checkIdle() error {
-	switch {
-	case t.Agent, t.DryRun, !Booted(&t.tree.View): // no watchdog runs in an image
-		return nil
-	case t.confirmation != nil:
-		return t.confirmation.checkPending()
-	case t.Watchdog != nil:
-		return checkDecided(rollback.Open(t.tree, t.env, rollback.Confirm))
-	default:
-		return CheckIdle(t.env, t.tree)
-	}
-}
-
-func (t *Transaction) withRemedy(lockout error) error {
-	if t.Agent {
-		return fmt.Errorf("%w; to go ahead, set spec.allowLockout", lockout)
-	}
-
-	return fmt.Errorf("%w; to go ahead, use --confirm-within or --allow-lockout", lockout)
-}
-
-// IsLockout reports whether the guard has refused a change.
-func IsLockout(err error) bool { return errors.As(err, new(*access.LockoutError)) }
-
-// Record implements host.Recorder.
-func (t *Transaction) Record(ctx context.Context, change host.Change) error {
-	c := t.current
-
-	switch {
-	case change.IsOwn() && (c == nil || c.preserved[change.Path()]):
-		return nil
-	case c == nil:
-		return errors.New("the change is not part of a plan (a bug in Keel)")
-	case change.IsOwn():
-		c.preserved[change.Path()] = true
-		change.Secret = false
-	case t.guards(c):
-		if err := t.guard.check(ctx, change); err != nil {
-			c.refusal = err
-			return err
-		}
-	}
-
-	return t.record(ctx, change)
-}
-
-// record passes a change on to the history and to the watchdogs.
-func (t *Transaction) record(ctx context.Context, change host.Change) (err error) {
-	if t.ConfirmWithin > 0 && t.confirmation == nil {
-		t.confirmation, err = armConfirmation(ctx, t.env, t.tree, t.ConfirmWithin)
-		if err != nil {
-			return err
-		}
-	}
-
-	// Its owner and other programs add keys, whoever has written the file.
-	if strings.HasPrefix(path.Base(change.Path()), "authorized_keys") && !change.Secret {
-		change = change.AsShared()
-	}
-
-	c := t.current
-	c.touched = c.touched || !change.IsOwn()
-	change.Document = c.Name
-
-	if change.Old != nil && change.Size > history.MaxBackup && !change.IsOwn() {
-		t.env.Note(c.Name, fmt.Sprintf("%s is larger than %d MiB, so the history has no copy of it",
-			change.Path(), history.MaxBackup>>20))
-	}
-
-	for _, log := range t.logs() {
-		change.Source = nil
-		if !c.described[log] {
-			change.Source, _ = json.Marshal(c.Document) // it has only plain fields
-		}
-
-		if err := log.Record(ctx, change); err != nil {
-			return err
-		}
-
-		c.described[log] = true
-	}
-
-	return nil
-}
-
-// A log is a history.Writer or a host.UndoLog.
-type log interface {
-	host.Recorder
-	Seal(ctx context.Context) error
-}
-
-func (t *Transaction) logs() []log {
-	logs := []log{t.writer}
-
-	if t.watchdogLog != nil {
-		logs = append(logs, t.watchdogLog)
-	}
-
-	if t.confirmation != nil {
-		logs = append(logs, t.confirmation.log)
-	}
-
-	return logs
-}
-
-// Supervise implements drift.Supervisor. If part has ended the administrators' access in a way that could not be
-// foreseen, such as by a command, it takes all changes of the document back.
-func (t *Transaction) Supervise(ctx context.Context, target drift.Target, part func()) (reverted bool, err error) {
-	t.current = t.changes[target.ID()]
-	defer func() { t.current = nil }()
-
-	if c := t.current; c != nil && len(c.Units.All()) > 0 {
-		c.restarted = true
-
-		if t.guards(c) {
-			t.guard.remember(ctx)
-		}
-	}
-
-	part()
-
-	c := t.current
-	if c == nil {
-		return false, nil
-	}
-
-	ctx = context.WithoutCancel(ctx)
-	before, lockout := t.guard.review(ctx, c.HidesOutput())
-
-	if lockout != nil {
-		err = before.recordDifferences(ctx, t.writer, host.RecorderFunc(t.record))
-	}
-
-	for _, log := range t.logs() {
-		err = errors.Join(err, log.Seal(ctx))
-	}
-
-	lockout = cmp.Or(lockout, c.refusal)
-	c.refusal = nil
-	clear(c.preserved)
-
-	if lockout == nil {
-		return false, err
-	}
-
-	err = errors.Join(t.withRemedy(lockout), err)
-	if t.Watchdog != nil {
-		return false, err
-	}
-
-	reverted, err = t.rollBack(ctx, c, before.servers(), err)
-	if t.Agent && c.touched {
-		t.paused[c.Name] = pausedChange{digest: c.Digest, until: t.env.Now().Add(lockoutPause), err: err}
-	}
-
-	return reverted, err
-}
-
-// rollBack takes the changes of a document back in this process, and adds the outcome to their cause. active are
-// the units that must run afterwards.
-func (t *Transaction) rollBack(ctx context.Context, c *change, active []string, cause error) (complete bool, _ error) {
-	records, err := t.writer.Records()
-	records = slices.DeleteFunc(records, func(r *host.UndoRecord) bool { return r.Document != c.Name })
-
-	var units *revert.Units
-	if Booted(&t.tree.View) && c.touched {
-		units = &revert.Units{Run: t.env.Run, Active: active, Verifier: verifier(c.HidesOutput())}
-
-		if c.restarted || t.Undoes != 0 {
-			units.Listed = c.Units
-		}
-	}
-
-	options := revert.Options{
-		Tree:            t.tree,
-		Run:             t.env.Run,
-		Mode:            revert.Rollback,
-		Recorder:        t.writer,
-		OnlyOverwritten: true,
-		Sensitive:       c.HidesOutput(),
-	}
-
-	plan := revert.New(options, records)
-	problems := append(plan.Apply(ctx, units), err, RemoveJournals(t.tree, c.Journals))
-	t.guard.forget()
-
-	if err := errors.Join(append(plan.Problems(), problems...)...); err != nil {
-		c.Result = history.PartlyUndone
-		return false, fmt.Errorf("rollback incomplete (%s) after: %w", report.OneLine(err), cause)
-	}
-
-	c.Result = history.RolledBack
-
-	return true, fmt.Errorf("rolled back: %w", cause)
-}
-
-func verifier(sensitive bool) systemd.Verifier {
-	return systemd.Verifier{Window: time.Second, Sensitive: func(string) bool { return sensitive }}
-}
-
-// RemoveJournals drops the unfinished work of a change that was taken back.
-func RemoveJournals(tree *host.Tree, journals []string) (errs error) {
-	for _, journal := range journals {
-		if host.OwnPath(path.Clean(journal)) {
-			_, err := tree.Own().Remove(journal)
-			errs = errors.Join(errs, err)
-		}
-	}
-
-	return errs
-}
-
-// Conclude implements drift.Supervisor. If a command's run has failed halfway, the error names the way back.
-func (t *Transaction) Conclude(target drift.Target, err error) error {
-	c := t.changes[target.ID()]
-	if err != nil && !t.Agent {
-		c = t.changeOf(target)
-	}
-
-	if c == nil || t.DryRun {
-		return err
-	}
-
-	c.Error = report.OneLine(err)
-
-	switch {
-	case err == nil:
-		c.Result = history.Applied
-		return nil
-	case c.Result == history.RolledBack, c.Result == history.PartlyUndone:
-		return err
-	}
-
-	c.Result = history.Failed
-
-	isAutomatic := t.Agent || c.onTrial || t.Undoes != 0 || errors.As(err, new(*drift.Wait))
-	if isAutomatic {
-		return err
-	}
-
-	if hint := t.undoHint(c.Document); hint != "" {
-		return fmt.Errorf("%w; %s", err, hint)
-	}
-
-	return err
-}
 
 // UndoHint names the command that takes back the changes so far, with those of an attempt that they continue.
 // It is empty if there is nothing to take back.

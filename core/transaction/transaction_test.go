@@ -239,16 +239,19 @@ func TestSupervise_watchesTheServer(t *testing.T) {
 
 	f.ExpectError(f.run(fake{effects: []drift.Effect{running("systemctl stop -- sshd")}}), "without ssh.service")
 
-	f.OnCommand = func(command.Cmd) ([]byte, error) {
-		if f.Read("/etc/ssh/sshd_config") == "MaxAuthTries hunter2" {
+	reads := map[string]string{access.SSHDProgram: "/etc/ssh/ssh_host_key", access.SudoProgram: "/etc/sudoers.d/z"}
+	f.OnCommand = func(c command.Cmd) ([]byte, error) {
+		if f.Read(reads[c.Argv[0]]) == "typo" {
 			return nil, &command.ExitError{Stderr: "hunter2"}
 		}
 
 		return nil, nil
 	}
 
+	f.ExpectError(f.run(fake{do: func() error { return f.Put(f.tx, "/etc/sudoers.d/z", "typo") }}), "visudo")
+
 	for _, sensitive := range []bool{false, true} {
-		typo := func() error { return f.Put(f.tx, "/etc/ssh/sshd_config", "MaxAuthTries hunter2") }
+		typo := func() error { return f.Put(f.tx, "/etc/ssh/ssh_host_key", "typo") }
 
 		err := f.run(fake{doc: history.Document{Sensitive: sensitive}, do: typo})
 		if !IsLockout(err) || strings.Contains(err.Error(), "hunter2") == sensitive {
@@ -313,4 +316,15 @@ func TestSettings_allowALockoutOnlyWithAWayBack(t *testing.T) {
 	if o, _ := (Settings{}).Options(&h.Tree.View, "", false); o.AllowLockout {
 		t.Error("it is the default")
 	}
+}
+
+func TestRecord_stopsAfterTheScriptThatLocksOut(t *testing.T) {
+	f := newFixture(t, Options{})
+
+	f.ExpectError(f.run(fake{do: func() error {
+		f.Must(f.script(func() { f.Write(hosttest.Keys, "") })())
+		f.ExpectError(f.Put(f.tx, "/etc/next", ""), lockout)
+
+		return nil
+	}}), "rolled back")
 }

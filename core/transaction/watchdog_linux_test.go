@@ -7,11 +7,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tlspu/keel/core/accounts/access"
 	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/history"
 	"github.com/tlspu/keel/core/rollback"
 	"github.com/tlspu/keel/test/appliancetest"
 	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/hosttest"
 	"github.com/tlspu/keel/test/statetest"
 )
 
@@ -139,4 +142,17 @@ func TestEnsure_aTrialDecidesByItsChecks(t *testing.T) {
 
 func TestFinishedRecord_storedFormat(t *testing.T) {
 	statetest.Check(t, "appliance", "/var/lib/keel/watchdog/confirm/"+finishedFile, rollback.Format(), finishedRecord{At: 360000})
+}
+
+func TestConfirm_keepsItsPromiseOrRefuses(t *testing.T) {
+	f := booted(t, Options{ConfirmWithin: time.Hour, AllowLockout: true, OnlyUntilReverted: true})
+	f.Write(access.SSHDProgram, "")
+	f.Must(os.Chmod(f.Root+access.SSHDProgram, 0o755))
+
+	f.ExpectError(f.run(fake{effects: []drift.Effect{{Package: "openssh-server", Absent: true}}}), "cannot be reverted")
+	f.Must(f.run(fake{do: f.script(func() { f.Write(hosttest.Keys, "") })}))
+
+	_, err := Abort(t.Context(), f.Env(), f.Tree, "a test")
+	f.Must(err)
+	f.Expect(hosttest.Keys, hosttest.Key(1))
 }

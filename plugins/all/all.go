@@ -17,6 +17,7 @@ import (
 	"github.com/tlspu/keel/backends/kubernetes/overview"
 	"github.com/tlspu/keel/backends/kubernetes/rollout/rolloutcmd"
 	"github.com/tlspu/keel/backends/nodeconfig"
+	"github.com/tlspu/keel/backends/nodeconfig/inventory"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/rollback"
@@ -55,6 +56,8 @@ func backends() *plugin.Registry[plugin.Backend] {
 	ofBackends := historycmd.Backends{
 		Redact:        converge.Redact,
 		CheckFirewall: converge.CheckFirewall,
+		Needed:        inventory.NeededByOthers,
+		MergeOwn:      inventory.Merge,
 		IsEnforced:    nodeconfig.IsEnforced,
 	}
 

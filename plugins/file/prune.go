@@ -136,7 +136,7 @@ func (read partHandler) previewRestore(req handler.Request, state handler.Object
 		return handler.Preview{}, &handler.KeptError{Reason: handler.WouldGrant}
 	}
 
-	return handler.Preview{Texts: partTexts(req, p)}, nil
+	return handler.Preview{Texts: partTexts(req, p), Effects: p.effects(req.Files)}, nil
 }
 
 // restore returns a part to a state, unless that lets someone in.

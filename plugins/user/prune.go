@@ -3,16 +3,13 @@ package user
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"maps"
-	"path"
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/tlspu/keel/core/accounts"
-	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/accounts/tools"
 	"github.com/tlspu/keel/core/handler"
 )
 
@@ -175,7 +172,7 @@ func planRemoval(ctx context.Context, req handler.Request, entry []string) pruni
 		return removal
 	}
 
-	reason := findOwned(ctx, req, "-user", uid)
+	reason := tools.FindOwned(ctx, req.Query, "-user", uid)
 	if reason == "" {
 		return removal
 	}
@@ -186,26 +183,6 @@ func planRemoval(ctx context.Context, req handler.Request, entry []string) pruni
 	}
 
 	return pruning{params: locked, kept: &handler.KeptError{Reason: reason + ", so it is only locked"}}
-}
-
-// searchTimeout bounds the search for the files of an account.
-const searchTimeout = 20 * time.Second
-
-// findOwned returns why an ID must not be reused, or "" if no file has it. test is -user or -group.
-func findOwned(ctx context.Context, req handler.Request, test, id string) string {
-	const withoutVolatile = "find . ( -path ./proc -o -path ./sys -o -path ./dev -o -path ./run ) -prune -o"
-
-	argv := append(strings.Fields(withoutVolatile), test, id, "-print", "-quit") // it runs in the host's root
-	out, err := req.Query.Run(ctx, command.Cmd{Argv: argv, Query: true, Timeout: searchTimeout})
-
-	switch {
-	case len(out) > 0:
-		return fmt.Sprintf("it owns %q", path.Join("/", strings.TrimSpace(string(out))))
-	case err != nil:
-		return "it may own files that find did not reach"
-	default:
-		return ""
-	}
 }
 
 // Capture implements handler.Restorer.
@@ -246,7 +223,7 @@ func checkUnused(ctx context.Context, req handler.Request, group []string) error
 		return &handler.KeptError{Reason: "it has members: " + handler.Listed(users)}
 	}
 
-	if reason := findOwned(ctx, req, "-group", group[uidField]); reason != "" {
+	if reason := tools.FindOwned(ctx, req.Query, "-group", group[uidField]); reason != "" {
 		return &handler.KeptError{Reason: reason}
 	}
 

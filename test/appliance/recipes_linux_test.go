@@ -1,6 +1,7 @@
 package appliance
 
 import (
+	"bytes"
 	"fmt"
 	"os"
 	"strings"
@@ -17,6 +18,8 @@ func (h host) installRecipe(name, key, value string) {
 
 	sample, err := os.ReadFile("../../deploy/kubernetes/samples/recipes/" + name + ".yaml")
 	h.must(err)
+
+	sample = bytes.Replace(sample, []byte("  rollout:\n"), []byte("  rollout:\n    minReadySeconds: 0\n"), 1)
 
 	const data = "%s---\napiVersion: v1\nkind: ConfigMap\nmetadata: {name: %s, namespace: keel-system}\ndata: {%s: %q}\n"
 

@@ -52,11 +52,13 @@ func bench(ctx context.Context, runs, configs int) error {
 		runtime.NumCPU(), runtime.Version(), runtime.GOOS, runtime.GOARCH, runs)
 	fmt.Printf("| what | time | CPU time | aim |\n|---|---|---|---|\n")
 	progress("%d files, %d runs of each program", fileCount, runs)
+	change := benchChange(ctx, keel, filepath.Join(dir, "change"), runs)
 	files := benchFiles(ctx, keel, filepath.Join(dir, "files"), runs)
 	goss := benchGoss(ctx, keel, filepath.Join(dir, "goss"), runs)
 	progress("starts, %d runs of each program", 3*runs)
 
 	err = errors.Join(
+		change,
 		files,
 		goss,
 		benchStart(ctx, keel, filepath.Join(dir, "start"), runs),

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -85,6 +86,8 @@ const (
 var (
 	names = []string{"a", "b", "c"}
 	users = []string{"admin", "dana"}
+	// excuses are the reasons for which an undo may leave something.
+	excuses = regexp.MustCompile("cannot be undone: command|last administrator|declares it")
 	// edited are the files that people edit by hand.
 	edited = []string{"/etc/motd", "/etc/hosts", "/etc/app/app.conf"}
 )
@@ -369,7 +372,7 @@ func (s *story) apply(line string) {
 	}
 
 	out, code := s.command(fmt.Sprint("undo ", known+1))
-	isExcused := strings.Contains(out, "cannot be undone: command") || strings.Contains(out, "last administrator")
+	isExcused := excuses.MatchString(out)
 
 	if diff := gocmp.Diff(before, s.state()); (code != 0 || diff != "") && !isExcused {
 		s.r.Fatalf("an immediate undo exits %d, and leaves (-before +after):\n%s", code, diff)
@@ -427,10 +430,6 @@ func (s *story) kill() {
 
 func (s *story) confirmOrRevert() {
 	file := s.change()
-	if strings.Contains(s.read(file), "usermod") {
-		return
-	}
-
 	before := s.state()
 
 	out, _ := s.keel("apply --confirm-within 1h -f " + file)

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/test/hosttest"
+	"github.com/tlspu/keel/test/parts"
 )
 
 const quick = "rollout: {minReadySeconds: 1, unhealthySeconds: 20}"
@@ -147,6 +148,9 @@ func TestGuard_whicheverHandlerCausesIt(t *testing.T) {
 		"type: service, params: {unit: ssh, enabled: 'false'}":                                 true,
 		"type: package, params: {name: sudo, ensure: absent}":                                  true,
 		"type: mount, params: {path: /home/admin, source: /opt, fstype: none, options: bind}":  false,
+		"type: permissions, params: {path: /etc/ssh/*, mode: '0644'}":                          false,
+		"type: directory, params: {path: /home, mode: '0700'}":                                 true,
+		file("/etc/sudoers.d/admins", "admin ALL=(ALL) NOPASSWD: TYPO: ALL\n"):                 false,
 		file("/etc/nologin", ""):              true,
 		file(allowUsers, "MaxAuthTries 1O\n"): false,
 		file(allowUsers, "MaxAuthTries 1O\n") + ", services: [ssh.service], rollout: {}": false,
@@ -168,6 +172,18 @@ func TestGuard_whicheverHandlerCausesIt(t *testing.T) {
 		t.Log(h.expect(line, 16))
 		h.expectAdministrator()
 		h.must("sshd -t; systemctl is-enabled ssh; pwck -qr; grpck -r")
+	}
+
+	// A key is rotated by editing its line.
+	h.write(keysOf("admin"), "")
+
+	for _, key := range []int{2, 0} {
+		const spec = "{prune: true, type: line, params: {path: %s, line: %s}}"
+		h.expect("apply -f "+h.declare("key", fmt.Sprintf(spec, keysOf("admin"), strings.TrimSpace(hosttest.Key(key)))), 0)
+	}
+
+	if h.expectAdministrator(); h.admits(login{user: "admin", key: 2}) {
+		t.Error("the old key still works")
 	}
 
 	// The second document provides the administrator that the first one needs.
@@ -247,4 +263,26 @@ func TestHistory_ofCommandsAtTheSameTime(t *testing.T) {
 
 	h.must("cp /etc/hosts /hosts; ls " + documents + "/* | xargs -P 3 -n 1 keel apply -f")
 	h.must("seq 3 | xargs -P 3 -n 1 keel undo; cmp /etc/hosts /hosts")
+}
+
+func TestUndo_afterARenameOrPruning(t *testing.T) {
+	parts.Need(t, "root", "services-root")
+
+	const database = "{resources: [{name: db, type: command, params: {command: mkdir /db, creates: /db, undo: rm -r /db}}]}"
+
+	h := newScratchHost(t)
+	h.expect("apply -f "+h.declare("old", database), 0)
+	h.expect("apply -f "+h.declare("new", database), 0)
+	h.expect("node prune old", 0)
+	h.expect("undo", 16, "NodeConfig new declares it")
+	h.must("test -d /db")
+
+	// What an undo brings back is owned again.
+	for _, path := range []string{"/etc/sudoers.d/dana", "/etc/one", "/etc/two"} {
+		h.expect("apply -f "+h.declare("x", "{prune: true, "+file(path, "")+"}"), 0)
+	}
+
+	h.expect("undo 3", 0, "restore /etc/sudoers.d/dana")
+	h.expect("apply -f "+documents+"/x.yaml", 0)
+	h.must("test ! -e /etc/sudoers.d/dana")
 }

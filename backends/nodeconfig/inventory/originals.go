@@ -34,8 +34,10 @@ func (o *Object) objection(original *host.UndoRecord) (string, error) {
 	file := string(original.File.Path)
 
 	switch {
-	case original.File.Absent, onlyMetadata(original):
+	case onlyMetadata(original):
 		return "", nil
+	case original.File.Absent:
+		return o.objectionToRemoval(file), nil
 	case hasPath(o.Obsolete, file):
 		return "its original is obsolete, because someone has written to it since", nil
 	}
@@ -59,6 +61,16 @@ func (o *Object) objection(original *host.UndoRecord) (string, error) {
 	}
 
 	return "", err
+}
+
+// objectionToRemoval keeps a new file that revokes someone's access.
+func (o *Object) objectionToRemoval(file string) string {
+	current, _ := o.store.tree.Read(file, maxCompared) // such a file is a small text
+	if accounts.Grants(file, string(current), "") {
+		return handler.WouldGrant
+	}
+
+	return ""
 }
 
 // maxCompared is the size of the largest file whose text is searched or shown, in bytes.

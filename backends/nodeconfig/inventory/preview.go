@@ -48,7 +48,11 @@ func (p *Preview) addEdits(r *Restoration) error {
 
 		if current != nil {
 			p.addTexts(r, drift.Texts{Name: string(e.Path), Observed: current, Declared: e.revertedIn(current)})
-			p.Effects = append(p.Effects, drift.Effect{Path: string(e.Path), Content: append([]byte{}, e.revertedIn(current)...)})
+			p.Effects = append(p.Effects, drift.Effect{
+				Path:    string(e.Path),
+				Base:    current,
+				Content: append([]byte{}, e.revertedIn(current)...),
+			})
 		}
 		if e.Created {
 			p.add("remove %s if it is empty", e.Path)

@@ -7,6 +7,7 @@ import (
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/restart"
+	"github.com/tlspu/keel/test/hosttest"
 	"github.com/tlspu/keel/test/statetest"
 )
 
@@ -73,4 +74,49 @@ func TestRecords_storedFormat(t *testing.T) {
 		Rewriting:  true,
 		Pruning:    true,
 	})
+}
+
+func TestMerge_reopensWhatWasPruned(t *testing.T) {
+	encode := func(entries ...Entry) []byte {
+		data, _ := format().Encode(List{Entries: entries})
+		return data
+	}
+
+	earlier := encode(Entry{ID: "same"}, Entry{ID: "kept"}, Entry{ID: "pruned"}, Entry{ID: "older", Kept: "why"})
+	now := encode(Entry{ID: "same"}, Entry{ID: "kept", Kept: "why"})
+	want := encode(Entry{ID: "same"}, Entry{ID: "kept", Left: true}, Entry{ID: "pruned", Left: true})
+
+	if got := Merge(listDir+"/a.json", earlier, now); string(got) != string(want) {
+		t.Errorf("got %s", got)
+	}
+
+	if Merge(objectDir+"/a.json", earlier, now) != nil || Merge(listDir+"/a.json", earlier, []byte(statetest.Newer)) != nil {
+		t.Error("it has merged what it cannot read")
+	}
+}
+
+func TestNeededByOthers(t *testing.T) {
+	h := hosttest.New(t)
+	list, _ := format().Encode(List{Name: "b", Entries: []Entry{
+		{Label: "user ops", Files: []string{"/a"}, Traits: []string{ID("undo rm -r /db")}},
+		{Label: "/left", Left: true},
+	}})
+	h.Write(listDir+"/b.json", string(list))
+
+	for r, want := range map[*host.UndoRecord]bool{
+		{Subject: "user ops"}:                          true,
+		{Command: []string{"sh", "-ec", "rm -r /db"}}:  true,
+		{File: &host.FileState{Path: []byte("/a")}}:    true,
+		{File: &host.FileState{Path: []byte("/left")}}: false,
+	} {
+		if got := NeededByOthers(h.Tree, []string{"a"})(r); (got != "") != want || NeededByOthers(h.Tree, []string{"b"})(r) != "" {
+			t.Errorf("%+v: got %q", r, got)
+		}
+	}
+
+	h.Write(listDir+"/b.json", "{")
+
+	if NeededByOthers(h.Tree, nil)(&host.UndoRecord{}) == "" {
+		t.Error("an unreadable list declares nothing")
+	}
 }

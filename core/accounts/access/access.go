@@ -108,6 +108,10 @@ func (h Host) isEnabled(a Account) bool {
 		return false
 	}
 
+	if !h.sshd.ForGroups(a.AllGroups()).AllowsSessions(a.Name) {
+		return false
+	}
+
 	return accounts.IsShell(a.Shell) && h.sshd.CheckAccount(a.Name, a.Password, h.now) == nil
 }
 

@@ -43,6 +43,10 @@ func (h Host) CheckBecoming(after Host) error {
 		after.lost[name] = h.programs[name] && !works
 	}
 
+	if h.sshd.ListensRemotely() && !after.sshd.ListensRemotely() && len(h.Administrators()) > 0 {
+		return &LockoutError{"no administrator could log in, because sshd would listen only on loopback"}
+	}
+
 	needed := h.adminLevel()
 	if after.best() >= needed {
 		return nil

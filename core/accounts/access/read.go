@@ -81,6 +81,11 @@ func Read(from Source) (h Host, err error) {
 			}
 		}
 
+		account.Keys = slices.DeleteFunc(account.Keys, func(line string) bool {
+			key, _ := accounts.ParseKey(line) // it is valid
+			return h.sshd.ForGroups(account.AllGroups()).RejectsKey(from.Files, account.Name, key)
+		})
+
 		h.Accounts[account.Name] = account
 	}
 

@@ -52,7 +52,21 @@ func (t FileTrust) Distrusts(a Account, file string) *Distrusted {
 		}
 
 		if name == a.Home {
-			break
+			return t.unreachable(a)
+		}
+	}
+
+	return nil
+}
+
+// unreachable returns the directory above the home that the user certainly cannot pass, or nil.
+func (t FileTrust) unreachable(a Account) *Distrusted {
+	for name := path.Dir(a.Home); name != "/"; name = path.Dir(name) {
+		info, err := t.files.Stat(name)
+
+		mayBeInGroup := info.Mode()&0o010 != 0 && info.GID != 0
+		if err == nil && t.owners && !a.mayRead(info) && !mayBeInGroup {
+			return &Distrusted{Path: name, Info: info}
 		}
 	}
 

@@ -68,7 +68,7 @@ func (r *Reversal) planRemoval(before, after State, predicted bool) {
 
 	for _, key := range r.Now.differences(after) {
 		isMembership := strings.HasPrefix(key, memberPrefix)
-		isWithdrawn := isMembership && r.Now[key] == ""
+		isWithdrawn := (isMembership || key == passwordKey) && strings.Trim(r.Now[key], "!*") == ""
 		isChosen := predicted && !isMembership && key != passwordKey && key != "comment"
 
 		if !isWithdrawn && !isChosen && key != changedKey {

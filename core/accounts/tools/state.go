@@ -78,9 +78,6 @@ func columns(file string) []string {
 // Exists reports whether there is such an account.
 func (s State) Exists() bool { return s[gidKey] != "" }
 
-// Home returns the home directory of a user.
-func (s State) Home() string { return s[homeKey] }
-
 // UID returns the number of a user.
 func (s State) UID() string { return s[uidKey] }
 

@@ -48,6 +48,7 @@ func TestReverse(t *testing.T) {
 		{"usermod -G adm -- ops", "groupdel -- sudo", `[] [usermod -G "" -- ops]`},
 		{"useradd -u 7 -G sudo -- erin", "useradd -u 8 -- fred", `[] [usermod -G "" -- erin userdel -- erin]`},
 		{"useradd -u 7 -- erin", "usermod -p $y$new -- erin", "[password] []"},
+		{"useradd -u 7 -- erin", "usermod -p * -- erin", "[] [userdel -- erin]"},
 		{"useradd -u 7 -- erin", "userdel -- erin", "[] []"},
 		{"useradd -u 7 -g 4 -- adm", "", "[] [userdel -- adm groupadd -f -g 4 -- adm]"},
 		{"userdel -- dana", "", "[] [groupadd -f -g 1001 -- dana useradd -M -d /home/dana -g 1001 -s /bin/sh -u 1001 -- dana chpasswd -e " + ages + "]"},
@@ -124,6 +125,24 @@ func TestRecording_claimsOnlyANewHome(t *testing.T) {
 
 		if _, err := tools.Recording(h, h.Tree, recorder).Run(t.Context(), command.Cmd{Argv: strings.Fields("useradd -m -d " + home + " -- erin")}); err != nil || got != want {
 			t.Errorf("%s: recorded %s, %v", home, got, err)
+		}
+	}
+}
+
+func TestKeepOwner_unlessItCertainlyOwnsNothing(t *testing.T) {
+	for _, found := range []struct {
+		out string
+		err error
+	}{{}, {out: "./srv"}, {err: context.DeadlineExceeded}} {
+		h := hosttest.New(t)
+		h.OnCommand = func(command.Cmd) ([]byte, error) { return []byte(found.out), found.err }
+
+		r := tools.Reversal{Account: tools.Account{Kind: tools.User, Name: "ops"}}
+		r.Now, _ = r.Read(h.Tree)
+		r.KeepOwner(t.Context(), h)
+
+		if got := fmt.Sprint(r.Commands()); (got == `[usermod -G "" -- ops]`) != (found.out != "" || found.err != nil) {
+			t.Errorf("%v: got %s", found, got)
 		}
 	}
 }

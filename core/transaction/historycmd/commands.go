@@ -18,12 +18,16 @@ import (
 
 const defaultLockTimeout = 5 * time.Minute
 
-// Backends holds what only the backends know. All fields are required.
+// Backends holds what only the backends know.
 type Backends struct {
 	// Redact returns the text of a file without the values that look like secrets.
 	Redact func(path, text string) []byte
 	// CheckFirewall returns an error if SSH could not be reached with these texts of files.
 	CheckFirewall func(ctx context.Context, env plugin.Env, files map[string]string) error
+	// Needed, if set, returns revert.Options.Needed for the undo of some documents.
+	Needed func(tree *host.Tree, documents []string) func(*host.UndoRecord) string
+	// MergeOwn is revert.Options.MergeOwn.
+	MergeOwn func(path string, earlier, now []byte) []byte
 	// IsEnforced reports whether an agent on the host has a document.
 	IsEnforced func(files *host.View, d *history.Document) bool
 }

@@ -21,6 +21,7 @@ type fixture struct {
 	*hosttest.Host
 	entry    history.Entry
 	secret   bool
+	redo     []string
 	firewall error
 	enforced bool
 }
@@ -53,7 +54,7 @@ func (f *fixture) begin(d history.Document, path, content string) *history.Write
 	})
 
 	if path == "" {
-		f.Must(recorder(f.T.Context(), host.Change{UndoRecord: host.UndoRecord{Command: []string{"run"}, Rerun: content != ""}}))
+		f.Must(recorder(f.T.Context(), host.Change{UndoRecord: host.UndoRecord{Command: []string{"run"}, Redo: f.redo, Rerun: content != ""}}))
 	} else {
 		f.Must(f.Put(recorder, path, content))
 	}
@@ -282,4 +283,30 @@ func TestUndo_ofALateRetryLeavesItsFirstAttempt(t *testing.T) {
 
 	f.undo(undoSettings{}, "")
 	f.Expect("/etc/a", "1")
+}
+
+func TestUndo_ofAnUndoMakesTheChangeAgain(t *testing.T) {
+	f := newFixture(t)
+	f.redo = []string{"redo"}
+	f.add(applied, "", "")
+
+	for _, number := range []string{"1", "2", "1"} {
+		f.undo(trusted, "", number)
+	}
+
+	if f.Ran() != "run; redo; run" {
+		t.Errorf("ran %q", f.Ran())
+	}
+}
+
+func TestUndo_passesOverTheRepairOfAnAgent(t *testing.T) {
+	f := newFixture(t)
+	f.add(applied, "/etc/b", "")
+
+	f.entry.Agent = true
+	f.add(history.Document{Name: "b", Repair: true}, "/etc/a", "repaired")
+
+	f.undo(undoSettings{}, "")
+	f.Expect("/etc/a", "repaired")
+	f.Expect("/etc/b", "missing")
 }

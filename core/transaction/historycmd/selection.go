@@ -11,8 +11,9 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// lastChange returns the newest change that is in effect and is no undo, or 0. For a retry it returns the first
-// attempt, unless other changes lie in between. It never passes over an unreadable entry.
+// lastChange returns the newest change that is in effect, and is neither an undo nor the repair of an agent, or 0.
+// For a retry it returns the first attempt, unless other changes lie in between.
+// It never passes over an unreadable entry.
 func lastChange(store *history.Store, only []string) (newest int, _ error) {
 	firstAttempt := 0
 
@@ -22,7 +23,9 @@ func lastChange(store *history.Store, only []string) (newest int, _ error) {
 		}
 
 		documents := inEffect(e, only)
-		if e.Undoes != 0 || len(documents) == 0 {
+		isRepair := !slices.ContainsFunc(documents, func(d *history.Document) bool { return !d.Repair })
+
+		if e.Undoes != 0 || len(documents) == 0 || (e.Agent && isRepair) {
 			continue
 		}
 

@@ -40,7 +40,7 @@ func undoCommand(b Backends) plugin.Command {
 		Summary: "take back a change to this host",
 		Long: `Take back a change from keel history, together with its retries. The default is
 the newest one that is still in effect, so repeating the command goes further
-back. To make a change again, undo its undo by number.
+back. An undo, and a repair by an agent, are taken back only by number.
 
 The plan starts from the host as it is now. What someone has changed since is
 kept and named, as is what cannot be taken back; the exit code is then 16.
@@ -162,7 +162,7 @@ func (u *undo) run(ctx context.Context) error {
 	summary, err := u.transaction.Finish(ctx)
 
 	if u.ran && ctx.Err() == nil {
-		err = errors.Join(err, u.recordOutcome(ctx, res))
+		err = errors.Join(err, u.recordOutcome(ctx, res, summary.Number))
 	}
 
 	if res.Err != nil && res.Changed && summary.Number != 0 {

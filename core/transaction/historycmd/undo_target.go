@@ -76,10 +76,20 @@ func (u *undo) prepare(records []*host.UndoRecord) {
 		Recorder:   u.transaction,
 		Offline:    u.entry.Live && !transaction.Live(u.env, &u.tree.View),
 		Sensitive:  doc.HidesOutput(),
+		MergeOwn:   u.backends.MergeOwn,
 		Superseded: u.superseded,
 	}
 	if u.Force {
 		options.Mode = revert.Overwrite
+	}
+
+	if u.backends.Needed != nil && u.entry.Undoes == 0 {
+		var names []string
+		for _, v := range u.versions {
+			names = append(names, v.Name)
+		}
+
+		options.Needed = u.backends.Needed(u.tree, names)
 	}
 
 	if !u.Rerun {
@@ -164,7 +174,8 @@ func (u *undo) checkPrograms() error {
 	for _, a := range u.plan.Actions() {
 		runsPrograms = runsPrograms || (a.Acts() && a.File == nil)
 
-		if a.Verb == revert.Run && !a.Record.Rerun && u.transaction.ConfirmWithin > 0 {
+		isFinal := a.Verb == revert.Run && !a.Record.Rerun && a.Record.Redo == nil
+		if isFinal && u.transaction.ConfirmWithin > 0 {
 			return fmt.Errorf("--confirm-within could not revert %s: apply the earlier document with that flag instead", a.Object)
 		}
 	}
@@ -219,9 +230,12 @@ func (u *undo) mayForce() bool {
 	return !u.Force && slices.ContainsFunc(u.plan.Actions(), func(a *revert.Action) bool { return a.Stays() && a.Err == nil })
 }
 
-// recordOutcome tells the history what is left of the change.
-func (u *undo) recordOutcome(ctx context.Context, res drift.Result) (err error) {
-	if wasRolledBack := !res.Changed; wasRolledBack {
+// recordOutcome tells the history what is left of the change. number is that of the undo.
+func (u *undo) recordOutcome(ctx context.Context, res drift.Result, number int) (err error) {
+	own, _ := u.store.Load(number) // it is empty if nothing was changed
+	isPartlyBack := len(own.Documents) > 0 && own.Documents[0].Result == history.PartlyUndone
+
+	if wasRolledBack := !res.Changed; wasRolledBack || isPartlyBack {
 		return u.store.Reopen(ctx, u.entry.Number)
 	}
 

@@ -27,7 +27,7 @@ func BenchmarkRecipes(b *testing.B) {
 	}})
 	h.Exec(b, "sh", "-eu", "/srv/recipes.sh")
 	compare(b, h, "no-op pass of three recipes",
-		&program{name: "`keel apply`", argv: []string{"keel", "apply", "-f", "/srv/recipes"}},
+		&program{name: "`keel apply`", argv: []string{"keel", "apply", "--skip-rollout", "-f", "/srv/recipes"}},
 		&program{name: "`ansible-playbook`", argv: []string{"ansible-playbook", "/srv/recipes.yml"}},
 		&program{name: "only the programs that both ask", argv: []string{"sh", "-e", "/srv/checks.sh"}})
 }

@@ -1,7 +1,7 @@
 #!/bin/sh
 # Runs in a QEMU guest on each boot; see TestSoakGuestRecipes.
 
-apply() { keel apply --stability-window 0s "$@"; }
+apply() { keel apply --skip-rollout --stability-window 0s "$@"; }
 fails() { if "$@"; then return 1; fi; }
 
 check_kernel() {

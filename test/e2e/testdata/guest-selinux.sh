@@ -49,7 +49,7 @@ test "$(type_of /etc/cron.d/job)" = system_cron_spool_t
 mkdir broken
 cat >broken/ssh.yaml <<'END'
 {apiVersion: keel.tlspu.io/v1alpha1, kind: NodeConfig, metadata: {name: ssh}, spec: {services: [ssh],
-  rollout: {minReadySeconds: 500, unhealthySeconds: 20},
+  allowLockout: true, rollout: {minReadySeconds: 500, unhealthySeconds: 20},
   type: line, params: {path: /etc/ssh/sshd_config, line: DenyUsers ops}}}
 END
 keel node-agent --source dir --config-dir broken --host-root / --stability-window 0s --once &

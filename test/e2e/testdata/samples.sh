@@ -87,20 +87,47 @@ kernel_pruned() {
 	findmnt /dev/shm | grep -v noexec | grep shm
 }
 
-# round applies the samples in the order that ls gives with some options, and prunes them in the same.
-round() {
-	files=$(ls -d "$@" configs/*)
-	arguments=$(printf -- '-f %s ' data.yaml $files)
-	listing >before
+by_apply() { keel apply --stability-window 0s --facts facts.yaml $arguments; }
 
-	keel apply --stability-window 0s --facts facts.yaml $arguments
-	keel diff --facts facts.yaml $arguments
-	"${SAMPLES}_applied"
-
+by_prune() {
 	for name in $(sed -n '/^kind: NodeConfig/,/^  name:/s/^  name: //p' $files); do
 		[ ! -e "/var/lib/keel/inventory/lists/$name.json" ] || keel node prune --stability-window 0s "$name"
 	done
+}
 
+# An undo removes no package, so those are pruned afterwards.
+by_undo() {
+	keel undo --rerun 2>errors || true
+	grep '^Error' errors | fails grep -vE 'cannot be undone: package|not undone completely$'
+	by_prune
+}
+
+agent() { keel node-agent --source dir --config-dir source --host-root / --once --stability-window 0s --facts facts.yaml; }
+
+by_agent() {
+	mkdir source
+	cp data.yaml $files source
+	agent
+}
+
+# An agent does not trust an empty directory.
+by_deletion() {
+	rm source/*
+	cp samples/suspended.yaml source
+	agent
+}
+
+# round applies the samples in one way, in the order that ls gives with some options, and removes them in another.
+round() {
+	files=$(ls -d ${3:-} configs/*)
+	arguments=$(printf -- '-f %s ' data.yaml $files)
+	listing >before
+
+	$1
+	keel diff --facts facts.yaml $arguments
+	"${SAMPLES}_applied"
+
+	$2
 	"${SAMPLES}_pruned"
 	test -z "$(ls /var/lib/keel/inventory/objects)"
 
@@ -125,16 +152,18 @@ mkdir host kernel
 cp samples/*.yaml samples/recipes/*.yaml host
 mv $(grep -lE 'type: (kmod|sysctl|swap)|sysctl\.d' host/*) kernel
 mv "$SAMPLES" configs
-sed -i 's/^spec:$/&\n  prune: true/' configs/*
+sed -i 's/^spec:$/&\n  prune: true/; s/^  rollout:.*/  rollout:\n    minReadySeconds: 0/' configs/*
 
 if [ "$SAMPLES" = kernel ]; then
 	echo '{apiVersion: v1, kind: ConfigMap, metadata: {name: none, namespace: none}}' >data.yaml
-	round
+	round by_apply by_prune
+	round by_apply by_undo
+	round by_agent by_deletion
 	exit
 fi
 
 prepare_host
-round
+round by_apply by_prune
 
 # A used host.
 printf 'AllowUsers root admin\nUsePAM no # by hand\n' >/etc/ssh/sshd_config.d/00-site.conf
@@ -143,4 +172,5 @@ echo '# by hand' >/etc/cron.d/site
 printf '\n# by hand\n[debug]\n  level = "warn"\n' >>/etc/containerd/config.toml
 systemctl reload ssh
 
-round -r
+round by_apply by_undo -r
+round by_agent by_deletion

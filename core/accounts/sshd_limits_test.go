@@ -1,0 +1,58 @@
+package accounts_test
+
+import (
+	"testing"
+
+	"github.com/tlspu/keel/core/accounts"
+	"github.com/tlspu/keel/test/hosttest"
+)
+
+func TestSSHDConfig_limits(t *testing.T) {
+	key, _ := accounts.ParseKey(hosttest.Key(1))
+
+	for config, want := range map[string]bool{
+		"":                                                true,
+		"MaxAuthTries 0":                                  false,
+		"MaxSessions 0":                                   false,
+		"RevokedKeys none":                                true,
+		"RevokedKeys /etc/passwd":                         true,
+		"RevokedKeys /missing":                            false,
+		"RevokedKeys " + hosttest.Keys:                    false,
+		"PubkeyAcceptedAlgorithms +ssh-rsa":               true,
+		"PubkeyAcceptedAlgorithms -ssh-rsa":               true,
+		"PubkeyAcceptedAlgorithms -ssh-ed*":               false,
+		"PubkeyAcceptedKeyTypes rsa-sha2-512":             false,
+		"ListenAddress [::1]:22\nListenAddress localhost": false,
+		"ListenAddress ::1\nListenAddress 192.0.2.1":      true,
+	} {
+		h := hosttest.New(t)
+		h.Write("/etc/ssh/sshd_config", config)
+
+		c, err := accounts.LoadSSHDConfig(h.Tree)
+		h.Must(err)
+
+		if got := c.AllowsSessions("ops") && !c.RejectsKey(h.Tree, "ops", key) && c.ListensRemotely(); got != want {
+			t.Errorf("%q: ops logs in: %t", config, got)
+		}
+	}
+}
+
+func TestGrants_byDroppingADenial(t *testing.T) {
+	for next, want := range map[string]bool{"": true, "DenyUsers mal\n": false} {
+		if got := accounts.Grants("/etc/ssh/sshd_config", "UseDNS no\nDenyUsers mal\n", next); got != want {
+			t.Errorf("%q: got %t", next, got)
+		}
+	}
+}
+
+func TestSudoers_aLaterDenialWins(t *testing.T) {
+	h := hosttest.New(t)
+	h.Write("/etc/sudoers.d/z", "ops, dana ALL=(ALL) !ALL")
+
+	s, err := accounts.LoadSudoers(h.Tree)
+	h.Must(err)
+
+	if allowed, _ := s.Allows("ops", []string{"sudo"}, ""); allowed || s.MayAllow("dana", nil) {
+		t.Error("a denial allows sudo")
+	}
+}

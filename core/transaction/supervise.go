@@ -1,0 +1,239 @@
+package transaction
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"time"
+
+	"github.com/tlspu/keel/core/accounts/access"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/history"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/revert"
+	"github.com/tlspu/keel/core/rollback"
+	"github.com/tlspu/keel/core/systemd"
+)
+
+// Admit implements drift.Supervisor. It refuses a plan that would end the administrators' access.
+func (t *Transaction) Admit(ctx context.Context, target drift.Target, steps []drift.Step) error {
+	c := t.changeOf(target)
+
+	if p := t.paused[c.Name]; p.digest == c.Digest && t.env.Now().Before(p.until) && t.guards(c) {
+		return p.err
+	}
+
+	if err := t.checkIdle(); err != nil {
+		return err
+	}
+
+	effects := drift.EffectsOf(ctx, steps)
+	err := t.guard.foresee(ctx, effects, t.DryRun)
+
+	switch {
+	case errors.Is(err, errForGood) && t.OnlyUntilReverted && !c.AllowLockout:
+		return fmt.Errorf("%w; to go ahead, use --allow-lockout", err)
+	case err != nil && t.guards(c):
+		return t.withRemedy(err)
+	case err != nil:
+		t.env.Note(c.Name, err.Error())
+	}
+
+	t.warnOfFinalSteps(c, steps, effects)
+
+	if !t.DryRun {
+		t.current = c
+	}
+
+	return nil
+}
+
+// warnOfFinalSteps says beforehand what the way back will lack.
+func (t *Transaction) warnOfFinalSteps(c *change, steps []drift.Step, effects []drift.Effect) {
+	for _, s := range steps {
+		if t.ConfirmWithin > 0 && s.Irreversible && !s.Recheck {
+			t.env.Note(c.Name, "--confirm-within cannot revert this step: "+s.Text)
+		}
+	}
+
+	for _, e := range effects {
+		if losesContent := e.Absent || e.Content != nil; t.DryRun && losesContent {
+			info, _ := t.tree.Lstat(e.Path) // zero if it is missing
+			t.warnOfSize(c, e.Path, info.Size())
+		}
+	}
+}
+
+func (t *Transaction) warnOfSize(c *change, path string, size int64) {
+	if size > history.MaxBackup && !host.OwnPath(path) {
+		t.env.Note(c.Name, fmt.Sprintf("%s is larger than %d MiB, so keel undo cannot restore it", path, history.MaxBackup>>20))
+	}
+}
+
+// checkIdle keeps a command from building on a change that may yet be taken back.
+func (t *Transaction) checkIdle() error {
+	switch {
+	case t.Agent, t.DryRun, !Booted(&t.tree.View): // no watchdog runs in an image
+		return nil
+	case t.confirmation != nil:
+		return t.confirmation.checkPending()
+	case t.Watchdog != nil:
+		return checkDecided(rollback.Open(t.tree, t.env, rollback.Confirm))
+	default:
+		return CheckIdle(t.env, t.tree)
+	}
+}
+
+func (t *Transaction) withRemedy(lockout error) error {
+	if t.Agent {
+		return fmt.Errorf("%w; to go ahead, set spec.allowLockout", lockout)
+	}
+
+	return fmt.Errorf("%w; to go ahead, use --confirm-within or --allow-lockout", lockout)
+}
+
+// IsLockout reports whether the guard has refused a change.
+func IsLockout(err error) bool { return errors.As(err, new(*access.LockoutError)) }
+
+// Supervise implements drift.Supervisor. If part has ended the administrators' access in a way that could not be
+// foreseen, such as by a command, it takes all changes of the document back.
+func (t *Transaction) Supervise(ctx context.Context, target drift.Target, part func()) (reverted bool, err error) {
+	t.current = t.changes[target.ID()]
+	defer func() { t.current = nil }()
+
+	if c := t.current; c != nil && len(c.Units.All()) > 0 {
+		c.restarted = true
+		t.guard.remember(ctx)
+	}
+
+	part()
+
+	c := t.current
+	if c == nil {
+		return false, nil
+	}
+
+	ctx = context.WithoutCancel(ctx)
+	before, lockout := t.guard.review(ctx, c.HidesOutput())
+
+	if lockout != nil {
+		err = before.recordDifferences(ctx, t.writer, host.RecorderFunc(t.record))
+	}
+
+	for _, log := range t.logs() {
+		err = errors.Join(err, log.Seal(ctx))
+	}
+
+	lockout = cmp.Or(lockout, c.refusal)
+	c.refusal = nil
+	clear(c.preserved)
+
+	if lockout == nil || !t.guards(c) {
+		return false, err
+	}
+
+	err = errors.Join(t.withRemedy(lockout), err)
+	if t.Watchdog != nil {
+		return false, err
+	}
+
+	reverted, err = t.rollBack(ctx, c, before.servers(), err)
+	if t.Agent && c.touched {
+		t.paused[c.Name] = pausedChange{digest: c.Digest, until: t.env.Now().Add(lockoutPause), err: err}
+	}
+
+	return reverted, err
+}
+
+// rollBack takes the changes of a document back in this process, and adds the outcome to their cause. active are
+// the units that must run afterwards.
+func (t *Transaction) rollBack(ctx context.Context, c *change, active []string, cause error) (complete bool, _ error) {
+	records, err := t.writer.Records()
+	records = slices.DeleteFunc(records, func(r *host.UndoRecord) bool { return r.Document != c.Name })
+
+	var units *revert.Units
+	if Booted(&t.tree.View) && c.touched {
+		units = &revert.Units{Run: t.env.Run, Active: active, Verifier: verifier(c.HidesOutput())}
+
+		if c.restarted || t.Undoes != 0 {
+			units.Listed = c.Units
+		}
+	}
+
+	options := revert.Options{
+		Tree:            t.tree,
+		Run:             t.env.Run,
+		Mode:            revert.Rollback,
+		Recorder:        t.writer,
+		OnlyOverwritten: true,
+		Sensitive:       c.HidesOutput(),
+	}
+
+	plan := revert.New(options, records)
+	problems := append(plan.Apply(ctx, units), err, RemoveJournals(t.tree, c.Journals))
+	t.guard.forget()
+
+	if err := errors.Join(append(plan.Problems(), problems...)...); err != nil {
+		c.Result = history.PartlyUndone
+		return false, fmt.Errorf("rollback incomplete (%s) after: %w", report.OneLine(err), cause)
+	}
+
+	c.Result = history.RolledBack
+
+	return true, fmt.Errorf("rolled back: %w", cause)
+}
+
+func verifier(sensitive bool) systemd.Verifier {
+	return systemd.Verifier{Window: time.Second, Sensitive: func(string) bool { return sensitive }}
+}
+
+// RemoveJournals drops the unfinished work of a change that was taken back.
+func RemoveJournals(tree *host.Tree, journals []string) (errs error) {
+	for _, journal := range journals {
+		if host.OwnPath(path.Clean(journal)) {
+			_, err := tree.Own().Remove(journal)
+			errs = errors.Join(errs, err)
+		}
+	}
+
+	return errs
+}
+
+// Conclude implements drift.Supervisor. If a command's run has failed halfway, the error names the way back.
+func (t *Transaction) Conclude(target drift.Target, err error) error {
+	c := t.changes[target.ID()]
+	if err != nil && !t.Agent {
+		c = t.changeOf(target)
+	}
+
+	if c == nil || t.DryRun {
+		return err
+	}
+
+	c.Error = report.OneLine(err)
+
+	switch {
+	case err == nil:
+		c.Result = history.Applied
+		return nil
+	case c.Result == history.RolledBack, c.Result == history.PartlyUndone:
+		return err
+	}
+
+	c.Result = history.Failed
+
+	isAutomatic := t.Agent || c.onTrial || t.Undoes != 0 || errors.As(err, new(*drift.Wait))
+	if isAutomatic {
+		return err
+	}
+
+	if hint := t.undoHint(c.Document); hint != "" {
+		return fmt.Errorf("%w; %s", err, hint)
+	}
+
+	return err
+}
