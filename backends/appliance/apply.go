@@ -201,15 +201,11 @@ func (a *applyRun) run(ctx context.Context, files *host.View) error {
 		a.env.Run = command.NewReadOnly(a.env.Run)
 	}
 
-	tree, err := host.OpenTree(a.env.Root)
+	release, err := a.begin(files)
 	if err != nil {
 		return err
 	}
-	defer tree.Close() //nolint:errcheck // all writes are synced
-
-	if err := a.begin(tree); err != nil {
-		return err
-	}
+	defer release()
 
 	planners, err := a.targets(a.env, a.spec, a.Spec)
 	if err != nil {
@@ -227,7 +223,7 @@ func (a *applyRun) run(ctx context.Context, files *host.View) error {
 		}
 		defer unlock()
 
-		if err := transaction.CheckIdle(a.env, tree); err != nil {
+		if err := a.change.CheckIdle(); err != nil {
 			return exitf(report.ExitFailed, "%w", err)
 		}
 
@@ -267,21 +263,25 @@ func (a *applyRun) run(ctx context.Context, files *host.View) error {
 }
 
 // begin prepares the transaction of the system phase.
-func (a *applyRun) begin(tree *host.Tree) error {
+func (a *applyRun) begin(files *host.View) (release func(), err error) {
 	settings := transaction.Settings{AllowLockout: a.AllowLockout}
 	if a.ConfirmWithin != autoConfirm {
 		settings.ConfirmWithin = a.ConfirmWithin
 	}
 
-	options, err := settings.Options(&tree.View, "keel spec apply", a.DryRun)
+	options, err := settings.Options(files, "keel spec apply", a.DryRun)
 	if err != nil {
-		return err
+		return nil, err
 	}
 
-	a.change = transaction.New(converge.WithConsent(a.env, a.RunRootTools), tree, options)
+	a.change, release, err = converge.Begin(converge.WithConsent(a.env, a.RunRootTools), options)
+	if err != nil {
+		return nil, err
+	}
+
 	a.env = a.change.Env(a.env)
 
-	return nil
+	return release, nil
 }
 
 // finish ends the transaction, and names the next step. It does not wait for a confirmation.

@@ -29,13 +29,13 @@ func localHost() hostSettings { return hostSettings{Root: "/", ExecMode: command
 // defaultLockTimeout is how long a run waits for the host's lock.
 const defaultLockTimeout = 5 * time.Minute
 
-// user names who runs the command. Under sudo or doas, that is who has called those.
-func (a *app) user() string {
-	if a.uid == 0 {
+// userName names who runs the command. Under sudo or doas, that is who has called those.
+func userName(uid int) string {
+	if uid == 0 {
 		return cmp.Or(os.Getenv("SUDO_USER"), os.Getenv("DOAS_USER"), "root")
 	}
 
-	return cmp.Or(os.Getenv("USER"), strconv.Itoa(a.uid))
+	return cmp.Or(os.Getenv("USER"), strconv.Itoa(uid))
 }
 
 // env returns the Env for a command that accesses no host.
@@ -48,7 +48,7 @@ func (a *app) env(log *slog.Logger) plugin.Env {
 		Out:      a.out,
 		Err:      a.err,
 		Now:      a.now,
-		User:     a.user(),
+		User:     userName(a.uid),
 		Log:      log,
 		UID:      a.uid,
 

@@ -45,9 +45,9 @@ func TestGrants_byDroppingADenial(t *testing.T) {
 	}
 }
 
-func TestSudoers_aLaterDenialWins(t *testing.T) {
+func TestSudoers_aDenialOrATypoAllowsNothing(t *testing.T) {
 	h := hosttest.New(t)
-	h.Write("/etc/sudoers.d/z", "ops, dana ALL=(ALL) !ALL")
+	h.Write("/etc/sudoers.d/z", "ops, dana ALL=(ALL) !ALL\nops ALL=NOPASWD: ALL\nops ALL=(ALL;ALL) ALL\nops ALL=ALL,")
 
 	s, err := accounts.LoadSudoers(h.Tree)
 	h.Must(err)

@@ -25,9 +25,12 @@ type sudoRule struct {
 	denies     bool
 }
 
+// sudoTag matches a Tag_Spec of sudoers(5).
+const sudoTag = `(?:NO)?(?:EXEC|FOLLOW|LOG_INPUT|LOG_OUTPUT|MAIL|INTERCEPT|PASSWD|SETENV)`
+
 var (
 	sudoAlias     = regexp.MustCompile(`^((?:User|Host)_Alias)\s+(\w+)\s*=(.*)$`)
-	sudoAll       = regexp.MustCompile(`^([^\s=]+)\s+([^\s=]+)\s*=\s*(?:\(\s*(?:ALL|root)\b[^);]*\))?((?:\s*[A-Z_]+\s*:)*)\s*(!?)ALL\s*(?:#.*|,.+)?$`)
+	sudoAll       = regexp.MustCompile(`^([^\s=]+)\s+([^\s=]+)\s*=\s*(?:\(\s*(?:ALL|root)\b[^);]*\))?((?:\s*` + sudoTag + `\s*:)*)\s*(!?)ALL\s*(?:#.*|,.+)?$`)
 	sudoInclude   = regexp.MustCompile(`^[@#]include(dir)?\s+"?([^"]+)"?$`)
 	sudoNoAuth    = regexp.MustCompile(`^Defaults\s+!authenticate\b`)
 	listSeparator = regexp.MustCompile(`\s*,\s*`)

@@ -68,7 +68,7 @@ func (f *fixture) begin(u Update) {
 
 	u.Deadline = cmp.Or(u.Deadline, time.Hour)
 	u.UnhealthyTimeout = cmp.Or(u.UnhealthyTimeout, time.Hour)
-	f.write(f.tx.unitPath(), fmt.Sprintf(unitTemplate, "keel", f.tx.name))
+	f.write(f.tx.service().unitPath(), fmt.Sprintf(unitTemplate, "keel", f.tx.name))
 
 	must(f.t, f.tx.Log().Create())
 	must(f.t, f.tx.noteRunningState(f.t.Context(), &u))

@@ -302,7 +302,7 @@ func (r *reverter) undoReboot(ctx context.Context) error {
 		}
 	}
 
-	if _, err := r.tree.Lstat(r.heartbeatFile()); host.IsMissing(err) {
+	if _, err := r.tree.Lstat(r.service().heartbeatFile()); host.IsMissing(err) {
 		return nil // this is the next boot
 	}
 

@@ -5,9 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"path"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/tlspu/keel/core/host"
@@ -15,10 +13,6 @@ import (
 	"github.com/tlspu/keel/core/restart"
 	"github.com/tlspu/keel/core/systemd"
 )
-
-func (w *Watchdog) heartbeatFile() string {
-	return "/run/keel/" + strings.TrimPrefix(path.Base(w.binaryPath()), "keel-") + "-heartbeat"
-}
 
 // heartbeat holds readings of CLOCK_MONOTONIC, which is immune to changes of the wall clock.
 type heartbeat struct {
@@ -33,13 +27,13 @@ func (w *Watchdog) startTimer(ctx context.Context, booting bool) error {
 		h.Healthy = h.Started
 	}
 
-	return w.save(ctx, w.heartbeatFile(), h)
+	return w.save(ctx, w.service().heartbeatFile(), h)
 }
 
 // Heartbeat reports the result of the health checks. Only nil resets the watchdog's timer.
 func (w *Watchdog) Heartbeat(ctx context.Context, failure error) error {
 	var h heartbeat
-	if err := w.load(w.heartbeatFile(), &h); err != nil {
+	if err := w.load(w.service().heartbeatFile(), &h); err != nil {
 		return err
 	}
 
@@ -49,7 +43,7 @@ func (w *Watchdog) Heartbeat(ctx context.Context, failure error) error {
 		h.Healthy = w.systemd().Monotonic()
 	}
 
-	return w.save(ctx, w.heartbeatFile(), h)
+	return w.save(ctx, w.service().heartbeatFile(), h)
 }
 
 // Reboot restarts the host without causing a rollback. It fails if this update has already
@@ -105,7 +99,7 @@ func (w *Watchdog) expired(ctx context.Context) error {
 		return err
 	}
 
-	err = w.load(w.heartbeatFile(), &h)
+	err = w.load(w.service().heartbeatFile(), &h)
 	now := w.systemd().Monotonic()
 	switch {
 	case host.IsMissing(err) && rebooting:

@@ -53,9 +53,21 @@ RestartSec=2
 OOMScoreAdjust=-900
 `
 
+// A service is the systemd unit of a watchdog, with its copy of the binary.
+type service struct {
+	tree    *host.Tree
+	run     command.Runner
+	systemd systemd.Client
+	name    string // of the watchdog
+}
+
+func (w *Watchdog) service() service {
+	return service{tree: w.tree, run: w.run, systemd: w.systemd(), name: w.name}
+}
+
 // unit returns the name of the watchdog's unit.
-func (w *Watchdog) unit() string {
-	switch w.name {
+func (s service) unit() string {
+	switch s.name {
 	case Trial:
 		return TrialUnit
 	case Confirm:
@@ -65,83 +77,75 @@ func (w *Watchdog) unit() string {
 	}
 }
 
-func (w *Watchdog) unitPath() string { return "/etc/systemd/system/" + w.unit() }
+func (s service) unitPath() string { return "/etc/systemd/system/" + s.unit() }
 
-func (w *Watchdog) wantsPath() string {
-	return "/etc/systemd/system/sysinit.target.wants/" + w.unit()
+func (s service) wantsPath() string {
+	return "/etc/systemd/system/sysinit.target.wants/" + s.unit()
 }
 
-func (w *Watchdog) binaryPath() string {
-	return "/var/lib/keel/" + strings.TrimSuffix(w.unit(), ".service")
+func (s service) binaryPath() string {
+	return "/var/lib/keel/" + strings.TrimSuffix(s.unit(), ".service")
 }
 
-func (w *Watchdog) install(ctx context.Context) error {
+func (s service) heartbeatFile() string {
+	return "/run/keel/" + strings.TrimPrefix(path.Base(s.binaryPath()), "keel-") + "-heartbeat"
+}
+
+func (s service) install(ctx context.Context) error {
 	self, err := os.Open("/proc/self/exe")
 	if err != nil {
 		return err
 	}
 	defer self.Close() //nolint:errcheck // only read
 
-	tree := w.tree
+	tree := s.tree
 	if _, err := tree.Stat("/sys/fs/selinux/enforce"); err == nil { // systemd may not execute var_lib_t
 		tree = tree.WithLabels(func(string, fs.FileMode) (string, error) {
 			return "system_u:object_r:bin_t:s0", nil
 		})
 	}
 
-	if _, err := tree.Put(ctx, w.binaryPath(), self, host.Attr{Mode: new(fs.FileMode(0o700))}); err != nil {
+	if _, err := tree.Put(ctx, s.binaryPath(), self, host.Attr{Mode: new(fs.FileMode(0o700))}); err != nil {
 		return err
 	}
 
-	_, err = w.run.Run(ctx, command.Cmd{Argv: []string{w.binaryPath(), "version"}, Query: true})
+	_, err = s.run.Run(ctx, command.Cmd{Argv: []string{s.binaryPath(), "version"}, Query: true})
 	if err != nil {
-		return fmt.Errorf("programs in %s cannot run; mount it without noexec: %w", path.Dir(w.binaryPath()), err)
+		return fmt.Errorf("programs in %s cannot run; mount it without noexec: %w", path.Dir(s.binaryPath()), err)
 	}
 
-	unit := strings.NewReader(fmt.Sprintf(unitTemplate, w.binaryPath(), w.name))
-	if _, err := w.tree.Put(ctx, w.unitPath(), unit, host.Attr{Mode: new(fs.FileMode(0o644))}); err != nil {
+	unit := strings.NewReader(fmt.Sprintf(unitTemplate, s.binaryPath(), s.name))
+	if _, err := s.tree.Put(ctx, s.unitPath(), unit, host.Attr{Mode: new(fs.FileMode(0o644))}); err != nil {
 		return err
 	}
 
-	if _, err := w.tree.Mkdir(path.Dir(w.wantsPath()), 0o755); err != nil {
+	if _, err := s.tree.Mkdir(path.Dir(s.wantsPath()), 0o755); err != nil {
 		return err
 	}
 
-	if _, err := w.tree.Symlink(w.unitPath(), w.wantsPath()); err != nil {
+	if _, err := s.tree.Symlink(s.unitPath(), s.wantsPath()); err != nil {
 		return err
 	}
 
-	return w.systemd().DaemonReload(ctx)
+	return s.systemd.DaemonReload(ctx)
 }
 
-func (w *Watchdog) start(ctx context.Context) error {
-	state, err := systemd.Verifier{}.Start(ctx, w.systemd(), w.unit())
+func (s service) start(ctx context.Context) error {
+	state, err := systemd.Verifier{}.Start(ctx, s.systemd, s.unit())
 	if err == nil && !state.Active() {
 		err = fmt.Errorf("it is %s", state.ActiveState)
 	}
 	if err != nil {
-		return fmt.Errorf("start %s: %w", w.unit(), err)
+		return fmt.Errorf("start %s: %w", s.unit(), err)
 	}
 
 	return nil
 }
 
-// EnsureWatchdog installs and starts the watchdog unless it is running.
-func (w *Watchdog) EnsureWatchdog(ctx context.Context) error {
-	if state, err := w.systemd().State(ctx, w.unit()); err != nil || state.Active() {
-		return err
-	}
-	if err := w.install(ctx); err != nil {
-		return err
-	}
-
-	return w.start(ctx)
-}
-
-func (w *Watchdog) uninstall(ctx context.Context) error {
+func (s service) uninstall(ctx context.Context) error {
 	removed := false
-	for _, file := range []string{w.wantsPath(), w.unitPath(), w.binaryPath(), w.heartbeatFile()} {
-		changed, err := w.tree.Remove(file)
+	for _, file := range []string{s.wantsPath(), s.unitPath(), s.binaryPath(), s.heartbeatFile()} {
+		changed, err := s.tree.Remove(file)
 		removed = removed || changed
 
 		if err != nil {
@@ -153,7 +157,19 @@ func (w *Watchdog) uninstall(ctx context.Context) error {
 		return nil
 	}
 
-	return w.systemd().DaemonReload(ctx)
+	return s.systemd.DaemonReload(ctx)
+}
+
+// EnsureWatchdog installs and starts the watchdog unless it is running.
+func (w *Watchdog) EnsureWatchdog(ctx context.Context) error {
+	if state, err := w.systemd().State(ctx, w.service().unit()); err != nil || state.Active() {
+		return err
+	}
+	if err := w.service().install(ctx); err != nil {
+		return err
+	}
+
+	return w.service().start(ctx)
 }
 
 type watchdogSettings struct {
@@ -206,7 +222,7 @@ func runWatchdog(ctx context.Context, env plugin.Env, settings any) error {
 
 // watch supervises the update until it is committed or rolled back.
 func (w *Watchdog) watch(ctx context.Context, early bool, log *slog.Logger) error {
-	unit, err := w.tree.Read(w.unitPath(), maxFileSize)
+	unit, err := w.tree.Read(w.service().unitPath(), maxFileSize)
 	if err != nil || !strings.Contains(string(unit), " "+w.name+"\n") {
 		log.Info("no update is in progress", "target", w.name)
 		return nil
@@ -232,6 +248,6 @@ func (w *Watchdog) watch(ctx context.Context, early bool, log *slog.Logger) erro
 			w.release(ctx)
 		}
 
-		return true, w.uninstall(ctx)
+		return true, w.service().uninstall(ctx)
 	})
 }

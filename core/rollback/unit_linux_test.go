@@ -34,7 +34,7 @@ func TestBegin_needsARunningWatchdog(t *testing.T) {
 			f.write(f.tx.path(rebootDone), "")
 
 			f.tx.run = command.RunnerFunc(func(ctx context.Context, c command.Cmd) ([]byte, error) {
-				if tt.noexec && c.Argv[0] == f.tx.binaryPath() {
+				if tt.noexec && c.Argv[0] == f.tx.service().binaryPath() {
 					return nil, fs.ErrPermission
 				}
 
@@ -52,7 +52,7 @@ func TestBegin_needsARunningWatchdog(t *testing.T) {
 			f.expectPhase(Pending)
 			f.change("/etc/b", "new")
 
-			if _, err := f.tx.tree.Stat(f.tx.wantsPath()); err != nil {
+			if _, err := f.tx.tree.Stat(f.tx.service().wantsPath()); err != nil {
 				t.Errorf("the watchdog would not start at boot: %v", err)
 			}
 			if problems := f.rollBack(); problems != "" {
@@ -81,7 +81,7 @@ func TestWatch_restoresOnlyFilesEarlyInABoot(t *testing.T) {
 
 	must(t, f.tx.watch(t.Context(), false, slog.New(slog.DiscardHandler)))
 	f.expectPhase(Reverted)
-	f.expectFile(f.tx.unitPath(), "")
+	f.expectFile(f.tx.service().unitPath(), "")
 }
 
 func TestWatch_leavesTheWatchdogOfAnotherUpdate(t *testing.T) {

@@ -209,7 +209,7 @@ func CheckFormats(tree *host.Tree) error {
 
 // CheckFormat is CheckFormats for one watchdog.
 func (w *Watchdog) CheckFormat() error {
-	paths := []string{w.heartbeatFile()}
+	paths := []string{w.service().heartbeatFile()}
 
 	files, _ := w.tree.List(w.path(""))
 	for _, file := range files {
@@ -285,7 +285,7 @@ func (w *Watchdog) Begin(ctx context.Context, u Update) error {
 		return err
 	}
 
-	if err := w.install(ctx); err != nil { // before the timer starts, because the copy may be slow
+	if err := w.service().install(ctx); err != nil { // before the timer starts, because the copy may be slow
 		return err
 	}
 
@@ -297,7 +297,7 @@ func (w *Watchdog) Begin(ctx context.Context, u Update) error {
 		return err
 	}
 
-	return w.start(ctx)
+	return w.service().start(ctx)
 }
 
 // BeginRevert aborts the previous update after it was committed.
@@ -352,7 +352,7 @@ func (w *Watchdog) Result() (r Result) {
 
 // Close removes the watchdog and returns to Idle. Store the outcome first.
 func (w *Watchdog) Close(ctx context.Context) error {
-	_ = w.systemd().Do(ctx, "stop", w.unit()) // fails if it has removed itself
+	_ = w.systemd().Do(ctx, "stop", w.service().unit()) // fails if it has removed itself
 
 	if phase, _ := w.Phase(); phase == Reverted {
 		w.settle(ctx, w.Result())
@@ -363,7 +363,7 @@ func (w *Watchdog) Close(ctx context.Context) error {
 	// The result goes last, or the rollback would appear unfinished.
 	return errors.Join(
 		w.remove(string(Pending), string(Committed), string(Aborted), string(Reverted)),
-		w.uninstall(ctx),
+		w.service().uninstall(ctx),
 	)
 }
 

@@ -57,7 +57,7 @@ func TestWatchdog_hasOneOutcome(t *testing.T) {
 
 		must(t, f.tx.Close(t.Context()))
 		f.expectPhase(Idle)
-		f.expectFile(f.tx.unitPath(), "")
+		f.expectFile(f.tx.service().unitPath(), "")
 	}
 }
 

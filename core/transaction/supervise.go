@@ -27,7 +27,7 @@ func (t *Transaction) Admit(ctx context.Context, target drift.Target, steps []dr
 		return p.err
 	}
 
-	if err := t.checkIdle(); err != nil {
+	if err := t.CheckIdle(); err != nil {
 		return err
 	}
 
@@ -74,8 +74,8 @@ func (t *Transaction) warnOfSize(c *change, path string, size int64) {
 	}
 }
 
-// checkIdle keeps a command from building on a change that may yet be taken back.
-func (t *Transaction) checkIdle() error {
+// CheckIdle keeps a command from building on a change that may yet be taken back.
+func (t *Transaction) CheckIdle() error {
 	switch {
 	case t.Agent, t.DryRun, !Booted(&t.tree.View): // no watchdog runs in an image
 		return nil

@@ -284,7 +284,10 @@ func TestConclude_namesTheFirstAttempt(t *testing.T) {
 }
 
 func TestEnsure_aTrialOnAnImage(t *testing.T) {
-	const journal, olderJournal = "/var/lib/keel/new", "/var/lib/keel/older"
+	const (
+		journal      = "/var/lib/keel/new"
+		olderJournal = "/var/lib/keel/older"
+	)
 
 	f := newFixture(t, Options{})
 	f.Write(olderJournal, "work")

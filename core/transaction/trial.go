@@ -129,7 +129,7 @@ func (r *trial) run(ctx context.Context, res drift.Result) drift.Result {
 
 // prepare finds the checks that count, and arms the watchdog.
 func (r *trial) prepare(ctx context.Context) (err error) {
-	if err := r.checkIdle(); err != nil {
+	if err := r.CheckIdle(); err != nil {
 		return err
 	}
 

@@ -21,6 +21,7 @@ const (
 // oversized has the types and packages that may exceed their limit, each with the reason.
 var oversized = map[string]string{
 	"core/host.View":                         "all reads below a root must share its one walk, which checks symlinks and owners",
+	"core/host.Tree":                         "it is the only way to write below a root, so that each write passes the same checks and is recorded",
 	"backends/jail/controlplane/state.State": "short accessors that keep the records, their indexes and the journal in step",
 	"test/contract.jailFixture":              "each case of the drivers' contract is a method",
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/statefile"
+	"github.com/tlspu/keel/core/transaction"
 )
 
 // Lock checks that the caller may modify the host, and takes the host's lock.
@@ -34,6 +35,16 @@ func Lock(ctx context.Context, env plugin.Env) (unlock func(), err error) {
 		release()
 		_ = tree.Close()
 	}, nil
+}
+
+// Begin returns the transaction of an apply. Call release once it has finished.
+func Begin(env plugin.Env, o transaction.Options) (t *transaction.Transaction, release func(), err error) {
+	tree, err := host.OpenTree(env.Root)
+	if err != nil {
+		return nil, nil, err
+	}
+
+	return transaction.New(env, tree, o), func() { _ = tree.Close() }, nil
 }
 
 // WithConsent returns env with a runner that refuses every command on a root that is not the live

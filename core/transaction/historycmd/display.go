@@ -3,7 +3,6 @@ package historycmd
 import (
 	"bytes"
 	"fmt"
-	"io/fs"
 	"path"
 	"slices"
 	"strings"
@@ -111,7 +110,10 @@ func (d display) texts(doc *history.Document, r *host.UndoRecord, before, after 
 
 // isPublic reports whether every user can read the versions of a file.
 func (d display) isPublic(name string, versions ...version) bool {
-	const readable, searchable fs.FileMode = 0o004, 0o001
+	const (
+		readable   = 0o004
+		searchable = 0o001
+	)
 
 	for dir := path.Dir(name); dir != "/"; dir = path.Dir(dir) {
 		if info, err := d.files.Stat(dir); err != nil || info.Mode()&searchable == 0 {
