@@ -34,6 +34,8 @@ type Effect struct {
 	Command []string
 	// Package is the name of a package that becomes Absent.
 	Package string
+	// Unknown is set instead of all other fields for a step that can do anything, such as a script.
+	Unknown bool
 }
 
 // EffectsOf returns the known effects of steps, in order.

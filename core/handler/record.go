@@ -59,6 +59,8 @@ func (t *target) effects(ctx context.Context) (effects []drift.Effect) {
 	for _, o := range Describe(t.spec.Handler, t.spec.Params).Objects {
 		if o.Absent && o.ID.Kind == KindPackage {
 			effects = append(effects, drift.Effect{Package: o.ID.Name, Absent: true})
+		} else if o.ID.Kind == KindPackage || o.Script != nil {
+			effects = append(effects, drift.Effect{Unknown: true})
 		}
 	}
 

@@ -2,11 +2,13 @@ package transaction
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
+	"slices"
 
 	"github.com/tlspu/keel/core/accounts/access"
 	"github.com/tlspu/keel/core/accounts/tools"
@@ -20,6 +22,9 @@ const maxPolicyFile = 16 << 20
 
 // errForGood marks a lockout that no watchdog could end.
 var errForGood = errors.New("the removal of a package cannot be reverted")
+
+// errInDoubt marks a lockout that an earlier step may prevent. The check of the change itself decides.
+var errInDoubt = errors.New("this will be refused, unless an earlier command or package provides an administrator")
 
 // A guard keeps one administrator able to log in after every single change, so that it does not matter when Keel
 // is killed. It looks three times: at the plan, at each change before it is made, and at the host afterwards.
@@ -93,7 +98,9 @@ func (g *guard) foresee(ctx context.Context, effects []drift.Effect, dryRun bool
 		}
 	}()
 
-	for _, e := range effects {
+	var doubt error
+
+	for i, e := range effects {
 		commands = append(commands, e.Command)
 
 		stage, concernsAccess := g.staging(files, e)
@@ -106,17 +113,25 @@ func (g *guard) foresee(ctx context.Context, effects []drift.Effect, dryRun bool
 			intact = files.Clone()
 		}
 
-		if err := g.try(files, stage); err != nil {
+		followsUnknown := slices.ContainsFunc(effects[:i], func(e drift.Effect) bool { return e.Unknown })
+
+		switch err := g.try(files, stage); {
+		case err == nil:
+		case e.Package != "":
 			g.planned = intact
-
-			if e.Package != "" {
-				err = fmt.Errorf("%w (%w)", err, errForGood)
-			}
-
+			return fmt.Errorf("%w (%w)", err, errForGood)
+		case followsUnknown:
+			doubt = fmt.Errorf("%w: %w", errInDoubt, err)
+		default:
+			g.planned = intact
 			return err
 		}
 	}
 
+	return cmp.Or(g.foreseeServers(ctx, files, commands), doubt)
+}
+
+func (g *guard) foreseeServers(ctx context.Context, files *host.Draft, commands [][]string) error {
 	if !concernServers(commands) || len(g.read(files).Administrators()) == 0 {
 		return nil
 	}

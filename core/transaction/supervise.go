@@ -35,6 +35,10 @@ func (t *Transaction) Admit(ctx context.Context, target drift.Target, steps []dr
 	err := t.guard.foresee(ctx, effects, t.DryRun)
 
 	switch {
+	case errors.Is(err, errInDoubt):
+		if t.DryRun && t.guards(c) {
+			t.env.Note(c.Name, err.Error())
+		}
 	case errors.Is(err, errForGood) && t.OnlyUntilReverted && !c.AllowLockout:
 		return fmt.Errorf("%w; to go ahead, use --allow-lockout", err)
 	case err != nil && t.guards(c):
