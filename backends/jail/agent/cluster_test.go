@@ -41,7 +41,7 @@ func TestResolveImage_pinsAnImportedImage(t *testing.T) {
 		s.must(a.images.Import(ctx, tag, ociArchive(s, version)))
 		_, resolved, err := imageHandlers{images: a.images, drv: a.drv}.resolve(ctx, request{name: tag})
 		s.must(err)
-		return resolved.(clusterapi.Image)
+		return resolved.(clusterapi.ResolvedImage).Image
 	}
 	first, second := pin("v1"), pin("v2")
 	if img, err := a.images.Resolve(ctx, second.Ref, false); err != nil || img.Digest != second.Local {
