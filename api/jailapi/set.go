@@ -35,6 +35,8 @@ type Set struct {
 	Jails    []*jail.Jail    `json:"jails,omitempty" yaml:"jails,omitempty"`
 	Services []*jail.Service `json:"services,omitempty" yaml:"services,omitempty"`
 
+	// Ingress is the ID of one of the Ingresses, if there are any. They all need the image of nginx.
+	Ingress string `json:"ingress,omitempty" yaml:"ingress,omitempty"`
 	// Leaving has the IDs of the objects that will be deleted first.
 	Leaving []string `json:"leaving,omitempty" yaml:"leaving,omitempty"`
 	// Recreate has the IDs of the documents that will be sent with ?recreate=true.
@@ -86,6 +88,8 @@ func (s *Set) read(key string, value *document.Value) (err error) {
 		s.Jails, err = readEach(value, jail.Read)
 	case "services":
 		s.Services, err = readEach(value, jail.ReadService)
+	case "ingress":
+		s.Ingress = value.Text
 	case "leaving":
 		s.Leaving, err = readEach(value, text)
 	case "recreate":

@@ -5,7 +5,9 @@ import (
 	"errors"
 	"os"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
@@ -108,4 +110,68 @@ func TestHostPath_managed(t *testing.T) {
 	adopted["tank/keel/volumes/data"] = "/elsewhere"
 	b.pass(settleTime)
 	b.fails("web", "has its data in /elsewhere")
+}
+
+// replaceableMounts report on request that their sources were replaced on the host.
+type replaceableMounts struct {
+	driver.Mounts
+
+	replaced   atomic.Bool
+	unreadable atomic.Bool
+}
+
+func (m *replaceableMounts) List(ctx context.Context) ([]driver.Mounted, error) {
+	if m.unreadable.Load() {
+		return nil, errors.New("no mount table")
+	}
+
+	all, err := m.Mounts.List(ctx)
+	for i := range all {
+		if m.replaced.Load() {
+			all[i].Source = driver.Replaced
+		}
+	}
+
+	return all, err
+}
+
+func TestSnapshot_refusesADirectoryThatItsJailDoesNotUse(t *testing.T) {
+	mounts := new(replaceableMounts)
+
+	adopting := func(b *fixture) {
+		b.wrap = func(d *driver.Driver) {
+			books := adoptions{Datasets: d.Datasets, byDataset: map[string]string{}}
+			d.Datasets = books
+			d.Directories = books
+
+			mounts.Mounts = d.Mounts
+			d.Mounts = mounts
+		}
+	}
+
+	runLiveAfter(t, adopting, func(b *live) {
+		take := func() error {
+			_, err := b.manager.Volumes.Snapshots.Take(b.Context(), "data", time.Minute)
+			return err
+		}
+
+		b.elapse(time.Second)
+
+		_, err := b.manager.Apply(b.Context(), spec("web", b.binding("data", "data", true)), false)
+		b.do(err)
+		b.do(take())
+
+		mounts.replaced.Store(true)
+		b.says(take(), "was replaced")
+		mounts.replaced.Store(false)
+
+		mounts.unreadable.Store(true)
+		b.says(take(), "no mount table")
+		mounts.unreadable.Store(false)
+
+		_, err = b.manager.Stop(b.Context(), "web")
+		b.do(err)
+		b.elapse(settleTime)
+		b.do(take())
+	})
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/volume"
 	"github.com/tlspu/keel/backends/jail/volumefs"
@@ -71,6 +72,28 @@ func (m jailMounts) isOutdated(table map[string]string, v apijail.Volume) bool {
 	leadsElsewhere := source == driver.Replaced || isSymlink
 
 	return err == nil && inUse && leadsElsewhere
+}
+
+// checkDirectories fails if one of the named volumes is a host path that no longer leads to what the jail has
+// mounted. A snapshot goes by the path, so it would lack the jail's data.
+func (m jailMounts) checkDirectories(ctx context.Context, volumes []string) error {
+	for _, v := range m.jail.Spec.Volumes {
+		if !v.Managed || !slices.Contains(volumes, v.Name) {
+			continue
+		}
+
+		table, err := listMounts(ctx, m.options.Driver.Mounts.List)
+		if err != nil {
+			return err
+		}
+
+		if len(m.places(table, v)) == 0 {
+			return jailapi.Conflict.Errorf("%s was replaced on the host, and jail %s still uses the earlier directory: "+
+				"move that back, or use the new one with keel restart %[2]s", v.HostPath, m.jail.Metadata.Name)
+		}
+	}
+
+	return nil
 }
 
 // hasOthers reports whether anything but /dev, /proc and the volumes is mounted below the root.

@@ -109,7 +109,7 @@ func (p *plan) converge() error {
 	exists := p.seen.root.exists()
 
 	switch {
-	case t.hasFinished():
+	case t.hasFinished(), t.hasHadItsRun():
 		p.finish()
 		return nil
 	case t.halted() && p.seen.isOnHost():

@@ -1,6 +1,7 @@
 package jail
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -89,6 +90,10 @@ func (r *Rehearsal) Admit(ctx context.Context, j *apijail.Jail) (v jailapi.Verdi
 		}
 	}
 
+	if err := r.checkTrialPorts(j); err != nil {
+		return v, err
+	}
+
 	actual, exists := r.actual.get(name)
 	if exists {
 		planned.put(name, &actual)
@@ -109,8 +114,59 @@ func (r *Rehearsal) Admit(ctx context.Context, j *apijail.Jail) (v jailapi.Verdi
 
 		return nil
 	})
+	if err != nil {
+		return v, err
+	}
 
-	return v, err
+	admitted, _ := planned.get(name)
+
+	return v, r.checkFirstStart(ctx, admitted.record)
+}
+
+// checkFirstStart is checkSuccessor for a jail without a root, which may take the place of one that leaves.
+func (r *Rehearsal) checkFirstStart(ctx context.Context, record Record) error {
+	options := r.admission.options
+	latest := cmp.Or(record.Next, &record)
+
+	unfit := latest.workload().CheckImage(options.imagePath(*latest))
+	if unfit == nil || isOneOff(record.Spec) { // whose exit status tells
+		return nil
+	}
+
+	listed, err := r.host.list(ctx)
+	if err != nil {
+		return err
+	}
+
+	// A root may have gained what its image lacks.
+	if _, hasRoot, err := listed.dataset(rootDataset(options.Pool, record.rootName())); hasRoot || err != nil {
+		return err
+	}
+
+	return jailapi.Invalid.Errorf("jail %s could not start from %s: %v", record.name(), latest.Spec.Spec.Image, unfit)
+}
+
+// checkTrialPorts rejects a port that another jail of the set gives up in an update that can be taken back.
+func (r *Rehearsal) checkTrialPorts(j *apijail.Jail) error {
+	for _, other := range r.set.Jails {
+		actual, _ := r.actual.get(other.Metadata.Name)
+
+		hasTrial := actual.record.Spec != nil && Record{Spec: other}.asksForTrial(actual.record)
+		if !hasTrial || other.Metadata.Name == j.Metadata.Name {
+			continue
+		}
+
+		for _, port := range j.Spec.Ports {
+			hasPort := func(version Record) bool { return slices.ContainsFunc(version.Spec.Spec.Ports, port.Conflicts) }
+
+			if slices.ContainsFunc(actual.record.withPrevious(), hasPort) {
+				return driver.ErrExists.Withf("spec.ports: jail %s needs host port %d/%s again if its updateTrial fails: "+
+					"first move it to a free port, in an update of its own", other.Metadata.Name, port.HostPort, port.Network())
+			}
+		}
+	}
+
+	return nil
 }
 
 // takePorts makes the jails with the given IDs stop publishing the ports that j needs. They may be waiting for j

@@ -2,6 +2,7 @@ package jail_test
 
 import (
 	"errors"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -9,6 +10,7 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail"
+	"github.com/tlspu/keel/backends/jail/driver"
 )
 
 func publishing(name string, ports ...int) *apijail.Jail {
@@ -144,4 +146,91 @@ func TestRecreateOnChange_asksNoRegistryForATagOfTheHost(t *testing.T) {
 	changed := *j
 	changed.Spec.Args = []string{"-v"}
 	b.do(b.manager.Record(b.Context(), &changed))
+}
+
+func TestRehearsal_keepsThePortThatATrialMayReturnTo(t *testing.T) {
+	b := newFixture(t)
+	b.do(b.manager.Record(b.Context(), oldVersion.jail()))
+	b.pass(0)
+
+	moved := goodVersion.jail()
+	moved.Spec.Ports[0].HostPort = 5433
+
+	for port, want := range map[int]string{5432: "needs host port 5432/tcp again", 5434: "<nil>"} {
+		heir := publishing("heir", port)
+		rehearsal := b.manager.Rehearse(&jailapi.Set{Jails: []*apijail.Jail{moved, heir}})
+
+		_, err := rehearsal.Admit(b.Context(), moved)
+		b.do(err)
+
+		_, err = rehearsal.Admit(b.Context(), heir)
+		b.says(err, want)
+	}
+}
+
+// imageFiles gives the image of the fixture a real directory.
+type imageFiles struct {
+	driver.Datasets
+
+	dir string
+}
+
+func (f imageFiles) Path(dataset string) string {
+	if strings.HasSuffix(dataset, image) {
+		return f.dir
+	}
+
+	return f.Datasets.Path(dataset)
+}
+
+func TestRehearsal_checksTheImageOfAJailWithoutARoot(t *testing.T) {
+	b := newFixture(t)
+
+	running := publishing("running")
+	b.do(b.manager.Record(b.Context(), running))
+	b.pass(0)
+
+	unstarted := publishing("unstarted")
+	b.do(b.manager.Record(b.Context(), unstarted))
+
+	stranger := publishing("stranger")
+	stranger.Spec.User = "nosuch"
+
+	dir := t.TempDir()
+	b.wrap = func(d *driver.Driver) { d.Datasets = imageFiles{d.Datasets, dir} }
+	b.start()
+
+	b.do(os.MkdirAll(dir+"/usr/local/sbin", 0o755))
+	b.do(os.WriteFile(dir+"/usr/local/sbin/good", []byte("program"), 0o755))
+
+	for j, want := range map[*apijail.Jail]string{
+		publishing("good"): "<nil>",
+		publishing("typo"): "has no program",
+		stranger:           "user nosuch",
+		unstarted:          "has no program",
+		running:            "<nil>",
+	} {
+		_, err := b.manager.Rehearse(&jailapi.Set{Jails: []*apijail.Jail{j}}).Admit(b.Context(), j)
+		b.says(err, want)
+	}
+}
+
+func TestOneOff_doesNotRunAgainAfterAReboot(t *testing.T) {
+	job := publishing("job")
+	job.Metadata.Labels = map[string]string{apijail.OneOffLabel: "true"}
+	job.Spec.RestartPolicy = apijail.Never
+
+	b := newFixture(t)
+	b.do(b.manager.Record(b.Context(), job))
+	b.settle()
+	b.running("job", true)
+
+	b.do(b.machine.Reboot(b.Context()))
+	b.start()
+	b.settle()
+	b.running("job", false)
+
+	b.do(b.manager.RecordPhase(b.Context(), "job", jail.Restarting))
+	b.settle()
+	b.running("job", true)
 }

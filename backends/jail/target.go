@@ -97,6 +97,14 @@ func (t *target) hasFinished() bool {
 	return t.rec.Phase == Started && byItself && t.rec.staysStopped(t.history.Exit)
 }
 
+// hasHadItsRun reports whether a one-off command has ended for any reason, such as a reboot. To repeat an import
+// or a payment is for the operator to decide.
+func (t *target) hasHadItsRun() bool {
+	return isOneOff(t.rec.Spec) && t.rec.Phase == Started && !t.seen.command.alive
+}
+
+func isOneOff(j *apijail.Jail) bool { return j.Metadata.Labels[apijail.OneOffLabel] != "" }
+
 func (t *target) link() driver.Link { return linkOf(t.Node, &t.rec) }
 
 func (t *target) rootDataset() string { return rootDataset(t.Pool, t.rec.rootName()) }

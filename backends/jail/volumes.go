@@ -78,7 +78,9 @@ func (u volumeUsers) Reserve(name string, check func() error) (release func(), e
 }
 
 // Hold takes the turns of the jails.
-func (u volumeUsers) Hold(ctx context.Context, jails []string, capture func([]string) error) (running bool, err error) {
+func (u volumeUsers) Hold(
+	ctx context.Context, jails, volumes []string, capture func([]string) error,
+) (running bool, err error) {
 	waiting, cancel := context.WithTimeout(ctx, jailapi.ResponseTimeout)
 	defer cancel()
 
@@ -92,6 +94,12 @@ func (u volumeUsers) Hold(ctx context.Context, jails []string, capture func([]st
 			return false, driver.ErrBusy.Withf("jail %s is being changed: try again afterwards", name)
 		}
 		defer u.workers.release(w)
+
+		if w.target != nil && w.target.history.Alive {
+			if err := w.target.mounts().checkDirectories(ctx, volumes); err != nil {
+				return false, err
+			}
+		}
 
 		hostNames = append(hostNames, HostName(name))
 

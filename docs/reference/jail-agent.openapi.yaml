@@ -839,6 +839,9 @@ components:
                 compare:
                     description: Compare asks for the Comparison of each Verdict.
                     type: boolean
+                ingress:
+                    description: Ingress is the ID of one of the Ingresses, if there are any. They all need the image of nginx.
+                    type: string
                 jails:
                     items:
                         $ref: jail.schema.json

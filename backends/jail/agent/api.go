@@ -39,7 +39,7 @@ type api struct {
 func (a *api) handlers(ctx context.Context) map[string]handler {
 	jails := jailHandlers{manager: a.manager, member: a.member, now: a.now}
 	images := imageHandlers{manager: a.manager, images: a.images, drv: a.drv}
-	sets := setHandlers{manager: a.manager, images: a.images}
+	sets := setHandlers{manager: a.manager, images: a.images, nginx: a.ingresses.nginx}
 	locks := new(application.Locks)
 	secrets := secretHandlers{secrets: a.manager.Secrets}
 	volumes := volumeHandlers{log: a.log, volumes: a.manager.Volumes}

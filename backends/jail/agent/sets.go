@@ -12,6 +12,7 @@ import (
 	"github.com/tlspu/keel/backends/jail"
 	"github.com/tlspu/keel/backends/jail/application"
 	"github.com/tlspu/keel/backends/jail/image"
+	"github.com/tlspu/keel/backends/jail/ingress"
 	"github.com/tlspu/keel/core/report"
 )
 
@@ -19,6 +20,7 @@ import (
 type setHandlers struct {
 	manager *jail.Manager
 	images  *image.Store
+	nginx   *ingress.Controller
 }
 
 func readSet(w http.ResponseWriter, r *http.Request) (*jailapi.Set, error) {
@@ -78,6 +80,10 @@ func (h setHandlers) pull(w http.ResponseWriter, r *http.Request) error {
 		report:    func(progress jailapi.Progress) { _ = out.Encode(progress) }, // a disconnect cancels the request
 	}
 
+	if set.Ingress != "" {
+		p.nginx = h.nginx.Jail()
+	}
+
 	p.report(jailapi.Progress{}) // registries may take longer than the client waits for a header
 
 	failed, err := p.run(r.Context())
@@ -89,6 +95,7 @@ func (h setHandlers) pull(w http.ResponseWriter, r *http.Request) error {
 // A setPull gets the images of one set.
 type setPull struct {
 	set       *jailapi.Set
+	nginx     *apijail.Jail // nil unless the set needs it
 	rehearsal *jail.Rehearsal
 	images    *image.Store
 	present   []image.Entry
@@ -98,7 +105,7 @@ type setPull struct {
 }
 
 type wantedImage struct {
-	id     string // of the first jail that needs it
+	id     string // of the first document that needs it
 	ref    string
 	image  *image.Image
 	logins apijail.Logins
@@ -107,8 +114,15 @@ type wantedImage struct {
 // run resolves all references before the first download, so that a mistyped one costs no time and moves no tag.
 func (p *setPull) run(ctx context.Context) (failedID string, err error) {
 	for _, j := range p.set.Jails {
-		if err := p.resolve(ctx, j); err != nil {
-			return application.Of(j).ID(), err
+		id := application.Of(j).ID()
+		if err := p.resolve(ctx, id, j); err != nil {
+			return id, err
+		}
+	}
+
+	if p.nginx != nil {
+		if err := p.resolve(ctx, p.set.Ingress, p.nginx); err != nil {
+			return p.set.Ingress, err
 		}
 	}
 
@@ -126,8 +140,7 @@ func (p *setPull) run(ctx context.Context) (failedID string, err error) {
 	return "", nil
 }
 
-func (p *setPull) resolve(ctx context.Context, j *apijail.Jail) error {
-	id := application.Of(j).ID()
+func (p *setPull) resolve(ctx context.Context, id string, j *apijail.Jail) error {
 	ref := j.Spec.Image
 
 	if slices.ContainsFunc(p.downloads, func(d wantedImage) bool { return d.ref == ref }) {

@@ -62,6 +62,8 @@ func (d *deployment) set() *jailapi.Set {
 			set.Jails = append(set.Jails, doc)
 		case *apijail.Service:
 			set.Services = append(set.Services, doc)
+		case *apijail.Ingress:
+			set.Ingress = o.ID()
 		}
 	}
 

@@ -84,6 +84,15 @@ func New(o Options) *Controller {
 	return c
 }
 
+// Jail returns the document of the nginx jail, or nil if the host cannot run it. Do not change it.
+func (c *Controller) Jail() *apijail.Jail {
+	if c.options.Unsupported != "" {
+		return nil
+	}
+
+	return c.options.Jail
+}
+
 // Update sets the desired state without blocking. Until both parts are known, nginx is left as it
 // is. The arguments must not be modified afterwards.
 func (c *Controller) Update(a *clusterapi.Assignments, network clusterapi.Network) {

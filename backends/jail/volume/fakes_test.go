@@ -42,7 +42,7 @@ func (j *fakeJails) Reserve(name string, check func() error) (func(), error) {
 	return func() { delete(j.reserved, name) }, nil
 }
 
-func (j *fakeJails) Hold(_ context.Context, jails []string, capture func([]string) error) (bool, error) {
+func (j *fakeJails) Hold(_ context.Context, jails, _ []string, capture func([]string) error) (bool, error) {
 	j.events = append(j.events, "hold "+strings.Join(jails, " "))
 
 	if j.onHold != nil {

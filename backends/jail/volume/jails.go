@@ -17,8 +17,8 @@ type Jails interface {
 	Reserve(volume string, check func() error) (release func(), err error)
 
 	// Hold calls capture with the driver's names of the sorted jails. Meanwhile none of them is started or
-	// probed. It reports whether any is running.
-	Hold(ctx context.Context, jails []string, capture func(hostNames []string) error) (running bool, err error)
+	// probed. It reports whether any is running. It fails if one runs on another directory than a volume has.
+	Hold(ctx context.Context, jails, volumes []string, capture func(hostNames []string) error) (running bool, err error)
 
 	// Evict takes a step towards stopping a jail that [Guard.Evicts]. It reports whether the jail has stopped,
 	// and has no volume mounted.

@@ -196,7 +196,7 @@ func (s *snapshotter) holdWriters(
 ) (paused time.Duration, err error) {
 	writers := s.writers(volumes)
 
-	running, err := s.options.Jails.Hold(ctx, writers, func(hostNames []string) error {
+	running, err := s.options.Jails.Hold(ctx, writers, volumes, func(hostNames []string) error {
 		began := s.options.Now()
 
 		if err := capture(hostNames); err != nil {
