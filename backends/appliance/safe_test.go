@@ -138,3 +138,20 @@ func TestApply_dryRunWithholdsSecrets(t *testing.T) {
 		t.Error(out)
 	}
 }
+
+// Without the refusal, each would write more than was asked for, or without the timer.
+func TestApply_refusesFlagsThatItWouldIgnore(t *testing.T) {
+	for want, settings := range map[string]applySettings{
+		"mutually exclusive":        {System: true, SystemOnly: true},
+		"--dry-run,":                {DryRun: true},
+		"--confirm-within requires": {ConfirmWithin: "1m"},
+		"--only requires":           {System: true, convergeSettings: convergeSettings{Only: []string{"locale"}}},
+		"at least 1s":               {SystemOnly: true, ConfirmWithin: "soon"},
+	} {
+		root := appliancetest.Tree{"etc/hostname": "core\n"}.Write(t)
+
+		if code, out := runApply(t, root, "version: 1\ninstance: {hostname: blog}", settings); code == 0 || !strings.Contains(out, want) {
+			t.Errorf("%s: exit %d:\n%s", want, code, out)
+		}
+	}
+}

@@ -175,3 +175,17 @@ func TestSnapshot_refusesADirectoryThatItsJailDoesNotUse(t *testing.T) {
 		b.do(take())
 	})
 }
+
+func TestAdmission_refusesWhatFreeBSDWouldIgnore(t *testing.T) {
+	b := newFixture(t)
+	b.wrap = func(d *driver.Driver) { d.OS = "freebsd" }
+	b.start()
+
+	private := func(s *apijail.Spec) {
+		s.Ports = []apijail.Port{{ContainerPort: 80, HostPort: 80, HostIP: "127.0.0.1"}}
+	}
+	standby := func(s *apijail.Spec) { s.Standby = true }
+
+	b.rejects(spec("web", private), jailapi.Invalid, "hostIP 127.0.0.1 only works on Linux")
+	b.rejects(spec("web", standby), jailapi.Invalid, "standby only works on Linux")
+}

@@ -3,6 +3,7 @@ package nodeconfig
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"slices"
 	"strings"
@@ -253,5 +254,83 @@ func TestPrune_units(t *testing.T) {
 	p := pruner{ledger: h.ledger("one", renamed, renamed.Spec)}
 	if !p.mustPrecede(drift.Step{Writes: []drift.Path{{"active"}}}, p.ledger.left()[0]) {
 		t.Error("the new unit starts while the old one holds its port")
+	}
+}
+
+func TestPlan_announcesEffectsToTheLockoutCheck(t *testing.T) {
+	w := newUsedHost(t)
+
+	for _, doc := range []string{pruned("one", publicFile), pruned("one")} {
+		h := w.open(t)
+		h.cli = true
+
+		var effects []drift.Effect
+		for _, o := range drift.Ensure(t.Context(), h.Target("one", w.resolve(doc, "")), drift.Options{DryRun: true}).Steps {
+			effects = append(effects, drift.EffectsOf(t.Context(), []drift.Step{o.Step})...)
+		}
+
+		if len(effects) != 1 || effects[0].Path != "/motd" || effects[0].Absent != (doc == pruned("one")) {
+			t.Errorf("%s: got %+v", doc, effects)
+		}
+
+		w.converge(t, doc)
+	}
+}
+
+func TestInventory_damagedIsNotEmpty(t *testing.T) {
+	w := newUsedHost(t)
+	w.converge(t, pruned("one", publicFile))
+	contract.Files(inventory.Dir+"/lists/other.json", "{")(t, w.Env.Root)
+
+	h := w.open(t)
+	errs := map[string]error{
+		"prune":        w.applyAll(t, pruned("one"))[0],
+		"prune itself": w.applyAll(t, pruned("other"))[0],
+		"disown":       h.Disown(t.Context(), &Config{Name: "other"}),
+		"remove":       h.RemoveInventory(t.Context(), "other"),
+	}
+
+	_, errs["list"] = h.Inventories()
+	_, errs["decide"] = h.storedLedger("one").decider()
+
+	for name, err := range errs {
+		if err == nil {
+			t.Errorf("%s: no error", name)
+		}
+	}
+
+	if _, err := os.Stat(w.Env.Root + "/motd"); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestTombstone_allowsALockoutOnlyIfItsNodeConfigDid(t *testing.T) {
+	for _, allowed := range []bool{false, true} {
+		w := newUsedHost(t)
+		w.converge(t, strings.Replace(pruned("one", publicFile), "prune", fmt.Sprintf("allowLockout: %t, prune", allowed), 1))
+
+		if _, list := w.stored(t, "one"); Tombstone(list, false).AllowLockout != allowed {
+			t.Errorf("allowed: %t; got %+v", allowed, list.Owner)
+		}
+	}
+}
+
+func TestKeep_forgetsOnlyWhatHasLeftAndNothingInADryRun(t *testing.T) {
+	w := newUsedHost(t)
+	w.converge(t, unpruned("one", newDisk, publicFile))
+	w.converge(t, unpruned("one", newDisk))
+
+	for i, dryRun := range []bool{true, false} {
+		h, list := w.stored(t, "one")
+		before := contract.Snapshot(t, w.Env.Root+inventory.Dir)
+		err := h.keepLeftBehind(t.Context(), list, dryRun)
+
+		if _, list := w.stored(t, "one"); err != nil || len(list.Entries) != 2-i {
+			t.Errorf("dry run: %t; got %+v, %v", dryRun, list.Entries, err)
+		}
+
+		if dryRun {
+			before.Unchanged(t, w.Env.Root+inventory.Dir, "a dry run")
+		}
 	}
 }

@@ -338,3 +338,35 @@ func TestApply_notesAreWarnings(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// A backend stores no part of a set, and prunes nothing, while a document is missing.
+func TestApply_tellsTheBackendOfMissingDocuments(t *testing.T) {
+	for other, complete := range map[string]bool{"kind: Order\nname: b": true, "kind: Order\ninvalid: bad": false, "{": false} {
+		b := newFixture(t)
+		b.run("apply", "--root", b.dir, "-f", b.write("a.yaml", "kind: Order\nname: a"), "-f", b.write("b.yaml", other))
+
+		if (b.env.ReadErr == nil) != complete {
+			t.Errorf("%q: got %v", other, b.env.ReadErr)
+		}
+	}
+}
+
+func TestApply_changesNothingWithoutItsSafeguards(t *testing.T) {
+	for flag, changes := range map[string]bool{
+		"--confirm-within=0":    true,
+		"--allow-lockout":       true,
+		"--confirm-within=soon": false,
+		"--confirm-within=1m":   false, // this root has no timers
+	} {
+		b := newFixture(t)
+
+		code, out, errs := b.run("apply", flag, "--root", b.dir, "-f", b.write("a.yaml", "kind: Note\nname: a\nwant: one"))
+		if (code == 0) != changes || (b.have["a"] == "one") != changes {
+			t.Errorf("%s: exit %d: %s%s", flag, code, out, errs)
+		}
+
+		if changes && (b.env.Recorder == nil || b.env.AllowLockout != (flag == "--allow-lockout")) {
+			t.Errorf("%s: the backend got %+v", flag, b.env)
+		}
+	}
+}

@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -165,5 +166,29 @@ func TestApply_managerLock(t *testing.T) {
 	}
 	if code, out, _ := b.runReal("apply", "--root", root, "-f", docs); code != 0 || out != "unchanged nginx\nunchanged motd\n" {
 		t.Errorf("again: exit %d, %q", code, out)
+	}
+}
+
+func TestApply_refusesALockoutUnlessAnotherDocumentPreventsIt(t *testing.T) {
+	const (
+		key    = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBB"
+		head   = "---\napiVersion: keel.tlspu.io/v1alpha1\nkind: NodeConfig\n"
+		revoke = head + "metadata: {name: a}\nspec: {type: file, params: {path: /ops/.ssh/authorized_keys, content: ''}}\n"
+		grant  = head + "metadata: {name: b}\nspec: {type: file, params: {path: /ops/.ssh/authorized_keys2, content: " + key + "}}\n"
+	)
+
+	for docs, refused := range map[string]bool{revoke: true, revoke + grant: false} {
+		b := newFixture(t)
+		b.write("root/etc/passwd", fmt.Sprintf("ops:x:%d:1000::/ops:/bin/sh\n", max(os.Geteuid(), 1)))
+		b.write("root/etc/group", "ops:x:1000:\n")
+		b.write("root/etc/shadow", "ops:*:1:0:99999:7:::\n")
+		b.write("root/etc/sudoers", "ops ALL=(ALL) NOPASSWD: ALL\n")
+		b.write("root/etc/ssh/sshd_config", "UsePAM yes\n")
+		keys := b.write("root/ops/.ssh/authorized_keys", key+"\n")
+
+		code, out, errs := b.runReal("apply", "--root", b.dir+"/root", "-f", b.write("docs.yaml", docs))
+		if left, _ := os.ReadFile(keys); (len(left) > 0) != refused || (code != 0) != refused {
+			t.Errorf("refused: %t; exit %d: %s%s", refused, code, out, errs)
+		}
 	}
 }

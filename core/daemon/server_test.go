@@ -3,11 +3,13 @@ package daemon
 import (
 	"bufio"
 	"context"
+	"crypto/tls"
 	"errors"
 	"io"
 	"log/slog"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
@@ -369,5 +371,28 @@ func TestErrorLog_isThrottled(t *testing.T) {
 	}
 	if n := strings.Count(out.String(), "\n"); n == 0 || n > 100 {
 		t.Errorf("logged %d lines", n)
+	}
+}
+
+func TestAddTLS_acceptsNoPlainText(t *testing.T) {
+	plain := httptest.NewUnstartedServer(nil)
+
+	s := New(slog.New(slog.DiscardHandler))
+	s.AddTLS("listen", plain.Listener, new(tls.Config), nil)
+
+	plain.Listener = s.endpoints[0].listener
+	plain.Start()
+	defer plain.Close()
+
+	request, _ := http.NewRequestWithContext(t.Context(), http.MethodGet, plain.URL, nil)
+
+	res, err := plain.Client().Do(request)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = res.Body.Close() }()
+
+	if res.StatusCode != http.StatusBadRequest {
+		t.Errorf("got %s", res.Status)
 	}
 }

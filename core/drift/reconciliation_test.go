@@ -3,6 +3,8 @@ package drift
 import (
 	"context"
 	"errors"
+	"io"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -73,5 +75,52 @@ func TestReconciliation_cancelledBeforeDeferredSteps(t *testing.T) {
 	r := v.Finish(ctx)
 	if !r.Changed || !errors.Is(r.Err, context.Canceled) || !strings.Contains(r.Err.Error(), "late: not started") || len(log) != 1 {
 		t.Errorf("%v: changed %t, error %v", log, r.Changed, r.Err)
+	}
+}
+
+func TestReconciliation_runsNoDeferredStepWithoutTheLock(t *testing.T) {
+	var log []string
+	var lockErr error
+	lock := func(context.Context) (func(), error) { return func() {}, lockErr }
+
+	v := Begin(t.Context(), &deferred{id: "a", log: &log}, Options{Lock: lock})
+	lockErr = errors.New("busy")
+
+	if res := v.Finish(t.Context()); !errors.Is(res.Err, lockErr) || len(log) != 1 {
+		t.Errorf("ran %q, with the error %v", log, res.Err)
+	}
+}
+
+type bookkeeping struct{ *deferred }
+
+func (b bookkeeping) Bookkeeping(context.Context) func(context.Context) error {
+	return func(context.Context) error {
+		*b.log = append(*b.log, "books")
+		return nil
+	}
+}
+
+func TestReconciliation_keepsBooksOnlyAfterASuccess(t *testing.T) {
+	for _, tt := range []struct {
+		fails     error
+		dryRun    bool
+		cancelled bool
+		want      bool
+	}{{want: true}, {fails: io.EOF}, {dryRun: true}, {cancelled: true}} {
+		var log []string
+		target := bookkeeping{&deferred{log: &log, changed: tt.fails == nil, fails: tt.fails}}
+		ctx, cancel := context.WithCancel(t.Context())
+
+		v := Begin(ctx, target, Options{DryRun: tt.dryRun})
+		if tt.cancelled {
+			cancel()
+		}
+
+		v.Finish(ctx)
+		cancel()
+
+		if slices.Contains(log, "books") != tt.want {
+			t.Errorf("%+v: ran %q", tt, log)
+		}
 	}
 }

@@ -102,3 +102,52 @@ func TestUnits_passOnlyWhileActive(t *testing.T) {
 		}
 	}
 }
+
+func TestChecks_unknownIsNotHealthy(t *testing.T) {
+	ctx := t.Context()
+	run := command.RunnerFunc(func(context.Context, command.Cmd) ([]byte, error) { return nil, errSick })
+	units := []string{"a.service"}
+
+	slow := answering("slow", errSick)
+	slow.Slow = true
+
+	errs := map[string]error{
+		"a script":     FirstFailure(ctx, Scripts(run, []string{"true"}, false)),
+		"a unit":       FirstFailure(ctx, Units(run, units, systemd.Verifier{})),
+		"a slow check": FirstFailure(ctx, []Check{slow}),
+	}
+
+	_, errs["active units"] = ActiveUnits(ctx, run, units)
+	_, errs["the watchdog"] = Probe(ctx, deafWatchdog{}, nil, true)
+
+	watch := Watch{Watchdog: deafWatchdog{}, Now: time.Now, Pause: func(context.Context) error { return errSick }}
+	errs["an interrupted watch"] = watch.Until(ctx, nil)
+
+	for name, err := range errs {
+		if !errors.Is(err, errSick) {
+			t.Errorf("%s: got %v", name, err)
+		}
+	}
+}
+
+type deafWatchdog struct{}
+
+func (deafWatchdog) Heartbeat(context.Context, error) error { return errSick }
+
+func TestScripts_tellATypoFromAFailure(t *testing.T) {
+	for _, code := range []int{1, 126, 127} {
+		run := command.RunnerFunc(func(context.Context, command.Cmd) ([]byte, error) { return nil, &command.ExitError{Code: code} })
+
+		if err := runScript(t.Context(), run, "check", false); errors.Is(err, errCannotRun) != (code > 1) {
+			t.Errorf("%d: got %v", code, err)
+		}
+	}
+}
+
+func TestProbe_prefersADecisiveFailure(t *testing.T) {
+	checks := []Check{answering("a", errSick), answering("b", &systemd.UnitError{}), answering("c", nil)}
+
+	if _, failure := Probe(t.Context(), new(healthyBeats), checks, true); !IsDecisive(failure) {
+		t.Errorf("got %v", failure)
+	}
+}

@@ -163,3 +163,98 @@ func TestDraft_showsChangesWithoutMakingThem(t *testing.T) {
 		}
 	}
 }
+
+func TestUndoLog_unreadableIsNotEmpty(t *testing.T) {
+	root, log := logged(t, nil, "/a")
+	must(t, os.RemoveAll(root+logDir))
+
+	errs := map[string]error{"CheckExists": log.CheckExists()}
+	must(t, os.Symlink("undo", root+logDir))
+
+	_, errs["Records"] = log.Records()
+	_, errs["Files"] = log.Files()
+	_, errs["Fingerprint"] = log.tree.Fingerprint(logDir + "/a")
+	errs["Preserve"] = log.tree.Preserve(t.Context(), log.tree.UndoLog("/other"), Follow, logDir+"/a")
+
+	for name, err := range errs {
+		if err == nil {
+			t.Errorf("%s: no error", name)
+		}
+	}
+}
+
+func TestUndoLog_vouchesOnlyForAnIntactBackup(t *testing.T) {
+	for content, intact := range map[string]bool{"old": true, "odd": false, "": false} {
+		root, log := logged(t, nil, "/a")
+		create(t, root+logDir+contentFile, content, 0o600)
+
+		records, err := log.Records()
+		must(t, err)
+
+		_, textErr := log.TextBefore(records[0])
+		if err := log.CheckBackup(records[0]); (err == nil) != intact || (textErr == nil) != intact {
+			t.Errorf("%q: got %v and %v", content, err, textErr)
+		}
+	}
+}
+
+func TestUndoLog_Seal_copiesNoSecret(t *testing.T) {
+	for _, secret := range []bool{false, true} {
+		root, log := logged(t, nil)
+		log.Limits.Result = 9
+
+		record := UndoRecord{File: &FileState{Path: []byte("/a"), Absent: true}, Secret: secret}
+		must(t, log.Record(t.Context(), Change{UndoRecord: record}))
+		create(t, root+"/a", "hunter2", 0o600)
+		must(t, log.Seal(t.Context()))
+
+		if got := textOf(t, root+logDir+contentFile); (got == "") != secret {
+			t.Errorf("secret: %t; stored %q", secret, got)
+		}
+	}
+}
+
+func TestUndoLog_Seal_leavesAnUnreadablePathUnknown(t *testing.T) {
+	root, log := logged(t, nil)
+	must(t, log.tree.Preserve(t.Context(), log, Follow, "/dir/a"))
+	must(t, os.Symlink("dir", root+"/dir"))
+	must(t, log.Seal(t.Context()))
+
+	if records, _ := log.Records(); records[0].After != nil || records[0].Void {
+		t.Errorf("got %+v", records[0])
+	}
+}
+
+func TestFingerprint_Is_comparesMetadataAndContent(t *testing.T) {
+	now := Fingerprint{Mode: 0o600, SHA256: "a"}
+
+	for state, want := range map[*FileState]bool{
+		{Mode: 0o600, SHA256: "a"}: true,
+		{Mode: 0o600}:              true,
+		{Mode: 0o600, SHA256: "b"}: false,
+		{Mode: 0o644, SHA256: "a"}: false,
+	} {
+		if now.Is(state) != want {
+			t.Errorf("%+v: got %t", state, !want)
+		}
+	}
+}
+
+func TestDraft_showsWhatARemovalTakesAlong(t *testing.T) {
+	root := t.TempDir()
+	create(t, root+"/ssh/keys", "a", 0o600)
+
+	before := NewDraft(&openTree(t, root).View)
+	after := before.Clone()
+	after.Stage("/ssh", Fingerprint{Absent: true}, nil)
+
+	for draft, gone := range map[*Draft]bool{before: false, after: true} {
+		_, readErr := draft.Read("/ssh/keys", 9)
+		_, listErr := draft.List("/ssh")
+		state, _ := draft.Fingerprint("/ssh/keys")
+
+		if IsMissing(readErr) != gone || IsMissing(listErr) != gone || state.Absent != gone {
+			t.Errorf("gone: %t; got %v, %v and %+v", gone, readErr, listErr, state)
+		}
+	}
+}

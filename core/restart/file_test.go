@@ -11,6 +11,7 @@ import (
 
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/restart"
+	"github.com/tlspu/keel/test/contract"
 	"github.com/tlspu/keel/test/recorded"
 )
 
@@ -136,5 +137,29 @@ func TestFile_isADirectory(t *testing.T) {
 	}
 	if err := loadError(t, restart.NewFile(openTree(t, root), journal)); err == nil {
 		t.Error("a directory reads as no record")
+	}
+}
+
+func TestFile_writesThroughNoSymlink(t *testing.T) {
+	root := t.TempDir()
+	contract.Files("theirs", "data")(t, root)
+
+	if err := os.Symlink("theirs", root+"/journal"); err != nil {
+		t.Fatal(err)
+	}
+
+	err := restart.NewFile(openTree(t, root), "/journal").Save(t.Context(), record(restart.Ensuring, "a.service"))
+	if got, _ := os.ReadFile(root + "/theirs"); err == nil || string(got) != "data" {
+		t.Errorf("got %q, %v", got, err)
+	}
+}
+
+func TestFile_refusesADependentThatIsAnOption(t *testing.T) {
+	j := restart.NewFile(openTree(t, t.TempDir()), journal)
+
+	for name, valid := range map[string]bool{"a.service": true, "--root": false} {
+		if err := j.Save(t.Context(), restart.Record{Phase: restart.Ensuring, Dependents: []string{name}}); (err == nil) != valid {
+			t.Errorf("%s: got %v", name, err)
+		}
 	}
 }

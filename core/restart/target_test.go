@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"strings"
 	"testing"
 	"time"
@@ -308,5 +309,57 @@ func TestAfter_journalModifiedBeforeVerification(t *testing.T) {
 	res := run.Finish(t.Context())
 	if _, open, _ := s.journal.Load(t.Context()); res.Err == nil || !open {
 		t.Errorf("error %v, restart pending: %t", res.Err, open)
+	}
+}
+
+// flakyJournal fails one of its calls of Load and Save.
+type flakyJournal struct {
+	restart.Journal
+
+	callsLeft int
+}
+
+func (j *flakyJournal) Load(ctx context.Context) (restart.Record, bool, error) {
+	j.callsLeft--
+	if j.callsLeft == 0 {
+		return restart.Record{}, false, io.ErrUnexpectedEOF
+	}
+
+	return j.Journal.Load(ctx)
+}
+
+func (j *flakyJournal) Save(ctx context.Context, r restart.Record) error {
+	j.callsLeft--
+	if j.callsLeft == 0 {
+		return io.ErrUnexpectedEOF
+	}
+
+	return j.Journal.Save(ctx, r)
+}
+
+func TestAfter_changesNothingWithoutItsJournal(t *testing.T) {
+	for failingCall, want := range map[int]string{0: "new", 1: "old", 2: "old", 3: "old"} { // none, Observe, Plan, Save
+		s := newFixture(t)
+		p := s.pending(s.Systemd)
+		p.Journal = &flakyJournal{Journal: s.journal, callsLeft: failingCall}
+		target := p.After(change{&s.value, s.write}, restart.Units{Restart: []string{"a.service"}}, nil)
+
+		if res := drift.Ensure(t.Context(), target, drift.Options{}); s.value != want || (res.Err == nil) != (want == "new") {
+			t.Errorf("call %d fails: got %s, %v", failingCall, s.value, res.Err)
+		}
+	}
+}
+
+func TestAfter_keepsItsJournalUntilTheCallerConfirms(t *testing.T) {
+	for _, verdict := range []error{nil, io.EOF} {
+		s := newFixture(t)
+		p := s.pending(s.Systemd)
+		p.Confirm = func(context.Context) error { return verdict }
+		target := p.After(change{&s.value, s.write}, restart.Units{Restart: []string{"a.service"}}, nil)
+
+		res := drift.Ensure(t.Context(), target, drift.Options{})
+		if _, open, _ := s.journal.Load(t.Context()); !errors.Is(res.Err, verdict) || open != (verdict != nil) {
+			t.Errorf("after %v: open is %t, with the error %v", verdict, open, res.Err)
+		}
 	}
 }

@@ -192,3 +192,15 @@ func TestCheckReplaceable_refusesAnUnreadableFile(t *testing.T) {
 		t.Errorf("got %v, want %v", err, os.ErrPermission)
 	}
 }
+
+func TestSave_keepsWhatItCannotRead(t *testing.T) {
+	tree, path := stateDir(t, "")
+	check(t, os.Symlink("state.json.loop", path+".loop"))
+
+	saveErr := format.Save(t.Context(), tree, "/state.json.loop", record{}, host.Attr{Last: host.Replace})
+	removeErr := format.Remove(tree, "/state.json.loop")
+
+	if _, err := os.Readlink(path + ".loop"); err != nil || saveErr == nil || removeErr == nil {
+		t.Errorf("Save: %v; Remove: %v; the file: %v", saveErr, removeErr, err)
+	}
+}

@@ -143,3 +143,39 @@ func TestRestore_runsTheValidator(t *testing.T) {
 		}
 	}
 }
+
+func TestOverlaps_findsWhatAnotherStillDeclares(t *testing.T) {
+	root := t.TempDir()
+	contract.Files("a", "A x\nB x\n", "unreadable/a", "")(t, root)
+
+	req := contract.Call(t, root, nil, nil).Request
+	own := handler.Claim{In: "/a", Kind: kindWord, Name: "x in ^A"}
+
+	for other, want := range map[handler.Claim]bool{
+		{Kind: kindLine, Name: "A x"}:    true,
+		{Kind: kindLine, Name: "^A"}:     true,
+		{Kind: kindLine, Name: "^B"}:     false,
+		{Kind: kindWord, Name: "x in A"}: true,
+		{Kind: kindWord, Name: "x in B"}: false,
+		{Kind: kindWord, Name: "y in A"}: false,
+	} {
+		if got, err := NewLine().Overlaps(req, own, other, []string{"A x"}); got != want || err != nil {
+			t.Errorf("%s: got %t, %v", other.Name, got, err)
+		}
+	}
+
+	own.In = "/unreadable"
+	if _, err := NewLine().Overlaps(req, own, own, nil); err == nil {
+		t.Error("an unreadable file counts as empty")
+	}
+}
+
+func TestCapture_brokenMarkersAreNoAbsentBlock(t *testing.T) {
+	root := t.TempDir()
+	contract.Files("a", "# BEGIN Keel\ntheirs\n")(t, root)
+
+	got, err := NewBlock().Capture(t.Context(), contract.Call(t, root, nil, map[string]string{"path": "/a"}).Request)
+	if got["markers"] != "broken" {
+		t.Errorf("got %v, %v", got, err)
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"os"
 	"testing"
 
+	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/test/contract"
 )
 
@@ -28,6 +29,16 @@ func TestUndo_runsOnlyWhatIsSafe(t *testing.T) {
 		undoErr := New().Undo(t.Context(), c)
 		if _, err := os.Stat(root + "/ran"); (err == nil) != tt.runs {
 			t.Errorf("%s: ran = %t, %v", name, err == nil, undoErr)
+		}
+	}
+}
+
+func TestPreviewPrune_announcesAnUndoScriptAsALoss(t *testing.T) {
+	for _, script := range []string{"", "rm data"} {
+		got, err := Handler{}.PreviewPrune(t.Context(), handler.Request{Params: params{"undo": script}}, nil)
+
+		if runs := script != ""; (got.Loss != "") != runs || (err == nil) != runs {
+			t.Errorf("%q: got %+v, %v", script, got, err)
 		}
 	}
 }

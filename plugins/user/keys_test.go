@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
+
 	"github.com/tlspu/keel/core/accounts"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
@@ -145,5 +147,17 @@ func TestKeyFile_acceptsNoOtherOwner(t *testing.T) {
 		if got := (&keyFile{uid: 1000}).acceptable(info, false); got != want {
 			t.Errorf("owner %d: got %t", uid, got)
 		}
+	}
+}
+
+func TestPreview_announcesTheLossOfKeys(t *testing.T) {
+	got, err := Handler{}.Preview(t.Context(), keysCall(t, ownAccount(t), "").Request)
+	want := []drift.Effect{
+		{Path: "/" + keysFile, Follow: true, Content: []byte{}},
+		{Path: "/" + keysFile + "2", Absent: true},
+	}
+
+	if diff := cmp.Diff(want, got.Effects); diff != "" || err != nil {
+		t.Errorf("got %v (-want +got):\n%s", err, diff)
 	}
 }

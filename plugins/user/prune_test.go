@@ -142,3 +142,50 @@ func TestEnsure_revokesTheKeysInAHugeFile(t *testing.T) {
 		t.Errorf("the file has %d bytes: %v", info.Size(), err)
 	}
 }
+
+func TestPrune_unreadableAccountsAreNotAbsent(t *testing.T) {
+	ctx := t.Context()
+	root := t.TempDir()
+	contract.Files("etc/passwd/x", "", "etc/group/x", "")(t, root)
+
+	req := contract.Call(t, root, fake{}, nil).Request
+	errs := map[string]error{"members": checkUnused(ctx, req, []string{"adm", "x", "4", ""})}
+
+	_, errs["user"] = Handler{}.Exists(ctx, req, handler.Claim{Kind: kindUser, Name: "bob"})
+	_, errs["group"] = Group{}.Exists(ctx, req, handler.Claim{Name: "adm"})
+	_, errs["removal"] = planPruning(ctx, req, with("bob", "ensure", "absent"))
+	_, errs["return"] = planReturn(req, strings.Split("bob:x:1:1::/:/bin/sh", ":"), with("bob"))
+
+	for name, err := range errs {
+		if err == nil {
+			t.Errorf("%s: no error", name)
+		}
+	}
+}
+
+func TestPrune_anUnreadablePasswordIsNotEmpty(t *testing.T) {
+	req := contract.Call(t, ownAccount(t, "etc/shadow/x", ""), fake{}, with("bob", "passwordLocked", "false")).Request
+
+	if got, err := (Handler{}).Capture(t.Context(), req); err == nil {
+		t.Errorf("captured %v", got)
+	}
+
+	if p := planRemoval(t.Context(), req, strings.Split("eve:x:999:4::/srv/eve:/bin/sh", ":")); p.loss == "" {
+		t.Error("the removal announces no loss")
+	}
+}
+
+func TestMayHaveKeys(t *testing.T) {
+	for file, want := range map[string]bool{
+		"known_hosts":                false,
+		"authorized_keys":            true,
+		"authorized_keys2":           true,
+		"authorized_keys/unreadable": true,
+	} {
+		files := contract.View(t, ownAccount(t, "srv/.ssh/"+file, public("old")+"\n"))
+
+		if got := mayHaveKeys(files, strings.Split("eve:x:999:4::/srv:/bin/sh", ":")); got != want {
+			t.Errorf("%s: got %t", file, got)
+		}
+	}
+}

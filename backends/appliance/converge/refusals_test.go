@@ -112,3 +112,49 @@ func TestCheckFirewall_refusesToCloseSSH(t *testing.T) {
 		expectError(t, now, CheckFirewall(t.Context(), env, map[string]string{firewall.File: "tcp dport 2222 accept\n"}), want)
 	}
 }
+
+func TestSavingTable_changesNoTableThatItCannotRestore(t *testing.T) {
+	_, unreadable := firewall.Loaded() // only root can read it
+
+	for _, result := range []error{nil, fs.ErrPermission} {
+		env := adminHost(t, nil)
+		env.Recorder = host.RecorderFunc(func(context.Context, host.Change) error { return result })
+
+		p := &plan{task: &task{Options: &Options{Env: env}}}
+		step := p.savingTable(action("load", func(context.Context) error { return nil }))
+
+		if changed, err := step.Do(t.Context()); changed != (result == nil && unreadable == nil) {
+			t.Errorf("after %v and %v: got %t, %v", unreadable, result, changed, err)
+		}
+	}
+}
+
+func TestRecord_sharesFilesThatKeelDoesNotGenerate(t *testing.T) {
+	for _, generated := range []bool{false, true} {
+		var got host.Change
+
+		p := &plan{task: &task{Options: new(Options)}, generated: generated}
+		p.Env.Recorder = host.RecorderFunc(func(_ context.Context, c host.Change) error {
+			got = c
+			return nil
+		})
+
+		record := host.UndoRecord{File: &host.FileState{Path: []byte("/etc/hosts")}}
+		must(t, p.Record(t.Context(), host.Change{UndoRecord: record}))
+
+		if got.File.Shared == generated {
+			t.Errorf("generated: %t; got %+v", generated, got.File)
+		}
+	}
+}
+
+func TestDocument_isRedactedAndAllowsALockoutOnlyIfAsked(t *testing.T) {
+	for _, allowed := range []bool{false, true} {
+		o := options(t, "", nil, nil)
+		o.Env.AllowLockout = allowed
+
+		if got := (&task{Options: &o}).Document(); !got.Redacted || got.AllowLockout != allowed {
+			t.Errorf("allowed: %t; got %+v", allowed, got)
+		}
+	}
+}

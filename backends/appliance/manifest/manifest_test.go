@@ -2,6 +2,7 @@ package manifest
 
 import (
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 
@@ -68,6 +69,40 @@ func TestCatalog(t *testing.T) {
 		exit := new(report.ExitError)
 		if errors.As(err, &exit) != (err != nil) || exit.Code != tt.code || !strings.Contains(report.OneLine(err), tt.want) {
 			t.Errorf("%s with %q: exit %d, %v; want %d, %q", tt.file, tt.new, exit.Code, err, tt.code, tt.want)
+		}
+	}
+}
+
+// These values reach the commands that Monit runs as root, and the firewall.
+func TestParse_refusesWhatCouldRunOrExposeSomething(t *testing.T) {
+	const head = "manifest_version: 1\nkind: overlay\nname: a\ntitle: A\nsummary: A\n"
+
+	catalog := Catalog{appliancetest.HostAt(t, t.TempDir(), nil)}
+
+	for text, want := range map[string]string{
+		"":                                   "",
+		"processes: [{name: 'a b'}]":         "processes[0].name: must match",
+		"processes: [{unit: '-a.service'}]":  "must be a unit name",
+		"processes: [{unit: 'a b.service'}]": "must be a unit name",
+		"processes: [{listen: [{protocol: 'tcp accept'}]}]":                      "protocol: must be one of",
+		"processes: [{listen: [{expose: private}]}]":                             "expose: must be one of",
+		"processes: [{listen: [{address: 0.0.0.0}]}]":                            "address: must be one of",
+		"processes: [{listen: [{address: '::1', expose: public}]}]":              "requires expose: loopback",
+		"checks: [{name: 'a b'}]":                                                "checks[0].name: must match",
+		"checks: [{type: command, command: [sh]}]":                               "must start with an absolute path",
+		"checks: [{type: protocol, protocol: 'ssh then exec'}]":                  "protocol: must be one of",
+		"secrets: [{name: 'a=$(id)'}]":                                           "secrets[0].name: must match",
+		"secrets: [{shared: true, generate: never}]":                             "requires generate",
+		"data: [{path: /srv/../etc}]":                                            "normalized absolute path",
+		"data: [{path: srv}]":                                                    "normalized absolute path",
+		"data: [{path: /srv}, {path: /srv/a}]":                                   "overlaps /srv",
+		"data: [{path: /srv/a}, {path: /srv}]":                                   "overlaps /srv/a",
+		"hooks: {state: {path: /bin/sh}}":                                        "/a/state",
+		"hooks: {state: {path: " + (&Manifest{Name: "a"}).HookDir() + "/state}}": "no such file",
+	} {
+		_, err := catalog.Parse(Overlay, "a.yaml", head+text)
+		if (err == nil) != (want == "") || !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("%s: got %v, want %q", text, err, want)
 		}
 	}
 }

@@ -2,9 +2,11 @@ package monit
 
 import (
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/tlspu/keel/backends/appliance/conf"
+	"github.com/tlspu/keel/backends/appliance/manifest"
 )
 
 func TestMounts(t *testing.T) {
@@ -26,5 +28,24 @@ func TestRenderChecks_uniqueNames(t *testing.T) {
 	text, err := Settings{Cycle: 60, Keel: "/keel"}.RenderChecks(nil, []string{"/", "/root", "/a-b", "/a/B"})
 	if services, invalid := conf.ParseMonitChecks(text); err != nil || invalid != nil || len(services) != 16 {
 		t.Errorf("%v, %v:\n%s", err, invalid, text)
+	}
+}
+
+func TestNeedsQuotes_findsWhatCouldEndACommand(t *testing.T) {
+	for _, arg := range []string{"plain", "", "a b", "a\tb", "a\nb", "a\rb", `a"`, "a'", `a\`} {
+		if got := needsQuotes(arg); got == (arg == "plain") {
+			t.Errorf("%q: got %t", arg, got)
+		}
+	}
+}
+
+func TestProbe_restartsOnlyIfTheManifestSaysSo(t *testing.T) {
+	for _, action := range []string{"alert", "restart"} {
+		w := Settings{Cycle: 60}.newWriter("a test")
+		w.probe(manifest.Check{OnFailure: action}, "::1", manifest.Process{Limit: new(manifest.RestartLimit)})
+
+		if strings.Contains(w.String(), "then restart") != (action == "restart") {
+			t.Errorf("%s: got\n%s", action, w.String())
+		}
 	}
 }

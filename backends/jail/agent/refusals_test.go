@@ -207,3 +207,20 @@ func TestPutIngress_refusesWhatCouldNotBeServed(t *testing.T) {
 	handlers.inCluster = true
 	refuses("use --context-file")
 }
+
+func TestReadIngress_refusesWhatIsMeantForAnother(t *testing.T) {
+	const text = `{apiVersion: keel/v1, kind: Ingress, metadata: {name: %s},
+		spec: {%s host: a.example, backend: {service: web, port: 80}, tls: {email: a@a.example}}}`
+
+	for want, body := range map[string]string{
+		"<nil>":         fmt.Sprintf(text, "a", ""),
+		"metadata.name": fmt.Sprintf(text, "b", ""),
+		"spec.node":     fmt.Sprintf(text, "a", "node: b,"),
+		"empty":         "",
+	} {
+		_, err := ingressHandlers{now: time.Now}.read(request{name: "a", body: []byte(body)})
+		if !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("got %v, want %s", err, want)
+		}
+	}
+}

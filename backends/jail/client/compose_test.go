@@ -2,6 +2,7 @@ package client_test
 
 import (
 	"crypto/x509"
+	"encoding/json"
 	"encoding/pem"
 	"fmt"
 	"io"
@@ -123,6 +124,7 @@ func TestCompose_changesOnlyWhatItMay(t *testing.T) {
 		{line: up, broken: "POST /applications/shop/lock"},
 		{line: up, broken: jailapi.GetJails},
 		{line: up, broken: jailapi.GetSecrets},
+		{line: up, broken: jailapi.GetIngresses},
 		{line: up, broken: jailapi.PullSet},
 		{line: up, broken: jailapi.CheckSet},
 		{line: up, broken: "POST /secrets/shop-db/diff"},
@@ -190,6 +192,7 @@ func TestApply_storesNoPartOfASet(t *testing.T) {
 		"complete":                  {second: doc("shop-web", ""), want: 2},
 		"a file is unreadable":      {second: doc("shop-web", ""), readErr: io.ErrUnexpectedEOF},
 		"a verdict is missing":      {second: doc("other", "")},
+		"a document is invalid":     {second: doc("shop-web", "typo: 1")},
 		"it permits itself a mount": {second: doc("shop-web", "projectDir: /srv/shop")},
 	} {
 		agent := &shopAgent{}
@@ -203,6 +206,51 @@ func TestApply_storesNoPartOfASet(t *testing.T) {
 
 		if len(agent.changes) != tt.want {
 			t.Errorf("%s: got %v", name, agent.changes)
+		}
+	}
+}
+
+func TestCompose_storesNothingAfterAnObjection(t *testing.T) {
+	for request, answer := range map[string]any{
+		jailapi.PullSet:              jailapi.Progress{For: "jail/shop-web", Error: "objection"},
+		"POST /secrets/shop-db/diff": jailapi.Comparison{Conflict: "objection"},
+	} {
+		agent := &shopAgent{}
+		objecting := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.Method+" "+r.URL.Path == request {
+				_ = json.NewEncoder(w).Encode(answer)
+				return
+			}
+
+			agent.ServeHTTP(w, r)
+		})
+
+		out, err := runCompose(t, objecting, shop, "up Detach RemoveOrphans")
+		if !strings.Contains(fmt.Sprint(out, err), "objection") || len(agent.changes) > 0 {
+			t.Errorf("%s: got %q, %v\n%s", request, agent.changes, err, out)
+		}
+	}
+}
+
+func TestCompose_finishesOnlyItsOwnDeletions(t *testing.T) {
+	for _, application := range []string{"shop", "other"} {
+		doc := new(apijail.Jail)
+		doc.Metadata.Labels = map[string]string{apijail.ApplicationLabel: application, apijail.ComponentLabel: "a"}
+		leaving := jailapi.JailStatus{Name: "a", Phase: jailapi.Deleting, Record: jailapi.Record{Spec: doc, Deleting: true}}
+
+		agent := &shopAgent{}
+		withLeaving := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.Method+" "+r.URL.Path == jailapi.GetJails {
+				response(w, http.StatusOK, []jailapi.JailStatus{leaving})
+				return
+			}
+
+			agent.ServeHTTP(w, r)
+		})
+
+		_, err := runCompose(t, withLeaving, shop, "up Detach")
+		if err != nil || slices.Contains(agent.changes, "DELETE /jails/a") != (application == "shop") {
+			t.Errorf("%s: got %q, %v", application, agent.changes, err)
 		}
 	}
 }

@@ -103,3 +103,30 @@ func TestStandalone_keepsItsFormat(t *testing.T) {
 	statetest.CheckFiles[standaloneRecord](t, standaloneFormat(), "testdata/standalone-*.json",
 		reflect.TypeFor[clusterapi.IngressAssignment]())
 }
+
+func TestStandalone_anUnreadableIngressIsNotDeleted(t *testing.T) {
+	s, file := openStandalone(t)
+	must(0, os.WriteFile(file, []byte("{"), 0o600))
+
+	_, getErr := s.Get("a", clusterapi.IngressReport{})
+	_, compareErr := s.Compare(toWeb("a", "a.example.com"), clusterapi.IngressReport{})
+
+	for name, err := range map[string]error{"Get": getErr, "Compare": compareErr, "Delete": s.Delete(t.Context(), "a")} {
+		if !strings.Contains(fmt.Sprint(err), "corrupt") {
+			t.Errorf("%s: got %v", name, err)
+		}
+	}
+}
+
+func TestStandalone_comparesKeysWithoutShowingThem(t *testing.T) {
+	s, _ := openStandalone(t)
+	doc := toWeb("a", "a.example.com")
+	must(s.Apply(t.Context(), doc))
+
+	doc.Spec.TLS.Key = "hunter3"
+
+	got := must(s.Compare(doc, clusterapi.IngressReport{}))
+	if strings.Contains(fmt.Sprint(got), "hunter") || !must(s.Apply(t.Context(), doc)) {
+		t.Errorf("got %v", got)
+	}
+}

@@ -1,6 +1,7 @@
 package restic
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -151,5 +152,36 @@ func TestReadTags_restoresTheSeriesAndTheOwner(t *testing.T) {
 
 	if b.Series != "own" || b.Empty || b.Root != (RootDir{UID: 7, GID: 8, Mode: 0o750}) {
 		t.Errorf("got %+v", b)
+	}
+}
+
+// timedOut reports the cancellation of its context as a timeout.
+type timedOut struct{ context.Context }
+
+func (c timedOut) Err() error {
+	if c.Context.Err() != nil {
+		return context.DeadlineExceeded
+	}
+
+	return nil
+}
+
+// onOutput is a writer that calls a function.
+type onOutput func()
+
+func (f onOutput) Write(p []byte) (int, error) {
+	f()
+	return len(p), nil
+}
+
+func TestStream_showsNoCredentialAfterATimeout(t *testing.T) {
+	r, _ := scripted(t, "echo retrying with hunter2 >&2; echo started; exit 1")
+
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+
+	err := r.stream(timedOut{ctx}, "/", onOutput(cancel))
+	if !strings.Contains(fmt.Sprint(err), "timed out: retrying with $RESTIC_PASSWORD") {
+		t.Errorf("got %v", err)
 	}
 }

@@ -1,6 +1,7 @@
 package restic
 
 import (
+	"strings"
 	"testing"
 
 	apijail "github.com/tlspu/keel/api/jail"
@@ -15,5 +16,13 @@ func TestSummary_redactsWhatJSONHasEscaped(t *testing.T) {
 
 	if got := (Repository{Config: config}).summary([]byte(stderr)); got != want {
 		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestSummary_redactsBeforeItCuts(t *testing.T) {
+	r := Repository{Config: Config{variables: apijail.SecretData{apijail.PasswordKey: []byte("hunter2  with a long tail")}}}
+
+	if got := r.summary([]byte(strings.Repeat("x", 485) + " hunter2  with a long tail")); strings.Contains(got, "hunter") {
+		t.Errorf("got %q", got)
 	}
 }

@@ -2,8 +2,10 @@ package controller
 
 import (
 	"context"
+	"io"
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
@@ -75,6 +77,31 @@ func TestDeletion_ofTheCRDIsNotOnPurpose(t *testing.T) {
 		got, err := explainDeletions(t.Context(), onlyCRD{tt.crd}, vanished)
 		if onPurpose, known := got["uid"]; err != nil || !known || onPurpose != tt.want {
 			t.Errorf("%s: got %v, %v", tt.name, got, err)
+		}
+	}
+}
+
+// liveAPI has the CRD and a NodeConfig that the cache lacks.
+type liveAPI struct {
+	listErr error
+	getErr  error
+}
+
+func (a liveAPI) List(_ context.Context, list client.ObjectList, _ ...client.ListOption) error {
+	list.(*metav1.PartialObjectMetadataList).Items = []metav1.PartialObjectMetadata{{ObjectMeta: metav1.ObjectMeta{UID: "live"}}}
+	return a.listErr
+}
+
+func (a liveAPI) Get(context.Context, client.ObjectKey, client.Object, ...client.GetOption) error {
+	return a.getErr
+}
+
+func TestDeletion_needsTheWordOfTheAPIServer(t *testing.T) {
+	for api, want := range map[liveAPI]map[types.UID]bool{{}: {"gone": true}, {listErr: io.EOF}: nil, {getErr: io.EOF}: nil} {
+		got, err := explainDeletions(t.Context(), api, []v1alpha1.Prunable{{UID: "live"}, {UID: "gone"}})
+
+		if !cmp.Equal(got, want) || (err != nil) != (want == nil) {
+			t.Errorf("%+v: got %v, %v", api, got, err)
 		}
 	}
 }

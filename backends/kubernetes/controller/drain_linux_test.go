@@ -2,11 +2,13 @@ package controller
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"io"
 	"maps"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"slices"
 	"strings"
@@ -231,4 +233,35 @@ func TestNodeIsReadyOnlyWithAnAgentPod(t *testing.T) {
 
 	e.do(http.MethodDelete, agent, nil, nil)
 	awaitReady(0)
+}
+
+func TestDrain_unknownOrUnownedPodsAreNotGone(t *testing.T) {
+	for pods, drained := range map[string]bool{`{"items": []}`: true, `{`: false, `{"items": [{"metadata": {"name": "bare", "namespace": "a"}}]}`: false} {
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Content-Type", "application/json")
+			_, _ = io.WriteString(w, pods)
+		}))
+		t.Cleanup(server.Close)
+
+		e := evictor{clientset: kubernetes.NewForConfigOrDie(&rest.Config{Host: server.URL})}
+		if err := e.evictPods(t.Context(), "a", false); (err == nil) != drained {
+			t.Errorf("%s: got %v", pods, err)
+		}
+	}
+}
+
+func TestDrainer_reportsOnlyAttemptsAndStopsWithTheGrant(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+
+	d := drainer{drains: map[int64]*nodeDrain{1: {cancel: cancel}, 2: {cancel: cancel, attempted: true}}}
+	if got := d.results(); !maps.Equal(got, map[int64]error{2: nil}) {
+		t.Errorf("got %v", got)
+	}
+
+	d.sync(t.Context(), nil, nil)
+
+	if ctx.Err() == nil {
+		t.Error("evictions go on without a grant")
+	}
 }

@@ -165,3 +165,43 @@ func TestAgent_leavesTheSelector(t *testing.T) {
 		t.Errorf("got %+v", s)
 	}
 }
+
+func TestAgent_Deleted_needsAllDocuments(t *testing.T) {
+	w := newDirFixture(t)
+	w.write(t, "a.yaml", pruningDoc("a"))
+	w.later(t, time.Minute)
+
+	if w.agent.Deleted("a") || !w.agent.Deleted("b") {
+		t.Error("want only b to count as deleted")
+	}
+
+	w.write(t, "b.yaml", "{")
+	w.later(t, time.Minute)
+
+	if w.agent.Deleted("b") {
+		t.Error("b may be in the broken file")
+	}
+}
+
+func TestAgent_forgetsAnInventoryOnlyAfterItsTombstoneHasConverged(t *testing.T) {
+	for _, obstacle := range []string{"none", "it exists", "it has failed", "another has run"} {
+		w := newDirFixture(t)
+		w.write(t, "a.yaml", pruningDoc("a"))
+		w.pass(t)
+
+		o := outcome{converged: obstacle != "it has failed"}
+		o.Target = "a"
+		o.config = w.agent.catalog.entries["a"].config
+		o.config.Deleted = obstacle != "it exists"
+
+		if obstacle == "another has run" {
+			o.config = new(*o.config)
+		}
+
+		w.agent.removeTombstone(t.Context(), o)
+
+		if lists, err := w.agent.runner.host.Inventories(); err != nil || (len(lists) == 0) != (obstacle == "none") {
+			t.Errorf("%s: got %v, %v", obstacle, lists, err)
+		}
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -661,4 +662,111 @@ func TestPreviewOf_withholdsTheArgumentsOfASensitiveNodeConfig(t *testing.T) {
 			t.Errorf("withheld: %t; got %q", withheld, p.Actions)
 		}
 	}
+}
+
+func TestPrepare_needsTheClaimsOfOthers(t *testing.T) {
+	f := newFixture(t)
+	f.put("new")
+
+	_, err := f.object().Prepare(t.Context(), file, func(files []string) ([]string, error) { return files, io.EOF })
+	if !errors.Is(err, io.EOF) {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestRestore_anUnreadableFileIsNotEmpty(t *testing.T) {
+	ctx := t.Context()
+	f := newFixture(t)
+	must(t, os.Remove(f.root+file))
+	f.edit("ours\n")
+
+	r := &Restoration{Object: f.object()}
+	must(t, os.Remove(f.root+file))
+	must(t, os.Symlink("a", f.root+file))
+
+	c := f.store.host.Call(ctx, f.spec)
+	errs := map[string]error{"edit": r.restoreEdits(ctx, c)}
+
+	_, errs["access"] = r.editsGrantAccess()
+	_, errs["preview"] = PreviewOf(ctx, []*Restoration{r})
+	errs["removal"] = r.removeEmptyFiles(ctx, c)
+
+	for name, err := range errs {
+		if err == nil {
+			t.Errorf("%s: no error", name)
+		}
+	}
+}
+
+// overtakenEditor lets someone write while it validates.
+type overtakenEditor struct {
+	strictEditor
+
+	write func(string)
+}
+
+func (e overtakenEditor) Check(context.Context, handler.Call, string, string) error {
+	e.write("ours\ntheirs\n")
+	return nil
+}
+
+func TestRestore_overwritesNoConcurrentEdit(t *testing.T) {
+	f := newFixture(t)
+	f.spec.Handler = overtakenEditor{write: f.write}
+	f.options.Declared.Validator = "visudo"
+	f.edit("ours\n")
+
+	if _, err := f.prune(); err == nil || f.read() != "ours\ntheirs\n" {
+		t.Errorf("got %q, %v", f.read(), err)
+	}
+}
+
+func TestChange_needsTheEarlierState(t *testing.T) {
+	f := newFixture(t)
+	f.manage(restorer{&setting{err: io.EOF}})
+
+	if _, err := f.object().Change(t.Context(), f.options); !errors.Is(err, io.EOF) {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestChange_copiesNoFileThatMayHaveASecret(t *testing.T) {
+	f := newFixture(t)
+	contract.Files(objectDir+"/"+IDOf(handler.Path(file))+".json", "{")(t, f.root)
+
+	f.options.Declared.ID = handler.Path("/etc")
+	f.put("new")
+	f.expectPruned("no copy")
+}
+
+func TestChange_remembersASecretAndStoresNoContent(t *testing.T) {
+	f := newFixture(t)
+	f.options.Declared.Params = map[string]string{"content": "swordfish"}
+
+	for _, sensitive := range []bool{true, false} {
+		f.spec.Sensitive = sensitive
+		f.put(fmt.Sprint(sensitive))
+
+		if o := f.object(); !o.Secret || o.Params != nil {
+			t.Errorf("sensitive: %t; got %t, %v", sensitive, o.Secret, o.Params)
+		}
+	}
+}
+
+func TestSeal_adoptsNoChangeOfSomeoneElse(t *testing.T) {
+	f := newFixture(t)
+	f.put("new")
+	f.write("theirs")
+	f.ensure(func(*host.Tree, *Change) error { return nil })
+	f.expectPruned("someone has changed it")
+
+	s := &setting{value: "old"}
+	f.manage(restorer{s})
+	f.set(s, "new")
+	s.value = "theirs"
+
+	failed, err := f.object().Change(t.Context(), f.options)
+	must(t, err)
+	must(t, failed.Seal(t.Context(), false, false))
+	f.expectPruned("someone has changed it")
 }

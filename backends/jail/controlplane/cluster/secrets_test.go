@@ -186,6 +186,8 @@ func TestSecret_staysWhileItIsUsed(t *testing.T) {
 func TestSecret_withoutTheKeyNothingStops(t *testing.T) {
 	for _, key := range []*secret.Key{nil, must(secret.ParseKey(secret.NewKeyText()))} {
 		s := deployedWithSecret(t, 3)
+		must(0, s.Secrets().CheckReadable())
+
 		s.config.SecretKey = key
 		s.restart()
 		s.run(60)
@@ -193,6 +195,7 @@ func TestSecret_withoutTheKeyNothingStops(t *testing.T) {
 		contains(t, s.passwords("web"), "[first-password first-password first-password]")
 		contains(t, s.webHasConverged(), "true")
 		contains(t, must(s.Secrets().Get("app")).Error, "--secret-key-file")
+		contains(t, s.Secrets().CheckReadable(), "secret app cannot be read")
 
 		if key == nil {
 			contains(t, second(s.Secrets().Apply(secretDoc("app", nil))), "has no key for Secrets")
@@ -308,4 +311,15 @@ func TestSecret_waitsForTheDocumentOfItsUser(t *testing.T) {
 
 	contains(t, s.converge("web"), "true")
 	contains(t, s.passwords("web"), "[second-password]")
+}
+
+func TestSecrets_Check_needsThemStoredOrPlanned(t *testing.T) {
+	s := simulate(1)
+	planned := secretDoc("app", map[string]string{"password": "a"})
+
+	var spec apijail.Spec
+	withPassword(&spec)
+
+	must(0, s.Secrets().Check(&spec, []*apijail.Secret{planned}))
+	contains(t, s.Secrets().Check(&spec, nil), "secret app does not exist")
 }

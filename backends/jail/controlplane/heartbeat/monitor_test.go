@@ -2,6 +2,7 @@ package heartbeat
 
 import (
 	"bytes"
+	"encoding/json"
 	"fmt"
 	"net/netip"
 	"strings"
@@ -340,4 +341,22 @@ func TestTransfers_nameTheKeyOfThePeerAndNoSecret(t *testing.T) {
 	f.state.AdvanceMove(move, clusterapi.MoveStopping, "")
 	f.round(0)
 	expect(t, "jails of the source", len(must(f.send("a")).Assignments.Jails), 0)
+}
+
+func TestAssignments_haveLoginsOnlyForSelectedNodes(t *testing.T) {
+	for selector, want := range map[string]int{`{}`: 1, `{"zone": "trusted"}`: 0} {
+		f := newFixture()
+		node := f.state.Nodes["a"]
+		db := f.state.Jails["db"]
+		fields := `{"imagePullSecrets": [{"name": "db"}], "nodeSelector": ` + selector + `}`
+		must(0, json.Unmarshal([]byte(fields), &db.Document.Spec))
+
+		var all clusterapi.Assignments
+		f.addPull(&all, node, "private", &db.Document.Spec)
+		f.addPull(&all, node, "public", &apijail.Spec{})
+
+		expect(t, selector+": for the jail", len(f.assignment(node, db).Secrets.Logins), want)
+		expect(t, selector+": for its next image", len(all.Logins["private"]), want)
+		expect(t, selector+": for another image", len(all.Logins["public"]), 0)
+	}
 }

@@ -258,3 +258,25 @@ func TestDecide_movesNoReplicaDuringAnOutage(t *testing.T) {
 		}
 	}
 }
+
+func TestDecide_forgetsAnIngressOnlyOnceItsNodeHas(t *testing.T) {
+	for obstacle, change := range map[string]func(*clusterapi.IngressReport){
+		"none":          func(*clusterapi.IngressReport) {},
+		"still served":  func(r *clusterapi.IngressReport) { r.States = map[string]clusterapi.IngressState{"blog": {}} },
+		"an old report": func(r *clusterapi.IngressReport) { r.Synced.Revision = 0 },
+		"another term":  func(r *clusterapi.IngressReport) { r.Synced.Term = "other" },
+	} {
+		s := newScene(t)
+		node := s.node("a", 4)
+		blog := apijail.Ingress{Metadata: apijail.Metadata{Name: "blog"}}
+		s.State.SaveIngress(state.IngressRecord{Document: blog, Node: "a", Deleting: true})
+
+		node.Report.Ingress.Synced = s.State.Position()
+		change(&node.Report.Ingress)
+
+		forgets := slices.ContainsFunc(Decide(s.Input), func(step Step) bool { return step.Action == ForgetIngress })
+		if forgets != (obstacle == "none") {
+			t.Errorf("%s: forgets is %t", obstacle, forgets)
+		}
+	}
+}
