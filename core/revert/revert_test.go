@@ -297,3 +297,16 @@ func TestPlan_keepsTrackOfWhatReturns(t *testing.T) {
 	f.Expect(own, "ab")
 	f.Expect(own+"2", "original")
 }
+
+func TestPlan_restoresAccountsBeforeTheNetworkStarts(t *testing.T) {
+	f := newFixture(t)
+	change, _ := tools.Predict(f.Tree, []string{"usermod", "-G", "", "--", "ops"})
+
+	f.add(host.UndoRecord{Account: change})
+	f.add(host.UndoRecord{Command: []string{"later"}})
+	f.Replace("/etc/group", "27:ops", "27:")
+
+	if f.plan(Options{Mode: Rollback}).ApplyEarly(t.Context()); f.Ran() != "usermod -G sudo -- ops" {
+		t.Errorf("ran %q", f.Ran())
+	}
+}

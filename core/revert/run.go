@@ -16,9 +16,9 @@ import (
 // Timeout bounds one recorded command, and one job of systemd.
 const Timeout = 90 * time.Second
 
-// RestoreFiles makes only the actions on files, as is possible early in a boot.
-func (p *Plan) RestoreFiles(ctx context.Context) {
-	p.pass(ctx, func(a *Action) bool { return a.Record.File != nil })
+// ApplyEarly makes only the actions on files and accounts, as is possible early in a boot.
+func (p *Plan) ApplyEarly(ctx context.Context) {
+	p.pass(ctx, func(a *Action) bool { return a.File != nil || a.Account != nil })
 }
 
 // Apply makes the actions, and then lets the units read the result. units is nil if no init system runs.

@@ -41,7 +41,7 @@ func (w *Watchdog) noteRunningState(ctx context.Context, u *Update) error {
 		return systemd.WithHint(err, "a rollout needs a host that runs systemd")
 	}
 
-	who, err := access.Read(access.Source{Files: w.tree, Now: w.now()})
+	who, err := access.Read(access.Source{Files: w.tree, OnlyLogins: true, Now: w.now()})
 	u.Administered = err == nil && len(who.Administrators()) > 0
 
 	u.Active = slices.Clone(u.Active)
@@ -234,7 +234,7 @@ func (r *reverter) takeBack(ctx context.Context, early bool) Result {
 	case err != nil:
 		r.note(err)
 	case early:
-		plan.RestoreFiles(ctx)
+		plan.ApplyEarly(ctx)
 	default:
 		if len(records)+len(r.problems) > 0 { // otherwise nothing was changed, and nothing restarted
 			errs := plan.Apply(ctx, r.units())

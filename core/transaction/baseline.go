@@ -99,7 +99,7 @@ func (b *baseline) check(ctx context.Context, sensitive bool) error {
 		return err
 	}
 
-	now, _ := access.Read(access.Source{Files: b.after, Now: b.env.Now()}) // CheckFiles has read it
+	now, _ := access.Read(access.Source{Files: b.after, OnlyLogins: true, Now: b.env.Now()}) // CheckFiles has read it
 	if b.hadSudo && !b.sudoAgrees(ctx, now.Administrators()) {
 		return &access.LockoutError{Reason: "sudo would let no administrator become root: check its rules with visudo -c"}
 	}

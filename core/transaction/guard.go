@@ -53,7 +53,7 @@ func (g *guard) forget() { g.consulted = nil }
 func (g *guard) read(files *host.Draft) access.Host {
 	g.consulted = files.Clone()
 
-	h, err := access.Read(access.Source{Files: g.consulted, Now: g.env.Now()})
+	h, err := access.Read(access.Source{Files: g.consulted, OnlyLogins: true, Now: g.env.Now()})
 	if err != nil {
 		return access.Host{}
 	}

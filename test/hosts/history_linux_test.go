@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"syscall"
@@ -24,6 +25,8 @@ import (
 // TestSoakScratchHistories runs histories on roots that are not booted: 2,000 with KEEL_SOAK=1. A campaign resumes
 // with -run 'TestSoakScratchHistories/seed=(7|8|9)$'.
 func TestSoakScratchHistories(t *testing.T) {
+	defer debug.SetGCPercent(debug.SetGCPercent(1000))
+
 	campaign(t, 100, 20, func(s scope) *host { return newScratchHost(inMemory{s}) })
 }
 

@@ -65,7 +65,7 @@ func (h Host) CheckBecoming(after Host) error {
 
 // CheckFiles is CheckBecoming for the files of the later state.
 func (h Host) CheckFiles(files Files) error {
-	after, err := Read(Source{Files: files, Now: h.now})
+	after, err := Read(Source{Files: files, OnlyLogins: true, Now: h.now})
 
 	switch {
 	case err == nil:
@@ -79,7 +79,7 @@ func (h Host) CheckFiles(files Files) error {
 
 // CheckDraft is CheckFiles from the present state. If that is unreadable, the draft may be its repair, and passes.
 func CheckDraft(view *host.View, draft *host.Draft, now time.Time) error {
-	if h, err := Read(Source{Files: host.NewDraft(view), Now: now}); err == nil {
+	if h, err := Read(Source{Files: host.NewDraft(view), OnlyLogins: true, Now: now}); err == nil {
 		return h.CheckFiles(draft)
 	}
 

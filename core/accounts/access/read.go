@@ -26,6 +26,8 @@ type Source struct {
 	Files Files
 	// KeyFiles reads the content of authorized_keys files. If it is nil, Files does.
 	KeyFiles accounts.Files
+	// OnlyLogins leaves out the accounts without a shell, which are the most, except for root.
+	OnlyLogins bool
 	// Now decides which accounts and keys have expired.
 	Now time.Time
 }
@@ -73,6 +75,10 @@ func Read(from Source) (h Host, err error) {
 
 		account := newAccount(entry, groups)
 		account.Password = passwords[account.Name]
+
+		if from.OnlyLogins && !accounts.IsShell(account.Shell) && account.UID != 0 {
+			continue
+		}
 
 		for _, file := range h.keyFiles(account) {
 			text, err := from.KeyFiles.Read(file, maxKeyFile)
