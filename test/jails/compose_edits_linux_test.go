@@ -58,6 +58,8 @@ func TestCompose_edits(t *testing.T) {
 		"killed":   testKilledUp,
 		"sessions": testComposeSessions,
 		"attached": testAttachedUp,
+		"unproven": testDownDuringATrial,
+		"finished": testFinishedJob,
 		"trial":    testComposeTrial,
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -193,6 +195,28 @@ func testAttachedUp(p project) {
 	p.sh(p.prelude + `keel compose up db >log 2>&1 &
 		until grep -qs root=2 log; do sleep 0.1; done; kill $!; wait`)
 	p.compose("ps -q", "^$")
+}
+
+func testFinishedJob(p project) {
+	p.edit("db: {SITE, depends_on: {job: {condition: service_completed_successfully}}}",
+		"job: {image: '"+siteImage+":1', command: ['true']}")
+	p.compose("up -d", "")
+	p.compose("diff", "up runs it again")
+}
+
+func testDownDuringATrial(p project) {
+	const db = "db: {SITE, init: true, volumes: [./db:/db], x-keel: {updateTrial: {}, binds: [{source: db}]}, " +
+		"healthcheck: {test: test ! -e /db/bad, interval: 1s}, command: [sh, -c, 'touch /db/%s; exec sleep 999']}"
+
+	p.edit(fmt.Sprintf(db, "good"))
+	p.compose("up --wait", "")
+
+	p.edit(fmt.Sprintf(db, "bad"))
+	p.sh(p.prelude + `keel compose up -d >log 2>&1 &
+		until test -e db/bad; do sleep 0.1; done; kill -9 $!`)
+
+	p.compose("down --volumes", "deleted +volume/unproven-db-[0-9a-f]{6}")
+	p.prints(p.prelude+"ls db", "^good$")
 }
 
 func testComposeTrial(p project) {

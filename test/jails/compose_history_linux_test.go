@@ -110,7 +110,7 @@ func composeAlphabet() map[string]func(h *composeHistory, service string) {
 		"stop":           command("stop"),
 		"stop one":       command("stop SERVICE"),
 		"start":          command("start"),
-		"restart":        command("restart SERVICE"),
+		"restart":        command(`restart SERVICE || test -z "$(compose ps --all -q SERVICE)"`), // only Keel needs one
 		"pull":           command("pull"),
 		"run":            command("run --rm -T job"),
 

@@ -21,7 +21,7 @@ func (o Object) DeclareImageVolumes(paths []string) {
 
 	for i, v := range volumes {
 		if apijail.IsImageVolume(o.Name, v.Name) {
-			volumes[i].Name = o.imageVolumeName(v.MountPath)
+			volumes[i].Name = o.ImageVolumeName(v.MountPath)
 		}
 	}
 
@@ -31,7 +31,7 @@ func (o Object) DeclareImageVolumes(paths []string) {
 // ImageVolumes returns the paths of the volumes that DeclareImageVolumes has added to a workload.
 func (o Object) ImageVolumes() (paths []string) {
 	for _, v := range o.Spec.Volumes {
-		if v.Name == o.imageVolumeName(v.MountPath) {
+		if v.Name == o.ImageVolumeName(v.MountPath) {
 			paths = append(paths, v.MountPath)
 		}
 	}
@@ -39,8 +39,9 @@ func (o Object) ImageVolumes() (paths []string) {
 	return paths
 }
 
-// imageVolumeName is short in a Service, because the name of each replica comes before it.
-func (o Object) imageVolumeName(path string) string {
+// ImageVolumeName returns the volume for a VOLUME. It is short in a Service, because the name of each replica
+// comes before it.
+func (o Object) ImageVolumeName(path string) string {
 	if o.Kind == apijail.Kind {
 		return apijail.ImageVolumeName(o.Name, path)
 	}

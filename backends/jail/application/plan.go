@@ -20,6 +20,8 @@ type Request struct {
 	Application string
 	// Declared has all services of the Compose file, including those of inactive profiles.
 	Declared []string
+	// Active has the documents of all services of the active profiles, selected or not.
+	Active Objects
 	// Selected has the services whose documents are all in Objects.
 	Selected      []string
 	RemoveOrphans bool
@@ -56,9 +58,11 @@ func NewPlan(request Request, existing Objects) (*Plan, error) {
 		p.placeUndeclared(request, members)
 		p.Stop = members.Where(p.passesDataOn)
 
-		if err := errors.Join(p.checkOwners(), p.checkOrphans()); err != nil {
+		if err := errors.Join(p.checkOwners(), p.checkOrphans(), p.checkBystanders(request.Active)); err != nil {
 			return nil, jailapi.Conflict.Errorf("%w", err)
 		}
+
+		p.warnOfReplacedVolumes()
 	}
 
 	p.warnOfDroppedBackups()
@@ -89,12 +93,16 @@ func (p *Plan) placeUndeclared(request Request, members Objects) {
 func (p *Plan) checkOwners() (err error) {
 	for _, o := range p.Store {
 		old, exists := p.existing.Find(o)
-		if !exists || old.Application() == o.Application() {
-			continue
-		}
 
-		err = errors.Join(err, fmt.Errorf("%s exists, and does not belong to application %s: "+
-			"delete it, or choose another --project-name", o.ID(), o.Application()))
+		switch {
+		case !exists:
+		case old.Application() != o.Application():
+			err = errors.Join(err, fmt.Errorf("%s exists, and does not belong to application %s: "+
+				"delete it, or choose another --project-name", o.ID(), o.Application()))
+		case o.IsWorkload() && old.Component() != o.Component():
+			err = errors.Join(err, fmt.Errorf("services.%s: %s belongs to the service %s: delete it, or rename one of them",
+				o.Component(), o.ID(), old.Component()))
+		}
 	}
 
 	return err
@@ -113,6 +121,79 @@ func (p *Plan) checkOrphans() (err error) {
 	}
 
 	return err
+}
+
+// checkBystanders looks for second writers among the workloads that the deployment leaves alone.
+func (p *Plan) checkBystanders(active Objects) (err error) {
+	handled := slices.Concat(p.Store, p.Remove, p.Orphans)
+	bystanders := p.existing.Where(func(o Object) bool { return !handled.Has(o) && !o.IsOneOff() })
+
+	for _, o := range p.Store {
+		for _, volume := range p.newlyWritten(o) {
+			isWriter := func(other Object) bool { return writes(other, volume) }
+
+			for _, other := range bystanders.Where(isWriter) {
+				isDeclared := slices.ContainsFunc(active.OfComponents(other.Component()), isWriter)
+				if !isDeclared || other.Application() != o.Application() {
+					err = errors.Join(err, p.checkSecondWriter(o, other, volume))
+				}
+			}
+		}
+	}
+
+	return err
+}
+
+// checkSecondWriter refuses to start a workload beside what looks like its predecessor. Otherwise it only warns,
+// because applications also share data on purpose.
+func (p *Plan) checkSecondWriter(o, other Object, volume apijail.Volume) error {
+	problem := fmt.Sprintf("services.%s.volumes: %s writes %s too", o.Component(), other.ID(), describe(volume))
+
+	isSameProject := o.Spec.ProjectDir != "" && o.Spec.ProjectDir == other.Spec.ProjectDir
+	isSameService := o.Component() == other.Component() && o.Spec.Image == other.Spec.Image
+
+	switch {
+	case !other.MayRun():
+	case other.Application() == o.Application():
+		return fmt.Errorf("%s: stop the service %s first, or deploy it too", problem, other.Component())
+	case isSameProject, isSameService:
+		return fmt.Errorf("%s: if the application was renamed, run keel compose -p %s down, which keeps the data",
+			problem, other.Application())
+	}
+
+	p.Warnings = append(p.Warnings, problem+": run both only if they can share it")
+
+	return nil
+}
+
+func (p *Plan) warnOfReplacedVolumes() {
+	for _, o := range p.Store {
+		old, _ := p.existing.Find(o)
+
+		for _, before := range volumesOf(old) {
+			for _, after := range volumesOf(o) {
+				if before.MountPath == after.MountPath && !before.ReadOnly && describe(before) != describe(after) {
+					p.Warnings = append(p.Warnings, fmt.Sprintf("%s gets %s at %s: its data is not copied, and stays in %s",
+						o.ID(), describe(after), after.MountPath, describe(before)))
+				}
+			}
+		}
+	}
+}
+
+// Untried returns the new workloads that ask for update trials and may find data, given the names of all volumes.
+// They get no trial, because there is no version to return to.
+func (p *Plan) Untried(volumes []string) Objects {
+	return p.Store.Where(func(o Object) bool {
+		if !o.IsWorkload() || o.Spec.UpdateTrial == nil || p.existing.Has(o) {
+			return false
+		}
+
+		mayHaveData := func(v apijail.Volume) bool { return v.Managed || slices.Contains(volumes, v.Name) }
+		isOfImage := func(name string) bool { return IsImageVolume(o.Name, name) }
+
+		return slices.ContainsFunc(volumesOf(o), mayHaveData) || slices.ContainsFunc(volumes, isOfImage)
+	})
 }
 
 // passesDataOn reports whether a workload stops writing a volume that another begins to write.

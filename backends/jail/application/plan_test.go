@@ -54,6 +54,14 @@ func TestNewPlan(t *testing.T) {
 
 	bind := func(dir string) string { return "volumes: [{name: bind, hostPath: " + dir + "}]" }
 	foreign := func(o Object) Object { return labelled(o, apijail.ApplicationLabel, "other") }
+	running := func(o Object) Objects {
+		o.Jails = []jailapi.JailStatus{{Phase: jailapi.Running}}
+
+		return Objects{o}
+	}
+
+	inProject := "projectDir: /a, " + bind("/a/b")
+	twin := foreign(labelled(jail("twin", data), apijail.ComponentLabel, "db"))
 
 	tests := []struct {
 		name          string
@@ -75,6 +83,14 @@ func TestNewPlan(t *testing.T) {
 		{"a volume changes hands", Objects{jail("web", data)}, data, false, "stop [jail/shop-web]"},
 		{"an inactive profile", Objects{jail("debug", "")}, "", true, nothing},
 		{"another application", Objects{foreign(jail("old", ""))}, "", true, nothing},
+		{"a renamed project", running(foreign(jail("old", inProject))), inProject, false, "-p other down"},
+		{"a moved project", running(twin), data, false, "-p other down"},
+		{"shared on purpose", running(foreign(jail("old", data))), data, false, "only if they can share it"},
+		{"a writer is left out", running(jail("debug", data)), data, false, "stop the service debug"},
+		{"a stopped one", Objects{jail("debug", data)}, data, false, "only if they can share it"},
+		{"a declared one", running(jail("cron", data)), data, false, nothing},
+		{"another volume", Objects{jail("db", data)}, bind("/a"), false, "stays in volume data"},
+		{"another service's name", Objects{labelled(jail("db", ""), apijail.ComponentLabel, "debug")}, "", false, "belongs to the service"},
 		{"a name is taken", Objects{foreign(jail("db", ""))}, "", true, "does not belong to application shop"},
 		{"an unreadable record", Reported([]jailapi.JailStatus{{Name: "shop-old"}}, nil), "", true, "is unreadable"},
 		{"a surplus replica", Objects{labelled(jail("db-2", ""), apijail.ComponentLabel, "db")}, "", false, "remove [jail/shop-db-2]"},
@@ -88,7 +104,8 @@ func TestNewPlan(t *testing.T) {
 		plan, err := NewPlan(Request{
 			Objects:       Objects{jail("db", tt.db), jail("web", "")},
 			Application:   "shop",
-			Declared:      []string{"db", "web", "debug"},
+			Declared:      []string{"db", "web", "debug", "cron"},
+			Active:        Objects{jail("cron", data), jail("debug", "")},
 			Selected:      []string{"db", "web"},
 			RemoveOrphans: tt.removeOrphans,
 		}, tt.existing)
@@ -132,5 +149,14 @@ func TestReported_leavesTheJailsOfAClusterToIt(t *testing.T) {
 	members, err := Reported([]jailapi.JailStatus{{Record: jailapi.Record{Spec: doc}}}, nil).Members("shop")
 	if err != nil || len(members) > 0 {
 		t.Errorf("got %v, %v", members.IDs(), err)
+	}
+}
+
+func TestPlan_Untried(t *testing.T) {
+	onTrial := func(name string) Object { return jail(name, "updateTrial: {}, volumes: [{name: "+name+"}]") }
+	plan := Plan{Store: Objects{onTrial("new"), onTrial("back"), onTrial("updated")}, existing: Objects{onTrial("updated")}}
+
+	if diff := cmp.Diff([]string{"jail/shop-back"}, plan.Untried([]string{"back", "updated"}).IDs()); diff != "" {
+		t.Error(diff)
 	}
 }

@@ -162,13 +162,21 @@ func (p *project) deployed(ctx context.Context, services []string) (application.
 		return nil, err
 	}
 
+	if p.file == nil {
+		err = p.checkDeployed(members, services)
+	}
+
+	return members, err
+}
+
+func (p *project) checkDeployed(members application.Objects, services []string) error {
 	for _, name := range services {
-		if p.file == nil && len(members.OfComponents(name)) == 0 {
-			return nil, p.notDeployed(name)
+		if len(members.OfComponents(name)) == 0 {
+			return p.notDeployed(name)
 		}
 	}
 
-	return members, nil
+	return nil
 }
 
 func (p *project) notDeployed(service string) error {

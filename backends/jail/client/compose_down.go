@@ -74,10 +74,14 @@ func (s *downSettings) run(ctx context.Context, env plugin.Env) error {
 		return err
 	}
 
+	if err := p.checkDeployed(members, env.Args); err != nil && p.file == nil {
+		return err
+	}
+
 	p.results.Deleting = true
 
 	if inStopOrder(ctx, p.env, s.leaving(p, members), p.results, deleteObject) && s.Volumes {
-		if err := p.deleteVolumes(ctx); err != nil {
+		if err := p.deleteVolumes(ctx, members); err != nil {
 			return err
 		}
 	}
@@ -113,7 +117,26 @@ func (s *downSettings) leaving(p *project, members application.Objects) applicat
 	return members.OfComponents(services...)
 }
 
-func (p *project) deleteVolumes(ctx context.Context) error {
+// implicitVolumes returns the volumes of workloads that the file does not name: those of their images, also in
+// further replicas, and those that hold the snapshots of bind directories.
+func implicitVolumes(workloads application.Objects) (names []string) {
+	for _, jail := range workloads.Jails() {
+		if jail.Record.Spec == nil {
+			continue
+		}
+
+		for _, v := range jail.Record.Spec.Spec.Volumes {
+			if v.Managed || application.IsImageVolume(jail.Name, v.Name) {
+				names = append(names, v.Name)
+			}
+		}
+	}
+
+	return names
+}
+
+// deleteVolumes takes the members as they were before their deletion.
+func (p *project) deleteVolumes(ctx context.Context, members application.Objects) error {
 	volumes, err := fetch[[]jailapi.Volume](ctx, &p.Settings, jailapi.GetVolumes, "", nil)
 	if err != nil {
 		return err
@@ -135,11 +158,15 @@ func (p *project) deleteVolumes(ctx context.Context) error {
 		services = p.file.ServiceNames()
 	}
 
+	implicit := implicitVolumes(members.OfComponents(services...))
+	external := compose.ExternalVolumes(p.file, p.file.ServiceNames())
+
 	for _, volume := range volumes {
+		isImplicit := slices.Contains(implicit, volume.Name) && !slices.Contains(external, volume.Name)
 		users := slices.DeleteFunc(volume.Jails, isGone)
 
 		switch {
-		case !compose.OwnsVolume(p.file, services, p.isCluster(), volume.Name):
+		case !isImplicit && !compose.OwnsVolume(p.file, services, p.isCluster(), volume.Name):
 		case len(users) > 0:
 			warn(p.env, "volume "+volume.Name+" stays, because it is in use by "+strings.Join(users, ", "))
 		default:
@@ -190,13 +217,23 @@ func (p *project) stopServices(ctx context.Context, members application.Objects)
 	return nil
 }
 
-func (p *project) startServices(ctx context.Context, members application.Objects) error {
-	starting := members.WithDependencies(p.selected(members, p.env.Args))
-	if len(starting) == 0 {
-		return exitErrorOf(jailapi.NotFound, "there is no jail to start: run keel compose up")
+// startable returns the selected members. It fails if there are none, or none of a named service.
+func (p *project) startable(members application.Objects) (application.Objects, error) {
+	selected := p.selected(members, p.env.Args)
+	if len(selected) == 0 {
+		return nil, exitErrorOf(jailapi.NotFound, "there is no jail to start: run keel compose up")
 	}
 
-	p.inStartOrder(ctx, starting, func(s *Settings, o application.Object) drift.Result {
+	return selected, p.checkDeployed(selected, p.env.Args)
+}
+
+func (p *project) startServices(ctx context.Context, members application.Objects) error {
+	selected, err := p.startable(members)
+	if err != nil {
+		return err
+	}
+
+	p.inStartOrder(ctx, members.WithDependencies(selected), func(s *Settings, o application.Object) drift.Result {
 		switch {
 		case o.Kind == apijail.Kind:
 			return s.control(ctx, p.env, jailapi.StartJail, o.Name)
@@ -215,7 +252,12 @@ func (p *project) startServices(ctx context.Context, members application.Objects
 }
 
 func (p *project) restartServices(ctx context.Context, members application.Objects) error {
-	p.inStartOrder(ctx, p.selected(members, p.env.Args), func(s *Settings, o application.Object) drift.Result {
+	selected, err := p.startable(members)
+	if err != nil {
+		return err
+	}
+
+	p.inStartOrder(ctx, selected, func(s *Settings, o application.Object) drift.Result {
 		return s.restartInTurn(ctx, p.env, o)
 	})
 

@@ -150,7 +150,7 @@ func (s *runSettings) run(ctx context.Context, env plugin.Env) error {
 	}
 
 	service := env.Args[0]
-	up := upSettings{ProjectSettings: s.ProjectSettings, NoDeps: s.NoDeps, Pull: "policy"}
+	up := upSettings{ProjectSettings: s.ProjectSettings, NoDeps: s.NoDeps, Pull: "policy", keepsReplicas: true}
 
 	p, request, err := up.read(ctx, env, []string{service})
 	if err != nil {

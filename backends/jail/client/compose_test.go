@@ -76,7 +76,7 @@ func (a *shopAgent) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// runCompose takes a subcommand and the names of the settings to turn on.
+// runCompose takes a subcommand and its settings as NAME or NAME=VALUE. Other words are arguments.
 func runCompose(t *testing.T, agent http.Handler, file, line string) (string, error) {
 	dir := t.TempDir()
 	if err := os.WriteFile(dir+"/compose.yaml", []byte(file), 0o600); err != nil {
@@ -92,12 +92,23 @@ func runCompose(t *testing.T, agent http.Handler, file, line string) (string, er
 	fields.FieldByName("Socket").SetString(listen(t, agent))
 	fields.FieldByName("Directory").SetString(dir)
 
-	for _, name := range words[1:] {
-		fields.FieldByName(name).SetBool(true)
+	var args []string
+
+	for _, word := range words[1:] {
+		name, value, hasValue := strings.Cut(word, "=")
+
+		switch field := fields.FieldByName(name); {
+		case !field.IsValid():
+			args = append(args, word)
+		case hasValue:
+			field.SetString(value)
+		default:
+			field.SetBool(true)
+		}
 	}
 
 	var out strings.Builder
-	err := command.Run(t.Context(), plugin.Env{Out: &out, Err: io.Discard, Now: time.Now}, settings)
+	err := command.Run(t.Context(), plugin.Env{Args: args, Out: &out, Err: io.Discard, Now: time.Now}, settings)
 
 	return out.String(), err
 }
@@ -125,6 +136,7 @@ func TestCompose_changesOnlyWhatItMay(t *testing.T) {
 		{line: up, broken: jailapi.GetJails},
 		{line: up, broken: jailapi.GetSecrets},
 		{line: up, broken: jailapi.GetIngresses},
+		{line: up, broken: jailapi.GetVolumes},
 		{line: up, broken: jailapi.PullSet},
 		{line: up, broken: jailapi.CheckSet},
 		{line: up, broken: "POST /secrets/shop-db/diff"},

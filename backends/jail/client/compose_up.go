@@ -82,6 +82,8 @@ type upSettings struct {
 	NoDeps        bool     `flag:"no-deps" usage:"leave the dependencies of the named services alone"`
 	Pull          string   `flag:"pull" enum:"policy|missing|always" usage:"when to pull an image; policy follows each service's pull_policy"`
 	Scale         []string `flag:"scale" usage:"SERVICE=NUMBER of replicas, instead of that in the file"`
+
+	keepsReplicas bool // no service is scaled down
 }
 
 func (s *upSettings) up(ctx context.Context, env plugin.Env) error {
@@ -163,6 +165,12 @@ func (s *upSettings) read(
 		return nil, request, err
 	}
 
+	if s.keepsReplicas {
+		if err := p.keepReplicas(ctx); err != nil {
+			return nil, request, err
+		}
+	}
+
 	objects, err := p.convert(p.isCluster())
 	if err != nil {
 		return nil, request, err
@@ -182,6 +190,7 @@ func (s *upSettings) read(
 		Objects:       objects.OfComponents(append(selection.ServiceNames(), "")...),
 		Application:   p.name,
 		Declared:      slices.Concat(p.file.ServiceNames(), p.file.DisabledServiceNames()),
+		Active:        objects,
 		Selected:      selection.ServiceNames(),
 		RemoveOrphans: s.RemoveOrphans || p.isSet("COMPOSE_REMOVE_ORPHANS"),
 	}, nil
@@ -199,6 +208,23 @@ func (s *upSettings) setScales(file *types.Project) error {
 
 		service.SetScale(int(replicas))
 		file.Services[name] = service
+	}
+
+	return nil
+}
+
+// keepReplicas raises the scale of each service to what is deployed.
+func (p *project) keepReplicas(ctx context.Context) error {
+	members, err := p.deployed(ctx, nil)
+	if err != nil {
+		return err
+	}
+
+	for name, service := range p.file.Services {
+		if replicas := len(p.selected(members, []string{name}).Jails()); replicas > service.GetScale() {
+			service.SetScale(replicas)
+			p.file.Services[name] = service
+		}
 	}
 
 	return nil
@@ -255,7 +281,27 @@ func (s *upSettings) prepare(ctx context.Context, p *project, request applicatio
 
 	p.warnOfOrphans(d.plan.Orphans)
 
-	return d, nil
+	return d, p.checkExistingData(ctx, d.plan)
+}
+
+// checkExistingData looks for data that a deployment would miss, or change without a trial.
+func (p *project) checkExistingData(ctx context.Context, plan *application.Plan) error {
+	volumes, err := fetch[[]jailapi.Volume](ctx, &p.Settings, jailapi.GetVolumes, "", nil)
+	if err != nil {
+		return err
+	}
+
+	var names []string
+	for _, volume := range volumes {
+		names = append(names, volume.Name)
+	}
+
+	for _, o := range plan.Untried(names) {
+		warn(p.env, o.ID()+" has no version to return to, so it starts on any existing data without a trial: "+
+			"update it with up alone, without down")
+	}
+
+	return report.Invalid(compose.CheckPinnedVolumes(p.file, names))
 }
 
 // checkExternalVolumes keeps a service from starting on an empty volume where it expects data.
@@ -355,10 +401,15 @@ func (s *upSettings) awaitExit(ctx context.Context, p *project, services []strin
 				return true, nil
 			}
 
+			hasFailed := jail.Phase == jailapi.Stopped && !jail.Record.Stopped && !jail.HasSucceeded()
+			if hasFailed && s.ExitCodeFrom != "" {
+				exit = cmp.Or(jail.LastExit, &jailapi.Exit{})
+			}
+
 			isOver = isOver && isDown
 		}
 
-		return isOver, err
+		return isOver || exit != nil, err
 	})
 
 	return exit, err

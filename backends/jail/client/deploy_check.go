@@ -171,6 +171,7 @@ func checkDocument(ctx context.Context, s *Settings, endpoint string, o applicat
 // preview reports what run would do, and returns how the objects differ from their documents.
 func (d *deployment) preview(ctx context.Context) (differences drift.Report) {
 	verdicts := d.check(ctx)
+	finished := d.recheckFinished(ctx, verdicts)
 
 	would := func(text string, all application.Objects) {
 		for _, o := range slices.Concat(all.StopWaves()...) {
@@ -199,10 +200,39 @@ func (d *deployment) preview(ctx context.Context) (differences drift.Report) {
 		}
 
 		result := drift.Result{Target: o.ID(), Steps: outcomes(v.comparison.Steps), Err: d.explain(o, v.refusal)}
-		d.results.AddText(result, describeDifferences(fields))
+
+		text := describeDifferences(fields)
+		if finished.Has(o) {
+			text += "  it has finished, and up runs it again\n"
+		}
+
+		d.results.AddText(result, text)
 	}
 
 	return differences
+}
+
+// recheckFinished returns the jobs that have succeeded, and compares them as if they were not started. Every up runs
+// them again, so that is no difference.
+func (d *deployment) recheckFinished(ctx context.Context, all verdicts) application.Objects {
+	finished := d.plan.Store.OfKind(apijail.Kind).Where(func(o application.Object) bool {
+		old, exists := d.plan.Existing(o)
+
+		return d.isCompose && exists && old.Jails[0].HasSucceeded() && all[o.ID()].refusal == nil
+	})
+	if len(finished) == 0 {
+		return nil
+	}
+
+	withoutStart := *d
+	withoutStart.isCompose = false
+	atRest := withoutStart.check(ctx)
+
+	for _, id := range finished.IDs() {
+		all[id] = atRest[id]
+	}
+
+	return finished
 }
 
 func describeDifferences(fields drift.Report) string {

@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/loader"
@@ -18,7 +19,7 @@ import (
 )
 
 // A boundary has the files and directories whose content may get into an application. keel compose usually runs
-// as root, and the Compose file may be someone else's.
+// as root, and the Compose file may be someone else's. The first is the project's directory.
 type boundary []string
 
 // check fails unless a file lies within the boundary once all symlinks are resolved. A missing one passes.
@@ -32,16 +33,24 @@ func (b boundary) check(key, file string) error {
 		return Finding{Key: key, Text: err.Error()}
 	}
 
-	for _, allowed := range b {
+	holdsFile := func(allowed string) bool {
 		dir, err := resolve(allowed)
-		if err == nil && strings.HasPrefix(resolved+"/", strings.TrimSuffix(dir, "/")+"/") {
-			return nil
-		}
+
+		return err == nil && strings.HasPrefix(resolved+"/", strings.TrimSuffix(dir, "/")+"/")
+	}
+
+	problem := "is outside the project"
+
+	switch link := escapingLink(file, b[0]); {
+	case slices.ContainsFunc(b[1:], holdsFile), holdsFile(b[0]) && link == "":
+		return nil
+	case holdsFile(b[0]):
+		problem = "is reached through the symlink " + link + ", which a jail may have planted"
 	}
 
 	return Finding{
 		Key:  key,
-		Text: fmt.Sprintf("%s is outside the project: if the application may read it, pass --allow-file %[1]s", resolved),
+		Text: fmt.Sprintf("%s %s: if the application may read it, pass --allow-file %[1]s", resolved, problem),
 	}
 }
 
@@ -63,11 +72,12 @@ func resolve(file string) (string, error) {
 // directory nor at or below one of the allowed paths. Call it before [Convert].
 func CheckFiles(project *types.Project, allowed []string) error {
 	b := append(boundary{project.WorkingDir}, allowed...)
+	c := &converter{project: project}
 
 	var errs []error
 	check := func(key, file string) {
 		if file != "" {
-			errs = append(errs, b.check(key, file))
+			errs = append(errs, b.check(key, file), c.checkOutOfReach(key, file))
 		}
 	}
 
@@ -88,35 +98,33 @@ func CheckFiles(project *types.Project, allowed []string) error {
 		}
 	}
 
+	r := &references{visit: check, extended: map[string]bool{}}
+
 	for _, file := range project.ComposeFiles {
 		if file != "-" {
-			errs = append(errs, b.checkIncludes(file, project.WorkingDir, project.Environment))
+			r.follow(file, project.WorkingDir, project.Environment)
 		}
 	}
 
-	return errors.Join(errs...)
+	return errors.Join(append(errs, r.errs...)...)
 }
 
-// checkIncludes checks the files from which included projects get variables. The library does not report them,
-// but has rejected cycles. variables is nil within an include, where they are not known.
-func (b boundary) checkIncludes(file, dir string, variables types.Mapping) error {
-	includes, err := readIncludes(file)
-	errs := []error{err}
+// references finds the files behind include and extends, which the library does not report.
+type references struct {
+	visit    func(key, file string)
+	extended map[string]bool // the files whose extends are being followed
+	errs     []error
+}
 
-	locate := func(written string) string {
-		if variables == nil && strings.Contains(written, "$") {
-			errs = append(errs, Finding{Key: "include", Text: "cannot have variables in " + file + ": write the path"})
-		}
+// follow visits what a Compose file refers to. The library has rejected cycles of includes. variables is nil within
+// an include, where they are not known.
+func (r *references) follow(file, dir string, variables types.Mapping) {
+	includes, bases, err := readReferences(file)
+	r.errs = append(r.errs, err)
 
-		name, err := template.SubstituteWithOptions(written, variables.Resolve, template.WithoutLogging)
-		errs = append(errs, err)
+	r.followExtends(bases, dir, variables)
 
-		if filepath.IsAbs(name) {
-			return name
-		}
-
-		return filepath.Join(dir, name)
-	}
+	locate := func(written string) string { return r.locate("include", written, dir, variables) }
 
 	for _, include := range includes {
 		home := filepath.Dir(locate(cmp.Or(include.Path...)))
@@ -125,39 +133,85 @@ func (b boundary) checkIncludes(file, dir string, variables types.Mapping) error
 		}
 
 		if len(include.EnvFile) == 0 {
-			errs = append(errs, b.check("include", home+"/.env"))
+			r.visit("include", home+"/.env")
 		}
 
 		for _, envFile := range include.EnvFile {
-			err := b.check("include.env_file", locate(envFile))
-			errs = append(errs, err)
+			r.visit("include.env_file", locate(envFile))
 		}
 
-		for _, included := range include.Path {
-			err := b.checkIncludes(locate(included), home, nil)
-			errs = append(errs, err)
+		for _, written := range include.Path {
+			included := locate(written)
+
+			r.visit("include", included)
+			r.follow(included, home, nil)
 		}
 	}
-
-	return errors.Join(errs...)
 }
 
-func readIncludes(file string) (all []types.IncludeConfig, err error) {
+func (r *references) followExtends(bases []string, dir string, variables types.Mapping) {
+	for _, written := range bases {
+		file := r.locate("extends.file", written, dir, variables)
+		if r.extended[file] {
+			continue
+		}
+
+		r.visit("extends.file", file)
+
+		_, further, err := readReferences(file)
+		r.errs = append(r.errs, err)
+
+		r.extended[file] = true
+		r.followExtends(further, filepath.Dir(file), variables)
+		delete(r.extended, file)
+	}
+}
+
+func (r *references) locate(key, written, dir string, variables types.Mapping) string {
+	name, err := template.SubstituteWithOptions(written, variables.Resolve, template.WithoutLogging)
+	r.errs = append(r.errs, err)
+
+	isUnknown := variables == nil && strings.Contains(written, "$")
+	if isUnknown || strings.HasPrefix(name, "~") {
+		r.errs = append(r.errs, Finding{Key: key, Text: written + " cannot have variables or ~ here: write the path"})
+	}
+
+	if filepath.IsAbs(name) {
+		return name
+	}
+
+	return filepath.Join(dir, name)
+}
+
+// readReferences returns the includes of a Compose file, and the files that its services extend.
+func readReferences(file string) (includes []types.IncludeConfig, bases []string, err error) {
 	text, err := os.ReadFile(file)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 
 	for decoder := yaml.NewDecoder(bytes.NewReader(text)); ; {
-		var top struct{ Include []any }
+		var top struct {
+			Include  []any
+			Services map[string]any
+		}
 
 		err := decoder.Decode(&top)
 		if errors.Is(err, io.EOF) {
-			return all, nil
+			return includes, bases, nil
 		}
 
 		if err != nil {
-			return nil, withoutValue(err)
+			return nil, nil, withoutValue(err)
+		}
+
+		for _, name := range sortedKeys(top.Services) {
+			service, _ := top.Services[name].(map[string]any)
+			extends, _ := service["extends"].(map[string]any)
+
+			if base, ok := extends["file"].(string); ok && !slices.Contains(bases, base) {
+				bases = append(bases, base)
+			}
 		}
 
 		for i, entry := range top.Include {
@@ -166,11 +220,11 @@ func readIncludes(file string) (all []types.IncludeConfig, err error) {
 			}
 		}
 
-		var includes []types.IncludeConfig
-		if err := loader.Transform(top.Include, &includes); err != nil {
-			return nil, err
+		var more []types.IncludeConfig
+		if err := loader.Transform(top.Include, &more); err != nil {
+			return nil, nil, err
 		}
 
-		all = append(all, includes...)
+		includes = append(includes, more...)
 	}
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/tlspu/keel/api/document"
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/rootfs"
 )
 
 // decodeExtension fills a struct from the x-keel of the object at a key, if it has one.
@@ -164,6 +165,25 @@ func (s *service) convertTrial() {
 		if mount.Type == types.VolumeTypeVolume && mount.Source != "" && isShared {
 			s.fail(key, "cannot restore the volume %s, which other jails mount too", mount.Source)
 		}
+
+		if source := s.hostPath(mount); source != "" {
+			s.checkBindOnTrial(key, path.Clean(source), mount.ReadOnly)
+		}
+	}
+}
+
+// checkBindOnTrial reports a bind mount of which a failed update would take back too little, or too much.
+func (s *service) checkBindOnTrial(key, source string, readOnly bool) {
+	_, isCovered := s.protected[source]
+
+	switch {
+	case !isCovered && !readOnly:
+		s.warn(key, "does not take back what a failed update writes to %s: name it in x-keel.binds, or use a volume", source)
+	case !isCovered:
+	case rootfs.Within(realPath(s.project.WorkingDir), realPath(source)):
+		s.fail(key, "would take back the project's own files in %s: keep the data in a directory below it", source)
+	case len(s.usersOf(source)) > 1:
+		s.fail(key, "cannot restore %s, which other jails mount too", source)
 	}
 }
 

@@ -98,13 +98,31 @@ services:
 		"shop-logs":                               false,
 		"shop-data-copy":                          false,
 		"theirs":                                  false,
-		"shop-a-0-" + withHash("data", "/c"):      true,
-		"shop-b-0-" + withHash("data", "/c"):      false,
+		"shop-a-0-" + withHash("image", "/c"):     true,
+		"shop-b-0-" + withHash("image", "/c"):     false,
 		apijail.ImageVolumeName("shop-a-0", "/d"): true,
 		apijail.ImageVolumeName("shop-b-0", "/d"): false,
 	} {
 		if got := OwnsVolume(project, []string{"a"}, true, volume); got != want {
 			t.Errorf("%s: got %t", volume, got)
+		}
+	}
+}
+
+func TestTrial_reportsTheBindsThatItCannotTakeBack(t *testing.T) {
+	const file = `services:
+  a: {image: app, restart: always, healthcheck: {test: a}, volumes: ['%s:/a'], x-keel: {updateTrial: {}, binds: [%s]}}
+  b: {image: app, volumes: [./shared/b:/b]}`
+
+	for _, tt := range []struct{ source, binds, want string }{
+		{"./a", "{source: a}", "<nil>"},
+		{"./a", "", "does not take back"},
+		{".", "{source: .}", "the project's own files"},
+		{"./shared", "{source: shared}", "other jails mount too"},
+	} {
+		result, err := convert(t, fmt.Sprintf(file, tt.source, tt.binds), false)
+		if got := fmt.Sprint(result.Warnings, err); !strings.Contains(got, tt.want) {
+			t.Errorf("%+v: got %s", tt, got)
 		}
 	}
 }

@@ -110,8 +110,14 @@ func (s Source) discover() (*cli.ProjectOptions, error) {
 	// The project's directory is a permission, so the project must not choose another.
 	checkDirectory := func(o *cli.ProjectOptions) error {
 		dir, err := o.GetWorkingDir()
-		if _, isOperators := environment["COMPOSE_FILE"]; err != nil || isOperators {
+		if _, isOperators := environment["COMPOSE_FILE"]; err != nil || isOperators || len(s.Files) > 0 {
 			return err
+		}
+
+		for _, file := range o.ConfigPaths {
+			if err := start.check("COMPOSE_FILE", file); err != nil {
+				return err
+			}
 		}
 
 		return start.check("COMPOSE_FILE", dir)

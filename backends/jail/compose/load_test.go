@@ -33,15 +33,20 @@ func TestFiles_stayInsideTheProject(t *testing.T) {
 		link   string // to the file outside
 		dotEnv string
 	}{
-		"secret":          {file: fmt.Sprintf(web, "secrets: [a]") + "secrets: {a: {file: ../shop2/private}}"},
-		"linked config":   {file: fmt.Sprintf(web, "configs: [a]") + "configs: {a: {file: link}}", link: "link"},
-		"env file":        {file: fmt.Sprintf(web, "env_file: link"), link: "link"},
-		"of a profile":    {file: fmt.Sprintf(web, "env_file: link, profiles: [a]"), link: "link"},
-		".env":            {file: fmt.Sprintf(web, ""), link: ".env"},
-		"included":        {file: "include: [{path: sub/web.yaml, env_file: link}]", link: "link"},
-		"included .env":   {file: "include: [sub/web.yaml]", link: "sub/.env"},
-		"included twice":  {file: "include: [outer.yaml]", link: "sub/.env"},
-		"moved directory": {file: fmt.Sprintf(web, ""), dotEnv: "COMPOSE_FILE=../shop2/empty.yaml:compose.yaml"},
+		"secret":           {file: fmt.Sprintf(web, "secrets: [a]") + "secrets: {a: {file: ../shop2/private}}"},
+		"linked config":    {file: fmt.Sprintf(web, "configs: [a]") + "configs: {a: {file: link}}", link: "link"},
+		"env file":         {file: fmt.Sprintf(web, "env_file: link"), link: "link"},
+		"of a profile":     {file: fmt.Sprintf(web, "env_file: link, profiles: [a]"), link: "link"},
+		".env":             {file: fmt.Sprintf(web, ""), link: ".env"},
+		"included":         {file: "include: [{path: sub/web.yaml, env_file: link}]", link: "link"},
+		"included .env":    {file: "include: [sub/web.yaml]", link: "sub/.env"},
+		"included twice":   {file: "include: [outer.yaml]", link: "sub/.env"},
+		"include":          {file: "include: [../shop2/web.yaml]"},
+		"extends":          {file: fmt.Sprintf(web, "extends: {file: ../shop2/web.yaml, service: web}")},
+		"extends twice":    {file: fmt.Sprintf(web, "extends: {file: sub/base.yaml, service: web}")},
+		"included extends": {file: "include: [sub/base.yaml]"},
+		"a later file":     {file: fmt.Sprintf(web, ""), dotEnv: "COMPOSE_FILE=compose.yaml:../shop2/web.yaml"},
+		"moved directory":  {file: fmt.Sprintf(web, ""), dotEnv: "COMPOSE_FILE=../shop2/empty.yaml:compose.yaml"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Chdir(writeProject(t, "shop", map[string]string{"compose.yaml": tt.file, "outer.yaml": "include: [sub/web.yaml]"}))
@@ -50,7 +55,9 @@ func TestFiles_stayInsideTheProject(t *testing.T) {
 				os.Mkdir("../shop2", 0o755),
 				os.WriteFile("../shop2/private", []byte("root:hash"), 0o600),
 				os.WriteFile("../shop2/empty.yaml", []byte("services: {}"), 0o600),
+				os.WriteFile("../shop2/web.yaml", fmt.Appendf(nil, web, ""), 0o600),
 				os.Mkdir("sub", 0o755),
+				os.WriteFile("sub/base.yaml", fmt.Appendf(nil, web, "extends: {file: ../../shop2/web.yaml, service: web}"), 0o600),
 				os.WriteFile("sub/web.yaml", fmt.Appendf(nil, web, ""), 0o600),
 			))
 
@@ -113,4 +120,31 @@ func loadText(t *testing.T, text string) *types.Project {
 	must(t, err)
 
 	return project
+}
+
+func TestFiles_areOutOfTheReachOfJails(t *testing.T) {
+	const file = "{services: {web: {image: app, configs: [a], volumes: [%s]}}, configs: {a: {file: %s}}}"
+
+	for _, tt := range []struct{ mount, config, want string }{
+		{"", "d/up/compose.yaml", "may have planted"},
+		{"", "top/compose.yaml", "may have planted"},
+		{"./d:/d", "d/conf", "could replace"},
+		{"./d:/d:ro", "d/conf", "<nil>"},
+		{".:/d", "d/conf", "<nil>"},
+	} {
+		project := loadText(t, fmt.Sprintf(file, tt.mount, tt.config))
+		dir := project.WorkingDir
+
+		must(t, errors.Join(os.Mkdir(dir+"/d", 0o755), os.Symlink("..", dir+"/d/up"), os.Symlink("d/up", dir+"/top")))
+
+		if err := CheckFiles(project, nil); !strings.Contains(fmt.Sprint(err), tt.want) {
+			t.Errorf("%+v: got %v", tt, err)
+		}
+
+		for _, source := range []string{"/d/up", "/top"} {
+			if got := newConverter(project, false).realSource(dir + source); got != dir+source {
+				t.Errorf("%+v: a mount of %s is widened to %s", tt, source, got)
+			}
+		}
+	}
 }

@@ -189,6 +189,8 @@ func (c *converter) realSource(source string) string {
 		trusted = trusted && !c.isWritableByServices(resolved)
 
 		resolved = path.Join(resolved, name)
+		trusted = trusted && escapingLink(resolved, c.project.WorkingDir) == ""
+
 		if trusted {
 			resolved = realPath(resolved)
 		}
@@ -200,13 +202,23 @@ func (c *converter) realSource(source string) string {
 func (c *converter) isWritableByServices(dir string) bool {
 	for _, service := range c.project.AllServices() {
 		for _, mount := range service.Volumes {
-			if mount.Type == types.VolumeTypeBind && !mount.ReadOnly && rootfs.Within(dir, realPath(mount.Source)) {
+			source := c.hostPath(mount)
+			if source != "" && !mount.ReadOnly && rootfs.Within(dir, realPath(source)) {
 				return true
 			}
 		}
 	}
 
 	return false
+}
+
+// hostPath returns what a mount binds, directly or through the options of its volume, or "".
+func (c *converter) hostPath(mount types.ServiceVolumeConfig) string {
+	if mount.Type == types.VolumeTypeBind {
+		return mount.Source
+	}
+
+	return c.project.Volumes[mount.Source].DriverOpts["device"]
 }
 
 // realPath returns a path without symlinks, or as it is if it leads nowhere.
@@ -257,7 +269,7 @@ func (s *service) addVolume(volume apijail.Volume, source string) {
 		volume.Shared = true
 
 		if s.sharesData() {
-			volume.Group = objectName(s.project.Name)
+			volume.Group = projectName(s.project.Name)
 		}
 	}
 

@@ -52,10 +52,21 @@ func (c *converter) metadata(name, service string) apijail.Metadata {
 	return apijail.Metadata{Name: name, Labels: labels}
 }
 
-// inProject returns a name that no other application has. Two hyphens follow a name that has one itself,
+// projectName returns a valid name for an application. A hash keeps my_shop apart from my-shop.
+func projectName(application string) string {
+	if name := objectName(application); name != application {
+		return withHash(name, application)
+	}
+
+	return application
+}
+
+func (c *converter) inProject(text string) string { return qualify(c.project.Name, text) }
+
+// qualify returns a name that no other application has. Two hyphens follow a name that has one itself,
 // because db of shop-admin would otherwise be admin-db of shop.
-func (c *converter) inProject(text string) string {
-	project := objectName(c.project.Name)
+func qualify(application, text string) string {
+	project := projectName(application)
 
 	separator := "-"
 	if strings.Contains(project, "-") {
@@ -64,7 +75,7 @@ func (c *converter) inProject(text string) string {
 
 	name := strings.TrimRight(project+separator+objectName(text), "-")
 	if len(name) > maxName {
-		return withHash(name, c.project.Name+" "+text)
+		return withHash(name, application+" "+text)
 	}
 
 	return name

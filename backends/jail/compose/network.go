@@ -90,7 +90,7 @@ func (s *service) convertNames() {
 	}
 
 	s.spec.Hostname = config.Hostname
-	s.spec.Network.Domain = objectName(s.project.Name)
+	s.spec.Network.Domain = projectName(s.project.Name)
 
 	for _, name := range names {
 		if name != "" && !slices.Contains(s.spec.Network.Aliases, name) {

@@ -2,12 +2,13 @@ package compose
 
 import (
 	"fmt"
-	"path"
+	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
 
+	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/application"
 )
 
@@ -15,20 +16,56 @@ import (
 // applications.
 func (c *converter) volumeName(key string) string {
 	if name := c.project.Volumes[key].Name; name != c.project.Name+"_"+key {
-		return objectName(name)
+		return pinnedName(name)
 	}
 
 	return c.inProject(key)
 }
 
-// anonymousName returns the name of a volume that has none in the file. In a Service, the name of each replica
-// comes before it.
-func (c *converter) anonymousName(config types.ServiceConfig, target string) string {
-	if c.isService(config) {
-		return withHash("data", target)
+var validName = regexp.MustCompile(`^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$`)
+
+// pinnedName returns the volume for a name in the file, which may be Keel's or Docker's PROJECT_KEY.
+func pinnedName(name string) string {
+	switch project, key, _ := strings.Cut(name, "_"); {
+	case validName.MatchString(name):
+		return name
+	case validName.MatchString(project):
+		return qualify(project, key)
+	default:
+		return objectName(name)
+	}
+}
+
+// CheckPinnedVolumes fails if a volume would begin empty although its name is Docker's for one that exists. With
+// several underscores, the name does not say where that of the project ends.
+func CheckPinnedVolumes(project *types.Project, existing []string) error {
+	c := &converter{project: project}
+
+	for _, key := range sortedKeys(project.Volumes) {
+		name := project.Volumes[key].Name
+		if name == project.Name+"_"+key || slices.Contains(existing, c.volumeName(key)) {
+			continue
+		}
+
+		for i := range name {
+			if meant := qualify(name[:i], name[i:]); name[i] == '_' && slices.Contains(existing, meant) {
+				return Finding{Key: "volumes." + key + ".name", Text: "would be a new volume: to keep the data, write " + meant}
+			}
+		}
 	}
 
-	return withHash(c.inProject(config.Name+"-"+path.Base(target)), config.Name+" "+target)
+	return nil
+}
+
+// anonymousName returns the name of a volume that has none in the file. It is that of a VOLUME at the same path,
+// so that declaring one keeps its data.
+func (c *converter) anonymousName(config types.ServiceConfig, target string) string {
+	owner := application.Object{Kind: apijail.Kind, Metadata: apijail.Metadata{Name: c.nameOf(config.Name)}}
+	if c.isService(config) {
+		owner.Kind = apijail.ServiceKind
+	}
+
+	return owner.ImageVolumeName(target)
 }
 
 // ExternalVolumes returns the names of the volumes that must exist before the services start.
@@ -62,27 +99,18 @@ func OwnsVolume(project *types.Project, services []string, cluster bool, volume 
 
 func (c *converter) hasVolume(config types.ServiceConfig, volume string) bool {
 	jails := c.jailNames(config.Name)
-	prefixes := []string{""}
 
 	if c.isService(config) {
 		jails = nil
-		prefixes = nil
 
 		for index := range config.GetScale() {
 			replica := fmt.Sprintf("%s-%d", c.nameOf(config.Name), index)
 			jails = append(jails, replica)
-			prefixes = append(prefixes, replica+"-")
 		}
 	}
 
 	isMounted := func(mount types.ServiceVolumeConfig) bool {
-		if !isAnonymous(mount) {
-			return mount.Type == types.VolumeTypeVolume && c.volumeName(mount.Source) == volume
-		}
-
-		prefix, found := strings.CutSuffix(volume, c.anonymousName(config, path.Clean(mount.Target)))
-
-		return found && slices.Contains(prefixes, prefix)
+		return mount.Type == types.VolumeTypeVolume && !isAnonymous(mount) && c.volumeName(mount.Source) == volume
 	}
 
 	isOfImage := func(jail string) bool { return application.IsImageVolume(jail, volume) }

@@ -1,0 +1,137 @@
+package client_test
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+)
+
+const dbAndJob = "{name: shop, services: {db: {image: app}, job: {image: app, depends_on: [db]}}}"
+
+// A cannedAgent is a shopAgent that accepts every jail, and has other answers to some requests.
+type cannedAgent struct {
+	shopAgent
+
+	answers map[string]any
+}
+
+func agentWith(jails ...jailapi.JailStatus) *cannedAgent {
+	return &cannedAgent{answers: map[string]any{jailapi.GetJails: jails}}
+}
+
+func (a *cannedAgent) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	switch request := r.Method + " " + r.URL.Path; {
+	case a.answers[request] != nil:
+		response(w, http.StatusOK, a.answers[request])
+	case request == jailapi.CheckSet:
+		acceptSet(w, r)
+	default:
+		a.shopAgent.ServeHTTP(w, r)
+	}
+}
+
+func acceptSet(w http.ResponseWriter, r *http.Request) {
+	text, _ := io.ReadAll(r.Body)
+
+	set, err := jailapi.ReadSet(text)
+	if err != nil {
+		response(w, http.StatusBadRequest, err.Error())
+		return
+	}
+
+	var comparison jailapi.Comparison
+	if set.Start {
+		comparison.Steps = []jailapi.Step{{Text: "start it"}}
+	}
+
+	var verdicts []jailapi.Verdict
+	for _, j := range set.Jails {
+		verdicts = append(verdicts, jailapi.Verdict{ID: "jail/" + j.Metadata.Name, Comparison: comparison})
+	}
+
+	response(w, http.StatusOK, verdicts)
+}
+
+// shopJail takes a name such as db or db-2.
+func shopJail(name string, spec apijail.Spec) jailapi.JailStatus {
+	service, _, _ := strings.Cut(name, "-")
+
+	doc := &apijail.Jail{Spec: spec}
+	doc.Metadata.Labels = map[string]string{apijail.ApplicationLabel: "shop", apijail.ComponentLabel: service}
+
+	return jailapi.JailStatus{Name: "shop-" + name, Phase: jailapi.Stopped, Record: jailapi.Record{Spec: doc}}
+}
+
+func exitedDB(code int) jailapi.JailStatus {
+	db := shopJail("db", apijail.Spec{})
+	db.LastExit = &jailapi.Exit{Code: &code}
+
+	return db
+}
+
+func TestComposeDown_waitsUntilAnUpdateIsTakenBack(t *testing.T) {
+	for failure, deletions := range map[string]int{"": 1, "the restore has failed": 0} {
+		db := shopJail("db", apijail.Spec{UpdateTrial: &apijail.UpdateTrial{}})
+		agent := agentWith(db)
+		agent.answers["POST /jails/shop-db/stop"] = db
+
+		db.LastError = failure
+		agent.answers["GET /jails/shop-db"] = db
+
+		if out, err := runCompose(t, agent, dbAndJob, "down"); len(agent.changes) != deletions {
+			t.Errorf("%q: got %v, %v\n%s", failure, agent.changes, err, out)
+		}
+	}
+}
+
+func TestComposeDown_deletesImplicitVolumes(t *testing.T) {
+	ofImage := apijail.ImageVolumeName("shop-db-2", "/a")
+	volumes := []apijail.Volume{{Name: ofImage}, {Name: "bind", Managed: true}, {Name: "theirs"}}
+
+	agent := agentWith(shopJail("db-2", apijail.Spec{Volumes: volumes}))
+	agent.answers[jailapi.GetVolumes] = []jailapi.Volume{{Name: ofImage}, {Name: "bind"}, {Name: "theirs"}}
+
+	want := []string{"DELETE /jails/shop-db-2", "DELETE /volumes/" + ofImage, "DELETE /volumes/bind"}
+	if _, err := runCompose(t, agent, dbAndJob, "down Volumes"); !slices.Equal(agent.changes, want) {
+		t.Errorf("got %v, %v", agent.changes, err)
+	}
+}
+
+func TestComposeRun_keepsTheReplicasOfADependency(t *testing.T) {
+	agent := agentWith(shopJail("db", apijail.Spec{}), shopJail("db-2", apijail.Spec{}))
+
+	out, err := runCompose(t, agent, dbAndJob, "run Detach job")
+	if err != nil || slices.Contains(agent.changes, "DELETE /jails/shop-db-2") {
+		t.Errorf("got %v, %v\n%s", agent.changes, err, out)
+	}
+}
+
+func TestCompose_reportsNoFalseSuccess(t *testing.T) {
+	for _, line := range []string{"restart job", "restart db job", "start db job", "down Name=shop typo"} {
+		if _, err := runCompose(t, agentWith(exitedDB(0)), dbAndJob, line); !strings.Contains(fmt.Sprint(err), "no jail") {
+			t.Errorf("%s: got %v", line, err)
+		}
+	}
+}
+
+func TestComposeUp_abortsWhenAnotherServiceFails(t *testing.T) {
+	t.Parallel() // it waits for the last logs
+
+	if out, err := runCompose(t, agentWith(exitedDB(3)), dbAndJob, "up ExitCodeFrom=job"); err == nil {
+		t.Errorf("it has succeeded:\n%s", out)
+	}
+}
+
+func TestComposeDiff_aFinishedJobIsNoDifference(t *testing.T) {
+	for code, differs := range map[int]bool{0: false, 1: true} {
+		if out, err := runCompose(t, agentWith(exitedDB(code)), dbAndJob, "diff db"); (err != nil) != differs {
+			t.Errorf("after status %d: got %v\n%s", code, err, out)
+		}
+	}
+}

@@ -1,0 +1,48 @@
+package compose
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	apijail "github.com/tlspu/keel/api/jail"
+)
+
+const withVolume = "{name: %s, services: {db: {image: app, volumes: [data:/a, /b]}}, volumes: {data: {%s}}}"
+
+func TestVolumes_keepTheirDataWhenTheyAreSpelledOut(t *testing.T) {
+	for _, name := range []string{"my-app_old", "my-app--old"} {
+		result, err := convert(t, fmt.Sprintf(withVolume, "shop", "name: "+name), false)
+		must(t, err)
+
+		volumes := result.Objects()[0].Spec.Volumes
+		if volumes[0].Name != "my-app--old" || volumes[1].Name != apijail.ImageVolumeName("shop-db", "/b") {
+			t.Errorf("%s: got %v", name, volumes)
+		}
+	}
+}
+
+func TestCheckPinnedVolumes(t *testing.T) {
+	project := loadText(t, fmt.Sprintf(withVolume, "shop", "name: my_app_old"))
+	meant := qualify("my_app", "old")
+
+	if err := CheckPinnedVolumes(project, []string{meant}); !strings.Contains(fmt.Sprint(err), "write "+meant) {
+		t.Errorf("got %v", err)
+	}
+
+	must(t, CheckPinnedVolumes(project, nil))
+	must(t, CheckPinnedVolumes(project, []string{meant, "my-app-old"}))
+}
+
+func TestOwnsVolume_notOfAProjectWithASimilarName(t *testing.T) {
+	result, err := convert(t, fmt.Sprintf(withVolume, "my_shop", ""), false)
+	must(t, err)
+
+	other := loadText(t, fmt.Sprintf(withVolume, "my-shop", ""))
+
+	for _, v := range result.Objects()[0].Spec.Volumes {
+		if OwnsVolume(other, []string{"db"}, false, v.Name) {
+			t.Errorf("my-shop would delete %s", v.Name)
+		}
+	}
+}
