@@ -201,6 +201,37 @@ func TestClose_keepsOnlyTheLastValueOfASecret(t *testing.T) {
 	}
 }
 
+func TestClose_erasesOldCopiesOfKeelsFilesForASensitiveDocument(t *testing.T) {
+	const own = "/var/lib/keel/own"
+
+	for _, sensitive := range []bool{false, true} {
+		f := newFixture(t)
+		d := Document{Name: "a", Sensitive: sensitive}
+		f.Write(own, "hunter2")
+
+		for _, content := range []string{"second", "third"} {
+			w := f.store.Write(Entry{})
+
+			// A transaction never marks the records of Keel's own files as secret.
+			unmarked := host.RecorderFunc(func(ctx context.Context, c host.Change) error {
+				c.Document = d.Name
+				c.Source, _ = json.Marshal(d)
+
+				return w.Record(ctx, c)
+			})
+
+			f.Must(f.Tree.Preserve(t.Context(), unmarked, host.Replace, own))
+			f.Write(own, content)
+			f.Must(f.Put(as(d, w), "/etc/a", content))
+			f.Must(w.Close(t.Context(), &d))
+		}
+
+		if copies := f.Read(dirOf(1) + "/content"); strings.Contains(copies, "hunter2") == sensitive {
+			t.Errorf("sensitive is %t, and the first change has %q", sensitive, copies)
+		}
+	}
+}
+
 func TestSettle_ofAnUndoReopensItsChange(t *testing.T) {
 	f := newFixture(t)
 	f.add(Document{Name: "a", Result: Undone}, Document{Name: "b", Result: Applied, Watchdog: "other"})

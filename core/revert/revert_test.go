@@ -273,6 +273,26 @@ func TestPlan_opensNoLaterContentToOthers(t *testing.T) {
 	}
 }
 
+func TestIsAsLeft_givesNoLaterContentToAnEarlierOwner(t *testing.T) {
+	left := host.Fingerprint{Mode: 0o640, SHA256: "public"}
+	edited := host.Fingerprint{Mode: 0o640, SHA256: "private"}
+
+	for name, earlier := range map[string]host.FileState{
+		"user":  {Path: []byte("/a"), Mode: 0o640, UID: 7},
+		"group": {Path: []byte("/a"), Mode: 0o640, GID: 7},
+	} {
+		record := &host.UndoRecord{File: &earlier, After: &left}
+
+		if !isAsLeft(record, left) {
+			t.Errorf("the earlier %s does not get the unchanged file back", name)
+		}
+
+		if isAsLeft(record, edited) {
+			t.Errorf("the earlier %s gets later content", name)
+		}
+	}
+}
+
 func TestPlan_keepsAnAccountThatOwnsFiles(t *testing.T) {
 	f := newFixture(t)
 	f.OnCommand = func(command.Cmd) ([]byte, error) { return []byte("./srv"), nil }

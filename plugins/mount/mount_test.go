@@ -12,6 +12,7 @@ import (
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/test/contract"
 )
 
@@ -257,6 +258,44 @@ func TestEnsure_findsTheEntryThroughASymlink(t *testing.T) {
 		_, err := Handler{}.Ensure(t.Context(), contract.Call(t, root, nil, map[string]string{"path": declared, "ensure": "absent"}))
 		if got, _ := os.ReadFile(root + fstabPath); string(got) != other+"# "+entry {
 			t.Errorf("%s: got %q, %v", declared, got, err)
+		}
+	}
+}
+
+func TestMount_undoSparesTheSourceOfABindMount(t *testing.T) {
+	for _, option := range []string{"bind", "rbind"} {
+		root := t.TempDir()
+		booted("live", listing("ext4", "rw"))(t, root)
+
+		run := command.RunnerFunc(func(ctx context.Context, c command.Cmd) ([]byte, error) {
+			if c.Argv[0] == "stat" {
+				return []byte("1:2\n1:2\n"), nil
+			}
+
+			return fake(t, root).Run(ctx, c)
+		})
+
+		var remount host.Change
+
+		recorder := host.RecorderFunc(func(_ context.Context, c host.Change) error {
+			if slices.Contains(c.Command, undoRemount) {
+				remount = c
+			}
+
+			return nil
+		})
+
+		target := contract.Machine(t, root, run).WithUndo(recorder).Target(handler.Spec{
+			ID:      "data",
+			Handler: Handler{},
+			Params:  params{"path": "/data", "source": "/srv", "fstype": "none", "options": option + ",ro"},
+		})
+		if err := drift.Ensure(t.Context(), target, drift.Options{}).Err; err != nil {
+			t.Fatal(err)
+		}
+
+		if !slices.Contains(remount.Command, "remount,bind") || !slices.Contains(remount.Redo, "remount,bind") {
+			t.Errorf("%s: undo runs %q, and redo %q", option, remount.Command, remount.Redo)
 		}
 	}
 }

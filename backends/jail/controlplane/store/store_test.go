@@ -71,6 +71,7 @@ func contract(t *testing.T, open func() Store) {
 func TestBolt_detectsCorruption(t *testing.T) {
 	for name, damage := range map[string]func([]byte) []byte{
 		"value":     func(b []byte) []byte { return bytes.ReplaceAll(b, []byte("node-1"), []byte("node-2")) },
+		"key":       func(b []byte) []byte { return bytes.ReplaceAll(b, []byte("volume"), []byte("volumf")) },
 		"header":    func(b []byte) []byte { return make([]byte, len(b)) },
 		"truncated": func(b []byte) []byte { return b[:2*os.Getpagesize()] },
 	} {
