@@ -23,8 +23,10 @@ const (
 	// Unit is the watchdog's systemd unit. It exists only during an update.
 	Unit = "keel-rollback.service"
 
-	// TrialUnit and ConfirmUnit are those of commands, which may run during a rollout.
-	TrialUnit   = "keel-trial-rollback.service"
+	// TrialUnit watches the trial of a command, which may run during a rollout.
+	TrialUnit = "keel-trial-rollback.service"
+
+	// ConfirmUnit watches a change that waits for keel confirm.
 	ConfirmUnit = "keel-confirm-rollback.service"
 
 	// PollInterval is how often the state of a watchdog is checked.

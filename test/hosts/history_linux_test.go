@@ -221,8 +221,8 @@ func (s *story) userParams(user string) string {
 		params += s.pick("keys", ", authorizedKeys: KEY", ", authorizedKeys: KEY", ", authorizedKeys: ''", "")
 	}
 
-	if strings.Contains(params, "KEY") {
-		params = strings.Replace(params, "KEY", s.newKey(user), 1)
+	if start, needsKey := strings.CutSuffix(params, "KEY"); needsKey {
+		return start + s.newKey(user)
 	}
 
 	return params

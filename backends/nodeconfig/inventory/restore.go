@@ -223,8 +223,7 @@ func (r *Restoration) isNewDirectory(record *host.UndoRecord) bool {
 }
 
 func (r *Restoration) restoreFile(ctx context.Context, c handler.Call, record *host.UndoRecord) error {
-	file := string(record.File.Path)
-	if !r.files[file] {
+	if !r.files[string(record.File.Path)] {
 		return nil
 	}
 
