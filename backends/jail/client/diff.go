@@ -32,12 +32,8 @@ type remoteTarget struct {
 func (t *remoteTarget) ID() string { return id(t.jail.Metadata.Name) }
 
 func (t *remoteTarget) Observe(ctx context.Context) (declared, observed drift.State, err error) {
-	c, err := t.agent.compare(ctx, t.jail)
+	c, err := fetch[jailapi.Comparison](ctx, t.agent, jailapi.DiffJail, t.jail.Metadata.Name, t.jail)
 	return fromFields(c.Declared), fromFields(c.Observed), err
-}
-
-func (s *Settings) compare(ctx context.Context, jail *apijail.Jail) (jailapi.Comparison, error) {
-	return fetch[jailapi.Comparison](ctx, s, jailapi.DiffJail, jail.Metadata.Name, jail)
 }
 
 // fromFields converts one side of a response.

@@ -132,7 +132,7 @@ func (s *service) addService() {
 		},
 	}
 
-	if timeout := s.startupSeconds(); timeout > apijail.DefaultProgressDeadlineSeconds {
+	if timeout := startupSeconds(s.spec.ReadinessProbe); timeout > apijail.DefaultProgressDeadlineSeconds {
 		doc.Spec.ProgressDeadlineSeconds = min(timeout, maxSeconds)
 	}
 
@@ -369,8 +369,7 @@ func (s *service) convertHealthcheck() {
 }
 
 // startupSeconds returns how long Compose would wait for the service to become healthy.
-func (s *service) startupSeconds() int {
-	probe := s.spec.ReadinessProbe
+func startupSeconds(probe *apijail.Probe) int {
 	if probe == nil {
 		return 0
 	}
