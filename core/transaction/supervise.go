@@ -178,6 +178,12 @@ func (t *Transaction) rollBack(ctx context.Context, c *change, active []string, 
 	}
 
 	plan := revert.New(options, records)
+
+	// A script may have retired the administrators that the rollback would fall back on.
+	if err := access.CheckDraft(&t.tree.View, plan.Draft(), t.env.Now()); IsLockout(err) {
+		return false, fmt.Errorf("not rolled back, because access now depends on the earlier steps: %w", cause)
+	}
+
 	problems := append(plan.Apply(ctx, units), err, RemoveJournals(t.tree, c.Journals))
 	t.guard.forget()
 

@@ -333,3 +333,22 @@ func TestRecord_stopsAfterTheScriptThatLocksOut(t *testing.T) {
 		return nil
 	}}), "rolled back")
 }
+
+func TestSupervise_keepsWhatAccessNowDependsOn(t *testing.T) {
+	const dropIn = "/etc/ssh/sshd_config.d/new.conf"
+
+	f := newFixture(t, Options{})
+	forGood := f.script(func() { f.Replace("/etc/group", "27:ops", "27:") })
+
+	err := f.run(fake{do: func() error {
+		f.Must(f.Put(f.tx, "/etc/sudoers.d/dana", "dana ALL=(ALL) NOPASSWD: ALL\n"))
+		f.Must(forGood())
+
+		return f.Put(f.tx, dropIn, "DenyUsers dana")
+	}})
+
+	f.ExpectError(err, "not rolled back")
+	f.Expect("/etc/sudoers.d/dana", "dana ALL=(ALL) NOPASSWD: ALL\n")
+	f.Expect(dropIn, "missing")
+	f.expectResult(history.Failed)
+}
