@@ -188,11 +188,11 @@ func TestGuard_whicheverHandlerCausesIt(t *testing.T) {
 
 	// The second document provides the administrator that the first one needs.
 	h.declare("x", "{type: user, params: {name: admin, groups: ''}}")
-	h.declare("y", fmt.Sprintf("{type: user, params: {name: dana, groups: sudo, authorizedKeys: %q}}", hosttest.Key(1)))
+	h.declare("z", fmt.Sprintf("{type: user, params: {name: dana, groups: sudo, authorizedKeys: %q}}", hosttest.Key(1)))
 	h.expect("apply --dry-run -f "+documents, 0)
 	h.expect("apply -f "+documents, 0)
 
-	h.expect("apply -f "+h.declare("y", "{allowLockout: true, type: user, params: {name: dana, groups: ''}}"), 0, "last administrator")
+	h.expect("apply -f "+h.declare("z", "{allowLockout: true, type: user, params: {name: dana, groups: ''}}"), 0, "last administrator")
 }
 
 func TestTrial_survivesItsCommand(t *testing.T) {
