@@ -1,21 +1,26 @@
 package file
 
 import (
+	"errors"
 	"os"
 	"testing"
 
 	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/revert"
 	"github.com/tlspu/keel/test/contract"
 )
 
 func TestLine_rollbackOfACreatedFile(t *testing.T) {
 	for _, later := range []string{"", "theirs\n"} {
 		root := t.TempDir()
-		records, log := contract.Recorded(t, root, nil, handler.Spec{Handler: NewLine(), Params: map[string]string{"path": "/shared", "line": "ours", "create": "true"}})
+		records, _ := contract.Recorded(t, root, nil, handler.Spec{Handler: NewLine(), Params: map[string]string{"path": "/shared", "line": "ours", "create": "true"}})
 		contract.Files("shared", "ours\n"+later)(t, root)
-		if err := log.Restore(t.Context(), records[0]); err != nil {
+
+		plan := revert.New(revert.Options{Tree: contract.Open(t, root), Mode: revert.Rollback}, records)
+		if err := errors.Join(plan.Apply(t.Context(), nil)...); err != nil {
 			t.Fatal(err)
 		}
+
 		if got, err := os.ReadFile(root + "/shared"); string(got) != later || (err == nil) != (later != "") {
 			t.Errorf("got %q, %v, want %q", got, err, later)
 		}

@@ -59,5 +59,7 @@ func TestKind(t *testing.T) {
 		_, _, err := target.Observe(t.Context())
 		check(i, err, want[i].text)
 	}
+
+	want[0].code = report.ExitFailed
 	check(0, contract.ApplyOne(t.Context(), Kind(), plugin.Env{}, docs[0], false).Err, want[0].text) // keel apply needs no root for it
 }
