@@ -18,46 +18,80 @@ const (
 //
 // The home of a removed user stays, and useradd would give its UID, and so its files, to the next
 // account. Instead, only a user with that home gets them back.
-func (d desired) uidForNewUser(files *host.View, users accounts.List) int {
+func (d desired) uidForNewUser(files *host.View, users, groups accounts.List) int {
 	if d.uid != nil || d.system {
 		return 0
 	}
 
-	inUse := map[int]bool{}
-	next := firstUser
-
-	for entry := range users.Entries() {
-		if len(entry) <= uidField {
-			continue
-		}
-
-		if uid, err := accounts.Number(entry[uidField]); err == nil && uid <= lastUser {
-			inUse[uid] = true
-			next = max(next, uid+1)
-		}
-	}
+	uids, nextUID := idsOf(users)
+	gids, nextGID := idsOf(groups)
 
 	owner := ownerOfHome(files, cmp.Or(d.home, "/home/"+d.name))
-	if owner != 0 && !inUse[owner] {
+	if owner != 0 && !uids[owner] {
 		return owner
 	}
 
-	ownsAHome := map[int]bool{}
-	homes, _ := files.List("/home") // without it, there is nothing to protect
-
-	for _, name := range homes {
-		ownsAHome[ownerOfHome(files, path.Join("/home", name))] = true
-	}
-
-	if !ownsAHome[next] {
+	// Its own group gets the same number if that is free, and otherwise the next GID.
+	ofHomes := idsOfHomes(files)
+	if inherits := ofHomes[nextUID] || (gids[nextUID] && ofHomes[nextGID]); !inherits {
 		return 0
 	}
 
-	for ownsAHome[next] {
+	for ofHomes[nextUID] || gids[nextUID] {
+		nextUID++
+	}
+
+	return nextUID
+}
+
+// gidForNewGroup returns the GID that keeps a new group out of such homes, or 0 if groupadd may choose.
+func gidForNewGroup(files *host.View, groups accounts.List) int {
+	_, next := idsOf(groups)
+
+	ofHomes := idsOfHomes(files)
+	if !ofHomes[next] {
+		return 0
+	}
+
+	for ofHomes[next] {
 		next++
 	}
 
 	return next
+}
+
+// idsOf returns the numbers in a list of users or groups, and the one that the tools would choose next.
+func idsOf(list accounts.List) (inUse map[int]bool, next int) {
+	inUse = map[int]bool{}
+	next = firstUser
+
+	for entry := range list.Entries() {
+		if len(entry) <= uidField { // a group has its number in the same place
+			continue
+		}
+
+		if id, err := accounts.Number(entry[uidField]); err == nil && id <= lastUser {
+			inUse[id] = true
+			next = max(next, id+1)
+		}
+	}
+
+	return inUse, next
+}
+
+// idsOfHomes returns the owners and the groups of the directories in /home.
+func idsOfHomes(files *host.View) map[int]bool {
+	ids := map[int]bool{}
+	homes, _ := files.List("/home") // without it, there is nothing to protect
+
+	for _, name := range homes {
+		if info, err := files.Lstat(path.Join("/home", name)); err == nil && info.IsDir() {
+			ids[info.UID] = true
+			ids[info.GID] = true
+		}
+	}
+
+	return ids
 }
 
 // ownerOfHome returns the UID of the person who owns a directory, or 0.

@@ -4,8 +4,10 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strings"
 	"testing"
 
+	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/test/contract"
 	"github.com/tlspu/keel/test/parts"
 )
@@ -45,6 +47,24 @@ func TestUIDForNewUser_inheritsOnlyItsOwnHome(t *testing.T) {
 		}
 		if got != fmt.Sprint(tt.want) {
 			t.Errorf("%s: got %q, want the UID %d", tt.name, useradd, tt.want)
+		}
+	}
+}
+
+func TestNewAccounts_inheritNoGroupOfAHome(t *testing.T) {
+	parts.Need(t, "root")
+
+	root := t.TempDir()
+	prepared("etc/group", "root:x:0:\nbob:x:1000:\nweb:x:1001:\n")(t, root)
+	must(t, os.Mkdir(root+"/home/ann", 0o750))
+	must(t, os.Chown(root+"/home/ann", 1500, 1002))
+
+	for want, h := range map[string]handler.Previewer{"-g 1003": Group{}, "-u 1003": Handler{}} {
+		preview, err := h.Preview(t.Context(), contract.Call(t, root, nil, with("eve")).Request)
+		must(t, err)
+
+		if got := strings.Join(preview.Commands[0], " "); !strings.Contains(got, want) {
+			t.Errorf("got %q, want %q", got, want)
 		}
 	}
 }

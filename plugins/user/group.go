@@ -151,13 +151,18 @@ func (h Group) Ensure(ctx context.Context, c handler.Call) (changed bool, err er
 		return false, err
 	}
 
-	g, _ := readGroup(c.Values()) // Observe has validated them
-	err = transaction(ctx, c, g.command()...)
+	preview, err := h.Preview(ctx, c.Request)
+	if err != nil {
+		return false, err
+	}
+
+	err = transaction(ctx, c, preview.Commands[0]...)
 
 	return err == nil, err
 }
 
-func (g desiredGroup) command() []string {
+// command returns the command that makes the group as declared. See gidForNewGroup for newGID.
+func (g desiredGroup) command(newGID int) []string {
 	argv := []string{"groupadd"}
 	switch {
 	case g.absent:
@@ -166,6 +171,8 @@ func (g desiredGroup) command() []string {
 		argv = append(argv, "-g", strconv.Itoa(*g.gid))
 	case g.system:
 		argv = append(argv, "-r")
+	case newGID != 0:
+		argv = append(argv, "-g", strconv.Itoa(newGID))
 	}
 
 	return append(argv, "--", g.name)
@@ -174,7 +181,13 @@ func (g desiredGroup) command() []string {
 // Preview implements handler.Previewer, with the command for a group that has drifted.
 func (Group) Preview(_ context.Context, req handler.Request) (handler.Preview, error) {
 	g, err := readGroup(req.Values())
-	return handler.Preview{Commands: [][]string{g.command()}}, err
+	if err != nil {
+		return handler.Preview{}, err
+	}
+
+	groups, err := accounts.Groups().Load(req.Files)
+
+	return handler.Preview{Commands: [][]string{g.command(gidForNewGroup(req.Files, groups))}}, err
 }
 
 // withPrimaryGroup returns the names of the users whose primary group has an ID.

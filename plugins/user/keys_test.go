@@ -13,6 +13,7 @@ import (
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/hosttest"
 )
 
 func must(t *testing.T, err error) {
@@ -159,5 +160,20 @@ func TestPreview_announcesTheLossOfKeys(t *testing.T) {
 
 	if diff := cmp.Diff(want, got.Effects); diff != "" || err != nil {
 		t.Errorf("got %v (-want +got):\n%s", err, diff)
+	}
+}
+
+func TestPreview_theKeysOfANewUserWorkWithoutPAM(t *testing.T) {
+	for config, want := range map[string]bool{"UsePAM no": true, "UsePAM yes": false} {
+		root := t.TempDir()
+		prepared("etc/ssh/sshd_config", config)(t, root)
+
+		c := contract.Call(t, root, nil, with("eve", "authorizedKeys", hosttest.Key(1)))
+		preview, err := Handler{}.Preview(t.Context(), c.Request)
+		must(t, err)
+
+		if got := strings.Join(preview.Commands[0], " "); strings.Contains(got, "-p *") != want {
+			t.Errorf("%s: got %q", config, got)
+		}
 	}
 }

@@ -20,6 +20,7 @@ type observation struct {
 	entry    []string // of /etc/passwd; nil: there is no such user
 	partial  []string // instead of entry, for a user that must be created again
 	newUID   int      // see uidForNewUser
+	keyOnly  bool     // a new user must have no password instead of a locked one
 	found    bool     // the declared home exists
 	joins    bool     // a group with the user's name already exists
 	member   []string // of these groups, sorted
@@ -87,7 +88,8 @@ func (d desired) observe(ctx context.Context, req handler.Request) (*observation
 	}
 
 	if o.entry == nil {
-		o.newUID = d.uidForNewUser(req.Files, users)
+		o.newUID = d.uidForNewUser(req.Files, users, groups)
+		o.keyOnly = d.keys != nil && rejectsLocked(req.Files)
 	}
 
 	o.field("user", d.name, name, o.checkSameNameGroup(d, groups))
@@ -103,6 +105,12 @@ func (d desired) observe(ctx context.Context, req handler.Request) (*observation
 	}
 
 	return o, nil
+}
+
+// rejectsLocked reports whether sshd would turn away even the keys of a user that useradd has locked.
+func rejectsLocked(files *host.View) bool {
+	sshd, err := accounts.LoadSSHDConfig(files)
+	return err == nil && sshd.RejectsLocked() && !usesPW(files)
 }
 
 // groupsOf returns the supplementary groups of a user, sorted.

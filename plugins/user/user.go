@@ -420,6 +420,9 @@ func (d desired) useradd(is *observation) []string {
 	if d.system {
 		argv = append(argv, "-r")
 	}
+	if is.keyOnly {
+		argv = append(argv, "-p", "*")
+	}
 
 	return argv
 }

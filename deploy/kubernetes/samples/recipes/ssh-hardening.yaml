@@ -35,11 +35,11 @@ spec:
         append: "true"
         shell: /bin/bash
         authorizedKeys: '{{ required "ops needs a key" .ConfigMaps.site.authorizedKeys }}'
-    - name: no-password # with UsePAM no, sshd refuses even the keys of an account that "!" locks
-      type: command
+    - name: not-locked
+      type: assert
       params:
-        unless: case $(getent shadow ops) in 'ops:*:'*) ;; *) exit 1 ;; esac
-        command: usermod -p '*' ops
+        command: case $(getent shadow ops) in 'ops:!'*) sshd -T | grep -qx 'usepam yes' ;; esac
+        message: with UsePAM no, sshd refuses even the keys of a locked account, so run usermod -p '*' ops
     - name: sudo
       type: file
       params:
