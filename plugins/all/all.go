@@ -58,6 +58,7 @@ func backends() *plugin.Registry[plugin.Backend] {
 		CheckFirewall: converge.CheckFirewall,
 		Needed:        inventory.NeededByOthers,
 		MergeOwn:      inventory.Merge,
+		Overwritten:   inventory.NoteOverwritten,
 		IsEnforced:    nodeconfig.IsEnforced,
 	}
 

@@ -44,6 +44,8 @@ type history struct {
 
 	// Ran is set after a change that has no record. Only a handler.Undoer can take it back.
 	Ran bool `json:"ran,omitempty"`
+	// OnlyFailed is set with Ran for a script that has never succeeded.
+	OnlyFailed bool `json:"onlyFailed,omitempty"`
 	// Live is handler.Object.Live.
 	Live bool `json:"live,omitempty"`
 	// Redo holds the commands of handler.Call.ToRedo.
@@ -73,7 +75,9 @@ type Object struct {
 	id      string
 	log     *host.UndoLog
 	records []*host.UndoRecord
-	stored  bool
+	// saved is the encoded history as it is on disk, from the start of a Change until it is written.
+	saved  []byte
+	stored bool
 
 	handler handler.Handler
 	request handler.Request
@@ -115,7 +119,14 @@ func (o *Object) Changed() bool {
 }
 
 func (o *Object) save(ctx context.Context) error {
+	encoded, err := format().Encode(&o.history)
+	if err != nil || bytes.Equal(encoded, o.saved) {
+		return err
+	}
+
 	o.stored = true
+	o.saved = nil
+
 	return o.store.save(ctx, o.file(), &o.history)
 }
 
@@ -136,6 +147,7 @@ func (o *Object) Forget(ctx context.Context) error {
 	o.history = history{}
 	o.records = nil
 	o.stored = false
+	o.saved = nil
 
 	return o.store.remove(ctx, o.file())
 }

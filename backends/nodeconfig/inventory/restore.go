@@ -47,6 +47,12 @@ func (o *Object) Prepare(ctx context.Context, label string, unclaimed Unclaimed)
 		return r, nil
 	}
 
+	// It may have failed because what it creates was there already.
+	if o.OnlyFailed {
+		r.keep(label, "it has never succeeded, so its undo might destroy what Keel has not made")
+		return r, nil
+	}
+
 	conditions, err := o.fileConditions()
 	if err != nil {
 		return nil, err

@@ -236,6 +236,14 @@ func TestRestore_files(t *testing.T) {
 			f.options.Repair = true
 			f.put("new")
 		}, "new", "obsolete"},
+		"upgraded, then overwritten by an undo": {func(f *fixture) {
+			f.put("new")
+			must(f.t, NoteOverwritten(f.t.Context(), f.tree, file, host.Fingerprint{SHA256: "of version 2"}))
+		}, "new", "obsolete"},
+		"an undo overwrites another file": {func(f *fixture) {
+			f.put("new")
+			must(f.t, NoteOverwritten(f.t.Context(), f.tree, "/other", host.Fingerprint{SHA256: "of version 2"}))
+		}, "old\n", ""},
 		"reinstalled, then repaired": {func(f *fixture) {
 			f.put("new")
 			f.write("old\n")
@@ -769,4 +777,30 @@ func TestSeal_adoptsNoChangeOfSomeoneElse(t *testing.T) {
 	must(t, err)
 	must(t, failed.Seal(t.Context(), false, false))
 	f.expectPruned("someone has changed it")
+}
+
+func TestRestore_undoesOnlyAScriptThatHasSucceeded(t *testing.T) {
+	for runs, want := range map[string]string{
+		"failed":           "",
+		"failed failed":    "",
+		"failed skipped":   "",
+		"failed succeeded": "undone",
+		"succeeded failed": "undone",
+	} {
+		s := &setting{}
+
+		f := newFixture(t)
+		f.spec.Handler = undoer{s}
+		f.options.Declared = handler.Describe(f.spec.Handler, map[string]string{"text": "createdb"}).Objects[0]
+
+		for run := range strings.FieldsSeq(runs) {
+			change, err := f.object().Change(t.Context(), f.options)
+			must(t, err)
+			must(t, change.Seal(t.Context(), run != "skipped", run != "failed"))
+		}
+
+		if kept, err := f.prune(); s.value != want || (kept == "") == (want == "") {
+			t.Errorf("%s: got %q, kept %q, %v", runs, s.value, kept, err)
+		}
+	}
 }

@@ -69,6 +69,7 @@ func TestRecords_storedFormat(t *testing.T) {
 		Superseded: true,
 		Live:       true,
 		Ran:        true,
+		OnlyFailed: true,
 		Redo:       [][]string{{"systemctl", "start", "a.service"}},
 		Validator:  "visudo -cf %s",
 		Rewriting:  true,

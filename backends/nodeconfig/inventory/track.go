@@ -21,6 +21,7 @@ type Change struct {
 	captured  bool
 	touched   map[string]bool
 	rewritten map[string]bool // those of touched whose content changes
+	hadEffect bool            // before this call
 	resumed   bool            // a crash has kept a rewrite from being sealed
 	byPath    map[string][]*host.UndoRecord
 	sealedAs  map[string]host.Fingerprint
@@ -46,10 +47,15 @@ func (o *Object) Change(ctx context.Context, options Options) (*Change, error) {
 		Options:   options,
 		touched:   map[string]bool{},
 		rewritten: map[string]bool{},
+		hadEffect: o.Ran && !o.OnlyFailed,
 		resumed:   o.Rewriting,
 		sealedAs:  o.sealed(),
 	}
 	c.byPath, _ = o.fileRecords()
+
+	if o.stored {
+		o.saved, _ = format().Encode(&o.history) // save reports the error
+	}
 
 	if options.Repair {
 		return c, c.noteSupersededPart(ctx)
@@ -99,18 +105,25 @@ func (c *Change) noteSupersededPart(ctx context.Context) error {
 // noteObsoleteFile does the same for a whole file, which may have come with a newer version of its package.
 func (c *Change) noteObsoleteFile(ctx context.Context, found *host.FileState) error {
 	file := string(found.Path)
-	earlier := c.byPath[file]
-
-	if len(earlier) == 0 || c.resumed || c.rewritten[file] || hasPath(c.Obsolete, file) {
+	if c.resumed || c.rewritten[file] {
 		return nil
 	}
 
-	original := earlier[len(earlier)-1]
-	if original.File.Absent || onlyMetadata(original) {
+	return c.noteVersion(ctx, c.byPath[file], c.sealedAs, found.Fingerprint())
+}
+
+// noteVersion marks the original in the records of a file as obsolete, if the version found is someone else's.
+func (o *Object) noteVersion(ctx context.Context, records []*host.UndoRecord, sealed map[string]host.Fingerprint, found host.Fingerprint) error {
+	if len(records) == 0 {
 		return nil
 	}
 
-	left, isSealed := c.sealedAs[file]
+	original := records[len(records)-1]
+	if original.File.Absent || onlyMetadata(original) || hasPath(o.Obsolete, original.Path()) {
+		return nil
+	}
+
+	left, isSealed := sealed[original.Path()]
 	isAsKeelLeftIt := found.SHA256 == left.SHA256 && bytes.Equal(found.Link, left.Link)
 	isOriginal := found.SHA256 == original.File.SHA256 && bytes.Equal(found.Link, original.File.Link)
 
@@ -118,9 +131,9 @@ func (c *Change) noteObsoleteFile(ctx context.Context, found *host.FileState) er
 		return nil
 	}
 
-	c.Obsolete = append(c.Obsolete, found.Path)
+	o.Obsolete = append(o.Obsolete, original.File.Path)
 
-	return c.save(ctx)
+	return o.save(ctx)
 }
 
 // Record implements host.Recorder. It keeps only the first of the changes that have the same way back.
@@ -301,6 +314,10 @@ func (c *Change) Seal(ctx context.Context, changed, succeeded bool) error {
 
 	if changed && (c.needsUndo() || unrecorded) {
 		c.Ran = true
+	}
+
+	if c.Declared.Script != nil && (changed || !succeeded) {
+		c.OnlyFailed = c.Ran && !succeeded && !c.hadEffect
 	}
 
 	if err := c.sealState(ctx, changed || succeeded); err != nil {

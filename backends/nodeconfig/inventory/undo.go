@@ -1,9 +1,11 @@
 package inventory
 
 import (
+	"context"
 	"errors"
 	"path"
 	"slices"
+	"strings"
 
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
@@ -33,6 +35,32 @@ func Merge(file string, earlier, now []byte) []byte {
 	merged, _ := format().Encode(list) // it was decoded
 
 	return merged
+}
+
+// NoteOverwritten marks the original of a file as obsolete, after an undo has replaced a later version. The file
+// is as Keel left it again, so pruning could not tell that its package has been upgraded.
+func NoteOverwritten(ctx context.Context, tree *host.Tree, file string, lost host.Fingerprint) error {
+	s := Open(tree, new(handler.Host))
+
+	names, err := s.tree.List(objectDir)
+	if host.IsMissing(err) {
+		return nil
+	}
+
+	for _, name := range names {
+		id, isHistory := strings.CutSuffix(name, ".json")
+		if !isHistory {
+			continue
+		}
+
+		// What is unreadable cannot be pruned either.
+		if o, loadErr := s.Object(id, nil, handler.Request{}); loadErr == nil {
+			byPath, _ := o.fileRecords()
+			err = errors.Join(err, o.noteVersion(ctx, byPath[file], o.sealed(), lost))
+		}
+	}
+
+	return err
 }
 
 // NeededByOthers returns a function that says why the object of a record must stay when the named NodeConfigs

@@ -28,6 +28,8 @@ type Backends struct {
 	Needed func(tree *host.Tree, documents []string) func(*host.UndoRecord) string
 	// MergeOwn is revert.Options.MergeOwn.
 	MergeOwn func(path string, earlier, now []byte) []byte
+	// Overwritten, if set, is told that an undo has replaced someone's later version of a file.
+	Overwritten func(ctx context.Context, tree *host.Tree, path string, lost host.Fingerprint) error
 	// IsEnforced reports whether an agent on the host has a document.
 	IsEnforced func(files *host.View, d *history.Document) bool
 }

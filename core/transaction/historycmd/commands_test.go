@@ -24,6 +24,7 @@ type fixture struct {
 	redo     []string
 	firewall error
 	enforced bool
+	lost     []string
 }
 
 func newFixture(t *testing.T) *fixture {
@@ -38,6 +39,10 @@ func (f *fixture) backends() Backends {
 		Redact:        func(_, text string) []byte { return []byte(strings.ReplaceAll(text, "hunter2", "")) },
 		CheckFirewall: func(context.Context, plugin.Env, map[string]string) error { return f.firewall },
 		IsEnforced:    func(*host.View, *history.Document) bool { return f.enforced },
+		Overwritten: func(_ context.Context, _ *host.Tree, path string, _ host.Fingerprint) error {
+			f.lost = append(f.lost, path)
+			return nil
+		},
 	}
 }
 
@@ -124,6 +129,10 @@ func TestUndo_keepsALaterEditOrItsCopy(t *testing.T) {
 
 	f.undo(undoSettings{}, "", "2")
 	f.Expect("/etc/a", "by hand")
+
+	if fmt.Sprint(f.lost) != "[/etc/a]" {
+		t.Errorf("the backends have heard of %q", f.lost)
+	}
 }
 
 func TestUndo_neverPassesOverDamage(t *testing.T) {

@@ -220,10 +220,18 @@ func (u *undo) effects(context.Context) (effects []drift.Effect) {
 	return effects
 }
 
-// do fails only because of the units. What stays is no reason to take the rest of an undo back.
+// do does not fail because something stays. That is no reason to take the rest of an undo back.
 func (u *undo) do(ctx context.Context) error {
 	u.ran = true
-	return errors.Join(u.plan.Apply(ctx, u.units)...)
+	errs := u.plan.Apply(ctx, u.units)
+
+	for _, a := range u.plan.Actions() {
+		if a.Overwrites && a.File != nil && u.backends.Overwritten != nil {
+			errs = append(errs, u.backends.Overwritten(context.WithoutCancel(ctx), u.tree, a.Object, a.File.Now))
+		}
+	}
+
+	return errors.Join(errs...)
 }
 
 func (u *undo) mayForce() bool {
