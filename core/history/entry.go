@@ -129,6 +129,12 @@ func (e *Entry) Document(name string) *Document {
 	return nil
 }
 
+// repairs reports whether one of its records has only corrected drift.
+func (e *Entry) repairs(r *host.UndoRecord) bool {
+	d := e.Document(r.Document)
+	return d != nil && d.Repair
+}
+
 // Follow classifies d by the latest change of the same document, which has the given number.
 func (d *Document) Follow(latest *Document, number int) {
 	if latest == nil || d.Digest == "" || d.Digest != latest.Digest {

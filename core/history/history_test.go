@@ -185,6 +185,13 @@ func TestClose_keepsOnlyTheLastValueOfASecret(t *testing.T) {
 		t.Errorf("it has %q of %q", copies(), paths)
 	}
 
+	repaired := Document{Name: "a", Sensitive: true, Repair: true}
+	f.add(repaired, repaired)
+
+	if copies() != "text4text2" {
+		t.Errorf("after two repairs it has %q, want the last edit and the value before the rotation", copies())
+	}
+
 	f.entry(change, func(r host.Recorder) error {
 		_, err := f.Tree.WithUndo(t.Context(), r).Remove("/etc/a")
 		return err

@@ -112,7 +112,8 @@ func oldestOfMostFrequent(all []candidate) (at int) {
 }
 
 // eraseSecrets keeps only the latest copy of each file with a Secret that a new entry has changed, and none once
-// that file is removed. It adds new such paths to the index.
+// that file is removed. A repair leaves the copy from the last rotation, which its undo needs.
+// It adds new such paths to the index.
 func (s *Store) eraseSecrets(ctx context.Context, e *Entry, records []*host.UndoRecord, i *index) (err error) {
 	isSensitive := map[string]bool{}
 	for _, d := range DocumentsOf(records) {
@@ -120,6 +121,7 @@ func (s *Store) eraseSecrets(ctx context.Context, e *Entry, records []*host.Undo
 	}
 
 	isRemoved := map[string]bool{} // by path; has all that were changed
+	isRotated := map[string]bool{}
 
 	for _, r := range records {
 		heldSecret := slices.Contains(i.Secrets, r.Path())
@@ -131,6 +133,7 @@ func (s *Store) eraseSecrets(ctx context.Context, e *Entry, records []*host.Undo
 
 		if heldSecret || mayHoldSecret || r.Secret {
 			isRemoved[r.Path()] = r.After != nil && r.After.Absent
+			isRotated[r.Path()] = isRotated[r.Path()] || !e.repairs(r)
 		}
 
 		if r.Secret && !heldSecret {
@@ -150,7 +153,8 @@ func (s *Store) eraseSecrets(ctx context.Context, e *Entry, records []*host.Undo
 
 		for _, r := range copies {
 			removed, changed := isRemoved[r.Path()]
-			isObsolete := removed || (changed && other.Number < e.Number)
+			isSuperseded := isRotated[r.Path()] || (changed && other.repairs(r))
+			isObsolete := removed || (isSuperseded && other.Number < e.Number)
 
 			if isObsolete && (r.Backup != nil || r.Result != nil) {
 				err = errors.Join(err, r.Log().Erase(ctx, r))

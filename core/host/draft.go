@@ -177,6 +177,9 @@ func (d *Draft) Fingerprint(name string) (Fingerprint, error) {
 // Visited returns the paths that the draft has passed so far, parents first. Some may not exist.
 func (d *Draft) Visited() []string { return slices.Sorted(maps.Keys(d.links)) }
 
+// Listed returns the directories whose entries the draft has listed so far.
+func (d *Draft) Listed() []string { return slices.Sorted(maps.Keys(d.listed)) }
+
 // DependsOn reports whether a change to a path without symlinks could alter an answer that d has given.
 func (d *Draft) DependsOn(name string) bool {
 	_, visited := d.links[name]

@@ -41,8 +41,7 @@ func (w *Watchdog) noteRunningState(ctx context.Context, u *Update) error {
 		return systemd.WithHint(err, "a rollout needs a host that runs systemd")
 	}
 
-	who, err := access.Read(access.Source{Files: w.tree, OnlyLogins: true, Now: w.now()})
-	u.Administered = err == nil && len(who.Administrators()) > 0
+	u.Administered = w.isAdministered()
 
 	u.Active = slices.Clone(u.Active)
 	for _, name := range slices.Sorted(maps.Keys(units)) {
@@ -207,6 +206,8 @@ func (r *reverter) note(errs ...error) {
 // takeBack reverts the log.
 func (r *reverter) takeBack(ctx context.Context, early bool) Result {
 	log := r.Log()
+	r.note(r.completeLog(ctx, log))
+
 	records, err := log.Records()
 	r.note(log.CheckExists(), err)
 

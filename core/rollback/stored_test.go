@@ -11,6 +11,7 @@ import (
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/restart"
+	"github.com/tlspu/keel/core/revert"
 	"github.com/tlspu/keel/core/statefile"
 	"github.com/tlspu/keel/test/contract"
 	"github.com/tlspu/keel/test/statetest"
@@ -32,6 +33,25 @@ func TestWatchdog_storedFormat(t *testing.T) {
 	const owner = "node-agent"
 
 	tx := open(t, t.TempDir())
+
+	file := host.FileState{
+		Path:   []byte("/etc/motd"),
+		Absent: true,
+		Mode:   0o640,
+		UID:    1,
+		GID:    2,
+		Xattrs: map[string][]byte{"user.a": {0xff}},
+		Link:   []byte("motd.old"),
+		SHA256: "0f",
+		Shared: true,
+	}
+	account := host.AccountState{
+		Kind:      "user",
+		Name:      "ops",
+		Before:    map[string]string{"shell": "/bin/sh"},
+		After:     map[string]string{"shell": "/bin/bash"},
+		Predicted: true,
+	}
 
 	statetest.Check(t, owner, tx.path(string(Aborted)), Format(), Update{
 		UnhealthyTimeout: time.Minute,
@@ -56,33 +76,25 @@ func TestWatchdog_storedFormat(t *testing.T) {
 		Healthy: time.Hour + time.Second,
 		Failure: "a.service failed",
 	})
+	statetest.Check(t, owner, tx.path(checkpointFile), Format(), revert.Checkpoint{
+		Accounts: []host.AccountState{account},
+		Files:    []revert.FileCopy{{State: file, Content: []byte("text")}},
+		Visited:  []string{"/etc"},
+		Listed:   []string{"/etc/sudoers.d"},
+		Active:   []string{"ssh.service"},
+		Enabled:  []string{"ssh.socket"},
+	})
 
 	// A real record has only one of File, Command and Irreversible.
 	statetest.Check(t, owner, tx.path("undo/records"), statefile.Format{Version: host.UndoVersion}, host.UndoRecord{
-		File: &host.FileState{
-			Path:   []byte("/etc/motd"),
-			Absent: true,
-			Mode:   0o640,
-			UID:    1,
-			GID:    2,
-			Xattrs: map[string][]byte{"user.a": {0xff}},
-			Link:   []byte("motd.old"),
-			SHA256: "0f",
-			Shared: true,
-		},
+		File:         &file,
 		Command:      []string{"sysctl", "-w", "vm.swappiness=60"},
 		Redo:         []string{"sysctl", "-p"},
 		Rerun:        true,
 		Repeat:       true,
 		Deferred:     true,
 		Irreversible: "a command",
-		Account: &host.AccountState{
-			Kind:      "user",
-			Name:      "ops",
-			Before:    map[string]string{"shell": "/bin/sh"},
-			After:     map[string]string{"shell": "/bin/bash"},
-			Predicted: true,
-		},
+		Account:      &account,
 
 		Number:   1,
 		Document: "motd",

@@ -6,6 +6,7 @@
 //
 //	pending     the Update; one rename to committed or aborted decides the outcome
 //	undo/       the host.UndoLog, which stays until the next update
+//	checkpoint  what let the administrators log in before a script that is running
 //	cause       why the update was aborted
 //	result      the Result of the rollback
 //	reboot-*    the progress of a reboot
@@ -362,7 +363,7 @@ func (w *Watchdog) Close(ctx context.Context) error {
 
 	// The result goes last, or the rollback would appear unfinished.
 	return errors.Join(
-		w.remove(string(Pending), string(Committed), string(Aborted), string(Reverted)),
+		w.remove(checkpointFile, string(Pending), string(Committed), string(Aborted), string(Reverted)),
 		w.service().uninstall(ctx),
 	)
 }

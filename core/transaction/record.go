@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/revert"
 )
 
 // A log is a history.Writer or a host.UndoLog.
@@ -35,7 +36,36 @@ func (t *Transaction) Record(ctx context.Context, change host.Change) error {
 		}
 	}
 
-	return t.record(ctx, change)
+	if err := t.record(ctx, change); err != nil {
+		return err
+	}
+
+	if runsCommand := change.File == nil && change.Account == nil && !change.Void; runsCommand {
+		return t.setCheckpoint(ctx, t.guard.before.checkpoint)
+	}
+
+	return nil
+}
+
+// setCheckpoint gives the watchdogs a checkpoint, or takes it away if it is nil.
+func (t *Transaction) setCheckpoint(ctx context.Context, c *revert.Checkpoint) (err error) {
+	if c == t.checkpoint {
+		return nil
+	}
+
+	if t.Watchdog != nil {
+		err = t.Watchdog.SetCheckpoint(ctx, c)
+	}
+
+	if t.confirmation != nil {
+		err = errors.Join(err, t.confirmation.watchdog.SetCheckpoint(ctx, c))
+	}
+
+	if err == nil {
+		t.checkpoint = c
+	}
+
+	return err
 }
 
 // guardChange looks at what the last command has done, and at the next change. A lockout that is allowed still

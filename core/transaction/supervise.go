@@ -132,6 +132,10 @@ func (t *Transaction) Supervise(ctx context.Context, target drift.Target, part f
 		err = errors.Join(err, log.Seal(ctx))
 	}
 
+	if err == nil {
+		err = t.setCheckpoint(ctx, nil)
+	}
+
 	lockout = cmp.Or(lockout, c.refusal)
 	c.refusal = nil
 	clear(c.preserved)

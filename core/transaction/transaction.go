@@ -19,6 +19,7 @@ import (
 	"github.com/tlspu/keel/core/history"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/revert"
 	"github.com/tlspu/keel/core/rollback"
 )
 
@@ -64,7 +65,8 @@ type Transaction struct {
 type pass struct {
 	writer       *history.Writer
 	guard        *guard
-	confirmation *confirmation // nil until it is armed
+	confirmation *confirmation      // nil until it is armed
+	checkpoint   *revert.Checkpoint // the one that the watchdogs have
 
 	changes   map[string]*change // by the ID of the target
 	documents []*history.Document

@@ -156,3 +156,21 @@ func TestConfirm_keepsItsPromiseOrRefuses(t *testing.T) {
 	f.Must(err)
 	f.Expect(hosttest.Keys, hosttest.Key(1))
 }
+
+// The process dies before it can review the script, so Abort has only the files of the watchdog.
+func TestAbort_restoresAccessAfterAnInterruptedScript(t *testing.T) {
+	for within, trial := range map[time.Duration]*history.Trial{time.Hour: nil, 0: {Deadline: time.Hour, UnhealthyTimeout: time.Hour}} {
+		f := booted(t, Options{ConfirmWithin: within})
+		crashed := booted(t, Options{})
+
+		f.Must(f.run(fake{doc: history.Document{Trial: trial}, do: f.script(func() {
+			f.Must(os.CopyFS(crashed.Root+"/var/lib/keel/watchdog", os.DirFS(f.Root+"/var/lib/keel/watchdog")))
+			crashed.Write(hosttest.Keys, "")
+		})}))
+		f.Expect("/var/lib/keel/watchdog/confirm/checkpoint", "missing")
+
+		_, err := Abort(t.Context(), crashed.Env(), crashed.Tree, "a test")
+		f.Must(err)
+		crashed.Expect(hosttest.Keys, hosttest.Key(1))
+	}
+}

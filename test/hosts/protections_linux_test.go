@@ -286,3 +286,19 @@ func TestUndo_afterARenameOrPruning(t *testing.T) {
 	h.expect("apply -f "+documents+"/x.yaml", 0)
 	h.must("test ! -e /etc/sudoers.d/dana")
 }
+
+func TestConfirm_killedDuringAScriptThatLocksOut(t *testing.T) {
+	t.Parallel()
+
+	h := bootHost(t)
+	script := "usermod -s /bin/false admin; rm -r /home/admin/.ssh; pkill -KILL -x keel"
+	file := h.declare("a", "{type: command, params: {creates: /never, command: '"+script+"'}}")
+
+	if out, code := h.keel("apply --confirm-within 1h -f " + file); code == 0 || h.admits(login{user: "admin"}) {
+		t.Fatalf("the script has not locked out: exit %d\n%s", code, out)
+	}
+
+	h.reboot()
+	h.awaitWatchdogs()
+	h.expectAdministrator()
+}

@@ -1,0 +1,84 @@
+package revert
+
+import (
+	"fmt"
+	"os"
+	"testing"
+	"time"
+
+	"github.com/tlspu/keel/core/accounts/access"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/test/hosttest"
+)
+
+func (f *fixture) checkpoint() *Checkpoint {
+	consulted := host.NewDraft(&f.Tree.View)
+
+	who, err := access.Read(access.Source{Files: consulted})
+	f.Must(err)
+
+	return NewCheckpoint(f.T.Context(), f.Tree, who.Administrators(), consulted)
+}
+
+func TestCheckpoint_restoresOnlyTheAccessOfAdministrators(t *testing.T) {
+	const (
+		dropIn    = "/etc/ssh/sshd_config.d/new.conf"
+		otherKeys = "/home/dana/.ssh/authorized_keys"
+	)
+
+	f := newFixture(t)
+	c := f.checkpoint()
+
+	f.Must(os.RemoveAll(f.Root + "/home/ops"))
+	f.Write(dropIn, "Include /srv/sshd.conf")
+	f.Write("/srv/sshd.conf", "DenyUsers ops")
+	f.Write(otherKeys, "")
+	f.Write("/etc/group", "sudo:x:27:\nops:x:1000:\n")
+
+	for _, change := range c.Unrecorded(f.Tree, nil, time.Now()) {
+		f.Must(f.Record(t.Context(), change))
+	}
+
+	f.Must(f.revert(Options{Mode: Rollback}))
+
+	f.Expect(hosttest.Keys, hosttest.Key(1))
+	f.Expect(dropIn, "missing")
+	f.Expect("/etc/sudoers.d/admins", "%sudo ALL=(ALL) NOPASSWD: ALL\n")
+	f.Expect("/srv/sshd.conf", "DenyUsers ops")
+	f.Expect(otherKeys, "")
+	f.Expect("/etc/group", "sudo:x:27:\nops:x:1000:\n") // only the tool may write it
+
+	if f.Ran() != "usermod -G sudo -- ops" {
+		t.Errorf("ran %q", f.Ran())
+	}
+}
+
+func TestCheckpoint_leavesOutWhatIsRecorded(t *testing.T) {
+	f := newFixture(t)
+	c := f.checkpoint()
+	f.Must(f.Put(f, hosttest.Keys, hosttest.Key(3)))
+
+	records, err := f.log.Records()
+	f.Must(err)
+
+	for keys, want := range map[string]int{hosttest.Key(3): 0, "by a script": 1} {
+		f.Write(hosttest.Keys, keys)
+
+		if got := c.Unrecorded(f.Tree, records, time.Now()); len(got) != want {
+			t.Errorf("%s: got %d changes", keys, len(got))
+		}
+	}
+}
+
+func TestCheckpoint_bringsTheServersBack(t *testing.T) {
+	c := Checkpoint{Active: []string{"ssh.service", "ssh.socket"}, Enabled: []string{"ssh.socket"}}
+
+	var verbs []string
+	for _, change := range c.ServerCommands() {
+		verbs = append(verbs, change.Command[1])
+	}
+
+	if got := fmt.Sprint(verbs); got != "[try-reload-or-restart enable unmask]" {
+		t.Errorf("got %s", got)
+	}
+}
