@@ -229,11 +229,29 @@ func (h *host) lists(l login) bool {
 	return strings.Contains(h.read(keysOf(l.user)), strings.TrimSpace(hosttest.Key(l.key)))
 }
 
+// runsOverSSH reports whether a command succeeds. It waits for a verdict, because sshd closes its port for a
+// moment after systemctl reload has returned.
+func (h *host) runsOverSSH(l login, command string) bool {
+	ctx, cancel := context.WithTimeout(h.t.Context(), 10*time.Second)
+	defer cancel()
+
+	var err error
+
+	timeout := wait.Poll{Interval: 100 * time.Millisecond}.Until(ctx, func() (bool, error) {
+		_, err = h.observer.With(hosttest.Signer(l.key)).Run(h.t.Context(), l.user, command)
+		return err == nil || usedhost.IsRefusal(err), nil
+	})
+	if timeout != nil {
+		h.t.Logf("sshd does not answer: %v", err)
+	}
+
+	return timeout == nil && err == nil
+}
+
 // admits reports whether a login works. A scratch host has no sshd, so there it reads the files.
 func (h *host) admits(l login) bool {
 	if h.booted != nil {
-		_, err := h.observer.With(hosttest.Signer(l.key)).Run(h.t.Context(), l.user, "true")
-		return err == nil
+		return h.runsOverSSH(l, "true")
 	}
 
 	account := h.entry("/etc/passwd", l.user)
@@ -245,7 +263,7 @@ func (h *host) admits(l login) bool {
 // administers reports whether a login leads to root.
 func (h *host) administers(l login) bool {
 	if h.booted != nil {
-		return h.observer.With(hosttest.Signer(l.key)).Administer(h.t.Context(), l.user) == nil
+		return h.runsOverSSH(l, "sudo -n true")
 	}
 
 	inGroup := slices.Contains(strings.Split(h.entry("/etc/group", "sudo")[3], ","), l.user)

@@ -129,7 +129,9 @@ round() {
 
 	$2
 	"${SAMPLES}_pruned"
-	test -z "$(ls /var/lib/keel/inventory/objects)"
+
+	# After an undo the copies of originals stay, because taking that back needs them.
+	test -z "$(find /var/lib/keel/inventory/objects -type f ! -name content ! -name '*.input')"
 
 	# What stays is listed in docs/reference/pruning.md.
 	listing | diff before - | grep '^[<>]' | grep -vE -f stays >differences || true
