@@ -22,3 +22,14 @@ func TestAddressProblems_quoteNoCredentials(t *testing.T) {
 		}
 	}
 }
+
+func TestHTTPSURL_hasNoCredentials(t *testing.T) {
+	k := httpsURL(`https://.*`, "is invalid")
+
+	for text, valid := range map[string]bool{"https://host/": true, "https://a:hunter2@host/": false, "https:///a": false} {
+		value, err := document.ReadOne([]byte(text))
+		if err != nil || (k.check(value) == "") != valid {
+			t.Errorf("%s: want valid to be %t (%v)", text, valid, err)
+		}
+	}
+}

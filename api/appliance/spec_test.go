@@ -1,6 +1,7 @@
 package appliance
 
 import (
+	"errors"
 	"fmt"
 	"reflect"
 	"slices"
@@ -241,4 +242,20 @@ func FuzzParse(f *testing.F) {
 			seen[key] = true
 		}
 	})
+}
+
+func TestSpec_ValidateFiles_checksEverySecret(t *testing.T) {
+	for text, want := range map[string]string{
+		"secrets: {root_password: {file: /a}}":                                              "/a",
+		"network: {overlay: {wireguard: {address: 'fd00::1/64', private_key: {file: /b}}}}": "/b",
+		"network: {overlay: {wireguard: {address: 'fd00::1/64'}}}":                          "/etc/wireguard/wg0.key",
+	} {
+		problems := specOf(t, text).ValidateFiles(func(_ document.Path, file string) error {
+			return errors.New(file + " is public")
+		})
+
+		if err := problems.Err(); !strings.Contains(fmt.Sprint(err), want+" is public") {
+			t.Errorf("%s: got %v", text, err)
+		}
+	}
 }

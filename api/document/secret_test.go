@@ -47,3 +47,20 @@ func TestMerger_quotesNoTag(t *testing.T) {
 		}
 	}
 }
+
+func TestDecode_suggestsNothingThatIsCloseToASecret(t *testing.T) {
+	v, err := ReadOne([]byte("{passwort: a}"))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	var into struct {
+		Password string `yaml:"password,omitempty"`
+	}
+
+	for _, secret := range []bool{false, true} {
+		if err := (Decoder{Secret: secret}).Decode(v, &into).Err(); err == nil || strings.Contains(err.Error(), "meant") == secret {
+			t.Errorf("secret: %t; got %v", secret, err)
+		}
+	}
+}

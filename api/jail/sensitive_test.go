@@ -5,6 +5,8 @@ import (
 	"io/fs"
 	"strings"
 	"testing"
+
+	"gopkg.in/yaml.v3"
 )
 
 func fromSecret(name string) *ValueSource {
@@ -64,6 +66,14 @@ func TestFilePerm_isPrivateForSecrets(t *testing.T) {
 	} {
 		if got, err := file.Perm(); got != want || err != nil {
 			t.Errorf("%+v: got %v, %v, want %v", file, got, err, want)
+		}
+	}
+}
+
+func TestEmptyValues_staySensitive(t *testing.T) {
+	for _, value := range []any{EnvVar{Sensitive: true}, File{Sensitive: true}} {
+		if text, err := yaml.Marshal(value); !strings.Contains(string(text), "sensitive: true") {
+			t.Errorf("got %s, %v", text, err)
 		}
 	}
 }

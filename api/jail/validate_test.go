@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 )
 
 func TestRead_protectsDataAndTheHost(t *testing.T) {
@@ -91,6 +92,22 @@ func TestReadIngress_checksTheCertificateAndQuotesNoKey(t *testing.T) {
 		_, err := ReadIngress(documentOf(t, IngressKind, spec))
 		if got := fmt.Sprint(err); !strings.Contains(got, tt.want) || strings.Contains(got, "BEGIN PRIVATE") {
 			t.Errorf("%s: got %s, want %s", tt.fields, got, tt.want)
+		}
+	}
+}
+
+func TestTLS_CheckValidity(t *testing.T) {
+	certificate, key := selfSigned(t, "example.org")
+	pair := TLS{Certificate: certificate, Key: key}
+
+	leaf, err := pair.Leaf()
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for now, valid := range map[time.Time]bool{leaf.NotBefore.Add(-1): false, leaf.NotBefore: true, leaf.NotAfter.Add(1): false} {
+		if err := pair.CheckValidity(now); (err == nil) != valid {
+			t.Errorf("at %s: got %v", now, err)
 		}
 	}
 }

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/nodeconfig/inventory"
 	"github.com/tlspu/keel/core/drift"
 )
 
@@ -48,5 +50,38 @@ func TestHiding_errors(t *testing.T) {
 	if err := h.err(&drift.Wait{Until: until, Reason: "user hunter2 is busy", GiveUp: time.Hour}); !errors.As(err, &wait) ||
 		!wait.Until.Equal(until) || wait.GiveUp != time.Hour || strings.Contains(err.Error(), "hunter2") {
 		t.Errorf("a Wait became %v", err)
+	}
+}
+
+func TestPrune_withholdsTheOutputForASecretThatIsGone(t *testing.T) {
+	l := &ledger{host: newRecipeHost(t).open(t), config: new(Config)}
+
+	for _, sensitive := range []bool{false, true} {
+		spec, err := l.spec(inventory.Entry{Handler: "file", Sensitive: sensitive})
+
+		if err != nil || spec.WithholdOutput != sensitive {
+			t.Errorf("sensitive: %t; got %+v, %v", sensitive, spec, err)
+		}
+	}
+}
+
+// Sharing an object with another NodeConfig would confirm a guess of its secret content.
+func TestDeclarationsOf_aSecretEqualsNoOther(t *testing.T) {
+	spec := v1alpha1.NodeConfigSpec{Type: "file", Params: map[string]string{"path": "/a", "content": "swordfish"}}
+
+	for _, secret := range []bool{false, true} {
+		if got := declarationsOf(spec, newRecipeHost(t).Env.Handlers, secret); (len(got) == 0) != secret {
+			t.Errorf("secret: %t; got %v", secret, got)
+		}
+	}
+}
+
+func TestLeaks_findsEachFormOfAValue(t *testing.T) {
+	r := redactor{values: []string{"a\nb\nc\nd\ne\nf"}}
+
+	for text, want := range map[string]bool{"a\nb\nc\nd\ne\nf": true, `a\nb\nc\nd\ne\nf`: true, "YQpiCmMKZAplCmY": true, "a": false} {
+		if got := r.leaks(text); got != want {
+			t.Errorf("%q: got %t", text, got)
+		}
 	}
 }

@@ -1,6 +1,7 @@
 package accounts_test
 
 import (
+	"fmt"
 	"testing"
 
 	"github.com/tlspu/keel/core/accounts"
@@ -54,5 +55,44 @@ func TestSudoers_aDenialOrATypoAllowsNothing(t *testing.T) {
 
 	if allowed, _ := s.Allows("ops", []string{"sudo"}, ""); allowed || s.MayAllow("dana", nil) {
 		t.Error("a denial allows sudo")
+	}
+}
+
+func TestSSHDConfig_Confines(t *testing.T) {
+	for config, want := range map[string]string{
+		"Match User *,!ops\nForceCommand internal-sftp":  "false false",
+		"Match User *,!eve\nForceCommand internal-sftp":  "true true",
+		"Match Address 10.*\nForceCommand internal-sftp": "true false",
+		"Match Address 10.*\nChrootDirectory /srv":       "true false",
+	} {
+		if got := fmt.Sprint(sshd(t, config).Confines("ops")); got != want {
+			t.Errorf("%q: got %s", config, got)
+		}
+	}
+}
+
+func TestSSHDConfig_reachability(t *testing.T) {
+	c := sshd(t, "Port 2222\nListenAddress 127.0.0.1\nPubkeyAcceptedAlgorithms ssh-rsa")
+
+	if got := fmt.Sprint(c.Ports()); got != "[2222]" || c.ListensRemotely() {
+		t.Errorf("it listens on %s; remotely: %t", got, c.ListensRemotely())
+	}
+
+	if !c.RejectsKey(files{}, "ops", accounts.Key{Kind: "ssh-rsa"}) {
+		t.Error("an RSA key counts, although clients no longer sign with SHA-1")
+	}
+}
+
+func TestLoadSSHDConfig_readsOnlyWhatSSHDReads(t *testing.T) {
+	c, err := accounts.LoadSSHDConfig(files{
+		accounts.SSHDConfigFile: "Include /etc/ssh/d/*\nPermitRootLogin no",
+		"/etc/ssh/d/.hidden":    "PermitRootLogin yes",
+	})
+	if err != nil || c.CheckLogin("root", 0, nil) == nil {
+		t.Errorf("a hidden file lets root in: %v", err)
+	}
+
+	if _, err := accounts.LoadSSHDConfig(files{accounts.SSHDConfigFile: `Match User "ops`}); err == nil {
+		t.Error("no error for a Match that cannot be parsed")
 	}
 }

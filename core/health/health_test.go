@@ -151,3 +151,33 @@ func TestProbe_prefersADecisiveFailure(t *testing.T) {
 		t.Errorf("got %v", failure)
 	}
 }
+
+func TestUnits_failAfterACrashBetweenTwoLooks(t *testing.T) {
+	restarts := 3
+	run := command.RunnerFunc(func(context.Context, command.Cmd) ([]byte, error) {
+		return fmt.Appendf(nil, "LoadState=loaded\nActiveState=active\nInvocationID=1\nNRestarts=%d\n", restarts), nil
+	})
+
+	active, err := ActiveUnits(t.Context(), run, []string{"a.service"})
+	if len(active) != 1 {
+		t.Fatalf("got %q, %v", active, err)
+	}
+
+	check := Units(run, active, systemd.Verifier{Sensitive: func(string) bool { return true }})[0]
+
+	for _, healthy := range []bool{true, false} {
+		if err := check.Run(t.Context(), false); (err == nil) != healthy {
+			t.Errorf("after %d restarts: got %v", restarts, err)
+		}
+
+		restarts++
+	}
+}
+
+func TestBaseline_PassedScripts(t *testing.T) {
+	b := Baseline{Skipped: []string{scriptName(0)}, Deferred: []string{scriptName(2)}}
+
+	if got := fmt.Sprint(b.PassedScripts([]string{"a", "b", "c"})); got != "[b]" {
+		t.Errorf("got %s", got)
+	}
+}

@@ -178,7 +178,6 @@ func TestClose_keepsOnlyTheLastValueOfASecret(t *testing.T) {
 		return all
 	}
 
-	secret := Document{Name: "a", Sensitive: true}
 	f.add(secret, secret, secret)
 
 	if paths, _ := f.store.SecretPaths(); copies() != "text2" || len(paths) != 1 {

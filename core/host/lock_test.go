@@ -278,3 +278,18 @@ func TestLockDirectory(t *testing.T) {
 		t.Errorf("cancelled: %v", err)
 	}
 }
+
+func TestIsLocked(t *testing.T) {
+	tree, _ := openEmptyTree(t)
+
+	if _, err := tree.Mkdir("/dir", 0o700); err != nil || tree.IsLocked("/dir") {
+		t.Fatalf("it is locked from the start, or: %v", err)
+	}
+
+	unlock, err := tree.LockPath(t.Context(), "/dir")
+	if err != nil || !tree.IsLocked("/dir") {
+		t.Fatalf("it is not locked: %v", err)
+	}
+
+	unlock()
+}

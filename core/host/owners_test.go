@@ -274,3 +274,28 @@ func TestCrossingOwners_entersOnlyWhatCannotHaveBeenMoved(t *testing.T) {
 		}
 	}
 }
+
+func TestWrite_needsANewFileForPrivileges(t *testing.T) {
+	for earlier, want := range map[*FileState]need{
+		{Mode: 0o755}:         nothing,
+		{Mode: fs.ModeSetuid}: newFile,
+		{Mode: fs.ModeSetgid}: newFile,
+		{Xattrs: map[string][]byte{"security.capability": {1}}}: newFile,
+	} {
+		w := write{old: &file{}, attr: Attr{restore: earlier}}
+
+		if got := w.needs(); got != want {
+			t.Errorf("%+v: got %d", earlier, got)
+		}
+	}
+}
+
+func TestResolveAttr_takesASecretAwayFromTheOwner(t *testing.T) {
+	v := &View{uid: 7}
+
+	for private, want := range map[bool]int{false: 1000, true: 7} {
+		if got := v.resolveAttr(Attr{Private: private}, &file{info: Info{UID: 1000}}); got.uid != want {
+			t.Errorf("private: %t; got the owner %d", private, got.uid)
+		}
+	}
+}

@@ -258,3 +258,13 @@ func TestDraft_showsWhatARemovalTakesAlong(t *testing.T) {
 		}
 	}
 }
+
+func TestUndoLog_keepsNoNewTextThatMayBeSecret(t *testing.T) {
+	log := UndoLog{Limits: UndoLimits{Result: 9}}
+
+	for path, want := range map[string]int64{"/etc/a": 9, "/var/lib/keel/a": 0} {
+		if got := log.resultLimit(&UndoRecord{File: &FileState{Path: []byte(path)}}); got != want {
+			t.Errorf("%s: it keeps %d bytes", path, got)
+		}
+	}
+}

@@ -293,3 +293,56 @@ func TestRevert_keepsWhatTheLastAdministratorNowNeeds(t *testing.T) {
 
 	f.expectFile("/etc/sudoers.d/dana", rule)
 }
+
+func TestNoteRunningState_findsTheUnitsThatMustReturn(t *testing.T) {
+	const units = `Id=-.slice
+
+Id=ssh.service ActiveState=active UnitFileState=enabled
+
+Id=stopped.service ActiveState=inactive UnitFileState=enabled
+
+Id=on-demand.service ActiveState=active
+
+Id=transient.service ActiveState=active UnitFileState=enabled Transient=yes
+
+Id=keel-confirm-rollback.service ActiveState=active UnitFileState=enabled`
+
+	f := newFixture(t)
+	f.tx.run = command.RunnerFunc(func(context.Context, command.Cmd) ([]byte, error) {
+		return []byte(strings.ReplaceAll(units, " ", "\n")), nil
+	})
+
+	var u Update
+	must(t, f.tx.noteRunningState(t.Context(), &u))
+
+	if got := strings.Join(u.Active, " "); got != "ssh.service" {
+		t.Errorf("got %s", got)
+	}
+}
+
+func TestRevertAndClose_leavesTheNextUpdateAlone(t *testing.T) {
+	f := newFixture(t)
+	f.begin(Update{})
+
+	_, err := f.tx.RevertAndClose(t.Context())
+	must(t, err)
+	f.expectPhase(Pending)
+}
+
+func TestRevert_thatIsInterruptedIsNotFinished(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+
+	f := newFixture(t)
+	f.onReboot = cancel
+	f.begin(Update{})
+	f.change("/etc/a", "new")
+	f.record(host.UndoRecord{Command: []string{"start", "reboot.target"}})
+	must(t, f.tx.Abort(ctx, "a test"))
+
+	if err := f.tx.Revert(ctx); err == nil {
+		t.Error("no error")
+	}
+
+	f.expectPhase(Aborted)
+}

@@ -1,6 +1,7 @@
 package user
 
 import (
+	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -165,8 +166,7 @@ func TestPreview_announcesTheLossOfKeys(t *testing.T) {
 
 func TestPreview_theKeysOfANewUserWorkWithoutPAM(t *testing.T) {
 	for config, want := range map[string]bool{"UsePAM no": true, "UsePAM yes": false} {
-		root := t.TempDir()
-		prepared("etc/ssh/sshd_config", config)(t, root)
+		root := ownAccount(t, "etc/ssh/sshd_config", config)
 
 		c := contract.Call(t, root, nil, with("eve", "authorizedKeys", hosttest.Key(1)))
 		preview, err := Handler{}.Preview(t.Context(), c.Request)
@@ -174,6 +174,29 @@ func TestPreview_theKeysOfANewUserWorkWithoutPAM(t *testing.T) {
 
 		if got := strings.Join(preview.Commands[0], " "); strings.Contains(got, "-p *") != want {
 			t.Errorf("%s: got %q", config, got)
+		}
+	}
+}
+
+func TestObserve_refusesWhatWouldGrantAccess(t *testing.T) {
+	root := ownAccount(t,
+		"etc/passwd", "root:x:0:0::/root:/bin/sh\nbob:x:1000:1000::/home/bob:/bin/sh\ncut:x:7\n",
+		"etc/group", "sudo:x:27:\nbob:x:1000:\n",
+		"etc/shadow", "bob:!:1::::::\n")
+
+	for name, params := range map[string]map[string]string{
+		"":                       with("eve"),
+		"the UID of another":     with("eve", "uid", "1000"),
+		"another UID":            with("bob", "uid", "1500"),
+		"the name of a group":    with("sudo"),
+		"an empty password":      with("bob", "passwordLocked", "false"),
+		"a line that is cut off": with("cut"),
+	} {
+		declared, observed, err := Handler{}.Observe(t.Context(), contract.Call(t, root, nil, params).Request)
+		err = errors.Join(err, drift.Compare(declared, observed).Refusal())
+
+		if (err == nil) != (name == "") {
+			t.Errorf("%s: got %v", name, err)
 		}
 	}
 }

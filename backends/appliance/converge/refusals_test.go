@@ -3,9 +3,13 @@ package converge
 import (
 	"context"
 	"io/fs"
+	"slices"
+	"strings"
 	"testing"
 
+	apispec "github.com/tlspu/keel/api/appliance"
 	"github.com/tlspu/keel/backends/appliance/firewall"
+	"github.com/tlspu/keel/backends/appliance/notify"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/test/appliancetest"
@@ -155,6 +159,44 @@ func TestDocument_isRedactedAndAllowsALockoutOnlyIfAsked(t *testing.T) {
 
 		if got := (&task{Options: &o}).Document(); !got.Redacted || got.AllowLockout != allowed {
 			t.Errorf("allowed: %t; got %+v", allowed, got)
+		}
+	}
+}
+
+func TestCheckNotInDirectory_shadowsNoAccount(t *testing.T) {
+	at := drift.Path{"users", "eve"}
+	unknown := drift.Compare(drift.State{{Path: at, Value: true}}, drift.State{{Path: at, Value: drift.UnknownFrom(fs.ErrPermission)}})
+
+	for want, run := range map[string]appliancetest.Outputs{"not a local account": {"getent": "eve"}, "exit status 1": {}} {
+		u := userPlan{plan: &plan{host: appliancetest.HostAt(t, t.TempDir(), run), report: unknown}, name: "eve"}
+		expectError(t, "eve", u.checkNotInDirectory(t.Context()), want)
+	}
+}
+
+func TestPlan_writesNoWithheldOption(t *testing.T) {
+	const line = `command="backup swordfish" ` + adminKey
+
+	spec := "security: {allow_lockout: true}\nusers: {ops: {authorized_keys: ['" + apispec.WithholdKey(line) + "']}}"
+	o := options(t, spec, nil, nil)
+
+	expectError(t, "the key", refusal(t, o, "users.ops.authorized_keys", false), "an option is withheld")
+}
+
+func TestPlan_locksOutIfTheSpecMeansIt(t *testing.T) {
+	o := options(t, "security: {allow_lockout: true}\nusers: {ops: {groups: []}}", nil, nil)
+
+	expectError(t, "the groups", refusal(t, o, "users.ops.groups", false), "")
+}
+
+func TestPlanMonitor_removesOnlyItsOwnSettings(t *testing.T) {
+	for content, removed := range map[string]bool{notify.Marker: true, "theirs": false} {
+		o := options(t, "monitor: {enabled: false}", files{notify.SettingsFile: content}, nil)
+
+		p, err := (&task{Options: &o, plan: planMonitor}).newPlan(t.Context(), nil, nil)
+		must(t, err)
+
+		if slices.ContainsFunc(p.changes, func(s drift.Step) bool { return strings.Contains(s.Text, notify.SettingsFile) }) != removed {
+			t.Errorf("%q: want removed to be %t (%v)", content, removed, p.err)
 		}
 	}
 }

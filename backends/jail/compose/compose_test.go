@@ -246,6 +246,10 @@ func TestConvert_passwordsAreOnlyInSecrets(t *testing.T) {
 	tests := []string{
 		`environment: {MYSQL_ROOT_PASSWORD: hunter2}`,
 		`environment: {apiKey: hunter2}`,
+		`environment: {BASIC_AUTH: hunter2}`,
+		`environment: {PASSWORD: pin}`,
+		`environment: {PEM: "-----BEGIN PRIVATE KEY----- a"}`,
+		`entrypoint: [redis-server, --requirepass, hunter2]`,
 		`environment: {DATABASE_URL: "postgres://app:hunter2@db/app"}`,
 		`environment: {DATABASE: "app:hunter2@tcp(db:3306)/app"}`,
 		`healthcheck: {test: [CMD, curl, -H, "Authorization: Bearer hunter2", localhost]}`,

@@ -3,6 +3,7 @@ package compose
 import (
 	"io/fs"
 	"os"
+	"strings"
 	"testing"
 )
 
@@ -37,5 +38,20 @@ func TestConvert_keepsASecretFilePrivate(t *testing.T) {
 		if file := spec.Files[0]; file.Mode != "0400" || file.Owner != "7:0" || file.ValueFrom == nil {
 			t.Errorf("%s: got %+v", source, file)
 		}
+	}
+}
+
+func TestConvert_recognizesAPasswordInOtherValues(t *testing.T) {
+	result, err := convert(t, oneService(`environment: {PASSWORD: swordfish, LOGIN: admin/swordfish}`), false)
+	must(t, err)
+
+	if text, err := Marshal(result.Workloads); err != nil || strings.Contains(string(text), "swordfish") {
+		t.Errorf("got %s, %v", text, err)
+	}
+}
+
+func TestConvert_quotesNoInvalidCommand(t *testing.T) {
+	if _, err := convert(t, oneService(`entrypoint: ["app", "swordfish\0"]`), false); err == nil || strings.Contains(err.Error(), "swordfish") {
+		t.Errorf("got %v", err)
 	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/test/hosttest"
 )
 
 func TestPolicy_checkSandbox(t *testing.T) {
@@ -163,6 +164,25 @@ func TestCheckHostPath_needsAFileOrADirectory(t *testing.T) {
 		err := Policy{HostPaths: []string{"/dev"}}.CheckHostPath(&apijail.Jail{}, apijail.Volume{HostPath: path})
 		if !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("%s: got %v, want %s", path, err, want)
+		}
+	}
+}
+
+func TestHostSource_trustsNoOtherSymlink(t *testing.T) {
+	h := hosttest.New(t)
+	h.Write("/srv/file", "")
+	h.Must(errors.Join(
+		os.Symlink("../srv/file", h.Root+"/etc/allowed"),
+		os.Symlink("../srv/file", h.Root+"/etc/unlisted"),
+		os.Symlink("../srv/dir/shadow", h.Root+"/etc/indirect"),
+		os.Symlink("../etc", h.Root+"/srv/dir"),
+	))
+
+	p := Policy{HostPaths: []string{h.Root + "/etc/allowed", h.Root + "/etc/indirect"}, system: h.Root}
+
+	for path, want := range map[string]string{"/etc/allowed": "/srv/file", "/etc/unlisted": "/etc/unlisted", "/etc/indirect": "/etc/indirect"} {
+		if got := p.HostSource(h.Root + path); got != h.Root+want {
+			t.Errorf("%s: got %s", path, got)
 		}
 	}
 }

@@ -804,3 +804,77 @@ func TestRestore_undoesOnlyAScriptThatHasSucceeded(t *testing.T) {
 		}
 	}
 }
+
+func (f *fixture) putAt(name, content string) {
+	f.ensure(func(tree *host.Tree, _ *Change) error {
+		_, err := tree.Put(f.t.Context(), name, strings.NewReader(content), host.Attr{})
+		return err
+	})
+}
+
+func (f *fixture) chmod(mode fs.FileMode) {
+	f.ensure(func(tree *host.Tree, _ *Change) error {
+		_, err := tree.Chattr(file, host.Attr{Mode: &mode})
+		return err
+	})
+}
+
+func TestRestore_afterSeveralChanges(t *testing.T) {
+	for name, tt := range map[string]struct {
+		history func(*fixture)
+		want    string
+		kept    string
+	}{
+		"one of two files is changed": {func(f *fixture) {
+			f.put("new")
+			f.putAt("/etc/b", "new")
+			f.write("theirs")
+		}, "theirs", changedSince},
+		"the other one is": {func(f *fixture) {
+			f.put("new")
+			f.putAt("/etc/b", "new")
+			contract.Files("/etc/b", "theirs")(f.t, f.root)
+		}, "old\n", changedSince},
+		"a new file denies access": {func(f *fixture) {
+			f.putAt("/etc/sshd_config", "DenyUsers eve\n")
+		}, "old\n", handler.WouldGrant},
+		"the mode, then the content": {func(f *fixture) {
+			f.chmod(0o644 | 0o100)
+			f.putWith("new", host.Attr{Mode: new(fs.FileMode(0o644))})
+		}, "old\n", ""},
+		"the mode, then someone's": {func(f *fixture) {
+			f.chmod(0o664)
+			must(f.t, os.Chmod(f.root+file, 0o775))
+		}, "old\n", changedSince},
+		"a line, twice": {func(f *fixture) {
+			f.edit("first\n")
+			f.edit("second\n")
+		}, "old\n", ""},
+		"an edit whose file is gone": {func(f *fixture) {
+			f.edit("ours\n")
+			must(f.t, os.Remove(f.root+file))
+		}, "", ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t)
+			tt.history(f)
+			f.expectPruned(tt.kept)
+
+			if got := f.read(); got != tt.want {
+				t.Errorf("the file has %q, want %q", got, tt.want)
+			}
+		})
+	}
+}
+
+func TestRestore_undoesNothingThatHasNotRun(t *testing.T) {
+	s := &setting{}
+
+	f := newFixture(t)
+	f.put("new")
+	f.spec.Handler = undoer{s}
+
+	if f.expectPruned(""); s.value != "" {
+		t.Error("its undo has run")
+	}
+}

@@ -44,6 +44,7 @@ func TestCheckDraft(t *testing.T) {
 		"unknown afterwards":     {nil, "/etc/passwd", gone, nil, true},
 		"certain, then doubtful": {map[string]string{config: keysCommand}, hosttest.Keys, gone, nil, true},
 		"doubtful, then not":     {map[string]string{config: keysCommand, hosttest.Keys: ""}, "/etc/sudoers", gone, nil, true},
+		"doubtful, then no sudo": {map[string]string{config: keysCommand, hosttest.Keys: ""}, SudoProgram, gone, nil, true},
 		"doubtful all along":     {map[string]string{config: keysCommand, hosttest.Keys: ""}, "/etc/motd", gone, nil, false},
 		"nobody had sudo":        {map[string]string{"/etc/sudoers": ""}, SSHDProgram, gone, nil, false},
 		"but su worked":          {map[string]string{"/etc/sudoers": "", "/etc/shadow": "root:$y$x:1::::::\n"}, SSHDProgram, gone, nil, true},
@@ -65,5 +66,37 @@ func TestCheckDraft(t *testing.T) {
 		if err := CheckDraft(&h.Tree.View, draft, time.Now()); (err != nil) != tt.refused {
 			t.Errorf("%s: got %v", name, err)
 		}
+	}
+}
+
+func TestAdministrators(t *testing.T) {
+	for name, tt := range map[string]struct {
+		files tree
+		home  metadata
+		want  int
+	}{
+		"root and ops":              {want: 2},
+		"root needs no sudo":        {files: tree{"etc/sudoers": ""}, want: 1},
+		"nor does nologin stop it":  {files: tree{"etc/nologin": ""}, want: 1},
+		"su is only a last resort":  {files: tree{"etc/sudoers": "", "etc/shadow": "root:$y$x:1::::::\n"}, want: 1},
+		"root may have a key":       {files: tree{config: "UsePAM yes\nAuthorizedKeysCommand /keys", rootKeys: ""}, want: 2},
+		"only SFTP":                 {files: tree{config: "UsePAM yes\nForceCommand internal-sftp"}},
+		"an entry is cut off":       {files: tree{"etc/passwd": rootEntry + "ops:x:1000:1000\n"}, want: 1},
+		"only root enters /home":    {home: metadata{0o750, 0, 0}, want: 1},
+		"a group may enter it":      {home: metadata{0o750, 0, 27}, want: 2},
+		"the group cannot enter it": {home: metadata{0o700, 0, 27}, want: 1},
+	} {
+		m := newMachine(tt.files)
+		m.metadata["home"] = tt.home
+
+		if got := m.read(t).Administrators(); len(got) != tt.want {
+			t.Errorf("%s: got %+v", name, got)
+		}
+	}
+}
+
+func TestCheckBecoming_rootIsEnough(t *testing.T) {
+	if err := newMachine().read(t).CheckBecoming(newMachine(tree{opsKeys: ""}).read(t)); err != nil {
+		t.Error(err)
 	}
 }

@@ -56,6 +56,12 @@ func TestReverse(t *testing.T) {
 		{"userdel -- ops", "useradd -u 1000 -g 1000 -s /bin/sh -p $y$new -- ops", "[member sudo password password date] []"},
 		{"userdel -- dana", "useradd -u 1001 -- erin", "its number 1001 belongs to user erin now"},
 		{"userdel -- dana", "groupdel -- dana; groupadd -g 1001 -- web", "the number 1001 of its group belongs to group web now"},
+		{"groupadd -g 7 -- web", "groupdel -- web; groupadd -g 8 -- web", "it is another group now, with the number 8"},
+		{"groupdel -- adm", "groupadd -g 4 -- web", "its number 4 belongs to group web now"},
+		{"groupdel -- sudo", "userdel -- ops; groupadd -g 9 -- ops", "[] [groupadd -g 27 -- sudo]"},
+		{"useradd -u 7 -- erin", "usermod -s /bin/zsh -- erin", "[shell] []"},
+		{"usermod -G adm -- ops", "", "[] [usermod -G sudo -- ops]"},
+		{"userdel -- dana", "useradd -u 1001 -g 1001 -s /bin/false -- dana", "[shell] [chpasswd -e " + ages + "]"},
 		{"groupdel -- sudo", "", "[] [groupadd -g 27 -- sudo gpasswd -M ops -- sudo]"},
 		{"groupadd -g 7 -- web", "", "[] [groupdel -- web]"},
 		{"groupadd -g 7 -- web", "usermod -G web -- dana", "[member dana] []"},
@@ -143,6 +149,45 @@ func TestKeepOwner_unlessItCertainlyOwnsNothing(t *testing.T) {
 
 		if got := fmt.Sprint(r.Commands()); (got == `[usermod -G "" -- ops]`) != (found.out != "" || found.err != nil) {
 			t.Errorf("%v: got %s", found, got)
+		}
+	}
+}
+
+// After a crash, only the prediction is known, which lacks what the tool has chosen.
+func TestReverse_ofAPrediction(t *testing.T) {
+	for since, want := range map[string]string{
+		"-u 7 -s /bin/sh": "[]",
+		"-u 7 -p $y$new":  "[password]",
+		"-u 7 -G adm":     "[member adm]",
+		"-u 7 -c Erin":    "[comment]",
+	} {
+		h := hosttest.New(t)
+		draft := host.NewDraft(&h.Tree.View)
+
+		predicted, err := tools.Predict(draft, strings.Fields("useradd -- erin"))
+		h.Must(err)
+		pretend(h, draft, "useradd "+since+" -- erin")
+
+		if r, err := tools.Reverse(draft, predicted); err != nil || fmt.Sprint(r.Overwrites) != want {
+			t.Errorf("%s: got %q, %v", since, r.Overwrites, err)
+		}
+	}
+}
+
+func TestCombine_startsFromTheFirstValue(t *testing.T) {
+	h := hosttest.New(t)
+	sum := tools.Combine(pretend(h, host.NewDraft(&h.Tree.View), "usermod -s /a -g adm -- ops; usermod -s /b -G adm -- ops"))
+
+	const want = "[gid: 1000 -> 4 membership: +adm membership: -sudo shell: /bin/sh -> /b]"
+	if got := fmt.Sprint(tools.Describe(sum.Before, sum.After)); got != want {
+		t.Errorf("got %s", got)
+	}
+}
+
+func TestIsAccountFile(t *testing.T) {
+	for file, want := range map[string]bool{"/etc/passwd": true, "/etc/shadow": true, "/etc/group": true, "/etc/hosts": false} {
+		if tools.IsAccountFile(file) != want {
+			t.Errorf("%s: got %t", file, !want)
 		}
 	}
 }

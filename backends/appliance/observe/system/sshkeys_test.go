@@ -1,10 +1,12 @@
 package system
 
 import (
+	"os"
 	"strings"
 	"testing"
 
 	"github.com/tlspu/keel/test/appliancetest"
+	"github.com/tlspu/keel/test/hosttest"
 )
 
 func TestReadUsers_accessIsUnknownUnlessTheFilesDecide(t *testing.T) {
@@ -32,6 +34,25 @@ func TestReadUsers_accessIsUnknownUnlessTheFilesDecide(t *testing.T) {
 		got := appliancetest.FormatReadings(root, ReadUsers(t.Context(), appliancetest.HostAt(t, root, nil)))
 		if !strings.Contains(got, tt.want) || strings.Contains(got, "hunter2") {
 			t.Errorf("%s with %q: got\n%s", tt.file, tt.content, got)
+		}
+	}
+}
+
+func TestReadUsers_countsOnlyTheKeysThatSSHDAccepts(t *testing.T) {
+	key := hosttest.Key(1)
+
+	for want, change := range map[string]func(*hosttest.Host){
+		strings.TrimSpace(key):       func(*hosttest.Host) {},
+		"a file that sshd ignores":   func(h *hosttest.Host) { h.Must(os.Chmod(h.Root+hosttest.Keys, 0o666)) },
+		"unrecognized key on line 1": func(h *hosttest.Host) { h.Write(hosttest.Keys, key[:40]) },
+		"unrecognized key on line 2": func(h *hosttest.Host) { h.Write(hosttest.Keys, "\nhunter2 "+key) },
+	} {
+		h := hosttest.New(t)
+		change(h)
+
+		got := appliancetest.FormatReadings(h.Root, ReadUsers(t.Context(), appliancetest.HostAt(t, h.Root, nil)))
+		if !strings.Contains(got, want) {
+			t.Errorf("want %q, got:\n%s", want, got)
 		}
 	}
 }
