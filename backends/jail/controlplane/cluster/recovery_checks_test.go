@@ -164,3 +164,26 @@ func TestLostNode_staysCutOffWhileItHasARouteToAnotherLostOne(t *testing.T) {
 	s.run(4)
 	contains(t, s.state.Nodes[old.name].Lost, "false")
 }
+
+func TestLost_onlyIfALiveNodeSaysSo(t *testing.T) {
+	s := withData()
+	home := s.hostOf("db-0")
+
+	contains(t, s.Volumes().Lost("db-0-data", home.name), "false")
+	contains(t, s.Volumes().Lost("db-0-data", s.otherHosts(home)[0].name), "false")
+
+	s.reinstall(home)
+	contains(t, s.Volumes().Lost("db-0-data", home.name), "true")
+
+	s.lose(home)
+	contains(t, s.Volumes().Lost("db-0-data", home.name), "false")
+}
+
+func TestService_takesOverNoJailWithTheNameOfAReplica(t *testing.T) {
+	s := simulate(1)
+	must(0, s.applyJail("web-x", ""))
+	must(0, s.applyJail("db-0", ""))
+
+	must(0, s.applyService("web", 1, "v1"))
+	contains(t, s.applyService("db", 1, "v1"), "has the name of a replica")
+}

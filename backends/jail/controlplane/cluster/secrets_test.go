@@ -323,3 +323,28 @@ func TestSecrets_Check_needsThemStoredOrPlanned(t *testing.T) {
 	must(0, s.Secrets().Check(&spec, []*apijail.Secret{planned}))
 	contains(t, s.Secrets().Check(&spec, nil), "secret app does not exist")
 }
+
+func TestResolvers_sendNoLoginToANodeThatDoesNotFit(t *testing.T) {
+	s := simulate(2)
+	s.label("node-1", "zone", "private")
+
+	spec := new(apijail.Spec)
+	spec.ImagePullSecrets = []apijail.SecretRef{{Name: "login"}}
+	selecting("zone", "private")(spec)
+
+	contains(t, s.Nodes().Resolvers("app", spec, "node-1"), "[node-1]")
+	contains(t, s.Nodes().Resolvers("app", spec, "node-2"), "[]")
+}
+
+func TestSecret_thatChangesGivesAJailANewGeneration(t *testing.T) {
+	s := simulate(1)
+	s.setPassword("first-password")
+	must(0, s.applyJail("app", "", withPassword))
+
+	before := s.state.Standalone["app"].Generation
+	s.setPassword("second-password")
+
+	if s.state.Standalone["app"].Generation == before {
+		t.Error("it keeps the old password")
+	}
+}
