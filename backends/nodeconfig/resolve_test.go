@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/test/nodetest"
 )
 
@@ -122,8 +123,18 @@ func TestRevision_keepsOnlySecretsInUse(t *testing.T) {
 	if hidden := revision("resources: [" + publicFile + "]").Content.Hidden; hidden != nil {
 		t.Errorf("an unused Secret is stored: %q", hidden)
 	}
+}
 
-	before := revision("resources: [" + secretFile + ", " + publicFile + "]")
+// The Secret may have come without a rollout, so that only the inventory knows of it.
+func TestHost_RemovesSecret(t *testing.T) {
+	w := newRecipeHost(t)
+	h := w.open(t)
+	config := func(spec string) *Config { return w.resolve(nodeConfig("one", withSecret+spec), "hunter2") }
+
+	before := config("resources: [" + secretFile + ", " + publicFile + "]")
+	if res := drift.Ensure(t.Context(), h.Target("one", before), drift.Options{}); res.Err != nil {
+		t.Fatal(res.Err)
+	}
 
 	for next, want := range map[string]bool{
 		"resources: [" + publicFile + "]":                  false,
@@ -131,7 +142,7 @@ func TestRevision_keepsOnlySecretsInUse(t *testing.T) {
 		"prune: true, resources: [" + publicFile + "]":     true,
 		"type: file, params: {path: /key, ensure: absent}": true,
 	} {
-		if got := before.RemovesSecret(revision(next), w.Env.Handlers); got != want {
+		if got := h.RemovesSecret(config(next)); got != want {
 			t.Errorf("%s: removes a secret = %t", next, got)
 		}
 	}

@@ -1,7 +1,6 @@
 package nodeconfig
 
 import (
-	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
@@ -99,45 +98,6 @@ func mentions(spec v1alpha1.NodeConfigSpec, text string) bool {
 
 	return false
 }
-
-// RemovesSecret reports whether updating from r to next removes a file with Secret data. r may be nil.
-func (r *Revision) RemovesSecret(next *Revision, handlers *plugin.Registry[handler.Handler]) bool {
-	if r == nil {
-		return false
-	}
-
-	objectsOf := func(resource v1alpha1.Resource) []handler.Object {
-		h, _ := handlers.Lookup(resource.Type) // an unknown type manages nothing
-		return handler.Describe(h, resource.Params).Objects
-	}
-
-	nextSpec := next.Content.spec()
-	remaining := map[string]bool{} // by place: whether it still exists
-
-	for _, resource := range nextSpec.AllResources() {
-		for _, o := range objectsOf(resource) {
-			remaining[placeOf(o)] = remaining[placeOf(o)] || !o.Absent
-		}
-	}
-
-	spec := r.Content.spec()
-
-	for _, resource := range spec.AllResources() {
-		for _, o := range objectsOf(resource) {
-			exists, declared := remaining[placeOf(o)]
-			removed := !exists && (declared || nextSpec.Prune)
-
-			if removed && r.Content.SecretResources[resource.Name] {
-				return true
-			}
-		}
-	}
-
-	return false
-}
-
-// placeOf returns the file of an object, or else its name.
-func placeOf(o handler.Object) string { return cmp.Or(o.ID.Location(), o.ID.Short()) }
 
 func (c revisionContent) spec() v1alpha1.NodeConfigSpec {
 	spec := v1alpha1.NodeConfigSpec{

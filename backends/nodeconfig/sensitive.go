@@ -1,13 +1,16 @@
 package nodeconfig
 
 import (
+	"cmp"
 	"context"
 	"encoding/base64"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
+	"github.com/tlspu/keel/backends/nodeconfig/inventory"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 )
@@ -182,3 +185,26 @@ func (r redactor) err(err error) error {
 
 	return errors.New(redactedText)
 }
+
+// RemovesSecret reports whether a run of a rendered NodeConfig would remove a file that holds Secret data.
+func (h *Host) RemovesSecret(c *Config) bool {
+	spec, _ := c.Unpack() // a run reports the error
+
+	l := h.ledger(c.Name, c, spec)
+	if l == nil {
+		return false
+	}
+
+	remaining := map[string]bool{} // by place: whether it still exists
+	for _, o := range l.declared {
+		remaining[placeOf(o.Entry)] = remaining[placeOf(o.Entry)] || !o.Absent
+	}
+
+	return slices.ContainsFunc(l.list.Entries, func(e inventory.Entry) bool {
+		exists, isDeclared := remaining[placeOf(e)]
+		return e.Secret && !exists && (isDeclared || l.prunes(e))
+	})
+}
+
+// placeOf returns the file of an object, or else its name.
+func placeOf(e inventory.Entry) string { return cmp.Or(e.Claim.Location(), e.Claim.Short()) }

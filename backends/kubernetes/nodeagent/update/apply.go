@@ -37,6 +37,7 @@ func (m *Manager) begin(ctx context.Context, s *state, c *nodeconfig.Config) (er
 	s.Probation = nil
 
 	allUnits := units.All()
+	a.RemovesSecret = m.host.RemovesSecret(c)
 	a.Sensitive = c.Sensitive() || slices.ContainsFunc(allUnits, m.host.Claims.SensitiveUnit)
 
 	for _, r := range []*nodeconfig.Revision{s.Current, s.Previous} { // a rollback brings their secrets back
@@ -146,7 +147,7 @@ func (m *Manager) record(ctx context.Context, s *state, watchdog *rollback.Watch
 		return
 	}
 
-	removesSecret := s.Current.RemovesSecret(s.Attempt.Revision, m.Env.Handlers)
+	removesSecret := s.Attempt.RemovesSecret
 	if removesSecret {
 		m.discardUndoLog(ctx, watchdog)
 	}

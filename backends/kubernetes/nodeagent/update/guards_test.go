@@ -11,6 +11,7 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/nodeconfig/claims"
 	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/health"
 	"github.com/tlspu/keel/core/host"
@@ -127,11 +128,11 @@ func TestTakeBaseline_excusesNeitherTyposNorEarlierDamage(t *testing.T) {
 func TestRecord_keepsNoCopyOfARemovedSecret(t *testing.T) {
 	n := newNode(t, "rollout: {}")
 	n.declare("{{ .Secrets.s.key }}", withSecret)
-	secret := n.attemptAtDesired().Attempt.Revision
+	must(t, drift.Ensure(t.Context(), n.manager.host.Target("one", n.Desired("one")), drift.Options{}).Err)
 
 	n.spec = "type: setting, params: {path: /etc/two, value: new}, prune: true, rollout: {}"
 	s := n.attemptAtDesired()
-	s.Current = secret
+	_ = n.manager.begin(t.Context(), s, n.Desired("one")) // there is no systemd
 
 	watchdog := n.manager.store.watchdog("one")
 	must(t, n.manager.host.Tree.Preserve(t.Context(), watchdog.Log(), host.Follow, "/etc/one"))

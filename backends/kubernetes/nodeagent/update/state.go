@@ -95,6 +95,8 @@ type attempt struct {
 	Grant      v1alpha1.Grant       `json:"grant"`
 	Rollout    v1alpha1.Rollout     `json:"rollout"`
 	Sensitive  bool                 `json:"sensitive,omitempty"`
+	// RemovesSecret is set if the undo log must not outlast the commit.
+	RemovesSecret bool `json:"removesSecret,omitempty"`
 	baseline
 	// Sentinel is the modification time of rebootSentinel before the update.
 	Sentinel       time.Time `json:"sentinel,omitzero"`

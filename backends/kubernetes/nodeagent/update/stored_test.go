@@ -77,6 +77,7 @@ func TestState_storedFormat(t *testing.T) {
 			baseline:       health,
 			Sentinel:       time.Date(2026, 10, 15, 12, 0, 0, 0, time.UTC),
 			AwaitingReboot: true,
+			RemovesSecret:  true,
 			Unproven:       true,
 			RebootFields:   []string{"kmod.loaded"},
 		},
