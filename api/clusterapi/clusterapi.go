@@ -255,6 +255,13 @@ type Image struct {
 	Local    string `json:"local,omitempty"`    // if set, nodes cannot pull it and must list this
 }
 
+// A Preparation is what a node learns of a jail that it may be about to get.
+type Preparation struct {
+	// Spec has only the pinned image, and what the jail needs of its host.
+	Spec   jail.Spec   `json:"spec"`
+	Logins jail.Logins `json:"logins,omitempty"`
+}
+
 // A ResolvedImage is a node's answer to jailapi.ResolveImage.
 type ResolvedImage struct {
 	Image

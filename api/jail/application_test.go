@@ -22,3 +22,13 @@ func TestNeedsNewRoot(t *testing.T) {
 		}
 	}
 }
+
+func TestImageVolumeName_keepsAReplicaApartFromAServiceWithItsName(t *testing.T) {
+	of := func(service string) string {
+		return Metadata{Name: "shop-db-2", Labels: map[string]string{ComponentLabel: service}}.ImageVolumeName("/data")
+	}
+
+	if of("db") == of("db-2") || !IsImageVolume("shop-db-2", of("db")) {
+		t.Errorf("got %s and %s", of("db"), of("db-2"))
+	}
+}

@@ -109,6 +109,16 @@ func ImageVolumeName(jail, mountPath string) string {
 	return fmt.Sprintf("%s%.4x", imageVolumePrefix(jail), sha256.Sum256([]byte(mountPath)))
 }
 
+// ImageVolumeName is [ImageVolumeName] for a jail that may belong to an application. There, the second replica of db
+// has the name of a service db-2, and must not get its data.
+func (m Metadata) ImageVolumeName(mountPath string) string {
+	if _, _, isNumbered := SplitReplicaName(m.Name); isNumbered {
+		return ImageVolumeName(m.Name, m.Labels[ComponentLabel]+mountPath)
+	}
+
+	return ImageVolumeName(m.Name, mountPath)
+}
+
 // IsImageVolume reports whether the name of a volume is an ImageVolumeName of a jail.
 func IsImageVolume(jail, volume string) bool {
 	return strings.HasPrefix(volume, imageVolumePrefix(jail))

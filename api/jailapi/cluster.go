@@ -30,6 +30,8 @@ const (
 	// ResolveImage is served by nodes, which have the registry credentials. The body is empty, or
 	// the jail.Logins of a spec.
 	ResolveImage = "POST /images/{name}/resolve"
+	// PrepareJail has a node check a clusterapi.Preparation, and pull its image. The response is as for PullSet.
+	PrepareJail = "POST /jails/{name}/prepare"
 )
 
 // The endpoints for the updates of services, and for events.

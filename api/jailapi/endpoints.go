@@ -27,7 +27,7 @@ func Endpoints() []Endpoint {
 		{Pattern: GetLogs, Callers: Local | Operator, Route: ToJail, Response: Streamed},
 		{Pattern: DiffJail, Callers: Local | Operator, Route: NodeScoped},
 
-		{Pattern: PullSet, Callers: Local, Response: Streamed},
+		{Pattern: PullSet, Callers: Local | Operator, Route: NodeScoped, Response: Streamed},
 		{Pattern: CheckSet, Callers: Local | Operator, Route: NodeScoped},
 		{Pattern: LockApplication, Callers: Local | Operator, Response: Streamed},
 
@@ -37,6 +37,7 @@ func Endpoints() []Endpoint {
 		{Pattern: DeleteImage, Callers: Local},
 		{Pattern: PruneImages, Callers: Local},
 		{Pattern: ResolveImage, Callers: ControlPlane},
+		{Pattern: PrepareJail, Callers: ControlPlane, Response: Streamed},
 
 		{Pattern: GetSecrets, Callers: Local | readers},
 		{Pattern: GetSecret, Callers: Local | readers},

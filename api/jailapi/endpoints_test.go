@@ -12,7 +12,7 @@ func TestEndpoints_allowEachRoleOnlyItsOwn(t *testing.T) {
 	const (
 		volumeData = `\w+ /volumes(/{name}(/(snapshots|restore|archive|backups.*))?)?`
 		onNodes    = volumeData + `|GET /(jails.*|images|usage)|POST /jails/{name}/(exec|stop|start|restart)`
-		documents  = `\w+ /(jails|secrets|ingresses)(/{name}(/diff)?)?|POST /sets/check|POST /applications/{name}/lock`
+		documents  = `\w+ /(jails|secrets|ingresses)(/{name}(/diff)?)?|POST /sets/(check|pull)|POST /applications/{name}/lock`
 	)
 
 	policy := map[Callers]string{
@@ -21,7 +21,7 @@ func TestEndpoints_allowEachRoleOnlyItsOwn(t *testing.T) {
 		AnyNode:      `POST /renew`,
 		NamedNode:    `\w+ /nodes/{name}/(heartbeat|lease)`,
 		MoveTarget:   `GET /volumes/{name}/transfer`,
-		ControlPlane: onNodes + `|POST /images/{name}/resolve`,
+		ControlPlane: onNodes + `|POST /images/{name}/resolve|POST /jails/{name}/prepare`,
 		Local:        onNodes + `|` + documents + `|POST .*/(shutdown|pull|prune)|\w+ /images/{name}`,
 		Viewer: `POST /renew|GET .*/(revisions|snapshots|moves?|events|usage)` +
 			`|GET /(nodes|services|ingresses|jails|secrets|volumes|images)(/{name})?`,

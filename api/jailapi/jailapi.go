@@ -71,8 +71,8 @@ const (
 	DeleteVolume = "DELETE /volumes/{name}"
 )
 
-// Grace is a query parameter of StopJail, RestartJail and DeleteJail on a host: a duration that replaces the jail's
-// stopGracePeriod this once.
+// Grace is a query parameter of PutJail, StopJail, RestartJail and DeleteJail on a host: a duration that replaces the
+// jail's stopGracePeriod this once.
 const Grace = "grace"
 
 // Expand returns the method and the path of an endpoint. name is ignored if the endpoint

@@ -8,7 +8,8 @@ import (
 // The endpoints with which a client applies several documents as one change.
 const (
 	// PullSet pulls the images of a Set that the host lacks. The response is a stream of Progress, one JSON
-	// value per line, whose last has Done or Error set.
+	// value per line, whose last has Done or Error set. In a cluster, the nodes that would run a changed workload pull
+	// its image, and check its ports and permissions.
 	PullSet = "POST /sets/pull"
 	// CheckSet says whether the Jails and Services of a Set would be accepted in their order, once its Secrets
 	// are stored and what is leaving is gone. It changes nothing. The response is a []Verdict.
@@ -21,6 +22,9 @@ const (
 // Start is a query parameter of PutJail. If it is true, a jail that is stopped or has exited runs again, after
 // its dependencies.
 const Start = "start"
+
+// NoStart is a query parameter of PutJail on a host. If it is true, a new or replaced jail is left stopped.
+const NoStart = "noStart"
 
 // NewRoot is a query parameter of PutJail on a host, and of PutService. If it is true, a spec with
 // recreateOnChange gets a new root even if it is unchanged.
@@ -43,6 +47,8 @@ type Set struct {
 	Recreate []string `json:"recreate,omitempty" yaml:"recreate,omitempty"`
 	// Start is set if the Jails will be sent with ?start=true.
 	Start bool `json:"start,omitempty" yaml:"start,omitempty"`
+	// OnlyImages is set for a PullSet whose documents will not be applied.
+	OnlyImages bool `json:"onlyImages,omitempty" yaml:"onlyImages,omitempty"`
 	// Compare asks for the Comparison of each Verdict.
 	Compare bool `json:"compare,omitempty" yaml:"compare,omitempty"`
 }
@@ -96,6 +102,8 @@ func (s *Set) read(key string, value *document.Value) (err error) {
 		s.Recreate, err = readEach(value, text)
 	case "start":
 		s.Start = value.Text == "true"
+	case "onlyImages":
+		s.OnlyImages = value.Text == "true"
 	case "compare":
 		s.Compare = value.Text == "true"
 	default:

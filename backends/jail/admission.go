@@ -45,6 +45,7 @@ type request struct {
 	image    *image.Image // nil for a base image
 	recreate bool
 	start    bool // see jailapi.Start
+	noStart  bool // see jailapi.NoStart
 	newRoot  bool // see jailapi.NewRoot
 
 	// onlySecrets is set if the spec has been admitted before, with other values.
@@ -130,7 +131,9 @@ func (a *admission) admit(ctx context.Context, host *hostCache, req request, acc
 	}
 
 	if old.Next == nil && unchanged && !req.newRoot {
-		return accept(old.resumedIf(req.start))
+		retriesFirstTrial := old.Phase == Failed && old.Trial.isFirst() && !req.noStart
+
+		return accept(old.resumedIf(req.start || retriesFirstTrial))
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
@@ -169,13 +172,17 @@ func (a *admission) admit(ctx context.Context, host *hostCache, req request, acc
 		return spaceErr
 	}
 
-	record, err := a.merge(old, wanted, inPlace)
+	record, err := a.merge(listed, old, wanted, inPlace)
 	if err != nil {
 		return err
 	}
 
 	if req.successor != nil {
 		record.Next = req.successor
+	}
+
+	if req.noStart {
+		return accept(record.unstarted())
 	}
 
 	return accept(record.resumedIf(req.start || req.reassigns(old)))
@@ -275,10 +282,14 @@ func (a *admission) checkUpdate(
 
 // merge returns what to store: wanted itself for a new jail, and otherwise the old record with
 // the new spec, or with wanted as its successor.
-func (a *admission) merge(old, wanted Record, inPlace bool) (record Record, err error) {
+func (a *admission) merge(l *listing, old, wanted Record, inPlace bool) (record Record, err error) {
 	if old.Spec == nil {
 		wanted.Instance, err = a.options.Store.freeInstance(wanted.name())
-		return wanted, err
+		if err != nil {
+			return wanted, err
+		}
+
+		return a.planFirstTrial(l, wanted)
 	}
 
 	losesSecrets := old.Spec.Spec.Sensitive() && !wanted.Spec.Spec.Sensitive()

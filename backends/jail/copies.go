@@ -13,6 +13,7 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/mounting"
 	"github.com/tlspu/keel/backends/jail/volume"
 	"github.com/tlspu/keel/core/wait"
 )
@@ -143,7 +144,7 @@ func (c jailCopy) startAlone(ctx context.Context) error {
 	}
 
 	for _, v := range spec.Volumes {
-		if err := t.mounts().mount(ctx, v); err != nil {
+		if err := t.mounts().Mount(ctx, v); err != nil {
 			return err
 		}
 	}
@@ -232,7 +233,7 @@ func (c jailCopies) removeJail(ctx context.Context, name, root string) error {
 	}
 
 	return errors.Join(
-		unmountBelow(ctx, drv.Mounts, root),
+		mounting.UnmountBelow(ctx, drv.Mounts, root),
 		drv.Jails.RemoveLimits(ctx, name),
 		drv.Jails.Forget(ctx, name),
 	)

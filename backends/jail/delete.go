@@ -46,13 +46,13 @@ func (p teardownPlan) delete() {
 		p.try(field, "destroy jail "+p.host, writes(fieldRoot), p.destroy, nil)
 	}
 	if p.seen.otherMounts {
-		p.try(field, "unmount other file systems below "+t.rootPath(), nil, p.t.mounts().unmountAll, nil)
+		p.try(field, "unmount other file systems below "+t.rootPath(), nil, p.t.mounts().UnmountAll, nil)
 	}
 
 	for _, v := range slices.Backward(p.seen.volumes) {
 		if v.mounted.drifts() {
 			p.try(field, fmt.Sprintf("unmount %s from %s", v.MountPath, p.host), writes(fieldVolumes, v.Name),
-				func(ctx context.Context) error { return t.mounts().unmount(ctx, v.Volume) }, nil)
+				func(ctx context.Context) error { return t.mounts().Unmount(ctx, v.Volume) }, nil)
 		}
 	}
 

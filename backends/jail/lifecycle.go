@@ -77,7 +77,7 @@ func (m *Manager) control(ctx context.Context, name string, next func(Record) Re
 }
 
 // Delete records that a jail must be deleted and deletes it at once, without its
-// volumes. The error of the Result is a drift.Wait while the command is still ending.
+// volumes. An update on trial is taken back first. The error of the Result is a drift.Wait meanwhile.
 // After that, a failure or an interruption the Manager continues by itself. ErrNotFound:
 // there is no record with that name. It treats the end of ctx like Apply.
 func (m *Manager) Delete(ctx context.Context, name string) (drift.Result, error) {
@@ -120,9 +120,13 @@ func (m *Manager) recordDeletion(ctx context.Context, w *worker) error {
 	// Asking again also skips the backoff, although the record stays the same.
 	w.target.skipBackoff()
 
-	record.Next = nil
-	record.Trial = nil
-	_, err = w.update(ctx, record.in(Deleting))
+	if proven := record.lastProven(); proven != nil && record.Phase != Deleting {
+		if err := m.Volumes.Trials.Remember(ctx, record.UsedVolumes, proven.workload().Version()); err != nil {
+			return fmt.Errorf("delete jail %s: %w", w.name, err)
+		}
+	}
+
+	_, err = w.update(ctx, record.deleting())
 
 	return err
 }

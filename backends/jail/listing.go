@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/mounting"
 )
 
 // A listing is the state of a host at one moment. Each part is complete or an error.
@@ -85,9 +86,13 @@ func (c *hostCache) listFor(ctx context.Context, withMounts bool, records ...Rec
 	}
 
 	name := records[0].name()
-	scope := driver.Scope{Jail: HostName(name), Link: linkName(name), Mounts: withMounts}
+	scope := driver.Scope{Jail: HostName(name), Link: linkName(name)}
 
 	pool := c.options.Pool
+	if withMounts {
+		scope.Root = c.options.Driver.Datasets.Path(rootDataset(pool, records[0].rootName()))
+	}
+
 	for _, record := range records {
 		scope.Datasets = append(
 			scope.Datasets,
@@ -180,7 +185,7 @@ func (c *hostCache) query(ctx context.Context, list driver.Listings) (*listing, 
 	l.network = query(ctx, list.Network)
 
 	l.mounts = query(ctx, func(ctx context.Context) (map[string]string, error) {
-		return listMounts(ctx, list.Mounts)
+		return mounting.Table(ctx, list.Mounts)
 	})
 
 	if err := ctx.Err(); err != nil {
@@ -212,15 +217,4 @@ func listTimeout(err error, requested ...error) error {
 func query[T any](ctx context.Context, list func(context.Context) (T, error)) result[T] {
 	value, err := list(ctx)
 	return result[T]{value, err}
-}
-
-// listMounts returns the source of the topmost mount at each target.
-func listMounts(ctx context.Context, mounts func(context.Context) ([]driver.Mounted, error)) (map[string]string, error) {
-	list, err := mounts(ctx)
-	sources := make(map[string]string, len(list))
-	for _, m := range list {
-		sources[m.Target] = m.Source
-	}
-
-	return sources, err
 }

@@ -196,7 +196,9 @@ func (m *Manager) Apply(ctx context.Context, j *apijail.Jail, recreate bool) (dr
 type ApplyOptions struct {
 	Recreate  bool
 	Start     bool
+	NoStart   bool
 	NewRoot   bool
+	Grace     apijail.Period
 	Replacing []string
 }
 
@@ -248,12 +250,17 @@ func (m *Manager) submit(
 	}
 
 	req.start = o.Start
+	req.noStart = o.NoStart
 	req.newRoot = o.NewRoot
 
 	m.Volumes.Moves.DropStaleFences(ctx, req.volumes())
 
 	run, err = m.workers.submit(ctx, j.Metadata.Name, func(ctx context.Context, w *worker) (err error) {
 		recorded, err = w.admit(ctx, req)
+		if err == nil && o.Grace != "" && w.target.rec.isOutdated() {
+			w.target.stopping.grace = o.Grace
+		}
+
 		return err
 	})
 

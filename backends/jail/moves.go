@@ -51,6 +51,27 @@ func (m *Manager) CheckArrival(j *apijail.Jail) error {
 	return nil
 }
 
+// CheckPreparation returns why this node could not run a spec of its cluster. The ports that jails have are for the
+// control plane to judge.
+func (m *Manager) CheckPreparation(name string, spec apijail.Spec) error {
+	j := &apijail.Jail{Metadata: apijail.Metadata{Name: name}, Spec: spec}
+	j.Spec.ProjectDir = ""
+
+	for _, v := range spec.Volumes {
+		if err := m.options.Allowed.CheckHostPath(j, v); err != nil {
+			return err
+		}
+	}
+
+	for _, other := range m.registry.records() {
+		j.Spec.Ports = slices.DeleteFunc(j.Spec.Ports, func(port apijail.Port) bool {
+			return slices.ContainsFunc(other.Spec.Spec.Ports, port.Conflicts)
+		})
+	}
+
+	return m.CheckArrival(j)
+}
+
 // checkRootHasNoData refuses a jail that has written to a VOLUME of its image which is not in a volume.
 func (o *Options) checkRootHasNoData(ctx context.Context, record Record) error {
 	for _, dir := range imageVolumes(record) {

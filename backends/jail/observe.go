@@ -121,7 +121,7 @@ func (o observer) resources() observation {
 	}
 
 	if t.tearsDown() {
-		seen.otherMounts = t.mounts().hasOthers(o.host.mounts.value)
+		seen.otherMounts = t.mounts().HasOthers(o.host.mounts.value)
 		return seen
 	}
 
@@ -195,20 +195,20 @@ func (o observer) volume(v apijail.Volume) volumeObservation {
 	table := o.host.mounts.value
 
 	if t.tearsDown() {
-		anywhere := len(t.mounts().places(table, v)) > 0
+		anywhere := len(t.mounts().Places(table, v)) > 0
 		mounted := &property[bool]{want: new(false), have: &anywhere, err: o.host.mounts.err}
 
 		return volumeObservation{Volume: v, mounted: mounted}
 	}
 
-	isMounted, err := t.mounts().isMounted(table, v)
+	isMounted, err := t.mounts().IsMounted(table, v)
 	if o.host.mounts.err != nil {
 		err = o.host.mounts.err
 	}
 
 	seen := volumeObservation{Volume: v}
 	seen.mounted = &property[bool]{want: new(true), have: &isMounted, err: err}
-	seen.outdated = seen.mounted.drifts() && t.mounts().isOutdated(table, v)
+	seen.outdated = seen.mounted.drifts() && t.mounts().IsOutdated(table, v)
 
 	if v.IsManaged() {
 		dataset := volume.Dataset(t.Pool, v.Name)

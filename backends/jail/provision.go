@@ -31,7 +31,7 @@ func (p *plan) provisioning() *provisionPlan { return &provisionPlan{plan: p} }
 func (p *provisionPlan) create() {
 	// The mount of a directory that was replaced, as by a restore, would be in the way of the new one.
 	if slices.ContainsFunc(p.seen.volumes, func(v volumeObservation) bool { return v.outdated }) {
-		p.advance(up, "unmount everything below "+p.t.rootPath(), p.t.mounts().unmountAll)
+		p.advance(up, "unmount everything below "+p.t.rootPath(), p.t.mounts().UnmountAll)
 		return // the next round provisions it
 	}
 
@@ -56,7 +56,7 @@ func (p *provisionPlan) cloneRoot() {
 
 	clone := func(ctx context.Context) error {
 		// Only now: a directory that is missing after a reboot may be on a disk that was not mounted.
-		if err := p.t.mounts().createHostPaths(); err != nil {
+		if err := p.t.mounts().CreateHostPaths(); err != nil {
 			return err
 		}
 
@@ -165,6 +165,13 @@ func (p *provisionPlan) start(isRestart bool) {
 
 		t.stopping = stopProgress{}
 
+		// After a power cut, a one-off command must rather not run at all than twice.
+		if isOneOff(t.rec.Spec) {
+			if err := t.save(ctx, t.rec.started()); err != nil {
+				return err
+			}
+		}
+
 		if err := t.Driver.Jails.Start(ctx, p.host, cmd); err != nil {
 			return err
 		}
@@ -217,7 +224,7 @@ func (p *provisionPlan) volumes() {
 				return nil // its command may be running, and needs the volume
 			}
 
-			return p.t.mounts().unmount(ctx, v.Volume)
+			return p.t.mounts().Unmount(ctx, v.Volume)
 		}
 
 		source := cmp.Or(v.HostPath, volume.Dataset(p.t.Pool, v.Name))
@@ -236,11 +243,11 @@ func (p *provisionPlan) mount(ctx context.Context, v apijail.Volume) error {
 		}
 	}
 
-	if err := t.mounts().unmount(ctx, v); err != nil {
+	if err := t.mounts().Unmount(ctx, v); err != nil {
 		return err
 	}
 
-	return t.mounts().mount(ctx, v)
+	return t.mounts().Mount(ctx, v)
 }
 
 // volumeSize creates a volume, or sets the quota of an existing one. Neither is ever

@@ -124,6 +124,21 @@ func (r Record) stopped() Record {
 	return r.in(Stopped)
 }
 
+// unstarted keeps a new version of a jail from starting, and stops the one that it replaces.
+func (r Record) unstarted() Record {
+	switch {
+	case r.Phase == Replacing:
+		r.Next = new(r.Next.in(Stopped))
+	case r.Phase == Creating, r.isOutdated():
+		r = r.stopped()
+	}
+
+	return r.released()
+}
+
+// isOutdated reports whether the command has to make way for another.
+func (r Record) isOutdated() bool { return r.Next != nil || r.Phase == Restarting }
+
 // resumedIf makes the latest version of a jail run after its dependencies, even if it was stopped or has exited.
 // An outdated version stays down.
 func (r Record) resumedIf(requested bool) Record {

@@ -1,6 +1,7 @@
 package jail_test
 
 import (
+	"context"
 	"errors"
 	"os"
 	"strings"
@@ -233,4 +234,47 @@ func TestOneOff_doesNotRunAgainAfterAReboot(t *testing.T) {
 	b.do(b.manager.RecordPhase(b.Context(), "job", jail.Restarting))
 	b.settle()
 	b.running("job", true)
+}
+
+// lostStarts counts the commands, and fails as if the power had been cut.
+type lostStarts struct {
+	driver.Jails
+
+	count *int
+}
+
+func (j lostStarts) Start(context.Context, string, driver.Command) error {
+	*j.count++
+
+	return errors.New("the power is off")
+}
+
+func TestOneOff_isRecordedBeforeItStarts(t *testing.T) {
+	job := publishing("job")
+	job.Metadata.Labels = map[string]string{apijail.OneOffLabel: "true"}
+	job.Spec.RestartPolicy = apijail.Never
+
+	runTrial(t, func(h *trialHost) {
+		starts := 0
+
+		h.stop()
+		h.wrap = func(d *driver.Driver) { d.Jails = lostStarts{d.Jails, &starts} }
+		h.startAgent()
+
+		h.do(h.update(job))
+		h.elapse(time.Minute)
+		h.stop()
+		h.equal("starts", starts, 1)
+	})
+}
+
+func TestCheckPreparation_needsThePermissionsOfTheNode(t *testing.T) {
+	b := newFixture(t)
+
+	for _, spec := range []apijail.Spec{
+		{ProjectDir: "/usr", Volumes: []apijail.Volume{{HostPath: "/usr"}}},
+		{Devices: []apijail.Device{{HostPath: "/dev/mem"}}},
+	} {
+		b.says(b.manager.CheckPreparation("web", spec), "not allowed")
+	}
 }

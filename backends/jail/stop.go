@@ -63,7 +63,7 @@ func (p *plan) halt() error {
 			return err
 		}
 
-		t.mounts().unmountVolumes(ctx) // the operator may now replace one, which FreeBSD would not notice
+		t.mounts().UnmountVolumes(ctx) // the operator may now replace one, which FreeBSD would not notice
 
 		return t.Driver.Network.Prune(ctx)
 	}, nil)

@@ -10,6 +10,7 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/mounting"
 	"github.com/tlspu/keel/core/drift"
 )
 
@@ -111,6 +112,10 @@ func (t *target) rootDataset() string { return rootDataset(t.Pool, t.rec.rootNam
 
 func (t *target) rootPath() string {
 	return t.Driver.Datasets.Path(t.rootDataset())
+}
+
+func (t *target) mounts() mounting.Root {
+	return mounting.Root{Driver: &t.Driver, Pool: t.Pool, Allowed: t.Allowed, Jail: t.rec.Spec, Path: t.rootPath()}
 }
 
 // lastLines returns the end of the output, unless the command may have printed a secret.

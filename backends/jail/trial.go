@@ -1,6 +1,7 @@
 package jail
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -10,13 +11,15 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/volume"
 )
 
 // A Trial is an update that can still be taken back with its data. See apijail.UpdateTrial.
 type Trial struct {
 	Stage TrialStage `json:"stage"`
 
-	// Previous is the version to return to. It keeps its image and its address reserved.
+	// Previous is the version to return to. It keeps its image and its address reserved. Its phase is Failed
+	// if there is none: see isFirst.
 	Previous *Record `json:"previous"`
 
 	// NewRoot is set if the update has replaced the root file system.
@@ -55,6 +58,10 @@ func (t *Trial) is(stage TrialStage) bool { return t != nil && t.Stage == stage 
 
 // isUnderWay reports whether a trial, which may be nil, has to end before the jail can be changed again.
 func (t *Trial) isUnderWay() bool { return t != nil && t.Stage != Preparing }
+
+// isFirst reports whether a trial, which may be nil, is that of a new jail on the data of a deleted one. A failure
+// restores the data, and leaves the jail down.
+func (t *Trial) isFirst() bool { return t != nil && t.Previous.Phase == Failed }
 
 func (t *Trial) validate(name string) error {
 	switch {
@@ -116,6 +123,82 @@ func (r Record) trialAfter(old Record, newRoot bool) *Trial {
 	}
 
 	return &Trial{Stage: Preparing, Previous: &previous, NewRoot: newRoot}
+}
+
+// withFirstTrial returns the record of a jail whose next start is tried on its UsedVolumes.
+func (r Record) withFirstTrial() Record {
+	none := r.in(Failed)
+	none.Trial = nil
+	none.Next = nil
+
+	r.Trial = &Trial{Stage: Preparing, Previous: &none}
+
+	return r
+}
+
+// triedVolumes returns those in the snapshot of the trial.
+func (r Record) triedVolumes() []string {
+	if r.Trial.isFirst() {
+		return r.Trial.Previous.UsedVolumes
+	}
+
+	return r.managedVolumes()
+}
+
+// lastProven returns the version that has last served on the volumes of a jail with trials, or nil.
+func (r Record) lastProven() *Record {
+	switch {
+	case r.Spec.Spec.UpdateTrial == nil:
+		return nil
+	case r.Trial == nil, r.Trial.is(Admitting):
+		return &r
+	case r.Trial.isFirst():
+		return nil
+	default:
+		return r.Trial.Previous
+	}
+}
+
+// deleting returns the record of a jail that is being deleted. It keeps a trial whose data is not restored yet.
+func (r Record) deleting() Record {
+	r.Next = nil
+
+	isUnproven := r.Trial.is(Probing) || r.Trial.is(Reverting)
+	if !isUnproven || r.Phase == Replacing {
+		r.Trial = nil
+
+		return r.in(Deleting)
+	}
+
+	return r.in(Deleting).withTrial(func(trial *Trial) {
+		trial.Stage = Reverting
+		trial.Failure = cmp.Or(trial.Failure, "the jail was deleted during the trial")
+	})
+}
+
+// revertsForDeletion reports whether data has to be restored before the jail is deleted.
+func (r Record) revertsForDeletion() bool { return r.Phase == Deleting && r.Trial != nil }
+
+// afterRestore returns the record once the data of a failed trial is back.
+func (r Record) afterRestore(message string) Record {
+	if r.Phase == Deleting {
+		r.Trial = nil
+
+		return r
+	}
+
+	if !r.Trial.isFirst() {
+		return r.reverted(message)
+	}
+
+	if r.Phase.wantsRunning() {
+		r = r.in(Failed)
+		r.Reason = "there is no earlier version to return to: apply one that works"
+	}
+
+	r.FailedUpdate = message
+
+	return r.withFirstTrial()
 }
 
 // reverted returns the record that leads back to the previous version, once its data is restored.
@@ -184,6 +267,32 @@ func (a *admission) checkTrial(old, wanted Record) error {
 	}
 
 	return nil
+}
+
+// planFirstTrial gives a new jail the trial that it asks for, if it finds the data of another version. In a cluster,
+// data of an unknown version has moved here with the jail.
+func (a *admission) planFirstTrial(l *listing, wanted Record) (Record, error) {
+	if wanted.Spec.Spec.UpdateTrial == nil {
+		return wanted, nil
+	}
+
+	existing := a.options.existingVolumes(wanted, l.datasets.value)
+
+	for _, name := range existing {
+		version, err := volume.LastVersion(a.options.Store.files, name)
+		if err != nil {
+			return wanted, err
+		}
+
+		hasMoved := version == "" && !wanted.isStandalone()
+		if version != wanted.workload().Version() && !hasMoved {
+			wanted.UsedVolumes = existing
+
+			return wanted.withFirstTrial(), nil
+		}
+	}
+
+	return wanted, l.datasets.err
 }
 
 // checkVolumesUnshared rejects a volume that two jails declare, if one of them could restore it by itself.

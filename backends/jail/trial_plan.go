@@ -3,10 +3,12 @@ package jail
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
 	"github.com/tlspu/keel/api/document"
+	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/internal/task"
 	"github.com/tlspu/keel/backends/jail/volume"
 	"github.com/tlspu/keel/core/drift"
@@ -61,7 +63,7 @@ func (p trialPlan) fail(reason string) {
 // never starts.
 func (p trialPlan) prepare() error {
 	t := p.t
-	volumes := t.rec.managedVolumes()
+	volumes := t.rec.triedVolumes()
 
 	done, err := p.awaitCopy("take a snapshot of the volumes of "+t.name(), func(ctx context.Context) (string, error) {
 		return t.workers.volumes.Trials.Prepare(ctx, volumes)
@@ -186,6 +188,7 @@ func (p trialPlan) admit() {
 
 		next := t.rec
 		next.Trial = nil
+		next.FailedUpdate = ""
 
 		return t.save(ctx, next)
 	})
@@ -196,7 +199,7 @@ func (p trialPlan) admit() {
 func (p trialPlan) revert() error {
 	t := p.t
 	trial := t.rec.Trial
-	volumes := t.rec.managedVolumes()
+	volumes := t.rec.triedVolumes()
 
 	if p.seen.isOnHost() {
 		return p.halt()
@@ -214,6 +217,8 @@ func (p trialPlan) revert() error {
 	switch {
 	case !done:
 		return err
+
+	case t.rec.Phase == Deleting && errors.Is(t.copying.err, driver.ErrNotFound): // no later attempt would find it
 
 	case t.copying.err != nil && !backoff().Ready(t.backoff, t.Now()):
 		return t.copying.err
@@ -244,7 +249,7 @@ func (p trialPlan) returnToPrevious(message string) {
 	t := p.t
 
 	p.advance("", "return to the previous version of "+t.name(), func(ctx context.Context) error {
-		if err := t.save(ctx, t.rec.reverted(message)); err != nil {
+		if err := t.save(ctx, t.rec.afterRestore(message)); err != nil {
 			return err
 		}
 
@@ -271,7 +276,7 @@ func (p trialPlan) awaitCopy(text string, work func(context.Context) (snapshot s
 
 	if t.copying == nil {
 		p.advance("", text, func(ctx context.Context) error {
-			t.mounts().unmountVolumes(ctx) // a reboot or a failed start may have left them mounted
+			t.mounts().UnmountVolumes(ctx) // a reboot or a failed start may have left them mounted
 
 			return t.startCopy(work)
 		})
@@ -334,5 +339,9 @@ func (t *target) cancelCopy() {
 func (t *target) needsCopy() bool {
 	isPreparing := t.rec.Trial.is(Preparing) && !t.halted()
 
-	return !t.tearsDown() && (isPreparing || t.rec.Trial.is(Reverting))
+	if t.tearsDown() {
+		return t.rec.revertsForDeletion()
+	}
+
+	return isPreparing || t.rec.Trial.is(Reverting)
 }

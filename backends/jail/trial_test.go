@@ -566,3 +566,79 @@ func TestTrial_failsAtAReboot(t *testing.T) {
 		h.serves(oldVersion, "interrupted")
 	})
 }
+
+func (h *trialHost) deleteDB() (isGone bool) {
+	h.do(h.manager.SubmitDelete(h.Context(), "db"))
+	h.elapse(10 * time.Minute)
+
+	_, exists := h.manager.StatusOf("db")
+
+	return !exists
+}
+
+func TestTrial_isTakenBackBeforeADeletion(t *testing.T) {
+	for failure, waits := range map[error]bool{nil: false, driver.ErrBusy: true, driver.ErrNotFound: false} {
+		runTrial(t, func(h *trialHost) {
+			h.deploy(oldVersion)
+			h.do(h.update(unreadyVersion.inNewRoot().jail()))
+			h.elapse(20 * time.Second)
+
+			h.machine.Fail("restore", "", failure)
+			h.equal("gone", h.deleteDB(), !waits)
+
+			if waits {
+				h.machine.Fail("restore", "", nil)
+				h.stop()
+				h.startAgent()
+				h.equal("gone", h.deleteDB(), true)
+			}
+
+			h.equal("restored", contentOf(h.machine, dataVolume) == oldVersion.command, waits || failure == nil)
+		})
+	}
+}
+
+func TestTrial_protectsTheDataOfADeletedJail(t *testing.T) {
+	runTrial(t, func(h *trialHost) {
+		h.deploy(oldVersion)
+		h.deleteDB()
+		h.deploy(oldVersion)
+		h.equal("snapshots for the same version", len(h.snapshotNames("data")), 0)
+
+		attempts := []func(){
+			func() { h.deleteDB(); h.deploy(unreadyVersion) },
+			func() { h.deleteDB(); h.deploy(unreadyVersion) },
+			func() { h.deploy(unreadyVersion) },
+			func() { _, _ = h.manager.Start(h.Context(), "db"); h.elapse(2 * time.Minute) },
+			func() { h.deploy(unreadyVersion.inNewRoot()) },
+		}
+
+		for i, attempt := range attempts {
+			attempt()
+			h.running("db", false)
+			h.equal("data", contentOf(h.machine, dataVolume), oldVersion.command)
+			h.equal("reported", strings.Contains(h.statusOf("db").FailedUpdate, "taken back"), true)
+
+			h.observer.mu.Lock()
+			h.equal("starts", h.observer.starts[unreadyVersion.command], i+1)
+			h.observer.mu.Unlock()
+		}
+
+		h.deploy(goodVersion)
+		h.serves(goodVersion, "")
+	})
+}
+
+func TestTrial_isNotSkippedForWhatIsUnknown(t *testing.T) {
+	runTrial(t, func(h *trialHost) {
+		h.deploy(oldVersion)
+		h.deleteDB()
+
+		h.machine.Fail("list", "datasets", driver.ErrBusy)
+		h.is(h.update(goodVersion.jail()), driver.ErrBusy)
+		h.machine.Fail("list", "datasets", nil)
+
+		h.do(os.WriteFile(h.dir+"/data.version.json", []byte("{"), 0o600))
+		h.says(h.update(goodVersion.jail()), "data.version.json")
+	})
+}

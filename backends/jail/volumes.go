@@ -44,7 +44,7 @@ func (s *entry) asVolumeUser(now time.Time) volume.Jail {
 
 	if trial := record.Trial; trial != nil {
 		jail.Trial = &volume.Trial{
-			Postponed: !trial.isUnderWay() && record.Phase == Stopped,
+			Postponed: !trial.isUnderWay() && record.Phase.keepsStopped(),
 			Snapshot:  trial.Snapshot,
 		}
 	}
@@ -96,7 +96,7 @@ func (u volumeUsers) Hold(
 		defer u.workers.release(w)
 
 		if w.target != nil && w.target.history.Alive {
-			if err := w.target.mounts().checkDirectories(ctx, volumes); err != nil {
+			if err := w.target.mounts().CheckDirectories(ctx, volumes); err != nil {
 				return false, err
 			}
 		}
@@ -131,7 +131,7 @@ func (u volumeUsers) Evict(ctx context.Context, name string) bool {
 
 		left = t.run.evicted && t.history.listErr == nil && t.history.Root == ""
 		if left {
-			t.mounts().unmountVolumes(ctx) // a failed start may have left them mounted without a jail
+			t.mounts().UnmountVolumes(ctx) // a failed start may have left them mounted without a jail
 		}
 
 		return nil

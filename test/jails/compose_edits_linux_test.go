@@ -59,6 +59,7 @@ func TestCompose_edits(t *testing.T) {
 		"sessions": testComposeSessions,
 		"attached": testAttachedUp,
 		"unproven": testDownDuringATrial,
+		"flags":    testFlagsOfUp,
 		"finished": testFinishedJob,
 		"trial":    testComposeTrial,
 	} {
@@ -166,6 +167,7 @@ func testKilledUp(p project) {
 func testStubbornService(p project) {
 	p.edit("a: {SITE, command: sleep 1d, stop_grace_period: 2m}")
 	p.compose("up -d", "")
+	p.compose("up -d -t 0 --force-recreate --wait-timeout 30", "")
 	p.compose("restart -t 0 --wait-timeout 30", "")
 
 	p.sh(p.prelude + `keel compose down -t 5 &
@@ -229,6 +231,13 @@ func testComposeTrial(p project) {
 	p.edit(fmt.Sprintf(db, "bad"))
 	p.refuses("up -d", "services.db: ")
 	p.shows("db", "config=good.* volume=2")
+
+	p.compose("down", "")
+	p.refuses("up -d", "taken back with its data")
+
+	p.edit(fmt.Sprintf(db, "good"))
+	p.compose("up --wait", "")
+	p.shows("db", "config=good.* volume=3")
 }
 
 // TestCompose_editsInACluster has one node, which also runs the control plane.
@@ -249,6 +258,7 @@ func TestCompose_editsInACluster(t *testing.T) {
 		"rename":   testRenamedService,
 		"sessions": testComposeSessions,
 		"trial":    testComposeTrial,
+		"checked":  testChecksInACluster,
 		"verbs":    func(p project) { testVerbsInACluster(p, images) },
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -292,8 +302,60 @@ func testVerbsInACluster(p project, images siteRegistry) {
 	p.compose("up -d --force-recreate --no-deps web", "")
 	p.shows("web", "version=2 .*root=1 volume=5")
 
-	p.compose("up -d --pull always", "")
+	p.compose("down", "")
+	p.compose("up -d", "")
+	p.shows("web", "version=2 ")
+
+	p.compose("pull", "changed +image/")
+	p.shows("web", "version=2 ")
+	p.refuses("diff", "update it to")
+	p.compose("up -d", "")
 	p.shows("web", "version=moved")
+}
+
+func testChecksInACluster(p project) {
+	const changed = "a: {SITE, ports: ['81:80'], volumes: [data:/data]}"
+
+	p.edit("a: {SITE, ports: ['81:80']}")
+	p.compose("up -d", "")
+	p.sh("busybox httpd -p 9090")
+
+	for mistake, want := range map[string]string{
+		"z: {SITE, ports: ['9090:80']}":      "services.z: node one: .*host port 9090",
+		"z: {SITE, ports: ['81:80']}":        "services.z: .*host port in use",
+		"z: {SITE, volumes: ['/etc:/host']}": "services.z: node one: .*allow-host-path",
+	} {
+		p.edit(changed, mistake)
+		p.refuses("up -d", want)
+	}
+
+	p.edit(changed)
+	p.compose("up -d --no-recreate", "")
+	p.shows("a", "cache=1")
+
+	p.compose("up -d", "(?s)deleted +service/checked-a.*changed +service/checked-a")
+	p.shows("a", "cache=2")
+
+	p.edit("a: {SITE, depends_on: [b], volumes: [data:/data]}", "b: {SITE, ports: ['81:80'], environment: {MODE: b}}")
+	p.compose("up -d", "")
+	p.eventually("curl -m 2 " + keelAddress + ":81 | grep config=b")
+}
+
+func testFlagsOfUp(p project) {
+	const web = "web: {SITE, depends_on: [db]}"
+
+	p.edit("db: {SITE, environment: {PASSWORD: first-one}}", web)
+	p.compose("up --no-start", "")
+	p.compose("ps -q", "^$")
+
+	p.edit("db: {SITE, environment: {PASSWORD: second-one}}", web, "new: {SITE, depends_on: [web]}")
+	p.compose("up -d --no-recreate", "")
+	p.shows("db", "first-one .*cache=1")
+
+	p.compose("up --no-start", "")
+	p.compose("ps --services", "^new\nweb$")
+	p.compose("start", "")
+	p.shows("db", "second-one .*cache=2")
 }
 
 // TestCompose_moveFromDocker follows the guide.

@@ -284,15 +284,19 @@ func (h *composeHistory) browse(address string) map[int]string {
 func (h *composeHistory) comparePages() {
 	var ofKeel map[int]string
 
-	poll := wait.Poll{Interval: 200 * time.Millisecond, Timeout: 30 * time.Second}
+	poll := wait.Poll{Interval: 200 * time.Millisecond, MaxInterval: time.Second, Timeout: 30 * time.Second}
 
 	err := poll.Until(h.keel.Context(), func() (bool, error) {
 		h.pages = h.browse(dockerAddress)
 		ofKeel = h.browse(keelAddress)
 
+		if !maps.Equal(h.pages, ofKeel) {
+			return false, nil
+		}
+
 		containers, err := h.docker.try("curl -sSf --unix-socket /run/docker.sock http://docker/containers/json")
 
-		return err == nil && strings.Count(containers, `"Id":`) == len(h.pages) && maps.Equal(h.pages, ofKeel), nil
+		return err == nil && strings.Count(containers, `"Id":`) == len(h.pages), nil
 	})
 	if err != nil {
 		h.onBoth("compose ps --all")

@@ -70,6 +70,7 @@ func (a *api) handlers(ctx context.Context) map[string]handler {
 		jailapi.ExecJail: func(w http.ResponseWriter, r *http.Request) error { return sessions.exec(ctx, w, r) },
 
 		jailapi.PullSet:         sets.pull,
+		jailapi.PrepareJail:     sets.prepare,
 		jailapi.CheckSet:        sets.check,
 		jailapi.LockApplication: func(w http.ResponseWriter, r *http.Request) error { return locks.Serve(ctx, w, r) },
 

@@ -29,6 +29,7 @@ type request struct {
 	body      []byte
 	recreate  bool
 	start     bool
+	noStart   bool
 	newRoot   bool
 	replacing []string
 	grace     apijail.Period
@@ -53,6 +54,7 @@ func buffered(do operation) handler {
 			recreate:  query.Get("recreate") == "true",
 			newRoot:   query.Get(jailapi.NewRoot) == "true",
 			start:     query.Get(jailapi.Start) == "true",
+			noStart:   query.Get(jailapi.NoStart) == "true",
 			grace:     apijail.Period(query.Get(jailapi.Grace)),
 			replacing: query[jailapi.Replacing],
 		})

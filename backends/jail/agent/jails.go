@@ -55,9 +55,15 @@ func (h jailHandlers) put(ctx context.Context, r request) (int, any, error) {
 		return 0, nil, err
 	}
 
+	if _, err := r.grace.Duration(); err != nil {
+		return 0, nil, jailapi.Invalid.Errorf("the time to stop %v", err)
+	}
+
 	res, err := h.manager.ApplyWith(ctx, j, jail.ApplyOptions{
 		Recreate:  r.recreate,
 		Start:     r.start,
+		NoStart:   r.noStart,
+		Grace:     r.grace,
 		NewRoot:   r.newRoot,
 		Replacing: r.replacing,
 	})

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"slices"
 
+	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail"
@@ -88,6 +89,41 @@ func (h setHandlers) pull(w http.ResponseWriter, r *http.Request) error {
 
 	failed, err := p.run(r.Context())
 	p.report(jailapi.Progress{For: failed, Done: err == nil, Error: report.OneLine(err), Reason: reasonOf(err)})
+
+	return nil
+}
+
+// prepare is a node's part in the pull of a control plane.
+func (h setHandlers) prepare(w http.ResponseWriter, r *http.Request) error {
+	body, err := read(w, r)
+	if err != nil {
+		return err
+	}
+
+	var wanted clusterapi.Preparation
+	if json.Unmarshal(body, &wanted) != nil { // the error could quote a login
+		return jailapi.Invalid.Errorf("the body is not the preparation of a jail")
+	}
+
+	if err := h.manager.CheckPreparation(r.PathValue("name"), wanted.Spec); err != nil {
+		return err
+	}
+
+	w.Header().Set("Content-Type", jailapi.JSON)
+	out := json.NewEncoder(&stream{w, http.NewResponseController(w)})
+
+	publish := func(progress jailapi.Progress) {
+		progress.Done = false
+		_ = out.Encode(progress) // a disconnect cancels the request
+	}
+
+	publish(jailapi.Progress{})
+
+	if wanted.Spec.Image != "" {
+		err = h.images.Fetch(image.WithLogins(r.Context(), wanted.Logins), wanted.Spec.Image, publish)
+	}
+
+	_ = out.Encode(jailapi.Progress{Done: err == nil, Error: report.OneLine(err)})
 
 	return nil
 }

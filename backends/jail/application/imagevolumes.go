@@ -43,7 +43,7 @@ func (o Object) ImageVolumes() (paths []string) {
 // comes before it.
 func (o Object) ImageVolumeName(path string) string {
 	if o.Kind == apijail.Kind {
-		return apijail.ImageVolumeName(o.Name, path)
+		return o.Metadata.ImageVolumeName(path)
 	}
 
 	return fmt.Sprintf("image-%.3x", sha256.Sum256([]byte(path)))
@@ -54,4 +54,23 @@ func IsImageVolume(jail, volume string) bool {
 	ofReplica := regexp.MustCompile("^" + regexp.QuoteMeta(jail) + "-image-[0-9a-f]{6}$")
 
 	return apijail.IsImageVolume(jail, volume) || ofReplica.MatchString(volume)
+}
+
+// AbandonedVolumes returns a warning for each VOLUME of some orphans that no declared workload writes. A renamed
+// service begins without them.
+func AbandonedVolumes(orphans, declared Objects) (warnings []string) {
+	for _, o := range orphans {
+		for _, v := range volumesOf(o) {
+			isOfImage := IsImageVolume(o.Name, v.Name) || IsImageVolume(o.Name+"-0", v.Name)
+			isInherited := slices.ContainsFunc(declared, func(heir Object) bool { return writes(heir, v) })
+
+			if isOfImage && !isInherited {
+				warnings = append(warnings, fmt.Sprintf("the data in %s of the orphan %s stays in volume %s, which no "+
+					"service gets: mount it as an external volume, or delete it with keel delete volume",
+					v.MountPath, o.ID(), v.Name))
+			}
+		}
+	}
+
+	return warnings
 }

@@ -25,6 +25,8 @@ type Object struct {
 	Document any
 	// Jails is only set for a reported object. It has the jail itself, or the replicas of a Service.
 	Jails []jailapi.JailStatus
+	// Port is the first TCP port of a Service, or 0.
+	Port int
 	// Deleting is set for a reported workload that is on its way out.
 	Deleting bool
 }
@@ -35,7 +37,13 @@ func Of(document any) Object {
 	case *apijail.Jail:
 		return Object{Kind: apijail.Kind, Metadata: doc.Metadata, Spec: &doc.Spec, Document: doc}
 	case *apijail.Service:
-		return Object{Kind: apijail.ServiceKind, Metadata: doc.Metadata, Spec: &doc.Spec.Template, Document: doc}
+		return Object{
+			Kind:     apijail.ServiceKind,
+			Metadata: doc.Metadata,
+			Spec:     &doc.Spec.Template,
+			Document: doc,
+			Port:     doc.Spec.MainPort(),
+		}
 	case *apijail.Secret:
 		return Object{Kind: apijail.SecretKind, Metadata: doc.Metadata, Document: doc}
 	case *apijail.Ingress:
@@ -56,6 +64,9 @@ func (o Object) IsOneOff() bool { return o.Labels[apijail.OneOffLabel] != "" }
 
 // IsWorkload is true for a Jail or Service whose spec is known.
 func (o Object) IsWorkload() bool { return o.Spec != nil }
+
+// IsDeclared is false for an object that a server has reported.
+func (o Object) IsDeclared() bool { return o.Document != nil }
 
 // MayRun is false only if all jails of a reported object are known to be stopped.
 func (o Object) MayRun() bool {

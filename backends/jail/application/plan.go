@@ -25,6 +25,8 @@ type Request struct {
 	// Selected has the services whose documents are all in Objects.
 	Selected      []string
 	RemoveOrphans bool
+	// NoRecreate keeps the objects of the services that are deployed as they are.
+	NoRecreate bool
 }
 
 // A Plan is what a deployment does, in the order of its fields.
@@ -33,11 +35,11 @@ type Plan struct {
 	Orphans  Objects
 	Warnings []string
 
-	// Remove is deleted, dependants first.
+	// Remove is deleted, dependants first. It includes the Services of Store that have to be created again.
 	Remove Objects
-	// Stop has the workloads that pass their data on to another, and must not run beside it.
+	// Stop has the workloads that pass their data or a port on to another, and must not run beside it.
 	Stop Objects
-	// Store has the documents, in start order.
+	// Store has the documents, in start order. What NoRecreate keeps is there as it was reported.
 	Store Objects
 	// Prune has the Secrets that are deleted once nothing uses them.
 	Prune Objects
@@ -55,8 +57,16 @@ func NewPlan(request Request, existing Objects) (*Plan, error) {
 			return nil, jailapi.Conflict.Errorf("%w", err)
 		}
 
+		if request.NoRecreate {
+			p.keepDeployed(members)
+		}
+
 		p.placeUndeclared(request, members)
-		p.Stop = members.Where(p.passesDataOn)
+		p.Remove = append(p.Remove, members.Where(p.cannotBeUpdated)...)
+
+		p.Stop = members.Where(func(o Object) bool {
+			return !p.Remove.Has(o) && (p.passesDataOn(o) || p.passesPortOn(o))
+		})
 
 		if err := errors.Join(p.checkOwners(), p.checkOrphans(), p.checkBystanders(request.Active)); err != nil {
 			return nil, jailapi.Conflict.Errorf("%w", err)
@@ -70,12 +80,56 @@ func NewPlan(request Request, existing Objects) (*Plan, error) {
 	return p, nil
 }
 
+func (p *Plan) keepDeployed(members Objects) {
+	services := members.Where(func(o Object) bool { return o.IsWorkload() && !o.IsOneOff() })
+
+	for i, o := range p.Store {
+		old, exists := members.OfComponents(o.Component()).Find(o)
+		if exists && len(services.OfComponents(o.Component())) > 0 {
+			p.Store[i] = old
+		}
+	}
+
+	p.Store = p.Store.InStartOrder()
+}
+
+// cannotBeUpdated reports whether a field of a Service changes that a control plane keeps fixed.
+func (p *Plan) cannotBeUpdated(old Object) bool {
+	next, isUpdated := p.Store.Find(old)
+	if !isUpdated || old.Kind != apijail.ServiceKind {
+		return false
+	}
+
+	movesPort := old.Port != next.Port && min(old.Port, next.Port) != 0
+
+	return movesPort || !apijail.SameVolumes(old.Spec.Volumes, next.Spec.Volumes)
+}
+
+// passesPortOn reports whether another workload gets a host port that a Service gives up. Each could otherwise wait
+// for the other. A jail on a single host hands it over while it runs: see [Plan.PortHolders].
+func (p *Plan) passesPortOn(old Object) bool {
+	next, _ := p.Store.Find(old)
+	if !next.IsDeclared() || old.Kind != apijail.ServiceKind || len(old.Jails) == 0 {
+		return false
+	}
+
+	return slices.ContainsFunc(old.Jails[0].Record.Spec.Spec.Ports, func(port apijail.Port) bool {
+		needsIt := func(o Object) bool { return o.IsWorkload() && slices.ContainsFunc(o.Spec.Ports, port.Conflicts) }
+
+		return !needsIt(next) && slices.ContainsFunc(p.Store, needsIt)
+	})
+}
+
 // placeUndeclared decides about the members for which the request has no document.
 func (p *Plan) placeUndeclared(request Request, members Objects) {
 	for _, o := range members {
 		isOrphan := o.Component() != "" && !slices.Contains(request.Declared, o.Component())
 		isObsolete := slices.Contains(request.Selected, o.Component()) && !o.IsOneOff()
 		isFinishedRun := o.IsOneOff() && !o.MayRun()
+
+		if isOrphan {
+			p.Warnings = append(p.Warnings, AbandonedVolumes(Objects{o}, p.Store)...)
+		}
 
 		switch {
 		case p.Store.Has(o):
@@ -125,7 +179,7 @@ func (p *Plan) checkOrphans() (err error) {
 
 // checkBystanders looks for second writers among the workloads that the deployment leaves alone.
 func (p *Plan) checkBystanders(active Objects) (err error) {
-	handled := slices.Concat(p.Store, p.Remove, p.Orphans)
+	handled := slices.Concat(p.Store.Where(Object.IsDeclared), p.Remove, p.Orphans)
 	bystanders := p.existing.Where(func(o Object) bool { return !handled.Has(o) && !o.IsOneOff() })
 
 	for _, o := range p.Store {
@@ -179,21 +233,6 @@ func (p *Plan) warnOfReplacedVolumes() {
 			}
 		}
 	}
-}
-
-// Untried returns the new workloads that ask for update trials and may find data, given the names of all volumes.
-// They get no trial, because there is no version to return to.
-func (p *Plan) Untried(volumes []string) Objects {
-	return p.Store.Where(func(o Object) bool {
-		if !o.IsWorkload() || o.Spec.UpdateTrial == nil || p.existing.Has(o) {
-			return false
-		}
-
-		mayHaveData := func(v apijail.Volume) bool { return v.Managed || slices.Contains(volumes, v.Name) }
-		isOfImage := func(name string) bool { return IsImageVolume(o.Name, name) }
-
-		return slices.ContainsFunc(volumesOf(o), mayHaveData) || slices.ContainsFunc(volumes, isOfImage)
-	})
 }
 
 // passesDataOn reports whether a workload stops writing a volume that another begins to write.
@@ -279,6 +318,6 @@ func (p *Plan) PortHolders(o Object) Objects {
 	return p.existing.OfKind(apijail.Kind).Where(func(other Object) bool {
 		holdsPort := other.IsWorkload() && slices.ContainsFunc(other.Spec.Ports, isNeeded)
 
-		return holdsPort && other.Name != o.Name && p.Store.Has(other)
+		return holdsPort && other.Name != o.Name && p.Store.Where(Object.IsDeclared).Has(other)
 	})
 }

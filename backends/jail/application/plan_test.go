@@ -60,6 +60,7 @@ func TestNewPlan(t *testing.T) {
 		return Objects{o}
 	}
 
+	ofImage := "volumes: [{name: " + apijail.ImageVolumeName("shop-old", "/a") + "}]"
 	inProject := "projectDir: /a, " + bind("/a/b")
 	twin := foreign(labelled(jail("twin", data), apijail.ComponentLabel, "db"))
 
@@ -95,6 +96,8 @@ func TestNewPlan(t *testing.T) {
 		{"an unreadable record", Reported([]jailapi.JailStatus{{Name: "shop-old"}}, nil), "", true, "is unreadable"},
 		{"a surplus replica", Objects{labelled(jail("db-2", ""), apijail.ComponentLabel, "db")}, "", false, "remove [jail/shop-db-2]"},
 		{"runs", Objects{oneOff("a", jailapi.Unknown), oneOff("b", jailapi.Stopped)}, "", true, "remove [jail/shop-b]"},
+		{"an image's volume stays", Objects{jail("old", ofImage)}, "", true, "which no service gets"},
+		{"or is inherited", Objects{jail("old", ofImage)}, ofImage, true, "warn []"},
 		{"a backup is dropped", Objects{jail("db", backedUp)}, data, false, "drops the backup of volume data"},
 		{"a backup leaves", Objects{jail("old", backedUp)}, "", true, "drops the backup of volume data"},
 		{"a backup changes hands", Objects{jail("old", backedUp)}, backedUp, true, "warn []"},
@@ -152,11 +155,46 @@ func TestReported_leavesTheJailsOfAClusterToIt(t *testing.T) {
 	}
 }
 
-func TestPlan_Untried(t *testing.T) {
-	onTrial := func(name string) Object { return jail(name, "updateTrial: {}, volumes: [{name: "+name+"}]") }
-	plan := Plan{Store: Objects{onTrial("new"), onTrial("back"), onTrial("updated")}, existing: Objects{onTrial("updated")}}
+func TestNewPlan_forAService(t *testing.T) {
+	const (
+		data = "volumes: [{name: data, shared: true}]"
+		port = "ports: [{hostPort: 80}]"
+	)
 
-	if diff := cmp.Diff([]string{"jail/shop-back"}, plan.Untried([]string{"back", "updated"}).IDs()); diff != "" {
-		t.Error(diff)
+	service := func(name, spec string, port int) Object {
+		o := jail(name, spec)
+		o.Kind = apijail.ServiceKind
+		o.Port = port
+
+		return o
+	}
+
+	for _, tt := range []struct {
+		old, next  Object
+		other      string
+		noRecreate bool
+		want       string
+	}{
+		{old: service("db", data, 0), next: service("db", data, 80), want: "[] []"},
+		{old: service("db", "", 80), next: service("db", "", 81), want: "[service/shop-db] []"},
+		{old: service("db", data, 0), next: service("db", "", 0), other: data, want: "[service/shop-db] []"},
+		{old: service("db", data, 0), next: service("db", "", 0), other: data, noRecreate: true, want: "stop the service db"},
+		{old: service("db", port, 0), next: service("db", "", 0), other: port, want: "[] [service/shop-db]"},
+		{old: service("db", port, 0), next: service("db", port, 0), other: port, want: "[] []"},
+	} {
+		tt.old.Jails = []jailapi.JailStatus{{Record: jailapi.Record{Spec: tt.old.Document.(*apijail.Jail)}}}
+		tt.old.Document = nil
+
+		objects := Objects{tt.next, service("web", tt.other, 0)}
+		plan, err := NewPlan(Request{Objects: objects, Application: "shop", Declared: []string{"db"}, NoRecreate: tt.noRecreate}, Objects{tt.old})
+
+		got := fmt.Sprint(err)
+		if err == nil {
+			got = fmt.Sprint(plan.Remove.IDs(), plan.Stop.IDs())
+		}
+
+		if !strings.Contains(got, tt.want) {
+			t.Errorf("got %s, want %s", got, tt.want)
+		}
 	}
 }

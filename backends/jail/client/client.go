@@ -37,6 +37,7 @@ type Settings struct {
 	cluster  *connection
 	goal     goal
 	query    string // of every request
+	grace    string // see jailapi.Grace
 	pollNode bool   // wait for the status that Node has, not for that of the control plane
 }
 

@@ -33,8 +33,10 @@ type ProjectSettings struct {
 	EnvFiles    []string `flag:"env-file" usage:"file with variables; default: .env"`
 	Profiles    []string `flag:"profile" usage:"also use the services with this profile"`
 	AllowFiles  []string `flag:"allow-file" env:"KEEL_ALLOW_FILE" usage:"file or directory outside the project that secrets, configs and variables may come from"`
-	Grace       int      `flag:"timeout" short:"t" for:"compose-down|compose-stop|compose-restart" usage:"seconds before a service is killed; -1 means its stop_grace_period"`
+	Grace       int      `flag:"timeout" short:"t" for:"compose-up|compose-down|compose-stop|compose-restart" usage:"seconds before a service is killed; -1 means its stop_grace_period"`
 	WaitTimeout int      `flag:"wait-timeout" for:"compose-up|compose-down|compose-run|compose-start|compose-stop|compose-restart" usage:"seconds to wait for the services; 0 means no limit"`
+
+	readsFiles bool // the command converts the services
 }
 
 func projectSettings() ProjectSettings {
@@ -74,6 +76,7 @@ func (s *ProjectSettings) open(ctx context.Context, env plugin.Env, services []s
 		Profiles:   s.Profiles,
 		Services:   services,
 		AllowFiles: s.AllowFiles,
+		ReadFiles:  s.readsFiles,
 		Environ:    os.Environ(),
 	})
 
@@ -89,6 +92,13 @@ func (s *ProjectSettings) open(ctx context.Context, env plugin.Env, services []s
 	p.file = file
 
 	return p, nil
+}
+
+// openWithFiles is open for a command that converts the services.
+func (s *ProjectSettings) openWithFiles(ctx context.Context, env plugin.Env, services []string) (*project, error) {
+	s.readsFiles = true
+
+	return s.open(ctx, env, services)
 }
 
 // find is open for a command that only needs what is deployed. As in Compose, a name without a file is enough.
@@ -113,7 +123,8 @@ func (s *ProjectSettings) named(env plugin.Env, name string) *project {
 	case s.Context != "":
 		warn(env, "--timeout is ignored in a cluster: each service gets its stop_grace_period")
 	default:
-		s.query = fmt.Sprintf("?%s=%ds", jailapi.Grace, s.Grace)
+		s.grace = fmt.Sprintf("%ds", s.Grace)
+		s.query = "?" + jailapi.Grace + "=" + s.grace
 	}
 
 	env.Settings = &s.Settings
@@ -136,12 +147,8 @@ func (p *project) isSet(variable string) bool {
 	return value
 }
 
-// convert returns the documents of all active services.
+// convert returns the documents of all active services. It needs openWithFiles.
 func (p *project) convert(cluster bool) (application.Objects, error) {
-	if err := compose.CheckFiles(p.file, p.AllowFiles); err != nil {
-		return nil, report.Invalid(err)
-	}
-
 	result, err := compose.Convert(p.file, cluster)
 	for _, warning := range result.Warnings {
 		warn(p.env, warning.Error())

@@ -80,8 +80,10 @@ func (s *downSettings) run(ctx context.Context, env plugin.Env) error {
 
 	p.results.Deleting = true
 
-	if inStopOrder(ctx, p.env, s.leaving(p, members), p.results, deleteObject) && s.Volumes {
-		if err := p.deleteVolumes(ctx, members); err != nil {
+	leaving := s.leaving(p, members)
+
+	if inStopOrder(ctx, p.env, leaving, p.results, deleteObject) && s.Volumes {
+		if err := p.deleteVolumes(ctx, leaving); err != nil {
 			return err
 		}
 	}
@@ -109,6 +111,12 @@ func (s *downSettings) leaving(p *project, members application.Objects) applicat
 	})
 
 	if s.RemoveOrphans || p.isSet("COMPOSE_REMOVE_ORPHANS") {
+		if !s.Volumes {
+			for _, warning := range application.AbandonedVolumes(orphans, nil) {
+				warn(p.env, warning)
+			}
+		}
+
 		return append(orphans, members.OfComponents(services...)...)
 	}
 
@@ -135,7 +143,7 @@ func implicitVolumes(workloads application.Objects) (names []string) {
 	return names
 }
 
-// deleteVolumes takes the members as they were before their deletion.
+// deleteVolumes takes the deleted members as they were.
 func (p *project) deleteVolumes(ctx context.Context, members application.Objects) error {
 	volumes, err := fetch[[]jailapi.Volume](ctx, &p.Settings, jailapi.GetVolumes, "", nil)
 	if err != nil {
@@ -158,7 +166,7 @@ func (p *project) deleteVolumes(ctx context.Context, members application.Objects
 		services = p.file.ServiceNames()
 	}
 
-	implicit := implicitVolumes(members.OfComponents(services...))
+	implicit := implicitVolumes(members)
 	external := compose.ExternalVolumes(p.file, p.file.ServiceNames())
 
 	for _, volume := range volumes {
@@ -234,21 +242,26 @@ func (p *project) startServices(ctx context.Context, members application.Objects
 	}
 
 	p.inStartOrder(ctx, members.WithDependencies(selected), func(s *Settings, o application.Object) drift.Result {
-		switch {
-		case o.Kind == apijail.Kind:
-			return s.control(ctx, p.env, jailapi.StartJail, o.Name)
-		case len(o.Jails) > 0:
-			return drift.Result{Target: o.ID()}
-		case p.file == nil:
-			return drift.Result{Target: o.ID(), Err: errors.New("only the Compose file has its replicas: name it with -f")}
-		default:
-			service := p.file.Services[o.Component()]
-
-			return s.scale(ctx, p.env, o.Name, service.GetScale())
-		}
+		return p.startWorkload(ctx, s, o)
 	})
 
 	return nil
+}
+
+// startWorkload starts a reported workload as it is.
+func (p *project) startWorkload(ctx context.Context, s *Settings, o application.Object) drift.Result {
+	switch {
+	case o.Kind == apijail.Kind:
+		return s.control(ctx, p.env, jailapi.StartJail, o.Name)
+	case len(o.Jails) > 0:
+		return drift.Result{Target: o.ID()}
+	case p.file == nil:
+		return drift.Result{Target: o.ID(), Err: errors.New("only the Compose file has its replicas: name it with -f")}
+	default:
+		service := p.file.Services[o.Component()]
+
+		return s.scale(ctx, p.env, o.Name, service.GetScale())
+	}
 }
 
 func (p *project) restartServices(ctx context.Context, members application.Objects) error {

@@ -75,21 +75,6 @@ func exitedDB(code int) jailapi.JailStatus {
 	return db
 }
 
-func TestComposeDown_waitsUntilAnUpdateIsTakenBack(t *testing.T) {
-	for failure, deletions := range map[string]int{"": 1, "the restore has failed": 0} {
-		db := shopJail("db", apijail.Spec{UpdateTrial: &apijail.UpdateTrial{}})
-		agent := agentWith(db)
-		agent.answers["POST /jails/shop-db/stop"] = db
-
-		db.LastError = failure
-		agent.answers["GET /jails/shop-db"] = db
-
-		if out, err := runCompose(t, agent, dbAndJob, "down"); len(agent.changes) != deletions {
-			t.Errorf("%q: got %v, %v\n%s", failure, agent.changes, err, out)
-		}
-	}
-}
-
 func TestComposeDown_deletesImplicitVolumes(t *testing.T) {
 	ofImage := apijail.ImageVolumeName("shop-db-2", "/a")
 	volumes := []apijail.Volume{{Name: ofImage}, {Name: "bind", Managed: true}, {Name: "theirs"}}
@@ -133,5 +118,14 @@ func TestComposeDiff_aFinishedJobIsNoDifference(t *testing.T) {
 		if out, err := runCompose(t, agentWith(exitedDB(code)), dbAndJob, "diff db"); (err != nil) != differs {
 			t.Errorf("after status %d: got %v\n%s", code, err, out)
 		}
+	}
+}
+
+func TestComposeUp_noRecreateStoresOnlyWhatIsNew(t *testing.T) {
+	agent := agentWith(exitedDB(0))
+
+	out, err := runCompose(t, agent, dbAndJob, "up Detach NoRecreate")
+	if err != nil || !slices.Equal(agent.changes, []string{"PUT /jails/shop-job"}) {
+		t.Errorf("got %v, %v\n%s", agent.changes, err, out)
 	}
 }

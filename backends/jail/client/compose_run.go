@@ -169,8 +169,13 @@ func (s *runSettings) run(ctx context.Context, env plugin.Env) error {
 
 	jail := own.OfKind(apijail.Kind)[0].Name
 
+	_, err = up.deploy(ctx, p, request)
+	if err == nil {
+		err = p.outcome(ctx)
+	}
+
 	// If it stayed, it could start much later.
-	if err := up.deploy(ctx, p, request); err != nil {
+	if err != nil {
 		p.cleanUp(ctx, own)
 
 		return err
@@ -191,24 +196,6 @@ func (s *runSettings) run(ctx context.Context, env plugin.Env) error {
 	return err
 }
 
-// deploy holds the application's lock only until the services have started.
-func (s *upSettings) deploy(ctx context.Context, p *project, request application.Request) error {
-	unlock, err := p.lock(ctx)
-	if err != nil {
-		return err
-	}
-	defer unlock()
-
-	d, err := s.prepare(ctx, p, request)
-	if err != nil {
-		return err
-	}
-
-	d.run(ctx)
-
-	return p.outcome(ctx)
-}
-
 // cleanUp deletes a one-off jail. A failure is printed, and does not replace the exit status of its command.
 func (p *project) cleanUp(ctx context.Context, own application.Objects) {
 	p.results.Deleting = true
@@ -223,19 +210,6 @@ func (s *runSettings) oneOff(ctx context.Context, p *project, service string) (a
 
 	if err := p.checkExternalVolumes(ctx, []string{service}); err != nil {
 		return nil, err
-	}
-
-	members, err := p.deployed(ctx, nil)
-	if err != nil {
-		return nil, err
-	}
-
-	// A cluster would resolve the tag again, and run a newer version on the service's data.
-	for _, jail := range p.selected(members, []string{service}).Jails() {
-		hasSameTag := jail.Record.Spec.Spec.Image == config.Image && !strings.Contains(config.Image, "@")
-		if p.isCluster() && hasSameTag && jail.ImageDigest != "" {
-			config.Image += "@" + jail.ImageDigest
-		}
 	}
 
 	result, err := compose.OneOff(p.file, config, p.isCluster())

@@ -266,3 +266,22 @@ func TestCompose_finishesOnlyItsOwnDeletions(t *testing.T) {
 		}
 	}
 }
+
+func TestApply_warnsThatOneDocumentDropsABackup(t *testing.T) {
+	db := shopJail("db", apijail.Spec{Volumes: []apijail.Volume{{Name: "data", Backup: apijail.Backup{Every: "1h"}}}})
+	agent := agentWith(db)
+	agent.answers["GET /jails/shop-db"] = db
+
+	kind := client.Kinds()[0]
+	s, _ := kind.Settings().(*client.Settings)
+	s.Socket = listen(t, agent)
+
+	var warnings strings.Builder
+
+	doc := read(t, "db", "{apiVersion: keel/v1, kind: Jail, metadata: {name: shop-db}, spec: {image: app}}")
+	kind.Apply(t.Context(), plugin.Env{Settings: s, Err: &warnings}, []plugin.Doc{doc}, &report.Results{})
+
+	if !strings.Contains(warnings.String(), "drops the backup of volume data") {
+		t.Errorf("got %q", &warnings)
+	}
+}

@@ -79,6 +79,8 @@ type upSettings struct {
 	ExitCodeFrom  string   `flag:"exit-code-from" for:"compose-up" usage:"stop all services when this one has exited, and return its exit status"`
 	RemoveOrphans bool     `flag:"remove-orphans" usage:"delete the services that the file no longer has; their volumes stay"`
 	ForceRecreate bool     `flag:"force-recreate" usage:"give the services new roots even if they are unchanged"`
+	NoRecreate    bool     `flag:"no-recreate" usage:"leave the deployed services as they are, and only start them"`
+	NoStart       bool     `flag:"no-start" for:"compose-up" usage:"leave the new and the changed services stopped"`
 	NoDeps        bool     `flag:"no-deps" usage:"leave the dependencies of the named services alone"`
 	Pull          string   `flag:"pull" enum:"policy|missing|always" usage:"when to pull an image; policy follows each service's pull_policy"`
 	Scale         []string `flag:"scale" usage:"SERVICE=NUMBER of replicas, instead of that in the file"`
@@ -89,9 +91,9 @@ type upSettings struct {
 func (s *upSettings) up(ctx context.Context, env plugin.Env) error {
 	s.Wait = s.Healthy
 
-	isDetached := s.Detach || s.Healthy
+	isDetached := s.Detach || s.Healthy || s.NoStart
 	if isDetached && (s.AbortOnExit || s.ExitCodeFrom != "") {
-		return usage("--abort-on-container-exit and --exit-code-from cannot be used with --detach or --wait")
+		return usage("--abort-on-container-exit and --exit-code-from cannot be used with --detach, --wait or --no-start")
 	}
 
 	p, request, err := s.read(ctx, env, env.Args)
@@ -103,26 +105,47 @@ func (s *upSettings) up(ctx context.Context, env plugin.Env) error {
 		return usage("--exit-code-from: no service " + s.ExitCodeFrom + " is being started")
 	}
 
-	unlock, err := p.lock(ctx)
+	began := env.Now()
+
+	isStored, err := s.deploy(ctx, p, request)
 	if err != nil {
 		return err
+	}
+
+	if !isStored || isDetached || ctx.Err() != nil {
+		return p.outcome(ctx)
+	}
+
+	return s.attach(ctx, p, request.Selected, began)
+}
+
+// deploy holds the application's lock until the services have started. Their failures are in p.results.
+func (s *upSettings) deploy(ctx context.Context, p *project, request application.Request) (isStored bool, err error) {
+	unlock, err := p.lock(ctx)
+	if err != nil {
+		return false, err
 	}
 	defer unlock()
 
 	d, err := s.prepare(ctx, p, request)
 	if err != nil {
-		return err
+		return false, err
 	}
 
-	began := env.Now()
+	return d.run(ctx), nil
+}
 
-	if isStored := d.run(ctx); !isStored || isDetached || ctx.Err() != nil {
-		return p.outcome(ctx)
+func (s *upSettings) checkFlags() error {
+	switch {
+	case s.NoRecreate && s.ForceRecreate:
+		return usage("--no-recreate cannot be used with --force-recreate")
+	case s.NoStart && s.Healthy:
+		return usage("--no-start cannot be used with --wait")
+	case s.NoStart && s.Context != "":
+		return usage("--no-start only works on one host, because a cluster runs what it stores: use keel compose pull")
+	default:
+		return nil
 	}
-
-	unlock()
-
-	return s.attach(ctx, p, request.Selected, began)
 }
 
 func (s *upSettings) diff(ctx context.Context, env plugin.Env) error {
@@ -156,7 +179,11 @@ func (s *upSettings) diff(ctx context.Context, env plugin.Env) error {
 func (s *upSettings) read(
 	ctx context.Context, env plugin.Env, services []string,
 ) (p *project, request application.Request, err error) {
-	p, err = s.open(ctx, env, services)
+	if err := s.checkFlags(); err != nil {
+		return nil, request, err
+	}
+
+	p, err = s.openWithFiles(ctx, env, services)
 	if err != nil {
 		return nil, request, err
 	}
@@ -192,6 +219,7 @@ func (s *upSettings) read(
 		Declared:      slices.Concat(p.file.ServiceNames(), p.file.DisabledServiceNames()),
 		Active:        objects,
 		Selected:      selection.ServiceNames(),
+		NoRecreate:    s.NoRecreate,
 		RemoveOrphans: s.RemoveOrphans || p.isSet("COMPOSE_REMOVE_ORPHANS"),
 	}, nil
 }
@@ -245,7 +273,15 @@ func (s *upSettings) prepare(ctx context.Context, p *project, request applicatio
 		return nil, err
 	}
 
-	d := &deployment{server: &s.Settings, env: p.env, results: p.results, isCompose: true, quietPull: s.QuietPull}
+	d := &deployment{
+		server:    &s.Settings,
+		env:       p.env,
+		results:   p.results,
+		isCompose: true,
+		noStart:   s.NoStart,
+		quietPull: s.QuietPull,
+		start:     p.startAtScale,
+	}
 
 	for _, o := range request.Objects.Where(application.Object.IsWorkload) {
 		policy := s.Pull
@@ -281,11 +317,18 @@ func (s *upSettings) prepare(ctx context.Context, p *project, request applicatio
 
 	p.warnOfOrphans(d.plan.Orphans)
 
-	return d, p.checkExistingData(ctx, d.plan)
+	return d, p.checkExistingData(ctx)
 }
 
-// checkExistingData looks for data that a deployment would miss, or change without a trial.
-func (p *project) checkExistingData(ctx context.Context, plan *application.Plan) error {
+// startAtScale starts a reported workload, and gives a Service the replicas of the file.
+func (p *project) startAtScale(ctx context.Context, s *Settings, o application.Object) drift.Result {
+	o.Jails = nil
+
+	return p.startWorkload(ctx, s, o)
+}
+
+// checkExistingData looks for data that a deployment would miss.
+func (p *project) checkExistingData(ctx context.Context) error {
 	volumes, err := fetch[[]jailapi.Volume](ctx, &p.Settings, jailapi.GetVolumes, "", nil)
 	if err != nil {
 		return err
@@ -294,11 +337,6 @@ func (p *project) checkExistingData(ctx context.Context, plan *application.Plan)
 	var names []string
 	for _, volume := range volumes {
 		names = append(names, volume.Name)
-	}
-
-	for _, o := range plan.Untried(names) {
-		warn(p.env, o.ID()+" has no version to return to, so it starts on any existing data without a trial: "+
-			"update it with up alone, without down")
 	}
 
 	return report.Invalid(compose.CheckPinnedVolumes(p.file, names))
@@ -423,7 +461,7 @@ type pullSettings struct {
 
 func (s *pullSettings) run(ctx context.Context, env plugin.Env) error {
 	if s.Context != "" {
-		return usage("a cluster has no tags of its own, and pins each service to a digest: use keel compose up --pull always")
+		return s.pullInCluster(ctx, env)
 	}
 
 	p, err := s.open(ctx, env, env.Args)
@@ -446,6 +484,38 @@ func (s *pullSettings) run(ctx context.Context, env plugin.Env) error {
 	return p.outcome(ctx)
 }
 
+// pullInCluster moves the application's tags, once the nodes of its services have the images.
+func (s *pullSettings) pullInCluster(ctx context.Context, env plugin.Env) error {
+	up := upSettings{ProjectSettings: s.ProjectSettings, NoDeps: true}
+
+	p, request, err := up.read(ctx, env, env.Args)
+	if err != nil {
+		return err
+	}
+
+	for _, o := range request.Objects.Where(application.Object.IsWorkload) {
+		d := deployment{
+			server:    &p.Settings,
+			env:       p.env,
+			plan:      &application.Plan{Store: application.Objects{o}},
+			recreate:  []string{o.ID()},
+			quietPull: s.Quiet,
+		}
+
+		set := d.set()
+		set.OnlyImages = true
+
+		err := d.pull(ctx, set)[o.ID()].refusal
+		p.results.Add(drift.Result{Target: "image/" + o.Spec.Image, Changed: d.hasPulled, Err: err})
+	}
+
+	if s.IgnoreFailures {
+		return ctx.Err()
+	}
+
+	return p.outcome(ctx)
+}
+
 type convertSettings struct {
 	ProjectSettings
 	Cluster bool `flag:"cluster" usage:"print the documents for a jail cluster, as with --context-file"`
@@ -453,7 +523,7 @@ type convertSettings struct {
 }
 
 func (s *convertSettings) run(ctx context.Context, env plugin.Env) error {
-	p, err := s.open(ctx, env, nil)
+	p, err := s.openWithFiles(ctx, env, nil)
 	if err != nil {
 		return err
 	}

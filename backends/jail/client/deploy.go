@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/api/document"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
@@ -30,11 +31,16 @@ type deployment struct {
 	recreate  []string // the IDs of the workloads whose tags are resolved again
 	newRoots  []string // the IDs of those that get a new root even if they are unchanged
 	isCompose bool     // what has exited runs again, and a service may crash while the others start
+	noStart   bool     // see jailapi.NoStart
 	quietPull bool
 
-	verdicts verdicts
-	blocked  application.Objects // by a dependency that has failed
-	failed   application.Objects
+	// start is for the workloads that the plan keeps as they are.
+	start func(context.Context, *Settings, application.Object) drift.Result
+
+	hasPulled bool // an image was downloaded
+	verdicts  verdicts
+	blocked   application.Objects // by a dependency that has failed
+	failed    application.Objects
 }
 
 // applyAll is the Apply of all kinds.
@@ -68,8 +74,10 @@ func applyAll(ctx context.Context, env plugin.Env, docs []plugin.Doc, results *r
 	case len(objects) > 1:
 		d.planAndRun(ctx)
 	case results.DryRun:
+		d.warnOfDroppedBackups(ctx)
 		d.preview(ctx)
 	default: // the server checks it anyway
+		d.warnOfDroppedBackups(ctx)
 		d.storeAndWait(ctx)
 	}
 }
@@ -119,6 +127,42 @@ func (d *deployment) planAndRun(ctx context.Context) {
 	}
 }
 
+// warnOfDroppedBackups is for a single document. It lists the other workloads only if this one has a backup.
+func (d *deployment) warnOfDroppedBackups(ctx context.Context) {
+	server := d.server.withoutNode()
+
+	for _, o := range d.plan.Store.Where(application.Object.IsWorkload) {
+		if !slices.ContainsFunc(server.storedVolumes(ctx, o), func(v apijail.Volume) bool { return v.Backup.IsSet() }) {
+			continue
+		}
+
+		existing, err := server.workloads(ctx)
+		if err == nil {
+			err = d.makePlan(application.Request{Objects: d.plan.Store}, existing)
+		}
+
+		if err != nil {
+			warn(d.env, "whether this drops a backup is unknown: "+report.OneLine(err))
+		}
+	}
+}
+
+// storedVolumes returns those of a workload. It may be new, and the next request reports any other error.
+func (s *Settings) storedVolumes(ctx context.Context, o application.Object) []apijail.Volume {
+	if o.Kind == apijail.ServiceKind {
+		service, _ := fetch[clusterapi.Service](ctx, s, jailapi.GetService, o.Name, nil)
+
+		return service.Volumes
+	}
+
+	jail, _ := fetch[jailapi.JailStatus](ctx, s, jailapi.GetJail, o.Name, nil)
+	if jail.Record.Spec == nil {
+		return nil
+	}
+
+	return jail.Record.Spec.Spec.Volumes
+}
+
 func (d *deployment) makePlan(request application.Request, existing application.Objects) error {
 	plan, err := application.NewPlan(request, existing)
 	if err != nil {
@@ -140,7 +184,7 @@ func warn(env plugin.Env, text string) {
 
 // run carries out the plan, and reports whether all documents were stored.
 func (d *deployment) run(ctx context.Context) bool {
-	verdicts := d.pull(ctx)
+	verdicts := d.pull(ctx, d.set())
 	if !verdicts.anyRefused() {
 		verdicts = d.check(ctx)
 	}
@@ -284,6 +328,10 @@ func (d *deployment) await(ctx context.Context, o application.Object, stored sto
 }
 
 func (d *deployment) store(ctx context.Context, o application.Object) storedObject {
+	if !o.IsDeclared() {
+		return d.keep(o)
+	}
+
 	switch o.Kind {
 	case apijail.SecretKind:
 		return d.storeSecret(ctx, o)
@@ -296,6 +344,24 @@ func (d *deployment) store(ctx context.Context, o application.Object) storedObje
 	}
 }
 
+// keep starts a workload when it is awaited, which is after its dependencies.
+func (d *deployment) keep(o application.Object) storedObject {
+	starts := o.IsWorkload() && !d.noStart
+
+	await := func(ctx context.Context) error {
+		if !starts {
+			return nil
+		}
+
+		s := *d.server
+		s.goal = goal{condition: d.plan.Store.Needs(o), mayCrash: true}
+
+		return d.start(ctx, &s, o).Err
+	}
+
+	return storedObject{Result: drift.Result{Target: o.ID(), Changed: starts && !o.MayRun()}, await: await}
+}
+
 // withQuery returns settings whose requests have these parameters.
 func (s Settings) withQuery(query url.Values) *Settings {
 	s.query = "?" + query.Encode()
@@ -306,7 +372,9 @@ func (s Settings) withQuery(query url.Values) *Settings {
 func (d *deployment) queryOf(o application.Object) url.Values {
 	return url.Values{
 		"recreate":        {strconv.FormatBool(slices.Contains(d.recreate, o.ID()))},
-		jailapi.Start:     {strconv.FormatBool(d.isCompose)},
+		jailapi.Start:     {strconv.FormatBool(d.isCompose && !d.noStart)},
+		jailapi.NoStart:   {strconv.FormatBool(d.noStart)},
+		jailapi.Grace:     {d.server.grace},
 		jailapi.NewRoot:   {strconv.FormatBool(slices.Contains(d.newRoots, o.ID()))},
 		jailapi.Replacing: d.plan.PortHolders(o).IDs(),
 	}
@@ -346,6 +414,10 @@ func (d *deployment) storeJail(ctx context.Context, o application.Object) stored
 	}
 
 	await := func(ctx context.Context) error {
+		if d.noStart && !applied.Changed {
+			return nil
+		}
+
 		// The others have had their turn meanwhile.
 		isStale := len(d.plan.Store) > 1
 

@@ -70,13 +70,9 @@ func (d *deployment) set() *jailapi.Set {
 	return set
 }
 
-// pull gets the images of a host. The nodes of a cluster pull once they are chosen, before they stop anything.
-func (d *deployment) pull(ctx context.Context) verdicts {
-	if d.server.Context != "" {
-		return nil
-	}
-
-	res, err := d.server.send(ctx, jailapi.PullSet, "", "", d.set())
+// pull gets the images, on the host or on the nodes that would run them.
+func (d *deployment) pull(ctx context.Context, set *jailapi.Set) verdicts {
+	res, err := d.server.send(ctx, jailapi.PullSet, "", "", set)
 	if err != nil {
 		return d.allRefused(err)
 	}
@@ -88,11 +84,15 @@ func (d *deployment) pull(ctx context.Context) verdicts {
 			return d.allRefused(d.server.unreachable(ctx, err))
 		}
 
+		d.hasPulled = d.hasPulled || progress.Complete > 0
+
 		switch {
+		case progress.Error != "" && progress.For == "":
+			return d.allRefused(exitErrorOf(progress.Reason, progress.Error))
 		case progress.Error != "":
 			return verdicts{progress.For: {refusal: exitErrorOf(progress.Reason, progress.Error)}}
 		case progress.Done && d.isCompose:
-			d.recreate = nil // the jails follow the tags of the host, which have just moved
+			d.recreate = nil // the workloads follow the tags, which have just moved
 
 			return nil
 		case progress.Done:
@@ -125,6 +125,8 @@ func (d *deployment) check(ctx context.Context) verdicts {
 
 	for _, o := range d.plan.Store {
 		switch {
+		case !o.IsDeclared():
+			all[o.ID()] = verdict{unchanged: true}
 		case o.Kind == apijail.SecretKind:
 			all[o.ID()] = checkDocument(ctx, d.forSecret(ctx, o), jailapi.DiffSecret, o)
 		case o.Kind == apijail.IngressKind:
@@ -180,7 +182,7 @@ func (d *deployment) preview(ctx context.Context) (differences drift.Report) {
 	}
 
 	would("delete it; no volume is deleted", d.plan.Remove)
-	would("stop it first, because another service gets its data", d.plan.Stop)
+	would("stop it first, because another service gets its data or its port", d.plan.Stop)
 
 	for _, o := range d.plan.Store {
 		v := verdicts[o.ID()]

@@ -140,10 +140,6 @@ func deleteObject(ctx context.Context, env plugin.Env, o application.Object) dri
 	patient.Wait = true
 	env.Settings = &patient
 
-	if err := patient.endTrial(ctx, env, o); err != nil && exitCode(err) != report.ExitNotFound {
-		return drift.Result{Target: o.ID(), Err: err}
-	}
-
 	kinds := Kinds()
 	kind := kinds[slices.IndexFunc(kinds, func(k plugin.Kind) bool { return k.Name == o.Kind })]
 
@@ -155,37 +151,6 @@ func deleteObject(ctx context.Context, env plugin.Env, o application.Object) dri
 	}
 
 	return drift.Result{Target: o.ID(), Changed: err == nil, Err: err}
-}
-
-// endTrial stops a jail that may be on trial, and waits until its update is taken back. A deletion alone would
-// keep what the unproven version has written.
-func (s *Settings) endTrial(ctx context.Context, env plugin.Env, o application.Object) error {
-	hasTrials := o.Kind == apijail.Kind && o.IsWorkload() && o.Spec.UpdateTrial != nil
-	if !hasTrials || o.Deleting {
-		return nil
-	}
-
-	ctx, cancel := s.withTimeout(ctx)
-	defer cancel()
-
-	applied, err := fetch[jailapi.Applied](ctx, s, jailapi.StopJail, o.Name, nil)
-	if err != nil {
-		return err
-	}
-
-	return s.await(ctx, env, &applied.JailStatus, func(now *jailapi.JailStatus, err error) (bool, error) {
-		switch {
-		case err != nil, now.Progressing:
-			return false, err
-		case now.LastError != "", now.Phase == jailapi.Unknown:
-			return true, fmt.Errorf("%s: an update may not be taken back yet: try again, or keep the data as it is "+
-				"with keel delete jail %s", state(now), o.Name)
-		case now.FailedUpdate != o.Jails[0].FailedUpdate && now.FailedUpdate != "":
-			warn(env, o.ID()+": "+now.FailedUpdate)
-		}
-
-		return true, nil
-	})
 }
 
 // stopWorkload is an action. A Service is scaled to zero.

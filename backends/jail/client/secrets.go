@@ -95,7 +95,9 @@ func (d *deployment) forSecret(ctx context.Context, o application.Object) *Setti
 	// It may be new, and the next request reports any other error.
 	stored, _ := fetch[jailapi.SecretStatus](ctx, s, jailapi.GetSecret, o.Name, nil)
 
-	users := slices.Concat(d.plan.Remove, d.plan.Store).Where(func(user application.Object) bool {
+	declared := d.plan.Store.Where(application.Object.IsDeclared)
+
+	users := slices.Concat(d.plan.Remove, declared).Where(func(user application.Object) bool {
 		return slices.Contains(stored.UsedBy, user.ID())
 	})
 

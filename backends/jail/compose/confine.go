@@ -68,16 +68,16 @@ func resolve(file string) (string, error) {
 	return filepath.EvalSymlinks(dir + "/" + file)
 }
 
-// CheckFiles fails if the active services would get the content of a file that lies neither in the project's
-// directory nor at or below one of the allowed paths. Call it before [Convert].
-func CheckFiles(project *types.Project, allowed []string) error {
+// readFiles fails if the active services would get the content of a file that lies neither in the project's
+// directory nor at or below one of the allowed paths. It gives their secrets and configs that content.
+func (r *reading) readFiles(project *types.Project, allowed []string) error {
 	b := append(boundary{project.WorkingDir}, allowed...)
-	c := &converter{project: project}
 
 	var errs []error
 	check := func(key, file string) {
 		if file != "" {
-			errs = append(errs, b.check(key, file), c.checkOutOfReach(key, file))
+			errs = append(errs, b.check(key, file))
+			r.files = append(r.files, file)
 		}
 	}
 
@@ -98,15 +98,41 @@ func CheckFiles(project *types.Project, allowed []string) error {
 		}
 	}
 
-	r := &references{visit: check, extended: map[string]bool{}}
+	referred := &references{visit: check, extended: map[string]bool{}}
 
 	for _, file := range project.ComposeFiles {
 		if file != "-" {
-			r.follow(file, project.WorkingDir, project.Environment)
+			r.files = append(r.files, file)
+			referred.follow(file, project.WorkingDir, project.Environment)
 		}
 	}
 
-	return errors.Join(append(errs, r.errs...)...)
+	if err := errors.Join(append(errs, referred.errs...)...); err != nil {
+		return err
+	}
+
+	return errors.Join(inline("secrets", project.Secrets, r.files), inline("configs", project.Configs, r.files))
+}
+
+// inline replaces the names of files that were checked by their content.
+func inline[T types.SecretConfig | types.ConfigObjConfig](key string, sources map[string]T, checked []string) error {
+	for _, name := range sortedKeys(sources) {
+		source := types.FileObjectConfig(sources[name])
+		if !slices.Contains(checked, source.File) {
+			continue
+		}
+
+		content, err := os.ReadFile(source.File)
+		if err != nil {
+			return Finding{Key: key + "." + name + ".file", Text: err.Error()}
+		}
+
+		source.File = ""
+		source.Content = string(content)
+		sources[name] = T(source)
+	}
+
+	return nil
 }
 
 // references finds the files behind include and extends, which the library does not report.

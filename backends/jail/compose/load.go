@@ -5,12 +5,15 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"slices"
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/cli"
 	"github.com/compose-spec/compose-go/v2/types"
 	"github.com/sirupsen/logrus"
+
+	"github.com/tlspu/keel/core/wait"
 )
 
 // A Source says where an application is, as the options of docker compose do.
@@ -22,8 +25,12 @@ type Source struct {
 	Services []string // must exist; their profiles become active
 	Environ  []string // KEY=VALUE; these override EnvFiles
 
-	Directory  string   // of the project; empty: that of the first file
-	AllowFiles []string // see CheckFiles
+	Directory string // of the project; empty: that of the first file
+
+	// ReadFiles is necessary for [Convert]. The files that the active services get must then lie in the project's
+	// directory, or at or below one of AllowFiles.
+	ReadFiles  bool
+	AllowFiles []string
 }
 
 // ErrNoFile means that no Compose file was named or found.
@@ -32,6 +39,46 @@ var ErrNoFile = errors.New("there is no compose.yaml in this directory or above 
 // Load reads an application. It returns the library's warnings, such as for a variable that is not
 // set, and is therefore not safe for concurrent use.
 func Load(ctx context.Context, source Source) (*types.Project, []Finding, error) {
+	attempts := 10
+
+	// A pipe can be read only once.
+	if slices.ContainsFunc(slices.Concat(source.Files, source.EnvFiles), isStream) {
+		attempts = 1
+		_ = wait.Sleep(ctx, 2*clockTick) // the library checks ctx
+	}
+
+	for {
+		project, warnings, err := source.loadOnce(ctx)
+
+		attempts--
+		if !errors.Is(err, errUnsettled) || attempts == 0 || wait.Sleep(ctx, clockTick) != nil {
+			return project, warnings, err
+		}
+	}
+}
+
+func isStream(file string) bool {
+	info, err := os.Stat(file)
+
+	return err != nil || !info.Mode().IsRegular()
+}
+
+func (s Source) loadOnce(ctx context.Context) (*types.Project, []Finding, error) {
+	read := &reading{began: fileClock()}
+
+	project, warnings, err := s.parse(ctx, read)
+	if err != nil || !s.ReadFiles {
+		return project, warnings, err
+	}
+
+	if err := read.readFiles(project, s.AllowFiles); err != nil {
+		return nil, warnings, err
+	}
+
+	return project, warnings, read.checkSettled(project.WorkingDir)
+}
+
+func (s Source) parse(ctx context.Context, read *reading) (*types.Project, []Finding, error) {
 	var logged logCollector
 
 	// The library only has the process's logger.
@@ -43,7 +90,7 @@ func Load(ctx context.Context, source Source) (*types.Project, []Finding, error)
 
 	logger.SetOutput(io.Discard)
 
-	options, err := source.discover()
+	options, err := s.discover(read)
 	if err != nil {
 		return nil, logged.warnings, withoutValue(err)
 	}
@@ -57,13 +104,13 @@ func Load(ctx context.Context, source Source) (*types.Project, []Finding, error)
 		return nil, logged.warnings, withoutValue(err)
 	}
 
-	for _, name := range source.Services {
+	for _, name := range s.Services {
 		if _, exists := project.AllServices()[name]; !exists {
 			return nil, logged.warnings, fmt.Errorf("the Compose file has no service %q", name)
 		}
 	}
 
-	project, err = withServices(project, source.Services)
+	project, err = withServices(project, s.Services)
 
 	return project, logged.warnings, err
 }
@@ -87,7 +134,7 @@ func withServices(project *types.Project, names []string) (*types.Project, error
 
 // discover finds the files as docker compose does: .env may name the Compose files, and their directory may have
 // a further .env.
-func (s Source) discover() (*cli.ProjectOptions, error) {
+func (s Source) discover(read *reading) (*cli.ProjectOptions, error) {
 	environment := types.NewMapping(s.Environ)
 
 	if names := environment["COMPOSE_ENV_FILES"]; len(s.EnvFiles) == 0 && names != "" {
@@ -103,6 +150,8 @@ func (s Source) discover() (*cli.ProjectOptions, error) {
 		if err != nil || len(s.EnvFiles) > 0 {
 			return err
 		}
+
+		read.files = append(read.files, dir+"/.env")
 
 		return start.check(".env", dir+"/.env")
 	}

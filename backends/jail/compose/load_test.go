@@ -4,10 +4,16 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/compose-spec/compose-go/v2/types"
+	"golang.org/x/sys/unix"
+
+	"github.com/tlspu/keel/core/wait"
 )
 
 func TestLoad_followsTheVariablesInDotEnv(t *testing.T) {
@@ -68,12 +74,9 @@ func TestFiles_stayInsideTheProject(t *testing.T) {
 			}
 
 			load := func(allowed ...string) error {
-				project, _, err := Load(t.Context(), Source{Services: []string{"web"}, AllowFiles: allowed})
-				if err != nil {
-					return err
-				}
+				_, _, err := Load(t.Context(), Source{Services: []string{"web"}, ReadFiles: true, AllowFiles: allowed})
 
-				return CheckFiles(project, allowed)
+				return err
 			}
 
 			if err := load(); !strings.Contains(fmt.Sprint(err), "outside the project") {
@@ -94,7 +97,7 @@ func TestFiles_ofANestedIncludeHaveNoVariables(t *testing.T) {
 	})})
 	must(t, err)
 
-	if err := CheckFiles(project, nil); !strings.Contains(fmt.Sprint(err), "cannot have variables") {
+	if err := new(reading).readFiles(project, nil); !strings.Contains(fmt.Sprint(err), "cannot have variables") {
 		t.Errorf("got %v", err)
 	}
 }
@@ -128,7 +131,7 @@ func TestFiles_areOutOfTheReachOfJails(t *testing.T) {
 	for _, tt := range []struct{ mount, config, want string }{
 		{"", "d/up/compose.yaml", "may have planted"},
 		{"", "top/compose.yaml", "may have planted"},
-		{"./d:/d", "d/conf", "could replace"},
+		{"./d:/d", "d/conf", "<nil>"},
 		{"./d:/d:ro", "d/conf", "<nil>"},
 		{".:/d", "d/conf", "<nil>"},
 	} {
@@ -136,8 +139,9 @@ func TestFiles_areOutOfTheReachOfJails(t *testing.T) {
 		dir := project.WorkingDir
 
 		must(t, errors.Join(os.Mkdir(dir+"/d", 0o755), os.Symlink("..", dir+"/d/up"), os.Symlink("d/up", dir+"/top")))
+		must(t, os.WriteFile(dir+"/d/conf", nil, 0o600))
 
-		if err := CheckFiles(project, nil); !strings.Contains(fmt.Sprint(err), tt.want) {
+		if err := new(reading).readFiles(project, nil); !strings.Contains(fmt.Sprint(err), tt.want) {
 			t.Errorf("%+v: got %v", tt, err)
 		}
 
@@ -146,5 +150,68 @@ func TestFiles_areOutOfTheReachOfJails(t *testing.T) {
 				t.Errorf("%+v: a mount of %s is widened to %s", tt, source, got)
 			}
 		}
+	}
+}
+
+func TestReading_noticesWhatWasPutBack(t *testing.T) {
+	for script, isNoticed := range map[string]bool{
+		"mv d/env a; ln -s /etc/shadow d/env; mv a d/env": true,
+		"mv d e; ln -s /etc d; rm d; mv e d":              true,
+		"ln -s /etc/shadow s/.env; rm s/.env":             true,
+		"echo >d/env":                                     true,
+		"touch d/other":                                   false,
+		"touch other":                                     false,
+	} {
+		t.Run(script, func(t *testing.T) {
+			t.Parallel()
+
+			dir := t.TempDir()
+			run := func(script string) { must(t, exec.Command("sh", "-ec", "cd \"$0\"; "+script, dir).Run()) }
+			run("mkdir d s; touch d/env")
+
+			read := reading{files: []string{dir + "/d/env", dir + "/s/.env"}}
+
+			must(t, wait.Poll{Interval: clockTick, Timeout: time.Minute}.Until(t.Context(), func() (bool, error) {
+				read.began = time.Now()
+
+				return !slices.ContainsFunc([]string{dir, dir + "/d/env"}, func(entry string) bool {
+					var st unix.Stat_t
+
+					return unix.Lstat(entry, &st) != nil || read.hasChanged(&st)
+				}), nil
+			}))
+
+			run(script)
+
+			if err := read.checkSettled(dir); errors.Is(err, errUnsettled) != isNoticed {
+				t.Errorf("got %v", err)
+			}
+		})
+	}
+}
+
+// The FIFO holds the library up while a jail takes its symlink away.
+func TestLoad_returnsNothingThatItReadThroughAPlantedSymlink(t *testing.T) {
+	const name = "env"
+
+	outside := t.TempDir() + "/fifo"
+	dir := writeProject(t, "shop", map[string]string{
+		"compose.yaml": "services: {web: {image: app, env_file: [{path: " + name + ", required: false}]}}",
+	})
+
+	must(t, errors.Join(unix.Mkfifo(outside, 0o600), os.Symlink(outside, dir+"/"+name)))
+
+	go func() {
+		fifo, _ := os.OpenFile(outside, os.O_WRONLY, 0)
+		_ = os.Remove(dir + "/" + name)
+		_, _ = fifo.WriteString("STOLEN=1")
+		_ = fifo.Close()
+	}()
+
+	project, _, err := Load(t.Context(), Source{Directory: dir, ReadFiles: true})
+	must(t, err)
+
+	if got := project.Services["web"].Environment; len(got) > 0 {
+		t.Errorf("got %v", got)
 	}
 }

@@ -237,7 +237,18 @@ func (s *service) copyFile(source, target string) bool {
 
 	isInProject := boundary{s.project.WorkingDir}.check("", source) == nil
 
-	info, err := os.Stat(source)
+	// Whatever a jail does to the path meanwhile, this stays in the project.
+	dir := realPath(s.project.WorkingDir)
+
+	project, err := os.OpenRoot(dir)
+	if err != nil {
+		return false
+	}
+	defer project.Close() //nolint:errcheck // only a handle
+
+	name := strings.TrimPrefix(realPath(source), dir+"/")
+
+	info, err := project.Stat(name)
 	if err != nil || !isInProject {
 		return false
 	}
@@ -247,7 +258,7 @@ func (s *service) copyFile(source, target string) bool {
 		return false
 	}
 
-	content, err := os.ReadFile(source)
+	content, err := project.ReadFile(name)
 	if err != nil || !utf8.Valid(content) {
 		return false
 	}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"encoding/base64"
 	"fmt"
-	"os"
 	"path"
 	"regexp"
 	"slices"
@@ -280,16 +279,11 @@ func (s *service) contentOf(key string, source types.FileObjectConfig) []byte {
 		return []byte(value)
 	}
 
-	if source.File == "" {
-		return []byte(source.Content)
+	if source.File != "" {
+		s.fail(key+".file", "was not read")
 	}
 
-	content, err := os.ReadFile(source.File)
-	if err != nil {
-		s.fail(key+".file", "%v", err)
-	}
-
-	return content
+	return []byte(source.Content)
 }
 
 // addFile adds a file. Its content goes into the Secret if it is confidential, has a password or is no text.

@@ -15,7 +15,7 @@ func TestConvert_copiesOnlyPublicFiles(t *testing.T) {
 		})
 		must(t, os.Chmod(dir+"/app.conf", mode))
 
-		project, _, err := Load(t.Context(), Source{Files: []string{dir + "/compose.yaml"}})
+		project, _, err := Load(t.Context(), Source{ReadFiles: true, Files: []string{dir + "/compose.yaml"}})
 		must(t, err)
 
 		result, err := Convert(project, true)

@@ -1,10 +1,15 @@
 package compose
 
 import (
+	"errors"
+	"fmt"
 	"os"
 	"path"
 	"slices"
 	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/tlspu/keel/backends/jail/rootfs"
 )
@@ -58,21 +63,74 @@ func escapingLink(file, project string) string {
 	return ""
 }
 
-// checkOutOfReach fails if a service could replace a file by a symlink between its check and its use. One that
-// writes the whole project is trusted with its files.
-func (c *converter) checkOutOfReach(key, file string) error {
-	if c.isWritableByServices(realPath(c.project.WorkingDir)) {
-		return nil
-	}
+// clockTick is more than the time stamps of files lag behind the clock.
+const clockTick = 20 * time.Millisecond
 
-	for _, entry := range traversed(file) {
-		if dir := path.Dir(entry); c.isWritableByServices(dir) {
-			return Finding{
-				Key:  key,
-				Text: "a service could replace " + file + " by a symlink: move it out of " + dir + ", or mount that read-only",
+func fileClock() time.Time { return time.Now() } //nolint:forbidigo // it must be the clock of the kernel
+
+// errUnsettled is wrapped by the error for a file that may not have been what it is now.
+var errUnsettled = errors.New("was changed while it was read, perhaps by a service: stop that, or try again")
+
+// A reading has the files that were read and checked since some moment. The library opens them by name, so a jail
+// could show it a symlink, and the check a regular file. But no jail can set the change time that this leaves.
+type reading struct {
+	began time.Time
+	files []string
+}
+
+// checkSettled fails unless each file, and each step on the way to it, has been the same since the reading began.
+func (r *reading) checkSettled(project string) error {
+	trusted := traversed(project)
+
+	for _, file := range r.files {
+		if rootfs.Within(file, "/dev") || rootfs.Within(file, "/proc") {
+			continue
+		}
+
+		// A directory comes last, and so vouches for the lookups in it.
+		for _, entry := range slices.Backward(traversed(file)) {
+			if slices.Contains(trusted, entry) {
+				continue
+			}
+
+			if err := r.checkEntry(entry); err != nil {
+				return err
 			}
 		}
 	}
 
 	return nil
+}
+
+func (r *reading) checkEntry(entry string) error {
+	var own, parent unix.Stat_t
+
+	err := unix.Lstat(entry, &own)
+	if err == nil && !r.hasChanged(&own) {
+		return nil
+	}
+
+	// A directory also changes with its other entries. To replace it, or to remove a file, changes the parent.
+	parentErr := unix.Lstat(path.Dir(entry), &parent)
+	hasSettledParent := parentErr != nil || !r.hasChanged(&parent)
+
+	switch isDir := own.Mode&unix.S_IFMT == unix.S_IFDIR; {
+	case hasSettledParent && (isDir || err != nil):
+		return nil
+	case err != nil:
+		return fmt.Errorf("%s %w; if it always changes, create an empty %s", path.Dir(entry), errUnsettled, entry)
+	default:
+		return fmt.Errorf("%s %w", entry, errUnsettled)
+	}
+}
+
+func (r *reading) hasChanged(st *unix.Stat_t) bool {
+	since := r.began.Add(-clockTick)
+	if st.Ctim.Nsec == 0 { // the file system may count whole seconds
+		since = since.Truncate(time.Second)
+	}
+
+	changed := time.Unix(st.Ctim.Unix())
+
+	return !changed.Before(since) && !changed.After(fileClock())
 }

@@ -60,7 +60,7 @@ func CheckPinnedVolumes(project *types.Project, existing []string) error {
 // anonymousName returns the name of a volume that has none in the file. It is that of a VOLUME at the same path,
 // so that declaring one keeps its data.
 func (c *converter) anonymousName(config types.ServiceConfig, target string) string {
-	owner := application.Object{Kind: apijail.Kind, Metadata: apijail.Metadata{Name: c.nameOf(config.Name)}}
+	owner := application.Object{Kind: apijail.Kind, Metadata: c.metadata(c.nameOf(config.Name), config.Name)}
 	if c.isService(config) {
 		owner.Kind = apijail.ServiceKind
 	}

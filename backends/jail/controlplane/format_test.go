@@ -99,6 +99,7 @@ func TestCheckedInStores_loseNothing(t *testing.T) {
 	statetest.CheckFiles[state.IngressRecord](t, format, files+"/ingress-*", documents...)
 	statetest.CheckFiles[state.VolumeRecord](t, format, files+"/volume-*")
 	statetest.CheckFiles[state.Relocation](t, format, files+"/relocation-*")
+	statetest.CheckFiles[state.TagsRecord](t, format, files+"/tags-*")
 	statetest.CheckFiles[state.MoveRecord](t, format, files+"/move-*")
 	statetest.CheckFiles[state.SecretRecord](t, format, files+"/secret-*")
 	statetest.CheckFiles[clusterapi.Identity](t, format, files+"/identity-*")
@@ -372,6 +373,7 @@ func populate(c *cluster.Cluster, operator string) {
 		c.Tick(time.Hour)
 	}
 
+	c.Tags().Move("shop", "registry.test/app:1", clusterapi.ResolvedImage{Image: image, Volumes: []string{"/data"}})
 	must(c.Nodes().Label("a", clusterapi.LabelRequest{Set: map[string]string{"disk": "ssd"}}))
 	must(c.Secrets().Apply(&apijail.Secret{
 		Metadata:   apijail.Metadata{Name: "db", Labels: map[string]string{"team": "web"}},

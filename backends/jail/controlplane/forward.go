@@ -296,14 +296,8 @@ func (f forwarder) deleteVolume(r *request) (any, error) {
 	})
 }
 
-// resolve has one node pin the digest of a spec's image for the whole cluster. node may be empty.
-func (f forwarder) resolve(r *request, spec *apijail.Spec, node string) (clusterapi.Image, error) {
-	resolved, err := f.inspect(r, spec, node)
-
-	return resolved.Image, err
-}
-
-// inspect is resolve with the logins of Secrets that are not stored yet, and with all that the node says.
+// inspect has one node find the digest of a spec's image for the whole cluster. node may be empty. planned are
+// Secrets that are not stored yet.
 func (f forwarder) inspect(
 	r *request, spec *apijail.Spec, node string, planned ...*apijail.Secret,
 ) (clusterapi.ResolvedImage, error) {

@@ -34,6 +34,7 @@ var bodies = map[string][2]any{
 	jailapi.GetSecret:       {nil, jailapi.SecretStatus{}},
 	jailapi.DeleteSecret:    {nil, clusterapi.Change{}},
 	jailapi.GetRevisions:    {nil, []clusterapi.Revision{}},
+	jailapi.PullSet:         {jailapi.Set{}, jailapi.Progress{}},
 	jailapi.CheckSet:        {jailapi.Set{}, []jailapi.Verdict{}},
 	jailapi.LockApplication: {},
 	jailapi.StopJail:        {nil, jailapi.Applied{}},

@@ -88,6 +88,7 @@ func (s *server) handlers() map[string]handler {
 		jailapi.DeleteJail: deleteJail,
 		jailapi.ExecJail:   forwarder.exec,
 
+		jailapi.PullSet:         s.pullSet,
 		jailapi.CheckSet:        s.checkSet,
 		jailapi.LockApplication: lockApplication,
 

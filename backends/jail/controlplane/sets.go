@@ -16,13 +16,17 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-func (s *server) checkSet(r *request) (any, error) {
+func readSet(r *request) (*jailapi.Set, error) {
 	body, err := io.ReadAll(http.MaxBytesReader(r.w, r.Body, jailapi.MaxSetSize))
 	if err != nil {
 		return nil, jailapi.Invalid.Errorf("read the request: %v", err)
 	}
 
-	set, err := jailapi.ReadSet(body)
+	return jailapi.ReadSet(body)
+}
+
+func (s *server) checkSet(r *request) (any, error) {
+	set, err := readSet(r)
 	if err != nil {
 		return nil, err
 	}
@@ -51,8 +55,7 @@ type setCheck struct {
 func (s *setCheck) jail(doc *apijail.Jail) {
 	object := application.Of(doc)
 
-	s.add(object, func(c *cluster.Cluster) (jailapi.Comparison, string, error) {
-		stored, _ := c.Jails().Stored(object.Name)
+	s.add(object, func(c *cluster.Cluster) (jailapi.Comparison, error) {
 		err := c.Jails().DryRun(doc, s.request.node, slices.Contains(s.set.Recreate, object.ID()))
 
 		comparison := compareJail(c, doc, err)
@@ -60,43 +63,46 @@ func (s *setCheck) jail(doc *apijail.Jail) {
 			comparison.Steps = append(comparison.Steps, jailapi.Step{Text: "run it again", Result: report.Changed})
 		}
 
-		return comparison, stored.Spec.Image, err
+		return comparison, err
 	})
 }
 
 func (s *setCheck) service(doc *apijail.Service) {
-	s.add(application.Of(doc), func(c *cluster.Cluster) (jailapi.Comparison, string, error) {
-		stored, _ := c.Services().Stored(doc.Metadata.Name)
+	s.add(application.Of(doc), func(c *cluster.Cluster) (jailapi.Comparison, error) {
 		err := c.Services().Check(doc, s.set.Leaving...)
 
-		return compareService(c, doc, err), stored.Spec.Template.Image, err
+		return compareService(c, doc, err), err
 	})
 }
 
 // A documentCheck makes the checks of one kind.
-type documentCheck func(*cluster.Cluster) (comparison jailapi.Comparison, storedImage string, refusal error)
+type documentCheck func(*cluster.Cluster) (comparison jailapi.Comparison, refusal error)
 
 // add also checks the Secrets of a workload, and that a new image exists.
 func (s *setCheck) add(object application.Object, check documentCheck) {
 	verdict := jailapi.Verdict{ID: object.ID()}
 
-	var storedImage string
+	var storedImage clusterapi.Image
 	var err error
 
-	s.request.name = object.Name
 	s.request.peek(func(c *cluster.Cluster) {
-		verdict.Comparison, storedImage, err = check(c)
+		_, storedImage = storedWorkload(c, object)
+
+		verdict.Comparison, err = check(c)
 		if err == nil {
 			err = c.Secrets().Check(object.Spec, s.set.Secrets)
 		}
 	})
 
-	isResolved := storedImage != object.Spec.Image || slices.Contains(s.set.Recreate, object.ID())
-	if err == nil && isResolved {
+	if err == nil {
 		var image clusterapi.ResolvedImage
 
-		image, err = s.forwarder.inspect(&s.request, object.Spec, s.request.node, s.set.Secrets...)
+		image, err = s.forwarder.imageOf(s.request, object, slices.Contains(s.set.Recreate, object.ID()), s.set.Secrets...)
 		verdict.ImageVolumes = image.Volumes
+
+		if len(verdict.Comparison.Steps) == 0 && image.Image != storedImage {
+			verdict.Comparison.Steps = []jailapi.Step{{Text: "update it to " + image.Ref, Result: report.Changed}}
+		}
 	}
 
 	verdict.Refusal = report.OneLine(err)

@@ -7,8 +7,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/application"
+	"github.com/tlspu/keel/backends/jail/controlplane/cluster"
 )
 
 func TestCheckSet_judgesWithTheSecretsOfTheSet(t *testing.T) {
@@ -63,5 +66,32 @@ func TestLockApplication_endsWhenItsHolderIsRevoked(t *testing.T) {
 
 	if _, err := io.ReadAll(held.Body); err != nil {
 		t.Error(err)
+	}
+}
+
+func TestPreparation_hasNoValueOfTheWorkload(t *testing.T) {
+	w := plannedWorkload{Object: application.Of(new(jailDoc("db", "hunter2")))}
+
+	if got := compact(w.preparation(false)); strings.Contains(got, "hunter2") {
+		t.Errorf("got %s", got)
+	}
+}
+
+// No node is alive, so only a tag can give a jail its image.
+func TestTags_belongToOneApplication(t *testing.T) {
+	const ref = "registry.example/db:1"
+
+	f := start(t)
+	f.term.Load().peek(func(c *cluster.Cluster) {
+		c.Tags().Move("shop", ref, clusterapi.ResolvedImage{Image: clusterapi.Image{Ref: ref + "@sha256:00"}})
+	})
+
+	for name, want := range map[string]string{"shop": "<nil>", "blog": "no node is alive"} {
+		doc := jailDoc(name, "unused")
+		doc.Metadata.Labels = map[string]string{apijail.ApplicationLabel: name}
+		doc.Spec.Image = ref
+		doc.Spec.RecreateOnChange = true
+
+		f.expect(jailapi.PutJail, name, doc, want)
 	}
 }

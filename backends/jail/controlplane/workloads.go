@@ -10,6 +10,7 @@ import (
 	"github.com/tlspu/keel/api/document"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/application"
 	"github.com/tlspu/keel/backends/jail/controlplane/cluster"
 	"github.com/tlspu/keel/backends/jail/internal/docdiff"
 )
@@ -60,7 +61,14 @@ func (s *server) putJail(r *request) (any, error) {
 		return nil, err
 	}
 
-	image, err := s.imageOfJail(r, doc)
+	// No node is troubled with a document that will be rejected.
+	r.peek(func(c *cluster.Cluster) { err = c.Jails().Check(doc, r.node, r.recreate()) })
+
+	if err != nil {
+		return nil, err
+	}
+
+	image, err := s.forwarder().imageOf(*r, application.Of(doc), r.recreate())
 	if err != nil {
 		return nil, err
 	}
@@ -69,10 +77,12 @@ func (s *server) putJail(r *request) (any, error) {
 	err = r.do(func(c *cluster.Cluster) (err error) {
 		c.Journal().Fence()
 
-		applied.Changed, err = c.Jails().Apply(doc, image, r.node, r.recreate())
+		applied.Changed, err = c.Jails().Apply(doc, image.Image, r.node, r.recreate())
 		if err != nil {
 			return err
 		}
+
+		moveTag(c, application.Of(doc), image)
 
 		if !applied.Changed && r.URL.Query().Get(jailapi.Start) == "true" {
 			applied.Changed = c.Jails().RunAgain(r.name)
@@ -86,29 +96,6 @@ func (s *server) putJail(r *request) (any, error) {
 	r.status = http.StatusAccepted
 
 	return applied, err
-}
-
-// imageOfJail returns the stored image, unless the reference has changed or the jail is recreated.
-// It troubles no node with a document that will be rejected.
-func (s *server) imageOfJail(r *request, doc *apijail.Jail) (image clusterapi.Image, err error) {
-	var stored apijail.Jail
-	var status jailapi.JailStatus
-
-	r.peek(func(c *cluster.Cluster) {
-		stored, image = c.Jails().Stored(r.name)
-		status, _ = c.Jails().Get(r.name) // a new jail has no node
-		err = c.Jails().Check(doc, r.node, r.recreate())
-	})
-
-	if err != nil {
-		return image, err
-	}
-
-	if stored.Spec.Image == doc.Spec.Image && !r.recreate() {
-		return image, nil
-	}
-
-	return s.forwarder().resolve(r, &doc.Spec, cmp.Or(r.node, status.Node))
 }
 
 func deleteJail(r *request) (any, error) {
@@ -132,32 +119,31 @@ func (s *server) putService(r *request) (any, error) {
 		return nil, err
 	}
 
-	var stored apijail.Service
-	var image clusterapi.Image
-	r.peek(func(c *cluster.Cluster) { stored, image = c.Services().Stored(r.name) })
+	object := application.Of(doc)
 
-	ref := doc.Spec.Template.Image
-	resolves := ref != stored.Spec.Template.Image || r.recreate()
-	if resolves {
-		image, err = s.forwarder().resolve(r, &doc.Spec.Template, "")
-		if err != nil {
-			return nil, err
-		}
+	image, err := s.forwarder().imageOf(*r, object, r.recreate())
+	if err != nil {
+		return nil, err
 	}
 
 	return modify(r, func(c *cluster.Cluster) (bool, error) {
 		// A rollback or a restart may have changed the digest meanwhile.
-		current, digest := c.Services().Stored(r.name)
-		if !resolves && current.Spec.Template.Image == ref {
-			image = digest
+		if current, isKnown := knownImage(c, object); isKnown && !r.recreate() {
+			image = current
 		}
 
-		changed, err := c.Services().Apply(doc, image)
-		if err == nil && r.URL.Query().Get(jailapi.NewRoot) == "true" {
-			return c.Services().Restart(r.name, ref, image)
+		changed, err := c.Services().Apply(doc, image.Image)
+		if err != nil {
+			return false, err
 		}
 
-		return changed, err
+		moveTag(c, object, image)
+
+		if r.URL.Query().Get(jailapi.NewRoot) == "true" {
+			return c.Services().Restart(r.name, object.Spec.Image, image.Image)
+		}
+
+		return changed, nil
 	})
 }
 
@@ -170,13 +156,18 @@ func (s *server) restartService(r *request) (any, error) {
 		return nil, clusterapi.Missing("service", r.name)
 	}
 
-	image, err := s.forwarder().resolve(r, &stored.Spec.Template, "")
+	image, err := s.forwarder().inspect(r, &stored.Spec.Template, "")
 	if err != nil {
 		return nil, err
 	}
 
 	return modify(r, func(c *cluster.Cluster) (bool, error) {
-		return c.Services().Restart(r.name, ref, image)
+		changed, err := c.Services().Restart(r.name, ref, image.Image)
+		if err == nil {
+			moveTag(c, application.Of(&stored), image)
+		}
+
+		return changed, err
 	})
 }
 

@@ -35,7 +35,7 @@ type Scope struct {
 	Jail     string
 	Link     string
 	Datasets []string
-	Mounts   bool // all of them
+	Root     string // the path of a root, for its volumes; empty: no mounts
 }
 
 // NamesBelow returns the names of the jails or volumes whose datasets begin with parent, sorted.

@@ -219,6 +219,16 @@ func (s *Store) Pull(ctx context.Context, ref string, img *Image, report func(ja
 	}
 }
 
+// Fetch resolves a reference unless that has been done before, and pulls its image.
+func (s *Store) Fetch(ctx context.Context, ref string, progress func(jailapi.Progress)) error {
+	resolved, err := s.Resolve(ctx, ref, false)
+	if err != nil {
+		return err
+	}
+
+	return s.Pull(ctx, ref, resolved, progress)
+}
+
 func (s *Store) start(ctx context.Context, ref string, img *Image) *pull {
 	s.mu.Lock()
 	defer s.mu.Unlock()

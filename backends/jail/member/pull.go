@@ -74,7 +74,7 @@ func (p *puller) start(ctx context.Context, ref string, logins apijail.Logins) *
 
 	p.running.Go(func() {
 		for ctx.Err() == nil {
-			err := p.fetch(ctx, ref, func(progress jailapi.Progress) {
+			err := p.images.Fetch(ctx, ref, func(progress jailapi.Progress) {
 				publish(clusterapi.Pull{Bytes: progress.Complete})
 			})
 
@@ -90,13 +90,4 @@ func (p *puller) start(ctx context.Context, ref string, logins apijail.Logins) *
 	})
 
 	return started
-}
-
-func (p *puller) fetch(ctx context.Context, ref string, progress func(jailapi.Progress)) error {
-	resolved, err := p.images.Resolve(ctx, ref, false)
-	if err != nil {
-		return err
-	}
-
-	return p.images.Pull(ctx, ref, resolved, progress)
 }

@@ -88,7 +88,7 @@ func (c *Catalog) destroy(ctx context.Context, name string) error {
 
 	err := c.destroySnapshots(ctx, name)
 	if err == nil {
-		err = c.options.store().forgetBackup(name)
+		err = errors.Join(c.options.store().forgetBackup(name), c.options.store().forgetVersion(name))
 	}
 
 	if err == nil {

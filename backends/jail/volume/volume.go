@@ -33,7 +33,7 @@ type Options struct {
 	Driver driver.Driver
 	Pool   string     // parent dataset of Keel's, such as "zroot"
 	Node   string     // the name of this host in its backups
-	Files  *host.Tree // its top directory gets NAME.backup.json and NAME.fence.json
+	Files  *host.Tree // its top directory gets NAME.backup.json, NAME.version.json and NAME.fence.json
 
 	Jails   Jails
 	Copies  Copies

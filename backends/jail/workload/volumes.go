@@ -22,7 +22,7 @@ func WithImageVolumes(j *apijail.Jail, img *image.Image) *apijail.Jail {
 			continue
 		}
 
-		added := apijail.Volume{Name: apijail.ImageVolumeName(j.Metadata.Name, dir), MountPath: dir}
+		added := apijail.Volume{Name: j.Metadata.ImageVolumeName(dir), MountPath: dir}
 
 		// It must be mounted before what lies in it.
 		at := slices.IndexFunc(j.Spec.Volumes, func(v apijail.Volume) bool { return rootfs.Within(v.MountPath, dir) })

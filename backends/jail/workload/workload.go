@@ -3,6 +3,9 @@ package workload
 
 import (
 	"cmp"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
 	"slices"
 
 	apijail "github.com/tlspu/keel/api/jail"
@@ -123,4 +126,12 @@ func (w Workload) ReadinessProbe() *apijail.Probe {
 	probe.StartIntervalSeconds = cmp.Or(declared.StartIntervalSeconds, probe.StartIntervalSeconds)
 
 	return probe
+}
+
+// Version identifies the image and the spec, without any sensitive value.
+func (w Workload) Version() string {
+	redacted := (&apijail.Jail{Spec: *w.Spec}).Redacted()
+	text, _ := json.Marshal([]any{redacted.Spec, w.Image}) // plain data
+
+	return fmt.Sprintf("%x", sha256.Sum256(text))
 }

@@ -97,6 +97,14 @@ func (c *Cluster) Recoveries() Recoveries {
 	return Recoveries{state: c.state, monitor: c.monitor}
 }
 
+// Tags has what the references of each application mean.
+func (c *Cluster) Tags() state.Tags { return c.state.Tags }
+
+// Forecast is [scheduler.Forecast] for the present state.
+func (c *Cluster) Forecast(wishes []scheduler.Wish, leaving []string) []scheduler.Prospect {
+	return scheduler.Forecast(c.state, wishes, leaving)
+}
+
 // Events is the log of decisions.
 func (c *Cluster) Events() *state.Events { return c.state.Events }
 

@@ -23,7 +23,7 @@ type Services struct {
 // are gone.
 func (s Services) Check(document *apijail.Service, leaving ...string) error {
 	old := s.state.Services[document.Metadata.Name]
-	if old == nil {
+	if old == nil || slices.Contains(leaving, "service/"+old.Name()) {
 		if err := s.checkReplicaNames(document.Metadata.Name); err != nil {
 			return err
 		}
@@ -54,7 +54,11 @@ func (s Services) checkIngresses(document *apijail.Service, leaving []string) er
 	})
 
 	for _, name := range state.SortedKeys(s.state.Ingresses) {
-		if slices.Contains(leaving, "ingress/"+name) {
+		// The Ingress of an application is stored right after its Services.
+		application := s.state.Ingresses[name].Document.Metadata.Application()
+		follows := application != "" && application == document.Metadata.Application()
+
+		if follows || slices.Contains(leaving, "ingress/"+name) {
 			continue
 		}
 

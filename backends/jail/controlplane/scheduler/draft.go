@@ -17,6 +17,7 @@ type draft struct {
 	ranking state.Ranking
 	volumes map[string]string // the nodes of the volumes that the plan creates
 	groups  map[string]string // and of their groups
+	unfit   map[string]bool   // in a Forecast: see Wish
 }
 
 func newDraft(cluster *state.State) *draft {
@@ -145,7 +146,7 @@ func (d *draft) pickAmong(
 			continue
 		}
 
-		reason := unschedulable(node)
+		reason := cmp.Or(unschedulable(node), d.refusal(node))
 		if reason == "" {
 			reason = misfit(d.host(node), jail, homes)
 		}

@@ -103,6 +103,8 @@ func (s schema) add(records *Records, key string, data []byte) error {
 		return addTo(s, &records.Serving, key, data)
 	case RevisionPrefix:
 		return addTo(s, &records.Revisions, key, data)
+	case TagsPrefix:
+		return addTo(s, &records.Tags, key, data)
 	case EventPrefix:
 		return addTo(s, &records.Events, key, data)
 	default:

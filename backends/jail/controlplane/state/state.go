@@ -30,6 +30,7 @@ type State struct {
 	Volumes    Volumes
 	Moves      map[string]*Move // by ID
 	Secrets    Secrets
+	Tags       Tags
 	Ranking    Ranking
 	Survey     Survey
 	Events     *Events
@@ -80,6 +81,7 @@ func New(
 		Volumes:      newVolumes(records.Volumes),
 		Moves:        loadMoves(records.Moves),
 		Secrets:      newSecrets(key, records.Secrets),
+		Tags:         newTags(journal, records.Tags),
 		Ranking:      newRanking(),
 		Events:       newEvents(journal, clock, records.Events),
 		Clock:        clock,

@@ -60,7 +60,7 @@ func (n narrowListings) datasets(context.Context) (map[string]driver.Dataset, er
 }
 
 func (n narrowListings) mounts(ctx context.Context) ([]driver.Mounted, error) {
-	if !n.scope.Mounts {
+	if n.scope.Root == "" {
 		return nil, nil
 	}
 

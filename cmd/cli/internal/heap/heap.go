@@ -14,7 +14,7 @@ import (
 )
 
 func init() { //nolint:gochecknoinits // main is too late
-	isShortCommand := len(os.Args) >= 2 && slices.Contains([]string{"apply", "diff", "validate"}, os.Args[1])
+	isShortCommand := len(os.Args) >= 2 && slices.Contains([]string{"apply", "compose", "diff", "validate"}, os.Args[1])
 	if !isShortCommand || os.Getenv("GOGC") != "" {
 		return
 	}

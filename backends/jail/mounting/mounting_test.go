@@ -1,4 +1,4 @@
-package jail
+package mounting
 
 import (
 	"context"
@@ -33,13 +33,13 @@ func (m mountTable) Unmount(_ context.Context, target string) error {
 }
 
 // webMounts returns the mounts of a jail at /web, and its only volume.
-func webMounts(table mountTable) (jailMounts, apijail.Volume) {
+func webMounts(table mountTable) (Root, apijail.Volume) {
 	data := apijail.Volume{HostPath: "/usr", MountPath: "/data"}
 
-	return jailMounts{
-		options: &Options{Driver: driver.Driver{Mounts: table}},
-		jail:    &apijail.Jail{Spec: apijail.Spec{Volumes: []apijail.Volume{data}}},
-		root:    "/web",
+	return Root{
+		Driver: &driver.Driver{Mounts: table},
+		Jail:   &apijail.Jail{Spec: apijail.Spec{Volumes: []apijail.Volume{data}}},
+		Path:   "/web",
 	}, data
 }
 
@@ -59,9 +59,9 @@ func TestMounts_tellAVolumeFromWhatElseIsMounted(t *testing.T) {
 	} {
 		m, data := webMounts(tt.table)
 
-		mounted, err := m.isMounted(tt.table, data)
-		outdated := m.isOutdated(tt.table, data)
-		others := m.hasOthers(tt.table)
+		mounted, err := m.IsMounted(tt.table, data)
+		outdated := m.IsOutdated(tt.table, data)
+		others := m.HasOthers(tt.table)
 
 		if err != nil || mounted != tt.mounted || outdated != tt.outdated || others != tt.others {
 			t.Errorf("%v: mounted %t, outdated %t, others %t, %v", tt.table, mounted, outdated, others, err)
@@ -73,11 +73,11 @@ func TestMounts_unmountNothingOfAnotherJail(t *testing.T) {
 	table := mountTable{"/web/data": "/usr", "/web/home": "/home", "/web2/data": "/usr"}
 	m, data := webMounts(table)
 
-	if err := m.unmount(t.Context(), data); err != nil || len(table) != 2 {
+	if err := m.Unmount(t.Context(), data); err != nil || len(table) != 2 {
 		t.Errorf("without the volume: %v, %v", table, err)
 	}
 
-	if err := m.unmountAll(t.Context()); err != nil || !maps.Equal(table, mountTable{"/web2/data": "/usr"}) {
+	if err := m.UnmountAll(t.Context()); err != nil || !maps.Equal(table, mountTable{"/web2/data": "/usr"}) {
 		t.Errorf("in the end: %v, %v", table, err)
 	}
 }
@@ -86,9 +86,9 @@ func TestMounts_needThePermissionForAHostPath(t *testing.T) {
 	for allowed, want := range map[string]bool{"/usr": true, "/srv": false} {
 		table := mountTable{}
 		m, data := webMounts(table)
-		m.options.Allowed.HostPaths = []string{allowed}
+		m.Allowed.HostPaths = []string{allowed}
 
-		if err := m.mount(t.Context(), data); (err == nil) != want || (len(table) > 0) != want {
+		if err := m.Mount(t.Context(), data); (err == nil) != want || (len(table) > 0) != want {
 			t.Errorf("%s is allowed: got %v, %v", allowed, table, err)
 		}
 	}

@@ -1,0 +1,245 @@
+package controlplane
+
+import (
+	"encoding/json"
+	"io"
+	"net/http"
+	"slices"
+	"sync"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/application"
+	"github.com/tlspu/keel/backends/jail/controlplane/cluster"
+	"github.com/tlspu/keel/backends/jail/controlplane/scheduler"
+	"github.com/tlspu/keel/backends/jail/controlplane/state"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/report"
+)
+
+// Limits of one pull.
+const (
+	maxParallelPulls = 16
+	maxProgressSize  = 16 << 20 // of the response of a node, in bytes
+)
+
+func (s *server) pullSet(r *request) (any, error) {
+	set, err := readSet(r)
+	if err != nil {
+		return nil, err
+	}
+
+	r.w.Header().Set("Content-Type", jailapi.JSON)
+
+	p := &setPull{request: r, forwarder: s.forwarder(), set: set}
+	p.report(jailapi.Progress{}) // registries may take longer than the client waits for a header
+
+	failed, err := p.run()
+	p.report(jailapi.Progress{For: failed, Done: err == nil, Error: report.OneLine(err), Reason: jailapi.ReasonOf(err)})
+
+	return nil, nil
+}
+
+// A setPull prepares the nodes that would run the changed workloads of a set.
+type setPull struct {
+	request   *request
+	forwarder forwarder
+	set       *jailapi.Set
+	workloads []*plannedWorkload
+
+	reporting sync.Mutex
+}
+
+type plannedWorkload struct {
+	application.Object
+
+	image   clusterapi.ResolvedImage
+	logins  apijail.Logins
+	answers map[string]error // by node
+}
+
+func (p *setPull) report(progress jailapi.Progress) {
+	p.reporting.Lock()
+	defer p.reporting.Unlock()
+
+	// A disconnect cancels the request.
+	_ = json.NewEncoder(p.request.w).Encode(progress)
+	_ = http.NewResponseController(p.request.w).Flush()
+}
+
+// run moves no tag unless all workloads have their nodes.
+func (p *setPull) run() (failedID string, err error) {
+	var objects application.Objects
+	for _, doc := range p.set.Jails {
+		objects = append(objects, application.Of(doc))
+	}
+
+	for _, doc := range p.set.Services {
+		objects = append(objects, application.Of(doc))
+	}
+
+	for _, o := range objects {
+		if err := p.addIfChanged(o); err != nil {
+			return o.ID(), err
+		}
+	}
+
+	if failedID, err := p.prepareNodes(); err != nil {
+		return failedID, err
+	}
+
+	return "", p.request.do(func(c *cluster.Cluster) error {
+		for _, w := range p.workloads {
+			moveTag(c, w.Object, w.image)
+		}
+
+		return nil
+	})
+}
+
+func (p *setPull) addIfChanged(o application.Object) (err error) {
+	w := &plannedWorkload{Object: o, answers: map[string]error{}}
+	refresh := slices.Contains(p.set.Recreate, o.ID())
+
+	w.image, err = p.forwarder.imageOf(*p.request, o, refresh, p.set.Secrets...)
+	if err != nil {
+		return err
+	}
+
+	p.request.peek(func(c *cluster.Cluster) {
+		w.logins, err = c.Secrets().Logins(o.Spec, p.set.Secrets...)
+
+		stored, image := storedWorkload(c, o)
+		if refresh || image != w.image.Image || compact(stored.Document) != compact(o.Document) {
+			p.workloads = append(p.workloads, w)
+		}
+	})
+
+	return err
+}
+
+// prepareNodes looks for another node whenever one refuses, as the scheduler would.
+func (p *setPull) prepareNodes() (failedID string, err error) {
+	for hasAsked := true; hasAsked; {
+		hasAsked = false
+
+		for i, prospect := range p.forecast() {
+			w := p.workloads[i]
+			if err := p.judge(w, prospect); err != nil {
+				return w.ID(), err
+			}
+
+			nodes := slices.DeleteFunc(prospect.Nodes, w.hasAnswerOf)
+			answers := make([]error, len(nodes))
+			drift.Parallel(len(nodes), maxParallelPulls, func(i int) { answers[i] = p.prepare(w, nodes[i]) })
+
+			for i, node := range nodes {
+				w.answers[node] = answers[i]
+				hasAsked = true
+			}
+		}
+	}
+
+	return "", nil
+}
+
+func (w *plannedWorkload) hasAnswerOf(node string) bool {
+	_, exists := w.answers[node]
+
+	return exists
+}
+
+// judge lets a document wait for a node that fits, unless it is to be started now.
+func (p *setPull) judge(w *plannedWorkload, prospect scheduler.Prospect) error {
+	if prospect.Obstacle == "" {
+		return nil
+	}
+
+	for _, node := range state.SortedKeys(w.answers) {
+		if err := w.answers[node]; err != nil {
+			return err
+		}
+	}
+
+	if p.set.Start {
+		return jailapi.Conflict.Errorf("%s", prospect.Obstacle)
+	}
+
+	return nil
+}
+
+func (p *setPull) forecast() (prospects []scheduler.Prospect) {
+	var wishes []scheduler.Wish
+	for _, w := range p.workloads {
+		wishes = append(wishes, w.wish(p.request.node))
+	}
+
+	p.request.peek(func(c *cluster.Cluster) { prospects = c.Forecast(wishes, p.set.Leaving) })
+
+	return prospects
+}
+
+func (w *plannedWorkload) wish(requested string) scheduler.Wish {
+	wish := scheduler.Wish{ID: w.ID(), Unfit: map[string]bool{}}
+	for node, err := range w.answers {
+		wish.Unfit[node] = err != nil
+	}
+
+	switch doc := w.Document.(type) {
+	case *apijail.Jail:
+		wish.Jails = []state.JailRecord{{Document: *doc, Image: w.image.Image, Requested: requested}}
+	case *apijail.Service:
+		for i := range doc.Spec.Replicas {
+			wish.Jails = append(wish.Jails, state.JailRecord{Document: doc.Replica(i), Image: w.image.Image, Service: w.Name})
+		}
+	}
+
+	return wish
+}
+
+// preparation has no variables, files or arguments: the node may never get the workload.
+func (w *plannedWorkload) preparation(onlyImage bool) clusterapi.Preparation {
+	wanted := clusterapi.Preparation{Logins: w.logins}
+
+	if !onlyImage {
+		wanted.Spec = apijail.Spec{
+			Ports:           w.Spec.Ports,
+			Volumes:         w.Spec.Volumes,
+			Devices:         w.Spec.Devices,
+			SecurityContext: w.Spec.SecurityContext,
+		}
+	}
+
+	if w.image.Local == "" {
+		wanted.Spec.Image = w.image.Ref
+	}
+
+	return wanted
+}
+
+func (p *setPull) prepare(w *plannedWorkload, node string) error {
+	body := compact(w.preparation(p.set.OnlyImages))
+
+	res, err := p.forwarder.sendToNode(p.request, node, jailapi.PrepareJail, w.Name, []byte(body))
+	if err != nil {
+		return err
+	}
+	defer res.Body.Close() //nolint:errcheck // read-only
+
+	for lines := json.NewDecoder(io.LimitReader(res.Body, maxProgressSize)); ; {
+		var progress jailapi.Progress
+
+		switch err := lines.Decode(&progress); {
+		case err != nil:
+			return jailapi.UpstreamFailed.Errorf("node %s has not finished the pull: %v", node, err)
+		case progress.Error != "":
+			return jailapi.UpstreamFailed.Errorf("node %s: %s", node, progress.Error)
+		case progress.Done:
+			return nil
+		}
+
+		progress.For = w.ID()
+		p.report(progress)
+	}
+}

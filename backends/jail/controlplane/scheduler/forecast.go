@@ -1,0 +1,110 @@
+package scheduler
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/tlspu/keel/backends/jail/controlplane/state"
+)
+
+// A Wish is a workload that is about to be applied.
+type Wish struct {
+	ID    string // such as service/web
+	Jails []state.JailRecord
+	// Unfit has the nodes that have refused it.
+	Unfit map[string]bool
+}
+
+// A Prospect is where the jails of a Wish would run.
+type Prospect struct {
+	Nodes []string
+	// Obstacle is why one of them fits nowhere, or "".
+	Obstacle string
+}
+
+// Forecast returns a Prospect for each wish, once the workloads with the IDs in leaving are gone. It leaves out a
+// jail that is tied to a silent node, which must not hold up the others.
+func Forecast(cluster *state.State, wishes []Wish, leaving []string) []Prospect {
+	d := newDraft(cluster)
+
+	vacating := slices.Clone(leaving)
+	for _, wish := range wishes {
+		vacating = append(vacating, wish.ID)
+	}
+
+	for _, jail := range cluster.Jails {
+		if slices.Contains(vacating, "jail/"+jail.Name()) || slices.Contains(vacating, "service/"+jail.Service) {
+			d.editHost(jail.Node, func(h *host) { *h = without(*h, jail) })
+		}
+	}
+
+	prospects := make([]Prospect, len(wishes))
+	for i, wish := range wishes {
+		prospects[i] = d.forecast(wish, slices.Contains(leaving, wish.ID))
+	}
+
+	return prospects
+}
+
+func (d *draft) forecast(wish Wish, isNew bool) (prospect Prospect) {
+	siblings := map[string]int{}
+	d.unfit = wish.Unfit
+
+	for _, record := range wish.Jails {
+		jail := d.cluster.NewJail(record)
+
+		var home *state.Node
+		if old := d.cluster.Jails[jail.Name()]; old != nil && !isNew {
+			home = d.cluster.Nodes[old.Node]
+		}
+
+		node, obstacle := d.destination(jail, home, siblings)
+		if obstacle != "" {
+			prospect.Obstacle = jail.Name() + ": " + obstacle
+			break
+		}
+
+		if node != "" {
+			jail.Node = node
+			siblings[node]++
+			d.save(Place, nil, jail)
+		}
+	}
+
+	prospect.Nodes = state.SortedKeys(siblings)
+
+	return prospect
+}
+
+// destination prefers the node of a jail's current version, which may be nil.
+func (d *draft) destination(jail *state.Jail, home *state.Node, siblings map[string]int) (node, obstacle string) {
+	isTied := home != nil && !jail.Movable()
+
+	if home != nil && home.Alive() {
+		obstacle = cmp.Or(d.refusal(home), misfit(d.host(home), jail, d.homes(jail)))
+		if obstacle == "" {
+			return home.Name, ""
+		}
+
+		obstacle = "it would not fit its node " + home.Name + ": " + obstacle
+	}
+
+	if isTied {
+		return "", obstacle
+	}
+
+	node, rejected := d.pick(jail, siblings)
+	if node == "" {
+		return "", rejected.String()
+	}
+
+	return node, ""
+}
+
+func (d *draft) refusal(node *state.Node) string {
+	if d.unfit[node.Name] {
+		return "refused"
+	}
+
+	return ""
+}

@@ -1,0 +1,60 @@
+package state
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/tlspu/keel/api/clusterapi"
+)
+
+// maxTags is how many references an application keeps. Those that were pulled longest ago are forgotten.
+const maxTags = 128
+
+// A TagsRecord has the references that an application has pulled, the latest last. It outlives the workloads, as the
+// images of a host do.
+type TagsRecord struct {
+	Tags []Tag `json:"tags"`
+}
+
+// A Tag is a reference with what it meant at the last pull.
+type Tag struct {
+	Name  string                   `json:"name"`
+	Image clusterapi.ResolvedImage `json:"image"`
+}
+
+// Tags has the records of all applications.
+type Tags struct {
+	journal *Journal
+	records map[string]TagsRecord
+}
+
+func newTags(journal *Journal, records map[string]TagsRecord) Tags {
+	tags := Tags{journal: journal, records: map[string]TagsRecord{}}
+	maps.Copy(tags.records, records)
+
+	return tags
+}
+
+// Lookup returns what a reference means in an application.
+func (t Tags) Lookup(application, ref string) (image clusterapi.ResolvedImage, exists bool) {
+	for _, tag := range t.records[application].Tags {
+		if tag.Name == ref {
+			return tag.Image, true
+		}
+	}
+
+	return image, false
+}
+
+// Move sets what a reference means in an application. It does nothing for the empty name.
+func (t Tags) Move(application, ref string, image clusterapi.ResolvedImage) {
+	if old, _ := t.Lookup(application, ref); application == "" || old.Image == image.Image {
+		return
+	}
+
+	tags := slices.DeleteFunc(slices.Clone(t.records[application].Tags), func(tag Tag) bool { return tag.Name == ref })
+	tags = append(tags, Tag{Name: ref, Image: image})
+
+	t.records[application] = TagsRecord{Tags: tags[max(0, len(tags)-maxTags):]}
+	t.journal.Put(TagsPrefix+application, t.records[application])
+}
