@@ -75,7 +75,7 @@ func (a *admission) checkConflicts(l *listing, old, wanted Record) error {
 			return err
 		}
 
-		if err := checkSharedVolumes(wanted.Spec, other.Spec); err != nil {
+		if err := a.checkSharedVolumes(wanted.Spec, other.Spec); err != nil {
 			return err
 		}
 	}
@@ -152,7 +152,11 @@ func checkPublished(j, other *apijail.Jail) error {
 }
 
 // checkSharedVolumes returns an error if two jails declare a volume that they cannot share.
-func checkSharedVolumes(j, other *apijail.Jail) error {
+func (a *admission) checkSharedVolumes(j, other *apijail.Jail) error {
+	// On Linux, a symlink in place of a mount point leads nowhere but into the other jail.
+	application := j.Metadata.Application()
+	mayNest := a.options.Driver.OS == "linux" && application != "" && application == other.Metadata.Application()
+
 	for _, its := range other.Spec.Volumes {
 		i := slices.IndexFunc(j.Spec.Volumes, func(v apijail.Volume) bool {
 			return v.Name == its.Name && v.HostPath == ""
@@ -173,7 +177,7 @@ func checkSharedVolumes(j, other *apijail.Jail) error {
 				its.Name, cmp.Or(its.Size, "none"), other.Metadata.Name, cmp.Or(mine.Size, "none"))
 		}
 
-		if hasVolumeInside(j, mine) || hasVolumeInside(other, its) {
+		if !mayNest && (hasVolumeInside(j, mine) || hasVolumeInside(other, its)) {
 			return driver.ErrExists.Withf(
 				"spec.volumes: jail %s shares volume %s, so no other volume may be mounted in it: mount that elsewhere",
 				other.Metadata.Name, its.Name)

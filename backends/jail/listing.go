@@ -74,7 +74,7 @@ func newHostCache(o *Options, registry *registry) *hostCache {
 
 // listFor returns a listing that has at least what concerns the given records of one jail, and began
 // after the last forget. It lists only that if it can, so that a change costs the same on a full host.
-func (c *hostCache) listFor(ctx context.Context, withMounts bool, records ...Record) (*listing, error) {
+func (c *hostCache) listFor(ctx context.Context, allMounts bool, records ...Record) (*listing, error) {
 	c.mu.Lock()
 	last := c.last
 	outdated := last != nil && last.generation < c.generation
@@ -86,12 +86,10 @@ func (c *hostCache) listFor(ctx context.Context, withMounts bool, records ...Rec
 	}
 
 	name := records[0].name()
-	scope := driver.Scope{Jail: HostName(name), Link: linkName(name)}
+	scope := driver.Scope{Jail: HostName(name), Link: linkName(name), AllMounts: allMounts}
 
 	pool := c.options.Pool
-	if withMounts {
-		scope.Root = c.options.Driver.Datasets.Path(rootDataset(pool, records[0].rootName()))
-	}
+	scope.Root = c.options.Driver.Datasets.Path(rootDataset(pool, records[0].rootName()))
 
 	for _, record := range records {
 		scope.Datasets = append(

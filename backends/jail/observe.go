@@ -56,9 +56,7 @@ func (t *target) list(ctx context.Context) (*listing, error) {
 		return t.host.list(ctx)
 	}
 
-	needsMounts := len(t.rec.Spec.Spec.Volumes) > 0 || t.tearsDown()
-
-	return t.host.listFor(ctx, needsMounts, t.rec.withNext()...)
+	return t.host.listFor(ctx, t.tearsDown(), t.rec.withNext()...)
 }
 
 // An observer finds one jail in the listing of a host. It changes neither.

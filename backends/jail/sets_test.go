@@ -3,6 +3,7 @@ package jail_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"strings"
 	"testing"
@@ -276,5 +277,27 @@ func TestCheckPreparation_needsThePermissionsOfTheNode(t *testing.T) {
 		{Devices: []apijail.Device{{HostPath: "/dev/mem"}}},
 	} {
 		b.says(b.manager.CheckPreparation("web", spec), "not allowed")
+	}
+}
+
+func TestNestedVolumes_areSharedOnlyWithinAnApplicationOnLinux(t *testing.T) {
+	for _, tt := range []struct {
+		os, first, second string
+		want              bool
+	}{{"linux", "a", "a", true}, {"linux", "a", "b", false}, {"linux", "", "", false}, {"freebsd", "a", "a", false}} {
+		b := newFixture(t)
+		b.wrap = func(d *driver.Driver) { d.OS = tt.os }
+		b.start()
+
+		record := func(name, application string) error {
+			j := publishing(name)
+			j.Metadata.Labels = map[string]string{apijail.ApplicationLabel: application}
+			j.Spec.Volumes = []apijail.Volume{{Name: "outer", MountPath: "/a"}, {Name: name, MountPath: "/a/b"}}
+
+			return b.manager.Record(b.Context(), j)
+		}
+
+		b.do(record("first", tt.first))
+		b.equal(fmt.Sprint(tt), record("second", tt.second) == nil, tt.want)
 	}
 }

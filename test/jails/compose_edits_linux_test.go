@@ -59,6 +59,7 @@ func TestCompose_edits(t *testing.T) {
 		"sessions": testComposeSessions,
 		"attached": testAttachedUp,
 		"unproven": testDownDuringATrial,
+		"nested":   testNestedVolumes,
 		"flags":    testFlagsOfUp,
 		"finished": testFinishedJob,
 		"trial":    testComposeTrial,
@@ -339,6 +340,13 @@ func testChecksInACluster(p project) {
 	p.edit("a: {SITE, depends_on: [b], volumes: [data:/data]}", "b: {SITE, ports: ['81:80'], environment: {MODE: b}}")
 	p.compose("up -d", "")
 	p.eventually("curl -m 2 " + keelAddress + ":81 | grep config=b")
+}
+
+func testNestedVolumes(p project) {
+	p.edit("web: {SITE, volumes: [data:/data, ./inner:/data/inner]}")
+	p.compose("up -d", "")
+	p.compose("run --rm web cp /etc/passwd /data/inner", "")
+	p.prints(p.prelude+"ls inner", "^passwd$")
 }
 
 func testFlagsOfUp(p project) {

@@ -42,6 +42,9 @@ func TestSoakCompose(t *testing.T) {
 	hosts := bootRivals(t)
 	hosts.keel.must(errors.Join(flag.Set("rapid.checks", "1"), flag.Set("rapid.nofailfile", "true")))
 
+	// Docker's down removes a network that only stopped containers have, and those then never start again.
+	hosts.docker.sh("docker run -d --name anchor --restart always " + siteImage + ":1 sleep 9d")
+
 	for seed := first; seed <= last; seed++ {
 		hosts.keel.must(flag.Set("rapid.seed", strconv.Itoa(seed)))
 
@@ -50,6 +53,10 @@ func TestSoakCompose(t *testing.T) {
 
 			h := newComposeHistory(t, hosts)
 			defer h.onBoth("compose down --volumes --remove-orphans")
+
+			endpoint := filepath.Base(h.dir) + "_default anchor"
+			h.docker.sh("docker network connect " + endpoint)
+			defer h.docker.sh("docker network disconnect " + endpoint)
 
 			for _, step := range steps {
 				t.Logf("step: %s, %s", step.action, step.service)
@@ -153,7 +160,7 @@ type composeHistory struct {
 
 func newComposeHistory(t *rapid.T, hosts rivals) *composeHistory {
 	const (
-		isChecked = "healthcheck: {test: [CMD, wget, -qO-, 127.0.0.1], interval: 1s, retries: 50}"
+		isChecked = "healthcheck: {test: [CMD, wget, -qO-, 127.0.0.1], interval: 5s, retries: 50}"
 		needsJob  = "depends_on: {job: {condition: service_completed_successfully}}"
 	)
 
@@ -296,7 +303,7 @@ func (h *composeHistory) comparePages() {
 
 		containers, err := h.docker.try("curl -sSf --unix-socket /run/docker.sock http://docker/containers/json")
 
-		return err == nil && strings.Count(containers, `"Id":`) == len(h.pages), nil
+		return err == nil && strings.Count(containers, `"com.docker.compose.service":`) == len(h.pages), nil
 	})
 	if err != nil {
 		h.onBoth("compose ps --all")

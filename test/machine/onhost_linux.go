@@ -52,6 +52,6 @@ const JailLeaks = `{
 	ip -o -4 address | grep ' keel'
 	nft list ruleset | grep 'dnat to'
 	find /sys/fs/cgroup -path '*/keel-jails/*' -type d
-	find /run/keel-jails/jails /run/keel-jails/mounts -mindepth 1
+	find /run/keel-jails/jails /run/keel-jails/mounts /run/keel-jails/handover -mindepth 1
 	pgrep -af '^(runc|/dev/init) '
 } || true`

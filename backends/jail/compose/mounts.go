@@ -97,7 +97,6 @@ func (s *service) convertVolume(mount types.ServiceVolumeConfig) {
 	name := s.volumeName(mount.Source)
 	s.claim(key, "volume", name, volume.Name)
 
-	s.checkNothingInside(mount)
 	s.addVolume(apijail.Volume{Name: name, MountPath: mount.Target, ReadOnly: mount.ReadOnly}, mount.Source)
 }
 
@@ -112,20 +111,6 @@ func (s *service) convertAnonymousVolume(mount types.ServiceVolumeConfig) {
 		MountPath: mount.Target,
 		ReadOnly:  mount.ReadOnly,
 	})
-}
-
-// checkNothingInside rejects what an agent would: another jail could replace the mount point by a symlink.
-func (s *service) checkNothingInside(outer types.ServiceVolumeConfig) {
-	if len(s.usersOf(outer.Source)) < 2 && s.config.GetScale() < 2 {
-		return
-	}
-
-	for _, inner := range s.config.Volumes {
-		if inner.Type != types.VolumeTypeTmpfs && strings.HasPrefix(path.Clean(inner.Target), outer.Target+"/") {
-			s.fail(s.key("volumes"), "%s lies in the volume %s, which other jails mount too: mount it elsewhere",
-				inner.Target, outer.Source)
-		}
-	}
 }
 
 // maxCopiedFile is the size of the largest file of the project that goes into a document.

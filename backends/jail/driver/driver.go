@@ -254,7 +254,7 @@ type Directories interface {
 	Open(dataset string, use func(dir string) error) error
 }
 
-// Mounts mounts volumes in jails.
+// Mounts mounts volumes in jails. On Linux, only the processes of a jail see them, and Place follows no symlink.
 type Mounts interface {
 	// List returns the mounts of the host. A target with several mounts is listed
 	// several times, the topmost last.

@@ -32,10 +32,11 @@ func (d Driver) Listings() Listings {
 // A Scope is what narrow listings must include. They also have the addresses of all interfaces, and the
 // state of the firewall if the link exists.
 type Scope struct {
-	Jail     string
-	Link     string
-	Datasets []string
-	Root     string // the path of a root, for its volumes; empty: no mounts
+	Jail      string
+	Link      string
+	Datasets  []string
+	Root      string // the path of a root, for its volumes
+	AllMounts bool
 }
 
 // NamesBelow returns the names of the jails or volumes whose datasets begin with parent, sorted.

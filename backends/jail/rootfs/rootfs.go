@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"maps"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -24,16 +25,11 @@ const maxAccountFile = 4 << 20
 
 // LookupUser resolves USER[:GROUP] with the account files of a root, as container runtimes
 // do. Numeric IDs need no entry, and an empty name means root.
-func LookupUser(root, name string) (*user.ExecUser, error) {
-	view, err := host.OpenView(root)
-	if err != nil {
-		return nil, err
-	}
-	defer view.Close() //nolint:errcheck // read-only
-
+// volumes may cover those files. Their targets include root.
+func LookupUser(root, name string, volumes ...driver.Mounted) (*user.ExecUser, error) {
 	var files [2]io.Reader
 	for i, path := range []string{"/etc/passwd", "/etc/group"} {
-		data, err := view.Read(path, maxAccountFile)
+		data, err := readAccountFile(root, path, volumes)
 		if err != nil && !host.IsMissing(err) {
 			return nil, err
 		}
@@ -47,6 +43,27 @@ func LookupUser(root, name string) (*user.ExecUser, error) {
 	}
 
 	return u, nil
+}
+
+func readAccountFile(root, path string, volumes []driver.Mounted) ([]byte, error) {
+	file := root + path
+
+	for _, v := range volumes {
+		if file == v.Target {
+			root, path = filepath.Split(v.Source)
+		} else if Within(file, v.Target) {
+			root = v.Source
+			path = strings.TrimPrefix(file, v.Target)
+		}
+	}
+
+	view, err := host.OpenView(root)
+	if err != nil {
+		return nil, err
+	}
+	defer view.Close() //nolint:errcheck // read-only
+
+	return view.Read(path, maxAccountFile)
 }
 
 // Environment returns the complete environment of a command. Later values override earlier ones.

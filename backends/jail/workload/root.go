@@ -19,11 +19,8 @@ func (w Workload) CheckImage(image string) error {
 	spec := w.Spec
 	cmd := w.Command()
 
-	// The accounts may come from a volume.
-	if !rootfs.CoveredBy("/etc/passwd", VolumePaths(spec.Volumes)) {
-		if err := w.CheckAccounts(image); err != nil {
-			return err
-		}
+	if err := w.CheckAccounts(image); err != nil {
+		return err
 	}
 
 	for _, file := range spec.Files {
@@ -37,6 +34,11 @@ func (w Workload) CheckImage(image string) error {
 
 // CheckAccounts returns an error if a root lacks the user of a jail or the owner of one of its files.
 func (w Workload) CheckAccounts(root string) error {
+	// The accounts may come from a volume.
+	if rootfs.CoveredBy("/etc/passwd", VolumePaths(w.Spec.Volumes)) {
+		return nil
+	}
+
 	users := []string{w.Command().User}
 	for _, file := range w.Spec.Files {
 		users = append(users, file.Owner)

@@ -111,17 +111,6 @@ func TestDirectories(t *testing.T) {
 			must(a.T, a.Snapshots.Recover(a.Context()))
 			a.sh("grep old data/file; test -s data/large")
 		},
-		"a disk in a read-only hostPath is visible and read-only and stays on the host": func(a adoption) {
-			root := a.newRoot()
-			a.sh("mount --make-shared .; mkdir disk; mount -t tmpfs none disk; touch disk/film")
-
-			must(a.T, a.Mounts.Mount(a.Context(), a.project, root, "/media", true))
-			a.sh("cd " + root + "/media/disk; test -e film; ! touch film")
-			a.refused(a.Mounts.Unmount(a.Context(), root+"/media/disk"), "not mounted")
-
-			must(a.T, a.Mounts.Unmount(a.Context(), root+"/media"))
-			a.sh("test -e disk/film; test ! -e " + root + "/media/disk")
-		},
 	} {
 		t.Run(name, func(t *testing.T) { test(adopt(t)) })
 	}

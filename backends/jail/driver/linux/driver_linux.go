@@ -42,7 +42,7 @@ func New(o Options) (driver.Driver, error) {
 		return driver.Driver{}, err
 	}
 
-	for _, dir := range []string{o.DataDir + tmpDir, o.RunDir + "/jails", o.RunDir + "/mounts"} {
+	for _, dir := range []string{o.DataDir + tmpDir, o.RunDir + "/jails", o.RunDir + "/mounts", o.RunDir + handoverDir} {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
 			return driver.Driver{}, err
 		}
@@ -51,6 +51,11 @@ func New(o Options) (driver.Driver, error) {
 	// The kernel lists mounts by their real paths.
 	var err error
 	o.DataDir, err = filepath.EvalSymlinks(o.DataDir)
+	if err != nil {
+		return driver.Driver{}, err
+	}
+
+	o.RunDir, err = filepath.EvalSymlinks(o.RunDir)
 	if err != nil {
 		return driver.Driver{}, err
 	}
@@ -111,7 +116,7 @@ func checkAbsent(lookup error) error {
 	}
 }
 
-// stateFormat is the format of the driver's own files: datasetProperties, bundle and firewall.
+// stateFormat is the format of the driver's own files: datasetProperties, bundle, volumeTable and firewall.
 func stateFormat() statefile.Format {
 	return statefile.Format{Version: 1, MaxSize: 16 << 20}
 }

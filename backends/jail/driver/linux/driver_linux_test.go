@@ -418,17 +418,6 @@ func TestDriver(t *testing.T) {
 				t.Errorf("the files have changed to %s", after)
 			}
 		})
-		t.Run("symlinks lead no mount out of the jail", func(t *testing.T) {
-			d := openClean(t)
-			start(t, d, "ka")
-			must(t, d.Jails.Destroy(t.Context(), "ka"))
-			root := d.Datasets.Path("local/keel/test/ka")
-			shell(t, "ln -s ../../../../../../../mnt "+root+"/out; ln -s /etc /srv/link")
-			must(t, d.Mounts.Mount(t.Context(), "/srv", root, "/out", true))
-			shell(t, "mountpoint "+root+"/mnt && ! mountpoint /mnt && ! touch "+root+"/mnt/x")
-			if err := d.Mounts.Mount(t.Context(), "/srv/link", root, "/etc2", false); err == nil {
-				t.Error("a symlink was accepted as source")
-			}
-		})
+		t.Run("volumes", func(t *testing.T) { testVolumes(t, image) })
 	})
 }

@@ -16,7 +16,6 @@ import (
 
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/internal/netthread"
-	"github.com/tlspu/keel/backends/jail/rootfs"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/statefile"
@@ -165,7 +164,7 @@ func (j jails) Create(ctx context.Context, c driver.Config) (err error) {
 	}
 
 	for i, f := range c.Files {
-		if err := writeFile(j.file(c.Name, i), c.Root, f); err != nil {
+		if err := j.writeFile(j.file(c.Name, i), c.Root, f); err != nil {
 			return fmt.Errorf("file %s: %w", f.Path, err)
 		}
 	}
@@ -194,12 +193,12 @@ func (j jails) Create(ctx context.Context, c driver.Config) (err error) {
 }
 
 // writeFile stores a file of a jail at path. Its owner is an account in root.
-func writeFile(path, root string, f driver.File) error {
+func (j jails) writeFile(path, root string, f driver.File) error {
 	if f.Source != "" {
 		return os.Symlink(f.Source, path) // the bind mount follows it
 	}
 
-	owner, err := rootfs.LookupUser(root, f.Owner)
+	owner, err := mounts(j).lookupUser(root, f.Owner)
 	if err != nil {
 		return err
 	}
@@ -232,6 +231,10 @@ func createNetns(path string) error {
 
 func (j jails) removeDir(name string) error {
 	if _, err := j.load(name); statefile.IsNewer(err) {
+		return err
+	}
+
+	if err := j.handover(name, "").end(); err != nil {
 		return err
 	}
 
@@ -315,7 +318,7 @@ func (j jails) writeConfig(
 	c driver.Command,
 	terminal bool,
 ) error {
-	p, err := process(b, c, terminal)
+	p, err := j.process(b, c, terminal)
 	if err != nil {
 		return err
 	}
@@ -381,7 +384,11 @@ func (j jails) Start(ctx context.Context, name string, c driver.Command) error {
 		return err
 	}
 
-	return j.waitUntilForked(ctx, name, b)
+	if err := j.waitUntilForked(ctx, name, b); err != nil {
+		return err
+	}
+
+	return j.handover(name, mainContainer).end()
 }
 
 // firstRealTimeSignal is SIGRTMIN of glibc, which reserves the kernel's first two.
@@ -439,7 +446,7 @@ func (j jails) Exec(ctx context.Context, name string, c driver.Command, s comman
 	}
 	defer os.RemoveAll(dir) //nolint:errcheck // Destroy removes what is left
 
-	p, err := process(b, c, s.Terminal != nil)
+	p, err := j.process(b, c, s.Terminal != nil)
 	if err == nil {
 		err = writeForRunc(ctx, dir+"/process.json", p)
 	}
@@ -528,11 +535,17 @@ func (j jails) runAlone(ctx context.Context, name string, c driver.Command, s co
 	defer os.RemoveAll(dir) //nolint:errcheck // Destroy removes what is left
 
 	container := filepath.Base(dir)
+
+	finish := j.handover(name, container).endOnceStarted(ctx, dir)
+	defer finish()
+
 	if err := j.writeConfig(ctx, name, container, dir, b, c, s.Terminal != nil); err != nil {
 		return 0, cmp.Or(context.Cause(ctx), err)
 	}
 
-	status, err := j.run.Attach(ctx, command.Cmd{Argv: j.runc(name, "run", "--bundle", dir, container)}, s)
+	argv := j.runc(name, "run", "--bundle", dir, "--pid-file", dir+"/pid", container)
+
+	status, err := j.run.Attach(ctx, command.Cmd{Argv: argv}, s)
 	if err != nil {
 		remove := command.Cmd{Argv: j.runc(name, "delete", "--force", container)}
 		_, _ = j.run.Run(context.WithoutCancel(ctx), remove) // Destroy tries again

@@ -12,6 +12,7 @@ import (
 
 	securejoin "github.com/cyphar/filepath-securejoin"
 	"github.com/moby/sys/mountinfo"
+	"github.com/moby/sys/user"
 	"golang.org/x/sys/unix"
 
 	apijail "github.com/tlspu/keel/api/jail"
@@ -19,57 +20,80 @@ import (
 	"github.com/tlspu/keel/backends/jail/rootfs"
 )
 
+// mounts only records the volumes of each root. They are mounted in the namespace of each container, where what a
+// jail does to a mount point cannot reach the host's mount table. See handover.
 type mounts struct{ *system }
 
-// sourceLink returns the symlink that records the source of a bind mount. The kernel only
-// reports the device and the path within that file system.
-func (m mounts) sourceLink(target string) string {
-	return fmt.Sprintf("%s/mounts/%x", m.RunDir, sha256.Sum256([]byte(target)))
+// A volumeTable has the volumes of one root, in the order of their mounts. It does not outlast a reboot.
+type volumeTable struct {
+	Root    string        `json:"root"`
+	Volumes []volumeMount `json:"volumes"`
 }
 
+type volumeMount struct {
+	Source   string `json:"source"`
+	Path     string `json:"path"` // in the jail
+	ReadOnly bool   `json:"readOnly,omitempty"`
+
+	// These tell whether the source was replaced.
+	Device uint64 `json:"device"`
+	Inode  uint64 `json:"inode"`
+}
+
+func (m mounts) tableFile(root string) string {
+	return fmt.Sprintf("%s/mounts/%x.json", m.RunDir, sha256.Sum256([]byte(root)))
+}
+
+// loadTable returns an empty table for a missing file.
+func loadTable(file string) (table volumeTable, err error) {
+	if err := loadState(file, &table); !errors.Is(err, driver.ErrNotFound) {
+		return table, err
+	}
+
+	return table, nil
+}
+
+func (t volumeTable) list() (list []driver.Mounted) {
+	for _, v := range t.Volumes {
+		var st unix.Stat_t
+		if unix.Lstat(v.Source, &st) != nil || st.Dev != v.Device || st.Ino != v.Inode {
+			v.Source = driver.Replaced
+		}
+
+		list = append(list, driver.Mounted{Source: v.Source, Target: t.Root + v.Path})
+	}
+
+	return list
+}
+
+// List also has the overlays, and what an operator has mounted in the datasets.
 func (m mounts) List(context.Context) (list []driver.Mounted, err error) {
 	defer wrap(&err, "list", "mounts")
 
-	all, err := mountinfo.GetMounts(mountinfo.PrefixFilter(m.DataDir))
-	for _, info := range all {
-		one := driver.Mounted{Source: info.Source, Target: info.Mountpoint}
-		source, err := os.Readlink(m.sourceLink(one.Target))
+	ofHost, err := mountsBelow(m.DataDir)
+	if err != nil {
+		return nil, err
+	}
 
-		switch {
-		case err != nil && m.isInHostPath(one.Target):
-			continue // it comes and goes with that
-		case err != nil:
-		case sameFile(source, one.Target):
-			one.Source = source
-		default:
-			one.Source = driver.Replaced
+	for _, info := range ofHost {
+		list = append(list, driver.Mounted{Source: info.Source, Target: info.Mountpoint})
+	}
+
+	files, err := listDir(m.RunDir + "/mounts")
+	for _, file := range files {
+		if strings.HasPrefix(file, ".") || !strings.HasSuffix(file, ".json") {
+			continue // it is being written
 		}
 
-		list = append(list, one)
+		table, err := loadTable(m.RunDir + "/mounts/" + file)
+		if err != nil {
+			return nil, err
+		}
+
+		list = append(list, table.list()...)
 	}
 
 	return list, err
-}
-
-// isHostPath reports whether the mount at target is that of a file or directory of the host.
-func (m mounts) isHostPath(target string) bool {
-	source, err := os.Readlink(m.sourceLink(target))
-
-	return err == nil && !rootfs.Within(source, m.DataDir)
-}
-
-// isInHostPath reports whether a path lies below the mount of a directory of the host.
-func (m mounts) isInHostPath(path string) bool {
-	// Such a mount is below DataDir/DATASET/fs.
-	inRoot := func(dir string) bool { return len(filepath.Dir(filepath.Dir(dir))) > len(m.DataDir) }
-
-	for dir := filepath.Dir(path); inRoot(dir); dir = filepath.Dir(dir) {
-		if mounted, _ := mountinfo.Mounted(dir); mounted && m.isHostPath(dir) {
-			return true
-		}
-	}
-
-	return false
 }
 
 func mountsBelow(dir string) ([]*mountinfo.Info, error) {
@@ -78,15 +102,23 @@ func mountsBelow(dir string) ([]*mountinfo.Info, error) {
 	})
 }
 
-func sameFile(a, b string) bool {
-	x, errA := os.Lstat(a)
-	y, errB := os.Lstat(b)
-	return errA == nil && errB == nil && os.SameFile(x, y)
+// lookupUser finds an account as a jail with this root would.
+func (m mounts) lookupUser(root, name string) (*user.ExecUser, error) {
+	table, err := loadTable(m.tableFile(root))
+	if err != nil {
+		return nil, err
+	}
+
+	var volumes []driver.Mounted
+	for _, v := range table.Volumes {
+		volumes = append(volumes, driver.Mounted{Source: v.Source, Target: root + v.Path})
+	}
+
+	return rootfs.LookupUser(root, name, volumes...)
 }
 
-func (mounts) Place(root, path string) (string, error) {
-	return securejoin.SecureJoin(root, path)
-}
+// Place leaves the symlinks to runc.
+func (mounts) Place(root, path string) (string, error) { return root + path, nil }
 
 func (m mounts) Mount(ctx context.Context, source, root, path string, readOnly bool) (err error) {
 	defer wrap(&err, "mount", source+" at "+path)
@@ -95,22 +127,57 @@ func (m mounts) Mount(ctx context.Context, source, root, path string, readOnly b
 		return err
 	}
 
-	from, err := openPath(source)
+	fd, st, err := openSource(source)
 	if err != nil {
 		return err
 	}
-	defer unix.Close(from) //nolint:errcheck // O_PATH
+	defer unix.Close(fd) //nolint:errcheck // O_PATH
 
-	if err := m.mountRoot(root); err != nil {
+	table, err := loadTable(m.tableFile(root))
+	if err != nil || slices.Contains(table.list(), driver.Mounted{Source: source, Target: root + path}) {
 		return err
 	}
 
-	target, err := m.Place(root, path)
+	// Only a root that is mounted can have a jail, so a new one need not look at all others.
+	if mounted, _ := mountinfo.Mounted(root); mounted {
+		err = jails(m).checkRootUnused(root)
+	} else {
+		err = m.mountRoot(root)
+	}
+
 	if err != nil {
 		return err
 	}
 
-	inside := strings.TrimPrefix(target, root)
+	table.Root = root
+	if err := table.checkMountPoint(path, isDir(st)); err != nil {
+		return err
+	}
+
+	added := volumeMount{Source: source, Path: path, ReadOnly: readOnly, Device: st.Dev, Inode: st.Ino}
+	table.Volumes = append(table.Volumes, added)
+
+	return saveState(ctx, m.tableFile(root), table)
+}
+
+// checkMountPoint rejects a path at which a further volume would be hidden, or would hide another.
+func (t volumeTable) checkMountPoint(path string, forDirectory bool) error {
+	target, err := securejoin.SecureJoin(t.Root, path)
+	if err != nil {
+		return err
+	}
+
+	for _, v := range t.Volumes {
+		if strings.HasPrefix(path, v.Path+"/") {
+			return nil // the root says nothing about what that volume has
+		}
+
+		if other, _ := securejoin.SecureJoin(t.Root, v.Path); rootfs.Within(other, target) {
+			return fmt.Errorf("it would hide %s at %s: %w", v.Source, v.Path, driver.ErrExists)
+		}
+	}
+
+	inside := strings.TrimPrefix(target, t.Root)
 	if err := apijail.CheckMountPath(inside); err != nil {
 		return fmt.Errorf("leads to %s, which %w", inside, err)
 	}
@@ -119,79 +186,32 @@ func (m mounts) Mount(ctx context.Context, source, root, path string, readOnly b
 		return fmt.Errorf("the jail's %s would hide the volume: choose another mountPath", dir)
 	}
 
-	list, err := m.List(ctx)
-	if err != nil {
-		return err
-	}
-
-	if mounted, err := driver.CheckMount(list, source, root, target); mounted || err != nil {
-		return err
-	}
-
-	if err := jails(m).checkRootUnused(root); err != nil {
-		return err
-	}
-
-	if err := makeMountPoint(from, root, inside); err != nil {
-		return err
-	}
-
-	if err := os.RemoveAll(m.sourceLink(target)); err != nil {
-		return err
-	}
-
-	if err := os.Symlink(source, m.sourceLink(target)); err != nil {
-		return err
-	}
-
-	// Copies of the driver's own mounts would keep other jails from being deleted.
-	recursive := !rootfs.Overlap(source, m.DataDir) && !rootfs.Overlap(source, m.RunDir)
-
-	return bind(from, target, readOnly, recursive)
-}
-
-// makeMountPoint creates a directory or an empty file in a root, whichever the source is.
-func makeMountPoint(source int, root, path string) error {
-	var st unix.Stat_t
-	if err := unix.Fstat(source, &st); err != nil {
-		return err
-	}
-
-	dir, err := os.OpenRoot(root)
-	if err != nil {
-		return err
-	}
-	defer dir.Close() //nolint:errcheck // only a handle
-
-	switch st.Mode & unix.S_IFMT {
-	case unix.S_IFDIR:
-		return dir.MkdirAll("."+path, 0o755)
-	case unix.S_IFREG:
-		return makeFileMountPoint(dir, "."+path)
-	default:
-		return errors.New("the source is neither a directory nor a regular file")
-	}
-}
-
-func makeFileMountPoint(root *os.Root, path string) error {
-	info, err := root.Lstat(path)
-	if err == nil && info.IsDir() {
+	if info, err := os.Lstat(target); err == nil && info.IsDir() && !forDirectory {
 		return errors.New("the source is a file, and the image has a directory there: add a file name to mountPath")
 	}
-	if !errors.Is(err, os.ErrNotExist) {
-		return err
-	}
 
-	if err := root.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-		return err
-	}
+	return nil
+}
 
-	file, err := root.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o644)
+func isDir(st unix.Stat_t) bool { return st.Mode&unix.S_IFMT == unix.S_IFDIR }
+
+// openSource is openPath for a directory or a regular file.
+func openSource(path string) (fd int, st unix.Stat_t, err error) {
+	fd, err = openPath(path)
 	if err != nil {
-		return err
+		return -1, st, err
 	}
 
-	return file.Close()
+	err = unix.Fstat(fd, &st)
+	if err == nil && !isDir(st) && st.Mode&unix.S_IFMT != unix.S_IFREG {
+		err = errors.New("the source is neither a directory nor a regular file")
+	}
+
+	if err != nil {
+		return -1, st, errors.Join(err, unix.Close(fd))
+	}
+
+	return fd, st, nil
 }
 
 // removeFileMountPoint removes the empty file that runc creates where the image has none. It would
@@ -214,7 +234,6 @@ func (s *system) removeFileMountPoint(root, path string) error {
 		return err
 	}
 
-	// A file in a volume is not in the overlay's upper directory.
 	for _, file := range []string{target, dataset + "/upper" + inside} {
 		info, err := os.Lstat(file)
 		if err != nil || !info.Mode().IsRegular() || info.Size() > 0 {
@@ -278,32 +297,47 @@ func bind(from int, target string, readOnly, recursive bool) error {
 	)
 }
 
-// Unmount only unmounts what is listed, because a symlink in the path may lead to the host.
 func (m mounts) Unmount(ctx context.Context, target string) (err error) {
 	defer wrap(&err, "unmount", target)
 
-	list, err := m.List(ctx)
+	dataset, _, _ := strings.Cut(strings.TrimPrefix(target, m.DataDir+"/"), "/")
+	file := m.tableFile(m.DataDir + "/" + dataset + contentDir)
+
+	table, err := loadTable(file)
 	if err != nil {
 		return err
 	}
 
-	if !slices.ContainsFunc(list, func(one driver.Mounted) bool { return one.Target == target }) {
+	at := slices.IndexFunc(table.Volumes, func(v volumeMount) bool { return table.Root+v.Path == target })
+	if at < 0 {
+		return m.unmountFromHost(target)
+	}
+
+	// The table is all that keeps a volume in use from being restored or deleted.
+	if err := jails(m).checkRootUnused(table.Root); err != nil {
+		return err
+	}
+
+	table.Volumes = slices.Delete(table.Volumes, at, at+1)
+	if len(table.Volumes) == 0 {
+		return os.Remove(file)
+	}
+
+	return saveState(ctx, file, table)
+}
+
+// unmountFromHost only unmounts what is listed, because a symlink in the path may lead elsewhere.
+func (m mounts) unmountFromHost(target string) error {
+	all, err := mountsBelow(m.DataDir)
+	if err != nil {
+		return err
+	}
+
+	if !slices.ContainsFunc(all, func(info *mountinfo.Info) bool { return info.Mountpoint == target }) {
 		return driver.ErrNotMounted
 	}
 
-	err = unmount(target)
-	if errors.Is(err, driver.ErrBusy) && m.isHostPath(target) {
-		// The mounts that came with it have no safe path: another jail may be renaming directories there.
-		if below, _ := mountsBelow(target); len(below) > 0 {
-			err = unix.Unmount(target, unix.UMOUNT_NOFOLLOW|unix.MNT_DETACH)
-		}
-	}
-
-	if err != nil {
-		return err
-	}
-
-	return os.RemoveAll(m.sourceLink(target))
+	return unmount(target)
 }
 
 func unmount(target string) error {

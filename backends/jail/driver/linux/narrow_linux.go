@@ -60,11 +60,13 @@ func (n narrowListings) datasets(context.Context) (map[string]driver.Dataset, er
 }
 
 func (n narrowListings) mounts(ctx context.Context) ([]driver.Mounted, error) {
-	if n.scope.Root == "" {
-		return nil, nil
+	if n.scope.AllMounts {
+		return mounts{n.system}.List(ctx)
 	}
 
-	return mounts{n.system}.List(ctx)
+	table, err := loadTable(mounts{n.system}.tableFile(n.scope.Root))
+
+	return table.list(), err
 }
 
 func (n narrowListings) network(ctx context.Context) (out driver.Net, err error) {

@@ -36,8 +36,8 @@ func newBundle(c driver.Config) bundle {
 }
 
 // process returns the OCI process of a command.
-func process(b bundle, c driver.Command, terminal bool) (*specs.Process, error) {
-	u, err := rootfs.LookupUser(b.Root, c.User)
+func (j jails) process(b bundle, c driver.Command, terminal bool) (*specs.Process, error) {
+	u, err := mounts(j).lookupUser(b.Root, c.User)
 	if err != nil {
 		return nil, err
 	}
@@ -65,7 +65,7 @@ func process(b bundle, c driver.Command, terminal bool) (*specs.Process, error) 
 }
 
 // runtimeSpec returns the configuration of one container in a jail. The mounts and masked
-// paths are the defaults of containerd.
+// paths are the defaults of containerd. It begins the handover of the volumes.
 func (j jails) runtimeSpec(name, container string, b bundle, p *specs.Process) (*specs.Spec, error) {
 	catatonit, err := findProgram("catatonit", "catatonit")
 	if err != nil {
@@ -132,6 +132,13 @@ func (j jails) runtimeSpec(name, container string, b bundle, p *specs.Process) (
 	if j.cgroups.v2 {
 		spec.Linux.Namespaces = append(spec.Linux.Namespaces, specs.LinuxNamespace{Type: specs.CgroupNamespace})
 	}
+
+	volumes, err := j.handover(name, container).begin(b.Root)
+	if err != nil {
+		return nil, err
+	}
+
+	spec.Mounts = append(spec.Mounts, volumes...)
 
 	for i, tmpfs := range b.Sandbox.Tmpfs {
 		spec.Mounts = append(spec.Mounts, mount(tmpfs.MountPath, "bind", j.tmpfs(name, i), "bind,nosuid,nodev"))

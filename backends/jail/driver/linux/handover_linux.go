@@ -1,0 +1,124 @@
+package linux
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"strconv"
+	"strings"
+	"sync"
+
+	specs "github.com/opencontainers/runtime-spec/specs-go"
+	"golang.org/x/sys/unix"
+
+	"github.com/tlspu/keel/backends/jail/rootfs"
+	"github.com/tlspu/keel/core/host"
+)
+
+// A handover passes the volumes of one container to runc. That only takes paths, and would follow a symlink which
+// another jail has planted in one. So the volumes are opened safely, and attached to a private directory until runc
+// has them. Nothing may ever remove that directory recursively.
+type handover struct {
+	*system
+
+	prefix string // of its mount points
+}
+
+const handoverDir = "/handover/"
+
+// handover returns that of a container. Without a container, it can end those of the whole jail.
+func (j jails) handover(name, container string) handover {
+	if container != "" {
+		container += "+"
+	}
+
+	return handover{system: j.system, prefix: name + "+" + container}
+}
+
+// begin returns the mounts for the volumes of a root.
+func (h handover) begin(root string) (list []specs.Mount, err error) {
+	table, err := loadTable(mounts{h.system}.tableFile(root))
+	if err != nil {
+		return nil, err
+	}
+
+	if err := h.end(); err != nil {
+		return nil, err
+	}
+
+	for i, v := range table.Volumes {
+		point := h.RunDir + handoverDir + h.prefix + strconv.Itoa(i)
+		if err := h.attach(v, point); err != nil {
+			return nil, errors.Join(fmt.Errorf("mount %s at %s: %w", v.Source, v.Path, err), h.end())
+		}
+
+		// The copy inherits the flags. It must be private, or the end of the handover would reach it.
+		options := []string{"rbind", "rprivate"}
+		list = append(list, specs.Mount{Destination: v.Path, Type: "bind", Source: point, Options: options})
+	}
+
+	return list, nil
+}
+
+func (h handover) attach(v volumeMount, point string) error {
+	from, st, err := openSource(v.Source)
+	if err != nil {
+		return err
+	}
+	defer unix.Close(from) //nolint:errcheck // O_PATH
+
+	if isDir(st) {
+		err = os.Mkdir(point, 0o700)
+	} else {
+		err = unix.Mknod(point, unix.S_IFREG, 0)
+	}
+
+	if err != nil {
+		return err
+	}
+
+	// Copies of the driver's own mounts would keep other jails from being deleted.
+	recursive := !rootfs.Overlap(v.Source, h.DataDir) && !rootfs.Overlap(v.Source, h.RunDir)
+
+	return bind(from, point, v.ReadOnly, recursive)
+}
+
+// end is for a container that has started or is gone. One that is still starting could get an empty mount point.
+func (h handover) end() error {
+	names, err := listDir(h.RunDir + handoverDir)
+
+	for _, name := range names {
+		if !strings.HasPrefix(name, h.prefix) {
+			continue
+		}
+
+		point := h.RunDir + handoverDir + name
+		_ = unix.Unmount(point, unix.MNT_DETACH) // if it is still mounted, it cannot be removed
+
+		if failure := os.Remove(point); !host.IsMissing(failure) {
+			err = errors.Join(err, failure)
+		}
+	}
+
+	return err
+}
+
+// endOnceStarted ends the handover when runc has written a PID to dir, or at the latest in finish.
+func (h handover) endOnceStarted(ctx context.Context, dir string) (finish func()) {
+	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+
+	poll := startStopPoll()
+	poll.Timeout = 0
+
+	var waiting sync.WaitGroup
+	waiting.Go(func() {
+		_ = poll.Until(ctx, func() (bool, error) { return readPID(dir) != 0, nil }) // or until finish
+		_ = h.end()                                                                 // Destroy tries again
+	})
+
+	return func() {
+		cancel()
+		waiting.Wait()
+	}
+}

@@ -1,0 +1,73 @@
+package linux_test
+
+import (
+	"errors"
+	"io"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/core/command"
+)
+
+// testVolumes runs on a host with an image of BusyBox.
+func testVolumes(t *testing.T, image string) {
+	const dataset = "local/keel/test/ka"
+
+	d := openClean(t)
+	ctx := t.Context()
+	root := d.Datasets.Path(dataset)
+
+	must(t, d.Datasets.Clone(ctx, image, dataset, 0))
+	must(t, d.Datasets.Mount(ctx, dataset))
+
+	shell(t, `mount --make-rshared /; cd /srv; mkdir -p media/disk data; mount -t tmpfs none media/disk; touch media/disk/film
+		mknod data/zero c 1 5; mkfifo fifo; ln -s /etc link; echo boss:x:0:0::/:/bin/sh >passwd
+		cd `+root+`; ln -s ../../../../../../../mnt out; ln -s /proc kernel; ln -s /dev devices`)
+
+	must(t, d.Mounts.Mount(ctx, "/srv/media", root, "/out", true))
+	must(t, d.Mounts.Mount(ctx, "/srv/data", root, "/a/data", false))
+
+	must(t, d.Mounts.Mount(ctx, "/srv/passwd", root, "/etc/passwd", true))
+
+	for path, source := range map[string]string{
+		"/b": "/srv/link", "/c": "/srv/fifo", "/mnt": "/srv", "/kernel": "/srv", "/devices": "/srv", "/tmp": "/etc/passwd",
+	} {
+		if d.Mounts.Mount(ctx, source, root, path, false) == nil {
+			t.Errorf("%s was mounted at %s", source, path)
+		}
+	}
+
+	sleep := driver.Command{Argv: []string{"sleep", "1d"}, User: "boss"}
+	must(t, d.Jails.Create(ctx, driver.Config{Name: "ka", Hostname: "ka", Root: root}))
+	must(t, d.Jails.Start(ctx, "ka", sleep))
+
+	for _, isApart := range []bool{true, false} {
+		var out strings.Builder
+
+		session := apart("ls /mnt/disk; touch /mnt/x || touch /mnt/disk/x || head -c1 /a/data/zero || echo refused")
+		session.Apart = isApart
+
+		_, err := d.Jails.Exec(ctx, "ka", session, command.Streams{Out: &out, Err: io.Discard})
+		if err != nil || out.String() != "film\nrefused\n" {
+			t.Errorf("got %q, %v", &out, err)
+		}
+	}
+
+	shell(t, "test -e /srv/media/disk/film; ! grep -E 'handover|/mnt|/a/data' /proc/self/mountinfo")
+
+	if err := d.Mounts.Unmount(ctx, root+"/a/data"); !errors.Is(err, driver.ErrBusy) {
+		t.Errorf("unmounting a volume in use: %v", err)
+	}
+
+	shell(t, "cd /srv; mv data moved; ln -s /etc data")
+
+	if list, _ := d.Mounts.List(ctx); !slices.Contains(list, driver.Mounted{Source: driver.Replaced, Target: root + "/a/data"}) {
+		t.Errorf("got %v", list)
+	}
+
+	if d.Jails.Start(ctx, "ka", sleep) == nil {
+		t.Error("a start has followed a symlink")
+	}
+}
