@@ -273,7 +273,7 @@ func TestCheckPreparation_needsThePermissionsOfTheNode(t *testing.T) {
 	b := newFixture(t)
 
 	for _, spec := range []apijail.Spec{
-		{ProjectDir: "/usr", Volumes: []apijail.Volume{{HostPath: "/usr"}}},
+		{ProjectDir: "/etc", Volumes: []apijail.Volume{{HostPath: "/etc"}}},
 		{Devices: []apijail.Device{{HostPath: "/dev/mem"}}},
 	} {
 		b.says(b.manager.CheckPreparation("web", spec), "not allowed")

@@ -188,7 +188,10 @@ func (p trialPlan) admit() {
 
 		next := t.rec
 		next.Trial = nil
-		next.FailedUpdate = ""
+
+		if t.rec.Trial.isFirst() {
+			next.FailedUpdate = "" // of an earlier start
+		}
 
 		return t.save(ctx, next)
 	})

@@ -569,7 +569,7 @@ func TestTrial_failsAtAReboot(t *testing.T) {
 
 func (h *trialHost) deleteDB() (isGone bool) {
 	h.do(h.manager.SubmitDelete(h.Context(), "db"))
-	h.elapse(10 * time.Minute)
+	h.elapse(time.Minute)
 
 	_, exists := h.manager.StatusOf("db")
 
@@ -634,9 +634,9 @@ func TestTrial_isNotSkippedForWhatIsUnknown(t *testing.T) {
 		h.deploy(oldVersion)
 		h.deleteDB()
 
-		h.machine.Fail("list", "datasets", driver.ErrBusy)
+		h.machine.Fail("list datasets", "", driver.ErrBusy)
 		h.is(h.update(goodVersion.jail()), driver.ErrBusy)
-		h.machine.Fail("list", "datasets", nil)
+		h.machine.Fail("list datasets", "", nil)
 
 		h.do(os.WriteFile(h.dir+"/data.version.json", []byte("{"), 0o600))
 		h.says(h.update(goodVersion.jail()), "data.version.json")

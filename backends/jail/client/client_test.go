@@ -24,6 +24,11 @@ import (
 func handler(responses ...http.HandlerFunc) http.Handler {
 	var n atomic.Int64
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if n.Load() == 0 && r.Method == http.MethodGet && r.URL.Path == "/jails/web" {
+			response(w, http.StatusNotFound, "apply looks for a backup first")
+			return
+		}
+
 		responses[min(int(n.Add(1)), len(responses))-1](w, r)
 	})
 }
