@@ -851,6 +851,9 @@ components:
                     items:
                         type: string
                     type: array
+                onlyImages:
+                    description: OnlyImages is set for a PullSet whose documents will not be applied.
+                    type: boolean
                 recreate:
                     description: Recreate has the IDs of the documents that will be sent with ?recreate=true.
                     items:
@@ -2030,7 +2033,7 @@ paths:
             summary: CheckSet says whether the Jails and Services of a Set would be accepted in their order, once its Secrets are stored and what is leaving is gone
     /sets/pull:
         post:
-            description: PullSet pulls the images of a Set that the host lacks. The response is a stream of Progress, one JSON value per line, whose last has Done or Error set.
+            description: PullSet pulls the images of a Set that the host lacks. The response is a stream of Progress, one JSON value per line, whose last has Done or Error set. In a cluster, the nodes that would run a changed workload pull its image, and check its ports and permissions.
             requestBody:
                 content:
                     application/json:

@@ -1939,6 +1939,36 @@ paths:
             security:
                 - certificate:
                     - operator
+    /nodes/{node}/sets/pull:
+        parameters:
+            - in: path
+              name: node
+              required: true
+              schema:
+                type: string
+        post:
+            requestBody:
+                content:
+                    application/json:
+                        schema:
+                            $ref: jail-agent.openapi.yaml#/components/schemas/Set
+                description: The request
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Progress
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
     /nodes/{node}/usage:
         get:
             responses:
@@ -2759,6 +2789,31 @@ paths:
                                 type:
                                     - array
                                     - "null"
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+    /sets/pull:
+        parameters: []
+        post:
+            requestBody:
+                content:
+                    application/json:
+                        schema:
+                            $ref: jail-agent.openapi.yaml#/components/schemas/Set
+                description: The request
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Progress
                     description: Success
                 default:
                     content:
