@@ -268,7 +268,8 @@ func TestCompose_editsInACluster(t *testing.T) {
 			p := host{t, node.Host}.newProject(name, asOperator)
 			test(p)
 
-			p.compose("down --volumes", "(?s)deleted +volume/"+name+"-data.*deleted +volume/.*-0-image-")
+			p.compose("down --volumes", "deleted +volume/"+name+"-data")
+			p.eventually(asOperator + "keel get volumes >" + name + ".left; ! grep " + name + " " + name + ".left")
 		})
 	}
 }

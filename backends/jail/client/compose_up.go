@@ -498,6 +498,7 @@ func (s *pullSettings) pullInCluster(ctx context.Context, env plugin.Env) error 
 			server:    &p.Settings,
 			env:       p.env,
 			plan:      &application.Plan{Store: application.Objects{o}},
+			results:   p.results,
 			recreate:  []string{o.ID()},
 			quietPull: s.Quiet,
 		}
