@@ -84,7 +84,7 @@ linters:
       - path: (^test/.*|^cmd/keel)/main\.go
         linters: [forbidigo]
         text: take the context
-      - path: ^(core/host|backends/jail/(rootfs|image|driver|volumefs))/
+      - path: ^(core/host|backends/jail/(rootfs|image|driver|volumefs|confined|filework))/
         linters: [forbidigo]
         text: only core/host writes files
       - path: ^api/.*/(register|groupversion).*\.go

@@ -119,7 +119,7 @@ func (c jailCopy) createVolumes(ctx context.Context, restore func(volume, dir st
 				return restore(v.Name, dir)
 			}
 
-			return t.Driver.CopyDirectory(t.imagePath(t.rec), v.MountPath, dir, t.rec.workload().Command().User)
+			return t.Driver.CopyDirectory(ctx, t.imagePath(t.rec), v.MountPath, dir, t.rec.workload().Command().User)
 		}
 
 		dataset := volume.Dataset(t.Pool, t.rec.Spec.Spec.Volumes[i].Name)

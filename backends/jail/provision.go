@@ -272,7 +272,7 @@ func (p *provisionPlan) volumeSize(field string, v volumeObservation) {
 
 		return t.workers.volumes.Catalog.Create(ctx, v.Name, size, func(dir string) error {
 			image := t.imagePath(t.rec)
-			return t.Driver.CopyDirectory(image, v.MountPath, dir, t.rec.workload().Command().User)
+			return t.Driver.CopyDirectory(ctx, image, v.MountPath, dir, t.rec.workload().Command().User)
 		})
 	}, nil)
 }

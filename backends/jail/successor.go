@@ -197,6 +197,6 @@ func (t *target) seedVolume(ctx context.Context, v apijail.Volume) error {
 	size, _ := v.Size.Bytes() // records are valid
 
 	return t.Driver.Datasets.Create(ctx, volume.Dataset(t.Pool, v.Name), size, func(dir string) error {
-		return t.Driver.CopyDirectory(t.rootPath(), v.MountPath, dir, t.rec.workload().Command().User)
+		return t.Driver.CopyDirectory(ctx, t.rootPath(), v.MountPath, dir, t.rec.workload().Command().User)
 	})
 }

@@ -131,7 +131,9 @@ func withImageVolume(t *testing.T, written func(*fixture) bool) *fixture {
 			return "", nil
 		}
 
-		d.CopyDirectory = func(root, _, to, _ string) error { return os.WriteFile(to+"/rows", []byte(root), 0o600) }
+		d.CopyDirectory = func(_ context.Context, root, _, to, _ string) error {
+			return os.WriteFile(to+"/rows", []byte(root), 0o600)
+		}
 	}
 
 	record := jail.Record{

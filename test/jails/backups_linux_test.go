@@ -161,7 +161,7 @@ func testKilledRestic(node host) {
 		{"backup", "backup"},
 		{"backup", "forget"},
 		{"verify", "snapshots"},
-		{"verify", "dump"},
+		{"verify", "restore"},
 	} {
 		node.Logf("killed in restic %s", step.restic)
 		node.sh(fmt.Sprintf(`keel volume %s postgres-data >/dev/null 2>&1 &

@@ -109,7 +109,7 @@ func TestRestore_onAFullDisk(t *testing.T) {
 
 	t.Log("the jail is applied while its volume is being recovered")
 	node.fails(recoverData+` $(keel volume backups data --secret backups | awk 'END { print $1 }') &
-		until pkill -STOP -f '^restic .* dump'; do kill -0 $!; done
+		until pkill -STOP -f '^restic .* restore'; do kill -0 $!; done
 		`+apply+`; pkill -CONT -x restic; wait $!`, "belongs to jail app")
 }
 

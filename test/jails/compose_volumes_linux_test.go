@@ -114,7 +114,7 @@ func TestCompose_volumesWithFailovers(t *testing.T) {
 
 	c.eventually(asOperator + "keel cluster declare-lost node-2")
 	c.sh(asOperator + "(keel volume recover notes-data --yes || true; touch recovered) >log 2>&1 &")
-	c.nodes[1].sh(`timeout 60 sh -c 'until pgrep -f "restic.* dum[p]"; do sleep 0.05; done'`)
+	c.nodes[1].sh(`timeout 60 sh -c 'until pgrep -f "restic.* restor[e]"; do sleep 0.05; done'`)
 	c.failOver()
 	c.eventually("test -e recovered")
 	t.Log(c.sh("cat log"))

@@ -118,7 +118,7 @@ func testFailedRecoveries(c cluster) {
 	c.sh(asOperator + "keel apply -f backup-secret.yaml")
 
 	c.Log("the destination is killed while it reads the backup")
-	destination.sh("systemd-run -u killer sh -c 'until pgrep -f \"restic.* dum[p]\"; do :; done; " + sigkillAgent + "'")
+	destination.sh("systemd-run -u killer sh -c 'until pgrep -f \"restic.* restor[e]\"; do :; done; " + sigkillAgent + "'")
 	c.fails(recoverVolume, "node node-2 is unreachable")
 	destination.eventually("keel get volumes >list; ! grep db-0-data list")
 

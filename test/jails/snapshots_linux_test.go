@@ -145,7 +145,8 @@ func testPause(node host) {
 
 	node.eventually("keel get jails busy | grep true")
 	node.prints("keel get jails busy -o yaml | grep ^pid", "^"+regexp.QuoteMeta(pid)+"$")
-	node.prints("ls /var/db/keel/data/.tmp; keel volume snapshots busy", "^NAME +CREATED +VOLUMES$")
+	node.eventually("! ls /var/db/keel/data/.tmp | grep .")
+	node.prints("keel volume snapshots busy", "^NAME +CREATED +VOLUMES$")
 	node.sh("keel delete jail/busy --wait; keel volume rm busy --yes")
 }
 

@@ -73,8 +73,13 @@ func BenchmarkFullHost(b *testing.B) {
 		}
 	})
 
-	// These read the whole mount table, and replace the whole firewall.
-	b.Run("volume", func(b *testing.B) { measureFullHost(b, "volumes: [{name: NAME, mountPath: /data}]") })
+	b.Run("volume", func(b *testing.B) {
+		if ratio := measureFullHost(b, "volumes: [{name: NAME, mountPath: /data}]"); ratio > limit {
+			b.Errorf("the 200th jail takes %.1f times as long as the first", ratio)
+		}
+	})
+
+	// This replaces the whole firewall.
 	b.Run("port", func(b *testing.B) { measureFullHost(b, "ports: [{containerPort: 80, hostPort: PORT}]") })
 }
 

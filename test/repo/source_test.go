@@ -85,6 +85,7 @@ var exceptions = map[string]string{
 	"api/document/decode.go":                      "gochecknoglobals", // a cache of struct fields
 	"cmd/cli/internal/heap/heap.go":               "gochecknoinits",   // must precede the libraries
 	"backends/jail/supervisor/logfile/program.go": "gochecknoinits",   // likewise
+	"backends/jail/filework/child.go":             "gochecknoinits",   // likewise
 	"api/kata/parse.go":                           "gochecknoglobals", // a cache of compiled patterns
 }
 

@@ -68,8 +68,8 @@ type Driver struct {
 	Dial DialFunc
 	// CheckPort returns an error if a program of the host listens on a port.
 	CheckPort func(apijail.Port) error
-	// CopyDirectory fills a new volume from a root or an image. See rootfs.CopyDirectory.
-	CopyDirectory func(root, path, to, owner string) error
+	// CopyDirectory fills a new volume from a root or an image. See filework.Seed.
+	CopyDirectory func(ctx context.Context, root, path, to, owner string) error
 	// FindChanged returns a file that a jail has written to its root, or "". See rootfs.FindChanged.
 	FindChanged func(ctx context.Context, root, image, dir string, skip []string) (string, error)
 

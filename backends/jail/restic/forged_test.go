@@ -5,7 +5,6 @@ import (
 	"crypto/cipher"
 	"encoding/json"
 	"errors"
-	"io"
 	"os"
 	"slices"
 	"strings"
@@ -70,10 +69,9 @@ func TestRepository_aForgedOneChangesNothingOnTheHost(t *testing.T) {
 	_, err = f.List(t.Context(), "data")
 	expectError(t, err, "")
 	expectError(t, f.Forget(t.Context(), "own", apijail.Retention{Last: 1}), "")
-	expectError(t, f.Read(t.Context(), backup.ID, func(archive io.Reader) error {
-		_, err := io.Copy(io.Discard, archive)
-		return err
-	}), "")
+
+	_, err = f.restore(backup.ID)
+	expectError(t, err, "")
 
 	if after := f.shell(listVictim); after != before {
 		t.Errorf("another repository had\n%s\nand now has\n%s", before, after)

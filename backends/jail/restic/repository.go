@@ -18,6 +18,8 @@ import (
 	"time"
 
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/confined"
+	"github.com/tlspu/keel/backends/jail/filework"
 	"github.com/tlspu/keel/core/host"
 )
 
@@ -28,6 +30,7 @@ const queryTimeout = 3 * time.Minute
 const (
 	volumeTag = "keel-volume="
 	seriesTag = "keel-series="
+	sizeTag   = "keel-size="
 	rootTag   = "keel-top="
 )
 
@@ -38,7 +41,11 @@ const (
 )
 
 // A Repository runs restic for one Config.
-type Repository struct{ Config Config }
+type Repository struct {
+	Config Config
+
+	base confined.Sandbox // only tests add to it
+}
 
 // A RootDir has the attributes of a volume's own directory. restic only stores what is in it.
 type RootDir struct {
@@ -57,6 +64,10 @@ type Backup struct {
 	Root    RootDir
 	Empty   bool // the volume had no content; Store ignores this
 
+	// Data and Holes are those of a volumefs.Survey. Store ignores them.
+	Data  int64
+	Holes int64
+
 	// Parent is only for Store. It is the ID of an earlier backup, if all files that have changed since then have
 	// another size or modification time. Without it, all files are read.
 	Parent string
@@ -70,7 +81,13 @@ func (r Repository) Create(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 
-	_, err := r.run(ctx, "/", "init")
+	if dir := r.Config.LocalPath(); dir != "" {
+		if err := os.MkdirAll(dir, 0o700); err != nil { //nolint:forbidigo // as restic would, outside a sandbox
+			return &failure{message: r.Config.redact(err.Error())}
+		}
+	}
+
+	_, err := r.run(ctx, workDir{}, "init")
 
 	// The exit code is 1, as for other failures. These messages are the same from restic 0.14 to 0.19.
 	if says(err, "already initialized", "config file already exists") {
@@ -81,8 +98,17 @@ func (r Repository) Create(ctx context.Context) error {
 }
 
 // Store backs up a directory that does not change, and describes it as b. It returns the ID, and the size of
-// the files.
+// the files. It refuses files that Restore could not bring back.
 func (r Repository) Store(ctx context.Context, dir string, b Backup) (id string, size int64, err error) {
+	survey, err := filework.Examine(ctx, dir)
+	if err != nil {
+		return "", 0, err
+	}
+
+	if err := r.checkRestorable(ctx, dir, survey); err != nil {
+		return "", 0, err
+	}
+
 	root := fmt.Sprintf("%d:%d:%o", b.Root.UID, b.Root.GID, uint32(b.Root.Mode))
 
 	args := []string{
@@ -92,6 +118,7 @@ func (r Repository) Store(ctx context.Context, dir string, b Backup) (id string,
 		"--tag", volumeTag + b.Volume,
 		"--tag", seriesTag + b.Series,
 		"--tag", rootTag + root,
+		"--tag", fmt.Sprintf(sizeTag+"%d:%d", survey.Data, survey.Holes),
 	}
 
 	empty, err := isEmpty(dir)
@@ -127,7 +154,7 @@ func (r Repository) Store(ctx context.Context, dir string, b Backup) (id string,
 		args = append(args, "--parent", b.Parent, "--ignore-inode", ".")
 	}
 
-	out, err := r.run(ctx, dir, args...)
+	out, err := r.run(ctx, workDir{path: dir}, args...)
 
 	var summary struct {
 		ID   string `json:"snapshot_id"`
@@ -143,7 +170,7 @@ func (r Repository) Store(ctx context.Context, dir string, b Backup) (id string,
 	// restic keeps a backup that lacks the files that it could not read.
 	f, ok := errors.AsType[*failure](err)
 	if ok && f.status == exitIncomplete && hasID {
-		_, forgetErr := r.run(ctx, "/", "forget", summary.ID)
+		_, forgetErr := r.run(ctx, workDir{}, "forget", summary.ID)
 		err = errors.Join(err, forgetErr)
 	}
 
@@ -189,7 +216,7 @@ func (r Repository) Forget(ctx context.Context, series string, keep apijail.Rete
 		args = append(args, "--keep-"+rule, strconv.Itoa(count))
 	}
 
-	_, err := r.run(ctx, "/", args...)
+	_, err := r.run(ctx, workDir{}, args...)
 
 	return err
 }
@@ -199,7 +226,7 @@ func (r Repository) List(ctx context.Context, volume string) ([]Backup, error) {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 
-	out, err := r.run(ctx, "/", "snapshots", "--json", "--no-lock", "--tag", volumeTag+volume)
+	out, err := r.run(ctx, workDir{}, "snapshots", "--json", "--no-lock", "--tag", volumeTag+volume)
 	if err != nil {
 		return nil, err
 	}
@@ -245,40 +272,11 @@ func (b *Backup) readTags(tags []string) {
 			b.Series = series
 		}
 
+		_, _ = fmt.Sscanf(tag, sizeTag+"%d:%d", &b.Data, &b.Holes) // it may be another tag
+
 		var root RootDir
 		if _, err := fmt.Sscanf(tag, rootTag+"%d:%d:%o", &root.UID, &root.GID, &root.Mode); err == nil {
 			b.Root = root
 		}
 	}
-}
-
-// Read calls extract with a backup as a tar archive, which is only complete if Read succeeds. restic restore
-// is not used, because it would write what a repository tells it to as root.
-func (r Repository) Read(ctx context.Context, id string, extract func(io.Reader) error) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-
-	archive, output := io.Pipe()
-	dumped := make(chan error, 1)
-
-	go func() {
-		err := r.stream(ctx, "/", output, "dump", "--no-lock", "--archive", "tar", id, "/")
-		dumped <- err
-		_ = output.Close()
-	}()
-
-	extractErr := extract(archive)
-	if extractErr != nil {
-		cancel()
-	}
-
-	_, _ = io.Copy(io.Discard, archive)
-
-	// If restic has failed by itself, that explains the bad archive.
-	err := <-dumped
-	if extractErr != nil && !errors.Is(err, ErrFailed) {
-		return extractErr
-	}
-
-	return err
 }

@@ -22,6 +22,7 @@ func scripted(t *testing.T, script string) (r Repository, calls func() string) {
 		t.Fatal(err)
 	}
 
+	r.base.Keep(dir, true)
 	r.Config.variables = apijail.SecretData{
 		"PATH":                 []byte(dir + ":/usr/bin:/bin"),
 		apijail.RepositoryKey:  []byte("rest:http://user:in-the-url@host/"),
@@ -41,14 +42,14 @@ func TestRepository_withAScriptedProgram(t *testing.T) {
 
 	store := func(parent string) func(Repository) error {
 		return func(r Repository) error {
-			_, _, err := r.Store(t.Context(), "/", Backup{Parent: parent})
+			_, _, err := r.Store(t.Context(), t.TempDir(), Backup{Parent: parent})
 			return err
 		}
 	}
 
 	read := func(result error) func(Repository) error {
 		return func(r Repository) error {
-			return r.Read(t.Context(), "0123abcd", func(archive io.Reader) error {
+			return r.dump(t.Context(), "0123abcd", func(archive io.Reader) error {
 				_, err := io.Copy(io.Discard, archive)
 				return errors.Join(err, result)
 			})
@@ -180,7 +181,7 @@ func TestStream_showsNoCredentialAfterATimeout(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 
-	err := r.stream(timedOut{ctx}, "/", onOutput(cancel))
+	err := r.stream(timedOut{ctx}, workDir{}, onOutput(cancel))
 	if !strings.Contains(fmt.Sprint(err), "timed out: retrying with $RESTIC_PASSWORD") {
 		t.Errorf("got %v", err)
 	}

@@ -3,7 +3,6 @@ package restic_test
 import (
 	"context"
 	"errors"
-	"io"
 	"os"
 	"os/exec"
 	"strings"
@@ -14,7 +13,6 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/restic"
-	"github.com/tlspu/keel/backends/jail/volumefs"
 	"github.com/tlspu/keel/core/wait"
 	"github.com/tlspu/keel/test/parts"
 )
@@ -131,6 +129,7 @@ func (f *fixture) store(series string) (restic.Backup, error) {
 		Series:  series,
 		Host:    "node",
 		Created: f.now,
+		Data:    2*4096 + int64(len("precious\n")),
 		Root:    restic.RootDir{UID: 70, GID: 71, Mode: 0o750 | os.ModeSetgid},
 	}
 
@@ -143,9 +142,7 @@ func (f *fixture) store(series string) (restic.Backup, error) {
 func (f *fixture) restore(id string) (dir string, err error) {
 	dir = f.TempDir()
 
-	return dir, f.Read(f.Context(), id, func(archive io.Reader) error {
-		return volumefs.Import(f.Context(), archive, dir, 1<<20)
-	})
+	return dir, f.Restore(f.Context(), restic.Backup{ID: id}, dir, 1<<40)
 }
 
 func TestRepository_retentionTouchesOnlyOneSeries(t *testing.T) {

@@ -7,10 +7,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"strings"
 	"time"
 
 	"github.com/tlspu/keel/api/document"
+	"github.com/tlspu/keel/backends/jail/confined"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/wait"
 )
@@ -83,8 +85,36 @@ func (b *limitedBuffer) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// stream runs restic once, in a directory.
-func (r Repository) stream(ctx context.Context, dir string, out io.Writer, args ...string) error {
+// A workDir is the directory in which restic runs, and all that it gets besides its repository. The zero value is none.
+type workDir struct {
+	path     string
+	writable bool // the repository is then read-only
+}
+
+// sandbox also returns the path of the directory in it.
+func (r Repository) sandbox(dir workDir) (box confined.Sandbox, inside string) {
+	box = r.base
+	box.Network = r.Config.LocalPath() == ""
+
+	// restic reports one that is missing.
+	if _, err := os.Stat(r.Config.LocalPath()); err == nil {
+		box.Keep(r.Config.LocalPath(), !dir.writable)
+	}
+
+	switch {
+	case dir.path == "":
+		inside = "/"
+	case dir.writable:
+		inside = box.Write(dir.path)
+	default:
+		inside = box.Read(dir.path)
+	}
+
+	return box, inside
+}
+
+// stream runs restic once.
+func (r Repository) stream(ctx context.Context, dir workDir, out io.Writer, args ...string) error {
 	input, lifeline := io.Pipe()
 	defer lifeline.Close() //nolint:errcheck // it cannot fail
 
@@ -101,14 +131,16 @@ func (r Repository) stream(ctx context.Context, dir string, out io.Writer, args 
 
 	var stderr limitedBuffer
 
+	box, inside := r.sandbox(dir)
+
 	// The path of the cache has the ID of the repository, which restic does not check. A forged one could have
 	// it write and delete files in any directory.
-	argv := append([]string{"/bin/sh", "-c", launcher, dir, "--no-cache"}, args...)
+	argv := append(confined.Limited("/bin/sh", "-c", launcher, inside, "--no-cache"), args...)
 
 	// --time takes no zone, and a local time is ambiguous when daylight saving time ends.
 	cmd := command.Cmd{Argv: argv, Env: append(r.Config.environment(), "TZ=UTC")}
 
-	status, err := command.Exec{}.Attach(running, cmd, command.Streams{In: input, Out: out, Err: &stderr})
+	status, err := box.Attach(running, cmd, command.Streams{In: input, Out: out, Err: &stderr})
 
 	switch {
 	case err == nil && status == 0:
@@ -119,6 +151,9 @@ func (r Repository) stream(ctx context.Context, dir string, out io.Writer, args 
 		return ctx.Err()
 	case err != nil:
 		return fmt.Errorf("%w: %w", ErrFailed, errors.Unwrap(err)) // without the launcher's text
+	case bytes.Contains(stderr.data, []byte("runtime: out of memory")):
+		return &failure{status: status, message: fmt.Sprintf("it needs more than %d MiB of memory: "+
+			"use more volumes or repositories", confined.MaxMemory()>>20)}
 	case status == exitNotFound:
 		return &failure{status: status, message: "it is not installed: " + InstallHint}
 	}
@@ -166,11 +201,11 @@ func decodeMessages(stderr []byte) (decoded []byte) {
 }
 
 // run returns the output of restic. It removes the locks of dead processes if those are in the way.
-func (r Repository) run(ctx context.Context, dir string, args ...string) ([]byte, error) {
+func (r Repository) run(ctx context.Context, dir workDir, args ...string) ([]byte, error) {
 	var out limitedBuffer
 
 	err := r.stream(ctx, dir, &out, args...)
-	if says(err, "repository is already locked") && r.stream(ctx, "/", io.Discard, "unlock") == nil {
+	if says(err, "repository is already locked") && r.stream(ctx, workDir{}, io.Discard, "unlock") == nil {
 		out.data = nil
 		err = r.stream(ctx, dir, &out, args...)
 	}

@@ -14,7 +14,6 @@ import (
 	"strings"
 
 	securejoin "github.com/cyphar/filepath-securejoin"
-	"github.com/moby/go-archive"
 	"github.com/moby/sys/user"
 
 	"github.com/tlspu/keel/backends/jail/driver"
@@ -87,10 +86,9 @@ func Environment(c driver.Command, u *user.ExecUser) []string {
 	return slices.Sorted(maps.Values(byName))
 }
 
-// CopyDirectory copies the owner, mode and content of a directory of a root to the directory
-// to. If the root has no such directory, to is given to owner instead. No process may be
-// running in the root.
-func CopyDirectory(root, path, to, owner string) error {
+// CopyDirectory finds a directory of a root, which copyFrom then copies to the directory to. If the root has no such
+// directory, to is given to owner instead. No process may be running in the root.
+func CopyDirectory(root, path, to, owner string, copyFrom func(dir string) error) error {
 	view, err := host.OpenView(root)
 	if err != nil {
 		return err
@@ -102,7 +100,7 @@ func CopyDirectory(root, path, to, owner string) error {
 		return err
 	}
 
-	info, err := view.Stat(strings.TrimPrefix(from, root) + "/")
+	_, err = view.Stat(strings.TrimPrefix(from, root) + "/")
 	if errors.Is(err, fs.ErrNotExist) {
 		u, err := LookupUser(root, owner)
 		if err != nil {
@@ -116,13 +114,9 @@ func CopyDirectory(root, path, to, owner string) error {
 		return err
 	}
 
-	if err := archive.NewDefaultArchiver().TarUntar(from, to); err != nil {
+	if err := copyFrom(from); err != nil {
 		return fmt.Errorf("copy %s from the image: %w", path, err)
 	}
 
-	if err := os.Chown(to, info.UID, info.GID); err != nil {
-		return err
-	}
-
-	return os.Chmod(to, info.Mode())
+	return nil
 }

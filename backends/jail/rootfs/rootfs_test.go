@@ -8,6 +8,7 @@ import (
 
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/rootfs"
+	"github.com/tlspu/keel/backends/jail/volumefs"
 )
 
 // scratch returns a new directory, in which a script has run.
@@ -51,7 +52,9 @@ func TestCopyDirectory_followsLinksOnlyInTheRoot(t *testing.T) {
 		ln -s "$PWD/secrets" root/data`)
 
 	owner := fmt.Sprintf("%d:%d", os.Getuid(), os.Getgid())
-	if err := rootfs.CopyDirectory(dir+"/root", "/data", dir+"/volume", owner); err != nil {
+	if err := rootfs.CopyDirectory(dir+"/root", "/data", dir+"/volume", owner, func(from string) error {
+		return volumefs.Copy(t.Context(), from, dir+"/volume")
+	}); err != nil {
 		t.Fatal(err)
 	}
 

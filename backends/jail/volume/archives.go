@@ -8,7 +8,7 @@ import (
 	"github.com/tlspu/keel/api/document"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
-	"github.com/tlspu/keel/backends/jail/volumefs"
+	"github.com/tlspu/keel/backends/jail/filework"
 )
 
 // Archives exports and imports volumes as tar archives.
@@ -43,7 +43,7 @@ func (a *Archives) Export(ctx context.Context, volume, name string, maxPause tim
 		}
 
 		return a.options.Driver.Snapshots.Read(ctx, name, Dataset(a.options.Pool, volume), func(dir string) error {
-			return volumefs.Export(ctx, dir, to)
+			return filework.Export(ctx, dir, to)
 		})
 	}
 
@@ -61,7 +61,7 @@ func (a *Archives) Import(ctx context.Context, volume string, replace bool, from
 	}
 
 	extract := func(ctx context.Context, dir string, budget int64) error {
-		return volumefs.Import(ctx, from, dir, budget)
+		return filework.Import(ctx, from, dir, budget)
 	}
 
 	restore := func(ctx context.Context, claim *volumeClaim) (err error) {

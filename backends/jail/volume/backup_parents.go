@@ -5,6 +5,7 @@ import (
 	"context"
 	"sync"
 
+	"github.com/tlspu/keel/backends/jail/filework"
 	"github.com/tlspu/keel/backends/jail/volumefs"
 )
 
@@ -41,7 +42,7 @@ func (p *backupParents) beginIndexes(ctx context.Context, plans []backupPlan) ma
 		}
 
 		dir := cmp.Or(all[name].HostPath, datasets.Path(name))
-		indexes[plan.Volume] = volumefs.BeginIndex(ctx, dir, p.get(plan.Volume).index)
+		indexes[plan.Volume] = filework.BeginIndex(ctx, dir, p.get(plan.Volume).index)
 	}
 
 	return indexes

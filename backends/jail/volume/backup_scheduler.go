@@ -38,8 +38,8 @@ type backupScheduler struct {
 	parents   *backupParents
 
 	mu           sync.Mutex
-	failures     map[string]backupFailure // by volume
-	repositories map[string]task.Lock     // by fingerprint; restic's retention needs a repository for itself
+	failures     map[string]backupFailure    // by volume
+	repositories map[string]*repositoryTurns // by fingerprint
 }
 
 func newBackupScheduler(o *Options, guard *Guard, snapshots *snapshotter) *backupScheduler {
@@ -49,7 +49,7 @@ func newBackupScheduler(o *Options, guard *Guard, snapshots *snapshotter) *backu
 		snapshots:    snapshots,
 		parents:      &backupParents{options: o, byVolume: map[string]backupParent{}},
 		failures:     map[string]backupFailure{},
-		repositories: map[string]task.Lock{},
+		repositories: map[string]*repositoryTurns{},
 	}
 }
 
@@ -63,6 +63,15 @@ type backupFailure struct {
 
 // errRetention is wrapped by the failure of an attempt that has made its backup.
 var errRetention = errors.New("the backup is complete, but older ones were not removed")
+
+// reported leaves out a retention that other backups have postponed only a few times.
+func (f backupFailure) reported() error {
+	if errors.Is(f.err, errUploading) && f.pause < maxBackupRetry {
+		return nil
+	}
+
+	return f.err
+}
 
 func (f backupFailure) isPausing(now time.Time) bool {
 	return now.Before(f.retry) && f.retry.Sub(now) <= f.pause
@@ -148,7 +157,7 @@ func (b *backupScheduler) status(ctx context.Context, plan backupPlan) jailapi.B
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
-	status.Error = report.OneLine(errors.Join(recordErr, b.failures[plan.Volume].err))
+	status.Error = report.OneLine(errors.Join(recordErr, b.failures[plan.Volume].reported()))
 
 	return status
 }
@@ -272,8 +281,11 @@ func (b *backupScheduler) run(ctx context.Context) {
 
 // note records and logs the result of an attempt.
 func (b *backupScheduler) note(plan backupPlan, err error) {
-	b.options.Done(drift.Result{Target: "backup/" + plan.Volume, Err: err})
+	b.record(plan, err)
+	b.options.Done(drift.Result{Target: "backup/" + plan.Volume, Err: b.failureOf(plan.Volume).reported()})
+}
 
+func (b *backupScheduler) record(plan backupPlan, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/filework"
 	"github.com/tlspu/keel/backends/jail/internal/task"
 	"github.com/tlspu/keel/backends/jail/restic"
 	"github.com/tlspu/keel/backends/jail/volumefs"
@@ -30,7 +31,7 @@ func (b *backupScheduler) backUp(ctx context.Context, plans []backupPlan) (made 
 	}
 
 	for volume, index := range indexes {
-		indexes[volume] = index.End(ctx)
+		indexes[volume] = filework.EndIndex(ctx, index)
 	}
 
 	results := map[string]error{}
@@ -64,7 +65,9 @@ func (b *backupScheduler) backUp(ctx context.Context, plans []backupPlan) (made 
 			b.note(plan, result)
 		}
 
-		err = errors.Join(err, result)
+		if !errors.Is(result, errUploading) {
+			err = errors.Join(err, result)
+		}
 	}
 
 	if captureErr != nil {
@@ -143,12 +146,11 @@ func (b *backupScheduler) store(
 		return jailapi.Backup{}, err
 	}
 
-	turn := b.turnOf(repository)
-	if err := turn.Acquire(ctx); err != nil {
+	end, err := b.turnsOf(repository).beginUpload(ctx)
+	if err != nil {
 		return jailapi.Backup{}, err
 	}
-
-	defer turn.Release()
+	defer end()
 
 	backup := restic.Backup{Volume: plan.Volume, Series: record.Series, Host: b.options.Node, Created: captured.dated}
 	fingerprint := repository.fingerprint
@@ -196,11 +198,13 @@ func (b *backupScheduler) store(
 
 // create makes a repository. The replicas of a new Service all find theirs missing at the same time.
 func (b *backupScheduler) create(ctx context.Context, repository allowedRepository) error {
-	if b.options.WithLease == nil {
-		return repository.Create(ctx)
-	}
+	return b.turnsOf(repository).exclusive.With(ctx, func() error {
+		if b.options.WithLease == nil {
+			return repository.Create(ctx)
+		}
 
-	return b.options.WithLease(ctx, repository.fingerprint, repository.Create)
+		return b.options.WithLease(ctx, repository.fingerprint, repository.Create)
+	})
 }
 
 // applyRetention removes the backups of a volume that its plan does not keep.
@@ -210,7 +214,7 @@ func (b *backupScheduler) applyRetention(ctx context.Context, plan backupPlan) e
 
 	err := errors.Join(repositoryErr, recordErr)
 	if err == nil {
-		err = b.turnOf(repository).With(ctx, func() error {
+		err = b.turnsOf(repository).alone(ctx, func() error {
 			return repository.Forget(ctx, record.Series, plan.Keep)
 		})
 	}
@@ -236,13 +240,13 @@ func describeBackup(backup restic.Backup, record backupRecord) jailapi.Backup {
 	}
 }
 
-func (b *backupScheduler) turnOf(repository allowedRepository) task.Lock {
+func (b *backupScheduler) turnsOf(repository allowedRepository) *repositoryTurns {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
 	fingerprint := repository.fingerprint
 	if b.repositories[fingerprint] == nil {
-		b.repositories[fingerprint] = task.NewLock()
+		b.repositories[fingerprint] = &repositoryTurns{exclusive: task.NewLock()}
 	}
 
 	return b.repositories[fingerprint]

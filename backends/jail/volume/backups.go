@@ -2,7 +2,6 @@ package volume
 
 import (
 	"context"
-	"io"
 	"slices"
 	"time"
 
@@ -69,10 +68,7 @@ func (s backupSource) describe() []jailapi.Backup {
 // extract fills a directory with a backup that needs at most budget bytes.
 func (s backupSource) extract(ctx context.Context, backup restic.Backup, dir string, budget int64) error {
 	if !backup.Empty {
-		err := s.repository.Read(ctx, backup.ID, func(archive io.Reader) error {
-			return volumefs.Import(ctx, archive, dir, budget)
-		})
-		if err != nil {
+		if err := s.repository.Restore(ctx, backup, dir, budget); err != nil {
 			return err
 		}
 	}

@@ -267,3 +267,31 @@ func TestVerifier(t *testing.T) {
 		},
 	}.run(t)
 }
+
+func TestBackups_ofOneJailDelayNoOther(t *testing.T) {
+	f := newFixture(t)
+	f.declare("data", "wal")
+
+	other := f.jails.all[0]
+	other.Name = "other"
+	other.Backups = other.Backups[1:]
+	f.jails.all[0].Backups = f.jails.all[0].Backups[:1]
+	f.jails.all = append(f.jails.all, other)
+
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+
+	// The upload of data lasts for two backups of wal, whose retention has to wait.
+	f.repository.during = func() error {
+		f.repository.during = nil
+
+		return errors.Join(errorOf(f.Backups.Take(ctx, "wal")), errorOf(f.Backups.Take(ctx, "wal")))
+	}
+
+	f.do(errorOf(f.Backups.Take(ctx, "data")))
+	f.equal("error", f.Backups.Statuses(ctx)["wal"].Error, "")
+	f.equal("backups", len(f.instants("wal")), 2)
+
+	f.backUpAfter(5 * time.Minute)
+	f.equal("backups after the retention", len(f.instants("wal")), 1)
+}

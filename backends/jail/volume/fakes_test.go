@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"strings"
 	"time"
@@ -150,8 +149,8 @@ func (r *fakeRepository) List(_ context.Context, name string) ([]restic.Backup, 
 	return slices.DeleteFunc(slices.Clone(r.backups), func(b restic.Backup) bool { return b.Volume != name }), nil
 }
 
-func (r *fakeRepository) Read(_ context.Context, id string, extract func(io.Reader) error) error {
-	return errors.Join(extract(bytes.NewReader(r.archives[id])), r.disturb())
+func (r *fakeRepository) Restore(ctx context.Context, b restic.Backup, dir string, budget int64) error {
+	return errors.Join(volumefs.Import(ctx, bytes.NewReader(r.archives[b.ID]), dir, budget), r.disturb())
 }
 
 func (r *fakeRepository) Forget(_ context.Context, series string, _ apijail.Retention) error {

@@ -7,7 +7,7 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
-	"github.com/tlspu/keel/backends/jail/volumefs"
+	"github.com/tlspu/keel/backends/jail/filework"
 )
 
 // A Move is this host's view of volumes that go from one node to another.
@@ -46,7 +46,7 @@ func (m *Moves) Send(ctx context.Context, volume string, to io.Writer, fenced <-
 			return err
 		}
 
-		return m.options.withContent(dataset, func(dir string) error { return volumefs.Send(ctx, dir, to, fenced) })
+		return m.options.withContent(dataset, func(dir string) error { return filework.Send(ctx, dir, to, fenced) })
 	})
 }
 
@@ -106,15 +106,15 @@ func (m *Moves) receive(ctx context.Context, volume string, stream io.Reader, ca
 	drv := m.options.Driver
 	dataset := Dataset(m.options.Pool, volume)
 
-	free := func() (int64, error) {
-		bytes, err := drv.Datasets.Free(ctx)
-		return bytes - driver.ReservedSpace, err
+	free, err := drv.Datasets.Free(ctx)
+	if err != nil {
+		return err
 	}
 
 	received := false
 	fill := func(dir string) error {
 		received = true
-		return volumefs.Receive(ctx, stream, volumefs.Reception{Dir: dir, Free: free, CaughtUp: caughtUp})
+		return filework.Receive(ctx, stream, dir, free-driver.ReservedSpace, caughtUp)
 	}
 
 	// The start of its jail sets the quota.

@@ -2,9 +2,11 @@ package volume
 
 import (
 	"context"
-	"io"
+	"errors"
+	"sync/atomic"
 
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/internal/task"
 	"github.com/tlspu/keel/backends/jail/restic"
 )
 
@@ -13,7 +15,7 @@ type Repository interface {
 	Create(ctx context.Context) error
 	Store(ctx context.Context, dir string, b restic.Backup) (id string, size int64, err error)
 	List(ctx context.Context, volume string) ([]restic.Backup, error)
-	Read(ctx context.Context, id string, extract func(io.Reader) error) error
+	Restore(ctx context.Context, b restic.Backup, dir string, budget int64) error
 	Forget(ctx context.Context, series string, keep apijail.Retention) error
 }
 
@@ -35,4 +37,35 @@ func (o *Options) repository(secret BackupSecret) (allowedRepository, error) {
 	}
 
 	return allowedRepository{Repository: o.OpenRepository(config), fingerprint: config.Fingerprint()}, nil
+}
+
+// errUploading postpones a retention.
+var errUploading = errors.New("another backup is using the repository")
+
+// A repositoryTurns lets the backups to one repository run side by side, so that a large one delays no other. restic's
+// retention needs the repository for itself.
+type repositoryTurns struct {
+	exclusive task.Lock
+	uploads   atomic.Int32
+}
+
+// beginUpload waits for a retention that is running.
+func (t *repositoryTurns) beginUpload(ctx context.Context) (end func(), err error) {
+	err = t.exclusive.With(ctx, func() error {
+		t.uploads.Add(1)
+		return nil
+	})
+
+	return func() { t.uploads.Add(-1) }, err
+}
+
+// alone returns errUploading rather than wait for a backup.
+func (t *repositoryTurns) alone(ctx context.Context, work func() error) error {
+	return t.exclusive.With(ctx, func() error {
+		if t.uploads.Load() > 0 {
+			return errUploading
+		}
+
+		return work()
+	})
 }

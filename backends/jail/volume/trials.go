@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"github.com/tlspu/keel/backends/jail/driver"
-	"github.com/tlspu/keel/backends/jail/volumefs"
+	"github.com/tlspu/keel/backends/jail/filework"
 )
 
 // Trials keeps and restores the data of a jail whose update can be taken back.
@@ -99,7 +99,7 @@ func (t *Trials) discardContent(ctx context.Context, snapshot string, volumes []
 	}
 
 	for _, dataset := range t.snapshots.datasets(volumes) {
-		if err := t.options.withContent(dataset, volumefs.Clear); err != nil {
+		if err := t.options.withContent(dataset, func(dir string) error { return filework.Clear(ctx, dir) }); err != nil {
 			return err
 		}
 	}

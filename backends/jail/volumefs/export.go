@@ -24,6 +24,15 @@ func isPortable(xattr string) bool {
 	return isACL || xattr == "security.capability" || strings.HasPrefix(xattr, userXattrs)
 }
 
+// escapeXattr makes the name of an attribute fit for the key of a record, as GNU tar does.
+func escapeXattr(name string) string {
+	return strings.NewReplacer("%", "%25", "=", "%3D").Replace(name)
+}
+
+func unescapeXattr(key string) string {
+	return strings.NewReplacer("%25", "%", "%3D", "=").Replace(key)
+}
+
 // Export writes a directory as a tar archive with numeric owners. Nothing may change the directory
 // meanwhile. Sockets and device nodes are left out, and holes are written as zeros. After an error, the
 // archive lacks its end marker, so Import refuses it.
@@ -155,7 +164,7 @@ func portableRecords(path string, names []string, get func(name string) ([]byte,
 			return nil, &fs.PathError{Op: "read an extended attribute of", Path: path, Err: err}
 		}
 
-		records[paxXattr+name] = string(value)
+		records[paxXattr+escapeXattr(name)] = string(value)
 	}
 
 	return records, nil

@@ -33,7 +33,8 @@ func (r *round) copyFile(ctx context.Context, parent int, name, to string, st *u
 		return err
 	}
 
-	// btrfs refuses a reflink of a file that has copy-on-write disabled.
+	// btrfs refuses a reflink of a file that has copy-on-write disabled. Before Linux 5.18, so do two mounts,
+	// and copy_file_range(2) in copyData then makes it.
 	if !r.reflinks || unix.IoctlFileClone(int(file.Fd()), int(from.Fd())) != nil {
 		err = r.copyData(ctx, from, file, st.Size)
 	}

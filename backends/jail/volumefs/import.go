@@ -14,8 +14,10 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/moby/go-archive/compression"
+	"golang.org/x/sys/unix"
 
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/host"
@@ -340,7 +342,7 @@ func hardLink(dir, target, name string) error {
 }
 
 func (i *importer) writeFile(ctx context.Context, name string, size int64, content io.Reader) error {
-	if size/maxSparseness > i.budget-i.length/maxSparseness {
+	if (size-freeHoles)/maxSparseness > i.budget-i.length/maxSparseness {
 		return i.tooLarge()
 	}
 
@@ -419,11 +421,11 @@ func setAttributes(file string, header *tar.Header) error {
 	}
 
 	if header.Typeflag == tar.TypeSymlink {
-		return nil // the calls below would follow it
+		return setTime(file, header.ModTime) // the calls below would follow it
 	}
 
 	for key, value := range header.PAXRecords {
-		name := strings.TrimPrefix(key, paxXattr)
+		name := unescapeXattr(strings.TrimPrefix(key, paxXattr))
 		if err := setXattr(file, name, []byte(value)); err != nil {
 			return fmt.Errorf("set the extended attribute %.100q: %w", name, err)
 		}
@@ -433,5 +435,15 @@ func setAttributes(file string, header *tar.Header) error {
 		return err
 	}
 
-	return os.Chtimes(file, header.ModTime, header.ModTime)
+	return setTime(file, header.ModTime)
+}
+
+// setTime follows no symlink. Unlike os.Chtimes, it also takes years after 2262.
+func setTime(file string, modified time.Time) error {
+	at, err := unix.TimeToTimespec(modified)
+	if err != nil {
+		return err
+	}
+
+	return unix.UtimesNanoAt(unix.AT_FDCWD, file, []unix.Timespec{at, at}, unix.AT_SYMLINK_NOFOLLOW)
 }

@@ -2,8 +2,11 @@ package volumefs
 
 import (
 	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/binary"
 	"errors"
-	"hash/maphash"
+	"fmt"
 	"io/fs"
 	"os"
 	"time"
@@ -24,11 +27,13 @@ var errUncertain = errors.New("a change may not show")
 // An Index describes the files of a directory just before and just after a snapshot. Two of them tell whether
 // sizes and modification times reveal all changes between their snapshots. They need not, because a jail can set
 // them, and the copy in a snapshot has neither the inode nor the change time of its original.
+//
+// The fields are exported only so that it can be sent to another process.
 type Index struct {
-	dir   string
-	seed  maphash.Seed
-	files map[uint64]uint64 // the hashes of what is hidden, or unsettled, by the hash of what is visible
-	began time.Time
+	Dir   string
+	Seed  string
+	Files map[uint64]uint64 // the hashes of what is hidden, or unsettled, by the hash of what is visible
+	Began time.Time
 }
 
 // unsettled stands for a file whose content in the snapshot is not known.
@@ -55,9 +60,9 @@ func BeginIndex(ctx context.Context, dir string, previous *Index) *Index {
 		return nil
 	}
 
-	x := &Index{dir: dir, seed: maphash.MakeSeed(), files: map[uint64]uint64{}, began: fileClock()}
+	x := &Index{Dir: dir, Seed: rand.Text(), Files: map[uint64]uint64{}, Began: fileClock()}
 	if previous != nil {
-		x.seed = previous.seed
+		x.Seed = previous.Seed
 	}
 
 	return x.count(ctx, func(_, current uint64) uint64 { return current })
@@ -80,18 +85,18 @@ func (x *Index) End(ctx context.Context) *Index {
 
 // count sets the entry of each file to what merge returns. It returns x, or nil after an error.
 func (x *Index) count(ctx context.Context, merge func(before, current uint64) uint64) *Index {
-	earliest := x.began.Add(-settleTime).UnixNano()
+	earliest := x.Began.Add(-settleTime).UnixNano()
 
-	err := walkFiles(ctx, x.dir, func(seen visible, unseen hidden) error {
-		if len(x.files) > maxIndexedFiles {
+	err := walkFiles(ctx, x.Dir, func(seen visible, unseen hidden) error {
+		if len(x.Files) > maxIndexedFiles {
 			return errUncertain
 		}
 
-		key := maphash.Comparable(x.seed, seen)
-		x.files[key] = merge(x.files[key], maphash.Comparable(x.seed, unseen))
+		key := x.hash(seen)
+		x.Files[key] = merge(x.Files[key], x.hash(unseen))
 
 		if seen.modified >= earliest && seen.modified <= fileClock().Add(settleTime).UnixNano() {
-			x.files[key] = unsettled // it may be written again within the same tick
+			x.Files[key] = unsettled // it may be written again within the same tick
 		}
 
 		return nil
@@ -103,15 +108,22 @@ func (x *Index) count(ctx context.Context, merge func(before, current uint64) ui
 	return x
 }
 
+// hash has a seed, so that a jail cannot make two files collide.
+func (x *Index) hash(value any) uint64 {
+	sum := sha256.Sum256(fmt.Append([]byte(x.Seed), value))
+
+	return binary.BigEndian.Uint64(sum[:])
+}
+
 // RevealsChanges reports whether each file that differs between the snapshots of two indexes has another size or
 // modification time. Both may be nil.
 func (x *Index) RevealsChanges(next *Index) bool {
-	if x == nil || next == nil || x.seed != next.seed {
+	if x == nil || next == nil || x.Seed != next.Seed {
 		return false
 	}
 
-	for key, after := range next.files {
-		before, looksTheSame := x.files[key]
+	for key, after := range next.Files {
+		before, looksTheSame := x.Files[key]
 		if looksTheSame && (before == unsettled || before != after) {
 			return false
 		}

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"golang.org/x/sys/unix"
 
@@ -123,12 +124,11 @@ func (m *Mirror) measure(ctx context.Context, dir string) (size int64, err error
 
 // checkSpace returns ErrNoSpace unless the reserve is left after writing a number of bytes.
 func (m *Mirror) checkSpace(needed int64) error {
-	var st unix.Statfs_t
-	if err := unix.Statfs(filepath.Dir(m.trees[0].To), &st); err != nil {
+	free, err := Available(filepath.Dir(m.trees[0].To))
+	if err != nil {
 		return err
 	}
 
-	free := int64(st.Bavail) * st.Bsize
 	if free-needed < m.reserve {
 		return fmt.Errorf("%w: the copy needs %d MiB, %d MiB are free, and %d MiB must stay free",
 			driver.ErrNoSpace, (needed+1<<20-1)>>20, free>>20, m.reserve>>20)
@@ -173,7 +173,7 @@ func (m *Mirror) Finish(ctx context.Context) error {
 // round updates the copies once, and returns the size of the files that it has copied.
 func (m *Mirror) round(ctx context.Context, live bool) (copied int64, err error) {
 	for _, tree := range m.trees {
-		r := &round{Mirror: m, live: live, links: map[fileID]string{}}
+		r := &round{Mirror: m, top: tree.To, live: live, links: map[fileID]string{}}
 
 		if err := r.update(ctx, unix.AT_FDCWD, tree.From, tree.To); err != nil {
 			return 0, err
@@ -190,6 +190,7 @@ func (m *Mirror) round(ctx context.Context, live bool) (copied int64, err error)
 type round struct {
 	*Mirror
 
+	top       string            // of the copy
 	live      bool              // the originals may change
 	device    uint64            // of the top directory
 	links     map[fileID]string // the first copy of each file with hard links
@@ -200,6 +201,10 @@ type round struct {
 // update makes to a copy of the entry name in the directory parent.
 func (r *round) update(ctx context.Context, parent int, name, to string) error {
 	if err := ctx.Err(); err != nil {
+		return err
+	}
+
+	if err := checkName(strings.TrimPrefix(to, r.top+"/")); err != nil {
 		return err
 	}
 

@@ -45,9 +45,6 @@ const (
 	// maxItems limits the files and blocks of a transfer, and thereby the sender's memory to about 2 GB.
 	maxItems = 8_000_000
 
-	// maxName leaves room for the directory of the receiver in a path.
-	maxName = unix.PathMax - 256
-
 	// itemsPerSignOfLife is the number of files and blocks between two opAlive.
 	itemsPerSignOfLife = 256
 
@@ -71,6 +68,19 @@ func Send(ctx context.Context, dir string, to io.Writer, quiet <-chan struct{}) 
 	}
 
 	return err
+}
+
+// Copy fills an empty private directory from one that does not change, and keeps what a move does.
+func Copy(ctx context.Context, from, to string) error {
+	quiet := make(chan struct{})
+	close(quiet)
+
+	stream, writer := io.Pipe()
+	defer stream.Close() //nolint:errcheck // it never fails
+
+	go func() { _ = writer.CloseWithError(Send(ctx, from, writer, quiet)) }()
+
+	return Receive(ctx, stream, Reception{Dir: to, Free: func() (int64, error) { return Available(to) }})
 }
 
 type sender struct {
@@ -315,8 +325,8 @@ func (r *sendRound) sendEntry(ctx context.Context, p place) error {
 		return err
 	}
 
-	if len(p.name) > maxName {
-		return fmt.Errorf("the name %.200q is too long", p.name)
+	if err := checkName(p.name); err != nil {
+		return err
 	}
 
 	var now unix.Timespec

@@ -9,9 +9,6 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// blockUnit is the unit of st_blocks.
-const blockUnit = 512
-
 // errNoXattr is the error for an extended attribute that a file does not have.
 const errNoXattr = unix.ENODATA
 

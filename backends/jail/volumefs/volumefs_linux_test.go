@@ -63,6 +63,9 @@ const varied = `
 	chmod 2750 . dir
 	setcap cap_net_raw+p program
 	setfattr -n user.note -v hello dir/file dir
+	setfattr -n user.a=b%3D -v odd dir/file
+	setfattr -n user.empty dir/file
+	touch -h -d 2400-01-01 symlink
 	setfacl -m u:72:r dir/deep/file
 	setfacl -d -m u:73:rwx dir
 	touch -d '2001-02-03 04:05:06.789' dir/file dir
@@ -72,7 +75,7 @@ const varied = `
 func describe(t testing.TB, dir string) string {
 	return shell(t, dir, `
 		find . ! -type l -printf '%p %y %m %U:%G %T@\n' | sort
-		find . -type l -printf '%p %U:%G %l\n' | sort
+		find . -type l -printf '%p %U:%G %T@ %l\n' | sort
 		find . -type f -printf '%p %n %s\n' | sort
 		find . -type f -size -9M -exec cksum {} + | sort
 		find . ! -type l -print0 | sort -z | xargs -0 getfattr -d -m - -e hex
@@ -402,5 +405,38 @@ func TestImportAndReceive_dropTheAttributesOfAHost(t *testing.T) {
 
 	if _, err := unix.Lgetxattr(dir, opaque, nil); err == nil {
 		t.Error("the directory has " + opaque)
+	}
+}
+
+func TestCopyAndTidy_keepEverythingButDevices(t *testing.T) {
+	from := newVaried(t, t.TempDir())
+	to := t.TempDir()
+
+	must(t, volumefs.Copy(t.Context(), from, to))
+	expectSame(t, from, to)
+
+	shell(t, to, "cp -p --sparse=never "+from+"/sparse .; mknod disk b 8 0")
+	must(t, volumefs.Tidy(to, true))
+	shell(t, to, "touch -r "+from+" .")
+	expectSame(t, from, to)
+}
+
+func TestExamine(t *testing.T) {
+	parts.Need(t, "setfattr")
+
+	dir := t.TempDir()
+	shell(t, dir, "truncate -s 1G a; ln a b; touch c d; ln -s \xff e; setfattr -n user.\xff c; setfattr -n user.= d")
+
+	got, err := volumefs.Examine(t.Context(), dir)
+	want := volumefs.Survey{Data: 6 * 4096, Holes: 1 << 30, OddXattr: "c", EscapedXattr: "d", BinaryLink: "e"}
+
+	if err != nil || got != want {
+		t.Errorf("got %+v, %v", got, err)
+	}
+
+	shell(t, dir, "truncate -s 10G a")
+
+	if _, err := volumefs.Examine(t.Context(), dir); !errors.Is(err, volumefs.ErrOverLimit) {
+		t.Errorf("got %v", err)
 	}
 }

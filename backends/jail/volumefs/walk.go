@@ -9,9 +9,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// WalkLive is fs.WalkDir for files that a jail may be changing. It never leaves the root.
+// WalkLive is fs.WalkDir for files that a jail may be changing. It never leaves the root. It returns
+// ErrOverLimit for a path that is too long.
 func WalkLive(root *os.Root, start string, visit fs.WalkDirFunc) error {
-	return fs.WalkDir(liveFS{FS: root.FS(), root: root}, start, visit)
+	return fs.WalkDir(liveFS{FS: root.FS(), root: root}, start, func(name string, entry fs.DirEntry, err error) error {
+		if err := checkName(name); err != nil {
+			return err
+		}
+
+		return visit(name, entry, err)
+	})
 }
 
 // A liveFS differs from that of os.Root in two ways. It accepts names that are not UTF-8, and it does not wait

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/backends/jail/driver"
-	"github.com/tlspu/keel/backends/jail/rootfs"
+	"github.com/tlspu/keel/backends/jail/filework"
 	"github.com/tlspu/keel/backends/jail/supervisor"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/host"
@@ -59,8 +59,8 @@ func New(o Options) driver.Driver {
 		Quarantine:       quarantine{h},
 		Dial:             new(net.Dialer).DialContext,
 		CheckPort:        driver.CheckPort,
-		CopyDirectory:    rootfs.CopyDirectory,
-		FindChanged:      rootfs.FindChanged,
+		CopyDirectory:    filework.Seed,
+		FindChanged:      filework.FindChanged,
 		Meter:            meter{h},
 		ConfigureCluster: network{h}.configureCluster,
 		CheckSandbox:     checkSandbox,

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/filework"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/statefile"
 )
@@ -107,7 +108,7 @@ func (d datasets) create(ctx context.Context, name string, set datasetProperties
 	if err != nil {
 		return err
 	}
-	defer os.RemoveAll(tmp) //nolint:errcheck // New removes what is left
+	defer filework.RemoveAll(ctx, tmp) //nolint:errcheck // the next agent removes what is left
 
 	if err := makePublicDir(tmp + contentDir); err != nil {
 		return err
@@ -272,7 +273,7 @@ func (d datasets) Destroy(ctx context.Context, name string) (err error) {
 		return err
 	}
 
-	return os.RemoveAll(trash)
+	return filework.RemoveAll(ctx, trash)
 }
 
 // checkUnused keeps Destroy from deleting the files of a jail, or through a mount point.

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/filework"
 	"github.com/tlspu/keel/backends/jail/rootfs"
 	"github.com/tlspu/keel/backends/jail/volumefs"
 	"github.com/tlspu/keel/core/host"
@@ -121,23 +122,18 @@ func (d directories) keepContent(ctx context.Context, dataset, member string) er
 	}
 
 	return d.Open(dataset, func(live string) error {
-		mirror, err := volumefs.NewMirror(ctx, []volumefs.Pair{{From: live, To: member + contentDir}}, driver.ReservedSpace)
-		if err != nil {
+		if err := filework.Mirror(ctx, []volumefs.Pair{{From: live, To: member + contentDir}}, nil); err != nil {
 			return err
 		}
 
-		if err := mirror.Finish(ctx); err != nil {
-			return err
-		}
-
-		return volumefs.CheckRefill(ctx, live, member+incomingDir)
+		return filework.CheckRefill(ctx, live, member+incomingDir)
 	})
 }
 
 // refill copies the incoming content of member to an adopted dataset, and then removes it.
 func (d directories) refill(ctx context.Context, dataset, member string) error {
 	err := d.Open(dataset, func(live string) error {
-		if err := volumefs.Refill(ctx, live, member+incomingDir); err != nil {
+		if err := filework.Refill(ctx, live, member+incomingDir); err != nil {
 			return err
 		}
 
@@ -152,7 +148,7 @@ func (d directories) refill(ctx context.Context, dataset, member string) error {
 		return err
 	}
 
-	return os.RemoveAll(trash)
+	return filework.RemoveAll(ctx, trash)
 }
 
 // checkSettled returns an error if a path of the host may have half of a restore.

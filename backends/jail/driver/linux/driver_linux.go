@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/tlspu/keel/backends/jail/driver"
-	"github.com/tlspu/keel/backends/jail/rootfs"
+	"github.com/tlspu/keel/backends/jail/filework"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/statefile"
@@ -33,12 +33,13 @@ type system struct {
 	sessions     *sessions
 	cgroupParent parentGuard
 	restoring    sync.Mutex // held while restoringDir changes
+	leftovers    []string   // what earlier agents have left in tmpDir; Recover removes it
 }
 
-// New returns the driver, and removes what interrupted operations left behind. Only one agent
-// may use the directories at a time.
+// New returns the driver. Only one agent may use the directories at a time.
 func New(o Options) (driver.Driver, error) {
-	if err := os.RemoveAll(o.DataDir + tmpDir); err != nil {
+	leftovers, err := listDir(o.DataDir + tmpDir)
+	if err != nil {
 		return driver.Driver{}, err
 	}
 
@@ -49,7 +50,6 @@ func New(o Options) (driver.Driver, error) {
 	}
 
 	// The kernel lists mounts by their real paths.
-	var err error
 	o.DataDir, err = filepath.EvalSymlinks(o.DataDir)
 	if err != nil {
 		return driver.Driver{}, err
@@ -66,7 +66,7 @@ func New(o Options) (driver.Driver, error) {
 			o.DataDir)
 	}
 
-	s := &system{Options: o, cgroups: detectCgroups(), sessions: newSessions()}
+	s := &system{Options: o, cgroups: detectCgroups(), sessions: newSessions(), leftovers: leftovers}
 	s.local = &localServer{system: s}
 	s.cgroups.thawAll()
 
@@ -83,8 +83,8 @@ func New(o Options) (driver.Driver, error) {
 		CheckPort:        s.local.checkPort,
 		Directories:      directories{s},
 		Maintain:         s.local.maintain,
-		CopyDirectory:    rootfs.CopyDirectory,
-		FindChanged:      rootfs.FindChanged,
+		CopyDirectory:    filework.Seed,
+		FindChanged:      filework.FindChanged,
 		Meter:            meter{s},
 		Narrow:           s.narrow,
 		ConfigureCluster: network{s}.configureCluster,

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/filework"
 	"github.com/tlspu/keel/backends/jail/volumefs"
 	"github.com/tlspu/keel/core/host"
 )
@@ -83,7 +84,7 @@ func (s snapshots) List(context.Context) (_ map[string][]string, err error) {
 
 // build calls fill with a temporary directory, and removes what is left of that afterwards. name is the
 // snapshot that it is for.
-func (s snapshots) build(name string, fill func(dir string) error) error {
+func (s snapshots) build(ctx context.Context, name string, fill func(dir string) error) error {
 	if err := checkAbsent(checkPresent(s.dir(name))); err != nil {
 		return err
 	}
@@ -92,7 +93,7 @@ func (s snapshots) build(name string, fill func(dir string) error) error {
 	if err != nil {
 		return err
 	}
-	defer os.RemoveAll(tmp) //nolint:errcheck // New removes what is left
+	defer filework.RemoveAll(ctx, tmp) //nolint:errcheck // the next agent removes what is left
 
 	err = fill(tmp)
 	if host.IsNoSpace(err) {
@@ -132,7 +133,7 @@ func (s snapshots) publish(tmp, name string) error {
 func (s snapshots) Take(ctx context.Context, name string, volumes []string, options driver.TakeOptions) (err error) {
 	defer wrap(&err, "take snapshot", name)
 
-	return s.build(name, func(tmp string) error {
+	return s.build(ctx, name, func(tmp string) error {
 		var trees []volumefs.Pair
 		for _, volume := range volumes {
 			if err := s.checkVolume(volume); err != nil {
@@ -151,12 +152,7 @@ func (s snapshots) Take(ctx context.Context, name string, volumes []string, opti
 			})
 		}
 
-		mirror, err := volumefs.NewMirror(ctx, trees, driver.ReservedSpace)
-		if err != nil {
-			return err
-		}
-
-		if err := s.capture(ctx, mirror, options); err != nil {
+		if err := s.capture(ctx, trees, options); err != nil {
 			return err
 		}
 
@@ -169,24 +165,22 @@ func (s snapshots) Take(ctx context.Context, name string, volumes []string, opti
 }
 
 // capture copies as much as it can while the jails run, and the remainder while they are suspended.
-func (s snapshots) capture(ctx context.Context, mirror *volumefs.Mirror, options driver.TakeOptions) error {
+func (s snapshots) capture(ctx context.Context, trees []volumefs.Pair, options driver.TakeOptions) error {
 	if options.Hold == nil {
-		return mirror.Finish(ctx)
+		return filework.Mirror(ctx, trees, nil)
 	}
 
-	if err := mirror.Approach(ctx); err != nil {
-		return err
-	}
-
-	return options.Hold(ctx, func(names []string) error {
-		return jails(s).whileFrozen(ctx, names, options.PauseLimit, mirror.Finish)
+	return filework.Mirror(ctx, trees, func(finish func(context.Context) error) error {
+		return options.Hold(ctx, func(names []string) error {
+			return jails(s).whileFrozen(ctx, names, options.PauseLimit, finish)
+		})
 	})
 }
 
-func (s snapshots) Add(_ context.Context, name, volume string, fill func(string) error) (err error) {
+func (s snapshots) Add(ctx context.Context, name, volume string, fill func(string) error) (err error) {
 	defer wrap(&err, "add snapshot", name)
 
-	return s.build(name, func(tmp string) error {
+	return s.build(ctx, name, func(tmp string) error {
 		if err := os.Mkdir(s.member(tmp, volume), 0o700); err != nil {
 			return err
 		}
@@ -215,7 +209,7 @@ func (s snapshots) Read(_ context.Context, name, volume string, read func(string
 	return read(content)
 }
 
-func (s snapshots) Destroy(_ context.Context, name, volume string) (err error) {
+func (s snapshots) Destroy(ctx context.Context, name, volume string) (err error) {
 	defer wrap(&err, "destroy snapshot", name)
 
 	member := s.member(s.dir(name), volume)
@@ -230,7 +224,7 @@ func (s snapshots) Destroy(_ context.Context, name, volume string) (err error) {
 
 	_ = unix.Rmdir(s.dir(name)) // it stays while it has other volumes
 
-	return os.RemoveAll(trash)
+	return filework.RemoveAll(ctx, trash)
 }
 
 // checkVolume returns an error unless a volume exists and is not in the middle of a restore.
@@ -262,7 +256,7 @@ func (s snapshots) checkSettled(name string) error {
 func (s snapshots) Restore(ctx context.Context, r driver.Restoration) (err error) {
 	defer wrap(&err, "restore snapshot", r.Snapshot)
 
-	return s.build(r.Keep, func(tmp string) error {
+	return s.build(ctx, r.Keep, func(tmp string) error {
 		if err := s.prepareRestore(ctx, r, tmp); err != nil {
 			return err
 		}
@@ -315,12 +309,7 @@ func (s snapshots) prepareRestore(ctx context.Context, r driver.Restoration, tmp
 		trees = append(trees, volumefs.Pair{From: content, To: s.member(tmp, volume) + incomingDir})
 	}
 
-	mirror, err := volumefs.NewMirror(ctx, trees, driver.ReservedSpace)
-	if err != nil {
-		return err
-	}
-
-	if err := mirror.Finish(ctx); err != nil {
+	if err := filework.Mirror(ctx, trees, nil); err != nil {
 		return err
 	}
 
@@ -375,7 +364,18 @@ func (s snapshots) swapContent(ctx context.Context, volume, member string) error
 	return moveDurably(member+incomingDir, live)
 }
 
-func (s snapshots) Recover(ctx context.Context) (err error) {
+// Recover removes the leftovers last, because a large tree must hold up neither the agent nor a jail.
+func (s snapshots) Recover(ctx context.Context) error {
+	err := s.finishRestores(ctx)
+
+	for _, name := range s.leftovers {
+		_ = filework.RemoveAll(ctx, s.DataDir+tmpDir+"/"+name) // it only takes space, and the next call tries again
+	}
+
+	return err
+}
+
+func (s snapshots) finishRestores(ctx context.Context) (err error) {
 	defer wrap(&err, "complete", "an interrupted restore")
 
 	s.restoring.Lock()

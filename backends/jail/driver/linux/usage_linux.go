@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tlspu/keel/backends/jail/confined"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/command"
 )
@@ -84,7 +85,7 @@ const diskTimeout = 10 * time.Minute
 
 // Disk runs du, which is safe in a tree that a jail changes, and keeps its memory out of the agent.
 func (m meter) Disk(ctx context.Context, names []string) (map[string]int64, error) {
-	argv := []string{"du", "-skx", "--"}
+	argv := confined.Limited("du", "-skx", "--")
 	byDir := map[string]string{}
 
 	for _, name := range names {

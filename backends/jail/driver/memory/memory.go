@@ -91,8 +91,8 @@ func (m *Host) Driver() driver.Driver {
 		Snapshots:        snapshots{m},
 		Quarantine:       quarantine{m},
 		Dial:             dialJail,
-		CheckPort:        func(apijail.Port) error { return nil },      // it publishes none on the real machine
-		CopyDirectory:    func(_, _, _, _ string) error { return nil }, // images and roots are empty
+		CheckPort:        func(apijail.Port) error { return nil },                         // it publishes none on the real machine
+		CopyDirectory:    func(_ context.Context, _, _, _, _ string) error { return nil }, // images and roots are empty
 		FindChanged:      func(context.Context, string, string, string, []string) (string, error) { return "", nil },
 		NoIngress:        "the memory driver cannot run nginx: use a Linux or FreeBSD node",
 		Sockets:          network{m},

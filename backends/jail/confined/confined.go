@@ -1,0 +1,85 @@
+// Package confined runs the programs that work on the files of an application: with a budget of memory and time,
+// and on Linux with no other files than those.
+//
+// It guards against files and repositories that mislead or exhaust a program. The program itself is trusted.
+package confined
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tlspu/keel/core/command"
+)
+
+// MaxTime ends a program whose context has no earlier deadline.
+const MaxTime = 12 * time.Hour
+
+// MaxMemory returns the bytes that one program may allocate: a quarter of the host's memory, and at least 1 GiB.
+func MaxMemory() uint64 { return max(hostMemory()/4, 1<<30) }
+
+// A Sandbox is what a program gets besides the host's programs, libraries and certificates. If [Isolates] is false,
+// it gets everything.
+type Sandbox struct {
+	Network bool
+	// Privileged adds /proc, and access to all extended attributes. It is for Keel's own program.
+	Privileged bool
+
+	shares []share
+}
+
+// A share is a file or directory of the host in a sandbox.
+type share struct {
+	source   string
+	target   string
+	writable bool
+}
+
+// Read adds a directory that cannot be changed, and returns its path for the program.
+func (s *Sandbox) Read(dir string) string { return s.add(dir, false) }
+
+// Write is like Read, for a directory that can be changed.
+func (s *Sandbox) Write(dir string) string { return s.add(dir, true) }
+
+func (s *Sandbox) add(dir string, writable bool) string {
+	if !Isolates() {
+		// It may be a descriptor of this process.
+		return strings.Replace(dir, "/proc/self/", fmt.Sprintf("/proc/%d/", os.Getpid()), 1)
+	}
+
+	target := fmt.Sprint("/files", len(s.shares))
+	s.shares = append(s.shares, share{source: dir, target: target, writable: writable})
+
+	return target
+}
+
+// Keep adds a directory under its own path.
+func (s *Sandbox) Keep(dir string, writable bool) {
+	s.shares = append(slices.Clip(s.shares), share{source: dir, target: dir, writable: writable})
+}
+
+// Attach runs a command in the sandbox, like a [command.Attacher]. For its memory, see [Limited] and [LimitSelf].
+func (s *Sandbox) Attach(ctx context.Context, c command.Cmd, streams command.Streams) (status int, err error) {
+	ctx, cancel := context.WithTimeout(ctx, MaxTime)
+	defer cancel()
+
+	// A Go program then collects its garbage before it reaches the limit.
+	c.Env = append(slices.Clip(c.Env), fmt.Sprint("GOMEMLIMIT=", MaxMemory()/2))
+
+	err = s.enter(func() (err error) {
+		status, err = command.Exec{}.Attach(ctx, c, streams)
+		return err
+	})
+
+	return status, err
+}
+
+// Limited returns a command line that runs another with at most [MaxMemory], or with the caller's lower limit.
+func Limited(argv ...string) []string {
+	script := fmt.Sprintf(`ulimit %s %d 2>/dev/null; exec "$@"`, memoryOption, (MaxMemory()+reservedMemory)>>10)
+
+	return append([]string{"/bin/sh", "-c", script, "sh"}, argv...)
+}

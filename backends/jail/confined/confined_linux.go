@@ -1,0 +1,235 @@
+package confined
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"runtime"
+	"slices"
+
+	"golang.org/x/sys/unix"
+)
+
+const (
+	memoryOption   = "-d"
+	reservedMemory = 0
+)
+
+// Isolates reports whether a Sandbox keeps a program from other files. It does for every agent that can run jails.
+func Isolates() bool {
+	var sets [2]unix.CapUserData
+
+	err := unix.Capget(&unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, &sets[0])
+
+	return err != nil || sets[0].Effective&(1<<unix.CAP_SYS_ADMIN) != 0
+}
+
+// Self returns a path that leads to this program in a privileged Sandbox, even after an upgrade has replaced it.
+func Self() (string, error) { return "/proc/self/exe", nil }
+
+// LimitSelf lets this process allocate a number of further bytes, and makes it the first victim of the OOM killer.
+func LimitSelf(size uint64) error {
+	statm, err := os.ReadFile("/proc/self/statm")
+	if err != nil {
+		return err
+	}
+
+	var other, dataPages uint64
+	if _, err := fmt.Sscan(string(statm), &other, &other, &other, &other, &other, &dataPages); err != nil {
+		return err
+	}
+
+	var limit unix.Rlimit
+	if err := unix.Getrlimit(unix.RLIMIT_DATA, &limit); err != nil {
+		return err
+	}
+
+	limit.Cur = min(limit.Cur, size+dataPages*uint64(os.Getpagesize()))
+
+	return errors.Join(unix.Setrlimit(unix.RLIMIT_DATA, &limit), os.WriteFile("/proc/self/oom_score_adj", []byte("1000"), 0))
+}
+
+func hostMemory() uint64 {
+	var info unix.Sysinfo_t
+	_ = unix.Sysinfo(&info) // the minimum then applies
+
+	return info.Totalram * uint64(info.Unit)
+}
+
+// systemShares returns what programs need to start, to resolve names and to trust servers.
+func systemShares() (shares []share) {
+	paths := []string{
+		"/bin", "/sbin", "/lib", "/lib64", "/usr", "/nix/store", os.DevNull,
+		"/etc/alternatives", "/etc/ld.so.cache", "/etc/passwd", "/etc/group",
+		"/etc/hosts", "/etc/nsswitch.conf", "/etc/resolv.conf",
+		"/etc/ssl", "/etc/pki", "/etc/ca-certificates", "/var/lib/ca-certificates",
+	}
+
+	for _, name := range paths {
+		if _, err := os.Stat(name); err == nil {
+			shares = append(shares, share{source: name, target: name})
+		}
+	}
+
+	return shares
+}
+
+// enter calls start on a thread that has become the sandbox, so that its children inherit that.
+func (s *Sandbox) enter(start func() error) error {
+	if !Isolates() {
+		return start()
+	}
+
+	result := make(chan error)
+
+	go func() {
+		runtime.LockOSThread() // for good: the thread ends with this goroutine
+
+		// /proc/self describes the main thread. While that is locked, another one is chosen.
+		if unix.Gettid() == unix.Getpid() {
+			defer runtime.UnlockOSThread()
+
+			result <- s.enter(start)
+
+			return
+		}
+
+		if err := s.confineThread(); err != nil {
+			result <- fmt.Errorf("prepare a sandbox: %w", err)
+			return
+		}
+
+		result <- start()
+	}()
+
+	return <-result
+}
+
+// newRoot is where the root is put together. Any existing directory would do.
+const newRoot = "/dev"
+
+func (s *Sandbox) confineThread() error {
+	shares := append(systemShares(), s.shares...)
+
+	// A source may be a descriptor, which can only be cloned in its own namespace.
+	var trees []int
+
+	for _, one := range shares {
+		tree, err := unix.OpenTree(unix.AT_FDCWD, one.source, unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC|unix.AT_RECURSIVE)
+		if err != nil {
+			return &fs.PathError{Op: "open", Path: one.source, Err: err}
+		}
+		defer unix.Close(tree) //nolint:errcheck // O_PATH
+
+		trees = append(trees, tree)
+	}
+
+	if err := s.makeRoot(); err != nil {
+		return err
+	}
+
+	for i, one := range shares {
+		if err := one.attach(trees[i]); err != nil {
+			return &fs.PathError{Op: "mount", Path: one.source, Err: err}
+		}
+	}
+
+	return s.dropCapabilities()
+}
+
+// makeRoot gives this thread an empty root, with space for temporary files.
+func (s *Sandbox) makeRoot() error {
+	namespaces := unix.CLONE_NEWNS
+	if !s.Network {
+		namespaces |= unix.CLONE_NEWNET
+	}
+
+	if err := unix.Unshare(namespaces); err != nil {
+		return os.NewSyscallError("unshare", err)
+	}
+
+	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""); err != nil {
+		return os.NewSyscallError("mount", err)
+	}
+
+	if err := unix.Mount("tmpfs", newRoot, "tmpfs", unix.MS_NODEV|unix.MS_NOSUID, "size=1g,nr_inodes=10k"); err != nil {
+		return os.NewSyscallError("mount", err)
+	}
+
+	if err := errors.Join(os.Mkdir(newRoot+"/tmp", 0o700), os.Mkdir(newRoot+"/proc", 0o700), unix.Chdir(newRoot)); err != nil {
+		return err
+	}
+
+	if s.Privileged {
+		if err := unix.Mount("proc", "proc", "proc", unix.MS_NODEV|unix.MS_NOSUID|unix.MS_NOEXEC, "subset=pid"); err != nil {
+			return os.NewSyscallError("mount", err)
+		}
+	}
+
+	if err := unix.PivotRoot(".", "."); err != nil {
+		return os.NewSyscallError("pivot_root", err)
+	}
+
+	return os.NewSyscallError("umount", unix.Unmount(".", unix.MNT_DETACH))
+}
+
+func (s share) attach(tree int) error {
+	attr := unix.MountAttr{Attr_set: unix.MOUNT_ATTR_NOSUID, Propagation: unix.MS_PRIVATE}
+	if s.source != os.DevNull {
+		attr.Attr_set |= unix.MOUNT_ATTR_NODEV
+	}
+
+	if !s.writable {
+		attr.Attr_set |= unix.MOUNT_ATTR_RDONLY
+	}
+
+	if err := unix.MountSetattr(tree, "", unix.AT_EMPTY_PATH|unix.AT_RECURSIVE, &attr); err != nil {
+		return err
+	}
+
+	var st unix.Stat_t
+	if err := unix.Fstat(tree, &st); err != nil {
+		return err
+	}
+
+	if err := makeMountPoint(s.target, st.Mode&unix.S_IFMT == unix.S_IFDIR); err != nil {
+		return err
+	}
+
+	return unix.MoveMount(tree, "", unix.AT_FDCWD, s.target, unix.MOVE_MOUNT_F_EMPTY_PATH)
+}
+
+func makeMountPoint(name string, isDir bool) error {
+	if isDir {
+		return os.MkdirAll(name, 0o700)
+	}
+
+	if err := os.MkdirAll(filepath.Dir(name), 0o700); err != nil {
+		return err
+	}
+
+	return unix.Mknod(name, unix.S_IFREG, 0)
+}
+
+// dropCapabilities leaves the children of this thread those that it takes to copy any file.
+func (s *Sandbox) dropCapabilities() error {
+	kept := []uintptr{unix.CAP_CHOWN, unix.CAP_DAC_OVERRIDE, unix.CAP_FOWNER, unix.CAP_FSETID, unix.CAP_SETFCAP, unix.CAP_MKNOD}
+	if s.Privileged {
+		kept = append(kept, unix.CAP_SYS_ADMIN)
+	}
+
+	for capability := range uintptr(64) {
+		if slices.Contains(kept, capability) {
+			continue
+		}
+
+		// EINVAL: the kernel has no such capability.
+		if err := unix.Prctl(unix.PR_CAPBSET_DROP, capability, 0, 0, 0); err != nil && !errors.Is(err, unix.EINVAL) {
+			return os.NewSyscallError("prctl", err)
+		}
+	}
+
+	return nil
+}

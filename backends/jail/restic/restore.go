@@ -1,0 +1,149 @@
+package restic
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/tlspu/keel/backends/jail/confined"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/filework"
+	"github.com/tlspu/keel/backends/jail/volumefs"
+	"github.com/tlspu/keel/core/wait"
+)
+
+// The versions of restic, 0.N, that have gained something.
+const (
+	restoresHolesSince    = 15
+	keepsBinaryLinksSince = 17
+)
+
+const (
+	// fewHoles is a size, in bytes, that may come back as zeros.
+	fewHoles = 1 << 20
+
+	// spaceInterval is the time between two looks at the space during a restore.
+	spaceInterval = 20 * time.Millisecond
+)
+
+// isAtLeast reports whether restic is known to have the version 0.minor or a later one.
+func (r Repository) isAtLeast(ctx context.Context, minor int) bool {
+	var version [2]int
+
+	out, _ := r.run(ctx, workDir{}, "version") // the next command reports the error
+	_, _ = fmt.Sscanf(string(out), "restic %d.%d", &version[0], &version[1])
+
+	return version[0] > 0 || version[1] >= minor
+}
+
+func (r Repository) checkRestorable(ctx context.Context, dir string, survey volumefs.Survey) error {
+	free, err := volumefs.Available(dir)
+	if err != nil {
+		return err
+	}
+
+	refuse := volumefs.ErrOverLimit.Withf
+
+	switch {
+	case survey.OddXattr != "":
+		return refuse("restic could not restore an extended attribute of %.200q: remove it", survey.OddXattr)
+	case survey.EscapedXattr != "" && !confined.Isolates():
+		return refuse("restic could not restore an extended attribute of %.200q: name it without = and %%",
+			survey.EscapedXattr)
+	case survey.BinaryLink != "" && !r.isAtLeast(ctx, keepsBinaryLinksSince):
+		return refuse("the target of the symlink %.200q is not UTF-8: install restic 0.%d or later",
+			survey.BinaryLink, keepsBinaryLinksSince)
+	case survey.Holes > max(free, fewHoles) && confined.Isolates() && !r.isAtLeast(ctx, restoresHolesSince):
+		return refuse("a restore would fill %d MiB of holes, and %d MiB are free: install restic 0.%d or later",
+			survey.Holes>>20, free>>20, restoresHolesSince)
+	default:
+		return nil
+	}
+}
+
+// Restore fills an empty private directory with a backup that List has returned. It writes nothing outside that. It
+// returns driver.ErrNoSpace if the content needs more than budget bytes.
+func (r Repository) Restore(ctx context.Context, b Backup, dir string, budget int64) error {
+	// restic restore would write wherever a forged repository tells it to.
+	if !confined.Isolates() {
+		return r.dump(ctx, b.ID, func(archive io.Reader) error { return filework.Import(ctx, archive, dir, budget) })
+	}
+
+	args := []string{"restore", "--no-lock", "--quiet", "--target", ".", b.ID}
+	filled := b.Holes
+
+	if filled > fewHoles && r.isAtLeast(ctx, restoresHolesSince) {
+		args = append(args, "--sparse")
+		filled = 0
+	}
+
+	if b.Data+filled > budget {
+		return errNoSpace(budget)
+	}
+
+	if err := r.restoreWithin(ctx, budget, dir, args); err != nil {
+		return err
+	}
+
+	return filework.Tidy(ctx, dir, filled > fewHoles)
+}
+
+func errNoSpace(budget int64) error {
+	return fmt.Errorf("%w: the backup needs more than the %d MiB that are available", driver.ErrNoSpace, max(0, budget)>>20)
+}
+
+// restoreWithin watches the space, because the size in a tag may be forged.
+func (r Repository) restoreWithin(ctx context.Context, budget int64, dir string, args []string) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+
+	remaining := volumefs.Budget(dir, budget)
+
+	go func() {
+		for wait.Sleep(ctx, spaceInterval) == nil {
+			if left, err := remaining(); err != nil || left < 0 {
+				cancel(cmp.Or(err, errNoSpace(budget)))
+			}
+		}
+	}()
+
+	err := r.stream(ctx, workDir{path: dir, writable: true}, io.Discard, args...)
+	if errors.Is(err, context.Canceled) {
+		return context.Cause(ctx)
+	}
+
+	return err
+}
+
+// dump calls extract with a backup as a tar archive, which is only complete if dump succeeds.
+func (r Repository) dump(ctx context.Context, id string, extract func(io.Reader) error) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	archive, output := io.Pipe()
+	dumped := make(chan error, 1)
+
+	go func() {
+		err := r.stream(ctx, workDir{}, output, "dump", "--no-lock", "--archive", "tar", id, "/")
+		dumped <- err
+		_ = output.Close()
+	}()
+
+	extractErr := extract(archive)
+	if extractErr != nil {
+		cancel()
+	}
+
+	_, _ = io.Copy(io.Discard, archive)
+
+	// If restic has failed by itself, that explains the bad archive.
+	err := <-dumped
+	if extractErr != nil && !errors.Is(err, ErrFailed) {
+		return extractErr
+	}
+
+	return err
+}

@@ -1,0 +1,165 @@
+package volumefs
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"strings"
+	"syscall"
+	"unicode/utf8"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/tlspu/keel/api/jailapi"
+)
+
+// ErrOverLimit is matched by the error for files that would take too much time or memory to copy.
+var ErrOverLimit = jailapi.NewError(jailapi.Conflict, "the files exceed a limit")
+
+const (
+	// maxName limits a path in a volume. It leaves room for the directory of a copy.
+	maxName = unix.PathMax - 256
+
+	// freeHoles is the size of the holes that any volume may have in an archive or a backup, which read them as zeros.
+	freeHoles = 16 << 30
+
+	// blockUnit is the unit of st_blocks.
+	blockUnit = 512
+)
+
+// checkName takes a path in a volume.
+func checkName(name string) error {
+	if len(name) > maxName {
+		return ErrOverLimit.Withf("the path %.100q... is longer than %d bytes: remove or shorten it", name, maxName)
+	}
+
+	return nil
+}
+
+// A Survey has what decides whether an archive or a backup of a directory can be restored.
+type Survey struct {
+	// Data and Holes are in bytes, and count each file once.
+	Data  int64
+	Holes int64
+
+	// Each of these is the path of one such file, or empty.
+	BinaryLink   string // a symlink whose target is not UTF-8
+	OddXattr     string // the name of an attribute is not UTF-8, or belongs to a security module other than SELinux
+	EscapedXattr string // the name of an attribute needs an escape in a tar archive
+}
+
+// Examine surveys a directory that does not change. It returns ErrOverLimit for a long path, and for holes that would
+// take far longer to read than the data.
+func Examine(ctx context.Context, dir string) (Survey, error) {
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return Survey{}, err
+	}
+	defer root.Close() //nolint:errcheck // read-only
+
+	s := surveyor{dir: dir, seen: map[fileID]bool{}}
+
+	err = WalkLive(root, ".", func(name string, _ fs.DirEntry, err error) error {
+		if err := errors.Join(err, ctx.Err()); err != nil {
+			return err
+		}
+
+		return s.add(name)
+	})
+
+	if err == nil && s.zeros > freeHoles+maxSparseness*float64(s.Data) {
+		err = ErrOverLimit.Withf("sparse files such as %.200q have %.0f GiB of holes, which would have to be read: "+
+			"truncate them, or keep them in another volume", s.sparsest, s.zeros/(1<<30))
+	}
+
+	return s.Survey, err
+}
+
+type surveyor struct {
+	Survey
+
+	dir  string
+	seen map[fileID]bool // of the files with hard links
+
+	zeros     float64 // the holes under all names; a sum of int64 could overflow
+	sparsest  string
+	mostHoles int64
+}
+
+func (s *surveyor) add(name string) error {
+	file := s.dir + "/" + name
+
+	info, err := os.Lstat(file)
+	if err != nil {
+		return err
+	}
+
+	s.Data += entryCost
+
+	switch info.Mode().Type() {
+	case fs.ModeSymlink:
+		target, err := os.Readlink(file)
+		if !utf8.ValidString(target) {
+			s.BinaryLink = name
+		}
+
+		return err
+	case 0:
+		s.addSize(name, info)
+	}
+
+	xattrs, err := listXattrs(file)
+	for _, xattr := range xattrs {
+		ofModule := strings.HasPrefix(xattr, "security.") && xattr != "security.selinux" && !isPortable(xattr)
+		if ofModule || !utf8.ValidString(xattr) {
+			s.OddXattr = name
+		}
+
+		if strings.Contains(xattr, "=") || unescapeXattr(xattr) != xattr {
+			s.EscapedXattr = name
+		}
+	}
+
+	return err
+}
+
+func (s *surveyor) addSize(name string, info fs.FileInfo) {
+	holes := max(0, info.Size()-info.Sys().(*syscall.Stat_t).Blocks*blockUnit)
+	s.zeros += float64(holes)
+
+	if holes > s.mostHoles {
+		s.mostHoles = holes
+		s.sparsest = name
+	}
+
+	id, linked := identify(info)
+	if !s.seen[id] {
+		s.Data += info.Size() - holes
+		s.Holes += holes
+	}
+
+	if linked {
+		s.seen[id] = true
+	}
+}
+
+// Available returns the free bytes on the file system of a directory.
+func Available(dir string) (int64, error) {
+	var st unix.Statfs_t
+	err := unix.Statfs(dir, &st)
+
+	return int64(st.Bavail) * int64(st.Bsize), err //nolint:unconvert // the types differ between systems
+}
+
+// Budget returns a function that tells what is left of size bytes. Everything counts that is written to the file system
+// of dir from now on.
+func Budget(dir string, size int64) func() (int64, error) {
+	before, firstErr := Available(dir)
+
+	return func() (int64, error) {
+		now, err := Available(dir)
+
+		return size - (before - now), errors.Join(firstErr, err)
+	}
+}

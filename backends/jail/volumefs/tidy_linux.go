@@ -1,0 +1,80 @@
+package volumefs
+
+import (
+	"bytes"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"golang.org/x/sys/unix"
+)
+
+// Tidy removes the device nodes from a private directory that another program has restored, because no archive or move
+// has any either. With digHoles, it turns blocks of zeros into holes.
+func Tidy(dir string, digHoles bool) error {
+	buffer := make([]byte, 256*holeSize)
+
+	return filepath.WalkDir(dir, func(name string, entry fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case entry.Type()&fs.ModeDevice != 0:
+			return os.Remove(name)
+		case digHoles && entry.Type().IsRegular():
+			return makeSparse(name, buffer)
+		default:
+			return nil
+		}
+	})
+}
+
+func makeSparse(name string, buffer []byte) error {
+	// Any change of the content would remove a file's capabilities.
+	xattrs, err := listXattrs(name)
+	if err != nil || slices.Contains(xattrs, "security.capability") {
+		return err
+	}
+
+	file, err := os.OpenFile(name, os.O_RDWR, 0)
+	if err != nil {
+		return err
+	}
+	defer file.Close() //nolint:errcheck // nothing is buffered
+
+	var st unix.Stat_t
+	if err := unix.Fstat(int(file.Fd()), &st); err != nil {
+		return err
+	}
+
+	for offset := int64(0); offset < st.Size; offset += int64(len(buffer)) {
+		chunk := buffer[:min(st.Size-offset, int64(len(buffer)))]
+		if _, err := file.ReadAt(chunk, offset); err != nil {
+			return err
+		}
+
+		punchZeros(file, chunk, offset)
+	}
+
+	return unix.UtimesNano(name, []unix.Timespec{st.Atim, st.Mtim})
+}
+
+// punchZeros takes the data that a file has at an offset.
+func punchZeros(file *os.File, data []byte, offset int64) {
+	const mode = unix.FALLOC_FL_PUNCH_HOLE | unix.FALLOC_FL_KEEP_SIZE
+
+	var zeros [holeSize]byte
+
+	for start := 0; start < len(data); {
+		end := start
+		for bytes.HasPrefix(data[end:], zeros[:]) {
+			end += holeSize
+		}
+
+		if end > start {
+			_ = unix.Fallocate(int(file.Fd()), mode, offset+int64(start), int64(end-start)) // zeros are right too
+		}
+
+		start = end + holeSize
+	}
+}
