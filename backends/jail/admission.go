@@ -182,7 +182,7 @@ func (a *admission) admit(ctx context.Context, host *hostCache, req request, acc
 	}
 
 	if req.noStart {
-		return accept(record.unstarted())
+		return accept(unstarted(record))
 	}
 
 	return accept(record.resumedIf(req.start || req.reassigns(old)))

@@ -120,13 +120,13 @@ func (m *Manager) recordDeletion(ctx context.Context, w *worker) error {
 	// Asking again also skips the backoff, although the record stays the same.
 	w.target.skipBackoff()
 
-	if proven := record.lastProven(); proven != nil && record.Phase != Deleting {
+	if proven := lastProven(record); proven != nil && record.Phase != Deleting {
 		if err := m.Volumes.Trials.Remember(ctx, record.UsedVolumes, proven.workload().Version()); err != nil {
 			return fmt.Errorf("delete jail %s: %w", w.name, err)
 		}
 	}
 
-	_, err = w.update(ctx, record.deleting())
+	_, err = w.update(ctx, deleting(record))
 
 	return err
 }

@@ -41,7 +41,7 @@ func (t *target) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error)
 		const foreign = "%s is a jail that Keel did not create, its root is %v: remove it, or choose another name"
 		p.refuse("manage "+p.host, fmt.Sprintf(foreign, p.host, root.value()))
 
-	case t.tearsDown() && !t.rec.revertsForDeletion():
+	case t.tearsDown() && !revertsForDeletion(t.rec):
 		err = teardownPlan{p}.proceed(ctx)
 
 	case t.rec.Trial.isUnderWay():

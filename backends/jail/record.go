@@ -125,7 +125,7 @@ func (r Record) stopped() Record {
 }
 
 // unstarted keeps a new version of a jail from starting, and stops the one that it replaces.
-func (r Record) unstarted() Record {
+func unstarted(r Record) Record {
 	switch {
 	case r.Phase == Replacing:
 		r.Next = new(r.Next.in(Stopped))

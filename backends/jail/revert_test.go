@@ -17,7 +17,7 @@ func TestReverted_remembersThatTheLogMayHoldSecrets(t *testing.T) {
 				Trial:      &Trial{Previous: &Record{Spec: new(apijail.Jail)}},
 			}
 
-			if got := tried.reverted("failed").HadSecrets; got != (had || has) {
+			if got := reverted(tried, "failed").HadSecrets; got != (had || has) {
 				t.Errorf("had secrets %t, has secrets %t: got %t", had, has, got)
 			}
 		}

@@ -126,7 +126,7 @@ func (r Record) trialAfter(old Record, newRoot bool) *Trial {
 }
 
 // withFirstTrial returns the record of a jail whose next start is tried on its UsedVolumes.
-func (r Record) withFirstTrial() Record {
+func withFirstTrial(r Record) Record {
 	none := r.in(Failed)
 	none.Trial = nil
 	none.Next = nil
@@ -137,7 +137,7 @@ func (r Record) withFirstTrial() Record {
 }
 
 // triedVolumes returns those in the snapshot of the trial.
-func (r Record) triedVolumes() []string {
+func triedVolumes(r Record) []string {
 	if r.Trial.isFirst() {
 		return r.Trial.Previous.UsedVolumes
 	}
@@ -146,7 +146,7 @@ func (r Record) triedVolumes() []string {
 }
 
 // lastProven returns the version that has last served on the volumes of a jail with trials, or nil.
-func (r Record) lastProven() *Record {
+func lastProven(r Record) *Record {
 	switch {
 	case r.Spec.Spec.UpdateTrial == nil:
 		return nil
@@ -160,7 +160,7 @@ func (r Record) lastProven() *Record {
 }
 
 // deleting returns the record of a jail that is being deleted. It keeps a trial whose data is not restored yet.
-func (r Record) deleting() Record {
+func deleting(r Record) Record {
 	r.Next = nil
 
 	isUnproven := r.Trial.is(Probing) || r.Trial.is(Reverting)
@@ -177,10 +177,10 @@ func (r Record) deleting() Record {
 }
 
 // revertsForDeletion reports whether data has to be restored before the jail is deleted.
-func (r Record) revertsForDeletion() bool { return r.Phase == Deleting && r.Trial != nil }
+func revertsForDeletion(r Record) bool { return r.Phase == Deleting && r.Trial != nil }
 
 // afterRestore returns the record once the data of a failed trial is back.
-func (r Record) afterRestore(message string) Record {
+func afterRestore(r Record, message string) Record {
 	if r.Phase == Deleting {
 		r.Trial = nil
 
@@ -188,7 +188,7 @@ func (r Record) afterRestore(message string) Record {
 	}
 
 	if !r.Trial.isFirst() {
-		return r.reverted(message)
+		return reverted(r, message)
 	}
 
 	if r.Phase.wantsRunning() {
@@ -198,11 +198,11 @@ func (r Record) afterRestore(message string) Record {
 
 	r.FailedUpdate = message
 
-	return r.withFirstTrial()
+	return withFirstTrial(r)
 }
 
 // reverted returns the record that leads back to the previous version, once its data is restored.
-func (r Record) reverted(message string) Record {
+func reverted(r Record, message string) Record {
 	previous := *r.Trial.Previous
 	previous.FailedUpdate = message
 	previous.Next = r.Next
@@ -288,7 +288,7 @@ func (a *admission) planFirstTrial(l *listing, wanted Record) (Record, error) {
 		if version != wanted.workload().Version() && !hasMoved {
 			wanted.UsedVolumes = existing
 
-			return wanted.withFirstTrial(), nil
+			return withFirstTrial(wanted), nil
 		}
 	}
 

@@ -63,7 +63,7 @@ func (p trialPlan) fail(reason string) {
 // never starts.
 func (p trialPlan) prepare() error {
 	t := p.t
-	volumes := t.rec.triedVolumes()
+	volumes := triedVolumes(t.rec)
 
 	done, err := p.awaitCopy("take a snapshot of the volumes of "+t.name(), func(ctx context.Context) (string, error) {
 		return t.workers.volumes.Trials.Prepare(ctx, volumes)
@@ -202,7 +202,7 @@ func (p trialPlan) admit() {
 func (p trialPlan) revert() error {
 	t := p.t
 	trial := t.rec.Trial
-	volumes := t.rec.triedVolumes()
+	volumes := triedVolumes(t.rec)
 
 	if p.seen.isOnHost() {
 		return p.halt()
@@ -252,7 +252,7 @@ func (p trialPlan) returnToPrevious(message string) {
 	t := p.t
 
 	p.advance("", "return to the previous version of "+t.name(), func(ctx context.Context) error {
-		if err := t.save(ctx, t.rec.afterRestore(message)); err != nil {
+		if err := t.save(ctx, afterRestore(t.rec, message)); err != nil {
 			return err
 		}
 
@@ -343,7 +343,7 @@ func (t *target) needsCopy() bool {
 	isPreparing := t.rec.Trial.is(Preparing) && !t.halted()
 
 	if t.tearsDown() {
-		return t.rec.revertsForDeletion()
+		return revertsForDeletion(t.rec)
 	}
 
 	return isPreparing || t.rec.Trial.is(Reverting)

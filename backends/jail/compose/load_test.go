@@ -175,9 +175,9 @@ func TestReading_noticesWhatWasPutBack(t *testing.T) {
 				read.began = time.Now()
 
 				return !slices.ContainsFunc([]string{dir, dir + "/d/env"}, func(entry string) bool {
-					var st unix.Stat_t
+					info, err := os.Lstat(entry)
 
-					return unix.Lstat(entry, &st) != nil || read.hasChanged(&st)
+					return err != nil || read.hasChanged(info)
 				}), nil
 			}))
 
@@ -201,12 +201,9 @@ func TestLoad_returnsNothingThatItReadThroughAPlantedSymlink(t *testing.T) {
 
 	must(t, errors.Join(unix.Mkfifo(outside, 0o600), os.Symlink(outside, dir+"/"+name)))
 
-	go func() {
-		fifo, _ := os.OpenFile(outside, os.O_WRONLY, 0)
-		_ = os.Remove(dir + "/" + name)
-		_, _ = fifo.WriteString("STOLEN=1")
-		_ = fifo.Close()
-	}()
+	jail := exec.CommandContext(t.Context(), "sh", "-c", `exec >"$0"; rm "$0"; echo STOLEN=1`, dir+"/"+name)
+	must(t, jail.Start())
+	t.Cleanup(func() { _ = jail.Wait() })
 
 	project, _, err := Load(t.Context(), Source{Directory: dir, ReadFiles: true})
 	must(t, err)

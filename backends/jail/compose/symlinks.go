@@ -3,15 +3,15 @@ package compose
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path"
 	"slices"
 	"strings"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/tlspu/keel/backends/jail/rootfs"
+	"github.com/tlspu/keel/backends/jail/volumefs"
 )
 
 // maxSymlinks is how many filepath.EvalSymlinks follows.
@@ -103,19 +103,17 @@ func (r *reading) checkSettled(project string) error {
 }
 
 func (r *reading) checkEntry(entry string) error {
-	var own, parent unix.Stat_t
-
-	err := unix.Lstat(entry, &own)
-	if err == nil && !r.hasChanged(&own) {
+	own, err := os.Lstat(entry)
+	if err == nil && !r.hasChanged(own) {
 		return nil
 	}
 
 	// A directory also changes with its other entries. To replace it, or to remove a file, changes the parent.
-	parentErr := unix.Lstat(path.Dir(entry), &parent)
-	hasSettledParent := parentErr != nil || !r.hasChanged(&parent)
+	parent, parentErr := os.Lstat(path.Dir(entry))
+	hasSettledParent := parentErr != nil || !r.hasChanged(parent)
 
-	switch isDir := own.Mode&unix.S_IFMT == unix.S_IFDIR; {
-	case hasSettledParent && (isDir || err != nil):
+	switch {
+	case hasSettledParent && (err != nil || own.IsDir()):
 		return nil
 	case err != nil:
 		return fmt.Errorf("%s %w; if it always changes, create an empty %s", path.Dir(entry), errUnsettled, entry)
@@ -124,13 +122,13 @@ func (r *reading) checkEntry(entry string) error {
 	}
 }
 
-func (r *reading) hasChanged(st *unix.Stat_t) bool {
+func (r *reading) hasChanged(info fs.FileInfo) bool {
+	changed := time.Unix(0, volumefs.ChangeTime(info))
+
 	since := r.began.Add(-clockTick)
-	if st.Ctim.Nsec == 0 { // the file system may count whole seconds
+	if changed.Nanosecond() == 0 { // the file system may count whole seconds
 		since = since.Truncate(time.Second)
 	}
-
-	changed := time.Unix(st.Ctim.Unix())
 
 	return !changed.Before(since) && !changed.After(fileClock())
 }

@@ -158,6 +158,6 @@ func walkFiles(ctx context.Context, dir string, visit func(visible, hidden) erro
 		id, _ := identify(info)
 		seen := visible{path: path, size: info.Size(), modified: info.ModTime().UnixNano()}
 
-		return visit(seen, hidden{inode: id.inode, changed: changeTime(info)})
+		return visit(seen, hidden{inode: id.inode, changed: ChangeTime(info)})
 	})
 }

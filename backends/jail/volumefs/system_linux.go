@@ -29,8 +29,8 @@ func setXattr(path, name string, value []byte) error {
 	return unix.Lsetxattr(path, name, value, 0)
 }
 
-// changeTime returns the ctime of a file, in nanoseconds.
-func changeTime(info fs.FileInfo) int64 {
+// ChangeTime returns the ctime of a file, in nanoseconds.
+func ChangeTime(info fs.FileInfo) int64 {
 	return info.Sys().(*syscall.Stat_t).Ctim.Nano()
 }
 

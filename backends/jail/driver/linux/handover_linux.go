@@ -27,13 +27,13 @@ type handover struct {
 
 const handoverDir = "/handover/"
 
-// handover returns that of a container. Without a container, it can end those of the whole jail.
-func (j jails) handover(name, container string) handover {
+// newHandover returns that of a container. Without a container, it can end those of the whole jail.
+func newHandover(s *system, name, container string) handover {
 	if container != "" {
 		container += "+"
 	}
 
-	return handover{system: j.system, prefix: name + "+" + container}
+	return handover{system: s, prefix: name + "+" + container}
 }
 
 // begin returns the mounts for the volumes of a root.

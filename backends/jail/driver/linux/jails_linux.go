@@ -164,7 +164,7 @@ func (j jails) Create(ctx context.Context, c driver.Config) (err error) {
 	}
 
 	for i, f := range c.Files {
-		if err := j.writeFile(j.file(c.Name, i), c.Root, f); err != nil {
+		if err := writeFile(mounts(j), j.file(c.Name, i), c.Root, f); err != nil {
 			return fmt.Errorf("file %s: %w", f.Path, err)
 		}
 	}
@@ -193,12 +193,12 @@ func (j jails) Create(ctx context.Context, c driver.Config) (err error) {
 }
 
 // writeFile stores a file of a jail at path. Its owner is an account in root.
-func (j jails) writeFile(path, root string, f driver.File) error {
+func writeFile(m mounts, path, root string, f driver.File) error {
 	if f.Source != "" {
 		return os.Symlink(f.Source, path) // the bind mount follows it
 	}
 
-	owner, err := mounts(j).lookupUser(root, f.Owner)
+	owner, err := m.lookupUser(root, f.Owner)
 	if err != nil {
 		return err
 	}
@@ -234,7 +234,7 @@ func (j jails) removeDir(name string) error {
 		return err
 	}
 
-	if err := j.handover(name, "").end(); err != nil {
+	if err := newHandover(j.system, name, "").end(); err != nil {
 		return err
 	}
 
@@ -318,7 +318,7 @@ func (j jails) writeConfig(
 	c driver.Command,
 	terminal bool,
 ) error {
-	p, err := j.process(b, c, terminal)
+	p, err := process(mounts(j), b, c, terminal)
 	if err != nil {
 		return err
 	}
@@ -388,7 +388,7 @@ func (j jails) Start(ctx context.Context, name string, c driver.Command) error {
 		return err
 	}
 
-	return j.handover(name, mainContainer).end()
+	return newHandover(j.system, name, mainContainer).end()
 }
 
 // firstRealTimeSignal is SIGRTMIN of glibc, which reserves the kernel's first two.
@@ -446,7 +446,7 @@ func (j jails) Exec(ctx context.Context, name string, c driver.Command, s comman
 	}
 	defer os.RemoveAll(dir) //nolint:errcheck // Destroy removes what is left
 
-	p, err := j.process(b, c, s.Terminal != nil)
+	p, err := process(mounts(j), b, c, s.Terminal != nil)
 	if err == nil {
 		err = writeForRunc(ctx, dir+"/process.json", p)
 	}
@@ -536,7 +536,7 @@ func (j jails) runAlone(ctx context.Context, name string, c driver.Command, s co
 
 	container := filepath.Base(dir)
 
-	finish := j.handover(name, container).endOnceStarted(ctx, dir)
+	finish := newHandover(j.system, name, container).endOnceStarted(ctx, dir)
 	defer finish()
 
 	if err := j.writeConfig(ctx, name, container, dir, b, c, s.Terminal != nil); err != nil {

@@ -31,7 +31,7 @@ func TestRuntimeSpec_confinesTheJail(t *testing.T) {
 		},
 	})
 
-	p, err := jails{new(system)}.process(b, driver.Command{User: "80:81"}, false)
+	p, err := process(mounts{new(system)}, b, driver.Command{User: "80:81"}, false)
 	if err != nil {
 		t.Fatal(err)
 	}

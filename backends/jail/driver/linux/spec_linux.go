@@ -36,8 +36,8 @@ func newBundle(c driver.Config) bundle {
 }
 
 // process returns the OCI process of a command.
-func (j jails) process(b bundle, c driver.Command, terminal bool) (*specs.Process, error) {
-	u, err := mounts(j).lookupUser(b.Root, c.User)
+func process(m mounts, b bundle, c driver.Command, terminal bool) (*specs.Process, error) {
+	u, err := m.lookupUser(b.Root, c.User)
 	if err != nil {
 		return nil, err
 	}
@@ -133,7 +133,7 @@ func (j jails) runtimeSpec(name, container string, b bundle, p *specs.Process) (
 		spec.Linux.Namespaces = append(spec.Linux.Namespaces, specs.LinuxNamespace{Type: specs.CgroupNamespace})
 	}
 
-	volumes, err := j.handover(name, container).begin(b.Root)
+	volumes, err := newHandover(j.system, name, container).begin(b.Root)
 	if err != nil {
 		return nil, err
 	}
