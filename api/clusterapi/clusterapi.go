@@ -142,6 +142,7 @@ type JailState struct {
 	Generation uint64             `json:"generation"`
 	Ports      []jail.Port        `json:"ports,omitempty"`
 	Status     jailapi.JailStatus `json:"status"`
+	Access     *jail.Access       `json:"access,omitempty"` // nil for the zero value
 }
 
 // An Update is the response to a Heartbeat. Sections that the node already has are nil.
@@ -190,7 +191,7 @@ type Assignment struct {
 // Network has the routes and services that every node provides.
 type Network struct {
 	Delta       *Delta                      `json:"delta,omitempty"`
-	Hash        string                      `json:"hash"` // of the complete Routes and Services
+	Hash        string                      `json:"hash"` // of the complete Routes, Services and Groups
 	Position    Position                    `json:"position"`
 	ClusterCIDR netip.Prefix                `json:"clusterCIDR"`
 	ServiceCIDR netip.Prefix                `json:"serviceCIDR"`
@@ -198,6 +199,9 @@ type Network struct {
 
 	// Services also has the standalone jails with aliases, as jail/NAME, with only Addresses and Aliases.
 	Services map[string]Endpoints `json:"services"`
+
+	// Groups are keyed by GroupKey. None has the zero Access.
+	Groups map[string]Group `json:"groups,omitempty"`
 }
 
 // Endpoints are the virtual address of a service and its replicas, in ascending order.
@@ -218,6 +222,8 @@ type Endpoints struct {
 	Addresses []netip.Addr `json:"addresses,omitempty"`
 	// Aliases are further names of the service in the DNS zone, such as db.shop.
 	Aliases []string `json:"aliases,omitempty"`
+	// Access decides who may use the VIP.
+	Access jail.Access `json:"access,omitzero"`
 }
 
 // A Port is one port of a service.

@@ -7,7 +7,7 @@ import (
 	"slices"
 )
 
-// A Delta marks a [Report], [Assignments] or [Network] whose Jails, Routes and Services only have
+// A Delta marks a [Report], [Assignments] or [Network] whose Jails, Routes, Services and Groups only have
 // the entries that changed since the receiver's version. All other fields are complete.
 type Delta struct {
 	Removed       []string       `json:"removed,omitempty"` // jails or services
@@ -16,6 +16,8 @@ type Delta struct {
 	RemovedReplicas map[string][]netip.AddrPort `json:"removedReplicas,omitempty"`
 	// Addresses has the changed entries of a service's Addresses, which are left out, by service and index.
 	Addresses map[string]map[int]netip.Addr `json:"addresses,omitempty"`
+	// LeftGroups has an entry for each changed group, whose Addresses are only the new ones. An empty group is gone.
+	LeftGroups map[string][]netip.Addr `json:"leftGroups,omitempty"`
 }
 
 // Since returns the delta from base to r.
@@ -59,6 +61,8 @@ func (n Network) Since(base *Network) *Network {
 		return a == b
 	})
 
+	n.Groups, n.Delta.LeftGroups = groupsSince(base.Groups, n.Groups)
+
 	n.Services, n.Delta.Removed = diff(base.Services, n.Services, Endpoints.Equal)
 	for name, endpoints := range n.Services {
 		before := base.Services[name].Replicas
@@ -92,6 +96,7 @@ func (n Network) Merge(base *Network) *Network {
 
 	n.Routes = merge(base.Routes, n.Routes, n.Delta.RemovedRoutes)
 	n.Services = services
+	n.Groups = mergeGroups(base.Groups, n.Groups, n.Delta.LeftGroups)
 	n.Delta = nil
 
 	return &n
@@ -99,7 +104,7 @@ func (n Network) Merge(base *Network) *Network {
 
 // Equal reports whether both have the same addresses in the same order.
 func (e Endpoints) Equal(other Endpoints) bool {
-	sameService := e.VIP == other.VIP && e.Kernel == other.Kernel &&
+	sameService := e.VIP == other.VIP && e.Kernel == other.Kernel && e.Access.Equal(other.Access) &&
 		equal(e.OtherPorts, other.OtherPorts) && equal(e.Aliases, other.Aliases)
 
 	return sameService && equal(e.Replicas, other.Replicas) && equal(e.Standby, other.Standby) &&
@@ -167,9 +172,9 @@ func AddressList(byIndex map[int]netip.Addr) (list []netip.Addr) {
 }
 
 // subtract removes one element of a for each equal one in b. Both are sorted.
-func subtract(a, b []netip.AddrPort) (rest []netip.AddrPort) {
+func subtract[T interface{ Compare(T) int }](a, b []T) (rest []T) {
 	for _, address := range a {
-		i, found := slices.BinarySearchFunc(b, address, netip.AddrPort.Compare)
+		i, found := slices.BinarySearchFunc(b, address, T.Compare)
 		if found {
 			b = b[i+1:]
 		} else {

@@ -35,6 +35,7 @@ type ServiceExtension struct {
 	UpdateTrial *UpdateTrial      `json:"updateTrial,omitempty" yaml:"updateTrial,omitempty"`
 	Ingress     *IngressExtension `json:"ingress,omitempty" yaml:"ingress,omitempty"`
 	Binds       []BindExtension   `json:"binds,omitempty" yaml:"binds,omitempty"`
+	AllowFrom   []string          `json:"allowFrom,omitempty" yaml:"allowFrom,omitempty"`
 }
 
 func (ServiceExtension) fields() []field {
@@ -46,6 +47,7 @@ func (ServiceExtension) fields() []field {
 		},
 		{Key: "ingress", Description: "Publishes the service over HTTPS."},
 		{Key: "binds", Description: "The bind directories that hold the service's data. Its updateTrial covers them."},
+		{Key: "allowFrom", Description: "Other applications that may connect to the service.", Schema: namesSchema()},
 	}
 }
 

@@ -82,11 +82,6 @@ func (c networkValidator) aliases(at document.Path, n Network) {
 	c.require(n.Domain != "" || len(n.Aliases) == 0, at.Key("aliases"), "", "needs a domain, in which they are valid")
 	c.require(len(n.Aliases) <= maxAliases, at.Key("aliases"), "", "has more than 32 names")
 
-	for i, name := range n.Networks {
-		c.require(matches(domainPattern, name), at.Key("networks").Item(i), name,
-			"must consist of letters, digits, hyphens, underscores and dots")
-	}
-
 	for i, alias := range n.Aliases {
 		c.hostname(at.Key("aliases").Item(i), alias)
 		c.require(!slices.Contains(n.Aliases[:i], alias), at.Key("aliases").Item(i), alias, "is declared twice")

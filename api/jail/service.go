@@ -175,6 +175,8 @@ func (s *Service) Validate() document.Problems {
 		)
 	}
 
+	networkValidator(c).accessSize(at.Key("template").Key("network"), s.Access())
+
 	if s.Spec.Replicas < 0 || s.Spec.Replicas > maxReplicas {
 		c.fail(
 			BadReplicas,

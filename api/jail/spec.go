@@ -336,6 +336,7 @@ func (c specValidator) workload(at document.Path, s *Spec) {
 	network := networkValidator(c)
 	network.connectivity(at, s)
 	network.names(at, s)
+	network.access(at, s)
 	c.dependencies(at.Key("dependsOn"), s.DependsOn)
 
 	c.probe(at.Key("readinessProbe"), s.ReadinessProbe)
@@ -381,6 +382,9 @@ type Network struct {
 	Domain   string   `json:"domain,omitempty" yaml:"domain,omitempty"`
 	Aliases  []string `json:"aliases,omitempty" yaml:"aliases,omitempty"`
 	Networks []string `json:"networks,omitempty" yaml:"networks,omitempty"`
+
+	InternalNetworks []string `json:"internalNetworks,omitempty" yaml:"internalNetworks,omitempty"`
+	AllowFrom        []string `json:"allowFrom,omitempty" yaml:"allowFrom,omitempty"`
 }
 
 func (Network) fields() []field {
@@ -416,11 +420,12 @@ func (Network) fields() []field {
 			},
 		},
 		{
-			Key:         "domain",
-			Description: "The application that the jail belongs to. It sees the aliases of the jails with the same domain.",
-			Since:       1,
-			Change:      Restart,
-			Schema:      matching(labelPattern),
+			Key: "domain",
+			Description: "The application that the jail belongs to, unless it has the label of one. It sees the aliases " +
+				"of the jails with the same domain.",
+			Since:  1,
+			Change: Restart,
+			Schema: matching(labelPattern),
 		},
 		{
 			Key:         "aliases",
@@ -431,12 +436,26 @@ func (Network) fields() []field {
 		},
 		{
 			Key: "networks",
-			Description: "Not in a cluster: names of networks, as in Compose. Jails of different domains see each " +
-				"other's aliases if they have a network in common.",
-			Since:         1,
-			Change:        Restart,
-			Schema:        Schema{"type": "array", "items": matching(domainPattern)},
-			NotInTemplate: onlyOnOneHost(),
+			Description: "Names of networks, as in Compose. Jails with a common network reach each other, and on a " +
+				"single host see each other's aliases. Default in an application: APPLICATION_default.",
+			Since:  1,
+			Change: Restart,
+			Schema: namesSchema(),
+		},
+		{
+			Key: "internalNetworks",
+			Description: "Linux only: those of its networks that lead nowhere else. A jail that has no others reaches " +
+				"neither its host nor other machines.",
+			Since:  1,
+			Change: InPlace,
+			Schema: namesSchema(),
+		},
+		{
+			Key:         "allowFrom",
+			Description: "Applications whose jails may connect to this one without a common network.",
+			Since:       1,
+			Change:      InPlace,
+			Schema:      namesSchema(),
 		},
 	}
 }

@@ -54,6 +54,8 @@ func (j *Jail) Validate() document.Problems {
 	}
 
 	specValidator{c}.workload(document.Path{"spec"}, &j.Spec)
+	networkValidator{c}.accessSize(document.Path{"spec", "network"}, j.Access())
+
 	return c.problems
 }
 

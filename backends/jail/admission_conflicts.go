@@ -8,11 +8,12 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/isolation"
 	"github.com/tlspu/keel/backends/jail/volume"
 )
 
 // assignAddress returns "" for a spec with an address. Otherwise it returns the jail's earlier
-// assignment, or the lowest free address of the subnet. It is called with a.mu held.
+// assignment, or a free address of the subnet. It is called with a.mu held.
 func (a *admission) assignAddress(l *listing, old Record, j *apijail.Jail) (string, error) {
 	if j.Spec.Network.Address != "" {
 		return "", nil
@@ -30,11 +31,10 @@ func (a *admission) assignAddress(l *listing, old Record, j *apijail.Jail) (stri
 	}
 
 	subnet := a.options.Subnet.Masked()
-	first := apijail.Gateway(subnet).Addr().Next()
-	for address := first; subnet.Contains(address.Next()); address = address.Next() {
-		if !used[address] && l.addresses[address] == "" {
-			return netip.PrefixFrom(address, subnet.Bits()).String(), nil
-		}
+	isFree := func(address netip.Addr) bool { return !used[address] && l.addresses[address] == "" }
+
+	if address, found := a.registry.formerOwners().Choose(subnet, j.Access().Application, isFree); found {
+		return netip.PrefixFrom(address, subnet.Bits()).String(), nil
 	}
 
 	return "", driver.ErrNoSpace.Withf(
@@ -60,6 +60,10 @@ func (a *admission) checkConflicts(l *listing, old, wanted Record) error {
 
 		err := checkLinks(link, addressingOf(&other), wanted.name(), other.name())
 		if err != nil {
+			return err
+		}
+
+		if err := isolation.CheckApart(a.options.Driver.NotIsolated, wanted.Spec, other.Spec); err != nil {
 			return err
 		}
 

@@ -7,6 +7,7 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/isolation"
 	"github.com/tlspu/keel/backends/jail/rootfs"
 	"github.com/tlspu/keel/backends/jail/volume"
 )
@@ -35,6 +36,10 @@ func (a *admission) checkSpec(wanted Record) error {
 
 	if spec.Standby && a.options.Driver.OS == "freebsd" {
 		return jailapi.Invalid.Errorf("spec.standby only works on Linux: use keel compose exec, or run --detach")
+	}
+
+	if err := isolation.CheckInternal(a.options.Driver.NotIsolated, spec); err != nil {
+		return err
 	}
 
 	if len(spec.NodeSelector) > 0 {

@@ -7,7 +7,13 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/isolation"
 )
+
+// Isolate is the driver's, for the parts of the policy other than its Jails.
+func (m *Manager) Isolate(ctx context.Context, change func(*isolation.Policy)) error {
+	return m.options.Driver.Isolate(ctx, change)
+}
 
 // ConfigureCluster sets up routes and virtual IPs.
 func (m *Manager) ConfigureCluster(ctx context.Context, c driver.Cluster) error {

@@ -48,7 +48,7 @@ func TestCompare(t *testing.T) {
 		{"a limit", func(s *apijail.Spec) { s.Resources.CPU = "2" },
 			[]string{"store the document of web", "limit keel-web to 2 cpu and 512M of memory"}, []string{"resources.cpu"}},
 		{"the image", func(s *apijail.Spec) { s.Image = "base/x" }, nil, []string{"image"}},
-		{"the address", func(s *apijail.Spec) { s.Network.Address = "10.0.60.77/24" }, nil, []string{"network.address"}},
+		{"the address", func(s *apijail.Spec) { s.Network.Address = "10.0.60.77/24" }, nil, []string{"isolation", "network.address"}},
 		{"a smaller volume", func(s *apijail.Spec) { s.Volumes[0].Size = "7G" }, nil, []string{"volumes.web-data.size", "volumes"}},
 	} {
 		steps, differ, _ := b.compared(spec("web", tt.edit))

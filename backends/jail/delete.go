@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/isolation"
 	"github.com/tlspu/keel/core/drift"
 )
 
@@ -99,6 +100,10 @@ func (p teardownPlan) removeRecord(ctx context.Context) error {
 
 	if p.t.rec.Phase == Replacing {
 		return p.t.promote(ctx)
+	}
+
+	if err := p.t.Driver.Isolate(ctx, func(policy *isolation.Policy) { policy.RemoveJail(p.t.name()) }); err != nil {
+		return err
 	}
 
 	if err := p.t.Driver.Jails.Forget(ctx, p.host); err != nil {

@@ -18,6 +18,7 @@ type history struct {
 	restarts     int
 	blocked      string // see driver.Net.Blocked
 	portsBlocked bool
+	isolation    string // a warning
 }
 
 // observe records the state of a jail at now.

@@ -6,6 +6,7 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/isolation"
 )
 
 // checkOverlap fails if a link's subnet overlaps that of another interface. The bridge would
@@ -34,4 +35,22 @@ func (o *Options) checkPorts(ports []apijail.Port) error {
 	}
 
 	return nil
+}
+
+// policyOf returns a jail's part of the isolation policy.
+func (o *Options) policyOf(r Record) isolation.Jail {
+	return isolation.Jail{
+		Address:  addressingOf(&r).Address,
+		Access:   r.Spec.Access(),
+		Metadata: o.Allowed.AllowsMetadata(r.Spec),
+	}
+}
+
+// isolationWarning says what the policy has refused a jail, or that it does not protect the jail's application.
+func (o *Options) isolationWarning(r Record, network driver.Net) string {
+	if o.Driver.NotIsolated != "" && r.Spec.Access().Application != "" {
+		return "all other jails can reach it: " + o.Driver.NotIsolated
+	}
+
+	return network.Policy.Explain(r.name(), network.Refusals)
 }

@@ -42,6 +42,7 @@ type networkObservation struct {
 	gateway  *property[string]
 	macs     *property[[]string]
 	state    *property[string] // nil unless the link is faulty or unreadable
+	policy   *property[string] // nil if the host enforces none
 	conflict error             // why the link must not be attached
 
 	ports            *property[[]string]
@@ -177,6 +178,7 @@ const (
 	fieldSize        = "size"
 	fieldMounted     = "mounted"
 	fieldNetwork     = "network"
+	fieldIsolation   = "isolation"
 	fieldPorts       = "ports"
 	fieldFirewall    = "firewall"
 	fieldResources   = "resources"
@@ -227,6 +229,7 @@ func (n networkObservation) addTo(s *sides) {
 	n.gateway.addTo(s, fieldNetwork, "gateway")
 	n.macs.addTo(s, fieldNetwork, "macs")
 	n.state.addTo(s, fieldNetwork, "state")
+	n.policy.addTo(s, fieldIsolation)
 	n.ports.addTo(s, fieldPorts)
 
 	if n.conflict != nil {

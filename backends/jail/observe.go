@@ -45,6 +45,7 @@ func (t *target) observe(ctx context.Context) (observation, error) {
 	t.history.listErr = err
 	t.history.blocked = l.network.value.Blocked
 	t.history.portsBlocked = l.network.value.PortsBlocked
+	t.history.isolation = t.isolationWarning(t.rec, l.network.value)
 	t.seen = observer{jail: t, host: l}.observe()
 
 	return t.seen, nil
@@ -243,6 +244,7 @@ func (o observer) network() networkObservation {
 		macs:     &property[[]string]{want: new(macsText(want)), err: err},
 		state:    linkState(have),
 		conflict: o.conflict(want),
+		policy:   o.policy(),
 
 		ports:            o.ports(want),
 		firewallModified: host.FirewallModified,
@@ -262,6 +264,20 @@ func (o observer) network() networkObservation {
 	}
 
 	return seen
+}
+
+func (o observer) policy() *property[string] {
+	want := o.jail.policyOf(o.jail.rec).String()
+	have, exists := o.host.network.value.Policy.Jails[o.jail.name()]
+
+	switch {
+	case o.jail.Driver.NotIsolated != "":
+		return nil
+	case exists:
+		return &property[string]{want: &want, have: new(have.String()), err: o.host.network.err}
+	default:
+		return &property[string]{want: &want, err: o.host.network.err}
+	}
 }
 
 func linkState(link driver.Link) *property[string] {

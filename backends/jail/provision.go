@@ -9,6 +9,7 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/isolation"
 	"github.com/tlspu/keel/backends/jail/volume"
 	"github.com/tlspu/keel/core/drift"
 )
@@ -127,6 +128,10 @@ func (p *provisionPlan) bringUp(created bool) {
 
 	if p.seen.network.hasOtherLink() {
 		p.try(up, fmt.Sprintf("detach %s from %s", p.host, p.seen.network.bridge.value()), nil, detach, nil)
+	}
+
+	if p.seen.network.policy.drifts() {
+		p.try(up, p.policyText(), writes(fieldIsolation), p.setPolicy, nil)
 	}
 
 	if p.seen.network.linkDrifts() {
@@ -300,6 +305,24 @@ func (p *provisionPlan) publish(field string) {
 	}, nil)
 }
 
+func (p *provisionPlan) policyText() string { return "set the isolation rules of " + p.host }
+
+func (p *provisionPlan) setPolicy(ctx context.Context) error {
+	return p.t.Driver.Isolate(ctx, func(policy *isolation.Policy) {
+		// After a reboot, a jail may start before the one that declares its network as internal.
+		for _, other := range p.t.registry.all() {
+			_, isKnown := policy.Jails[other.status.Name]
+			isLive := other.readErr == nil && other.record.Phase != Deleting
+
+			if !isKnown && isLive && len(other.record.Spec.Spec.Network.InternalNetworks) > 0 {
+				policy.SetJail(other.status.Name, p.t.policyOf(other.record))
+			}
+		}
+
+		policy.SetJail(p.t.name(), p.t.policyOf(p.t.rec))
+	})
+}
+
 func attachText(l driver.Link) string {
 	return fmt.Sprintf("attach %s to %s by %s with %s", l.Jail, l.Bridge, l.Name, l.Address)
 }
@@ -346,6 +369,10 @@ func (p *provisionPlan) repair() {
 		case v.quota.drifts():
 			p.volumeSize("", v)
 		}
+	}
+
+	if p.seen.network.policy.drifts() {
+		p.do("", p.policyText(), writes(fieldIsolation), p.setPolicy, nil)
 	}
 
 	link := p.t.link()

@@ -22,6 +22,7 @@ func TestProvision_order(t *testing.T) {
 		"create volume tank/keel/volumes/web-data",
 		"mount tank/keel/volumes/web-data at /var/db of keel-web",
 		"create jail keel-web",
+		"set the isolation rules of keel-web",
 		"attach keel-web to keel0 by kl4b5e57f6eb2f with 10.0.60.5/24",
 		"limit keel-web to 1.5 cpu and 512M of memory",
 		"start /usr/local/sbin/web in keel-web",

@@ -4,6 +4,8 @@ import (
 	"maps"
 	"slices"
 	"sync"
+
+	"github.com/tlspu/keel/backends/jail/isolation"
 )
 
 // A registry has the latest entry of each jail. Workers write it. Everybody else reads it, and
@@ -12,9 +14,12 @@ type registry struct {
 	mu      sync.Mutex
 	entries map[string]*entry // by name
 	version uint64            // see specVersion
+	owners  isolation.Owners  // of the addresses of removed jails
 }
 
-func newRegistry() *registry { return &registry{entries: map[string]*entry{}} }
+func newRegistry() *registry {
+	return &registry{entries: map[string]*entry{}, owners: isolation.Owners{}}
+}
 
 func (r *registry) put(name string, s *entry) {
 	r.mu.Lock()
@@ -32,8 +37,19 @@ func (r *registry) remove(name string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
+	if old := r.entries[name]; old != nil && old.record.Spec != nil {
+		r.owners[addressingOf(&old.record).Address.Addr()] = old.record.Spec.Access().Application
+	}
+
 	r.version++
 	delete(r.entries, name)
+}
+
+func (r *registry) formerOwners() isolation.Owners {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	return maps.Clone(r.owners)
 }
 
 // specVersion returns a number that changes when a jail is added or removed, or gets another spec.

@@ -168,6 +168,8 @@ func (t *target) status() jailapi.JailStatus {
 		s.Warning = report.JoinMessages(t.history.blocked, t.dnsWarning, t.rec.volumeWarning())
 	}
 
+	s.Warning = report.JoinMessages(s.Warning, t.history.isolation)
+
 	isPublic := func(port apijail.Port) bool { return !port.OnLoopback() }
 	if s.Ready && t.history.portsBlocked && slices.ContainsFunc(t.rec.Spec.Spec.Ports, isPublic) {
 		s.Ready = false

@@ -51,6 +51,9 @@ func defaults() limits {
 // A Server serves handlers at any number of addresses. All have deadlines: a handler that
 // streams extends its own with an http.ResponseController.
 type Server struct {
+	// Retry, if set, selects the errors after which Listen succeeds, and Serve keeps trying to open the address.
+	Retry func(error) bool
+
 	log       *slog.Logger
 	limits    limits
 	endpoints []endpoint
@@ -118,7 +121,12 @@ func (s *Server) Listen(ctx context.Context, setting, addr string, h http.Handle
 
 	var config net.ListenConfig
 	l, err := config.Listen(ctx, "tcp", addr)
-	if err != nil {
+
+	if failure, ok := errors.AsType[*net.OpError](err); ok && s.Retry != nil && s.Retry(err) {
+		s.log.Error("cannot open an address; running without it meanwhile", "settings", setting, "err", err)
+
+		l = newPendingListener(ctx, failure.Addr)
+	} else if err != nil {
 		return fmt.Errorf("%s %s: %w: give another address, or 0 for none", setting, addr, err)
 	}
 
@@ -135,25 +143,29 @@ func Monitor(
 	log *slog.Logger,
 ) (*Server, error) {
 	s := New(log)
-	var err error
-	if metricsAddr == healthAddr {
-		mux := http.NewServeMux()
-		mux.Handle("/metrics", metrics)
-		mux.Handle("/", probes)
-		err = s.Listen(ctx, "metrics-addr and health-addr", metricsAddr, mux)
-	} else {
-		err = s.Listen(ctx, "metrics-addr", metricsAddr, metrics)
-		if err == nil {
-			err = s.Listen(ctx, "health-addr", healthAddr, probes)
-		}
-	}
-
-	if err != nil {
+	if err := s.Monitor(ctx, metricsAddr, healthAddr, metrics, probes); err != nil {
 		s.Close()
 		return nil, err
 	}
 
 	return s, nil
+}
+
+// Monitor opens the addresses of the function Monitor on an existing Server.
+func (s *Server) Monitor(ctx context.Context, metricsAddr, healthAddr string, metrics, probes http.Handler) error {
+	if metricsAddr == healthAddr {
+		mux := http.NewServeMux()
+		mux.Handle("/metrics", metrics)
+		mux.Handle("/", probes)
+
+		return s.Listen(ctx, "metrics-addr and health-addr", metricsAddr, mux)
+	}
+
+	if err := s.Listen(ctx, "metrics-addr", metricsAddr, metrics); err != nil {
+		return err
+	}
+
+	return s.Listen(ctx, "health-addr", healthAddr, probes)
 }
 
 // Close closes the addresses of a Server without serving.

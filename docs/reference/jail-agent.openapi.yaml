@@ -528,10 +528,18 @@ components:
                     items:
                         type: string
                     type: array
+                allowFrom:
+                    items:
+                        type: string
+                    type: array
                 bridge:
                     type: string
                 domain:
                     type: string
+                internalNetworks:
+                    items:
+                        type: string
+                    type: array
                 networks:
                     items:
                         type: string

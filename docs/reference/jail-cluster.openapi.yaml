@@ -1,6 +1,31 @@
 # Made by go test ./backends/jail/controlplane -run OpenAPI -update; do not edit.
 components:
     schemas:
+        Access:
+            properties:
+                allowFrom:
+                    items:
+                        type: string
+                    type:
+                        - array
+                        - "null"
+                application:
+                    type: string
+                ingress:
+                    type: boolean
+                internalNetworks:
+                    items:
+                        type: string
+                    type:
+                        - array
+                        - "null"
+                networks:
+                    items:
+                        type: string
+                    type:
+                        - array
+                        - "null"
+            type: object
         Assignment:
             properties:
                 generation:
@@ -116,6 +141,16 @@ components:
                     type:
                         - object
                         - "null"
+                leftGroups:
+                    additionalProperties:
+                        items:
+                            type: string
+                        type:
+                            - array
+                            - "null"
+                    type:
+                        - object
+                        - "null"
                 removed:
                     items:
                         type: string
@@ -148,6 +183,8 @@ components:
             type: object
         Endpoints:
             properties:
+                access:
+                    $ref: '#/components/schemas/Access'
                 addresses:
                     items:
                         type: string
@@ -204,6 +241,17 @@ components:
                     type: string
                 subnet:
                     type: string
+            type: object
+        Group:
+            properties:
+                access:
+                    $ref: '#/components/schemas/Access'
+                addresses:
+                    items:
+                        type: string
+                    type:
+                        - array
+                        - "null"
             type: object
         Heartbeat:
             properties:
@@ -311,6 +359,8 @@ components:
             type: object
         JailState:
             properties:
+                access:
+                    $ref: '#/components/schemas/Access'
                 generation:
                     type: integer
                 ports:
@@ -401,6 +451,12 @@ components:
                     type: string
                 delta:
                     $ref: '#/components/schemas/Delta'
+                groups:
+                    additionalProperties:
+                        $ref: '#/components/schemas/Group'
+                    type:
+                        - object
+                        - "null"
                 hash:
                     type: string
                 position:

@@ -12,6 +12,7 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/isolation"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/wait"
 )
@@ -115,11 +116,18 @@ func (b *jailFixture) script(name, script string) string {
 	return strings.TrimSpace(out.String())
 }
 
+// admit adds a jail of no application to the policy.
+func (b *jailFixture) admit(l driver.Link) {
+	b.Helper()
+	b.do(b.d.Isolate(b.Context(), func(p *isolation.Policy) { p.SetJail(l.Jail, isolation.Jail{Address: l.Address}) }))
+}
+
 // server creates a jail on a link that answers with its name.
 func (b *jailFixture) server(l driver.Link) {
 	b.Helper()
 	b.jail(l.Jail)
 	b.bridge()
+	b.admit(l)
 
 	b.do(b.d.Network.Attach(b.Context(), l))
 	b.do(b.d.Jails.Start(b.Context(), l.Jail, driver.Command{Argv: []string{"/bin/sh", "-c", b.h.Traffic.Serve}}))
@@ -185,6 +193,7 @@ func (b *jailFixture) quarantined() {
 
 	b.server(secondLink())
 	b.jail(isolated.Jail)
+	b.admit(isolated)
 	b.do(b.d.Network.Attach(ctx, isolated))
 	b.do(b.d.Quarantine.Impose(ctx, isolated))
 	b.do(b.d.Quarantine.Impose(ctx, isolated))

@@ -99,7 +99,7 @@ func testNames(node, _ host) {
 	node.sh(node.declare("late", "echo found >/tmp/index.html; exec httpd -f -h /tmp"))
 
 	node.eventually("keel exec early -- wget -qO- http://late | grep found")
-	node.prints("keel exec early -- wget -qO- http://notes-web", "^note")
+	node.fails("keel exec early -- wget -qO- http://notes-web", "refused")
 	node.fails("keel exec early -- grep -E ' (db|other-db) ' /etc/hosts", "^$")
 
 	node.sh("keel delete jail/late --wait")

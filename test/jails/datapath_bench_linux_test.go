@@ -25,8 +25,8 @@ listen web
   server replica %s
 `
 
-// BenchmarkDataPath compares the ways from a jail on node-1 to a replica on node-2. It alternates
-// between them, and reports medians.
+// BenchmarkDataPath compares the ways from a jail on node-1 to a replica on node-2. Both are in one
+// application. It alternates between them, and reports medians.
 func BenchmarkDataPath(b *testing.B) {
 	const server = "root /tmp; sendfile on; location = /small { return 200 ok; }"
 
@@ -44,6 +44,7 @@ func BenchmarkDataPath(b *testing.B) {
 		name := strings.ToLower(path)
 		service := o.service(name, 1, server)
 		specOf(service)["dataPath"] = path
+		templateOf(service)["network"] = object{"domain": "shop"}
 		templateOf(service)["resources"] = object{"cpu": "2", "memory": "256M"}
 		templateOf(service)["command"] = shell("head -c 16777216 /dev/zero >/tmp/large; exec nginx -g 'daemon off;'")
 		o.operate(o.applying(service) + " --wait")
@@ -53,7 +54,7 @@ func BenchmarkDataPath(b *testing.B) {
 		addresses["direct"] = columns[4]
 	}
 
-	client := c.declare("client", "exec "+clientCommand, `image: "`+registry+`/library/busybox:1"`)
+	client := c.declare("client", "exec "+clientCommand, `image: "`+registry+`/library/busybox:1"`, "network: {domain: shop}")
 	o.operate("keel cluster uncordon node-1; " + client + " --node node-1 --wait")
 
 	if address := o.startHAProxy(addresses["direct"]); address != "" {
@@ -110,6 +111,10 @@ func (o *observed) compare(b *testing.B, addresses map[string]string, measure, l
 	}
 
 	median := func(name string) float64 { return slices.Sorted(slices.Values(rates[name]))[rounds/2] }
+
+	if share := median("kernel") / median("direct"); share < 0.9 {
+		b.Errorf("%s: the kernel path has %.2f of the rate of a direct connection, want 0.9", measure, share)
+	}
 
 	for _, name := range names {
 		b.Logf("%s: %-8s %.0f requests/s", measure, name, median(name))

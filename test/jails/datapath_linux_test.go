@@ -59,8 +59,7 @@ func (o *observed) addressOfTheClient() {
 	o.flowsOfARemovedReplica()
 
 	node.sh("echo 0 >/proc/sys/net/bridge/bridge-nf-call-iptables")
-	node.eventually("nft list chain ip keel-jails postrouting | grep masquerade | grep 'daddr 10.78.*/24'")
-	node.prints(fetch+" | grep -c version", "^30$")
+	node.prints(fetch+" | grep -c "+own, "^30$")
 	o.awaitStreaks(time.Minute, nobody)
 	o.takeFailures()
 }

@@ -136,7 +136,7 @@ func testManagedDirectory(node, _ host) {
 func testShutdownOrder(node, _ host) {
 	const script = "trap 'sleep 2; wget -O /data/last http://shop-web; exit' TERM; sleep 1d & wait"
 
-	node.sh(node.declare("worker", script, "dependsOn: [{name: shop-web}]",
+	node.sh(node.declare("worker", script, "dependsOn: [{name: shop-web}]", "network: {networks: [edge]}",
 		"volumes: [{name: out, mountPath: /data, hostPath: /srv/app/out, create: true}]") + " --wait")
 
 	node.prints("keel jail-agent shutdown >/dev/null 2>&1; cat /srv/app/out/last", "^shop-web$")

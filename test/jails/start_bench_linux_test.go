@@ -67,20 +67,17 @@ func BenchmarkFirstRequest(b *testing.B) {
 func BenchmarkFullHost(b *testing.B) {
 	const limit = 1.5
 
-	b.Run("plain", func(b *testing.B) {
-		if ratio := measureFullHost(b, "args: []"); ratio > limit {
-			b.Errorf("the 200th jail takes %.1f times as long as the first", ratio)
-		}
-	})
-
-	b.Run("volume", func(b *testing.B) {
-		if ratio := measureFullHost(b, "volumes: [{name: NAME, mountPath: /data}]"); ratio > limit {
-			b.Errorf("the 200th jail takes %.1f times as long as the first", ratio)
-		}
-	})
-
-	// This replaces the whole firewall.
-	b.Run("port", func(b *testing.B) { measureFullHost(b, "ports: [{containerPort: 80, hostPort: PORT}]") })
+	for _, kind := range []struct{ name, fields string }{
+		{"plain", "args: []"},
+		{"volume", "volumes: [{name: NAME, mountPath: /data}]"},
+		{"port", "ports: [{containerPort: 80, hostPort: PORT}]"},
+	} {
+		b.Run(kind.name, func(b *testing.B) {
+			if ratio := measureFullHost(b, kind.fields); ratio > limit {
+				b.Errorf("the 200th jail takes %.1f times as long as the first", ratio)
+			}
+		})
+	}
 }
 
 // measureFullHost applies jails with the given fields, in which NAME and PORT differ for each.

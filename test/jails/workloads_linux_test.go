@@ -106,7 +106,7 @@ func testNetwork(node, peer host) {
 		}
 	}
 	node.prints(getPage, "Hello")
-	for _, damage := range []string{"nft flush ruleset", "nft insert rule ip keel-jails forward drop", "sysctl net.ipv4.ip_forward=0", "ip link del keel0"} {
+	for _, damage := range []string{"nft flush ruleset", "nft insert rule ip keel-jails forward drop", "sysctl net.ipv4.conf.eth0.forwarding=0", "ip link del keel0"} {
 		node.sh(damage + "; keel apply -f /usr/share/keel/examples/jails/nginx.yaml")
 		peer.eventually(getPage)
 	}

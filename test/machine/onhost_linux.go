@@ -50,7 +50,7 @@ const JailLeaks = `{
 	grep -E 'keel/data|keel-jails' /proc/mounts
 	ip -o link show type veth | grep ' kl'
 	ip -o -4 address | grep ' keel'
-	nft list ruleset | grep 'dnat to'
+	nft list ruleset | grep -E 'dnat to|[0-9] : '
 	find /sys/fs/cgroup -path '*/keel-jails/*' -type d
 	find /run/keel-jails/jails /run/keel-jails/mounts /run/keel-jails/handover -mindepth 1
 	pgrep -af '^(runc|/dev/init) '

@@ -23,6 +23,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver/linux"
 	"github.com/tlspu/keel/backends/jail/image"
 	"github.com/tlspu/keel/backends/jail/ingress"
+	"github.com/tlspu/keel/backends/jail/isolation"
 	"github.com/tlspu/keel/backends/jail/member"
 	"github.com/tlspu/keel/backends/jail/proxy"
 	"github.com/tlspu/keel/backends/jail/rootfs"
@@ -86,19 +87,14 @@ func (a *agent) listen(ctx context.Context, s settings) (err error) {
 
 	registry.MustRegister(a.nginx.Metrics())
 
-	a.server, err = daemon.Monitor(
-		ctx,
-		s.MetricsAddr,
-		s.HealthAddr,
-		daemon.MetricsHandler(registry, a.log),
-		a.health.Handler(a.env.Now),
-		a.log,
-	)
-	if err != nil {
+	a.server = daemon.New(a.log)
+	a.server.Retry = isBindError
+	a.close = append(a.close, a.server.Close)
+
+	metrics := daemon.MetricsHandler(registry, a.log)
+	if err := a.server.Monitor(ctx, s.MetricsAddr, s.HealthAddr, metrics, a.health.Handler(a.env.Now)); err != nil {
 		return err
 	}
-
-	a.close = append(a.close, a.server.Close)
 
 	if err := a.server.SetMaxConnections(s.MaxConnections); err != nil {
 		return err
@@ -106,6 +102,14 @@ func (a *agent) listen(ctx context.Context, s settings) (err error) {
 
 	a.socket, err = listen(ctx, s.Socket, a.log)
 	return err
+}
+
+// isBindError is true for a port that any local user may have taken, and for an address that the host lacks so far.
+// Neither must keep the jails from starting.
+func isBindError(err error) bool {
+	failure, ok := errors.AsType[*os.SyscallError](err)
+
+	return ok && failure.Syscall == "bind"
 }
 
 // release releases what open has opened.
@@ -234,6 +238,7 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 	if membership != nil {
 		options.Subnet = membership.Subnet
 		options.WithLease = membership.Client.WithLease
+		options.Driver.Isolate = a.isolateNode
 	}
 
 	a.manager, err = jail.NewManager(ctx, options)
@@ -289,6 +294,14 @@ func (a *agent) openMember(o member.Options) (err error) {
 	a.member, err = member.New(o)
 
 	return err
+}
+
+// isolateNode also tells the member, whose DNS server must know an internal jail before that starts.
+func (a *agent) isolateNode(ctx context.Context, change func(*isolation.Policy)) error {
+	return a.drv.Isolate(ctx, func(p *isolation.Policy) {
+		change(p)
+		a.member.PolicyChanged(p)
+	})
 }
 
 // openStateDir locks the state directory, and opens the supervisor in it. dir is its absolute path.

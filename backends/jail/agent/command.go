@@ -57,6 +57,7 @@ type settings struct {
 	Devices      []string `flag:"allow-device" usage:"device or directory of devices that jails may use, such as /dev/net/tun"`
 	Capabilities []string `flag:"allow-capability" usage:"capability that jails may add, such as NET_ADMIN"`
 	Sysctls      []string `flag:"allow-sysctl" usage:"network sysctl that jails may set, such as net.ipv4.ip_forward or net.*"`
+	Metadata     []string `flag:"allow-metadata" usage:"application, or jail or Service outside any, that may reach the cloud's metadata service"`
 
 	RegistryCA         string        `flag:"registry-ca" usage:"PEM file with additional CA certificates for registries"`
 	InsecureRegistries []string      `flag:"insecure-registry" usage:"HOST:PORT of a registry that may use plain HTTP"`
@@ -146,6 +147,7 @@ func (s settings) permissions() permission.Policy {
 		Devices:      s.Devices,
 		Capabilities: s.Capabilities,
 		Sysctls:      s.Sysctls,
+		Metadata:     s.Metadata,
 		BackupPaths:  s.BackupPaths,
 	}
 }

@@ -118,6 +118,7 @@ func (a *agent) openIngress(
 		Files:        files,
 		Manager:      a.manager,
 		Jails:        a.drv.Jails,
+		Isolate:      a.drv.Isolate,
 		Certificates: acme.NewManager(certificates),
 		CheckPort:    a.drv.CheckPort,
 		Unsupported:  a.drv.NoIngress,

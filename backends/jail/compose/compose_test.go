@@ -113,7 +113,7 @@ func (d documents) byAlias(service string) (string, apijail.Spec) {
 // oneService returns a file whose service web has the given keys.
 func oneService(keys string) string {
 	return "services: {web: {image: app, restart: always, " + keys + "}}\n" +
-		"volumes: {data: {}, nfs: {driver_opts: {type: nfs}}}\nnetworks: {inner: {internal: true}}\n" +
+		"volumes: {data: {}, nfs: {driver_opts: {type: nfs}}}\n" +
 		"configs: {conf: {file: app.conf}}\nsecrets: {key: {file: key}}\n"
 }
 
@@ -186,7 +186,6 @@ func TestConvert_errorsNameTheKey(t *testing.T) {
 		`privileged: true`:                        "services.web.privileged:",
 		`pid: host`:                               "services.web.pid:",
 		`network_mode: none`:                      "services.web.network_mode:",
-		`networks: [inner]`:                       "networks.inner.internal:",
 		`security_opt: ["apparmor:strict"]`:       "services.web.security_opt:",
 		`volumes: ["/run/docker.sock:/s"]`:        "services.web.volumes:",
 		`volumes: ["/:/host"]`:                    "services.web.volumes:",
@@ -212,9 +211,8 @@ func TestConvert_errorsNameTheKey(t *testing.T) {
 
 func TestConvert_refusesToJoinWhatWasApart(t *testing.T) {
 	tests := map[string]string{
-		"{services: {a: {image: x, networks: [m]}, b: {image: x, networks: [n]}}, networks: {m: {}, n: {}}}": "apart from a",
-		"services: {a_b: {image: x}, a-b: {image: x}}":                                                       "both be the jail shop-a-b",
-		"{services: {a: {image: x, volumes: [v_w:/a, v-w:/b]}}, volumes: {v_w: {}, v-w: {}}}":                "both be the volume",
+		"services: {a_b: {image: x}, a-b: {image: x}}":                                        "both be the jail shop-a-b",
+		"{services: {a: {image: x, volumes: [v_w:/a, v-w:/b]}}, volumes: {v_w: {}, v-w: {}}}": "both be the volume",
 	}
 
 	for text, want := range tests {

@@ -14,23 +14,11 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 )
 
-// checkNetworks rejects networks that keep services apart, because all jails get the same one.
+// checkNetworks checks those that are in use.
 func (c *converter) checkNetworks() {
-	c.warn("networks", "the services share their network with the other jails, which can reach all their ports")
-
-	services := sortedKeys(c.project.Services)
-	for i, name := range services {
+	for _, name := range sortedKeys(c.project.Services) {
 		for _, network := range sortedKeys(c.project.Services[name].Networks) {
 			c.checkNetwork(network)
-		}
-
-		for _, other := range services[:i] {
-			if areApart(c.project.Services[name], c.project.Services[other]) {
-				c.fail("services."+name+".networks", "keeps it apart from %s, but jails can reach each other: "+
-					"give both a common network if that is acceptable", other)
-
-				break
-			}
 		}
 	}
 }
@@ -39,7 +27,7 @@ func (c *converter) checkNetwork(name string) {
 	network := c.project.Networks[name]
 	key := "networks." + name
 
-	c.checkOtherKeys(key, network, "name", "driver", "external", "enable_ipv4")
+	c.checkOtherKeys(key, network, "name", "driver", "external", "internal", "enable_ipv4")
 
 	if !slices.Contains([]string{"", "bridge", "overlay"}, network.Driver) {
 		c.fail(key+".driver", "is not supported: jails are on a bridge of their host")
@@ -48,16 +36,6 @@ func (c *converter) checkNetwork(name string) {
 	if bool(network.External) && c.cluster {
 		c.warn(key+".external", "the services of another application are found by the names of their jails")
 	}
-}
-
-func areApart(a, b types.ServiceConfig) bool {
-	for network := range a.Networks {
-		if _, shared := b.Networks[network]; shared {
-			return false
-		}
-	}
-
-	return a.NetworkMode == "" && b.NetworkMode == ""
 }
 
 // convertNames gives the service all names by which Compose would know it, within the application.
@@ -71,10 +49,6 @@ func (s *service) convertNames() {
 	names := []string{config.Name, config.ContainerName, config.Hostname}
 
 	for _, name := range sortedKeys(config.Networks) {
-		if !s.cluster {
-			s.spec.Network.Networks = append(s.spec.Network.Networks, cmp.Or(s.project.Networks[name].Name, name))
-		}
-
 		if network := config.Networks[name]; network != nil {
 			s.checkOtherKeys(s.key("networks."+name), *network, "aliases")
 			names = append(names, network.Aliases...)
@@ -90,6 +64,7 @@ func (s *service) convertNames() {
 	}
 
 	s.spec.Hostname = config.Hostname
+	s.spec.Network = s.networksOf(config)
 	s.spec.Network.Domain = projectName(s.project.Name)
 
 	for _, name := range names {
@@ -99,6 +74,29 @@ func (s *service) convertNames() {
 	}
 
 	s.convertResolver()
+}
+
+// networksOf decides whom a service reaches. Networks have their names in Docker, by which other
+// applications join them.
+func (c *converter) networksOf(config *types.ServiceConfig) (converted apijail.Network) {
+	converted.AllowFrom = c.serviceExtensions[config.Name].AllowFrom
+
+	// Docker's default bridge would connect it to other applications too.
+	if config.NetworkMode != "" {
+		converted.Networks = []string{c.project.Name + ".bridge"}
+	}
+
+	for _, key := range sortedKeys(config.Networks) {
+		network := c.project.Networks[key]
+		name := cmp.Or(network.Name, key)
+
+		converted.Networks = append(converted.Networks, name)
+		if network.Internal {
+			converted.InternalNetworks = append(converted.InternalNetworks, name)
+		}
+	}
+
+	return converted
 }
 
 func linkTarget(link string) string {
@@ -149,6 +147,11 @@ func publishedPorts(project *types.Project) map[uint32]bool {
 
 // publish returns the ports of one Jail or Service.
 func (s *service) publish(name string) (ports []apijail.Port) {
+	if len(s.config.Ports) > 0 && s.spec.Network.IsInternal() {
+		s.warn(s.key("ports"), "are not published, as in Docker, because all networks of the service are internal")
+		return nil
+	}
+
 	if len(s.config.Ports) > maxPorts {
 		s.fail(s.key("ports"), "has %d ports, and a jail can publish %d: use a smaller range",
 			len(s.config.Ports), maxPorts)

@@ -426,7 +426,10 @@ func populate(c *cluster.Cluster, operator string) {
 	assignment := must(c.Heartbeats().Receive("a", beat)).Assignments.Jails["db-0"]
 	ready := jailapi.JailStatus{Ready: true, Address: "10.1.2.2"}
 	beat.Report = new(*beat.Report)
-	beat.Report.Jails = map[string]clusterapi.JailState{"db-0": {Generation: assignment.Generation, Status: ready}}
+
+	names := []string{"back"}
+	access := &apijail.Access{Application: "shop", Networks: names, InternalNetworks: names, AllowFrom: names, Ingress: true}
+	beat.Report.Jails = map[string]clusterapi.JailState{"db-0": {Generation: assignment.Generation, Status: ready, Access: access}}
 
 	for _, name := range []string{"retired", "retired", "db", "db"} {
 		must(c.Services().Restart(name, leaving.Spec.Image, image))

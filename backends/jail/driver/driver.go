@@ -12,6 +12,7 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/isolation"
 	"github.com/tlspu/keel/core/command"
 )
 
@@ -42,6 +43,8 @@ type Driver struct {
 	OS string
 	// QuotaNotEnforced explains why dataset quotas are recorded but not enforced, if so.
 	QuotaNotEnforced string
+	// NotIsolated explains why Isolate has no effect, if so.
+	NotIsolated string
 	// NoIngress explains why the host cannot serve an Ingress, if so.
 	NoIngress string
 	// SoftMemoryLimits is true if a memory limit kills nothing unless Limits.HardMemory is set.
@@ -57,6 +60,7 @@ type Driver struct {
 
 	Snapshots  Snapshots
 	Quarantine Quarantine
+	Isolate    isolation.Enforce
 
 	// Directories is nil if the system cannot make snapshots of them.
 	Directories Directories
@@ -314,6 +318,9 @@ type Net struct {
 	Host map[string][]netip.Prefix
 	// Ports has the published ports that are in effect, by link.
 	Ports map[string][]apijail.Port
+	// Policy is that of the last Driver.Isolate, and Refusals what it has recently prevented.
+	Policy   isolation.Policy
+	Refusals isolation.Refusals
 	// FirewallModified is true if Keel's rules are not as the driver left them.
 	FirewallModified bool
 	// Blocked, if set, says how another firewall of the host keeps the jails from other machines or from Services.

@@ -18,6 +18,8 @@ const (
 
 // A Resolver is the DNS server of one jail.
 type Resolver struct {
+	// Jail is its name in the isolation policy.
+	Jail string `json:"jail,omitempty"`
 	// Hosts, if set, is a file of the host in the format of /etc/hosts. It has the names to answer for.
 	Hosts string `json:"hosts,omitempty"`
 	// Servers are asked for other names, from the jail's address. Without any, the host asks its own.
@@ -32,6 +34,9 @@ type JailResolver struct {
 
 	Namespace string `json:"namespace"` // a path
 	Inode     uint64 `json:"inode"`     // distinguishes it from an earlier namespace at that path
+
+	// Internal keeps the host from asking its own servers.
+	Internal bool `json:"internal,omitempty"`
 }
 
 // A PortRelay serves a published port on an address from which the kernel does not forward to a jail.
@@ -82,10 +87,13 @@ func RelaysOf(port apijail.Port, jail netip.Addr) (relays []PortRelay) {
 type Local struct {
 	Resolvers []JailResolver `json:"resolvers,omitempty"`
 	Ports     []PortRelay    `json:"ports,omitempty"`
+
+	// Firewall, if set, is the directory of the Linux driver's firewall, which the process keeps loaded.
+	Firewall string `json:"firewall,omitempty"`
 }
 
 // IsEmpty reports whether no process is needed.
-func (l Local) IsEmpty() bool { return len(l.Resolvers)+len(l.Ports) == 0 }
+func (l Local) IsEmpty() bool { return len(l.Resolvers)+len(l.Ports) == 0 && l.Firewall == "" }
 
 // ServeLocal replaces what is being served. It returns why a part is not, by its Namespace or Key.
 type ServeLocal func(context.Context, Local) (problems map[string]string, err error)

@@ -20,6 +20,7 @@ import (
 	"github.com/tlspu/keel/backends/acme"
 	"github.com/tlspu/keel/backends/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/isolation"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/core/wait"
@@ -31,6 +32,7 @@ type Options struct {
 	Files        *host.Tree    // the directory that Jail mounts
 	Manager      *jail.Manager
 	Jails        driver.Jails
+	Isolate      isolation.Enforce
 	Certificates *acme.Manager
 	// ShortenKeepAlive is that of the driver. Without it nginx uses the relay, because it would not
 	// notice that the replica of a connection is gone.
@@ -261,6 +263,10 @@ func (c *Controller) converge(ctx context.Context, want *desired) (map[string]cl
 		}
 	}
 
+	if err := c.openBackends(ctx, documents, want.jails == nil); err != nil {
+		return states, err
+	}
+
 	sites := make([]site, len(documents))
 	for i, doc := range documents {
 		name := doc.Metadata.Name
@@ -297,6 +303,26 @@ func (c *Controller) converge(ctx context.Context, want *desired) (map[string]cl
 	c.addJailWarning(states)
 
 	return states, nil
+}
+
+// openBackends lets nginx into the applications of its backends, and no others.
+func (c *Controller) openBackends(ctx context.Context, documents []*apijail.Ingress, inCluster bool) error {
+	var jails, services []string
+
+	for _, doc := range documents {
+		for _, route := range doc.Spec.Routes() {
+			if inCluster {
+				services = append(services, route.Backend.Service)
+			} else {
+				jails = append(jails, route.Backend.Service)
+			}
+		}
+	}
+
+	return c.options.Isolate(ctx, func(p *isolation.Policy) {
+		p.BackendJails = jails
+		p.BackendServices = services
+	})
 }
 
 // addJailWarning passes on the warning of nginx's jail, which the cluster does not list. No site is ready

@@ -20,6 +20,7 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/acme"
+	"github.com/tlspu/keel/backends/jail/isolation"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/pki"
 )
@@ -96,6 +97,7 @@ func (f *fixture) restart() {
 	log, files, other := slog.New(slog.DiscardHandler), must(host.OpenTree(f.dir)), must(host.OpenTree(f.TempDir()))
 	certificates := acme.NewManager(acme.Options{Files: other, Log: log, Now: time.Now})
 	f.Controller = New(Options{Jail: JailSpec("linux", "", f.dir, apijail.Resources{CPU: "1"}), Files: files, Certificates: certificates, Log: log, Now: time.Now})
+	f.options.Isolate = func(context.Context, func(*isolation.Policy)) error { return nil }
 	f.nginx.server, f.step = f, func() {}
 	f.Cleanup(func() { certificates.Wait(); _, _ = files.Close(), other.Close() })
 }
@@ -266,5 +268,24 @@ func TestController(t *testing.T) {
 				run(f, first)
 			})
 		})
+	}
+}
+
+func TestOpenBackends(t *testing.T) {
+	policy := isolation.Policy{BackendJails: []string{"former"}, BackendServices: []string{"former"}}
+
+	c := Controller{options: Options{Isolate: func(_ context.Context, change func(*isolation.Policy)) error {
+		change(&policy)
+		return nil
+	}}}
+
+	documents := []*apijail.Ingress{{Spec: apijail.IngressSpec{Backend: apijail.Backend{Service: "web", Port: 80}}}}
+
+	for inCluster, want := range map[bool]string{false: "[web] []", true: "[] [web]"} {
+		must(0, c.openBackends(t.Context(), documents, inCluster))
+
+		if got := fmt.Sprint(policy.BackendJails, policy.BackendServices); got != want {
+			t.Errorf("the jails and services are %s, want %s", got, want)
+		}
 	}
 }

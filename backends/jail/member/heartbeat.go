@@ -185,6 +185,10 @@ func (m *Member) jailState(status jailapi.JailStatus) clusterapi.JailState {
 	reported := clusterapi.JailState{Generation: m.generation(status), Status: status}
 	if status.Record.Spec != nil {
 		reported.Ports = status.Record.Spec.Spec.Ports
+
+		if access := status.Record.Spec.Access(); !access.IsZero() {
+			reported.Access = &access
+		}
 	}
 
 	reported.Status.Record.Spec = nil

@@ -75,6 +75,9 @@ type Member struct {
 	configured clusterapi.Position
 	networkErr error
 
+	// From the last change of the isolation policy, sorted.
+	internal []netip.Addr
+
 	// From the last update of the proxy.
 	served          clusterapi.Position
 	serviceProblems proxy.Problems

@@ -3,6 +3,7 @@ package member
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -15,6 +16,7 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/isolation"
 	"github.com/tlspu/keel/backends/jail/proxy"
 	"github.com/tlspu/keel/core/report"
 )
@@ -188,6 +190,8 @@ func (m *Member) resumeNetwork(ctx context.Context) {
 	defer cancel()
 
 	if network := m.current().Network; network.ClusterCIDR.IsValid() {
+		_ = m.isolate(ctx, network) // the proxy needs the internal jails; configureNetwork reports a failure
+
 		m.updateProxy(ctx)
 		m.configureNetwork(ctx, network)
 	}
@@ -225,7 +229,7 @@ func (m *Member) configureNetwork(ctx context.Context, network clusterapi.Networ
 		}
 	}
 
-	err := m.Manager.ConfigureCluster(ctx, want)
+	err := errors.Join(m.isolate(ctx, network), m.Manager.ConfigureCluster(ctx, want))
 
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -236,6 +240,23 @@ func (m *Member) configureNetwork(ctx context.Context, network clusterapi.Networ
 
 	m.configured = network.Position
 	m.networkErr = err
+}
+
+func (m *Member) isolate(ctx context.Context, network clusterapi.Network) error {
+	return m.Manager.Isolate(ctx, func(p *isolation.Policy) { p.SetCluster(m.Subnet, network) })
+}
+
+// PolicyChanged must be told of each change of the host's policy. It does not block.
+func (m *Member) PolicyChanged(policy *isolation.Policy) {
+	internal := slices.SortedFunc(maps.Values(policy.Internal()), netip.Addr.Compare)
+
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	if !slices.Equal(internal, m.internal) {
+		m.internal = internal
+		m.wakeProxy.Notify()
+	}
 }
 
 // isNews reports whether an error is worth logging: it is no repetition, and not due to a shutdown.
@@ -254,6 +275,7 @@ func (m *Member) updateProxy(ctx context.Context) {
 	m.mu.Lock()
 	network := m.state.Network
 	configured := m.configured
+	internal := m.internal
 	m.mu.Unlock()
 
 	if !network.ServiceCIDR.IsValid() {
@@ -265,6 +287,7 @@ func (m *Member) updateProxy(ctx context.Context) {
 		DNS:      netip.AddrPortFrom(clusterapi.DNSAddress(network.ServiceCIDR), cmp.Or(m.relayPort(), dnsPort)),
 		Gateway:  m.gateway(),
 		Port:     m.relayPort(),
+		Internal: internal,
 	}
 
 	problems, err := m.Proxy.Update(ctx, config)

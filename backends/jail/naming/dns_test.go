@@ -52,10 +52,10 @@ func TestDNS(t *testing.T) {
 		want     DNS
 	}{
 		{"a plain jail", plain, "/d", remote, DNS{remote, nil}},
-		{"only loopback", plain, "/d", "nameserver ::1\nsearch lan", DNS{own, &driver.Resolver{Hosts: plain.SharedHosts("/d")}}},
-		{"an application", inShop, "/d", remote, DNS{own, &driver.Resolver{Hosts: inShop.SharedHosts("/d")}}},
-		{"its own servers", declaring, "/d", "", DNS{own, &driver.Resolver{Hosts: inShop.SharedHosts("/d"), Servers: servers}}},
-		{"a cluster", declaring, "", "", DNS{remote, &driver.Resolver{Servers: servers, Domain: "lan"}}},
+		{"only loopback", plain, "/d", "nameserver ::1\nsearch lan", DNS{own, &driver.Resolver{Jail: "web", Hosts: plain.SharedHosts("/d")}}},
+		{"an application", inShop, "/d", remote, DNS{own, &driver.Resolver{Jail: "web", Hosts: inShop.SharedHosts("/d")}}},
+		{"its own servers", declaring, "/d", "", DNS{own, &driver.Resolver{Jail: "web", Hosts: inShop.SharedHosts("/d"), Servers: servers}}},
+		{"a cluster", declaring, "", "", DNS{remote, &driver.Resolver{Jail: "web", Servers: servers, Domain: "lan"}}},
 	}
 
 	for _, tt := range tests {

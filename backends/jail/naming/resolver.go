@@ -80,7 +80,7 @@ func (j Jail) DNS(hostsDir string, hostFiles []string) (DNS, error) {
 	}
 
 	isItself := func(server string) bool { return server == driver.ResolverIP }
-	resolver := &driver.Resolver{Servers: slices.DeleteFunc(slices.Clone(declared.Nameservers), isItself)}
+	resolver := &driver.Resolver{Jail: j.Name, Servers: slices.DeleteFunc(slices.Clone(declared.Nameservers), isItself)}
 
 	switch {
 	case hostsDir != "":

@@ -3,6 +3,7 @@
 package permission
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -24,6 +25,7 @@ type Policy struct {
 	Devices      []string // devices, and directories with everything below them
 	Capabilities []string // such as NET_ADMIN
 	Sysctls      []string // names, or prefixes that end in *
+	Metadata     []string // applications, and jails or Services outside any, that may reach a metadata service
 	BackupPaths  []string // directories that may be restic repositories, with everything below them
 
 	// Private are the agent's own directories, without symlinks. A projectDir gives no access to them.
@@ -113,6 +115,17 @@ func (p Policy) CheckSandbox(spec *apijail.Spec) error {
 	}
 
 	return nil
+}
+
+// AllowsMetadata reports whether a jail may reach the metadata service of a cloud.
+func (p Policy) AllowsMetadata(j *apijail.Jail) bool {
+	if application := j.Access().Application; application != "" {
+		return slices.Contains(p.Metadata, application)
+	}
+
+	service := cmp.Or(j.Metadata.Labels[clusterapi.ServiceLabel], j.Metadata.Name)
+
+	return slices.Contains(p.Metadata, service) || slices.Contains(p.Metadata, j.Metadata.Name)
 }
 
 func (p Policy) allowsSysctl(name string) bool {

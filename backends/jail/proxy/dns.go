@@ -5,13 +5,12 @@ import (
 	"errors"
 	"net"
 	"net/netip"
+	"slices"
 	"strings"
-	"sync/atomic"
 	"syscall"
 	"time"
 
 	"github.com/miekg/dns"
-	"golang.org/x/net/netutil"
 
 	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/backends/jail/internal/netthread"
@@ -21,10 +20,12 @@ const (
 	dnsTimeout     = 2 * time.Second
 	dnsIdleTimeout = 10 * time.Second
 
-	maxDNSConnections = 512
-	// maxForwarded bounds the queries that wait for upstream servers. Service names need none.
-	maxForwarded = 256
-	maxPacket    = 4096
+	// These are for each client. maxForwarded bounds the queries that wait for upstream servers. Service names
+	// need none.
+	maxDNSConnections = 32
+	maxForwarded      = 256
+
+	maxPacket = 4096
 )
 
 func (p *Proxy) updateDNS(ctx context.Context, address netip.AddrPort) (err error) {
@@ -56,8 +57,8 @@ func (p *Proxy) serveDNS(
 		return nil, errors.Join(err, tcp.Close())
 	}
 
-	stop, err = runDNS(ctx, tcp, udp, func(ctx context.Context, network string, query *dns.Msg) *dns.Msg {
-		return p.resolve(ctx, network, query, upstream)
+	stop, err = runDNS(ctx, tcp, udp, func(ctx context.Context, from origin, query *dns.Msg) *dns.Msg {
+		return p.resolve(ctx, from, query, upstream)
 	})
 	if err == nil {
 		p.dnsSockets = []syscall.Conn{tcp, udp.(syscall.Conn)}
@@ -66,21 +67,28 @@ func (p *Proxy) serveDNS(
 	return stop, err
 }
 
-// A resolveFunc returns the response to a query that has arrived over "udp" or "tcp".
-type resolveFunc func(ctx context.Context, network string, query *dns.Msg) *dns.Msg
+// An origin is where a query has come from.
+type origin struct {
+	network string // "udp" or "tcp"
+	client  netip.Addr
+}
+
+// A resolveFunc returns the response to a query.
+type resolveFunc func(ctx context.Context, from origin, query *dns.Msg) *dns.Msg
 
 // runDNS takes over two sockets, and answers the queries on them.
 func runDNS(ctx context.Context, tcp net.Listener, udp net.PacketConn, resolve resolveFunc) (stop func(), err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	handler := dns.HandlerFunc(func(client dns.ResponseWriter, query *dns.Msg) {
-		_ = client.WriteMsg(resolve(ctx, client.LocalAddr().Network(), query)) // the client retries
+		from := origin{network: client.LocalAddr().Network(), client: clientOf(client.RemoteAddr())}
+		_ = client.WriteMsg(resolve(ctx, from, query)) // the client retries
 	})
 
 	servers := []*dns.Server{
 		{Handler: handler, PacketConn: udp, UDPSize: maxPacket},
 		{
 			Handler:     handler,
-			Listener:    netutil.LimitListener(tcp, maxDNSConnections),
+			Listener:    &sharedListener{Listener: tcp, limit: maxDNSConnections},
 			ReadTimeout: dnsIdleTimeout,
 			IdleTimeout: func() time.Duration { return dnsIdleTimeout },
 		},
@@ -126,8 +134,8 @@ func startServer(server *dns.Server) error {
 	return <-result
 }
 
-// resolve returns the response to a query that has arrived over "udp" or "tcp".
-func (p *Proxy) resolve(ctx context.Context, network string, query *dns.Msg, upstream func() []string) *dns.Msg {
+// resolve returns the response to a query.
+func (p *Proxy) resolve(ctx context.Context, from origin, query *dns.Msg, upstream func() []string) *dns.Msg {
 	response := new(dns.Msg).SetReply(query)
 	response.RecursionAvailable = true
 
@@ -138,8 +146,12 @@ func (p *Proxy) resolve(ctx context.Context, network string, query *dns.Msg, ups
 
 	question := query.Question[0]
 	name, isService := strings.CutSuffix(strings.ToLower(question.Name), "."+clusterapi.Domain+".")
+	if !isService && (!isLookup(query) || p.isInternal(from.client)) {
+		return response.SetRcode(query, dns.RcodeRefused)
+	}
+
 	if !isService {
-		if forwarded := p.forwarder.forward(ctx, network, query, upstream); forwarded != nil {
+		if forwarded := p.forwarder.forward(ctx, from, query, upstream); forwarded != nil {
 			return forwarded
 		}
 
@@ -160,16 +172,23 @@ func (p *Proxy) resolve(ctx context.Context, network string, query *dns.Msg, ups
 			response.Answer = append(response.Answer, &dns.A{Hdr: header, A: address.AsSlice()})
 		}
 
-		response.Truncate(responseLimit(network, query))
+		response.Truncate(responseLimit(from.network, query))
 	}
 
 	return response
 }
 
-// A forwarder asks upstream servers, for at most maxForwarded queries at a time.
+func (p *Proxy) isInternal(client netip.Addr) bool {
+	p.mu.RLock()
+	defer p.mu.RUnlock()
+
+	return slices.Contains(p.config.Internal, client)
+}
+
+// A forwarder asks upstream servers, for at most maxForwarded queries of each client at a time.
 type forwarder struct {
 	namespace string // the path of the network namespace to ask from; empty: that of this process
-	waiting   atomic.Int32
+	waiting   shares
 }
 
 func (f *forwarder) ask(ctx context.Context, network string, query *dns.Msg, server string) (*dns.Msg, error) {
@@ -200,21 +219,20 @@ func inNamespace(path string, open func() error) error {
 }
 
 // forward returns the response of an upstream server, or nil.
-func (f *forwarder) forward(ctx context.Context, network string, query *dns.Msg, upstream func() []string) *dns.Msg {
-	defer f.waiting.Add(-1)
-
-	if f.waiting.Add(1) > maxForwarded {
+func (f *forwarder) forward(ctx context.Context, from origin, query *dns.Msg, upstream func() []string) *dns.Msg {
+	if !f.waiting.take(from.client, maxForwarded) {
 		return nil
 	}
+	defer f.waiting.release(from.client)
 
 	for _, server := range upstream() {
-		response, err := f.ask(ctx, network, query, server)
+		response, err := f.ask(ctx, from.network, query, server)
 		if err != nil {
 			continue
 		}
 
 		// The response is encoded anew, and may only fit with compressed names.
-		response.Truncate(responseLimit(network, query))
+		response.Truncate(responseLimit(from.network, query))
 
 		return response
 	}

@@ -8,6 +8,7 @@ import (
 	"syscall"
 
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/driver/linux/firewall"
 )
 
 // localServers runs the parts of a [driver.Local].
@@ -30,6 +31,10 @@ func (s *localServers) update(ctx context.Context, local driver.Local, relays *s
 
 	for _, port := range local.Ports {
 		wanted[fmt.Sprint(port)] = part{port.Key(), func() (func(), error) { return servePort(ctx, port, relays) }}
+	}
+
+	if dir := local.Firewall; dir != "" {
+		wanted[dir] = part{dir, func() (func(), error) { return firewall.Keep(ctx, dir) }}
 	}
 
 	// First, because a new part may need the socket of an old one.

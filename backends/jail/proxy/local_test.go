@@ -20,7 +20,7 @@ func startUpstream(t *testing.T) netip.AddrPort {
 	tcp := must(net.Listen("tcp4", address.String()))
 	udp := must(net.ListenPacket("udp4", address.String()))
 
-	t.Cleanup(must(runDNS(t.Context(), tcp, udp, func(_ context.Context, _ string, query *dns.Msg) *dns.Msg {
+	t.Cleanup(must(runDNS(t.Context(), tcp, udp, func(_ context.Context, _ origin, query *dns.Msg) *dns.Msg {
 		name := query.Question[0].Name
 
 		response := new(dns.Msg).SetReply(query)
@@ -63,7 +63,7 @@ func TestJailResolver(t *testing.T) {
 		resolver := newJailResolver(driver.JailResolver{Resolver: tt.config, Namespace: dir + "/missing"})
 		resolver.upstream = func() []string { return []string{upstream.String()} }
 
-		response := resolver.resolve(t.Context(), "udp", new(dns.Msg).SetQuestion(tt.name, tt.kind))
+		response := resolver.resolve(t.Context(), origin{network: "udp"}, new(dns.Msg).SetQuestion(tt.name, tt.kind))
 
 		got := fmt.Sprint(dns.RcodeToString[response.Rcode], " ", response.Answer)
 		if strings.ReplaceAll(got, "\t", " ") != tt.want {

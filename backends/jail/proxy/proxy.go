@@ -42,6 +42,8 @@ type Config struct {
 	Gateway netip.Prefix `json:"gateway"`
 	// Port is optional. All virtual IPs are served on it, in place of the ports of their services.
 	Port uint16 `json:"port,omitempty"`
+	// Internal are the clients that may only resolve the names of services.
+	Internal []netip.Addr `json:"internal,omitempty"`
 
 	Local driver.Local `json:"local,omitzero"`
 }

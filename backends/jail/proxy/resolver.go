@@ -21,8 +21,7 @@ import (
 
 const (
 	// queriesPerSecond limits the work that one jail can cause over UDP. The kernel drops what does not fit its queue.
-	queriesPerSecond   = 2000
-	maxJailConnections = 32
+	queriesPerSecond = 2000
 
 	// jailTTL is short, because the address of a deleted jail soon belongs to another.
 	jailTTL = 5
@@ -39,6 +38,11 @@ type jailResolver struct {
 
 func newJailResolver(config driver.JailResolver) *jailResolver {
 	r := &jailResolver{Resolver: config.Resolver, upstream: hostResolvers}
+	// The host would carry the data of an internal jail out in queries.
+	if config.Internal {
+		r.upstream = func() []string { return nil }
+	}
+
 	if len(config.Servers) == 0 {
 		return r
 	}
@@ -81,7 +85,7 @@ func serveJail(ctx context.Context, config driver.JailResolver) (stop func(), er
 	limiter := rate.NewLimiter(queriesPerSecond, maxForwarded)
 	paced := pacedConn{PacketConn: udp, wait: func() error { return limiter.Wait(ctx) }}
 
-	return runDNS(ctx, netutil.LimitListener(tcp, maxJailConnections), paced, newJailResolver(config).resolve)
+	return runDNS(ctx, netutil.LimitListener(tcp, maxDNSConnections), paced, newJailResolver(config).resolve)
 }
 
 // A pacedConn waits before each read.
@@ -99,7 +103,9 @@ func (c pacedConn) ReadFrom(data []byte) (int, net.Addr, error) {
 	return c.PacketConn.ReadFrom(data)
 }
 
-func (r *jailResolver) resolve(ctx context.Context, network string, query *dns.Msg) *dns.Msg {
+func (r *jailResolver) resolve(ctx context.Context, from origin, query *dns.Msg) *dns.Msg {
+	from.client = netip.Addr{} // one share, whichever addresses the jail gives itself
+
 	response := new(dns.Msg).SetReply(query)
 	response.RecursionAvailable = true
 
@@ -115,11 +121,11 @@ func (r *jailResolver) resolve(ctx context.Context, network string, query *dns.M
 
 	response.Answer, response.Authoritative = lookupHosts(string(hosts), query.Question[0])
 	if response.Authoritative {
-		response.Truncate(responseLimit(network, query))
+		response.Truncate(responseLimit(from.network, query))
 		return response
 	}
 
-	if forwarded := r.forward(ctx, network, query); forwarded != nil {
+	if forwarded := r.forward(ctx, from, query); forwarded != nil {
 		return forwarded
 	}
 
@@ -137,16 +143,16 @@ func isLookup(query *dns.Msg) bool {
 	return kind != dns.TypeAXFR && kind != dns.TypeIXFR
 }
 
-func (r *jailResolver) forward(ctx context.Context, network string, query *dns.Msg) *dns.Msg {
+func (r *jailResolver) forward(ctx context.Context, from origin, query *dns.Msg) *dns.Msg {
 	name := query.Question[0].Name
 	if r.Domain == "" || dns.CountLabel(name) != 1 {
-		return r.forwarder.forward(ctx, network, query, r.upstream)
+		return r.forwarder.forward(ctx, from, query, r.upstream)
 	}
 
 	qualified := query.Copy()
 	qualified.Question[0].Name = dns.Fqdn(name + r.Domain)
 
-	response := r.forwarder.forward(ctx, network, qualified, r.upstream)
+	response := r.forwarder.forward(ctx, from, qualified, r.upstream)
 	if response == nil {
 		return nil
 	}

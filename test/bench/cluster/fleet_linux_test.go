@@ -187,7 +187,7 @@ func (n *node) act(u clusterapi.Update) {
 		for name, assigned := range a.Jails {
 			address := n.subnet.Addr().As4()
 			address[3] = byte(2 + len(n.report.Jails))
-			changed[name] = clusterapi.JailState{Generation: assigned.Generation, Status: jailapi.JailStatus{
+			changed[name] = clusterapi.JailState{Generation: assigned.Generation, Access: new(assigned.Jail.Access()), Status: jailapi.JailStatus{
 				Name: name, Phase: jailapi.Running, Running: true, Ready: true, StartedAt: new(time.Now()), Address: netip.AddrFrom4(address).String(),
 			}}
 			n.report.Jails[name] = changed[name]
@@ -209,12 +209,13 @@ func (n *node) act(u clusterapi.Update) {
 	}
 }
 
-// apply stores a service with 100 replicas.
+// apply stores a service with 100 replicas, which is an application of its own.
 func (f *fleet) apply(name string) {
 	must(0, f.call(jailapi.PutService, name, apijail.Service{
 		APIVersion: apijail.APIVersion, Kind: apijail.ServiceKind, Metadata: apijail.Metadata{Name: name},
 		Spec: apijail.ServiceSpec{Replicas: 100, Port: 80, Template: apijail.Template{
 			Image: "base/app", Command: []string{"/app"}, Resources: apijail.Resources{CPU: "0.5", Memory: "64M"}, RestartPolicy: apijail.Always,
+			Network: apijail.Network{Domain: name},
 		}},
 	}, new(any)))
 }

@@ -41,6 +41,10 @@ func digestService(name string, endpoints clusterapi.Endpoints) digest {
 		entry = fmt.Append(entry, endpoints.OtherPorts, endpoints.Aliases)
 	}
 
+	if !endpoints.Access.IsZero() {
+		entry = append(entry, clusterapi.GroupKey(endpoints.Access)...)
+	}
+
 	return sha256.Sum256(entry)
 }
 
@@ -109,7 +113,7 @@ func newPublisher() publisher {
 // Network returns the latest version of the routes and endpoints, or nil. It must not be modified.
 func (m *Monitor) Network() *clusterapi.Network { return m.network.current }
 
-// UpdateNetwork makes a new version of the network if routes or endpoints have changed. It does not
+// UpdateNetwork makes a new version of the network if routes, endpoints or groups have changed. It does not
 // look at the replicas of settled services.
 func (m *Monitor) UpdateNetwork() { m.network.update(m.state) }
 
@@ -133,6 +137,9 @@ func (p *publisher) update(cluster *state.State) {
 		total.toggle(digestService(name, endpoints))
 	}
 
+	groups, groupsDigest := cluster.Groups.Publish()
+	total.toggle(groupsDigest)
+
 	hash := hex.EncodeToString(total[:16])
 	if p.current != nil && hash == p.current.Hash {
 		// A service may have been recreated between two passes, which needs no new version.
@@ -149,6 +156,7 @@ func (p *publisher) update(cluster *state.State) {
 		ClusterCIDR: cluster.ClusterCIDR,
 		ServiceCIDR: cluster.ServiceCIDR,
 		Routes:      p.routes.gateways,
+		Groups:      groups,
 		Services:    make(map[string]clusterapi.Endpoints, len(cluster.Services)),
 	}
 	for name, service := range cluster.Services {

@@ -20,6 +20,7 @@ func (s *State) Endpoints(service *Service) clusterapi.Endpoints {
 		OtherPorts: service.otherPorts(),
 		Addresses:  s.replicaAddresses(service),
 		Aliases:    aliasesOf(service.Document.Spec.Template.Network),
+		Access:     service.Document.Access(),
 	}
 
 	if len(endpoints.Replicas) < len(service.Replicas) || len(s.copies) > 0 {

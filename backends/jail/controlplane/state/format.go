@@ -101,6 +101,8 @@ func (s schema) add(records *Records, key string, data []byte) error {
 		return addTo(s, &records.Tokens, key, data)
 	case ServingPrefix:
 		return addTo(s, &records.Serving, key, data)
+	case AccessPrefix:
+		return addTo(s, &records.Access, key, data)
 	case RevisionPrefix:
 		return addTo(s, &records.Revisions, key, data)
 	case TagsPrefix:

@@ -120,6 +120,7 @@ func (s *State) RemoveNode(node *Node) {
 	}
 
 	s.Volumes.replaceReported(node.Name, node.Report.Volumes, nil)
+	s.Groups.set(node.Name, AccessRecord{})
 	s.Ranking.remove(node)
 	delete(s.subnets, node.Subnet)
 	delete(s.Nodes, node.Name)
@@ -166,6 +167,7 @@ func (s *State) SetReport(node *Node, report *clusterapi.Report) {
 
 	s.observeJails(node, previous)
 	s.noteVolumes(node)
+	s.Groups.observe(node)
 
 	node.unmanaged = clusterapi.Resources{}
 	for _, reported := range report.Jails {

@@ -33,6 +33,7 @@ const (
 	IdentityPrefix = "identity/"
 	TokenPrefix    = "token/"
 	ServingPrefix  = "serving/"  // and the name of a node
+	AccessPrefix   = "access/"   // and the name of a node
 	RevisionPrefix = "revision/" // and SERVICE/NUMBER
 	TagsPrefix     = "tags/"     // and the name of an application
 	EventPrefix    = "event/"    // and its place in a ring of MaxEvents
@@ -55,6 +56,7 @@ type Records struct {
 	Identities map[string]clusterapi.Identity
 	Tokens     map[string]TokenRecord
 	Serving    map[string]ServingRecord
+	Access     map[string]AccessRecord
 	Revisions  map[string]RevisionRecord
 	Tags       map[string]TagsRecord
 	Events     map[string]clusterapi.Event

@@ -34,6 +34,7 @@ type State struct {
 	Ranking    Ranking
 	Survey     Survey
 	Events     *Events
+	Groups     *Groups
 
 	// Now is the time since the term began. It is counted, so a jump of the clock has no effect.
 	Now time.Duration
@@ -84,6 +85,7 @@ func New(
 		Tags:         newTags(journal, records.Tags),
 		Ranking:      newRanking(),
 		Events:       newEvents(journal, clock, records.Events),
+		Groups:       newGroups(journal, records.Access),
 		Clock:        clock,
 		copies:       map[string][]*Node{},
 		journal:      journal,

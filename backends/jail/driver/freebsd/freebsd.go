@@ -16,6 +16,7 @@ import (
 
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/filework"
+	"github.com/tlspu/keel/backends/jail/isolation"
 	"github.com/tlspu/keel/backends/jail/supervisor"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/host"
@@ -57,6 +58,8 @@ func New(o Options) driver.Driver {
 		Network:          network{h},
 		Snapshots:        snapshots{h},
 		Quarantine:       quarantine{h},
+		NotIsolated:      "FreeBSD hosts do not isolate applications",
+		Isolate:          func(context.Context, func(*isolation.Policy)) error { return nil },
 		Dial:             new(net.Dialer).DialContext,
 		CheckPort:        driver.CheckPort,
 		CopyDirectory:    filework.Seed,

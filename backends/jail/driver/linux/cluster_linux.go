@@ -13,28 +13,22 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/driver/linux/firewall"
 )
 
 // routeProtocol marks Keel's routes, so that no others are removed.
 const routeProtocol = 107
 
 func (n network) configureCluster(ctx context.Context, c driver.Cluster, addresses []netip.Prefix) error {
-	var ended []driver.Flow
-
-	err := n.updateFirewall(ctx, func(f *firewall) {
-		ended = driver.EndedFlows(f.Frontends, c.Frontends)
-
+	err := n.firewall.Update(ctx, func(f *firewall.Config) {
 		f.Frontends = c.Frontends
 		f.Subnet = c.Subnet
-		f.FiltersBridges = filtersBridges()
 		f.Cluster = c.Jails
 		f.Services = c.Services
 	})
 	if err != nil {
 		return err
 	}
-
-	clearFlows(ended)
 
 	// Peers only accept traffic from the cluster's range, so the host needs an address there
 	// even while it has no jail.

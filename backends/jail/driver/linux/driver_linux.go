@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/driver/linux/firewall"
 	"github.com/tlspu/keel/backends/jail/filework"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/host"
@@ -29,6 +30,7 @@ type system struct {
 	cgroups cgroups
 	run     command.Exec
 
+	firewall     *firewall.Firewall
 	local        *localServer
 	sessions     *sessions
 	cgroupParent parentGuard
@@ -67,6 +69,7 @@ func New(o Options) (driver.Driver, error) {
 	}
 
 	s := &system{Options: o, cgroups: detectCgroups(), sessions: newSessions(), leftovers: leftovers}
+	s.firewall = firewall.New(o.RunDir)
 	s.local = &localServer{system: s}
 	s.cgroups.thawAll()
 
@@ -79,6 +82,7 @@ func New(o Options) (driver.Driver, error) {
 		Network:          network{s},
 		Snapshots:        snapshots{s},
 		Quarantine:       quarantine{s},
+		Isolate:          network{s}.isolate,
 		Dial:             new(net.Dialer).DialContext,
 		CheckPort:        s.local.checkPort,
 		Directories:      directories{s},
@@ -116,7 +120,7 @@ func checkAbsent(lookup error) error {
 	}
 }
 
-// stateFormat is the format of the driver's own files: datasetProperties, bundle, volumeTable and firewall.
+// stateFormat is the format of the driver's own files: datasetProperties, bundle and volumeTable.
 func stateFormat() statefile.Format {
 	return statefile.Format{Version: 1, MaxSize: 16 << 20}
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/driver/linux"
+	"github.com/tlspu/keel/backends/jail/isolation"
 	"github.com/tlspu/keel/backends/jail/supervisor"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/test/contract"
@@ -56,6 +57,7 @@ func openClean(t *testing.T) driver.Driver {
 				must(t, err)
 			}
 			must(t, d.Jails.Forget(ctx, name))
+			must(t, d.Isolate(ctx, func(p *isolation.Policy) { p.RemoveJail(name) }))
 		}
 		mounts, err := d.Mounts.List(ctx)
 		must(t, errors.Join(err, d.Network.Prune(ctx)))

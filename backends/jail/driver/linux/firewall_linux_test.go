@@ -11,8 +11,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/driver/linux"
+	"github.com/tlspu/keel/backends/jail/isolation"
 	"github.com/tlspu/keel/test/contract"
 	"github.com/tlspu/keel/test/machine"
 )
@@ -30,6 +32,10 @@ func attachEmptyJail(t *testing.T, d driver.Driver) {
 	must(t, d.Datasets.Create(t.Context(), image, 0, func(string) error { return nil }))
 	must(t, d.Datasets.Clone(t.Context(), image, root, 0))
 	must(t, d.Jails.Create(t.Context(), driver.Config{Name: "ka", Hostname: "ka", Root: d.Datasets.Path(root)}))
+	must(t, d.Isolate(t.Context(), func(p *isolation.Policy) {
+		p.SetJail("ka", isolation.Jail{Address: netip.MustParsePrefix("10.78.0.2/24")})
+		p.Services = map[string]isolation.Service{"echo": {VIP: echoService.Addr()}}
+	}))
 	must(t, d.Network.EnsureBridge(t.Context(), "keel0"))
 	must(t, d.Network.Attach(t.Context(), driver.Link{
 		Name:    "ka",
@@ -202,4 +208,28 @@ func TestPrerequisites_anUnreadableFirewallIsUnknown(t *testing.T) {
 	if _, err := firewall.Check(t.Context()); !errors.Is(err, unix.EPERM) {
 		t.Errorf("got %v, want %v", err, unix.EPERM)
 	}
+}
+
+func TestNetwork_reportsAMissingFilter(t *testing.T) {
+	machine.OnHost(t, machine.Options{Root: "jails-root", Containers: true}, func(t *testing.T) {
+		d := open(t)
+		attachEmptyJail(t, d)
+		shell(t, "grep -x 0 /sys/class/net/kaa/brport/unicast_flood")
+
+		for _, damage := range []string{"tc filter del dev kaa ingress", "tc qdisc del dev keel0 clsact", ""} {
+			shell(t, damage)
+
+			listed, err := d.Network.List(t.Context())
+			must(t, err)
+
+			link := listed.Links["ka"]
+			if (link.Fault == "") != (damage == "") {
+				t.Errorf("after %q the fault is %q", damage, link.Fault)
+			}
+
+			link.Gateway = apijail.Gateway(link.Address)
+			must(t, d.Network.EnsureBridge(t.Context(), link.Bridge))
+			must(t, d.Network.Attach(t.Context(), link))
+		}
+	})
 }

@@ -189,6 +189,8 @@ func (j jails) Create(ctx context.Context, c driver.Config) (err error) {
 		return err
 	}
 
+	j.local.invalidate()
+
 	return j.local.update(ctx, j.netns(c.Name))
 }
 

@@ -10,10 +10,13 @@ import (
 	"sync/atomic"
 
 	"github.com/google/nftables"
+	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/driver/linux/firewall"
+	"github.com/tlspu/keel/backends/jail/driver/linux/nft"
 )
 
 // A localServer tells Options.ServeLocal what the driver's files ask for. It is safe for concurrent use.
@@ -23,8 +26,8 @@ import (
 type localServer struct {
 	system *system
 
-	mu     sync.Mutex
-	wanted *driver.Local // nil if the files must be read again
+	mu        sync.Mutex
+	resolvers []driver.JailResolver // nil if the jails must be read again
 
 	problems atomic.Pointer[map[string]string]
 }
@@ -33,13 +36,11 @@ func (l *localServer) invalidate() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	l.wanted = nil
+	l.resolvers = nil
 }
 
-// update is called after the files have changed. It fails unless the parts with the given keys are served.
+// update is called after a change. It fails unless the parts with the given keys are served.
 func (l *localServer) update(ctx context.Context, required ...string) error {
-	l.invalidate()
-
 	if err := l.maintain(ctx); err != nil {
 		return err
 	}
@@ -47,7 +48,7 @@ func (l *localServer) update(ctx context.Context, required ...string) error {
 	return l.problemOf(required)
 }
 
-func (l *localServer) maintain(ctx context.Context) (err error) {
+func (l *localServer) maintain(ctx context.Context) error {
 	if l.system.ServeLocal == nil {
 		return nil
 	}
@@ -55,14 +56,12 @@ func (l *localServer) maintain(ctx context.Context) (err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	if l.wanted == nil {
-		l.wanted, err = l.read()
-		if err != nil {
-			return err
-		}
+	wanted, err := l.wanted()
+	if err != nil {
+		return err
 	}
 
-	problems, err := l.system.ServeLocal(ctx, *l.wanted)
+	problems, err := l.system.ServeLocal(ctx, wanted)
 	if err == nil {
 		l.problems.Store(&problems)
 	}
@@ -82,20 +81,39 @@ func (l *localServer) problemOf(keys []string) error {
 	return nil
 }
 
-func (l *localServer) read() (*driver.Local, error) {
-	j := jails{l.system}
-
-	ports, err := l.relays()
+func (l *localServer) wanted() (wanted driver.Local, err error) {
+	config, err := l.system.firewall.Config()
 	if err != nil {
-		return nil, err
+		return wanted, err
 	}
+
+	if l.resolvers == nil {
+		l.resolvers, err = l.readResolvers()
+	}
+
+	internal := config.Policy.Internal()
+	for _, resolver := range l.resolvers {
+		resolver.Internal = internal[resolver.Jail].IsValid()
+		wanted.Resolvers = append(wanted.Resolvers, resolver)
+	}
+
+	wanted.Ports = allRelays(config)
+	if config.HasJails() {
+		wanted.Firewall = l.system.RunDir
+	}
+
+	return wanted, err
+}
+
+func (l *localServer) readResolvers() ([]driver.JailResolver, error) {
+	j := jails{l.system}
 
 	names, err := listDir(j.dir(""))
 	if err != nil {
 		return nil, err
 	}
 
-	wanted := &driver.Local{Ports: ports}
+	all := []driver.JailResolver{}
 
 	for _, name := range names {
 		var namespace unix.Stat_t
@@ -106,27 +124,21 @@ func (l *localServer) read() (*driver.Local, error) {
 		}
 
 		resolver := driver.JailResolver{Resolver: *b.Resolver, Namespace: j.netns(name), Inode: namespace.Ino}
-		wanted.Resolvers = append(wanted.Resolvers, resolver)
-	}
-
-	return wanted, nil
-}
-
-// relays returns those of all published ports.
-func (l *localServer) relays() (all []driver.PortRelay, err error) {
-	var saved firewall
-	if err := loadState(l.system.RunDir+firewallFile, &saved); err != nil && !errors.Is(err, driver.ErrNotFound) {
-		return nil, err
-	}
-
-	for _, link := range slices.Sorted(maps.Keys(saved.Targets)) {
-		all = append(all, saved.Targets[link].relays()...)
+		all = append(all, resolver)
 	}
 
 	return all, nil
 }
 
-func (t portTarget) relays() (all []driver.PortRelay) {
+func allRelays(config firewall.Config) (all []driver.PortRelay) {
+	for _, link := range slices.Sorted(maps.Keys(config.Targets)) {
+		all = append(all, relaysOf(config.Targets[link])...)
+	}
+
+	return all
+}
+
+func relaysOf(t firewall.Target) (all []driver.PortRelay) {
 	for _, port := range t.Ports {
 		all = append(all, driver.RelaysOf(port, t.Address.Addr())...)
 	}
@@ -134,8 +146,8 @@ func (t portTarget) relays() (all []driver.PortRelay) {
 	return all
 }
 
-func (t portTarget) relayKeys() (keys []string) {
-	for _, relay := range t.relays() {
+func relayKeys(t firewall.Target) (keys []string) {
+	for _, relay := range relaysOf(t) {
 		keys = append(keys, relay.Key())
 	}
 
@@ -144,12 +156,12 @@ func (t portTarget) relayKeys() (keys []string) {
 
 // checkPort is like driver.CheckPort, but includes IPv6, and does not count the relays as programs of the host.
 func (l *localServer) checkPort(port apijail.Port) error {
-	relays, err := l.relays()
+	config, err := l.system.firewall.Config()
 	if err != nil {
 		return err
 	}
 
-	addresses, err := driver.PublishedAddresses(port)
+	addresses, err := publishedAddresses(port)
 	if err != nil {
 		return err
 	}
@@ -157,6 +169,8 @@ func (l *localServer) checkPort(port apijail.Port) error {
 	if port.HostIP == "" {
 		addresses = append(addresses, netip.IPv6Unspecified())
 	}
+
+	relays := slices.DeleteFunc(allRelays(config), func(r driver.PortRelay) bool { return int(r.Listen.Port()) != port.HostPort })
 
 	for _, address := range addresses {
 		port.HostIP = address.String()
@@ -179,6 +193,24 @@ func (l *localServer) checkPort(port apijail.Port) error {
 	return nil
 }
 
+// publishedAddresses is driver.PublishedAddresses without the listing of all interfaces, which grows with each jail.
+func publishedAddresses(port apijail.Port) (all []netip.Addr, err error) {
+	if only := port.Address(); only.IsValid() && only != netip.IPv4Unspecified() {
+		return []netip.Addr{only}, nil
+	}
+
+	addresses, err := dump(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_V4) })
+
+	for _, address := range addresses {
+		prefix, _ := netip.ParsePrefix(address.IPNet.String())
+		if isVirtual := address.Label == apijail.DefaultBridge && prefix.IsSingleIP(); !isVirtual {
+			all = append(all, prefix.Addr())
+		}
+	}
+
+	return all, err
+}
+
 // redirectDNS prepares the network namespace of a jail for its resolver.
 func (j jails) redirectDNS(ctx context.Context, name string) (err error) {
 	defer wrap(&err, "redirect DNS to", driver.ResolverIP)
@@ -191,12 +223,13 @@ func (j jails) redirectDNS(ctx context.Context, name string) (err error) {
 
 	address := netip.MustParseAddr(driver.ResolverIP)
 
-	return j.replaceTable(name, &nftables.Table{Family: nftables.TableFamilyIPv4, Name: "keel-dns"}, func(r ruleset) {
-		r.conn.AddTable(r.table)
+	table := nft.NewTable(nftables.TableFamilyIPv4, "keel-dns")
+	toResolver := nft.Redirect(netip.AddrPortFrom(address, driver.ResolverPort))
 
-		output := r.chain("output", nftables.ChainTypeNAT, nftables.ChainHookOutput, nftables.ChainPriorityNATDest)
-		for _, protocol := range []string{"udp", "tcp"} {
-			output(matchDestination(address.AsSlice()), matchPort(protocol, dnsPort), redirect(address, driver.ResolverPort))
-		}
-	})
+	output := table.NAT("output", nftables.ChainHookOutput)
+	for _, protocol := range []string{"udp", "tcp"} {
+		output(nft.Destination.Is(address), nft.ToPort(protocol, dnsPort), toResolver)
+	}
+
+	return loadTableIn(j.netns(name), table)
 }

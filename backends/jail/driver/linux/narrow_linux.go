@@ -84,8 +84,7 @@ func (n narrowListings) network(ctx context.Context) (out driver.Net, err error)
 
 	if outer != nil {
 		if link := describe(outer.Attrs()); link.Jail != "" {
-			link.Bridge, err = bridgeOf(outer.Attrs())
-			out.Links[link.Name] = link
+			out.Links[link.Name], err = withBridge(link, outer)
 		}
 	}
 
@@ -96,18 +95,19 @@ func (n narrowListings) network(ctx context.Context) (out driver.Net, err error)
 	return network{n.system}.withFirewall(ctx, out)
 }
 
-// bridgeOf returns the bridge of an interface, or "" unless both are up.
-func bridgeOf(a *netlink.LinkAttrs) (string, error) {
+// withBridge adds the bridge of a link, if both are up.
+func withBridge(l driver.Link, outer netlink.Link) (driver.Link, error) {
+	a := outer.Attrs()
 	if a.MasterIndex == 0 || a.Flags&net.FlagUp == 0 {
-		return "", nil
+		return l, nil
 	}
 
 	master, err := netlink.LinkByIndex(a.MasterIndex)
 	if err != nil || master.Attrs().Flags&net.FlagUp == 0 {
-		return "", err
+		return l, err
 	}
 
-	return master.Attrs().Name, nil
+	return onBridge(l, outer, master), nil
 }
 
 // addressesByInterface is like interfaces, but has only those with an IPv4 address, and so no links.

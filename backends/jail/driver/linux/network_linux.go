@@ -18,6 +18,8 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/driver/linux/firewall"
+	"github.com/tlspu/keel/backends/jail/isolation"
 )
 
 // A link is a veth pair: NAMEa on the host, and eth0 in the jail. The host's end is created in
@@ -30,7 +32,7 @@ type network struct{ *system }
 
 const (
 	linkGroup    = 0x6b65656c // "keel"
-	bridgePrefix = "keel"
+	bridgePrefix = firewall.BridgePrefix
 )
 
 // dump repeats a netlink listing that a concurrent change interrupted.
@@ -104,11 +106,11 @@ func interfaces() (driver.Net, error) {
 	}
 
 	prefixes, err := prefixesByIndex()
-	up := map[int]string{}
+	up := map[int]netlink.Link{}
 
 	for _, link := range links {
 		if a := link.Attrs(); a.Flags&net.FlagUp != 0 {
-			up[a.Index] = a.Name
+			up[a.Index] = link
 		}
 	}
 
@@ -117,8 +119,8 @@ func interfaces() (driver.Net, error) {
 		l := describe(a)
 		switch {
 		case l.Jail != "":
-			if up[a.Index] != "" { // an interface that is down connects nothing
-				l.Bridge = up[a.MasterIndex]
+			if up[a.Index] != nil && up[a.MasterIndex] != nil { // an interface that is down connects nothing
+				l = onBridge(l, link, up[a.MasterIndex])
 			}
 
 			out.Links[l.Name] = l
@@ -145,17 +147,21 @@ func (n network) List(ctx context.Context) (out driver.Net, err error) {
 
 // withFirewall completes a listing of interfaces.
 func (n network) withFirewall(ctx context.Context, out driver.Net) (driver.Net, error) {
-	state, intact, err := n.readFirewall()
-	other := n.otherFirewall(ctx, state)
+	own, err := n.firewall.Status(ctx)
+	other := n.otherFirewall(ctx, own.Config)
 
+	out.Policy = own.Config.Policy
+	out.Refusals = own.Refusals
 	out.Blocked = other.explanation
 	out.PortsBlocked = other.dropsForwarded
 	out.Ports = map[string][]apijail.Port{}
-	out.FirewallModified = (!intact || other.isDockers) && len(out.Links) > 0
+	out.FirewallModified = (!own.Intact || other.isDockers) && len(out.Links) > 0
 
-	for link, target := range state.Targets {
-		isRelayed := n.local.problemOf(target.relayKeys()) == nil
-		if intact && isRelayed && out.Links[link].Address == target.Address {
+	for link, attached := range out.Links {
+		target, exists := own.Config.Targets[link]
+		isRelayed := n.local.problemOf(relayKeys(target)) == nil
+
+		if exists && own.Intact && isRelayed && attached.Address == target.Address {
 			out.Ports[link] = target.Ports
 		}
 	}
@@ -185,12 +191,16 @@ func (n network) EnsureBridge(ctx context.Context, name string) (err error) {
 		return fmt.Errorf("an interface that is not a bridge has this name: %w", driver.ErrExists)
 	}
 
-	err = n.updateFirewall(ctx, func(f *firewall) {
+	err = n.firewall.Update(ctx, func(f *firewall.Config) {
 		if !slices.Contains(f.Bridges, name) {
-			f.Bridges = append(f.Bridges, name)
+			f.Bridges = append(slices.Clip(f.Bridges), name)
 		}
 	})
 	if err != nil {
+		return err
+	}
+
+	if err := filterBridge(bridge); err != nil {
 		return err
 	}
 
@@ -244,12 +254,7 @@ func (n network) Attach(_ context.Context, l driver.Link) (err error) {
 		return err
 	}
 
-	if err := netlink.LinkSetMaster(outer, bridge); err != nil {
-		return err
-	}
-
-	// Hairpin mode lets a jail reach its own published port.
-	if err := netlink.LinkSetHairpin(outer, true); err != nil {
+	if err := joinBridge(outer, bridge); err != nil {
 		return err
 	}
 
@@ -292,7 +297,9 @@ func (n network) createPair(l driver.Link) (netlink.Link, error) {
 		return nil, err
 	}
 
-	return outer, netlink.LinkSetAlias(outer, fmt.Sprint(l.Jail, " ", l.MACs[1], " ", l.Address))
+	outer.Alias = fmt.Sprint(l.Jail, " ", l.MACs[1], " ", l.Address)
+
+	return outer, netlink.LinkSetAlias(outer, outer.Alias)
 }
 
 // uplinkMTU returns the lowest MTU of the host's default routes, and at most that of Ethernet. With a
@@ -325,7 +332,8 @@ func uplinkMTU() (int, error) {
 	return mtu, nil
 }
 
-// configureJailEnd gives the jail its address and default route.
+// configureJailEnd gives the jail its address and routes. Even its neighbours are behind the gateway, where
+// the policy is enforced.
 func configureJailEnd(ns netns.NsHandle, l driver.Link) error {
 	inside, err := netlink.NewHandleAt(ns, unix.NETLINK_ROUTE)
 	if err != nil {
@@ -342,7 +350,10 @@ func configureJailEnd(ns netns.NsHandle, l driver.Link) error {
 		return err
 	}
 
-	if err := inside.AddrAdd(eth0, toAddr(l.Address)); err != nil {
+	address := toAddr(l.Address)
+	address.Flags = unix.IFA_F_NOPREFIXROUTE
+
+	if err := inside.AddrAdd(eth0, address); err != nil {
 		return err
 	}
 
@@ -350,7 +361,14 @@ func configureJailEnd(ns netns.NsHandle, l driver.Link) error {
 		return err
 	}
 
-	return inside.RouteAdd(&netlink.Route{LinkIndex: eth0.Attrs().Index, Gw: l.Gateway.Addr().AsSlice()})
+	index := eth0.Attrs().Index
+	gateway := l.Gateway.Addr().AsSlice()
+
+	return errors.Join(
+		inside.RouteAdd(&netlink.Route{LinkIndex: index, Dst: netlink.NewIPNet(gateway), Scope: netlink.SCOPE_LINK}),
+		inside.RouteAdd(&netlink.Route{LinkIndex: index, Dst: toAddr(l.Address.Masked()).IPNet, Gw: gateway}),
+		inside.RouteAdd(&netlink.Route{LinkIndex: index, Gw: gateway}),
+	)
 }
 
 func (network) Detach(_ context.Context, name string) error { return detach(name) }
@@ -378,9 +396,12 @@ func detachJail(name string) error {
 }
 
 func (n network) Publish(ctx context.Context, l driver.Link, ports []apijail.Port) error {
-	target := portTarget{l.Address, ports}
+	target, err := targetOf(l, ports)
+	if err != nil {
+		return err
+	}
 
-	err := n.updateFirewall(ctx, func(f *firewall) {
+	err = n.firewall.Update(ctx, func(f *firewall.Config) {
 		f.Targets[l.Name] = target
 		if len(ports) == 0 {
 			delete(f.Targets, l.Name)
@@ -390,11 +411,43 @@ func (n network) Publish(ctx context.Context, l driver.Link, ports []apijail.Por
 		return err
 	}
 
+	relayErr := n.local.update(ctx, relayKeys(target)...)
+
 	if err := n.passDocker(ctx); err != nil || len(ports) == 0 {
 		return err
 	}
 
-	return n.local.update(ctx, target.relayKeys()...)
+	return relayErr
+}
+
+func targetOf(l driver.Link, ports []apijail.Port) (firewall.Target, error) {
+	target := firewall.Target{Address: l.Address, Ports: ports}
+
+	host, err := addressesByInterface()
+	onBridges := append(slices.Concat(slices.Collect(maps.Values(host.Bridges))...), l.Gateway)
+
+	for _, port := range ports {
+		if slices.ContainsFunc(onBridges, func(p netip.Prefix) bool { return p.Addr() == port.Address() }) {
+			target.OnBridge = append(target.OnBridge, port.Address())
+		}
+	}
+
+	return target, err
+}
+
+func (n network) isolate(ctx context.Context, change func(*isolation.Policy)) error {
+	var before, after map[string]netip.Addr
+
+	err := n.firewall.Update(ctx, func(f *firewall.Config) {
+		before = f.Policy.Internal()
+		change(&f.Policy)
+		after = f.Policy.Internal()
+	})
+	if err != nil || maps.Equal(before, after) {
+		return err
+	}
+
+	return n.local.update(ctx) // the resolvers of internal jails ask no other server
 }
 
 func (n network) Prune(ctx context.Context) (err error) {
@@ -414,7 +467,9 @@ func (n network) Prune(ctx context.Context) (err error) {
 		}
 	}
 
-	return n.updateFirewall(ctx, func(f *firewall) {
-		maps.DeleteFunc(f.Targets, func(link string, _ portTarget) bool { return all.Links[link].Name == "" })
+	defer n.local.update(ctx) //nolint:errcheck // a jail must stop even without the relay; Maintain reports it
+
+	return n.firewall.Update(ctx, func(f *firewall.Config) {
+		maps.DeleteFunc(f.Targets, func(link string, _ firewall.Target) bool { return all.Links[link].Name == "" })
 	})
 }

@@ -12,6 +12,8 @@ import (
 	"github.com/google/nftables/expr"
 
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/driver/linux/firewall"
+	"github.com/tlspu/keel/backends/jail/driver/linux/nft"
 	"github.com/tlspu/keel/core/command"
 )
 
@@ -72,7 +74,7 @@ type blockade struct {
 	isDockers bool   // no operator has asked for it
 }
 
-func (n network) otherFirewall(ctx context.Context, own firewall) blockade {
+func (n network) otherFirewall(ctx context.Context, own firewall.Config) blockade {
 	legacy := n.legacyRules(ctx)
 
 	found := forwardHook().blockade(legacy)
@@ -173,7 +175,7 @@ func (n network) passDocker(ctx context.Context) (err error) {
 
 // droppingChain returns a chain that drops the hook's IPv4 packets by default, or nil, and those of its family.
 func (h hook) droppingChain() (dropping *nftables.Chain, neighbours []*nftables.Chain, err error) {
-	conn, err := connect()
+	conn, err := nft.Connect()
 	if err != nil {
 		return nil, nil, err
 	}
@@ -190,7 +192,7 @@ func (h hook) droppingChain() (dropping *nftables.Chain, neighbours []*nftables.
 		for _, chain := range chains {
 			drops := chain.Policy != nil && *chain.Policy == nftables.ChainPolicyDrop
 
-			if drops && !mentionsJails(conn, chain.Table, chains) {
+			if drops && !mentionsJails(conn.Conn, chain.Table, chains) {
 				return chain, chains, nil
 			}
 		}

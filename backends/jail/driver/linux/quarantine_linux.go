@@ -10,48 +10,59 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/driver/linux/nft"
 	"github.com/tlspu/keel/backends/jail/internal/netthread"
 )
 
-// A quarantine is a table in the jail's own network namespace. One of the host would not see the frames
-// between two jails on a bridge, and an operator's nft flush ruleset would remove it.
+// A quarantine is a table in the jail's own network namespace, which the host's own programs cannot bypass.
 type quarantine struct{ *system }
 
 func (q quarantine) Impose(_ context.Context, l driver.Link) (err error) {
 	defer wrap(&err, "isolate jail", l.Jail)
 
-	return q.replaceTable(l.Jail, func(rules ruleset) {
-		rules.conn.AddTable(rules.table)
+	if _, err := jails(q).load(l.Jail); err != nil {
+		return err
+	}
 
-		input := rules.chain("input", nftables.ChainTypeFilter, nftables.ChainHookInput, nftables.ChainPriorityFilter)
-		input(matchFromLoopback(), accept())
-		input(matchEstablished(), accept())
-		input(drop())
-	})
+	return loadTableIn(jails(q).netns(l.Jail), quarantineTable())
+}
+
+func quarantineTable() *nft.Table {
+	table := nft.NewTable(nftables.TableFamilyINet, "keel-quarantine")
+
+	input := table.Filter("input", nftables.ChainHookInput, nftables.ChainPriorityFilter)
+	input(nft.From("lo"), nft.Accept())
+	input(nft.Established(), nft.Accept())
+	input(nft.Drop())
+
+	return table
 }
 
 func (q quarantine) Lift(_ context.Context, l driver.Link) (err error) {
 	defer wrap(&err, "end the isolation of jail", l.Jail)
 
-	err = q.replaceTable(l.Jail, func(ruleset) {})
+	_, err = jails(q).load(l.Jail)
 	if errors.Is(err, driver.ErrNotFound) {
 		return nil
 	}
 
-	return err
-}
-
-func (q quarantine) replaceTable(jail string, add func(ruleset)) error {
-	if _, err := jails(q).load(jail); err != nil {
+	if err != nil {
 		return err
 	}
 
-	return jails(q).replaceTable(jail, &nftables.Table{Family: nftables.TableFamilyINet, Name: "keel-quarantine"}, add)
+	return withNftables(jails(q).netns(l.Jail), quarantineTable().Delete)
 }
 
-// replaceTable deletes a table in the network namespace of a jail and calls add, in one transaction.
-func (j jails) replaceTable(jail string, table *nftables.Table, add func(ruleset)) error {
-	namespace, err := os.Open(j.netns(jail))
+// loadTableIn replaces a table in the network namespace at a path.
+func loadTableIn(path string, table *nft.Table) error {
+	return withNftables(path, func(conn *nftables.Conn) error {
+		_, err := table.Load(conn, nil)
+		return err
+	})
+}
+
+func withNftables(path string, use func(*nftables.Conn) error) error {
+	namespace, err := os.Open(path)
 	if err != nil {
 		return err
 	}
@@ -62,11 +73,7 @@ func (j jails) replaceTable(jail string, table *nftables.Table, add func(ruleset
 		return err
 	}
 
-	rules := ruleset{conn: conn, table: table}
-	conn.DelTable(conn.AddTable(rules.table))
-	add(rules)
-
-	return conn.Flush()
+	return use(conn)
 }
 
 // Dialer connects from inside the jail's namespace. The host's address would also be that of its other programs.

@@ -14,6 +14,7 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/isolation"
 )
 
 // A Host is a host in memory. All its Drivers share one state, so a restarted agent
@@ -45,6 +46,7 @@ type state struct {
 	Ports     map[string][]apijail.Port `json:"ports"`
 	Host      map[string][]netip.Prefix `json:"host"`
 	Cluster   driver.Cluster            `json:"cluster,omitzero"`
+	Policy    isolation.Policy          `json:"policy,omitzero"`
 	Dying     time.Duration             `json:"dying"`   // see SetDyingTime
 	Foreign   []string                  `json:"foreign"` // links that are not Keel's
 
@@ -90,6 +92,7 @@ func (m *Host) Driver() driver.Driver {
 		Network:          network{m},
 		Snapshots:        snapshots{m},
 		Quarantine:       quarantine{m},
+		Isolate:          network{m}.isolate,
 		Dial:             dialJail,
 		CheckPort:        func(apijail.Port) error { return nil },                         // it publishes none on the real machine
 		CopyDirectory:    func(_ context.Context, _, _, _, _ string) error { return nil }, // images and roots are empty
@@ -274,6 +277,7 @@ func (m *Host) Reboot(ctx context.Context) error {
 		s.Mounts = nil
 		s.Foreign = nil
 		s.Cluster = driver.Cluster{}
+		s.Policy = isolation.Policy{}
 
 		for _, d := range s.Datasets {
 			d.Busy = false

@@ -12,6 +12,7 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/isolation"
 )
 
 type network struct{ m *Host }
@@ -23,6 +24,7 @@ func (n network) List(ctx context.Context) (net driver.Net, err error) {
 			Links:   maps.Clone(s.Links),
 			Host:    maps.Clone(s.Host),
 			Ports:   maps.Clone(s.Ports),
+			Policy:  s.Policy,
 		}
 		for name, addresses := range s.Bridges {
 			net.Bridges[name] = slices.Clone(addresses)
@@ -32,6 +34,13 @@ func (n network) List(ctx context.Context) (net driver.Net, err error) {
 	})
 
 	return net, err
+}
+
+func (n network) isolate(ctx context.Context, change func(*isolation.Policy)) error {
+	return n.m.change(ctx, "set", "isolation policy", func(s *state) error {
+		change(&s.Policy)
+		return nil
+	})
 }
 
 func (n network) EnsureBridge(ctx context.Context, name string) error {

@@ -1,0 +1,64 @@
+package clusterapi
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"net/netip"
+	"slices"
+
+	"github.com/tlspu/keel/api/jail"
+)
+
+// A Group is the jails of all nodes that have the same Access.
+type Group struct {
+	Access    jail.Access  `json:"access"`
+	Addresses []netip.Addr `json:"addresses"` // ascending
+}
+
+// GroupKey returns the key of the Group with an Access.
+func GroupKey(access jail.Access) string {
+	data, _ := json.Marshal(access) // plain data
+	sum := sha256.Sum256(data)
+
+	return hex.EncodeToString(sum[:16])
+}
+
+// groupsSince returns the groups with only their new addresses, and the addresses that have left each.
+func groupsSince(base, groups map[string]Group) (joined map[string]Group, left map[string][]netip.Addr) {
+	joined, gone := diff(base, groups, func(a, b Group) bool { return equal(a.Addresses, b.Addresses) })
+	left = map[string][]netip.Addr{}
+
+	for key, group := range joined {
+		left[key] = subtract(base[key].Addresses, group.Addresses)
+		group.Addresses = subtract(group.Addresses, base[key].Addresses)
+		joined[key] = group
+	}
+
+	for _, key := range gone {
+		left[key] = base[key].Addresses
+	}
+
+	return joined, left
+}
+
+func mergeGroups(base, joined map[string]Group, left map[string][]netip.Addr) map[string]Group {
+	if len(left) == 0 {
+		return base
+	}
+
+	groups := merge(base, joined, nil)
+
+	for key, addresses := range left {
+		group := groups[key]
+		group.Addresses = append(subtract(base[key].Addresses, addresses), joined[key].Addresses...)
+		slices.SortFunc(group.Addresses, netip.Addr.Compare)
+		groups[key] = group
+
+		if len(group.Addresses) == 0 {
+			delete(groups, key)
+		}
+	}
+
+	return groups
+}

@@ -1,0 +1,113 @@
+package jail
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/tlspu/keel/api/document"
+)
+
+// Access is all that decides whom a jail can connect to, and who can connect to it. The zero value is that of a
+// jail outside all applications.
+type Access struct {
+	Application string `json:"application,omitempty"`
+
+	// These are the fields of Network, sorted.
+	Networks         []string `json:"networks,omitempty"`
+	InternalNetworks []string `json:"internalNetworks,omitempty"`
+	AllowFrom        []string `json:"allowFrom,omitempty"`
+
+	// Ingress is true for the IngressJail.
+	Ingress bool `json:"ingress,omitempty"`
+}
+
+// Access returns that of the jail.
+func (j *Jail) Access() Access {
+	access := accessOf(j.Metadata, j.Spec.Network)
+	access.Ingress = j.Metadata.Name == IngressJail
+
+	return access
+}
+
+// Access returns that of the replicas.
+func (s *Service) Access() Access { return accessOf(s.Metadata, s.Spec.Template.Network) }
+
+func accessOf(metadata Metadata, network Network) Access {
+	sorted := func(names []string) []string { return slices.Compact(slices.Sorted(slices.Values(names))) }
+
+	access := Access{
+		Application:      cmp.Or(metadata.Application(), network.Domain),
+		Networks:         sorted(network.Networks),
+		InternalNetworks: sorted(network.InternalNetworks),
+		AllowFrom:        sorted(network.AllowFrom),
+	}
+
+	if access.Application != "" && len(access.Networks) == 0 {
+		access.Networks = []string{access.Application + "_default"} // as Compose names it
+	}
+
+	return access
+}
+
+// Equal treats empty and missing lists alike.
+func (a Access) Equal(other Access) bool {
+	sameNetworks := slices.Equal(a.Networks, other.Networks) && slices.Equal(a.InternalNetworks, other.InternalNetworks)
+
+	return sameNetworks && a.Application == other.Application && a.Ingress == other.Ingress &&
+		slices.Equal(a.AllowFrom, other.AllowFrom)
+}
+
+// IsZero reports whether this is the Access of a jail that declares nothing.
+func (a Access) IsZero() bool { return a.Equal(Access{}) }
+
+// maxAccessSize, in bytes, bounds what every node of a cluster is told about one jail.
+const maxAccessSize = 8 << 10
+
+// IsOversized reports whether no valid document has this Access.
+func (a Access) IsOversized() bool {
+	const punctuation = len(`"",`)
+
+	size := len(a.Application)
+	for _, name := range slices.Concat(a.Networks, a.InternalNetworks, a.AllowFrom) {
+		size += len(name) + punctuation
+	}
+
+	return size > maxAccessSize
+}
+
+// IsInternal reports whether there are networks, and all are declared as internal.
+func (n Network) IsInternal() bool {
+	leadsOut := func(name string) bool { return !slices.Contains(n.InternalNetworks, name) }
+
+	return len(n.Networks) > 0 && !slices.ContainsFunc(n.Networks, leadsOut)
+}
+
+func namesSchema() Schema { return Schema{"type": "array", "items": matching(domainPattern)} }
+
+func (c networkValidator) access(at document.Path, s *Spec) {
+	const badName = "must consist of letters, digits, hyphens, underscores and dots"
+
+	n := s.Network
+	network := at.Key("network")
+
+	for i, name := range n.Networks {
+		c.require(matches(domainPattern, name), network.Key("networks").Item(i), name, badName)
+	}
+
+	for i, name := range n.AllowFrom {
+		c.require(matches(domainPattern, name), network.Key("allowFrom").Item(i), name, badName)
+	}
+
+	for i, name := range n.InternalNetworks {
+		c.require(slices.Contains(n.Networks, name), network.Key("internalNetworks").Item(i), name,
+			"must also be listed in networks")
+	}
+
+	c.require(!n.IsInternal() || len(s.Ports) == 0, at.Key("ports"), "",
+		"cannot be published from internal networks: add a network that is not internal")
+}
+
+// accessSize checks the Access of a whole document.
+func (c networkValidator) accessSize(at document.Path, access Access) {
+	c.require(!access.IsOversized(), at, "", "names more than 8 KiB of networks and applications")
+}

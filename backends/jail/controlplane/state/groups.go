@@ -1,0 +1,124 @@
+package state
+
+import (
+	"crypto/sha256"
+	"crypto/subtle"
+	"maps"
+	"net/netip"
+	"slices"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
+)
+
+// An AccessRecord has the jails that a node has last reported, except those with the zero Access. Without it, a
+// new leader would cut the jails of a silent node off from their applications.
+type AccessRecord struct {
+	Jails map[netip.Addr]apijail.Access `json:"jails"`
+}
+
+// Groups knows the Access of each address. It follows what nodes report, and not what is assigned to them, because
+// a jail needs its connections until it has stopped.
+type Groups struct {
+	journal *Journal
+	byNode  map[string]AccessRecord
+
+	groups map[string]clusterapi.Group
+	digest [sha256.Size]byte
+
+	// private has the groups that have changed since Publish, and so share no memory with its result.
+	private map[string]bool
+}
+
+func newGroups(journal *Journal, records map[string]AccessRecord) *Groups {
+	g := &Groups{journal: journal, byNode: map[string]AccessRecord{}, private: map[string]bool{}}
+	for node, record := range records {
+		g.index(node, record)
+	}
+
+	return g
+}
+
+// Publish returns the groups, which never change afterwards, and a digest of them.
+func (g *Groups) Publish() (map[string]clusterapi.Group, [sha256.Size]byte) {
+	clear(g.private)
+
+	return g.groups, g.digest
+}
+
+// observe takes in a node's report. A node can only speak for the addresses of its subnet.
+func (g *Groups) observe(node *Node) {
+	record := AccessRecord{Jails: map[netip.Addr]apijail.Access{}}
+
+	for _, reported := range node.Report.Jails {
+		if reported.Access == nil || reported.Access.IsOversized() {
+			continue
+		}
+
+		if address, valid := node.addressOf(&reported); valid {
+			record.Jails[address] = *reported.Access
+		}
+	}
+
+	g.set(node.Name, record)
+}
+
+func (g *Groups) set(node string, record AccessRecord) {
+	switch {
+	case maps.EqualFunc(g.byNode[node].Jails, record.Jails, apijail.Access.Equal):
+		return
+	case len(record.Jails) == 0:
+		g.journal.Delete(AccessPrefix + node)
+	default:
+		g.journal.Put(AccessPrefix+node, record)
+	}
+
+	g.index(node, record)
+}
+
+func (g *Groups) index(node string, record AccessRecord) {
+	toggleDifference := func(jails, others map[netip.Addr]apijail.Access) {
+		for address, access := range jails {
+			if other, exists := others[address]; !exists || !other.Equal(access) {
+				g.toggle(address, access)
+			}
+		}
+	}
+
+	toggleDifference(g.byNode[node].Jails, record.Jails)
+	toggleDifference(record.Jails, g.byNode[node].Jails)
+
+	g.byNode[node] = record
+	if len(record.Jails) == 0 {
+		delete(g.byNode, node)
+	}
+}
+
+// toggle adds an address to its group, or removes one that is in it.
+func (g *Groups) toggle(address netip.Addr, access apijail.Access) {
+	key := clusterapi.GroupKey(access)
+
+	entry := sha256.Sum256(address.AppendTo([]byte(key)))
+	subtle.XORBytes(g.digest[:], g.digest[:], entry[:])
+
+	if len(g.private) == 0 {
+		g.groups = maps.Collect(maps.All(g.groups))
+	}
+
+	addresses := g.groups[key].Addresses
+	if !g.private[key] {
+		addresses = slices.Clone(addresses)
+		g.private[key] = true
+	}
+
+	if i, found := slices.BinarySearchFunc(addresses, address, netip.Addr.Compare); found {
+		addresses = slices.Delete(addresses, i, i+1)
+	} else {
+		addresses = slices.Insert(addresses, i, address)
+	}
+
+	g.groups[key] = clusterapi.Group{Access: access, Addresses: addresses}
+	if len(addresses) == 0 {
+		delete(g.groups, key)
+	}
+}

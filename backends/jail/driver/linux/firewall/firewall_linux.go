@@ -1,0 +1,299 @@
+package firewall
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"net/netip"
+	"os"
+	"reflect"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/driver/linux/nft"
+	"github.com/tlspu/keel/backends/jail/isolation"
+	"github.com/tlspu/keel/core/statefile"
+	"github.com/tlspu/keel/core/wait"
+)
+
+// Config is what the table is made from. There is no table before the first bridge.
+type Config struct {
+	Bridges []string          `json:"bridges"`
+	Targets map[string]Target `json:"targets"` // by link
+	Policy  isolation.Policy  `json:"policy"`
+
+	// Cluster and Services are the address ranges of the cluster, if the host is in one. Subnet is its own part.
+	Cluster   netip.Prefix      `json:"cluster"`
+	Services  netip.Prefix      `json:"services"`
+	Subnet    netip.Prefix      `json:"subnet,omitzero"`
+	Frontends []driver.Frontend `json:"frontends,omitempty"`
+}
+
+// HasJails reports whether there is anything to forward, and to Keep.
+func (c Config) HasJails() bool { return len(c.Bridges) > 0 && len(c.Policy.Jails) > 0 }
+
+// A Target is a jail with published ports.
+type Target struct {
+	Address netip.Prefix   `json:"address"`
+	Ports   []apijail.Port `json:"ports"`
+
+	// OnBridge has those hostIPs of the ports that are addresses of a bridge.
+	OnBridge []netip.Addr `json:"onBridge,omitempty"`
+}
+
+// A record is the content of the state file.
+type record struct {
+	Config Config `json:"config"`
+
+	Uplinks []uplink    `json:"uplinks,omitempty"`
+	Digests nft.Digests `json:"digests,omitempty"`
+}
+
+func recordFormat() statefile.Format { return statefile.Format{Version: 1, MaxSize: 256 << 20} }
+
+// A Firewall changes the rules of the host, at a cost in the kernel that depends only on the change. It is safe for
+// concurrent use, also with one of another process.
+type Firewall struct {
+	path string
+
+	mu       sync.Mutex
+	conn     *nft.Conn // closing one after a change takes the kernel milliseconds
+	saved    record
+	file     fs.FileInfo // that saved is from
+	table    *nft.Table  // made from saved; nil if it was not needed yet
+	verified uint32      // a generation of nftables in which the kernel had that table, or 0
+}
+
+// New does no I/O. dir is private, and disappears at a reboot.
+func New(dir string) *Firewall { return &Firewall{path: dir + "/firewall.json"} }
+
+// Config returns the one of the last Update. Do not modify it.
+func (f *Firewall) Config() (Config, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	err := f.read()
+
+	return f.saved.Config, err
+}
+
+// read notices what another process has saved.
+func (f *Firewall) read() error {
+	file, err := os.Stat(f.path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+
+	if err != nil {
+		return err
+	}
+
+	if os.SameFile(file, f.file) && file.ModTime().Equal(f.file.ModTime()) {
+		return nil
+	}
+
+	var saved record
+	if err := recordFormat().LoadFile(f.path, &saved); err != nil {
+		return err
+	}
+
+	f.saved = saved
+	f.file = file
+	f.table = nil
+	f.verified = 0
+
+	return nil
+}
+
+// A Status is the firewall as the kernel has it.
+type Status struct {
+	Config   Config
+	Intact   bool // the Config is in effect
+	Refusals isolation.Refusals
+}
+
+// Status changes nothing.
+func (f *Firewall) Status(ctx context.Context) (status Status, err error) {
+	err = f.locked(ctx, func(loaded bool) error {
+		status.Config = f.saved.Config
+		if !loaded {
+			return nil
+		}
+
+		plan, err := planForwarding(f.saved)
+		if err != nil {
+			return err
+		}
+
+		status.Intact = plan.isDone(f.saved)
+		status.Refusals = f.refusals()
+
+		return nil
+	})
+
+	return status, err
+}
+
+// Update changes the Config, and repairs what others have changed. change may modify Targets, and must replace
+// the other fields.
+func (f *Firewall) Update(ctx context.Context, change func(*Config)) error {
+	return f.locked(ctx, func(loaded bool) error {
+		next := f.saved
+		next.Config.Targets = make(map[string]Target, len(f.saved.Config.Targets))
+		maps.Copy(next.Config.Targets, f.saved.Config.Targets)
+		change(&next.Config)
+
+		// An interface forwards only while the table restricts it.
+		plan, err := planForwarding(next)
+		if err != nil {
+			return err
+		}
+
+		if err := setForwarding(plan.disable, "0"); err != nil {
+			return err
+		}
+
+		next.Uplinks = plan.uplinks
+
+		if err := f.apply(ctx, next, loaded); err != nil {
+			return err
+		}
+
+		return setForwarding(plan.enable, "1")
+	})
+}
+
+func (f *Firewall) apply(ctx context.Context, next record, loaded bool) error {
+	needsTable := len(next.Config.Bridges) > 0
+	if loaded == needsTable && reflect.DeepEqual(next, f.saved) {
+		return nil
+	}
+
+	if !needsTable {
+		return f.save(ctx, next)
+	}
+
+	old := f.table
+	if !loaded {
+		old = nil
+	}
+
+	before := f.verified
+	f.verified = 0
+
+	table := newTable(next)
+
+	written, err := table.Load(f.conn.Conn, old)
+	if err != nil {
+		return err
+	}
+
+	next.Digests, err = table.Digests(f.conn.Conn, written, next.Digests)
+	if err != nil {
+		return err
+	}
+
+	forgetFlows(f.saved.Config, next.Config, loaded)
+
+	if err := f.save(ctx, next); err != nil {
+		return err
+	}
+
+	f.table = table
+
+	// Unless this was the only transaction, the next call reads the whole table.
+	after, err := f.conn.Generation()
+	if loaded && after == before+1 && !table.Equal(old) {
+		f.verified = after
+	}
+
+	return err
+}
+
+func (f *Firewall) save(ctx context.Context, next record) error {
+	if err := recordFormat().SaveFile(ctx, f.path, next); err != nil {
+		return err
+	}
+
+	f.saved = next
+	f.file, _ = os.Stat(f.path) // without it, the file is read again
+
+	return nil
+}
+
+// locked excludes other goroutines and processes, and tells use whether the kernel has the saved table.
+func (f *Firewall) locked(ctx context.Context, use func(loaded bool) error) (err error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	defer func() {
+		if err != nil {
+			f.disconnect()
+
+			err = fmt.Errorf("nftables table %s: %w", tableName, err)
+		}
+	}()
+
+	lock, err := os.OpenFile(f.path+".lock", os.O_CREATE|os.O_RDONLY, 0o600)
+	if err != nil {
+		return err
+	}
+	defer lock.Close() //nolint:errcheck // read-only
+
+	poll := wait.Poll{Interval: time.Millisecond, MaxInterval: 10 * time.Millisecond, Timeout: time.Minute}
+
+	err = poll.Until(ctx, func() (bool, error) { return unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil, nil })
+	if err != nil {
+		return fmt.Errorf("lock %s: %w", lock.Name(), err)
+	}
+
+	if err := f.read(); err != nil {
+		return err
+	}
+
+	loaded, err := f.isLoaded()
+	if err != nil {
+		return err
+	}
+
+	return use(loaded)
+}
+
+func (f *Firewall) isLoaded() (loaded bool, err error) {
+	if f.conn == nil {
+		f.conn, err = nft.Connect()
+	}
+
+	if err != nil || len(f.saved.Config.Bridges) == 0 {
+		return false, err
+	}
+
+	generation, err := f.conn.Generation()
+	if err != nil || generation == f.verified {
+		return err == nil, err
+	}
+
+	if f.table == nil {
+		f.table = newTable(f.saved)
+	}
+
+	loaded, err = f.table.IsLoaded(f.conn.Conn, f.saved.Digests)
+	if loaded {
+		f.verified = generation
+	}
+
+	return loaded, err
+}
+
+func (f *Firewall) disconnect() {
+	if f.conn != nil {
+		_ = f.conn.CloseLasting() // nothing is buffered
+		f.conn = nil
+	}
+}

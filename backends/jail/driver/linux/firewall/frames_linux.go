@@ -1,0 +1,103 @@
+package firewall
+
+import (
+	"encoding/binary"
+	"math"
+	"net/netip"
+	"slices"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/net/bpf"
+	"golang.org/x/sys/unix"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/driver"
+)
+
+// stamp is the mark of a packet that has passed the table. The kernel clears it on the way into a jail.
+const stamp = 0x6b65656c // "keel"
+
+// Offsets in an Ethernet frame.
+const (
+	destinationMAC = 0
+	sourceMAC      = 6
+	etherType      = 12
+	ipSource       = 26
+	arpSenderMAC   = 22
+	arpSender      = 28
+	arpTarget      = 38
+	arpEnd         = 42
+	ipHeaderEnd    = 34
+)
+
+// BridgeFilter lets a bridge deliver only what has passed the table. While that is missing, no jail receives anything.
+func BridgeFilter() Filter {
+	return newFilter(netlink.HANDLE_MIN_EGRESS,
+		conditions{{load: bpf.LoadExtension{Num: bpf.ExtMark}, value: stamp}},
+		conditions{{load: bpf.LoadExtension{Num: bpf.ExtProto}, value: unix.ETH_P_ARP}},
+	)
+}
+
+// LinkFilter is for the host's end of a link. The jail can then send only IPv4, only under its own addresses, and
+// only to the host, even with CAP_NET_ADMIN.
+//
+// Isolated bridge ports would not do: br_netfilter bridges a packet whose destination was translated to a neighbour.
+func LinkFilter(address netip.Prefix, jail, bridge driver.MAC) Filter {
+	// A load beyond the end would let the frame pass.
+	frame := func(kind uint16, length uint32) conditions {
+		return slices.Concat(
+			conditions{{load: bpf.LoadExtension{Num: bpf.ExtLen}, test: bpf.JumpGreaterOrEqual, value: length}},
+			conditions{{load: bpf.LoadExtension{Num: bpf.ExtVLANTagPresent}, value: 0}},
+			has(etherType, binary.BigEndian.AppendUint16(nil, kind)),
+			has(sourceMAC, jail[:]),
+		)
+	}
+
+	own := address.Addr().AsSlice()
+	toHost := has(destinationMAC, bridge[:])
+	arp := slices.Concat(frame(unix.ETH_P_ARP, arpEnd), has(arpSenderMAC, jail[:]), has(arpSender, own))
+
+	return newFilter(netlink.HANDLE_MIN_INGRESS,
+		slices.Concat(frame(unix.ETH_P_IP, ipHeaderEnd), has(ipSource, own), toHost),
+		slices.Concat(arp, toHost),
+		slices.Concat(arp, has(arpTarget, apijail.Gateway(address).Addr().AsSlice())),
+	)
+}
+
+// conditions must all hold for a frame.
+type conditions []condition
+
+type condition struct {
+	load  bpf.Instruction
+	test  bpf.JumpTest // the default is equality
+	value uint32
+}
+
+// has compares an even number of bytes.
+func has(offset uint32, data []byte) (all conditions) {
+	for pair := range slices.Chunk(data, 2) {
+		load := bpf.LoadAbsolute{Off: offset, Size: 2}
+		all = append(all, condition{load: load, value: uint32(binary.BigEndian.Uint16(pair))})
+		offset += 2
+	}
+
+	return all
+}
+
+// newFilter drops a frame unless one of the alternatives holds. Filters of the operator get the others.
+func newFilter(hook uint32, alternatives ...conditions) Filter {
+	const nextFilter = math.MaxUint32 // TC_ACT_UNSPEC
+
+	var program []bpf.Instruction
+
+	for _, all := range alternatives {
+		for i, c := range all {
+			toNextAlternative := uint8(2*(len(all)-i) - 1)
+			program = append(program, c.load, bpf.JumpIf{Cond: c.test, Val: c.value, SkipFalse: toNextAlternative})
+		}
+
+		program = append(program, bpf.RetConstant{Val: nextFilter})
+	}
+
+	return Filter{hook: hook, program: append(program, bpf.RetConstant{Val: uint32(netlink.TC_ACT_SHOT)})}
+}

@@ -1,0 +1,228 @@
+package firewall
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/google/nftables"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/backends/jail/driver/linux/nft"
+	"github.com/tlspu/keel/backends/jail/isolation"
+)
+
+const (
+	knownSet = "known"
+
+	// These have the source and destination of refused connections. A scan of many addresses fills only the second.
+	refusedKnownSet = "refused-known"
+	refusedOtherSet = "refused-other"
+	maxRefusals     = 1024
+	refusalTimeout  = 10 * time.Minute
+
+	dnsPort = 53
+	ntpPort = 123
+
+	// These keep one jail from filling the socket of the cluster's DNS.
+	queriesPerSecond = 2000
+	queryBurst       = 128
+)
+
+// A policyBuilder adds the rules of the isolation policy.
+type policyBuilder struct {
+	builder
+
+	rules isolation.Rules
+}
+
+// addPolicy judges packets before their destination is translated, so that one rule covers the relay and the kernel
+// path of a virtual IP. It judges all that a client sends, so no connection outlasts its permission.
+func (b policyBuilder) addPolicy() {
+	b.addAddresses(knownSet, b.rules.Known)
+	b.addRefusal("refuse-known", refusedKnownSet)
+	b.addRefusal("refuse-other", refusedOtherSet)
+	b.addDepartures()
+
+	rule := b.Filter("isolation", nftables.ChainHookPrerouting, nftables.ChainPriorityMangle)
+	rule(nft.From(anyBridge), nft.Jump("departure"))
+	rule(nft.From("lo"), nft.Accept())
+
+	for _, subnet := range b.gateways {
+		rule(nft.Source.In(subnet), nft.NoReversePath(), nft.Drop())
+	}
+
+	if b.Cluster.IsValid() {
+		b.addArrivals()
+		rule(nft.Source.In(b.Cluster), nft.Jump("arrival"))
+	}
+}
+
+func (b policyBuilder) addAddresses(name string, addresses []netip.Addr) {
+	set := b.Set(name, nftables.TypeIPAddr)
+	for _, address := range addresses {
+		set.Add(address.AsSlice(), nil)
+	}
+}
+
+func (b policyBuilder) addRefusal(chain, set string) {
+	b.DynamicSet(set, addressPair(), maxRefusals, refusalTimeout)
+
+	rule := b.Chain(chain)
+	rule(nft.New(), nft.Record(set, nft.Source, nft.Destination))
+	rule(nft.Invalid(), nft.Drop())
+	rule(nft.Reset())
+	rule(nft.Drop())
+}
+
+// addDepartures judges what the jails of this host send.
+func (b policyBuilder) addDepartures() {
+	clients := b.Map("clients", nftables.TypeIPAddr, nftables.TypeVerdict)
+	for address, jail := range b.rules.Jails {
+		clients.Add(address.AsSlice(), []byte(b.clientChain(jail)))
+	}
+
+	rule := b.Chain("departure")
+	rule(nft.Reply(), nft.Accept())
+
+	if b.Cluster.IsValid() {
+		toDNS := nft.Destination.Is(clusterapi.DNSAddress(b.Services))
+
+		b.DynamicSet("dns-clients", nftables.TypeIPAddr, 1<<16, time.Minute)
+		rule(toDNS, nft.Source.Exceeds("dns-clients", queriesPerSecond, queryBurst), nft.Drop())
+		rule(toDNS, nft.Accept())
+	}
+
+	rule(nft.Source.JumpBy("clients"))
+	rule(nft.Destination.InSet(knownSet), nft.Jump("refuse-known"))
+
+	// The news of an address may be on its way. Without a reset, the client tries again.
+	if b.Cluster.IsValid() {
+		toCluster := nft.Destination.In(b.Cluster)
+
+		rule(toCluster, nft.Destination.IsFirstOf(clusterapi.SubnetBits), nft.Accept()) // a node itself
+		rule(toCluster, nft.New(), nft.Record(refusedOtherSet, nft.Source, nft.Destination))
+		rule(toCluster, nft.Drop())
+		rule(nft.Destination.In(b.Services), nft.Drop())
+	}
+
+	for _, subnet := range isolation.MetadataRanges() {
+		rule(nft.Destination.In(subnet), nft.Jump("metadata"))
+	}
+
+	rule(nft.Accept())
+
+	metadata := b.Chain("metadata")
+	metadata(nft.ToPort("udp", dnsPort), nft.Accept())
+	metadata(nft.ToPort("tcp", dnsPort), nft.Accept())
+	metadata(nft.ToPort("udp", ntpPort), nft.Accept())
+	metadata(nft.Jump("refuse-other"))
+}
+
+// clientChain returns the chain of all jails with these permissions.
+func (b policyBuilder) clientChain(jail isolation.Permissions) string {
+	name := identifier(fmt.Sprintf("client %s %t %t", jail.ClientIn, jail.Internal, jail.Metadata))
+	if b.Has(name) {
+		return name
+	}
+
+	rule := b.Chain(name)
+	b.acceptZones(rule, nft.Destination, "servers", jail.ClientIn, b.rules.Servers)
+
+	if jail.Internal {
+		rule(nft.Destination.NotInSet(knownSet), nft.Jump("refuse-other"))
+	}
+
+	if b.Cluster.IsValid() && slices.Contains(jail.ClientIn, isolation.Unaffiliated) {
+		rule(nft.Destination.In(b.Cluster), nft.Destination.NotInSet(knownSet), nft.Accept())
+	}
+
+	if jail.Metadata {
+		for _, subnet := range isolation.MetadataRanges() {
+			rule(nft.Destination.In(subnet), nft.Destination.NotInSet(knownSet), nft.Accept())
+		}
+	}
+
+	return name
+}
+
+// addArrivals judges what comes from other nodes. They have allowed it, so a refusal means that one side is not
+// up to date yet, and the client should try again.
+func (b policyBuilder) addArrivals() {
+	servers := b.Map("servers", nftables.TypeIPAddr, nftables.TypeVerdict)
+	for address, jail := range b.rules.Jails {
+		servers.Add(address.AsSlice(), []byte(b.serverChain(jail)))
+	}
+
+	rule := b.Chain("arrival")
+	rule(nft.NoReversePath(), nft.Drop())
+	rule(nft.Reply(), nft.Accept())
+	rule(nft.Source.IsFirstOf(clusterapi.SubnetBits), nft.Accept()) // a node itself, such as its relay
+	rule(nft.Destination.JumpBy("servers"))
+}
+
+func (b policyBuilder) serverChain(jail isolation.Permissions) string {
+	name := identifier(fmt.Sprintf("server %s", jail.ServerIn))
+	if b.Has(name) {
+		return name
+	}
+
+	rule := b.Chain(name)
+	b.acceptZones(rule, nft.Source, "clients", jail.ServerIn, b.rules.RemoteClients)
+
+	if slices.Contains(jail.ServerIn, isolation.Unaffiliated) {
+		rule(nft.Source.NotInSet(knownSet), nft.Accept())
+	}
+
+	rule(nft.Drop())
+
+	return name
+}
+
+// acceptZones accepts a packet if its peer has a role in one of the zones.
+func (b policyBuilder) acceptZones(
+	rule nft.AddRule, peer nft.Field, role string, zones []isolation.Zone, members map[isolation.Zone][]netip.Addr,
+) {
+	for _, zone := range zones {
+		if len(members[zone]) == 0 {
+			continue
+		}
+
+		set := identifier(role + " " + string(zone))
+		if !b.Has(set) {
+			b.addAddresses(set, members[zone])
+		}
+
+		rule(peer.InSet(set), nft.Accept())
+	}
+}
+
+// identifier returns a name for nftables that resembles a text, and that no other text has.
+func identifier(text string) string {
+	isOther := func(r rune) bool { return (r < 'a' || r > 'z') && (r < '0' || r > '9') }
+	sum := sha256.Sum256([]byte(text))
+
+	return fmt.Sprintf("%.32s-%x", strings.Join(strings.FieldsFunc(text, isOther), "-"), sum[:12])
+}
+
+func (f *Firewall) refusals() isolation.Refusals {
+	refusals := isolation.Refusals{}
+
+	for _, set := range []string{refusedKnownSet, refusedOtherSet} {
+		pairs, _ := f.table.Elements(f.conn.Conn, set) // a missing hint must not make the jails unknown
+		slices.SortFunc(pairs, func(a, b nftables.SetElement) int { return slices.Compare(a.Key, b.Key) })
+
+		for _, pair := range pairs {
+			source, _ := netip.AddrFromSlice(pair.Key[:len(pair.Key)/2])
+			destination, _ := netip.AddrFromSlice(pair.Key[len(pair.Key)/2:])
+
+			refusal := isolation.Refusal{Address: destination, InCluster: f.saved.Config.Cluster.Contains(destination)}
+			refusals[source] = append(refusals[source], refusal)
+		}
+	}
+
+	return refusals
+}

@@ -1,0 +1,30 @@
+package linux
+
+import (
+	"os"
+	"testing"
+
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/driver/linux/firewall"
+)
+
+func TestLocalServer_followsThePolicy(t *testing.T) {
+	dir := t.TempDir()
+
+	const saved = `{"formatVersion": 1, "config": {"bridges": ["keel0"], "policy": {"jails": {
+		"db": {"address": "10.0.0.2/24", "access": {"networks": ["a"], "internalNetworks": ["a"]}}}}}}`
+
+	if err := os.WriteFile(dir+"/firewall.json", []byte(saved), 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	local := localServer{
+		system:    &system{Options: Options{RunDir: dir}, firewall: firewall.New(dir)},
+		resolvers: []driver.JailResolver{{Resolver: driver.Resolver{Jail: "db"}}, {Resolver: driver.Resolver{Jail: "web"}}},
+	}
+
+	got, err := local.wanted()
+	if err != nil || got.Firewall != dir || !got.Resolvers[0].Internal || got.Resolvers[1].Internal {
+		t.Errorf("got %+v, %v", got, err)
+	}
+}

@@ -1,0 +1,216 @@
+package nft
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/binary"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/google/nftables"
+	"github.com/mdlayher/netlink"
+	"golang.org/x/sys/unix"
+)
+
+// headerSize is that of struct nfgenmsg, which precedes the attributes of a message.
+const headerSize = 4
+
+func messageType(kind int) netlink.HeaderType {
+	return netlink.HeaderType(unix.NFNL_SUBSYS_NFTABLES<<8 | kind)
+}
+
+// A Conn is a lasting connection to nftables. It is not safe for concurrent use, and useless after an error.
+type Conn struct {
+	*nftables.Conn
+
+	socket *netlink.Conn
+}
+
+// Connect opens a socket whose buffers hold a transaction with thousands of rules. Call CloseLasting after it.
+func Connect() (_ *Conn, err error) {
+	const size = 32 << 20
+
+	c := &Conn{}
+
+	c.Conn, err = nftables.New(nftables.AsLasting(), nftables.WithSockOptions(func(socket *netlink.Conn) error {
+		c.socket = socket
+
+		return errors.Join(socket.SetReadBuffer(size), socket.SetWriteBuffer(size))
+	}))
+	if err != nil {
+		return nil, err
+	}
+
+	return c, nil
+}
+
+// Generation returns a number that each transaction on any table increases by one. It is never 0.
+func (c *Conn) Generation() (uint32, error) {
+	header := netlink.Header{Type: messageType(unix.NFT_MSG_GETGEN), Flags: netlink.Request}
+
+	responses, err := c.socket.Execute(netlink.Message{Header: header, Data: make([]byte, headerSize)})
+	if err != nil {
+		return 0, err
+	}
+
+	for _, response := range responses {
+		if id := attribute(response, unix.NFTA_GEN_ID); len(id) == 4 {
+			return binary.BigEndian.Uint32(id), nil
+		}
+	}
+
+	return 0, errors.New("the kernel did not tell the generation of nftables")
+}
+
+func attribute(message netlink.Message, kind uint16) []byte {
+	attributes, _ := netlink.UnmarshalAttributes(message.Data[min(headerSize, len(message.Data)):]) // from the kernel
+
+	for _, a := range attributes {
+		if a.Type == kind {
+			return a.Data
+		}
+	}
+
+	return nil
+}
+
+// Digests identify the rules of each chain, both as declared and as read back. The two differ in details.
+type Digests map[string]string
+
+// Digests reads back the chains that Load has written, and takes the others from earlier.
+func (t *Table) Digests(conn *nftables.Conn, written []string, earlier Digests) (digests Digests, err error) {
+	digests = make(Digests, len(t.chains))
+	for name := range t.chains {
+		digests[name] = earlier[name]
+	}
+
+	for _, name := range written {
+		digests[name], err = t.chains[name].digest(conn)
+		if err != nil {
+			return nil, err
+		}
+	}
+
+	return digests, nil
+}
+
+func (c *chain) digest(conn *nftables.Conn) (string, error) {
+	loaded, err := conn.GetRules(c.header.Table, &c.header)
+	if err != nil {
+		return "", err
+	}
+
+	// Someone else may have been quick enough to change the chain.
+	if len(loaded) != len(c.rules) {
+		return "", nil
+	}
+
+	rules := slices.Clone(c.rules)
+	for _, rule := range loaded {
+		rules = append(rules, rule.Exprs)
+	}
+
+	data, err := json.Marshal(rules)
+	sum := sha256.Sum256(data)
+
+	return hex.EncodeToString(sum[:12]), err
+}
+
+// IsLoaded reports whether the kernel has exactly this table. A chain or set that cannot be read counts as changed,
+// because the library does not understand all that others may put there.
+func (t *Table) IsLoaded(conn *nftables.Conn, digests Digests) (bool, error) {
+	tables, err := conn.ListTablesOfFamily(t.table.Family)
+	if err != nil {
+		return false, err
+	}
+
+	chains, err := conn.ListChainsOfTableFamily(t.table.Family)
+	if err != nil {
+		return false, err
+	}
+
+	isActive := func(table *nftables.Table) bool { return table.Name == t.table.Name && table.Flags == 0 }
+	chains = slices.DeleteFunc(chains, func(c *nftables.Chain) bool { return c.Table.Name != t.table.Name })
+
+	if !slices.ContainsFunc(tables, isActive) || len(chains) != len(t.chains) {
+		return false, nil
+	}
+
+	for _, header := range chains {
+		if declared := t.chains[header.Name]; declared == nil || !declared.isLoaded(conn, header, digests[header.Name]) {
+			return false, nil
+		}
+	}
+
+	for _, set := range t.sets {
+		if !set.header.Dynamic && !set.isLoaded(conn) {
+			return false, nil
+		}
+	}
+
+	return true, nil
+}
+
+func (c *chain) isLoaded(conn *nftables.Conn, header *nftables.Chain, want string) bool {
+	accepts := header.Policy == nil || *header.Policy == nftables.ChainPolicyAccept
+	sameHook := equal(header.Hooknum, c.header.Hooknum) && equal(header.Priority, c.header.Priority)
+	digest, _ := c.digest(conn) // it is empty after an error
+
+	return accepts && sameHook && digest != "" && digest == want
+}
+
+func equal[T comparable](a, b *T) bool { return a == b || (a != nil && b != nil && *a == *b) }
+
+func (s *Set) isLoaded(conn *nftables.Conn) bool {
+	differs := func(element nftables.SetElement) bool {
+		value, exists := s.elements[string(element.Key)]
+		if s.hasVerdicts() { // the library leaves them encoded
+			return !exists || !bytes.Contains(element.Val, []byte(value+"\x00"))
+		}
+
+		return !exists || value != string(element.Val)
+	}
+
+	loaded, err := conn.GetSetElements(&s.header)
+
+	return err == nil && len(loaded) == len(s.elements) && !slices.ContainsFunc(loaded, differs)
+}
+
+// Elements returns those that the kernel has in one of the table's sets.
+func (t *Table) Elements(conn *nftables.Conn, set string) ([]nftables.SetElement, error) {
+	return conn.GetSetElements(&t.sets[set].header)
+}
+
+// A Monitor is told of each change of nftables.
+type Monitor struct{ socket *netlink.Conn }
+
+// NewMonitor returns one that misses nothing from now on.
+func NewMonitor() (Monitor, error) {
+	socket, err := netlink.Dial(unix.NETLINK_NETFILTER, &netlink.Config{Groups: 1 << (unix.NFNLGRP_NFTABLES - 1)})
+
+	return Monitor{socket}, err
+}
+
+// Close also ends a call of AwaitDeletion.
+func (m Monitor) Close() error { return m.socket.Close() }
+
+// AwaitDeletion reports whether a table may have been deleted before the timeout.
+func (m Monitor) AwaitDeletion(table string, timeout time.Duration) bool {
+	_ = m.socket.SetReadDeadline(time.Now().Add(timeout)) //nolint:forbidigo // deadlines follow the real clock
+
+	isDeletion := func(event netlink.Message) bool {
+		return event.Header.Type == messageType(unix.NFT_MSG_DELTABLE) &&
+			string(attribute(event, unix.NFTA_TABLE_NAME)) == table+"\x00"
+	}
+
+	for {
+		events, err := m.socket.Receive()
+		if err != nil || slices.ContainsFunc(events, isDeletion) {
+			return !errors.Is(err, os.ErrDeadlineExceeded) // after an overflow, events are missing
+		}
+	}
+}

@@ -1,0 +1,230 @@
+package nft
+
+import (
+	"maps"
+	"reflect"
+	"slices"
+	"time"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
+)
+
+// A Table has chains and sets. It must not be modified once it is loaded.
+type Table struct {
+	table  *nftables.Table
+	chains map[string]*chain
+	sets   map[string]*Set
+}
+
+type chain struct {
+	header nftables.Chain
+	rules  [][]expr.Any
+}
+
+// NewTable returns an empty table.
+func NewTable(family nftables.TableFamily, name string) *Table {
+	return &Table{
+		table:  &nftables.Table{Family: family, Name: name},
+		chains: map[string]*chain{},
+		sets:   map[string]*Set{},
+	}
+}
+
+// An AddRule appends a rule, which consists of matches and actions, to its chain.
+type AddRule func(parts ...Part)
+
+// Chain adds a chain for others to jump to.
+func (t *Table) Chain(name string) AddRule { return t.addChain(nftables.Chain{Name: name}) }
+
+// Filter adds a base chain whose policy is to accept.
+func (t *Table) Filter(name string, hook *nftables.ChainHook, priority *nftables.ChainPriority) AddRule {
+	return t.addChain(nftables.Chain{Name: name, Type: nftables.ChainTypeFilter, Hooknum: hook, Priority: priority})
+}
+
+// NAT adds a base chain that translates sources after routing, and destinations at the other hooks.
+func (t *Table) NAT(name string, hook *nftables.ChainHook) AddRule {
+	priority := nftables.ChainPriorityNATDest
+	if *hook == *nftables.ChainHookPostrouting {
+		priority = nftables.ChainPriorityNATSource
+	}
+
+	return t.addChain(nftables.Chain{Name: name, Type: nftables.ChainTypeNAT, Hooknum: hook, Priority: priority})
+}
+
+func (t *Table) addChain(header nftables.Chain) AddRule {
+	header.Table = t.table
+
+	added := &chain{header: header}
+	t.chains[header.Name] = added
+
+	return func(parts ...Part) { added.rules = append(added.rules, slices.Concat(parts...)) }
+}
+
+// Has reports whether there is a chain or a set with a name.
+func (t *Table) Has(name string) bool { return t.chains[name] != nil || t.sets[name] != nil }
+
+// A Set is a set or a map. Each field of a concatenation is padded to four bytes.
+type Set struct {
+	header   nftables.Set
+	elements map[string]string
+}
+
+// Set adds a set.
+func (t *Table) Set(name string, key nftables.SetDatatype) *Set {
+	return t.addSet(nftables.Set{Name: name, KeyType: key})
+}
+
+// Map adds a map. With nftables.TypeVerdict, its values are the names of chains to jump to.
+func (t *Table) Map(name string, key, value nftables.SetDatatype) *Set {
+	return t.addSet(nftables.Set{Name: name, KeyType: key, IsMap: true, DataType: value})
+}
+
+// DynamicSet adds a set that rules fill. Its elements are no part of the Table.
+func (t *Table) DynamicSet(name string, key nftables.SetDatatype, size uint32, timeout time.Duration) {
+	t.addSet(nftables.Set{Name: name, KeyType: key, Dynamic: true, Size: size, HasTimeout: true, Timeout: timeout})
+}
+
+func (t *Table) addSet(header nftables.Set) *Set {
+	header.Table = t.table
+	header.ID = uint32(len(t.sets) + 1) // the library's own counter is not safe for concurrent use
+
+	added := &Set{header: header, elements: map[string]string{}}
+	t.sets[header.Name] = added
+
+	return added
+}
+
+// Add adds an element. value is nil unless this is a map.
+func (s *Set) Add(key, value []byte) { s.elements[string(key)] = string(value) }
+
+func (s *Set) hasVerdicts() bool { return s.header.DataType == nftables.TypeVerdict }
+
+// without returns the elements that another set, which may be nil, lacks.
+func (s *Set) without(other *Set) (elements []nftables.SetElement) {
+	var others map[string]string
+	if other != nil {
+		others = other.elements
+	}
+
+	for key, value := range s.elements {
+		if its, exists := others[key]; exists && its == value {
+			continue
+		}
+
+		element := nftables.SetElement{Key: []byte(key), Val: []byte(value)}
+		if s.hasVerdicts() {
+			element.VerdictData = &expr.Verdict{Kind: expr.VerdictJump, Chain: value}
+		}
+
+		elements = append(elements, element)
+	}
+
+	return elements
+}
+
+// Delete removes the table from the kernel, if it is there.
+func (t *Table) Delete(conn *nftables.Conn) error {
+	conn.DelTable(conn.AddTable(t.table))
+
+	return conn.Flush()
+}
+
+// Load changes the kernel's table from old to t, and returns the chains that it has written. If old is nil, it
+// replaces whatever is there. A chain or set must keep its kind as long as it keeps its name.
+func (t *Table) Load(conn *nftables.Conn, old *Table) (written []string, err error) {
+	if old == nil {
+		old = &Table{}
+
+		conn.DelTable(conn.AddTable(t.table))
+		conn.AddTable(t.table)
+	}
+
+	for _, name := range slices.Sorted(maps.Keys(t.chains)) {
+		switch before := old.chains[name]; {
+		case before == nil:
+			conn.AddChain(&t.chains[name].header)
+		case reflect.DeepEqual(before.rules, t.chains[name].rules):
+			continue
+		default:
+			conn.FlushChain(&before.header)
+		}
+
+		written = append(written, name)
+	}
+
+	for _, name := range slices.Sorted(maps.Keys(t.sets)) {
+		if err := t.sets[name].load(conn, old.sets[name]); err != nil {
+			return nil, err
+		}
+	}
+
+	for _, name := range written {
+		for _, rule := range t.chains[name].rules {
+			conn.AddRule(&nftables.Rule{Table: t.table, Chain: &t.chains[name].header, Exprs: rule})
+		}
+	}
+
+	t.deleteRest(conn, old)
+
+	return written, conn.Flush()
+}
+
+func (s *Set) load(conn *nftables.Conn, old *Set) error {
+	// The elements of a message are one netlink attribute, which holds 64 KiB.
+	const perMessage = 256
+
+	var removed []nftables.SetElement
+
+	if old != nil {
+		for _, element := range old.without(s) {
+			removed = append(removed, nftables.SetElement{Key: element.Key})
+		}
+	} else if err := conn.AddSet(&s.header, nil); err != nil {
+		return err
+	}
+
+	for batch := range slices.Chunk(removed, perMessage) {
+		if err := conn.SetDeleteElements(&s.header, batch); err != nil {
+			return err
+		}
+	}
+
+	for batch := range slices.Chunk(s.without(old), perMessage) {
+		if err := conn.SetAddElements(&s.header, batch); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// deleteRest deletes what only old has, each thing after those that may refer to it.
+func (t *Table) deleteRest(conn *nftables.Conn, old *Table) {
+	var chains []*nftables.Chain
+
+	for name, unused := range old.chains {
+		if t.chains[name] == nil {
+			chains = append(chains, &unused.header)
+			conn.FlushChain(&unused.header)
+		}
+	}
+
+	for name, unused := range old.sets {
+		if t.sets[name] == nil {
+			conn.DelSet(&unused.header)
+		}
+	}
+
+	for _, unused := range chains {
+		conn.DelChain(unused)
+	}
+}
+
+// Equal reports whether Load would have nothing to send.
+func (t *Table) Equal(other *Table) bool {
+	sameElements := func(a, b *Set) bool { return maps.Equal(a.elements, b.elements) }
+	sameRules := func(a, b *chain) bool { return reflect.DeepEqual(a.rules, b.rules) }
+
+	return maps.EqualFunc(t.sets, other.sets, sameElements) && maps.EqualFunc(t.chains, other.chains, sameRules)
+}

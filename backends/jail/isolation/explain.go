@@ -1,0 +1,125 @@
+package isolation
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	apijail "github.com/tlspu/keel/api/jail"
+)
+
+// Refusals has the destinations that the firewall has recently kept each jail from, sorted.
+type Refusals map[netip.Addr][]Refusal
+
+// A Refusal is one destination.
+type Refusal struct {
+	Address netip.Addr
+	// InCluster is true for an address from the range of the cluster's jails.
+	InCluster bool
+}
+
+// Explain says which connections of a jail were refused and still would be, and what would allow them. It returns
+// "" if there are none.
+func (p *Policy) Explain(name string, refusals Refusals) string {
+	const maxReasons = 3
+
+	var reasons []string
+
+	for _, refusal := range refusals[p.Jails[name].Address.Addr()] {
+		reason := p.explain(name, refusal)
+		if reason != "" && !slices.Contains(reasons, reason) {
+			reasons = append(reasons, reason)
+		}
+
+		if len(reasons) == maxReasons {
+			break
+		}
+	}
+
+	return strings.Join(reasons, "; ")
+}
+
+func (p *Policy) explain(name string, refusal Refusal) string {
+	client := p.Jails[name]
+	description, server := p.find(refusal)
+	isMetadata := slices.ContainsFunc(MetadataRanges(), func(r netip.Prefix) bool { return r.Contains(refusal.Address) })
+
+	switch {
+	case client.Access.Ingress:
+		return "" // nginx was late to drop a backend
+	case description != "" && Allows(client.Access, server):
+		return ""
+	case description != "":
+		return fmt.Sprintf("isolation refused its connection to %s: %s", description, remedy(client.Access, server))
+	case p.Internal()[name].IsValid():
+		return fmt.Sprintf("isolation refused its connection to %s: give it a network that is not internal", refusal.Address)
+	case isMetadata && !client.Metadata:
+		return fmt.Sprintf("isolation refused its connection to the metadata service %s: add %s to the agent's --allow-metadata",
+			refusal.Address, cmp.Or(client.Access.Application, name))
+	default:
+		return ""
+	}
+}
+
+func remedy(client, server apijail.Access) string {
+	switch client.Application {
+	case "":
+		return "add " + cmp.Or(server.Networks...) + " to this jail's network.networks"
+	case server.Application:
+		return "give both a common network"
+	default:
+		return "add " + client.Application + " to the allowFrom of that"
+	}
+}
+
+// find returns an empty description for what is neither a jail nor a virtual IP.
+func (p *Policy) find(refusal Refusal) (description string, access apijail.Access) {
+	address := refusal.Address
+
+	for name, jail := range p.Jails {
+		if jail.Address.Addr() == address {
+			return "jail " + name, jail.Access
+		}
+	}
+
+	for name, service := range p.Services {
+		if service.VIP == address {
+			return "service " + name, service.Access
+		}
+	}
+
+	if !refusal.InCluster || p.Subnet.Contains(address) {
+		return "", access
+	}
+
+	for _, group := range p.Groups {
+		if _, found := slices.BinarySearchFunc(group.Addresses, address, netip.Addr.Compare); found {
+			access = group.Access
+		}
+	}
+
+	return fmt.Sprintf("%s of %s", address, cmp.Or(access.Application, "no application")), access
+}
+
+// String describes the jail's part of the policy, for keel diff.
+func (j Jail) String() string {
+	parts := []string{fmt.Sprintf("%s of %s", j.Address, cmp.Or(j.Access.Application, "no application"))}
+
+	add := func(label string, names []string) {
+		if len(names) > 0 {
+			parts = append(parts, label+" "+strings.Join(names, " "))
+		}
+	}
+
+	add("networks", j.Access.Networks)
+	add("internal", j.Access.InternalNetworks)
+	add("open to", j.Access.AllowFrom)
+
+	if j.Metadata {
+		parts = append(parts, "reaches metadata")
+	}
+
+	return strings.Join(parts, ", ")
+}

@@ -1,0 +1,159 @@
+package isolation
+
+import (
+	"net/netip"
+	"slices"
+
+	apijail "github.com/tlspu/keel/api/jail"
+)
+
+// A Zone is one reason to allow connections: each of its clients may connect to each of its servers. So the
+// rules grow with the number of jails, and not with that of their pairs.
+type Zone string
+
+const (
+	// Unaffiliated has the jails outside all applications. That includes each address of another node that is not
+	// among Rules.Known.
+	Unaffiliated Zone = "unaffiliated"
+
+	backends       Zone = "backends"        // of this host's Ingress
+	otherIngresses Zone = "other-ingresses" // their own nodes limit them to their backends
+)
+
+func sharedZones(access apijail.Access) (zones []Zone) {
+	if access.Application == "" {
+		zones = append(zones, Unaffiliated)
+	}
+
+	for _, network := range access.Networks {
+		zones = append(zones, Zone("network-"+network))
+	}
+
+	return zones
+}
+
+func openTo(application string) Zone { return Zone("open-to-" + application) }
+
+func clientZones(access apijail.Access) []Zone {
+	if access.Application == "" {
+		return sharedZones(access)
+	}
+
+	return append(sharedZones(access), openTo(access.Application))
+}
+
+func serverZones(access apijail.Access) []Zone {
+	zones := sharedZones(access)
+	for _, application := range access.AllowFrom {
+		zones = append(zones, openTo(application))
+	}
+
+	return zones
+}
+
+// Allows reports whether a jail may connect to another. An Ingress also reaches its backends.
+func Allows(client, server apijail.Access) bool {
+	served := serverZones(server)
+
+	return slices.ContainsFunc(clientZones(client), func(zone Zone) bool { return slices.Contains(served, zone) })
+}
+
+// Rules are a Policy in the terms of a firewall. They apply before a virtual IP is translated, and never to the
+// hosts themselves. Lists of addresses are unordered.
+type Rules struct {
+	// Jails are those of this host.
+	Jails map[netip.Addr]Permissions
+
+	// Servers has jails of all nodes, and virtual IPs. RemoteClients has jails of other nodes.
+	Servers       map[Zone][]netip.Addr
+	RemoteClients map[Zone][]netip.Addr
+
+	// Known has every address of the Policy.
+	Known []netip.Addr
+}
+
+// Permissions are those of one jail.
+type Permissions struct {
+	ClientIn []Zone // it may connect to their Servers
+	ServerIn []Zone // their RemoteClients may connect to it
+
+	Internal bool // it reaches nothing else but the cluster's DNS
+	Metadata bool // it reaches the MetadataRanges
+}
+
+// Rules returns the rules for this host.
+func (p *Policy) Rules() Rules {
+	rules := Rules{
+		Jails:         make(map[netip.Addr]Permissions, len(p.Jails)),
+		Servers:       map[Zone][]netip.Addr{},
+		RemoteClients: map[Zone][]netip.Addr{},
+	}
+
+	internal := p.Internal()
+
+	for name, jail := range p.Jails {
+		rules.addJail(jail, internal[name].IsValid())
+	}
+
+	for _, service := range p.Services {
+		rules.addServers(service.Access, service.VIP)
+	}
+
+	// What the control plane says about this node's own addresses may be outdated.
+	for _, group := range p.Groups {
+		rules.addRemote(group.Access, slices.DeleteFunc(slices.Clone(group.Addresses), p.Subnet.Contains))
+	}
+
+	rules.Servers[backends] = p.backendAddresses()
+
+	return rules
+}
+
+func (p *Policy) backendAddresses() (addresses []netip.Addr) {
+	for _, name := range p.BackendJails {
+		addresses = append(addresses, p.Jails[name].Address.Addr())
+	}
+
+	for _, name := range p.BackendServices {
+		addresses = append(addresses, p.Services[name].VIP)
+	}
+
+	return slices.DeleteFunc(addresses, func(address netip.Addr) bool { return !address.IsValid() })
+}
+
+func (r *Rules) addJail(jail Jail, internal bool) {
+	permissions := Permissions{
+		ClientIn: clientZones(jail.Access),
+		ServerIn: append(serverZones(jail.Access), otherIngresses),
+		Internal: internal,
+		Metadata: jail.Metadata && !internal,
+	}
+
+	if jail.Access.Ingress {
+		permissions.ClientIn = append(permissions.ClientIn, backends)
+	}
+
+	r.Jails[jail.Address.Addr()] = permissions
+	r.addServers(jail.Access, jail.Address.Addr())
+}
+
+func (r *Rules) addRemote(access apijail.Access, addresses []netip.Addr) {
+	zones := clientZones(access)
+	if access.Ingress {
+		zones = append(zones, otherIngresses)
+	}
+
+	for _, zone := range zones {
+		r.RemoteClients[zone] = append(r.RemoteClients[zone], addresses...)
+	}
+
+	r.addServers(access, addresses...)
+}
+
+func (r *Rules) addServers(access apijail.Access, addresses ...netip.Addr) {
+	for _, zone := range serverZones(access) {
+		r.Servers[zone] = append(r.Servers[zone], addresses...)
+	}
+
+	r.Known = append(r.Known, addresses...)
+}

@@ -1,0 +1,56 @@
+package daemon
+
+import (
+	"context"
+	"net"
+	"sync"
+	"time"
+
+	"github.com/tlspu/keel/core/wait"
+)
+
+// A pendingListener opens its address once another process has released it.
+type pendingListener struct {
+	address net.Addr
+	cancel  func()
+	opened  func() (net.Listener, error)
+}
+
+func newPendingListener(ctx context.Context, address net.Addr) pendingListener {
+	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+
+	open := func() (l net.Listener, err error) {
+		poll := wait.Poll{Interval: 10 * time.Millisecond, MaxInterval: time.Second}
+
+		err = poll.Until(ctx, func() (bool, error) {
+			l, _ = new(net.ListenConfig).Listen(ctx, "tcp", address.String()) // the first error was logged
+
+			return l != nil, nil
+		})
+
+		return l, err
+	}
+
+	return pendingListener{address: address, cancel: cancel, opened: sync.OnceValues(open)}
+}
+
+func (p pendingListener) Addr() net.Addr { return p.address }
+
+func (p pendingListener) Accept() (net.Conn, error) {
+	l, err := p.opened()
+	if err != nil {
+		return nil, net.ErrClosed
+	}
+
+	return l.Accept()
+}
+
+func (p pendingListener) Close() error {
+	p.cancel()
+
+	if l, _ := p.opened(); l != nil {
+		return l.Close()
+	}
+
+	return nil
+}
