@@ -160,6 +160,6 @@ func Budget(dir string, size int64) func() (int64, error) {
 	return func() (int64, error) {
 		now, err := Available(dir)
 
-		return size - (before - now), errors.Join(firstErr, err)
+		return size - max(0, before-now), errors.Join(firstErr, err)
 	}
 }
