@@ -3,6 +3,8 @@ package client
 import (
 	"context"
 	"errors"
+	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -242,8 +244,39 @@ func (p *project) startServices(ctx context.Context, members application.Objects
 	}
 
 	p.inStartOrder(ctx, members.WithDependencies(selected), func(s *Settings, o application.Object) drift.Result {
+		if err := p.checkDependencies(members, o.Component()); err != nil {
+			return drift.Result{Target: o.ID(), Err: err}
+		}
+
 		return p.startWorkload(ctx, s, o)
 	})
+
+	if p.file == nil || len(p.env.Args) > 0 {
+		return nil
+	}
+
+	// As in Compose, a service that is not deployed counts too.
+	return p.checkDependencies(members, p.file.ServiceNames()...)
+}
+
+// checkDependencies fails if the file says that one of the services needs another, which is not deployed.
+func (p *project) checkDependencies(members application.Objects, services ...string) error {
+	if p.file == nil {
+		return nil
+	}
+
+	for _, name := range services {
+		dependencies := p.file.Services[name].DependsOn
+
+		for _, other := range slices.Sorted(maps.Keys(dependencies)) {
+			service, isActive := p.file.Services[other]
+
+			isNeeded := dependencies[other].Required && isActive && service.GetScale() > 0
+			if isNeeded && len(p.selected(members, []string{other})) == 0 {
+				return fmt.Errorf("services.%s.depends_on: %w", name, p.notDeployed(other))
+			}
+		}
+	}
 
 	return nil
 }

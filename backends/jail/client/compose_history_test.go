@@ -129,3 +129,14 @@ func TestComposeUp_noRecreateStoresOnlyWhatIsNew(t *testing.T) {
 		t.Errorf("got %v, %v\n%s", agent.changes, err, out)
 	}
 }
+
+func TestComposeStart_failsWithoutADependency(t *testing.T) {
+	const file = "{name: shop, services: {db: {image: app}, job: {image: app, depends_on: [db]}, extra: {image: app}}}"
+
+	for deployed, line := range map[string]string{"job": "start job", "extra": "start"} {
+		out, err := runCompose(t, agentWith(shopJail(deployed, apijail.Spec{})), file, line)
+		if err == nil || !strings.Contains(fmt.Sprint(out, err), "no jail for service db") {
+			t.Errorf("%s: got %v\n%s", line, err, out)
+		}
+	}
+}
