@@ -72,7 +72,8 @@ func testSnapshotGuide(node host) {
 	node.sh(strings.Replace(count, "exec postgres", "exec copy", 1))
 
 	node.sh(node.commands(snapshotGuide, "Remove snapshots"))
-	node.prints("ls /var/db/keel/data/snapshots /var/db/keel/data/.tmp | grep ^2", `^\S+-manual$`)
+	node.eventually("! ls /var/db/keel/data/.tmp | grep .")
+	node.prints("ls /var/db/keel/data/snapshots | grep ^2", `^\S+-manual$`)
 
 	node.sh("keel delete jail/copy jail/postgres --wait; keel volume rm postgres-data --yes")
 	node.prints("ls /var/db/keel/data/snapshots", "^$")

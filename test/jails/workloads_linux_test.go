@@ -162,7 +162,8 @@ func testImages(node, peer host) {
 	node.sh(node.declare("meanwhile", "sleep 1d") + "; keel apply -f /usr/share/keel/examples/jails/postgres.yaml")
 	node.sh("systemctl kill --kill-whom main -s KILL keel-jail-agent; systemctl restart keel-jail-agent")
 	peer.sh("nft delete table stall")
-	node.prints("ls /var/db/keel/data/.tmp; keel image list | grep -c sha256", "^3$")
+	node.eventually("! ls /var/db/keel/data/.tmp | grep .")
+	node.prints("keel image list | grep -c sha256", "^3$")
 	node.sh("find /var/db/keel/images/layers -type f -size +0 | grep .")
 
 	node.sh("mount -t tmpfs -o size=1m full /var/db/keel/data/.tmp")
