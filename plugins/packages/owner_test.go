@@ -113,3 +113,16 @@ func TestUnowned_namesNoParameterOfOthers(t *testing.T) {
 		}
 	}
 }
+
+// A name with a newline could forge a line of the answer.
+func TestUnowned_refusesControlCharacters(t *testing.T) {
+	root := t.TempDir()
+	put(t, root, map[string]string{"/etc/os-release": "ID=debian\n"})
+
+	run := responses{"dpkg-query": func([]string) (string, error) { return "dpkg\tamd64\tii \t1.21\n", nil }}
+
+	_, err := with(managers()).Unowned(t.Context(), contract.Call(t, root, run, nil).Request, []string{"/etc/a\nb"})
+	if err == nil || !strings.Contains(err.Error(), "rename or remove it") {
+		t.Errorf("got %v", err)
+	}
+}

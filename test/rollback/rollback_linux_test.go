@@ -191,6 +191,11 @@ func TestDiskFillsDuringTheUpdate(t *testing.T) {
 	n.sh("systemctl stop agent; mkdir -p /var/lib/keel; mount -t tmpfs -o mode=755,size=200m none /var/lib/keel; systemctl start agent")
 	n.beginSlowUpdate("new")
 	n.awaitFile("/var/lib/keel/restart/app.json", "") // or removing it would free some space
+
+	// An open file keeps its space, also once the rollback has removed it from the inventory.
+	n.sh("set -- $(find /var/lib/keel -type f -size -1000k ! -name '.*'); " +
+		`bash -c 'for file; do exec {fd}<"$file"; done; setsid -f sleep infinity' bash "$@" >/dev/null 2>&1`)
+
 	n.sh("! cat /dev/zero >/var/lib/keel/filler; systemctl kill --signal=KILL app")
 	const want = "Failed: rollback incomplete .its result could not be stored"
 	n.expectStatus(want)
