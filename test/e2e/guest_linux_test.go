@@ -97,8 +97,13 @@ func TestSoakGuestSamples(t *testing.T) {
 	t.Parallel()
 
 	dir, script := withSamples(t, "kernel")
-	if os.Getenv("KEEL_SOAK") != "" {
-		machine.RunGuest(t, dir, script)
+	if os.Getenv("KEEL_SOAK") == "" {
+		return
+	}
+
+	// One guest has too little time for all.
+	for _, round := range []string{"by_apply by_prune", "by_apply by_undo", "by_agent by_deletion"} {
+		t.Run(round, func(t *testing.T) { machine.RunGuest(t, dir, "ROUND='"+round+"'\n"+script) })
 	}
 }
 

@@ -1,6 +1,6 @@
 #!/bin/sh
 # Applies and prunes the samples; see TestSamples_applyTogetherAndPrune and TestSoakGuestSamples.
-# SAMPLES is "kernel" for those that need a kernel of their own, and otherwise "host".
+# SAMPLES is "kernel" for those that need a kernel of their own, and otherwise "host". The former run one ROUND.
 #
 # Lists of files are split into words on purpose.
 # shellcheck disable=SC2013,SC2046,SC2086
@@ -158,9 +158,7 @@ sed -i 's/^spec:$/&\n  prune: true/; s/^  rollout:.*/  rollout:\n    minReadySec
 
 if [ "$SAMPLES" = kernel ]; then
 	echo '{apiVersion: v1, kind: ConfigMap, metadata: {name: none, namespace: none}}' >data.yaml
-	round by_apply by_prune
-	round by_apply by_undo
-	round by_agent by_deletion
+	round ${ROUND:?}
 	exit
 fi
 
