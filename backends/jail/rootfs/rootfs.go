@@ -2,15 +2,17 @@
 package rootfs
 
 import (
-	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"maps"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 
 	securejoin "github.com/cyphar/filepath-securejoin"
@@ -33,7 +35,7 @@ func LookupUser(root, name string, volumes ...driver.Mounted) (*user.ExecUser, e
 			return nil, err
 		}
 
-		files[i] = bytes.NewReader(data)
+		files[i] = strings.NewReader(markMalformedIDs(string(data), path))
 	}
 
 	u, err := user.GetExecUser(name, &user.ExecUser{Home: "/"}, files[0], files[1])
@@ -41,7 +43,46 @@ func LookupUser(root, name string, volumes ...driver.Mounted) (*user.ExecUser, e
 		return nil, fmt.Errorf("%w: use an account of the image, or a numeric ID", err)
 	}
 
+	// The kernel would get 4294967296 as 0. This limit is Docker's.
+	for _, id := range append([]int{u.Uid, u.Gid}, u.Sgids...) {
+		if id < 0 || id > math.MaxInt32 {
+			return nil, fmt.Errorf("user %s has a user or group ID that is not a number from 0 to %d: "+
+				"correct the image's /etc/passwd and /etc/group", cmp.Or(name, "root"), math.MaxInt32)
+		}
+	}
+
 	return u, nil
+}
+
+// markMalformedIDs puts -1 in the place of each ID that is missing or no number. The library would read it as 0.
+func markMalformedIDs(content, path string) string {
+	// Both files begin with a name and a password.
+	columns := []int{2}
+	if path == "/etc/passwd" {
+		columns = []int{2, 3}
+	}
+
+	var marked strings.Builder
+
+	for line := range strings.Lines(content) {
+		fields := strings.Split(strings.TrimSpace(line), ":")
+
+		for _, column := range columns {
+			for len(fields) <= column {
+				fields = append(fields, "")
+			}
+
+			if _, err := strconv.Atoi(fields[column]); err != nil {
+				fields[column] = "-1"
+			}
+		}
+
+		if fields[0] != "" {
+			marked.WriteString(strings.Join(fields, ":") + "\n")
+		}
+	}
+
+	return marked.String()
 }
 
 func readAccountFile(root, path string, volumes []driver.Mounted) ([]byte, error) {
