@@ -36,6 +36,7 @@ type ServiceExtension struct {
 	Ingress     *IngressExtension `json:"ingress,omitempty" yaml:"ingress,omitempty"`
 	Binds       []BindExtension   `json:"binds,omitempty" yaml:"binds,omitempty"`
 	AllowFrom   []string          `json:"allowFrom,omitempty" yaml:"allowFrom,omitempty"`
+	HostUsers   *bool             `json:"hostUsers,omitempty" yaml:"hostUsers,omitempty"`
 }
 
 func (ServiceExtension) fields() []field {
@@ -48,6 +49,7 @@ func (ServiceExtension) fields() []field {
 		{Key: "ingress", Description: "Publishes the service over HTTPS."},
 		{Key: "binds", Description: "The bind directories that hold the service's data. Its updateTrial covers them."},
 		{Key: "allowFrom", Description: "Other applications that may connect to the service.", Schema: namesSchema()},
+		{Key: "hostUsers", Description: "With false, the service gets a user namespace."},
 	}
 }
 

@@ -43,6 +43,7 @@ type Spec struct {
 	ImageHealthcheck *bool           `json:"imageHealthcheck,omitempty" yaml:"imageHealthcheck,omitempty"`
 	Init             *bool           `json:"init,omitempty" yaml:"init,omitempty"`
 	Lifecycle        Lifecycle       `json:"lifecycle,omitempty,omitzero" yaml:"lifecycle,omitempty"`
+	HostUsers        *bool           `json:"hostUsers,omitempty" yaml:"hostUsers,omitempty"`
 	SecurityContext  SecurityContext `json:"securityContext,omitempty,omitzero" yaml:"securityContext,omitempty"`
 	Devices          []Device        `json:"devices,omitempty" yaml:"devices,omitempty"`
 	Tmpfs            []Tmpfs         `json:"tmpfs,omitempty" yaml:"tmpfs,omitempty"`
@@ -281,6 +282,13 @@ func (Spec) fields() []field {
 			Description: "How the command is stopped.",
 			Since:       1,
 			Change:      Restart,
+		},
+		{
+			Key: "hostUsers",
+			Description: "With false, a Linux jail gets a user namespace: its users, including root, are nobody on the " +
+				"host. Its files keep their IDs. Default: true, unless the agent has --user-namespaces.",
+			Since:  1,
+			Change: Restart,
 		},
 		{
 			Key:         "securityContext",

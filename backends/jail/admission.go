@@ -203,7 +203,7 @@ func (a *admission) checkAlone(
 		}
 	}
 
-	if err := a.checkSpec(wanted); err != nil {
+	if err := a.checkSpec(ctx, wanted); err != nil {
 		return false, fmt.Errorf("apply jail %s: %w", wanted.name(), err)
 	}
 

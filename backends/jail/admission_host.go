@@ -13,7 +13,7 @@ import (
 )
 
 // checkSpec rejects what this agent cannot or may not run.
-func (a *admission) checkSpec(wanted Record) error {
+func (a *admission) checkSpec(ctx context.Context, wanted Record) error {
 	spec := &wanted.Spec.Spec
 	if argv := wanted.workload().Command().Argv; len(argv) == 0 || argv[0] == "" {
 		return jailapi.Invalid.Errorf("image %s has no default command: set spec.command", spec.Image)
@@ -57,7 +57,7 @@ func (a *admission) checkSpec(wanted Record) error {
 	}
 
 	if check := a.options.Driver.CheckSandbox; check != nil {
-		if err := check(wanted.workload().Sandbox(a.options.Driver.OS)); err != nil {
+		if err := check(ctx, a.options.sandboxOf(wanted)); err != nil {
 			return jailapi.Invalid.Errorf("%v", err)
 		}
 	}

@@ -35,6 +35,9 @@ type Options struct {
 	// Allowed is what jails may use of the host.
 	Allowed permission.Policy
 
+	// UserNamespaces gives one to each jail that does not declare hostUsers.
+	UserNamespaces bool
+
 	// ResolvConfs are the host's resolver configurations, in order of preference.
 	ResolvConfs []string
 

@@ -1,6 +1,7 @@
 package jail_test
 
 import (
+	"context"
 	"strings"
 	"testing"
 	"time"
@@ -132,7 +133,7 @@ func TestSecret_changeGetsATrial(t *testing.T) {
 		"a jail that could not start again is not stopped": func(h *trialHost) {
 			h.stop()
 			h.wrap = func(d *driver.Driver) {
-				d.CheckSandbox = func(driver.Sandbox) error { return errFault }
+				d.CheckSandbox = func(context.Context, driver.Sandbox) error { return errFault }
 			}
 			h.startAgent()
 

@@ -170,6 +170,10 @@ func (t *target) status() jailapi.JailStatus {
 
 	s.Warning = report.JoinMessages(s.Warning, t.history.isolation)
 
+	if s.Ready && t.history.HostUsers && t.sandboxOf(t.rec).UserNamespace {
+		s.Warning = report.JoinMessages(s.Warning, "it has no user namespace until keel restart "+t.name())
+	}
+
 	isPublic := func(port apijail.Port) bool { return !port.OnLoopback() }
 	if s.Ready && t.history.portsBlocked && slices.ContainsFunc(t.rec.Spec.Spec.Ports, isPublic) {
 		s.Ready = false

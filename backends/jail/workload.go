@@ -14,6 +14,10 @@ func (r Record) workload() workload.Workload {
 	return workload.Workload{Spec: &r.Spec.Spec, Image: r.Image, Secrets: r.Secrets.Values}
 }
 
+func (o *Options) sandboxOf(r Record) driver.Sandbox {
+	return r.workload().Sandbox(o.Driver.OS, o.UserNamespaces)
+}
+
 // config returns what the driver needs to create the jail.
 func (t *target) config() (driver.Config, error) {
 	spec := t.rec.workload().EffectiveSpec()
@@ -22,7 +26,7 @@ func (t *target) config() (driver.Config, error) {
 		Hostname:   cmp.Or(spec.Hostname, t.name()),
 		Root:       t.rootPath(),
 		Parameters: spec.Parameters,
-		Sandbox:    t.rec.workload().Sandbox(t.Driver.OS),
+		Sandbox:    t.sandboxOf(t.rec),
 	}
 
 	// The operator may have withdrawn a permission since the spec was admitted.

@@ -936,6 +936,8 @@ components:
                     items:
                         $ref: '#/components/schemas/HostAlias'
                     type: array
+                hostUsers:
+                    type: boolean
                 hostname:
                     type: string
                 image:

@@ -100,7 +100,7 @@ func (b *jailFixture) sandbox(c sandboxCase) {
 	ctx := b.Context()
 	b.do(b.d.Datasets.Clone(ctx, b.h.Image, b.dataset("ka"), 0))
 
-	checked := b.d.CheckSandbox(c.sandbox)
+	checked := b.d.CheckSandbox(b.Context(), c.sandbox)
 	created := b.d.Jails.Create(ctx, driver.Config{Name: "ka", Hostname: "ka", Root: b.path("ka"), Sandbox: c.sandbox})
 
 	if c.linuxOnly && b.d.OS != "linux" {

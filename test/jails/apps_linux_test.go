@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -193,7 +194,8 @@ func deploy(t *testing.T, app application) deployment {
 
 	node.installRestic()
 	node.write("/etc/keel/keel.yaml",
-		"jail-agent: {registry-ca: /etc/keel/ca.pem, min-ready: 1s, allow-backup-path: [/srv/backups]}")
+		"jail-agent: {registry-ca: /etc/keel/ca.pem, min-ready: 1s, allow-backup-path: [/srv/backups], user-namespaces: "+
+			strconv.FormatBool(os.Getenv("KEEL_TEST_USERNS") != "")+"}")
 	node.sh("systemctl enable --now keel-jail-agent")
 
 	return deployment{node, app}

@@ -190,8 +190,9 @@ func (o *observed) headless() {
 	o.operate(o.applying(service) + " --wait")
 
 	node := o.nodes[1]
-	node.prints("keel exec client2 -- wget -qO- http://peers-1:7000", "^peers-1$")
-	node.prints("keel exec client2 -- wget -qO- http://peers:7000", "^peers-[01]$")
+	o.prints(asOperator+"keel exec peers-0 -- wget -qO- http://peers-1:7000", "^peers-1$")
+	o.prints(asOperator+"keel exec peers-0 -- wget -qO- http://peers:7000", "^peers-[01]$")
+	node.fails("keel exec client2 -- wget -qO- http://peers:7000", "refused")
 	node.fails("keel exec client2 -- wget -qO- http://store:7000", "bad address")
 	o.prints(asOperator+"keel exec peers-0 -- wget -qO- http://store:7000", "^peers-[01]$")
 

@@ -46,6 +46,9 @@ if [ "$CONTAINERS" = true ]; then
 		mount --bind "$DISK/${key##*/}" proc/sys/$key
 	done
 	ln -s null dev/kmsg
+	# A user namespace may only mount proc if there is one that nothing covers.
+	mkdir -m 700 run/uncovered run/uncovered/proc
+	mount -t proc -o nosuid,nodev,noexec proc run/uncovered/proc
 	# An overlay cannot hold another overlay's upper directory.
 	for dir in lib/containerd lib/kubelet db/keel; do
 		mkdir -p "$DISK/$dir" var/$dir

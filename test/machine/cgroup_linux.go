@@ -53,6 +53,11 @@ func newV1Cgroups() (dirs []string, err error) {
 
 		dirs = append(dirs, dir)
 
+		// As on a real host: runc passes it as the root of a user namespace.
+		if err := os.Chmod(dir, 0o755); err != nil {
+			return nil, err
+		}
+
 		for _, name := range []string{"cpuset.cpus", "cpuset.mems"} { // an empty cpuset accepts no processes
 			value, err := os.ReadFile(filepath.Join(parent, name))
 			if err != nil {

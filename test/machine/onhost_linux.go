@@ -53,5 +53,6 @@ const JailLeaks = `{
 	nft list ruleset | grep -E 'dnat to|[0-9] : '
 	find /sys/fs/cgroup -path '*/keel-jails/*' -type d
 	find /run/keel-jails/jails /run/keel-jails/mounts /run/keel-jails/handover -mindepth 1
+	find /run -maxdepth 2 -path '/run/keel-jails-users/*'
 	pgrep -af '^(runc|/dev/init) '
 } || true`

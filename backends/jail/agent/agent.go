@@ -231,8 +231,9 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 		Begin:       a.begin,
 		Options:     drift.Options{Hook: s.hook},
 
-		KeepSnapshots: s.KeepSnapshots,
-		BackupPause:   s.BackupPause,
+		KeepSnapshots:  s.KeepSnapshots,
+		BackupPause:    s.BackupPause,
+		UserNamespaces: s.UserNamespaces,
 	}
 
 	if membership != nil {

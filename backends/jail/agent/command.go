@@ -59,6 +59,8 @@ type settings struct {
 	Sysctls      []string `flag:"allow-sysctl" usage:"network sysctl that jails may set, such as net.ipv4.ip_forward or net.*"`
 	Metadata     []string `flag:"allow-metadata" usage:"application, or jail or Service outside any, that may reach the cloud's metadata service"`
 
+	UserNamespaces bool `flag:"user-namespaces" usage:"on Linux: make hostUsers: false the default of all jails"`
+
 	RegistryCA         string        `flag:"registry-ca" usage:"PEM file with additional CA certificates for registries"`
 	InsecureRegistries []string      `flag:"insecure-registry" usage:"HOST:PORT of a registry that may use plain HTTP"`
 	RegistryTimeout    time.Duration `flag:"registry-timeout" usage:"abort a pull that receives nothing for this long"`

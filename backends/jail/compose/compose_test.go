@@ -358,6 +358,8 @@ func TestConvert_refusesToWeakenAService(t *testing.T) {
 		{`volumes: [{type: bind, source: /srv, target: /d, bind: {propagation: shared}}]`, "", "bind.propagation"},
 		{`volumes: ["/d"], scale: 2`, "", "would share the volume"},
 		{`volumes: ["db:/d"]`, `volumes: {db: {driver: ceph}}`, "mount the storage on the host"},
+		{`userns_mode: keep-id`, "", "set x-keel.hostUsers"},
+		{`userns_mode: host, x-keel: {hostUsers: false}`, "", "remove one"},
 		{`networks: [lan]`, `networks: {lan: {driver: macvlan}}`, "jails are on a bridge"},
 		{`secrets: [s]`, `secrets: {s: {environment: NO_SUCH_VARIABLE}}`, "is not set"},
 		{`secrets: [s]`, `secrets: {s: {file: missing}}`, "no such file"},
@@ -365,6 +367,17 @@ func TestConvert_refusesToWeakenAService(t *testing.T) {
 		_, err := convert(t, "services: {web: {image: app, "+tt.keys+"}}\n"+tt.rest, false)
 		if !strings.Contains(fmt.Sprint(err), tt.want) {
 			t.Errorf("%s: got %v, want %q", tt.keys, err, tt.want)
+		}
+	}
+}
+
+func TestConvert_hostUsers(t *testing.T) {
+	for keys, want := range map[string]bool{"userns_mode: host": true, "x-keel: {hostUsers: false}": false} {
+		result, err := convert(t, oneService(keys), false)
+		must(t, err)
+
+		if _, spec := readBack(t, result).byAlias("web"); spec.HostUsers == nil || *spec.HostUsers != want {
+			t.Errorf("%s: hostUsers is not %t", keys, want)
 		}
 	}
 }

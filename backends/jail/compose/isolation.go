@@ -86,6 +86,24 @@ func (s *service) convertSecurity() {
 	for _, option := range config.SecurityOpt {
 		s.convertSecurityOption(option)
 	}
+
+	s.spec.HostUsers = s.hostUsersOf(config)
+}
+
+func (c *converter) hostUsersOf(config *types.ServiceConfig) *bool {
+	key := "services." + config.Name + ".userns_mode"
+	declared := c.serviceExtensions[config.Name].HostUsers
+
+	switch {
+	case config.UserNSMode == "":
+		return declared
+	case config.UserNSMode != "host":
+		c.fail(key, "is not supported: for a user namespace, set x-keel.hostUsers to false")
+	case declared != nil:
+		c.fail(key, "cannot be combined with x-keel.hostUsers: remove one")
+	}
+
+	return new(true)
 }
 
 func capabilityNames(written []string) (names []string) {

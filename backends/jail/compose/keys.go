@@ -90,7 +90,7 @@ func remedyFor(key string) string {
 	switch key {
 	case "privileged":
 		return "list what the service needs in cap_add and devices"
-	case "pid", "ipc", "uts", "cgroup", "userns_mode":
+	case "pid", "ipc", "uts", "cgroup":
 		return "a jail shares no namespace with the host or with another jail"
 	case "volumes_from":
 		return "list the volumes in both services"

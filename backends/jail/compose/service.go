@@ -42,7 +42,7 @@ func (c *converter) convertService(config types.ServiceConfig) {
 	c.checkOtherKeys(s.key(""), config,
 		"name", "profiles", "image", "pull_policy", "build", "platform", "runtime",
 		"entrypoint", "command", "user", "working_dir", "init", "stop_signal", "stop_grace_period",
-		"stdin_open", "tty",
+		"stdin_open", "tty", "userns_mode",
 		"environment", "env_file", "secrets", "configs",
 		"restart", "healthcheck", "depends_on", "deploy", "scale",
 		"cpus", "mem_limit", "mem_reservation", "pids_limit",

@@ -90,7 +90,7 @@ type Driver struct {
 	ShortenKeepAlive func(pid int) error
 	// CheckSandbox returns why Jails.Create would reject a sandbox, with the name of the field. That is
 	// ErrUnsupported for what the system lacks. It is nil for a simulation.
-	CheckSandbox func(Sandbox) error
+	CheckSandbox func(context.Context, Sandbox) error
 	// Sockets is only set for a simulation.
 	Sockets Sockets
 	// NewImage describes how an operator makes an image, such as base/15.0-web. dataset is its
@@ -179,6 +179,8 @@ type Command struct {
 // Running is the state of a jail on its host.
 type Running struct {
 	Root string
+	// HostUsers is true for a Linux jail without a user namespace.
+	HostUsers bool
 	// Alive: the command from Start is running. Other processes do not count.
 	Alive   bool
 	PID     int       // of the command on the host, while it is running
@@ -215,6 +217,7 @@ type Datasets interface {
 	// Path returns the mount point of a dataset on the host, whether it exists or not.
 	Path(name string) string
 	// Mount makes the content of a clone appear at its Path, where it may be missing after a reboot.
+	// Its files have their own IDs there, unless a jail with a user namespace has it as its root.
 	// ErrNotFound: no such dataset.
 	Mount(ctx context.Context, name string) error
 	// Clone creates target from an image. ErrNotFound: no such image. ErrExists: target

@@ -10,6 +10,7 @@ import (
 type Sandbox struct {
 	// NoInit makes the command itself PID 1.
 	NoInit          bool                 `json:"noInit,omitempty"`
+	UserNamespace   bool                 `json:"userNamespace,omitempty"`
 	Capabilities    apijail.Capabilities `json:"capabilities,omitzero"`
 	NoNewPrivileges bool                 `json:"noNewPrivileges,omitempty"`
 	ReadOnlyRoot    bool                 `json:"readOnlyRoot,omitempty"`

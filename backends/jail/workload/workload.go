@@ -79,7 +79,8 @@ func (w Workload) DeclaredCommand() driver.Command {
 }
 
 // Sandbox returns how the jail differs from the default one, on a host with this operating system.
-func (w Workload) Sandbox(system string) driver.Sandbox {
+// userNamespaces is the default of that host.
+func (w Workload) Sandbox(system string, userNamespaces bool) driver.Sandbox {
 	spec := w.Spec
 	security := spec.SecurityContext
 
@@ -88,6 +89,7 @@ func (w Workload) Sandbox(system string) driver.Sandbox {
 
 	return driver.Sandbox{
 		NoInit:          isFalse(spec.Init) || (spec.Init == nil && bringsInit),
+		UserNamespace:   isFalse(spec.HostUsers) || (spec.HostUsers == nil && userNamespaces),
 		Capabilities:    security.Capabilities,
 		NoNewPrivileges: isFalse(security.AllowPrivilegeEscalation),
 		ReadOnlyRoot:    security.ReadOnlyRootFilesystem,

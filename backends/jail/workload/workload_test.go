@@ -51,7 +51,7 @@ func TestSandbox_keepsTheRestrictions(t *testing.T) {
 		{apijail.SecurityContext{Capabilities: dropAll}, driver.Sandbox{Capabilities: dropAll}},
 	} {
 		w := Workload{Spec: &apijail.Spec{Command: []string{"app"}, SecurityContext: tt.declared}}
-		if diff := cmp.Diff(tt.want, w.Sandbox("linux")); diff != "" {
+		if diff := cmp.Diff(tt.want, w.Sandbox("linux", false)); diff != "" {
 			t.Errorf("(-want +got):\n%s", diff)
 		}
 	}
@@ -82,6 +82,18 @@ func TestCheckImage(t *testing.T) {
 		w := Workload{Spec: &spec, Image: &image.Image{Cmd: []string{"/app"}}}
 		if err := w.CheckImage(root); !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("got %v, want %s", err, want)
+		}
+	}
+}
+
+func TestSandbox_userNamespace(t *testing.T) {
+	for _, byDefault := range []bool{false, true} {
+		for hostUsers, want := range map[*bool]bool{nil: byDefault, new(true): false, new(false): true} {
+			w := Workload{Spec: &apijail.Spec{Command: []string{"true"}, HostUsers: hostUsers}}
+
+			if got := w.Sandbox("linux", byDefault).UserNamespace; got != want {
+				t.Errorf("with the default %t: got %t", byDefault, got)
+			}
 		}
 	}
 }

@@ -66,7 +66,7 @@ func New(o Options) driver.Driver {
 		FindChanged:      filework.FindChanged,
 		Meter:            meter{h},
 		ConfigureCluster: network{h}.configureCluster,
-		CheckSandbox:     checkSandbox,
+		CheckSandbox:     func(_ context.Context, s driver.Sandbox) error { return checkSandbox(s) },
 		NewImage:         newImage,
 	}
 }

@@ -22,6 +22,8 @@ func checkSandbox(s driver.Sandbox) error {
 		return driver.Unsupported("securityContext.capabilities", "remove it: FreeBSD has spec.parameters instead")
 	case s.NoNewPrivileges:
 		return driver.Unsupported("securityContext.allowPrivilegeEscalation", "remove it")
+	case s.UserNamespace:
+		return driver.Unsupported("hostUsers", "remove it, and the agent's user-namespaces: FreeBSD has none")
 	case s.Stdin:
 		return driver.Unsupported("stdin", "remove it")
 	case s.TTY:

@@ -181,10 +181,15 @@ func (d datasets) Clone(ctx context.Context, image, target string, quota int64) 
 	})
 }
 
-func (d datasets) Mount(_ context.Context, name string) (err error) {
+func (d datasets) Mount(ctx context.Context, name string) (err error) {
 	defer wrap(&err, "mount", name)
 
-	return d.mountRoot(d.Path(name))
+	err = users(d).mountRootFor(ctx, d.Path(name), 0)
+	if errors.Is(err, errRootOfAJail) {
+		return nil
+	}
+
+	return err
 }
 
 // mountRoot mounts the overlay of a clone, given by its Path, unless it is mounted.

@@ -93,7 +93,7 @@ func New(o Options) (driver.Driver, error) {
 		Narrow:           s.narrow,
 		ConfigureCluster: network{s}.configureCluster,
 		ShortenKeepAlive: shortenKeepAlive,
-		CheckSandbox:     checkSandbox,
+		CheckSandbox:     s.checkSandbox,
 		NewImage: func(image, _ string) string {
 			return "run keel image import " + image + " FILE with a tarball of its root file system"
 		},

@@ -22,7 +22,8 @@ import (
 type handover struct {
 	*system
 
-	prefix string // of its mount points
+	prefix        string // of its mount points
+	userNamespace string // the path of the container's, if it has one
 }
 
 const handoverDir = "/handover/"
@@ -81,7 +82,7 @@ func (h handover) attach(v volumeMount, point string) error {
 	// Copies of the driver's own mounts would keep other jails from being deleted.
 	recursive := !rootfs.Overlap(v.Source, h.DataDir) && !rootfs.Overlap(v.Source, h.RunDir)
 
-	return bind(from, point, v.ReadOnly, recursive)
+	return bind(from, point, h.userNamespace, v.ReadOnly, recursive)
 }
 
 // end is for a container that has started or is gone. One that is still starting could get an empty mount point.

@@ -73,6 +73,7 @@ func (j jails) describe(names []string) map[string]driver.Running {
 		default:
 			state := j.state(name)
 			state.Root = b.Root
+			state.HostUsers = b.IDs == 0
 			list[name] = state
 		}
 	}
@@ -124,11 +125,13 @@ func readPID(dir string) int {
 	return pid
 }
 
+var errRootOfAJail = fmt.Errorf("has this root: %w", driver.ErrBusy)
+
 func (j jails) checkRootUnused(root string) error {
 	entries, err := os.ReadDir(j.dir(""))
 	for _, e := range entries {
 		if b, _ := j.load(e.Name()); b.Root == root {
-			return fmt.Errorf("jail %s has this root: %w", e.Name(), driver.ErrBusy)
+			return fmt.Errorf("jail %s %w", e.Name(), errRootOfAJail)
 		}
 	}
 
@@ -143,7 +146,7 @@ func (j jails) Create(ctx context.Context, c driver.Config) (err error) {
 		return err
 	}
 
-	if err := checkSandbox(c.Sandbox); err != nil {
+	if err := j.checkSandbox(ctx, c.Sandbox); err != nil {
 		return err
 	}
 
@@ -163,29 +166,32 @@ func (j jails) Create(ctx context.Context, c driver.Config) (err error) {
 		return err
 	}
 
+	b := newBundle(c)
+
+	b.IDs, err = users(j).prepare(ctx, c)
+	if err != nil {
+		return err
+	}
+
 	for i, f := range c.Files {
-		if err := writeFile(mounts(j), j.file(c.Name, i), c.Root, f); err != nil {
+		if err := writeFile(users(j), j.file(c.Name, i), b, f); err != nil {
 			return fmt.Errorf("file %s: %w", f.Path, err)
 		}
 	}
 
-	if err := j.renewTmpfs(c.Name, c.Sandbox.Tmpfs); err != nil {
+	if err := j.renewTmpfs(c.Name, b); err != nil {
 		return err
 	}
 
-	if err := createNetns(j.netns(c.Name)); err != nil {
-		return fmt.Errorf("create network namespace: %w", err)
-	}
-
 	if c.Resolver == nil {
-		return saveState(ctx, j.dir(c.Name)+bundleFile, newBundle(c))
+		return saveState(ctx, j.dir(c.Name)+bundleFile, b)
 	}
 
 	if err := j.redirectDNS(ctx, c.Name); err != nil {
 		return err
 	}
 
-	if err := saveState(ctx, j.dir(c.Name)+bundleFile, newBundle(c)); err != nil {
+	if err := saveState(ctx, j.dir(c.Name)+bundleFile, b); err != nil {
 		return err
 	}
 
@@ -194,13 +200,13 @@ func (j jails) Create(ctx context.Context, c driver.Config) (err error) {
 	return j.local.update(ctx, j.netns(c.Name))
 }
 
-// writeFile stores a file of a jail at path. Its owner is an account in root.
-func writeFile(m mounts, path, root string, f driver.File) error {
+// writeFile stores a file of a jail at path.
+func writeFile(accounts users, path string, b bundle, f driver.File) error {
 	if f.Source != "" {
 		return os.Symlink(f.Source, path) // the bind mount follows it
 	}
 
-	owner, err := m.lookupUser(root, f.Owner)
+	owner, err := accounts.lookup(b, f.Owner)
 	if err != nil {
 		return err
 	}
@@ -209,7 +215,7 @@ func writeFile(m mounts, path, root string, f driver.File) error {
 		return err
 	}
 
-	if err := os.Chown(path, owner.Uid, owner.Gid); err != nil {
+	if err := os.Chown(path, int(b.IDs)+owner.Uid, int(b.IDs)+owner.Gid); err != nil {
 		return err
 	}
 
@@ -246,7 +252,10 @@ func (j jails) removeDir(name string) error {
 
 	j.unmountRunc(name, "")
 	j.unmountTmpfs(name)
-	_ = unix.Unmount(j.netns(name), unix.MNT_DETACH) // RemoveAll fails if it is still mounted
+
+	if err := users(j).release(name); err != nil {
+		return err
+	}
 
 	return os.RemoveAll(j.dir(name))
 }
@@ -320,7 +329,7 @@ func (j jails) writeConfig(
 	c driver.Command,
 	terminal bool,
 ) error {
-	p, err := process(mounts(j), b, c, terminal)
+	p, err := process(users(j), b, c, terminal)
 	if err != nil {
 		return err
 	}
@@ -352,7 +361,7 @@ func (j jails) Start(ctx context.Context, name string, c driver.Command) error {
 		return err
 	}
 
-	if err := j.renewTmpfs(name, b.Sandbox.Tmpfs); err != nil {
+	if err := j.renewTmpfs(name, b); err != nil {
 		return err
 	}
 
@@ -376,6 +385,8 @@ func (j jails) Start(ctx context.Context, name string, c driver.Command) error {
 		argv = slices.Concat(j.Console, []string{"--pty", "--"}, argv)
 	case b.Sandbox.Stdin:
 		argv = slices.Concat(j.Console, []string{"--"}, argv)
+	case b.IDs != 0: // runc would give the host's /dev/null to the jail's root
+		argv = append([]string{"/bin/sh", "-c", `: | "$@"`, "sh"}, argv...)
 	}
 
 	err = j.Runs.Start(ctx, name, argv, func(ctx context.Context, argv []string) error {
@@ -448,7 +459,7 @@ func (j jails) Exec(ctx context.Context, name string, c driver.Command, s comman
 	}
 	defer os.RemoveAll(dir) //nolint:errcheck // Destroy removes what is left
 
-	p, err := process(mounts(j), b, c, s.Terminal != nil)
+	p, err := process(users(j), b, c, s.Terminal != nil)
 	if err == nil {
 		err = writeForRunc(ctx, dir+"/process.json", p)
 	}

@@ -17,6 +17,7 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/driver/linux/userns"
 	"github.com/tlspu/keel/backends/jail/rootfs"
 )
 
@@ -264,7 +265,7 @@ func openPath(path string) (int, error) {
 
 // bind sets the mount's flags before it is attached, so that a crash cannot leave a read-only
 // volume writable.
-func bind(from int, target string, readOnly, recursive bool) error {
+func bind(from int, target, userNamespace string, readOnly, recursive bool) error {
 	to, err := openPath(target)
 	if err != nil {
 		return err
@@ -281,6 +282,12 @@ func bind(from int, target string, readOnly, recursive bool) error {
 		return os.NewSyscallError("open_tree", err)
 	}
 	defer unix.Close(tree) //nolint:errcheck // O_PATH
+
+	if userNamespace != "" {
+		if err := userns.Shift(tree, userNamespace); err != nil {
+			return err
+		}
+	}
 
 	attr := unix.MountAttr{Attr_set: unix.MOUNT_ATTR_NODEV, Propagation: unix.MS_PRIVATE}
 	if readOnly {

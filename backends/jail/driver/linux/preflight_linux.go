@@ -11,6 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/driver/linux/userns"
+	"github.com/tlspu/keel/backends/jail/rootfs"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/report"
 )
@@ -68,6 +70,13 @@ func Prerequisites(stateDir string) []driver.Prerequisite {
 			},
 		},
 		{Name: "firewall", Check: checkFirewall},
+		{
+			Name:     "user namespaces",
+			Optional: true,
+			Check: func(ctx context.Context) (string, error) {
+				return "", userns.Probe(ctx, rootfs.ExistingPart(stateDir))
+			},
+		},
 	}
 }
 

@@ -1,6 +1,7 @@
 package linux
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -15,19 +16,23 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/driver/linux/userns"
 )
 
-// checkSandbox rejects a tmpfs that the jail's own mounts would conflict with, and a missing device.
-func checkSandbox(s driver.Sandbox) error {
-	for _, tmpfs := range s.Tmpfs {
+// checkSandbox rejects a tmpfs that the jail's own mounts would conflict with, a missing device, and a user
+// namespace that would not work.
+func (s *system) checkSandbox(ctx context.Context, sandbox driver.Sandbox) error {
+	for _, tmpfs := range sandbox.Tmpfs {
 		if dir := kernelDirectory(tmpfs.MountPath); dir != "" {
 			return driver.Unsupported("tmpfs", "choose a mountPath outside "+dir)
 		}
 	}
 
-	_, _, err := hostDevices(s.Devices)
+	if _, _, err := hostDevices(sandbox.Devices); err != nil {
+		return err
+	}
 
-	return err
+	return users{s}.check(ctx, sandbox)
 }
 
 // kernelDirectory returns /proc or /sys if a path of a jail lies there, and otherwise "".
@@ -50,13 +55,17 @@ func capabilities(declared apijail.Capabilities) *specs.LinuxCapabilities {
 	return &specs.LinuxCapabilities{Bounding: names, Effective: names, Permitted: names}
 }
 
-func sysctls(declared []apijail.Sysctl) map[string]string {
+func sysctls(s driver.Sandbox) map[string]string {
 	all := map[string]string{
 		"net.ipv4.ip_unprivileged_port_start": "0",
 		"net.ipv4.ping_group_range":           "0 2147483647",
 	}
 
-	for _, sysctl := range declared {
+	if s.UserNamespace {
+		all["net.ipv4.ping_group_range"] = fmt.Sprint(0, userns.Size-1)
+	}
+
+	for _, sysctl := range s.Sysctls {
 		all[sysctl.Name] = sysctl.Value
 	}
 
@@ -166,16 +175,18 @@ func (j jails) tmpfs(name string, i int) string {
 }
 
 // renewTmpfs gives a jail empty file systems.
-func (j jails) renewTmpfs(name string, declared []apijail.Tmpfs) error {
+func (j jails) renewTmpfs(name string, b bundle) error {
 	j.unmountTmpfs(name)
 
-	for i, tmpfs := range declared {
+	for i, tmpfs := range b.Sandbox.Tmpfs {
 		dir := j.tmpfs(name, i)
 		if err := os.MkdirAll(dir, 0o700); err != nil {
 			return err
 		}
 
-		err := unix.Mount("tmpfs", dir, "tmpfs", unix.MS_NOSUID|unix.MS_NODEV, driver.TmpfsOptions(tmpfs))
+		options := fmt.Sprintf("%s,uid=%d,gid=%[2]d", driver.TmpfsOptions(tmpfs), b.IDs)
+
+		err := unix.Mount("tmpfs", dir, "tmpfs", unix.MS_NOSUID|unix.MS_NODEV, options)
 		if err != nil {
 			return fmt.Errorf("mount the tmpfs for %s: %w", tmpfs.MountPath, err)
 		}

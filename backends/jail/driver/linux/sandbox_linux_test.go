@@ -31,7 +31,7 @@ func TestRuntimeSpec_confinesTheJail(t *testing.T) {
 		},
 	})
 
-	p, err := process(mounts{new(system)}, b, driver.Command{User: "80:81"}, false)
+	p, err := process(users{new(system)}, b, driver.Command{User: "80:81"}, false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -95,7 +95,7 @@ func TestCheckSandbox(t *testing.T) {
 		"contains no device": {Devices: []apijail.Device{{HostPath: t.TempDir()}}},
 		"this host has no":   {Devices: []apijail.Device{{HostPath: "/dev/missing"}}},
 	} {
-		if err := checkSandbox(sandbox); !strings.Contains(fmt.Sprint(err), want) {
+		if err := new(system).checkSandbox(t.Context(), sandbox); !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("got %v, want %s", err, want)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/driver/linux/userns"
 	"github.com/tlspu/keel/backends/jail/rootfs"
 )
 
@@ -23,6 +24,7 @@ type bundle struct {
 	StopSignal unix.Signal `json:"stopSignal"` // of the last start
 
 	Sandbox  driver.Sandbox   `json:"sandbox,omitzero"`
+	IDs      userns.Range     `json:"ids,omitempty"`
 	Resolver *driver.Resolver `json:"resolver,omitempty"`
 }
 
@@ -36,8 +38,8 @@ func newBundle(c driver.Config) bundle {
 }
 
 // process returns the OCI process of a command.
-func process(m mounts, b bundle, c driver.Command, terminal bool) (*specs.Process, error) {
-	u, err := m.lookupUser(b.Root, c.User)
+func process(accounts users, b bundle, c driver.Command, terminal bool) (*specs.Process, error) {
+	u, err := accounts.lookup(b, c.User)
 	if err != nil {
 		return nil, err
 	}
@@ -117,7 +119,7 @@ func (j jails) runtimeSpec(name, container string, b bundle, p *specs.Process) (
 				{Type: specs.MountNamespace},
 				{Type: specs.NetworkNamespace, Path: j.netns(name)},
 			},
-			Sysctl: sysctls(b.Sandbox.Sysctls),
+			Sysctl: sysctls(b.Sandbox),
 			MaskedPaths: []string{
 				"/proc/acpi", "/proc/asound", "/proc/kcore", "/proc/keys", "/proc/latency_stats",
 				"/proc/timer_list", "/proc/timer_stats",
@@ -133,7 +135,12 @@ func (j jails) runtimeSpec(name, container string, b bundle, p *specs.Process) (
 		spec.Linux.Namespaces = append(spec.Linux.Namespaces, specs.LinuxNamespace{Type: specs.CgroupNamespace})
 	}
 
-	volumes, err := newHandover(j.system, name, container).begin(b.Root)
+	handover := newHandover(j.system, name, container)
+	if b.IDs != 0 {
+		handover.userNamespace = users(j).namespace(name)
+	}
+
+	volumes, err := handover.begin(b.Root)
 	if err != nil {
 		return nil, err
 	}
@@ -146,6 +153,10 @@ func (j jails) runtimeSpec(name, container string, b bundle, p *specs.Process) (
 
 	for i, file := range b.Files {
 		spec.Mounts = append(spec.Mounts, mount(file, "bind", j.file(name, i), "bind,ro,nosuid,nodev"))
+	}
+
+	if b.IDs != 0 {
+		users(j).enter(spec, name, b.IDs)
 	}
 
 	spec.Linux.Seccomp, err = seccomp.GetDefaultProfile(spec)

@@ -177,10 +177,15 @@ func TestPaths_acrossNodes(t *testing.T) {
 
 	b.set(db, app("blog"))
 	fresh := b.jail("fresh", app("shop"))
+	unknown := a.jail("unknown", app("blog"))
 
 	expect(t, "while one node is outdated",
 		closed(web, db), closed(web, db).at("10.79.0.2:80"), closed(db, web), closed(worker, db),
-		closed(plain, fresh), closed(fresh, plain))
+		closed(plain, fresh), closed(fresh, plain), closed(unknown, remote))
+
+	if counted := a.nft("list set ip keel-jails dns-clients"); !strings.Contains(counted, blog.address.String()+" limit rate over") {
+		t.Errorf("the queries of a jail are not limited: %s", counted)
+	}
 
 	// Operators save their rules that way, and load them at boot.
 	a.publish(web, "", 8000)

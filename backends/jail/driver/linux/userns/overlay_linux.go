@@ -1,0 +1,146 @@
+package userns
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"os"
+	"runtime"
+	"slices"
+
+	"golang.org/x/sys/unix"
+)
+
+// overlayOwner owns the work directory and the whiteouts on disk. overlayfs creates them as the host's root, and is
+// read-only unless that has an ID too.
+const overlayOwner = math.MaxInt32
+
+// MountOverlay mounts an overlay at target whose files have the IDs of the range. dir has the directories upper and
+// work.
+func (r Range) MountOverlay(ctx context.Context, lower, dir, target string) error {
+	overlay, err := r.openOverlay(ctx, lower, dir)
+	if err != nil {
+		return err
+	}
+	defer unix.Close(overlay) //nolint:errcheck // O_PATH
+
+	return attach(overlay, target)
+}
+
+func attach(tree int, target string) error {
+	return os.NewSyscallError("move_mount", unix.MoveMount(tree, "", unix.AT_FDCWD, target, unix.MOVE_MOUNT_F_EMPTY_PATH))
+}
+
+// openOverlay returns an overlay that is not attached. Before Linux 6.15 its layers must be, so they are mounted
+// in a namespace that leaves nothing behind.
+func (r Range) openOverlay(ctx context.Context, lower, dir string) (overlay int, err error) {
+	mapping := r.mapping() + fmt.Sprintln(overlayOwner, 0, 1)
+
+	err = withNamespaces(ctx, mapping, func(namespaces string) error {
+		return inOwnMountNamespace(func() (err error) {
+			for _, layer := range []string{lower, dir} {
+				if err := shiftInPlace(layer, namespaces+"/user"); err != nil {
+					return fmt.Errorf("%s: %w", layer, err)
+				}
+			}
+
+			options := fmt.Sprintf("lowerdir=%s,upperdir=%s/upper,workdir=%[2]s/work", lower, dir)
+			if err := unix.Mount("overlay", dir, "overlay", unix.MS_NODEV, options); err != nil {
+				return fmt.Errorf("mount an overlay of idmapped layers: %w: that needs Linux 5.19 or later", err)
+			}
+
+			if err := unix.Access(dir, unix.W_OK); errors.Is(err, unix.EROFS) {
+				return errors.New("an overlay of idmapped layers is read-only: free space on the disk, or see dmesg")
+			}
+
+			overlay, err = openTree(dir)
+
+			return err
+		})
+	})
+
+	return overlay, err
+}
+
+func openTree(path string) (int, error) {
+	tree, err := unix.OpenTree(unix.AT_FDCWD, path, unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC)
+
+	return tree, os.NewSyscallError("open_tree", err)
+}
+
+func shiftInPlace(path, namespace string) error {
+	tree, err := openTree(path)
+	if err != nil {
+		return err
+	}
+	defer unix.Close(tree) //nolint:errcheck // O_PATH
+
+	if err := Shift(tree, namespace); err != nil {
+		return err
+	}
+
+	return attach(tree, path)
+}
+
+// inOwnMountNamespace calls f on a thread that exits afterwards.
+func inOwnMountNamespace(f func() error) error {
+	done := make(chan error, 1)
+
+	go func() {
+		runtime.LockOSThread()
+
+		// The main thread never exits, and /proc/self shows its mounts. While it is locked, the next goroutine
+		// gets another.
+		if unix.Gettid() == os.Getpid() {
+			defer runtime.UnlockOSThread()
+
+			done <- inOwnMountNamespace(f)
+
+			return
+		}
+
+		err := unix.Unshare(unix.CLONE_NEWNS)
+		if err == nil {
+			err = unix.Mount("", "/", "", unix.MS_REC|unix.MS_SLAVE, "")
+		}
+
+		if err == nil {
+			err = f()
+		}
+
+		done <- err
+	}()
+
+	return <-done
+}
+
+// Probe returns why jails whose roots are on the file system of a directory cannot have user namespaces. It
+// changes nothing.
+func Probe(ctx context.Context, dir string) error {
+	var kernel unix.Utsname
+	if err := unix.Uname(&kernel); err != nil {
+		return err
+	}
+
+	version := make([]int, 2)
+	_, _ = fmt.Sscanf(unix.ByteSliceToString(kernel.Release[:]), "%d.%d", &version[0], &version[1]) // or else 0
+
+	if slices.Compare(version, []int{5, 19}) < 0 {
+		return errors.New("overlayfs cannot use idmapped layers: install Linux 5.19 or later")
+	}
+
+	tree, err := openTree(dir)
+	if err != nil {
+		return err
+	}
+	defer unix.Close(tree) //nolint:errcheck // O_PATH
+
+	return withNamespaces(ctx, firstRange.mapping(), func(namespaces string) error {
+		if err := Shift(tree, namespaces+"/user"); err != nil {
+			return fmt.Errorf("%s: %w", dir, err)
+		}
+
+		return nil
+	})
+}

@@ -1,0 +1,124 @@
+package userns
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/moby/sys/user"
+	"golang.org/x/sys/unix"
+)
+
+// A Range is the host's ID for a jail's root, and stands for the Size user and group IDs from there on. The zero
+// value is for a jail that has the host's own IDs.
+type Range uint32
+
+// Size is that of Kubernetes and Podman.
+const Size = 1 << 16
+
+// These lie above the IDs that SSSD and systemd-nspawn hand out, and below systemd's "foreign" ones. See
+// https://systemd.io/UIDS-GIDS.
+const (
+	firstRange Range = 0x78000000
+	lastRange  Range = 0x7ffd0000
+)
+
+// Check returns an error for an ID that a jail with this Range does not have.
+func (r Range) Check(ids ...int) error {
+	for _, id := range ids {
+		if r != 0 && id >= Size {
+			return fmt.Errorf("the ID %d is not among the %d of a user namespace: use a lower one, or set hostUsers: true", id, Size)
+		}
+	}
+
+	return nil
+}
+
+// A Pool hands out ranges. It is safe for concurrent use for different jails.
+type Pool struct {
+	// Dir is lost at a reboot. All users must be able to pass its parents, because runc opens a root as the jail's
+	// root.
+	Dir string
+
+	// Delegated are files in the format of subuid(5), whose IDs belong to others.
+	Delegated []string
+}
+
+// claimSuffix ends the name of a symlink whose text is the name of a jail.
+const claimSuffix = ".jail"
+
+func (p Pool) dir(r Range) string { return fmt.Sprintf("%s/%d", p.Dir, r) }
+
+// Root returns the path at which Expose puts the root of a jail.
+func (p Pool) Root(r Range) string { return p.dir(r) + "/root" }
+
+// Claim returns a range that no other jail has.
+func (p Pool) Claim(jail string) (Range, error) {
+	var delegated []user.SubID
+
+	for _, file := range p.Delegated {
+		entries, err := user.ParseSubIDFile(file)
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return 0, fmt.Errorf("find unused IDs: %w", err)
+		}
+
+		delegated = append(delegated, entries...)
+	}
+
+	if err := errors.Join(os.MkdirAll(p.Dir, 0o700), os.Chmod(p.Dir, 0o711)); err != nil {
+		return 0, err
+	}
+
+	for r := firstRange; r <= lastRange; r += Size {
+		overlaps := func(ids user.SubID) bool { return ids.SubID < int64(r)+Size && int64(r) < ids.SubID+ids.Count }
+		if slices.ContainsFunc(delegated, overlaps) {
+			continue
+		}
+
+		if err := os.Symlink(jail, p.dir(r)+claimSuffix); !errors.Is(err, fs.ErrExist) {
+			return r, err
+		}
+	}
+
+	return 0, fmt.Errorf("all IDs from %d to %d are in use: stop a jail, or remove them from %s",
+		firstRange, lastRange+Size-1, strings.Join(p.Delegated, " and "))
+}
+
+// Expose mounts the root of a jail where only the root of its range, and of the host, can reach it.
+func (p Pool) Expose(r Range, root string) error {
+	if err := os.MkdirAll(p.Root(r), 0o700); err != nil {
+		return err
+	}
+
+	if err := errors.Join(os.Chown(p.dir(r), 0, int(r)), os.Chmod(p.dir(r), 0o710)); err != nil {
+		return err
+	}
+
+	return os.NewSyscallError("mount", unix.Mount(root, p.Root(r), "", unix.MS_BIND, ""))
+}
+
+// Release undoes Claim and Expose for a jail that has no process. It need not have a range.
+func (p Pool) Release(jail string) error {
+	claims, err := filepath.Glob(p.Dir + "/*" + claimSuffix)
+
+	for _, claim := range claims {
+		if owner, _ := os.Readlink(claim); owner != jail { // that of another may be gone by now
+			continue
+		}
+
+		dir := strings.TrimSuffix(claim, claimSuffix)
+		_ = unix.Unmount(dir+"/root", unix.MNT_DETACH) // if it is still mounted, it cannot be removed
+
+		for _, path := range []string{dir + "/root", dir, claim} {
+			if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+				return err
+			}
+		}
+	}
+
+	return err
+}

@@ -1,0 +1,180 @@
+package linux
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"slices"
+
+	"github.com/moby/sys/user"
+	specs "github.com/opencontainers/runtime-spec/specs-go"
+	"golang.org/x/sys/unix"
+
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/driver/linux/userns"
+)
+
+// users does what differs for a jail with a user namespace.
+type users struct{ *system }
+
+// pool lies beside RunDir, which only the host's root can enter.
+func (u users) pool() userns.Pool {
+	return userns.Pool{Dir: u.RunDir + "-users", Delegated: []string{"/etc/subuid", "/etc/subgid"}}
+}
+
+// namespace returns where that of a jail is pinned.
+func (u users) namespace(name string) string { return jails(u).dir(name) + "/userns" }
+
+// check rejects a sandbox whose user namespace would not work on this host.
+func (u users) check(ctx context.Context, s driver.Sandbox) error {
+	if !s.UserNamespace {
+		return nil
+	}
+
+	// runc cannot create devices there, and mounts those of the host.
+	for _, device := range s.Devices {
+		nodes, err := findDevices(device.HostPath, device.Path())
+		if err != nil {
+			return err
+		}
+
+		needed := fs.FileMode(0o006)
+		if device.ReadOnly {
+			needed = 0o004
+		}
+
+		isClosed := func(node specs.LinuxDevice) bool { return *node.FileMode&needed != needed }
+		if device.Path() != device.HostPath || slices.ContainsFunc(nodes, isClosed) {
+			return driver.Unsupported("devices",
+				"in a user namespace, "+device.HostPath+" must keep its path and be open to all users: set hostUsers: true")
+		}
+	}
+
+	if err := userns.Probe(ctx, u.DataDir); err != nil {
+		return driver.Unsupported("hostUsers", err.Error())
+	}
+
+	return nil
+}
+
+// lookup returns an account whose IDs the jail has.
+func (u users) lookup(b bundle, name string) (*user.ExecUser, error) {
+	account, err := mounts(u).lookupUser(b.Root, name)
+	if err != nil {
+		return nil, err
+	}
+
+	return account, b.IDs.Check(append([]int{account.Uid, account.Gid}, account.Sgids...)...)
+}
+
+// prepare mounts the root of a new jail, and creates its namespaces.
+func (u users) prepare(ctx context.Context, c driver.Config) (ids userns.Range, err error) {
+	network := jails(u).netns(c.Name)
+
+	if !c.Sandbox.UserNamespace {
+		if err := createNetns(network); err != nil {
+			return 0, fmt.Errorf("create network namespace: %w", err)
+		}
+
+		return 0, u.mountRootFor(ctx, c.Root, 0)
+	}
+
+	// /run may be noexec, which the jail's files would keep. See lockedOptions.
+	if err := unix.Mount("tmpfs", jails(u).dir(c.Name), "tmpfs", unix.MS_NOSUID|unix.MS_NODEV, "mode=700"); err != nil {
+		return 0, fmt.Errorf("mount a tmpfs for its files: %w", err)
+	}
+
+	ids, err = u.pool().Claim(c.Name)
+	if err != nil {
+		return 0, err
+	}
+
+	if err := ids.Create(ctx, u.namespace(c.Name), network); err != nil {
+		return 0, err
+	}
+
+	if err := u.mountRootFor(ctx, c.Root, ids); err != nil {
+		return 0, err
+	}
+
+	return ids, u.pool().Expose(ids, c.Root)
+}
+
+// mountRootFor mounts the overlay of a clone with the IDs of a range. It returns ErrBusy if a jail has it with
+// others.
+func (u users) mountRootFor(ctx context.Context, root string, ids userns.Range) error {
+	if err := u.mountRoot(root); err != nil {
+		return err
+	}
+
+	dir := filepath.Dir(root)
+
+	var shown, stored unix.Stat_t
+	if err := errors.Join(unix.Stat(root, &shown), unix.Stat(dir+"/upper", &stored)); err != nil {
+		return fmt.Errorf("read the owner of %s: %w", root, err)
+	}
+
+	if shown.Uid == stored.Uid+uint32(ids) {
+		return nil
+	}
+
+	var set datasetProperties
+	if err := loadState(dir+metaFile, &set); err != nil {
+		return err
+	}
+
+	if err := jails(u).checkRootUnused(root); err != nil {
+		return err
+	}
+
+	if err := unmount(root); err != nil {
+		return err
+	}
+
+	if ids == 0 {
+		return u.mountRoot(root)
+	}
+
+	return ids.MountOverlay(ctx, datasets(u).Path(set.Origin), dir, root)
+}
+
+// release undoes prepare, except for the mount of the root.
+func (u users) release(name string) error {
+	for _, pinned := range []string{u.namespace(name), jails(u).netns(name), jails(u).dir(name)} {
+		_ = unix.Unmount(pinned, unix.MNT_DETACH) // if it is still mounted, it cannot be removed
+	}
+
+	return u.pool().Release(name)
+}
+
+// enter makes a container join the user namespace of its jail.
+func (u users) enter(spec *specs.Spec, name string, ids userns.Range) {
+	mapping := []specs.LinuxIDMapping{{HostID: uint32(ids), Size: userns.Size}}
+
+	spec.Root.Path = u.pool().Root(ids)
+	spec.Linux.UIDMappings = mapping
+	spec.Linux.GIDMappings = mapping
+	spec.Linux.Namespaces = append(spec.Linux.Namespaces, specs.LinuxNamespace{Type: specs.UserNamespace, Path: u.namespace(name)})
+
+	for i, mount := range spec.Mounts {
+		if slices.Contains(mount.Options, "bind") {
+			spec.Mounts[i].Options = slices.Concat(mount.Options, lockedOptions(mount.Source))
+		}
+	}
+}
+
+// lockedOptions returns the restrictions of a file's mount. A user namespace cannot remount it without them.
+func lockedOptions(path string) (options []string) {
+	var st unix.Statfs_t
+	_ = unix.Statfs(path, &st) // runc reports a missing file
+
+	for flag, option := range map[int64]string{unix.ST_NOSUID: "nosuid", unix.ST_NODEV: "nodev", unix.ST_NOEXEC: "noexec"} {
+		if st.Flags&flag != 0 {
+			options = append(options, option)
+		}
+	}
+
+	return options
+}
