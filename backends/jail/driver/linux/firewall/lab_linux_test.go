@@ -176,7 +176,7 @@ func patience(expected bool) time.Duration {
 		return 10 * time.Second
 	}
 
-	return 150 * time.Millisecond
+	return 400 * time.Millisecond
 }
 
 func (p path) dial(network string) (conn net.Conn, err error) {
