@@ -163,8 +163,6 @@ func TestReading_noticesWhatWasPutBack(t *testing.T) {
 		"touch other":                                     false,
 	} {
 		t.Run(script, func(t *testing.T) {
-			t.Parallel()
-
 			dir := t.TempDir()
 			run := func(script string) { must(t, exec.Command("sh", "-ec", "cd \"$0\"; "+script, dir).Run()) }
 			run("mkdir d s; touch d/env")
