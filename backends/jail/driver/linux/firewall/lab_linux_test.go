@@ -209,7 +209,7 @@ func (p path) delivers(t *testing.T) bool {
 		t.Error(err)
 		return false
 	}
-	defer conn.Close()
+	defer conn.Close() //nolint:errcheck // only a probe
 
 	token := rand.Text()
 	poll := wait.Poll{Interval: 5 * time.Millisecond, Timeout: patience(p.open)}

@@ -208,7 +208,7 @@ func TestPaths_endWithTheirPermission(t *testing.T) {
 		conn, err := p.dial("tcp4")
 		must(t, err)
 
-		defer conn.Close()
+		defer conn.Close() //nolint:errcheck // only a probe
 
 		for _, want := range []bool{true, false} {
 			_ = conn.SetDeadline(time.Now().Add(patience(want)))
