@@ -34,7 +34,7 @@ func TestHeartbeat_carriesOnlyChanges(t *testing.T) {
 	s.run(2)
 	s.reconcile()
 	delta := s.next(h).Network
-	contains(t, fmt.Sprint(delta.Routes, delta.Services), "map[] map[web:{10.0.250.145:80 [] [10.0.131.1:80] [] false [] []}]")
+	contains(t, fmt.Sprint(delta.Routes, delta.Services), "map[] map[web:{10.0.250.145:80 [] [10.0.131.1:80] [] false [] [] { [] [] [] false}}]")
 	contains(t, delta.Delta.Addresses, "map[web:map[3:10.0.131.1]]")
 
 	s.run(1)
