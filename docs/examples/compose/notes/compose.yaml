@@ -16,7 +16,7 @@ services:
     volumes:
       - data:/var/lib/postgresql/data
     healthcheck:
-      test: [CMD, psql, "host=127.0.0.1 password=${DB_PASSWORD}", -c, select]
+      test: PGPASSWORD=$$POSTGRES_PASSWORD psql -h 127.0.0.1 -c select
       interval: 2s
       timeout: 5s
       start_period: 2m
