@@ -76,14 +76,14 @@ soak: $(TOOLS)/gotestsum ## run the long test campaigns; needs make parts
 
 parts: ## as root on Debian: install and build what tests need
 	@test/parts/debian.sh '$(CACHE)'
-	@printf '%s-root\n' services jails guest packages node cloud podman docker apps $(if $(KEEL_SOAK),more-apps) | \
+	@printf '%s-root\n' services jails guest grub packages node cloud podman docker apps $(if $(KEEL_SOAK),more-apps) | \
 		xargs -n 1 -P 3 test/parts/root.sh '$(CACHE)'
 	@test/parts/unpack.sh '$(CACHE)' etcd-server
 	@test/parts/unpack.sh '$(CACHE)' zfs-fuse
 	@test/parts/unpack.sh '$(CACHE)' prometheus
 	@$(GO) build -o '$(CACHE)/pebble' github.com/letsencrypt/pebble/v2/cmd/pebble
-	@[ -n "$$KUBEBUILDER_ASSETS" ] || $(FETCH) kube-apiserver kube-controller-manager kube-scheduler kubectl kubelet
-	@$(FETCH) actionlint docker-compose goreleaser helm mdbook-mermaid syft weed
+	@[ -n "$$KUBEBUILDER_ASSETS" ] || $(FETCH) kube-apiserver kube-controller-manager kube-scheduler kubectl kubelet kube-proxy
+	@$(FETCH) actionlint coredns docker-compose goreleaser helm mdbook-mermaid syft weed
 
 # The linter compiles all dependencies for each platform, so for FreeBSD it reads only the
 # packages that have files for it. Each checkout has its own lint cache: cached findings keep

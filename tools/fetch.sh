@@ -1,5 +1,5 @@
 #!/bin/sh
-# Downloads pinned builds of Kubernetes, SeaweedFS, Mermaid, the linters and the release tools from
+# Downloads pinned builds of Kubernetes, CoreDNS, SeaweedFS, Mermaid, the linters and the release tools from
 # conda-forge, and links them into CACHE/bin. They take longer to compile than Keel. Except on Linux on
 # amd64, they must be in PATH instead.
 #
@@ -16,8 +16,10 @@ need() {
 }
 
 for tool; do
+	format=conda
 	case $tool in
 	actionlint) package=actionlint-1.7.12-h8bc977c_0 sum=1fff5ee0d83045ef90104ca83f52b4c44feb4ab2036fc7903fe9733f50721209 ;;
+	coredns) package=coredns-1.8.4-ha8f183a_0 format=tar.bz2 sum=c08a38880c25d4e5ac2be81f308530d3be55a25b7ee6cbeea67552a449273c7e ;;
 	docker-compose) package=docker-compose-5.5.1-hfc2019e_0 sum=3e0d851dd1a79de75ae7b07d4821179dac2724d870a76b207a6832670bec1bc0 ;;
 	golangci-lint) package=golangci-lint-2.12.2-hfc2019e_0 sum=7947f722958f24886f976d5dd82e2d2699c9a8f560f6427573a6545db051792b ;;
 	goreleaser) package=goreleaser-2.11.2-ha770c72_0 sum=15fee50a1091dc27ee5ff3cd91052d19c0beab3d3394f899c2190e882109d756 ;;
@@ -25,7 +27,7 @@ for tool; do
 	kube-apiserver | kube-controller-manager | kube-scheduler)
 		package=kubernetes-server-1.34.3-h6950dcc_0 sum=631a0431adb3dde7c9599b4dc0f8b8b2c53d2c7bb3b1dc558f66adef0024c907 ;;
 	kubectl) package=kubernetes-client-1.34.3-h6950dcc_0 sum=1d64241b9bc5bd6513094543b98e19ce80918b9df392cee6e001aebaafadcc8e ;;
-	kubelet) package=kubernetes-node-1.34.3-h6950dcc_0 sum=d1f62e267993e810823d9feecd9937b0295115d285a703e345630a9df4131c16 ;;
+	kubelet | kube-proxy) package=kubernetes-node-1.34.3-h6950dcc_0 sum=d1f62e267993e810823d9feecd9937b0295115d285a703e345630a9df4131c16 ;;
 	mdbook-mermaid) package=mdbook-mermaid-0.17.0-he0c9142_1 sum=54f366fde5b61ca3860ac3fa0ab93ddc6e2b8244451b883d551e42d44075a4b5 ;;
 	syft) package=syft-1.44.0-hfc2019e_0 sum=52dd0df33a38f6c4d226431bba6da36e6af9a7ed85d1f30c6909bb307bca5f90 ;;
 	weed) package=seaweedfs-4.18-hfc2019e_0 sum=9267bfd6eaa3b3c0fd8278f28cca98b8f63c8593b1ab02b309aad26043445288 ;;
@@ -38,10 +40,14 @@ for tool; do
 		for program in curl unzip zstd; do need "$program" >/dev/null; done
 		if [ ! -e "$temp/$package" ]; then
 			echo "Downloading $package" >&2
-			curl -fsSL --retry 3 --max-time 600 -o "$temp/$package" "https://conda.anaconda.org/conda-forge/linux-64/$package.conda"
+			curl -fsSL --retry 3 --max-time 600 -o "$temp/$package" "https://conda.anaconda.org/conda-forge/linux-64/$package.$format"
 			echo "$sum  $temp/$package" | sha256sum -c --quiet
 		fi
-		unzip -p "$temp/$package" 'pkg-*.tar.zst' | tar -x --zstd --no-same-owner -C "$temp" "bin/$tool"
+		if [ "$format" = conda ]; then
+			unzip -p "$temp/$package" 'pkg-*.tar.zst' | tar -x --zstd --no-same-owner -C "$temp" "bin/$tool"
+		else
+			tar -xjf "$temp/$package" --no-same-owner -C "$temp" "bin/$tool"
+		fi
 		mv "$temp/bin/$tool" "$target"
 	fi
 

@@ -165,7 +165,7 @@ func (f *fixture) testBrokenNetwork(t *testing.T) {
 
 	n.Exec(t, "rm", "/etc/cni/net.d/10-pods.conflist")
 	kubetest.Await(t, "the Node is NotReady without CNI", func() bool { return !f.NodeReady(t, n) })
-	f.Switch.IP(t, "addr del "+kubetest.ServiceIP+"/32 dev br0")
+	f.run(t, "kubectl delete endpointslice kubernetes")
 	f.follow(t, "guides/api-server-address.md", "Reach the API server without kube-proxy") // starts new agent pods
 	setForwarding("0")
 }

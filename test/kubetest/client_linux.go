@@ -48,7 +48,7 @@ func (s *Server) WithToken(token string) *rest.Config {
 func (s *Server) Kubeconfig(t testing.TB, c *rest.Config) string {
 	t.Helper()
 	config := clientcmdapi.NewConfig()
-	config.Clusters["test"] = &clientcmdapi.Cluster{Server: c.Host, CertificateAuthorityData: c.CAData}
+	config.Clusters["test"] = &clientcmdapi.Cluster{Server: c.Host, CertificateAuthorityData: c.CAData, TLSServerName: c.ServerName}
 
 	config.AuthInfos["test"] = &clientcmdapi.AuthInfo{
 		ClientCertificateData: c.CertData,

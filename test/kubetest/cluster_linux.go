@@ -26,8 +26,7 @@ import (
 const (
 	// ControlPlaneIP is the address at which a Cluster's nodes reach the API server, on port 443.
 	ControlPlaneIP = "10.77.0.1"
-	// ServiceIP is the cluster IP of the kubernetes Service. It is assigned to the switch, so
-	// it works without kube-proxy.
+	// ServiceIP is the cluster IP of the kubernetes Service.
 	ServiceIP = "10.0.0.1"
 )
 
@@ -35,7 +34,8 @@ const (
 var nodeFiles embed.FS
 
 // Cluster is a complete Kubernetes cluster on a private network. The control plane runs in
-// the switch's namespace, and each node is a host with systemd, containerd, runc and a kubelet.
+// the switch's namespace, and each node is a host with systemd, containerd, runc, a kubelet and kube-proxy.
+// CoreDNS and a registry run beside the control plane, so that they outlive any node.
 //
 // Nodes share this machine's kernel, and privileged pods can change it. Test only net.*
 // sysctls there, and no kernel modules.
@@ -43,6 +43,11 @@ type Cluster struct {
 	*Server
 	Switch *machine.Switch
 	Nodes  []*Node
+	// DNS is CoreDNS for the cluster. Another one serves the nodes.
+	DNS      *Daemon
+	Registry *Registry
+
+	added int // nodes, including those that a test has removed
 }
 
 // Node is a node of a Cluster.
@@ -58,11 +63,11 @@ func StartCluster(t testing.TB, nodes int) *Cluster {
 	t.Helper()
 
 	parts.Need(t, "etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubelet", "kubectl",
-		"node-root")
+		"kube-proxy", "coredns", "node-root")
 
 	c := &Cluster{Switch: machine.NewSwitch(t, ControlPlaneIP+"/24")}
-	c.Switch.IP(t, "addr add "+ServiceIP+"/32 dev br0")
 	c.startControlPlane(t)
+	c.startServices(t)
 
 	for range nodes {
 		c.AddNode(t)
@@ -108,6 +113,13 @@ func (c *Cluster) startControlPlane(t testing.TB) {
 		component("kube-controller-manager", "--root-ca-file="+s.path("ca.crt"), "--use-service-account-credentials",
 			"--flex-volume-plugin-dir="+s.path("flex"), "--node-monitor-period=2s", "--node-monitor-grace-period=20s"),
 	}
+
+	c.startOnSwitch(t, daemons...)
+}
+
+func (c *Cluster) startOnSwitch(t testing.TB, daemons ...*Daemon) {
+	t.Helper()
+
 	for _, d := range daemons {
 		d.argv = c.Switch.Argv(d.argv...)
 		t.Cleanup(d.Stop)
@@ -140,7 +152,9 @@ func (c *Cluster) internalKubeconfig(t testing.TB, user, group string) string {
 // Its kubelet registers with the given taints, such as key:NoSchedule.
 func (c *Cluster) AddNode(t testing.TB, taints ...string) *Node {
 	t.Helper()
-	index := len(c.Nodes) + 1
+
+	c.added++
+	index := c.added
 	n := &Node{Name: fmt.Sprint("node-", index), IP: fmt.Sprint("10.77.0.", 10+index)}
 	podCIDR := fmt.Sprintf("10.78.%d.0/24", index)
 
@@ -161,7 +175,7 @@ func (c *Cluster) AddNode(t testing.TB, taints ...string) *Node {
 		n.Exec(t, "systemctl", "daemon-reload")
 	}
 
-	n.Exec(t, "systemctl", "enable", "--now", "kubelet")
+	n.Exec(t, "systemctl", "enable", "--now", "kubelet", "kube-proxy")
 	c.Nodes = append(c.Nodes, n)
 
 	t.Cleanup(func() {
@@ -193,6 +207,9 @@ func (c *Cluster) installNode(t testing.TB, n *Node, podCIDR, root string) error
 		os.CopyFS(root, files),
 		copyFile(parts.Path("kubelet"), root+"/usr/local/bin/kubelet", 0o755),
 		copyFile(kubeconfig, root+"/etc/kubernetes/kubelet.conf", 0o600),
+		copyFile(parts.Path("kube-proxy"), root+"/usr/local/bin/kube-proxy", 0o755),
+		copyFile(c.internalKubeconfig(t, "system:kube-proxy", "proxies"), root+"/etc/kubernetes/kube-proxy.conf", 0o600),
+		os.WriteFile(root+"/etc/resolv.conf", []byte("nameserver "+NameServerIP+"\n"), 0o644),
 		os.WriteFile(root+"/etc/hosts", hosts, 0o644),
 		os.MkdirAll(root+"/etc/cni/net.d", 0o755),
 		os.WriteFile(root+"/etc/cni/net.d/10-pods.conflist", fmt.Appendf(nil, cni, podCIDR), 0o644),

@@ -54,8 +54,8 @@ func Dir(name string) string {
 
 // The programs that tools/fetch.sh downloads.
 var (
-	tools      = []string{"actionlint", "docker-compose", "goreleaser", "helm", "mdbook-mermaid", "syft", "weed"}
-	kubernetes = []string{"kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubectl", "kubelet"}
+	tools      = []string{"actionlint", "coredns", "docker-compose", "goreleaser", "helm", "mdbook-mermaid", "syft", "weed"}
+	kubernetes = []string{"kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubectl", "kubelet", "kube-proxy"}
 )
 
 // Path returns the path of a downloaded tool, etcd or a Kubernetes binary in the cache.
@@ -100,7 +100,7 @@ func find(name string) error {
 			return fmt.Errorf("run the tests where the kernel has loop devices, and a container has them too")
 		}
 	case "debian-root", "packages-root", "services-root", "guest-root", "jails-root", "node-root", "cloud-root",
-		"podman-root", "docker-root", "apps-root", "zfs-fuse", "prometheus":
+		"grub-root", "podman-root", "docker-root", "apps-root", "zfs-fuse", "prometheus":
 		if _, err := os.Stat(filepath.Join(Dir(name), ".complete")); err != nil {
 			return fmt.Errorf("build it once with `make parts` as root")
 		}

@@ -5,6 +5,8 @@ failCgroupV1: false
 failSwapOn: false
 makeIPTablesUtilChains: false
 resolvConf: ""
+clusterDNS: [10.0.0.10]
+clusterDomain: cluster.local
 imageGCHighThresholdPercent: 100
 evictionHard: {nodefs.available: "0%", imagefs.available: "0%"}
 authentication: {anonymous: {enabled: true}, webhook: {enabled: false}}
