@@ -7,3 +7,6 @@ const (
 	// StalledCondition means that the object has failed and needs an operator's attention.
 	StalledCondition = "Stalled"
 )
+
+// LeftBehindCondition is present while nodes have something that a NodeConfig no longer declares.
+const LeftBehindCondition = "LeftBehind"

@@ -40,25 +40,9 @@ type NodeStateSpec struct {
 	// ConfirmedReboot is the last rebootRequest for which the controller found the node empty.
 	// +optional
 	ConfirmedReboot int64 `json:"confirmedReboot,omitempty"`
-}
-
-// Grant allows a node to apply or roll back one revision, once.
-type Grant struct {
-	// ID increases with every grant in the cluster.
-	ID int64 `json:"id"`
-	// NodeConfig is the name of the NodeConfig.
-	NodeConfig string `json:"nodeConfig"`
-	// Revision is the revision to apply or to roll back.
-	Revision string `json:"revision"`
-	// Rollback makes the node return to its previous revision.
+	// Observation answers status.observationRequest.
 	// +optional
-	Rollback bool `json:"rollback,omitempty"`
-	// Disruption is what the controller has prepared the node for.
-	// +optional
-	Disruption Disruption `json:"disruption,omitempty"`
-	// Revoked grants can no longer be accepted.
-	// +optional
-	Revoked bool `json:"revoked,omitempty"`
+	Observation *Observation `json:"observation,omitempty"`
 }
 
 // NodeStateStatus holds the results of one agent.
@@ -76,7 +60,19 @@ type NodeStateStatus struct {
 	// AcceptedGrantID is the latest grant that the agent has acted on.
 	// +optional
 	AcceptedGrantID int64 `json:"acceptedGrantID,omitempty"`
+	// ObservationRequest asks the controller to look at the node during an update.
+	// +optional
+	ObservationRequest ObservationRequest `json:"observationRequest,omitzero"`
+	// LeftBehind says, by the name of a NodeConfig, what is still on the node although that no longer
+	// declares it, or no longer exists.
+	// +optional
+	// +kubebuilder:validation:MaxProperties=1000
+	LeftBehind map[string]ObjectList `json:"leftBehind,omitempty"`
 }
+
+// ObjectList names objects on a host for people, as in "user ops, /etc/motd".
+// +kubebuilder:validation:MaxLength=256
+type ObjectList string
 
 // Phase is the state of a rollout on one node.
 // +kubebuilder:validation:MaxLength=32
@@ -153,6 +149,13 @@ type NodeRollout struct {
 	// +optional
 	// +kubebuilder:validation:MaxLength=512
 	Error string `json:"error"`
+	// JoinError is why the node's last attempt to join with UpdateRevision failed. It waits for another.
+	// +optional
+	// +kubebuilder:validation:MaxLength=512
+	JoinError string `json:"joinError"`
+	// Unhealthy is true while health checks still fail after a rollback.
+	// +optional
+	Unhealthy bool `json:"unhealthy"`
 	// Leaving is true if UpdateRevision prunes the NodeConfig, which is deleted or no longer selects the node.
 	// +optional
 	Leaving bool `json:"leaving"`
@@ -208,8 +211,8 @@ func (s *NodeState) AcceptedGrant(name string) Grant {
 	g := s.Spec.Grant
 	accepted := g != nil && !g.Revoked && g.ID <= s.Status.AcceptedGrantID
 
-	if accepted && g.NodeConfig == name {
-		return *g
+	if accepted && g.Covers(name) {
+		return g.For(name)
 	}
 
 	return s.Spec.Accepted[name]

@@ -1,6 +1,7 @@
 package v1alpha1
 
 import (
+	"slices"
 	"strings"
 	"time"
 
@@ -27,12 +28,21 @@ const (
 	DisruptionNone Disruption = "None"
 	// DisruptionDrain cordons and drains a node before its update.
 	DisruptionDrain Disruption = "Drain"
-	// DisruptionReboot drains a node, and reboots it if the update requires that.
+	// DisruptionReboot drains a node, and reboots it if the update changes anything or asks for that.
 	DisruptionReboot Disruption = "Reboot"
 )
 
 // Drains reports whether a node is drained before its update.
 func (d Disruption) Drains() bool { return d == DisruptionDrain || d == DisruptionReboot }
+
+// Max returns whichever of two disruptions allows more. If neither does, it returns d.
+func (d Disruption) Max(other Disruption) Disruption {
+	if other.Drains() && d != DisruptionReboot {
+		return other
+	}
+
+	return d
+}
 
 // FailurePolicy selects what happens to updated nodes when a rollout halts.
 // +kubebuilder:validation:Enum=Halt;Rollback
@@ -65,6 +75,13 @@ type Rollout struct {
 	// +kubebuilder:validation:items:MinLength=1
 	// +kubebuilder:validation:items:MaxLength=4096
 	HealthChecks []string `json:"healthChecks,omitempty"`
+
+	// SkipChecks names built-in health checks that the change is meant to fail, such as "image pull".
+	// +optional
+	// +listType=atomic
+	// +kubebuilder:validation:MaxItems=16
+	// +kubebuilder:validation:items:Enum="Node status";"kubelet settings";"configuration in effect";"kernel arguments";"IP forwarding";"new pod";"pod network";"pod ports";"Service";"cluster DNS";"node DNS";"image pull";"Ready pods";"pod logs"
+	SkipChecks []string `json:"skipChecks,omitempty"`
 
 	// MinReadySeconds is how long all checks must pass before a node commits. Defaults to 30.
 	// +optional
@@ -154,6 +171,14 @@ func (r *Rollout) validate(ps *document.Problems, at document.Path) {
 	policy := r.OnFailure
 	if policy != "" && policy != OnFailureHalt && policy != OnFailureRollback {
 		ps.Add(at.Key("onFailure"), "must be Halt or Rollback")
+	}
+
+	atMost(ps, at.Key("skipChecks"), len(r.SkipChecks), maxChecks)
+
+	for i, check := range r.SkipChecks {
+		if !slices.Contains(SkippableChecks(), check) {
+			ps.Add(at.Key("skipChecks").Item(i), "must be one of: %s", strings.Join(SkippableChecks(), ", "))
+		}
 	}
 
 	atMost(ps, at.Key("healthChecks"), len(r.HealthChecks), maxChecks)

@@ -1,6 +1,8 @@
 package v1alpha1
 
 import (
+	"strings"
+
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/intstr"
@@ -55,6 +57,12 @@ type RolloutPolicySpec struct {
 	// +listType=atomic
 	// +kubebuilder:validation:MaxItems=32
 	MaintenanceWindows []MaintenanceWindow `json:"maintenanceWindows,omitempty"`
+
+	// MaxNotReady is how many NotReady nodes a NodeConfig need not wait for before it is Ready. They
+	// get it when they return, and still count against the budgets.
+	// +optional
+	// +kubebuilder:validation:Minimum=0
+	MaxNotReady int32 `json:"maxNotReady,omitempty"`
 }
 
 // Budget limits how many of the selected nodes may be NotReady, under pressure, cordoned or updating.
@@ -113,6 +121,20 @@ type RolloutPolicyStatus struct {
 	// +optional
 	// +listType=atomic
 	Prunable []Prunable `json:"prunable,omitempty"`
+	// Proven lists the latest revisions of each NodeConfig whose rollouts have completed, oldest first.
+	// +optional
+	// +listType=atomic
+	Proven []Proof `json:"proven,omitempty"`
+}
+
+// Proof records that a revision has passed the health checks. It outlives the nodes on which it did.
+type Proof struct {
+	// UID of the NodeConfig.
+	UID types.UID `json:"uid"`
+	// Revision is its ID.
+	Revision string `json:"revision"`
+	// Time is when its rollout first completed.
+	Time metav1.Time `json:"time"`
 }
 
 // Prunable is what the controller needs to know to prune a NodeConfig after its deletion.
@@ -142,10 +164,15 @@ func Tombstone(name string, uid types.UID, rollout *Rollout) *NodeConfig {
 	}
 
 	return &NodeConfig{
-		ObjectMeta: metav1.ObjectMeta{Name: name, UID: uid + "-deleted", Generation: 1},
+		ObjectMeta: metav1.ObjectMeta{Name: name, UID: uid + tombstoneSuffix, Generation: 1},
 		Spec:       NodeConfigSpec{Prune: true, Rollout: rollout},
 	}
 }
+
+const tombstoneSuffix = "-deleted"
+
+// IsTombstone reports whether the NodeConfig is a result of Tombstone.
+func (nc *NodeConfig) IsTombstone() bool { return strings.HasSuffix(string(nc.UID), tombstoneSuffix) }
 
 // Slot is one node's share of the budgets.
 type Slot struct {
@@ -155,6 +182,9 @@ type Slot struct {
 	NodeUID types.UID `json:"nodeUID"`
 	// Grant is delivered to the node once it is drained.
 	Grant Grant `json:"grant"`
+	// Starting is true if the node had its startup taint. Its loss then counts against no revision.
+	// +optional
+	Starting bool `json:"starting,omitempty"`
 	// Draining is true until the node's pods are gone.
 	// +optional
 	Draining bool `json:"draining,omitempty"`
@@ -215,7 +245,7 @@ type RolloutProgress struct {
 	// +optional
 	// +listType=atomic
 	Failures []NodeIssue `json:"failures,omitempty"`
-	// Postponed lists the nodes that could not be drained or did not respond. They are
+	// Postponed lists the nodes that could not be drained, could not join or did not respond. They are
 	// tried again after all others.
 	// +optional
 	// +listType=atomic
@@ -257,6 +287,9 @@ type NodeIssue struct {
 	// FailedDrains counts the drains of a postponed node that have timed out.
 	// +optional
 	FailedDrains int32 `json:"failedDrains,omitempty"`
+	// FailedJoins counts the attempts of a new node that have failed.
+	// +optional
+	FailedJoins int32 `json:"failedJoins,omitempty"`
 }
 
 // RolloutPolicyList is a list of RolloutPolicies.

@@ -100,17 +100,22 @@ func Tombstone(list *inventory.List, needsGrant bool) *Config {
 
 // Release records that a deleted NodeConfig no longer needs its objects. It returns those that it leaves behind.
 func (h *Host) Release(ctx context.Context, list *inventory.List) (labels []string, err error) {
-	l := h.storedLedger(list.Name)
+	labels = h.Abandoned(ctx, list.Name)
 
-	for _, e := range l.leftBehind(ctx) {
-		labels = append(labels, e.Label)
-	}
-
-	if err := l.update(ctx); err != nil || len(labels) > 0 {
+	if err := h.storedLedger(list.Name).update(ctx); err != nil || len(labels) > 0 {
 		return labels, err
 	}
 
 	return nil, h.RemoveInventory(ctx, list.Name)
+}
+
+// Abandoned returns what a deleted NodeConfig still has on the host.
+func (h *Host) Abandoned(ctx context.Context, name string) (labels []string) {
+	for _, e := range h.storedLedger(name).leftBehind(ctx) {
+		labels = append(labels, e.Label)
+	}
+
+	return labels
 }
 
 // storedLedger returns the ledger of a NodeConfig without its document.

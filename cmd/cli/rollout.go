@@ -20,6 +20,7 @@ func rolloutSummaries() map[plugin.RolloutVerb]string {
 		plugin.RolloutPause:   "Stop a rollout from updating more nodes",
 		plugin.RolloutResume:  "Continue a paused rollout",
 		plugin.RolloutRetry:   "Try the content of a failed rollout again",
+		plugin.RolloutPrune:   "Remove what an object has left behind on the nodes",
 	}
 }
 

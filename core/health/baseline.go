@@ -26,6 +26,8 @@ func TakeBaseline(ctx context.Context, checks []Check, isOwed func(name string) 
 		for i, err := range RunAll(ctx, checks, false) {
 			switch name := checks[i].Name; {
 			case err == nil:
+			case errors.Is(err, ErrUnusable):
+				b.Skipped = append(b.Skipped, name)
 			case errors.Is(err, errCannotRun), isOwed != nil && isOwed(name):
 				b.Deferred = append(b.Deferred, name)
 			case attempt < BaselineAttempts:

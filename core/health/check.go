@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/tlspu/keel/core/drift"
@@ -59,6 +60,9 @@ const ScriptPrefix = "healthChecks["
 // ErrUnconfirmed is returned by a Check that has no evidence either way yet. It delays the
 // commit, but does not count as unhealthy.
 var ErrUnconfirmed = errors.New("not confirmed yet")
+
+// ErrUnusable is returned by a Slow check that can say nothing about this host. It is skipped without a retry.
+var ErrUnusable = errors.New("it cannot be used on this node")
 
 // errCannotRun is either a typo in a check, or a program that the update has yet to install.
 var errCannotRun = errors.New("command not found or not executable")
@@ -117,7 +121,9 @@ func FirstFailure(ctx context.Context, checks []Check) error {
 		return err
 	}
 
-	return cmp.Or(RunAll(ctx, slow, false)...)
+	isUnusable := func(err error) bool { return errors.Is(err, ErrUnusable) }
+
+	return cmp.Or(slices.DeleteFunc(RunAll(ctx, slow, false), isUnusable)...)
 }
 
 // Describe drops the context that would crowd the cause out of a status.

@@ -15,6 +15,7 @@ const (
 	RolloutPause   RolloutVerb = "pause"
 	RolloutResume  RolloutVerb = "resume"
 	RolloutRetry   RolloutVerb = "retry"
+	RolloutPrune   RolloutVerb = "prune"
 )
 
 // A RolloutKind is a kind of object that keel rollout addresses as KIND/NAME.

@@ -31,10 +31,10 @@ func (w *Watchdog) isAdministered() bool {
 }
 
 // completeLog records what an unreviewed script has done to the administrators' access.
-func (r *reverter) completeLog(ctx context.Context, log *host.UndoLog) error {
+func completeLog(ctx context.Context, w *Watchdog, log *host.UndoLog) error {
 	var checkpoint revert.Checkpoint
 
-	err := r.Load(checkpointFile, &checkpoint)
+	err := w.Load(checkpointFile, &checkpoint)
 	if statefile.IsMissing(err) {
 		return nil
 	}
@@ -50,8 +50,8 @@ func (r *reverter) completeLog(ctx context.Context, log *host.UndoLog) error {
 	missing := checkpoint.ServerCommands()
 
 	// As long as someone can log in, a difference may be their work, such as a revoked key.
-	if !r.isAdministered() {
-		missing = slices.Concat(checkpoint.Unrecorded(r.tree, records, r.now()), missing)
+	if !w.isAdministered() {
+		missing = slices.Concat(checkpoint.Unrecorded(w.tree, records, w.now()), missing)
 	}
 
 	for _, change := range missing {
@@ -63,5 +63,5 @@ func (r *reverter) completeLog(ctx context.Context, log *host.UndoLog) error {
 		return err
 	}
 
-	return r.SetCheckpoint(ctx, nil)
+	return w.SetCheckpoint(ctx, nil)
 }

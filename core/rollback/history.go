@@ -10,13 +10,17 @@ import (
 // The watchdog tells the history what it does, but never depends on it: all errors here are ignored.
 
 // settle marks the changes that a rollback has taken back.
-func (w *Watchdog) settle(ctx context.Context, r Result) {
-	_ = history.Open(w.tree).Settle(ctx, w.name, r.InHistory(), r.Cause)
+func (g group) settle(ctx context.Context, r Result) {
+	for _, w := range g {
+		_ = history.Open(w.tree).Settle(ctx, w.name, r.InHistory(), r.Cause)
+	}
 }
 
 // release marks the changes as no longer watched.
-func (w *Watchdog) release(ctx context.Context) {
-	_ = history.Open(w.tree).Settle(ctx, w.name, "", "")
+func (g group) release(ctx context.Context) {
+	for _, w := range g {
+		_ = history.Open(w.tree).Settle(ctx, w.name, "", "")
+	}
 }
 
 // An entry records the changes of a rollback.

@@ -133,7 +133,7 @@ func (w *Watchdog) revert(ctx context.Context, early bool) error {
 		return ctx.Err()
 	}
 
-	w.settle(ctx, result)
+	groupOf(w, r.update).settle(ctx, result)
 
 	err = w.Save(ctx, string(Reverted), result)
 	if err == nil || ctx.Err() != nil {
@@ -205,11 +205,8 @@ func (r *reverter) note(errs ...error) {
 
 // takeBack reverts the log.
 func (r *reverter) takeBack(ctx context.Context, early bool) Result {
-	log := r.Log()
-	r.note(r.completeLog(ctx, log))
-
-	records, err := log.Records()
-	r.note(log.CheckExists(), err)
+	records, errs := groupOf(r.Watchdog, r.update).records(ctx)
+	r.note(errs...)
 
 	documents := history.DocumentsOf(records)
 	r.update.include(documents)

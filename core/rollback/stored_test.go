@@ -63,6 +63,7 @@ func TestWatchdog_storedFormat(t *testing.T) {
 		Administered:     true,
 		Late:             true,
 		AllowLockout:     true,
+		With:             []string{"users"},
 		MayReboot:        true,
 		Journals:         []string{"/var/lib/keel/restart/motd.json"},
 	})

@@ -17,7 +17,7 @@ import (
 // heartbeat holds readings of CLOCK_MONOTONIC, which is immune to changes of the wall clock.
 type heartbeat struct {
 	Started time.Duration `json:"started"`
-	Healthy time.Duration `json:"healthy"` // 0 from a planned boot until the checks first pass
+	Healthy time.Duration `json:"healthy"` // 0 after a planned boot
 	Failure string        `json:"failure"` // of the latest checks
 }
 
@@ -39,7 +39,8 @@ func (w *Watchdog) Heartbeat(ctx context.Context, failure error) error {
 
 	h.Failure = report.OneLine(failure)
 
-	if failure == nil {
+	// After a boot, services come up one by one, for minutes. Only the deadline limits that.
+	if failure == nil && h.Healthy > 0 {
 		h.Healthy = w.systemd().Monotonic()
 	}
 
@@ -62,6 +63,12 @@ func (w *Watchdog) Reboot(ctx context.Context) error {
 // Rebooting reports whether Reboot was called during the current boot.
 func (w *Watchdog) Rebooting() (bool, error) {
 	file, err := w.first(rebootRequested)
+	return file != "", err
+}
+
+// Rebooted reports whether the host has booted since Reboot.
+func (w *Watchdog) Rebooted() (bool, error) {
+	file, err := w.first(rebootDone)
 	return file != "", err
 }
 

@@ -101,6 +101,9 @@ type Update struct {
 	Late bool `json:"late,omitempty"`
 	// AllowLockout overrides Administered.
 	AllowLockout bool `json:"allowLockout,omitempty"`
+	// With names the watchdogs whose changes follow this one's, and share its outcome. They stay Idle, but have
+	// their own logs, so that each can be taken back alone after the commit.
+	With []string `json:"with,omitempty"`
 }
 
 // include adds what the documents in the undo log need.
@@ -266,20 +269,10 @@ func (w *Watchdog) Begin(ctx context.Context, u Update) error {
 		return errors.New("the rollback watchdog needs systemd, and this host is FreeBSD: remove spec.rollout")
 	}
 
-	if err := w.Log().Clear(); err != nil {
-		return err
-	}
-
-	if err := w.remove(causeFile, rebootRequested, rebootDone, rebootUndoing); err != nil {
-		return err
-	}
-
-	if _, err := w.tree.Mkdir(path.Dir(Dir), 0o755); err != nil { // keel diff needs no root
-		return err
-	}
-
-	if err := w.Log().Create(); err != nil {
-		return err
+	for _, member := range groupOf(w, u) {
+		if err := reset(member); err != nil {
+			return err
+		}
 	}
 
 	if err := w.noteRunningState(ctx, &u); err != nil {
@@ -299,6 +292,23 @@ func (w *Watchdog) Begin(ctx context.Context, u Update) error {
 	}
 
 	return w.service().start(ctx)
+}
+
+// reset replaces the files of the previous update with an empty log.
+func reset(w *Watchdog) error {
+	if err := w.Log().Clear(); err != nil {
+		return err
+	}
+
+	if err := w.remove(checkpointFile, causeFile, rebootRequested, rebootDone, rebootUndoing); err != nil {
+		return err
+	}
+
+	if _, err := w.tree.Mkdir(path.Dir(Dir), 0o755); err != nil { // keel diff needs no root
+		return err
+	}
+
+	return w.Log().Create()
 }
 
 // BeginRevert aborts the previous update after it was committed.
@@ -355,15 +365,19 @@ func (w *Watchdog) Result() (r Result) {
 func (w *Watchdog) Close(ctx context.Context) error {
 	_ = w.systemd().Do(ctx, "stop", w.service().unit()) // fails if it has removed itself
 
+	members := storedGroup(w)
+
 	if phase, _ := w.Phase(); phase == Reverted {
-		w.settle(ctx, w.Result())
+		members.settle(ctx, w.Result())
 	} else {
-		w.release(ctx)
+		members.release(ctx)
 	}
 
 	// The result goes last, or the rollback would appear unfinished.
 	return errors.Join(
-		w.remove(checkpointFile, string(Pending), string(Committed), string(Aborted), string(Reverted)),
+		members.shareReboot(ctx),
+		members.dropCheckpoints(),
+		w.remove(string(Pending), string(Committed), string(Aborted), string(Reverted)),
 		w.service().uninstall(ctx),
 	)
 }

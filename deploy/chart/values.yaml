@@ -15,7 +15,10 @@ crds:
   # Install and upgrade the CRDs. Helm never deletes them.
   install: true
 
-# An address at which the agents reach the API server without kube-proxy.
+# Refuse NodeConfigs that would change all nodes at once, without spec.rollout.
+requireRollout: false
+
+# An address at which the agents and the controller reach the API server without kube-proxy.
 apiServer:
   host: ""
   port: 6443
@@ -33,6 +36,7 @@ nodeAgent:
   resources: {}
 
 controller:
+  # At most one for each node that the cluster has when Helm runs.
   replicas: 2
   extraArgs: []
   extraEnv: []

@@ -170,7 +170,7 @@ spec:
       messageExpression: >-
         'this token is bound to node "' + variables.node + '" and may write the NodeState of no other node'
     - expression: >-
-        ['grant', 'accepted', 'confirmedReboot'].all(f,
+        ['grant', 'accepted', 'confirmedReboot', 'observation'].all(f,
         dyn(object).?spec[?f] == (oldObject == null ? optional.none() : dyn(oldObject).?spec[?f]))
       reason: Forbidden
       message: 'spec.grant: only the controller grants a node its turn'

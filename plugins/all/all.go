@@ -131,6 +131,7 @@ func handlers() *plugin.Registry[handler.Handler] {
 		file.NewDirectory(pkgs.Unowned),
 		kernel.Kmod{},
 		kernel.Sysctl{},
+		kernel.Reboot{},
 		pkgs,
 		service.New(),
 		service.Restart{},

@@ -2,7 +2,9 @@ package manifests
 
 import (
 	"errors"
+	"fmt"
 	"net/http"
+	"strings"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
@@ -10,6 +12,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/test/kubetest"
 )
 
 func TestGrants_onlyTheControllerWritesThem(t *testing.T) {
@@ -32,7 +35,7 @@ func TestGrants_onlyTheControllerWritesThem(t *testing.T) {
 	}
 	expectRejected(t, patch(nodeAgent, "", object{"spec": grant(2)}), http.StatusForbidden, "spec.grant")
 	expectRejected(t, patch(nodeAgent, "", object{"spec": nil}), http.StatusForbidden, "spec.grant")
-	for _, forged := range []object{{"accepted": object{"a": grant(1)["grant"]}}, {"confirmedReboot": 1}} {
+	for _, forged := range []object{{"accepted": object{"a": grant(1)["grant"]}}, {"confirmedReboot": 1}, {"observation": object{"requestID": 1}}} {
 		expectRejected(t, patch(nodeAgent, "", object{"spec": forged}), http.StatusForbidden, "spec.grant")
 	}
 	expectRejected(t, patch(nodeAgent, "/status", accept(2)), http.StatusForbidden, "acceptedGrantID")
@@ -64,5 +67,32 @@ func TestRolloutPolicy_rejectsInvalidBudgets(t *testing.T) {
 		}
 		err := s.Do(t.Context(), s.Admin(), http.MethodPost, "/apis/keel.tlspu.io/v1alpha1/rolloutpolicies", policy, nil)
 		expectRejected(t, err, http.StatusUnprocessableEntity, "maxUnavailable")
+	}
+}
+
+func TestRequireRollout(t *testing.T) {
+	const configs = "/apis/keel.tlspu.io/v1alpha1/nodeconfigs"
+
+	s := kubetest.Start(t, kubetest.Options{})
+	s.Kubectl(t, "", "apply", "-f", "../../deploy/kubernetes/crd")
+	s.Kubectl(t, "", "wait", "--for=condition=Established", "crd", "--all")
+	s.Kubectl(t, "---\n{apiVersion: keel.tlspu.io/v1alpha1, kind: NodeConfig, metadata: {name: old}, spec: {type: file}}", "apply", "-f", "-")
+	s.Kubectl(t, "", "apply", "-f", "../../deploy/kubernetes/require-rollout.yaml")
+
+	edit := func(patch object) error {
+		return s.Do(t.Context(), s.Admin(), http.MethodPatch, configs+"/old?dryRun=All", patch, nil)
+	}
+
+	kubetest.Await(t, "an edit is refused", func() bool {
+		return strings.Contains(fmt.Sprint(edit(object{"spec": object{"type": "line"}})), "requires a rollout")
+	})
+
+	created := object{"apiVersion": "keel.tlspu.io/v1alpha1", "kind": "NodeConfig", "metadata": object{"name": "new"}, "spec": object{"type": "file"}}
+	expectRejected(t, s.Do(t.Context(), s.Admin(), http.MethodPost, configs, created, nil), http.StatusUnprocessableEntity, "requires a rollout")
+
+	for _, patch := range []object{withLabels(object{"a": "b"}), {"spec": object{"rollout": object{}}}, {"spec": object{"mode": "Audit"}}} {
+		if err := edit(patch); err != nil {
+			t.Errorf("%v: %v", patch, err)
+		}
 	}
 }

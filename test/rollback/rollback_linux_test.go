@@ -48,7 +48,7 @@ func TestHealthChecks(t *testing.T) {
 		return fmt.Sprintf("{minReadySeconds: 1, unhealthySeconds: 8, healthChecks: [%q]}", check)
 	}
 	n.apply(version("airgap"), rollout("getent hosts registry.invalid -s files"))
-	n.expectStatus(`Applied: .*skipped checks that failed before the update: healthChecks\[0\]`)
+	n.expectStatus(`Applied: .*skipped checks that could not be used on this node: healthChecks\[0\]`)
 	n.apply(version("typo"), rollout("curll localhost"))
 	n.expectStatus(`RolledBack: .*healthChecks\[0\]: command not found`)
 	n.apply(version("sick"), rollout("! grep sick /run/app >&2"))

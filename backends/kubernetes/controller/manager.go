@@ -81,6 +81,15 @@ func newManager(
 		return nil, fmt.Errorf("create clientset: %w", err)
 	}
 
+	// Its workers bound the load. Behind the limit of the drains, a large wave would get no answers in time.
+	unlimited := rest.CopyConfig(config)
+	unlimited.QPS = -1
+
+	observing, err := kubernetes.NewForConfigAndClient(unlimited, mgr.GetHTTPClient())
+	if err != nil {
+		return nil, fmt.Errorf("create clientset: %w", err)
+	}
+
 	c := mgr.GetClient()
 	apiReader := mgr.GetAPIReader()
 	recorder := mgr.GetEventRecorder(component)
@@ -101,9 +110,11 @@ func newManager(
 		Recorder:  recorder,
 		Timing:    timing,
 		Agents:    nodeAgents,
+		NodeName:  s.NodeName,
 		drainer:   drainer{evictor: evictor{clientset: clientset, ownNamespace: s.LeaseNamespace}},
 	}
 
+	observations := &ObservationReconciler{Client: c, Observer: newObserver(observing, s, timing)}
 	nodes := &NodeReconciler{Client: c, APIReader: apiReader}
 	nodeConfigs := &NodeConfigReconciler{Client: c, APIReader: apiReader, Timing: timing, Agents: nodeAgents}
 	machines := &ScheduledMachineReconciler{APIReader: apiReader, Recorder: recorder, Timing: timing}
@@ -118,6 +129,7 @@ func newManager(
 		nodes.SetupWithManager(mgr),
 		nodeConfigs.SetupWithManager(mgr),
 		rollouts.SetupWithManager(mgr),
+		observations.SetupWithManager(mgr),
 		machines.SetupWithManager(mgr),
 		mgr.AddHealthzCheck("ping", healthz.Ping),
 		mgr.AddReadyzCheck("apiserver", checkAPIServer),

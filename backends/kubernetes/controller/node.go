@@ -19,6 +19,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/predicate"
 
 	"github.com/tlspu/keel/api/kata"
+	"github.com/tlspu/keel/backends/kubernetes/rollout"
 )
 
 // nodeInfo holds the fields of a Node that the reconcilers base their decisions on.
@@ -30,6 +31,7 @@ type nodeInfo struct {
 	labels          labels.Set // may be shared with the cache; read-only
 	bootID          string
 	ready           bool
+	starting        bool // has the startup taint
 	agentDown       bool // see AgentPods
 	kataAnnotations
 }
@@ -58,6 +60,7 @@ func newNodeInfo(n *corev1.Node) *nodeInfo {
 		labels:          n.Labels,
 		bootID:          n.Status.NodeInfo.BootID,
 		ready:           ready,
+		starting:        slices.ContainsFunc(n.Spec.Taints, rollout.IsStartupTaint),
 		kataAnnotations: kataAnnotations{
 			ref:       n.Annotations[kata.RefAnnotation],
 			owner:     n.Annotations[kata.OwnerAnnotation],

@@ -16,7 +16,6 @@ import (
 
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
-	"github.com/tlspu/keel/backends/kubernetes/rollout"
 )
 
 // NodeConfigReconciler aggregates the per-node results of a NodeConfig into counts and
@@ -78,7 +77,7 @@ func (r *NodeConfigReconciler) Reconcile(ctx context.Context, req ctrl.Request) 
 		return ctrl.Result{}, client.IgnoreNotFound(err)
 	}
 
-	s := summarize(nc, nodes, states, rollout.Progress(policy, nc), r.Now())
+	s := summarize(nc, nodes, states, policy, r.Now())
 	return requeueOnConflict(r.patchSummary(ctx, nc, s))
 }
 
@@ -119,7 +118,12 @@ func listNodeStates(ctx context.Context, c client.Reader) (map[string]*nodeState
 
 	states := make(map[string]*nodeState, len(list.Items))
 	for _, item := range list.Items {
-		states[item.Name] = &nodeState{results: item.Status.Configs}
+		states[item.Name] = &nodeState{
+			results:    item.Status.Configs,
+			leftBehind: item.Status.LeftBehind,
+			rollouts:   item.Status.Rollouts,
+		}
+
 		for _, owner := range item.OwnerReferences {
 			if owner.Kind == "Node" {
 				states[item.Name].owner = owner.UID

@@ -1,6 +1,7 @@
 package controller
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/rollout"
+	"github.com/tlspu/keel/core/handler"
 )
 
 // maxClockSkew is the tolerated difference between a node's clock and the API server's.
@@ -20,8 +22,10 @@ const maxClockSkew = 5 * time.Minute
 
 // nodeState holds the fields of a NodeState that the summary needs.
 type nodeState struct {
-	owner   types.UID                      // the Node's UID
-	results map[string]v1alpha1.NodeStatus // by NodeConfig name
+	owner      types.UID                      // the Node's UID
+	results    map[string]v1alpha1.NodeStatus // by NodeConfig name, like the rest
+	rollouts   map[string]v1alpha1.NodeRollout
+	leftBehind map[string]v1alpha1.ObjectList
 }
 
 // latestResult returns a node's newest result for nc, from status.nodes or from its NodeState.
@@ -94,6 +98,8 @@ type nodeResult struct {
 	v1alpha1.NodeStatus
 	name string
 	node *nodeInfo
+	// updating is set while the node has its turn for this NodeConfig.
+	updating bool
 }
 
 // selectedResults returns the nodes that nc selects or has yet to prune, sorted by name.
@@ -105,6 +111,9 @@ func selectedResults(
 	selector := rollout.Selector(nc)
 	for _, name := range slices.Sorted(maps.Keys(nodes)) {
 		r := nodeResult{name: name, node: nodes[name]}
+		if state := states[name]; state != nil {
+			r.updating = state.rollouts[nc.Name].Phase == v1alpha1.PhaseUpdating
+		}
 
 		s, ok := latestResult(nc, name, r.node, states[name])
 		if ok && s.ObservedGeneration == nc.Generation && s.Reason != v1alpha1.ReasonNotSelected {
@@ -122,18 +131,78 @@ func selectedResults(
 	return selected
 }
 
-// newestDigest returns the digest of the most recent success. The digest covers the
-// referenced ConfigMaps and Secrets and is the same on all nodes, so the controller can spot
-// outdated results without permission to read that data.
-func newestDigest(results []nodeResult) string {
-	var newest nodeResult
+// currentDigest returns the digest that most Ready nodes have applied, or in a tie the latest. The digest
+// covers the referenced ConfigMaps and Secrets and is the same on all nodes, so the controller can spot
+// a disagreement without permission to read that data. No single node, or its clock, decides.
+func currentDigest(results []nodeResult, now time.Time) (current string) {
+	votes := map[string]int{}
+	latest := map[string]time.Time{}
+
 	for _, r := range results {
-		if r.LastResult == v1alpha1.Success && newest.LastRunTime.Before(&r.LastRunTime) {
-			newest = r
+		if r.LastResult != v1alpha1.Success {
+			continue
+		}
+
+		digest := r.TriggerDigest
+		if r.node.ready && !r.node.agentDown && r.Reason != v1alpha1.ReasonOutdated {
+			votes[digest]++
+		}
+
+		if at := r.LastRunTime.Time; at.After(latest[digest]) && at.Before(now.Add(maxClockSkew)) {
+			latest[digest] = at
+		}
+
+		if cmp.Or(cmp.Compare(votes[digest], votes[current]), latest[digest].Compare(latest[current])) > 0 {
+			current = digest
 		}
 	}
 
-	return newest.TriggerDigest
+	return current
+}
+
+// excusedNodes returns the pending nodes if Ready need not wait for any of them, because they are NotReady for
+// reasons of their own.
+func excusedNodes(nc *v1alpha1.NodeConfig, results []nodeResult, policy *v1alpha1.RolloutPolicy, now time.Time) []string {
+	if isStuck(rollout.Progress(policy, nc)) || nc.Spec.Suspend {
+		return nil
+	}
+
+	var names []string
+	var ready, passed, others int
+
+	digest := currentDigest(results, now)
+
+	for _, r := range results {
+		switch reason, _ := r.classify(digest); {
+		case reason == v1alpha1.ReasonApplied:
+			ready++
+			continue
+		case r.node.ready, reason == v1alpha1.ReasonFailed, r.updating && !r.node.starting:
+			return nil
+		case rollout.Enabled(nc) && r.node.starting: // it was lost before it got workloads
+		case rollout.Enabled(nc) && r.hasApplied(digest): // it had passed the health checks
+			passed++
+		default:
+			others++
+		}
+
+		names = append(names, r.name)
+	}
+
+	if passed > ready { // that may well be the NodeConfig's doing
+		others += passed
+	}
+
+	if ready == 0 || others > int(policy.Spec.MaxNotReady) {
+		return nil
+	}
+
+	return names
+}
+
+// hasApplied reports whether the node's last result, from whichever boot, is a complete success.
+func (r nodeResult) hasApplied(digest string) bool {
+	return r.Reason == v1alpha1.ReasonApplied && r.TriggerDigest == digest && !r.RestartPending
 }
 
 // classify returns the reason for which a node is counted and, unless it is ready, an explanation.
@@ -163,18 +232,26 @@ func (r nodeResult) classify(digest string) (reason v1alpha1.Reason, detail stri
 }
 
 // summarize computes the counts and conditions of a NodeConfig. nodes must hold all Nodes.
-// progress is its unfinished rollout, if any.
 func summarize(
 	nc *v1alpha1.NodeConfig,
 	nodes map[string]*nodeInfo,
 	states map[string]*nodeState,
-	progress *v1alpha1.RolloutProgress,
+	policy *v1alpha1.RolloutPolicy,
 	now time.Time,
 ) summary {
-	counts, examples := countResults(selectedResults(nc, nodes, states), nc.Spec.Suspend)
+	progress := rollout.Progress(policy, nc)
+	results := selectedResults(nc, nodes, states)
+	counts, examples := countResults(results, nc.Spec.Suspend, now)
 
 	ready := readyCondition(nc, counts, examples, progress)
 	ready.LastTransitionTime = metav1.Time{Time: now}
+
+	if excused := excusedNodes(nc, results, policy, now); len(excused) > 0 {
+		ready.Status = metav1.ConditionTrue
+		ready.Reason = string(v1alpha1.ReasonApplied)
+		ready.Message = fmt.Sprintf("%d of %d nodes have applied generation %d; not waiting for NotReady nodes: %s",
+			counts.Ready, counts.Matched, nc.Generation, handler.Listed(excused))
+	}
 
 	s := summary{
 		ObservedGeneration: max(nc.Generation, nc.Status.ObservedGeneration),
@@ -184,6 +261,7 @@ func summarize(
 	}
 
 	setReadiness(&s.Conditions, ready, isStuck(progress) || counts.Failed > 0)
+	setLeftBehind(&s.Conditions, nc, describeLeftBehind(nc.Name, nodes, states), now)
 
 	if nc.Spec.Suspend {
 		meta.RemoveStatusCondition(&s.Conditions, v1alpha1.ReconcilingCondition)
@@ -202,8 +280,12 @@ func isStuck(progress *v1alpha1.RolloutProgress) bool {
 }
 
 // countResults counts the nodes by state, and describes the first node for each reason.
-func countResults(results []nodeResult, suspended bool) (*v1alpha1.NodeCounts, map[v1alpha1.Reason]string) {
-	digest := newestDigest(results)
+func countResults(
+	results []nodeResult,
+	suspended bool,
+	now time.Time,
+) (*v1alpha1.NodeCounts, map[v1alpha1.Reason]string) {
+	digest := currentDigest(results, now)
 	counts := new(v1alpha1.NodeCounts)
 	examples := map[v1alpha1.Reason]string{}
 

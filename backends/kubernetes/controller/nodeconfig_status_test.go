@@ -122,7 +122,7 @@ func TestSummarize(t *testing.T) {
 			if tt.edit != nil {
 				tt.edit(nc, all)
 			}
-			s := summarize(nc, all, tt.states, nil, noon)
+			s := summarize(nc, all, tt.states, new(v1alpha1.RolloutPolicy), noon)
 			if diff := cmp.Diff(&tt.counts, s.Counts); diff != "" {
 				t.Errorf("counts, -want +got:\n%s", diff)
 			}
@@ -149,13 +149,80 @@ func TestSummarize(t *testing.T) {
 // An unchanged summary keeps its transition times, so it causes no write.
 func TestSummarize_onlyOnChange(t *testing.T) {
 	nc, nodes := web(results{"a": resultAt(0, nil)})
-	first := summarize(nc, nodes, nil, nil, noon)
+	first := summarize(nc, nodes, nil, new(v1alpha1.RolloutPolicy), noon)
 	nc.Status.Conditions = first.Conditions
-	if again := summarize(nc, nodes, nil, nil, noon.Add(time.Hour)); !cmp.Equal(again, first) {
+	if again := summarize(nc, nodes, nil, new(v1alpha1.RolloutPolicy), noon.Add(time.Hour)); !cmp.Equal(again, first) {
 		t.Errorf("summary changed (-first +second):\n%s", cmp.Diff(first, again))
 	}
 	nc.Generation++
-	if edited := summarize(nc, nodes, nil, nil, noon.Add(time.Hour)).Conditions[0]; !edited.LastTransitionTime.Time.Equal(noon) || edited.ObservedGeneration != 4 {
+	if edited := summarize(nc, nodes, nil, new(v1alpha1.RolloutPolicy), noon.Add(time.Hour)).Conditions[0]; !edited.LastTransitionTime.Time.Equal(noon) || edited.ObservedGeneration != 4 {
 		t.Errorf("after an edit: %+v", edited)
+	}
+}
+
+func TestSummarize_oneClockDoesNotOutvoteTheOthers(t *testing.T) {
+	for _, ahead := range []time.Duration{time.Minute, 1000 * time.Hour} {
+		odd := resultAt(ahead, func(s *v1alpha1.NodeStatus) { s.TriggerDigest = "other" })
+		nc, nodes := web(results{"a": odd, "b": resultAt(0, nil), "c": resultAt(0, nil)})
+		nc.Spec.NodeSelector = nil
+
+		if got := summarize(nc, nodes, nil, new(v1alpha1.RolloutPolicy), noon).Counts; got.Ready != 2 {
+			t.Errorf("%s ahead: %+v", ahead, got)
+		}
+	}
+}
+
+func TestSummarize_notReadyNodes(t *testing.T) {
+	for name, tt := range map[string]struct {
+		down        string
+		result      func(*v1alpha1.NodeStatus) // of node a
+		phase       v1alpha1.Phase
+		state       v1alpha1.RolloutState
+		maxNotReady int32
+		want        bool
+	}{
+		"after its update":        {down: "a", want: true},
+		"most of them":            {down: "a b"},
+		"all of them":             {down: "a b c", maxNotReady: 3},
+		"in a halted rollout":     {down: "a", state: v1alpha1.RolloutHalted},
+		"before its update":       {down: "a", result: older},
+		"which is tolerated":      {down: "a", result: older, maxNotReady: 1, state: v1alpha1.RolloutBlocked, want: true},
+		"during its update":       {down: "a", result: older, maxNotReady: 1, phase: v1alpha1.PhaseUpdating},
+		"after a failure":         {down: "a", result: failed, maxNotReady: 1},
+		"while a Ready one waits": {down: "b", result: older, maxNotReady: 2},
+	} {
+		applied := resultAt(0, func(s *v1alpha1.NodeStatus) { s.Reason = v1alpha1.ReasonApplied })
+		nc, nodes := web(results{"a": applied, "b": applied, "c": applied})
+		nc.Spec = v1alpha1.NodeConfigSpec{Rollout: &v1alpha1.Rollout{}}
+
+		if tt.result != nil {
+			nc.Status.Nodes["a"] = resultAt(0, tt.result)
+		}
+
+		for node := range strings.FieldsSeq(tt.down) {
+			nodes[node].ready = false
+		}
+
+		policy := &v1alpha1.RolloutPolicy{Spec: v1alpha1.RolloutPolicySpec{MaxNotReady: tt.maxNotReady}}
+		if tt.state != "" {
+			policy.Status.Rollouts = []v1alpha1.RolloutProgress{{ObservedGeneration: 3, State: tt.state}}
+		}
+
+		states := map[string]*nodeState{"a": {rollouts: map[string]v1alpha1.NodeRollout{"motd": {Phase: tt.phase}}}}
+
+		if ready := summarize(nc, nodes, states, policy, noon).Conditions[0]; (ready.Status == metav1.ConditionTrue) != tt.want {
+			t.Errorf("%s: %+v", name, ready)
+		}
+	}
+}
+
+func TestSummarize_leftBehind(t *testing.T) {
+	nc, nodes := web(results{"a": resultAt(0, nil), "b": resultAt(0, nil)})
+	left := map[string]v1alpha1.ObjectList{"motd": "user ops"}
+	states := map[string]*nodeState{"a": {owner: "earlier", leftBehind: left}, "c": {owner: "c", leftBehind: left}}
+
+	got := summarize(nc, nodes, states, new(v1alpha1.RolloutPolicy), noon).Conditions[1].Message
+	if want := "left behind on c: user ops; to remove that, run: keel rollout prune motd"; got != want {
+		t.Errorf("got %q", got)
 	}
 }

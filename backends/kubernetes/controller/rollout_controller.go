@@ -47,6 +47,8 @@ type RolloutReconciler struct {
 	APIReader client.Reader
 	Recorder  events.EventRecorder
 	Agents    AgentPods
+	// NodeName is where the controller runs, if that is known.
+	NodeName string
 
 	notBefore time.Time // batches the reports of a large cluster
 	drainer   drainer
@@ -146,6 +148,8 @@ func (r *RolloutReconciler) read(ctx context.Context, name string) (rolloutInput
 			Nodes:   rollout.Join(nodes.Items, states.Items),
 			Drains:  r.drainer.results(),
 			Now:     r.Now(),
+
+			ControllerNode: r.NodeName,
 		},
 		nodes:       map[string]*corev1.Node{},
 		states:      map[string]*v1alpha1.NodeState{},

@@ -30,6 +30,8 @@ type ConfigSurvey struct {
 	BadSource bool
 	// Deleting is true while a KataConfig waits for its nodes to remove the file.
 	Deleting bool
+	// Excused are the NotReady nodes for which Ready does not wait.
+	Excused []string
 	// Nodes has an entry for each selected node.
 	Nodes map[string]NodeSurvey
 }
@@ -77,7 +79,7 @@ func Survey(
 	surveys := make([]ConfigSurvey, len(configs.Items))
 	for i := range configs.Items {
 		nc := &configs.Items[i]
-		s := summarize(nc, nodes, states, rollout.Progress(policy, nc), now)
+		s := summarize(nc, nodes, states, policy, now)
 		results := selectedResults(nc, nodes, states)
 
 		surveys[i] = ConfigSurvey{
@@ -86,10 +88,11 @@ func Survey(
 			Counts:  *s.Counts,
 			Ready:   *meta.FindStatusCondition(s.Conditions, v1alpha1.ReadyCondition),
 			Stalled: meta.IsStatusConditionTrue(s.Conditions, v1alpha1.StalledCondition),
+			Excused: excusedNodes(nc, results, policy, now),
 			Nodes:   make(map[string]NodeSurvey, len(results)),
 		}
 
-		digest := newestDigest(results)
+		digest := currentDigest(results, now)
 		for _, r := range results {
 			reason, detail := r.classify(digest)
 			if reason == v1alpha1.ReasonApplied && nc.Spec.Suspend {

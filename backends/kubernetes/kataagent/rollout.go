@@ -15,6 +15,7 @@ import (
 	"github.com/tlspu/keel/api/kata"
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/internal/katasource"
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/gate"
 	kubesource "github.com/tlspu/keel/backends/kubernetes/nodeagent/source/kube"
 	kubestatus "github.com/tlspu/keel/backends/kubernetes/nodeagent/status/kube"
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent/update"
@@ -95,7 +96,7 @@ func (s *stager) open() error {
 		Env:         s.env,
 		Catalog:     s,
 		Coordinator: store,
-		Gate:        update.KubeGate{Client: s.api.client, Node: s.api.nodeName, Root: s.env.Root, Now: s.env.Now},
+		Gate:        gate.Gate{Client: s.api.client, Observer: store, Node: s.api.nodeName, Root: s.env.Root, Now: s.env.Now},
 		Kata:        true,
 	}
 

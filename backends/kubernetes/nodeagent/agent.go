@@ -53,7 +53,9 @@ type agent struct {
 	updates *update.Manager // nil in a dry run
 	// inventoried is set while no NodeConfig has come or gone since adoptDeleted.
 	inventoried bool
-	candidates  []string // NodeConfigs that may need an update
+	// hasAbandoned is set while deleted NodeConfigs have something on the host.
+	hasAbandoned bool
+	candidates   []string // NodeConfigs that may need an update
 }
 
 // newAgent validates the settings and opens the host and the backend.
@@ -348,6 +350,7 @@ func (a *agent) finishRun(ctx context.Context, res drift.Result) {
 	}
 
 	a.recordRun(o)
+	a.publishLeftBehind(o)
 	a.reporter.report(ctx, o)
 	a.removeTombstone(ctx, o)
 

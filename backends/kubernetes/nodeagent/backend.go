@@ -8,7 +8,9 @@ import (
 
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/gate"
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent/metrics"
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent/source"
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent/source/dir"
@@ -21,6 +23,12 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
+// A leftoverStore publishes what is still on the node although no NodeConfig declares it.
+type leftoverStore interface {
+	SetLeftBehind(name string, objects v1alpha1.ObjectList)
+	SetAbandoned(byName map[string]v1alpha1.ObjectList)
+}
+
 // backend bundles everything that differs between --source=dir and --source=kubernetes.
 type backend struct {
 	source source.Source
@@ -30,6 +38,8 @@ type backend struct {
 	// coordinator and gate are set in a cluster; see update.Manager.
 	coordinator update.Coordinator
 	gate        update.Gate
+	// leftovers is set in a cluster too.
+	leftovers leftoverStore
 	// snapshot is set if the first read of the source returns all there will ever be.
 	snapshot bool
 	// updateMetrics exports the health of the source after each sync.
@@ -163,7 +173,8 @@ func (b *backend) openKube(ctx context.Context, env plugin.Env, s settings, m *m
 		b.store = store
 		b.event = events.Event
 		b.coordinator = store
-		b.gate = update.KubeGate{Client: client, Node: s.NodeName, Root: env.Root, Now: env.Now}
+		b.leftovers = store
+		b.gate = gate.Gate{Client: client, Observer: store, Node: s.NodeName, Root: env.Root, Now: env.Now}
 		m.Withheld(store.Withheld)
 		writers.Go(func() { store.Run(ctx) })
 		writers.Go(func() { events.Run(ctx) })

@@ -39,11 +39,17 @@ func (a *agent) adoptDeleted(ctx context.Context) {
 	inCluster := a.backend.coordinator != nil
 	trusted := inCluster || a.catalog.hasDocuments()
 
+	abandoned := map[string]v1alpha1.ObjectList{}
+
 	for _, list := range lists {
 		switch {
 		case a.catalog.entries[list.Name].config != nil:
 		case !list.Owner.Prune:
 			a.release(ctx, list)
+
+			if labels := a.runner.host.Abandoned(ctx, list.Name); len(labels) > 0 {
+				abandoned[list.Name] = objectList(labels)
+			}
 		case trusted:
 			a.env.Log.Info("pruning a deleted NodeConfig", "target", list.Name)
 			a.catalog.add(nodeconfig.Tombstone(list, inCluster))
@@ -51,6 +57,29 @@ func (a *agent) adoptDeleted(ctx context.Context) {
 			a.env.Log.Warn("not pruning, because the directory has no NodeConfig at all; use keel node prune",
 				"target", list.Name)
 		}
+	}
+
+	if a.backend.leftovers != nil && err == nil {
+		a.hasAbandoned = len(abandoned) > 0
+		a.backend.leftovers.SetAbandoned(abandoned)
+	}
+}
+
+func objectList(labels []string) v1alpha1.ObjectList {
+	return v1alpha1.ObjectList(nodeconfig.Truncate(handler.Listed(labels), v1alpha1.MaxMessage))
+}
+
+// publishLeftBehind reports what a successful run has found of earlier versions of its NodeConfig.
+func (a *agent) publishLeftBehind(o outcome) {
+	if a.backend.leftovers == nil || o.config == nil || o.Err != nil || o.config.Suspend {
+		return
+	}
+
+	a.backend.leftovers.SetLeftBehind(o.Target, objectList(nodeconfig.LeftBehind(o.Last())))
+
+	// After a rename, the new NodeConfig takes over what the old one has left.
+	if isNew := a.reporter.history[o.Target].applied != o.revision(); isNew && a.hasAbandoned {
+		a.inventoried = false
 	}
 }
 

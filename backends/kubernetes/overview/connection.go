@@ -54,7 +54,7 @@ type clusterState struct {
 
 	nodeAgents agents
 	kataAgents agents
-	controller controllerState
+	controller controller.Presence
 }
 
 // connection watches a cluster until its first error.
@@ -62,7 +62,7 @@ type connection struct {
 	live        client.Reader
 	cache       cache.Cache
 	permissions permissions
-	lease       leaseWatch
+	lease       controller.LeaseWatch
 	stop        context.CancelFunc
 	broken      atomic.Pointer[error]
 }
@@ -202,7 +202,7 @@ func (c *connection) read(ctx context.Context, now time.Time) (*clusterState, er
 		return nil, err
 	}
 
-	s.controller, err = c.lease.read(ctx, c.live, s.nodeAgents, now)
+	s.controller, err = c.lease.Read(ctx, c.live, now, s.nodeAgents.namespace, defaultNamespace)
 	if err != nil {
 		return nil, err
 	}

@@ -149,11 +149,11 @@ func (f *fleet) whyWaiting(c *config, m *member) string {
 	switch {
 	case c.agents.down(m.Name):
 		return "its agent has no ready Pod"
-	case !f.controller.running && !f.controller.forbidden:
+	case !f.controller.Running && !f.controller.Forbidden:
 		return "no controller gives it a turn"
 	case c.progress == nil:
 		return "the controller has not seen the revision yet"
-	case hasSlot && slot.Grant.NodeConfig != c.Subject.Name:
+	case hasSlot && !slot.Grant.Covers(c.Subject.Name):
 		return "it is busy with " + slot.Grant.NodeConfig
 	case hasSlot:
 		return "it has its turn (" + c.progress.Message + ")"

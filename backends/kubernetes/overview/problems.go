@@ -17,7 +17,7 @@ import (
 func (f *fleet) problems(members []*member, configs []*config) []ui.Problem {
 	var ps ui.Problems
 
-	if !f.controller.running && !f.controller.forbidden {
+	if !f.controller.Running && !f.controller.Forbidden {
 		ps.Add(f.controllerProblem())
 	}
 
@@ -47,8 +47,8 @@ func (f *fleet) problems(members []*member, configs []*config) []ui.Problem {
 
 func (f *fleet) controllerProblem() ui.Problem {
 	cause := "No controller has renewed the Lease " + controller.LeaseName
-	if !f.controller.renewed.IsZero() {
-		cause += " since " + ui.Time(f.controller.renewed)
+	if !f.controller.Renewed.IsZero() {
+		cause += " since " + ui.Time(f.controller.Renewed)
 	}
 
 	return ui.Problem{
@@ -350,7 +350,7 @@ func (f *fleet) permissionProblems() (problems []ui.Problem) {
 		add("KataConfigs unknown", "You may not list and watch KataConfigs.", "watch", "kataconfigs", "-A")
 	}
 
-	if f.controller.forbidden {
+	if f.controller.Forbidden {
 		add("Controller unknown", "You may not get the controller's Lease.",
 			"get", "lease/"+controller.LeaseName, "-n", f.nodeAgents.namespace)
 	}

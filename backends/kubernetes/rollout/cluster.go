@@ -34,14 +34,17 @@ type Cluster struct {
 	// Deletions says for those of Vanished that are known to be gone whether they were deleted on purpose,
 	// and not together with their CRD.
 	Deletions map[types.UID]bool
-	Now       time.Time
+	// ControllerNode is the name of the node on which the caller runs, if any.
+	ControllerNode string
+	Now            time.Time
 }
 
 // Node combines a Node with its NodeState.
 type Node struct {
-	Name   string
-	UID    types.UID
-	Labels labels.Set
+	Name    string
+	UID     types.UID
+	Labels  labels.Set
+	Created time.Time
 
 	Ready       bool
 	Cordoned    bool
@@ -84,6 +87,7 @@ func NewNode(node *corev1.Node) *Node {
 		Name:     node.Name,
 		UID:      node.UID,
 		Labels:   node.Labels,
+		Created:  node.CreationTimestamp.Time,
 		Cordoned: node.Spec.Unschedulable,
 		Starting: slices.ContainsFunc(node.Spec.Taints, IsStartupTaint),
 		Leaving:  node.DeletionTimestamp != nil || slices.ContainsFunc(node.Spec.Taints, isRemovalTaint),
@@ -116,13 +120,15 @@ func isRemovalTaint(t corev1.Taint) bool {
 	return t.Key == "ToBeDeletedByClusterAutoscaler" || t.Key == "karpenter.sh/disrupted"
 }
 
-// problem returns why the node cannot start pods, as far as its Node shows it, or "".
+// problem returns why the node cannot start pods, or "".
 func (n *Node) problem() string {
 	switch {
 	case !n.Ready:
 		return "NotReady"
 	case n.Pressure != "":
 		return "under " + string(n.Pressure)
+	case n.failsChecks():
+		return "failing its health checks"
 	}
 
 	return ""
@@ -130,10 +136,21 @@ func (n *Node) problem() string {
 
 func (n *Node) healthy() bool { return n.problem() == "" }
 
-// updating reports whether the node says that it is updating, and was allowed to.
-func (n *Node) updating() bool {
+// failsChecks reports whether the node says that a rollback has not restored its health.
+func (n *Node) failsChecks() bool {
 	for name, report := range n.State.Status.Rollouts {
-		if report.Phase == v1alpha1.PhaseUpdating && n.State.AcceptedGrant(name).ID != 0 {
+		if report.Unhealthy && n.State.AcceptedGrant(name).ID != 0 {
+			return true
+		}
+	}
+
+	return false
+}
+
+// IsUpdating reports whether a node says that it is updating, and was allowed to.
+func IsUpdating(state *v1alpha1.NodeState) bool {
+	for name, report := range state.Status.Rollouts {
+		if report.Phase == v1alpha1.PhaseUpdating && state.AcceptedGrant(name).ID != 0 {
 			return true
 		}
 	}
@@ -144,7 +161,9 @@ func (n *Node) updating() bool {
 // WithGrant returns the spec of a NodeState that delivers g. It keeps the grant that g replaces if
 // that was accepted, and forgets the grants of deleted NodeConfigs.
 func WithGrant(state *v1alpha1.NodeState, g v1alpha1.Grant) v1alpha1.NodeStateSpec {
-	spec := v1alpha1.NodeStateSpec{Grant: &g, ConfirmedReboot: state.Spec.ConfirmedReboot}
+	spec := state.Spec
+	spec.Grant = &g
+	spec.Accepted = nil
 
 	for name := range state.Status.Rollouts {
 		accepted := state.AcceptedGrant(name)

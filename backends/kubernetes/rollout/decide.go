@@ -2,7 +2,6 @@ package rollout
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -51,6 +50,7 @@ func Decide(c Cluster) Decision {
 	d := decider{
 		Cluster: c,
 		slotted: map[string]bool{},
+		overdue: map[string]bool{},
 		Decision: Decision{
 			Grants:  map[string]v1alpha1.Grant{},
 			Cordon:  map[string]int64{},
@@ -73,12 +73,13 @@ func Decide(c Cluster) Decision {
 		d.advance(slot)
 	}
 
-	limits := newLimits(c, d.unavailable)
+	planner{&d}.assignTurns()
+
 	for _, r := range d.revisions {
-		d.assignSlots(r, limits)
 		d.record(r)
 	}
 
+	d.recordProofs()
 	d.cleanUp()
 	return d.Decision
 }
@@ -88,6 +89,7 @@ type decider struct {
 	Decision
 	revisions []*revision     // oldest first
 	slotted   map[string]bool // the nodes that hold a slot
+	overdue   map[string]bool // those of them that have missed their deadline
 }
 
 // initGrantID continues after the highest ID in use, even if the policy was recreated or
@@ -132,7 +134,7 @@ func (d *decider) collectRevisions() {
 		return !Enabled(&nc)
 	})
 
-	slices.SortFunc(configs, func(a, b v1alpha1.NodeConfig) int { return cmp.Compare(a.Name, b.Name) })
+	slices.SortFunc(configs, func(a, b v1alpha1.NodeConfig) int { return compareAge(&a, &b) })
 
 	for _, recorded := range d.Policy.Status.Rollouts {
 		d.resume(recorded, configs)
@@ -141,6 +143,17 @@ func (d *decider) collectRevisions() {
 	for i := range configs {
 		d.observeReports(&configs[i])
 	}
+
+	for _, r := range d.revisions {
+		if i := slices.IndexFunc(d.Policy.Status.Proven, r.isProvenBy); i >= 0 {
+			r.proof = &d.Policy.Status.Proven[i]
+		}
+	}
+}
+
+// compareAge orders NodeConfigs oldest first, because a later one may build on an earlier one.
+func compareAge(a, b *v1alpha1.NodeConfig) int {
+	return cmp.Or(a.CreationTimestamp.Compare(b.CreationTimestamp.Time), cmp.Compare(a.Name, b.Name))
 }
 
 // resume continues a recorded rollout if its NodeConfig is among the enabled ones.
@@ -240,64 +253,6 @@ func (d *decider) findOrStart(nc *v1alpha1.NodeConfig, id string) *revision {
 	return r
 }
 
-// releaseSlots returns the slots that are still needed. A node that is unhealthy after its
-// update needs none, because it counts against the budgets anyway.
-func (d *decider) releaseSlots() (kept []v1alpha1.Slot) {
-	for _, slot := range d.Policy.Status.Slots {
-		n := d.node(slot.Node)
-		r := d.revision(slot.Grant.NodeConfig, slot.Grant.Revision)
-		age := d.Now.Sub(slot.Since.Time)
-
-		switch {
-		case n == nil || n.UID != slot.NodeUID:
-			if r != nil && !slot.Draining { // the agent may have accepted, even just before a revocation
-				d.resolveDeletion(slot, r)
-			}
-
-			continue
-		case n.State.Updating():
-			if r != nil && age > r.spec().ProgressDeadline() {
-				r.fail(n.Name, fmt.Sprintf("the update did not finish within %s", r.spec().ProgressDeadline()), d.Now)
-			}
-		case n.State.Status.AcceptedGrantID >= slot.Grant.ID:
-			if r != nil {
-				r.LastProgressTime = new(metav1.NewTime(d.Now))
-			}
-
-			continue
-		case revoked(n, slot.Grant), slot.Grant.Revoked && slot.Draining: // the latter was never delivered
-			continue
-		case slot.Grant.Revoked && n.State.Name == "" && age > time.Hour: // no agent recreates the NodeState
-			continue
-		}
-
-		kept = append(kept, slot)
-		d.slotted[n.Name] = true
-	}
-
-	return kept
-}
-
-// resolveDeletion fails a deleted node unless its update is known not to have begun. Only the
-// last version of its NodeState shows that, and garbage collection takes a moment.
-func (d *decider) resolveDeletion(slot v1alpha1.Slot, r *revision) {
-	slot.NodeDeletedTime = cmp.Or(slot.NodeDeletedTime, new(metav1.NewTime(d.Now)))
-	accepted, known := d.DeletedGrants[slot.Grant.ID]
-	switch {
-	case !known && d.Now.Sub(slot.NodeDeletedTime.Time) < reportTimeout:
-		d.Status.Slots = append(d.Status.Slots, slot)
-		r.active = append(r.active, "releasing "+slot.Node)
-	case !known, accepted:
-		r.fail(slot.Node, "the Node was deleted during its update", d.Now)
-	}
-}
-
-// revoked reports whether the NodeState proves that the agent can no longer accept g.
-func revoked(n *Node, g v1alpha1.Grant) bool {
-	delivered := n.State.Spec.Grant
-	return delivered != nil && delivered.ID == g.ID && delivered.Revoked
-}
-
 // detectLateFailures blames a revision for updated nodes that report an error, and for those that
 // turn unhealthy unless maintenance explains it or the rollout has long been idle.
 func (d *decider) detectLateFailures(r *revision) {
@@ -307,6 +262,10 @@ func (d *decider) detectLateFailures(r *revision) {
 	})
 
 	for _, n := range r.updated {
+		if r.hasJoined(n) {
+			continue
+		}
+
 		if cause := n.Report(r.config).Error; cause != "" {
 			r.fail(n.Name, "after its update: "+cause, d.Now)
 			continue
@@ -326,126 +285,11 @@ func (d *decider) detectLateFailures(r *revision) {
 	}
 }
 
-// advance takes a slot through cordon, drain and grant, or revokes its grant.
-func (d *decider) advance(slot v1alpha1.Slot) {
-	n := d.node(slot.Node)
-	r := d.revision(slot.Grant.NodeConfig, slot.Grant.Revision)
-	accepted := n.State.Status.AcceptedGrantID >= slot.Grant.ID
-
-	if !accepted && !slot.Grant.Revoked {
-		slot.Grant.Revoked = !d.stillWanted(slot, n, r)
-	}
-
-	activity := "updating " + n.Name
-	if slot.Draining {
-		activity = "draining " + n.Name
-	}
-
-	remaining, attempted := d.Drains[slot.Grant.ID]
-	cordonedForOtherGrant := n.CordonedFor != 0 && n.CordonedFor != slot.Grant.ID
-	lacksCordon := !n.Cordoned || cordonedForOtherGrant
-
-	switch {
-	case slot.Grant.Revoked:
-		activity = "releasing " + n.Name
-	case slot.Grant.Disruption.Drains() && lacksCordon:
-		// The cordon for another grant may be a stale view, or about to be lifted.
-		d.Cordon[n.Name] = slot.Grant.ID
-	case accepted && rebootRequest(n, slot.Grant) != 0:
-		activity = d.confirmReboot(n, slot.Grant)
-	case !slot.Draining:
-		// It is up to the agent now.
-	case attempted && remaining == nil:
-		slot.Draining = false
-		slot.Since = metav1.NewTime(d.Now)
-		activity = "updating " + n.Name
-	default:
-		d.Drain[n.Name] = slot.Grant.ID
-		if attempted {
-			activity += " (" + remaining.Error() + ")"
-		}
-	}
-
-	current := n.State.Spec.Grant
-	delivered := current != nil && *current == slot.Grant
-	if !slot.Draining && !accepted && n.State.Name != "" && !delivered {
-		d.Grants[n.Name] = slot.Grant
-	}
-
-	if r != nil {
-		r.active = append(r.active, activity)
-		if !accepted && !n.healthy() && !slices.Contains(r.AlreadyNotReady, n.Name) {
-			r.AlreadyNotReady = append(r.AlreadyNotReady, n.Name)
-		}
-	}
-
-	d.Status.Slots = append(d.Status.Slots, slot)
-	d.slotted[n.Name] = true
-}
-
-// rebootRequest returns the request for a reboot under g that awaits its confirmation, or 0.
-func rebootRequest(n *Node, g v1alpha1.Grant) int64 {
-	request := n.State.Status.Rollouts[g.NodeConfig].RebootRequest
-	if g.Disruption != v1alpha1.DisruptionReboot || request == n.State.Spec.ConfirmedReboot {
-		return 0
-	}
-
-	return request
-}
-
-// confirmReboot drains a node once more, because someone may have uncordoned it since its grant. It
-// returns the activity of the node.
-func (d *decider) confirmReboot(n *Node, g v1alpha1.Grant) string {
-	remaining, attempted := d.Drains[g.ID]
-	if attempted && remaining == nil {
-		d.Reboots[n.Name] = rebootRequest(n, g)
-		return "updating " + n.Name
-	}
-
-	d.Drain[n.Name] = g.ID
-
-	activity := "draining " + n.Name + " before its reboot"
-	if attempted {
-		activity += " (" + remaining.Error() + ")"
-	}
-
-	return activity
-}
-
-// stillWanted reports whether a grant that the agent has not accepted should stand.
-func (d *decider) stillWanted(slot v1alpha1.Slot, n *Node, r *revision) bool {
-	if r == nil {
-		return false
-	}
-
-	grant := slot.Grant
-	outdated := grant.Rollback != r.reverting() || grant.Disruption != r.spec().Disruption
-	waited := d.Now.Sub(slot.Since.Time)
-
-	switch {
-	case outdated, n.Leaving, !slices.Contains(r.candidates(), n):
-		return false
-	case slot.Draining && waited > r.spec().ProgressDeadline():
-		cause := cmp.Or(d.Drains[grant.ID], errors.New("see the controller's log"))
-		r.postpone(n.Name, "its drain timed out: "+cause.Error(), true, d.Now)
-		return false
-	case slot.Draining:
-		return true
-	case grant.Disruption.Drains() && !n.Cordoned:
-		return false // pods may have returned
-	case waited > acceptTimeout:
-		r.postpone(n.Name, "its agent did not respond", false, d.Now)
-		return false
-	default:
-		return true
-	}
-}
-
 // busy reports whether a node is updating or may begin to. It does not rely on the slots
 // alone, which are lost if the policy is deleted.
 func (d *decider) busy(n *Node) bool {
 	_, granted := n.State.OpenGrant()
-	return d.slotted[n.Name] || granted || n.updating()
+	return d.slotted[n.Name] || granted || IsUpdating(n.State)
 }
 
 func (d *decider) unavailable(n *Node) string {
@@ -459,121 +303,6 @@ func (d *decider) unavailable(n *Node) string {
 	}
 
 	return ""
-}
-
-// assignSlots gives waiting nodes a slot, as far as the wave and the limits allow.
-func (d *decider) assignSlots(r *revision, l limits) {
-	for _, n := range r.updating {
-		if !d.slotted[n.Name] { // the policy was recreated
-			r.active = append(r.active, "updating "+n.Name)
-		}
-	}
-
-	r.repeats = d.haltedAs(r)
-	if r.repeats != nil {
-		return
-	}
-
-	wave, remaining := r.wave()
-	if wave == 1 && !r.halted() && d.Now.Sub(r.ObservedTime.Time) < reportTimeout {
-		r.blocked = d.awaitFailedNodes(r)
-		if r.blocked != nil {
-			return
-		}
-	}
-
-	for _, n := range r.queue() {
-		exempt := r.reverting() || (n.Starting && r.proven)
-		waveIsFull := len(r.active) >= remaining
-		if waveIsFull && !exempt {
-			continue
-		}
-
-		if err := d.admit(r, n, l); err != nil {
-			r.blocked = cmp.Or(r.blocked, err)
-			continue
-		}
-
-		d.Status.LastGrantID++
-		g := v1alpha1.Grant{
-			ID:         d.Status.LastGrantID,
-			NodeConfig: r.NodeConfig,
-			Revision:   r.Revision,
-			Rollback:   r.reverting(),
-			Disruption: r.spec().Disruption,
-		}
-
-		d.advance(v1alpha1.Slot{
-			Node:     n.Name,
-			NodeUID:  n.UID,
-			Grant:    g,
-			Draining: g.Disruption.Drains(),
-			Since:    metav1.NewTime(d.Now),
-		})
-	}
-}
-
-// haltedAs returns the halted rollout that r repeats, if any. Nodes that never saw that one take r
-// for new content, so the majority decides.
-func (d *decider) haltedAs(r *revision) *revision {
-	for _, other := range d.revisions {
-		repeated := other.config == r.config && slices.Contains(other.repeatIDs, r.Revision)
-		if repeated && other.halted() && !r.halted() && other.asRepeat >= r.asNew {
-			return other
-		}
-	}
-
-	return nil
-}
-
-// awaitFailedNodes keeps a faster agent from taking the first turn from a node that failed
-// before. Otherwise each attempt at a fix would disturb another node.
-func (d *decider) awaitFailedNodes(r *revision) error {
-	failedEarlier := map[string]bool{}
-	for _, other := range d.revisions {
-		for _, failure := range other.Failures {
-			if other.config == r.config && other != r {
-				failedEarlier[failure.Node] = true
-			}
-		}
-	}
-
-	for _, n := range d.Nodes {
-		report := n.Report(r.config)
-		upToDate := report.Concerns(r.Revision) && report.ObservedGeneration == r.config.Generation
-		goesFirst := r.failedBefore(n) || failedEarlier[n.Name]
-
-		if goesFirst && !upToDate {
-			return fmt.Errorf("%s failed before and goes first, once its agent has reported", n.Name)
-		}
-	}
-
-	return nil
-}
-
-// admit reserves room in the budgets for a node, or explains why it has to wait.
-func (d *decider) admit(r *revision, n *Node, l limits) error {
-	i := indexOf(r.Postponed, n.Name)
-	needsWindow := r.spec().Disruption.Drains() && !r.reverting() && !n.Starting && n.healthy()
-
-	switch {
-	case l.invalid != nil:
-		return l.invalid
-	case l.closed != nil && needsWindow:
-		return l.closed
-	case i >= 0 && d.Now.Before(nextAttempt(r.Postponed[i])):
-		return errors.New(describePostponed(r.Postponed[i]))
-	case n.Leaving:
-		return fmt.Errorf("%s is being removed from the cluster", n.Name)
-	case d.busy(n), n.State.Updating(), n.CordonedFor != 0: // an uncordon may be in flight
-		return fmt.Errorf("%s is busy with another update", n.Name)
-	case n.Report(r.config).ObservedGeneration != r.config.Generation:
-		return fmt.Errorf("the agent on %s has not reported generation %d", n.Name, r.config.Generation)
-	case d.unavailable(n) != "":
-		return nil // it already counts
-	}
-
-	return l.reserve(n)
 }
 
 // awaitReports keeps a rollout open for a selected node whose agent has yet to see the revision.
@@ -591,7 +320,7 @@ func (d *decider) awaitReports(r *revision) error {
 
 		current := report.ObservedGeneration == r.config.Generation &&
 			(hasRevision || report.Phase == v1alpha1.PhaseIdle)
-		if !current && selector.Matches(n.Labels) {
+		if !current && !n.Starting && selector.Matches(n.Labels) {
 			return fmt.Errorf("the agent on %s has not reported revision %s", n.Name, r.Revision)
 		}
 	}
@@ -615,7 +344,7 @@ func (d *decider) record(r *revision) {
 	})
 
 	finished := r.State == v1alpha1.RolloutFinished
-	abandoned := superseded && len(r.active) == 0
+	abandoned := superseded && len(r.active)+len(r.joining) == 0
 	succeeded := finished && len(r.Failures) == 0
 
 	if abandoned || succeeded {
@@ -636,7 +365,7 @@ func (d *decider) cleanUp() {
 			d.Grants[n.Name] = g
 		}
 
-		if n.CordonedFor != 0 && !d.busy(n) {
+		if n.CordonedFor != 0 && !d.busy(n) && !n.failsChecks() {
 			d.Uncordon = append(d.Uncordon, n.Name)
 		}
 

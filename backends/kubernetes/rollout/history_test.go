@@ -8,7 +8,6 @@ import (
 	"reflect"
 	"slices"
 	"strconv"
-	"strings"
 	"testing"
 	"time"
 
@@ -208,14 +207,25 @@ func (h *history) reconcile() error {
 			unavailable[n.Name] = true
 		}
 	}
+	takenDown := 0
+	repairs := false
+
 	for _, slot := range h.policy.Status.Slots {
 		if slot.NodeDeletedTime != nil {
 			continue
 		}
-		grew = grew || slot.Grant.ID > cache.policy.Status.LastGrantID && !unavailable[slot.Node]
+
+		isNew := slot.Grant.ID > cache.policy.Status.LastGrantID && !unavailable[slot.Node]
+		grew = grew || (isNew && slot.Grant.Purpose != v1alpha1.PurposeRepair)
+		repairs = repairs || isNew
+
+		if cache.nodes[nodeIndex(slot.Node)].Ready {
+			takenDown++
+		}
+
 		unavailable[slot.Node] = true
 	}
-	if grew && len(unavailable) > h.limit {
+	if (grew && len(unavailable) > h.limit) || (repairs && takenDown > h.limit) {
 		return fmt.Errorf("%v exceed the budget of %d", unavailable, h.limit)
 	}
 	return nil
@@ -232,8 +242,12 @@ func (h *history) runAgents() error {
 		}
 		g := h.states[i].Spec.Grant
 		h.updates++
-		if h.touched[g.Revision]++; strings.HasPrefix(g.Revision, "bad") && h.touched[g.Revision] > 1 {
-			return fmt.Errorf("%s reached a second node", g.Revision)
+
+		for _, granted := range g.Revisions() {
+			h.touched[granted.Revision]++
+			if isBad(granted) && h.touched[granted.Revision] > 1 {
+				return fmt.Errorf("%s reached a second node", granted.Revision)
+			}
 		}
 	}
 	return nil

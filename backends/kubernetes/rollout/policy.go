@@ -14,9 +14,11 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 )
 
+const controlPlaneLabel = "node-role.kubernetes.io/control-plane"
+
 func defaultBudgets() []v1alpha1.Budget {
 	controlPlane := metav1.LabelSelectorRequirement{
-		Key:      "node-role.kubernetes.io/control-plane",
+		Key:      controlPlaneLabel,
 		Operator: metav1.LabelSelectorOpExists,
 	}
 
@@ -49,16 +51,21 @@ type budget struct {
 
 // limits is a RolloutPolicySpec evaluated at one moment.
 type limits struct {
+	// unavailable returns why a node counts against the budgets, or "".
+	unavailable func(*Node) string
+
 	budgets []*budget
 	closed  error // set outside the maintenance windows
 	invalid error // set if the policy cannot be evaluated, which blocks all updates
 }
 
-// newLimits evaluates a policy. unavailable returns why a node is unavailable, or "".
+// newLimits evaluates a policy.
 func newLimits(c Cluster, unavailable func(*Node) string) (l limits) {
 	invalid := func(field string, i int, err error) limits {
 		return limits{invalid: fmt.Errorf("RolloutPolicy is invalid: spec.%s[%d]: %w", field, i, err)}
 	}
+
+	l.unavailable = unavailable
 
 	specs := c.Policy.Spec.Budgets
 	if len(specs) == 0 {

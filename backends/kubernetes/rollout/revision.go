@@ -1,7 +1,6 @@
 package rollout
 
 import (
-	"cmp"
 	"fmt"
 	"math/bits"
 	"slices"
@@ -18,6 +17,12 @@ const maxPostponed = 100
 
 // maxDrainBackoff is the longest pause between two drains of a node.
 const maxDrainBackoff = 4 * time.Hour
+
+// The pause between two attempts to join doubles within these limits.
+const (
+	minJoinBackoff = 15 * time.Second
+	maxJoinBackoff = time.Hour
+)
 
 // revision is the rollout of one revision of a NodeConfig. Agents see a change to a
 // ConfigMap at different times, so a NodeConfig can have several.
@@ -39,7 +44,11 @@ type revision struct {
 	// corrected is set if a node on which it failed has other content to try.
 	corrected bool
 
-	active  []string // what each node with a slot is doing
+	// proof is set if a rollout of it has completed.
+	proof *v1alpha1.Proof
+
+	active  []string // what each node of the wave is doing
+	joining []string // the same for new nodes, which are in no wave
 	blocked error    // why the first waiting node got no slot
 	// repeats is the halted rollout whose content this one has, if any.
 	repeats *revision
@@ -84,7 +93,7 @@ func (r *revision) observe(n *Node, report v1alpha1.NodeRollout, selected bool, 
 	switch {
 	case report.Phase == v1alpha1.PhaseRolledBack && grant.Rollback && indexOf(r.Failures, n.Name) >= 0:
 		// Its recorded failure is why it was told to roll back.
-	case failed(report) && answersGrant:
+	case failed(report) && answersGrant && grant.Purpose != v1alpha1.PurposeJoin:
 		r.fail(n.Name, report.Message, now)
 	case report.Phase == v1alpha1.PhaseUpdating && answersGrant:
 		r.updating = append(r.updating, n)
@@ -144,27 +153,43 @@ func (r *revision) fail(node, message string, now time.Time) {
 	}
 }
 
-// postpone moves a node to the end of the queue.
-func (r *revision) postpone(node, message string, drainFailed bool, now time.Time) {
+// addActivity notes what a node with a slot is doing.
+func (r *revision) addActivity(activity string, isJoining bool) {
+	if isJoining {
+		r.joining = append(r.joining, activity)
+	} else {
+		r.active = append(r.active, activity)
+	}
+}
+
+// postpone moves a node to the end of the queue, and returns its entry.
+func (r *revision) postpone(node, message string, now time.Time) *v1alpha1.NodeIssue {
 	issue := v1alpha1.NodeIssue{Node: node, Message: message, Time: metav1.NewTime(now)}
 
 	if i := indexOf(r.Postponed, node); i >= 0 {
 		issue.FailedDrains = r.Postponed[i].FailedDrains
+		issue.FailedJoins = r.Postponed[i].FailedJoins
 		r.Postponed = slices.Delete(r.Postponed, i, i+1)
-	}
-
-	if drainFailed {
-		issue.FailedDrains++
 	}
 
 	r.Postponed = append(r.Postponed, issue)
 	r.Postponed = r.Postponed[max(0, len(r.Postponed)-maxPostponed):]
+
+	return &r.Postponed[len(r.Postponed)-1]
 }
 
 // nextAttempt returns when a postponed node gets its next turn. Each drain takes it out of service
 // for a while, so the pause grows with every one that fails.
 func nextAttempt(issue v1alpha1.NodeIssue) time.Time {
 	pause := acceptTimeout
+	if issue.FailedJoins > 0 {
+		pause = minJoinBackoff
+	}
+
+	for range issue.FailedJoins - 1 {
+		pause = min(2*pause, maxJoinBackoff)
+	}
+
 	for range issue.FailedDrains - 1 {
 		pause = min(4*pause, maxDrainBackoff)
 	}
@@ -208,39 +233,6 @@ func (r *revision) candidates() []*Node {
 	return r.waiting
 }
 
-// queue returns the candidates in the order of their turns. A node that failed before is
-// the best test of a fix, and an unhealthy node the worst, because it skips checks. Last
-// are those that have had a turn, or one that keeps drifting would take them all.
-func (r *revision) queue() []*Node {
-	const (
-		firstPostponed = 2
-		firstRepeated  = firstPostponed + maxPostponed
-	)
-
-	queue := slices.Clone(r.candidates())
-	rank := make(map[string]int64, len(queue))
-
-	for _, n := range queue {
-		previous := n.State.AcceptedGrant(r.NodeConfig)
-
-		switch {
-		case previous.Revision == r.Revision && !r.reverting():
-			rank[n.Name] = firstRepeated + previous.ID
-		case r.failedBefore(n):
-			rank[n.Name] = -1
-		case !n.healthy():
-			rank[n.Name] = 1
-		}
-	}
-
-	for i, issue := range r.Postponed {
-		rank[issue.Node] = firstPostponed + int64(i)
-	}
-
-	slices.SortStableFunc(queue, func(a, b *Node) int { return cmp.Compare(rank[a.Name], rank[b.Name]) })
-	return queue
-}
-
 // failedBefore reports whether the last update that a node was granted has failed.
 func (r *revision) failedBefore(n *Node) bool {
 	return n.Report(r.config).FailedBefore && n.State.AcceptedGrant(r.NodeConfig).ID != 0
@@ -251,7 +243,7 @@ func (r *revision) failedBefore(n *Node) bool {
 func (r *revision) wave() (number, remaining int) {
 	passed := 0
 	for _, n := range r.updated {
-		if r.passedOn(n) {
+		if r.passedOn(n) && !r.hasJoined(n) {
 			passed++
 		}
 	}
@@ -285,6 +277,9 @@ func (r *revision) summarize() {
 	case len(r.active) > 0:
 		r.State = v1alpha1.RolloutProgressing
 		r.Message = fmt.Sprintf("wave %d: %s", wave, abbreviate(r.active))
+	case len(r.joining) > 0:
+		r.State = v1alpha1.RolloutProgressing
+		r.Message = "new nodes: " + abbreviate(r.joining)
 	case len(r.waiting) == 0 && r.blocked == nil:
 		r.State = v1alpha1.RolloutFinished
 		r.Message = fmt.Sprintf("%d nodes failed, which maxFailed allows", len(r.Failures))

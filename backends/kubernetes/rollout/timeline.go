@@ -55,7 +55,7 @@ func NewTimeline(policy *v1alpha1.RolloutPolicy, nc *v1alpha1.NodeConfig, nodes 
 
 	slotted := map[string]bool{}
 	for _, slot := range policy.Status.Slots {
-		isThisUpdate := slot.Grant.NodeConfig == nc.Name && slot.Grant.Revision == t.Revision
+		isThisUpdate := slot.Grant.RevisionOf(nc.Name) == t.Revision
 		slotted[slot.Node] = isThisUpdate && !slot.Grant.Rollback && !slot.Grant.Revoked
 	}
 

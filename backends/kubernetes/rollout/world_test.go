@@ -98,7 +98,9 @@ func (w *world) editState(i int, edit func(*v1alpha1.NodeState)) {
 // node if it begins with "bad".
 func (w *world) apply(name, revision string, spec v1alpha1.Rollout) {
 	nc := v1alpha1.NodeConfig{ObjectMeta: metav1.ObjectMeta{Name: name, UID: types.UID(name), Generation: 1}, Spec: v1alpha1.NodeConfigSpec{Type: revision, Rollout: &spec, NodeSelector: w.selector}}
+	nc.CreationTimestamp = metav1.NewTime(w.now)
 	if old := w.config(name); old != nil {
+		nc.CreationTimestamp = old.CreationTimestamp
 		nc.Generation = old.Generation + 1
 	}
 	w.deleteConfig(name)
@@ -134,32 +136,100 @@ func (w *world) report(i int) {
 	}
 }
 
-// accept makes an agent begin the update that it was granted.
+// accept makes an agent begin the turn that it was granted.
 func (w *world) accept(i int) bool {
 	g, open := w.states[i].OpenGrant()
-	r := w.states[i].Status.Rollouts[g.NodeConfig]
-	if !open || w.nodes[i] == nil || w.states[i].Updating() || r.UpdateRevision != g.Revision {
+	isOutdated := func(granted v1alpha1.GrantedRevision) bool {
+		return w.states[i].Status.Rollouts[granted.NodeConfig].UpdateRevision != granted.Revision
+	}
+
+	if !open || w.nodes[i] == nil || w.states[i].Updating() || slices.ContainsFunc(g.Revisions(), isOutdated) {
 		return false
 	}
-	r.Phase = v1alpha1.PhaseUpdating
-	w.editState(i, func(s *v1alpha1.NodeState) { s.Status.AcceptedGrantID, s.Status.Rollouts[g.NodeConfig] = g.ID, r })
+
+	w.editState(i, func(s *v1alpha1.NodeState) { s.Status.AcceptedGrantID = g.ID })
+
+	for _, granted := range g.Revisions() {
+		w.editReport(i, granted.NodeConfig, func(r *v1alpha1.NodeRollout) { r.Phase = v1alpha1.PhaseUpdating })
+	}
+
 	return true
 }
+
+func isBad(granted v1alpha1.GrantedRevision) bool { return strings.HasPrefix(granted.Revision, "bad") }
 
 func (w *world) finish(i int, fail bool) {
 	if !w.states[i].Updating() || w.nodes[i] == nil {
 		return
 	}
-	w.editState(i, func(s *v1alpha1.NodeState) {
-		g := s.Spec.Grant
-		r := s.Status.Rollouts[g.NodeConfig]
-		if r.FailedBefore = fail || strings.HasPrefix(g.Revision, "bad"); r.FailedBefore || g.Rollback {
-			r.Phase, r.Message, r.GrantID = v1alpha1.PhaseRolledBack, "kubelet crashed", 0
-		} else {
-			r.Phase, r.CurrentRevision, r.GrantID = v1alpha1.PhaseUpdated, g.Revision, g.ID
-		}
-		s.Status.Rollouts[g.NodeConfig] = r
+
+	g := w.states[i].Spec.Grant
+	fail = fail || slices.ContainsFunc(g.Revisions(), isBad)
+
+	for _, granted := range g.Revisions() {
+		w.editReport(i, granted.NodeConfig, func(r *v1alpha1.NodeRollout) {
+			r.GrantID = 0
+			r.JoinError = ""
+			r.FailedBefore = fail && g.Purpose != v1alpha1.PurposeJoin
+
+			switch {
+			case fail && g.Purpose == v1alpha1.PurposeJoin:
+				r.Phase = v1alpha1.PhaseWaiting
+				r.JoinError = "kubelet crashed"
+			case fail, g.Rollback:
+				r.Phase = v1alpha1.PhaseRolledBack
+				r.Message = "kubelet crashed"
+			default:
+				r.Phase = v1alpha1.PhaseUpdated
+				r.PreviousRevision = r.CurrentRevision
+				r.CurrentRevision = granted.Revision
+				r.GrantID = g.ID
+			}
+
+			if g.Rollback {
+				r.CurrentRevision = r.PreviousRevision
+			}
+		})
+	}
+}
+
+// addNewNode adds a node as an autoscaler does.
+func (w *world) addNewNode(tainted bool) int {
+	i := w.addNode()
+
+	w.editState(i, func(s *v1alpha1.NodeState) { s.CreationTimestamp = metav1.NewTime(w.now) })
+	w.editNode(i, func(n *Node) {
+		n.Created = w.now
+		n.Starting = tainted
 	})
+
+	return i
+}
+
+// lose turns a node off, and leaves its Node.
+func (w *world) lose(i int) {
+	w.setReady(i, false)
+	w.silent = append(w.silent, i)
+}
+
+// undo does what keel rollout undo does.
+func (w *world) undo(name string) {
+	nc := w.config(name)
+	w.policy = w.policy.DeepCopy()
+	status := &w.policy.Status
+
+	isLatest := func(p v1alpha1.RolloutProgress) bool { return p.UID == nc.UID && p.Revision == nc.Spec.Type }
+	if !slices.ContainsFunc(status.Rollouts, isLatest) {
+		status.Rollouts = append(status.Rollouts, v1alpha1.RolloutProgress{
+			NodeConfig:         name,
+			UID:                nc.UID,
+			Revision:           nc.Spec.Type,
+			ObservedGeneration: nc.Generation,
+			FirstGrantID:       status.LastGrantID + 1,
+		})
+	}
+
+	status.Rollouts[slices.IndexFunc(status.Rollouts, isLatest)].Undo = &v1alpha1.Undo{}
 }
 
 func (w *world) cluster() Cluster {

@@ -26,7 +26,11 @@
   {{- $_ := set $container "image" (include "keel.image" .root) }}
   {{- with .root.Values.image.pullPolicy }}{{ $_ = set $container "imagePullPolicy" . }}{{ end }}
   {{- with .root.Values.imagePullSecrets }}{{ $_ = set $pod "imagePullSecrets" . }}{{ end }}
-  {{- if hasKey .values "replicas" }}{{ $_ = set .object.spec "replicas" .values.replicas }}{{ end }}
+  {{- if hasKey .values "replicas" }}
+    {{- /* A replica without a node of its own would stay pending. Without a cluster, no nodes are found. */}}
+    {{- $nodes := len ((lookup "v1" "Node" "" "").items | default list) }}
+    {{- $_ = set .object.spec "replicas" (min .values.replicas ($nodes | default .values.replicas)) }}
+  {{- end }}
   {{- with .values.extraArgs }}{{ $_ = set $container "args" (concat $container.args .) }}{{ end }}
   {{- with .values.extraTolerations }}{{ $_ = set $pod "tolerations" (concat $pod.tolerations .) }}{{ end }}
   {{- with .values.nodeSelector }}{{ $_ = merge $pod.nodeSelector . }}{{ end }}
@@ -37,6 +41,7 @@
   {{- $extra := .values.extraEnv | default list }}
   {{- $server := .root.Values.apiServer }}
   {{- if and $server.host $pod.hostNetwork }}
+    {{- $_ = set $pod "dnsPolicy" "Default" }}
     {{- $extra = append $extra (dict "name" "KUBERNETES_SERVICE_HOST" "value" $server.host) }}
     {{- $extra = append $extra (dict "name" "KUBERNETES_SERVICE_PORT" "value" (toString $server.port)) }}
   {{- end }}

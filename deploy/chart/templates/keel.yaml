@@ -14,6 +14,9 @@
     {{- $text = print $text "\n---\n" (.Files.Get "manifests/kata/namespace.yaml") }}
   {{- end }}
 {{- end }}
+{{- if .Values.requireRollout }}
+  {{- $text = print $text "\n---\n" (.Files.Get "manifests/require-rollout.yaml") }}
+{{- end }}
 {{- $workloads := dict "keel-node-agent" .Values.nodeAgent "keel-controlplane" .Values.controller "keel-kata-agent" .Values.kata }}
 
 {{- range regexSplit "(?m)^---$" (replace "keel-system" $namespace $text) -1 }}

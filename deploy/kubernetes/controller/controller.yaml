@@ -8,6 +8,12 @@ metadata:
     app.kubernetes.io/name: keel-controlplane
 spec:
   replicas: 2
+  # Each replica needs a node of its own for its ports, so an old one makes room first.
+  strategy:
+    type: RollingUpdate
+    rollingUpdate:
+      maxSurge: 0
+      maxUnavailable: 1
   selector:
     matchLabels:
       app.kubernetes.io/name: keel-controlplane
@@ -19,6 +25,10 @@ spec:
       serviceAccountName: keel-controlplane
       automountServiceAccountToken: true
       enableServiceLinks: false
+      # It must be able to take back a change that broke the pod network.
+      hostNetwork: true
+      # Only the workload clusters of 5-Spot may need cluster DNS.
+      dnsPolicy: ClusterFirstWithHostNet
       nodeSelector:
         kubernetes.io/os: linux
       # The controller removes these taints, so it must run even if every node has one.
@@ -34,17 +44,14 @@ spec:
           operator: Exists
         - key: node.kubernetes.io/pid-pressure
           operator: Exists
+        # Nodes without a working network plugin have these.
+        - key: node.kubernetes.io/network-unavailable
+          operator: Exists
+        - key: node.kubernetes.io/not-ready
+          operator: Exists
+          effect: NoSchedule
       # The kubelet neither evicts nor rejects a critical pod.
       priorityClassName: system-cluster-critical
-      affinity:
-        podAntiAffinity:
-          preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm:
-                topologyKey: kubernetes.io/hostname
-                labelSelector:
-                  matchLabels:
-                    app.kubernetes.io/name: keel-controlplane
       # The leader releases its Lease on shutdown.
       terminationGracePeriodSeconds: 30
       securityContext:
@@ -57,14 +64,20 @@ spec:
         - name: keel
           image: keel:latest
           imagePullPolicy: IfNotPresent
-          args: [controlplane, --backend=kubernetes, --require-agent-pods]
+          args: [controlplane, --backend=kubernetes, --require-agent-pods, "--metrics-addr=:19484", "--health-addr=127.0.0.1:19485"]
+          env:
+            - name: KEEL_CONTROLPLANE_NODE_NAME
+              valueFrom:
+                fieldRef:
+                  fieldPath: spec.nodeName
           ports:
             - name: metrics
-              containerPort: 8080
+              containerPort: 19484
             - name: health
-              containerPort: 8081
+              containerPort: 19485
           livenessProbe:
             httpGet:
+              host: 127.0.0.1
               path: /healthz
               port: health
             periodSeconds: 20
@@ -72,6 +85,7 @@ spec:
             failureThreshold: 6
           readinessProbe:
             httpGet:
+              host: 127.0.0.1
               path: /readyz
               port: health
             periodSeconds: 10

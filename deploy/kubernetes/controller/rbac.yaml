@@ -34,6 +34,31 @@ subjects:
     name: keel-controlplane
     namespace: keel-system
 ---
+# The health check "pod logs" reads one byte from an agent's log.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: keel-controlplane-logs
+  namespace: keel-system
+rules:
+  - apiGroups: [""]
+    resources: [pods/log]
+    verbs: [get]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: keel-controlplane-logs
+  namespace: keel-system
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: keel-controlplane-logs
+subjects:
+  - kind: ServiceAccount
+    name: keel-controlplane
+    namespace: keel-system
+---
 # Events for cluster-scoped objects, such as KataConfigs, are stored in "default".
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

@@ -325,6 +325,29 @@ spec:
                     format: int64
                     minimum: 0
                     type: integer
+                  skipChecks:
+                    description: SkipChecks names built-in health checks that the
+                      change is meant to fail, such as "image pull".
+                    items:
+                      enum:
+                      - Node status
+                      - kubelet settings
+                      - configuration in effect
+                      - kernel arguments
+                      - IP forwarding
+                      - new pod
+                      - pod network
+                      - pod ports
+                      - Service
+                      - cluster DNS
+                      - node DNS
+                      - image pull
+                      - Ready pods
+                      - pod logs
+                      type: string
+                    maxItems: 16
+                    type: array
+                    x-kubernetes-list-type: atomic
                   unhealthySeconds:
                     description: UnhealthySeconds is how long checks may fail before
                       a node rolls back. Defaults to 45.

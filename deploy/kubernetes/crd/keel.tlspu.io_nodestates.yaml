@@ -48,8 +48,8 @@ spec:
             properties:
               accepted:
                 additionalProperties:
-                  description: Grant allows a node to apply or roll back one revision,
-                    once.
+                  description: Grant gives a node one turn, in which it applies revisions
+                    or rolls one back.
                   properties:
                     disruption:
                       description: Disruption is what the controller has prepared
@@ -66,6 +66,9 @@ spec:
                     nodeConfig:
                       description: NodeConfig is the name of the NodeConfig.
                       type: string
+                    purpose:
+                      description: Purpose is Trial, Join or Repair.
+                      type: string
                     revision:
                       description: Revision is the revision to apply or to roll back.
                       type: string
@@ -76,6 +79,24 @@ spec:
                       description: Rollback makes the node return to its previous
                         revision.
                       type: boolean
+                    with:
+                      description: With lists the revisions that follow it. All share
+                        one reboot, one run of the checks and one outcome.
+                      items:
+                        description: GrantedRevision is one revision of a Grant.
+                        properties:
+                          nodeConfig:
+                            description: NodeConfig is the name of the NodeConfig.
+                            type: string
+                          revision:
+                            description: Revision is the revision to apply.
+                            type: string
+                        required:
+                        - nodeConfig
+                        - revision
+                        type: object
+                      type: array
+                      x-kubernetes-list-type: atomic
                   required:
                   - id
                   - nodeConfig
@@ -111,6 +132,9 @@ spec:
                   nodeConfig:
                     description: NodeConfig is the name of the NodeConfig.
                     type: string
+                  purpose:
+                    description: Purpose is Trial, Join or Repair.
+                    type: string
                   revision:
                     description: Revision is the revision to apply or to roll back.
                     type: string
@@ -120,10 +144,88 @@ spec:
                   rollback:
                     description: Rollback makes the node return to its previous revision.
                     type: boolean
+                  with:
+                    description: With lists the revisions that follow it. All share
+                      one reboot, one run of the checks and one outcome.
+                    items:
+                      description: GrantedRevision is one revision of a Grant.
+                      properties:
+                        nodeConfig:
+                          description: NodeConfig is the name of the NodeConfig.
+                          type: string
+                        revision:
+                          description: Revision is the revision to apply.
+                          type: string
+                      required:
+                      - nodeConfig
+                      - revision
+                      type: object
+                    type: array
+                    x-kubernetes-list-type: atomic
                 required:
                 - id
                 - nodeConfig
                 - revision
+                type: object
+              observation:
+                description: Observation answers status.observationRequest.
+                properties:
+                  dnsPods:
+                    description: DNSPods says whether any pod of cluster DNS is Ready.
+                    type: string
+                  dnsQuery:
+                    description: DNSQuery says whether cluster DNS answered the controller.
+                      It is empty if that depends on this node.
+                    type: string
+                  logs:
+                    description: Logs says whether the API server got the log of a
+                      pod from the kubelet.
+                    type: string
+                  pods:
+                    description: Pods are those on the node that are meant to keep
+                      running.
+                    items:
+                      description: ObservedPod is the state of a pod. All agents can
+                        read it, so it has no name.
+                      properties:
+                        connection:
+                          description: Connection says whether the controller could
+                            connect to ProbeAddress.
+                          type: string
+                        failsElsewhere:
+                          description: FailsElsewhere is true if it is not Ready,
+                            and neither are its replicas on other nodes.
+                          type: boolean
+                        probeAddress:
+                          description: ProbeAddress is the IP address and port that
+                            the kubelet probes, if any.
+                          type: string
+                        probeSeconds:
+                          description: ProbeSeconds is how long its readiness probes
+                            take to report a failure.
+                          format: int32
+                          type: integer
+                        ready:
+                          description: Ready is its condition of that name.
+                          type: boolean
+                        uid:
+                          description: UID of the Pod.
+                          type: string
+                        unsteady:
+                          description: Unsteady is true if it has lately restarted,
+                            or lost and regained its readiness.
+                          type: boolean
+                      required:
+                      - uid
+                      type: object
+                    type: array
+                    x-kubernetes-list-type: atomic
+                  requestID:
+                    description: RequestID is the request that it answers.
+                    format: int64
+                    type: integer
+                required:
+                - requestID
                 type: object
             type: object
           status:
@@ -196,6 +298,37 @@ spec:
                   NodeConfigs.
                 maxProperties: 1000
                 type: object
+              leftBehind:
+                additionalProperties:
+                  description: ObjectList names objects on a host for people, as in
+                    "user ops, /etc/motd".
+                  maxLength: 256
+                  type: string
+                description: |-
+                  LeftBehind says, by the name of a NodeConfig, what is still on the node although that no longer
+                  declares it, or no longer exists.
+                maxProperties: 1000
+                type: object
+              observationRequest:
+                description: ObservationRequest asks the controller to look at the
+                  node during an update.
+                properties:
+                  dnsDomain:
+                    description: DNSDomain is the cluster's domain.
+                    maxLength: 253
+                    type: string
+                  dnsServer:
+                    description: DNSServer is the IP address of the node's cluster
+                      DNS, if it has one.
+                    maxLength: 45
+                    type: string
+                  id:
+                    description: ID differs from that of all earlier requests.
+                    format: int64
+                    type: integer
+                required:
+                - id
+                type: object
               rollouts:
                 additionalProperties:
                   description: NodeRollout is an agent's report on the rollout of
@@ -265,6 +398,11 @@ spec:
                         that an undo leaves in place.
                       maxLength: 512
                       type: string
+                    joinError:
+                      description: JoinError is why the node's last attempt to join
+                        with UpdateRevision failed. It waits for another.
+                      maxLength: 512
+                      type: string
                     leaving:
                       description: Leaving is true if UpdateRevision prunes the NodeConfig,
                         which is deleted or no longer selects the node.
@@ -306,6 +444,10 @@ spec:
                       description: UID of the NodeConfig.
                       maxLength: 64
                       type: string
+                    unhealthy:
+                      description: Unhealthy is true while health checks still fail
+                        after a rollback.
+                      type: boolean
                     unproven:
                       description: |-
                         Unproven is true if the node was unhealthy before it committed CurrentRevision. Its

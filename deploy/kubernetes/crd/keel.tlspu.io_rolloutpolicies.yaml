@@ -158,6 +158,13 @@ spec:
                 maxItems: 32
                 type: array
                 x-kubernetes-list-type: atomic
+              maxNotReady:
+                description: |-
+                  MaxNotReady is how many NotReady nodes a NodeConfig need not wait for before it is Ready. They
+                  get it when they return, and still count against the budgets.
+                format: int32
+                minimum: 0
+                type: integer
             type: object
           status:
             description: Status is written by the controller.
@@ -166,6 +173,30 @@ spec:
                 description: LastGrantID is the highest grant ID issued so far.
                 format: int64
                 type: integer
+              proven:
+                description: Proven lists the latest revisions of each NodeConfig
+                  whose rollouts have completed, oldest first.
+                items:
+                  description: Proof records that a revision has passed the health
+                    checks. It outlives the nodes on which it did.
+                  properties:
+                    revision:
+                      description: Revision is its ID.
+                      type: string
+                    time:
+                      description: Time is when its rollout first completed.
+                      format: date-time
+                      type: string
+                    uid:
+                      description: UID of the NodeConfig.
+                      type: string
+                  required:
+                  - revision
+                  - time
+                  - uid
+                  type: object
+                type: array
+                x-kubernetes-list-type: atomic
               prunable:
                 description: Prunable lists the NodeConfigs that are pruned when they
                   are deleted, until that is done.
@@ -223,6 +254,11 @@ spec:
                               node that have timed out.
                             format: int32
                             type: integer
+                          failedJoins:
+                            description: FailedJoins counts the attempts of a new
+                              node that have failed.
+                            format: int32
+                            type: integer
                           message:
                             description: Message is the cause.
                             type: string
@@ -271,7 +307,7 @@ spec:
                       type: string
                     postponed:
                       description: |-
-                        Postponed lists the nodes that could not be drained or did not respond. They are
+                        Postponed lists the nodes that could not be drained, could not join or did not respond. They are
                         tried again after all others.
                       items:
                         description: NodeIssue is a problem of one node in a rollout.
@@ -279,6 +315,11 @@ spec:
                           failedDrains:
                             description: FailedDrains counts the drains of a postponed
                               node that have timed out.
+                            format: int32
+                            type: integer
+                          failedJoins:
+                            description: FailedJoins counts the attempts of a new
+                              node that have failed.
                             format: int32
                             type: integer
                           message:
@@ -368,6 +409,9 @@ spec:
                         nodeConfig:
                           description: NodeConfig is the name of the NodeConfig.
                           type: string
+                        purpose:
+                          description: Purpose is Trial, Join or Repair.
+                          type: string
                         revision:
                           description: Revision is the revision to apply or to roll
                             back.
@@ -379,6 +423,24 @@ spec:
                           description: Rollback makes the node return to its previous
                             revision.
                           type: boolean
+                        with:
+                          description: With lists the revisions that follow it. All
+                            share one reboot, one run of the checks and one outcome.
+                          items:
+                            description: GrantedRevision is one revision of a Grant.
+                            properties:
+                              nodeConfig:
+                                description: NodeConfig is the name of the NodeConfig.
+                                type: string
+                              revision:
+                                description: Revision is the revision to apply.
+                                type: string
+                            required:
+                            - nodeConfig
+                            - revision
+                            type: object
+                          type: array
+                          x-kubernetes-list-type: atomic
                       required:
                       - id
                       - nodeConfig
@@ -402,6 +464,10 @@ spec:
                         began.
                       format: date-time
                       type: string
+                    starting:
+                      description: Starting is true if the node had its startup taint.
+                        Its loss then counts against no revision.
+                      type: boolean
                   required:
                   - grant
                   - node

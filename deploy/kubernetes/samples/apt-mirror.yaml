@@ -13,6 +13,7 @@ kind: NodeConfig
 metadata:
   name: apt-mirror-login
 spec:
+  prune: true
   type: file
   params:
     path: /etc/apt/auth.conf.d/mirror.conf

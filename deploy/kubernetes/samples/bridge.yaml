@@ -4,6 +4,7 @@ kind: NodeConfig
 metadata:
   name: bridge
 spec:
+  prune: true
   resources:
     - type: kmod
       params: {module: br_netfilter}

@@ -5,6 +5,7 @@ kind: NodeConfig
 metadata:
   name: cron-jobs
 spec:
+  prune: true
   type: directory
   params:
     path: /etc/cron.d

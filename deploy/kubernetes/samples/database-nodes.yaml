@@ -5,6 +5,7 @@ kind: NodeConfig
 metadata:
   name: database-memory
 spec:
+  prune: true
   type: file
   params:
     path: /etc/sysctl.d/60-database.conf

@@ -4,6 +4,7 @@ kind: NodeConfig
 metadata:
   name: database-hosts
 spec:
+  prune: true
   type: block
   params:
     path: /etc/hosts
@@ -20,6 +21,7 @@ kind: NodeConfig
 metadata:
   name: default-editor
 spec:
+  prune: true
   type: line
   params:
     path: /etc/environment

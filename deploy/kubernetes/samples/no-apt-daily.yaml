@@ -4,6 +4,7 @@ kind: NodeConfig
 metadata:
   name: no-apt-daily
 spec:
+  prune: true
   type: service
   params:
     unit: apt-daily.timer

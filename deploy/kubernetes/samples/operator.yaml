@@ -5,6 +5,7 @@ kind: NodeConfig
 metadata:
   name: operator-account
 spec:
+  prune: true
   type: user
   params:
     name: keel-operator

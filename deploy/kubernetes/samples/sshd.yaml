@@ -5,6 +5,7 @@ kind: NodeConfig
 metadata:
   name: sshd-keys-only
 spec:
+  prune: true
   type: file
   params:
     path: /etc/ssh/sshd_config.d/05-keys-only.conf

@@ -6,6 +6,7 @@ kind: NodeConfig
 metadata:
   name: no-old-backup
 spec:
+  prune: true
   type: file
   params:
     path: /etc/cron.d/old-backup

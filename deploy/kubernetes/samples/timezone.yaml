@@ -4,6 +4,7 @@ kind: NodeConfig
 metadata:
   name: timezone
 spec:
+  prune: true
   type: link
   params:
     path: /etc/localtime

@@ -154,7 +154,7 @@ mkdir host kernel
 cp samples/*.yaml samples/recipes/*.yaml host
 mv $(grep -lE 'type: (kmod|sysctl|swap)|sysctl\.d' host/*) kernel
 mv "$SAMPLES" configs
-sed -i 's/^spec:$/&\n  prune: true/; s/^  rollout:.*/  rollout:\n    minReadySeconds: 0/' configs/*
+sed -i '/^  prune: true$/d; s/^spec:$/&\n  prune: true/; s/^  rollout:.*/  rollout:\n    minReadySeconds: 0/' configs/*
 
 if [ "$SAMPLES" = kernel ]; then
 	echo '{apiVersion: v1, kind: ConfigMap, metadata: {name: none, namespace: none}}' >data.yaml

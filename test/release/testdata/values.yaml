@@ -17,3 +17,4 @@ controller:
   extraTolerations: [{key: dedicated, operator: Exists}]
   resources: {limits: {memory: 2Gi}}
 kata: {enabled: true}
+requireRollout: true

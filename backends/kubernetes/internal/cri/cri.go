@@ -63,8 +63,13 @@ func (r Runtime) socket() (string, error) {
 	return "", errors.New("no CRI socket found in /run")
 }
 
-// call connects to the runtime for the duration of f.
+// call is connect for the runtime service.
 func (r Runtime) call(f func(runtimev1.RuntimeServiceClient) error) error {
+	return r.connect(func(conn *grpc.ClientConn) error { return f(runtimev1.NewRuntimeServiceClient(conn)) })
+}
+
+// connect connects to the runtime for the duration of f.
+func (r Runtime) connect(f func(*grpc.ClientConn) error) error {
 	socket, err := r.socket()
 	if err != nil {
 		return err
@@ -79,7 +84,7 @@ func (r Runtime) call(f func(runtimev1.RuntimeServiceClient) error) error {
 	}
 	defer conn.Close() //nolint:errcheck // all responses have arrived
 
-	err = f(runtimev1.NewRuntimeServiceClient(conn))
+	err = f(conn)
 	if s, ok := status.FromError(err); ok && err != nil {
 		return errors.New(shorten(s.Message()))
 	}

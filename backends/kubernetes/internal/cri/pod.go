@@ -35,6 +35,9 @@ const (
 // errStopped means that the kubelet was faster than the check, or that the sandbox has exited by itself.
 var errStopped = errors.New("the pod has stopped")
 
+// errAborted is how a Go program crashes, but also how one ends as PID 1 if the kubelet stops it while it starts.
+var errAborted = errors.New("its container exited with status 2")
+
 // StartPod checks that the runtime runs a container in a new pod on the host's network, and that such a
 // pod stays. It removes the pods.
 //
@@ -57,24 +60,25 @@ func (r Runtime) checkContainerRuns(ctx context.Context, client runtimev1.Runtim
 		return err
 	}
 
+	aborts := 0
+
 	for range containerAttempts {
 		err := withPod(ctx, client, runtimev1.NamespaceMode_NODE, func(p pod) error {
 			return r.runContainer(ctx, p, image)
 		})
-		if !errors.Is(err, errStopped) {
+
+		if errors.Is(err, errAborted) {
+			aborts++
+		} else if !errors.Is(err, errStopped) {
 			return err
 		}
 	}
 
-	return nil
-}
+	if aborts == containerAttempts {
+		return errAborted
+	}
 
-// StartNetworkedPod starts a pod with a network of its own, and removes it. Network plugins that
-// look a pod up in the API, such as Calico, reject it even on a healthy node.
-func (r Runtime) StartNetworkedPod(ctx context.Context) error {
-	return r.call(func(client runtimev1.RuntimeServiceClient) error {
-		return withPod(ctx, client, runtimev1.NamespaceMode_POD, func(pod) error { return nil })
-	})
+	return nil
 }
 
 // agentImage returns the image of a running agent, or "".
@@ -294,6 +298,8 @@ func (p pod) startAndAwait(ctx context.Context, image string) error {
 			return true, nil
 		case (code == 137 || code == 143) && status.Reason != "OOMKilled": // SIGKILL, SIGTERM
 			return false, errStopped
+		case code == 2:
+			return false, errAborted
 		default:
 			return false, fmt.Errorf("its container exited with status %d (%s)", code, status.Reason)
 		}

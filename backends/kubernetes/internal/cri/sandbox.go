@@ -89,13 +89,17 @@ func (p pod) processID(ctx context.Context) (int, error) {
 		return 0, err
 	}
 
+	return processIDOf(response), nil
+}
+
+func processIDOf(response *runtimev1.PodSandboxStatusResponse) int {
 	var info struct {
 		PID int `json:"pid"`
 	}
 
 	_ = json.Unmarshal([]byte(response.GetInfo()["info"]), &info)
 
-	return info.PID, nil
+	return info.PID
 }
 
 // isBusy reports whether a thread of a process is running, or waits for a CPU or a disk. See the

@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"os"
 	"path"
-	"path/filepath"
 	"strconv"
 	"strings"
 
 	"sigs.k8s.io/yaml"
 
+	"github.com/tlspu/keel/backends/kubernetes/internal/process"
 	"github.com/tlspu/keel/core/host"
 )
 
@@ -26,17 +26,22 @@ var ErrNotRunning = errors.New("no kubelet process found")
 
 // Settings are the fields of a KubeletConfiguration that Keel uses.
 type Settings struct {
-	ContainerRuntimeEndpoint string `json:"containerRuntimeEndpoint"`
-	ResolvConf               string `json:"resolvConf"`
-	PodPidsLimit             int64  `json:"podPidsLimit"`
+	ContainerRuntimeEndpoint string   `json:"containerRuntimeEndpoint"`
+	ResolvConf               string   `json:"resolvConf"`
+	PodPidsLimit             int64    `json:"podPidsLimit"`
+	ClusterDNS               []string `json:"clusterDNS"`
+	ClusterDomain            string   `json:"clusterDomain"`
 }
 
 // Read returns the settings of the kubelet on the host at root, from its defaults, its configuration
 // files and its flags. root must include the host's /proc.
 func Read(root string) (Settings, error) {
-	args, err := findArgs(root)
+	running, err := process.Find(root, "kubelet")
 	if err != nil {
 		return Settings{}, err
+	}
+	if len(running) == 0 {
+		return Settings{}, ErrNotRunning
 	}
 
 	view, err := host.OpenView(root)
@@ -45,45 +50,16 @@ func Read(root string) (Settings, error) {
 	}
 	defer view.Close() //nolint:errcheck // only read
 
-	return load(view, args)
+	return load(view, running[0])
 }
 
-// findArgs returns the command line of the host's own kubelet, not of one in a container.
-func findArgs(root string) ([]string, error) {
-	hostRoot, err := os.Stat(root)
-	if err != nil {
-		return nil, err
-	}
-
-	names, err := filepath.Glob(filepath.Join(root, "proc", "[0-9]*", "comm"))
-	if err != nil {
-		return nil, err
-	}
-
-	for _, file := range names {
-		if name, _ := os.ReadFile(file); string(name) != "kubelet\n" { // the process may be gone
-			continue
-		}
-
-		process := filepath.Dir(file)
-		ownRoot, rootErr := os.Stat(process + "/root")
-		args, argsErr := os.ReadFile(process + "/cmdline")
-
-		if rootErr == nil && argsErr == nil && os.SameFile(hostRoot, ownRoot) {
-			return strings.Split(string(args), "\x00"), nil
-		}
-	}
-
-	return nil, ErrNotRunning
-}
-
-func load(view *host.View, args []string) (Settings, error) {
+func load(view *host.View, p process.Process) (Settings, error) {
 	s := Settings{
 		ContainerRuntimeEndpoint: "unix:///run/containerd/containerd.sock",
 		ResolvConf:               "/etc/resolv.conf",
 	}
 
-	files, err := configFiles(view, args)
+	files, err := configFiles(view, p)
 	if err != nil {
 		return s, err
 	}
@@ -99,15 +75,23 @@ func load(view *host.View, args []string) (Settings, error) {
 		}
 	}
 
-	if value, ok := flag(args, "container-runtime-endpoint"); ok {
+	if value, ok := p.Flag("container-runtime-endpoint"); ok {
 		s.ContainerRuntimeEndpoint = value
 	}
 
-	if value, ok := flag(args, "resolv-conf"); ok {
+	if value, ok := p.Flag("resolv-conf"); ok {
 		s.ResolvConf = value
 	}
 
-	if value, ok := flag(args, "pod-max-pids"); ok {
+	if value, ok := p.Flag("cluster-dns"); ok {
+		s.ClusterDNS = strings.Split(value, ",")
+	}
+
+	if value, ok := p.Flag("cluster-domain"); ok {
+		s.ClusterDomain = value
+	}
+
+	if value, ok := p.Flag("pod-max-pids"); ok {
 		s.PodPidsLimit, err = strconv.ParseInt(value, 10, 64)
 	}
 
@@ -115,12 +99,12 @@ func load(view *host.View, args []string) (Settings, error) {
 }
 
 // configFiles returns the files of --config and --config-dir, in the order in which they apply.
-func configFiles(view *host.View, args []string) (files []string, err error) {
-	if file, _ := flag(args, "config"); file != "" {
+func configFiles(view *host.View, p process.Process) (files []string, err error) {
+	if file, _ := p.Flag("config"); file != "" {
 		files = append(files, file)
 	}
 
-	dir, _ := flag(args, "config-dir")
+	dir, _ := p.Flag("config-dir")
 	if dir == "" {
 		return files, nil
 	}
@@ -133,22 +117,6 @@ func configFiles(view *host.View, args []string) (files []string, err error) {
 	}
 
 	return files, err
-}
-
-// flag returns the last value of --name.
-func flag(args []string, name string) (value string, found bool) {
-	for i, arg := range args {
-		rest, ok := strings.CutPrefix(arg, "--"+name+"=")
-		if ok {
-			value = rest
-			found = true
-		} else if arg == "--"+name && i+1 < len(args) {
-			value = args[i+1]
-			found = true
-		}
-	}
-
-	return value, found
 }
 
 // CheckPodSettings fails for settings with which a kubelet starts and stays Ready, but starts no

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/tlspu/keel/backends/kubernetes/internal/process"
 	"github.com/tlspu/keel/backends/nodeconfig"
 	"github.com/tlspu/keel/core/health"
 	"github.com/tlspu/keel/core/plugin"
@@ -90,7 +91,7 @@ func (a *aftercare) resumeProbations() {
 		switch {
 		case record.Failure != "":
 			a.lateErrors[name] = record.lastingError()
-		case record.Boot == bootOf(a.env.Root):
+		case record.Boot == process.Boot(a.env.Root):
 			a.startProbation(name, record, a.resumedChecks(record))
 		}
 	}

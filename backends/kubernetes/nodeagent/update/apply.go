@@ -9,7 +9,9 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/internal/process"
 	"github.com/tlspu/keel/backends/nodeconfig"
+	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/health"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/report"
@@ -29,105 +31,131 @@ func (m *Manager) sentinelTime() time.Time {
 	return info.ModTime()
 }
 
-// begin stores the attempt and arms the watchdog.
-func (m *Manager) begin(ctx context.Context, s *state, c *nodeconfig.Config) (err error) {
-	a := s.Attempt
-	watchdog := m.store.watchdog(s.Name)
-	units := m.host.Units(c)
-	s.Probation = nil
-
-	allUnits := units.All()
-	a.RemovesSecret = m.host.RemovesSecret(c)
-	a.Sensitive = c.Sensitive() || slices.ContainsFunc(allUnits, m.host.Claims.SensitiveUnit)
+// isSensitive reports whether an update or its rollback may put the data of a Secret into a log.
+func (m *Manager) isSensitive(s *state, c *nodeconfig.Config) bool {
+	sensitive := c.Sensitive() || slices.ContainsFunc(m.host.Units(c).All(), m.host.Claims.SensitiveUnit)
 
 	for _, r := range []*nodeconfig.Revision{s.Current, s.Previous} { // a rollback brings their secrets back
 		if r != nil {
 			old, err := c.At(r)
-			a.Sensitive = a.Sensitive || err != nil || old.Sensitive()
+			sensitive = sensitive || err != nil || old.Sensitive()
 		}
 	}
 
-	u := rollback.Update{
-		UnhealthyTimeout: a.Rollout.UnhealthyTimeout(),
-		Deadline:         a.Rollout.ProgressDeadline(),
-		Units:            units,
-		Window:           m.host.Verifier.Window,
-		Sensitive:        a.Sensitive,
-		MayReboot:        a.Grant.Disruption == v1alpha1.DisruptionReboot,
-		AllowLockout:     c.AllowLockout,
-		Journals:         nodeconfig.Journals(s.Name),
+	return sensitive
+}
+
+// begin stores the attempts and arms the watchdog. configs has the NodeConfig of each member.
+func (m *Manager) begin(ctx context.Context, t *turn, configs []*nodeconfig.Config) (err error) {
+	for i, s := range t.members {
+		s.Probation = nil
+		s.Attempt.Sensitive = m.isSensitive(s, configs[i])
+		s.Attempt.RemovesSecret = m.host.RemovesSecret(configs[i])
+
+		s.Attempt.Running, err = m.health.runningUnits(ctx, s, m.host.RequiredUnits(configs[i]).All())
+		if err != nil {
+			return err
+		}
 	}
 
-	a.baseline, err = m.health.takeBaseline(ctx, s, m.host.RequiredUnits(c))
-	if err != nil {
+	t.align()
+
+	if err := m.health.takeBaseline(ctx, t); err != nil {
 		return err
 	}
 
-	if a.Grant.Rollback {
-		if s.GrantID == 0 {
-			return errors.New("this revision has no undo log")
-		}
+	u := m.describe(t, configs)
+	if t.first().Grant.Rollback {
+		return m.beginUndo(ctx, t, u)
+	}
 
-		// The revision may have stopped them since its commit.
-		for _, unit := range s.RanBefore {
-			u.Active = append(u.Active, systemd.FullName(unit))
-		}
+	m.requireArguments(t, configs)
+
+	for _, s := range t.members {
+		s.Attempt.Sentinel = m.sentinelTime()
+		s.GrantID = 0
 
 		if err := m.store.save(ctx, s); err != nil {
 			return err
 		}
-
-		return watchdog.BeginRevert(ctx, u, "the rollout failed on another node, or was undone")
 	}
 
-	a.Sentinel = m.sentinelTime()
-	s.GrantID = 0
+	return t.watchdog.Begin(ctx, u)
+}
+
+// describe returns what the watchdog needs to know about a turn.
+func (m *Manager) describe(t *turn, configs []*nodeconfig.Config) rollback.Update {
+	a := t.first()
+	u := rollback.Update{
+		UnhealthyTimeout: a.Rollout.UnhealthyTimeout(),
+		Deadline:         a.Rollout.ProgressDeadline(),
+		Window:           m.host.Verifier.Window,
+		Sensitive:        a.Sensitive,
+		MayReboot:        a.Grant.Disruption == v1alpha1.DisruptionReboot,
+		AllowLockout:     true,
+	}
+
+	for i, c := range configs {
+		u.Units = u.Units.With(m.host.Units(c))
+		u.Journals = append(u.Journals, nodeconfig.Journals(c.Name)...)
+		u.AllowLockout = u.AllowLockout && c.AllowLockout
+
+		if i > 0 {
+			u.With = append(u.With, m.store.watchdog(c.Name).Name())
+		}
+	}
+
+	return u
+}
+
+// beginUndo has the watchdog take back a committed revision.
+func (m *Manager) beginUndo(ctx context.Context, t *turn, u rollback.Update) error {
+	s := t.members[0]
+	if s.GrantID == 0 {
+		return errors.New("this revision has no undo log")
+	}
+
+	// The revision may have stopped them since its commit.
+	for _, unit := range s.RanBefore {
+		u.Active = append(u.Active, systemd.FullName(unit))
+	}
+
 	if err := m.store.save(ctx, s); err != nil {
 		return err
 	}
 
-	return watchdog.Begin(ctx, u)
+	return t.watchdog.BeginRevert(ctx, u, "the rollout failed on another node, or was undone")
 }
 
-// complete drives a transaction to its end and records the outcome. If ctx is cancelled, it
-// leaves the transaction to the watchdog and the next agent.
-func (m *Manager) complete(ctx context.Context, s *state) {
-	if s.Attempt != nil {
+// complete drives a turn to its end and records the outcome. If ctx is cancelled, it
+// leaves the turn to the watchdog and the next agent.
+func (m *Manager) complete(ctx context.Context, t *turn) {
+	for _, s := range t.open() {
 		m.publish(s.Name, new(s.updating()))
 	}
 
-	watchdog := m.store.watchdog(s.Name)
 	lastErr := ""
 	for ctx.Err() == nil {
-		phase, err := watchdog.Phase()
+		phase, err := t.watchdog.Phase()
 		switch {
 		case err != nil:
 			// Logged below, and retried.
 		case phase == rollback.Pending:
-			if cause := m.attempt(ctx, s, watchdog); cause != nil && ctx.Err() == nil {
-				err = watchdog.Abort(ctx, health.Describe(cause))
+			if cause := (&run{manager: m, turn: t}).attempt(ctx); cause != nil && ctx.Err() == nil {
+				err = t.watchdog.Abort(ctx, t.blame(cause))
 			}
 		case phase == rollback.Aborted:
 			m.Catalog.Sync(ctx)
-			if watchdog.EnsureWatchdog(ctx) != nil {
-				err = watchdog.Revert(ctx)
+			if t.watchdog.EnsureWatchdog(ctx) != nil {
+				err = t.watchdog.Revert(ctx)
 			}
 		default:
-			var unhealthy error
-			if phase == rollback.Reverted && s.Attempt != nil && len(watchdog.Result().Problems) == 0 {
-				unhealthy = m.awaitRecovery(ctx, s.Attempt)
-				if ctx.Err() != nil {
-					return
-				}
-			}
-
-			m.record(ctx, s, watchdog, phase, unhealthy)
-			m.conclude(ctx, s)
+			m.finish(ctx, t, phase)
 			return
 		}
 
 		if text := report.OneLine(err); text != lastErr && err != nil {
-			m.Env.Log.Error("cannot finish the update; all NodeConfigs wait for it", "target", s.Name, "err", text)
+			m.Env.Log.Error("cannot finish the update; all NodeConfigs wait for it", "target", t.String(), "err", text)
 			lastErr = text
 		}
 
@@ -135,17 +163,46 @@ func (m *Manager) complete(ctx context.Context, s *state) {
 	}
 }
 
+// finish ends a turn that is decided. After a rollback, the checks that passed before the update must pass again.
+func (m *Manager) finish(ctx context.Context, t *turn, phase rollback.Phase) {
+	var unhealthy error
+
+	open := &turn{members: t.open()}
+	if phase == rollback.Reverted && len(open.members) > 0 && len(t.watchdog.Result().Problems) == 0 {
+		limit := open.first().Rollout.ProgressDeadline()
+
+		unhealthy = health.AwaitRecovery(ctx, m.health.checksOfTurn(open), limit, m.Env.Now, m.Catalog.Sync)
+		if ctx.Err() != nil {
+			return
+		}
+	}
+
+	for _, s := range open.members {
+		m.record(ctx, t, s, phase, unhealthy)
+	}
+
+	m.conclude(ctx, t)
+}
+
 // record transfers the outcome of a transaction to the state. unhealthy is a check that
 // still fails after a rollback.
-func (m *Manager) record(ctx context.Context, s *state, watchdog *rollback.Watchdog, phase rollback.Phase, unhealthy error) {
-	if s.Attempt == nil || phase == rollback.Idle { // already recorded, or never begun
+func (m *Manager) record(ctx context.Context, t *turn, s *state, phase rollback.Phase, unhealthy error) {
+	if phase == rollback.Idle { // never begun
 		return
 	}
 
 	if phase != rollback.Committed {
-		s.recordRollback(m.Env.Now(), watchdog.Result(), unhealthy)
+		result := t.watchdog.Result()
+		if suspects := t.suspects(); len(suspects) > 1 {
+			result.Cause += "; these were applied together: " + handler.Listed(suspects)
+		}
+
+		s.recordRollback(m.Env.Now(), result, unhealthy)
+
 		return
 	}
+
+	watchdog := m.store.watchdog(s.Name)
 
 	removesSecret := s.Attempt.RemovesSecret
 	if removesSecret {
@@ -219,7 +276,7 @@ func (s *state) recordRollback(now time.Time, result rollback.Result, unhealthy 
 	list := nodeconfig.Truncate(strings.Join(problems, "; "), maxMessage/2)
 	s.fail(now, v1alpha1.PhaseFailed, "rollback incomplete ("+list+") after: "+result.Cause)
 
-	if onlyChecksFail {
+	if onlyChecksFail && !s.Attempt.isJoin() && !s.Attempt.Bystander {
 		s.Unrecovered = &unrecovered{Attempt: *s.Attempt, Cause: result.Cause}
 		s.Unrecovered.Attempt.Revision = nil // it is large, and the checks do not need it
 		s.Unrecovered.Attempt.baseline = *s.Damage
@@ -227,88 +284,32 @@ func (s *state) recordRollback(now time.Time, result rollback.Result, unhealthy 
 }
 
 // conclude stores the outcome and removes the watchdog.
-func (m *Manager) conclude(ctx context.Context, s *state) {
+func (m *Manager) conclude(ctx context.Context, t *turn) {
 	ctx = context.WithoutCancel(ctx)
-	s.Attempt = nil
 
-	if s.Probation == nil { // an earlier agent may have stored one just before a rollback
-		m.aftercare.endProbation(s.Name)
-	}
+	for _, s := range t.members {
+		s.Attempt = nil
 
-	if s.lost == nil || len(s.Failures) > 0 {
-		_ = m.store.save(ctx, s) // logged
-	}
-
-	if err := m.store.watchdog(s.Name).Close(ctx); err != nil {
-		m.Env.Log.Error("failed to remove the rollback watchdog", "target", s.Name, "err", err)
-	}
-	if _, unsaved := m.store.unsaved[s.Name]; unsaved { // the watchdog's binary has freed some space
-		_ = m.store.save(ctx, s) // logged
-	}
-
-	m.Catalog.Invalidate(s.Name)
-}
-
-// attempt applies, verifies and commits a pending update. An error is the reason to roll back.
-// Every step can be repeated, so the same code resumes after a restart or a planned boot.
-func (m *Manager) attempt(ctx context.Context, s *state, watchdog *rollback.Watchdog) error {
-	if s.Attempt == nil {
-		return errors.New("the agent's record of the update is lost")
-	}
-
-	r := &run{manager: m, state: s, watchdog: watchdog, checks: m.health.checks(s.Attempt)}
-
-	rebooting, err := watchdog.Rebooting()
-	if err != nil {
-		return err
-	}
-	if rebooting {
-		return r.reboot(ctx)
-	}
-
-	if err := watchdog.EnsureWatchdog(ctx); err != nil {
-		return err
-	}
-
-	applied, err := r.apply(ctx)
-	if err != nil {
-		return err
-	}
-
-	sentinel := m.sentinelTime()
-	sentinelTouched := !sentinel.IsZero() && !sentinel.Equal(s.Attempt.Sentinel)
-
-	if applied.Err != nil || sentinelTouched { // the change needs a reboot
-		if s.Attempt.Grant.Disruption == v1alpha1.DisruptionReboot {
-			if err := r.awaitEmptyNode(ctx); err != nil {
-				return err
-			}
-
-			return errors.Join(applied.Err, r.reboot(ctx))
+		if s.Probation == nil { // an earlier agent may have stored one just before a rollback
+			m.aftercare.endProbation(s.Name)
 		}
 
-		s.Attempt.AwaitingReboot = true
-		s.Attempt.RebootFields = driftedFields(applied.Last())
-		_ = m.store.save(ctx, s) // logged
+		if s.lost == nil || len(s.Failures) > 0 || s.JoinError != "" {
+			_ = m.store.save(ctx, s) // logged
+		}
 	}
 
-	if err := r.verify(ctx); err != nil {
-		return err
+	if err := t.watchdog.Close(ctx); err != nil {
+		m.Env.Log.Error("failed to remove the rollback watchdog", "target", t.String(), "err", err)
 	}
 
-	if err := watchdog.Commit(); err != nil {
-		return err
+	for _, s := range t.members {
+		if _, unsaved := m.store.unsaved[s.Name]; unsaved { // the watchdog's binary has freed some space
+			_ = m.store.save(ctx, s) // logged
+		}
+
+		m.Catalog.Invalidate(s.Name)
 	}
-
-	m.aftercare.startProbation(s.Name, s.Probation, r.unitChecks)
-	m.applied[s.Name] = applied
-	return nil
-}
-
-// awaitRecovery verifies the effect of a rollback: the checks that passed before the update
-// must pass again.
-func (m *Manager) awaitRecovery(ctx context.Context, a *attempt) error {
-	return health.AwaitRecovery(ctx, m.health.checks(a), a.Rollout.ProgressDeadline(), m.Env.Now, m.Catalog.Sync)
 }
 
 // newProbation returns the probation of an update that is about to commit, or nil if it needs none.
@@ -320,7 +321,7 @@ func (m *Manager) newProbation(a *attempt, unitChecks []health.Check) *probation
 	record := &probationRecord{
 		Checksum:  a.Revision.Checksum,
 		Until:     m.Env.Now().Add(a.Rollout.ProgressDeadline()),
-		Boot:      bootOf(m.Env.Root),
+		Boot:      process.Boot(m.Env.Root),
 		Sensitive: a.Sensitive,
 	}
 

@@ -2,6 +2,7 @@ package update
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"time"
 
@@ -20,6 +21,8 @@ type backgroundCheck struct {
 	running bool
 	passed  time.Time // when the last run ended; zero unless it succeeded
 	failure error     // of the last run
+	// unusable is set if the last run could say nothing, which counts as a success.
+	unusable bool
 }
 
 // result returns the latest result, and starts the check if that is outdated.
@@ -49,6 +52,11 @@ func (b *backgroundCheck) run(ctx context.Context) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
+	b.unusable = errors.Is(err, health.ErrUnusable)
+	if b.unusable {
+		err = nil
+	}
+
 	b.running = false
 	b.failure = err
 	b.passed = time.Time{}
@@ -59,8 +67,12 @@ func (b *backgroundCheck) run(ctx context.Context) {
 }
 
 // inBackground returns checks that all answer at once. Each slow one passes twice in the course of
-// minReady, because some changes take effect late. Call stop to end them.
-func (h healthChecker) inBackground(ctx context.Context, checks []health.Check, minReady time.Duration) (_ []health.Check, stop func()) {
+// minReady, because some changes take effect late. stop ends them, and names those that have become unusable.
+func (h healthChecker) inBackground(
+	ctx context.Context,
+	checks []health.Check,
+	minReady time.Duration,
+) (_ []health.Check, stop func() []string) {
 	const (
 		minValidity = 15 * time.Second
 		// lead lets the second run end before minReady does.
@@ -71,6 +83,7 @@ func (h healthChecker) inBackground(ctx context.Context, checks []health.Check, 
 	quick, slow := health.SplitSlow(checks)
 
 	var running sync.WaitGroup
+	var all []*backgroundCheck
 
 	for _, c := range slow {
 		b := &backgroundCheck{
@@ -80,11 +93,20 @@ func (h healthChecker) inBackground(ctx context.Context, checks []health.Check, 
 			start:    func(f func(context.Context)) { running.Go(func() { f(ctx) }) },
 		}
 
+		all = append(all, b)
 		quick = append(quick, health.Check{Name: c.Name, Run: b.result})
 	}
 
-	return quick, func() {
+	return quick, func() (unusable []string) {
 		cancel()
 		running.Wait()
+
+		for _, b := range all {
+			if b.unusable {
+				unusable = append(unusable, b.check.Name)
+			}
+		}
+
+		return unusable
 	}
 }

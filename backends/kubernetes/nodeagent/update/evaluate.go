@@ -22,6 +22,16 @@ type evaluation struct {
 	report   v1alpha1.NodeRollout
 }
 
+// awaits reports whether the node is in the phase that a grant requires.
+func (e evaluation) awaits(g v1alpha1.Grant) bool {
+	required := v1alpha1.PhaseWaiting
+	if g.Rollback {
+		required = v1alpha1.PhaseUpdated
+	}
+
+	return e.revision != nil && e.report.Phase == required
+}
+
 // evaluate decides which revision of a NodeConfig the node enforces now, and what it reports.
 func (m *Manager) evaluate(ctx context.Context, c *nodeconfig.Config) evaluation {
 	s := m.store.stateOf(c)
@@ -32,10 +42,10 @@ func (m *Manager) evaluate(ctx context.Context, c *nodeconfig.Config) evaluation
 		return m.idle(ctx, c, s, err)
 	}
 
-	m.noteRevision(ctx, s, revision, c.Rollout.Retry)
+	m.noteRevision(ctx, s, revision, c.Rollout)
 
 	for _, f := range slices.Backward(s.Failures) {
-		sameContent := f.Retry == c.Rollout.Retry && f.Checksum == revision.Checksum
+		sameContent := f.Retry == c.Rollout.Retry && f.Terms == c.Rollout.Terms() && f.Checksum == revision.Checksum
 
 		// In a directory, a Secret has no version, so its ID says nothing about the content.
 		sameRevision := m.Coordinator != nil && f.Revision == revision.ID
@@ -48,6 +58,8 @@ func (m *Manager) evaluate(ctx context.Context, c *nodeconfig.Config) evaluation
 		message := "waiting for its turn to apply revision " + revision.ID
 		if c.Rollout.Paused {
 			message = "revision " + revision.ID + " is held back by spec.rollout.paused"
+		} else if s.JoinError != "" {
+			message = "waiting to join again, after: " + s.JoinError
 		}
 
 		e := m.hold(c, s, revision, v1alpha1.PhaseWaiting, message)
@@ -70,10 +82,10 @@ func (m *Manager) evaluate(ctx context.Context, c *nodeconfig.Config) evaluation
 
 // noteRevision remembers under which ID the node first saw some content. Only the node can tell that
 // the content is the same, because no hash of a Secret may leave it.
-func (m *Manager) noteRevision(ctx context.Context, s *state, r *nodeconfig.Revision, retry int64) {
-	seen := seenContent{FirstID: r.ID, LatestID: r.ID, Checksum: r.Checksum, Retry: retry}
+func (m *Manager) noteRevision(ctx context.Context, s *state, r *nodeconfig.Revision, spec *v1alpha1.Rollout) {
+	seen := seenContent{FirstID: r.ID, LatestID: r.ID, Checksum: r.Checksum, Retry: spec.Retry, Terms: spec.Terms()}
 
-	if s.Seen.Checksum == seen.Checksum && s.Seen.Retry == seen.Retry {
+	if s.Seen.Checksum == seen.Checksum && s.Seen.Retry == seen.Retry && s.Seen.Terms == seen.Terms {
 		seen.FirstID = s.Seen.FirstID
 	}
 
@@ -134,13 +146,17 @@ func (m *Manager) needsGrant(
 
 	drifted := findings.Count(drift.Drift) > 0
 	unproven := !committed && (dryRun.Before == nil || !findings.InSync())
-	if !drifted && !unproven && !damaged {
+	unbooted := len(m.unbootedArguments(c)) > 0
+
+	if !drifted && !unproven && !damaged && !unbooted {
 		return nil, false
 	}
 
 	steps = plan(dryRun)
 	if len(steps) == 0 && damaged {
 		steps = []string{"verify the node's health after an incomplete rollback"}
+	} else if len(steps) == 0 && unbooted {
+		steps = []string{"reboot, because /proc/cmdline lacks a declared argument"}
 	}
 
 	return steps, true
@@ -242,6 +258,7 @@ func (m *Manager) adopt(ctx context.Context, c *nodeconfig.Config, s *state, r *
 
 	if !same {
 		s.LastFailed = false
+		s.JoinError = ""
 		s.addHistory(r.ID, c.Generation, v1alpha1.PhaseUpdated, m.Env.Now())
 	}
 

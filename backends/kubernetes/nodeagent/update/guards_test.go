@@ -9,13 +9,13 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/nodeconfig"
 	"github.com/tlspu/keel/backends/nodeconfig/claims"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/health"
 	"github.com/tlspu/keel/core/host"
-	"github.com/tlspu/keel/core/restart"
 	"github.com/tlspu/keel/core/rollback"
 	"github.com/tlspu/keel/test/contract"
 	"github.com/tlspu/keel/test/nodetest"
@@ -44,6 +44,10 @@ func (n *node) attemptAtDesired() *state {
 	return s
 }
 
+func (n *node) turnOf(s *state) *turn {
+	return &turn{members: []*state{s}, watchdog: n.manager.store.watchdog(s.Name)}
+}
+
 func TestBegin_isSensitiveIfAnyRevisionIs(t *testing.T) {
 	for _, holder := range []string{"none", "next", "current", "previous", "a neighbour"} {
 		n := newNode(t, "rollout: {}")
@@ -65,7 +69,7 @@ func TestBegin_isSensitiveIfAnyRevisionIs(t *testing.T) {
 			n.manager.host.Claims.Set("two", &claims.Claimant{SensitiveUnits: []string{"a.service"}})
 		}
 
-		_ = n.manager.begin(t.Context(), s, n.Desired("one")) // there is no systemd
+		_ = n.manager.begin(t.Context(), n.turnOf(s), []*nodeconfig.Config{n.Desired("one")}) // there is no systemd
 
 		if s.Attempt.Sensitive != (holder != "none") {
 			t.Errorf("with a Secret in %s: sensitive is %t", holder, s.Attempt.Sensitive)
@@ -79,7 +83,7 @@ func TestBegin_rollsBackOnlyWithAnUndoLog(t *testing.T) {
 	s := n.attemptAtDesired()
 	s.Attempt.Grant.Rollback = true
 
-	if err := n.manager.begin(t.Context(), s, n.Desired("one")); !strings.Contains(fmt.Sprint(err), "no undo log") {
+	if err := n.manager.begin(t.Context(), n.turnOf(s), []*nodeconfig.Config{n.Desired("one")}); !strings.Contains(fmt.Sprint(err), "no undo log") {
 		t.Errorf("got %v", err)
 	}
 }
@@ -112,10 +116,7 @@ func TestTakeBaseline_excusesNeitherTyposNorEarlierDamage(t *testing.T) {
 
 		a := &attempt{Rollout: v1alpha1.Rollout{HealthChecks: []string{"script"}}}
 
-		before, err := h.takeBaseline(t.Context(), &state{Attempt: a, Damage: damage}, restart.Units{})
-		must(t, err)
-
-		a.baseline = before
+		must(t, h.takeBaseline(t.Context(), &turn{members: []*state{{Attempt: a, Damage: damage}}}))
 
 		for _, applied := range []bool{false, true} {
 			if err := errors.Join(health.RunAll(t.Context(), h.checks(a), applied)...); (err != nil) != applied {
@@ -132,12 +133,12 @@ func TestRecord_keepsNoCopyOfARemovedSecret(t *testing.T) {
 
 	n.spec = "type: setting, params: {path: /etc/two, value: new}, prune: true, rollout: {}"
 	s := n.attemptAtDesired()
-	_ = n.manager.begin(t.Context(), s, n.Desired("one")) // there is no systemd
+	_ = n.manager.begin(t.Context(), n.turnOf(s), []*nodeconfig.Config{n.Desired("one")}) // there is no systemd
 
 	watchdog := n.manager.store.watchdog("one")
 	must(t, n.manager.host.Tree.Preserve(t.Context(), watchdog.Log(), host.Follow, "/etc/one"))
 
-	n.manager.record(t.Context(), s, watchdog, rollback.Committed, nil)
+	n.manager.record(t.Context(), n.turnOf(s), s, rollback.Committed, nil)
 
 	records, err := watchdog.Log().Records()
 	must(t, err)
@@ -154,10 +155,10 @@ func TestRun_writesNothingOnceItIsDecided(t *testing.T) {
 		wantErr string
 	}{
 		"the watchdog has taken over": {func(*run) {}, "was aborted"},
-		"the NodeConfig is another":   {func(r *run) { r.state.UID = "deleted" }, "was deleted"},
+		"the NodeConfig is another":   {func(r *run) { r.members[0].UID = "deleted" }, "was deleted"},
 	} {
 		n := waitingNode(t)
-		r := &run{manager: n.manager, state: n.attemptAtDesired(), watchdog: n.manager.store.watchdog("one")}
+		r := &run{manager: n.manager, turn: n.turnOf(n.attemptAtDesired())}
 
 		must(t, r.watchdog.Save(t.Context(), string(rollback.Aborted), rollback.Update{}))
 		tt.change(r)

@@ -5,20 +5,23 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"sync"
 
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/gate"
 	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/health"
 	"github.com/tlspu/keel/core/plugin"
-	"github.com/tlspu/keel/core/restart"
 	"github.com/tlspu/keel/core/wait"
 )
 
 // A Gate provides the checks that every update must pass.
 type Gate interface {
 	// Baseline describes the node before an update.
-	Baseline(ctx context.Context) (NodeBaseline, error)
+	Baseline(ctx context.Context, spec *v1alpha1.Rollout) (gate.Baseline, error)
 	// Checks returns the checks for one update.
-	Checks(before NodeBaseline) []health.Check
+	Checks(before gate.Baseline, spec *v1alpha1.Rollout) []health.Check
 }
 
 // A healthChecker judges a node before, during and after an update.
@@ -34,13 +37,35 @@ func (h healthChecker) checks(a *attempt) []health.Check {
 
 func (h healthChecker) allChecks(a *attempt) (checks []health.Check) {
 	if h.gate != nil {
-		for _, c := range h.gate.Checks(a.Node) {
-			checks = append(checks, h.explained(c, a))
+		for _, c := range h.gate.Checks(a.Node, &a.Rollout) {
+			if !a.Rollout.Skips(c.Name) {
+				checks = append(checks, h.explained(c, a))
+			}
 		}
 	}
 
-	return append(checks, health.Scripts(h.env.Run, a.Rollout.HealthChecks, a.Sensitive)...)
+	return append(checks, h.scripts(a)...)
 }
+
+func (h healthChecker) scripts(a *attempt) []health.Check {
+	return health.Scripts(h.env.Run, a.Rollout.HealthChecks, a.Sensitive)
+}
+
+// checksOfTurn returns the built-in checks once, and the scripts of all members.
+func (h healthChecker) checksOfTurn(t *turn) []health.Check {
+	checks := h.checks(t.first())
+
+	for _, s := range t.members[1:] {
+		for _, c := range s.Attempt.Select(h.scripts(s.Attempt)) {
+			c.Name += " of " + s.Name
+			checks = append(checks, c)
+		}
+	}
+
+	return checks
+}
+
+var errWithheld = errors.New("failed; the error is withheld, because it may quote a Secret")
 
 // explained returns c with the most helpful error that the attempt may report.
 func (h healthChecker) explained(c health.Check, a *attempt) health.Check {
@@ -50,10 +75,12 @@ func (h healthChecker) explained(c health.Check, a *attempt) health.Check {
 		err := run(ctx, applied)
 
 		switch {
-		case err == nil:
-			return nil
+		case err == nil, errors.Is(err, health.ErrUnconfirmed), errors.Is(err, health.ErrUnusable):
+			return err
+		case c.QuotesConfig && a.Sensitive && health.IsDecisive(err):
+			return &health.DecisiveError{Err: errWithheld}
 		case c.QuotesConfig && a.Sensitive:
-			return errors.New("failed; the error is withheld, because it may quote a Secret")
+			return errWithheld
 		case c.Explain == nil:
 			return err
 		}
@@ -71,9 +98,9 @@ func (h healthChecker) explained(c health.Check, a *attempt) health.Check {
 }
 
 // nodeBaseline retries, so that one lost request does not fail an update.
-func (h healthChecker) nodeBaseline(ctx context.Context) (b NodeBaseline, err error) {
+func (h healthChecker) nodeBaseline(ctx context.Context, spec *v1alpha1.Rollout) (b gate.Baseline, err error) {
 	for attempt := 1; h.gate != nil; attempt++ {
-		b, err = h.gate.Baseline(ctx)
+		b, err = h.gate.Baseline(ctx, spec)
 		if err == nil || attempt == health.BaselineAttempts {
 			break
 		}
@@ -84,26 +111,56 @@ func (h healthChecker) nodeBaseline(ctx context.Context) (b NodeBaseline, err er
 	return b, err
 }
 
-// takeBaseline runs the checks before anything is changed. What an earlier update broke is
-// not excused.
-func (h healthChecker) takeBaseline(ctx context.Context, s *state, units restart.Units) (b baseline, err error) {
-	b.Node, err = h.nodeBaseline(ctx)
+// takeBaseline runs the checks before anything is changed, and stores the outcome in each attempt. What an
+// earlier update broke is not excused.
+func (h healthChecker) takeBaseline(ctx context.Context, t *turn) error {
+	builtIn := attempt{Rollout: t.first().Rollout, Sensitive: t.first().Sensitive}
+	builtIn.Rollout.HealthChecks = nil
+
+	var err error
+
+	builtIn.Node, err = h.nodeBaseline(ctx, &builtIn.Rollout)
 	if err != nil {
-		return b, err
+		return err
 	}
 
-	s.Attempt.Node = b.Node
-	isOwed := func(name string) bool { return s.Damage != nil && !slices.Contains(s.Damage.Skipped, name) }
-	b.Baseline = health.TakeBaseline(ctx, h.checks(s.Attempt), isOwed, h.env.Log.With("target", s.Name))
+	damage := t.damage()
+	if damage != nil {
+		builtIn.Node.Reach = damage.Node.Reach
+	}
 
-	b.Running, err = health.ActiveUnits(ctx, h.env.Run, units.All())
-	for _, unit := range units.All() {
+	var gating sync.WaitGroup
+
+	gating.Go(func() { builtIn.Baseline = health.TakeBaseline(ctx, h.allChecks(&builtIn), damage.owes, h.env.Log) })
+
+	drift.Parallel(len(t.members), len(t.members), func(i int) {
+		s := t.members[i]
+		s.Attempt.Baseline = health.TakeBaseline(ctx, h.scripts(s.Attempt), s.Damage.owes, h.env.Log.With("target", s.Name))
+	})
+
+	gating.Wait()
+
+	for _, s := range t.members {
+		a := s.Attempt
+		a.Node = builtIn.Node
+		a.Skipped = slices.Concat(builtIn.Skipped, a.Skipped)
+		a.Deferred = slices.Concat(builtIn.Deferred, a.Deferred)
+	}
+
+	return nil
+}
+
+// runningUnits returns those of the units that must stay active.
+func (h healthChecker) runningUnits(ctx context.Context, s *state, units []string) ([]string, error) {
+	running, err := health.ActiveUnits(ctx, h.env.Run, units)
+
+	for _, unit := range units {
 		if s.Damage != nil && slices.Contains(s.Damage.Running, unit) {
-			b.Running = append(b.Running, unit)
+			running = append(running, unit)
 		}
 	}
 
-	return b, err
+	return running, err
 }
 
 // provesNothing reports whether the node was too unhealthy for its update to test the revision. A
@@ -127,5 +184,5 @@ func (h healthChecker) provesNothing(ctx context.Context, a *attempt) bool {
 	ctx, cancel := context.WithTimeout(ctx, a.Rollout.UnhealthyTimeout()/2)
 	defer cancel()
 
-	return a.Node.underPressure() || errors.Join(health.RunAll(ctx, scripts, true)...) != nil
+	return a.Node.UnderPressure() || errors.Join(health.RunAll(ctx, scripts, true)...) != nil
 }

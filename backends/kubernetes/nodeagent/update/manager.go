@@ -18,8 +18,8 @@ import (
 type Coordinator interface {
 	// Grant returns the grant that can be accepted, if any.
 	Grant() (v1alpha1.Grant, bool)
-	// Accept publishes a report in phase Updating. It fails if the grant was revoked.
-	Accept(ctx context.Context, g v1alpha1.Grant, r v1alpha1.NodeRollout) error
+	// Accept publishes reports in phase Updating, by NodeConfig name. It fails if the grant was revoked.
+	Accept(ctx context.Context, g v1alpha1.Grant, reports map[string]v1alpha1.NodeRollout) error
 	// SetRollout publishes a report in the background. nil removes it.
 	SetRollout(name string, r *v1alpha1.NodeRollout)
 	// Rollouts returns the names of the NodeConfigs that have a report.
@@ -197,29 +197,23 @@ func (m *Manager) forget(name string) {
 // Coordinator it updates all candidates that are waiting. It blocks until the outcome is known,
 // so that no other NodeConfig changes the host meanwhile, and returns the names to run next.
 func (m *Manager) Advance(ctx context.Context, candidates []string) (finished []string) {
-	for _, s := range m.store.takeInterrupted() {
-		m.Env.Log.Info("resuming an interrupted update", "target", s.Name)
-		m.complete(ctx, s)
-		finished = append(finished, s.Name)
+	for _, t := range m.store.takeInterrupted() {
+		m.Env.Log.Info("resuming an interrupted update", "target", t.String())
+		m.complete(ctx, t)
+		finished = append(finished, t.names()...)
 	}
 
 	finished = append(finished, m.aftercare.checkProbations(ctx)...)
 	finished = append(finished, m.aftercare.checkRecoveries(ctx)...)
 
 	known := m.store.names()
-	grant := v1alpha1.Grant{}
 	if m.Coordinator != nil {
 		known = append(known, m.Coordinator.Rollouts()...)
-		candidates = nil
-		if g, ok := m.Coordinator.Grant(); ok && m.owns(g.NodeConfig) {
-			grant = g
-			candidates = []string{g.NodeConfig}
-		}
 	}
 
-	for _, name := range candidates {
-		if ctx.Err() == nil && m.update(ctx, name, grant) {
-			finished = append(finished, name)
+	for _, g := range m.grants(candidates) {
+		if ctx.Err() == nil {
+			finished = append(finished, m.update(ctx, g)...)
 		}
 	}
 
@@ -232,57 +226,95 @@ func (m *Manager) Advance(ctx context.Context, candidates []string) (finished []
 	return finished
 }
 
-// update acts on a grant unless it is outdated, and reports whether the NodeConfig must run.
-func (m *Manager) update(ctx context.Context, name string, g v1alpha1.Grant) bool {
-	c := m.Catalog.Desired(name)
-	if !m.manages(c) || c.Rollout == nil {
-		return false
+// grants returns the turns that may begin.
+func (m *Manager) grants(candidates []string) (grants []v1alpha1.Grant) {
+	if m.Coordinator == nil {
+		for _, name := range candidates {
+			grants = append(grants, v1alpha1.Grant{NodeConfig: name})
+		}
+	} else if g, ok := m.Coordinator.Grant(); ok && m.owns(g.NodeConfig) {
+		grants = append(grants, g)
 	}
-	if c.Rollout.Paused && !g.Rollback {
-		return false
-	}
+
+	return grants
+}
+
+// update acts on a grant unless any part of it is outdated, and returns the NodeConfigs that must run.
+func (m *Manager) update(ctx context.Context, g v1alpha1.Grant) []string {
+	t := &turn{watchdog: m.store.watchdog(g.NodeConfig)}
+	reports := map[string]v1alpha1.NodeRollout{}
+
+	var configs []*nodeconfig.Config
 
 	m.host.Handlers.Forget()
-	e := m.evaluate(ctx, c)
 
-	required := v1alpha1.PhaseWaiting
-	if g.Rollback {
-		required = v1alpha1.PhaseUpdated
+	for _, granted := range g.Revisions() {
+		name := granted.NodeConfig
+
+		c := m.Catalog.Desired(name)
+		if !m.manages(c) || c.Rollout == nil || (c.Rollout.Paused && !g.Rollback) {
+			return nil
+		}
+
+		e := m.evaluate(ctx, c)
+		if !e.awaits(g) || (m.Coordinator != nil && !e.report.Concerns(granted.Revision)) {
+			m.publish(name, &e.report) // makes the controller revoke the grant
+
+			if e.report.Phase == v1alpha1.PhaseUpdated && !g.Rollback {
+				return []string{name}
+			}
+
+			return nil
+		}
+
+		e.state.Attempt = &attempt{
+			Revision:   e.revision,
+			Generation: c.Generation,
+			Grant:      g,
+			Rollout:    *c.Rollout,
+			Terms:      c.Rollout.Terms(),
+		}
+
+		reports[name] = e.state.updating()
+		t.members = append(t.members, e.state)
+		configs = append(configs, c)
 	}
 
-	usable := e.revision != nil && e.report.Phase == required
-	if usable && m.Coordinator != nil {
-		sameRevision := g.Revision == e.revision.ID || g.Revision == e.report.FirstRevision
-		usable = sameRevision && g.Disruption == c.Rollout.Disruption
-	}
-
-	if !usable {
-		m.publish(name, &e.report) // makes the controller revoke the grant
-		return e.report.Phase == v1alpha1.PhaseUpdated && !g.Rollback
-	}
-
-	s := e.state
-	s.Attempt = &attempt{Revision: e.revision, Generation: c.Generation, Grant: g, Rollout: *c.Rollout}
 	if m.Coordinator != nil {
-		if err := m.Coordinator.Accept(ctx, g, s.updating()); err != nil {
-			m.Env.Log.Warn("failed to accept a grant", "target", name, "err", err)
-			return false
+		if g.Disruption != t.disruption() {
+			return nil // the controller sees the edit too, and revokes the grant
+		}
+
+		if err := m.Coordinator.Accept(ctx, g, reports); err != nil {
+			m.Env.Log.Warn("failed to accept a grant", "target", t.String(), "err", err)
+			return nil
 		}
 	}
 
-	m.aftercare.forget(name)
-	m.Env.Log.Info("update started", "target", name, "revision", e.revision.ID, "rollback", g.Rollback)
+	m.perform(ctx, t, configs)
 
-	err := m.begin(ctx, s, c)
-	if err == nil {
-		m.complete(ctx, s)
-	} else if ctx.Err() == nil {
-		s.fail(m.Env.Now(), v1alpha1.PhaseFailed,
-			"nothing was changed, because the rollback could not be armed: "+report.OneLine(err))
-		m.conclude(ctx, s)
+	return t.names()
+}
+
+// perform carries out an accepted turn. configs has the NodeConfig of each member.
+func (m *Manager) perform(ctx context.Context, t *turn, configs []*nodeconfig.Config) {
+	for _, s := range t.members {
+		m.aftercare.forget(s.Name)
+		m.Env.Log.Info("update started", "target", s.Name, "revision", s.Attempt.Revision.ID,
+			"rollback", s.Attempt.Grant.Rollback)
 	}
 
-	return true
+	err := m.begin(ctx, t, configs)
+	if err == nil {
+		m.complete(ctx, t)
+	} else if ctx.Err() == nil {
+		for _, s := range t.members {
+			s.fail(m.Env.Now(), v1alpha1.PhaseFailed,
+				"nothing was changed, because the rollback could not be armed: "+report.OneLine(err))
+		}
+
+		m.conclude(ctx, t)
+	}
 }
 
 // RecordRun adds the error of a run to the node's report, or removes it if message is empty. s is

@@ -1,6 +1,7 @@
 package update
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/gate"
 	"github.com/tlspu/keel/backends/nodeconfig"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
@@ -31,8 +33,9 @@ type node struct {
 	inputs  nodeconfig.Inputs
 	secret  v1alpha1.Data
 	spec    string
+	others  map[string]string // the specs of NodeConfigs besides "one"
 	checks  []health.Check
-	before  NodeBaseline
+	before  gate.Baseline
 	journal string // what journalctl prints during runUpdate
 	// occupied keeps the controller from confirming a reboot, and ends the update at that point.
 	occupied  bool
@@ -57,7 +60,7 @@ func newNode(t *testing.T, rollout string) *node {
 
 // Sync also plays the watchdog of runUpdate, for which the Manager waits after an abort.
 func (n *node) Sync(ctx context.Context) {
-	watchdog := n.manager.store.watchdog("one")
+	watchdog := n.manager.store.watchdog(cmp.Or(n.grant.NodeConfig, "one"))
 
 	if phase, _ := watchdog.Phase(); phase == rollback.Aborted && n.stopAgent != nil {
 		must(n.t, watchdog.Revert(ctx))
@@ -70,9 +73,11 @@ func (n *node) Rollouts() []string                           { return nil }
 func (n *node) Grant() (v1alpha1.Grant, bool)                { return n.grant, n.grant.ID > 0 }
 func (n *node) SetRollout(_ string, r *v1alpha1.NodeRollout) { n.report = r }
 
-func (n *node) Baseline(context.Context) (NodeBaseline, error) { return n.before, nil }
+func (n *node) Baseline(context.Context, *v1alpha1.Rollout) (gate.Baseline, error) {
+	return n.before, nil
+}
 
-func (n *node) Checks(NodeBaseline) []health.Check { return slices.Clone(n.checks) }
+func (n *node) Checks(gate.Baseline, *v1alpha1.Rollout) []health.Check { return slices.Clone(n.checks) }
 
 func (n *node) RebootConfirmed(request int64) bool {
 	if n.occupied {
@@ -82,12 +87,12 @@ func (n *node) RebootConfirmed(request int64) bool {
 	return !n.occupied && request != 0 && request == n.report.RebootRequest
 }
 
-func (n *node) Accept(context.Context, v1alpha1.Grant, v1alpha1.NodeRollout) error {
+func (n *node) Accept(context.Context, v1alpha1.Grant, map[string]v1alpha1.NodeRollout) error {
 	return n.acceptErr
 }
 
-func (n *node) Desired(string) *nodeconfig.Config {
-	doc := nodetest.Read("apiVersion: keel.tlspu.io/v1alpha1\nkind: NodeConfig\nmetadata: {name: one}\nspec: {" + n.spec + "}")
+func (n *node) Desired(name string) *nodeconfig.Config {
+	doc := nodetest.Read("apiVersion: keel.tlspu.io/v1alpha1\nkind: NodeConfig\nmetadata: {name: " + name + "}\nspec: {" + cmp.Or(n.others[name], n.spec) + "}")
 	return nodeconfig.New("test", doc, n.Env.Handlers).Resolve(n.inputs, n.Env.Handlers)
 }
 
@@ -195,6 +200,11 @@ func TestReportDoesNotDependOnSecretData(t *testing.T) {
 // runUpdate grants the waiting revision on a host with a fake systemd, and reports whether the
 // update rebooted it.
 func (n *node) runUpdate() (rebooted bool) {
+	return n.runTurn(v1alpha1.Grant{ID: 1, NodeConfig: "one", Revision: n.report.UpdateRevision, Disruption: n.Desired("one").Rollout.Disruption})
+}
+
+// runTurn is runUpdate for any grant.
+func (n *node) runTurn(g v1alpha1.Grant) (rebooted bool) {
 	ctx, shutdown := context.WithCancel(n.t.Context())
 	defer shutdown()
 	n.stopAgent = shutdown
@@ -215,7 +225,7 @@ func (n *node) runUpdate() (rebooted bool) {
 		n.t.Fatal(err)
 	}
 	n.restart()
-	n.grant = v1alpha1.Grant{ID: 1, NodeConfig: "one", Revision: n.report.UpdateRevision, Disruption: n.Desired("one").Rollout.Disruption}
+	n.grant = g
 	n.manager.Advance(ctx, nil)
 	n.grant.ID = 0
 	return rebooted

@@ -3,7 +3,6 @@ package update
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"sync"
 
@@ -17,22 +16,66 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// run is one process's work on a pending update.
+// joinAttempts is how often a join repeats what has failed, if nothing else has succeeded meanwhile.
+const joinAttempts = 3
+
+// run is one process's work on a pending turn.
 type run struct {
-	manager  *Manager
-	state    *state
-	watchdog *rollback.Watchdog
-	checks   []health.Check
-	// unitChecks are those for the listed units, once the change is applied.
-	unitChecks []health.Check
+	*turn
+	manager *Manager
+	checks  []health.Check
+
+	// These are by NodeConfig name, once its change is applied. unitChecks are those for the listed units.
+	applied    map[string]*Applied
+	unitChecks map[string][]health.Check
+}
+
+// attempt applies, verifies and commits the turn. An error is the reason to roll back.
+// Every step can be repeated, so the same code resumes after a restart or a planned boot.
+func (r *run) attempt(ctx context.Context) error {
+	if !r.isIntact() {
+		return errors.New("the agent's record of the update is lost")
+	}
+
+	r.checks = r.manager.health.checksOfTurn(r.turn)
+	r.applied = map[string]*Applied{}
+	r.unitChecks = map[string][]health.Check{}
+
+	rebooting, err := r.watchdog.Rebooting()
+	if err != nil {
+		return err
+	}
+	if rebooting {
+		return r.reboot(ctx)
+	}
+
+	for _, step := range []func(context.Context) error{r.watchdog.EnsureWatchdog, r.applyAll, r.rebootIfDue, r.verify} {
+		if err := step(ctx); err != nil {
+			return err
+		}
+	}
+
+	if err := r.watchdog.Commit(); err != nil {
+		return err
+	}
+
+	for _, s := range r.members {
+		r.manager.aftercare.startProbation(s.Name, s.Probation, r.unitChecks[s.Name])
+		r.manager.applied[s.Name] = r.applied[s.Name]
+	}
+
+	return nil
 }
 
 // interrupted returns an error once the update must not continue.
 func (r *run) interrupted(ctx context.Context) error {
 	r.manager.Catalog.Sync(ctx)
-	c := r.manager.Catalog.Desired(r.state.Name)
-	if r.manager.Catalog.Deleted(r.state.Name) || (c != nil && c.UID != r.state.UID) {
-		return errors.New("the NodeConfig was deleted")
+
+	for _, s := range r.members {
+		c := r.manager.Catalog.Desired(s.Name)
+		if r.manager.Catalog.Deleted(s.Name) || (c != nil && c.UID != s.UID) {
+			return &memberError{name: s.Name, err: errors.New("the NodeConfig was deleted")}
+		}
 	}
 
 	phase, err := r.watchdog.Check(ctx)
@@ -69,9 +112,9 @@ func (r *run) lock(ctx context.Context) (func(), error) {
 	return unlock, nil
 }
 
-// apply changes the host while the checks run in the background. The Err of the result is nil
-// or asks for a reboot.
-func (r *run) apply(ctx context.Context) (*Applied, error) {
+// applyAll changes the host while the checks run in the background. A join goes on after a failure and comes
+// back to it, because a NodeConfig may need what a younger one provides.
+func (r *run) applyAll(ctx context.Context) error {
 	monitor, stop := context.WithCancel(ctx)
 
 	var monitoring sync.WaitGroup
@@ -86,30 +129,82 @@ func (r *run) apply(ctx context.Context) (*Applied, error) {
 		}
 	})
 
-	for r.manager.Catalog.Desired(r.state.Name) == nil { // a new agent has not synced yet
+	for fruitless := 0; ; {
+		done := len(r.applied)
+
+		mayRetry, failure := r.applyRemaining(ctx)
+		if len(r.applied) == done {
+			fruitless++
+		}
+
+		if failure == nil || !mayRetry || fruitless == joinAttempts {
+			return failure
+		}
+
+		if err := r.pause(ctx); err != nil {
+			return err
+		}
+	}
+}
+
+// applyRemaining makes one pass over the members that are not applied yet, and returns the first failure.
+func (r *run) applyRemaining(ctx context.Context) (mayRetry bool, failure error) {
+	for _, s := range r.members {
+		if r.applied[s.Name] != nil {
+			continue
+		}
+
+		applied, err := r.apply(ctx, s)
+		if err == nil {
+			r.applied[s.Name] = applied
+			continue
+		}
+
+		if cause := r.interrupted(ctx); cause != nil {
+			return false, cause
+		}
+
+		// A second attempt would find the administrators locked out already, and not object.
+		if !s.Attempt.isJoin() || transaction.IsLockout(err) {
+			return false, &memberError{name: s.Name, err: err}
+		}
+
+		if failure == nil {
+			failure = &memberError{name: s.Name, err: err}
+		}
+	}
+
+	return true, failure
+}
+
+// apply makes the change of one member. The Err of the result is nil or asks for a reboot.
+func (r *run) apply(ctx context.Context, s *state) (*Applied, error) {
+	for r.manager.Catalog.Desired(s.Name) == nil { // a new agent has not synced yet
 		if err := r.pause(ctx); err != nil {
 			return nil, err
 		}
 	}
 
-	c, err := r.manager.Catalog.Desired(r.state.Name).Writable().At(r.state.Attempt.Revision)
+	c, err := r.manager.Catalog.Desired(s.Name).Writable().At(s.Attempt.Revision)
 	if err != nil {
 		return nil, err
 	}
+
+	r.manager.host.Handlers.Forget() // another member may have changed what was queried
 
 	listed := r.manager.host.Units(c) // those of pruned objects are unknown afterwards
 
 	change := transaction.New(r.manager.Env, r.manager.host.Tree, transaction.Options{
 		Command:  r.manager.command(),
 		Agent:    true,
-		Watchdog: r.watchdog,
+		Watchdog: r.manager.store.watchdog(s.Name),
 	})
 	defer change.FinishPass(ctx)
 
 	h := r.manager.host.Recording(change)
 	h.Verifier.Interrupt = func() error { return r.interrupted(ctx) }
 
-	if r.state.Attempt.Sensitive {
+	if s.Attempt.Sensitive {
 		h.Verifier.Sensitive = func(string) bool { return true }
 	}
 
@@ -119,13 +214,13 @@ func (r *run) apply(ctx context.Context) (*Applied, error) {
 		Hook:       func(context.Context, int, drift.Step, *drift.Outcome) error { return r.interrupted(ctx) },
 	}
 
-	res := drift.Ensure(ctx, r.target(h, c), options)
+	res := drift.Ensure(ctx, s.target(h, c), options)
 	for errors.As(res.Err, new(*drift.Wait)) { // such as for the lock of a package manager
 		if err := r.pause(ctx); err != nil {
 			return nil, err
 		}
 
-		res = drift.Ensure(ctx, r.target(h, c), options)
+		res = drift.Ensure(ctx, s.target(h, c), options)
 	}
 
 	if res.Err != nil && !handler.OnlyNeedsReboot(res) {
@@ -133,102 +228,64 @@ func (r *run) apply(ctx context.Context) (*Applied, error) {
 	}
 
 	units, err := health.ActiveUnits(ctx, r.manager.Env.Run, listed.All())
-	r.unitChecks = health.Units(r.manager.Env.Run, slices.Concat(units, r.state.Attempt.Running), h.Verifier)
+	r.unitChecks[s.Name] = health.Units(r.manager.Env.Run, slices.Concat(units, s.Attempt.Running), h.Verifier)
 
 	return &Applied{res, h.Restarted}, err
 }
 
 // target returns the target of the update. The history gets the checks that passed before it.
-func (r *run) target(h *nodeconfig.Host, c *nodeconfig.Config) drift.Planner {
+func (s *state) target(h *nodeconfig.Host, c *nodeconfig.Config) drift.Planner {
 	target := h.Target(c.Name, c)
 
 	return transaction.WithDocument(target, func() *history.Document {
 		d := transaction.DocumentOf(target)
 		if d.Trial != nil {
-			d.Trial.Checks = r.state.Attempt.PassedScripts(d.Trial.Checks)
-			d.Trial.Required = r.state.Attempt.Running
+			d.Trial.Checks = s.Attempt.PassedScripts(d.Trial.Checks)
+			d.Trial.Required = s.Attempt.Running
 		}
 
 		return d
 	})
 }
 
-// awaitEmptyNode has the controller drain the node once more. The change may have taken minutes, in
-// which someone can have uncordoned it.
-func (r *run) awaitEmptyNode(ctx context.Context) error {
-	start := r.manager.Env.Now()
-	timeout := r.state.Attempt.Rollout.ProgressDeadline() / 2
-	checks, _ := health.SplitSlow(r.checks)
-
-	report := r.state.updating()
-	report.RebootRequest = start.UnixMilli() // so that an earlier confirmation does not count
-	r.manager.publish(r.state.Name, &report)
-
-	defer r.manager.publish(r.state.Name, new(r.state.updating()))
-
-	for !r.manager.Coordinator.RebootConfirmed(report.RebootRequest) {
-		if r.manager.Env.Now().Sub(start) > timeout {
-			return fmt.Errorf("not rebooted, because the controller did not find the node empty within %s", timeout)
-		}
-
-		// The watchdog gets any other failure. The boot could hide this one.
-		if _, failure := health.Probe(ctx, r.watchdog, checks, false); health.IsDecisive(failure) {
-			return failure
-		}
-
-		if err := r.pause(ctx); err != nil {
-			return err
-		}
-	}
-
-	return nil
-}
-
-// reboot restarts the host, and waits for that to end this process.
-func (r *run) reboot(ctx context.Context) error {
-	r.manager.Env.Log.Warn("rebooting to complete the update", "target", r.state.Name)
-	err := r.watchdog.Reboot(ctx)
-	if requested, _ := r.watchdog.Rebooting(); requested && err != nil { // the shutdown may have killed the command
-		r.manager.Env.Log.Warn("the reboot command failed; waiting until the deadline", "target", r.state.Name, "err", err)
-		err = nil
-	}
-
-	for err == nil {
-		err = r.pause(ctx)
-	}
-
-	return err
-}
-
 // verify returns once all checks have passed without a break for minReadySeconds.
 func (r *run) verify(ctx context.Context) error {
-	a := r.state.Attempt
+	minReady := r.first().Rollout.MinReady()
 
 	// The units come first, because they know the cause.
-	checks, stop := r.manager.health.inBackground(ctx, slices.Concat(r.unitChecks, r.checks), a.Rollout.MinReady())
-	defer stop()
+	var checks []health.Check
+	for _, s := range r.members {
+		checks = append(checks, r.unitChecks[s.Name]...)
+	}
 
-	watch := health.Watch{Watchdog: r.watchdog, MinReady: a.Rollout.MinReady(), Now: r.manager.Env.Now, Pause: r.pause}
-	if err := watch.Until(ctx, checks); err != nil {
+	checks, stop := r.manager.health.inBackground(ctx, append(checks, r.checks...), minReady)
+	watch := health.Watch{Watchdog: r.watchdog, MinReady: minReady, Now: r.manager.Env.Now, Pause: r.pause}
+
+	err := watch.Until(ctx, checks)
+	unusable := stop()
+
+	if err != nil {
 		return err
 	}
 
-	return r.recordProof(ctx)
+	return r.recordProof(ctx, unusable)
 }
 
 // recordProof stores what the update proves, and what it has yet to prove, before it is committed. The
-// agent may die in between.
-func (r *run) recordProof(ctx context.Context) error {
-	s := r.state
+// agent may die in between. unusable are the checks that an outage elsewhere has taken away.
+func (r *run) recordProof(ctx context.Context, unusable []string) error {
+	drift.Parallel(len(r.members), len(r.members), func(i int) {
+		a := r.members[i].Attempt
+		a.Skipped = append(a.Skipped, unusable...)
+		a.Unproven = a.Unproven || len(unusable) > 0 || r.manager.health.provesNothing(ctx, a)
+	})
 
-	if r.manager.health.provesNothing(ctx, s.Attempt) {
-		s.Attempt.Unproven = true
-	}
+	for _, s := range r.members {
+		s.Probation = r.manager.newProbation(s.Attempt, r.unitChecks[s.Name])
 
-	s.Probation = r.manager.newProbation(s.Attempt, r.unitChecks)
-
-	if s.Attempt.Unproven || s.Probation != nil {
-		_ = r.manager.store.save(ctx, s) // logged
+		if s.Attempt.Unproven || s.Probation != nil {
+			_ = r.manager.store.save(ctx, s) // logged
+		}
 	}
 
 	return r.interrupted(ctx)

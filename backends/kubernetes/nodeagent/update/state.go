@@ -1,6 +1,7 @@
 package update
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/gate"
 	"github.com/tlspu/keel/backends/nodeconfig"
 	"github.com/tlspu/keel/core/health"
 	"github.com/tlspu/keel/core/host"
@@ -56,6 +58,8 @@ type state struct {
 	Attempt    *attempt  `json:"attempt,omitempty"`
 	Failures   []failure `json:"failures,omitempty"` // oldest first
 	LastFailed bool      `json:"lastFailed,omitempty"`
+	// JoinError is why the latest turn failed, if that was a join.
+	JoinError string `json:"joinError,omitempty"`
 	// Damage is the health before an update whose rollback was incomplete. Until another update
 	// commits, the host counts as broken even if it matches the spec.
 	Damage *baseline `json:"damage,omitempty"`
@@ -72,6 +76,7 @@ type seenContent struct {
 	LatestID string `json:"latestID"`
 	Checksum string `json:"checksum"`
 	Retry    int64  `json:"retry"`
+	Terms    string `json:"terms,omitempty"`
 }
 
 // historyEntry is stored for a v1alpha1.RevisionRecord.
@@ -103,20 +108,32 @@ type attempt struct {
 	AwaitingReboot bool      `json:"awaitingReboot,omitempty"`
 	RebootFields   []string  `json:"rebootFields,omitempty"`
 	Unproven       bool      `json:"unproven,omitempty"`
+	// Terms are those of Rollout before turn.align.
+	Terms string `json:"terms,omitempty"`
+	// Unbooted is set if the files had a kernel argument already, but the kernel did not.
+	Unbooted bool `json:"unbooted,omitempty"`
+	// Bystander is set if the turn has failed because of another NodeConfig.
+	Bystander bool `json:"bystander,omitempty"`
 }
+
+func (a *attempt) isJoin() bool { return a.Grant.Purpose == v1alpha1.PurposeJoin }
 
 // baseline is the health of a node before an update.
 type baseline struct {
 	health.Baseline
 	// Running are the listed units that must stay active.
-	Running []string     `json:"running,omitempty"`
-	Node    NodeBaseline `json:"node,omitzero"`
+	Running []string      `json:"running,omitempty"`
+	Node    gate.Baseline `json:"node,omitzero"`
 }
+
+// owes reports whether a check passed before the damage. b may be nil.
+func (b *baseline) owes(check string) bool { return b != nil && !slices.Contains(b.Skipped, check) }
 
 type failure struct {
 	Revision string         `json:"revision"`
 	Checksum string         `json:"checksum"`
 	Retry    int64          `json:"retry"`
+	Terms    string         `json:"terms,omitempty"`
 	Phase    v1alpha1.Phase `json:"phase"`
 	Message  string         `json:"message"`
 }
@@ -130,8 +147,12 @@ func (s *state) report(generation int64, revision string, phase v1alpha1.Phase, 
 		GrantID:            s.GrantID,
 		FailedBefore:       s.LastFailed,
 		Leaving:            s.leaving,
+		JoinError:          s.JoinError,
 		Message:            nodeconfig.Truncate(message, maxMessage),
 	}
+
+	// After an undo, a check of what the revision provided is bound to fail.
+	r.Unhealthy = s.Unrecovered != nil && !s.Unrecovered.Attempt.Grant.Rollback
 
 	if s.Current != nil {
 		r.CurrentRevision = s.Current.ID
@@ -211,7 +232,7 @@ func (s *state) commit(now time.Time, irreversible []string) {
 
 	var notes []string
 	if len(a.Skipped) > 0 {
-		notes = append(notes, "skipped checks that failed before the update: "+strings.Join(a.Skipped, ", "))
+		notes = append(notes, "skipped checks that could not be used on this node: "+strings.Join(a.Skipped, ", "))
 	}
 	if a.AwaitingReboot {
 		notes = append(notes, "the update asked for a reboot, which spec.rollout.disruption does not allow")
@@ -225,6 +246,7 @@ func (s *state) commit(now time.Time, irreversible []string) {
 	s.Note = strings.Join(notes, "; ")
 
 	s.LastFailed = false
+	s.JoinError = ""
 	s.lost = nil
 	s.Damage = nil
 	s.Unrecovered = nil
@@ -235,22 +257,35 @@ func (s *state) commit(now time.Time, irreversible []string) {
 	s.addHistory(a.Revision.ID, a.Generation, v1alpha1.PhaseUpdated, now)
 }
 
-// fail records that the attempt must not be repeated.
+// fail records that the attempt must not be repeated, unless it says nothing about the revision.
 func (s *state) fail(now time.Time, phase v1alpha1.Phase, message string) {
 	a := s.Attempt
+
+	s.GrantID = 0
+	s.Probation = nil
+	s.Unrecovered = nil
+	s.JoinError = ""
+
+	if a.Bystander {
+		return
+	}
+
+	if a.isJoin() {
+		s.JoinError = nodeconfig.Truncate(message, maxMessage)
+		return
+	}
+
 	s.Failures = append(s.Failures, failure{
 		Revision: a.Revision.ID,
 		Checksum: a.Revision.Checksum,
 		Retry:    a.Rollout.Retry,
+		Terms:    a.Terms,
 		Phase:    phase,
 		Message:  nodeconfig.Truncate(message, maxMessage),
 	})
 
 	s.Failures = s.Failures[max(0, len(s.Failures)-maxFailures):]
-	s.GrantID = 0
-	s.Probation = nil
 	s.LastFailed = !a.Grant.Rollback
-	s.Unrecovered = nil
 	s.addHistory(a.Revision.ID, a.Generation, phase, now)
 }
 
@@ -318,10 +353,28 @@ func (st *store) add(s *state) {
 	}
 }
 
-func (st *store) takeInterrupted() (states []*state) {
-	states = st.interrupted
+// takeInterrupted returns the turns that an earlier agent has not concluded.
+func (st *store) takeInterrupted() (turns []*turn) {
+	for _, s := range st.interrupted {
+		leader := s.Name
+		if s.Attempt != nil {
+			leader = cmp.Or(s.Attempt.Grant.NodeConfig, leader)
+		}
+
+		watchdog := st.watchdog(leader)
+
+		i := slices.IndexFunc(turns, func(t *turn) bool { return t.watchdog.Name() == watchdog.Name() })
+		if i < 0 {
+			i = len(turns)
+			turns = append(turns, &turn{watchdog: watchdog})
+		}
+
+		turns[i].add(s)
+	}
+
 	st.interrupted = nil
-	return states
+
+	return turns
 }
 
 func (st *store) watchdog(name string) *rollback.Watchdog {

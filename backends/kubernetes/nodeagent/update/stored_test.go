@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/gate"
 	"github.com/tlspu/keel/backends/nodeconfig"
 	"github.com/tlspu/keel/core/health"
 	"github.com/tlspu/keel/core/host"
@@ -35,10 +36,35 @@ func TestState_storedFormat(t *testing.T) {
 	health := baseline{
 		Baseline: health.Baseline{Skipped: []string{"healthChecks[0]"}, Deferred: []string{"healthChecks[1]"}},
 		Running:  []string{"a.service"},
-		Node: NodeBaseline{
+		Node: gate.Baseline{
 			Problems:    []string{"DiskPressure"},
 			Allocatable: map[string]int64{"pods": 110},
 			Boot:        "0f/12",
+			Programs: []gate.Program{
+				{Name: "kubelet", Unit: "kubelet.service", Started: "7", Patterns: []string{"/etc/k*"}, Files: map[string]string{"/etc/k": "3f"}},
+			},
+			KernelArguments: []string{"quiet"},
+			Reach: gate.Reach{
+				ClusterDNS:  gate.ClusterDNS{Servers: []string{"10.0.0.10"}, Domain: "cluster.local"},
+				Paths:       []gate.Path{{Check: v1alpha1.CheckPodPorts, From: "running pod", Pod: "uid", Port: 80}},
+				NameServers: map[string]gate.Answer{"/etc/resolv.conf": gate.Served},
+				Registries:  []gate.Registry{{Name: "example.com", Image: "example.com/a@sha256:4f", Answer: gate.Refused}},
+			},
+			Observation: &v1alpha1.Observation{
+				RequestID: 1,
+				Logs:      v1alpha1.OutcomePassed,
+				DNSPods:   v1alpha1.OutcomePassed,
+				DNSQuery:  v1alpha1.OutcomeFailed,
+				Pods: []v1alpha1.ObservedPod{{
+					UID:            "uid",
+					Ready:          true,
+					Unsteady:       true,
+					FailsElsewhere: true,
+					ProbeAddress:   "10.1.0.2:80",
+					ProbeSeconds:   30,
+					Connection:     v1alpha1.OutcomePassed,
+				}},
+			},
 		},
 	}
 
@@ -51,6 +77,7 @@ func TestState_storedFormat(t *testing.T) {
 		Disruptive:   true,
 		RebootFields: []string{"kmod.loaded"},
 		Note:         "a note",
+		JoinError:    "a.service failed",
 		Attempt: &attempt{
 			Revision:   revision,
 			Generation: 3,
@@ -61,11 +88,14 @@ func TestState_storedFormat(t *testing.T) {
 				Rollback:   true,
 				Disruption: v1alpha1.DisruptionReboot,
 				Revoked:    true,
+				Purpose:    v1alpha1.PurposeRepair,
+				With:       []v1alpha1.GrantedRevision{{NodeConfig: "users", Revision: "5f"}},
 			},
 			Rollout: v1alpha1.Rollout{
 				Paused:                  true,
 				Disruption:              v1alpha1.DisruptionReboot,
 				HealthChecks:            []string{"true", "false"},
+				SkipChecks:              []string{v1alpha1.CheckImagePull},
 				MinReadySeconds:         new(int64(10)),
 				UnhealthySeconds:        new(int64(60)),
 				ProgressDeadlineSeconds: new(int64(600)),
@@ -77,19 +107,22 @@ func TestState_storedFormat(t *testing.T) {
 			baseline:       health,
 			Sentinel:       time.Date(2026, 10, 15, 12, 0, 0, 0, time.UTC),
 			AwaitingReboot: true,
+			Terms:          "Reboot",
 			RemovesSecret:  true,
+			Unbooted:       true,
+			Bystander:      true,
 			Unproven:       true,
 			RebootFields:   []string{"kmod.loaded"},
 		},
 		Failures: []failure{
-			{Revision: "0f", Checksum: "1f", Retry: 1, Phase: v1alpha1.PhaseRolledBack, Message: "a.service failed"},
+			{Revision: "0f", Checksum: "1f", Terms: "Reboot", Retry: 1, Phase: v1alpha1.PhaseRolledBack, Message: "a.service failed"},
 		},
 		LastFailed:   true,
 		Damage:       &health,
 		Unproven:     true,
 		RanBefore:    []string{"a.service"},
 		Irreversible: "package nginx",
-		Seen:         seenContent{FirstID: "0f", LatestID: "2f", Checksum: "1f", Retry: 1},
+		Seen:         seenContent{FirstID: "0f", LatestID: "2f", Checksum: "1f", Terms: "Reboot", Retry: 1},
 		History: []historyEntry{
 			{Revision: "0f", Generation: 2, Phase: v1alpha1.PhaseRolledBack, Time: time.Date(2026, 10, 15, 11, 0, 0, 0, time.UTC)},
 		},
@@ -123,7 +156,7 @@ func TestStore_findsAStoredUpdate(t *testing.T) {
 	}
 
 	interrupted := st.takeInterrupted()
-	if len(interrupted) != 1 || interrupted[0].lost != nil || interrupted[0].Attempt.Grant.ID != 7 {
+	if len(interrupted) != 1 || interrupted[0].members[0].lost != nil || interrupted[0].first().Grant.ID != 7 {
 		t.Errorf("interrupted updates: %+v", interrupted)
 	}
 }

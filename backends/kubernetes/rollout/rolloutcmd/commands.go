@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	coordinationv1 "k8s.io/api/coordination/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/meta"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -17,6 +18,7 @@ import (
 
 	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/controller"
 	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
 	"github.com/tlspu/keel/backends/kubernetes/rollout"
 	"github.com/tlspu/keel/core/plugin"
@@ -54,12 +56,15 @@ func Kinds() []plugin.RolloutKind {
 		kataActions[verb] = action
 	}
 
+	nodeConfigActions := nodeConfigKind().actions()
+	nodeConfigActions[plugin.RolloutPrune] = nodeConfigKind().pruneAction()
+
 	return []plugin.RolloutKind{
 		{
 			Name:    "nodeconfig",
 			Aliases: []string{"nodeconfigs", "nc", "nodeconfig.keel.tlspu.io"},
 			Default: true,
-			Actions: nodeConfigKind().actions(),
+			Actions: nodeConfigActions,
 		},
 		{
 			Name:    "kataconfig",
@@ -135,6 +140,8 @@ func (s *session) editRollout(ctx context.Context, verb string, edit func(*v1alp
 		return kubeclient.ExitError(err)
 	}
 
+	s.warnOfMissingController(ctx)
+
 	if nc.Spec.Suspend {
 		s.warn("no node updates while spec.suspend is true")
 	} else if verb == "resume" && stalled {
@@ -161,6 +168,11 @@ type session struct {
 	now    func() time.Time
 	stderr io.Writer
 	warned map[string]bool
+
+	// These belong to lacksController.
+	lease           controller.LeaseWatch
+	leaseNamespaces []string
+	leaseSearchErr  error
 }
 
 // argument returns how a command line names the object.
@@ -198,7 +210,9 @@ func (k kind) connect(env plugin.Env, name string, flags kubeclient.Flags) (*ses
 	config.WarningHandler = rest.NoWarnings{}
 
 	scheme := runtime.NewScheme()
-	if err := errors.Join(corev1.AddToScheme(scheme), v1alpha1.AddToScheme(scheme)); err != nil {
+
+	err = errors.Join(corev1.AddToScheme(scheme), coordinationv1.AddToScheme(scheme), v1alpha1.AddToScheme(scheme))
+	if err != nil {
 		return nil, err
 	}
 

@@ -64,6 +64,8 @@ The exit code is 13 if some nodes have not reported when --timeout expires, and
 
 // plan waits until every node has reported or --timeout expires, and prints the plan.
 func (s *session) plan(ctx context.Context, out io.Writer, flags *planSettings) error {
+	s.warnOfMissingController(ctx)
+
 	var (
 		groups   []*planGroup
 		unusable error

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
@@ -36,7 +37,10 @@ explains any wait.
 The exit code is 0 if all selected nodes have the latest revision, 16 if the
 rollout has halted or stalled or nodes have failed, and 13 if it is still in
 progress when --timeout expires or with --watch=false. A selector that matches
-no node gives 0.`,
+no node gives 0.
+
+For a deleted NodeConfig, it follows the pruning. If that one is not pruned, it
+says what has stayed on the nodes, and exits with 16.`,
 		Example:  k.examples("status", "--context production --timeout 1h"),
 		Settings: func() any { return &statusSettings{Watch: true} },
 		Run: func(ctx context.Context, env plugin.Env, name string, settings any) error {
@@ -52,9 +56,9 @@ no node gives 0.`,
 }
 
 func (s *session) status(ctx context.Context, out io.Writer, flags *statusSettings) error {
-	incomplete := &report.ExitError{
-		Code: report.ExitIncomplete,
-		Err:  fmt.Errorf("the rollout of %s is not complete", s.name),
+	incomplete := func() error {
+		err := fmt.Errorf("the rollout of %s is not complete", s.name)
+		return &report.ExitError{Code: report.ExitIncomplete, Err: s.withCause(ctx, err)}
 	}
 
 	last := ""
@@ -80,13 +84,15 @@ func (s *session) status(ctx context.Context, out io.Writer, flags *statusSettin
 		}
 
 		if !done && !flags.Watch {
-			return false, incomplete
+			return false, incomplete()
 		}
+
+		s.warnOfMissingController(ctx)
 
 		return done, nil
 	})
 	if errors.Is(err, wait.ErrTimeout) {
-		return incomplete
+		return incomplete()
 	}
 
 	return err
@@ -95,6 +101,9 @@ func (s *session) status(ctx context.Context, out io.Writer, flags *statusSettin
 // progress describes the rollout in one line. It returns an error if the rollout has failed.
 func (s *session) progress(ctx context.Context) (line string, done bool, err error) {
 	nc, err := s.nodeConfig(ctx)
+	if apierrors.IsNotFound(err) && s.kind.name == v1alpha1.Kind {
+		return s.progressOfDeleted(ctx, err)
+	}
 	if err != nil {
 		return "", false, err
 	}
@@ -112,7 +121,7 @@ func (s *session) progress(ctx context.Context) (line string, done bool, err err
 
 	progress := rollout.Progress(policy, nc)
 	switch {
-	case counts.Matched == 0, progress.Is(v1alpha1.RolloutHalted):
+	case counts.Matched == 0, progress.Is(v1alpha1.RolloutHalted), ready.Status == metav1.ConditionTrue && counts.Pending > 0:
 		return s.outcome(ctx, nc, policy)
 	case progress.Is(v1alpha1.RolloutStalled):
 		err := fmt.Errorf("the rollout has stalled: %s; to try at once, run: keel rollout retry %s",
@@ -148,6 +157,8 @@ func (s *session) outcome(
 		return "waiting for the controller to observe the latest change", false, err
 	}
 
+	groups = withoutNodes(groups, current.Excused)
+
 	progress := rollout.Progress(policy, nc)
 	halted := progress.Is(v1alpha1.RolloutHalted) && current.Counts.Matched > 0
 
@@ -180,10 +191,18 @@ func (s *session) outcome(
 			}
 		}
 
-		return current.Ready.Message, true, nil
+		return current.Ready.Message, true, s.warnOfLeftovers(ctx, nc)
 	}
 
 	return "", false, &report.ExitError{Code: report.ExitFailed, Err: err}
+}
+
+func withoutNodes(groups []*planGroup, names []string) []*planGroup {
+	for _, g := range groups {
+		g.Nodes = slices.DeleteFunc(g.Nodes, func(name string) bool { return slices.Contains(names, name) })
+	}
+
+	return slices.DeleteFunc(groups, func(g *planGroup) bool { return len(g.Nodes) == 0 })
 }
 
 // hasContentOf reports whether a revision is an earlier one, or only has a new ID.
@@ -203,7 +222,7 @@ func (s *session) survey(
 		return s.kataSurvey(ctx, nc.Generation)
 	}
 
-	surveys, err := controller.Survey(ctx, s, policy, nil, time.Time{})
+	surveys, err := controller.Survey(ctx, s, policy, nil, s.now())
 	for i, survey := range surveys {
 		if survey.Name == nc.Name && survey.Ready.ObservedGeneration == nc.Generation {
 			return &surveys[i], nil

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"testing"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -49,7 +50,7 @@ func (c *reportingCluster) List(_ context.Context, into client.ObjectList, _ ...
 // A Secret was annotated twice, and one agent fell silent in between.
 func TestStatus_reportsAHaltThatNodesRepeatUnderSeveralIDs(t *testing.T) {
 	cluster := new(reportingCluster)
-	s := &session{Client: cluster, kind: nodeConfigKind(), name: "a", stderr: io.Discard, warned: map[string]bool{}}
+	s := &session{Client: cluster, kind: nodeConfigKind(), name: "a", now: time.Now, stderr: io.Discard, warned: map[string]bool{}}
 
 	nc := &cluster.config
 	nc.Name = "a"

@@ -38,7 +38,7 @@ func (silentCluster) List(_ context.Context, into client.ObjectList, _ ...client
 }
 
 func TestTimeout_zeroMeansNoLimit(t *testing.T) {
-	s := &session{Client: silentCluster{}, kind: nodeConfigKind(), name: "kubelet", stderr: io.Discard, warned: map[string]bool{}}
+	s := &session{Client: silentCluster{}, kind: nodeConfigKind(), name: "kubelet", now: time.Now, stderr: io.Discard, warned: map[string]bool{}}
 
 	commands := map[string]func(context.Context, io.Writer, time.Duration) error{
 		"status": func(ctx context.Context, out io.Writer, timeout time.Duration) error {

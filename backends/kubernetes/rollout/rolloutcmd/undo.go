@@ -55,7 +55,7 @@ not be undone, and 13 if nodes are still rolling back when --timeout expires.`,
 func (s *session) undo(ctx context.Context, out io.Writer, flags *undoSettings) error {
 	nc, err := s.withRollout(ctx)
 	if err != nil {
-		return err
+		return s.withLeftovers(ctx, err)
 	}
 	if nc.Spec.Suspend {
 		return report.Invalid(errors.New("no node changes while spec.suspend is true: set spec.rollout.paused instead"))
@@ -68,7 +68,7 @@ func (s *session) undo(ctx context.Context, out io.Writer, flags *undoSettings) 
 
 	plan, err := planUndo(nc, nodes, flags.ReleaseNewNodes)
 	if err != nil {
-		return &report.ExitError{Code: report.ExitFailed, Err: err}
+		return s.withLeftovers(ctx, &report.ExitError{Code: report.ExitFailed, Err: err})
 	}
 
 	for _, line := range plan.lines() {
@@ -170,6 +170,7 @@ func (s *session) awaitUndo(
 			}
 
 			line = "waiting for " + handler.Listed(pending)
+			s.warnOfMissingController(ctx)
 		}
 
 		if line != last {
@@ -183,7 +184,7 @@ func (s *session) awaitUndo(
 	switch {
 	case errors.Is(err, wait.ErrTimeout):
 		err = fmt.Errorf("the undo is not complete, and goes on: see keel rollout status %s", s.argument())
-		return &report.ExitError{Code: report.ExitIncomplete, Err: err}
+		return &report.ExitError{Code: report.ExitIncomplete, Err: s.withCause(ctx, err)}
 	case err != nil:
 		return err
 	case len(problems) > 0:

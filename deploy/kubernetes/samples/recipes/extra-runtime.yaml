@@ -6,6 +6,7 @@ kind: NodeConfig
 metadata:
   name: extra-runtime
 spec:
+  prune: true
   configMaps:
     - {namespace: keel-system, name: extra-runtime, as: site}
   resources:

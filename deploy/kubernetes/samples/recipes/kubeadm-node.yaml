@@ -4,6 +4,7 @@ kind: NodeConfig
 metadata:
   name: kubeadm-node
 spec:
+  prune: true
   resources:
     - name: no-swap
       type: swap

@@ -5,6 +5,7 @@ kind: NodeConfig
 metadata:
   name: os-hardening
 spec:
+  prune: true
   resources:
     - name: kernel
       type: sysctl

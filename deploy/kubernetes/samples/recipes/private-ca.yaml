@@ -5,6 +5,7 @@ kind: NodeConfig
 metadata:
   name: private-ca
 spec:
+  prune: true
   configMaps:
     - {namespace: keel-system, name: private-ca, as: site}
   resources:

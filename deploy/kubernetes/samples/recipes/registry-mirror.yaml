@@ -5,6 +5,7 @@ kind: NodeConfig
 metadata:
   name: registry-mirror
 spec:
+  prune: true
   configMaps:
     - {namespace: keel-system, name: registry-mirror, as: site}
   resources:

@@ -6,6 +6,7 @@ kind: NodeConfig
 metadata:
   name: ssh-hardening
 spec:
+  prune: true
   configMaps:
     - {namespace: keel-system, name: ssh-hardening, as: site}
   resources:

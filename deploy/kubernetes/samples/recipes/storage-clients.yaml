@@ -4,6 +4,7 @@ kind: NodeConfig
 metadata:
   name: storage-clients
 spec:
+  prune: true
   resources:
     - name: packages-debian
       type: package

@@ -5,6 +5,7 @@ kind: NodeConfig
 metadata:
   name: vendor-packages
 spec:
+  prune: true
   configMaps:
     - {namespace: keel-system, name: vendor-packages, as: site}
   resources:

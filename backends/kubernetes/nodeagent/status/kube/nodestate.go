@@ -149,6 +149,7 @@ func (r *Store) sendState(ctx context.Context) (rest time.Duration, err error) {
 	now := r.state
 	changes := r.changes()
 	rollouts := r.rolloutChanges()
+	leftBehind := r.leftBehindChanges()
 	foreign := r.staleOwner()
 	r.mu.Unlock()
 
@@ -158,6 +159,9 @@ func (r *Store) sendState(ctx context.Context) (rest time.Duration, err error) {
 	}
 	if len(rollouts) > 0 {
 		status["rollouts"] = rollouts
+	}
+	if len(leftBehind) > 0 {
+		status["leftBehind"] = leftBehind
 	}
 	if !now.synced || (len(status) == 0 && !foreign) {
 		return time.Hour, nil // until woken by the watch or Enqueue

@@ -56,9 +56,9 @@ func (r *Store) RebootConfirmed(request int64) bool {
 	return r.state.object != nil && r.state.object.Spec.ConfirmedReboot == request
 }
 
-// Accept writes a report together with the ID of the grant. The write is conditional, so
+// Accept writes reports together with the ID of the grant. The write is conditional, so
 // either the agent accepts a grant or the controller revokes it, but never both.
-func (r *Store) Accept(ctx context.Context, g v1alpha1.Grant, report v1alpha1.NodeRollout) error {
+func (r *Store) Accept(ctx context.Context, g v1alpha1.Grant, reports map[string]v1alpha1.NodeRollout) error {
 	r.sending.Lock()
 	defer r.sending.Unlock()
 
@@ -66,7 +66,7 @@ func (r *Store) Accept(ctx context.Context, g v1alpha1.Grant, report v1alpha1.No
 	base := cmp.Or(r.state.object, &v1alpha1.NodeState{})
 	r.mu.Unlock()
 
-	if open, _ := base.OpenGrant(); open != g {
+	if open, _ := base.OpenGrant(); !open.Equal(g) {
 		return errors.New("the grant was revoked")
 	}
 
@@ -76,7 +76,7 @@ func (r *Store) Accept(ctx context.Context, g v1alpha1.Grant, report v1alpha1.No
 	}
 
 	next.Status.AcceptedGrantID = g.ID
-	next.Status.Rollouts[g.NodeConfig] = report
+	maps.Copy(next.Status.Rollouts, reports)
 
 	patch := client.MergeFromWithOptions(base, client.MergeFromWithOptimisticLock{})
 	err := r.opts.Client.PatchStatus(ctx, next, patch)
@@ -90,7 +90,11 @@ func (r *Store) Accept(ctx context.Context, g v1alpha1.Grant, report v1alpha1.No
 	defer r.mu.Unlock()
 
 	r.adopt(next)
-	r.rollouts[g.NodeConfig] = &report
+
+	for name, report := range reports {
+		r.rollouts[name] = &report
+	}
+
 	return nil
 }
 

@@ -27,7 +27,7 @@ func TestAccept_revokedGrant(t *testing.T) {
 	revoked.Revoked = true
 	outdated := deliver(grant)
 	deliver(revoked)
-	if err := a.Accept(t.Context(), grant, report); err == nil {
+	if err := a.Accept(t.Context(), grant, map[string]v1alpha1.NodeRollout{name: report}); err == nil {
 		t.Error("accepted a revoked grant")
 	}
 
@@ -35,7 +35,7 @@ func TestAccept_revokedGrant(t *testing.T) {
 	store.mu.Lock()
 	store.state.object = outdated // as if the watch were lagging
 	store.mu.Unlock()
-	if err := a.Accept(t.Context(), grant, report); !apierrors.IsConflict(err) {
+	if err := a.Accept(t.Context(), grant, map[string]v1alpha1.NodeRollout{name: report}); !apierrors.IsConflict(err) {
 		t.Errorf("Accept() with a stale cache = %v, want a conflict", err)
 	}
 }

@@ -80,6 +80,10 @@ type Store struct {
 	rollouts map[string]*v1alpha1.NodeRollout // the reports to publish; nil removes one
 	state    state
 	err      error // the error that blocks all queued writes
+
+	// These are by the names of the NodeConfigs that exist, and of those that are deleted.
+	leftBehind map[string]v1alpha1.ObjectList
+	abandoned  map[string]v1alpha1.ObjectList // nil until it is known
 }
 
 // update is the latest status of one NodeConfig.
@@ -107,6 +111,8 @@ func NewStore(o Options) *Store {
 		epoch:    o.Client.Epoch(),
 		updates:  map[string]*update{},
 		rollouts: map[string]*v1alpha1.NodeRollout{},
+
+		leftBehind: map[string]v1alpha1.ObjectList{},
 	}
 }
 

@@ -1,11 +1,10 @@
-package update
+package gate
 
 import (
 	"context"
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -14,95 +13,27 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/internal/cri"
 	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
 	"github.com/tlspu/keel/backends/kubernetes/internal/kubelet"
+	"github.com/tlspu/keel/backends/kubernetes/internal/process"
 	"github.com/tlspu/keel/core/health"
 )
 
-// NodeBaseline is what the status of a Node said before an update.
-type NodeBaseline struct {
-	// Problems are the types of the conditions that reported one.
-	Problems []string `json:"problems,omitempty"`
-	// Allocatable has pods, bytes and millicores by resource name.
-	Allocatable map[string]int64 `json:"allocatable,omitempty"`
-	// Boot identifies the host's boot, if that is known.
-	Boot string `json:"boot,omitempty"`
-}
-
-// underPressure reports whether the node could not have started an ordinary pod.
-func (b NodeBaseline) underPressure() bool {
+// UnderPressure reports whether the node could not have started an ordinary pod.
+func (b Baseline) UnderPressure() bool {
 	return slices.ContainsFunc(b.Problems, func(condition string) bool {
 		return isPressure(condition) || condition == string(corev1.NodeNetworkUnavailable)
 	})
 }
 
-// KubeGate is the Gate of a Kubernetes node: it must still be able to run pods.
-type KubeGate struct {
-	Client *kubeclient.Client
-	Node   string
-	Root   string // of the host's file system
-	Now    func() time.Time
-}
-
-// Baseline implements Gate.
-func (g KubeGate) Baseline(ctx context.Context) (NodeBaseline, error) {
-	node, err := g.node(ctx)
-	if err != nil {
-		return NodeBaseline{}, err
-	}
-
-	b := NodeBaseline{Allocatable: map[string]int64{}, Boot: bootOf(g.Root)}
-	for _, name := range essentialResources() {
-		b.Allocatable[string(name)] = allocatable(node, name)
-	}
-
-	for _, c := range node.Status.Conditions {
-		if isProblem(c) {
-			b.Problems = append(b.Problems, string(c.Type))
-		}
-	}
-
-	return b, nil
-}
-
-// Checks implements Gate. A failure names the first check that fails, so causes precede their effects.
-func (g KubeGate) Checks(before NodeBaseline) []health.Check {
-	runtime := cri.Runtime{Root: g.Root}
-	lease := &leaseCheck{client: g.Client, node: g.Node, now: g.Now}
-
-	always := func(f func(context.Context) error) func(context.Context, bool) error {
-		return func(ctx context.Context, _ bool) error { return f(ctx) }
-	}
-
-	status := func(ctx context.Context) error { return g.checkStatus(ctx, before) }
-
-	return []health.Check{
-		{Name: "API server", Run: always(g.Client.Dial)},
-		// The kubelet takes up to 40 s to report the loss of its runtime.
-		{Name: "container runtime", Run: always(runtime.Serves), Explain: cri.StartupError, QuotesConfig: true},
-		{Name: "Node", Run: always(g.checkReady)},
-		{Name: "kubelet Lease", Run: lease.run},
-		{Name: "Node status", Run: always(status)},
-		{Name: "kubelet settings", Run: always(g.checkKubelet), QuotesConfig: true},
-		g.forwardingCheck(before),
-		{Name: "new pod", Run: always(runtime.StartPod), Slow: true, QuotesConfig: true},
-		{
-			Name:         "pod network",
-			Run:          always(runtime.StartNetworkedPod),
-			Slow:         true,
-			QuotesConfig: true,
-			Optional:     true,
-		},
-	}
-}
-
-func (g KubeGate) node(ctx context.Context) (*corev1.Node, error) {
+func (g Gate) node(ctx context.Context) (*corev1.Node, error) {
 	node := new(corev1.Node)
 	return node, g.Client.Get(ctx, types.NamespacedName{Name: g.Node}, node)
 }
 
-func (g KubeGate) checkReady(ctx context.Context) error {
+func (g Gate) checkReady(ctx context.Context) error {
 	node, err := g.node(ctx)
 	if err != nil {
 		return err
@@ -120,7 +51,7 @@ func (g KubeGate) checkReady(ctx context.Context) error {
 	return errors.New("has no Ready condition")
 }
 
-func (g KubeGate) checkKubelet(context.Context) error {
+func (g Gate) checkKubelet(context.Context) error {
 	settings, err := kubelet.Read(g.Root)
 
 	switch {
@@ -133,29 +64,11 @@ func (g KubeGate) checkKubelet(context.Context) error {
 	return settings.CheckPodSettings(g.Root)
 }
 
-// bootOf identifies the boot of the host at root, or returns "". It includes the start time of init,
-// because a node that is a container boots without its kernel.
-func bootOf(root string) string {
-	const startTimeField = 19 // after the name; see proc_pid_stat(5)
-
-	kernel, _ := os.ReadFile(filepath.Join(root, "proc/sys/kernel/random/boot_id"))
-	stat, _ := os.ReadFile(filepath.Join(root, "proc/1/stat"))
-
-	_, afterName, _ := strings.Cut(string(stat), ") ")
-	fields := strings.Fields(afterName)
-
-	if len(kernel) == 0 || len(fields) <= startTimeField {
-		return ""
-	}
-
-	return strings.TrimSpace(string(kernel)) + "/" + fields[startTimeField]
-}
-
 // forwardingCheck catches a popular hardening rule that cuts off all pods.
-func (g KubeGate) forwardingCheck(before NodeBaseline) health.Check {
-	check := health.Check{Name: "IP forwarding", Optional: true}
+func (g Gate) forwardingCheck(before Baseline) health.Check {
+	check := health.Check{Name: v1alpha1.CheckIPForwarding, Optional: true}
 
-	if before.Boot == "" || before.Boot == bootOf(g.Root) {
+	if before.Boot == "" || before.Boot == process.Boot(g.Root) {
 		check.Run = func(context.Context, bool) error {
 			err := checkForwarding()
 			if errors.Is(err, errNoForwarding) {
@@ -173,7 +86,7 @@ func (g KubeGate) forwardingCheck(before NodeBaseline) health.Check {
 	check.Slow = true
 	check.Run = func(ctx context.Context, _ bool) error {
 		if checkForwarding() != nil {
-			_ = cri.Runtime{Root: g.Root}.StartNetworkedPod(ctx) // another check reports its error
+			_ = cri.Runtime{Root: g.Root}.WithNetworkedPod(ctx, func(cri.Sandbox) {}) // another check reports its error
 		}
 
 		return checkForwarding()
@@ -195,7 +108,7 @@ func checkForwarding() error {
 }
 
 // checkStatus fails if the Node has a new problem, or has lost its room for pods.
-func (g KubeGate) checkStatus(ctx context.Context, before NodeBaseline) error {
+func (g Gate) checkStatus(ctx context.Context, before Baseline) error {
 	node, err := g.node(ctx)
 	if err != nil {
 		return err
@@ -208,7 +121,7 @@ func (g KubeGate) checkStatus(ctx context.Context, before NodeBaseline) error {
 	return before.checkRoom(node, func() (int64, error) { return cri.Runtime{Root: g.Root}.RunningPods(ctx) })
 }
 
-func (b NodeBaseline) checkConditions(node *corev1.Node) error {
+func (b Baseline) checkConditions(node *corev1.Node) error {
 	for _, c := range node.Status.Conditions {
 		if !isProblem(c) || slices.Contains(b.Problems, string(c.Type)) {
 			continue
@@ -226,7 +139,7 @@ func (b NodeBaseline) checkConditions(node *corev1.Node) error {
 }
 
 // checkRoom covers the kubelet's admission, which a pod that is started through the CRI bypasses.
-func (b NodeBaseline) checkRoom(node *corev1.Node, runningPods func() (int64, error)) error {
+func (b Baseline) checkRoom(node *corev1.Node, runningPods func() (int64, error)) error {
 	for _, name := range essentialResources() {
 		before := b.Allocatable[string(name)]
 		after := allocatable(node, name)

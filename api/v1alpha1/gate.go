@@ -1,0 +1,64 @@
+package v1alpha1
+
+import (
+	"slices"
+	"strings"
+)
+
+// The built-in health checks that Rollout.SkipChecks can name.
+const (
+	CheckNodeStatus      = "Node status"
+	CheckKubeletSettings = "kubelet settings"
+	CheckInEffect        = "configuration in effect"
+	CheckKernelArguments = "kernel arguments"
+	CheckIPForwarding    = "IP forwarding"
+	CheckNewPod          = "new pod"
+	CheckPodNetwork      = "pod network"
+	CheckPodPorts        = "pod ports"
+	CheckService         = "Service"
+	CheckClusterDNS      = "cluster DNS"
+	CheckNodeDNS         = "node DNS"
+	CheckImagePull       = "image pull"
+	CheckReadyPods       = "Ready pods"
+	CheckPodLogs         = "pod logs"
+)
+
+// SkippableChecks returns the valid items of Rollout.SkipChecks.
+func SkippableChecks() []string {
+	return []string{
+		CheckNodeStatus,
+		CheckKubeletSettings,
+		CheckInEffect,
+		CheckKernelArguments,
+		CheckIPForwarding,
+		CheckNewPod,
+		CheckPodNetwork,
+		CheckPodPorts,
+		CheckService,
+		CheckClusterDNS,
+		CheckNodeDNS,
+		CheckImagePull,
+		CheckReadyPods,
+		CheckPodLogs,
+	}
+}
+
+// CheckVariant names one of several forms of a check, as in "image pull (docker.io)".
+func CheckVariant(check, variant string) string { return check + " (" + variant + ")" }
+
+// Skips reports whether SkipChecks names a check, or the one of which it is a variant.
+func (r *Rollout) Skips(check string) bool {
+	name, _, _ := strings.Cut(check, " (")
+	return slices.Contains(r.SkipChecks, name)
+}
+
+// Terms identifies the fields with which an operator answers a failed check. Like Retry they are part of the
+// revision, so that editing them tries failed content again. It is empty for the defaults.
+func (r *Rollout) Terms() string {
+	terms := slices.Sorted(slices.Values(r.SkipChecks))
+	if r.Disruption == DisruptionReboot {
+		terms = append(terms, string(r.Disruption))
+	}
+
+	return strings.Join(terms, ",")
+}

@@ -1,0 +1,84 @@
+package v1alpha1
+
+import "reflect"
+
+// Purpose says why a node gets a turn.
+type Purpose string
+
+const (
+	// PurposeTrial tests a revision. A failure counts against it.
+	PurposeTrial Purpose = "Trial"
+	// PurposeJoin gives proven revisions to a new node. A failure is the node's own, and is retried.
+	PurposeJoin Purpose = "Join"
+	// PurposeRepair undoes or corrects a revision. The damage does not count against the budgets.
+	PurposeRepair Purpose = "Repair"
+)
+
+// Grant gives a node one turn, in which it applies revisions or rolls one back.
+type Grant struct {
+	// ID increases with every grant in the cluster.
+	ID int64 `json:"id"`
+	// Purpose is Trial, Join or Repair.
+	// +optional
+	Purpose Purpose `json:"purpose,omitempty"`
+	// NodeConfig is the name of the NodeConfig.
+	NodeConfig string `json:"nodeConfig"`
+	// Revision is the revision to apply or to roll back.
+	Revision string `json:"revision"`
+	// With lists the revisions that follow it. All share one reboot, one run of the checks and one outcome.
+	// +optional
+	// +listType=atomic
+	With []GrantedRevision `json:"with,omitempty"`
+	// Rollback makes the node return to its previous revision.
+	// +optional
+	Rollback bool `json:"rollback,omitempty"`
+	// Disruption is what the controller has prepared the node for.
+	// +optional
+	Disruption Disruption `json:"disruption,omitempty"`
+	// Revoked grants can no longer be accepted.
+	// +optional
+	Revoked bool `json:"revoked,omitempty"`
+}
+
+// GrantedRevision is one revision of a Grant.
+type GrantedRevision struct {
+	// NodeConfig is the name of the NodeConfig.
+	NodeConfig string `json:"nodeConfig"`
+	// Revision is the revision to apply.
+	Revision string `json:"revision"`
+}
+
+// Revisions returns all revisions of the grant, in order.
+func (g Grant) Revisions() []GrantedRevision {
+	return append([]GrantedRevision{{NodeConfig: g.NodeConfig, Revision: g.Revision}}, g.With...)
+}
+
+// RevisionOf returns the revision that is granted of a NodeConfig, or "".
+func (g Grant) RevisionOf(name string) string {
+	if g.NodeConfig == name {
+		return g.Revision
+	}
+
+	for _, other := range g.With {
+		if other.NodeConfig == name {
+			return other.Revision
+		}
+	}
+
+	return ""
+}
+
+// Covers reports whether the grant concerns a NodeConfig.
+func (g Grant) Covers(name string) bool { return g.NodeConfig == name || g.RevisionOf(name) != "" }
+
+// For returns the part of the grant that concerns one NodeConfig.
+func (g Grant) For(name string) Grant {
+	g.Revision = g.RevisionOf(name)
+	g.NodeConfig = name
+	g.With = nil
+
+	return g
+}
+
+// Equal reports whether two grants are the same in all fields.
+func (g Grant) Equal(other Grant) bool { return reflect.DeepEqual(g, other) }

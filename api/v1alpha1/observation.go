@@ -1,0 +1,73 @@
+package v1alpha1
+
+import "k8s.io/apimachinery/pkg/types"
+
+// MaxObservedPods limits Observation.Pods.
+const MaxObservedPods = 256
+
+// ObservationRequest is an agent's request for an Observation.
+type ObservationRequest struct {
+	// ID differs from that of all earlier requests.
+	ID int64 `json:"id"`
+	// DNSServer is the IP address of the node's cluster DNS, if it has one.
+	// +optional
+	// +kubebuilder:validation:MaxLength=45
+	DNSServer string `json:"dnsServer"`
+	// DNSDomain is the cluster's domain.
+	// +optional
+	// +kubebuilder:validation:MaxLength=253
+	DNSDomain string `json:"dnsDomain"`
+}
+
+// Outcome is the result of a probe. It is empty if there was none, or if its result is unknown.
+type Outcome string
+
+// The outcomes of a probe.
+const (
+	OutcomePassed Outcome = "Passed"
+	OutcomeFailed Outcome = "Failed"
+)
+
+// Observation is a node as the controller sees it. An agent can neither read Pods nor reach its node from
+// outside, so it compares one from before an update with those after it.
+type Observation struct {
+	// RequestID is the request that it answers.
+	RequestID int64 `json:"requestID"`
+	// Pods are those on the node that are meant to keep running.
+	// +optional
+	// +listType=atomic
+	Pods []ObservedPod `json:"pods,omitempty"`
+	// Logs says whether the API server got the log of a pod from the kubelet.
+	// +optional
+	Logs Outcome `json:"logs,omitempty"`
+	// DNSPods says whether any pod of cluster DNS is Ready.
+	// +optional
+	DNSPods Outcome `json:"dnsPods,omitempty"`
+	// DNSQuery says whether cluster DNS answered the controller. It is empty if that depends on this node.
+	// +optional
+	DNSQuery Outcome `json:"dnsQuery,omitempty"`
+}
+
+// ObservedPod is the state of a pod. All agents can read it, so it has no name.
+type ObservedPod struct {
+	// UID of the Pod.
+	UID types.UID `json:"uid"`
+	// Ready is its condition of that name.
+	// +optional
+	Ready bool `json:"ready,omitempty"`
+	// Unsteady is true if it has lately restarted, or lost and regained its readiness.
+	// +optional
+	Unsteady bool `json:"unsteady,omitempty"`
+	// FailsElsewhere is true if it is not Ready, and neither are its replicas on other nodes.
+	// +optional
+	FailsElsewhere bool `json:"failsElsewhere,omitempty"`
+	// ProbeAddress is the IP address and port that the kubelet probes, if any.
+	// +optional
+	ProbeAddress string `json:"probeAddress,omitempty"`
+	// ProbeSeconds is how long its readiness probes take to report a failure.
+	// +optional
+	ProbeSeconds int32 `json:"probeSeconds,omitempty"`
+	// Connection says whether the controller could connect to ProbeAddress.
+	// +optional
+	Connection Outcome `json:"connection,omitempty"`
+}

@@ -1,0 +1,71 @@
+package controller
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"k8s.io/apimachinery/pkg/api/meta"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/core/handler"
+)
+
+// LeftBehind says what a NodeConfig, which may be deleted, has left on the nodes. It returns "" if that is nothing.
+func LeftBehind(ctx context.Context, c client.Reader, name string) (string, error) {
+	nodes, err := listNodes(ctx, c)
+	if err != nil {
+		return "", err
+	}
+
+	states, err := listNodeStates(ctx, c)
+
+	return describeLeftBehind(name, nodes, states), err
+}
+
+func describeLeftBehind(name string, nodes map[string]*nodeInfo, states map[string]*nodeState) string {
+	var holders []string
+
+	for node, state := range states {
+		if n := nodes[node]; n != nil && n.uid == state.owner && state.leftBehind[name] != "" {
+			holders = append(holders, node)
+		}
+	}
+
+	if len(holders) == 0 {
+		return ""
+	}
+
+	slices.Sort(holders)
+
+	return fmt.Sprintf("left behind on %s: %s", handler.Listed(holders), states[holders[0]].leftBehind[name])
+}
+
+// WithPruneHint adds the remedy to a result of LeftBehind. wasPruned is set if pruning has kept those objects.
+func WithPruneHint(description, name string, wasPruned bool) string {
+	if wasPruned {
+		return description + "; pruning has kept that; to accept it, run on each node: keel node prune --keep " + name
+	}
+
+	return description + "; to remove that, run: keel rollout prune " + name
+}
+
+func setLeftBehind(conditions *[]metav1.Condition, nc *v1alpha1.NodeConfig, description string, now time.Time) {
+	isBeingPruned := nc.Spec.Prune && !meta.IsStatusConditionTrue(*conditions, v1alpha1.ReadyCondition)
+	if description == "" || isBeingPruned {
+		meta.RemoveStatusCondition(conditions, v1alpha1.LeftBehindCondition)
+		return
+	}
+
+	meta.SetStatusCondition(conditions, metav1.Condition{
+		Type:               v1alpha1.LeftBehindCondition,
+		Status:             metav1.ConditionTrue,
+		Reason:             "NotPruned",
+		Message:            WithPruneHint(description, nc.Name, nc.Spec.Prune),
+		ObservedGeneration: nc.Generation,
+		LastTransitionTime: metav1.NewTime(now),
+	})
+}

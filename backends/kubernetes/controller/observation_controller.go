@@ -1,0 +1,103 @@
+package controller
+
+import (
+	"context"
+	"encoding/json"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/kubernetes"
+	ctrl "sigs.k8s.io/controller-runtime"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/internal/netprobe"
+	"github.com/tlspu/keel/backends/kubernetes/observation"
+	"github.com/tlspu/keel/backends/kubernetes/rollout"
+)
+
+// observationWorkers is high, because an observation may wait for seconds on packets that are dropped.
+const observationWorkers = 128
+
+// ObservationReconciler answers the observation requests of the nodes that are updating.
+type ObservationReconciler struct {
+	client.Client
+	Observer observation.Observer
+}
+
+// Reconcile sets spec.observation of a NodeState.
+func (r *ObservationReconciler) Reconcile(ctx context.Context, req ctrl.Request) (_ ctrl.Result, err error) {
+	state := new(v1alpha1.NodeState)
+	if err := r.Get(ctx, req.NamespacedName, state); err != nil {
+		return ctrl.Result{}, client.IgnoreNotFound(err)
+	}
+
+	last := state.Spec.Observation
+	request := state.Status.ObservationRequest
+	isUpdating := rollout.IsUpdating(state)
+	isAnswered := request.ID == 0 || (last != nil && last.RequestID == request.ID)
+
+	var next *v1alpha1.Observation
+
+	switch {
+	case isUpdating && !isAnswered:
+		next, err = r.Observer.Observe(ctx, state)
+	case !isUpdating && last != nil && len(last.Pods) > 0: // they would take room in every cache
+		next = &v1alpha1.Observation{RequestID: last.RequestID}
+	}
+
+	if next == nil || err != nil {
+		return ctrl.Result{}, err
+	}
+
+	// Unlike a merge, this leaves nothing of an answer that the cache has not seen.
+	patch, err := json.Marshal([]map[string]any{{"op": "add", "path": "/spec/observation", "value": next}})
+	if err != nil {
+		return ctrl.Result{}, err
+	}
+
+	return ctrl.Result{}, client.IgnoreNotFound(r.Patch(ctx, state, client.RawPatch(types.JSONPatchType, patch)))
+}
+
+// SetupWithManager registers the reconciler with the manager.
+func (r *ObservationReconciler) SetupWithManager(mgr ctrl.Manager) error {
+	return ctrl.NewControllerManagedBy(mgr).
+		For(&v1alpha1.NodeState{}).
+		WithOptions(controllerOptions(observationWorkers)).
+		Complete(r)
+}
+
+func newObserver(clientset kubernetes.Interface, s settings, timing Timing) observation.Observer {
+	isOwn := func(pod *corev1.Pod) bool {
+		name := pod.Labels[NameLabel]
+		isBesideController := pod.Namespace == s.LeaseNamespace && (name == NodeAgent || name == component)
+
+		return isBesideController || name == KataAgent
+	}
+
+	return observation.Observer{
+		Pods:    livePods{clientset},
+		Network: netprobe.Own,
+		Now:     timing.Now,
+		Node:    s.NodeName,
+		IsOwn:   isOwn,
+	}
+}
+
+// livePods implements observation.Pods. See rbac.yaml for the permission to read logs.
+type livePods struct{ kubernetes.Interface }
+
+func (p livePods) List(ctx context.Context, namespace string, options metav1.ListOptions) ([]corev1.Pod, error) {
+	list, err := p.CoreV1().Pods(namespace).List(ctx, options)
+	if err != nil {
+		return nil, err
+	}
+
+	return list.Items, nil
+}
+
+func (p livePods) ReadLog(ctx context.Context, pod *corev1.Pod) error {
+	options := &corev1.PodLogOptions{Container: pod.Spec.Containers[0].Name, LimitBytes: new(int64(1))}
+	return p.CoreV1().Pods(pod.Namespace).GetLogs(pod.Name, options).Do(ctx).Error()
+}

@@ -1,0 +1,59 @@
+package controller
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	ctrl "sigs.k8s.io/controller-runtime"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/observation"
+)
+
+// oneState is an API server with a NodeState.
+type oneState struct {
+	client.Client
+	state   v1alpha1.NodeState
+	patched bool
+}
+
+func (c *oneState) Get(_ context.Context, _ client.ObjectKey, into client.Object, _ ...client.GetOption) error {
+	c.state.DeepCopyInto(into.(*v1alpha1.NodeState))
+	return nil
+}
+
+func (c *oneState) Patch(context.Context, client.Object, client.Patch, ...client.PatchOption) error {
+	c.patched = true
+	return nil
+}
+
+type noPods struct{ observation.Pods }
+
+func (noPods) List(context.Context, string, metav1.ListOptions) ([]corev1.Pod, error) {
+	return nil, nil
+}
+
+func TestObservation_isGivenOnceAndOnlyUnderAGrant(t *testing.T) {
+	grant := &v1alpha1.Grant{ID: 1, NodeConfig: "a"}
+
+	for name, spec := range map[string]v1alpha1.NodeStateSpec{
+		"due":      {Grant: grant},
+		"no grant": {},
+		"answered": {Grant: grant, Observation: &v1alpha1.Observation{RequestID: 7}},
+	} {
+		c := &oneState{state: v1alpha1.NodeState{Spec: spec, Status: v1alpha1.NodeStateStatus{
+			AcceptedGrantID:    1,
+			ObservationRequest: v1alpha1.ObservationRequest{ID: 7},
+			Rollouts:           map[string]v1alpha1.NodeRollout{"a": {Phase: v1alpha1.PhaseUpdating}},
+		}}}
+
+		r := ObservationReconciler{Client: c, Observer: observation.Observer{Pods: noPods{}, Now: time.Now}}
+		if _, err := r.Reconcile(t.Context(), ctrl.Request{}); err != nil || c.patched != (name == "due") {
+			t.Errorf("%s: answered: %t, %v", name, c.patched, err)
+		}
+	}
+}

@@ -1,0 +1,70 @@
+package cri
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"google.golang.org/grpc"
+	runtimev1 "k8s.io/cri-api/pkg/apis/runtime/v1"
+)
+
+// The errors of a Pull that has reached its registry.
+var (
+	ErrDenied      = errors.New("access is denied")
+	ErrRateLimited = errors.New("the registry limits its rate")
+)
+
+// The CRI has no codes for them. These are the words of containerd and CRI-O.
+var (
+	denied      = regexp.MustCompile(`(?i)unauthorized|forbidden|access denied|authorization failed|authentication required`)
+	rateLimited = regexp.MustCompile(`(?i)too ?many ?requests`)
+)
+
+// Images returns the node's images as NAME@DIGEST by their registry, smallest first.
+func (r Runtime) Images(ctx context.Context) (map[string][]string, error) {
+	byRegistry := map[string][]string{}
+
+	return byRegistry, r.connect(func(conn *grpc.ClientConn) error {
+		response, err := runtimev1.NewImageServiceClient(conn).ListImages(ctx, &runtimev1.ListImagesRequest{})
+
+		images := response.GetImages()
+		slices.SortFunc(images, func(a, b *runtimev1.Image) int { return cmp.Compare(a.Size, b.Size) })
+
+		for _, image := range images {
+			for _, reference := range image.RepoDigests {
+				registry, _, _ := strings.Cut(reference, "/")
+				byRegistry[registry] = append(byRegistry[registry], reference)
+			}
+		}
+
+		return err
+	})
+}
+
+// Pull pulls an image without the credentials of any pod. For one of Images, that transfers no layer.
+func (r Runtime) Pull(ctx context.Context, image string) error {
+	return classifyPull(r.connect(func(conn *grpc.ClientConn) error {
+		request := &runtimev1.PullImageRequest{Image: &runtimev1.ImageSpec{Image: image}}
+		_, err := runtimev1.NewImageServiceClient(conn).PullImage(ctx, request)
+
+		return err
+	}))
+}
+
+func classifyPull(err error) error {
+	switch {
+	case err == nil:
+		return nil
+	case rateLimited.MatchString(err.Error()):
+		return ErrRateLimited
+	case denied.MatchString(err.Error()):
+		return fmt.Errorf("%w: %w", ErrDenied, err)
+	default:
+		return err
+	}
+}

@@ -1,0 +1,104 @@
+// Package process finds the programs that run on a host, in its /proc.
+package process
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+// A Process runs on the host itself, and not in a container.
+type Process struct {
+	Name string
+	Args []string
+	// Dir is its directory in /proc, as the caller reaches it.
+	Dir string
+}
+
+// Find returns the processes with one of the names on the host at root, which must include its /proc.
+func Find(root string, names ...string) (found []Process, err error) {
+	hostRoot, err := os.Stat(root)
+	if err != nil {
+		return nil, err
+	}
+
+	dirs, err := filepath.Glob(filepath.Join(root, "proc", "[0-9]*"))
+	if err != nil {
+		return nil, err
+	}
+
+	for _, dir := range dirs {
+		comm, _ := os.ReadFile(dir + "/comm") // the process may be gone
+
+		name := strings.TrimSpace(string(comm))
+		if !slices.Contains(names, name) {
+			continue
+		}
+
+		ownRoot, rootErr := os.Stat(dir + "/root")
+		args, argsErr := os.ReadFile(dir + "/cmdline")
+
+		if rootErr == nil && argsErr == nil && os.SameFile(hostRoot, ownRoot) {
+			found = append(found, Process{Name: name, Args: strings.Split(string(args), "\x00"), Dir: dir})
+		}
+	}
+
+	return found, nil
+}
+
+// Flag returns the last value of --name.
+func (p Process) Flag(name string) (value string, found bool) {
+	for i, arg := range p.Args {
+		rest, ok := strings.CutPrefix(arg, "--"+name+"=")
+		if ok {
+			value = rest
+			found = true
+		} else if arg == "--"+name && i+1 < len(p.Args) {
+			value = p.Args[i+1]
+			found = true
+		}
+	}
+
+	return value, found
+}
+
+// Started returns when the process began, in clock ticks since the boot, or "" if it is gone.
+func (p Process) Started() string {
+	const startTimeField = 19 // after the name; see proc_pid_stat(5)
+
+	stat, _ := os.ReadFile(p.Dir + "/stat")
+	_, afterName, _ := strings.Cut(string(stat), ") ")
+
+	if fields := strings.Fields(afterName); len(fields) > startTimeField {
+		return fields[startTimeField]
+	}
+
+	return ""
+}
+
+// Unit returns the systemd service to which the process belongs, or "".
+func (p Process) Unit() string {
+	cgroups, _ := os.ReadFile(p.Dir + "/cgroup")
+
+	for line := range strings.Lines(string(cgroups)) {
+		if name := filepath.Base(strings.TrimSpace(line)); strings.HasSuffix(name, ".service") {
+			return name
+		}
+	}
+
+	return ""
+}
+
+// Boot identifies the boot of the host at root, or returns "". It includes the start time of init,
+// because a node that is a container boots without its kernel.
+func Boot(root string) string {
+	kernel, _ := os.ReadFile(filepath.Join(root, "proc/sys/kernel/random/boot_id"))
+	started := Process{Dir: filepath.Join(root, "proc/1")}.Started()
+
+	if len(kernel) == 0 || started == "" {
+		return ""
+	}
+
+	return strings.TrimSpace(string(kernel)) + "/" + started
+}

@@ -1,0 +1,97 @@
+package gate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/internal/netprobe"
+	"github.com/tlspu/keel/core/drift"
+)
+
+// A podWatch follows the pods that worked before an update. It blames the update for one that fails, unless
+// that pod is known to flap, or its replicas fail on other nodes too. Pods that finish or are replaced drop out.
+type podWatch struct {
+	pods    map[types.UID]*watchedPod
+	connect func(ctx context.Context, address string) error
+	// probeTime is how long it may take until a broken pod is reported as such.
+	probeTime time.Duration
+}
+
+type watchedPod struct {
+	before    v1alpha1.ObservedPod
+	wasBroken bool
+	flaps     bool
+}
+
+func newPodWatch(before []v1alpha1.ObservedPod, connect func(context.Context, string) error) *podWatch {
+	w := &podWatch{pods: map[types.UID]*watchedPod{}, connect: connect}
+
+	for _, pod := range before {
+		// Just after a rollback, a pod may accept connections and not be Ready yet.
+		if pod.Ready || pod.Connection == v1alpha1.OutcomePassed {
+			w.pods[pod.UID] = &watchedPod{before: pod, flaps: pod.Unsteady || !pod.Ready}
+		}
+
+		if pod.Ready && pod.ProbeSeconds > 0 {
+			w.probeTime = max(w.probeTime, time.Duration(pod.ProbeSeconds)*time.Second+statusDelay)
+		}
+	}
+
+	return w
+}
+
+var errNotReady = errors.New("is no longer Ready")
+
+// errUnreachable is the problem of a pod that accepts connections, but only from its own node.
+var errUnreachable = errors.New("cannot be reached from another node")
+
+// problem returns the rest of a sentence about a pod, or nil if it works as it did.
+func (w *podWatch) problem(ctx context.Context, pod v1alpha1.ObservedPod) error {
+	// This shows at once what the kubelet reports only after several probes.
+	if pod.ProbeAddress != "" {
+		if err := w.connect(ctx, pod.ProbeAddress); err != nil {
+			return fmt.Errorf("cannot be probed: %w", err)
+		}
+	}
+
+	switch {
+	case hasBroken(w.pods[pod.UID].before.Connection, pod.Connection):
+		return errUnreachable
+	case !pod.Ready:
+		return errNotReady
+	default:
+		return nil
+	}
+}
+
+// firstBroken returns a pod that the update has broken, and its problem.
+func (w *podWatch) firstBroken(ctx context.Context, now []v1alpha1.ObservedPod) (uid types.UID, problem error) {
+	now = slices.DeleteFunc(slices.Clone(now), func(pod v1alpha1.ObservedPod) bool {
+		return w.pods[pod.UID] == nil || pod.FailsElsewhere
+	})
+
+	problems := make([]error, len(now))
+	drift.Parallel(len(now), len(now), func(i int) { problems[i] = w.problem(ctx, now[i]) })
+
+	for i, pod := range now {
+		watched := w.pods[pod.UID]
+		watched.flaps = watched.flaps || (watched.wasBroken && problems[i] == nil)
+		watched.wasBroken = problems[i] != nil
+
+		// A program cannot cause these by flapping.
+		isCutOff := errors.Is(problems[i], netprobe.ErrDropped) || errors.Is(problems[i], errUnreachable)
+
+		if problem == nil && watched.wasBroken && (isCutOff || !watched.flaps) {
+			uid = pod.UID
+			problem = problems[i]
+		}
+	}
+
+	return uid, problem
+}

@@ -1,0 +1,219 @@
+package gate
+
+import (
+	"context"
+	"errors"
+	"net"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/miekg/dns"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/internal/cri"
+	"github.com/tlspu/keel/backends/kubernetes/internal/netprobe"
+	"github.com/tlspu/keel/core/health"
+)
+
+var errBroken = errors.New("broken")
+
+func TestResults_firstBroken(t *testing.T) {
+	a := Path{Check: v1alpha1.CheckService, Pod: "a"}
+	b := Path{Check: v1alpha1.CheckService, Pod: "b"}
+	port := Path{Check: v1alpha1.CheckPodPorts, Pod: "b", Port: 80}
+
+	for name, tt := range map[string]struct {
+		results results
+		want    string
+	}{
+		"a policy cuts off one pod": {results{a: errBroken, b: nil}, ""},
+		"all witnesses are gone":    {results{}, ""},
+		"the remaining one fails":   {results{b: errBroken}, "broken"},
+		"one port is closed":        {results{a: nil, b: nil, port: errBroken}, "broken"},
+	} {
+		t.Run(name, func(t *testing.T) { expectError(t, tt.results.firstBroken([]Path{a, b, port}), tt.want) })
+	}
+}
+
+// fakeRuntime has one image, and pods without an address.
+type fakeRuntime struct {
+	pull    error
+	process string // of a new pod
+}
+
+func (*fakeRuntime) Images(context.Context) (map[string][]string, error) {
+	return map[string][]string{"example.com": {"example.com/a@sha256:0"}}, nil
+}
+
+func (r *fakeRuntime) Pull(context.Context, string) error { return r.pull }
+
+func (*fakeRuntime) Sandboxes(context.Context, func(string) bool) ([]cri.Sandbox, error) {
+	return nil, nil
+}
+
+func (r *fakeRuntime) WithNetworkedPod(_ context.Context, use func(cri.Sandbox)) error {
+	use(cri.Sandbox{Process: r.process})
+	return nil
+}
+
+func TestClusterDNS_isExcusedOnlyByAnOutage(t *testing.T) {
+	for _, tt := range []struct {
+		server string
+		isDown bool
+		want   string
+	}{
+		{"10.0.0.10", true, "cannot be used"},
+		{"10.0.0.10", false, "no address"},
+		{"10.0.0.53", true, "no address"},
+	} {
+		process := t.TempDir()
+		write(t, process, files{"/ns/net": ""})
+
+		n := &network{
+			runtime:    &fakeRuntime{process: process},
+			currentDNS: func() (ClusterDNS, error) { return ClusterDNS{Servers: []string{tt.server}}, nil },
+			isDNSDown:  func(context.Context) bool { return tt.isDown },
+		}
+		n.before.ClusterDNS.Servers = []string{"10.0.0.10"}
+		n.before.Paths = []Path{{Check: v1alpha1.CheckClusterDNS, From: fromNewPod}}
+
+		expectError(t, n.check(v1alpha1.CheckClusterDNS, fromNewPod).Run(t.Context(), true), tt.want)
+	}
+}
+
+func TestNewPodThatTheKubeletStops_saysNothing(t *testing.T) {
+	n := &network{runtime: &fakeRuntime{process: t.TempDir()}}
+	n.before.Paths = []Path{{Check: v1alpha1.CheckService, From: fromNewPod}}
+
+	expectError(t, n.check(v1alpha1.CheckService, fromNewPod).Run(t.Context(), true), "not confirmed")
+}
+
+func TestPullChecks(t *testing.T) {
+	for _, tt := range []struct {
+		before error
+		after  error
+		want   string
+	}{
+		{nil, errBroken, "broken"},
+		{nil, cri.ErrDenied, "denied"},
+		{nil, cri.ErrRateLimited, ""},
+		{cri.ErrDenied, cri.ErrDenied, ""},
+		{cri.ErrDenied, errBroken, "broken"},
+		{errBroken, nil, "cannot be used"},
+	} {
+		runtime := &fakeRuntime{pull: tt.before}
+		checks := pullChecks(runtime, surveyRegistries(t.Context(), runtime))
+
+		runtime.pull = tt.after
+		expectError(t, checks[0].Run(t.Context(), true), tt.want)
+	}
+}
+
+func TestNodeDNS(t *testing.T) {
+	conn, err := net.ListenPacket("udp", "127.0.0.1:0")
+	must(t, err)
+	t.Cleanup(func() { _ = conn.Close() })
+
+	var code atomic.Int32
+
+	answer := func(w dns.ResponseWriter, query *dns.Msg) {
+		_ = w.WriteMsg(new(dns.Msg).SetRcode(query, int(code.Load())))
+	}
+	go func() { _ = dns.ActivateAndServe(nil, conn, dns.HandlerFunc(answer)) }()
+
+	_, port, _ := net.SplitHostPort(conn.LocalAddr().String())
+	r := resolvers{root: t.TempDir(), port: port}
+	write(t, r.root, files{hostResolver: "nameserver 127.0.0.1"})
+
+	resolving := r.check(r.survey(t.Context()))
+	expectError(t, resolving.Run(t.Context(), true), "")
+
+	code.Store(dns.RcodeServerFailure)
+	expectError(t, resolving.Run(t.Context(), true), "SERVFAIL")
+
+	refusing := r.check(r.survey(t.Context()))
+	expectError(t, refusing.Run(t.Context(), true), "")
+
+	write(t, r.root, files{hostResolver: ""})
+	expectError(t, refusing.Run(t.Context(), true), "names no server")
+}
+
+func TestPodWatch(t *testing.T) {
+	type history = []v1alpha1.ObservedPod
+
+	connect := func(_ context.Context, address string) error {
+		return map[string]error{"dropped": netprobe.ErrDropped, "refused": errBroken}[address]
+	}
+
+	for name, tt := range map[string]struct {
+		history history
+		want    string
+	}{
+		"stays Ready":           {history{{Ready: true}, {Ready: true}}, ""},
+		"turns NotReady":        {history{{Ready: true}, {}, {}}, "no longer Ready"},
+		"was NotReady":          {history{{}, {}}, ""},
+		"is replaced":           {history{{Ready: true}, {UID: "other"}}, ""},
+		"has flapped before":    {history{{Ready: true, Unsteady: true}, {ProbeAddress: "refused"}}, ""},
+		"begins to flap":        {history{{Ready: true}, {}, {Ready: true}, {}}, ""},
+		"fails everywhere":      {history{{Ready: true}, {FailsElsewhere: true}}, ""},
+		"its probe is barred":   {history{{Ready: true}, {Ready: true, ProbeAddress: "refused"}}, "cannot be probed"},
+		"flaps, and is cut off": {history{{Ready: true, Unsteady: true}, {ProbeAddress: "dropped"}}, "no answer"},
+		"was isolated":          {history{{Ready: true, Connection: "Failed"}, {Ready: true, Connection: "Failed"}}, ""},
+		"becomes isolated":      {history{{Ready: true, Connection: "Passed"}, {Ready: true, Connection: "Failed"}}, "another node"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			watch := newPodWatch(tt.history[:1], connect)
+
+			var problem error
+			for _, pod := range tt.history[1:] {
+				_, problem = watch.firstBroken(t.Context(), history{pod})
+			}
+
+			expectError(t, problem, tt.want)
+		})
+	}
+}
+
+// fixedObserver is silent if its answer is nil.
+type fixedObserver struct{ answer *v1alpha1.Observation }
+
+func (o fixedObserver) Observe(ctx context.Context, _ v1alpha1.ObservationRequest) (*v1alpha1.Observation, error) {
+	if o.answer == nil {
+		<-ctx.Done()
+	}
+
+	return o.answer, ctx.Err()
+}
+
+func TestOutside(t *testing.T) {
+	before := &v1alpha1.Observation{Logs: "Passed", DNSQuery: "Passed", Pods: []v1alpha1.ObservedPod{{Ready: true, ProbeSeconds: 30}}}
+	broken := &v1alpha1.Observation{Logs: "Failed", DNSQuery: "Failed", Pods: []v1alpha1.ObservedPod{{}}}
+
+	for name, tt := range map[string]struct {
+		after *v1alpha1.Observation
+		want  string
+	}{
+		"healthy":       {before, ""},
+		"no controller": {nil, "pods: not confirmed.*\n.*logs: not confirmed"},
+		"broken":        {broken, "no longer Ready\n.*kubectl logs"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			o := &outside{observer: fixedObserver{tt.after}, runtime: &fakeRuntime{}, now: time.Now, before: Baseline{Observation: before}}
+			checks := o.checks(30 * time.Second)
+
+			for start := time.Now(); time.Since(start) < 30*time.Second; {
+				if checks[0].Run(t.Context(), true) == nil {
+					t.Fatalf("%s: passed before a probe could fail", name)
+				}
+			}
+
+			expectError(t, errors.Join(health.RunAll(t.Context(), checks, true)...), tt.want)
+
+			if got := o.isDNSDown(t.Context()); got != (tt.after == broken) {
+				t.Errorf("%s: DNS is down: %t", name, got)
+			}
+		})
+	}
+}

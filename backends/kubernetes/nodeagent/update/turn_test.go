@@ -1,0 +1,268 @@
+package update
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/gate"
+	"github.com/tlspu/keel/core/accounts/access"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/health"
+	"github.com/tlspu/keel/plugins/file"
+	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/nodetest"
+)
+
+// guarded is a setting with a precondition.
+type guarded struct {
+	reversible
+	check func(path string) error
+}
+
+func (g guarded) Ensure(ctx context.Context, c handler.Call) (bool, error) {
+	if err := g.check(c.Params["path"]); err != nil {
+		return false, err
+	}
+
+	return g.Setting.Ensure(ctx, c)
+}
+
+// pair is a node that waits to write "new" to /etc/one and /etc/two, for NodeConfigs of these names.
+type pair struct {
+	*node
+	both v1alpha1.Grant
+	// beforeChange is called before each change, and may fail it.
+	beforeChange func(path string) error
+}
+
+func newPair(t *testing.T, purpose v1alpha1.Purpose, disruption v1alpha1.Disruption) *pair {
+	t.Parallel()
+
+	p := &pair{node: newNode(t, "rollout: {}"), beforeChange: func(string) error { return nil }}
+	p.Env.Handlers.Register("next", guarded{reversible{Setting: p.Handler}, func(path string) error { return p.beforeChange(path) }})
+
+	const spec = "type: next, params: {path: /etc/%s, value: new}, rollout: {minReadySeconds: 0, disruption: %s}"
+
+	p.spec = fmt.Sprintf(spec, "one", disruption)
+	p.others = map[string]string{"two": fmt.Sprintf(spec, "two", disruption)}
+
+	p.both = v1alpha1.Grant{
+		ID:         1,
+		Purpose:    purpose,
+		NodeConfig: "one",
+		Revision:   p.reportOn("one").UpdateRevision,
+		With:       []v1alpha1.GrantedRevision{{NodeConfig: "two", Revision: p.reportOn("two").UpdateRevision}},
+		Disruption: disruption,
+	}
+
+	return p
+}
+
+func (p *pair) reportOn(name string) v1alpha1.NodeRollout {
+	p.manager.Select(p.t.Context(), p.Desired(name))
+	return *p.report
+}
+
+// expectBoth compares the phases and the files.
+func (p *pair) expectBoth(want string) {
+	p.t.Helper()
+
+	one, _ := os.ReadFile(p.Env.Root + "/etc/one")
+	two, _ := os.ReadFile(p.Env.Root + "/etc/two")
+
+	if got := fmt.Sprintf("%s:%s %s:%s", p.reportOn("one").Phase, one, p.reportOn("two").Phase, two); got != want {
+		p.t.Fatalf("got %q, want %q\n%+v\n%+v", got, want, p.reportOn("one"), p.reportOn("two"))
+	}
+}
+
+func failsOnceApplied(name string) []health.Check {
+	return []health.Check{{Name: name, Run: func(_ context.Context, applied bool) error {
+		if applied {
+			return &health.DecisiveError{Err: errors.New("it is broken")}
+		}
+
+		return nil
+	}}}
+}
+
+func TestJoin_retriesWhatNeedsALaterConfig(t *testing.T) {
+	p := newPair(t, v1alpha1.PurposeJoin, v1alpha1.DisruptionNone)
+	p.beforeChange = func(path string) (err error) {
+		if path == "/etc/one" {
+			_, err = os.Stat(p.Env.Root + "/etc/two")
+		}
+
+		return err
+	}
+
+	p.runTurn(p.both)
+	p.expectBoth("Updated:new Updated:new")
+
+	undo := p.both.For("two")
+	undo.Purpose = v1alpha1.PurposeRepair
+	undo.Rollback = true
+
+	p.runTurn(undo)
+	p.expectBoth("Updated:new RolledBack:")
+}
+
+func TestJoin_isRolledBackAsOneAndCanBeRepeated(t *testing.T) {
+	p := newPair(t, v1alpha1.PurposeJoin, v1alpha1.DisruptionNone)
+	p.checks = failsOnceApplied("app")
+
+	p.runTurn(p.both)
+	p.expectBoth("Waiting:old Waiting:")
+
+	if got := p.reportOn("two").JoinError; !strings.Contains(got, "it is broken") {
+		t.Errorf("got the error %q", got)
+	}
+
+	p.checks = nil
+	p.runTurn(p.both)
+	p.expectBoth("Updated:new Updated:new")
+}
+
+func TestJoin_neverRetriesALockout(t *testing.T) {
+	p := newPair(t, v1alpha1.PurposeJoin, v1alpha1.DisruptionNone)
+	p.beforeChange = func(string) error {
+		p.beforeChange = func(string) error { return nil }
+		return new(access.LockoutError)
+	}
+
+	p.runTurn(p.both)
+	p.expectBoth("Waiting:old Waiting:")
+}
+
+func TestTurn_blamesOnlyAKnownCulprit(t *testing.T) {
+	p := newPair(t, v1alpha1.PurposeTrial, v1alpha1.DisruptionReboot)
+	p.beforeChange = func(path string) error { return map[string]error{"/etc/two": errors.New("no")}[path] }
+
+	p.runTurn(p.both)
+	p.expectBoth("Waiting:old RolledBack:")
+}
+
+func TestTurn_needsAllItsRevisions(t *testing.T) {
+	p := newPair(t, v1alpha1.PurposeJoin, v1alpha1.DisruptionNone)
+	p.both.With[0].Revision = "earlier"
+
+	p.runTurn(p.both)
+	p.expectBoth("Waiting:old Waiting:")
+}
+
+func TestTurn_rebootsOnceAfterAChange(t *testing.T) {
+	p := newPair(t, v1alpha1.PurposeTrial, v1alpha1.DisruptionReboot)
+	if !p.runTurn(p.both) {
+		t.Fatal("the node did not reboot")
+	}
+
+	must(t, os.Remove(p.Env.Root+"/run/keel/rollback-heartbeat"))
+
+	_, err := p.manager.store.watchdog("one").Check(t.Context())
+	must(t, err)
+
+	if p.runTurn(v1alpha1.Grant{}) {
+		t.Fatal("the node rebooted twice")
+	}
+
+	p.expectBoth("Updated:new Updated:new")
+
+	if rebooted, _ := p.manager.store.watchdog("two").Rebooted(); !rebooted {
+		t.Error("an undo of the second would not reboot")
+	}
+}
+
+func TestTurn_isSensitiveIfAnyMemberIs(t *testing.T) {
+	shared := &turn{members: []*state{{Attempt: &attempt{}}, {Attempt: &attempt{Sensitive: true}}}}
+	shared.align()
+
+	if !shared.first().Sensitive {
+		t.Error("the checks would quote a Secret")
+	}
+}
+
+func TestSkipChecks(t *testing.T) {
+	h := healthChecker{gate: &node{checks: failsOnceApplied("image pull (docker.io)")}}
+
+	for skipped, want := range map[string]int{v1alpha1.CheckImagePull: 0, v1alpha1.CheckService: 1} {
+		if got := len(h.checks(&attempt{Rollout: v1alpha1.Rollout{SkipChecks: []string{skipped}}})); got != want {
+			t.Errorf("without %s, %d checks are left", skipped, got)
+		}
+	}
+}
+
+func TestTakeBaseline_requiresWhatWorkedBeforeTheDamage(t *testing.T) {
+	s := &state{Attempt: &attempt{}, Damage: &baseline{}}
+	s.Damage.Node.Reach.Paths = []gate.Path{{Check: v1alpha1.CheckService}}
+
+	h := healthChecker{env: nodetest.NewFixture(t).Env}
+	must(t, h.takeBaseline(t.Context(), &turn{members: []*state{s}}))
+
+	if len(s.Attempt.Node.Reach.Paths) == 0 {
+		t.Error("a retry would pass without the Service")
+	}
+}
+
+func TestOutageElsewhere_isNamedAndProvesNothing(t *testing.T) {
+	t.Parallel()
+
+	n := waitingNode(t)
+	n.checks = []health.Check{{Name: "DNS", Slow: true, Optional: true, Run: func(_ context.Context, applied bool) error {
+		return map[bool]error{true: health.ErrUnusable}[applied]
+	}}}
+
+	n.runUpdate()
+	n.expect(v1alpha1.PhaseUpdated, "new")
+
+	if !n.report.Unproven || !strings.HasSuffix(n.report.Message, ": DNS") {
+		t.Errorf("got %+v", n.report)
+	}
+}
+
+func TestNewTerms_tryFailedContentAgain(t *testing.T) {
+	p := newPair(t, v1alpha1.PurposeTrial, v1alpha1.DisruptionNone)
+	p.checks = failsOnceApplied("app")
+
+	p.runTurn(p.both)
+	p.expectBoth("RolledBack:old RolledBack:")
+
+	p.spec = strings.Replace(p.spec, "None", "Reboot", 1)
+	p.others["two"] = strings.Replace(p.others["two"], "None", "None, skipChecks: [Service]", 1)
+	p.expectBoth("Waiting:old Waiting:")
+
+	if first := p.reportOn("one").FirstRevision; first != "" {
+		t.Errorf("the controller would continue the halted rollout of %s", first)
+	}
+}
+
+func TestKernelArgumentThatIsOnlyWritten_needsAReboot(t *testing.T) {
+	t.Parallel()
+
+	n := newNode(t, "rollout: {}")
+	n.Env.Handlers.Register("word", file.NewLine())
+	n.spec = "type: word, params: {path: /etc/default/grub, match: ^GRUB, word: a=1}, rollout: {disruption: Reboot}"
+
+	contract.Files("/etc/default/grub", "GRUB_CMDLINE_LINUX=\"a=1\"\n", "/proc/cmdline", "a=1")(t, n.Env.Root)
+	n.expect(v1alpha1.PhaseUpdated, "old")
+
+	contract.Files("/proc/cmdline", "ro")(t, n.Env.Root)
+	n.expect(v1alpha1.PhaseWaiting, "old")
+
+	if !n.runUpdate() {
+		t.Error("the node did not reboot")
+	}
+}
+
+func TestReport_isUnhealthyOnlyAfterAFailedUpdate(t *testing.T) {
+	for _, isUndo := range []bool{false, true} {
+		s := &state{Unrecovered: &unrecovered{Attempt: attempt{Grant: v1alpha1.Grant{Rollback: isUndo}}}}
+
+		if got := s.report(1, "r", v1alpha1.PhaseFailed, "").Unhealthy; got == isUndo {
+			t.Errorf("undo: %t, unhealthy: %t", isUndo, got)
+		}
+	}
+}

@@ -1,0 +1,198 @@
+// Package observation looks at a node from the controller, for the health checks of its agent. It keeps no
+// state and passes no judgement, so any leader can answer any request.
+package observation
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/core/drift"
+)
+
+const (
+	logTimeout = 5 * time.Second
+	// maxReplicas is how many other pods of an owner are compared with one that fails.
+	maxReplicas = 8
+)
+
+// Pods reads Pods from the API server.
+type Pods interface {
+	List(ctx context.Context, namespace string, options metav1.ListOptions) ([]corev1.Pod, error)
+	// ReadLog fails unless the API server gets the pod's log.
+	ReadLog(ctx context.Context, pod *corev1.Pod) error
+}
+
+// Network is a netprobe.Network.
+type Network interface {
+	Connect(ctx context.Context, address string) error
+	ResolveInCluster(ctx context.Context, ip, domain string) error
+}
+
+// An Observer answers the requests of agents.
+type Observer struct {
+	Pods    Pods
+	Network Network
+	Now     func() time.Time
+	// Node is where it runs, if that is in the cluster.
+	Node string
+	// IsOwn selects Keel's pods, which are no workloads.
+	IsOwn func(*corev1.Pod) bool
+}
+
+// Observe answers the request in a NodeState.
+func (o Observer) Observe(ctx context.Context, state *v1alpha1.NodeState) (*v1alpha1.Observation, error) {
+	request := state.Status.ObservationRequest
+	result := &v1alpha1.Observation{RequestID: request.ID}
+
+	pods, err := o.Pods.List(ctx, metav1.NamespaceAll, metav1.ListOptions{FieldSelector: "spec.nodeName=" + state.Name})
+	if err != nil {
+		return nil, fmt.Errorf("list the pods of %s: %w", state.Name, err)
+	}
+
+	pods = slices.DeleteFunc(pods, func(pod corev1.Pod) bool { return !keepsRunning(&pod) })
+	result.Logs = o.readLogs(ctx, pods)
+
+	pods = slices.DeleteFunc(pods, func(pod corev1.Pod) bool { return o.IsOwn(&pod) })
+	result.Pods = make([]v1alpha1.ObservedPod, min(len(pods), v1alpha1.MaxObservedPods))
+
+	errs := make([]error, len(result.Pods))
+	since := flapsSince(state, o.Now())
+
+	drift.Parallel(len(errs), len(errs), func(i int) { result.Pods[i], errs[i] = o.observePod(ctx, &pods[i], since) })
+
+	if err := cmp.Or(errs...); err != nil {
+		return nil, err
+	}
+
+	result.DNSPods, result.DNSQuery, err = o.observeDNS(ctx, state.Name, request)
+
+	return result, err
+}
+
+func outcomeOf(passed bool) v1alpha1.Outcome {
+	if passed {
+		return v1alpha1.OutcomePassed
+	}
+
+	return v1alpha1.OutcomeFailed
+}
+
+// readLogs takes the path of kubectl logs, to one of Keel's own pods.
+func (o Observer) readLogs(ctx context.Context, pods []corev1.Pod) (outcome v1alpha1.Outcome) {
+	ctx, cancel := context.WithTimeout(ctx, logTimeout)
+	defer cancel()
+
+	for i := range pods {
+		if !o.IsOwn(&pods[i]) || outcome == v1alpha1.OutcomePassed {
+			continue
+		}
+
+		if err := o.Pods.ReadLog(ctx, &pods[i]); !apierrors.IsTooManyRequests(err) {
+			outcome = outcomeOf(err == nil)
+		}
+	}
+
+	return outcome
+}
+
+func (o Observer) observePod(ctx context.Context, pod *corev1.Pod, since time.Time) (p v1alpha1.ObservedPod, err error) {
+	p = describe(pod, since)
+	p.Connection = o.connect(ctx, pod)
+
+	switch {
+	case !p.Ready:
+		p.FailsElsewhere, err = o.allReplicas(ctx, pod, func(other *corev1.Pod) bool { return !isReady(other) })
+	case p.Connection == v1alpha1.OutcomeFailed: // a new NetworkPolicy would do that
+		var isIsolated bool
+
+		isIsolated, err = o.allReplicas(ctx, pod, func(other *corev1.Pod) bool {
+			return o.connect(ctx, other) == v1alpha1.OutcomeFailed
+		})
+		if isIsolated {
+			p.Connection = ""
+		}
+	}
+
+	return p, err
+}
+
+// connect tries the port that the kubelet probes, which expects such connections. From the pod's own node, that
+// would say nothing.
+func (o Observer) connect(ctx context.Context, pod *corev1.Pod) v1alpha1.Outcome {
+	address := probeAddress(pod)
+	if address == "" || pod.Spec.NodeName == o.Node {
+		return ""
+	}
+
+	return outcomeOf(o.Network.Connect(ctx, address) == nil)
+}
+
+// allReplicas reports whether the owner of a pod has pods on other nodes, and they all fail.
+func (o Observer) allReplicas(ctx context.Context, pod *corev1.Pod, fails func(*corev1.Pod) bool) (bool, error) {
+	owner := metav1.GetControllerOf(pod)
+	if owner == nil {
+		return false, nil
+	}
+
+	shared := labels.Merge(pod.Labels, nil)
+	delete(shared, "statefulset.kubernetes.io/pod-name")
+	delete(shared, "apps.kubernetes.io/pod-index")
+
+	others, err := o.Pods.List(ctx, pod.Namespace, metav1.ListOptions{
+		LabelSelector: shared.String(),
+		FieldSelector: "status.phase=Running,spec.nodeName!=" + pod.Spec.NodeName,
+		Limit:         maxReplicas,
+	})
+	if err != nil {
+		return false, fmt.Errorf("list the replicas of pod %s/%s: %w", pod.Namespace, pod.Name, err)
+	}
+
+	others = slices.DeleteFunc(others, func(other corev1.Pod) bool {
+		itsOwner := metav1.GetControllerOf(&other)
+		return itsOwner == nil || itsOwner.UID != owner.UID || !keepsRunning(&other)
+	})
+
+	failures := make([]bool, len(others))
+	drift.Parallel(len(others), maxReplicas, func(i int) { failures[i] = fails(&others[i]) })
+
+	return len(others) > 0 && !slices.Contains(failures, false), nil
+}
+
+// observeDNS returns the fields of an Observation that tell an outage from the fault of one node.
+func (o Observer) observeDNS(
+	ctx context.Context,
+	node string,
+	request v1alpha1.ObservationRequest,
+) (pods, query v1alpha1.Outcome, _ error) {
+	if request.DNSServer == "" {
+		return "", "", nil
+	}
+
+	servers, err := o.Pods.List(ctx, metav1.NamespaceSystem, metav1.ListOptions{LabelSelector: "k8s-app=kube-dns"})
+	if err != nil {
+		return "", "", fmt.Errorf("list the pods of cluster DNS: %w", err)
+	}
+
+	servers = slices.DeleteFunc(servers, func(pod corev1.Pod) bool { return !keepsRunning(&pod) || !isReady(&pod) })
+	servesFromNode := slices.ContainsFunc(servers, func(pod corev1.Pod) bool { return pod.Spec.NodeName == node })
+
+	if node != o.Node && !servesFromNode {
+		resolves := func() bool { return o.Network.ResolveInCluster(ctx, request.DNSServer, request.DNSDomain) == nil }
+
+		query = outcomeOf(resolves())
+		if query == v1alpha1.OutcomeFailed { // one lost packet must not excuse a node
+			query = outcomeOf(resolves())
+		}
+	}
+
+	return outcomeOf(len(servers) > 0), query, nil
+}

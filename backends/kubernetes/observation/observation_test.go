@@ -1,0 +1,165 @@
+package observation
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/fields"
+	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+)
+
+var errDown = errors.New("down")
+
+// cluster has a Ready replica on the nodes a and b. The observer looks at a, from c. DNS and logs fail.
+type cluster struct {
+	Observer
+	state       v1alpha1.NodeState
+	pods        []corev1.Pod
+	unreachable []string
+	listErr     error
+}
+
+func newCluster() *cluster {
+	c := new(cluster)
+	c.Observer = Observer{Pods: c, Network: c, Now: time.Now, Node: "c", IsOwn: func(p *corev1.Pod) bool { return p.Name == "agent" }}
+	c.state.Name = "a"
+
+	for _, node := range []string{"a", "b"} {
+		probe := &corev1.Probe{ProbeHandler: corev1.ProbeHandler{HTTPGet: &corev1.HTTPGetAction{Port: intstr.FromString("web")}}}
+
+		c.pods = append(c.pods, corev1.Pod{
+			ObjectMeta: metav1.ObjectMeta{OwnerReferences: []metav1.OwnerReference{{UID: "web", Controller: new(true)}}},
+			Spec: corev1.PodSpec{
+				NodeName:      node,
+				RestartPolicy: corev1.RestartPolicyAlways,
+				Containers:    []corev1.Container{{ReadinessProbe: probe, Ports: []corev1.ContainerPort{{Name: "web", ContainerPort: 80}}}},
+			},
+			Status: corev1.PodStatus{
+				PodIP:      node,
+				Conditions: []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue, LastTransitionTime: metav1.Now()}},
+			},
+		})
+	}
+
+	return c
+}
+
+func (c *cluster) List(_ context.Context, namespace string, options metav1.ListOptions) ([]corev1.Pod, error) {
+	selector := fields.ParseSelectorOrDie(options.FieldSelector)
+
+	return slices.DeleteFunc(slices.Clone(c.pods), func(pod corev1.Pod) bool {
+		matches := selector.Matches(fields.Set{"spec.nodeName": pod.Spec.NodeName, "status.phase": "Running"})
+		return !matches || !strings.HasPrefix(pod.Namespace, namespace)
+	}), c.listErr
+}
+
+func (*cluster) ReadLog(context.Context, *corev1.Pod) error { return errDown }
+
+func (*cluster) ResolveInCluster(context.Context, string, string) error { return errDown }
+
+func (c *cluster) Connect(_ context.Context, address string) error {
+	if slices.Contains(c.unreachable, address) {
+		return errDown
+	}
+
+	return nil
+}
+
+func (c *cluster) observe(t *testing.T) *v1alpha1.Observation {
+	t.Helper()
+
+	observation, err := c.Observe(t.Context(), &c.state)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	return observation
+}
+
+func TestObserve_pods(t *testing.T) {
+	type pods = []v1alpha1.ObservedPod
+
+	restart := func(c *cluster) { c.pods[0].Status.ContainerStatuses = []corev1.ContainerStatus{{RestartCount: 1}} }
+	failBoth := func(c *cluster) {
+		c.pods[0].Status.Conditions = nil
+		c.pods[1].Status.Conditions = nil
+	}
+
+	for name, tt := range map[string]struct {
+		change func(*cluster)
+		want   pods
+	}{
+		"of a Job":            {func(c *cluster) { c.pods[0].Spec.RestartPolicy = corev1.RestartPolicyNever }, pods{}},
+		"terminating":         {func(c *cluster) { c.pods[0].DeletionTimestamp = new(metav1.Now()) }, pods{}},
+		"Keel's own":          {func(c *cluster) { c.pods[0].Name = "agent" }, pods{}},
+		"beside the observer": {func(c *cluster) { c.Node = "a" }, pods{{Ready: true}}},
+		"cut off":             {func(c *cluster) { c.unreachable = []string{"a:80"} }, pods{{Ready: true, Connection: "Failed"}}},
+		"cut off everywhere":  {func(c *cluster) { c.unreachable = []string{"a:80", "b:80"} }, pods{{Ready: true}}},
+		"failing":             {func(c *cluster) { c.pods[0].Status.Conditions = nil }, pods{{Connection: "Passed"}}},
+		"failing everywhere":  {failBoth, pods{{FailsElsewhere: true, Connection: "Passed"}}},
+		"restarted":           {restart, pods{{Ready: true, Unsteady: true, Connection: "Passed"}}},
+		"failing without a replica": {func(c *cluster) {
+			failBoth(c)
+			c.pods[1].OwnerReferences[0].UID = "other"
+		}, pods{{Connection: "Passed"}}},
+		"restored by a rollback": {func(c *cluster) {
+			restart(c)
+			c.state.Status.Rollouts = map[string]v1alpha1.NodeRollout{
+				"firewall": {History: []v1alpha1.RevisionRecord{{Phase: v1alpha1.PhaseRolledBack, Time: metav1.Now()}}},
+			}
+		}, pods{{Ready: true, Connection: "Passed"}}},
+	} {
+		c := newCluster()
+		tt.change(c)
+
+		if diff := cmp.Diff(tt.want, c.observe(t).Pods, cmpopts.IgnoreFields(v1alpha1.ObservedPod{}, "ProbeAddress")); diff != "" {
+			t.Errorf("%s (-want +got):\n%s", name, diff)
+		}
+	}
+}
+
+func TestObserve_asksDNSOnlyIfTheNodeHasNoPartInIt(t *testing.T) {
+	for name, change := range map[string]func(*cluster){
+		"elsewhere":          func(c *cluster) { c.pods[1].Namespace = metav1.NamespaceSystem },
+		"served by the node": func(c *cluster) { c.pods[0].Namespace = metav1.NamespaceSystem },
+		"asked from it":      func(c *cluster) { c.Node = "a" },
+	} {
+		c := newCluster()
+		c.state.Status.ObservationRequest.DNSServer = "10.0.0.10"
+		change(c)
+
+		if got := c.observe(t).DNSQuery; (got == v1alpha1.OutcomeFailed) != (name == "elsewhere") {
+			t.Errorf("%s: got %q", name, got)
+		}
+	}
+}
+
+func TestObserve_readsOnlyKeelsLogs(t *testing.T) {
+	for name, want := range map[string]v1alpha1.Outcome{"agent": v1alpha1.OutcomeFailed, "web": ""} {
+		c := newCluster()
+		c.pods[0].Name = name
+
+		if got := c.observe(t).Logs; got != want {
+			t.Errorf("%s: got %q", name, got)
+		}
+	}
+}
+
+func TestObserve_anErrorIsNoEmptyNode(t *testing.T) {
+	c := newCluster()
+	c.listErr = errDown
+
+	if _, err := c.Observe(t.Context(), &c.state); !errors.Is(err, errDown) {
+		t.Errorf("got %v", err)
+	}
+}

@@ -1,0 +1,120 @@
+package observation
+
+import (
+	"net"
+	"slices"
+	"strconv"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+)
+
+const (
+	// flapWindow is how long a pod counts as unsteady after it has recovered.
+	flapWindow = 5 * time.Minute
+	// recoveryTime is how long a pod may take to become Ready, once its container runs or its node is restored.
+	recoveryTime = 30 * time.Second
+)
+
+// keepsRunning reports whether a pod is neither meant to finish nor being replaced.
+func keepsRunning(pod *corev1.Pod) bool {
+	hasEnded := pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed
+	return pod.Spec.RestartPolicy == corev1.RestartPolicyAlways && pod.DeletionTimestamp == nil && !hasEnded
+}
+
+// readySince returns when a pod became Ready, or false if it is not.
+func readySince(pod *corev1.Pod) (time.Time, bool) {
+	for _, c := range pod.Status.Conditions {
+		if c.Type == corev1.PodReady {
+			return c.LastTransitionTime.Time, c.Status == corev1.ConditionTrue
+		}
+	}
+
+	return time.Time{}, false
+}
+
+func isReady(pod *corev1.Pod) bool {
+	_, ready := readySince(pod)
+	return ready
+}
+
+// flapsSince returns from when on a pod's recovery is a sign that it flaps. One that a rollback has brought back
+// is the best witness for the next attempt.
+func flapsSince(state *v1alpha1.NodeState, now time.Time) time.Time {
+	times := []time.Time{now.Add(-flapWindow)}
+
+	for _, report := range state.Status.Rollouts {
+		for _, record := range report.History {
+			if record.Phase != v1alpha1.PhaseUpdated {
+				times = append(times, record.Time.Add(recoveryTime))
+			}
+		}
+	}
+
+	return slices.MaxFunc(times, time.Time.Compare)
+}
+
+// hasRecovered reports whether a pod has become Ready after a time, and probably not for the first time.
+func hasRecovered(pod *corev1.Pod, after time.Time) bool {
+	since, _ := readySince(pod)
+
+	return since.After(after) && slices.ContainsFunc(pod.Status.ContainerStatuses, func(c corev1.ContainerStatus) bool {
+		running := c.State.Running
+		return c.RestartCount > 0 || (running != nil && since.Sub(running.StartedAt.Time) > recoveryTime)
+	})
+}
+
+func describe(pod *corev1.Pod, flapsSince time.Time) v1alpha1.ObservedPod {
+	p := v1alpha1.ObservedPod{
+		UID:          pod.UID,
+		Ready:        isReady(pod),
+		Unsteady:     hasRecovered(pod, flapsSince),
+		ProbeAddress: probeAddress(pod),
+	}
+
+	for _, c := range pod.Spec.Containers {
+		if probe := c.ReadinessProbe; probe != nil {
+			p.ProbeSeconds = max(p.ProbeSeconds, max(probe.PeriodSeconds, probe.TimeoutSeconds)*probe.FailureThreshold)
+		}
+	}
+
+	return p
+}
+
+// probeAddress returns the first address of the pod itself that a readiness or liveness probe connects to, or "".
+func probeAddress(pod *corev1.Pod) string {
+	for _, c := range pod.Spec.Containers {
+		for _, probe := range []*corev1.Probe{c.ReadinessProbe, c.LivenessProbe} {
+			if port := probePort(c, probe); port != 0 && pod.Status.PodIP != "" {
+				return net.JoinHostPort(pod.Status.PodIP, strconv.Itoa(int(port)))
+			}
+		}
+	}
+
+	return ""
+}
+
+func probePort(c corev1.Container, probe *corev1.Probe) int32 {
+	var port intstr.IntOrString
+
+	switch {
+	case probe == nil:
+	case probe.HTTPGet != nil && probe.HTTPGet.Host == "":
+		port = probe.HTTPGet.Port
+	case probe.TCPSocket != nil && probe.TCPSocket.Host == "":
+		port = probe.TCPSocket.Port
+	case probe.GRPC != nil:
+		port = intstr.FromInt32(probe.GRPC.Port)
+	}
+
+	for _, named := range c.Ports {
+		if port.Type == intstr.String && named.Name == port.StrVal {
+			return named.ContainerPort
+		}
+	}
+
+	return port.IntVal
+}

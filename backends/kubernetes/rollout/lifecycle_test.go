@@ -1,0 +1,228 @@
+package rollout
+
+import (
+	"flag"
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+	"testing"
+	"time"
+
+	"pgregory.net/rapid"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/test/nodehistory"
+)
+
+// TestSoakLifecycle plays the histories that test/cluster plays on real nodes: 100, or 5,000 with KEEL_SOAK=1.
+func TestSoakLifecycle(t *testing.T) {
+	if os.Getenv("KEEL_SOAK") == "1" {
+		if err := flag.Set("rapid.checks", "5000"); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	rapid.Check(t, func(t *rapid.T) {
+		limit := rapid.IntRange(1, 2).Draw(t, "budget")
+		l := &lifecycle{
+			world:   newWorld(rapid.IntRange(2, 5).Draw(t, "nodes"), fmt.Sprint(limit)),
+			t:       t,
+			limit:   limit,
+			taints:  rapid.Bool().Draw(t, "startup taint"),
+			applied: map[string]nodehistory.Config{},
+			retries: map[string]int{},
+			harmed:  map[string]int{},
+			doubted: map[v1alpha1.GrantedRevision]bool{},
+		}
+
+		nodehistory.Play(l, nodehistory.Steps().Draw(t, "steps"))
+	})
+}
+
+// lifecycle is a nodehistory.Cluster.
+type lifecycle struct {
+	*world
+	t      *rapid.T
+	limit  int
+	taints bool
+
+	// These are by NodeConfig name.
+	applied map[string]nodehistory.Config
+	retries map[string]int
+	harmed  map[string]int // the nodes with workloads that its revision has broken
+	// doubted are the revisions that may halt although they are good.
+	doubted map[v1alpha1.GrantedRevision]bool
+}
+
+func (l *lifecycle) Apply(c nodehistory.Config) {
+	spec := v1alpha1.Rollout{Paused: c.Paused}
+	if c.Reboots {
+		spec.Disruption = v1alpha1.DisruptionReboot
+	}
+
+	revision := fmt.Sprint(c.Content, "-", l.retries[c.Name])
+	if old := l.config(c.Name); old != nil && old.Spec.Type != revision {
+		delete(l.harmed, c.Name)
+	}
+
+	l.applied[c.Name] = c
+	l.apply(c.Name, revision, spec)
+}
+
+func (l *lifecycle) Delete(name string) { l.deleteConfig(name) }
+
+func (l *lifecycle) latest(name string) v1alpha1.GrantedRevision {
+	return v1alpha1.GrantedRevision{NodeConfig: name, Revision: l.config(name).Spec.Type}
+}
+
+func (l *lifecycle) Undo(name string) {
+	l.doubted[l.latest(name)] = true
+	l.undo(name)
+}
+
+func (l *lifecycle) Retry(name string) {
+	l.retries[name]++
+	l.Apply(l.applied[name])
+}
+
+func (l *lifecycle) AddNode() { l.addNewNode(l.taints) }
+
+// live returns the youngest node first, so that faults often hit one that joins.
+func (l *lifecycle) live() (nodes []int) {
+	for i, n := range slices.Backward(l.nodes) {
+		if n != nil && !slices.Contains(l.silent, i) {
+			nodes = append(nodes, i)
+		}
+	}
+
+	return nodes
+}
+
+func (l *lifecycle) pick(node int) int { return l.live()[node%len(l.live())] }
+
+// doubtTrials excuses the halt of the unfinished rollouts that a node has tested.
+func (l *lifecycle) doubtTrials(i int) {
+	for _, p := range l.policy.Status.Rollouts {
+		if g := l.states[i].AcceptedGrant(p.NodeConfig); g.Revision == p.Revision && g.Purpose != v1alpha1.PurposeJoin {
+			l.doubted[g.Revisions()[0]] = true
+		}
+	}
+}
+
+func (l *lifecycle) LoseNode(node int) {
+	if len(l.live()) == 1 {
+		return
+	}
+
+	i := l.pick(node)
+	if !l.nodes[i].Starting {
+		l.doubtTrials(i)
+	}
+
+	l.lose(i)
+
+	if node%2 == 0 {
+		l.deleteNode(i)
+	}
+}
+
+func (l *lifecycle) ToggleCordon(node int) {
+	l.editNode(l.pick(node), func(n *Node) { n.Cordoned = !n.Cordoned })
+}
+
+func (l *lifecycle) Reboot(node int) {
+	i := l.pick(node)
+
+	l.doubtTrials(i)
+	l.setReady(i, false)
+	l.step()
+	l.finish(i, true)
+	l.setReady(i, true)
+}
+
+// Wait ends the turns in progress, and begins the next ones.
+func (l *lifecycle) Wait() {
+	l.now = l.now.Add(30 * time.Second)
+	l.collectGarbage()
+
+	for _, i := range l.live() {
+		l.finish(i, false)
+		l.editState(i, func(s *v1alpha1.NodeState) {
+			maps.DeleteFunc(s.Status.Rollouts, func(name string, _ v1alpha1.NodeRollout) bool { return l.config(name) == nil })
+		})
+
+		if l.nodes[i].Starting && l.isCurrent(i) {
+			l.editNode(i, func(n *Node) { n.Starting = false })
+		}
+	}
+
+	l.step()
+
+	takenDown := 0
+
+	for _, i := range l.live() {
+		if !l.accept(i) || l.nodes[i].Starting {
+			continue
+		}
+
+		if n := l.nodes[i]; !n.Cordoned || n.CordonedFor != 0 {
+			takenDown++
+		}
+
+		l.checkHarm(*l.states[i].Spec.Grant)
+	}
+
+	if takenDown > l.limit {
+		l.t.Fatalf("%d healthy nodes are down: %+v", takenDown, l.policy.Status.Slots)
+	}
+}
+
+func (l *lifecycle) checkHarm(g v1alpha1.Grant) {
+	for _, granted := range g.Revisions() {
+		if isBad(granted) {
+			l.harmed[granted.NodeConfig]++
+		}
+
+		if l.harmed[granted.NodeConfig] > 1 {
+			l.t.Fatalf("%v has harmed a second node", granted)
+		}
+	}
+}
+
+func (l *lifecycle) isCurrent(i int) bool {
+	return !slices.ContainsFunc(l.configs, func(nc v1alpha1.NodeConfig) bool {
+		return l.states[i].Status.Rollouts[nc.Name].CurrentRevision != nc.Spec.Type
+	})
+}
+
+func (l *lifecycle) Settle(configs []nodehistory.Config) {
+	for _, i := range l.silent {
+		l.deleteNode(i)
+	}
+
+	for _, i := range l.live() {
+		l.editNode(i, func(n *Node) { n.Cordoned = n.Cordoned && n.CordonedFor != 0 })
+	}
+
+	for _, c := range configs {
+		if l.doubted[l.latest(c.Name)] {
+			l.Retry(c.Name)
+		}
+	}
+
+	for range 200 {
+		l.Wait()
+
+		isBehind := func(i int) bool { return !l.isCurrent(i) || l.nodes[i].Starting }
+		isHalted := func(c nodehistory.Config) bool {
+			return Progress(l.policy, l.config(c.Name)).Is(v1alpha1.RolloutHalted)
+		}
+
+		if !slices.ContainsFunc(l.live(), isBehind) && !slices.ContainsFunc(configs, isHalted) && len(l.leftovers()) == 0 {
+			return
+		}
+	}
+
+	l.t.Fatalf("no progress: %v, %+v", l.leftovers(), l.policy.Status.Rollouts)
+}

@@ -1,0 +1,76 @@
+package rollout
+
+import (
+	"slices"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+)
+
+// A repair is a rollout that undoes or corrects another. The nodes that are down already do not hold it
+// up, so its budgets limit the nodes that go down besides.
+type repair struct {
+	*decider
+	rollout *revision
+	// goesBack is set for an undo, and for a return to a proven revision. A correction is untried, so it
+	// disregards only the nodes that its NodeConfig may have broken.
+	goesBack bool
+}
+
+// repairBy returns the repair that a rollout is, if it is one.
+func (p planner) repairBy(r *revision) (repair, bool) {
+	hasOtherRevision := func(n *Node) bool {
+		g := n.State.AcceptedGrant(r.NodeConfig)
+		return g.ID != 0 && g.Revision != r.Revision && n.Report(r.config).CurrentRevision == g.Revision
+	}
+
+	isRevert := r.proof != nil && slices.ContainsFunc(r.waiting, hasOtherRevision)
+	fix := repair{decider: p.decider, rollout: r, goesBack: r.reverting() || isRevert}
+
+	return fix, fix.goesBack || slices.ContainsFunc(p.Nodes, r.corrects)
+}
+
+// corrects reports whether a node is unhealthy, and another revision of this NodeConfig is the last
+// thing that a rollout has tried on it.
+func (r *revision) corrects(n *Node) bool {
+	name := r.NodeConfig
+	g := n.State.AcceptedGrant(name)
+
+	isLatest := g.ID != 0 && (g.ID == n.State.Status.AcceptedGrantID || n.State.Status.Rollouts[name].Unhealthy)
+
+	return isLatest && g.Revision != r.Revision && g.Purpose != v1alpha1.PurposeJoin && !n.healthy()
+}
+
+// unavailable is decider.unavailable without the damage.
+func (fix repair) unavailable(n *Node) string {
+	if fix.disregards(n) {
+		return ""
+	}
+
+	return fix.decider.unavailable(n)
+}
+
+func (fix repair) disregards(n *Node) bool {
+	r := fix.rollout
+	g := n.State.AcceptedGrant(r.NodeConfig)
+	hadItsTurn := g.Revision == r.Revision && g.Rollback == r.reverting() && g.ID >= r.FirstGrantID
+
+	switch {
+	case n.healthy():
+		return fix.goesBack && !fix.busy(n) && n.CordonedFor == 0
+	case hadItsTurn: // the repair itself may break nodes
+		return slices.Contains(r.AlreadyNotReady, n.Name)
+	case IsUpdating(n.State) && !fix.overdue[n.Name]: // it may only be rebooting
+		return g.ID == n.State.Status.AcceptedGrantID && g.Disruption != v1alpha1.DisruptionReboot
+	default:
+		return fix.goesBack || r.corrects(n)
+	}
+}
+
+// unavailableControlPlane is decider.unavailable for the control plane alone.
+func (p planner) unavailableControlPlane(n *Node) string {
+	if n.Labels.Has(controlPlaneLabel) {
+		return p.unavailable(n)
+	}
+
+	return ""
+}

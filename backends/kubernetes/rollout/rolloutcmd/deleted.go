@@ -1,0 +1,113 @@
+package rolloutcmd
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/controller"
+	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
+	"github.com/tlspu/keel/backends/kubernetes/rollout"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/report"
+)
+
+// leftBehind says what the object has left on the nodes, or returns "".
+func (s *session) leftBehind(ctx context.Context) (string, error) {
+	if s.kind.name != v1alpha1.Kind {
+		return "", nil
+	}
+
+	description, err := controller.LeftBehind(ctx, s, s.name)
+
+	return description, kubeclient.ExitError(err)
+}
+
+func (s *session) warnOfLeftovers(ctx context.Context, nc *v1alpha1.NodeConfig) error {
+	description, err := s.leftBehind(ctx)
+	if description != "" {
+		s.warn(controller.WithPruneHint(description, s.name, nc.Spec.Prune))
+	}
+
+	return err
+}
+
+// withLeftovers adds what has stayed on the nodes, if anything, to the reason why a command can do nothing.
+func (s *session) withLeftovers(ctx context.Context, err error) error {
+	description, _ := s.leftBehind(ctx) // err matters more
+	if description == "" {
+		return err
+	}
+
+	err = fmt.Errorf("%w; %s", err, controller.WithPruneHint(description, s.name, false))
+
+	return &report.ExitError{Code: report.ExitFailed, Err: err}
+}
+
+// progressOfDeleted is progress for a NodeConfig that does not exist. It returns notFound if nothing is left of it.
+func (s *session) progressOfDeleted(ctx context.Context, notFound error) (line string, done bool, err error) {
+	policy, err := s.policy(ctx)
+	if err != nil {
+		return "", false, err
+	}
+
+	nodes, err := s.selectedNodes(ctx, new(v1alpha1.NodeConfig))
+	if err != nil {
+		return "", false, err
+	}
+
+	// An agent removes its report when it has dealt with the deletion.
+	var pending, alive []string
+
+	for _, n := range nodes {
+		if report, ok := n.State.Status.Rollouts[s.name]; ok {
+			pending = append(pending, n.Name)
+
+			if n.Ready && !report.Leaving {
+				alive = append(alive, n.Name)
+			}
+		}
+	}
+
+	i := slices.IndexFunc(policy.Status.Prunable, func(p v1alpha1.Prunable) bool { return p.Name == s.name })
+
+	switch {
+	case i >= 0:
+		return s.progressOfPruning(policy, policy.Status.Prunable[i], pending)
+	case len(alive) > 0:
+		return "it is deleted; waiting for " + handler.Listed(alive), false, nil
+	default:
+		return "", false, s.withLeftovers(ctx, notFound)
+	}
+}
+
+func (s *session) progressOfPruning(
+	policy *v1alpha1.RolloutPolicy,
+	deleted v1alpha1.Prunable,
+	pending []string,
+) (line string, done bool, err error) {
+	progress := rollout.Progress(policy, v1alpha1.Tombstone(deleted.Name, deleted.UID, deleted.Rollout))
+
+	// Without spec.rollout, agents have no report until they have seen the deletion, which they spread out.
+	const noticeTime = 70 * time.Second
+
+	switch {
+	case deleted.DeletionTime == nil:
+		return "it is deleted; waiting for the controller to confirm that", false, nil
+	case progress.Is(v1alpha1.RolloutHalted), progress.Is(v1alpha1.RolloutStalled):
+		err := fmt.Errorf("the pruning of the deleted NodeConfig has stopped: %s; apply it again, or run: keel rollout prune %s",
+			progress.Message, s.name)
+
+		return "", false, &report.ExitError{Code: report.ExitFailed, Err: err}
+	case len(pending) > 0 && progress != nil:
+		return fmt.Sprintf("it is deleted, and %d nodes have yet to prune it; %s", len(pending), progress.Message), false, nil
+	case len(pending) > 0:
+		return "it is deleted; waiting for " + handler.Listed(pending), false, nil
+	case deleted.Rollout == nil && s.now().Sub(deleted.DeletionTime.Time) < noticeTime:
+		return "it is deleted; waiting for all agents to notice", false, nil
+	default:
+		return "it is deleted, and pruned from all nodes", true, nil
+	}
+}

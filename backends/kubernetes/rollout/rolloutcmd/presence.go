@@ -1,0 +1,53 @@
+package rolloutcmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	coordinationv1 "k8s.io/api/coordination/v1"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/tlspu/keel/backends/kubernetes/controller"
+)
+
+// defaultNamespace is where the manifests put the controller.
+const defaultNamespace = "keel-system"
+
+var errNoController = errors.New("no controller is running, so no node gets a turn and the status stands still: " +
+	"see kubectl get pods -A -l " + controller.NameLabel + "=" + controller.LeaseName)
+
+// lacksController reports whether it is known that no controller runs.
+func (s *session) lacksController(ctx context.Context) bool {
+	if s.leaseNamespaces == nil {
+		var leases coordinationv1.LeaseList
+
+		s.leaseSearchErr = s.List(ctx, &leases, client.MatchingFields{"metadata.name": controller.LeaseName})
+		s.leaseNamespaces = []string{defaultNamespace}
+
+		for _, lease := range leases.Items {
+			s.leaseNamespaces = append(s.leaseNamespaces, lease.Namespace)
+		}
+	}
+
+	presence, err := s.lease.Read(ctx, s, s.now(), s.leaseNamespaces...)
+	mayBeElsewhere := s.leaseSearchErr != nil && presence.Renewed.IsZero()
+
+	return err == nil && !presence.Running && !presence.Forbidden && !mayBeElsewhere
+}
+
+// warnOfMissingController is for commands whose work the controller does.
+func (s *session) warnOfMissingController(ctx context.Context) {
+	if s.lacksController(ctx) {
+		s.warn(errNoController.Error())
+	}
+}
+
+// withCause adds to the error of a wait that has ended early that there is no controller, if that is so.
+func (s *session) withCause(ctx context.Context, err error) error {
+	if s.lacksController(ctx) {
+		return fmt.Errorf("%w; %w", err, errNoController)
+	}
+
+	return err
+}

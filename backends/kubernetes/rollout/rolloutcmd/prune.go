@@ -1,0 +1,194 @@
+package rolloutcmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/tlspu/keel/api/document"
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/controller"
+	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/wait"
+)
+
+// pruneAnnotation marks a NodeConfig whose spec.prune this command has set, so that another run can finish.
+const pruneAnnotation = "keel.tlspu.io/prune-once"
+
+// reportDelay is how long an agent's list of what is left may lag behind its result.
+const reportDelay = 10 * time.Second
+
+type pruneSettings struct {
+	kubeclient.Flags
+	DryRun     bool          `flag:"dry-run" usage:"show the planned changes without making them"`
+	Disruption string        `flag:"disruption" enum:"None|Drain|Reboot" usage:"what the pruning of a deleted NodeConfig may do to a node"`
+	Timeout    time.Duration `flag:"timeout" usage:"how long to wait; 0 means no limit"`
+}
+
+func (k kind) pruneAction() plugin.RolloutAction {
+	return plugin.RolloutAction{
+		Long: `It sets spec.prune until all nodes have removed what the NodeConfig no longer
+declares, and restored what that had replaced. A deleted NodeConfig is created
+again for that time, with a rollout and with nothing in it. If the command is
+interrupted, the pruning goes on; run it again to finish.
+
+The exit codes are those of keel rollout status, and 16 if something was kept.`,
+		Example:  k.examples("prune", "--dry-run"),
+		Settings: func() any { return &pruneSettings{Disruption: string(v1alpha1.DisruptionNone)} },
+		Run: func(ctx context.Context, env plugin.Env, name string, settings any) error {
+			flags := settings.(*pruneSettings)
+
+			s, err := k.connect(env, name, flags.Flags)
+			if err != nil {
+				return err
+			}
+
+			return pruner{s, flags}.run(ctx, env.Out)
+		},
+	}
+}
+
+// A pruner works through the NodeConfig, so that it takes the right to edit one. The controller alone can make
+// no node remove anything.
+type pruner struct {
+	*session
+	flags *pruneSettings
+}
+
+func (p pruner) run(ctx context.Context, out io.Writer) error {
+	nc, err := p.nodeConfig(ctx)
+	if client.IgnoreNotFound(err) != nil {
+		return err
+	}
+
+	isDeleted := apierrors.IsNotFound(err)
+
+	work, err := p.describeWork(ctx, nc)
+	if err != nil {
+		return err
+	}
+	if work == "" {
+		_, err := fmt.Fprintf(out, "no node reports that %s has left anything behind\n", p.name)
+		return err
+	}
+
+	if _, err := fmt.Fprintln(out, document.Printable(work)); err != nil || p.flags.DryRun {
+		return err
+	}
+
+	if isDeleted {
+		err = kubeclient.ExitError(p.Create(ctx, p.placeholder()))
+	} else {
+		err = p.enable(ctx, nc)
+	}
+
+	if err != nil {
+		return err
+	}
+
+	if err := p.status(ctx, out, &statusSettings{Watch: true, Timeout: p.flags.Timeout}); err != nil {
+		return err
+	}
+
+	return p.finish(ctx)
+}
+
+// describeWork returns "" if there is nothing to do.
+func (p pruner) describeWork(ctx context.Context, nc *v1alpha1.NodeConfig) (string, error) {
+	description, err := p.leftBehind(ctx)
+	if description != "" || err != nil {
+		return description, err
+	}
+
+	policy, err := p.policy(ctx)
+	hasHalted := slices.ContainsFunc(policy.Status.Rollouts, func(r v1alpha1.RolloutProgress) bool {
+		return r.NodeConfig == p.name && r.Leaving
+	})
+
+	if hasHalted || metav1.HasAnnotation(nc.ObjectMeta, pruneAnnotation) {
+		return "an earlier pruning of " + p.name + " is not finished", err
+	}
+
+	return "", err
+}
+
+// placeholder returns a NodeConfig that declares nothing.
+func (p pruner) placeholder() *v1alpha1.NodeConfig {
+	return &v1alpha1.NodeConfig{
+		ObjectMeta: metav1.ObjectMeta{Name: p.name, Annotations: map[string]string{pruneAnnotation: "true"}},
+		Spec: v1alpha1.NodeConfigSpec{
+			Type:    "assert",
+			Params:  v1alpha1.Params{"command": ": nothing is declared"},
+			Prune:   true,
+			Rollout: &v1alpha1.Rollout{Disruption: v1alpha1.Disruption(p.flags.Disruption)},
+		},
+	}
+}
+
+// isPlaceholder looks at the content, because someone may have applied the real NodeConfig over it.
+func (p pruner) isPlaceholder(nc *v1alpha1.NodeConfig) bool {
+	return nc.Spec.Params["command"] == p.placeholder().Spec.Params["command"]
+}
+
+func (p pruner) enable(ctx context.Context, nc *v1alpha1.NodeConfig) error {
+	base := nc.DeepCopy()
+
+	switch {
+	case nc.Spec.Suspend, nc.Spec.Mode == v1alpha1.ModeAudit:
+		return report.Invalid(errors.New("no node changes while spec.suspend is true, or spec.mode is Audit"))
+	case p.isPlaceholder(nc) && nc.Spec.Rollout != nil:
+		nc.Spec.Rollout.Disruption = v1alpha1.Disruption(p.flags.Disruption)
+	case !nc.Spec.Prune:
+		nc.Spec.Prune = true
+		metav1.SetMetaDataAnnotation(&nc.ObjectMeta, pruneAnnotation, "true")
+	}
+
+	return kubeclient.ExitError(p.Patch(ctx, nc, client.MergeFrom(base)))
+}
+
+// finish takes back the edit of the NodeConfig, and fails if something has stayed.
+func (p pruner) finish(ctx context.Context) error {
+	var kept string
+
+	err := wait.Poll{Interval: pollInterval, Timeout: reportDelay}.Until(ctx, func() (done bool, err error) {
+		kept, err = p.leftBehind(ctx)
+		return kept == "", err
+	})
+	if err != nil && !errors.Is(err, wait.ErrTimeout) {
+		return err
+	}
+
+	if err := p.disable(ctx); err != nil || kept == "" {
+		return err
+	}
+
+	return &report.ExitError{Code: report.ExitFailed, Err: errors.New(controller.WithPruneHint(kept, p.name, true))}
+}
+
+func (p pruner) disable(ctx context.Context) error {
+	nc, err := p.nodeConfig(ctx)
+	if err != nil || !metav1.HasAnnotation(nc.ObjectMeta, pruneAnnotation) {
+		return err
+	}
+
+	// This comes first, so that the deletion prunes nothing if the real NodeConfig has just come back.
+	base := nc.DeepCopy()
+	nc.Spec.Prune = false
+	delete(nc.Annotations, pruneAnnotation)
+
+	err = p.Patch(ctx, nc, client.MergeFrom(base))
+	if err == nil && p.isPlaceholder(nc) {
+		err = p.Delete(ctx, nc, client.Preconditions{UID: &nc.UID})
+	}
+
+	return kubeclient.ExitError(err)
+}

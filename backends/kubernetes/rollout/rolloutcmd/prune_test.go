@@ -1,0 +1,94 @@
+package rolloutcmd
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"testing"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+)
+
+// editedCluster records the writes to its NodeConfig. It has no controller.
+type editedCluster struct {
+	reportingCluster
+	writes []string
+}
+
+func (c *editedCluster) Get(_ context.Context, _ client.ObjectKey, into client.Object, _ ...client.GetOption) error {
+	if nc, ok := into.(*v1alpha1.NodeConfig); ok {
+		c.config.DeepCopyInto(nc)
+	}
+
+	return nil
+}
+
+func (c *editedCluster) Patch(_ context.Context, nc client.Object, _ client.Patch, _ ...client.PatchOption) error {
+	c.writes = append(c.writes, fmt.Sprint("prune=", nc.(*v1alpha1.NodeConfig).Spec.Prune))
+	return nil
+}
+
+func (c *editedCluster) Delete(context.Context, client.Object, ...client.DeleteOption) error {
+	c.writes = append(c.writes, "delete")
+	return nil
+}
+
+func newPruner() (pruner, *editedCluster) {
+	cluster := new(editedCluster)
+	s := &session{Client: cluster, kind: nodeConfigKind(), name: "a", now: time.Now, stderr: io.Discard, warned: map[string]bool{}}
+
+	p := pruner{s, &pruneSettings{}}
+	cluster.config = *p.placeholder()
+
+	return p, cluster
+}
+
+func TestPrune_takesBackOnlyItsOwnEdit(t *testing.T) {
+	for want, edit := range map[string]func(*v1alpha1.NodeConfig){
+		"prune=false delete": func(*v1alpha1.NodeConfig) {},
+		"prune=false":        func(nc *v1alpha1.NodeConfig) { nc.Spec.Params = nil },
+		"":                   func(nc *v1alpha1.NodeConfig) { nc.Annotations = nil },
+	} {
+		p, cluster := newPruner()
+		edit(&cluster.config)
+
+		if err := p.finish(t.Context()); err != nil || strings.Join(cluster.writes, " ") != want {
+			t.Errorf("got %v, %v; want %q", cluster.writes, err, want)
+		}
+	}
+}
+
+func TestPrune_dryRunWritesNothing(t *testing.T) {
+	p, cluster := newPruner()
+	p.flags.DryRun = true
+	p.flags.Timeout = time.Millisecond
+
+	if err := p.run(t.Context(), io.Discard); err != nil || cluster.writes != nil {
+		t.Errorf("got %v, %v", cluster.writes, err)
+	}
+}
+
+func TestStatus_saysThatNoControllerRuns(t *testing.T) {
+	p, _ := newPruner()
+
+	if err := p.status(t.Context(), io.Discard, &statusSettings{}); !strings.Contains(fmt.Sprint(err), "no controller is running") {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestStatus_followsThePruning(t *testing.T) {
+	p, _ := newPruner()
+	deleted := v1alpha1.Prunable{Name: "a", Rollout: &v1alpha1.Rollout{}, DeletionTime: new(metav1.Now())}
+
+	for _, pending := range [][]string{nil, {"node-1"}} {
+		line, done, err := p.progressOfPruning(new(v1alpha1.RolloutPolicy), deleted, pending)
+		if err != nil || done != (pending == nil) {
+			t.Errorf("with %v left: %q, %t, %v", pending, line, done, err)
+		}
+	}
+}

@@ -1,0 +1,262 @@
+package rollout
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+)
+
+// revisionsOf returns those revisions of a grant that still have a rollout.
+func (d *decider) revisionsOf(g v1alpha1.Grant) (revisions []*revision) {
+	for _, granted := range g.Revisions() {
+		if r := d.revision(granted.NodeConfig, granted.Revision); r != nil {
+			revisions = append(revisions, r)
+		}
+	}
+
+	return revisions
+}
+
+// blamedFor returns the revisions that count a failure if the node of a slot is lost.
+func (d *decider) blamedFor(slot v1alpha1.Slot) []*revision {
+	if slot.Starting || slot.Grant.Purpose == v1alpha1.PurposeJoin {
+		return nil
+	}
+
+	return d.revisionsOf(slot.Grant)
+}
+
+// deadlineOf returns the progress deadline of a turn.
+func deadlineOf(revisions []*revision) (deadline time.Duration) {
+	for _, r := range revisions {
+		deadline = max(deadline, r.spec().ProgressDeadline())
+	}
+
+	return cmp.Or(deadline, new(v1alpha1.Rollout).ProgressDeadline())
+}
+
+// disruptionOf returns what a turn with at least one revision may do to a node.
+func disruptionOf(revisions []*revision) v1alpha1.Disruption {
+	disruption := revisions[0].spec().Disruption
+	for _, r := range revisions {
+		disruption = disruption.Max(r.spec().Disruption)
+	}
+
+	return disruption
+}
+
+// releaseSlots returns the slots that are still needed. A node that is unhealthy after its
+// update needs none, because it counts against the budgets anyway.
+func (d *decider) releaseSlots() (kept []v1alpha1.Slot) {
+	for _, slot := range d.Policy.Status.Slots {
+		n := d.node(slot.Node)
+		age := d.Now.Sub(slot.Since.Time)
+
+		switch {
+		case n == nil || n.UID != slot.NodeUID:
+			if !slot.Draining { // the agent may have accepted, even just before a revocation
+				d.resolveDeletion(slot)
+			}
+
+			continue
+		case n.State.Updating():
+			d.checkDeadline(slot, age)
+		case n.State.Status.AcceptedGrantID >= slot.Grant.ID:
+			d.endTurn(slot.Grant, n)
+			continue
+		case revoked(n, slot.Grant), slot.Grant.Revoked && slot.Draining: // the latter was never delivered
+			continue
+		case slot.Grant.Revoked && n.State.Name == "" && age > time.Hour: // no agent recreates the NodeState
+			continue
+		}
+
+		kept = append(kept, slot)
+		d.slotted[n.Name] = true
+	}
+
+	return kept
+}
+
+// checkDeadline fails a node that has been updating for too long.
+func (d *decider) checkDeadline(slot v1alpha1.Slot, age time.Duration) {
+	deadline := deadlineOf(d.revisionsOf(slot.Grant))
+	if age <= deadline {
+		return
+	}
+
+	d.overdue[slot.Node] = true
+
+	for _, r := range d.blamedFor(slot) {
+		r.fail(slot.Node, fmt.Sprintf("the update did not finish within %s", deadline), d.Now)
+	}
+}
+
+// endTurn notes that a node has reported the outcome of a grant.
+func (d *decider) endTurn(g v1alpha1.Grant, n *Node) {
+	for _, r := range d.revisionsOf(g) {
+		switch cause := n.Report(r.config).JoinError; {
+		case g.Purpose != v1alpha1.PurposeJoin:
+			r.LastProgressTime = new(metav1.NewTime(d.Now))
+		case cause != "":
+			r.postpone(n.Name, "it failed to join: "+cause, d.Now).FailedJoins++
+		}
+	}
+}
+
+// resolveDeletion fails a deleted node unless its update is known not to have begun. Only the
+// last version of its NodeState shows that, and garbage collection takes a moment.
+func (d *decider) resolveDeletion(slot v1alpha1.Slot) {
+	slot.NodeDeletedTime = cmp.Or(slot.NodeDeletedTime, new(metav1.NewTime(d.Now)))
+
+	blamed := d.blamedFor(slot)
+	accepted, known := d.DeletedGrants[slot.Grant.ID]
+	mayLearnMore := !known && d.Now.Sub(slot.NodeDeletedTime.Time) < reportTimeout
+
+	if mayLearnMore && len(blamed) > 0 {
+		d.Status.Slots = append(d.Status.Slots, slot)
+	}
+
+	for _, r := range blamed {
+		switch {
+		case mayLearnMore:
+			r.active = append(r.active, "releasing "+slot.Node)
+		case !known, accepted:
+			r.fail(slot.Node, "the Node was deleted during its update", d.Now)
+		}
+	}
+}
+
+// revoked reports whether the NodeState proves that the agent can no longer accept g.
+func revoked(n *Node, g v1alpha1.Grant) bool {
+	delivered := n.State.Spec.Grant
+	return delivered != nil && delivered.ID == g.ID && delivered.Revoked
+}
+
+// advance takes a slot through cordon, drain and grant, or revokes its grant.
+func (d *decider) advance(slot v1alpha1.Slot) {
+	n := d.node(slot.Node)
+	accepted := n.State.Status.AcceptedGrantID >= slot.Grant.ID
+
+	if !accepted && !slot.Grant.Revoked {
+		slot.Grant.Revoked = !d.stillWanted(slot, n)
+	}
+
+	activity := "updating " + n.Name
+	if slot.Draining {
+		activity = "draining " + n.Name
+	}
+
+	remaining, attempted := d.Drains[slot.Grant.ID]
+	cordonedForOtherGrant := n.CordonedFor != 0 && n.CordonedFor != slot.Grant.ID
+	lacksCordon := !n.Cordoned || cordonedForOtherGrant
+
+	switch {
+	case slot.Grant.Revoked:
+		activity = "releasing " + n.Name
+	case slot.Grant.Disruption.Drains() && lacksCordon:
+		// The cordon for another grant may be a stale view, or about to be lifted.
+		d.Cordon[n.Name] = slot.Grant.ID
+	case accepted && rebootRequest(n, slot.Grant) != 0:
+		activity = d.confirmReboot(n, slot.Grant)
+	case !slot.Draining:
+		// It is up to the agent now.
+	case attempted && remaining == nil:
+		slot.Draining = false
+		slot.Since = metav1.NewTime(d.Now)
+		activity = "updating " + n.Name
+	default:
+		d.Drain[n.Name] = slot.Grant.ID
+		if attempted {
+			activity += " (" + remaining.Error() + ")"
+		}
+	}
+
+	current := n.State.Spec.Grant
+	delivered := current != nil && current.Equal(slot.Grant)
+	if !slot.Draining && !accepted && n.State.Name != "" && !delivered {
+		d.Grants[n.Name] = slot.Grant
+	}
+
+	for _, r := range d.revisionsOf(slot.Grant) {
+		r.addActivity(activity, slot.Grant.Purpose == v1alpha1.PurposeJoin || (slot.Starting && d.overdue[n.Name]))
+
+		if !accepted && !n.healthy() && !slices.Contains(r.AlreadyNotReady, n.Name) {
+			r.AlreadyNotReady = append(r.AlreadyNotReady, n.Name)
+		}
+	}
+
+	d.Status.Slots = append(d.Status.Slots, slot)
+	d.slotted[n.Name] = true
+}
+
+// rebootRequest returns the request for a reboot under g that awaits its confirmation, or 0.
+func rebootRequest(n *Node, g v1alpha1.Grant) int64 {
+	request := n.State.Status.Rollouts[g.NodeConfig].RebootRequest
+	if g.Disruption != v1alpha1.DisruptionReboot || request == n.State.Spec.ConfirmedReboot {
+		return 0
+	}
+
+	return request
+}
+
+// confirmReboot drains a node once more, because someone may have uncordoned it since its grant. It
+// returns the activity of the node.
+func (d *decider) confirmReboot(n *Node, g v1alpha1.Grant) string {
+	remaining, attempted := d.Drains[g.ID]
+	if attempted && remaining == nil {
+		d.Reboots[n.Name] = rebootRequest(n, g)
+		return "updating " + n.Name
+	}
+
+	d.Drain[n.Name] = g.ID
+
+	activity := "draining " + n.Name + " before its reboot"
+	if attempted {
+		activity += " (" + remaining.Error() + ")"
+	}
+
+	return activity
+}
+
+// stillWanted reports whether a grant that the agent has not accepted should stand.
+func (d *decider) stillWanted(slot v1alpha1.Slot, n *Node) bool {
+	grant := slot.Grant
+	revisions := d.revisionsOf(grant)
+	waited := d.Now.Sub(slot.Since.Time)
+
+	isOutdated := func(r *revision) bool {
+		return grant.Rollback != r.reverting() || !slices.Contains(r.candidates(), n)
+	}
+
+	switch {
+	case len(revisions) < len(grant.Revisions()), slices.ContainsFunc(revisions, isOutdated):
+		return false
+	case n.Leaving, grant.Disruption != disruptionOf(revisions):
+		return false
+	case slot.Draining && waited > deadlineOf(revisions):
+		cause := cmp.Or(d.Drains[grant.ID], errors.New("see the controller's log"))
+		for _, r := range revisions {
+			r.postpone(n.Name, "its drain timed out: "+cause.Error(), d.Now).FailedDrains++
+		}
+
+		return false
+	case slot.Draining:
+		return true
+	case grant.Disruption.Drains() && !n.Cordoned:
+		return false // pods may have returned
+	case waited > acceptTimeout:
+		for _, r := range revisions {
+			r.postpone(n.Name, "its agent did not respond", d.Now)
+		}
+
+		return false
+	default:
+		return true
+	}
+}

@@ -1,0 +1,266 @@
+package rollout
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+)
+
+// A planner hands out new slots. Each is for a repair, a join or a trial; see v1alpha1.Purpose.
+type planner struct{ *decider }
+
+// assignTurns serves the three purposes in the order of their urgency.
+func (p planner) assignTurns() {
+	var trials []*revision
+
+	for _, r := range p.revisions {
+		for _, n := range r.updating {
+			if !p.slotted[n.Name] { // the policy was recreated
+				r.addActivity("updating "+n.Name, r.hasJoined(n))
+			}
+		}
+
+		r.repeats = p.haltedAs(r)
+		if r.repeats != nil || len(r.candidates()) == 0 {
+			continue
+		}
+
+		if fix, ok := p.repairBy(r); ok {
+			p.assignWave(r, v1alpha1.PurposeRepair, newLimits(p.Cluster, fix.unavailable))
+		} else {
+			trials = append(trials, r)
+		}
+	}
+
+	l := newLimits(p.Cluster, p.unavailable)
+	p.assignJoins(l)
+
+	for _, r := range trials {
+		p.assignWave(r, v1alpha1.PurposeTrial, l)
+	}
+}
+
+// assignWave gives waiting nodes a slot, as far as the wave and the limits allow.
+func (p planner) assignWave(r *revision, purpose v1alpha1.Purpose, l limits) {
+	wave, remaining := r.wave()
+	if wave == 1 && !r.halted() && p.Now.Sub(r.ObservedTime.Time) < reportTimeout {
+		if err := p.awaitFailedNodes(r); err != nil {
+			r.blocked = err
+			return
+		}
+	}
+
+	for _, n := range p.queue(r) {
+		if len(r.active) >= remaining && !r.reverting() {
+			return
+		}
+
+		if err := p.assign(r, n, purpose, l); err != nil {
+			r.blocked = cmp.Or(r.blocked, err)
+		}
+	}
+}
+
+// assign gives a node a turn for a revision, or explains why it has to wait.
+func (p planner) assign(r *revision, n *Node, purpose v1alpha1.Purpose, l limits) error {
+	if err := p.checkDue(r, n, l); err != nil {
+		return err
+	}
+
+	if slot := p.sharableSlot(r, n); slot != nil {
+		slot.Grant.With = append(slices.Clone(slot.Grant.With), r.granted())
+		r.active = append(r.active, "draining "+n.Name)
+
+		return nil
+	}
+
+	if err := p.awaitOlderConfigs(r, n); err != nil {
+		return err
+	}
+
+	if err := p.awaitOtherReboots(r, n); err != nil {
+		return err
+	}
+
+	// Not even a repair may cost etcd its quorum.
+	if purpose == v1alpha1.PurposeRepair && r.reboots() && n.Labels.Has(controlPlaneLabel) {
+		if err := p.reserve(n, newLimits(p.Cluster, p.unavailableControlPlane)); err != nil {
+			return err
+		}
+	}
+
+	if err := p.reserve(n, l); err != nil {
+		return err
+	}
+
+	p.startTurn(n, purpose, r)
+
+	return nil
+}
+
+// checkDue returns an error if it is too early to give a revision to a node.
+func (p planner) checkDue(r *revision, n *Node, l limits) error {
+	i := indexOf(r.Postponed, n.Name)
+	needsWindow := r.spec().Disruption.Drains() && !r.reverting() && !n.Starting && n.healthy()
+
+	switch {
+	case l.invalid != nil:
+		return l.invalid
+	case l.closed != nil && needsWindow:
+		return l.closed
+	case i >= 0 && p.Now.Before(nextAttempt(r.Postponed[i])):
+		return errors.New(describePostponed(r.Postponed[i]))
+	case n.Leaving:
+		return fmt.Errorf("%s is being removed from the cluster", n.Name)
+	case n.Report(r.config).ObservedGeneration != r.config.Generation:
+		return fmt.Errorf("the agent on %s has not reported generation %d", n.Name, r.config.Generation)
+	}
+
+	return nil
+}
+
+// reserve makes room in the budgets for a node.
+func (p planner) reserve(n *Node, l limits) error {
+	awaitsUncordon := n.CordonedFor != 0 && !n.failsChecks()
+
+	switch {
+	case p.busy(n), n.State.Updating(), awaitsUncordon:
+		return fmt.Errorf("%s is busy with another update", n.Name)
+	case !n.healthy(), l.unavailable(n) != "":
+		return nil // it is down, or counts already
+	}
+
+	return l.reserve(n)
+}
+
+// startTurn gives a node a slot for at least one revision.
+func (p planner) startTurn(n *Node, purpose v1alpha1.Purpose, revisions ...*revision) {
+	p.Status.LastGrantID++
+
+	first := revisions[0]
+	g := v1alpha1.Grant{
+		ID:         p.Status.LastGrantID,
+		Purpose:    purpose,
+		NodeConfig: first.NodeConfig,
+		Revision:   first.Revision,
+		Rollback:   first.reverting(),
+		Disruption: disruptionOf(revisions),
+	}
+
+	for _, r := range revisions[1:] {
+		g.With = append(g.With, r.granted())
+	}
+
+	p.advance(v1alpha1.Slot{
+		Node:     n.Name,
+		NodeUID:  n.UID,
+		Grant:    g,
+		Starting: n.Starting,
+		Draining: g.Disruption.Drains(),
+		Since:    metav1.NewTime(p.Now),
+	})
+}
+
+func (r *revision) granted() v1alpha1.GrantedRevision {
+	return v1alpha1.GrantedRevision{NodeConfig: r.NodeConfig, Revision: r.Revision}
+}
+
+// isKata reports whether a rollout is that of the kata agent, which shares no turn with the node agent.
+func isKata(name string) bool { return strings.HasPrefix(name, v1alpha1.KataRolloutPrefix) }
+
+// The places in a queue.
+const (
+	// rankFailed is for the best test of a fix.
+	rankFailed = iota
+	rankSharesReboot
+	rankOrdinary
+	// rankController is for the node that the controller cannot observe from outside.
+	rankController
+	// rankPoorTest is for nodes that skip checks, or have no workloads.
+	rankPoorTest
+	rankPostponed
+	// rankRepeated is for those that have had a turn, or one that keeps drifting would take them all.
+	rankRepeated = rankPostponed + maxPostponed
+)
+
+// queue returns the candidates that belong in a wave, in the order of their turns.
+func (p planner) queue(r *revision) []*Node {
+	queue := slices.DeleteFunc(slices.Clone(r.candidates()), r.isJoinedBy)
+	rank := make(map[string]int64, len(queue))
+
+	for _, n := range queue {
+		rank[n.Name] = p.rank(r, n)
+	}
+
+	for i, issue := range r.Postponed {
+		rank[issue.Node] = rankPostponed + int64(i)
+	}
+
+	slices.SortStableFunc(queue, func(a, b *Node) int { return cmp.Compare(rank[a.Name], rank[b.Name]) })
+
+	return queue
+}
+
+func (p planner) rank(r *revision, n *Node) int64 {
+	previous := n.State.AcceptedGrant(r.NodeConfig)
+	isRepeated := previous.Revision == r.Revision && !r.reverting()
+
+	switch {
+	case !isRepeated && (r.failedBefore(n) || r.corrects(n)):
+		return rankFailed
+	case p.sharableSlot(r, n) != nil:
+		return rankSharesReboot
+	case isRepeated:
+		return rankRepeated + previous.ID
+	case n.Starting, !n.healthy():
+		return rankPoorTest
+	case n.Name == p.ControllerNode:
+		return rankController
+	default:
+		return rankOrdinary
+	}
+}
+
+// haltedAs returns the halted rollout that r repeats, if any. Nodes that never saw that one take r
+// for new content, so the majority decides.
+func (p planner) haltedAs(r *revision) *revision {
+	for _, other := range p.revisions {
+		repeated := other.config == r.config && slices.Contains(other.repeatIDs, r.Revision)
+		if repeated && other.halted() && !r.halted() && other.asRepeat >= r.asNew {
+			return other
+		}
+	}
+
+	return nil
+}
+
+// awaitFailedNodes keeps a faster agent from taking the first turn from a node that failed
+// before. Otherwise each attempt at a fix would disturb another node.
+func (p planner) awaitFailedNodes(r *revision) error {
+	failedEarlier := map[string]bool{}
+	for _, other := range p.revisions {
+		for _, failure := range other.Failures {
+			if other.config == r.config && other != r {
+				failedEarlier[failure.Node] = true
+			}
+		}
+	}
+
+	for _, n := range p.Nodes {
+		report := n.Report(r.config)
+		upToDate := report.Concerns(r.Revision) && report.ObservedGeneration == r.config.Generation
+		goesFirst := r.failedBefore(n) || failedEarlier[n.Name]
+
+		if goesFirst && !upToDate {
+			return fmt.Errorf("%s failed before and goes first, once its agent has reported", n.Name)
+		}
+	}
+
+	return nil
+}

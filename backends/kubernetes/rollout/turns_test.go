@@ -1,0 +1,268 @@
+package rollout
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"k8s.io/apimachinery/pkg/labels"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+)
+
+// finishedWorld has three nodes, a budget of one, and completed rollouts of NodeConfigs, oldest first.
+func finishedWorld(names ...string) *world {
+	w := newWorld(3, "1")
+
+	for _, name := range names {
+		w.apply(name, "good", v1alpha1.Rollout{})
+		w.run()
+		w.now = w.now.Add(time.Hour)
+	}
+
+	return w
+}
+
+// turn describes the latest grant of a node.
+func (w *world) turn(i int) string {
+	g := w.states[i].Spec.Grant
+	text := string(g.Purpose)
+
+	for _, granted := range g.Revisions() {
+		text += " " + granted.NodeConfig
+	}
+
+	return text
+}
+
+func TestNewNode_joinsInOneTurnOldestFirst(t *testing.T) {
+	for tainted, want := range map[bool]string{true: "2", false: "1 1"} {
+		w := finishedWorld("users", "app-data", "motd")
+		w.addNewNode(tainted)
+		w.addNewNode(tainted)
+
+		expect(t, w.run(), want) // without the taint they have workloads, and keep to the budget
+		expect(t, w.turn(3), "Join users app-data motd")
+		expect(t, w.policy.Status.Rollouts, "")
+	}
+}
+
+func TestNewNode_waitsForAllItsReports(t *testing.T) {
+	w := finishedWorld("users", "app-data")
+	i := w.addNewNode(true)
+	w.report(i)
+	w.editState(i, func(s *v1alpha1.NodeState) { delete(s.Status.Rollouts, "users") })
+	w.silent = []int{i}
+
+	expect(t, w.step(), "")
+
+	w.now = w.now.Add(acceptTimeout)
+	expect(t, w.step(), "3")
+}
+
+func TestNewNode_faultsAreItsOwn(t *testing.T) {
+	for name, fault := range map[string]func(*world){
+		"deleted": func(w *world) { w.deleteNode(3) },
+		"silent":  func(w *world) { w.lose(3) },
+		"fails":   func(w *world) { w.finish(3, true) },
+		"fails later": func(w *world) {
+			w.finish(3, false)
+			w.editReport(3, "a", func(r *v1alpha1.NodeRollout) { r.Error = "unit failed" })
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			for _, tainted := range []bool{false, true} {
+				w := finishedWorld("a")
+				w.addNewNode(tainted)
+				w.accept(w.step()[0])
+
+				fault(w)
+				w.step()
+				w.now = w.now.Add(time.Hour)
+
+				next := w.addNewNode(true)
+				w.run()
+				expect(t, w.states[next].Status.Rollouts["a"].Phase, "Updated")
+			}
+		})
+	}
+}
+
+func TestNewNode_retriesWithBackoffAndThenSingly(t *testing.T) {
+	w := finishedWorld("a", "b")
+	w.addNewNode(true)
+
+	for _, pause := range []time.Duration{minJoinBackoff, 2 * minJoinBackoff} {
+		w.accept(w.step()[0])
+		expect(t, w.turn(3), "Join a b")
+		w.finish(3, true)
+		w.step()
+
+		w.now = w.now.Add(pause - time.Second)
+		expect(t, w.step(), "")
+		expect(t, w.progress("a"), "Blocked: n003 is postponed because it failed to join: kubelet crashed.*")
+		w.now = w.now.Add(time.Second)
+	}
+
+	expect(t, w.run(), "1 1")
+}
+
+func TestProof_outlivesTheNodesButNoUndo(t *testing.T) {
+	w := finishedWorld("a")
+	for i := range 3 {
+		w.deleteNode(i)
+		w.addNewNode(true)
+	}
+
+	expect(t, w.run(), "3")
+
+	w.undo("a")
+	w.step()
+	expect(t, w.policy.Status.Proven, "")
+}
+
+func TestOldNodeThatIsSelectedLater_hasATrial(t *testing.T) {
+	w := finishedWorld("a")
+	w.addNode()
+	w.run()
+
+	expect(t, w.turn(3), "Trial a")
+}
+
+func TestJoinedNodes_widenNoWave(t *testing.T) {
+	w := newWorld(8, "100%")
+	w.apply("a", "good", v1alpha1.Rollout{})
+	w.wave()
+	w.addNewNode(true)
+	w.addNewNode(true)
+
+	for _, i := range w.step()[2:] {
+		w.accept(i)
+		w.finish(i, false)
+	}
+
+	expect(t, w.step(), "1 2")
+}
+
+func TestRepair(t *testing.T) {
+	for name, tt := range map[string]struct {
+		change func(*world)
+		want   string
+	}{
+		"a correction":                 {func(w *world) { w.apply("b", "fixed", v1alpha1.Rollout{}) }, "1"},
+		"an undo":                      {func(w *world) { w.undo("a") }, "0 1"},
+		"an edit of what came earlier": {func(w *world) { w.apply("a", "next", v1alpha1.Rollout{}) }, ""},
+		"another NodeConfig":           {func(w *world) { w.apply("c", "good", v1alpha1.Rollout{}) }, ""},
+		"an undo despite a cordon": {func(w *world) {
+			w.editNode(2, func(n *Node) { n.Cordoned = true })
+			w.undo("a")
+		}, "0 1"},
+		"a reboot of the control plane": {func(w *world) {
+			w.editNode(0, func(n *Node) { n.Labels = labels.Set{controlPlaneLabel: ""} })
+			w.editNode(1, func(n *Node) { n.Labels = labels.Set{controlPlaneLabel: ""} })
+			w.apply("b", "fixed", v1alpha1.Rollout{Disruption: v1alpha1.DisruptionReboot})
+		}, "2"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := finishedWorld("a", "b")
+			w.lose(0)
+			tt.change(w)
+
+			expect(t, w.step(), tt.want)
+		})
+	}
+}
+
+func TestRevert_isARepair(t *testing.T) {
+	w := finishedWorld("a")
+	w.apply("a", "next", v1alpha1.Rollout{})
+	w.run()
+	w.lose(w.addNode())
+	w.apply("a", "good", v1alpha1.Rollout{})
+
+	expect(t, w.run(), "1 1 1")
+}
+
+func TestUndoThatBreaksNodes_stopsAtTheBudget(t *testing.T) {
+	w := finishedWorld("a")
+	w.undo("a")
+	w.lose(w.wave()[0])
+
+	expect(t, w.step(), "")
+}
+
+func TestRepair_waitsForANodeThatReboots(t *testing.T) {
+	w := finishedWorld("a")
+	w.apply("b", "good", v1alpha1.Rollout{Disruption: v1alpha1.DisruptionReboot})
+	w.accept(w.step()[0])
+	w.lose(0)
+	w.undo("a")
+	expect(t, w.step(), "")
+
+	w.now = w.now.Add(time.Hour)
+	expect(t, w.step(), "1")
+}
+
+func TestReboot_isShared(t *testing.T) {
+	for revision, want := range map[string]string{"good": "1 1 1", "bad": "1"} {
+		w := newWorld(3, "1")
+		w.apply("a", "good", v1alpha1.Rollout{Disruption: v1alpha1.DisruptionReboot})
+		w.apply("b", revision, v1alpha1.Rollout{Disruption: v1alpha1.DisruptionReboot})
+		w.apply("c", "good", v1alpha1.Rollout{Disruption: v1alpha1.DisruptionReboot, Paused: true})
+
+		expect(t, w.run(), want)
+		expect(t, w.turn(0), "Trial a b")
+	}
+}
+
+func TestReboot_isNotSharedOnceItIsGranted(t *testing.T) {
+	w := newWorld(1, "1")
+
+	for _, name := range []string{"a", "b"} {
+		w.apply(name, "good", v1alpha1.Rollout{Disruption: v1alpha1.DisruptionReboot})
+		w.step()
+	}
+
+	expect(t, w.turn(0), "Trial a")
+}
+
+// A rollback cannot take back a kernel.
+func TestNodeThatStaysUnhealthy_staysCordoned(t *testing.T) {
+	w := newWorld(2, "1")
+	w.apply("a", "bad", drain)
+	w.wave()
+
+	for _, unhealthy := range []bool{true, false} {
+		w.editReport(0, "a", func(r *v1alpha1.NodeRollout) { r.Unhealthy = unhealthy })
+		w.step()
+		expect(t, w.nodes[0].Cordoned, fmt.Sprint(unhealthy))
+	}
+}
+
+func TestFirstTrial_avoidsTheControllerAndEmptyNodes(t *testing.T) {
+	w := newWorld(3, "1")
+	w.editNode(1, func(n *Node) { n.Starting = true })
+	w.apply("a", "good", v1alpha1.Rollout{})
+
+	for i := range 3 {
+		w.report(i)
+	}
+
+	c := w.cluster()
+	c.ControllerNode = nodeName(0)
+
+	expect(t, Decide(c).Status.Slots[0].Node, "n002")
+}
+
+func TestProof_withoutGrantsNeedsAllNodes(t *testing.T) {
+	w := newWorld(2, "1")
+	w.apply("renamed", "good", v1alpha1.Rollout{})
+
+	for i, silent := range [][]int{{1}, nil} {
+		w.silent = silent
+		w.editReport(i, "renamed", func(r *v1alpha1.NodeRollout) { r.CurrentRevision = "good" })
+		w.step()
+
+		expect(t, len(w.policy.Status.Proven), fmt.Sprint(i))
+	}
+}

@@ -1,0 +1,43 @@
+package rollback
+
+import (
+	"testing"
+
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/test/contract"
+)
+
+func TestGroup_rollsBackThisUpdateOfAllMembers(t *testing.T) {
+	f := newFixture(t)
+	u := Update{With: []string{"other"}}
+	other := groupOf(f.tx, u)[1]
+
+	change := func(content string) {
+		must(t, f.tx.tree.Preserve(t.Context(), other.Log(), host.Follow, "/etc/other"))
+		f.write("/etc/other", content)
+	}
+
+	change("committed earlier")
+
+	f.write(f.tx.service().unitPath(), "")
+	f.systemd.Add(t, Unit, contract.SystemdUnit{Type: "simple"})
+	must(t, f.tx.Begin(t.Context(), u))
+
+	change("new")
+
+	f.rollBack()
+	f.expectFile("/etc/other", "committed earlier")
+}
+
+func TestHeartbeat_afterAPlannedBootOnlyTheDeadlineCounts(t *testing.T) {
+	f := newFixture(t)
+	must(t, f.tx.startTimer(t.Context(), true))
+	must(t, f.tx.Heartbeat(t.Context(), nil))
+
+	var h heartbeat
+	must(t, f.tx.load(heartbeatFile, &h))
+
+	if h.Healthy != 0 {
+		t.Error("the first checks to pass have started the timer")
+	}
+}
