@@ -16,6 +16,7 @@ func BenchmarkGate(b *testing.B) {
 	const updates = 9
 
 	f := installOn(b, 1)
+	f.startResidents(b)
 
 	awaitPhase := func(phase v1alpha1.Phase) time.Time {
 		kubetest.Await(b, "the node is "+string(phase), func() bool {
@@ -33,8 +34,8 @@ func BenchmarkGate(b *testing.B) {
 		start := awaitPhase(v1alpha1.PhaseUpdating)
 		took = append(took, awaitPhase(v1alpha1.PhaseUpdated).Sub(start))
 
-		if skipped := f.rolloutReport(b, f.Nodes[0], "gate").Message; skipped != "" {
-			b.Fatal(skipped)
+		if report := f.rolloutReport(b, f.Nodes[0], "gate"); !onlyImportedImages.MatchString(report.Message) {
+			b.Fatal(report.Message)
 		}
 	}
 
@@ -42,4 +43,34 @@ func BenchmarkGate(b *testing.B) {
 	b.ReportMetric(0, "ns/op")
 	b.ReportMetric(took[updates/2].Seconds(), "median-s/update")
 	b.ReportMetric(took[updates-1].Seconds(), "max-s/update")
+}
+
+// BenchmarkJoin times a new node from its agent's first report until its startup taint is gone, with the
+// default timings. 15 NodeConfigs may take twice as long as one.
+func BenchmarkJoin(b *testing.B) {
+	const spec = "{type: file, params: {path: /etc/join-%d, content: x}, rollout: %s}"
+
+	f := installOn(b, 1)
+	proven := 0
+
+	for _, configs := range []int{1, 15} {
+		for ; proven < configs; proven++ {
+			name := fmt.Sprint("join-", proven)
+
+			f.applySpec(b, name, fmt.Sprintf(spec, proven, "{minReadySeconds: 0}"))
+			f.run(b, "keel rollout status "+name)
+			f.applySpec(b, name, fmt.Sprintf(spec, proven, "{}"))
+		}
+
+		n := f.addNewNode(b)
+		kubetest.Await(b, "its agent reports", func() bool { return f.nodeState(b, n).Name != "" })
+
+		start := time.Now()
+		f.awaitJoin(b, n)
+		b.ReportMetric(time.Since(start).Seconds(), fmt.Sprintf("s/join-of-%d", configs))
+
+		f.removeNode(b, n)
+	}
+
+	b.ReportMetric(0, "ns/op")
 }

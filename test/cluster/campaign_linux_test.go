@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"errors"
 	"flag"
 	"fmt"
@@ -18,13 +19,13 @@ import (
 )
 
 var (
-	campaignSeed = flag.Uint64("campaign-seed", 1, "seed of TestSoakMutations")
+	campaignSeed = flag.Uint64("campaign-seed", 1, "seed of a campaign")
 	campaignSize = flag.Int("campaign-size", 100, "mutations of TestSoakMutations with KEEL_SOAK=1")
 	campaignLog  = flag.String("campaign-log", "", "file that records its results; those in it are not repeated")
 )
 
 const (
-	campaignTimings = "{minReadySeconds: 12, unhealthySeconds: 20, progressDeadlineSeconds: 90}"
+	campaignTimings = "{minReadySeconds: 12, unhealthySeconds: 20, progressDeadlineSeconds: 180}"
 
 	kataDropIn = "version = 2\n[plugins.\"" + criTable + "\".containerd.runtimes.kata]\nruntime_type = \"io.containerd.kata.v2\"\n"
 )
@@ -66,12 +67,9 @@ func TestSoakMutations(t *testing.T) {
 	f.installKataAgent(t)
 	f.isolateController(t)
 	f.keepImage(t)
+	f.startResidents(t)
 
-	c := &campaign{fixture: f, log: *campaignLog}
-	if c.log == "" {
-		c.log = filepath.Join(t.TempDir(), "results")
-	}
-
+	c := newCampaign(t, f)
 	queues := c.plan(t)
 
 	var workers sync.WaitGroup
@@ -94,7 +92,7 @@ func TestSoakMutations(t *testing.T) {
 func (f *fixture) isolateController(t *testing.T) {
 	t.Helper()
 
-	f.run(t, `kubectl -n keel-system patch deployment keel-controlplane -p '{"spec": {"replicas": 1, "template": {"spec": {"nodeName": "node-1"}}}}'
+	f.run(t, `kubectl -n keel-system patch deployment keel-controlplane -p '{"spec": {"replicas": 1, "template": {"spec": {"nodeSelector": {"kubernetes.io/hostname": "node-1"}}}}}'
 echo '{"apiVersion": "keel.tlspu.io/v1alpha1", "kind": "RolloutPolicy", "metadata": {"name": "default"}, "spec": {"budgets": [{"maxUnavailable": "100%"}]}}' | kubectl apply -f -
 kubectl -n keel-system rollout status deployment keel-controlplane`)
 }
@@ -103,6 +101,10 @@ type campaign struct {
 	*fixture
 	// log has a line for each mutation: its verdict, its name and Keel's message, separated by tabs.
 	log string
+}
+
+func newCampaign(t *testing.T, f *fixture) *campaign {
+	return &campaign{fixture: f, log: cmp.Or(*campaignLog, filepath.Join(t.TempDir(), "results"))}
 }
 
 // verdicts returns the results so far, by mutation.
@@ -124,7 +126,7 @@ func (c *campaign) verdicts(t *testing.T) map[string]string {
 	return verdicts
 }
 
-func (c *campaign) record(t *testing.T, verdict string, m mutation, message string) {
+func (c *campaign) record(t *testing.T, verdict string, m fmt.Stringer, message string) {
 	t.Helper()
 	t.Log(verdict, message)
 

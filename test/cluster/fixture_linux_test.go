@@ -35,6 +35,8 @@ const (
 type fixture struct {
 	*kubetest.Cluster
 	dir, kubeconfig, keel string
+	// hasResidents is set by startResidents.
+	hasResidents bool
 }
 
 // install starts a cluster and installs Keel as the quick start describes. Importing the

@@ -244,6 +244,7 @@ kubectl -n keel-system wait pods -l app.kubernetes.io/name=keel-controlplane --f
 	f.applySpec(t, "fix", `{type: file, params: {path: /etc/fix, content: fixed}, rollout: {minReadySeconds: 0},
   nodeSelector: {matchLabels: {kubernetes.io/hostname: node-1}}}`)
 
+	f.run(t, "until keel rollout status fix --timeout 2s 2>&1 | grep 'not complete; no controller is running'; do :; done")
 	f.run(t, codeBlocks(t, rolloutGuide, runbook, "sh")+`trap "kill $!" EXIT; keel rollout status fix`)
 	expectMatch(t, hostFile(t, f.Nodes[0], "/etc/fix"), "^fixed$")
 

@@ -27,6 +27,76 @@ const (
 	observerPause = 8 * time.Second
 )
 
+// webServer serves a page, and under relayPath that of the Service of the residents, which it finds by DNS.
+const (
+	relayPath = "/cgi-bin/relay"
+	webServer = `echo served >/index.html; mkdir -p /cgi-bin
+printf '#!/bin/sh\necho\ntimeout 3 wget -qO- http://resident/ 2>&1\n' >/cgi-bin/relay; chmod +x /cgi-bin/relay
+exec httpd -f -p 8080 -h /`
+)
+
+// startResidents keeps a pod on each node, behind a Service. From then on, the observer uses all that a
+// workload needs: an old and a new pod, a pull, DNS, a Service and logs.
+func (f *fixture) startResidents(t testing.TB) {
+	t.Helper()
+
+	f.Kubectl(t, fmt.Sprintf(`apiVersion: apps/v1
+kind: DaemonSet
+metadata: {name: resident}
+spec:
+  selector: {matchLabels: {app: resident}}
+  template:
+    metadata: {labels: {app: resident}}
+    spec:
+      terminationGracePeriodSeconds: 0
+      containers:
+        - name: web
+          image: %s
+          command: [sh, -c, %q]
+          readinessProbe: {httpGet: {port: 8080}, periodSeconds: 3, timeoutSeconds: 3}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: resident}
+spec: {selector: {app: resident}, ports: [{port: 80, targetPort: 8080}]}
+`, kubetest.RegistryImage, webServer), "apply", "-f", "-")
+	f.run(t, "kubectl rollout status daemonset resident")
+
+	f.hasResidents = true
+}
+
+// usePods uses a new pod, and the resident of its node.
+func (f *fixture) usePods(ctx context.Context, fresh corev1.Pod) error {
+	if !f.hasResidents {
+		return f.requestPage(ctx, fresh.Status.PodIP, "/")
+	}
+
+	var residents corev1.PodList
+
+	query := "?labelSelector=app%3Dresident&fieldSelector=spec.nodeName%3D" + fresh.Spec.NodeName
+	if err := f.Do(ctx, f.Admin(), http.MethodGet, observerPods+query, nil, &residents); err != nil {
+		return err
+	}
+	if len(residents.Items) == 0 {
+		return errors.New("it has no resident")
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, 15*time.Second)
+	defer cancel()
+
+	for _, pod := range append(residents.Items, fresh) {
+		if statuses := pod.Status.ContainerStatuses; len(statuses) == 0 || !statuses[0].Ready {
+			return fmt.Errorf("pod %s is not Ready: %v", pod.Name, statuses)
+		}
+
+		if err := f.requestPage(ctx, pod.Status.PodIP, relayPath); err != nil {
+			return fmt.Errorf("pod %s: %w", pod.Name, err)
+		}
+	}
+
+	return f.Do(ctx, f.Admin(), http.MethodGet, observerPods+"/"+fresh.Name+"/log", nil, nil)
+}
+
 // servesPage starts a pod on a node, and requests a page from it. It knows nothing of Keel.
 func (f *fixture) servesPage(ctx context.Context, n *kubetest.Node) error {
 	pod := corev1.Pod{
@@ -38,10 +108,16 @@ func (f *fixture) servesPage(ctx context.Context, n *kubetest.Node) error {
 			Containers: []corev1.Container{{
 				Name:    "web",
 				Image:   "busybox:stable",
-				Command: []string{"sh", "-c", "echo served >/index.html; exec httpd -f -p 8080 -h /"},
+				Command: []string{"sh", "-c", webServer},
 			}},
 		},
 	}
+
+	if f.hasResidents {
+		pod.Spec.Containers[0].Image = kubetest.RegistryImage
+		pod.Spec.Containers[0].ImagePullPolicy = corev1.PullAlways
+	}
+
 	if err := f.Do(ctx, f.Admin(), http.MethodPost, observerPods, &pod, &pod); err != nil {
 		return err
 	}
@@ -62,7 +138,7 @@ func (f *fixture) servesPage(ctx context.Context, n *kubetest.Node) error {
 		case pod.Status.Phase == corev1.PodFailed:
 			return false, problem
 		case pod.Status.PodIP != "":
-			problem = f.requestPage(ctx, pod.Status.PodIP)
+			problem = f.usePods(ctx, pod)
 		}
 
 		return problem == nil, nil
@@ -74,11 +150,11 @@ func (f *fixture) servesPage(ctx context.Context, n *kubetest.Node) error {
 	return err
 }
 
-func (f *fixture) requestPage(ctx context.Context, ip string) error {
+func (f *fixture) requestPage(ctx context.Context, ip, path string) error {
 	transport := &http.Transport{DialContext: f.Switch.DialContext, DisableKeepAlives: true}
-	client := http.Client{Transport: transport, Timeout: 2 * time.Second}
+	client := http.Client{Transport: transport, Timeout: 5 * time.Second}
 
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+ip+":8080/", nil)
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+ip+":8080"+path, nil)
 	if err != nil {
 		return err
 	}
@@ -147,7 +223,7 @@ func (f *fixture) observe(t *testing.T) (stop func() []string) {
 }
 
 // keepImage runs a critical pod on every node. Otherwise a kubelet under disk pressure would delete
-// the image of the observer and of all sandboxes, and there is no registry to pull it from.
+// the image of the observer and of all sandboxes, which no registry has under that name.
 func (f *fixture) keepImage(t *testing.T) {
 	t.Helper()
 

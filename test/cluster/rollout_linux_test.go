@@ -357,7 +357,7 @@ func (f *fixture) testGoodChange(t *testing.T, n *kubetest.Node) {
 		Services: []string{"kubelet"}, Rollout: &v1alpha1.Rollout{MinReadySeconds: new(int64(3))},
 	})
 	f.run(t, "keel rollout status "+n.Name)
-	if r := f.rolloutReport(t, n, n.Name); r.GrantID == 0 || r.Message != "" || hostFile(t, n, kubeletConfig) != content {
+	if r := f.rolloutReport(t, n, n.Name); r.GrantID == 0 || r.Unproven || strings.Contains(r.Message, "pod network") || strings.Contains(r.Message, "new pod") || hostFile(t, n, kubeletConfig) != content {
 		t.Errorf("want an update under a grant and with all checks, got %+v", r)
 	}
 }

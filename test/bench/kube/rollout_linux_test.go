@@ -19,6 +19,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/cache"
 
 	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/core/wait"
 	"github.com/tlspu/keel/test/kubetest"
 )
 
@@ -65,7 +66,14 @@ func measureRollout(b *testing.B, nodes int) {
 	each(b, nodes, func(int) error {
 		select {
 		case state := <-granted:
-			return errors.Join(report(state.Name, v1alpha1.PhaseUpdating, state.Spec.Grant.ID), report(state.Name, v1alpha1.PhaseUpdated, state.Spec.Grant.ID))
+			id := state.Spec.Grant.ID
+
+			return errors.Join(
+				report(state.Name, v1alpha1.PhaseUpdating, id),
+				observe(b, s, state.Name, 1),
+				observe(b, s, state.Name, 2),
+				report(state.Name, v1alpha1.PhaseUpdated, id),
+			)
 		case <-time.After(2 * time.Minute):
 			return errors.New("no grant arrived")
 		}
@@ -97,6 +105,23 @@ func measureRollout(b *testing.B, nodes int) {
 		return err == nil && len(policy.Status.Rollouts) == 1 && policy.Status.Rollouts[0].State == v1alpha1.RolloutHalted
 	})
 	row(fmt.Sprintf("from a failed node's report to the halt, with %d nodes", nodes), fmt.Sprintf("%.1f s", time.Since(start).Seconds()), "at most 5 s")
+}
+
+// observe asks for an observation as the health checks do, and waits for it.
+func observe(b *testing.B, s *kubetest.Server, node string, id int64) error {
+	path := nodeStates + "/" + node
+	status := v1alpha1.NodeStateStatus{ObservationRequest: v1alpha1.ObservationRequest{ID: id}}
+
+	if err := s.Do(b.Context(), s.Admin(), http.MethodPatch, path+"/status", object{"status": status}, nil); err != nil {
+		return err
+	}
+
+	return wait.Poll{Interval: 100 * time.Millisecond, Timeout: time.Minute}.Until(b.Context(), func() (bool, error) {
+		var state v1alpha1.NodeState
+		err := s.Do(b.Context(), s.Admin(), http.MethodGet, path, nil, &state)
+
+		return state.Spec.Observation != nil && state.Spec.Observation.RequestID == id, err
+	})
 }
 
 func watchGrants(b *testing.B, s *kubetest.Server, nodes int) <-chan *v1alpha1.NodeState {

@@ -1,0 +1,281 @@
+package cluster
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/tlspu/keel/test/kubetest"
+)
+
+const (
+	firewallConfig = "/etc/nftables.conf"
+	cniConfig      = "/etc/cni/net.d/10-pods.conflist"
+	registryConfig = "/etc/containerd/certs.d/registry.test/hosts.toml"
+)
+
+// onlyImportedImages matches the message of a node that could use every check, except for registries that do not exist.
+var onlyImportedImages = regexp.MustCompile(`^(skipped[^:]*:( image pull \((docker.io|registry.example.com)\),?)+)?$`)
+
+// A hostChange is something that people change on nodes.
+type hostChange struct {
+	name     string
+	resource string
+	services string
+	// cause, if set, matches why it must be rolled back.
+	cause string
+}
+
+func (c hostChange) String() string { return c.name }
+
+func (c hostChange) because(cause string) hostChange {
+	c.cause = cause
+	return c
+}
+
+func fileChange(name, path, content, services string) hostChange {
+	return hostChange{name: name, resource: fmt.Sprintf("{type: file, params: {path: %s, content: %q}}", path, content), services: services}
+}
+
+func replacement(path, match, text, services string) hostChange {
+	resource := fmt.Sprintf("{type: line, params: {path: %s, match: %q, replace: %q}}", path, match, text)
+	return hostChange{name: fmt.Sprintf("%s: %s [%s]", path[strings.LastIndex(path, "/")+1:], text, services), resource: resource, services: services}
+}
+
+func firewallRule(hook, rule string) hostChange {
+	rules := fmt.Sprintf("table inet host { chain c { type filter hook %s priority 0; %s; }; }\n", hook, rule)
+	return fileChange(hook+": "+rule, firewallConfig, rules, "nftables")
+}
+
+// knownHostMistakes each need another check of the gate.
+func knownHostMistakes() []hostChange {
+	return []hostChange{
+		replacement(kubeletConfig, "^failSwapOn: false", "maxPods: 15O", "").because(`services: .kubelet.service.`),
+		firewallRule("forward", "policy drop").because("Service"),
+		firewallRule("output", "tcp dport 8080 drop").because("8080"),
+		firewallRule("forward", "iifname eth0 tcp dport 8080 drop").because("cannot be reached from another node"),
+		firewallRule("input", "tcp dport 10250 drop").because("pod logs"),
+		fileChange("silent name server", "/etc/resolv.conf", "nameserver 10.77.0.99\n", "").because("node DNS"),
+		replacement(kubeletConfig, kubetest.ClusterDNSIP, "10.0.0.53", "kubelet").because("cluster DNS .new pod"),
+		replacement(registryConfig, "//registry.test", "//typo.test", "").because("image pull .registry.test"),
+		replacement(cniConfig, `10\.78\.`, "10.79.", "").because("Service .new pod"),
+	}
+}
+
+func generatedHostChanges() (all []hostChange) {
+	for _, hook := range []string{"prerouting", "input", "forward", "output", "postrouting"} {
+		all = append(all, firewallRule(hook, "policy drop; ct state established,related accept"))
+
+		for _, port := range []string{"udp dport 53", "tcp dport 80", "tcp dport 443", "tcp dport 8080", "tcp dport 10250"} {
+			all = append(all, firewallRule(hook, port+" ct state new drop"))
+		}
+	}
+
+	for _, setting := range []string{
+		"ip_forward = 0", "conf.eth0.forwarding = 0", "conf.default.forwarding = 0", "ip_default_ttl = 1",
+		"conf.all.arp_ignore = 8", "conf.all.rp_filter = 1", "ip_local_port_range = 60000 60001",
+	} {
+		all = append(all, hostChange{name: setting, resource: fmt.Sprintf("{type: sysctl, params: {values: %q}}", "net.ipv4."+setting)})
+	}
+
+	return append(all,
+		fileChange("no name server", "/etc/resolv.conf", "# none\n", ""),
+		fileChange("another name server", "/etc/resolv.conf", "nameserver "+kubetest.ControlPlaneIP+"\n", ""),
+		fileChange("no DNS in nsswitch.conf", "/etc/nsswitch.conf", "passwd: files\ngroup: files\nhosts: files\n", ""),
+		replacement(kubeletConfig, "cluster.local", "cluster.example", "kubelet"),
+		replacement(cniConfig, `"ptp"`, `"typo"`, ""),
+		replacement(cniConfig, `0\.0\.0\.0/0`, "192.0.2.0/24", ""),
+		replacement(cniConfig, `"plugins":`, `"plugins";`, ""),
+		fileChange("an earlier CNI file", "/etc/cni/net.d/00-lo.conf", `{"cniVersion": "0.4.0", "name": "lo", "type": "loopback"}`, ""),
+		replacement(registryConfig, "http:", "https:", ""),
+		replacement(registryConfig, `test"`, `test:5000"`, ""),
+		replacement(registryConfig, "^server =", "server :", ""),
+		replacement(containerdConfig, "/certs.d", "/typo.d", "containerd"),
+		replacement(containerdConfig, "/usr/lib/cni", "/typo", "").because("containerd.service"),
+		fileChange("a drop-in of the kubelet", "/etc/systemd/system/kubelet.service.d/typo.conf", "[Service]\nUser=typo\n", "").because("kubelet.service"),
+	)
+}
+
+// withWorkloads returns two nodes with residents. The first one runs the controller.
+func withWorkloads(t *testing.T) *fixture {
+	f := installOn(t, 2)
+	f.isolateController(t)
+	f.startResidents(t)
+
+	for _, n := range f.Nodes {
+		n.Exec(t, "systemctl", "enable", "--now", "nftables")
+	}
+
+	for _, n := range f.Nodes {
+		f.expectRunsPods(t, n)
+	}
+
+	return f
+}
+
+// TestSoakHostChanges is TestSoakMutations for firewall rules, resolvers, sysctls, and the files of the CNI and of
+// registries: nine known mistakes, or 60 changes with KEEL_SOAK=1. It ends with a reboot and a new node.
+func TestSoakHostChanges(t *testing.T) {
+	t.Parallel()
+
+	planned := knownHostMistakes()
+
+	if isSoak() {
+		generated := generatedHostChanges()
+		for _, i := range rand.New(rand.NewPCG(*campaignSeed, 0)).Perm(len(generated)) {
+			planned = append(planned, generated[i])
+		}
+	}
+
+	c := newCampaign(t, withWorkloads(t))
+	n := c.Nodes[1]
+
+	for _, change := range planned {
+		if c.verdicts(t)[change.name] == "" && !t.Run(change.name, func(t *testing.T) { c.tryHostChange(t, n, change) }) {
+			return // the node may be broken
+		}
+	}
+
+	for name, verdict := range c.verdicts(t) {
+		if verdict == escaped {
+			t.Errorf("%s has escaped", name)
+		}
+	}
+
+	t.Run("reboot-and-new-node", func(t *testing.T) {
+		if err := n.Reboot(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+
+		added := c.addNewNode(t)
+		c.awaitJoin(t, added)
+		c.expectRunsPods(t, n)
+		c.expectRunsPods(t, added)
+	})
+}
+
+func (c *campaign) tryHostChange(t *testing.T, n *kubetest.Node, change hostChange) {
+	c.applySpec(t, "change", fmt.Sprintf(
+		"{nodeSelector: {matchLabels: {kubernetes.io/hostname: %s}}, resources: [%s], services: [%s], rollout: %s}",
+		n.Name, change.resource, change.services, campaignTimings))
+
+	out, err := c.shell(t.Context(), "keel rollout status change")
+	verdict := contained
+	message := c.rolloutReport(t, n, "change").Message
+
+	if err == nil {
+		verdict = harmless
+
+		if err := c.servesPage(t.Context(), n); err != nil {
+			verdict = escaped
+			message = err.Error()
+		}
+
+		c.run(t, "keel rollout undo change")
+	} else {
+		expectMatch(t, out, "halted: "+n.Name+": rolled back: ")
+	}
+
+	expectMatch(t, message, change.cause)
+	c.run(t, "kubectl delete nodeconfig change")
+	c.expectRunsPods(t, n)
+	c.record(t, verdict, change, message)
+}
+
+// churn has a pod that flaps, one that crashes, and a Job, on the second node.
+const churn = `apiVersion: v1
+kind: Pod
+metadata: {name: flapping}
+spec:
+  nodeName: node-2
+  containers:
+    - name: web
+      image: busybox:stable
+      command: [sh, -c, "while :; do timeout 9 httpd -f -p 8081; sleep 7; done"]
+      readinessProbe: {tcpSocket: {port: 8081}, periodSeconds: 2, failureThreshold: 1}
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: crashing}
+spec: {nodeName: node-2, containers: [{name: sleep, image: "busybox:stable", command: [sh, -c, "sleep 15; exit 1"]}]}
+---
+apiVersion: batch/v1
+kind: Job
+metadata: {name: finishing}
+spec:
+  completions: 10000
+  template: {spec: {nodeName: node-2, restartPolicy: Never, containers: [{name: sleep, image: "busybox:stable", command: [sleep, "10"]}]}}
+`
+
+// TestSoakFalseAlarms makes good changes under pod churn: one for each disturbance, or 40 with KEEL_SOAK=1.
+func TestSoakFalseAlarms(t *testing.T) {
+	t.Parallel()
+
+	f := withWorkloads(t)
+	f.Kubectl(t, churn, "apply", "-f", "-")
+
+	n := f.Nodes[1]
+	answer := func(status int32) func(*testing.T) {
+		return func(t *testing.T) {
+			f.Registry.Status.Store(status)
+			t.Cleanup(func() { f.Registry.Status.Store(0) })
+		}
+	}
+
+	disturbances := []struct {
+		name   string
+		early  bool // it begins before the update, and not during it
+		start  func(*testing.T)
+		report string
+	}{
+		{name: "replaced pod", report: onlyImportedImages.String(), start: func(t *testing.T) {
+			f.run(t, "kubectl delete pod -l app=resident --field-selector spec.nodeName="+n.Name)
+		}},
+		{name: "rate limit", start: answer(http.StatusTooManyRequests), report: onlyImportedImages.String()},
+		{name: "private registry", early: true, start: answer(http.StatusUnauthorized), report: onlyImportedImages.String()},
+		{name: "default deny", early: true, report: "Service .running pod", start: func(t *testing.T) {
+			// As a network plugin would enforce it.
+			n.Exec(t, "nft", "table inet deny { chain c { type filter hook forward priority 0; policy drop; }; }")
+		}},
+		{name: "DNS outage", report: "cluster DNS", start: func(*testing.T) { f.DNS.Stop() }},
+	}
+
+	changes := len(disturbances)
+	if isSoak() {
+		changes = 40
+	}
+
+	for i := range changes {
+		d := disturbances[i%len(disturbances)]
+
+		t.Run(fmt.Sprint(i, " ", d.name), func(t *testing.T) {
+			if d.early {
+				d.start(t)
+			}
+
+			f.applySpec(t, "good", fmt.Sprintf(`{nodeSelector: {matchLabels: {kubernetes.io/hostname: %s}},
+  type: file, params: {path: /etc/good, content: "%d"}, rollout: {minReadySeconds: 20}}`, n.Name, i))
+			kubetest.Await(t, "the change is made", func() bool { return hostFile(t, n, "/etc/good") == fmt.Sprint(i) })
+
+			if !d.early {
+				d.start(t)
+			}
+
+			f.run(t, "keel rollout status good")
+			expectMatch(t, f.rolloutReport(t, n, "good").Message, d.report)
+		})
+
+		n.Exec(t, "nft", "add table inet deny; delete table inet deny")
+
+		if d.name == "DNS outage" {
+			if err := f.DNS.Start(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+
+			f.expectRunsPods(t, n)
+		}
+	}
+}
