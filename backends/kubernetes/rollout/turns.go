@@ -88,6 +88,10 @@ func (p planner) assign(r *revision, n *Node, purpose v1alpha1.Purpose, l limits
 		return err
 	}
 
+	if err := p.awaitBetterCanary(r, n); err != nil {
+		return err
+	}
+
 	// Not even a repair may cost etcd its quorum.
 	if purpose == v1alpha1.PurposeRepair && r.reboots() && n.Labels.Has(controlPlaneLabel) {
 		if err := p.reserve(n, newLimits(p.Cluster, p.unavailableControlPlane)); err != nil {
@@ -100,6 +104,24 @@ func (p planner) assign(r *revision, n *Node, purpose v1alpha1.Purpose, l limits
 	}
 
 	p.startTurn(n, purpose, r)
+
+	return nil
+}
+
+// awaitBetterCanary keeps the controller's node from going first only because its agent was the fastest.
+func (p planner) awaitBetterCanary(r *revision, n *Node) error {
+	isEarly := len(r.updated) == 0 && p.Now.Sub(r.ObservedTime.Time) < reportTimeout
+	if !isEarly || p.rank(r, n) != rankController {
+		return nil
+	}
+
+	selector := Selector(r.config)
+
+	for _, other := range p.Nodes {
+		if other.Ready && selector.Matches(other.Labels) && !other.Report(r.config).Concerns(r.Revision) {
+			return fmt.Errorf("the agent on %s has not reported revision %s", other.Name, r.Revision)
+		}
+	}
 
 	return nil
 }

@@ -244,14 +244,19 @@ func TestFirstTrial_avoidsTheControllerAndEmptyNodes(t *testing.T) {
 	w.editNode(1, func(n *Node) { n.Starting = true })
 	w.apply("a", "good", v1alpha1.Rollout{})
 
-	for i := range 3 {
-		w.report(i)
+	slots := func() []v1alpha1.Slot {
+		c := w.cluster()
+		c.ControllerNode = nodeName(0)
+
+		return Decide(c).Status.Slots
 	}
 
-	c := w.cluster()
-	c.ControllerNode = nodeName(0)
+	w.report(0)
+	expect(t, slots(), "")
 
-	expect(t, Decide(c).Status.Slots[0].Node, "n002")
+	w.report(1)
+	w.report(2)
+	expect(t, slots()[0].Node, "n002")
 }
 
 func TestProof_withoutGrantsNeedsAllNodes(t *testing.T) {
