@@ -19,7 +19,7 @@ import (
 type settings struct {
 	Kubeconfig     string `flag:"kubeconfig" usage:"path to a kubeconfig; defaults to the in-cluster configuration"`
 	LeaseNamespace string `flag:"lease-namespace" usage:"namespace of the leader election Lease; defaults to the controller's namespace"`
-	NodeName       string `flag:"node-name" usage:"name of the Node on which this replica runs, if any"`
+	NodeName       string `flag:"node-name" usage:"name of the Node that this process runs on; empty outside the cluster"`
 	MetricsAddr    string `flag:"metrics-addr" usage:"address for /metrics; 0 disables it"`
 	HealthAddr     string `flag:"health-addr" usage:"address for /healthz and /readyz; 0 disables it"`
 

@@ -16,7 +16,7 @@ import (
 
 // settings configures the agent. The aliases and environment variables match 5-Spot's agent.
 type settings struct {
-	NodeName    string `flag:"node-name" env:"NODE_NAME" usage:"name of the Node that the agent runs on"`
+	NodeName    string `flag:"node-name" env:"NODE_NAME" usage:"name of the Node that this process runs on"`
 	HostRoot    string `flag:"host-root" env:"HOST_ROOT" usage:"where the host's root directory is mounted; only etc/k0s is needed"`
 	SystemRoot  string `flag:"system-root" usage:"where all of the host is visible: for the socket of containerd, and for rollouts"`
 	Poll        int    `flag:"poll-interval-secs" env:"POLL_INTERVAL_SECS" usage:"seconds between reads of the ConfigMap or Secret"`

@@ -29,7 +29,7 @@ const (
 type settings struct {
 	Source string `flag:"source" enum:"kubernetes|dir" usage:"where to read NodeConfigs from"`
 
-	NodeName         string   `flag:"node-name" usage:"name of the Node that the agent runs on (kubernetes)"`
+	NodeName         string   `flag:"node-name" usage:"name of the Node that this process runs on (kubernetes)"`
 	Kubeconfig       string   `flag:"kubeconfig" usage:"path to a kubeconfig; defaults to the in-cluster configuration (kubernetes)"`
 	SourceNamespaces []string `flag:"source-namespaces" usage:"namespaces to read ConfigMaps and Secrets from; defaults to the agent's own (kubernetes)"`
 	Status           string   `flag:"status" enum:"map|node" usage:"write results to each NodeConfig (map, the default) or to one NodeState per node (kubernetes)"`
