@@ -299,3 +299,25 @@ func TestResolveAttr_takesASecretAwayFromTheOwner(t *testing.T) {
 		}
 	}
 }
+
+func TestMayEnter_fromTheDirectoryOfASystemAccount(t *testing.T) {
+	for name, tt := range map[string]struct {
+		top       string
+		parentUID int
+		child     Info
+		want      bool
+	}{
+		"only root writes":    {"etc", 999, Info{mode: 0o755}, true},
+		"a group writes":      {"etc", 999, Info{GID: 999, mode: 0o775}, false},
+		"everyone writes":     {"etc", 999, Info{mode: 0o757}, false},
+		"another user has it": {"etc", 999, Info{UID: 8, mode: 0o755}, false},
+		"a login account":     {"etc", 1000, Info{mode: 0o755}, false},
+		"outside /etc":        {"srv", 999, Info{mode: 0o755}, false},
+	} {
+		w := walk{view: new(View), names: []string{tt.top, "kubernetes"}}
+
+		if err := w.mayEnter(directory{fd: -1, uid: tt.parentUID}, tt.child, "ssl"); (err == nil) != tt.want {
+			t.Errorf("%s: got %v", name, err)
+		}
+	}
+}

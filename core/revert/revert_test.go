@@ -330,3 +330,15 @@ func TestPlan_restoresAccountsBeforeTheNetworkStarts(t *testing.T) {
 		t.Errorf("ran %q", f.Ran())
 	}
 }
+
+func TestPlan_keepsACreatedFileThatWasEditedSince(t *testing.T) {
+	f := newFixture(t)
+	f.Must(f.Put(f, "/created", "new"))
+	f.Write("/created", "by hand")
+
+	f.ExpectError(f.revert(Options{Mode: KeepLater}), "changed since")
+	f.Expect("/created", "by hand")
+
+	f.Must(f.revert(Options{Mode: Overwrite}))
+	f.Expect("/created", "missing")
+}
