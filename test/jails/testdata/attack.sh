@@ -9,6 +9,7 @@ done | awk '{sub(/.*:/, "", $5); print $5}' | sort -u)
 # The log, queries that nobody answers, and datagrams under its own and a forged address.
 keel exec "$JAIL" -- sh -c 'yes | head -c 20000000 >/proc/1/fd/1' </dev/null &
 
+# shellcheck disable=SC2016 # the inner shell expands them
 inside timeout 2 bash -c 'while :; do
 	printf "\0\1\1\0\0\1\0\0\0\0\0\0\5flood\3com\0\0\1\0\1" >/dev/udp/127.0.0.11/53
 	echo direct >"/dev/udp/$DB/9"
