@@ -221,7 +221,7 @@ func (b *jailFixture) absentJail() {
 
 func (b *jailFixture) createdJail() {
 	b.jail("ka")
-	b.equal("jail", b.jails()["ka"], driver.Running{Root: b.path("ka")})
+	b.equal("jail", b.jails()["ka"], driver.Running{Root: b.path("ka"), HostUsers: b.d.OS == "linux"})
 }
 
 func (b *jailFixture) secondJail() {

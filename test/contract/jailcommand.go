@@ -145,7 +145,7 @@ func (b *jailFixture) exec() {
 	got := []any{status, out.String(), stderr.String()}
 	b.equal("exit status, output and error output", got, []any{3, "a\nb", "root\n"})
 
-	b.equal("a jail in which nothing was started", b.jails()["ka"], driver.Running{Root: b.path("ka")})
+	b.equal("a jail in which nothing was started", b.jails()["ka"], driver.Running{Root: b.path("ka"), HostUsers: b.d.OS == "linux"})
 }
 
 func (b *jailFixture) execInTerminal() {
