@@ -23,6 +23,7 @@ func TestRecords_storedFormat(t *testing.T) {
 				Paused:                  true,
 				Disruption:              v1alpha1.DisruptionReboot,
 				HealthChecks:            []string{"true"},
+				SkipChecks:              []string{v1alpha1.CheckImagePull},
 				MinReadySeconds:         new(int64(10)),
 				UnhealthySeconds:        new(int64(60)),
 				ProgressDeadlineSeconds: new(int64(600)),
