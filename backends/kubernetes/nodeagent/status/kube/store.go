@@ -266,6 +266,10 @@ func (r *Store) run(ctx context.Context, step func(context.Context) (rest time.D
 	backoff := r.backoff
 	for ctx.Err() == nil {
 		rest, err := step(ctx)
+		if ctx.Err() != nil {
+			return // Flush reports what is unsent
+		}
+
 		r.recordResult(rest, err)
 
 		switch {
