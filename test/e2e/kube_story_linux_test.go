@@ -67,6 +67,12 @@ const webSpec = `  type: file
 // Use -v to see each step.
 func TestKube_fromApplyToTheRestartAndTheStatus(t *testing.T) {
 	c := newCluster(t)
+
+	// The server fills the cache of a CRD at its first use, and turns readers away meanwhile. kubectl retries.
+	for _, resource := range []string{"nodeconfigs", "nodestates"} {
+		c.kubectl("", "get", "--raw", "/apis/keel.tlspu.io/v1alpha1/"+resource+"?resourceVersion=0")
+	}
+
 	h := bootWeb(t, "edge-1", "web", "report")
 	c.node("edge-1", nil)
 	a := c.agent("edge-1", h.Host, "")
