@@ -7,6 +7,7 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/tlspu/keel/core/accounts/access"
 	"github.com/tlspu/keel/core/command"
@@ -196,5 +197,26 @@ func TestSettings_Options(t *testing.T) {
 		if got := fmt.Sprint(o.AllowLockout, o.OnlyUntilReverted, err == nil); got != want {
 			t.Errorf("%+v: got %s", s, got)
 		}
+	}
+}
+
+func TestSupervise_letsTheServerReadWhatItHasRestored(t *testing.T) {
+	f := serving(t, Options{})
+	f.ExpectError(f.run(fake{do: f.script(func() { f.Write("/etc/ssh/sshd_config", "DenyUsers ops") })}), lockout)
+
+	if records := f.Read(history.Dir + "/00000001/records"); !strings.Contains(records, "try-reload-or-restart") {
+		t.Errorf("the way back has only %s", records)
+	}
+}
+
+func TestAdmit_namesAStepThatNoWatchdogReverts(t *testing.T) {
+	f := newFixture(t, Options{ConfirmWithin: time.Hour})
+
+	notes := ""
+	f.tx.env.Note = func(_, text string) { notes += text }
+	f.Must(f.tx.Admit(t.Context(), &fake{}, []drift.Step{{Text: "write"}, {Text: "install", Irreversible: true}}))
+
+	if notes != "--confirm-within cannot revert this step: install" {
+		t.Errorf("got %q", notes)
 	}
 }

@@ -205,6 +205,9 @@ func TestUndo_runsOnlyCommandsThatAreSafe(t *testing.T) {
 	f.Must(running.Close(t.Context(), &history.Document{Name: "a", Watchdog: "a"}))
 	f.undo(trusted, "still in progress")
 
+	f.Must(f.Tree.Own().Rename("/var/lib/keel/rollout/a/pending", "/var/lib/keel/rollout/a/aborted"))
+	f.undo(trusted, "still in progress")
+
 	if f.Ran() != "" {
 		t.Errorf("ran %q", f.Ran())
 	}
