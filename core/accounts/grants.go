@@ -2,6 +2,7 @@ package accounts
 
 import (
 	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -43,7 +44,7 @@ func Grants(file, current, next string) bool {
 	}
 
 	for line := range present {
-		if strings.Contains(file, "sshd_config") && revokingSetting.MatchString(line) && !strings.Contains(next, line) {
+		if strings.Contains(file, "sshd_config") && revokingSetting.MatchString(line) && !hasLineBeginning(next, line) {
 			return true
 		}
 	}
@@ -60,4 +61,17 @@ func lineGrants(file, line string) bool {
 	opensSSHD := strings.Contains(file, "sshd_config") && grantingSetting.MatchString(line)
 
 	return IsAccessFile(file) || opensSSHD || (isKey && key.Complete())
+}
+
+// hasLineBeginning reports whether a line of text begins with the whole words of start.
+func hasLineBeginning(text, start string) bool {
+	want := strings.Fields(start)
+
+	for line := range strings.Lines(text) {
+		if words := strings.Fields(line); len(words) >= len(want) && slices.Equal(words[:len(want)], want) {
+			return true
+		}
+	}
+
+	return false
 }
