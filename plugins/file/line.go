@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"regexp/syntax"
 	"slices"
 	"strconv"
 	"strings"
@@ -199,6 +200,10 @@ func (p *params) pattern(key string) *regexp.Regexp {
 	}
 
 	r, err := regexp.Compile(value)
+	if invalid, ok := errors.AsType[*syntax.Error](err); ok && p.Sensitive {
+		err = errors.New(invalid.Code.String()) // the whole error quotes the expression
+	}
+
 	if value == "" {
 		err = errors.New("it is empty, and would match every line")
 	}

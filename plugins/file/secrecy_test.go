@@ -68,3 +68,38 @@ func TestValidator_failsWithoutQuotingWhatIsWithheld(t *testing.T) {
 		}
 	}
 }
+
+func TestLine_quotesNoSensitivePattern(t *testing.T) {
+	for _, key := range []string{"match", "after", "before"} {
+		for _, sensitive := range []bool{false, true} {
+			_, err := readLine(&params{&handler.Values{Params: values{"path": "/a", "line": "a", key: "hunter2("}, Sensitive: sensitive}})
+			if got := fmt.Sprint(err); !strings.Contains(got, "missing closing )") || strings.Contains(got, "hunter2") == sensitive {
+				t.Errorf("%s, sensitive: %t; got %s", key, sensitive, got)
+			}
+		}
+	}
+}
+
+func TestLine_addsNoSecretToAFileThatIsOpenToOthers(t *testing.T) {
+	for mode, refused := range map[fs.FileMode]bool{0o660: false, 0o604: true, 0o602: true, 0o601: true} {
+		c := call(t, rooted(t, entry{path: "a", mode: mode}), values{"path": "/a", "line": "hunter2"})
+		c.Sensitive = true
+
+		if changed, err := NewLine().Ensure(t.Context(), c); changed == refused || (err != nil) != refused {
+			t.Errorf("%v: got %t, %v", mode, changed, err)
+		}
+	}
+}
+
+func TestKeys_showsNoValueThatOnlyAGroupCanReach(t *testing.T) {
+	for modes, hidden := range map[[2]fs.FileMode]bool{{0o755, 0o644}: false, {0o750, 0o644}: true, {0o755, 0o640}: true} {
+		root := rooted(t, entry{path: "d/", mode: modes[0]}, entry{path: "d/a.yaml", content: "a: hunter2\n", mode: modes[1]})
+
+		_, observed, err := Keys{}.Observe(t.Context(), call(t, root, values{"path": "/d/a.yaml", "set": "a = 1"}).Request)
+		check(t, err)
+
+		if (observed[0].Display == "another value") != hidden {
+			t.Errorf("%v: got %+v", modes, observed[0])
+		}
+	}
+}
