@@ -1,10 +1,12 @@
 package accounts_test
 
 import (
+	"errors"
 	"io/fs"
 	"maps"
 	"path"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -83,6 +85,12 @@ func TestSSHDConfig_answersWhoMayLogIn(t *testing.T) {
 			"AllowUsers ann",
 			"DenyGroups sudo",
 			"DenyGroups web\nDenyGroups sudo",
+			"DenyUsers ann ops",
+			"DenyUsers ops@10.*",
+			"DenyGroups web sudo",
+			"AllowUsers ops@example.org@10.*",
+			"Match all\nDenyUsers ops",
+			"Match Group sudo User ops\nDenyUsers ops",
 			"AllowGroups web",
 			"AuthenticationMethods password\nAuthenticationMethods publickey",
 			"AllowUsers ops\nMatch User ops\nAllowUsers ann",
@@ -200,6 +208,9 @@ func TestLoad_takesNothingUnreadableForAbsent(t *testing.T) {
 		"/etc/ssh/sshd_config",
 		"/etc/ssh/conf.d",
 		"/etc/ssh/conf.d/a",
+		"/etc/sysconfig/sshd",
+		"/run/systemd/system/sshd.service.d",
+		"/usr/lib/systemd/system/ssh.service.d",
 	} {
 		machine := files{"/etc/sudoers": "@includedir sudoers.d", accounts.SSHDConfigFile: "Include conf.d/*"}
 		machine[name] = unreadable
@@ -226,6 +237,9 @@ func TestLoadPasswords(t *testing.T) {
 		"*:1:::::101:":                {},
 		"*:1:::::-1:":                 {},
 		"*:1:::::100:":                {expired: true},
+		"*:1:::::0:":                  {expired: true},
+		":1::::::":                    {},
+		"x:1::::::":                   {},
 		"*:0::::::":                   {lapsed: true},
 		"*:10:0:90::::":               {lapsed: true},
 		"$y$x:0:0:1::1::":             {usable: true},
@@ -275,6 +289,13 @@ func TestSudoers_Allows(t *testing.T) {
 		"%web ALL=ALL":                            never,
 		"sudo ALL=ALL":                            never,
 		"ops ALL=(postgres) ALL":                  never,
+		"ops ALL=(rootless) ALL":                  never,
+		"ops ALL=ALLOWED":                         never,
+		"ops2 ALL=ALL":                            never,
+		"Host_Alias A = ops\nA ALL=ALL":           never,
+		"User_Alias A = ops\nALL, !A ALL=ALL":     never,
+		"ops ALL=PASSWD: ALL":                     withPassword,
+		"ops ALL=NOEXEC: ALL":                     withPassword,
 		"ops ALL=(ALL) /bin/ls":                   never,
 	} {
 		sudoers, err := accounts.LoadSudoers(files{
@@ -305,6 +326,8 @@ func TestMergeKeys_leavesExactlyTheWantedKeys(t *testing.T) {
 		"# ours":                         "# ours\n" + wanted + "\n",
 		wanted + " laptop\n":             wanted + " laptop\n",
 		"restrict ssh-ed25519 BBBB\n":    wanted + "\n",
+		"restrict ssh-rsa AAAA\n":        wanted + "\n",
+		wanted + "\n" + wanted + "\n":    wanted + "\n",
 		"ssh-ed25519 AAAA\n":             wanted + "\n",
 		wanted + "\nssh-ed25519 AAAA\n":  wanted + "\n",
 		"a line that Keel cannot read\n": wanted + "\n",
@@ -320,16 +343,79 @@ func TestKey_ValidOptions(t *testing.T) {
 		`restrict,from="10.0.0.0/8,*.example.org"`: true,
 		`cert-authority,principals="a"`:            true,
 		`expiry-time="20301231",permitopen="a:80"`: true,
-		`restricted`:              false,
-		`command="a",command="b"`: false,
-		`principals="a"`:          false,
-		`from="10.0.0.1/8"`:       false,
-		`from="a,,b"`:             false,
-		`expiry-time="20301301"`:  false,
-		`permitopen="a:65536"`:    false,
+		`restricted`:               false,
+		`command="a",command="b"`:  false,
+		`principals="a"`:           false,
+		`from="10.0.0.1/8"`:        false,
+		`from="a,,b"`:              false,
+		`expiry-time="20301301"`:   false,
+		`permitopen="a:65536"`:     false,
+		`permitopen="a:0"`:         false,
+		`permitopen="[::1]:65536"`: false,
+		`permitlisten="65536"`:     false,
+		`from="a",FROM="b"`:        false,
+		`from="a,!10.0.0.1/8"`:     false,
+		`from="10.0.0.0/33"`:       false,
+		`from=a`:                   false,
+		`restrict,typo`:            false,
 	} {
 		if got := (accounts.Key{Options: options}).ValidOptions(); got != want {
 			t.Errorf("%s: got %t", options, got)
+		}
+	}
+}
+
+func TestIsShell(t *testing.T) {
+	for name := range strings.FieldsSeq("bash nologin false true sync git-shell sftp-server") {
+		if got := accounts.IsShell("/usr/bin/" + name); got != (name == "bash") {
+			t.Errorf("%s: got %t", name, got)
+		}
+	}
+}
+
+func TestLoadSSHDConfig_findsADenialAnywhere(t *testing.T) {
+	const (
+		units  = "/etc/systemd/system/"
+		denies = "ExecStart=sshd -oDenyUsers=ops"
+		admits = "ExecStart=sshd"
+	)
+
+	for _, machine := range []files{
+		{"/etc/sysconfig/sshd": "OPTIONS=-oDenyUsers=ops", units + "sshd.service": "ExecStart=sshd $OPTIONS"},
+		{"/etc/default/ssh": "SSHD_OPTS=\nexport SSHD_OPTS='-oUseDNS=no -oDenyUsers=ops'"},
+		{units + "ssh.service": "ExecStart=sshd \\\n -Do DenyUsers=ops"},
+		{units + "ssh.service": admits, units + "ssh.service.d/a.conf": denies},
+		{units + "ssh.service.d/a.conf": admits, units + "ssh.service.d/b.conf": denies},
+		{units + "ssh.service.d/a.conf": denies, units + "ssh.service.d/b.disabled": admits},
+		{units + "ssh.service.d/a.conf": denies, "/run/systemd/system/ssh.service.d/a.conf": admits},
+		{accounts.SSHDConfigFile: "Include d/*", "/etc/ssh/d/a": "", "/etc/ssh/d/b": "DenyUsers ops"},
+		{accounts.SSHDConfigFile: "Include [!s]", "/etc/ssh/a": "DenyUsers ops"},
+		{accounts.SSHDConfigFile: "Match User ops\nInclude a", "/etc/ssh/a": "DenyUsers *"},
+		{accounts.SSHDConfigFile: "Match User ops\nInclude a", "/etc/ssh/a": "Match all\nDenyUsers *"},
+	} {
+		config, err := accounts.LoadSSHDConfig(machine)
+		if err != nil || config.CheckLogin("ops", 7, nil) == nil || config.CheckLogin("ann", 8, nil) != nil {
+			t.Errorf("%q: want only ops denied (%v)", machine, err)
+		}
+	}
+}
+
+func TestSource_takesNoNumberFromBehindAnUnreadableFile(t *testing.T) {
+	id, err := accounts.Users().ID(files{"/etc/passwd": unreadable, "/usr/lib/passwd": "ops:x:7"}, "ops")
+	if !errors.Is(err, fs.ErrPermission) {
+		t.Errorf("got %d, %v", id, err)
+	}
+}
+
+func TestSSHDConfig_Ports_listsAll(t *testing.T) {
+	for want, machine := range map[string]files{
+		"22":    {},
+		"23 24": {accounts.SSHDConfigFile: "Port 23\nport=24"},
+		"25 26": {"/etc/default/ssh": `SSHD_OPTS="-p25 -p 26"`},
+	} {
+		config, err := accounts.LoadSSHDConfig(machine)
+		if got := strings.Join(config.Ports(), " "); got != want || err != nil {
+			t.Errorf("got %s, %v; want %s", got, err, want)
 		}
 	}
 }

@@ -28,6 +28,7 @@ func TestList_Irregular_namesWhomLibcMayReadDifferently(t *testing.T) {
 		{Users(), "bob:x:1:1::/:/bin/sh", false},
 		{Users(), " bob:x:1:1::/:/bin/sh", true},
 		{Users(), "bob:x:4294967296:1::/:/bin/sh", true},
+		{Users(), "bob:x:1:4294967296::/:/bin/sh", true},
 		{Groups(), "sudo:x:27:ann,bob", false},
 		{Groups(), "#sudo:x:27:ann,bob", true},
 		{Groups(), "sudo:x:4294967296:bob", true},

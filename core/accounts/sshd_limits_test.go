@@ -22,6 +22,8 @@ func TestSSHDConfig_limits(t *testing.T) {
 		"PubkeyAcceptedAlgorithms +ssh-rsa":               true,
 		"PubkeyAcceptedAlgorithms -ssh-rsa":               true,
 		"PubkeyAcceptedAlgorithms -ssh-ed*":               false,
+		"PubkeyAcceptedAlgorithms -a,ssh-ed*":             false,
+		"PubkeyAcceptedAlgorithms ^ssh-rsa":               true,
 		"PubkeyAcceptedKeyTypes rsa-sha2-512":             false,
 		"ListenAddress [::1]:22\nListenAddress localhost": false,
 		"ListenAddress ::1\nListenAddress 192.0.2.1":      true,

@@ -25,6 +25,10 @@ func TestSSHDConfig_KeyFiles(t *testing.T) {
 		"Include \"a":                                                    "error",
 		"AuthorizedKeysFile /k/*":                                        "error",
 		"AuthorizedKeysFile %x":                                          "error",
+		"AuthorizedKeysFile ~/a":                                         "error",
+		"AuthorizedKeysFile /k/":                                         "error",
+		"AuthorizedKeysFile none":                                        "",
+		"Include missing sshd_config":                                    "error",
 	} {
 		root := t.TempDir()
 		if err := errors.Join(os.MkdirAll(root+"/etc/ssh", 0o755), os.WriteFile(root+SSHDConfigFile, []byte(config), 0o644), os.WriteFile(root+"/etc/ssh/git.conf", []byte("Match User git\nPubkeyAuthentication no"), 0o644)); err != nil {

@@ -37,3 +37,27 @@ func TestRedact(t *testing.T) {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }
+
+func TestRedact_everyOccurrenceOfEveryCredential(t *testing.T) {
+	for name := range strings.FieldsSeq("A_KEY A_SECRET A_TOKEN A_URL A_ENDPOINT_TOKEN A_PATH_KEY") {
+		if got := (Settings{name: "hunter2"}).Redact("hunter2 hunter2"); strings.Contains(got, "hunter2") {
+			t.Errorf("%s: got %s", name, got)
+		}
+	}
+}
+
+func TestLoad_takesNoVariableOfAnotherProvider(t *testing.T) {
+	for _, name := range []string{"MINE_KEY", "MINER_KEY", "NOT_MINE_KEY"} {
+		t.Setenv(name, "a")
+	}
+
+	if got := fmt.Sprint(Load(t.Context(), "mine", "")); got != "map[MINE_KEY:a] <nil>" {
+		t.Errorf("got %s", got)
+	}
+}
+
+func TestRequire_takesEmptyForMissing(t *testing.T) {
+	if err := (Settings{"A": "a", "B": ""}).Require("A", "B", "C"); !strings.Contains(fmt.Sprint(err), "add B, C to") {
+		t.Errorf("got %v", err)
+	}
+}

@@ -2,8 +2,10 @@ package dns01
 
 import (
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
+	"strings"
 	"testing"
 )
 
@@ -17,5 +19,16 @@ func TestReadSecret_needsAPrivateFile(t *testing.T) {
 		if _, err := ReadSecret(t.Context(), file); (err == nil) != private {
 			t.Errorf("%s: got %v", mode, err)
 		}
+	}
+}
+
+func TestReadSecret_checksTheFileBehindASymlink(t *testing.T) {
+	file := t.TempDir() + "/secret"
+	if err := errors.Join(os.WriteFile(file, nil, 0o600), os.Chmod(file, 0o644), os.Symlink(file, file+".link")); err != nil {
+		t.Fatal(err)
+	}
+
+	if _, err := ReadSecret(t.Context(), file+".link"); !strings.Contains(fmt.Sprint(err), "chmod 600") {
+		t.Errorf("got %v", err)
 	}
 }

@@ -2,6 +2,8 @@ package drift
 
 import (
 	"bytes"
+	"crypto/hmac"
+	"crypto/sha256"
 	"encoding/json"
 	"fmt"
 	"log/slog"
@@ -170,4 +172,12 @@ func FuzzCanon(f *testing.F) {
 			t.Error(diff)
 		}
 	})
+}
+
+func TestSecret_hasNoDigestThatCanBeGuessed(t *testing.T) {
+	digest := NewSecret(nil).digest
+
+	if digest == sha256.Sum256(nil) || bytes.Equal(digest[:], hmac.New(sha256.New, nil).Sum(nil)) {
+		t.Error("the digest has no random key")
+	}
 }

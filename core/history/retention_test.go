@@ -3,10 +3,12 @@ package history
 import (
 	"io/fs"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/test/statetest"
 )
 
 var secret = Document{Name: "a", Sensitive: true}
@@ -59,4 +61,40 @@ func TestTrim_removesDamagedEntriesInTheirTurn(t *testing.T) {
 	f.store.Limits.Routine = 0
 	f.add(change)
 	f.expectNumbers("[4 3]")
+}
+
+func TestTrim_judgesAnEntryByAllItsDocuments(t *testing.T) {
+	for second, want := range map[*Document]string{
+		{Name: "b", Repair: true}:                "[2]",
+		{Name: "b", Repair: true, Watchdog: "w"}: "[2 1]",
+		{Name: "b", Result: Applied}:             "[2 1]",
+		{Name: "b", Result: PartlyUndone}:        "[2 1]",
+	} {
+		f := newFixture(t)
+		f.store.Limits.Routine = 0
+
+		w := f.store.Write(Entry{})
+		f.Must(f.Put(as(repair, w), "/etc/a", ""))
+		f.Must(f.Put(as(*second, w), "/etc/b", ""))
+		f.Must(w.Close(t.Context(), new(repair), second))
+
+		f.add(change)
+		f.expectNumbers(want)
+	}
+}
+
+func TestSecretPaths_outliveTheirEntries(t *testing.T) {
+	f := newFixture(t)
+	f.store.Limits.Changes = 0
+	f.add(secret, change)
+	f.expectNumbers("[2]")
+
+	if paths, err := f.store.SecretPaths(); !slices.Equal(paths, []string{"/etc/a"}) || err != nil {
+		t.Errorf("got %q, %v", paths, err)
+	}
+
+	statetest.PutNewer(t, f.Root+indexFile)
+
+	_, err := f.store.SecretPaths()
+	statetest.ExpectNewer(t, err)
 }

@@ -139,3 +139,22 @@ func TestDocument_hidesTheLogsOfSharedUnits(t *testing.T) {
 		}
 	}
 }
+
+func TestClose_keepsAPrivateEntryForARetryThatWritesAFile(t *testing.T) {
+	f := newFixture(t)
+	f.add(Document{Name: "a", Result: Failed}, Document{Name: "a", Result: Failed, RetryOf: 1})
+	f.expectNumbers("[2 1]")
+
+	for _, name := range []string{indexFile, dirOf(2), dirOf(2) + entryFile} {
+		if info, err := f.Tree.Stat(name); err != nil || info.Mode()&0o077 != 0 {
+			t.Errorf("%s: got %v, %v", name, info.Mode(), err)
+		}
+	}
+}
+
+func TestDocument_withoutADigestIsNoRepair(t *testing.T) {
+	var d Document
+	if d.Follow(&Document{Result: Applied}, 1); d.Repair {
+		t.Error("it would be trimmed as routine")
+	}
+}

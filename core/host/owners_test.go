@@ -321,3 +321,57 @@ func TestMayEnter_fromTheDirectoryOfASystemAccount(t *testing.T) {
 		}
 	}
 }
+
+func TestWrite_needsANewFileForASecretThatOthersMayHaveOpen(t *testing.T) {
+	for old, want := range map[*file]need{
+		{info: Info{mode: 0o600}}:                            nothing,
+		{info: Info{mode: 0o640}}:                            newFile,
+		{info: Info{mode: 0o620}}:                            newFile,
+		{info: Info{mode: 0o604}}:                            newFile,
+		{info: Info{mode: 0o602}}:                            newFile,
+		{info: Info{mode: 0o600, UID: 7}}:                    newFile,
+		{info: Info{mode: 0o600, GID: 7}}:                    newFile,
+		{info: Info{mode: 0o600}, acl: acl{{aclUser, 4, 7}}}: newFile,
+	} {
+		w := write{old: old, attr: Attr{Private: true, Fresh: 0o644}}
+		if entries, perm := w.access(); w.needs() != want || entries != nil || perm != 0o600 {
+			t.Errorf("%+v: got %v, %v and %v", old, w.needs(), entries, perm)
+		}
+	}
+}
+
+func TestResolveAttr_takesASecretAwayFromTheGroup(t *testing.T) {
+	if got := new(View).resolveAttr(Attr{Private: true}, &file{info: Info{GID: os.Getegid() + 1}}); got.gid != os.Getegid() {
+		t.Errorf("got the group %d", got.gid)
+	}
+}
+
+func TestResolvedAttr_givesNoSetIDToAnotherOwner(t *testing.T) {
+	for attr, want := range map[resolvedAttr]bool{
+		{keepSpecial: true}:         true,
+		{keepSpecial: true, uid: 7}: false,
+		{keepSpecial: true, gid: 7}: false,
+		{}:                          false,
+	} {
+		if attr.keepsSpecialBits(&file{}) != want {
+			t.Errorf("%+v: want %t", attr, want)
+		}
+	}
+}
+
+func TestMayEnter_keepsItsExceptionsNarrow(t *testing.T) {
+	for name, tt := range map[string]struct {
+		view     *View
+		childUID int
+		want     bool
+	}{
+		"root's, on request":       {&View{enterRootDirs: true}, 0, true},
+		"that of a third user":     {&View{enterRootDirs: true}, 8, false},
+		"a name that is like /etc": {&View{}, 0, false},
+	} {
+		w := walk{view: tt.view, names: []string{"etcd", "a"}}
+		if err := w.mayEnter(directory{fd: -1, uid: 7}, Info{UID: tt.childUID}, "b"); (err == nil) != tt.want {
+			t.Errorf("%s: got %v", name, err)
+		}
+	}
+}

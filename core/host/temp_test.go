@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
@@ -142,5 +143,46 @@ func TestPut_temporaryNamesThatAreTaken(t *testing.T) {
 	tree.random = strings.NewReader("short")
 	if _, err := tree.Put(t.Context(), "/f", strings.NewReader("y"), Attr{}); !errors.Is(err, io.ErrUnexpectedEOF) {
 		t.Errorf("Put without random names = %v", err)
+	}
+}
+
+func TestIsTemp_claimsNoOtherFile(t *testing.T) {
+	for name, want := range map[string]bool{
+		".keel-0123456789abcdef.tmp":  true,
+		".keel-0123456789abcdef":      false,
+		"0123456789abcdef.tmp":        false,
+		".keel-0123456789abcdef0.tmp": false,
+		".keel-01234567-9abcdef.tmp":  false,
+	} {
+		if isTemp(name) != want {
+			t.Errorf("%s: want %t", name, want)
+		}
+	}
+}
+
+func TestTemp_isNewAndPrivate(t *testing.T) {
+	root := t.TempDir()
+	tree := openTree(t, root)
+
+	// The first sweep is the only one, so the planted file stays.
+	dir, err := tree.tempDir(tree.top())
+	must(t, err)
+	defer dir.discard()
+
+	create(t, root+"/.keel-3030303030303030.tmp", "planted", 0o666)
+	tree.random = strings.NewReader("0000000011111111")
+
+	file, err := tree.tempFile(tree.top())
+	must(t, err)
+	defer file.discard()
+
+	for _, name := range []string{dir.name, file.name} {
+		if info, err := tree.Stat(name); err != nil || info.Mode()&0o077 != 0 {
+			t.Errorf("%s: got %v, %v", name, info.Mode(), err)
+		}
+	}
+
+	if err := copyTo(t.Context(), tree.top().fd, ".keel-3030303030303030.tmp", file.fd); !errors.Is(err, fs.ErrExist) {
+		t.Errorf("a copy into the planted file: got %v", err)
 	}
 }

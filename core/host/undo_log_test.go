@@ -268,3 +268,40 @@ func TestUndoLog_keepsNoNewTextThatMayBeSecret(t *testing.T) {
 		}
 	}
 }
+
+func TestUndoLog_Erase_coversALargeCopyAndNoMore(t *testing.T) {
+	root, log := logged(t, nil)
+
+	for _, text := range []string{"before", strings.Repeat("s", chunkSize+1), "after"} {
+		record := UndoRecord{File: &FileState{Path: []byte("/a")}, After: &Fingerprint{}}
+		must(t, log.Record(t.Context(), Change{UndoRecord: record, Old: strings.NewReader(text), Size: int64(len(text))}))
+	}
+
+	records, err := log.Records()
+	must(t, err)
+	must(t, log.Erase(t.Context(), records[1]))
+
+	if got := strings.ReplaceAll(textOf(t, root+logDir+contentFile), "\x00", ""); got != "beforeafter" {
+		t.Errorf("got %.40q", got)
+	}
+}
+
+func TestUndoLog_opensNoOtherFileThroughAHardLink(t *testing.T) {
+	root, log := logged(t, nil)
+	create(t, root+"/shadow", "", 0o600)
+	must(t, os.Link(root+"/shadow", root+"/a"))
+
+	info, err := log.tree.Stat("/a")
+	must(t, err)
+
+	for _, state := range []FileState{
+		{Mode: 0o644, UID: info.UID, GID: info.GID},
+		{Mode: 0o600, UID: info.UID + 1, GID: info.GID},
+		{Mode: 0o600, UID: info.UID, GID: info.GID + 1},
+	} {
+		state.Path = []byte("/a")
+		if err := log.Restore(t.Context(), &UndoRecord{File: &state}); !strings.Contains(fmt.Sprint(err), "hard links") {
+			t.Errorf("%+v: got %v", state, err)
+		}
+	}
+}

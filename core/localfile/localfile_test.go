@@ -87,3 +87,22 @@ func TestIsDocument(t *testing.T) {
 		}
 	}
 }
+
+func TestWriteFile_writesThroughNoLink(t *testing.T) {
+	for name, link := range map[string]func(string, string) error{"symlink": os.Symlink, "hard link": os.Link} {
+		dir := t.TempDir()
+
+		err := errors.Join(
+			os.WriteFile(dir+"/other", nil, 0o600),
+			link(dir+"/other", dir+"/key"),
+			localfile.WriteFile(t.Context(), dir+"/key", []byte("key")),
+		)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		if got, err := os.ReadFile(dir + "/other"); len(got) > 0 || err != nil {
+			t.Errorf("%s: got %q, %v", name, got, err)
+		}
+	}
+}

@@ -212,3 +212,51 @@ func TestCredentials_Due(t *testing.T) {
 		t.Error("a missing certificate is not due")
 	}
 }
+
+func TestTLS_refusesOldVersionsAndResumesNoSession(t *testing.T) {
+	member := issue(t, newCA(t), "node", "a", 0)
+	server := serverOf(member)
+	client := member.ClientTLS("node", "a")
+	client.ClientSessionCache = tls.NewLRUClientSessionCache(1)
+
+	for range 2 {
+		if state, err := handshake(t, server, client); err != nil || state.DidResume {
+			t.Errorf("resumed: %t, %v", state.DidResume, err)
+		}
+	}
+
+	if client.MinVersion != tls.VersionTLS13 {
+		t.Errorf("the client accepts version %x", client.MinVersion)
+	}
+
+	client.MinVersion = tls.VersionTLS12
+	client.MaxVersion = tls.VersionTLS12
+
+	if _, err := handshake(t, server, client); err == nil {
+		t.Error("the server accepts TLS 1.2")
+	}
+}
+
+func TestCA_sharesNoPower(t *testing.T) {
+	ca := newCA(t)
+
+	if cert, err := x509.ParseCertificate(ca.CA); err != nil || !cert.MaxPathLenZero {
+		t.Errorf("it allows intermediate authorities (%v)", err)
+	}
+
+	if issue(t, ca, "node", "a", 0).Key.Equal(ca.Key) {
+		t.Error("a member has its key")
+	}
+}
+
+func TestClientTLS_neverTrustsTheSystemsRoots(t *testing.T) {
+	if !(pki.Credentials{CA: []byte("damaged")}).ClientTLS("node", "a").RootCAs.Equal(x509.NewCertPool()) {
+		t.Error("the pool is not empty")
+	}
+}
+
+func TestFingerprint_isAWholeSHA256(t *testing.T) {
+	if got := pki.Fingerprint([]byte("abc")); got != "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad" {
+		t.Errorf("got %s", got)
+	}
+}

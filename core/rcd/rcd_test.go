@@ -98,7 +98,7 @@ func TestDo_keepsTheRulesOfPFIfTheNewOnesAreInvalid(t *testing.T) {
 			return nil, nil
 		})
 
-		if err := (Client{Run: host}).Do(t.Context(), verb, "pf"); err == nil {
+		if err := (Client{Run: host}).Do(t.Context(), verb, "pf.service"); err == nil {
 			t.Errorf("%s succeeded", verb)
 		}
 	}

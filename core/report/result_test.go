@@ -75,3 +75,12 @@ func TestExit_isFoundWhenWrapped(t *testing.T) {
 		t.Errorf("Error() = %q, want %q", got, want)
 	}
 }
+
+func TestResults_warnOfAnIrreversibleStep(t *testing.T) {
+	for _, irreversible := range []bool{false, true} {
+		got := stepOf(drift.Outcome{Step: drift.Step{Irreversible: irreversible}}, true)
+		if strings.Contains(got.Text, "cannot be undone") != irreversible {
+			t.Errorf("irreversible: %t; got %q", irreversible, got.Text)
+		}
+	}
+}

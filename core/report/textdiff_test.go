@@ -13,6 +13,8 @@ func TestTextDiff_showsOnlyWhatItMay(t *testing.T) {
 		"public":   {Declared: []byte("swordfish\n")},
 		"withheld": {Declared: []byte("swordfish\n"), Withheld: "it is sensitive"},
 		"binary":   {Observed: []byte("swordfish\x00")},
+		"Latin-1":  {Declared: []byte("swordfish\xff")},
+		"long":     {Declared: bytes.Repeat([]byte("swordfish"), maxDiffBytes/8)},
 		"large":    {Declared: bytes.Repeat([]byte("swordfish\n"), maxDiffLines+1)},
 	} {
 		got := strings.Join(TextDiff(texts), "")

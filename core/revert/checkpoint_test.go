@@ -3,6 +3,7 @@ package revert
 import (
 	"fmt"
 	"os"
+	"slices"
 	"testing"
 	"time"
 
@@ -80,5 +81,26 @@ func TestCheckpoint_bringsTheServersBack(t *testing.T) {
 
 	if got := fmt.Sprint(verbs); got != "[try-reload-or-restart enable unmask]" {
 		t.Errorf("got %s", got)
+	}
+}
+
+func TestCheckpoint_coversEachAdministratorAndNoNeighbour(t *testing.T) {
+	f := newFixture(t)
+	f.Replace("/etc/group", "27:ops", "27:ops,dana")
+	f.Write("/etc/passwd", f.Read("/etc/passwd")+"ops2:x:1002:1002::/home/ops2:/bin/sh\n")
+	f.Write("/home/ops2/.ssh/authorized_keys", hosttest.Key(3))
+	c := f.checkpoint()
+
+	for name, want := range map[string]bool{
+		hosttest.Keys:                     true,
+		"/home/dana/.ssh/authorized_keys": true,
+		"/home/ops2/.ssh/authorized_keys": false,
+		"/etc/sudoers":                    true,
+		"/etc/ssh/sshd_config":            true,
+		"/etc/shadow":                     false,
+	} {
+		if got := slices.ContainsFunc(c.Files, func(file FileCopy) bool { return string(file.State.Path) == name }); got != want {
+			t.Errorf("%s is copied: %t", name, got)
+		}
 	}
 }

@@ -276,3 +276,19 @@ func TestUnits_readTheRestoredFiles(t *testing.T) {
 		}
 	})
 }
+
+func TestExposes_byAnyBit(t *testing.T) {
+	for _, bit := range []fs.FileMode{0, 0o100, 0o040, 0o020, 0o004, 0o002, fs.ModeSetuid, fs.ModeSetgid} {
+		if got := exposes(&host.FileState{Mode: 0o600 | bit}, host.Fingerprint{Mode: 0o600}); got != (bit != 0) {
+			t.Errorf("%v: got %t", bit, got)
+		}
+	}
+}
+
+func TestDescribeCommand_withholdsASecretWithoutASubject(t *testing.T) {
+	for repeat, want := range map[bool]string{false: "the undo of a command", true: "a command again"} {
+		if got := DescribeCommand(&host.UndoRecord{Command: []string{"hunter2"}, Secret: true, Repeat: repeat}, false); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}

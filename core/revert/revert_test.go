@@ -342,3 +342,45 @@ func TestPlan_keepsACreatedFileThatWasEditedSince(t *testing.T) {
 	f.Must(f.revert(Options{Mode: Overwrite}))
 	f.Expect("/created", "missing")
 }
+
+func TestPlan_keepsAnEditMadeAfterPlanning(t *testing.T) {
+	f := newFixture(t)
+	f.Must(f.Put(f, "/a", "new"))
+	p := f.plan(Options{})
+
+	f.Write("/a", "by hand")
+	p.Apply(t.Context(), nil)
+
+	f.ExpectError(errors.Join(p.Problems()...), "changed since")
+	f.Expect("/a", "by hand")
+}
+
+func TestPlan_keepsAnEditMadeDuringAMerge(t *testing.T) {
+	f := newFixture(t)
+	f.shared = true
+	f.Must(f.Put(f, "/a", "old\nnew\n"))
+	f.Write("/a", "old\nnew\nlater\n")
+
+	p := f.plan(Options{Recorder: host.RecorderFunc(func(context.Context, host.Change) error {
+		f.Write("/a", "by hand")
+		return nil
+	})})
+	p.ApplyEarly(t.Context())
+
+	f.ExpectError(errors.Join(p.Problems()...), "concurrently")
+	f.Expect("/a", "by hand")
+}
+
+func TestPlan_mergesKeelsOwnFilePrivately(t *testing.T) {
+	f := newFixture(t)
+	f.Write(own, "a")
+	f.byCommand(own, "")
+	f.Must(f.log.Seal(t.Context()))
+	f.Write(own, "b")
+
+	f.Must(f.revert(Options{MergeOwn: func(_ string, earlier, _ []byte) []byte { return earlier }}))
+
+	if info, err := f.Tree.Stat(own); err != nil || info.Mode() != 0o600 {
+		t.Errorf("got %v, %v", info.Mode(), err)
+	}
+}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"path"
 	"strings"
 	"testing"
 	"time"
@@ -99,5 +100,29 @@ func TestRunWatchdog_takesOnlyAName(t *testing.T) {
 		if !strings.Contains(fmt.Sprint(err), "specify the name") {
 			t.Errorf("%q: got %v", args, err)
 		}
+	}
+}
+
+func TestInstall_letsNoUserChangeTheWatchdog(t *testing.T) {
+	f := newFixture(t)
+	f.begin(Update{})
+
+	s := f.tx.service()
+	must(t, s.install(t.Context()))
+
+	for name, want := range map[string]fs.FileMode{s.binaryPath(): 0o700, s.unitPath(): 0o644, path.Dir(s.wantsPath()): 0o755} {
+		if info, err := f.tx.tree.Stat(name); err != nil || info.Mode().Perm() != want {
+			t.Errorf("%s: got %v, %v", name, info.Mode(), err)
+		}
+	}
+}
+
+func TestWatch_leavesTheWatchdogOfASimilarName(t *testing.T) {
+	f := newFixture(t)
+	f.begin(Update{})
+
+	for _, name := range []string{"mot", "otd"} {
+		must(t, Open(f.tx.tree, plugin.Env{Run: f, Now: time.Now}, name).watch(t.Context(), false, slog.New(slog.DiscardHandler)))
+		f.expectPhase(Pending)
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tlspu/keel/core/history"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/rcd"
@@ -147,6 +148,66 @@ func TestUpdate_showsOnlyTheLogsOfItsOwnUnits(t *testing.T) {
 
 		if hides("a.service") != sensitive || !hides("b.service") {
 			t.Errorf("sensitive: %t; hides its own %t, another %t", sensitive, hides("a.service"), hides("b.service"))
+		}
+	}
+}
+
+func TestUpdate_includesQuietUnitsButNoLaterJournals(t *testing.T) {
+	for _, late := range []bool{false, true} {
+		u := Update{Late: late}
+		u.include([]*history.Document{{}, {QuietUnits: true, Journals: []string{"/journal"}, Units: restart.Units{Reload: []string{"ssh"}}}})
+
+		if !u.Sensitive || !u.lists("ssh") || (u.Journals == nil) != late {
+			t.Errorf("got %+v", u)
+		}
+	}
+}
+
+func TestPhase_unreadableIsNotIdle(t *testing.T) {
+	f := newFixture(t)
+	f.write(Dir+"/other", "")
+	must(t, os.Symlink(f.tx.name, f.root+f.tx.path("")))
+
+	if phase, err := f.tx.Phase(); err == nil {
+		t.Errorf("got %q", phase)
+	}
+}
+
+func TestAbort_needsNoRoomForItsCause(t *testing.T) {
+	f := newFixture(t)
+	f.begin(Update{})
+	f.write(f.tx.path(causeFile+"/obstacle"), "")
+
+	must(t, f.tx.Abort(t.Context(), "a test"))
+	f.expectPhase(Aborted)
+}
+
+func TestWatchdog_leavesNoCopiesBehind(t *testing.T) {
+	for _, clean := range []func(*Watchdog) error{reset, (*Watchdog).Delete} {
+		f := newFixture(t)
+		f.change("/etc/a", "new")
+		f.write(f.tx.path(checkpointFile), "keys")
+		f.expectFile(f.tx.path("undo/content"), "old")
+
+		must(t, clean(f.tx))
+
+		f.expectFile(f.tx.path("undo/content"), "")
+		f.expectFile(f.tx.path(checkpointFile), "")
+	}
+}
+
+func TestWatchdogs_shareNoFile(t *testing.T) {
+	seen := map[string]bool{}
+
+	for _, name := range []string{Trial, Confirm, "trial"} {
+		s := service{name: name}
+
+		for _, file := range []string{(&Watchdog{name: name}).path(""), s.unitPath(), s.wantsPath(), s.binaryPath(), s.heartbeatFile()} {
+			if seen[file] {
+				t.Errorf("%s shares %s", name, file)
+			}
+
+			seen[file] = true
 		}
 	}
 }

@@ -204,3 +204,19 @@ func TestSave_keepsWhatItCannotRead(t *testing.T) {
 		t.Errorf("Save: %v; Remove: %v; the file: %v", saveErr, removeErr, err)
 	}
 }
+
+func TestSave_agreesWithLoadAtTheLimit(t *testing.T) {
+	const content = `{"formatVersion":1,"name":"a"}` + "\n"
+
+	for limit, fits := range map[int]bool{len(content): true, len(content) - 1: false} {
+		_, path := stateDir(t, content)
+		limited := statefile.Format{Version: 1, MaxSize: int64(limit)}
+
+		loadErr := limited.LoadFile(path, new(record))
+		saveErr := limited.SaveFile(t.Context(), path, record{Name: "a"})
+
+		if (loadErr == nil) != fits || (saveErr == nil) != fits {
+			t.Errorf("limit %d: Load: %v; Save: %v", limit, loadErr, saveErr)
+		}
+	}
+}

@@ -237,3 +237,11 @@ func FuzzEdit(f *testing.F) {
 		}
 	})
 }
+
+func TestParseValue_quotesNothing(t *testing.T) {
+	for _, value := range []string{"*hunter2", "!!int hunter2", "hunter2 #a", "{a: hunter2}"} {
+		if _, err := ParseValue(value); err == nil || strings.Contains(err.Error(), "hunter2") {
+			t.Errorf("%s: got %v", value, err)
+		}
+	}
+}

@@ -220,3 +220,64 @@ func TestAdmit_namesAStepThatNoWatchdogReverts(t *testing.T) {
 		t.Errorf("got %q", notes)
 	}
 }
+
+func TestServers_noneMayBeTakenAway(t *testing.T) {
+	for unit := range strings.FieldsSeq("ssh.service ssh.socket sshd.service sshd.socket dropbear.service") {
+		now := servers{known: true, active: []string{unit}, enabled: []string{unit}}
+
+		for verb, want := range map[string]bool{"restart": false, "stop": true, "disable": true, "mask": true} {
+			commands := [][]string{{"true"}, {"systemctl", verb, "--", unit}}
+			if err := now.checkBecoming(now.after(commands), false); IsLockout(err) != want || !concernServers(commands) {
+				t.Errorf("%s %s: got %v", verb, unit, err)
+			}
+		}
+
+		if !isServerFile("/etc/systemd/system/" + unit + ".d/a.conf") {
+			t.Errorf("a drop-in of %s is not reviewed", unit)
+		}
+	}
+}
+
+func TestReadServers_aStoppedOneServesNobody(t *testing.T) {
+	f := serving(t, Options{})
+	f.Systemd.Change(t, func(s *contract.SystemdState) { s.Units["ssh.service"].Active = "inactive" })
+
+	if got := readServers(t.Context(), f.Env(), f.Tree); !got.known || got.active != nil {
+		t.Errorf("got %+v", got)
+	}
+}
+
+func TestSupervise_withholdsOutputForQuietUnits(t *testing.T) {
+	for _, quiet := range []bool{false, true} {
+		f := serving(t, Options{})
+
+		err := f.run(fake{doc: history.Document{QuietUnits: quiet}, do: f.script(func() {
+			f.OnCommand = func(c command.Cmd) ([]byte, error) {
+				if c.Argv[0] == access.SudoProgram {
+					return nil, nil
+				}
+
+				return nil, &command.ExitError{Stderr: "hunter2"}
+			}
+		})})
+
+		if !IsLockout(err) || strings.Contains(err.Error(), "hunter2") == quiet || verifier(quiet).Sensitive("a") != quiet {
+			t.Errorf("quiet: %t; got %v", quiet, err)
+		}
+	}
+}
+
+type otherFake struct{ fake }
+
+func (*otherFake) ID() string { return "other" }
+
+func TestSupervise_keepsDocumentsApart(t *testing.T) {
+	f := newFixture(t, Options{})
+
+	other := &otherFake{fake{doc: history.Document{AllowLockout: true}}}
+	other.do = func() error { return f.Put(f.tx, "/etc/other", "stays") }
+	f.Must(f.tx.Ensure(t.Context(), other).Err)
+
+	f.ExpectError(f.run(fake{do: func() error { return f.Put(f.tx, hosttest.Keys, "") }}), "rolled back: "+lockout)
+	f.Expect("/etc/other", "stays")
+}

@@ -117,6 +117,12 @@ func TestAdmit_refusesWhatItForesees(t *testing.T) {
 		{[]drift.Effect{{Unknown: true}, edit}, ""},
 		{[]drift.Effect{{Unknown: true}, {Package: "sudo", Absent: true}}, lockout},
 		{[]drift.Effect{{Package: "openssh-server", Absent: true}}, lockout},
+		{[]drift.Effect{{Package: "openssh", Absent: true}}, lockout},
+		{[]drift.Effect{{Package: "openssh-client", Absent: true}}, lockout},
+		{[]drift.Effect{{Path: "/etc/motd", Absent: true}, edit}, lockout},
+		{[]drift.Effect{running("groupdel -- sudo")}, lockout},
+		{[]drift.Effect{running("usermod -e 1 -- ops")}, lockout},
+		{[]drift.Effect{running("usermod -s /bin/false -- ops")}, lockout},
 		{[]drift.Effect{{Package: "sudo", Absent: true}}, lockout},
 		{[]drift.Effect{running("userdel -- ops"), running("usermod -G sudo -- dana")}, lockout},
 		{[]drift.Effect{running("usermod -G sudo -- dana"), running("userdel -- ops")}, ""},
@@ -351,4 +357,30 @@ func TestSupervise_keepsWhatAccessNowDependsOn(t *testing.T) {
 	f.Expect("/etc/sudoers.d/dana", "dana ALL=(ALL) NOPASSWD: ALL\n")
 	f.Expect(dropIn, "missing")
 	f.expectResult(history.Failed)
+}
+
+func TestRemoveJournals_staysInKeelsDirectories(t *testing.T) {
+	h := hosttest.New(t)
+
+	for name, want := range map[string]string{"/var/lib/keel/a": "missing", "/var/lib/keel/../a": "data", "/var/lib/keel2/a": "data"} {
+		h.Write("/var/lib/keel/other", "")
+		h.Write(name, "data")
+		h.Must(RemoveJournals(h.Tree, []string{name}))
+		h.Expect(name, want)
+	}
+}
+
+func TestCheckIdle_looksAtBothWatchdogs(t *testing.T) {
+	for _, name := range []string{"trial", "confirm"} {
+		for phase, want := range map[string]string{"pending": "keel undo", "aborted": "being reverted", "committed": ""} {
+			h := hosttest.New(t)
+			h.Write("/var/lib/keel/watchdog/"+name+"/"+phase, "")
+			h.ExpectError(CheckIdle(h.Env(), h.Tree), want)
+		}
+
+		h := hosttest.New(t)
+		h.Write("/var/lib/keel/watchdog/other", "")
+		h.Must(os.Symlink(name, h.Root+"/var/lib/keel/watchdog/"+name))
+		h.ExpectError(CheckIdle(h.Env(), h.Tree), "symlinks")
+	}
 }

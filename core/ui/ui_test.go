@@ -1,19 +1,26 @@
 package ui
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
+	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/tlspu/keel/core/plugin"
 )
 
 // fixedFleet shows one page as its overview, and as that of any node but "gone".
@@ -55,6 +62,10 @@ func TestAccess(t *testing.T) {
 		"GET http://127.0.0.1/static/page.js":         http.StatusForbidden,
 		"GET http://rebound.example/TOKEN/":           http.StatusForbidden,
 		"GET http://127.0.0.1.example/TOKEN/":         http.StatusForbidden,
+		"GET http://localhost.example/TOKEN/":         http.StatusForbidden,
+		"GET http://notlocalhost/TOKEN/":              http.StatusForbidden,
+		"GET http://127.0.0.1/token/":                 http.StatusForbidden,
+		"GET http://127.0.0.1/guess":                  http.StatusForbidden,
 		"POST http://127.0.0.1/TOKEN/":                http.StatusMethodNotAllowed,
 	} {
 		method, target, _ := strings.Cut(request, " ")
@@ -187,4 +198,52 @@ func TestStaleness(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestHeaders_keepTheTokenInThePage(t *testing.T) {
+	header := serve(t, http.MethodGet, "http://localhost/TOKEN/", current(Page{})).Header()
+
+	for name, directives := range map[string][]string{
+		"Referrer-Policy":         {"no-referrer"},
+		"Cache-Control":           {"no-store"},
+		"X-Content-Type-Options":  {"nosniff"},
+		"Content-Security-Policy": {"default-src 'none'", "script-src 'self'", "connect-src 'self'", "frame-ancestors 'none'"},
+	} {
+		for _, want := range directives {
+			if got := header.Get(name); !slices.Contains(strings.Split(got, "; "), want) {
+				t.Errorf("%s is %q, want %s", name, got, want)
+			}
+		}
+	}
+}
+
+func TestServe_onlyOnLoopbackAndWithTheToken(t *testing.T) {
+	var serving sync.WaitGroup
+	t.Cleanup(serving.Wait)
+
+	printed, out := io.Pipe()
+	env := plugin.Env{Out: out, Now: time.Now, Log: slog.New(slog.DiscardHandler)}
+	site := Site{Source: func(context.Context) (Fleet, error) { return fixedFleet{}, nil }}
+	serving.Go(func() { _ = out.CloseWithError(Serve(t.Context(), env, Options{}, site)) })
+
+	line, err := bufio.NewReader(printed).ReadString('\n')
+	if err != nil || !strings.HasPrefix(line, "http://127.0.0.1:") {
+		t.Fatalf("got %q, %v", line, err)
+	}
+
+	request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, strings.TrimSpace(line), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	request.URL.Path = "/"
+
+	response, err := http.DefaultClient.Do(request)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	if err := response.Body.Close(); err != nil || response.StatusCode != http.StatusForbidden {
+		t.Errorf("without the token: got %s, %v", response.Status, err)
+	}
 }

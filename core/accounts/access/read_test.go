@@ -150,6 +150,9 @@ func TestRead_trustsKeysAsSSHDDoes(t *testing.T) {
 		{"only root reads", opsKeys, metadata{0o640, 0, 0}, nil, false},
 		{"its group reads", opsKeys, metadata{0o640, 0, 1000}, nil, true},
 		{"only root enters", "home/ops/.ssh", metadata{0o744, 0, 0}, nil, false},
+		{"anyone writes the directory", "home/ops/.ssh", metadata{0o757, 1000, 1000}, nil, false},
+		{"another group writes the home", "home/ops", metadata{0o775, 1000, 27}, nil, false},
+		{"all but its group read", opsKeys, metadata{0o604, 0, 1000}, nil, false},
 		{"another user owns the home", "home/ops", metadata{0o755, 1001, 0}, nil, false},
 		{"or what is above it", "home", metadata{0o755, 1001, 0}, nil, true},
 	}

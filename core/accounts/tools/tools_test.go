@@ -191,3 +191,56 @@ func TestIsAccountFile(t *testing.T) {
 		}
 	}
 }
+
+func TestKeepOwner_searchesAllFileSystemsForItsNumber(t *testing.T) {
+	const search = "find . ( -path ./proc -o -path ./sys -o -path ./dev -o -path ./run ) -prune -o -%s %d -print -quit"
+
+	for kind, id := range map[string]int{tools.User: 7, tools.Group: 8} {
+		got := ""
+		run := command.RunnerFunc(func(_ context.Context, c command.Cmd) ([]byte, error) {
+			got = strings.Join(c.Argv, " ")
+			return nil, nil
+		})
+
+		r := tools.Reversal{Account: tools.Account{Kind: kind}, Now: tools.State{"uid": "7", "gid": "8"}}
+		r.KeepOwner(t.Context(), run)
+
+		if got != fmt.Sprintf(search, kind, id) {
+			t.Errorf("%s: ran %s", kind, got)
+		}
+	}
+}
+
+func TestCommands_restoreTheEarlierPasswordAndExpiry(t *testing.T) {
+	h := hosttest.New(t)
+	h.Write("/etc/shadow", "dana:!$y$old:1:2:3:4:5:6:\n")
+	draft := host.NewDraft(&h.Tree.View)
+
+	r, err := tools.Reverse(draft, pretend(h, draft, "usermod -p $y$new -e 9 -- dana")[0])
+	h.Must(err)
+
+	got := r.Commands()
+	if fmt.Sprint(got) != "[chpasswd -e chage -d 1 -m 2 -M 3 -W 4 -I 5 -E 6 -- dana]" {
+		t.Fatalf("got %v", got)
+	}
+
+	if string(got[0].Stdin) != "dana:!$y$old\n" || !got[0].Finish || !got[1].Finish {
+		t.Errorf("got %#v", got)
+	}
+}
+
+func TestPredict_seesWhatTakesAccessAway(t *testing.T) {
+	h := hosttest.New(t)
+
+	for options, want := range map[string]string{
+		"-e 1":           "[expiry:  -> 1]",
+		"-d /srv":        "[home: /home/ops -> /srv]",
+		"-a -G adm,dana": "[membership: +adm membership: +dana]",
+		"-p *$y$hash":    "[password: none -> none]",
+	} {
+		change := pretend(h, host.NewDraft(&h.Tree.View), "usermod "+options+" -- ops")[0]
+		if got := fmt.Sprint(tools.Describe(change.Before, change.After)); got != want {
+			t.Errorf("%s: got %s", options, got)
+		}
+	}
+}

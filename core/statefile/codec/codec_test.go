@@ -52,6 +52,10 @@ func TestDecode_tellsFailuresApartAndQuotesNoValue(t *testing.T) {
 		{`{"formatVersion":"2","count":1}`, false, "corrupt"},
 		{`{"count":1}`, false, "corrupt"},
 		{`null`, false, "corrupt"},
+		{`{"formatVersion":-1,"count":1}`, false, "corrupt"},
+		{`["formatVersion",3]`, false, "corrupt"},
+		{`{"count":1,"31337":1,"formatVersion":2}`, true, "corrupt"},
+		{`{"a":{"formatVersion":1},"formatVersion":3}`, false, "newer"},
 		{`{"formatVersion":3,"count":1}`, false, "newer"},
 		{`{"formatVersion":3,"count":`, true, "newer"},
 	}

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
+
 	"github.com/tlspu/keel/core/accounts/access"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/history"
@@ -164,4 +166,35 @@ func TestUndo_abortsAnUnconfirmedChangeOnlyIfThatIsMeant(t *testing.T) {
 	f.undo(trusted, "rollback incomplete")
 	f.Expect("/etc/a", "0")
 	f.Expect("/etc/b", "1")
+}
+
+func TestUndo_takesBackOnlyTheNamedDocument(t *testing.T) {
+	f := newFixture(t)
+	f.addRecord(host.UndoRecord{Command: []string{"run"}}, new(applied), &history.Document{Name: "b"})
+
+	if f.undo(undoSettings{RunRootTools: true, Only: []string{"b"}}, ""); f.Ran() != "run" {
+		t.Errorf("ran %q", f.Ran())
+	}
+}
+
+func TestUndo_runsNoAccountToolOfAnUntrustedTree(t *testing.T) {
+	f := newFixture(t)
+	f.addRecord(host.UndoRecord{Account: &host.AccountState{Kind: "group", Name: "adm", After: map[string]string{"gid": "4"}}}, new(applied))
+
+	f.undo(undoSettings{Force: true}, "--run-root-tools")
+}
+
+func TestSelection_isAsCarefulAsAnyOfItsDocuments(t *testing.T) {
+	careful := &history.Document{
+		Sensitive:  true,
+		Redacted:   true,
+		QuietUnits: true,
+		Trial:      &history.Trial{Checks: []string{"a"}, Required: []string{"b"}, MinReady: 1, UnhealthyTimeout: 2, Deadline: 3},
+	}
+	plain := history.Version{Document: &history.Document{Trial: &history.Trial{}}}
+
+	s := selection{versions: []history.Version{plain, {Document: careful}, plain}}
+	if diff := cmp.Diff(careful, s.Document()); diff != "" {
+		t.Errorf("(-want +got):\n%s", diff)
+	}
 }
