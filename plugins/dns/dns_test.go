@@ -240,3 +240,38 @@ func serveRFC2136(t *testing.T, z zone) connector {
 		return newRFC2136(t.Context(), dns01.Settings{"RFC2136_NAMESERVER": l.Addr().String(), "RFC2136_TSIG_KEY": "Keel", "RFC2136_TSIG_SECRET": secret})
 	}
 }
+
+func TestOVH_removesNoRecordOfAnotherName(t *testing.T) {
+	const base = " /domain/zone/example.com"
+
+	names := map[string]string{"1": "other", "2": record("a").Relative()}
+	removed := zone(t.TempDir())
+
+	url := serve(t, func(*http.Request) bool { return true }, routes{
+		"GET /auth/time":           func(*http.Request) any { return 0 },
+		"POST" + base + "/refresh": func(*http.Request) any { return nil },
+		"GET" + base + "/record":   func(*http.Request) any { return []int{1, 2} },
+		"GET" + base + "/record/{id}": func(r *http.Request) any {
+			return ovhRecord{SubDomain: names[r.PathValue("id")], Target: "a"}
+		},
+		"DELETE" + base + "/record/{id}": func(r *http.Request) any {
+			removed.add(name, r.PathValue("id"))
+			return nil
+		},
+	})
+	settings := dns01.Settings{"OVH_ENDPOINT": url, "OVH_APPLICATION_KEY": "a", "OVH_APPLICATION_SECRET": "b", "OVH_CONSUMER_KEY": "c"}
+
+	err := must(newOVH(t.Context(), settings)).Remove(t.Context(), record("a"))
+	if got := removed.values(); err != nil || !slices.Equal(got, []string{"2"}) {
+		t.Errorf("removed %q, %v", got, err)
+	}
+}
+
+func TestRFC2136_needsASecretAndQuotesNone(t *testing.T) {
+	for _, value := range []string{"", "hunter2!"} {
+		_, err := newRFC2136(t.Context(), dns01.Settings{"RFC2136_NAMESERVER": "a", "RFC2136_TSIG_KEY": "b", "RFC2136_TSIG_SECRET": value})
+		if got := fmt.Sprint(err); !strings.Contains(got, "RFC2136_TSIG_SECRET") || strings.Contains(got, "hunter2") {
+			t.Errorf("%q: got %s", value, got)
+		}
+	}
+}

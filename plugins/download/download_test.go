@@ -159,6 +159,12 @@ func TestEnsure_badArchive(t *testing.T) {
 		{"relative symlink", tarball(t, "a", "d/l->../.."), "escapes"},
 		{"chained symlinks", tarball(t, "a", "l->.", "l/m->..", "l/m/evil"), "is not a directory"},
 		{"existing symlink", tarball(t, "a", "up/evil"), "escapes"},
+		{"far below an existing symlink", tarball(t, "a", "up/new/evil"), "escapes"},
+		{"a directory on an existing symlink", tarball(t, "a", "up/"), "escapes"},
+		{"inner dot-dot", tarball(t, "a", "d/../../evil"), "escapes"},
+		{"hard link to a symlink", tarball(t, "a", "l->a", "m=>l"), "does not refer"},
+		{"a directory becomes a symlink", tarball(t, "d/", "d->a"), "twice"},
+		{"a symlink becomes a directory", tarball(t, "d->a", "d/"), "twice"},
 		{"hard link", tarball(t, "a", "l=>../../etc/shadow"), "does not refer"},
 		{"pipe", tarball(t, "a", "p|"), "pipe"},
 		{"not UTF-8", tarball(t, "a", "\xff"), "UTF-8"},
@@ -295,5 +301,35 @@ func TestEnsure_takesAFileFromItsOwner(t *testing.T) {
 				t.Errorf("%v: %d:%d owns it", p, stat.Uid, stat.Gid)
 			}
 		}
+	}
+}
+
+func TestValidate_quotesNoURL(t *testing.T) {
+	for _, key := range []string{"url", "proxy"} {
+		for _, value := range []string{"ftp://a:hunter2@host", "https://a:hunter2@host:port", "https://a:hunter2@"} {
+			if got := fmt.Sprint(New().Validate(params{key: value})); !strings.Contains(got, key+": must be a URL") || strings.Contains(got, "hunter2") {
+				t.Errorf("%s %s: got %s", key, value, got)
+			}
+		}
+	}
+}
+
+func TestEnsure_comparesTheWholeChecksum(t *testing.T) {
+	for _, unpack := range []string{"false", "true"} {
+		p, _ := serve(t, []byte("abc"), params{"unpack": unpack})
+		p["sha256"] = p["sha256"][:63] + "0"
+
+		if err := ensure(t, New(), t.TempDir(), p).Err; !strings.Contains(fmt.Sprint(err), "checksum mismatch") {
+			t.Errorf("unpack: %s; got %v", unpack, err)
+		}
+	}
+}
+
+func TestHostRoots_anUnreadableBundleIsNotMissing(t *testing.T) {
+	root := t.TempDir()
+	contract.Files("etc/ssl/cert.pem/a", "")(t, root)
+
+	if _, err := hostRoots(contract.View(t, root)); !strings.Contains(fmt.Sprint(err), "cert.pem") {
+		t.Errorf("got %v", err)
 	}
 }

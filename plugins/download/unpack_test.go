@@ -48,3 +48,28 @@ func TestEnsure_unpacksNothingForAnUnknownOwner(t *testing.T) {
 		}
 	}
 }
+
+func TestScan_limitsTheSumOfAllMembers(t *testing.T) {
+	name := t.TempDir() + "/archive"
+	check(t, os.WriteFile(name, tarball(t, "aa", "bb"), 0o600))
+
+	archive, err := os.Open(name)
+	check(t, err)
+	t.Cleanup(func() { check(t, archive.Close()) })
+
+	for limit, fits := range map[int64]bool{3: false, 4: true} {
+		if _, err := (desired{source: source{maxBytes: limit}}).scan(t.Context(), archive); (err == nil) != fits {
+			t.Errorf("limit %d: got %v", limit, err)
+		}
+	}
+}
+
+func TestEnsure_keepsNoCopyOfTheArchive(t *testing.T) {
+	root := t.TempDir()
+	p, _ := serve(t, tarball(t, "a"), params{"unpack": "true"})
+	check(t, ensure(t, New(), root, p).Err)
+
+	if _, err := os.Stat(root + spoolFile); !os.IsNotExist(err) {
+		t.Errorf("got %v", err)
+	}
+}

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -220,4 +221,52 @@ func TestDirectory_purgeWaitsForOtherTargets(t *testing.T) {
 	}
 
 	before.Unchanged(t, root, "a waiting purge")
+}
+
+func TestDirectory_purgesNothingThatTheSystemNeeds(t *testing.T) {
+	for refused, dirs := range map[bool]string{
+		true: `/boot/grub /dev/disk /proc/sys /sys/fs /etc/keel /etc/rancher/k3s /etc/apt /etc/default /etc/netplan
+			/etc/network /etc/pam.d /etc/ssl/certs /etc/ssl/private /etc/sysconfig /etc/systemd/system
+			/etc/containerd /opt/bin /opt/cni/bin /root /var/log`,
+		false: "/bootstrap/a /etc/keelhaul /var/library/a",
+	} {
+		for dir := range strings.FieldsSeq(dirs) {
+			if err := NewDirectory(packaged).Validate(values{"path": dir, "purge": "true"}); (err != nil) != refused {
+				t.Errorf("%s: got %v", dir, err)
+			}
+		}
+	}
+}
+
+func TestDirectory_purgeSparesAFileWithAnotherTimeOrInode(t *testing.T) {
+	then := time.Unix(1, 0)
+
+	for _, change := range []func(string) error{
+		func(name string) error { return os.WriteFile(name, nil, 0o600) },
+		func(name string) error {
+			return errors.Join(os.WriteFile(name+"~", nil, 0o600), os.Rename(name+"~", name), os.Chtimes(name, then, then))
+		},
+	} {
+		root, c := purged(t)
+		old := root + "/etc/cron.d/old"
+		check(t, os.Chtimes(old, then, then))
+		c.Settled = func() error { return change(old) }
+
+		_, err := NewDirectory(packaged).Ensure(t.Context(), c)
+		check(t, err)
+
+		_, err = os.Stat(old)
+		check(t, err)
+	}
+}
+
+func TestDirectory_asksForTheOwnerUnderEachPath(t *testing.T) {
+	h := NewDirectory(func(_ context.Context, _ handler.Request, files []string) ([]string, error) {
+		return slices.DeleteFunc(files, func(file string) bool { return file == "/lib/a" }), nil
+	})
+
+	got, err := h.unownedByAnyPath(t.Context(), handler.Request{}, []string{"/usr/lib/a", "/usr/lib/b"}, []string{"/usr/lib", "/lib"})
+	if err != nil || !slices.Equal(got, []string{"/lib/b"}) {
+		t.Errorf("got %q, %v", got, err)
+	}
 }

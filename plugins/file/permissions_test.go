@@ -1,15 +1,19 @@
 package file
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/test/contract"
 	"github.com/tlspu/keel/test/parts"
 )
@@ -96,5 +100,42 @@ func TestPermissions_entersNoDirectoryThatAUserMayHaveRenamed(t *testing.T) {
 
 	if declared, observed, _ := (Permissions{}).Observe(t.Context(), c.Request); drift.Compare(declared, observed).InSync() {
 		t.Error("what is unreachable counts as correct")
+	}
+}
+
+func TestPermissions_sparesKeelsFilesAndClearsSetUID(t *testing.T) {
+	root := rooted(t, entry{path: "var/lib/keel/a", mode: 0o600}, entry{path: "var/lib/app/a"})
+	check(t, os.Chmod(root+"/var/lib/app/a", fs.ModeSetuid|0o755))
+
+	c := call(t, root, values{"path": "/var/**", "mode": "0755"})
+	_, err := Permissions{}.Ensure(t.Context(), c)
+	check(t, err)
+
+	for name, want := range map[string]fs.FileMode{"/var/lib/keel/a": 0o600, "/var/lib/app/a": 0o755} {
+		if info, err := c.Files.Stat(name); err != nil || info.Mode() != want {
+			t.Errorf("%s: got %v, %v", name, info.Mode(), err)
+		}
+	}
+}
+
+func TestPermissions_followsNoSymlinkPlantedMeanwhile(t *testing.T) {
+	root := rooted(t, entry{path: "app/a/f"}, entry{path: "app/b/f"}, entry{path: "etc/f", mode: 0o600})
+	plant := sync.OnceValue(func() error { return errors.Join(os.RemoveAll(root+"/app/b"), os.Symlink("/etc", root+"/app/b")) })
+
+	c := call(t, root, values{"path": "/app/**", "mode": "0666"})
+	c.Tree = c.Tree.WithUndo(t.Context(), host.RecorderFunc(func(context.Context, host.Change) error { return plant() }))
+
+	if _, err := (Permissions{}).Ensure(t.Context(), c); !strings.Contains(fmt.Sprint(err), "is a symlink") {
+		t.Errorf("got %v", err)
+	}
+
+	holds(t, root+"/etc/f", "", "0600")
+}
+
+func TestPermissions_refusesEveryWildcardAtTheTop(t *testing.T) {
+	for _, pattern := range []string{"/*", "/**/a", "/???/a", "/[a-z]tc/a"} {
+		if err := (Permissions{}).Validate(values{"path": pattern, "mode": "0600"}); !strings.Contains(fmt.Sprint(err), "any part of the system") {
+			t.Errorf("%s: got %v", pattern, err)
+		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
@@ -74,6 +75,55 @@ func TestKmod_refusesAFirewallWithoutRules(t *testing.T) {
 	})
 
 	_, err := Kmod{}.Ensure(t.Context(), contract.Call(t, root, kernel, map[string]string{"module": "ipfw_nat"}))
+	if err == nil || !strings.Contains(err.Error(), "would block all traffic") {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestSysctl_writesNothingThatFreeBSDWouldExpand(t *testing.T) {
+	for _, value := range []string{`a"b`, `a\b`, "$(a)", "a#b"} {
+		root := t.TempDir()
+		contract.Files("etc/rc.subr", "")(t, root)
+
+		_, err := Sysctl{}.Ensure(t.Context(), contract.Call(t, root, &freebsdKernel{value: "1"}, set("kern.x", value)))
+		if err == nil || !strings.Contains(err.Error(), "cannot hold") {
+			t.Errorf("%s: got %v", value, err)
+		}
+	}
+}
+
+func TestSysctl_keepsLongerKeysAndAPrivateMode(t *testing.T) {
+	root := t.TempDir()
+	contract.Files("etc/rc.subr", "", sysctlConf, "kern.xy=hunter2\n")(t, root)
+
+	if err := os.Chmod(root+sysctlConf, 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	c := contract.Call(t, root, &freebsdKernel{value: "1"}, set("kern.x", "2"))
+	if _, err := (Sysctl{}).Ensure(t.Context(), c); err != nil {
+		t.Fatal(err)
+	}
+
+	info, text, err := c.Files.Load(sysctlConf, false, maxText)
+	if err != nil || info.Mode() != 0o600 || string(text) != "kern.xy=hunter2\nkern.x=\"2\"\n" {
+		t.Errorf("got %v, %q, %v", info.Mode(), text, err)
+	}
+}
+
+func TestKmod_takesAnUnknownFirewallForOneWithoutRules(t *testing.T) {
+	root := t.TempDir()
+	contract.Files("etc/rc.subr", "")(t, root)
+
+	kernel := command.RunnerFunc(func(_ context.Context, c command.Cmd) ([]byte, error) {
+		if slices.Contains(c.Argv, "ipfw.ko") {
+			return nil, context.DeadlineExceeded
+		}
+
+		return nil, &command.ExitError{Code: 1}
+	})
+
+	_, err := Kmod{}.Ensure(t.Context(), contract.Call(t, root, kernel, load("ng_ipfw")))
 	if err == nil || !strings.Contains(err.Error(), "would block all traffic") {
 		t.Errorf("got %v", err)
 	}

@@ -299,3 +299,104 @@ func TestMount_undoSparesTheSourceOfABindMount(t *testing.T) {
 		}
 	}
 }
+
+func TestMount_hideContentDoesNotCoverKeelsState(t *testing.T) {
+	for _, target := range []string{"/", "/etc", "/run", "/var", "/var/lib", "/var/lib/keel"} {
+		root := t.TempDir()
+		booted(target+"/a", "")(t, root)
+
+		if err := os.Symlink(target, root+"/data"); err != nil {
+			t.Fatal(err)
+		}
+
+		for _, p := range []params{data("hideContent", "true"), data("ensure", "absent")} {
+			_, err := Handler{}.Ensure(t.Context(), contract.Call(t, root, fake(t, root), p))
+			if !strings.Contains(fmt.Sprint(err), "Keel's own state") {
+				t.Errorf("%s, %v: got %v", target, p, err)
+			}
+
+			booted("live", listing("ext4", "rw"))(t, root)
+		}
+	}
+}
+
+func TestMount_refusesUnsafeFields(t *testing.T) {
+	for key, values := range map[string][]string{
+		"options": {"pass=hunter2", "ro,password=hunter2", "password2=hunter2", "ro\nsecret=hunter2", "ro,remount", "move", "x-systemd.automount"},
+		"source":  {"--all", "a\tb"},
+		"fstype":  {"-a", "ext4 suid"},
+	} {
+		for _, value := range values {
+			if got := fmt.Sprint(Handler{}.Validate(data(key, value))); !strings.HasPrefix(got, key+": ") || strings.Contains(got, "hunter2") {
+				t.Errorf("%q: got %s", value, got)
+			}
+		}
+	}
+}
+
+func TestMount_onlyABindToItselfHidesNothing(t *testing.T) {
+	root := t.TempDir()
+	contract.Files("data/.a", "")(t, root)
+
+	if err := os.Symlink("loop", root+"/loop"); err != nil {
+		t.Fatal(err)
+	}
+
+	for e, refused := range map[entry]bool{
+		{path: "/data", source: "/data", options: "bind"}:     false,
+		{path: "/data", source: "/data/sub", options: "bind"}: true,
+		{path: "/data", source: "/data", fstype: "tmpfs"}:     true,
+		{path: "/loop", source: "/dev/a"}:                     true,
+	} {
+		if got := (mount{entry: e}).hiddenContent(contract.View(t, root)); (got != "") != refused {
+			t.Errorf("%v: got %q", e, got)
+		}
+	}
+}
+
+func TestMount_noticesEachMissingRestriction(t *testing.T) {
+	want := []string{"ro", "nosuid", "nodev", "noexec", "nosymfollow"}
+	m := mount{entry: entry{options: "suid," + strings.Join(want, ",")}}
+
+	if got := m.missingOptions(entry{options: "rw,errors=remount-ro"}); !slices.Equal(got, want) {
+		t.Errorf("got %q", got)
+	}
+}
+
+func TestMount_takesNoOtherSourceForItsOwn(t *testing.T) {
+	top := entry{source: "/dev/loop1", path: "/data", fstype: "ext4"}
+
+	for output, declared := range map[string]entry{
+		"1:2\n1:3":          {source: "/srv", options: "bind"},
+		"/dev/loop10":       {source: "/image", fstype: "ext4"},
+		listing("ext4", ""): {source: "/dev/a", path: "/data", fstype: "ext4"},
+	} {
+		run := command.RunnerFunc(func(context.Context, command.Cmd) ([]byte, error) { return []byte(output), nil })
+		if same, err := (mount{entry: declared}).sameSource(t.Context(), handler.Request{Query: run}, top); same || err != nil {
+			t.Errorf("%v: got %t, %v", declared, same, err)
+		}
+	}
+}
+
+func TestFstab_losesNoEntryThatItHasNotRead(t *testing.T) {
+	root := t.TempDir()
+	booted(fstabPath, "# old\n")(t, root)
+
+	editing := command.RunnerFunc(func(ctx context.Context, c command.Cmd) ([]byte, error) {
+		contract.Files(fstabPath, "# by hand\n")(t, root)
+		return fake(t, root).Run(ctx, c)
+	})
+
+	_, err := Handler{}.Ensure(t.Context(), contract.Call(t, root, editing, data("options", "rw")))
+	if !strings.Contains(fmt.Sprint(err), "concurrently") {
+		t.Errorf("after an edit: got %v", err)
+	}
+
+	if err := os.Truncate(root+fstabPath, 5<<20); err != nil {
+		t.Fatal(err)
+	}
+
+	if _, err := readFstab(contract.View(t, root)); err == nil {
+		t.Error("an unreadable file counts as empty")
+	}
+}

@@ -126,3 +126,38 @@ func TestUnowned_refusesControlCharacters(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 }
+
+func TestOwned_takesNoOtherAnswerForThatOfAFile(t *testing.T) {
+	const file = `/etc/[a]*?\`
+
+	run := responses{
+		"rpm": func([]string) (string, error) { return "file " + file + ".bak is not owned by any package\n", nil },
+		"dpkg-query": func(argv []string) (string, error) {
+			if !slices.Contains(argv, `/etc/\[a]\*\?\\`) {
+				t.Errorf("the name is a pattern in %q", argv)
+			}
+
+			return "dpkg: /usr/bin/dpkg\na:amd64: " + file + "\n", nil
+		},
+	}
+
+	for _, tool := range []Tool{apt{}, dnf{}, zypper{}} {
+		got, err := tool.Owned(t.Context(), contract.Call(t, t.TempDir(), run, nil).Request, []string{file, file + ".bak"})
+		if err != nil || !slices.Equal(got, []string{file}) {
+			t.Errorf("%T: got %q, %v", tool, got, err)
+		}
+	}
+}
+
+func TestOwned_aKilledQueryDisownsNothing(t *testing.T) {
+	killed := command.RunnerFunc(func(context.Context, command.Cmd) ([]byte, error) {
+		return []byte("dpkg: /usr/bin/dpkg\nfile /a is not owned by any package\n"), &command.ExitError{Code: 137}
+	})
+
+	for _, tool := range []Tool{apt{}, dnf{}, pacman{}, apk{}} {
+		_, err := tool.Owned(t.Context(), contract.Call(t, t.TempDir(), killed, nil).Request, []string{"/a"})
+		if err == nil || !strings.Contains(err.Error(), "137") {
+			t.Errorf("%T: got %v", tool, err)
+		}
+	}
+}

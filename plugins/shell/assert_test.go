@@ -75,6 +75,8 @@ func TestScripts_rejectQuote(t *testing.T) {
 	for script, valid := range map[string]bool{
 		"echo {{ quote .x }}":      false,
 		"echo {{.x|quote}}":        false,
+		"echo {{quote .x}}":        false,
+		"echo {{- (quote .x) }}":   false,
 		"echo {{ shellQuote .x }}": true,
 		"echo {{ .x.quote }}":      true,
 	} {

@@ -133,3 +133,29 @@ func TestEnsure_waitsForAnEarlierCommand(t *testing.T) {
 		t.Errorf("got %v, want a wait", err)
 	}
 }
+
+func TestEnsure_runsNothingIfItsPathIsUnreadable(t *testing.T) {
+	root := t.TempDir()
+	if err := os.Symlink("out", root+"/out"); err != nil {
+		t.Fatal(err)
+	}
+
+	ran, err := New().Ensure(t.Context(), contract.Call(t, root, inRoot(t, root), params{"command": "true", "creates": "/out"}))
+	if ran || !strings.Contains(fmt.Sprint(err), "symlinks") {
+		t.Errorf("got %t, %v", ran, err)
+	}
+}
+
+func TestValidate_rejectsQuoteInEveryScript(t *testing.T) {
+	const script = "echo {{ quote .x }}"
+
+	for name, err := range map[string]error{
+		"command": New().Validate(params{"command": script, "creates": "/a"}),
+		"undo":    New().Validate(params{"command": "true", "creates": "/a", "undo": script}),
+		"assert":  Assert{}.Validate(params{"command": script}),
+	} {
+		if !strings.Contains(fmt.Sprint(err), "use shellQuote") {
+			t.Errorf("%s: got %v", name, err)
+		}
+	}
+}

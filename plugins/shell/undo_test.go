@@ -42,3 +42,16 @@ func TestPreviewPrune_announcesAnUndoScriptAsALoss(t *testing.T) {
 		}
 	}
 }
+
+func TestReversible_onlyWithAnUndoOrAsAFollower(t *testing.T) {
+	for want, all := range map[bool][]params{
+		true:  {{"creates": "/a", "undo": "b"}, {"onChange": "a"}},
+		false: {{"creates": "/a"}, {"unless": "a"}, {"onChange": "a", "creates": "/a"}},
+	} {
+		for _, p := range all {
+			if New().Reversible(p, nil) != want {
+				t.Errorf("%v: want %t", p, want)
+			}
+		}
+	}
+}

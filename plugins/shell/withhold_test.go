@@ -2,6 +2,7 @@ package shell
 
 import (
 	"context"
+	"fmt"
 	"strings"
 	"testing"
 
@@ -39,6 +40,21 @@ func TestFailures_quoteNoOutputThatIsWithheld(t *testing.T) {
 
 			if err := tt.do(t.Context(), c); err == nil || strings.Contains(err.Error(), "hunter2") != (secrecy == "public") {
 				t.Errorf("%s, %s: got %v", tt.name, secrecy, err)
+			}
+		}
+	}
+}
+
+func TestAssert_withholdsASensitiveExpectation(t *testing.T) {
+	run := command.RunnerFunc(func(context.Context, command.Cmd) ([]byte, error) { return []byte("hunter2"), nil })
+
+	for _, expected := range []string{"hunter1", "hunter2"} {
+		for _, sensitive := range []bool{false, true} {
+			c := contract.Call(t, t.TempDir(), run, params{"command": "a", "equals": expected})
+			c.Sensitive = sensitive
+
+			if got := fmt.Sprint(Assert{}.Observe(t.Context(), c.Request)); strings.Contains(got, "hunter") == sensitive {
+				t.Errorf("sensitive: %t; got %s", sensitive, got)
 			}
 		}
 	}

@@ -56,6 +56,7 @@ func TestEnsure_replacesKeysOnlyIfThatDecidesWhoLogsIn(t *testing.T) {
 	}{
 		{"no other keys", []string{config, twoFiles}, 0o755, "<nil>"},
 		{"other keys", []string{config, twoFiles, "etc/keys", public("eve")}, 0o755, "also accepts"},
+		{"keys in a third file", []string{config, "AuthorizedKeysFile .ssh/authorized_keys /a /b\n", "b", public("eve")}, 0o755, "also accepts"},
 		{"unreadable other keys", []string{config, twoFiles, "etc/keys/x", ""}, 0o755, "/etc/keys"},
 		{"an unused file", []string{config, "AuthorizedKeysFile /etc/keys\n"}, 0o755, "does not read"},
 		{"an unreadable configuration", []string{config + "/x", ""}, 0o755, "sshd_config"},
@@ -197,6 +198,30 @@ func TestObserve_refusesWhatWouldGrantAccess(t *testing.T) {
 
 		if (err == nil) != (name == "") {
 			t.Errorf("%s: got %v", name, err)
+		}
+	}
+}
+
+func TestKeyFile_ofRootMustBeReadableForTheUser(t *testing.T) {
+	root := ownAccount(t)
+	must(t, os.Chmod(root+"/"+keysFile, 0o640))
+
+	info, err := contract.View(t, root).Stat("/" + keysFile)
+	must(t, err)
+	info.UID = 0
+
+	for gid, want := range map[int]bool{info.GID: true, info.GID + 1: false} {
+		if got := (&keyFile{uid: 1000, gid: gid}).acceptable(info, false); got != want {
+			t.Errorf("group %d: got %t", gid, got)
+		}
+	}
+}
+
+func TestObserve_warnsOfAKeysCommand(t *testing.T) {
+	for config, want := range map[string]bool{"": false, "AuthorizedKeysCommand /keys": true} {
+		declared, _, err := Handler{}.Observe(t.Context(), keysCall(t, ownAccount(t, "etc/ssh/sshd_config", config), "").Request)
+		if err != nil || strings.Contains(fmt.Sprint(declared), "authorizedKeysCommand") != want {
+			t.Errorf("%q: got %v, %v", config, declared, err)
 		}
 	}
 }

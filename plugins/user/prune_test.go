@@ -1,6 +1,7 @@
 package user
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -9,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/test/contract"
 )
@@ -66,10 +68,11 @@ func TestPreviewPrune(t *testing.T) {
 		kept     bool
 		loss     bool
 	}{
-		"without files":   {entry: plain, before: created, commands: "[[userdel -- eve]]"},
-		"with a password": {entry: active, before: created, commands: "[[userdel -- eve]]", loss: true},
-		"with files":      {entry: active, before: created, run: fake{owned: "./srv\n"}, commands: lock, kept: true},
-		"find fails":      {entry: active, before: created, run: fake{findErr: io.EOF}, commands: lock, kept: true},
+		"without files":     {entry: plain, before: created, commands: "[[userdel -- eve]]"},
+		"with a password":   {entry: active, before: created, commands: "[[userdel -- eve]]", loss: true},
+		"with a locked one": {entry: barred, before: created, commands: "[[userdel -- eve]]", loss: true},
+		"with files":        {entry: active, before: created, run: fake{owned: "./srv\n"}, commands: lock, kept: true},
+		"find fails":        {entry: active, before: created, run: fake{findErr: io.EOF}, commands: lock, kept: true},
 		"a membership": {
 			entry:    plain,
 			before:   with("eve", "ensure", "absent", "groups", "sudo", "append", "true"),
@@ -186,6 +189,33 @@ func TestMayHaveKeys(t *testing.T) {
 
 		if got := mayHaveKeys(files, strings.Split("eve:x:999:4::/srv:/bin/sh", ":")); got != want {
 			t.Errorf("%s: got %t", file, got)
+		}
+	}
+}
+
+func TestPrune_searchesForTheFilesOfTheRightNumber(t *testing.T) {
+	ran := ""
+	run := command.RunnerFunc(func(_ context.Context, c command.Cmd) ([]byte, error) {
+		ran += c.String()
+		return nil, nil
+	})
+	req := contract.Call(t, ownAccount(t, "etc/passwd", passwd), run, nil).Request
+
+	planRemoval(t.Context(), req, strings.Split("bob:!:7:8::/home/bob:/bin/sh", ":"))
+	must(t, checkUnused(t.Context(), req, []string{"web", "x", "9", ""}))
+
+	if !strings.Contains(ran, "-user 7 ") || !strings.Contains(ran, "-group 9 ") {
+		t.Errorf("ran %s", ran)
+	}
+}
+
+func TestPlanReturn_givesBackOnlyTheUsersOwnGroup(t *testing.T) {
+	req := contract.Call(t, ownAccount(t), nil, nil).Request
+
+	for gid, kept := range map[string]bool{"1000": false, "27": true} {
+		p, err := planReturn(req, strings.Split("bob:x:1000:4::/:/bin/sh", ":"), with("bob", "group", gid))
+		if err != nil || (p.params["group"] == "") != kept {
+			t.Errorf("GID %s: got %+v, %v", gid, p, err)
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package user
 
 import (
+	"context"
 	"encoding/base64"
 	"errors"
 	"fmt"
@@ -107,6 +108,10 @@ func TestHandler_contract(t *testing.T) {
 			{Name: "a group that is an option", Key: "groups", Params: with("eve", "groups", "sudo,-x")},
 			{Name: "a relative shell", Key: "shell", Params: with("eve", "shell", "bash")},
 			{Name: "a home with a colon", Key: "home", Params: with("eve", "home", "/home/a:b")},
+			{Name: "a home with dot-dot", Key: "home", Params: with("eve", "home", "/home/../root")},
+			{Name: "a shell with a newline", Key: "shell", Params: with("eve", "shell", "/bin/sh\nroot")},
+			{Name: "a path", Key: "name", Params: with("a/../../root")},
+			{Name: "keys of an absent user", Key: "authorizedKeys", Params: with("eve", "ensure", "absent", "authorizedKeys", "")},
 			{Name: "a private key", Key: "authorizedKeys", Params: with("eve", "authorizedKeys", "-----BEGIN OPENSSH PRIVATE KEY-----")},
 			{Name: "half a key", Key: "authorizedKeys", Params: with("eve", "authorizedKeys", "ssh-ed25519 AAAAC3Nz")},
 			{Name: "a key without its end", Key: "authorizedKeys", Params: with("eve", "authorizedKeys", strings.Fields(public("a"))[0]+" "+strings.Fields(public("a"))[1][:60])},
@@ -339,5 +344,97 @@ func TestEnsure_neverUnlocksAnEmptyPassword(t *testing.T) {
 	_, err := Handler{}.Ensure(t.Context(), contract.Call(t, root, fake{root: root}, with("bob", "passwordLocked", "false")))
 	if !strings.Contains(fmt.Sprint(err), "no password to unlock") {
 		t.Errorf("got %v", err)
+	}
+}
+
+func TestObserve_passwordLock(t *testing.T) {
+	for _, tt := range []struct {
+		shadow string
+		locked string
+		want   string
+	}{
+		{"bob:!$y$x:1", "false", "false <nil>"},
+		{"bob:!!:1", "false", "no password to unlock"},
+		{"bob:*:1", "false", "no password to unlock"},
+		{"bob:!*:1", "false", "no password to unlock"},
+		{"bob:*LOCKED*:1", "false", "no password to unlock"},
+		{"bob:*:1", "true", "true <nil>"},
+		{"bob::1", "true", "false <nil>"},
+		{"bobby:!:1\nbob:$y$x:1", "true", "false <nil>"},
+		{"ann:!:1", "true", "no entry for bob"},
+	} {
+		c := contract.Call(t, ownAccount(t, "etc/shadow", tt.shadow), nil, with("bob", "passwordLocked", tt.locked))
+		declared, observed, err := Handler{}.Observe(t.Context(), c.Request)
+		must(t, err)
+
+		report := drift.Compare(declared, observed)
+		if got := fmt.Sprint(report.InSync(), report.Refusal()); !strings.Contains(got, tt.want) {
+			t.Errorf("%+v: got %s", tt, got)
+		}
+	}
+}
+
+func TestObserve_joinsNoSystemGroupByName(t *testing.T) {
+	for gid, refused := range map[string]bool{"999": true, "1000": false} {
+		c := contract.Call(t, ownAccount(t, "etc/group", "docker:x:"+gid+":\n"), nil, with("docker"))
+		declared, observed, err := Handler{}.Observe(t.Context(), c.Request)
+		must(t, err)
+
+		if err := drift.Compare(declared, observed).Refusal(); (err != nil) != refused {
+			t.Errorf("GID %s: got %v", gid, err)
+		}
+	}
+}
+
+func TestRemovePartial_removesOnlyAnEmptyHomeThatKeelMade(t *testing.T) {
+	for _, tt := range []struct {
+		note string
+		home string
+		want bool
+	}{
+		{homeless, "/empty", true},
+		{unfinished, "/empty", false},
+		{homeless, "/home/bob", false},
+		{homeless, "/link", false},
+	} {
+		root := ownAccount(t)
+		must(t, errors.Join(os.Mkdir(root+"/empty", 0o700), os.Symlink("empty", root+"/link")))
+
+		ran := ""
+		run := command.RunnerFunc(func(_ context.Context, c command.Cmd) ([]byte, error) {
+			ran = c.String()
+			return nil, nil
+		})
+		entry := []string{"eve", "x", fmt.Sprint(os.Geteuid()), "1", tt.note, tt.home}
+
+		removed, err := desired{name: "eve"}.removePartial(t.Context(), contract.Call(t, root, run, nil), entry)
+		if removed != tt.want || err != nil || ran != "userdel -- eve" {
+			t.Errorf("%+v: got %t, %v; ran %s", tt, removed, err, ran)
+		}
+	}
+}
+
+func TestEnsure_removesOnlyANewUserWhoseHomeHasFailed(t *testing.T) {
+	const nameInUse = 9
+
+	for _, tt := range []struct {
+		name string
+		code int
+		last string
+	}{
+		{"eve", noHome, "userdel -- eve"},
+		{"eve", nameInUse, "useradd"},
+		{"bob", noHome, "usermod"},
+	} {
+		last := ""
+		run := command.RunnerFunc(func(_ context.Context, c command.Cmd) ([]byte, error) {
+			last = c.String()
+			return nil, &command.ExitError{Code: tt.code}
+		})
+
+		_, err := Handler{}.Ensure(t.Context(), contract.Call(t, ownAccount(t), run, with(tt.name, "groups", "adm")))
+		if err == nil || !strings.HasPrefix(last, tt.last) {
+			t.Errorf("%+v: got %v after %s", tt, err, last)
+		}
 	}
 }
