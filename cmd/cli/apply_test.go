@@ -1,6 +1,8 @@
 package cli
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -10,6 +12,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
 )
 
 func TestApply_output(t *testing.T) {
@@ -367,6 +371,23 @@ func TestApply_changesNothingWithoutItsSafeguards(t *testing.T) {
 
 		if changes && (b.env.Recorder == nil || b.env.AllowLockout != (flag == "--allow-lockout")) {
 			t.Errorf("%s: the backend got %+v", flag, b.env)
+		}
+	}
+}
+
+func TestApply_tellsAnAgentThatItsSetIsIncomplete(t *testing.T) {
+	for _, invalid := range []error{nil, errors.New("invalid")} {
+		got := errors.New("nothing was submitted")
+		kind := plugin.Kind{
+			Validate: func(context.Context, plugin.Env, []plugin.Doc) []error { return []error{nil, invalid} },
+			Apply:    func(_ context.Context, env plugin.Env, _ []plugin.Doc, _ *report.Results) { got = env.ReadErr },
+		}
+
+		run := applyRun{applySettings: new(applySettings)}
+		run.submit(t.Context(), []batch{{kind: kind, docs: make([]plugin.Doc, 2), indexes: []int{0, 1}}})
+
+		if !errors.Is(got, invalid) {
+			t.Errorf("got %v, want %v", got, invalid)
 		}
 	}
 }

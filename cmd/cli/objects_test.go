@@ -1,11 +1,16 @@
 package cli
 
 import (
+	"context"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
 )
 
 func TestGet(t *testing.T) {
@@ -156,6 +161,27 @@ func TestCompletion_ofObjects(t *testing.T) {
 		_, out, _ := b.run(append([]string{"__complete"}, tt.args...)...)
 		if got, _, _ := strings.Cut(out, ":4\n"); got != tt.want { // 4: and no files
 			t.Errorf("%v: %q, want %q", tt.args, out, tt.want)
+		}
+	}
+}
+
+func TestDelete_guessesNoKind(t *testing.T) {
+	kind := func(name string, err error) plugin.Kind {
+		return plugin.Kind{Name: name, Get: func(context.Context, plugin.Env, string) (plugin.Listing, error) {
+			return plugin.Listing{}, err
+		}}
+	}
+
+	for want, answer := range map[string]error{
+		"Volume <nil>": &report.ExitError{Code: report.ExitNotFound},
+		"is ambiguous": nil,
+		"exit 32":      &report.ExitError{Code: report.ExitUnreachable},
+	} {
+		d := deleter{app: new(app), kinds: objectKinds{kind("Jail", answer), kind("Volume", nil)}}
+
+		found, err := d.findObject(t.Context(), "web")
+		if got := fmt.Sprintln(found.kind.Name, err); !strings.Contains(got, want) {
+			t.Errorf("got %q, want %q", got, want)
 		}
 	}
 }

@@ -58,3 +58,14 @@ func TestShortDigestsNeverHideDrift(t *testing.T) {
 		}
 	}
 }
+
+func TestComparison_escapesWhatTheHostSaysAndFailsInDoubt(t *testing.T) {
+	const hostile = "evil\x1b"
+
+	for verdict, want := range map[drift.Verdict]int{drift.Same: 0, drift.Drift: report.ExitDrift, drift.Unreadable: report.ExitIncomplete} {
+		c := Comparison{fields: []field{{Field: hostile, Status: verdict, Reason: hostile, Note: hostile}}}
+		if text := c.text(false); strings.Contains(text, hostile) || c.code() != want {
+			t.Errorf("%v: got %q and code %d", verdict, text, c.code())
+		}
+	}
+}
