@@ -13,6 +13,7 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 	"github.com/sirupsen/logrus"
 
+	_ "github.com/tlspu/keel/backends/jail/compose/precompile" // speeds up the first Load
 	"github.com/tlspu/keel/core/wait"
 )
 
