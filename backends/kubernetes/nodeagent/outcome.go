@@ -62,6 +62,7 @@ func (o *outcome) mergeSelection() {
 	s := o.selection
 	if applied := s.Applied; applied != nil {
 		o.Changed = true
+		o.After = append(drift.Report{}, o.Last()...) // never nil, or the state before the update would be the last
 		o.Before = applied.Before
 		o.Steps = slices.Concat(applied.Steps, o.Steps)
 		o.restarts += applied.Restarts

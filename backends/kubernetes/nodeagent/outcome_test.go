@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/update"
 	"github.com/tlspu/keel/backends/nodeconfig"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/restart"
@@ -76,6 +77,20 @@ func TestOutcome_status(t *testing.T) {
 		tt.want(&want)
 		if diff := cmp.Diff(want, e.status("")); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", tt.name, diff)
+		}
+	}
+}
+
+func TestOutcome_afterAnUpdateThatHasPruned(t *testing.T) {
+	pruned := drift.Finding{Path: drift.Path{nodeconfig.LeftBehindField, "/etc/mistake"}, Verdict: drift.Drift}
+
+	for _, now := range []drift.Report{nil, {{Path: drift.Path{"content"}, Verdict: drift.Same}}} {
+		o := outcome{Result: drift.Result{Before: now}}
+		o.selection.Applied = &update.Applied{Result: drift.Result{Before: drift.Report{pruned}}}
+		o.mergeSelection()
+
+		if left := o.leftBehind(); left != "" {
+			t.Errorf("the status says %q", left)
 		}
 	}
 }
