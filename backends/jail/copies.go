@@ -34,7 +34,7 @@ type jailCopies struct {
 type jailCopy struct {
 	original Record
 	target   *target
-	prober   *prober
+	all      jailCopies
 }
 
 func (c jailCopies) Prepare(name string) (volume.Copy, error) {
@@ -59,7 +59,7 @@ func (c jailCopies) Prepare(name string) (volume.Copy, error) {
 
 	t := &target{Options: &options, hostsFiles: &hostsFiles{options: &options}, rec: temporaryCopy(original)}
 
-	return jailCopy{original: original, target: t, prober: c.prober}, nil
+	return jailCopy{original: original, target: t, all: c}, nil
 }
 
 // temporaryCopy returns a jail like the original, with other volumes and without access to its devices or its
@@ -176,7 +176,7 @@ func (c jailCopy) AwaitReady(ctx context.Context, timeout time.Duration) error {
 	var unready error
 
 	err := wait.Poll{Interval: time.Second, Timeout: timeout}.Until(ctx, func() (bool, error) {
-		unready = c.prober.probe(ctx, t.rec, probe, t.probeGrace(), true)
+		unready = c.all.prober.probe(ctx, t.rec, probe, t.probeGrace(), true)
 
 		// An exec probe also runs without the command.
 		jails, err := t.Driver.Jails.List(ctx)
@@ -194,9 +194,12 @@ func (c jailCopy) AwaitReady(ctx context.Context, timeout time.Duration) error {
 	return err
 }
 
-// RemoveAll removes everything whose name has copyPrefix. A root that the kernel still holds stays until the
-// next call.
-func (c jailCopies) RemoveAll(ctx context.Context) error {
+func (c jailCopy) Remove(ctx context.Context) error { return c.all.remove(ctx, c.target.name()) }
+
+func (c jailCopies) RemoveAll(ctx context.Context) error { return c.remove(ctx, copyPrefix) }
+
+// remove removes everything whose name has a prefix. A root that the kernel still holds stays.
+func (c jailCopies) remove(ctx context.Context, prefix string) error {
 	drv := c.options.Driver
 	defer c.host.forget()
 
@@ -207,7 +210,7 @@ func (c jailCopies) RemoveAll(ctx context.Context) error {
 
 	var copies []string
 	for dataset := range datasets {
-		if strings.HasPrefix(path.Base(dataset), copyPrefix) {
+		if strings.HasPrefix(path.Base(dataset), prefix) {
 			copies = append(copies, dataset)
 		}
 	}

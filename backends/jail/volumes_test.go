@@ -112,6 +112,14 @@ func TestCopies_touchNothingOfTheOriginal(t *testing.T) {
 			b.equal("the host's files are read-only", readOnly["/usr"], true)
 			b.says(temporary.AwaitReady(t.Context(), time.Minute), want)
 
+			withCopy := b.contents()
+
+			second, err := copies.Prepare("web")
+			b.do(err)
+			b.do(second.Start(t.Context(), func(_, _ string) error { return nil }))
+			b.do(second.Remove(t.Context()))
+			b.equal("host without the second copy", b.contents(), withCopy)
+
 			b.do(copies.RemoveAll(t.Context()))
 			b.equal("host", b.contents(), before)
 		})

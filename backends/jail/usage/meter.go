@@ -4,7 +4,6 @@ package usage
 import (
 	"context"
 	"errors"
-	"sync"
 	"time"
 
 	"github.com/tlspu/keel/api/jailapi"
@@ -51,7 +50,7 @@ type Meter struct {
 
 // NewMeter returns a Meter that has measured nothing yet.
 func NewMeter(o Options) *Meter {
-	return &Meter{options: &o, disk: &diskUsage{options: &o}}
+	return &Meter{options: &o, disk: &diskUsage{options: &o, turn: task.NewLock()}}
 }
 
 // Latest returns what the jails consume, sorted by name, without Cores. It does not wait for the disk
@@ -66,16 +65,18 @@ func (m *Meter) Latest(ctx context.Context) []jailapi.Usage {
 
 // Measure is like Latest, but takes a second or more to find current values.
 func (m *Meter) Measure(ctx context.Context) []jailapi.Usage {
-	diskMeasured := m.disk.measure(0)
+	inProgress := m.disk.measure(0)
 
 	processes, err := m.processRates(ctx)
 
 	ctx, cancel := context.WithTimeout(ctx, diskTimeout)
 	defer cancel()
 
-	select {
-	case <-diskMeasured:
-	case <-ctx.Done():
+	for _, done := range inProgress {
+		select {
+		case <-done:
+		case <-ctx.Done():
+		}
 	}
 
 	return m.describeUsage(processes, err)
@@ -123,10 +124,9 @@ func (m *Meter) processRates(ctx context.Context) (map[string]driver.Usage, erro
 }
 
 func (m *Meter) describeUsage(processes map[string]driver.Usage, processErr error) []jailapi.Usage {
-	disk, diskErr := m.disk.last()
-
 	all := []jailapi.Usage{}
 	for _, jail := range m.options.Jails() {
+		disk, diskErr := m.disk.last(jail.Name)
 		usage := jailapi.Usage{Name: jail.Name, Error: report.OneLine(errors.Join(processErr, diskErr))}
 
 		if measured, known := processes[jail.HostName]; known {
@@ -159,66 +159,4 @@ func sumOf(used map[string]int64, datasets ...string) *int64 {
 	}
 
 	return &sum
-}
-
-// diskUsage has the last measurement of the roots and volumes, and makes one at a time.
-type diskUsage struct {
-	options *Options
-
-	mu       sync.Mutex
-	used     map[string]int64 // by dataset; never changed
-	err      error
-	measured time.Time
-	running  chan struct{} // closed at the end of the measurement in progress; nil: none
-}
-
-func (d *diskUsage) last() (map[string]int64, error) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-
-	return d.used, d.err
-}
-
-// measure begins a measurement, unless one is in progress or younger than maxAge. The channel is
-// closed when there is nothing to wait for.
-func (d *diskUsage) measure(maxAge time.Duration) <-chan struct{} {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-
-	if d.running != nil {
-		return d.running
-	}
-
-	done := make(chan struct{})
-
-	due := d.options.Host != nil && d.options.Now().Sub(d.measured).Abs() >= maxAge
-	if due && d.options.Tasks.TryStart(d.run) {
-		d.running = done
-	} else {
-		close(done)
-	}
-
-	return done
-}
-
-func (d *diskUsage) run(ctx context.Context) {
-	var datasets []string
-	for _, jail := range d.options.Jails() {
-		if jail.Root != "" {
-			datasets = append(datasets, jail.Root)
-			datasets = append(datasets, jail.Volumes...)
-		}
-	}
-
-	used, err := d.options.Host.Disk(ctx, datasets)
-
-	d.mu.Lock()
-	defer d.mu.Unlock()
-
-	d.used = used
-	d.err = err
-	d.measured = d.options.Now()
-
-	close(d.running)
-	d.running = nil
 }

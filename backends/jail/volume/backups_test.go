@@ -251,6 +251,25 @@ func TestVerifier(t *testing.T) {
 			}
 		},
 
+		"one jail neither waits for another, nor removes its copy": func(f *fixture) {
+			f.backUpAndLeave()
+
+			other := *f.declare("wal")
+			other.Name = "other"
+
+			f.declare("data")
+			f.jails.all = append(f.jails.all, other)
+
+			f.copies.onPrepare = func() {
+				f.copies.onPrepare = nil
+				f.do(errorOf(f.Verifier.Verify(f.ctx, "wal", time.Minute)))
+				f.equal("sweeps meanwhile", f.copies.sweeps, 0)
+			}
+
+			f.do(errorOf(f.Verifier.Verify(f.ctx, "data", time.Minute)))
+			f.equal("sweeps", f.copies.sweeps, 1)
+		},
+
 		"the backup of a namesake proves nothing": func(f *fixture) {
 			f.backUpAndLeave()
 			f.lose("data")

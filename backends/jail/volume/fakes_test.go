@@ -70,6 +70,7 @@ type fakeCopies struct {
 	content   string // that it has started on
 	unready   error
 	onPrepare func()
+	sweeps    int // calls of RemoveAll
 }
 
 func (c *fakeCopies) Prepare(string) (volume.Copy, error) {
@@ -98,6 +99,12 @@ func (c *fakeCopies) Start(_ context.Context, restore func(volume, dir string) e
 func (c *fakeCopies) AwaitReady(context.Context, time.Duration) error { return c.unready }
 
 func (c *fakeCopies) RemoveAll(context.Context) error {
+	c.sweeps++
+
+	return nil
+}
+
+func (c *fakeCopies) Remove(context.Context) error {
 	c.exists = false
 
 	return nil

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/tlspu/keel/api/jailapi"
@@ -29,13 +30,18 @@ type Copy interface {
 
 	// AwaitReady returns why the command has exited, or why its readiness probe still fails after timeout.
 	AwaitReady(ctx context.Context, timeout time.Duration) error
+
+	// Remove removes the copy with its volumes.
+	Remove(ctx context.Context) error
 }
 
-// A Verifier starts copies of jails on their backups, one at a time. It never touches the original volumes.
+// A Verifier starts copies of jails on their backups, one at a time for each jail. It never touches the
+// original volumes.
 type Verifier struct {
 	options *Options
 	backups *Backups
-	turn    task.Lock
+	turns   task.Locks   // by jail
+	inUse   sync.RWMutex // has a reader for each copy that is needed
 }
 
 // Verify restores the latest backups of all volumes of a volume's jail into a Copy, and waits up to timeout for
@@ -49,28 +55,40 @@ func (v *Verifier) Verify(ctx context.Context, volume string, timeout time.Durat
 	var used []jailapi.Backup
 
 	err = v.options.Tasks.During(ctx, CopyTimeout, func(ctx context.Context) error {
-		return v.turn.With(ctx, func() (err error) {
+		defer v.removeLeftovers(context.WithoutCancel(ctx))
+
+		return v.turns.With(ctx, plan.jail.Name, func() (err error) {
 			used, err = v.verify(ctx, plan.jail.Name, timeout)
 
-			return errors.Join(err, v.options.Copies.RemoveAll(context.WithoutCancel(ctx)))
+			return err
 		})
 	})
 
 	return used, err
 }
 
-// run removes the copy that a killed agent has left.
-func (v *Verifier) run(ctx context.Context) {
-	if err := v.turn.With(ctx, func() error { return v.options.Copies.RemoveAll(ctx) }); err != nil {
+// removeLeftovers removes the copies that a killed agent has left, or that were busy. While another copy is in use,
+// it leaves that to the end of its verification.
+func (v *Verifier) removeLeftovers(ctx context.Context) {
+	if !v.inUse.TryLock() {
+		return
+	}
+	defer v.inUse.Unlock()
+
+	if err := v.options.Copies.RemoveAll(ctx); err != nil {
 		v.options.Done(drift.Result{Target: "verify", Err: err})
 	}
 }
 
 func (v *Verifier) verify(ctx context.Context, jail string, timeout time.Duration) (used []jailapi.Backup, err error) {
+	v.inUse.RLock()
+	defer v.inUse.RUnlock()
+
 	temporary, err := v.options.Copies.Prepare(jail)
 	if err != nil {
 		return nil, err
 	}
+	defer func() { err = errors.Join(err, temporary.Remove(context.WithoutCancel(ctx))) }()
 
 	err = temporary.Start(ctx, func(volume, dir string) error {
 		backup, err := v.extractLatest(ctx, volume, dir)

@@ -92,7 +92,7 @@ func NewHost(o Options) *Host {
 	h.Archives = &Archives{options: &o, snapshots: snapshots, named: h.Snapshots}
 	h.Backups = &Backups{options: &o, snapshots: snapshots, scheduler: scheduler}
 	h.Catalog = &Catalog{options: &o, guard: guard, snapshots: snapshots, backups: h.Backups, parents: scheduler.parents}
-	h.Verifier = &Verifier{options: &o, backups: h.Backups, turn: task.NewLock()}
+	h.Verifier = &Verifier{options: &o, backups: h.Backups}
 	h.Moves = &Moves{options: &o, guard: guard, snapshots: snapshots, catalog: h.Catalog}
 	h.Trials = &Trials{options: &o, guard: guard, snapshots: snapshots}
 
@@ -105,6 +105,6 @@ func (h *Host) Run(ctx context.Context) {
 
 	loops.Go(func() { h.snapshotter.run(ctx) })
 	loops.Go(func() { h.scheduler.run(ctx) })
-	loops.Go(func() { h.Verifier.run(ctx) })
+	loops.Go(func() { h.Verifier.removeLeftovers(ctx) })
 	loops.Wait()
 }

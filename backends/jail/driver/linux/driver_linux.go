@@ -10,7 +10,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -18,6 +17,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/driver/linux/firewall"
 	"github.com/tlspu/keel/backends/jail/filework"
+	"github.com/tlspu/keel/backends/jail/internal/task"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/statefile"
@@ -34,7 +34,7 @@ type system struct {
 	local        *localServer
 	sessions     *sessions
 	cgroupParent parentGuard
-	restoring    sync.Mutex // held while restoringDir changes
+	restoring    task.Locks // by the names in restoringDir
 	leftovers    []string   // what earlier agents have left in tmpDir; Recover removes it
 }
 

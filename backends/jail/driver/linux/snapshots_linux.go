@@ -13,6 +13,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/filework"
 	"github.com/tlspu/keel/backends/jail/volumefs"
+	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
 )
 
@@ -282,14 +283,13 @@ func (s snapshots) Restore(ctx context.Context, r driver.Restoration) (err error
 			return err
 		}
 
-		s.restoring.Lock()
-		defer s.restoring.Unlock()
+		return s.restoring.With(ctx, r.Keep, func() error {
+			if err := moveDurably(tmp, s.DataDir+restoringDir+"/"+r.Keep); err != nil {
+				return err
+			}
 
-		if err := moveDurably(tmp, s.DataDir+restoringDir+"/"+r.Keep); err != nil {
-			return err
-		}
-
-		return s.finishRestore(ctx, r.Keep)
+			return s.finishRestore(ctx, r.Keep)
+		})
 	})
 }
 
@@ -319,6 +319,9 @@ func (s snapshots) prepareRestore(ctx context.Context, r driver.Restoration, tmp
 // finishRestore performs what is left of a committed restore.
 func (s snapshots) finishRestore(ctx context.Context, keep string) error {
 	dir := s.DataDir + restoringDir + "/" + keep
+	if errors.Is(checkPresent(dir), driver.ErrNotFound) {
+		return nil // the previous holder of its lock has finished it
+	}
 
 	members, err := listDir(dir)
 	if err != nil {
@@ -378,13 +381,13 @@ func (s snapshots) Recover(ctx context.Context) error {
 func (s snapshots) finishRestores(ctx context.Context) (err error) {
 	defer wrap(&err, "complete", "an interrupted restore")
 
-	s.restoring.Lock()
-	defer s.restoring.Unlock()
-
 	unfinished, err := listDir(s.DataDir + restoringDir)
-	for _, keep := range unfinished {
-		err = errors.Join(err, s.finishRestore(ctx, keep))
-	}
+	errs := make([]error, len(unfinished))
 
-	return err
+	// That of a host's directory takes as long as a copy.
+	drift.Parallel(len(unfinished), len(unfinished), func(i int) {
+		errs[i] = s.restoring.With(ctx, unfinished[i], func() error { return s.finishRestore(ctx, unfinished[i]) })
+	})
+
+	return errors.Join(append(errs, err)...)
 }

@@ -80,7 +80,7 @@ func readCounter(path, key string) (int64, error) {
 	return strconv.ParseInt(words[at], 10, 64)
 }
 
-// diskTimeout limits a walk through all roots and volumes.
+// diskTimeout limits a walk through the root and the volumes of a jail.
 const diskTimeout = 10 * time.Minute
 
 // Disk runs du, which is safe in a tree that a jail changes, and keeps its memory out of the agent.

@@ -2,6 +2,7 @@ package task
 
 import (
 	"context"
+	"sync"
 )
 
 // A Lock is a mutex whose waiters can give up.
@@ -44,6 +45,34 @@ func (l Lock) With(ctx context.Context, f func() error) error {
 	}
 
 	defer l.Release()
+
+	return f()
+}
+
+// Locks has a Lock for each name. The zero value is ready for use.
+type Locks struct {
+	held sync.Map // by name, a channel that is closed at the release
+}
+
+// With calls f with the lock of a name held. It returns ctx.Err() if ctx is done while another holds that.
+func (l *Locks) With(ctx context.Context, name string, f func() error) error {
+	released := make(chan struct{})
+
+	for {
+		other, isHeld := l.held.LoadOrStore(name, released)
+		if !isHeld {
+			break
+		}
+
+		select {
+		case <-other.(chan struct{}):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+
+	defer close(released)
+	defer l.held.Delete(name)
 
 	return f()
 }
