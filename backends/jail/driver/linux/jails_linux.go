@@ -195,7 +195,7 @@ func (j jails) Create(ctx context.Context, c driver.Config) (err error) {
 		return err
 	}
 
-	j.local.invalidate()
+	j.local.reread(c.Name)
 
 	return j.local.update(ctx, j.netns(c.Name))
 }
@@ -597,7 +597,7 @@ func (j jails) Destroy(ctx context.Context, name string) (err error) {
 		return err
 	}
 
-	defer j.local.invalidate()
+	defer j.local.reread(name)
 
 	return j.removeDir(name)
 }

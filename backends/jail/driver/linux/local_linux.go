@@ -27,16 +27,19 @@ type localServer struct {
 	system *system
 
 	mu        sync.Mutex
-	resolvers []driver.JailResolver // nil if the jails must be read again
+	resolvers map[string]driver.JailResolver // by jail; nil until they are read
 
 	problems atomic.Pointer[map[string]string]
 }
 
-func (l *localServer) invalidate() {
+// reread is called after a jail is created or destroyed.
+func (l *localServer) reread(jail string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	l.resolvers = nil
+	if l.resolvers != nil {
+		l.readResolver(jail)
+	}
 }
 
 // update is called after a change. It fails unless the parts with the given keys are served.
@@ -88,11 +91,12 @@ func (l *localServer) wanted() (wanted driver.Local, err error) {
 	}
 
 	if l.resolvers == nil {
-		l.resolvers, err = l.readResolvers()
+		err = l.readResolvers()
 	}
 
 	internal := config.Policy.Internal()
-	for _, resolver := range l.resolvers {
+	for _, jail := range slices.Sorted(maps.Keys(l.resolvers)) {
+		resolver := l.resolvers[jail]
 		resolver.Internal = internal[resolver.Jail].IsValid()
 		wanted.Resolvers = append(wanted.Resolvers, resolver)
 	}
@@ -105,29 +109,32 @@ func (l *localServer) wanted() (wanted driver.Local, err error) {
 	return wanted, err
 }
 
-func (l *localServer) readResolvers() ([]driver.JailResolver, error) {
+func (l *localServer) readResolvers() error {
+	names, err := listDir(jails{l.system}.dir(""))
+	if err != nil {
+		return err
+	}
+
+	l.resolvers = map[string]driver.JailResolver{}
+	for _, name := range names {
+		l.readResolver(name)
+	}
+
+	return nil
+}
+
+func (l *localServer) readResolver(name string) {
 	j := jails{l.system}
 
-	names, err := listDir(j.dir(""))
-	if err != nil {
-		return nil, err
+	var namespace unix.Stat_t
+
+	b, _ := j.load(name) // the listing reports a damaged jail, which must not affect the others
+	if b.Resolver == nil || unix.Stat(j.netns(name), &namespace) != nil {
+		delete(l.resolvers, name)
+		return
 	}
 
-	all := []driver.JailResolver{}
-
-	for _, name := range names {
-		var namespace unix.Stat_t
-
-		b, _ := j.load(name) // the listing reports a damaged jail, which must not affect the others
-		if b.Resolver == nil || unix.Stat(j.netns(name), &namespace) != nil {
-			continue
-		}
-
-		resolver := driver.JailResolver{Resolver: *b.Resolver, Namespace: j.netns(name), Inode: namespace.Ino}
-		all = append(all, resolver)
-	}
-
-	return all, nil
+	l.resolvers[name] = driver.JailResolver{Resolver: *b.Resolver, Namespace: j.netns(name), Inode: namespace.Ino}
 }
 
 func allRelays(config firewall.Config) (all []driver.PortRelay) {

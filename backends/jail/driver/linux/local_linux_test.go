@@ -20,7 +20,7 @@ func TestLocalServer_followsThePolicy(t *testing.T) {
 
 	local := localServer{
 		system:    &system{Options: Options{RunDir: dir}, firewall: firewall.New(dir)},
-		resolvers: []driver.JailResolver{{Resolver: driver.Resolver{Jail: "db"}}, {Resolver: driver.Resolver{Jail: "web"}}},
+		resolvers: map[string]driver.JailResolver{"db": {Resolver: driver.Resolver{Jail: "db"}}, "web": {Resolver: driver.Resolver{Jail: "web"}}},
 	}
 
 	got, err := local.wanted()
