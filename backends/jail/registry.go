@@ -88,8 +88,10 @@ func (r *registry) all() []*entry {
 // records returns all readable records, their replacements and the versions that they may return to,
 // sorted by name.
 func (r *registry) records() []Record {
-	var all []Record
-	for _, s := range r.all() {
+	entries := r.all()
+
+	all := make([]Record, 0, len(entries))
+	for _, s := range entries {
 		all = append(all, s.record.withPrevious()...)
 	}
 

@@ -177,7 +177,13 @@ func (l *localServer) checkPort(port apijail.Port) error {
 		addresses = append(addresses, netip.IPv6Unspecified())
 	}
 
-	relays := slices.DeleteFunc(allRelays(config), func(r driver.PortRelay) bool { return int(r.Listen.Port()) != port.HostPort })
+	var relays []driver.PortRelay
+
+	for _, target := range config.Targets {
+		if slices.ContainsFunc(target.Ports, func(p apijail.Port) bool { return p.HostPort == port.HostPort }) {
+			relays = append(relays, relaysOf(target)...)
+		}
+	}
 
 	for _, address := range addresses {
 		port.HostIP = address.String()

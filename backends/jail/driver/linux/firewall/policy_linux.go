@@ -81,8 +81,16 @@ func (b policyBuilder) addRefusal(chain, set string) {
 // addDepartures judges what the jails of this host send.
 func (b policyBuilder) addDepartures() {
 	clients := b.Map("clients", nftables.TypeIPAddr, nftables.TypeVerdict)
+	chains := map[string]string{} // by description
+
 	for address, jail := range b.rules.Jails {
-		clients.Add(address.AsSlice(), []byte(b.clientChain(jail)))
+		description := fmt.Sprintf("client %s %t %t", jail.ClientIn, jail.Internal, jail.Metadata)
+		if chains[description] == "" {
+			chains[description] = identifier(description)
+			b.addClientChain(chains[description], jail)
+		}
+
+		clients.Add(address.AsSlice(), []byte(chains[description]))
 	}
 
 	rule := b.Chain("departure")
@@ -122,13 +130,8 @@ func (b policyBuilder) addDepartures() {
 	metadata(nft.Jump("refuse-other"))
 }
 
-// clientChain returns the chain of all jails with these permissions.
-func (b policyBuilder) clientChain(jail isolation.Permissions) string {
-	name := identifier(fmt.Sprintf("client %s %t %t", jail.ClientIn, jail.Internal, jail.Metadata))
-	if b.Has(name) {
-		return name
-	}
-
+// addClientChain adds the chain of all jails with these permissions.
+func (b policyBuilder) addClientChain(name string, jail isolation.Permissions) {
 	rule := b.Chain(name)
 	b.acceptZones(rule, nft.Destination, "servers", jail.ClientIn, b.rules.Servers)
 
@@ -145,8 +148,6 @@ func (b policyBuilder) clientChain(jail isolation.Permissions) string {
 			rule(nft.Destination.In(subnet), nft.Destination.NotInSet(knownSet), nft.Accept())
 		}
 	}
-
-	return name
 }
 
 // addArrivals judges what comes from other nodes. They have allowed it, so a refusal means that one side is not
