@@ -35,6 +35,10 @@ type Grant struct {
 	// Disruption is what the controller has prepared the node for.
 	// +optional
 	Disruption Disruption `json:"disruption,omitempty"`
+	// Starting is true if the node had its startup taint. Its loss then counts against no revision, and its
+	// success widens no wave.
+	// +optional
+	Starting bool `json:"starting,omitempty"`
 	// Revoked grants can no longer be accepted.
 	// +optional
 	Revoked bool `json:"revoked,omitempty"`

@@ -58,7 +58,10 @@ type ObservedPod struct {
 	// Unsteady is true if it has lately restarted, or lost and regained its readiness.
 	// +optional
 	Unsteady bool `json:"unsteady,omitempty"`
-	// FailsElsewhere is true if it is not Ready, and neither are its replicas on other nodes.
+	// Settled is true if it has been Ready for five minutes.
+	// +optional
+	Settled bool `json:"settled,omitempty"`
+	// FailsElsewhere is true if it is not Ready, and its replicas on other nodes have failed with it.
 	// +optional
 	FailsElsewhere bool `json:"failsElsewhere,omitempty"`
 	// ProbeAddress is the IP address and port that the kubelet probes, if any.

@@ -133,6 +133,9 @@ type Proof struct {
 	UID types.UID `json:"uid"`
 	// Revision is its ID.
 	Revision string `json:"revision"`
+	// NodeSelector is the one that the NodeConfig had. It says nothing about other nodes.
+	// +optional
+	NodeSelector string `json:"nodeSelector,omitempty"`
 	// Time is when its rollout first completed.
 	Time metav1.Time `json:"time"`
 }
@@ -182,9 +185,6 @@ type Slot struct {
 	NodeUID types.UID `json:"nodeUID"`
 	// Grant is delivered to the node once it is drained.
 	Grant Grant `json:"grant"`
-	// Starting is true if the node had its startup taint. Its loss then counts against no revision.
-	// +optional
-	Starting bool `json:"starting,omitempty"`
 	// Draining is true until the node's pods are gone.
 	// +optional
 	Draining bool `json:"draining,omitempty"`

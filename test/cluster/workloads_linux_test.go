@@ -50,6 +50,13 @@ func firewallRule(hook, rule string) hostChange {
 	return fileChange(hook+": "+rule, firewallConfig, rules, "nftables")
 }
 
+// withoutTags leaves only pulls by digest.
+func withoutTags() hostChange {
+	const hosts = "server = \"http://registry.test\"\ncapabilities = [\"pull\"]\n"
+
+	return fileChange("a registry without tags", registryConfig, hosts, "").because("no resolve hosts")
+}
+
 // knownHostMistakes each need another check of the gate.
 func knownHostMistakes() []hostChange {
 	return []hostChange{
@@ -93,6 +100,7 @@ func generatedHostChanges() (all []hostChange) {
 		replacement(registryConfig, "http:", "https:", ""),
 		replacement(registryConfig, `test"`, `test:5000"`, ""),
 		replacement(registryConfig, "^server =", "server :", ""),
+		withoutTags(),
 		replacement(containerdConfig, "/certs.d", "/typo.d", "containerd"),
 		replacement(containerdConfig, "/usr/lib/cni", "/typo", "").because("containerd.service"),
 		fileChange("a drop-in of the kubelet", "/etc/systemd/system/kubelet.service.d/typo.conf", "[Service]\nUser=typo\n", "").because("kubelet.service"),
@@ -117,7 +125,7 @@ func withWorkloads(t *testing.T) *fixture {
 }
 
 // TestSoakHostChanges is TestSoakMutations for firewall rules, resolvers, sysctls, and the files of the CNI and of
-// registries: nine known mistakes, or 60 changes with KEEL_SOAK=1. It ends with a reboot and a new node.
+// registries: nine known mistakes, or 61 changes with KEEL_SOAK=1. It ends with a reboot and a new node.
 func TestSoakHostChanges(t *testing.T) {
 	t.Parallel()
 
@@ -248,10 +256,10 @@ func TestSoakFalseAlarms(t *testing.T) {
 		changes = 40
 	}
 
-	for i := range changes {
+	for i := int(*campaignSeed) - 1; i < changes; i++ {
 		d := disturbances[i%len(disturbances)]
 
-		t.Run(fmt.Sprint(i, " ", d.name), func(t *testing.T) {
+		t.Run(fmt.Sprint(i+1, " ", d.name), func(t *testing.T) {
 			if d.early {
 				d.start(t)
 			}
@@ -277,5 +285,26 @@ func TestSoakFalseAlarms(t *testing.T) {
 
 			f.expectRunsPods(t, n)
 		}
+	}
+}
+
+// TestDrainedNode has a workload that leaves the node before the change is made.
+func TestDrainedNode(t *testing.T) {
+	t.Parallel()
+
+	f := installOn(t, 2)
+	f.isolateController(t)
+	f.Nodes[1].Exec(t, "systemctl", "enable", "--now", "nftables")
+
+	f.run(t, `kubectl cordon node-1
+kubectl create deployment web --image `+kubetest.RegistryImage+` -- sh -c 'trap exit TERM; httpd -f -p 8080 & wait'
+kubectl rollout status deployment web
+kubectl uncordon node-1`)
+
+	const spec = "{resources: [%s], services: [%s], rollout: {disruption: Drain, minReadySeconds: 0, unhealthySeconds: 20}}"
+
+	for _, change := range []hostChange{withoutTags(), firewallRule("output", "tcp dport 8080 drop").because("8080")} {
+		f.applySpec(t, "change", fmt.Sprintf(spec, change.resource, change.services))
+		f.expectFailure(t, "keel rollout status change", "halted: node-2: rolled back: .*"+change.cause)
 	}
 }

@@ -20,6 +20,7 @@ import (
 
 	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/rollout"
 )
 
 // evictionTimeout bounds one attempt to evict the pods of a node.
@@ -42,13 +43,13 @@ type nodeDrain struct {
 }
 
 // sync starts an attempt for each wanted drain that is idle, and abandons all others.
-func (d *drainer) sync(ctx context.Context, wanted map[string]int64, nodes map[string]*corev1.Node) {
+func (d *drainer) sync(ctx context.Context, decision rollout.Decision, nodes map[string]*corev1.Node) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
 	previous := d.drains
 	d.drains = map[int64]*nodeDrain{}
-	for node, id := range wanted {
+	for node, id := range decision.Drain {
 		n := cmp.Or(previous[id], &nodeDrain{})
 		delete(previous, id)
 		d.drains[id] = n
@@ -62,10 +63,13 @@ func (d *drainer) sync(ctx context.Context, wanted map[string]int64, nodes map[s
 		n.cancel = cancel
 		ready := newNodeInfo(nodes[node]).ready
 
+		evictor := d.evictor
+		evictor.isRepair = decision.Repairs(id)
+
 		go func() {
 			defer cancel()
 
-			remaining := d.evictPods(ctx, node, ready)
+			remaining := evictor.evictPods(ctx, node, ready)
 
 			d.mu.Lock()
 			defer d.mu.Unlock()
@@ -105,6 +109,7 @@ type evictor struct {
 	clientset kubernetes.Interface
 	// ownNamespace is where the controller runs.
 	ownNamespace string
+	isRepair     bool
 }
 
 // evictPods makes one attempt at kubectl drain --ignore-daemonsets --delete-emptydir-data.
@@ -119,7 +124,7 @@ func (e evictor) evictPods(ctx context.Context, node string, ready bool) error {
 		GracePeriodSeconds:  -1,
 		IgnoreAllDaemonSets: true,
 		DeleteEmptyDirData:  true,
-		AdditionalFilters:   []drain.PodFilter{e.keepController},
+		AdditionalFilters:   []drain.PodFilter{e.keepController, e.keepDamaged},
 		Out:                 io.Discard,
 		ErrOut:              io.Discard,
 	}
@@ -180,6 +185,20 @@ func evictAllOrNone(helper drain.Helper, pods []corev1.Pod) error {
 // the cordon. Anyone can copy a label, but not the namespace and the ServiceAccount.
 func (e evictor) keepController(pod corev1.Pod) drain.PodDeleteStatus {
 	if pod.Namespace == e.ownNamespace && pod.Spec.ServiceAccountName == component {
+		return drain.MakePodDeleteStatusSkip()
+	}
+
+	return drain.MakePodDeleteStatusOkay()
+}
+
+// keepDamaged lets a repair skip the pods that are not Ready. They serve nobody, and their disruption budget would
+// wait for the repair.
+func (e evictor) keepDamaged(pod corev1.Pod) drain.PodDeleteStatus {
+	isNotReady := func(c corev1.PodCondition) bool {
+		return c.Type == corev1.PodReady && c.Status == corev1.ConditionFalse
+	}
+
+	if e.isRepair && pod.DeletionTimestamp == nil && slices.ContainsFunc(pod.Status.Conditions, isNotReady) {
 		return drain.MakePodDeleteStatusSkip()
 	}
 

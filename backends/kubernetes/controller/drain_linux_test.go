@@ -24,6 +24,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/rollout"
 	"github.com/tlspu/keel/test/kubetest"
 )
 
@@ -259,9 +260,22 @@ func TestDrainer_reportsOnlyAttemptsAndStopsWithTheGrant(t *testing.T) {
 		t.Errorf("got %v", got)
 	}
 
-	d.sync(t.Context(), nil, nil)
+	d.sync(t.Context(), rollout.Decision{}, nil)
 
 	if ctx.Err() == nil {
 		t.Error("evictions go on without a grant")
+	}
+}
+
+func TestDrain_ofARepairKeepsOnlyPodsThatAreNotReady(t *testing.T) {
+	for _, ready := range []corev1.ConditionStatus{corev1.ConditionTrue, corev1.ConditionFalse} {
+		pod := corev1.Pod{Status: corev1.PodStatus{Conditions: []corev1.PodCondition{{Type: corev1.PodReady, Status: ready}}}}
+
+		inTrial := evictor{}.keepDamaged(pod).Delete
+		inRepair := evictor{isRepair: true}.keepDamaged(pod).Delete
+
+		if !inTrial || inRepair != (ready == corev1.ConditionTrue) {
+			t.Errorf("Ready=%s: evicted in a trial: %t, in a repair: %t", ready, inTrial, inRepair)
+		}
 	}
 }

@@ -104,7 +104,7 @@ func (r *RolloutReconciler) Reconcile(ctx context.Context, req ctrl.Request) (ct
 		return ctrl.Result{RequeueAfter: retryInterval}, nil
 	}
 
-	r.drainer.sync(ctx, decision.Drain, in.nodes)
+	r.drainer.sync(ctx, decision, in.nodes)
 
 	if err := r.act(ctx, in, decision); err != nil {
 		return ctrl.Result{}, err

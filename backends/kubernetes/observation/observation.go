@@ -106,11 +106,12 @@ func (o Observer) readLogs(ctx context.Context, pods []corev1.Pod) (outcome v1al
 
 func (o Observer) observePod(ctx context.Context, pod *corev1.Pod, since time.Time) (p v1alpha1.ObservedPod, err error) {
 	p = describe(pod, since)
+	p.Settled = hasSettled(pod, o.Now())
 	p.Connection = o.connect(ctx, pod)
 
 	switch {
 	case !p.Ready:
-		p.FailsElsewhere, err = o.allReplicas(ctx, pod, func(other *corev1.Pod) bool { return !isReady(other) })
+		p.FailsElsewhere, err = o.allReplicas(ctx, pod, func(other *corev1.Pod) bool { return hasFailedWith(pod, other) })
 	case p.Connection == v1alpha1.OutcomeFailed: // a new NetworkPolicy would do that
 		var isIsolated bool
 
@@ -183,10 +184,10 @@ func (o Observer) observeDNS(
 	}
 
 	servers = slices.DeleteFunc(servers, func(pod corev1.Pod) bool { return !keepsRunning(&pod) || !isReady(&pod) })
-	servesFromNode := slices.ContainsFunc(servers, func(pod corev1.Pod) bool { return pod.Spec.NodeName == node })
+	server := independentServer(node, request.DNSServer, servers)
 
-	if node != o.Node && !servesFromNode {
-		resolves := func() bool { return o.Network.ResolveInCluster(ctx, request.DNSServer, request.DNSDomain) == nil }
+	if node != o.Node && server != "" {
+		resolves := func() bool { return o.Network.ResolveInCluster(ctx, server, request.DNSDomain) == nil }
 
 		query = outcomeOf(resolves())
 		if query == v1alpha1.OutcomeFailed { // one lost packet must not excuse a node
@@ -195,4 +196,18 @@ func (o Observer) observeDNS(
 	}
 
 	return outcomeOf(len(servers) > 0), query, nil
+}
+
+// independentServer returns an address of cluster DNS whose answers do not depend on a node, or "".
+func independentServer(node, service string, servers []corev1.Pod) string {
+	elsewhere := slices.DeleteFunc(slices.Clone(servers), func(pod corev1.Pod) bool { return pod.Spec.NodeName == node })
+
+	switch len(elsewhere) {
+	case len(servers):
+		return service
+	case 0:
+		return ""
+	default:
+		return elsewhere[0].Status.PodIP
+	}
 }

@@ -108,6 +108,13 @@ func TestObserve_pods(t *testing.T) {
 		"failing":             {func(c *cluster) { c.pods[0].Status.Conditions = nil }, pods{{Connection: "Passed"}}},
 		"failing everywhere":  {failBoth, pods{{FailsElsewhere: true, Connection: "Passed"}}},
 		"restarted":           {restart, pods{{Ready: true, Unsteady: true, Connection: "Passed"}}},
+		"the last replica fails": {func(c *cluster) {
+			c.pods[0].Status.Conditions[0].Status = corev1.ConditionFalse
+			c.pods[1].Status.Conditions = nil
+		}, pods{{Connection: "Passed"}}},
+		"Ready for long": {func(c *cluster) {
+			c.Now = func() time.Time { return time.Now().Add(flapWindow) }
+		}, pods{{Ready: true, Settled: true, Connection: "Passed"}}},
 		"failing without a replica": {func(c *cluster) {
 			failBoth(c)
 			c.pods[1].OwnerReferences[0].UID = "other"
@@ -132,13 +139,17 @@ func TestObserve_asksDNSOnlyIfTheNodeHasNoPartInIt(t *testing.T) {
 	for name, change := range map[string]func(*cluster){
 		"elsewhere":          func(c *cluster) { c.pods[1].Namespace = metav1.NamespaceSystem },
 		"served by the node": func(c *cluster) { c.pods[0].Namespace = metav1.NamespaceSystem },
-		"asked from it":      func(c *cluster) { c.Node = "a" },
+		"also elsewhere": func(c *cluster) {
+			c.pods[0].Namespace = metav1.NamespaceSystem
+			c.pods[1].Namespace = metav1.NamespaceSystem
+		},
+		"asked from it": func(c *cluster) { c.Node = "a" },
 	} {
 		c := newCluster()
 		c.state.Status.ObservationRequest.DNSServer = "10.0.0.10"
 		change(c)
 
-		if got := c.observe(t).DNSQuery; (got == v1alpha1.OutcomeFailed) != (name == "elsewhere") {
+		if got := c.observe(t).DNSQuery; (got == v1alpha1.OutcomeFailed) != strings.HasSuffix(name, "elsewhere") {
 			t.Errorf("%s: got %q", name, got)
 		}
 	}

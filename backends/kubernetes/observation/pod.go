@@ -25,7 +25,7 @@ func keepsRunning(pod *corev1.Pod) bool {
 	return pod.Spec.RestartPolicy == corev1.RestartPolicyAlways && pod.DeletionTimestamp == nil && !hasEnded
 }
 
-// readySince returns when a pod became Ready, or false if it is not.
+// readySince returns when the readiness of a pod last changed, and whether it is Ready.
 func readySince(pod *corev1.Pod) (time.Time, bool) {
 	for _, c := range pod.Status.Conditions {
 		if c.Type == corev1.PodReady {
@@ -39,6 +39,19 @@ func readySince(pod *corev1.Pod) (time.Time, bool) {
 func isReady(pod *corev1.Pod) bool {
 	_, ready := readySince(pod)
 	return ready
+}
+
+// hasFailedWith reports whether another pod has stopped being Ready at about the same time, or later.
+func hasFailedWith(pod, other *corev1.Pod) bool {
+	failed, _ := readySince(pod)
+	since, ready := readySince(other)
+
+	return !ready && failed.Sub(since) < 2*recoveryTime
+}
+
+func hasSettled(pod *corev1.Pod, now time.Time) bool {
+	since, ready := readySince(pod)
+	return ready && now.Sub(since) >= flapWindow
 }
 
 // flapsSince returns from when on a pod's recovery is a sign that it flaps. One that a rollback has brought back

@@ -40,6 +40,13 @@ func (d Decision) Acts() bool {
 	return len(d.Grants)+len(d.Cordon)+len(d.Drain)+len(d.Uncordon)+len(d.Reboots)+len(d.Protect) > 0
 }
 
+// Repairs reports whether a grant is for a repair.
+func (d Decision) Repairs(id int64) bool {
+	return slices.ContainsFunc(d.Status.Slots, func(slot v1alpha1.Slot) bool {
+		return slot.Grant.ID == id && slot.Grant.Purpose == v1alpha1.PurposeRepair
+	})
+}
+
 // Decide returns the next step of all rollouts.
 func Decide(c Cluster) Decision {
 	c.Now = c.Now.Truncate(time.Second) // as the API stores it

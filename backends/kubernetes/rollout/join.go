@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -17,13 +18,15 @@ const (
 	// maxSharedJoins is how often a revision may fail to join together with others. Then it goes alone,
 	// so that one bad revision does not keep all others from a node.
 	maxSharedJoins = 2
+	// joinWindow is how long a node without the startup taint counts as new. Later, a label may select it.
+	joinWindow = time.Hour
 )
 
 // latestID returns the ID under which a new node would report the revision.
 func (r *revision) latestID() string { return cmp.Or(r.RepeatedAs, r.Revision) }
 
 func (r *revision) isProvenBy(p v1alpha1.Proof) bool {
-	return p.UID == r.UID && p.Revision == r.latestID()
+	return p.UID == r.UID && p.Revision == r.latestID() && p.NodeSelector == Selector(r.config).String()
 }
 
 // isJoinedBy reports whether the turn of a waiting node would be a join.
@@ -34,7 +37,8 @@ func (r *revision) isJoinedBy(n *Node) bool {
 	case n.Starting:
 		return r.proven || r.proof != nil
 	default:
-		return r.proof != nil && !n.Created.Before(r.proof.Time.Time) && n.Report(r.config).CurrentRevision == ""
+		isNew := r.StartTime.Sub(n.Created) < joinWindow && n.Report(r.config).CurrentRevision == ""
+		return isNew && r.proof != nil && !n.Created.Before(r.proof.Time.Time)
 	}
 }
 
@@ -172,7 +176,12 @@ func (d *decider) recordProofs() {
 			proofs = slices.DeleteFunc(proofs, r.isProvenBy)
 		case !isComplete, r.Leaving, slices.ContainsFunc(proofs, r.isProvenBy):
 		case r.proven && r.RepeatedAs == "", d.runsEverywhere(r):
-			proofs = append(proofs, v1alpha1.Proof{UID: r.UID, Revision: r.latestID(), Time: metav1.NewTime(d.Now)})
+			proofs = append(proofs, v1alpha1.Proof{
+				UID:          r.UID,
+				Revision:     r.latestID(),
+				NodeSelector: Selector(r.config).String(),
+				Time:         metav1.NewTime(d.Now),
+			})
 		}
 	}
 

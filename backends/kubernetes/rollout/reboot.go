@@ -2,6 +2,9 @@ package rollout
 
 import (
 	"fmt"
+	"slices"
+
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/tlspu/keel/api/v1alpha1"
 )
@@ -20,7 +23,7 @@ func (p planner) sharableSlot(r *revision, n *Node) *v1alpha1.Slot {
 		canGrow := slot.NodeUID == n.UID && slot.Draining && !g.Revoked && !isKata(g.NodeConfig)
 		isAlike := g.Disruption == v1alpha1.DisruptionReboot && !g.Rollback && g.Purpose != v1alpha1.PurposeJoin
 
-		if canGrow && isAlike && !g.Covers(r.NodeConfig) {
+		if canGrow && isAlike && !g.Covers(r.NodeConfig) && !slices.ContainsFunc(p.revisionsOf(g), r.skipsOtherChecks) {
 			return &p.Status.Slots[i]
 		}
 	}
@@ -41,4 +44,43 @@ func (p planner) awaitOtherReboots(r *revision, n *Node) error {
 	}
 
 	return nil
+}
+
+// skipsOtherChecks reports whether one run of the checks would be too lenient for one of two revisions.
+func (r *revision) skipsOtherChecks(other *revision) bool {
+	return !sets.New(r.spec().SkipChecks...).Equal(sets.New(other.spec().SkipChecks...))
+}
+
+// checkBootable keeps a node from booting into the patches of its own updater, once those have failed on another.
+func (p planner) checkBootable(r *revision, n *Node) error {
+	if !r.reboots() || n.Starting {
+		return nil
+	}
+
+	for _, other := range p.revisions {
+		if other != r && other.halted() && other.bootsPatches() && slices.Contains(other.waiting, n) {
+			return fmt.Errorf("%s would boot into the patches that have halted %s: retry that first", n.Name, other.NodeConfig)
+		}
+	}
+
+	return nil
+}
+
+func (r *revision) bootsPatches() bool {
+	const handler = "reboot"
+
+	usesHandler := func(resource v1alpha1.Resource) bool { return resource.Type == handler }
+
+	return r.config.Spec.Type == handler || slices.ContainsFunc(r.config.Spec.Resources, usesHandler)
+}
+
+// wasLastRebooted reports whether the node's latest turn allowed a reboot.
+func (n *Node) wasLastRebooted() bool {
+	for name := range n.State.Status.Rollouts {
+		if g := n.State.AcceptedGrant(name); g.ID == n.State.Status.AcceptedGrantID {
+			return g.Disruption == v1alpha1.DisruptionReboot
+		}
+	}
+
+	return false
 }

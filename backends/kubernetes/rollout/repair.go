@@ -18,26 +18,32 @@ type repair struct {
 
 // repairBy returns the repair that a rollout is, if it is one.
 func (p planner) repairBy(r *revision) (repair, bool) {
+	fix := repair{decider: p.decider, rollout: r, goesBack: r.goesBack()}
+
+	return fix, fix.goesBack || slices.ContainsFunc(p.Nodes, r.corrects)
+}
+
+// goesBack reports whether a rollout is an undo, or a return to a proven revision.
+func (r *revision) goesBack() bool {
 	hasOtherRevision := func(n *Node) bool {
 		g := n.State.AcceptedGrant(r.NodeConfig)
 		return g.ID != 0 && g.Revision != r.Revision && n.Report(r.config).CurrentRevision == g.Revision
 	}
 
-	isRevert := r.proof != nil && slices.ContainsFunc(r.waiting, hasOtherRevision)
-	fix := repair{decider: p.decider, rollout: r, goesBack: r.reverting() || isRevert}
-
-	return fix, fix.goesBack || slices.ContainsFunc(p.Nodes, r.corrects)
+	return r.reverting() || (r.proof != nil && slices.ContainsFunc(r.waiting, hasOtherRevision))
 }
 
 // corrects reports whether a node is unhealthy, and another revision of this NodeConfig is the last
-// thing that a rollout has tried on it.
+// thing that a rollout has tried on it, or has put into effect by a reboot.
 func (r *revision) corrects(n *Node) bool {
 	name := r.NodeConfig
 	g := n.State.AcceptedGrant(name)
 
-	isLatest := g.ID != 0 && (g.ID == n.State.Status.AcceptedGrantID || n.State.Status.Rollouts[name].Unhealthy)
+	if n.healthy() || g.ID == 0 || g.Revision == r.Revision || g.Purpose == v1alpha1.PurposeJoin {
+		return false
+	}
 
-	return isLatest && g.Revision != r.Revision && g.Purpose != v1alpha1.PurposeJoin && !n.healthy()
+	return g.ID == n.State.Status.AcceptedGrantID || n.State.Status.Rollouts[name].Unhealthy || n.wasLastRebooted()
 }
 
 // unavailable is decider.unavailable without the damage.
@@ -66,11 +72,21 @@ func (fix repair) disregards(n *Node) bool {
 	}
 }
 
-// unavailableControlPlane is decider.unavailable for the control plane alone.
-func (p planner) unavailableControlPlane(n *Node) string {
-	if n.Labels.Has(controlPlaneLabel) {
-		return p.unavailable(n)
+// checkQuorum keeps a running member of the control plane from a reboot and from untried content, while the others
+// use up a budget. Neither a repair nor the node's own trouble may cost etcd its quorum.
+func (p planner) checkQuorum(r *revision, n *Node) error {
+	isMember := n.Ready && n.Labels.Has(controlPlaneLabel)
+	if !isMember || (!r.reboots() && r.goesBack()) {
+		return nil
 	}
 
-	return ""
+	otherMemberDown := func(other *Node) string {
+		if other != n && other.Labels.Has(controlPlaneLabel) && (!other.Ready || p.busy(other)) {
+			return p.unavailable(other)
+		}
+
+		return ""
+	}
+
+	return newLimits(p.Cluster, otherMemberDown).reserve(n)
 }

@@ -243,7 +243,8 @@ func (r *revision) failedBefore(n *Node) bool {
 func (r *revision) wave() (number, remaining int) {
 	passed := 0
 	for _, n := range r.updated {
-		if r.passedOn(n) && !r.hasJoined(n) {
+		wasEmpty := r.hasJoined(n) || n.State.AcceptedGrant(r.NodeConfig).Starting
+		if r.passedOn(n) && !wasEmpty {
 			passed++
 		}
 	}

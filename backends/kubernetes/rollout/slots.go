@@ -25,7 +25,7 @@ func (d *decider) revisionsOf(g v1alpha1.Grant) (revisions []*revision) {
 
 // blamedFor returns the revisions that count a failure if the node of a slot is lost.
 func (d *decider) blamedFor(slot v1alpha1.Slot) []*revision {
-	if slot.Starting || slot.Grant.Purpose == v1alpha1.PurposeJoin {
+	if slot.Grant.Starting || slot.Grant.Purpose == v1alpha1.PurposeJoin {
 		return nil
 	}
 
@@ -184,7 +184,7 @@ func (d *decider) advance(slot v1alpha1.Slot) {
 	}
 
 	for _, r := range d.revisionsOf(slot.Grant) {
-		r.addActivity(activity, slot.Grant.Purpose == v1alpha1.PurposeJoin || (slot.Starting && d.overdue[n.Name]))
+		r.addActivity(activity, slot.Grant.Purpose == v1alpha1.PurposeJoin || (slot.Grant.Starting && d.overdue[n.Name]))
 
 		if !accepted && !n.healthy() && !slices.Contains(r.AlreadyNotReady, n.Name) {
 			r.AlreadyNotReady = append(r.AlreadyNotReady, n.Name)

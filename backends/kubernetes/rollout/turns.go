@@ -92,11 +92,8 @@ func (p planner) assign(r *revision, n *Node, purpose v1alpha1.Purpose, l limits
 		return err
 	}
 
-	// Not even a repair may cost etcd its quorum.
-	if purpose == v1alpha1.PurposeRepair && r.reboots() && n.Labels.Has(controlPlaneLabel) {
-		if err := p.reserve(n, newLimits(p.Cluster, p.unavailableControlPlane)); err != nil {
-			return err
-		}
+	if err := p.checkQuorum(r, n); err != nil {
+		return err
 	}
 
 	if err := p.reserve(n, l); err != nil {
@@ -144,7 +141,7 @@ func (p planner) checkDue(r *revision, n *Node, l limits) error {
 		return fmt.Errorf("the agent on %s has not reported generation %d", n.Name, r.config.Generation)
 	}
 
-	return nil
+	return p.checkBootable(r, n)
 }
 
 // reserve makes room in the budgets for a node.
@@ -173,6 +170,7 @@ func (p planner) startTurn(n *Node, purpose v1alpha1.Purpose, revisions ...*revi
 		Revision:   first.Revision,
 		Rollback:   first.reverting(),
 		Disruption: disruptionOf(revisions),
+		Starting:   n.Starting,
 	}
 
 	for _, r := range revisions[1:] {
@@ -183,7 +181,6 @@ func (p planner) startTurn(n *Node, purpose v1alpha1.Purpose, revisions ...*revi
 		Node:     n.Name,
 		NodeUID:  n.UID,
 		Grant:    g,
-		Starting: n.Starting,
 		Draining: g.Disruption.Drains(),
 		Since:    metav1.NewTime(p.Now),
 	})

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/tlspu/keel/api/v1alpha1"
@@ -270,4 +271,114 @@ func TestProof_withoutGrantsNeedsAllNodes(t *testing.T) {
 
 		expect(t, len(w.policy.Status.Proven), fmt.Sprint(i))
 	}
+}
+
+var reboot = v1alpha1.Rollout{Disruption: v1alpha1.DisruptionReboot}
+
+func TestAnotherPool_hasATrial(t *testing.T) {
+	addToStaging := func(n *Node) { n.Labels = labels.Set{"pool": "staging"} }
+
+	for _, widen := range []func(*world){
+		func(w *world) {
+			w.selector = nil
+			w.apply("a", "good", v1alpha1.Rollout{})
+		},
+		func(w *world) {
+			w.now = w.now.Add(joinWindow)
+			w.editNode(1, addToStaging)
+			w.editNode(2, addToStaging)
+		},
+	} {
+		w := newWorld(1, "100%")
+		w.editNode(0, addToStaging)
+		w.selector = &metav1.LabelSelector{MatchLabels: w.nodes[0].Labels}
+		w.apply("a", "good", v1alpha1.Rollout{})
+		w.run()
+
+		w.addNewNode(false)
+		w.addNewNode(false)
+		widen(w)
+
+		expect(t, w.step(), "1")
+		expect(t, w.turn(1), "Trial a")
+	}
+}
+
+func TestEmptyCanary_widensNoWave(t *testing.T) {
+	w := newWorld(3, "100%")
+	w.silent = []int{0, 1, 2}
+	w.apply("a", "good", v1alpha1.Rollout{})
+	w.addNewNode(true)
+	w.accept(w.step()[0])
+
+	w.silent = nil
+	w.finish(3, false)
+	expect(t, w.run(), "1 2")
+}
+
+func TestControlPlane_keepsItsQuorum(t *testing.T) {
+	for name, tt := range map[string]struct {
+		change func(*world)
+		want   string
+	}{
+		"a correction": {func(w *world) { w.apply("a", "next", v1alpha1.Rollout{}) }, ""},
+		"an undo":      {func(w *world) { w.undo("a") }, "0 2"},
+		"a reboot under pressure": {func(w *world) {
+			w.editNode(1, func(n *Node) { n.Pressure = "DiskPressure" })
+			w.apply("b", "good", reboot)
+		}, ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := finishedWorld("a")
+			for i := range w.nodes {
+				w.editNode(i, func(n *Node) { n.Labels = labels.Set{controlPlaneLabel: ""} })
+			}
+
+			w.lose(2)
+			tt.change(w)
+
+			expect(t, w.step(), tt.want)
+		})
+	}
+}
+
+// loseInReboot loses the first node that a new NodeConfig with the handler reboot restarts.
+func (w *world) loseInReboot() {
+	w.apply("patches", "reboot", reboot)
+	w.accept(w.step()[0])
+	w.lose(0)
+
+	w.now = w.now.Add(time.Hour)
+	w.step()
+}
+
+func TestCorrection_ofWhatARebootHasExposed(t *testing.T) {
+	w := finishedWorld("a")
+	w.loseInReboot()
+	w.apply("a", "fixed", v1alpha1.Rollout{})
+
+	expect(t, w.step(), "1")
+}
+
+func TestBadKernel_isNotBootedForAnotherNodeConfig(t *testing.T) {
+	w := newWorld(3, "100%")
+	w.loseInReboot()
+	w.apply("a", "good", reboot)
+
+	expect(t, w.step(), "")
+	expect(t, w.progress("a"), ".*have halted patches.*")
+
+	w.apply("a", "good", drain)
+	expect(t, w.step(), "1")
+}
+
+func TestReboot_isNotSharedWithFewerChecks(t *testing.T) {
+	lenient := reboot
+	lenient.SkipChecks = []string{v1alpha1.CheckService}
+
+	w := newWorld(1, "1")
+	w.apply("a", "good", reboot)
+	w.apply("b", "good", lenient)
+
+	expect(t, w.run(), "1 1")
 }

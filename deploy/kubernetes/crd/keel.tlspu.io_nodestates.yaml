@@ -79,6 +79,11 @@ spec:
                       description: Rollback makes the node return to its previous
                         revision.
                       type: boolean
+                    starting:
+                      description: |-
+                        Starting is true if the node had its startup taint. Its loss then counts against no revision, and its
+                        success widens no wave.
+                      type: boolean
                     with:
                       description: With lists the revisions that follow it. All share
                         one reboot, one run of the checks and one outcome.
@@ -144,6 +149,11 @@ spec:
                   rollback:
                     description: Rollback makes the node return to its previous revision.
                     type: boolean
+                  starting:
+                    description: |-
+                      Starting is true if the node had its startup taint. Its loss then counts against no revision, and its
+                      success widens no wave.
+                    type: boolean
                   with:
                     description: With lists the revisions that follow it. All share
                       one reboot, one run of the checks and one outcome.
@@ -194,7 +204,7 @@ spec:
                           type: string
                         failsElsewhere:
                           description: FailsElsewhere is true if it is not Ready,
-                            and neither are its replicas on other nodes.
+                            and its replicas on other nodes have failed with it.
                           type: boolean
                         probeAddress:
                           description: ProbeAddress is the IP address and port that
@@ -207,6 +217,10 @@ spec:
                           type: integer
                         ready:
                           description: Ready is its condition of that name.
+                          type: boolean
+                        settled:
+                          description: Settled is true if it has been Ready for five
+                            minutes.
                           type: boolean
                         uid:
                           description: UID of the Pod.

@@ -180,6 +180,10 @@ spec:
                   description: Proof records that a revision has passed the health
                     checks. It outlives the nodes on which it did.
                   properties:
+                    nodeSelector:
+                      description: NodeSelector is the one that the NodeConfig had.
+                        It says nothing about other nodes.
+                      type: string
                     revision:
                       description: Revision is its ID.
                       type: string
@@ -423,6 +427,11 @@ spec:
                           description: Rollback makes the node return to its previous
                             revision.
                           type: boolean
+                        starting:
+                          description: |-
+                            Starting is true if the node had its startup taint. Its loss then counts against no revision, and its
+                            success widens no wave.
+                          type: boolean
                         with:
                           description: With lists the revisions that follow it. All
                             share one reboot, one run of the checks and one outcome.
@@ -464,10 +473,6 @@ spec:
                         began.
                       format: date-time
                       type: string
-                    starting:
-                      description: Starting is true if the node had its startup taint.
-                        Its loss then counts against no revision.
-                      type: boolean
                   required:
                   - grant
                   - node

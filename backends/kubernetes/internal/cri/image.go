@@ -15,14 +15,16 @@ import (
 
 // The errors of a Pull that has reached its registry.
 var (
-	ErrDenied      = errors.New("access is denied")
-	ErrRateLimited = errors.New("the registry limits its rate")
+	ErrDenied       = errors.New("access is denied")
+	ErrRateLimited  = errors.New("the registry limits its rate")
+	ErrUnknownImage = errors.New("the registry does not have the image")
 )
 
 // The CRI has no codes for them. These are the words of containerd and CRI-O.
 var (
 	denied      = regexp.MustCompile(`(?i)unauthorized|forbidden|access denied|authorization failed|authentication required`)
 	rateLimited = regexp.MustCompile(`(?i)too ?many ?requests`)
+	unknown     = regexp.MustCompile(`(?i)not found|manifest unknown`)
 )
 
 // Images returns the node's images as NAME@DIGEST by their registry, smallest first.
@@ -64,6 +66,8 @@ func classifyPull(err error) error {
 		return ErrRateLimited
 	case denied.MatchString(err.Error()):
 		return fmt.Errorf("%w: %w", ErrDenied, err)
+	case unknown.MatchString(err.Error()) && !strings.Contains(err.Error(), "no resolve hosts"):
+		return fmt.Errorf("%w: %w", ErrUnknownImage, err)
 	default:
 		return err
 	}

@@ -12,11 +12,12 @@ func TestClassifyPull(t *testing.T) {
 		"failed with status code [manifests sha256:ID]: 401 Unauthorized":      ErrDenied,
 		"pull access denied, repository does not exist":                        ErrDenied,
 		"x509: certificate signed by unknown authority":                        nil,
-		"registry.test/busybox@sha256:ID: not found":                           nil,
+		"registry.test/busybox@sha256:ID: not found":                           ErrUnknownImage,
+		"no resolve hosts: not found":                                          nil,
 	} {
 		got := classifyPull(errors.New(message))
 
-		for _, class := range []error{ErrRateLimited, ErrDenied} {
+		for _, class := range []error{ErrRateLimited, ErrDenied, ErrUnknownImage} {
 			if got == nil || errors.Is(got, class) != errors.Is(want, class) {
 				t.Errorf("%s: got %v", message, got)
 			}

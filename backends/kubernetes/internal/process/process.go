@@ -2,10 +2,12 @@
 package process
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 )
 
 // A Process runs on the host itself, and not in a container.
@@ -75,6 +77,27 @@ func (p Process) Started() string {
 	}
 
 	return ""
+}
+
+// StartTime returns when the process began. It may be a little late, but is never early.
+func (p Process) StartTime(now func() time.Time) (time.Time, error) {
+	const tick = 10 * time.Millisecond // USER_HZ is 100 on every platform of Go
+
+	uptime, err := os.ReadFile(filepath.Join(p.Dir, "../uptime"))
+	if err != nil {
+		return time.Time{}, err
+	}
+
+	var ticks int64
+	var seconds float64
+
+	if _, err := fmt.Sscan(p.Started()+" "+string(uptime), &ticks, &seconds); err != nil {
+		return time.Time{}, fmt.Errorf("read the start time of %s: %w", p.Name, err)
+	}
+
+	age := time.Duration(seconds*float64(time.Second)) - time.Duration(ticks+1)*tick
+
+	return now().Add(-age), nil
 }
 
 // Unit returns the systemd service to which the process belongs, or "".

@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/internal/process"
@@ -50,6 +51,7 @@ func newHost(t *testing.T) string {
 
 	write(t, root, files{
 		"/proc/sys/kernel/random/boot_id": "first",
+		"/proc/uptime":                    "0.71 0",
 		"/proc/cmdline":                   "ro quiet",
 		"/proc/1/stat":                    startedAt("1"),
 		"/proc/7/stat":                    startedAt("70"),
@@ -84,6 +86,7 @@ func TestEffectChecks(t *testing.T) {
 		"the same content":    {files{"/kubelet.yaml": "maxPods: 110"}, ""},
 		"the kubelet's file":  {files{"/kubelet.yaml": "maxPods: 15O"}, `/kubelet.yaml.*"services: \[worker.service\]"`},
 		"and a restart":       {files{"/kubelet.yaml": "", "/proc/7/stat": startedAt("71")}, ""},
+		"after a restart":     {files{"/kubelet.yaml": "", "/proc/7/stat": startedAt("71"), "/proc/uptime": "600"}, "worker.service"},
 		"and another restart": {files{"/kubelet.yaml": "", "/proc/8/stat": startedAt("81")}, "worker.service"},
 		"and a boot":          {files{"/kubelet.yaml": "", "/proc/1/stat": startedAt("2")}, ""},
 		"its drop-in":         {files{"/kubelet.d/1.conf": ""}, "worker.service"},
@@ -106,7 +109,7 @@ func TestEffectChecks(t *testing.T) {
 
 			write(t, root, tt.change)
 
-			err := errors.Join(health.RunAll(t.Context(), before.effectChecks(root), true)...)
+			err := errors.Join(health.RunAll(t.Context(), before.effectChecks(root, time.Now), true)...)
 			expectError(t, err, tt.want)
 
 			if err != nil && !health.IsDecisive(err) {
@@ -124,7 +127,7 @@ func TestEffectChecks_unreadableIsNotUnchanged(t *testing.T) {
 
 		must(t, os.Symlink(file, root+file))
 
-		expectError(t, errors.Join(health.RunAll(t.Context(), before.effectChecks(root), true)...), file)
+		expectError(t, errors.Join(health.RunAll(t.Context(), before.effectChecks(root, time.Now), true)...), file)
 		expectError(t, before.readFiles(root, &v1alpha1.Rollout{}), file)
 	}
 }

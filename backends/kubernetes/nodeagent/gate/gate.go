@@ -70,8 +70,9 @@ const (
 	Served
 )
 
-// Baseline describes the node before an update.
-func (g Gate) Baseline(ctx context.Context, spec *v1alpha1.Rollout) (Baseline, error) {
+// Baseline describes the node before an update. formerPorts are the PodPorts from before a drain, which those pods
+// will need when they return.
+func (g Gate) Baseline(ctx context.Context, spec *v1alpha1.Rollout, formerPorts []int) (Baseline, error) {
 	node, err := g.node(ctx)
 	if err != nil {
 		return Baseline{}, err
@@ -92,13 +93,13 @@ func (g Gate) Baseline(ctx context.Context, spec *v1alpha1.Rollout) (Baseline, e
 		return b, err
 	}
 
-	g.survey(ctx, &b, spec)
+	g.survey(ctx, &b, spec, formerPorts)
 
 	return b, ctx.Err()
 }
 
 // survey finds out what works. Whatever fails here is not required later.
-func (g Gate) survey(ctx context.Context, b *Baseline, spec *v1alpha1.Rollout) {
+func (g Gate) survey(ctx context.Context, b *Baseline, spec *v1alpha1.Rollout, formerPorts []int) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 
@@ -109,7 +110,7 @@ func (g Gate) survey(ctx context.Context, b *Baseline, spec *v1alpha1.Rollout) {
 
 	var probes sync.WaitGroup
 
-	probes.Go(func() { b.Reach.Paths = network.survey(ctx) })
+	probes.Go(func() { b.Reach.Paths = network.survey(ctx, formerPorts) })
 	probes.Go(func() { b.Reach.NameServers = g.resolvers().survey(ctx) })
 	probes.Go(func() { b.Observation, _ = outside.observe(ctx) })
 
@@ -144,7 +145,7 @@ func (g Gate) Checks(before Baseline, spec *v1alpha1.Rollout) []health.Check {
 	}
 
 	return slices.Concat(
-		before.effectChecks(g.Root),
+		before.effectChecks(g.Root, g.Now),
 		ofNode,
 		network.checks(),
 		pullChecks(runtime, before.Reach.Registries),

@@ -145,8 +145,8 @@ func (r results) working(paths []Path) (working []Path) {
 	return working
 }
 
-// survey returns the paths that work now.
-func (n *network) survey(ctx context.Context) []Path {
+// survey returns the paths that work now. See Gate.Baseline for formerPorts.
+func (n *network) survey(ctx context.Context, formerPorts []int) []Path {
 	pods, _ := n.runtime.Sandboxes(ctx, func(string) bool { return true }) // another check reports the error
 	pods = slices.DeleteFunc(pods, func(pod cri.Sandbox) bool { return pod.IP == "" })
 
@@ -162,7 +162,7 @@ func (n *network) survey(ctx context.Context) []Path {
 
 	working := n.probe(ctx, ofRunning, pods, cri.Sandbox{}).working(ofRunning)
 
-	for _, port := range portsOf(pods) {
+	for _, port := range MergePorts(portsOf(pods), formerPorts) {
 		ofNew = append(ofNew, Path{Check: v1alpha1.CheckPodPorts, From: fromNode, Port: port})
 
 		if len(working) > 0 {
@@ -188,13 +188,35 @@ func (n *network) usableChecks() (checks []string) {
 
 func portsOf(pods []cri.Sandbox) (ports []int) {
 	for _, pod := range pods {
-		ports = append(ports, pod.Ports()...)
+		if pod.IP != "" {
+			ports = append(ports, pod.Ports()...)
+		}
 	}
 
 	slices.Sort(ports)
-	ports = slices.Compact(ports)
 
-	return ports[:min(len(ports), maxPorts)]
+	return ports
+}
+
+// PodPorts returns the TCP ports on which the node's pods listen, as far as that can be told.
+func (g Gate) PodPorts(ctx context.Context) []int {
+	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
+	defer cancel()
+
+	pods, _ := g.runtime().Sandboxes(ctx, func(string) bool { return true }) // a check reports the error
+
+	return portsOf(pods)
+}
+
+// MergePorts returns as many distinct ports as the gate probes, the recent ones first.
+func MergePorts(recent, older []int) (ports []int) {
+	for _, port := range slices.Concat(recent, older) {
+		if len(ports) < maxPorts && !slices.Contains(ports, port) {
+			ports = append(ports, port)
+		}
+	}
+
+	return ports
 }
 
 // witnesses returns those pods of the paths that still run.

@@ -72,22 +72,23 @@ func (w *podWatch) problem(ctx context.Context, pod v1alpha1.ObservedPod) error 
 
 // firstBroken returns a pod that the update has broken, and its problem.
 func (w *podWatch) firstBroken(ctx context.Context, now []v1alpha1.ObservedPod) (uid types.UID, problem error) {
-	now = slices.DeleteFunc(slices.Clone(now), func(pod v1alpha1.ObservedPod) bool {
-		return w.pods[pod.UID] == nil || pod.FailsElsewhere
-	})
+	now = slices.DeleteFunc(slices.Clone(now), func(pod v1alpha1.ObservedPod) bool { return w.pods[pod.UID] == nil })
 
 	problems := make([]error, len(now))
 	drift.Parallel(len(now), len(now), func(i int) { problems[i] = w.problem(ctx, now[i]) })
 
 	for i, pod := range now {
 		watched := w.pods[pod.UID]
-		watched.flaps = watched.flaps || (watched.wasBroken && problems[i] == nil)
+		hasRecovered := watched.wasBroken && problems[i] == nil
+
+		watched.flaps = watched.flaps || (hasRecovered && !watched.before.Settled)
 		watched.wasBroken = problems[i] != nil
 
 		// A program cannot cause these by flapping.
 		isCutOff := errors.Is(problems[i], netprobe.ErrDropped) || errors.Is(problems[i], errUnreachable)
+		isExcused := watched.flaps || pod.FailsElsewhere
 
-		if problem == nil && watched.wasBroken && (isCutOff || !watched.flaps) {
+		if problem == nil && watched.wasBroken && (isCutOff || !isExcused) {
 			uid = pod.UID
 			problem = problems[i]
 		}

@@ -10,6 +10,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/pelletier/go-toml/v2"
 
@@ -77,7 +78,7 @@ func (b *Baseline) readFiles(root string, spec *v1alpha1.Rollout) error {
 }
 
 // effectChecks returns the checks that a change is in effect. Until it is, all others prove nothing.
-func (b Baseline) effectChecks(root string) []health.Check {
+func (b Baseline) effectChecks(root string, now func() time.Time) []health.Check {
 	onHost := func(check func(root string, view *host.View) error) func(context.Context, bool) error {
 		return afterChange(func(context.Context) error {
 			view, err := host.OpenView(root)
@@ -90,8 +91,10 @@ func (b Baseline) effectChecks(root string) []health.Check {
 		})
 	}
 
+	programs := func(root string, view *host.View) error { return b.checkPrograms(root, view, now) }
+
 	return []health.Check{
-		{Name: v1alpha1.CheckInEffect, Run: onHost(b.checkPrograms)},
+		{Name: v1alpha1.CheckInEffect, Run: onHost(programs)},
 		{Name: v1alpha1.CheckKernelArguments, Run: onHost(b.checkKernelArguments), QuotesConfig: true},
 	}
 }
@@ -237,15 +240,47 @@ func fingerprints(view *host.View, patterns []string) (map[string]string, error)
 	return prints, nil
 }
 
-// changedFile returns a file that is not as it was, or "".
-func (p Program) changedFile(view *host.View) (string, error) {
+// changedFiles returns the files that are not as they were.
+func (p Program) changedFiles(view *host.View) ([]string, error) {
 	now, err := fingerprints(view, p.Patterns)
+	all := slices.Concat(slices.Sorted(maps.Keys(now)), slices.Sorted(maps.Keys(p.Files)))
+
+	return slices.DeleteFunc(all, func(file string) bool { return now[file] == p.Files[file] }), err
+}
+
+// unreadFile returns a file that has changed since a process of the program began, or "".
+func (p Program) unreadFile(root string, view *host.View, now func() time.Time) (string, error) {
+	changed, err := p.changedFiles(view)
+	if err != nil || len(changed) == 0 {
+		return "", err
+	}
+
+	running, err := process.Find(root, p.Name)
 	if err != nil {
 		return "", err
 	}
 
-	for _, file := range slices.Concat(slices.Sorted(maps.Keys(now)), slices.Sorted(maps.Keys(p.Files))) {
-		if now[file] != p.Files[file] {
+	// A package may have restarted it before a later resource wrote the file.
+	var latestStart time.Time
+
+	for _, current := range running {
+		if current.Started() == p.Started {
+			return changed[0], nil
+		}
+
+		started, err := current.StartTime(now)
+		if err != nil {
+			return "", err
+		}
+
+		if started.After(latestStart) {
+			latestStart = started
+		}
+	}
+
+	for _, file := range changed {
+		info, err := view.Stat(file) // a removed file has no time
+		if err == nil && len(running) > 0 && info.ModTime().After(latestStart) {
 			return file, nil
 		}
 	}
@@ -253,27 +288,19 @@ func (p Program) changedFile(view *host.View) (string, error) {
 	return "", nil
 }
 
-// checkPrograms fails if a process from before the update still runs, although one of its files has changed.
-func (b Baseline) checkPrograms(root string, view *host.View) error {
+// checkPrograms fails if a program has not restarted since one of its files has changed.
+func (b Baseline) checkPrograms(root string, view *host.View, now func() time.Time) error {
 	if b.Boot != process.Boot(root) {
 		return nil
 	}
 
 	for _, p := range b.Programs {
-		file, err := p.changedFile(view)
-		if err != nil {
-			return err
-		}
-		if file == "" {
-			continue
-		}
-
-		running, err := process.Find(root, p.Name)
+		file, err := p.unreadFile(root, view, now)
 		if err != nil {
 			return err
 		}
 
-		if slices.ContainsFunc(running, func(other process.Process) bool { return other.Started() == p.Started }) {
+		if file != "" {
 			const format = `%s has not read the changed %s, so nothing has tested it: add "services: [%s]" to the spec`
 			return &health.DecisiveError{Err: fmt.Errorf(format, p.Name, file, p.Unit)}
 		}

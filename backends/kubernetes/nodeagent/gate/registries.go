@@ -5,6 +5,7 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/tlspu/keel/api/v1alpha1"
@@ -29,6 +30,8 @@ type Registry struct {
 	Image string `json:"image,omitempty"`
 	// Answer is Refused if it wants credentials, or limits its rate. That still shows that it can be reached.
 	Answer Answer `json:"answer,omitempty"`
+	// ResolvesTags is set if the runtime could ask it for one.
+	ResolvesTags bool `json:"resolvesTags,omitempty"`
 }
 
 // imageRuntime is a cri.Runtime.
@@ -46,6 +49,18 @@ func answerOf(pull error) Answer {
 	default:
 		return Silent
 	}
+}
+
+// resolveTag asks for a tag that does not exist. A real one may have moved, and would change the node's image.
+func resolveTag(ctx context.Context, runtime imageRuntime, image string) error {
+	repository, _, _ := strings.Cut(image, "@")
+
+	err := runtime.Pull(ctx, repository+":keel-health-check")
+	if answerOf(err) != Silent || errors.Is(err, cri.ErrUnknownImage) {
+		return nil
+	}
+
+	return err
 }
 
 func surveyRegistries(ctx context.Context, runtime imageRuntime) []Registry {
@@ -69,6 +84,7 @@ func surveyRegistries(ctx context.Context, runtime imageRuntime) []Registry {
 			}
 		}
 
+		best.ResolvesTags = best.Answer != Silent && resolveTag(ctx, runtime, best.Image) == nil
 		registries[i] = best
 	})
 
@@ -86,11 +102,15 @@ func pullChecks(runtime imageRuntime, registries []Registry) (checks []health.Ch
 			defer cancel()
 
 			err := runtime.Pull(ctx, before.Image)
-			if answerOf(err) >= before.Answer || errors.Is(err, cri.ErrRateLimited) {
+
+			switch {
+			case answerOf(err) < before.Answer && !errors.Is(err, cri.ErrRateLimited):
+				return err
+			case before.ResolvesTags:
+				return resolveTag(ctx, runtime, before.Image)
+			default:
 				return nil
 			}
-
-			return err
 		}
 
 		name := v1alpha1.CheckVariant(v1alpha1.CheckImagePull, before.Name)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -40,6 +41,7 @@ func TestResults_firstBroken(t *testing.T) {
 // fakeRuntime has one image, and pods without an address.
 type fakeRuntime struct {
 	pull    error
+	resolve error  // of a tag
 	process string // of a new pod
 }
 
@@ -47,7 +49,13 @@ func (*fakeRuntime) Images(context.Context) (map[string][]string, error) {
 	return map[string][]string{"example.com": {"example.com/a@sha256:0"}}, nil
 }
 
-func (r *fakeRuntime) Pull(context.Context, string) error { return r.pull }
+func (r *fakeRuntime) Pull(_ context.Context, image string) error {
+	if strings.Contains(image, "@") {
+		return r.pull
+	}
+
+	return r.resolve
+}
 
 func (*fakeRuntime) Sandboxes(context.Context, func(string) bool) ([]cri.Sandbox, error) {
 	return nil, nil
@@ -157,6 +165,8 @@ func TestPodWatch(t *testing.T) {
 		"is replaced":           {history{{Ready: true}, {UID: "other"}}, ""},
 		"has flapped before":    {history{{Ready: true, Unsteady: true}, {ProbeAddress: "refused"}}, ""},
 		"begins to flap":        {history{{Ready: true}, {}, {Ready: true}, {}}, ""},
+		"begins to crash":       {history{{Ready: true, Settled: true}, {}, {Ready: true}, {}}, "no longer Ready"},
+		"is cut off everywhere": {history{{Ready: true}, {FailsElsewhere: true, ProbeAddress: "dropped"}}, "no answer"},
 		"fails everywhere":      {history{{Ready: true}, {FailsElsewhere: true}}, ""},
 		"its probe is barred":   {history{{Ready: true}, {Ready: true, ProbeAddress: "refused"}}, "cannot be probed"},
 		"flaps, and is cut off": {history{{Ready: true, Unsteady: true}, {ProbeAddress: "dropped"}}, "no answer"},
@@ -215,5 +225,16 @@ func TestOutside(t *testing.T) {
 				t.Errorf("%s: DNS is down: %t", name, got)
 			}
 		})
+	}
+}
+
+func TestPullChecks_needTagsOnlyIfTheyHaveWorked(t *testing.T) {
+	for before, want := range map[error]string{cri.ErrUnknownImage: "broken", errBroken: ""} {
+		runtime := &fakeRuntime{resolve: before}
+		checks := pullChecks(runtime, surveyRegistries(t.Context(), runtime))
+		expectError(t, checks[0].Run(t.Context(), true), "")
+
+		runtime.resolve = errBroken
+		expectError(t, checks[0].Run(t.Context(), true), want)
 	}
 }

@@ -60,7 +60,7 @@ func (m *Manager) begin(ctx context.Context, t *turn, configs []*nodeconfig.Conf
 
 	t.align()
 
-	if err := m.health.takeBaseline(ctx, t); err != nil {
+	if err := m.health.takeBaseline(ctx, t, m.store.podPorts); err != nil {
 		return err
 	}
 
@@ -276,7 +276,7 @@ func (s *state) recordRollback(now time.Time, result rollback.Result, unhealthy 
 	list := nodeconfig.Truncate(strings.Join(problems, "; "), maxMessage/2)
 	s.fail(now, v1alpha1.PhaseFailed, "rollback incomplete ("+list+") after: "+result.Cause)
 
-	if onlyChecksFail && !s.Attempt.isJoin() && !s.Attempt.Bystander {
+	if onlyChecksFail && !s.Attempt.Bystander {
 		s.Unrecovered = &unrecovered{Attempt: *s.Attempt, Cause: result.Cause}
 		s.Unrecovered.Attempt.Revision = nil // it is large, and the checks do not need it
 		s.Unrecovered.Attempt.baseline = *s.Damage

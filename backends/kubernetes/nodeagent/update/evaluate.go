@@ -55,6 +55,10 @@ func (m *Manager) evaluate(ctx context.Context, c *nodeconfig.Config) evaluation
 	}
 
 	if steps, needed := m.needsGrant(ctx, c, s, revision); needed {
+		if m.Gate != nil && c.Rollout.Disruption.Drains() {
+			m.store.notePodPorts(ctx, s, m.Gate.PodPorts(ctx))
+		}
+
 		message := "waiting for its turn to apply revision " + revision.ID
 		if c.Rollout.Paused {
 			message = "revision " + revision.ID + " is held back by spec.rollout.paused"

@@ -116,7 +116,7 @@ func TestTakeBaseline_excusesNeitherTyposNorEarlierDamage(t *testing.T) {
 
 		a := &attempt{Rollout: v1alpha1.Rollout{HealthChecks: []string{"script"}}}
 
-		must(t, h.takeBaseline(t.Context(), &turn{members: []*state{{Attempt: a, Damage: damage}}}))
+		must(t, h.takeBaseline(t.Context(), &turn{members: []*state{{Attempt: a, Damage: damage}}}, nil))
 
 		for _, applied := range []bool{false, true} {
 			if err := errors.Join(health.RunAll(t.Context(), h.checks(a), applied)...); (err != nil) != applied {

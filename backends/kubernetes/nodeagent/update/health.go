@@ -18,8 +18,10 @@ import (
 
 // A Gate provides the checks that every update must pass.
 type Gate interface {
+	// PodPorts returns the ports on which pods listen.
+	PodPorts(ctx context.Context) []int
 	// Baseline describes the node before an update.
-	Baseline(ctx context.Context, spec *v1alpha1.Rollout) (gate.Baseline, error)
+	Baseline(ctx context.Context, spec *v1alpha1.Rollout, formerPorts []int) (gate.Baseline, error)
 	// Checks returns the checks for one update.
 	Checks(before gate.Baseline, spec *v1alpha1.Rollout) []health.Check
 }
@@ -98,9 +100,9 @@ func (h healthChecker) explained(c health.Check, a *attempt) health.Check {
 }
 
 // nodeBaseline retries, so that one lost request does not fail an update.
-func (h healthChecker) nodeBaseline(ctx context.Context, spec *v1alpha1.Rollout) (b gate.Baseline, err error) {
+func (h healthChecker) nodeBaseline(ctx context.Context, spec *v1alpha1.Rollout, ports []int) (b gate.Baseline, err error) {
 	for attempt := 1; h.gate != nil; attempt++ {
-		b, err = h.gate.Baseline(ctx, spec)
+		b, err = h.gate.Baseline(ctx, spec, ports)
 		if err == nil || attempt == health.BaselineAttempts {
 			break
 		}
@@ -113,13 +115,13 @@ func (h healthChecker) nodeBaseline(ctx context.Context, spec *v1alpha1.Rollout)
 
 // takeBaseline runs the checks before anything is changed, and stores the outcome in each attempt. What an
 // earlier update broke is not excused.
-func (h healthChecker) takeBaseline(ctx context.Context, t *turn) error {
+func (h healthChecker) takeBaseline(ctx context.Context, t *turn, formerPorts []int) error {
 	builtIn := attempt{Rollout: t.first().Rollout, Sensitive: t.first().Sensitive}
 	builtIn.Rollout.HealthChecks = nil
 
 	var err error
 
-	builtIn.Node, err = h.nodeBaseline(ctx, &builtIn.Rollout)
+	builtIn.Node, err = h.nodeBaseline(ctx, &builtIn.Rollout, formerPorts)
 	if err != nil {
 		return err
 	}

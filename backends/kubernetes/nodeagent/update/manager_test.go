@@ -44,6 +44,9 @@ type node struct {
 	report    *v1alpha1.NodeRollout
 	grant     v1alpha1.Grant
 	acceptErr error
+
+	podPorts    []int
+	probedPorts []int
 }
 
 // newNode returns a node that has committed /etc/one with the value "old".
@@ -73,7 +76,11 @@ func (n *node) Rollouts() []string                           { return nil }
 func (n *node) Grant() (v1alpha1.Grant, bool)                { return n.grant, n.grant.ID > 0 }
 func (n *node) SetRollout(_ string, r *v1alpha1.NodeRollout) { n.report = r }
 
-func (n *node) Baseline(context.Context, *v1alpha1.Rollout) (gate.Baseline, error) {
+func (n *node) PodPorts(context.Context) []int { return n.podPorts }
+
+func (n *node) Baseline(_ context.Context, _ *v1alpha1.Rollout, formerPorts []int) (gate.Baseline, error) {
+	n.probedPorts = formerPorts
+
 	return n.before, nil
 }
 

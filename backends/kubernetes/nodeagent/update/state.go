@@ -51,6 +51,8 @@ type state struct {
 	RanBefore []string `json:"ranBefore,omitempty"`
 	// Probation is the watch over the units of the latest update.
 	Probation *probationRecord `json:"probation,omitempty"`
+	// PodPorts is store.podPorts as of the last wait for a drain.
+	PodPorts []int `json:"podPorts,omitempty"`
 
 	Seen    seenContent    `json:"seen,omitzero"`
 	History []historyEntry `json:"history,omitempty"` // oldest first
@@ -206,7 +208,7 @@ func (s *state) addHistory(revision string, generation int64, phase v1alpha1.Pha
 
 // markRecovered records that the checks pass again after the latest rollback.
 func (s *state) markRecovered() {
-	if last := len(s.Failures) - 1; last >= 0 {
+	if last := len(s.Failures) - 1; last >= 0 && !s.Unrecovered.Attempt.isJoin() {
 		f := &s.Failures[last]
 		f.Phase = v1alpha1.PhaseRolledBack
 		f.Message = nodeconfig.Truncate(rolledBack+s.Unrecovered.Cause, maxMessage)
@@ -297,6 +299,8 @@ type store struct {
 	unsaved     map[string]state         // for example because the disk is full
 	recovering  map[string]recoveryTimer // the states with Unrecovered
 	interrupted []*state
+	// podPorts are those of the pods that drains have taken from the node.
+	podPorts []int
 	// storedProbations are those that an earlier agent has left, by NodeConfig name.
 	storedProbations map[string]*probationRecord
 }
@@ -330,6 +334,7 @@ func openStore(tree *host.Tree, env plugin.Env, owns func(name string) bool) (*s
 		}
 
 		st.add(s)
+		st.podPorts = gate.MergePorts(st.podPorts, s.PodPorts)
 
 		if s.Probation != nil {
 			st.storedProbations[s.Name] = s.Probation
@@ -350,6 +355,16 @@ func (st *store) add(s *state) {
 
 	if _, scheduled := st.recovering[s.Name]; s.Unrecovered != nil && !scheduled {
 		st.recovering[s.Name] = recoveryTimer{}
+	}
+}
+
+// notePodPorts keeps ports for the checks of all later updates, because evicted pods need not return soon.
+func (st *store) notePodPorts(ctx context.Context, s *state, ports []int) {
+	st.podPorts = gate.MergePorts(ports, st.podPorts)
+
+	if !slices.Equal(s.PodPorts, st.podPorts) && s.lost == nil {
+		s.PodPorts = st.podPorts
+		_ = st.save(ctx, s) // logged
 	}
 }
 

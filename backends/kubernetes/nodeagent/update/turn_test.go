@@ -5,14 +5,17 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent/gate"
 	"github.com/tlspu/keel/core/accounts/access"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/health"
+	"github.com/tlspu/keel/core/rollback"
 	"github.com/tlspu/keel/plugins/file"
 	"github.com/tlspu/keel/test/contract"
 	"github.com/tlspu/keel/test/nodetest"
@@ -200,7 +203,7 @@ func TestTakeBaseline_requiresWhatWorkedBeforeTheDamage(t *testing.T) {
 	s.Damage.Node.Reach.Paths = []gate.Path{{Check: v1alpha1.CheckService}}
 
 	h := healthChecker{env: nodetest.NewFixture(t).Env}
-	must(t, h.takeBaseline(t.Context(), &turn{members: []*state{s}}))
+	must(t, h.takeBaseline(t.Context(), &turn{members: []*state{s}}, nil))
 
 	if len(s.Attempt.Node.Reach.Paths) == 0 {
 		t.Error("a retry would pass without the Service")
@@ -264,5 +267,28 @@ func TestReport_isUnhealthyOnlyAfterAFailedUpdate(t *testing.T) {
 		if got := s.report(1, "r", v1alpha1.PhaseFailed, "").Unhealthy; got == isUndo {
 			t.Errorf("undo: %t, unhealthy: %t", isUndo, got)
 		}
+	}
+}
+
+func TestDrain_keepsThePortsOfEvictedPods(t *testing.T) {
+	p := newPair(t, v1alpha1.PurposeTrial, v1alpha1.DisruptionDrain)
+	p.podPorts = []int{8080}
+	p.reportOn("one")
+
+	p.podPorts = nil
+	must(t, p.manager.Open(p.manager.host)) // as after a restart
+	p.runTurn(p.both)
+
+	if !slices.Equal(p.probedPorts, []int{8080}) {
+		t.Errorf("the gate probes %v", p.probedPorts)
+	}
+}
+
+func TestJoin_thatBreaksTheNodeSaysSo(t *testing.T) {
+	s := &state{Attempt: &attempt{Grant: v1alpha1.Grant{Purpose: v1alpha1.PurposeJoin}}}
+	s.recordRollback(time.Now(), rollback.Result{}, errors.New("no pod starts"))
+
+	if !s.report(1, "", v1alpha1.PhaseWaiting, "").Unhealthy {
+		t.Error("it counts as available")
 	}
 }
