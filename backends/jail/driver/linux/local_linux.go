@@ -3,6 +3,7 @@ package linux
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"net/netip"
 	"slices"
@@ -166,6 +167,10 @@ func (l *localServer) checkPort(port apijail.Port) error {
 	config, err := l.system.firewall.Config()
 	if err != nil {
 		return err
+	}
+
+	if config.Services.Contains(port.Address()) {
+		return fmt.Errorf("%s is reserved for the Services of the cluster", port.HostIP)
 	}
 
 	addresses, err := publishedAddresses(port)

@@ -1,9 +1,12 @@
 package linux
 
 import (
+	"fmt"
 	"os"
+	"strings"
 	"testing"
 
+	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/driver/linux/firewall"
 )
@@ -26,5 +29,17 @@ func TestLocalServer_followsThePolicy(t *testing.T) {
 	got, err := local.wanted()
 	if err != nil || got.Firewall != dir || !got.Resolvers[0].Internal || got.Resolvers[1].Internal {
 		t.Errorf("got %+v, %v", got, err)
+	}
+}
+
+func TestCheckPort_refusesAVirtualIP(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.WriteFile(dir+"/firewall.json", []byte(`{"formatVersion": 1, "config": {"services": "127.0.0.0/8"}}`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	local := localServer{system: &system{firewall: firewall.New(dir)}}
+	if err := local.checkPort(apijail.Port{HostIP: "127.0.0.1"}); !strings.Contains(fmt.Sprint(err), "reserved") {
+		t.Errorf("got %v", err)
 	}
 }

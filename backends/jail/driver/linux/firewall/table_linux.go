@@ -2,6 +2,7 @@ package firewall
 
 import (
 	"maps"
+	"math"
 	"net/netip"
 	"slices"
 
@@ -104,14 +105,71 @@ func (b builder) addMasquerading() {
 		hairpins.Add(slices.Repeat(target.Address.Addr().AsSlice(), 2), nil)
 	}
 
-	rule(nft.PairInSet("hairpins"), nft.Masquerade())
+	rule(nft.PairInSet("hairpins", nft.Source, nft.Destination), nft.Masquerade())
 	rule(nft.To(anyBridge), nft.Accept())
 
 	if b.Cluster.IsValid() {
 		rule(nft.Destination.In(b.Cluster), nft.Accept())
 	}
 
-	rule(nft.From(anyBridge), nft.Masquerade())
+	rule(nft.From(anyBridge), nft.Jump("outbound"))
+	rule(nft.From(anyBridge), nft.Drop()) // while that chain is being replaced
+
+	b.addOutbound()
+}
+
+// addOutbound keeps a jail from sending from the port of another server. The packets of that server's clients would
+// count as replies, and go to the jail (CVE-2021-3773).
+func (b builder) addOutbound() {
+	// WireGuard and SIP send from the port on which they listen.
+	own := b.Set("own-ports", addressAndPort())
+
+	for _, target := range b.Targets {
+		for _, port := range target.Ports {
+			if port.Network() == "udp" && port.HostIP == "" && port.HostPort == port.ContainerPort {
+				own.Add(nft.AddrPortBytes(netip.AddrPortFrom(target.Address.Addr(), uint16(port.HostPort))), nil)
+			}
+		}
+	}
+
+	rule := b.Chain("outbound")
+	rule(nft.Protocol("udp"), nft.PairInSet("own-ports", nft.Source, nft.SourcePort), nft.Masquerade())
+
+	for _, protocol := range []string{"tcp", "udp"} {
+		rule(nft.Protocol(protocol), nft.MasqueradeTo(b.sourcePorts(protocol)))
+	}
+
+	rule(nft.Masquerade())
+}
+
+// sourcePorts returns the longest range of ephemeral ports in which none is published.
+func (c Config) sourcePorts(protocol string) (first, last uint16) {
+	const lowest = 32768
+
+	taken := []int{lowest - 1, math.MaxUint16 + 1}
+
+	for _, target := range c.Targets {
+		for _, port := range target.Ports {
+			if port.HostPort >= lowest && port.Network() == protocol {
+				taken = append(taken, port.HostPort)
+			}
+		}
+	}
+
+	slices.Sort(taken)
+
+	widest := 1
+	for i := 2; i < len(taken); i++ {
+		if taken[i]-taken[i-1] > taken[widest]-taken[widest-1] {
+			widest = i
+		}
+	}
+
+	return uint16(taken[widest-1] + 1), uint16(taken[widest] - 1)
+}
+
+func addressAndPort() nftables.SetDatatype {
+	return nftables.MustConcatSetType(nftables.TypeIPAddr, nftables.TypeInetService)
 }
 
 func addressPair() nftables.SetDatatype {
@@ -128,6 +186,7 @@ func (b builder) addPublishedPorts() {
 
 	if b.Services.IsValid() {
 		public(nft.Destination.In(b.Services), nft.Return())
+		private(nft.Destination.In(b.Services), nft.Return())
 	}
 
 	for _, protocol := range []string{"tcp", "udp"} {
@@ -148,7 +207,7 @@ func (b builder) addPublishedPorts() {
 }
 
 func (b builder) addPortMaps(protocol string) {
-	endpoint := nftables.MustConcatSetType(nftables.TypeIPAddr, nftables.TypeInetService)
+	endpoint := addressAndPort()
 
 	onAll := b.Map(protocol+"-on-all", nftables.TypeInetService, endpoint)
 	onAddress := b.Map(protocol+"-on-address", endpoint, endpoint)

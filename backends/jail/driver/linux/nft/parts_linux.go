@@ -22,6 +22,7 @@ const (
 	Source Field = iota
 	Destination
 	Port
+	SourcePort
 )
 
 // register returns the one for a field of a concatenation.
@@ -38,6 +39,7 @@ func load(fields ...Field) (part Part) {
 		Source:      {Base: expr.PayloadBaseNetworkHeader, Offset: 12, Len: 4},
 		Destination: {Base: expr.PayloadBaseNetworkHeader, Offset: 16, Len: 4},
 		Port:        {Base: expr.PayloadBaseTransportHeader, Offset: 2, Len: 2},
+		SourcePort:  {Base: expr.PayloadBaseTransportHeader, Offset: 0, Len: 2},
 	}
 
 	for i, field := range fields {
@@ -84,9 +86,9 @@ func (f Field) NotInSet(name string) Part {
 	return append(load(f), &expr.Lookup{SourceRegister: 1, SetName: name, Invert: true})
 }
 
-// PairInSet matches the elements of a set of sources and destinations.
-func PairInSet(name string) Part {
-	return append(load(Source, Destination), &expr.Lookup{SourceRegister: 1, SetName: name})
+// PairInSet matches the elements of a set of two fields.
+func PairInSet(name string, first, second Field) Part {
+	return append(load(first, second), &expr.Lookup{SourceRegister: 1, SetName: name})
 }
 
 // JumpBy jumps to the chain that a map has for the field, if any.
@@ -211,6 +213,16 @@ func Record(set string, fields ...Field) Part {
 
 // Masquerade gives a flow the source address of the outgoing interface.
 func Masquerade() Part { return Part{&expr.Masq{}} }
+
+// MasqueradeTo is Masquerade with a source port in a range. Its rule must match a Protocol, and its chain is
+// empty for a moment whenever Load writes that.
+func MasqueradeTo(first, last uint16) Part {
+	return Part{
+		&expr.Immediate{Register: 1, Data: PortBytes(first)},
+		&expr.Immediate{Register: 2, Data: PortBytes(last)},
+		&expr.Masq{ToPorts: true, RegProtoMin: 1, RegProtoMax: 2},
+	}
+}
 
 // Redirect translates the destination of a flow. Its rule must match a Protocol.
 func Redirect(to netip.AddrPort) Part {

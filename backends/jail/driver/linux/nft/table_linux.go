@@ -159,15 +159,38 @@ func (t *Table) Load(conn *nftables.Conn, old *Table) (written []string, err err
 		}
 	}
 
+	return written, t.commit(conn, old, written)
+}
+
+// commit fills the written chains, and sends the transaction.
+func (t *Table) commit(conn *nftables.Conn, old *Table, written []string) error {
+	var late []*chain
+
 	for _, name := range written {
-		for _, rule := range t.chains[name].rules {
-			conn.AddRule(&nftables.Rule{Table: t.table, Chain: &t.chains[name].header, Exprs: rule})
+		c := t.chains[name]
+		if c.hasPortRange() {
+			late = append(late, c)
+			continue
+		}
+
+		for _, rule := range c.rules {
+			conn.AddRule(&nftables.Rule{Table: t.table, Chain: &c.header, Exprs: rule})
 		}
 	}
 
 	t.deleteRest(conn, old)
 
-	return written, conn.Flush()
+	if err := conn.Flush(); err != nil {
+		return err
+	}
+
+	for _, c := range late {
+		if err := c.appendRules(conn); err != nil {
+			return err
+		}
+	}
+
+	return nil
 }
 
 func (s *Set) load(conn *nftables.Conn, old *Set) error {

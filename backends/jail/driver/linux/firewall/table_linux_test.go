@@ -1,0 +1,117 @@
+package firewall
+
+import (
+	"errors"
+	"net"
+	"net/netip"
+	"testing"
+	"time"
+
+	apijail "github.com/tlspu/keel/api/jail"
+)
+
+func TestOutbound_usesNoPortOfAnotherServer(t *testing.T) {
+	t.Parallel()
+
+	lan := newLAN(t)
+	host := newNode(lan, 1)
+	shop := host.jail("shop", app("shop"))
+	blog := host.jail("blog", app("blog"))
+
+	host.publish(shop, "", 8000)
+	host.publish(shop, "", 51820)
+	host.update(func(c *Config) {
+		c.Targets["blog"] = Target{Address: blog.prefix(), Ports: []apijail.Port{
+			{ContainerPort: 5060, HostPort: 5060, Protocol: "UDP"},
+			{ContainerPort: 123, HostPort: 123, Protocol: "UDP", HostIP: "127.0.0.1"},
+		}}
+	})
+
+	isKept := map[string]map[uint16]bool{
+		"udp": {22: false, 123: false, 8000: false, 51820: false, 40000: true, 5060: true},
+		"tcp": {22: false, 8000: false, 51820: false, 40000: true, 5060: false},
+	}
+
+	for network, ports := range isKept {
+		for port, want := range ports {
+			if got := sourcePortSeenBy(lan, blog, network, port); (got == port) != want {
+				t.Errorf("%s from port %d leaves from %d", network, port, got)
+			}
+		}
+	}
+
+	if !host.status().Intact {
+		t.Error("the rules count as modified")
+	}
+}
+
+// sourcePortSeenBy sends from a port of a jail.
+func sourcePortSeenBy(server, jail *box, network string, port uint16) uint16 {
+	t := server.t
+	source := netip.AddrPortFrom(jail.address, port)
+	target := netip.AddrPortFrom(server.address, 81)
+
+	var tcp *net.TCPListener
+	var udp *net.UDPConn
+
+	server.do(func() (err error) {
+		tcp, err = net.ListenTCP("tcp4", net.TCPAddrFromAddrPort(target))
+		if err == nil {
+			udp, err = net.ListenUDP("udp4", net.UDPAddrFromAddrPort(target))
+		}
+
+		return err
+	})
+	defer func() { must(t, errors.Join(tcp.Close(), udp.Close())) }()
+
+	jail.do(func() error {
+		dialer := net.Dialer{Timeout: patience(true), LocalAddr: net.UDPAddrFromAddrPort(source)}
+		if network == "tcp" {
+			dialer.LocalAddr = net.TCPAddrFromAddrPort(source)
+		}
+
+		conn, err := dialer.Dial(network, target.String())
+		if err != nil {
+			return err
+		}
+
+		_, err = conn.Write(nil)
+
+		return errors.Join(err, conn.Close())
+	})
+
+	if network == "tcp" {
+		conn, err := tcp.Accept()
+		must(t, err)
+		must(t, conn.Close())
+
+		return conn.RemoteAddr().(*net.TCPAddr).AddrPort().Port()
+	}
+
+	must(t, udp.SetDeadline(time.Now().Add(patience(true))))
+
+	_, sender, err := udp.ReadFromUDPAddrPort(make([]byte, 1))
+	must(t, err)
+
+	return sender.Port()
+}
+
+func TestPublishedPort_takesNoVirtualIP(t *testing.T) {
+	t.Parallel()
+
+	lan := newLAN(t)
+	host := newNode(lan, 1)
+	web := host.jail("web", app("shop"))
+	db := host.jail("db", app("shop"))
+	blog := host.jail("blog", app("blog"))
+
+	host.join(newNode(lan, 2), db)
+	host.publish(blog, "10.79.0.2", 81)
+	host.update(func(c *Config) {
+		target := c.Targets["81"]
+		target.OnBridge = []netip.Addr{netip.MustParseAddr("10.79.0.2")}
+		c.Targets["81"] = target
+	})
+
+	expect(t, "published", open(web, db).at("10.79.0.2:80"), closed(web, blog).at("10.79.0.2:81"))
+}
