@@ -57,7 +57,7 @@ func (p *Proxy) serveDNS(
 		return nil, errors.Join(err, tcp.Close())
 	}
 
-	stop, err = runDNS(ctx, tcp, udp, func(ctx context.Context, from origin, query *dns.Msg) *dns.Msg {
+	stop, err = runDNS(ctx, tcp, udp, func(ctx context.Context, from origin, query *dns.Msg) []byte {
 		return p.resolve(ctx, from, query, upstream)
 	})
 	if err == nil {
@@ -73,24 +73,25 @@ type origin struct {
 	client  netip.Addr
 }
 
-// A resolveFunc returns the response to a query.
-type resolveFunc func(ctx context.Context, from origin, query *dns.Msg) *dns.Msg
+// A resolveFunc returns the response to a query, in wire format.
+type resolveFunc func(ctx context.Context, from origin, query *dns.Msg) []byte
 
 // runDNS takes over two sockets, and answers the queries on them.
 func runDNS(ctx context.Context, tcp net.Listener, udp net.PacketConn, resolve resolveFunc) (stop func(), err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	handler := dns.HandlerFunc(func(client dns.ResponseWriter, query *dns.Msg) {
 		from := origin{network: client.LocalAddr().Network(), client: clientOf(client.RemoteAddr())}
-		_ = client.WriteMsg(resolve(ctx, from, query)) // the client retries
+		_, _ = client.Write(resolve(ctx, from, query)) // the client retries
 	})
 
 	servers := []*dns.Server{
-		{Handler: handler, PacketConn: udp, UDPSize: maxPacket},
+		{Handler: handler, PacketConn: udp, UDPSize: maxPacket, DecorateReader: newQueryReader},
 		{
-			Handler:     handler,
-			Listener:    &sharedListener{Listener: tcp, limit: maxDNSConnections},
-			ReadTimeout: dnsIdleTimeout,
-			IdleTimeout: func() time.Duration { return dnsIdleTimeout },
+			DecorateReader: newQueryReader,
+			Handler:        handler,
+			Listener:       &sharedListener{Listener: tcp, limit: maxDNSConnections},
+			ReadTimeout:    dnsIdleTimeout,
+			IdleTimeout:    func() time.Duration { return dnsIdleTimeout },
 		},
 	}
 
@@ -135,19 +136,19 @@ func startServer(server *dns.Server) error {
 }
 
 // resolve returns the response to a query.
-func (p *Proxy) resolve(ctx context.Context, from origin, query *dns.Msg, upstream func() []string) *dns.Msg {
+func (p *Proxy) resolve(ctx context.Context, from origin, query *dns.Msg, upstream func() []string) []byte {
 	response := new(dns.Msg).SetReply(query)
 	response.RecursionAvailable = true
 
 	if len(query.Question) != 1 {
 		response.Rcode = dns.RcodeFormatError
-		return response
+		return pack(response)
 	}
 
 	question := query.Question[0]
 	name, isService := strings.CutSuffix(strings.ToLower(question.Name), "."+clusterapi.Domain+".")
 	if !isService && (!isLookup(query) || p.isInternal(from.client)) {
-		return response.SetRcode(query, dns.RcodeRefused)
+		return pack(response.SetRcode(query, dns.RcodeRefused))
 	}
 
 	if !isService {
@@ -157,7 +158,7 @@ func (p *Proxy) resolve(ctx context.Context, from origin, query *dns.Msg, upstre
 
 		response.Rcode = dns.RcodeServerFailure
 
-		return response
+		return pack(response)
 	}
 
 	found := p.lookup(name)
@@ -175,7 +176,7 @@ func (p *Proxy) resolve(ctx context.Context, from origin, query *dns.Msg, upstre
 		response.Truncate(responseLimit(from.network, query))
 	}
 
-	return response
+	return pack(response)
 }
 
 func (p *Proxy) isInternal(client netip.Addr) bool {
@@ -191,8 +192,8 @@ type forwarder struct {
 	waiting   shares
 }
 
-func (f *forwarder) ask(ctx context.Context, network string, query *dns.Msg, server string) (*dns.Msg, error) {
-	client := dns.Client{Net: network, Timeout: dnsTimeout, UDPSize: maxPacket}
+func (f *forwarder) ask(ctx context.Context, network string, query *dns.Msg, server string) ([]byte, error) {
+	client := dns.Client{Net: network, Timeout: dnsTimeout}
 
 	var conn *dns.Conn
 
@@ -205,9 +206,7 @@ func (f *forwarder) ask(ctx context.Context, network string, query *dns.Msg, ser
 	}
 	defer conn.Close() //nolint:errcheck // the response was read
 
-	response, _, err := client.ExchangeWithConnContext(ctx, query, conn)
-
-	return response, err
+	return exchangeUndecoded(ctx, conn, query)
 }
 
 func inNamespace(path string, open func() error) error {
@@ -219,7 +218,7 @@ func inNamespace(path string, open func() error) error {
 }
 
 // forward returns the response of an upstream server, or nil.
-func (f *forwarder) forward(ctx context.Context, from origin, query *dns.Msg, upstream func() []string) *dns.Msg {
+func (f *forwarder) forward(ctx context.Context, from origin, query *dns.Msg, upstream func() []string) []byte {
 	if !f.waiting.take(from.client, maxForwarded) {
 		return nil
 	}
@@ -227,14 +226,9 @@ func (f *forwarder) forward(ctx context.Context, from origin, query *dns.Msg, up
 
 	for _, server := range upstream() {
 		response, err := f.ask(ctx, from.network, query, server)
-		if err != nil {
-			continue
+		if err == nil {
+			return response
 		}
-
-		// The response is encoded anew, and may only fit with compressed names.
-		response.Truncate(responseLimit(from.network, query))
-
-		return response
 	}
 
 	return nil

@@ -20,13 +20,13 @@ func startUpstream(t *testing.T) netip.AddrPort {
 	tcp := must(net.Listen("tcp4", address.String()))
 	udp := must(net.ListenPacket("udp4", address.String()))
 
-	t.Cleanup(must(runDNS(t.Context(), tcp, udp, func(_ context.Context, _ origin, query *dns.Msg) *dns.Msg {
+	t.Cleanup(must(runDNS(t.Context(), tcp, udp, func(_ context.Context, _ origin, query *dns.Msg) []byte {
 		name := query.Question[0].Name
 
 		response := new(dns.Msg).SetReply(query)
 		response.Answer = []dns.RR{must(dns.NewRR(fmt.Sprintf("%s 9 A 192.0.2.%d", name, dns.CountLabel(name))))}
 
-		return response
+		return pack(response)
 	})))
 
 	return address
@@ -63,7 +63,7 @@ func TestJailResolver(t *testing.T) {
 		resolver := newJailResolver(driver.JailResolver{Resolver: tt.config, Namespace: dir + "/missing"})
 		resolver.upstream = func() []string { return []string{upstream.String()} }
 
-		response := resolver.resolve(t.Context(), origin{network: "udp"}, new(dns.Msg).SetQuestion(tt.name, tt.kind))
+		response := unpack(resolver.resolve(t.Context(), origin{network: "udp"}, new(dns.Msg).SetQuestion(tt.name, tt.kind)))
 
 		got := fmt.Sprint(dns.RcodeToString[response.Rcode], " ", response.Answer)
 		if strings.ReplaceAll(got, "\t", " ") != tt.want {

@@ -44,7 +44,7 @@ func TestNames(t *testing.T) {
 	}
 
 	for name, want := range tests {
-		response := p.resolve(t.Context(), origin{network: "udp"}, new(dns.Msg).SetQuestion(name+".svc.keel.", dns.TypeA), nil)
+		response := unpack(p.resolve(t.Context(), origin{network: "udp"}, new(dns.Msg).SetQuestion(name+".svc.keel.", dns.TypeA), nil))
 
 		var found []string
 		for _, answer := range response.Answer {

@@ -41,7 +41,7 @@ func (d dialer) dial(ctx context.Context, address netip.AddrPort, timeout time.D
 		source = netip.AddrPortFrom(d.source, 0)
 	}
 
-	return (&net.Dialer{Timeout: timeout, KeepAlive: -1}).DialTCP(ctx, "tcp4", source, address)
+	return (&net.Dialer{Timeout: timeout, KeepAlive: -1, Control: sharePorts}).DialTCP(ctx, "tcp4", source, address)
 }
 
 // An answer is the result of a probe.

@@ -20,7 +20,7 @@ import (
 )
 
 const (
-	// queriesPerSecond limits the work that one jail can cause over UDP. The kernel drops what does not fit its queue.
+	// queriesPerSecond limits the work that one jail can cause. The kernel drops what does not fit its queue.
 	queriesPerSecond = 2000
 
 	// jailTTL is short, because the address of a deleted jail soon belongs to another.
@@ -85,7 +85,16 @@ func serveJail(ctx context.Context, config driver.JailResolver) (stop func(), er
 	limiter := rate.NewLimiter(queriesPerSecond, maxForwarded)
 	paced := pacedConn{PacketConn: udp, wait: func() error { return limiter.Wait(ctx) }}
 
-	return runDNS(ctx, netutil.LimitListener(tcp, maxDNSConnections), paced, newJailResolver(config).resolve)
+	resolver := newJailResolver(config)
+	resolve := func(ctx context.Context, from origin, query *dns.Msg) []byte {
+		if from.network == "tcp" {
+			_ = limiter.Wait(ctx) // the server is stopping
+		}
+
+		return resolver.resolve(ctx, from, query)
+	}
+
+	return runDNS(ctx, netutil.LimitListener(tcp, maxDNSConnections), paced, resolve)
 }
 
 // A pacedConn waits before each read.
@@ -103,33 +112,33 @@ func (c pacedConn) ReadFrom(data []byte) (int, net.Addr, error) {
 	return c.PacketConn.ReadFrom(data)
 }
 
-func (r *jailResolver) resolve(ctx context.Context, from origin, query *dns.Msg) *dns.Msg {
+func (r *jailResolver) resolve(ctx context.Context, from origin, query *dns.Msg) []byte {
 	from.client = netip.Addr{} // one share, whichever addresses the jail gives itself
 
 	response := new(dns.Msg).SetReply(query)
 	response.RecursionAvailable = true
 
 	if !isLookup(query) {
-		return response.SetRcode(query, dns.RcodeRefused)
+		return pack(response.SetRcode(query, dns.RcodeRefused))
 	}
 
 	// The name of a jail must not be sent elsewhere because the file is unreadable.
 	hosts, err := os.ReadFile(r.Hosts)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return response.SetRcode(query, dns.RcodeServerFailure)
+		return pack(response.SetRcode(query, dns.RcodeServerFailure))
 	}
 
 	response.Answer, response.Authoritative = lookupHosts(string(hosts), query.Question[0])
 	if response.Authoritative {
 		response.Truncate(responseLimit(from.network, query))
-		return response
+		return pack(response)
 	}
 
 	if forwarded := r.forward(ctx, from, query); forwarded != nil {
 		return forwarded
 	}
 
-	return response.SetRcode(query, dns.RcodeServerFailure)
+	return pack(response.SetRcode(query, dns.RcodeServerFailure))
 }
 
 // isLookup is false for what a server may allow only to its own host, such as the transfer of a zone.
@@ -143,7 +152,7 @@ func isLookup(query *dns.Msg) bool {
 	return kind != dns.TypeAXFR && kind != dns.TypeIXFR
 }
 
-func (r *jailResolver) forward(ctx context.Context, from origin, query *dns.Msg) *dns.Msg {
+func (r *jailResolver) forward(ctx context.Context, from origin, query *dns.Msg) []byte {
 	name := query.Question[0].Name
 	if r.Domain == "" || dns.CountLabel(name) != 1 {
 		return r.forwarder.forward(ctx, from, query, r.upstream)
@@ -152,20 +161,7 @@ func (r *jailResolver) forward(ctx context.Context, from origin, query *dns.Msg)
 	qualified := query.Copy()
 	qualified.Question[0].Name = dns.Fqdn(name + r.Domain)
 
-	response := r.forwarder.forward(ctx, from, qualified, r.upstream)
-	if response == nil {
-		return nil
-	}
-
-	response.Question = query.Question
-
-	for _, record := range response.Answer {
-		if strings.EqualFold(record.Header().Name, qualified.Question[0].Name) {
-			record.Header().Name = name
-		}
-	}
-
-	return response
+	return withAddressesOf(query, r.forwarder.forward(ctx, from, qualified, r.upstream))
 }
 
 // lookupHosts answers from lines with an address and one name. A name may be known without records of that type.

@@ -40,7 +40,7 @@ func TestDNS_treatsEachClientByItself(t *testing.T) {
 		from := origin{network: "udp", client: clientOf(&net.UDPAddr{IP: tt.client.AsSlice()})}
 		query := new(dns.Msg).SetQuestion(tt.name, tt.kind)
 
-		if got := p.resolve(t.Context(), from, query, func() []string { return []string{upstream.String()} }); got.Rcode != tt.want {
+		if got := unpack(p.resolve(t.Context(), from, query, func() []string { return []string{upstream.String()} })); got.Rcode != tt.want {
 			t.Errorf("%+v: got %d", tt, got.Rcode)
 		}
 	}

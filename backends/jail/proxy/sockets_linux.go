@@ -3,6 +3,7 @@ package proxy
 import (
 	"encoding/binary"
 	"net"
+	"syscall"
 
 	"golang.org/x/sys/unix"
 )
@@ -23,4 +24,12 @@ func originalPort(client *net.TCPConn) (port uint16) {
 	})
 
 	return port
+}
+
+// sharePorts is a net.Dialer's Control. Without it, a socket with a source address takes its port from the
+// connections to all other destinations.
+func sharePorts(_, _ string, socket syscall.RawConn) error {
+	return socket.Control(func(fd uintptr) {
+		_ = unix.SetsockoptInt(int(fd), unix.SOL_IP, unix.IP_BIND_ADDRESS_NO_PORT, 1) // since Linux 4.2
+	})
 }
