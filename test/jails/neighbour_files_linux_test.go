@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -114,6 +115,8 @@ func (n *fileNeighbour) round(seed int) {
 
 	n.must(os.RemoveAll(n.tree()))
 	n.plantTree(random)
+
+	n.must(unix.Setxattr(filepath.Dir(n.tree()), "user.round", fmt.Append(nil, seed), 0))
 
 	excess := n.plantExcess(random)
 	want := n.describeTree()
@@ -232,7 +235,7 @@ func (n *fileNeighbour) describeTree() string {
 		each -printf '%p %y %m %U:%G %T@ %n %l\n' | sort
 		each -type f -printf '%p %s\n' -size -99M -exec cksum {} + | sort
 		each -type f -size +2M -printf '%k\n' | awk '$1 > 2048 {print "a hole is filled"}'
-		each -print0 | sort -z | xargs -0 getfattr -h -d -e hex`, n.tree()).CombinedOutput()
+		each -print0 | sort -z | xargs -0 getfattr -h -d -e hex ..`, n.tree()).CombinedOutput()
 	if err != nil {
 		n.Fatalf("%v: %s", err, out)
 	}

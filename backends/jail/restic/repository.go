@@ -32,6 +32,7 @@ const (
 	seriesTag = "keel-series="
 	sizeTag   = "keel-size="
 	rootTag   = "keel-top="
+	xattrTag  = "keel-xattrs="
 )
 
 // restic refuses to store nothing, so the backup of an empty volume has a tag, and a file in place of its content.
@@ -49,9 +50,10 @@ type Repository struct {
 
 // A RootDir has the attributes of a volume's own directory. restic only stores what is in it.
 type RootDir struct {
-	UID  int
-	GID  int
-	Mode fs.FileMode
+	UID    int
+	GID    int
+	Mode   fs.FileMode
+	Xattrs string // see volumefs.Xattrs
 }
 
 // A Backup is what restic calls a snapshot.
@@ -119,6 +121,10 @@ func (r Repository) Store(ctx context.Context, dir string, b Backup) (id string,
 		"--tag", seriesTag + b.Series,
 		"--tag", rootTag + root,
 		"--tag", fmt.Sprintf(sizeTag+"%d:%d", survey.Data, survey.Holes),
+	}
+
+	if b.Root.Xattrs != "" {
+		args = append(args, "--tag", xattrTag+b.Root.Xattrs)
 	}
 
 	empty, err := isEmpty(dir)
@@ -274,7 +280,11 @@ func (b *Backup) readTags(tags []string) {
 
 		_, _ = fmt.Sscanf(tag, sizeTag+"%d:%d", &b.Data, &b.Holes) // it may be another tag
 
-		var root RootDir
+		if xattrs, ok := strings.CutPrefix(tag, xattrTag); ok {
+			b.Root.Xattrs = xattrs
+		}
+
+		root := b.Root
 		if _, err := fmt.Sscanf(tag, rootTag+"%d:%d:%o", &root.UID, &root.GID, &root.Mode); err == nil {
 			b.Root = root
 		}

@@ -130,7 +130,7 @@ func (f *fixture) store(series string) (restic.Backup, error) {
 		Host:    "node",
 		Created: f.now,
 		Data:    2*4096 + int64(len("precious\n")),
-		Root:    restic.RootDir{UID: 70, GID: 71, Mode: 0o750 | os.ModeSetgid},
+		Root:    restic.RootDir{UID: 70, GID: 71, Mode: 0o750 | os.ModeSetgid, Xattrs: "user.a=%2C&user.b="},
 	}
 
 	var err error

@@ -48,6 +48,8 @@ func (r Repository) checkRestorable(ctx context.Context, dir string, survey volu
 	refuse := volumefs.ErrOverLimit.Withf
 
 	switch {
+	case survey.ManyLinks != "":
+		return refuse("restic would read files such as %.200q once for each of their many hard links: remove some", survey.ManyLinks)
 	case survey.OddXattr != "":
 		return refuse("restic could not restore an extended attribute of %.200q: remove it", survey.OddXattr)
 	case survey.EscapedXattr != "" && !confined.Isolates():

@@ -22,6 +22,7 @@ func TestStore_refusesWhatWouldNotRestore(t *testing.T) {
 
 	for survey, refusals := range map[volumefs.Survey][2]bool{
 		{}:                  {},
+		{ManyLinks: "a"}:    {true, true},
 		{OddXattr: "a"}:     {true, true},
 		{EscapedXattr: "a"}: {!confined.Isolates(), !confined.Isolates()},
 		{BinaryLink: "a"}:   {true, false},

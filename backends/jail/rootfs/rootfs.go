@@ -22,7 +22,12 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-const maxAccountFile = 4 << 20
+// These limit an account file, which a jail can rewrite and the agent parses for each exec.
+const (
+	maxAccountFile   = 4 << 20
+	maxAccounts      = 20_000
+	maxAccountFields = 10 * maxAccounts
+)
 
 // LookupUser resolves USER[:GROUP] with the account files of a root, as container runtimes
 // do. Numeric IDs need no entry, and an empty name means root.
@@ -35,7 +40,12 @@ func LookupUser(root, name string, volumes ...driver.Mounted) (*user.ExecUser, e
 			return nil, err
 		}
 
-		files[i] = strings.NewReader(markMalformedIDs(string(data), path))
+		text := string(data)
+		if strings.Count(text, "\n") > maxAccounts || strings.Count(text, ":")+strings.Count(text, ",") > maxAccountFields {
+			return nil, fmt.Errorf("the jail's %s has more than %d lines or %d fields: shorten it", path, maxAccounts, maxAccountFields)
+		}
+
+		files[i] = strings.NewReader(markMalformedIDs(text, path))
 	}
 
 	u, err := user.GetExecUser(name, &user.ExecUser{Home: "/"}, files[0], files[1])

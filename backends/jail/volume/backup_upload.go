@@ -164,6 +164,11 @@ func (b *backupScheduler) store(
 			return err
 		}
 
+		backup.Root.Xattrs, err = volumefs.Xattrs(dir)
+		if err != nil {
+			return err
+		}
+
 		backup.ID, record.Bytes, err = repository.Store(ctx, dir, backup)
 
 		// A repository that had a backup and is gone may only be unmounted. A new one would hide that.

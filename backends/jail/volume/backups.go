@@ -73,6 +73,10 @@ func (s backupSource) extract(ctx context.Context, backup restic.Backup, dir str
 		}
 	}
 
+	if err := volumefs.SetXattrs(dir, backup.Root.Xattrs); err != nil {
+		return err
+	}
+
 	return volumefs.SetOwner(dir, backup.Root.UID, backup.Root.GID, backup.Root.Mode)
 }
 

@@ -65,6 +65,7 @@ type exporter struct {
 	dir     string
 	archive *tar.Writer
 	links   map[fileID]string // the first name of each file with hard links
+	memory  int               // at least what an import needs for the directories
 }
 
 // numericOwners keeps archive/tar from looking up the host's names for the accounts of a jail.
@@ -77,6 +78,10 @@ func (numericOwners) Gname() (string, error) { return "", nil }
 func (e *exporter) add(path string) error {
 	header, err := e.describe(path)
 	if err != nil {
+		return err
+	}
+
+	if err := e.checkImportable(header); err != nil {
 		return err
 	}
 
@@ -97,6 +102,20 @@ func (e *exporter) add(path string) error {
 	_, err = io.Copy(e.archive, file)
 
 	return err
+}
+
+func (e *exporter) checkImportable(header *tar.Header) error {
+	const addedRecords = 64 // tar may add the time, the owner, and the name once more
+
+	if header.Typeflag == tar.TypeDir {
+		e.memory += directoryMemory + 2*len(header.Name) + addedRecords + recordsSize(header)
+	}
+
+	if e.memory > maxDirectoryMemory {
+		return ErrOverLimit.Withf("it has too many directories for an import: make a backup instead")
+	}
+
+	return nil
 }
 
 func (e *exporter) describe(path string) (*tar.Header, error) {

@@ -41,6 +41,8 @@ const (
 
 	// maxDirectoryMemory limits the bytes that describe the directories, which are kept until the end.
 	maxDirectoryMemory = 256 << 20
+	// directoryMemory is what one counts, besides its name and its records.
+	directoryMemory = 256
 )
 
 // Import extracts a tar archive, which may be compressed, to an empty private directory. It writes nothing
@@ -283,10 +285,7 @@ func (i *importer) remember(bytes int) error {
 
 // makeDirectory creates a directory and its parents, unless this import has.
 func (i *importer) makeDirectory(name string) error {
-	const (
-		maxPath    = 4096
-		headerSize = 256
-	)
+	const maxPath = 4096
 
 	if _, exists := i.directories[name]; exists {
 		return nil
@@ -300,7 +299,7 @@ func (i *importer) makeDirectory(name string) error {
 		return err
 	}
 
-	if err := errors.Join(i.charge(entryCost), i.remember(headerSize+len(name))); err != nil {
+	if err := errors.Join(i.charge(entryCost), i.remember(directoryMemory+len(name))); err != nil {
 		return err
 	}
 

@@ -2,7 +2,13 @@ package volumefs
 
 import (
 	"archive/tar"
+	"bytes"
 	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -45,5 +51,48 @@ func TestTransfer_limitsTheNumberOfFiles(t *testing.T) {
 		if err := (&sendRound{items: items}).count(t.Context()); (err != nil) != wantErr {
 			t.Errorf("after %d items: got %v", items, err)
 		}
+	}
+}
+
+func TestExport_refusesWhatImportWould(t *testing.T) {
+	for memory, want := range map[int]error{0: nil, maxDirectoryMemory: ErrOverLimit} {
+		e := exporter{dir: t.TempDir(), archive: tar.NewWriter(io.Discard), memory: memory}
+		if err := e.add(e.dir); !errors.Is(err, want) {
+			t.Errorf("after %d bytes: got %v", memory, err)
+		}
+	}
+}
+
+func TestExamine_countsEachHardLink(t *testing.T) {
+	const size = 8 << 20
+
+	file := t.TempDir() + "/file"
+	err := os.WriteFile(file, bytes.Repeat([]byte("x"), size), 0o600)
+
+	for i := range 2 * freeHoles / size {
+		err = errors.Join(err, os.Link(file, fmt.Sprint(file, i)))
+	}
+
+	if survey, surveyErr := Examine(t.Context(), filepath.Dir(file)); survey.ManyLinks == "" {
+		t.Errorf("got %+v, %v, %v", survey, err, surveyErr)
+	}
+}
+
+func TestXattrs_ofTheTopDirectory(t *testing.T) {
+	const portable = "user.a%3Db=%00%2C"
+
+	dir := t.TempDir()
+	if err := SetXattrs(dir, portable+"&trusted.overlay.opaque=y"); err != nil {
+		t.Fatal(err)
+	}
+
+	names, _ := listXattrs(dir)
+	if got, err := Xattrs(dir); got != portable || slices.Contains(names, "trusted.overlay.opaque") {
+		t.Errorf("got %q of %q, %v", got, names, err)
+	}
+
+	setErr := setXattr(dir, "user.large", make([]byte, 3000))
+	if _, err := Xattrs(dir); !errors.Is(err, ErrOverLimit) {
+		t.Errorf("got %v after %v", err, setErr)
 	}
 }

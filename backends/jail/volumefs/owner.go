@@ -1,8 +1,12 @@
 package volumefs
 
 import (
+	"errors"
+	"fmt"
 	"io/fs"
+	"net/url"
 	"os"
+	"strings"
 )
 
 // modeBits are the parts of a mode that chmod sets.
@@ -27,4 +31,40 @@ func SetOwner(dir string, uid, gid int, mode fs.FileMode) error {
 	}
 
 	return os.Chmod(dir, mode&modeBits)
+}
+
+// Xattrs returns the ACLs and the other portable attributes of a volume's own directory, encoded as a URL's query.
+func Xattrs(dir string) (string, error) {
+	const maxSize = 8 << 10
+
+	records, err := xattrRecords(dir)
+
+	values := url.Values{}
+	for key, value := range records {
+		values.Set(unescapeXattr(strings.TrimPrefix(key, paxXattr)), value)
+	}
+
+	encoded := values.Encode()
+	if len(encoded) > maxSize {
+		return "", ErrOverLimit.Withf("the extended attributes of its top directory exceed %d KiB: remove some", maxSize>>10)
+	}
+
+	return encoded, err
+}
+
+// SetXattrs sets what Xattrs returns.
+func SetXattrs(dir, encoded string) error {
+	values, err := url.ParseQuery(encoded)
+
+	for name := range values {
+		if isPortable(name) {
+			err = errors.Join(err, setXattr(dir, name, []byte(values.Get(name))))
+		}
+	}
+
+	if err != nil {
+		return fmt.Errorf("set the extended attributes of the top directory: %w", err)
+	}
+
+	return nil
 }

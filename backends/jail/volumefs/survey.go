@@ -47,6 +47,7 @@ type Survey struct {
 	BinaryLink   string // a symlink whose target is not UTF-8
 	OddXattr     string // the name of an attribute is not UTF-8, or belongs to a security module other than SELinux
 	EscapedXattr string // the name of an attribute needs an escape in a tar archive
+	ManyLinks    string // reading each name of such files would take far longer than reading the data
 }
 
 // Examine surveys a directory that does not change. It returns ErrOverLimit for a long path, and for holes that would
@@ -73,6 +74,10 @@ func Examine(ctx context.Context, dir string) (Survey, error) {
 			"truncate them, or keep them in another volume", s.sparsest, s.zeros/(1<<30))
 	}
 
+	if s.repeated > freeHoles+maxSparseness*float64(s.Data) {
+		s.ManyLinks = s.lastLink
+	}
+
 	return s.Survey, err
 }
 
@@ -85,6 +90,9 @@ type surveyor struct {
 	zeros     float64 // the holes under all names; a sum of int64 could overflow
 	sparsest  string
 	mostHoles int64
+
+	repeated float64 // the data under further names
+	lastLink string
 }
 
 func (s *surveyor) add(name string) error {
@@ -134,7 +142,10 @@ func (s *surveyor) addSize(name string, info fs.FileInfo) {
 	}
 
 	id, linked := identify(info)
-	if !s.seen[id] {
+	if s.seen[id] {
+		s.repeated += float64(info.Size() - holes)
+		s.lastLink = name
+	} else {
 		s.Data += info.Size() - holes
 		s.Holes += holes
 	}
