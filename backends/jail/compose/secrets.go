@@ -52,8 +52,8 @@ func isSwitch(value string) bool {
 // embeddedPasswords returns the passwords in URLs, connection strings and options.
 func embeddedPasswords(text string) (passwords []string) {
 	const (
-		inURL    = `://[^/:@\s]*:([^@\s]+)@`
-		inDSN    = `^[^/:@\s]+:([^@\s]+)@(?:tcp|unix)\(` // of Go's driver for MySQL
+		inURL    = `://[^/:@\s]*:([^@\s]+(?:@[^/?@\s;,"']*)*)@`
+		inDSN    = `^[^/:@\s]+:(\S+)@(?:tcp|unix)\(` // of Go's driver for MySQL
 		assigned = `(?i:(?:pass(?:word|wd)?|pwd|secret|token)["']?[=:] ?["']?|Bearer )([^\s;&"',]+)`
 		asOption = `--?(?:requirepass|masterauth|pass|password|token)\s+["']?([^\s"']+)`
 	)

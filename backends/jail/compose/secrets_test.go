@@ -1,8 +1,10 @@
 package compose
 
 import (
+	"fmt"
 	"io/fs"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -53,5 +55,51 @@ func TestConvert_recognizesAPasswordInOtherValues(t *testing.T) {
 func TestConvert_quotesNoInvalidCommand(t *testing.T) {
 	if _, err := convert(t, oneService(`entrypoint: ["app", "swordfish\0"]`), false); err == nil || strings.Contains(err.Error(), "swordfish") {
 		t.Errorf("got %v", err)
+	}
+}
+
+func TestNamesPassword_knowsEveryWord(t *testing.T) {
+	const names = `DB_PASS DB_PASSWD PGPASSWORD PASSWORDS PASSPHRASE ROOT_PW MYSQL_PWD SECRET SECRETS TOKEN API_KEY APP_KEYS
+SALT PEPPER CREDENTIAL CREDENTIALS SENTRY_DSN ERLANG_COOKIE BASIC_AUTH PASSWORD_ADMIN FILE_PASSWORD db.password TOKEN2`
+
+	for name := range strings.FieldsSeq(names) {
+		if !namesPassword(name) || namesPassword(name+"_FILE") {
+			t.Errorf("want %s to be a password, and its file not", name)
+		}
+	}
+}
+
+func TestEmbeddedPasswords_areFoundWhole(t *testing.T) {
+	for _, format := range []string{
+		"redis://:%s@cache", "https://u:%s@host/a@b", "smtp://u:%s@host?from=a@b", "u:%s@tcp(db)/a", "u:%s@unix(/s)/a",
+		"pass=%s", "passwd=%s", "Pwd=%s;a", "secret: %s", "?token=%s&a", `{"password": "%s"}`, "Bearer %s",
+		"--requirepass %s", "--masterauth %s", "-pass %s", "--password '%s'", "--token %s", "secret=true token=%s",
+	} {
+		for _, password := range []string{"hunter2", "hun@ter2", "hun:ter2", "hun$ter2"} {
+			text := fmt.Sprintf(format, password)
+
+			if got := embeddedPasswords(text); !slices.Equal(got, []string{password}) {
+				t.Errorf("%s: got %q", text, got)
+			}
+		}
+	}
+}
+
+func TestConvert_leavesNoPartOfAPassword(t *testing.T) {
+	for _, text := range []string{
+		oneService(`environment: {A_PW: secret, B_PW: secret-marlin}, command: [run, secret-marlin]`),
+		oneService(`environment: {PW: marlin}, command: [marlin]`),
+		oneService(`command: ["--token=marlin"]`),
+		oneService(`command: [run, "--token=first", "--password=marlin", "--password=marlin"]`),
+		oneService(`environment: {PEM: "-----BEGIN RSA PRIVATE KEY----- marlin"}`),
+		`{services: {web: {image: app, configs: [a]}}, configs: {a: {content: "password=marlin"}}}`,
+		`services: {db: {image: app, environment: {PW: marlin}}, web: {image: app, environment: {LOGIN: a/marlin}}}`,
+	} {
+		result, err := convert(t, text, false)
+		must(t, err)
+
+		if got, err := Marshal(result.Workloads); err != nil || strings.Contains(string(got), "marlin") {
+			t.Errorf("%s: got %s, %v", text, got, err)
+		}
 	}
 }
