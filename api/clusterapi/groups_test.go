@@ -46,3 +46,16 @@ func TestNetwork_deltasCarryEveryChangeOfAccess(t *testing.T) {
 		}
 	}
 }
+
+func TestGroupKey_differsWithEachField(t *testing.T) {
+	x := []string{"x"}
+	seen := map[string]bool{}
+
+	for _, access := range []jail.Access{{}, {Application: "x"}, {Networks: x}, {InternalNetworks: x}, {AllowFrom: x}, {Ingress: true}} {
+		if seen[GroupKey(access)] {
+			t.Errorf("%+v is in the group of another", access)
+		}
+
+		seen[GroupKey(access)] = true
+	}
+}

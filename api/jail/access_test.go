@@ -56,3 +56,13 @@ func TestValidate_access(t *testing.T) {
 		}
 	}
 }
+
+func TestAccess_differsByApplicationAndNeedsTheWholeName(t *testing.T) {
+	if (Access{Application: "a"}).Equal(Access{Application: "b"}) {
+		t.Error("two applications are equal")
+	}
+
+	if (&Jail{Metadata: Metadata{Name: IngressJail + "-0"}}).Access().Ingress {
+		t.Error("a similar name reaches the backends")
+	}
+}

@@ -3,6 +3,7 @@ package jail
 import (
 	"fmt"
 	"io/fs"
+	"slices"
 	"strings"
 	"testing"
 
@@ -75,5 +76,25 @@ func TestEmptyValues_staySensitive(t *testing.T) {
 		if text, err := yaml.Marshal(value); !strings.Contains(string(text), "sensitive: true") {
 			t.Errorf("got %s, %v", text, err)
 		}
+	}
+}
+
+func TestRedacted_hidesEveryValue(t *testing.T) {
+	jail := &Jail{Spec: Spec{
+		Env:   slices.Repeat([]EnvVar{{Value: "hunter2", Sensitive: true}}, 2),
+		Files: slices.Repeat([]File{{Content: "hunter2", Sensitive: true}}, 2),
+	}}
+
+	if got := fmt.Sprint(jail.Redacted()); strings.Contains(got, "hunter2") {
+		t.Errorf("got %s", got)
+	}
+}
+
+func TestWithSecrets_leavesTheArgumentsOfTheDocument(t *testing.T) {
+	spec := Spec{Args: []string{"$(A)"}, Env: []EnvVar{{Name: "A", ValueFrom: fromSecret("db")}}}
+
+	got := spec.WithSecrets(SecretValues{"db": {"password": []byte("hunter2")}})
+	if got.Args[0] != "hunter2" || spec.Args[0] != "$(A)" {
+		t.Errorf("got %v, and the document has %v", got.Args, spec.Args)
 	}
 }

@@ -111,3 +111,73 @@ func TestTLS_CheckValidity(t *testing.T) {
 		}
 	}
 }
+
+func TestRead_letsNothingOutOfTheSandbox(t *testing.T) {
+	for fields, want := range map[string]string{
+		`devices: [{hostPath: /dev/dri/../sda}]`:                             "devices[0].hostPath",
+		`devices: [{hostPath: /dev/null}, {hostPath: /devices/a}]`:           "devices[1].hostPath",
+		`devices: [{hostPath: /dev/null, mountPath: /etc/passwd}]`:           "devices[0].mountPath",
+		`securityContext: {sysctls: [{name: kernel.net.a, value: a}]}`:       "must be a network setting",
+		`securityContext: {sysctls: [{name: net.a/../../kernel, value: a}]}`: "must be a network setting",
+		`securityContext: {sysctls: [{name: net.a, value: "a\nb"}]}`:         "one line",
+		`securityContext: {capabilities: {add: [ALL]}}`:                      "must be a capability",
+		`securityContext: {capabilities: {drop: [KILL, chown]}}`:             "must be a capability",
+		`securityContext: {capabilities: {add: [KILL], drop: [KILL]}}`:       "is also dropped",
+		`tmpfs: [{mountPath: /a, mode: "2777"}]`:                             "octal mode",
+		`tmpfs: [{mountPath: /a}], volumes: [{name: a, mountPath: /a/b}]`:    "would hide the volume",
+		`volumes: [{name: a, mountPath: /a, hostPath: /srv/../etc}]`:         "clean absolute path",
+		`volumes: [{name: a, mountPath: /a, hostPath: /dev/sda}]`:            "clean absolute path",
+		`volumes: [{name: a, mountPath: "/a,suid"}]`:                         "may only contain",
+		`volumes: [{name: a.1, mountPath: /a}]`:                              "volumes[0].name",
+		`parameters: {sysvmsg: inherit}`:                                     "must match",
+		`parameters: {sysvsem: inherit}`:                                     "must match",
+		`parameters: {sysvshm: "new allow.mount"}`:                           "must match",
+		`projectDir: /`:                   "projectDir",
+		`projectDir: /srv/..`:             "projectDir",
+		`network: {networks: [a, "b c"]}`: "networks[1]",
+	} {
+		_, err := Read(documentOf(t, "Jail", "spec: {image: a, "+fields+"}"))
+		if !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("%s: got %v, want %s", fields, err, want)
+		}
+	}
+}
+
+func TestCapabilities_ofAJail(t *testing.T) {
+	const others = "FOWNER FSETID KILL NET_BIND_SERVICE SETFCAP SETGID SETPCAP SETUID SYS_CHROOT"
+
+	for drop, want := range map[string]string{"": "CHOWN DAC_OVERRIDE " + others, "CHOWN DAC_OVERRIDE": others, "KILL ALL": ""} {
+		if got := strings.Join(Capabilities{Drop: strings.Fields(drop)}.Effective(), " "); got != want {
+			t.Errorf("without %q: got %s, want %s", drop, got, want)
+		}
+	}
+}
+
+func TestIngress_putsNoSyntaxIntoTheConfiguration(t *testing.T) {
+	for _, c := range ";{}$#\"'\\ \n" {
+		name := "a" + string(c) + "b"
+		doc := Ingress{Spec: IngressSpec{
+			Host:    "a." + name,
+			Aliases: []string{name + ".a"},
+			Paths:   []Route{{Prefix: "/" + name, Backend: Backend{Service: name}}},
+		}}
+
+		for _, want := range []string{"spec.host", "aliases[0]", "paths[0].prefix", "paths[0].backend.service"} {
+			if err := doc.Validate().Err(); !strings.Contains(fmt.Sprint(err), want) {
+				t.Errorf("%q: got %v, want %s", c, err, want)
+			}
+		}
+	}
+}
+
+func TestIngress_takesNoHostOfAnother(t *testing.T) {
+	other := &Ingress{Metadata: Metadata{Name: "other"}, Spec: IngressSpec{Host: "A.test", Aliases: []string{"B.test"}}}
+
+	for alias, want := range map[string]bool{"a.test": false, "b.test": false, "c.test": true} {
+		doc := Ingress{Spec: IngressSpec{Host: "own.test", Aliases: []string{alias}}}
+
+		if err := doc.CheckHostsAgainst(other); (err == nil) != want {
+			t.Errorf("%s: got %v", alias, err)
+		}
+	}
+}

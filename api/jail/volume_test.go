@@ -49,3 +49,24 @@ func TestService_hasNoTrialOnAVolumeThatReplicasShare(t *testing.T) {
 		}
 	}
 }
+
+func TestImageVolumeName_isNeverShared(t *testing.T) {
+	long := strings.Repeat("a", 40)
+	names := map[string]bool{}
+
+	for _, m := range []Metadata{
+		{Name: long + "a"},
+		{Name: long + "b"},
+		{Name: "db-2", Labels: map[string]string{ComponentLabel: "db"}},
+		{Name: "db-2", Labels: map[string]string{ComponentLabel: "db-2"}},
+	} {
+		for _, path := range []string{"/a/data", "/b/data"} {
+			name := m.ImageVolumeName(path)
+			if names[name] || IsImageVolume(long, name) || !IsImageVolume(m.Name, name) {
+				t.Errorf("%s does not only belong to %s of %+v", name, path, m)
+			}
+
+			names[name] = true
+		}
+	}
+}

@@ -14,6 +14,8 @@ func TestLatestBackup_doesNotGuess(t *testing.T) {
 		lostHost, want string
 	}{
 		{nil, "a", ""},
+		{[]Backup{first, successor, second}, "", ""},
+		{[]Backup{{Series: "earlier", Host: "a"}, second}, "b", ""},
 		{[]Backup{first, second}, "", "2"},
 		{[]Backup{successor, second}, "a", "2"},
 		{[]Backup{first, successor}, "a", ""},

@@ -21,3 +21,22 @@ func TestTemporaryCopy_getsNeitherTheLiveDirectoryNorAResolver(t *testing.T) {
 		t.Errorf("it has the resolver %v, %v", dns.Resolver, err)
 	}
 }
+
+func TestTemporaryCopy_writesNothingOfTheOriginal(t *testing.T) {
+	_, original := withDatabase(t)
+	original.Spec.Spec.Devices = []apijail.Device{{HostPath: "/dev/sda"}}
+	original.Spec.Spec.Volumes = []apijail.Volume{{Name: "data"}, {HostPath: "/srv"}}
+
+	copied := temporaryCopy(original).Spec.Spec
+	if len(copied.Devices) > 0 || copied.Volumes[0].Name == "data" || !copied.Volumes[1].ReadOnly {
+		t.Errorf("the copy has %+v", copied)
+	}
+
+	if got := original.Spec.Spec.Volumes[0].Name; got != "data" {
+		t.Errorf("the original has the volume %s", got)
+	}
+
+	if apijail.CheckName(copyPrefix+"a") == nil {
+		t.Error("a volume could be taken for a copy, and be removed")
+	}
+}

@@ -3,6 +3,7 @@ package jail_test
 import (
 	"errors"
 	"fmt"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -185,4 +186,12 @@ func TestSecret_staysHiddenInTheOutputOfLaterVersions(t *testing.T) {
 
 		b.equal("output", b.first().LastExit.Output, "")
 	}
+}
+
+func TestSecret_isInAPrivateRecord(t *testing.T) {
+	b, _ := withSecret(t)
+
+	info, err := os.Stat(b.dir + "/web.jail.json")
+	b.do(err)
+	b.equal("mode", info.Mode(), os.FileMode(0o600))
 }

@@ -2,6 +2,7 @@ package jail
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -24,6 +25,8 @@ type directories struct {
 }
 
 func (d directories) Path(name string) string { return d.parent + "/" + name }
+
+func (directories) CanDestroy(context.Context, string) error { return nil }
 
 func (directories) Mount(context.Context, string) error { return nil }
 
@@ -114,5 +117,35 @@ func TestStatus_warnsOfAVolumeThatAReplicaLoses(t *testing.T) {
 	record.Spec.Spec.Tmpfs = []apijail.Tmpfs{{MountPath: "/data"}}
 	if warning := record.volumeWarning(); warning != "" {
 		t.Errorf("a replica with a tmpfs: got %q", warning)
+	}
+}
+
+func TestCheckImageVolumes_looksAtAllOfBothImages(t *testing.T) {
+	options, with := withDatabase(t)
+	with.Image.Volumes = []string{"/cache", "/data"}
+	without := with
+	without.Image = &image.Image{Digest: with.Image.Digest}
+
+	for name, pair := range map[string][2]Record{"dropped": {with, without}, "added": {without, with}} {
+		err := options.checkImageVolumes(t.Context(), pair[0], pair[1], nil)
+		if !strings.Contains(fmt.Sprint(err), "would delete its data in /data") {
+			t.Errorf("%s: got %v", name, err)
+		}
+	}
+
+	options.Driver.FindChanged = func(context.Context, string, string, string, []string) (string, error) {
+		return "", os.ErrPermission
+	}
+
+	if err := options.checkImageVolumes(t.Context(), with, with, nil); !errors.Is(err, os.ErrPermission) {
+		t.Errorf("an unreadable root: got %v", err)
+	}
+}
+
+func TestNewVolumes_includeNoHostPath(t *testing.T) {
+	record := recordWithVolumes(apijail.Volume{Name: "bind", HostPath: "/srv"}, apijail.Volume{Name: "new"})
+
+	if got := newVolumes(record, nil); len(got) != 1 || got[0].Name != "new" {
+		t.Errorf("got %v", got)
 	}
 }

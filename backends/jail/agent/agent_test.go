@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
 	"net"
@@ -351,5 +352,35 @@ func TestExec_stopsWithClientOrAgent(t *testing.T) {
 			<-ended
 			s.must(<-over)
 		})
+	}
+}
+
+func TestListen_refusesEveryPermissionOfOthers(t *testing.T) {
+	s := newTestHost(t)
+	dir := filepath.Dir(s.settings.Socket)
+	s.must(os.Mkdir(dir, 0o700))
+
+	for _, mode := range []os.FileMode{0o740, 0o720, 0o710, 0o704, 0o702, 0o701} {
+		s.must(os.Chmod(dir, mode))
+
+		if _, err := listen(t.Context(), s.settings.Socket, s.env().Log); !strings.Contains(fmt.Sprint(err), "other users can enter") {
+			t.Errorf("%v: got %v", mode, err)
+		}
+	}
+}
+
+func TestRemoveStaleSocket_leavesWhatMayBeInUse(t *testing.T) {
+	s := newTestHost(t)
+	path := s.settings.StateDir + "/socket"
+
+	other, err := net.ListenPacket("unixgram", path)
+	s.must(err)
+	t.Cleanup(func() { s.must(other.Close()) })
+	s.must(os.Symlink(path, path+"-link"))
+
+	for name, want := range map[string]string{path: "may be there", path + "-link": "is not a socket"} {
+		if err := removeStaleSocket(t.Context(), name); !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("got %v, want %s", err, want)
+		}
 	}
 }

@@ -224,3 +224,19 @@ func TestReadIngress_refusesWhatIsMeantForAnother(t *testing.T) {
 		}
 	}
 }
+
+func TestAPI_takesNoFalseForConsent(t *testing.T) {
+	b := newAPIFixture(t, true)
+	b.gives(jailapi.PutJail, "web", doc("web", 5), 200, "")
+
+	b.gives(jailapi.PutJail+"?recreate=false", "web", doc("web", 6), 409, "--recreate")
+	b.gives(jailapi.ImportVolume+"?replace=false", "web-data", "", 409, "--replace")
+}
+
+func TestPrepare_quotesNoLogin(t *testing.T) {
+	r := httptest.NewRequest(http.MethodPost, "/", strings.NewReader("hunter2"))
+
+	if err := new(setHandlers).prepare(httptest.NewRecorder(), r); fmt.Sprint(err) != "the body is not the preparation of a jail" {
+		t.Errorf("got %v", err)
+	}
+}

@@ -25,3 +25,17 @@ func TestDeclareImageVolumes_areFoundAgain(t *testing.T) {
 		}
 	}
 }
+
+func TestIsImageVolume_claimsNoSimilarName(t *testing.T) {
+	for name, want := range map[string]bool{
+		"db-0-image-0123ab":      true,
+		"my-db-0-image-0123ab":   false,
+		"db-0-image-0123ab-copy": false,
+		"db-0-image-upload":      false,
+		"db-0-image-0123":        false,
+	} {
+		if got := IsImageVolume("db-0", name); got != want {
+			t.Errorf("%s: got %v, want %v", name, got, want)
+		}
+	}
+}

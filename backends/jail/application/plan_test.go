@@ -198,3 +198,29 @@ func TestNewPlan_forAService(t *testing.T) {
 		}
 	}
 }
+
+func TestNewPlan_findsASecondWriterOfAnyVolume(t *testing.T) {
+	db := jail("db", "volumes: [{name: a}, {name: data}]")
+	existing := Objects{
+		jail("old", "volumes: [{name: b}, {name: data}]"),
+		labelled(labelled(jail("twin", "volumes: [{name: data}]"), apijail.ApplicationLabel, "other"), apijail.ComponentLabel, "db"),
+	}
+
+	_, err := NewPlan(Request{Objects: Objects{db}, Application: "shop", Declared: []string{"db"}}, existing)
+	if !strings.Contains(fmt.Sprint(err), "the orphan jail/shop-old writes volume data") {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestNewPlan_removesNothingThatWasAddedByHand(t *testing.T) {
+	existing := Objects{labelled(jail("manual", ""), apijail.ComponentLabel, ""), jail("old", "")}
+
+	plan, err := NewPlan(Request{Application: "shop", RemoveOrphans: true}, existing)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	if diff := cmp.Diff([]string{"jail/shop-old"}, plan.Remove.IDs()); diff != "" {
+		t.Errorf("removed (-want +got):\n%s", diff)
+	}
+}

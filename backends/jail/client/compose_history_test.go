@@ -140,3 +140,34 @@ func TestComposeStart_failsWithoutADependency(t *testing.T) {
 		}
 	}
 }
+
+func TestComposeDown_keepsWhatOthersNeed(t *testing.T) {
+	const file = `name: shop
+volumes: {own: {}, used: {}, other: {}, theirs: {external: true}}
+services: {db: {image: app, volumes: [own:/a, used:/b]}, web: {image: app, volumes: [other:/a, theirs:/b]}}`
+
+	db := shopJail("db", apijail.Spec{Volumes: []apijail.Volume{{Name: "theirs", Managed: true}}})
+	web := shopJail("web", apijail.Spec{Volumes: []apijail.Volume{{Name: "bind", Managed: true}}})
+	agent := agentWith(db, web)
+	agent.answers[jailapi.GetVolumes] = []jailapi.Volume{
+		{Name: "shop-own"},
+		{Name: "shop-used", Jails: []string{"shop-web"}},
+		{Name: "shop-other"},
+		{Name: "theirs"},
+		{Name: "bind"},
+	}
+
+	_, err := runCompose(t, agent, file, "down Volumes db")
+	if want := []string{"DELETE /jails/shop-db", "DELETE /volumes/shop-own"}; !slices.Equal(agent.changes, want) {
+		t.Errorf("got %v, %v, want %v", agent.changes, err, want)
+	}
+}
+
+func TestComposeDown_takesAnInactiveProfileForNoOrphan(t *testing.T) {
+	agent := agentWith(shopJail("debug", apijail.Spec{}), shopJail("old", apijail.Spec{}))
+
+	_, err := runCompose(t, agent, "{name: shop, services: {db: {image: app}, debug: {image: app, profiles: [a]}}}", "down RemoveOrphans")
+	if !slices.Equal(agent.changes, []string{"DELETE /jails/shop-old"}) {
+		t.Errorf("got %v, %v", agent.changes, err)
+	}
+}

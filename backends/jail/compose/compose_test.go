@@ -352,6 +352,8 @@ func TestConvert_dropsNoRecentKeySilently(t *testing.T) {
 
 func TestConvert_refusesToWeakenAService(t *testing.T) {
 	for _, tt := range []struct{ keys, rest, want string }{
+		{`volumes: ["/run/podman.sock:/s"]`, "", "no Docker runs the jails"},
+		{`tmpfs: ["/t:ro"]`, "", "the option ro"},
 		{`runtime: runsc`, "", "jails run with runc"},
 		{`devices: ["/dev/fuse:/dev/fuse:w"]`, "", "can always read"},
 		{`volumes: [{type: tmpfs, target: /t, read_only: true}]`, "", "cannot be read-only"},
@@ -378,6 +380,17 @@ func TestConvert_hostUsers(t *testing.T) {
 
 		if _, spec := readBack(t, result).byAlias("web"); spec.HostUsers == nil || *spec.HostUsers != want {
 			t.Errorf("%s: hostUsers is not %t", keys, want)
+		}
+	}
+}
+
+func TestConvert_knowsEverySpellingOfNoNewPrivileges(t *testing.T) {
+	for _, option := range []string{"no-new-privileges:true", "no-new-privileges=true"} {
+		result, err := convert(t, oneService(`security_opt: ["label:disable", "`+option+`"]`), false)
+		must(t, err)
+
+		if got := result.Objects()[0].Spec.SecurityContext.AllowPrivilegeEscalation; got == nil || *got {
+			t.Errorf("%s has no effect", option)
 		}
 	}
 }

@@ -41,3 +41,43 @@ func TestConvert_leavesItsPortsToAnIngress(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 }
+
+func TestConvert_widensNoMount(t *testing.T) {
+	result, err := convert(t, oneService(`tmpfs: ["/t:mode=700"], volumes: [
+{type: bind, source: ../shop2, target: /a, read_only: true, bind: {create_host_path: false}},
+{type: volume, target: /b, read_only: true},
+{type: tmpfs, target: /c, tmpfs: {mode: 0700}}]`), false)
+	must(t, err)
+
+	spec := result.Objects()[0].Spec
+
+	for what, holds := range map[string]bool{
+		"no permission beside the project": spec.ProjectDir == "",
+		"no empty directory":               !spec.Volumes[0].Create,
+		"read-only mounts":                 spec.Volumes[0].ReadOnly && spec.Volumes[1].ReadOnly,
+		"private tmpfs":                    spec.Tmpfs[0].Mode == "700" && spec.Tmpfs[1].Mode == "700",
+	} {
+		if !holds {
+			t.Errorf("want %s: got %+v", what, spec)
+		}
+	}
+}
+
+func TestRealSource_distrustsWhatAnyServiceCanWrite(t *testing.T) {
+	for other, want := range map[string]string{
+		"volumes: ['.:/a:ro']":             "/usr",
+		"volumes: ['.:/a']":                "/link",
+		"volumes: ['..:/a']":               "/link",
+		"volumes: ['.:/a'], profiles: [a]": "/link",
+		"volumes: ['/srv:/a', 'bound:/b']": "/link",
+	} {
+		project := loadText(t, "services: {web: {image: app}, other: {image: app, "+other+"}}\n"+
+			"volumes: {bound: {driver_opts: {o: bind, device: /}}}")
+		link := project.WorkingDir + "/link"
+		must(t, os.Symlink("/usr", link))
+
+		if got := newConverter(project, false).realSource(link); !strings.HasSuffix(got, want) {
+			t.Errorf("%s: got %s, want %s", other, got, want)
+		}
+	}
+}

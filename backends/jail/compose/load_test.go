@@ -210,3 +210,37 @@ func TestLoad_returnsNothingThatItReadThroughAPlantedSymlink(t *testing.T) {
 		t.Errorf("got %v", got)
 	}
 }
+
+func TestLoad_quotesNoLineOfDotEnv(t *testing.T) {
+	for _, line := range []string{`A="hunter2`, `hunter2!=a`, `A=hunter2${`} {
+		dir := writeProject(t, "shop", map[string]string{"compose.yaml": oneService(""), ".env": line})
+
+		if _, _, err := Load(t.Context(), Source{Directory: dir}); err == nil || strings.Contains(err.Error(), "hunter2") {
+			t.Errorf("%s: got %v", line, err)
+		}
+	}
+}
+
+func TestFiles_areCheckedBeyondTheFirst(t *testing.T) {
+	const sources = "{a: {file: env}, b: {file: OUT/env}}"
+
+	files := map[string]string{"env": "", "empty.yaml": "services: {}"}
+	outside := writeProject(t, "other", files)
+
+	for _, text := range []string{
+		"services: {a: {image: a}, b: {image: a, env_file: [env, OUT/env]}}",
+		"services: {a: {image: a, env_file: [{path: OUT/env, required: false}]}}",
+		"services: {a: {image: a, secrets: [a, b]}}\nsecrets: " + sources,
+		"services: {a: {image: a, configs: [a, b]}}\nconfigs: " + sources,
+		"services: {a: {image: a}}\ninclude: [empty.yaml, OUT/empty.yaml]",
+		"services: {a: {image: a}}\ninclude: [{path: [empty.yaml, OUT/empty.yaml]}]",
+		"services: {a: {image: a}}\n---\ninclude: [OUT/empty.yaml]",
+	} {
+		files["compose.yaml"] = strings.ReplaceAll(text, "OUT", outside)
+
+		_, _, err := Load(t.Context(), Source{Directory: writeProject(t, "shop", files), ReadFiles: true, AllowFiles: []string{outside + "/missing"}})
+		if !strings.Contains(fmt.Sprint(err), "outside the project") {
+			t.Errorf("%s: got %v", text, err)
+		}
+	}
+}

@@ -2,6 +2,7 @@ package compose
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -44,5 +45,21 @@ func TestOwnsVolume_notOfAProjectWithASimilarName(t *testing.T) {
 		if OwnsVolume(other, []string{"db"}, false, v.Name) {
 			t.Errorf("my-shop would delete %s", v.Name)
 		}
+	}
+}
+
+func TestOwnsVolume_neitherAnExternalOneNorAnotherServices(t *testing.T) {
+	project := loadText(t, `
+services: {db: {image: app, volumes: [own:/a, theirs:/b, alias:/c]}, web: {image: app, volumes: [other:/a]}}
+volumes: {own: {}, other: {}, theirs: {external: true}, alias: {name: theirs}}`)
+
+	for name, want := range map[string]bool{"shop-own": true, "shop-own2": false, "shop-other": false, "theirs": false} {
+		if got := OwnsVolume(project, []string{"db"}, false, name); got != want {
+			t.Errorf("%s: got %v, want %v", name, got, want)
+		}
+	}
+
+	if got := ExternalVolumes(project, []string{"web", "db"}); !slices.Equal(got, []string{"theirs"}) {
+		t.Errorf("external: got %v", got)
 	}
 }

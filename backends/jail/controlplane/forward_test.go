@@ -2,11 +2,15 @@ package controlplane
 
 import (
 	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
 	"strings"
 	"testing"
+	"testing/iotest"
 	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
@@ -62,4 +66,30 @@ func TestForward_refusesANodeWithAnotherKey(t *testing.T) {
 	f.echoNode(func(pki.Credentials) pki.Credentials { return must(f.ca.Issue(clusterapi.RoleNode, "x", time.Now())) })
 
 	f.expect("GET /nodes/x/jails", "", nil, "revoked")
+}
+
+func TestReadImage_acceptsOnlyADigestOfTheSameImage(t *testing.T) {
+	for _, tt := range []struct{ asked, answered, want string }{
+		{"app:1", "app:1@sha256:00", "<nil>"},
+		{"app:1", "app:10@sha256:00", "another image"},
+		{"app", "app.evil.test/x@sha256:00", "another image"},
+		{"app@sha256:00", "app@sha256:00", "<nil>"},
+		{"app@sha256:00", "app@sha256:11", "another image"},
+	} {
+		res := &http.Response{Body: io.NopCloser(strings.NewReader(compact(clusterapi.Image{Ref: tt.answered})))}
+
+		if _, err := readImage(res, "a", tt.asked); !strings.Contains(fmt.Sprint(err), tt.want) {
+			t.Errorf("%+v: got %v", tt, err)
+		}
+	}
+}
+
+func TestRelayResponse_passesNoPartOffAsTheWhole(t *testing.T) {
+	defer func() {
+		if err, _ := recover().(error); !errors.Is(err, http.ErrAbortHandler) {
+			t.Errorf("got %v, want the response aborted", err)
+		}
+	}()
+
+	relayResponse(&request{w: httptest.NewRecorder()}, &http.Response{Body: io.NopCloser(iotest.ErrReader(io.ErrUnexpectedEOF))})
 }

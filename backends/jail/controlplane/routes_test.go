@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/core/pki"
 )
 
 func TestRoutes_matchTheTable(t *testing.T) {
@@ -33,5 +34,22 @@ func TestRoutes_needARowWithARole(t *testing.T) {
 
 	for pattern := range routes {
 		t.Errorf("%s is served", pattern)
+	}
+}
+
+func TestCallers_needTheRoleAndTheWholeName(t *testing.T) {
+	for _, tt := range []struct {
+		peer pki.Peer
+		want jailapi.Callers
+	}{
+		{pki.Peer{Role: "node", Name: "node-1"}, jailapi.AnyNode | jailapi.NamedNode},
+		{pki.Peer{Role: "node", Name: "node-10"}, jailapi.AnyNode},
+		{pki.Peer{Role: "node", Name: "node"}, jailapi.AnyNode},
+		{pki.Peer{Role: "viewer", Name: "node-1"}, jailapi.Viewer},
+		{pki.Peer{Role: "controlplane", Name: "node-1"}, 0},
+	} {
+		if got := (&request{peer: tt.peer, name: "node-1"}).callers(); got != tt.want {
+			t.Errorf("%+v: got %b, want %b", tt.peer, got, tt.want)
+		}
 	}
 }

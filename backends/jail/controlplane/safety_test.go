@@ -119,3 +119,16 @@ func TestSafety_badInput(t *testing.T) {
 		}
 	}
 }
+
+func TestEtcdTLS_checksEveryEndpoint(t *testing.T) {
+	for _, endpoint := range []string{"http://10.0.0.1:1", "http://127.0.0.1.evil.test:1", "etcd:2379", "10.0.0.1:1"} {
+		_, err := storeSettings{EtcdEndpoints: []string{"http://127.0.0.1:1", endpoint}}.etcdTLS()
+		if !strings.Contains(fmt.Sprint(err), "must use https") {
+			t.Errorf("%s: got %v", endpoint, err)
+		}
+	}
+
+	if must(storeSettings{EtcdEndpoints: []string{"https://etcd:1"}}.etcdTLS()).InsecureSkipVerify {
+		t.Error("any certificate is accepted")
+	}
+}

@@ -8,6 +8,7 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/application"
 	"github.com/tlspu/keel/backends/jail/internal/docdiff"
 )
 
@@ -66,5 +67,25 @@ func TestCompare_withholdsWhatEitherSideMarks(t *testing.T) {
 				t.Errorf("declared %t, stored %t: got %s", declared, stored, text)
 			}
 		}
+	}
+}
+
+func TestLoadSecretKey_replacesNoUnreadableOne(t *testing.T) {
+	set := defaultSettings()
+	set.StateDir = t.TempDir()
+	must(0, os.Symlink("secret.key", set.StateDir+"/secret.key"))
+
+	for _, set.Store = range []string{"etcd", "bolt"} {
+		if _, err := set.loadSecretKey(t.Context()); !strings.Contains(fmt.Sprint(err), "too many levels") {
+			t.Errorf("%s: got %v", set.Store, err)
+		}
+	}
+}
+
+func TestPreparation_hasNoSensitiveValue(t *testing.T) {
+	w := plannedWorkload{Object: application.Of(new(jailDoc("app", "hunter2")))}
+
+	if got := compact(w.preparation(false)); strings.Contains(got, "hunter2") {
+		t.Errorf("got %s", got)
 	}
 }

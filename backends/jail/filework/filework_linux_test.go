@@ -14,6 +14,7 @@ import (
 	"testing/iotest"
 	"time"
 
+	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/volumefs"
 )
 
@@ -123,5 +124,62 @@ func TestIndex_comparesAcrossProcesses(t *testing.T) {
 
 	if hasIndexes := volumefs.BeginIndex(ctx, dir, nil) != nil; first.RevealsChanges(same) != hasIndexes || first.RevealsChanges(disguised) {
 		t.Errorf("got %v, %v and %v", first, same, disguised)
+	}
+}
+
+func TestRemovals_followNoSymlink(t *testing.T) {
+	dir := tree(t, "mkdir host a b; touch host/file; ln -s ../host a/link; ln -s ../host b/link; ln -s host c")
+	ctx := t.Context()
+
+	if err := errors.Join(Clear(ctx, dir+"/a"), RemoveAll(ctx, dir+"/b"), RemoveAll(ctx, dir+"/c")); err != nil {
+		t.Fatal(err)
+	}
+
+	tree(t, "cd "+dir+"; test -e host/file; rmdir a; test $(ls) = host")
+}
+
+func TestJobs_keepToTheirBudget(t *testing.T) {
+	var archive, stream bytes.Buffer
+
+	ctx := t.Context()
+	dir := tree(t, "echo rows >file")
+	quiet := make(chan struct{})
+	close(quiet)
+
+	if err := errors.Join(Export(ctx, dir, &archive), Send(ctx, dir, &stream, quiet)); err != nil {
+		t.Fatal(err)
+	}
+
+	if err := Import(ctx, &archive, t.TempDir(), 1); !errors.Is(err, driver.ErrNoSpace) {
+		t.Errorf("import: got %v", err)
+	}
+
+	// This budget grows with what others delete meanwhile.
+	if err := Receive(ctx, &stream, t.TempDir(), -1<<50, func() {}); !errors.Is(err, driver.ErrNoSpace) {
+		t.Errorf("receive: got %v", err)
+	}
+}
+
+func TestCheckRefill_changesNothing(t *testing.T) {
+	dir := tree(t, "echo rows >file")
+
+	if err := CheckRefill(t.Context(), dir, t.TempDir()); err != nil {
+		t.Fatal(err)
+	}
+
+	if got, err := FindChanged(t.Context(), dir, t.TempDir(), "/", nil); got != "/file" {
+		t.Errorf("found %q, %v", got, err)
+	}
+}
+
+func TestMirror_hidesItsCopy(t *testing.T) {
+	parent := t.TempDir() + "/parent"
+
+	if err := Mirror(t.Context(), []volumefs.Pair{{From: t.TempDir(), To: parent + "/copy"}}, nil); err != nil {
+		t.Fatal(err)
+	}
+
+	if info, err := os.Stat(parent); err != nil || info.Mode().Perm() != 0o700 {
+		t.Errorf("got %v, %v", info, err)
 	}
 }

@@ -39,3 +39,23 @@ func TestOpen_refusesACAFileWithoutCertificates(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 }
+
+func TestImport_outlivesItsOtherNamesAndMatchesOnlyItsDigest(t *testing.T) {
+	f := newFixture(t)
+	saved := f.dockerArchive(sharedLayer())
+
+	for _, ref := range []string{f.ref, "localhost/other:1"} {
+		f.must(f.store.Import(t.Context(), ref, bytes.NewReader(saved)))
+	}
+
+	f.must(f.store.Remove(t.Context(), "localhost/other:1", func(string) error { return nil }))
+
+	if f.count() != 1 {
+		t.Error("the image is gone")
+	}
+
+	_, err := f.store.Resolve(t.Context(), f.ref+"@sha256:"+strings.Repeat("a", 64), false)
+	if !strings.Contains(fmt.Sprint(err), "MANIFEST_UNKNOWN") {
+		t.Errorf("another digest: got %v", err)
+	}
+}

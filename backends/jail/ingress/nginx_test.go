@@ -1,7 +1,9 @@
 package ingress
 
 import (
+	"fmt"
 	"os"
+	"strings"
 	"testing"
 
 	"github.com/tlspu/keel/api/clusterapi"
@@ -74,5 +76,23 @@ func TestPublish_confirmsNoRemovalThatItCannotSee(t *testing.T) {
 		if got := f.Report().Synced; (got == position) != readable {
 			t.Errorf("readable: %t; synced to %v", readable, got)
 		}
+	}
+}
+
+func TestRender_passesNoForgedHeaderOn(t *testing.T) {
+	text, _ := render(nil, 1)
+
+	for _, header := range []string{"X%cReal%cIP", "X%cForwarded%cFor", "X%cForwarded%cHost", "X%cForwarded%cPort", "X%cForwarded%cProto"} {
+		for _, separators := range []string{"--", "-_", "_-", "__"} {
+			name := fmt.Sprintf(header, separators[0], separators[1])
+
+			if !strings.Contains(string(text), "proxy_set_header "+name+" ") {
+				t.Errorf("a client can set %s", name)
+			}
+		}
+	}
+
+	if strings.Contains(string(text), "$proxy_add_x_forwarded_for") {
+		t.Error("a client can add to X-Forwarded-For")
 	}
 }

@@ -184,3 +184,44 @@ func TestChecks_refuseWhatAHostCannotEnforce(t *testing.T) {
 		}
 	}
 }
+
+func TestAllows_onlyInTheDeclaredDirection(t *testing.T) {
+	mail := apijail.Access{Application: "mail", AllowFrom: []string{"blog", "shop"}}
+
+	for name, tt := range map[string]struct {
+		client, server apijail.Access
+		want           bool
+	}{
+		"the second application":         {app("shop"), mail, true},
+		"the way back":                   {mail, app("shop"), false},
+		"both are open to a third":       {mail, mail, false},
+		"a network with an allowed name": {app("other", "shop"), mail, false},
+		"a network with a zone's name":   {app("other", string(Unaffiliated)), app(""), false},
+		"no application":                 {app(""), mail, false},
+		"separate networks":              {app("shop", "a"), app("shop", "b"), false},
+	} {
+		if got := Allows(tt.client, tt.server); got != tt.want {
+			t.Errorf("%s: got %v, want %v", name, got, tt.want)
+		}
+	}
+}
+
+func TestMetadataRanges_includeThoseForContainers(t *testing.T) {
+	for _, text := range []string{"169.254.170.2", "169.254.0.23"} {
+		covers := func(r netip.Prefix) bool { return r.Contains(netip.MustParseAddr(text)) }
+		if !slices.ContainsFunc(MetadataRanges(), covers) {
+			t.Errorf("%s is open", text)
+		}
+	}
+}
+
+func TestInternal_honoursEveryNetwork(t *testing.T) {
+	var p Policy
+
+	p.SetJail("db", jailOf("0.2", apijail.Access{Networks: []string{"a", "b"}, InternalNetworks: []string{"a", "b"}}))
+	p.SetJail("guest", jailOf("0.3", app("", "b")))
+
+	if got := p.Internal(); len(got) != 2 {
+		t.Errorf("got %v, want both", got)
+	}
+}

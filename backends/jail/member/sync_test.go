@@ -2,6 +2,7 @@ package member
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"strings"
 	"testing"
@@ -83,5 +84,31 @@ func TestConverge_replacesNoLostVolumeWithAnEmptyOne(t *testing.T) {
 
 	if _, exists := o.Manager.StatusOf("db"); exists || !strings.Contains(problems["db"], "volume lost had data") {
 		t.Errorf("the jail exists: %t; got %v", exists, problems)
+	}
+}
+
+func TestCheckVolumes_needsEveryOne(t *testing.T) {
+	o := options(t)
+	o.Manager = must(jail.NewManager(t.Context(), simulatedHost(t)))
+	must(0, o.Manager.Volumes.Catalog.Create(t.Context(), "data2", 0, nil))
+
+	err := must(New(o)).checkVolumes(t.Context(), []string{"data2", "data"})
+	if !strings.Contains(fmt.Sprint(err), "volume data had data") {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestApply_letsNoDocumentChooseItsOwner(t *testing.T) {
+	o := options(t)
+	o.Manager = must(jail.NewManager(t.Context(), simulatedHost(t)))
+	background(t, func(ctx context.Context) { _ = o.Manager.Run(ctx) })
+
+	m := must(New(o))
+	forged := doc("db")
+	forged.Metadata.Labels = map[string]string{clusterapi.ClusterLabel: "", clusterapi.GenerationLabel: "9"}
+	must(0, m.apply(t.Context(), clusterapi.Assignment{Generation: 1, Jail: forged}, nil))
+
+	if status, _ := o.Manager.StatusOf("db"); m.generation(status) != 1 {
+		t.Errorf("got %+v", status.Record.Spec)
 	}
 }

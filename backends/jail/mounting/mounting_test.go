@@ -2,7 +2,12 @@ package mounting
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
 	"testing"
 
 	apijail "github.com/tlspu/keel/api/jail"
@@ -90,6 +95,87 @@ func TestMounts_needThePermissionForAHostPath(t *testing.T) {
 
 		if err := m.Mount(t.Context(), data); (err == nil) != want || (len(table) > 0) != want {
 			t.Errorf("%s is allowed: got %v, %v", allowed, table, err)
+		}
+	}
+}
+
+// stuckTable unmounts nothing, and notes what it was asked.
+type stuckTable struct {
+	mountTable
+
+	calls []string
+}
+
+func (s *stuckTable) Mount(_ context.Context, _, _, _ string, readOnly bool) error {
+	s.calls = append(s.calls, fmt.Sprint("read-only ", readOnly))
+
+	return nil
+}
+
+func (s *stuckTable) Unmount(_ context.Context, target string) error {
+	s.calls = append(s.calls, target)
+
+	return driver.ErrBusy
+}
+
+func TestMount_keepsAVolumeReadOnlyAndNeedsItsSource(t *testing.T) {
+	table := new(stuckTable)
+	m, data := webMounts(nil)
+	m.Driver.Mounts = table
+	m.Allowed.HostPaths = []string{"/usr"}
+	data.ReadOnly = true
+
+	if err := m.Mount(t.Context(), data); err != nil || !slices.Equal(table.calls, []string{"read-only true"}) {
+		t.Errorf("got %v, %v", table.calls, err)
+	}
+
+	err := m.Mount(t.Context(), apijail.Volume{HostPath: "/usr/missing", Create: true})
+	if !strings.Contains(fmt.Sprint(err), "must be an existing") {
+		t.Errorf("a missing source: got %v", err)
+	}
+}
+
+func TestUnmount_goesFromTheInsideAndReportsWhatStays(t *testing.T) {
+	table := &stuckTable{mountTable: mountTable{"/web": "root", "/web/a": "/usr", "/web/a/b": "/b", "/web/a/b/c": "/c"}}
+	m, data := webMounts(nil)
+	m.Driver.Mounts = table
+
+	err := m.UnmountAll(t.Context())
+	if !errors.Is(err, driver.ErrBusy) || !slices.Equal(table.calls, []string{"/web/a/b/c", "/web/a/b", "/web/a"}) {
+		t.Errorf("all: got %v, %v", table.calls, err)
+	}
+
+	if err := m.Unmount(t.Context(), data); !errors.Is(err, driver.ErrBusy) {
+		t.Errorf("one: got %v", err)
+	}
+}
+
+func TestCreateHostPaths_needsTheRequestAndThePermission(t *testing.T) {
+	dir := t.TempDir()
+	m, _ := webMounts(nil)
+	m.Allowed.HostPaths = []string{dir + "/lost", dir + "/new"}
+	m.Jail.Spec.Volumes = []apijail.Volume{
+		{HostPath: dir + "/lost"},
+		{HostPath: dir + "/new", Create: true},
+		{HostPath: dir + "/forbidden", Create: true},
+	}
+
+	if err := m.CreateHostPaths(); !strings.Contains(fmt.Sprint(err), "forbidden is not allowed") {
+		t.Errorf("got %v", err)
+	}
+
+	if got, err := filepath.Glob(dir + "/*"); !slices.Equal(got, []string{dir + "/new"}) {
+		t.Errorf("created %v, %v", got, err)
+	}
+}
+
+func TestCheckDirectories_findsOneThatWasReplaced(t *testing.T) {
+	m, _ := webMounts(mountTable{"/web/a": "/a", "/web/b": driver.Replaced, "/web2/b": "/b"})
+	m.Jail.Spec.Volumes = []apijail.Volume{{Name: "a", HostPath: "/a", Managed: true}, {Name: "b", HostPath: "/b", Managed: true}}
+
+	for volumes, want := range map[string]string{"a": "<nil>", "b": "/b was replaced", "a b": "/b was replaced"} {
+		if err := m.CheckDirectories(t.Context(), strings.Fields(volumes)); !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("%s: got %v, want %s", volumes, err, want)
 		}
 	}
 }

@@ -186,3 +186,39 @@ func TestHostSource_trustsNoOtherSymlink(t *testing.T) {
 		}
 	}
 }
+
+func TestCheckSandbox_checksEveryEntry(t *testing.T) {
+	policy := Policy{Devices: []string{"/dev/null"}, Sysctls: []string{"net.a"}}
+
+	for want, spec := range map[string]apijail.Spec{
+		"capability SYS_ADMIN": {SecurityContext: apijail.SecurityContext{Capabilities: apijail.Capabilities{Add: []string{"KILL", "SYS_ADMIN"}}}},
+		"sysctl net.b":         {SecurityContext: apijail.SecurityContext{Sysctls: []apijail.Sysctl{{Name: "net.a"}, {Name: "net.b"}}}},
+		"device /dev/mem":      {Devices: []apijail.Device{{HostPath: "/dev/null"}, {HostPath: "/dev/mem"}}},
+		"device /dev/sda":      {Devices: []apijail.Device{{HostPath: "/dev/sda", MountPath: "/dev/null"}}},
+	} {
+		if err := policy.CheckSandbox(&spec); !strings.HasPrefix(fmt.Sprint(err), want) {
+			t.Errorf("got %v, want a refusal of %s", err, want)
+		}
+	}
+}
+
+func TestCheckHostPath_allowsNothingBesideOrAbove(t *testing.T) {
+	policy := Policy{HostPaths: []string{"/srv/www"}}
+
+	for path, want := range map[string]bool{"/srv/www": false, "/srv/www/a": false, "/srv/www2": true, "/srv": true} {
+		for _, readOnly := range []bool{false, true} {
+			err := policy.CheckHostPath(&apijail.Jail{}, apijail.Volume{HostPath: path, ReadOnly: readOnly})
+			if strings.Contains(fmt.Sprint(err), "is not allowed") != want {
+				t.Errorf("%s: got %v, want refused %v", path, err, want)
+			}
+		}
+	}
+}
+
+func TestIsOutOfReach(t *testing.T) {
+	for path, want := range map[string]bool{"/etc/a": true, "/usr/a": true, "/etcd/a": false, "/usr2/a": false, "/etc/../srv/a": false} {
+		if got := new(Policy).isOutOfReach(path); got != want {
+			t.Errorf("%s: got %v, want %v", path, got, want)
+		}
+	}
+}

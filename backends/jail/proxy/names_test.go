@@ -61,3 +61,24 @@ func TestNames(t *testing.T) {
 		}
 	}
 }
+
+func TestDNS_forwardsOnlyLookupsOfJailsThatMayLeave(t *testing.T) {
+	internal := netip.MustParseAddr("10.0.0.3")
+	p := Proxy{config: Config{Internal: []netip.Addr{internal.Prev(), internal}}}
+
+	for name, tt := range map[string]struct {
+		client netip.Addr
+		query  *dns.Msg
+		want   int
+	}{
+		"a lookup":         {internal.Next(), new(dns.Msg).SetQuestion("a.", dns.TypeA), dns.RcodeServerFailure},
+		"an update":        {internal.Next(), new(dns.Msg).SetUpdate("a."), dns.RcodeRefused},
+		"a transfer":       {internal.Next(), new(dns.Msg).SetAxfr("a."), dns.RcodeRefused},
+		"an internal jail": {internal, new(dns.Msg).SetQuestion("a.svc.keel.evil.", dns.TypeA), dns.RcodeRefused},
+	} {
+		got := p.resolve(t.Context(), origin{network: "udp", client: tt.client}, tt.query, func() []string { return nil })
+		if got.Rcode != tt.want {
+			t.Errorf("%s: got %s", name, dns.RcodeToString[got.Rcode])
+		}
+	}
+}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"os/exec"
 	"strings"
 	"testing"
 
@@ -194,6 +195,56 @@ func TestRedact_hidesTheWholePasswordOfAURL(t *testing.T) {
 
 		if got := config.redact("cannot reach user:" + password + "@host"); got != "cannot reach user:***@host" {
 			t.Errorf("%s: got %q", password, got)
+		}
+	}
+}
+
+func TestFingerprint_hasNoPartOfAPassword(t *testing.T) {
+	with := func(password string) string {
+		return Config{variables: apijail.SecretData{apijail.RepositoryKey: []byte("rest:http://u:" + password + "@host/")}}.Fingerprint()
+	}
+
+	if with("a@b") != with("a@c") {
+		t.Error("it depends on the password")
+	}
+}
+
+func TestForget_passesEveryRule(t *testing.T) {
+	r, calls := scripted(t, "")
+
+	err := r.Forget(t.Context(), "own", apijail.Retention{Daily: 3, Monthly: 5})
+	if err != nil || !strings.Contains(calls(), "--keep-daily 3 --keep-monthly 5") {
+		t.Errorf("got %v after %s", err, calls())
+	}
+}
+
+func TestCreate_keepsItsDirectoryPrivate(t *testing.T) {
+	dir := t.TempDir() + "/repository"
+	r, _ := scripted(t, "")
+	r.Config.variables[apijail.RepositoryKey] = []byte(dir)
+
+	if err := r.Create(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+
+	if info, err := os.Stat(dir); err != nil || info.Mode().Perm() != 0o700 {
+		t.Errorf("got %v, %v", info, err)
+	}
+
+	if box, _ := r.sandbox(workDir{}); box.Network || box.Privileged {
+		t.Errorf("got the sandbox %+v", box)
+	}
+}
+
+func TestIsEmpty_countsEveryKindOfContent(t *testing.T) {
+	for script, want := range map[string]bool{":": true, "mkdir a": false, "touch .a": false, "ln -s b a": false, "mkfifo a": false} {
+		dir := t.TempDir()
+		if err := exec.CommandContext(t.Context(), "sh", "-ec", `cd "$0"; `+script, dir).Run(); err != nil {
+			t.Fatal(err)
+		}
+
+		if got, err := isEmpty(dir); got != want || err != nil {
+			t.Errorf("%s: got %v, %v, want %v", script, got, err, want)
 		}
 	}
 }

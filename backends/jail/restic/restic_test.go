@@ -245,3 +245,28 @@ func TestRepository_badInput(t *testing.T) {
 		t.Errorf("got %v, want ErrFailed", err)
 	}
 }
+
+func TestParseConfig_lendsNothingOfTheHost(t *testing.T) {
+	for repository, required := range map[string][]string{
+		"/srv":               nil,
+		"rest:https://host/": nil,
+		"s3:host/bucket":     {"AWS_ACCESS_KEY_ID=a", "AWS_SECRET_ACCESS_KEY=a"},
+		"b2:bucket":          {"B2_ACCOUNT_ID=a", "B2_ACCOUNT_KEY=a"},
+		"azure:c:/":          {"AZURE_ACCOUNT_NAME=a", "AZURE_ACCOUNT_KEY=a"},
+	} {
+		refusals := map[string]string{"RESTIC_PASSWORD=a\r": "one line", "RESTIC_PASSWORD=\xff": "one line"}
+
+		for _, key := range strings.Fields("PATH HOME RESTIC_PASSWORD_FILE RESTIC_PASSWORD_COMMAND AWS_PROFILE AWS_SHARED_CREDENTIALS_FILE") {
+			refusals[key+"=a"] = "has the key " + key
+		}
+
+		for _, pair := range required {
+			refusals[strings.TrimSuffix(pair, "a")] = "must have a value"
+		}
+
+		for pair, want := range refusals {
+			_, err := restic.ParseConfig(secretData(repository, append(required, pair)...))
+			expectError(t, err, want)
+		}
+	}
+}

@@ -85,3 +85,21 @@ func TestRestore_keepsToItsBudget(t *testing.T) {
 		}
 	}
 }
+
+func TestStore_cannotChangeTheVolume(t *testing.T) {
+	parts.Need(t, "root", "mount")
+
+	dir := t.TempDir()
+	if err := os.WriteFile(dir+"/rows", nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	r, _ := scripted(t, `rm rows; echo '{"snapshot_id": "0123abcd"}'`)
+	if _, _, err := r.Store(t.Context(), dir, Backup{}); err != nil {
+		t.Fatal(err)
+	}
+
+	if _, err := os.Stat(dir + "/rows"); err != nil {
+		t.Error(err)
+	}
+}

@@ -1,6 +1,8 @@
 package rootfs_test
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -96,5 +98,48 @@ func TestFindProgram(t *testing.T) {
 		if (err == nil) != want {
 			t.Errorf("%s: got %v", program, err)
 		}
+	}
+}
+
+func TestLookupUser_readsWhatIsMountedOverTheAccounts(t *testing.T) {
+	dir := scratch(t, `mkdir -p root/etc volume planted
+echo app:x:1:1::/: >root/etc/passwd
+echo app:x:2:2::/: >volume/passwd
+ln -s "$PWD/volume/passwd" planted/passwd`)
+
+	for _, tt := range []struct {
+		source string
+		target string
+		want   int // 0: there is no such user
+	}{
+		{"/volume", "/etc", 2},
+		{"/volume/passwd", "/etc/passwd", 2},
+		{"/volume", "/et", 1},
+		{"/planted", "/etc", 0},
+	} {
+		u, err := rootfs.LookupUser(dir+"/root", "app", driver.Mounted{Source: dir + tt.source, Target: dir + "/root" + tt.target})
+		if (err != nil) != (tt.want == 0) || (err == nil && u.Uid != tt.want) {
+			t.Errorf("%+v: got %+v, %v", tt, u, err)
+		}
+	}
+}
+
+func TestFindChanged_overlooksNoData(t *testing.T) {
+	for script, want := range map[string]string{
+		"mkdir real; echo a >real/db; ln -s /real data":         "/real/db",
+		"mkdir data; echo a >data/a; echo a >data/db":           "/data/db",
+		"mkdir -p data/x/y; touch data/b; echo a >data/x/y/.db": "/data/x/y/.db",
+	} {
+		got, err := rootfs.FindChanged(t.Context(), scratch(t, script), t.TempDir(), "/data", []string{"/data/a"})
+		if got != want || err != nil {
+			t.Errorf("%s: got %q, %v, want %s", script, got, err, want)
+		}
+	}
+
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+
+	if _, err := rootfs.FindChanged(ctx, t.TempDir(), t.TempDir(), "/", nil); !errors.Is(err, context.Canceled) {
+		t.Errorf("an interrupted search: got %v", err)
 	}
 }

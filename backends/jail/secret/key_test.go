@@ -72,3 +72,36 @@ func TestKey_thatIsNilOnlyOpensNothing(t *testing.T) {
 	expectError(t, none.Open(seal(t, newKey(t), password), new("")), "has no key")
 	expectError(t, none.Open(secret.Sealed{}, new("")), "")
 }
+
+func TestParseKey_usesEveryByte(t *testing.T) {
+	keyWith := func(random []byte) *secret.Key {
+		key, err := secret.ParseKey(base64.StdEncoding.EncodeToString(random))
+		expectError(t, err, "")
+
+		return key
+	}
+
+	sealed := seal(t, keyWith(make([]byte, 32)), password)
+
+	for i := range 32 {
+		random := make([]byte, 32)
+		random[i] = 1
+
+		expectError(t, keyWith(random).Open(sealed, new("")), "another key")
+	}
+}
+
+func TestKeysAndNonces_areRandomInEveryByte(t *testing.T) {
+	var setBits [32 + 24]byte
+
+	for range 16 {
+		random, err := base64.StdEncoding.DecodeString(secret.NewKeyText())
+		expectError(t, err, "")
+
+		for i, b := range slices.Concat(random, seal(t, newKey(t), password).Box[:24]) {
+			setBits[i] |= b
+		}
+	}
+
+	expect(t, "index of a constant byte", bytes.IndexByte(setBits[:], 0), -1)
+}

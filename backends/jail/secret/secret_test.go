@@ -135,3 +135,19 @@ func TestCompare_findsChangesAndShowsNoValue(t *testing.T) {
 		}
 	}
 }
+
+func TestBind_checksLaterEntriesToo(t *testing.T) {
+	const ref = `{"valueFrom": {"secretKeyRef": {"name": "db", "key": "a"}}}`
+
+	lookup := having(map[string]string{"a": strings.Repeat("\x00", 100<<10), loginKey: `{"auths": {"a": {}}}`})
+
+	for want, spec := range map[string]string{
+		"is not text":       `{"env": [{"name": "PLAIN"}, ` + ref + `]}`,
+		"more than 192 KiB": `{"files": [` + ref + `, ` + ref + `]}`,
+		"for a backup":      `{"volumes": [{}, {"backup": {"secret": "db"}}]}`,
+		"secret gone":       `{"imagePullSecrets": [{"name": "db"}, {"name": "gone"}]}`,
+	} {
+		_, err := secret.Bind(specOf(t, spec), lookup)
+		expectError(t, err, want)
+	}
+}

@@ -12,6 +12,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/restic"
 	"github.com/tlspu/keel/backends/jail/volume"
+	"github.com/tlspu/keel/test/statetest"
 )
 
 // backUpAndLeave backs up data for a jail that is then deleted.
@@ -313,4 +314,37 @@ func TestBackups_ofOneJailDelayNoOther(t *testing.T) {
 
 	f.backUpAfter(5 * time.Minute)
 	f.equal("backups after the retention", len(f.instants("wal")), 1)
+}
+
+func TestBackups_loseNothing(t *testing.T) {
+	scenarios{
+		"a part of an ID chooses none": func(f *fixture) {
+			f.backUpAndLeave()
+			f.is(errorOf(f.recover(firstBackup[:7])), driver.ErrNotFound)
+		},
+		"a private volume comes back private": func(f *fixture) {
+			f.do(os.Chmod(f.path("data"), 0o710))
+			f.backUpAndLeave()
+			f.repository.backups[0].Empty = true // only the record has the mode
+			f.lose("data")
+			f.do(errorOf(f.recover("")))
+
+			info, err := os.Stat(f.path("data"))
+			f.do(err)
+			f.equal("mode", info.Mode().Perm(), os.FileMode(0o710))
+		},
+		"a failure holds back the retention of the other volume": func(f *fixture) {
+			f.declare(both...)
+			f.backUpAfter(0)
+			f.machine.Fail("read snapshot", dataset("wal"), errFault)
+			f.backUpAfter(2 * time.Hour)
+
+			f.equal("backups", len(f.instants("data")), 2)
+		},
+		"a newer record is not replaced": func(f *fixture) {
+			f.do(os.WriteFile(f.dir+"/data.backup.json", []byte(statetest.Newer), 0o600))
+			f.declare("data")
+			f.hasMade(0, 0)
+		},
+	}.run(t)
 }

@@ -244,3 +244,47 @@ func TestGuard(t *testing.T) {
 		},
 	}.run(t)
 }
+
+func TestGuard_looksBeyondTheFirst(t *testing.T) {
+	scenarios{
+		"a later jail is on trial": func(f *fixture) {
+			obstacles["trial"](f)
+			f.jails.all = append([]volume.Jail{{Name: "other"}}, f.jails.all...)
+
+			f.fails(errorOf(f.Snapshots.Take(f.ctx, "data", time.Second)), "an update of jail db")
+		},
+		"a later volume is on trial": func(f *fixture) {
+			f.declare(both...)
+			snapshot := f.snapshot("data")
+			f.declare("wal").Trial = &volume.Trial{}
+
+			f.fails(errorOf(f.Snapshots.Restore(f.ctx, "data", snapshot, false)), "an update of jail db")
+		},
+		"a later jail is unreadable": func(f *fixture) {
+			f.declare("wal")
+			obstacles["unreadable"](f)
+
+			f.fails(f.Catalog.Delete(f.ctx, "data"), "may belong to jail other")
+		},
+		"the jails of all volumes leave for a restore": func(f *fixture) {
+			f.declare(both...)
+			snapshot := f.snapshot("data")
+			f.jails.all = append(f.jails.all, volume.Jail{Name: "other", Volumes: []string{"wal"}})
+			f.jails.onEvict = func() bool { return !slices.Contains(f.jails.events, "evict other") }
+
+			f.fails(errorOf(f.Snapshots.Restore(f.ctx, "data", snapshot, false)), "jail other has not stopped")
+		},
+		"a move fences all its volumes": func(f *fixture) {
+			f.do(f.Moves.Fence(f.ctx, volume.Move{ID: "1", Volumes: []string{"wal", "data"}}))
+			f.is(f.Guard.CheckUnfenced([]string{"data"}), driver.ErrBusy)
+		},
+		"a deletion leaves the snapshot of the other volume": func(f *fixture) {
+			f.declare(both...)
+			snapshot := f.snapshot("data")
+			f.jails.all = nil
+
+			f.do(f.Catalog.Delete(f.ctx, "data"))
+			f.do(errorOf(f.Snapshots.Restore(f.ctx, "wal", snapshot, false)))
+		},
+	}.run(t)
+}

@@ -2,10 +2,12 @@ package volume_test
 
 import (
 	"context"
+	"os"
 	"testing"
 
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/driver/memory"
+	"github.com/tlspu/keel/backends/jail/volume"
 )
 
 var both = []string{"data", "wal"}
@@ -103,4 +105,26 @@ func (s *shrinking) Free(context.Context) (int64, error) {
 	s.free -= 1 << 30
 
 	return s.free, nil
+}
+
+func TestVersions(t *testing.T) {
+	has := func(f *fixture, name, want string) {
+		got, err := volume.LastVersion(f.options.Files, name)
+		f.do(err)
+		f.equal("version of "+name, got, want)
+	}
+
+	scenarios{
+		"each volume has one until it is deleted": func(f *fixture) {
+			f.do(f.Trials.Remember(f.ctx, both, "one"))
+			f.do(f.Catalog.Delete(f.ctx, "data"))
+
+			has(f, "data", "")
+			has(f, "wal", "one")
+		},
+		"a damaged one is not missing": func(f *fixture) {
+			f.do(os.WriteFile(f.dir+"/data.version.json", []byte("{"), 0o600))
+			f.fails(errorOf(volume.LastVersion(f.options.Files, "data")), "data.version.json")
+		},
+	}.run(t)
 }

@@ -163,3 +163,28 @@ func TestMirror_leavesItsReserve(t *testing.T) {
 		t.Errorf("got %v at the start, and %v later", err, later)
 	}
 }
+
+func TestOpen_followsNoSymlinkToTheSameFile(t *testing.T) {
+	dir := t.TempDir()
+	check(t, os.WriteFile(dir+"/moved", nil, 0o600), os.Symlink("moved", dir+"/file"))
+
+	if _, err := open(unix.AT_FDCWD, dir+"/file", statOf(t, dir+"/moved")); !errors.Is(err, unix.ELOOP) {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestStamp_differsWithEachField(t *testing.T) {
+	for _, st := range []unix.Stat_t{{Ino: 1}, {Size: 1}, {Ctim: unix.Timespec{Nsec: 1}}} {
+		if stampOf(&st) == (stamp{}) {
+			t.Errorf("%+v is unnoticed", st)
+		}
+	}
+}
+
+func TestIsTransient_skipsNoUnreadableFile(t *testing.T) {
+	for _, err := range []error{unix.EIO, unix.EACCES, unix.EPERM, unix.ENOSPC, unix.EMFILE} {
+		if isTransient(err) {
+			t.Errorf("%v is skipped", err)
+		}
+	}
+}

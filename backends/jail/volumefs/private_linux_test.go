@@ -1,7 +1,9 @@
 package volumefs
 
 import (
+	"fmt"
 	"os"
+	"strings"
 	"testing"
 )
 
@@ -16,6 +18,32 @@ func TestOpenPrivate_refusesWhatWasPutInItsPlace(t *testing.T) {
 	for _, name := range []string{"open", "link", "foreign"} {
 		if _, err := openPrivate(dir + "/" + name); err == nil {
 			t.Errorf("%s was accepted", name)
+		}
+	}
+}
+
+func TestOpenPrivate_refusesEveryPermissionOfOthers(t *testing.T) {
+	dir := t.TempDir()
+
+	for _, mode := range []os.FileMode{0o740, 0o720, 0o710, 0o704, 0o702, 0o701} {
+		check(t, os.Chmod(dir, mode))
+
+		if _, err := openPrivate(dir); !strings.Contains(fmt.Sprint(err), "other users have access") {
+			t.Errorf("%v: got %v", mode, err)
+		}
+	}
+}
+
+func TestIsPortable(t *testing.T) {
+	for name, want := range map[string]bool{
+		"user.a":              true,
+		"security.capability": true,
+		"security.selinux":    false,
+		"system.nfs4_acl":     false,
+		"trusted.user.a":      false,
+	} {
+		if got := isPortable(name); got != want {
+			t.Errorf("%s: got %v, want %v", name, got, want)
 		}
 	}
 }

@@ -440,3 +440,44 @@ func TestExamine(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 }
+
+func TestImport_changesNoAttributeThroughASymlink(t *testing.T) {
+	const show = "stat -c '%a %u %y %z' host"
+
+	dir := t.TempDir()
+	before := shell(t, dir, "mkdir -m 700 host volume; [ $(id -u) != 0 ] || chown 7 host; "+show)
+	archive := archiveOf(t, tar.Header{Typeflag: tar.TypeSymlink, Name: "implied/link", Linkname: dir + "/host"})
+
+	must(t, volumefs.Import(t.Context(), bytes.NewReader(archive), dir+"/volume", 1<<20))
+
+	if after := shell(t, dir, show); after != before {
+		t.Errorf("got %s, want %s", after, before)
+	}
+
+	shell(t, dir, "test $(stat -c %a volume/implied) = 755")
+}
+
+func TestOwner_isRestoredWithEveryBit(t *testing.T) {
+	parts.Need(t, "root")
+
+	dir := t.TempDir()
+	shell(t, dir, "mkdir from to; chown 7:8 from; chmod 7710 from")
+
+	uid, gid, mode, err := volumefs.Owner(dir + "/from")
+	must(t, err)
+	must(t, volumefs.SetOwner(dir+"/to", uid, gid, mode))
+
+	shell(t, dir, "test $(stat -c %u:%g:%a to) = 7:8:7710")
+}
+
+func TestTidy_removesEveryDeviceAndFollowsNoSymlink(t *testing.T) {
+	parts.Need(t, "root")
+
+	for _, digHoles := range []bool{false, true} {
+		dir := t.TempDir()
+		shell(t, dir, "mkdir a; mknod a/disk b 8 0; mknod a/mem c 1 1; ln -s missing link")
+
+		must(t, volumefs.Tidy(dir, digHoles))
+		shell(t, dir, "rmdir a")
+	}
+}

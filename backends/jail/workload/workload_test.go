@@ -97,3 +97,21 @@ func TestSandbox_userNamespace(t *testing.T) {
 		}
 	}
 }
+
+func TestVersion_followsTheProgramAndRevealsNoSecret(t *testing.T) {
+	version := func(digest, argument, password string) string {
+		spec := &apijail.Spec{Args: []string{argument}, Env: []apijail.EnvVar{{Name: "A", Value: password, Sensitive: true}}}
+
+		return Workload{Spec: spec, Image: &image.Image{Digest: digest}}.Version()
+	}
+
+	first := version("a", "a", "a")
+
+	if first == version("b", "a", "a") || first == version("a", "b", "a") {
+		t.Error("another program has the same version")
+	}
+
+	if first != version("a", "a", "b") {
+		t.Error("the version lets a password be guessed")
+	}
+}

@@ -220,3 +220,43 @@ func TestAddToken_prunesExpiredTokensAndStoresNoSecret(t *testing.T) {
 		t.Errorf("the store has %s", stored)
 	}
 }
+
+func TestCheckJoin_bindsAUsedTokenToItsKey(t *testing.T) {
+	r := populated()
+	addToken(r, "used", "alice", "node", "a")
+	r.Redeem("used", identityOf("node", "a"))
+	r.Set(clusterapi.Identity{Name: "a", Role: "node", Key: pki.Fingerprint(keyOf("later"))})
+
+	for _, key := range []string{"a", "later", "thief"} {
+		_, err := r.CheckJoin(joinRequest("used", "node", "a", key), true, now)
+		expect(t, key, jailapi.ReasonOf(err), jailapi.Unauthenticated)
+	}
+}
+
+func TestCheckJoin_takesNothingThatIsStoredForTheSecret(t *testing.T) {
+	r := populated()
+	addToken(r, "hunter2", "alice", "viewer", "")
+
+	for _, secret := range []string{"", fingerprint("hunter2"), r.Tokens()[0].ID} {
+		_, err := r.CheckJoin(joinRequest(secret, "viewer", "new", "new"), false, now)
+		expect(t, secret, jailapi.ReasonOf(err), jailapi.Unauthenticated)
+	}
+}
+
+func TestRevoke_deletesEveryToken(t *testing.T) {
+	r := populated()
+
+	for _, role := range []string{"operator", "viewer", "node"} {
+		addToken(r, role, "alice", role, "")
+	}
+
+	must(r.Revoke("alice"))
+	expect(t, "tokens", len(nextTerm(r).Tokens()), 0)
+}
+
+func TestAddToken_lastsAWeekAtMost(t *testing.T) {
+	for hours, want := range map[time.Duration]jailapi.Reason{-1: jailapi.Invalid, 168: 0, 169: jailapi.Invalid} {
+		request := clusterapi.TokenRequest{Role: "node", TTL: hours * time.Hour}
+		expect(t, request.TTL.String(), jailapi.ReasonOf(populated().AddToken("x", "alice", request, now)), want)
+	}
+}

@@ -63,6 +63,9 @@ func (s stage) reports(node *state.Node, progress clusterapi.TransferState) {
 // mishaps are what may be wrong with a stage.
 var mishaps = map[string]func(stage){
 	"nothing":          func(stage) {},
+	"a lists nothing":  func(s stage) { s.a.Report = new(clusterapi.Report) },
+	"b has caught up":  func(s stage) { s.reports(s.b, clusterapi.TransferState{CaughtUp: true}) },
+	"b is unknown":     func(s stage) { s.b.Status = clusterapi.Unknown },
 	"a is busy":        func(s stage) { s.reports(s.a, clusterapi.TransferState{}) },
 	"a is dead":        func(s stage) { s.a.Status = clusterapi.Dead },
 	"a is unknown":     func(s stage) { s.a.Status, s.a.Report.Volumes = clusterapi.Unknown, nil },
@@ -116,12 +119,12 @@ func TestNextPhase_neverRisksTheOnlyCopy(t *testing.T) {
 		{"Copying", "Copying", []string{"b is busy", "b still pulls", "a is unknown"}},
 		{"Copying", "Reverting", []string{"b fails", "b cannot pull", "b is full", "b is removed", "a is deaf"}},
 		{"Stopping", "Switching", []string{"nothing"}},
-		{"Stopping", "Stopping", []string{"a is busy", "b is busy", "a is unknown"}},
-		{"Stopping", "Reverting", []string{"a is dead", "b is dead", "db is updated", "it is given up"}},
+		{"Stopping", "Stopping", []string{"a is busy", "b is busy", "b has caught up", "a is unknown", "b is unknown"}},
+		{"Stopping", "Reverting", []string{"a is dead", "b is dead", "db is updated", "it is given up", "it is elsewhere"}},
 		{"Switching", "Starting", []string{"nothing", "b is dead"}},
 		{"Starting", "Cleaning", []string{"nothing", "db is unready, a lacks it"}},
 		{"Starting", "Starting", []string{"b is busy", "b is dead, a lacks it", "b lacks it", "b fails"}},
-		{"Starting", "Starting", []string{"db is unready", "db is unready, a is unknown"}},
+		{"Starting", "Starting", []string{"db is unready", "db is unready, a is unknown", "db is unready, a lists nothing"}},
 		{"Starting", "Reverting", []string{"b is removed", "it is given up", "it is elsewhere"}},
 		{"Cleaning", "Done", []string{"nothing", "a is removed"}},
 		{"Cleaning", "Cleaning", []string{"a is busy"}},
@@ -148,7 +151,7 @@ func TestNextPhase_neverRisksTheOnlyCopy(t *testing.T) {
 
 func TestMove_doesNotBegin(t *testing.T) {
 	for _, name := range []string{
-		"nothing", "a is dead", "a lacks it", "it is given up", "a local jail uses it",
+		"nothing", "a is dead", "a lacks it", "it is given up", "it is elsewhere", "a local jail uses it",
 		"db has a hostPath", "db is a job", "db went back", "db is deleted", "db waits", "db is updated",
 		"b is dead", "b is cordoned", "b is full", "b is too old", "b is FreeBSD", "b is unselected",
 		"b has another", "b has a local db", "b cleans up",
@@ -156,7 +159,8 @@ func TestMove_doesNotBegin(t *testing.T) {
 		s := newStage(t)
 		mishaps[name](s)
 
-		volumes, jails := s.State.Colocated("data")
+		volumes := []string{"data"}
+		_, jails := s.State.Colocated("data")
 		obstacle := Immovable(s.State, s.a, volumes, jails)
 		target, _ := PickTarget(s.State, s.a, volumes, jails, "")
 
@@ -277,6 +281,18 @@ func TestDecide_forgetsAnIngressOnlyOnceItsNodeHas(t *testing.T) {
 		forgets := slices.ContainsFunc(Decide(s.Input), func(step Step) bool { return step.Action == ForgetIngress })
 		if forgets != (obstacle == "none") {
 			t.Errorf("%s: forgets is %t", obstacle, forgets)
+		}
+	}
+}
+
+func TestNextPhase_discardsNothingWhileOneVolumeIsMissing(t *testing.T) {
+	for from, want := range map[clusterapi.MovePhase]clusterapi.MovePhase{"Starting": "Starting", "Reverting": "Failed"} {
+		s := moving(t, from)
+		s.move.Volumes = append(s.move.Volumes, "log")
+		s.State.Volumes.Recorded["log"] = s.State.Volumes.Recorded["data"]
+
+		if got, cause := NextPhase(s.Input, s.move); got != want {
+			t.Errorf("%s: got %s (%s), want %s", from, got, cause, want)
 		}
 	}
 }

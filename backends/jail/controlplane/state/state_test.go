@@ -384,3 +384,19 @@ func TestFence_writes(t *testing.T) {
 
 	expect(t, "has writes", len(journal.TakeWrites()) > 0, true)
 }
+
+func TestLabels_mustMatchTheWholeSelector(t *testing.T) {
+	selector := map[string]string{"trusted": "", "zone": "in"}
+
+	for labels, want := range map[Labels]bool{"trusted=,zone=in": true, "zone=in": false, "trusted=": false, "trusted=no,zone=in": false} {
+		expect(t, string(labels), labels.Match(selector), want)
+	}
+}
+
+func TestVolumes_ofARunningJailAllHaveData(t *testing.T) {
+	s := twoNodes()
+	db := place(s, "db", "a", apijail.Volume{Name: "log"}, dataVolume)
+	s.SetReport(s.Nodes["a"], reportOf(db, jailapi.JailStatus{Running: true}))
+
+	expect(t, "has data", s.Volumes.HasData("data"), true)
+}

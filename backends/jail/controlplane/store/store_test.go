@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"testing"
 
+	"go.etcd.io/bbolt"
+
 	"github.com/tlspu/keel/test/parts"
 )
 
@@ -97,5 +99,42 @@ func TestBolt_isPrivate(t *testing.T) {
 
 	if mode := must(os.Stat(path)).Mode(); mode != 0o600 {
 		t.Errorf("got the mode %v", mode)
+	}
+}
+
+func TestBolt_syncsAndReplacesNoDamagedRecord(t *testing.T) {
+	s := must(OpenBolt(t.TempDir() + "/db")).(boltStore)
+	t.Cleanup(func() { must(0, s.Close()) })
+
+	if s.NoSync || s.NoGrowSync {
+		t.Error("commits are not durable")
+	}
+
+	for _, damaged := range []string{"x", "longer than a checksum"} {
+		must(0, s.update(func(records *bbolt.Bucket) error { return records.Put([]byte("ca"), []byte(damaged)) }))
+
+		if _, err := s.Init(t.Context(), "ca", []byte("new")); !errors.Is(err, ErrCorrupt) {
+			t.Errorf("%s: got %v", damaged, err)
+		}
+	}
+}
+
+func TestEtcd_readsOnlyItsOwnIntactRecords(t *testing.T) {
+	s := must(OpenEtcd([]string{parts.StartEtcd(t)}, "/keel", nil)).(etcdStore)
+	t.Cleanup(func() { must(0, s.Close()) })
+
+	must(s.client.Put(t.Context(), "/keel/database/ca", "foreign"))
+
+	if got := must(s.readAll(t.Context())); len(got) > 0 {
+		t.Errorf("got %q", got)
+	}
+
+	must(s.client.Put(t.Context(), "/keel/data/ca", "damaged"))
+
+	_, readErr := s.readAll(t.Context())
+	_, initErr := s.Init(t.Context(), "ca", []byte("new"))
+
+	if !errors.Is(readErr, ErrCorrupt) || !errors.Is(initErr, ErrCorrupt) {
+		t.Errorf("got %v and %v", readErr, initErr)
 	}
 }

@@ -60,8 +60,12 @@ func TestRuntimeSpec_confinesTheJail(t *testing.T) {
 	}
 
 	includes("namespaces", namespaces, "pid", "ipc", "uts", "mount", "network", "cgroup")
-	includes("masked", spec.Linux.MaskedPaths, "/proc/kcore", "/proc/keys", "/sys/firmware")
-	includes("read-only", spec.Linux.ReadonlyPaths, "/proc/sys", "/proc/sysrq-trigger")
+	includes("masked", spec.Linux.MaskedPaths, "/proc/kcore", "/proc/keys", "/sys/firmware",
+		"/proc/acpi", "/proc/asound", "/proc/latency_stats", "/proc/timer_list", "/proc/timer_stats",
+		"/proc/sched_debug", "/proc/scsi", "/sys/devices/virtual/powercap")
+	includes("read-only", spec.Linux.ReadonlyPaths, "/proc/sys", "/proc/sysrq-trigger", "/proc/bus", "/proc/fs", "/proc/irq")
+	includes("devices", options["/dev"], "nosuid", "mode=755")
+	includes("terminals", options["/dev/pts"], "nosuid", "noexec", "newinstance", "mode=0620")
 	includes("init", options[initPath], "ro")
 	includes("tmpfs", options["/run"], "nosuid", "nodev")
 
@@ -69,10 +73,18 @@ func TestRuntimeSpec_confinesTheJail(t *testing.T) {
 		includes(target, options[target], "ro", "nosuid", "nodev")
 	}
 
+	for _, target := range []string{"/proc", "/sys", cgroupMount, "/dev/shm", "/dev/mqueue"} {
+		includes(target, options[target], "nosuid", "noexec", "nodev")
+	}
+
 	devices := spec.Linux.Resources.Devices
 
 	for what, holds := range map[string]bool{
 		"the declared user":  p.User.UID == 80 && p.User.GID == 81,
+		"no other group":     slices.Equal(p.User.AdditionalGids, []uint32{81}),
+		"the usual umask":    *p.User.Umask == 0o022,
+		"nothing to inherit": len(p.Capabilities.Ambient)+len(p.Capabilities.Inheritable) == 0,
+		"one type of device": devices[1].Type == "c",
 		"no new privileges":  p.NoNewPrivileges,
 		"one capability":     slices.Equal(p.Capabilities.Bounding, []string{"CAP_KILL"}),
 		"a read-only root":   spec.Root.Readonly,
@@ -111,5 +123,12 @@ func TestNew_keepsItsDirectoriesPrivateAndRefusesMountOptions(t *testing.T) {
 		if info, err := os.Stat(dir); err != nil || info.Mode().Perm() != 0o700 {
 			t.Errorf("%s is not private: %v", dir, err)
 		}
+	}
+}
+
+func TestFindDevices_followsNoSymlinkInADirectory(t *testing.T) {
+	nodes, err := findDevices(systemWith(t, "ln -s /dev/null link").DataDir, "/dev/a")
+	if !strings.Contains(fmt.Sprint(err), "contains no device") {
+		t.Errorf("got %v, %v", nodes, err)
 	}
 }

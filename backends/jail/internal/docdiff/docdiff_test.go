@@ -39,3 +39,12 @@ func TestWithoutPEM_hidesTheKeyAndTheCertificate(t *testing.T) {
 		t.Errorf("got %+v, want two different digests", got)
 	}
 }
+
+func TestCompare_withholdsAListWithOneSensitiveItem(t *testing.T) {
+	spec := apijail.Spec{Files: []apijail.File{{Path: "/a"}, {Path: "/b", Content: "hunter2", Sensitive: true}, {Path: "/c"}}}
+
+	got := compact(Compare(spec, nil, false, jailapi.Field{}, nil))
+	if strings.Contains(got, "hunter2") || !strings.Contains(got, "different") {
+		t.Errorf("got %s", got)
+	}
+}

@@ -80,3 +80,18 @@ func TestProbe_refusesAFileSystemWithoutIdmappedMounts(t *testing.T) {
 		t.Error("got no error")
 	}
 }
+
+func TestClaim_sharesNoIDWithAnyDelegation(t *testing.T) {
+	dir := t.TempDir()
+	pool := Pool{Dir: dir + "/pool", Delegated: []string{dir + "/subuid", dir + "/subgid"}}
+	must(t, os.WriteFile(dir+"/subuid", fmt.Appendf(nil, "a:1:1\nb:%d:2\n", firstRange-1), 0o600))
+	must(t, os.WriteFile(dir+"/subgid", fmt.Appendf(nil, "c:%d:1\n", firstRange+2*Size-1), 0o600))
+
+	if got, err := pool.Claim("a"); got != firstRange+2*Size {
+		t.Errorf("got %d, %v, want the third range", got, err)
+	}
+
+	if info, err := os.Stat(pool.Dir); err != nil || info.Mode().Perm() != 0o711 {
+		t.Errorf("got %v, %v", info, err)
+	}
+}
