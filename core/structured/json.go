@@ -15,7 +15,7 @@ func (jsonSyntax) parse(text []byte) (Table, error) {
 
 	err := json.Unmarshal(text, &object)
 	if syntaxErr, ok := errors.AsType[*json.SyntaxError](err); ok {
-		return nil, fmt.Errorf("line %d: %w", 1+bytes.Count(text[:syntaxErr.Offset], []byte("\n")), err)
+		return nil, fmt.Errorf("line %d: %w", 1+bytes.Count(text[:syntaxErr.Offset], []byte("\n")), errSyntax)
 	}
 	if err != nil || object == nil {
 		return nil, errors.New("it is not an object")

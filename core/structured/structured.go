@@ -58,7 +58,11 @@ func (f Format) syntax() syntax {
 	}
 }
 
+// errSyntax replaces the message of a parser, which may quote a private file.
+var errSyntax = errors.New("invalid syntax")
+
 // Parse returns the content of a text, which must be one table. An empty text is an empty table.
+// An error quotes nothing of the text.
 func (f Format) Parse(text []byte) (Table, error) {
 	if len(bytes.TrimSpace(text)) == 0 {
 		return Table{}, nil

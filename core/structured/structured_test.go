@@ -245,3 +245,27 @@ func TestParseValue_quotesNothing(t *testing.T) {
 		}
 	}
 }
+
+func TestParse_quotesNothing(t *testing.T) {
+	for _, tt := range []struct {
+		format Format
+		text   string
+		want   string
+	}{
+		{YAML, "a: *hunter2", "invalid syntax"},
+		{YAML, "a: !!int hunter2", "invalid syntax"},
+		{YAML, "a: &hunter2 [*hunter2]", "invalid syntax"},
+		{YAML, "a: {{hunter2: b}}", "invalid syntax"},
+		{YAML, "a: b\nc: @hunter2", "line 2: invalid syntax"},
+		{YAML, "hunter2: a\nhunter2: b", "line 2: a key is already defined"},
+		{TOML, "hunter2 = 1\nhunter2 = 2", "a key or table is already defined"},
+		{TOML, "\npin = 12345678901234567890123", "line 2: invalid syntax"},
+		{JSON, "{\n\"a\": hunter2}", "line 2: invalid syntax"},
+	} {
+		want := "it is not valid " + strings.ToUpper(string(tt.format)) + ": " + tt.want
+
+		if _, err := tt.format.Parse([]byte(tt.text)); fmt.Sprint(err) != want {
+			t.Errorf("%q: got %v, want %s", tt.text, err, want)
+		}
+	}
+}

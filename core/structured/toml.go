@@ -18,10 +18,10 @@ func (tomlSyntax) parse(text []byte) (Table, error) {
 	err := toml.Unmarshal(text, &content)
 	if decodeErr, ok := errors.AsType[*toml.DecodeError](err); ok {
 		line, _ := decodeErr.Position()
-		return nil, fmt.Errorf("line %d: %w", line, err)
+		return nil, fmt.Errorf("line %d: %w", line, errSyntax)
 	}
 	if err != nil {
-		return nil, err
+		return nil, errors.New("a key or table is already defined")
 	}
 
 	return normalize(content).(Table), nil

@@ -3,6 +3,7 @@ package structured
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"io"
 	"regexp"
 	"strings"
@@ -23,7 +24,7 @@ func readRoot(text []byte) (*yaml.Node, error) {
 	case errors.Is(err, io.EOF):
 		return nil, nil //nolint:nilnil // see above
 	case err != nil:
-		return nil, err
+		return nil, redactYAMLError(err)
 	case !errors.Is(decoder.Decode(new(yaml.Node)), io.EOF):
 		return nil, errors.New("it has more than one document")
 	}
@@ -47,7 +48,7 @@ func (yamlSyntax) parse(text []byte) (Table, error) {
 
 	var content any
 	if err := root.Decode(&content); err != nil {
-		return nil, err
+		return nil, redactYAMLError(err)
 	}
 
 	table, isTable := normalize(content).(Table)
@@ -56,6 +57,22 @@ func (yamlSyntax) parse(text []byte) (Table, error) {
 	}
 
 	return table, nil
+}
+
+var yamlErrorLine = regexp.MustCompile(`^yaml: (?:unmarshal errors:\s+)?(line \d+): (mapping key ")?`)
+
+// redactYAMLError drops the parser's wording and keeps the line, which it has in no field.
+func redactYAMLError(err error) error {
+	match := yamlErrorLine.FindStringSubmatch(err.Error())
+
+	switch {
+	case match == nil:
+		return errSyntax
+	case match[2] != "":
+		return fmt.Errorf("%s: a key is already defined", match[1])
+	default:
+		return fmt.Errorf("%s: %w", match[1], errSyntax)
+	}
 }
 
 // A yamlEntry is a key and its value in a block mapping.
