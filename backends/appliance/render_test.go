@@ -106,3 +106,15 @@ func TestRenderCommand(t *testing.T) {
 		t.Errorf("%v, %q, %q", err, out.String(), errs.String())
 	}
 }
+
+func TestBootSettings_quoteWhatAShellWouldInterpret(t *testing.T) {
+	for _, c := range " \t\n;&|<>()$`\\\"~" {
+		var b bootSettings
+
+		b.set("A", "a"+string(c)+"b")
+
+		if want := "export A='a" + string(c) + "b'"; b.lines[0] != want {
+			t.Errorf("got %q, want %q", b.lines[0], want)
+		}
+	}
+}

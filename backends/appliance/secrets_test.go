@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/test/appliancetest"
+	"github.com/tlspu/keel/test/contract"
 	"github.com/tlspu/keel/test/parts"
 )
 
@@ -57,5 +59,22 @@ func TestReadSecret_needsAProtectedTextFile(t *testing.T) {
 				t.Errorf("readSecret = %v, want %q", err, tc.want)
 			}
 		})
+	}
+}
+
+func TestCheckSecrets_coversTheWireGuardKey(t *testing.T) {
+	const key = "/etc/wireguard/wg0.key"
+
+	spec := appliancetest.ParseSpec(t, "version: 1\nnetwork: {overlay: {wireguard: {address: 'fd00::1/64'}}}")
+	root := appliancetest.Tree{key: "a"}.Write(t)
+
+	for _, mode := range []fs.FileMode{0o600, 0o640, 0o620, 0o610, 0o604, 0o601} {
+		if err := os.Chmod(root+key, mode); err != nil {
+			t.Fatal(err)
+		}
+
+		if err := checkSecrets(spec, contract.View(t, root), os.Getuid()); (err == nil) != (mode == 0o600) {
+			t.Errorf("%v: got %v", mode, err)
+		}
 	}
 }

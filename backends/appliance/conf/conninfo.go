@@ -70,11 +70,13 @@ func conninfoValue(text string) (value, rest string, ok bool) {
 
 // conninfoURI reads what follows the scheme: user:password@host:port,host:port/name?key=value.
 func conninfoURI(text string) (host, port string, err error) {
-	text, query, _ := strings.Cut(text, "?")
-	text, _, _ = strings.Cut(text, "/")
-	if at := strings.IndexByte(text, '@'); at >= 0 {
+	// As in libpq, a password may contain a question mark.
+	if at := strings.IndexAny(text, "@/"); at >= 0 && text[at] == '@' {
 		text = text[at+1:]
 	}
+
+	text, query, _ := strings.Cut(text, "?")
+	text, _, _ = strings.Cut(text, "/")
 
 	var hosts, ports []string
 	for part := range strings.SplitSeq(text, ",") {

@@ -78,6 +78,8 @@ func TestParseConninfo(t *testing.T) {
 		{"host=a,b port=1,2", "a,b 1,2"},
 		{"", " "},
 		{"postgresql://rep:" + secret + "@db.example.org:5433/x?application_name=y", "db.example.org 5433"},
+		{"postgresql://rep:" + secret + "?a@db:5433/x", "db 5433"},
+		{"postgresql://db/x?password=a@" + secret, "db "},
 		{"postgres://[2001:db8::1]:5433,192.0.2.1/", "2001:db8::1,192.0.2.1 5433,"},
 		{"postgresql://%2Frun%2Fpg/x?port=1&password=" + secret, "/run/pg 1"},
 		{"postgresql:///x?host=db&hostaddr=192.0.2.1", "192.0.2.1 "},

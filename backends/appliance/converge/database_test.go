@@ -29,3 +29,19 @@ func TestPlanReadOnly_roleDrifts(t *testing.T) {
 		t.Errorf("got %v, and %d changes", err, len(p.changes))
 	}
 }
+
+func TestStartsReadOnly_theLastOptionWins(t *testing.T) {
+	for defaults, want := range map[string]bool{
+		"--read_only=ON":              true,
+		"--read-only=0 --read-only":   true,
+		"--read-only --read_only=OFF": false,
+		"--read-only=0":               false,
+		"--read-only=false":           false,
+	} {
+		p := &plan{host: appliancetest.HostAt(t, t.TempDir(), appliancetest.Outputs{"mariadbd": defaults})}
+
+		if got, err := startsReadOnly(t.Context(), p); got != want || err != nil {
+			t.Errorf("%s: got %t, %v", defaults, got, err)
+		}
+	}
+}

@@ -127,6 +127,23 @@ func TestRedact(t *testing.T) {
 		{monit.ChecksFile, `if failed link then exec "/usr/bin/curl hunter2"`},
 		{monit.ChecksFile, "    allow admin:hunter2"},
 		{monit.ChecksFile, "set mailserver relay username a password hunter2"},
+		{monit.ChecksFile, "SET MMONIT https://a:hunter2@host"},
+		{monit.ChecksFile, `start program = "/opt/keel hunter2"`},
+		{monit.ChecksFile, `exec "/usr/bin/keel-hook hunter2"`},
+		{monit.ChecksFile, `exec "/usr/bin/keel notify" else exec "/bin/a hunter2"`},
+		{notify.SettingsFile, `"token": "hunter2",`},
+		{notify.SettingsFile, `"chat_id": "hunter2"`},
+		{keys + "2", `command="backup hunter2" ssh-rsa AAAA`},
+		{keys, `# COMMAND="backup hunter2" ssh-rsa AAAA`},
+		{keys, "# Passphrase: hunter2"},
+		{"/etc/hosts", "# secret hunter2"},
+		{"/etc/hosts", "# token hunter2"},
+		{"/etc/cron-apt/config", "export API_KEY=hunter2"},
+		{"/etc/cron-apt/config", "# API_KEY=hunter2"},
+		{"/etc/cron-apt/config", "SMTP_PW=hunter2"},
+		{"/etc/cron-apt/config", "HOOK=https://example.org/hunter2"},
+		{postfixConf, "maps = static:hunter2"},
+		{postfixConf, "maps = inline:{\n a=b\n c=hunter2 }"},
 	}
 	for _, tt := range tests {
 		if got := string(Redact(tt.file, tt.text)); strings.Contains(got, "hunter2") {

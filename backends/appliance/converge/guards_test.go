@@ -19,6 +19,7 @@ import (
 	"github.com/tlspu/keel/backends/appliance/monit"
 	"github.com/tlspu/keel/backends/appliance/notify"
 	"github.com/tlspu/keel/core/accounts"
+	"github.com/tlspu/keel/core/accounts/access"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
@@ -138,6 +139,7 @@ const (
 )
 
 func TestPlan_refusesALockoutUnlessAllowed(t *testing.T) {
+	ownsHome := files{"etc/passwd": fmt.Sprintf("ops:x:%d:1000::/home/ops:/bin/sh\n", max(os.Geteuid(), 1))}
 	openVPN := appliancetest.Outputs{
 		"ss -lntpH":  "",
 		"ss -lntupH": `udp UNCONN 0 0 0.0.0.0:1194 0.0.0.0:* users:(("openvpn",pid=7,fd=3))`,
@@ -156,6 +158,9 @@ func TestPlan_refusesALockoutUnlessAllowed(t *testing.T) {
 		{renamed, "instance.hostname", nil, nil, ""},
 		{withFirewall, "derived.firewall", files{sshdConfig: "Port 2222"}, nil, "close SSH port 2222"},
 		{withFirewall, "derived.firewall", files{"usr/sbin/nft": ""}, openVPN, "close the tunnel"},
+		{withFirewall, "derived.firewall", files{"usr/sbin/nft": "", "proc/net/raw": "1: 0:0070"}, appliancetest.Outputs{"ss -": ""}, "drop VRRP"},
+		{withFirewall, "derived.firewall", files{sshdConfig: "Port 6379"}, nil, "close SSH port 6379"},
+		{"users: {ops: {authorized_keys: []}}", "users.ops.authorized_keys", ownsHome, nil, "last administrator"},
 		{withFirewall, "derived.firewall", nil, nil, ""},
 	}
 	for _, tt := range tests {
@@ -389,4 +394,34 @@ func TestBegin_waitsForThePrerequisites(t *testing.T) {
 	p := &plan{task: &task{Options: &o, after: []*task{unfinished}}}
 
 	expectError(t, "begin", p.begin(t.Context(), ""), "derived.overlays must be corrected first")
+}
+
+func TestAccessUnit_knowsEachWayToLogIn(t *testing.T) {
+	for _, name := range []string{"ssh", "sshd", "dropbear", "tailscaled", "wg-quick@wg0", "openvpn", "openvpn-server@a", "nginx"} {
+		for _, unit := range []string{name + ".service", name + ".socket"} {
+			if got := accessUnit.MatchString(unit); got == (name == "nginx") {
+				t.Errorf("%s: got %t", unit, got)
+			}
+		}
+	}
+}
+
+func TestDigestHooks_checksEachHook(t *testing.T) {
+	root := files{"hooks/a": "", "hooks/b": ""}.Write(t)
+	must(t, os.Chmod(root+"/hooks/a", 0o755))
+
+	for mode, want := range map[os.FileMode]string{0o755: "", 0o775: "writable"} {
+		must(t, os.Chmod(root+"/hooks/b", mode))
+
+		_, err := digestHooks(appliancetest.HostAt(t, root, nil), "/hooks", []string{"/hooks/a", "/hooks/b"})
+		expectError(t, mode.String(), err, want)
+	}
+}
+
+func TestDeclaredAccount_givesANewUserNoPrivilege(t *testing.T) {
+	spec := appliancetest.ParseSpec(t, "version: 1\nusers: {eve: {shell: /bin/sh}}")
+
+	if got := declaredAccount(spec, access.Host{}, "eve"); got.UID == 0 {
+		t.Errorf("she counts as root: %+v", got)
+	}
 }

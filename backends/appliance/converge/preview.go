@@ -43,13 +43,10 @@ var (
 	// inlineSecret matches a program in an alias, a table of Postfix that holds its values, and a URL.
 	inlineSecret = regexp.MustCompile(`(\||\b(?:static|inline):|://).+`)
 	// secretRemark matches a comment that mentions a secret, and keyOptionRemark one with the options of a key.
-	secretRemark     = regexp.MustCompile(`(?i)(#.*?\b(?:password|passphrase|secret|token)\b).+`)
-	keyOptionRemark  = regexp.MustCompile(`(?i)\b((?:command|environment)=)".*`)
-	jsonMember       = regexp.MustCompile(`^(\s*"(\w+)":\s*)"[^"]*"(,?)$`)
-	jsonSyntax       = regexp.MustCompile(`^\s*(?:"\w+":\s*)?(?:[{}]|true|false)?,?$`)
-	monitProgram     = regexp.MustCompile(`(exec|program =) "[^"]*"`)
-	monitCredentials = regexp.MustCompile(`(?i)\b(allow \w+:|password |set mmonit ).*`)
-	ownProgram       = regexp.MustCompile(`"/usr/(?:local/)?bin/(?:keel|systemctl) `)
+	secretRemark    = regexp.MustCompile(`(?i)(#.*?\b(?:password|passphrase|secret|token)\b).+`)
+	keyOptionRemark = regexp.MustCompile(`(?i)\b((?:command|environment)=)".*`)
+	jsonMember      = regexp.MustCompile(`^(\s*"(\w+)":\s*)"[^"]*"(,?)$`)
+	jsonSyntax      = regexp.MustCompile(`^\s*(?:"\w+":\s*)?(?:[{}]|true|false)?,?$`)
 )
 
 // Redact returns the text of a file without what may be secret. The files that apply edits hold
@@ -63,7 +60,7 @@ func Redact(name, text string) []byte {
 	case name == notify.SettingsFile:
 		redactLine = redactChannel
 	case name == monit.ChecksFile, name == monit.ManifestFile:
-		redactLine = redactMonit
+		redactLine = monit.Redact
 	}
 
 	lines := strings.Split(text, "\n")
@@ -127,16 +124,4 @@ func redactChannel(line string) string {
 	}
 
 	return match[1] + `"` + withheld + `"` + match[3]
-}
-
-func redactMonit(line string) string {
-	line = monitCredentials.ReplaceAllString(line, "${1}"+withheld)
-
-	return monitProgram.ReplaceAllStringFunc(line, func(program string) string {
-		if ownProgram.MatchString(program) {
-			return program
-		}
-
-		return monitProgram.ReplaceAllString(program, `$1 "`+withheld+`"`)
-	})
 }

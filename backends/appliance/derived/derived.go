@@ -3,6 +3,7 @@
 package derived
 
 import (
+	"bytes"
 	"context"
 	"strings"
 
@@ -130,7 +131,19 @@ func linksTo(h observe.Host, name, target string) any {
 func monitFile(ctx context.Context, h observe.Host, s *manifest.Selection) comparison {
 	settings, problem := monit.ReadSettings(h)
 	want, _ := settings.RenderManifest(h.Spec, s, monit.ReadServices(ctx, h))
-	return compareFile(h, monit.ManifestFile, "the file apply renders from the manifests", want, problem)
+	c := compareFile(h, monit.ManifestFile, "the file apply renders from the manifests", want, problem)
+	if c.texts.Name == "" {
+		return c
+	}
+
+	c.texts.Observed = []byte(monit.Redact(string(c.texts.Observed)))
+	c.texts.Declared = []byte(monit.Redact(want))
+
+	if bytes.Equal(c.texts.Observed, c.texts.Declared) {
+		c.texts.Withheld = "only withheld values differ in " + monit.ManifestFile
+	}
+
+	return c
 }
 
 func monitIncluded(_ context.Context, h observe.Host, _ *manifest.Selection) comparison {

@@ -8,7 +8,10 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/tlspu/keel/backends/appliance/firewall"
+	"github.com/tlspu/keel/backends/appliance/manifest"
+	"github.com/tlspu/keel/backends/appliance/monit"
 	"github.com/tlspu/keel/backends/appliance/observe"
+	"github.com/tlspu/keel/test/appliancetest"
 )
 
 // newHost returns an offline host with the given files.
@@ -76,5 +79,20 @@ func must(t *testing.T, err error) {
 
 	if err != nil {
 		t.Fatal(err)
+	}
+}
+
+func TestMonitFile_withholdsCredentials(t *testing.T) {
+	files, spec := appliancetest.Example(t, "../../..")
+	files[monit.ManifestFile] = "allow admin:hunter2\n"
+
+	h := appliancetest.HostAt(t, files.Write(t), nil)
+	h.Spec = appliancetest.ParseSpec(t, spec)
+
+	chain, err := manifest.Catalog{Host: h}.Chain("web")
+	must(t, err)
+
+	if got := monitFile(t.Context(), h, chain.SelectDefaults("")).texts.Observed; string(got) != "allow admin:(withheld)\n" {
+		t.Errorf("got %q", got)
 	}
 }

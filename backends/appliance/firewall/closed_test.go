@@ -1,6 +1,7 @@
 package firewall
 
 import (
+	"fmt"
 	"testing"
 
 	"github.com/tlspu/keel/backends/appliance/observe"
@@ -65,6 +66,8 @@ func TestCheckTunnels(t *testing.T) {
 		{"it is up", tree{config: listens, up: "directory"}, nil, "", true},
 		{"it starts at boot", tree{config: listens, atBoot: ""}, nil, "", true},
 		{"it is unused", tree{config: listens}, nil, "", false},
+		{"after an unused one", tree{"etc/wireguard/a.conf": "", config: listens, up: "directory"}, nil, "", true},
+		{"a second device", nil, outputs{"wg show all": "wg0\t51820\nwg1\t40000\n"}, "", true},
 		{"its port is open", tree{config: "[Interface]\nListenPort = 51820\n", up: "directory"}, nil, "", false},
 		{"it only dials out", tree{config: "[Interface]\n" + dials, up: "directory"}, wg, "wireguard-go", false},
 		{"it also listens", tree{config: listens + dials, up: "directory"}, nil, "", true},
@@ -89,5 +92,23 @@ func TestCheckProtocols(t *testing.T) {
 		"cannot list": {"proc/net/raw": "directory"},
 	} {
 		expectError(t, want, CheckProtocols(appliancetest.HostAt(t, files.Write(t), outputs{})), want)
+	}
+}
+
+func TestCheckTunnels_knowsEachDaemon(t *testing.T) {
+	h := appliancetest.HostAt(t, t.TempDir(), outputs{})
+
+	for _, name := range []string{"wireguard-go", "boringtun-cli", "tincd", "nebula", "charon-systemd", "ocserv-main"} {
+		closed := []observe.Listener{{Port: 80, Process: "nginx"}, {Port: 4000, Process: name}}
+
+		expectError(t, name, Ruleset{}.CheckTunnels(t.Context(), h, closed), "close the tunnel")
+	}
+}
+
+func TestCheckProtocols_knowsEachProtocol(t *testing.T) {
+	for name, number := range map[string]int{"GRE": 47, "ESP": 50, "AH": 51, "EIGRP": 88, "PIM": 103} {
+		root := tree{"proc/net/raw": fmt.Sprintf("1: 0:0001 0:0\n2: 0:%04X 0:0\n", number)}.Write(t)
+
+		expectError(t, name, CheckProtocols(appliancetest.HostAt(t, root, outputs{})), "drop "+name)
 	}
 }

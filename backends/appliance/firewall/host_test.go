@@ -46,6 +46,8 @@ func TestCheckSSH(t *testing.T) {
 		{"it overrides Port", "Port 2222\nListenAddress 192.0.2.1:22", nil, ""},
 		{"another address does not", "Port 2222\nListenAddress 192.0.2.1:22\nListenAddress 192.0.2.2", nil, closes},
 		{"loopback", "ListenAddress 127.0.0.1:2222\nListenAddress [::1]:2222", nil, ""},
+		{"after loopback", "ListenAddress 127.0.0.1:22\nListenAddress [::]:2222", nil, closes},
+		{"almost loopback", "ListenAddress [::10]:2222", nil, closes},
 		{"a port by its name", "Port ssh", nil, "cannot determine"},
 		{"a damaged file", "\x00", nil, "cannot determine"},
 		{"sshd runs elsewhere", "", listens("*:2222", "sshd"), closes},
@@ -84,6 +86,10 @@ func TestGuestBridges(t *testing.T) {
 		{"one for IPv6", "br0", tree{"proc/net/ipv6_route": "00 00 00 00 fe80 400 1 0 3 br0"}, false},
 		{"unknown routes", "br0", tree{"proc/net/route": "\x00"}, false},
 		{"Docker", "docker0", nil, false},
+		{"a network of Docker", "br-0123456789ab", nil, false},
+		{"Docker Swarm", "docker_gwbridge", nil, false},
+		{"a wildcard", "e*", nil, false},
+		{"a second port", "br0", tree{"sys/class/net/br0/brif/wan": "", "sys/class/net/wan/device": ""}, false},
 		{"a name with nft syntax", `a";b`, nil, false},
 	}
 	for _, tt := range tests {
@@ -141,6 +147,9 @@ func TestUnitOverride(t *testing.T) {
 		{"/etc/systemd/system/keel-firewall.service.d/a.conf", "Nice=1", true, false},
 		{"/usr/lib/systemd/system/service.d/a.conf", "Nice=1", false, false},
 		{"/usr/lib/systemd/system/service.d/a.conf", "PrivateNetwork=yes", true, false},
+		{"/etc/systemd/system/service.d/a.conf", "[Service]\n AssertHost=a", true, false},
+		{"/etc/systemd/system/service.d/a.conf", "[Service]\n ExecStart=", true, false},
+		{"/etc/systemd/system/service.d/a.conf", "[Service]\n User = a", true, false},
 		{"/usr/local/lib/systemd/system/keel-.service.d/a.conf", "ConditionPathExists=/no", true, false},
 		{"/etc/systemd/system/service.d/a.conf", "\x00", false, true},
 	}
@@ -150,5 +159,15 @@ func TestUnitOverride(t *testing.T) {
 		if (got == tt.file) != tt.overrides || (problem != nil) != tt.unknown {
 			t.Errorf("%s with %q: got %q, %v", tt.file, tt.content, got, problem)
 		}
+	}
+}
+
+func TestCheckSSH_findsEachSocketUnit(t *testing.T) {
+	root := tree{"etc/systemd/system/my-ssh-2.socket": "", "run/systemd/system": "directory"}.Write(t)
+
+	for _, unit := range []string{"dropbear.socket", "my-ssh-2.socket"} {
+		run := outputs{"ss -": "", ".socket": "", unit: "ActiveState=active\nListen=[::]:2222 (Stream)\n"}
+
+		expectError(t, unit, CheckSSH(t.Context(), appliancetest.HostAt(t, root, run), []int{22}), "close SSH port 2222")
 	}
 }

@@ -25,6 +25,7 @@ func TestCheckHook_acceptsOnlyWhatRootControls(t *testing.T) {
 		"not executable": {hook: "/hooks/run", modes: map[string]fs.FileMode{"/hooks/run": 0o644}, want: "executable"},
 		"foreign":        {hook: "/hooks/run", foreign: "/hooks/run", want: "owned by root"},
 		"same prefix":    {hook: "/hooks-run", want: "inside"},
+		"a directory":    {hook: "/hooks", want: "executable"},
 		"symlink out":    {hook: "/hooks/link", want: "inside"},
 		"unclean":        {hook: "/tmp/../hooks/run", want: "inside"},
 	} {

@@ -106,3 +106,24 @@ func TestParse_refusesWhatCouldRunOrExposeSomething(t *testing.T) {
 		}
 	}
 }
+
+func TestParse_replicatesNoSystemDirectory(t *testing.T) {
+	const head = "manifest_version: 1\nkind: appliance\nname: a\ntitle: A\nsummary: A\nbase: core\n"
+
+	catalog := Catalog{appliancetest.HostAt(t, t.TempDir(), nil)}
+
+	for _, dir := range strings.Fields("/etcetera / /usr /tmp /var /var/tmp /var/cache /var/log /run/a /srv/a /a/../etc") {
+		_, err := catalog.Parse(Appliance, "a.yaml", head+"state: {replicate: [/srv, "+dir+"]}")
+		if (err == nil) != (dir == "/etcetera") {
+			t.Errorf("%s: got %v", dir, err)
+		}
+	}
+}
+
+func TestRequestPath_cannotEndAStringOfMonit(t *testing.T) {
+	for _, path := range []string{"/a", `/a"`, "/a'", `/a\`, "/a b", "/a\n", "a/"} {
+		if got := requestPath.MatchString(path); got != (path == "/a") {
+			t.Errorf("%q: got %t", path, got)
+		}
+	}
+}

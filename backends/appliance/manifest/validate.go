@@ -351,4 +351,4 @@ func CheckHook(h observe.Host, dir, file string) error {
 
 func within(name, dir string) bool { return strings.HasPrefix(name+"/", dir+"/") }
 
-func nested(a, b string) bool { return within(a, b) || within(b, a) }
+func nested(a, b string) bool { return a == "/" || b == "/" || within(a, b) || within(b, a) }

@@ -20,16 +20,34 @@ func TestSend_exposesNoSecret(t *testing.T) {
 	sender := Sender{Transport: unreachable{}, ReadSecret: func(string) (string, error) { return "", fs.ErrPermission }}
 
 	for channel, want := range map[Channel]string{
-		{URL: "https://hunter2.example"}:        "lookup HOST",
-		{URL: "http://127.0.0.1/hunter2"}:       "lookup HOST",
-		{URL: "http://10.0.0.1/hunter2"}:        "valid https URL",
-		{URL: "https://a b/hunter2"}:            "valid https URL",
-		{URL: "https://a", TokenFile: "/token"}: "permission denied",
-		{URLFile: "/url"}:                       "permission denied",
+		{URL: "https://hunter2.example"}:          "lookup HOST",
+		{URL: "http://127.0.0.1/hunter2"}:         "lookup HOST",
+		{URL: "http://10.0.0.1/hunter2"}:          "valid https URL",
+		{URL: "http://127.0.0.1.example/hunter2"}: "valid https URL",
+		{URL: "https://a b/hunter2"}:              "valid https URL",
+		{URL: "https://a", TokenFile: "/token"}:   "permission denied",
+		{URLFile: "/url"}:                         "permission denied",
 	} {
 		got := fmt.Sprint(sender.Send(t.Context(), Settings{Ntfy: &channel}, Message{}))
 		if !strings.Contains(got, want) || strings.Contains(got, "hunter2") {
 			t.Errorf("%+v: got %s, want %q", channel, got, want)
+		}
+	}
+}
+
+func TestSuffices_keepsNoWithdrawnSetting(t *testing.T) {
+	const want = `{"ntfy": {"url": "a"}}`
+
+	for _, current := range []string{
+		want,
+		`{"ntfy": {"url": "b"}}`,
+		`{"ntfy": {"url": "a", "token_file": "/a"}}`,
+		`{"ntfy": {"url": "a"}, "details": true}`,
+		`{"ntfy": {"url": "a"}, "webhook": {"url": "b"}}`,
+		`{`,
+	} {
+		if got := Suffices(current, want); got != (current == want) {
+			t.Errorf("%s: got %t", current, got)
 		}
 	}
 }

@@ -100,3 +100,22 @@ func must(t *testing.T, err error) {
 		t.Fatal(err)
 	}
 }
+
+func TestQuery_quotesNoOutputOfAFailure(t *testing.T) {
+	run := command.RunnerFunc(func(context.Context, command.Cmd) ([]byte, error) {
+		return []byte("hunter2"), &command.ExitError{Code: 1, Stderr: "hunter2"}
+	})
+
+	got := Host{Live: true, Run: run}.Query(t.Context(), "query")
+	if !got.Failed() || got.Text != "" || got.Problem.Reason != "query exited 1" {
+		t.Errorf("got %q, %v", got.Text, got.Problem)
+	}
+}
+
+func TestReadExact_keepsEveryByte(t *testing.T) {
+	const content = "caf\xe9\x00"
+
+	if got, err := newHost(t, map[string]string{"/a": content}).ReadExact("/a", maxFile); got != content {
+		t.Errorf("got %q, %v", got, err)
+	}
+}

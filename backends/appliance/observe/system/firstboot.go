@@ -71,7 +71,7 @@ func ReadApp(_ context.Context, h observe.Host) []observe.Reading {
 }
 
 var (
-	secretName    = regexp.MustCompile(`(?i)PASS|SECRET|TOKEN|KEY|PWD|PSK|CRED|SALT|PW(?:_|$)`)
+	secretName    = regexp.MustCompile(`(?i)PASS|SECRET|TOKEN|KEY|PWD|PSK|CRED|SALT|PW(?:_|\b)`)
 	credentialURL = regexp.MustCompile(`://\S*@`)
 )
 

@@ -56,3 +56,11 @@ func TestReadUsers_countsOnlyTheKeysThatSSHDAccepts(t *testing.T) {
 		}
 	}
 }
+
+func TestListKeys_withholdsOptionsAndMissesNoKey(t *testing.T) {
+	keys, _ := listKeys("# a\n\n" + hosttest.Key(1) + "\nhunter2\n\t" + `command="login hunter2" ` + hosttest.Key(2))
+
+	if len(keys) != 2 || !strings.HasPrefix(keys[1], `command="(withheld `) {
+		t.Errorf("got %q", keys)
+	}
+}
