@@ -245,3 +245,20 @@ security:
 		t.Errorf("%v, -want +got:\n%s", err, diff)
 	}
 }
+
+func TestField_withholdsWhatMayBeSecret(t *testing.T) {
+	spec := specOf(t, "")
+
+	for _, path := range []string{
+		"app.options.a",
+		"preseed.A",
+		"monitor.notify.telegram.chat_id",
+		"monitor.notify.telegram.token",
+		"monitor.notify.ntfy.token",
+		"monitor.notify.webhook.url",
+	} {
+		if !spec.Field(strings.Split(path, ".")).Withhold {
+			t.Errorf("%s is shown", path)
+		}
+	}
+}

@@ -11,6 +11,8 @@ func TestWithholdKey_hidesOptionsThatMayBeSecret(t *testing.T) {
 		`command="/bin/hunter2"`:                false,
 		`command="/bin/backup hunter2"`:         true,
 		`COMMAND="hunter2"`:                     true,
+		`no-X11-forwarding,command="hunter2"`:   true,
+		`from="a,b",command="/bin/a;hunter2"`:   true,
 		`command="echo \"a\" hunter2"`:          true,
 		`restrict,Environment="A=hunter2"`:      true,
 		`command="a b",environment="A=hunter2"`: true,

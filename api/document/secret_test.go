@@ -64,3 +64,31 @@ func TestDecode_suggestsNothingThatIsCloseToASecret(t *testing.T) {
 		}
 	}
 }
+
+func TestDecode_quotesNoPartOfASecret(t *testing.T) {
+	for text, shownIfPublic := range map[string]bool{
+		"pin4711: a":                     true,
+		"data: {pin4711: a, pin4711: b}": true,
+		"data: {pin 4711: [a]}":          true,
+		"data: {pin4711=: [a]}":          true,
+		"data: {pin/4711: [a]}":          true,
+		"data: {pin: 4711}":              true,
+		"data: {pin: 471100}":            false,
+	} {
+		v, err := ReadOne([]byte(text))
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		for _, secret := range []bool{false, true} {
+			var into struct {
+				Data map[string]string `yaml:"data,omitempty"`
+			}
+
+			err := Decoder{Secret: secret}.Decode(v, &into).Err()
+			if err == nil || strings.Contains(err.Error(), "4711") != (shownIfPublic && !secret) {
+				t.Errorf("%s, secret: %t; got %v", text, secret, err)
+			}
+		}
+	}
+}

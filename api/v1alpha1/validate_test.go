@@ -53,3 +53,15 @@ func TestReadKataConfig(t *testing.T) {
 		}
 	}
 }
+
+func TestValidate_refusesAMisspeltSensitiveMark(t *testing.T) {
+	for _, value := range []string{"true", "True", "yes", "false", ""} {
+		var nc NodeConfig
+
+		nc.Annotations = map[string]string{SensitiveAnnotation: value}
+
+		if got := fmt.Sprint(nc.Validate().Err()); strings.Contains(got, `must be "true"`) == (value == "true") {
+			t.Errorf("%q: got %s", value, got)
+		}
+	}
+}

@@ -54,3 +54,23 @@ func TestNewerState_isRefusedAndUntouched(t *testing.T) {
 		t.Errorf("the file is now %s", got)
 	}
 }
+
+func TestAccountKey_isPrivateAndNeverReplaced(t *testing.T) {
+	s := setup{Dir: t.TempDir()}
+	m := s.manager(t, nil)
+
+	must(m.accountKey(t.Context(), "ops@example.com"))
+
+	file := must(filepath.Glob(s.Dir + "/*.key"))[0]
+	if mode := must(os.Stat(file)).Mode(); mode != 0o600 {
+		t.Errorf("the key has mode %v", mode)
+	}
+
+	for _, content := range []string{"", "damaged", strings.Repeat("x", maxFile+1)} {
+		must(0, os.WriteFile(file, []byte(content), 0o600))
+
+		if _, err := m.accountKey(t.Context(), "ops@example.com"); err == nil || string(must(os.ReadFile(file))) != content {
+			t.Errorf("a key of %d bytes is replaced: %v", len(content), err)
+		}
+	}
+}

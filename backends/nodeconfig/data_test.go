@@ -38,3 +38,30 @@ func TestCollect_unknownIsNotAbsent(t *testing.T) {
 		}
 	}
 }
+
+func TestDataDocument_noticesARotatedSecret(t *testing.T) {
+	spec := v1alpha1.NodeConfigSpec{Secrets: []v1alpha1.DataRef{{Namespace: "a", Name: "s"}}}
+	identity := func(d *DataDocument) [2]any {
+		read, err := collect(spec, Index([]*DataDocument{d}).Find)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		return [2]any{read.digest, read.sum}
+	}
+
+	for name, edit := range map[string]func(*DataDocument){
+		"nothing": func(*DataDocument) {},
+		"value":   func(d *DataDocument) { *d = *secretDocument("b") },
+		"UID":     func(d *DataDocument) { d.Data.UID = "b" },
+		"version": func(d *DataDocument) { d.Data.ResourceVersion = "2" },
+	} {
+		before := secretDocument("a")
+		after := secretDocument("a")
+		edit(after)
+
+		if same := name == "nothing"; before.Same(after) != same || (identity(before) == identity(after)) != same {
+			t.Errorf("%s changes: want same to be %t", name, same)
+		}
+	}
+}

@@ -12,6 +12,7 @@ import (
 	"github.com/tlspu/keel/backends/nodeconfig/inventory"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/plugins/service"
 	"github.com/tlspu/keel/test/contract"
@@ -331,6 +332,27 @@ func TestKeep_forgetsOnlyWhatHasLeftAndNothingInADryRun(t *testing.T) {
 
 		if dryRun {
 			before.Unchanged(t, w.Env.Root+inventory.Dir, "a dry run")
+		}
+	}
+}
+
+func TestOwners_anAgentSparesTheFilesOfOtherSources(t *testing.T) {
+	h := newRecipeHost(t).open(t)
+	h.Source = "own"
+
+	for source, want := range map[string]string{"own": "", "other": "one", "": "one"} {
+		list := &inventory.List{
+			Name:    "one",
+			Owner:   inventory.Owner{Source: source},
+			Entries: []inventory.Entry{{Left: true}, {Files: []string{"/a", "/b"}}},
+		}
+		if err := h.inventory().Save(t.Context(), FileName("one"), list); err != nil {
+			t.Fatal(err)
+		}
+
+		all, err := h.owners()
+		if got := all.Holder(handler.Path("/b")); got != want || err != nil {
+			t.Errorf("from %q: got %q, %v", source, got, err)
 		}
 	}
 }

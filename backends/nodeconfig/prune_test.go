@@ -17,6 +17,7 @@ import (
 
 	"github.com/tlspu/keel/backends/nodeconfig/inventory"
 	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/test/contract"
 	"github.com/tlspu/keel/test/nodetest"
@@ -416,4 +417,16 @@ func TestPrune_killedAtEveryStep(t *testing.T) {
 			}
 		},
 	})
+}
+
+func TestPrune_removesAKeyOnlyAfterItsSuccessorIsThere(t *testing.T) {
+	for file, want := range map[string]bool{"/etc/motd": true, "/root/.ssh/authorized_keys": false} {
+		successor := object{Entry: inventory.Entry{Claim: handler.Part(file, "line", "new")}}
+		old := inventory.Entry{Claim: handler.Part(file, "line", "old"), PruneEarly: true}
+		p := pruner{ledger: &ledger{declared: []object{successor}}}
+
+		if got := p.mustPrecede(drift.Step{Writes: []drift.Path{{"new"}}}, old); got != want {
+			t.Errorf("%s: pruned first = %t", file, got)
+		}
+	}
 }

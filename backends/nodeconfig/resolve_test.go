@@ -147,3 +147,19 @@ func TestHost_RemovesSecret(t *testing.T) {
 		}
 	}
 }
+
+func TestResolve_hidesTheValuesOfEachSecret(t *testing.T) {
+	const spec = "secrets: [{namespace: a, name: s, as: s}, {namespace: a, name: t, as: t}], " +
+		"type: file, params: {path: /a, content: a}"
+
+	second := secretDocument("hunter3")
+	second.Data.Name = "t"
+
+	handlers := newRecipeHost(t).Env.Handlers
+	in := Inputs{Find: Index([]*DataDocument{secretDocument("hunter2"), second}).Find}
+	c := New("one.yaml", nodetest.Read(nodeConfig("one", spec)), handlers).Resolve(in, handlers)
+
+	if !slices.Equal(c.Hidden, []string{"hunter2", "hunter3"}) || !c.secretResources[""] {
+		t.Errorf("got %q, %v, %v", c.Hidden, c.secretResources, c.Err)
+	}
+}

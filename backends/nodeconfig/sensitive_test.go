@@ -85,3 +85,13 @@ func TestLeaks_findsEachFormOfAValue(t *testing.T) {
 		}
 	}
 }
+
+func TestLeaks_findsShortValuesAndIndentedLines(t *testing.T) {
+	r := redactor{values: []string{"", "4711", "a:\r\n  hunter2 \r\n"}}
+
+	for _, text := range []string{"PIN 4711", "(hunter2)"} {
+		if !r.leaks(text) {
+			t.Errorf("%q is shown", text)
+		}
+	}
+}

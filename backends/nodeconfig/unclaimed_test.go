@@ -72,3 +72,15 @@ func TestHost_checkSoleManager(t *testing.T) {
 		t.Errorf("behind a symlink to itself: %v", err)
 	}
 }
+
+func TestHost_purgesNothingWhileADocumentIsUnreadable(t *testing.T) {
+	for _, readErr := range []error{nil, os.ErrPermission} {
+		h := newRecipeHost(t).open(t)
+		h.cli = true
+		h.env.ReadErr = readErr
+
+		if _, err := h.unclaimed([]string{"/a"}); !errors.Is(err, readErr) {
+			t.Errorf("after %v: got %v", readErr, err)
+		}
+	}
+}

@@ -105,3 +105,19 @@ func TestDeletion_needsTheWordOfTheAPIServer(t *testing.T) {
 		}
 	}
 }
+
+func TestDeletion_remembersEachWithdrawnConsent(t *testing.T) {
+	var d disowned
+
+	for uid, spec := range map[types.UID]v1alpha1.NodeConfigSpec{
+		"a": {Prune: true, Suspend: true},
+		"b": {Prune: true, Mode: v1alpha1.ModeAudit},
+	} {
+		d.record(event.DeleteEvent{Object: &v1alpha1.NodeConfig{ObjectMeta: metav1.ObjectMeta{UID: uid}, Spec: spec}})
+	}
+
+	got := d.overrule(nil, []v1alpha1.Prunable{{UID: "a"}, {UID: "b"}, {UID: "c"}})
+	if !cmp.Equal(got, map[types.UID]bool{"a": false, "b": false}) {
+		t.Errorf("got %v", got)
+	}
+}

@@ -80,3 +80,9 @@ users: [{name: u, user: {token: hunter2, %s}}]`
 		}
 	}
 }
+
+func TestParseKubeconfig_quotesNothing(t *testing.T) {
+	if _, err := parseKubeconfig([]byte("token: *hunter2")); err == nil || strings.Contains(err.Error(), "hunter2") {
+		t.Errorf("got %v", err)
+	}
+}

@@ -205,3 +205,18 @@ func TestAgent_forgetsAnInventoryOnlyAfterItsTombstoneHasConverged(t *testing.T)
 		}
 	}
 }
+
+// An agent prunes what its own source no longer has.
+func TestSourceName_tellsDirectoriesApart(t *testing.T) {
+	dir := t.TempDir()
+	t.Chdir(dir)
+
+	var s settings
+
+	s.Source = sourceDir
+	s.ConfigDir = "configs"
+
+	if got, want := s.sourceName(), sourceDir+":"+dir+"/configs"; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}

@@ -89,3 +89,9 @@ func TestServerName(t *testing.T) {
 		}
 	}
 }
+
+func TestServerName_hidesAPasswordWithAnAtSign(t *testing.T) {
+	if got := serverName("https://admin:a@hunter2@example.com"); got != "example.com" {
+		t.Errorf("got %q", got)
+	}
+}

@@ -128,3 +128,50 @@ func TestGuard_noticesASymlinkThatJoinsTwoClaims(t *testing.T) {
 		}
 	}
 }
+
+func TestSettled_noticesEachKindOfEdit(t *testing.T) {
+	now := time.Unix(1000, 0)
+
+	for name, edit := range map[string]func(*Registry){
+		"none":    func(r *Registry) { r.Set("one", &Claimant{Digest: "a"}) },
+		"digest":  func(r *Registry) { r.Set("one", &Claimant{Digest: "b"}) },
+		"partial": func(r *Registry) { r.Set("one", &Claimant{Digest: "a", Partial: true}) },
+		"removal": func(r *Registry) { r.Remove("one") },
+	} {
+		r, _ := hostWith(t)
+		r.Set("one", &Claimant{Digest: "a"})
+		r.Complete(nil, time.Time{})
+
+		edit(r)
+		r.Set("idle", new(Claimant))
+		r.Complete(nil, now)
+
+		if err := r.Settled(now.Add(29 * time.Second)); (err == nil) != (name == "none") {
+			t.Errorf("%s: got %v", name, err)
+		}
+	}
+}
+
+func TestComplete_keepsStoredClaimsUntilAllIsKnown(t *testing.T) {
+	r := NewRegistry(linked(t))
+	r.Set("stored", &Claimant{Name: "stored", Err: errNotLoaded})
+	r.Set("invalid", &Claimant{Name: "invalid", Err: fs.ErrInvalid})
+
+	for _, missing := range []error{fs.ErrClosed, nil} {
+		r.Complete(missing, time.Time{})
+
+		if r.Has("stored") != (missing != nil) || !r.Has("invalid") {
+			t.Errorf("after %v: got %v", missing, r.members)
+		}
+	}
+}
+
+func TestRunner_triesEachTrait(t *testing.T) {
+	r, _ := hostWith(t)
+	r.Set("one", &Claimant{Name: "one"})
+	r.Set("two", &Claimant{Name: "two", Commands: map[string]string{"undo": "id"}})
+
+	if name, id := r.Runner("text", "undo"); name != "two" || id != "id" {
+		t.Errorf("got %q, %q", name, id)
+	}
+}

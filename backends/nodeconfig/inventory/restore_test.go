@@ -565,6 +565,7 @@ func TestFileCondition_attributesOfOtherContent(t *testing.T) {
 	for original, want := range map[*host.FileState]Condition{
 		{Mode: 0o600, UID: 1, GID: 1}: Intact,
 		{Mode: 0o644, UID: 1, GID: 1}: Modified,
+		{Mode: 0o604, UID: 1, GID: 1}: Modified,
 		{Mode: 0o640, UID: 0, GID: 1}: Modified,
 		{Mode: 0o640, UID: 1, GID: 0}: Modified,
 	} {
@@ -606,6 +607,9 @@ func TestPreviewOf_showsOnlyPublicText(t *testing.T) {
 		"a private directory": {0o700, 0o644, 0o644, false},
 		"a private original":  {0o755, 0o600, 0o644, false},
 		"a private file":      {0o755, 0o644, 0o600, false},
+		"a file of a group":   {0o755, 0o644, 0o640, false},
+		"such an original":    {0o755, 0o640, 0o644, false},
+		"such a directory":    {0o750, 0o644, 0o644, false},
 		"from a Secret":       {0o755, 0o644, 0o644, true},
 	} {
 		f := newFixture(t)
@@ -876,5 +880,54 @@ func TestRestore_undoesNothingThatHasNotRun(t *testing.T) {
 
 	if f.expectPruned(""); s.value != "" {
 		t.Error("its undo has run")
+	}
+}
+
+func TestRestore_knowsTheNewVersionsOfEachPackageManager(t *testing.T) {
+	f := newFixture(t)
+	f.put("new")
+
+	for _, suffix := range []string{".dpkg-dist", ".ucf-dist", ".pacnew", ".apk-new", ".pkgnew"} {
+		contract.Files(file+suffix, "")(t, f.root)
+		f.expectPruned(file + suffix)
+		must(t, os.Remove(f.root+file+suffix))
+	}
+}
+
+func TestEditsGrantAccess_checksEachFile(t *testing.T) {
+	o := newFixture(t).object()
+	o.Edits = []edit{
+		{Path: []byte("/gone")},
+		{Path: []byte(file), Before: []byte("old\n" + key), After: []byte("old\n")},
+	}
+
+	if grants, err := o.editsGrantAccess(); !grants || err != nil {
+		t.Errorf("got %t, %v", grants, err)
+	}
+}
+
+func TestNoteVersion_noticesAnotherSymlink(t *testing.T) {
+	records := []*host.UndoRecord{{File: &host.FileState{Path: []byte(file), Link: []byte("original")}}}
+	sealed := map[string]host.Fingerprint{file: {Link: []byte("ours")}}
+
+	for target, obsolete := range map[string]bool{"original": false, "ours": false, "theirs": true} {
+		o := newFixture(t).object()
+		must(t, o.noteVersion(t.Context(), records, sealed, host.Fingerprint{Link: []byte(target)}))
+
+		if hasPath(o.Obsolete, file) != obsolete {
+			t.Errorf("%s: got %q", target, o.Obsolete)
+		}
+	}
+}
+
+func TestIDOf_tellsObjectsApart(t *testing.T) {
+	for _, other := range []handler.Claim{
+		handler.Part("/b", "line", "x"),
+		handler.Part("/a", "block", "x"),
+		handler.Part("/a", "line", "y"),
+	} {
+		if IDOf(other) == IDOf(handler.Part("/a", "line", "x")) {
+			t.Errorf("%v shares the history of another object", other)
+		}
 	}
 }

@@ -296,6 +296,7 @@ func TestValue_tracksSecrets(t *testing.T) {
 		secret   bool
 	}{
 		{`{{ .Secrets.db.password }}`, password, true},
+		{`{{ .Secrets.db.password }}{{ .Node.Name }}`, password + "web-1", true},
 		{`{{ .Secrets.db.bytes }}`, "\xff\x00\xfe", true},
 		{`{{ $ }}`, "", false},
 		{`{{ $s := .Secrets }}{{ with $s.db }}{{ len .password }}{{ end }}`, fmt.Sprint(len(password)), true},
@@ -327,6 +328,7 @@ func TestValue_showsNoSecret(t *testing.T) {
 		{`{{ hasKey .Secrets .Secrets.db.password }}`, "line 1, column 4: hasKey: " + withheld},
 		{`{{ hasKey .Node .Secrets.db.password }}`, "line 1, column 4: hasKey: " + withheld},
 		{`{{ fail .Secrets.db.password }}`, "line 1, column 4: fail: " + withheld},
+		{`{{ fail (print "wrong type for value; expected a; got " .Secrets.db.password) }}`, "line 1, column 4: fail: " + withheld},
 		{`{{ required .Secrets.db.password "" }}`, "line 1, column 4: required: " + withheld},
 		{`{{ b64dec .Secrets.db.password }}`, "line 1, column 4: b64dec: " + withheld},
 		{`{{ int .Secrets.db.password }}`, "line 1, column 4: int: " + withheld},

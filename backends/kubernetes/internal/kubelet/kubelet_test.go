@@ -64,3 +64,12 @@ func TestRead_ignoresAKubeletInAContainer(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 }
+
+func TestRead_quotesNothingOfAnInvalidFile(t *testing.T) {
+	root := hostWithKubelet(t, "--config=/kubelet.yaml")
+	contract.Files("/kubelet.yaml", "token: *hunter2")(t, root)
+
+	if _, err := Read(root); fmt.Sprint(err) != "/kubelet.yaml is not a valid KubeletConfiguration" {
+		t.Errorf("got %v", err)
+	}
+}

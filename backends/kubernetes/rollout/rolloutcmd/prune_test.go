@@ -92,3 +92,24 @@ func TestStatus_followsThePruning(t *testing.T) {
 		}
 	}
 }
+
+func TestPrune_isEnabledOnlyOnceAndOnlyIfEnforced(t *testing.T) {
+	for _, tt := range []struct {
+		spec    v1alpha1.NodeConfigSpec
+		refused bool
+		marked  bool
+	}{
+		{marked: true},
+		{spec: v1alpha1.NodeConfigSpec{Prune: true}},
+		{spec: v1alpha1.NodeConfigSpec{Suspend: true}, refused: true},
+		{spec: v1alpha1.NodeConfigSpec{Mode: v1alpha1.ModeAudit}, refused: true},
+	} {
+		p, _ := newPruner()
+		nc := &v1alpha1.NodeConfig{Spec: tt.spec}
+
+		err := p.enable(t.Context(), nc)
+		if (err != nil) != tt.refused || metav1.HasAnnotation(nc.ObjectMeta, pruneAnnotation) != tt.marked {
+			t.Errorf("%+v: got %v, %v", tt.spec, nc.Annotations, err)
+		}
+	}
+}

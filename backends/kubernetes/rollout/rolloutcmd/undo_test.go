@@ -96,3 +96,20 @@ func TestMarkUndone_usesTheIDOfTheController(t *testing.T) {
 		t.Errorf("got %+v", status.Rollouts)
 	}
 }
+
+func TestMarkUndone_leavesOtherRolloutsAlone(t *testing.T) {
+	nc, _ := undoFixture()
+	status := v1alpha1.RolloutPolicyStatus{Rollouts: []v1alpha1.RolloutProgress{
+		{Revision: "bad"},
+		{Revision: "good"},
+		{Revision: "bad", UID: "other"},
+	}}
+
+	markUndone(&status, nc, &undoPlan{revision: "bad"}, time.Time{})
+
+	for i, p := range status.Rollouts {
+		if (p.Undo != nil) != (i == 0) {
+			t.Errorf("got %+v", p)
+		}
+	}
+}

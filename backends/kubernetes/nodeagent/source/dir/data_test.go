@@ -1,6 +1,7 @@
 package dir
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -42,5 +43,25 @@ func TestData_unreadableIsNotAbsent(t *testing.T) {
 
 	if strings.Contains(f.logs.String(), "hunter") {
 		t.Errorf("the log shows the value:\n%s", &f.logs)
+	}
+}
+
+func TestData_anInvalidSecretBorrowsNoOtherValues(t *testing.T) {
+	const format = "{apiVersion: v1, kind: Secret, metadata: {name: db, namespace: %s}, %s: {a: hunter2}}"
+
+	f := newTestDirectory(t)
+	f.Eager = true
+
+	for _, content := range []string{fmt.Sprintf(format, "a", "stringData"), fmt.Sprintf(format, "b", "data")} {
+		f.write(t, "db.yaml", content)
+		f.clock = f.clock.Add(time.Minute)
+
+		if _, err := f.Changes(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	if data, err := f.Data("Secret b/db"); data != nil || !strings.Contains(fmt.Sprint(err), "is invalid") {
+		t.Errorf("got %v, %v", data, err)
 	}
 }

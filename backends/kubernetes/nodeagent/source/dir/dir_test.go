@@ -433,3 +433,14 @@ func TestDirectory_warnsOfUnknownParameters(t *testing.T) {
 		t.Errorf("reported (-want +got):\n%s", diff)
 	}
 }
+
+func TestIncomplete_whileANodeConfigHasNoName(t *testing.T) {
+	for _, name := range []string{"", "b"} {
+		configs := []*nodeconfig.Config{{Name: "a"}, {Name: name, Err: os.ErrInvalid}}
+		s := Source{files: map[string]*file{"a.yaml": {read: true, configs: configs}}}
+
+		if err := s.Incomplete(); (err != nil) != (name == "") {
+			t.Errorf("%q: got %v", name, err)
+		}
+	}
+}

@@ -82,3 +82,28 @@ func TestData_onlyFromAllowedNamespaces(t *testing.T) {
 		}
 	}
 }
+
+func TestData_isAbsentOnlyOnceSynced(t *testing.T) {
+	d := &dataStore{changed: func() {}}
+	w := &dataWatch{err: source.ErrNotSynced}
+
+	for _, synced := range []bool{false, true} {
+		d.store("Secret app/db", w, nil, synced)
+
+		if (w.err == nil) != synced {
+			t.Errorf("synced: %t; got %v", synced, w.err)
+		}
+	}
+}
+
+func TestData_asksForNoMoreThanIsAllowed(t *testing.T) {
+	var d dataStore
+
+	if got := d.newWatch("Secret app/db", nil); got.Namespace != "app" || got.Name != "db" {
+		t.Errorf("it watches %+v", got)
+	}
+
+	if d.checkNamespace("Secret app/db") == nil {
+		t.Error("an empty list allows every namespace")
+	}
+}

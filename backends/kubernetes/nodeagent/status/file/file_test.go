@@ -92,3 +92,15 @@ func must(t *testing.T, err error) {
 		t.Fatal(err)
 	}
 }
+
+func TestPrune_keepsWhatIsOnlyHalfAStatus(t *testing.T) {
+	st := newStore(t)
+	st.Save(t.Context(), "a", "", v1alpha1.NodeStatus{LastResult: v1alpha1.Success})
+	st.Save(t.Context(), "b", "", v1alpha1.NodeStatus{LastRunTime: success().LastRunTime})
+
+	st.Prune(nil)
+
+	if got, err := st.tree.List(st.dir); len(got) != 2 {
+		t.Errorf("got %v, %v", got, err)
+	}
+}
