@@ -52,7 +52,7 @@ func firewallRule(hook, rule string) hostChange {
 
 // withoutTags leaves only pulls by digest.
 func withoutTags() hostChange {
-	const hosts = "server = \"http://registry.test\"\ncapabilities = [\"pull\"]\n"
+	const hosts = "server = \"http://registry.test\"\ncapabilities = [\"pull\"]\n[host]\n"
 
 	return fileChange("a registry without tags", registryConfig, hosts, "").because("no resolve hosts")
 }
