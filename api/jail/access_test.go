@@ -66,3 +66,17 @@ func TestAccess_differsByApplicationAndNeedsTheWholeName(t *testing.T) {
 		t.Error("a similar name reaches the backends")
 	}
 }
+
+func TestAccess_differsByAReplacedName(t *testing.T) {
+	a, b := []string{"a"}, []string{"b"}
+
+	for _, pair := range [][2]Access{
+		{{Networks: a}, {Networks: b}},
+		{{InternalNetworks: a}, {InternalNetworks: b}},
+		{{AllowFrom: a}, {AllowFrom: b}},
+	} {
+		if pair[0].Equal(pair[1]) {
+			t.Errorf("%+v equals %+v", pair[0], pair[1])
+		}
+	}
+}
