@@ -47,6 +47,7 @@ func TestCheckChange(t *testing.T) {
 		{"its group's keys are revoked", tree{config: "UsePAM yes\nMatch Group sudo\nRevokedKeys /" + opsKeys}, key, true},
 		{"ops may have no shell", tree{config: "UsePAM yes\nMatch User ops\nForceCommand /bin/menu\n"}, key, true},
 		{"sudo asks for a password that ops lacks", tree{"etc/sudoers": "%sudo ALL=(ALL:ALL) ALL\n"}, key, true},
+		{"even if ops is not locked", tree{"etc/shadow": "ops:*:1:0:99999:7:::\n", "etc/sudoers": "ops ALL=(ALL) ALL"}, key, true},
 		{"sudo allows one command", tree{"etc/sudoers": "%sudo ALL=(ALL) NOPASSWD: /bin/ls\n"}, key, true},
 		{"sshd does not admit ops", tree{config: "UsePAM yes\nAllowUsers root\n"}, key, true},
 		{"nor do its arguments", tree{"etc/default/ssh": `SSHD_OPTS="-o 'DenyUsers ops'"`}, key, true},
