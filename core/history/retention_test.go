@@ -98,3 +98,16 @@ func TestSecretPaths_outliveTheirEntries(t *testing.T) {
 	_, err := f.store.SecretPaths()
 	statetest.ExpectNewer(t, err)
 }
+
+func TestTrim_sparesAnEntryThatCannotBeRead(t *testing.T) {
+	f := newFixture(t)
+	f.add(change, change)
+
+	entry := f.Root + dirOf(1) + entryFile
+	f.Must(os.Remove(entry))
+	f.Must(os.Symlink("."+entryFile, entry)) // a loop fails for root too
+
+	f.store.Limits.Changes = 0
+	f.add(change)
+	f.expectNumbers("[3 1]")
+}
