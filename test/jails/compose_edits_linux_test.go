@@ -86,6 +86,9 @@ func testRenamedService(p project) {
 	p.compose("up -d --remove-orphans", `(?s)deleted +\w+/rename-db\n.*changed +\w+/rename-database.*deleted +secret/rename-db`)
 	p.shows("database", "volume=2")
 	p.compose("ls", "rename +./1 +0 +database")
+
+	// As the warning says, the VOLUME of the orphan has stayed.
+	p.eventually(p.prelude + "keel delete volume $(keel get volumes | grep -o '^rename-db-[^ ]*')")
 }
 
 func testMistakes(p project) {
