@@ -316,6 +316,12 @@ func testVerbsInACluster(p project, images siteRegistry) {
 	p.refuses("diff", "update it to")
 	p.compose("up -d", "")
 	p.shows("web", "version=moved")
+
+	images.push("2", "wider", "/index")
+	p.refuses("up -d --pull always", "new VOLUME /index: run keel compose down web")
+	p.compose("down web job", "")
+	p.compose("up -d", "")
+	p.shows("web", "version=wider .*volume=8 cache=8")
 }
 
 func testChecksInACluster(p project) {

@@ -61,14 +61,19 @@ func startSiteRegistry(h host, network *machine.Switch) siteRegistry {
 	return r
 }
 
-func (r siteRegistry) push(tag, version string) {
+func (r siteRegistry) push(tag, version string, moreVolumes ...string) {
+	volumes := map[string]struct{}{"/cache": {}}
+	for _, path := range moreVolumes {
+		volumes[path] = struct{}{}
+	}
+
 	layer, err := images["busybox"].layer()
 	r.must(err)
 
 	img, err := mutate.ConfigFile(empty.Image, &v1.ConfigFile{OS: "linux", Architecture: runtime.GOARCH, Config: v1.Config{
 		Cmd:     []string{"sh", "-c", r.read("test/jails/testdata/site.sh")},
 		Env:     []string{"VERSION=" + version},
-		Volumes: map[string]struct{}{"/cache": {}},
+		Volumes: volumes,
 	}})
 	r.must(err)
 

@@ -149,11 +149,18 @@ func (d *deployment) check(ctx context.Context) verdicts {
 // already, and a Service cannot get more.
 func (d *deployment) declareImageVolumes(all verdicts) {
 	for _, o := range d.plan.Store.Where(application.Object.IsWorkload) {
-		if _, exists := d.plan.Existing(o); exists || o.IsOneOff() {
+		if !o.IsDeclared() || o.IsOneOff() {
 			continue
 		}
 
+		known := o.ImageVolumes()
 		o.DeclareImageVolumes(all[o.ID()].imageVolumes)
+		added := slices.DeleteFunc(o.ImageVolumes(), func(path string) bool { return slices.Contains(known, path) })
+
+		if _, exists := d.plan.Existing(o); exists && len(added) > 0 && !d.plan.Remove.Has(o) {
+			all[o.ID()] = verdict{refusal: conflict("its image has the new VOLUME " + added[0] +
+				": run keel compose down " + o.Component() + ", which keeps its data, and then up")}
+		}
 
 		if service, ok := o.Document.(*apijail.Service); ok && len(service.Validate()) > 0 {
 			all[o.ID()] = verdict{refusal: report.Invalid(service.Validate().Err())}
