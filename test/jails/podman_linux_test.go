@@ -331,7 +331,8 @@ func testHealthcheck(node host) {
 	node.eventually("keel get jail/health -o yaml | grep 'readiness probe failed.*HEALTHCHECK'")
 
 	node.sh("podman exec health touch /healthy; podman healthcheck run health")
-	node.sh("keel exec health -- touch /healthy; keel apply -f health.yaml --wait")
+	node.sh("keel exec health -- touch /healthy")
+	node.eventually("keel apply -f health.yaml --wait") // as in Docker, that fails until the next check
 
 	node.sh("keel exec health -- rm /healthy")
 	node.eventually("keel get jail/health -o yaml | grep 'ready: false'")

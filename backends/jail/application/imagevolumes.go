@@ -66,7 +66,7 @@ func AbandonedVolumes(orphans, declared Objects) (warnings []string) {
 
 			if isOfImage && !isInherited {
 				warnings = append(warnings, fmt.Sprintf("the data in %s of the orphan %s stays in volume %s, which no "+
-					"service gets: mount it as an external volume, or delete it with keel delete volume",
+					"service gets: mount it as an external volume, or delete it with keel volume rm",
 					v.MountPath, o.ID(), v.Name))
 			}
 		}
