@@ -76,7 +76,7 @@ func TestDNS_forwardsOnlyLookupsOfJailsThatMayLeave(t *testing.T) {
 		"a transfer":       {internal.Next(), new(dns.Msg).SetAxfr("a."), dns.RcodeRefused},
 		"an internal jail": {internal, new(dns.Msg).SetQuestion("a.svc.keel.evil.", dns.TypeA), dns.RcodeRefused},
 	} {
-		got := p.resolve(t.Context(), origin{network: "udp", client: tt.client}, tt.query, func() []string { return nil })
+		got := unpack(p.resolve(t.Context(), origin{network: "udp", client: tt.client}, tt.query, func() []string { return nil }))
 		if got.Rcode != tt.want {
 			t.Errorf("%s: got %s", name, dns.RcodeToString[got.Rcode])
 		}
