@@ -158,8 +158,8 @@ func (d *deployment) declareImageVolumes(all verdicts) {
 		added := slices.DeleteFunc(o.ImageVolumes(), func(path string) bool { return slices.Contains(known, path) })
 
 		if _, exists := d.plan.Existing(o); exists && len(added) > 0 && !d.plan.Remove.Has(o) {
-			all[o.ID()] = verdict{refusal: conflict("its image has the new VOLUME " + added[0] +
-				": run keel compose down " + o.Component() + ", which keeps its data, and then up")}
+			const format = "its image has the new VOLUME %s: run keel compose down %s, which keeps its data, and then up"
+			all[o.ID()] = verdict{refusal: conflict(format, added[0], o.Component())}
 		}
 
 		if service, ok := o.Document.(*apijail.Service); ok && len(service.Validate()) > 0 {
