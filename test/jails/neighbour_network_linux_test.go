@@ -204,7 +204,7 @@ func TestSoakNeighbour_network(t *testing.T) {
 		// A reload interrupts published ports until the table is back.
 		n.sh("until rm attacking 2>/dev/null; do sleep 0.05; done")
 		window := n.number(`began=$(date +%s%N); nft flush ruleset
-			until nft list tables | grep -q keel-jails; do :; done; echo $(($(date +%s%N) - began))`)
+			until nft list chain keel-jails stamp 2>/dev/null | grep -q mark; do :; done; echo $(($(date +%s%N) - began))`)
 
 		for range 5 {
 			n.lan.sh(visitShop)
@@ -212,6 +212,7 @@ func TestSoakNeighbour_network(t *testing.T) {
 		}
 
 		attacker.Wait()
+		n.prints("sort -u received", "^$")
 		t.Logf("round %d: the table was back within %.0f ms; the agent has %.0f MiB", round, window/1e6, memory())
 	}
 

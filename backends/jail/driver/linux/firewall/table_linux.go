@@ -94,6 +94,8 @@ func (b builder) addStamp() {
 	rule := b.Filter("stamp", nftables.ChainHookPostrouting, nftables.ChainPriorityRef(10000))
 	rule(nft.To(anyBridge), nft.ICMPRedirect(), nft.Drop()) // there is no shorter way to a neighbour
 	rule(nft.To(anyBridge), nft.Mark(stamp))
+
+	b.Delay("stamp")
 }
 
 func (b builder) addMasquerading() {

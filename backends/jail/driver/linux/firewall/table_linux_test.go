@@ -4,6 +4,7 @@ import (
 	"errors"
 	"net"
 	"net/netip"
+	"sync"
 	"testing"
 	"time"
 
@@ -114,4 +115,37 @@ func TestPublishedPort_takesNoVirtualIP(t *testing.T) {
 	})
 
 	expect(t, "published", open(web, db).at("10.79.0.2:80"), closed(web, blog).at("10.79.0.2:81"))
+}
+
+// A packet that has met no table before routing may find one after it.
+func TestReload_passesNoPacketThatIsUnderWay(t *testing.T) {
+	host := newNode(newLAN(t), 1)
+	db := host.jail("db", app("shop"))
+	blog := host.jail("blog", app("blog"))
+
+	conn, err := closed(blog, db).dial("udp4")
+	must(t, err)
+
+	var flood sync.WaitGroup
+
+	flood.Go(func() {
+		for {
+			if _, err := conn.Write([]byte("attack")); errors.Is(err, net.ErrClosed) {
+				return
+			}
+		}
+	})
+
+	for range 30 {
+		host.nft("flush ruleset")
+		host.update(func(*Config) {})
+	}
+
+	must(t, conn.Close())
+	flood.Wait()
+	expect(t, "afterwards", open(host.box, db))
+
+	if _, received := db.datagrams.Load("attack"); received {
+		t.Error("a datagram has reached another application")
+	}
 }

@@ -78,6 +78,16 @@ func attribute(message netlink.Message, kind uint16) []byte {
 	return nil
 }
 
+// awaitPackets returns once the kernel has finished the packets that it is routing, which takes a grace period of
+// RCU. See membarrier(2).
+func awaitPackets() {
+	const cmdGlobal = 1
+
+	if _, _, errno := unix.Syscall(unix.SYS_MEMBARRIER, cmdGlobal, 0, 0); errno != 0 {
+		<-time.NewTimer(100 * time.Millisecond).C // it is not available with nohz_full
+	}
+}
+
 // Digests identify the rules of each chain, both as declared and as read back. The two differ in details.
 type Digests map[string]string
 

@@ -11,7 +11,7 @@ import (
 )
 
 // google/nftables 0.3 leaves out NF_NAT_RANGE_PROTO_SPECIFIED, so the kernel ignores the ports of a masquerade.
-// This file can go once that is fixed.
+// Once that is fixed, appendRules can use the library.
 
 func isPortRange(e expr.Any) bool {
 	masquerade, ok := e.(*expr.Masq)

@@ -18,8 +18,9 @@ type Table struct {
 }
 
 type chain struct {
-	header nftables.Chain
-	rules  [][]expr.Any
+	header    nftables.Chain
+	rules     [][]expr.Any
+	isDelayed bool
 }
 
 // NewTable returns an empty table.
@@ -60,6 +61,10 @@ func (t *Table) addChain(header nftables.Chain) AddRule {
 
 	return func(parts ...Part) { added.rules = append(added.rules, slices.Concat(parts...)) }
 }
+
+// Delay keeps a chain from the packets that have missed the others: a transaction is atomic for each hook, but not
+// for a packet that passes several. The chain gets its rules last, and goes first when the table is deleted.
+func (t *Table) Delay(chain string) { t.chains[chain].isDelayed = true }
 
 // Has reports whether there is a chain or a set with a name.
 func (t *Table) Has(name string) bool { return t.chains[name] != nil || t.sets[name] != nil }
@@ -140,7 +145,7 @@ func (t *Table) Load(conn *nftables.Conn, old *Table) (written []string, err err
 		conn.AddTable(t.table)
 	}
 
-	for _, name := range slices.Sorted(maps.Keys(t.chains)) {
+	for _, name := range t.creationOrder() {
 		switch before := old.chains[name]; {
 		case before == nil:
 			conn.AddChain(&t.chains[name].header)
@@ -162,13 +167,26 @@ func (t *Table) Load(conn *nftables.Conn, old *Table) (written []string, err err
 	return written, t.commit(conn, old, written)
 }
 
+// creationOrder returns the names of the chains. The kernel removes their hooks in the same order.
+func (t *Table) creationOrder() (names []string) {
+	for _, name := range slices.Sorted(maps.Keys(t.chains)) {
+		if t.chains[name].isDelayed {
+			names = slices.Insert(names, 0, name)
+		} else {
+			names = append(names, name)
+		}
+	}
+
+	return names
+}
+
 // commit fills the written chains, and sends the transaction.
 func (t *Table) commit(conn *nftables.Conn, old *Table, written []string) error {
 	var late []*chain
 
 	for _, name := range written {
 		c := t.chains[name]
-		if c.hasPortRange() {
+		if c.isDelayed || c.hasPortRange() {
 			late = append(late, c)
 			continue
 		}
@@ -184,7 +202,11 @@ func (t *Table) commit(conn *nftables.Conn, old *Table, written []string) error 
 		return err
 	}
 
-	for _, c := range late {
+	for _, c := range slices.Backward(late) {
+		if c.isDelayed {
+			awaitPackets()
+		}
+
 		if err := c.appendRules(conn); err != nil {
 			return err
 		}
