@@ -75,3 +75,27 @@ func TestIsolation_isNotPretended(t *testing.T) {
 		b.says(b.manager.Record(b.Context(), spec("db", withNetwork(network))), "but it cannot")
 	}
 }
+
+// withHostUsers reports jails that were started without a user namespace.
+type withHostUsers struct{ driver.Jails }
+
+func (j withHostUsers) List(ctx context.Context) (map[string]driver.Running, error) {
+	all, err := j.Jails.List(ctx)
+	for name, state := range all {
+		state.HostUsers = true
+		all[name] = state
+	}
+
+	return all, err
+}
+
+func TestUserNamespace_isNotPretended(t *testing.T) {
+	b := newFixture(t)
+	b.wrap = func(d *driver.Driver) { d.Jails = withHostUsers{d.Jails} }
+	b.start()
+
+	b.up("web", func(s *apijail.Spec) { s.HostUsers = new(false) })
+	b.pass(time.Minute)
+
+	b.equal("warning", b.status("web").Warning, "it has no user namespace until keel restart web")
+}

@@ -88,7 +88,7 @@ func testRenamedService(p project) {
 	p.compose("ls", "rename +./1 +0 +database")
 
 	// As the warning says, the VOLUME of the orphan has stayed.
-	p.eventually(p.prelude + "keel volume rm $(keel get volumes | grep -o '^rename-db-[^ ]*')")
+	p.eventually(p.prelude + "keel volume rm --yes $(keel get volumes | grep -o '^rename-db-[^ ]*')")
 }
 
 func testMistakes(p project) {

@@ -12,6 +12,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/restic"
 	"github.com/tlspu/keel/backends/jail/volume"
+	"github.com/tlspu/keel/backends/jail/volumefs"
 	"github.com/tlspu/keel/test/statetest"
 )
 
@@ -347,4 +348,19 @@ func TestBackups_loseNothing(t *testing.T) {
 			f.hasMade(0, 0)
 		},
 	}.run(t)
+}
+
+func TestBackups_keepTheAttributesOfTheTopDirectory(t *testing.T) {
+	f := newFixture(t)
+	f.do(volumefs.SetXattrs(f.path("data"), "user.a=b"))
+	f.backUpAndLeave()
+	f.equal("stored", f.repository.backups[0].Root.Xattrs, "user.a=b")
+
+	f.declare("data")
+	f.repository.backups[0].Empty = true // unlike restic, the fake's archive has them
+	f.do(errorOf(f.Backups.Restore(f.ctx, "data", firstBackup)))
+
+	restored, err := volumefs.Xattrs(f.path("data"))
+	f.do(err)
+	f.equal("restored", restored, "user.a=b")
 }

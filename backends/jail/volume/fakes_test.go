@@ -100,6 +100,7 @@ func (c *fakeCopies) AwaitReady(context.Context, time.Duration) error { return c
 
 func (c *fakeCopies) RemoveAll(context.Context) error {
 	c.sweeps++
+	c.exists = false
 
 	return nil
 }

@@ -96,3 +96,34 @@ func TestXattrs_ofTheTopDirectory(t *testing.T) {
 		t.Errorf("got %v after %v", err, setErr)
 	}
 }
+
+func TestCopies_refuseALongPath(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.MkdirAll(dir+strings.Repeat("/"+strings.Repeat("x", 240), 16), 0o700); err != nil {
+		t.Fatal(err)
+	}
+
+	_, surveyErr := Examine(t.Context(), dir)
+
+	mirror, mirrorErr := NewMirror(t.Context(), []Pair{{From: dir, To: t.TempDir() + "/copy"}}, 0)
+	if mirrorErr == nil {
+		mirrorErr = mirror.Finish(t.Context())
+	}
+
+	for i, err := range []error{surveyErr, mirrorErr, Copy(t.Context(), dir, t.TempDir())} {
+		if !errors.Is(err, ErrOverLimit) {
+			t.Errorf("way %d: got %.200v", i, err)
+		}
+	}
+}
+
+func TestExamine_limitsHoles(t *testing.T) {
+	for size, want := range map[int64]error{freeHoles: nil, 2 * freeHoles: ErrOverLimit} {
+		file := t.TempDir() + "/file"
+		made := errors.Join(os.WriteFile(file, nil, 0o600), os.Truncate(file, size))
+
+		if _, err := Examine(t.Context(), filepath.Dir(file)); made != nil || !errors.Is(err, want) {
+			t.Errorf("%d bytes: got %v after %v", size, err, made)
+		}
+	}
+}

@@ -43,3 +43,11 @@ func TestCheckPort_refusesAVirtualIP(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 }
+
+func TestUsers_refuseANamespaceThatTheProbeHasNotProven(t *testing.T) {
+	u := users{&system{Options: Options{DataDir: "/proc"}}}
+
+	if err := u.check(t.Context(), driver.Sandbox{UserNamespace: true}); !strings.Contains(fmt.Sprint(err), "hostUsers") {
+		t.Errorf("got %v", err)
+	}
+}
