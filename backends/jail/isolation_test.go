@@ -97,5 +97,5 @@ func TestUserNamespace_isNotPretended(t *testing.T) {
 	b.up("web", func(s *apijail.Spec) { s.HostUsers = new(false) })
 	b.pass(time.Minute)
 
-	b.equal("warning", b.status("web").Warning, "it has no user namespace until keel restart web")
+	b.equal("warning", b.status().Warning, "it has no user namespace until keel restart web")
 }

@@ -84,7 +84,7 @@ func BenchmarkFullHost(b *testing.B) {
 func measureFullHost(b *testing.B, fields string) (ratio float64) {
 	const (
 		jails  = 200
-		sample = 9
+		sample = 20
 	)
 
 	node := boot(b)

@@ -111,7 +111,7 @@ func TestCopies_refuseALongPath(t *testing.T) {
 	}
 
 	for i, err := range []error{surveyErr, mirrorErr, Copy(t.Context(), dir, t.TempDir())} {
-		if !errors.Is(err, ErrOverLimit) {
+		if !strings.Contains(fmt.Sprint(err), "is longer than") {
 			t.Errorf("way %d: got %.200v", i, err)
 		}
 	}

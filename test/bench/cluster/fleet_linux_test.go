@@ -163,9 +163,10 @@ func (f *fleet) beat(n *node) error {
 		f.mu.Unlock()
 	}
 	// The nodes share the machine with the control plane, so they only decode the network's version.
-	if head, network, ok := bytes.Cut(data, []byte(`,"network":`)); ok {
-		version := network[bytes.Index(network, []byte(`"hash":`)):bytes.Index(network, []byte(`,"clusterCIDR"`))]
-		data = fmt.Appendf(nil, `%s,"network":{%s}}`, head, version)
+	if head, _, ok := bytes.Cut(data, []byte(`,"clusterCIDR"`)); ok {
+		network := bytes.LastIndex(head, []byte(`,"network":`)) // assigned jails have that key too
+		version := head[bytes.LastIndex(head, []byte(`"hash":`)):]
+		data = fmt.Appendf(nil, `%s,"network":{%s}}`, head[:network], version)
 	}
 	var u clusterapi.Update
 	must(0, json.Unmarshal(data, &u))
