@@ -3,6 +3,7 @@ package jail
 import (
 	"cmp"
 	"crypto/sha256"
+	"encoding/hex"
 	"fmt"
 	"net/netip"
 
@@ -32,7 +33,7 @@ func HostName(name string) string { return "keel-" + name }
 // has at most 15.
 func linkName(name string) string {
 	sum := sha256.Sum256([]byte(name))
-	return fmt.Sprintf("kl%x", sum[:6])
+	return "kl" + hex.EncodeToString(sum[:6])
 }
 
 // macOf returns the MAC of one end of a jail's link: always the same one on a node, and

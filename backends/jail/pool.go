@@ -270,13 +270,14 @@ func (p *workerPool) dispatch(ctx context.Context) {
 
 	for ctx.Err() == nil {
 		now := p.options.Now()
-		if p.options.Begin != nil && !p.stuck(now) {
-			p.options.Begin()
-		}
 
 		regular := now.Sub(lastRegular).Abs() >= interval
 		if regular {
 			lastRegular = now
+		}
+
+		if regular && p.options.Begin != nil && !p.stuck(now) {
+			p.options.Begin()
 		}
 
 		for _, w := range p.takeDue(now, regular) {

@@ -138,7 +138,8 @@ func (l *localServer) readResolver(name string) {
 	l.resolvers[name] = driver.JailResolver{Resolver: *b.Resolver, Namespace: j.netns(name), Inode: namespace.Ino}
 }
 
-func allRelays(config firewall.Config) (all []driver.PortRelay) {
+func allRelays(config firewall.Config) []driver.PortRelay {
+	all := make([]driver.PortRelay, 0, 2*len(config.Targets))
 	for _, link := range slices.Sorted(maps.Keys(config.Targets)) {
 		all = append(all, relaysOf(config.Targets[link])...)
 	}

@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"os"
 	"reflect"
+	"slices"
 	"sync"
 	"time"
 
@@ -47,6 +48,10 @@ type Target struct {
 	OnBridge []netip.Addr `json:"onBridge,omitempty"`
 }
 
+func (t Target) equal(other Target) bool {
+	return t.Address == other.Address && slices.Equal(t.Ports, other.Ports) && slices.Equal(t.OnBridge, other.OnBridge)
+}
+
 // A record is the content of the state file.
 type record struct {
 	Config Config `json:"config"`
@@ -64,6 +69,7 @@ type Firewall struct {
 
 	mu       sync.Mutex
 	conn     *nft.Conn // closing one after a change takes the kernel milliseconds
+	tables   tableCache
 	saved    record
 	file     fs.FileInfo // that saved is from
 	table    *nft.Table  // made from saved; nil if it was not needed yet
@@ -149,6 +155,11 @@ func (f *Firewall) Update(ctx context.Context, change func(*Config)) error {
 		maps.Copy(next.Config.Targets, f.saved.Config.Targets)
 		change(&next.Config)
 
+		// Later comparisons are quick if it is the same map.
+		if maps.EqualFunc(next.Config.Targets, f.saved.Config.Targets, Target.equal) {
+			next.Config.Targets = f.saved.Config.Targets
+		}
+
 		// An interface forwards only while the table restricts it.
 		plan, err := planForwarding(next)
 		if err != nil {
@@ -187,7 +198,7 @@ func (f *Firewall) apply(ctx context.Context, next record, loaded bool) error {
 	before := f.verified
 	f.verified = 0
 
-	table := newTable(next)
+	table := f.tables.get(next)
 
 	written, err := table.Load(f.conn.Conn, old)
 	if err != nil {
@@ -280,7 +291,7 @@ func (f *Firewall) isLoaded() (loaded bool, err error) {
 	}
 
 	if f.table == nil {
-		f.table = newTable(f.saved)
+		f.table = f.tables.get(f.saved)
 	}
 
 	loaded, err = f.table.IsLoaded(f.conn.Conn, f.saved.Digests)

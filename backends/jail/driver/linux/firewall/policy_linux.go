@@ -51,7 +51,7 @@ func (b policyBuilder) addPolicy() {
 	rule(nft.From(anyBridge), nft.Jump("departure"))
 	rule(nft.From("lo"), nft.Accept())
 
-	for _, subnet := range b.gateways {
+	for _, subnet := range b.gateways() {
 		rule(nft.Source.In(subnet), nft.NoReversePath(), nft.Drop())
 	}
 

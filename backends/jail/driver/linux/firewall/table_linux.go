@@ -4,6 +4,7 @@ import (
 	"maps"
 	"math"
 	"net/netip"
+	"reflect"
 	"slices"
 
 	"github.com/google/nftables"
@@ -24,17 +25,34 @@ const (
 type builder struct {
 	Config
 	*nft.Table
-
-	gateways []netip.Prefix // of the subnets with jails, sorted
 }
 
-func newTable(r record) *nft.Table {
-	b := builder{Config: r.Config, Table: nft.NewTable(nftables.TableFamilyIPv4, tableName), gateways: r.Config.gateways()}
+func newBuilder(c Config) builder {
+	return builder{Config: c, Table: nft.NewTable(nftables.TableFamilyIPv4, tableName)}
+}
 
-	policyBuilder{builder: b, rules: b.Policy.Rules()}.addPolicy()
+// A tableCache keeps the two parts of the table that grow with the jails. Most changes concern only one.
+type tableCache struct {
+	policy builder
+	ports  builder
+}
+
+func (cache *tableCache) get(r record) *nft.Table {
+	c := r.Config
+
+	cache.policy.rebuildFor(Config{Policy: c.Policy, Cluster: c.Cluster, Services: c.Services}, func(b builder) {
+		policyBuilder{builder: b, rules: b.Policy.Rules()}.addPolicy()
+	})
+
+	cache.ports.rebuildFor(Config{Targets: c.Targets, Cluster: c.Cluster, Services: c.Services}, func(b builder) {
+		b.addMasquerading()
+		b.addPublishedPorts()
+	})
+
+	b := newBuilder(c)
+	b.Include(cache.policy.Table)
+	b.Include(cache.ports.Table)
 	b.addForwarding(r.Uplinks)
-	b.addMasquerading()
-	b.addPublishedPorts()
 	b.addStamp()
 
 	if b.Cluster.IsValid() {
@@ -43,6 +61,14 @@ func newTable(r record) *nft.Table {
 	}
 
 	return b.Table
+}
+
+// rebuildFor does nothing if the table was built for the same Config.
+func (b *builder) rebuildFor(c Config, build func(builder)) {
+	if b.Table == nil || !reflect.DeepEqual(b.Config, c) {
+		*b = newBuilder(c)
+		build(*b)
+	}
 }
 
 func (c Config) gateways() []netip.Prefix {

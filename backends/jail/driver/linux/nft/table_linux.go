@@ -66,6 +66,12 @@ func (t *Table) addChain(header nftables.Chain) AddRule {
 // for a packet that passes several. The chain gets its rules last, and goes first when the table is deleted.
 func (t *Table) Delay(chain string) { t.chains[chain].isDelayed = true }
 
+// Include adds the chains and sets of another Table for the same table of the kernel.
+func (t *Table) Include(part *Table) {
+	maps.Copy(t.chains, part.chains)
+	maps.Copy(t.sets, part.sets)
+}
+
 // Has reports whether there is a chain or a set with a name.
 func (t *Table) Has(name string) bool { return t.chains[name] != nil || t.sets[name] != nil }
 
@@ -92,7 +98,7 @@ func (t *Table) DynamicSet(name string, key nftables.SetDatatype, size uint32, t
 
 func (t *Table) addSet(header nftables.Set) *Set {
 	header.Table = t.table
-	header.ID = uint32(len(t.sets) + 1) // the library's own counter is not safe for concurrent use
+	header.ID = 1 // rules refer to names, and the library's counter is not safe for concurrent use
 
 	added := &Set{header: header, elements: map[string]string{}}
 	t.sets[header.Name] = added
@@ -219,6 +225,10 @@ func (s *Set) load(conn *nftables.Conn, old *Set) error {
 	// The elements of a message are one netlink attribute, which holds 64 KiB.
 	const perMessage = 256
 
+	if s == old {
+		return nil
+	}
+
 	var removed []nftables.SetElement
 
 	if old != nil {
@@ -268,7 +278,7 @@ func (t *Table) deleteRest(conn *nftables.Conn, old *Table) {
 
 // Equal reports whether Load would have nothing to send.
 func (t *Table) Equal(other *Table) bool {
-	sameElements := func(a, b *Set) bool { return maps.Equal(a.elements, b.elements) }
+	sameElements := func(a, b *Set) bool { return a == b || maps.Equal(a.elements, b.elements) }
 	sameRules := func(a, b *chain) bool { return reflect.DeepEqual(a.rules, b.rules) }
 
 	return maps.EqualFunc(t.sets, other.sets, sameElements) && maps.EqualFunc(t.chains, other.chains, sameRules)
