@@ -165,6 +165,12 @@ func TestIsolation_inACluster(t *testing.T) {
 	node.prints(inNetworkOf("reports")+"kdig @10.79.0.1 example.com", "REFUSED")
 	c.eventually(asOperator + "keel get jail/blog | grep 'service kernel: add blog'")
 
+	t.Log("a local user cannot keep a node from starting")
+	node.sh("systemctl stop keel-jail-agent; systemd-run --uid nobody socat TCP-LISTEN:7621,fork,reuseaddr PIPE")
+	node.eventually("ss -Hltn | grep :7621")
+	node.sh("systemctl start keel-jail-agent")
+	c.eventually(asOperator + "keel exec shop -- true </dev/null")
+
 	t.Log("a new leader knows the jails of a silent node")
 	c.nodes[1].sh("systemctl stop keel-jail-agent; nft flush ruleset")
 	o.operate("keel cluster cordon node-1; systemctl restart keel-controlplane")

@@ -6,11 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"net"
 	"net/netip"
 	"runtime"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
@@ -111,7 +113,7 @@ func (a *agent) join(ctx context.Context, s clusterSettings, dir, name string) (
 			err))
 	}
 
-	a.nodeListener, err = net.Listen("tcp4", o.Address.String())
+	a.nodeListener, err = listenAsNode(o.Address, saved.Certificate != nil, a.log)
 	if err != nil {
 		return nil, fmt.Errorf("advertise-addr: %w", err)
 	}
@@ -138,6 +140,19 @@ func (a *agent) join(ctx context.Context, s clusterSettings, dir, name string) (
 	o.Proxy, err = a.openProxy(ctx, dir)
 
 	return o, err
+}
+
+// listenAsNode gives a member another port if its own is taken, because any local user could otherwise keep its
+// jails from starting. Heartbeats tell the control plane.
+func listenAsNode(address netip.AddrPort, isMember bool, log *slog.Logger) (net.Listener, error) {
+	listener, err := net.Listen("tcp4", address.String())
+	if !isMember || !errors.Is(err, syscall.EADDRINUSE) {
+		return listener, err
+	}
+
+	log.Error("the port of advertise-addr is taken; using another, which a firewall may block, until the agent restarts", "err", err)
+
+	return net.Listen("tcp4", netip.AddrPortFrom(address.Addr(), 0).String())
 }
 
 func platform(d driver.Driver) string {
