@@ -12,7 +12,6 @@ import (
 	"runtime"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
@@ -146,13 +145,18 @@ func (a *agent) join(ctx context.Context, s clusterSettings, dir, name string) (
 // jails from starting. Heartbeats tell the control plane.
 func listenAsNode(address netip.AddrPort, isMember bool, log *slog.Logger) (net.Listener, error) {
 	listener, err := net.Listen("tcp4", address.String())
-	if !isMember || !errors.Is(err, syscall.EADDRINUSE) {
+	if err == nil || !isMember {
 		return listener, err
+	}
+
+	listener, otherErr := net.Listen("tcp4", netip.AddrPortFrom(address.Addr(), 0).String())
+	if otherErr != nil {
+		return nil, err
 	}
 
 	log.Error("the port of advertise-addr is taken; using another, which a firewall may block, until the agent restarts", "err", err)
 
-	return net.Listen("tcp4", netip.AddrPortFrom(address.Addr(), 0).String())
+	return listener, nil
 }
 
 func platform(d driver.Driver) string {
