@@ -81,6 +81,7 @@ parts: ## as root on Debian: install and build what tests need
 	@test/parts/unpack.sh '$(CACHE)' etcd-server
 	@test/parts/unpack.sh '$(CACHE)' zfs-fuse
 	@test/parts/unpack.sh '$(CACHE)' prometheus
+	@test/parts/unpack.sh '$(CACHE)' wireguard-go
 	@$(GO) build -o '$(CACHE)/pebble' github.com/letsencrypt/pebble/v2/cmd/pebble
 	@[ -n "$$KUBEBUILDER_ASSETS" ] || $(FETCH) kube-apiserver kube-controller-manager kube-scheduler kubectl kubelet kube-proxy
 	@$(FETCH) actionlint coredns docker-compose goreleaser helm mdbook-mermaid syft weed

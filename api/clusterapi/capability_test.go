@@ -26,7 +26,7 @@ func updateFields() map[int][]string {
 		Ingress.apiVersion Ingress.kind Ingress.metadata Ingress.spec
 		Metadata.name Metadata.labels
 		Network.delta Network.hash Network.position Network.clusterCIDR Network.serviceCIDR
-		Network.routes Network.services
+		Network.routes Network.services Network.encrypted NodeRoute.address NodeRoute.key
 		Endpoints.vip Endpoints.replicas
 		Assignments.images Assignment.volumes Endpoints.standby Endpoints.kernel
 		Assignments.logins Assignment.secrets BoundSecrets.values BoundSecrets.logins

@@ -53,13 +53,15 @@ type Token struct {
 	UsedBy    string    `json:"usedBy"`
 }
 
-// A JoinRequest exchanges a token for a certificate. Only nodes set Address.
+// A JoinRequest exchanges a token for a certificate. Only nodes set Host and TunnelKey.
 type JoinRequest struct {
-	Secret    string         `json:"secret"`
-	Name      string         `json:"name"`
-	PublicKey []byte         `json:"publicKey"`
-	Address   netip.AddrPort `json:"address"`
-	Subnet    netip.Prefix   `json:"subnet"` // of a node that joins again
+	Host
+
+	Secret    string       `json:"secret"`
+	Name      string       `json:"name"`
+	PublicKey []byte       `json:"publicKey"`
+	TunnelKey TunnelKey    `json:"tunnelKey,omitempty"`
+	Subnet    netip.Prefix `json:"subnet"` // of a node that joins again
 }
 
 // A Grant is the response to Join and Renew.
@@ -127,6 +129,8 @@ type Report struct {
 
 	Ingress IngressReport `json:"ingress,omitzero"`
 
+	BrokenPaths []BrokenPath `json:"brokenPaths,omitempty"`
+
 	Transfers map[string]TransferState `json:"transfers,omitempty"` // for those of the assignments
 }
 
@@ -190,12 +194,14 @@ type Assignment struct {
 
 // Network has the routes and services that every node provides.
 type Network struct {
-	Delta       *Delta                      `json:"delta,omitempty"`
-	Hash        string                      `json:"hash"` // of the complete Routes, Services and Groups
-	Position    Position                    `json:"position"`
-	ClusterCIDR netip.Prefix                `json:"clusterCIDR"`
-	ServiceCIDR netip.Prefix                `json:"serviceCIDR"`
-	Routes      map[netip.Prefix]netip.Addr `json:"routes"`
+	Delta       *Delta                     `json:"delta,omitempty"`
+	Hash        string                     `json:"hash"` // of the complete Routes, Services and Groups
+	Position    Position                   `json:"position"`
+	ClusterCIDR netip.Prefix               `json:"clusterCIDR"`
+	ServiceCIDR netip.Prefix               `json:"serviceCIDR"`
+	Routes      map[netip.Prefix]NodeRoute `json:"routes"`
+	// Encrypted is true if the Routes lead through WireGuard.
+	Encrypted bool `json:"encrypted,omitempty"`
 
 	// Services also has the standalone jails with aliases, as jail/NAME, with only Addresses and Aliases.
 	Services map[string]Endpoints `json:"services"`
@@ -305,6 +311,9 @@ type Node struct {
 
 	// Lost is true from an operator's declaration until the node has returned and stopped its surplus jails.
 	Lost bool `json:"lost,omitempty"`
+
+	// BrokenPaths are those to other live nodes. Message sums them up.
+	BrokenPaths []BrokenPath `json:"brokenPaths,omitempty" yaml:"brokenPaths,omitempty"`
 }
 
 // A LabelRequest changes some labels of a node, and keeps the others.

@@ -57,9 +57,7 @@ func (a Assignments) Merge(base *Assignments) *Assignments {
 // Since returns the delta from base to n.
 func (n Network) Since(base *Network) *Network {
 	n.Delta = &Delta{RemovedReplicas: map[string][]netip.AddrPort{}, Addresses: map[string]map[int]netip.Addr{}}
-	n.Routes, n.Delta.RemovedRoutes = diff(base.Routes, n.Routes, func(a, b netip.Addr) bool {
-		return a == b
-	})
+	n.Routes, n.Delta.RemovedRoutes = diff(base.Routes, n.Routes, func(a, b NodeRoute) bool { return a == b })
 
 	n.Groups, n.Delta.LeftGroups = groupsSince(base.Groups, n.Groups)
 

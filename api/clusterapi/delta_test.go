@@ -55,7 +55,7 @@ func TestNetwork_deltaWithdrawsRoutesAndReplicas(t *testing.T) {
 	gone := netip.MustParseAddrPort("10.0.1.2:80")
 
 	base := &Network{
-		Routes: map[netip.Prefix]netip.Addr{netip.MustParsePrefix("10.0.1.0/24"): gone.Addr()},
+		Routes: map[netip.Prefix]NodeRoute{netip.MustParsePrefix("10.0.1.0/24"): {Address: gone.Addr()}},
 		Services: map[string]Endpoints{
 			"web":     {Replicas: []netip.AddrPort{kept, gone}, Addresses: []netip.Addr{kept.Addr(), gone.Addr()}},
 			"removed": {},

@@ -80,6 +80,13 @@ groups:
         annotations:
           summary: "{{ $value }} nodes of the jail cluster are {{ $labels.status }}"
           runbook_url: https://github.com/tlspu/keel/blob/main/docs/reference/jail-cluster.md#alerts
+      - alert: KeelClusterPathBroken
+        expr: keel_cluster_paths_broken > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: Jail traffic is lost on {{ $value }} paths between nodes; keel get nodes has the cause
+          runbook_url: https://github.com/tlspu/keel/blob/main/docs/reference/jail-cluster.md#alerts
       - alert: KeelClusterMovesSuspended
         expr: keel_cluster_moves_suspended == 1
         for: 1m

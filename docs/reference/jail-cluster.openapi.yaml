@@ -124,6 +124,17 @@ components:
                         - object
                         - "null"
             type: object
+        BrokenPath:
+            properties:
+                cause:
+                    type: string
+                node:
+                    type: string
+                partial:
+                    type: boolean
+                subnet:
+                    type: string
+            type: object
         Change:
             properties:
                 changed:
@@ -274,6 +285,19 @@ components:
                 store:
                     $ref: '#/components/schemas/Position'
             type: object
+        Host:
+            properties:
+                address:
+                    type: string
+                networks:
+                    items:
+                        type: string
+                    type:
+                        - array
+                        - "null"
+                noTunnel:
+                    type: string
+            type: object
         Identity:
             properties:
                 key:
@@ -374,9 +398,19 @@ components:
             type: object
         JoinRequest:
             properties:
+                "":
+                    $ref: '#/components/schemas/Host'
                 address:
                     type: string
                 name:
+                    type: string
+                networks:
+                    items:
+                        type: string
+                    type:
+                        - array
+                        - "null"
+                noTunnel:
                     type: string
                 publicKey:
                     contentEncoding: base64
@@ -384,6 +418,8 @@ components:
                 secret:
                     type: string
                 subnet:
+                    type: string
+                tunnelKey:
                     type: string
             type: object
         LabelRequest:
@@ -451,6 +487,8 @@ components:
                     type: string
                 delta:
                     $ref: '#/components/schemas/Delta'
+                encrypted:
+                    type: boolean
                 groups:
                     additionalProperties:
                         $ref: '#/components/schemas/Group'
@@ -463,7 +501,7 @@ components:
                     $ref: '#/components/schemas/Position'
                 routes:
                     additionalProperties:
-                        type: string
+                        $ref: '#/components/schemas/NodeRoute'
                     type:
                         - object
                         - "null"
@@ -480,6 +518,12 @@ components:
             properties:
                 address:
                     type: string
+                brokenPaths:
+                    items:
+                        $ref: '#/components/schemas/BrokenPath'
+                    type:
+                        - array
+                        - "null"
                 capability:
                     type: integer
                 capacity:
@@ -537,6 +581,13 @@ components:
                         - array
                         - "null"
             type: object
+        NodeRoute:
+            properties:
+                address:
+                    type: string
+                key:
+                    type: string
+            type: object
         Peer:
             properties:
                 address:
@@ -575,6 +626,12 @@ components:
             type: object
         Report:
             properties:
+                brokenPaths:
+                    items:
+                        $ref: '#/components/schemas/BrokenPath'
+                    type:
+                        - array
+                        - "null"
                 capacity:
                     $ref: '#/components/schemas/Resources'
                 delta:

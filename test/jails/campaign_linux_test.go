@@ -26,15 +26,29 @@ func TestSoakFaults(t *testing.T) {
 	t.Parallel()
 	parts.Need(t, "strace")
 
+	runFaults(t, bootObserved(t, shortTimings()), faults(), 100)
+}
+
+// TestSoakMeshFaults is TestSoakFaults on rented servers, with 50 seeds.
+func TestSoakMeshFaults(t *testing.T) {
+	t.Parallel()
+	parts.Need(t, "strace")
+
+	runFaults(t, bootObservedMesh(t, shortTimings()), append(faults(), fault{"a tunnel is deleted", deleteTunnel}), 50)
+}
+
+func deleteTunnel(o *observed, node int) {
+	o.disrupt(o.dependsOn(node), func() { o.nodes[node].sh("ip link del wg-keel") }, func() {})
+}
+
+func runFaults(t *testing.T, o *observed, all []fault, seeds int) {
+
 	first, _ := strconv.Atoi(os.Getenv("KEEL_SEED"))
 
 	end := first + 4
 	if os.Getenv("KEEL_SOAK") == "1" {
-		end = max(100, first+1)
+		end = max(seeds, first+1)
 	}
-
-	o := bootObserved(t, shortTimings())
-	all := faults()
 
 	for seed := first; seed < end; seed++ {
 		// Each round has every fault once, in another order.
@@ -242,7 +256,7 @@ func blockJailTraffic(o *observed, node int) {
 	}
 
 	var heal func()
-	o.disrupt(excused, func() { heal = drop(o.nodes[node], jailTrafficFrom(other)) }, func() { heal() })
+	o.disrupt(excused, func() { heal = drop(o.nodes[node], o.jailTrafficFrom(other)) }, func() { heal() })
 }
 
 func killReplicas(o *observed, node int) {

@@ -44,9 +44,13 @@ func (h host) install(path string) {
 }
 
 func bootCluster(t testing.TB, tags ...string) cluster {
+	return bootClusterOn(t, machine.NewSwitch(t, "192.0.2.254/24"), tags...)
+}
+
+func bootClusterOn(t testing.TB, network *machine.Switch, tags ...string) cluster {
 	keel := parts.Keel(t) + "/keel"
 
-	c := cluster{network: machine.NewSwitch(t, "192.0.2.254/24")}
+	c := cluster{network: network}
 	for i := range 3 {
 		c.nodes = append(c.nodes, bootWith(t, map[string]string{installed: keel}))
 		c.network.Attach(t, c.nodes[i].Host, fmt.Sprintf("192.0.2.1%d/24", i+1))

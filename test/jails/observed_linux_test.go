@@ -42,7 +42,24 @@ type observed struct {
 }
 
 func bootObserved(t testing.TB, timings timings, tags ...string) *observed {
-	c := bootCluster(t, tags...)
+	return startObserved(bootCluster(t, tags...), timings)
+}
+
+// bootObservedMesh is bootObserved for rented servers.
+func bootObservedMesh(t testing.TB, timings timings) *observed {
+	c := bootClusterOn(t, rentedNetwork(t))
+	for _, node := range c.nodes {
+		node.installWireGuard()
+	}
+
+	forbidPlaintext(t, c.network, "version-")
+	timings.controlPlane = "network: wireguard, " + timings.controlPlane
+
+	return startObserved(c, timings)
+}
+
+func startObserved(c cluster, timings timings) *observed {
+	t := c.TB
 
 	c.write("/etc/keel/keel.yaml", `controlplane: {advertise-addr: ["192.0.2.2:7620"], `+timings.controlPlane+"}")
 	c.sh("systemctl enable --now keel-controlplane")
@@ -159,6 +176,6 @@ func drop(h host, match string) (heal func()) {
 }
 
 // jailTrafficFrom matches what the jails of a node send.
-func jailTrafficFrom(node int) string {
-	return fmt.Sprintf("ether saddr 02:00:00:00:00:%02x ip saddr 10.78.0.0/16", node+1)
+func (o *observed) jailTrafficFrom(node int) string {
+	return "ip saddr " + o.operate(fmt.Sprintf("keel get nodes node-%d | awk 'END { print $3 }'", node+1))
 }

@@ -24,6 +24,7 @@ type Switch struct {
 	pid     int // a process that keeps the namespace alive
 	gateway netip.Addr
 	ports   int
+	routed  bool // see NewRouter
 }
 
 // port is a host's connection to a Switch. It persists across reboots.
@@ -82,19 +83,14 @@ func (s *Switch) Attach(t testing.TB, h *Host, address string) {
 
 // plug creates the veth pair into the network namespace of pid.
 func (p *port) plug(ctx context.Context, pid int) error {
-	err := runIP(ctx, p.sw.pid,
-		fmt.Sprintf("link add %s type veth peer name eth0 address %s netns %d", p.name(), macAddress(p.index), pid),
-		"link set "+p.name()+" master "+p.bridge+" up",
-	)
+	create := fmt.Sprintf("link add %s type veth peer name eth0 address %s netns %d", p.name(), macAddress(p.index), pid)
+
+	err := runIP(ctx, p.sw.pid, append([]string{create}, p.connection()...)...)
 	if err != nil {
 		return err
 	}
 
-	return runIP(ctx, pid,
-		"addr add "+p.address+" dev eth0",
-		"link set eth0 up",
-		"route add default via "+p.sw.gateway.String(),
-	)
+	return runIP(ctx, pid, p.addressing()...)
 }
 
 func (p *port) unplug(ctx context.Context) {
@@ -105,14 +101,14 @@ func (p *port) unplug(ctx context.Context) {
 func (s *Switch) Cut(t testing.TB, h *Host) {
 	t.Helper()
 	h.port.bridge = "deadend"
-	s.IP(t, "link set "+h.port.name()+" master deadend")
+	s.IP(t, h.port.connection()...)
 }
 
 // Heal undoes Cut.
 func (s *Switch) Heal(t testing.TB, h *Host) {
 	t.Helper()
 	h.port.bridge = "br0"
-	s.IP(t, "link set "+h.port.name()+" master br0")
+	s.IP(t, h.port.connection()...)
 }
 
 // IP runs ip(8) commands in the switch's namespace, where the bridge is br0.

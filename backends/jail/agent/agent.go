@@ -56,6 +56,7 @@ type agent struct {
 
 	member       *member.Member // nil on a standalone host
 	nodeListener net.Listener
+	cluster      clusterSettings
 
 	lastErr map[string]string // last error or wait by target; only for report
 }
@@ -254,7 +255,7 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 		return err
 	}
 
-	return a.openMember(*membership)
+	return a.openMember(ctx, *membership)
 }
 
 // realPaths resolves the symlinks in the existing part of each path.
@@ -287,14 +288,17 @@ func (a *agent) lockLinuxHost(ctx context.Context) error {
 }
 
 // openMember sets up the parts that only the node of a cluster has.
-func (a *agent) openMember(o member.Options) (err error) {
+func (a *agent) openMember(ctx context.Context, o member.Options) (err error) {
 	o.Manager = a.manager
 	o.Images = a.images
 	o.Ingress = a.nginx
 
 	a.member, err = member.New(o)
+	if err != nil {
+		return err
+	}
 
-	return err
+	return a.member.GuardNetwork(ctx)
 }
 
 // isolateNode also tells the member, whose DNS server must know an internal jail before that starts.
@@ -488,6 +492,7 @@ func (a *agent) run(ctx context.Context) error {
 	handlers := api.handlers(running)
 	a.server.Add("socket", a.socket, api.local(handlers))
 
+	var moved error
 	var others sync.WaitGroup
 	others.Go(func() { a.maintain(running) })
 
@@ -500,6 +505,10 @@ func (a *agent) run(ctx context.Context) error {
 		)
 
 		others.Go(func() { a.member.Run(running) })
+		others.Go(func() {
+			moved = a.cluster.awaitNewAddress(running, a.member.Address.Addr())
+			stop()
+		})
 	} else {
 		others.Go(func() { a.ingresses.Run(running, a.manager, a.nginx) })
 	}
@@ -523,7 +532,7 @@ func (a *agent) run(ctx context.Context) error {
 	api.commands.Lock() // forever: no command outlives the agent
 	a.log.Info("agent stopped; jails keep running")
 
-	return err
+	return cmp.Or(moved, err)
 }
 
 // report logs the result of a run: each change, and an error or a wait once.

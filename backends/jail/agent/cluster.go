@@ -18,9 +18,11 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/clusterclient"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/driver/linux"
 	"github.com/tlspu/keel/backends/jail/member"
 	"github.com/tlspu/keel/backends/jail/proxy"
 	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/wait"
 )
 
 type clusterSettings struct {
@@ -55,7 +57,8 @@ func (s clusterSettings) capacity() (r clusterapi.Resources, err error) {
 	return r, nil
 }
 
-// address returns the node's address. The default is the source address of a route to a server.
+// address returns the node's address. The default is the source address of a route to a server,
+// over IPv4 if possible.
 func (s clusterSettings) address(servers []string) (address netip.AddrPort, err error) {
 	if s.Advertise != "" {
 		return netip.ParseAddrPort(s.Advertise)
@@ -64,6 +67,9 @@ func (s clusterSettings) address(servers []string) (address netip.AddrPort, err 
 	for server := range strings.SplitSeq(strings.Join(servers, ","), ",") {
 		var conn net.Conn
 		conn, err = net.DialTimeout("udp4", server, heartbeatTimeout)
+		if err != nil {
+			conn, err = net.DialTimeout("udp", server, heartbeatTimeout)
+		}
 		if err == nil {
 			return netip.AddrPortFrom(conn.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap(), nodePort), conn.Close()
 		}
@@ -120,7 +126,7 @@ func (a *agent) join(ctx context.Context, s clusterSettings, dir, name string) (
 	a.close = append(a.close, func() { _ = a.nodeListener.Close() })
 	o.Address = netip.AddrPortFrom(o.Address.Addr(), uint16(a.nodeListener.Addr().(*net.TCPAddr).Port))
 	if s.Token != "" || saved.Certificate == nil {
-		saved, err = clusterclient.Join(ctx, path, s.Join, s.Token, name, o.Address)
+		saved, err = a.redeem(ctx, s, path, name, o.Address)
 		if err != nil {
 			return nil, fmt.Errorf("join the cluster: %w", err)
 		}
@@ -135,21 +141,59 @@ func (a *agent) join(ctx context.Context, s clusterSettings, dir, name string) (
 	saved.Servers = s.Join
 	o.Name = name
 	o.Subnet = saved.Subnet
+	o.TunnelKey = saved.TunnelKey
+	o.RequireTunnel = a.drv.RequireTunnel
+	a.cluster = s
+
 	o.Client = clusterclient.New(saved, path, heartbeatTimeout)
 	o.Proxy, err = a.openProxy(ctx, dir)
 
 	return o, err
 }
 
+func (a *agent) redeem(
+	ctx context.Context, s clusterSettings, path, name string, address netip.AddrPort,
+) (joined clusterclient.Context, err error) {
+	var node clusterapi.Host
+
+	if a.drv.OS != "" {
+		node, err = linux.DescribeHost(ctx)
+		if err != nil {
+			return joined, err
+		}
+	}
+
+	node.Address = address
+
+	return clusterclient.Join(ctx, path, s.Join, s.Token, name, node)
+}
+
+// awaitNewAddress returns an error once the host has another default address in place of its own, and nil when ctx
+// is done. The next agent then listens there, and tells the cluster.
+func (s clusterSettings) awaitNewAddress(ctx context.Context, own netip.Addr) error {
+	for wait.Sleep(ctx, 2*time.Second) == nil {
+		if s.Advertise != "" || !member.LacksAddress(own) {
+			continue
+		}
+
+		if next, err := s.address(s.Join); err == nil && next.Addr() != own {
+			return fmt.Errorf("the node's address has changed from %s to %s: the agent must start again, as its service does",
+				own, next.Addr())
+		}
+	}
+
+	return nil
+}
+
 // listenAsNode gives a member another port if its own is taken, because any local user could otherwise keep its
 // jails from starting. Heartbeats tell the control plane.
 func listenAsNode(address netip.AddrPort, isMember bool, log *slog.Logger) (net.Listener, error) {
-	listener, err := net.Listen("tcp4", address.String())
+	listener, err := net.Listen("tcp", address.String())
 	if err == nil || !isMember {
 		return listener, err
 	}
 
-	listener, otherErr := net.Listen("tcp4", netip.AddrPortFrom(address.Addr(), 0).String())
+	listener, otherErr := net.Listen("tcp", netip.AddrPortFrom(address.Addr(), 0).String())
 	if otherErr != nil {
 		return nil, err
 	}

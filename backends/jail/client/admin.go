@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"fmt"
-	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -266,7 +265,7 @@ func login(ctx context.Context, env plugin.Env, s *adminSettings) error {
 		return usage("specify one user name, and the file to create with --context-file")
 	}
 
-	_, err := clusterclient.Join(ctx, s.Context, s.Join, s.Token, env.Args[0], netip.AddrPort{})
+	_, err := clusterclient.Join(ctx, s.Context, s.Join, s.Token, env.Args[0], clusterapi.Host{})
 	return err
 }
 

@@ -9,7 +9,6 @@ import (
 	"log"
 	"net/http"
 	"net/http/httptest"
-	"net/netip"
 	"os"
 	"strings"
 	"sync/atomic"
@@ -115,7 +114,7 @@ func TestJoin_protectsTheTokenAndTheKey(t *testing.T) {
 
 	join := func(server, issuer pki.Credentials, name, secret string, handler http.HandlerFunc) error {
 		servers := []string{serve(t, server, "controlplane", handler)}
-		_, err := Join(t.Context(), path, servers, pki.Fingerprint(issuer.CA)+"."+secret, name, netip.AddrPort{})
+		_, err := Join(t.Context(), path, servers, pki.Fingerprint(issuer.CA)+"."+secret, name, clusterapi.Host{})
 
 		return err
 	}

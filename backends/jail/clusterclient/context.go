@@ -21,11 +21,12 @@ import (
 
 // A Context is the content of a credentials file.
 type Context struct {
-	Name    string         `json:"name"`
-	Servers []string       `json:"servers"`
-	Subnet  netip.Prefix   `json:"subnet,omitzero"`  // of a node
-	Address netip.AddrPort `json:"address,omitzero"` // with which a node joined
-	Token   string         `json:"token,omitempty"`  // fingerprint of the token that was redeemed
+	Name      string         `json:"name"`
+	Servers   []string       `json:"servers"`
+	Subnet    netip.Prefix   `json:"subnet,omitzero"`     // of a node
+	Address   netip.AddrPort `json:"address,omitzero"`    // with which a node joined
+	Token     string         `json:"token,omitempty"`     // fingerprint of the token that was redeemed
+	TunnelKey TunnelKey      `json:"tunnelKey,omitempty"` // of a node
 	pki.Credentials
 }
 
@@ -70,9 +71,9 @@ func Load(path string) (Context, error) {
 }
 
 // Join redeems a token and saves the credentials at path. Repeating it has no effect. Only nodes
-// have an address.
+// describe their host.
 func Join(
-	ctx context.Context, path string, servers []string, token, name string, address netip.AddrPort,
+	ctx context.Context, path string, servers []string, token, name string, node clusterapi.Host,
 ) (Context, error) {
 	caFingerprint, secret, wellFormed := strings.Cut(token, ".")
 	if !wellFormed || len(servers) == 0 {
@@ -97,7 +98,11 @@ func Join(
 
 	joining.Name = name
 	joining.Servers = split(servers)
-	joining.Address = address
+	joining.Address = node.Address
+
+	if node.Address.IsValid() && joining.TunnelKey == nil {
+		joining.TunnelKey = newTunnelKey()
+	}
 
 	joining.CA, err = fetchCA(ctx, joining.Servers, caFingerprint)
 	if err != nil {
@@ -109,7 +114,7 @@ func Join(
 		return Context{}, err
 	}
 
-	grant, err := redeem(ctx, joining, secret)
+	grant, err := redeem(ctx, joining, node, secret)
 	if err != nil {
 		return Context{}, err
 	}
@@ -133,7 +138,7 @@ func fetchCA(ctx context.Context, servers []string, fingerprint string) (ca []by
 	return ca, err
 }
 
-func redeem(ctx context.Context, joining Context, secret string) (grant clusterapi.Grant, err error) {
+func redeem(ctx context.Context, joining Context, node clusterapi.Host, secret string) (grant clusterapi.Grant, err error) {
 	joining.Certificate = nil // it may have expired
 
 	client := New(joining, "", jailapi.ResponseTimeout)
@@ -143,7 +148,8 @@ func redeem(ctx context.Context, joining Context, secret string) (grant clustera
 		Secret:    secret,
 		Name:      joining.Name,
 		PublicKey: joining.PublicKey(),
-		Address:   joining.Address,
+		Host:      node,
+		TunnelKey: joining.TunnelKey.Public(),
 		Subnet:    joining.Subnet,
 	}, &grant)
 

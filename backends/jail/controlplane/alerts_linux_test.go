@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -15,6 +16,7 @@ import (
 
 	"gopkg.in/yaml.v3"
 
+	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/core/daemon"
@@ -89,6 +91,7 @@ func TestAlerts(t *testing.T) {
 	}{
 		{"a healthy cluster", healthy.scrape(), nil},
 		{"only the controller for Kubernetes", scrape{`up{job="keel-controlplane",instance="b"}`: "1"}, nil},
+		{"a broken path", scrapeBrokenPath(t), []string{"KeelClusterPathBroken"}},
 		{"only a standby", standby.scrape(), []string{"KeelClusterHasNoLeader"}},
 		{"no control plane", scrape{`up{job="` + clusterJob + `",instance="a"}`: "0"}, []string{"KeelClusterHasNoLeader"}},
 		{"silent nodes", troubledScrape, []string{"KeelClusterMovesSuspended", "KeelClusterNodeDown"}},
@@ -187,4 +190,18 @@ func expectAlerts(t *testing.T, state scrape, want []string) {
 	if out, err := promtool.CombinedOutput(); err != nil {
 		t.Errorf("%v: %s\nfor %v", err, out, state)
 	}
+}
+
+func scrapeBrokenPath(t *testing.T) scrape {
+	f := start(t, func(s *settings) { s.NodeTimeout = time.Minute })
+	client := f.client(f.enrol("node", "x"))
+
+	var node clusterapi.Node
+	must(0, f.operator.Call(t.Context(), jailapi.GetNode, "x", nil, &node))
+
+	paths := []clusterapi.BrokenPath{{Subnet: netip.MustParsePrefix(node.Subnet)}}
+	beat := clusterapi.Heartbeat{Address: nodeAddress, Report: &clusterapi.Report{Platform: "linux/amd64", BrokenPaths: paths}}
+	must(0, client.Call(t.Context(), jailapi.PostHeartbeat, "x", beat, new(any)))
+
+	return f.scrapeWith("keel_cluster_paths_broken 1")
 }

@@ -11,6 +11,7 @@ import (
 	"net/netip"
 	"net/url"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
@@ -44,6 +45,7 @@ type settings struct {
 	Advertise         []string      `flag:"advertise-addr" usage:"HOST:PORT at which the cluster reaches this process; list every control plane; default: this one"`
 	ClusterCIDR       string        `flag:"cluster-cidr" usage:"IPv4 range from which each node gets a /24"`
 	ServiceCIDR       string        `flag:"service-cidr" usage:"IPv4 range for the virtual IPs of services"`
+	Network           string        `flag:"network" usage:"how jail traffic gets to other nodes: routed, or wireguard for an encrypted mesh; default: as before, at first routed"`
 	HeartbeatInterval time.Duration `flag:"heartbeat-interval" usage:"time between the heartbeats of a node"`
 	NodeTimeout       time.Duration `flag:"node-timeout" usage:"time without a heartbeat after which a node is dead"`
 	OutageTimeout     time.Duration `flag:"outage-timeout" usage:"how long jails stay on dead nodes if more than a third of the nodes are silent"`
@@ -113,6 +115,10 @@ func (s settings) config() (cluster.Config, error) {
 			"heartbeat-interval must be at least 10ms, and node-timeout at least three times that")
 	}
 
+	if !slices.Contains([]string{"", "routed", "wireguard"}, s.Network) {
+		return cluster.Config{}, fmt.Errorf("network %q must be routed or wireguard", s.Network)
+	}
+
 	if s.OutageTimeout <= 0 {
 		return cluster.Config{}, errors.New("outage-timeout must be greater than 0")
 	}
@@ -124,7 +130,7 @@ func (s settings) config() (cluster.Config, error) {
 	}
 
 	return cluster.Config{
-		Ranges:       state.Ranges{ClusterCIDR: clusterCIDR, ServiceCIDR: serviceCIDR},
+		Ranges:       state.Ranges{ClusterCIDR: clusterCIDR, ServiceCIDR: serviceCIDR, Encrypted: s.Network == "wireguard"},
 		Timing:       timing,
 		Requirements: state.CurrentRequirements(),
 	}, nil

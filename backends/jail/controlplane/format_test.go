@@ -290,7 +290,7 @@ func TestWriteState(t *testing.T) {
 
 	var config cluster.Config
 	t.Run("first start", func(t *testing.T) {
-		config = start(t, func(s *settings) { s.storeSettings = set }).config
+		config = start(t, func(s *settings) { s.storeSettings, s.Network = set, "wireguard" }).config
 	})
 
 	// This term makes no scheduling pass by itself, which would complete the deletions.
@@ -353,12 +353,13 @@ func populate(c *cluster.Cluster, operator string) {
 		token := clusterapi.TokenRequest{Role: role, TTL: time.Hour}
 		if role == clusterapi.RoleNode {
 			token.Node = request.Name
+			request.TunnelKey = clusterapi.NewTunnelKey(request.PublicKey)
 		}
 		must(0, c.Identities().AddToken(request.Secret, operator, token, time.Now()))
 		_, _, err := c.Join(request, time.Now())
 		must(0, err)
 	}
-	join("node", clusterapi.JoinRequest{Name: "a", Address: nodeAddress, Subnet: netip.MustParsePrefix("10.1.2.0/24")})
+	join("node", clusterapi.JoinRequest{Name: "a", Host: clusterapi.Host{Address: nodeAddress}, Subnet: netip.MustParsePrefix("10.1.2.0/24")})
 	join("viewer", clusterapi.JoinRequest{Name: "mallory"})
 	must(c.Identities().Revoke("mallory"))
 

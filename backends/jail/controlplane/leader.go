@@ -99,6 +99,11 @@ func (s *server) load(stored map[string][]byte) (*cluster.Cluster, error) {
 	config := s.config
 	config.Clock = s.env.Now
 
+	// A settings file that was lost must not turn the encryption off.
+	if s.settings.Network == "" && records.Meta != nil {
+		config.Ranges.Encrypted = records.Meta.Encrypted
+	}
+
 	loaded, err := cluster.New(config, rand.Text(), records)
 	if err != nil {
 		return nil, report.Invalid(err)

@@ -20,6 +20,7 @@ func (s *server) registry() *prometheus.Registry {
 	frozen := prometheus.NewDesc("keel_cluster_moves_suspended", "Whether many nodes are silent.", nil, nil)
 	failed := prometheus.NewDesc("keel_cluster_services_failed", "Services whose last update has failed.", nil, nil)
 	degraded := prometheus.NewDesc("keel_cluster_services_degraded", "Services with too few ready replicas.", nil, nil)
+	paths := prometheus.NewDesc("keel_cluster_paths_broken", "Paths between live nodes that lose jail traffic.", nil, nil)
 
 	collect := func(out chan<- prometheus.Metric) {
 		gauge := func(desc *prometheus.Desc, value int, labels ...string) {
@@ -33,10 +34,11 @@ func (s *server) registry() *prometheus.Registry {
 		}
 
 		var nodesByStatus map[string]int
-		var ready, notReady, failedServices, degradedServices, suspended int
+		var ready, notReady, failedServices, degradedServices, suspended, brokenPaths int
 
 		current.peek(func(c *cluster.Cluster) {
 			nodesByStatus = c.Nodes().Count()
+			brokenPaths = c.Nodes().CountBrokenPaths()
 			ready, notReady = c.Jails().Count()
 			failedServices, degradedServices = c.Services().CountFailed()
 
@@ -49,6 +51,7 @@ func (s *server) registry() *prometheus.Registry {
 		gauge(jails, ready, "true")
 		gauge(jails, notReady, "false")
 		gauge(frozen, suspended)
+		gauge(paths, brokenPaths)
 		gauge(failed, failedServices)
 		gauge(degraded, degradedServices)
 

@@ -106,7 +106,7 @@ var nodeAddress = netip.MustParseAddrPort("127.0.0.1:1")
 func (f *fixture) enrol(role, name string) pki.Credentials {
 	token := must(f.newToken(f.term.Load(), "", clusterapi.TokenRequest{Role: role, TTL: time.Hour}))
 	address := map[string]netip.AddrPort{clusterapi.RoleNode: nodeAddress}[role]
-	return must(clusterclient.Join(f.Context(), f.settings.StateDir+"/"+name, f.settings.Advertise, token, name, address)).Credentials
+	return must(clusterclient.Join(f.Context(), f.settings.StateDir+"/"+name, f.settings.Advertise, token, name, clusterapi.Host{Address: address})).Credentials
 }
 
 func TestRoutes_enforceRoles(t *testing.T) {
@@ -156,7 +156,7 @@ func TestRoutes_enforceRoles(t *testing.T) {
 
 func TestCertificates(t *testing.T) {
 	f := start(t)
-	if _, err := clusterclient.Join(t.Context(), t.TempDir()+"/c", f.settings.Advertise, "0000.secret", "a", nodeAddress); !strings.Contains(fmt.Sprint(err), "does not match the token") {
+	if _, err := clusterclient.Join(t.Context(), t.TempDir()+"/c", f.settings.Advertise, "0000.secret", "a", clusterapi.Host{Address: nodeAddress}); !strings.Contains(fmt.Sprint(err), "does not match the token") {
 		t.Errorf("joining with another CA's token: %v", err)
 	}
 	old := f.enrol("node", "x")

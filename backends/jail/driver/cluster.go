@@ -1,9 +1,12 @@
 package driver
 
 import (
+	"errors"
 	"net"
 	"net/netip"
 	"slices"
+
+	"github.com/tlspu/keel/api/clusterapi"
 )
 
 // Cluster is the network that a host needs as a node of a cluster.
@@ -16,7 +19,20 @@ type Cluster struct {
 
 	// Frontends are ordered by address. A simulation ignores them.
 	Frontends []Frontend `json:"-"`
+
+	// Mesh takes the place of Routes in an encrypted network.
+	Mesh *Mesh `json:"-"`
 }
+
+// A Mesh is the WireGuard tunnels from this node to all others.
+type Mesh struct {
+	Address    netip.Addr // at which the others reach this node
+	PrivateKey []byte
+	Peers      map[netip.Prefix]clusterapi.NodeRoute
+}
+
+// ErrNoTunnel is the refusal of a Mesh.
+var ErrNoTunnel = errors.New("only Linux nodes support network: wireguard")
 
 // RelayPort is where the proxy listens on every virtual IP of a Linux host. The kernel sends it the
 // connections to the Frontends, so that their ports stay free for the programs of the host.

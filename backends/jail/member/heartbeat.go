@@ -146,8 +146,9 @@ func (m *Member) report(updateErr error) *clusterapi.Report {
 	}
 
 	observed.Platform = m.Platform
-	observed.Problem = report.OneLine(errors.Join(updateErr, m.saveErr, m.inventoryErr, m.networkErr, m.proxyErr))
+	observed.Problem = report.OneLine(errors.Join(updateErr, m.saveErr, m.inventoryErr, m.routeErr, m.networkErr, m.proxyErr))
 	observed.Ingress = m.Ingress.Report()
+	observed.BrokenPaths = m.paths.Broken()
 
 	problems := map[string]string{}
 	maps.Copy(problems, observed.Errors)

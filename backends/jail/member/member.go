@@ -17,6 +17,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/clusterclient"
 	"github.com/tlspu/keel/backends/jail/image"
 	"github.com/tlspu/keel/backends/jail/ingress"
+	"github.com/tlspu/keel/backends/jail/pathcheck"
 	"github.com/tlspu/keel/backends/jail/proxy"
 	"github.com/tlspu/keel/core/pki"
 	"github.com/tlspu/keel/core/wait"
@@ -32,12 +33,16 @@ type Options struct {
 	Capacity clusterapi.Resources
 	// StateFile keeps the last update, so that services work after a restart without a control plane.
 	StateFile string
-	Proxy     Proxy
-	Manager   *jail.Manager
-	Images    *image.Store
-	Ingress   *ingress.Controller
-	Log       *slog.Logger
-	Now       func() time.Time
+	TunnelKey clusterclient.TunnelKey
+	// RequireTunnel is that of the driver, and may be nil.
+	RequireTunnel func(context.Context, []netip.Prefix) error
+
+	Proxy   Proxy
+	Manager *jail.Manager
+	Images  *image.Store
+	Ingress *ingress.Controller
+	Log     *slog.Logger
+	Now     func() time.Time
 }
 
 // A Proxy serves virtual IPs and DNS: a [proxy.Process], or in a simulation a [proxy.Proxy].
@@ -52,6 +57,7 @@ type Member struct {
 	cluster    string // the fingerprint of the CA
 	kernelPath *proxy.KernelPath
 	transfers  *transfers
+	paths      *pathcheck.Checker
 
 	wakeHeartbeat wait.Signal
 	wakeSave      wait.Signal
@@ -74,6 +80,7 @@ type Member struct {
 	// From the last pass over the host's network.
 	configured clusterapi.Position
 	networkErr error
+	routeErr   error // see checkOwnRoute
 
 	// From the last change of the isolation policy, sorted.
 	internal []netip.Addr
@@ -98,6 +105,7 @@ func New(options Options) (*Member, error) {
 	m := &Member{
 		Options:       options,
 		cluster:       cluster,
+		paths:         pathcheck.New(options.Subnet),
 		wakeHeartbeat: wait.NewSignal(),
 		wakeJails:     wait.NewSignal(),
 		wakeNetwork:   wait.NewSignal(),
@@ -129,6 +137,7 @@ func (m *Member) Run(ctx context.Context) {
 	workers.Go(func() { m.Ingress.Run(ctx, m.wakeHeartbeat.Notify) })
 	workers.Go(func() { m.syncNetwork(ctx) })
 	workers.Go(func() { m.syncProxy(ctx) })
+	workers.Go(func() { m.checkPaths(ctx) })
 	workers.Wait()
 
 	m.Client.Close()

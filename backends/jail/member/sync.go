@@ -215,13 +215,12 @@ func (m *Member) configureNetwork(ctx context.Context, network clusterapi.Networ
 		Jails:    network.ClusterCIDR,
 		Services: network.ServiceCIDR,
 		Subnet:   m.Subnet,
-		Routes:   maps.Clone(network.Routes),
 		VIPs:     []netip.Addr{clusterapi.DNSAddress(network.ServiceCIDR)},
 
 		Frontends: m.frontends(network),
 	}
 
-	delete(want.Routes, m.Subnet)
+	want.Routes, want.Mesh = m.routes(network)
 
 	for _, service := range network.Services {
 		if !service.Headless() {
@@ -229,7 +228,8 @@ func (m *Member) configureNetwork(ctx context.Context, network clusterapi.Networ
 		}
 	}
 
-	err := errors.Join(m.isolate(ctx, network), m.Manager.ConfigureCluster(ctx, want))
+	err := errors.Join(m.guard(ctx, network), m.isolate(ctx, network), m.Manager.ConfigureCluster(ctx, want))
+	routeErr := m.checkOwnRoute(network)
 
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -240,6 +240,7 @@ func (m *Member) configureNetwork(ctx context.Context, network clusterapi.Networ
 
 	m.configured = network.Position
 	m.networkErr = err
+	m.routeErr = routeErr
 }
 
 func (m *Member) isolate(ctx context.Context, network clusterapi.Network) error {

@@ -188,6 +188,9 @@ func (d diagnosis) addNodeProblems(ps *ui.Problems, n clusterapi.Node) {
 		if n.Message != "" {
 			p.Cause += " Last message: " + n.Message
 		}
+	case len(n.BrokenPaths) > 0:
+		p.Title = "Broken path between nodes"
+		p.Remedies = []ui.Remedy{d.fleet.keel("See each path and its cause", "get", "nodes", n.Name, "-o", "yaml")}
 	case n.Message != "":
 		p.Title = "Node in trouble"
 	default:

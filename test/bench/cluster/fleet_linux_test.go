@@ -105,7 +105,7 @@ func startFleet(b *testing.B, size int) *fleet {
 		var grant clusterapi.Grant
 		must(0, f.call(jailapi.CreateToken, "", clusterapi.TokenRequest{Role: clusterapi.RoleNode, TTL: time.Hour}, &token))
 		_, secret, _ := strings.Cut(token, ".")
-		must(0, f.call(jailapi.Join, "", clusterapi.JoinRequest{Secret: secret, Name: n.name, PublicKey: own.PublicKey(), Address: n.heartbeat.Address}, &grant))
+		must(0, f.call(jailapi.Join, "", clusterapi.JoinRequest{Secret: secret, Name: n.name, PublicKey: own.PublicKey(), Host: clusterapi.Host{Address: n.heartbeat.Address}}, &grant))
 		own.Certificate, n.subnet = grant.Certificate, grant.Subnet
 		n.client, f.nodes[i] = clusterclient.New(own, "", time.Minute), n
 		n.report = clusterapi.Report{Images: []string{"base/app"}, Capacity: clusterapi.Resources{CPU: 12800, Memory: 1 << 40}, Jails: map[string]clusterapi.JailState{}}

@@ -473,7 +473,7 @@ func TestNewKey(t *testing.T) {
 		must(0, s.Identities().AddToken(secret, "", token, s.clock))
 
 		key := bytes.Repeat([]byte{7}, 32)
-		_, _, err := s.Join(clusterapi.JoinRequest{Secret: secret, Name: host.name, PublicKey: key, Address: host.heartbeat.Address}, s.clock)
+		_, _, err := s.Join(clusterapi.JoinRequest{Secret: secret, Name: host.name, PublicKey: key, Host: clusterapi.Host{Address: host.heartbeat.Address}}, s.clock)
 
 		return err
 	}

@@ -13,6 +13,7 @@
 package cluster
 
 import (
+	"fmt"
 	"time"
 
 	"github.com/tlspu/keel/backends/jail/controlplane/heartbeat"
@@ -52,6 +53,13 @@ func New(config Config, term string, records *state.Records) (*Cluster, error) {
 	indexed, err := state.New(journal, config.Ranges, config.Requirements, config.SecretKey, config.Clock, records)
 	if err != nil {
 		return nil, err
+	}
+
+	// Plain routes cannot lead to every node of a mesh.
+	for name, node := range indexed.Nodes {
+		if node.Address.Addr().Is6() && !config.Ranges.Encrypted {
+			return nil, fmt.Errorf("node %s has an IPv6 address: keep network: wireguard, or first give it an IPv4 one", name)
+		}
 	}
 
 	return &Cluster{

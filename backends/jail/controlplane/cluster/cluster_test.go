@@ -179,13 +179,13 @@ func TestJoin(t *testing.T) {
 		{"guess", "a", 0, "invalid"}, {"hunter2", "a", time.Hour, "expired"}, {"hunter2", "node-1", 0, "belongs to another node"},
 		{"hunter2", "a", 0, "<nil>"}, {"hunter2", "a", 0, "<nil>"}, {"hunter2", "b", 0, "used"},
 	} {
-		_, _, err := s.Join(clusterapi.JoinRequest{Secret: tt.secret, Name: tt.name, PublicKey: bytes.Repeat([]byte{1}, 32), Address: address}, now.Add(tt.after))
+		_, _, err := s.Join(clusterapi.JoinRequest{Secret: tt.secret, Name: tt.name, PublicKey: bytes.Repeat([]byte{1}, 32), Host: clusterapi.Host{Address: address}}, now.Add(tt.after))
 		contains(t, err, tt.want)
 	}
 	if strings.Contains(fmt.Sprintf("%s", s.Journal().TakeWrites()), "hunter2") {
 		t.Error("the secret was stored")
 	}
-	contains(t, second(s.Heartbeats().Receive("node-1", clusterapi.Heartbeat{Address: address})), "already active")
+	contains(t, second(s.Heartbeats().Receive("node-1", clusterapi.Heartbeat{Address: address})), "belongs to node a")
 }
 
 func TestDrain_withRoomForOneReplica(t *testing.T) {

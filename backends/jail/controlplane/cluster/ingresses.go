@@ -210,6 +210,10 @@ func (i Ingresses) backendProblem(node *state.Node, spec *apijail.IngressSpec) s
 			continue
 		}
 
+		if problem := pathProblem(i.state, node, service); problem != "" {
+			return "service " + service.Name() + ": " + problem
+		}
+
 		if len(service.Published.Endpoints.Replicas) > 0 && len(i.state.ReadyEndpoints(service)) == 0 {
 			return "service " + service.Name() + " has no ready replica: see keel get services"
 		}

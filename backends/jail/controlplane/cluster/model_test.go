@@ -110,9 +110,9 @@ func simulate(hosts int) *simulation {
 func (s *simulation) join(name string) (h *simulatedHost, err error) {
 	h = &simulatedHost{name: name, report: clusterapi.Report{Platform: "linux/amd64", Capacity: clusterapi.Resources{CPU: 1600, Memory: 16 << 30}}}
 	h.heartbeat.Capability = apijail.CapabilityVersion
-	h.heartbeat.Address = netip.MustParseAddrPort("192.0.2.1:7621")
+	h.heartbeat.Address = netip.MustParseAddrPort("127.0.0.1:7621")
 	must(0, s.Identities().AddToken(name, "", clusterapi.TokenRequest{Role: clusterapi.RoleNode, TTL: time.Hour}, time.Time{}))
-	_, h.subnet, err = s.Join(clusterapi.JoinRequest{Secret: name, Name: name, PublicKey: make([]byte, 32), Address: h.heartbeat.Address}, time.Time{})
+	_, h.subnet, err = s.Join(clusterapi.JoinRequest{Secret: name, Name: name, PublicKey: make([]byte, 32), Host: clusterapi.Host{Address: h.heartbeat.Address}}, time.Time{})
 	return h, err
 }
 

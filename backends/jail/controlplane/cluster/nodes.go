@@ -39,6 +39,11 @@ func (c *Cluster) Join(request clusterapi.JoinRequest, now time.Time) (role stri
 	}
 
 	previous, _ := c.identities.Get(request.Name) // a new name has none
+	// A revoked node must not get its route back with its old key.
+	if node != nil {
+		c.monitor.Rejoin(node, request.Address, request.TunnelKey)
+	}
+
 	c.identities.Redeem(request.Secret, joining)
 
 	if node != nil && previous != joining {
@@ -52,7 +57,12 @@ func (c *Cluster) Join(request clusterapi.JoinRequest, now time.Time) (role stri
 	}
 
 	if joining.Role == clusterapi.RoleNode && node == nil {
-		node = c.state.AddNode(state.NodeRecord{Name: request.Name, Address: request.Address, Subnet: subnet})
+		node = c.state.AddNode(state.NodeRecord{
+			Name:      request.Name,
+			Address:   request.Address,
+			Subnet:    subnet,
+			TunnelKey: request.TunnelKey,
+		})
 		c.monitor.Add(node)
 	}
 
@@ -73,12 +83,12 @@ func (c *Cluster) Revoke(name string) (changed bool, err error) {
 }
 
 func (n Nodes) subnetFor(request clusterapi.JoinRequest) (netip.Prefix, error) {
-	if node := n.state.Nodes[request.Name]; node != nil {
-		return node.Subnet, nil
+	if err := n.state.CheckHost(request); err != nil {
+		return netip.Prefix{}, err
 	}
 
-	if err := n.state.CheckNodeAddress(request.Address); err != nil {
-		return netip.Prefix{}, err
+	if node := n.state.Nodes[request.Name]; node != nil {
+		return node.Subnet, nil
 	}
 
 	return n.state.FreeSubnet(request.Name, request.Subnet)
@@ -262,7 +272,7 @@ func (n Nodes) volumesWithData(node string) (names []string) {
 }
 
 // List returns the status of all nodes by name.
-func (n Nodes) List() []clusterapi.Node { return list(n.state.Nodes, nodeStatus) }
+func (n Nodes) List() []clusterapi.Node { return list(n.state.Nodes, n.status) }
 
 // Get returns the status of a node.
 func (n Nodes) Get(name string) (clusterapi.Node, error) {
@@ -271,10 +281,10 @@ func (n Nodes) Get(name string) (clusterapi.Node, error) {
 		return clusterapi.Node{}, err
 	}
 
-	return nodeStatus(node), nil
+	return n.status(node), nil
 }
 
-func nodeStatus(node *state.Node) clusterapi.Node {
+func (n Nodes) status(node *state.Node) clusterapi.Node {
 	status := clusterapi.Node{
 		Name:       node.Name,
 		Status:     node.Status,
@@ -291,6 +301,9 @@ func nodeStatus(node *state.Node) clusterapi.Node {
 		Message:    node.Report.Problem,
 		Labels:     node.Labels.Map(),
 	}
+
+	status.BrokenPaths = n.state.BrokenPaths(node)
+	status.Message = cmp.Or(status.Message, describePaths(status.BrokenPaths))
 
 	for _, name := range status.Jails {
 		jail := node.Jails[name]

@@ -103,7 +103,7 @@ func TestSafety(t *testing.T) {
 			contains(t, second(s.Services().Restart("web", "v1", clusterapi.Image{})), "being deleted")
 		},
 		"a new node with the address of a jail": func(t *testing.T, s *simulation) {
-			request := clusterapi.JoinRequest{Name: "new", Address: netip.MustParseAddrPort("10.0.22.5:1")}
+			request := clusterapi.JoinRequest{Name: "new", Host: clusterapi.Host{Address: netip.MustParseAddrPort("10.0.22.5:1")}}
 			contains(t, second(s.Nodes().subnetFor(request)), "outside cluster-cidr")
 		},
 		"a dead node": func(t *testing.T, s *simulation) {
@@ -114,7 +114,7 @@ func TestSafety(t *testing.T) {
 			contains(t, must(s.Jails().Get("new")).Message, "no node fits: Dead")
 			contains(t, second(s.Nodes().Accept("node-1")), "wait for its heartbeat")
 			contains(t, must(s.Jails().Get("app")).Phase, "Unknown")
-			contains(t, fmt.Sprint(s.monitor.Network().Routes, s.monitor.Network().Services["db"].Replicas), "map[10.0.22.0/24:192.0.2.1 10.0.131.0/24:192.0.2.1] [10.0.131.1:80]")
+			contains(t, fmt.Sprint(s.monitor.Network().Routes, s.monitor.Network().Services["db"].Replicas), "map[10.0.22.0/24:{127.0.0.1 } 10.0.131.0/24:{127.0.0.1 }] [10.0.131.1:80]")
 			contains(t, second(s.Heartbeats().Receive("node-1", clusterapi.Heartbeat{Address: netip.MustParseAddrPort("10.0.22.5:1")})), "outside cluster-cidr")
 			must(s.Nodes().Remove("node-1", true))
 			contains(t, must(s.Identities().Get("node-1")).Revoked, "true")
@@ -247,7 +247,7 @@ func TestSafety(t *testing.T) {
 			for want, r := range map[string]clusterapi.JoinRequest{
 				`name "a.b"`:      {Name: "a.b", PublicKey: make([]byte, 32)},
 				"Ed25519":         {Name: "a"},
-				"the role viewer": {Name: "a", PublicKey: make([]byte, 32), Address: s.hosts[0].heartbeat.Address},
+				"the role viewer": {Name: "a", PublicKey: make([]byte, 32), Host: clusterapi.Host{Address: s.hosts[0].heartbeat.Address}},
 			} {
 				r.Secret = "t"
 				_, _, err := s.Join(r, time.Time{})

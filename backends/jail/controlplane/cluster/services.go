@@ -260,7 +260,8 @@ func (s Services) status(service *state.Service) clusterapi.Service {
 	}
 
 	for _, node := range s.state.Survey.Troubled {
-		if problem := serviceProblem(node, service.Name()); problem != "" {
+		problem := cmp.Or(serviceProblem(node, service.Name()), pathProblem(s.state, node, service))
+		if problem != "" {
 			status.Message = max(status.Message, "node "+node.Name+": "+problem)
 		}
 	}

@@ -8,6 +8,7 @@ package heartbeat
 
 import (
 	"encoding/json"
+	"net/netip"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -75,12 +76,17 @@ func (h *Hub) Receive(node string, beat clusterapi.Heartbeat) (Response, error) 
 		return response, clusterapi.Missing("node", node)
 	}
 
+	if err := h.checkNewAddress(box, beat.Address); err != nil {
+		return response, err
+	}
+
 	box.mu.Lock()
 	defer box.mu.Unlock()
 
 	if beat.Address != box.address && !box.dead {
 		return response, jailapi.Conflict.Errorf(
-			"node %s is already active at %s: each host needs its own --node-id and state directory", node, box.address)
+			"node %s is already active at %s: each host needs its own --node-id and state directory; "+
+				"a new address of the same host is accepted after node-timeout", node, box.address)
 	}
 
 	if err := h.ranges.CheckNodeAddress(beat.Address); err != nil {
@@ -114,6 +120,24 @@ func (h *Hub) Receive(node string, beat clusterapi.Heartbeat) (Response, error) 
 	}
 
 	return response, nil
+}
+
+// checkNewAddress keeps a node from moving to the address of another that may be alive.
+func (h *Hub) checkNewAddress(own *mailbox, address netip.AddrPort) error {
+	if known, _ := own.presence(); known == address {
+		return nil
+	}
+
+	h.mu.RLock()
+	defer h.mu.RUnlock()
+
+	for name, box := range h.mailboxes {
+		if known, dead := box.presence(); box != own && !dead && state.SameHost(known, address) {
+			return state.AddressTaken(address, name)
+		}
+	}
+
+	return nil
 }
 
 // HeldMessage tells an operator why a node is held, and how to release it.

@@ -35,6 +35,14 @@ type delivery struct {
 	capability  int // of the agent for which the assignments were prepared
 }
 
+// presence takes the lock itself.
+func (m *mailbox) presence() (address netip.AddrPort, dead bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	return m.address, m.dead
+}
+
 func (m *mailbox) deposit(beat clusterapi.Heartbeat) {
 	m.address = beat.Address
 	m.last = beat

@@ -3,6 +3,7 @@ package heartbeat
 import (
 	"maps"
 	"math"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -45,7 +46,7 @@ func NewMonitor(timing Timing, cluster *state.State, history state.History) *Mon
 	monitor := &Monitor{
 		state:      cluster,
 		hub:        hub,
-		network:    newPublisher(),
+		network:    newPublisher(cluster.Encrypted),
 		graceUntil: timing.NodeTimeout,
 	}
 	for _, name := range state.SortedKeys(cluster.Nodes) {
@@ -72,6 +73,23 @@ func (m *Monitor) Add(node *state.Node) {
 	defer m.hub.mu.Unlock()
 
 	m.hub.mailboxes[node.Name] = box
+}
+
+// Rejoin gives a node the address and the key with which it has redeemed a token.
+func (m *Monitor) Rejoin(node *state.Node, address netip.AddrPort, key clusterapi.TunnelKey) {
+	record := node.NodeRecord
+	record.Address = address
+	record.TunnelKey = key
+
+	m.state.UpdateNode(node, record)
+	m.network.routes.update(node)
+
+	box := m.hub.mailboxes[node.Name] // only the Monitor changes this map
+
+	box.mu.Lock()
+	defer box.mu.Unlock()
+
+	box.address = address
 }
 
 // SetRevoked takes away the route and the endpoints of a node at once, or gives them back.
@@ -129,7 +147,7 @@ func (m *Monitor) Observe(elapsed time.Duration) {
 			count.alive++
 			survey.OldestNetwork = min(survey.OldestNetwork, member.networkRevision(term))
 
-			if len(node.Report.Errors) > 0 {
+			if len(node.Report.Errors)+len(node.Report.BrokenPaths) > 0 {
 				survey.Troubled = append(survey.Troubled, node)
 			}
 		case clusterapi.Held:

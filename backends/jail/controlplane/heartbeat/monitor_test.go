@@ -360,3 +360,29 @@ func TestAssignments_haveLoginsOnlyForSelectedNodes(t *testing.T) {
 		expect(t, selector+": for another image", len(all.Logins["public"]), 0)
 	}
 }
+
+func TestReceive_acceptsOnlyAFreeAddress(t *testing.T) {
+	f := newFixture()
+	f.round(nodeTimeout, "b")
+
+	for holder, want := range map[string]jailapi.Reason{"b": jailapi.Conflict, "c": 0} {
+		f.round(nodeTimeout, "b")
+		f.round(nodeTimeout, "b")
+		f.beats["a"].Address = f.beats[holder].Address
+
+		_, err := f.send("a")
+		expect(t, "the address of "+holder, jailapi.ReasonOf(err), want)
+	}
+}
+
+func TestRejoin_publishesTheNewKey(t *testing.T) {
+	f := newFixture()
+	f.network.routes.encrypted = true
+	a := f.state.Nodes["a"]
+
+	for _, key := range []clusterapi.TunnelKey{"leaked", "new"} {
+		f.Rejoin(a, a.Address, key)
+		f.round(0)
+		expect(t, "key", f.Network().Routes[a.Subnet].Key, key)
+	}
+}

@@ -48,26 +48,35 @@ func digestService(name string, endpoints clusterapi.Endpoints) digest {
 	return sha256.Sum256(entry)
 }
 
-func digestRoute(subnet netip.Prefix, gateway netip.Addr) digest {
+func digestRoute(subnet netip.Prefix, route clusterapi.NodeRoute) digest {
 	entry := append(subnet.AppendTo(nil), 0)
 
-	return sha256.Sum256(gateway.AppendTo(entry))
+	return sha256.Sum256(append(route.Address.AppendTo(entry), route.Key...))
 }
 
 // A routeTable is the current set of routes. Versions of the network share its map, which is
 // copied before it changes.
 type routeTable struct {
-	gateways map[netip.Prefix]netip.Addr
-	digest   digest
-	shared   bool
+	encrypted bool
+	gateways  map[netip.Prefix]clusterapi.NodeRoute
+	digest    digest
+	shared    bool
 }
 
-// update gives a node a route unless it is cut off. A silent node keeps it, as its jails may work.
-func (t *routeTable) update(node *state.Node) {
-	var gateway netip.Addr
-	if !node.CutOff() {
-		gateway = node.Address.Addr()
+// routeTo returns none for a node that is cut off. A silent node keeps its route, as its jails may work.
+func (t *routeTable) routeTo(node *state.Node) clusterapi.NodeRoute {
+	switch {
+	case node.CutOff():
+		return clusterapi.NodeRoute{}
+	case t.encrypted:
+		return clusterapi.NodeRoute{Address: node.Address.Addr(), Key: node.TunnelKey}
+	default:
+		return clusterapi.NodeRoute{Address: node.Address.Addr()}
 	}
+}
+
+func (t *routeTable) update(node *state.Node) {
+	gateway := t.routeTo(node)
 
 	old := t.gateways[node.Subnet]
 	if gateway == old {
@@ -106,8 +115,8 @@ func (p *publisher) hasRoutesAt(revision uint64) bool {
 	return p.current != nil && p.publishedRoutes == p.routes.digest && revision >= p.routesRevision
 }
 
-func newPublisher() publisher {
-	return publisher{routes: routeTable{gateways: map[netip.Prefix]netip.Addr{}}}
+func newPublisher(encrypted bool) publisher {
+	return publisher{routes: routeTable{encrypted: encrypted, gateways: map[netip.Prefix]clusterapi.NodeRoute{}}}
 }
 
 // Network returns the latest version of the routes and endpoints, or nil. It must not be modified.
@@ -156,6 +165,7 @@ func (p *publisher) update(cluster *state.State) {
 		ClusterCIDR: cluster.ClusterCIDR,
 		ServiceCIDR: cluster.ServiceCIDR,
 		Routes:      p.routes.gateways,
+		Encrypted:   cluster.Encrypted,
 		Groups:      groups,
 		Services:    make(map[string]clusterapi.Endpoints, len(cluster.Services)),
 	}

@@ -130,9 +130,9 @@ func (r *Registry) CheckJoin(
 		err = jailapi.Invalid.Errorf("the token is for node %s, not %s: set --node-id", token.Node, request.Name)
 	case len(request.PublicKey) != ed25519.PublicKeySize:
 		err = jailapi.Invalid.Errorf("the key is not an Ed25519 public key")
-	case (token.Role == clusterapi.RoleNode) != request.Address.Addr().Is4():
+	case (token.Role == clusterapi.RoleNode) != request.Address.IsValid():
 		err = jailapi.Invalid.Errorf(
-			"the token has the role %s: hosts join with a node token and an IPv4 address, users with another role", token.Role)
+			"the token has the role %s: hosts join with a node token and an address, users with another role", token.Role)
 	case previous.Revoked && previous.Key == joining.Key && nodeExists:
 		err = jailapi.Unauthenticated.Errorf(
 			"the key of %s is revoked: delete cluster-credentials.json in its state directory, and join with a token from keel cluster token --node %[1]s",

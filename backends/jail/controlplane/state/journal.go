@@ -48,6 +48,7 @@ func BeginTerm(term string, ranges Ranges, records *Records) (*Journal, error) {
 		meta = *records.Meta
 	}
 
+	meta.Encrypted = ranges.Encrypted
 	if meta.Ranges != ranges {
 		return nil, fmt.Errorf("the address ranges cannot change: use --cluster-cidr %s --service-cidr %s",
 			meta.ClusterCIDR, meta.ServiceCIDR)

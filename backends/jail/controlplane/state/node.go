@@ -86,7 +86,7 @@ func (s *State) indexNode(record NodeRecord) *Node {
 	}
 
 	s.Nodes[node.Name] = node
-	s.subnets[node.Subnet] = true
+	s.subnets[node.Subnet] = node
 	s.Ranking.add(node)
 
 	return node

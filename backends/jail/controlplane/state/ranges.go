@@ -9,10 +9,11 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 )
 
-// Ranges are the IPv4 networks of a cluster. They never change.
+// Ranges are the IPv4 networks of a cluster, which never change, and how nodes carry them.
 type Ranges struct {
-	ClusterCIDR netip.Prefix `json:"clusterCIDR"` // each node gets a subnet of it
-	ServiceCIDR netip.Prefix `json:"serviceCIDR"` // each service gets an address of it
+	ClusterCIDR netip.Prefix `json:"clusterCIDR"`        // each node gets a subnet of it
+	ServiceCIDR netip.Prefix `json:"serviceCIDR"`        // each service gets an address of it
+	Encrypted   bool         `json:"encrypted,omitzero"` // by WireGuard
 }
 
 // CheckNodeAddress rejects an address to which other nodes could not route.
@@ -20,9 +21,16 @@ func (r Ranges) CheckNodeAddress(address netip.AddrPort) error {
 	ip := address.Addr()
 	internal := r.ClusterCIDR.Contains(ip) || r.ServiceCIDR.Contains(ip)
 
-	if !ip.Is4() || ip.IsUnspecified() || internal {
+	isOtherSpelling := ip.Is4In6() || ip.Zone() != ""
+
+	if !ip.IsValid() || ip.IsUnspecified() || isOtherSpelling || internal {
 		return jailapi.Invalid.Errorf(
-			"node address %s must be an IPv4 address outside cluster-cidr and service-cidr: set --advertise-addr", address)
+			"node address %s must be an address outside cluster-cidr and service-cidr: set --advertise-addr", address)
+	}
+
+	if ip.Is6() && !r.Encrypted {
+		return jailapi.Invalid.Errorf(
+			"node address %s needs network: wireguard on the control plane: set that, or an IPv4 --advertise-addr", address)
 	}
 
 	return nil
@@ -30,9 +38,13 @@ func (r Ranges) CheckNodeAddress(address netip.AddrPort) error {
 
 // FreeSubnet returns a subnet for a new node. If wanted is valid, no other one will do.
 func (s *State) FreeSubnet(node string, wanted netip.Prefix) (netip.Prefix, error) {
+	if holder := s.subnets[wanted]; holder != nil {
+		return netip.Prefix{}, jailapi.Conflict.Errorf("the subnet %s belongs to node %s: %s", wanted, holder.Name, newKeyRemedy)
+	}
+
 	address, found := probe(s.ClusterCIDR, clusterapi.SubnetBits, node, func(address netip.Addr) bool {
 		subnet := netip.PrefixFrom(address, clusterapi.SubnetBits)
-		free := !s.subnets[subnet] && !subnet.Overlaps(s.ServiceCIDR)
+		free := s.subnets[subnet] == nil && !subnet.Overlaps(s.ServiceCIDR)
 
 		return free && (!wanted.IsValid() || subnet == wanted)
 	})

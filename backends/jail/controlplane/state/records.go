@@ -76,6 +76,9 @@ type NodeRecord struct {
 	Cordoned bool           `json:"cordoned,omitzero"`
 	Draining bool           `json:"draining,omitzero"`
 
+	// TunnelKey only changes with a token, so a node cannot take that of another later.
+	TunnelKey clusterapi.TunnelKey `json:"tunnelKey,omitzero"`
+
 	// Labels come from operators only. A node that chose its own would choose the Secrets that it gets.
 	Labels Labels `json:"labels,omitzero"`
 

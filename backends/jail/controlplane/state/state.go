@@ -43,7 +43,7 @@ type State struct {
 
 	journal      *Journal
 	requirements Requirements
-	subnets      map[netip.Prefix]bool
+	subnets      map[netip.Prefix]*Node
 	copies       map[string][]*Node // see Copies
 
 	// For TakeChanged.
@@ -54,7 +54,7 @@ type State struct {
 // A Survey sums up the last heartbeats of all nodes.
 type Survey struct {
 	Held     []*Node
-	Troubled []*Node // alive, and reporting errors
+	Troubled []*Node // alive, and reporting errors or broken paths
 
 	// Silent is true while a node is dead that may still be running, with the endpoints that it had.
 	Silent bool
@@ -90,7 +90,7 @@ func New(
 		copies:       map[string][]*Node{},
 		journal:      journal,
 		requirements: requirements,
-		subnets:      map[netip.Prefix]bool{},
+		subnets:      map[netip.Prefix]*Node{},
 	}
 
 	for _, record := range records.Nodes {

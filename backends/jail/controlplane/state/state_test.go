@@ -303,7 +303,7 @@ func TestNodes_claimNoForeignAddress(t *testing.T) {
 	}
 
 	_, err := s.FreeSubnet("c", s.Nodes["a"].Subnet)
-	expect(t, "the subnet of another node", jailapi.ReasonOf(err), jailapi.NoCapacity)
+	expect(t, "the subnet of another node", jailapi.ReasonOf(err), jailapi.Conflict)
 }
 
 func TestHistory_lacksWhatARestoreHasLost(t *testing.T) {

@@ -35,6 +35,10 @@ func (n network) configureCluster(ctx context.Context, c driver.Cluster, address
 
 // clusterCommands returns the commands that are safe to run, even with an error.
 func clusterCommands(c driver.Cluster, addresses []netip.Prefix, table string) (commands [][]string, err error) {
+	if c.Mesh != nil {
+		err = driver.ErrNoTunnel
+	}
+
 	add, remove := c.AliasChanges(addresses)
 	for _, alias := range remove {
 		commands = append(commands, []string{

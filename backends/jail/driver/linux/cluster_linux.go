@@ -2,9 +2,11 @@ package linux
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"math"
+	"net"
 	"net/netip"
 	"slices"
 
@@ -14,12 +16,16 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/driver/linux/firewall"
+	"github.com/tlspu/keel/backends/jail/driver/linux/wireguard"
 )
 
 // routeProtocol marks Keel's routes, so that no others are removed.
 const routeProtocol = 107
 
 func (n network) configureCluster(ctx context.Context, c driver.Cluster, addresses []netip.Prefix) error {
+	// The firewall comes second, because it lets a new tunnel forward.
+	hops, tunnelErr := n.nextHops(ctx, c)
+
 	err := n.firewall.Update(ctx, func(f *firewall.Config) {
 		f.Frontends = c.Frontends
 		f.Subnet = c.Subnet
@@ -39,7 +45,7 @@ func (n network) configureCluster(ctx context.Context, c driver.Cluster, address
 		return fmt.Errorf("set virtual IPs: %w", err)
 	}
 
-	return setRoutes(c, source)
+	return errors.Join(tunnelErr, setRoutes(c, hops, source))
 }
 
 // setVirtualIPs tries every change, and returns the first error. The bridge has the given addresses.
@@ -72,8 +78,27 @@ func (f *firstError) keep(err error) {
 	}
 }
 
+// A nextHop is either the address of another node, or the index of the tunnel.
+type nextHop struct {
+	gateway net.IP
+	link    int
+}
+
+func (h nextHop) isThatOf(route netlink.Route) bool {
+	return h.gateway.Equal(route.Gw) && (h.gateway != nil || h.link == route.LinkIndex)
+}
+
+func (h nextHop) explain(subnet netip.Prefix, err error) error {
+	if h.gateway == nil {
+		return fmt.Errorf("add route to %s through %s: %w", subnet, wireguard.Interface, err)
+	}
+
+	return fmt.Errorf("add route to %s via %s: %w: if the nodes share no network segment, "+
+		"set network: wireguard on the control plane", subnet, h.gateway, err)
+}
+
 // setRoutes tries every change of the routes to other nodes, and returns the first error.
-func setRoutes(c driver.Cluster, source netip.Addr) error {
+func setRoutes(c driver.Cluster, hops map[netip.Prefix]nextHop, source netip.Addr) error {
 	// Subnets without a live node must not follow the default route, in either direction.
 	fallback := &netlink.Route{
 		Dst:      toAddr(c.Jails).IPNet,
@@ -99,10 +124,10 @@ func setRoutes(c driver.Cluster, source netip.Addr) error {
 
 	var first firstError
 
-	missing := maps.Clone(c.Routes)
+	missing := maps.Clone(hops)
 	for _, r := range routes {
 		subnet, _ := netip.ParsePrefix(r.Dst.String())
-		if missing[subnet].String() == r.Gw.String() {
+		if hop, wanted := missing[subnet]; wanted && hop.isThatOf(r) {
 			delete(missing, subnet)
 		} else if c.Jails.Contains(subnet.Addr()) && r.Type != fallback.Type {
 			first.keep(netlink.RouteDel(&r))
@@ -111,15 +136,15 @@ func setRoutes(c driver.Cluster, source netip.Addr) error {
 
 	for _, subnet := range slices.SortedFunc(maps.Keys(missing), netip.Prefix.Compare) {
 		route := &netlink.Route{
-			Dst:      toAddr(subnet).IPNet,
-			Gw:       missing[subnet].AsSlice(),
-			Src:      source.AsSlice(),
-			Protocol: routeProtocol,
+			Dst:       toAddr(subnet).IPNet,
+			Gw:        missing[subnet].gateway,
+			LinkIndex: missing[subnet].link,
+			Src:       source.AsSlice(),
+			Protocol:  routeProtocol,
 		}
 
 		if failed := netlink.RouteAdd(route); failed != nil {
-			first.keep(fmt.Errorf("add route to %s via %s: %w: nodes must share a network segment",
-				subnet, missing[subnet], failed))
+			first.keep(missing[subnet].explain(subnet, failed))
 		}
 	}
 

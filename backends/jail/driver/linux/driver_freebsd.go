@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/backends/jail/driver"
 )
 
@@ -18,4 +19,9 @@ func Prerequisites(string) []driver.Prerequisite {
 		Name:  "Linux",
 		Check: func(context.Context) (string, error) { return errNotLinux.Error(), nil },
 	}}
+}
+
+// DescribeHost says that this host cannot be part of a mesh.
+func DescribeHost(context.Context) (clusterapi.Host, error) {
+	return clusterapi.Host{NoTunnel: driver.ErrNoTunnel.Error()}, nil
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/driver/linux/firewall"
+	"github.com/tlspu/keel/backends/jail/driver/linux/wireguard"
 	"github.com/tlspu/keel/backends/jail/filework"
 	"github.com/tlspu/keel/backends/jail/internal/task"
 	"github.com/tlspu/keel/core/command"
@@ -31,6 +32,7 @@ type system struct {
 	run     command.Exec
 
 	firewall     *firewall.Firewall
+	tunnel       wireguard.Device
 	local        *localServer
 	sessions     *sessions
 	cgroupParent parentGuard
@@ -92,6 +94,7 @@ func New(o Options) (driver.Driver, error) {
 		Meter:            meter{s},
 		Narrow:           s.narrow,
 		ConfigureCluster: network{s}.configureCluster,
+		RequireTunnel:    network{s}.requireTunnel,
 		ShortenKeepAlive: shortenKeepAlive,
 		CheckSandbox:     s.checkSandbox,
 		NewImage: func(image, _ string) string {

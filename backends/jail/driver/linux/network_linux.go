@@ -271,7 +271,7 @@ func (n network) createPair(l driver.Link) (netlink.Link, error) {
 	}
 	defer ns.Close() //nolint:errcheck // read-only
 
-	mtu, err := uplinkMTU()
+	mtu, err := jailMTU()
 	if err != nil {
 		return nil, fmt.Errorf("find the MTU of the default route: %w", err)
 	}

@@ -34,6 +34,9 @@ type Config struct {
 	Services  netip.Prefix      `json:"services"`
 	Subnet    netip.Prefix      `json:"subnet,omitzero"`
 	Frontends []driver.Frontend `json:"frontends,omitempty"`
+
+	// Encrypted are the ranges that may only be reached through the tunnel.
+	Encrypted []netip.Prefix `json:"encrypted,omitempty"`
 }
 
 // HasJails reports whether there is anything to forward, and to Keep.

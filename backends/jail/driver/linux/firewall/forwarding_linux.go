@@ -10,6 +10,8 @@ import (
 	"strings"
 
 	"github.com/vishvananda/netlink"
+
+	"github.com/tlspu/keel/backends/jail/driver/linux/wireguard"
 )
 
 // An uplink is an interface that forwards only because the jails need it to.
@@ -57,7 +59,7 @@ func planForwarding(r record) (plan forwardingPlan, err error) {
 		isOurs := slices.ContainsFunc(r.Uplinks, func(u uplink) bool { return u.Index == link.Index })
 
 		switch {
-		case slices.Contains(r.Config.Bridges, link.Name):
+		case slices.Contains(r.Config.Bridges, link.Name), link.Name == wireguard.Interface:
 			plan.require(link, enabled)
 		case isRouter, enabled && !isOurs:
 		case r.Config.HasJails():
@@ -77,7 +79,7 @@ func (p *forwardingPlan) require(link uplink, enabled bool) {
 	}
 }
 
-// candidates returns the bridges, the earlier uplinks, and the interfaces with an IPv4 address. Listing all
+// candidates returns the bridges, the tunnel, the earlier uplinks, and the interfaces with an IPv4 address. Listing all
 // interfaces would take longer with each jail.
 func candidates(r record) (links []uplink, err error) {
 	// What an interrupted listing lacks is found a second later.
@@ -111,6 +113,10 @@ func candidates(r record) (links []uplink, err error) {
 
 	for _, bridge := range r.Config.Bridges {
 		links = append(links, uplink{Name: bridge})
+	}
+
+	if len(r.Config.Encrypted) > 0 && len(r.Config.Bridges) > 0 {
+		links = append(links, uplink{Name: wireguard.Interface})
 	}
 
 	return links, nil

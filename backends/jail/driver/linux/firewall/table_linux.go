@@ -11,6 +11,7 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver/linux/nft"
+	"github.com/tlspu/keel/backends/jail/driver/linux/wireguard"
 )
 
 const (
@@ -60,6 +61,10 @@ func (cache *tableCache) get(r record) *nft.Table {
 		b.addFrontends()
 	}
 
+	if len(b.Encrypted) > 0 {
+		b.addTunnel()
+	}
+
 	return b.Table
 }
 
@@ -103,6 +108,7 @@ func (b builder) addForwarding(uplinks []uplink) {
 	forward := b.Filter("forward", nftables.ChainHookForward, nftables.ChainPriorityFilter)
 	forward(nft.To(anyBridge), nft.Jump("inbound"))
 	forward(nft.From(anyBridge), nft.Invalid(), nft.Drop()) // it would not be masqueraded
+	forward(nft.From(wireguard.Interface), nft.Drop())
 
 	for _, link := range uplinks {
 		// With br_netfilter, the frames of the host's virtual machines come here too.

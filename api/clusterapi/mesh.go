@@ -1,0 +1,57 @@
+package clusterapi
+
+import (
+	"encoding/base64"
+	"net/netip"
+)
+
+// TunnelPort is the UDP port of WireGuard on every node.
+const TunnelPort = 7621
+
+// A NodeRoute leads to the subnet of a node.
+type NodeRoute struct {
+	Address netip.Addr `json:"address"`
+	Key     TunnelKey  `json:"key,omitempty"` // only in an encrypted network
+}
+
+// IsValid reports whether this is not the zero value.
+func (r NodeRoute) IsValid() bool { return r.Address.IsValid() }
+
+// A TunnelKey is a public key of WireGuard, in base64.
+type TunnelKey string
+
+// NewTunnelKey encodes the 32 bytes of a public key.
+func NewTunnelKey(public []byte) TunnelKey {
+	return TunnelKey(base64.StdEncoding.EncodeToString(public))
+}
+
+// IsValid accepts only one spelling of each key, so that duplicates are equal.
+func (k TunnelKey) IsValid() bool {
+	public, _ := base64.StdEncoding.DecodeString(string(k)) // the comparison shows an error
+
+	return len(public) == 32 && NewTunnelKey(public) == k
+}
+
+// MaxHostNetworks keeps a [JoinRequest] small.
+const MaxHostNetworks = 128
+
+// A Host is what a node says about itself when it joins. It is the zero value for a user.
+type Host struct {
+	Address netip.AddrPort `json:"address"`
+	// Networks are those that it has routes to, besides Keel's.
+	Networks []netip.Prefix `json:"networks,omitempty"`
+	// NoTunnel says why it cannot run WireGuard, if so.
+	NoTunnel string `json:"noTunnel,omitempty"`
+}
+
+// MaxPaths is the number of other nodes to which a node tests the path.
+const MaxPaths = 8
+
+// A BrokenPath says that the traffic of jails does not get to another node and back.
+type BrokenPath struct {
+	Subnet netip.Prefix `json:"subnet"`
+	Node   string       `json:"node,omitempty"` // filled in by the control plane
+	Cause  string       `json:"cause"`          // the likely one, with a remedy
+	// Partial is true if only large packets are lost.
+	Partial bool `json:"partial,omitempty"`
+}

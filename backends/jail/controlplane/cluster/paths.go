@@ -1,0 +1,43 @@
+package cluster
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/backends/jail/controlplane/state"
+)
+
+// describePaths names all peers, and the cause for the first.
+func describePaths(paths []clusterapi.BrokenPath) string {
+	if len(paths) == 0 {
+		return ""
+	}
+
+	var peers []string
+	for _, path := range paths {
+		peers = append(peers, path.Node)
+	}
+
+	return "cannot reach the jails of " + strings.Join(peers, ", ") + ": " + paths[0].Cause
+}
+
+// pathProblem returns why the jails or the Ingresses of a node do not reach a replica of a service, or "".
+func pathProblem(cluster *state.State, from *state.Node, service *state.Service) string {
+	if len(from.Jails)+len(from.Ingresses) == 0 {
+		return ""
+	}
+
+	return describePaths(slices.DeleteFunc(cluster.BrokenPaths(from), func(path clusterapi.BrokenPath) bool {
+		return path.Partial || !runs(cluster.Nodes[path.Node], service.Name())
+	}))
+}
+
+// CountBrokenPaths returns the number of those between live nodes. Each direction counts.
+func (n Nodes) CountBrokenPaths() (count int) {
+	for _, node := range n.state.Survey.Troubled {
+		count += len(n.state.BrokenPaths(node))
+	}
+
+	return count
+}

@@ -1,0 +1,94 @@
+package state
+
+import (
+	"net/netip"
+	"strings"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/api/document"
+	"github.com/tlspu/keel/api/jailapi"
+)
+
+// CheckHost returns why a host cannot be the node that it asks to be.
+func (s *State) CheckHost(request clusterapi.JoinRequest) error {
+	if err := s.CheckNodeAddress(request.Address); err != nil {
+		return err
+	}
+
+	if err := s.CheckMesh(request.Host); err != nil {
+		return err
+	}
+
+	hasKey := request.TunnelKey != ""
+	if (s.Encrypted || hasKey) && !request.TunnelKey.IsValid() {
+		return jailapi.Invalid.Errorf("the node has no valid WireGuard key: %s", newKeyRemedy)
+	}
+
+	for _, node := range s.Nodes {
+		isOther := node.Name != request.Name
+
+		// The key of a revoked node may have leaked.
+		if hasKey && node.TunnelKey == request.TunnelKey && (isOther || node.Revoked) {
+			return jailapi.Conflict.Errorf("node %s has used this WireGuard key: %s", node.Name, newKeyRemedy)
+		}
+
+		if isOther && node.Status != clusterapi.Dead && SameHost(node.Address, request.Address) {
+			return AddressTaken(request.Address, node.Name)
+		}
+	}
+
+	return nil
+}
+
+const newKeyRemedy = "delete cluster-credentials.json in the state directory, and join again"
+
+// CheckMesh returns why a host cannot be part of the encrypted network, if there is one.
+func (r Ranges) CheckMesh(host clusterapi.Host) error {
+	if !r.Encrypted {
+		return nil
+	}
+
+	if host.NoTunnel != "" {
+		return jailapi.Invalid.Errorf("the cluster's network is encrypted, but %s", host.NoTunnel)
+	}
+
+	for _, network := range host.Networks {
+		if network.Overlaps(r.ClusterCIDR) || network.Overlaps(r.ServiceCIDR) {
+			return jailapi.Conflict.Errorf("the host's route to %s overlaps cluster-cidr %s or service-cidr %s: "+
+				"narrow that route, or create the cluster with other ranges", network, r.ClusterCIDR, r.ServiceCIDR)
+		}
+	}
+
+	return nil
+}
+
+// SameHost reports whether two nodes would get each other's traffic. Simulated nodes may share loopback.
+func SameHost(a, b netip.AddrPort) bool { return a.Addr() == b.Addr() && !a.Addr().IsLoopback() }
+
+// AddressTaken is the refusal of a node that claims the address of another.
+func AddressTaken(address netip.AddrPort, holder string) error {
+	return jailapi.Conflict.Errorf("the address %s belongs to node %s: correct advertise-addr, or wait until that node is Dead",
+		address.Addr(), holder)
+}
+
+// BrokenPaths returns those from a live node to other live ones. Only Linux nodes are known to answer the test.
+func (s *State) BrokenPaths(node *Node) (paths []clusterapi.BrokenPath) {
+	if !node.Alive() {
+		return nil
+	}
+
+	reported := node.Report.BrokenPaths
+
+	for _, path := range reported[:min(len(reported), clusterapi.MaxPaths)] {
+		peer := s.subnets[path.Subnet]
+		if peer == nil || !peer.Alive() || !strings.HasPrefix(peer.Report.Platform, "linux/") {
+			continue
+		}
+
+		path.Node = peer.Name
+		path.Cause = document.Cut(path.Cause, maxMessage)
+		paths = append(paths, path)
+	}
+
+	return paths
+}

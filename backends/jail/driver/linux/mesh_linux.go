@@ -1,0 +1,152 @@
+package linux
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/driver/linux/firewall"
+	"github.com/tlspu/keel/backends/jail/driver/linux/wireguard"
+	"github.com/tlspu/keel/backends/jail/internal/netthread"
+	"github.com/tlspu/keel/core/report"
+)
+
+// DescribeHost returns what a control plane checks before this host joins, except its address.
+func DescribeHost(ctx context.Context) (clusterapi.Host, error) {
+	routes, err := dump(func() ([]netlink.Route, error) { return netlink.RouteList(nil, netlink.FAMILY_V4) })
+	if err != nil {
+		return clusterapi.Host{}, fmt.Errorf("list routes: %w", err)
+	}
+
+	routes = slices.DeleteFunc(routes, func(route netlink.Route) bool {
+		link, err := netlink.LinkByIndex(route.LinkIndex)
+		leadsToJails := err == nil && strings.HasPrefix(link.Attrs().Name, bridgePrefix)
+
+		return leadsToJails || route.Protocol == routeProtocol || route.Type != unix.RTN_UNICAST
+	})
+
+	return clusterapi.Host{Networks: networksOf(routes), NoTunnel: report.OneLine(wireguard.Check(ctx))}, nil
+}
+
+// networksOf includes the gateways, which are in no subnet of a host with a /32.
+func networksOf(routes []netlink.Route) (networks []netip.Prefix) {
+	// A wider route is a default one, or the half of one that a VPN adds.
+	const minBits = 8
+
+	for _, route := range routes {
+		for _, text := range []string{route.Dst.String(), route.Gw.String() + "/32"} {
+			if network, err := netip.ParsePrefix(text); err == nil && network.Bits() >= minBits {
+				networks = append(networks, network)
+			}
+		}
+	}
+
+	slices.SortFunc(networks, netip.Prefix.Compare)
+	networks = slices.Compact(networks)
+
+	return networks[:min(len(networks), clusterapi.MaxHostNetworks)]
+}
+
+func (n network) requireTunnel(ctx context.Context, ranges []netip.Prefix) error {
+	return n.firewall.Update(ctx, func(f *firewall.Config) { f.Encrypted = ranges })
+}
+
+// nextHops sets up or removes the tunnel, and returns where each subnet is routed. That is valid even with an error.
+func (n network) nextHops(ctx context.Context, c driver.Cluster) (hops map[netip.Prefix]nextHop, err error) {
+	defer wrap(&err, "configure", "WireGuard")
+
+	hops = map[netip.Prefix]nextHop{}
+
+	if c.Mesh == nil {
+		for subnet, gateway := range c.Routes {
+			hops[subnet] = nextHop{gateway: gateway.AsSlice()}
+		}
+
+		return hops, wireguard.Remove()
+	}
+
+	mtu, err := tunnelMTU(c.Mesh.Address)
+	if err != nil {
+		return nil, err
+	}
+
+	link, err := wireguard.EnsureLink(ctx, mtu)
+	if err != nil {
+		return nil, err
+	}
+
+	for subnet := range c.Mesh.Peers {
+		hops[subnet] = nextHop{link: link.Attrs().Index}
+	}
+
+	return hops, errors.Join(n.tunnel.Configure(ctx, *c.Mesh), n.limitJailMTUs(mtu))
+}
+
+// tunnelMTU follows the default routes, and the interface that has the node's address.
+func tunnelMTU(own netip.Addr) (int, error) {
+	mtu, err := uplinkMTU()
+	if err != nil {
+		return 0, err
+	}
+
+	addresses, err := dump(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_ALL) })
+
+	for _, address := range addresses {
+		if !address.IP.Equal(own.AsSlice()) {
+			continue
+		}
+
+		if link, err := netlink.LinkByIndex(address.LinkIndex); err == nil {
+			mtu = min(mtu, link.Attrs().MTU)
+		}
+	}
+
+	return mtu - wireguard.Overhead, err
+}
+
+// jailMTU returns the MTU of a new link.
+func jailMTU() (int, error) {
+	if tunnel, _ := wireguard.Link(); tunnel != nil { // limitJailMTUs makes up for a failure
+		return tunnel.Attrs().MTU, nil
+	}
+
+	return uplinkMTU()
+}
+
+// limitJailMTUs adapts the links that are older than the tunnel, or than its MTU.
+func (n network) limitJailMTUs(mtu int) error {
+	links, err := dump(netlink.LinkList)
+
+	for _, outer := range links {
+		jail := describe(outer.Attrs()).Jail
+		if jail == "" || outer.Attrs().MTU <= mtu {
+			continue
+		}
+
+		// The jail may be going away. If not, it learns the MTU by ICMP until the next pass.
+		if setInnerMTU(jails(n).netns(jail), mtu) == nil {
+			_ = netlink.LinkSetMTU(outer, mtu)
+		}
+	}
+
+	return err
+}
+
+func setInnerMTU(namespace string, mtu int) error {
+	return netthread.In(namespace, func() error {
+		eth0, err := netlink.LinkByName("eth0")
+		if err != nil {
+			return err
+		}
+
+		return netlink.LinkSetMTU(eth0, mtu)
+	})
+}

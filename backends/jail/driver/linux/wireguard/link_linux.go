@@ -1,0 +1,104 @@
+package wireguard
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"github.com/tlspu/keel/core/command"
+)
+
+const program = "wireguard-go"
+
+// Check returns why this host cannot run WireGuard, with a remedy.
+func Check(ctx context.Context) error {
+	// Asking for the family loads the module.
+	if _, err := netlink.GenlFamilyGet(unix.WG_GENL_NAME); err == nil {
+		return nil
+	}
+
+	_, err := command.Exec{}.Run(ctx, command.Cmd{Argv: []string{program, "--version"}, Query: true})
+	if errors.Is(err, fs.ErrNotExist) {
+		return errors.New("the kernel has no WireGuard: install the package " + program)
+	}
+	if err != nil {
+		return err
+	}
+
+	if _, err := os.Stat("/dev/net/tun"); err != nil {
+		return fmt.Errorf("%s needs a TUN device: %w: run modprobe tun, or ask the provider for one", program, err)
+	}
+
+	return nil
+}
+
+// Link returns nil if there is no Interface.
+func Link() (netlink.Link, error) {
+	link, err := netlink.LinkByName(Interface)
+	if errors.As(err, new(netlink.LinkNotFoundError)) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	if kind := link.Type(); kind != "wireguard" && kind != "tuntap" {
+		return nil, fmt.Errorf("interface %s is a %s: rename it", Interface, kind)
+	}
+
+	return link, nil
+}
+
+// Remove deletes the Interface, if there is one. wireguard-go then exits.
+func Remove() error {
+	link, err := Link()
+	if link == nil {
+		return err
+	}
+
+	return netlink.LinkDel(link)
+}
+
+// EnsureLink returns the Interface, which is up and has an MTU.
+func EnsureLink(ctx context.Context, mtu int) (netlink.Link, error) {
+	link, err := Link()
+	if link == nil && err == nil {
+		link, err = create(ctx)
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	if link.Attrs().MTU != mtu {
+		if err := netlink.LinkSetMTU(link, mtu); err != nil {
+			return nil, err
+		}
+	}
+
+	return link, netlink.LinkSetUp(link)
+}
+
+func create(ctx context.Context) (netlink.Link, error) {
+	if err := Check(ctx); err != nil {
+		return nil, err
+	}
+
+	attrs := netlink.NewLinkAttrs()
+	attrs.Name = Interface
+
+	err := netlink.LinkAdd(&netlink.Wireguard{LinkAttrs: attrs})
+	if errors.Is(err, unix.EOPNOTSUPP) {
+		// It becomes a daemon once the interface and its socket exist.
+		_, err = command.Exec{}.Run(ctx, command.Cmd{Argv: []string{"setsid", "-w", program, Interface}, Daemons: true})
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	return netlink.LinkByName(Interface)
+}

@@ -1,0 +1,102 @@
+package pathcheck
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/binary"
+	"net"
+	"net/netip"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+
+	"golang.org/x/net/icmp"
+	"golang.org/x/net/ipv4"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
+)
+
+const (
+	pingTimeout = time.Second
+	ethernetMTU = 1500
+	headerSize  = ipv4.HeaderLen + 8 // with that of ICMP
+)
+
+// ping sends all echoes at once.
+func ping(ctx context.Context, source netip.Addr, echoes []echo) (answered map[echo]bool, err error) {
+	if len(echoes) == 0 {
+		return nil, nil
+	}
+
+	socket, err := net.ListenIP("ip4:icmp", &net.IPAddr{IP: source.AsSlice()})
+	if err != nil {
+		return nil, err
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, pingTimeout)
+	defer cancel()
+	context.AfterFunc(ctx, func() { _ = socket.Close() })
+
+	token := []byte(rand.Text())
+	padded := make([]byte, max(jailMTU()-headerSize, len(token)))
+	copy(padded, token)
+
+	for i, e := range echoes {
+		body := &icmp.Echo{ID: int(binary.BigEndian.Uint16(token)), Seq: i, Data: token}
+		if e.large {
+			body.Data = padded
+		}
+
+		packet, _ := (&icmp.Message{Type: ipv4.ICMPTypeEcho, Body: body}).Marshal(nil) // the type is fixed
+		_, _ = socket.WriteToIP(packet, &net.IPAddr{IP: e.to.AsSlice()})               // it then gets no answer
+	}
+
+	return collect(socket, echoes, token), nil
+}
+
+// collect reads until all echoes are answered, or the socket is closed.
+func collect(socket *net.IPConn, echoes []echo, token []byte) map[echo]bool {
+	answered := map[echo]bool{}
+	buffer := make([]byte, ethernetMTU)
+
+	for len(answered) < len(echoes) {
+		size, from, err := socket.ReadFromIP(buffer)
+		if err != nil {
+			break
+		}
+
+		message, err := icmp.ParseMessage(ipv4.ICMPTypeEchoReply.Protocol(), buffer[:size])
+		if err != nil || message.Type != ipv4.ICMPTypeEchoReply {
+			continue
+		}
+
+		reply := message.Body.(*icmp.Echo)
+
+		isOurs := reply.Seq < len(echoes) && bytes.HasPrefix(reply.Data, token)
+		if isOurs && from.IP.Equal(echoes[reply.Seq].to.AsSlice()) {
+			answered[echoes[reply.Seq]] = true
+		}
+	}
+
+	return answered
+}
+
+// jailMTU reads sysfs, because package net would list the interfaces of all jails.
+func jailMTU() int {
+	text, _ := os.ReadFile("/sys/class/net/" + apijail.DefaultBridge + "/mtu")
+	mtu, _ := strconv.Atoi(strings.TrimSpace(string(text)))
+
+	// A packet that is too large is sent in fragments, the first of which fills the MTU.
+	return min(cmp.Or(mtu, ethernetMTU), ethernetMTU)
+}
+
+// hasRoute sends nothing.
+func hasRoute(address netip.Addr) bool {
+	socket, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(address, clusterapi.TunnelPort)))
+
+	return err == nil && socket.Close() == nil
+}

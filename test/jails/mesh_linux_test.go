@@ -1,0 +1,187 @@
+package jails
+
+import (
+	"bytes"
+	"encoding/binary"
+	"net/netip"
+	"slices"
+	"syscall"
+	"testing"
+
+	"github.com/tlspu/keel/test/machine"
+	"github.com/tlspu/keel/test/parts"
+)
+
+// rentedNetwork has no common segment, and drops foreign sources.
+func rentedNetwork(t testing.TB) *machine.Switch { return machine.NewRouter(t, "192.0.2.254/24") }
+
+// installWireGuard is for a kernel without it.
+func (h host) installWireGuard() {
+	parts.Need(h.TB, "wireguard-go")
+
+	h.install(parts.Dir("wireguard-go") + "/usr/bin/wireguard-go")
+	h.write("/etc/tmpfiles.d/tun.conf", "d /dev/net\nc /dev/net/tun 0666 - - - 10:200\n")
+	h.sh("systemd-tmpfiles --create tun.conf")
+}
+
+// forbidPlaintext fails the test if the network sees one of the texts, or an address of a jail or a Service.
+func forbidPlaintext(t testing.TB, network *machine.Switch, texts ...string) {
+	inner := netip.MustParsePrefix("10.78.0.0/15")
+	encrypted := 0
+	leaks := 0
+
+	t.Cleanup(func() {
+		if t.Logf("the capture has %d packets of WireGuard, and %d in the clear", encrypted, leaks); encrypted == 0 {
+			t.Fail()
+		}
+	})
+
+	network.Capture(t, func(packet []byte) {
+		leaked := slices.ContainsFunc(texts, func(text string) bool { return bytes.Contains(packet, []byte(text)) })
+
+		if len(packet) >= 28 && packet[0] == 0x45 { // IPv4
+			leaked = leaked || inner.Contains(netip.AddrFrom4([4]byte(packet[16:])))
+
+			if packet[9] == syscall.IPPROTO_UDP && binary.BigEndian.Uint16(packet[22:]) == 7621 {
+				encrypted++
+			}
+		}
+
+		if leaked {
+			if leaks++; leaks <= 3 {
+				t.Errorf("in the clear: %.24x %.200q", packet, packet)
+			}
+		}
+	})
+}
+
+// A mesh has a replica of web on each node, and a client on node-1. node-3 advertises its IPv6 address.
+type mesh struct{ cluster }
+
+func (m mesh) awaitMessage(node, pattern string) {
+	m.Helper()
+	m.eventually(asOperator + "keel get nodes " + node + " | tee /dev/stderr | grep -E '" + pattern + "'")
+}
+
+func (m mesh) awaitHealth() {
+	m.Helper()
+	m.eventually(asOperator + "test $(keel get nodes | grep -c 'Alive.* -$') = 3")
+	m.nodes[0].eventually(reachAll)
+}
+
+func TestMesh(t *testing.T) {
+	t.Parallel()
+
+	m := mesh{bootClusterOn(t, rentedNetwork(t))}
+	m.write("/etc/keel/keel.yaml", `controlplane: {advertise-addr: ["192.0.2.2:7620"], heartbeat-interval: 500ms, network: wireguard}`)
+	m.sh("systemctl enable --now keel-controlplane")
+	m.eventually(asOperator + "keel get nodes")
+
+	for _, node := range m.nodes {
+		node.installWireGuard()
+	}
+
+	m.nodes[2].write("/etc/systemd/system/keel-jail-agent.service.d/test.conf",
+		"[Service]\nEnvironment=KEEL_JAIL_AGENT_ADVERTISE_ADDR=[2001:db8::13]:7621")
+
+	m.nodes[0].fails("ip route add 10.0.0.0/8 dev eth0; timeout 20 keel jail-agent --join 192.0.2.2:7620 --token "+m.sh(asOperator+"keel cluster token"),
+		"route to 10.0.0.0/8 overlaps cluster-cidr")
+	m.nodes[0].sh("ip route del 10.0.0.0/8")
+
+	forbidPlaintext(t, m.network, "version-1", "precious")
+	m.deploy("192.0.2.2:7620")
+
+	for _, step := range []func(){m.mtu, m.blockedPort, m.lostTunnel, m.withoutControlPlane, m.newAddress} {
+		step()
+		m.awaitHealth()
+	}
+
+	ping := "busybox ping -c 1 -W 1 " + m.nodes[0].addressOfJail("client")
+	m.nodes[2].sh(ping)
+	m.sh(asOperator + "keel cluster revoke node-3")
+	m.nodes[2].eventually("! " + ping)
+}
+
+func (m mesh) mtu() {
+	const mtu = "keel exec client -- ip link show eth0 | grep mtu."
+
+	m.nodes[0].sh(mtu + "1420")
+	m.nodes[2].sh("keel exec db-0 -- sh -c 'yes precious | head -c 500000 >/data/large'")
+
+	defer drop(m.nodes[0], "iifname eth0 meta length gt 1400 meta l4proto udp")()
+	m.awaitMessage("node-1", "large packets are lost")
+
+	for _, node := range m.nodes {
+		node.sh("ip link set eth0 mtu 1400")
+	}
+
+	m.nodes[0].eventually(mtu + "1320")
+	m.awaitHealth()
+	m.nodes[0].prints("keel exec client -- timeout 20 wget -qO- http://db:8080/large | wc -c", "^500000$")
+}
+
+func (m mesh) blockedPort() {
+	defer drop(m.nodes[1], "udp dport 7621")()
+
+	m.awaitMessage("node-1", "cannot reach the jails of node-2: .*open UDP port 7621")
+	m.fails(asOperator+"keel apply -f web.yaml --wait --timeout 1s", "cannot reach the jails")
+	m.nodes[0].sh("keel exec client -- sh -ec 'for i in 1 2 3; do timeout 9 wget -qO- http://web; done'")
+}
+
+func (m mesh) lostTunnel() {
+	first := m.nodes[0]
+	db := m.nodes[2].addressOfJail("db-0")
+	request := "nsenter -n -t " + first.sh("keel get jails client -o yaml | awk '/^pid/{print $2}'") + " curl -sS -m 2 " + db + ":8080/row"
+
+	first.prints("systemctl stop keel-jail-agent; "+request, "precious")
+	first.fails("ip link del wg-keel; "+request, "curl:")
+	first.fails("ip route add "+db+" via 192.0.2.254 dev eth0 onlink; "+request, "curl:")
+	first.sh("ip route del " + db + "; systemctl start keel-jail-agent")
+}
+
+// withoutControlPlane reboots a node with a jail that sends from its first moment.
+func (m mesh) withoutControlPlane() {
+	chatter := "while :; do timeout 1 nslookup precious " + m.nodes[2].addressOfJail("db-0") + "; sleep 1; done"
+	m.sh(asOperator + m.declare("chatter", chatter, `image: "`+registry+`/library/busybox:1"`) + " --node node-1 --wait")
+
+	m.sh("systemctl stop keel-controlplane")
+	m.must(m.nodes[0].Reboot(m.Context()))
+	m.nodes[0].sh("ip link set eth0 mtu 1400")
+	m.nodes[0].eventually(reachAll)
+	m.sh("systemctl start keel-controlplane")
+}
+
+func (m mesh) newAddress() {
+	m.network.IP(m.TB, "route add 192.0.2.22 dev port2")
+	m.nodes[1].sh("ip address add 192.0.2.22 dev eth0; ip address del 192.0.2.12/32 dev eth0")
+	m.awaitMessage("node-2 -o wide", "Alive.*192.0.2.22:7621")
+}
+
+// The remedy that the nodes suggest works on a running cluster.
+func TestMesh_replacesRoutesThatTheNetworkDrops(t *testing.T) {
+	t.Parallel()
+
+	m := mesh{bootCluster(t)}
+	m.write("/etc/keel/keel.yaml", "controlplane:\n  advertise-addr: [192.0.2.2:7620]\n  heartbeat-interval: 500ms\n")
+	m.sh("systemctl start keel-controlplane")
+	m.deploy("192.0.2.2:7620")
+	m.awaitHealth()
+
+	for _, node := range m.nodes {
+		node.installWireGuard()
+		drop(node, "iifname eth0 ip saddr 10.78.0.0/16")
+	}
+
+	m.awaitMessage("node-1", "cannot reach the jails of node-., node-.: .*set network: wireguard")
+	m.sh("echo '  network: wireguard' >>/etc/keel/keel.yaml; systemctl restart keel-controlplane")
+	m.awaitHealth()
+
+	m.sh("sed -i s/wireguard/routed/ /etc/keel/keel.yaml; systemctl restart keel-controlplane")
+
+	for _, node := range m.nodes {
+		node.sh("nft delete table inet fault")
+		node.eventually("! { ip link show wg-keel || pgrep wireguard-go; }")
+	}
+
+	m.awaitHealth()
+}
