@@ -1,6 +1,8 @@
 package clusterapi
 
 import (
+	"net/netip"
+	"slices"
 	"time"
 
 	"github.com/tlspu/keel/api/jail"
@@ -13,6 +15,13 @@ type IngressAssignment struct {
 
 	// Withheld says why the agent cannot have this version. It must keep serving the previous one.
 	Withheld string `json:"withheld,omitempty"`
+
+	// Certificate is the key and the chain in PEM that a node has last ordered, if any.
+	Certificate []byte `json:"certificate,omitempty"`
+	// Passive keeps this node from ordering one.
+	Passive bool `json:"passive,omitempty"`
+	// Orderer is the other node that does, by its address among the jails. It answers HTTP-01 challenges.
+	Orderer netip.Addr `json:"orderer,omitzero"`
 }
 
 // An IngressReport is the part of a Report that describes the node's nginx.
@@ -30,6 +39,14 @@ type IngressState struct {
 	Expires    time.Time `json:"expires,omitzero"`
 	Message    string    `json:"message,omitempty"`
 	LastError  string    `json:"lastError,omitempty"`
+
+	// Listening is true if nginx runs with this generation, and Failed if it cannot. It may be on its way.
+	Listening bool `json:"listening,omitempty"`
+	Failed    bool `json:"failed,omitempty"`
+	// Certificate is that of the node that orders, with its key, until the assignment has it.
+	Certificate []byte `json:"certificate,omitempty"`
+	// Local is true for an Ingress that was applied to the host itself.
+	Local bool `json:"local,omitempty"`
 }
 
 // An Ingress is the status of an Ingress.
@@ -39,11 +56,18 @@ type Ingress struct {
 	Hosts   []string          `json:"hosts"`
 	Backend jail.Backend      `json:"backend"`
 	Paths   []jail.Route      `json:"paths"`
-	Node    string            `json:"node"`
+	Node    string            `json:"node"` // it orders the certificate
 	// Ready is true if nginx serves the stored document with a valid certificate, and every backend
-	// has a ready replica. It stays true while a renewal fails.
+	// has a ready replica. It stays true while a renewal fails, and while only some of its nodes are dead.
 	Ready     bool      `json:"ready"`
 	Expires   time.Time `json:"expires,omitzero" yaml:"expires,omitempty"` // of the certificate
 	Message   string    `json:"message"`                                   // what it is waiting for
 	LastError string    `json:"lastError" yaml:"lastError"`
+
+	Others []string `json:"others,omitempty" yaml:"others,omitempty"` // the further nodes of a nodeSelector
+}
+
+// Nodes returns all that serve the Ingress, in order. Without any, it has one empty name.
+func (i Ingress) Nodes() []string {
+	return slices.Sorted(slices.Values(append([]string{i.Node}, i.Others...)))
 }

@@ -8,7 +8,7 @@ import (
 
 // A released version never gains a field.
 func TestIngressFields_haveACapabilityVersion(t *testing.T) {
-	const wantInVersion1 = 18
+	const wantInVersion1 = 19
 
 	inVersion1 := 0
 	eachMember("", reflect.TypeFor[IngressSpec](), "", func(path string, m member) {

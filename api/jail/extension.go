@@ -76,6 +76,8 @@ type IngressExtension struct {
 	Node    string   `json:"node,omitempty" yaml:"node,omitempty"`
 	TLS     TLS      `json:"tls" yaml:"tls"`
 
+	NodeSelector map[string]string `json:"nodeSelector,omitempty" yaml:"nodeSelector,omitempty"`
+
 	MaxBodySize         Memory `json:"maxBodySize,omitempty" yaml:"maxBodySize,omitempty"`
 	ReadTimeoutSeconds  int    `json:"readTimeoutSeconds,omitempty" yaml:"readTimeoutSeconds,omitempty"`
 	WriteTimeoutSeconds int    `json:"writeTimeoutSeconds,omitempty" yaml:"writeTimeoutSeconds,omitempty"`
@@ -97,6 +99,7 @@ func (e *IngressExtension) Spec(service string) IngressSpec {
 		Backend:             Backend{Service: service, Port: e.Port},
 		Paths:               slices.Clone(e.Paths),
 		Node:                e.Node,
+		NodeSelector:        e.NodeSelector,
 		TLS:                 e.TLS,
 		MaxBodySize:         e.MaxBodySize,
 		ReadTimeoutSeconds:  e.ReadTimeoutSeconds,

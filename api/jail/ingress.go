@@ -4,6 +4,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
+	"maps"
 	"path"
 	"slices"
 	"strings"
@@ -37,7 +38,9 @@ type IngressSpec struct {
 	Paths   []Route `json:"paths,omitempty" yaml:"paths,omitempty"`
 	// Node serves the ingress. If it is empty, the control plane chooses one, once.
 	Node string `json:"node,omitempty" yaml:"node,omitempty"`
-	TLS  TLS    `json:"tls" yaml:"tls"`
+	// NodeSelector takes the place of Node, and names all nodes with these labels.
+	NodeSelector map[string]string `json:"nodeSelector,omitempty" yaml:"nodeSelector,omitempty"`
+	TLS          TLS               `json:"tls" yaml:"tls"`
 
 	MaxBodySize         Memory `json:"maxBodySize,omitempty" yaml:"maxBodySize,omitempty"`
 	ReadTimeoutSeconds  int    `json:"readTimeoutSeconds,omitempty" yaml:"readTimeoutSeconds,omitempty"`
@@ -80,6 +83,12 @@ func (IngressSpec) fields() []field {
 				"chooses one, once.",
 			Since:  1,
 			Schema: matching(labelPattern),
+		},
+		{
+			Key:         "nodeSelector",
+			Description: "In place of node: all nodes with these labels serve the Ingress, with one certificate.",
+			Since:       1,
+			Schema:      nodeSelectorSchema(),
 		},
 		{
 			Key:         "tls",
@@ -297,6 +306,14 @@ func (i *Ingress) Validate() document.Problems {
 
 	if s.Node != "" {
 		c.check(BadName, at("node"), s.Node, CheckName(s.Node))
+	}
+
+	if s.NodeSelector != nil {
+		c.require(len(s.NodeSelector) > 0 && s.Node == "", at("nodeSelector"), "", "must have a label, and excludes node")
+	}
+
+	for _, key := range slices.Sorted(maps.Keys(s.NodeSelector)) {
+		c.check(document.Invalid, at("nodeSelector").Key(key), s.NodeSelector[key], CheckLabel(key, s.NodeSelector[key]))
 	}
 
 	if s.MaxBodySize != "" {

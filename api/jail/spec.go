@@ -349,6 +349,8 @@ func (c specValidator) workload(at document.Path, s *Spec) {
 
 	c.probe(at.Key("readinessProbe"), s.ReadinessProbe)
 	c.probe(at.Key("livenessProbe"), s.LivenessProbe)
+	c.require(s.LivenessProbe == nil || !s.LivenessProbe.WithImageHealthcheck,
+		at.Key("livenessProbe").Key("withImageHealthcheck"), "", "is only for a readiness probe")
 	c.require(!s.LivenessProbe.FollowsDocker(), at.Key("livenessProbe").Key("schedule"), "",
 		"only applies to a readinessProbe")
 

@@ -298,6 +298,8 @@ type Probe struct {
 	Schedule             string `json:"schedule,omitempty" yaml:"schedule,omitempty"`
 	StartPeriodSeconds   int    `json:"startPeriodSeconds,omitempty" yaml:"startPeriodSeconds,omitempty"`
 	StartIntervalSeconds int    `json:"startIntervalSeconds,omitempty" yaml:"startIntervalSeconds,omitempty"`
+
+	WithImageHealthcheck bool `json:"withImageHealthcheck,omitempty" yaml:"withImageHealthcheck,omitempty"`
 }
 
 // DockerSchedule is the Schedule of a Probe that runs when Docker would run a HEALTHCHECK.
@@ -330,6 +332,12 @@ func (Probe) fields() []field {
 			Key:         "exec",
 			Description: "Succeeds if a command exits with 0 in the jail.",
 			Since:       1,
+		},
+		{
+			Key: "withImageHealthcheck",
+			Description: "For a readiness probe with tcpSocket or httpGet: the image's HEALTHCHECK, if any, must " +
+				"succeed too, and sets the period and the threshold.",
+			Since: 1,
 		},
 		{
 			Key:         "initialDelaySeconds",
@@ -422,11 +430,18 @@ func (TCPSocketAction) fields() []field {
 	}
 }
 
-// An HTTPGetAction succeeds with a status from 200 to 399.
+// DefaultMaxStatus is that of Kubernetes.
+const DefaultMaxStatus = 399
+
+// An HTTPGetAction succeeds with a status from 200 to MaxStatus.
 type HTTPGetAction struct {
-	Path string `json:"path,omitempty" yaml:"path,omitempty"`
-	Port int    `json:"port" yaml:"port"`
+	Path      string `json:"path,omitempty" yaml:"path,omitempty"`
+	Port      int    `json:"port" yaml:"port"`
+	Host      string `json:"host,omitempty" yaml:"host,omitempty"`
+	MaxStatus int    `json:"maxStatus,omitempty" yaml:"maxStatus,omitempty"`
 }
+
+const hostHeaderPattern = `[A-Za-z0-9.:-]*`
 
 func (HTTPGetAction) fields() []field {
 	return []field{
@@ -442,6 +457,19 @@ func (HTTPGetAction) fields() []field {
 			Description: "The port in the jail.",
 			Since:       1,
 			Schema:      portSchema(),
+		},
+		{
+			Key:         "host",
+			Description: "The Host header. Default: the jail's address and the port.",
+			Since:       1,
+			Schema:      matching(hostHeaderPattern),
+		},
+		{
+			Key:         "maxStatus",
+			Description: "The highest status that counts as a success.",
+			Since:       1,
+			Default:     DefaultMaxStatus,
+			Schema:      integer(200, 599),
 		},
 	}
 }
@@ -711,6 +739,10 @@ func (c specValidator) probe(at document.Path, p *Probe) {
 
 		validPath := matches(`(/\S*)?`, get.Path)
 		c.require(validPath, at.Key("httpGet").Key("path"), get.Path, "must start with a slash and contain no spaces")
+		c.require(matches(hostHeaderPattern, get.Host), at.Key("httpGet").Key("host"), get.Host, "must be a host name")
+
+		status := cmp.Or(get.MaxStatus, DefaultMaxStatus)
+		c.require(status >= 200 && status <= 599, at.Key("httpGet").Key("maxStatus"), strconv.Itoa(status), "must be from 200 to 599")
 	}
 
 	if p.Exec != nil {
@@ -723,6 +755,9 @@ func (c specValidator) probe(at document.Path, p *Probe) {
 
 	adjustsImage := actions == 0 && p.FollowsDocker()
 	c.require(actions == 1 || adjustsImage, at, "", "must have exactly one of tcpSocket, httpGet and exec")
+
+	usesNetwork := p.TCPSocket != nil || p.HTTPGet != nil
+	c.require(usesNetwork || !p.WithImageHealthcheck, at.Key("withImageHealthcheck"), "", "needs tcpSocket or httpGet")
 
 	usesSchedule := p.Schedule != "" || p.StartPeriodSeconds != 0 || p.StartIntervalSeconds != 0
 	c.require(p.FollowsDocker() || !usesSchedule, at.Key("schedule"), p.Schedule,

@@ -60,6 +60,8 @@ type Verdict struct {
 	Refusal    string     `json:"refusal,omitempty" yaml:"refusal,omitempty"`
 	Reason     Reason     `json:"reason,omitempty" yaml:"reason,omitempty"`
 	Comparison Comparison `json:"comparison,omitzero" yaml:"comparison,omitempty"`
+	// Warning is what an operator should know before it is stored, or empty.
+	Warning string `json:"warning,omitempty" yaml:"warning,omitempty"`
 	// Unchanged is set by an agent whose record of the jail would stay as it is.
 	Unchanged bool `json:"unchanged,omitempty" yaml:"unchanged,omitempty"`
 	// ImageVolumes has the paths of VOLUME, if a control plane has resolved the image.

@@ -178,8 +178,8 @@ func TestSync(t *testing.T) {
 	must(0, os.WriteFile(f.Zone+"/example.com.+old", nil, 0o600))
 	must(0, os.WriteFile(f.Dir+"/gone.json", []byte(`{"formatVersion": 1, "records": [{"name": "example.com.", "value": "old"}]}`), 0o600))
 	m := f.manager(t, func() {})
-	m.Sync(ctx, map[string]Request{"site": {[]string{"typo.example.com"}, "ops@example.com"}})
-	wanted := map[string]Request{"site": {f.Hosts, "ops@example.com"}, "bad": {[]string{"example.net"}, "ops@example.com"}}
+	m.Sync(ctx, map[string]Request{"site": {Hosts: []string{"typo.example.com"}, Email: "ops@example.com"}})
+	wanted := map[string]Request{"site": {Hosts: f.Hosts, Email: "ops@example.com"}, "bad": {Hosts: []string{"example.net"}, Email: "ops@example.com"}}
 	for s := m.Sync(ctx, wanted); !s["site"].Current || s["bad"].LastError == ""; s = m.Sync(ctx, wanted) {
 		select {
 		case <-m.Changed():

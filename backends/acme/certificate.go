@@ -49,13 +49,12 @@ func (c *certificate) pending(t time.Time, limit time.Duration) bool {
 
 func sorted(names []string) []string { return slices.Sorted(slices.Values(names)) }
 
-// current reports whether the stored certificate comes from the configured CA and has the hosts.
-func (c *certificate) current() bool {
-	if c.pair == nil || !bytes.HasPrefix(c.pair.PEM, c.header()) {
-		return false
-	}
+func (c *certificate) current() bool { return c.fits(c.pair) }
 
-	return slices.Equal(sorted(c.pair.Leaf.DNSNames), sorted(c.Hosts))
+// fits reports whether a certificate, which may be nil, has the hosts and comes from the configured CA. A host that
+// does not order has no say in the CA.
+func (c *certificate) fits(pair *Pair) bool {
+	return pair != nil && pair.HasHosts(c.Hosts) && (c.Passive || bytes.HasPrefix(pair.PEM, c.header()))
 }
 
 // status reports err, or else the error of the last order, or else that of the last clean-up.
@@ -85,6 +84,15 @@ func (c *certificate) reconcile(ctx context.Context) error {
 		return c.removeIfExpired()
 	}
 
+	if err := c.adoptShared(ctx); err != nil {
+		return err
+	}
+
+	if c.Passive && len(c.state.Records) == 0 {
+		c.state.LastError = ""
+		return c.save(ctx)
+	}
+
 	if err := c.configure(ctx); err != nil {
 		return err
 	}
@@ -94,7 +102,7 @@ func (c *certificate) reconcile(ctx context.Context) error {
 	}
 
 	switch {
-	case len(c.Hosts) == 0:
+	case len(c.Hosts) == 0, c.Passive:
 		// Only its TXT records were left to do.
 	case c.current() && c.renewalTime(ctx).After(c.Now()):
 		// Not reset by the order itself, or a CA whose certificates are always due would cause a loop.

@@ -91,7 +91,7 @@ func (s setup) manager(t *testing.T, step func()) *Manager {
 
 // pass reconciles once with a new Manager, as after a restart.
 func (s setup) pass(t *testing.T, step func()) Status {
-	c := &certificate{Manager: s.manager(t, step), Request: Request{s.Hosts, "ops@example.com"}, name: "site"}
+	c := &certificate{Manager: s.manager(t, step), Request: Request{Hosts: s.Hosts, Email: "ops@example.com"}, name: "site"}
 	return c.status(c.reconcile(t.Context()))
 }
 

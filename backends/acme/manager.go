@@ -44,6 +44,11 @@ type Options struct {
 type Request struct {
 	Hosts []string
 	Email string
+
+	// Shared is the Pair.PEM of another host with the same Request, or nil.
+	Shared []byte
+	// Passive leaves all orders to that host.
+	Passive bool
 }
 
 // Status is the state of a certificate.
@@ -63,6 +68,8 @@ type Manager struct {
 	orders    chan struct{} // limits concurrent orders
 	changed   wait.Signal
 	accounts  sync.Mutex
+
+	publicRoots *x509.CertPool // nil: the system's
 
 	challengesMu sync.Mutex
 	challenges   map[string][]*Challenge // by certificate

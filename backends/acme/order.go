@@ -1,6 +1,7 @@
 package acme
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -114,8 +115,12 @@ func (c *certificate) order(ctx context.Context) (*Pair, error) {
 		return nil, err
 	}
 
+	// Only its own account may replace a certificate, which may be that of another host.
+	owner := []byte("# Account " + digest(account.Location) + "\n")
+	isOwn := c.current() && bytes.Contains(c.pair.PEM, owner)
+
 	// This exempts a renewal from rate limits. A retry omits it, in case the CA objected to it.
-	if c.current() && c.state.Renewal.advised() && c.state.LastError == "" {
+	if isOwn && c.state.Renewal.advised() && c.state.LastError == "" {
 		params.Replaces = c.pair.Leaf
 	}
 
@@ -129,8 +134,8 @@ func (c *certificate) order(ctx context.Context) (*Pair, error) {
 		return nil, errors.New("the CA returned no certificate")
 	}
 
-	pair, err := ParsePair(slices.Concat(c.header(), keyPEM, chains[0].ChainPEM))
-	if err == nil && !slices.Equal(sorted(pair.Leaf.DNSNames), sorted(c.Hosts)) {
+	pair, err := ParsePair(slices.Concat(c.header(), owner, keyPEM, chains[0].ChainPEM))
+	if err == nil && !pair.HasHosts(c.Hosts) {
 		err = fmt.Errorf("it is for %v", pair.Leaf.DNSNames)
 	}
 	if err != nil {

@@ -49,7 +49,7 @@ func (c jailCopies) Prepare(name string) (volume.Copy, error) {
 	case probe == nil:
 		return nil, jailapi.Invalid.Errorf(
 			"jail %s has no readinessProbe, which would show that a backup works", name)
-	case probe.Exec == nil && c.options.Driver.Quarantine.Dialer(driver.Link{}) == nil:
+	case (probe.Exec == nil || probe.WithImageHealthcheck) && c.options.Driver.Quarantine.Dialer(driver.Link{}) == nil:
 		return nil, jailapi.Invalid.Errorf(
 			"jail %s needs an exec readinessProbe for this on %s", name, c.options.Driver.OS)
 	}

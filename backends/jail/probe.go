@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"net/netip"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -269,7 +268,7 @@ func (t *target) probeGrace() time.Duration {
 // graceFor returns the grace that applies to a probe, which may be nil. The kernel accepts connections for a
 // paused process, so a TCP probe needs none.
 func graceFor(probe *apijail.Probe, grace time.Duration) time.Duration {
-	if probe == nil || probe.TCPSocket != nil {
+	if probe == nil || (probe.TCPSocket != nil && probe.Exec == nil) {
 		return 0
 	}
 
@@ -295,21 +294,22 @@ func (p *prober) probe(ctx context.Context, record Record, check *apijail.Probe,
 	defer cancel()
 
 	link := linkOf("", &record)
-	address := func(port int) string { return netip.AddrPortFrom(link.Address.Addr(), uint16(port)).String() }
 
 	dial := p.options.Driver.Dial
 	if isolated {
 		dial = p.options.Driver.Quarantine.Dialer(link)
 	}
 
-	switch {
-	case check.Exec != nil:
-		return p.probeExec(ctx, record, check.Exec.Command)
-	case check.HTTPGet != nil:
-		return probe.HTTP(ctx, dial, "http://"+address(check.HTTPGet.Port)+check.HTTPGet.Path)
+	if err := probe.Network(ctx, dial, link.Address.Addr(), check); err != nil || check.Exec == nil {
+		return err
 	}
 
-	return probe.TCP(ctx, dial, address(check.TCPSocket.Port))
+	err := p.probeExec(ctx, record, check.Exec.Command)
+	if err != nil && check.WithImageHealthcheck {
+		return fmt.Errorf("the image's HEALTHCHECK: %w", err)
+	}
+
+	return err
 }
 
 func (p *prober) probeExec(ctx context.Context, record Record, argv []string) error {

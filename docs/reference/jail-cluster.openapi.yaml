@@ -336,6 +336,12 @@ components:
                     type: string
                 node:
                     type: string
+                others:
+                    items:
+                        type: string
+                    type:
+                        - array
+                        - "null"
                 paths:
                     items:
                         $ref: '#/components/schemas/Route'
@@ -347,10 +353,17 @@ components:
             type: object
         IngressAssignment:
             properties:
+                certificate:
+                    contentEncoding: base64
+                    type: string
                 generation:
                     type: integer
                 ingress:
                     $ref: ingress.schema.json
+                orderer:
+                    type: string
+                passive:
+                    type: boolean
                 withheld:
                     type: string
             type: object
@@ -369,13 +382,22 @@ components:
             type: object
         IngressState:
             properties:
+                certificate:
+                    contentEncoding: base64
+                    type: string
                 expires:
                     format: date-time
                     type: string
+                failed:
+                    type: boolean
                 generation:
                     type: integer
                 lastError:
                     type: string
+                listening:
+                    type: boolean
+                local:
+                    type: boolean
                 message:
                     type: string
                 ready:

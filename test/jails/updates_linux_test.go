@@ -76,6 +76,11 @@ func badVersions() []badVersion {
 			template: object{"files": nginxConfig("listen 81;")},
 		},
 		{
+			name:     "it has no probe, and answers 500 behind an Ingress",
+			cause:    "no progress .* HTTP status 500",
+			template: object{"files": nginxConfig("return 500;")},
+		},
+		{
 			name:  "it fails its probe",
 			cause: "no progress .* HTTP status 500",
 			template: object{
@@ -161,9 +166,9 @@ func TestBadVersions(t *testing.T) {
 		o.tryBadVersion(bad)
 	}
 
-	o.prints(asOperator+"keel rollout history service/web", `1 \(current\) .* Complete(?s:.*)11 .* RolledBack .* insufficient cpu`)
-	o.prints("journalctl -u keel-controlplane | grep -c UpdateRolledBack", "^10$")
-	o.fails(asOperator+"keel rollout status service/web", "revision 11 was rolled back")
+	o.prints(asOperator+"keel rollout history service/web", `1 \(current\) .* Complete(?s:.*)12 .* RolledBack .* insufficient cpu`)
+	o.prints("journalctl -u keel-controlplane | grep -c UpdateRolledBack", "^11$")
+	o.fails(asOperator+"keel rollout status service/web", "revision 12 was rolled back")
 
 	o.imageThatCannotBePulled()
 	o.tagThatHasMoved()
@@ -231,6 +236,13 @@ func (o *observed) imageThatFailsItsHealthcheck() {
 	if after := fmt.Sprint(o.processes("worker")); after != before {
 		o.Errorf("the worker was %s, and is now %s", before, after)
 	}
+
+	// A port that accepts connections does not make up for it.
+	specOf(worker)["port"] = 80
+	specOf(worker)["minReadySeconds"] = 0
+	template["command"] = shell("touch /broken; " + nginx)
+
+	o.fails(asOperator+o.applying(worker)+" --wait", "was rolled back to revision 1.*HEALTHCHECK")
 }
 
 // TestDefaultTimings repeats the faults that once caused outages, with no setting changed.

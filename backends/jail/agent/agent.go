@@ -52,7 +52,7 @@ type agent struct {
 	close   []func() // in reverse order
 
 	nginx     *ingress.Controller
-	ingresses *ingress.Standalone // empty in a cluster
+	ingresses *ingress.Standalone // in a cluster, only those from before it joined
 
 	member       *member.Member // nil on a standalone host
 	nodeListener net.Listener
@@ -250,7 +250,7 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 
 	a.metrics = newMetrics(a.manager)
 
-	a.nginx, err = a.openIngress(ctx, s.ingressSettings, dir, membership != nil)
+	a.nginx, err = a.openIngress(ctx, s.ingressSettings, dir, membership)
 	if err != nil || membership == nil {
 		return err
 	}
@@ -292,6 +292,7 @@ func (a *agent) openMember(ctx context.Context, o member.Options) (err error) {
 	o.Manager = a.manager
 	o.Images = a.images
 	o.Ingress = a.nginx
+	a.ingresses.KeepServing(a.manager, a.nginx)
 
 	a.member, err = member.New(o)
 	if err != nil {

@@ -94,12 +94,6 @@ func (a *agent) join(ctx context.Context, s clusterSettings, dir, name string) (
 		return nil, nil
 	}
 
-	if saved.Certificate == nil {
-		if err := a.ingresses.CheckNone(); err != nil {
-			return nil, report.Invalid(fmt.Errorf("join the cluster: %w", err))
-		}
-	}
-
 	if len(s.Join) == 0 {
 		s.Join = saved.Servers
 	}

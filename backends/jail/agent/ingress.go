@@ -12,6 +12,7 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/acme"
 	"github.com/tlspu/keel/backends/jail/ingress"
+	"github.com/tlspu/keel/backends/jail/member"
 	"github.com/tlspu/keel/core/dns01"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/localfile"
@@ -80,7 +81,7 @@ func (s ingressSettings) acmeOptions(ctx context.Context) (o acme.Options, err e
 
 // openIngress returns the controller of nginx. The Manager must exist.
 func (a *agent) openIngress(
-	ctx context.Context, s ingressSettings, dir string, inCluster bool,
+	ctx context.Context, s ingressSettings, dir string, membership *member.Options,
 ) (*ingress.Controller, error) {
 	resources := apijail.Resources{CPU: apijail.CPU(s.IngressCPU), Memory: apijail.Memory(s.IngressMemory)}
 
@@ -126,7 +127,8 @@ func (a *agent) openIngress(
 		Now:          a.env.Now,
 	}
 
-	if inCluster {
+	if membership != nil {
+		options.Subnet = membership.Subnet
 		options.ShortenKeepAlive = a.drv.ShortenKeepAlive
 	}
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"net/http"
 	"slices"
 	"time"
@@ -27,7 +28,8 @@ type ingressHandlers struct {
 }
 
 func (h ingressHandlers) read(r request) (*apijail.Ingress, error) {
-	if h.inCluster {
+	// A node may still change those that it had before it joined.
+	if _, err := h.stored.Get(r.name, h.served()); h.inCluster && err != nil {
 		return nil, jailapi.Invalid.Errorf("this host is in a cluster, which has its Ingresses: use --context-file")
 	}
 
@@ -43,8 +45,8 @@ func (h ingressHandlers) read(r request) (*apijail.Ingress, error) {
 	case doc.Metadata.Name != r.name:
 		return nil, jailapi.Invalid.Errorf("metadata.name: is %s, but the request is for ingress %s",
 			doc.Metadata.Name, document.Quote(r.name))
-	case doc.Spec.Node != "":
-		return nil, jailapi.Invalid.Errorf("spec.node only applies to a cluster: remove it, or use --context-file")
+	case doc.Spec.Node != "", doc.Spec.NodeSelector != nil:
+		return nil, jailapi.Invalid.Errorf("spec.node only applies to a cluster, as does nodeSelector: remove it, or use --context-file")
 	}
 
 	if err := doc.Spec.TLS.CheckValidity(h.now()); err != nil {
@@ -56,11 +58,14 @@ func (h ingressHandlers) read(r request) (*apijail.Ingress, error) {
 
 // served leaves out the Ingresses of a cluster.
 func (h ingressHandlers) served() clusterapi.IngressReport {
+	served := h.nginx.Report()
+
 	if h.inCluster {
-		return clusterapi.IngressReport{}
+		served.States = maps.Clone(served.States)
+		maps.DeleteFunc(served.States, func(_ string, state clusterapi.IngressState) bool { return !state.Local })
 	}
 
-	return h.nginx.Report()
+	return served
 }
 
 func (h ingressHandlers) list(context.Context, request) (int, any, error) {

@@ -147,23 +147,6 @@ func TestResolveImage_quotesNoLogin(t *testing.T) {
 	}
 }
 
-func TestJoin_refusesToDropTheIngressesOfTheHost(t *testing.T) {
-	s := newTestHost(t)
-
-	a, err := open(t.Context(), plugin.Env{Log: slog.New(slog.DiscardHandler), Now: time.Now}, s.settings)
-	s.must(err)
-	defer a.release()
-	s.must(a.socket.Close())
-
-	_, err = a.ingresses.Apply(t.Context(), &apijail.Ingress{})
-	s.must(err)
-
-	_, err = a.join(t.Context(), clusterSettings{Token: "any"}, t.TempDir(), "a")
-	if !strings.Contains(fmt.Sprint(err), "delete them first") {
-		t.Errorf("got %v", err)
-	}
-}
-
 func TestOpen_keepsProjectsOutOfItsOwnDirectories(t *testing.T) {
 	s := newTestHost(t)
 

@@ -195,6 +195,10 @@ func (s *Settings) awaitDrain(ctx context.Context, env plugin.Env, name string) 
 		done := node.Status == clusterapi.Alive && len(node.Leaving) == 0
 		left := slices.Concat(node.Jails, node.Unmanaged)
 
+		if done {
+			node.Ingresses = slices.DeleteFunc(node.Ingresses, func(ingress string) bool { return hasOtherNodes(ctx, s, ingress) })
+		}
+
 		switch {
 		case done && len(left) > 0:
 			err = fmt.Errorf("the node is cordoned, but these jails cannot move: %s", strings.Join(left, ", "))

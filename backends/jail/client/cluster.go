@@ -145,6 +145,7 @@ func services() clusterKind[apijail.Service, clusterapi.Service] {
 		delete:   jailapi.DeleteService,
 		progress: serviceProgress,
 		failure:  serviceFailure,
+		steps:    serviceSteps,
 	}
 }
 
@@ -153,6 +154,9 @@ func serviceProgress(s clusterapi.Service) (state string, converged bool) {
 
 	return strings.TrimSuffix(state, "; "), s.Converged
 }
+
+// serviceSteps grows with each new replica that becomes ready.
+func serviceSteps(s clusterapi.Service) int { return s.Updated + len(s.Endpoints) }
 
 func serviceFailure(s clusterapi.Service) error {
 	if s.Failure == "" {

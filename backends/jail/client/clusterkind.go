@@ -23,6 +23,8 @@ type clusterKind[Document, Status any] struct {
 	diff     string
 	delete   string
 	progress func(Status) (state string, converged bool)
+	// steps is optional, and counts how far a long wait has got.
+	steps func(Status) int
 	// failure is optional, and returns why waiting for convergence is pointless.
 	failure func(Status) error
 	order   int // see plugin.Kind
@@ -89,11 +91,17 @@ func (k clusterKind[D, S]) store(ctx context.Context, env plugin.Env, s *Setting
 }
 
 func (k clusterKind[D, S]) awaitConvergence(ctx context.Context, env plugin.Env, target clusterTarget) error {
+	var reached milestone
+
 	return target.cluster.poll(ctx, env, target.id, func(ctx context.Context) (string, bool, error) {
 		now, err := fetch[S](ctx, target.cluster, k.get, target.name, nil)
 
 		if err == nil && k.failure != nil {
 			err = k.failure(now)
+		}
+
+		if k.steps != nil {
+			reached.reach(ctx, k.steps(now))
 		}
 
 		state, converged := k.progress(now)

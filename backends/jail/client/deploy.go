@@ -77,6 +77,7 @@ func applyAll(ctx context.Context, env plugin.Env, docs []plugin.Doc, results *r
 		d.warnOfDroppedBackups(ctx)
 		d.preview(ctx)
 	default: // the server checks it anyway
+		d.warnOfDowntime(ctx)
 		d.warnOfDroppedBackups(ctx)
 		d.storeAndWait(ctx)
 	}
@@ -187,6 +188,7 @@ func (d *deployment) run(ctx context.Context) bool {
 	verdicts := d.pull(ctx, d.set())
 	if !verdicts.anyRefused() {
 		verdicts = d.check(ctx)
+		verdicts.warn(d.env)
 	}
 
 	if verdicts.anyRefused() || ctx.Err() != nil || !d.makeRoom(ctx) {

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -13,6 +14,7 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/application"
 	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
 )
 
@@ -22,6 +24,7 @@ type verdict struct {
 	comparison   jailapi.Comparison
 	imageVolumes []string
 	unchanged    bool
+	warning      string
 }
 
 // verdicts has them by ID.
@@ -35,6 +38,23 @@ func (all verdicts) anyRefused() bool {
 	}
 
 	return false
+}
+
+func (all verdicts) warn(env plugin.Env) {
+	for _, id := range slices.Sorted(maps.Keys(all)) {
+		if warning := all[id].warning; warning != "" {
+			warn(env, warning)
+		}
+	}
+}
+
+// warnOfDowntime is for a single document, which is otherwise stored without a check.
+func (d *deployment) warnOfDowntime(ctx context.Context) {
+	for _, o := range d.plan.Store {
+		if service, ok := o.Document.(*apijail.Service); ok && service.Spec.Replicas == 1 {
+			d.check(ctx).warn(d.env)
+		}
+	}
 }
 
 func (d *deployment) allRefused(err error) verdicts {
@@ -114,6 +134,7 @@ func (d *deployment) check(ctx context.Context) verdicts {
 
 	for _, answer := range answers {
 		v := verdict{comparison: answer.Comparison, imageVolumes: answer.ImageVolumes, unchanged: answer.Unchanged}
+		v.warning = answer.Warning
 		if answer.Refusal != "" {
 			v.refusal = exitErrorOf(answer.Reason, answer.Refusal)
 		}
@@ -180,6 +201,8 @@ func checkDocument(ctx context.Context, s *Settings, endpoint string, o applicat
 // preview reports what run would do, and returns how the objects differ from their documents.
 func (d *deployment) preview(ctx context.Context) (differences drift.Report) {
 	verdicts := d.check(ctx)
+	verdicts.warn(d.env)
+
 	finished := d.recheckFinished(ctx, verdicts)
 
 	would := func(text string, all application.Objects) {

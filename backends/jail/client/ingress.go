@@ -101,7 +101,7 @@ func getIngresses(ctx context.Context, env plugin.Env, name string) (plugin.List
 			strconv.FormatBool(ingress.Ready),
 			strings.Join(ingress.Hosts, ","),
 			backends,
-			ingress.Node,
+			strings.Join(ingress.Nodes(), ","),
 			expires,
 			cmp.Or(ingress.LastError, ingress.Message),
 		})
@@ -110,4 +110,11 @@ func getIngresses(ctx context.Context, env plugin.Env, name string) (plugin.List
 	groupByApplication(listing, func(i int) map[string]string { return all[i].Labels })
 
 	return listing, err
+}
+
+// hasOtherNodes reports whether an Ingress is known to work on all of several nodes.
+func hasOtherNodes(ctx context.Context, s *Settings, name string) bool {
+	ingress, err := fetch[clusterapi.Ingress](ctx, s, jailapi.GetIngress, name, nil)
+
+	return err == nil && ingress.Ready && ingress.Message == "" && len(ingress.Others) > 0
 }

@@ -65,11 +65,15 @@ func rolloutStatus(ctx context.Context, env plugin.Env, name string, settings an
 
 // awaitRollout returns the revision of a service once that has converged.
 func (s *Settings) awaitRollout(ctx context.Context, env plugin.Env, name string) (revision int, err error) {
+	var reached milestone
+
 	err = s.poll(ctx, env, servicePrefix+name, func(ctx context.Context) (string, bool, error) {
 		service, err := fetch[clusterapi.Service](ctx, s, jailapi.GetService, name, nil)
 		if err != nil {
 			return "", false, err
 		}
+
+		reached.reach(ctx, serviceSteps(service))
 
 		revision = service.Revision
 		state, converged := serviceProgress(service)

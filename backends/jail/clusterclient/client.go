@@ -138,6 +138,13 @@ func (c *Client) Do(ctx context.Context, method, path string, body any, headers 
 		failures = append(failures, servers[at]+": "+err.Error())
 	}
 
+	// A server that is unavailable may no longer have its name, which only a new connection looks up.
+	c.Close()
+
+	if err := c.context.Load().checkExpiry(c.path); err != nil {
+		return nil, err
+	}
+
 	return nil, &report.ExitError{
 		Code: report.ExitUnreachable,
 		Err:  errors.New("no control plane is available: " + strings.Join(failures, "; ")),

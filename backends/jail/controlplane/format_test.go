@@ -330,6 +330,10 @@ func TestWriteState(t *testing.T) {
 			Failure:  "node lost is Dead",
 		})
 
+		shared := state.IngressRecord{Document: second.cluster.Ingresses().Stored("acme"), Node: "a", Generation: 32}
+		shared.Others, shared.Waiting, shared.Certificate = []string{"lost"}, true, must(config.SecretKey.Seal([]byte("example")))
+		second.cluster.Journal().Put(state.IngressPrefix+"acme", shared)
+
 		must(0, os.WriteFile(set.StateDir+"/cluster.backup", must(second.backup()), 0o600))
 	})
 

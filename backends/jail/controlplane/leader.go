@@ -10,6 +10,7 @@ import (
 	"math"
 	"os"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
@@ -75,6 +76,12 @@ func (s *server) lead(ctx context.Context, stored map[string][]byte, commit stor
 
 	s.health.SetReady(true, nil)
 	s.env.Log.Info("leading")
+
+	var chores sync.WaitGroup
+	defer chores.Wait()
+	defer t.cancel(nil)
+
+	chores.Go(func() { s.keepOperatorValid(t) })
 
 	return s.schedule(t)
 }

@@ -100,6 +100,10 @@ func (s *setCheck) add(object application.Object, check documentCheck) {
 		image, err = s.forwarder.imageOf(s.request, object, slices.Contains(s.set.Recreate, object.ID()), s.set.Secrets...)
 		verdict.ImageVolumes = image.Volumes
 
+		if service, ok := object.Document.(*apijail.Service); ok && err == nil {
+			s.request.peek(func(c *cluster.Cluster) { verdict.Warning = c.Services().Warning(service, image.Image) })
+		}
+
 		if len(verdict.Comparison.Steps) == 0 && image.Image != storedImage {
 			verdict.Comparison.Steps = []jailapi.Step{{Text: "update it to " + image.Ref, Result: report.Changed}}
 		}

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	_ "embed" // for the template
 	"net/netip"
+	"slices"
 	"strings"
 	"text/template"
 
@@ -24,6 +25,7 @@ type site struct {
 	Routes     []route
 	Limits     limits
 	Challenges []*acme.Challenge
+	Orderer    netip.Addr // the node that has the challenges, if that is another
 
 	// File is named after its content, so a new certificate changes the configuration, and never
 	// touches the file of the running one.
@@ -108,6 +110,7 @@ func render(sites []site, workers int64) (text []byte, version string) {
 	var out bytes.Buffer
 	err := template.Must(template.New("").Parse(configTemplate)).Execute(&out, map[string]any{
 		"Sites":       sites,
+		"Serves":      slices.ContainsFunc(sites, func(s site) bool { return s.pair != nil }),
 		"Upstreams":   upstreams,
 		"Lookalikes":  lookalikes(),
 		"Workers":     workers,

@@ -2,6 +2,7 @@
 package ingress
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -38,6 +39,9 @@ type Options struct {
 	// notice that the replica of a connection is gone.
 	ShortenKeepAlive func(pid int) error
 
+	// Subnet is that of the node. It is the zero value on a single host.
+	Subnet netip.Prefix
+
 	CheckPort   func(apijail.Port) error // that of the driver
 	Unsupported string                   // why the host cannot run nginx, if so
 	Log         *slog.Logger
@@ -52,14 +56,17 @@ type Controller struct {
 	desired atomic.Pointer[desired]
 	report  atomic.Pointer[clusterapi.IngressReport]
 	tuned   int // the PID of the nginx whose keep-alives were shortened
+
+	kept func() (*desired, error) // see KeepServing; may be nil
 }
 
 type desired struct {
 	*clusterapi.Assignments
 	services map[string]clusterapi.Endpoints
 
-	// jails are the backends on a single host, by name. It is nil in a cluster.
-	jails map[string]jailBackend
+	// jails are the backends of the host's own Ingresses, by name. It is nil if all are those of a cluster.
+	jails     map[string]jailBackend
+	ofCluster map[string]clusterapi.IngressAssignment // only set beside jails
 }
 
 const (
@@ -172,6 +179,14 @@ func (c *Controller) Run(ctx context.Context, changed func()) {
 
 // sync makes one pass, and reports whether the next should follow soon.
 func (c *Controller) sync(ctx context.Context, want *desired) (waiting bool) {
+	want, err := c.withKept(want)
+	if err != nil {
+		_, states := validate(want.Ingresses)
+		c.publish(want, states, err)
+
+		return false
+	}
+
 	states, err := c.converge(ctx, want)
 	if errors.Is(err, errIsolated) {
 		states, err = c.converge(ctx, want)
@@ -200,13 +215,14 @@ func (c *Controller) publish(want *desired, states map[string]clusterapi.Ingress
 
 	for _, name := range owners {
 		if _, assigned := states[name]; !assigned {
-			states[name] = clusterapi.IngressState{}
+			states[name] = clusterapi.IngressState{Local: previous.States[name].Local}
 		}
 	}
 
 	for name, state := range states {
 		assignment := want.Ingresses[name]
 		state.Generation = assignment.Generation
+		state.Listening = sharedErr == nil
 
 		if sharedErr != nil {
 			state = blocked(state, sharedErr)
@@ -237,6 +253,7 @@ func blocked(state clusterapi.IngressState, cause error) clusterapi.IngressState
 		state.Message = cause.Error()
 	} else {
 		state.LastError = report.OneLine(cause)
+		state.Failed = true
 	}
 
 	return state
@@ -249,7 +266,7 @@ func (c *Controller) converge(ctx context.Context, want *desired) (map[string]cl
 		return states, errors.New(c.options.Unsupported)
 	}
 
-	issued := c.options.Certificates.Sync(ctx, certificateRequests(documents))
+	issued := c.options.Certificates.Sync(ctx, certificateRequests(documents, want.Ingresses))
 
 	installed, err := c.nginx.files.installed()
 	if err != nil {
@@ -263,7 +280,7 @@ func (c *Controller) converge(ctx context.Context, want *desired) (map[string]cl
 		}
 	}
 
-	if err := c.openBackends(ctx, documents, want.jails == nil); err != nil {
+	if err := c.openBackends(ctx, documents, want); err != nil {
 		return states, err
 	}
 
@@ -277,15 +294,22 @@ func (c *Controller) converge(ctx context.Context, want *desired) (map[string]cl
 
 		sites[i].Limits = limitsOf(&doc.Spec)
 		sites[i].Challenges = c.options.Certificates.Challenges(name)
+		sites[i].Orderer = want.Ingresses[name].Orderer
 
 		var backendErr error
-		if want.jails != nil {
+		if want.isLocal(name) {
 			sites[i].Routes, backendErr = routeToJails(doc.Spec.Routes(), want.jails)
 		} else {
 			sites[i].Routes, backendErr = c.resolve(doc.Spec.Routes(), want.services)
 		}
 
-		states[name] = describe(sites[i], cert, backendErr, c.options.Now())
+		state := describe(sites[i], cert, backendErr, c.options.Now())
+		state.Local = want.isLocal(name)
+		if !state.Local {
+			state.Certificate = offer(want.Ingresses[name], cert)
+		}
+
+		states[name] = state
 	}
 
 	c.shortenKeepAlive()
@@ -306,12 +330,12 @@ func (c *Controller) converge(ctx context.Context, want *desired) (map[string]cl
 }
 
 // openBackends lets nginx into the applications of its backends, and no others.
-func (c *Controller) openBackends(ctx context.Context, documents []*apijail.Ingress, inCluster bool) error {
+func (c *Controller) openBackends(ctx context.Context, documents []*apijail.Ingress, want *desired) error {
 	var jails, services []string
 
 	for _, doc := range documents {
 		for _, route := range doc.Spec.Routes() {
-			if inCluster {
+			if !want.isLocal(doc.Metadata.Name) {
 				services = append(services, route.Backend.Service)
 			} else {
 				jails = append(jails, route.Backend.Service)
@@ -386,11 +410,30 @@ func validate(
 	return valid, states
 }
 
-func certificateRequests(documents []*apijail.Ingress) map[string]acme.Request {
+// offer returns the certificate that this node has ordered, if the control plane lacks it.
+func offer(assignment clusterapi.IngressAssignment, cert acme.Status) []byte {
+	orders := assignment.Ingress.Spec.TLS.Email != "" && !assignment.Passive
+	if !orders || !cert.Current || bytes.Equal(cert.Pair.PEM, assignment.Certificate) {
+		return nil
+	}
+
+	return cert.Pair.PEM
+}
+
+func certificateRequests(
+	documents []*apijail.Ingress, assigned map[string]clusterapi.IngressAssignment,
+) map[string]acme.Request {
 	requests := map[string]acme.Request{}
 	for _, doc := range documents {
 		if email := doc.Spec.TLS.Email; email != "" {
-			requests[doc.Metadata.Name] = acme.Request{Hosts: doc.Spec.Hosts(), Email: email}
+			assignment := assigned[doc.Metadata.Name]
+
+			requests[doc.Metadata.Name] = acme.Request{
+				Hosts:   doc.Spec.Hosts(),
+				Email:   email,
+				Shared:  assignment.Certificate,
+				Passive: assignment.Passive,
+			}
 		}
 	}
 

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net/netip"
 	"os"
 	"regexp"
@@ -74,6 +75,8 @@ func (f *fixture) remove(context.Context) error {
 	f.jail, f.running = jailapi.JailStatus{}, ""
 	return nil
 }
+
+func (f *fixture) restartJail(ctx context.Context) error { return f.remove(ctx) }
 
 func (f *fixture) test(context.Context) error {
 	f.step()
@@ -204,6 +207,42 @@ func TestController(t *testing.T) {
 			f.deaf = false
 			f.expect("a", "gone", "")
 		},
+		"a master that hangs": func(f *fixture, old string) {
+			f.deaf = true
+			renewed := f.declare("a")
+			f.expect("a", "false nginx did not load", old)
+			f.expect("a", "false nginx did not load", "")
+			f.expect("a", "true", renewed)
+		},
+		"a certificate from another node": func(f *fixture, _ string) {
+			certificate := f.declare("a")
+			shared := f.Ingresses["a"]
+			shared.Certificate = []byte(certificate + shared.Ingress.Spec.TLS.Key)
+			shared.Ingress.Spec.TLS = apijail.TLS{Email: "a@b.test"}
+			shared.Passive, shared.Orderer = true, netip.MustParseAddr("10.0.7.1")
+			f.Ingresses["a"] = shared
+			f.expect("a", "", "proxy_pass http://10.0.7.1;")
+			f.expect("a", "true", certificate)
+		},
+		"Ingresses from before the cluster": func(f *fixture, old string) {
+			own := maps.Clone(f.Ingresses)
+			var unreadable error
+			f.kept = func() (*desired, error) {
+				return &desired{Assignments: &clusterapi.Assignments{Ingresses: maps.Clone(own)}, jails: map[string]jailBackend{}}, unreadable
+			}
+			delete(f.Ingresses, "a")
+			f.expect("a", "there is no jail web", old)
+			f.expect("b", "true", old)
+
+			unreadable = errors.New("unreadable")
+			f.expect("b", "false unreadable", old)
+
+			unreadable = nil
+			successor := *own["a"].Ingress
+			successor.Metadata.Name = "c"
+			f.Ingresses["c"] = clusterapi.IngressAssignment{Ingress: &successor}
+			f.expect("a", "gone", old)
+		},
 		"a failed upgrade": func(f *fixture, _ string) {
 			f.applyErr = errors.New("no such image")
 			f.expect("a", "false nginx jail: no such image", f.declare("a"))
@@ -282,7 +321,7 @@ func TestOpenBackends(t *testing.T) {
 	documents := []*apijail.Ingress{{Spec: apijail.IngressSpec{Backend: apijail.Backend{Service: "web", Port: 80}}}}
 
 	for inCluster, want := range map[bool]string{false: "[web] []", true: "[] [web]"} {
-		must(0, c.openBackends(t.Context(), documents, inCluster))
+		must(0, c.openBackends(t.Context(), documents, map[bool]*desired{true: {}, false: {jails: map[string]jailBackend{}}}[inCluster]))
 
 		if got := fmt.Sprint(policy.BackendJails, policy.BackendServices); got != want {
 			t.Errorf("the jails and services are %s, want %s", got, want)

@@ -8,7 +8,9 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/netip"
 	"regexp"
+	"strconv"
 	"strings"
 	"time"
 
@@ -22,7 +24,7 @@ import (
 
 const (
 	mountPath      = "/keel"
-	versionPort    = "10254"
+	versionPort    = 10254
 	commandTimeout = time.Minute
 	versionTimeout = 5 * time.Second
 )
@@ -48,7 +50,13 @@ func JailSpec(os, image, dir string, resources apijail.Resources) *apijail.Jail 
 			Ports:         apijail.IngressPorts(),
 			Resources:     resources,
 			RestartPolicy: apijail.Always,
-			Volumes:       []apijail.Volume{{Name: "config", MountPath: mountPath, HostPath: dir, ReadOnly: true}},
+			LivenessProbe: &apijail.Probe{
+				HTTPGet:             &apijail.HTTPGetAction{Port: versionPort},
+				InitialDelaySeconds: 5,
+				PeriodSeconds:       5,
+				TimeoutSeconds:      5,
+			},
+			Volumes: []apijail.Volume{{Name: "config", MountPath: mountPath, HostPath: dir, ReadOnly: true}},
 		},
 	}
 }
@@ -64,6 +72,7 @@ type server interface {
 	// apply and remove return before the jail has started or stopped.
 	apply(ctx context.Context) error
 	remove(ctx context.Context) error
+	restartJail(ctx context.Context) error
 	// test checks candidateFile. The error wraps errRejected if nginx has found a problem.
 	test(ctx context.Context) error
 	reload(ctx context.Context) error
@@ -92,7 +101,15 @@ func (j *jailServer) status() jailapi.JailStatus {
 }
 
 func (j *jailServer) apply(ctx context.Context) error {
-	old := j.status().Record
+	status := j.status()
+	old := status.Record
+
+	// With the address that it had before the host joined a cluster, it would reach no other node.
+	address, _ := netip.ParseAddr(status.Address)
+	isOutside := j.Subnet.IsValid() && address.IsValid() && !j.Subnet.Contains(address)
+	if isOutside && !old.Deleting {
+		return j.remove(ctx)
+	}
 
 	// An attempt may query a registry that limits requests.
 	backoff := drift.Backoff{Min: time.Second, Max: time.Minute}
@@ -116,6 +133,11 @@ func (j *jailServer) apply(ctx context.Context) error {
 
 func (j *jailServer) remove(ctx context.Context) error {
 	_, err := j.Manager.Delete(ctx, apijail.IngressJail)
+	return err
+}
+
+func (j *jailServer) restartJail(ctx context.Context) error {
+	_, err := j.Manager.Restart(ctx, apijail.IngressJail)
 	return err
 }
 
@@ -167,7 +189,7 @@ func (j *jailServer) version(ctx context.Context) (string, error) {
 	req, err := http.NewRequestWithContext(
 		ctx,
 		http.MethodGet,
-		"http://"+net.JoinHostPort(j.status().Address, versionPort),
+		"http://"+net.JoinHostPort(j.status().Address, strconv.Itoa(versionPort)),
 		nil,
 	)
 	if err != nil {

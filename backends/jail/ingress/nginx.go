@@ -21,6 +21,8 @@ type nginx struct {
 	log     *slog.Logger
 	// rejected has the reasons why nginx refused certificate files.
 	rejected map[string]error
+	// ignoredReloads counts those in a row that had no effect.
+	ignoredReloads int
 }
 
 // A waitError describes a state that normally passes within moments.
@@ -154,8 +156,10 @@ func (n *nginx) configure(ctx context.Context, sites []site) error {
 
 	if running != version {
 		if err := n.reload(ctx, version); err != nil {
-			return err
+			return errors.Join(err, n.restartIfStuck(ctx, err))
 		}
+
+		n.ignoredReloads = 0
 
 		n.log.Info("reloaded nginx", "ingresses", len(sites))
 	}
@@ -197,15 +201,31 @@ func (n *nginx) isolate(ctx context.Context, sites []site, cause error) error {
 	return cause
 }
 
+var errReloadIgnored = errors.New("nginx did not load its new configuration: see keel logs ingress on the node")
+
+// restartIfStuck is for a master process that hangs. Its workers still pass the liveness probe.
+func (n *nginx) restartIfStuck(ctx context.Context, reloadErr error) error {
+	if errors.Is(reloadErr, errReloadIgnored) {
+		n.ignoredReloads++
+	}
+
+	if n.ignoredReloads < 2 {
+		return nil
+	}
+
+	n.ignoredReloads = 0
+	n.log.Warn("restarting nginx, which ignores reloads")
+
+	return n.server.restartJail(ctx)
+}
+
 // reload waits for the new version, because the command only sends a signal.
 func (n *nginx) reload(ctx context.Context, version string) error {
 	if err := n.server.reload(ctx); err != nil {
 		return err
 	}
 
-	timeout := errors.New("nginx did not load its new configuration: see keel logs ingress on the node")
-
-	ctx, cancel := context.WithTimeoutCause(ctx, reloadTimeout, timeout)
+	ctx, cancel := context.WithTimeoutCause(ctx, reloadTimeout, errReloadIgnored)
 	defer cancel()
 
 	// Old and new workers both accept connections for 100 ms.

@@ -3,7 +3,6 @@ package ingress
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -141,16 +140,6 @@ func noIngress(name string) error {
 	return jailapi.NotFound.Errorf("there is no ingress %s: keel get ingresses lists them", document.Quote(name))
 }
 
-// CheckNone fails if the host has, or may have, an Ingress that a cluster would take offline.
-func (s *Standalone) CheckNone() error {
-	record, err := s.load()
-	if err == nil && len(record.Ingresses) > 0 {
-		return errors.New("the cluster would replace the Ingresses of this host: delete them first")
-	}
-
-	return err
-}
-
 // Compare returns what Apply would do. served is the Report of the Controller.
 func (s *Standalone) Compare(
 	doc *apijail.Ingress, served clusterapi.IngressReport, replacing ...string,
@@ -251,9 +240,13 @@ func (s *Standalone) desired(statusOf func(jail string) (jailapi.JailStatus, boo
 		return nil
 	}
 
+	return record.desired(statusOf)
+}
+
+func (r standaloneRecord) desired(statusOf func(jail string) (jailapi.JailStatus, bool)) *desired {
 	backends := map[string]jailBackend{}
 
-	for _, stored := range record.Ingresses {
+	for _, stored := range r.Ingresses {
 		for _, route := range stored.Ingress.Spec.Routes() {
 			// The address of a jail that is being deleted will soon be that of another.
 			status, exists := statusOf(route.Backend.Service)
@@ -263,7 +256,7 @@ func (s *Standalone) desired(statusOf func(jail string) (jailapi.JailStatus, boo
 		}
 	}
 
-	return &desired{Assignments: &clusterapi.Assignments{Ingresses: record.Ingresses}, jails: backends}
+	return &desired{Assignments: &clusterapi.Assignments{Ingresses: r.Ingresses}, jails: backends}
 }
 
 // A jailBackend is a jail that gets requests, whether or not it is ready: there is no other.

@@ -45,13 +45,11 @@ func TestStandalone_stores(t *testing.T) {
 		}
 	}
 
-	expect("a new host may join a cluster", s.CheckNone() == nil)
 	expect("nginx is left alone without a file", s.desired(nil) == nil)
 
 	expect("the first apply changes", must(s.Apply(t.Context(), doc)))
 	expect("the second does not", !must(s.Apply(t.Context(), doc)))
 	expect("it is ready", must(s.Get("a", served)).Ready)
-	expect("the host may not join", s.CheckNone() != nil)
 	expect("the file is private", must(os.Stat(file)).Mode().Perm() == 0o600)
 	expect("a diff has no key", !strings.Contains(fmt.Sprint(must(s.Compare(doc, served))), "hunter2"))
 
@@ -74,7 +72,7 @@ func TestStandalone_anUnreadableFileIsNotEmpty(t *testing.T) {
 		_, applyErr := s.Apply(t.Context(), toWeb("b", "b.example.com"))
 		_, listErr := s.List(clusterapi.IngressReport{})
 
-		if applyErr == nil || listErr == nil || s.CheckNone() == nil || s.desired(nil) != nil {
+		if applyErr == nil || listErr == nil || s.desired(nil) != nil {
 			t.Errorf("%s: apply: %v; list: %v", content, applyErr, listErr)
 		}
 	}

@@ -53,7 +53,7 @@ func (pg *pages) ingressTable() ui.Table {
 			ingressStatus(i),
 			ui.Text(strings.Join(i.Hosts, ", ")),
 			pg.backendLink(i),
-			ui.Link(nodeKind, i.Node),
+			ui.Link(nodeKind, i.Nodes()...),
 			certificateStatus(i, pg.fleet.now),
 			ui.Text(report.JoinMessages(i.LastError, i.Message)),
 		)
@@ -90,8 +90,10 @@ func (d diagnosis) addIngressProblems(ps *ui.Problems, i clusterapi.Ingress) {
 
 func (pg *pages) ingressPage(i clusterapi.Ingress) ui.Page {
 	var ps ui.Problems
-	if n := pg.fleet.nodeByName[i.Node]; n != nil {
-		pg.diagnosis.addNodeProblems(&ps, *n)
+	for _, name := range i.Nodes() {
+		if n := pg.fleet.nodeByName[name]; n != nil {
+			pg.diagnosis.addNodeProblems(&ps, *n)
+		}
 	}
 
 	pg.diagnosis.addIngressProblems(&ps, i)
@@ -102,7 +104,7 @@ func (pg *pages) ingressPage(i clusterapi.Ingress) ui.Page {
 		Facts: []ui.Fact{
 			{Name: "Hosts", Value: ui.Text(strings.Join(i.Hosts, ", "))},
 			{Name: "Service", Value: pg.backendLink(i)},
-			{Name: "Node", Value: ui.Link(nodeKind, i.Node)},
+			{Name: "Node", Value: ui.Link(nodeKind, i.Nodes()...)},
 			{Name: "Certificate", Value: certificateStatus(i, pg.fleet.now)},
 			{Name: "Message", Value: ui.Text(i.Message)},
 		},

@@ -11,9 +11,25 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/netip"
 
+	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
 )
+
+// Network runs the tcpSocket or the httpGet of a probe, if it has one.
+func Network(ctx context.Context, dial driver.DialFunc, jail netip.Addr, check *apijail.Probe) error {
+	address := func(port int) string { return netip.AddrPortFrom(jail, uint16(port)).String() }
+
+	switch {
+	case check.HTTPGet != nil:
+		return HTTP(ctx, dial, "http://"+address(check.HTTPGet.Port), *check.HTTPGet)
+	case check.TCPSocket != nil:
+		return TCP(ctx, dial, address(check.TCPSocket.Port))
+	default:
+		return nil
+	}
+}
 
 // TCP succeeds if an address, with its port, accepts a connection.
 func TCP(ctx context.Context, dial driver.DialFunc, address string) error {
@@ -25,13 +41,15 @@ func TCP(ctx context.Context, dial driver.DialFunc, address string) error {
 	return conn.Close()
 }
 
-// HTTP succeeds for a status from 200 to 399. It uses no proxy and
+// HTTP succeeds for a status from 200 to that of get. It uses no proxy and
 // follows no redirect, which a jail could point at the host.
-func HTTP(ctx context.Context, dial driver.DialFunc, url string) error {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+func HTTP(ctx context.Context, dial driver.DialFunc, origin string, get apijail.HTTPGetAction) error {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, origin+get.Path, nil)
 	if err != nil {
 		return err
 	}
+
+	req.Host = cmp.Or(get.Host, req.Host)
 
 	conn, err := dial(ctx, "tcp", req.URL.Host)
 	if err != nil {
@@ -47,7 +65,7 @@ func HTTP(ctx context.Context, dial driver.DialFunc, url string) error {
 		return cmp.Or(ctx.Err(), withoutResponse(err))
 	}
 
-	if status < http.StatusOK || status >= http.StatusBadRequest {
+	if status < http.StatusOK || status > cmp.Or(get.MaxStatus, apijail.DefaultMaxStatus) {
 		return fmt.Errorf("HTTP status %d", status)
 	}
 

@@ -9,8 +9,11 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"strconv"
 	"syscall"
 	"testing"
+
+	apijail "github.com/tlspu/keel/api/jail"
 )
 
 func TestHTTP_quotesNoResponse(t *testing.T) {
@@ -39,7 +42,7 @@ func TestHTTP_quotesNoResponse(t *testing.T) {
 			}))
 			defer server.Close()
 
-			err := HTTP(t.Context(), new(net.Dialer).DialContext, server.URL)
+			err := HTTP(t.Context(), new(net.Dialer).DialContext, server.URL, apijail.HTTPGetAction{})
 			if err == nil || err.Error() != tt.wantErr {
 				t.Errorf("got %v, want %q", err, tt.wantErr)
 			}
@@ -51,7 +54,7 @@ func TestHTTP_namesANetworkError(t *testing.T) {
 	for _, cause := range []error{&net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}, context.DeadlineExceeded} {
 		dial := func(context.Context, string, string) (net.Conn, error) { return nil, cause }
 
-		if err := HTTP(t.Context(), dial, "http://127.0.0.1"); !errors.Is(err, cause) {
+		if err := HTTP(t.Context(), dial, "http://127.0.0.1", apijail.HTTPGetAction{}); !errors.Is(err, cause) {
 			t.Errorf("got %v, want %v", err, cause)
 		}
 	}
@@ -70,7 +73,7 @@ func TestHTTP_logsNoGreeting(t *testing.T) {
 		go func() { _, _ = io.WriteString(server, "password=hunter2\r\n") }()
 		go func() { _, _ = io.Copy(io.Discard, server) }()
 
-		if HTTP(t.Context(), dial, "http://127.0.0.1:80") == nil {
+		if HTTP(t.Context(), dial, "http://127.0.0.1:80", apijail.HTTPGetAction{}) == nil {
 			t.Fatal("the probe succeeds")
 		}
 	}
@@ -90,7 +93,22 @@ func TestHTTP_endsWithItsContext(t *testing.T) {
 	}))
 	defer server.Close()
 
-	if err := HTTP(ctx, new(net.Dialer).DialContext, server.URL); !errors.Is(err, context.Canceled) {
+	if err := HTTP(ctx, new(net.Dialer).DialContext, server.URL, apijail.HTTPGetAction{}); !errors.Is(err, context.Canceled) {
 		t.Errorf("got %v, want %v", err, context.Canceled)
+	}
+}
+
+func TestHTTP_hostAndMaxStatus(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		status, _ := strconv.Atoi(r.Host)
+		w.WriteHeader(status)
+	}))
+	defer server.Close()
+
+	for host, want := range map[string]bool{"404": true, "500": false} {
+		err := HTTP(t.Context(), new(net.Dialer).DialContext, server.URL, apijail.HTTPGetAction{Host: host, MaxStatus: 499})
+		if (err == nil) != want {
+			t.Errorf("%s: got %v", host, err)
+		}
 	}
 }

@@ -107,15 +107,16 @@ func isFalse(value *bool) bool { return value != nil && !*value }
 // ReadinessProbe returns the declared probe, or else the image's HEALTHCHECK with the declared timing, or nil.
 func (w Workload) ReadinessProbe() *apijail.Probe {
 	declared := w.Spec.ReadinessProbe
+
+	var probe *apijail.Probe
+	if w.Image != nil && !isFalse(w.Spec.ImageHealthcheck) {
+		probe = w.Image.Healthcheck.Probe()
+	}
+
 	if declared.HasAction() {
-		return declared
+		return withHealthcheck(declared, probe)
 	}
 
-	if w.Image == nil || isFalse(w.Spec.ImageHealthcheck) {
-		return nil
-	}
-
-	probe := w.Image.Healthcheck.Probe()
 	if probe == nil || declared == nil {
 		return probe
 	}
@@ -128,6 +129,22 @@ func (w Workload) ReadinessProbe() *apijail.Probe {
 	probe.StartIntervalSeconds = cmp.Or(declared.StartIntervalSeconds, probe.StartIntervalSeconds)
 
 	return probe
+}
+
+// withHealthcheck returns a probe with both actions, if the declared one asks for that. It does not wait a period
+// before its first check, as Docker would: a server that is still being initialized has its port closed.
+func withHealthcheck(declared, healthcheck *apijail.Probe) *apijail.Probe {
+	if healthcheck == nil || !declared.WithImageHealthcheck {
+		return declared
+	}
+
+	both := *declared
+	both.Exec = healthcheck.Exec
+	both.PeriodSeconds = healthcheck.PeriodSeconds
+	both.TimeoutSeconds = max(declared.TimeoutSeconds, healthcheck.TimeoutSeconds)
+	both.FailureThreshold = healthcheck.FailureThreshold
+
+	return &both
 }
 
 // Version identifies the image and the spec, without any sensitive value.

@@ -23,6 +23,10 @@ func (i Ingresses) Check(document *apijail.Ingress, replacing ...string) error {
 		return err
 	}
 
+	if err := i.checkSelector(document); err != nil {
+		return err
+	}
+
 	if err := i.checkHosts(document, replacing); err != nil {
 		return err
 	}
@@ -53,8 +57,24 @@ func (i Ingresses) checkNode(name, node string) error {
 		return nil
 	case old.Deleting:
 		return jailapi.Conflict.Errorf("ingress %s is being deleted: apply it again when it is gone", name)
-	case node != "" && old.Node != "" && node != old.Node:
+	case node != "" && old.Node != "" && node != old.Node && !slices.Contains(old.Others, node):
 		return jailapi.Conflict.Errorf("ingress %s is on node %s: delete it first to move it", name, old.Node)
+	default:
+		return nil
+	}
+}
+
+func (i Ingresses) checkSelector(document *apijail.Ingress) error {
+	spec := &document.Spec
+	old := i.state.Ingresses[document.Metadata.Name]
+
+	switch {
+	case spec.NodeSelector == nil:
+		return nil
+	case spec.TLS.Email != "" && !i.state.Secrets.HasKey():
+		return jailapi.Conflict.Errorf("nodes share a certificate as a Secret: give every control plane the same --secret-key-file")
+	case old != nil && old.Node != "" && len(scheduler.SelectedNodes(i.state, spec)) == 0:
+		return jailapi.Conflict.Errorf("ingress %s would go offline, because %s", old.Name(), scheduler.NoSelectedNode)
 	default:
 		return nil
 	}
@@ -101,16 +121,22 @@ func (i Ingresses) Apply(document *apijail.Ingress) (changed bool, err error) {
 			return false, nil
 		}
 
-		if old.Node != "" && !i.leavesDeadNode(old.Node, document.Spec.Node) {
-			record.Node = old.Node
+		record.Node = cmp.Or(record.Node, old.Node)
+		record.Certificate = old.Certificate
+
+		// They serve on until the next pass, which may be a while after an election.
+		if document.Spec.NodeSelector != nil {
+			record.Others = old.Others
+			record.Waiting = old.Waiting
 		}
 	}
 
 	i.state.SaveIngress(record)
+	i.state.ProbeNewBackends(document)
 
 	// A restored store adopts the Ingress where it runs.
 	held := scheduler.IngressHeldOn(i.state, i.state.Ingresses[name])
-	if held != "" && record.Node == "" {
+	if held != "" && record.Node == "" && document.Spec.NodeSelector == nil {
 		record.Node = held
 		i.state.SaveIngress(record)
 	}
@@ -166,13 +192,54 @@ func (i Ingresses) status(ingress *state.Ingress) clusterapi.Ingress {
 		Backend: spec.Backend,
 		Paths:   spec.Paths,
 		Node:    ingress.Node,
+		Others:  ingress.Others,
 	}
 
-	node := i.state.Nodes[ingress.Node]
-	if node == nil {
+	nodes := i.state.NodesOf(ingress)
+
+	switch len(nodes) {
+	case 0:
 		status.Message = cmp.Or(ingress.Reason, "choosing a node")
 		return status
+	case 1:
+		return i.statusOn(nodes[0], ingress, status)
+	default:
+		return i.statusOnAll(nodes, ingress, status)
 	}
+}
+
+// statusOnAll completes a status with the first problem, and the certificate that expires first.
+func (i Ingresses) statusOnAll(nodes []*state.Node, ingress *state.Ingress, status clusterapi.Ingress) clusterapi.Ingress {
+	var absence string
+	status.Ready = slices.ContainsFunc(nodes, (*state.Node).Alive)
+
+	for _, node := range nodes {
+		its := i.statusOn(node, ingress, clusterapi.Ingress{})
+		if node.Status == clusterapi.Dead {
+			absence = its.Message
+			continue
+		}
+
+		status.Ready = status.Ready && its.Ready
+		status.Message = cmp.Or(status.Message, its.Message)
+
+		if status.LastError == "" && its.LastError != "" {
+			status.LastError = "node " + node.Name + ": " + its.LastError
+		}
+
+		expiresEarlier := !its.Expires.IsZero() && its.Expires.Before(status.Expires)
+		if status.Expires.IsZero() || expiresEarlier {
+			status.Expires = its.Expires
+		}
+	}
+
+	status.Message = cmp.Or(status.Message, absence)
+
+	return status
+}
+
+// statusOn completes a status with what one node reports.
+func (i Ingresses) statusOn(node *state.Node, ingress *state.Ingress, status clusterapi.Ingress) clusterapi.Ingress {
 
 	reported := node.Report.Ingress.States[ingress.Name()]
 	status.Expires = reported.Expires
@@ -188,7 +255,7 @@ func (i Ingresses) status(ingress *state.Ingress) clusterapi.Ingress {
 	case reported.Generation != ingress.Generation:
 		status.Message = "waiting for node " + node.Name
 	default:
-		problem := i.backendProblem(node, spec)
+		problem := i.backendProblem(node, &ingress.Document.Spec)
 		status.Ready = reported.Ready && problem == ""
 		status.Message = reported.Message
 		status.LastError = cmp.Or(reported.LastError, problem)

@@ -24,7 +24,7 @@ func (s *simulation) serveIngresses() {
 		r.Synced = h.received.Position
 		r.States = map[string]clusterapi.IngressState{}
 		for name, a := range h.received.Ingresses {
-			r.States[name] = clusterapi.IngressState{Generation: a.Generation, Ready: true}
+			r.States[name] = clusterapi.IngressState{Generation: a.Generation, Ready: true, Listening: true}
 		}
 	}
 	s.run(2)
@@ -118,5 +118,88 @@ func TestIngress_canLeaveADeadNode(t *testing.T) {
 		s.hosts[0].cut = false
 		s.serveIngresses()
 		contains(t, [][]string{state.SortedKeys(s.hosts[0].received.Ingresses), state.SortedKeys(s.hosts[1].received.Ingresses)}, "[[] [site]]")
+	}
+}
+
+// roles says of each host whether it orders the certificate of site, only serves it, or lacks it.
+func (s *simulation) roles() (roles []string) {
+	for _, h := range s.hosts {
+		switch assignment, exists := h.received.Ingresses["site"]; {
+		case !exists || h.cut:
+			roles = append(roles, "-")
+		case assignment.Passive:
+			roles = append(roles, "serves")
+		default:
+			roles = append(roles, "orders")
+		}
+	}
+
+	return roles
+}
+
+func TestIngress_followsItsSelector(t *testing.T) {
+	s := simulate(4)
+	edge := map[string]string{"edge": "true"}
+	doc := ingressDoc("site", "a.test", "")
+	doc.Spec.NodeSelector = edge
+
+	must(s.Services().Apply(serviceDoc("web", 0, "v1")))
+	must(s.Ingresses().Apply(doc))
+	s.run(2)
+	contains(t, must(s.Ingresses().Get("site")).Message, "no node has the labels")
+
+	for _, h := range s.hosts[:3] {
+		must(s.Nodes().Label(h.name, clusterapi.LabelRequest{Set: edge}))
+	}
+
+	s.run(4)
+	contains(t, s.roles(), "[serves serves serves -]")
+	s.serveIngresses()
+	s.restart()
+	s.serveIngresses()
+	contains(t, s.roles(), "[orders serves serves -]")
+
+	s.hosts[2].report.Ingress.States = nil
+	s.run(2)
+	contains(t, must(s.Ingresses().Get("site")), "node-1 false")
+
+	mistyped := *doc
+	mistyped.Spec.NodeSelector = map[string]string{"egde": "true"}
+	contains(t, second(s.Ingresses().Apply(&mistyped)), "would go offline")
+
+	s.hosts[0].cut = true
+	for range 3 {
+		s.serveIngresses()
+	}
+	contains(t, s.roles(), "[- orders serves -]")
+	contains(t, must(s.Ingresses().Get("site")), "node-2 true")
+	contains(t, must(s.Ingresses().Get("site")).Message, "node-1 is Dead")
+
+	must(s.Nodes().Label("node-3", clusterapi.LabelRequest{Remove: []string{"edge"}}))
+	s.serveIngresses()
+	s.serveIngresses()
+	contains(t, s.roles(), "[- orders - -]")
+
+	must(s.Ingresses().Delete("site"))
+	s.serveIngresses()
+	contains(t, second(s.Ingresses().Get("site")), "no ingress")
+}
+
+func TestIngress_givesNewReplicasAnHTTPProbe(t *testing.T) {
+	const probe = "&{/ 80 www.a.test 499}"
+
+	for age, want := range map[int]string{0: probe, 30: "<nil>"} {
+		s := simulate(1)
+		must(s.Services().Apply(serviceDoc("web", 1, "v1")))
+		s.reconcile()
+		s.run(age)
+		must(s.Ingresses().Apply(ingressDoc("site", "*.a.test", "")))
+		contains(t, s.state.Jails["web-0"].Document.Spec.ReadinessProbe.HTTPGet, want)
+
+		s.run(1)
+		s.restart()
+		must(s.Services().Apply(serviceDoc("web", 1, "v2")))
+		s.run(60)
+		contains(t, s.state.Jails["web-0"].Document.Spec.ReadinessProbe.HTTPGet, probe)
 	}
 }

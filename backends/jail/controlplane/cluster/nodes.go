@@ -251,7 +251,11 @@ func (n Nodes) Remove(name string, discardVolumes bool) (changed bool, err error
 
 	for _, ingress := range state.SortedKeys(node.Ingresses) {
 		record := node.Ingresses[ingress].IngressRecord
-		record.Node = ""
+		record.Others = slices.DeleteFunc(slices.Clone(record.Others), func(other string) bool { return other == name })
+		if record.Node == name {
+			record.Node = ""
+		}
+
 		n.state.SaveIngress(record)
 	}
 

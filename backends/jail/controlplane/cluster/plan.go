@@ -47,8 +47,10 @@ func carryOut(cluster *state.State, plan scheduler.Plan) {
 		case scheduler.ForgetService:
 			cluster.ForgetService(step.Name)
 		case scheduler.PlaceIngress:
+			placeIngress(cluster, step)
+		case scheduler.ReleaseIngress:
 			record := cluster.Ingresses[step.Name].IngressRecord
-			record.Node = step.Node
+			record.Waiting = false
 			cluster.SaveIngress(record)
 		case scheduler.ForgetIngress:
 			cluster.ForgetIngress(cluster.Ingresses[step.Name])
@@ -56,6 +58,17 @@ func carryOut(cluster *state.State, plan scheduler.Plan) {
 			cluster.Ingresses[step.Name].Reason = step.Reason
 		}
 	}
+}
+
+func placeIngress(cluster *state.State, step scheduler.Step) {
+	record := cluster.Ingresses[step.Name].IngressRecord
+	record.Node = step.Node
+	record.Others = step.Others
+
+	needsFirstOrder := record.Document.Spec.TLS.Email != "" && record.Certificate.Digest == ""
+	record.Waiting = needsFirstOrder && len(step.Others) > 0
+
+	cluster.SaveIngress(record)
 }
 
 func place(cluster *state.State, step scheduler.Step) {

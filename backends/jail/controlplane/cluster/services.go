@@ -10,6 +10,7 @@ import (
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/controlplane/scheduler"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 	"github.com/tlspu/keel/backends/jail/secret"
 )
@@ -40,6 +41,24 @@ func (s Services) Check(document *apijail.Service, leaving ...string) error {
 	}
 
 	return checkBridge(document.Spec.Template.Network.Bridge)
+}
+
+// Warning returns what an operator should know before a document is applied, or "".
+func (s Services) Warning(document *apijail.Service, image clusterapi.Image) string {
+	name := document.Metadata.Name
+	stored, storedImage := s.Stored(name)
+
+	isUpdate := image != storedImage || !same(stored.Spec.Template, document.Spec.Template)
+	if !isUpdate || document.Spec.Replicas != 1 {
+		return ""
+	}
+
+	obstacle := scheduler.Downtime(s.state, state.JailRecord{Document: document.Replica(1), Image: image, Service: name})
+	if obstacle == "" {
+		return ""
+	}
+
+	return fmt.Sprintf("service %s will be down during this update, because a second replica cannot start first: %s", name, obstacle)
 }
 
 // checkIngresses keeps a port that an Ingress uses from being removed.

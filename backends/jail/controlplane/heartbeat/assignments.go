@@ -78,21 +78,32 @@ func (m *Monitor) assignments(node *state.Node) *clusterapi.Assignments {
 	}
 
 	for name, ingress := range node.Ingresses {
-		if ingress.Deleting {
-			continue
+		if !ingress.Deleting {
+			all.Ingresses[name] = m.ingressAssignment(node, ingress)
 		}
-
-		assignment := clusterapi.IngressAssignment{Generation: ingress.Generation}
-		if node.Understands(ingress.Needs) {
-			assignment.Ingress = &ingress.Document
-		} else {
-			assignment.Withheld = ingress.Needs.Unmet(node.Name)
-		}
-
-		all.Ingresses[name] = assignment
 	}
 
 	return all
+}
+
+func (m *Monitor) ingressAssignment(node *state.Node, ingress *state.Ingress) clusterapi.IngressAssignment {
+	assignment := clusterapi.IngressAssignment{
+		Generation:  ingress.Generation,
+		Certificate: m.state.Secrets.Certificate(ingress),
+		Passive:     ingress.Waiting || ingress.Node != node.Name,
+	}
+
+	if orderer := m.state.Nodes[ingress.Node]; orderer != nil && orderer != node {
+		assignment.Orderer = apijail.Gateway(orderer.Subnet).Addr()
+	}
+
+	if node.Understands(ingress.Needs) {
+		assignment.Ingress = &ingress.Document
+	} else {
+		assignment.Withheld = ingress.Needs.Unmet(node.Name)
+	}
+
+	return assignment
 }
 
 // assignment also withholds a jail whose Secrets cannot be decrypted, so that it runs on as it is.

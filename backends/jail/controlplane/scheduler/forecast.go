@@ -108,3 +108,18 @@ func (d *draft) refusal(node *state.Node) string {
 
 	return ""
 }
+
+// Downtime returns why the update of a service's only replica to a new one cannot start a second first, or "".
+func Downtime(cluster *state.State, next state.JailRecord) string {
+	service := cluster.Services[next.Service]
+	if service == nil || len(service.Replicas) != 1 || service.Stateful() {
+		return ""
+	}
+
+	node, rejected := newDraft(cluster).pick(cluster.NewJail(next), map[string]int{})
+	if node != "" {
+		return ""
+	}
+
+	return rejected.String()
+}

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
@@ -14,24 +15,37 @@ func (d *draft) decideIngresses() {
 		switch {
 		case ingress.Deleting:
 			d.removeIngress(ingress)
+		case ingress.Document.Spec.NodeSelector != nil:
+			d.spreadIngress(ingress)
 		case ingress.Node == "":
 			d.placeIngress(ingress)
 		}
 	}
 }
 
-// removeIngress waits until the node confirms that it no longer serves the Ingress.
+// removeIngress waits until the nodes confirm that they no longer serve the Ingress. Of several, a dead one
+// drops it when it returns.
 func (d *draft) removeIngress(ingress *state.Ingress) {
-	if node := d.cluster.Nodes[ingress.Node]; node != nil {
+	nodes := d.cluster.NodesOf(ingress)
+
+	for _, node := range nodes {
+		if node.Status == clusterapi.Dead && len(nodes) > 1 {
+			continue
+		}
+
 		report := &node.Report.Ingress
-		_, served := report.States[ingress.Name()]
+		reported, listed := report.States[ingress.Name()]
+		served := listed && !reported.Local
 		if served || !d.cluster.Reached(report.Synced, ingress.Revision) {
 			return
 		}
 	}
 
 	d.add(Step{Action: ForgetIngress, Name: ingress.Name()})
-	d.editHost(ingress.Node, func(h *host) { h.ingressCount-- })
+
+	for _, node := range nodes {
+		d.editHost(node.Name, func(h *host) { h.ingressCount-- })
+	}
 }
 
 // placeIngress prefers the node with the most Ingresses, so that a cluster needs few public

@@ -296,3 +296,30 @@ func TestNextPhase_discardsNothingWhileOneVolumeIsMissing(t *testing.T) {
 		}
 	}
 }
+
+func TestGrow_givesNoDataToAnEarlierTemplate(t *testing.T) {
+	for hasData, want := range map[bool]uint64{false: 1, true: 2} {
+		s := newScene(t)
+		node := s.node("a", 8)
+		service := s.declare(1, 1, withVolume)
+		s.replica(0, node)
+
+		good := service.Current()
+		good.Rollout.Revision = 1
+		s.State.Archive(service, good)
+
+		service = s.declare(2, 2, withVolume)
+		service.Rollout = state.Rollout{Revision: 2, Good: 1, State: clusterapi.Progressing}
+
+		if hasData {
+			s.State.ForgetJail(s.replica(1, node))
+		}
+
+		d := newServiceDraft(newDraft(s.State), Input{State: s.State}, service)
+		d.grow(1)
+
+		if got := d.service.Replicas[1].Template; got != want {
+			t.Errorf("with data: %t: got template %d, want %d", hasData, got, want)
+		}
+	}
+}

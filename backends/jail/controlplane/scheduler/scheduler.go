@@ -51,8 +51,9 @@ const (
 	ForgetService  Action = "forget service"
 	Await          Action = "await" // restart the deadline of an update that waits for a dependency
 	CompleteUpdate Action = "complete update"
-	FailUpdate     Action = "fail update"   // for Step.Reason
-	PlaceIngress   Action = "place ingress" // on Step.Node
+	FailUpdate     Action = "fail update"     // for Step.Reason
+	PlaceIngress   Action = "place ingress"   // on Step.Node and Step.Others
+	ReleaseIngress Action = "release ingress" // its first certificate may be ordered
 	ForgetIngress  Action = "forget ingress"
 	ExplainIngress Action = "explain ingress"
 )
@@ -64,6 +65,8 @@ type Step struct {
 	Node   string      // the destination; empty if a placed jail has to wait for one
 	Reason string      // why it has to wait, or what has failed
 	Jail   *state.Jail // the next generation, for Place and Replace; for Shun, the one that has failed
+
+	Others []string // see state.IngressRecord
 
 	TimedOut bool // a failed update has reached its deadline, so Reason is not the cause
 }

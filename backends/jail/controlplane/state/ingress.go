@@ -1,6 +1,6 @@
 package state
 
-// An Ingress stays on its node, because public DNS points there.
+// An Ingress stays on its nodes, because public DNS points there.
 type Ingress struct {
 	IngressRecord
 
@@ -11,6 +11,17 @@ type Ingress struct {
 
 // Name is unique among Ingresses.
 func (i *Ingress) Name() string { return i.Document.Metadata.Name }
+
+// NodesOf returns the nodes of an Ingress, first the one that orders its certificate.
+func (s *State) NodesOf(ingress *Ingress) (nodes []*Node) {
+	for _, name := range append([]string{ingress.Node}, ingress.Others...) {
+		if node := s.Nodes[name]; node != nil {
+			nodes = append(nodes, node)
+		}
+	}
+
+	return nodes
+}
 
 // SaveIngress stores a new generation of an Ingress.
 func (s *State) SaveIngress(record IngressRecord) {
@@ -24,6 +35,8 @@ func (s *State) SaveIngress(record IngressRecord) {
 	}
 
 	saved := s.indexIngress(record, s.journal.Revision())
+	s.refreshBackends(saved)
+
 	if old != nil && record.Node == "" {
 		saved.Reason = old.Reason // until the next scheduling pass
 	}
@@ -44,7 +57,7 @@ func (s *State) indexIngress(record IngressRecord, revision uint64) *Ingress {
 
 	s.Ingresses[ingress.Name()] = ingress
 
-	if node := s.Nodes[ingress.Node]; node != nil {
+	for _, node := range s.NodesOf(ingress) {
 		node.Ingresses[ingress.Name()] = ingress
 		node.Changed = s.journal.Revision()
 	}
@@ -54,8 +67,9 @@ func (s *State) indexIngress(record IngressRecord, revision uint64) *Ingress {
 
 func (s *State) unindexIngress(ingress *Ingress) {
 	delete(s.Ingresses, ingress.Name())
+	s.refreshBackends(ingress)
 
-	if node := s.Nodes[ingress.Node]; node != nil {
+	for _, node := range s.NodesOf(ingress) {
 		delete(node.Ingresses, ingress.Name())
 		node.Changed = s.journal.Revision()
 	}

@@ -168,6 +168,7 @@ func (s *State) SetReport(node *Node, report *clusterapi.Report) {
 	s.observeJails(node, previous)
 	s.noteVolumes(node)
 	s.Groups.observe(node)
+	s.noteCertificates(node)
 
 	node.unmanaged = clusterapi.Resources{}
 	for _, reported := range report.Jails {

@@ -172,6 +172,13 @@ type IngressRecord struct {
 	Node       string          `json:"node,omitzero"` // empty while it is pending
 	Generation uint64          `json:"generation"`
 	Deleting   bool            `json:"deleting,omitzero"` // until the node confirms that it no longer serves it
+
+	// Others are the further nodes of a nodeSelector, in order. Node orders the certificate for all.
+	Others []string `json:"others,omitempty"`
+	// Waiting puts off the first order until they can pass on its challenges.
+	Waiting bool `json:"waiting,omitzero"`
+	// Certificate is the last one that was ordered, with its key, in PEM.
+	Certificate secret.Sealed `json:"certificate,omitzero"`
 }
 
 // A VolumeRecord is the location of a volume. It outlives the jails that use the volume.

@@ -62,6 +62,26 @@ func (s *Service) Replica(index int) *Jail {
 	}
 }
 
+// GoodReplica is like [Service.Replica] for the last good revision. It returns nil unless that is an earlier one.
+func (s *State) GoodReplica(service *Service, index int) *Jail {
+	good, exists := service.Earlier(service.LastGood())
+	if !exists || good.ID == service.Template {
+		return nil
+	}
+
+	record := ServiceRecord{Document: service.Document, Restart: good.Restart}
+	record.Document.Spec.Template = good.Template
+	record.Document.Spec.Template = s.replicaTemplate(&record)
+
+	replica := service.Replica(index).JailRecord
+	replica.Document = record.Document.Replica(index)
+	replica.Image = good.Image
+	replica.Secrets = good.Secrets
+	replica.Template = good.ID
+
+	return s.NewJail(replica)
+}
+
 // SaveService stores a new or changed service.
 func (s *State) SaveService(record ServiceRecord) {
 	s.journal.Put(ServicePrefix+record.Document.Metadata.Name, record)
@@ -130,7 +150,7 @@ func (s *State) indexService(record ServiceRecord) {
 		s.Services[name] = service
 	}
 
-	template := replicaTemplate(&record)
+	template := s.replicaTemplate(&record)
 	service.replica = record.Document
 	service.replica.Spec.Template = template
 	service.ServiceRecord = record
@@ -140,17 +160,10 @@ func (s *State) indexService(record ServiceRecord) {
 }
 
 // replicaTemplate adds the default probe, and the mark of a restart.
-func replicaTemplate(record *ServiceRecord) apijail.Template {
-	const probePeriodSeconds = 2
-
+func (s *State) replicaTemplate(record *ServiceRecord) apijail.Template {
 	template := record.Document.Spec.Template
-	port := record.Document.Spec.MainPort()
-
-	if template.ReadinessProbe == nil && port != 0 {
-		template.ReadinessProbe = &apijail.Probe{
-			TCPSocket:     &apijail.TCPSocketAction{Port: port},
-			PeriodSeconds: probePeriodSeconds,
-		}
+	if template.ReadinessProbe == nil {
+		template.ReadinessProbe = s.defaultProbe(&record.Document)
 	}
 
 	if record.Restart != 0 {

@@ -102,6 +102,11 @@ func New(
 		}
 	}
 
+	// These come first, because they decide the probes of services.
+	for _, record := range records.Ingresses {
+		s.indexIngress(record, 0)
+	}
+
 	for _, record := range records.Services {
 		s.indexService(record)
 	}
@@ -114,10 +119,6 @@ func New(
 		}
 
 		s.indexJail(s.loadJail(record))
-	}
-
-	for _, record := range records.Ingresses {
-		s.indexIngress(record, 0)
 	}
 
 	s.loadServing(records.Serving)

@@ -1,0 +1,57 @@
+package acme
+
+import (
+	"bytes"
+	"context"
+	"crypto/x509"
+	"slices"
+)
+
+// HasHosts reports whether the certificate is for exactly these hosts.
+func (p *Pair) HasHosts(hosts []string) bool {
+	return slices.Equal(sorted(p.Leaf.DNSNames), sorted(hosts))
+}
+
+// adoptShared stores the certificate of another host in place of an order, unless the own one is better.
+func (c *certificate) adoptShared(ctx context.Context) error {
+	if c.Shared == nil || (c.pair != nil && bytes.Equal(c.pair.PEM, c.Shared)) {
+		return nil
+	}
+
+	shared, _ := ParsePair(c.Shared) // the host that orders replaces a damaged one
+	if !c.isUsable(shared) {
+		return nil
+	}
+
+	if c.isUsable(c.pair) {
+		// A restored control plane offers an older one, and a compromised host one that it has signed itself.
+		isOlder := shared.Leaf.NotBefore.Before(c.pair.Leaf.NotBefore)
+		losesTrust := c.isTrusted(c.pair) && !c.isTrusted(shared)
+		gainsTrust := c.isTrusted(shared) && !c.isTrusted(c.pair)
+
+		if losesTrust || (isOlder && !gainsTrust) {
+			return nil
+		}
+	}
+
+	if err := c.write(ctx, c.name+".pem", shared.PEM); err != nil {
+		return err
+	}
+	c.pair = shared
+
+	return nil
+}
+
+func (c *certificate) isUsable(pair *Pair) bool {
+	return c.fits(pair) && c.Now().After(pair.Leaf.NotBefore) && c.Now().Before(pair.Leaf.NotAfter)
+}
+
+// isTrusted reports whether browsers are likely to accept a certificate.
+func (c *certificate) isTrusted(pair *Pair) bool {
+	chain := x509.NewCertPool()
+	chain.AppendCertsFromPEM(pair.PEM)
+
+	_, err := pair.Leaf.Verify(x509.VerifyOptions{Roots: c.publicRoots, Intermediates: chain, CurrentTime: c.Now()})
+
+	return err == nil
+}

@@ -1,0 +1,35 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/tlspu/keel/core/wait"
+)
+
+func TestPatience_endsATimeoutAfterTheLastProgress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := settings()
+		began := time.Now()
+
+		whole, cancel := s.withTimeout(t.Context())
+		defer cancel()
+
+		ctx, cancel := s.withTimeout(whole)
+		defer cancel()
+
+		var reached milestone
+
+		for _, steps := range []int{3, 4, 5, 4, 5} {
+			reached.reach(ctx, steps)
+			_ = wait.Sleep(ctx, 2*time.Minute)
+		}
+
+		if took := time.Since(began); took != 9*time.Minute || !errors.Is(ctx.Err(), context.DeadlineExceeded) {
+			t.Errorf("got %v after %s", ctx.Err(), took)
+		}
+	})
+}

@@ -1,0 +1,29 @@
+package clusterclient
+
+import (
+	"crypto/x509"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/tlspu/keel/api/clusterapi"
+)
+
+// checkExpiry explains what TLS only reports as a failed handshake. The context is stored at path.
+func (c Context) checkExpiry(path string) error {
+	certificate, _ := x509.ParseCertificate(c.Certificate) // there is none before joining
+	if certificate == nil || time.Until(certificate.NotAfter) > 0 {
+		return nil
+	}
+
+	cause := fmt.Sprintf("the certificate of %s expired on %s", c.Name, certificate.NotAfter.Format(time.DateOnly))
+
+	role := strings.Join(certificate.Subject.Organization, "")
+	if role == clusterapi.RoleNode {
+		return fmt.Errorf("%s: join again with a token from keel cluster token --node %s", cause, c.Name)
+	}
+
+	return fmt.Errorf("%s: on the control plane's host, whose operator.json it renews within a minute, "+
+		"run keel cluster token --role %s; then run keel cluster login %s --join %s --context-file %s --token TOKEN",
+		cause, role, c.Name, strings.Join(c.Servers, ","), path)
+}

@@ -1,0 +1,83 @@
+package scheduler
+
+import (
+	"slices"
+	"strings"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/controlplane/state"
+)
+
+// spreadIngress keeps an Ingress on all nodes that its selector names. Those that are cordoned or silent count too,
+// because DNS points at them.
+func (d *draft) spreadIngress(ingress *state.Ingress) {
+	selected := SelectedNodes(d.cluster, &ingress.Document.Spec)
+	step := Step{Action: PlaceIngress, Name: ingress.Name()}
+
+	if len(selected) > 0 {
+		step.Node = slices.MaxFunc(selected, func(a, b *state.Node) int {
+			return fitnessToOrder(a, ingress) - fitnessToOrder(b, ingress)
+		}).Name
+	}
+
+	for _, node := range selected {
+		if node.Name != step.Node {
+			step.Others = append(step.Others, node.Name)
+		}
+	}
+
+	switch {
+	case step.Node != ingress.Node || !slices.Equal(step.Others, ingress.Others):
+		d.add(step)
+
+		for _, node := range selected {
+			d.editHost(node.Name, func(h *host) { h.ingressCount++ })
+		}
+	case step.Node == "" && ingress.Reason != NoSelectedNode:
+		d.add(Step{Action: ExplainIngress, Name: ingress.Name(), Reason: NoSelectedNode})
+	case ingress.Waiting && allListen(selected, ingress):
+		d.add(Step{Action: ReleaseIngress, Name: ingress.Name()})
+	}
+}
+
+// NoSelectedNode is the reason why an Ingress with a selector has no node.
+const NoSelectedNode = "no node has the labels of nodeSelector: set them with keel cluster label"
+
+// SelectedNodes returns those that the selector of an Ingress names, in order.
+func SelectedNodes(cluster *state.State, spec *apijail.IngressSpec) (selected []*state.Node) {
+	for _, node := range cluster.Nodes {
+		if !node.CutOff() && node.Labels.Match(spec.NodeSelector) {
+			selected = append(selected, node)
+		}
+	}
+
+	slices.SortFunc(selected, func(a, b *state.Node) int { return strings.Compare(a.Name, b.Name) })
+
+	return selected
+}
+
+// fitnessToOrder ranks the nodes that could order the certificate. Each quality outweighs all later ones.
+func fitnessToOrder(node *state.Node, ingress *state.Ingress) (fitness int) {
+	reported := node.Report.Ingress.States[ingress.Name()]
+	hasWorkingNginx := !reported.Failed
+	hasCertificate := !reported.Expires.IsZero()
+
+	for _, quality := range []bool{node.Alive(), node.Report.Ingress.ACME, hasWorkingNginx, node.Name == ingress.Node, hasCertificate} {
+		fitness *= 2
+		if quality {
+			fitness++
+		}
+	}
+
+	return fitness
+}
+
+// allListen reports whether the CA may ask any node. One that has failed is not waited for.
+func allListen(nodes []*state.Node, ingress *state.Ingress) bool {
+	return !slices.ContainsFunc(nodes, func(node *state.Node) bool {
+		reported := node.Report.Ingress.States[ingress.Name()]
+		hasTried := reported.Generation == ingress.Generation && (reported.Listening || reported.Failed)
+
+		return node.Alive() && !hasTried
+	})
+}

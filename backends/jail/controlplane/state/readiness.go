@@ -1,0 +1,79 @@
+package state
+
+import (
+	"net/http"
+	"reflect"
+	"slices"
+	"strings"
+
+	apijail "github.com/tlspu/keel/api/jail"
+)
+
+// defaultProbe returns the readiness probe for a template without one, or nil. The agent adds the image's
+// HEALTHCHECK in both cases.
+func (s *State) defaultProbe(service *apijail.Service) *apijail.Probe {
+	// A page may take longer than a connection.
+	if request := s.visitorsRequest(service); request != nil {
+		return &apijail.Probe{HTTPGet: request, PeriodSeconds: 3, TimeoutSeconds: 5, WithImageHealthcheck: true}
+	}
+
+	if port := service.Spec.MainPort(); port != 0 {
+		return &apijail.Probe{TCPSocket: &apijail.TCPSocketAction{Port: port}, PeriodSeconds: 2, WithImageHealthcheck: true}
+	}
+
+	return nil
+}
+
+// visitorsRequest returns one that an Ingress would send to a service, or nil. Only a server error fails it,
+// because the page may need a login, or not exist.
+func (s *State) visitorsRequest(service *apijail.Service) *apijail.HTTPGetAction {
+	for _, name := range SortedKeys(s.Ingresses) {
+		spec := &s.Ingresses[name].Document.Spec
+
+		for _, route := range spec.Routes() {
+			backend := route.Backend
+			if backend.Service != service.Metadata.Name || !slices.Contains(service.Spec.TCPPorts(), backend.Port) {
+				continue
+			}
+
+			return &apijail.HTTPGetAction{
+				Path:      route.Prefix + "/",
+				Port:      backend.Port,
+				Host:      strings.Replace(spec.Host, "*", "www", 1),
+				MaxStatus: http.StatusInternalServerError - 1,
+			}
+		}
+	}
+
+	return nil
+}
+
+// refreshBackends gives the future replicas behind an Ingress their probe. A new probe would make all the running
+// ones unready at once.
+func (s *State) refreshBackends(ingress *Ingress) {
+	for _, route := range ingress.Document.Spec.Routes() {
+		if service := s.Services[route.Backend.Service]; service != nil {
+			s.indexService(service.ServiceRecord)
+		}
+	}
+}
+
+// ProbeNewBackends also gives that probe to the replicas of new services, which were stored just before their Ingress.
+func (s *State) ProbeNewBackends(ingress *apijail.Ingress) {
+	for _, route := range ingress.Spec.Routes() {
+		service := s.Services[route.Backend.Service]
+		if service.LastGood() != 0 {
+			continue
+		}
+
+		probe := service.replica.Spec.Template.ReadinessProbe
+
+		for _, index := range SortedKeys(service.Replicas) {
+			next := service.Replicas[index].Next()
+			if next.Template == service.Template && !reflect.DeepEqual(next.Document.Spec.ReadinessProbe, probe) {
+				next.Document.Spec.ReadinessProbe = probe
+				s.SaveJail(next)
+			}
+		}
+	}
+}
