@@ -61,4 +61,7 @@ const (
 	UpdateComplete   = "UpdateComplete"
 	UpdateHalted     = "UpdateHalted"
 	UpdateRolledBack = "UpdateRolledBack"
+
+	StoreBackupFailed  = "StoreBackupFailed"
+	StoreBackupResumed = "StoreBackupResumed"
 )

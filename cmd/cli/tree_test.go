@@ -44,7 +44,7 @@ func TestTree_visibleCommands(t *testing.T) {
 	root := Describe(all.Set())
 
 	for path, want := range map[string]string{
-		"cluster":    "accept backup cordon declare-lost drain label login remove-node restore revoke token uncordon",
+		"cluster":    "accept backup backups cordon declare-lost drain init join label login recover remove-node restore revoke token uncordon",
 		"node":       "facts prune restarts",
 		"volume":     "backup backups export import list move recover restore rm snapshot snapshots verify",
 		"jail-agent": "memory preflight shutdown",

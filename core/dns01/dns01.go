@@ -60,6 +60,15 @@ func Load(ctx context.Context, provider, file string) (Settings, error) {
 		return settings, nil
 	}
 
+	fromFile, err := LoadFile(ctx, file)
+	maps.Copy(settings, fromFile)
+
+	return settings, err
+}
+
+// LoadFile returns the NAME=VALUE lines of a file that only its owner has access to.
+func LoadFile(ctx context.Context, file string) (Settings, error) {
+	settings := Settings{}
 	data, err := ReadSecret(ctx, file)
 
 	// Dotenv libraries expand $ in values, and quote bad lines in their errors.

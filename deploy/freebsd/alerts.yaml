@@ -87,6 +87,13 @@ groups:
         annotations:
           summary: Jail traffic is lost on {{ $value }} paths between nodes; keel get nodes has the cause
           runbook_url: https://github.com/tlspu/keel/blob/main/docs/reference/jail-cluster.md#alerts
+      - alert: KeelClusterBackupFailing
+        expr: keel_cluster_backup_failing == 1 or (keel_cluster_backup_pending == 1 and time() - keel_cluster_backup_timestamp_seconds > 90000)
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: The control plane of the jail cluster is not being backed up
+          runbook_url: https://github.com/tlspu/keel/blob/main/docs/reference/jail-cluster.md#alerts
       - alert: KeelClusterMovesSuspended
         expr: keel_cluster_moves_suspended == 1
         for: 1m

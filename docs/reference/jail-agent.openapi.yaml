@@ -324,6 +324,10 @@ components:
             type: object
         HTTPGetAction:
             properties:
+                host:
+                    type: string
+                maxStatus:
+                    type: integer
                 path:
                     type: string
                 port:
@@ -372,6 +376,10 @@ components:
                     type: object
                 lastError:
                     type: string
+                others:
+                    items:
+                        type: string
+                    type: array
             required:
                 - lastError
             type: object
@@ -584,6 +592,8 @@ components:
                     $ref: '#/components/schemas/TCPSocketAction'
                 timeoutSeconds:
                     type: integer
+                withImageHealthcheck:
+                    type: boolean
             required: []
             type: object
         Progress:
@@ -1171,6 +1181,9 @@ components:
                 unchanged:
                     description: Unchanged is set by an agent whose record of the jail would stay as it is.
                     type: boolean
+                warning:
+                    description: Warning is what an operator should know before it is stored, or empty.
+                    type: string
             required:
                 - id
             type: object

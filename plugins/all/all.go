@@ -10,6 +10,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/agent"
 	"github.com/tlspu/keel/backends/jail/client"
 	"github.com/tlspu/keel/backends/jail/controlplane"
+	"github.com/tlspu/keel/backends/jail/setup"
 	"github.com/tlspu/keel/backends/kubernetes/controller"
 	"github.com/tlspu/keel/backends/kubernetes/crd"
 	"github.com/tlspu/keel/backends/kubernetes/kataagent"
@@ -80,6 +81,7 @@ func backends() *plugin.Registry[plugin.Backend] {
 			agent.Commands(dns.Providers()),
 			client.Commands(),
 			controlplane.Commands(),
+			setup.Commands(),
 			[]plugin.Command{client.UICommand()},
 		),
 		Groups: map[string]string{

@@ -28,10 +28,39 @@ listen web
 // BenchmarkDataPath compares the ways from a jail on node-1 to a replica on node-2. Both are in one
 // application. It alternates between them, and reports medians.
 func BenchmarkDataPath(b *testing.B) {
+	o, addresses := startDataPaths(bootCluster(b), "routed")
+
+	if address := o.startHAProxy(addresses["direct"]); address != "" {
+		addresses["haproxy"] = address
+	}
+
+	o.compare(b, addresses, "connections", "-c 32 -H 'Connection: close' http://%s/small")
+	o.compare(b, addresses, "throughput", "-c 4 http://%s/large")
+}
+
+// BenchmarkMesh compares a Service on the kernel path with the bare tunnel, from one host to nginx on the other.
+func BenchmarkMesh(b *testing.B) {
+	c := bootClusterOn(b, rentedNetwork(b))
+	for _, node := range c.nodes {
+		node.installWireGuard()
+	}
+
+	o, addresses := startDataPaths(c, "wireguard")
+
+	c.nodes[1].write("/root/nginx.conf", "events {} http { access_log off; server { root /tmp; sendfile on; } }")
+	c.nodes[1].sh("head -c 16777216 /dev/zero >/tmp/large; systemd-run nginx -c /root/nginx.conf -g 'daemon off;'")
+
+	tunnel := o.operate("keel get nodes node-2 | awk 'END { print $3 }' | sed 's|0/24|1|'")
+	c.nodes[0].eventually("curl -fI " + tunnel + "/large")
+
+	o.compare(b, map[string]string{"kernel": addresses["kernel"], "tunnel": tunnel}, "throughput", "-c 4 http://%s/large")
+}
+
+// startDataPaths returns the address of each way to the replica.
+func startDataPaths(c cluster, network string) (*observed, map[string]string) {
 	const server = "root /tmp; sendfile on; location = /small { return 200 ok; }"
 
-	c := bootCluster(b)
-	c.write("/etc/keel/keel.yaml", `controlplane: {advertise-addr: ["192.0.2.2:7620"]}`)
+	c.write("/etc/keel/keel.yaml", `controlplane: {advertise-addr: ["192.0.2.2:7620"], network: `+network+"}")
 	c.sh("systemctl start keel-controlplane")
 	c.join("192.0.2.2:7620")
 
@@ -57,12 +86,7 @@ func BenchmarkDataPath(b *testing.B) {
 	client := c.declare("client", "exec "+clientCommand, `image: "`+registry+`/library/busybox:1"`, "network: {domain: shop}")
 	o.operate("keel cluster uncordon node-1; " + client + " --node node-1 --wait")
 
-	if address := o.startHAProxy(addresses["direct"]); address != "" {
-		addresses["haproxy"] = address
-	}
-
-	o.compare(b, addresses, "connections", "-c 32 -H 'Connection: close' http://%s/small")
-	o.compare(b, addresses, "throughput", "-c 4 http://%s/large")
+	return o, addresses
 }
 
 // startHAProxy returns its address on node-1, or "" if it is not installed.
@@ -90,7 +114,8 @@ func (o *observed) startHAProxy(replica string) (address string) {
 func (o *observed) compare(b *testing.B, addresses map[string]string, measure, load string) {
 	const (
 		rounds = 7
-		wrk    = "nsenter -n -t $(pgrep -xf '" + clientCommand + "') wrk -t 1 -d 2s "
+		wrk    = "wrk -t 1 -d 2s "
+		inJail = "nsenter -n -t $(pgrep -xf '" + clientCommand + "') "
 	)
 
 	names := slices.Sorted(maps.Keys(addresses))
@@ -98,12 +123,24 @@ func (o *observed) compare(b *testing.B, addresses map[string]string, measure, l
 
 	for range rounds {
 		for _, name := range names {
-			out := o.nodes[0].sh(wrk + fmt.Sprintf(load, addresses[name]))
+			script := wrk + fmt.Sprintf(load, addresses[name])
+			if name != "tunnel" {
+				script = inJail + script
+			}
+
+			out := o.nodes[0].sh(script)
 			if strings.Contains(out, "Non-2xx") {
 				b.Error(out)
 			}
 
+			// A slow path completes too few large requests to count those.
+			transfer := regexp.MustCompile(`Transfer/sec: +([\d.]+)(\w+)`).FindStringSubmatch(out)
 			rate, err := strconv.ParseFloat(regexp.MustCompile(`Requests/sec: +(\S+)`).FindStringSubmatch(out)[1], 64)
+
+			if measure == "throughput" {
+				rate, err = strconv.ParseFloat(transfer[1], 64)
+				rate *= map[string]float64{"MB": 1, "GB": 1024}[transfer[2]] / 16
+			}
 			o.must(err)
 
 			rates[name] = append(rates[name], rate)
@@ -112,12 +149,17 @@ func (o *observed) compare(b *testing.B, addresses map[string]string, measure, l
 
 	median := func(name string) float64 { return slices.Sorted(slices.Values(rates[name]))[rounds/2] }
 
-	if share := median("kernel") / median("direct"); share < 0.9 {
+	baseline := "direct"
+	if addresses["tunnel"] != "" {
+		baseline = "tunnel"
+	}
+
+	if share := median("kernel") / median(baseline); share < 0.9 {
 		b.Errorf("%s: the kernel path has %.2f of the rate of a direct connection, want 0.9", measure, share)
 	}
 
 	for _, name := range names {
-		b.Logf("%s: %-8s %.0f requests/s", measure, name, median(name))
+		b.Logf("%s: %-8s %.1f requests/s", measure, name, median(name))
 
 		if name != "kernel" {
 			b.ReportMetric(median("kernel")/median(name), measure+"-kernel/"+name)

@@ -185,3 +185,51 @@ func TestMesh_replacesRoutesThatTheNetworkDrops(t *testing.T) {
 
 	m.awaitHealth()
 }
+
+// The guest has no wireguard-go. Its second node is in namespaces, and is reached over IPv6.
+func TestSoakMesh_inTheKernel(t *testing.T) {
+	t.Parallel()
+
+	machine.RunGuest(t, parts.Keel(t), `
+export GOGC=400
+trap 'tail -n 8 *.log; keel get nodes; keel get jails' EXIT
+retry() { for _ in $(seq 60); do "$@" && return; sleep 2; done; false; }
+ip() { busybox ip "$@"; }
+mkdir -p image/bin; cp /bin/busybox image/bin; seq 100000 >image/page; tar -C image -cf image.tar .
+
+unshare -n -m sh -c 'mount -t tmpfs run /run; touch apart; exec sleep 1d' &
+other=$!
+there() { nsenter -t $other -n -m -w "$@"; }
+retry test -e apart
+there sh -c 'echo 0 >/proc/sys/net/ipv6/conf/default/accept_dad'
+echo 0 >/proc/sys/net/ipv6/conf/default/accept_dad
+ip link add type veth
+ip link set veth1 netns $other
+ip link set veth0 up; ip addr add 2001:db8::1/64 dev veth0
+there sh -ec 'busybox ip link set lo up; busybox ip link set veth1 up; busybox ip addr add 2001:db8::2/64 dev veth1'
+
+server=[2001:db8::1]:7620
+keel controlplane --network wireguard --advertise-addr $server --node-timeout 2m >controlplane.log 2>&1 &
+export KEEL_CONTEXT=/var/db/keel-controlplane/operator.json
+retry keel get nodes
+keel jail-agent --node-id a --join $server --token $(keel cluster token) >a.log 2>&1 &
+there keel jail-agent --node-id b --state-dir /var/db/b --join $server --token $(keel cluster token) >b.log 2>&1 &
+retry env KEEL_CONTEXT= keel image import base/busybox image.tar
+
+echo '{apiVersion: keel/v1, kind: Service, metadata: {name: web}, spec: {replicas: 1, port: 80, minReadySeconds: 0, template: {
+image: base/busybox, command: [/bin/busybox, httpd, -f], resources: {cpu: 0.5, memory: 64M}, restartPolicy: Always}}}' >web.yaml
+retry keel apply -f web.yaml
+keel rollout status service/web
+url=http://$(keel get services | awk '/^web/ { print $4 }')/page
+fetch() { there timeout 10 busybox wget -qO- $url | cmp - image/page; }
+gone() { ! fetch; }
+
+retry fetch
+grep DEVTYPE=wireguard /sys/class/net/wg-keel/uevent
+test $(cat /sys/class/net/wg-keel/statistics/tx_bytes) -gt $(wc -c <image/page)
+ip link del wg-keel
+retry fetch
+retry sh -c "keel get nodes | grep -c 'Alive.* -$' | grep 2"
+keel cluster revoke b
+retry gone`)
+}

@@ -38,6 +38,12 @@ const (
 	heartbeatTimeout = 3 * time.Second
 )
 
+// The files of a node in its state directory.
+const (
+	CredentialsFile  = "/cluster-credentials.json"
+	ClusterStateFile = "/cluster-state.json"
+)
+
 func (s clusterSettings) capacity() (r clusterapi.Resources, err error) {
 	r.CPU, err = apijail.CPU(cmp.Or(s.CapacityCPU, strconv.Itoa(runtime.NumCPU()))).Percent()
 	if err != nil {
@@ -57,11 +63,11 @@ func (s clusterSettings) capacity() (r clusterapi.Resources, err error) {
 	return r, nil
 }
 
-// address returns the node's address. The default is the source address of a route to a server,
+// NodeAddress returns the node's address. The default is the source address of a route to a server,
 // over IPv4 if possible.
-func (s clusterSettings) address(servers []string) (address netip.AddrPort, err error) {
-	if s.Advertise != "" {
-		return netip.ParseAddrPort(s.Advertise)
+func NodeAddress(advertise string, servers []string) (address netip.AddrPort, err error) {
+	if advertise != "" {
+		return netip.ParseAddrPort(advertise)
 	}
 
 	for server := range strings.SplitSeq(strings.Join(servers, ","), ",") {
@@ -81,7 +87,7 @@ func (s clusterSettings) address(servers []string) (address netip.AddrPort, err 
 // join joins a cluster, or loads the credentials of an earlier start. It returns nil for a
 // standalone host.
 func (a *agent) join(ctx context.Context, s clusterSettings, dir, name string) (*member.Options, error) {
-	path := dir + "/cluster-credentials.json"
+	path := dir + CredentialsFile
 	saved, err := clusterclient.Load(path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
@@ -98,13 +104,13 @@ func (a *agent) join(ctx context.Context, s clusterSettings, dir, name string) (
 		s.Join = saved.Servers
 	}
 
-	o := &member.Options{StateFile: dir + "/cluster-state.json", Platform: platform(a.drv), Log: a.log, Now: a.env.Now}
+	o := &member.Options{StateFile: dir + ClusterStateFile, Platform: platform(a.drv), Log: a.log, Now: a.env.Now}
 	o.Capacity, err = s.capacity()
 	if err != nil {
 		return nil, err
 	}
 
-	o.Address, err = s.address(s.Join)
+	o.Address, err = NodeAddress(s.Advertise, s.Join)
 	if err != nil && s.Advertise == "" && saved.Address.IsValid() {
 		o.Address = saved.Address // a DNS or routing outage must not keep the agent from starting
 	} else if err != nil {
@@ -170,7 +176,7 @@ func (s clusterSettings) awaitNewAddress(ctx context.Context, own netip.Addr) er
 			continue
 		}
 
-		if next, err := s.address(s.Join); err == nil && next.Addr() != own {
+		if next, err := NodeAddress(s.Advertise, s.Join); err == nil && next.Addr() != own {
 			return fmt.Errorf("the node's address has changed from %s to %s: the agent must start again, as its service does",
 				own, next.Addr())
 		}

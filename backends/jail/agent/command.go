@@ -28,8 +28,11 @@ type stateSettings struct {
 	Pool     string `flag:"pool" usage:"on FreeBSD: ZFS pool or dataset that contains the dataset keel"`
 }
 
+// DefaultStateDir is the default of state-dir.
+const DefaultStateDir = "/var/db/keel"
+
 func defaultState() stateSettings {
-	return stateSettings{StateDir: "/var/db/keel", Pool: "zroot"}
+	return stateSettings{StateDir: DefaultStateDir, Pool: "zroot"}
 }
 
 const defaultSubnet = "10.77.0.0/22"
@@ -158,6 +161,11 @@ type preflightSettings struct {
 	stateSettings
 	Subnet string `flag:"subnet" usage:"IPv4 subnet for jails that declare no address"`
 	Output string `flag:"output" short:"o" enum:"text|json" usage:"output format"`
+}
+
+// NodePrerequisites returns the checks for a Linux host that gets its subnet from a cluster.
+func NodePrerequisites(stateDir string) []driver.Prerequisite {
+	return append(linux.Prerequisites(stateDir), resticPrerequisite())
 }
 
 func preflightCommand() plugin.Command {

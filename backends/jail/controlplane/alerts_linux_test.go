@@ -92,6 +92,11 @@ func TestAlerts(t *testing.T) {
 		{"a healthy cluster", healthy.scrape(), nil},
 		{"only the controller for Kubernetes", scrape{`up{job="keel-controlplane",instance="b"}`: "1"}, nil},
 		{"a broken path", scrapeBrokenPath(t), []string{"KeelClusterPathBroken"}},
+		{
+			"a failing backup",
+			start(t, func(s *settings) { s.BackupCredentials = "missing" }).scrapeWith("keel_cluster_backup_failing 1"),
+			[]string{"KeelClusterBackupFailing"},
+		},
 		{"only a standby", standby.scrape(), []string{"KeelClusterHasNoLeader"}},
 		{"no control plane", scrape{`up{job="` + clusterJob + `",instance="a"}`: "0"}, []string{"KeelClusterHasNoLeader"}},
 		{"silent nodes", troubledScrape, []string{"KeelClusterMovesSuspended", "KeelClusterNodeDown"}},

@@ -1,120 +1,164 @@
 package controlplane
 
 import (
-	"bytes"
-	"compress/gzip"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/backends/jail/controlplane/backup"
 	"github.com/tlspu/keel/backends/jail/controlplane/cluster"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
-	"github.com/tlspu/keel/backends/jail/controlplane/store"
+	"github.com/tlspu/keel/core/pki"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
-	"github.com/tlspu/keel/core/statefile"
+	"github.com/tlspu/keel/core/wait"
 )
 
-// backupContent is stored with gzip, whose checksum detects damage.
-type backupContent struct {
-	Records map[string]json.RawMessage `json:"records"` // by key, each with its own version
-}
-
-func backupFormat() statefile.Format { return statefile.Format{Version: 1} }
-
-// backup returns a backup of all durable records.
-func (t *term) backup() ([]byte, error) {
+// archive returns all durable records, and their revision.
+func (t *term) archive() (backup.Archive, uint64, error) {
 	fence := t.peek(func(c *cluster.Cluster) { c.Journal().Fence() })
 	if err := t.flush(fence); err != nil { // a deposed leader has old records
-		return nil, err
+		return backup.Archive{}, 0, err
 	}
 
-	content := backupContent{Records: map[string]json.RawMessage{}}
 	t.commitMu.Lock()
+	defer t.commitMu.Unlock()
 
+	archive := backup.Archive{Records: map[string]json.RawMessage{}}
 	for key, data := range t.records {
-		content.Records[key] = data
+		archive.Records[key] = data
 	}
 
-	t.commitMu.Unlock()
-
-	data, err := backupFormat().Encode(content)
-	if err != nil {
-		return nil, err
-	}
-
-	var compressed bytes.Buffer
-	zip := gzip.NewWriter(&compressed)
-	if _, err := zip.Write(data); err != nil {
-		return nil, err
-	}
-
-	if err := zip.Close(); err != nil {
-		return nil, err
-	}
-
-	return compressed.Bytes(), nil
+	return archive, t.durable.Load(), nil
 }
 
-// readBackup returns the records of a backup. It fails unless this build can load all of them.
-func readBackup(path string) (map[string][]byte, error) {
-	compressed, err := os.ReadFile(path)
+// backup returns the file of keel cluster backup.
+func (t *term) backup() ([]byte, error) {
+	archive, _, err := t.archive()
 	if err != nil {
 		return nil, err
 	}
 
-	zip, err := gzip.NewReader(bytes.NewReader(compressed))
+	return archive.Encode()
+}
+
+// A backupSource implements [backup.Source].
+type backupSource struct {
+	server *server
+	term   *term
+}
+
+func (b backupSource) Version() (version backup.Version, isFollowed bool) {
+	version.Cluster = pki.Fingerprint(b.server.ca.CA)
+	version.Revision = b.term.peek(func(c *cluster.Cluster) {
+		nodes := c.Nodes().Count()
+		isFollowed = len(nodes) == 0 || nodes[clusterapi.Alive] > 0
+		version.Era = state.EraOf(c.Journal().Position())
+	})
+
+	return version, isFollowed
+}
+
+func (b backupSource) Archive() (archive backup.Archive, version backup.Version, err error) {
+	version, _ = b.Version()
+	archive, version.Revision, err = b.term.archive()
+
+	set := &b.server.settings
+	archive.SecretKey = b.server.config.SecretKey.Text()
+	archive.Settings = backup.Settings{
+		Advertise:         set.Advertise,
+		ClusterCIDR:       set.ClusterCIDR,
+		ServiceCIDR:       set.ServiceCIDR,
+		HeartbeatInterval: set.HeartbeatInterval.String(),
+		NodeTimeout:       set.NodeTimeout.String(),
+		OutageTimeout:     set.OutageTimeout.String(),
+		BackupInterval:    set.BackupInterval.String(),
+	}
+
+	return archive, version, err
+}
+
+// newSchedule returns nil if there is no repository.
+func (s *server) newSchedule(t *term) *backup.Schedule {
+	if s.settings.BackupCredentials == "" {
+		return nil
+	}
+
+	return &backup.Schedule{
+		Repository: backup.Repository{Credentials: s.settings.BackupCredentials},
+		Source:     backupSource{s, t},
+		StateDir:   s.settings.StateDir,
+		Now:        s.env.Now,
+	}
+}
+
+// backUpRegularly ends the term if the cluster has been restored elsewhere.
+func (t *term) backUpRegularly(interval time.Duration) {
+	record := func(reason, message string) {
+		t.peek(func(c *cluster.Cluster) { c.Events().Record("cluster", reason, "%s", message) })
+	}
+
+	for t.backups != nil && t.ctx.Err() == nil {
+		wasFailing := t.backups.Status().Err != nil
+
+		switch err := t.backups.Check(t.ctx); {
+		case t.ctx.Err() != nil:
+		case errors.Is(err, backup.ErrSuperseded):
+			t.cancel(err)
+		case err != nil && !wasFailing:
+			record(clusterapi.StoreBackupFailed, report.OneLine(err))
+		case err == nil && wasFailing:
+			record(clusterapi.StoreBackupResumed, "the repository works again")
+		}
+
+		_ = wait.Sleep(t.ctx, interval) // the loop checks ctx
+	}
+}
+
+// collectBackupMetrics has none unless this is a leader with a repository.
+func (s *server) collectBackupMetrics(out chan<- prometheus.Metric) {
+	t := s.term.Load()
+	if t == nil || t.backups == nil {
+		return
+	}
+
+	gauge := func(name, help string, value int64) {
+		out <- prometheus.MustNewConstMetric(prometheus.NewDesc(name, help, nil, nil), prometheus.GaugeValue, float64(value))
+	}
+
+	status := t.backups.Status()
+	number := map[bool]int64{true: 1}
+
+	gauge("keel_cluster_backup_failing", "Whether the last attempt of a backup has failed.", number[status.Err != nil])
+	gauge("keel_cluster_backup_pending", "Whether the last backup lacks a change.", number[status.Version.Revision < t.durable.Load()])
+	gauge("keel_cluster_backup_timestamp_seconds", "When this leader has made its last backup.", max(0, status.Saved.Unix()))
+}
+
+func readArchive(path string) (backup.Archive, error) {
+	data, err := os.ReadFile(path)
 	if err != nil {
-		return nil, err
+		return backup.Archive{}, err
 	}
 
-	data, err := io.ReadAll(zip)
-	if err != nil {
-		return nil, err
-	}
-
-	var content backupContent
-	err = backupFormat().Decode("it", data, &content)
-	if statefile.IsNewer(err) {
-		return nil, err
-	}
-
-	records := make(map[string][]byte, len(content.Records))
-	for key, record := range content.Records {
-		records[key] = record
-	}
-
-	if err != nil || records[state.CAKey] == nil {
-		return nil, errors.New("not a file from keel cluster backup")
-	}
-
-	if _, err := state.Decode(records); err != nil {
-		return nil, err
-	}
-
-	return records, nil
+	return backup.Decode(data)
 }
 
 func restore(ctx context.Context, env plugin.Env, set storeSettings) error {
-	const electionTimeout = 15 * time.Second
-
 	if len(env.Args) != 1 {
 		return &report.ExitError{Code: report.ExitUsage, Err: errors.New("specify one snapshot file")}
 	}
 
-	records, err := readBackup(env.Args[0])
+	archive, err := readArchive(env.Args[0])
 	if err != nil {
 		return report.Invalid(fmt.Errorf("read snapshot %s: %w", env.Args[0], err))
-	}
-
-	if err := state.MarkRestored(records); err != nil {
-		return err
 	}
 
 	db, err := set.open()
@@ -123,69 +167,22 @@ func restore(ctx context.Context, env plugin.Env, set storeSettings) error {
 	}
 	defer db.Close() //nolint:errcheck // commits are durable
 
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-
-	election := time.AfterFunc(electionTimeout, func() {
-		cancel(errors.New("a control plane uses this store: restore into another --etcd-prefix"))
-	})
-	defer election.Stop()
-
-	err = db.Lead(ctx, func(ctx context.Context, existing map[string][]byte, commit store.Commit) error {
-		election.Stop()
-
-		if err := checkReplaceable(existing); err != nil {
-			return err
-		}
-
-		return commit(ctx, replacement(existing, records))
-	})
+	err = archive.Restore(ctx, db, env.Now().Unix(), nil)
+	if errors.Is(err, backup.ErrNotEmpty) {
+		return fmt.Errorf("%w: restore into another --state-dir or --etcd-prefix", err)
+	}
 	if err != nil {
 		return err
 	}
 
 	_, _ = fmt.Fprintf(env.Out,
 		"Restored %d records into %s. Start the control plane, and check keel get nodes for Held nodes.\n",
-		len(records), set.location())
+		len(archive.Records), set.location())
 
 	isSecret := func(key string) bool { return strings.HasPrefix(key, state.SecretPrefix) }
-	if slices.ContainsFunc(state.SortedKeys(records), isSecret) {
+	if slices.ContainsFunc(state.SortedKeys(archive.Records), isSecret) {
 		_, _ = fmt.Fprintln(env.Out, "Its Secrets are encrypted. Put their key back first: see --secret-key-file.")
 	}
 
 	return nil
-}
-
-// checkReplaceable accepts an empty store, and one in which a restore by no newer Keel was interrupted.
-func checkReplaceable(existing map[string][]byte) error {
-	if len(existing) == 0 {
-		return nil
-	}
-
-	marker, interrupted := existing[state.RestoringKey]
-	if !interrupted {
-		return errors.New("the store is not empty: restore into another --state-dir or --etcd-prefix")
-	}
-
-	_, err := state.Decode(map[string][]byte{state.RestoringKey: marker})
-
-	return err
-}
-
-// replacement returns the writes that replace all records. After any but the last, the store is
-// marked as incomplete.
-func replacement(existing, records map[string][]byte) []store.Write {
-	writes := []store.Write{{Key: state.RestoringKey, Value: state.Encode(struct{}{})}}
-
-	for key := range existing {
-		if key != state.RestoringKey {
-			writes = append(writes, store.Write{Key: key})
-		}
-	}
-
-	for _, key := range state.SortedKeys(records) {
-		writes = append(writes, store.Write{Key: key, Value: records[key]})
-	}
-
-	return append(writes, store.Write{Key: state.RestoringKey})
 }

@@ -1,42 +1,31 @@
 package controlplane
 
 import (
+	"os"
 	"testing"
 
-	"github.com/google/go-cmp/cmp"
-
-	"github.com/tlspu/keel/backends/jail/controlplane/state"
-	"github.com/tlspu/keel/backends/jail/controlplane/store"
-	"github.com/tlspu/keel/test/statetest"
+	"github.com/tlspu/keel/backends/jail/controlplane/backup"
 )
 
-func TestCheckReplaceable(t *testing.T) {
-	for name, tt := range map[string]struct {
-		existing map[string][]byte
-		want     bool
-	}{
-		"empty":              {nil, true},
-		"only a CA":          {map[string][]byte{state.CAKey: {}}, false},
-		"without its CA":     {map[string][]byte{state.MetaKey: {}}, false},
-		"interrupted":        {map[string][]byte{state.CAKey: {}, state.RestoringKey: state.Encode(struct{}{})}, true},
-		"of a newer version": {map[string][]byte{state.RestoringKey: []byte(statetest.Newer)}, false},
-	} {
-		if err := checkReplaceable(tt.existing); (err == nil) != tt.want {
-			t.Errorf("%s: got %v", name, err)
-		}
-	}
-}
+func TestBackup_hasTheKeyOfSecretsOnlyInARepository(t *testing.T) {
+	f := start(t)
+	source := backupSource{f.server, f.term.Load()}
 
-func TestReplacement_isMarkedUntilItIsComplete(t *testing.T) {
-	got := replacement(map[string][]byte{state.RestoringKey: {1}, "old": {1}}, map[string][]byte{"new": {2}})
-	want := []store.Write{
-		{Key: state.RestoringKey, Value: state.Encode(struct{}{})},
-		{Key: "old"},
-		{Key: "new", Value: []byte{2}},
-		{Key: state.RestoringKey},
+	archive, saved, err := source.Archive()
+	if err != nil || archive.SecretKey != string(must(os.ReadFile(f.settings.StateDir+"/"+SecretKeyFile))) {
+		t.Errorf("a repository does not get the key: %v", err)
 	}
 
-	if diff := cmp.Diff(want, got); diff != "" {
-		t.Errorf("writes (-want +got):\n%s", diff)
+	if current, isFollowed := source.Version(); current != saved || !isFollowed {
+		t.Errorf("got %v, %t after saving %v", current, isFollowed, saved)
+	}
+
+	if must(backup.Decode(must(source.term.backup()))).SecretKey != "" {
+		t.Error("a plain file has the key")
+	}
+
+	f.enrol("node", "silent")
+	if _, isFollowed := source.Version(); isFollowed {
+		t.Error("a control plane that no node follows would make backups")
 	}
 }

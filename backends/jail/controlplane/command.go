@@ -25,6 +25,21 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
+// The defaults of settings.
+const (
+	DefaultStateDir    = "/var/db/keel-controlplane"
+	DefaultPort        = "7620"
+	DefaultClusterCIDR = "10.78.0.0/16"
+	DefaultServiceCIDR = "10.79.0.0/16"
+)
+
+// The files in the state directory.
+const (
+	StoreFile     = "cluster.db"
+	SecretKeyFile = "secret.key"
+	OperatorFile  = "operator.json"
+)
+
 type storeSettings struct {
 	StateDir      string   `flag:"state-dir" usage:"directory for the state of the daemon; holds the embedded store and the operator context"`
 	Store         string   `flag:"store" enum:"bolt|etcd" usage:"where to keep the cluster's state"`
@@ -50,6 +65,8 @@ type settings struct {
 	NodeTimeout       time.Duration `flag:"node-timeout" usage:"time without a heartbeat after which a node is dead"`
 	OutageTimeout     time.Duration `flag:"outage-timeout" usage:"how long jails stay on dead nodes if more than a third of the nodes are silent"`
 	SecretKeyFile     string        `flag:"secret-key-file" usage:"file with the key that encrypts Secrets; default: secret.key in state-dir, created unless the store is etcd"`
+	BackupCredentials string        `flag:"backup-credentials" usage:"file with mode 0600 and the NAME=VALUE settings of the control plane's restic repository"`
+	BackupInterval    time.Duration `flag:"backup-interval" usage:"time between backups while the cluster changes; otherwise it gets one a day"`
 	MaxConnections    int           `flag:"max-connections" usage:"connection limit of each TCP address; each node needs one"`
 	MetricsAddr       string        `flag:"metrics-addr" usage:"address for /metrics; 0 disables it"`
 	HealthAddr        string        `flag:"health-addr" usage:"address for /healthz and /readyz; 0 disables it"`
@@ -57,13 +74,14 @@ type settings struct {
 
 func defaultSettings() settings {
 	return settings{
-		storeSettings:     storeSettings{StateDir: "/var/db/keel-controlplane", Store: "bolt", EtcdPrefix: "/keel"},
-		Addr:              ":7620",
-		ClusterCIDR:       "10.78.0.0/16",
-		ServiceCIDR:       "10.79.0.0/16",
+		storeSettings:     storeSettings{StateDir: DefaultStateDir, Store: "bolt", EtcdPrefix: "/keel"},
+		Addr:              ":" + DefaultPort,
+		ClusterCIDR:       DefaultClusterCIDR,
+		ServiceCIDR:       DefaultServiceCIDR,
 		HeartbeatInterval: 2 * time.Second,
 		NodeTimeout:       15 * time.Second,
 		OutageTimeout:     5 * time.Minute,
+		BackupInterval:    time.Minute,
 		MaxConnections:    16384,
 		MetricsAddr:       "127.0.0.1:7624",
 		HealthAddr:        "127.0.0.1:7624",
@@ -99,15 +117,29 @@ keel controlplane --backend kubernetes --help.`,
 	}}
 }
 
-func (s settings) config() (cluster.Config, error) {
-	clusterCIDR, valid := parseRange(s.ClusterCIDR, 24)
+// ParseRanges checks the settings cluster-cidr, service-cidr and network.
+func ParseRanges(clusterCIDR, serviceCIDR, network string) (state.Ranges, error) {
+	jails, valid := parseRange(clusterCIDR, 24)
 	if !valid {
-		return cluster.Config{}, fmt.Errorf("cluster-cidr %q must be an IPv4 network from /8 to /24", s.ClusterCIDR)
+		return state.Ranges{}, fmt.Errorf("cluster-cidr %q must be an IPv4 network from /8 to /24", clusterCIDR)
 	}
 
-	serviceCIDR, valid := parseRange(s.ServiceCIDR, 30)
+	services, valid := parseRange(serviceCIDR, 30)
 	if !valid {
-		return cluster.Config{}, fmt.Errorf("service-cidr %q must be an IPv4 network from /8 to /30", s.ServiceCIDR)
+		return state.Ranges{}, fmt.Errorf("service-cidr %q must be an IPv4 network from /8 to /30", serviceCIDR)
+	}
+
+	if !slices.Contains([]string{"", "routed", "wireguard"}, network) {
+		return state.Ranges{}, fmt.Errorf("network %q must be routed or wireguard", network)
+	}
+
+	return state.Ranges{ClusterCIDR: jails, ServiceCIDR: services, Encrypted: network == "wireguard"}, nil
+}
+
+func (s settings) config() (cluster.Config, error) {
+	ranges, err := ParseRanges(s.ClusterCIDR, s.ServiceCIDR, s.Network)
+	if err != nil {
+		return cluster.Config{}, err
 	}
 
 	if s.HeartbeatInterval < 10*time.Millisecond || s.NodeTimeout < 3*s.HeartbeatInterval {
@@ -115,8 +147,8 @@ func (s settings) config() (cluster.Config, error) {
 			"heartbeat-interval must be at least 10ms, and node-timeout at least three times that")
 	}
 
-	if !slices.Contains([]string{"", "routed", "wireguard"}, s.Network) {
-		return cluster.Config{}, fmt.Errorf("network %q must be routed or wireguard", s.Network)
+	if s.BackupInterval < time.Second {
+		return cluster.Config{}, errors.New("backup-interval must be at least 1s")
 	}
 
 	if s.OutageTimeout <= 0 {
@@ -130,7 +162,7 @@ func (s settings) config() (cluster.Config, error) {
 	}
 
 	return cluster.Config{
-		Ranges:       state.Ranges{ClusterCIDR: clusterCIDR, ServiceCIDR: serviceCIDR, Encrypted: s.Network == "wireguard"},
+		Ranges:       ranges,
 		Timing:       timing,
 		Requirements: state.CurrentRequirements(),
 	}, nil
@@ -153,7 +185,7 @@ func (s storeSettings) location() string {
 	if s.Store == "etcd" {
 		return "etcd prefix " + s.EtcdPrefix
 	}
-	return filepath.Join(s.StateDir, "cluster.db")
+	return filepath.Join(s.StateDir, StoreFile)
 }
 
 func (s storeSettings) open() (store.Store, error) {

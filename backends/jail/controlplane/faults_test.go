@@ -164,7 +164,7 @@ func TestBackup_movesBetweenStores(t *testing.T) {
 	}
 	for _, to := range []storeSettings{etcd, {StateDir: t.TempDir(), Store: "bolt"}} {
 		must(0, os.WriteFile(path, must(f.term.Load().backup()), 0o600))
-		env := plugin.Env{Args: []string{path}, Out: io.Discard}
+		env := plugin.Env{Now: time.Now, Args: []string{path}, Out: io.Discard}
 		must(0, restore(t.Context(), env, to))
 		if err := restore(t.Context(), env, to); !strings.Contains(fmt.Sprint(err), "not empty") {
 			t.Errorf("restoring twice into %s: %v", to.Store, err)
@@ -200,7 +200,7 @@ func TestLostStore_doesNotBecomeANewCluster(t *testing.T) {
 	}
 	path := t.TempDir() + "/snapshot"
 	must(0, os.WriteFile(path, must(f.term.Load().backup()), 0o600))
-	must(0, restore(t.Context(), plugin.Env{Args: []string{path}, Out: io.Discard}, set.storeSettings))
+	must(0, restore(t.Context(), plugin.Env{Now: time.Now, Args: []string{path}, Out: io.Discard}, set.storeSettings))
 	start(t, func(s *settings) { s.StateDir = set.StateDir }).jails()
 }
 

@@ -22,6 +22,7 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/clusterclient"
+	"github.com/tlspu/keel/backends/jail/controlplane/backup"
 	"github.com/tlspu/keel/backends/jail/controlplane/cluster"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 	"github.com/tlspu/keel/backends/jail/controlplane/store"
@@ -70,7 +71,7 @@ func copyState(t *testing.T, dir string) storeSettings {
 }
 
 func restoreFile(t *testing.T, path string, to storeSettings) error {
-	return restore(t.Context(), plugin.Env{Args: []string{path}, Out: io.Discard}, to)
+	return restore(t.Context(), plugin.Env{Now: time.Now, Args: []string{path}, Out: io.Discard}, to)
 }
 
 func TestCheckedInStores_loseNothing(t *testing.T) {
@@ -239,9 +240,9 @@ func TestNewerStore_isNotTakenOverByAStandby(t *testing.T) {
 func TestNewerBackup_isNotRestored(t *testing.T) {
 	backups := map[string][]byte{"the file": []byte(`{"formatVersion":999,"records":[]}`)}
 	for key, record := range newerRecords() {
-		content := backupContent{Records: map[string]json.RawMessage{state.CAKey: state.Encode(pki.Credentials{})}}
+		content := backup.Archive{Records: map[string]json.RawMessage{state.CAKey: state.Encode(pki.Credentials{})}}
 		content.Records[key] = json.RawMessage(record)
-		backups[key] = must(backupFormat().Encode(content))
+		backups[key] = must(statefile.Format{Version: 1}.Encode(content))
 	}
 
 	for what, content := range backups {
@@ -295,6 +296,7 @@ func TestWriteState(t *testing.T) {
 
 	// This term makes no scheduling pass by itself, which would complete the deletions.
 	withStore(t, set, func(records map[string][]byte, commit store.Commit) {
+		must(0, state.BeginEra(records, 1))
 		second := &term{ctx: t.Context(), commit: commit, records: records, log: slog.New(slog.DiscardHandler)}
 		config.Clock = time.Now
 		loaded := must(state.Decode(records))

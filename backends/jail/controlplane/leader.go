@@ -15,6 +15,7 @@ import (
 
 	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/backends/jail/clusterclient"
+	"github.com/tlspu/keel/backends/jail/controlplane/backup"
 	"github.com/tlspu/keel/backends/jail/controlplane/cluster"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 	"github.com/tlspu/keel/backends/jail/controlplane/store"
@@ -39,6 +40,13 @@ func (s *server) campaign(ctx context.Context, db store.Store) error {
 
 		s.env.Log.Error("not leading", "err", err)
 		s.health.SetReady(false, fmt.Errorf("not the leader; last error: %w", err))
+
+		// If it exited, its service would start it again, and it would lead for a moment each time.
+		if errors.Is(err, backup.ErrSuperseded) {
+			s.health.Heartbeat(s.env.Now(), math.MaxInt64)
+			<-ctx.Done()
+		}
+
 		_ = wait.Sleep(ctx, time.Second) // the loop checks ctx
 	}
 
@@ -60,6 +68,7 @@ func (s *server) lead(ctx context.Context, stored map[string][]byte, commit stor
 		wake:    wait.NewSignal(),
 	}
 
+	t.backups = s.newSchedule(t)
 	t.ctx, t.cancel = context.WithCancelCause(ctx)
 	defer t.cancel(nil)
 
@@ -82,6 +91,7 @@ func (s *server) lead(ctx context.Context, stored map[string][]byte, commit stor
 	defer t.cancel(nil)
 
 	chores.Go(func() { s.keepOperatorValid(t) })
+	chores.Go(func() { t.backUpRegularly(s.settings.BackupInterval) })
 
 	return s.schedule(t)
 }
@@ -111,7 +121,7 @@ func (s *server) load(stored map[string][]byte) (*cluster.Cluster, error) {
 		config.Ranges.Encrypted = records.Meta.Encrypted
 	}
 
-	loaded, err := cluster.New(config, rand.Text(), records)
+	loaded, err := cluster.New(config, state.NameTerm(records, rand.Text()), records)
 	if err != nil {
 		return nil, report.Invalid(err)
 	}

@@ -60,5 +60,5 @@ func (s *server) registry() *prometheus.Registry {
 		}
 	}
 
-	return daemon.NewRegistry(s.requests, prometheus.CollectorFunc(collect))
+	return daemon.NewRegistry(s.requests, prometheus.CollectorFunc(collect), prometheus.CollectorFunc(s.collectBackupMetrics))
 }

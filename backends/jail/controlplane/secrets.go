@@ -20,7 +20,7 @@ import (
 // loadSecretKey returns the key that encrypts Secrets, or nil. Only a control plane with its own store
 // creates one: those that share etcd would each have another.
 func (s settings) loadSecretKey(ctx context.Context) (*secret.Key, error) {
-	path := cmp.Or(s.SecretKeyFile, filepath.Join(s.StateDir, "secret.key"))
+	path := cmp.Or(s.SecretKeyFile, filepath.Join(s.StateDir, SecretKeyFile))
 
 	text, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) && s.SecretKeyFile == "" {

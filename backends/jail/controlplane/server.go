@@ -111,7 +111,7 @@ func reachableAddress(listener net.Listener) string {
 }
 
 func (s *server) contextFile() string {
-	return filepath.Join(s.settings.StateDir, "operator.json")
+	return filepath.Join(s.settings.StateDir, OperatorFile)
 }
 
 // loadCA creates the CA on the first start. An operator context shows that there was an earlier one.

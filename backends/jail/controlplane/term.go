@@ -10,6 +10,7 @@ import (
 	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/application"
+	"github.com/tlspu/keel/backends/jail/controlplane/backup"
 	"github.com/tlspu/keel/backends/jail/controlplane/cluster"
 	"github.com/tlspu/keel/backends/jail/controlplane/store"
 	"github.com/tlspu/keel/core/wait"
@@ -26,6 +27,7 @@ type term struct {
 	cluster *cluster.Cluster
 	wake    wait.Signal // requests a pass before the next tick
 
+	backups      *backup.Schedule // may be nil
 	leases       leases
 	applications application.Locks
 

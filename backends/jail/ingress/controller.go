@@ -312,6 +312,10 @@ func (c *Controller) converge(ctx context.Context, want *desired) (map[string]cl
 		states[name] = state
 	}
 
+	if err := c.enterSubnet(ctx, want); err != nil {
+		return states, err
+	}
+
 	c.shortenKeepAlive()
 
 	if err := c.nginx.serve(ctx, sites); err != nil {

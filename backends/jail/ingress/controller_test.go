@@ -243,6 +243,11 @@ func TestController(t *testing.T) {
 			f.Ingresses["c"] = clusterapi.IngressAssignment{Ingress: &successor}
 			f.expect("a", "gone", old)
 		},
+		"an nginx from before the cluster": func(f *fixture, old string) {
+			f.options.Subnet, f.jail.Address = netip.MustParsePrefix("10.78.1.0/24"), "10.77.0.2"
+			f.expect("a", "false stopping nginx", "")
+			f.expect("a", "true", old)
+		},
 		"a failed upgrade": func(f *fixture, _ string) {
 			f.applyErr = errors.New("no such image")
 			f.expect("a", "false nginx jail: no such image", f.declare("a"))

@@ -8,7 +8,6 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"net/netip"
 	"regexp"
 	"strconv"
 	"strings"
@@ -101,15 +100,7 @@ func (j *jailServer) status() jailapi.JailStatus {
 }
 
 func (j *jailServer) apply(ctx context.Context) error {
-	status := j.status()
-	old := status.Record
-
-	// With the address that it had before the host joined a cluster, it would reach no other node.
-	address, _ := netip.ParseAddr(status.Address)
-	isOutside := j.Subnet.IsValid() && address.IsValid() && !j.Subnet.Contains(address)
-	if isOutside && !old.Deleting {
-		return j.remove(ctx)
-	}
+	old := j.status().Record
 
 	// An attempt may query a registry that limits requests.
 	backoff := drift.Backoff{Min: time.Second, Max: time.Minute}

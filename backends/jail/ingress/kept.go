@@ -1,7 +1,9 @@
 package ingress
 
 import (
+	"context"
 	"maps"
+	"net/netip"
 
 	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/backends/jail"
@@ -52,4 +54,19 @@ func (d *desired) isLocal(name string) bool {
 	_, isAssigned := d.ofCluster[name]
 
 	return d.jails != nil && !isAssigned
+}
+
+// enterSubnet replaces an nginx from before the host joined, once it has an Ingress of the cluster. With its old
+// address it would reach no other node.
+func (c *Controller) enterSubnet(ctx context.Context, want *desired) error {
+	address, _ := netip.ParseAddr(c.nginx.server.status().Address) // there may be no jail
+	isOutside := c.options.Subnet.IsValid() && address.IsValid() && !c.options.Subnet.Contains(address)
+
+	for name := range want.Ingresses {
+		if isOutside && !want.isLocal(name) {
+			return c.nginx.shutDown(ctx)
+		}
+	}
+
+	return nil
 }

@@ -47,6 +47,13 @@ func loadState(path, cluster string) (state, error) {
 	return saved, nil
 }
 
+// SavedNetwork returns what a state file has of a cluster's network. It is the zero value before the first has arrived.
+func SavedNetwork(path, cluster string) (clusterapi.Network, error) {
+	saved, err := loadState(path, cluster)
+
+	return saved.Network, err
+}
+
 func anyWithheld(assignments *clusterapi.Assignments) bool {
 	for _, assignment := range assignments.Jails {
 		if assignment.Withheld != "" {

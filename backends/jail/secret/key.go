@@ -23,6 +23,16 @@ const (
 type Key struct {
 	box    [keySize]byte
 	digest []byte
+	text   string
+}
+
+// Text returns the content of the key's file, or "" for a nil Key.
+func (k *Key) Text() string {
+	if k == nil {
+		return ""
+	}
+
+	return k.text
 }
 
 // The errors of a Key.
@@ -51,7 +61,7 @@ func ParseKey(text string) (*Key, error) {
 		return nil, err
 	}
 
-	return &Key{box: [keySize]byte(derived[:keySize]), digest: derived[keySize:]}, nil
+	return &Key{box: [keySize]byte(derived[:keySize]), digest: derived[keySize:], text: text}, nil
 }
 
 // Sealed is an encrypted value.

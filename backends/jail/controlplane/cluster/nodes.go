@@ -333,7 +333,7 @@ func (n Nodes) status(node *state.Node) clusterapi.Node {
 	status.Ingresses = slices.Compact(ingresses)
 
 	if node.Status == clusterapi.Held {
-		status.Message = heartbeat.HeldMessage(node.Name)
+		status.Message = heartbeat.HeldMessage(node.Name, node.Seen, n.state.Position())
 	}
 
 	if node.Lost && node.Status == clusterapi.Dead {

@@ -104,7 +104,7 @@ func (h *Hub) Receive(node string, beat clusterapi.Heartbeat) (Response, error) 
 
 	box.held = !h.history.Includes(published.position, beat.Store) && beat.Store != box.outgoing.accepted
 	if box.held {
-		return response, jailapi.Unavailable.Errorf("%s", HeldMessage(node))
+		return response, jailapi.Unavailable.Errorf("%s", HeldMessage(node, beat.Store, published.position))
 	}
 
 	response.Assignments = box.assignmentsFor(beat)
@@ -140,8 +140,12 @@ func (h *Hub) checkNewAddress(own *mailbox, address netip.AddrPort) error {
 	return nil
 }
 
-// HeldMessage tells an operator why a node is held, and how to release it.
-func HeldMessage(node string) string {
+// HeldMessage tells an operator why a node is held, and what to do. seen is the node's position, and own the store's.
+func HeldMessage(node string, seen, own clusterapi.Position) string {
+	if state.EraOf(seen) > state.EraOf(own) {
+		return "this is a former control plane, and the node follows the restored one: stop this one, and check its DNS name"
+	}
+
 	return "the store is older than this node: apply your documents again, then run keel cluster accept " + node
 }
 

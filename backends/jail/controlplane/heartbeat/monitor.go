@@ -202,6 +202,10 @@ func (m *Monitor) collect(member *member) {
 	node := member.node
 	beat, unread, status := m.readMailbox(member)
 
+	if unread && !node.Revoked {
+		node.Seen = beat.Store
+	}
+
 	changed := status != node.Status
 	if changed {
 		m.changeStatus(node, status)
@@ -218,7 +222,6 @@ func (m *Monitor) collect(member *member) {
 	member.reported = true
 	node.Heard = m.state.Now
 	member.network = beat.Network
-	node.Seen = beat.Store
 
 	if beat.Report != node.Report || changed {
 		m.state.SetReport(node, beat.Report)
@@ -257,7 +260,7 @@ func (m *Monitor) changeStatus(node *state.Node, status string) {
 		m.state.Events.Record(object, clusterapi.NodeDead, "no heartbeat for %s; its jails may still run", silence)
 		m.noteSilence(node)
 	case status == clusterapi.Held:
-		m.state.Events.Record(object, clusterapi.NodeHeld, "%s", HeldMessage(node.Name))
+		m.state.Events.Record(object, clusterapi.NodeHeld, "%s", HeldMessage(node.Name, node.Seen, m.state.Position()))
 	case status == clusterapi.Alive && wasSilent:
 		m.state.Events.Record(object, clusterapi.NodeAlive, "it sends heartbeats again")
 	}

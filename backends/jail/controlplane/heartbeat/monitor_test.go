@@ -386,3 +386,12 @@ func TestRejoin_publishesTheNewKey(t *testing.T) {
 		expect(t, "key", f.Network().Routes[a.Subnet].Key, key)
 	}
 }
+
+func TestFormerControlPlane_saysSo(t *testing.T) {
+	f := newFixture()
+	f.beats["a"].Store.Term = state.NameTerm(&state.Records{Meta: &state.Meta{Era: 1}}, "restored")
+
+	response, err := f.send("a")
+	expect(t, fmt.Sprint(err), strings.Contains(fmt.Sprint(err), "former control plane"), true)
+	expect(t, "sends nothing", response.Assignments == nil && response.Network == nil, true)
+}

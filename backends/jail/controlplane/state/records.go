@@ -66,6 +66,9 @@ type Records struct {
 type Meta struct {
 	Ranges
 	History History `json:"history"`
+	// Era grows with each restore, and tells a control plane from its successor. It is 0 before the first, and then
+	// usually the Unix time of the last.
+	Era int64 `json:"era,omitzero"`
 }
 
 // A NodeRecord is a host that has joined.

@@ -1,0 +1,85 @@
+// Package backup saves a control plane to a file or to a restic repository, and brings it back.
+package backup
+
+import (
+	"bytes"
+	"compress/gzip"
+	"encoding/json"
+	"errors"
+	"io"
+
+	"github.com/tlspu/keel/backends/jail/controlplane/state"
+	"github.com/tlspu/keel/core/statefile"
+)
+
+// An Archive is the state of a control plane. It has the key of the CA.
+type Archive struct {
+	Records map[string]json.RawMessage `json:"records"` // by key, each with its own version
+
+	// These are only set in a repository, which is encrypted.
+	SecretKey string   `json:"secretKey,omitempty"` // the content of its file
+	Settings  Settings `json:"settings,omitzero"`
+}
+
+// Settings are those of a control plane that do not depend on its host, as its flags spell them.
+type Settings struct {
+	Advertise         []string `json:"advertiseAddr"`
+	ClusterCIDR       string   `json:"clusterCIDR"`
+	ServiceCIDR       string   `json:"serviceCIDR"`
+	HeartbeatInterval string   `json:"heartbeatInterval"`
+	NodeTimeout       string   `json:"nodeTimeout"`
+	OutageTimeout     string   `json:"outageTimeout"`
+	BackupInterval    string   `json:"backupInterval"`
+}
+
+func archiveFormat() statefile.Format { return statefile.Format{Version: 1} }
+
+// Encode uses gzip, whose checksum detects damage.
+func (a Archive) Encode() ([]byte, error) {
+	data, err := archiveFormat().Encode(a)
+	if err != nil {
+		return nil, err
+	}
+
+	var compressed bytes.Buffer
+	zip := gzip.NewWriter(&compressed)
+
+	_, writeErr := zip.Write(data)
+	closeErr := zip.Close()
+
+	return compressed.Bytes(), errors.Join(writeErr, closeErr)
+}
+
+// Decode fails unless this build can load all records.
+func Decode(compressed []byte) (archive Archive, err error) {
+	zip, err := gzip.NewReader(bytes.NewReader(compressed))
+	if err != nil {
+		return Archive{}, err
+	}
+
+	data, err := io.ReadAll(zip)
+	if err != nil {
+		return Archive{}, err
+	}
+
+	err = archiveFormat().Decode("it", data, &archive)
+	if statefile.IsNewer(err) {
+		return Archive{}, err
+	}
+	if err != nil || archive.Records[state.CAKey] == nil {
+		return Archive{}, errors.New("not a file from keel cluster backup")
+	}
+
+	_, err = state.Decode(archive.stored())
+
+	return archive, err
+}
+
+func (a Archive) stored() map[string][]byte {
+	records := make(map[string][]byte, len(a.Records))
+	for key, record := range a.Records {
+		records[key] = record
+	}
+
+	return records
+}

@@ -1,0 +1,196 @@
+package backup
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/restic"
+	"github.com/tlspu/keel/core/dns01"
+	"github.com/tlspu/keel/core/host"
+)
+
+const (
+	fileName = "cluster.backup"
+
+	kindTag    = "keel-controlplane"
+	clusterTag = "keel-cluster="
+	versionTag = "keel-version=%d.%d"
+
+	// timeout limits each operation on a Repository.
+	timeout = 5 * time.Minute
+)
+
+// A Version orders the states of a cluster, whatever the clocks say.
+type Version struct {
+	Cluster  string // the fingerprint of its CA
+	Era      int64  // see state.Meta
+	Revision uint64
+}
+
+// An Entry is one backup in a Repository.
+type Entry struct {
+	restic.FileBackup
+	Version
+}
+
+// A Repository holds the backups of control planes.
+type Repository struct {
+	// Credentials is the path of a private file with NAME=VALUE lines for restic. It is read for each operation, so
+	// a correction needs no restart.
+	Credentials string
+}
+
+func (r Repository) use(ctx context.Context, f func(context.Context, restic.Repository) error) error {
+	variables, err := dns01.LoadFile(ctx, r.Credentials)
+	if err != nil {
+		return fmt.Errorf("backup-credentials: %w", err)
+	}
+
+	data := apijail.SecretData{}
+	for name, value := range variables {
+		data[name] = []byte(value)
+	}
+
+	config, err := restic.ParseConfig(data)
+	if err != nil {
+		return fmt.Errorf("backup-credentials: %s %w", r.Credentials, err)
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+
+	return f(ctx, restic.Repository{Config: config})
+}
+
+// List returns the backups of all clusters, each cluster's latest last.
+func (r Repository) List(ctx context.Context) (entries []Entry, err error) {
+	err = r.use(ctx, func(ctx context.Context, repository restic.Repository) error {
+		all, err := repository.ListFiles(ctx, kindTag)
+		for _, listed := range all {
+			entries = append(entries, newEntry(listed))
+		}
+
+		return err
+	})
+
+	slices.SortFunc(entries, func(a, b Entry) int {
+		return cmp.Or(cmp.Compare(a.Cluster, b.Cluster), cmp.Compare(a.Era, b.Era), cmp.Compare(a.Revision, b.Revision))
+	})
+
+	return entries, err
+}
+
+func newEntry(listed restic.FileBackup) Entry {
+	entry := Entry{FileBackup: listed}
+
+	// Each format fits only one of the tags.
+	for _, tag := range listed.Tags {
+		_, _ = fmt.Sscanf(tag, clusterTag+"%s", &entry.Cluster)
+		_, _ = fmt.Sscanf(tag, versionTag, &entry.Era, &entry.Revision)
+	}
+
+	return entry
+}
+
+// ListOrCreate is List, but creates a repository that is missing.
+func (r Repository) ListOrCreate(ctx context.Context) ([]Entry, error) {
+	entries, err := r.List(ctx)
+	if !errors.Is(err, restic.ErrMissing) {
+		return entries, err
+	}
+
+	err = r.use(ctx, func(ctx context.Context, repository restic.Repository) error { return repository.Create(ctx) })
+	if err != nil {
+		return nil, err
+	}
+
+	return r.List(ctx) // it may only have been out of reach
+}
+
+// Read returns the archive of an entry.
+func (r Repository) Read(ctx context.Context, id string) (archive Archive, err error) {
+	err = r.use(ctx, func(ctx context.Context, repository restic.Repository) error {
+		data, err := repository.ReadFile(ctx, id, fileName)
+		if err == nil {
+			archive, err = Decode(data)
+		}
+
+		return err
+	})
+
+	return archive, err
+}
+
+// Save returns the ID of a new backup. It passes the archive to restic through a file below stateDir.
+func (r Repository) Save(ctx context.Context, stateDir string, archive Archive, version Version) (id string, err error) {
+	const outbox = "/backup"
+
+	data, err := archive.Encode()
+	if err != nil {
+		return "", err
+	}
+
+	files, err := host.OpenTree(stateDir)
+	if err != nil {
+		return "", err
+	}
+	defer files.Close()            //nolint:errcheck // its writes are complete
+	defer files.RemoveFlat(outbox) //nolint:errcheck // it is private, and the next backup replaces it
+
+	if _, err := files.Mkdir(outbox, 0o700); err != nil {
+		return "", err
+	}
+
+	if _, err := files.Put(ctx, outbox+"/"+fileName, bytes.NewReader(data), host.Attr{Private: true}); err != nil {
+		return "", err
+	}
+
+	tags := []string{kindTag, clusterTag + version.Cluster, fmt.Sprintf(versionTag, version.Era, version.Revision)}
+
+	err = r.use(ctx, func(ctx context.Context, repository restic.Repository) error {
+		id, err = repository.StoreFile(ctx, stateDir+outbox, fileName, tags)
+		return err
+	})
+
+	return id, err
+}
+
+// Prune thins out the older backups of one cluster.
+func (r Repository) Prune(ctx context.Context, cluster string) error {
+	return r.use(ctx, func(ctx context.Context, repository restic.Repository) error {
+		return repository.ForgetFiles(ctx, clusterTag+cluster, "--keep-last=30", "--keep-hourly=24", "--keep-daily=30")
+	})
+}
+
+// Choose returns the entry of a List whose ID begins with id, or without one the latest.
+func Choose(entries []Entry, id string) (Entry, error) {
+	matches := slices.DeleteFunc(slices.Clone(entries), func(entry Entry) bool { return !strings.HasPrefix(entry.ID, id) })
+	if len(matches) == 0 {
+		return Entry{}, errors.New("the repository has no such backup of a control plane: see keel cluster backups")
+	}
+
+	latest := matches[len(matches)-1]
+	if matches[0].Cluster != latest.Cluster || (id != "" && len(matches) > 1) {
+		return Entry{}, errors.New("several clusters or backups match: name a backup from keel cluster backups")
+	}
+
+	return latest, nil
+}
+
+// Latest returns the last entry of a cluster in a List, or the zero value.
+func Latest(entries []Entry, cluster string) (latest Entry) {
+	for _, entry := range entries {
+		if entry.Cluster == cluster {
+			latest = entry
+		}
+	}
+
+	return latest
+}

@@ -1,0 +1,71 @@
+package restic
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"slices"
+	"strings"
+	"time"
+)
+
+// A FileBackup is the backup of one small file, which is no volume.
+type FileBackup struct {
+	ID      string    `json:"id"`
+	Host    string    `json:"hostname"`
+	Created time.Time `json:"time"`
+	Tags    []string  `json:"tags"`
+}
+
+// StoreFile backs up a file of a directory, and returns the ID. restic can read the whole directory.
+func (r Repository) StoreFile(ctx context.Context, dir, name string, tags []string) (string, error) {
+	out, err := r.run(ctx, workDir{path: dir}, "backup", "--json", "--quiet", "--force", "--tag", strings.Join(tags, ","), name)
+	if err != nil {
+		return "", err
+	}
+
+	var summary struct {
+		ID string `json:"snapshot_id"`
+	}
+
+	for line := range bytes.Lines(out) {
+		_ = json.Unmarshal(line, &summary) // only the last has this key
+	}
+
+	if !isID(summary.ID) {
+		return "", &failure{message: "it has not reported a backup: " + InstallHint}
+	}
+
+	return summary.ID, nil
+}
+
+// ListFiles returns the backups with a tag.
+func (r Repository) ListFiles(ctx context.Context, tag string) (all []FileBackup, err error) {
+	out, err := r.run(ctx, workDir{}, "snapshots", "--json", "--no-lock", "--tag", tag)
+	if err != nil {
+		return nil, err
+	}
+
+	if json.Unmarshal(out, &all) != nil {
+		return nil, &failure{message: "its list of backups is not JSON, or is too long"}
+	}
+
+	return slices.DeleteFunc(all, func(b FileBackup) bool { return !isID(b.ID) }), nil
+}
+
+// ReadFile returns what StoreFile has stored. It fails from 32 MiB.
+func (r Repository) ReadFile(ctx context.Context, id, name string) ([]byte, error) {
+	data, err := r.run(ctx, workDir{}, "dump", "--no-lock", id, "/"+name)
+	if len(data) >= maxOutput {
+		return nil, &failure{message: "the file is too large"}
+	}
+
+	return data, err
+}
+
+// ForgetFiles removes the backups with a tag that no rule keeps, and their data. A rule is a flag such as --keep-last=3.
+func (r Repository) ForgetFiles(ctx context.Context, tag string, rules ...string) error {
+	_, err := r.run(ctx, workDir{}, append([]string{"forget", "--quiet", "--prune", "--group-by", "", "--tag", tag}, rules...)...)
+
+	return err
+}

@@ -1,0 +1,126 @@
+// Package setup turns a server with systemd into a part of a cluster with one command. It checks the host, edits the
+// settings file and starts the services, as an operator otherwise would. Each command can be repeated.
+package setup
+
+import (
+	"context"
+	"errors"
+	"net"
+	"strings"
+
+	"github.com/tlspu/keel/backends/jail/controlplane"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
+)
+
+type nodeSettings struct {
+	NodeID    string `flag:"node-id" usage:"name of this host, unique on its networks; default: that in the settings file, or the host name"`
+	Advertise string `flag:"advertise-addr" usage:"HOST:PORT at which the cluster reaches this process; for the agent; default: the address facing the control plane, port 7621"`
+}
+
+type backupSettings struct {
+	Credentials string `flag:"backup-credentials" usage:"file with mode 0600 and the NAME=VALUE settings of the control plane's restic repository"`
+}
+
+type clusterSettings struct {
+	Network     string `flag:"network" usage:"how jail traffic gets to other nodes: routed, or wireguard for an encrypted mesh; default: as before, at first routed"`
+	ClusterCIDR string `flag:"cluster-cidr" usage:"IPv4 range from which each node gets a /24"`
+	ServiceCIDR string `flag:"service-cidr" usage:"IPv4 range for the virtual IPs of services"`
+}
+
+type repositorySettings struct {
+	backupSettings `inherit:"controlplane"`
+}
+
+type initSettings struct {
+	nodeSettings
+	repositorySettings
+	clusterSettings `inherit:"controlplane"`
+
+	Others int `flag:"others" usage:"number of further servers for which to print a command"`
+}
+
+type joinSettings struct {
+	nodeSettings
+
+	Token string `flag:"token" usage:"single-use token from keel cluster token"`
+}
+
+// Commands returns the subcommands that set up a server.
+func Commands() []plugin.Command {
+	ranges := clusterSettings{ClusterCIDR: controlplane.DefaultClusterCIDR, ServiceCIDR: controlplane.DefaultServiceCIDR}
+
+	return []plugin.Command{{
+		Name:    "cluster init",
+		Args:    "NAME[:PORT]",
+		Summary: "make this server the control plane and the first node",
+		Long: `Check this server, and start a control plane and a node on it. Its jails, volumes
+and Ingresses stay. Then print the ports to open, and a command for each further
+server.
+
+NAME is how the nodes find the control plane. With a DNS name, another server can
+take its place. This needs systemd, and edits /etc/keel/keel.yaml.`,
+		Example:  "  keel cluster init keel.example.com --network wireguard --backup-credentials /etc/keel/backup.env",
+		Settings: func() any { return &initSettings{clusterSettings: ranges, Others: 2} },
+		Run:      onServer(initCluster),
+	}, {
+		Name:    "cluster join",
+		Args:    "NAME[:PORT]",
+		Summary: "make this server a node of a cluster",
+		Long: `Check this server, join the control plane at NAME, and start the agent. The token
+is not stored. This needs systemd, and edits /etc/keel/keel.yaml.`,
+		Example:  "  keel cluster join keel.example.com --token TOKEN",
+		Settings: func() any { return new(joinSettings) },
+		Run:      onServer(joinCluster),
+	}, {
+		Name:    "cluster recover",
+		Args:    "[ID]",
+		Summary: "bring a lost control plane back on this server",
+		Long: `Restore the latest backup of a control plane from its repository, or that with an
+ID, together with its keys and settings, and start it. The nodes reconnect once its
+DNS name leads here. This needs systemd, and edits /etc/keel/keel.yaml.`,
+		Example:  "  keel cluster recover --backup-credentials /etc/keel/backup.env",
+		Settings: func() any { return new(repositorySettings) },
+		Run:      onServer(recoverCluster),
+	}, {
+		Name:     "cluster backups",
+		Summary:  "list the backups of control planes in a repository",
+		Example:  "  keel cluster backups --backup-credentials /etc/keel/backup.env",
+		Settings: func() any { return new(repositorySettings) },
+		Run:      listBackups,
+	}}
+}
+
+func onServer[S any](run func(context.Context, *server, *S) error) func(context.Context, plugin.Env, any) error {
+	return func(ctx context.Context, env plugin.Env, settings any) error {
+		s, err := openServer(env)
+		if err != nil {
+			return err
+		}
+
+		return run(ctx, s, settings.(*S))
+	}
+}
+
+func usage(text string) error {
+	return &report.ExitError{Code: report.ExitUsage, Err: errors.New(text)}
+}
+
+// controlPlaneOf returns the only argument, as HOST:PORT.
+func controlPlaneOf(args []string) (string, error) {
+	if len(args) != 1 {
+		return "", usage("specify the DNS name or the address of the control plane")
+	}
+
+	if portOf(args[0]) != "" {
+		return args[0], nil
+	}
+
+	return net.JoinHostPort(strings.Trim(args[0], "[]"), controlplane.DefaultPort), nil
+}
+
+func portOf(address string) string {
+	_, port, _ := net.SplitHostPort(address) // it has none
+
+	return port
+}

@@ -1,0 +1,192 @@
+package setup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/tlspu/keel/api/document"
+	"github.com/tlspu/keel/backends/jail/controlplane"
+	"github.com/tlspu/keel/backends/jail/controlplane/backup"
+	"github.com/tlspu/keel/backends/jail/controlplane/store"
+	"github.com/tlspu/keel/core/localfile"
+	"github.com/tlspu/keel/core/pki"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
+)
+
+func (b backupSettings) repository() (backup.Repository, error) {
+	if b.Credentials == "" {
+		return backup.Repository{}, usage("specify the repository with --backup-credentials")
+	}
+
+	path, err := filepath.Abs(b.Credentials)
+
+	return backup.Repository{Credentials: path}, err
+}
+
+func listBackups(ctx context.Context, env plugin.Env, settings any) error {
+	repository, err := settings.(*repositorySettings).repository()
+	if err != nil {
+		return err
+	}
+
+	entries, err := repository.List(ctx)
+	if err != nil {
+		return err
+	}
+
+	const row = "%-8.8s  %-20s  %-8.8s  %s\n"
+
+	_, _ = fmt.Fprintf(env.Out, row, "ID", "CREATED", "CLUSTER", "HOST")
+	for _, entry := range entries {
+		_, _ = fmt.Fprintf(env.Out, row, entry.ID, timeOf(entry), document.Printable(entry.Cluster), document.Printable(entry.Host))
+	}
+
+	return nil
+}
+
+func timeOf(entry backup.Entry) string { return entry.Created.UTC().Format(time.RFC3339) }
+
+// A recovery is a backup that is about to be restored.
+type recovery struct {
+	backup.Archive
+
+	repository backup.Repository
+	entry      backup.Entry
+	era        int64 // later than that of any backup
+}
+
+func recoverCluster(ctx context.Context, s *server, set *repositorySettings) error {
+	if len(s.env.Args) > 1 {
+		return usage("specify at most one backup")
+	}
+
+	if err := checkUnit(ctx, controlPlaneSection); err != nil {
+		return err
+	}
+
+	r, err := s.fetchBackup(ctx, set.backupSettings)
+	if err != nil {
+		return err
+	}
+
+	if err := s.restore(ctx, r); err != nil {
+		return err
+	}
+
+	address := r.Settings.Advertise[0]
+	if err := s.startControlPlane(ctx, portOf(address)); err != nil {
+		return err
+	}
+
+	s.printf(`Restored the control plane from backup %.8s, of %s.
+The nodes reconnect once %s leads to this server, and that TCP port is open.
+Repeat any revocation since the backup, and look for Held nodes:
+  export KEEL_CONTEXT=%s
+  keel get nodes
+`, r.entry.ID, timeOf(r.entry), address, s.operatorFile())
+
+	return nil
+}
+
+func (s *server) fetchBackup(ctx context.Context, set backupSettings) (r recovery, err error) {
+	r.repository, err = set.repository()
+	if err != nil {
+		return r, err
+	}
+
+	entries, err := r.repository.List(ctx)
+	if err != nil {
+		return r, err
+	}
+
+	r.entry, err = backup.Choose(entries, strings.Join(s.env.Args, ""))
+	if err != nil {
+		return r, report.Invalid(err)
+	}
+
+	r.era = max(s.env.Now().Unix(), backup.Latest(entries, r.entry.Cluster).Era+1)
+
+	r.Archive, err = r.repository.Read(ctx, r.entry.ID)
+	if err == nil && len(r.Settings.Advertise) == 0 {
+		err = errors.New("it has no settings")
+	}
+	if err != nil {
+		return r, fmt.Errorf("read backup %.8s: %w: name an earlier one from keel cluster backups", r.entry.ID, err)
+	}
+
+	return r, nil
+}
+
+func (s *server) restore(ctx context.Context, r recovery) error {
+	if s.settings.text(controlPlaneSection, "store") == "etcd" {
+		return fmt.Errorf("this command fills the embedded store: remove store and the settings for etcd from %s", s.settings.path)
+	}
+
+	for _, address := range r.Settings.Advertise {
+		if _, err := pki.FetchCA(ctx, address, r.entry.Cluster); err == nil {
+			return fmt.Errorf("the cluster's control plane still runs at %s: stop it first", address)
+		}
+	}
+
+	dir := s.controlPlaneDir()
+	if err := makePrivateDir(dir); err != nil {
+		return err
+	}
+
+	db, err := store.OpenBolt(filepath.Join(dir, controlplane.StoreFile))
+	if err != nil {
+		return err
+	}
+	defer db.Close() //nolint:errcheck // commits are durable
+
+	err = r.Restore(ctx, db, r.era, func() error { return s.restoreFiles(ctx, r) })
+	if errors.Is(err, backup.ErrNotEmpty) {
+		return fmt.Errorf("%w: use it with systemctl enable --now keel-controlplane, or move %s away", err, dir)
+	}
+
+	return err
+}
+
+func (s *server) restoreFiles(ctx context.Context, r recovery) error {
+	if err := s.restoreKey(ctx, r.SecretKey); err != nil {
+		return err
+	}
+
+	return s.settings.update(ctx, controlPlaneSection, map[string]any{
+		"addr":               s.listenAddress(portOf(r.Settings.Advertise[0])),
+		"advertise-addr":     r.Settings.Advertise,
+		"network":            nil, // the store has it
+		"cluster-cidr":       r.Settings.ClusterCIDR,
+		"service-cidr":       r.Settings.ServiceCIDR,
+		"heartbeat-interval": r.Settings.HeartbeatInterval,
+		"node-timeout":       r.Settings.NodeTimeout,
+		"outage-timeout":     r.Settings.OutageTimeout,
+		"backup-interval":    r.Settings.BackupInterval,
+		"backup-credentials": r.repository.Credentials,
+	})
+}
+
+// restoreKey never replaces another key, which may be its only copy.
+func (s *server) restoreKey(ctx context.Context, key string) error {
+	standard := filepath.Join(s.controlPlaneDir(), controlplane.SecretKeyFile)
+	path := cmp.Or(s.settings.text(controlPlaneSection, "secret-key-file"), standard)
+
+	switch existing, err := os.ReadFile(path); {
+	case key == "", strings.TrimSpace(string(existing)) == strings.TrimSpace(key):
+		return nil
+	case errors.Is(err, fs.ErrNotExist):
+		return localfile.WriteFile(ctx, path, []byte(key))
+	case err != nil:
+		return err
+	default:
+		return fmt.Errorf("%s has another key than the backup: move it away", path)
+	}
+}
