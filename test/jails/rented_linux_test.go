@@ -104,7 +104,7 @@ func TestRentedServers(t *testing.T) {
 	r.cluster = cluster{host: host{TB: t}, network: rentedNetwork(t), nodes: make([]host, 3)}
 
 	r.rent(0)
-	r.host = startRegistry(r.nodes[0], r.network, nil)
+	r.host = startRegistry(r.nodes[0], r.network, nil, "cache:1")
 	r.install(parts.Path("weed"))
 	startS3(r.host)
 	r.startCA()
@@ -116,6 +116,7 @@ func TestRentedServers(t *testing.T) {
 	forbidPlaintext(t, r.network, "precious", "version-1", "hunter2")
 	r.startAsOneHost()
 	r.growToThree()
+	r.handOverImageVolume()
 	r.publishStatelessSite()
 
 	orders := r.sh(countOrders)
@@ -141,6 +142,20 @@ func (r *rented) startAsOneHost() {
 	first.write("/root/app/compose.override.yaml", "services: {app: {x-keel: {ingress: {host: app.example.com, port: 8081, tls: {email: ops@example.com}}}}}")
 	first.sh("systemctl enable --now keel-jail-agent; " + upAndWait)
 	r.addNote(0)
+
+	first.write("/root/cache/compose.yaml", `services: {main: {image: "`+registry+`/library/cache:1", command: sleep 1d, init: true, restart: always}}`)
+	first.sh("cd cache; keel compose up -d --wait; keel exec cache-main -- touch /cache/kept")
+}
+
+// handOverImageVolume follows the remedies.
+func (r *rented) handOverImageVolume() {
+	const up = "cd /root/cache; keel compose up --wait"
+
+	r.nodes[0].fails(asOperator+up, "has its own jail cache-main")
+	r.operate("cd cache; " + r.guide("Hand over an application that runs already"))
+	r.await(up + " 2>&1 | grep -o 'name: [^ ]*' >name")
+	r.operate(`cd cache; echo "{services: {main: {volumes: [old:/cache]}}, volumes: {old: {$(cat name)}}}" >compose.override.yaml
+` + up + "; keel exec cache-main-0 -- ls /cache/kept; keel compose down --volumes")
 }
 
 func (r *rented) growToThree() {

@@ -101,7 +101,10 @@ func (s *setCheck) add(object application.Object, check documentCheck) {
 		verdict.ImageVolumes = image.Volumes
 
 		if service, ok := object.Document.(*apijail.Service); ok && err == nil {
-			s.request.peek(func(c *cluster.Cluster) { verdict.Warning = c.Services().Warning(service, image.Image) })
+			s.request.peek(func(c *cluster.Cluster) {
+				verdict.Warning = c.Services().Warning(service, image.Image)
+				err = c.Services().CheckHandover(service, image.Volumes)
+			})
 		}
 
 		if len(verdict.Comparison.Steps) == 0 && image.Image != storedImage {

@@ -85,8 +85,8 @@ type Driver struct {
 	// ConfigureCluster sets the routes to other nodes, and the virtual IPs of the default bridge,
 	// which has the given addresses.
 	ConfigureCluster func(ctx context.Context, c Cluster, addresses []netip.Prefix) error
-	// RequireTunnel drops what jails send to some ranges, unless it stays on the host or enters the Mesh. It may be
-	// called at any time, and is nil if the system has no Mesh.
+	// RequireTunnel drops what jails send to some ranges, unless it stays on the host or enters the Mesh. The first
+	// is Cluster.Jails. It may be called at any time, and is nil if the system has no Mesh.
 	RequireTunnel func(ctx context.Context, ranges []netip.Prefix) error
 	// ShortenKeepAlive makes TCP keep-alives notice a lost peer within seconds, in the jail of a process.
 	// It is nil if the system cannot do that.

@@ -211,6 +211,8 @@ func (m *Member) syncNetwork(ctx context.Context) {
 }
 
 func (m *Member) configureNetwork(ctx context.Context, network clusterapi.Network) {
+	guardErr := m.guard(ctx, network) // before the replicas of the frontends are probed
+
 	want := driver.Cluster{
 		Jails:    network.ClusterCIDR,
 		Services: network.ServiceCIDR,
@@ -228,7 +230,7 @@ func (m *Member) configureNetwork(ctx context.Context, network clusterapi.Networ
 		}
 	}
 
-	err := errors.Join(m.guard(ctx, network), m.isolate(ctx, network), m.Manager.ConfigureCluster(ctx, want))
+	err := errors.Join(guardErr, m.isolate(ctx, network), m.Manager.ConfigureCluster(ctx, want))
 	routeErr := m.checkOwnRoute(network)
 
 	m.mu.Lock()

@@ -97,18 +97,26 @@ func (h nextHop) explain(subnet netip.Prefix, err error) error {
 		"set network: wireguard on the control plane", subnet, h.gateway, err)
 }
 
-// setRoutes tries every change of the routes to other nodes, and returns the first error.
-func setRoutes(c driver.Cluster, hops map[netip.Prefix]nextHop, source netip.Addr) error {
-	// Subnets without a live node must not follow the default route, in either direction.
+// addFallbackRoute keeps subnets without a live node from following the default route, in either direction.
+func addFallbackRoute(jails netip.Prefix) error {
 	fallback := &netlink.Route{
-		Dst:      toAddr(c.Jails).IPNet,
+		Dst:      toAddr(jails).IPNet,
 		Type:     unix.RTN_UNREACHABLE,
 		Priority: math.MaxInt32,
 		Protocol: routeProtocol,
 	}
 
 	if err := netlink.RouteReplace(fallback); err != nil {
-		return fmt.Errorf("add route to %s: %w", c.Jails, err)
+		return fmt.Errorf("add route to %s: %w", jails, err)
+	}
+
+	return nil
+}
+
+// setRoutes tries every change of the routes to other nodes, and returns the first error.
+func setRoutes(c driver.Cluster, hops map[netip.Prefix]nextHop, source netip.Addr) error {
+	if err := addFallbackRoute(c.Jails); err != nil {
+		return err
 	}
 
 	routes, err := dump(func() ([]netlink.Route, error) {
@@ -129,7 +137,7 @@ func setRoutes(c driver.Cluster, hops map[netip.Prefix]nextHop, source netip.Add
 		subnet, _ := netip.ParsePrefix(r.Dst.String())
 		if hop, wanted := missing[subnet]; wanted && hop.isThatOf(r) {
 			delete(missing, subnet)
-		} else if c.Jails.Contains(subnet.Addr()) && r.Type != fallback.Type {
+		} else if c.Jails.Contains(subnet.Addr()) && r.Type != unix.RTN_UNREACHABLE {
 			first.keep(netlink.RouteDel(&r))
 		}
 	}

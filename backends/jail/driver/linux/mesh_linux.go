@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -56,7 +57,22 @@ func networksOf(routes []netlink.Route) (networks []netip.Prefix) {
 }
 
 func (n network) requireTunnel(ctx context.Context, ranges []netip.Prefix) error {
-	return n.firewall.Update(ctx, func(f *firewall.Config) { f.Encrypted = ranges })
+	err := n.firewall.Update(ctx, func(f *firewall.Config) { f.Encrypted = ranges })
+	if err != nil || len(ranges) == 0 {
+		return err
+	}
+
+	// The host itself probes replicas, and may have no firewall yet.
+	host, err := addressesByInterface()
+	if err != nil {
+		return err
+	}
+
+	if slices.ContainsFunc(slices.Concat(slices.Collect(maps.Values(host.Host))...), ranges[0].Overlaps) {
+		return nil // the host needs these addresses, and setting up the cluster reports that
+	}
+
+	return addFallbackRoute(ranges[0])
 }
 
 // nextHops sets up or removes the tunnel, and returns where each subnet is routed. That is valid even with an error.
