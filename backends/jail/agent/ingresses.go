@@ -29,8 +29,10 @@ type ingressHandlers struct {
 
 func (h ingressHandlers) read(r request) (*apijail.Ingress, error) {
 	// A node may still change those that it had before it joined.
-	if _, err := h.stored.Get(r.name, h.served()); h.inCluster && err != nil {
-		return nil, jailapi.Invalid.Errorf("this host is in a cluster, which has its Ingresses: use --context-file")
+	if h.inCluster {
+		if _, err := h.stored.Get(r.name, clusterapi.IngressReport{}); err != nil {
+			return nil, jailapi.Invalid.Errorf("this host is in a cluster, which has its Ingresses: use --context-file")
+		}
 	}
 
 	value, err := document.ReadOne(r.body)

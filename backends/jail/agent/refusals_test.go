@@ -19,6 +19,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/clusterclient"
 	"github.com/tlspu/keel/backends/jail/ingress"
 	"github.com/tlspu/keel/backends/jail/member"
+	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/pki"
 	"github.com/tlspu/keel/core/plugin"
 )
@@ -169,8 +170,14 @@ func TestOpen_keepsProjectsOutOfItsOwnDirectories(t *testing.T) {
 }
 
 func TestPutIngress_refusesWhatCouldNotBeServed(t *testing.T) {
+	files, err := host.OpenTree(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer files.Close() //nolint:errcheck // a test
+
 	b := newAPIFixture(t, true)
-	handlers := ingressHandlers{manager: b.api.manager, now: time.Now}
+	handlers := ingressHandlers{stored: ingress.OpenStandalone(files), manager: b.api.manager, now: time.Now}
 
 	refuses := func(want string) {
 		_, _, err := handlers.put(t.Context(), request{name: "a", body: []byte(`{apiVersion: keel/v1, kind: Ingress,

@@ -226,7 +226,7 @@ func (d *serviceDraft) placeMissing(wanted int) {
 
 		switch {
 		case replica == nil:
-			d.grow(index)
+			grow(d, index)
 		case replica.Node == "" && replica.Template != d.service.Template:
 			d.placeOutdated(replica)
 		case replica.Deleting:
@@ -284,43 +284,6 @@ func (d *serviceDraft) checkStart(replica *state.Jail) {
 	if !hasAlternative && replica.Template == d.service.Template {
 		d.fail("%s cannot start on %s: %s", replica.Name(), replica.Node, cause)
 	}
-}
-
-// grow gives a further replica the last good template while the current one has yet to prove itself. It then has
-// its turn in the update.
-func (d *serviceDraft) grow(index int) {
-	good := d.cluster.GoodReplica(&d.service, index)
-	if good != nil && d.mayStartGood(good) {
-		good.Node, _ = d.pick(good, d.siblings)
-	}
-
-	if good == nil || good.Node == "" {
-		d.create(index)
-		return
-	}
-
-	d.save(Place, nil, good)
-	d.setReplica(index, good)
-}
-
-// mayStartGood requires that the last good template still serves, and gets no data that a later one may have changed.
-func (d *serviceDraft) mayStartGood(good *state.Jail) bool {
-	isExtra := good.Index >= d.service.Document.Spec.Replicas
-	hasData := slices.ContainsFunc(slices.Collect(good.BoundVolumes), func(volume string) bool {
-		return len(d.cluster.Volumes.Nodes(volume)) > 0
-	})
-
-	if isExtra || hasData || d.heldOn(good) != "" {
-		return false
-	}
-
-	for _, replica := range d.service.Replicas {
-		if replica.Template == good.Template && d.cluster.Ready(replica) {
-			return true
-		}
-	}
-
-	return false
 }
 
 // create saves a replica even if no node fits, so that its status can say why.

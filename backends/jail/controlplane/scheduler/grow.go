@@ -1,0 +1,44 @@
+package scheduler
+
+import (
+	"slices"
+
+	"github.com/tlspu/keel/backends/jail/controlplane/state"
+)
+
+// grow gives a further replica the last good template while the current one has yet to prove itself. It then has
+// its turn in the update.
+func grow(d *serviceDraft, index int) {
+	good := d.cluster.GoodReplica(&d.service, index)
+	if good != nil && mayStartGood(d, good) {
+		good.Node, _ = d.pick(good, d.siblings)
+	}
+
+	if good == nil || good.Node == "" {
+		d.create(index)
+		return
+	}
+
+	d.save(Place, nil, good)
+	d.setReplica(index, good)
+}
+
+// mayStartGood requires that the last good template still serves, and gets no data that a later one may have changed.
+func mayStartGood(d *serviceDraft, good *state.Jail) bool {
+	isExtra := good.Index >= d.service.Document.Spec.Replicas
+	hasData := slices.ContainsFunc(slices.Collect(good.BoundVolumes), func(volume string) bool {
+		return len(d.cluster.Volumes.Nodes(volume)) > 0
+	})
+
+	if isExtra || hasData || d.heldOn(good) != "" {
+		return false
+	}
+
+	for _, replica := range d.service.Replicas {
+		if replica.Template == good.Template && d.cluster.Ready(replica) {
+			return true
+		}
+	}
+
+	return false
+}
