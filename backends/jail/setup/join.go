@@ -116,6 +116,7 @@ func (s *server) join(ctx context.Context, node candidate, token string) error {
 	}
 
 	s.printf("\n%s has joined at %s. Open these ports, also in the provider's firewall:\n", node.NodeID, node.Address.Addr())
+	s.printf("  TCP and UDP %d only from the interfaces keel*, for its own jails\n", driver.RelayPort)
 	s.printf("  TCP 80, 443  for visitors, if it serves an Ingress\n")
 	s.printf("  TCP %-8d for the other servers\n", node.Address.Port())
 

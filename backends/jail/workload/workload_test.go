@@ -115,3 +115,16 @@ func TestVersion_followsTheProgramAndRevealsNoSecret(t *testing.T) {
 		t.Error("the version lets a password be guessed")
 	}
 }
+
+func TestReadinessProbe_withTheImagesHealthcheck(t *testing.T) {
+	img := &image.Image{Healthcheck: &image.Healthcheck{Command: []string{"check"}}}
+
+	for _, tt := range []struct{ asked, allowed bool }{{true, true}, {true, false}, {false, true}} {
+		declared := &apijail.Probe{TCPSocket: &apijail.TCPSocketAction{Port: 80}, WithImageHealthcheck: tt.asked}
+		got := Workload{Image: img, Spec: &apijail.Spec{ReadinessProbe: declared, ImageHealthcheck: &tt.allowed}}.ReadinessProbe()
+
+		if got.TCPSocket == nil || (got.Exec != nil) != (tt.asked && tt.allowed) {
+			t.Errorf("%+v: got %+v", tt, got)
+		}
+	}
+}

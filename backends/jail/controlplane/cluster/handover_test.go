@@ -1,11 +1,13 @@
 package cluster
 
 import (
+	"net/netip"
 	"testing"
 
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
 func TestHandover_keepsTheDataOfASingleHost(t *testing.T) {
@@ -27,4 +29,19 @@ func TestHandover_keepsTheDataOfASingleHost(t *testing.T) {
 
 	doc.Spec.Template.Volumes = []apijail.Volume{{Name: volume, MountPath: "/data", Shared: true}}
 	contains(t, check(down), "<nil>")
+}
+
+func TestAccept_isRefusedByAFormerControlPlane(t *testing.T) {
+	s := simulate(1)
+	s.hosts[0].heartbeat.Store.Term = "restored@1"
+	s.run(2)
+
+	contains(t, must(s.Nodes().Get("node-1")).Message, "former control plane")
+	contains(t, second(s.Nodes().Accept("node-1")), "restored later")
+}
+
+func TestMesh_isKeptForANodeWithIPv6(t *testing.T) {
+	records := &state.Records{Nodes: map[string]state.NodeRecord{"a": {Name: "a", Address: netip.MustParseAddrPort("[2001:db8::1]:1")}}}
+
+	contains(t, second(New(testConfig(), "term", records)), "keep network: wireguard")
 }

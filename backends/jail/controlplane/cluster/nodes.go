@@ -183,6 +183,11 @@ func (n Nodes) Accept(name string) (changed bool, err error) {
 		return false, err
 	}
 
+	if state.EraOf(node.Seen) > state.EraOf(n.state.Position()) {
+		return false, jailapi.Conflict.Errorf("node %s follows a control plane that was restored later: stop this one, "+
+			"or to go back to it, run keel cluster backup here and restore that file", name)
+	}
+
 	if node.Status != clusterapi.Held {
 		return false, jailapi.Conflict.Errorf("node %s is %s: wait for its heartbeat", name, node.Status)
 	}

@@ -323,3 +323,17 @@ func TestGrow_givesNoDataToAnEarlierTemplate(t *testing.T) {
 		}
 	}
 }
+
+func TestSelectedNodes_areTheOnlyOnesWithTheKeyOfASite(t *testing.T) {
+	s := newScene(t)
+	spec := &apijail.IngressSpec{NodeSelector: map[string]string{"edge": "true"}}
+
+	s.node("unlabelled", 1)
+	s.node("edge", 1).Labels = state.NewLabels(spec.NodeSelector)
+	lost := s.node("lost", 1)
+	lost.Labels, lost.Lost = state.NewLabels(spec.NodeSelector), true
+
+	if got := SelectedNodes(s.State, spec); len(got) != 1 || got[0].Name != "edge" {
+		t.Errorf("got %v", got)
+	}
+}
