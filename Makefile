@@ -76,7 +76,7 @@ soak: $(TOOLS)/gotestsum ## run the long test campaigns; needs make parts
 
 parts: ## as root on Debian: install and build what tests need
 	@test/parts/debian.sh '$(CACHE)'
-	@printf '%s-root\n' services jails guest grub packages node cloud podman docker apps $(if $(KEEL_SOAK),more-apps) | \
+	@printf '%s-root\n' services jails guest grub packages node cloud podman docker apps dumps $(if $(KEEL_SOAK),more-apps) | \
 		xargs -n 1 -P 3 test/parts/root.sh '$(CACHE)'
 	@test/parts/unpack.sh '$(CACHE)' etcd-server
 	@test/parts/unpack.sh '$(CACHE)' zfs-fuse

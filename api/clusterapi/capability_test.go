@@ -33,6 +33,8 @@ func updateFields() map[int][]string {
 		Assignments.logins Assignment.secrets BoundSecrets.values BoundSecrets.logins
 		Endpoints.otherPorts Endpoints.addresses Endpoints.aliases Port.number Port.udp Delta.addresses
 		Assignments.transfers Transfer.step Transfer.volumes Transfer.peer Transfer.jails
+		Transfer.epoch Transfer.discardSnapshots Assignments.volumes Assignments.lostHosts VolumeIdentity.id VolumeIdentity.epoch
+		VolumeAssignment.node VolumeAssignment.identity VolumeAssignment.startsEmpty VolumeAssignment.repository
 		Peer.name Peer.address Peer.key
 		Network.groups Group.access Group.addresses Delta.leftGroups Endpoints.access
 		Access.application Access.networks Access.internalNetworks Access.allowFrom Access.ingress

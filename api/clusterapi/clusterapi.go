@@ -93,6 +93,7 @@ type Heartbeat struct {
 	Assignments Position       `json:"assignments"`
 	Network     Position       `json:"network"`
 	NetworkHash string         `json:"networkHash"`
+	Subnets     uint64         `json:"subnets"`              // see Network.SubnetsHash
 	ReportBase  string         `json:"reportBase,omitempty"` // the hash of the report that a delta applies to
 	ReportHash  string         `json:"reportHash"`
 	Report      *Report        `json:"report,omitempty"` // nil if unchanged
@@ -119,6 +120,7 @@ type Report struct {
 	Delta    *Delta               `json:"delta,omitempty"`
 	Synced   Position             `json:"synced"` // the assignments that the node last acted on
 	Platform string               `json:"platform"`
+	Hostname string               `json:"hostname,omitempty"` // as in its locks on backup repositories
 	Capacity Resources            `json:"capacity"`
 	Images   []string             `json:"images"` // names and digests
 	Volumes  []jailapi.Volume     `json:"volumes"`
@@ -174,6 +176,11 @@ type Assignments struct {
 
 	// Transfers are the node's parts in moves of volumes, by the ID of the move.
 	Transfers map[string]Transfer `json:"transfers,omitempty"`
+
+	// Volumes has those of the cluster that the node has reported, or that its jails need.
+	Volumes map[string]VolumeAssignment `json:"volumes,omitempty"`
+	// LostHosts are the host names that only lost nodes have.
+	LostHosts []string `json:"lostHosts,omitempty"`
 }
 
 // An Assignment is one version of a jail. Generations are unique, but not ordered.

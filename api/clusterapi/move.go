@@ -19,6 +19,8 @@ const MoveCancelled = "it was cancelled"
 // A MoveRequest names the target of a move. Without one, the control plane chooses.
 type MoveRequest struct {
 	To string `json:"to,omitempty"`
+	// DiscardSnapshots allows the loss of the snapshots that no retention would remove.
+	DiscardSnapshots bool `json:"discardSnapshots,omitempty"`
 }
 
 // A MovePhase is how far a move has got.
@@ -72,6 +74,9 @@ type Transfer struct {
 	Step    TransferStep `json:"step"`
 	Volumes []string     `json:"volumes"`
 	Peer    Peer         `json:"peer,omitzero"` // for Send, Finish and Receive
+
+	Epoch            uint64 `json:"epoch,omitempty"`            // of the new copies
+	DiscardSnapshots bool   `json:"discardSnapshots,omitempty"` // see MoveRequest
 
 	// Jails are those that will follow, for Receive. The node fails the step if it would not permit one.
 	Jails []*jail.Jail `json:"jails,omitempty"`

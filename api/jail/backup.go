@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/tlspu/keel/api/document"
@@ -27,6 +28,9 @@ type Backup struct {
 	Secret string    `json:"secret" yaml:"secret"`
 	Every  string    `json:"every" yaml:"every"`
 	Keep   Retention `json:"keep,omitempty,omitzero" yaml:"keep,omitempty"`
+
+	VerifyEvery string `json:"verifyEvery,omitempty" yaml:"verifyEvery,omitempty"`
+	Dump        *Dump  `json:"dump,omitempty" yaml:"dump,omitempty"`
 }
 
 func (Backup) fields() []field {
@@ -45,8 +49,41 @@ func (Backup) fields() []field {
 			Schema:      matching(`([0-9]+[hms])+`),
 		},
 		{
-			Key:         "keep",
-			Description: "Which backups stay, as with the options of restic forget. Default: all.",
+			Key: "keep",
+			Description: "Which backups stay, as with the options of restic forget. " +
+				"Manual ones, the last verified one and the last one of a ready jail always do. Default: all.",
+			Since: 1,
+		},
+		{
+			Key:         "verifyEvery",
+			Description: "The time between two runs of keel volume verify, from 1m to 744h. Default: never.",
+			Since:       1,
+			Schema:      matching(`([0-9]+[hms])+`),
+		},
+		{
+			Key:         "dump",
+			Description: "While the jail runs, back up the output of a command instead of the files. It needs a readiness probe.",
+			Since:       1,
+		},
+	}
+}
+
+// A Dump is a pair of commands that run in the jail, like its own.
+type Dump struct {
+	Command []string `json:"command" yaml:"command"`
+	Restore []string `json:"restore" yaml:"restore"`
+}
+
+func (Dump) fields() []field {
+	return []field{
+		{
+			Key:         "command",
+			Description: "Writes all data of the volume to standard output, and exits with 0 only if that is complete.",
+			Since:       1,
+		},
+		{
+			Key:         "restore",
+			Description: "Reads that from standard input, in a jail that has become ready on a new volume.",
 			Since:       1,
 		},
 	}
@@ -86,15 +123,36 @@ func (r Retention) Rules(yield func(key string, count int) bool) {
 	}
 }
 
+// String returns the rules, such as "last:2 daily:7".
+func (r Retention) String() string {
+	var rules []string
+	for key, count := range r.Rules {
+		rules = append(rules, fmt.Sprint(key, ":", count))
+	}
+
+	return strings.Join(rules, " ")
+}
+
 // IsSet reports whether the volume is backed up.
 func (b Backup) IsSet() bool { return b != Backup{} }
 
 // Interval parses Every.
-func (b Backup) Interval() (time.Duration, error) {
-	interval, err := time.ParseDuration(b.Every)
+func (b Backup) Interval() (time.Duration, error) { return parseBackupInterval(b.Every) }
+
+// VerifyInterval parses VerifyEvery. It is 0 if that is empty.
+func (b Backup) VerifyInterval() (time.Duration, error) {
+	if b.VerifyEvery == "" {
+		return 0, nil
+	}
+
+	return parseBackupInterval(b.VerifyEvery)
+}
+
+func parseBackupInterval(text string) (time.Duration, error) {
+	interval, err := time.ParseDuration(text)
 
 	inRange := interval >= minBackupInterval && interval <= maxBackupInterval
-	if err != nil || !inRange || !only(b.Every, digits+"hms") {
+	if err != nil || !inRange || !only(text, digits+"hms") {
 		return 0, errors.New("must be a duration from 1m to 744h, such as 6h")
 	}
 
@@ -115,10 +173,15 @@ func (s *Spec) BackupKeys() (refs []SecretKeyRef) {
 	return refs
 }
 
-// SameVolumes reports whether two lists differ in nothing but their backups.
+// SameVolumes reports whether b differs from a in nothing but its backups and larger sizes.
 func SameVolumes(a, b []Volume) bool {
 	return slices.EqualFunc(a, b, func(one, other Volume) bool {
 		one.Backup = other.Backup
+
+		before, beforeErr := one.Size.Bytes()
+		if after, err := other.Size.Bytes(); err == nil && beforeErr == nil && after >= before {
+			one.Size = other.Size
+		}
 
 		return one == other
 	})
@@ -135,9 +198,22 @@ func (c volumeValidator) backup(at document.Path, v Volume) {
 	_, err := v.Backup.Interval()
 	c.check(BadPeriod, at.Key("every"), v.Backup.Every, err)
 
+	_, err = v.Backup.VerifyInterval()
+	c.check(BadPeriod, at.Key("verifyEvery"), v.Backup.VerifyEvery, err)
+
+	if dump := v.Backup.Dump; dump != nil {
+		c.require(isCommand(dump.Command), at.Key("dump").Key("command"), "", "must name a program")
+		c.require(isCommand(dump.Restore), at.Key("dump").Key("restore"), "", "must name a program")
+		c.require(!v.ReadOnly, at.Key("dump"), "", "could not be restored into a readOnly volume")
+	}
+
 	for key, count := range v.Backup.Keep.Rules {
 		inRange := count > 0 && count <= maxKeptBackups
 		c.require(inRange, at.Key("keep").Key(key), strconv.Itoa(count),
 			fmt.Sprintf("must be from 0 to %d", maxKeptBackups))
 	}
+}
+
+func isCommand(argv []string) bool {
+	return len(argv) > 0 && argv[0] != "" && !strings.ContainsRune(strings.Join(argv, ""), 0)
 }

@@ -2,7 +2,7 @@ package jailapi
 
 import "time"
 
-// The endpoints for backups. {name} is a volume, and a jail must declare its backup. 502: restic has failed.
+// The endpoints for backups. {name} is a volume, which must have a backup plan. 502: restic has failed.
 const (
 	// GetBackups lists the []Backup of all volumes with that name in the repository, the oldest first.
 	GetBackups = "GET /volumes/{name}/backups"
@@ -23,18 +23,36 @@ type Backup struct {
 	Volume  string    `json:"volume" yaml:"volume"`
 	Created time.Time `json:"created" yaml:"created"`
 	Host    string    `json:"host" yaml:"host"`
-	// Series is the same for the backups of one volume, and differs for another volume with its name.
+	// Series and Epoch are the VolumeIdentity of the copy that it is from.
 	Series string `json:"series" yaml:"series"`
+	Epoch  uint64 `json:"epoch" yaml:"epoch"`
 	// Own is false for a backup of another volume with the same name, such as one that was lost.
 	Own bool `json:"own" yaml:"own"`
+
+	// Application is that of its jail, or else the name of the Service or the jail.
+	Application string `json:"application" yaml:"application"`
+	// Schedule is the same for volumes that are backed up at one instant.
+	Schedule string `json:"schedule" yaml:"schedule"`
+
+	Manual bool `json:"manual" yaml:"manual"` // no retention removes it
+	Ready  bool `json:"ready" yaml:"ready"`   // its jail was ready
+	Dump   bool `json:"dump" yaml:"dump"`     // it has the output of a command, and no files
 }
 
 // BackupStatus is the state of the backups of a volume.
 type BackupStatus struct {
+	// These are from its plan.
+	Secret string `json:"secret" yaml:"secret"`
+	Every  string `json:"every" yaml:"every"`
+
 	Last  *time.Time `json:"last,omitempty" yaml:"last,omitempty"` // when the data of the last one was captured
 	Bytes int64      `json:"bytes" yaml:"bytes"`                   // the size of its files
 	// Due is when the next one should begin, or should have begun.
 	Due time.Time `json:"due" yaml:"due"`
 	// Error is that of the last attempt, including its retention.
 	Error string `json:"error,omitempty" yaml:"error,omitempty"`
+
+	Verified    time.Time `json:"verified,omitzero" yaml:"verified,omitempty"`        // when a backup last passed
+	VerifyDue   time.Time `json:"verifyDue,omitzero" yaml:"verifyDue,omitempty"`      // zero without a schedule or a jail
+	VerifyError string    `json:"verifyError,omitempty" yaml:"verifyError,omitempty"` // of the last attempt
 }

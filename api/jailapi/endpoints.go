@@ -61,6 +61,7 @@ func Endpoints() []Endpoint {
 		{Pattern: VerifyBackup, Callers: Local | Operator, Route: ToVolume, Response: LongRunning},
 		{Pattern: FindBackups, Callers: Local | Operator, Route: ToVolume, Response: LongRunning},
 		{Pattern: RecoverVolume, Callers: Local | Operator, Route: ToVolume, Response: LongRunning},
+		{Pattern: ChooseVolume, Callers: Local | Operator, Route: ToVolume, Response: LongRunning},
 
 		{Pattern: GetMoves, Callers: readers},
 		{Pattern: GetMove, Callers: readers},

@@ -10,7 +10,7 @@ import (
 // This states the policy a second time, so that a slip in the table grants nothing.
 func TestEndpoints_allowEachRoleOnlyItsOwn(t *testing.T) {
 	const (
-		volumeData = `\w+ /volumes(/{name}(/(snapshots|restore|archive|backups.*))?)?`
+		volumeData = `\w+ /volumes(/{name}(/(snapshots|restore|archive|choose|backups.*))?)?`
 		onNodes    = volumeData + `|GET /(jails.*|images|usage)|POST /jails/{name}/(exec|stop|start|restart)`
 		documents  = `\w+ /(jails|secrets|ingresses)(/{name}(/diff)?)?|POST /sets/(check|pull)|POST /applications/{name}/lock`
 	)

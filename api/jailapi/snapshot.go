@@ -35,7 +35,7 @@ type Snapshot struct {
 	// Name is the time in UTC and the cause, such as 20261226-170102-manual.
 	Name    string    `json:"name" yaml:"name"`
 	Created time.Time `json:"created" yaml:"created"`
-	Cause   string    `json:"cause" yaml:"cause"` // manual, before-restore or before-update
+	Cause   string    `json:"cause" yaml:"cause"` // manual, before-restore, before-update or failed-update
 	Volumes []string  `json:"volumes" yaml:"volumes"`
 }
 

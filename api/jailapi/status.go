@@ -45,7 +45,8 @@ type JailStatus struct {
 	// Unhealthy is set once a probe on Docker's schedule has used up its retries, until it succeeds again.
 	Unhealthy bool `json:"unhealthy,omitempty" yaml:"unhealthy,omitempty"`
 
-	// Blocked is set if the jail is not ready because another firewall drops the traffic to its ports.
+	// Blocked is set if the jail is not ready because another firewall drops the traffic to its ports, or because
+	// an operator has to look at one of its volumes.
 	Blocked bool `json:"blocked,omitempty" yaml:"blocked,omitempty"`
 
 	// ProbeLagSeconds is how long the probes can take to notice that the command has stopped working. It
@@ -148,7 +149,12 @@ type Volume struct {
 	Name  string   `json:"name" yaml:"name"`
 	Size  int64    `json:"size" yaml:"size"`   // the quota in bytes; 0: none
 	Jails []string `json:"jails" yaml:"jails"` // that declare it
-	// Backup is only set if a jail declares one.
+
+	VolumeCopy `yaml:",inline"`
+
+	// Copies is only set by a control plane, and has what all nodes have last reported under this name.
+	Copies []NodeCopy `json:"copies,omitempty" yaml:"copies,omitempty"`
+	// Backup is only set if it has a backup plan.
 	Backup *BackupStatus `json:"backup,omitempty" yaml:"backup,omitempty"`
 	// Node is only set by a control plane.
 	Node string `json:"node,omitempty" yaml:"node,omitempty"`

@@ -212,7 +212,7 @@ func (a *admission) checkAlone(
 		return false, fmt.Errorf("apply jail %s: %w", wanted.name(), err)
 	}
 
-	if err := a.checkAdoptions(listed, wanted); err != nil {
+	if err := volume.CheckAdoptions(wanted.Spec, a.options.Pool, listed.datasets.value, a.options.Driver.Directories); err != nil {
 		return false, fmt.Errorf("apply jail %s: %w", wanted.name(), err)
 	}
 

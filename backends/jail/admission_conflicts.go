@@ -2,6 +2,7 @@ package jail
 
 import (
 	"cmp"
+	"errors"
 	"net/netip"
 	"slices"
 	"strings"
@@ -53,10 +54,14 @@ func (a *admission) checkConflicts(l *listing, old, wanted Record) error {
 	}
 
 	link := linkOf(a.options.Node, &wanted)
+	published := slices.Clone(wanted.Spec.Spec.Ports)
+
 	for _, other := range a.registry.records() {
 		if other.name() == wanted.name() {
 			continue
 		}
+
+		published = append(published, other.Spec.Spec.Ports...)
 
 		err := checkLinks(link, addressingOf(&other), wanted.name(), other.name())
 		if err != nil {
@@ -98,7 +103,7 @@ func (a *admission) checkConflicts(l *listing, old, wanted Record) error {
 		return onFutureGateway || isPublished || slices.ContainsFunc(a.vacated, port.Conflicts)
 	})
 
-	return a.options.checkPorts(newPorts)
+	return errors.Join(driver.CheckSourcePorts(published), a.options.checkPorts(newPorts))
 }
 
 // checkRemovals rejects a jail whose image or volume is being deleted.

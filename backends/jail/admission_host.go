@@ -65,35 +65,20 @@ func (a *admission) checkSpec(ctx context.Context, wanted Record) error {
 	return nil
 }
 
-// checkAdoptions rejects a volume that cannot be where the spec says.
-func (a *admission) checkAdoptions(l *listing, wanted Record) error {
-	directories := a.options.Driver.Directories
-
-	for _, v := range wanted.Spec.Spec.Volumes {
-		if err := volume.CheckSource(v, volume.Dataset(a.options.Pool, v.Name), l.datasets.value); err != nil {
-			return err
-		}
-
-		if !v.Managed {
-			continue
-		}
-
-		if directories == nil {
-			return jailapi.Invalid.Errorf("spec.volumes: only Linux can manage hostPath %s: use a volume", v.HostPath)
-		}
-
-		if err := directories.Check(v.HostPath); err != nil {
-			return jailapi.Invalid.Errorf("spec.volumes: %v", err)
-		}
-	}
-
-	return nil
-}
-
 // checkBackups rejects a repository that is invalid or not allowed. That must not keep a jail down that has come
 // from another node with its volume, so each of its backups reports the error instead.
 func (a *admission) checkBackups(l *listing, old, wanted Record) error {
 	for _, backup := range wanted.backups() {
+		if err := volume.CheckDump(backup, wanted.Spec); err != nil {
+			return err
+		}
+
+		if backup.Dump != nil || backup.VerifyEvery != "" {
+			if err := a.options.scratch().CheckProbe(wanted.name(), wanted.workload().ReadinessProbe()); err != nil {
+				return err
+			}
+		}
+
 		_, hasVolume := l.datasets.value[volume.Dataset(a.options.Pool, backup.Volume)]
 		hasArrived := hasVolume && old.Spec == nil && !wanted.isStandalone()
 

@@ -2,27 +2,22 @@ package jail
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
-	"path"
 	"slices"
-	"strings"
 	"time"
+
+	"github.com/tlspu/keel/backends/jail/scratch"
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
-	"github.com/tlspu/keel/backends/jail/mounting"
 	"github.com/tlspu/keel/backends/jail/volume"
+	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/wait"
 )
 
-// copyPrefix begins the names of the temporary copy of a jail, and of its volumes. No document can use it.
-const copyPrefix = "_verify-"
-
-// jailCopies implements volume.Copies. A copy has no record and no link, so its name is all that shows what has
-// to be removed.
+// jailCopies implements volume.Copies.
 type jailCopies struct {
 	options  *Options
 	registry *registry
@@ -35,6 +30,7 @@ type jailCopy struct {
 	original Record
 	target   *target
 	all      jailCopies
+	dirs     map[string]string // mounted in place of volumes, by their original names
 }
 
 func (c jailCopies) Prepare(name string) (volume.Copy, error) {
@@ -45,52 +41,17 @@ func (c jailCopies) Prepare(name string) (volume.Copy, error) {
 		return nil, fmt.Errorf("copy jail %s: %w", name, driver.ErrNotFound)
 	}
 
-	switch probe := original.workload().ReadinessProbe(); {
-	case probe == nil:
-		return nil, jailapi.Invalid.Errorf(
-			"jail %s has no readinessProbe, which would show that a backup works", name)
-	case (probe.Exec == nil || probe.WithImageHealthcheck) && c.options.Driver.Quarantine.Dialer(driver.Link{}) == nil:
-		return nil, jailapi.Invalid.Errorf(
-			"jail %s needs an exec readinessProbe for this on %s", name, c.options.Driver.OS)
+	if err := c.options.scratch().CheckProbe(name, original.workload().ReadinessProbe()); err != nil {
+		return nil, err
 	}
 
 	options := *c.options
 	options.HostsDir = ""
 
-	t := &target{Options: &options, hostsFiles: &hostsFiles{options: &options}, rec: temporaryCopy(original)}
+	record := Record{Phase: Creating, Spec: scratch.Document(original.Spec), Image: original.Image, Secrets: original.Secrets}
+	t := &target{Options: &options, hostsFiles: &hostsFiles{options: &options}, rec: record}
 
 	return jailCopy{original: original, target: t, all: c}, nil
-}
-
-// temporaryCopy returns a jail like the original, with other volumes and without access to its devices or its
-// files on the host.
-func temporaryCopy(original Record) Record {
-	name := copyPrefix + strings.ToLower(rand.Text()[:8])
-
-	document := *original.Spec
-	document.Metadata.Name = name
-
-	spec := &document.Spec
-	spec.Devices = nil
-	spec.Volumes = slices.Clone(spec.Volumes)
-
-	if spec.Hostname == "" {
-		spec.Hostname = original.name()
-	}
-
-	for i, v := range spec.Volumes {
-		if v.Managed {
-			spec.Volumes[i] = apijail.Volume{MountPath: v.MountPath, ReadOnly: v.ReadOnly}
-		}
-
-		spec.Volumes[i].Name = fmt.Sprint(name, "-", i)
-		spec.Volumes[i].ReadOnly = spec.Volumes[i].ReadOnly || spec.Volumes[i].HostPath != ""
-	}
-
-	// Its own name must lead to an address that it has.
-	spec.Network.Address = "127.0.0.1/8"
-
-	return Record{Phase: Creating, Spec: &document, Image: original.Image, Secrets: original.Secrets}
 }
 
 func (c jailCopy) Start(ctx context.Context, restore func(volume, dir string) error) error {
@@ -105,21 +66,44 @@ func (c jailCopy) Start(ctx context.Context, restore func(volume, dir string) er
 	return nil
 }
 
+func (c jailCopy) StartOn(ctx context.Context, volume, dir string, seed bool) error {
+	volumes := c.original.Spec.Spec.Volumes
+
+	index := slices.IndexFunc(volumes, func(v apijail.Volume) bool { return v.Name == volume })
+	if index < 0 {
+		return driver.ErrNotFound.Withf("jail %s no longer has volume %s", c.original.name(), volume)
+	}
+
+	if seed {
+		if err := c.target.fillFromImage(ctx, volumes[index], dir); err != nil {
+			return err
+		}
+	}
+
+	c.dirs = map[string]string{volume: dir}
+
+	return c.Start(ctx, nil)
+}
+
+func (c jailCopy) Exec(ctx context.Context, argv []string, streams command.Streams) error {
+	return c.target.exec(ctx, c.target.rec, argv, streams)
+}
+
 // createVolumes lets a volume without a backup begin as it would on a new host.
 func (c jailCopy) createVolumes(ctx context.Context, restore func(volume, dir string) error) error {
 	t := c.target
 
 	for i, v := range c.original.Spec.Spec.Volumes {
-		if !v.IsManaged() {
+		if !v.IsManaged() || c.dirs[v.Name] != "" {
 			continue
 		}
 
 		fill := func(dir string) error {
-			if v.Backup.IsSet() {
+			if v.Backup.IsSet() && restore != nil {
 				return restore(v.Name, dir)
 			}
 
-			return t.Driver.CopyDirectory(ctx, t.imagePath(t.rec), v.MountPath, dir, t.rec.workload().Command().User)
+			return t.fillFromImage(ctx, v, dir)
 		}
 
 		dataset := volume.Dataset(t.Pool, t.rec.Spec.Spec.Volumes[i].Name)
@@ -136,15 +120,20 @@ func (c jailCopy) startAlone(ctx context.Context) error {
 	t := c.target
 	drv := t.Driver
 	spec := &t.rec.Spec.Spec
-	name := HostName(t.name())
 
 	err := drv.Datasets.Clone(ctx, imageDataset(t.Pool, t.rec.imageID()), t.rootDataset(), 0)
 	if err != nil {
 		return err
 	}
 
-	for _, v := range spec.Volumes {
-		if err := t.mounts().Mount(ctx, v); err != nil {
+	for i, v := range spec.Volumes {
+		if dir := c.dirs[c.original.Spec.Spec.Volumes[i].Name]; dir != "" {
+			err = drv.Mounts.Mount(ctx, dir, t.rootPath(), v.MountPath, false)
+		} else {
+			err = t.mounts().Mount(ctx, v)
+		}
+
+		if err != nil {
 			return err
 		}
 	}
@@ -154,19 +143,11 @@ func (c jailCopy) startAlone(ctx context.Context) error {
 		return err
 	}
 
-	if err := drv.Jails.Create(ctx, config); err != nil {
-		return err
-	}
+	return t.scratch().Start(ctx, config, limitsOf(spec), t.rec.workload().Command())
+}
 
-	if err := ignore(drv.Jails.SetLimits(ctx, name, limitsOf(spec)), driver.ErrUnsupported); err != nil {
-		return err
-	}
-
-	if err := drv.Quarantine.EnableLoopback(ctx, name); err != nil {
-		return err
-	}
-
-	return drv.Jails.Start(ctx, name, t.rec.workload().Command())
+func (c jailCopy) Stop(ctx context.Context) error {
+	return c.target.scratch().Stop(ctx, c.target.rec.Spec)
 }
 
 func (c jailCopy) AwaitReady(ctx context.Context, timeout time.Duration) error {
@@ -196,48 +177,14 @@ func (c jailCopy) AwaitReady(ctx context.Context, timeout time.Duration) error {
 
 func (c jailCopy) Remove(ctx context.Context) error { return c.all.remove(ctx, c.target.name()) }
 
-func (c jailCopies) RemoveAll(ctx context.Context) error { return c.remove(ctx, copyPrefix) }
+func (c jailCopies) RemoveAll(ctx context.Context) error { return c.remove(ctx, scratch.Prefix) }
 
-// remove removes everything whose name has a prefix. A root that the kernel still holds stays.
 func (c jailCopies) remove(ctx context.Context, prefix string) error {
-	drv := c.options.Driver
 	defer c.host.forget()
 
-	datasets, err := drv.Datasets.List(ctx)
-	if err != nil {
-		return err
-	}
-
-	var copies []string
-	for dataset := range datasets {
-		if strings.HasPrefix(path.Base(dataset), prefix) {
-			copies = append(copies, dataset)
-		}
-	}
-
-	slices.Sort(copies) // roots before volumes
-
-	for _, dataset := range copies {
-		if dataset == rootDataset(c.options.Pool, path.Base(dataset)) {
-			err = errors.Join(err, c.removeJail(ctx, HostName(path.Base(dataset)), drv.Datasets.Path(dataset)))
-		}
-
-		err = errors.Join(err, ignore(drv.Datasets.Destroy(ctx, dataset), driver.ErrDying))
-	}
-
-	return err
+	return c.options.scratch().Remove(ctx, prefix)
 }
 
-func (c jailCopies) removeJail(ctx context.Context, name, root string) error {
-	drv := c.options.Driver
-
-	if err := ignore(drv.Jails.Destroy(ctx, name), driver.ErrNotFound); err != nil {
-		return err
-	}
-
-	return errors.Join(
-		mounting.UnmountBelow(ctx, drv.Mounts, root),
-		drv.Jails.RemoveLimits(ctx, name),
-		drv.Jails.Forget(ctx, name),
-	)
+func (o *Options) scratch() scratch.Host {
+	return scratch.Host{Driver: o.Driver, RootPrefix: rootDataset(o.Pool, ""), NamePrefix: HostName("")}
 }

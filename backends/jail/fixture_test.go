@@ -174,14 +174,16 @@ func (b *fixture) contents() []string {
 	return lines
 }
 
-// records lists the files of the store.
+// records lists the files of the store, without the labels of volumes.
 func (b *fixture) records() []string {
 	b.Helper()
 	entries, err := os.ReadDir(b.dir)
 	b.do(err)
 	var names []string
 	for _, e := range entries {
-		names = append(names, e.Name())
+		if !strings.HasSuffix(e.Name(), ".volume.json") {
+			names = append(names, e.Name())
+		}
 	}
 	return names
 }

@@ -217,6 +217,7 @@ func TestApply_recreateForgetsAVolumeThatItDrops(t *testing.T) {
 
 	// The operator may now remove it, and declare a new one with its name.
 	b.do(b.machine.Driver().Datasets.Destroy(t.Context(), "tank/keel/volumes/web-data"))
+	b.do(os.Remove(b.dir + "/web-data.volume.json"))
 	b.do(b.manager.RecordRecreate(t.Context(), spec("web", nil)))
 	b.settle()
 	b.do(b.manager.RecordPhase(t.Context(), "web", jail.Restarting))

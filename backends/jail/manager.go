@@ -47,8 +47,11 @@ type Options struct {
 	// MinReady is how long a command without a readiness probe must run to be ready.
 	MinReady time.Duration
 
-	// KeepSnapshots is how many snapshots of each cause a volume keeps. Zero means volume.DefaultKeepSnapshots.
+	// KeepSnapshots is that of volume.Options.
 	KeepSnapshots int
+
+	// BackupCache is a directory for the caches of restic, or empty.
+	BackupCache string
 
 	// BackupPause limits the pause of a jail for the snapshot of a backup.
 	BackupPause time.Duration
@@ -160,6 +163,7 @@ func (m *Manager) volumeOptions() volume.Options {
 		OpenRepository: volume.Restic,
 		KeepSnapshots:  o.KeepSnapshots,
 		BackupPause:    o.BackupPause,
+		CacheDir:       o.BackupCache,
 		WithLease:      o.WithLease,
 		Done:           o.Done,
 		Now:            o.Now,

@@ -16,6 +16,10 @@ func (m *Manager) CheckDeparture(ctx context.Context, move volume.Move) error {
 		return err
 	}
 
+	if err := m.Volumes.Moves.CheckSnapshots(ctx, move); err != nil {
+		return err
+	}
+
 	for _, record := range m.registry.records() {
 		isMoving := func(volume string) bool { return slices.Contains(move.Volumes, volume) }
 		if !slices.ContainsFunc(record.managedVolumes(), isMoving) {

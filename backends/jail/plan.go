@@ -8,7 +8,6 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
-	"github.com/tlspu/keel/backends/jail/volume"
 	"github.com/tlspu/keel/core/drift"
 )
 
@@ -52,7 +51,7 @@ func (t *target) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error)
 
 	default:
 		// The current jail stays managed while the image of its successor is pulled.
-		err = p.converge()
+		err = p.converge(ctx)
 		if hasSuccessor && !hasNextImage && !drift.Acts(p.steps) {
 			p.steps = nil
 			err = nil
@@ -86,6 +85,10 @@ func (p *plan) replace(ctx context.Context) error {
 	}
 
 	if refusal == nil {
+		refusal = p.admitNextVolumes(ctx, l.datasets.value)
+	}
+
+	if refusal == nil {
 		p.advance("", text, func(ctx context.Context) error {
 			t.skipBackoff()
 			return t.save(ctx, t.rec.replacing(t.existingVolumes(*t.rec.Next, l.datasets.value)))
@@ -94,17 +97,17 @@ func (p *plan) replace(ctx context.Context) error {
 		return nil
 	}
 
-	err = p.converge()
+	err = p.converge(ctx)
 	if err == nil && !drift.Acts(p.steps) {
 		p.steps = nil
-		p.refuse(text, refusal.Error())
+		err = p.awaitVolume(text, refusal)
 	}
 
 	return err
 }
 
 // converge plans for a jail that is not being deleted.
-func (p *plan) converge() error {
+func (p *plan) converge(ctx context.Context) error {
 	t := p.t
 	exists := p.seen.root.exists()
 
@@ -125,8 +128,8 @@ func (p *plan) converge() error {
 
 	p.otherImage()
 
-	if p.refuseLostVolume() {
-		return nil
+	if err := p.admitVolumes(ctx); err != nil {
+		return p.awaitVolume("start "+t.name(), err)
 	}
 
 	conflict := p.seen.network.conflict
@@ -180,22 +183,6 @@ func (p *plan) otherImage() {
 				p.seen.image.value()),
 		})
 	}
-}
-
-// refuseLostVolume refuses to replace a volume that is gone by an empty one, and reports whether there is
-// one.
-func (p *plan) refuseLostVolume() bool {
-	for _, v := range p.seen.volumes {
-		if v.quota.isMissing() && p.t.rec.hasUsed(v.Name) && !v.Managed {
-			const lost = " had this volume, and it is gone: restore it, or import its pool. " +
-				"For an empty one, delete the jail and apply it again"
-			p.refuse("create volume "+volume.Dataset(p.t.Pool, v.Name), p.t.name()+lost)
-
-			return true
-		}
-	}
-
-	return false
 }
 
 // withBackoff adds the steps, or returns a Wait during a backoff.

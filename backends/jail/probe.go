@@ -304,7 +304,7 @@ func (p *prober) probe(ctx context.Context, record Record, check *apijail.Probe,
 		return err
 	}
 
-	err := p.probeExec(ctx, record, check.Exec.Command)
+	err := p.options.exec(ctx, record, check.Exec.Command, command.Streams{Out: io.Discard, Err: io.Discard})
 	if err != nil && check.WithImageHealthcheck {
 		return fmt.Errorf("the image's HEALTHCHECK: %w", err)
 	}
@@ -312,12 +312,12 @@ func (p *prober) probe(ctx context.Context, record Record, check *apijail.Probe,
 	return err
 }
 
-func (p *prober) probeExec(ctx context.Context, record Record, argv []string) error {
+// exec runs a command of a spec.
+func (o *Options) exec(ctx context.Context, record Record, argv []string, streams command.Streams) error {
 	cmd := record.workload().Command()
 	cmd.Argv = record.workload().WithSecretsIn(argv)
 
-	discard := command.Streams{Out: io.Discard, Err: io.Discard}
-	status, err := p.options.Driver.Jails.Exec(ctx, HostName(record.name()), cmd, discard)
+	status, err := o.Driver.Jails.Exec(ctx, HostName(record.name()), cmd, streams)
 	if err == nil && status != 0 {
 		return fmt.Errorf("%s exited with status %d", argv[0], status)
 	}

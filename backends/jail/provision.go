@@ -165,7 +165,7 @@ func (p *provisionPlan) start(isRestart bool) {
 
 	p.try(up, fmt.Sprintf("start %s in %s", cmd.Argv[0], p.host), writes(fieldRunning), func(ctx context.Context) error {
 		if t.Driver.QuotaNotEnforced != "" {
-			_ = t.Store.reserve(ctx) // the next start tries again
+			_ = t.Store.Reserve().Fill(ctx) // the next start tries again
 		}
 
 		t.stopping = stopProgress{}
@@ -240,6 +240,10 @@ func (p *provisionPlan) volumes() {
 
 func (p *provisionPlan) mount(ctx context.Context, v apijail.Volume) error {
 	t := p.t
+	if err := p.admitVolume(ctx, t.rec, v, true); err != nil {
+		return err
+	}
+
 	if v.IsManaged() && !t.rec.hasUsed(v.Name) {
 		next := t.rec
 		next.UsedVolumes = append(slices.Clip(next.UsedVolumes), v.Name)
@@ -269,17 +273,16 @@ func (p *provisionPlan) volumeSize(field string, v volumeObservation) {
 	}
 
 	p.try(field, "create volume "+dataset, writes(at...), func(ctx context.Context) error {
-		if v.Managed {
-			return t.workers.volumes.Catalog.Adopt(ctx, v.Name, v.HostPath)
-		}
-
 		size, _ := v.Size.Bytes() // records are valid
 
-		return t.workers.volumes.Catalog.Create(ctx, v.Name, size, func(dir string) error {
-			image := t.imagePath(t.rec)
-			return t.Driver.CopyDirectory(ctx, image, v.MountPath, dir, t.rec.workload().Command().User)
+		return t.workers.volumes.Gate.Create(ctx, t.rec.useOf(v.Volume), size, func(dir string) error {
+			return t.fillFromImage(ctx, v.Volume, dir)
 		})
 	}, nil)
+}
+
+func (t *target) fillFromImage(ctx context.Context, v apijail.Volume, dir string) error {
+	return t.Driver.CopyDirectory(ctx, t.imagePath(t.rec), v.MountPath, dir, t.rec.workload().Command().User)
 }
 
 func (p *provisionPlan) setQuota(field, dataset string, quota apijail.Memory, at ...string) {

@@ -221,7 +221,7 @@ func TestProvision_volumeIsGone(t *testing.T) {
 	b.do(b.machine.Reboot(t.Context()))
 	b.do(b.machine.Driver().Datasets.Destroy(t.Context(), volume))
 	b.pass(5 * time.Second)
-	b.fails("web", "web had this volume, and it is gone: restore it, or import its pool")
+	b.fails("web", "volume web-data had data, and is missing")
 	b.running("web", false)
 	b.do(b.machine.Driver().Datasets.Create(t.Context(), volume, 0, nil))
 	b.pass(5 * time.Second)
@@ -256,13 +256,20 @@ func TestProvision_volumeIsGoneBeforeTheStart(t *testing.T) {
 			b.do(b.machine.Driver().Datasets.Destroy(t.Context(), volume))
 			b.start()
 			b.pass(time.Minute)
-			b.fails("web", "web had this volume, and it is gone: restore it, or import its pool")
+			b.fails("web", "volume web-data had data, and is missing")
 			b.running("web", false)
 
 			b.do(b.manager.RecordDelete(t.Context(), "web"))
 			b.pass(time.Minute)
 			b.ok("web")
-			b.up("web", nil)
+
+			b.do(b.manager.Record(t.Context(), spec("web", nil)))
+			b.pass(time.Minute)
+			b.fails("web", "had data")
+
+			b.do(b.manager.Volumes.Gate.ChooseEmpty(t.Context(), "web-data"))
+			b.pass(time.Minute)
+			b.running("web", true)
 		})
 	}
 }

@@ -154,6 +154,7 @@ func (t *target) status() jailapi.JailStatus {
 		OOMKills:   t.history.OOMKills,
 		Waiting:    t.run.obstacle.reason != "",
 		PullFailed: t.lacksImage(),
+		Blocked:    t.run.refused,
 
 		FailedUpdate:    t.rec.FailedUpdate,
 		ProbeLagSeconds: t.probeLagSeconds(),
@@ -169,6 +170,11 @@ func (t *target) status() jailapi.JailStatus {
 	}
 
 	s.Warning = report.JoinMessages(s.Warning, t.history.isolation)
+
+	copiesFiles := func(v apijail.Volume) bool { return v.Backup.IsSet() && v.Backup.Dump == nil }
+	if t.Driver.CopiesForSnapshots && slices.ContainsFunc(t.rec.Spec.Spec.Volumes, copiesFiles) {
+		s.Warning = report.JoinMessages(s.Warning, driver.SnapshotWarning)
+	}
 
 	if s.Ready && t.history.HostUsers && t.sandboxOf(t.rec).UserNamespace {
 		s.Warning = report.JoinMessages(s.Warning, "it has no user namespace until keel restart "+t.name())
@@ -252,7 +258,7 @@ func (t *target) activity() (message string, progressing bool) {
 	case t.run.shutdown:
 		return "the host is shutting down", false
 	case t.run.evicted:
-		return "a volume is being restored", true
+		return "a volume is being restored or read", true
 	case t.rec.Phase == Stopped:
 		return "stopped until keel start", false
 	case t.rec.Phase == Failed:

@@ -2,16 +2,15 @@ package jail
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"slices"
 	"strings"
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/reserve"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/statefile"
 )
@@ -171,8 +170,7 @@ func (s *Store) Save(ctx context.Context, r *Record) error {
 
 	mayUseReserve := r.Phase == Stopped || r.Phase.tearsDown() || r.Trial.isUnderWay()
 	if host.IsNoSpace(err) && mayUseReserve {
-		_, _ = s.files.Remove(reserveFile) // if this fails, so does the write
-		err = write()
+		err = s.Reserve().Use(write)
 	}
 
 	if err != nil {
@@ -182,21 +180,8 @@ func (s *Store) Save(ctx context.Context, r *Record) error {
 	return nil
 }
 
-const (
-	reserveFile = "/.reserve"
-	reserveSize = 2 << 20
-)
-
-// reserve sets space aside, so that a jail that has filled the disk can still be stopped,
-// deleted or taken back. The content is random, because the file system may compress it.
-func (s *Store) reserve(ctx context.Context) error {
-	_, err := s.files.Lstat(reserveFile)
-	if host.IsMissing(err) {
-		_, err = s.files.Put(ctx, reserveFile, io.LimitReader(rand.Reader, reserveSize), host.Attr{Private: true})
-	}
-
-	return err
-}
+// Reserve returns the space that is set aside in its directory.
+func (s *Store) Reserve() reserve.Space { return reserve.Space{Files: s.files} }
 
 // Remove deletes the record of a jail, unless it has a newer format. A missing record is not an error.
 func (s *Store) Remove(name string) error {

@@ -59,6 +59,7 @@ type runState struct {
 
 	unfinished  bool     // the last step was added by plan.advance
 	pulling     string   // the progress of the image pull
+	refused     bool     // see plan.awaitVolume
 	noBaseImage bool     // the base image has not been imported
 	obstacle    obstacle // the dependency that the jail or its successor waits for
 }

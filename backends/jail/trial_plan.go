@@ -104,7 +104,6 @@ func (p trialPlan) probe() error {
 		return p.halt() // the next agent takes the update back
 	case t.halted():
 		return p.await()
-	case p.refuseLostVolume():
 	case !p.seen.root.exists():
 		p.provisioning().create()
 	case !p.seen.command.alive:

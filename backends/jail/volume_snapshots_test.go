@@ -160,7 +160,7 @@ func TestRestoreVolume_keepsEverythingElseOffTheVolume(t *testing.T) {
 		b.elapse(10 * time.Second)
 		b.running("db", false)
 		b.running("late", false)
-		b.equal("message", b.statusOf("db").Message, "a volume is being restored")
+		b.equal("message", b.statusOf("db").Message, "a volume is being restored or read")
 
 		_, err = b.manager.Volumes.Snapshots.Take(b.Context(), "data", time.Second)
 		b.is(err, driver.ErrBusy)
@@ -238,10 +238,9 @@ func TestSnapshots_retention(t *testing.T) {
 			manual = append(manual, b.snapshot("data").Name)
 		}
 
-		manual = manual[2:]
 		b.equal("snapshots", b.snapshotNames("wal"), manual)
 
-		// Restores displace neither their source nor each other's last state.
+		// Restores displace neither their source nor what earlier ones have replaced.
 		var kept []string
 		for range volume.DefaultKeepSnapshots + 1 {
 			restored, err := b.manager.Volumes.Snapshots.Restore(b.Context(), "data", manual[0], false)
@@ -250,7 +249,7 @@ func TestSnapshots_retention(t *testing.T) {
 			kept = append(kept, restored.Kept)
 		}
 
-		b.equal("snapshots", b.snapshotNames("data"), append(manual, kept[1:]...))
+		b.equal("snapshots", b.snapshotNames("data"), append(manual, kept...))
 		b.equal("snapshots of another volume", b.snapshotNames("pages"), []string{other})
 	})
 }

@@ -1,13 +1,21 @@
 package jail
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"slices"
 	"time"
 
+	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/volume"
+	"github.com/tlspu/keel/backends/jail/volume/label"
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/report"
 )
 
 // volumeUsers implements volume.Jails.
@@ -36,7 +44,15 @@ func (s *entry) asVolumeUser(now time.Time) volume.Jail {
 
 	record := s.record
 	jail.Ready = s.statusAt(now, time.Time{}, false).Ready
+	jail.Running = s.status.Running
+	jail.IsDown = !s.status.Running && s.status.Phase != jailapi.Unknown
 	jail.Volumes = volumesOf(record.withPrevious())
+
+	for _, v := range record.Spec.Spec.Volumes {
+		if !v.Backup.IsSet() {
+			jail.Unprotected = append(jail.Unprotected, v.Name)
+		}
+	}
 
 	jail.Backups = slices.DeleteFunc(record.backups(), func(backup volume.DeclaredBackup) bool {
 		return record.Phase == Deleting || !record.hasUsed(backup.Volume)
@@ -65,12 +81,85 @@ func volumesOf(versions []Record) (names []string) {
 func (r Record) backups() (backups []volume.DeclaredBackup) {
 	for _, v := range r.Spec.Spec.Volumes {
 		if v.Backup.IsSet() {
-			values := r.Secrets.Values[v.Backup.Secret]
-			backups = append(backups, volume.DeclaredBackup{Backup: v.Backup, Volume: v.Name, Values: values})
+			backups = append(backups, r.useOf(v).DeclaredBackup)
 		}
 	}
 
 	return backups
+}
+
+func (r Record) useOf(v apijail.Volume) volume.Use {
+	metadata := r.Spec.Metadata
+	application := cmp.Or(metadata.Application(), metadata.Labels[clusterapi.ServiceLabel], r.name())
+
+	return volume.Use{HadData: r.hasUsed(v.Name), DeclaredBackup: volume.DeclaredBackup{
+		Plan:     label.Plan{Backup: v.Backup, Jail: r.name(), Application: application, Local: r.isStandalone()},
+		Volume:   v.Name,
+		HostPath: v.HostPath,
+		Values:   r.Secrets.Values[v.Backup.Secret],
+	}}
+}
+
+// admitVolume asks the volume.Gate. A comparison does not, because that would use the repository.
+func (p *plan) admitVolume(ctx context.Context, r Record, v apijail.Volume, exists bool) error {
+	switch {
+	case !v.IsManaged():
+		return nil
+	case p.t.workers == nil:
+		return r.useOf(v).CheckNotLost(exists)
+	case exists:
+		return p.t.workers.volumes.Gate.Admit(ctx, r.useOf(v))
+	default:
+		return p.t.workers.volumes.Gate.AdmitNew(r.useOf(v))
+	}
+}
+
+// admitVolumes lets a command run on in any doubt, and comes before a stop that a start would follow.
+func (p *plan) admitVolumes(ctx context.Context) (err error) {
+	starts := !p.seen.command.alive || p.t.rec.Phase == Restarting || p.t.rec.Trial.is(Preparing)
+
+	for _, v := range p.seen.volumes {
+		if starts || v.quota.isMissing() {
+			err = errors.Join(err, p.admitVolume(ctx, p.t.rec, v.Volume, !v.quota.isMissing()))
+		}
+	}
+
+	return err
+}
+
+// admitNextVolumes leaves out those that only the successor could load.
+func (p *plan) admitNextVolumes(ctx context.Context, datasets map[string]driver.Dataset) (err error) {
+	t := p.t
+
+	for _, v := range t.rec.Next.Spec.Spec.Volumes {
+		if _, exists := datasets[volume.Dataset(t.Pool, v.Name)]; t.history.Alive && (!exists || t.rec.hasUsed(v.Name)) {
+			err = errors.Join(err, p.admitVolume(ctx, *t.rec.Next, v, exists))
+		}
+	}
+
+	return err
+}
+
+// awaitVolume refuses a step, unless the cause will end by itself.
+func (p *plan) awaitVolume(step string, cause error) error {
+	if !errors.Is(cause, volume.ErrPreparing) {
+		p.t.run.refused = !errors.Is(cause, driver.ErrBusy)
+		p.refuse(step, cause.Error())
+		return nil
+	}
+
+	p.t.run.obstacle = obstacle{reason: report.OneLine(cause), transient: true}
+
+	return p.t.run.obstacle.wait(p.t.Now())
+}
+
+func (u volumeUsers) Exec(ctx context.Context, name string, argv []string, streams command.Streams) error {
+	current, _ := u.registry.get(name)
+	if current.record.Spec == nil {
+		return fmt.Errorf("jail %s: %w", name, driver.ErrNotFound)
+	}
+
+	return u.options.exec(ctx, current.record, argv, streams)
 }
 
 func (u volumeUsers) Reserve(name string, check func() error) (release func(), err error) {

@@ -33,6 +33,8 @@ func TestBackups_areDeclaredWhileTheJailUsesTheVolume(t *testing.T) {
 	b.do(b.manager.Record(t.Context(), spec("web", backedUp)))
 	b.equal("backups before the start", len(declared()), 0)
 
+	b.do(b.manager.Volumes.Gate.ChooseEmpty(t.Context(), "web-data"))
+
 	// Each backup refuses this.
 	b.setRepository("/etc")
 	b.settle()
@@ -83,6 +85,7 @@ func TestCopies_touchNothingOfTheOriginal(t *testing.T) {
 			b.allowed = func(p *permission.Policy) { p.Devices = []string{"/dev/fuse"} }
 			b.start()
 			b.setRepository("rest:https://example.org/")
+			b.do(b.machine.Driver().Datasets.Create(t.Context(), "tank/keel/volumes/web-data", 0, nil))
 
 			b.up("web", func(s *apijail.Spec) {
 				backedUp(s)
@@ -180,4 +183,44 @@ func TestImageVolume_thatIsWrittenDuringTheStopKeepsItsRoot(t *testing.T) {
 
 	b.running("web", true)
 	b.equal("root", b.machine.Serial("tank/keel/jails/web"), root)
+}
+
+func TestVolumeInDoubt_stopsNothingAndStartsNothing(t *testing.T) {
+	for name, change := range map[string]func(*fixture) error{
+		"a restart": func(b *fixture) error { return b.manager.RecordPhase(b.Context(), "web", jail.Restarting) },
+		"a new root": func(b *fixture) error {
+			return b.manager.RecordRecreate(b.Context(), spec("web", func(s *apijail.Spec) { s.Volumes[0].MountPath = "/other" }))
+		},
+		"an exit": func(b *fixture) error { return b.machine.MarkExited(b.Context(), "keel-web", 1) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			b := newFixture(t)
+			b.up("web", nil)
+			b.do(os.WriteFile(b.dir+"/web-data.volume.json", nil, 0o600))
+			b.pass(time.Minute)
+			b.ok("web")
+
+			b.do(change(b))
+			b.pass(time.Minute)
+			b.pass(time.Minute)
+			b.fails("web", "is damaged")
+			b.running("web", name != "an exit")
+		})
+	}
+}
+
+func TestAdmission_refusesWhatWouldFailLater(t *testing.T) {
+	b := newFixture(t)
+	b.setRepository("rest:https://example.org/")
+
+	b.says(b.manager.Record(t.Context(), spec("web", func(s *apijail.Spec) {
+		backedUp(s)
+		s.Volumes[0].Backup.Dump = &apijail.Dump{Command: []string{"dump"}, Restore: []string{"load"}}
+	})), "has no readinessProbe")
+
+	b.says(b.manager.Record(t.Context(), spec("web", func(s *apijail.Spec) {
+		for port := 33000; port < 65535; port += 4000 {
+			s.Ports = append(s.Ports, apijail.Port{ContainerPort: port, HostPort: port})
+		}
+	})), "choose lower host ports")
 }

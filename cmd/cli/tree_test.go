@@ -46,7 +46,7 @@ func TestTree_visibleCommands(t *testing.T) {
 	for path, want := range map[string]string{
 		"cluster":    "accept backup backups cordon declare-lost drain init join label login recover remove-node restore revoke token uncordon",
 		"node":       "facts prune restarts",
-		"volume":     "backup backups export import list move recover restore rm snapshot snapshots verify",
+		"volume":     "backup backups choose copies export import list move recover restore rm snapshot snapshots verify",
 		"jail-agent": "memory preflight shutdown",
 	} {
 		parent, _, err := root.Find([]string{path})

@@ -29,6 +29,8 @@ type Streams struct {
 	Terminal <-chan Size
 	// Raw starts the terminal in raw mode, for a command that relays it to another terminal.
 	Raw bool
+	// Extra become the descriptors from 3 on. They must stay open until In is first read.
+	Extra []*os.File
 }
 
 // Size is the size of a terminal in characters.
@@ -54,6 +56,7 @@ func (e Exec) Attach(ctx context.Context, c Cmd, s Streams) (status int, err err
 	}
 
 	child := prepare(c)
+	child.ExtraFiles = s.Extra
 
 	var files stdio
 	defer func() { closeAll(files.in, files.out, files.err) }()

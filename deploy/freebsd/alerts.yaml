@@ -43,6 +43,13 @@ groups:
         annotations:
           summary: The backup of volume {{ $labels.volume }} on {{ $labels.instance }} is overdue
           runbook_url: https://github.com/tlspu/keel/blob/main/docs/reference/jail-agent.md#keelbackupoverdue
+      - alert: KeelBackupUnverified
+        expr: keel_volume_verify_failing == 1 or time() - keel_volume_verify_due_timestamp_seconds > 2 * 3600
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The backup of volume {{ $labels.volume }} on {{ $labels.instance }} has not passed its verification
+          runbook_url: https://github.com/tlspu/keel/blob/main/docs/reference/jail-agent.md#keelbackupunverified
       - alert: KeelIngressCertificateExpiring
         expr: keel_ingress_certificate_expiry_timestamp_seconds - time() < 10 * 86400
         for: 1h

@@ -10,7 +10,7 @@ components:
                 backoff:
                     $ref: '#/components/schemas/Backoff'
                 blocked:
-                    description: Blocked is set if the jail is not ready because another firewall drops the traffic to its ports.
+                    description: Blocked is set if the jail is not ready because another firewall drops the traffic to its ports, or because an operator has to look at one of its volumes.
                     type: boolean
                 changed:
                     description: the record or the host
@@ -122,11 +122,16 @@ components:
         Backup:
             description: A Backup is a snapshot of one volume in a restic repository.
             properties:
+                dump:
+                    $ref: '#/components/schemas/Dump'
+                    description: it has the output of a command, and no files
                 every:
                     type: string
                 keep:
                     $ref: '#/components/schemas/Retention'
                 secret:
+                    type: string
+                verifyEvery:
                     type: string
             required:
                 - every
@@ -206,6 +211,20 @@ components:
                     type: boolean
             required:
                 - hostPath
+            type: object
+        Dump:
+            properties:
+                command:
+                    items:
+                        type: string
+                    type: array
+                restore:
+                    items:
+                        type: string
+                    type: array
+            required:
+                - command
+                - restore
             type: object
         EnvVar:
             properties:
@@ -392,7 +411,7 @@ components:
                 backoff:
                     $ref: '#/components/schemas/Backoff'
                 blocked:
-                    description: Blocked is set if the jail is not ready because another firewall drops the traffic to its ports.
+                    description: Blocked is set if the jail is not ready because another firewall drops the traffic to its ports, or because an operator has to look at one of its volumes.
                     type: boolean
                 failedUpdate:
                     description: FailedUpdate explains why the jail has returned to its previous version. It stays until the next apply.
@@ -655,6 +674,11 @@ components:
                     items:
                         $ref: '#/components/schemas/Backup'
                     type: array
+                identities:
+                    additionalProperties:
+                        $ref: '#/components/schemas/VolumeIdentity'
+                    description: Identities are those of the new copies, by volume.
+                    type: object
                 jails:
                     description: Jails are those that leave the lost node.
                     items:
@@ -670,6 +694,7 @@ components:
                     type: string
             required:
                 - backups
+                - identities
             type: object
         Refused:
             properties: {}
@@ -894,7 +919,7 @@ components:
             description: A Snapshot is the state of one or more volumes at one instant.
             properties:
                 cause:
-                    description: manual, before-restore or before-update
+                    description: manual, before-restore, before-update or failed-update
                     type: string
                 created:
                     format: date-time
@@ -1054,7 +1079,7 @@ components:
             description: Taken is the response of TakeSnapshot.
             properties:
                 cause:
-                    description: manual, before-restore or before-update
+                    description: manual, before-restore, before-update or failed-update
                     type: string
                 created:
                     format: date-time
@@ -1192,7 +1217,7 @@ components:
             properties:
                 backup:
                     $ref: '#/components/schemas/Backup'
-                    description: Backup is only set if a jail declares one.
+                    description: Backup is only set if it has a backup plan.
                 create:
                     type: boolean
                 group:
@@ -1215,6 +1240,17 @@ components:
             required:
                 - mountPath
                 - name
+            type: object
+        VolumeIdentity:
+            description: A VolumeIdentity tells apart the copies of a volume, and volumes with the same name.
+            properties:
+                epoch:
+                    description: Epoch begins at 1, and rises whenever another copy takes over. Only the highest may be used.
+                    type: integer
+                id:
+                    description: ID is the same for all copies and backups of one volume. It is empty while it is unknown.
+                    type: string
+            required: []
             type: object
 info:
     description: HTTP at the Unix socket of a jail agent, see https://github.com/tlspu/keel/blob/main/docs/reference/jail-agent.md
@@ -2323,7 +2359,7 @@ paths:
             summary: TakeBackup backs up a volume at once, and the other volumes of its jail that declare a backup
     /volumes/{name}/backups/find:
         post:
-            description: FindBackups is GetBackups for a volume that no jail on the host declares.
+            description: FindBackups is GetBackups for a volume without a backup plan on the host, or for AllVolumes.
             parameters:
                 - in: path
                   name: name
@@ -2353,10 +2389,10 @@ paths:
                             schema:
                                 $ref: '#/components/schemas/Error'
                     description: An error
-            summary: FindBackups is GetBackups for a volume that no jail on the host declares
+            summary: FindBackups is GetBackups for a volume without a backup plan on the host, or for AllVolumes
     /volumes/{name}/backups/recover:
         post:
-            description: RecoverVolume creates a volume from the backup ?backup=, or from the latest one, before any jail starts on it. The response is a Recovered. A control plane takes the Secret from the jail of a volume whose node is lost. It also recovers the volumes that must be on the same node, and then starts their jails there. ?backup= may then be repeated, and each ?startEmpty= names a volume that is given up.
+            description: RecoverVolume creates a volume from the backup ?backup=, or from the latest one, before any jail starts on it. The response is a Recovered. A control plane takes the Secret from the jail of a volume whose node is lost. It also recovers the volumes that must be on the same node, and then starts their jails there. ?backup= may then be repeated, and each ?startEmpty= names a volume that is given up. It sends the node the lowest ?epoch=.
             parameters:
                 - in: path
                   name: name
@@ -2445,6 +2481,35 @@ paths:
                                 $ref: '#/components/schemas/Error'
                     description: An error
             summary: VerifyBackup restores the latest backups of a jail's volumes into a temporary copy of the jail without a network, and waits for its readiness probe for the duration ?wait=
+    /volumes/{name}/choose:
+        post:
+            description: ""
+            parameters:
+                - in: path
+                  name: name
+                  required: true
+                  schema:
+                    type: string
+            responses:
+                "200":
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/VolumeIdentity'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/VolumeIdentity'
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: ""
     /volumes/{name}/restore:
         post:
             description: RestoreVolume restores all volumes of the snapshot ?snapshot=, or with ?only=true only this one. Their jails are stopped meanwhile. The response is Restored.

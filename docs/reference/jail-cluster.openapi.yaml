@@ -78,11 +78,23 @@ components:
                     type:
                         - object
                         - "null"
+                lostHosts:
+                    items:
+                        type: string
+                    type:
+                        - array
+                        - "null"
                 position:
                     $ref: '#/components/schemas/Position'
                 transfers:
                     additionalProperties:
                         $ref: '#/components/schemas/Transfer'
+                    type:
+                        - object
+                        - "null"
+                volumes:
+                    additionalProperties:
+                        $ref: '#/components/schemas/VolumeAssignment'
                     type:
                         - object
                         - "null"
@@ -96,11 +108,15 @@ components:
             type: object
         Backup:
             properties:
+                dump:
+                    $ref: '#/components/schemas/Dump'
                 every:
                     type: string
                 keep:
                     $ref: '#/components/schemas/Retention'
                 secret:
+                    type: string
+                verifyEvery:
                     type: string
             type: object
         BoundSecrets:
@@ -191,6 +207,21 @@ components:
                     type: string
                 name:
                     type: string
+            type: object
+        Dump:
+            properties:
+                command:
+                    items:
+                        type: string
+                    type:
+                        - array
+                        - "null"
+                restore:
+                    items:
+                        type: string
+                    type:
+                        - array
+                        - "null"
             type: object
         Endpoints:
             properties:
@@ -284,6 +315,8 @@ components:
                     type: string
                 store:
                     $ref: '#/components/schemas/Position'
+                subnets:
+                    type: integer
             type: object
         Host:
             properties:
@@ -500,6 +533,8 @@ components:
             type: object
         MoveRequest:
             properties:
+                discardSnapshots:
+                    type: boolean
                 to:
                     type: string
             type: object
@@ -664,6 +699,8 @@ components:
                     type:
                         - object
                         - "null"
+                hostname:
+                    type: string
                 images:
                     items:
                         type: string
@@ -828,6 +865,10 @@ components:
             type: object
         Transfer:
             properties:
+                discardSnapshots:
+                    type: boolean
+                epoch:
+                    type: integer
                 jails:
                     items:
                         $ref: jail.schema.json
@@ -905,6 +946,22 @@ components:
                     type: boolean
                 size:
                     type: string
+            type: object
+        VolumeAssignment:
+            properties:
+                identity:
+                    $ref: jail-agent.openapi.yaml#/components/schemas/VolumeIdentity
+                node:
+                    type: string
+                repository:
+                    additionalProperties:
+                        contentEncoding: base64
+                        type: string
+                    type:
+                        - object
+                        - "null"
+                startsEmpty:
+                    type: boolean
             type: object
     securitySchemes:
         certificate:
@@ -2428,6 +2485,35 @@ paths:
             security:
                 - certificate:
                     - operator
+    /nodes/{node}/volumes/{name}/choose:
+        parameters:
+            - in: path
+              name: node
+              required: true
+              schema:
+                type: string
+            - in: path
+              name: name
+              required: true
+              schema:
+                type: string
+        post:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/VolumeIdentity
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
     /nodes/{node}/volumes/{name}/restore:
         parameters:
             - in: path
@@ -3310,6 +3396,30 @@ paths:
                                 type:
                                     - array
                                     - "null"
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+    /volumes/{name}/choose:
+        parameters:
+            - in: path
+              name: name
+              required: true
+              schema:
+                type: string
+        post:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/VolumeIdentity
                     description: Success
                 default:
                     content:

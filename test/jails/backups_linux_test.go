@@ -129,7 +129,7 @@ func testBadBackups(node host) {
 		sigkillAgent + "; pkill -CONT -x restic || :")
 	node.eventually("! pgrep -x restic")
 	node.eventually("keel volume backup postgres-data")
-	node.prints("ls /var/db/keel/data/snapshots; keel volume backups postgres-data | grep -c true", "^[23]$")
+	node.prints("ls /var/db/keel/data/snapshots; keel volume backups postgres-data | grep -c true", "^[3-5]$")
 
 	node.Log("a change that keeps the size and the time of its file")
 
@@ -159,13 +159,12 @@ func testKilledRestic(node host) {
 
 	for _, step := range []struct{ command, restic string }{
 		{"backup", "backup"},
-		{"backup", "forget"},
 		{"verify", "snapshots"},
 		{"verify", "restore"},
 	} {
 		node.Logf("killed in restic %s", step.restic)
 		node.sh(fmt.Sprintf(`keel volume %s postgres-data >/dev/null 2>&1 &
-			until pkill -STOP -f '^restic --no-cache %s'; do kill -0 $!; done
+			until pkill -STOP -f '^restic [^ ]* %s'; do kill -0 $!; done
 			%s
 			pkill -KILL -x restic || :`, step.command, step.restic, sigkillAgent))
 

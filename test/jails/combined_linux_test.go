@@ -80,14 +80,15 @@ func TestRestore_onAFullDisk(t *testing.T) {
 
 	before := node.sh(identity)
 
-	// The first leaves no room for the backup, and the second none for the copy of that.
-	for _, filler := range []string{"100M", "60M"} {
-		node.sh("rm -f /var/db/keel/filler; fallocate -l " + filler + " /var/db/keel/filler")
-		node.fails(restore, "not enough space")
-		node.fails(recoverData, "belongs to jail app") // before it reads the backup
-		node.prints(identity, "^"+before+"$")
-		node.prints(leftovers, "^$")
-	}
+	node.eventually("test -z \"$(" + leftovers + ")\"")
+	node.sh("fallocate -l 100M /var/db/keel/filler")
+	node.fails(restore, "not enough space")
+	node.fails(recoverData, "belongs to jail app") // before it reads the backup
+	node.prints(identity, "^"+before+"$")
+	node.prints(leftovers, "^$")
+
+	t.Log("room for one more copy is enough")
+	node.sh("truncate -s 60M /var/db/keel/filler; " + restore + "; " + apply + " --wait")
 
 	t.Log("a recovery over an existing copy, which a move has fenced")
 	node.sh("keel exec app -- touch /data/newer; keel delete jail/app --wait; keel volume rm spool --yes")
@@ -102,10 +103,9 @@ func TestRestore_onAFullDisk(t *testing.T) {
 	node.prints("keel exec app -- sh -c 'ls -A /data; ls -A /spool; stat -c %a /spool'", "^rows\n1770$")
 	node.prints("ls /var/db/keel/data/snapshots/*-before-restore/*/fs", "newer")
 
-	t.Log("the recovered volume has its own series of backups")
-	node.prints("keel volume backup data >/dev/null; keel volume backups data", "(?s)false\n.*true$")
+	t.Log("the recovered volume continues its series of backups")
+	node.prints("keel volume backup data >/dev/null; keel volume backups data", "(?s) 1 .*true\n.* 2 .*true$")
 	node.sh("keel delete jail/app --wait")
-	node.fails(recoverData, "backups of several volumes named data")
 
 	t.Log("the jail is applied while its volume is being recovered")
 	node.fails(recoverData+` $(keel volume backups data --secret backups | awk 'END { print $1 }') &

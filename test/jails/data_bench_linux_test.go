@@ -1,16 +1,14 @@
 package jails
 
 import (
-	"fmt"
-	"os/exec"
-	"regexp"
-	"strconv"
+	"os"
 	"testing"
+	"time"
 
 	"github.com/tlspu/keel/test/parts"
 )
 
-// volumeDirectory is where the volume of bootWithVolume is on its host.
+// volumeDirectory is where the volume data is on its host.
 const volumeDirectory = "/var/db/keel/data/volumes+data/fs"
 
 // seconds returns how long a script takes.
@@ -20,109 +18,110 @@ func (h host) seconds(script string) float64 {
 	return h.number("began=$(date +%s%N)\n{\n"+script+"\n} >/dev/null\necho $(($(date +%s%N) - began))") / 1e9
 }
 
-// onEachFileSystem runs a benchmark on the file system of the temporary directory, and on XFS with reflinks.
-func onEachFileSystem(b *testing.B, measure func(*testing.B, host)) {
+// bootForBackups returns a host on XFS, or on the file system of the temporary directory. Its repository is 20 ms away.
+func bootForBackups(b *testing.B, reflinks bool) (host, *restServer) {
 	keel := parts.Keel(b) + "/keel"
-	run := func(b *testing.B) { measure(b, bootWithVolume(b, keel)) }
 
-	b.Run("default", run)
-
-	b.Setenv("TMPDIR", parts.MountXFS(b, 20<<30))
-	b.Run("reflinks", run)
-}
-
-// bootWithVolume returns a host with a jail whose volume has 1 GiB in 64 files, and declares a backup.
-func bootWithVolume(b *testing.B, keel string) host {
-	parts.Need(b, "restic")
-
-	restic, err := exec.LookPath("restic")
-	if err != nil {
-		b.Fatal(err)
+	if reflinks {
+		b.Setenv("TMPDIR", parts.MountXFS(b, 20<<30))
 	}
 
 	node := bootWith(b, nil)
 	node.install(keel)
-	node.install(restic)
 
-	node.write("/etc/keel/keel.yaml", "jail-agent: {allow-backup-path: [/srv], min-ready: 0s}")
-	node.tutorial("Start the agent")
-	node.sh("keel image import base/busybox /images/busybox.tar.gz")
-
-	node.write("/root/secret.yaml", `{apiVersion: keel/v1, kind: Secret, metadata: {name: backups},
-		stringData: {RESTIC_REPOSITORY: /srv/keel, RESTIC_PASSWORD: example}}`)
-	node.sh("keel apply -f secret.yaml")
-
-	const volume = "volumes: [{name: data, mountPath: /data, backup: {secret: backups, every: 24h}}]"
-
-	node.sh(node.declare("store", "sleep 1d", volume) + " --wait")
-	node.sh("keel volume backup data")
-	node.rewriteFiles(64)
-
-	return node
+	return node, bootForDumps(b, node, 20*time.Millisecond)
 }
 
-// rewriteFiles gives some files of the volume new content, and returns when that is on the disk and no longer recent.
-func (h host) rewriteFiles(count int) {
-	h.sh(fmt.Sprintf(`for i in $(seq %d); do head -c 16M /dev/urandom >%s/$i; done; sync
-		until test $(($(date +%%s) - $(stat -c %%Y %[2]s/%[1]d))) -gt 2; do :; done`, count, volumeDirectory))
-}
-
-// BenchmarkBackup compares keel volume backup with restic on the files themselves. They take turns, and have a
-// repository each on the same disk.
+// BenchmarkBackup compares keel volume backup and restore with restic on the files themselves. They take turns, and
+// have a repository each. Both restores include writing the files to the disk.
 func BenchmarkBackup(b *testing.B) {
-	const (
-		rounds = 3
-		plain  = "HOME=/root TMPDIR=/tmp RESTIC_PASSWORD=example restic -r /srv/plain "
-	)
+	node, repository := bootForBackups(b, true)
+	plain := repository.variables("plain")
 
-	onEachFileSystem(b, func(b *testing.B, node host) {
-		// Both repositories get the same parameters, and the key of each takes as long to derive.
-		node.sh("cp -a /srv/keel /srv/plain; mv /srv/plain/snapshots /srv/unused; mkdir /srv/plain/snapshots")
+	node.sh("keel image import base/busybox /images/busybox.tar.gz")
+	node.sh(node.declare("store", "exec sleep 1d", "volumes: [{name: data, mountPath: /data, backup: {secret: backups, every: 24h}}]") + " --wait")
+	node.sh("keel volume backup data")
 
-		for _, change := range []struct {
-			name  string
-			files int
-		}{{"all", 64}, {"tenth", 6}} {
-			var keel, restic []float64
+	// Both get the same parameters, and the key of each takes as long to derive.
+	node.must(os.CopyFS(repository.dir+"/plain", os.DirFS(repository.dir+"/keel")))
 
-			for range rounds {
-				node.rewriteFiles(change.files)
+	for _, content := range []struct{ name, script string }{
+		{"1GiB", "openssl enc -aes-128-ctr -pbkdf2 -k x </dev/zero 2>/dev/null | head -c 1G | split -b 16M"},
+		{"20000files", "for i in $(seq 200); do mkdir $i; head -c 400K /dev/urandom | split -b 4K - $i/; done"},
+	} {
+		b.Run(content.name, func(b *testing.B) {
+			const rounds = 3
 
-				keel = append(keel, node.seconds("keel volume backup data"))
-				restic = append(restic, node.seconds(plain+"backup "+volumeDirectory))
+			samples := map[string][]float64{}
+
+			// The requests of Keel include the look at the repository that follows a backup.
+			measure := func(name, script, afterwards string) {
+				before := repository.requests.Load()
+				samples[name+"-s"] = append(samples[name+"-s"], node.seconds(script))
+
+				node.sh(afterwards + "\nsync -f /var/db/keel")
+				samples[name+"-requests"] = append(samples[name+"-requests"], float64(repository.requests.Load()-before))
 			}
 
-			b.ReportMetric(median(keel), change.name+"-keel-s")
-			b.ReportMetric(median(restic), change.name+"-restic-s")
-			b.ReportMetric(median(keel)/median(restic), change.name+"-keel/restic")
-		}
-	})
+			for range rounds {
+				node.sh("cd " + volumeDirectory + "; rm -rf ./*; " + content.script + "; sync -f .")
+
+				measure("backup-restic", plain+"restic backup "+volumeDirectory, "")
+				measure("backup-keel", "keel volume backup data", "timeout 7 sh -c 'until pgrep -x restic; do sleep 0.1; done' && pidwait -x restic || :")
+
+				latest := node.sh("keel volume backups data | awk 'END { print $1 }'")
+
+				measure("restore-restic", plain+"restic restore latest --target /var/db/keel/plain; sync -f /var/db/keel", "rm -r /var/db/keel/plain")
+				measure("restore-keel", "keel volume restore data --from-backup --yes "+latest, "rm -r /var/db/keel/data/snapshots/*")
+			}
+
+			for _, job := range []string{"backup", "restore"} {
+				for _, unit := range []string{"-s", "-requests"} {
+					keel := median(samples[job+"-keel"+unit])
+
+					b.ReportMetric(keel, job+unit)
+					b.ReportMetric(keel/median(samples[job+"-restic"+unit]), job+unit+"/restic")
+				}
+			}
+		})
+	}
 }
 
-// BenchmarkSnapshotPause compares the pause of a jail with the time that cp needs for its volume, until the copy
-// is on the disk. The jail keeps appending to a file.
-func BenchmarkSnapshotPause(b *testing.B) {
-	const rounds = 3
+// BenchmarkBackupStall compares the longest transaction of pgbench during a backup of 2 GiB with the time that cp needs
+// for the volume, until the copy is on the disk. pgbench asks for 100 transactions a second.
+func BenchmarkBackupStall(b *testing.B) {
+	b.Run("xfs", func(b *testing.B) { measureStalls(b, true, "files") })
+	b.Run("default", func(b *testing.B) { measureStalls(b, false, "files", "dump") })
+}
 
-	pausePattern := regexp.MustCompile(`pause of (\d+) ms`)
+func measureStalls(b *testing.B, reflinks bool, kinds ...string) {
+	const data = "/var/db/keel/data/volumes+postgres-data/fs"
 
-	onEachFileSystem(b, func(b *testing.B, node host) {
-		node.sh("systemd-run keel exec store -- sh -c 'while sleep 0.01; do date >>/data/log; done'")
+	node, _ := bootForBackups(b, reflinks)
+	node.write("/root/example.yaml", node.read("docs/examples/dumps/postgres.yaml"))
+	node.sh("sed /verifyEvery/d example.yaml >dump.yaml; sed '/ dump:/,/psql/d' dump.yaml >files.yaml")
+	node.sh("keel apply -f files.yaml --wait; keel volume backup postgres-data")
 
-		var pauses, copies []float64
+	pgbench := "env PGPASSWORD=change-me /usr/lib/postgresql/*/bin/pgbench -U postgres -h " +
+		node.sh("keel get jails postgres -o yaml | sed -n 's/^address: //p'")
 
-		for range rounds {
-			pause, err := strconv.ParseFloat(pausePattern.FindStringSubmatch(node.sh("keel volume snapshot data"))[1], 64)
-			node.must(err)
+	node.sh(pgbench + " -iq -s 72; keel exec postgres -- psql -c checkpoint; sync")
+	b.ReportMetric(node.number("du -sm "+data+" | cut -f1"), "MiB")
 
-			pauses = append(pauses, pause)
-			copies = append(copies, 1000*node.seconds("cp -a --reflink=never "+volumeDirectory+" /var/db/keel/copy; sync"))
+	copying := 1000 * node.seconds("cp -a --reflink=never "+data+" /var/db/keel/copy; sync")
+	b.ReportMetric(copying, "copy-ms")
 
-			node.sh("rm -r /var/db/keel/copy")
-		}
+	node.sh("rm -r /var/db/keel/copy; sync")
 
-		b.ReportMetric(median(pauses), "pause-ms")
-		b.ReportMetric(median(copies), "copy-ms")
-		b.ReportMetric(median(pauses)/median(copies), "pause/copy")
-	})
+	for _, kind := range kinds {
+		// SIGALRM ends pgbench as its time limit does. The third column of its log is the latency in microseconds.
+		stall := node.number(`keel apply -f `+kind+`.yaml --wait >/dev/null 2>&1; rm -f pgbench_log.*
+			`+pgbench+` -n -c 2 -R 100 -T 1000 -l >/dev/null &
+			until test -s pgbench_log.$!; do kill -0 $!; done
+			keel volume backup postgres-data >/dev/null; kill -ALRM $!; wait $!
+			cut -d' ' -f3 pgbench_log.* | sort -n | tail -1`) / 1000
+
+		b.ReportMetric(stall, kind+"-stall-ms")
+		b.ReportMetric(stall/copying, kind+"-stall/copy")
+	}
 }

@@ -98,8 +98,6 @@ func TestLostNode(t *testing.T) {
 	client.sh("TOKEN=" + c.sh(asOperator+"keel cluster token") + "\n" + c.commands(clusterGuide, "Join with the new key"))
 	c.eventually(asOperator + "keel get nodes -o wide | grep 'Alive.* 0/8 '")
 
-	c.fails(asOperator+"keel apply -f backup-secret.yaml; keel volume recover db-0-data --secret backups --node node-1 --yes",
-		"backups of several volumes named db-0-data")
 	c.prints(follow("Recover in a new cluster"), "recovered db-0-data on node-1")
 
 	server := observer.psql[:strings.LastIndex(observer.psql, " ")+1] + c.databaseAddress()

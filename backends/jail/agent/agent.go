@@ -83,7 +83,7 @@ func (a *agent) listen(ctx context.Context, s settings) (err error) {
 	registry.MustRegister(newUsageMetrics(ctx, a.manager))
 
 	registry.MustRegister(newBackupMetrics(func() map[string]jailapi.BackupStatus {
-		return a.manager.Volumes.Backups.Statuses(ctx)
+		return a.manager.Volumes.Backups.Statuses()
 	}))
 
 	registry.MustRegister(a.nginx.Metrics())
@@ -233,12 +233,14 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 		Options:     drift.Options{Hook: s.hook},
 
 		KeepSnapshots:  s.KeepSnapshots,
+		BackupCache:    dir + "/restic-cache",
 		BackupPause:    s.BackupPause,
 		UserNamespaces: s.UserNamespaces,
 	}
 
 	if membership != nil {
 		options.Subnet = membership.Subnet
+		membership.Reserve = options.Store.Reserve()
 		options.WithLease = membership.Client.WithLease
 		options.Driver.Isolate = a.isolateNode
 	}

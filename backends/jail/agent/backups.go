@@ -54,7 +54,12 @@ func (h volumeHandlers) recoverVolume(w http.ResponseWriter, r *http.Request) (a
 		return nil, err
 	}
 
-	return h.volumes.Backups.Recover(r.Context(), r.PathValue("name"), r.URL.Query().Get("backup"), secret)
+	return h.volumes.Backups.Recover(r.Context(), volume.Recovery{
+		Volume: r.PathValue("name"),
+		Backup: r.URL.Query().Get("backup"),
+		Secret: secret,
+		Epoch:  lowestEpoch(r),
+	})
 }
 
 // backupSecret returns the Secret that a request names, with the values that a control plane has sent.
@@ -86,12 +91,16 @@ func resticPrerequisite() driver.Prerequisite {
 	return driver.Prerequisite{Name: "restic", Check: check, Optional: true}
 }
 
-// backupMetrics describe the volumes that declare a backup.
+// backupMetrics describe the volumes that have a backup plan.
 type backupMetrics struct {
 	statuses func() map[string]jailapi.BackupStatus
 	last     *prometheus.Desc
 	due      *prometheus.Desc
 	failing  *prometheus.Desc
+
+	verified      *prometheus.Desc
+	verifyDue     *prometheus.Desc
+	verifyFailing *prometheus.Desc
 }
 
 func newBackupMetrics(statuses func() map[string]jailapi.BackupStatus) *backupMetrics {
@@ -105,6 +114,10 @@ func newBackupMetrics(statuses func() map[string]jailapi.BackupStatus) *backupMe
 			"When the data of the last backup was captured, or 0."),
 		due:     perVolume("keel_volume_backup_due_timestamp_seconds", "When the next backup is due."),
 		failing: perVolume("keel_volume_backup_failing", "1 if the last attempt had an error."),
+
+		verified:      perVolume("keel_volume_verify_timestamp_seconds", "When a backup was last verified, or 0."),
+		verifyDue:     perVolume("keel_volume_verify_due_timestamp_seconds", "When the next verification is due, if any is."),
+		verifyFailing: perVolume("keel_volume_verify_failing", "1 if the last verification had an error."),
 	}
 }
 
@@ -113,23 +126,39 @@ func (m *backupMetrics) Describe(descs chan<- *prometheus.Desc) {
 	descs <- m.last
 	descs <- m.due
 	descs <- m.failing
+	descs <- m.verified
+	descs <- m.verifyDue
+	descs <- m.verifyFailing
 }
 
 // Collect implements prometheus.Collector.
 func (m *backupMetrics) Collect(out chan<- prometheus.Metric) {
 	for volume, status := range m.statuses() {
-		var last, failing int64
+		gauge := func(desc *prometheus.Desc, value int64) {
+			out <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, float64(value), volume)
+		}
 
+		var last int64
 		if status.Last != nil {
 			last = status.Last.Unix()
 		}
 
-		if status.Error != "" {
-			failing = 1
-		}
+		gauge(m.last, last)
+		gauge(m.due, status.Due.Unix())
+		gauge(m.failing, oneIfSet(status.Error))
+		gauge(m.verified, max(0, status.Verified.Unix()))
+		gauge(m.verifyFailing, oneIfSet(status.VerifyError))
 
-		out <- prometheus.MustNewConstMetric(m.last, prometheus.GaugeValue, float64(last), volume)
-		out <- prometheus.MustNewConstMetric(m.due, prometheus.GaugeValue, float64(status.Due.Unix()), volume)
-		out <- prometheus.MustNewConstMetric(m.failing, prometheus.GaugeValue, float64(failing), volume)
+		if !status.VerifyDue.IsZero() {
+			gauge(m.verifyDue, status.VerifyDue.Unix())
+		}
 	}
+}
+
+func oneIfSet(text string) int64 {
+	if text == "" {
+		return 0
+	}
+
+	return 1
 }

@@ -23,7 +23,7 @@ func TestBackupMetrics_anOverdueBackupFiresItsAlert(t *testing.T) {
 
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(newBackupMetrics(func() map[string]jailapi.BackupStatus {
-		return map[string]jailapi.BackupStatus{"data": {Due: time.Unix(3600, 0)}}
+		return map[string]jailapi.BackupStatus{"data": {Due: time.Unix(3600, 0), VerifyDue: time.Unix(3600, 0)}}
 	}))
 
 	families, err := registry.Gather()
@@ -42,8 +42,8 @@ func TestBackupMetrics_anOverdueBackupFiresItsAlert(t *testing.T) {
 	h.must(err)
 
 	const test = `{rule_files: [%q], tests: [{interval: 1m, input_series: [%s], promql_expr_test: [
-  {expr: 'count(ALERTS{alertname="KeelBackupOverdue"})', eval_time: 2h59m},
-  {expr: 'count(ALERTS{alertname="KeelBackupOverdue"})', eval_time: 3h2m, exp_samples: [{value: 1}]}]}]}`
+  {expr: 'count(ALERTS{alertname=~"KeelBackup.*"})', eval_time: 2h59m},
+  {expr: 'count(ALERTS{alertname=~"KeelBackup.*"})', eval_time: 3h17m, exp_samples: [{value: 2}]}]}]}`
 
 	file := t.TempDir() + "/test.yaml"
 	h.must(os.WriteFile(file, fmt.Appendf(nil, test, rules, strings.Join(series, ", ")), 0o600))

@@ -52,7 +52,7 @@ type settings struct {
 	Subnet   string        `flag:"subnet" usage:"IPv4 subnet for jails that declare no address"`
 	MinReady time.Duration `flag:"min-ready" usage:"how long a command without a readiness probe must run to be ready"`
 
-	KeepSnapshots int           `flag:"keep-snapshots" usage:"how many snapshots a volume keeps of each kind: manual, before-restore and before-update"`
+	KeepSnapshots int           `flag:"keep-snapshots" usage:"how many snapshots a volume keeps from before updates, and from failed ones"`
 	BackupPause   time.Duration `flag:"backup-max-pause" usage:"on Linux: how long a jail may be paused for the snapshot of a backup"`
 	BackupPaths   []string      `flag:"allow-backup-path" usage:"directory of the host that may be a restic repository, with everything below it"`
 

@@ -68,6 +68,7 @@ var bodies = map[string]struct {
 	jailapi.RestoreBackup:  {nil, map[string]any{"200": jailapi.Restored{}}},
 	jailapi.VerifyBackup:   {nil, map[string]any{"200": []jailapi.Backup{}}},
 	jailapi.FindBackups:    {nil, map[string]any{"200": []jailapi.Backup{}}},
+	jailapi.ChooseVolume:   {nil, map[string]any{"200": jailapi.VolumeIdentity{}}},
 	jailapi.RecoverVolume:  {nil, map[string]any{"200": jailapi.Recovered{}}},
 	jailapi.GetSnapshots:   {nil, map[string]any{"200": []jailapi.Snapshot{}}},
 	jailapi.TakeSnapshot:   {nil, map[string]any{"200": jailapi.Taken{}}},
@@ -160,7 +161,7 @@ func (s schemas) of(t reflect.Type) object {
 		return object{}
 	case reflect.Bool:
 		return object{"type": "boolean"}
-	case reflect.Int, reflect.Int64:
+	case reflect.Int, reflect.Int64, reflect.Uint64:
 		return object{"type": "integer"}
 	case reflect.Float64:
 		return object{"type": "number"}

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"net/http"
 	"slices"
+	"strconv"
 
 	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/api/jailapi"
@@ -38,4 +39,22 @@ func (h volumeHandlers) get(ctx context.Context, r request) (int, any, error) {
 
 func (h volumeHandlers) remove(ctx context.Context, r request) (int, any, error) {
 	return http.StatusOK, struct{}{}, unlessBusy(ctx, h.volumes.Catalog.Delete(ctx, r.name))
+}
+
+func (h volumeHandlers) choose(_ http.ResponseWriter, r *http.Request) (any, error) {
+	if r.URL.Query().Get("empty") == "true" {
+		return jailapi.VolumeIdentity{}, h.volumes.Gate.ChooseEmpty(r.Context(), r.PathValue("name"))
+	}
+
+	return h.volumes.Backups.Choose(r.Context(), r.PathValue("name"), lowestEpoch(r))
+}
+
+// lowestEpoch returns 0 unless a control plane has sent one.
+func lowestEpoch(r *http.Request) uint64 {
+	epoch, err := strconv.ParseUint(r.URL.Query().Get("epoch"), 10, 52)
+	if err != nil {
+		return 0
+	}
+
+	return epoch
 }

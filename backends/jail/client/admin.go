@@ -23,9 +23,10 @@ type adminSettings struct {
 	Token string        `flag:"token" for:"cluster-login" usage:"single-use token from keel cluster token"`
 	Yes   bool          `flag:"yes" for:"cluster-remove-node" usage:"confirm the loss of data; the node's jails are given up"`
 
-	ForNode        string `flag:"node" for:"cluster-token" usage:"one node of the cluster; only it can use the token, to get a new key and keep its volumes"`
-	DiscardVolumes bool   `flag:"discard-volumes" for:"cluster-remove-node" usage:"give up the node's volumes; its stateful replicas start elsewhere with empty ones"`
-	MoveVolumes    bool   `flag:"move-volumes" for:"cluster-drain" usage:"also move volumes with their jails, which are stopped for a moment"`
+	ForNode          string `flag:"node" for:"cluster-token" usage:"one node of the cluster; only it can use the token, to get a new key and keep its volumes"`
+	DiscardVolumes   bool   `flag:"discard-volumes" for:"cluster-remove-node" usage:"give up the node's volumes; its stateful replicas start elsewhere with empty ones"`
+	MoveVolumes      bool   `flag:"move-volumes" for:"cluster-drain" usage:"also move volumes with their jails, which are stopped for a moment"`
+	DiscardSnapshots bool   `flag:"discard-snapshots" for:"cluster-drain" usage:"allow a move to delete manual snapshots, and those from before restores"`
 }
 
 type adminFunc func(context.Context, plugin.Env, *adminSettings) error
@@ -182,7 +183,11 @@ func drain(ctx context.Context, env plugin.Env, s *adminSettings) error {
 	}
 
 	if s.MoveVolumes {
-		return forEach("node", false, drainWithVolumes)(ctx, env, &s.Settings)
+		drain := func(ctx context.Context, env plugin.Env, settings *Settings, node string) drift.Result {
+			return drainWithVolumes(ctx, env, settings, node, s.DiscardSnapshots)
+		}
+
+		return forEach("node", false, drain)(ctx, env, &s.Settings)
 	}
 
 	return changeEach("node", jailapi.DrainNode)(ctx, env, s)

@@ -117,7 +117,9 @@ func (s *Settings) settled(first, now *jailapi.JailStatus) (bool, error) {
 		}
 	}
 
-	if s.Wait {
+	// The status in a cluster may be older than the remedy.
+	needsOperator := now.Blocked && now.Node == ""
+	if s.Wait && !needsOperator {
 		return false, nil
 	}
 

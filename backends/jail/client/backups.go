@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/url"
@@ -19,11 +20,11 @@ type verifySettings struct {
 }
 
 func backupCommands() []plugin.Command {
-	return []plugin.Command{{
+	return append([]plugin.Command{{
 		Name:     "volume backup",
 		Args:     "NAME",
 		Summary:  "back up a volume now",
-		Long:     "Back up a volume as its jail declares, together with the jail's other volumes.",
+		Long:     "Back up a volume, together with the other volumes of its jail. No retention\nremoves these backups.",
 		Example:  "  keel volume backup postgres-data",
 		Settings: kindSettings,
 		Complete: completeVolumes,
@@ -32,11 +33,13 @@ func backupCommands() []plugin.Command {
 		},
 	}, {
 		Name:    "volume backups",
-		Args:    "NAME",
-		Summary: "list the backups of a volume",
+		Args:    "[NAME]",
+		Summary: "list the backups of a volume, or the volumes in a repository",
 		Long: `List the backups in the volume's repository. OWN is false for those of another
-volume with the same name, such as one that was lost with its host.`,
-		Example:  "  keel volume backups postgres-data\n  keel volume backups postgres-data --secret backups",
+volume with the same name, and if this host does not have the volume.
+
+Without NAME, list the volumes in the repository of --secret or --from-env.`,
+		Example:  "  keel volume backups postgres-data\n  keel volume backups --secret backups",
 		Settings: func() any { return &repositorySettings{Settings: settings()} },
 		Complete: completeVolumes,
 		Run:      listBackups,
@@ -56,7 +59,7 @@ is not affected.`,
 
 			return s.reportBackups(ctx, env, jailapi.VerifyBackup, "verified", query)
 		},
-	}, recoverCommand()}
+	}, recoverCommand()}, copyCommands()...)
 }
 
 // requestBackups calls an endpoint for the volume in the arguments.
@@ -84,27 +87,54 @@ func (s *Settings) reportBackups(ctx context.Context, env plugin.Env, pattern, v
 func listBackups(ctx context.Context, env plugin.Env, settings any) error {
 	s := settings.(*repositorySettings)
 
+	if len(env.Args) == 0 {
+		return s.listVolumes(ctx, env)
+	}
+
+	if len(env.Args) > 1 {
+		return usage("name one volume, as keel volume list prints them")
+	}
+
 	pattern := jailapi.GetBackups
-	if s.Secret != "" {
+	if s.namesRepository() {
 		pattern = jailapi.FindBackups
 	}
 
-	backups, err := s.requestBackups(ctx, env, pattern, url.Values{"secret": {s.Secret}})
+	backups, err := useRepository[[]jailapi.Backup](ctx, s, pattern, env.Args[0], url.Values{})
 	if err != nil {
 		return err
 	}
 
-	rows := [][]string{{"ID", "CREATED", "HOST", "OWN"}}
+	rows := [][]string{{"ID", "CREATED", "HOST", "EPOCH", "KIND", "OWN"}}
 	for _, backup := range backups {
 		rows = append(rows, []string{
 			backup.ID,
 			backup.Created.Format(time.RFC3339),
 			document.Printable(backup.Host),
+			strconv.FormatUint(backup.Epoch, 10),
+			kindOfBackup(backup),
 			strconv.FormatBool(backup.Own),
 		})
 	}
 
 	return report.WriteTable(env.Out, rows)
+}
+
+func kindOfBackup(backup jailapi.Backup) string {
+	kind := "files"
+	if backup.Dump {
+		kind = "dump"
+	}
+
+	if backup.Manual {
+		kind += ",manual"
+	}
+
+	if !backup.Ready {
+		kind += ",unready"
+	}
+
+	return kind
 }
 
 func restoreBackup(ctx context.Context, env plugin.Env, s *restoreSettings) error {
@@ -133,5 +163,5 @@ func backupColumns(status *jailapi.BackupStatus) []string {
 		return []string{"never", "", status.Error}
 	}
 
-	return []string{status.Last.Format(time.RFC3339), mebibytes(&status.Bytes), status.Error}
+	return []string{status.Last.Format(time.RFC3339), mebibytes(&status.Bytes), cmp.Or(status.Error, status.VerifyError)}
 }

@@ -32,8 +32,8 @@ func composeLifecycleCommands() []plugin.Command {
 			Args:    "[SERVICE...]",
 			Summary: "delete the services, dependants first",
 			Long: `Delete the services, dependants first, with their Secrets and Ingresses.
-Data stays, unless you pass --volumes. External volumes, bind directories and
-the repositories of backups always stay.`,
+Data stays with the Secrets of its backups, unless you pass --volumes. External
+volumes, bind directories and the repositories of backups always stay.`,
 			Example: "  keel compose down\n  keel compose -p shop down",
 		}, downSettings{ProjectSettings: projectSettings()}, (*downSettings).run),
 
@@ -84,6 +84,13 @@ func (s *downSettings) run(ctx context.Context, env plugin.Env) error {
 
 	leaving := s.leaving(p, members)
 
+	if !s.Volumes {
+		leaving, err = p.withoutBackupSecrets(ctx, leaving)
+		if err != nil {
+			return err
+		}
+	}
+
 	if inStopOrder(ctx, p.env, leaving, p.results, deleteObject) && s.Volumes {
 		if err := p.deleteVolumes(ctx, leaving); err != nil {
 			return err
@@ -91,6 +98,22 @@ func (s *downSettings) run(ctx context.Context, env plugin.Env) error {
 	}
 
 	return p.outcome(ctx)
+}
+
+// withoutBackupSecrets lets the backups of volumes go on after their services.
+func (p *project) withoutBackupSecrets(ctx context.Context, leaving application.Objects) (application.Objects, error) {
+	isSecret := func(o application.Object) bool { return o.Kind == apijail.SecretKind }
+	if !slices.ContainsFunc(leaving, isSecret) {
+		return leaving, nil
+	}
+
+	volumes, err := fetch[[]jailapi.Volume](ctx, &p.Settings, jailapi.GetVolumes, "", nil)
+
+	return leaving.Where(func(o application.Object) bool {
+		needsIt := func(v jailapi.Volume) bool { return v.Backup != nil && v.Backup.Secret == o.Name }
+
+		return !isSecret(o) || !slices.ContainsFunc(volumes, needsIt)
+	}), err
 }
 
 // leaving returns the members to delete, and warns of the orphans that stay.

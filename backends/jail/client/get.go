@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/tlspu/keel/api/document"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/core/plugin"
@@ -121,6 +122,15 @@ func getVolumes(ctx context.Context, env plugin.Env, name string) (plugin.Listin
 	}
 
 	settingsOf(env).addNodeColumn(listing, func(i int) string { return volumes[i].Node })
+
+	if slices.ContainsFunc(volumes, func(v jailapi.Volume) bool { return v.Problem != "" }) {
+		listing.Rows[0] = append(listing.Rows[0], "MESSAGE")
+
+		for i, v := range volumes {
+			listing.Rows[i+1] = append(listing.Rows[i+1], document.Printable(v.Problem))
+		}
+	}
+
 	return listing, err
 }
 

@@ -16,7 +16,8 @@ import (
 
 type moveSettings struct {
 	Settings
-	Cancel bool `flag:"cancel" usage:"give up the move of the volume, unless the other node has taken over"`
+	Cancel           bool `flag:"cancel" usage:"give up the move of the volume, unless the other node has taken over"`
+	DiscardSnapshots bool `flag:"discard-snapshots" usage:"allow a move to delete manual snapshots, and those from before restores"`
 }
 
 func moveCommands() []plugin.Command {
@@ -26,8 +27,8 @@ func moveCommands() []plugin.Command {
 		Summary: "move a volume and its jails to another node",
 		Long: `Move a volume to another node of the cluster, together with its jails and their
 other volumes. It is copied while the jails run. They are then stopped, the rest
-is copied, and they start on the other node. The old copy is deleted with its
-snapshots once they are ready. Without NODE, the control plane chooses one.
+is copied, and they start on the other node. The old copy is deleted once they
+are ready. Without NODE, the control plane chooses one.
 
 If the move fails before the other node has taken over, the jails run where they
 were. It continues if this command is interrupted.`,
@@ -59,7 +60,7 @@ func moveVolume(ctx context.Context, env plugin.Env, settings any) error {
 		return s.cancelMove(ctx, env, volume)
 	}
 
-	var request clusterapi.MoveRequest
+	request := clusterapi.MoveRequest{DiscardSnapshots: s.DiscardSnapshots}
 	if hasTarget {
 		request.To = env.Args[1]
 	}
@@ -159,7 +160,7 @@ func describeMove(move clusterapi.Move) string {
 
 // drainWithVolumes moves one volume at a time, so that the replicas of a service do not stop together. It skips
 // a volume that cannot move, but ends at one whose move fails, because its jails may be down.
-func drainWithVolumes(ctx context.Context, env plugin.Env, s *Settings, node string) drift.Result {
+func drainWithVolumes(ctx context.Context, env plugin.Env, s *Settings, node string, discardSnapshots bool) drift.Result {
 	result := drift.Result{Target: "node/" + node}
 
 	response, err := fetch[clusterapi.Change](ctx, s, jailapi.DrainNode, node, nil)
@@ -178,10 +179,13 @@ func drainWithVolumes(ctx context.Context, env plugin.Env, s *Settings, node str
 	for _, volume := range volumes {
 		var move clusterapi.Move
 
+		request := clusterapi.MoveRequest{DiscardSnapshots: discardSnapshots}
+
 		if len(volume.Jails) > 0 {
-			move, err = s.leave(ctx, volume, node, "")
+			move, err = s.leave(ctx, volume, node, request)
 		} else {
-			move, err = s.leave(ctx, volume, node, forUnused)
+			request.To = forUnused
+			move, err = s.leave(ctx, volume, node, request)
 			forUnused = cmp.Or(forUnused, move.To)
 		}
 
@@ -211,7 +215,7 @@ func drainWithVolumes(ctx context.Context, env plugin.Env, s *Settings, node str
 
 // leave begins the move of a volume from a node, unless it has left with another volume. It then returns the
 // zero value.
-func (s *Settings) leave(ctx context.Context, volume jailapi.Volume, node, to string) (clusterapi.Move, error) {
+func (s *Settings) leave(ctx context.Context, volume jailapi.Volume, node string, request clusterapi.MoveRequest) (clusterapi.Move, error) {
 	// An interrupted drain may have left a move whose jails are still starting.
 	last, err := fetch[clusterapi.Move](ctx, s, jailapi.GetMove, volume.Name, nil)
 	if err == nil && last.From == node && last.Phase == clusterapi.MoveStarting {
@@ -227,5 +231,5 @@ func (s *Settings) leave(ctx context.Context, volume jailapi.Volume, node, to st
 		return clusterapi.Move{}, err
 	}
 
-	return fetch[clusterapi.Move](ctx, s, jailapi.MoveVolume, volume.Name, clusterapi.MoveRequest{To: to})
+	return fetch[clusterapi.Move](ctx, s, jailapi.MoveVolume, volume.Name, request)
 }

@@ -338,7 +338,7 @@ func exportVolume(ctx context.Context, env plugin.Env, settings any) error {
 	}
 
 	if errors.Is(err, io.ErrUnexpectedEOF) {
-		return s.unreachable(ctx, err)
+		return fmt.Errorf("%w; if the volume's disk is full, stop its jails or raise --max-pause", s.unreachable(ctx, err))
 	}
 
 	return err

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"path"
+	"reflect"
 	"slices"
 	"strconv"
 	"strings"
@@ -126,8 +127,12 @@ func (c *converter) protect(key, source string, backup apijail.Backup) {
 		backup.Secret = c.inProject(backup.Secret)
 	}
 
+	if backup.Dump != nil && c.countWriters(source) != 1 {
+		c.fail(key, "a dump runs in the one service that writes to %s: mount it with :ro in all others", source)
+	}
+
 	earlier := c.protected[source]
-	if earlier.IsSet() && backup.IsSet() && earlier != backup {
+	if earlier.IsSet() && backup.IsSet() && !reflect.DeepEqual(earlier, backup) {
 		c.fail(key, "%s has another backup already: declare one", source)
 	}
 
@@ -141,7 +146,27 @@ func (c *converter) withProtection(volume apijail.Volume, source string) apijail
 	volume.Backup = backup
 	volume.Managed = isNamed && volume.HostPath != ""
 
+	// The commands are for the image of the one that writes.
+	if backup.Dump != nil && volume.ReadOnly {
+		volume.Backup = apijail.Backup{}
+	}
+
 	return volume
+}
+
+// countWriters returns how many services mount a volume or a directory without ro.
+func (c *converter) countWriters(source string) (count int) {
+	writes := func(mount types.ServiceVolumeConfig) bool {
+		return !mount.ReadOnly && path.Clean(cmp.Or(c.hostPath(mount), mount.Source)) == source
+	}
+
+	for _, service := range c.project.AllServices() {
+		if slices.ContainsFunc(service.Volumes, writes) {
+			count++
+		}
+	}
+
+	return count
 }
 
 func (s *service) convertTrial() {

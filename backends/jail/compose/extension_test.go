@@ -126,3 +126,16 @@ func TestTrial_reportsTheBindsThatItCannotTakeBack(t *testing.T) {
 		}
 	}
 }
+
+func TestExtension_aDumpRunsInTheServiceThatWrites(t *testing.T) {
+	const file = `{services: {app: {image: a, volumes: ["data:/data:%s"]}, db: {image: b, volumes: ["data:/data"]}},
+  volumes: {data: {x-keel: {backup: {secret: a, every: 1h, dump: {command: [my-dump], restore: [load]}}}}}}`
+
+	if _, err := convert(t, fmt.Sprintf(file, "rw"), false); !strings.Contains(fmt.Sprint(err), "the one service that writes") {
+		t.Errorf("two writers: %v", err)
+	}
+
+	result, err := convert(t, fmt.Sprintf(file, "ro"), false)
+	must(t, err)
+	readBack(t, result) // a reader with the dump would be invalid
+}

@@ -8,6 +8,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -59,6 +60,11 @@ func (s *Sandbox) add(dir string, writable bool) string {
 // Keep adds a directory under its own path.
 func (s *Sandbox) Keep(dir string, writable bool) {
 	s.shares = append(slices.Clip(s.shares), share{source: dir, target: dir, writable: writable})
+}
+
+// AddToRoot adds a file that cannot be changed, under its base name.
+func (s *Sandbox) AddToRoot(file string) {
+	s.shares = append(slices.Clip(s.shares), share{source: file, target: "/" + filepath.Base(file)})
 }
 
 // Attach runs a command in the sandbox, like a [command.Attacher]. For its memory, see [Limited] and [LimitSelf].

@@ -301,7 +301,7 @@ func TestWriteState(t *testing.T) {
 		config.Clock = time.Now
 		loaded := must(state.Decode(records))
 		loaded.Nodes = map[string]state.NodeRecord{
-			"lost": {Name: "lost", Subnet: netip.MustParsePrefix("10.1.3.0/24"), Restored: true},
+			"lost": {Name: "lost", Subnet: netip.MustParsePrefix("10.1.3.0/24"), Hostname: "host", Restored: true},
 		}
 		loaded.Services = map[string]state.ServiceRecord{"proven": {
 			Document: apijail.Service{
@@ -317,19 +317,32 @@ func TestWriteState(t *testing.T) {
 
 		// As if the leader had been killed during a recovery.
 		relocation := state.Relocation{Node: "a", Volumes: []string{"recovered"}, Empty: []string{"given-up"}}
+		relocation.Identities = map[string]jailapi.VolumeIdentity{"recovered": {ID: "mfrggzdf", Epoch: 2}}
+		relocation.Assigns = true
 		second.cluster.Journal().Put(state.RelocationKey, relocation)
 
+		second.cluster.Journal().Put(state.VolumePrefix+"recovered", state.VolumeRecord{
+			Node:           "lost",
+			VolumeIdentity: jailapi.VolumeIdentity{ID: "mfrggzdf", Epoch: 1},
+			Backup:         state.VolumeBackup{Secret: "backups", Every: "1h", Jail: "db"},
+			Unconfirmed:    true,
+			Doubt:          "it is in doubt",
+			Disputed:       true,
+		})
+
 		second.cluster.Journal().Put(state.MovePrefix+"1f", state.MoveRecord{
-			ID:       "1f",
-			Sequence: 31,
-			Volumes:  []string{"recovered"},
-			Jails:    map[string]uint64{"db": 30},
-			From:     "lost",
-			FromKey:  "00",
-			To:       "a",
-			ToKey:    "01",
-			Phase:    clusterapi.MoveReverting,
-			Failure:  "node lost is Dead",
+			ID:               "1f",
+			Sequence:         31,
+			Epoch:            3,
+			DiscardSnapshots: true,
+			Volumes:          []string{"recovered"},
+			Jails:            map[string]uint64{"db": 30},
+			From:             "lost",
+			FromKey:          "00",
+			To:               "a",
+			ToKey:            "01",
+			Phase:            clusterapi.MoveReverting,
+			Failure:          "node lost is Dead",
 		})
 
 		shared := state.IngressRecord{Document: second.cluster.Ingresses().Stored("acme"), Node: "a", Generation: 32}
@@ -459,12 +472,13 @@ func populate(c *cluster.Cluster, operator string) {
 	must(c.Heartbeats().Receive("a", beat))
 	c.Tick(0)
 
+	must(c.Nodes().DeclareLost("lost"))
+
 	beat.Store = clusterapi.Position{Term: "lost", Revision: 7}
 	_, _ = c.Heartbeats().Receive("a", beat) // it is held
 	c.Tick(0)
 	must(c.Nodes().Accept("a"))
 	must(c.Nodes().Drain("a"))
-	must(c.Nodes().DeclareLost("lost"))
 
 	must(c.Services().Restart("proven", leaving.Spec.Image, image))
 	must(0, c.Jails().Delete("leaving", ""))

@@ -263,15 +263,18 @@ func (f forwarder) deleteVolume(r *request) (any, error) {
 				return err
 			}
 
-			r.node = volume.Node
+			r.node, err = c.Volumes().Locate(volume.Name, "")
+			if err != nil {
+				return err
+			}
 		}
 
 		inUse := c.Volumes().CheckUnused(r.name, r.node)
 
 		discarded = inUse != nil && c.Volumes().Lost(r.name, r.node)
 		if discarded {
-			c.Volumes().Discard(r.name)
-			return nil
+			_, err := c.Volumes().ChooseEmpty(r.name)
+			return err
 		}
 
 		return inUse

@@ -14,7 +14,7 @@ func moveVolume(r *request) (any, error) {
 	return query(r, func(c *cluster.Cluster) (any, error) {
 		c.Journal().Fence()
 
-		return c.Moves().Begin(r.name, move.To)
+		return c.Moves().Begin(r.name, move)
 	})
 }
 

@@ -61,6 +61,7 @@ var bodies = map[string][2]any{
 
 	jailapi.GetBackups:     {nil, []jailapi.Backup{}},
 	jailapi.FindBackups:    {nil, []jailapi.Backup{}},
+	jailapi.ChooseVolume:   {nil, jailapi.VolumeIdentity{}},
 	jailapi.RecoverVolume:  {nil, jailapi.Recovered{}},
 	jailapi.DeclareLost:    {nil, clusterapi.Change{}},
 	jailapi.TakeBackup:     {nil, []jailapi.Backup{}},

@@ -7,9 +7,11 @@ import (
 	"io"
 	"maps"
 	"net/url"
+	"strconv"
 	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/cluster"
 	"github.com/tlspu/keel/core/wait"
@@ -22,15 +24,23 @@ const (
 	maxBackupList = 32 << 20 // in bytes
 )
 
-func recoveryRequest(r *request) cluster.RecoveryRequest {
+func recoveryRequest(r *request) (cluster.RecoveryRequest, error) {
 	query := r.URL.Query()
+
+	var values apijail.SecretData
+
+	// The error of the decoder could quote a value.
+	if err := json.NewDecoder(io.LimitReader(r.Body, maxDocument)).Decode(&values); err != nil && !errors.Is(err, io.EOF) {
+		return cluster.RecoveryRequest{}, jailapi.Invalid.Errorf("the body is not the content of a Secret")
+	}
 
 	return cluster.RecoveryRequest{
 		Volume:     r.name,
 		Node:       r.node,
 		Secret:     query.Get("secret"),
 		StartEmpty: query["startEmpty"],
-	}
+		Values:     values,
+	}, nil
 }
 
 // listBackups asks the node of a volume, or another one if that cannot know them.
@@ -52,17 +62,21 @@ func (f forwarder) listBackups(r *request) (any, error) {
 }
 
 func (f forwarder) findBackups(r *request) (any, error) {
+	wanted, err := recoveryRequest(r)
+	if err != nil {
+		return nil, err
+	}
+
 	var node string
 	var source cluster.BackupSource
-	var err error
 
-	r.peek(func(c *cluster.Cluster) { node, source, err = c.Recoveries().Locate(recoveryRequest(r)) })
+	r.peek(func(c *cluster.Cluster) { node, source, err = c.Recoveries().Locate(wanted) })
 
 	if err != nil {
 		return nil, err
 	}
 
-	return askRepository[[]jailapi.Backup](f, r, node, jailapi.FindBackups, source, "")
+	return askAboutVolume[[]jailapi.Backup](f, r, node, jailapi.FindBackups, source, url.Values{})
 }
 
 // recoverVolume changes the cluster only after the destination has all the data.
@@ -75,8 +89,8 @@ func (f forwarder) recoverVolume(r *request) (any, error) {
 	available := map[string][]jailapi.Backup{}
 
 	for _, source := range plan.Sources {
-		available[source.Volume], err = askRepository[[]jailapi.Backup](
-			f, r, plan.Node, jailapi.FindBackups, source, "",
+		available[source.Volume], err = askAboutVolume[[]jailapi.Backup](
+			f, r, plan.Node, jailapi.FindBackups, source, url.Values{},
 		)
 		if err != nil {
 			return nil, err
@@ -88,15 +102,18 @@ func (f forwarder) recoverVolume(r *request) (any, error) {
 		return nil, err
 	}
 
-	result := jailapi.Recovered{Node: plan.Node, Backups: chosen, Kept: map[string]string{}}
+	result := jailapi.Recovered{Node: plan.Node, Backups: chosen, Identities: plan.Identities, Kept: map[string]string{}}
 
 	for i, source := range plan.Sources {
-		one, err := askRepository[jailapi.Recovered](f, r, plan.Node, jailapi.RecoverVolume, source, chosen[i].ID)
+		query := url.Values{"backup": {chosen[i].ID}, "epoch": {strconv.FormatUint(plan.Epoch, 10)}}
+
+		one, err := askAboutVolume[jailapi.Recovered](f, r, plan.Node, jailapi.RecoverVolume, source, query)
 		if err != nil {
 			return nil, err
 		}
 
 		maps.Copy(result.Kept, one.Kept)
+		plan.Identities[source.Volume] = one.Identities[source.Volume]
 	}
 
 	err = r.do(func(c *cluster.Cluster) (err error) {
@@ -109,11 +126,16 @@ func (f forwarder) recoverVolume(r *request) (any, error) {
 
 // planRecovery waits a while for a node that was only just declared lost.
 func planRecovery(r *request) (plan cluster.RecoveryPlan, err error) {
+	wanted, err := recoveryRequest(r)
+	if err != nil {
+		return plan, err
+	}
+
 	poll := wait.Poll{Interval: 100 * time.Millisecond, Timeout: isolationTimeout}
 
 	_ = poll.Until(r.Context(), func() (bool, error) { // err says what it has waited for
 		err = r.do(func(c *cluster.Cluster) (err error) {
-			plan, err = c.Recoveries().Plan(recoveryRequest(r))
+			plan, err = c.Recoveries().Plan(wanted)
 			return err
 		})
 
@@ -123,13 +145,15 @@ func planRecovery(r *request) (plan cluster.RecoveryPlan, err error) {
 	return plan, err
 }
 
-// askRepository has a node use the repository of a volume, and returns its response. backup may be empty.
-func askRepository[T any](
-	f forwarder, r *request, node, pattern string, source cluster.BackupSource, backup string,
+// askAboutVolume sends a node a request with the repository of a volume, if any, and returns the response.
+func askAboutVolume[T any](
+	f forwarder, r *request, node, pattern string, source cluster.BackupSource, query url.Values,
 ) (response T, err error) {
+	query.Set("secret", source.Secret)
+
 	forwarded := *r
 	forwarded.Request = r.Clone(r.Context())
-	forwarded.URL.RawQuery = url.Values{"secret": {source.Secret}, "backup": {backup}}.Encode()
+	forwarded.URL.RawQuery = query.Encode()
 
 	res, err := f.sendToNode(&forwarded, node, pattern, source.Volume, []byte(compact(source.Values)))
 	if err != nil {

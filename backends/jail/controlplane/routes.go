@@ -99,6 +99,7 @@ func (s *server) handlers() map[string]handler {
 		jailapi.GetBackups:    forwarder.listBackups,
 		jailapi.FindBackups:   forwarder.findBackups,
 		jailapi.RecoverVolume: forwarder.recoverVolume,
+		jailapi.ChooseVolume:  forwarder.chooseVolume,
 
 		jailapi.MoveVolume: moveVolume,
 		jailapi.GetMove:    get((*cluster.Cluster).Moves, cluster.Moves.Get),

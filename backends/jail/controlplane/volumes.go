@@ -3,6 +3,8 @@ package controlplane
 import (
 	"io"
 	"net/http"
+	"net/url"
+	"strconv"
 
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/cluster"
@@ -42,4 +44,32 @@ func (f forwarder) importVolume(r *request) (any, error) {
 	relayResponse(r, res)
 
 	return nil, nil
+}
+
+// chooseVolume changes the cluster only after the node has given its copy the highest epoch.
+func (f forwarder) chooseVolume(r *request) (any, error) {
+	if r.URL.Query().Get("empty") == "true" {
+		return query(r, func(c *cluster.Cluster) (any, error) { return c.Volumes().ChooseEmpty(r.name) })
+	}
+
+	var epoch uint64
+
+	err := r.do(func(c *cluster.Cluster) (err error) {
+		c.Journal().Fence()
+		r.node, epoch, err = c.Volumes().CheckChoice(r.name, r.node)
+
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	lowest := url.Values{"epoch": {strconv.FormatUint(epoch, 10)}}
+
+	chosen, err := askAboutVolume[jailapi.VolumeIdentity](f, r, r.node, jailapi.ChooseVolume, cluster.BackupSource{Volume: r.name}, lowest)
+	if err != nil {
+		return nil, err
+	}
+
+	return chosen, r.do(func(c *cluster.Cluster) error { return c.Volumes().Choose(r.name, r.node, chosen) })
 }

@@ -45,6 +45,8 @@ type Driver struct {
 	QuotaNotEnforced string
 	// NotIsolated explains why Isolate has no effect, if so.
 	NotIsolated string
+	// CopiesForSnapshots is true if a snapshot takes as much time and space as a copy.
+	CopiesForSnapshots bool
 	// NoIngress explains why the host cannot serve an Ingress, if so.
 	NoIngress string
 	// SoftMemoryLimits is true if a memory limit kills nothing unless Limits.HardMemory is set.
@@ -64,6 +66,12 @@ type Driver struct {
 
 	// Directories is nil if the system cannot make snapshots of them.
 	Directories Directories
+	// Beside returns a directory that comes and goes with a dataset, but is no part of its content or its snapshots.
+	// It is nil if the system has none.
+	Beside func(dataset string) string
+	// Pause calls read while jails are suspended. After limit they resume, and it returns ErrPauseExceeded. It is nil if
+	// the system cannot do that.
+	Pause func(ctx context.Context, jails []string, limit time.Duration, read func(context.Context) error) error
 	// Maintain, if set, must be called every second. It restarts what serves the jails' DNS and local ports. Only
 	// such a driver supports Config.Resolver.
 	Maintain func(ctx context.Context) error

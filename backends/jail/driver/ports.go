@@ -2,9 +2,11 @@ package driver
 
 import (
 	"io"
+	"math"
 	"net"
 	"net/netip"
 	"runtime"
+	"slices"
 
 	apijail "github.com/tlspu/keel/api/jail"
 )
@@ -96,4 +98,43 @@ func TryPort(port apijail.Port, address netip.Addr) (err error) {
 	}
 
 	return socket.Close()
+}
+
+// SourcePorts returns the longest range of ephemeral ports in which none is published. Jails connect to other
+// machines from those.
+func SourcePorts(published []apijail.Port, protocol string) (first, last uint16) {
+	const lowest = 32768
+
+	taken := []int{lowest - 1, math.MaxUint16 + 1}
+
+	for _, port := range published {
+		if port.HostPort >= lowest && port.Network() == protocol {
+			taken = append(taken, port.HostPort)
+		}
+	}
+
+	slices.Sort(taken)
+
+	widest := 1
+	for i := 2; i < len(taken); i++ {
+		if taken[i]-taken[i-1] > taken[widest]-taken[widest-1] {
+			widest = i
+		}
+	}
+
+	return uint16(taken[widest-1] + 1), uint16(taken[widest] - 1)
+}
+
+// CheckSourcePorts refuses published ports that would leave all jails of a host few connections.
+func CheckSourcePorts(published []apijail.Port) error {
+	const minimum = 4096
+
+	for _, protocol := range []string{"tcp", "udp"} {
+		if first, last := SourcePorts(published, protocol); int(last)-int(first) < minimum-1 {
+			return ErrExists.Withf("spec.ports: the outgoing connections of jails need %d adjacent %s ports above 32767 "+
+				"that none publishes: choose lower host ports", minimum, protocol)
+		}
+	}
+
+	return nil
 }

@@ -10,6 +10,13 @@ import (
 // ReservedSpace is the number of bytes that images and snapshots leave for running jails and their records.
 const ReservedSpace = 256 << 20
 
+// SnapshotRemedies are those for Driver.CopiesForSnapshots.
+const SnapshotRemedies = "declare a backup.dump, or put --state-dir on XFS or btrfs"
+
+// SnapshotWarning explains Driver.CopiesForSnapshots.
+const SnapshotWarning = "this file system, like ext4, cannot take snapshots, so a backup of files needs room for a copy, " +
+	"and pauses its jail to copy those that change: " + SnapshotRemedies
+
 // ErrPauseExceeded means that a snapshot needed a longer pause than it was allowed.
 var ErrPauseExceeded = jailapi.NewError(jailapi.Conflict, "the pause was too long")
 
@@ -70,6 +77,9 @@ type TakeOptions struct {
 type Restoration struct {
 	Snapshot string
 	Volumes  []string
+
+	// Consume allows the snapshot to lose its content, which may spare a copy. The caller destroys it afterwards.
+	Consume bool
 
 	// Keep is the name of a new snapshot, which gets the content that is replaced.
 	Keep string

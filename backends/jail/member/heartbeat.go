@@ -68,6 +68,7 @@ func (m *Member) sendHeartbeat(ctx context.Context, talk *conversation) error {
 		Store:       current.Store,
 		Network:     served,
 		NetworkHash: current.Network.Hash,
+		Subnets:     current.Network.SubnetsHash(),
 	}
 
 	if current.Assignments != nil {
@@ -86,6 +87,7 @@ func (m *Member) sendHeartbeat(ctx context.Context, talk *conversation) error {
 	}
 
 	talk.interval = update.Interval
+	m.Manager.Volumes.Cluster.InTouchFor(3 * update.Interval) // the shortest node timeout
 
 	if update.NeedReport {
 		talk.acknowledged = nil

@@ -19,6 +19,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/ingress"
 	"github.com/tlspu/keel/backends/jail/pathcheck"
 	"github.com/tlspu/keel/backends/jail/proxy"
+	"github.com/tlspu/keel/backends/jail/reserve"
 	"github.com/tlspu/keel/core/pki"
 	"github.com/tlspu/keel/core/wait"
 )
@@ -33,6 +34,7 @@ type Options struct {
 	Capacity clusterapi.Resources
 	// StateFile keeps the last update, so that services work after a restart without a control plane.
 	StateFile string
+	Reserve   reserve.Space
 	TunnelKey clusterclient.TunnelKey
 	// RequireTunnel is that of the driver, and may be nil.
 	RequireTunnel func(context.Context, []netip.Prefix) error

@@ -267,7 +267,7 @@ func TestApply_startsNoJailWhoseVolumeIsLost(t *testing.T) {
 	defer background(t, func(ctx context.Context) { _ = o.Manager.Run(ctx) })()
 
 	err := m.apply(t.Context(), clusterapi.Assignment{Generation: 1, Jail: db, Volumes: []string{"data"}}, nil)
-	if !strings.Contains(fmt.Sprint(err), "keel volume rm data") || len(o.Manager.Status()) > 0 {
+	if !strings.Contains(fmt.Sprint(err), "keel volume choose data --empty") || len(o.Manager.Status()) > 0 {
 		t.Errorf("got %v and the jails %v", err, o.Manager.Status())
 	}
 }

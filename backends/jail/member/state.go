@@ -148,7 +148,8 @@ func (m *Member) save(ctx context.Context) {
 		return
 	}
 
-	err := stateFormat().SaveFile(ctx, m.StateFile, next)
+	// They may be the ones that move a volume off a full disk.
+	err := m.Reserve.Use(func() error { return stateFormat().SaveFile(ctx, m.StateFile, next) })
 
 	m.mu.Lock()
 	previousErr := m.saveErr

@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"net/netip"
+	"os"
 	"reflect"
 	"slices"
 	"strconv"
@@ -35,9 +35,12 @@ func (m *Member) syncJails(ctx context.Context) {
 	defer m.transfers.running.Wait()
 
 	for {
+		var volumesErr error
+
 		if assignments := m.assignments(); assignments != nil {
 			// The jails may need a fence lifted, and the inventory must have the volumes of a finished step.
 			inventory.Transfers = m.transfers.sync(ctx, assignments.Transfers)
+			volumesErr = m.Manager.Volumes.Cluster.Follow(ctx, assignments)
 			inventory.Pulls = images.sync(ctx, assignments.Images, assignments.Logins)
 			inventory.Errors = m.converge(ctx, assignments.Jails, changes)
 
@@ -55,7 +58,7 @@ func (m *Member) syncJails(ctx context.Context) {
 		}
 
 		m.inventory = new(inventory)
-		m.inventoryErr = err
+		m.inventoryErr = cmp.Or(err, volumesErr)
 		m.mu.Unlock()
 
 		if m.wakeJails.Wait(ctx, syncInterval) != nil {
@@ -76,6 +79,7 @@ func (m *Member) takeInventory(ctx context.Context, inventory *clusterapi.Report
 		return err
 	}
 
+	inventory.Hostname, _ = os.Hostname() // without it, its locks only expire
 	inventory.Capacity = m.Capacity
 	inventory.Volumes = volumes
 	inventory.Images = usable(images)
@@ -139,10 +143,13 @@ func (m *Member) converge(
 
 // apply marks a jail as the cluster's, and hands it to the Manager. old is nil for a new jail.
 func (m *Member) apply(ctx context.Context, assignment clusterapi.Assignment, old *apijail.Jail) error {
-	if old == nil {
-		if err := m.checkVolumes(ctx, assignment.Volumes); err != nil {
-			return err
-		}
+	// The Manager itself knows which volumes a jail has had.
+	added := slices.DeleteFunc(slices.Clone(assignment.Volumes), func(name string) bool {
+		return old != nil && slices.ContainsFunc(old.Spec.Volumes, func(v apijail.Volume) bool { return v.Name == name })
+	})
+
+	if err := m.Manager.Volumes.Cluster.CheckPresent(ctx, added); err != nil {
+		return err
 	}
 
 	labels := map[string]string{}
@@ -156,28 +163,6 @@ func (m *Member) apply(ctx context.Context, assignment clusterapi.Assignment, ol
 	recreate := assignment.Recreate && old != nil && apijail.Transition(old, &document) != nil
 
 	return m.Manager.Submit(ctx, &document, assignment.Secrets, recreate)
-}
-
-// checkVolumes keeps a jail from starting empty on a host that has lost its data, as one that was
-// installed again under its old name has.
-func (m *Member) checkVolumes(ctx context.Context, required []string) error {
-	if len(required) == 0 {
-		return nil
-	}
-
-	existing, err := m.Manager.Volumes.Catalog.List(ctx)
-	if err != nil {
-		return err
-	}
-
-	for _, name := range required {
-		if !slices.ContainsFunc(existing, func(volume jailapi.Volume) bool { return volume.Name == name }) {
-			return fmt.Errorf("volume %s had data, but is missing on this node: "+
-				"bring it back with keel volume recover %[1]s, or start with an empty one by running keel volume rm %[1]s --yes", name)
-		}
-	}
-
-	return nil
 }
 
 // resumeNetwork sets up the saved network in an order that interrupts no traffic after an upgrade. The kernel

@@ -2,7 +2,6 @@ package member
 
 import (
 	"context"
-	"fmt"
 	"os"
 	"strings"
 	"testing"
@@ -84,17 +83,6 @@ func TestConverge_replacesNoLostVolumeWithAnEmptyOne(t *testing.T) {
 
 	if _, exists := o.Manager.StatusOf("db"); exists || !strings.Contains(problems["db"], "volume lost had data") {
 		t.Errorf("the jail exists: %t; got %v", exists, problems)
-	}
-}
-
-func TestCheckVolumes_needsEveryOne(t *testing.T) {
-	o := options(t)
-	o.Manager = must(jail.NewManager(t.Context(), simulatedHost(t)))
-	must(0, o.Manager.Volumes.Catalog.Create(t.Context(), "data2", 0, nil))
-
-	err := must(New(o)).checkVolumes(t.Context(), []string{"data2", "data"})
-	if !strings.Contains(fmt.Sprint(err), "volume data had data") {
-		t.Errorf("got %v", err)
 	}
 }
 

@@ -129,7 +129,13 @@ func (t *transfers) start(
 	ctx context.Context, id string, transfer clusterapi.Transfer, previous *transferTask,
 ) *transferTask {
 	task := &transferTask{
-		move:   volume.Move{ID: id, Volumes: transfer.Volumes, Peer: transfer.Peer.Name},
+		move: volume.Move{
+			ID:               id,
+			Volumes:          transfer.Volumes,
+			Peer:             transfer.Peer.Name,
+			Epoch:            transfer.Epoch,
+			DiscardSnapshots: transfer.DiscardSnapshots,
+		},
 		ended:  make(chan struct{}),
 		finish: wait.NewSignal(),
 		fenced: make(chan struct{}),

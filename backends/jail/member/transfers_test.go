@@ -69,7 +69,7 @@ func (w flushingWriter) Write(p []byte) (int, error) {
 }
 
 func (n movingNode) assign(id string, step clusterapi.TransferStep, peer movingNode) clusterapi.TransferState {
-	transfer := clusterapi.Transfer{Step: step, Volumes: []string{"data"}, Peer: peer.peer}
+	transfer := clusterapi.Transfer{Step: step, Volumes: []string{"data"}, Peer: peer.peer, Epoch: 2, DiscardSnapshots: true}
 
 	return n.transfers.sync(n.t.Context(), map[string]clusterapi.Transfer{id: transfer})[id]
 }

@@ -1,6 +1,7 @@
 package overview
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -59,7 +60,7 @@ func (f *fleet) declaredBackup(v jailapi.Volume) apijail.Backup {
 // isOverdue gives a backup time to finish: until the next one is due, but no longer than the alert does.
 func (f *fleet) isOverdue(v jailapi.Volume) bool {
 	delay := maxBackupDelay
-	if every, err := f.declaredBackup(v).Interval(); err == nil {
+	if every, err := time.ParseDuration(cmp.Or(f.declaredBackup(v).Every, v.Backup.Every)); err == nil {
 		delay = min(delay, every)
 	}
 
@@ -76,6 +77,8 @@ func (f *fleet) backupStatus(v jailapi.Volume) ui.Cell {
 		return ui.Cell{Text: "Overdue", State: ui.Failed}
 	case v.Backup.Error != "":
 		return ui.Cell{Text: "Failing", State: ui.Failed}
+	case v.Backup.VerifyError != "":
+		return ui.Cell{Text: "Fails verification", State: ui.Failed}
 	case v.Backup.Last == nil, f.now.After(v.Backup.Due):
 		return ui.Cell{Text: "Due", State: ui.Pending}
 	}
@@ -89,6 +92,8 @@ func (f *fleet) volumeStatus(v jailapi.Volume) ui.Cell {
 		return ui.Cell{Text: "Node is lost", State: ui.Failed}
 	case f.isSilent(v.Node):
 		return ui.Cell{Text: "Node is " + f.nodeByName[v.Node].Status, State: ui.Failed}
+	case v.Problem != "":
+		return ui.Cell{Text: "In doubt", State: ui.Failed}
 	case isMoving(f.lastMove[v.Name]):
 		return ui.Cell{Text: "Moving to " + f.lastMove[v.Name].To, State: ui.Pending}
 	case f.isMissing(v):
@@ -179,7 +184,7 @@ func (d diagnosis) lostVolumeProblem(v jailapi.Volume) ui.Problem {
 	case move.Phase == clusterapi.MoveStarting && !d.fleet.isLost(move.From):
 		p.Cause = "Its node was declared lost during a move. " + move.From + " still has the copy from which that began."
 		p.Remedies = removeNode("to return to that copy")
-	case !d.fleet.declaredBackup(v).IsSet():
+	case !d.fleet.declaredBackup(v).IsSet() && v.Backup == nil:
 		p.Cause = "Its node was declared lost, and no jail declares a backup of it."
 		p.Remedies = removeNode("to discard the rest")
 	}
@@ -194,6 +199,18 @@ func (d diagnosis) addVolumeProblems(ps *ui.Problems, v jailapi.Volume) {
 	}
 
 	d.addMoveProblem(ps, v)
+
+	if v.Problem != "" {
+		ps.Add(ui.Problem{
+			State:    ui.Failed,
+			Title:    "Volume in doubt",
+			Objects:  []ui.Ref{{Kind: volumeKind, Name: v.Name}},
+			Cause:    v.Problem,
+			Remedies: []ui.Remedy{d.fleet.keel("Compare its copies", "volume", "copies", v.Name)},
+		})
+
+		return
+	}
 
 	// The target of a move lists the volume a moment after it has taken over.
 	if d.fleet.isMissing(v) && !isMoving(d.fleet.lastMove[v.Name]) {
@@ -220,6 +237,12 @@ func (d diagnosis) addVolumeProblems(ps *ui.Problems, v jailapi.Volume) {
 	}
 
 	remedy := d.fleet.keel("Back it up now", "volume", "backup", v.Name)
+
+	if v.Backup.VerifyError != "" && v.Backup.Error == "" {
+		cause += " The last verification failed: " + v.Backup.VerifyError + "."
+		remedy = d.fleet.keel("Repair the cause, back it up, and verify that", "volume", "verify", v.Name)
+	}
+
 	if d.fleet.isSilent(v.Node) {
 		cause += " That is as far as its silent node has reported."
 		remedy = daemonStatus("On "+v.Node, "keel-jail-agent", d.fleet.nodeByName[v.Node].Platform)

@@ -82,16 +82,18 @@ func serveJail(ctx context.Context, config driver.JailResolver) (stop func(), er
 		return nil, fmt.Errorf("start the resolver: %w", err)
 	}
 
-	limiter := rate.NewLimiter(queriesPerSecond, maxForwarded)
+	return newJailResolver(config).serve(ctx, tcp, udp, rate.NewLimiter(queriesPerSecond, maxForwarded))
+}
+
+func (r *jailResolver) serve(ctx context.Context, tcp net.Listener, udp net.PacketConn, limiter *rate.Limiter) (stop func(), err error) {
 	paced := pacedConn{PacketConn: udp, wait: func() error { return limiter.Wait(ctx) }}
 
-	resolver := newJailResolver(config)
 	resolve := func(ctx context.Context, from origin, query *dns.Msg) []byte {
 		if from.network == "tcp" {
 			_ = limiter.Wait(ctx) // the server is stopping
 		}
 
-		return resolver.resolve(ctx, from, query)
+		return r.resolve(ctx, from, query)
 	}
 
 	return runDNS(ctx, netutil.LimitListener(tcp, maxDNSConnections), paced, resolve)

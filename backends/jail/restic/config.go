@@ -146,3 +146,26 @@ func (c Config) redact(text string) string {
 
 	return strings.NewReplacer(pairs...).Replace(text)
 }
+
+// FromEnvironment returns the variables that a Secret would have for the repository, with the error of ParseConfig.
+func FromEnvironment(getenv func(string) string) (apijail.SecretData, error) {
+	keys := []string{apijail.RepositoryKey, apijail.PasswordKey}
+
+	for _, storage := range backends() {
+		if strings.HasPrefix(getenv(apijail.RepositoryKey), storage.prefix) {
+			keys = slices.Concat(keys, storage.required, storage.optional)
+		}
+	}
+
+	data := apijail.SecretData{}
+
+	for _, key := range keys {
+		if value := getenv(key); value != "" {
+			data[key] = []byte(value)
+		}
+	}
+
+	_, err := ParseConfig(data)
+
+	return data, err
+}

@@ -1,7 +1,6 @@
 package restic
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"slices"
@@ -19,24 +18,9 @@ type FileBackup struct {
 
 // StoreFile backs up a file of a directory, and returns the ID. restic can read the whole directory.
 func (r Repository) StoreFile(ctx context.Context, dir, name string, tags []string) (string, error) {
-	out, err := r.run(ctx, workDir{path: dir}, "backup", "--json", "--quiet", "--force", "--tag", strings.Join(tags, ","), name)
-	if err != nil {
-		return "", err
-	}
+	id, _, err := r.backUp(ctx, workDir{path: dir}, []string{"backup", "--json", "--quiet", "--force", "--tag", strings.Join(tags, ","), name})
 
-	var summary struct {
-		ID string `json:"snapshot_id"`
-	}
-
-	for line := range bytes.Lines(out) {
-		_ = json.Unmarshal(line, &summary) // only the last has this key
-	}
-
-	if !isID(summary.ID) {
-		return "", &failure{message: "it has not reported a backup: " + InstallHint}
-	}
-
-	return summary.ID, nil
+	return id, err
 }
 
 // ListFiles returns the backups with a tag.

@@ -11,8 +11,6 @@ import (
 	"testing"
 
 	"golang.org/x/crypto/poly1305" //nolint:staticcheck // restic's format has it
-
-	apijail "github.com/tlspu/keel/api/jail"
 )
 
 // forgeID changes the ID in the repository's configuration, as anyone can who has its password. See "Keys,
@@ -68,10 +66,11 @@ func TestRepository_aForgedOneChangesNothingOnTheHost(t *testing.T) {
 
 	_, err = f.List(t.Context(), "data")
 	expectError(t, err, "")
-	expectError(t, f.Forget(t.Context(), "own", apijail.Retention{Last: 1}), "")
 
 	_, err = f.restore(backup.ID)
 	expectError(t, err, "")
+
+	expectError(t, f.Forget(t.Context(), []string{backup.ID}, true), "")
 
 	if after := f.shell(listVictim); after != before {
 		t.Errorf("another repository had\n%s\nand now has\n%s", before, after)

@@ -3,7 +3,6 @@ package restic
 import (
 	"bytes"
 	"context"
-	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -13,66 +12,31 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
-	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/moby/sys/mountinfo"
+
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/confined"
 	"github.com/tlspu/keel/backends/jail/filework"
-	"github.com/tlspu/keel/core/host"
 )
 
 // queryTimeout limits the commands that transfer no data of a volume.
 const queryTimeout = 3 * time.Minute
 
-// The tags of a backup begin with these.
-const (
-	volumeTag = "keel-volume="
-	seriesTag = "keel-series="
-	sizeTag   = "keel-size="
-	rootTag   = "keel-top="
-	xattrTag  = "keel-xattrs="
-)
-
-// restic refuses to store nothing, so the backup of an empty volume has a tag, and a file in place of its content.
-const (
-	emptyTag    = "keel-empty"
-	placeholder = ".keel-empty"
-)
-
 // A Repository runs restic for one Config.
 type Repository struct {
 	Config Config
 
+	// Cache is a private directory for this repository alone, or empty. It is only used in a sandbox: restic puts
+	// the ID of the repository into its path, and a forged one could lead anywhere.
+	Cache string
+
+	// LostHosts no longer work on the repository, whatever their locks say.
+	LostHosts []string
+
 	base confined.Sandbox // only tests add to it
-}
-
-// A RootDir has the attributes of a volume's own directory. restic only stores what is in it.
-type RootDir struct {
-	UID    int
-	GID    int
-	Mode   fs.FileMode
-	Xattrs string // see volumefs.Xattrs
-}
-
-// A Backup is what restic calls a snapshot.
-type Backup struct {
-	ID      string
-	Volume  string
-	Series  string // distinguishes the volume from others with its name
-	Host    string
-	Created time.Time
-	Root    RootDir
-	Empty   bool // the volume had no content; Store ignores this
-
-	// Data and Holes are those of a volumefs.Survey. Store ignores them.
-	Data  int64
-	Holes int64
-
-	// Parent is only for Store. It is the ID of an earlier backup, if all files that have changed since then have
-	// another size or modification time. Without it, all files are read.
-	Parent string
 }
 
 // Create makes the repository, unless it exists.
@@ -84,6 +48,11 @@ func (r Repository) Create(ctx context.Context) error {
 	defer cancel()
 
 	if dir := r.Config.LocalPath(); dir != "" {
+		fstab, _ := os.ReadFile("/etc/fstab") // a host need not have one
+		if awaitsMount(dir, string(fstab)) {
+			return &failure{message: "the file system that /etc/fstab has for the repository is not mounted"}
+		}
+
 		if err := os.MkdirAll(dir, 0o700); err != nil { //nolint:forbidigo // as restic would, outside a sandbox
 			return &failure{message: r.Config.redact(err.Error())}
 		}
@@ -99,6 +68,27 @@ func (r Repository) Create(ctx context.Context) error {
 	return err
 }
 
+// awaitsMount reports whether a directory is on a file system in an fstab(5) that is not mounted.
+func awaitsMount(dir, fstab string) bool {
+	for line := range strings.Lines(fstab) {
+		fields := strings.Fields(line)
+		if len(fields) < 2 || strings.HasPrefix(fields[0], "#") {
+			continue
+		}
+
+		point := filepath.Clean(strings.ReplaceAll(fields[1], `\040`, " "))
+		if !strings.HasPrefix(dir+"/", point+"/") {
+			continue
+		}
+
+		if isMounted, _ := mountinfo.Mounted(point); !isMounted { // it may not even exist
+			return true
+		}
+	}
+
+	return false
+}
+
 // Store backs up a directory that does not change, and describes it as b. It returns the ID, and the size of
 // the files. It refuses files that Restore could not bring back.
 func (r Repository) Store(ctx context.Context, dir string, b Backup) (id string, size int64, err error) {
@@ -111,56 +101,31 @@ func (r Repository) Store(ctx context.Context, dir string, b Backup) (id string,
 		return "", 0, err
 	}
 
-	root := fmt.Sprintf("%d:%d:%o", b.Root.UID, b.Root.GID, uint32(b.Root.Mode))
+	b.Data = survey.Data
+	b.Holes = survey.Holes
 
-	args := []string{
-		"backup", "--json", "--quiet",
-		"--host", b.Host,
-		"--time", b.Created.UTC().Format(time.DateTime),
-		"--tag", volumeTag + b.Volume,
-		"--tag", seriesTag + b.Series,
-		"--tag", rootTag + root,
-		"--tag", fmt.Sprintf(sizeTag+"%d:%d", survey.Data, survey.Holes),
-	}
+	err = addNote(ctx, dir, func(work workDir, note string) (err error) {
+		b.Note = note
 
-	if b.Root.Xattrs != "" {
-		args = append(args, "--tag", xattrTag+b.Root.Xattrs)
-	}
-
-	empty, err := isEmpty(dir)
-	if err != nil {
-		return "", 0, err
-	}
-
-	if empty {
-		temporary, err := host.OpenTree(os.TempDir())
-		if err != nil {
-			return "", 0, err
-		}
-		defer temporary.Close() //nolint:errcheck // its writes are complete
-
-		name := "keel-backup-" + rand.Text()
-		if _, err := temporary.Mkdir(name, 0o700); err != nil {
-			return "", 0, err
-		}
-		defer temporary.RemoveFlat(name) //nolint:errcheck // it takes no space
-
-		_, err = temporary.Put(ctx, name+"/"+placeholder, strings.NewReader(""), host.Attr{Private: true})
-		if err != nil {
-			return "", 0, err
+		args := append(b.arguments(), "--force", ".")
+		if b.Parent != "" {
+			args = append(b.arguments(), "--parent", b.Parent, "--ignore-inode", ".")
 		}
 
-		dir = filepath.Join(os.TempDir(), name)
-		args = append(args, "--tag", emptyTag)
-	}
+		if work.extra != "" {
+			args = append(args, "/"+note)
+		}
 
-	if b.Parent == "" {
-		args = append(args, "--force", ".")
-	} else {
-		args = append(args, "--parent", b.Parent, "--ignore-inode", ".")
-	}
+		id, size, err = r.backUp(ctx, work, args)
 
-	out, err := r.run(ctx, workDir{path: dir}, args...)
+		return err
+	})
+
+	return id, size, err
+}
+
+func (r Repository) backUp(ctx context.Context, work workDir, args []string) (id string, size int64, err error) {
+	out, err := r.run(ctx, work, args...)
 
 	var summary struct {
 		ID   string `json:"snapshot_id"`
@@ -211,15 +176,17 @@ func isID(text string) bool {
 	return regexp.MustCompile(`^[0-9a-f]{8,64}$`).MatchString(text)
 }
 
-// Forget removes the backups of one series that a retention does not keep, and their data.
-func (r Repository) Forget(ctx context.Context, series string, keep apijail.Retention) error {
-	if keep == (apijail.Retention{}) {
+// Forget removes backups by their IDs. With prune, it also removes all data that no backup needs, which takes long.
+func (r Repository) Forget(ctx context.Context, ids []string, prune bool) error {
+	const maxIDs = 5000 // for one command line; the next retention takes the rest
+
+	if len(ids) == 0 {
 		return nil
 	}
 
-	args := []string{"forget", "--quiet", "--prune", "--group-by", "", "--tag", seriesTag + series}
-	for rule, count := range keep.Rules {
-		args = append(args, "--keep-"+rule, strconv.Itoa(count))
+	args := append([]string{"forget", "--quiet"}, ids[:min(len(ids), maxIDs)]...)
+	if prune {
+		args = append(args, "--prune")
 	}
 
 	_, err := r.run(ctx, workDir{}, args...)
@@ -227,13 +194,26 @@ func (r Repository) Forget(ctx context.Context, series string, keep apijail.Rete
 	return err
 }
 
-// List returns the backups of all volumes with a name, the oldest first.
+// List returns the backups of all volumes with a name, or of [jailapi.AllVolumes], the oldest first. If some are
+// unreadable, it returns the others with an error.
 func (r Repository) List(ctx context.Context, volume string) ([]Backup, error) {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 
-	out, err := r.run(ctx, workDir{}, "snapshots", "--json", "--no-lock", "--tag", volumeTag+volume)
-	if err != nil {
+	args := []string{"snapshots", "--json", "--no-lock"}
+	if volume != jailapi.AllVolumes {
+		args = append(args, "--tag", volumeTag+volume)
+	}
+
+	out, err := r.run(ctx, workDir{}, args...)
+	if isWarning(err) {
+		out, err = r.run(ctx, workDir{}, args...) // another host may have been removing one
+	}
+
+	switch {
+	case isWarning(err):
+		err = fmt.Errorf("%w: restore another backup by its ID, or delete the damaged one from snapshots/ in the repository", err)
+	case err != nil:
 		return nil, err
 	}
 
@@ -252,7 +232,6 @@ func (r Repository) List(ctx context.Context, volume string) ([]Backup, error) {
 	for _, entry := range listed {
 		backup := Backup{
 			ID:      entry.ID,
-			Volume:  volume,
 			Host:    entry.Host,
 			Created: entry.Time.UTC(),
 			Root:    RootDir{Mode: 0o700},
@@ -260,33 +239,22 @@ func (r Repository) List(ctx context.Context, volume string) ([]Backup, error) {
 
 		backup.readTags(entry.Tags)
 
-		if isID(backup.ID) {
+		if volume != jailapi.AllVolumes {
+			backup.Volume = volume
+		}
+
+		if isID(backup.ID) && backup.Volume != "" {
 			backups = append(backups, backup)
 		}
 	}
 
 	slices.SortStableFunc(backups, func(a, b Backup) int { return a.Created.Compare(b.Created) })
 
-	return backups, nil
+	return backups, err
 }
 
-func (b *Backup) readTags(tags []string) {
-	b.Empty = slices.Contains(tags, emptyTag)
+func isWarning(err error) bool {
+	f, ok := errors.AsType[*failure](err)
 
-	for _, tag := range tags {
-		if series, ok := strings.CutPrefix(tag, seriesTag); ok {
-			b.Series = series
-		}
-
-		_, _ = fmt.Sscanf(tag, sizeTag+"%d:%d", &b.Data, &b.Holes) // it may be another tag
-
-		if xattrs, ok := strings.CutPrefix(tag, xattrTag); ok {
-			b.Root.Xattrs = xattrs
-		}
-
-		root := b.Root
-		if _, err := fmt.Sscanf(tag, rootTag+"%d:%d:%o", &root.UID, &root.GID, &root.Mode); err == nil {
-			b.Root = root
-		}
-	}
+	return ok && f.status == 0 && f.stderr != ""
 }

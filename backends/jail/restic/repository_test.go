@@ -50,15 +50,19 @@ func TestRepository_withAScriptedProgram(t *testing.T) {
 
 	read := func(result error) func(Repository) error {
 		return func(r Repository) error {
-			return r.dump(t.Context(), "0123abcd", func(archive io.Reader) error {
+			return r.dump(t.Context(), "0123abcd", "/", func(archive io.Reader) error {
 				_, err := io.Copy(io.Discard, archive)
 				return errors.Join(err, result)
 			})
 		}
 	}
 
-	forget := func(last int) func(Repository) error {
-		return func(r Repository) error { return r.Forget(t.Context(), "own", apijail.Retention{Last: last}) }
+	forget := func(ids ...string) func(Repository) error {
+		return func(r Repository) error {
+			r.LostHosts = []string{"lost"}
+
+			return r.Forget(t.Context(), ids, false)
+		}
 	}
 
 	list := func(r Repository) error {
@@ -66,6 +70,9 @@ func TestRepository_withAScriptedProgram(t *testing.T) {
 		return err
 	}
 
+	lockedBy := func(holder string) string {
+		return "echo repository is already locked " + holder + " by root >&2; exit 1"
+	}
 	create := func(r Repository) error { return r.Create(t.Context()) }
 
 	for _, tt := range []struct {
@@ -80,9 +87,14 @@ func TestRepository_withAScriptedProgram(t *testing.T) {
 		{"an incomplete backup is removed", stored + `; [ $2 = forget ] || exit 3`, store(""), "failed", "forget 0123abcd"},
 		{"no ID is no backup", "", store(""), "has not reported a backup", ""},
 		{"an option is no ID", `echo '{"snapshot_id": "--0123abcd"}'`, store(""), "has not reported a backup", ""},
-		{"the retention names its series", "", forget(2), "<nil>", "--tag keel-series=own --keep-last 2"},
-		{"no retention removes nothing", "exit 1", forget(0), "<nil>", ""},
-		{"only dead locks are removed", "echo repository is already locked >&2; exit 1", forget(1), "locked", "unlock\n"},
+		{"the retention names its backups", "", forget("a", "b"), "<nil>", "forget --quiet a b\n"},
+		{"no retention removes nothing", "exit 1", forget(), "<nil>", ""},
+		{"only dead locks are removed", "echo repository is already locked >&2; exit 1", forget("a"), "locked", "unlock\n"},
+		{"and the exclusive one of a lost host", lockedBy("exclusively by PID 1 on lost"), forget("a"), "locked", "--remove-all"},
+		{"but not its shared one", lockedBy("by PID 1 on lost"), forget("a"), "locked", "unlock\n"},
+		{"nor that of another", lockedBy("exclusively by PID 1 on lost-2"), forget("a"), "locked", "unlock\n"},
+		{"nor is one without a damaged backup", "echo []; echo Ignoring 0123 >&2", list, "damaged one", ""},
+		{"a list with a warning is none", "echo []; echo could not load snapshots: EOF >&2", list, "failed", ""},
 		{"an unreadable list is not empty", "echo '[{'", list, "is not JSON", ""},
 		{"nor is a failed one", "echo []; exit 1", list, "failed", "--tag keel-volume=data"},
 		{"a dump fails at its end", "echo archive; exit 1", read(nil), "failed", ""},
@@ -150,9 +162,9 @@ func TestStore_keepsThePlaceholderOfAnEmptyVolumePrivate(t *testing.T) {
 
 func TestReadTags_restoresTheSeriesAndTheOwner(t *testing.T) {
 	var b Backup
-	b.readTags([]string{seriesTag + "own", rootTag + "7:8:750", rootTag + "0:damaged"})
+	b.readTags([]string{"keel-series=own", "keel-top=7:8:750", "keel-top=0:damaged"})
 
-	if b.Series != "own" || b.Empty || b.Root != (RootDir{UID: 7, GID: 8, Mode: 0o750}) {
+	if b.Series != "own" || b.Manual || b.Root != (RootDir{UID: 7, GID: 8, Mode: 0o750}) {
 		t.Errorf("got %+v", b)
 	}
 }
@@ -209,15 +221,6 @@ func TestFingerprint_hasNoPartOfAPassword(t *testing.T) {
 	}
 }
 
-func TestForget_passesEveryRule(t *testing.T) {
-	r, calls := scripted(t, "")
-
-	err := r.Forget(t.Context(), "own", apijail.Retention{Daily: 3, Monthly: 5})
-	if err != nil || !strings.Contains(calls(), "--keep-daily 3 --keep-monthly 5") {
-		t.Errorf("got %v after %s", err, calls())
-	}
-}
-
 func TestCreate_keepsItsDirectoryPrivate(t *testing.T) {
 	dir := t.TempDir() + "/repository"
 	r, _ := scripted(t, "")
@@ -245,6 +248,31 @@ func TestIsEmpty_countsEveryKindOfContent(t *testing.T) {
 
 		if got, err := isEmpty(dir); got != want || err != nil {
 			t.Errorf("%s: got %v, %v, want %v", script, got, err, want)
+		}
+	}
+}
+
+func TestApplyNote_followsNoForgedName(t *testing.T) {
+	dir := t.TempDir()
+
+	err := errors.Join(os.Mkdir(dir+"/volume", 0o700), os.WriteFile(dir+"/victim", nil, 0o600), os.Symlink("../victim", dir+"/volume/link"))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for _, note := range []string{"../victim", "link"} {
+		if applyNote(dir+"/volume", note) == nil {
+			t.Errorf("%s was read", note)
+		}
+	}
+}
+
+func TestAwaitsMount(t *testing.T) {
+	const fstab = "/dev/a / ext4\n# /srv\nnas:/x /mnt/nas/ nfs\ndev /dev devfs\n"
+
+	for dir, want := range map[string]bool{"/mnt/nas/app": true, "/mnt/nas": true, "/mnt/nas2": false, "/srv/app": false, "/dev/app": false} {
+		if got := awaitsMount(dir, fstab); got != want {
+			t.Errorf("%s: got %v", dir, got)
 		}
 	}
 }

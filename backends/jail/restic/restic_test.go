@@ -1,8 +1,12 @@
 package restic_test
 
 import (
+	"bytes"
 	"context"
+	"crypto/sha256"
 	"errors"
+	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"strings"
@@ -12,7 +16,10 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/confined"
 	"github.com/tlspu/keel/backends/jail/restic"
+	"github.com/tlspu/keel/backends/jail/volumefs"
 	"github.com/tlspu/keel/core/wait"
 	"github.com/tlspu/keel/test/parts"
 )
@@ -99,7 +106,7 @@ func (f *fixture) open(data apijail.SecretData) restic.Repository {
 	config, err := restic.ParseConfig(data)
 	expectError(f.T, err, "")
 
-	return restic.Repository{Config: config}
+	return restic.Repository{Config: config, Cache: f.cache + "/keel"}
 }
 
 func (f *fixture) command(script string) *exec.Cmd {
@@ -130,7 +137,13 @@ func (f *fixture) store(series string) (restic.Backup, error) {
 		Host:    "node",
 		Created: f.now,
 		Data:    2*4096 + int64(len("precious\n")),
-		Root:    restic.RootDir{UID: 70, GID: 71, Mode: 0o750 | os.ModeSetgid, Xattrs: "user.a=%2C&user.b="},
+		Root:    restic.RootDir{UID: 70, GID: 71, Mode: 0o750 | os.ModeSetgid},
+
+		Epoch:   3,
+		Writer:  "writer",
+		Trusted: "0123abcd 4567abcd",
+		Manual:  true,
+		Ready:   true,
 	}
 
 	var err error
@@ -145,7 +158,7 @@ func (f *fixture) restore(id string) (dir string, err error) {
 	return dir, f.Restore(f.Context(), restic.Backup{ID: id}, dir, 1<<40)
 }
 
-func TestRepository_retentionTouchesOnlyOneSeries(t *testing.T) {
+func TestRepository_keepsAllButWhatIsForgotten(t *testing.T) {
 	f := newFixture(t)
 
 	if _, err := f.store("lost"); !errors.Is(err, restic.ErrMissing) {
@@ -163,7 +176,7 @@ func TestRepository_retentionTouchesOnlyOneSeries(t *testing.T) {
 		made = append(made, backup)
 	}
 
-	expectError(t, f.Forget(t.Context(), "own", apijail.Retention{Last: 1}), "")
+	expectError(t, f.Forget(t.Context(), []string{made[1].ID}, true), "")
 
 	listed, err := f.List(t.Context(), "data")
 	expectError(t, err, "")
@@ -180,22 +193,6 @@ func TestRepository_retentionTouchesOnlyOneSeries(t *testing.T) {
 	dir, err := f.restore(made[0].ID)
 	expectError(t, err, "")
 	f.shell("cmp file " + dir + "/file")
-}
-
-func TestRepository_storesAnEmptyVolume(t *testing.T) {
-	f := newFixture(t)
-	f.shell("restic init")
-	f.shell("rm file")
-
-	_, err := f.store("own")
-	expectError(t, err, "")
-
-	listed, err := f.List(t.Context(), "data")
-	expectError(t, err, "")
-
-	if len(listed) != 1 || !listed[0].Empty {
-		t.Errorf("got %+v, want one empty backup", listed)
-	}
 }
 
 func TestRepository_badInput(t *testing.T) {
@@ -227,13 +224,13 @@ func TestRepository_badInput(t *testing.T) {
 		return len(locks) > 0 && !strings.Contains(locks[0].Name(), "tmp"), err
 	}), "")
 
-	lockedErr := f.Forget(t.Context(), "own", apijail.Retention{Last: 1})
+	lockedErr := f.Forget(t.Context(), []string{"00000000"}, false)
 
 	_ = other.Process.Kill()
 	_ = other.Wait()
 
 	expectError(t, lockedErr, "already locked")
-	expectError(t, f.Forget(t.Context(), "own", apijail.Retention{Last: 1}), "")
+	expectError(t, f.Forget(t.Context(), []string{"00000000"}, false), "")
 
 	t.Log("a damaged backup")
 	f.shell(`for pack in "$RESTIC_REPOSITORY"/data/*/*; do
@@ -269,4 +266,88 @@ func TestParseConfig_lendsNothingOfTheHost(t *testing.T) {
 			expectError(t, err, want)
 		}
 	}
+}
+
+func TestRepository_keepsTheTopDirectoryOutOfItsTags(t *testing.T) {
+	const xattrs = "user.token=private"
+
+	f := newFixture(t)
+	f.shell("restic init; rm file")
+	expectError(t, volumefs.SetXattrs(f.volume, xattrs), "")
+
+	for {
+		_, storeErr := f.store("own")
+		listed, listErr := f.List(t.Context(), jailapi.AllVolumes)
+		expectError(t, errors.Join(storeErr, listErr), "")
+
+		dir := t.TempDir()
+		expectError(t, f.Restore(t.Context(), listed[len(listed)-1], dir, 1<<40), "")
+		f.shell("diff -r . " + dir + "; ! restic snapshots --json | grep private")
+
+		if got, err := volumefs.Xattrs(dir); got != xattrs {
+			t.Errorf("got %q, %v", got, err)
+		}
+
+		if len(listed) > 1 || !confined.Isolates() {
+			return
+		}
+
+		f.shell("touch file")
+	}
+}
+
+func TestRepository_storesOnlyCompleteDumps(t *testing.T) {
+	f := newFixture(t)
+	rows := strings.Repeat("a row\n", 100_000) // more than a pipe holds
+
+	store := func(ctx context.Context, content string, end func() error) error {
+		dump := func(_ context.Context, out io.Writer) error {
+			_, err := io.WriteString(out, content)
+			return errors.Join(err, end())
+		}
+
+		_, _, err := f.StoreDump(ctx, dump, restic.Backup{Volume: "data", Created: f.now})
+
+		return err
+	}
+
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+
+	succeed := func() error { return nil }
+	interrupt := func() error {
+		cancel()
+		return nil
+	}
+
+	expectError(t, store(ctx, rows, succeed), "Is there a repository")
+
+	f.shell("restic init")
+	expectError(t, store(ctx, rows, func() error { return errors.New("cut short") }), "cut short")
+	expectError(t, store(ctx, "", succeed), "printed nothing")
+	expectError(t, store(ctx, rows, succeed), "")
+	expectError(t, store(ctx, rows, interrupt), "canceled")
+
+	listed, err := f.List(t.Context(), "data")
+	if err != nil || len(listed) != 1 || !listed[0].Dump {
+		t.Fatalf("got %+v, %v", listed, err)
+	}
+
+	for size, want := range map[int]string{len(rows): "", 1: "ended before the dump"} {
+		expectError(t, f.ReadDump(t.Context(), listed[0], func(_ context.Context, dump io.Reader) error {
+			_, err := io.ReadFull(dump, make([]byte, size))
+			return err
+		}), want)
+	}
+}
+
+func TestList_saysThatOneIsDamaged(t *testing.T) {
+	f := newFixture(t)
+	f.shell("restic init")
+
+	junk := bytes.Repeat([]byte("junk"), 100)
+	expectError(t, os.WriteFile(fmt.Sprintf("%s/snapshots/%x", f.path, sha256.Sum256(junk)), junk, 0o600), "")
+
+	_, err := f.List(t.Context(), "data")
+	expectError(t, err, "restic has failed")
 }

@@ -47,6 +47,9 @@ func (r Repository) checkRestorable(ctx context.Context, dir string, survey volu
 
 	refuse := volumefs.ErrOverLimit.Withf
 
+	// Data must be able to leave a full disk, and will be restored on another.
+	holesFit := survey.Holes <= max(free, survey.Data, fewHoles) || free < driver.ReservedSpace
+
 	switch {
 	case survey.ManyLinks != "":
 		return refuse("restic would read files such as %.200q once for each of their many hard links: remove some", survey.ManyLinks)
@@ -58,7 +61,7 @@ func (r Repository) checkRestorable(ctx context.Context, dir string, survey volu
 	case survey.BinaryLink != "" && !r.isAtLeast(ctx, keepsBinaryLinksSince):
 		return refuse("the target of the symlink %.200q is not UTF-8: install restic 0.%d or later",
 			survey.BinaryLink, keepsBinaryLinksSince)
-	case survey.Holes > max(free, fewHoles) && confined.Isolates() && !r.isAtLeast(ctx, restoresHolesSince):
+	case !holesFit && confined.Isolates() && !r.isAtLeast(ctx, restoresHolesSince):
 		return refuse("a restore would fill %d MiB of holes, and %d MiB are free: install restic 0.%d or later",
 			survey.Holes>>20, free>>20, restoresHolesSince)
 	default:
@@ -69,9 +72,17 @@ func (r Repository) checkRestorable(ctx context.Context, dir string, survey volu
 // Restore fills an empty private directory with a backup that List has returned. It writes nothing outside that. It
 // returns driver.ErrNoSpace if the content needs more than budget bytes.
 func (r Repository) Restore(ctx context.Context, b Backup, dir string, budget int64) error {
-	// restic restore would write wherever a forged repository tells it to.
+	if err := r.restoreFiles(ctx, b, dir, budget); err != nil {
+		return err
+	}
+
+	return applyNote(dir, b.Note)
+}
+
+func (r Repository) restoreFiles(ctx context.Context, b Backup, dir string, budget int64) error {
+	// Without a sandbox, as on FreeBSD, restic restore would write wherever a forged repository tells it to.
 	if !confined.Isolates() {
-		return r.dump(ctx, b.ID, func(archive io.Reader) error { return filework.Import(ctx, archive, dir, budget) })
+		return r.dump(ctx, b.ID, "/", func(archive io.Reader) error { return filework.Import(ctx, archive, dir, budget) })
 	}
 
 	args := []string{"restore", "--no-lock", "--quiet", "--target", ".", b.ID}
@@ -86,7 +97,12 @@ func (r Repository) Restore(ctx context.Context, b Backup, dir string, budget in
 		return errNoSpace(budget)
 	}
 
-	if err := r.restoreWithin(ctx, budget, dir, args); err != nil {
+	restore := func(ctx context.Context) error {
+		return r.stream(ctx, workDir{path: dir, writable: true}, io.Discard, args...)
+	}
+
+	// The size in a tag may be forged.
+	if err := WithinBudget(ctx, dir, budget, restore); err != nil {
 		return err
 	}
 
@@ -97,8 +113,8 @@ func errNoSpace(budget int64) error {
 	return fmt.Errorf("%w: the backup needs more than the %d MiB that are available", driver.ErrNoSpace, max(0, budget)>>20)
 }
 
-// restoreWithin watches the space, because the size in a tag may be forged.
-func (r Repository) restoreWithin(ctx context.Context, budget int64, dir string, args []string) error {
+// WithinBudget cancels fill, and returns driver.ErrNoSpace, once the disk of a directory has lost budget bytes.
+func WithinBudget(ctx context.Context, dir string, budget int64, fill func(context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 
@@ -112,7 +128,7 @@ func (r Repository) restoreWithin(ctx context.Context, budget int64, dir string,
 		}
 	}()
 
-	err := r.stream(ctx, workDir{path: dir, writable: true}, io.Discard, args...)
+	err := fill(ctx)
 	if errors.Is(err, context.Canceled) {
 		return context.Cause(ctx)
 	}
@@ -120,8 +136,8 @@ func (r Repository) restoreWithin(ctx context.Context, budget int64, dir string,
 	return err
 }
 
-// dump calls extract with a backup as a tar archive, which is only complete if dump succeeds.
-func (r Repository) dump(ctx context.Context, id string, extract func(io.Reader) error) error {
+// dump calls extract with a file of a backup, or a directory as a tar archive. That is only complete if dump succeeds.
+func (r Repository) dump(ctx context.Context, id, path string, extract func(io.Reader) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
@@ -129,7 +145,7 @@ func (r Repository) dump(ctx context.Context, id string, extract func(io.Reader)
 	dumped := make(chan error, 1)
 
 	go func() {
-		err := r.stream(ctx, workDir{}, output, "dump", "--no-lock", "--archive", "tar", id, "/")
+		err := r.stream(ctx, workDir{}, output, "dump", "--no-lock", "--archive", "tar", id, path)
 		dumped <- err
 		_ = output.Close()
 	}()

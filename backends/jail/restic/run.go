@@ -2,17 +2,22 @@ package restic
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"os"
+	"regexp"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/backends/jail/confined"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/volumefs"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/wait"
 )
@@ -89,6 +94,9 @@ func (b *limitedBuffer) Write(p []byte) (int, error) {
 type workDir struct {
 	path     string
 	writable bool // the repository is then read-only
+
+	extra string // a file that it gets in its root directory
+	dump  Dump   // writes its standard input
 }
 
 // sandbox also returns the path of the directory in it.
@@ -99,6 +107,10 @@ func (r Repository) sandbox(dir workDir) (box confined.Sandbox, inside string) {
 	// restic reports one that is missing.
 	if _, err := os.Stat(r.Config.LocalPath()); err == nil {
 		box.Keep(r.Config.LocalPath(), !dir.writable)
+	}
+
+	if dir.extra != "" {
+		box.AddToRoot(dir.extra)
 	}
 
 	switch {
@@ -113,8 +125,26 @@ func (r Repository) sandbox(dir workDir) (box confined.Sandbox, inside string) {
 	return box, inside
 }
 
+// cacheOption shares the cache, if there is room for it.
+func (r Repository) cacheOption(box *confined.Sandbox) string {
+	if r.Cache == "" || !confined.Isolates() {
+		return "--no-cache"
+	}
+
+	_ = os.MkdirAll(r.Cache, 0o700) //nolint:forbidigo // as restic would; a failure shows below
+
+	if free, err := volumefs.Available(r.Cache); err != nil || free < 2*driver.ReservedSpace {
+		return "--no-cache"
+	}
+
+	return "--cache-dir=" + box.Write(r.Cache)
+}
+
+// unreadBackup matches the warnings of restic 0.14 to 0.18.
+var unreadBackup = regexp.MustCompile(`(?m)could not load snapshot|^Ignoring `)
+
 // stream runs restic once.
-func (r Repository) stream(ctx context.Context, dir workDir, out io.Writer, args ...string) error {
+func (r Repository) stream(ctx context.Context, dir workDir, out io.Writer, args ...string) (err error) {
 	input, lifeline := io.Pipe()
 	defer lifeline.Close() //nolint:errcheck // it cannot fail
 
@@ -133,17 +163,32 @@ func (r Repository) stream(ctx context.Context, dir workDir, out io.Writer, args
 
 	box, inside := r.sandbox(dir)
 
-	// The path of the cache has the ID of the repository, which restic does not check. A forged one could have
-	// it write and delete files in any directory.
-	argv := append(confined.Limited("/bin/sh", "-c", launcher, inside, "--no-cache"), args...)
+	script := launcher
+	streams := command.Streams{In: input, Out: out, Err: &stderr}
+
+	if dir.dump != nil {
+		feeder, feedErr := feed(ctx, dir.dump, lifeline)
+		if feedErr != nil {
+			return feedErr
+		}
+		defer func() { err = cmp.Or(feeder.end(), err) }()
+
+		script = dumpLauncher
+		streams.Extra = feeder.pipe
+	}
+
+	argv := append(confined.Limited("/bin/sh", "-c", script, inside, r.cacheOption(&box)), args...)
 
 	// --time takes no zone, and a local time is ambiguous when daylight saving time ends.
 	cmd := command.Cmd{Argv: argv, Env: append(r.Config.environment(), "TZ=UTC")}
 
-	status, err := box.Attach(running, cmd, command.Streams{In: input, Out: out, Err: &stderr})
+	status, err := box.Attach(running, cmd, streams)
+
+	// restic leaves out the backups that it cannot read, and succeeds.
+	isPartial := slices.Contains(args, "snapshots") && unreadBackup.Match(stderr.data)
 
 	switch {
-	case err == nil && status == 0:
+	case err == nil && status == 0 && !isPartial:
 		return nil
 	case errors.Is(ctx.Err(), context.DeadlineExceeded):
 		return &failure{message: "it has timed out: " + r.summary(stderr.data)}
@@ -205,10 +250,22 @@ func (r Repository) run(ctx context.Context, dir workDir, args ...string) ([]byt
 	var out limitedBuffer
 
 	err := r.stream(ctx, dir, &out, args...)
-	if says(err, "repository is already locked") && r.stream(ctx, workDir{}, io.Discard, "unlock") == nil {
+	if says(err, "repository is already locked") && r.stream(ctx, workDir{}, io.Discard, r.unlocking(err)...) == nil {
 		out.data = nil
 		err = r.stream(ctx, dir, &out, args...)
 	}
 
 	return out.data, err
+}
+
+// unlocking returns the command that removes a lock, if its holder is known to be gone. Beside an exclusive lock there
+// are no others, so all can then be removed.
+func (r Repository) unlocking(locked error) []string {
+	for _, lost := range r.LostHosts {
+		if says(locked, "locked exclusively by") && says(locked, " on "+lost+" by ") {
+			return []string{"unlock", "--remove-all"}
+		}
+	}
+
+	return []string{"unlock"}
 }

@@ -2,13 +2,14 @@ package volume
 
 import (
 	"context"
+	"errors"
 	"io"
 	"time"
 
-	"github.com/tlspu/keel/api/document"
-	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/filework"
+	"github.com/tlspu/keel/backends/jail/volume/label"
 )
 
 // Archives exports and imports volumes as tar archives.
@@ -34,7 +35,16 @@ func (a *Archives) Export(ctx context.Context, volume, name string, maxPause tim
 
 	export := func(ctx context.Context, claim *volumeClaim) error {
 		if name == "" {
+			// A damaged label must not keep the data from leaving.
+			if current, _ := a.options.labels.Get(volume); current.Unloaded != "" && !a.options.hasContent(volume) {
+				return checkComplete(volume, current)
+			}
+
 			temporary, err := a.snapshots.take(ctx, causeTransfer, claim.volumes, maxPause)
+			if errors.Is(err, driver.ErrNoSpace) {
+				return a.exportInPlace(ctx, claim, maxPause, to)
+			}
+
 			if err != nil {
 				return err
 			}
@@ -50,14 +60,22 @@ func (a *Archives) Export(ctx context.Context, volume, name string, maxPause tim
 	return a.snapshots.with(ctx, reading("an export"), []string{volume}, export)
 }
 
+func (a *Archives) exportInPlace(ctx context.Context, claim *volumeClaim, maxPause time.Duration, to io.Writer) error {
+	return a.snapshots.whileStill(ctx, claim, maxPause, func(ctx context.Context) error {
+		export := func(dir string) error { return filework.Export(ctx, dir, to) }
+
+		return a.options.withContent(Dataset(a.options.Pool, claim.volumes[0]), export)
+	})
+}
+
 // Import creates a volume from a tar archive. With replace, it restores an existing one from the
 // archive, like Snapshots.Restore; without, that is ErrExists. Nothing changes until the whole archive has been
 // extracted. It may also return volumefs.ErrBadArchive and ErrNoSpace.
 func (a *Archives) Import(ctx context.Context, volume string, replace bool, from io.Reader) (jailapi.Restored, error) {
 	restored := jailapi.Restored{Volumes: []string{volume}}
 
-	if err := apijail.CheckName(volume); err != nil {
-		return restored, jailapi.Invalid.Errorf("the name of volume %s %v", document.Quote(volume), err)
+	if err := checkName(volume); err != nil {
+		return restored, err
 	}
 
 	extract := func(ctx context.Context, dir string, budget int64) error {
@@ -65,7 +83,7 @@ func (a *Archives) Import(ctx context.Context, volume string, replace bool, from
 	}
 
 	restore := func(ctx context.Context, claim *volumeClaim) (err error) {
-		restored.Kept, err = a.snapshots.importVolume(ctx, claim, replace, extract)
+		restored.Kept, err = a.snapshots.importVolume(ctx, claim, label.New(a.options.Now()), replace, extract)
 		return err
 	}
 

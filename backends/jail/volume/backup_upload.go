@@ -1,258 +1,381 @@
 package volume
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
+	"strings"
+	"sync"
 	"time"
 
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/filework"
-	"github.com/tlspu/keel/backends/jail/internal/task"
 	"github.com/tlspu/keel/backends/jail/restic"
+	"github.com/tlspu/keel/backends/jail/volume/label"
+	"github.com/tlspu/keel/backends/jail/volume/series"
 	"github.com/tlspu/keel/backends/jail/volumefs"
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/host"
 )
 
-// backUp stores volumes of one jail as they are at one instant. The caller has their slots.
-func (b *backupScheduler) backUp(ctx context.Context, plans []backupPlan) (made []jailapi.Backup, err error) {
+// A backupRun stores volumes of one jail as they are at one instant. Its caller has their slots.
+type backupRun struct {
+	*backupScheduler
+
+	manual  bool
+	uploads []*upload
+	taken   time.Time
+}
+
+// An upload is the part of one volume in a run.
+type upload struct {
+	backupPlan
+
+	repository allowedRepository
+	backup     restic.Backup // with an ID once it is stored
+	size       int64
+	index      *volumefs.Index
+	err        error
+}
+
+func (b *backupScheduler) backUp(ctx context.Context, plans []backupPlan, manual bool) (made []jailapi.Backup, err error) {
 	running := ctx
 
 	ctx, cancel := context.WithTimeout(ctx, CopyTimeout)
 	defer cancel()
 	defer b.snapshots.prune(context.WithoutCancel(ctx))
 
-	indexes := b.parents.beginIndexes(ctx, plans)
-
-	captured, unpin, captureErr := b.capture(ctx, plans)
-	if captureErr == nil {
-		defer unpin()
-	}
-
-	for volume, index := range indexes {
-		indexes[volume] = filework.EndIndex(ctx, index)
-	}
-
-	results := map[string]error{}
-
+	run := &backupRun{backupScheduler: b, manual: manual}
 	for _, plan := range plans {
-		results[plan.Volume] = captureErr
+		run.uploads = append(run.uploads, &upload{backupPlan: plan})
+	}
 
-		if captureErr == nil {
-			var backup jailapi.Backup
+	sharedErr := run.perform(ctx)
 
-			backup, results[plan.Volume] = b.store(ctx, plan, captured, indexes[plan.Volume])
-			if backup.ID != "" {
-				made = append(made, backup)
-			}
+	for _, u := range run.uploads {
+		u.err = cmp.Or(sharedErr, u.err)
+
+		if u.err == nil {
+			made = append(made, describeBackup(u.backup, u.label.ID))
+			u.err = run.remember(ctx, u)
 		}
 	}
 
-	for _, plan := range plans {
-		result := results[plan.Volume]
-
-		// The last instant that all volumes have must stay until they have another one.
-		holdsBack := func(other backupPlan) bool {
-			return other.sharesSchedule(plan) && results[other.Volume] != nil
-		}
-
-		if !slices.ContainsFunc(plans, holdsBack) {
-			result = b.applyRetention(ctx, plan)
-		}
-
+	for _, u := range run.uploads {
 		if running.Err() == nil {
-			b.note(plan, result)
+			run.conclude(ctx, u)
 		}
 
-		if !errors.Is(result, errUploading) {
-			err = errors.Join(err, result)
-		}
+		err = errors.Join(err, u.err)
 	}
 
-	if captureErr != nil {
-		return nil, captureErr
-	}
-
-	return made, err
+	return made, cmp.Or(sharedErr, err)
 }
 
-// A capturedVolumes is the temporary snapshot of a backup.
-type capturedVolumes struct {
-	snapshot string
-	taken    time.Time
-	dated    time.Time // the time that its backups get
+// conclude applies the retention, and notes the result.
+func (r *backupRun) conclude(ctx context.Context, u *upload) {
+	// The last instant that all volumes have must stay until they have another one.
+	holdsBack := func(other *upload) bool { return other.sharesSchedule(u.backupPlan) && other.err != nil }
+
+	switch {
+	case slices.ContainsFunc(r.uploads, holdsBack):
+		r.note(u.backupPlan, u.err)
+	case r.manual: // it displaces none, so the operator need not wait
+		r.attempts.postponeRetention(u.Volume)
+	default:
+		r.note(u.backupPlan, r.applyRetention(ctx, u.backupPlan))
+	}
 }
 
-// dateOf returns the time for the backups of a snapshot. It is later than that of the earlier ones, even if the
-// clock has gone back: the retention would otherwise remove the newest, and a recovery would pass it over.
-func (b *backupScheduler) dateOf(plans []backupPlan, taken time.Time) time.Time {
-	dated := taken
-
-	for _, plan := range plans {
-		record, _ := b.options.store().loadBackup(plan.Volume) // its backup reports the error
-
-		for _, earlier := range []time.Time{record.Last, record.Dated} {
-			if !dated.After(earlier) {
-				dated = earlier.Add(time.Second)
-			}
-		}
-	}
-
-	return dated
-}
-
-// capture takes a temporary snapshot, which stays until unpin is called.
-func (b *backupScheduler) capture(ctx context.Context, plans []backupPlan) (capturedVolumes, func(), error) {
-	var volumes []string
-	for _, plan := range plans {
-		volumes = append(volumes, plan.Volume)
-	}
-
-	claim, err := b.guard.acquire(ctx, backingUp(), volumes...)
+// perform returns a failure that concerns all volumes.
+func (r *backupRun) perform(ctx context.Context) error {
+	claim, err := r.guard.acquire(ctx, backingUp(), volumesOf(r.uploads)...)
 	if err != nil {
-		return capturedVolumes{}, nil, err
+		return err
 	}
 	defer claim.release()
 
-	taken, err := b.snapshots.take(ctx, causeTransfer, volumes, b.options.BackupPause)
-	if errors.Is(err, driver.ErrPauseExceeded) {
-		err = fmt.Errorf("its snapshot needs a longer pause than %s: raise the agent's --backup-max-pause",
-			b.options.BackupPause)
-	}
-
+	datasets, err := r.options.Driver.Datasets.List(ctx)
 	if err != nil {
-		return capturedVolumes{}, nil, err
-	}
-
-	// The name may be ahead of the clock.
-	now := b.options.Now().UTC().Truncate(time.Second)
-	captured := capturedVolumes{snapshot: taken.Name, taken: now, dated: b.dateOf(plans, now)}
-
-	return captured, b.snapshots.pin(taken.Name), nil
-}
-
-// store backs up one volume of a snapshot. It returns the backup even if it cannot record that.
-func (b *backupScheduler) store(
-	ctx context.Context, plan backupPlan, captured capturedVolumes, index *volumefs.Index,
-) (jailapi.Backup, error) {
-	repository, err := b.options.repository(plan.secret())
-	if err != nil {
-		return jailapi.Backup{}, err
-	}
-
-	record, err := b.series(ctx, plan.Volume)
-	if err != nil {
-		return jailapi.Backup{}, err
-	}
-
-	end, err := b.turnsOf(repository).beginUpload(ctx)
-	if err != nil {
-		return jailapi.Backup{}, err
-	}
-	defer end()
-
-	backup := restic.Backup{Volume: plan.Volume, Series: record.Series, Host: b.options.Node, Created: captured.dated}
-	fingerprint := repository.fingerprint
-	dataset := Dataset(b.options.Pool, plan.Volume)
-
-	backup.Parent = b.parents.take(plan.Volume, fingerprint, index)
-
-	err = b.options.Driver.Snapshots.Read(ctx, captured.snapshot, dataset, func(dir string) (err error) {
-		backup.Root.UID, backup.Root.GID, backup.Root.Mode, err = volumefs.Owner(dir)
-		if err != nil {
-			return err
-		}
-
-		backup.Root.Xattrs, err = volumefs.Xattrs(dir)
-		if err != nil {
-			return err
-		}
-
-		backup.ID, record.Bytes, err = repository.Store(ctx, dir, backup)
-
-		// A repository that had a backup and is gone may only be unmounted. A new one would hide that.
-		if !errors.Is(err, restic.ErrMissing) || record.Repository == fingerprint {
-			return err
-		}
-
-		if err := b.create(ctx, repository); err != nil {
-			return err
-		}
-
-		backup.ID, record.Bytes, err = repository.Store(ctx, dir, backup)
-
 		return err
-	})
-	if err != nil {
-		return jailapi.Backup{}, err
 	}
 
-	b.parents.put(plan.Volume, backupParent{id: backup.ID, repository: fingerprint, index: index})
+	var files, dumps []*upload
 
-	record.Repository = fingerprint
-	record.Last = captured.taken
-	record.Dated = time.Time{}
+	for _, u := range r.uploads {
+		u.err = r.prepare(ctx, u, datasets)
 
-	if captured.dated.After(captured.taken) {
-		record.Dated = captured.dated
-	}
-
-	return describeBackup(backup, record), b.options.store().saveBackup(ctx, plan.Volume, record)
-}
-
-// create makes a repository. The replicas of a new Service all find theirs missing at the same time.
-func (b *backupScheduler) create(ctx context.Context, repository allowedRepository) error {
-	return b.turnsOf(repository).exclusive.With(ctx, func() error {
-		if b.options.WithLease == nil {
-			return repository.Create(ctx)
+		switch {
+		case u.err != nil:
+		case u.dumps():
+			dumps = append(dumps, u)
+		default:
+			files = append(files, u)
 		}
-
-		return b.options.WithLease(ctx, repository.fingerprint, repository.Create)
-	})
-}
-
-// applyRetention removes the backups of a volume that its plan does not keep.
-func (b *backupScheduler) applyRetention(ctx context.Context, plan backupPlan) error {
-	repository, repositoryErr := b.options.repository(plan.secret())
-	record, recordErr := b.series(ctx, plan.Volume)
-
-	err := errors.Join(repositoryErr, recordErr)
-	if err == nil {
-		err = b.turnsOf(repository).alone(ctx, func() error {
-			return repository.Forget(ctx, record.Series, plan.Keep)
-		})
 	}
 
+	r.date(ctx)
+
+	var dumping sync.WaitGroup
+	defer dumping.Wait()
+
+	// They begin as close to the instant of the snapshot as they can.
+	beginDumps := sync.OnceFunc(func() {
+		claim.release()
+
+		for _, u := range dumps {
+			dumping.Go(func() { u.err = r.storeDump(ctx, u) })
+		}
+	})
+
+	if len(files) > 0 {
+		if err := r.storeFiles(ctx, claim, files, beginDumps); err != nil {
+			return err
+		}
+	}
+
+	beginDumps()
+
+	return nil
+}
+
+func volumesOf(uploads []*upload) (volumes []string) {
+	for _, u := range uploads {
+		volumes = append(volumes, u.Volume)
+	}
+
+	return volumes
+}
+
+// prepare keeps anything but the volume's own data from becoming its latest backup.
+func (r *backupRun) prepare(ctx context.Context, u *upload, datasets map[string]driver.Dataset) (err error) {
+	dataset, exists := datasets[Dataset(r.options.Pool, u.Volume)]
+	if !exists {
+		return errMissing(u.Volume)
+	}
+
+	if dataset.Unknown != "" {
+		return driver.ErrBusy.Withf("volume %s is unknown: %s", u.Volume, dataset.Unknown)
+	}
+
+	u.HostPath = dataset.HostPath
+
+	u.repository, err = r.options.repository(u.secret())
 	if err != nil {
-		return fmt.Errorf("%w: %w", errRetention, err)
+		return err
+	}
+
+	u.label, err = r.options.identify(ctx, u.Volume)
+	if err != nil {
+		return err
+	}
+
+	u.backup = restic.Backup{
+		Volume:      u.Volume,
+		Series:      u.label.ID,
+		Epoch:       u.label.Epoch,
+		Host:        r.options.Node,
+		Application: u.Application,
+		Schedule:    u.schedule(),
+		Keep:        u.Keep.String(),
+		Trusted:     strings.Join(u.label.History.Trusted, " "),
+		Manual:      r.manual,
+		Ready:       u.jail.Ready,
+		Dump:        u.dumps(),
+		Directory:   u.HostPath != "",
+	}
+
+	return checkComplete(u.Volume, u.label)
+}
+
+// date gives all backups one time, and claims them. On a full disk they may stay unclaimed, and are then never removed.
+func (r *backupRun) date(ctx context.Context) {
+	r.taken = r.options.Now().UTC().Truncate(time.Second)
+
+	dated := r.taken
+	for _, u := range r.uploads {
+		dated = u.label.History.DateAfter(dated)
+	}
+
+	for _, u := range r.uploads {
+		u.backup.Created = dated
+
+		// A later copy on this host may not descend from all of these.
+		writer := fmt.Sprint(r.writer, ".", u.label.Epoch)
+		claim := func(h *series.History) { h.Add(writer, dated) }
+
+		if u.err == nil && r.options.updateHistory(ctx, u.backupPlan, claim) == nil {
+			u.backup.Writer = writer
+		}
+	}
+}
+
+// storeFiles calls captured once it has a snapshot. That releases the claim, so that an update or a restore can go ahead.
+func (r *backupRun) storeFiles(ctx context.Context, claim *volumeClaim, files []*upload, captured func()) error {
+	for _, u := range files {
+		dir := cmp.Or(u.HostPath, r.options.Driver.Datasets.Path(Dataset(r.options.Pool, u.Volume)))
+		u.index = filework.BeginIndex(ctx, dir, r.parents.get(u.Volume).index)
+	}
+
+	taken, err := r.snapshots.take(ctx, causeTransfer, volumesOf(files), r.options.BackupPause)
+
+	switch {
+	case errors.Is(err, driver.ErrNoSpace):
+		return r.storeInPlace(ctx, claim, files)
+	case errors.Is(err, driver.ErrPauseExceeded):
+		return fmt.Errorf("its snapshot needs a longer pause than %s: %s, or raise the agent's --backup-max-pause",
+			r.options.BackupPause, driver.SnapshotRemedies)
+	case err != nil:
+		return err
+	}
+
+	defer r.snapshots.pin(taken.Name)()
+
+	captured()
+
+	for _, u := range files {
+		u.index = filework.EndIndex(ctx, u.index)
+	}
+
+	for _, u := range files {
+		store := func(dir string) error { return r.storeDirectory(ctx, u, dir) }
+		u.err = r.options.Driver.Snapshots.Read(ctx, taken.Name, Dataset(r.options.Pool, u.Volume), store)
 	}
 
 	return nil
 }
 
-// shortBackupID is the length of the IDs that restic prints.
-const shortBackupID = 8
+// storeInPlace is for a disk without room for a snapshot.
+func (r *backupRun) storeInPlace(ctx context.Context, claim *volumeClaim, files []*upload) error {
+	err := r.snapshots.whileStill(ctx, claim, r.options.BackupPause, func(ctx context.Context) error {
+		for _, u := range files {
+			u.index = nil
 
-func describeBackup(backup restic.Backup, record backupRecord) jailapi.Backup {
-	return jailapi.Backup{
-		ID:      backup.ID[:shortBackupID],
-		Volume:  backup.Volume,
-		Created: backup.Created,
-		Host:    backup.Host,
-		Series:  backup.Series,
-		Own:     backup.Series == record.Series && record.Series != "",
+			store := func(dir string) error { return r.storeDirectory(ctx, u, dir) }
+			u.err = r.options.withContent(Dataset(r.options.Pool, u.Volume), store)
+		}
+
+		return nil
+	})
+
+	// A jail may have written before restic was done.
+	for _, u := range files {
+		if err != nil && u.backup.ID != "" {
+			err = errors.Join(err, u.repository.Forget(context.WithoutCancel(ctx), []string{u.backup.ID}, false))
+		}
 	}
+
+	return err
 }
 
-func (b *backupScheduler) turnsOf(repository allowedRepository) *repositoryTurns {
-	b.mu.Lock()
-	defer b.mu.Unlock()
+func (r *backupRun) storeDirectory(ctx context.Context, u *upload, dir string) (err error) {
+	root := &u.backup.Root
 
-	fingerprint := repository.fingerprint
-	if b.repositories[fingerprint] == nil {
-		b.repositories[fingerprint] = &repositoryTurns{exclusive: task.NewLock()}
+	root.UID, root.GID, root.Mode, err = volumefs.Owner(dir)
+	if err != nil {
+		return err
 	}
 
-	return b.repositories[fingerprint]
+	u.backup.Parent = r.parents.take(u.Volume, u.repository.fingerprint, u.index)
+
+	err = r.transfer(ctx, u, func() (string, int64, error) { return u.repository.Store(ctx, dir, u.backup) })
+	if err == nil {
+		r.parents.put(u.Volume, backupParent{id: u.backup.ID, repository: u.repository.fingerprint, index: u.index})
+	}
+
+	return err
+}
+
+func (r *backupRun) storeDump(ctx context.Context, u *upload) error {
+	dump := func(ctx context.Context, out io.Writer) error {
+		err := r.options.keepingErrors(ctx, u.Volume, func(stderr io.Writer) error {
+			return r.options.Jails.Exec(ctx, u.Jail, u.Dump.Command, command.Streams{Out: out, Err: stderr})
+		})
+		if err != nil {
+			return fmt.Errorf("the dump of volume %s has failed: %w", u.Volume, err)
+		}
+
+		return nil
+	}
+
+	return r.transfer(ctx, u, func() (string, int64, error) { return u.repository.StoreDump(ctx, dump, u.backup) })
+}
+
+// transfer calls store, and creates the repository if necessary.
+func (r *backupRun) transfer(ctx context.Context, u *upload, store func() (id string, size int64, err error)) error {
+	end, err := u.repository.turns.beginUpload(ctx)
+	if err != nil {
+		return err
+	}
+	defer end()
+
+	u.backup.ID, u.size, err = store()
+
+	// A repository that had a backup and is gone may only be unmounted. A new one would hide that.
+	if !errors.Is(err, restic.ErrMissing) || u.label.History.Repository == u.repository.fingerprint {
+		return err
+	}
+
+	if err := r.options.createRepository(ctx, u.repository); err != nil {
+		return err
+	}
+
+	u.backup.ID, u.size, err = store()
+
+	return err
+}
+
+// remember records a backup that is stored.
+func (r *backupRun) remember(ctx context.Context, u *upload) error {
+	note := func(h *series.History) {
+		h.Repository = u.repository.fingerprint
+		h.Last = r.taken
+		h.Epoch = u.label.Epoch
+		h.Bytes = u.size
+	}
+
+	r.unsaved.Delete(u.label.VolumeIdentity)
+
+	err := r.options.updateHistory(ctx, u.backupPlan, note)
+	if !host.IsNoSpace(err) {
+		return err
+	}
+
+	note(&u.label.History)
+	r.unsaved.Store(u.label.VolumeIdentity, u.label.History)
+
+	return nil
+}
+
+// updateHistory leaves a copy alone that has taken the place of the plan's.
+func (o *Options) updateHistory(ctx context.Context, plan backupPlan, change func(*series.History)) error {
+	_, err := o.labels.Update(ctx, plan.Volume, func(l *label.Label) {
+		if l.VolumeIdentity == plan.label.VolumeIdentity {
+			change(&l.History)
+		}
+	})
+
+	return err
+}
+
+// describeBackup takes the ID of the volume that the host has, or "".
+func describeBackup(backup restic.Backup, own string) jailapi.Backup {
+	return jailapi.Backup{
+		ID:          backup.ShortID(),
+		Volume:      backup.Volume,
+		Created:     backup.Created,
+		Host:        backup.Host,
+		Series:      backup.Series,
+		Epoch:       backup.Epoch,
+		Own:         backup.Series == own && own != "",
+		Application: backup.Application,
+		Schedule:    backup.Schedule,
+		Manual:      backup.Manual,
+		Ready:       backup.Ready,
+		Dump:        backup.Dump,
+	}
 }

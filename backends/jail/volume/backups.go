@@ -1,13 +1,20 @@
 package volume
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/restic"
+	"github.com/tlspu/keel/backends/jail/volume/label"
 	"github.com/tlspu/keel/backends/jail/volumefs"
+	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/core/wait"
 )
 
@@ -16,13 +23,22 @@ type Backups struct {
 	options   *Options
 	snapshots *snapshotter
 	scheduler *backupScheduler
+	errands   *errands
+
+	verifications attempts
 }
 
 // Statuses returns the state of the backups by volume. It waits for neither the host nor a repository.
-func (b *Backups) Statuses(ctx context.Context) map[string]jailapi.BackupStatus {
+func (b *Backups) Statuses() map[string]jailapi.BackupStatus {
 	statuses := map[string]jailapi.BackupStatus{}
-	for _, plan := range b.scheduler.plans() {
-		statuses[plan.Volume] = b.scheduler.status(ctx, plan)
+
+	for _, plan := range b.options.activePlans() {
+		status := b.scheduler.status(plan)
+		status.Verified = plan.label.History.Verified
+		status.VerifyDue = plan.verifyDue()
+		status.VerifyError = report.OneLine(b.verifications.failureOf(plan.Volume).err)
+
+		statuses[plan.Volume] = status
 	}
 
 	return statuses
@@ -30,50 +46,89 @@ func (b *Backups) Statuses(ctx context.Context) map[string]jailapi.BackupStatus 
 
 // A backupSource is the repository of a volume, and what that has for the volume's name.
 type backupSource struct {
+	options    *Options
+	declared   DeclaredBackup
 	repository allowedRepository
-	record     backupRecord
 	backups    []restic.Backup
 }
 
-func (b *Backups) backupSource(ctx context.Context, volume string) (source backupSource, err error) {
-	plan, err := b.scheduler.planOf(volume)
+// declared returns the backup of a volume, which may be one that a jail waits for.
+func (b *Backups) declared(volume string) (DeclaredBackup, error) {
+	plan, err := b.options.planOf(volume)
+
+	if awaited, waits := b.errands.declared(volume); waits && (err != nil || plan.Values == nil) {
+		return awaited, nil
+	}
+
+	return plan.DeclaredBackup, err
+}
+
+// source lists the backups of a volume. If only one is wanted, an earlier list that has it will do, because a backup
+// never changes.
+func (b *Backups) source(ctx context.Context, declared DeclaredBackup, wanted string) (source backupSource, err error) {
+	source = backupSource{options: b.options, declared: declared}
+
+	source.repository, err = b.options.repository(declared.secret())
 	if err != nil {
 		return source, err
 	}
 
-	source.repository, err = b.options.repository(plan.secret())
-	if err != nil {
-		return source, err
+	if earlier := source.repository.turns.listed.Load(); earlier != nil {
+		source.backups = *earlier
+
+		if _, err := source.find(wanted); err == nil {
+			return source, nil
+		}
 	}
 
-	source.record, err = b.scheduler.series(ctx, volume)
-	if err != nil {
-		return source, err
-	}
+	source.backups, err = source.repository.List(ctx, declared.Volume)
+	source.repository.turns.listed.Store(new(source.backups))
 
-	source.backups, err = source.repository.List(ctx, volume)
+	// One damaged backup must not hide the others.
+	if _, findErr := source.find(wanted); findErr == nil {
+		return source, nil
+	}
 
 	return source, err
 }
 
-func (s backupSource) describe() []jailapi.Backup {
+// describe takes the label of the volume that the host has, or the zero value.
+func (s backupSource) describe(own label.Label) []jailapi.Backup {
 	list := []jailapi.Backup{}
 	for _, backup := range s.backups {
-		list = append(list, describeBackup(backup, s.record))
+		list = append(list, describeBackup(backup, own.ID))
 	}
 
 	return list
 }
 
-// extract fills a directory with a backup that needs at most budget bytes.
-func (s backupSource) extract(ctx context.Context, backup restic.Backup, dir string, budget int64) error {
-	if !backup.Empty {
-		if err := s.repository.Restore(ctx, backup, dir, budget); err != nil {
-			return err
+// find returns the backup whose ID begins with id.
+func (s backupSource) find(id string) (restic.Backup, error) {
+	volume := s.declared.Volume
+
+	for _, backup := range s.backups {
+		if backup.Volume == volume && strings.HasPrefix(backup.ID, id) && strings.HasPrefix(id, backup.ShortID()) {
+			return backup, nil
 		}
 	}
 
-	if err := volumefs.SetXattrs(dir, backup.Root.Xattrs); err != nil {
+	return restic.Backup{}, driver.ErrNotFound.Withf("volume %s has no backup %q: keel volume backups %[1]s lists them",
+		volume, id)
+}
+
+// extract fills a directory with a backup that needs at most budget bytes.
+func (s backupSource) extract(ctx context.Context, backup restic.Backup, dir string, budget int64) error {
+	end, err := s.repository.turns.beginUpload(ctx)
+	if err != nil {
+		return err
+	}
+	defer end()
+
+	if backup.Dump {
+		return restic.WithinBudget(ctx, dir, budget, func(ctx context.Context) error { return s.loadDump(ctx, backup, dir) })
+	}
+
+	if err := s.repository.Restore(ctx, backup, dir, budget); err != nil {
 		return err
 	}
 
@@ -81,23 +136,56 @@ func (s backupSource) extract(ctx context.Context, backup restic.Backup, dir str
 }
 
 // List returns those of all volumes with this name in the volume's repository, the oldest first.
-// ErrNotFound: no jail declares a backup for it. Like the other methods, it may return restic.ErrFailed.
+// ErrNotFound: it has no backup plan. Like the other methods, it may return restic.ErrFailed.
 func (b *Backups) List(ctx context.Context, volume string) ([]jailapi.Backup, error) {
-	source, err := b.backupSource(ctx, volume)
-
-	return source.describe(), err
-}
-
-// Take backs up a volume at once, with the other volumes of its jail that declare a backup.
-func (b *Backups) Take(ctx context.Context, volume string) (made []jailapi.Backup, err error) {
-	wanted, err := b.scheduler.planOf(volume)
+	declared, err := b.declared(volume)
 	if err != nil {
 		return nil, err
 	}
 
-	plans := slices.DeleteFunc(b.scheduler.plans(), func(plan backupPlan) bool {
-		return plan.jail.Name != wanted.jail.Name
-	})
+	source, err := b.source(ctx, declared, "")
+
+	return source.describe(b.options.labels.Known()[volume]), err
+}
+
+// checkNone fails unless a repository answers that it has no backup with the name of a new volume.
+func (b *Backups) checkNone(ctx context.Context, declared DeclaredBackup) error {
+	source, err := b.source(ctx, declared, "")
+
+	// restic says the same of one that it cannot reach, but then cannot create it either.
+	if errors.Is(err, restic.ErrMissing) {
+		err = b.options.createRepository(ctx, source.repository)
+		if err == nil {
+			source, err = b.source(ctx, declared, "")
+		}
+	}
+
+	if err != nil {
+		return fmt.Errorf("volume %s is new here, and may have backups: %w: repair that", declared.Volume, err)
+	}
+
+	if len(source.backups) == 0 {
+		return nil
+	}
+
+	return jailapi.Conflict.Errorf("volume %s is new here, but has backups up to %s: restore it with keel volume recover %[1]s",
+		declared.Volume, source.backups[len(source.backups)-1].Created.Format(time.RFC3339))
+}
+
+// Take backs up a volume at once, with the other volumes of its jail that have a backup. No retention removes these.
+func (b *Backups) Take(ctx context.Context, volume string) (made []jailapi.Backup, err error) {
+	b.options.savePlans(ctx)
+
+	wanted, err := b.options.planOf(volume)
+	if err != nil {
+		return nil, err
+	}
+
+	if !wanted.isActive() {
+		return nil, cmp.Or(checkComplete(volume, wanted.label), wanted.label.CheckCurrent(volume))
+	}
+
+	plans := slices.DeleteFunc(b.options.activePlans(), func(plan backupPlan) bool { return plan.Jail != wanted.Jail })
 
 	err = b.options.Tasks.During(ctx, CopyTimeout, func(ctx context.Context) error {
 		var claim *volumeClaim
@@ -112,7 +200,7 @@ func (b *Backups) Take(ctx context.Context, volume string) (made []jailapi.Backu
 		}
 		defer claim.release()
 
-		made, err = b.scheduler.backUp(ctx, plans)
+		made, err = b.scheduler.backUp(ctx, plans, true)
 
 		return err
 	})
@@ -122,13 +210,40 @@ func (b *Backups) Take(ctx context.Context, volume string) (made []jailapi.Backu
 
 // Restore is like Snapshots.Restore, for one of the volume's backups. Nothing changes until all of that has
 // been read.
-func (b *Backups) Restore(ctx context.Context, volume, id string) (restored jailapi.Restored, err error) {
-	source, err := b.backupSource(ctx, volume)
+func (b *Backups) Restore(ctx context.Context, volume, id string) (jailapi.Restored, error) {
+	declared, err := b.declared(volume)
+	if err != nil {
+		return jailapi.Restored{}, err
+	}
+
+	exists, err := b.options.hasVolume(ctx, volume)
+	if err != nil {
+		return jailapi.Restored{}, err
+	}
+
+	if !exists {
+		return jailapi.Restored{}, driver.ErrNotFound.Withf("volume %s is missing: use keel volume recover %[1]s %s", volume, id)
+	}
+
+	return b.restore(ctx, replacing("a restore"), declared, id)
+}
+
+// load restores the backup that a recovery has left to the first start.
+func (b *Backups) load(ctx context.Context, declared DeclaredBackup, id string) error {
+	_, err := b.restore(ctx, loading(), declared, id)
+
+	return err
+}
+
+func (b *Backups) restore(ctx context.Context, op operation, declared DeclaredBackup, id string) (jailapi.Restored, error) {
+	restored := jailapi.Restored{Volumes: []string{declared.Volume}}
+
+	source, err := b.source(ctx, declared, id)
 	if err != nil {
 		return restored, err
 	}
 
-	backup, err := source.find(volume, id)
+	backup, err := source.find(id)
 	if err != nil {
 		return restored, err
 	}
@@ -137,14 +252,20 @@ func (b *Backups) Restore(ctx context.Context, volume, id string) (restored jail
 		return source.extract(ctx, backup, dir, budget)
 	}
 
-	restored.Volumes = []string{volume}
+	err = b.snapshots.with(ctx, op, restored.Volumes, func(ctx context.Context, claim *volumeClaim) (err error) {
+		// An operator may have restored something else meanwhile.
+		if current, err := b.options.labels.Get(declared.Volume); op == loading() && current.Unloaded != id {
+			return err
+		}
 
-	restore := func(ctx context.Context, claim *volumeClaim) (err error) {
-		restored.Kept, err = b.snapshots.importVolume(ctx, claim, true, extract)
+		restored.Kept, err = b.snapshots.importVolume(ctx, claim, label.New(b.options.Now()), true, extract)
+
+		if err == nil && op == loading() {
+			b.snapshots.destroyIfEmpty(ctx, restored.Kept, declared.Volume)
+		}
+
 		return err
-	}
-
-	err = b.snapshots.with(ctx, replacing("a restore"), restored.Volumes, restore)
+	})
 
 	return restored, err
 }

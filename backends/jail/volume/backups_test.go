@@ -12,7 +12,6 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/restic"
 	"github.com/tlspu/keel/backends/jail/volume"
-	"github.com/tlspu/keel/backends/jail/volumefs"
 	"github.com/tlspu/keel/test/statetest"
 )
 
@@ -37,7 +36,7 @@ func (f *fixture) hasMade(want int, elapsed time.Duration) {
 }
 
 func (f *fixture) recover(id string) (jailapi.Recovered, error) {
-	return f.Backups.Recover(f.ctx, "data", id, volume.BackupSecret{Name: "backups"})
+	return f.Backups.Recover(f.ctx, volume.Recovery{Volume: "data", Backup: id, Secret: volume.BackupSecret{Name: "backups"}})
 }
 
 func TestBackups_schedule(t *testing.T) {
@@ -66,8 +65,11 @@ func TestBackups_schedule(t *testing.T) {
 		},
 
 		"none is due before an update has passed": func(f *fixture) {
-			f.declare("data").Trial = &volume.Trial{Postponed: true}
+			f.declare("data").Trial = &volume.Trial{}
 			f.hasMade(0, 0)
+
+			f.declare("data").Trial = &volume.Trial{Postponed: true}
+			f.hasMade(1, 0)
 		},
 
 		"a new repository needs one at once": func(f *fixture) {
@@ -83,8 +85,8 @@ func TestBackups_schedule(t *testing.T) {
 			f.repository.during = func() error { return errFault }
 			f.hasMade(0, 0)
 
-			status := f.Backups.Statuses(f.ctx)["data"]
-			f.equal("status", status, jailapi.BackupStatus{Due: status.Due, Error: "injected"})
+			status := f.Backups.Statuses()["data"]
+			f.equal("status", status, jailapi.BackupStatus{Secret: "backups", Every: "1h", Due: status.Due, Error: "injected"})
 
 			f.repository.during = nil
 			f.hasMade(0, time.Second)
@@ -142,7 +144,7 @@ func TestBackups(t *testing.T) {
 			f.do(os.Chtimes(f.path("data")+"/rows", info.ModTime(), info.ModTime()))
 
 			f.backUpAndLeave()
-			f.equal("parent", f.repository.backups[0].Parent, "")
+			f.equal("parent", f.repository.backups[1].Parent, "")
 		},
 
 		"a restore needs the whole ID and the whole backup": func(f *fixture) {
@@ -170,6 +172,7 @@ func TestBackups_ofALostVolumeOutlastItsSuccessor(t *testing.T) {
 		"moved": func(f *fixture) {
 			f.do(f.receive(f.stream("wal")))
 			f.do(f.Moves.Keep(f.ctx, move))
+			f.assign("node", f.copyOf("data").VolumeIdentity)
 		},
 	}
 
@@ -195,7 +198,7 @@ func TestBackups_Recover(t *testing.T) {
 			f.is(errorOf(f.recover("")), driver.ErrNotFound)
 		},
 
-		"an earlier copy is kept, without its fence and its series": func(f *fixture) {
+		"an earlier copy is kept, without its fence": func(f *fixture) {
 			f.backUpAndLeave()
 			f.write("data", "obsolete")
 			f.fence()
@@ -257,6 +260,7 @@ func TestVerifier(t *testing.T) {
 			f.backUpAndLeave()
 
 			other := *f.declare("wal")
+			other.Backups[0].Jail = "other"
 			other.Name = "other"
 
 			f.declare("data")
@@ -296,6 +300,7 @@ func TestBackups_ofOneJailDelayNoOther(t *testing.T) {
 	other := f.jails.all[0]
 	other.Name = "other"
 	other.Backups = other.Backups[1:]
+	other.Backups[0].Jail = "other"
 	f.jails.all[0].Backups = f.jails.all[0].Backups[:1]
 	f.jails.all = append(f.jails.all, other)
 
@@ -306,11 +311,14 @@ func TestBackups_ofOneJailDelayNoOther(t *testing.T) {
 	f.repository.during = func() error {
 		f.repository.during = nil
 
-		return errors.Join(errorOf(f.Backups.Take(ctx, "wal")), errorOf(f.Backups.Take(ctx, "wal")))
+		f.backUpAfter(0)
+		f.backUpAfter(time.Hour)
+
+		return nil
 	}
 
 	f.do(errorOf(f.Backups.Take(ctx, "data")))
-	f.equal("error", f.Backups.Statuses(ctx)["wal"].Error, "")
+	f.equal("error", f.Backups.Statuses()["wal"].Error, "")
 	f.equal("backups", len(f.instants("wal")), 2)
 
 	f.backUpAfter(5 * time.Minute)
@@ -326,7 +334,7 @@ func TestBackups_loseNothing(t *testing.T) {
 		"a private volume comes back private": func(f *fixture) {
 			f.do(os.Chmod(f.path("data"), 0o710))
 			f.backUpAndLeave()
-			f.repository.backups[0].Empty = true // only the record has the mode
+			f.repository.archives[firstBackup] = f.archive("wal").Bytes() // only the record has the mode
 			f.lose("data")
 			f.do(errorOf(f.recover("")))
 
@@ -343,24 +351,9 @@ func TestBackups_loseNothing(t *testing.T) {
 			f.equal("backups", len(f.instants("data")), 2)
 		},
 		"a newer record is not replaced": func(f *fixture) {
-			f.do(os.WriteFile(f.dir+"/data.backup.json", []byte(statetest.Newer), 0o600))
+			f.do(os.WriteFile(f.dir+"/data.volume.json", []byte(statetest.Newer), 0o600))
 			f.declare("data")
 			f.hasMade(0, 0)
 		},
 	}.run(t)
-}
-
-func TestBackups_keepTheAttributesOfTheTopDirectory(t *testing.T) {
-	f := newFixture(t)
-	f.do(volumefs.SetXattrs(f.path("data"), "user.a=b"))
-	f.backUpAndLeave()
-	f.equal("stored", f.repository.backups[0].Root.Xattrs, "user.a=b")
-
-	f.declare("data")
-	f.repository.backups[0].Empty = true // unlike restic, the fake's archive has them
-	f.do(errorOf(f.Backups.Restore(f.ctx, "data", firstBackup)))
-
-	restored, err := volumefs.Xattrs(f.path("data"))
-	f.do(err)
-	f.equal("restored", restored, "user.a=b")
 }

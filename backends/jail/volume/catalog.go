@@ -13,7 +13,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/internal/task"
 )
 
-// A Catalog lists, creates and deletes volumes.
+// A Catalog lists and deletes volumes.
 type Catalog struct {
 	options   *Options
 	guard     *Guard
@@ -29,13 +29,13 @@ func (c *Catalog) List(ctx context.Context) ([]jailapi.Volume, error) {
 		return nil, err
 	}
 
-	backups := c.backups.Statuses(ctx)
+	backups := c.backups.Statuses()
 	jails := c.options.Jails.List()
 
 	volumes := []jailapi.Volume{}
 	for _, name := range driver.NamesBelow(all, Dataset(c.options.Pool, "")) {
 		size := all[Dataset(c.options.Pool, name)].Quota
-		volume := jailapi.Volume{Name: name, Size: size, Jails: usersOf(jails, name)}
+		volume := jailapi.Volume{Name: name, Size: size, Jails: usersOf(jails, name), VolumeCopy: c.options.describe(name)}
 
 		if status, declared := backups[name]; declared {
 			volume.Backup = &status
@@ -45,17 +45,6 @@ func (c *Catalog) List(ctx context.Context) ([]jailapi.Volume, error) {
 	}
 
 	return volumes, nil
-}
-
-// Create is driver.Datasets.Create for a volume that an admitted jail lacks. It acquires nothing, because it
-// leaves an existing volume as it is.
-func (c *Catalog) Create(ctx context.Context, name string, quota int64, fill func(dir string) error) error {
-	// The backups of a lost volume with this name must outlast the retention of the new one.
-	if err := c.options.store().forgetBackup(name); err != nil {
-		return err
-	}
-
-	return c.options.Driver.Datasets.Create(ctx, Dataset(c.options.Pool, name), quota, fill)
 }
 
 // Delete destroys a volume with its data and its snapshots. ErrNotFound: there is none.
@@ -85,10 +74,15 @@ func (c *Catalog) Delete(ctx context.Context, name string) error {
 // destroy deletes a claimed volume.
 func (c *Catalog) destroy(ctx context.Context, name string) error {
 	c.parents.forget(name)
+	c.backups.errands.forget(name)
+	c.backups.verifications.forget(name)
+	c.backups.scheduler.attempts.forget(name)
+
+	_, _ = c.options.Files.Remove(name + errorsSuffix) // it is private
 
 	err := c.destroySnapshots(ctx, name)
 	if err == nil {
-		err = errors.Join(c.options.store().forgetBackup(name), c.options.store().forgetVersion(name))
+		err = c.options.store().forgetVersion(name)
 	}
 
 	if err == nil {
@@ -97,8 +91,13 @@ func (c *Catalog) destroy(ctx context.Context, name string) error {
 
 	c.options.Jails.DatasetsChanged()
 
+	// An operator gives up a volume that is missing.
+	if errors.Is(err, driver.ErrNotFound) && c.options.labels.Had(name) {
+		err = nil
+	}
+
 	if err == nil || errors.Is(err, driver.ErrNotFound) {
-		err = errors.Join(err, c.options.store().removeFence(name))
+		err = errors.Join(err, c.options.labels.Forget(name), c.options.store().removeFence(name))
 	}
 
 	switch {

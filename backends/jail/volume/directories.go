@@ -2,21 +2,12 @@ package volume
 
 import (
 	"cmp"
-	"context"
 
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/rootfs"
 )
-
-// Adopt is like Create, for a volume that is a directory of the host.
-func (c *Catalog) Adopt(ctx context.Context, name, dir string) error {
-	if err := c.options.store().forgetBackup(name); err != nil {
-		return err
-	}
-
-	return c.options.Driver.Directories.Adopt(ctx, Dataset(c.options.Pool, name), dir)
-}
 
 // CheckSource fails if the dataset of a volume has its content elsewhere than a jail would mount it from. Backups
 // would then miss what the jail writes.
@@ -62,4 +53,27 @@ func (o *Options) withContent(dataset string, use func(dir string) error) error 
 	}
 
 	return o.Driver.Directories.Open(dataset, use)
+}
+
+// CheckAdoptions rejects a volume that cannot be where the spec says.
+func CheckAdoptions(j *apijail.Jail, pool string, all map[string]driver.Dataset, directories driver.Directories) error {
+	for _, v := range j.Spec.Volumes {
+		if err := CheckSource(v, Dataset(pool, v.Name), all); err != nil {
+			return err
+		}
+
+		if !v.Managed {
+			continue
+		}
+
+		if directories == nil {
+			return jailapi.Invalid.Errorf("spec.volumes: only Linux can manage hostPath %s: use a volume", v.HostPath)
+		}
+
+		if err := directories.Check(v.HostPath); err != nil {
+			return jailapi.Invalid.Errorf("spec.volumes: %v", err)
+		}
+	}
+
+	return nil
 }

@@ -30,3 +30,6 @@ func (g *Guard) TryNewOperation(ctx context.Context, volumes ...string) error {
 
 	return err
 }
+
+// ForgetLabel makes this a host that has never had a volume.
+func (h *Host) ForgetLabel(volume string) { _ = h.Gate.options.labels.Forget(volume) }

@@ -5,21 +5,25 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"os"
 	"slices"
 	"strings"
 	"time"
 
-	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/restic"
 	"github.com/tlspu/keel/backends/jail/volume"
 	"github.com/tlspu/keel/backends/jail/volumefs"
+	"github.com/tlspu/keel/core/command"
 )
 
 type fakeJails struct {
 	all      []volume.Jail
 	reserved map[string]bool
 	events   []string
+
+	dump string // empty: it fails
 
 	onHold  func()
 	onEvict func() (left bool)
@@ -70,6 +74,10 @@ type fakeCopies struct {
 	content   string // that it has started on
 	unready   error
 	onPrepare func()
+	dir       string // of StartOn
+	starts    int
+	loadErr   error
+	stopErr   error
 	sweeps    int // calls of RemoveAll
 }
 
@@ -111,16 +119,23 @@ func (c *fakeCopies) Remove(context.Context) error {
 	return nil
 }
 
-// A fakeRepository only knows the retention rule "last: 1".
 type fakeRepository struct {
 	exists   bool
 	backups  []restic.Backup
 	archives map[string][]byte // by ID; never removed
 
 	during func() error // each transfer
+
+	unreachable bool
+	prunes      int
+	onPrune     func(context.Context) error
 }
 
 func (r *fakeRepository) Create(context.Context) error {
+	if r.unreachable {
+		return errFault
+	}
+
 	r.exists = true
 
 	return nil
@@ -135,12 +150,16 @@ func (r *fakeRepository) disturb() error {
 }
 
 func (r *fakeRepository) Store(ctx context.Context, dir string, b restic.Backup) (string, int64, error) {
+	return r.StoreDump(ctx, func(ctx context.Context, out io.Writer) error { return volumefs.Export(ctx, dir, out) }, b)
+}
+
+func (r *fakeRepository) StoreDump(ctx context.Context, dump restic.Dump, b restic.Backup) (string, int64, error) {
 	if !r.exists {
 		return "", 0, restic.ErrMissing
 	}
 
 	var archive bytes.Buffer
-	if err := errors.Join(r.disturb(), volumefs.Export(ctx, dir, &archive)); err != nil {
+	if err := errors.Join(r.disturb(), dump(ctx, &archive)); err != nil {
 		return "", 0, err
 	}
 
@@ -154,6 +173,10 @@ func (r *fakeRepository) Store(ctx context.Context, dir string, b restic.Backup)
 }
 
 func (r *fakeRepository) List(_ context.Context, name string) ([]restic.Backup, error) {
+	if r.unreachable {
+		return nil, restic.ErrMissing
+	}
+
 	return slices.DeleteFunc(slices.Clone(r.backups), func(b restic.Backup) bool { return b.Volume != name }), nil
 }
 
@@ -161,15 +184,45 @@ func (r *fakeRepository) Restore(ctx context.Context, b restic.Backup, dir strin
 	return errors.Join(volumefs.Import(ctx, bytes.NewReader(r.archives[b.ID]), dir, budget), r.disturb())
 }
 
-func (r *fakeRepository) Forget(_ context.Context, series string, _ apijail.Retention) error {
-	last := map[string]string{}
-	for _, b := range r.backups {
-		last[b.Series] = b.ID
+func (r *fakeRepository) ReadDump(ctx context.Context, b restic.Backup, load func(context.Context, io.Reader) error) error {
+	return load(ctx, bytes.NewReader(r.archives[b.ID]))
+}
+
+func (r *fakeRepository) Forget(ctx context.Context, ids []string, prune bool) error {
+	r.backups = slices.DeleteFunc(r.backups, func(b restic.Backup) bool { return slices.Contains(ids, b.ID) })
+
+	if prune {
+		r.prunes++
 	}
 
-	r.backups = slices.DeleteFunc(r.backups, func(b restic.Backup) bool {
-		return b.Series == series && b.ID != last[series]
-	})
+	if prune && r.onPrune != nil {
+		return r.onPrune(ctx)
+	}
 
 	return nil
 }
+
+func (j *fakeJails) Exec(_ context.Context, _ string, _ []string, streams command.Streams) error {
+	if j.dump == "" {
+		_, _ = io.WriteString(streams.Err, "hunter2")
+		return errFault
+	}
+
+	return errorOf(io.WriteString(streams.Out, j.dump))
+}
+
+func (c *fakeCopies) StartOn(_ context.Context, _, dir string, _ bool) error {
+	c.exists = true
+	c.dir = dir
+	c.starts++
+
+	return nil
+}
+
+func (c *fakeCopies) Exec(_ context.Context, _ []string, streams command.Streams) error {
+	rows, err := io.ReadAll(streams.In)
+
+	return errors.Join(err, os.WriteFile(c.dir+"/rows", rows, 0o600), c.loadErr)
+}
+
+func (c *fakeCopies) Stop(context.Context) error { return c.stopErr }

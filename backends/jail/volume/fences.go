@@ -30,6 +30,10 @@ func (m *Moves) DropStaleFences(ctx context.Context, volumes []string) {
 // Fence waits until no jail declares the volumes of a move, and then keeps all jails off them, also after
 // a restart.
 func (m *Moves) Fence(ctx context.Context, move Move) error {
+	if err := m.CheckSnapshots(ctx, move); err != nil {
+		return err
+	}
+
 	for _, volume := range move.Volumes {
 		if err := m.fence(ctx, move, volume); err != nil {
 			return err

@@ -22,6 +22,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/permission"
 	"github.com/tlspu/keel/backends/jail/restic"
 	"github.com/tlspu/keel/backends/jail/volume"
+	"github.com/tlspu/keel/backends/jail/volume/label"
 	"github.com/tlspu/keel/backends/jail/volumefs"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
@@ -75,7 +76,7 @@ func newFixture(t *testing.T) *fixture {
 		Copies:         f.copies,
 		Secrets:        func(string) (apijail.SecretData, error) { return f.secret, nil },
 		Allowed:        permission.Policy{BackupPaths: []string{location}},
-		OpenRepository: func(restic.Config) volume.Repository { return f.repository },
+		OpenRepository: func(restic.Repository) volume.Repository { return f.repository },
 		Tasks:          task.NewGroup(),
 		KeepSnapshots:  2,
 		Done:           func(drift.Result) {},
@@ -152,7 +153,8 @@ func dataset(name string) string { return volume.Dataset(pool, name) }
 func (f *fixture) path(name string) string { return f.options.Driver.Datasets.Path(dataset(name)) }
 
 func (f *fixture) create(name, text string) {
-	f.do(f.Catalog.Create(f.ctx, name, 0, nil))
+	f.ForgetLabel(name)
+	f.do(f.Gate.Create(f.ctx, plainUse(name), 0, fillNothing))
 	f.write(name, text)
 }
 
@@ -177,11 +179,11 @@ func (f *fixture) has(name, text string) {
 
 // declare makes db the only jail. Each of its volumes keeps its last hourly backup.
 func (f *fixture) declare(volumes ...string) *volume.Jail {
-	db := volume.Jail{Name: "db", Ready: true, Volumes: volumes}
+	db := volume.Jail{Name: "db", Ready: true, Running: true, Volumes: volumes}
 	hourly := apijail.Backup{Secret: "backups", Every: "1h", Keep: apijail.Retention{Last: 1}}
 
 	for _, name := range volumes {
-		db.Backups = append(db.Backups, volume.DeclaredBackup{Backup: hourly, Volume: name, Values: f.secret})
+		db.Backups = append(db.Backups, volume.DeclaredBackup{Plan: label.Plan{Backup: hourly, Jail: "db", Local: true}, Volume: name, Values: f.secret})
 	}
 
 	f.jails.all = []volume.Jail{db}
@@ -217,3 +219,9 @@ func (f *fixture) archive(name string) *bytes.Buffer {
 
 	return &archive
 }
+
+func plainUse(name string) volume.Use {
+	return volume.Use{DeclaredBackup: volume.DeclaredBackup{Volume: name}}
+}
+
+func fillNothing(string) error { return nil }

@@ -7,7 +7,6 @@ import (
 )
 
 func TestState_keepsItsKeys(t *testing.T) {
-	statetest.CheckFiles[backupRecord](t, backupFormat(), "../testdata/state-*/*.backup.json")
 	statetest.CheckFiles[versionRecord](t, versionFormat(), "../testdata/state-*/*.version.json")
 	statetest.CheckFiles[fence](t, fenceFormat(), "../testdata/state-*/*.fence.json")
 }

@@ -198,8 +198,7 @@ func (g *Guard) checkUndeclared(volume string) error {
 // checkNoTrial refuses volumes that an update needs. With a snapshot, that is only so if it may have to restore that.
 func (g *Guard) checkNoTrial(volumes []string, snapshot string) error {
 	for _, jail := range g.options.Jails.List() {
-		needsVolumes := jail.Trial != nil && !jail.Trial.Postponed
-		if !needsVolumes || (snapshot != "" && snapshot != jail.Trial.Snapshot) {
+		if !jail.isOnTrial() || (snapshot != "" && snapshot != jail.Trial.Snapshot) {
 			continue
 		}
 

@@ -102,7 +102,7 @@ var operations = []struct {
 	},
 	{
 		name:    "recover a lost volume",
-		despite: "declared unreadable fenced",
+		despite: "declared unreadable fenced trial",
 		prepare: func(f *fixture) { f.lose("data") },
 		try:     func(f *fixture) error { return errorOf(f.recover("")) },
 	},

@@ -5,14 +5,15 @@ import (
 	"errors"
 
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/volume/label"
 )
 
 // An extractor fills an empty directory with content that needs at most budget bytes.
 type extractor func(ctx context.Context, dir string, budget int64) error
 
-// importVolume creates a claimed volume with foreign content, or restores it from that.
+// importVolume creates a claimed volume with foreign content, or restores it from that. Only a new one gets the label.
 func (s *snapshotter) importVolume(
-	ctx context.Context, claim *volumeClaim, replace bool, fill extractor,
+	ctx context.Context, claim *volumeClaim, fresh label.Label, replace bool, fill extractor,
 ) (kept string, err error) {
 	drv := s.options.Driver
 	volume := claim.volumes[0]
@@ -32,21 +33,14 @@ func (s *snapshotter) importVolume(
 		budget = min(budget, existing.Quota)
 	}
 
-	extracted := false
-	extract := func(dir string) error {
-		extracted = true
-		return fill(ctx, dir, budget)
-	}
+	extract := func(dir string) error { return fill(ctx, dir, budget) }
 
 	if !exists {
 		defer s.options.Jails.DatasetsChanged()
 
-		if err := s.options.store().forgetBackup(volume); err != nil {
-			return "", err
-		}
-
 		// A jail may have created it since the listing.
-		if err := drv.Datasets.Create(ctx, dataset, 0, extract); err != nil || extracted {
+		created, err := s.options.create(ctx, volume, 0, func(dir string) (label.Label, error) { return fresh, extract(dir) })
+		if err != nil || created {
 			return "", err
 		}
 	}

@@ -5,6 +5,8 @@ import (
 	"slices"
 
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/volume/label"
+	"github.com/tlspu/keel/core/command"
 )
 
 // Jails is what volumes need of the jails of their host. It is called concurrently.
@@ -27,14 +29,21 @@ type Jails interface {
 	// Readmit starts a jail that was evicted, without a backoff.
 	Readmit(ctx context.Context, jail string)
 
+	// Exec runs a command in a jail, and fails unless that exits with 0.
+	Exec(ctx context.Context, jail string, argv []string, streams command.Streams) error
+
 	// DatasetsChanged says that earlier listings of the host are out of date.
 	DatasetsChanged()
 }
 
 // A Jail is a user of volumes.
 type Jail struct {
-	Name  string
-	Ready bool
+	Name    string
+	Ready   bool
+	Running bool
+
+	// IsDown is true if its command is known not to be running.
+	IsDown bool
 
 	// Unreadable is why its record cannot be read. It may then use any volume.
 	Unreadable error
@@ -45,16 +54,20 @@ type Jail struct {
 	// Backups are those of the volumes that it has used.
 	Backups []DeclaredBackup
 
+	// Unprotected are the volumes that it declares without a backup.
+	Unprotected []string
+
 	// Trial is nil unless it has an update that can be taken back.
 	Trial *Trial
 }
 
 // A DeclaredBackup is the backup that a jail asks for.
 type DeclaredBackup struct {
-	apijail.Backup
+	label.Plan
 
-	Volume string
-	Values apijail.SecretData // of its Secret
+	Volume   string
+	HostPath string
+	Values   apijail.SecretData // of its Secret
 }
 
 // A Trial is an update of a jail that can be taken back with its data.
@@ -62,6 +75,8 @@ type Trial struct {
 	Postponed bool   // it begins when the jail is started, and needs no volume until then
 	Snapshot  string // the one to return to; empty: not taken yet
 }
+
+func (j Jail) isOnTrial() bool { return j.Trial != nil && !j.Trial.Postponed }
 
 func (j Jail) declaresAny(volumes ...string) bool {
 	return slices.ContainsFunc(volumes, func(volume string) bool { return slices.Contains(j.Volumes, volume) })
@@ -77,4 +92,11 @@ func usersOf(jails []Jail, volumes ...string) []string {
 	}
 
 	return names
+}
+
+// mayBeWritten reports whether a jail may be running on one of the volumes.
+func mayBeWritten(jails []Jail, volumes ...string) bool {
+	return slices.ContainsFunc(jails, func(jail Jail) bool {
+		return jail.Unreadable != nil || (!jail.IsDown && jail.declaresAny(volumes...))
+	})
 }

@@ -1,13 +1,19 @@
 package volume
 
 import (
+	"bufio"
 	"context"
+	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/filework"
+	"github.com/tlspu/keel/backends/jail/volume/label"
+	"github.com/tlspu/keel/core/statefile"
 )
 
 // A Move is this host's view of volumes that go from one node to another.
@@ -15,6 +21,10 @@ type Move struct {
 	ID      string
 	Volumes []string
 	Peer    string // the other node
+
+	// See clusterapi.Transfer.
+	Epoch            uint64
+	DiscardSnapshots bool
 }
 
 // Moves carries out this host's part of moves. Each step may be repeated.
@@ -25,7 +35,27 @@ type Moves struct {
 	catalog   *Catalog
 }
 
-// Send is volumefs.Send for a volume. The caller closes fenced once Fence has succeeded. It needs
+// CheckSnapshots refuses a move that would delete snapshots which no retention would.
+func (m *Moves) CheckSnapshots(ctx context.Context, move Move) error {
+	if move.DiscardSnapshots {
+		return nil
+	}
+
+	all, err := m.snapshots.list(ctx)
+
+	for _, volume := range move.Volumes {
+		for _, snapshot := range all.of(volume) {
+			if isPermanent(snapshot) {
+				return jailapi.Conflict.Errorf("the snapshots of volume %s, such as %s, would be lost: save what you need "+
+					"with keel volume export --snapshot, and add --discard-snapshots", volume, snapshot.Name)
+			}
+		}
+	}
+
+	return err
+}
+
+// Send is volumefs.Send for a volume, after a line with its label. The caller closes fenced once Fence has succeeded. It needs
 // no space on this host. Snapshots, restores and backups of the volume are refused meanwhile.
 func (m *Moves) Send(ctx context.Context, volume string, to io.Writer, fenced <-chan struct{}) error {
 	return m.snapshots.with(ctx, sending(), []string{volume}, func(ctx context.Context, _ *volumeClaim) error {
@@ -43,6 +73,15 @@ func (m *Moves) Send(ctx context.Context, volume string, to io.Writer, fenced <-
 
 		// This mounts an existing dataset, whose directory would otherwise look empty.
 		if err := drv.Datasets.Create(ctx, dataset, 0, nil); err != nil {
+			return err
+		}
+
+		current, err := m.options.identify(ctx, volume)
+		if err := errors.Join(err, current.CheckCurrent(volume), checkComplete(volume, current)); err != nil {
+			return err
+		}
+
+		if err := json.NewEncoder(to).Encode(current); err != nil {
 			return err
 		}
 
@@ -71,7 +110,7 @@ func (m *Moves) Receive(
 		defer stream.Close() //nolint:errcheck // read-only
 		defer m.options.Jails.DatasetsChanged()
 
-		return m.receive(ctx, volume, stream, caughtUp)
+		return m.receive(ctx, move, volume, stream, caughtUp)
 	})
 }
 
@@ -95,30 +134,36 @@ func (m *Moves) prepareReception(ctx context.Context, move Move, volume string) 
 			volume)
 	}
 
-	if err := m.options.store().forgetBackup(volume); err != nil {
-		return false, err
-	}
-
 	return false, m.options.store().saveFence(ctx, volume, fence{Move: move.ID, Peer: move.Peer})
 }
 
-func (m *Moves) receive(ctx context.Context, volume string, stream io.Reader, caughtUp func()) error {
-	drv := m.options.Driver
-	dataset := Dataset(m.options.Pool, volume)
-
-	free, err := drv.Datasets.Free(ctx)
+func (m *Moves) receive(ctx context.Context, move Move, volume string, stream io.Reader, caughtUp func()) error {
+	free, err := m.options.Driver.Datasets.Free(ctx)
 	if err != nil {
 		return err
 	}
 
-	received := false
-	fill := func(dir string) error {
-		received = true
-		return filework.Receive(ctx, stream, dir, free-driver.ReservedSpace, caughtUp)
+	buffered := bufio.NewReaderSize(stream, statefile.DefaultMaxSize)
+
+	line, err := buffered.ReadSlice('\n')
+	if err != nil {
+		return fmt.Errorf("the transfer has broken off: %w", err)
 	}
 
+	var sent label.Label
+	if json.Unmarshal(line, &sent) != nil || !sent.IsValid() || sent.Epoch >= move.Epoch {
+		return fmt.Errorf("node %s has sent no identity below epoch %d: see keel volume copies %s", move.Peer, move.Epoch, volume)
+	}
+
+	next := sent.Successor(move.Epoch, m.options.Now())
+	next.Pending = true
+	next.Plan.Local = false // another node must not choose a Secret of this host
+
 	// The start of its jail sets the quota.
-	if err := drv.Datasets.Create(ctx, dataset, 0, fill); err != nil {
+	received, err := m.options.create(ctx, volume, 0, func(dir string) (label.Label, error) {
+		return next, filework.Receive(ctx, buffered, dir, free-driver.ReservedSpace, caughtUp)
+	})
+	if err != nil {
 		return err
 	}
 

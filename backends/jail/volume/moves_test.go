@@ -11,7 +11,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/volume"
 )
 
-var move = volume.Move{ID: "1", Volumes: []string{"data"}, Peer: "other"}
+var move = volume.Move{ID: "1", Volumes: []string{"data"}, Peer: "other", Epoch: 2, DiscardSnapshots: true}
 
 func closed() chan struct{} {
 	c := make(chan struct{})
@@ -82,7 +82,7 @@ func TestMoves(t *testing.T) {
 			f.lose("data")
 
 			connect := func(context.Context) (io.ReadCloser, error) {
-				f.create("data", "other")
+				f.do(f.options.Driver.Datasets.Create(f.ctx, dataset("data"), 0, nil))
 
 				return io.NopCloser(f.stream("wal")), nil
 			}

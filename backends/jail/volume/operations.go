@@ -64,17 +64,37 @@ func replacing(activity string) operation {
 }
 
 // recovering is the way out of a failed move, and serves a jail whose volume is lost. See checkRecoverable.
-func recovering() operation {
+// A trial cannot need a volume that does not exist, but may wait for it.
+func recovering(exists bool) operation {
+	if !exists {
+		return operation{activity: "a recovery", ignores: declared | fenced | onTrial}
+	}
+
 	return operation{activity: "a recovery", ignores: declared | fenced}
+}
+
+// loading completes a recovery, before anything else happens to the jail.
+func loading() operation {
+	return operation{activity: "a recovery", ignores: declared | onTrial, awaits: claimed, timeout: moveClaimTimeout}
+}
+
+// choosing changes no content.
+func choosing() operation {
+	return operation{activity: "its choice", ignores: declared | fenced | onTrial, awaits: claimed, timeout: moveClaimTimeout}
+}
+
+// creating leaves an existing volume as it is.
+func creating() operation {
+	return operation{activity: "its creation", ignores: declared | fenced | onTrial, awaits: claimed, timeout: trialClaimTimeout}
 }
 
 func removingSnapshot(name string) operation {
 	return operation{activity: "the removal of a snapshot", ignores: declared | fenced, onlySnapshot: name}
 }
 
-// deleting is also how a move or an operator removes a fenced copy.
+// deleting is also how a move or an operator removes a fenced copy. It gives a backup a moment to end.
 func deleting() operation {
-	return operation{activity: "its deletion", ignores: fenced, excludesBackups: true}
+	return operation{activity: "its deletion", ignores: fenced, excludesBackups: true, awaits: claimed, timeout: trialClaimTimeout}
 }
 
 // updating is the trial itself.

@@ -2,7 +2,7 @@ package volume
 
 import (
 	"context"
-	"slices"
+	"errors"
 	"strings"
 
 	"github.com/tlspu/keel/api/document"
@@ -10,9 +10,12 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/restic"
+	"github.com/tlspu/keel/backends/jail/volume/choice"
+	"github.com/tlspu/keel/backends/jail/volume/label"
+	"github.com/tlspu/keel/backends/jail/volume/series"
 )
 
-// A BackupSecret leads to a repository.
+// A BackupSecret leads to a repository. The zero value stands for that of the volume's plan.
 type BackupSecret struct {
 	Name string
 
@@ -20,116 +23,220 @@ type BackupSecret struct {
 	Values apijail.SecretData
 }
 
-// foreignSource is backupSource for a volume that no jail has to declare.
+// foreignSource lists the backups of a volume that no jail has to declare.
 func (b *Backups) foreignSource(ctx context.Context, volume string, secret BackupSecret) (backupSource, error) {
-	if err := apijail.CheckName(volume); err != nil {
-		return backupSource{}, jailapi.Invalid.Errorf("the name of volume %s %v", document.Quote(volume), err)
-	}
+	declared, err := b.declared(volume)
+	declared.Volume = volume
 
-	if secret.Name == "" {
+	switch {
+	case secret.Name == "" && err != nil:
 		return backupSource{}, jailapi.Invalid.Errorf("the repository of volume %s is unknown: name its Secret with --secret",
 			volume)
-	}
-
-	if secret.Values == nil {
-		values, err := b.options.Secrets(secret.Name)
+	case secret.Name == "":
+		secret = declared.secret()
+	case secret.Values == nil:
+		secret.Values, err = b.options.Secrets(secret.Name)
 		if err != nil {
 			return backupSource{}, jailapi.Invalid.Errorf("%v", err)
 		}
-
-		secret.Values = values
 	}
 
-	repository, err := b.options.repository(secret)
-	if err != nil {
-		return backupSource{}, err
-	}
+	declared.Secret = secret.Name
+	declared.Values = secret.Values
 
-	backups, err := repository.List(ctx, volume)
-
-	return backupSource{repository: repository, backups: backups}, err
+	return b.source(ctx, declared, "")
 }
 
-// Find is like List, but needs no jail that declares the volume.
+func checkName(volume string) error {
+	if err := apijail.CheckName(volume); err != nil {
+		return jailapi.Invalid.Errorf("the name of volume %s %v", document.Quote(volume), err)
+	}
+
+	return nil
+}
+
+// Find is like List, but needs no backup plan. It also takes [jailapi.AllVolumes].
 func (b *Backups) Find(ctx context.Context, volume string, secret BackupSecret) ([]jailapi.Backup, error) {
+	if err := checkName(volume); err != nil && volume != jailapi.AllVolumes {
+		return nil, err
+	}
+
 	source, err := b.foreignSource(ctx, volume, secret)
 
-	return source.describe(), err
+	return source.describe(label.Label{}), err
 }
 
-// Recover creates a volume from a backup, which is the latest one if id is empty. An earlier copy that no
-// jail declares is replaced, and kept as a snapshot. Nothing changes until the whole backup has been read.
-func (b *Backups) Recover(ctx context.Context, volume, id string, secret BackupSecret) (jailapi.Recovered, error) {
-	source, err := b.foreignSource(ctx, volume, secret)
+// A Recovery is a request to create a volume from a backup.
+type Recovery struct {
+	Volume string
+	Backup string // empty: the latest
+	Secret BackupSecret
+
+	// Epoch is set by a control plane. The copy gets at least that, and is pending until it is assigned.
+	Epoch uint64
+}
+
+// Recover continues a volume from a backup, at a new epoch. An earlier copy that no jail can use is replaced, and kept
+// as a snapshot. Nothing changes until the whole backup has been read, but a dump is only read when its jail starts.
+func (b *Backups) Recover(ctx context.Context, r Recovery) (recovered jailapi.Recovered, err error) {
+	if err := checkName(r.Volume); err != nil {
+		return recovered, err
+	}
+
+	source, err := b.foreignSource(ctx, r.Volume, r.Secret)
+	if _, findErr := source.find(r.Backup); err != nil && findErr != nil { // another backup may be damaged
+		return recovered, err
+	}
+
+	backup, err := source.choose(r.Backup)
 	if err != nil {
-		return jailapi.Recovered{}, err
+		return recovered, err
 	}
 
-	backup, err := source.choose(volume, id)
+	exists, err := b.options.hasVolume(ctx, r.Volume)
 	if err != nil {
-		return jailapi.Recovered{}, err
+		return recovered, err
 	}
 
-	// A jail may be applied while the backup is being read.
-	extract := func(ctx context.Context, dir string, budget int64) error {
-		if err := b.checkRecoverable(ctx, volume); err != nil {
+	next := source.successor(backup, r.Epoch)
+
+	err = b.snapshots.with(ctx, recovering(exists), []string{r.Volume}, func(ctx context.Context, claim *volumeClaim) error {
+		if err := b.checkRecoverable(ctx, r.Volume); err != nil {
 			return err
 		}
 
-		if err := source.extract(ctx, backup, dir, budget); err != nil {
-			return err
+		defer b.errands.forget(r.Volume)
+
+		b.scheduler.attempts.forget(r.Volume)
+
+		if !exists && (backup.Directory || source.declared.HostPath != "") {
+			return b.recoverDirectory(ctx, source.declared, backup, next)
 		}
 
-		return b.checkRecoverable(ctx, volume)
-	}
-
-	recovered := jailapi.Recovered{Backups: []jailapi.Backup{describeBackup(backup, backupRecord{})}}
-
-	err = b.snapshots.with(ctx, recovering(), []string{volume}, func(ctx context.Context, claim *volumeClaim) error {
-		kept, err := b.snapshots.importVolume(ctx, claim, true, extract)
-		if err == nil {
-			// A move that has failed must neither keep the jails off this content, nor delete it.
-			err = b.options.store().removeFence(volume)
+		kept, err := b.recoverContent(ctx, claim, source, backup, next)
+		if kept != "" {
+			recovered.Kept = map[string]string{r.Volume: kept}
 		}
 
-		if err != nil || kept == "" {
-			return err
-		}
-
-		recovered.Kept = map[string]string{volume: kept}
-
-		// The retention must not take the backups of the earlier copy for those of this volume.
-		return b.options.store().forgetBackup(volume)
+		return err
 	})
+
+	recovered.Backups = []jailapi.Backup{describeBackup(backup, "")}
+	recovered.Identities = map[string]jailapi.VolumeIdentity{r.Volume: next.VolumeIdentity}
 
 	return recovered, err
 }
 
-// checkRecoverable refuses to replace the data of a jail.
+func (b *Backups) recoverContent(
+	ctx context.Context, claim *volumeClaim, source backupSource, backup restic.Backup, next label.Label,
+) (kept string, err error) {
+	volume := backup.Volume
+
+	extract := func(ctx context.Context, dir string, budget int64) error {
+		if err := source.extract(ctx, backup, dir, budget); err != nil {
+			return err
+		}
+
+		// A jail may have been applied meanwhile.
+		return b.checkRecoverable(ctx, volume)
+	}
+
+	if backup.Dump {
+		next.Unloaded = backup.ShortID()
+		_, err = b.options.create(ctx, volume, 0, func(string) (label.Label, error) { return next, nil })
+
+		b.options.Jails.DatasetsChanged()
+	} else {
+		kept, err = b.snapshots.importVolume(ctx, claim, next, true, extract)
+	}
+
+	if err != nil {
+		return "", err
+	}
+
+	return kept, b.options.relabel(context.WithoutCancel(ctx), volume, next)
+}
+
+// recoverDirectory leaves the content to the start of the jail, because only that says where it belongs.
+func (b *Backups) recoverDirectory(ctx context.Context, declared DeclaredBackup, backup restic.Backup, next label.Label) error {
+	if declared.Jail == "" {
+		return jailapi.Conflict.Errorf("volume %s was a directory of its host: apply its jail first, which then waits for this",
+			backup.Volume)
+	}
+
+	defer b.options.Jails.DatasetsChanged()
+
+	next.Unloaded = backup.ShortID()
+
+	if declared.HostPath != "" {
+		return b.options.adopt(ctx, backup.Volume, declared.HostPath, next)
+	}
+
+	_, err := b.options.create(ctx, backup.Volume, 0, func(string) (label.Label, error) { return next, nil })
+
+	return err
+}
+
+// successor returns the label of a copy that is made from a backup. See Recovery for epoch.
+func (s backupSource) successor(from restic.Backup, epoch uint64) label.Label {
+	now := s.options.Now()
+
+	last := s.options.labels.Known()[from.Volume]
+	highest := max(last.Epoch, last.Rival.Epoch)
+
+	for _, backup := range s.backups {
+		highest = jailapi.HigherEpoch(highest, backup.Epoch)
+	}
+
+	next := label.Label{Since: now.UTC(), Pending: epoch != 0, Plan: last.Plan, History: series.Inherit(from, s.backups)}
+	next.ID = from.Series
+	next.Epoch = max(epoch, highest+1)
+	next.History.Repository = s.repository.fingerprint
+
+	if !next.IsValid() {
+		next.ID = label.New(now).ID
+	}
+
+	return next
+}
+
+// checkRecoverable refuses to replace data on which a jail runs, or would start.
 func (b *Backups) checkRecoverable(ctx context.Context, volume string) error {
-	users := usersOf(b.options.Jails.List(), volume)
+	jails := b.options.Jails.List()
+
+	users := usersOf(jails, volume)
 	if len(users) == 0 {
 		return nil
 	}
 
-	datasets, err := b.options.Driver.Datasets.List(ctx)
-	if err != nil {
+	if exists, err := b.options.hasVolume(ctx, volume); !exists {
 		return err
 	}
 
-	if _, exists := datasets[Dataset(b.options.Pool, volume)]; !exists {
+	current, err := b.options.labels.Get(volume)
+	_, isAsking := b.errands.declared(volume)
+
+	isRefused := (current.Unasked && isAsking) ||
+		errors.Is(err, label.ErrDamaged) || current.Rival.Epoch != 0 || checkComplete(volume, current) != nil
+
+	switch {
+	case !isRefused:
+		return driver.ErrExists.Withf(
+			"volume %s exists, and belongs to jail %s: replace its content with keel volume restore --from-backup",
+			volume, strings.Join(users, " and jail "))
+	case mayBeWritten(jails, volume):
+		return driver.ErrBusy.Withf("jail %s runs on volume %s: stop it first", strings.Join(users, " or jail "), volume)
+	default:
 		return nil
 	}
-
-	return driver.ErrExists.Withf(
-		"volume %s exists, and belongs to jail %s: replace its content with keel volume restore --from-backup",
-		volume, strings.Join(users, " and jail "))
 }
 
 // choose returns the backup with an ID, or the latest one if that is empty.
-func (s backupSource) choose(volume, id string) (restic.Backup, error) {
+func (s backupSource) choose(id string) (restic.Backup, error) {
+	volume := s.declared.Volume
+
 	if id != "" {
-		return s.find(volume, id)
+		return s.find(id)
 	}
 
 	if len(s.backups) == 0 {
@@ -137,22 +244,10 @@ func (s backupSource) choose(volume, id string) (restic.Backup, error) {
 			"the repository has no backup of a volume named %s: check the name and the Secret", volume)
 	}
 
-	latest, certain := jailapi.LatestBackup(s.describe(), "")
-	if !certain {
-		return restic.Backup{}, jailapi.Invalid.Errorf(
-			"the repository has backups of several volumes named %s: give an ID from keel volume backups %[1]s", volume)
+	line, err := choice.Line(choice.Volume{Name: volume}, s.describe(label.Label{}))
+	if err != nil {
+		return restic.Backup{}, err
 	}
 
-	return s.find(volume, latest.ID)
-}
-
-// find returns the backup whose ID begins with id.
-func (s backupSource) find(volume, id string) (restic.Backup, error) {
-	index := slices.IndexFunc(s.backups, func(b restic.Backup) bool { return strings.HasPrefix(b.ID, id) })
-	if index < 0 || len(id) < shortBackupID {
-		return restic.Backup{}, driver.ErrNotFound.Withf(
-			"volume %s has no backup %q: keel volume backups %[1]s lists them", volume, id)
-	}
-
-	return s.backups[index], nil
+	return s.find(line[len(line)-1].ID)
 }

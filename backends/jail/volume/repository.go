@@ -3,9 +3,14 @@ package volume
 import (
 	"context"
 	"errors"
+	"io"
+	"os"
+	"path/filepath"
 	"sync/atomic"
+	"time"
 
-	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/filework"
 	"github.com/tlspu/keel/backends/jail/internal/task"
 	"github.com/tlspu/keel/backends/jail/restic"
 )
@@ -16,27 +21,78 @@ type Repository interface {
 	Store(ctx context.Context, dir string, b restic.Backup) (id string, size int64, err error)
 	List(ctx context.Context, volume string) ([]restic.Backup, error)
 	Restore(ctx context.Context, b restic.Backup, dir string, budget int64) error
-	Forget(ctx context.Context, series string, keep apijail.Retention) error
+	StoreDump(ctx context.Context, dump restic.Dump, b restic.Backup) (id string, size int64, err error)
+	ReadDump(ctx context.Context, b restic.Backup, load func(context.Context, io.Reader) error) error
+	Forget(ctx context.Context, ids []string, prune bool) error
 }
 
 // Restic returns the Repository that runs the restic program.
-func Restic(config restic.Config) Repository { return restic.Repository{Config: config} }
+func Restic(r restic.Repository) Repository { return r }
 
 // An allowedRepository has passed the agent's allow-list.
 type allowedRepository struct {
 	Repository
 
+	uncached    Repository
 	fingerprint string // see restic.Config.Fingerprint
+	turns       *repositoryTurns
 }
 
 // repository checks the permission again, because the operator may have withdrawn it.
 func (o *Options) repository(secret BackupSecret) (allowedRepository, error) {
+	if secret.Values == nil {
+		return allowedRepository{}, jailapi.Invalid.Errorf("the volume has lost the Secret %s of its backups: apply that again", secret.Name)
+	}
+
 	config, err := o.Allowed.CheckBackup(secret.Name, secret.Values)
 	if err != nil {
 		return allowedRepository{}, err
 	}
 
-	return allowedRepository{Repository: o.OpenRepository(config), fingerprint: config.Fingerprint()}, nil
+	fingerprint := config.Fingerprint()
+
+	program := restic.Repository{Config: config, LostHosts: o.cluster.lostHosts()}
+	uncached := o.OpenRepository(program)
+
+	if o.CacheDir != "" {
+		program.Cache = filepath.Join(o.CacheDir, fingerprint)
+	}
+
+	turns, _ := o.turns.LoadOrStore(fingerprint, &repositoryTurns{exclusive: task.NewLock()})
+
+	return allowedRepository{
+		Repository:  o.OpenRepository(program),
+		uncached:    uncached,
+		fingerprint: fingerprint,
+		turns:       turns.(*repositoryTurns),
+	}, nil
+}
+
+// createRepository takes turns, because the replicas of a new Service all find theirs missing at the same time.
+func (o *Options) createRepository(ctx context.Context, repository allowedRepository) error {
+	return repository.turns.exclusive.With(ctx, func() error {
+		if o.WithLease == nil {
+			return repository.Create(ctx)
+		}
+
+		return o.WithLease(ctx, repository.fingerprint, repository.Create)
+	})
+}
+
+// removeUnusedCaches keeps those of the repositories that have the last backup of a volume, or that this agent has used.
+func (o *Options) removeUnusedCaches(ctx context.Context) {
+	used := map[string]bool{}
+	for _, l := range o.labels.Known() {
+		used[l.History.Repository] = true
+	}
+
+	entries, _ := os.ReadDir(o.CacheDir) // there may be none
+
+	for _, entry := range entries {
+		if _, isOpen := o.turns.Load(entry.Name()); !isOpen && !used[entry.Name()] {
+			_ = filework.RemoveAll(ctx, filepath.Join(o.CacheDir, entry.Name())) // the next agent tries again
+		}
+	}
 }
 
 // errUploading postpones a retention.
@@ -47,9 +103,11 @@ var errUploading = errors.New("another backup is using the repository")
 type repositoryTurns struct {
 	exclusive task.Lock
 	uploads   atomic.Int32
+	pruned    time.Time                       // guarded by exclusive
+	listed    atomic.Pointer[[]restic.Backup] // for the last request
 }
 
-// beginUpload waits for a retention that is running.
+// beginUpload waits for a retention that is running, and keeps off the next. A restore needs that too.
 func (t *repositoryTurns) beginUpload(ctx context.Context) (end func(), err error) {
 	err = t.exclusive.With(ctx, func() error {
 		t.uploads.Add(1)

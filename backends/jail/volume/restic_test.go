@@ -44,8 +44,7 @@ func (f *fixture) instants(volume string) (times []time.Time) {
 func TestRestic_volumesWithOneScheduleAlwaysShareAnInstant(t *testing.T) {
 	f := withRestic(t, "data", "wal")
 
-	_, err := f.Backups.Take(t.Context(), "data")
-	f.do(err)
+	f.backUpAfter(0)
 
 	f.machine.Fail("read snapshot", dataset("wal"), errFault)
 	f.backUpAfter(61 * time.Minute)
@@ -59,12 +58,15 @@ func TestRestic_volumesWithOneScheduleAlwaysShareAnInstant(t *testing.T) {
 func TestRestic_theNewestStaysAfterTheClockWentBack(t *testing.T) {
 	f := withRestic(t, "data")
 
-	for range 3 {
-		made, err := f.Backups.Take(t.Context(), "data")
-		f.do(err)
-		f.equal("instants", f.instants("data"), []time.Time{made[0].Created})
+	var previous time.Time
 
-		f.offset -= 24 * time.Hour
+	for range 3 {
+		f.backUpAfter(-24 * time.Hour)
+
+		instants := f.instants("data")
+		f.equal("only a later one is left", len(instants) == 1 && instants[0].After(previous), true)
+
+		previous = instants[0]
 	}
 }
 
@@ -93,17 +95,16 @@ func (f *fixture) beginOtherBackup() (end func()) {
 func TestRestic_theRetentionIsTriedAgainBeforeTheNextBackup(t *testing.T) {
 	f := withRestic(t, "data")
 
-	_, err := f.Backups.Take(t.Context(), "data")
-	f.do(err)
+	f.backUpAfter(0)
 
 	end := f.beginOtherBackup()
 	f.backUpAfter(61 * time.Minute)
 	end()
 
-	status := f.Backups.Statuses(t.Context())["data"]
+	status := f.Backups.Statuses()["data"]
 	f.equal("locked", strings.Contains(status.Error, "already locked"), true)
 
 	f.backUpAfter(2 * time.Minute)
 	f.equal("instants", f.instants("data"), []time.Time{*status.Last})
-	f.equal("error", f.Backups.Statuses(t.Context())["data"].Error, "")
+	f.equal("error", f.Backups.Statuses()["data"].Error, "")
 }

@@ -14,6 +14,7 @@ const (
 	causeManual  = "manual"
 	causeRestore = "before-restore"
 	causeUpdate  = "before-update"
+	causeRevert  = "failed-update"
 
 	// causeTransfer is that of a snapshot that only exists during a backup, an export or an import.
 	// Nothing else can name it, and the next agent removes it.
@@ -85,8 +86,11 @@ func (l snapshotList) nextTime(now time.Time, volumes []string) time.Time {
 	return next
 }
 
+// isPermanent reports whether only an operator may delete a snapshot. What a restore has replaced exists nowhere else.
+func isPermanent(s jailapi.Snapshot) bool { return s.Cause == causeManual || s.Cause == causeRestore }
+
 // expired returns the snapshots that are not among the newest keep of their cause for any of their volumes.
-// Each cause counts by itself, so that a series of updates cannot displace what an operator has taken.
+// Each cause counts by itself.
 func (l snapshotList) expired(keep int) snapshotList {
 	type series struct {
 		volume string
@@ -97,7 +101,7 @@ func (l snapshotList) expired(keep int) snapshotList {
 	newer := map[series]int{}
 
 	for _, s := range slices.Backward(l) {
-		needed := false
+		needed := isPermanent(s)
 		for _, volume := range s.Volumes {
 			needed = needed || newer[series{volume, s.Cause}] < keep
 			newer[series{volume, s.Cause}]++

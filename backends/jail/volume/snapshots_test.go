@@ -122,14 +122,20 @@ func TestSnapshots(t *testing.T) {
 func TestSnapshots_retention(t *testing.T) {
 	scenarios{
 		"each cause and each volume counts by itself": func(f *fixture) {
-			f.plant(oldSnapshot)
-			f.declare(both...)
-			shared := f.snapshot("data")
+			update := func(volumes ...string) string {
+				name, err := f.Trials.Prepare(f.ctx, volumes)
+				f.do(err)
 
-			f.declare("data")
-			f.snapshot("data")
+				return name
+			}
 
-			want := []string{oldSnapshot, shared, f.snapshot("data"), f.snapshot("data")}
+			const failed = "19990101-000000-failed-update"
+
+			f.plant(failed)
+			shared := update(both...)
+			update("data")
+
+			want := []string{failed, shared, update("data"), update("data")}
 			f.equal("snapshots", f.snapshots(), want)
 		},
 
@@ -207,7 +213,7 @@ func TestCatalog(t *testing.T) {
 
 			volumes, err := f.Catalog.List(f.ctx)
 			f.do(err)
-			f.equal("volumes", volumes, []jailapi.Volume{{Name: "wal", Jails: []string{}}})
+			f.equal("volumes", volumes, []jailapi.Volume{{Name: "wal", Jails: []string{}, VolumeCopy: f.copyOf("wal")}})
 		},
 
 		"a failed deletion leaves the fence": func(f *fixture) {

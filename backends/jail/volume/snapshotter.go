@@ -11,6 +11,8 @@ import (
 
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/volume/label"
+	"github.com/tlspu/keel/backends/jail/volumefs"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/wait"
 )
@@ -223,7 +225,7 @@ func (s *snapshotter) holdWriters(
 func (s *snapshotter) restore(ctx context.Context, claim *volumeClaim, snapshot string) (jailapi.Restored, error) {
 	evicted := false
 
-	kept, err := s.replaceContent(ctx, snapshot, claim.volumes, func(ctx context.Context) error {
+	kept, err := s.replaceContent(ctx, causeRestore, snapshot, claim.volumes, func(ctx context.Context) error {
 		evicted = true
 		claim.setEviction(true)
 
@@ -241,15 +243,16 @@ func (s *snapshotter) restore(ctx context.Context, claim *volumeClaim, snapshot 
 // replaceContent restores claimed volumes, and returns the snapshot of what they had. See driver.Restoration
 // for unmount.
 func (s *snapshotter) replaceContent(
-	ctx context.Context, snapshot string, volumes []string, unmount func(context.Context) error,
+	ctx context.Context, cause, snapshot string, volumes []string, unmount func(context.Context) error,
 ) (kept string, err error) {
 	defer s.options.Jails.DatasetsChanged()
 
-	replaced, err := s.create(ctx, causeRestore, volumes, func(name string) error {
+	replaced, err := s.create(ctx, cause, volumes, func(name string) error {
 		return s.options.Driver.Snapshots.Restore(ctx, driver.Restoration{
 			Snapshot: snapshot,
 			Volumes:  s.datasets(volumes),
 			Keep:     name,
+			Consume:  strings.HasSuffix(snapshot, causeTransfer),
 			Unmount:  unmount,
 		})
 	})
@@ -258,7 +261,67 @@ func (s *snapshotter) replaceContent(
 		return "", explainSpace(err)
 	}
 
+	for _, volume := range volumes {
+		place, _ := s.options.locate(volume, volumefs.Place{}) // nothing can differ from that
+
+		_, labelErr := s.options.labels.Update(context.WithoutCancel(ctx), volume, func(l *label.Label) {
+			l.Unloaded = ""
+			l.Unasked = false
+			l.Place = place
+		})
+
+		// Its jail then waits with the reason, if that matters.
+		if labelErr != nil {
+			s.options.Done(drift.Result{Target: "volume/" + volume, Err: labelErr})
+		}
+	}
+
 	return replaced.Name, nil
+}
+
+// whileStill calls read while nothing writes to claimed volumes, and needs no space for that. Jails that are down stay
+// so. Others are paused, for up to maxPause.
+func (s *snapshotter) whileStill(
+	ctx context.Context, claim *volumeClaim, maxPause time.Duration, read func(context.Context) error,
+) error {
+	if !mayBeWritten(s.options.Jails.List(), claim.volumes...) {
+		claim.setEviction(true)
+
+		defer s.readmit(context.WithoutCancel(ctx), claim.volumes)
+		defer claim.setEviction(false)
+
+		if err := s.awaitEviction(ctx, claim.volumes); err != nil {
+			return err
+		}
+
+		return read(ctx)
+	}
+
+	var err error = driver.ErrPauseExceeded
+
+	if pause := s.options.Driver.Pause; pause != nil {
+		_, err = s.holdWriters(ctx, claim.volumes, func(jails []string) error { return pause(ctx, jails, maxPause, read) })
+	}
+
+	if errors.Is(err, driver.ErrPauseExceeded) {
+		return driver.ErrNoSpace.Withf("there is not enough space for a snapshot, and a pause of %s is too short to do without: "+
+			"run keel stop %s on its host, and try again", maxPause, strings.Join(s.writers(claim.volumes), " "))
+	}
+
+	return err
+}
+
+// destroyIfEmpty removes a snapshot of one claimed volume that is known to have nothing.
+func (s *snapshotter) destroyIfEmpty(ctx context.Context, name, volume string) {
+	var isBlank bool
+
+	err := s.options.Driver.Snapshots.Read(ctx, name, Dataset(s.options.Pool, volume), func(dir string) (err error) {
+		_, isBlank, err = volumefs.PlaceOf(dir)
+		return err
+	})
+	if err == nil && isBlank {
+		_ = s.destroy(ctx, name, volume) // it takes no space
+	}
 }
 
 // awaitEviction runs the jails of the volumes until they have stopped.

@@ -68,7 +68,7 @@ func (t *Trials) Revert(ctx context.Context, snapshot string, volumes []string) 
 
 	claim.setEviction(true) // also of a jail that is applied meanwhile
 
-	kept, err = t.snapshots.replaceContent(ctx, snapshot, volumes, nil)
+	kept, err = t.snapshots.replaceContent(ctx, causeRevert, snapshot, volumes, nil)
 	if !errors.Is(err, driver.ErrNoSpace) {
 		return kept, err
 	}
@@ -77,7 +77,7 @@ func (t *Trials) Revert(ctx context.Context, snapshot string, volumes []string) 
 		return "", err
 	}
 
-	kept, err = t.snapshots.replaceContent(ctx, snapshot, volumes, nil)
+	kept, err = t.snapshots.replaceContent(ctx, causeRevert, snapshot, volumes, nil)
 	if err != nil {
 		return "", err
 	}

@@ -1,17 +1,20 @@
 package volume
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/internal/task"
+	"github.com/tlspu/keel/backends/jail/volume/label"
+	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/wait"
 )
 
 // Copies runs temporary copies of jails, which have no network and volumes of their own.
@@ -28,6 +31,16 @@ type Copy interface {
 	// Start calls restore with an empty directory for each volume that declares a backup, and starts the command.
 	Start(ctx context.Context, restore func(volume, dir string) error) error
 
+	// StartOn starts the command with a directory as one volume, and the others new. With seed, the directory is first
+	// filled like a new volume.
+	StartOn(ctx context.Context, volume, dir string, seed bool) error
+
+	// Exec runs a command, and fails unless that exits with 0.
+	Exec(ctx context.Context, argv []string, streams command.Streams) error
+
+	// Stop sends the stop signal, and fails unless the command ends by itself, soon after its grace period.
+	Stop(ctx context.Context) error
+
 	// AwaitReady returns why the command has exited, or why its readiness probe still fails after timeout.
 	AwaitReady(ctx context.Context, timeout time.Duration) error
 
@@ -40,16 +53,19 @@ type Copy interface {
 type Verifier struct {
 	options *Options
 	backups *Backups
-	turns   task.Locks   // by jail
-	inUse   sync.RWMutex // has a reader for each copy that is needed
+	turns   task.Locks // by jail
 }
 
 // Verify restores the latest backups of all volumes of a volume's jail into a Copy, and waits up to timeout for
 // its readiness probe. It returns the backups that it has used.
 func (v *Verifier) Verify(ctx context.Context, volume string, timeout time.Duration) ([]jailapi.Backup, error) {
-	plan, err := v.backups.scheduler.planOf(volume)
+	plan, err := v.options.planOf(volume)
 	if err != nil {
 		return nil, err
+	}
+
+	if plan.jail.Name == "" {
+		return nil, driver.ErrNotFound.Withf("jail %s is gone, and only that can tell whether a backup works: apply it first", plan.Jail)
 	}
 
 	var used []jailapi.Backup
@@ -59,6 +75,12 @@ func (v *Verifier) Verify(ctx context.Context, volume string, timeout time.Durat
 
 		return v.turns.With(ctx, plan.jail.Name, func() (err error) {
 			used, err = v.verify(ctx, plan.jail.Name, timeout)
+
+			for _, other := range v.options.plans() {
+				if other.Jail == plan.Jail && ctx.Err() == nil {
+					v.backups.verifications.record(other, err, v.options.Now())
+				}
+			}
 
 			return err
 		})
@@ -70,10 +92,10 @@ func (v *Verifier) Verify(ctx context.Context, volume string, timeout time.Durat
 // removeLeftovers removes the copies that a killed agent has left, or that were busy. While another copy is in use,
 // it leaves that to the end of its verification.
 func (v *Verifier) removeLeftovers(ctx context.Context) {
-	if !v.inUse.TryLock() {
+	if !v.options.copiesInUse.TryLock() {
 		return
 	}
-	defer v.inUse.Unlock()
+	defer v.options.copiesInUse.Unlock()
 
 	if err := v.options.Copies.RemoveAll(ctx); err != nil {
 		v.options.Done(drift.Result{Target: "verify", Err: err})
@@ -81,8 +103,8 @@ func (v *Verifier) removeLeftovers(ctx context.Context) {
 }
 
 func (v *Verifier) verify(ctx context.Context, jail string, timeout time.Duration) (used []jailapi.Backup, err error) {
-	v.inUse.RLock()
-	defer v.inUse.RUnlock()
+	v.options.copiesInUse.RLock()
+	defer v.options.copiesInUse.RUnlock()
 
 	temporary, err := v.options.Copies.Prepare(jail)
 	if err != nil {
@@ -90,8 +112,16 @@ func (v *Verifier) verify(ctx context.Context, jail string, timeout time.Duratio
 	}
 	defer func() { err = errors.Join(err, temporary.Remove(context.WithoutCancel(ctx))) }()
 
+	var ends []func()
+
+	defer func() {
+		for _, end := range ends {
+			end()
+		}
+	}()
+
 	err = temporary.Start(ctx, func(volume, dir string) error {
-		backup, err := v.extractLatest(ctx, volume, dir)
+		backup, err := v.extractLatest(ctx, volume, dir, &ends)
 		used = append(used, backup)
 
 		return err
@@ -108,26 +138,101 @@ func (v *Verifier) verify(ctx context.Context, jail string, timeout time.Duratio
 		return nil, fmt.Errorf("jail %s does not work on backup %s: %w", jail, used[0].ID, err)
 	}
 
-	return used, nil
+	for _, backup := range used {
+		_, saveErr := v.options.labels.Update(ctx, backup.Volume, func(l *label.Label) {
+			l.History.Trusted = []string{backup.ID}
+			l.History.Verified = v.options.Now().UTC()
+		})
+
+		err = errors.Join(err, saveErr)
+	}
+
+	return used, err
 }
 
-func (v *Verifier) extractLatest(ctx context.Context, volume, dir string) (jailapi.Backup, error) {
-	source, err := v.backups.backupSource(ctx, volume)
+// extractLatest keeps the retention off the repository until the function that it adds to ends is called.
+func (v *Verifier) extractLatest(ctx context.Context, volume, dir string, ends *[]func()) (jailapi.Backup, error) {
+	plan, err := v.options.planOf(volume)
 	if err != nil {
 		return jailapi.Backup{}, err
 	}
 
-	free, err := v.options.Driver.Datasets.Free(ctx)
+	repository, err := v.options.repository(plan.secret())
 	if err != nil {
 		return jailapi.Backup{}, err
 	}
 
-	for _, backup := range slices.Backward(source.backups) {
-		if described := describeBackup(backup, source.record); described.Own {
-			return described, source.extract(ctx, backup, dir, free-driver.ReservedSpace)
+	end, err := repository.turns.beginUpload(ctx)
+	if err != nil {
+		return jailapi.Backup{}, err
+	}
+
+	*ends = append(*ends, end)
+
+	source, listErr := v.backups.source(ctx, plan.DeclaredBackup, "")
+	current, labelErr := v.options.labels.Get(volume)
+	free, freeErr := v.options.Driver.Datasets.Free(ctx)
+
+	if err := errors.Join(listErr, labelErr, freeErr); err != nil {
+		return jailapi.Backup{}, err
+	}
+
+	own := current.History.Own(current.ID, source.backups)
+	if len(own) == 0 {
+		return jailapi.Backup{}, driver.ErrNotFound.Withf("volume %s has no backup yet: run keel volume backup %[1]s", volume)
+	}
+
+	latest := own[len(own)-1]
+	source.repository.Repository = repository.uncached // a new host would have no cache
+
+	return describeBackup(latest, current.ID), source.extract(ctx, latest, dir, free-driver.ReservedSpace)
+}
+
+// verifyDue returns when a backup should be verified next, or the zero value.
+func (p backupPlan) verifyDue() time.Time {
+	history := p.label.History
+	every, _ := p.VerifyInterval() // plans are valid
+
+	switch {
+	case every == 0 || p.jail.Name == "" || history.Last.IsZero():
+		return time.Time{}
+	case history.Verified.IsZero():
+		return cmp.Or(history.Since, p.label.Since)
+	default:
+		return history.Verified.Add(every)
+	}
+}
+
+// run verifies the backups that are due until ctx is done. It takes one at a time, because each needs room for a jail.
+func (v *Verifier) run(ctx context.Context) {
+	v.removeLeftovers(ctx)
+
+	for wait.Sleep(ctx, interval) == nil {
+		due := slices.DeleteFunc(v.options.activePlans(), func(plan backupPlan) bool { return !v.isDue(plan) })
+		if len(due) == 0 {
+			continue
+		}
+
+		// One that keeps failing comes last.
+		retry := func(plan backupPlan) time.Time { return v.backups.verifications.failureOf(plan.Volume).retry }
+		next := slices.MinFunc(due, func(a, b backupPlan) int { return retry(a).Compare(retry(b)) })
+
+		if _, err := v.Verify(ctx, next.Volume, copyTimeout); ctx.Err() == nil {
+			v.options.Done(drift.Result{Target: "verify/" + next.Volume, Err: err})
 		}
 	}
+}
 
-	return jailapi.Backup{}, driver.ErrNotFound.Withf("volume %s has no backup yet: run keel volume backup %[1]s",
-		volume)
+func (v *Verifier) isDue(plan backupPlan) bool {
+	now := v.options.Now()
+	due := plan.verifyDue()
+
+	if due.IsZero() || plan.jail.Trial != nil || v.backups.verifications.failureOf(plan.Volume).isPausing(now) {
+		return false
+	}
+
+	verified := plan.label.History.Verified
+	clockWentBack := verified.After(now.Add(time.Hour))
+
+	return verified.IsZero() || !now.Before(due) || clockWentBack
 }

@@ -3,6 +3,7 @@ package volume
 import (
 	"context"
 
+	"github.com/tlspu/keel/backends/jail/volume/label"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/statefile"
 )
@@ -21,7 +22,13 @@ func versionFormat() statefile.Format { return statefile.Format{Version: 1} }
 func (t *Trials) Remember(ctx context.Context, volumes []string, version string) error {
 	record := versionRecord{Version: version}
 
+	if len(volumes) > 0 {
+		t.options.savePlans(ctx)
+	}
+
 	for _, name := range volumes {
+		_, _ = t.options.labels.Update(ctx, name, func(l *label.Label) { l.Used = t.options.Now().UTC() }) // only people need it
+
 		err := versionFormat().Save(ctx, t.options.Files, name+versionSuffix, record, host.Attr{Private: true})
 		if host.IsNoSpace(err) {
 			err = t.options.store().forgetVersion(name)

@@ -15,6 +15,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/permission"
 	"github.com/tlspu/keel/backends/jail/restic"
 	"github.com/tlspu/keel/backends/jail/secret"
+	"github.com/tlspu/keel/backends/jail/volume/label"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
 )
@@ -33,7 +34,7 @@ type Options struct {
 	Driver driver.Driver
 	Pool   string     // parent dataset of Keel's, such as "zroot"
 	Node   string     // the name of this host in its backups
-	Files  *host.Tree // its top directory gets NAME.backup.json, NAME.version.json and NAME.fence.json
+	Files  *host.Tree // its top directory gets NAME.volume.json, NAME.version.json and NAME.fence.json
 
 	Jails   Jails
 	Copies  Copies
@@ -41,12 +42,15 @@ type Options struct {
 	Allowed permission.Policy
 
 	// OpenRepository does no I/O. It is [Restic], except in tests.
-	OpenRepository func(restic.Config) Repository
+	OpenRepository func(restic.Repository) Repository
+
+	// CacheDir is for the caches of restic. Without it, there are none.
+	CacheDir string
 
 	// Tasks runs the requests. They wait until it is running, and return drift.ErrStopped after that.
 	Tasks *task.Group
 
-	// KeepSnapshots is how many snapshots of each cause a volume keeps. Zero means DefaultKeepSnapshots.
+	// KeepSnapshots is how many snapshots from before updates, and after failed ones, a volume keeps. Zero means DefaultKeepSnapshots.
 	KeepSnapshots int
 
 	// BackupPause limits the pause of a jail for the snapshot of a backup.
@@ -59,6 +63,12 @@ type Options struct {
 	Done func(drift.Result)
 
 	Now func() time.Time
+
+	// NewHost adds what all parts share.
+	labels      *label.Store
+	cluster     *Cluster
+	turns       *sync.Map     // the *repositoryTurns by fingerprint
+	copiesInUse *sync.RWMutex // has a reader for each copy of a jail that is needed
 }
 
 func (o *Options) store() store { return store{files: o.Files} }
@@ -66,6 +76,8 @@ func (o *Options) store() store { return store{files: o.Files} }
 // A Host has the volumes of one host. Its parts are safe for concurrent use.
 type Host struct {
 	Guard     *Guard
+	Gate      *Gate
+	Cluster   *Cluster
 	Catalog   *Catalog
 	Snapshots *Snapshots
 	Archives  *Archives
@@ -82,15 +94,27 @@ type Host struct {
 func NewHost(o Options) *Host {
 	o.KeepSnapshots = cmp.Or(o.KeepSnapshots, DefaultKeepSnapshots)
 
+	var beside func(string) string
+	if o.Driver.Beside != nil {
+		beside = func(volume string) string { return o.Driver.Beside(Dataset(o.Pool, volume)) }
+	}
+
+	o.labels = label.NewStore(o.Files, beside)
+	o.cluster = &Cluster{options: &o}
+	o.turns = new(sync.Map)
+	o.copiesInUse = new(sync.RWMutex)
+
 	guard := &Guard{options: &o, claims: map[string]*volumeClaim{}}
 	snapshots := newSnapshotter(&o, guard)
 	scheduler := newBackupScheduler(&o, guard, snapshots)
 
-	h := &Host{Guard: guard, snapshotter: snapshots, scheduler: scheduler}
+	h := &Host{Guard: guard, Cluster: o.cluster, snapshotter: snapshots, scheduler: scheduler}
 
 	h.Snapshots = &Snapshots{options: &o, snapshots: snapshots}
 	h.Archives = &Archives{options: &o, snapshots: snapshots, named: h.Snapshots}
 	h.Backups = &Backups{options: &o, snapshots: snapshots, scheduler: scheduler}
+	h.Backups.errands = &errands{options: &o, byVolume: map[string]*errand{}}
+	h.Gate = &Gate{options: &o, guard: guard, backups: h.Backups, since: o.Now()}
 	h.Catalog = &Catalog{options: &o, guard: guard, snapshots: snapshots, backups: h.Backups, parents: scheduler.parents}
 	h.Verifier = &Verifier{options: &o, backups: h.Backups}
 	h.Moves = &Moves{options: &o, guard: guard, snapshots: snapshots, catalog: h.Catalog}
@@ -99,12 +123,13 @@ func NewHost(o Options) *Host {
 	return h
 }
 
-// Run cleans up after an earlier agent, and makes the backups that are due, until ctx is done. Call it once.
+// Run cleans up after an earlier agent, and makes and verifies the backups that are due, until ctx is done. Call it once.
 func (h *Host) Run(ctx context.Context) {
 	var loops sync.WaitGroup
 
 	loops.Go(func() { h.snapshotter.run(ctx) })
 	loops.Go(func() { h.scheduler.run(ctx) })
-	loops.Go(func() { h.Verifier.removeLeftovers(ctx) })
+	loops.Go(func() { h.Verifier.run(ctx) })
+	loops.Go(func() { h.scheduler.options.removeUnusedCaches(ctx) })
 	loops.Wait()
 }

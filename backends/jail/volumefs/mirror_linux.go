@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io/fs"
-	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -13,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/core/wait"
 )
 
 const (
@@ -36,6 +36,9 @@ type Mirror struct {
 	reflinks      bool
 	tracksChanges bool             // see tracksChanges
 	stamps        map[string]stamp // of the originals, by the path of the copy
+
+	progress        // of the last round
+	allowance int64 // the bytes of large files that a live round may copy a second time
 }
 
 // NewMirror creates the parents of the copies. reserve is the number of bytes that must stay free. It
@@ -50,7 +53,7 @@ func NewMirror(ctx context.Context, trees []Pair, reserve int64) (*Mirror, error
 	}
 
 	dir := filepath.Dir(trees[0].To)
-	m.reflinks = hasReflinks(dir)
+	m.reflinks = HasReflinks(dir)
 	m.tracksChanges = true
 
 	for _, tree := range trees {
@@ -77,8 +80,8 @@ func onSameDevice(a, b string) bool {
 	return unix.Stat(a, &first) == nil && unix.Stat(b, &second) == nil && first.Dev == second.Dev
 }
 
-// hasReflinks reports whether files in a directory can share their blocks.
-func hasReflinks(dir string) bool {
+// HasReflinks reports whether files in a directory can share their blocks.
+func HasReflinks(dir string) bool {
 	var files [2]int
 	for i := range files {
 		fd, err := unix.Open(dir, unix.O_TMPFILE|unix.O_RDWR|unix.O_CLOEXEC, 0o600)
@@ -143,21 +146,32 @@ func (m *Mirror) Approach(ctx context.Context) error {
 		return nil // Finish has to copy everything anyway
 	}
 
-	previous := int64(math.MaxInt64)
+	var previous progress
 
 	for number := range maxRounds {
-		copied, err := m.round(ctx, true)
+		// Without reflinks, a file that keeps changing would be copied in vain.
+		m.allowance = previous.copied / 4
+
+		_, err := m.round(ctx, true)
 		if err != nil {
 			return err
 		}
 
+		current := m.progress
+
 		// The first round may have found everything too young to rely on.
-		stagnates := number > 1 && copied >= previous
-		if copied < smallRemainder || stagnates {
+		stagnates := number > 1 && current.total() > previous.total()/2
+		if current.total() < smallRemainder || stagnates {
 			break
 		}
 
-		previous = copied
+		if number == 0 && current.young > 0 {
+			if err := wait.Sleep(ctx, settleTime); err != nil {
+				return err
+			}
+		}
+
+		previous = current
 	}
 
 	return nil
@@ -170,19 +184,48 @@ func (m *Mirror) Finish(ctx context.Context) error {
 	return err
 }
 
+// progress counts the bytes of the files that a round has found changed.
+type progress struct {
+	copied int64
+	young  int64 // left for later, because they may still be changing
+	again  int64 // copied a second time
+}
+
+func (p progress) total() int64 { return p.copied + p.young }
+
 // round updates the copies once, and returns the size of the files that it has copied.
 func (m *Mirror) round(ctx context.Context, live bool) (copied int64, err error) {
+	m.progress = progress{}
+
 	for _, tree := range m.trees {
 		r := &round{Mirror: m, top: tree.To, live: live, links: map[fileID]string{}}
 
 		if err := r.update(ctx, unix.AT_FDCWD, tree.From, tree.To); err != nil {
 			return 0, err
 		}
-
-		copied += r.copied
 	}
 
-	return copied, nil
+	return m.copied, nil
+}
+
+// postpones reports whether copying a changed file now would hardly shorten the pause.
+func (r *round) postpones(to string, st *unix.Stat_t, isSettled bool) bool {
+	size := st.Blocks * blockUnit
+	_, wasCopied := r.stamps[to]
+
+	switch {
+	case !r.live || r.reflinks || size < smallRemainder:
+		return false
+	case !isSettled:
+		r.young += size
+		return true
+	case wasCopied && r.again+size > r.allowance:
+		return true
+	case wasCopied:
+		r.again += size
+	}
+
+	return false
 }
 
 // A round updates the copy of one directory. It reaches the originals only through the descriptors of their
@@ -194,8 +237,7 @@ type round struct {
 	live      bool              // the originals may change
 	device    uint64            // of the top directory
 	links     map[fileID]string // the first copy of each file with hard links
-	copied    int64
-	unchecked int64 // bytes written since the last check of the space
+	unchecked int64             // bytes written since the last check of the space
 }
 
 // update makes to a copy of the entry name in the directory parent.
@@ -242,6 +284,10 @@ func (r *round) updateEntry(ctx context.Context, parent int, name, to string) er
 
 	current := stampOf(&st)
 	if r.stamps[to] != current {
+		if r.postpones(to, &st, current.isSettled(now)) {
+			return nil
+		}
+
 		if err := r.replace(ctx, parent, name, to, &st); err != nil {
 			return err
 		}

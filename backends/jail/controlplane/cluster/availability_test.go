@@ -494,7 +494,7 @@ func TestNewKey(t *testing.T) {
 	contains(t, must(s.Services().Get("db")).Message, "a volume is missing")
 	contains(t, fmt.Sprint(s.working("db"), s.Volumes().Lost("db-0-data", host.name)), "0 true")
 
-	s.Volumes().Discard("db-0-data")
+	must(s.Volumes().ChooseEmpty("db-0-data"))
 	contains(t, s.converge("db"), "true")
 }
 

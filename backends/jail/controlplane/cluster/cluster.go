@@ -125,6 +125,7 @@ func (c *Cluster) Isolated() bool { return c.monitor.Isolated() }
 // Tick advances the time, reads heartbeats, and makes one scheduling pass if there is a reason.
 func (c *Cluster) Tick(elapsed time.Duration) {
 	c.monitor.Observe(elapsed)
+	reviewVolumes(c.state, c.timing.NodeTimeout)
 
 	if c.monitor.Waiting() {
 		return

@@ -242,13 +242,21 @@ func observedStatus(cluster *state.State, jail *state.Jail) jailapi.JailStatus {
 	}
 
 	reported := node.Report.Jails[jail.Name()]
+	doubt := cluster.Volumes.DoubtOf(jail)
+
 	if reported.Generation == jail.Generation {
+		reported.Status.Warning = cmp.Or(doubt, reported.Status.Warning)
 		return reported.Status
 	}
 
 	status := jailapi.JailStatus{Phase: jailapi.Pending, Restarts: reported.Status.Restarts}
 	if !jail.Deleting && !node.Understands(jail.Needs) {
 		status.Message = jail.Needs.Unmet(node.Name)
+		return status
+	}
+
+	if doubt != "" && !jail.Deleting {
+		status.Message = doubt
 		return status
 	}
 

@@ -142,6 +142,7 @@ func (s *simulation) beat(h *simulatedHost, loseReply bool) {
 		return
 	}
 	h.beats++
+	h.heartbeat.Subnets = h.network.SubnetsHash()
 	request, report := h.heartbeat, h.acknowledged
 	if report != nil && report.Synced == h.report.Synced && (h.unedited || reflect.DeepEqual(report, &h.report)) {
 		request.ReportHash = request.ReportBase

@@ -308,7 +308,7 @@ func (s *moveSimulation) disturb(random *rand.Rand) {
 
 	switch random.IntN(28) {
 	case 0, 1, 2, 3, 4:
-		_, _ = s.Moves().Begin(volume, h.name)
+		_, _ = s.Moves().Begin(volume, clusterapi.MoveRequest{To: h.name})
 	case 5:
 		_, _ = s.Moves().Cancel(volume)
 	case 6, 7, 8: // killed in the middle of a commit
@@ -392,7 +392,7 @@ func moveUntil(t *testing.T, phase clusterapi.MovePhase) *moveSimulation {
 	s.deployDatabase(1, "v1")
 	s.run(8)
 
-	if move := must(s.Moves().Begin("db-0-data", "node-2")); move.From != "node-1" || len(move.Volumes) != 2 {
+	if move := must(s.Moves().Begin("db-0-data", clusterapi.MoveRequest{To: "node-2"})); move.From != "node-1" || len(move.Volumes) != 2 {
 		t.Fatalf("%+v", move)
 	}
 
@@ -522,7 +522,7 @@ func TestMove_beginsBeforeANewVolumeIsListed(t *testing.T) {
 	s.beat(s.hosts[0], false)
 	s.reconcile()
 
-	must(s.Moves().Begin("db-0-data", "node-2"))
+	must(s.Moves().Begin("db-0-data", clusterapi.MoveRequest{To: "node-2"}))
 	s.runUntil(t, clusterapi.MoveDone)
 }
 
@@ -545,7 +545,7 @@ func TestMove_refusals(t *testing.T) {
 		prepare(s)
 		s.run(8)
 
-		if _, err := s.Moves().Begin("db-0-data", "node-2"); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := s.Moves().Begin("db-0-data", clusterapi.MoveRequest{To: "node-2"}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %s", err, want)
 		}
 	}
@@ -567,7 +567,7 @@ func TestMove_isPossibleAgainAfterItsSourceWasLost(t *testing.T) {
 	s.state.Relocate(state.Relocation{Node: "node-3", Volumes: volumes})
 	s.run(5)
 
-	if _, err := s.Moves().Begin("db-0-data", "node-2"); err != nil {
+	if _, err := s.Moves().Begin("db-0-data", clusterapi.MoveRequest{To: "node-2"}); err != nil {
 		t.Error(err)
 	}
 }

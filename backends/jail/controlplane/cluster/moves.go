@@ -10,6 +10,7 @@ import (
 	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/controlplane/custody"
 	"github.com/tlspu/keel/backends/jail/controlplane/identity"
 	"github.com/tlspu/keel/backends/jail/controlplane/scheduler"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
@@ -27,9 +28,10 @@ type Moves struct {
 // Moves handles the requests to move volumes.
 func (c *Cluster) Moves() Moves { return Moves{state: c.state, identities: c.identities} }
 
-// Begin starts to move a volume, with everything that has to stay with it. If to is empty, it chooses the
+// Begin starts to move a volume, with everything that has to stay with it. Without a target, it chooses the
 // node. It returns a move that is under way instead, if that has the same target.
-func (m Moves) Begin(volume, to string) (clusterapi.Move, error) {
+func (m Moves) Begin(volume string, request clusterapi.MoveRequest) (clusterapi.Move, error) {
+	to := request.To
 	source := m.state.Nodes[m.state.Volumes.Recorded[volume]]
 
 	switch {
@@ -59,7 +61,7 @@ func (m Moves) Begin(volume, to string) (clusterapi.Move, error) {
 		return clusterapi.Move{}, jailapi.Conflict.Errorf("volume %s cannot move: %s", volume, reason)
 	}
 
-	return m.status(m.add(source.Name, target, volumes, jails)), nil
+	return m.status(m.add(source.Name, target, volumes, jails, request.DiscardSnapshots)), nil
 }
 
 // underWay returns a move that has yet to settle which copy of one of the volumes counts, or nil.
@@ -111,7 +113,7 @@ func (m Moves) pickTarget(source *state.Node, volumes []string, jails []*state.J
 	return scheduler.PickTarget(m.state, source, volumes, jails, to)
 }
 
-func (m Moves) add(from, to string, volumes []string, jails []*state.Jail) *state.Move {
+func (m Moves) add(from, to string, volumes []string, jails []*state.Jail, discardSnapshots bool) *state.Move {
 	source, _ := m.identities.Get(from) // without a key, the nodes refuse each other
 	target, _ := m.identities.Get(to)
 
@@ -122,6 +124,9 @@ func (m Moves) add(from, to string, volumes []string, jails []*state.Jail) *stat
 		FromKey: source.Key,
 		To:      to,
 		ToKey:   target.Key,
+
+		Epoch:            custody.NextEpoch(m.state, volumes...),
+		DiscardSnapshots: discardSnapshots,
 	}
 
 	for _, jail := range jails {
@@ -212,6 +217,12 @@ func (m Moves) nodeObstacle(move *state.Move, name string) string {
 func (m Moves) jailObstacle(move *state.Move) string {
 	if move.Phase != clusterapi.MoveStarting {
 		return ""
+	}
+
+	for _, volume := range move.Volumes {
+		if m.state.Volumes.Record(volume).Disputed {
+			return m.state.Volumes.Doubt(volume)
+		}
 	}
 
 	jail := scheduler.Unready(m.state, move)

@@ -192,6 +192,11 @@ func (n Nodes) Accept(name string) (changed bool, err error) {
 		return false, jailapi.Conflict.Errorf("node %s is %s: wait for its heartbeat", name, node.Status)
 	}
 
+	// The node would stop the jail on the right copy, or send its clients to the wrong one.
+	if err := checkUndisputed(n.state, state.SortedKeys(n.state.Volumes.Recorded)...); err != nil {
+		return false, err
+	}
+
 	return n.edit(name, func(record *state.NodeRecord) {
 		record.Accepted = node.Seen
 	})
@@ -216,7 +221,7 @@ func (n Nodes) DeclareLost(name string) (changed bool, err error) {
 }
 
 // Remove revokes a dead node, forgets its jails and volumes, and makes its Ingresses pending. Its
-// stateful replicas then start empty, so a node with volumes is only removed with discardVolumes.
+// stateful replicas then start empty unless there are backups, so a node with volumes is only removed with discardVolumes.
 func (n Nodes) Remove(name string, discardVolumes bool) (changed bool, err error) {
 	node, err := n.find(name)
 	if err != nil {
@@ -233,7 +238,7 @@ func (n Nodes) Remove(name string, discardVolumes bool) (changed bool, err error
 		return false, jailapi.Conflict.Errorf(
 			"node %s has the volumes %s: to keep them, let it join again with keel cluster token --node %[1]s, "+
 				"or run keel cluster declare-lost %[1]s and keel volume recover; "+
-				"to start its replicas elsewhere with empty volumes, add --discard-volumes",
+				"to give up their data, add --discard-volumes",
 			name, strings.Join(volumes, ", "))
 	}
 

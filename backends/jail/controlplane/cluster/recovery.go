@@ -7,9 +7,11 @@ import (
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/controlplane/custody"
 	"github.com/tlspu/keel/backends/jail/controlplane/heartbeat"
 	"github.com/tlspu/keel/backends/jail/controlplane/scheduler"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
+	"github.com/tlspu/keel/backends/jail/volume/choice"
 )
 
 // Recoveries brings volumes back from their backups. The caller has a node restore what [Recoveries.Plan]
@@ -23,9 +25,10 @@ type Recoveries struct {
 // A RecoveryRequest is what an operator asks for.
 type RecoveryRequest struct {
 	Volume     string
-	Node       string   // the destination; empty to let the scheduler choose
-	Secret     string   // for the volumes whose jails declare no backup
-	StartEmpty []string // volumes that are given up
+	Node       string             // the destination; empty to let the scheduler choose
+	Secret     string             // for the volumes whose jails declare no backup
+	Values     apijail.SecretData // if set, they are used instead of a stored Secret
+	StartEmpty []string           // volumes that are given up
 }
 
 // A RecoveryPlan says what a node has to restore.
@@ -33,6 +36,10 @@ type RecoveryPlan struct {
 	From    string // the node that had the volumes; empty if they are new to the cluster
 	Node    string
 	Sources []BackupSource // the requested volume comes first
+	Epoch   uint64         // the lowest for the new copies
+
+	// The caller adds the identities that the node has given them, by volume.
+	Identities map[string]jailapi.VolumeIdentity
 
 	request RecoveryRequest
 	empty   []string // the volumes that begin anew
@@ -47,6 +54,21 @@ type BackupSource struct {
 
 	// Schedule is the same for volumes that are backed up at one instant, and empty if that is unknown.
 	Schedule string
+
+	identity jailapi.VolumeIdentity // see choice.Volume
+	optional bool                   // it is new, and only recovered if it has backups
+}
+
+// Choose is [choice.Backups] for the Sources. It first drops those that turn out to be really new.
+func (p *RecoveryPlan) Choose(available map[string][]jailapi.Backup, ids []string) ([]jailapi.Backup, error) {
+	p.Sources = slices.DeleteFunc(p.Sources, func(s BackupSource) bool { return s.optional && len(available[s.Volume]) == 0 })
+
+	var wanted []choice.Volume
+	for _, source := range p.Sources {
+		wanted = append(wanted, choice.Volume{Name: source.Volume, Identity: source.identity, Schedule: source.Schedule})
+	}
+
+	return choice.Backups(wanted, available, ids)
 }
 
 // tiedTo returns the volumes that must be on the same node as one, beginning with itself, and their jails.
@@ -63,9 +85,13 @@ func (r Recoveries) tiedTo(volume string) (volumes []string, jails []*state.Jail
 func (r Recoveries) Locate(request RecoveryRequest) (node string, source BackupSource, err error) {
 	_, jails := r.tiedTo(request.Volume)
 
-	source, err = r.sourceOf(request.Volume, jails, request.Secret)
+	source, err = r.sourceOf(request.Volume, jails, request)
 	if err != nil {
 		return "", source, err
+	}
+
+	if home := r.state.Nodes[r.state.Volumes.Recorded[request.Volume]]; home != nil && home.Alive() && request.Node == "" {
+		return home.Name, source, nil
 	}
 
 	node, err = r.destination(request, jails)
@@ -78,7 +104,12 @@ func (r Recoveries) Locate(request RecoveryRequest) (node string, source BackupS
 func (r Recoveries) Plan(request RecoveryRequest) (RecoveryPlan, error) {
 	volumes, jails := r.tiedTo(request.Volume)
 
-	plan := RecoveryPlan{request: request, jails: jails}
+	plan := RecoveryPlan{request: request, jails: jails, Identities: map[string]jailapi.VolumeIdentity{}}
+	plan.Epoch = custody.NextEpoch(r.state, volumes...)
+
+	if err := checkUndisputed(r.state, volumes...); err != nil {
+		return plan, err
+	}
 
 	missing, err := r.findMissing(&plan, volumes)
 	if err != nil {
@@ -95,22 +126,32 @@ func (r Recoveries) Plan(request RecoveryRequest) (RecoveryPlan, error) {
 
 	for _, volume := range missing {
 		neverCreated := volume != request.Volume && !r.state.Volumes.HasData(volume)
-		if neverCreated || slices.Contains(request.StartEmpty, volume) {
+		waitsForChoice := r.awaitsChoice(volume)
+
+		if (neverCreated && !waitsForChoice) || slices.Contains(request.StartEmpty, volume) {
 			plan.empty = append(plan.empty, volume)
 			continue
 		}
 
-		source, err := r.sourceOf(volume, jails, request.Secret)
+		source, err := r.sourceOf(volume, jails, request)
 		if err != nil {
 			return plan, err
 		}
 
+		source.optional = neverCreated
 		plan.Sources = append(plan.Sources, source)
 	}
 
 	plan.Node, err = r.destination(plan.request, jails)
 
 	return plan, err
+}
+
+// awaitsChoice reports whether a live node may refuse to create a volume, because its repository has backups.
+func (r Recoveries) awaitsChoice(volume string) bool {
+	record := r.state.Volumes.Record(volume)
+
+	return record.Empty && record.Backup.Secret != "" && r.state.Nodes[record.Node].Alive()
 }
 
 // findMissing returns the volumes that are gone. Those that are left decide on the destination.
@@ -129,9 +170,8 @@ func (r Recoveries) findMissing(plan *RecoveryPlan, volumes []string) (missing [
 			missing = append(missing, volume)
 			err = r.requireIsolated(home)
 		case !home.Alive():
-			err = jailapi.Conflict.Errorf("node %s is %s, but may still write to volume %s: "+
-				"if it is gone, run keel cluster declare-lost %[1]s", home.Name, home.Status, volume)
-		case Volumes{r.state}.Lost(volume, home.Name):
+			err = errMayWrite(home, volume)
+		case Volumes{r.state}.Lost(volume, home.Name), r.awaitsChoice(volume):
 			plan.From = home.Name
 			missing = append(missing, volume)
 			err = plan.confineTo(home.Name, volume)
@@ -240,8 +280,19 @@ func (r Recoveries) requireNoOtherCopy(request RecoveryRequest) error {
 }
 
 // sourceOf returns the repository that a jail declares for a volume, or else that of the named Secret.
-func (r Recoveries) sourceOf(volume string, jails []*state.Jail, secret string) (BackupSource, error) {
-	source := BackupSource{Volume: volume}
+func (r Recoveries) sourceOf(volume string, jails []*state.Jail, request RecoveryRequest) (BackupSource, error) {
+	record := r.state.Volumes.Record(volume)
+	record.Backup = state.BackupOf(r.state, volume)
+
+	source := BackupSource{Volume: volume, Secret: record.Backup.Secret, Values: request.Values}
+
+	if record.Backup.Secret != "" {
+		source.Schedule = record.Backup.Jail + "/" + record.Backup.Every
+	}
+
+	if !record.Unconfirmed {
+		source.identity = record.VolumeIdentity
+	}
 
 	for _, jail := range slices.Backward(jails) {
 		for _, declared := range jail.Document.Spec.Volumes {
@@ -252,9 +303,11 @@ func (r Recoveries) sourceOf(volume string, jails []*state.Jail, secret string) 
 		}
 	}
 
-	source.Secret = cmp.Or(secret, source.Secret)
+	source.Secret = cmp.Or(request.Secret, source.Secret)
 
 	switch {
+	case source.Values != nil:
+		return source, nil
 	case source.Secret != "":
 	case len(jails) == 0:
 		return source, jailapi.Invalid.Errorf("no jail declares volume %s: name the Secret of its repository with --secret",
@@ -278,6 +331,10 @@ func (r Recoveries) sourceOf(volume string, jails []*state.Jail, secret string) 
 func (r Recoveries) destination(request RecoveryRequest, jails []*state.Jail) (string, error) {
 	if request.Node != "" && r.state.Nodes[request.Node] == nil {
 		return "", clusterapi.Missing("node", request.Node)
+	}
+
+	if request.Volume == jailapi.AllVolumes && request.Node == "" {
+		return "", jailapi.Invalid.Errorf("a node has to read the repository, and gets its password: choose one with --node")
 	}
 
 	if len(jails) == 0 && request.Node == "" {
@@ -304,7 +361,14 @@ func (r Recoveries) Complete(restored RecoveryPlan) (jails []string, err error) 
 		return nil, err
 	}
 
-	relocation := state.Relocation{Node: plan.Node, Empty: plan.empty}
+	relocation := state.Relocation{Node: plan.Node, Empty: plan.empty, Identities: restored.Identities}
+
+	for _, volume := range plan.empty {
+		if slices.Contains(plan.request.StartEmpty, volume) {
+			relocation.Identities[volume] = newIdentity(r.state, volume)
+		}
+	}
+
 	for _, source := range plan.Sources {
 		relocation.Volumes = append(relocation.Volumes, source.Volume)
 	}

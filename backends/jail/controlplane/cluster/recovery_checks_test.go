@@ -2,7 +2,9 @@ package cluster
 
 import (
 	"slices"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/api/jailapi"
@@ -155,11 +157,13 @@ func TestLostNode_staysCutOffWhileItHasARouteToAnotherLostOne(t *testing.T) {
 
 	old.cut = false
 	old.report.Jails = nil
-	old.report.Synced = old.received.Position
+	old.report.Synced = s.state.Position()
 
 	s.beat(old, true)
 	s.reconcile()
 	contains(t, s.state.Nodes[old.name].Lost, "true")
+
+	old.machine.agentDown = false
 
 	s.run(4)
 	contains(t, s.state.Nodes[old.name].Lost, "false")
@@ -186,4 +190,13 @@ func TestService_takesOverNoJailWithTheNameOfAReplica(t *testing.T) {
 
 	must(0, s.applyService("web", 1, "v1"))
 	contains(t, s.applyService("db", 1, "v1"), "has the name of a replica")
+}
+
+// parseBackups reads a list such as "a1 a2", in which a digit is an hour.
+func parseBackups(volume, list string) (backups []jailapi.Backup) {
+	for word := range strings.FieldsSeq(list) {
+		backups = append(backups, jailapi.Backup{ID: volume + "-" + word, Volume: volume, Created: time.Unix(int64(word[1])*3600, 0)})
+	}
+
+	return backups
 }

@@ -6,10 +6,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	apijail "github.com/tlspu/keel/api/jail"
-	"github.com/tlspu/keel/api/jailapi"
 )
 
 func backedUp(spec *apijail.Spec) {
@@ -454,71 +452,4 @@ func TestLostNode_givesUpItsStandaloneJails(t *testing.T) {
 	s.run(3)
 	contains(t, s.state.Ready(s.state.Jails["stateless"]), "true")
 	contains(t, s.state.Jails["pinned"] == nil, "true")
-}
-
-// parseBackups reads a list such as "a1 b2", in which a letter is a host with one series, and a digit an hour.
-func parseBackups(volume, list string) (backups []jailapi.Backup) {
-	for word := range strings.FieldsSeq(list) {
-		backups = append(backups, jailapi.Backup{
-			ID:      volume + "-" + word,
-			Volume:  volume,
-			Host:    word[:1],
-			Series:  volume + word[:1],
-			Created: time.Unix(int64(word[1])*3600, 0),
-		})
-	}
-
-	return backups
-}
-
-func TestRecoveryPlan_Choose(t *testing.T) {
-	for _, tt := range []struct {
-		name      string
-		data, wal string
-		ids       string
-		apart     bool
-		want      string
-	}{
-		{name: "the latest", data: "b1 a2 a3", wal: "b1 a2 a3", want: "[data-a3 wal-a3]"},
-		{name: "lost between two uploads", data: "a2 a3", wal: "a2", want: "[data-a2 wal-a2]"},
-		{name: "one has kept failing", data: "a1 a2 a3", wal: "a1", want: "volume data has 2 later backups"},
-		{name: "the first has kept failing", data: "a1", wal: "a1 a2 a3", want: "volume wal has 2 later backups"},
-		{name: "an old instant is named", data: "a1 a2 a3", wal: "a1", ids: "data-a1", want: "[data-a1 wal-a1]"},
-		{name: "other schedules", data: "a2 a3", wal: "a2", apart: true, want: "[data-a3 wal-a2]"},
-		{name: "lost before its first backup", data: "b1 b2", wal: "b1 b2", want: "[data-b2 wal-b2]"},
-		{name: "an earlier copy ran on", data: "a1 b2", wal: "a1 b2", want: "backups of several volumes named data"},
-		{name: "one is named", data: "a1 b2", wal: "a1 b2", ids: "wal-a1", want: "[data-a1 wal-a1]"},
-		{name: "never together", data: "a1", wal: "a2", want: "wal has no backup from the same instant"},
-		{name: "only an earlier copy has both", data: "b1 a2", wal: "b1", want: "wal has no backup from the same instant"},
-		{name: "the same time on another host", data: "a2", wal: "b2", want: "wal has no backup from the same instant"},
-		{name: "both are named", data: "a1", wal: "a2", ids: "data-a1 wal-a2", want: "[data-a1 wal-a2]"},
-		{name: "two of one volume", data: "a1 a2", wal: "a2", ids: "data-a1 data-a2", want: "name one"},
-		{name: "an unknown ID", data: "a1", wal: "a1", ids: "data-a7", want: `has no backup "data-a7"`},
-		{name: "none", wal: "a1", want: "no backup of volume data"},
-	} {
-		t.Run(tt.name, func(t *testing.T) {
-			plan := RecoveryPlan{
-				From:    "a",
-				Sources: []BackupSource{{Volume: "data", Schedule: "1h"}, {Volume: "wal", Schedule: "1h"}},
-			}
-
-			if tt.apart {
-				plan.Sources[1].Schedule = "24h"
-			}
-
-			available := map[string][]jailapi.Backup{
-				"data": parseBackups("data", tt.data),
-				"wal":  parseBackups("wal", tt.wal),
-			}
-
-			chosen, err := plan.Choose(available, strings.Fields(tt.ids))
-
-			var ids []string
-			for _, backup := range chosen {
-				ids = append(ids, backup.ID)
-			}
-
-			contains(t, fmt.Sprint(ids, err), tt.want)
-		})
-	}
 }

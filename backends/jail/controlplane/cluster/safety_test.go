@@ -60,19 +60,19 @@ func TestSafety(t *testing.T) {
 			contains(t, second(s.Services().Apply(serviceDoc("web", 1, "v1"))), "being deleted")
 		},
 		"conflicting moves": func(t *testing.T, s *simulation) {
-			contains(t, second(s.Moves().Begin("typo", "")), "no volume")
-			contains(t, second(s.Moves().Begin("db-0-data", "typo")), "no node")
+			contains(t, second(s.Moves().Begin("typo", clusterapi.MoveRequest{To: ""})), "no volume")
+			contains(t, second(s.Moves().Begin("db-0-data", clusterapi.MoveRequest{To: "typo"})), "no node")
 
-			must(s.Moves().Begin("db-0-data", "node-1"))
+			must(s.Moves().Begin("db-0-data", clusterapi.MoveRequest{To: "node-1"}))
 			contains(t, len(s.state.Moves), "0")
 
 			move := s.state.AddMove(state.MoveRecord{Volumes: []string{"db-0-data"}, From: "node-1", To: "node-2"})
-			must(s.Moves().Begin("db-0-data", "node-2"))
+			must(s.Moves().Begin("db-0-data", clusterapi.MoveRequest{To: "node-2"}))
 			contains(t, len(s.state.Moves), "1")
-			contains(t, second(s.Moves().Begin("db-0-data", "node-1")), "on its way")
+			contains(t, second(s.Moves().Begin("db-0-data", clusterapi.MoveRequest{To: "node-1"})), "on its way")
 
 			s.state.AdvanceMove(move, clusterapi.MoveReverting, "a test")
-			contains(t, second(s.Moves().Begin("db-0-data", "node-2")), "has failed")
+			contains(t, second(s.Moves().Begin("db-0-data", clusterapi.MoveRequest{To: "node-2"})), "has failed")
 		},
 		"a volume on two nodes": func(t *testing.T, s *simulation) {
 			contains(t, must(s.Volumes().Locate("db-0-data", "")), "node-1")

@@ -32,16 +32,22 @@ func (v Volumes) Get(name string) (jailapi.Volume, error) {
 		return jailapi.Volume{}, clusterapi.Missing("volume", name)
 	}
 
-	for _, volume := range node.Report.Volumes {
-		if volume.Name == name {
-			volume.Node = node.Name
-			volume.Missing = false // a node does not decide that
+	volume := jailapi.Volume{Name: name}
 
-			return volume, nil
+	for _, reported := range node.Report.Volumes {
+		if reported.Name == name {
+			volume = reported
 		}
 	}
 
-	return jailapi.Volume{Name: name, Node: node.Name, Missing: v.Lost(name, node.Name)}, nil
+	// A node decides none of these.
+	volume.Node = node.Name
+	volume.Missing = v.Lost(name, node.Name)
+	volume.VolumeIdentity = v.state.Volumes.Record(name).VolumeIdentity
+	volume.Problem = v.state.Volumes.Doubt(name)
+	volume.Copies = v.state.Volumes.Copies(name)
+
+	return volume, nil
 }
 
 // Locate returns the node that a request for a volume goes to. node is the one that it names, or empty.
@@ -58,7 +64,7 @@ func (v Volumes) Locate(name, node string) (string, error) {
 			name, strings.Join(nodes, " and "))
 	}
 
-	return nodes[0], nil
+	return nodes[0], checkUndisputed(v.state, name)
 }
 
 // LocateImport is Locate for a request that may create the volume. It refuses a second copy, which no jail
@@ -105,7 +111,7 @@ func (v Volumes) Forget(name, node string) bool {
 	return true
 }
 
-// Lost reports whether a live node lacks a volume that had data. Its jails wait for [Volumes.Discard].
+// Lost reports whether a live node lacks a volume that had data. A copy on which no jail may start counts as none.
 func (v Volumes) Lost(name, nodeName string) bool {
 	node := v.state.Nodes[nodeName]
 	hadData := v.state.Volumes.Recorded[name] == nodeName && v.state.Volumes.HasData(name)
@@ -113,24 +119,18 @@ func (v Volumes) Lost(name, nodeName string) bool {
 		return false
 	}
 
-	listed := slices.ContainsFunc(node.Report.Volumes, func(volume jailapi.Volume) bool {
-		return volume.Name == name
-	})
-
-	hasInventory := node.Report.Capacity.Memory > 0
-
 	// A jail that the node has created has its volumes, even if the list is older.
 	for jailName, jail := range node.Jails {
-		if node.Report.Jails[jailName].Generation != 0 && slices.Contains(slices.Collect(jail.BoundVolumes), name) {
+		reported := node.Report.Jails[jailName]
+		isRefused := reported.Status.LastError != "" && !reported.Status.Running
+
+		if reported.Generation != 0 && !isRefused && slices.Contains(slices.Collect(jail.BoundVolumes), name) {
 			return false
 		}
 	}
 
-	return hasInventory && !listed
-}
+	record := v.state.Volumes.Record(name)
+	isUnusable := record.Doubt != "" && !record.Disputed
 
-// Discard lets the jails of a lost volume start with an empty one.
-func (v Volumes) Discard(name string) {
-	v.state.DiscardVolume(name)
-	v.state.Events.Record("volume/"+name, clusterapi.VolumeDiscarded, "its jails may start with an empty one")
+	return node.HasInventory() && (!node.Lists(name) || isUnusable)
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"maps"
 	"slices"
+	"sync"
 
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
@@ -18,6 +19,8 @@ func (m *Monitor) Stage() (publish func()) {
 		shared.network = m.network.feed
 	}
 
+	lostHosts := sync.OnceValue(m.lostHosts)
+
 	deliveries := map[*mailbox]delivery{}
 	for _, member := range m.members {
 		node := member.node
@@ -27,9 +30,12 @@ func (m *Monitor) Stage() (publish func()) {
 
 		member.staged = shared.position.Revision
 
+		assignments := m.assignments(node)
+		assignments.LostHosts = lostHosts()
+
 		deliveries[member.mailbox] = delivery{
 			accepted:    node.Accepted,
-			assignments: m.assignments(node),
+			assignments: assignments,
 			capability:  node.Capability,
 		}
 	}
@@ -67,6 +73,7 @@ func (m *Monitor) assignments(node *state.Node) *clusterapi.Assignments {
 	}
 
 	m.addTransfers(all, node)
+	m.addVolumes(all, node)
 
 	slices.Sort(all.Images)
 	all.Images = slices.Compact(all.Images)
@@ -110,10 +117,13 @@ func (m *Monitor) ingressAssignment(node *state.Node, ingress *state.Ingress) cl
 func (m *Monitor) assignment(node *state.Node, jail *state.Jail) clusterapi.Assignment {
 	assignment := clusterapi.Assignment{Generation: jail.Generation, Recreate: jail.Recreate}
 	values, err := m.state.Secrets.Values(jail)
+	doubt := m.state.Volumes.DoubtOf(jail)
 
 	switch {
 	case !node.Understands(jail.Needs):
 		assignment.Withheld = jail.Needs.Unmet(node.Name)
+	case doubt != "":
+		assignment.Withheld = doubt
 	case jail.Waiting:
 		assignment.Withheld = "it waits for its dependencies"
 	case err != nil:

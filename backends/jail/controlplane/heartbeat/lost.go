@@ -16,6 +16,7 @@ func (m *Monitor) SetLost(node *state.Node) {
 
 	m.state.UpdateNode(node, record)
 	m.network.routes.update(node)
+	m.announceLostHosts()
 }
 
 // CheckIsolated fails while another node may still send traffic to a lost one.
@@ -55,6 +56,7 @@ func (m *Monitor) readmit(member *member) {
 
 	m.state.UpdateNode(node, record)
 	m.network.routes.update(node)
+	m.announceLostHosts()
 	m.state.SetStatus(node, clusterapi.Alive)
 
 	m.state.Events.Record("node/"+node.Name, clusterapi.NodeReturned,

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
@@ -219,6 +220,10 @@ func (m *Monitor) collect(member *member) {
 		return
 	}
 
+	if !member.reported {
+		node.FirstSubnets = beat.Subnets
+	}
+
 	member.reported = true
 	node.Heard = m.state.Now
 	member.network = beat.Network
@@ -230,6 +235,7 @@ func (m *Monitor) collect(member *member) {
 	// Storing the capability gives the assignments for it a position of their own.
 	record := node.NodeRecord
 	record.Address = beat.Address
+	record.Hostname = document.Cut(beat.Report.Hostname, 255)
 	record.Capability = beat.Capability
 	record.SilentSince = time.Time{}
 	record.Restored = record.Restored && !node.Alive()

@@ -23,7 +23,7 @@ func (m *Monitor) addTransfers(all *clusterapi.Assignments, node *state.Node) {
 			continue
 		}
 
-		transfer := clusterapi.Transfer{Step: step, Volumes: move.Volumes}
+		transfer := clusterapi.Transfer{Step: step, Volumes: move.Volumes, Epoch: move.Epoch, DiscardSnapshots: move.DiscardSnapshots}
 
 		switch step {
 		case clusterapi.Send, clusterapi.Finish:

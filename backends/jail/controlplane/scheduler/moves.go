@@ -105,6 +105,10 @@ func transferFailure(input Input, move *state.Move) string {
 		return "the volumes or their jails have changed meanwhile"
 	}
 
+	if doubt := doubtOf(cluster, volumes); doubt != "" {
+		return doubt
+	}
+
 	target := cluster.Nodes[move.To]
 	if !target.Alive() {
 		return "" // a new leader has yet to hear from it
@@ -169,11 +173,23 @@ func nextTakeoverPhase(cluster *state.State, move *state.Move) (phase clusterapi
 		return move.Phase, ""
 	}
 
+	if doubtOf(cluster, move.Volumes) != "" {
+		return move.Phase, ""
+	}
+
 	if Unready(cluster, move) == nil || !keepsCopy(cluster.Nodes[move.From], move) {
 		return clusterapi.MoveCleaning, ""
 	}
 
 	return move.Phase, ""
+}
+
+func doubtOf(cluster *state.State, volumes []string) (doubt string) {
+	for _, volume := range volumes {
+		doubt = cmp.Or(doubt, cluster.Volumes.Doubt(volume))
+	}
+
+	return doubt
 }
 
 // Unready returns the first jail of a move that is not ready on the target, or nil.
@@ -195,7 +211,7 @@ func keepsCopy(source *state.Node, move *state.Move) bool {
 		return false
 	}
 
-	hasInventory := source.Alive() && source.Report.Capacity.Memory > 0
+	hasInventory := source.Alive() && source.HasInventory()
 
 	return !hasInventory || listedVolume(source, move.Volumes) != ""
 }
@@ -227,6 +243,10 @@ func Immovable(cluster *state.State, source *state.Node, volumes []string, jails
 		if reason := immovableJail(cluster, jail); reason != "" {
 			return "jail " + jail.Name() + " " + reason
 		}
+	}
+
+	if doubt := doubtOf(cluster, volumes); doubt != "" {
+		return doubt
 	}
 
 	for _, name := range volumes {

@@ -93,11 +93,16 @@ var mishaps = map[string]func(stage){
 	"db is a job":      func(s stage) { s.db.Document.Spec.RestartPolicy = apijail.Never },
 	"db went back":     func(s stage) { s.db.FailedUpdate = "its trial has failed" },
 	"db is for b":      func(s stage) { s.db.Requested = "b" },
-	"it is given up":   func(s stage) { s.State.DiscardVolume("data") },
-	"it is elsewhere":  func(s stage) { s.State.Volumes.Recorded["data"] = "c" },
-	"a is cordoned":    func(s stage) { s.a.Cordoned = true },
-	"no restore":       func(s stage) { s.a.Restored = false },
-	"a lacks db":       func(s stage) { clear(s.a.Report.Jails) },
+	"it is given up": func(s stage) {
+		s.State.SaveVolume("data", state.VolumeRecord{Node: s.State.Volumes.Recorded["data"], Empty: true})
+	},
+	"it is in doubt": func(s stage) {
+		s.State.SaveVolume("data", state.VolumeRecord{Node: s.State.Volumes.Recorded["data"], Doubt: "it is in doubt"})
+	},
+	"it is elsewhere": func(s stage) { s.State.Volumes.Recorded["data"] = "c" },
+	"a is cordoned":   func(s stage) { s.a.Cordoned = true },
+	"no restore":      func(s stage) { s.a.Restored = false },
+	"a lacks db":      func(s stage) { clear(s.a.Report.Jails) },
 	"db has a hostPath": func(s stage) {
 		s.db.Document.Spec.Volumes = append(s.db.Document.Spec.Volumes, apijail.Volume{HostPath: "/srv"})
 	},
@@ -118,6 +123,8 @@ func TestNextPhase_neverRisksTheOnlyCopy(t *testing.T) {
 		{"Copying", "Stopping", []string{"nothing"}},
 		{"Copying", "Copying", []string{"b is busy", "b still pulls", "a is unknown"}},
 		{"Copying", "Reverting", []string{"b fails", "b cannot pull", "b is full", "b is removed", "a is deaf"}},
+		{"Stopping", "Reverting", []string{"it is in doubt"}},
+		{"Starting", "Starting", []string{"it is in doubt"}},
 		{"Stopping", "Switching", []string{"nothing"}},
 		{"Stopping", "Stopping", []string{"a is busy", "b is busy", "b has caught up", "a is unknown", "b is unknown"}},
 		{"Stopping", "Reverting", []string{"a is dead", "b is dead", "db is updated", "it is given up", "it is elsewhere"}},
@@ -335,5 +342,14 @@ func TestSelectedNodes_areTheOnlyOnesWithTheKeyOfASite(t *testing.T) {
 
 	if got := SelectedNodes(s.State, spec); len(got) != 1 || got[0].Name != "edge" {
 		t.Errorf("got %v", got)
+	}
+}
+
+func TestImmovable_inDoubt(t *testing.T) {
+	s := newStage(t)
+	mishaps["it is in doubt"](s)
+
+	if got := Immovable(s.State, s.a, []string{"data"}, nil); got != "it is in doubt" {
+		t.Errorf("got %q", got)
 	}
 }

@@ -62,22 +62,47 @@ func (s *State) absentUsers(node *Node) (jails []*Jail) {
 	}
 
 	for volume, home := range s.Volumes.Recorded {
-		if home != node.Name {
-			continue
-		}
-
-		// The volume of a replica is named SERVICE-INDEX-NAME, and both names may have hyphens.
-		parts := strings.Split(volume, "-")
-		for i, part := range parts {
-			service := s.Services[strings.Join(parts[:i], "-")]
-
-			if index, err := strconv.Atoi(part); err == nil && service != nil {
-				jails = append(jails, service.Replica(index))
-			}
+		if home == node.Name {
+			jails = append(jails, possibleReplicas(s.Services, volume)...)
 		}
 	}
 
 	return jails
+}
+
+// possibleReplicas returns those that may have a volume. It is named SERVICE-INDEX-NAME, and both names may have hyphens.
+func possibleReplicas(services map[string]*Service, volume string) (jails []*Jail) {
+	parts := strings.Split(volume, "-")
+
+	for i, part := range parts {
+		service := services[strings.Join(parts[:i], "-")]
+
+		if index, err := strconv.Atoi(part); err == nil && service != nil {
+			jails = append(jails, service.Replica(index))
+		}
+	}
+
+	return jails
+}
+
+// BackupOf returns the recorded backup of a volume. A restored store may only have it in the template of a service.
+func BackupOf(s *State, volume string) VolumeBackup {
+	record := s.Volumes.Record(volume)
+
+	node := s.Nodes[record.Node]
+	if record.Backup.Secret != "" || node == nil {
+		return record.Backup
+	}
+
+	for _, replica := range possibleReplicas(s.Services, volume) {
+		for _, v := range replica.Document.Spec.Volumes {
+			if v.Name == volume && v.Backup.IsSet() && node.Labels.Match(replica.Document.Spec.NodeSelector) {
+				return VolumeBackup{Secret: v.Backup.Secret, Every: v.Backup.Every, Jail: replica.Name()}
+			}
+		}
+	}
+
+	return VolumeBackup{}
 }
 
 func (v Volumes) addGroupMembers(volumes map[string]bool) {

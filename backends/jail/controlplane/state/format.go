@@ -184,7 +184,8 @@ func (s schema) migrate(key string, data []byte) ([]byte, error) {
 	return statefile.Format{Version: s.version()}.Encode(members)
 }
 
-// MarkRestored changes the records of a backup for its restore: see [NodeRecord.Restored].
+// MarkRestored changes the records of a backup for its restore: see [NodeRecord.Restored] and
+// [VolumeRecord.Unconfirmed].
 func MarkRestored(stored map[string][]byte) error {
 	records, err := Decode(stored)
 	if err != nil {
@@ -195,6 +196,20 @@ func MarkRestored(stored map[string][]byte) error {
 		node.Restored = true
 		stored[NodePrefix+name] = Encode(node)
 	}
+
+	for name, volume := range records.Volumes {
+		volume.Unconfirmed = true
+		volume.Doubt = ""
+
+		// The permission to start empty has probably been used.
+		if volume.Empty {
+			volume.ID = ""
+		}
+
+		stored[VolumePrefix+name] = Encode(volume)
+	}
+
+	delete(stored, RelocationKey) // it would confirm its volumes
 
 	// The nodes may have got further with a move, so its steps could delete the wrong copy.
 	for id := range records.Moves {

@@ -99,7 +99,7 @@ func (s *State) Ready(jail *Jail) bool {
 func (s *State) SaveJail(jail *Jail) {
 	for _, volume := range jail.Document.Spec.Volumes {
 		if jail.Node != "" && jail.isBoundBy(volume) {
-			s.locateVolume(volume, jail.Node)
+			s.locateVolume(volume, jail)
 		}
 	}
 

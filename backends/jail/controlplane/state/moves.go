@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/api/jailapi"
 )
 
 // MovePrefix is followed by the ID of a move.
@@ -17,6 +18,10 @@ type MoveRecord struct {
 	Sequence uint64            `json:"sequence"` // orders moves
 	Volumes  []string          `json:"volumes"`
 	Jails    map[string]uint64 `json:"jails,omitempty"` // their generations when it began
+
+	// See clusterapi.Transfer.
+	Epoch            uint64 `json:"epoch"`
+	DiscardSnapshots bool   `json:"discardSnapshots,omitzero"`
 
 	From    string `json:"from"`
 	FromKey string `json:"fromKey"` // see clusterapi.Identity
@@ -171,8 +176,8 @@ func (s *State) AdvanceMove(move *Move, phase clusterapi.MovePhase, failure stri
 // was interrupted.
 func (s *State) HandOver(move *Move) {
 	for _, volume := range move.Volumes {
-		if s.Volumes.Recorded[volume] == move.From {
-			s.saveVolume(volume, VolumeRecord{Node: move.To})
+		if record := s.Volumes.Record(volume); record.Node == move.From {
+			s.SaveVolume(volume, record.At(move.To, jailapi.VolumeIdentity{ID: record.ID, Epoch: move.Epoch}))
 		}
 	}
 

@@ -3,11 +3,13 @@ package state
 import (
 	"cmp"
 	"net/netip"
+	"slices"
 	"strconv"
 	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
 )
 
 // A Node is a host, with what it has reported and what is assigned to it.
@@ -17,6 +19,9 @@ type Node struct {
 	Status string // such as clusterapi.Alive
 	Report *clusterapi.Report
 	Seen   clusterapi.Position // the newest state of the store that it has received
+
+	// FirstSubnets is from its first heartbeat of this term.
+	FirstSubnets uint64
 
 	Revoked bool          // its key has been revoked
 	Since   time.Duration // when it got its Status
@@ -55,6 +60,14 @@ func (n *Node) Failed(jail *Jail) bool {
 
 // Alive reports whether the node sends heartbeats and follows this store.
 func (n *Node) Alive() bool { return n.Status == clusterapi.Alive }
+
+// HasInventory reports whether the node has listed its volumes in this term.
+func (n *Node) HasInventory() bool { return n.Report.Capacity.Memory > 0 }
+
+// Lists reports whether the node has last reported a volume with a name.
+func (n *Node) Lists(volume string) bool {
+	return slices.ContainsFunc(n.Report.Volumes, func(v jailapi.Volume) bool { return v.Name == volume })
+}
 
 // Committed returns the sum of the requests of all its jails.
 func (n *Node) Committed() clusterapi.Resources { return n.placed.Plus(n.unmanaged) }
@@ -135,6 +148,10 @@ func (s *State) SetStatus(node *Node, status string) {
 	s.touched = true
 	s.unsettleServicesOn(node)
 
+	for _, volume := range node.Report.Volumes {
+		s.Volumes.changed[volume.Name] = true
+	}
+
 	for _, jail := range node.Jails {
 		jail.Observed.interrupt()
 	}
@@ -160,13 +177,17 @@ func (s *State) unsettleServiceOf(replica string) {
 
 // SetReport records a node's complete report, which must not be modified afterwards.
 func (s *State) SetReport(node *Node, report *clusterapi.Report) {
-	s.Volumes.replaceReported(node.Name, node.Report.Volumes, report.Volumes)
+	if s.Volumes.replaceReported(node.Name, node.Report.Volumes, report.Volumes) {
+		s.journal.Fence() // its next assignments say whether that copy counts, and need a position of their own
+		node.Changed = s.journal.Revision()
+	}
 
 	previous := node.Report
 	node.Report = report
 
 	s.observeJails(node, previous)
 	s.noteVolumes(node)
+	noteForgottenVolumes(s, node)
 	s.Groups.observe(node)
 	s.noteCertificates(node)
 

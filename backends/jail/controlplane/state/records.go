@@ -6,6 +6,7 @@ import (
 
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/secret"
 	"github.com/tlspu/keel/core/pki"
 )
@@ -81,6 +82,9 @@ type NodeRecord struct {
 
 	// TunnelKey only changes with a token, so a node cannot take that of another later.
 	TunnelKey clusterapi.TunnelKey `json:"tunnelKey,omitzero"`
+
+	// Hostname is what the node has last reported.
+	Hostname string `json:"hostname,omitzero"`
 
 	// Labels come from operators only. A node that chose its own would choose the Secrets that it gets.
 	Labels Labels `json:"labels,omitzero"`
@@ -188,10 +192,33 @@ type IngressRecord struct {
 type VolumeRecord struct {
 	Node string `json:"node"`
 
-	// Empty is true until the node has created the volume. Only then may a jail start without it.
+	// The identity of the copy that counts. Its ID is empty until the node has reported one.
+	jailapi.VolumeIdentity
+
+	// Empty is true until the node has created the volume. Only then may a jail start without it. With an ID, an operator
+	// has asked for that.
 	Empty bool `json:"empty,omitzero"`
 
-	Group string `json:"group,omitzero"` // see apijail.Volume
+	Group  string       `json:"group,omitzero"` // see apijail.Volume
+	Backup VolumeBackup `json:"backup,omitzero"`
+
+	// Unconfirmed is set while the record may be older than what the nodes have, as after a restore.
+	Unconfirmed bool `json:"unconfirmed,omitzero"`
+	// Doubt is why the jails of the volume are withheld. With Disputed, another copy may be the one that counts.
+	Doubt    string `json:"doubt,omitzero"`
+	Disputed bool   `json:"disputed,omitzero"`
+}
+
+// At returns the record of a volume for which another copy counts.
+func (r VolumeRecord) At(node string, identity jailapi.VolumeIdentity) VolumeRecord {
+	return VolumeRecord{Node: node, VolumeIdentity: identity, Group: r.Group, Backup: r.Backup}
+}
+
+// A VolumeBackup is what a jail has last declared about the backups of a volume.
+type VolumeBackup struct {
+	Secret string `json:"secret"`
+	Every  string `json:"every"`
+	Jail   string `json:"jail"`
 }
 
 // A SecretRecord is a Secret with encrypted values.

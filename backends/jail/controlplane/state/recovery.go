@@ -1,6 +1,10 @@
 package state
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/tlspu/keel/api/jailapi"
+)
 
 // CutOff reports whether a node has neither a route nor endpoints.
 func (n *Node) CutOff() bool { return n.Revoked || n.Lost }
@@ -13,9 +17,15 @@ type Relocation struct {
 	Node    string   `json:"node"`
 	Volumes []string `json:"volumes,omitempty"` // the node has them
 	Empty   []string `json:"empty,omitempty"`   // they begin anew
+
+	// Identities lacks the volumes that have never been created.
+	Identities map[string]jailapi.VolumeIdentity `json:"identities,omitempty"`
+
+	// Assigns gives the node the jails without asking the scheduler, because they may be running there already.
+	Assigns bool `json:"assigns,omitzero"`
 }
 
-// Relocate changes the node of volumes, and makes their jails pending. Any prefix of its writes may be all that is
+// Relocate changes the node of volumes, and takes their jails from other nodes. Any prefix of its writes may be all that is
 // stored, so the first one describes the rest, which the next term then completes.
 func (s *State) Relocate(relocation Relocation) {
 	s.journal.Put(RelocationKey, relocation)
@@ -24,20 +34,23 @@ func (s *State) Relocate(relocation Relocation) {
 
 	for _, jail := range s.UsersOf(volumes) {
 		if jail.Node != relocation.Node {
-			s.unassign(jail, relocation.Node)
+			s.unassign(jail, relocation)
 		}
 	}
 
 	for _, volume := range volumes {
-		s.saveVolume(volume, VolumeRecord{Node: relocation.Node, Empty: slices.Contains(relocation.Empty, volume)})
+		record := s.Volumes.Record(volume).At(relocation.Node, relocation.Identities[volume])
+		record.Empty = slices.Contains(relocation.Empty, volume)
+
+		s.SaveVolume(volume, record)
 	}
 
 	s.journal.Delete(RelocationKey)
 }
 
-// unassign makes a jail pending, and leaves no copy of it behind. If an operator has named its node, that becomes
+// unassign takes a jail from its node, and leaves no copy of it behind. If an operator has named its node, that becomes
 // the destination.
-func (s *State) unassign(jail *Jail, destination string) {
+func (s *State) unassign(jail *Jail, to Relocation) {
 	s.forgetServing(jail)
 
 	pending := jail.Next()
@@ -45,7 +58,11 @@ func (s *State) unassign(jail *Jail, destination string) {
 	pending.Reason = ""
 
 	if pending.Requested != "" {
-		pending.Requested = destination
+		pending.Requested = to.Node
+	}
+
+	if to.Assigns {
+		pending.Node = to.Node
 	}
 
 	s.SaveJail(pending)

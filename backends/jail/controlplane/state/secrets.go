@@ -101,7 +101,8 @@ func (s *State) SaveSecret(document *apijail.Secret) error {
 	s.journal.Put(SecretPrefix+document.Metadata.Name, record)
 	s.Secrets.ByName[document.Metadata.Name] = &Secret{SecretRecord: record, values: values}
 
-	if _, hasLogins := values[apijail.LoginKey]; hasLogins {
+	// These reach nodes outside the generations of jails.
+	if values[apijail.LoginKey] != nil || values[apijail.RepositoryKey] != nil {
 		for _, node := range s.Nodes {
 			node.Changed = s.journal.Revision()
 		}
@@ -114,4 +115,10 @@ func (s *State) SaveSecret(document *apijail.Secret) error {
 func (s *State) ForgetSecret(name string) {
 	s.journal.Delete(SecretPrefix + name)
 	delete(s.Secrets.ByName, name)
+
+	for volume, record := range s.Volumes.records {
+		if record.Backup.Secret == name {
+			s.Volumes.notify(volume, s.Nodes, s.journal.Revision())
+		}
+	}
 }

@@ -183,7 +183,7 @@ func TestVolumes_adoptExistingData(t *testing.T) {
 	place(s, "db", "a", dataVolume)
 	expect(t, "has data", s.Volumes.HasData("data"), true)
 
-	s.DiscardVolume("data")
+	s.Relocate(Relocation{Node: s.Volumes.Recorded["data"], Empty: []string{"data"}})
 	expect(t, "after discarding it", s.Volumes.HasData("data"), false)
 }
 

@@ -19,6 +19,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver/linux/wireguard"
 	"github.com/tlspu/keel/backends/jail/filework"
 	"github.com/tlspu/keel/backends/jail/internal/task"
+	"github.com/tlspu/keel/backends/jail/volumefs"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/statefile"
@@ -76,27 +77,30 @@ func New(o Options) (driver.Driver, error) {
 	s.cgroups.thawAll()
 
 	return driver.Driver{
-		OS:               "linux",
-		QuotaNotEnforced: "the linux driver does not enforce disk quotas",
-		Jails:            jails{s},
-		Datasets:         datasets{s},
-		Mounts:           mounts{s},
-		Network:          network{s},
-		Snapshots:        snapshots{s},
-		Quarantine:       quarantine{s},
-		Isolate:          network{s}.isolate,
-		Dial:             new(net.Dialer).DialContext,
-		CheckPort:        s.local.checkPort,
-		Directories:      directories{s},
-		Maintain:         s.local.maintain,
-		CopyDirectory:    filework.Seed,
-		FindChanged:      filework.FindChanged,
-		Meter:            meter{s},
-		Narrow:           s.narrow,
-		ConfigureCluster: network{s}.configureCluster,
-		RequireTunnel:    network{s}.requireTunnel,
-		ShortenKeepAlive: shortenKeepAlive,
-		CheckSandbox:     s.checkSandbox,
+		OS:                 "linux",
+		QuotaNotEnforced:   "the linux driver does not enforce disk quotas",
+		Jails:              jails{s},
+		Datasets:           datasets{s},
+		Mounts:             mounts{s},
+		Network:            network{s},
+		Snapshots:          snapshots{s},
+		Quarantine:         quarantine{s},
+		Isolate:            network{s}.isolate,
+		Dial:               new(net.Dialer).DialContext,
+		CheckPort:          s.local.checkPort,
+		Directories:        directories{s},
+		Beside:             datasets{s}.dir,
+		Pause:              jails{s}.whileFrozen,
+		CopiesForSnapshots: !volumefs.HasReflinks(s.DataDir),
+		Maintain:           s.local.maintain,
+		CopyDirectory:      filework.Seed,
+		FindChanged:        filework.FindChanged,
+		Meter:              meter{s},
+		Narrow:             s.narrow,
+		ConfigureCluster:   network{s}.configureCluster,
+		ShortenKeepAlive:   shortenKeepAlive,
+		CheckSandbox:       s.checkSandbox,
+		RequireTunnel:      network{s}.requireTunnel,
 		NewImage: func(image, _ string) string {
 			return "run keel image import " + image + " FILE with a tarball of its root file system"
 		},

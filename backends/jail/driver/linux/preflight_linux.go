@@ -13,6 +13,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/driver/linux/userns"
 	"github.com/tlspu/keel/backends/jail/rootfs"
+	"github.com/tlspu/keel/backends/jail/volumefs"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/report"
 )
@@ -67,6 +68,17 @@ func Prerequisites(stateDir string) []driver.Prerequisite {
 			Name: "state directory",
 			Check: func(context.Context) (string, error) {
 				return checkFileSystem(stateDir)
+			},
+		},
+		{
+			Name:     "snapshots",
+			Optional: true,
+			Check: func(context.Context) (string, error) {
+				if volumefs.HasReflinks(rootfs.ExistingPart(stateDir + "/data")) {
+					return "", nil
+				}
+
+				return driver.SnapshotWarning, nil
 			},
 		},
 		{Name: "firewall", Check: checkFirewall},

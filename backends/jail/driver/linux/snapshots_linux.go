@@ -309,6 +309,15 @@ func (s snapshots) prepareRestore(ctx context.Context, r driver.Restoration, tmp
 		trees = append(trees, volumefs.Pair{From: content, To: s.member(tmp, volume) + incomingDir})
 	}
 
+	if r.Consume {
+		var err error
+		for _, tree := range trees {
+			err = errors.Join(err, move(tree.From, tree.To))
+		}
+
+		return err
+	}
+
 	if err := filework.Mirror(ctx, trees, nil); err != nil {
 		return err
 	}

@@ -2,7 +2,6 @@ package firewall
 
 import (
 	"maps"
-	"math"
 	"net/netip"
 	"reflect"
 	"slices"
@@ -10,6 +9,7 @@ import (
 	"github.com/google/nftables"
 
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/driver/linux/nft"
 	"github.com/tlspu/keel/backends/jail/driver/linux/wireguard"
 )
@@ -158,7 +158,11 @@ func (b builder) addOutbound() {
 	// WireGuard and SIP send from the port on which they listen.
 	own := b.Set("own-ports", addressAndPort())
 
+	var published []apijail.Port
+
 	for _, target := range b.Targets {
+		published = append(published, target.Ports...)
+
 		for _, port := range target.Ports {
 			if port.Network() == "udp" && port.HostIP == "" && port.HostPort == port.ContainerPort {
 				own.Add(nft.AddrPortBytes(netip.AddrPortFrom(target.Address.Addr(), uint16(port.HostPort))), nil)
@@ -170,36 +174,10 @@ func (b builder) addOutbound() {
 	rule(nft.Protocol("udp"), nft.PairInSet("own-ports", nft.Source, nft.SourcePort), nft.Masquerade())
 
 	for _, protocol := range []string{"tcp", "udp"} {
-		rule(nft.Protocol(protocol), nft.MasqueradeTo(b.sourcePorts(protocol)))
+		rule(nft.Protocol(protocol), nft.MasqueradeTo(driver.SourcePorts(published, protocol)))
 	}
 
 	rule(nft.Masquerade())
-}
-
-// sourcePorts returns the longest range of ephemeral ports in which none is published.
-func (c Config) sourcePorts(protocol string) (first, last uint16) {
-	const lowest = 32768
-
-	taken := []int{lowest - 1, math.MaxUint16 + 1}
-
-	for _, target := range c.Targets {
-		for _, port := range target.Ports {
-			if port.HostPort >= lowest && port.Network() == protocol {
-				taken = append(taken, port.HostPort)
-			}
-		}
-	}
-
-	slices.Sort(taken)
-
-	widest := 1
-	for i := 2; i < len(taken); i++ {
-		if taken[i]-taken[i-1] > taken[widest]-taken[widest-1] {
-			widest = i
-		}
-	}
-
-	return uint16(taken[widest-1] + 1), uint16(taken[widest] - 1)
 }
 
 func addressAndPort() nftables.SetDatatype {

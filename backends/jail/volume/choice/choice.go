@@ -1,19 +1,69 @@
-package cluster
+// Package choice decides from which backups volumes are recovered. It does no I/O.
+package choice
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
 	"github.com/tlspu/keel/api/jailapi"
 )
 
-// Choose returns one backup for each of the Sources. available has the backups by volume, the oldest first, and
+// A Volume is one that needs a backup.
+type Volume struct {
+	Name string
+
+	// Identity is that of the copy that was in use last, if that is known for certain.
+	Identity jailapi.VolumeIdentity
+
+	// Schedule is the same for volumes that are backed up at one instant, and empty if that is unknown.
+	Schedule string
+}
+
+// Line returns the backups of a volume among those with its name, the one to recover last. It fails if that may be from
+// an empty successor, or from one of two copies that were both in use.
+func Line(v Volume, backups []jailapi.Backup) ([]jailapi.Backup, error) {
+	line := slices.DeleteFunc(slices.Clone(backups), func(b jailapi.Backup) bool {
+		return v.Identity.ID != "" && b.Series != v.Identity.ID
+	})
+
+	slices.SortStableFunc(line, func(a, b jailapi.Backup) int {
+		return cmp.Or(cmp.Compare(a.Epoch, b.Epoch), a.Created.Compare(b.Created))
+	})
+
+	doubt := func(what string) error {
+		return jailapi.Invalid.Errorf("the repository has backups of %s %s: give an ID from keel volume backups %[2]s", what, v.Name)
+	}
+
+	if len(line) == 0 {
+		return nil, doubt("only other volumes named")
+	}
+
+	latest := line[len(line)-1]
+	isConfirmed := v.Identity.ID != "" && latest.Epoch == v.Identity.Epoch
+
+	for _, b := range line {
+		isTwin := b.Epoch == latest.Epoch && b.Host != latest.Host
+		hasRunOn := b.Created.After(latest.Created) && !isConfirmed
+
+		switch {
+		case b.Series != latest.Series:
+			return nil, doubt("several volumes named")
+		case isTwin, hasRunOn:
+			return nil, doubt("several copies of volume")
+		}
+	}
+
+	return line, nil
+}
+
+// Backups returns one backup for each of the volumes. available has the backups by volume, the oldest first, and
 // ids are those that the operator has named.
 //
 // A volume gets the backup that is named, or else its latest. Volumes that are backed up together get backups
 // of one instant, even if the node was lost before it had stored the last one of all.
-func (p RecoveryPlan) Choose(available map[string][]jailapi.Backup, ids []string) ([]jailapi.Backup, error) {
-	choice := backupChoice{plan: p, available: available, chosen: map[string]jailapi.Backup{}}
+func Backups(volumes []Volume, available map[string][]jailapi.Backup, ids []string) ([]jailapi.Backup, error) {
+	choice := backupChoice{volumes: volumes, available: available, chosen: map[string]jailapi.Backup{}}
 
 	for _, id := range ids {
 		if err := choice.takeNamed(id); err != nil {
@@ -23,49 +73,48 @@ func (p RecoveryPlan) Choose(available map[string][]jailapi.Backup, ids []string
 
 	var backups []jailapi.Backup
 
-	for _, source := range p.Sources {
+	for _, source := range volumes {
 		if err := choice.complete(source); err != nil {
 			return nil, err
 		}
 
-		backups = append(backups, choice.chosen[source.Volume])
+		backups = append(backups, choice.chosen[source.Name])
 	}
 
 	return backups, nil
 }
 
 type backupChoice struct {
-	plan      RecoveryPlan
+	volumes   []Volume
 	available map[string][]jailapi.Backup
 	chosen    map[string]jailapi.Backup // by volume
 }
 
 func (c backupChoice) takeNamed(id string) error {
-	for _, source := range c.plan.Sources {
-		backups := c.available[source.Volume]
+	for _, source := range c.volumes {
+		backups := c.available[source.Name]
 
 		index := slices.IndexFunc(backups, func(backup jailapi.Backup) bool { return backup.ID == id })
 		if index < 0 {
 			continue
 		}
 
-		if other, taken := c.chosen[source.Volume]; taken && other.ID != id {
+		if other, taken := c.chosen[source.Name]; taken && other.ID != id {
 			return jailapi.Invalid.Errorf("%s and %s are both backups of volume %s: name one",
-				other.ID, id, source.Volume)
+				other.ID, id, source.Name)
 		}
 
-		c.chosen[source.Volume] = backups[index]
+		c.chosen[source.Name] = backups[index]
 
 		return nil
 	}
 
-	return jailapi.NotFound.Errorf("volume %s has no backup %q: keel volume backups %[1]s lists them",
-		c.plan.request.Volume, id)
+	return jailapi.NotFound.Errorf("the repository has no backup %q of these volumes: keel volume backups lists them", id)
 }
 
 // complete chooses the backup of a volume, unless it has one.
-func (c backupChoice) complete(source BackupSource) error {
-	volume := source.Volume
+func (c backupChoice) complete(source Volume) error {
+	volume := source.Name
 	if _, done := c.chosen[volume]; done {
 		return nil
 	}
@@ -73,7 +122,7 @@ func (c backupChoice) complete(source BackupSource) error {
 	backups := c.available[volume]
 	if len(backups) == 0 {
 		return jailapi.NotFound.Errorf("the repository has no backup of volume %s: "+
-			"check the Secret %s, or give up its data with --start-empty %[1]s", volume, source.Secret)
+			"check the Secret, or give up its data with --start-empty %[1]s", volume)
 	}
 
 	companions := c.companionsOf(source)
@@ -84,15 +133,15 @@ func (c backupChoice) complete(source BackupSource) error {
 		}
 	}
 
-	if _, certain := jailapi.LatestBackup(backups, c.plan.From); !certain {
-		return jailapi.Invalid.Errorf(
-			"the repository has backups of several volumes named %s: give an ID from keel volume backups %[1]s", volume)
+	backups, err := Line(source, backups)
+	if err != nil {
+		return err
 	}
 
 	latest := backups[len(backups)-1]
 
 	for _, backup := range slices.Backward(backups) {
-		if backup.Series == latest.Series && c.allHaveInstantOf(companions, backup) {
+		if c.allHaveInstantOf(companions, backup) {
 			latest = backup
 			break
 		}
@@ -120,10 +169,10 @@ func (c backupChoice) checkRecent(volumes []string, instant jailapi.Backup) erro
 }
 
 // companionsOf returns the other volumes that are backed up together with one.
-func (c backupChoice) companionsOf(source BackupSource) (volumes []string) {
-	for _, other := range c.plan.Sources {
-		if other.Volume != source.Volume && other.Schedule == source.Schedule && source.Schedule != "" {
-			volumes = append(volumes, other.Volume)
+func (c backupChoice) companionsOf(source Volume) (volumes []string) {
+	for _, other := range c.volumes {
+		if other.Name != source.Name && other.Schedule == source.Schedule && source.Schedule != "" {
+			volumes = append(volumes, other.Name)
 		}
 	}
 

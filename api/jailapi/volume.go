@@ -1,0 +1,60 @@
+package jailapi
+
+import (
+	"fmt"
+	"time"
+)
+
+// ChooseVolume says which data counts for a volume: the copy that the host has, or with ?empty=true a new and empty
+// one. No copy is deleted. A control plane adds the lowest ?epoch= that the copy may get. The response is a
+// VolumeIdentity.
+const ChooseVolume = "POST /volumes/{name}/choose"
+
+// A VolumeIdentity tells apart the copies of a volume, and volumes with the same name.
+type VolumeIdentity struct {
+	// ID is the same for all copies and backups of one volume. It is empty while it is unknown.
+	ID string `json:"id,omitempty" yaml:"id,omitempty"`
+	// Epoch begins at 1, and rises whenever another copy takes over. Only the highest may be used.
+	Epoch uint64 `json:"epoch,omitempty" yaml:"epoch,omitempty"`
+}
+
+// Text is for messages.
+func (i VolumeIdentity) Text() string { return fmt.Sprintf("%.8s at epoch %d", i.ID, i.Epoch) }
+
+// HigherEpoch returns the higher of two epochs, unless the claimed one is so far ahead that it could use up all numbers.
+func HigherEpoch(known, claimed uint64) uint64 {
+	const maxLead = 1 << 40
+
+	if claimed > known && claimed-known <= maxLead {
+		return claimed
+	}
+
+	return known
+}
+
+// A VolumeCopy describes the data that one host has under the name of a volume.
+type VolumeCopy struct {
+	VolumeIdentity `yaml:",inline"`
+
+	Since time.Time `json:"since,omitzero" yaml:"since,omitempty"` // when it got its epoch
+	Used  time.Time `json:"used,omitzero" yaml:"used,omitempty"`   // when a jail last gave it up
+
+	// Cluster is set once a control plane has assigned it.
+	Cluster bool `json:"cluster,omitempty" yaml:"cluster,omitempty"`
+	// Pending is set from a move or a recovery until the control plane has put the copy to use.
+	Pending bool `json:"pending,omitempty" yaml:"pending,omitempty"`
+	// Fenced is set while a move keeps jails off it.
+	Fenced bool `json:"fenced,omitempty" yaml:"fenced,omitempty"`
+	// Newer is the epoch of a copy that has taken its place, as far as the host knows.
+	Newer uint64 `json:"newer,omitempty" yaml:"newer,omitempty"`
+	// Problem is why no jail starts on it, with the remedies.
+	Problem string `json:"problem,omitempty" yaml:"problem,omitempty"`
+}
+
+// A NodeCopy is a copy of a volume in a cluster.
+type NodeCopy struct {
+	VolumeCopy `yaml:",inline"`
+
+	Node  string `json:"node" yaml:"node"`
+	InUse bool   `json:"inUse" yaml:"inUse"` // a jail on that node declares it
+}

@@ -1,0 +1,135 @@
+package client
+
+import (
+	"context"
+	"fmt"
+	"net/url"
+	"strconv"
+	"time"
+
+	"github.com/tlspu/keel/api/document"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
+)
+
+type chooseSettings struct {
+	Settings
+	Empty bool `flag:"empty" usage:"start with an empty volume, in place of one that is missing or has only backups"`
+	Yes   bool `flag:"yes" usage:"confirm the loss of data; the jails lack what only other copies and backups have"`
+}
+
+func copyCommands() []plugin.Command {
+	return []plugin.Command{{
+		Name:    "volume copies",
+		Args:    "NAME",
+		Summary: "list the copies of a volume",
+		Long: `List what each node has under the name of a volume. A move or a recovery raises
+the epoch, and jails only start on the copy with the highest. SINCE is when a
+copy got its epoch.`,
+		Example:  "  keel volume copies db-0-data",
+		Settings: kindSettings,
+		Complete: completeVolumes,
+		Run:      listCopies,
+	}, {
+		Name:    "volume choose",
+		Args:    "NAME",
+		Summary: "say which data counts for a volume in doubt",
+		Long: `Let the jails of a volume use the copy on this host, or in a cluster the one on
+--node, whatever speaks against it. It gets the highest epoch. No other copy and
+no backup is deleted.`,
+		Example:  "  keel volume choose db-0-data --node node-2 --yes\n  keel volume choose postgres-data --empty --yes",
+		Settings: func() any { return &chooseSettings{Settings: settings()} },
+		Complete: completeVolumes,
+		Run:      chooseVolume,
+	}}
+}
+
+func listCopies(ctx context.Context, env plugin.Env, settings any) error {
+	s := settings.(*Settings)
+
+	if len(env.Args) != 1 {
+		return usage("name one volume, as keel volume list prints them")
+	}
+
+	volume, err := fetch[jailapi.Volume](ctx, s, jailapi.GetVolume, env.Args[0], nil)
+	if err != nil {
+		return err
+	}
+
+	if volume.Node == "" {
+		volume.Copies = []jailapi.NodeCopy{{VolumeCopy: volume.VolumeCopy, InUse: len(volume.Jails) > 0}}
+	}
+
+	rows := [][]string{{"NODE", "ID", "EPOCH", "SINCE", "LAST USED", "STATE"}}
+
+	for _, c := range volume.Copies {
+		used := timeOrNothing(c.Used)
+		if c.InUse {
+			used = "in use"
+		}
+
+		id := document.Printable(fmt.Sprintf("%.8s", c.ID))
+		rows = append(rows, []string{c.Node, id, fmt.Sprint(c.Epoch), timeOrNothing(c.Since), used, stateOfCopy(volume, c)})
+	}
+
+	if volume.Problem != "" {
+		defer warn(env, volume.Problem)
+	}
+
+	return report.WriteTable(env.Out, rows)
+}
+
+func timeOrNothing(t time.Time) string {
+	if t.IsZero() {
+		return ""
+	}
+
+	return t.Format(time.RFC3339)
+}
+
+func stateOfCopy(volume jailapi.Volume, c jailapi.NodeCopy) string {
+	switch {
+	case c.Newer != 0:
+		return fmt.Sprint("replaced by epoch ", c.Newer)
+	case c.Pending:
+		return "never used"
+	case c.Fenced:
+		return "part of a move"
+	case volume.Problem != "":
+		return "in doubt"
+	case c.Node == volume.Node:
+		return "current"
+	case c.ID == volume.ID:
+		return fmt.Sprint("replaced by epoch ", volume.Epoch)
+	default:
+		return "another volume"
+	}
+}
+
+func chooseVolume(ctx context.Context, env plugin.Env, settings any) error {
+	s := settings.(*chooseSettings)
+
+	switch {
+	case len(env.Args) != 1:
+		return usage("name one volume, as keel volume list prints them")
+	case s.Empty && s.Node != "":
+		return usage("an empty volume begins on the node of its jails: leave out --node")
+	case !s.Yes:
+		return usage(fmt.Sprintf("%s would lack what only its other copies and its backups have: confirm with --yes", env.Args[0]))
+	}
+
+	query := url.Values{"empty": {strconv.FormatBool(s.Empty)}}
+
+	chosen, err := copyData[jailapi.VolumeIdentity](ctx, &s.Settings, jailapi.ChooseVolume, env.Args[0], query, nil)
+
+	switch {
+	case err != nil:
+	case s.Empty:
+		_, err = fmt.Fprintf(env.Out, "%s starts empty; its backups stay\n", env.Args[0])
+	default:
+		_, err = fmt.Fprintf(env.Out, "this copy of %s counts, at epoch %d\n", env.Args[0], chosen.Epoch)
+	}
+
+	return err
+}

@@ -1,0 +1,148 @@
+package cluster
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/controlplane/custody"
+	"github.com/tlspu/keel/backends/jail/controlplane/state"
+)
+
+// reviewVolumes brings the records of volumes in line with what the nodes report.
+func reviewVolumes(cluster *state.State, nodeTimeout time.Duration) {
+	unsettled := cluster.Volumes.TakeUnsettled()
+	if len(unsettled) == 0 {
+		return
+	}
+
+	evidence := custody.Gather(cluster, nodeTimeout)
+
+	for _, name := range unsettled {
+		before := cluster.Volumes.Record(name)
+		after := evidence.Judge(name)
+
+		if after.Node != before.Node {
+			cluster.Relocate(takeover(name, after.Node, after.VolumeIdentity))
+			cluster.Events.Record("volume/"+name, clusterapi.VolumeFound, "on %s at epoch %d, and no longer on %s",
+				after.Node, after.Epoch, before.Node)
+		}
+
+		cluster.SaveVolume(name, after)
+
+		if after.Disputed && !before.Disputed && !after.Unconfirmed {
+			cluster.Events.Record("volume/"+name, clusterapi.VolumeInDoubt, "%s", after.Doubt)
+		}
+	}
+}
+
+func takeover(volume, node string, identity jailapi.VolumeIdentity) state.Relocation {
+	return state.Relocation{
+		Node:       node,
+		Volumes:    []string{volume},
+		Identities: map[string]jailapi.VolumeIdentity{volume: identity},
+		Assigns:    true,
+	}
+}
+
+// checkUndisputed fails unless it is known that no other copy than the recorded one may count.
+func checkUndisputed(cluster *state.State, volumes ...string) error {
+	for _, volume := range volumes {
+		if record := cluster.Volumes.Record(volume); record.Disputed || (record.Unconfirmed && record.Doubt == "") {
+			return jailapi.Conflict.Errorf("%s", cluster.Volumes.Doubt(volume))
+		}
+	}
+
+	return nil
+}
+
+// CheckChoice returns the node whose copy an operator chooses, and the lowest epoch for that. node may be empty if
+// there is only one copy.
+func (v Volumes) CheckChoice(name, node string) (chosen string, epoch uint64, err error) {
+	copies := v.state.Volumes.Copies(name)
+	if node == "" && len(copies) == 1 {
+		node = copies[0].Node
+	}
+
+	home := v.state.Nodes[v.state.Volumes.Recorded[name]]
+	move := v.state.LastMove(name)
+
+	switch {
+	case !slices.ContainsFunc(copies, func(c jailapi.NodeCopy) bool { return c.Node == node }):
+		err = jailapi.Invalid.Errorf("volume %s has %d copies: name a node from keel volume copies %[1]s with --node", name, len(copies))
+	case move != nil && (move.Transfers() || move.Phase == clusterapi.MoveSwitching):
+		err = errUnderWay(move)
+	case home != nil && !home.CutOff() && !home.Alive() && home.Status != clusterapi.Held:
+		err = errMayWrite(home, name)
+	}
+
+	return node, custody.NextEpoch(v.state, name), err
+}
+
+func errMayWrite(home *state.Node, volume string) error {
+	if home.Status == clusterapi.Held {
+		return jailapi.Conflict.Errorf("node %s is Held: see keel get nodes", home.Name)
+	}
+
+	return jailapi.Conflict.Errorf("node %s is %s, but may still write to volume %s: "+
+		"if it is gone, run keel cluster declare-lost %[1]s", home.Name, home.Status, volume)
+}
+
+// Choose records the identity that the node of CheckChoice has given its copy, and assigns it the volume's jails.
+func (v Volumes) Choose(name, node string, identity jailapi.VolumeIdentity) error {
+	if _, _, err := v.CheckChoice(name, node); err != nil {
+		return err
+	}
+
+	if record := v.state.Volumes.Record(name); identity.Epoch <= record.Epoch && record.Node != node {
+		return jailapi.Conflict.Errorf("volume %s has changed meanwhile: see keel volume copies %[1]s", name)
+	}
+
+	v.state.Relocate(takeover(name, node, identity))
+	v.state.Events.Record("volume/"+name, clusterapi.VolumeChosen, "the copy on %s counts, at epoch %d", node, identity.Epoch)
+
+	return nil
+}
+
+// ChooseEmpty lets the jails of a volume that their node lacks start with an empty one.
+func (v Volumes) ChooseEmpty(name string) (jailapi.VolumeIdentity, error) {
+	record := v.state.Volumes.Record(name)
+	home := v.state.Nodes[record.Node]
+
+	err := checkUndisputed(v.state, name)
+
+	switch {
+	case err != nil:
+	case home == nil:
+		err = clusterapi.Missing("volume", name)
+	case home.Lost:
+		err = jailapi.Conflict.Errorf("node %s is lost: use keel volume recover %s --start-empty %[2]s", home.Name, name)
+	case !home.Alive():
+		err = errMayWrite(home, name)
+	case home.Lists(name), !record.Empty && !v.Lost(name, home.Name):
+		err = jailapi.Conflict.Errorf("node %s has a copy of volume %s: leave out --empty, or destroy that with keel volume rm",
+			home.Name, name)
+	}
+
+	if err != nil {
+		return jailapi.VolumeIdentity{}, err
+	}
+
+	record = record.At(record.Node, newIdentity(v.state, name))
+	record.Empty = true
+
+	v.state.SaveVolume(name, record)
+	v.state.Events.Record("volume/"+name, clusterapi.VolumeDiscarded, "its jails may start with an empty one")
+
+	return record.VolumeIdentity, nil
+}
+
+// newIdentity is that of an empty successor. Its epoch tells the old copies that they have been replaced.
+func newIdentity(cluster *state.State, volume string) jailapi.VolumeIdentity {
+	sum := sha256.Sum256(fmt.Append(nil, volume, cluster.Position()))
+
+	return jailapi.VolumeIdentity{ID: fmt.Sprintf("%x", sum[:13]), Epoch: custody.NextEpoch(cluster, volume)}
+}

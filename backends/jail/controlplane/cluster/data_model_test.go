@@ -1,0 +1,491 @@
+package cluster
+
+import (
+	"cmp"
+	"errors"
+	"flag"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"pgregory.net/rapid"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/controlplane/state"
+	"github.com/tlspu/keel/backends/jail/restic"
+	"github.com/tlspu/keel/backends/jail/volume/label"
+	"github.com/tlspu/keel/backends/jail/volume/series"
+	"github.com/tlspu/keel/test/datahistory"
+)
+
+const dbVolume = "db-0-data"
+
+// A dataModel adds labels and a repository to the hosts. The rules for both are those of the agent.
+type dataModel struct {
+	*moveSimulation
+
+	t        rapid.TB
+	replicas int
+
+	contents [][]int                // a copy or a backup has an index of this
+	labels   map[string]label.Label // by host
+	backups  []restic.Backup        // Data is the content
+	made     int
+	store    map[string][]byte
+}
+
+func newDataModel(t rapid.TB, s *simulation) *dataModel {
+	d := &dataModel{moveSimulation: withMoves(s), t: t, contents: [][]int{nil}, labels: map[string]label.Label{}}
+
+	values := map[string]string{apijail.RepositoryKey: "rest:http://backups", apijail.PasswordKey: "hunter2"}
+	must(s.Secrets().Apply(secretDoc("backups", values)))
+	d.run(1)
+
+	return d
+}
+
+func (d *dataModel) run(seconds int) {
+	for range seconds {
+		d.reconcile()
+
+		for _, h := range d.hosts {
+			d.beat(h, false)
+			d.act(d.movers[h.name])
+		}
+	}
+}
+
+// act is one pass of an agent.
+func (d *dataModel) act(h *mover) {
+	if h.machine.agentDown {
+		h.sync()
+		return
+	}
+
+	l, had := d.labels[h.name]
+	assigned := h.received.Volumes[dbVolume]
+
+	if had {
+		l = l.Following(assigned, h.name, h.fences[dbVolume] != "")
+	}
+
+	isWrong := assigned.Identity.ID != "" && assigned.Identity != l.VolumeIdentity
+	isUnusable := isWrong || l.CheckCurrent(dbVolume) != nil || l.Pending || h.fences[dbVolume] != ""
+	isRefused := (had && isUnusable) || (!had && len(d.backups) > 0)
+
+	jails := h.received.Jails
+	if len(jails) > 0 && isRefused {
+		h.received.Jails = map[string]clusterapi.Assignment{"db-0": {Withheld: "refused"}}
+	}
+
+	d.work(h)
+	h.received.Jails = jails
+
+	transfer, hasArrived := h.received.Transfers[h.fences[dbVolume]]
+
+	switch {
+	case !h.machine.volumes[dbVolume]:
+		delete(d.labels, h.name)
+		return
+	case had:
+	case hasArrived:
+		l = d.labels[transfer.Peer.Name].Successor(transfer.Epoch, d.clock)
+		l.Pending = true
+	default:
+		l = label.New(d.clock)
+	}
+
+	d.labels[h.name] = l
+
+	reported := jailapi.Volume{Name: dbVolume, VolumeCopy: l.Describe(dbVolume), Jails: state.SortedKeys(h.machine.processes)}
+	reported.Fenced = h.fences[dbVolume] != ""
+	h.report.Volumes = []jailapi.Volume{reported}
+}
+
+// until repeats a command, as an operator would.
+func (d *dataModel) until(what string, try func() error) {
+	d.t.Helper()
+
+	for second := 0; ; second++ {
+		err := try()
+		d.run(1)
+
+		if err == nil {
+			return
+		}
+
+		if second > 40 {
+			d.t.Fatalf("%s: %v\n%+v\n%+v", what, err, d.state.Volumes.Record(dbVolume), d.state.Volumes.Copies(dbVolume))
+		}
+	}
+}
+
+func (d *dataModel) await(what string, condition func() bool) {
+	d.t.Helper()
+
+	d.until(what, func() error {
+		if condition() {
+			return nil
+		}
+
+		return errors.New("timed out")
+	})
+}
+
+func (d *dataModel) home() (h *mover) {
+	d.until("locate", func() error {
+		node, err := d.Volumes().Locate(dbVolume, "")
+		h = d.movers[node]
+
+		return err
+	})
+
+	return h
+}
+
+func (d *dataModel) Running() (nodes []string) {
+	for _, h := range d.hosts {
+		if h.machine.processes["db-0"] != nil {
+			nodes = append(nodes, h.name)
+		}
+	}
+
+	return nodes
+}
+
+func (d *dataModel) Append(node string, row int) []int {
+	d.await("ready on "+node, func() bool {
+		jail := d.state.Jails["db-0"]
+		return jail != nil && jail.Node == node && d.state.Ready(jail)
+	})
+
+	h := d.movers[node]
+	rows := append(slices.Clone(d.contents[h.rows[dbVolume]]), row)
+
+	h.rows[dbVolume] = len(d.contents)
+	d.contents = append(d.contents, rows)
+
+	// A copy that was cut off keeps its schedule too.
+	if row%3 == 0 {
+		for _, running := range d.Running() {
+			d.backUp(d.movers[running], restic.Backup{Ready: true})
+		}
+	}
+
+	return rows
+}
+
+func (d *dataModel) Scale(replicas int) {
+	d.replicas = replicas
+	must(0, d.applyService("db", replicas, "v1", backedUp))
+	d.run(8)
+}
+
+func (d *dataModel) Snapshot() string { return strconv.Itoa(d.home().rows[dbVolume]) }
+
+func (d *dataModel) RestoreSnapshot(name string) { d.home().rows[dbVolume] = must(strconv.Atoi(name)) }
+
+func (d *dataModel) BackUp() string { return d.backUp(d.home(), restic.Backup{Manual: true}) }
+
+func (d *dataModel) backUp(h *mover, b restic.Backup) string {
+	l := d.labels[h.name]
+
+	d.made++
+	b.ID = fmt.Sprintf("%08x", d.made)
+	b.Series = l.ID
+	b.Epoch = l.Epoch
+	b.Host = h.name
+	b.Writer = h.name
+	b.Created = l.History.DateAfter(d.clock)
+	b.Trusted = strings.Join(l.History.Trusted, " ")
+	b.Data = int64(h.rows[dbVolume])
+
+	l.History.Add(b.Writer, b.Created)
+	d.backups = append(d.backups, b)
+
+	if rival, found := l.History.Rival(l.VolumeIdentity, d.backups); found {
+		l.Rival = label.Rival{Epoch: rival.Epoch, Host: rival.Host}
+	} else {
+		expired := l.History.Expired(l.ID, d.backups, apijail.Retention{Last: 1})
+		d.backups = slices.DeleteFunc(d.backups, func(b restic.Backup) bool { return slices.Contains(expired, b) })
+	}
+
+	d.labels[h.name] = l
+
+	return b.ID
+}
+
+func (d *dataModel) Verify() {
+	node := d.home().name
+
+	l := d.labels[node]
+	own := l.History.Own(l.ID, d.backups)
+	l.History.Trusted = []string{own[len(own)-1].ID}
+
+	d.labels[node] = l
+}
+
+func (d *dataModel) Backups() (ids []string) {
+	for _, b := range d.backups {
+		ids = append(ids, b.ID)
+	}
+
+	return ids
+}
+
+func (d *dataModel) backup(id string) restic.Backup { return d.backups[slices.Index(d.Backups(), id)] }
+
+func (d *dataModel) RestoreBackup(id string) {
+	if slices.Contains(d.Backups(), id) { // the schedule goes on
+		d.home().rows[dbVolume] = int(d.backup(id).Data)
+	}
+}
+
+func (d *dataModel) remove(h *mover) {
+	clear(h.machine.volumes)
+	clear(h.rows)
+	clear(h.fences)
+	delete(d.labels, h.name)
+}
+
+func (d *dataModel) Move(to string) {
+	home := d.home()
+
+	for _, h := range d.movers {
+		if h != home && !h.cut && cmp.Or(to, h.name) == h.name {
+			d.remove(h)
+		}
+	}
+
+	d.until("move", func() error { return second(d.Moves().Begin(dbVolume, clusterapi.MoveRequest{To: to})) })
+	d.await("the end of the move", func() bool { return d.status().Phase == clusterapi.MoveDone })
+}
+
+func (d *dataModel) Drain(node string) string {
+	must(d.Nodes().Drain(node))
+	d.Move("")
+	must(d.Nodes().Uncordon(node))
+
+	return d.home().name
+}
+
+func (d *dataModel) DeclareLost(node string) {
+	d.until("declare lost", func() error { return second(d.Nodes().DeclareLost(node)) })
+}
+
+func (d *dataModel) Recover() string {
+	var plan RecoveryPlan
+
+	d.until("recover", func() (err error) {
+		for _, node := range append([]string{""}, datahistory.Nodes()...) {
+			if node != "" && d.movers[node].cut {
+				continue
+			}
+
+			if plan, err = d.Recoveries().Plan(RecoveryRequest{Volume: dbVolume, Node: node, Secret: "backups"}); err == nil {
+				break
+			}
+		}
+
+		return err
+	})
+
+	var listed []jailapi.Backup
+	for _, b := range d.backups {
+		listed = append(listed, jailapi.Backup{ID: b.ID, Series: b.Series, Epoch: b.Epoch, Host: b.Host, Created: b.Created})
+	}
+
+	// If it is asked, the operator takes the last one of the highest epoch.
+	from := slices.MaxFunc(d.backups, func(a, b restic.Backup) int { return cmp.Or(cmp.Compare(a.Epoch, b.Epoch), cmp.Compare(a.ID, b.ID)) })
+	identity := jailapi.VolumeIdentity{ID: from.Series, Epoch: max(plan.Epoch, from.Epoch+1)}
+
+	if chosen, err := plan.Choose(map[string][]jailapi.Backup{dbVolume: listed}, nil); err == nil {
+		from = d.backup(chosen[0].ID)
+	}
+
+	h := d.movers[plan.Node]
+	d.remove(h)
+
+	h.machine.volumes[dbVolume] = true
+	h.rows[dbVolume] = int(from.Data)
+	d.labels[h.name] = label.Label{VolumeIdentity: identity, Pending: true, History: series.Inherit(from, d.backups)}
+
+	d.run(d.made % 3)
+
+	plan.Identities[dbVolume] = identity
+	must(d.Recoveries().Complete(plan))
+	d.run(4)
+
+	return plan.Node
+}
+
+func (d *dataModel) BackUpStore() {
+	d.run(1)
+	d.store = maps.Clone(d.disk)
+}
+
+func (d *dataModel) RestoreStore(away string) {
+	d.restore(d.store)
+	d.run(6)
+
+	if away != "" {
+		d.DeclareLost(away)
+	}
+
+	d.Scale(d.replicas)
+
+	for _, node := range datahistory.Nodes() {
+		if node != away {
+			d.accept(node)
+		}
+	}
+
+	d.run(6)
+}
+
+func (d *dataModel) accept(node string) {
+	d.await("a heartbeat", func() bool { return d.state.Nodes[node].Alive() || d.state.Nodes[node].Status == clusterapi.Held })
+	d.until("accept "+node, func() error { return second(d.Nodes().Accept(node)) })
+}
+
+func (d *dataModel) Cut(node string, destroy bool) {
+	h := d.movers[node]
+	h.cut = true
+
+	if destroy {
+		d.remove(h)
+		clear(h.machine.processes)
+	}
+
+	d.run(6)
+}
+
+func (d *dataModel) Return(node string) {
+	d.movers[node].cut = false
+	d.accept(node)
+	d.await("its return", d.state.Nodes[node].Alive)
+	d.run(3)
+}
+
+func (d *dataModel) FillDisk(node string) func() {
+	d.movers[node].full = true
+
+	return func() { d.movers[node].full = false }
+}
+
+func (d *dataModel) Damage(node string) {
+	h := d.movers[node]
+	ready := d.backUp(h, restic.Backup{Ready: true})
+
+	h.rows[dbVolume] = 0
+	d.backUp(h, restic.Backup{})
+	d.backUp(h, restic.Backup{})
+
+	if !slices.Contains(d.Backups(), ready) {
+		d.t.Fatal("the last backup of the ready jail is gone")
+	}
+}
+
+// choose does what keel volume choose does.
+func (d *dataModel) choose(node string) error {
+	_, epoch, err := d.Volumes().CheckChoice(dbVolume, node)
+	if err != nil {
+		return err
+	}
+
+	d.labels[node] = d.labels[node].Successor(epoch, d.clock)
+	clear(d.movers[node].fences)
+
+	return d.Volumes().Choose(dbVolume, node, d.labels[node].VolumeIdentity)
+}
+
+// TestSoakDataHistories checks 100 histories, or 5,000 with KEEL_SOAK.
+func TestSoakDataHistories(t *testing.T) {
+	if os.Getenv("KEEL_SOAK") != "" {
+		must(0, flag.Set("rapid.checks", "5000"))
+	}
+
+	initial := simulate(3)
+
+	rapid.Check(t, func(t *rapid.T) { datahistory.Run(t, newDataModel(t, initial.clone())) })
+}
+
+// TestSoakModel_restoresDuringMoves restores the store at any moment, and accepts nodes as early as that is allowed.
+func TestSoakModel_restoresDuringMoves(t *testing.T) {
+	forEachHistory(t, 200, func(s *simulation, random *rand.Rand) error {
+		d := newDataModel(t, s)
+		d.Scale(1)
+		d.BackUpStore()
+
+		written := 0
+
+		for range 100 {
+			h := d.hosts[random.IntN(3)]
+
+			switch random.IntN(14) {
+			case 0:
+				d.restore(d.store)
+			case 1:
+				d.store = maps.Clone(d.disk)
+			case 2:
+				h.cut = true
+			case 3:
+				d.Tick(time.Second)
+				writes := d.Journal().TakeWrites()
+				d.commit(writes[:random.IntN(len(writes)+1)])
+				d.restart()
+			case 4, 5, 6:
+				_, _ = d.Moves().Begin(dbVolume, clusterapi.MoveRequest{To: h.name})
+			default:
+				h.cut = false
+				_, _ = d.Nodes().Accept(h.name)
+			}
+
+			d.run(1)
+
+			for _, node := range d.Running() {
+				if rows := d.movers[node].rows; rows[dbVolume] != written {
+					return fmt.Errorf("%s runs with %d of %d rows", node, rows[dbVolume], written)
+				}
+
+				written++
+				d.movers[node].rows[dbVolume] = written
+			}
+		}
+
+		return d.recoverFromDoubt(written)
+	})
+}
+
+// recoverFromDoubt ends all faults, and chooses a complete copy if it is asked to.
+func (d *dataModel) recoverFromDoubt(written int) error {
+	for _, h := range d.hosts {
+		h.cut = false
+	}
+
+	for range 4 {
+		d.run(8)
+
+		for _, h := range d.hosts {
+			if d.state.Volumes.Doubt(dbVolume) != "" && d.movers[h.name].rows[dbVolume] == written {
+				_ = d.choose(h.name)
+			}
+
+			_, _ = d.Nodes().Accept(h.name)
+		}
+	}
+
+	if running := d.Running(); len(running) != 1 || d.movers[running[0]].rows[dbVolume] != written {
+		return fmt.Errorf("it runs on %v: %+v", running, d.state.Volumes.Record(dbVolume))
+	}
+
+	return nil
+}

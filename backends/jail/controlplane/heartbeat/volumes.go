@@ -1,0 +1,71 @@
+package heartbeat
+
+import (
+	"slices"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/backends/jail/controlplane/state"
+)
+
+// addVolumes tells a node which copies count, of the volumes that it has or needs.
+func (m *Monitor) addVolumes(all *clusterapi.Assignments, node *state.Node) {
+	add := func(volume string) {
+		if m.state.Volumes.Recorded[volume] == "" {
+			return
+		}
+
+		if all.Volumes == nil {
+			all.Volumes = map[string]clusterapi.VolumeAssignment{}
+		}
+
+		all.Volumes[volume] = m.volumeAssignment(volume, node)
+	}
+
+	for _, volume := range node.Report.Volumes {
+		add(volume.Name)
+	}
+
+	for _, jail := range node.Jails {
+		for volume := range jail.BoundVolumes {
+			add(volume)
+		}
+	}
+}
+
+func (m *Monitor) volumeAssignment(volume string, node *state.Node) clusterapi.VolumeAssignment {
+	record := m.state.Volumes.Record(volume)
+	assignment := clusterapi.VolumeAssignment{Node: record.Node}
+
+	if record.ID != "" && !record.Unconfirmed && !record.Disputed {
+		assignment.Identity = record.VolumeIdentity
+		assignment.StartsEmpty = record.Empty
+	}
+
+	if backup := state.BackupOf(m.state, volume); record.Node == node.Name && backup.Secret != "" {
+		assignment.Repository, _ = m.state.Secrets.Lookup(backup.Secret) // its backups say that it is missing
+	}
+
+	return assignment
+}
+
+// lostHosts returns the host names that only lost nodes have, in order.
+func (m *Monitor) lostHosts() (names []string) {
+	for _, member := range m.members {
+		if member.node.Lost && member.node.Hostname != "" {
+			names = append(names, member.node.Hostname)
+		}
+	}
+
+	slices.Sort(names)
+
+	return slices.DeleteFunc(names, func(name string) bool {
+		return slices.ContainsFunc(m.members, func(other *member) bool { return other.node.Hostname == name && !other.node.Lost })
+	})
+}
+
+// announceLostHosts is called after the record of a node has changed in that respect.
+func (m *Monitor) announceLostHosts() {
+	for _, member := range m.members {
+		member.node.Changed = m.state.Position().Revision
+	}
+}

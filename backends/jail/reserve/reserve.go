@@ -1,0 +1,57 @@
+// Package reserve sets disk space aside for the small records that it takes to get out of a full disk: to stop or
+// delete a jail, and to back up or move a volume.
+package reserve
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"io"
+
+	"github.com/tlspu/keel/core/host"
+)
+
+// The space comes in portions, because a jail that is still writing takes what is left of each.
+const (
+	portions    = 8
+	portionSize = 256 << 10
+)
+
+// Space is kept in the top directory of a tree. The zero value has none. It is safe for concurrent use.
+type Space struct{ Files *host.Tree }
+
+func portion(number int) string { return fmt.Sprint("/.reserve-", number) }
+
+// Fill replaces what was used. The content is random, because the file system may compress it.
+func (s Space) Fill(ctx context.Context) error {
+	for number := range portions {
+		_, err := s.Files.Lstat(portion(number))
+		if host.IsMissing(err) {
+			content := io.LimitReader(rand.Reader, portionSize)
+			_, err = s.Files.Put(ctx, portion(number), content, host.Attr{Private: true, Unsynced: true})
+		}
+
+		if err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// Use calls write. While that finds the disk full, it frees a portion and calls it again.
+func (s Space) Use(write func() error) error {
+	err := write()
+
+	for number := range portions {
+		if !host.IsNoSpace(err) || s.Files == nil {
+			break
+		}
+
+		if freed, _ := s.Files.Remove(portion(number)); freed { // otherwise the next one may help
+			err = write()
+		}
+	}
+
+	return err
+}

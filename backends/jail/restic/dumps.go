@@ -1,0 +1,122 @@
+package restic
+
+import (
+	"context"
+	"errors"
+	"io"
+	"os"
+)
+
+// dumpFile is the name of the only file in the backup of a dump.
+const dumpFile = "/dump"
+
+// dumpLauncher is the launcher for a restic that reads a pipe, whose ends are the descriptors 3 and 4. restic stores
+// what it has read when its input ends, so the watcher keeps the pipe open until a line says that all is well.
+const dumpLauncher = `cd "$0" || exit
+exec 5<&0
+(exec 3<&- <&5; read -r complete || { kill -INT $$; sleep 10; kill -KILL 0; }; exec 4>&-; cat; kill -INT 0) >/dev/null 2>&1 &
+exec restic "$@" <&3 3<&- 4>&- 5<&-`
+
+// A Dump writes the content of a backup, and returns nil only if that is complete.
+type Dump func(ctx context.Context, out io.Writer) error
+
+// StoreDump is Store for the output of a command. It needs no local space. If the dump fails or is empty, or this
+// process dies, the repository gets no backup.
+func (r Repository) StoreDump(ctx context.Context, dump Dump, b Backup) (id string, size int64, err error) {
+	b.Dump = true
+
+	return r.backUp(ctx, workDir{dump: dump}, append(b.arguments(), "--stdin", "--stdin-filename", dumpFile[1:]))
+}
+
+// A feeding runs a dump for one restic.
+type feeding struct {
+	pipe   []*os.File
+	cancel context.CancelFunc
+	ended  chan error
+}
+
+// feed starts a dump. At its end, it tells the launcher the result.
+func feed(ctx context.Context, dump Dump, lifeline io.WriteCloser) (*feeding, error) {
+	reading, writing, err := os.Pipe()
+	if err != nil {
+		return nil, err
+	}
+
+	ctx, cancel := context.WithCancel(ctx)
+	f := &feeding{pipe: []*os.File{reading, writing}, cancel: cancel, ended: make(chan error, 1)}
+
+	go func() {
+		counted := &countingWriter{to: writing}
+
+		err := dump(ctx, counted)
+		if err == nil {
+			err = counted.check()
+		}
+
+		if ctx.Err() != nil {
+			f.ended <- nil // restic has ended first, and says why
+			return
+		}
+
+		f.ended <- err
+
+		if err != nil {
+			_ = lifeline.Close()
+			return
+		}
+
+		_, _ = io.WriteString(lifeline, "\n") // it returns once the launcher has its descriptors, or has ended
+		_ = writing.Close()
+	}()
+
+	return f, nil
+}
+
+// end is called after restic, and returns the failure of the dump.
+func (f *feeding) end() error {
+	f.cancel()
+
+	for _, file := range f.pipe {
+		_ = file.Close() // it may be closed already
+	}
+
+	return <-f.ended
+}
+
+type countingWriter struct {
+	to    io.Writer
+	bytes int64
+	err   error
+}
+
+func (w *countingWriter) Write(p []byte) (int, error) {
+	n, err := w.to.Write(p)
+
+	w.bytes += int64(n)
+	w.err = errors.Join(w.err, err)
+
+	return n, err
+}
+
+func (w *countingWriter) check() error {
+	if w.err == nil && w.bytes == 0 {
+		return errors.New("the dump has printed nothing: let its command write to standard output")
+	}
+
+	return w.err
+}
+
+// ReadDump calls load with what StoreDump has stored. That was only complete if ReadDump succeeds.
+func (r Repository) ReadDump(ctx context.Context, b Backup, load func(context.Context, io.Reader) error) error {
+	return r.dump(ctx, b.ID, dumpFile, func(dump io.Reader) error {
+		if err := load(ctx, dump); err != nil {
+			return err
+		}
+
+		if _, err := io.CopyN(io.Discard, dump, 1); err == nil {
+			return errors.New("the command has ended before the dump: let it read all of its standard input")
+		}
+
+		return nil
+	})
+}

@@ -1,0 +1,102 @@
+package choice
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tlspu/keel/api/jailapi"
+)
+
+// parseBackups reads a list such as "a1 b2", in which a letter is a host with one series, and a digit an hour.
+func parseBackups(volume, list string) (backups []jailapi.Backup) {
+	for word := range strings.FieldsSeq(list) {
+		backups = append(backups, jailapi.Backup{
+			ID:      volume + "-" + word,
+			Volume:  volume,
+			Host:    word[:1],
+			Series:  volume + word[:1],
+			Created: time.Unix(int64(word[1])*3600, 0),
+		})
+	}
+
+	return backups
+}
+
+func TestBackups(t *testing.T) {
+	for _, tt := range []struct {
+		name      string
+		data, wal string
+		ids       string
+		known     string // the ID of data
+		apart     bool
+		want      string
+	}{
+		{name: "the latest", known: "dataa", data: "b1 a2 a3", wal: "b1 a2 a3", want: "[data-a3 wal-a3]"},
+		{name: "lost between two uploads", data: "a2 a3", wal: "a2", want: "[data-a2 wal-a2]"},
+		{name: "one has kept failing", data: "a1 a2 a3", wal: "a1", want: "volume data has 2 later backups"},
+		{name: "the first has kept failing", data: "a1", wal: "a1 a2 a3", want: "volume wal has 2 later backups"},
+		{name: "an old instant is named", data: "a1 a2 a3", wal: "a1", ids: "data-a1", want: "[data-a1 wal-a1]"},
+		{name: "other schedules", data: "a2 a3", wal: "a2", apart: true, want: "[data-a3 wal-a2]"},
+		{name: "lost before its first backup", data: "b1 b2", wal: "b1 b2", want: "[data-b2 wal-b2]"},
+		{name: "an earlier copy ran on", data: "a1 b2", wal: "a1 b2", want: "backups of several volumes named data"},
+		{name: "one is named", data: "a1 b2", wal: "a1 b2", ids: "wal-a1", want: "[data-a1 wal-a1]"},
+		{name: "never together", data: "a1", wal: "a2", want: "wal has no backup from the same instant"},
+		{name: "only an earlier copy has both", known: "dataa", data: "b1 a2", wal: "b1", want: "wal has no backup from the same instant"},
+		{name: "the same time on another host", data: "a2", wal: "b2", want: "wal has no backup from the same instant"},
+		{name: "both are named", data: "a1", wal: "a2", ids: "data-a1 wal-a2", want: "[data-a1 wal-a2]"},
+		{name: "two of one volume", data: "a1 a2", wal: "a2", ids: "data-a1 data-a2", want: "name one"},
+		{name: "an unknown ID", data: "a1", wal: "a1", ids: "data-a7", want: `has no backup "data-a7"`},
+		{name: "only a namesake", known: "dataa", data: "b1", wal: "b1", want: "only other volumes"},
+		{name: "none", wal: "a1", want: "no backup of volume data"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			volumes := []Volume{{Name: "data", Schedule: "1h"}, {Name: "wal", Schedule: "1h"}}
+			volumes[0].Identity.ID = tt.known
+
+			if tt.apart {
+				volumes[1].Schedule = "24h"
+			}
+
+			available := map[string][]jailapi.Backup{
+				"data": parseBackups("data", tt.data),
+				"wal":  parseBackups("wal", tt.wal),
+			}
+
+			chosen, err := Backups(volumes, available, strings.Fields(tt.ids))
+
+			var ids []string
+			for _, backup := range chosen {
+				ids = append(ids, backup.ID)
+			}
+
+			if got := fmt.Sprint(ids, err); !strings.Contains(got, tt.want) {
+				t.Errorf("got %s, want %s", got, tt.want)
+			}
+		})
+	}
+}
+
+func TestLine_ofSeveralCopies(t *testing.T) {
+	backup := func(host string, epoch uint64, hour int64) jailapi.Backup {
+		return jailapi.Backup{Series: "id", Host: host, Epoch: epoch, Created: time.Unix(3600*hour, 0)}
+	}
+
+	for name, tt := range map[string]struct {
+		other     jailapi.Backup // beside one from b, of epoch 2 and hour 5
+		known     jailapi.VolumeIdentity
+		isCertain bool
+	}{
+		"its ancestor":                    {other: backup("a", 1, 4), isCertain: true},
+		"a twin":                          {other: backup("a", 2, 4)},
+		"one that ran on":                 {other: backup("a", 1, 6)},
+		"one that is known as cut off":    {other: backup("a", 1, 6), known: jailapi.VolumeIdentity{ID: "id", Epoch: 2}, isCertain: true},
+		"the one in use, and an exercise": {other: backup("a", 1, 6), known: jailapi.VolumeIdentity{ID: "id", Epoch: 1}},
+	} {
+		line, err := Line(Volume{Identity: tt.known}, []jailapi.Backup{backup("b", 2, 5), tt.other})
+		if (err == nil) != tt.isCertain || (err == nil && line[1].Host != "b") {
+			t.Errorf("%s: %v, %v", name, line, err)
+		}
+	}
+}

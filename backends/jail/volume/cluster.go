@@ -1,0 +1,118 @@
+package volume
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/volume/label"
+	"github.com/tlspu/keel/core/wait"
+)
+
+// A Cluster has what a control plane says about the volumes of this node. On a single host, it stays empty.
+type Cluster struct {
+	options *Options
+
+	assigned     atomic.Pointer[clusterapi.Assignments]
+	inTouchUntil atomic.Pointer[time.Time]
+}
+
+// Follow puts the copies to use that the assignments name, and marks those that others have replaced. Call it
+// before the jails of the assignments are applied, and do not change them afterwards.
+func (c *Cluster) Follow(ctx context.Context, assignments *clusterapi.Assignments) error {
+	c.assigned.Store(assignments)
+	c.inTouchUntil.CompareAndSwap(nil, new(time.Time))
+
+	if len(assignments.Volumes) == 0 {
+		return nil
+	}
+
+	datasets, err := c.options.Driver.Datasets.List(ctx)
+
+	for volume, assigned := range assignments.Volumes {
+		if _, exists := datasets[Dataset(c.options.Pool, volume)]; !exists {
+			continue
+		}
+
+		fenced := c.options.store().checkUnfenced(volume) != nil
+
+		_, updateErr := c.options.labels.Update(ctx, volume, func(l *label.Label) {
+			*l = l.Following(assigned, c.options.Node, fenced)
+		})
+		if !errors.Is(updateErr, label.ErrDamaged) { // the volume reports that
+			err = errors.Join(err, updateErr)
+		}
+	}
+
+	return err
+}
+
+// CheckPresent fails unless this node has the copies that count of some volumes. It may have been installed again
+// under its old name, or have got back an old disk.
+func (c *Cluster) CheckPresent(ctx context.Context, volumes []string) error {
+	for _, volume := range volumes {
+		exists, err := c.options.hasVolume(ctx, volume)
+		if err != nil {
+			return err
+		}
+
+		if !exists {
+			return errMissing(volume)
+		}
+
+		current, err := c.options.labels.Get(volume)
+		if err != nil {
+			return err
+		}
+
+		if wanted := c.assignment(volume).Identity; wanted.ID != "" && wanted != current.VolumeIdentity {
+			return jailapi.Conflict.Errorf("volume %s is %s, and this node has %s: see keel volume copies %[1]s",
+				volume, wanted.Text(), current.Text())
+		}
+	}
+
+	return nil
+}
+
+// assignment returns the zero value unless a volume belongs on this node.
+func (c *Cluster) assignment(volume string) clusterapi.VolumeAssignment {
+	if all := c.assigned.Load(); all != nil && all.Volumes[volume].Node == c.options.Node {
+		return all.Volumes[volume]
+	}
+
+	return clusterapi.VolumeAssignment{}
+}
+
+func (c *Cluster) lostHosts() []string {
+	if all := c.assigned.Load(); all != nil {
+		return all.LostHosts
+	}
+
+	return nil
+}
+
+// InTouchFor says that this node will not be declared lost for some time.
+func (c *Cluster) InTouchFor(d time.Duration) { c.inTouchUntil.Store(new(c.options.Now().Add(d))) }
+
+func (c *Cluster) mayBeLost() bool {
+	until := c.inTouchUntil.Load()
+
+	return until != nil && c.options.Now().After(*until)
+}
+
+// whileInTouch is for work that needs its lock on a repository, which others remove if this node is declared lost.
+func (c *Cluster) whileInTouch(ctx context.Context, work func(context.Context) error) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	go func() {
+		defer cancel()
+
+		_ = wait.Poll{Interval: time.Second}.Until(ctx, func() (bool, error) { return c.mayBeLost(), nil })
+	}()
+
+	return work(ctx)
+}

@@ -1,0 +1,127 @@
+package volume
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/restic"
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/host"
+)
+
+// copyTimeout is how long the copy of a jail has to become ready, unless a request says otherwise.
+const copyTimeout = 5 * time.Minute
+
+// loadDump fills an empty directory from a dump. A copy of the jail starts on it as on a new volume, gets the dump,
+// and is stopped. So a dump never meets existing data, and half of one is never used.
+func (s backupSource) loadDump(ctx context.Context, backup restic.Backup, dir string) error {
+	declared := s.declared
+
+	jails := s.options.Jails.List()
+	index := slices.IndexFunc(jails, func(jail Jail) bool { return jail.Name == declared.Jail })
+
+	if declared.Dump == nil || index < 0 {
+		return jailapi.Conflict.Errorf("backup %s is a dump, which takes a jail with backup.dump for volume %s: apply one, "+
+			"or use keel volume recover, which restores it at the next start", backup.ShortID(), declared.Volume)
+	}
+
+	feed := func(temporary Copy) error {
+		return s.repository.ReadDump(ctx, backup, func(ctx context.Context, dump io.Reader) error {
+			return s.options.keepingErrors(ctx, declared.Volume, func(stderr io.Writer) error {
+				return temporary.Exec(ctx, declared.Dump.Restore, command.Streams{In: dump, Out: io.Discard, Err: stderr})
+			})
+		})
+	}
+
+	err := s.runCopyOn(ctx, dir, feed)
+
+	// What it has put into its other volumes is gone, and must not be needed.
+	if err == nil && len(jails[index].Volumes) > 1 {
+		err = s.runCopyOn(ctx, dir, func(Copy) error { return nil })
+	}
+
+	if err != nil {
+		return fmt.Errorf("load backup %s into a copy of jail %s: %w", backup.ShortID(), declared.Jail, err)
+	}
+
+	return nil
+}
+
+func (s backupSource) runCopyOn(ctx context.Context, dir string, use func(Copy) error) (err error) {
+	s.options.copiesInUse.RLock()
+	defer s.options.copiesInUse.RUnlock()
+
+	temporary, err := s.options.Copies.Prepare(s.declared.Jail)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, temporary.Remove(context.WithoutCancel(ctx))) }()
+
+	if err := temporary.StartOn(ctx, s.declared.Volume, dir, !hasFiles(dir)); err != nil {
+		return err
+	}
+
+	if err := temporary.AwaitReady(ctx, copyTimeout); err != nil {
+		return err
+	}
+
+	if err := use(temporary); err != nil {
+		return err
+	}
+
+	// If it were killed, what it has only in memory would be missing.
+	if err := temporary.Stop(ctx); err != nil {
+		return fmt.Errorf("it has not stopped: %w: check its stopSignal and stopGracePeriod", err)
+	}
+
+	return nil
+}
+
+const errorsSuffix = ".dump-errors"
+
+// keepingErrors puts the error output of a failed command into a private file, because it may have secrets or data.
+func (o *Options) keepingErrors(ctx context.Context, volume string, run func(stderr io.Writer) error) error {
+	var stderr lastOutput
+
+	err := run(&stderr)
+	if err == nil || ctx.Err() != nil {
+		return err
+	}
+
+	if _, saveErr := o.Files.Put(ctx, volume+errorsSuffix, bytes.NewReader(stderr), host.Attr{Private: true}); saveErr != nil {
+		return err
+	}
+
+	return fmt.Errorf("%w: see %s in the agent's state directory", err, volume+errorsSuffix)
+}
+
+// lastOutput keeps the end of what is written to it.
+type lastOutput []byte
+
+func (l *lastOutput) Write(p []byte) (int, error) {
+	const size = 16 << 10
+
+	*l = append(*l, p...)
+	*l = (*l)[max(0, len(*l)-size):]
+
+	return len(p), nil
+}
+
+// CheckDump refuses a dump that may turn out not to load, because a copy of its jail cannot write to the host.
+func CheckDump(backup DeclaredBackup, j *apijail.Jail) error {
+	for _, v := range j.Spec.Volumes {
+		if backup.Dump != nil && !v.IsManaged() && !v.ReadOnly {
+			return jailapi.Invalid.Errorf("spec.volumes: a dump is restored in a copy of the jail, which cannot write to %s: "+
+				"mount that read-only, or use a volume", v.HostPath)
+		}
+	}
+
+	return nil
+}

@@ -1,0 +1,125 @@
+package volume
+
+import (
+	"context"
+	"maps"
+	"reflect"
+	"slices"
+
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/volume/label"
+)
+
+// A backupPlan is the backup of a volume.
+type backupPlan struct {
+	DeclaredBackup
+
+	jail  Jail        // the zero value if it is gone
+	label label.Label // as last seen
+}
+
+func (d DeclaredBackup) secret() BackupSecret {
+	return BackupSecret{Name: d.Secret, Values: d.Values}
+}
+
+func (p backupPlan) schedule() string { return p.Jail + "/" + p.Every }
+
+func (p backupPlan) sharesSchedule(other backupPlan) bool { return p.schedule() == other.schedule() }
+
+// dumps is false while the jail is down. Its files are then complete, and need no pause.
+func (p backupPlan) dumps() bool { return p.Dump != nil && p.jail.Running }
+
+// isActive is false for a copy that is not yet in use, or no longer.
+func (p backupPlan) isActive() bool {
+	isReplaced := p.label.Rival.Epoch > p.label.Epoch && p.jail.Name == ""
+
+	return !isReplaced && checkComplete(p.Volume, p.label) == nil
+}
+
+// plans returns the backup of each volume that has one, sorted. If jails share a volume, the first that declares a dump,
+// or else a backup, decides. Without any, the last plan stays in force, unless its jail has dropped it.
+func (o *Options) plans() (plans []backupPlan) {
+	labels := o.labels.Known()
+	byVolume := map[string]backupPlan{}
+	jails := map[string]Jail{}
+
+	for _, jail := range slices.Backward(o.Jails.List()) {
+		jails[jail.Name] = jail
+
+		for _, backup := range jail.Backups {
+			if byVolume[backup.Volume].Dump == nil || backup.Dump != nil {
+				byVolume[backup.Volume] = backupPlan{DeclaredBackup: backup, jail: jail, label: labels[backup.Volume]}
+			}
+		}
+	}
+
+	for volume, l := range labels {
+		_, isDeclared := byVolume[volume]
+		if isDeclared || !l.Plan.IsSet() || slices.Contains(jails[l.Plan.Jail].Unprotected, volume) {
+			continue
+		}
+
+		plan := backupPlan{DeclaredBackup: DeclaredBackup{Plan: l.Plan, Volume: volume}, label: l}
+		plan.Values = o.cluster.assignment(volume).Repository
+
+		if l.Plan.Local {
+			plan.Values, _ = o.Secrets(l.Plan.Secret) // the attempt says that it is missing
+		}
+
+		if jail := jails[l.Plan.Jail]; jail.declaresAny(volume) {
+			plan.jail = jail
+		}
+
+		byVolume[volume] = plan
+	}
+
+	for _, volume := range slices.Sorted(maps.Keys(byVolume)) {
+		plans = append(plans, byVolume[volume])
+	}
+
+	return plans
+}
+
+func (o *Options) activePlans() []backupPlan {
+	return slices.DeleteFunc(o.plans(), func(plan backupPlan) bool { return !plan.isActive() })
+}
+
+// planOf returns the backup of one volume, or ErrNotFound.
+func (o *Options) planOf(volume string) (backupPlan, error) {
+	for _, plan := range o.plans() {
+		if plan.Volume == volume {
+			return plan, nil
+		}
+	}
+
+	return backupPlan{}, driver.ErrNotFound.Withf(
+		"no jail has started with a backup for volume %q: apply one that has spec.volumes.backup", volume)
+}
+
+// savePlans brings the labels up to date with the jails.
+func (o *Options) savePlans(ctx context.Context) {
+	labels := o.labels.Known()
+
+	current := map[string]label.Plan{}
+	for _, plan := range o.plans() {
+		current[plan.Volume] = plan.Plan
+	}
+
+	for volume, l := range labels {
+		if !reflect.DeepEqual(l.Plan, current[volume]) {
+			o.savePlan(ctx, volume, current[volume])
+		}
+	}
+}
+
+// savePlan leaves a failure to the next round.
+func (o *Options) savePlan(ctx context.Context, volume string, plan label.Plan) {
+	_, _ = o.labels.Update(ctx, volume, func(l *label.Label) {
+		if !l.Plan.IsSet() {
+			l.History.Since = o.Now().UTC()
+		}
+
+		l.Plan = plan
+		l.Unasked = false
+	})
+}

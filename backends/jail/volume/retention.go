@@ -1,0 +1,98 @@
+package volume
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/tlspu/keel/api/document"
+	"github.com/tlspu/keel/backends/jail/restic"
+	"github.com/tlspu/keel/backends/jail/volume/label"
+	"github.com/tlspu/keel/backends/jail/volume/series"
+)
+
+// pruneInterval is the time between two passes of restic over all data of a repository.
+const pruneInterval = 24 * time.Hour
+
+// applyRetention removes the backups of a volume that its plan does not keep, unless another copy makes backups too.
+// The caller has its slot.
+func (b *backupScheduler) applyRetention(ctx context.Context, plan backupPlan) error {
+	if err := b.removeExpired(ctx, plan); err != nil {
+		return fmt.Errorf("%w: %w", errRetention, err)
+	}
+
+	return nil
+}
+
+func (b *backupScheduler) removeExpired(ctx context.Context, plan backupPlan) error {
+	repository, err := b.options.repository(plan.secret())
+	if err != nil {
+		return err
+	}
+
+	listed, err := repository.List(ctx, plan.Volume)
+	if err != nil {
+		return err
+	}
+
+	if err := b.options.noteRival(ctx, plan.Volume, listed); err != nil {
+		return err
+	}
+
+	b.reviewed.Store(plan.Volume, true)
+
+	plan.label, err = b.options.labels.Update(ctx, plan.Volume, func(l *label.Label) { l.History.Trim(listed) })
+	if err != nil {
+		return err
+	}
+
+	if plan.label.Rival.Epoch != 0 || len(plan.label.History.Expired(plan.label.ID, listed, plan.Keep)) == 0 {
+		return nil
+	}
+
+	return repository.turns.alone(ctx, func() error { return b.forget(ctx, plan, repository, listed) })
+}
+
+func (b *backupScheduler) forget(ctx context.Context, plan backupPlan, repository allowedRepository, listed []restic.Backup) error {
+	// A verification may have ended meanwhile.
+	current, err := b.options.labels.Get(plan.Volume)
+	if err != nil {
+		return err
+	}
+
+	var expired []string
+	for _, backup := range current.History.Expired(current.ID, listed, plan.Keep) {
+		expired = append(expired, backup.ID)
+	}
+
+	now := b.options.Now().UTC()
+	isRecent := func(t time.Time) bool { return now.Sub(t).Abs() < pruneInterval }
+
+	last := []time.Time{current.History.Since, current.History.Pruned, repository.turns.pruned}
+	if slices.ContainsFunc(last, isRecent) || b.options.cluster.mayBeLost() {
+		return repository.Forget(ctx, expired, false)
+	}
+
+	prune := func(ctx context.Context) error { return repository.Forget(ctx, expired, true) }
+	if err := b.options.cluster.whileInTouch(ctx, prune); err != nil {
+		return err
+	}
+
+	repository.turns.pruned = now
+
+	return b.options.updateHistory(ctx, plan, func(h *series.History) { h.Pruned = now })
+}
+
+// noteRival marks a copy if the backups of its volume show another.
+func (o *Options) noteRival(ctx context.Context, volume string, listed []restic.Backup) error {
+	const maxHostName = 100
+
+	_, err := o.labels.Update(ctx, volume, func(l *label.Label) {
+		if rival, found := l.History.Rival(l.VolumeIdentity, listed); found && rival.Epoch > l.Rival.Epoch {
+			l.Rival = label.Rival{Epoch: rival.Epoch, Host: document.Cut(rival.Host, maxHostName)}
+		}
+	})
+
+	return err
+}

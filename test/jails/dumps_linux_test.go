@@ -1,0 +1,138 @@
+package jails
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+
+	"github.com/tlspu/keel/test/machine"
+	"github.com/tlspu/keel/test/parts"
+)
+
+// bootForDumps returns a host with the images of docs/examples/dumps, and the Secret of a repository.
+func bootForDumps(t testing.TB, node host, delay time.Duration) *restServer {
+	parts.Need(t, "dumps-root", "apps-root")
+
+	network := machine.NewSwitch(t, "192.0.2.254/24")
+	network.Attach(t, node.Host, "192.0.2.1/24")
+
+	peer := startRegistry(node, network, nil)
+
+	layer := func(part, name string) v1.Layer {
+		loaded, err := loadLayer(part, name)()
+		node.must(err)
+
+		return loaded
+	}
+
+	busybox := layer("jails-root", "busybox")
+	tools := layer("dumps-root", "dumps")
+	entrypoint := v1.Config{Entrypoint: []string{"/entrypoint"}, Env: []string{"DATA=/var/lib/mysql"}}
+
+	const notes = "#!/bin/sh -e\nsqlite3 /data/app.db 'pragma journal_mode=wal; create table if not exists notes (n int)'\nexec sleep 1d"
+
+	pushLayers(peer, network, "library/postgres:15.7", images["postgres"].config, layer("jails-root", "postgres"), tools)
+	pushLayers(peer, network, "example/notes:1", entrypoint, busybox, tools, entrypointLayer(peer, notes))
+	pushLayers(peer, network, "library/mariadb:10.11", entrypoint, busybox, tools, layer("apps-root", "mariadb"),
+		entrypointLayer(peer, peer.read("test/jails/testdata/apps/entrypoints/mariadb")))
+
+	repository := startRestServer(t, network, delay)
+
+	node.installRestic()
+	node.write("/etc/keel/keel.yaml", "jail-agent: {registry-ca: /etc/keel/ca.pem, backup-max-pause: 2m, min-ready: 0s}")
+	node.write("/root/backup-secret.yaml", repository.secret("keel"))
+	node.tutorial("Start the agent")
+	node.sh("keel apply -f backup-secret.yaml")
+
+	return repository
+}
+
+func TestDumps(t *testing.T) {
+	t.Parallel()
+
+	node := boot(t)
+	repository := bootForDumps(t, node, 0)
+
+	for name, client := range map[string]string{
+		"postgres": "psql -qAt -c",
+		"mariadb":  "mariadb -N app -e",
+		"sqlite":   "sqlite3 /data/app.db",
+	} {
+		t.Run(name, func(t *testing.T) { testDump(host{t, node.Host}, name, client) })
+	}
+
+	t.Run("bad", func(t *testing.T) { testBadDumps(host{t, node.Host}, repository) })
+}
+
+func testDump(node host, name, client string) {
+	sql := func(statement string) string { return fmt.Sprintf("keel exec %s -- %s %q\n", name, client, statement) }
+	volume := name + "-data"
+	apply := "keel apply --wait -f " + name + ".yaml"
+
+	node.write("/root/"+name+".yaml", node.read("docs/examples/dumps/"+name+".yaml"))
+	node.sh(apply)
+
+	node.Log("the schedule makes a backup, and verifies it")
+	node.eventually("curl -s 127.0.0.1:7623/metrics | grep 'backup_timestamp_seconds." + `volume="` + volume + `". 1'`)
+	node.eventually("curl -s 127.0.0.1:7623/metrics | grep 'verify_timestamp_seconds." + `volume="` + volume + `". 1'`)
+
+	node.sh(sql("create table if not exists notes (n int); insert into notes values (1)"))
+
+	if name == "postgres" {
+		node.sh(sql("create role app; grant select on notes to app"))
+	}
+
+	backup := strings.Fields(node.sh("keel volume backup " + volume))[2]
+
+	node.sh(sql("insert into notes values (2)") + "keel volume restore --from-backup --yes " + volume + " " + backup + "; " + apply)
+	node.prints(sql("select n from notes"), "^1$")
+
+	node.Log("a new host")
+	node.sh("keel delete --wait jail/" + name + "; keel volume rm --yes " + volume)
+	node.fails(apply, "is new here, but has backups")
+	node.prints("keel volume recover --yes "+volume, "from backup "+backup+".*loaded when its jail starts")
+	node.sh(apply)
+	node.prints(sql("select n from notes"), "^1$")
+
+	node.Log("without its jail, the files are backed up")
+	node.prints("keel delete --wait jail/"+name+"; keel volume backup "+volume+"; keel volume backups "+volume, `files,manual\S* +true$`)
+}
+
+func testBadDumps(node host, repository *restServer) {
+	declare := func(dump, restore string) {
+		node.sh(node.declare("app", "exec sleep 1d", `readinessProbe: {exec: {command: ["true"]}, timeoutSeconds: 9}`,
+			fmt.Sprintf("volumes: [{name: data, mountPath: /data, backup: {secret: backups, every: 1h, "+
+				"dump: {command: [sh, -c, %q], restore: [sh, -c, %q]}}}]", dump, restore)) + " --wait")
+	}
+
+	node.sh("keel image import base/busybox /images/busybox.tar.gz")
+
+	declare("seq 100000; exit 3", "cat")
+	node.fails("keel volume backup data", "dump of volume data has failed: sh exited with status 3")
+
+	declare("true", "cat")
+	node.fails("keel volume backup data", "has printed nothing")
+
+	declare("seq 100000; test -e /data/once && exit 1; touch /data/once; sleep 1000", "cat")
+
+	for _, fault := range []string{sigkillAgent, "keel restart app"} {
+		node.sh("rm -f " + volumeDirectory + "/once; keel volume backup data >/dev/null 2>&1 & " +
+			"until test -e " + volumeDirectory + "/once; do kill -0 $!; done; " + fault + "; ! wait $!")
+		node.eventually("! pgrep -x restic && keel get jails app | grep Running")
+	}
+
+	node.prints("keel volume backups data | wc -l", "^1$")
+
+	declare("seq 3000000", "head -1 >/data/rows")
+	backup := strings.Fields(node.sh("keel volume backup data"))[2]
+	node.prints(repository.variables("keel")+"restic -q dump "+backup+" /dump | tail -1", "^3000000$")
+	node.fails("keel volume verify data", "has ended before the dump")
+	node.prints("curl -s 127.0.0.1:7623/metrics", `verify_failing\{volume="data"\} 1`)
+
+	declare("seq 3000000", "cat >/data/rows; exit 4")
+	node.fails("keel volume restore data --from-backup --yes "+backup, "exited with status 4")
+	node.prints("keel exec app -- ls /data", "^once$")
+}
