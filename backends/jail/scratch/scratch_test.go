@@ -23,6 +23,10 @@ func TestDocument_canChangeNothingOfTheOriginal(t *testing.T) {
 	if !isApart || spec.Devices != nil || original.Spec.Volumes[0].Name != "data" {
 		t.Errorf("%+v", spec)
 	}
+
+	if apijail.CheckName(scratch.Prefix+"a") == nil {
+		t.Error("a volume could be taken for a copy, and be removed")
+	}
 }
 
 func TestRemove_leavesOtherVolumes(t *testing.T) {

@@ -222,6 +222,17 @@ func TestDumps(t *testing.T) {
 			f.do(f.admit())
 		},
 
+		"one that can keeps it as a snapshot": func(f *fixture) {
+			db := *f.withDump()
+			f.jails.all = nil
+			f.do(errorOf(f.recover("")))
+
+			f.jails.all = []volume.Jail{db}
+			f.is(f.Gate.Admit(f.ctx, f.use()), volume.ErrPreparing)
+			synctest.Wait()
+			f.equal("snapshots", len(f.snapshots()), 1)
+		},
+
 		"its jail must not need to write to the host": func(f *fixture) {
 			j := &apijail.Jail{Spec: apijail.Spec{Volumes: []apijail.Volume{{HostPath: "/srv/logs"}}}}
 			f.fails(volume.CheckDump(f.withDump().Backups[0], j), "cannot write to /srv/logs")
@@ -233,6 +244,7 @@ func TestDumps(t *testing.T) {
 			f.lose("data")
 			f.do(errorOf(f.recover("")))
 
+			f.do(errorOf(f.Backups.Choose(f.ctx, "data", 0)))
 			f.is(f.Archives.Export(f.ctx, "data", "", time.Second, io.Discard), driver.ErrBusy)
 			f.is(f.Moves.Send(f.ctx, "data", io.Discard, closed()), driver.ErrBusy)
 			f.hasMade(1, time.Hour)

@@ -205,8 +205,6 @@ func (h hearing) objectionTo(newest jailapi.NodeCopy) string {
 		return "the copy on " + h.copies[used].Node + " is the one in use"
 	case isAnother && (!isHeld || !newest.InUse):
 		return "its ID is not the recorded one"
-	case newest.Fenced:
-		return "it was being moved"
 	case h.unheard != "" && h.wasCutOff(node):
 		return "it has missed changes, and the lost node " + h.unheard + " may have taken over"
 	case newest.Node == h.record.Node:
