@@ -166,6 +166,8 @@ func (b *backupScheduler) retryRetention(ctx context.Context, plan backupPlan) {
 // run starts the jobs that are due, until ctx is done.
 func (b *backupScheduler) run(ctx context.Context) {
 	for wait.Sleep(ctx, interval) == nil {
+		b.options.fillReserve(ctx)
+
 		for _, job := range b.jobs(ctx) {
 			// One that is still running is not started again.
 			claim, err := b.guard.claimBackupSlots(job.plans)

@@ -34,6 +34,8 @@ func (o *Options) create(
 		return false, err
 	}
 
+	o.fillReserve(ctx)
+
 	return true, o.labels.Put(context.WithoutCancel(ctx), volume, arriving)
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"os"
 	"strconv"
 	"strings"
 	"testing"
@@ -276,6 +277,14 @@ func TestFullDisk(t *testing.T) {
 			f.hasMade(1, 0)
 			f.do(f.Archives.Export(f.ctx, "data", "", time.Second, io.Discard))
 			f.equal("evicted afterwards", f.Guard.Evicts(move.Volumes), false)
+		},
+
+		"a volume that arrives without a jail has a reserve": func(f *fixture) {
+			f.options.Driver.QuotaNotEnforced = "as on Linux"
+			f.restart()
+			f.lose("data")
+			f.do(f.receive(f.stream("wal")))
+			f.do(errorOf(os.Stat(f.dir + "/.reserve-0")))
 		},
 
 		"what was read after the end of a pause is no backup": func(f *fixture) {

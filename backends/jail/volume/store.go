@@ -56,3 +56,15 @@ func (s store) checkUnfenced(volume string) error {
 		"wait for the move; to use this copy without what was written there, run keel volume choose %[1]s",
 		volume, record.Peer)
 }
+
+// fillReserve lets volumes leave a disk that fills up, even if no jail has started since the last time. It takes no
+// space that is scarce.
+func (o *Options) fillReserve(ctx context.Context) {
+	if o.Driver.QuotaNotEnforced == "" {
+		return
+	}
+
+	if free, _ := o.Driver.Datasets.Free(ctx); free > driver.ReservedSpace {
+		_ = reserve.Space{Files: o.Files}.Fill(ctx) // the next round tries again
+	}
+}
