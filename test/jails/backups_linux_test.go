@@ -172,6 +172,6 @@ func testKilledRestic(node host) {
 	}
 
 	node.sh("keel volume backup postgres-data")
-	node.sh(resticVariables + "restic check")
+	node.sh(resticVariables + "restic unlock; restic check")
 	node.prints("ls /var/db/keel/data /var/db/keel/run /run/keel-jails/jails | grep -c _verify || :", "^0$")
 }

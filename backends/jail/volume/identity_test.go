@@ -237,12 +237,14 @@ func TestGate_existingVolumes(t *testing.T) {
 
 		"a recovery in a cluster waits for its assignment": func(f *fixture) {
 			f.backUpAndLeave()
-			f.do(errorOf(f.Backups.Recover(f.ctx, volume.Recovery{Volume: "data", Epoch: 7})))
+			f.do(f.Catalog.Delete(f.ctx, "data"))
+			f.do(errorOf(f.Backups.Recover(f.ctx, volume.Recovery{Volume: "data", Epoch: 7, Secret: volume.BackupSecret{Name: "backups"}})))
 			f.is(f.admit(), driver.ErrBusy)
 			f.hasMade(1, 2*time.Hour)
 
 			f.assign("node", jailapi.VolumeIdentity{ID: f.copyOf("data").ID, Epoch: 7})
 			f.do(f.admit())
+			f.equal("its plan", f.Backups.Statuses()["data"].Every, "1h")
 		},
 
 		"a node must have the assigned copy": func(f *fixture) {

@@ -193,6 +193,14 @@ func (s backupSource) successor(from restic.Backup, epoch uint64) label.Label {
 	next.Epoch = max(epoch, highest+1)
 	next.History.Repository = s.repository.fingerprint
 
+	// Its replica may not start for a long time. Until then, nothing is removed.
+	tagged := label.Plan{Backup: apijail.Backup{Secret: s.declared.Secret}, Application: from.Application}
+	tagged.Jail, tagged.Every, _ = strings.Cut(from.Schedule, "/")
+
+	if _, err := tagged.Interval(); err == nil && next.Pending && !next.Plan.IsSet() {
+		next.Plan = tagged
+	}
+
 	if !next.IsValid() {
 		next.ID = label.New(now).ID
 	}

@@ -85,6 +85,11 @@ func (d *draft) losesNothing(jail *state.Jail) bool {
 		return jail.Movable() && neverPulled && !jail.Observed.Ran
 	}
 
+	// It would wait for the same choice anywhere, and a recovery may be under way here.
+	if report.Jails[jail.Name()].Status.Blocked || d.cluster.Volumes.DoubtOf(jail) != "" {
+		return false
+	}
+
 	// A node that is only slow may be creating the volumes right now.
 	answered := d.cluster.Reached(report.Synced, jail.Revision) || report.Problem != ""
 

@@ -353,3 +353,21 @@ func TestImmovable_inDoubt(t *testing.T) {
 		t.Errorf("got %q", got)
 	}
 }
+
+func TestLosesNothing_notWhileItWaitsForAChoice(t *testing.T) {
+	for _, waits := range []string{"", "on its node", "in doubt"} {
+		s := newScene(t)
+		node := s.node("a", 8)
+		s.declare(1, 1, withVolume)
+
+		replica := s.replica(0, node)
+		s.State.SaveVolume(replica.Name()+"-data", state.VolumeRecord{Node: "a", Empty: true, Unconfirmed: waits == "in doubt"})
+
+		node.Report.Problem = "it has answered"
+		node.Report.Jails[replica.Name()] = clusterapi.JailState{Status: jailapi.JailStatus{Blocked: waits == "on its node"}}
+
+		if got := newDraft(s.State).losesNothing(replica); got != (waits == "") {
+			t.Errorf("%q: got %v", waits, got)
+		}
+	}
+}
