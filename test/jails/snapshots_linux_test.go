@@ -93,7 +93,7 @@ func testOneInstant(node host) {
 		node.prints("keel volume snapshot second --max-pause 1m", "of first, second, with a pause")
 	}
 
-	node.prints("for s in /var/db/keel/data/snapshots/*; do sh -c '"+differs+"' $s; done | xargs", "^[01]( [01]){4}$")
+	node.prints("for s in /var/db/keel/data/snapshots/*; do sh -c '"+differs+"' $s; done | xargs", "^[01]( [01]){6}$")
 	node.sh("keel delete jail/writer --wait; keel volume rm first --yes; keel volume rm second --yes")
 }
 

@@ -40,7 +40,7 @@ func useRepository[T any](ctx context.Context, s *repositorySettings, pattern, v
 		return result, usage("use either --secret or --from-env")
 	}
 
-	values, err := restic.FromEnvironment(os.Getenv) //nolint:forbidigo // they are restic's, and no settings of Keel
+	values, err := restic.FromEnvironment(os.Getenv)
 	if err != nil {
 		return result, usage("the environment " + err.Error())
 	}

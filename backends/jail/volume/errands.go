@@ -24,7 +24,7 @@ type errand struct {
 	activity string
 	err      error
 	ended    time.Time // zero while it runs
-	cancel   context.CancelFunc
+	unwanted wait.Signal
 }
 
 // result returns what work has recently returned, and starts it if necessary. Until the first result, that is
@@ -47,7 +47,7 @@ func (e *errands) result(declared DeclaredBackup, activity string, work func(con
 			next.err = last.err
 		}
 
-		last.cancel()
+		last.unwanted.Notify()
 	}
 
 	e.byVolume[declared.Volume] = next
@@ -57,14 +57,20 @@ func (e *errands) result(declared DeclaredBackup, activity string, work func(con
 }
 
 func (e *errands) start(next *errand, work func(context.Context) error) {
-	wanted, cancel := context.WithCancel(context.Background())
-	next.cancel = cancel
+	next.unwanted = wait.NewSignal()
 
 	// It only fails to start if the agent is ending.
 	e.options.Tasks.TryStart(func(ctx context.Context) {
-		defer context.AfterFunc(ctx, cancel)()
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
 
-		err := task.Recovered(func() error { return work(wanted) })
+		go func() {
+			defer cancel()
+
+			_ = next.unwanted.Wait(ctx, CopyTimeout) // the work ends in any case
+		}()
+
+		err := task.Recovered(func() error { return work(ctx) })
 
 		e.mu.Lock()
 		defer e.mu.Unlock()
@@ -94,7 +100,7 @@ func (e *errands) forget(volume string) {
 	defer e.mu.Unlock()
 
 	if last := e.byVolume[volume]; last != nil {
-		last.cancel()
+		last.unwanted.Notify()
 	}
 
 	delete(e.byVolume, volume)

@@ -93,10 +93,10 @@ func (l Label) Following(assigned clusterapi.VolumeAssignment, node string, fenc
 
 // CheckCurrent fails if the copy has a rival.
 func (l Label) CheckCurrent(volume string) error {
-	switch {
-	case l.Rival.Epoch == 0:
+	switch l.Rival.Epoch {
+	case 0:
 		return nil
-	case l.Rival.Epoch == l.Epoch:
+	case l.Epoch:
 		return jailapi.Conflict.Errorf("another copy of volume %s makes backups at the same epoch, on %q, as a cloned disk "+
 			"would: run keel volume choose %[1]s for the one that counts, which lacks what was written to the other",
 			volume, l.Rival.Host)
