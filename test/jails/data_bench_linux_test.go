@@ -1,9 +1,14 @@
 package jails
 
 import (
+	"errors"
+	"io/fs"
 	"os"
+	"path/filepath"
 	"testing"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/tlspu/keel/test/parts"
 )
@@ -45,10 +50,16 @@ func BenchmarkBackup(b *testing.B) {
 	// Both get the same parameters, and the key of each takes as long to derive.
 	node.must(os.CopyFS(repository.dir+"/plain", os.DirFS(repository.dir+"/keel")))
 
-	for _, content := range []struct{ name, script string }{
-		{"1GiB", "openssl enc -aes-128-ctr -pbkdf2 -k x </dev/zero 2>/dev/null | head -c 1G | split -b 16M"},
-		{"20000files", "for i in $(seq 200); do mkdir $i; head -c 400K /dev/urandom | split -b 4K - $i/; done"},
-	} {
+	const (
+		large = "openssl enc -aes-128-ctr -pbkdf2 -k x </dev/zero 2>/dev/null | head -c 1G | split -b 16M"
+		small = "for i in $(seq 200); do mkdir $i; head -c 400K /dev/urandom | split -b 4K - $i/; done"
+	)
+
+	// A reflink does not share the page cache of its original.
+	for _, content := range []struct {
+		name, script string
+		cached       bool
+	}{{"1GiB-cached", large, true}, {"20000files-cached", small, true}, {"1GiB-disk", large, false}, {"20000files-disk", small, false}} {
 		b.Run(content.name, func(b *testing.B) {
 			const rounds = 3
 
@@ -65,6 +76,10 @@ func BenchmarkBackup(b *testing.B) {
 
 			for range rounds {
 				node.sh("cd " + volumeDirectory + "; rm -rf ./*; " + content.script + "; sync -f .")
+
+				if !content.cached {
+					node.must(filepath.WalkDir(node.Root()+volumeDirectory, evict))
+				}
 
 				measure("backup-restic", plain+"restic backup "+volumeDirectory, "")
 				measure("backup-keel", "keel volume backup data", "timeout 7 sh -c 'until pgrep -x restic; do sleep 0.1; done' && pidwait -x restic || :")
@@ -85,6 +100,16 @@ func BenchmarkBackup(b *testing.B) {
 			}
 		})
 	}
+}
+
+// evict drops a file from the page cache.
+func evict(path string, _ fs.DirEntry, _ error) error {
+	file, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+
+	return errors.Join(unix.Fadvise(int(file.Fd()), 0, 0, unix.FADV_DONTNEED), file.Close())
 }
 
 // BenchmarkBackupStall compares the longest transaction of pgbench during a backup of 2 GiB with the time that cp needs
