@@ -23,24 +23,32 @@ func (h host) seconds(script string) float64 {
 	return h.number("began=$(date +%s%N)\n{\n"+script+"\n} >/dev/null\necho $(($(date +%s%N) - began))") / 1e9
 }
 
-// bootForBackups returns a host on XFS, or on the file system of the temporary directory. Its repository is 20 ms away.
-func bootForBackups(b *testing.B, reflinks bool) (host, *restServer) {
+// onFileSystem measures on a host with XFS, or with the file system of the temporary directory. Its repository is 20 ms away.
+func onFileSystem(b *testing.B, name string, measure func(*testing.B, host, *restServer)) {
 	keel := parts.Keel(b) + "/keel"
 
-	if reflinks {
-		b.Setenv("TMPDIR", parts.MountXFS(b, 20<<30))
+	if name == "xfs" {
+		b.Setenv("TMPDIR", parts.MountXFS(b, 20<<30)) // only a new benchmark puts its directories there
 	}
 
-	node := bootWith(b, nil)
-	node.install(keel)
+	b.Run(name, func(b *testing.B) {
+		node := bootWith(b, nil)
+		node.install(keel)
 
-	return node, bootForDumps(b, node, 20*time.Millisecond)
+		repository := bootForDumps(b, node, 20*time.Millisecond)
+		if name == "xfs" {
+			node.sh("test $(stat -fc %T /var/db/keel/data) = xfs")
+		}
+
+		measure(b, node, repository)
+	})
 }
 
 // BenchmarkBackup compares keel volume backup and restore with restic on the files themselves. They take turns, and
 // have a repository each. Both restores include writing the files to the disk.
-func BenchmarkBackup(b *testing.B) {
-	node, repository := bootForBackups(b, true)
+func BenchmarkBackup(b *testing.B) { onFileSystem(b, "xfs", measureBackups) }
+
+func measureBackups(b *testing.B, node host, repository *restServer) {
 	plain := repository.variables("plain")
 
 	node.sh("keel image import base/busybox /images/busybox.tar.gz")
@@ -115,19 +123,18 @@ func evict(path string, _ fs.DirEntry, _ error) error {
 // BenchmarkBackupStall compares the longest transaction of pgbench during a backup of 2 GiB with the time that cp needs
 // for the volume, until the copy is on the disk. pgbench asks for 100 transactions a second.
 func BenchmarkBackupStall(b *testing.B) {
-	b.Run("xfs", func(b *testing.B) { measureStalls(b, true, "files") })
-	b.Run("default", func(b *testing.B) { measureStalls(b, false, "files", "dump") })
+	onFileSystem(b, "default", func(b *testing.B, node host, _ *restServer) { measureStalls(b, node, "dump", "files") })
+	onFileSystem(b, "xfs", func(b *testing.B, node host, _ *restServer) { measureStalls(b, node, "files") })
 }
 
-func measureStalls(b *testing.B, reflinks bool, kinds ...string) {
+func measureStalls(b *testing.B, node host, kinds ...string) {
 	const data = "/var/db/keel/data/volumes+postgres-data/fs"
 
-	node, _ := bootForBackups(b, reflinks)
 	node.write("/root/example.yaml", node.read("docs/examples/dumps/postgres.yaml"))
 	node.sh("sed /verifyEvery/d example.yaml >dump.yaml; sed '/ dump:/,/psql/d' dump.yaml >files.yaml")
 	node.sh("keel apply -f files.yaml --wait; keel volume backup postgres-data")
 
-	pgbench := "env PGPASSWORD=change-me /usr/lib/postgresql/*/bin/pgbench -U postgres -h " +
+	pgbench := "env PGDATABASE=postgres PGPASSWORD=change-me /usr/lib/postgresql/*/bin/pgbench -U postgres -h " +
 		node.sh("keel get jails postgres -o yaml | sed -n 's/^address: //p'")
 
 	node.sh(pgbench + " -iq -s 72; keel exec postgres -- psql -c checkpoint; sync")

@@ -8,6 +8,7 @@ import (
 
 	"github.com/tlspu/keel/backends/jail/internal/task"
 	"github.com/tlspu/keel/backends/jail/secret"
+	"github.com/tlspu/keel/core/wait"
 )
 
 // errands uses repositories in the background, for jails that wait for a volume.
