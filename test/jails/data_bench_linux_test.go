@@ -96,6 +96,11 @@ func measureBackups(b *testing.B, node host, repository *restServer) {
 
 				measure("restore-restic", plain+"restic restore latest --target /var/db/keel/plain; sync -f /var/db/keel", "rm -r /var/db/keel/plain")
 				measure("restore-keel", "keel volume restore data --from-backup --yes "+latest, "rm -r /var/db/keel/data/snapshots/*")
+
+				// The repositories are in memory.
+				for _, name := range []string{"plain", "keel"} {
+					node.sh(repository.variables(name) + "restic forget --keep-last 1 --group-by '' --prune")
+				}
 			}
 
 			for _, job := range []string{"backup", "restore"} {
@@ -146,12 +151,13 @@ func measureStalls(b *testing.B, node host, kinds ...string) {
 	node.sh("rm -r /var/db/keel/copy; sync")
 
 	for _, kind := range kinds {
-		// SIGALRM ends pgbench as its time limit does. The third column of its log is the latency in microseconds.
+		// SIGALRM ends pgbench as its time limit does. Its log has the latency in microseconds, and the part of
+		// that which the transaction has waited in pgbench for earlier ones.
 		stall := node.number(`keel apply -f `+kind+`.yaml --wait >/dev/null 2>&1; rm -f pgbench_log.*
 			`+pgbench+` -n -c 2 -R 100 -T 1000 -l >/dev/null &
 			until test -s pgbench_log.$!; do kill -0 $!; done
 			keel volume backup postgres-data >/dev/null; kill -ALRM $!; wait $!
-			cut -d' ' -f3 pgbench_log.* | sort -n | tail -1`) / 1000
+			awk '{ print $3 - $7 }' pgbench_log.* | sort -n | tail -1`) / 1000
 
 		b.ReportMetric(stall, kind+"-stall-ms")
 		b.ReportMetric(stall/copying, kind+"-stall/copy")

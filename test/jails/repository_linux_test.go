@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/tlspu/keel/core/wait"
 	"github.com/tlspu/keel/test/machine"
 )
@@ -32,7 +34,15 @@ func startRestServer(t testing.TB, network *machine.Switch, delay time.Duration)
 		t.Fatal(err)
 	}
 
-	s := &restServer{url: "rest:http://" + address, dir: t.TempDir(), delay: delay}
+	// It stands for another machine, so it must not keep the disk of the hosts busy.
+	dir := t.TempDir()
+	if err := unix.Mount("repository", dir, "tmpfs", 0, "size=75%"); err != nil {
+		t.Fatal(err)
+	}
+
+	t.Cleanup(func() { _ = unix.Unmount(dir, unix.MNT_DETACH) })
+
+	s := &restServer{url: "rest:http://" + address, dir: dir, delay: delay}
 
 	server := &http.Server{Handler: s, ReadHeaderTimeout: time.Minute}
 	t.Cleanup(func() { _ = server.Close() })
