@@ -150,14 +150,21 @@ func measureStalls(b *testing.B, node host, kinds ...string) {
 
 	node.sh("rm -r /var/db/keel/copy; sync")
 
-	for _, kind := range kinds {
-		// SIGALRM ends pgbench as its time limit does. Its log has the latency in microseconds, and the part of
-		// that which the transaction has waited in pgbench for earlier ones.
-		stall := node.number(`keel apply -f `+kind+`.yaml --wait >/dev/null 2>&1; rm -f pgbench_log.*
-			`+pgbench+` -n -c 2 -R 100 -T 1000 -l >/dev/null &
+	// SIGALRM ends pgbench as its time limit does. Its log has the latency in microseconds, and the part of that which the
+	// transaction has waited in pgbench for earlier ones.
+	stallDuring := func(script string) float64 {
+		return node.number(`rm -f pgbench_log.*; `+pgbench+` -n -c 2 -R 100 -T 1000 -l >/dev/null &
 			until test -s pgbench_log.$!; do kill -0 $!; done
-			keel volume backup postgres-data >/dev/null; kill -ALRM $!; wait $!
+			`+script+` >/dev/null; kill -ALRM $!; wait $!
 			awk '{ print $3 - $7 }' pgbench_log.* | sort -n | tail -1`) / 1000
+	}
+
+	b.ReportMetric(stallDuring("sleep 10"), "idle-stall-ms")
+
+	for _, kind := range kinds {
+		node.sh("keel apply --wait -f " + kind + ".yaml")
+
+		stall := stallDuring("keel volume backup postgres-data")
 
 		b.ReportMetric(stall, kind+"-stall-ms")
 		b.ReportMetric(stall/copying, kind+"-stall/copy")
