@@ -43,6 +43,9 @@ func (i Info) Mode() fs.FileMode { return i.mode }
 // ModTime returns the time when the content last changed.
 func (i Info) ModTime() time.Time { return i.modTime }
 
+// ChangeTime returns the ctime. Unlike ModTime, no program can choose it.
+func (i Info) ChangeTime() time.Time { return time.Unix(0, i.changed) }
+
 // Inode returns the file's inode number, as /proc/locks shows it.
 func (i Info) Inode() uint64 { return i.id.ino }
 

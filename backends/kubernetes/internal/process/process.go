@@ -91,7 +91,7 @@ func (p Process) StartTime(now func() time.Time) (time.Time, error) {
 	var ticks int64
 	var seconds float64
 
-	if _, err := fmt.Sscan(p.Started()+" "+string(uptime), &ticks, &seconds); err != nil {
+	if _, err := fmt.Sscanf(p.Started()+"/"+string(uptime), "%d/%f", &ticks, &seconds); err != nil {
 		return time.Time{}, fmt.Errorf("read the start time of %s: %w", p.Name, err)
 	}
 

@@ -6,6 +6,7 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 )
 
 func TestFind_ignoresImpostors(t *testing.T) {
@@ -43,5 +44,26 @@ func TestFlag_theLastOneWins(t *testing.T) {
 		if got, _ := (Process{Args: strings.Fields(args)}).Flag("config"); got != "b" {
 			t.Errorf("%s: got %q", args, got)
 		}
+	}
+}
+
+func TestStartTime_isNeverEarly(t *testing.T) {
+	p := Process{Dir: t.TempDir() + "/7"}
+	now := func() time.Time { return time.Unix(100, 0) }
+
+	if err := errors.Join(os.Mkdir(p.Dir, 0o700), os.WriteFile(p.Dir+"/../uptime", []byte("60.00 1.00"), 0o600)); err != nil {
+		t.Fatal(err)
+	}
+
+	if got, err := p.StartTime(now); err == nil {
+		t.Errorf("a process that is gone began at %v", got)
+	}
+
+	if err := os.WriteFile(p.Dir+"/stat", []byte("7 (a) "+strings.Repeat("0 ", 19)+"500"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	if got, err := p.StartTime(now); got.UnixMilli() != 45010 {
+		t.Errorf("got %v, %v", got, err)
 	}
 }

@@ -131,3 +131,24 @@ func TestEffectChecks_unreadableIsNotUnchanged(t *testing.T) {
 		expectError(t, before.readFiles(root, &v1alpha1.Rollout{}), file)
 	}
 }
+
+func TestEffectChecks_ignoreTheDateOfAFile(t *testing.T) {
+	for _, tt := range []struct {
+		offset time.Duration
+		uptime string
+		want   string
+	}{
+		{time.Hour, "0.71", ""},
+		{-time.Hour, "600", "worker.service"},
+		{0, "unknown", "start time"},
+	} {
+		root := newHost(t)
+		before := Baseline{Boot: process.Boot(root)}
+		must(t, before.readFiles(root, &v1alpha1.Rollout{}))
+
+		write(t, root, files{"/kubelet.yaml": "", "/proc/7/stat": startedAt("71"), "/proc/uptime": tt.uptime})
+		must(t, os.Chtimes(root+"/kubelet.yaml", time.Time{}, time.Now().Add(tt.offset)))
+
+		expectError(t, before.effectChecks(root, time.Now)[0].Run(t.Context(), true), tt.want)
+	}
+}

@@ -280,7 +280,7 @@ func (p Program) unreadFile(root string, view *host.View, now func() time.Time) 
 
 	for _, file := range changed {
 		info, err := view.Stat(file) // a removed file has no time
-		if err == nil && len(running) > 0 && info.ModTime().After(latestStart) {
+		if err == nil && len(running) > 0 && info.ChangeTime().After(latestStart) {
 			return file, nil
 		}
 	}
