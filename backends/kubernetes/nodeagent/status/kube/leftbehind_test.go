@@ -12,6 +12,7 @@ import (
 type afterDeletion struct{ Cache }
 
 func (afterDeletion) Absent(name string) bool { return name == "deleted" }
+func (afterDeletion) Err() error              { return nil }
 
 func TestLeftBehind_staysUntilItIsKnownToBeGone(t *testing.T) {
 	type lists = map[string]v1alpha1.ObjectList
@@ -32,6 +33,18 @@ func TestLeftBehind_staysUntilItIsKnownToBeGone(t *testing.T) {
 
 		if diff := cmp.Diff(tt.want, store.leftBehindChanges()); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", name, diff)
+		}
+	}
+}
+
+func TestFlush_waitsForWhatIsLeftBehind(t *testing.T) {
+	for _, isWatching := range []bool{true, false} {
+		store := Store{leftBehind: map[string]v1alpha1.ObjectList{"edited": "a"}}
+		store.opts.Cache = afterDeletion{}
+		store.state.synced = isWatching
+
+		if final, err := store.unsent(); final == isWatching || (err != nil) != isWatching {
+			t.Errorf("watching the NodeState: %t, final: %t, %v", isWatching, final, err)
 		}
 	}
 }

@@ -357,6 +357,11 @@ func (r *Store) unsent() (final bool, err error) {
 		final = false
 	}
 
+	if r.state.synced && len(r.leftBehindChanges()) > 0 {
+		names = append(names, "what is left behind")
+		final = false
+	}
+
 	switch {
 	case len(names) == 0:
 		return true, nil
