@@ -26,6 +26,7 @@ func TestQuickStart(t *testing.T) {
 }
 
 func (f *fixture) testTutorial(t *testing.T) {
+	original := hostFile(t, f.Nodes[0], "/etc/motd")
 	start := time.Now()
 	expectMatch(t, f.followAndCompare(t, quickStart, "3. Apply a NodeConfig"), `motd +file +2 +2 +0 +0 `)
 	if elapsed := time.Since(start); elapsed > 20*time.Second {
@@ -58,7 +59,9 @@ curl -fsS "$(grep ^http ui.url)"`)
 
 	f.followAndCompare(t, quickStart, "7. Clean up")
 	for _, n := range f.Nodes {
-		expectMatch(t, hostFile(t, n, "/etc/motd"), "^$")
+		kubetest.Await(t, n.Name+" has pruned the file", func() bool {
+			return hostFile(t, n, "/etc/motd") == original && len(f.nodeState(t, n).Status.Rollouts) == 0
+		})
 	}
 }
 

@@ -23,3 +23,4 @@ spec:
       Keel manages this file and reverts manual changes. Ask {{ .ConfigMaps.site.contact }}.
   configMaps:
     - {namespace: keel-system, name: site, as: site}
+  prune: true
