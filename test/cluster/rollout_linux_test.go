@@ -153,7 +153,8 @@ func (f *fixture) testFleetRollback(t *testing.T) {
 	f.awaitRollback(t, f.Nodes[1], "token")
 	kubetest.Await(t, "node-1 rolls back too", func() bool { return f.rolloutReport(t, f.Nodes[0], "token").Phase == v1alpha1.PhaseRolledBack })
 	for _, n := range f.Nodes {
-		expectMatch(t, hostFile(t, n, "/etc/token"), "^first-secret$")
+		// The third node may have had its turn before the second.
+		kubetest.Await(t, n.Name+" has the first value", func() bool { return hostFile(t, n, "/etc/token") == "first-secret" })
 	}
 	if out := f.run(t, "kubectl get keel,events -o yaml; kubectl -n keel-system logs -l app.kubernetes.io/name --tail=-1"); strings.Contains(out, "second-secret") {
 		t.Error("the Secret appears in the API or a log")
