@@ -390,3 +390,12 @@ func (w *Watchdog) Delete() error {
 
 	return errors.Join(w.Log().Clear(), w.tree.RemoveFlat(w.path("")))
 }
+
+// MoveTo replaces the directory of another watchdog in Dir with that of w. Both must be Idle.
+func (w *Watchdog) MoveTo(other *Watchdog) error {
+	if err := other.Delete(); err != nil {
+		return err
+	}
+
+	return w.tree.Rename(w.path(""), other.path(""))
+}

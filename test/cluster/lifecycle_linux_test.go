@@ -115,6 +115,7 @@ func (f *fixture) testRevert(t *testing.T) {
 func (f *fixture) testRenameAndDelete(t *testing.T) {
 	const spec = instantRollout + ", prune: true, type: file, params: {path: /etc/issue, content: managed}"
 
+	f.rollOut(t, "old-name", strings.Replace(spec, "managed", "earlier", 1))
 	f.rollOut(t, "old-name", spec)
 	before := f.changeTimes(t, "/etc/issue")
 
@@ -124,6 +125,9 @@ func (f *fixture) testRenameAndDelete(t *testing.T) {
 	if after := f.changeTimes(t, "/etc/issue"); !slices.Equal(before, after) {
 		t.Error("the rename has touched the file")
 	}
+
+	t.Log(f.run(t, "keel rollout undo new-name"))
+	f.expectOnAllNodes(t, "/etc/issue", "^earlier$")
 
 	t.Log(f.run(t, "kubectl delete nodeconfig new-name; keel rollout status new-name"))
 	f.expectOnAllNodes(t, "/etc/issue", "^Debian")

@@ -260,6 +260,9 @@ func (s *stager) Sync(ctx context.Context) {
 	}
 }
 
+// Names implements update.Catalog. A deleted KataConfig is torn down, so none continues it.
+func (*stager) Names() []string { return nil }
+
 // Desired implements update.Catalog.
 func (s *stager) Desired(name string) *nodeconfig.Config {
 	if s.desired != nil && s.desired.Name == name {

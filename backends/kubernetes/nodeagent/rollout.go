@@ -3,6 +3,7 @@ package nodeagent
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent/update"
@@ -16,6 +17,9 @@ func (a *agent) Sync(ctx context.Context) {
 	a.heartbeat()
 	_ = a.sync(ctx) // fails only if ctx is cancelled
 }
+
+// Names returns the sorted names of all NodeConfigs.
+func (a *agent) Names() []string { return slices.Sorted(maps.Keys(a.catalog.entries)) }
 
 // Desired returns a rendered NodeConfig, or nil if it is not known yet.
 func (a *agent) Desired(name string) *nodeconfig.Config {

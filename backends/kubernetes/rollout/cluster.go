@@ -193,6 +193,16 @@ func (n *Node) Report(nc *v1alpha1.NodeConfig) v1alpha1.NodeRollout {
 	return v1alpha1.NodeRollout{}
 }
 
+// CanUndo reports whether the node has the undo log of its current revision of nc. The grant may have been for
+// the same content before a retry, or under an earlier name.
+func (n *Node) CanUndo(nc *v1alpha1.NodeConfig) bool {
+	id := n.Report(nc).GrantID
+	latest := n.State.Spec.Grant
+	mayBeInherited := latest != nil && id <= latest.ID
+
+	return id != 0 && (n.State.AcceptedGrant(nc.Name).ID != 0 || mayBeInherited)
+}
+
 // Enabled reports whether changes to nc go through a rollout.
 func Enabled(nc *v1alpha1.NodeConfig) bool {
 	return nc.Spec.Rollout != nil && nc.Spec.Mode != v1alpha1.ModeAudit

@@ -102,8 +102,7 @@ func (r *revision) observe(n *Node, report v1alpha1.NodeRollout, selected bool, 
 	case report.Phase == v1alpha1.PhaseWaiting:
 		r.waiting = append(r.waiting, n)
 	case report.Phase == v1alpha1.PhaseUpdated && r.Undo != nil:
-		// The grant may have been for the same content before a retry.
-		if report.GrantID != 0 && grant.ID != 0 {
+		if n.CanUndo(r.config) {
 			r.updated = append(r.updated, n)
 		}
 	case report.Phase == v1alpha1.PhaseUpdated && answersGrant:

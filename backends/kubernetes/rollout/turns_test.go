@@ -382,3 +382,38 @@ func TestReboot_isNotSharedWithFewerChecks(t *testing.T) {
 
 	expect(t, w.run(), "1 1")
 }
+
+func TestDecision_Repairs(t *testing.T) {
+	w := finishedWorld("a")
+	w.policy.Spec.Budgets[0].MaxUnavailable.IntVal = 2
+	w.apply("b", "good", drain)
+	w.step()
+	w.undo("a")
+
+	d := Decide(w.cluster())
+	expect(t, len(d.Status.Slots), "2")
+
+	for _, slot := range d.Status.Slots {
+		expect(t, d.Repairs(slot.Grant.ID), fmt.Sprint(slot.Grant.NodeConfig == "a"))
+	}
+}
+
+func TestUndo_afterARename(t *testing.T) {
+	w := finishedWorld("old")
+	w.deleteConfig("old")
+	w.apply("new", "good", v1alpha1.Rollout{})
+
+	// The first node has no undo log, and the second names a grant that it never had.
+	for i, id := range []int64{0, 1000, w.states[2].Spec.Grant.ID} {
+		w.editReport(i, "new", func(r *v1alpha1.NodeRollout) {
+			r.CurrentRevision = "good"
+			r.GrantID = id
+		})
+	}
+
+	w.step()
+	w.undo("new")
+
+	expect(t, w.wave(), "2")
+	expect(t, w.step(), "")
+}

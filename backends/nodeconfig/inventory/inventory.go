@@ -124,21 +124,24 @@ func Open(tree *host.Tree, h *handler.Host) *Store { return &Store{tree: tree.Ow
 // Load returns the list in a file of the inventory. It is empty if there is none.
 func (s *Store) Load(file string) (*List, error) {
 	list := new(List)
-	if err := format().Load(s.tree, path.Join(listDir, file), list); !statefile.IsMissing(err) {
+	if err := format().Load(s.tree, ListPath(file), list); !statefile.IsMissing(err) {
 		return list, err
 	}
 
 	return list, nil
 }
 
+// ListPath returns where the list with a file name is on the host.
+func ListPath(file string) string { return path.Join(listDir, file) }
+
 // Save stores a list in a file of the inventory.
 func (s *Store) Save(ctx context.Context, file string, list *List) error {
-	return s.save(ctx, path.Join(listDir, file), list)
+	return s.save(ctx, ListPath(file), list)
 }
 
 // Remove removes a list. The histories of its objects stay.
 func (s *Store) Remove(ctx context.Context, file string) error {
-	return s.remove(ctx, path.Join(listDir, file))
+	return s.remove(ctx, ListPath(file))
 }
 
 // Lists returns all readable lists, and an error for the others.

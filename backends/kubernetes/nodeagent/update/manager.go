@@ -32,6 +32,8 @@ type Coordinator interface {
 type Catalog interface {
 	// Sync reads the changes of the source.
 	Sync(ctx context.Context)
+	// Names returns the sorted names of the NodeConfigs that may continue a deleted one.
+	Names() []string
 	// Desired returns a rendered NodeConfig, or nil if it is unknown.
 	Desired(name string) *nodeconfig.Config
 	// Deleted reports whether a NodeConfig is known not to exist.
@@ -150,6 +152,10 @@ func (m *Manager) manages(c *nodeconfig.Config) bool {
 // Select returns what a run of the rendered NodeConfig c must do, and publishes the node's
 // report. It changes only Keel's own files.
 func (m *Manager) Select(ctx context.Context, c *nodeconfig.Config) Selection {
+	if c != nil && c.Deleted {
+		m.followRename(ctx, c.Name)
+	}
+
 	if !m.manages(c) || (c.Excluded && !m.store.has(c.Name)) {
 		if c != nil && c.Audit {
 			m.release(ctx, m.store.stateOf(c))
@@ -219,6 +225,7 @@ func (m *Manager) Advance(ctx context.Context, candidates []string) (finished []
 
 	for _, name := range known {
 		if ctx.Err() == nil && m.owns(name) && m.Catalog.Deleted(name) {
+			m.followRename(ctx, name)
 			m.forget(name)
 		}
 	}

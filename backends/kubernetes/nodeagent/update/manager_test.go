@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"slices"
 	"strings"
@@ -34,6 +35,7 @@ type node struct {
 	secret  v1alpha1.Data
 	spec    string
 	others  map[string]string // the specs of NodeConfigs besides "one"
+	deleted string
 	checks  []health.Check
 	before  gate.Baseline
 	journal string // what journalctl prints during runUpdate
@@ -70,7 +72,8 @@ func (n *node) Sync(ctx context.Context) {
 	}
 }
 
-func (n *node) Deleted(string) bool                          { return false }
+func (n *node) Deleted(name string) bool                     { return name == n.deleted }
+func (n *node) Names() []string                              { return slices.Sorted(maps.Keys(n.others)) }
 func (n *node) Invalidate(string)                            {}
 func (n *node) Rollouts() []string                           { return nil }
 func (n *node) Grant() (v1alpha1.Grant, bool)                { return n.grant, n.grant.ID > 0 }

@@ -399,13 +399,19 @@ func (st *store) watchdog(name string) *rollback.Watchdog {
 func (st *store) has(name string) bool { return st.known[name] }
 func (st *store) names() []string      { return slices.Collect(maps.Keys(st.known)) }
 
+// load returns a copy of the state under a name. It is empty if there is none.
+func (st *store) load(name string) (s state, err error) {
+	s, unsaved := st.unsaved[name]
+	if !unsaved && st.has(name) {
+		err = st.watchdog(name).Load(stateFile, &s)
+	}
+
+	return s, err
+}
+
 // stateOf returns a copy of c's state. It is empty if it belongs to a deleted NodeConfig.
 func (st *store) stateOf(c *nodeconfig.Config) *state {
-	s, unsaved := st.unsaved[c.Name]
-	var err error
-	if !unsaved && st.has(c.Name) {
-		err = st.watchdog(c.Name).Load(stateFile, &s)
-	}
+	s, err := st.load(c.Name)
 	if err != nil || s.Name != c.Name || s.UID != c.UID {
 		return &state{Name: c.Name, UID: c.UID, lost: err}
 	}

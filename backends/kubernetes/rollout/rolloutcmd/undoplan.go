@@ -54,7 +54,7 @@ func planUndo(nc *v1alpha1.NodeConfig, nodes []*rollout.Node, releaseNewNodes bo
 
 	for _, n := range nodes {
 		r := n.Report(nc)
-		effective = effective || r.Phase != v1alpha1.PhaseUpdated || canUndo(nc, n)
+		effective = effective || r.Phase != v1alpha1.PhaseUpdated || n.CanUndo(nc)
 
 		id := r.OriginalRevision()
 		if r.UpdateRevision == plan.revision && !slices.Contains(plan.rollouts, id) {
@@ -72,11 +72,6 @@ func planUndo(nc *v1alpha1.NodeConfig, nodes []*rollout.Node, releaseNewNodes bo
 	}
 
 	return plan, nil
-}
-
-// canUndo reports whether a node has the undo log of its current revision.
-func canUndo(nc *v1alpha1.NodeConfig, n *rollout.Node) bool {
-	return n.Report(nc).GrantID != 0 && n.State.AcceptedGrant(nc.Name).ID != 0
 }
 
 // destination returns the revision that a node has after the undo, or "".
@@ -101,7 +96,7 @@ func (p *undoPlan) describe(nc *v1alpha1.NodeConfig, n *rollout.Node, history []
 	case r.Phase == v1alpha1.PhaseFailed:
 		outcomes = append(outcomes, "cannot be undone any further: "+r.Message)
 	case r.CurrentRevision != p.revision:
-	case !canUndo(nc, n):
+	case !n.CanUndo(nc):
 		return []string{"cannot be undone: it has no record of a state before this revision"}
 	case destination == "":
 		outcomes = append(outcomes, "returns to its state before the update")
@@ -165,7 +160,7 @@ func (p *undoPlan) progress(nc *v1alpha1.NodeConfig, nodes []*rollout.Node) (pen
 		case r.UpdateRevision != p.revision:
 		case r.Phase == v1alpha1.PhaseUpdating, hasOpenGrant(nc, n):
 			pending = append(pending, n.Name)
-		case r.Phase == v1alpha1.PhaseUpdated && canUndo(nc, n):
+		case r.Phase == v1alpha1.PhaseUpdated && n.CanUndo(nc):
 			pending = append(pending, n.Name)
 		case r.Phase == v1alpha1.PhaseFailed:
 			problems = append(problems, n.Name+": "+r.Message)

@@ -1,0 +1,92 @@
+package update
+
+import (
+	"context"
+	"slices"
+
+	"github.com/tlspu/keel/backends/nodeconfig"
+	"github.com/tlspu/keel/backends/nodeconfig/inventory"
+	"github.com/tlspu/keel/core/host"
+)
+
+// followRename passes the last update of a deleted NodeConfig to one with the same content, which can then undo it.
+func (m *Manager) followRename(ctx context.Context, deleted string) {
+	old, err := m.store.load(deleted)
+	if err != nil || old.GrantID == 0 || old.Current == nil || old.Attempt != nil {
+		return
+	}
+
+	for _, name := range m.Catalog.Names() {
+		c := m.Catalog.Desired(name)
+
+		heir := m.heirOf(&old, c)
+		if heir == nil {
+			continue
+		}
+
+		if err := m.store.replace(ctx, deleted, heir); err != nil {
+			m.Env.Log.Error("failed to keep the undo log of a renamed NodeConfig", "target", name, "err", err)
+		}
+
+		m.aftercare.forget(deleted)
+		delete(m.applied, deleted)
+		m.publish(name, new(m.evaluate(ctx, c).report))
+
+		return
+	}
+}
+
+// heirOf returns the state with which c continues a deleted NodeConfig, or nil if it does not.
+func (m *Manager) heirOf(old *state, c *nodeconfig.Config) *state {
+	if !m.manages(c) || c.SourceErr() != nil || c.Idle() != "" || c.Leaving {
+		return nil
+	}
+
+	revision, err := c.Revision()
+	if err != nil || revision.Checksum != old.Current.Checksum {
+		return nil
+	}
+
+	s := m.store.stateOf(c)
+	if hasOwnUpdate := s.GrantID != 0 || s.Attempt != nil || s.LastFailed; hasOwnUpdate {
+		return nil
+	}
+
+	s.Current = revision
+	s.Previous = old.Previous
+	s.GrantID = old.GrantID
+	s.Disruptive = old.Disruptive
+	s.Unproven = old.Unproven
+	s.Irreversible = old.Irreversible
+	s.RanBefore = old.RanBefore
+
+	return s
+}
+
+// replace gives the directory of a deleted NodeConfig to its heir. If that is interrupted, the heir adopts its
+// revision again, at worst without the undo log.
+func (st *store) replace(ctx context.Context, deleted string, heir *state) error {
+	from := st.watchdog(deleted)
+	log := from.Log()
+
+	records, err := log.Records()
+	if err != nil {
+		return err
+	}
+
+	// An undo must not bring back the inventory of the old name, which would then be pruned.
+	list := inventory.ListPath(nodeconfig.FileName(deleted))
+	records = slices.DeleteFunc(records, func(r *host.UndoRecord) bool { return r.Path() != list })
+
+	if err := log.SetDone(ctx, true, records...); err != nil {
+		return err
+	}
+
+	if err := from.MoveTo(st.watchdog(heir.Name)); err != nil {
+		return err
+	}
+
+	st.delete(deleted)
+
+	return st.save(ctx, heir)
+}

@@ -1,0 +1,91 @@
+package update
+
+import (
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/nodeconfig"
+	"github.com/tlspu/keel/backends/nodeconfig/inventory"
+	"github.com/tlspu/keel/plugins/file"
+)
+
+// renaming returns a node on which "one" has updated /etc/one from "old" to "new", and "two" declares the same.
+func renaming(t *testing.T) *pair {
+	t.Parallel()
+
+	n := newNode(t, "rollout: {}")
+	n.Env.Handlers.Register("whole", file.New())
+	n.spec = "type: whole, params: {path: /etc/one, content: old}, prune: true, rollout: {minReadySeconds: 0}"
+	n.expect(v1alpha1.PhaseUpdated, "old")
+
+	n.spec = strings.Replace(n.spec, "old", "new", 1)
+	n.expect(v1alpha1.PhaseWaiting, "old")
+	n.runUpdate()
+	n.others = map[string]string{"two": n.spec}
+
+	return &pair{node: n}
+}
+
+func TestRename_keepsTheUndo(t *testing.T) {
+	for name, remove := range map[string]func(*pair){
+		"forgotten": func(p *pair) {
+			p.deleted = "one"
+			p.manager.Advance(t.Context(), nil)
+		},
+		"pruned later": func(p *pair) {
+			p.reportOn("two")
+			p.manager.Select(t.Context(), nodeconfig.Tombstone(&inventory.List{Name: "one"}, true))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			p := renaming(t)
+			previous := p.reportOn("one").PreviousRevision
+
+			remove(p)
+			must(t, p.manager.host.RemoveInventory(t.Context(), "one"))
+			p.runTurn(v1alpha1.Grant{ID: 2, NodeConfig: "two", Revision: p.reportOn("two").UpdateRevision, Rollback: true})
+
+			content, _ := os.ReadFile(p.Env.Root + "/etc/one")
+			if r := p.reportOn("two"); string(content) != "old" || r.Phase != v1alpha1.PhaseRolledBack || r.CurrentRevision != previous {
+				t.Errorf("got %q with %+v", content, r)
+			}
+
+			if lists, err := p.manager.host.Inventories(); len(lists) > 0 || err != nil {
+				t.Errorf("the old name has an inventory again: %v, %v", lists, err)
+			}
+		})
+	}
+}
+
+func TestRename_isNotAssumed(t *testing.T) {
+	edit := func(name string, change func(*state)) func(*pair) {
+		return func(p *pair) {
+			s := p.manager.store.stateOf(p.Desired(name))
+			change(s)
+			must(p.t, p.manager.store.save(t.Context(), s))
+		}
+	}
+
+	for name, change := range map[string]func(*pair){
+		"other content":       func(p *pair) { p.others["two"] = strings.Replace(p.spec, "new", "other", 1) },
+		"suspended":           func(p *pair) { p.others["two"] += ", suspend: true" },
+		"only audited":        func(p *pair) { p.others["two"] += ", mode: Audit" },
+		"its own undo log":    edit("two", func(s *state) { s.GrantID = 7 }),
+		"its own update":      edit("two", func(s *state) { s.Attempt = &attempt{} }),
+		"its own failure":     edit("two", func(s *state) { s.LastFailed = true }),
+		"no undo log":         edit("one", func(s *state) { s.GrantID = 0 }),
+		"an undo in progress": edit("one", func(s *state) { s.Attempt = &attempt{} }),
+	} {
+		t.Run(name, func(t *testing.T) {
+			p := renaming(t)
+			change(p)
+			p.manager.followRename(t.Context(), "one")
+
+			if !p.manager.store.has("one") {
+				t.Error("the undo log has moved")
+			}
+		})
+	}
+}
