@@ -17,6 +17,13 @@ type ObservationRequest struct {
 	// +optional
 	// +kubebuilder:validation:MaxLength=253
 	DNSDomain string `json:"dnsDomain"`
+	// Addresses are the IP address and ports of a pod that the agent has started. If there are any, the answer
+	// has only Connections.
+	// +optional
+	// +listType=atomic
+	// +kubebuilder:validation:MaxItems=32
+	// +kubebuilder:validation:items:MaxLength=53
+	Addresses []string `json:"addresses"`
 }
 
 // Outcome is the result of a probe. It is empty if there was none, or if its result is unknown.
@@ -46,6 +53,14 @@ type Observation struct {
 	// DNSQuery says whether cluster DNS answered the controller. It is empty if that depends on this node.
 	// +optional
 	DNSQuery Outcome `json:"dnsQuery,omitempty"`
+	// NetworkPolicies has, by the UID of a pod, a hash of the versions of those that select it.
+	// +optional
+	NetworkPolicies map[string]string `json:"networkPolicies,omitempty"`
+	// Connections says for each address of the request whether the controller could connect to it. It is empty
+	// if the controller runs on this node.
+	// +optional
+	// +listType=atomic
+	Connections []Outcome `json:"connections,omitempty"`
 }
 
 // ObservedPod is the state of a pod. All agents can read it, so it has no name.

@@ -218,6 +218,19 @@ spec:
   template: {spec: {nodeName: node-2, restartPolicy: Never, containers: [{name: sleep, image: "busybox:stable", command: [sleep, "10"]}]}}
 `
 
+// isolatePods creates a NetworkPolicy that denies everything, and enforces it on a node as a network plugin would.
+func (f *fixture) isolatePods(t *testing.T, n *kubetest.Node) {
+	f.Kubectl(t, `apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {generateName: deny-}
+spec: {podSelector: {}, policyTypes: [Ingress, Egress]}`, "create", "-f", "-")
+
+	ips := f.run(t, "kubectl get pods -o jsonpath={.items[*].status.podIP} --field-selector status.phase=Running,spec.nodeName="+n.Name)
+	rule := "ip saddr { " + strings.Join(strings.Fields(ips), ", ") + " } drop"
+
+	n.Exec(t, "nft", "table inet deny { chain c { type filter hook forward priority 0; "+rule+"; }; }")
+}
+
 // TestSoakFalseAlarms makes good changes under pod churn: one for each disturbance, or 40 with KEEL_SOAK=1.
 func TestSoakFalseAlarms(t *testing.T) {
 	t.Parallel()
@@ -248,6 +261,7 @@ func TestSoakFalseAlarms(t *testing.T) {
 			// As a network plugin would enforce it.
 			n.Exec(t, "nft", "table inet deny { chain c { type filter hook forward priority 0; policy drop; }; }")
 		}},
+		{name: "new NetworkPolicy", report: "running pod|Ready pods", start: func(t *testing.T) { f.isolatePods(t, n) }},
 		{name: "DNS outage", report: "cluster DNS", start: func(*testing.T) { f.DNS.Stop() }},
 	}
 
@@ -303,8 +317,16 @@ kubectl uncordon node-1`)
 
 	const spec = "{resources: [%s], services: [%s], rollout: {disruption: Drain, minReadySeconds: 0, unhealthySeconds: 20}}"
 
-	for _, change := range []hostChange{withoutTags(), firewallRule("output", "tcp dport 8080 drop").because("8080")} {
+	for _, change := range []hostChange{
+		withoutTags(),
+		firewallRule("output", "tcp dport 8080 drop").because("8080"),
+		firewallRule("forward", "iifname eth0 tcp dport 8080 drop").because("8080 .* from another node"),
+	} {
 		f.applySpec(t, "change", fmt.Sprintf(spec, change.resource, change.services))
 		f.expectFailure(t, "keel rollout status change", "halted: node-2: rolled back: .*"+change.cause)
 	}
+
+	harmless := firewallRule("forward", "iifname eth0 tcp dport 23 drop")
+	f.applySpec(t, "change", fmt.Sprintf(spec, harmless.resource, harmless.services))
+	f.run(t, "keel rollout status change")
 }

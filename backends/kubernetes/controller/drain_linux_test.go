@@ -279,3 +279,29 @@ func TestDrain_ofARepairKeepsOnlyPodsThatAreNotReady(t *testing.T) {
 		}
 	}
 }
+
+func TestDrainer_keepsDamagedPodsOnlyForARepair(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method != http.MethodGet {
+			w.WriteHeader(http.StatusForbidden)
+			return
+		}
+
+		w.Header().Set("Content-Type", "application/json")
+		_, _ = io.WriteString(w, `{"items": [{
+"metadata": {"name": "db", "namespace": "a", "ownerReferences": [{"kind": "ReplicaSet", "controller": true}]},
+"status": {"conditions": [{"type": "Ready", "status": "False"}]}}]}`)
+	}))
+	t.Cleanup(server.Close)
+
+	decision := rollout.Decision{Drain: map[string]int64{"a": 1, "b": 2}}
+	decision.Status.Slots = []v1alpha1.Slot{{Grant: v1alpha1.Grant{ID: 1, Purpose: v1alpha1.PurposeRepair}}}
+
+	d := drainer{evictor: evictor{clientset: kubernetes.NewForConfigOrDie(&rest.Config{Host: server.URL})}}
+	d.sync(t.Context(), decision, map[string]*corev1.Node{"a": {}, "b": {}})
+	kubetest.Await(t, "both are attempted", func() bool { return len(d.results()) == 2 })
+
+	if got := d.results(); got[1] != nil || got[2] == nil {
+		t.Errorf("got %v", got)
+	}
+}

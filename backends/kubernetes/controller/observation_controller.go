@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 
 	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
@@ -43,7 +44,7 @@ func (r *ObservationReconciler) Reconcile(ctx context.Context, req ctrl.Request)
 	switch {
 	case isUpdating && !isAnswered:
 		next, err = r.Observer.Observe(ctx, state)
-	case !isUpdating && last != nil && len(last.Pods) > 0: // they would take room in every cache
+	case !isUpdating && last != nil && len(last.Pods)+len(last.NetworkPolicies) > 0: // they would take room in every cache
 		next = &v1alpha1.Observation{RequestID: last.RequestID}
 	}
 
@@ -90,6 +91,17 @@ type livePods struct{ kubernetes.Interface }
 
 func (p livePods) List(ctx context.Context, namespace string, options metav1.ListOptions) ([]corev1.Pod, error) {
 	list, err := p.CoreV1().Pods(namespace).List(ctx, options)
+	if err != nil {
+		return nil, err
+	}
+
+	return list.Items, nil
+}
+
+// +kubebuilder:rbac:groups=networking.k8s.io,resources=networkpolicies,verbs=list
+
+func (p livePods) NetworkPolicies(ctx context.Context, namespace string) ([]networkingv1.NetworkPolicy, error) {
+	list, err := p.NetworkingV1().NetworkPolicies(namespace).List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return nil, err
 	}

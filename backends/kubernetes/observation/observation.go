@@ -6,10 +6,12 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"net/netip"
 	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
@@ -20,15 +22,18 @@ import (
 
 const (
 	logTimeout = 5 * time.Second
+	// newPodTimeout is short, because the kubelet stops the pod of a health check within two seconds.
+	newPodTimeout = 300 * time.Millisecond
 	// maxReplicas is how many other pods of an owner are compared with one that fails.
 	maxReplicas = 8
 )
 
-// Pods reads Pods from the API server.
+// Pods reads Pods and their NetworkPolicies from the API server.
 type Pods interface {
 	List(ctx context.Context, namespace string, options metav1.ListOptions) ([]corev1.Pod, error)
 	// ReadLog fails unless the API server gets the pod's log.
 	ReadLog(ctx context.Context, pod *corev1.Pod) error
+	NetworkPolicies(ctx context.Context, namespace string) ([]networkingv1.NetworkPolicy, error)
 }
 
 // Network is a netprobe.Network.
@@ -53,9 +58,19 @@ func (o Observer) Observe(ctx context.Context, state *v1alpha1.NodeState) (*v1al
 	request := state.Status.ObservationRequest
 	result := &v1alpha1.Observation{RequestID: request.ID}
 
+	if len(request.Addresses) > 0 {
+		result.Connections = o.connectToNewPod(ctx, state.Name, request.Addresses)
+		return result, nil
+	}
+
 	pods, err := o.Pods.List(ctx, metav1.NamespaceAll, metav1.ListOptions{FieldSelector: "spec.nodeName=" + state.Name})
 	if err != nil {
 		return nil, fmt.Errorf("list the pods of %s: %w", state.Name, err)
+	}
+
+	result.NetworkPolicies, err = hashPolicies(ctx, o.Pods, pods)
+	if err != nil {
+		return nil, err
 	}
 
 	pods = slices.DeleteFunc(pods, func(pod corev1.Pod) bool { return !keepsRunning(&pod) })
@@ -112,7 +127,7 @@ func (o Observer) observePod(ctx context.Context, pod *corev1.Pod, since time.Ti
 	switch {
 	case !p.Ready:
 		p.FailsElsewhere, err = o.allReplicas(ctx, pod, func(other *corev1.Pod) bool { return hasFailedWith(pod, other) })
-	case p.Connection == v1alpha1.OutcomeFailed: // a new NetworkPolicy would do that
+	case p.Connection == v1alpha1.OutcomeFailed: // a network plugin may have policies of its own
 		var isIsolated bool
 
 		isIsolated, err = o.allReplicas(ctx, pod, func(other *corev1.Pod) bool {
@@ -135,6 +150,28 @@ func (o Observer) connect(ctx context.Context, pod *corev1.Pod) v1alpha1.Outcome
 	}
 
 	return outcomeOf(o.Network.Connect(ctx, address) == nil)
+}
+
+// connectToNewPod returns Observation.Connections. An agent must not learn what listens on the controller's
+// loopback or link.
+func (o Observer) connectToNewPod(ctx context.Context, node string, addresses []string) []v1alpha1.Outcome {
+	if node == o.Node {
+		return nil
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, newPodTimeout)
+	defer cancel()
+
+	outcomes := make([]v1alpha1.Outcome, len(addresses))
+
+	drift.Parallel(len(addresses), len(addresses), func(i int) {
+		target, _ := netip.ParseAddrPort(addresses[i]) // the zero value is not global
+		isGlobal := target.Addr().WithZone("").IsGlobalUnicast()
+
+		outcomes[i] = outcomeOf(isGlobal && o.Network.Connect(ctx, addresses[i]) == nil)
+	})
+
+	return outcomes
 }
 
 // allReplicas reports whether the owner of a pod has pods on other nodes, and they all fail.

@@ -11,6 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
 	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/apimachinery/pkg/util/intstr"
@@ -27,6 +28,8 @@ type cluster struct {
 	pods        []corev1.Pod
 	unreachable []string
 	listErr     error
+	policies    []networkingv1.NetworkPolicy
+	policyErr   error
 }
 
 func newCluster() *cluster {
@@ -61,6 +64,10 @@ func (c *cluster) List(_ context.Context, namespace string, options metav1.ListO
 		matches := selector.Matches(fields.Set{"spec.nodeName": pod.Spec.NodeName, "status.phase": "Running"})
 		return !matches || !strings.HasPrefix(pod.Namespace, namespace)
 	}), c.listErr
+}
+
+func (c *cluster) NetworkPolicies(context.Context, string) ([]networkingv1.NetworkPolicy, error) {
+	return c.policies, c.policyErr
 }
 
 func (*cluster) ReadLog(context.Context, *corev1.Pod) error { return errDown }
@@ -172,5 +179,46 @@ func TestObserve_anErrorIsNoEmptyNode(t *testing.T) {
 
 	if _, err := c.Observe(t.Context(), &c.state); !errors.Is(err, errDown) {
 		t.Errorf("got %v", err)
+	}
+}
+
+func TestObserve_hashesThePoliciesOfAPod(t *testing.T) {
+	c := newCluster()
+	c.policies = make([]networkingv1.NetworkPolicy, 2)
+	c.policies[1].Spec.PodSelector.MatchLabels = map[string]string{"app": "other"}
+
+	for i, selects := range []bool{true, false} {
+		before := c.observe(t).NetworkPolicies
+		c.policies[i].Generation++
+
+		if after := c.observe(t).NetworkPolicies; cmp.Equal(before, after) == selects {
+			t.Errorf("policy %d: got %v, and then %v", i, before, after)
+		}
+	}
+
+	c.policyErr = errDown
+	if _, err := c.Observe(t.Context(), &c.state); !errors.Is(err, errDown) {
+		t.Errorf("got %v", err)
+	}
+
+	c.pods[0].Spec.HostNetwork = true
+	if got := c.observe(t).NetworkPolicies; len(got) > 0 {
+		t.Errorf("on the host's network: got %v", got)
+	}
+}
+
+func TestObserve_connectsOnlyToPodsOfOtherNodes(t *testing.T) {
+	c := newCluster()
+	c.unreachable = []string{"10.1.0.2:81"}
+	c.state.Status.ObservationRequest.Addresses = []string{
+		"10.1.0.2:80", "10.1.0.2:81", "127.0.0.1:80", "169.254.169.254:80", "[::%lo]:80", "localhost:80",
+	}
+
+	for node, want := range map[string][]v1alpha1.Outcome{"a": nil, "c": {"Passed", "Failed", "Failed", "Failed", "Failed", "Failed"}} {
+		c.Node = node
+
+		if diff := cmp.Diff(want, c.observe(t).Connections); diff != "" {
+			t.Errorf("from %s (-want +got):\n%s", node, diff)
+		}
 	}
 }

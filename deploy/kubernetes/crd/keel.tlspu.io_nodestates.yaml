@@ -180,6 +180,16 @@ spec:
               observation:
                 description: Observation answers status.observationRequest.
                 properties:
+                  connections:
+                    description: |-
+                      Connections says for each address of the request whether the controller could connect to it. It is empty
+                      if the controller runs on this node.
+                    items:
+                      description: Outcome is the result of a probe. It is empty if
+                        there was none, or if its result is unknown.
+                      type: string
+                    type: array
+                    x-kubernetes-list-type: atomic
                   dnsPods:
                     description: DNSPods says whether any pod of cluster DNS is Ready.
                     type: string
@@ -191,6 +201,12 @@ spec:
                     description: Logs says whether the API server got the log of a
                       pod from the kubelet.
                     type: string
+                  networkPolicies:
+                    additionalProperties:
+                      type: string
+                    description: NetworkPolicies has, by the UID of a pod, a hash
+                      of the versions of those that select it.
+                    type: object
                   pods:
                     description: Pods are those on the node that are meant to keep
                       running.
@@ -327,6 +343,16 @@ spec:
                 description: ObservationRequest asks the controller to look at the
                   node during an update.
                 properties:
+                  addresses:
+                    description: |-
+                      Addresses are the IP address and ports of a pod that the agent has started. If there are any, the answer
+                      has only Connections.
+                    items:
+                      maxLength: 53
+                      type: string
+                    maxItems: 32
+                    type: array
+                    x-kubernetes-list-type: atomic
                   dnsDomain:
                     description: DNSDomain is the cluster's domain.
                     maxLength: 253

@@ -58,6 +58,8 @@ type Reach struct {
 	// NameServers has the best answer of the name servers of the host, and of those that the kubelet gives to pods.
 	NameServers map[string]Answer `json:"nameServers,omitempty"`
 	Registries  []Registry        `json:"registries,omitempty"`
+	// Inbound says, by port, whether another node could connect to a new pod.
+	Inbound map[int]bool `json:"inbound,omitempty"`
 }
 
 // An Answer grades the response of a server. A higher one is better.
@@ -107,12 +109,16 @@ func (g Gate) survey(ctx context.Context, b *Baseline, spec *v1alpha1.Rollout, f
 
 	network := g.network(b.Reach)
 	outside := g.outside(*b)
+	ports := MergePorts(g.PodPorts(ctx), formerPorts)
 
 	var probes sync.WaitGroup
 
-	probes.Go(func() { b.Reach.Paths = network.survey(ctx, formerPorts) })
+	probes.Go(func() { b.Reach.Paths = network.survey(ctx, ports) })
 	probes.Go(func() { b.Reach.NameServers = g.resolvers().survey(ctx) })
-	probes.Go(func() { b.Observation, _ = outside.observe(ctx) })
+	probes.Go(func() {
+		b.Observation, _ = outside.observe(ctx)
+		b.Reach.Inbound = inbound{outside}.survey(ctx, ports, b.Observation)
+	})
 
 	if !spec.Skips(v1alpha1.CheckImagePull) {
 		probes.Go(func() { b.Reach.Registries = surveyRegistries(ctx, g.runtime()) })
@@ -130,6 +136,7 @@ func (g Gate) Checks(before Baseline, spec *v1alpha1.Rollout) []health.Check {
 	outside := g.outside(before)
 	network := g.network(before.Reach)
 	network.isDNSDown = outside.isDNSDown
+	network.haveNewPolicies = outside.haveNewPolicies
 
 	ofNode := []health.Check{
 		{Name: "API server", Run: always(g.Client.Dial)},
@@ -148,6 +155,7 @@ func (g Gate) Checks(before Baseline, spec *v1alpha1.Rollout) []health.Check {
 		before.effectChecks(g.Root, g.Now),
 		ofNode,
 		network.checks(),
+		inbound{outside}.checks(),
 		pullChecks(runtime, before.Reach.Registries),
 		outside.checks(spec.MinReady()),
 	)

@@ -39,6 +39,7 @@ const (
 	fromNode       = "node"
 	fromRunningPod = "running pod"
 	fromNewPod     = "new pod"
+	fromOtherNode  = "other node"
 )
 
 // A Path is a kind of connection that has worked.
@@ -98,6 +99,8 @@ type network struct {
 	service    string
 	currentDNS func() (ClusterDNS, error)
 	isDNSDown  func(context.Context) bool
+	// haveNewPolicies reports whether the NetworkPolicies of all these pods have changed since the baseline.
+	haveNewPolicies func(ctx context.Context, uids []string) bool
 
 	newPod singleflight.Group
 }
@@ -131,6 +134,17 @@ func (r results) firstBroken(paths []Path) error {
 	return nil
 }
 
+// failingWitnesses returns the UIDs of the pods from which any of the paths fails.
+func (r results) failingWitnesses(paths []Path) (uids []string) {
+	for _, p := range paths {
+		if r[p] != nil {
+			uids = append(uids, p.Pod)
+		}
+	}
+
+	return uids
+}
+
 // working returns the paths that work, with a few witnesses for each kind.
 func (r results) working(paths []Path) (working []Path) {
 	witnesses := map[Path]int{}
@@ -145,8 +159,8 @@ func (r results) working(paths []Path) (working []Path) {
 	return working
 }
 
-// survey returns the paths that work now. See Gate.Baseline for formerPorts.
-func (n *network) survey(ctx context.Context, formerPorts []int) []Path {
+// survey returns the paths that work now, including those to the given ports of a new pod.
+func (n *network) survey(ctx context.Context, ports []int) []Path {
 	pods, _ := n.runtime.Sandboxes(ctx, func(string) bool { return true }) // another check reports the error
 	pods = slices.DeleteFunc(pods, func(pod cri.Sandbox) bool { return pod.IP == "" })
 
@@ -162,7 +176,7 @@ func (n *network) survey(ctx context.Context, formerPorts []int) []Path {
 
 	working := n.probe(ctx, ofRunning, pods, cri.Sandbox{}).working(ofRunning)
 
-	for _, port := range MergePorts(portsOf(pods), formerPorts) {
+	for _, port := range ports {
 		ofNew = append(ofNew, Path{Check: v1alpha1.CheckPodPorts, From: fromNode, Port: port})
 
 		if len(working) > 0 {
@@ -186,7 +200,15 @@ func (n *network) usableChecks() (checks []string) {
 	return checks
 }
 
-func portsOf(pods []cri.Sandbox) (ports []int) {
+// PodPorts returns the TCP ports on which the node's pods listen, as far as that can be told.
+func (g Gate) PodPorts(ctx context.Context) []int {
+	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
+	defer cancel()
+
+	pods, _ := g.runtime().Sandboxes(ctx, func(string) bool { return true }) // a check reports the error
+
+	var ports []int
+
 	for _, pod := range pods {
 		if pod.IP != "" {
 			ports = append(ports, pod.Ports()...)
@@ -196,16 +218,6 @@ func portsOf(pods []cri.Sandbox) (ports []int) {
 	slices.Sort(ports)
 
 	return ports
-}
-
-// PodPorts returns the TCP ports on which the node's pods listen, as far as that can be told.
-func (g Gate) PodPorts(ctx context.Context) []int {
-	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
-	defer cancel()
-
-	pods, _ := g.runtime().Sandboxes(ctx, func(string) bool { return true }) // a check reports the error
-
-	return portsOf(pods)
 }
 
 // MergePorts returns as many distinct ports as the gate probes, the recent ones first.
@@ -240,9 +252,14 @@ func (n *network) probeWithNewPod(ctx context.Context, paths []Path) (results, e
 		}
 	}
 
+	var ports []int
+	for _, p := range paths {
+		ports = append(ports, p.Port)
+	}
+
 	for range podAttempts {
 		err = n.runtime.WithNetworkedPod(ctx, func(fresh cri.Sandbox) {
-			defer listen(ctx, fresh, paths)()
+			defer listen(ctx, fresh, ports)()
 
 			if fresh.IsRunning() { // otherwise the kubelet was faster, which says nothing
 				maps.Copy(outcomes, n.probe(ctx, paths, pods, fresh))
@@ -258,17 +275,17 @@ func (n *network) probeWithNewPod(ctx context.Context, paths []Path) (results, e
 	return outcomes, err
 }
 
-// listen opens the ports of the paths in a new pod. If that fails, so do their probes.
-func listen(ctx context.Context, fresh cri.Sandbox, paths []Path) (stop func()) {
+// listen opens ports other than 0 in a new pod. If that fails, so do their probes.
+func listen(ctx context.Context, fresh cri.Sandbox, ports []int) (stop func()) {
 	listeners := map[int]net.Listener{}
 
-	for _, p := range paths {
-		if p.Port == 0 || listeners[p.Port] != nil || fresh.IP == "" {
+	for _, port := range ports {
+		if port == 0 || listeners[port] != nil || fresh.IP == "" {
 			continue
 		}
 
-		if listener, err := fresh.Network().Listen(ctx, addressOf(fresh, p.Port)); err == nil {
-			listeners[p.Port] = listener
+		if listener, err := fresh.Network().Listen(ctx, addressOf(fresh, port)); err == nil {
+			listeners[port] = listener
 		}
 	}
 
@@ -358,11 +375,17 @@ func (n *network) check(name, from string) health.Check {
 		}
 
 		err = outcomes.firstBroken(paths)
-		if err != nil && name == v1alpha1.CheckClusterDNS && n.isOutage(ctx) {
-			return health.ErrUnusable
-		}
 
-		return err
+		switch {
+		case err == nil, errors.Is(err, health.ErrUnconfirmed):
+			return err
+		case from == fromRunningPod && n.haveNewPolicies(ctx, outcomes.failingWitnesses(paths)):
+			return health.ErrUnusable
+		case name == v1alpha1.CheckClusterDNS && n.isOutage(ctx):
+			return health.ErrUnusable
+		default:
+			return err
+		}
 	}
 
 	return optional(v1alpha1.CheckVariant(name, from), len(paths) > 0, always(run))

@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
+	"golang.org/x/sync/semaphore"
 	"golang.org/x/sync/singleflight"
 
 	"github.com/tlspu/keel/api/v1alpha1"
@@ -31,12 +33,21 @@ type outside struct {
 	connect  func(ctx context.Context, address string) error
 	before   Baseline
 
+	// asking is held during a request, because a NodeState has room for only one.
+	asking      *semaphore.Weighted
 	request     singleflight.Group
 	lastRequest time.Time
 }
 
 func (g Gate) outside(before Baseline) *outside {
-	return &outside{observer: g.Observer, runtime: g.runtime(), now: g.Now, connect: netprobe.Own.Connect, before: before}
+	return &outside{
+		observer: g.Observer,
+		runtime:  g.runtime(),
+		now:      g.Now,
+		connect:  netprobe.Own.Connect,
+		before:   before,
+		asking:   semaphore.NewWeighted(1),
+	}
 }
 
 // observe returns health.ErrUnconfirmed without an answer: silence is neither failure nor success.
@@ -56,6 +67,11 @@ func (o *outside) observe(ctx context.Context) (*v1alpha1.Observation, error) {
 
 		ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 		defer cancel()
+
+		if o.asking.Acquire(ctx, 1) != nil {
+			return nil, health.ErrUnconfirmed
+		}
+		defer o.asking.Release(1)
 
 		observation, err := o.observer.Observe(ctx, request)
 		if err != nil {
@@ -80,6 +96,23 @@ func (o *outside) isDNSDown(ctx context.Context) bool {
 	after, err := o.observe(ctx)
 
 	return err == nil && (hasBroken(before.DNSPods, after.DNSPods) || hasBroken(before.DNSQuery, after.DNSQuery))
+}
+
+func hasNewPolicies(before, after *v1alpha1.Observation, uid string) bool {
+	return before.NetworkPolicies[uid] != after.NetworkPolicies[uid]
+}
+
+// haveNewPolicies implements the field of a network.
+func (o *outside) haveNewPolicies(ctx context.Context, uids []string) bool {
+	before := o.before.Observation
+	if before == nil {
+		return false
+	}
+
+	after, err := o.observe(ctx)
+	isUnchanged := func(uid string) bool { return !hasNewPolicies(before, after, uid) }
+
+	return err == nil && !slices.ContainsFunc(uids, isUnchanged)
 }
 
 func (o *outside) checks(minReady time.Duration) []health.Check {
@@ -126,7 +159,7 @@ func (o *outside) podsCheck(minReady time.Duration) func(context.Context) error 
 
 	return func(ctx context.Context) error {
 		if watch == nil {
-			watch = newPodWatch(o.before.Observation.Pods, o.connect)
+			watch = newPodWatch(o.before.Observation, o.connect)
 			start = o.now()
 		}
 
@@ -135,7 +168,7 @@ func (o *outside) podsCheck(minReady time.Duration) func(context.Context) error 
 			return err
 		}
 
-		uid, problem := watch.firstBroken(ctx, after.Pods)
+		uid, problem := watch.firstBroken(ctx, after)
 		elapsed := o.now().Sub(start)
 
 		switch {
@@ -145,6 +178,8 @@ func (o *outside) podsCheck(minReady time.Duration) func(context.Context) error 
 			return fmt.Errorf("pod %s %w", o.nameOf(ctx, string(uid)), problem)
 		case elapsed < min(watch.probeTime, minReady+minReady/2):
 			return health.ErrUnconfirmed
+		case watch.hasLostWitness:
+			return health.ErrUnusable
 		default:
 			return nil
 		}

@@ -15,12 +15,16 @@ import (
 )
 
 // A podWatch follows the pods that worked before an update. It blames the update for one that fails, unless
-// that pod is known to flap, or its replicas fail on other nodes too. Pods that finish or are replaced drop out.
+// that pod is known to flap, has new NetworkPolicies, or its replicas fail on other nodes too. Pods that finish or
+// are replaced drop out.
 type podWatch struct {
+	before  *v1alpha1.Observation
 	pods    map[types.UID]*watchedPod
 	connect func(ctx context.Context, address string) error
 	// probeTime is how long it may take until a broken pod is reported as such.
 	probeTime time.Duration
+	// hasLostWitness is set once a pod has failed for which either the update or a NetworkPolicy is to blame.
+	hasLostWitness bool
 }
 
 type watchedPod struct {
@@ -29,10 +33,10 @@ type watchedPod struct {
 	flaps     bool
 }
 
-func newPodWatch(before []v1alpha1.ObservedPod, connect func(context.Context, string) error) *podWatch {
-	w := &podWatch{pods: map[types.UID]*watchedPod{}, connect: connect}
+func newPodWatch(before *v1alpha1.Observation, connect func(context.Context, string) error) *podWatch {
+	w := &podWatch{before: before, pods: map[types.UID]*watchedPod{}, connect: connect}
 
-	for _, pod := range before {
+	for _, pod := range before.Pods {
 		// Just after a rollback, a pod may accept connections and not be Ready yet.
 		if pod.Ready || pod.Connection == v1alpha1.OutcomePassed {
 			w.pods[pod.UID] = &watchedPod{before: pod, flaps: pod.Unsteady || !pod.Ready}
@@ -71,8 +75,9 @@ func (w *podWatch) problem(ctx context.Context, pod v1alpha1.ObservedPod) error 
 }
 
 // firstBroken returns a pod that the update has broken, and its problem.
-func (w *podWatch) firstBroken(ctx context.Context, now []v1alpha1.ObservedPod) (uid types.UID, problem error) {
-	now = slices.DeleteFunc(slices.Clone(now), func(pod v1alpha1.ObservedPod) bool { return w.pods[pod.UID] == nil })
+func (w *podWatch) firstBroken(ctx context.Context, after *v1alpha1.Observation) (uid types.UID, problem error) {
+	isNew := func(pod v1alpha1.ObservedPod) bool { return w.pods[pod.UID] == nil }
+	now := slices.DeleteFunc(slices.Clone(after.Pods), isNew)
 
 	problems := make([]error, len(now))
 	drift.Parallel(len(now), len(now), func(i int) { problems[i] = w.problem(ctx, now[i]) })
@@ -84,8 +89,15 @@ func (w *podWatch) firstBroken(ctx context.Context, now []v1alpha1.ObservedPod) 
 		watched.flaps = watched.flaps || (hasRecovered && !watched.before.Settled)
 		watched.wasBroken = problems[i] != nil
 
+		// A NetworkPolicy never applies to the pod's own node.
+		isDropped := errors.Is(problems[i], netprobe.ErrDropped)
+		if watched.wasBroken && !isDropped && hasNewPolicies(w.before, after, string(pod.UID)) {
+			w.hasLostWitness = true
+			continue
+		}
+
 		// A program cannot cause these by flapping.
-		isCutOff := errors.Is(problems[i], netprobe.ErrDropped) || errors.Is(problems[i], errUnreachable)
+		isCutOff := isDropped || errors.Is(problems[i], errUnreachable)
 		isExcused := watched.flaps || pod.FailsElsewhere
 
 		if problem == nil && watched.wasBroken && (isCutOff || !isExcused) {

@@ -38,11 +38,13 @@ func TestResults_firstBroken(t *testing.T) {
 	}
 }
 
-// fakeRuntime has one image, and pods without an address.
+// fakeRuntime has one image.
 type fakeRuntime struct {
 	pull    error
 	resolve error  // of a tag
 	process string // of a new pod
+	ip      string // the same
+	running []cri.Sandbox
 }
 
 func (*fakeRuntime) Images(context.Context) (map[string][]string, error) {
@@ -57,12 +59,12 @@ func (r *fakeRuntime) Pull(_ context.Context, image string) error {
 	return r.resolve
 }
 
-func (*fakeRuntime) Sandboxes(context.Context, func(string) bool) ([]cri.Sandbox, error) {
-	return nil, nil
+func (r *fakeRuntime) Sandboxes(context.Context, func(string) bool) ([]cri.Sandbox, error) {
+	return r.running, nil
 }
 
 func (r *fakeRuntime) WithNetworkedPod(_ context.Context, use func(cri.Sandbox)) error {
-	use(cri.Sandbox{Process: r.process})
+	use(cri.Sandbox{Process: r.process, IP: r.ip})
 	return nil
 }
 
@@ -174,11 +176,11 @@ func TestPodWatch(t *testing.T) {
 		"becomes isolated":      {history{{Ready: true, Connection: "Passed"}, {Ready: true, Connection: "Failed"}}, "another node"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			watch := newPodWatch(tt.history[:1], connect)
+			watch := newPodWatch(&v1alpha1.Observation{Pods: tt.history[:1]}, connect)
 
 			var problem error
 			for _, pod := range tt.history[1:] {
-				_, problem = watch.firstBroken(t.Context(), history{pod})
+				_, problem = watch.firstBroken(t.Context(), &v1alpha1.Observation{Pods: history{pod}})
 			}
 
 			expectError(t, problem, tt.want)
@@ -197,6 +199,13 @@ func (o fixedObserver) Observe(ctx context.Context, _ v1alpha1.ObservationReques
 	return o.answer, ctx.Err()
 }
 
+func newOutside(observer Observer, before *v1alpha1.Observation) *outside {
+	o := Gate{Observer: observer, Now: time.Now}.outside(Baseline{Observation: before})
+	o.runtime = &fakeRuntime{}
+
+	return o
+}
+
 func TestOutside(t *testing.T) {
 	before := &v1alpha1.Observation{Logs: "Passed", DNSQuery: "Passed", Pods: []v1alpha1.ObservedPod{{Ready: true, ProbeSeconds: 30}}}
 	broken := &v1alpha1.Observation{Logs: "Failed", DNSQuery: "Failed", Pods: []v1alpha1.ObservedPod{{}}}
@@ -210,7 +219,7 @@ func TestOutside(t *testing.T) {
 		"broken":        {broken, "no longer Ready\n.*kubectl logs"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			o := &outside{observer: fixedObserver{tt.after}, runtime: &fakeRuntime{}, now: time.Now, before: Baseline{Observation: before}}
+			o := newOutside(fixedObserver{tt.after}, before)
 			checks := o.checks(30 * time.Second)
 
 			for start := time.Now(); time.Since(start) < 30*time.Second; {
@@ -236,5 +245,49 @@ func TestPullChecks_needTagsOnlyIfTheyHaveWorked(t *testing.T) {
 
 		runtime.resolve = errBroken
 		expectError(t, checks[0].Run(t.Context(), true), want)
+	}
+}
+
+func TestNetworkPolicy_excusesOnlyThePodsForWhichItIsNew(t *testing.T) {
+	type hashes = map[string]string
+
+	before := &v1alpha1.Observation{
+		Pods:            []v1alpha1.ObservedPod{{UID: "a", Ready: true}, {UID: "b", Ready: true}},
+		NetworkPolicies: hashes{"a": "1"},
+	}
+
+	for _, tt := range []struct {
+		policies     hashes
+		probeAddress string
+		wantService  string
+		wantPods     string
+	}{
+		{hashes{"a": "1"}, "", "network", "no longer Ready"},
+		{hashes{"a": "2"}, "", "network", "no longer Ready"},
+		{hashes{"a": "2", "b": "2"}, "", "cannot be used", "cannot be used"},
+		{hashes{"a": "2", "b": "2"}, "dropped", "cannot be used", "no answer"},
+		{nil, "", "network", "not confirmed"}, // the controller is silent
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var after *v1alpha1.Observation
+			if tt.policies != nil {
+				pods := []v1alpha1.ObservedPod{{UID: "a", ProbeAddress: tt.probeAddress}, {UID: "b"}}
+				after = &v1alpha1.Observation{Pods: pods, NetworkPolicies: tt.policies}
+			}
+
+			o := newOutside(fixedObserver{after}, before)
+			o.connect = func(context.Context, string) error { return netprobe.ErrDropped }
+
+			runtime := runtimeWithNewPod(t)
+			n := &network{runtime: runtime, service: "127.0.0.1:443", haveNewPolicies: o.haveNewPolicies}
+
+			for _, uid := range []string{"a", "b"} {
+				runtime.running = append(runtime.running, cri.Sandbox{UID: uid, IP: "127.0.0.1", Process: t.TempDir()})
+				n.before.Paths = append(n.before.Paths, Path{Check: v1alpha1.CheckService, From: fromRunningPod, Pod: uid})
+			}
+
+			expectError(t, n.check(v1alpha1.CheckService, fromRunningPod).Run(t.Context(), true), tt.wantService)
+			expectError(t, o.podsCheck(0)(t.Context()), tt.wantPods)
+		})
 	}
 }

@@ -47,14 +47,17 @@ func TestState_storedFormat(t *testing.T) {
 			Reach: gate.Reach{
 				ClusterDNS:  gate.ClusterDNS{Servers: []string{"10.0.0.10"}, Domain: "cluster.local"},
 				Paths:       []gate.Path{{Check: v1alpha1.CheckPodPorts, From: "running pod", Pod: "uid", Port: 80}},
+				Inbound:     map[int]bool{80: true},
 				NameServers: map[string]gate.Answer{"/etc/resolv.conf": gate.Served},
 				Registries:  []gate.Registry{{Name: "example.com", Image: "example.com/a@sha256:4f", Answer: gate.Refused, ResolvesTags: true}},
 			},
 			Observation: &v1alpha1.Observation{
-				RequestID: 1,
-				Logs:      v1alpha1.OutcomePassed,
-				DNSPods:   v1alpha1.OutcomePassed,
-				DNSQuery:  v1alpha1.OutcomeFailed,
+				RequestID:       1,
+				Logs:            v1alpha1.OutcomePassed,
+				DNSPods:         v1alpha1.OutcomePassed,
+				DNSQuery:        v1alpha1.OutcomeFailed,
+				NetworkPolicies: map[string]string{"uid": "6f"},
+				Connections:     []v1alpha1.Outcome{v1alpha1.OutcomePassed},
 				Pods: []v1alpha1.ObservedPod{{
 					UID:            "uid",
 					Ready:          true,

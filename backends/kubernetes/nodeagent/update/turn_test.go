@@ -291,4 +291,11 @@ func TestJoin_thatBreaksTheNodeSaysSo(t *testing.T) {
 	if !s.report(1, "", v1alpha1.PhaseWaiting, "").Unhealthy {
 		t.Error("it counts as available")
 	}
+
+	s.Failures = []failure{{Phase: v1alpha1.PhaseFailed}}
+	s.markRecovered()
+
+	if s.Failures[0].Phase != v1alpha1.PhaseFailed {
+		t.Error("its recovery has rewritten the failure of another revision")
+	}
 }
