@@ -47,6 +47,10 @@ type Observation struct {
 	// Logs says whether the API server got the log of a pod from the kubelet.
 	// +optional
 	Logs Outcome `json:"logs,omitempty"`
+	// Kubelet says whether the controller could connect to the kubelet's default port. The API server gets logs
+	// over a connection that it keeps open, so they still arrive when new connections are blocked.
+	// +optional
+	Kubelet Outcome `json:"kubelet,omitempty"`
 	// DNSPods says whether any pod of cluster DNS is Ready.
 	// +optional
 	DNSPods Outcome `json:"dnsPods,omitempty"`

@@ -94,6 +94,13 @@ func (f *fixture) usePods(ctx context.Context, fresh corev1.Pod) error {
 		}
 	}
 
+	// Unlike logs, kubectl exec needs a new connection.
+	kubelet, err := f.Switch.DialContext(ctx, "tcp", fresh.Status.HostIP+":10250")
+	if err != nil {
+		return err
+	}
+	defer func() { _ = kubelet.Close() }()
+
 	return f.Do(ctx, f.Admin(), http.MethodGet, observerPods+"/"+fresh.Name+"/log", nil, nil)
 }
 

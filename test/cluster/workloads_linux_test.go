@@ -91,7 +91,7 @@ func generatedHostChanges() (all []hostChange) {
 	return append(all,
 		fileChange("no name server", "/etc/resolv.conf", "# none\n", ""),
 		fileChange("another name server", "/etc/resolv.conf", "nameserver "+kubetest.ControlPlaneIP+"\n", ""),
-		fileChange("no DNS in nsswitch.conf", "/etc/nsswitch.conf", "passwd: files\ngroup: files\nhosts: files\n", ""),
+		fileChange("no DNS in nsswitch.conf", "/etc/nsswitch.conf", "passwd: files\ngroup: files\nhosts: files\n", "").because("nsswitch"),
 		replacement(kubeletConfig, "cluster.local", "cluster.example", "kubelet"),
 		replacement(cniConfig, `"ptp"`, `"typo"`, ""),
 		replacement(cniConfig, `0\.0\.0\.0/0`, "192.0.2.0/24", ""),

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"net"
 	"net/netip"
 	"slices"
 	"time"
@@ -21,7 +22,8 @@ import (
 )
 
 const (
-	logTimeout = 5 * time.Second
+	kubeletPort = "10250"
+	logTimeout  = 5 * time.Second
 	// newPodTimeout is short, because the kubelet stops the pod of a health check within two seconds.
 	newPodTimeout = 300 * time.Millisecond
 	// maxReplicas is how many other pods of an owner are compared with one that fails.
@@ -76,6 +78,10 @@ func (o Observer) Observe(ctx context.Context, state *v1alpha1.NodeState) (*v1al
 	pods = slices.DeleteFunc(pods, func(pod corev1.Pod) bool { return !keepsRunning(&pod) })
 	result.Logs = o.readLogs(ctx, pods)
 
+	if len(pods) > 0 && state.Name != o.Node {
+		result.Kubelet = outcomeOf(o.Network.Connect(ctx, kubeletAddress(pods)) == nil)
+	}
+
 	pods = slices.DeleteFunc(pods, func(pod corev1.Pod) bool { return o.IsOwn(&pod) })
 	result.Pods = make([]v1alpha1.ObservedPod, min(len(pods), v1alpha1.MaxObservedPods))
 
@@ -99,6 +105,16 @@ func outcomeOf(passed bool) v1alpha1.Outcome {
 	}
 
 	return v1alpha1.OutcomeFailed
+}
+
+// kubeletAddress finds the address of a node in its pods. One that has just been scheduled has none.
+func kubeletAddress(pods []corev1.Pod) string {
+	var ip string
+	for i := range pods {
+		ip = cmp.Or(ip, pods[i].Status.HostIP)
+	}
+
+	return net.JoinHostPort(ip, kubeletPort)
 }
 
 // readLogs takes the path of kubectl logs, to one of Keel's own pods.

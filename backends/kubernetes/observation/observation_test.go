@@ -222,3 +222,16 @@ func TestObserve_connectsOnlyToPodsOfOtherNodes(t *testing.T) {
 		}
 	}
 }
+
+func TestObserve_connectsToTheKubeletOfAnotherNode(t *testing.T) {
+	for node, want := range map[string]v1alpha1.Outcome{"a": "", "c": v1alpha1.OutcomeFailed} {
+		c := newCluster()
+		c.Node = node
+		c.pods[0].Status.HostIP = "192.0.2.1"
+		c.unreachable = []string{"192.0.2.1:10250"}
+
+		if got := c.observe(t).Kubelet; got != want {
+			t.Errorf("from %s: got %q", node, got)
+		}
+	}
+}

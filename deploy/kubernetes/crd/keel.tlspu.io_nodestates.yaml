@@ -197,6 +197,11 @@ spec:
                     description: DNSQuery says whether cluster DNS answered the controller.
                       It is empty if that depends on this node.
                     type: string
+                  kubelet:
+                    description: |-
+                      Kubelet says whether the controller could connect to the kubelet's default port. The API server gets logs
+                      over a connection that it keeps open, so they still arrive when new connections are blocked.
+                    type: string
                   logs:
                     description: Logs says whether the API server got the log of a
                       pod from the kubelet.

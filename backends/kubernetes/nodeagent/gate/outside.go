@@ -146,6 +146,8 @@ func (o *outside) checkLogs(ctx context.Context) error {
 		return health.ErrUnconfirmed
 	case after.Logs == v1alpha1.OutcomeFailed:
 		return errors.New("the API server gets no logs from the kubelet, so kubectl logs and exec fail")
+	case hasBroken(o.before.Observation.Kubelet, after.Kubelet):
+		return errors.New("another node can no longer connect to the kubelet, as kubectl exec and metrics-server do")
 	default:
 		return nil
 	}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"net"
+	"regexp"
 	"slices"
 
 	"github.com/miekg/dns"
@@ -52,6 +53,12 @@ func (r resolvers) servers(resolver string) ([]string, error) {
 	}
 	defer view.Close() //nolint:errcheck // only read
 
+	if resolver == hostResolver {
+		if err := checkNameServiceSwitch(view); err != nil {
+			return nil, err
+		}
+	}
+
 	text, err := view.Read(file, maxFileSize)
 	if err != nil {
 		return nil, err
@@ -63,6 +70,28 @@ func (r resolvers) servers(resolver string) ([]string, error) {
 	}
 
 	return config.Servers[:min(len(config.Servers), maxServers)], nil
+}
+
+var hostSources = regexp.MustCompile(`(?m)^\s*hosts:([^#\n]*)`)
+
+// checkNameServiceSwitch fails if the host's programs would ask no name server. A container runtime may read
+// that file only once, and so go on pulling images until its next start.
+func checkNameServiceSwitch(view *host.View) error {
+	const file = "/etc/nsswitch.conf"
+
+	text, err := view.Read(file, maxFileSize)
+	if err != nil && !host.IsMissing(err) {
+		return err
+	}
+
+	usesDNS := func(source []byte) bool { return string(source) == "dns" || string(source) == "resolve" }
+
+	// The default includes dns; see nsswitch.conf(5).
+	if match := hostSources.FindSubmatch(text); match != nil && !slices.ContainsFunc(bytes.Fields(match[1]), usesDNS) {
+		return fmt.Errorf("it is not used, because %s has neither dns nor resolve for hosts", file)
+	}
+
+	return nil
 }
 
 // ask returns the best answer for the root zone, and why there is no better one.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"os"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -139,6 +140,18 @@ func TestNodeDNS(t *testing.T) {
 
 	resolving := r.check(r.survey(t.Context()))
 	expectError(t, resolving.Run(t.Context(), true), "")
+
+	const nsswitch = "/etc/nsswitch.conf"
+
+	must(t, os.Mkdir(r.root+nsswitch, 0o700))
+	expectError(t, resolving.Run(t.Context(), true), nsswitch)
+	must(t, os.Remove(r.root+nsswitch))
+
+	for sources, want := range map[string]string{"files dns": "", "resolve": "", "files mdns4 # dns": "neither dns"} {
+		write(t, r.root, files{nsswitch: "hosts: " + sources + "\nnetworks: dns\n"})
+		expectError(t, resolving.Run(t.Context(), true), want)
+		must(t, os.Remove(r.root+nsswitch))
+	}
 
 	code.Store(dns.RcodeServerFailure)
 	expectError(t, resolving.Run(t.Context(), true), "SERVFAIL")
@@ -289,5 +302,14 @@ func TestNetworkPolicy_excusesOnlyThePodsForWhichItIsNew(t *testing.T) {
 			expectError(t, n.check(v1alpha1.CheckService, fromRunningPod).Run(t.Context(), true), tt.wantService)
 			expectError(t, o.podsCheck(0)(t.Context()), tt.wantPods)
 		})
+	}
+}
+
+func TestPodLogs_needNewConnectionsIfTheyHaveWorked(t *testing.T) {
+	after := &v1alpha1.Observation{Logs: "Passed", Kubelet: "Failed"}
+
+	for before, want := range map[v1alpha1.Outcome]string{"Passed": "no longer connect", "Failed": ""} {
+		o := newOutside(fixedObserver{after}, &v1alpha1.Observation{Kubelet: before})
+		expectError(t, o.checkLogs(t.Context()), want)
 	}
 }

@@ -54,6 +54,7 @@ func TestState_storedFormat(t *testing.T) {
 			Observation: &v1alpha1.Observation{
 				RequestID:       1,
 				Logs:            v1alpha1.OutcomePassed,
+				Kubelet:         v1alpha1.OutcomePassed,
 				DNSPods:         v1alpha1.OutcomePassed,
 				DNSQuery:        v1alpha1.OutcomeFailed,
 				NetworkPolicies: map[string]string{"uid": "6f"},
