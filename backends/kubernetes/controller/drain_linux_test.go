@@ -277,6 +277,11 @@ func TestDrain_ofARepairKeepsOnlyPodsThatAreNotReady(t *testing.T) {
 		if !inTrial || inRepair != (ready == corev1.ConditionTrue) {
 			t.Errorf("Ready=%s: evicted in a trial: %t, in a repair: %t", ready, inTrial, inRepair)
 		}
+
+		pod.DeletionTimestamp = new(metav1.Now())
+		if !(evictor{isRepair: true}).keepDamaged(pod).Delete {
+			t.Error("a repair does not wait for a pod that is shutting down")
+		}
 	}
 }
 

@@ -323,6 +323,18 @@ func TestControlPlane_keepsItsQuorum(t *testing.T) {
 	}{
 		"a correction": {func(w *world) { w.apply("a", "next", v1alpha1.Rollout{}) }, ""},
 		"an undo":      {func(w *world) { w.undo("a") }, "0 2"},
+		"an undo with a reboot": {func(w *world) {
+			w.apply("a", "good", reboot)
+			w.undo("a")
+		}, ""},
+		"a reboot under pressure, beside an update": {func(w *world) {
+			w.setReady(2, true)
+			w.apply("b", "good", v1alpha1.Rollout{})
+			w.accept(w.step()[0])
+
+			w.editNode(1, func(n *Node) { n.Pressure = "DiskPressure" })
+			w.apply("c", "good", reboot)
+		}, ""},
 		"a reboot under pressure": {func(w *world) {
 			w.editNode(1, func(n *Node) { n.Pressure = "DiskPressure" })
 			w.apply("b", "good", reboot)
@@ -416,4 +428,41 @@ func TestUndo_afterARename(t *testing.T) {
 
 	expect(t, w.wave(), "2")
 	expect(t, w.step(), "")
+}
+
+func TestCheckBootable(t *testing.T) {
+	for _, tt := range []struct {
+		handler    string
+		failures   int
+		isStarting bool
+		want       string
+	}{
+		{"reboot", 1, false, ".*would boot into the patches.*"},
+		{"reboot", 0, false, "<nil>"},
+		{"reboot", 1, true, "<nil>"},
+		{"file", 1, false, "<nil>"},
+	} {
+		n := &Node{Starting: tt.isStarting}
+		nc := &v1alpha1.NodeConfig{Spec: v1alpha1.NodeConfigSpec{Rollout: &reboot, Resources: []v1alpha1.Resource{{Type: tt.handler}}}}
+
+		other := &revision{config: nc, waiting: []*Node{n}}
+		other.Failures = make([]v1alpha1.NodeIssue, tt.failures)
+
+		p := planner{&decider{revisions: []*revision{other}}}
+		expect(t, p.checkBootable(&revision{config: nc}, n), tt.want)
+	}
+}
+
+func TestEmptyCanary_thatIsLostHaltsNothing(t *testing.T) {
+	w := newWorld(1, "1")
+	w.silent = []int{0}
+	w.apply("a", "good", v1alpha1.Rollout{})
+	w.addNewNode(true)
+	w.accept(w.step()[0])
+
+	w.deleteNode(1)
+	w.collectGarbage()
+	w.silent = nil
+
+	expect(t, w.step(), "0")
 }

@@ -88,6 +88,7 @@ func TestEffectChecks(t *testing.T) {
 		"and a restart":       {files{"/kubelet.yaml": "", "/proc/7/stat": startedAt("71")}, ""},
 		"after a restart":     {files{"/kubelet.yaml": "", "/proc/7/stat": startedAt("71"), "/proc/uptime": "600"}, "worker.service"},
 		"and another restart": {files{"/kubelet.yaml": "", "/proc/8/stat": startedAt("81")}, "worker.service"},
+		"and a stop":          {files{"/kubelet.yaml": "", "/proc/7/comm": ""}, ""},
 		"and a boot":          {files{"/kubelet.yaml": "", "/proc/1/stat": startedAt("2")}, ""},
 		"its drop-in":         {files{"/kubelet.d/1.conf": ""}, "worker.service"},
 		"its program":         {files{"/bin/kubelet": ""}, "worker.service"},

@@ -45,6 +45,17 @@ func TestSurvey_triesFormerPortsThatNoProbeCovers(t *testing.T) {
 	t.Error("the gate lacks the check")
 }
 
+func TestMergePorts(t *testing.T) {
+	var older []int
+	for port := range 100 {
+		older = append(older, port+1)
+	}
+
+	if got := MergePorts([]int{2, 2}, older); len(got) != maxPorts || !cmp.Equal(got[:3], []int{2, 1, 3}) {
+		t.Errorf("got %v", got)
+	}
+}
+
 func TestPodPorts_areProbedOnAnEmptyNode(t *testing.T) {
 	listener, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	must(t, err)
@@ -95,6 +106,10 @@ func TestInbound(t *testing.T) {
 
 	in.observer = failingObserver{}
 	expectError(t, check.Run(t.Context(), true), "not confirmed")
+
+	if got := in.survey(t.Context(), []int{80}, nil); got != nil {
+		t.Errorf("without a controller: got %v", got)
+	}
 }
 
 type failingObserver struct{}

@@ -251,7 +251,7 @@ func TestOutside(t *testing.T) {
 }
 
 func TestPullChecks_needTagsOnlyIfTheyHaveWorked(t *testing.T) {
-	for before, want := range map[error]string{cri.ErrUnknownImage: "broken", errBroken: ""} {
+	for before, want := range map[error]string{cri.ErrUnknownImage: "broken", cri.ErrDenied: "broken", errBroken: ""} {
 		runtime := &fakeRuntime{resolve: before}
 		checks := pullChecks(runtime, surveyRegistries(t.Context(), runtime))
 		expectError(t, checks[0].Run(t.Context(), true), "")
@@ -311,5 +311,16 @@ func TestPodLogs_needNewConnectionsIfTheyHaveWorked(t *testing.T) {
 	for before, want := range map[v1alpha1.Outcome]string{"Passed": "no longer connect", "Failed": ""} {
 		o := newOutside(fixedObserver{after}, &v1alpha1.Observation{Kubelet: before})
 		expectError(t, o.checkLogs(t.Context()), want)
+	}
+}
+
+func TestNetworkPolicy_thatBreaksNothingChangesNothing(t *testing.T) {
+	pods := []v1alpha1.ObservedPod{{UID: "a", Ready: true}}
+	after := fixedObserver{&v1alpha1.Observation{Pods: pods, NetworkPolicies: map[string]string{"a": "1"}}}
+
+	expectError(t, newOutside(after, &v1alpha1.Observation{Pods: pods}).podsCheck(0)(t.Context()), "")
+
+	if newOutside(after, nil).haveNewPolicies(t.Context(), []string{"a"}) {
+		t.Error("without a baseline, a policy counts as new")
 	}
 }
