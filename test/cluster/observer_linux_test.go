@@ -32,7 +32,8 @@ const (
 	relayPath = "/cgi-bin/relay"
 	webServer = `echo served >/index.html; mkdir -p /cgi-bin
 printf '#!/bin/sh\necho\ntimeout 3 wget -qO- http://resident/ 2>&1\n' >/cgi-bin/relay; chmod +x /cgi-bin/relay
-exec httpd -f -p 8080 -h /`
+trap exit TERM # or a reboot waits 90 s for it
+httpd -f -p 8080 -h / & wait`
 )
 
 // startResidents keeps a pod on each node, behind a Service. From then on, the observer uses all that a
