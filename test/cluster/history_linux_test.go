@@ -38,9 +38,18 @@ func TestSoakLifecycle(t *testing.T) {
 			f := withWorkloads(t)
 			f.run(t, `kubectl patch rolloutpolicy default --type merge -p '{"spec": {"budgets": null}}'`)
 
+			for _, n := range f.Nodes {
+				shortenShutdown(t, n)
+			}
+
 			nodehistory.Play(&liveHistory{f: f, t: t, doubted: map[string]bool{}, harmed: map[string]string{}}, steps)
 		})
 	}
+}
+
+// shortenShutdown keeps each reboot from waiting 90 s for containerd's shims, which ignore SIGTERM.
+func shortenShutdown(t *testing.T, n *kubetest.Node) {
+	n.Exec(t, "sh", "-ec", "echo DefaultTimeoutStopSec=10s >>/etc/systemd/system.conf; systemctl daemon-reload")
 }
 
 // liveHistory is a nodehistory.Cluster. It never loses the node of the controller.
@@ -79,7 +88,7 @@ func (h *liveHistory) Retry(name string) {
 
 func (h *liveHistory) AddNode() {
 	if len(h.f.Nodes) < maxLiveNodes {
-		h.f.addNewNode(h.t)
+		shortenShutdown(h.t, h.f.addNewNode(h.t))
 	}
 }
 

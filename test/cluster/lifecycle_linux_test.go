@@ -58,6 +58,7 @@ func TestLifecycle(t *testing.T) {
 
 	f := installOn(t, 2)
 	f.isolateController(t)
+	shortenShutdown(t, f.Nodes[1])
 	f.run(t, `kubectl patch rolloutpolicy default --type merge -p '{"spec": {"budgets": null}}'`)
 
 	t.Run("revert", f.testRevert)

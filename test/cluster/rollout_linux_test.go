@@ -174,6 +174,7 @@ func awaitReboot(t *testing.T, n *kubetest.Node) {
 
 func (f *fixture) testDrainAndReboot(t *testing.T) {
 	n := f.Nodes[2]
+	shortenShutdown(t, n)
 	f.run(t, `kubectl create deployment db --image=busybox:stable --replicas=0
 kubectl patch deployment db -p '{"spec": {"replicas": 1, "template": {"spec": {"terminationGracePeriodSeconds": 0, "nodeSelector": {"kubernetes.io/hostname": "node-3"}}}}}'
 kubectl create pdb db --selector=app=db --min-available=1; kubectl rollout status deployment db`)
