@@ -184,7 +184,7 @@ func (n *network) survey(ctx context.Context, ports []int) []Path {
 		}
 	}
 
-	outcomes, _ := n.probeWithNewPod(ctx, ofNew) // another check reports the error
+	outcomes, _ := n.probeWithNewPods(ctx, ofNew) // another check reports the error
 
 	return append(working, outcomes.working(ofNew)...)
 }
@@ -236,6 +236,30 @@ func (n *network) witnesses(ctx context.Context, paths []Path) ([]cri.Sandbox, e
 	return n.runtime.Sandboxes(ctx, func(uid string) bool {
 		return slices.ContainsFunc(paths, func(p Path) bool { return p.Pod == uid })
 	})
+}
+
+// probeWithNewPods has one pod for each direction. A connection to a pod fills its ARP cache, and would hide that
+// it cannot find its gateway.
+func (n *network) probeWithNewPods(ctx context.Context, paths []Path) (results, error) {
+	outgoing := slices.DeleteFunc(slices.Clone(paths), func(p Path) bool { return p.From != fromNewPod })
+	incoming := slices.DeleteFunc(slices.Clone(paths), func(p Path) bool { return p.From == fromNewPod })
+
+	groups := [][]Path{outgoing}
+	if len(incoming) > 0 {
+		groups = append(groups, incoming)
+	}
+
+	outcomes := make([]results, len(groups))
+	errs := make([]error, len(groups))
+
+	drift.Parallel(len(groups), len(groups), func(i int) { outcomes[i], errs[i] = n.probeWithNewPod(ctx, groups[i]) })
+
+	all := results{}
+	for _, some := range outcomes {
+		maps.Copy(all, some)
+	}
+
+	return all, cmp.Or(errs...)
 }
 
 // probeWithNewPod fails if no pod starts.
@@ -404,7 +428,7 @@ func (n *network) resultsOf(ctx context.Context, paths []Path) (results, error) 
 func (n *network) newPodResults(ctx context.Context) (results, error) {
 	paths := slices.DeleteFunc(slices.Clone(n.before.Paths), func(p Path) bool { return !p.needsNewPod() })
 
-	return share(&n.newPod, func() (results, error) { return n.probeWithNewPod(ctx, paths) })
+	return share(&n.newPod, func() (results, error) { return n.probeWithNewPods(ctx, paths) })
 }
 
 // isOutage reports whether cluster DNS fails for a reason other than the update.

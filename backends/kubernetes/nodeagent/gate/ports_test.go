@@ -60,8 +60,13 @@ func TestPodPorts_areProbedOnAnEmptyNode(t *testing.T) {
 	listener, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	must(t, err)
 
-	n := &network{runtime: runtimeWithNewPod(t)}
+	runtime := runtimeWithNewPod(t)
+	n := &network{runtime: runtime}
 	n.before.Paths = n.survey(t.Context(), []int{listener.Addr().(*net.TCPAddr).Port})
+
+	if got := runtime.started.Load(); got != 2 {
+		t.Errorf("got %d pods, want one for each direction", got)
+	}
 
 	check := n.check(v1alpha1.CheckPodPorts, fromNode)
 	expectError(t, check.Run(t.Context(), true), "")

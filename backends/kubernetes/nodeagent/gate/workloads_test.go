@@ -46,6 +46,7 @@ type fakeRuntime struct {
 	process string // of a new pod
 	ip      string // the same
 	running []cri.Sandbox
+	started atomic.Int32
 }
 
 func (*fakeRuntime) Images(context.Context) (map[string][]string, error) {
@@ -65,7 +66,9 @@ func (r *fakeRuntime) Sandboxes(context.Context, func(string) bool) ([]cri.Sandb
 }
 
 func (r *fakeRuntime) WithNetworkedPod(_ context.Context, use func(cri.Sandbox)) error {
+	r.started.Add(1)
 	use(cri.Sandbox{Process: r.process, IP: r.ip})
+
 	return nil
 }
 
