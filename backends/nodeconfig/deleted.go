@@ -109,6 +109,20 @@ func (h *Host) Release(ctx context.Context, list *inventory.List) (labels []stri
 	return nil, h.RemoveInventory(ctx, list.Name)
 }
 
+// PrunedWithRemains returns the names of the deleted NodeConfigs of which pruning has kept something. They belong to
+// no source any more; see RemoveInventory.
+func (h *Host) PrunedWithRemains() (names []string, _ error) {
+	lists, err := h.inventory().Lists()
+
+	for _, list := range lists {
+		if list.Owner.Source == "" && !slices.ContainsFunc(list.Entries, func(e inventory.Entry) bool { return e.Kept == "" }) {
+			names = append(names, list.Name)
+		}
+	}
+
+	return names, err
+}
+
 // Abandoned returns what a deleted NodeConfig still has on the host.
 func (h *Host) Abandoned(ctx context.Context, name string) (labels []string) {
 	for _, e := range h.storedLedger(name).leftBehind(ctx) {

@@ -57,11 +57,14 @@ curl -fsS "$(grep ^http ui.url)"`)
 		t.Error("the wrong template has changed the file")
 	}
 
+	// This saves a minute.
+	f.run(t, `kubectl patch nodeconfig motd --type=merge -p '{"spec": {"rollout": {"minReadySeconds": 0}}}'; keel rollout status motd`)
+
 	f.followAndCompare(t, quickStart, "7. Clean up")
-	for _, n := range f.Nodes {
-		kubetest.Await(t, n.Name+" has pruned the file", func() bool {
-			return hostFile(t, n, "/etc/motd") == original && len(f.nodeState(t, n).Status.Rollouts) == 0
-		})
+	expectMatch(t, f.run(t, "keel rollout status motd"), "left behind on node-1: /etc/motd")
+
+	if got := hostFile(t, f.Nodes[1], "/etc/motd"); got != original {
+		t.Errorf("after the deletion, the file has %q", got)
 	}
 }
 

@@ -55,7 +55,9 @@ type agent struct {
 	inventoried bool
 	// hasAbandoned is set while deleted NodeConfigs have something on the host.
 	hasAbandoned bool
-	candidates   []string // NodeConfigs that may need an update
+	// abandonedTime is when that was last looked at.
+	abandonedTime time.Time
+	candidates    []string // NodeConfigs that may need an update
 }
 
 // newAgent validates the settings and opens the host and the backend.
@@ -213,6 +215,10 @@ func (a *agent) refresh(ctx context.Context) error {
 
 	for _, name := range a.files.changed(&a.runner.host.Tree.View, a.env.Now()) {
 		a.scheduler.edited(name, a.env.Now())
+	}
+
+	if a.hasAbandoned && a.env.Now().Sub(a.abandonedTime) > abandonedInterval {
+		a.inventoried = false
 	}
 
 	a.runner.changes.release()

@@ -2,8 +2,10 @@ package nodeagent
 
 import (
 	"context"
+	"errors"
 	"path/filepath"
 	"slices"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -39,17 +41,11 @@ func (a *agent) adoptDeleted(ctx context.Context) {
 	inCluster := a.backend.coordinator != nil
 	trusted := inCluster || a.catalog.hasDocuments()
 
-	abandoned := map[string]v1alpha1.ObjectList{}
-
 	for _, list := range lists {
 		switch {
 		case a.catalog.entries[list.Name].config != nil:
 		case !list.Owner.Prune:
 			a.release(ctx, list)
-
-			if labels := a.runner.host.Abandoned(ctx, list.Name); len(labels) > 0 {
-				abandoned[list.Name] = objectList(labels)
-			}
 		case trusted:
 			a.env.Log.Info("pruning a deleted NodeConfig", "target", list.Name)
 			a.catalog.add(nodeconfig.Tombstone(list, inCluster))
@@ -59,10 +55,45 @@ func (a *agent) adoptDeleted(ctx context.Context) {
 		}
 	}
 
-	if a.backend.leftovers != nil && err == nil {
-		a.hasAbandoned = len(abandoned) > 0
-		a.backend.leftovers.SetAbandoned(abandoned)
+	a.publishAbandoned(ctx)
+}
+
+// abandonedInterval is how often the agent looks whether someone has removed or accepted what it has published.
+const abandonedInterval = 10 * time.Minute
+
+// publishAbandoned reports what deleted NodeConfigs have on the host, if that is known.
+func (a *agent) publishAbandoned(ctx context.Context) {
+	if a.backend.leftovers == nil {
+		return
 	}
+
+	a.abandonedTime = a.env.Now()
+
+	lists, listErr := a.runner.host.Inventories()
+	names, remainsErr := a.runner.host.PrunedWithRemains()
+
+	if errors.Join(listErr, remainsErr, a.catalog.incomplete()) != nil {
+		return
+	}
+
+	for _, list := range lists {
+		names = append(names, list.Name)
+	}
+
+	abandoned := map[string]v1alpha1.ObjectList{}
+
+	for _, name := range names {
+		if a.catalog.entries[name].config != nil {
+			continue
+		}
+
+		if labels := a.runner.host.Abandoned(ctx, name); len(labels) > 0 {
+			abandoned[name] = objectList(labels)
+		}
+	}
+
+	a.hasAbandoned = len(abandoned) > 0
+	a.backend.leftovers.SetAbandoned(abandoned)
 }
 
 func objectList(labels []string) v1alpha1.ObjectList {
@@ -137,4 +168,5 @@ func (a *agent) removeTombstone(ctx context.Context, o outcome) {
 
 	a.catalog.remove([]string{o.Target}, a.runner.host)
 	a.forget(o.Target)
+	a.publishAbandoned(ctx)
 }

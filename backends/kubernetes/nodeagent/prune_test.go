@@ -2,11 +2,14 @@ package nodeagent
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/nodeconfig/inventory"
 	"github.com/tlspu/keel/test/nodetest"
 )
 
@@ -218,5 +221,53 @@ func TestSourceName_tellsDirectoriesApart(t *testing.T) {
 
 	if got, want := s.sourceName(), sourceDir+":"+dir+"/configs"; got != want {
 		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
+// publishedLeftovers is a leftoverStore.
+type publishedLeftovers struct {
+	abandoned map[string]v1alpha1.ObjectList
+}
+
+func (*publishedLeftovers) SetLeftBehind(string, v1alpha1.ObjectList) {}
+
+func (p *publishedLeftovers) SetAbandoned(all map[string]v1alpha1.ObjectList) { p.abandoned = all }
+
+func TestAgent_publishesWhatPruningHasKeptOfADeletedNodeConfig(t *testing.T) {
+	w := newDirFixture(t)
+	edit := func(path, content string) {
+		if err := os.WriteFile(w.Env.Root+path, []byte(content), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	w.write(t, "b.yaml", pruningDoc("b"))
+	w.pass(t)
+
+	edit("/etc/a", "one")
+	w.write(t, "a.yaml", pruningDoc("a"))
+	w.later(t, time.Minute)
+
+	published := new(publishedLeftovers)
+	w.agent.backend.leftovers = published
+
+	w.remove(t, "a.yaml")
+	w.later(t, 20*time.Second)
+	w.later(t, time.Minute)
+
+	for _, step := range []struct {
+		change func()
+		want   string
+	}{
+		{func() {}, "map[a:/etc/a]"},
+		{func() { edit(inventory.ListPath("a.json"), "{") }, "map[a:/etc/a]"},
+		{func() { _ = os.Remove(w.Env.Root + inventory.ListPath("a.json")) }, "map[]"},
+	} {
+		step.change()
+		w.later(t, 2*abandonedInterval)
+
+		if got := fmt.Sprint(published.abandoned); got != step.want {
+			t.Fatalf("got %s, want %s\n%s", got, step.want, &w.log)
+		}
 	}
 }

@@ -75,7 +75,7 @@ func (s *session) progressOfDeleted(ctx context.Context, notFound error) (line s
 
 	switch {
 	case i >= 0:
-		return s.progressOfPruning(policy, policy.Status.Prunable[i], pending)
+		return s.progressOfPruning(ctx, policy, policy.Status.Prunable[i], pending)
 	case len(alive) > 0:
 		return "it is deleted; waiting for " + handler.Listed(alive), false, nil
 	default:
@@ -84,6 +84,7 @@ func (s *session) progressOfDeleted(ctx context.Context, notFound error) (line s
 }
 
 func (s *session) progressOfPruning(
+	ctx context.Context,
 	policy *v1alpha1.RolloutPolicy,
 	deleted v1alpha1.Prunable,
 	pending []string,
@@ -107,7 +108,15 @@ func (s *session) progressOfPruning(
 		return "it is deleted; waiting for " + handler.Listed(pending), false, nil
 	case deleted.Rollout == nil && s.now().Sub(deleted.DeletionTime.Time) < noticeTime:
 		return "it is deleted; waiting for all agents to notice", false, nil
-	default:
-		return "it is deleted, and pruned from all nodes", true, nil
 	}
+
+	kept, err := s.leftBehind(ctx)
+	if kept != "" {
+		return "it is deleted; " + controller.WithPruneHint(kept, s.name, true), true, nil
+	}
+	if err != nil {
+		return "", false, err
+	}
+
+	return "it is deleted, and pruned from all nodes", true, nil
 }

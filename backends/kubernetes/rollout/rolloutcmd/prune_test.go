@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
@@ -86,7 +87,7 @@ func TestStatus_followsThePruning(t *testing.T) {
 	deleted := v1alpha1.Prunable{Name: "a", Rollout: &v1alpha1.Rollout{}, DeletionTime: new(metav1.Now())}
 
 	for _, pending := range [][]string{nil, {"node-1"}} {
-		line, done, err := p.progressOfPruning(new(v1alpha1.RolloutPolicy), deleted, pending)
+		line, done, err := p.progressOfPruning(t.Context(), new(v1alpha1.RolloutPolicy), deleted, pending)
 		if err != nil || done != (pending == nil) {
 			t.Errorf("with %v left: %q, %t, %v", pending, line, done, err)
 		}
@@ -110,6 +111,40 @@ func TestPrune_isEnabledOnlyOnceAndOnlyIfEnforced(t *testing.T) {
 		err := p.enable(t.Context(), nc)
 		if (err != nil) != tt.refused || metav1.HasAnnotation(nc.ObjectMeta, pruneAnnotation) != tt.marked {
 			t.Errorf("%+v: got %v, %v", tt.spec, nc.Annotations, err)
+		}
+	}
+}
+
+// keepingCluster has a node on which pruning has kept a file.
+type keepingCluster struct {
+	client.Client
+	err error
+}
+
+func (c keepingCluster) List(_ context.Context, into client.ObjectList, _ ...client.ListOption) error {
+	switch list := into.(type) {
+	case *corev1.NodeList:
+		list.Items = []corev1.Node{{ObjectMeta: metav1.ObjectMeta{Name: "node-1", UID: "1"}}}
+	case *v1alpha1.NodeStateList:
+		list.Items = []v1alpha1.NodeState{{
+			ObjectMeta: metav1.ObjectMeta{Name: "node-1", OwnerReferences: []metav1.OwnerReference{{Kind: "Node", UID: "1"}}},
+			Status:     v1alpha1.NodeStateStatus{LeftBehind: map[string]v1alpha1.ObjectList{"a": "/etc/motd"}},
+		}}
+	}
+
+	return c.err
+}
+
+func TestStatus_namesWhatPruningHasKept(t *testing.T) {
+	p, _ := newPruner()
+	deleted := v1alpha1.Prunable{Name: "a", Rollout: &v1alpha1.Rollout{}, DeletionTime: new(metav1.Now())}
+
+	for failure, want := range map[error]string{nil: "node-1: /etc/motd", io.ErrClosedPipe: "closed pipe"} {
+		p.Client = keepingCluster{err: failure}
+
+		line, _, err := p.progressOfPruning(t.Context(), new(v1alpha1.RolloutPolicy), deleted, nil)
+		if !strings.Contains(fmt.Sprint(line, err), want) {
+			t.Errorf("got %q, %v", line, err)
 		}
 	}
 }
