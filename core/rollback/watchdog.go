@@ -391,11 +391,11 @@ func (w *Watchdog) Delete() error {
 	return errors.Join(w.Log().Clear(), w.tree.RemoveFlat(w.path("")))
 }
 
-// MoveTo replaces the directory of another watchdog in Dir with that of w. Both must be Idle.
-func (w *Watchdog) MoveTo(other *Watchdog) error {
-	if err := other.Delete(); err != nil {
+// Move replaces the directory of one watchdog in Dir with that of another. Both must be Idle.
+func Move(from, to *Watchdog) error {
+	if err := to.Delete(); err != nil {
 		return err
 	}
 
-	return w.tree.Rename(w.path(""), other.path(""))
+	return from.tree.Rename(from.path(""), to.path(""))
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/tlspu/keel/backends/nodeconfig"
 	"github.com/tlspu/keel/backends/nodeconfig/inventory"
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/rollback"
 )
 
 // followRename passes the last update of a deleted NodeConfig to one with the same content, which can then undo it.
@@ -82,7 +83,7 @@ func (st *store) replace(ctx context.Context, deleted string, heir *state) error
 		return err
 	}
 
-	if err := from.MoveTo(st.watchdog(heir.Name)); err != nil {
+	if err := rollback.Move(from, st.watchdog(heir.Name)); err != nil {
 		return err
 	}
 
