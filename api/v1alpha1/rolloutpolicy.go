@@ -166,6 +166,9 @@ func Tombstone(name string, uid types.UID, rollout *Rollout) *NodeConfig {
 		rollout = &Rollout{}
 	}
 
+	// An agent that restarts in the middle of the pruning finds the tombstone's own UID in its records.
+	uid = types.UID(strings.TrimSuffix(string(uid), tombstoneSuffix))
+
 	return &NodeConfig{
 		ObjectMeta: metav1.ObjectMeta{Name: name, UID: uid + tombstoneSuffix, Generation: 1},
 		Spec:       NodeConfigSpec{Prune: true, Rollout: rollout},

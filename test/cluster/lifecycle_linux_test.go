@@ -65,6 +65,7 @@ func TestLifecycle(t *testing.T) {
 	t.Run("rename-and-delete", f.testRenameAndDelete)
 	t.Run("join", f.testJoin)
 	t.Run("shared-reboot", f.testSharedReboot)
+	t.Run("pruning-with-a-reboot", f.testPruningWithAReboot)
 	t.Run("patching", f.testPatching)
 
 	// It comes last, because a node stays broken.
@@ -171,6 +172,20 @@ spec:
 
 	f.run(t, "keel rollout status one; keel rollout status two; kubectl delete nodeconfig one two")
 	expectMatch(t, hostFile(t, n, "/run/one")+hostFile(t, n, "/run/two"), "^bootedbooted$")
+}
+
+func (f *fixture) testPruningWithAReboot(t *testing.T) {
+	const spec = `nodeSelector: {matchLabels: {kubernetes.io/hostname: node-2}}, prune: true,
+  type: file, params: {path: /etc/booted, content: x}, rollout: {minReadySeconds: 0, disruption: %s}`
+
+	f.rollOut(t, "booted", fmt.Sprintf(spec, "None"))
+	f.rollOut(t, "booted", fmt.Sprintf(spec, "Reboot"))
+
+	f.run(t, "kubectl delete nodeconfig booted")
+	awaitReboot(t, f.Nodes[1])
+
+	f.run(t, "keel rollout status booted")
+	f.expectOnAllNodes(t, "/etc/booted", "^$")
 }
 
 // A unit that drops forwarded packets from the next boot on stands for a bad kernel.

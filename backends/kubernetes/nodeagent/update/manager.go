@@ -259,7 +259,12 @@ func (m *Manager) update(ctx context.Context, g v1alpha1.Grant) []string {
 		name := granted.NodeConfig
 
 		c := m.Catalog.Desired(name)
-		if !m.manages(c) || c.Rollout == nil || (c.Rollout.Paused && !g.Rollback) {
+		if !m.manages(c) || c.Rollout == nil {
+			return nil
+		}
+
+		spec := rolloutUnder(g, c)
+		if spec.Paused && !g.Rollback {
 			return nil
 		}
 
@@ -278,7 +283,7 @@ func (m *Manager) update(ctx context.Context, g v1alpha1.Grant) []string {
 			Revision:   e.revision,
 			Generation: c.Generation,
 			Grant:      g,
-			Rollout:    *c.Rollout,
+			Rollout:    spec,
 			Terms:      c.Rollout.Terms(),
 		}
 
@@ -301,6 +306,19 @@ func (m *Manager) update(ctx context.Context, g v1alpha1.Grant) []string {
 	m.perform(ctx, t, configs)
 
 	return t.names()
+}
+
+// rolloutUnder returns the spec.rollout that counts for a grant. Of a deleted NodeConfig, a node knows only the
+// one of its last run, and the controller the final one. They would never agree.
+func rolloutUnder(g v1alpha1.Grant, c *nodeconfig.Config) v1alpha1.Rollout {
+	spec := *c.Rollout
+
+	if c.Deleted {
+		spec.Paused = false
+		spec.Disruption = g.Disruption
+	}
+
+	return spec
 }
 
 // perform carries out an accepted turn. configs has the NodeConfig of each member.

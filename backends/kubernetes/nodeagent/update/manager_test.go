@@ -29,16 +29,17 @@ import (
 // fails as soon as it begins, except with runUpdate. Package test/rollback covers the watchdog.
 type node struct {
 	*nodetest.Fixture
-	t       *testing.T
-	manager *Manager
-	inputs  nodeconfig.Inputs
-	secret  v1alpha1.Data
-	spec    string
-	others  map[string]string // the specs of NodeConfigs besides "one"
-	deleted string
-	checks  []health.Check
-	before  gate.Baseline
-	journal string // what journalctl prints during runUpdate
+	t         *testing.T
+	manager   *Manager
+	inputs    nodeconfig.Inputs
+	secret    v1alpha1.Data
+	spec      string
+	others    map[string]string // the specs of NodeConfigs besides "one"
+	deleted   string
+	tombstone *nodeconfig.Config
+	checks    []health.Check
+	before    gate.Baseline
+	journal   string // what journalctl prints during runUpdate
 	// occupied keeps the controller from confirming a reboot, and ends the update at that point.
 	occupied  bool
 	stopAgent func()
@@ -102,6 +103,10 @@ func (n *node) Accept(context.Context, v1alpha1.Grant, map[string]v1alpha1.NodeR
 }
 
 func (n *node) Desired(name string) *nodeconfig.Config {
+	if n.tombstone != nil {
+		return n.tombstone
+	}
+
 	doc := nodetest.Read("apiVersion: keel.tlspu.io/v1alpha1\nkind: NodeConfig\nmetadata: {name: " + name + "}\nspec: {" + cmp.Or(n.others[name], n.spec) + "}")
 	return nodeconfig.New("test", doc, n.Env.Handlers).Resolve(n.inputs, n.Env.Handlers)
 }
@@ -113,6 +118,7 @@ func (n *node) restart() {
 		n.t.Fatal(err)
 	}
 	n.t.Cleanup(func() { _ = h.Tree.Close() })
+	h.Claims.Complete(nil, time.Time{})
 	if err := n.manager.Open(h); err != nil {
 		n.t.Fatal(err)
 	}

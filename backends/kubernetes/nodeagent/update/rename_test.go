@@ -89,3 +89,37 @@ func TestRename_isNotAssumed(t *testing.T) {
 		})
 	}
 }
+
+func TestPruning_followsTheGrantThroughAReboot(t *testing.T) {
+	p := renaming(t)
+	p.others = nil
+
+	// This is what each new agent does.
+	readTombstone := func() {
+		lists, err := p.manager.host.Inventories()
+		must(t, err)
+
+		if p.tombstone != nil {
+			lists[0].Owner.UID = p.tombstone.UID
+		}
+
+		lists[0].Owner.Rollout.Paused = true
+		p.tombstone = nodeconfig.Tombstone(lists[0], true)
+	}
+
+	readTombstone()
+
+	g := v1alpha1.Grant{ID: 2, NodeConfig: "one", Revision: p.reportOn("one").UpdateRevision, Disruption: v1alpha1.DisruptionReboot}
+	if !p.runTurn(g) {
+		t.Fatalf("the node did not reboot: %+v", p.reportOn("one"))
+	}
+
+	must(t, os.Remove(p.Env.Root+"/run/keel/rollback-heartbeat"))
+
+	_, err := p.manager.store.watchdog("one").Check(t.Context())
+	must(t, err)
+
+	readTombstone()
+	p.runTurn(v1alpha1.Grant{})
+	p.expect(v1alpha1.PhaseUpdated, "old")
+}
