@@ -43,6 +43,8 @@ type IngressState struct {
 	// Listening is true if nginx runs with this generation, and Failed if it cannot. It may be on its way.
 	Listening bool `json:"listening,omitempty"`
 	Failed    bool `json:"failed,omitempty"`
+	// OrderFailed is true while the last attempt to get a certificate has.
+	OrderFailed bool `json:"orderFailed,omitempty"`
 	// Certificate is that of the node that orders, with its key, until the assignment has it.
 	Certificate []byte `json:"certificate,omitempty"`
 	// Local is true for an Ingress that was applied to the host itself.

@@ -460,7 +460,7 @@ func (HTTPGetAction) fields() []field {
 		},
 		{
 			Key:         "host",
-			Description: "The Host header. Default: the jail's address and the port.",
+			Description: "The Host header, sent with X-Forwarded-Proto: https as by an Ingress. Default: the jail's address and the port.",
 			Since:       1,
 			Schema:      matching(hostHeaderPattern),
 		},

@@ -433,6 +433,8 @@ components:
                     type: boolean
                 message:
                     type: string
+                orderFailed:
+                    type: boolean
                 ready:
                     type: boolean
             type: object

@@ -155,6 +155,10 @@ func (m mesh) newAddress() {
 	m.network.IP(m.TB, "route add 192.0.2.22 dev port2")
 	m.nodes[1].sh("ip address add 192.0.2.22 dev eth0; ip address del 192.0.2.12/32 dev eth0")
 	m.awaitMessage("node-2 -o wide", "Alive.*192.0.2.22:7621")
+	m.awaitHealth()
+
+	// It also starts with that address while it has no way to the control plane.
+	m.nodes[1].sh("ip route add unreachable 192.0.2.2; systemctl restart keel-jail-agent; keel get jails; ip route del 192.0.2.2")
 }
 
 // The remedy that the nodes suggest works on a running cluster.

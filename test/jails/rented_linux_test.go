@@ -140,11 +140,13 @@ func (r *rented) startAsOneHost() {
 	r.point("app", 0)
 	first.write("/root/app/compose.yaml", file+"volumes: {data: {}}\n")
 	first.write("/root/app/compose.override.yaml", "services: {app: {x-keel: {ingress: {host: app.example.com, port: 8081, tls: {email: ops@example.com}}}}}")
+	first.sh("sed -i 's|min-ready|allow-host-path: [/root/cache], &|' /etc/keel/keel.yaml")
 	first.sh("systemctl enable --now keel-jail-agent; " + upAndWait)
 	r.addNote(0)
 
-	first.write("/root/cache/compose.yaml", `services: {main: {image: "`+registry+`/library/cache:1", command: sleep 1d, init: true, restart: always}}`)
-	first.sh("cd cache; keel compose up -d --wait; keel exec cache-main -- touch /cache/kept")
+	first.write("/root/cache/compose.yaml", `services: {main: {image: "`+registry+`/library/cache:1", command: sleep 1d, init: true, restart: always},
+bound: {image: "`+registry+`/library/busybox:1", user: "0", command: sleep 1d, init: true, restart: always, volumes: [./data:/data]}}`)
+	first.sh("cd cache; keel compose up -d --wait; keel exec cache-main -- touch /cache/kept ; touch data/kept")
 }
 
 // handOverImageVolume follows the remedies.
@@ -155,7 +157,7 @@ func (r *rented) handOverImageVolume() {
 	r.operate("cd cache; " + r.guide("Hand over an application that runs already"))
 	r.await(up + " 2>&1 | grep -o 'name: [^ ]*' >name")
 	r.operate(`cd cache; echo "{services: {main: {volumes: [old:/cache]}}, volumes: {old: {$(cat name)}}}" >compose.override.yaml
-` + up + "; keel exec cache-main-0 -- ls /cache/kept; keel compose down --volumes")
+` + up + "; keel exec cache-main-0 -- ls /cache/kept; keel exec cache-bound-0 -- ls /data/kept; keel compose down --volumes")
 }
 
 func (r *rented) growToThree() {

@@ -21,6 +21,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver/linux"
 	"github.com/tlspu/keel/backends/jail/member"
 	"github.com/tlspu/keel/backends/jail/proxy"
+	"github.com/tlspu/keel/core/pki"
 	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/core/wait"
 )
@@ -112,7 +113,7 @@ func (a *agent) join(ctx context.Context, s clusterSettings, dir, name string) (
 
 	o.Address, err = NodeAddress(s.Advertise, s.Join)
 	if err != nil && s.Advertise == "" && saved.Address.IsValid() {
-		o.Address = saved.Address // a DNS or routing outage must not keep the agent from starting
+		o.Address = lastAddress(saved, o.StateFile) // a DNS or routing outage must not keep the agent from starting
 	} else if err != nil {
 		return nil, report.Invalid(fmt.Errorf("determine this node's address: %w: check --join and --advertise-addr",
 			err))
@@ -149,6 +150,13 @@ func (a *agent) join(ctx context.Context, s clusterSettings, dir, name string) (
 	o.Proxy, err = a.openProxy(ctx, dir)
 
 	return o, err
+}
+
+// lastAddress returns the one that the cluster has last published for this node, or else that with which it joined.
+func lastAddress(saved clusterclient.Context, stateFile string) netip.AddrPort {
+	network, _ := member.SavedNetwork(stateFile, pki.Fingerprint(saved.CA)) // the member reports an error
+
+	return netip.AddrPortFrom(cmp.Or(network.Routes[saved.Subnet].Address, saved.Address.Addr()), saved.Address.Port())
 }
 
 func (a *agent) redeem(

@@ -56,15 +56,31 @@ type backupSource struct {
 	term   *term
 }
 
-func (b backupSource) Version() (version backup.Version, isFollowed bool) {
+func (b backupSource) Version() (version backup.Version, support backup.Support) {
 	version.Cluster = pki.Fingerprint(b.server.ca.CA)
 	version.Revision = b.term.peek(func(c *cluster.Cluster) {
-		nodes := c.Nodes().Count()
-		isFollowed = len(nodes) == 0 || nodes[clusterapi.Alive] > 0
 		version.Era = state.EraOf(c.Journal().Position())
+		support = supportOf(c.Nodes().Count(), version.Era)
 	})
 
-	return version, isFollowed
+	return version, support
+}
+
+// supportOf takes the number of nodes by status.
+func supportOf(nodes map[string]int, era int64) backup.Support {
+	alive := nodes[clusterapi.Alive]
+	isNew := len(nodes) == 0 && era == 0
+
+	switch {
+	case isNew, alive > nodes[clusterapi.Dead]+nodes[clusterapi.Held]+nodes[clusterapi.Unknown]:
+		return backup.Majority
+	case nodes[clusterapi.Unknown] > 0:
+		return backup.Undecided
+	case alive > 0:
+		return backup.Minority
+	default:
+		return backup.Deserted
+	}
 }
 
 func (b backupSource) Archive() (archive backup.Archive, version backup.Version, err error) {

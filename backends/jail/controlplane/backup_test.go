@@ -4,6 +4,7 @@ import (
 	"os"
 	"testing"
 
+	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/backup"
 )
 
@@ -16,16 +17,24 @@ func TestBackup_hasTheKeyOfSecretsOnlyInARepository(t *testing.T) {
 		t.Errorf("a repository does not get the key: %v", err)
 	}
 
-	if current, isFollowed := source.Version(); current != saved || !isFollowed {
-		t.Errorf("got %v, %t after saving %v", current, isFollowed, saved)
+	if current, _ := source.Version(); current != saved {
+		t.Errorf("got %v after saving %v", current, saved)
 	}
 
 	if must(backup.Decode(must(source.term.backup()))).SecretKey != "" {
 		t.Error("a plain file has the key")
 	}
+}
 
-	f.enrol("node", "silent")
-	if _, isFollowed := source.Version(); isFollowed {
-		t.Error("a control plane that no node follows would make backups")
+func TestSupportOf_aRestoredControlPlane(t *testing.T) {
+	for want, nodes := range map[backup.Support]map[string]int{
+		backup.Undecided: {clusterapi.Alive: 1, clusterapi.Unknown: 2},
+		backup.Deserted:  {},
+		backup.Minority:  {clusterapi.Alive: 2, clusterapi.Dead: 1, clusterapi.Held: 1},
+		backup.Majority:  {clusterapi.Alive: 2, clusterapi.Unknown: 1},
+	} {
+		if got := supportOf(nodes, 1); got != want {
+			t.Errorf("%v: got %d, want %d", nodes, got, want)
+		}
 	}
 }

@@ -519,6 +519,7 @@ func describe(s site, cert acme.Status, problem error, now time.Time) (state clu
 	}
 	if cert.LastError != "" {
 		problem = errors.Join(problem, errors.New(cert.LastError))
+		state.OrderFailed = true
 	}
 
 	state.LastError = report.OneLine(problem)

@@ -78,7 +78,11 @@ func (m *Member) sendHeartbeat(ctx context.Context, talk *conversation) error {
 	talk.attach(&beat, observed)
 
 	var update clusterapi.Update
-	if err := m.Client.Call(ctx, jailapi.PostHeartbeat, m.Name, beat, &update); err != nil {
+
+	err := m.Client.Call(ctx, jailapi.PostHeartbeat, m.Name, beat, &update)
+	m.noteAnswer(err)
+
+	if err != nil {
 		if errors.As(err, new(*clusterapi.UnknownFieldError)) {
 			talk.updateErr = err
 		}

@@ -70,6 +70,10 @@ type Member struct {
 	mu    sync.Mutex
 	state state // as received
 
+	// From the heartbeats: see mayBeClone.
+	unreachable bool
+	refused     bool
+
 	// From the last attempt to save it.
 	assigned *clusterapi.Assignments
 	unsaved  bool

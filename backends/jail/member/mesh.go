@@ -10,7 +10,9 @@ import (
 	"os"
 
 	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/core/report"
 )
 
 // GuardNetwork must be called before the Manager runs. After a boot, jails would otherwise send the cluster's
@@ -40,6 +42,10 @@ func (m *Member) routes(network clusterapi.Network) (map[netip.Prefix]netip.Addr
 	delete(peers, m.Subnet)
 
 	if network.Encrypted && !m.runs("memory") {
+		if m.mayBeClone(network) {
+			peers = nil
+		}
+
 		return nil, &driver.Mesh{Address: m.Address.Addr(), PrivateKey: m.TunnelKey, Peers: peers}
 	}
 
@@ -49,6 +55,27 @@ func (m *Member) routes(network clusterapi.Network) (map[netip.Prefix]netip.Addr
 	}
 
 	return gateways, nil
+}
+
+// mayBeClone reports whether another host may have this node's key. Peers follow whichever has spoken last, so a
+// node at a new address waits until the control plane has accepted that, unless it cannot ask.
+func (m *Member) mayBeClone(network clusterapi.Network) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	own := network.Routes[m.Subnet]
+	hasMoved := own.IsValid() && own.Address != m.Address.Addr()
+
+	return hasMoved && (m.refused || !m.unreachable)
+}
+
+// noteAnswer takes the result of a heartbeat.
+func (m *Member) noteAnswer(err error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	m.unreachable = m.unreachable || errors.As(err, new(*report.ExitError))
+	m.refused = m.refused || jailapi.ReasonOf(err) == jailapi.Conflict
 }
 
 // checkOwnRoute fails if what the other nodes are told does not lead here.

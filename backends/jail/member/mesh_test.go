@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/core/report"
 )
 
 func TestEncryptedNetwork_hasNoPlainWay(t *testing.T) {
@@ -36,5 +38,24 @@ func TestEncryptedNetwork_hasNoPlainWay(t *testing.T) {
 
 	if m.checkOwnRoute(m.state.Network) == nil {
 		t.Error("another key went unnoticed")
+	}
+}
+
+func TestClone_getsNoPeers(t *testing.T) {
+	m := &Member{Options: Options{Subnet: netip.MustParsePrefix("10.0.1.0/24"), Address: netip.MustParseAddrPort("192.0.2.9:1")}}
+	network := clusterapi.Network{Encrypted: true, Routes: map[netip.Prefix]clusterapi.NodeRoute{
+		m.Subnet: {Address: netip.MustParseAddr("192.0.2.1")}, netip.MustParsePrefix("10.0.2.0/24"): {},
+	}}
+	away := &report.ExitError{Code: report.ExitUnreachable}
+
+	for i, step := range []struct {
+		answer error
+		peers  int
+	}{{nil, 0}, {away, 1}, {jailapi.Conflict.Errorf("already active"), 0}, {away, 0}} {
+		m.noteAnswer(step.answer)
+
+		if _, mesh := m.routes(network); len(mesh.Peers) != step.peers {
+			t.Errorf("step %d: got %v", i, mesh.Peers)
+		}
 	}
 }

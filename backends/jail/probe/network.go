@@ -49,7 +49,11 @@ func HTTP(ctx context.Context, dial driver.DialFunc, origin string, get apijail.
 		return err
 	}
 
-	req.Host = cmp.Or(get.Host, req.Host)
+	// Many applications only redirect a request that has not come over HTTPS.
+	if get.Host != "" {
+		req.Host = get.Host
+		req.Header.Set("X-Forwarded-Proto", "https")
+	}
 
 	conn, err := dial(ctx, "tcp", req.URL.Host)
 	if err != nil {

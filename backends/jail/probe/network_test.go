@@ -101,6 +101,10 @@ func TestHTTP_endsWithItsContext(t *testing.T) {
 func TestHTTP_hostAndMaxStatus(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		status, _ := strconv.Atoi(r.Host)
+		if r.Header.Get("X-Forwarded-Proto") != "https" {
+			status = http.StatusMovedPermanently
+		}
+
 		w.WriteHeader(status)
 	}))
 	defer server.Close()

@@ -11,6 +11,7 @@ import (
 
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/agent"
 	"github.com/tlspu/keel/backends/jail/clusterclient"
 	"github.com/tlspu/keel/backends/jail/driver"
@@ -88,6 +89,9 @@ func (s *server) join(ctx context.Context, node candidate, token string) error {
 	servers := []string{node.controlPlane}
 
 	joined, err := clusterclient.Join(ctx, s.agentDir()+agent.CredentialsFile, servers, token, node.NodeID, node.Host)
+	if err == nil {
+		err = confirm(ctx, joined, node)
+	}
 	if errors.As(err, new(*net.OpError)) {
 		err = fmt.Errorf("%w: check the name, and open TCP port %s there", err, portOf(node.controlPlane))
 	}
@@ -95,8 +99,9 @@ func (s *server) join(ctx context.Context, node candidate, token string) error {
 		return fmt.Errorf("join %s: %w", node.controlPlane, err)
 	}
 
-	// The credentials have the servers, and an earlier token would be redeemed again.
-	settings := map[string]any{"node-id": node.NodeID, "advertise-addr": node.Advertise, "join": nil, "token": nil}
+	// With join, an agent without its credentials does not start as a single host. An earlier token would be
+	// redeemed again.
+	settings := map[string]any{"node-id": node.NodeID, "advertise-addr": node.Advertise, "join": servers, "token": nil}
 	if err := s.settings.update(ctx, agentSection, settings); err != nil {
 		return err
 	}
@@ -125,4 +130,18 @@ func (s *server) join(ctx context.Context, node candidate, token string) error {
 	}
 
 	return nil
+}
+
+// confirm asks the control plane, because a token that was redeemed before is not sent again.
+func confirm(ctx context.Context, joined clusterclient.Context, node candidate) error {
+	if joined.Name != node.NodeID {
+		return fmt.Errorf("this host is the node %s already: leave out --node-id", joined.Name)
+	}
+
+	joined.Servers = []string{node.controlPlane}
+
+	client := clusterclient.New(joined, "", jailapi.ResponseTimeout)
+	defer client.Close()
+
+	return client.Call(ctx, jailapi.Renew, "", nil, new(clusterapi.Grant))
 }

@@ -81,6 +81,10 @@ func recoverCluster(ctx context.Context, s *server, set *repositorySettings) err
 		return err
 	}
 
+	if s.networkOf(r) == "" {
+		s.printf("The network of this backup is not encrypted. If the cluster's was, set network: wireguard before you accept a node.\n")
+	}
+
 	address := r.Settings.Advertise[0]
 	if err := s.startControlPlane(ctx, portOf(address)); err != nil {
 		return err
@@ -88,7 +92,7 @@ func recoverCluster(ctx context.Context, s *server, set *repositorySettings) err
 
 	s.printf(`Restored the control plane from backup %.8s, of %s.
 The nodes reconnect once %s leads to this server, and that TCP port is open.
-Repeat any revocation since the backup, and look for Held nodes:
+Repeat any revocation since the backup. Held nodes learn of it once you accept them:
   export KEEL_CONTEXT=%s
   keel get nodes
 `, r.entry.ID, timeOf(r.entry), address, s.operatorFile())
@@ -149,7 +153,7 @@ func (s *server) restore(ctx context.Context, r recovery) error {
 
 	err = r.Restore(ctx, db, r.era, func() error { return s.restoreFiles(ctx, r) })
 	if errors.Is(err, backup.ErrNotEmpty) {
-		return fmt.Errorf("%w: use it with systemctl enable --now keel-controlplane, or move %s away", err, dir)
+		return fmt.Errorf("%w: move %s away, which may be much older than the backup, and try again", err, dir)
 	}
 
 	return err
@@ -163,7 +167,7 @@ func (s *server) restoreFiles(ctx context.Context, r recovery) error {
 	return s.settings.update(ctx, controlPlaneSection, map[string]any{
 		"addr":               s.listenAddress(portOf(r.Settings.Advertise[0])),
 		"advertise-addr":     r.Settings.Advertise,
-		"network":            nil, // the store has it
+		"network":            s.networkOf(r),
 		"cluster-cidr":       r.Settings.ClusterCIDR,
 		"service-cidr":       r.Settings.ServiceCIDR,
 		"heartbeat-interval": r.Settings.HeartbeatInterval,
@@ -172,6 +176,15 @@ func (s *server) restoreFiles(ctx context.Context, r recovery) error {
 		"backup-interval":    r.Settings.BackupInterval,
 		"backup-credentials": r.repository.Credentials,
 	})
+}
+
+// networkOf returns the setting that keeps the encryption of either the backup or this host, or "".
+func (s *server) networkOf(r recovery) string {
+	if r.IsEncrypted() || s.settings.text(controlPlaneSection, "network") == "wireguard" {
+		return "wireguard"
+	}
+
+	return ""
 }
 
 // restoreKey never replaces another key, which may be its only copy.

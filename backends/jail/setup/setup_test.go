@@ -96,7 +96,7 @@ func TestRestore_replacesNothing(t *testing.T) {
 	r.entry.Cluster = pki.Fingerprint(old.Certificate().Raw)
 	r.Settings.Advertise = []string{old.Listener.Addr().String()}
 	r.SecretKey = "restored"
-	r.Records = map[string]json.RawMessage{state.MetaKey: state.Encode(state.Meta{})}
+	r.Records = map[string]json.RawMessage{state.MetaKey: state.Encode(state.Meta{Ranges: state.Ranges{Encrypted: true}})}
 
 	for _, step := range []struct {
 		change func()
@@ -119,7 +119,17 @@ func TestRestore_replacesNothing(t *testing.T) {
 		t.Errorf("the key is %q, or not private", got)
 	}
 
-	if must(readSettings(s.settings.path)).text(controlPlaneSection, "network") != "" {
+	if must(readSettings(s.settings.path)).text(controlPlaneSection, "network") != "wireguard" {
 		t.Error("an old setting of this host would turn the encryption off")
+	}
+}
+
+func TestConfirm_believesNoEarlierJoin(t *testing.T) {
+	for name, want := range map[string]string{"a": "no control plane", "b": "the node a already"} {
+		node := candidate{nodeSettings: nodeSettings{NodeID: name}, controlPlane: "127.0.0.1:1"}
+
+		if got := fmt.Sprint(confirm(t.Context(), clusterclient.Context{Name: "a"}, node)); !strings.Contains(got, want) {
+			t.Errorf("got %s, want %s", got, want)
+		}
 	}
 }

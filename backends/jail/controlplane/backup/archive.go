@@ -75,6 +75,13 @@ func Decode(compressed []byte) (archive Archive, err error) {
 	return archive, err
 }
 
+// IsEncrypted reports whether the cluster's network was.
+func (a Archive) IsEncrypted() bool {
+	records, err := state.Decode(map[string][]byte{state.MetaKey: a.Records[state.MetaKey]})
+
+	return err == nil && records.Meta.Encrypted
+}
+
 func (a Archive) stored() map[string][]byte {
 	records := make(map[string][]byte, len(a.Records))
 	for key, record := range a.Records {

@@ -19,9 +19,10 @@ import (
 const (
 	fileName = "cluster.backup"
 
-	kindTag    = "keel-controlplane"
-	clusterTag = "keel-cluster="
-	versionTag = "keel-version=%d.%d"
+	kindTag     = "keel-controlplane"
+	clusterTag  = "keel-cluster="
+	eraTag      = "keel-era=%d"
+	revisionTag = "keel-revision=%d"
 
 	// timeout limits each operation on a Repository.
 	timeout = 5 * time.Minute
@@ -33,6 +34,9 @@ type Version struct {
 	Era      int64  // see state.Meta
 	Revision uint64
 }
+
+// series returns the tags of the cluster and the era, as restic takes them.
+func (v Version) series() string { return clusterTag + v.Cluster + "," + fmt.Sprintf(eraTag, v.Era) }
 
 // An Entry is one backup in a Repository.
 type Entry struct {
@@ -93,7 +97,8 @@ func newEntry(listed restic.FileBackup) Entry {
 	// Each format fits only one of the tags.
 	for _, tag := range listed.Tags {
 		_, _ = fmt.Sscanf(tag, clusterTag+"%s", &entry.Cluster)
-		_, _ = fmt.Sscanf(tag, versionTag, &entry.Era, &entry.Revision)
+		_, _ = fmt.Sscanf(tag, eraTag, &entry.Era)
+		_, _ = fmt.Sscanf(tag, revisionTag, &entry.Revision)
 	}
 
 	return entry
@@ -152,7 +157,7 @@ func (r Repository) Save(ctx context.Context, stateDir string, archive Archive, 
 		return "", err
 	}
 
-	tags := []string{kindTag, clusterTag + version.Cluster, fmt.Sprintf(versionTag, version.Era, version.Revision)}
+	tags := []string{kindTag, version.series(), fmt.Sprintf(revisionTag, version.Revision)}
 
 	err = r.use(ctx, func(ctx context.Context, repository restic.Repository) error {
 		id, err = repository.StoreFile(ctx, stateDir+outbox, fileName, tags)
@@ -162,10 +167,10 @@ func (r Repository) Save(ctx context.Context, stateDir string, archive Archive, 
 	return id, err
 }
 
-// Prune thins out the older backups of one cluster.
-func (r Repository) Prune(ctx context.Context, cluster string) error {
+// Prune thins out the older backups of one cluster and era. Those of another may belong to the real control plane.
+func (r Repository) Prune(ctx context.Context, version Version) error {
 	return r.use(ctx, func(ctx context.Context, repository restic.Repository) error {
-		return repository.ForgetFiles(ctx, clusterTag+cluster, "--keep-last=30", "--keep-hourly=24", "--keep-daily=30")
+		return repository.ForgetFiles(ctx, version.series(), "--keep-last=30", "--keep-hourly=24", "--keep-daily=30")
 	})
 }
 
@@ -179,6 +184,16 @@ func Choose(entries []Entry, id string) (Entry, error) {
 	latest := matches[len(matches)-1]
 	if matches[0].Cluster != latest.Cluster || (id != "" && len(matches) > 1) {
 		return Entry{}, errors.New("several clusters or backups match: name a backup from keel cluster backups")
+	}
+
+	// A control plane that has made backups after its successor did was never replaced.
+	successor := matches[slices.IndexFunc(matches, func(entry Entry) bool { return entry.Era == latest.Era })]
+
+	for _, entry := range matches {
+		if entry.Era < latest.Era && entry.Created.After(successor.Created) {
+			return Entry{}, fmt.Errorf("the hosts %q and %q have both backed up this cluster: name a backup from keel cluster backups",
+				entry.Host, latest.Host)
+		}
 	}
 
 	return latest, nil

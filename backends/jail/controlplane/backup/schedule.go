@@ -18,10 +18,20 @@ const (
 // ErrSuperseded means that the cluster was restored elsewhere, and that its nodes have followed.
 var ErrSuperseded = errors.New("this is a former control plane")
 
+// Support is how many of its nodes follow a control plane.
+type Support int
+
+// The levels of Support.
+const (
+	Undecided Support = iota // it has only just begun to lead
+	Deserted
+	Minority
+	Majority
+)
+
 // A Source is a leading control plane.
 type Source interface {
-	// Version also reports whether any node follows it, or it has none.
-	Version() (version Version, isFollowed bool)
+	Version() (Version, Support)
 	// Archive returns a state that is at least as new as its version.
 	Archive() (Archive, Version, error)
 }
@@ -31,7 +41,7 @@ type storage interface {
 	ListOrCreate(context.Context) ([]Entry, error)
 	Save(ctx context.Context, stateDir string, archive Archive, version Version) (string, error)
 	Read(ctx context.Context, id string) (Archive, error)
-	Prune(ctx context.Context, cluster string) error
+	Prune(ctx context.Context, version Version) error
 }
 
 // A Schedule backs up a control plane during one term. It does so soon after each change, because a node that has
@@ -77,10 +87,13 @@ func (s *Schedule) Check(ctx context.Context) error {
 }
 
 func (s *Schedule) check(ctx context.Context, status *Status) error {
-	version, isFollowed := s.Source.Version()
+	version, support := s.Source.Version()
+	if support == Undecided {
+		return status.Err
+	}
 
 	isCurrent := version == status.Version && s.Now().Sub(status.Saved).Abs() < maxAge
-	if isCurrent && status.Err == nil {
+	if isCurrent && status.Err == nil && support == Majority {
 		return nil
 	}
 
@@ -89,13 +102,16 @@ func (s *Schedule) check(ctx context.Context, status *Status) error {
 		return err
 	}
 
-	if latest := Latest(entries, version.Cluster); latest.Era > version.Era {
-		return fmt.Errorf("%w: the cluster was restored on the host %q: disable this service, and delete %s",
-			ErrSuperseded, latest.Host, s.StateDir)
+	latest := Latest(entries, version.Cluster)
+
+	hasRival := latest.Era > version.Era
+	if hasRival && support != Majority {
+		return fmt.Errorf("%w: the cluster was restored on the host %q: disable this service, "+
+			"or restart it if that was only a rehearsal", ErrSuperseded, latest.Host)
 	}
 
-	// The rehearsal of a restore must neither supersede the real control plane, nor hide its backups.
-	if !isFollowed {
+	// The rehearsal of a restore must not hide the backups of the real control plane.
+	if support == Deserted {
 		return nil
 	}
 
@@ -105,7 +121,12 @@ func (s *Schedule) check(ctx context.Context, status *Status) error {
 		}
 	}
 
-	return s.pruneIfDue(ctx, version.Cluster)
+	if hasRival {
+		return fmt.Errorf("a restored copy on the host %q uses this repository too: stop it, and run restic forget "+
+			"with its backups from keel cluster backups", latest.Host)
+	}
+
+	return s.pruneIfDue(ctx, version)
 }
 
 func (s *Schedule) save(ctx context.Context, status *Status) error {
@@ -130,12 +151,12 @@ func (s *Schedule) save(ctx context.Context, status *Status) error {
 	return nil
 }
 
-func (s *Schedule) pruneIfDue(ctx context.Context, cluster string) error {
+func (s *Schedule) pruneIfDue(ctx context.Context, version Version) error {
 	if s.hasPruned && s.unpruned < pruneAfter {
 		return nil
 	}
 
-	if err := s.Repository.Prune(ctx, cluster); err != nil {
+	if err := s.Repository.Prune(ctx, version); err != nil {
 		return fmt.Errorf("remove old backups: %w", err)
 	}
 

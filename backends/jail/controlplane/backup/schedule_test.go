@@ -36,12 +36,12 @@ func testArchive() Archive {
 
 // A fake is a control plane and its repository.
 type fake struct {
-	version  Version
-	deserted bool
-	entries  []Entry
-	failing  string
-	calls    []string
-	now      time.Time
+	version Version
+	support Support
+	entries []Entry
+	failing string
+	calls   []string
+	now     time.Time
 }
 
 func (f *fake) call(name string) error {
@@ -52,11 +52,11 @@ func (f *fake) call(name string) error {
 	return nil
 }
 
-func (f *fake) Version() (Version, bool)                      { return f.version, !f.deserted }
+func (f *fake) Version() (Version, Support)                   { return f.version, f.support }
 func (f *fake) Archive() (Archive, Version, error)            { return Archive{}, f.version, nil }
 func (f *fake) ListOrCreate(context.Context) ([]Entry, error) { return f.entries, f.call("list") }
 func (f *fake) Read(context.Context, string) (Archive, error) { return Archive{}, f.call("read") }
-func (f *fake) Prune(context.Context, string) error           { return f.call("prune") }
+func (f *fake) Prune(context.Context, Version) error          { return f.call("prune") }
 
 func (f *fake) Save(context.Context, string, Archive, Version) (string, error) {
 	return "id", f.call("save")
@@ -71,8 +71,9 @@ func TestSchedule(t *testing.T) {
 		change func()
 		want   string
 	}{
-		{"no node follows", func() { f.deserted = true }, "[list] <nil>"},
-		{"no list", func() { f.deserted, f.failing = false, "list" }, "[list] failed"},
+		{"just started", func() {}, "[] <nil>"},
+		{"no node follows", func() { f.support = Deserted }, "[list] <nil>"},
+		{"no list", func() { f.support, f.failing = Majority, "list" }, "[list] failed"},
 		{"not stored", func() { f.failing = "save" }, "[list save] failed"},
 		{"not readable", func() { f.failing = "read" }, "[list save read] read backup"},
 		{"not pruned", func() { f.failing = "prune" }, "[list save read prune] remove old"},
@@ -80,7 +81,9 @@ func TestSchedule(t *testing.T) {
 		{"unchanged", func() { f.entries = []Entry{{Version: f.version}, {Version: Version{"b", 9, 9}}} }, "[] <nil>"},
 		{"changed", func() { f.version.Revision++ }, "[list save read] <nil>"},
 		{"a day later", func() { f.now = f.now.Add(maxAge) }, "[list save read] <nil>"},
-		{"restored elsewhere", func() { f.version.Revision++; f.entries[0].Era++ }, "[list] this is a former"},
+		{"cut off", func() { f.support = Minority }, "[list] <nil>"},
+		{"restored elsewhere", func() { f.entries[0].Era++ }, "[list] this is a former"},
+		{"only rehearsed", func() { f.version.Revision++; f.support = Majority }, "[list save read] a restored copy"},
 	} {
 		f.calls = nil
 		step.change()
@@ -117,7 +120,12 @@ func TestRepository_ordersByEraAndNotByTime(t *testing.T) {
 	must(r.Save(t.Context(), stateDir, testArchive(), Version{"a", 2, 1}))
 	must(r.Save(t.Context(), stateDir, Archive{}, Version{"a", 1, 9}))
 
-	latest := must(Choose(must(r.List(t.Context())), ""))
+	entries := must(r.List(t.Context()))
+	if _, err := Choose(entries, ""); err == nil {
+		t.Error("one of two rivals was chosen unasked")
+	}
+
+	latest := Latest(entries, "a")
 	if got := must(r.Read(t.Context(), latest.ID)); got.SecretKey != "key" || latest.Version != (Version{"a", 2, 1}) {
 		t.Errorf("got %v from %v", got, latest)
 	}

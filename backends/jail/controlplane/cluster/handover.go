@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"fmt"
 	"slices"
 
 	apijail "github.com/tlspu/keel/api/jail"
@@ -19,6 +20,12 @@ func (s Services) CheckHandover(document *apijail.Service, imageVolumes []string
 	hasData := len(declared)+len(imageVolumes) > 0
 
 	for _, node := range s.state.Nodes {
+		isUnheard := !node.Alive() && !node.CutOff() && node.Capability > 0 && node.Report.Platform == ""
+		if isUnheard && (len(imageVolumes) > 0 || slices.ContainsFunc(declared, s.isUnlocated)) {
+			return jailapi.Conflict.Errorf("node %s has not reported its volumes, and may have this data: "+
+				"start its agent, or run keel cluster declare-lost %[1]s", node.Name)
+		}
+
 		if reported, exists := node.Report.Jails[name]; exists && reported.Generation == 0 && hasData {
 			return jailapi.Conflict.Errorf("node %s has its own jail %s with this data: "+
 				"first run KEEL_CONTEXT= keel compose down there, which keeps the volumes", node.Name, name)
@@ -33,6 +40,42 @@ func (s Services) CheckHandover(document *apijail.Service, imageVolumes []string
 		if len(nodes) > 0 && !isMounted {
 			return jailapi.Conflict.Errorf("it would start without its data in %s: mount a volume with name: %s there, "+
 				"or delete that data with keel volume rm %[2]s --node %s --yes", path, volume, nodes[0])
+		}
+	}
+
+	return nil
+}
+
+func (s Services) isUnlocated(volume apijail.Volume) bool {
+	return volume.Shared && len(s.state.Volumes.Nodes(volume.Name)) == 0
+}
+
+// directoryWarning is for the first use of a directory. Nothing tells which node has data there.
+func (s Services) directoryWarning(document *apijail.Service) string {
+	candidates := 0
+
+	for _, node := range s.state.Nodes {
+		if !node.Cordoned && node.Labels.Match(document.Spec.Template.NodeSelector) {
+			candidates++
+		}
+	}
+
+	for _, volume := range document.Spec.Template.Volumes {
+		if candidates > 1 && volume.HostPath != "" && !volume.ReadOnly && s.isUnlocated(volume) {
+			return fmt.Sprintf("service %s may get the directory %s of any node that has and allows it: "+
+				"if one has its data, allow it only there", document.Metadata.Name, volume.HostPath)
+		}
+	}
+
+	return ""
+}
+
+// checkLocalName keeps a new Ingress from taking a site offline that a node has from before it joined.
+func (i Ingresses) checkLocalName(name string) error {
+	for _, node := range i.state.Nodes {
+		if node.Report.Ingress.States[name].Local && node.Alive() && i.state.Ingresses[name] == nil {
+			return jailapi.Conflict.Errorf("node %s has its own ingress %s: choose another name, "+
+				"or run KEEL_CONTEXT= keel delete ingress %[2]s there", node.Name, name)
 		}
 	}
 

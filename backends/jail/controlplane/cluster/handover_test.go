@@ -29,6 +29,15 @@ func TestHandover_keepsTheDataOfASingleHost(t *testing.T) {
 
 	doc.Spec.Template.Volumes = []apijail.Volume{{Name: volume, MountPath: "/data", Shared: true}}
 	contains(t, check(down), "<nil>")
+
+	s.state.Nodes["node-1"].Report.Ingress.States = map[string]clusterapi.IngressState{"site": {Local: true}}
+	contains(t, s.Ingresses().Check(ingressDoc("site", "a.test", "")), "its own ingress")
+
+	s.restart()
+	contains(t, s.Services().CheckHandover(doc, []string{"/other"}), "has not reported")
+
+	doc.Spec.Template.Volumes[0].HostPath = "/srv"
+	contains(t, simulate(2).Services().Warning(doc, clusterapi.Image{}), "of any node")
 }
 
 func TestAccept_isRefusedByAFormerControlPlane(t *testing.T) {

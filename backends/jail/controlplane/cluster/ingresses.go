@@ -23,6 +23,10 @@ func (i Ingresses) Check(document *apijail.Ingress, replacing ...string) error {
 		return err
 	}
 
+	if err := i.checkLocalName(document.Metadata.Name); err != nil {
+		return err
+	}
+
 	if err := i.checkSelector(document); err != nil {
 		return err
 	}
@@ -127,7 +131,7 @@ func (i Ingresses) Apply(document *apijail.Ingress) (changed bool, err error) {
 		// They serve on until the next pass, which may be a while after an election.
 		if document.Spec.NodeSelector != nil {
 			record.Others = old.Others
-			record.Waiting = old.Waiting
+			record.Waiting = old.Waiting || !slices.Equal(old.Document.Spec.Hosts(), document.Spec.Hosts())
 		}
 	}
 

@@ -3,6 +3,7 @@ package scheduler
 import (
 	"slices"
 	"strings"
+	"time"
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
@@ -16,7 +17,7 @@ func (d *draft) spreadIngress(ingress *state.Ingress) {
 
 	if len(selected) > 0 {
 		step.Node = slices.MaxFunc(selected, func(a, b *state.Node) int {
-			return fitnessToOrder(a, ingress) - fitnessToOrder(b, ingress)
+			return fitnessToOrder(a, ingress, d.cluster.Now) - fitnessToOrder(b, ingress, d.cluster.Now)
 		}).Name
 	}
 
@@ -56,13 +57,17 @@ func SelectedNodes(cluster *state.State, spec *apijail.IngressSpec) (selected []
 	return selected
 }
 
+// orderPatience is how long a node keeps its role although its orders fail. The cause may affect all nodes.
+const orderPatience = time.Hour
+
 // fitnessToOrder ranks the nodes that could order the certificate. Each quality outweighs all later ones.
-func fitnessToOrder(node *state.Node, ingress *state.Ingress) (fitness int) {
+func fitnessToOrder(node *state.Node, ingress *state.Ingress, now time.Duration) (fitness int) {
 	reported := node.Report.Ingress.States[ingress.Name()]
-	hasWorkingNginx := !reported.Failed
+	hasHadItsTurn := reported.OrderFailed && now-ingress.Since > orderPatience
+	works := !reported.Failed && !hasHadItsTurn
 	hasCertificate := !reported.Expires.IsZero()
 
-	for _, quality := range []bool{node.Alive(), node.Report.Ingress.ACME, hasWorkingNginx, node.Name == ingress.Node, hasCertificate} {
+	for _, quality := range []bool{node.Alive(), node.Report.Ingress.ACME, works, node.Name == ingress.Node, hasCertificate} {
 		fitness *= 2
 		if quality {
 			fitness++

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -368,6 +369,19 @@ func TestLosesNothing_notWhileItWaitsForAChoice(t *testing.T) {
 
 		if got := newDraft(s.State).losesNothing(replica); got != (waits == "") {
 			t.Errorf("%q: got %v", waits, got)
+		}
+	}
+}
+
+func TestFitnessToOrder_passesOverANodeThatKeepsFailing(t *testing.T) {
+	s := newScene(t)
+	ingress := &state.Ingress{IngressRecord: state.IngressRecord{Node: "a"}}
+	failing, other := s.node("a", 1), s.node("b", 1)
+	failing.Report.Ingress.States = map[string]clusterapi.IngressState{"": {OrderFailed: true}}
+
+	for now, want := range map[time.Duration]bool{time.Minute: true, 2 * orderPatience: false} {
+		if keeps := fitnessToOrder(failing, ingress, now) > fitnessToOrder(other, ingress, now); keeps != want {
+			t.Errorf("after %s, it keeps its role: %t", now, keeps)
 		}
 	}
 }

@@ -1,12 +1,15 @@
 package state
 
+import "time"
+
 // An Ingress stays on its nodes, because public DNS points there.
 type Ingress struct {
 	IngressRecord
 
 	Needs    Requirement
-	Revision uint64 // of this generation; 0 if it is from an earlier term
-	Reason   string // why it is pending
+	Revision uint64        // of this generation; 0 if it is from an earlier term
+	Reason   string        // why it is pending
+	Since    time.Duration // when this generation was saved
 }
 
 // Name is unique among Ingresses.
@@ -53,6 +56,7 @@ func (s *State) indexIngress(record IngressRecord, revision uint64) *Ingress {
 		IngressRecord: record,
 		Needs:         s.requirements.ofIngress(record.Document.Spec),
 		Revision:      revision,
+		Since:         s.Now,
 	}
 
 	s.Ingresses[ingress.Name()] = ingress

@@ -32,6 +32,12 @@ func (s *State) CheckHost(request clusterapi.JoinRequest) error {
 			return jailapi.Conflict.Errorf("node %s has used this WireGuard key: %s", node.Name, newKeyRemedy)
 		}
 
+		isElsewhere := node.Status != clusterapi.Dead && node.Address.Addr() != request.Address.Addr()
+		if hasKey && node.TunnelKey == request.TunnelKey && isElsewhere {
+			return jailapi.Conflict.Errorf("this host has a copy of the keys of node %s, which is active at %s: "+
+				"empty its state directory, and join with another --node-id", node.Name, node.Address.Addr())
+		}
+
 		if isOther && node.Status != clusterapi.Dead && SameHost(node.Address, request.Address) {
 			return AddressTaken(request.Address, node.Name)
 		}

@@ -33,6 +33,7 @@ func TestCheckHost(t *testing.T) {
 		{"node a has used", func(r *request, _ *State) { r.TunnelKey = key(1) }},
 		{"<nil>", func(r *request, _ *State) { r.Name, r.TunnelKey, r.Address = "a", key(1), taken }},
 		{"node a has used", func(r *request, s *State) { r.Name, r.TunnelKey, s.Nodes["a"].Revoked = "a", key(1), true }},
+		{"a copy of the keys", func(r *request, _ *State) { r.Name, r.TunnelKey = "a", key(1) }},
 		{"belongs to node a", func(r *request, _ *State) { r.Address = netip.AddrPortFrom(taken.Addr(), 1) }},
 		{"<nil>", func(r *request, s *State) { r.Address, s.Nodes["a"].Status = taken, clusterapi.Dead }},
 		{"set --advertise-addr", func(r *request, _ *State) { r.Address = netip.MustParseAddrPort("[::ffff:192.0.2.1]:1") }},
