@@ -20,7 +20,8 @@ func (o Object) DeclareImageVolumes(paths []string) {
 	volumes := workload.WithImageVolumes(jail, &image.Image{Volumes: slices.Sorted(slices.Values(paths))}).Spec.Volumes
 
 	for i, v := range volumes {
-		if apijail.IsImageVolume(o.Name, v.Name) {
+		// A shared one is declared, and has the data from a single host.
+		if apijail.IsImageVolume(o.Name, v.Name) && !v.Shared {
 			volumes[i].Name = o.ImageVolumeName(v.MountPath)
 		}
 	}

@@ -39,3 +39,15 @@ func TestIsImageVolume_claimsNoSimilarName(t *testing.T) {
 		}
 	}
 }
+
+func TestDeclareImageVolumes_keepsTheVolumeOfASingleHost(t *testing.T) {
+	name := apijail.ImageVolumeName("db", "/data")
+	service := &apijail.Service{Metadata: apijail.Metadata{Name: "db"}}
+	service.Spec.Template.Volumes = []apijail.Volume{{Name: name, MountPath: "/data", Shared: true}}
+
+	Of(service).DeclareImageVolumes([]string{"/data"})
+
+	if got := service.Replica(0).Spec.Volumes[0].Name; got != name {
+		t.Errorf("got %s, want %s", got, name)
+	}
+}

@@ -89,9 +89,15 @@ func (p *setPull) run() (failedID string, err error) {
 		return failedID, err
 	}
 
+	prospects := p.forecast()
+
 	return "", p.request.do(func(c *cluster.Cluster) error {
-		for _, w := range p.workloads {
+		for i, w := range p.workloads {
 			moveTag(c, w.Object, w.image)
+
+			if nodes := prospects[i].Nodes; len(nodes) == 1 && !p.set.OnlyImages {
+				c.Services().LocateDirectories(w.Spec, nodes[0])
+			}
 		}
 
 		return nil

@@ -1,11 +1,11 @@
 package cluster
 
 import (
-	"fmt"
 	"slices"
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
 // CheckHandover protects the data of an application that a host ran before it became a node. A new service must
@@ -50,26 +50,6 @@ func (s Services) isUnlocated(volume apijail.Volume) bool {
 	return volume.Shared && len(s.state.Volumes.Nodes(volume.Name)) == 0
 }
 
-// directoryWarning is for the first use of a directory. Nothing tells which node has data there.
-func (s Services) directoryWarning(document *apijail.Service) string {
-	candidates := 0
-
-	for _, node := range s.state.Nodes {
-		if !node.Cordoned && node.Labels.Match(document.Spec.Template.NodeSelector) {
-			candidates++
-		}
-	}
-
-	for _, volume := range document.Spec.Template.Volumes {
-		if candidates > 1 && volume.HostPath != "" && !volume.ReadOnly && s.isUnlocated(volume) {
-			return fmt.Sprintf("service %s may get the directory %s of any node that has and allows it: "+
-				"if one has its data, allow it only there", document.Metadata.Name, volume.HostPath)
-		}
-	}
-
-	return ""
-}
-
 // checkLocalName keeps a new Ingress from taking a site offline that a node has from before it joined.
 func (i Ingresses) checkLocalName(name string) error {
 	for _, node := range i.state.Nodes {
@@ -80,4 +60,20 @@ func (i Ingresses) checkLocalName(name string) error {
 	}
 
 	return nil
+}
+
+// LocateDirectories ties the new shared directories of a spec to a node that has agreed to mount them. The scheduler
+// knows neither the files nor the permissions of nodes.
+func (s Services) LocateDirectories(spec *apijail.Spec, node string) {
+	for _, other := range s.state.Nodes {
+		if other.Restored && !other.CutOff() {
+			return // it may be using them
+		}
+	}
+
+	for _, volume := range spec.Volumes {
+		if volume.HostPath != "" && s.isUnlocated(volume) {
+			s.state.SaveVolume(volume.Name, state.VolumeRecord{Node: node, Empty: true, Group: volume.Group})
+		}
+	}
 }

@@ -12,7 +12,7 @@ import (
 
 func TestHandover_keepsTheDataOfASingleHost(t *testing.T) {
 	s := simulate(1)
-	doc, _ := serviceDoc("shop-db", 1, "v1")
+	doc, image := serviceDoc("shop-db", 1, "v1")
 	doc.Metadata.Labels = map[string]string{apijail.ApplicationLabel: "shop"}
 	volume := doc.Metadata.ImageVolumeName("/data")
 
@@ -37,7 +37,12 @@ func TestHandover_keepsTheDataOfASingleHost(t *testing.T) {
 	contains(t, s.Services().CheckHandover(doc, []string{"/other"}), "has not reported")
 
 	doc.Spec.Template.Volumes[0].HostPath = "/srv"
-	contains(t, simulate(2).Services().Warning(doc, clusterapi.Image{}), "of any node")
+	s = simulate(3)
+	s.Services().LocateDirectories(&doc.Spec.Template, "node-2")
+	s.Services().LocateDirectories(&doc.Spec.Template, "node-3")
+	must(s.Services().Apply(doc, image))
+	s.run(2)
+	contains(t, s.state.Jails["shop-db-0"].Node, "node-2")
 }
 
 func TestAccept_isRefusedByAFormerControlPlane(t *testing.T) {

@@ -45,10 +45,6 @@ func (s Services) Check(document *apijail.Service, leaving ...string) error {
 
 // Warning returns what an operator should know before a document is applied, or "".
 func (s Services) Warning(document *apijail.Service, image clusterapi.Image) string {
-	if warning := s.directoryWarning(document); warning != "" {
-		return warning
-	}
-
 	name := document.Metadata.Name
 	stored, storedImage := s.Stored(name)
 
