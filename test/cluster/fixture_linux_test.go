@@ -114,9 +114,13 @@ func (f *fixture) followAndCompare(t testing.TB, page, heading string) string {
 
 	section := doctest.Section(t, "docs/"+page, heading)
 	printed := f.run(t, placeholders.Replace(section.Script()))
+	printed = canceledRequest.ReplaceAllString(printed, "")
 
 	return section.Check(t, strings.ReplaceAll(printed, kubeletConfig, guideKubeletConfig))
 }
+
+// canceledRequest is what helm logs if it ends its wait while it reads an answer.
+var canceledRequest = regexp.MustCompile(`(?m)^E\d{4} .* request\.go:\d+\] .* err="context canceled"\n`)
 
 // follow runs the commands in a section of a documentation page and returns their output.
 func (f *fixture) follow(t testing.TB, page, heading string) string {
