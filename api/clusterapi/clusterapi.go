@@ -132,6 +132,8 @@ type Report struct {
 	Ingress IngressReport `json:"ingress,omitzero"`
 
 	BrokenPaths []BrokenPath `json:"brokenPaths,omitempty"`
+	Encrypted   bool         `json:"encrypted,omitempty"` // as in the last Network that it has received
+	NoTunnel    string       `json:"noTunnel,omitempty"`  // see Host; from the start of the agent
 
 	Transfers map[string]TransferState `json:"transfers,omitempty"` // for those of the assignments
 }
@@ -159,6 +161,16 @@ type Update struct {
 	Assignments *Assignments  `json:"assignments,omitempty"`
 	Servers     []string      `json:"servers,omitempty"` // with Assignments: all control planes, if there are several
 	Network     *Network      `json:"network,omitempty"`
+
+	// Hold takes the place of all other sections.
+	Hold *Hold `json:"hold,omitempty"`
+}
+
+// A Hold is all that a [Held] node takes from an older store.
+type Hold struct {
+	Reason string `json:"reason"`
+	// CutOff are the subnets of the nodes that were revoked, removed or declared lost since the restore.
+	CutOff []netip.Prefix `json:"cutOff,omitempty"`
 }
 
 // Assignments lists the cluster jails that a node must have.

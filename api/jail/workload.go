@@ -336,7 +336,7 @@ func (Probe) fields() []field {
 		{
 			Key: "withImageHealthcheck",
 			Description: "For a readiness probe with tcpSocket or httpGet: the image's HEALTHCHECK, if any, must " +
-				"succeed too, and sets the period and the threshold.",
+				"succeed too, with its own period and threshold.",
 			Since: 1,
 		},
 		{

@@ -147,7 +147,9 @@ func (p *prober) watchLiveness(ctx context.Context, w *watch) {
 }
 
 func (p *prober) watchReadiness(ctx context.Context, w *watch) {
-	p.poll(ctx, w, w.record.workload().ReadinessProbe(), false, func(err error) {
+	poll := func(check *apijail.Probe, report func(error)) { p.poll(ctx, w, check, false, report) }
+
+	probe.All(w.record.workload().ReadinessChecks(), poll, func(err error) {
 		reason := ""
 		if err != nil {
 			reason = "readiness probe failed: " + err.Error()

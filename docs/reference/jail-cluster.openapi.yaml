@@ -318,6 +318,17 @@ components:
                 subnets:
                     type: integer
             type: object
+        Hold:
+            properties:
+                cutOff:
+                    items:
+                        type: string
+                    type:
+                        - array
+                        - "null"
+                reason:
+                    type: string
+            type: object
         Host:
             properties:
                 address:
@@ -695,6 +706,8 @@ components:
                     $ref: '#/components/schemas/Resources'
                 delta:
                     $ref: '#/components/schemas/Delta'
+                encrypted:
+                    type: boolean
                 errors:
                     additionalProperties:
                         type: string
@@ -717,6 +730,8 @@ components:
                     type:
                         - object
                         - "null"
+                noTunnel:
+                    type: string
                 platform:
                     type: string
                 problem:
@@ -910,6 +925,8 @@ components:
             properties:
                 assignments:
                     $ref: '#/components/schemas/Assignments'
+                hold:
+                    $ref: '#/components/schemas/Hold'
                 interval:
                     description: nanoseconds
                     type: integer

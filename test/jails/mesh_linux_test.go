@@ -91,15 +91,29 @@ func TestMesh(t *testing.T) {
 	forbidPlaintext(t, m.network, "version-1", "precious")
 	m.deploy("192.0.2.2:7620")
 
-	for _, step := range []func(){m.mtu, m.blockedPort, m.lostTunnel, m.withoutControlPlane, m.newAddress} {
+	for _, step := range []func(){m.mtu, m.blockedPort, m.lostTunnel, m.withoutControlPlane, m.clone, m.newKey, m.newAddress} {
 		step()
 		m.awaitHealth()
 	}
+
+	m.revokeAfterRestore()
+}
+
+// revokeAfterRestore expects even nodes that are held to drop their peer.
+func (m mesh) revokeAfterRestore() {
+	m.sh(asOperator + `keel cluster backup old; keel delete jail/chatter --wait
+		systemctl stop keel-controlplane; rm /var/db/keel-controlplane/cluster.db
+		keel cluster restore old; systemctl start keel-controlplane`)
+	m.awaitMessage("node-1", "Held")
 
 	ping := "busybox ping -c 1 -W 1 " + m.nodes[0].addressOfJail("client")
 	m.nodes[2].sh(ping)
 	m.sh(asOperator + "keel cluster revoke node-3")
 	m.nodes[2].eventually("! " + ping)
+
+	m.eventually(asOperator + "keel cluster declare-lost node-3; keel cluster accept node-1 node-2")
+	m.awaitMessage("node-1", "Alive")
+	m.nodes[2].fails(ping, "100% packet loss")
 }
 
 func (m mesh) mtu() {
@@ -151,6 +165,46 @@ func (m mesh) withoutControlPlane() {
 	m.sh("systemctl start keel-controlplane")
 }
 
+// clone starts a copy of node-2 while the control plane is away.
+func (m mesh) clone() {
+	clone := bootWith(m.TB, map[string]string{installed: parts.Keel(m.TB) + "/keel"})
+	defer clone.Off()
+
+	m.network.Attach(m.TB, clone.Host, "192.0.2.14/24")
+	clone.installWireGuard()
+
+	for _, path := range []string{"/etc/keel/keel.yaml", "/etc/keel/ca.pem", "/var/db/keel/cluster-credentials.json", "/var/db/keel/cluster-state.json"} {
+		clone.write(path, m.nodes[1].sh("cat "+path))
+		clone.sh("chmod 600 " + path)
+	}
+
+	const logs = "journalctl -u keel-jail-agent | grep "
+
+	m.sh("systemctl stop keel-controlplane")
+	clone.sh("systemctl start keel-jail-agent")
+	clone.eventually(logs + "'may be a clone'; " + logs + "'heartbeat failed'")
+	m.nodes[0].sh(reachAll)
+
+	m.sh("systemctl start keel-controlplane")
+	clone.eventually(logs + "'is a clone of node node-2'")
+	clone.fails("ip route | grep wg-keel", "^$")
+	clone.fails("keel cluster join 192.0.2.2 --token "+m.sh(asOperator+"keel cluster token"), "a copy of the keys")
+}
+
+// newKey follows the guide on a node that keel cluster join has set up.
+func (m mesh) newKey() {
+	const token = asOperator + "keel cluster token --node node-2"
+
+	join := "keel cluster join 192.0.2.2 --token " + m.sh(token)
+	m.nodes[1].sh(join)
+	m.nodes[1].fails(join+" --node-id other", "is the node node-2 already")
+
+	m.sh(asOperator + "keel cluster revoke node-2")
+	m.nodes[1].fails(join, "revoked")
+	m.nodes[1].sh("systemctl stop keel-jail-agent; rm /var/db/keel/cluster-credentials.json; keel cluster join 192.0.2.2 --token " + m.sh(token))
+	m.sh(asOperator + "keel rollout restart service/web; keel rollout status service/web")
+}
+
 func (m mesh) newAddress() {
 	m.network.IP(m.TB, "route add 192.0.2.22 dev port2")
 	m.nodes[1].sh("ip address add 192.0.2.22 dev eth0; ip address del 192.0.2.12/32 dev eth0")
@@ -171,12 +225,21 @@ func TestMesh_replacesRoutesThatTheNetworkDrops(t *testing.T) {
 	m.deploy("192.0.2.2:7620")
 	m.awaitHealth()
 
+	if _, err := m.try("ip link add test type wireguard"); err != nil {
+		m.fails("systemctl stop keel-controlplane; timeout 20 keel controlplane --network wireguard", "node-1 would be cut off.*install")
+		m.sh("systemctl start keel-controlplane")
+	}
+
 	for _, node := range m.nodes {
 		node.installWireGuard()
+		node.sh("systemctl restart keel-jail-agent")
 		drop(node, "iifname eth0 ip saddr 10.78.0.0/16")
 	}
 
-	m.awaitMessage("node-1", "cannot reach the jails of node-., node-.: .*set network: wireguard")
+	for _, node := range []string{"node-1", "node-2", "node-3"} {
+		m.awaitMessage(node, "cannot reach the jails of node-., node-.: .*set network: wireguard")
+	}
+
 	m.sh("echo '  network: wireguard' >>/etc/keel/keel.yaml; systemctl restart keel-controlplane")
 	m.awaitHealth()
 

@@ -48,7 +48,6 @@ jail-agent: {registry-ca: /etc/keel/ca.pem, ingress-image: "`+registry+`/library
 			h.write(path, r.nodes[(i+2)%3].sh("cat "+path))
 		}
 	}
-
 }
 
 func (r *rented) logIfFailed() {
@@ -259,10 +258,14 @@ func (r *rented) destroy(victim int) {
 	}
 
 	r.await("keel get nodes " + name + " | grep Dead")
-	r.Log(r.operate("NODE=" + name + "\n" + r.guide("If a node is lost")))
+	recovery := "NODE=" + name + "\n" + r.guide("If a node is lost")
 
 	if victim == 0 {
+		r.nodes[r.leader].fails(asOperator+recovery, `has the volumes cache-data-\w+:`) // the bind mount
+		r.operate("keel cluster remove-node node-1 --yes --discard-volumes")
 		r.formerControlPlaneReturns(r.nodes[0])
+	} else {
+		r.Log(r.operate(recovery))
 	}
 
 	r.rent(victim)

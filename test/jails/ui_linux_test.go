@@ -28,6 +28,7 @@ func TestUI(t *testing.T) {
 	w.browser.Await(t, "#services", "db Ready 1/1 .* fast Ready 3/3 .* web Ready 3/3")
 
 	w.watchSilentAgent()
+	w.watchBrokenPath()
 	w.watchRollback()
 	w.watchHalt()
 	w.watchBackup()
@@ -90,6 +91,18 @@ func (w watchedCluster) watchSilentAgent() {
 	w.nodes[2].sh("systemctl kill --kill-whom=main -s CONT keel-jail-agent")
 	w.shows("#problems", "No problems")
 	w.settle()
+}
+
+func (w watchedCluster) watchBrokenPath() {
+	heal := drop(w.nodes[1], "iifname eth0 ip saddr 10.78.0.0/16 ip protocol icmp")
+
+	w.browser.Open(w.TB, w.url)
+	w.shows("#problems", "Broken path between nodes .*cannot reach the jails of node-2: .*drops packets")
+	w.obey("get nodes node-. -o yaml", "brokenPaths:")
+	w.browser.Screenshot(w.TB, "path")
+
+	heal()
+	w.shows("#problems", "No problems")
 }
 
 func (w watchedCluster) watchRollback() {

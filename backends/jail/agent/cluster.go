@@ -143,6 +143,7 @@ func (a *agent) join(ctx context.Context, s clusterSettings, dir, name string) (
 	o.Name = name
 	o.Subnet = saved.Subnet
 	o.TunnelKey = saved.TunnelKey
+	o.NoTunnel = a.whyNoTunnel(ctx)
 	o.RequireTunnel = a.drv.RequireTunnel
 	a.cluster = s
 
@@ -150,6 +151,20 @@ func (a *agent) join(ctx context.Context, s clusterSettings, dir, name string) (
 	o.Proxy, err = a.openProxy(ctx, dir)
 
 	return o, err
+}
+
+func (a *agent) whyNoTunnel(ctx context.Context) string {
+	node, err := a.describeHost(ctx)
+
+	return cmp.Or(report.OneLine(err), node.NoTunnel)
+}
+
+func (a *agent) describeHost(ctx context.Context) (clusterapi.Host, error) {
+	if a.drv.OS == "" {
+		return clusterapi.Host{}, nil
+	}
+
+	return linux.DescribeHost(ctx)
 }
 
 // lastAddress returns the one that the cluster has last published for this node, or else that with which it joined.
@@ -162,13 +177,9 @@ func lastAddress(saved clusterclient.Context, stateFile string) netip.AddrPort {
 func (a *agent) redeem(
 	ctx context.Context, s clusterSettings, path, name string, address netip.AddrPort,
 ) (joined clusterclient.Context, err error) {
-	var node clusterapi.Host
-
-	if a.drv.OS != "" {
-		node, err = linux.DescribeHost(ctx)
-		if err != nil {
-			return joined, err
-		}
+	node, err := a.describeHost(ctx)
+	if err != nil {
+		return joined, err
 	}
 
 	node.Address = address

@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"errors"
 	"io"
+	"net/netip"
 	"os"
 	"runtime"
 	"testing"
@@ -15,6 +16,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/mutate"
 
 	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/backends/jail/clusterclient"
+	"github.com/tlspu/keel/core/pki"
 )
 
 // ociArchive returns an image without layers.
@@ -49,5 +52,19 @@ func TestResolveImage_pinsAnImportedImage(t *testing.T) {
 	}
 	if img, err := a.images.Resolve(ctx, first.Ref, false); err == nil {
 		t.Errorf("%s, which was pinned to v1, resolves to %v", first.Ref, img.Cmd)
+	}
+}
+
+func TestLastAddress_isThatWhichTheClusterHasPublished(t *testing.T) {
+	saved := clusterclient.Context{Address: netip.MustParseAddrPort("192.0.2.1:7621"), Subnet: netip.MustParsePrefix("10.0.1.0/24")}
+	file := t.TempDir() + ClusterStateFile
+	content := `{"formatVersion": 1, "cluster": "` + pki.Fingerprint(nil) + `", "network": {"routes": {"10.0.1.0/24": {"address": "192.0.2.2"}}}}`
+
+	if err := os.WriteFile(file, []byte(content), 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	if got := lastAddress(saved, file).String(); got != "192.0.2.2:7621" {
+		t.Errorf("got %s", got)
 	}
 }

@@ -100,6 +100,7 @@ func TestCheckedInStores_loseNothing(t *testing.T) {
 	statetest.CheckFiles[state.IngressRecord](t, format, files+"/ingress-*", documents...)
 	statetest.CheckFiles[state.VolumeRecord](t, format, files+"/volume-*")
 	statetest.CheckFiles[state.Relocation](t, format, files+"/relocation-*")
+	statetest.CheckFiles[state.CutOffRecord](t, format, files+"/cutoff-*")
 	statetest.CheckFiles[state.TagsRecord](t, format, files+"/tags-*")
 	statetest.CheckFiles[state.MoveRecord](t, format, files+"/move-*")
 	statetest.CheckFiles[state.SecretRecord](t, format, files+"/secret-*")
@@ -301,8 +302,9 @@ func TestWriteState(t *testing.T) {
 		config.Clock = time.Now
 		loaded := must(state.Decode(records))
 		loaded.Nodes = map[string]state.NodeRecord{
-			"lost": {Name: "lost", Subnet: netip.MustParsePrefix("10.1.3.0/24"), Hostname: "host", Restored: true},
+			"lost": {Name: "lost", Subnet: netip.MustParsePrefix("10.1.3.0/24"), Hostname: "host", NoTunnel: "it lacks it", Restored: true},
 		}
+		proof := &state.Proof{Request: &apijail.HTTPGetAction{Path: "/", Port: 80, Host: "example.test", MaxStatus: 499}}
 		loaded.Services = map[string]state.ServiceRecord{"proven": {
 			Document: apijail.Service{
 				Metadata: apijail.Metadata{Name: "proven"},
@@ -310,10 +312,16 @@ func TestWriteState(t *testing.T) {
 			},
 			VIP:     config.Ranges.ServiceCIDR.Addr().Next().Next(),
 			Rollout: state.Rollout{Revision: 2, State: clusterapi.Complete, Good: 1},
+			Proof:   proof,
 		}}
 		second.cluster = must(cluster.New(config, "second", loaded))
 
 		populate(second.cluster, must(clusterclient.Load(set.StateDir+"/operator.json")).Name)
+
+		steady := loaded.Services["proven"]
+		steady.Document.Metadata.Name = "steady"
+		steady.VIP = steady.VIP.Next()
+		second.cluster.Journal().Put(state.ServicePrefix+"steady", steady)
 
 		// As if the leader had been killed during a recovery.
 		relocation := state.Relocation{Node: "a", Volumes: []string{"recovered"}, Empty: []string{"given-up"}}

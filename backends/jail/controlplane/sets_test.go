@@ -95,3 +95,30 @@ func TestTags_belongToOneApplication(t *testing.T) {
 		f.expect(jailapi.PutJail, name, doc, want)
 	}
 }
+
+func TestPullSet_tiesADirectoryToTheNodeThatAgreed(t *testing.T) {
+	f := start(t)
+	f.enrol("node", "a")
+
+	current := f.term.Load()
+	capacity := clusterapi.Resources{CPU: 1600, Memory: 16 << 30}
+	beat := clusterapi.Heartbeat{Capability: apijail.CapabilityVersion, Address: nodeAddress, Report: &clusterapi.Report{Capacity: capacity}}
+
+	doc := jailDoc("db", "unused")
+	doc.Spec.Volumes = []apijail.Volume{{Name: "bound", MountPath: "/data", HostPath: "/srv", Shared: true}}
+
+	for want, onlyImages := range []bool{true, false} {
+		must(current.cluster.Heartbeats().Receive("a", beat))
+		current.peek(func(c *cluster.Cluster) { c.Tick(0) })
+
+		pull := setPull{request: &request{term: current}, set: &jailapi.Set{OnlyImages: onlyImages}}
+		pull.workloads = []*plannedWorkload{{Object: application.Of(&doc), answers: map[string]error{"a": nil}}}
+		must(pull.run())
+
+		current.peek(func(c *cluster.Cluster) {
+			if got := c.Volumes().List(); len(got) != want {
+				t.Errorf("only images: %t: got %v", onlyImages, got)
+			}
+		})
+	}
+}

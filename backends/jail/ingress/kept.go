@@ -2,8 +2,12 @@ package ingress
 
 import (
 	"context"
+	"crypto/sha256"
+	"fmt"
 	"maps"
 	"net/netip"
+	"slices"
+	"strings"
 
 	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/backends/jail"
@@ -12,6 +16,7 @@ import (
 // KeepServing makes the Controller of a node also serve the Ingresses that its host had before it joined the
 // cluster. Call it before the Controller runs.
 func (s *Standalone) KeepServing(manager *jail.Manager, c *Controller) {
+	s.node = c
 	c.kept = func() (*desired, error) {
 		record, err := s.load()
 		if err != nil {
@@ -22,8 +27,7 @@ func (s *Standalone) KeepServing(manager *jail.Manager, c *Controller) {
 	}
 }
 
-// withKept adds the host's own Ingresses to those of the cluster. One gives way to an Ingress of the cluster
-// that has its name, or one of its hosts.
+// withKept adds the host's own Ingresses to those of the cluster. They give up only the hosts that the cluster serves.
 func (c *Controller) withKept(cluster *desired) (*desired, error) {
 	if c.kept == nil {
 		return cluster, nil
@@ -34,11 +38,24 @@ func (c *Controller) withKept(cluster *desired) (*desired, error) {
 		return cluster, err
 	}
 
-	for name, assigned := range cluster.Ingresses {
-		maps.DeleteFunc(kept.Ingresses, func(its string, own clusterapi.IngressAssignment) bool {
-			sharesHost := assigned.Ingress != nil && assigned.Ingress.CheckHostsAgainst(own.Ingress) != nil
-			return its == name || sharesHost
-		})
+	own := kept.Ingresses
+	kept.Ingresses = map[string]clusterapi.IngressAssignment{}
+
+	for name, assignment := range own {
+		left, _ := cluster.divideHosts(assignment.Ingress.Spec.Hosts())
+		if len(left) == 0 {
+			continue
+		}
+
+		if _, isTaken := cluster.Ingresses[name]; isTaken {
+			name = spareName(name)
+		}
+
+		assignment.Ingress = new(*assignment.Ingress)
+		assignment.Ingress.Metadata.Name = name
+		assignment.Ingress.Spec.Host = left[0]
+		assignment.Ingress.Spec.Aliases = left[1:]
+		kept.Ingresses[name] = assignment
 	}
 
 	maps.Copy(kept.Ingresses, cluster.Ingresses)
@@ -47,6 +64,57 @@ func (c *Controller) withKept(cluster *desired) (*desired, error) {
 	kept.ofCluster = cluster.Ingresses
 
 	return kept, nil
+}
+
+// spareName is the one under which a host serves its own Ingress beside a namesake of the cluster.
+func spareName(name string) string { return fmt.Sprintf("local-%.6x", sha256.Sum256([]byte(name))) }
+
+// divideHosts returns the hosts that none of the Ingresses has, and the others.
+func (d *desired) divideHosts(hosts []string) (free, taken []string) {
+	var served []string
+
+	for _, assignment := range d.Ingresses {
+		if assignment.Ingress != nil {
+			served = append(served, assignment.Ingress.Spec.Hosts()...)
+		}
+	}
+
+	for _, host := range hosts {
+		if slices.Contains(served, host) {
+			taken = append(taken, host)
+		} else {
+			free = append(free, host)
+		}
+	}
+
+	return free, taken
+}
+
+// withOwnNames undoes spareName in a report.
+func (r standaloneRecord) withOwnNames(served clusterapi.IngressReport) clusterapi.IngressReport {
+	served.States = maps.Clone(served.States)
+
+	for name := range r.Ingresses {
+		if state, exists := served.States[spareName(name)]; exists {
+			served.States[name] = state
+			delete(served.States, spareName(name))
+		}
+	}
+
+	return served
+}
+
+// noteTakenHosts completes the status of one of the host's own Ingresses.
+func (s *Standalone) noteTakenHosts(status clusterapi.Ingress) clusterapi.Ingress {
+	if s.node == nil || s.node.desired.Load() == nil {
+		return status
+	}
+
+	if _, taken := s.node.desired.Load().divideHosts(status.Hosts); len(taken) > 0 {
+		status.Message = "an ingress of the cluster has taken over " + strings.Join(taken, ", ")
+	}
+
+	return status
 }
 
 // isLocal reports whether the backends of an Ingress are jails of this host, and not services.

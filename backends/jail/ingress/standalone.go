@@ -40,6 +40,8 @@ type Standalone struct {
 	wake  wait.Signal
 
 	mu sync.Mutex // held while the file is being changed
+
+	node *Controller // see KeepServing; may be nil
 }
 
 // OpenStandalone does no I/O. files is the agent's state directory.
@@ -153,7 +155,7 @@ func (s *Standalone) Compare(
 		delete(record.Ingresses, strings.TrimPrefix(id, "ingress/"))
 	}
 
-	return record.compare(doc, record.status(doc.Metadata.Name, served).Ready), nil
+	return record.compare(doc, record.status(doc.Metadata.Name, record.withOwnNames(served)).Ready), nil
 }
 
 // List returns the status of all Ingresses, sorted by name.
@@ -163,12 +165,14 @@ func (s *Standalone) List(served clusterapi.IngressReport) ([]clusterapi.Ingress
 		return nil, err
 	}
 
+	served = record.withOwnNames(served)
+
 	names := slices.AppendSeq(slices.Collect(maps.Keys(record.Ingresses)), maps.Keys(served.States))
 	slices.Sort(names)
 
 	all := []clusterapi.Ingress{}
 	for _, name := range slices.Compact(names) {
-		all = append(all, record.status(name, served))
+		all = append(all, s.noteTakenHosts(record.status(name, served)))
 	}
 
 	return all, nil

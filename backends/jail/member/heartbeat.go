@@ -90,6 +90,13 @@ func (m *Member) sendHeartbeat(ctx context.Context, talk *conversation) error {
 		return err
 	}
 
+	if update.Hold != nil {
+		m.hold(update.Hold.CutOff)
+		m.Client.Close() // the name may soon lead to a control plane with a newer store
+
+		return errors.New(update.Hold.Reason)
+	}
+
 	talk.interval = update.Interval
 	m.Manager.Volumes.Cluster.InTouchFor(3 * update.Interval) // the shortest node timeout
 
@@ -155,6 +162,8 @@ func (m *Member) report(updateErr error) *clusterapi.Report {
 	observed.Problem = report.OneLine(errors.Join(updateErr, m.saveErr, m.inventoryErr, m.routeErr, m.networkErr, m.proxyErr))
 	observed.Ingress = m.Ingress.Report()
 	observed.BrokenPaths = m.paths.Broken()
+	observed.Encrypted = m.state.Network.Encrypted
+	observed.NoTunnel = m.NoTunnel
 
 	problems := map[string]string{}
 	maps.Copy(problems, observed.Errors)

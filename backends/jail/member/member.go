@@ -36,6 +36,7 @@ type Options struct {
 	StateFile string
 	Reserve   reserve.Space
 	TunnelKey clusterclient.TunnelKey
+	NoTunnel  string // see clusterapi.Host
 	// RequireTunnel is that of the driver, and may be nil.
 	RequireTunnel func(context.Context, []netip.Prefix) error
 
@@ -70,9 +71,8 @@ type Member struct {
 	mu    sync.Mutex
 	state state // as received
 
-	// From the heartbeats: see mayBeClone.
-	unreachable bool
-	refused     bool
+	// From the heartbeats: see checkOriginal.
+	refusal error
 
 	// From the last attempt to save it.
 	assigned *clusterapi.Assignments

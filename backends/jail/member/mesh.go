@@ -8,11 +8,11 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"slices"
 
 	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
-	"github.com/tlspu/keel/core/report"
 )
 
 // GuardNetwork must be called before the Manager runs. After a boot, jails would otherwise send the cluster's
@@ -41,8 +41,12 @@ func (m *Member) routes(network clusterapi.Network) (map[netip.Prefix]netip.Addr
 	peers := maps.Clone(network.Routes)
 	delete(peers, m.Subnet)
 
+	for _, subnet := range m.current().CutOff {
+		delete(peers, subnet)
+	}
+
 	if network.Encrypted && !m.runs("memory") {
-		if m.mayBeClone(network) {
+		if m.checkOriginal(network) != nil {
 			peers = nil
 		}
 
@@ -57,25 +61,43 @@ func (m *Member) routes(network clusterapi.Network) (map[netip.Prefix]netip.Addr
 	return gateways, nil
 }
 
-// mayBeClone reports whether another host may have this node's key. Peers follow whichever has spoken last, so a
-// node at a new address waits until the control plane has accepted that, unless it cannot ask.
-func (m *Member) mayBeClone(network clusterapi.Network) bool {
+// checkOriginal fails if another host may have this node's key. Peers follow whichever has spoken last, and only the
+// control plane can tell a new address from a clone.
+func (m *Member) checkOriginal(network clusterapi.Network) error {
+	if own := network.Routes[m.Subnet]; own.IsValid() && own.Address != m.Address.Addr() {
+		return fmt.Errorf("the cluster knows node %s at %s, so this host may be a clone: "+
+			"it waits until the control plane has accepted %s", m.Name, own.Address, m.Address.Addr())
+	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
-	own := network.Routes[m.Subnet]
-	hasMoved := own.IsValid() && own.Address != m.Address.Addr()
-
-	return hasMoved && (m.refused || !m.unreachable)
+	return m.refusal
 }
 
-// noteAnswer takes the result of a heartbeat.
+// noteAnswer takes the result of a heartbeat. A refusal stands while the control plane is away.
 func (m *Member) noteAnswer(err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
-	m.unreachable = m.unreachable || errors.As(err, new(*report.ExitError))
-	m.refused = m.refused || jailapi.ReasonOf(err) == jailapi.Conflict
+	if err == nil || jailapi.ReasonOf(err) == jailapi.Conflict {
+		m.refusal = err
+	}
+}
+
+// hold drops the routes to some nodes until the next network arrives, and changes nothing else.
+func (m *Member) hold(cutOff []netip.Prefix) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	for _, subnet := range cutOff {
+		if !slices.Contains(m.state.CutOff, subnet) {
+			m.state.CutOff = append(m.state.CutOff, subnet)
+			m.unsaved = true
+			m.wakeSave.Notify()
+			m.wakeNetwork.Notify()
+		}
+	}
 }
 
 // checkOwnRoute fails if what the other nodes are told does not lead here.
@@ -88,6 +110,10 @@ func (m *Member) checkOwnRoute(network clusterapi.Network) error {
 	if m.runs("linux") && LacksAddress(m.Address.Addr()) {
 		return fmt.Errorf("the host no longer has the address %s: correct or remove advertise-addr, and restart the agent",
 			m.Address.Addr())
+	}
+
+	if network.Encrypted {
+		return m.checkOriginal(network)
 	}
 
 	return nil

@@ -3,6 +3,7 @@ package member
 import (
 	"context"
 	"fmt"
+	"net/netip"
 	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
@@ -16,6 +17,7 @@ type state struct {
 	Store       clusterapi.Position     `json:"store"`
 	Assignments *clusterapi.Assignments `json:"assignments"` // nil until the first have arrived
 	Network     clusterapi.Network      `json:"network"`
+	CutOff      []netip.Prefix          `json:"cutOff,omitempty"` // see clusterapi.Hold
 }
 
 // stateFormat has room for a node full of large documents, and the endpoints of a large cluster.
@@ -86,6 +88,7 @@ func (s state) with(update clusterapi.Update) state {
 
 	if update.Network != nil {
 		s.Network = *update.Network.Merge(&s.Network)
+		s.CutOff = nil
 	}
 
 	return s

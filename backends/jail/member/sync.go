@@ -225,6 +225,10 @@ func (m *Member) configureNetwork(ctx context.Context, network clusterapi.Networ
 		m.Log.Error("cannot configure the cluster network", "err", err)
 	}
 
+	if isNews(ctx, routeErr, m.routeErr) {
+		m.Log.Error("other nodes cannot reach this one", "err", routeErr)
+	}
+
 	m.configured = network.Position
 	m.networkErr = err
 	m.routeErr = routeErr

@@ -78,7 +78,7 @@ func (s *server) checkCluster(ctx context.Context, set *initSettings, node candi
 		return report.Invalid(err)
 	}
 
-	if err := errors.Join(ranges.CheckNodeAddress(node.Address), ranges.CheckMesh(node.Host)); err != nil {
+	if err := errors.Join(ranges.CheckNodeAddress(node.Address), ranges.CheckNetwork(node.Host)); err != nil {
 		return report.Invalid(err)
 	}
 

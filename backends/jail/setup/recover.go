@@ -81,10 +81,6 @@ func recoverCluster(ctx context.Context, s *server, set *repositorySettings) err
 		return err
 	}
 
-	if s.networkOf(r) == "" {
-		s.printf("The network of this backup is not encrypted. If the cluster's was, set network: wireguard before you accept a node.\n")
-	}
-
 	address := r.Settings.Advertise[0]
 	if err := s.startControlPlane(ctx, portOf(address)); err != nil {
 		return err
@@ -92,7 +88,7 @@ func recoverCluster(ctx context.Context, s *server, set *repositorySettings) err
 
 	s.printf(`Restored the control plane from backup %.8s, of %s.
 The nodes reconnect once %s leads to this server, and that TCP port is open.
-Repeat any revocation since the backup. Held nodes learn of it once you accept them:
+Repeat any revocation since the backup, and look for Held nodes:
   export KEEL_CONTEXT=%s
   keel get nodes
 `, r.entry.ID, timeOf(r.entry), address, s.operatorFile())

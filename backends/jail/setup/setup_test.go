@@ -133,3 +133,28 @@ func TestConfirm_believesNoEarlierJoin(t *testing.T) {
 		}
 	}
 }
+
+func TestNetworkOf_keepsTheEncryptionOfThisHost(t *testing.T) {
+	s, _ := newServer(t)
+	s.settings.sections[controlPlaneSection]["network"] = "wireguard"
+
+	if got := s.networkOf(recovery{}); got != "wireguard" {
+		t.Errorf("got %q", got)
+	}
+}
+
+func TestJoin_asksAgainBeforeItChangesSettings(t *testing.T) {
+	s, dir := newServer(t)
+	ca := must(pki.NewCA(time.Now()))
+	token := pki.Fingerprint(ca.CA) + ".secret"
+
+	joined := clusterclient.Context{Name: "a", Servers: []string{"127.0.0.1:1"}, Credentials: ca, Token: pki.Fingerprint([]byte(token))}
+	must(0, joined.Save(t.Context(), dir+agent.CredentialsFile))
+
+	s.settings.path = dir + "/keel.yaml/unwritable" // so that no service is started in any case
+
+	err := s.join(t.Context(), candidate{nodeSettings: nodeSettings{NodeID: "b"}, controlPlane: "127.0.0.1:1"}, token)
+	if !strings.Contains(fmt.Sprint(err), "the node a already") {
+		t.Errorf("got %v", err)
+	}
+}

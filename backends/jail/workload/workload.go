@@ -131,6 +131,17 @@ func (w Workload) ReadinessProbe() *apijail.Probe {
 	return probe
 }
 
+// ReadinessChecks returns the probes that must all succeed, each on its own schedule. A HEALTHCHECK may run only every
+// few minutes, which must not delay the declared probe. There must be a ReadinessProbe.
+func (w Workload) ReadinessChecks() []*apijail.Probe {
+	probe := w.ReadinessProbe()
+	if probe.WithImageHealthcheck && probe.Exec != nil {
+		return []*apijail.Probe{w.Spec.ReadinessProbe, probe}
+	}
+
+	return []*apijail.Probe{probe}
+}
+
 // withHealthcheck returns a probe with both actions, if the declared one asks for that. It does not wait a period
 // before its first check, as Docker would: a server that is still being initialized has its port closed.
 func withHealthcheck(declared, healthcheck *apijail.Probe) *apijail.Probe {

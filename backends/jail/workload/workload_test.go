@@ -128,3 +128,13 @@ func TestReadinessProbe_withTheImagesHealthcheck(t *testing.T) {
 		}
 	}
 }
+
+func TestReadinessChecks_keepThePeriodOfTheDeclaredProbe(t *testing.T) {
+	img := &image.Image{Healthcheck: &image.Healthcheck{Command: []string{"check"}}}
+	declared := &apijail.Probe{TCPSocket: &apijail.TCPSocketAction{Port: 80}, PeriodSeconds: 2, WithImageHealthcheck: true}
+
+	got := Workload{Image: img, Spec: &apijail.Spec{ReadinessProbe: declared}}.ReadinessChecks()
+	if len(got) != 2 || got[0] != declared || got[1].Exec == nil {
+		t.Errorf("got %+v", got)
+	}
+}

@@ -154,3 +154,9 @@ func TestRestore_beginsALaterEraOnlyInAnEmptyStore(t *testing.T) {
 		t.Errorf("got %s", meta)
 	}
 }
+
+func TestSeries_isOfOneClusterAndEra(t *testing.T) {
+	if got := (Version{"a", 2, 9}).series(); got != "keel-cluster=a,keel-era=2" {
+		t.Errorf("pruning would remove %s", got)
+	}
+}

@@ -13,7 +13,6 @@
 package cluster
 
 import (
-	"fmt"
 	"time"
 
 	"github.com/tlspu/keel/backends/jail/controlplane/heartbeat"
@@ -55,11 +54,8 @@ func New(config Config, term string, records *state.Records) (*Cluster, error) {
 		return nil, err
 	}
 
-	// Plain routes cannot lead to every node of a mesh.
-	for name, node := range indexed.Nodes {
-		if node.Address.Addr().Is6() && !config.Ranges.Encrypted {
-			return nil, fmt.Errorf("node %s has an IPv6 address: keep network: wireguard, or first give it an IPv4 one", name)
-		}
+	if err := checkNetworkMode(indexed, records.Meta); err != nil {
+		return nil, err
 	}
 
 	return &Cluster{

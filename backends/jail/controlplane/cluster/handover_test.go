@@ -59,3 +59,16 @@ func TestMesh_isKeptForANodeWithIPv6(t *testing.T) {
 
 	contains(t, second(New(testConfig(), "term", records)), "keep network: wireguard")
 }
+
+func TestHandover_waitsForASilentHost(t *testing.T) {
+	s := simulate(2)
+	s.run(2)
+	s.restore(s.disk)
+
+	doc, _ := serviceDoc("shop-db", 1, "v1")
+	doc.Metadata.Labels = map[string]string{apijail.ApplicationLabel: "shop"}
+	doc.Spec.Template.Volumes = []apijail.Volume{{Name: "data", HostPath: "/srv", Shared: true}}
+
+	s.Services().LocateDirectories(&doc.Spec.Template, "node-2")
+	contains(t, s.Services().CheckHandover(doc, nil), "has not reported")
+}

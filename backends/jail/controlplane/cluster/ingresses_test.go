@@ -203,3 +203,38 @@ func TestIngress_givesNewReplicasAnHTTPProbe(t *testing.T) {
 		contains(t, s.state.Jails["web-0"].Document.Spec.ReadinessProbe.HTTPGet, probe)
 	}
 }
+
+func TestIngress_asksNoMoreOfAProvenTemplate(t *testing.T) {
+	// web is rolled back, and db halts.
+	for name, versions := range map[string][]string{"web": {"bad"}, "db": {"bad", "v1"}} {
+		s := simulate(1)
+		must(s.Services().Apply(serviceDoc(name, 1, "v1")))
+		s.run(30)
+
+		doc := ingressDoc("site", "a.test", "")
+		doc.Spec.Backend.Service = name
+		must(s.Ingresses().Apply(doc))
+
+		for _, version := range versions {
+			must(s.Services().Apply(serviceDoc(name, 1, version)))
+			s.run(200)
+			s.restart()
+		}
+
+		contains(t, s.state.Services[name].Replica(1).Document.Spec.ReadinessProbe.HTTPGet, "<nil>")
+	}
+}
+
+func TestIngress_ordersForANewAliasOnceAllNodesKnowIt(t *testing.T) {
+	s := simulate(1)
+	must(s.Services().Apply(serviceDoc("web", 1, "v1")))
+
+	for _, aliases := range [][]string{nil, {"b.test"}} {
+		doc := ingressDoc("site", "a.test", "")
+		doc.Spec.NodeSelector = map[string]string{"edge": "true"}
+		doc.Spec.Aliases = aliases
+		must(s.Ingresses().Apply(doc))
+	}
+
+	contains(t, s.state.Ingresses["site"].Waiting, "true")
+}

@@ -72,9 +72,13 @@ func (c *Cluster) Join(request clusterapi.JoinRequest, now time.Time) (role stri
 // Revoke invalidates the certificates of a user or a node. A node loses its route and its endpoints,
 // but keeps its volumes, so that it can join again with a new key.
 func (c *Cluster) Revoke(name string) (changed bool, err error) {
-	changed, err = c.identities.Revoke(name)
+	node := c.state.Nodes[name]
+	if node != nil {
+		c.state.CutOffs.Add(node)
+	}
 
-	if node := c.state.Nodes[name]; changed && node != nil {
+	changed, err = c.identities.Revoke(name)
+	if changed && node != nil {
 		c.monitor.SetRevoked(node, true)
 		c.state.Events.Record("node/"+name, clusterapi.NodeRevoked, "it has lost its route and its endpoints")
 	}
@@ -192,6 +196,11 @@ func (n Nodes) Accept(name string) (changed bool, err error) {
 		return false, jailapi.Conflict.Errorf("node %s is %s: wait for its heartbeat", name, node.Status)
 	}
 
+	if node.Report.Encrypted && !n.state.Encrypted {
+		return false, jailapi.Conflict.Errorf("node %s would stop encrypting its traffic: "+
+			"first restart the control plane with network: wireguard", name)
+	}
+
 	// The node would stop the jail on the right copy, or send its clients to the wrong one.
 	if err := checkUndisputed(n.state, state.SortedKeys(n.state.Volumes.Recorded)...); err != nil {
 		return false, err
@@ -214,6 +223,7 @@ func (n Nodes) DeclareLost(name string) (changed bool, err error) {
 			"node %s is %s, and only a Dead one can be lost: to leave a node that works, drain it", name, node.Status)
 	}
 
+	n.state.CutOffs.Add(node)
 	n.monitor.SetLost(node)
 	n.state.Events.Record("node/"+name, clusterapi.NodeLost, "it has lost its route and its endpoints")
 
@@ -241,6 +251,8 @@ func (n Nodes) Remove(name string, discardVolumes bool) (changed bool, err error
 				"to give up their data, add --discard-volumes",
 			name, strings.Join(volumes, ", "))
 	}
+
+	n.state.CutOffs.Add(node)
 
 	if _, err := n.identities.Revoke(name); err != nil {
 		return false, err

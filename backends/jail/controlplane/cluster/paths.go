@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 
@@ -40,4 +41,25 @@ func (n Nodes) CountBrokenPaths() (count int) {
 	}
 
 	return count
+}
+
+// checkNetworkMode refuses a change of the setting that would cut off a node. stored is nil for a new cluster.
+func checkNetworkMode(cluster *state.State, stored *state.Meta) error {
+	beginsToEncrypt := cluster.Encrypted && stored != nil && !stored.Encrypted
+
+	for _, name := range state.SortedKeys(cluster.Nodes) {
+		node := cluster.Nodes[name]
+
+		if node.Address.Addr().Is6() && !cluster.Encrypted {
+			return fmt.Errorf("node %s has an IPv6 address: keep network: wireguard, or first give it an IPv4 one", name)
+		}
+
+		// A node from a backup may have made this change already.
+		if beginsToEncrypt && node.NoTunnel != "" && !node.CutOff() && !node.Restored {
+			return fmt.Errorf("node %s would be cut off, because %s; keep network: routed until you have restarted its agent",
+				name, node.NoTunnel)
+		}
+	}
+
+	return nil
 }

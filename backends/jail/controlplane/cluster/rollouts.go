@@ -39,6 +39,7 @@ func beginUpdate(cluster *state.State, service *state.Service, next state.Servic
 		previous.Rollout.Failure = "" // it is that of another revision
 	}
 
+	next.Proof = service.ProofOf(next.Template)
 	next.Rollout = state.Rollout{
 		Revision: service.NextRevision(),
 		Created:  cluster.Clock().UTC(),
@@ -58,6 +59,7 @@ func completeUpdate(cluster *state.State, service *state.Service) {
 	record := service.ServiceRecord
 	record.Rollout.State = clusterapi.Complete
 	record.Rollout.Failure = ""
+	record.Proof = service.NewProof()
 	cluster.SaveService(record)
 
 	if record.Rollout.Revision > 1 || hadFailed {
@@ -115,6 +117,7 @@ func withRevision(record state.ServiceRecord, revision state.RevisionRecord) sta
 	record.Secrets = revision.Secrets
 	record.Template = revision.ID
 	record.Restart = revision.Restart
+	record.Proof = revision.Proof
 
 	return record
 }

@@ -14,7 +14,7 @@ import (
 // Stage captures what nodes need to know. Call publish once all queued writes are durable, and
 // before the next Stage. publish needs no serialisation.
 func (m *Monitor) Stage() (publish func()) {
-	shared := &view{position: m.state.Position()}
+	shared := &view{position: m.state.Position(), cutOff: m.state.CutOffs.Subnets()}
 	if !m.Waiting() {
 		shared.network = m.network.feed
 	}

@@ -52,6 +52,18 @@ type Hub struct {
 type view struct {
 	position clusterapi.Position
 	network  *networkFeed // nil while scheduling is suspended
+	cutOff   []netip.Prefix
+}
+
+// hold answers a node that has seen a position which the store lacks. A former control plane cuts off nobody.
+func (v *view) hold(node string, seen clusterapi.Position) (*clusterapi.Hold, error) {
+	reason := HeldMessage(node, seen, v.position)
+
+	if state.EraOf(seen) > state.EraOf(v.position) {
+		return nil, jailapi.Unavailable.Errorf("%s", reason)
+	}
+
+	return &clusterapi.Hold{Reason: reason, CutOff: v.cutOff}, nil
 }
 
 // Pause returns the minimum time between extra scheduling passes. With more of them, a node would
@@ -76,6 +88,10 @@ func (h *Hub) Receive(node string, beat clusterapi.Heartbeat) (Response, error) 
 		return response, clusterapi.Missing("node", node)
 	}
 
+	if err := h.ranges.CheckNodeAddress(beat.Address); err != nil {
+		return response, err
+	}
+
 	if err := h.checkNewAddress(box, beat.Address); err != nil {
 		return response, err
 	}
@@ -83,13 +99,7 @@ func (h *Hub) Receive(node string, beat clusterapi.Heartbeat) (Response, error) 
 	box.mu.Lock()
 	defer box.mu.Unlock()
 
-	if beat.Address != box.address && !box.dead {
-		return response, jailapi.Conflict.Errorf(
-			"node %s is already active at %s: each host needs its own --node-id and state directory; "+
-				"a new address of the same host is accepted after node-timeout", node, box.address)
-	}
-
-	if err := h.ranges.CheckNodeAddress(beat.Address); err != nil {
+	if err := box.checkSender(node, beat.Address); err != nil {
 		return response, err
 	}
 
@@ -104,7 +114,10 @@ func (h *Hub) Receive(node string, beat clusterapi.Heartbeat) (Response, error) 
 
 	box.held = !h.history.Includes(published.position, beat.Store) && beat.Store != box.outgoing.accepted
 	if box.held {
-		return response, jailapi.Unavailable.Errorf("%s", HeldMessage(node, beat.Store, published.position))
+		var err error
+		response.Hold, err = published.hold(node, beat.Store)
+
+		return response, err
 	}
 
 	response.Assignments = box.assignmentsFor(beat)

@@ -25,6 +25,7 @@ type mailbox struct {
 
 	// Written by the Monitor.
 	dead     bool
+	rival    rival
 	outgoing delivery
 }
 

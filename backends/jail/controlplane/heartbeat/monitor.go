@@ -91,6 +91,7 @@ func (m *Monitor) Rejoin(node *state.Node, address netip.AddrPort, key clusterap
 	defer box.mu.Unlock()
 
 	box.address = address
+	box.rival = rival{}
 }
 
 // SetRevoked takes away the route and the endpoints of a node at once, or gives them back.
@@ -236,6 +237,7 @@ func (m *Monitor) collect(member *member) {
 	record := node.NodeRecord
 	record.Address = beat.Address
 	record.Hostname = document.Cut(beat.Report.Hostname, 255)
+	record.NoTunnel = document.Cut(beat.Report.NoTunnel, 255)
 	record.Capability = beat.Capability
 	record.SilentSince = time.Time{}
 	record.Restored = record.Restored && !node.Alive()

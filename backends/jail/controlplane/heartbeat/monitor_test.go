@@ -186,7 +186,7 @@ func TestReceive_sendsNoAssignments(t *testing.T) {
 		want jailapi.Reason
 	}{
 		"to a second host":      {func(b *beat) { b.Address = netip.MustParseAddrPort("192.0.2.9:1") }, jailapi.Conflict},
-		"from an older store":   {func(b *beat) { b.Store.Term = "lost" }, jailapi.Unavailable},
+		"from an older store":   {func(b *beat) { b.Store.Term = "lost" }, 0},
 		"after a downgrade":     {func(b *beat) { b.Capability-- }, 0},
 		"for an unknown report": {func(b *beat) { b.Report, b.ReportHash = nil, "other" }, 0},
 		"for an unknown base":   {func(b *beat) { b.Report.Delta, b.ReportBase = new(clusterapi.Delta), "other" }, 0},
@@ -370,6 +370,10 @@ func TestReceive_acceptsOnlyAFreeAddress(t *testing.T) {
 		f.round(nodeTimeout, "b")
 		f.beats["a"].Address = f.beats[holder].Address
 
+		for range minClaims {
+			_, _ = f.send("a")
+		}
+
 		_, err := f.send("a")
 		expect(t, "the address of "+holder, jailapi.ReasonOf(err), want)
 	}
@@ -394,4 +398,23 @@ func TestFormerControlPlane_saysSo(t *testing.T) {
 	response, err := f.send("a")
 	expect(t, fmt.Sprint(err), strings.Contains(fmt.Sprint(err), "former control plane"), true)
 	expect(t, "sends nothing", response.Assignments == nil && response.Network == nil, true)
+}
+
+func TestHeldNode_onlyLearnsWhoIsCutOff(t *testing.T) {
+	f := newFixture()
+	f.beats["a"].Store.Term = "lost"
+	f.round(0, "a")
+
+	c := f.state.Nodes["c"]
+	f.state.CutOffs.Add(c)
+	f.SetRevoked(c, true)
+	f.round(0)
+
+	response := must(f.send("a"))
+	expect(t, "cut off", fmt.Sprint(response.Hold.CutOff), "["+c.Subnet.String()+"]")
+	expect(t, "sends nothing else", response.Assignments == nil && response.Network == nil, true)
+
+	f.beats["a"].Store.Term = "restored@1"
+	_, err := f.send("a")
+	expect(t, "a former control plane only refuses", err != nil, true)
 }

@@ -81,6 +81,8 @@ func (s schema) add(records *Records, key string, data []byte) error {
 	case RelocationKey:
 		records.Relocation = new(Relocation)
 		return s.decode(key, data, records.Relocation)
+	case CutOffKey:
+		return s.decode(key, data, &records.CutOffs)
 	case NodePrefix:
 		return addTo(s, &records.Nodes, key, data)
 	case JailPrefix:
@@ -210,6 +212,7 @@ func MarkRestored(stored map[string][]byte) error {
 	}
 
 	delete(stored, RelocationKey) // it would confirm its volumes
+	delete(stored, CutOffKey)     // those nodes may have returned
 
 	// The nodes may have got further with a move, so its steps could delete the wrong copy.
 	for id := range records.Moves {

@@ -15,7 +15,7 @@ func (s *State) CheckHost(request clusterapi.JoinRequest) error {
 		return err
 	}
 
-	if err := s.CheckMesh(request.Host); err != nil {
+	if err := s.CheckNetwork(request.Host); err != nil {
 		return err
 	}
 
@@ -48,13 +48,9 @@ func (s *State) CheckHost(request clusterapi.JoinRequest) error {
 
 const newKeyRemedy = "delete cluster-credentials.json in the state directory, and join again"
 
-// CheckMesh returns why a host cannot be part of the encrypted network, if there is one.
-func (r Ranges) CheckMesh(host clusterapi.Host) error {
-	if !r.Encrypted {
-		return nil
-	}
-
-	if host.NoTunnel != "" {
+// CheckNetwork returns why a host cannot be part of the cluster's network.
+func (r Ranges) CheckNetwork(host clusterapi.Host) error {
+	if r.Encrypted && host.NoTunnel != "" {
 		return jailapi.Invalid.Errorf("the cluster's network is encrypted, but %s", host.NoTunnel)
 	}
 

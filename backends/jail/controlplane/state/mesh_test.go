@@ -26,6 +26,10 @@ func TestCheckHost(t *testing.T) {
 		{"<nil>", route("10.2.0.0/16")},
 		{"overlaps", route("10.0.3.1/32")},
 		{"overlaps", route("10.1.0.0/24")},
+		{"overlaps", func(r *request, s *State) {
+			r.Address, r.NoTunnel, s.Encrypted = taken, "it needs none", false
+			route("10.0.0.0/8")(r, s)
+		}},
 		{"needs network: wireguard", func(_ *request, s *State) { s.Encrypted = false }},
 		{"but it lacks it", func(r *request, _ *State) { r.NoTunnel = "it lacks it" }},
 		{"no valid WireGuard key", func(r *request, _ *State) { r.TunnelKey = "" }},

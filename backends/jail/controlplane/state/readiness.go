@@ -11,9 +11,14 @@ import (
 
 // defaultProbe returns the readiness probe for a template without one, or nil. The agent adds the image's
 // HEALTHCHECK in both cases.
-func (s *State) defaultProbe(service *apijail.Service) *apijail.Probe {
+func (s *State) defaultProbe(service *apijail.Service, proof *Proof) *apijail.Probe {
+	request := s.visitorsRequest(service)
+	if request != nil && proof != nil {
+		request = proof.Request
+	}
+
 	// A page may take longer than a connection.
-	if request := s.visitorsRequest(service); request != nil {
+	if request != nil {
 		return &apijail.Probe{HTTPGet: request, PeriodSeconds: 3, TimeoutSeconds: 5, WithImageHealthcheck: true}
 	}
 
@@ -22,6 +27,30 @@ func (s *State) defaultProbe(service *apijail.Service) *apijail.Probe {
 	}
 
 	return nil
+}
+
+// ProofOf returns that of the current template or an earlier one, or nil.
+func (s *Service) ProofOf(template uint64) *Proof {
+	for _, revision := range append(slices.Clip(s.Revisions), s.Current()) {
+		if revision.ID == template && revision.Proof != nil {
+			return revision.Proof
+		}
+	}
+
+	return nil
+}
+
+// NewProof returns what the replicas of a complete rollout have passed.
+func (s *Service) NewProof() *Proof {
+	for _, index := range SortedKeys(s.Replicas) {
+		replica := s.Replicas[index]
+
+		if probe := replica.Document.Spec.ReadinessProbe; probe != nil && replica.Template == s.Template {
+			return &Proof{Request: probe.HTTPGet}
+		}
+	}
+
+	return s.Proof
 }
 
 // visitorsRequest returns one that an Ingress would send to a service, or nil. Only a server error fails it,

@@ -47,6 +47,7 @@ type Records struct {
 	CA         pki.Credentials
 	Restoring  bool
 	Relocation *Relocation // nil unless one was interrupted
+	CutOffs    CutOffRecord
 	Nodes      map[string]NodeRecord
 	Jails      map[string]JailRecord
 	Services   map[string]ServiceRecord
@@ -82,6 +83,9 @@ type NodeRecord struct {
 
 	// TunnelKey only changes with a token, so a node cannot take that of another later.
 	TunnelKey clusterapi.TunnelKey `json:"tunnelKey,omitzero"`
+
+	// NoTunnel is why the node has last said that it cannot run WireGuard, if so.
+	NoTunnel string `json:"noTunnel,omitzero"`
 
 	// Hostname is what the node has last reported.
 	Hostname string `json:"hostname,omitzero"`
@@ -151,6 +155,15 @@ type ServiceRecord struct {
 	// Restart is the revision of the last keel rollout restart, or 0. It is part of Template.
 	Restart int     `json:"restart,omitzero"`
 	Rollout Rollout `json:"rollout,omitzero"`
+
+	// Proof is nil until replicas of this Template have completed a rollout.
+	Proof *Proof `json:"proof,omitempty"`
+}
+
+// A Proof is the default readiness probe that a template has passed. An Ingress that is added or changed later asks no
+// more of it, because it could then be neither rolled back to nor moved.
+type Proof struct {
+	Request *apijail.HTTPGetAction `json:"request,omitempty"` // nil if it was not asked by HTTP
 }
 
 // A Rollout is the state of a service's current revision.
@@ -171,6 +184,7 @@ type RevisionRecord struct {
 	ID       uint64           `json:"id"` // see ServiceRecord.Template
 	Restart  int              `json:"restart,omitzero"`
 	Rollout  Rollout          `json:"rollout"` // as it ended
+	Proof    *Proof           `json:"proof,omitempty"`
 }
 
 // An IngressRecord is one generation of an Ingress, and its node.

@@ -58,6 +58,7 @@ func (s *Service) Current() RevisionRecord {
 		ID:       s.Template,
 		Restart:  s.Restart,
 		Rollout:  s.Rollout,
+		Proof:    s.Proof,
 	}
 }
 

@@ -35,6 +35,7 @@ type State struct {
 	Survey     Survey
 	Events     *Events
 	Groups     *Groups
+	CutOffs    CutOffs
 
 	// Now is the time since the term began. It is counted, so a jump of the clock has no effect.
 	Now time.Duration
@@ -92,6 +93,8 @@ func New(
 		requirements: requirements,
 		subnets:      map[netip.Prefix]*Node{},
 	}
+
+	s.CutOffs = CutOffs{state: s, record: records.CutOffs}
 
 	for _, record := range records.Nodes {
 		node := s.indexNode(record)

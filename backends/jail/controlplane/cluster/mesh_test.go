@@ -1,0 +1,67 @@
+package cluster
+
+import (
+	"maps"
+	"testing"
+
+	"github.com/tlspu/keel/api/clusterapi"
+)
+
+func TestMesh_isNotBegunWithoutANode(t *testing.T) {
+	s := simulate(1)
+	encrypted := s.config
+	encrypted.Ranges.Encrypted = true
+
+	for _, step := range []struct{ reported, want string }{{"", "<nil>"}, {"it lacks it", "node-1 would be cut off"}} {
+		s.hosts[0].report.NoTunnel = step.reported
+		s.run(2)
+		contains(t, second(load(encrypted, "next", s.disk)), step.want)
+	}
+
+	s.restore(s.disk)
+	contains(t, second(load(encrypted, "next", s.disk)), "<nil>")
+}
+
+// afterALoss has the dead node-1, and the held node-2.
+func afterALoss() *simulation {
+	s := simulate(2)
+	backup := maps.Clone(s.disk)
+
+	must(s.Services().Apply(serviceDoc("web", 2, "v1")))
+	s.run(5)
+
+	s.hosts[0].cut = true
+	s.restore(backup)
+	s.run(20)
+
+	return s
+}
+
+func TestCutOff_reachesHeldNodes(t *testing.T) {
+	for _, cutOff := range []func(*simulation){
+		func(s *simulation) { must(s.Revoke("node-1")) },
+		func(s *simulation) { must(s.Nodes().DeclareLost("node-1")) },
+		func(s *simulation) { must(s.Nodes().Remove("node-1", false)) },
+	} {
+		s := afterALoss()
+		cutOff(s)
+		s.run(1)
+
+		beat := s.hosts[1].heartbeat
+		beat.Report = new(clusterapi.Report)
+		response, _ := s.Heartbeats().Receive("node-2", beat)
+		contains(t, response.Hold, s.hosts[0].subnet.String())
+	}
+}
+
+func TestAccept_keepsTheEncryption(t *testing.T) {
+	s := afterALoss()
+	s.hosts[1].report.Encrypted = true
+	s.run(2)
+	contains(t, second(s.Nodes().Accept("node-2")), "would stop encrypting")
+
+	s.config.Ranges.Encrypted = true
+	s.restart()
+	s.run(2)
+	contains(t, second(s.Nodes().Accept("node-2")), "<nil>")
+}

@@ -1,0 +1,38 @@
+package state
+
+import (
+	"net/netip"
+	"testing"
+	"time"
+)
+
+func TestCutOffs_areThoseSinceTheRestore(t *testing.T) {
+	subnet := netip.MustParsePrefix("10.0.1.0/24")
+	stored := map[string][]byte{NodePrefix + "a": Encode(NodeRecord{Name: "a", Subnet: subnet, Lost: true, Restored: true})}
+
+	load := func() *State {
+		records := must(Decode(stored))
+
+		return must(New(must(BeginTerm("term", Ranges{}, records)), Ranges{}, CurrentRequirements(), nil, time.Now, records))
+	}
+	expect := func(when string, s *State, want int) {
+		if got := s.CutOffs.Subnets(); len(got) != want {
+			t.Errorf("%s: got %v", when, got)
+		}
+	}
+
+	s := load()
+	s.CutOffs.Add(s.Nodes["a"])
+
+	for _, write := range s.journal.TakeWrites() {
+		stored[write.Key] = write.Value
+	}
+
+	expect("in the next term", load(), 1)
+
+	s.Nodes["a"].Lost = false
+	expect("after its return", s, 0)
+
+	must(0, MarkRestored(stored))
+	expect("after another restore", load(), 0)
+}
