@@ -169,8 +169,12 @@ func (r Repository) Save(ctx context.Context, stateDir string, archive Archive, 
 
 // Prune thins out the older backups of one cluster and era. Those of another may belong to the real control plane.
 func (r Repository) Prune(ctx context.Context, version Version) error {
+	return r.keepOnly(ctx, version, "--keep-last=30", "--keep-hourly=24", "--keep-daily=30")
+}
+
+func (r Repository) keepOnly(ctx context.Context, version Version, rules ...string) error {
 	return r.use(ctx, func(ctx context.Context, repository restic.Repository) error {
-		return repository.ForgetFiles(ctx, version.series(), "--keep-last=30", "--keep-hourly=24", "--keep-daily=30")
+		return repository.ForgetFiles(ctx, version.series(), rules...)
 	})
 }
 

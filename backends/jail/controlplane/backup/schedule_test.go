@@ -119,6 +119,7 @@ func TestRepository_ordersByEraAndNotByTime(t *testing.T) {
 	must(r.ListOrCreate(t.Context()))
 	must(r.Save(t.Context(), stateDir, testArchive(), Version{"a", 2, 1}))
 	must(r.Save(t.Context(), stateDir, Archive{}, Version{"a", 1, 9}))
+	must(0, r.keepOnly(t.Context(), Version{"a", 1, 9}, "--keep-last=1")) // which spares the other era
 
 	entries := must(r.List(t.Context()))
 	if _, err := Choose(entries, ""); err == nil {
@@ -155,8 +156,13 @@ func TestRestore_beginsALaterEraOnlyInAnEmptyStore(t *testing.T) {
 	}
 }
 
-func TestSeries_isOfOneClusterAndEra(t *testing.T) {
-	if got := (Version{"a", 2, 9}).series(); got != "keel-cluster=a,keel-era=2" {
-		t.Errorf("pruning would remove %s", got)
+func TestIsEncrypted(t *testing.T) {
+	for _, want := range []bool{false, true} {
+		archive := testArchive()
+		archive.Records[state.MetaKey] = state.Encode(state.Meta{Ranges: state.Ranges{Encrypted: want}})
+
+		if archive.IsEncrypted() != want {
+			t.Errorf("want %t", want)
+		}
 	}
 }

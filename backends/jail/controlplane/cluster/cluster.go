@@ -78,7 +78,7 @@ func (c *Cluster) Heartbeats() *heartbeat.Hub { return c.monitor.Hub() }
 
 // Nodes handles the requests about nodes.
 func (c *Cluster) Nodes() Nodes {
-	return Nodes{state: c.state, identities: c.identities, monitor: c.monitor}
+	return Nodes{state: c.state, identities: c.identities, monitor: c.monitor, timing: c.timing}
 }
 
 // Jails handles the requests about jails, including replicas.

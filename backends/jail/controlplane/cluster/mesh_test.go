@@ -25,6 +25,9 @@ func TestMesh_isNotBegunWithoutANode(t *testing.T) {
 // afterALoss has the dead node-1, and the held node-2.
 func afterALoss() *simulation {
 	s := simulate(2)
+	must(s.Services().Apply(serviceDoc("db", 1, "v1")))
+	s.run(5)
+
 	backup := maps.Clone(s.disk)
 
 	must(s.Services().Apply(serviceDoc("web", 2, "v1")))
@@ -41,7 +44,7 @@ func TestCutOff_reachesHeldNodes(t *testing.T) {
 	for _, cutOff := range []func(*simulation){
 		func(s *simulation) { must(s.Revoke("node-1")) },
 		func(s *simulation) { must(s.Nodes().DeclareLost("node-1")) },
-		func(s *simulation) { must(s.Nodes().Remove("node-1", false)) },
+		func(s *simulation) { must(s.Nodes().Remove("node-1", true)) },
 	} {
 		s := afterALoss()
 		cutOff(s)
@@ -56,6 +59,7 @@ func TestCutOff_reachesHeldNodes(t *testing.T) {
 
 func TestAccept_keepsTheEncryption(t *testing.T) {
 	s := afterALoss()
+	must(s.Nodes().DeclareLost("node-1"))
 	s.hosts[1].report.Encrypted = true
 	s.run(2)
 	contains(t, second(s.Nodes().Accept("node-2")), "would stop encrypting")
@@ -63,5 +67,13 @@ func TestAccept_keepsTheEncryption(t *testing.T) {
 	s.config.Ranges.Encrypted = true
 	s.restart()
 	s.run(2)
+	contains(t, second(s.Nodes().Accept("node-2")), "<nil>")
+}
+
+func TestDeclareLost_countsForTheNextCommand(t *testing.T) {
+	s := afterALoss()
+	contains(t, second(s.Nodes().Accept("node-2")), "has not reported")
+
+	must(s.Nodes().DeclareLost("node-1"))
 	contains(t, second(s.Nodes().Accept("node-2")), "<nil>")
 }

@@ -20,6 +20,7 @@ type Nodes struct {
 	state      *state.State
 	identities *identity.Registry
 	monitor    *heartbeat.Monitor
+	timing     heartbeat.Timing
 }
 
 // Join redeems the token of a node or a user. It returns the role, and for a node its subnet.
@@ -226,6 +227,9 @@ func (n Nodes) DeclareLost(name string) (changed bool, err error) {
 	n.state.CutOffs.Add(node)
 	n.monitor.SetLost(node)
 	n.state.Events.Record("node/"+name, clusterapi.NodeLost, "it has lost its route and its endpoints")
+
+	// A recovery may follow before the next Tick.
+	reviewVolumes(n.state, n.timing.NodeTimeout)
 
 	return true, nil
 }
