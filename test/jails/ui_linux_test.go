@@ -102,7 +102,7 @@ func (w watchedCluster) watchBrokenPath() {
 	w.browser.Screenshot(w.TB, "path")
 
 	heal()
-	w.shows("#problems", "No problems")
+	w.shows("#problems", "^Problems 1 1 warning .* Certificate shop")
 }
 
 func (w watchedCluster) watchRollback() {
