@@ -67,6 +67,8 @@ func TestHandover_waitsForASilentHost(t *testing.T) {
 
 	doc, _ := serviceDoc("shop-db", 1, "v1")
 	doc.Metadata.Labels = map[string]string{apijail.ApplicationLabel: "shop"}
+	contains(t, s.Services().CheckHandover(doc, []string{"/data"}), "has not reported")
+
 	doc.Spec.Template.Volumes = []apijail.Volume{{Name: "data", HostPath: "/srv", Shared: true}}
 
 	s.Services().LocateDirectories(&doc.Spec.Template, "node-2")

@@ -3,6 +3,7 @@ package cluster
 import (
 	"maps"
 	"testing"
+	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
 )
@@ -74,6 +75,7 @@ func TestDeclareLost_countsForTheNextCommand(t *testing.T) {
 	s := afterALoss()
 	contains(t, second(s.Nodes().Accept("node-2")), "has not reported")
 
+	s.timing.NodeTimeout = time.Hour // a node can be Dead before the term is that old
 	must(s.Nodes().DeclareLost("node-1"))
 	contains(t, second(s.Nodes().Accept("node-2")), "<nil>")
 }

@@ -28,9 +28,11 @@ func Gather(cluster *state.State, nodeTimeout time.Duration) Evidence {
 	e := Evidence{state: cluster}
 
 	for name, node := range cluster.Nodes {
+		mayHaveReturned := cluster.Now < nodeTimeout && !node.Revoked && !node.LostInTerm
+
 		switch {
 		case node.HasInventory():
-		case !node.CutOff(), node.Status == clusterapi.Held, cluster.Now < nodeTimeout && !node.Revoked:
+		case !node.CutOff(), node.Status == clusterapi.Held, mayHaveReturned:
 			e.silent = max(e.silent, name)
 		default:
 			e.unheard = max(e.unheard, name)

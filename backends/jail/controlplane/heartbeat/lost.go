@@ -13,6 +13,7 @@ import (
 func (m *Monitor) SetLost(node *state.Node) {
 	record := node.NodeRecord
 	record.Lost = true
+	node.LostInTerm = true
 
 	m.state.UpdateNode(node, record)
 	m.network.routes.update(node)

@@ -37,6 +37,9 @@ type Node struct {
 	placed    clusterapi.Resources // of Jails
 	unmanaged clusterapi.Resources // of the jails that the cluster does not own
 	rank      rank                 // its entry in the Ranking
+
+	// LostInTerm is set if this leader has seen it Dead, and an operator has then declared it lost.
+	LostInTerm bool
 }
 
 // A Workload identifies the replicas of one template, or a standalone jail.
