@@ -154,7 +154,8 @@ func (w watchedCluster) watchBackup() {
 
 	db := w.database()
 	templateOf(db)["volumes"].([]any)[0].(object)["backup"] = object{"secret": "backup", "every": "1m"}
-	w.operate("keel apply -f secret.yaml; " + w.applying(db) + " --wait; keel volume snapshot db-0-data")
+	w.operate("keel apply -f secret.yaml; " + w.applying(db) + " --wait")
+	w.eventually(asOperator + "keel volume snapshot db-0-data") // it is busy during the first attempt of a backup
 
 	w.shows("#problems", "Backup overdue db-0-data It has no backup. .*restic")
 	w.browser.Screenshot(w.TB, "overdue")
