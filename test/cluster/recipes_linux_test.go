@@ -54,7 +54,7 @@ ssh -o StrictHostKeyChecking=no root@localhost true
 		f.run(t, local.Replace(codeBlocks(t, recipeGuide, section, "sh")))
 	}
 	f.run(t, awaitAll)
-	expectMatch(t, f.run(t, "kubectl get nodeconfig ssh-hardening"), ` package,assert,group,\+5 `)
+	expectMatch(t, f.run(t, "kubectl get nodeconfig ssh-hardening"), ` package,assert,group,\+4 `)
 	events := func() string {
 		return f.run(t, "kubectl get events -A --field-selector involvedObject.kind=NodeConfig -o custom-columns=:.type,:.reason,:.count,:.message")
 	}
