@@ -90,6 +90,7 @@ func measureBackups(b *testing.B, node host, repository *restServer) {
 				}
 
 				measure("backup-restic", plain+"restic backup "+volumeDirectory, "")
+				measure("reflinks", "cp -a --reflink "+volumeDirectory+" /var/db/keel/plain; rm -r /var/db/keel/plain", "")
 				measure("backup-keel", "keel volume backup data", "timeout 7 sh -c 'until pgrep -x restic; do sleep 0.1; done' && pidwait -x restic || :")
 
 				latest := node.sh("keel volume backups data | awk 'END { print $1 }'")
@@ -102,6 +103,9 @@ func measureBackups(b *testing.B, node host, repository *restServer) {
 					node.sh(repository.variables(name) + "restic forget --keep-last 1 --group-by '' --prune")
 				}
 			}
+
+			withReflinks := median(samples["backup-restic-s"]) + median(samples["reflinks-s"])
+			b.ReportMetric(median(samples["backup-keel-s"])/withReflinks, "backup-s/cp+restic")
 
 			for _, job := range []string{"backup", "restore"} {
 				for _, unit := range []string{"-s", "-requests"} {
@@ -126,14 +130,18 @@ func evict(path string, _ fs.DirEntry, _ error) error {
 }
 
 // BenchmarkBackupStall compares the longest transaction of pgbench during a backup of 2 GiB with the time that cp needs
-// for the volume, until the copy is on the disk. pgbench asks for 100 transactions a second.
+// for the volume, until the copy is on the disk. pgbench asks for 100 transactions a second. The result is the median
+// of three backups.
 func BenchmarkBackupStall(b *testing.B) {
 	onFileSystem(b, "default", func(b *testing.B, node host, _ *restServer) { measureStalls(b, node, "dump", "files") })
 	onFileSystem(b, "xfs", func(b *testing.B, node host, _ *restServer) { measureStalls(b, node, "files") })
 }
 
 func measureStalls(b *testing.B, node host, kinds ...string) {
-	const data = "/var/db/keel/data/volumes+postgres-data/fs"
+	const (
+		data   = "/var/db/keel/data/volumes+postgres-data/fs"
+		rounds = 3
+	)
 
 	node.write("/root/example.yaml", node.read("docs/examples/dumps/postgres.yaml"))
 	node.sh("sed /verifyEvery/d example.yaml >dump.yaml; sed '/ dump:/,/psql/d' dump.yaml >files.yaml")
@@ -164,9 +172,13 @@ func measureStalls(b *testing.B, node host, kinds ...string) {
 	for _, kind := range kinds {
 		node.sh("keel apply --wait -f " + kind + ".yaml")
 
-		stall := stallDuring("keel volume backup postgres-data")
+		var stalls []float64
+		for range rounds {
+			stalls = append(stalls, stallDuring("keel volume backup postgres-data"))
+		}
 
-		b.ReportMetric(stall, kind+"-stall-ms")
-		b.ReportMetric(stall/copying, kind+"-stall/copy")
+		b.Logf("%s: stalls of %.0f ms", kind, stalls)
+		b.ReportMetric(median(stalls), kind+"-stall-ms")
+		b.ReportMetric(median(stalls)/copying, kind+"-stall/copy")
 	}
 }

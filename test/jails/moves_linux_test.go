@@ -226,14 +226,9 @@ func TestMove_badInput(t *testing.T) {
 	undisturbed()
 	heal()
 
-	t.Log("a source that cannot even store its assignments")
+	t.Log("a source whose disk is full")
 	source.sh("cat /dev/zero >/var/db/keel/filler || true")
-	c.fails(move, "(?s)no space left on device")
-	source.sh("truncate -s -1M /var/db/keel/filler")
-	undisturbed()
-
-	t.Log("a source with 1 MiB of space")
-	c.eventually(move)
+	c.sh(move)
 	target.prints("keel exec app -- md5sum /data/large", "^"+strings.Split(before, "\n")[0]+"$")
 }
 
