@@ -64,12 +64,12 @@ func TestPodPorts_areProbedOnAnEmptyNode(t *testing.T) {
 	n := &network{runtime: runtime}
 	n.before.Paths = n.survey(t.Context(), []int{listener.Addr().(*net.TCPAddr).Port})
 
-	if got := runtime.started.Load(); got != 2 {
-		t.Errorf("got %d pods, want one for each direction", got)
-	}
-
 	check := n.check(v1alpha1.CheckPodPorts, fromNode)
 	expectError(t, check.Run(t.Context(), true), "")
+
+	if got := runtime.started.Load(); got != 4 {
+		t.Errorf("got %d pods, want one for each direction, before and after", got)
+	}
 
 	must(t, listener.Close())
 	expectError(t, check.Run(t.Context(), true), "cannot be reached")
