@@ -8,11 +8,13 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// A Password is what shadow(5) says about an account, without the hash.
+// A Password is what shadow(5) or master.passwd(5) says about an account, without the hash.
 type Password struct {
 	// Usable is set if the user has a password to log in with.
 	Usable bool
-	// Locked accounts cannot log in with a key either, unless sshd uses PAM.
+	// Empty is set if none is asked for.
+	Empty bool
+	// Locked accounts cannot log in with a key either, unless sshd uses the PAM of Linux.
 	Locked bool
 	// Expires is when the account ends, or zero.
 	Expires time.Time
@@ -31,11 +33,17 @@ func (p Password) Lapsed(now time.Time) bool {
 	return !p.Lapses.IsZero() && !now.Before(p.Lapses)
 }
 
-// LoadPasswords reads /etc/shadow by user name. A missing file is empty.
+// LoadPasswords reads /etc/shadow or MasterPasswd by user name. A missing file is empty.
 func LoadPasswords(files Files) (map[string]Password, error) {
-	const expiryField = 7
+	file := "/etc/shadow"
+	parse := shadowPassword
 
-	text, err := files.Read("/etc/shadow", maxAccounts)
+	if UsesPW(files) {
+		file = MasterPasswd
+		parse = masterPassword
+	}
+
+	text, err := files.Read(file, maxAccounts)
 	if err != nil && !host.IsMissing(err) {
 		return nil, err
 	}
@@ -47,19 +55,27 @@ func LoadPasswords(files Files) (map[string]Password, error) {
 			continue
 		}
 
-		hash := fields[1]
-		p := Password{Usable: strings.HasPrefix(hash, "$"), Locked: strings.HasPrefix(hash, "!")}
-
-		if expiry, ok := seconds(fields[expiryField]); ok {
-			p.Expires = time.Unix(expiry, 0)
-		}
-
-		p.Lapses = lapse(fields, p.Usable)
-
-		all[fields[0]] = p
+		all[fields[0]] = parse(fields)
 	}
 
 	return all, nil
+}
+
+// expiryField is the last field of shadow(5) that counts.
+const expiryField = 7
+
+// shadowPassword takes an entry of shadow(5).
+func shadowPassword(fields []string) Password {
+	hash := fields[1]
+	p := Password{Usable: strings.HasPrefix(hash, "$"), Empty: hash == "", Locked: strings.HasPrefix(hash, "!")}
+
+	if expiry, ok := seconds(fields[expiryField]); ok {
+		p.Expires = time.Unix(expiry, 0)
+	}
+
+	p.Lapses = lapse(fields, p.Usable)
+
+	return p
 }
 
 // lapse returns Password.Lapses for an entry of shadow(5).

@@ -22,6 +22,7 @@ type SSHDConfig struct {
 	commandLine sshdCommandLine
 	settings    []sshdSetting
 	files       int
+	isFreeBSD   bool
 }
 
 type sshdSetting struct {
@@ -51,7 +52,21 @@ func LoadSSHDConfig(files DirFiles) (c SSHDConfig, err error) {
 	}
 
 	err = c.load(files, c.commandLine.file, nil)
+
+	c.isFreeBSD = UsesPW(files)
+	if c.isFreeBSD {
+		c.addFreeBSDDefaults()
+	}
+
 	return c, err
+}
+
+// addFreeBSDDefaults adds those that differ from OpenSSH's. See FreeBSD's sshd_config(5).
+func (c *SSHDConfig) addFreeBSDDefaults() {
+	for _, line := range []string{"PermitRootLogin no", "PasswordAuthentication no", "UsePAM yes"} {
+		name, args := splitSSHD(line)
+		c.settings = append(c.settings, sshdSetting{name: name, args: args})
+	}
 }
 
 // Arguments returns the options with which sshd -t checks this configuration.

@@ -19,15 +19,20 @@ type sshdCommandLine struct {
 }
 
 var (
-	sshdOptions   = regexp.MustCompile(`(?m)^[ \t]*(?:export[ \t]+)?(?:SSHD_OPTS|OPTIONS)=(.*)$`)
+	sshdOptions   = regexp.MustCompile(`(?m)^[ \t]*(?:export[ \t]+)?(?:SSHD_OPTS|OPTIONS|sshd_flags)=(.*)$`)
 	sshdExecStart = regexp.MustCompile(`(?m)^[ \t]*ExecStart[ \t]*=(.*)$`)
 )
 
 // readSSHDArguments returns the arguments with which the service starts sshd: those in the
 // administrator's unit files, and the variable of the distribution's unit.
 func readSSHDArguments(files DirFiles) (args []string, err error) {
+	settings := []string{"/etc/default/ssh", "/etc/sysconfig/sshd"}
+	if UsesPW(files) {
+		settings = rcSettings(files)
+	}
+
 	variable := ""
-	for _, name := range []string{"/etc/default/ssh", "/etc/sysconfig/sshd"} {
+	for _, name := range settings {
 		text, err := files.Read(name, maxAccounts)
 		if err != nil && !host.IsMissing(err) {
 			return nil, err
@@ -58,6 +63,26 @@ func readSSHDArguments(files DirFiles) (args []string, err error) {
 
 	expand := strings.NewReplacer("$SSHD_OPTS", variable, "$OPTIONS", variable)
 	return unquotedWords(expand.Replace(command)), nil
+}
+
+// rcSettings returns the files that FreeBSD's script for sshd reads, in order. See load_rc_config in rc.subr(8).
+func rcSettings(files DirFiles) []string {
+	all := []string{"/etc/rc.conf", "/etc/rc.conf.local"}
+
+	for _, own := range []string{"/etc/rc.conf.d/sshd", "/usr/local/etc/rc.conf.d/sshd"} {
+		_, readErr := files.Read(own, maxAccounts)
+
+		names, err := files.List(own)
+		if readErr == nil || err != nil {
+			all = append(all, own) // it is a file, or reading it gives the error
+		}
+
+		for _, name := range names {
+			all = append(all, path.Join(own, name))
+		}
+	}
+
+	return all
 }
 
 // sshdUnitFiles returns the files that may override the distribution's unit, in the order in

@@ -127,6 +127,10 @@ func matchesList(list string, names ...string) (matches bool) {
 // CheckAccount returns an error if sshd rejects a user because of what shadow(5) says.
 func (c SSHDConfig) CheckAccount(user string, password Password, now time.Time) error {
 	switch {
+	case c.isFreeBSD && password.Locked:
+		return fmt.Errorf("the account %s is locked, so it cannot log in: run pw unlock %[1]s", user)
+	case c.isFreeBSD && password.Expired(now):
+		return fmt.Errorf("the account %s has expired, so it cannot log in: run pw usermod %[1]s -e 0", user)
 	case password.Expired(now):
 		return fmt.Errorf("the account %s has expired, so it cannot log in: run usermod -e '' %[1]s", user)
 	case password.Locked && c.RejectsLocked():
@@ -136,9 +140,9 @@ func (c SSHDConfig) CheckAccount(user string, password Password, now time.Time) 
 	return nil
 }
 
-// RejectsLocked reports whether users with a locked password cannot log in with a key either.
+// RejectsLocked reports whether users whose password usermod has locked cannot log in with a key either.
 func (c SSHDConfig) RejectsLocked() bool {
-	return len(c.settings) > 0 && !strings.EqualFold(cmp.Or(c.Values("UsePAM")...), "yes")
+	return !c.isFreeBSD && len(c.settings) > 0 && !strings.EqualFold(cmp.Or(c.Values("UsePAM")...), "yes")
 }
 
 // AcceptsPassword reports whether a user can certainly log in with a password alone.
@@ -152,7 +156,10 @@ func (c SSHDConfig) AcceptsPassword(user string, uid int) bool {
 		return false
 	}
 
-	return is("PasswordAuthentication", "yes", "yes") && is("AuthenticationMethods", "any", "any")
+	isInteractive := is("KbdInteractiveAuthentication", "yes", "yes") && is("ChallengeResponseAuthentication", "yes", "yes")
+	throughPAM := c.isFreeBSD && isInteractive && is("UsePAM", "yes", "yes")
+
+	return (throughPAM || is("PasswordAuthentication", "yes", "yes")) && is("AuthenticationMethods", "any", "any")
 }
 
 // DependsOnConnection reports whether a Match block for a user has criteria such as Address.

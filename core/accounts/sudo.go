@@ -36,10 +36,15 @@ var (
 	listSeparator = regexp.MustCompile(`\s*,\s*`)
 )
 
-// LoadSudoers reads /etc/sudoers and the files that it includes. Without it, nobody may use sudo.
+// LoadSudoers reads sudoers(5) and the files that it includes. Without it, nobody may use sudo.
 func LoadSudoers(files DirFiles) (Sudoers, error) {
+	file := "/etc/sudoers"
+	if UsesPW(files) {
+		file = "/usr/local/etc/sudoers"
+	}
+
 	s := Sudoers{aliases: map[string][]string{}, authenticating: true}
-	err := s.load(files, "/etc/sudoers")
+	err := s.load(files, file)
 
 	return s, err
 }

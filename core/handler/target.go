@@ -225,7 +225,7 @@ func (t *target) ensure(ctx context.Context, irreversible bool) (bool, error) {
 func (t *target) call(ctx context.Context, tracking Tracking) Call {
 	c := Call{
 		Request: t.request(),
-		Run:     t.host.run,
+		Run:     tools.Native(t.host.run, &t.host.tree.View),
 		Settled: t.spec.Settled,
 		Note:    t.spec.Note,
 		root:    t.host.root,

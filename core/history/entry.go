@@ -52,6 +52,9 @@ type Document struct {
 
 	// Units read its files, and are restarted or reloaded on the way back.
 	Units restart.Units `json:"units,omitzero"`
+	// Running are those that ran before, with their full names. It is only set for rc.d, which cannot tell a service
+	// that has failed from one that was stopped.
+	Running []string `json:"running,omitempty"`
 	// QuietUnits is set if their logs may quote the Secrets of another document.
 	QuietUnits bool `json:"quietUnits,omitempty"`
 	// Journals are the files in which it leaves unfinished work.

@@ -301,6 +301,7 @@ func TestStore_storedFormat(t *testing.T) {
 			Redacted:     true,
 			AllowLockout: true,
 			Units:        restart.Units{Restart: []string{"a.service"}, Reload: []string{"b.service"}},
+			Running:      []string{"a.service"},
 			QuietUnits:   true,
 			Journals:     []string{"/var/lib/keel/restart/motd.json"},
 			Result:       Failed,

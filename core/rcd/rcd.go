@@ -173,7 +173,7 @@ func (c Client) Do(ctx context.Context, verb, unit string, _ ...string) error {
 
 func (c Client) script(ctx context.Context, unit, verb string) error {
 	_, err := c.Run.Run(ctx, command.Cmd{
-		Argv:    []string{"service", Name(unit), "one" + verb},
+		Argv:    Command(verb, unit),
 		Live:    true,
 		Finish:  true,
 		Daemons: true,

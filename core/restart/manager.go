@@ -9,8 +9,8 @@ import (
 	"github.com/tlspu/keel/core/systemd"
 )
 
-// A manager is the init system of the machine: a systemd.Client or an rcd.Client.
-type manager interface {
+// A Manager is the init system of the machine: a systemd.Client or an rcd.Client.
+type Manager interface {
 	systemd.Manager
 
 	ResetFailed(ctx context.Context, unit string) error
@@ -21,7 +21,7 @@ type manager interface {
 }
 
 // manager returns a client that bypasses cached results, because unit state changes on its own.
-func (p Pending) manager() manager {
+func (p Pending) manager() Manager {
 	uncached := command.RunnerFunc(func(ctx context.Context, c command.Cmd) ([]byte, error) {
 		if cache, ok := p.Run.(*command.Cache); ok {
 			cache.Forget()

@@ -9,9 +9,11 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tlspu/keel/core/accounts"
 	"github.com/tlspu/keel/core/accounts/access"
 	"github.com/tlspu/keel/core/accounts/tools"
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/rcd"
 )
 
 // maxCopy limits a file in a Checkpoint, in bytes.
@@ -40,14 +42,16 @@ type FileCopy struct {
 // access.Read has consulted. What is unreadable gave no access, and is left out.
 func NewCheckpoint(ctx context.Context, tree *host.Tree, administrators []access.Account, consulted *host.Draft) *Checkpoint {
 	c := new(Checkpoint)
-	places := []string{"/etc/"}
+	places := []string{"/etc/", "/usr/local/etc/"}
 
 	for _, a := range administrators {
 		places = append(places, consulted.Resolve(a.Home, host.Follow)+"/")
+		c.addUser(tree, a.Name)
+	}
 
-		if state, err := (tools.Account{Kind: tools.User, Name: a.Name}).Read(tree); err == nil {
-			c.Accounts = append(c.Accounts, host.AccountState{Kind: tools.User, Name: a.Name, Before: state})
-		}
+	// su needs root's password and shell.
+	if accounts.UsesPW(tree) {
+		c.addUser(tree, "root")
 	}
 
 	c.Visited = consulted.Visited()
@@ -61,6 +65,14 @@ func NewCheckpoint(ctx context.Context, tree *host.Tree, administrators []access
 	}
 
 	return c
+}
+
+func (c *Checkpoint) addUser(tree *host.Tree, name string) {
+	isKnown := slices.ContainsFunc(c.Accounts, func(a host.AccountState) bool { return a.Name == name })
+
+	if state, err := (tools.Account{Kind: tools.User, Name: name}).Read(tree); err == nil && !isKnown {
+		c.Accounts = append(c.Accounts, host.AccountState{Kind: tools.User, Name: name, Before: state})
+	}
 }
 
 func (c *Checkpoint) addFile(_ context.Context, change host.Change) error {
@@ -138,7 +150,16 @@ func (c *Checkpoint) changedAccounts(tree *host.Tree) (changes []host.Change) {
 }
 
 // ServerCommands returns the commands that make the SSH servers read the restored files, and start at the next boot.
-func (c *Checkpoint) ServerCommands() (changes []host.Change) {
+func (c *Checkpoint) ServerCommands(files *host.View) (changes []host.Change) {
+	// There, the files also say what starts.
+	if usesRC, _ := rcd.Installed(files); usesRC {
+		for _, unit := range c.Active {
+			changes = append(changes, host.Change{UndoRecord: host.UndoRecord{Command: rcd.Command("reload", unit), Deferred: true}})
+		}
+
+		return changes
+	}
+
 	for _, unit := range c.Active {
 		if strings.HasSuffix(unit, ".service") {
 			record := host.UndoRecord{Command: []string{"systemctl", "try-reload-or-restart", "--", unit}, Deferred: true}

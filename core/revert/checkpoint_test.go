@@ -75,7 +75,7 @@ func TestCheckpoint_bringsTheServersBack(t *testing.T) {
 	c := Checkpoint{Active: []string{"ssh.service", "ssh.socket"}, Enabled: []string{"ssh.socket"}}
 
 	var verbs []string
-	for _, change := range c.ServerCommands() {
+	for _, change := range c.ServerCommands(&hosttest.New(t).Tree.View) {
 		verbs = append(verbs, change.Command[1])
 	}
 
@@ -102,5 +102,35 @@ func TestCheckpoint_coversEachAdministratorAndNoNeighbour(t *testing.T) {
 		if got := slices.ContainsFunc(c.Files, func(file FileCopy) bool { return string(file.State.Path) == name }); got != want {
 			t.Errorf("%s is copied: %t", name, got)
 		}
+	}
+}
+
+func TestCheckpoint_onFreeBSD(t *testing.T) {
+	const rules = "/usr/local/etc/doas.conf"
+
+	h := hosttest.NewFreeBSD(t)
+	h.Write(rules, "permit ops\n")
+
+	consulted := host.NewDraft(&h.Tree.View)
+	who, err := access.Read(access.Source{Files: consulted})
+	h.Must(err)
+
+	c := NewCheckpoint(t.Context(), h.Tree, who.Administrators(), consulted)
+	c.Active = []string{"sshd.service"}
+
+	h.Write(rules, "")
+	h.Replace("/etc/group", ",ops", "")
+	h.Replace("/etc/master.passwd", "$6$root", "*")
+
+	f := &fixture{Host: h.Host, log: h.Tree.UndoLog(logDir)}
+	for _, change := range append(c.Unrecorded(h.Tree, nil, time.Now()), c.ServerCommands(&h.Tree.View)...) {
+		h.Must(f.Record(t.Context(), change))
+	}
+
+	h.Must(f.revert(Options{Mode: Rollback}))
+	h.Expect(rules, "permit ops\n")
+
+	if got := h.Ran(); got != `pw usermod -n root -L "" -p 0 -e 0 -H 0; pw groupmod -n wheel -m ops; service sshd onereload` {
+		t.Errorf("ran %s", got)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/tlspu/keel/core/accounts/tools"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/rcd"
 )
 
 // Timeout bounds one recorded command, and one job of systemd.
@@ -27,6 +28,7 @@ func (p *Plan) Apply(ctx context.Context, units *Units) (errs []error) {
 	p.pass(ctx, func(a *Action) bool { return !a.Record.Deferred })
 
 	if units != nil {
+		units.usesRC, _ = rcd.Installed(&p.Tree.View) // if that is unreadable, systemctl gives the error
 		errs = append(errs, units.reload(ctx))
 	}
 
@@ -142,7 +144,7 @@ func (p *Plan) restoreAccount(ctx context.Context, a *Action) error {
 
 	return tools.Record(ctx, p.Tree, p.recorder(a), change, func() error {
 		for _, c := range reversal.Commands() {
-			if _, err := p.Run.Run(ctx, c); err != nil {
+			if _, err := tools.Native(p.Run, &p.Tree.View).Run(ctx, c); err != nil {
 				return err
 			}
 		}
@@ -169,7 +171,7 @@ func (p *Plan) runCommand(ctx context.Context, a *Action) error {
 		return err
 	}
 
-	_, err := p.Run.Run(ctx, command.Cmd{Argv: r.Command, Timeout: Timeout})
+	err := rcd.Replay(ctx, p.Run, command.Cmd{Argv: r.Command, Timeout: Timeout})
 	if err == nil || (!p.Sensitive && !r.Secret) {
 		return err
 	}

@@ -7,11 +7,12 @@ import (
 	"strings"
 
 	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/rcd"
 	"github.com/tlspu/keel/core/restart"
 	"github.com/tlspu/keel/core/systemd"
 )
 
-// Units are the systemd units that depend on the restored files.
+// Units are the systemd units or rc.d services that depend on the restored files.
 type Units struct {
 	Run command.Runner
 	// Listed are restarted or reloaded, unless they were stopped on purpose.
@@ -24,12 +25,22 @@ type Units struct {
 	// Strict adds the listed units that were restarted to Active.
 	Strict bool
 
-	errs []error
+	// Note, if set, is told about a listed service of rc.d that stays down. It may have crashed.
+	Note func(text string)
+
+	usesRC bool
+	errs   []error
 }
 
-func (u *Units) systemd() systemd.Client { return command.Systemd(u.Run).WithTimeout(Timeout) }
+func (u *Units) manager() restart.Manager {
+	if u.usesRC {
+		return rcd.Client{Run: u.Run, Timeout: Timeout}
+	}
 
-func (u *Units) reload(ctx context.Context) error { return u.systemd().DaemonReload(ctx) }
+	return command.Systemd(u.Run).WithTimeout(Timeout)
+}
+
+func (u *Units) reload(ctx context.Context) error { return u.manager().DaemonReload(ctx) }
 
 func (u *Units) note(err error) {
 	if err != nil {
@@ -49,7 +60,7 @@ func (u *Units) restore(ctx context.Context) []error {
 
 	verifier := u.Verifier
 	for _, invocation := range started {
-		if err := verifier.Await(ctx, u.systemd(), invocation); err != nil {
+		if err := verifier.Await(ctx, u.manager(), invocation); err != nil {
 			u.note(fmt.Errorf("%s: %w", invocation.Unit, err))
 		}
 	}
@@ -60,7 +71,7 @@ func (u *Units) restore(ctx context.Context) []error {
 // restartListedUnits restarts or reloads the listed units, and returns their full names.
 // It leaves out those that were stopped on purpose.
 func (u *Units) restartListedUnits(ctx context.Context) (touched []string) {
-	client := u.systemd()
+	client := u.manager()
 	units := u.Listed
 
 	for i, unit := range units.All() {
@@ -73,15 +84,12 @@ func (u *Units) restartListedUnits(ctx context.Context) (touched []string) {
 		reload := i >= len(units.Restart)
 		nothingToReload := reload && s.Down()
 		if s.LoadState != "loaded" || s.Stopped() || nothingToReload {
+			u.noteStopped(unit, s)
 			continue
 		}
 
 		u.note(client.ResetFailed(ctx, unit))
-		if reload {
-			err = client.Do(ctx, "reload-or-restart", unit)
-		} else {
-			err = u.restart(ctx, unit)
-		}
+		err = u.refresh(ctx, unit, reload)
 
 		touched = append(touched, systemd.FullName(unit))
 		if u.Strict && s.Type != "oneshot" && !slices.Contains(u.Active, systemd.FullName(unit)) {
@@ -99,7 +107,7 @@ func (u *Units) restartListedUnits(ctx context.Context) (touched []string) {
 // startActiveUnits starts the units that ran before the update and no longer do. It returns
 // the invocations to verify, which include those of the touched units.
 func (u *Units) startActiveUnits(ctx context.Context, touched []string) (started []*systemd.Invocation) {
-	client := u.systemd()
+	client := u.manager()
 	verifier := u.Verifier
 
 	for _, unit := range u.Active {
@@ -128,9 +136,28 @@ func (u *Units) startActiveUnits(ctx context.Context, touched []string) (started
 	return started
 }
 
+func (u *Units) noteStopped(unit string, s systemd.State) {
+	staysDown := s.Stopped() && !slices.Contains(u.Active, systemd.FullName(unit))
+
+	if u.usesRC && staysDown && u.Note != nil {
+		u.Note(fmt.Sprintf("%s is not running, and stays so: if it has crashed, run service %[1]s onestart", rcd.Name(unit)))
+	}
+}
+
+func (u *Units) refresh(ctx context.Context, unit string, reload bool) error {
+	switch {
+	case !reload:
+		return u.restart(ctx, unit)
+	case u.usesRC:
+		return u.manager().Do(ctx, "reload", unit)
+	default:
+		return u.manager().Do(ctx, "reload-or-restart", unit)
+	}
+}
+
 func (u *Units) restart(ctx context.Context, unit string) error {
 	if strings.HasSuffix(unit, ".socket") {
-		service, err := u.systemd().SocketService(ctx, unit)
+		service, err := u.manager().SocketService(ctx, unit)
 		if err != nil {
 			return err
 		}
@@ -141,5 +168,5 @@ func (u *Units) restart(ctx context.Context, unit string) error {
 		}
 	}
 
-	return u.systemd().Do(ctx, "restart", unit)
+	return u.manager().Do(ctx, "restart", unit)
 }

@@ -47,7 +47,7 @@ func completeLog(ctx context.Context, w *Watchdog, log *host.UndoLog) error {
 		return err // the script has not started
 	}
 
-	missing := checkpoint.ServerCommands()
+	missing := checkpoint.ServerCommands(&w.tree.View)
 
 	// As long as someone can log in, a difference may be their work, such as a revoked key.
 	if !w.isAdministered() {

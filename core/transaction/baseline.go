@@ -34,7 +34,7 @@ func newBaseline(ctx context.Context, env plugin.Env, tree *host.Tree, who acces
 	}
 
 	b.server = readServers(ctx, env, tree)
-	b.hadSudo = len(b.server.active) > 0 && b.sudoAgrees(ctx, administrators)
+	b.hadSudo = len(b.server.active) > 0 && b.sudoAgrees(ctx, who)
 
 	b.checkpoint = revert.NewCheckpoint(ctx, tree, administrators, consulted)
 	b.checkpoint.Active = b.server.active
@@ -63,7 +63,7 @@ func (b *baseline) check(ctx context.Context, sensitive bool) error {
 	}
 
 	now, _ := access.Read(access.Source{Files: b.tree, OnlyLogins: true, Now: b.env.Now()}) // CheckFiles has read it
-	if b.hadSudo && !b.sudoAgrees(ctx, now.Administrators()) {
+	if b.hadSudo && !b.sudoAgrees(ctx, now) {
 		return &access.LockoutError{Reason: "sudo would let no administrator become root: check its rules with visudo -c"}
 	}
 
@@ -73,13 +73,14 @@ func (b *baseline) check(ctx context.Context, sensitive bool) error {
 func (b *baseline) checkFiles() error { return b.who.CheckFiles(host.NewDraft(&b.tree.View)) }
 
 // sudoAgrees asks sudo itself, which knows its syntax best, whether one of the accounts can become root.
-func (b *baseline) sudoAgrees(ctx context.Context, administrators []access.Account) bool {
-	if slices.ContainsFunc(administrators, func(a access.Account) bool { return a.UID == 0 }) {
-		return true
-	}
+func (b *baseline) sudoAgrees(ctx context.Context, who access.Host) bool {
+	return slices.ContainsFunc(who.Administrators(), func(a access.Account) bool {
+		sudo, needed := who.NeedsSudo(a)
+		if !needed {
+			return true
+		}
 
-	return slices.ContainsFunc(administrators, func(a access.Account) bool {
-		argv := []string{access.SudoProgram, "-n", "-l", "-U", a.Name, "/bin/true"}
+		argv := []string{sudo, "-n", "-l", "-U", a.Name, "/usr/bin/env"}
 		_, err := b.env.Run.Run(ctx, command.Cmd{Argv: argv, Query: true})
 
 		return !errors.As(err, new(*command.ExitError))
@@ -93,7 +94,7 @@ func (b *baseline) recordDifferences(ctx context.Context, entry *history.Writer,
 
 	missing := b.checkpoint.Unrecorded(b.tree, records, b.env.Now())
 	if slices.ContainsFunc(records, func(r *host.UndoRecord) bool { return r.File == nil && r.Account == nil }) {
-		missing = append(missing, b.checkpoint.ServerCommands()...)
+		missing = append(missing, b.checkpoint.ServerCommands(&b.tree.View)...)
 	}
 
 	for _, c := range missing {

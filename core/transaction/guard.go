@@ -149,13 +149,7 @@ func (g *guard) staging(files *host.Draft, e drift.Effect) (stage func() error, 
 		return func() error { return tools.AccountOf(account).Stage(files, account.After) }, true
 	}
 
-	switch e.Package {
-	case "sudo":
-		e.Path = access.SudoProgram
-	case "openssh", "openssh-server", "openssh-client": // Debian's server depends on the client
-		e.Path = access.SSHDProgram
-	}
-
+	e.Path = cmp.Or(access.ProgramOf(files, e.Package), e.Path)
 	if e.Path == "" {
 		return func() error { return nil }, false
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/rcd"
 	"github.com/tlspu/keel/core/systemd"
 )
 
@@ -20,7 +21,7 @@ func serverUnits() []string {
 
 // isServerFile reports whether only the server itself can tell what a change to a path does, as for its own keys.
 func isServerFile(path string) bool {
-	if strings.HasPrefix(path, "/etc/ssh/") {
+	if strings.HasPrefix(path, "/etc/ssh/") || path == "/etc/rc.d/sshd" {
 		return true
 	}
 
@@ -37,11 +38,27 @@ type servers struct {
 }
 
 func readServers(ctx context.Context, env plugin.Env, tree *host.Tree) (s servers) {
-	if _, err := tree.Stat(access.SSHDProgram); err != nil || !Booted(&tree.View) {
+	if _, err := tree.Stat(access.SSHDProgram); err != nil || !RunsServices(env, &tree.View) {
 		return s
 	}
 
-	units, err := command.Systemd(env.Run).Show(ctx, "ActiveState,SubState,UnitFileState", serverUnits()...)
+	if runsRC(env, &tree.View) {
+		s = readRCServer(ctx, env.Run)
+	} else {
+		s = readServerUnits(ctx, env.Run)
+	}
+
+	// systemd creates the directory for privilege separation when it starts the service.
+	_, err := env.Run.Run(ctx, command.Cmd{Argv: []string{access.SSHDProgram, "-t"}, Query: true})
+	if exit, ok := errors.AsType[*command.ExitError](err); ok && !strings.Contains(exit.Stderr, "privilege separation directory") {
+		s.invalid = command.Diagnosed(err, exit.Stderr, "sshd -t").Error()
+	}
+
+	return s
+}
+
+func readServerUnits(ctx context.Context, run command.Runner) (s servers) {
+	units, err := command.Systemd(run).Show(ctx, "ActiveState,SubState,UnitFileState", serverUnits()...)
 	s.known = err == nil
 
 	for _, name := range serverUnits() {
@@ -55,12 +72,6 @@ func readServers(ctx context.Context, env plugin.Env, tree *host.Tree) (s server
 		if unit["UnitFileState"] == "enabled" {
 			s.enabled = append(s.enabled, name)
 		}
-	}
-
-	// systemd creates the directory for privilege separation when it starts the service.
-	_, err = env.Run.Run(ctx, command.Cmd{Argv: []string{access.SSHDProgram, "-t"}, Query: true})
-	if exit, ok := errors.AsType[*command.ExitError](err); ok && !strings.Contains(exit.Stderr, "privilege separation directory") {
-		s.invalid = command.Diagnosed(err, exit.Stderr, "sshd -t").Error()
 	}
 
 	return s
@@ -88,27 +99,33 @@ func (s servers) checkBecoming(after servers, sensitive bool) error {
 	}
 }
 
-// serverOf returns the unit of a command of systemctl if that serves SSH, or "".
-func serverOf(argv []string) string {
-	if len(argv) < 3 || argv[0] != "systemctl" {
-		return ""
+// serverOf returns the verb and the unit of a command of systemctl or service(8) if that serves SSH, or "".
+func serverOf(argv []string) (verb, unit string) {
+	verb, unit = rcd.ParseCommand(argv)
+
+	if len(argv) >= 3 && argv[0] == "systemctl" {
+		verb = argv[1]
+		unit = argv[len(argv)-1]
 	}
 
-	if unit := systemd.FullName(argv[len(argv)-1]); slices.Contains(serverUnits(), unit) {
-		return unit
+	if !slices.Contains(serverUnits(), systemd.FullName(unit)) {
+		return "", ""
 	}
 
-	return ""
+	return verb, systemd.FullName(unit)
 }
 
 func concernServers(commands [][]string) bool {
-	return slices.ContainsFunc(commands, func(argv []string) bool { return serverOf(argv) != "" })
+	return slices.ContainsFunc(commands, func(argv []string) bool {
+		_, unit := serverOf(argv)
+		return unit != ""
+	})
 }
 
 // after predicts the state after all commands. A switch from the service to the socket has a gap in between.
 func (s servers) after(commands [][]string) servers {
 	for _, argv := range commands {
-		unit := serverOf(argv)
+		verb, unit := serverOf(argv)
 		if unit == "" {
 			continue
 		}
@@ -118,7 +135,7 @@ func (s servers) after(commands [][]string) servers {
 			return strings.Replace(name, "sshd", "ssh", 1) == strings.Replace(unit, "sshd", "ssh", 1)
 		}
 
-		switch argv[1] {
+		switch verb {
 		case "start":
 			s.active = append(slices.Clip(s.active), unit)
 		case "enable":

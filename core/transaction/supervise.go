@@ -42,7 +42,7 @@ func (t *Transaction) Admit(ctx context.Context, target drift.Target, steps []dr
 	case errors.Is(err, errForGood) && t.OnlyUntilReverted && !c.AllowLockout:
 		return fmt.Errorf("%w; to go ahead, use --allow-lockout", err)
 	case err != nil && t.guards(c):
-		return t.withRemedy(err)
+		return t.WithRemedy(err)
 	case err != nil:
 		t.env.Note(c.Name, err.Error())
 	}
@@ -51,6 +51,7 @@ func (t *Transaction) Admit(ctx context.Context, target drift.Target, steps []dr
 
 	if !t.DryRun {
 		t.current = c
+		t.noteRunning(ctx, c)
 	}
 
 	return nil
@@ -92,12 +93,16 @@ func (t *Transaction) CheckIdle() error {
 	}
 }
 
-func (t *Transaction) withRemedy(lockout error) error {
-	if t.Agent {
+// WithRemedy adds to a refusal of the guard how to override it.
+func (t *Transaction) WithRemedy(lockout error) error {
+	switch {
+	case t.Agent:
 		return fmt.Errorf("%w; to go ahead, set spec.allowLockout", lockout)
+	case runsRC(t.env, &t.tree.View): // it has no watchdog
+		return fmt.Errorf("%w; to go ahead, use --allow-lockout", lockout)
+	default:
+		return fmt.Errorf("%w; to go ahead, use --confirm-within or --allow-lockout", lockout)
 	}
-
-	return fmt.Errorf("%w; to go ahead, use --confirm-within or --allow-lockout", lockout)
 }
 
 // IsLockout reports whether the guard has refused a change.
@@ -144,7 +149,7 @@ func (t *Transaction) Supervise(ctx context.Context, target drift.Target, part f
 		return false, err
 	}
 
-	err = errors.Join(t.withRemedy(lockout), err)
+	err = errors.Join(t.WithRemedy(lockout), err)
 	if t.Watchdog != nil {
 		return false, err
 	}
@@ -164,8 +169,8 @@ func (t *Transaction) rollBack(ctx context.Context, c *change, active []string, 
 	records = slices.DeleteFunc(records, func(r *host.UndoRecord) bool { return r.Document != c.Name })
 
 	var units *revert.Units
-	if Booted(&t.tree.View) && c.touched {
-		units = &revert.Units{Run: t.env.Run, Active: active, Verifier: verifier(c.HidesOutput())}
+	if RunsServices(t.env, &t.tree.View) && c.touched {
+		units = &revert.Units{Run: t.env.Run, Active: slices.Concat(active, c.Running), Verifier: verifier(c.HidesOutput())}
 
 		if c.restarted || t.Undoes != 0 {
 			units.Listed = c.Units

@@ -84,6 +84,18 @@ func (freebsd) set(ctx context.Context, c handler.Call, want desired, setting st
 	name := rcd.Name(want.unit)
 	to := want.settings[setting]
 
+	forth := rcd.Command(verbFor(setting, to), name)
+	c.ToRedo(forth...)
+
+	record := c.OnRollback
+	if setting == active && !to {
+		record = c.AfterRollback
+	}
+
+	if err := record(ctx, rcd.Command(verbFor(setting, !to), name)...); err != nil {
+		return err
+	}
+
 	switch {
 	case setting == active && to:
 		return startService(ctx, c, name, now[active].Value == crashLooping)
@@ -91,12 +103,7 @@ func (freebsd) set(ctx context.Context, c handler.Call, want desired, setting st
 		return rcd.Client{Run: c.Run}.Do(ctx, "stop", name)
 	}
 
-	verb := "disable"
-	if to {
-		verb = "enable"
-	}
-
-	_, err := c.Run.Run(ctx, command.Cmd{Argv: []string{"service", name, verb}})
+	_, err := c.Run.Run(ctx, command.Cmd{Argv: forth})
 	return err
 }
 

@@ -1,7 +1,9 @@
 package service
 
 import (
+	"context"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -11,7 +13,9 @@ import (
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/hosttest"
 	"github.com/tlspu/keel/test/recorded"
 )
 
@@ -152,5 +156,28 @@ func TestFind_namesWhatIsMissing(t *testing.T) {
 	declared, _, err := New().Observe(t.Context(), contract.Call(t, t.TempDir(), nil, map[string]string{"unit": "web", enabled: "true"}).Request)
 	if err == nil || !strings.Contains(err.Error(), "no supported init system found: need systemd, OpenRC or FreeBSD rc") || errors.Is(err, os.ErrNotExist) {
 		t.Errorf("got %v, %v", declared, err)
+	}
+}
+
+func TestFreeBSD_recordsTheWayBackFirst(t *testing.T) {
+	for _, tt := range []struct{ unit, active, want string }{
+		{"sshd", "false", "[service sshd onestart] [service sshd onestop] true"},
+		{"cron", "true", "[service cron onestop] [service cron onestart] false"},
+	} {
+		h := hosttest.NewFreeBSD(t)
+		h.Write("/etc/rc.d/"+tt.unit, "")
+
+		full := host.RecorderFunc(func(_ context.Context, c host.Change) error {
+			return fmt.Errorf("%v %v %t", c.Command, c.Redo, c.Deferred)
+		})
+
+		machine := contract.Machine(t, h.Root, h).WithUndo(full)
+
+		spec := handler.Spec{ID: "sample", Handler: New(), Params: map[string]string{"unit": tt.unit, active: tt.active}}
+		h.ExpectError(drift.Ensure(t.Context(), machine.Target(spec), drift.Options{}).Err, tt.want)
+
+		if h.Ran() != "" {
+			t.Errorf("ran %s", h.Ran())
+		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/rcd"
 	"github.com/tlspu/keel/core/systemd"
 )
 
@@ -190,13 +191,20 @@ func (h Handler) ensure(ctx context.Context, c handler.Call, want desired) (chan
 	return changed, want.refusal(now)
 }
 
-// Preview implements handler.Previewer, with the commands that stand for the declared settings under systemd.
+// Preview implements handler.Previewer, with the commands that stand for the declared settings under systemd or rc.d.
 func (Handler) Preview(_ context.Context, req handler.Request) (p handler.Preview, err error) {
 	list, err := read(req.Values())
+	usesRC, _ := rcd.Installed(req.Files) // Observe reports that
 
 	for _, want := range list {
 		for _, setting := range want.order() {
-			p.Commands = append(p.Commands, []string{"systemctl", verbFor(setting, want.settings[setting]), "--", want.unit})
+			verb := verbFor(setting, want.settings[setting])
+
+			if usesRC {
+				p.Commands = append(p.Commands, rcd.Command(verb, want.unit))
+			} else {
+				p.Commands = append(p.Commands, []string{"systemctl", verb, "--", want.unit})
+			}
 		}
 	}
 

@@ -110,7 +110,7 @@ func (d desired) observe(ctx context.Context, req handler.Request) (*observation
 // rejectsLocked reports whether sshd would turn away even the keys of a user that useradd has locked.
 func rejectsLocked(files *host.View) bool {
 	sshd, err := accounts.LoadSSHDConfig(files)
-	return err == nil && sshd.RejectsLocked() && !usesPW(files)
+	return err == nil && sshd.RejectsLocked()
 }
 
 // groupsOf returns the supplementary groups of a user, sorted.
@@ -246,22 +246,17 @@ func (o *observation) passwordLock(want desired, files *host.View) {
 	}
 
 	note := ""
-	if !*want.locked && withoutLock(hash) == "" {
+	if !*want.locked && accounts.WithoutLock(hash) == "" {
 		note = "the user has no password to unlock: set one with passwd, or omit passwordLocked"
 	}
 
 	o.field("passwordLocked", *want.locked, is, note)
 }
 
-// withoutLock removes the prefixes that disable a password, including that of pw lock.
-func withoutLock(hash string) string {
-	return strings.TrimLeft(strings.TrimPrefix(hash, "*LOCKED*"), "!*")
-}
-
 func passwordHash(files *host.View, entry []string) (string, error) {
 	switch {
-	case usesPW(files):
-		return hashIn(files, masterPasswd, entry[0])
+	case accounts.UsesPW(files):
+		return hashIn(files, accounts.MasterPasswd, entry[0])
 	case entry[1] == "x":
 		return hashIn(files, "/etc/shadow", entry[0])
 	default:
@@ -283,8 +278,8 @@ func hashIn(files *host.View, file, user string) (string, error) {
 	}
 
 	repair := "pwconv"
-	if file == masterPasswd {
-		repair = "pwd_mkdb -p " + masterPasswd
+	if file == accounts.MasterPasswd {
+		repair = "pwd_mkdb -p " + accounts.MasterPasswd
 	}
 
 	return "", fmt.Errorf("%s has no entry for %s: run %s", file, user, repair)

@@ -60,7 +60,7 @@ func (Handler) Capture(ctx context.Context, req handler.Request) (handler.Object
 				return nil, err
 			}
 
-			state[key] = strconv.FormatBool(withoutLock(hash) != hash)
+			state[key] = strconv.FormatBool(accounts.WithoutLock(hash) != hash)
 		}
 	}
 
@@ -161,7 +161,7 @@ func planRemoval(ctx context.Context, req handler.Request, entry []string) pruni
 	uid := entry[uidField]
 	removal := pruning{params: map[string]string{"name": name, "ensure": "absent"}}
 
-	if hash, err := passwordHash(req.Files, entry); err != nil || withoutLock(hash) != "" {
+	if hash, err := passwordHash(req.Files, entry); err != nil || accounts.WithoutLock(hash) != "" {
 		removal.loss = "its password is lost"
 	}
 

@@ -227,10 +227,6 @@ const unit = "keel-users"
 // transaction runs a command that must not stop halfway: a user could lack a home. Where
 // systemd runs, it survives this process.
 func transaction(ctx context.Context, c handler.Call, argv ...string) error {
-	if usesPW(c.Files) {
-		return runPW(ctx, c, argv)
-	}
-
 	_, err := c.Run.Run(ctx, command.Cmd{Argv: argv, Finish: true, Unit: unit})
 	if errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf(

@@ -12,6 +12,7 @@ import (
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/rcd"
 )
 
 // commandTimeout bounds a command that takes back a change, such as stopping a unit.
@@ -237,7 +238,7 @@ func (r *Restoration) restoreFile(ctx context.Context, c handler.Call, record *h
 }
 
 func (r *Restoration) run(ctx context.Context, c handler.Call, argv []string) error {
-	_, err := c.Run.Run(ctx, command.Cmd{
+	err := rcd.Replay(ctx, c.Run, command.Cmd{
 		Argv:    argv,
 		Env:     []string{handler.PruneVariable + "=1"},
 		Timeout: commandTimeout,

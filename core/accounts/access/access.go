@@ -20,7 +20,7 @@ type Level int
 const (
 	None Level = iota
 	Login
-	Admin // root, or all commands through sudo
+	Admin // root, or all commands through sudo; on FreeBSD also through su or doas
 )
 
 // An Account holds what decides whether a user can log in.
@@ -44,9 +44,10 @@ type Host struct {
 	Name     string // which rules of sudo can depend on
 	Accounts map[string]Account
 
-	sshd    accounts.SSHDConfig
-	sudoers accounts.Sudoers
-	now     time.Time
+	sshd      accounts.SSHDConfig
+	rootRules map[string]accounts.Sudoers // by their program
+	isFreeBSD bool
+	now       time.Time
 	// programs tells for sshd, sudo and the shells whether they can run. A copy of /etc has none of them, so only
 	// those count as missing that an earlier state had: lost.
 	programs map[string]bool
@@ -69,10 +70,7 @@ func (h Host) Level(a Account) Level {
 		return None
 	}
 
-	sudo, needsPassword := h.sudoers.Allows(a.Name, groups, h.Name)
-	sudoWorks := sudo && !h.lost[SudoProgram] && (a.Usable || !needsPassword)
-
-	if a.UID == 0 || sudoWorks {
+	if _, certainly := h.becomesRoot(a); certainly {
 		return Admin
 	}
 
@@ -95,7 +93,7 @@ func (h Host) possibleLevel(a Account) Level {
 		return None
 	}
 
-	if a.UID == 0 || (h.sudoers.MayAllow(a.Name, groups) && !h.lost[SudoProgram]) {
+	if possibly, _ := h.becomesRoot(a); possibly {
 		return Admin
 	}
 
@@ -104,7 +102,7 @@ func (h Host) possibleLevel(a Account) Level {
 
 // isEnabled reports whether an account has a shell, and has neither expired nor been locked.
 func (h Host) isEnabled(a Account) bool {
-	if h.lost[SSHDProgram] || h.lost[a.Shell] || (h.onlyRoot && a.UID != 0) {
+	if h.lost[SSHDProgram] || h.lacks(a.Shell) || (h.onlyRoot && a.UID != 0) {
 		return false
 	}
 

@@ -13,9 +13,9 @@ type LockoutError struct{ Reason string }
 
 func (e *LockoutError) Error() string { return e.Reason }
 
-// adminLevel is the level that it takes to administer the host. With a password for root, su will do.
+// adminLevel is the level that it takes to administer the host. With a password for root, the su of Linux will do.
 func (h Host) adminLevel() Level {
-	if h.best() == Login && h.Accounts["root"].Usable {
+	if !h.isFreeBSD && h.best() == Login && h.Accounts["root"].Usable {
 		return Login
 	}
 

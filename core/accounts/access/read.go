@@ -39,14 +39,14 @@ func Read(from Source) (h Host, err error) {
 		from.KeyFiles = from.Files
 	}
 
-	h = Host{Name: hostname(from.Files), Accounts: map[string]Account{}, now: from.Now}
+	h = Host{Name: hostname(from.Files), Accounts: map[string]Account{}, now: from.Now, isFreeBSD: accounts.UsesPW(from.Files)}
 
 	h.sshd, err = accounts.LoadSSHDConfig(from.Files)
 	if err != nil {
 		return h, err
 	}
 
-	h.sudoers, err = accounts.LoadSudoers(sudoFiles{from.Files})
+	h.rootRules, err = h.readRootRules(from.Files)
 	if err != nil {
 		return h, err
 	}
@@ -97,20 +97,30 @@ func Read(from Source) (h Host, err error) {
 
 	h.readPrograms(from.Files)
 
-	_, err = from.Files.Stat("/etc/nologin")
+	nologin := "/etc/nologin"
+	if h.isFreeBSD {
+		nologin = "/var/run/nologin"
+	}
+
+	_, err = from.Files.Stat(nologin)
 	h.onlyRoot = err == nil
 
 	return h, nil
 }
 
-// The programs that every login needs, besides its shell.
-const (
-	SSHDProgram = "/usr/sbin/sshd"
-	SudoProgram = "/usr/bin/sudo"
-)
+// SSHDProgram is what every login needs, besides its shell.
+const SSHDProgram = "/usr/sbin/sshd"
 
 func (h *Host) readPrograms(files Files) {
-	required := map[string]fs.FileMode{SSHDProgram: 0o100, SudoProgram: fs.ModeSetuid}
+	required := map[string]fs.FileMode{SSHDProgram: 0o100}
+	if h.isFreeBSD {
+		required[suProgram] = fs.ModeSetuid
+	}
+
+	for program := range h.rootRules {
+		required[program] = fs.ModeSetuid
+	}
+
 	for _, a := range h.Accounts {
 		if path.IsAbs(a.Shell) {
 			required[a.Shell] = 0o001

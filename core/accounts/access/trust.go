@@ -14,6 +14,7 @@ import (
 type FileTrust struct {
 	files       Files
 	strictModes bool
+	isFreeBSD   bool
 	// owners is false for a tree that was copied without its ownership.
 	owners bool
 }
@@ -25,6 +26,7 @@ func NewFileTrust(files Files, sshd accounts.SSHDConfig) FileTrust {
 	return FileTrust{
 		files:       files,
 		strictModes: !strings.EqualFold(cmp.Or(sshd.Values("StrictModes")...), "no"),
+		isFreeBSD:   accounts.UsesPW(files),
 		owners:      err == nil && passwd.UID == 0,
 	}
 }
@@ -83,7 +85,7 @@ func (t FileTrust) writableByOthers(a Account, info host.Info) bool {
 	}
 
 	ownGroup := info.GID == a.GID && a.Primary == a.Name // Debian's sshd allows such a group to write
-	groupWrites := info.Mode()&0o020 != 0 && !ownGroup
+	groupWrites := info.Mode()&0o020 != 0 && (t.isFreeBSD || !ownGroup)
 	ownedByOther := info.UID != 0 && info.UID != a.UID
 
 	return groupWrites || ownedByOther

@@ -61,7 +61,7 @@ func Predict(files accounts.Files, argv []string) (*host.AccountState, error) {
 		after[gidKey] = unknownID
 		after[ownGroupKey] = cmp.Or(before[ownGroupKey], unknownID)
 		after[homeKey] = path.Join("/home", a.Name)
-		after[passwordKey] = "!"
+		after[passwordKey] = lockOf(files)
 	case argv[0] == "groupadd":
 		after[gidKey] = unknownID
 	}
@@ -71,6 +71,15 @@ func Predict(files accounts.Files, argv []string) (*host.AccountState, error) {
 	}
 
 	return &host.AccountState{Kind: a.Kind, Name: a.Name, Before: before, After: after, Predicted: true}, err
+}
+
+// lockOf returns the prefix that disables a password. That of pw lock would also disable the user's keys.
+func lockOf(files accounts.Files) string {
+	if accounts.UsesPW(files) {
+		return "*"
+	}
+
+	return "!"
 }
 
 func (s State) applyOptions(files accounts.Files, options []string) error {
@@ -83,7 +92,9 @@ func (s State) applyOptions(files accounts.Files, options []string) error {
 
 		switch {
 		case option == "-L":
-			s[passwordKey] = "!" + strings.TrimPrefix(s[passwordKey], "!")
+			s[passwordKey] = lockOf(files) + strings.TrimPrefix(s[passwordKey], lockOf(files))
+		case option == "-U" && accounts.UsesPW(files):
+			s[passwordKey] = cmp.Or(accounts.WithoutLock(s[passwordKey]), "*")
 		case option == "-U":
 			s.set(passwordKey, strings.TrimPrefix(s[passwordKey], "!"))
 		case i == len(options)-1: // the others have a value
@@ -109,15 +120,10 @@ func (s State) applyOptions(files accounts.Files, options []string) error {
 }
 
 // Recording returns a runner that tells a recorder what each of the tools is about to change, and what it
-// has changed. A change by pw(8) is recorded as irreversible.
+// has changed.
 func Recording(run command.Runner, tree *host.Tree, to host.Recorder) command.Runner {
 	return command.RunnerFunc(func(ctx context.Context, c command.Cmd) (out []byte, err error) {
 		change, err := Predict(tree, c.Argv)
-
-		if usesPW := !c.Query && len(c.Argv) > 3 && c.Argv[0] == "pw"; usesPW {
-			record := host.UndoRecord{Irreversible: strings.Join(c.Argv[:4], " ")}
-			err = to.Record(ctx, host.Change{UndoRecord: record})
-		}
 
 		switch {
 		case err != nil:
@@ -164,7 +170,7 @@ func Record(
 	return errors.Join(changeErr, err)
 }
 
-// preserveNewHome records the files that useradd is about to copy from /etc/skel.
+// preserveNewHome records the files that useradd is about to copy from its skeleton.
 func preserveNewHome(ctx context.Context, tree *host.Tree, to host.Recorder, argv []string, change *host.AccountState) error {
 	if argv[0] != "useradd" || !slices.Contains(argv, "-m") {
 		return nil
@@ -179,8 +185,16 @@ func preserveNewHome(ctx context.Context, tree *host.Tree, to host.Recorder, arg
 		return nil
 	}
 
-	return tree.Preserve(ctx, to, host.Replace, copiesOf(tree, "/etc/skel", home)...)
+	skeleton := "/etc/skel"
+	if accounts.UsesPW(tree) {
+		skeleton = pwSkeleton
+	}
+
+	return tree.Preserve(ctx, to, host.Replace, copiesOf(tree, skeleton, home)...)
 }
+
+// pwSkeleton has files such as dot.profile, which pw copies to .profile.
+const pwSkeleton = "/usr/share/skel"
 
 // copiesOf returns the paths that copying a template to name creates.
 func copiesOf(tree *host.Tree, template, name string) []string {
@@ -189,7 +203,12 @@ func copiesOf(tree *host.Tree, template, name string) []string {
 	if info, err := tree.Lstat(template); err == nil && info.IsDir() {
 		entries, _ := tree.List(template) // an undo then names the directory as not empty
 		for _, entry := range entries {
-			all = append(all, copiesOf(tree, path.Join(template, entry), path.Join(name, entry))...)
+			copied := entry
+			if strings.HasPrefix(template, pwSkeleton) && strings.HasPrefix(entry, "dot.") {
+				copied = strings.TrimPrefix(entry, "dot")
+			}
+
+			all = append(all, copiesOf(tree, path.Join(template, entry), path.Join(name, copied))...)
 		}
 	}
 

@@ -19,12 +19,16 @@ type Reversal struct {
 	Want State
 	// Overwrites names the fields whose later changes would be lost.
 	Overwrites []string
+
+	usesPW bool
 }
 
 // Reverse plans the way back. Fields that the change left alone stay as they are. It fails if the account has
 // been removed since, or if its name or number belongs to another one now.
 func Reverse(files accounts.Files, change *host.AccountState) (r Reversal, err error) {
 	r.Account = AccountOf(change)
+	r.usesPW = accounts.UsesPW(files)
+
 	before := State(change.Before)
 	after := State(change.After)
 
@@ -45,7 +49,7 @@ func Reverse(files accounts.Files, change *host.AccountState) (r Reversal, err e
 		r.planRemoval(before, after, change.Predicted)
 		return r, nil
 	case !after.Exists():
-		r.planCreation(before)
+		r.planCreation(before, lockOf(files))
 	case !r.Now.Exists():
 		return r, fmt.Errorf("the %s was removed since", r.Kind)
 	default:
@@ -77,17 +81,17 @@ func (r *Reversal) planRemoval(before, after State, predicted bool) {
 	}
 }
 
-func (r *Reversal) planCreation(before State) {
+func (r *Reversal) planCreation(before State, noPassword string) {
 	r.Want = maps.Clone(before)
 	if !r.Now.Exists() {
 		return
 	}
 
 	// An interrupted reversal has created the account, but has not set its password or its ages.
-	hasOtherPassword := r.Now[passwordKey] != "!" && r.Now[passwordKey] != before[passwordKey]
+	hasOtherPassword := r.Now[passwordKey] != noPassword && r.Now[passwordKey] != before[passwordKey]
 
 	for _, key := range r.Now.differences(before) {
-		if hasOtherPassword || !slices.Contains(columns(shadowFile), key) {
+		if hasOtherPassword || !slices.Contains(shadowKeys(), key) {
 			r.Overwrites = append(r.Overwrites, key)
 		}
 	}
@@ -106,7 +110,7 @@ func (r *Reversal) planFields(before, after State) {
 
 // fitToOthers drops the memberships of accounts that are gone, and fails if another one has taken the number.
 func (r *Reversal) fitToOthers(files accounts.Files) error {
-	peers, err := readTable(files, r.files()[0])
+	peers, err := readTable(files, r.files(files)[0])
 	if err != nil {
 		return err
 	}
@@ -151,7 +155,7 @@ func (r *Reversal) KeepLater() {
 	}
 }
 
-// Commands returns what leads from Now to Want. The hash of a password is never an argument.
+// Commands returns what leads from Now to Want, for a Native runner. The hash of a password is never an argument.
 func (r *Reversal) Commands() []command.Cmd {
 	switch {
 	case maps.Equal(r.Now, r.Want):
@@ -180,11 +184,14 @@ func (r *Reversal) groupCommands() (all []command.Cmd) {
 		all = append(all, tool(r.Name, "groupadd", "-g", r.Want[gidKey]))
 	}
 
-	if !slices.Equal(r.Now.members(), r.Want.members()) {
-		all = append(all, tool(r.Name, "gpasswd", "-M", strings.Join(r.Want.members(), ",")))
+	switch members := strings.Join(r.Want.members(), ","); {
+	case slices.Equal(r.Now.members(), r.Want.members()):
+		return all
+	case r.usesPW:
+		return append(all, pw("groupmod", r.Name, "-M", members))
+	default:
+		return append(all, tool(r.Name, "gpasswd", "-M", members))
 	}
-
-	return all
 }
 
 // removeUser takes the groups away first, because userdel fails while the user has a process.
@@ -206,8 +213,6 @@ func (r *Reversal) ownGroup() []command.Cmd {
 }
 
 func (r *Reversal) useradd() []string {
-	const firstPerson = 1000 // the default UID_MIN of login.defs(5)
-
 	if uid, err := accounts.Number(r.Want[uidKey]); err == nil && uid < firstPerson {
 		return []string{"useradd", "-M", "-r"}
 	}
@@ -237,9 +242,15 @@ func (r *Reversal) userCommand(argv ...string) []command.Cmd {
 }
 
 func (r *Reversal) shadowCommands() (all []command.Cmd) {
-	keys := columns(shadowFile)
+	keys := shadowKeys()
 	if !slices.ContainsFunc(keys, func(key string) bool { return r.Now[key] != r.Want[key] }) {
 		return nil
+	}
+
+	if r.usesPW {
+		options := []string{"-L", r.Want[classKey], "-p", cmp.Or(r.Want[deadlineKey], "0"), "-e", cmp.Or(r.Want[endKey], "0")}
+
+		return []command.Cmd{withPassword(pw("usermod", r.Name, options...), r.Want[passwordKey])}
 	}
 
 	if r.Now[passwordKey] != r.Want[passwordKey] {

@@ -1,5 +1,5 @@
 // Package tools predicts, records and reverts what useradd, usermod, userdel, groupadd and groupdel do to one
-// account. It reads the account files, but only the tools of the shadow suite change them.
+// account. It reads the account files, but only the tools of the shadow suite change them, or pw(8) on FreeBSD.
 package tools
 
 import (
@@ -24,11 +24,14 @@ const (
 
 	// maxFile limits each of them, in bytes.
 	maxFile = 16 << 20
+
+	// firstPerson is the default UID_MIN of login.defs(5).
+	firstPerson = 1000
 )
 
 // IsAccountFile reports whether a path is one that State describes.
 func IsAccountFile(path string) bool {
-	return path == passwdFile || path == shadowFile || path == groupFile
+	return path == passwdFile || path == shadowFile || path == groupFile || path == accounts.MasterPasswd
 }
 
 // An Account is a user or a group.
@@ -56,6 +59,11 @@ const (
 	passwordKey = "password"
 	changedKey  = "password date"
 
+	// Of master.passwd(5). The times are in Unix seconds.
+	classKey    = "login class"
+	deadlineKey = "password deadline"
+	endKey      = "expiry time"
+
 	// memberPrefix is followed by a group of the user, or a user in the group.
 	memberPrefix = "member "
 	// ownGroupKey has the GID of the group with the name of a user, which useradd and userdel also change.
@@ -70,10 +78,15 @@ func columns(file string) []string {
 		return []string{"", uidKey, gidKey, "comment", homeKey, "shell"}
 	case shadowFile:
 		return []string{passwordKey, changedKey, "minimum age", "maximum age", "warning", "inactivity", "expiry", ""}
+	case accounts.MasterPasswd:
+		return []string{passwordKey, "", "", classKey, deadlineKey, endKey, "", "", ""}
 	default:
 		return []string{"", gidKey, ""}
 	}
 }
+
+// shadowKeys returns the keys of the files that have the hashes.
+func shadowKeys() []string { return slices.Concat(columns(shadowFile), columns(accounts.MasterPasswd)) }
 
 // Exists reports whether there is such an account.
 func (s State) Exists() bool { return s[gidKey] != "" }
@@ -146,19 +159,22 @@ func (t table) row(name string) []string {
 }
 
 // files returns the files in which the account has a line.
-func (a Account) files() []string {
-	if a.Kind == Group {
+func (a Account) files(machine accounts.Files) []string {
+	switch {
+	case a.Kind == Group:
 		return []string{groupFile}
+	case accounts.UsesPW(machine):
+		return []string{passwdFile, accounts.MasterPasswd}
+	default:
+		return []string{passwdFile, shadowFile}
 	}
-
-	return []string{passwdFile, shadowFile}
 }
 
 // Read returns the present state. It fails if a file is unreadable.
 func (a Account) Read(files accounts.Files) (State, error) {
 	s := State{}
 
-	for _, file := range a.files() {
+	for _, file := range a.files(files) {
 		t, err := readTable(files, file)
 		if err != nil {
 			return nil, err
@@ -207,7 +223,7 @@ func (a Account) noteGroup(s State, group []string) {
 
 // Stage gives the account a state in a draft.
 func (a Account) Stage(draft *host.Draft, s State) error {
-	for _, file := range a.files() {
+	for _, file := range a.files(draft) {
 		err := stageTable(draft, file, func(t table) table {
 			t = slices.DeleteFunc(t, func(row []string) bool { return row[0] == a.Name })
 			if !s.Exists() {
@@ -282,7 +298,7 @@ func Describe(before, after State) (lines []string) {
 
 	for _, key := range before.differences(after) {
 		name, isMembership := strings.CutPrefix(key, memberPrefix)
-		isDetail := !bothExist && slices.Contains(columns(shadowFile), key)
+		isDetail := !bothExist && slices.Contains(shadowKeys(), key)
 
 		switch {
 		case isDetail, key == ownGroupKey, key == changedKey:
@@ -306,7 +322,7 @@ func passwordStatus(hash string) string {
 	switch {
 	case hash == "":
 		return "empty"
-	case hash[0] == '!':
+	case hash[0] == '!', hash[0] == '*' && len(hash) > 1:
 		return "locked"
 	case hash[0] == '*':
 		return "none"

@@ -99,7 +99,7 @@ func TestCombine_leavesOutWhatOthersDidInBetween(t *testing.T) {
 func TestRecording_runsNothingThatItCannotRecord(t *testing.T) {
 	full := host.RecorderFunc(func(context.Context, host.Change) error { return fs.ErrInvalid })
 
-	for _, line := range []string{"userdel -- dana", "groupdel -- adm", "pw userdel -n dana"} {
+	for _, line := range []string{"userdel -- dana", "groupdel -- adm"} {
 		h := hosttest.New(t)
 
 		if _, err := tools.Recording(h, h.Tree, full).Run(t.Context(), command.Cmd{Argv: strings.Fields(line)}); err == nil || h.Ran() != "" {
@@ -236,7 +236,7 @@ func TestPredict_seesWhatTakesAccessAway(t *testing.T) {
 		"-e 1":           "[expiry:  -> 1]",
 		"-d /srv":        "[home: /home/ops -> /srv]",
 		"-a -G adm,dana": "[membership: +adm membership: +dana]",
-		"-p *$y$hash":    "[password: none -> none]",
+		"-p *$y$hash":    "[password: none -> locked]",
 	} {
 		change := pretend(h, host.NewDraft(&h.Tree.View), "usermod "+options+" -- ops")[0]
 		if got := fmt.Sprint(tools.Describe(change.Before, change.After)); got != want {

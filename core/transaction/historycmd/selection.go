@@ -174,3 +174,16 @@ func (s *selection) Document() *history.Document {
 
 	return sum
 }
+
+// interruptedUnits returns the services of rc.d that a failed change may have left down.
+func (s *selection) interruptedUnits() (units []string) {
+	for _, v := range s.versions {
+		if v.Result != history.Applied {
+			units = append(units, v.Running...)
+		}
+	}
+
+	slices.Sort(units)
+
+	return slices.Compact(units)
+}

@@ -102,9 +102,16 @@ func (u *undo) prepare(records []*host.UndoRecord) {
 	// If nothing is left to do, an earlier undo may have been killed before its restarts.
 	onlyKeeps := len(u.plan.Problems()) > 0 && !slices.ContainsFunc(u.plan.Actions(), (*revert.Action).Acts)
 
-	if transaction.Booted(&u.tree.View) && !onlyKeeps {
+	if transaction.RunsServices(u.env, &u.tree.View) && !onlyKeeps {
 		verifier := systemd.Verifier{Window: time.Second, Sensitive: func(string) bool { return doc.HidesOutput() }}
-		u.units = &revert.Units{Run: u.env.Run, Listed: doc.Units, Verifier: verifier, Strict: true}
+		u.units = &revert.Units{
+			Run:      u.env.Run,
+			Listed:   doc.Units,
+			Active:   u.interruptedUnits(),
+			Verifier: verifier,
+			Strict:   true,
+			Note:     func(text string) { warn(u.env, text) },
+		}
 	}
 }
 
@@ -184,9 +191,9 @@ func (u *undo) checkPrograms() error {
 		return fmt.Errorf("this would run programs from %s as root: if you trust that tree, add --run-root-tools", u.env.Root)
 	}
 
-	hasOtherInit := u.env.Root == "/" && !transaction.Booted(&u.tree.View)
+	hasOtherInit := u.env.Root == "/" && !transaction.RunsServices(u.env, &u.tree.View)
 	if units := u.Document().Units; hasOtherInit && len(units.All()) > 0 {
-		return fmt.Errorf("without systemd, keel undo cannot %s: apply the earlier document instead", units)
+		return fmt.Errorf("without systemd or rc.d, keel undo cannot %s: apply the earlier document instead", units)
 	}
 
 	return nil
@@ -206,7 +213,7 @@ func (u *undo) checkAccess(ctx context.Context) error {
 		warn(u.env, report.OneLine(err))
 		return nil
 	default:
-		return fmt.Errorf("%w; to go ahead, use --confirm-within or --allow-lockout", err)
+		return u.transaction.WithRemedy(err)
 	}
 }
 

@@ -198,3 +198,30 @@ func TestSelection_isAsCarefulAsAnyOfItsDocuments(t *testing.T) {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
 }
+
+func TestUndo_startsOnlyWhatAFailedChangeHasLeftDownUnderRC(t *testing.T) {
+	for result, want := range map[history.Result]string{
+		history.Applied: "service sshd onereload",
+		history.Failed:  "service sshd onereload; service a onestart",
+	} {
+		rc := hosttest.NewFreeBSD(t)
+
+		f := newFixture(t)
+		f.Host = rc.Host
+
+		units := restart.Units{Restart: []string{"a", "b"}, Reload: []string{"sshd"}}
+		f.add(history.Document{Name: "a", Units: units, Running: []string{"a.service"}, Result: result}, "/etc/a", "1")
+
+		var warnings strings.Builder
+
+		env := rc.Env()
+		env.Out = io.Discard
+		env.Err = &warnings
+
+		f.Must(new(undoSettings).run(t.Context(), env, f.backends(), f.Tree))
+
+		if f.Ran() != want || !strings.Contains(warnings.String(), "run service b onestart") {
+			t.Errorf("%s: ran %q, and said %s", result, f.Ran(), &warnings)
+		}
+	}
+}

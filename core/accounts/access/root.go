@@ -1,0 +1,104 @@
+package access
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/tlspu/keel/core/accounts"
+)
+
+// The programs through which a user becomes root.
+const (
+	SudoProgram = "/usr/bin/sudo"
+
+	// On FreeBSD.
+	suProgram        = "/usr/bin/su"
+	localSudoProgram = "/usr/local/bin/sudo"
+	localDoasProgram = "/usr/local/bin/doas"
+)
+
+// ProgramOf returns the program of a package that administrators may depend on, or "".
+func ProgramOf(files accounts.Files, pkg string) string {
+	switch {
+	case pkg == "":
+		return ""
+	case accounts.UsesPW(files):
+		return map[string]string{
+			"sudo":        localSudoProgram,
+			"doas":        localDoasProgram,
+			"opendoas":    localDoasProgram,
+			"bash":        "/usr/local/bin/bash",
+			"zsh":         "/usr/local/bin/zsh",
+			"fish":        "/usr/local/bin/fish",
+			"FreeBSD-ssh": SSHDProgram,
+		}[pkg]
+	}
+
+	return map[string]string{
+		"sudo":           SudoProgram,
+		"openssh":        SSHDProgram,
+		"openssh-server": SSHDProgram,
+		"openssh-client": SSHDProgram, // Debian's server depends on it
+	}[pkg]
+}
+
+// readRootRules returns the rules of each program that runs commands as root.
+func (h Host) readRootRules(files Files) (map[string]accounts.Sudoers, error) {
+	sudo, sudoErr := accounts.LoadSudoers(sudoFiles{files})
+	if !h.isFreeBSD {
+		return map[string]accounts.Sudoers{SudoProgram: sudo}, sudoErr
+	}
+
+	doas, doasErr := accounts.LoadDoas(sudoFiles{files}, "/usr/local/etc/doas.conf")
+
+	return map[string]accounts.Sudoers{localSudoProgram: sudo, localDoasProgram: doas}, cmp.Or(sudoErr, doasErr)
+}
+
+// lacks reports whether a program cannot run. FreeBSD comes without sudo and bash, so there it must be seen.
+func (h Host) lacks(program string) bool {
+	works, isKnown := h.programs[program]
+
+	return h.lost[program] || (h.isFreeBSD && h.programs[SSHDProgram] && isKnown && !works)
+}
+
+// becomesRoot reports whether an account that has logged in may be able to act as root, and whether it certainly is.
+func (h Host) becomesRoot(a Account) (possibly, certainly bool) {
+	if a.UID == 0 || h.maySu(a) {
+		return true, true
+	}
+
+	for program, rules := range h.rootRules {
+		if h.lacks(program) {
+			continue
+		}
+
+		allowed, needsPassword := rules.Allows(a.Name, a.AllGroups(), h.Name)
+
+		possibly = possibly || rules.MayAllow(a.Name, a.AllGroups())
+		certainly = certainly || (allowed && (a.Usable || !needsPassword))
+	}
+
+	return possibly, certainly
+}
+
+// maySu follows FreeBSD's /etc/pam.d/su, which takes a member of wheel, and root's password if there is one.
+func (h Host) maySu(a Account) bool {
+	root := h.Accounts["root"]
+
+	hasShell := accounts.IsShell(root.Shell) && !h.lacks(root.Shell)
+	isOpen := (root.Usable || root.Empty) && !root.Expired(h.now) && hasShell
+
+	return h.isFreeBSD && isOpen && !h.lacks(suProgram) && slices.Contains(a.AllGroups(), "wheel")
+}
+
+// NeedsSudo reports whether an administrator depends on sudo, and returns its path.
+func (h Host) NeedsSudo(a Account) (program string, needed bool) {
+	if !h.isFreeBSD {
+		return SudoProgram, a.UID != 0
+	}
+
+	h.lost = map[string]bool{localSudoProgram: true}
+	_, hasOtherWay := h.becomesRoot(a)
+
+	return localSudoProgram, !hasOtherWay
+}

@@ -1,0 +1,54 @@
+package accounts
+
+import (
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/tlspu/keel/core/host"
+)
+
+// MasterPasswd has the password hashes on FreeBSD. See master.passwd(5).
+const MasterPasswd = "/etc/master.passwd"
+
+// pwLock is what pw lock puts before a hash. It also keeps a user with a key out.
+const pwLock = "*LOCKED*"
+
+// UsesPW reports whether a machine is FreeBSD, which manages its accounts with pw(8).
+func UsesPW(files Files) bool {
+	_, err := files.Read(MasterPasswd, maxAccounts)
+
+	return !host.IsMissing(err)
+}
+
+// WithoutLock removes the prefixes that disable the hash of a password.
+func WithoutLock(hash string) string {
+	return strings.TrimLeft(strings.TrimPrefix(hash, pwLock), "!*")
+}
+
+// masterPassword takes an entry of master.passwd(5).
+func masterPassword(fields []string) Password {
+	hash := fields[1]
+
+	p := Password{
+		Usable:  strings.HasPrefix(hash, "$"),
+		Empty:   hash == "",
+		Locked:  strings.HasPrefix(hash, pwLock),
+		Expires: unixTime(fields[6]),
+	}
+
+	if !p.Usable {
+		p.Lapses = unixTime(fields[5])
+	}
+
+	return p
+}
+
+// unixTime returns zero for a field that is not set.
+func unixTime(field string) time.Time {
+	if seconds, _ := strconv.ParseInt(field, 10, 64); seconds != 0 {
+		return time.Unix(seconds, 0)
+	}
+
+	return time.Time{}
+}

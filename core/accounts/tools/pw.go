@@ -1,0 +1,227 @@
+package tools
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"strconv"
+
+	"github.com/tlspu/keel/core/accounts"
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/host"
+)
+
+// Native returns a runner that does with pw(8) what useradd and its relatives would, if the machine is FreeBSD.
+// Other commands pass unchanged.
+func Native(run command.Runner, files *host.View) command.Runner {
+	return command.RunnerFunc(func(ctx context.Context, c command.Cmd) ([]byte, error) {
+		account, isTool := accountOf(c.Argv)
+		if !isTool || !accounts.UsesPW(files) {
+			return run.Run(ctx, c)
+		}
+
+		commands, err := translate(files, account, c.Argv)
+
+		for _, next := range commands {
+			if err == nil {
+				_, err = run.Run(ctx, next)
+			}
+		}
+
+		return nil, err
+	})
+}
+
+func pw(verb, name string, options ...string) command.Cmd {
+	return command.Cmd{Argv: append([]string{"pw", verb, "-n", name}, options...), Finish: true}
+}
+
+// A translation finds the commands of pw for one of the shadow suite.
+type translation struct {
+	Account
+
+	files   *host.View
+	options []string
+	before  State
+	after   State
+	users   table
+	groups  table
+}
+
+func translate(files *host.View, account Account, argv []string) ([]command.Cmd, error) {
+	change, err := Predict(files, argv)
+	users, usersErr := readTable(files, passwdFile)
+	groups, groupsErr := readTable(files, groupFile)
+
+	if err := cmp.Or(err, usersErr, groupsErr); err != nil {
+		return nil, err
+	}
+
+	t := translation{
+		Account: account,
+		files:   files,
+		options: argv[1 : len(argv)-2],
+		before:  change.Before,
+		after:   change.After,
+		users:   users,
+		groups:  groups,
+	}
+
+	switch argv[0] {
+	case "useradd":
+		return t.useradd()
+	case "usermod":
+		return t.usermod(), nil
+	case "userdel":
+		return t.userdel()
+	case "groupadd":
+		return t.groupadd()
+	default:
+		return t.groupdel()
+	}
+}
+
+func (t translation) has(option string) bool { return slices.Contains(t.options, option) }
+
+// shared returns those of some options with a value that are given. pw reads them as the shadow suite does.
+func (t translation) shared(names ...string) (options []string) {
+	for _, name := range names {
+		if at := slices.Index(t.options, name); at >= 0 {
+			options = append(options, t.options[at:at+2]...)
+		}
+	}
+
+	return options
+}
+
+func (t translation) useradd() ([]command.Cmd, error) {
+	id, err := t.idOption("-u")
+	if err != nil {
+		return nil, err
+	}
+
+	// The default comment of pw is not empty.
+	options := slices.Concat(id, t.shared("-g", "-G", "-s", "-d"), []string{"-c", t.after["comment"]})
+
+	// Unlike useradd, pw gives an existing directory a new owner and mode.
+	switch _, err := t.files.Lstat(t.after[homeKey]); {
+	case !t.has("-m"):
+	case host.IsMissing(err):
+		options = append(options, "-m")
+	case err != nil:
+		return nil, err
+	}
+
+	all := []command.Cmd{pw("useradd", t.Name, options...)}
+
+	// pw creates an empty mailbox, and the owner of a file is neither pruned nor taken back.
+	if _, err := t.files.Lstat(mailboxes); err == nil {
+		all = append(all, command.Cmd{Argv: []string{"find", path.Join(mailboxes, t.Name), "-type", "f", "-empty", "-delete"}})
+	}
+
+	return all, nil
+}
+
+const mailboxes = "/var/mail"
+
+// usermod changes the memberships one by one. pw usermod -G would first take the user out of all groups, even wheel.
+func (t translation) usermod() (all []command.Cmd) {
+	for _, group := range t.after.members() {
+		if t.before[memberPrefix+group] == "" {
+			all = append(all, pw("groupmod", group, "-m", t.Name))
+		}
+	}
+
+	switch options := t.shared("-u", "-g", "-c", "-d", "-s"); {
+	case t.before[passwordKey] != t.after[passwordKey]:
+		all = append(all, withPassword(pw("usermod", t.Name, options...), t.after[passwordKey]))
+	case len(options) > 0:
+		all = append(all, pw("usermod", t.Name, options...))
+	}
+
+	for _, group := range t.before.members() {
+		if t.after[memberPrefix+group] == "" {
+			all = append(all, pw("groupmod", group, "-d", t.Name))
+		}
+	}
+
+	return all
+}
+
+// withPassword makes pw usermod set a hash.
+func withPassword(c command.Cmd, hash string) command.Cmd {
+	if hash == "" {
+		c.Argv = append(c.Argv, "-w", "none")
+		return c
+	}
+
+	c.Argv = append(c.Argv, "-H", "0")
+	c.Stdin = []byte(hash + "\n")
+
+	return c
+}
+
+func (t translation) userdel() ([]command.Cmd, error) {
+	own := t.groups.row(t.Name)
+	removesGroup := own != nil && own[2] == t.before[gidKey] && own[3] == ""
+
+	if other := t.otherUserOfGroup(); removesGroup && other != "" {
+		return nil, fmt.Errorf("pw would remove group %s, the primary group of user %s: run pw groupmod %[1]s -m %[2]s first",
+			t.Name, other)
+	}
+
+	// With -V, pw leaves the mailbox and the crontab, as userdel does.
+	return []command.Cmd{{Argv: []string{"pw", "-V", "/etc", "userdel", "-n", t.Name}, Finish: true}}, nil
+}
+
+func (t translation) groupadd() ([]command.Cmd, error) {
+	if t.has("-f") && t.before.Exists() {
+		return nil, nil
+	}
+
+	id, err := t.idOption("-g")
+
+	return []command.Cmd{pw("groupadd", t.Name, id...)}, err
+}
+
+func (t translation) groupdel() ([]command.Cmd, error) {
+	if user := t.otherUserOfGroup(); user != "" {
+		return nil, fmt.Errorf("group %s is the primary group of user %s: remove that user first", t.Name, user)
+	}
+
+	return []command.Cmd{pw("groupdel", t.Name)}, nil
+}
+
+// otherUserOfGroup returns a user besides the account whose primary group has its GID, or "".
+func (t translation) otherUserOfGroup() string {
+	for _, user := range t.users {
+		if user[3] == t.before[gidKey] && t.Account != (Account{Kind: User, Name: user[0]}) {
+			return user[0]
+		}
+	}
+
+	return ""
+}
+
+// idOption gives a new system account the highest free number below those of people, as useradd does. The lower ones
+// are reserved for packages.
+func (t translation) idOption(option string) ([]string, error) {
+	const lowest = 100
+
+	if t.has(option) || !t.has("-r") {
+		return t.shared(option), nil
+	}
+
+	for id := firstPerson - 1; id >= lowest; id-- {
+		hasID := func(row []string) bool { return row[2] == strconv.Itoa(id) }
+
+		if !slices.ContainsFunc(t.users, hasID) && !slices.ContainsFunc(t.groups, hasID) {
+			return []string{option, strconv.Itoa(id)}, nil
+		}
+	}
+
+	return nil, errors.New("system: all numbers for system accounts are in use: declare one")
+}
