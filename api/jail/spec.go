@@ -208,7 +208,7 @@ func (Spec) fields() []field {
 		},
 		{
 			Key: "standby",
-			Description: "Linux only: the jail idles, and its command runs when a client attaches to it, as keel " +
+			Description: "The jail idles, and its command runs when a client attaches to it, as keel " +
 				"compose run does.",
 			Since:  1,
 			Change: Restart,

@@ -21,7 +21,8 @@ func (a *admission) checkSpec(ctx context.Context, wanted Record) error {
 
 	if len(spec.Parameters) > 0 && a.options.Driver.OS == "linux" {
 		return jailapi.Invalid.Errorf(
-			"spec.parameters only apply to FreeBSD: remove them; a Linux jail has its own System V IPC")
+			"spec.parameters only apply to FreeBSD: remove them, or the annotations in a Compose file; " +
+				"a Linux jail has its own System V IPC")
 	}
 
 	needsLinux := slices.IndexFunc(spec.Ports, func(port apijail.Port) bool { return !port.IsPortable() })
@@ -32,10 +33,6 @@ func (a *admission) checkSpec(ctx context.Context, wanted Record) error {
 
 	if field := spec.SingleHostField(); field != "" && !wanted.isStandalone() {
 		return jailapi.Invalid.Errorf("spec.%s only applies to a single host: remove it", field)
-	}
-
-	if spec.Standby && a.options.Driver.OS == "freebsd" {
-		return jailapi.Invalid.Errorf("spec.standby only works on Linux: use keel compose exec, or run --detach")
 	}
 
 	if err := isolation.CheckInternal(a.options.Driver.NotIsolated, spec); err != nil {
@@ -54,6 +51,12 @@ func (a *admission) checkSpec(ctx context.Context, wanted Record) error {
 
 	if err := a.options.Allowed.CheckSandbox(spec); err != nil {
 		return err
+	}
+
+	if check := a.options.Driver.CheckParameters; check != nil {
+		if err := check(ctx, spec.Parameters); err != nil {
+			return jailapi.Invalid.Errorf("spec.parameters: %v", err)
+		}
 	}
 
 	if check := a.options.Driver.CheckSandbox; check != nil {

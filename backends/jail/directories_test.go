@@ -178,14 +178,16 @@ func TestSnapshot_refusesADirectoryThatItsJailDoesNotUse(t *testing.T) {
 
 func TestAdmission_refusesWhatFreeBSDWouldIgnore(t *testing.T) {
 	b := newFixture(t)
-	b.wrap = func(d *driver.Driver) { d.OS = "freebsd" }
+	b.wrap = func(d *driver.Driver) {
+		d.OS = "freebsd"
+		d.CheckParameters = func(context.Context, map[string]string) error { return errors.New("no such ruleset") }
+	}
 	b.start()
 
 	private := func(s *apijail.Spec) {
 		s.Ports = []apijail.Port{{ContainerPort: 80, HostPort: 80, HostIP: "127.0.0.1"}}
 	}
-	standby := func(s *apijail.Spec) { s.Standby = true }
 
 	b.rejects(spec("web", private), jailapi.Invalid, "hostIP 127.0.0.1 only works on Linux")
-	b.rejects(spec("web", standby), jailapi.Invalid, "standby only works on Linux")
+	b.rejects(spec("web"), jailapi.Invalid, "spec.parameters: no such ruleset")
 }

@@ -123,6 +123,7 @@ func keyOf(field document.Path) string {
 		"hostname":        "hostname",
 		"image":           "image",
 		"lifecycle":       "stop_signal",
+		"parameters":      "annotations",
 		"ports":           "ports",
 		"readinessProbe":  "healthcheck",
 		"resources":       "deploy.resources",

@@ -100,7 +100,7 @@ func (s Source) parse(ctx context.Context, read *reading) (*types.Project, []Fin
 		return nil, nil, ErrNoFile
 	}
 
-	project, err := options.LoadProject(ctx)
+	project, err := s.loadProject(ctx, options)
 	if err != nil {
 		return nil, logged.warnings, withoutValue(err)
 	}
@@ -189,8 +189,6 @@ func (s Source) discover(read *reading) (*cli.ProjectOptions, error) {
 		checkDotEnv,
 		cli.WithEnvFiles(s.EnvFiles...),
 		cli.WithDotEnv,
-
-		cli.WithDefaultProfiles(s.Profiles...),
 	)
 }
 

@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/google/go-cmp/cmp"
+
 	"github.com/compose-spec/compose-go/v2/types"
 	"golang.org/x/sys/unix"
 
@@ -242,5 +244,34 @@ func TestFiles_areCheckedBeyondTheFirst(t *testing.T) {
 		if !strings.Contains(fmt.Sprint(err), "outside the project") {
 			t.Errorf("%s: got %v", text, err)
 		}
+	}
+}
+
+func TestLoad_aNumberAsAKeyOfAnExtensionChangesNothing(t *testing.T) {
+	const text = `x-base: &base {image: db, environment: {DB_PASSWORD: , MODE: 0755, TIME: 10:30, ON: yes}, dns: [192.0.2.1]}
+services:
+  db:
+    <<: *base
+    command:
+      - >
+        folded
+          and indented
+
+        text
+      - |2+
+          literal
+
+---
+services: {db: {dns: !reset []}}
+`
+
+	want, err := convert(t, text, false)
+	must(t, err)
+
+	got, err := convert(t, "x-docs: {ports: [{5432: SQL, 1.5: a, true: b}]}\n"+text, false)
+	must(t, err)
+
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Error(diff)
 	}
 }

@@ -46,7 +46,7 @@ func (c *converter) convertService(config types.ServiceConfig) {
 		"environment", "env_file", "secrets", "configs",
 		"restart", "healthcheck", "depends_on", "deploy", "scale",
 		"cpus", "mem_limit", "mem_reservation", "pids_limit",
-		"cap_add", "cap_drop", "devices", "sysctls", "read_only", "security_opt",
+		"cap_add", "cap_drop", "devices", "sysctls", "read_only", "security_opt", "annotations",
 		"volumes", "tmpfs", "shm_size",
 		"ports", "expose", "networks", "network_mode", "links", "container_name", "hostname",
 		"extra_hosts", "dns", "dns_search",
@@ -61,6 +61,7 @@ func (c *converter) convertService(config types.ServiceConfig) {
 
 	s.convertResources()
 	s.convertSecurity()
+	s.convertAnnotations()
 	s.convertMounts()
 	s.convertNames()
 	s.convertTrial()
@@ -196,13 +197,13 @@ func (s *service) convertImage() {
 	}
 
 	switch {
-	case strings.HasPrefix(config.Platform, "linux"):
-		s.warn(s.key("platform"), "is left out: the image for the host's architecture is used")
+	case strings.HasPrefix(config.Platform, "linux"), strings.HasPrefix(config.Platform, "freebsd"):
+		s.warn(s.key("platform"), "is left out: the image for the host's system and architecture is used")
 	case config.Platform != "":
 		s.fail(s.key("platform"), "only images for the host's own system can run")
 	}
 
-	if config.Runtime != "" && config.Runtime != "runc" {
+	if !slices.Contains([]string{"", "runc", "ocijail"}, config.Runtime) {
 		s.fail(s.key("runtime"), "is not supported: jails run with runc")
 	}
 }

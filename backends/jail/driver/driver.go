@@ -102,6 +102,8 @@ type Driver struct {
 	// CheckSandbox returns why Jails.Create would reject a sandbox, with the name of the field. That is
 	// ErrUnsupported for what the system lacks. It is nil for a simulation.
 	CheckSandbox func(context.Context, Sandbox) error
+	// CheckParameters is the same for Config.Parameters. It is nil if the system has none.
+	CheckParameters func(context.Context, map[string]string) error
 	// Sockets is only set for a simulation.
 	Sockets Sockets
 	// NewImage describes how an operator makes an image, such as base/15.0-web. dataset is its

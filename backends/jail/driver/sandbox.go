@@ -38,3 +38,7 @@ func TmpfsOptions(t apijail.Tmpfs) string {
 
 	return options
 }
+
+// Idle returns the arguments of a command that only waits. Every jail on Linux has this program, catatonit. Another
+// driver replaces it.
+func Idle() []string { return []string{"/dev/init", "-P"} }

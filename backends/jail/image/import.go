@@ -137,6 +137,11 @@ func (s *Store) selectImage(index v1.ImageIndex, depth int) (v1.Image, error) {
 		return d.Platform != nil && !d.Platform.Satisfies(s.platform())
 	})
 
+	found, err = s.closestRelease(found)
+	if err != nil {
+		return nil, err
+	}
+
 	found = slices.CompactFunc(lowestVariant(found), func(a, b v1.Descriptor) bool { return a.Digest == b.Digest })
 	if len(found) != 1 {
 		return nil, fmt.Errorf("the archive has %d images for %s: export exactly one", len(found), s.platform())

@@ -60,6 +60,7 @@ type Options struct {
 	Insecure []string      // registries that may use plain HTTP, besides loopback
 	MaxSize  int64         // of an unpacked image, in bytes
 	Timeout  time.Duration // for a registry that sends nothing
+	Release  string        // of the kernel, such as "15.1-RELEASE"; empty: that of this host
 }
 
 // A Store manages the images of one host. It is safe for concurrent use.
@@ -223,6 +224,10 @@ func (s *Store) describe(img v1.Image) (*Image, error) {
 	if want := s.platform(); file.OS != want.OS || file.Architecture != want.Architecture {
 		return nil, fmt.Errorf("the image is for %s/%s, but this host runs %s: use an image for that platform",
 			file.OS, file.Architecture, want)
+	}
+
+	if err := s.checkRelease(file.OSVersion); err != nil {
+		return nil, err
 	}
 
 	digest, err := img.Digest()

@@ -32,6 +32,11 @@ func (s *Store) imageOf(found *remote.Descriptor) (v1.Image, error) {
 		return found.Image()
 	}
 
+	candidates, err = s.closestRelease(candidates)
+	if err != nil {
+		return nil, err
+	}
+
 	return index.Image(lowestVariant(candidates)[0].Digest)
 }
 

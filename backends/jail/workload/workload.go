@@ -36,9 +36,8 @@ func (w Workload) WithSecretsIn(argv []string) []string {
 func (w Workload) Command() driver.Command {
 	c := w.DeclaredCommand()
 
-	// The image may have no program that only waits, but every jail on Linux has catatonit.
 	if w.Spec.Standby && len(c.Argv) > 0 {
-		c.Argv = []string{"/dev/init", "-P"}
+		c.Argv = driver.Idle()
 		c.StopSignal = ""
 	}
 
@@ -87,7 +86,7 @@ func (w Workload) Sandbox(system string, userNamespaces bool) driver.Sandbox {
 	// s6-overlay, OpenRC and BusyBox's init refuse to run as another process than PID 1.
 	bringsInit := system == "linux" && slices.Contains([]string{"/init", "/sbin/init"}, w.Command().Argv[0])
 
-	return driver.Sandbox{
+	sandbox := driver.Sandbox{
 		NoInit:          isFalse(spec.Init) || (spec.Init == nil && bringsInit),
 		UserNamespace:   isFalse(spec.HostUsers) || (spec.HostUsers == nil && userNamespaces),
 		Capabilities:    security.Capabilities,
@@ -99,6 +98,16 @@ func (w Workload) Sandbox(system string, userNamespaces bool) driver.Sandbox {
 		Stdin:           spec.Stdin,
 		TTY:             spec.TTY,
 	}
+
+	// No jail has an init there, and no file system limits shared memory.
+	if system == "freebsd" {
+		isSharedMemory := func(t apijail.Tmpfs) bool { return t.MountPath == apijail.SharedMemory }
+
+		sandbox.NoInit = false
+		sandbox.Tmpfs = slices.DeleteFunc(slices.Clone(spec.Tmpfs), isSharedMemory)
+	}
+
+	return sandbox
 }
 
 // isFalse reports whether an optional field is declared as false.

@@ -138,3 +138,12 @@ func TestReadinessChecks_keepThePeriodOfTheDeclaredProbe(t *testing.T) {
 		t.Errorf("got %+v", got)
 	}
 }
+
+func TestSandbox_asksFreeBSDForNothingThatItHasAnyway(t *testing.T) {
+	tmpfs := []apijail.Tmpfs{{MountPath: apijail.SharedMemory}, {MountPath: "/tmp"}}
+	w := Workload{Spec: &apijail.Spec{Command: []string{"a"}, Init: new(false), Tmpfs: tmpfs}}
+
+	if got := w.Sandbox("freebsd", false); got.NoInit || len(got.Tmpfs) != 1 || tmpfs[0].MountPath != apijail.SharedMemory {
+		t.Errorf("got %+v", got)
+	}
+}

@@ -4,6 +4,7 @@
 //	workload busy         the same; after a request for /burn, it uses all CPU time that it gets
 //	workload share        the same, once seven processes have read one shared segment, as in PostgreSQL
 //	workload rows TEXT    like serve; a request for /row/N stores that row in /data/rows, and /rows lists them
+//	workload sysv         create a segment of System V shared memory
 //	workload get URL      print the answer of an HTTP or HTTPS server
 //	workload watch URL    request it twice a second, and print each answer or error
 package main
@@ -52,6 +53,8 @@ func main() {
 		})
 
 		serve(os.Args[2])
+	case "sysv":
+		shmget()
 	case "spin":
 		spin()
 	case "read":
@@ -132,6 +135,14 @@ func share() {
 		check(err)
 
 		go func() { log.Fatal("a reader has exited: ", reader.Wait()) }()
+	}
+}
+
+func shmget() {
+	const call = 231 // see FreeBSD's sys/syscall.h
+
+	if _, _, errno := syscall.Syscall(call, 0, pageSize, 0o600); errno != 0 {
+		check(errno)
 	}
 }
 

@@ -4,10 +4,12 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math"
 	"os"
 	"os/signal"
 	"path"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/tlspu/keel/backends/jail/driver"
@@ -34,6 +36,10 @@ func (j jails) prepare(ctx context.Context, file string, in jailInfo, c driver.C
 	u, err := rootfs.LookupUser(path.Join(j.Root, in.root), c.User)
 	if err != nil {
 		return nil, err
+	}
+
+	if slices.Equal(c.Argv, driver.Idle()) {
+		c.Argv = []string{"/bin/sleep", strconv.Itoa(math.MaxInt32)}
 	}
 
 	p := processSpec{

@@ -67,6 +67,7 @@ func New(o Options) driver.Driver {
 		Meter:            meter{h},
 		ConfigureCluster: network{h}.configureCluster,
 		CheckSandbox:     func(_ context.Context, s driver.Sandbox) error { return checkSandbox(s) },
+		CheckParameters:  jails{h}.checkParameters,
 		NewImage:         newImage,
 	}
 }

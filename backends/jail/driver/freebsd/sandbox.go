@@ -42,6 +42,14 @@ func checkSandbox(s driver.Sandbox) error {
 	return nil
 }
 
+func (j jails) checkParameters(ctx context.Context, parameters map[string]string) error {
+	if ruleset := parameters["devfs_ruleset"]; ruleset != "" {
+		return j.checkDevfs(ctx, ruleset)
+	}
+
+	return nil
+}
+
 // mountTmpfs mounts an empty file system in a root that has no jail.
 func (m mounts) mountTmpfs(ctx context.Context, root string, t apijail.Tmpfs) error {
 	err := m.inRoot(root, func(tree *host.Tree) error {

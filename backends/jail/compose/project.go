@@ -1,0 +1,119 @@
+package compose
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/compose-spec/compose-go/v2/cli"
+	"github.com/compose-spec/compose-go/v2/consts"
+	"github.com/compose-spec/compose-go/v2/loader"
+	"github.com/compose-spec/compose-go/v2/types"
+	"gopkg.in/yaml.v3"
+)
+
+// loadProject is the library's LoadProject, which has no way to change a file between reading and parsing it.
+func (s Source) loadProject(ctx context.Context, options *cli.ProjectOptions) (*types.Project, error) {
+	dir, err := options.GetWorkingDir()
+	if err != nil {
+		return nil, err
+	}
+
+	details, err := options.ReadConfigFiles(ctx, dir, options)
+	if err != nil {
+		return nil, err
+	}
+
+	details.Environment = options.Environment
+
+	var names []string
+	isNamed := false
+
+	for i, file := range details.ConfigFiles {
+		var head struct {
+			Name string `yaml:"name"`
+		}
+
+		_ = yaml.Unmarshal(file.Content, &head) // the library reports that
+
+		isNamed = isNamed || head.Name != ""
+		names = append(names, file.Filename)
+		details.ConfigFiles[i].Content = withTextKeys(file.Content)
+	}
+
+	setName := func(o *loader.Options) {
+		if name := cmp.Or(options.Name, options.Environment[consts.ComposeProjectName]); name != "" {
+			o.SetProjectName(name, true)
+		} else if !isNamed {
+			o.SetProjectName(loader.NormalizeProjectName(filepath.Base(dir)), false)
+		}
+	}
+
+	profiles := s.Profiles
+	if len(profiles) == 0 {
+		profiles = strings.Fields(strings.ReplaceAll(options.Environment[consts.ComposeProfiles], ",", " "))
+	}
+
+	project, err := loader.LoadWithContext(ctx, *details, setName, loader.WithProfiles(profiles))
+	if err != nil {
+		return nil, err
+	}
+
+	project.ComposeFiles = names
+
+	return project, nil
+}
+
+// withTextKeys quotes the keys in x- blocks that are numbers or booleans. podman-compose accepts them, and the library
+// does not. Any other file stays as it is, so that errors have its line numbers.
+func withTextKeys(content []byte) []byte {
+	var out bytes.Buffer
+
+	decoder := yaml.NewDecoder(bytes.NewReader(content))
+	encoder := yaml.NewEncoder(&out)
+	quoted := 0
+
+	for {
+		var document yaml.Node
+
+		err := decoder.Decode(&document)
+		if errors.Is(err, io.EOF) && quoted > 0 && encoder.Close() == nil {
+			return out.Bytes()
+		}
+
+		quoted += quoteKeys(&document, false)
+
+		if err != nil || encoder.Encode(&document) != nil {
+			return content
+		}
+	}
+}
+
+// quoteKeys returns the number of keys that it has changed.
+func quoteKeys(node *yaml.Node, inExtension bool) (quoted int) {
+	// The encoder does not keep every value in these styles.
+	if node.Style&(yaml.FoldedStyle|yaml.LiteralStyle) != 0 {
+		node.Style = node.Style&yaml.TaggedStyle | yaml.DoubleQuotedStyle
+	}
+
+	node.Style &^= yaml.FlowStyle
+
+	for i, child := range node.Content {
+		isKey := node.Kind == yaml.MappingNode && i%2 == 0
+		isExtension := node.Kind == yaml.MappingNode && !isKey && strings.HasPrefix(node.Content[i-1].Value, "x-")
+
+		if isKey && inExtension && slices.Contains([]string{"!!int", "!!float", "!!bool"}, child.Tag) {
+			child.Tag = "!!str"
+			quoted++
+		}
+
+		quoted += quoteKeys(child, inExtension || isExtension)
+	}
+
+	return quoted
+}

@@ -1,0 +1,9 @@
+package image
+
+import "golang.org/x/sys/unix"
+
+func kernelRelease() string {
+	release, _ := unix.Sysctl("kern.osrelease") // every kernel has it
+
+	return release
+}
