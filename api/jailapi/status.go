@@ -60,6 +60,8 @@ type JailStatus struct {
 	Message string `json:"message,omitempty" yaml:"message,omitempty"`
 	// Warning names something that keeps a jail from doing its job, or from keeping its data.
 	Warning string `json:"warning,omitempty" yaml:"warning,omitempty"`
+	// Advice names something that works, but at a cost. Unlike a Warning, it is no problem to be solved.
+	Advice string `json:"advice,omitempty" yaml:"advice,omitempty"`
 	// FailedUpdate explains why the jail has returned to its previous version. It stays until the next apply.
 	FailedUpdate string `json:"failedUpdate,omitempty" yaml:"failedUpdate,omitempty"`
 	// ImageDigest identifies the OCI image. It is empty for a base image.

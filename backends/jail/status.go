@@ -173,7 +173,7 @@ func (t *target) status() jailapi.JailStatus {
 
 	copiesFiles := func(v apijail.Volume) bool { return v.Backup.IsSet() && v.Backup.Dump == nil }
 	if t.Driver.CopiesForSnapshots && slices.ContainsFunc(t.rec.Spec.Spec.Volumes, copiesFiles) {
-		s.Warning = report.JoinMessages(s.Warning, driver.SnapshotWarning)
+		s.Advice = driver.SnapshotWarning
 	}
 
 	if s.Ready && t.history.HostUsers && t.sandboxOf(t.rec).UserNamespace {

@@ -68,6 +68,7 @@ func bootFileNeighbour(t *testing.T) *fileNeighbour {
 
 	for _, node := range c.nodes {
 		node.installRestic()
+		node.sh("RESTIC_PASSWORD=hunter2 restic init -r /srv/backups") // Keel creates none for a volume that has moved
 		node.write("/etc/systemd/system/keel-jail-agent.service.d/test.conf",
 			"[Service]\nEnvironment=KEEL_JAIL_AGENT_ALLOW_BACKUP_PATH=/srv/backups KEEL_JAIL_AGENT_BACKUP_MAX_PAUSE=1m")
 	}

@@ -8,8 +8,8 @@ func TestUI_volumes(t *testing.T) {
 
 	w := watch(t, &observed{observer: &observer{cluster: bootWithBackups(t)}})
 
-	w.sh(asOperator + "keel cluster cordon node-1 node-2\n" + w.commands(lostNodeGuide, "Prepare") +
-		"keel cluster uncordon node-1 node-2")
+	w.prints(asOperator+"keel cluster cordon node-1 node-2\n"+w.commands(lostNodeGuide, "Prepare")+
+		"keel cluster uncordon node-1 node-2", "service/db: .*cannot take snapshots")
 	w.shows("#volumes tbody", "^db-0-data In use node-3 .*db-0 Current")
 
 	w.query("create table rows as select 42")

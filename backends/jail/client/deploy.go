@@ -133,7 +133,7 @@ func (d *deployment) warnOfDroppedBackups(ctx context.Context) {
 	server := d.server.withoutNode()
 
 	for _, o := range d.plan.Store.Where(application.Object.IsWorkload) {
-		if !slices.ContainsFunc(server.storedVolumes(ctx, o), func(v apijail.Volume) bool { return v.Backup.IsSet() }) {
+		if !slices.ContainsFunc(server.storedVolumes(ctx, o), hasBackup) {
 			continue
 		}
 
@@ -147,6 +147,25 @@ func (d *deployment) warnOfDroppedBackups(ctx context.Context) {
 		}
 	}
 }
+
+// adviseOnBackups passes on what the host of a stored workload says about them.
+func adviseOnBackups(ctx context.Context, env plugin.Env, server *Settings, o application.Object) {
+	if !o.IsWorkload() || !slices.ContainsFunc(o.Spec.Volumes, hasBackup) {
+		return
+	}
+
+	name := o.Name
+	if o.Kind == apijail.ServiceKind {
+		name += "-0" // replicas with volumes are numbered
+	}
+
+	// It may have no node yet.
+	if jail, _ := fetch[jailapi.JailStatus](ctx, server.withoutNode(), jailapi.GetJail, name, nil); jail.Advice != "" {
+		warn(env, o.ID()+": "+jail.Advice)
+	}
+}
+
+func hasBackup(v apijail.Volume) bool { return v.Backup.IsSet() }
 
 // storedVolumes returns those of a workload. It may be new, and the next request reports any other error.
 func (s *Settings) storedVolumes(ctx context.Context, o application.Object) []apijail.Volume {
@@ -285,6 +304,10 @@ func (d *deployment) storeAndWait(ctx context.Context) bool {
 		result := stored[i].Result
 		result.Err = d.explain(o, d.await(ctx, o, stored[i]))
 		d.results.Add(result)
+
+		if result.Changed {
+			adviseOnBackups(ctx, d.env, d.server, o)
+		}
 
 		if result.Err != nil {
 			d.failed = append(d.failed, o)

@@ -315,9 +315,14 @@ func (r *backupRun) transfer(ctx context.Context, u *upload, store func() (id st
 
 	u.backup.ID, u.size, err = store()
 
-	// A repository that had a backup and is gone may only be unmounted. A new one would hide that.
-	if !errors.Is(err, restic.ErrMissing) || u.label.History.Repository == u.repository.fingerprint {
+	if !errors.Is(err, restic.ErrMissing) {
 		return err
+	}
+
+	// It may only be unmounted. A new one would hide that.
+	if u.label.History.Repository == u.repository.fingerprint {
+		return fmt.Errorf("this host does not find the repository with the earlier backups of volume %s: "+
+			"make it reachable, or run restic init here to go on without them: %w", u.Volume, err)
 	}
 
 	if err := r.options.createRepository(ctx, u.repository); err != nil {
