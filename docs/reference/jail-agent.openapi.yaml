@@ -7,6 +7,9 @@ components:
                 address:
                     description: without the prefix length
                     type: string
+                advice:
+                    description: Advice names something that works, but at a cost. Unlike a Warning, it is no problem to be solved.
+                    type: string
                 backoff:
                     $ref: '#/components/schemas/Backoff'
                 blocked:
@@ -407,6 +410,9 @@ components:
             properties:
                 address:
                     description: without the prefix length
+                    type: string
+                advice:
+                    description: Advice names something that works, but at a cost. Unlike a Warning, it is no problem to be solved.
                     type: string
                 backoff:
                     $ref: '#/components/schemas/Backoff'
