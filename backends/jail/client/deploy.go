@@ -304,10 +304,7 @@ func (d *deployment) storeAndWait(ctx context.Context) bool {
 		result := stored[i].Result
 		result.Err = d.explain(o, d.await(ctx, o, stored[i]))
 		d.results.Add(result)
-
-		if result.Changed {
-			adviseOnBackups(ctx, d.env, d.server, o)
-		}
+		adviseOnBackups(ctx, d.env, d.server, o)
 
 		if result.Err != nil {
 			d.failed = append(d.failed, o)
