@@ -9,7 +9,6 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
-	"github.com/tlspu/keel/backends/jail/isolation"
 	"github.com/tlspu/keel/backends/jail/volume"
 )
 
@@ -65,10 +64,6 @@ func (a *admission) checkConflicts(l *listing, old, wanted Record) error {
 
 		err := checkLinks(link, addressingOf(&other), wanted.name(), other.name())
 		if err != nil {
-			return err
-		}
-
-		if err := isolation.CheckApart(a.options.Driver.NotIsolated, wanted.Spec, other.Spec); err != nil {
 			return err
 		}
 

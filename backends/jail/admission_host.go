@@ -7,7 +7,6 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
-	"github.com/tlspu/keel/backends/jail/isolation"
 	"github.com/tlspu/keel/backends/jail/rootfs"
 	"github.com/tlspu/keel/backends/jail/volume"
 )
@@ -33,10 +32,6 @@ func (a *admission) checkSpec(ctx context.Context, wanted Record) error {
 
 	if field := spec.SingleHostField(); field != "" && !wanted.isStandalone() {
 		return jailapi.Invalid.Errorf("spec.%s only applies to a single host: remove it", field)
-	}
-
-	if err := isolation.CheckInternal(a.options.Driver.NotIsolated, spec); err != nil {
-		return err
 	}
 
 	if len(spec.NodeSelector) > 0 {

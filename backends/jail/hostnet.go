@@ -45,12 +45,3 @@ func (o *Options) policyOf(r Record) isolation.Jail {
 		Metadata: o.Allowed.AllowsMetadata(r.Spec),
 	}
 }
-
-// isolationWarning says what the policy has refused a jail, or that it does not protect the jail's application.
-func (o *Options) isolationWarning(r Record, network driver.Net) string {
-	if o.Driver.NotIsolated != "" && r.Spec.Access().Application != "" {
-		return "all other jails can reach it: " + o.Driver.NotIsolated
-	}
-
-	return network.Policy.Explain(r.name(), network.Refusals)
-}

@@ -62,20 +62,6 @@ func TestIsolation_precedesTheStart(t *testing.T) {
 	b.running("a", false)
 }
 
-func TestIsolation_isNotPretended(t *testing.T) {
-	b := newFixture(t)
-	b.wrap = func(d *driver.Driver) { d.NotIsolated = "it cannot" }
-	b.start()
-
-	b.up("web", withNetwork(apijail.Network{Domain: "shop"}))
-	b.equal("warning", b.manager.Status()[0].Warning, "all other jails can reach it: it cannot")
-
-	back := []string{"back"}
-	for _, network := range []apijail.Network{{Domain: "shop", Networks: back}, {Networks: back, InternalNetworks: back}} {
-		b.says(b.manager.Record(b.Context(), spec("db", withNetwork(network))), "but it cannot")
-	}
-}
-
 // withHostUsers reports jails that were started without a user namespace.
 type withHostUsers struct{ driver.Jails }
 

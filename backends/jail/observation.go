@@ -42,8 +42,8 @@ type networkObservation struct {
 	gateway  *property[string]
 	macs     *property[[]string]
 	state    *property[string] // nil unless the link is faulty or unreadable
-	policy   *property[string] // nil if the host enforces none
-	conflict error             // why the link must not be attached
+	policy   *property[string]
+	conflict error // why the link must not be attached
 
 	ports            *property[[]string]
 	firewallModified bool

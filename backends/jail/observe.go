@@ -45,7 +45,7 @@ func (t *target) observe(ctx context.Context) (observation, error) {
 	t.history.listErr = err
 	t.history.blocked = l.network.value.Blocked
 	t.history.portsBlocked = l.network.value.PortsBlocked
-	t.history.isolation = t.isolationWarning(t.rec, l.network.value)
+	t.history.isolation = l.network.value.Policy.Explain(t.name(), l.network.value.Refusals)
 	t.seen = observer{jail: t, host: l}.observe()
 
 	return t.seen, nil
@@ -267,17 +267,13 @@ func (o observer) network() networkObservation {
 }
 
 func (o observer) policy() *property[string] {
-	want := o.jail.policyOf(o.jail.rec).String()
-	have, exists := o.host.network.value.Policy.Jails[o.jail.name()]
+	seen := &property[string]{want: new(o.jail.policyOf(o.jail.rec).String()), err: o.host.network.err}
 
-	switch {
-	case o.jail.Driver.NotIsolated != "":
-		return nil
-	case exists:
-		return &property[string]{want: &want, have: new(have.String()), err: o.host.network.err}
-	default:
-		return &property[string]{want: &want, err: o.host.network.err}
+	if have, exists := o.host.network.value.Policy.Jails[o.jail.name()]; exists {
+		seen.have = new(have.String())
 	}
+
+	return seen
 }
 
 func linkState(link driver.Link) *property[string] {

@@ -1,7 +1,7 @@
 # Prepares a FreeBSD host for jails. It assumes the pool zroot.
 #
 # On a host that filters with pf already, it adds two marked blocks to /etc/pf.conf. They come before
-# your own filter rules, but after a default "block all", so your rules have the last word.
+# your own filter rules, but after a default "block all", so your rules can block more.
 apiVersion: keel.tlspu.io/v1alpha1
 kind: NodeConfig
 metadata:
@@ -90,11 +90,12 @@ spec:
         content: |
           include "/etc/pf.keel.conf"
           keel_cluster_cidr = "10.78.0.0/16"
-          keel_service_cidr = "10.79.0.0/16"
           no nat on $keel_uplink inet from $keel_cluster_cidr to $keel_cluster_cidr
           nat on $keel_uplink inet from (keel0:network) to any -> ($keel_uplink:0)
           nat-anchor "keel-ingress"
           rdr-anchor "keel-ingress"
+          # Here it blocks before any quick rule. Further down, it passes what a default block would stop.
+          anchor "keel-ingress"
 
     - name: filter
       type: block
@@ -104,11 +105,9 @@ spec:
         after: ^# END Keel translation|^\s*block(\s+(drop|return|in|out|log|\(\w+\)|inet|all|from\s+any\s+to\s+any|on\s+(\S+|\{.*\})))*\s*(#.*)?$
         validate: pfctl -nf %s
         content: |
-          block in quick on $keel_uplink inet from any to $keel_service_cidr
-          pass on $keel_uplink inet from $keel_cluster_cidr to $keel_cluster_cidr
-          pass on keel0
           pass tagged keel-ingress
-          anchor "keel-ingress"
+          # Without inet, pf would drop this line as a duplicate.
+          anchor "keel-ingress" inet
 
     - {name: pf, type: service, params: {unit: pf, enabled: "true", active: "true"}}
   reload: [pf]

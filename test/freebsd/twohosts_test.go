@@ -284,3 +284,39 @@ func selfSigned(t *testing.T, name string) (certificate, key []byte) {
 
 	return certificate, key
 }
+
+func TestCluster_mesh(t *testing.T) {
+	first, second := cluster(t)
+
+	const restart = "; service keel_controlplane restart"
+
+	first.afterwards("sysrc keel_controlplane_network=routed" + restart)
+	first.run("sysrc keel_controlplane_network=wireguard" + restart)
+	second.eventually("netstat -rnW | grep '/24 .*wg-keel'")
+
+	first.startService("Relay")
+	client := first.client("node-1")
+
+	reachesBoth := func() {
+		for _, replica := range []string{"web-0", "web-1"} {
+			second.eventually(client + "get http://web | grep 'v1 " + replica + "'")
+		}
+	}
+
+	reachesBoth()
+
+	t.Log("a closed port")
+	second.afterwards("service pf reload")
+	second.run(`(cat /etc/pf.conf; echo block proto udp to port 7621) | pfctl -f -; pfctl -k key -k "udp ` +
+		first.address() + ":7621 -> " + second.address() + `:7621"; pfctl -k key -k "udp ` +
+		first.address() + ":7621 <- " + second.address() + `:7621"`)
+	first.eventually(operator + "keel get nodes node-0 | grep 'open UDP port 7621'")
+
+	t.Log("a reboot while the control plane is away")
+	first.run("service keel_controlplane stop")
+	second.restart("shutdown -r now")
+	reachesBoth()
+
+	first.run("service keel_controlplane start")
+	first.eventually(operator + "test $(keel get nodes | grep -c 'Alive.* -$') = 2")
+}

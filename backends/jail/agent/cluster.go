@@ -18,7 +18,6 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/clusterclient"
 	"github.com/tlspu/keel/backends/jail/driver"
-	"github.com/tlspu/keel/backends/jail/driver/linux"
 	"github.com/tlspu/keel/backends/jail/member"
 	"github.com/tlspu/keel/backends/jail/proxy"
 	"github.com/tlspu/keel/core/pki"
@@ -160,11 +159,11 @@ func (a *agent) whyNoTunnel(ctx context.Context) string {
 }
 
 func (a *agent) describeHost(ctx context.Context) (clusterapi.Host, error) {
-	if a.drv.OS == "" {
+	if a.drv.DescribeHost == nil {
 		return clusterapi.Host{}, nil
 	}
 
-	return linux.DescribeHost(ctx)
+	return a.drv.DescribeHost(ctx)
 }
 
 // lastAddress returns the one that the cluster has last published for this node, or else that with which it joined.

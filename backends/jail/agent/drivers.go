@@ -48,6 +48,8 @@ func drivers() *plugin.Registry[driverFactory] {
 			Runs:  h.Runs,
 			Dir:   dir + "/freebsd",
 			Enter: []string{self, "jail-agent", "enter"},
+
+			RunDir: "/var/run/keel-jails",
 		}), err
 	})
 

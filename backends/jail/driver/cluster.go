@@ -1,7 +1,6 @@
 package driver
 
 import (
-	"errors"
 	"net"
 	"net/netip"
 	"slices"
@@ -31,8 +30,11 @@ type Mesh struct {
 	Peers      map[netip.Prefix]clusterapi.NodeRoute
 }
 
-// ErrNoTunnel is the refusal of a Mesh.
-var ErrNoTunnel = errors.New("only Linux nodes support network: wireguard")
+// TunnelInterface carries the Mesh. It does not begin with "keel", because such a name is that of a bridge of jails.
+const TunnelInterface = "wg-keel"
+
+// TunnelOverhead is the size in bytes of the IPv6, UDP and WireGuard headers. A peer can roam from IPv4 to IPv6.
+const TunnelOverhead = 80
 
 // RelayPort is where the proxy listens on every virtual IP of a Linux host. The kernel sends it the
 // connections to the Frontends, so that their ports stay free for the programs of the host.

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/isolation"
@@ -43,8 +44,6 @@ type Driver struct {
 	OS string
 	// QuotaNotEnforced explains why dataset quotas are recorded but not enforced, if so.
 	QuotaNotEnforced string
-	// NotIsolated explains why Isolate has no effect, if so.
-	NotIsolated string
 	// CopiesForSnapshots is true if a snapshot takes as much time and space as a copy.
 	CopiesForSnapshots bool
 	// NoIngress explains why the host cannot serve an Ingress, if so.
@@ -93,8 +92,11 @@ type Driver struct {
 	// ConfigureCluster sets the routes to other nodes, and the virtual IPs of the default bridge,
 	// which has the given addresses.
 	ConfigureCluster func(ctx context.Context, c Cluster, addresses []netip.Prefix) error
+	// DescribeHost returns what a control plane checks before the host joins, except its address. It is nil for a
+	// simulation.
+	DescribeHost func(context.Context) (clusterapi.Host, error)
 	// RequireTunnel drops what jails send to some ranges, unless it stays on the host or enters the Mesh. The first
-	// is Cluster.Jails. It may be called at any time, and is nil if the system has no Mesh.
+	// is Cluster.Jails. It may be called at any time, and is nil for a simulation.
 	RequireTunnel func(ctx context.Context, ranges []netip.Prefix) error
 	// ShortenKeepAlive makes TCP keep-alives notice a lost peer within seconds, in the jail of a process.
 	// It is nil if the system cannot do that.

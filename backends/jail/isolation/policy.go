@@ -51,7 +51,7 @@ type Service struct {
 }
 
 // An Enforce changes the Policy of a host, which lasts until a reboot. When it returns, the change applies to
-// established connections too. It is safe for concurrent use.
+// established connections too. It is safe for concurrent use. It may also try change on another Policy.
 type Enforce func(ctx context.Context, change func(*Policy)) error
 
 // SetJail adds or replaces a jail. Another that had its address is dropped.

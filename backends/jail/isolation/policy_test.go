@@ -1,7 +1,6 @@
 package isolation
 
 import (
-	"errors"
 	"net/netip"
 	"reflect"
 	"slices"
@@ -163,24 +162,6 @@ func TestOwners_passAnAddressOnLast(t *testing.T) {
 
 		if got, _ := owners.Choose(netip.MustParsePrefix("10.0.0.0/29"), tt.application, isFree); got != address(tt.want) {
 			t.Errorf("%+v: got %s", tt, got)
-		}
-	}
-}
-
-func TestChecks_refuseWhatAHostCannotEnforce(t *testing.T) {
-	in := func(domain string, networks ...string) *apijail.Jail {
-		return &apijail.Jail{Spec: apijail.Spec{Network: apijail.Network{Domain: domain, Networks: networks}}}
-	}
-
-	for reason, want := range map[string]bool{"": false, "it cannot": true} {
-		internal := CheckInternal(reason, &apijail.Spec{Network: apijail.Network{InternalNetworks: []string{"a"}}})
-		apart := CheckApart(reason, in("shop", "a"), in("shop", "b"))
-
-		harmless := errors.Join(CheckInternal(reason, &apijail.Spec{}),
-			CheckApart(reason, in("shop"), in("shop")), CheckApart(reason, in("shop"), in("blog")))
-
-		if (internal != nil) != want || (apart != nil) != want || harmless != nil {
-			t.Errorf("%q: got %v, %v and %v", reason, internal, apart, harmless)
 		}
 	}
 }

@@ -132,7 +132,7 @@ func LacksAddress(address netip.Addr) bool {
 }
 
 func (m *Member) checkPaths(ctx context.Context) {
-	if m.runs("linux") {
+	if m.runs("linux") || m.runs("freebsd") {
 		m.paths.Run(ctx, func() clusterapi.Network { return m.current().Network })
 	}
 }

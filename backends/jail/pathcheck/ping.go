@@ -18,6 +18,7 @@ import (
 
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/driver"
 )
 
 const (
@@ -89,6 +90,13 @@ func collect(socket *net.IPConn, echoes []echo, token []byte) map[echo]bool {
 func jailMTU() int {
 	text, _ := os.ReadFile("/sys/class/net/" + apijail.DefaultBridge + "/mtu")
 	mtu, _ := strconv.Atoi(strings.TrimSpace(string(text)))
+
+	// The bridges of FreeBSD keep the MTU of Ethernet.
+	if mtu == 0 {
+		if tunnel, err := net.InterfaceByName(driver.TunnelInterface); err == nil {
+			mtu = tunnel.MTU
+		}
+	}
 
 	// A packet that is too large is sent in fragments, the first of which fills the MTU.
 	return min(cmp.Or(mtu, ethernetMTU), ethernetMTU)

@@ -73,7 +73,7 @@ func AddressTaken(address netip.AddrPort, holder string) error {
 		address.Addr(), holder)
 }
 
-// BrokenPaths returns those from a live node to other live ones. Only Linux nodes are known to answer the test.
+// BrokenPaths returns those from a live node to other live ones. A simulated node does not answer the test.
 func (s *State) BrokenPaths(node *Node) (paths []clusterapi.BrokenPath) {
 	if !node.Alive() {
 		return nil
@@ -83,7 +83,7 @@ func (s *State) BrokenPaths(node *Node) (paths []clusterapi.BrokenPath) {
 
 	for _, path := range reported[:min(len(reported), clusterapi.MaxPaths)] {
 		peer := s.subnets[path.Subnet]
-		if peer == nil || !peer.Alive() || !strings.HasPrefix(peer.Report.Platform, "linux/") {
+		if peer == nil || !peer.Alive() || strings.HasPrefix(peer.Report.Platform, "memory/") {
 			continue
 		}
 

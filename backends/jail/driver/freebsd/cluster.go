@@ -17,29 +17,37 @@ const netstatPath = "/usr/bin/netstat"
 
 // configureCluster marks its routes with the flag PROTO1, so that no others are removed.
 func (n network) configureCluster(ctx context.Context, c driver.Cluster, addresses []netip.Prefix) error {
-	table, err := n.query(ctx, netstatPath, "-rnW", "-f", "inet")
+	// The rules come first, because a new address or route would be open without them.
+	if err := firewall(n).setCluster(ctx, c); err != nil {
+		return err
+	}
+
+	tunnelErr := tunnel(n).configure(ctx, c)
+
+	routes, err := n.routes(ctx)
 	if err != nil {
 		return err
 	}
 
-	commands, err := clusterCommands(c, addresses, table)
-	for _, argv := range commands {
+	commands, err := routeCommands(c, routes)
+	for _, argv := range append(aliasCommands(c, addresses), commands...) {
 		_, failed := n.do(ctx, argv...)
 		if err == nil {
 			err = failed // the other nodes still get their routes
 		}
 	}
 
-	return errors.Join(err, n.configureFrontends(ctx, c))
+	return errors.Join(firewall(n).require(ctx), tunnelErr, err)
 }
 
-// clusterCommands returns the commands that are safe to run, even with an error.
-func clusterCommands(c driver.Cluster, addresses []netip.Prefix, table string) (commands [][]string, err error) {
-	if c.Mesh != nil {
-		err = driver.ErrNoTunnel
+func aliasCommands(c driver.Cluster, addresses []netip.Prefix) (commands [][]string) {
+	add, remove := c.AliasChanges(addresses)
+
+	// The host needs an address among the jails even while it has none.
+	if gateway := apijail.Gateway(c.Subnet); !slices.Contains(addresses, gateway) {
+		add = append(add, gateway)
 	}
 
-	add, remove := c.AliasChanges(addresses)
 	for _, alias := range remove {
 		commands = append(commands, []string{
 			ifconfigPath, apijail.DefaultBridge, "inet", alias.Addr().String(), "-alias",
@@ -50,37 +58,115 @@ func clusterCommands(c driver.Cluster, addresses []netip.Prefix, table string) (
 		commands = append(commands, []string{ifconfigPath, apijail.DefaultBridge, "inet", alias.String(), "alias"})
 	}
 
-	missing := maps.Clone(c.Routes)
+	return commands
+}
+
+// A route is one line of netstat -rnW.
+type route struct {
+	to     netip.Prefix // invalid for the default route
+	via    string       // a gateway, or else the interface
+	device string
+	isOurs bool
+}
+
+func (n network) routes(ctx context.Context) ([]route, error) {
+	table, err := n.query(ctx, netstatPath, "-rnW", "-f", "inet")
+
+	return parseRoutes(table), err
+}
+
+// addFallbackRoute does nothing if the host needs these addresses. Setting up the cluster reports that.
+func (n network) addFallbackRoute(ctx context.Context, jails netip.Prefix) error {
+	routes, err := n.routes(ctx)
+
+	exists := slices.ContainsFunc(routes, func(r route) bool { return r.to == jails })
+	if err != nil || exists || slices.ContainsFunc(networksOf(routes), jails.Overlaps) {
+		return err
+	}
+
+	_, err = n.do(ctx, routeAddition(jails, nowhere())...)
+
+	return err
+}
+
+func routeAddition(to netip.Prefix, hop []string) []string {
+	return append([]string{routePath, "-n", "add", "-proto1", "-net", to.String()}, hop...)
+}
+
+func nowhere() []string { return []string{"-reject", "-iface", "lo0"} }
+
+func parseRoutes(table string) (routes []route) {
 	for line := range strings.Lines(table) {
-		f := strings.Fields(line) // destination, gateway, flags
-		if len(f) < 3 {
+		f := strings.Fields(line) // destination, gateway, flags, next hop, MTU, interface
+		if len(f) < 6 {
 			continue
 		}
 
-		subnet, _ := netip.ParsePrefix(f[0])
-		if c.Routes[subnet].String() == f[1] {
-			delete(missing, subnet)
-		} else if c.Jails.Contains(subnet.Addr()) && strings.Contains(f[2], "1") {
-			commands = append(commands, []string{routePath, "-n", "delete", "-net", f[0], f[1]})
-		} else if c.Routes[subnet].IsValid() {
+		r := route{via: f[1], device: f[5], isOurs: strings.Contains(f[2], "1")}
+		if strings.HasPrefix(r.via, "link#") {
+			r.via = r.device
+		}
+
+		r.to, _ = netip.ParsePrefix(f[0])
+		if host, err := netip.ParseAddr(f[0]); err == nil {
+			r.to = netip.PrefixFrom(host, 32)
+		}
+
+		routes = append(routes, r)
+	}
+
+	return routes
+}
+
+// nextHops returns the arguments of route(8) for each subnet. They end with its gateway or interface.
+func nextHops(c driver.Cluster) map[netip.Prefix][]string {
+	// A subnet without a live node must not follow the default route.
+	hops := map[netip.Prefix][]string{c.Jails: nowhere()}
+	delete(hops, c.Subnet)
+
+	for subnet, gateway := range c.Routes {
+		hops[subnet] = []string{gateway.String()}
+	}
+
+	if c.Mesh != nil {
+		for subnet := range c.Mesh.Peers {
+			hops[subnet] = []string{"-iface", driver.TunnelInterface}
+		}
+	}
+
+	return hops
+}
+
+// routeCommands returns the commands that are safe to run, even with an error.
+func routeCommands(c driver.Cluster, routes []route) (commands [][]string, err error) {
+	wanted := nextHops(c)
+	missing := maps.Clone(wanted)
+
+	for _, r := range routes {
+		switch hop := wanted[r.to]; {
+		case slices.Contains(hop, r.via):
+			delete(missing, r.to)
+		case r.isOurs && c.Jails.Contains(r.to.Addr()):
+			commands = append(commands, r.deletion())
+		case hop != nil:
 			// route add does not fail here: it appends a second path (NLM_F_APPEND in route_netlink.c).
-			err = fmt.Errorf("another route leads to %s via %s: remove it with route delete -net %[1]s %[2]s",
-				subnet, f[1])
-			delete(missing, subnet)
+			err = fmt.Errorf("another route leads to %s via %s: remove it with %s", r.to, r.via, strings.Join(r.deletion(), " "))
+			delete(missing, r.to)
 		}
 	}
 
 	for _, subnet := range slices.SortedFunc(maps.Keys(missing), netip.Prefix.Compare) {
-		commands = append(commands, []string{
-			routePath,
-			"-n",
-			"add",
-			"-proto1",
-			"-net",
-			subnet.String(),
-			missing[subnet].String(),
-		})
+		commands = append(commands, routeAddition(subnet, missing[subnet]))
 	}
 
 	return commands, err
+}
+
+func (r route) deletion() []string {
+	argv := []string{routePath, "-n", "delete", "-net", r.to.String()}
+	if r.via == r.device {
+		return argv
+	}
+
+	return append(argv, r.via)
 }

@@ -54,6 +54,7 @@ type fakeDataset struct {
 type fakeIface struct {
 	name, kind, description, ether string
 	vnet                           string // a jail
+	group                          string
 	inet, members                  []string
 	up                             bool
 	pair                           *fakeIface
@@ -92,7 +93,8 @@ func newFakeHost(t testing.TB) *fakeHost {
 	}
 	h.arp = map[string]string{}
 	h.devfs = map[string]string{"1": "100 hide\n", "4": "100 include 1\n200 include 2\n"}
-	h.pf = map[string]string{"-s info": "Status: Enabled", "-s nat": `rdr-anchor "keel-ingress" all`}
+	h.pf = map[string]string{"-s info": "Status: Enabled", "-s rules": `anchor "keel-ingress" all`}
+	h.pf["-s nat"] = "nat-anchor \"keel-ingress\" all\nrdr-anchor \"keel-ingress\" all\n"
 	var err error
 	if h.runs, err = supervisor.Open(t.Context(), h.own+"/runs"); err != nil {
 		t.Fatal(err)
@@ -185,6 +187,8 @@ func (h *fakeHost) response(argv []string) response {
 		return h.mount(argv...)
 	case devfsPath:
 		return response{out: h.devfs[args[2]]}
+	case netstatPath:
+		return response{out: routingTable}
 	case pfctlPath:
 		if h.pf == nil {
 			return fails("pfctl: Failed to open netlink: Bad file descriptor")

@@ -55,6 +55,8 @@ func (h *fakeHost) ifconfig(vnet string, args ...string) response {
 			i.name = value
 		case "description":
 			i.description = value
+		case "group":
+			i.group = value
 		case "ether":
 			i.ether = value
 		case "vnet":
@@ -204,7 +206,7 @@ func (h *fakeHost) interfaces(list []*fakeIface, vnet string) string {
 			b.WriteString("\t        port 8 priority 128 path cost 2000 vlan protocol 802.1q\n")
 		}
 		if i.kind != "" {
-			fmt.Fprintf(&b, "\tgroups: %s\n", i.kind)
+			fmt.Fprintf(&b, "\tgroups: %s %s\n", i.kind, i.group)
 		}
 		b.WriteString("\tnd6 options=9<PERFORMNUD,IFDISABLED>\n")
 	}

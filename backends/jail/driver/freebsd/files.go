@@ -18,7 +18,7 @@ import (
 // jailDir returns the private directory for a jail's files and process specs.
 func (m *system) jailDir(name string) string { return m.Dir + "/jails/" + name }
 
-// stateFormat is the format of the driver's own files: processSpec and redirects.
+// stateFormat is the format of the driver's own files: processSpec and anchorState.
 func stateFormat() statefile.Format {
 	return statefile.Format{Version: 1, MaxSize: 16 << 20}
 }

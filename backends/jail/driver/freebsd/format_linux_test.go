@@ -12,14 +12,14 @@ import (
 
 func TestState_keepsItsKeys(t *testing.T) {
 	statetest.CheckFiles[processSpec](t, stateFormat(), "testdata/state-*/command.json")
-	statetest.CheckFiles[redirects](t, stateFormat(), "testdata/state-*/ports.json")
+	statetest.CheckFiles[anchorState](t, stateFormat(), "testdata/state-*/anchor.json")
 }
 
 const newerState = `{"formatVersion":2}`
 
 func TestPublish_leavesNewerRedirectsAlone(t *testing.T) {
 	n := network{&system{Options: Options{Dir: t.TempDir()}}}
-	if err := writeFile(t.Context(), n.redirectsFile(), newerState); err != nil {
+	if err := writeFile(t.Context(), firewall(n).file(), newerState); err != nil {
 		t.Fatal(err)
 	}
 
@@ -27,7 +27,7 @@ func TestPublish_leavesNewerRedirectsAlone(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 
-	if text, err := os.ReadFile(n.redirectsFile()); string(text) != newerState {
+	if text, err := os.ReadFile(firewall(n).file()); string(text) != newerState {
 		t.Errorf("the file has %q, %v", text, err)
 	}
 }

@@ -16,7 +16,6 @@ import (
 
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/filework"
-	"github.com/tlspu/keel/backends/jail/isolation"
 	"github.com/tlspu/keel/backends/jail/supervisor"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/host"
@@ -31,6 +30,9 @@ type Options struct {
 	Runs *supervisor.Supervisor // on the host
 	// Dir is a private directory for the driver's state. The path is absolute and has no symlinks.
 	Dir string
+	// RunDir is a private directory that a reboot empties, as it does the anchor of pf. The default is Dir.
+	RunDir string
+
 	// Enter is the command line of a program that calls Enter with one more argument.
 	Enter []string
 
@@ -58,8 +60,9 @@ func New(o Options) driver.Driver {
 		Network:          network{h},
 		Snapshots:        snapshots{h},
 		Quarantine:       quarantine{h},
-		NotIsolated:      "FreeBSD hosts do not isolate applications",
-		Isolate:          func(context.Context, func(*isolation.Policy)) error { return nil },
+		Isolate:          firewall{h}.isolate,
+		RequireTunnel:    firewall{h}.requireTunnel,
+		DescribeHost:     tunnel{h}.describeHost,
 		Dial:             new(net.Dialer).DialContext,
 		CheckPort:        driver.CheckPort,
 		CopyDirectory:    filework.Seed,
@@ -83,6 +86,7 @@ type system struct {
 	cleanStaging sync.Once
 	restoring    sync.Mutex // held while the datasets of a restore are rearranged
 	checkedLinks checkedLinks
+	anchorMu     sync.Mutex // held while the anchor of pf is read or changed
 }
 
 // Programs of the base system.

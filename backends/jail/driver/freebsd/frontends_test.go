@@ -5,13 +5,14 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/driver/freebsd/pf"
 )
 
 func TestFrontendRules(t *testing.T) {
 	address := netip.MustParseAddrPort
 	local := address("10.78.0.2:80")
 
-	cluster := driver.Cluster{
+	cluster := pf.Cluster{
 		Subnet: netip.MustParsePrefix("10.78.0.0/24"),
 		Frontends: []driver.Frontend{
 			{Address: address("10.79.0.7:80"), Protocol: "tcp"},
@@ -26,14 +27,14 @@ func TestFrontendRules(t *testing.T) {
 	}
 
 	const want = `nat inet proto tcp from 10.78.0.2 to 10.78.0.2 port 80 -> 192.0.0.8
-rdr on keel0 inet proto tcp from any to 10.79.0.8 port 80 -> { 10.78.0.2 } port 80 round-robin
+rdr on keel0 inet proto tcp from any to 10.79.0.8 port 80 tag keel-ingress -> { 10.78.0.2 } port 80 round-robin
 nat inet proto tcp from 10.78.0.2 to 10.78.0.2 port 80 -> 192.0.0.8
 nat inet proto tcp from 10.78.1.2 to 10.78.1.2 port 80 -> 192.0.0.8
 nat inet proto tcp from 10.78.2.2 to 10.78.2.2 port 80 -> 192.0.0.8
-rdr on keel0 inet proto tcp from any to 10.79.0.9 port 80 -> { 10.78.0.2, 10.78.1.2, 10.78.2.2 } port 80 round-robin
+rdr on keel0 inet proto tcp from any to 10.79.0.9 port 80 tag keel-ingress -> { 10.78.0.2, 10.78.1.2, 10.78.2.2 } port 80 round-robin
 `
 
-	if got := string(frontendRules(directFrontends(cluster))); got != want {
+	if got := string(frontendRules(cluster)); got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/driver/freebsd/pf"
 )
 
 // An iface is an interface of the host.
@@ -19,6 +20,8 @@ type iface struct {
 	described   bool // even if the first line of the description is empty
 	up          bool
 	bridge      bool
+	filtered    bool // it is in pf.Group
+	mtu         int
 	mac         driver.MAC
 	addresses   [][]string          // the words after inet
 	members     map[string][]string // of a bridge, with their flags
@@ -54,6 +57,7 @@ func parseInterfaces(out string) (map[string]*iface, error) {
 			}
 
 			i = &iface{name: name, up: slices.Contains(parseFlags(f[1]), "UP"), members: map[string][]string{}}
+			i.mtu, _ = strconv.Atoi(f[len(f)-1]) // 0 is unknown
 			all[name] = i
 			continue
 		}
@@ -89,6 +93,7 @@ func (i *iface) read(f []string) {
 	case "groups:":
 		for _, group := range f[1:] {
 			i.bridge = i.bridge || group == "bridge"
+			i.filtered = i.filtered || group == pf.Group
 		}
 	}
 }

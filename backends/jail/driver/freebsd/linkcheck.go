@@ -11,6 +11,7 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/driver/freebsd/pf"
 )
 
 // checkLinks sets Fault or Unknown for each attached link that is not as Attach left it.
@@ -120,6 +121,8 @@ func hostFault(h *hostNet, pinned pins, l driver.Link) string {
 	switch {
 	case trustsTheJail || !slices.Contains(flags, "PRIVATE"):
 		return "the jail is not isolated on its bridge"
+	case !outer.filtered || !bridge.filtered:
+		return "the host's interface is not in the group " + pf.Group
 	case pinned.macs[l.Address.Addr()] != l.MACs[1] || pinned.ports[l.MACs[1]] != outer.name:
 		return "the host has not pinned the jail's address"
 	default:

@@ -125,7 +125,7 @@ func TestManager_jailLifecycle(t *testing.T) {
 	if apply().Changed {
 		t.Error("a second apply changed something")
 	}
-	if n := run.n.Load() - before; n > 12 { // of which two for the bridge, and two that look into the jail
+	if n := run.n.Load() - before; n > 19 { // of which seven for pf, two for the bridge, and two that look into the jail
 		t.Errorf("a run without changes needs %d commands", n)
 	}
 	first := until("running", func(j driver.Running, _ bool) bool { return j.Alive })

@@ -1,6 +1,7 @@
 package freebsd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/driver/freebsd/pf"
 )
 
 // A link is a pair of epair interfaces: NAMEa is on the host, NAMEb in the jail. The description
@@ -129,7 +131,7 @@ func (n network) List(ctx context.Context) (driver.Net, error) {
 		return driver.Net{}, err
 	}
 
-	err = n.listPorts(ctx, &net)
+	err = firewall(n).list(ctx, &net)
 	return net, err
 }
 
@@ -141,6 +143,10 @@ func (h *hostNet) describe() (net driver.Net, err error) {
 		Links:   map[string]driver.Link{},
 	}
 	for name, i := range h.all {
+		if name == driver.TunnelInterface {
+			continue
+		}
+
 		addresses := net.Host
 		if i.bridge && strings.HasPrefix(name, owner) {
 			addresses = net.Bridges
@@ -186,16 +192,25 @@ func (n network) Prune(ctx context.Context) error {
 		return err
 	}
 
+	stored, _, err := firewall(n).read()
+	if err != nil {
+		return err
+	}
+
 	for bridge := range net.Bridges {
 		for _, gateway := range net.UnusedGateways(bridge) {
+			if gateway.Masked() == stored.Filter.Cluster.Subnet {
+				continue // other nodes test their path to it
+			}
+
 			if err := n.set(ctx, bridge, "inet", gateway.Addr().String(), "-alias"); err != nil {
 				return fmt.Errorf("remove gateway %s from %s: %w", gateway, bridge, err)
 			}
 		}
 	}
 
-	return n.updateAnchor(ctx, func(links map[string]redirect) {
-		maps.DeleteFunc(links, func(name string, _ redirect) bool { return net.Links[name].Name == "" })
+	return firewall(n).update(ctx, func(r *anchorState) {
+		maps.DeleteFunc(r.Links, func(name string, _ redirect) bool { return net.Links[name].Name == "" })
 	})
 }
 
@@ -232,7 +247,7 @@ func (n network) ensureBridge(ctx context.Context, name string) error {
 	switch {
 	case i != nil && !i.bridge:
 		return fmt.Errorf("an interface that is not a bridge has this name: %w", driver.ErrExists)
-	case i != nil && i.up:
+	case i != nil && i.up && i.filtered:
 		return nil
 	case i == nil:
 		made, err := n.create(ctx, h, "bridge", mark{name: name})
@@ -245,7 +260,7 @@ func (n network) ensureBridge(ctx context.Context, name string) error {
 		}
 	}
 
-	return n.set(ctx, name, "up")
+	return n.set(ctx, name, "group", pf.Group, "up")
 }
 
 // set runs ifconfig for an interface.
@@ -402,9 +417,9 @@ func (n network) connect(ctx context.Context, l driver.Link, member, outside boo
 	}
 
 	steps = append(steps,
-		[]string{ifconfigPath, l.Bridge, "private", outer, "-learn", outer, "-discover", outer, "static", outer, mac},
+		[]string{ifconfigPath, l.Bridge, "group", pf.Group, "private", outer, "-learn", outer, "-discover", outer, "static", outer, mac},
 		[]string{arpPath, "-n", "-S", address, mac},
-		[]string{ifconfigPath, outer, "up"},
+		[]string{ifconfigPath, outer, "group", pf.Group, "up"},
 	)
 
 	if outside {
@@ -433,17 +448,29 @@ func (n network) connect(ctx context.Context, l driver.Link, member, outside boo
 	return nil
 }
 
-// mtuOptions returns the options that give a route the MTU of the host's default route, if that is known to be
+// mtuOptions returns the options that give a route the MTU of the host's default route or tunnel, if that is known to be
 // lower than Ethernet's. The interfaces keep theirs, because all members of a bridge must have the same.
 func (n network) mtuOptions(ctx context.Context) []string {
-	const ethernet = 1500
+	mtu := n.uplinkMTU(ctx)
 
-	out, _ := n.query(ctx, routePath, "-n", "get", "default") // a host need not have one
-	if mtu := parseRouteMTU(out); mtu > 0 && mtu < ethernet {
+	// Otherwise the jail learns it by ICMP, as do those that are older than the tunnel.
+	if stored, _, _ := firewall(n).read(); len(stored.Filter.Encrypted) > 0 {
+		mtu -= driver.TunnelOverhead
+	}
+
+	if mtu < ethernetMTU {
 		return []string{"-mtu", strconv.Itoa(mtu)}
 	}
 
 	return nil
+}
+
+const ethernetMTU = 1500
+
+func (n network) uplinkMTU(ctx context.Context) int {
+	out, _ := n.query(ctx, routePath, "-n", "get", "default") // a host need not have one
+
+	return min(cmp.Or(parseRouteMTU(out), ethernetMTU), ethernetMTU)
 }
 
 // parseRouteMTU returns the column mtu of the table that ends the output of route get, or 0.

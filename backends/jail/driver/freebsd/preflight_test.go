@@ -55,6 +55,7 @@ func ready() transcript {
 		"/sbin/zfs get -Hp -o value type tank":                    "filesystem\n",
 		"/sbin/zfs get -Hp -o value mountpoint,mounted tank/keel": "/tank/keel\nyes\n",
 		"/sbin/pfctl -s info":                                     "Status: Enabled for 0 days 00:26:05           Debug: Urgent\n\nState Table                          Total             Rate\n",
+		"/sbin/pfctl -v -s Interfaces":                            "all\nlo0 (skip)\n",
 		"/sbin/pfctl -s nat":                                      "nat on vtnet0 inet from 10.0.0.0/16 to any -> (vtnet0) round-robin\nnat-anchor \"keel-ingress\" all\nrdr-anchor \"keel-ingress\" all\n",
 		"/sbin/pfctl -s rules":                                    "block drop in log all\nanchor \"keel-ingress\" all\npass quick on keel0 all flags S/SA keep state\n",
 	}
@@ -140,7 +141,7 @@ func TestPreflight(t *testing.T) {
 			"/sbin/pfctl -s nat":   "",
 			"/sbin/pfctl -s rules": "block drop in log all\npass in on keel01 all flags S/SA keep state\nanchor \"keel-ingress/a\" all\n",
 		}, want: []checkResult{{"firewall", missing,
-			`add to /etc/pf.conf, and run service pf reload: nat-anchor "keel-ingress"; rdr-anchor "keel-ingress"; anchor "keel-ingress"; pass on keel0`}}},
+			`add to /etc/pf.conf, and run service pf reload: nat-anchor "keel-ingress"; rdr-anchor "keel-ingress"; anchor "keel-ingress"`}}},
 		{name: "not root", code: 13, responses: transcript{"/sbin/devfs rule -s 4 show": notPermitted, "/sbin/pfctl -s info": "!pfctl: /dev/pf: Permission denied"},
 			want: []checkResult{
 				{"device rules for jails", unknown, "run keel as root: run /sbin/devfs rule -s 4 show: exit status 1: devfs rule: ioctl DEVFSIO_RGETNEXT: Operation not permitted"},
@@ -199,7 +200,7 @@ func TestPreflight_recipeHasTheRules(t *testing.T) {
 	responses := ready()
 	responses["/sbin/pfctl -s nat"] = ""
 	responses["/sbin/pfctl -s rules"] = "block drop all\n"
-	do, err := (&system{Options: Options{Run: responses}}).firewall(t.Context())
+	do, err := firewall{&system{Options: Options{Run: responses}}}.remedy(t.Context())
 	_, lines, _ := strings.Cut(do, "service pf reload: ")
 	for line := range strings.SplitSeq(lines, "; ") {
 		if line == "" || !strings.Contains(string(text), "  "+line+"\n") {
@@ -211,3 +212,12 @@ func TestPreflight_recipeHasTheRules(t *testing.T) {
 type checkResult struct{ Name, Result, Do string }
 
 const present, missing, unknown = driver.CheckOK, driver.CheckMissing, driver.CheckUnknown
+
+func TestAnchor_isUnknownIfAQueryFails(t *testing.T) {
+	responses := ready()
+	responses["/sbin/pfctl -v -s Interfaces"] = "!pfctl: Cannot allocate memory"
+
+	if (firewall{&system{Options: Options{Run: responses}}}).require(t.Context()) == nil {
+		t.Error("pf may skip the jails")
+	}
+}

@@ -48,7 +48,7 @@ func Prerequisites(o Options) []driver.Prerequisite {
 		{Name: "pool", Check: m.pool},
 		{Name: "dataset", Check: m.dataset},
 		{Name: "forwarding", Check: m.forwarding},
-		{Name: "firewall", Check: m.firewall},
+		{Name: "firewall", Check: firewall{m}.remedy},
 	}
 }
 
@@ -204,46 +204,3 @@ func (m *system) forwarding(ctx context.Context) (string, error) {
 
 // recipe prepares a host. The package installs it.
 const recipe = "/usr/local/share/examples/keel/jail-host.yaml"
-
-// firewall checks that pf is on, evaluates Keel's anchor, and does not block all traffic of jails.
-func (m *system) firewall(ctx context.Context) (string, error) {
-	info, err := m.query(ctx, pfctlPath, "-s", "info")
-	if unlessNoPF(err) != nil {
-		return "", err
-	}
-	if !strings.Contains(info, "Status: Enabled") {
-		return "run keel apply -f " + recipe, nil
-	}
-
-	translation, err := m.query(ctx, pfctlPath, "-s", "nat")
-	if err != nil {
-		return "", err
-	}
-
-	filter, err := m.query(ctx, pfctlPath, "-s", "rules")
-	if err != nil {
-		return "", err
-	}
-
-	shown := func(pattern string) bool {
-		return regexp.MustCompile("(?m)^" + pattern).MatchString(translation + filter)
-	}
-
-	var absent []string
-	for _, kind := range []string{"nat-anchor", "rdr-anchor", "anchor"} {
-		if line := kind + ` "` + anchor + `"`; !shown(line) {
-			absent = append(absent, line)
-		}
-	}
-
-	blocksByDefault := shown(`block( drop| return| in| log)* all$`)
-	if blocksByDefault && !shown(`pass .*\bon keel0\b`) {
-		absent = append(absent, "pass on keel0")
-	}
-
-	if len(absent) == 0 {
-		return "", nil
-	}
-
-	return "add to /etc/pf.conf, and run service pf reload: " + strings.Join(absent, "; "), nil
-}

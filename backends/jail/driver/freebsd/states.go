@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/isolation"
 )
 
 // A flow is a state of pf for incoming packets. It keeps its translation when the rules change, for
@@ -32,6 +34,10 @@ func parseFlows(out string) (flows []flow) {
 			continue
 		}
 
+		if slices.Contains([]string{"FIN_WAIT_2:FIN_WAIT_2", "TIME_WAIT:TIME_WAIT"}, words[arrow+2]) {
+			continue // both sides have closed it
+		}
+
 		client, _ := netip.ParseAddrPort(words[arrow+1])
 		asked, _ := netip.ParseAddrPort(strings.Trim(words[arrow-1], "()"))
 		target, _ := netip.ParseAddrPort(words[2])
@@ -47,41 +53,75 @@ func parseFlows(out string) (flows []flow) {
 // maxEndedFlows limits the commands of one change, because clients decide how many flows there are.
 const maxEndedFlows = 256
 
-// endFlows makes the next packet of each stale flow follow the current rules. It names each flow,
-// because pfctl -k HOST -k HOST cannot select a port, and kills nothing in FreeBSD 15.1.
-func (n network) endFlows(ctx context.Context, stale func(flow) bool) error {
-	out, err := n.do(ctx, pfctlPath, "-s", "states") // a query would fail if the list is long
+// endStaleFlows makes the next packet of each flow that the new rules would treat differently follow them. It reports
+// whether no forbidden one is left. It names each flow, because pfctl -k HOST -k HOST cannot select a port, and kills
+// nothing in FreeBSD 15.1.
+func (f firewall) endStaleFlows(ctx context.Context, before, after anchorState) (done bool, err error) {
+	out, err := f.do(ctx, pfctlPath, "-s", "states") // a query would fail if the list is long
 	if err != nil {
-		return unlessNoPF(err)
+		return false, unlessNoPF(err)
 	}
 
-	flows := slices.DeleteFunc(parseFlows(out), func(f flow) bool { return !stale(f) })
+	isMisdirected, err := f.misdirected(ctx, before.Links, after.Links)
+	if err != nil {
+		return false, err
+	}
 
-	for _, f := range flows[:min(len(flows), maxEndedFlows)] {
-		key := fmt.Sprintf("%s %s -> %s", f.protocol, f.client, f.asked)
-		if _, err := n.do(ctx, pfctlPath, "-k", "key", "-k", key); err != nil {
-			return err
+	rules := after.Filter.Compile()
+	vacated := vacatedAddresses(before.Filter.Policy, after.Filter.Policy)
+	ended := driver.EndedFlows(before.Filter.Cluster.Frontends, after.Filter.Cluster.Frontends)
+
+	var forbidden, outdated []flow
+
+	for _, it := range parseFlows(out) {
+		toReplica := driver.Flow{VIP: it.asked.Addr(), Replica: it.target.Addr(), UDP: it.protocol == "udp"}
+
+		switch {
+		case rules.Forbids(it.protocol, it.client.Addr(), it.asked):
+			forbidden = append(forbidden, it)
+		case vacated[it.client.Addr()], vacated[it.target.Addr()], isMisdirected(it), slices.Contains(ended, toReplica):
+			outdated = append(outdated, it)
 		}
 	}
 
-	return nil
-}
+	stale := slices.Concat(forbidden, outdated)
 
-// endMisdirectedFlows ends the UDP flows to ports that are or were published, unless they lead where
-// the rules now say. A TCP client opens a new connection by itself.
-func (n network) endMisdirectedFlows(ctx context.Context, before, after map[string]redirect) error {
-	if !publishesUDP(before) && !publishesUDP(after) {
-		return nil
+	for _, it := range stale[:min(len(stale), maxEndedFlows)] {
+		// -M includes the state with which it leaves the host.
+		key := fmt.Sprintf("%s %s -> %s", it.protocol, it.client, it.asked)
+		if _, err := f.do(ctx, pfctlPath, "-k", "key", "-k", key, "-M"); err != nil {
+			return false, err
+		}
 	}
 
-	h, err := n.interfaces(ctx)
+	return len(forbidden) <= maxEndedFlows, nil
+}
+
+// vacatedAddresses returns those whose next jail must not inherit their flows.
+func vacatedAddresses(before, after isolation.Policy) map[netip.Addr]bool {
+	vacated := map[netip.Addr]bool{}
+	for name, jail := range before.Jails {
+		vacated[jail.Address.Addr()] = after.Jails[name].Address != jail.Address
+	}
+
+	return vacated
+}
+
+// misdirected selects the UDP flows to ports that are or were published, unless they lead where
+// the rules now say. A TCP client opens a new connection by itself.
+func (f firewall) misdirected(ctx context.Context, before, after map[string]redirect) (func(flow) bool, error) {
+	if !publishesUDP(before) && !publishesUDP(after) {
+		return func(flow) bool { return false }, nil
+	}
+
+	h, err := network(f).interfaces(ctx)
 	if err != nil {
-		return err
+		return nil, err
 	}
 
 	net, err := h.describe()
 	if err != nil {
-		return err
+		return nil, err
 	}
 
 	ofHost := map[netip.Addr]bool{}
@@ -91,17 +131,17 @@ func (n network) endMisdirectedFlows(ctx context.Context, before, after map[stri
 		}
 	}
 
-	return n.endFlows(ctx, func(f flow) bool {
-		if f.protocol != "udp" || !ofHost[f.asked.Addr()] {
+	return func(it flow) bool {
+		if it.protocol != "udp" || !ofHost[it.asked.Addr()] {
 			return false
 		}
 
-		if wanted := udpTarget(after, f.asked); wanted.IsValid() {
-			return f.target != wanted
+		if wanted := udpTarget(after, it.asked); wanted.IsValid() {
+			return it.target != wanted
 		}
 
-		return f.target == udpTarget(before, f.asked)
-	})
+		return it.target == udpTarget(before, it.asked)
+	}, nil
 }
 
 func publishesUDP(links map[string]redirect) bool {

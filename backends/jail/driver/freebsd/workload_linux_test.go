@@ -286,17 +286,14 @@ func TestPublish_reportsOnlyPortsInEffect(t *testing.T) {
 	}
 }
 
-// Without the exceptions, nginx would receive its own requests to a service on port 80.
 func TestPublish_ingress(t *testing.T) {
 	f := newFixture(t)
 	f.create()
 	f.must(f.Network.Publish(t.Context(), f.link, apijail.IngressPorts()))
 	const want = `no rdr inet from any to 127.0.0.0/8
-no rdr inet proto tcp from any to (keel0) port 80
 rdr on lo0 inet proto tcp from any to (self) port 80 tag keel-local -> 10.0.0.2 port 80
 rdr inet proto tcp from any to (self) port 80 tag keel-ingress -> 10.0.0.2 port 80
 nat inet proto tcp from 10.0.0.2 to 10.0.0.2 port 80 -> 192.0.0.8
-no rdr inet proto tcp from any to (keel0) port 443
 rdr on lo0 inet proto tcp from any to (self) port 443 tag keel-local -> 10.0.0.2 port 443
 rdr inet proto tcp from any to (self) port 443 tag keel-ingress -> 10.0.0.2 port 443
 nat inet proto tcp from 10.0.0.2 to 10.0.0.2 port 443 -> 192.0.0.8
@@ -333,9 +330,9 @@ udp 198.18.0.2:3 -> 198.18.0.1:514
 	}
 }
 
-func TestConfigureFrontends_endsFlowsToARemovedReplica(t *testing.T) {
+func TestSetCluster_endsFlowsToARemovedReplica(t *testing.T) {
 	f := newFixture(t)
-	n := network{&system{Options: f.host.options()}}
+	n := firewall{&system{Options: f.host.options()}}
 
 	f.host.pf["-s states"] = `all udp 10.78.1.2:53 (10.79.0.5:53) <- 10.78.0.2:1       MULTIPLE:MULTIPLE
 all udp 10.78.1.3:53 (10.79.0.5:53) <- 10.78.0.2:2       MULTIPLE:MULTIPLE
@@ -345,7 +342,7 @@ all tcp 10.78.1.3:22 <- 10.78.0.2:3       ESTABLISHED:ESTABLISHED
 
 	for _, count := range []int{2, 1} {
 		frontend := driver.Frontend{Protocol: "udp", Address: netip.MustParseAddrPort("10.79.0.5:53"), Replicas: replicas[:count]}
-		f.must(n.configureFrontends(t.Context(), driver.Cluster{Frontends: []driver.Frontend{frontend}}))
+		f.must(n.setCluster(t.Context(), driver.Cluster{Frontends: []driver.Frontend{frontend}}))
 	}
 
 	if got := f.host.pf["killed"]; got != "udp 10.78.0.2:2 -> 10.79.0.5:53\n" {

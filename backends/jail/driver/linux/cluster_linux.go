@@ -16,7 +16,6 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/driver/linux/firewall"
-	"github.com/tlspu/keel/backends/jail/driver/linux/wireguard"
 )
 
 // routeProtocol marks Keel's routes, so that no others are removed.
@@ -90,7 +89,7 @@ func (h nextHop) isThatOf(route netlink.Route) bool {
 
 func (h nextHop) explain(subnet netip.Prefix, err error) error {
 	if h.gateway == nil {
-		return fmt.Errorf("add route to %s through %s: %w", subnet, wireguard.Interface, err)
+		return fmt.Errorf("add route to %s through %s: %w", subnet, driver.TunnelInterface, err)
 	}
 
 	return fmt.Errorf("add route to %s via %s: %w: if the nodes share no network segment, "+

@@ -21,7 +21,7 @@ func Prerequisites(string) []driver.Prerequisite {
 	}}
 }
 
-// DescribeHost says that this host cannot be part of a mesh.
+// DescribeHost fails on FreeBSD.
 func DescribeHost(context.Context) (clusterapi.Host, error) {
-	return clusterapi.Host{NoTunnel: driver.ErrNoTunnel.Error()}, nil
+	return clusterapi.Host{}, errNotLinux
 }

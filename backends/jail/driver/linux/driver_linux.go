@@ -100,6 +100,7 @@ func New(o Options) (driver.Driver, error) {
 		ConfigureCluster:   network{s}.configureCluster,
 		ShortenKeepAlive:   shortenKeepAlive,
 		CheckSandbox:       s.checkSandbox,
+		DescribeHost:       DescribeHost,
 		RequireTunnel:      network{s}.requireTunnel,
 		NewImage: func(image, _ string) string {
 			return "run keel image import " + image + " FILE with a tarball of its root file system"

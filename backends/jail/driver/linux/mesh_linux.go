@@ -125,7 +125,7 @@ func tunnelMTU(own netip.Addr) (int, error) {
 		}
 	}
 
-	return mtu - wireguard.Overhead, err
+	return mtu - driver.TunnelOverhead, err
 }
 
 // jailMTU returns the MTU of a new link.

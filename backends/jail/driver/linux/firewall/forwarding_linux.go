@@ -11,7 +11,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"github.com/tlspu/keel/backends/jail/driver/linux/wireguard"
+	"github.com/tlspu/keel/backends/jail/driver"
 )
 
 // An uplink is an interface that forwards only because the jails need it to.
@@ -59,7 +59,7 @@ func planForwarding(r record) (plan forwardingPlan, err error) {
 		isOurs := slices.ContainsFunc(r.Uplinks, func(u uplink) bool { return u.Index == link.Index })
 
 		switch {
-		case slices.Contains(r.Config.Bridges, link.Name), link.Name == wireguard.Interface:
+		case slices.Contains(r.Config.Bridges, link.Name), link.Name == driver.TunnelInterface:
 			plan.require(link, enabled)
 		case isRouter, enabled && !isOurs:
 		case r.Config.HasJails():
@@ -116,7 +116,7 @@ func candidates(r record) (links []uplink, err error) {
 	}
 
 	if len(r.Config.Encrypted) > 0 && len(r.Config.Bridges) > 0 {
-		links = append(links, uplink{Name: wireguard.Interface})
+		links = append(links, uplink{Name: driver.TunnelInterface})
 	}
 
 	return links, nil

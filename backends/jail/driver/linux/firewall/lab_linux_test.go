@@ -254,6 +254,7 @@ type node struct {
 func newLAN(t *testing.T) *box {
 	lan := newBox(t, "the LAN", "192.0.2.254")
 	lan.ip("link add switch up type bridge; address add 192.0.2.254/24 dev switch; address add 169.254.169.254 dev switch")
+	lan.ip("address add 100.100.100.200 dev switch")
 	lan.serve(53)
 
 	return lan
@@ -300,6 +301,7 @@ func (n *node) jail(name string, access apijail.Access) *box {
 	n.last = n.last.Next()
 
 	j := newBox(n.t, name, n.last.String())
+	j.serve(53)
 	j.link = 100 + int(n.last.As4()[3])
 
 	n.ip("link add j%d index %[1]d up master keel0 type veth peer name eth0 address %s netns %s;"+

@@ -13,14 +13,42 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/tlspu/keel/api/clusterapi"
-	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/driver/linux/nft"
 	"github.com/tlspu/keel/backends/jail/internal/netthread"
 	"github.com/tlspu/keel/backends/jail/isolation"
+	"github.com/tlspu/keel/test/netpaths"
 	"github.com/tlspu/keel/test/statetest"
 )
+
+// populate creates the jails of a scenario, and returns all machines by name.
+func populate(scenario netpaths.Scenario, lan *box, nodes ...*node) map[string]*box {
+	boxes := map[string]*box{netpaths.LAN: lan}
+
+	for i, n := range nodes {
+		boxes[netpaths.Node(i)] = n.box
+
+		for _, jail := range scenario.Jails(i) {
+			boxes[jail.Name] = n.jail(jail.Name, jail.Access)
+
+			for port, hostIP := range jail.Ports {
+				n.publish(boxes[jail.Name], hostIP, port)
+			}
+		}
+
+		n.update(func(c *Config) { c.Policy = scenario.Policy(i) })
+	}
+
+	return boxes
+}
+
+func pathsOf(scenario netpaths.Scenario, boxes map[string]*box) (paths []path) {
+	for _, p := range scenario.Paths {
+		paths = append(paths, path{from: boxes[p.From], to: boxes[p.To], open: p.Open, via: p.Via, source: p.Source})
+	}
+
+	return paths
+}
 
 func TestPaths_onOneHost(t *testing.T) {
 	t.Parallel()
@@ -29,59 +57,27 @@ func TestPaths_onOneHost(t *testing.T) {
 	host := newNode(lan, 1)
 	private := host.behind(lan)
 
-	proxy := host.jail("proxy", app("shop", "front"))
-	web := host.jail("web", app("shop", "front", "back"))
-	db := host.jail("db", apijail.Access{Application: "shop", Networks: []string{"back"}, InternalNetworks: []string{"back"}})
-	joiner := host.jail("joiner", app("reports", "back"))
-	blog := host.jail("blog", app("blog"))
-	mail := host.jail("mail", apijail.Access{Application: "mail", AllowFrom: []string{"blog"}})
-	plain := host.jail("plain", app(""))
-	trusted := host.jail("trusted", app(""))
-	nginx := host.jail("nginx", apijail.Access{Ingress: true})
-	stray := host.jail("stray", app(""))
+	scenario := netpaths.OneHost()
+	boxes := populate(scenario, lan, host)
+	boxes[netpaths.Private] = private
 
-	host.publish(proxy, "", 8000)
-	host.publish(web, "10.78.1.1", 8001)
-	host.publish(web, "198.51.100.1", 8002)
-	host.update(func(c *Config) {
-		c.Policy.BackendJails = []string{"proxy", "missing"}
-		c.Policy.SetJail("trusted", isolation.Jail{Address: trusted.prefix(), Metadata: true})
-		c.Policy.RemoveJail("stray")
-	})
+	blog := boxes["blog"]
+	web := boxes["web"]
+	db := boxes["db"]
 
 	// With CAP_NET_ADMIN, a jail can address its neighbour's MAC.
 	blog.ip("route add %s dev eth0; neighbour add %[1]s lladdr %s dev eth0", web.address, web.mac())
 
-	paths := []path{
-		open(proxy, web), open(web, db), open(db, web), closed(proxy, db), closed(db, proxy),
-		closed(blog, db), closed(blog, web), closed(blog, proxy), closed(web, blog),
-		open(blog, mail), closed(mail, blog), closed(web, mail),
-		open(plain, trusted), closed(plain, web), closed(web, plain), closed(plain, stray), closed(stray, plain),
-		open(nginx, proxy), open(nginx, plain), closed(nginx, web), closed(proxy, nginx),
-		open(host.box, db), open(web, host.box), open(web, lan), open(web, private),
-
-		// Internal networks.
-		closed(db, lan), closed(db, host.box), closed(db, host.box).at("10.78.1.1:80"), closed(db, proxy).at("192.0.2.1:8000"),
-		open(joiner, db), closed(joiner, lan), closed(db, lan).at("169.254.169.254:53"),
-
-		// Published ports.
-		open(lan, proxy).at("192.0.2.1:8000"), open(blog, proxy).at("192.0.2.1:8000"),
-		open(proxy, proxy).at("192.0.2.1:8000"), open(host.box, proxy).at("192.0.2.1:8000"),
-		open(mail, web).at("10.78.1.1:8001"), closed(lan, web).at("10.78.1.1:8001"),
-		open(private, web).at("198.51.100.1:8002"), closed(lan, web).at("192.0.2.1:8002"),
-
+	paths := append(pathsOf(scenario, boxes),
 		// The host is no router.
-		closed(lan, proxy), closed(lan, private), closed(private, lan),
+		closed(lan, private), closed(private, lan),
 
-		// Metadata.
-		closed(web, lan).at("169.254.169.254:80"), open(web, lan).at("169.254.169.254:53"),
-		open(trusted, lan).at("169.254.169.254:80"), open(host.box, lan).at("169.254.169.254:80"),
+		// Linux also forwards to link-local addresses.
+		open(web, lan).at("169.254.169.254:53"), open(boxes["trusted"], lan).at("169.254.169.254:80"),
 
-		// Forged sources.
-		closed(blog, db).as(web.address.String()), closed(blog, lan).as("203.0.113.9"),
-		open(lan, proxy).at("192.0.2.1:8000").as("203.0.113.9"),
-		closed(lan, proxy).at("192.0.2.1:8000").as(web.address.String()), closed(lan, host.box).as("10.78.1.99"),
-	}
+		// A jail cannot even forge the address of its neighbour.
+		closed(blog, db).as(web.address.String()),
+	)
 
 	host.withAndWithoutBridgeNetfilter(func(when string) {
 		expect(t, when, paths...)
@@ -99,43 +95,18 @@ func TestPaths_onOneHost(t *testing.T) {
 	}
 }
 
-// join makes a node part of a cluster with another one. 10.79.0.2 leads to a replica, and 10.79.0.3 to the relay.
-func (n *node) join(other *node, replica *box) {
+// join makes a node one of netpaths.TwoNodes.
+func (n *node) join(other *node) {
 	n.ip("route add %s via %s src %s", other.gateway.Masked(), other.address, n.gateway.Addr())
 	n.ip("route add unreachable 10.78.0.0/16; route add local 10.79.0.0/29 dev lo")
 	n.serve(driver.RelayPort)
-
-	direct := netip.MustParseAddrPort("10.79.0.2:80")
-	relayed := netip.MustParseAddrPort("10.79.0.3:80")
-
-	network := clusterapi.Network{Groups: map[string]clusterapi.Group{}, Services: map[string]clusterapi.Endpoints{
-		"direct":  {VIP: direct, Access: app("shop")},
-		"relayed": {VIP: relayed, Access: app("shop")},
-	}}
-
-	for _, member := range []*node{n, other} {
-		for name, jail := range member.status().Config.Policy.Jails {
-			if !jail.Access.IsZero() {
-				network.Groups[name] = clusterapi.Group{Access: jail.Access, Addresses: []netip.Addr{jail.Address.Addr()}}
-			}
-		}
-	}
 
 	n.update(func(c *Config) {
 		c.Cluster = netip.MustParsePrefix("10.78.0.0/16")
 		c.Services = netip.MustParsePrefix("10.79.0.0/16")
 		c.Subnet = n.gateway.Masked()
-		c.Policy.SetCluster(c.Subnet, network)
-		c.Policy.BackendServices = []string{"direct"}
-
-		for _, protocol := range []string{"tcp", "udp"} {
-			c.Frontends = append(c.Frontends,
-				driver.Frontend{Address: netip.MustParseAddrPort("10.79.0.1:53"), Protocol: protocol},
-				driver.Frontend{Address: direct, Protocol: protocol, Replicas: []netip.AddrPort{netip.AddrPortFrom(replica.address, 80)}},
-				driver.Frontend{Address: relayed, Protocol: protocol},
-				driver.Frontend{Address: netip.MustParseAddrPort("10.79.0.4:80"), Protocol: protocol},
-			)
-		}
+		c.Policy.SetCluster(c.Subnet, netpaths.TwoNodes().Network())
+		c.Frontends = netpaths.Frontends()
 	})
 }
 
@@ -146,29 +117,21 @@ func TestPaths_acrossNodes(t *testing.T) {
 	a := newNode(lan, 1)
 	b := newNode(lan, 2)
 
-	web := a.jail("web", app("shop"))
-	blog := a.jail("blog", app("blog"))
-	plain := a.jail("plain", app(""))
-	nginx := a.jail("nginx", apijail.Access{Ingress: true})
-	db := b.jail("db", app("shop"))
-	worker := b.jail("worker", app("shop"))
-	mail := b.jail("mail", apijail.Access{Application: "mail", AllowFrom: []string{"blog"}})
-	remote := b.jail("remote", app(""))
+	scenario := netpaths.TwoNodes()
+	boxes := populate(scenario, lan, a, b)
 
-	a.join(b, db)
-	b.join(a, db)
+	web := boxes["web"]
+	blog := boxes["blog"]
+	plain := boxes["plain"]
+	db := boxes["db"]
+	worker := boxes["worker"]
+	remote := boxes["remote"]
+
+	a.join(b)
+	b.join(a)
 
 	b.withAndWithoutBridgeNetfilter(func(when string) {
-		expect(t, when,
-			open(web, db), closed(blog, db), closed(plain, db), closed(nginx, db), closed(db, blog),
-			open(blog, mail), closed(mail, blog), open(plain, remote), closed(web, remote),
-			open(web, db).at("10.79.0.2:80"), open(worker, db).at("10.79.0.2:80"), open(nginx, db).at("10.79.0.2:80"),
-			closed(blog, db).at("10.79.0.2:80"), closed(mail, db).at("10.79.0.2:80"), closed(remote, db).at("10.79.0.2:80"),
-			closed(blog, a.box).at("10.79.0.3:80"), closed(nginx, a.box).at("10.79.0.3:80"),
-			closed(blog, a.box).at("10.79.0.3:7625"), closed(web, a.box).at("10.79.0.4:80"),
-			open(blog, a.box).at("10.79.0.1:53"), open(a.box, db), open(web, b.box).at("10.78.2.1:80"),
-			closed(lan, db), closed(lan, db).as(worker.address.String()), closed(lan, db).as("10.78.9.1"),
-		)
+		expect(t, when, append(pathsOf(scenario, boxes), closed(blog, a.box).at("10.79.0.3:7625"))...)
 	})
 
 	if !open(web, a.box).at("10.79.0.3:80").connects() {

@@ -11,7 +11,6 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/driver/linux/nft"
-	"github.com/tlspu/keel/backends/jail/driver/linux/wireguard"
 )
 
 const (
@@ -108,7 +107,7 @@ func (b builder) addForwarding(uplinks []uplink) {
 	forward := b.Filter("forward", nftables.ChainHookForward, nftables.ChainPriorityFilter)
 	forward(nft.To(anyBridge), nft.Jump("inbound"))
 	forward(nft.From(anyBridge), nft.Invalid(), nft.Drop()) // it would not be masqueraded
-	forward(nft.From(wireguard.Interface), nft.Drop())
+	forward(nft.From(driver.TunnelInterface), nft.Drop())
 
 	for _, link := range uplinks {
 		// With br_netfilter, the frames of the host's virtual machines come here too.

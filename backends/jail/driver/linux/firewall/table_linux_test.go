@@ -103,10 +103,12 @@ func TestPublishedPort_takesNoVirtualIP(t *testing.T) {
 	lan := newLAN(t)
 	host := newNode(lan, 1)
 	web := host.jail("web", app("shop"))
-	db := host.jail("db", app("shop"))
 	blog := host.jail("blog", app("blog"))
+	other := newNode(lan, 2)
+	db := other.jail("db", app("shop"))
 
-	host.join(newNode(lan, 2), db)
+	host.join(other)
+	other.join(host)
 	host.publish(blog, "10.79.0.2", 81)
 	host.update(func(c *Config) {
 		target := c.Targets["81"]

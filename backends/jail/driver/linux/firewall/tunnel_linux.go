@@ -3,8 +3,8 @@ package firewall
 import (
 	"github.com/google/nftables"
 
+	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/driver/linux/nft"
-	"github.com/tlspu/keel/backends/jail/driver/linux/wireguard"
 )
 
 // addTunnel keeps the traffic of the cluster off all other interfaces, whatever the routes say.
@@ -12,7 +12,7 @@ func (b builder) addTunnel() {
 	leaving := b.Filter("tunnel-out", nftables.ChainHookPostrouting, nftables.ChainPriorityFilter)
 	arriving := b.Filter("tunnel-in", nftables.ChainHookPrerouting, nftables.ChainPriorityRaw)
 
-	for _, name := range []string{wireguard.Interface, anyBridge, "lo"} {
+	for _, name := range []string{driver.TunnelInterface, anyBridge, "lo"} {
 		leaving(nft.To(name), nft.Accept())
 		arriving(nft.From(name), nft.Accept())
 	}

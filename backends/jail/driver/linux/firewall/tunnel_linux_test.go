@@ -4,7 +4,7 @@ import (
 	"net/netip"
 	"testing"
 
-	"github.com/tlspu/keel/backends/jail/driver/linux/wireguard"
+	"github.com/tlspu/keel/backends/jail/driver"
 )
 
 func (n *node) encrypt() {
@@ -26,20 +26,20 @@ func TestTunnel_isTheOnlyWay(t *testing.T) {
 	a.encrypt()
 	expect(t, "after a boot", closed(web, lan).at("10.78.9.9:80"), open(a.box, lan).at("10.78.9.9:80"))
 
-	a.join(b, db)
-	b.join(a, db)
+	a.join(b)
+	b.join(a)
 	expect(t, "with plain routes", closed(web, db), closed(a.box, db), closed(db, web), open(web, lan))
 
 	// To the firewall, the tunnel is only a name.
-	a.ip("link add %s type veth peer name %[1]s netns %s", wireguard.Interface, b.path)
+	a.ip("link add %s type veth peer name %[1]s netns %s", driver.TunnelInterface, b.path)
 
 	for from, to := range map[*node]*node{a: b, b: a} {
 		from.ip("link set %s up; route replace %s via %s dev %[1]s onlink src %[4]s",
-			wireguard.Interface, to.gateway.Masked(), to.gateway.Addr(), from.gateway.Addr())
+			driver.TunnelInterface, to.gateway.Masked(), to.gateway.Addr(), from.gateway.Addr())
 		from.encrypt()
 	}
 
-	a.ip("route add %s via 10.78.2.1 dev %s onlink src 10.78.1.1", private.address, wireguard.Interface)
+	a.ip("route add %s via 10.78.2.1 dev %s onlink src 10.78.1.1", private.address, driver.TunnelInterface)
 	expect(t, "with a tunnel",
 		open(web, db), open(db, web), open(a.box, db), open(web, db).at("10.79.0.2:80"),
 		closed(blog, db), closed(db, blog), closed(a.box, private), closed(lan, db).as(web.address.String()))

@@ -29,7 +29,7 @@ const (
 
 var errStuck = errors.New("it does not respond: kill the process " + program + ", which the agent then starts again")
 
-// A Device has the key and the peers of the Interface. The zero value is ready for use.
+// A Device has the key and the peers of the interface. The zero value is ready for use.
 type Device struct {
 	busy sync.Mutex
 	// addresses are those that the peers were last given.
@@ -74,13 +74,13 @@ func (d *Device) configure(want driver.Mesh) error {
 	}
 	defer client.Close() //nolint:errcheck // nothing is buffered
 
-	have, err := client.Device(Interface)
+	have, err := client.Device(driver.TunnelInterface)
 	if err != nil {
 		return err
 	}
 
 	if have.PrivateKey.PublicKey() != key.PublicKey() {
-		if err := client.ConfigureDevice(Interface, wgtypes.Config{PrivateKey: &key}); err != nil {
+		if err := client.ConfigureDevice(driver.TunnelInterface, wgtypes.Config{PrivateKey: &key}); err != nil {
 			return err
 		}
 	}
@@ -91,7 +91,7 @@ func (d *Device) configure(want driver.Mesh) error {
 	}
 
 	for _, change := range d.peerChanges(have.Peers, want.Peers) {
-		if err := client.ConfigureDevice(Interface, wgtypes.Config{Peers: []wgtypes.PeerConfig{change}}); err != nil {
+		if err := client.ConfigureDevice(driver.TunnelInterface, wgtypes.Config{Peers: []wgtypes.PeerConfig{change}}); err != nil {
 			delete(d.addresses, change.PublicKey)
 			problem = fmt.Errorf("peer %s: %w", change.PublicKey, err)
 		}
@@ -109,7 +109,7 @@ func listen(client *wgctrl.Client) error {
 	}
 	_ = socket.Close()
 
-	return client.ConfigureDevice(Interface, wgtypes.Config{ListenPort: new(clusterapi.TunnelPort)})
+	return client.ConfigureDevice(driver.TunnelInterface, wgtypes.Config{ListenPort: new(clusterapi.TunnelPort)})
 }
 
 // peerChanges returns the removals first. A peer may only send from its own subnet.

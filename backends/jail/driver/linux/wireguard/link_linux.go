@@ -10,6 +10,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/command"
 )
 
@@ -37,9 +38,9 @@ func Check(ctx context.Context) error {
 	return nil
 }
 
-// Link returns nil if there is no Interface.
+// Link returns nil if there is no interface.
 func Link() (netlink.Link, error) {
-	link, err := netlink.LinkByName(Interface)
+	link, err := netlink.LinkByName(driver.TunnelInterface)
 	if errors.As(err, new(netlink.LinkNotFoundError)) {
 		return nil, nil
 	}
@@ -48,13 +49,13 @@ func Link() (netlink.Link, error) {
 	}
 
 	if kind := link.Type(); kind != "wireguard" && kind != "tuntap" {
-		return nil, fmt.Errorf("interface %s is a %s: rename it", Interface, kind)
+		return nil, fmt.Errorf("interface %s is a %s: rename it", driver.TunnelInterface, kind)
 	}
 
 	return link, nil
 }
 
-// Remove deletes the Interface, if there is one. wireguard-go then exits.
+// Remove deletes the interface, if there is one. wireguard-go then exits.
 func Remove() error {
 	link, err := Link()
 	if link == nil {
@@ -64,7 +65,7 @@ func Remove() error {
 	return netlink.LinkDel(link)
 }
 
-// EnsureLink returns the Interface, which is up and has an MTU.
+// EnsureLink returns the interface, which is up and has an MTU.
 func EnsureLink(ctx context.Context, mtu int) (netlink.Link, error) {
 	link, err := Link()
 	if link == nil && err == nil {
@@ -89,16 +90,16 @@ func create(ctx context.Context) (netlink.Link, error) {
 	}
 
 	attrs := netlink.NewLinkAttrs()
-	attrs.Name = Interface
+	attrs.Name = driver.TunnelInterface
 
 	err := netlink.LinkAdd(&netlink.Wireguard{LinkAttrs: attrs})
 	if errors.Is(err, unix.EOPNOTSUPP) {
 		// It becomes a daemon once the interface and its socket exist.
-		_, err = command.Exec{}.Run(ctx, command.Cmd{Argv: []string{"setsid", "-w", program, Interface}, Daemons: true})
+		_, err = command.Exec{}.Run(ctx, command.Cmd{Argv: []string{"setsid", "-w", program, driver.TunnelInterface}, Daemons: true})
 	}
 	if err != nil {
 		return nil, err
 	}
 
-	return netlink.LinkByName(Interface)
+	return netlink.LinkByName(driver.TunnelInterface)
 }

@@ -1,0 +1,344 @@
+// Package pf turns an isolation policy into rules of pf.conf(5), and judges the operator's ruleset. It does no I/O.
+//
+// The rules that block are quick, so no later rule of the operator opens a path. Those that pass are not, so one can
+// still close it. Nothing here passes a packet to a program of the host, other than the proxy.
+package pf
+
+import (
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/isolation"
+)
+
+const (
+	// Anchor is the one that Keel owns. It is also the tag of what that has redirected.
+	Anchor = "keel-ingress"
+
+	// Group has the bridges of jails and their members. A frame for the MAC of a member arrives on that interface.
+	Group = "keel"
+
+	// HairpinSource is what a jail sees as the client when it is redirected to itself. It is the dummy address of
+	// RFC 7600, which only has to lead the replies through the host.
+	HairpinSource = "192.0.0.8"
+)
+
+const (
+	dnsPort = 53
+	ntpPort = 123
+
+	unlessRedirected = " ! tagged " + Anchor
+)
+
+// A Filter is what the filter rules are made from.
+type Filter struct {
+	Policy  isolation.Policy `json:"policy,omitzero"`
+	Cluster Cluster          `json:"cluster,omitzero"`
+
+	// Encrypted has the ranges of driver.Driver.RequireTunnel.
+	Encrypted []netip.Prefix `json:"encrypted,omitempty"`
+}
+
+// Cluster is the part of a [driver.Cluster] that concerns pf. It is the zero value on a single host.
+type Cluster struct {
+	Jails     netip.Prefix      `json:"jails"`
+	Services  netip.Prefix      `json:"services"`
+	Subnet    netip.Prefix      `json:"subnet"`
+	Frontends []driver.Frontend `json:"frontends,omitempty"`
+
+	// Peers has the subnets of the other nodes. Their addresses are only valid with plain routes.
+	Peers map[netip.Prefix]netip.Addr `json:"peers,omitempty"`
+}
+
+// Rules are a compiled Filter.
+type Rules struct {
+	// Head must precede all translation rules of the anchor, and Tail follow them.
+	Head string
+	Tail string
+
+	bans            []ban
+	withoutMetadata table
+}
+
+// A ban keeps some clients from some servers.
+type ban struct {
+	clients table
+	servers table
+}
+
+// Forbids reports whether the policy refuses a flow to a destination that is not yet translated.
+func (r Rules) Forbids(protocol string, client netip.Addr, server netip.AddrPort) bool {
+	isHarmless := server.Port() == dnsPort || (protocol == "udp" && server.Port() == ntpPort)
+	if r.withoutMetadata.contains(client) && metadata().contains(server.Addr()) && !isHarmless {
+		return true
+	}
+
+	return slices.ContainsFunc(r.bans, func(b ban) bool { return b.clients.contains(client) && b.servers.contains(server.Addr()) })
+}
+
+func metadata() table { return table{}.set(true, isolation.MetadataRanges()...) }
+
+// A compiler collects the parts of the Rules.
+type compiler struct {
+	Filter
+
+	policy isolation.Rules
+	result Rules
+	tables map[string]string // definitions, by reference
+}
+
+// Compile returns no rules for a host that has neither jails nor a cluster.
+func (f Filter) Compile() Rules {
+	if len(f.Policy.Jails) == 0 && !f.Cluster.Jails.IsValid() {
+		return Rules{}
+	}
+
+	c := compiler{Filter: f, policy: f.Policy.Rules(), tables: map[string]string{}}
+	c.blockStrangers()
+	c.blockDepartures()
+	c.blockMetadata()
+
+	if f.Cluster.Jails.IsValid() {
+		c.blockArrivals()
+		c.passCluster()
+	}
+
+	c.add("pass in on %s inet to ! (self)", Group)
+	c.add("pass out on %s inet", Group)
+
+	c.result.Head = strings.Join(slices.Sorted(maps.Values(c.tables)), "") + c.result.Head
+
+	return c.result
+}
+
+// add appends a filter rule.
+func (c *compiler) add(format string, args ...any) {
+	c.result.Tail += fmt.Sprintf(format, args...) + "\n"
+}
+
+func (c *compiler) ref(t table) string {
+	reference, definition := t.define()
+	c.tables[reference] = definition
+
+	return reference
+}
+
+func (c *compiler) jails() []netip.Addr {
+	return slices.SortedFunc(maps.Keys(c.policy.Jails), netip.Addr.Compare)
+}
+
+func (c *compiler) subnets() (subnets []netip.Prefix) {
+	for _, jail := range c.Policy.Jails {
+		subnets = append(subnets, jail.Address)
+	}
+
+	if c.Cluster.Subnet.IsValid() {
+		subnets = append(subnets, c.Cluster.Subnet)
+	}
+
+	return subnets
+}
+
+func gatewaysOf(subnets []netip.Prefix) (gateways []netip.Addr) {
+	for _, subnet := range subnets {
+		gateways = append(gateways, apijail.Gateway(subnet).Addr())
+	}
+
+	return gateways
+}
+
+// local returns the addresses that jails of this host may have.
+func (c *compiler) local() table {
+	return table{}.set(true, c.subnets()...).setHosts(false, gatewaysOf(c.subnets())...)
+}
+
+// remote returns the subnets of all other nodes.
+func (c *compiler) remote() table {
+	return table{}.set(true, c.Cluster.Jails).set(false, c.Cluster.Subnet)
+}
+
+// otherNodes returns their own addresses among the jails.
+func (c *compiler) otherNodes() []netip.Addr {
+	return gatewaysOf(slices.Collect(maps.Keys(c.Cluster.Peers)))
+}
+
+// blockStrangers lets other machines reach only published ports. It judges them on the bridge, because the operator may
+// have told pf to skip their interface.
+func (c *compiler) blockStrangers() {
+	insiders := table{}.set(true, c.subnets()...).set(true, c.Cluster.Jails)
+	insiders.setHosts(true, netip.MustParseAddr(HairpinSource))
+
+	// A FreeBSD node sends from its own address on a plain route.
+	insiders.setHosts(true, slices.Collect(maps.Values(c.Cluster.Peers))...)
+
+	c.add("block drop in quick on %s from ! %s", Group, c.ref(table{}.setHosts(true, c.jails()...)))
+	c.add("block drop in quick on ! %s from %s", Group, c.ref(c.local()))
+	c.add("block drop in quick on ! lo0 from (self) to %s", c.ref(c.local()))
+
+	// A constant table cannot have the host's own addresses, so those borrow the tag.
+	c.add("match out on %s from (self) tag %s", Group, Anchor)
+	c.add("block drop out quick on %s from ! %s"+unlessRedirected, Group, c.ref(insiders))
+	c.add("match out on %s from (self) tag keel-host", Group)
+}
+
+// A class is the jails of this host that have the same permissions.
+type class struct {
+	isolation.Permissions
+
+	members table
+}
+
+func (c *compiler) classes() (classes []class) {
+	members := map[string]table{}
+
+	for _, address := range c.jails() {
+		permissions := c.policy.Jails[address]
+
+		key := fmt.Sprint(permissions)
+		if members[key] == nil {
+			members[key] = table{}
+			classes = append(classes, class{permissions, members[key]})
+		}
+
+		members[key].setHosts(true, address)
+	}
+
+	return classes
+}
+
+// blockDepartures judges what the jails of this host send. pf translates before it filters, so it must not translate
+// what is closed to them.
+func (c *compiler) blockDepartures() {
+	// In a cluster, the news of an address may be on its way. Without a reset, the client tries again.
+	action := "return"
+	if c.Cluster.Jails.IsValid() {
+		action = "drop"
+	}
+
+	for _, clients := range c.classes() {
+		closed := c.closedTo(clients.Permissions)
+		match := fmt.Sprintf("from %s to %s", c.ref(clients.members), c.ref(closed))
+
+		c.result.bans = append(c.result.bans, ban{clients.members, closed})
+		c.result.Head += "no rdr " + match + "\n"
+		c.add("block %s in quick %s"+unlessRedirected, action, match)
+	}
+}
+
+func (c *compiler) closedTo(client isolation.Permissions) table {
+	closed := c.local().set(true, c.Cluster.Services)
+
+	switch {
+	case client.Internal:
+		closed = table{netip.PrefixFrom(netip.IPv4Unspecified(), 0): true}
+	case !slices.Contains(client.ClientIn, isolation.Unaffiliated):
+		closed.set(true, c.Cluster.Jails).setHosts(false, c.otherNodes()...)
+	}
+
+	closed.setHosts(true, c.policy.Known...)
+
+	for _, zone := range client.ClientIn {
+		closed.setHosts(false, c.policy.Servers[zone]...)
+	}
+
+	if c.Cluster.Services.IsValid() {
+		return closed.setHosts(false, clusterapi.DNSAddress(c.Cluster.Services))
+	}
+
+	return c.withoutCluster(closed)
+}
+
+// withoutCluster also closes the encrypted ranges beyond this host, because there is no tunnel yet.
+func (c *compiler) withoutCluster(closed table) table {
+	isEncrypted := table{}.set(true, c.Encrypted...).set(false, c.subnets()...).contains
+
+	maps.DeleteFunc(closed, func(entry netip.Prefix, member bool) bool { return !member && isEncrypted(entry.Addr()) })
+
+	return closed.set(true, c.Encrypted...)
+}
+
+func (c *compiler) blockMetadata() {
+	c.result.withoutMetadata = table{}
+	for address, jail := range c.policy.Jails {
+		c.result.withoutMetadata.setHosts(!jail.Metadata, address)
+	}
+
+	match := fmt.Sprintf("from %s to %s", c.ref(c.result.withoutMetadata), c.ref(metadata()))
+
+	c.add("block return in quick proto tcp %s port != %d", match, dnsPort)
+	c.add("block return in quick proto udp %s port { %d <> %d, %[2]d >< %[3]d }", match, dnsPort, ntpPort)
+}
+
+// blockArrivals judges what comes from other nodes.
+func (c *compiler) blockArrivals() {
+	unused := c.local().setHosts(false, c.jails()...)
+
+	c.add("block drop in quick from urpf-failed to %s"+unlessRedirected, c.ref(c.local()))
+	c.add("block drop quick from %s to %s", c.ref(c.remote()), c.ref(unused))
+
+	// Virtual IPs are for this host and its jails.
+	c.add("block drop in quick on ! %s from ! (self) to %s", Group, c.Cluster.Services)
+	c.add("block drop out quick on ! lo0 to %s", c.Cluster.Services)
+
+	for _, servers := range c.classes() {
+		refused := c.refusedBy(servers.Permissions)
+
+		c.result.bans = append(c.result.bans, ban{refused, servers.members})
+		c.add("block drop quick from %s to %s"+unlessRedirected, c.ref(refused), c.ref(servers.members))
+	}
+}
+
+func (c *compiler) refusedBy(server isolation.Permissions) table {
+	refused := c.remote()
+
+	if slices.Contains(server.ServerIn, isolation.Unaffiliated) {
+		remote := refused
+		refused = table{}
+
+		for _, address := range c.policy.Known {
+			refused.setHosts(remote.contains(address), address)
+		}
+	}
+
+	for _, zone := range server.ServerIn {
+		refused.setHosts(false, c.policy.RemoteClients[zone]...)
+	}
+
+	return refused.setHosts(false, c.otherNodes()...)
+}
+
+func (c *compiler) passCluster() {
+	remote := c.ref(c.remote())
+
+	// The host has the virtual IPs, so their other ports are those of its own programs.
+	for _, frontend := range c.Cluster.Frontends {
+		c.add("pass in on %s proto %s to %s port %d", Group, frontend.Protocol, frontend.Address.Addr(), frontend.Address.Port())
+	}
+
+	c.add("pass in proto icmp from %s to %s", remote, c.Cluster.Subnet) // the tests of paths
+
+	if len(c.Encrypted) == 0 {
+		peers := c.remote().setHosts(true, slices.Collect(maps.Values(c.Cluster.Peers))...)
+
+		c.add("pass in from %s to %s"+unlessRedirected, c.ref(peers), c.ref(c.local()))
+		c.add("pass out to %s", remote)
+
+		return
+	}
+
+	const tunnel = driver.TunnelInterface
+
+	c.add("block drop out quick on ! %s to %s", tunnel, remote)
+	c.add("block drop in quick on ! %s from %s", tunnel, remote)
+	c.add("block drop in quick on %s to ! %s", tunnel, c.Cluster.Subnet)
+
+	// A floating state would let its packets follow any route.
+	c.add("pass out quick on %s keep state (if-bound)", tunnel)
+	c.add("pass in quick on %s to %s keep state (if-bound)", tunnel, c.ref(c.local()))
+}

@@ -1,0 +1,175 @@
+package freebsd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+
+	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/report"
+)
+
+const (
+	kldloadPath = "/sbin/kldload"
+	wgPath      = "/usr/bin/wg"
+)
+
+// A tunnel keeps the if_wg(4) interface of a node. It uses wg(8), because wgctrl needs cgo on FreeBSD.
+type tunnel struct{ *system }
+
+func (t tunnel) describeHost(ctx context.Context) (clusterapi.Host, error) {
+	routes, err := network(t).routes(ctx)
+	if err != nil {
+		return clusterapi.Host{}, err
+	}
+
+	return clusterapi.Host{Networks: networksOf(routes), NoTunnel: report.OneLine(t.check(ctx))}, nil
+}
+
+func networksOf(routes []route) (networks []netip.Prefix) {
+	// A wider route is a default one, or the half of one that a VPN adds.
+	const minBits = 8
+
+	for _, r := range routes {
+		isOwn := r.isOurs || strings.HasPrefix(r.device, owner) || r.device == driver.TunnelInterface || r.device == "lo0"
+		if !isOwn && r.to.Bits() >= minBits {
+			networks = append(networks, r.to)
+		}
+	}
+
+	return networks[:min(len(networks), clusterapi.MaxHostNetworks)]
+}
+
+// check returns why the host cannot run WireGuard.
+func (t tunnel) check(ctx context.Context) error {
+	_, err := t.query(ctx, kldstatPath, "-m", "if_wg")
+	if err != nil {
+		_, err = t.do(ctx, kldloadPath, "-n", "if_wg")
+	}
+	if err == nil {
+		_, err = t.query(ctx, wgPath, "--version")
+	}
+	if err != nil {
+		return fmt.Errorf("WireGuard needs if_wg and wg of the base system: %w", err)
+	}
+
+	return nil
+}
+
+// configure creates, repairs or removes the interface. Sessions continue.
+func (t tunnel) configure(ctx context.Context, c driver.Cluster) error {
+	h, err := network(t).interfaces(ctx)
+	if err != nil {
+		return err
+	}
+
+	switch link := h.all[driver.TunnelInterface]; {
+	case c.Mesh == nil && link == nil:
+		return nil
+	case c.Mesh == nil:
+		return network(t).set(ctx, link.name, "destroy")
+	case link == nil:
+		if _, err := t.do(ctx, ifconfigPath, "wg", "create", "name", driver.TunnelInterface); err != nil {
+			return err
+		}
+	}
+
+	return errors.Join(t.setPeers(ctx, *c.Mesh), t.bringUp(ctx, h, c))
+}
+
+// bringUp gives the interface the address of the gateway, from which the host then sends through it.
+func (t tunnel) bringUp(ctx context.Context, h *hostNet, c driver.Cluster) error {
+	address := netip.PrefixFrom(apijail.Gateway(c.Subnet).Addr(), 31) // the bridge has the route of the /32
+	mtu := network(t).uplinkMTU(ctx)
+
+	for _, i := range h.all {
+		isOwn := func(words []string) bool { return words[0] == c.Mesh.Address.String() }
+		if slices.ContainsFunc(i.addresses, isOwn) {
+			mtu = min(mtu, i.mtu)
+		}
+	}
+
+	mtu -= driver.TunnelOverhead
+
+	if link := h.all[driver.TunnelInterface]; link != nil && link.up && link.mtu == mtu {
+		if addresses, err := link.prefixes(); err != nil || slices.Contains(addresses, address) {
+			return err
+		}
+	}
+
+	return network(t).set(ctx, driver.TunnelInterface, "inet", address.String(), "mtu", strconv.Itoa(mtu), "up")
+}
+
+func (t tunnel) setPeers(ctx context.Context, mesh driver.Mesh) error {
+	key, err := wgtypes.NewKey(mesh.PrivateKey)
+	if err != nil {
+		return errors.New("this node has no WireGuard key: join again with a token from keel cluster token --node")
+	}
+
+	config := newTunnelConfig(key, mesh.Peers)
+
+	dump, err := t.query(ctx, wgPath, "show", driver.TunnelInterface, "dump")
+	if err != nil || config.matches(dump) {
+		return err
+	}
+
+	argv := []string{wgPath, "syncconf", driver.TunnelInterface, "/dev/stdin"}
+	_, err = t.Run.Run(ctx, command.Cmd{Argv: argv, Stdin: []byte(config.text), Timeout: timeout})
+
+	return err
+}
+
+// A tunnelConfig is the wanted state of the interface.
+type tunnelConfig struct {
+	text  string          // for wg(8), with the private key
+	facts map[string]bool // one for the interface, and one for each peer
+}
+
+// newTunnelConfig lets each peer send only from its own subnet.
+func newTunnelConfig(key wgtypes.Key, peers map[netip.Prefix]clusterapi.NodeRoute) tunnelConfig {
+	c := tunnelConfig{
+		text:  fmt.Sprintf("[Interface]\nPrivateKey = %s\nListenPort = %d\n", key, clusterapi.TunnelPort),
+		facts: map[string]bool{fmt.Sprintln(key.PublicKey(), clusterapi.TunnelPort): true},
+	}
+
+	for subnet, peer := range peers {
+		if !peer.Key.IsValid() {
+			continue // that node reports it
+		}
+
+		endpoint := netip.AddrPortFrom(peer.Address, clusterapi.TunnelPort)
+
+		c.text += fmt.Sprintf("[Peer]\nPublicKey = %s\nEndpoint = %s\nAllowedIPs = %s\nPersistentKeepalive = 25\n", peer.Key, endpoint, subnet)
+		c.facts[fmt.Sprintln(peer.Key, endpoint, subnet)] = true
+	}
+
+	return c
+}
+
+// matches takes the output of wg show INTERFACE dump.
+func (c tunnelConfig) matches(dump string) bool {
+	facts := map[string]bool{}
+
+	for line := range strings.Lines(dump) {
+		switch f := strings.Fields(line); len(f) {
+		case 4: // private key, public key, port, mark
+			facts[fmt.Sprintln(f[1], f[2])] = true
+		case 8: // public key, shared key, endpoint, allowed addresses, and counters
+			facts[fmt.Sprintln(f[0], f[2], f[3])] = true
+		default:
+			return false
+		}
+	}
+
+	return maps.Equal(facts, c.facts)
+}
