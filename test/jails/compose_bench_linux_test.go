@@ -49,3 +49,32 @@ func BenchmarkComposeUp(b *testing.B) {
 		}
 	}
 }
+
+// BenchmarkIdleMemory measures by how much the PSS of all processes of a host grows for each further service that only
+// sleeps. That includes the daemons.
+func BenchmarkIdleMemory(b *testing.B) {
+	const further = 30
+
+	hosts := bootRivals(b)
+
+	measure := func(h host) float64 {
+		p := h.newProject("idle", "")
+
+		totalWith := func(replicas int) float64 {
+			p.edit(fmt.Sprintf("idle: {SITE, entrypoint: [sleep, 1d], scale: %d}", replicas))
+
+			return p.number(p.prelude + `compose up -d --wait >log 2>&1
+				cat /proc/[0-9]*/smaps_rollup 2>/dev/null | awk '/^Pss:/ { sum += $2 } END { print sum / 1024 }'`)
+		}
+
+		before := totalWith(2)
+		defer p.sh(p.prelude + "compose down --timeout 0")
+
+		return (totalWith(2+further) - before) / further
+	}
+
+	keel := measure(hosts.keel)
+
+	b.ReportMetric(keel, "keel-MiB")
+	b.ReportMetric(keel/measure(hosts.docker), "keel/docker")
+}

@@ -7,6 +7,7 @@
 # START is a FIFO in DIRECTORY. If it is gone, this start was cancelled or replaced.
 # The records are the symlinks parent, pid and exit in DIRECTORY: the text of a symlink appears at
 # once and needs no space. The program KEEL adds the output to the log beside DIRECTORY.
+# It is empty for a COMMAND that does so itself.
 
 cd "$1" && [ -p "$2" ] || exit
 log=${1%/*}/output
@@ -24,7 +25,7 @@ exec 3<>"$pipe" 4<"$pipe" 5>"$pipe" 3<&-
 (
 	trap '' HUP INT QUIT TERM
 	cd / || exit
-	while :; do
+	while [ -n "$keel" ]; do
 		GOMAXPROCS=1 "$keel" jail-log-writer "$log" && exit
 		[ $? -gt 128 ] || break
 	done

@@ -15,6 +15,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/tlspu/keel/backends/jail/supervisor/logfile"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/statefile"
 	"github.com/tlspu/keel/core/wait"
@@ -169,15 +170,22 @@ const startTimeout = 30 * time.Second
 // must have exited; its record is removed. A start that was interrupted before its process
 // ID was recorded has no effect any more. A command that does not exist has the exit status
 // 127 and a message in its output.
-//
-// detach runs a command in the background, in a session of its own: daemon -f on FreeBSD,
-// setsid -f on Linux.
-func (r *Supervisor) Start(
-	ctx context.Context,
-	name string,
-	argv []string,
-	detach func(ctx context.Context, argv []string) error,
-) error {
+func (r *Supervisor) Start(ctx context.Context, name string, argv []string, detach Detach) error {
+	return r.start(ctx, name, r.self, argv, detach)
+}
+
+// StartRuntime is Start for a command that may exit once it has started the actual process, as runc run --detach does.
+// The exit status is that of the process whose ID it writes to pidFile. It needs Linux.
+func (r *Supervisor) StartRuntime(ctx context.Context, name, pidFile string, argv []string, detach Detach) error {
+	monitor := []string{"env", "GOMAXPROCS=1", r.self, logfile.MonitorArgument, r.path + "/" + name + "/output", pidFile}
+
+	return r.start(ctx, name, "", append(monitor, argv...), detach)
+}
+
+// Detach runs a command in the background, in a session of its own: daemon -f on FreeBSD, setsid -f on Linux.
+type Detach = func(ctx context.Context, argv []string) error
+
+func (r *Supervisor) start(ctx context.Context, name, writer string, argv []string, detach Detach) error {
 	if err := r.Clear(name); err != nil {
 		return err
 	}
@@ -194,7 +202,7 @@ func (r *Supervisor) Start(
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 
-	parent := []string{"/bin/sh", "-c", supervise, "keel-run", r.path + "/" + name + "/last", start, r.self}
+	parent := []string{"/bin/sh", "-c", supervise, "keel-run", r.path + "/" + name + "/last", start, writer}
 	if err := detach(ctx, append(parent, argv...)); err != nil {
 		return err
 	}

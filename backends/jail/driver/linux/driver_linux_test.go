@@ -198,10 +198,10 @@ func TestDriver(t *testing.T) {
 			must(t, d.Jails.Create(t.Context(), driver.Config{Name: name, Hostname: name, Root: d.Datasets.Path("local/keel/test/" + name)}))
 			must(t, d.Jails.Start(t.Context(), name, driver.Command{Argv: []string{"sleep", "1234"}}))
 		}
-		t.Run("a killed runc does not lead to two commands", func(t *testing.T) {
+		t.Run("a killed monitor does not lead to two commands", func(t *testing.T) {
 			d := openClean(t)
 			start(t, d, "ka")
-			shell(t, "pkill -KILL -x runc; until test -h /var/db/keel/run/ka/last/exit; do :; done")
+			shell(t, "pkill -KILL -x jail-monitor; until test -h /var/db/keel/run/ka/last/exit; do :; done")
 			if list, err := d.Jails.List(t.Context()); err != nil || !list["ka"].Alive {
 				t.Errorf("got %+v, %v, want it alive", list, err)
 			}

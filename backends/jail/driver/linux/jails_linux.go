@@ -385,11 +385,11 @@ func (j jails) Start(ctx context.Context, name string, c driver.Command) error {
 		argv = slices.Concat(j.Console, []string{"--pty", "--"}, argv)
 	case b.Sandbox.Stdin:
 		argv = slices.Concat(j.Console, []string{"--"}, argv)
-	case b.IDs != 0: // runc would give the host's /dev/null to the jail's root
-		argv = append([]string{"/bin/sh", "-c", `: | "$@"`, "sh"}, argv...)
+	default: // a waiting runc would take most of the memory of an idle jail
+		argv = slices.Insert(argv, len(argv)-1, "--detach")
 	}
 
-	err = j.Runs.Start(ctx, name, argv, func(ctx context.Context, argv []string) error {
+	err = j.Runs.StartRuntime(ctx, name, dir+"/pid", argv, func(ctx context.Context, argv []string) error {
 		_, err := j.run.Run(ctx, command.Cmd{Argv: append([]string{"setsid", "-f"}, argv...)})
 		return err
 	})

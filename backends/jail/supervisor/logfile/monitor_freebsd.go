@@ -1,0 +1,9 @@
+package logfile
+
+import (
+	"errors"
+	"io"
+)
+
+// monitor fails. The command of a FreeBSD jail needs no runtime that could detach from it.
+func monitor(io.Writer, string, []string) (int, error) { return 0, errors.ErrUnsupported }

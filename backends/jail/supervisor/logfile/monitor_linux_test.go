@@ -1,0 +1,46 @@
+package logfile
+
+import (
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+)
+
+func TestMonitor(t *testing.T) {
+	// detach runs a script once the command has been reaped.
+	const prelude = `export MONITOR=$PPID
+		detach() { sh -c "while kill -0 $$ 2>/dev/null; do :; done; $1" & printf $! >pid; }
+	`
+
+	self, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for _, tt := range []struct {
+		script string
+		status int
+		output string
+	}{
+		{`detach 'cat; seq 100000 >&2; exit 7'`, 7, " 100000\n"},
+		{`detach 'exit 3'; other=$!; detach "while kill -0 $other; do :; done 2>&-; exit 4"`, 4, ""},
+		{`detach 'kill $$'`, 143, ""},
+		{`detach 'for s in HUP INT QUIT TERM; do kill -$s $MONITOR; done; cat /proc/$MONITOR/comm'`, 0, MonitorArgument},
+		{`detach 'stat -Lc %a /dev/stdout'`, 0, " 666\n"},
+		{`detach true; echo no such user; exit 1`, 1, "no such user"},
+		{`printf $$ >pid`, 0, ""},
+		{`: >pid`, exitUnknown, "keel: pid"},
+		{`true`, exitUnknown, "keel: open pid"},
+	} {
+		cmd := exec.CommandContext(t.Context(), self, MonitorArgument, "log", "pid", "sh", "-c", prelude+tt.script)
+		cmd.Dir = t.TempDir()
+
+		err := cmd.Run()
+		log, _ := os.ReadFile(cmd.Dir + "/log")
+
+		if cmd.ProcessState.ExitCode() != tt.status || !strings.Contains(string(log), tt.output) {
+			t.Errorf("%s: got %v, and %.200s", tt.script, err, log)
+		}
+	}
+}
