@@ -64,8 +64,10 @@ func (v *Value) IsString() bool {
 		return false
 	}
 
-	isOldBoolean := slices.Contains([]string{"y", "n", "yes", "no", "on", "off"}, strings.ToLower(v.Text))
-	return !v.plain || !isOldBoolean
+	isText := func(word string) bool { return strings.EqualFold(word, v.Text) }
+	isOldBoolean := v.plain && slices.ContainsFunc([]string{"y", "n", "yes", "no", "on", "off"}, isText)
+
+	return !isOldBoolean
 }
 
 // Scalar returns the value of a scalar under the core schema of YAML 1.2: nil, string,

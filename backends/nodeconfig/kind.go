@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"runtime"
+	"slices"
 	"time"
 
 	"github.com/tlspu/keel/api/v1alpha1"
@@ -175,15 +176,18 @@ func targets(ctx context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Ta
 	h.cli = true
 	h.Verifier.Window = settings(env).StabilityWindow
 
-	var list []drift.Target
-	for i, c := range set.configs {
-		switch {
+	list := make([]drift.Target, len(docs))
+
+	drift.Parallel(len(docs), runtime.GOMAXPROCS(0), func(i int) {
+		switch c := set.configs[i]; {
 		case c != nil:
-			list = append(list, h.Target(set.id(i), c))
+			list[i] = h.Target(set.id(i), c)
 		case set.data[i].Err != nil:
-			list = append(list, drift.Refused(set.data[i].source, report.Invalid(set.data[i].Err)))
+			list[i] = drift.Refused(set.data[i].source, report.Invalid(set.data[i].Err))
 		}
-	}
+	})
+
+	list = slices.DeleteFunc(list, func(target drift.Target) bool { return target == nil })
 
 	if env.ReadOnly {
 		list = append(list, h.remains(ctx, set.configs)...)

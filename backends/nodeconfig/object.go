@@ -2,7 +2,8 @@ package nodeconfig
 
 import (
 	"cmp"
-	"fmt"
+	"encoding/hex"
+	"maps"
 	"slices"
 	"strings"
 
@@ -33,7 +34,7 @@ func (c *Config) objects(r v1alpha1.Resource, handlers *plugin.Registry[handler.
 			Resource:      r.Name,
 			Claim:         claims.Identity(described),
 			Files:         claims.Files(described.Claims()),
-			Digest:        inventory.ID(fmt.Sprintf("%s %q", r.Type, described.Params)),
+			Digest:        digestOf(r.Type, described.Params),
 			Absent:        described.Absent,
 			Watches:       resource.Watches,
 			Sensitive:     c.sensitive,
@@ -48,6 +49,16 @@ func (c *Config) objects(r v1alpha1.Resource, handlers *plugin.Registry[handler.
 	}
 
 	return objects
+}
+
+// digestOf returns inventory.Entry.Digest.
+func digestOf(handlerName string, params map[string]string) string {
+	texts := []string{handlerName}
+	for _, name := range slices.Sorted(maps.Keys(params)) {
+		texts = append(texts, name, params[name])
+	}
+
+	return hex.EncodeToString(handler.Digest(texts...)[:16])
 }
 
 // identify sets the ID, the label and the traits. It returns false if nothing identifies the object.

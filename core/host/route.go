@@ -1,10 +1,13 @@
 package host
 
 import (
+	"errors"
 	"path"
 	"slices"
 	"strings"
 	"sync"
+
+	"golang.org/x/sys/unix"
 )
 
 // A route is the way from the root to a directory, as a walk has checked it. It has no
@@ -63,16 +66,36 @@ func (w *walk) followRoute(file string) (rest string) {
 	w.at = directory{fd: fd, uid: info.UID, gid: info.GID, id: info.id}
 	w.above = slices.Clone(route.above)
 	w.names = slices.Clone(route.names)
+	w.tookRoute = true
 
 	return path.Base(file)
 }
 
 // rememberRoute records the route of a walk that has reached file.
 func (w *walk) rememberRoute(file string) {
-	dir, ok := w.view.routeTo(file)
-	if !ok || len(w.links) > 0 || w.enteredUserDir {
+	if w.tookRoute || len(w.links) > 0 || w.enteredUserDir {
 		return
 	}
 
-	w.view.routes.Store(dir, route{id: w.at.id, above: w.above, names: w.names})
+	if dir, ok := w.view.routeTo(file); ok {
+		w.view.routes.Store(dir, route{id: w.at.id, above: w.above, names: w.names})
+	}
+}
+
+// lacks reports with one system call that a path is missing, as most of Keel's records are. It is false if only a walk
+// can tell, as behind a symlink. The owners on the way do not matter: who could move a directory could remove the file.
+func (v *View) lacks(file string) bool {
+	if _, ok := v.routeTo(file); !ok {
+		return false
+	}
+
+	top := v.top()
+	defer top.close()
+
+	fd, err := openBeneath(top.fd, file[1:])
+	if err == nil {
+		closeFD(fd)
+	}
+
+	return errors.Is(err, unix.ENOENT)
 }

@@ -121,3 +121,26 @@ func TestRememberRoutes_readsWhatTheFullWalkReads(t *testing.T) {
 		})
 	}
 }
+
+func TestRememberRoutes_onlyWhatIsMissingCountsAsMissing(t *testing.T) {
+	root := t.TempDir()
+
+	err := errors.Join(os.Mkdir(root+"/real", 0o755), os.WriteFile(root+"/real/a", nil, 0o644), os.Symlink("/real", root+"/link"))
+	tree, openErr := OpenTree(root)
+
+	if err := errors.Join(err, openErr); err != nil {
+		t.Fatal(err)
+	}
+	defer tree.Close() //nolint:errcheck // read-only
+
+	tree.RememberRoutes()
+
+	for name, want := range map[string]bool{"/real/a": false, "/link/a": false, "/real/b": true, "/link/b": true, "/other/a": true} {
+		file, err := tree.Open(name)
+		if IsMissing(err) != want {
+			t.Errorf("%s: got %v", name, err)
+		}
+
+		_ = file.Close() // it may be nil
+	}
+}

@@ -169,6 +169,10 @@ func (v *View) read(path string, max int64) ([]byte, error) {
 // Open opens a regular file for reading, for content that is too large for Read. The caller
 // closes it.
 func (v *View) Open(path string) (*os.File, error) {
+	if v.lacks(path) {
+		return nil, fmt.Errorf("open %s: %w", path, unix.ENOENT)
+	}
+
 	p, err := v.walk(path, walkOptions{follow: true})
 	if err != nil {
 		return nil, fmt.Errorf("open %s: %w", path, err)

@@ -108,6 +108,7 @@ type walk struct {
 	steps int
 
 	enteredUserDir bool // a directory on the way belongs to a user who is not trusted
+	tookRoute      bool // see followRoute
 }
 
 // walk resolves a path. Only the last component may be missing. The caller closes the

@@ -2,7 +2,6 @@ package report
 
 import (
 	"errors"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -60,9 +59,21 @@ func (f *DocumentError) Error() string { return f.Source + ": " + f.Err.Error() 
 // Unwrap returns the error without the name of the document.
 func (f *DocumentError) Unwrap() error { return f.Err }
 
-var digestPattern = regexp.MustCompile(`(sha256:[0-9a-f]{12})[0-9a-f]{52}\b`)
-
 // ShortDigests abbreviates the SHA-256 digests in text to 12 digits, like container tools.
 func ShortDigests(text string) string {
-	return digestPattern.ReplaceAllString(text, "$1")
+	const (
+		prefix = "sha256:"
+		full   = 64
+		short  = 12
+	)
+
+	parts := strings.Split(text, prefix)
+
+	for i, part := range parts[1:] {
+		if digits := len(part) - len(strings.TrimLeft(part, "0123456789abcdef")); digits == full {
+			parts[i+1] = part[:short] + part[full:]
+		}
+	}
+
+	return strings.Join(parts, prefix)
 }

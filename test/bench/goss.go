@@ -31,7 +31,7 @@ func benchGoss(ctx context.Context, keel, dir string, runs int) error {
 
 	diff := program(fmt.Sprintf("`keel diff`, %d files in a deep directory", fileCount), keel, "diff", "-f", configs)
 	validate := program("`goss validate`, the same files", "goss", "--gossfile", gossfile, "validate")
-	keelStart := program("`keel version`", keel, "version")
+	keelStart := program("`keel diff --help`", keel, "diff", "--help") // keel version starts with a smaller heap, and so slower
 	gossStart := program("`goss --help`", "goss", "--help")
 
 	if err := race(ctx, runs, diff, validate, keelStart, gossStart); err != nil {

@@ -14,24 +14,26 @@ import (
 	"path/filepath"
 	"runtime"
 	"slices"
+	"strings"
 	"time"
 )
 
 func main() {
 	runs := flag.Int("n", 11, "runs of each program, interleaved")
 	configs := flag.Int("configs", 10_000, "NodeConfig files for the agent benchmark; 0 skips it")
+	only := flag.String("only", "", "run only these, such as goss,scale")
 	flag.Parse()
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
 
-	if err := bench(ctx, *runs, *configs); err != nil {
+	if err := bench(ctx, *runs, *configs, *only); err != nil {
 		fmt.Fprintln(os.Stderr, "bench:", err)
 		os.Exit(1)
 	}
 }
 
-func bench(ctx context.Context, runs, configs int) error {
+func bench(ctx context.Context, runs, configs int, only string) error {
 	keel, err := filepath.Abs("bin/keel")
 	if err != nil {
 		return err
@@ -51,26 +53,30 @@ func bench(ctx context.Context, runs, configs int) error {
 	fmt.Printf("%d cores, %s, %s/%s, median of %d runs (least, most)\n\n",
 		runtime.NumCPU(), runtime.Version(), runtime.GOOS, runtime.GOARCH, runs)
 	fmt.Printf("| what | time | CPU time | aim |\n|---|---|---|---|\n")
-	progress("%d files, %d runs of each program", fileCount, runs)
-	change := benchChange(ctx, keel, filepath.Join(dir, "change"), runs)
-	files := benchFiles(ctx, keel, filepath.Join(dir, "files"), runs)
-	goss := benchGoss(ctx, keel, filepath.Join(dir, "goss"), runs)
-	progress("starts, %d runs of each program", 3*runs)
 
-	err = errors.Join(
-		change,
-		files,
-		goss,
-		benchStart(ctx, keel, filepath.Join(dir, "start"), runs),
-		benchInit(ctx, keel),
-	)
-	if err != nil {
+	for _, one := range []struct {
+		name string
+		run  func(ctx context.Context, keel, dir string, runs int) error
+	}{
+		{"change", benchChange},
+		{"files", benchFiles},
+		{"goss", benchGoss},
+		{"scale", benchScale},
+		{"start", benchStart},
+	} {
+		if only == "" || strings.Contains(only, one.name) {
+			progress("%s", one.name)
+			err = errors.Join(err, one.run(ctx, keel, filepath.Join(dir, one.name), runs))
+		}
+	}
+
+	if err := errors.Join(err, benchInit(ctx, keel)); err != nil {
 		return err
 	}
 
 	fmt.Printf("| the binary | %.1f MB | | ≤ 90 MB |\n", float64(info.Size())/1e6)
 
-	if configs == 0 {
+	if configs == 0 || only != "" {
 		return nil
 	}
 

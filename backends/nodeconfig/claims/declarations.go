@@ -1,8 +1,6 @@
 package claims
 
 import (
-	"crypto/sha256"
-	"fmt"
 	"maps"
 	"slices"
 
@@ -32,9 +30,9 @@ func (d Declarations) Add(h handler.Handler, params map[string]string, reactions
 			parts = append(parts, slices.Sorted(slices.Values(reactions))...)
 		}
 
-		sum := sha256.Sum256(fmt.Appendf(nil, "%q", parts))
+		sum := handler.Digest(parts...)
 		for _, claim := range Known(o.Claims()) {
-			d[claim] = declaration(sum[:])
+			d[claim] = declaration(sum)
 		}
 	}
 }

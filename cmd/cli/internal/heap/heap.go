@@ -19,6 +19,6 @@ func init() { //nolint:gochecknoinits // main is too late
 		return
 	}
 
-	previous := debug.SetGCPercent(600) // the first collection is at 24 MiB, and restores the default
+	previous := debug.SetGCPercent(1000) // the first collection is at 40 MiB, and restores the default
 	runtime.AddCleanup(new(*int), func(percent int) { debug.SetGCPercent(percent) }, previous)
 }
