@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"flag"
 	"fmt"
 	"io/fs"
 	"os"
@@ -21,8 +20,6 @@ import (
 )
 
 const stableList = "testdata/stable.txt"
-
-var promise = flag.Bool("promise", false, "for a release: add all names of this build to "+stableList)
 
 // TestReference_keepsStableNames holds the promise of docs/reference/stability.md.
 func TestReference_keepsStableNames(t *testing.T) {
@@ -44,13 +41,10 @@ func TestReference_keepsStableNames(t *testing.T) {
 		}
 	}
 
-	if !*promise {
-		return
-	}
-
-	merged := slices.Compact(slices.Sorted(slices.Values(slices.Concat(promised, current))))
-	if err := os.WriteFile(stableList, []byte(strings.Join(merged, "")), 0o644); err != nil {
-		t.Fatal(err)
+	for _, code := range exitCodeNames() {
+		if !slices.Contains(promised, code+"\n") {
+			t.Errorf("every exit code is stable, so add to %s: %s", stableList, code)
+		}
 	}
 }
 

@@ -48,8 +48,8 @@ func (o *observed) lastingResolver(node int) (resolve func()) {
 	}
 }
 
-// TestUpgrade follows the guide, with the default timings. There is no release to start from, so the new binary
-// differs only in a byte at its end.
+// TestUpgrade follows the guide, with the default timings. It starts from the binary in KEEL_TEST_PREVIOUS, or
+// else from one that only lacks a byte at the end of the new one.
 func TestUpgrade(t *testing.T) {
 	t.Parallel()
 
@@ -60,7 +60,18 @@ func TestUpgrade(t *testing.T) {
 
 	next := append(current, 0)
 
-	o := bootObserved(t, defaultTimings())
+	c := bootCluster(t)
+
+	if path := os.Getenv("KEEL_TEST_PREVIOUS"); path != "" {
+		previous, err := os.ReadFile(path)
+		c.must(err)
+
+		for _, h := range append(c.nodes, c.host) {
+			h.upgrade(previous) // nothing runs yet
+		}
+	}
+
+	o := startObserved(c, defaultTimings())
 	before := o.workloads()
 
 	o.operate(o.commands(upgradeGuide, "A jail cluster"))
