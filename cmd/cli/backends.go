@@ -246,7 +246,7 @@ func (a *app) selectBackend(candidates []candidate) (candidate, error) {
 		return candidates[0], nil
 	}
 
-	name := defaultName
+	name := cmp.Or(impliedBackend(candidates, a.args), defaultName)
 	for i, arg := range a.args {
 		if arg == "--" {
 			break
@@ -273,6 +273,40 @@ func (a *app) selectBackend(candidates []candidate) (candidate, error) {
 	}
 
 	return candidates[0], plugin.Unknown("backend", name, names)
+}
+
+// impliedBackend returns the backend that a flag or else the environment points to, or "". See plugin.Command.IsInUse.
+func impliedBackend(candidates []candidate, args []string) string {
+	detects := func(c candidate) bool { return c.command.IsInUse != nil }
+	if !slices.ContainsFunc(candidates, detects) || !slices.Contains(args, candidates[0].command.Name) {
+		return ""
+	}
+
+	for _, arg := range args {
+		owners := slices.DeleteFunc(slices.Clone(candidates), func(c candidate) bool { return !c.hasFlag(arg) })
+		if len(owners) == 1 {
+			return owners[0].backend
+		}
+	}
+
+	for _, c := range candidates {
+		if detects(c) && c.command.IsInUse() {
+			return c.backend
+		}
+	}
+
+	return ""
+}
+
+// hasFlag takes an argument such as --socket=PATH.
+func (c candidate) hasFlag(arg string) bool {
+	name, isFlag := strings.CutPrefix(arg, "--")
+	name, _, _ = strings.Cut(name, "=")
+
+	cmd := new(cobra.Command)
+	config.AddFlags(cmd, config.SettingsOf(section(c.command.Name), c.command.Settings()))
+
+	return isFlag && cmd.Flags().Lookup(name) != nil
 }
 
 func backendNames(candidates []candidate) []string {

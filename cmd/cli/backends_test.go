@@ -1,12 +1,15 @@
 package cli
 
 import (
+	"io"
 	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/tlspu/keel/cmd/cli/internal/output"
 	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/plugins/all"
 )
 
 func TestBackendCommands_run(t *testing.T) {
@@ -137,5 +140,29 @@ func TestBackendCommands_suggestTheFlagOfTheSpecification(t *testing.T) {
 	want := "Usage: keel spec validate [flags]\nError: unexpected argument \"/case/spec.yaml\": use --spec to specify the spec\n"
 	if code != 1 || out != "" || errs != want {
 		t.Errorf("exit %d, out %q, err %q, want %q", code, out, errs, want)
+	}
+}
+
+func TestStatus_findsItsBackend(t *testing.T) {
+	for _, tt := range []struct {
+		line, context string
+		isJail        bool
+	}{
+		{"status", "", false},
+		{"status -o json", "operator.json", true},
+		{"ui --port 80", "operator.json", true},
+		{"status --socket=a", "", true},
+		{"ui --context-file a", "", true},
+		{"status --context production", "operator.json", false},
+		{"status --backend kubernetes", "operator.json", false},
+	} {
+		t.Setenv("KUBECONFIG", "config")
+		t.Setenv("KEEL_CONTEXT", tt.context)
+
+		a := &app{set: all.Set(), args: strings.Fields(tt.line), out: output.NewStream(io.Discard), err: io.Discard}
+
+		if isJail := child(a.command(), a.args[0]).Flag("socket") != nil; isJail != tt.isJail {
+			t.Errorf("want %+v", tt)
+		}
 	}
 }

@@ -21,8 +21,8 @@ func (a *app) command() *cobra.Command {
 		Use:           "keel COMMAND",
 		Short:         "Keep hosts in their declared state",
 		Version:       buildInfo().Version,
-		Long:          "Keel detects and corrects configuration drift on Kubernetes nodes, jail hosts and appliances.",
-		Example:       "  keel diff -f motd.yaml\n  keel apply -f motd.yaml\n  keel explain file",
+		Long:          "Keel keeps machines in their declared state, and takes back a change that breaks one.",
+		Example:       "  keel diff -f motd.yaml\n  keel apply -f motd.yaml\n  keel undo\n  keel compose up -d\n  keel status",
 		SilenceErrors: true,
 		SilenceUsage:  true,
 
@@ -53,6 +53,8 @@ func (a *app) command() *cobra.Command {
 		root.AddCommand(a.deleteCommand(kinds))
 	}
 
+	root.AddGroup(&cobra.Group{ID: commonGroup, Title: commonGroup})
+
 	for _, cmd := range root.Commands() {
 		setGroup(cmd, documentsGroup)
 	}
@@ -60,6 +62,10 @@ func (a *app) command() *cobra.Command {
 	root.AddCommand(a.backendsCommand(), a.versionCommand(), exitCodesTopic())
 	a.addBackendCommands(root)
 	a.addRolloutCommand(root)
+
+	listFirst(root, "apply", "compose", "confirm", "diff", "history", "rollout", "status", "undo")
+	groupFlags(child(root, "apply"), "filename", "dry-run", "confirm-within", "root", "output")
+
 	root.SetHelpCommand(helpCommand())
 	root.InitDefaultHelpCmd()
 	root.InitDefaultCompletionCmd(a.args...)

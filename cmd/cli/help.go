@@ -2,9 +2,11 @@ package cli
 
 import (
 	"cmp"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/tlspu/keel/cmd/cli/internal/config"
 )
@@ -14,9 +16,10 @@ const usageTemplate = `Usage:
   {{.UseLine}}{{if .HasExample}}
 
 Examples:
-{{.Example}}{{end}}{{if .HasAvailableSubCommands}}{{range $group := .Groups}}
+{{.Example}}{{end}}{{if .HasAvailableSubCommands}}{{range $group := .Groups}}{{$first := true}}
+{{- range $.Commands}}{{if and .IsAvailableCommand (eq .GroupID $group.ID)}}{{if $first}}{{$first = false}}
 
-{{.Title}}:{{range $.Commands}}{{if and .IsAvailableCommand (eq .GroupID $group.ID)}}
+{{$group.Title}}:{{end}}
   {{rpad .Name .NamePadding}} {{.Short}}{{end}}{{end}}{{end}}
 
 {{if .Groups}}Other {{end}}Commands:{{range .Commands}}{{if and .IsAvailableCommand (not .GroupID)}}
@@ -26,7 +29,7 @@ Topics:{{range .Commands}}{{if .IsAdditionalHelpTopicCommand}}
   {{rpad .Name .NamePadding}} {{.Short}}{{end}}{{end}}{{end}}{{if .HasAvailableLocalFlags}}
 
 Flags:
-{{.LocalFlags.FlagUsages | trimTrailingWhitespaces}}{{end}}{{if .HasAvailableInheritedFlags}}
+{{or .Annotations.flags .LocalFlags.FlagUsages | trimTrailingWhitespaces}}{{end}}{{if .HasAvailableInheritedFlags}}
 
 Global Flags:
 {{.InheritedFlags.FlagUsages | trimTrailingWhitespaces}}{{end}}{{if .HasAvailableSubCommands}}
@@ -36,7 +39,8 @@ Use "{{.CommandPath}} COMMAND --help" for more information about a command{{if .
 
 // Groups of keel --help, besides one for each backend.
 const (
-	documentsGroup = "Declare and compare"
+	commonGroup    = "Common commands"
+	documentsGroup = "Documents and objects"
 	clustersGroup  = "Clusters"
 )
 
@@ -46,6 +50,49 @@ func setGroup(cmd *cobra.Command, title string) {
 	if !cmd.Root().ContainsGroup(title) {
 		cmd.Root().AddGroup(&cobra.Group{ID: title, Title: title})
 	}
+}
+
+// listFirst moves top-level commands to a group above all others.
+func listFirst(root *cobra.Command, names ...string) {
+	for _, name := range names {
+		if cmd := child(root, name); cmd != nil {
+			cmd.GroupID = commonGroup
+		}
+	}
+}
+
+// groupFlags makes the help of a command list its common flags first, and those for jails together.
+func groupFlags(cmd *cobra.Command, common ...string) {
+	titles := []string{"", "\nFlags for jails:\n", "\nOther flags:\n"}
+
+	cmd.SetUsageFunc(func(cmd *cobra.Command) error {
+		groups := make([]pflag.FlagSet, len(titles))
+
+		for _, name := range common {
+			groups[0].AddFlag(cmd.Flag(name))
+		}
+
+		cmd.LocalFlags().VisitAll(func(flag *pflag.Flag) {
+			listed := *flag
+			listed.Usage = strings.TrimPrefix(flag.Usage, "for jails: ")
+
+			if listed.Usage != flag.Usage {
+				groups[1].AddFlag(&listed)
+			} else if !slices.Contains(common, flag.Name) {
+				groups[2].AddFlag(&listed)
+			}
+		})
+
+		cmd.Annotations["flags"] = ""
+
+		for i, title := range titles {
+			if groups[i].HasFlags() {
+				cmd.Annotations["flags"] += title + groups[i].FlagUsages()
+			}
+		}
+
+		return cmd.Root().UsageFunc()(cmd)
+	})
 }
 
 // inheritExamples gives a command without examples the first one of each subcommand.

@@ -19,8 +19,8 @@ func TestRun_usage(t *testing.T) {
 		wantOut string // beginning
 		wantErr string // beginning
 	}{
-		{"no command", nil, 1, "", "Keel detects"},
-		{"help", []string{"--help"}, 0, "Keel detects", ""},
+		{"no command", nil, 1, "", "Keel keeps machines"},
+		{"help", []string{"--help"}, 0, "Keel keeps machines", ""},
 		{"help of a command", []string{"help", "apply"}, 0, "Reconcile a host", ""},
 		{"help of a topic", []string{"help", "exit-codes"}, 0, "Exit codes of keel", ""},
 		{"help of what there is not", []string{"help", "aply"}, 1, "", "Usage: keel help [COMMAND]\nError: unknown command \"aply\" (did you mean apply?)\n"},

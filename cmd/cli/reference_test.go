@@ -68,7 +68,7 @@ func TestReference_isFresh(t *testing.T) {
 }
 
 // otherBackends lists the commands that two backends have, with the one that is not the default.
-var otherBackends = map[string]string{"controlplane": "kubernetes", "ui": "jail"}
+var otherBackends = map[string]string{"controlplane": "kubernetes", "status": "jail", "ui": "jail"}
 
 func commandOf(backend, name string) *cobra.Command {
 	a := &app{set: all.Set(), args: []string{"--backend=" + backend}, out: output.NewStream(io.Discard), err: io.Discard}

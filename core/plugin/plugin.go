@@ -106,6 +106,9 @@ type Command struct {
 	// it. If the binary does not have the Command of that backend, --backend must be given.
 	// Empty: the first by name, and no flag if there is no other.
 	DefaultBackend string
+	// IsInUse, if set, reports whether the environment points to this backend. It is then chosen before the default,
+	// as it is for a flag that only it has.
+	IsInUse func() bool
 
 	Summary string // one line of help, in lower case, without a full stop
 	Long    string // help text with lines of at most 80 characters; empty: Summary

@@ -1,4 +1,5 @@
-// Package ui serves the read-only web pages of keel ui. A backend describes its fleet as problems
+// Package ui serves the read-only web pages of keel ui, and prints their problems for keel status.
+// A backend describes its fleet as problems
 // and tables, and this package sorts, filters, paginates and renders them.
 package ui
 
@@ -55,8 +56,8 @@ type Problem struct {
 
 // A Remedy is a command that addresses a problem.
 type Remedy struct {
-	Purpose string // such as "Read its log"
-	Command string // from Shell
+	Purpose string `json:"purpose"` // such as "Read its log"
+	Command string `json:"command"` // from Shell
 }
 
 // Problems collects problems in the order in which they are added.

@@ -21,11 +21,13 @@ import (
 
 const contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
 
-// Options are the settings of keel ui that all backends share.
+// Options are the settings of keel ui and keel status that all backends share.
 type Options struct {
-	Port int `flag:"port" usage:"TCP port; on 127.0.0.1; defaults to a free one"`
+	Port int `flag:"port" for:"ui" usage:"TCP port; on 127.0.0.1; defaults to a free one"`
 
-	TokenFile string `flag:"token-file" usage:"file with the token of the URL; with --port, links then survive a restart; defaults to a random token"`
+	TokenFile string `flag:"token-file" for:"ui" usage:"file with the token of the URL; with --port, links then survive a restart; defaults to a random token"`
+
+	Output string `flag:"output" short:"o" for:"status" usage:"output format" enum:"text|json"`
 }
 
 // token returns the secret first part of every URL.
@@ -45,24 +47,6 @@ func (o Options) token(ctx context.Context) (string, error) {
 	}
 
 	return token, nil
-}
-
-// Command returns keel ui for one backend, whose run function calls Serve.
-func Command(settings func() any, run func(context.Context, plugin.Env, any) error) plugin.Command {
-	return plugin.Command{
-		Name:           "ui",
-		DefaultBackend: "kubernetes",
-		Summary:        "watch a fleet in the browser",
-		Long: `Serve a live, read-only overview of a fleet on 127.0.0.1, and print its URL. It
-lists the problems with a command for each, and every object has its own page.
-The URL contains a token that is valid until the command exits.
-
-The kubernetes backend uses your kubeconfig. The jail backend uses --context-file
-for a cluster, and otherwise the agent on this host.`,
-		Example:  "  keel ui\n  keel ui --context production --port 8000\n  keel ui --backend jail --context-file operator.json",
-		Settings: settings,
-		Run:      run,
-	}
 }
 
 // Serve prints the page's URL and serves it until ctx is cancelled.

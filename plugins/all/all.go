@@ -82,7 +82,7 @@ func backends() *plugin.Registry[plugin.Backend] {
 			client.Commands(),
 			controlplane.Commands(),
 			setup.Commands(),
-			[]plugin.Command{client.UICommand()},
+			client.OverviewCommands(),
 		),
 		Groups: map[string]string{
 			"cluster": "administer a jail cluster: its nodes, users and backups",
@@ -100,8 +100,8 @@ func backends() *plugin.Registry[plugin.Backend] {
 		Kinds:    []plugin.Kind{nodeconfig.Kind(), controller.Kind()},
 		Schemas:  crd.Schemas(),
 		Rollouts: rolloutcmd.Kinds(),
-		Commands: []plugin.Command{
-			overview.Command(),
+		Commands: append(
+			overview.Commands(),
 			nodeagent.Command(),
 			kataagent.Command(),
 			controller.Command(),
@@ -109,7 +109,7 @@ func backends() *plugin.Registry[plugin.Backend] {
 			nodeconfig.RestartsCommand(),
 			nodeconfig.DropCommand(),
 			nodeconfig.PruneCommand(),
-		},
+		),
 		Groups: map[string]string{
 			"node": "inspect this host as NodeConfigs see it",
 		},

@@ -34,11 +34,11 @@ func expectNoLeaks(t *testing.T, b *browser.Browser) {
 }
 
 func (f *fleet) testJailUI(t *testing.T, b *browser.Browser) {
-	b.Open(t, f.start(t, "env -u KEEL_CONTEXT keel ui --backend jail --socket host-1/run/socket").await(t, urlPattern))
+	b.Open(t, f.start(t, "env -u KEEL_CONTEXT keel ui --socket host-1/run/socket").await(t, urlPattern))
 	b.Await(t, "#jails", "^Jails .* web-. Running")
 	expectNoLeaks(t, b)
 
-	ui := f.start(t, "keel ui --backend jail --context-file cluster/operator.json")
+	ui := f.start(t, "keel ui --context-file cluster/operator.json")
 	b.Open(t, ui.await(t, urlPattern))
 	b.Await(t, "#services", "web Ready 3/3")
 	b.Await(t, "#volumes", "host-. 8G db-0")
@@ -48,6 +48,7 @@ func (f *fleet) testJailUI(t *testing.T, b *browser.Browser) {
 
 	f.jailAgents[2].signal(syscall.SIGKILL)
 	b.Await(t, "#problems tbody", "^Node down host-3 .* systemctl status keel-jail-agent")
+	f.sh(t, "{ keel status || test $? = 14; } >status; grep '^failed .*Node down: node/host-3' status")
 	b.Await(t, "#nodes tbody", `^host-3 Dead .* host-1 Alive .* GiB`)
 	expectNoLeaks(t, b)
 
@@ -71,6 +72,8 @@ func (f *fleet) testKubernetesUI(t *testing.T, b *browser.Browser) {
 	grant := regexp.MustCompile("kubectl create clusterrole [^`]*").FindString(string(guide))
 	f.sh(t, strings.ReplaceAll(grant, "keel-system", "default"))
 	f.eventually(t, "kubectl auth can-i --as alice watch nodes; kubectl auth can-i --as alice get lease/keel-controlplane")
+
+	f.sh(t, "keel status --as alice | tail -1 | grep '^https:.* problem'")
 
 	url := f.start(t, "keel ui --as alice").await(t, urlPattern)
 	b.Open(t, url)
@@ -169,7 +172,7 @@ kubectl create clusterrolebinding list-pods --clusterrole=list-pods --user=carol
 
 func (f *fleet) testStableURLs(t *testing.T, b *browser.Browser) {
 	_, port, _ := net.SplitHostPort(freeAddress(t))
-	command := "keel ui --token-file ui.token --port " + port
+	command := "keel ui --backend kubernetes --token-file ui.token --port " + port
 
 	f.sh(t, "echo short >ui.token; "+command+" 2>&1 | grep 'at least 26'; openssl rand -hex 16 >ui.token")
 

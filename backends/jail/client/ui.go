@@ -3,6 +3,7 @@ package client
 import (
 	"cmp"
 	"context"
+	"os"
 
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/overview"
@@ -15,14 +16,28 @@ type uiSettings struct {
 	ui.Options
 }
 
-// UICommand returns keel ui for a jail cluster or a single host.
-func UICommand() plugin.Command {
-	defaults := func() any { return &uiSettings{Settings: settings()} }
+// OverviewCommands returns keel ui and keel status for a jail cluster or a single host.
+func OverviewCommands() []plugin.Command {
+	defaults := func() any { return &uiSettings{Settings: settings(), Options: ui.Options{Output: "text"}} }
 
-	return ui.Command(defaults, serveUI)
+	return ui.Backend{Settings: defaults, IsInUse: managesJails, Open: openOverview}.Commands()
 }
 
-func serveUI(ctx context.Context, env plugin.Env, settings any) error {
+// managesJails also looks for the state of an agent, so that one that is down is reported as such.
+func managesJails() bool {
+	if os.Getenv("KEEL_CONTEXT") != "" || os.Getenv("KEEL_SOCKET") != "" {
+		return true
+	}
+
+	exists := func(path string) bool {
+		_, err := os.Stat(path)
+		return err == nil
+	}
+
+	return (exists(jailapi.Socket) || exists("/var/db/keel")) && os.Getenv("KUBECONFIG") == ""
+}
+
+func openOverview(ctx context.Context, env plugin.Env, settings any, show ui.Show) error {
 	s := settings.(*uiSettings)
 	server := overview.Server{Get: s.get, IsCluster: s.Context != ""}
 
@@ -32,7 +47,7 @@ func serveUI(ctx context.Context, env plugin.Env, settings any) error {
 		server.Flags = []string{"--socket", s.Socket}
 	}
 
-	return ui.Serve(ctx, env, s.Options, ui.Site{
+	return show(ctx, env, s.Options, ui.Site{
 		Title:  cmp.Or(s.Context, s.Socket),
 		Kinds:  overview.Kinds(),
 		Source: func(ctx context.Context) (ui.Fleet, error) { return overview.Read(ctx, server, env.Now()) },

@@ -1,4 +1,4 @@
-// Package overview implements keel ui for Kubernetes.
+// Package overview implements keel ui and keel status for Kubernetes.
 package overview
 
 import (
@@ -25,20 +25,21 @@ type settings struct {
 	ui.Options
 }
 
-// Command returns keel ui.
-func Command() plugin.Command {
-	return ui.Command(func() any { return &settings{} }, serve)
+// Commands returns keel ui and keel status.
+func Commands() []plugin.Command {
+	defaults := func() any { return &settings{Options: ui.Options{Output: "text"}} }
+
+	return ui.Backend{Settings: defaults, Open: open}.Commands()
 }
 
-// serve shows the cluster until ctx is done.
-func serve(ctx context.Context, env plugin.Env, flags any) error {
+func open(ctx context.Context, env plugin.Env, flags any, show ui.Show) error {
 	s := flags.(*settings)
 
 	config, err := s.Config()
 	if err != nil {
 		return &report.ExitError{
 			Code: report.ExitUnreadable,
-			Err:  fmt.Errorf("%w; for jails, use --backend jail", err),
+			Err:  fmt.Errorf("%w; for jails, start the agent or set KEEL_CONTEXT", err),
 		}
 	}
 
@@ -70,7 +71,7 @@ func serve(ctx context.Context, env plugin.Env, flags any) error {
 		return newFleet(state, connectionFlags), nil
 	}
 
-	return ui.Serve(ctx, env, s.Options, ui.Site{
+	return show(ctx, env, s.Options, ui.Site{
 		Title:  serverName(config.Host),
 		Kinds:  []string{nodeKind, v1alpha1.Kind, v1alpha1.KataConfigKind},
 		Source: read,

@@ -45,10 +45,10 @@ func ExitCodes() []ExitCodeInfo {
 		{
 			report.ExitIncomplete,
 			"incomplete",
-			"No drift was found, but a declared value is unknown. For inspect and jail-agent preflight: a required value is unknown. For rollout: nodes are still pending.",
+			"No drift was found, but a declared value is unknown. For inspect and jail-agent preflight: a required value is unknown. For rollout and status: something is still pending.",
 			false,
 		},
-		{report.ExitDrift, "drift", "Drift was found. For jail-agent preflight: a prerequisite is missing.", false},
+		{report.ExitDrift, "drift", "Drift was found. For jail-agent preflight: a prerequisite is missing. For status: there is a problem.", false},
 		{
 			report.ExitNeedsRoot,
 			"needs-root",

@@ -1,0 +1,60 @@
+package ui
+
+import (
+	"context"
+
+	"github.com/tlspu/keel/core/plugin"
+)
+
+// A Show presents a fleet, and returns once it no longer needs its Source.
+type Show func(ctx context.Context, env plugin.Env, o Options, site Site) error
+
+// A Backend connects keel ui and keel status to one kind of fleet.
+type Backend struct {
+	// Settings and IsInUse are those of a plugin.Command. The settings embed Options.
+	Settings func() any
+	IsInUse  func() bool
+
+	// Open calls show with the fleet that the settings name.
+	Open func(ctx context.Context, env plugin.Env, settings any, show Show) error
+}
+
+const backendHelp = `
+
+Without --backend, the flags decide which fleet is meant. Next come KEEL_CONTEXT
+or KEEL_SOCKET, then KUBECONFIG, a jail agent on this host, and ~/.kube/config.`
+
+// Commands returns keel ui and keel status.
+func (b Backend) Commands() []plugin.Command {
+	ui := plugin.Command{
+		Name:    "ui",
+		Summary: "watch a fleet in the browser",
+		Long: `Serve a live, read-only overview of a fleet on 127.0.0.1, and print its URL. It
+lists the problems with a command for each, and every object has its own page.
+The URL contains a token that is valid until the command exits.`,
+		Example: "  keel ui\n  keel ui --context production --port 8000\n  keel ui --context-file operator.json",
+	}
+
+	status := plugin.Command{
+		Name:    "status",
+		Summary: "list the problems of a cluster or a jail host, with a command for each",
+		Long: `Print the problems that keel ui shows, each with its cause and a command that
+corrects it or finds out more.
+
+The exit code is 0 without a problem, 13 if all only wait for something, and 14
+for a warning or a failure. Any other means that the state is unknown.`,
+		Example: "  keel status\n  keel status --context production -o json\n  keel status --context-file operator.json",
+	}
+
+	return []plugin.Command{b.complete(ui, Serve), b.complete(status, printStatus)}
+}
+
+func (b Backend) complete(c plugin.Command, show Show) plugin.Command {
+	c.Long += backendHelp
+	c.DefaultBackend = "kubernetes"
+	c.Settings = b.Settings
+	c.IsInUse = b.IsInUse
+	c.Run = func(ctx context.Context, env plugin.Env, settings any) error { return b.Open(ctx, env, settings, show) }
+
+	return c
+}

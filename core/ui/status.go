@@ -1,0 +1,123 @@
+package ui
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/api/document"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
+)
+
+// status is the JSON output of keel status.
+type status struct {
+	Fleet    string          `json:"fleet"`
+	Problems []statusProblem `json:"problems"`
+	ExitCode int             `json:"exit_code"`
+}
+
+type statusProblem struct {
+	State    string   `json:"state"`
+	Title    string   `json:"title"`
+	Objects  []string `json:"objects,omitempty"` // as KIND/NAME
+	Cause    string   `json:"cause,omitempty"`
+	Remedies []Remedy `json:"remedies,omitempty"`
+}
+
+// printStatus prints the problems of the overview, the worst first.
+func printStatus(ctx context.Context, env plugin.Env, o Options, site Site) error {
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+
+	fleet, err := site.Source(ctx)
+	if err != nil {
+		return err
+	}
+
+	s := newStatus(site.Title, fleet.Overview().Problems)
+
+	if o.Output == "json" {
+		err = report.WriteJSON(env.Out, s)
+	} else {
+		_, err = io.WriteString(env.Out, s.String())
+	}
+
+	if err != nil || s.ExitCode == 0 {
+		return err
+	}
+
+	return &report.ExitError{Code: s.ExitCode}
+}
+
+func newStatus(fleet string, problems []Problem) status {
+	s := status{Fleet: fleet, Problems: []statusProblem{}}
+
+	worstFirst := func(a, b Problem) int { return cmp.Compare(b.State, a.State) }
+
+	for _, p := range slices.SortedStableFunc(slices.Values(problems), worstFirst) {
+		listed := statusProblem{State: p.State.String(), Title: p.Title, Cause: p.Cause, Remedies: p.Remedies}
+		for _, object := range p.Objects {
+			listed.Objects = append(listed.Objects, strings.ToLower(object.Kind)+"/"+object.Name)
+		}
+
+		s.Problems = append(s.Problems, listed)
+
+		if p.State >= Warning {
+			s.ExitCode = report.ExitDrift
+		}
+
+		s.ExitCode = cmp.Or(s.ExitCode, report.ExitIncomplete)
+	}
+
+	return s
+}
+
+func (s status) String() string {
+	var text strings.Builder
+
+	// Causes quote workloads, which must not control the terminal.
+	line := func(format string, args ...any) {
+		text.WriteString(document.Printable(fmt.Sprintf(format, args...)) + "\n")
+	}
+
+	for _, p := range s.Problems {
+		line("%-8s %s", p.State, p.heading())
+
+		if p.Cause != "" {
+			line("         %s", p.Cause)
+		}
+
+		for _, remedy := range p.Remedies {
+			line("         %s:", remedy.Purpose)
+			line("           %s", remedy.Command)
+		}
+
+		line("")
+	}
+
+	switch len(s.Problems) {
+	case 0:
+		line("%s: no problems", s.Fleet)
+	case 1:
+		line("%s: 1 problem", s.Fleet)
+	default:
+		line("%s: %d problems", s.Fleet, len(s.Problems))
+	}
+
+	return text.String()
+}
+
+func (p statusProblem) heading() string {
+	switch {
+	case len(p.Objects) == 0:
+		return p.Title
+	case len(p.Objects) > maxLinks:
+		return fmt.Sprintf("%s: %s and %d more", p.Title, strings.Join(p.Objects[:maxLinks], ", "), len(p.Objects)-maxLinks)
+	default:
+		return p.Title + ": " + strings.Join(p.Objects, ", ")
+	}
+}
