@@ -47,9 +47,8 @@ build: ## bin/keel, a static binary stamped with the version
 	@echo 'Compiling bin/keel: a few seconds when cached, several minutes the first time' >&2
 	@$(BUILD) -o bin/keel ./cmd/keel
 
-run: build ## show Keel managing an example root; as root after make parts, also a node of a cluster
+run: build ## show a refused change, a rollback, a manual edit and an undo, in a scratch directory
 	@test/e2e/run.sh
-	@test/e2e/cluster.sh '$(CACHE)'
 
 test: $(TOOLS)/gotestsum ## run the unit, contract and model tests, and each product's main scenario
 	@PATH='$(TOOLS)':"$$PATH" test/run.sh main

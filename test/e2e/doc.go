@@ -1,3 +1,2 @@
-// Package e2e tests the built binary from outside, and has the tests that make run
-// shows.
+// Package e2e tests the built binary from outside, and has the script of make run.
 package e2e

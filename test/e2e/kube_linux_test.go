@@ -91,7 +91,7 @@ func (c *cluster) deploy() {
 	c.kubectl("", "delete", "nodeconfig", "policy-works")
 }
 
-// narrate prints a line for make run.
+// narrate logs a step with its time.
 func (c *cluster) narrate(format string, args ...any) {
 	c.Helper()
 	c.Logf("%6.2fs  %s", time.Since(c.began).Seconds(), fmt.Sprintf(format, args...))

@@ -47,7 +47,7 @@ func dependOn(t testing.TB, dir string) {
 
 // The tour shows the output of make run, except for times, and the README an excerpt.
 func TestMakeRun_printsWhatTheReadmeShows(t *testing.T) {
-	cmd := exec.Command("sh", "-c", "./run.sh && ./cluster.sh /without-parts")
+	cmd := exec.Command("./run.sh")
 	cmd.Env = append(os.Environ(), "KEEL_BIN="+keel(t))
 	out, err := cmd.CombinedOutput()
 	if err != nil {
@@ -82,6 +82,8 @@ func TestMakeRun_printsWhatTheReadmeShows(t *testing.T) {
 func timeless(text string) string {
 	text = regexp.MustCompile(`\d{4}-\d\d-\d\dT[\d:.]+(Z|[+-]\d\d:\d\d)`).ReplaceAllString(text, "TIME")
 	text = regexp.MustCompile(`\b\d+(\.\d+)?(µs|ms|s)\b`).ReplaceAllString(text, "TOOK")
+	text = regexp.MustCompile(`(TIME) +\S+ +(apply|COMMAND)`).ReplaceAllString(text, "$1 USER $2")
+
 	return strings.TrimSpace(text)
 }
 
