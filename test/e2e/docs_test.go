@@ -37,7 +37,7 @@ func TestDocs(t *testing.T) {
 
 	for _, name := range []string{
 		"tutorials/appliance.md",
-		"guides/appliance-ci.md",
+		"guides/appliance-drift-alerts.md",
 		"guides/appliance-troubleshooting.md",
 		"guides/take-a-change-back.md",
 	} {

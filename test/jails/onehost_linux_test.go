@@ -66,7 +66,10 @@ func TestOneHost(t *testing.T) {
 
 	node.eventually("keel volume backups notes-data | grep '^[0-9a-f]'")
 	follow("Prove the backup")
-	node.prints("cd notes; keel compose up --wait", "unchanged ingress")
+
+	node.fails("cd notes; "+node.commands(oneHostTutorial, "Make a mistake"), "nginx:1.72")
+	internet.sh(readNote)
+	node.prints("cd notes; "+node.commands(oneHostTutorial, "Take it back"), "(?s)unchanged ingress.*no problems")
 
 	node.must(node.Reboot(t.Context()))
 	internet.eventually(readNote)
