@@ -5,6 +5,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
@@ -61,6 +62,8 @@ func measureBackups(b *testing.B, node host, repository *restServer) {
 	const (
 		large = "openssl enc -aes-128-ctr -pbkdf2 -k x </dev/zero 2>/dev/null | head -c 1G | split -b 16M"
 		small = "for i in $(seq 200); do mkdir $i; head -c 400K /dev/urandom | split -b 4K - $i/; done"
+
+		awaitRestic = "timeout 7 sh -c 'until pgrep -x restic; do sleep 0.1; done' && pidwait -x restic || :"
 	)
 
 	// A reflink does not share the page cache of its original.
@@ -69,7 +72,7 @@ func measureBackups(b *testing.B, node host, repository *restServer) {
 		cached       bool
 	}{{"1GiB-cached", large, true}, {"20000files-cached", small, true}, {"1GiB-disk", large, false}, {"20000files-disk", small, false}} {
 		b.Run(content.name, func(b *testing.B) {
-			const rounds = 3
+			const rounds = 4
 
 			samples := map[string][]float64{}
 
@@ -82,16 +85,27 @@ func measureBackups(b *testing.B, node host, repository *restServer) {
 				samples[name+"-requests"] = append(samples[name+"-requests"], float64(repository.requests.Load()-before))
 			}
 
-			for range rounds {
+			for round := range rounds {
 				node.sh("cd " + volumeDirectory + "; rm -rf ./*; " + content.script + "; sync -f .")
 
-				if !content.cached {
-					node.must(filepath.WalkDir(node.Root()+volumeDirectory, evict))
+				backups := [][3]string{
+					{"backup-restic", plain + "restic backup " + volumeDirectory},
+					{"reflinks", "cp -a --reflink " + volumeDirectory + " /var/db/keel/plain; rm -r /var/db/keel/plain"},
+					{"backup-keel", "keel volume backup data", awaitRestic},
 				}
 
-				measure("backup-restic", plain+"restic backup "+volumeDirectory, "")
-				measure("reflinks", "cp -a --reflink "+volumeDirectory+" /var/db/keel/plain; rm -r /var/db/keel/plain", "")
-				measure("backup-keel", "keel volume backup data", "timeout 7 sh -c 'until pgrep -x restic; do sleep 0.1; done' && pidwait -x restic || :")
+				// The later one finds less free memory.
+				if round%2 == 1 {
+					slices.Reverse(backups)
+				}
+
+				for _, backup := range backups {
+					if !content.cached {
+						node.must(filepath.WalkDir(node.Root()+volumeDirectory, evict))
+					}
+
+					measure(backup[0], backup[1], backup[2])
+				}
 
 				latest := node.sh("keel volume backups data | awk 'END { print $1 }'")
 
@@ -103,6 +117,8 @@ func measureBackups(b *testing.B, node host, repository *restServer) {
 					node.sh(repository.variables(name) + "restic forget --keep-last 1 --group-by '' --prune")
 				}
 			}
+
+			b.Logf("backups: Keel %.1f s, restic %.1f s", samples["backup-keel-s"], samples["backup-restic-s"])
 
 			withReflinks := median(samples["backup-restic-s"]) + median(samples["reflinks-s"])
 			b.ReportMetric(median(samples["backup-keel-s"])/withReflinks, "backup-s/cp+restic")

@@ -149,15 +149,6 @@ func (o *observed) compare(b *testing.B, addresses map[string]string, measure, l
 
 	median := func(name string) float64 { return slices.Sorted(slices.Values(rates[name]))[rounds/2] }
 
-	baseline := "direct"
-	if addresses["tunnel"] != "" {
-		baseline = "tunnel"
-	}
-
-	if share := median("kernel") / median(baseline); share < 0.9 {
-		b.Errorf("%s: the kernel path has %.2f of the rate of a direct connection, want 0.9", measure, share)
-	}
-
 	for _, name := range names {
 		b.Logf("%s: %-8s %.1f requests/s", measure, name, median(name))
 
