@@ -189,5 +189,5 @@ func TestAdmission_refusesWhatFreeBSDWouldIgnore(t *testing.T) {
 	}
 
 	b.rejects(spec("web", private), jailapi.Invalid, "hostIP 127.0.0.1 only works on Linux")
-	b.rejects(spec("web"), jailapi.Invalid, "spec.parameters: no such ruleset")
+	b.rejects(spec("web", func(*apijail.Spec) {}), jailapi.Invalid, "spec.parameters: no such ruleset")
 }
