@@ -3,22 +3,26 @@
 //
 // The Kubernetes libraries allocate more than Go's initial 4 MiB before main begins, and the
 // resulting collections took a quarter of a no-op apply. This package imports only the standard
-// library, so it is initialized before them. Daemons keep the small heap.
+// library, so it is initialized before them. Daemons keep the small heap, and the node agent gets
+// a smaller one.
 package heap
 
 import (
 	"os"
 	"runtime"
 	"runtime/debug"
-	"slices"
 )
 
 func init() { //nolint:gochecknoinits // main is too late
-	isShortCommand := len(os.Args) >= 2 && slices.Contains([]string{"apply", "compose", "diff", "validate"}, os.Args[1])
-	if !isShortCommand || os.Getenv("GOGC") != "" {
+	if len(os.Args) < 2 || os.Getenv("GOGC") != "" {
 		return
 	}
 
-	previous := debug.SetGCPercent(1000) // the first collection is at 40 MiB, and restores the default
-	runtime.AddCleanup(new(*int), func(percent int) { debug.SetGCPercent(percent) }, previous)
+	switch os.Args[1] {
+	case "apply", "compose", "diff", "validate":
+		previous := debug.SetGCPercent(1000) // the first collection is at 40 MiB, and restores the default
+		runtime.AddCleanup(new(*int), func(percent int) { debug.SetGCPercent(percent) }, previous)
+	case "node-agent":
+		debug.SetGCPercent(60) // it takes memory from the pods of every node, and mostly waits
+	}
 }
