@@ -78,14 +78,18 @@ func (r request) reassigns(old Record) bool {
 // may contact a registry, so it is called before the jail's turn.
 func (a *admission) resolve(
 	ctx context.Context, j *apijail.Jail, secrets apijail.BoundSecrets, recreate bool,
-) (request, error) {
-	req := request{jail: j, secrets: secrets, recreate: recreate}
+) (req request, err error) {
+	req = request{jail: j, secrets: secrets, recreate: recreate}
 	if err := j.Validate().Err(); err != nil {
 		return req, err
 	}
 
 	if apijail.IsBaseImage(j.Spec.Image) {
-		return req, nil
+		if recreate {
+			req.newRoot, err = a.imageChanged(ctx, j)
+		}
+
+		return req, err
 	}
 
 	followsTag := j.Spec.RecreateOnChange && a.options.Images.Tagged(j.Spec.Image) != nil
@@ -100,6 +104,18 @@ func (a *admission) resolve(
 	found, err := a.options.Images.Resolve(image.WithLogins(ctx, secrets.Logins), j.Spec.Image, recreate)
 
 	return req.withImage(found), err
+}
+
+// imageChanged reports whether an operator has changed the base image of a jail since that got its root.
+func (a *admission) imageChanged(ctx context.Context, j *apijail.Jail) (bool, error) {
+	current, _ := a.registry.get(j.Metadata.Name)
+	old := current.record
+
+	if a.options.Driver.ImageChanged == nil || old.Spec == nil || old.imageID() != j.Spec.Image {
+		return false, nil
+	}
+
+	return a.options.Driver.ImageChanged(ctx, rootDataset(a.options.Pool, old.rootName()))
 }
 
 // admit passes the record that a request leads to to accept, or returns why it is rejected. What

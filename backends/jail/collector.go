@@ -2,30 +2,34 @@ package jail
 
 import (
 	"context"
+	"time"
 
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/wait"
 )
 
-// A collector destroys the roots of deleted jails that the kernel still held at their deletion.
+// A collector destroys the roots of deleted jails that were still held at their deletion.
 type collector struct{ options *Options }
 
 // run collects regularly until ctx is done.
 func (c *collector) run(ctx context.Context) {
-	for wait.Sleep(ctx, interval) == nil {
-		c.collect(ctx)
+	// A backup job may hold many roots for weeks, so the pause grows with their number.
+	for roots := 0; wait.Sleep(ctx, interval*time.Duration(max(1, roots))) == nil; {
+		roots = c.collect(ctx)
 	}
 }
 
-func (c *collector) collect(ctx context.Context) {
+func (c *collector) collect(ctx context.Context) (tried int) {
 	roots, _ := c.options.Store.retired() // saving a record reports an unusable state directory
 
 	for _, root := range roots {
-		if err := ignore(c.destroy(ctx, root), driver.ErrDying); err != nil {
+		if err := ignore(c.destroy(ctx, root), driver.ErrHeld); err != nil {
 			c.options.Done(drift.Result{Target: "root/" + root, Err: err})
 		}
 	}
+
+	return len(roots)
 }
 
 func (c *collector) destroy(ctx context.Context, root string) error {

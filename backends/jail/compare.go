@@ -65,6 +65,7 @@ func (a *admission) compare(ctx context.Context, host *hostCache, req request) (
 	}
 
 	s.document(req.jail, cmp.Or(old.Spec, &apijail.Jail{}))
+	s.imageContent(a.imageChanged(ctx, j))
 
 	switch {
 	case errors.Is(rejected, driver.ErrNoSpace), jailapi.ReasonOf(rejected) == jailapi.Invalid:
@@ -109,6 +110,17 @@ func asIfAdmitted(old Record, req request) Record {
 	}
 
 	return record
+}
+
+// imageContent adds a field for a base image that was changed in place.
+func (s *sides) imageContent(changed bool, err error) {
+	switch {
+	case err != nil:
+		s.field("current", drift.Unknown{Reason: report.OneLine(err)}, "imageContent")
+	case changed:
+		s.field("current", "outdated", "imageContent")
+		s.observed[len(s.observed)-1].Note = "the image has changed: " + apijail.RecreateHint
+	}
 }
 
 // document adds the fields that only the record has.

@@ -107,7 +107,7 @@ func (c jailCopy) createVolumes(ctx context.Context, restore func(volume, dir st
 		}
 
 		dataset := volume.Dataset(t.Pool, t.rec.Spec.Spec.Volumes[i].Name)
-		if err := t.Driver.Datasets.Create(ctx, dataset, 0, fill); err != nil {
+		if err := t.scratch().CreateVolume(ctx, dataset, volume.Dataset(t.Pool, v.Name), fill); err != nil {
 			return err
 		}
 	}

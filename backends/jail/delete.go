@@ -113,11 +113,11 @@ func (p teardownPlan) removeRecord(ctx context.Context) error {
 	return p.t.remove()
 }
 
-// destroyRoot destroys the root, or leaves it to the collector if a dying jail still holds it.
+// destroyRoot destroys the root, or leaves it to the collector if something still holds it.
 func (p teardownPlan) destroyRoot(ctx context.Context) error {
 	t := p.t
 	err := t.Driver.Datasets.Destroy(ctx, t.rootDataset())
-	if errors.Is(err, driver.ErrDying) {
+	if errors.Is(err, driver.ErrHeld) {
 		err = t.Store.retire(ctx, t.rec.rootName())
 		t.stopping.rootRetired = err == nil
 	}

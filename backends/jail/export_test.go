@@ -51,7 +51,7 @@ func (m *Manager) RecordWith(ctx context.Context, j *apijail.Jail, o ApplyOption
 	}
 
 	req.start = o.Start
-	req.newRoot = o.NewRoot
+	req.newRoot = req.newRoot || o.NewRoot
 
 	return m.edit(ctx, j.Metadata.Name, func(ctx context.Context, w *worker) error {
 		_, err := w.admit(ctx, req)

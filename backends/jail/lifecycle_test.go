@@ -194,6 +194,44 @@ func TestApply_recreate(t *testing.T) {
 	b.equal("image and volume", []any{b.first().Record.Spec.Spec.Image, b.machine.Serial("tank/keel/volumes/web-data")}, []any{next.Spec.Image, volume})
 }
 
+func TestApply_patchedBaseImage(t *testing.T) {
+	var changed bool
+	var unknown error
+
+	b := newFixture(t)
+	b.wrap = func(d *driver.Driver) {
+		d.ImageChanged = func(context.Context, string) (bool, error) { return changed, unknown }
+	}
+
+	b.start()
+	b.up("web", nil)
+
+	root := b.machine.Serial("tank/keel/jails/web")
+	expectSameRoot := func(want bool) {
+		t.Helper()
+		b.settle()
+		b.equal("same root", b.machine.Serial("tank/keel/jails/web") == root, want)
+	}
+
+	b.do(b.manager.RecordRecreate(t.Context(), spec("web", nil)))
+	expectSameRoot(true)
+
+	unknown = os.ErrPermission
+	b.is(b.manager.RecordRecreate(t.Context(), spec("web", nil)), unknown)
+
+	unknown = nil
+	changed = true
+
+	_, differ, _ := b.compared(spec("web", nil))
+	b.equal("differences", len(differ), 1)
+
+	b.do(b.manager.Record(t.Context(), spec("web", nil)))
+	expectSameRoot(true)
+
+	b.do(b.manager.RecordRecreate(t.Context(), spec("web", nil)))
+	expectSameRoot(false)
+}
+
 // The root may only be away, as during a restore. A replacement would destroy it when it is back.
 func TestApply_aMissingRootIsNoConsentToRecreate(t *testing.T) {
 	for _, phase := range []jail.Phase{jail.Started, jail.Stopped} {

@@ -258,7 +258,7 @@ func (m *Manager) submit(
 
 	req.start = o.Start
 	req.noStart = o.NoStart
-	req.newRoot = o.NewRoot
+	req.newRoot = req.newRoot || o.NewRoot
 
 	m.Volumes.Moves.DropStaleFences(ctx, req.volumes())
 

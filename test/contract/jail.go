@@ -348,7 +348,7 @@ func (b *jailFixture) destroyAtOnce() {
 	b.start("ka")
 	b.do(b.d.Jails.Destroy(b.Context(), "ka"))
 
-	if err := b.d.Datasets.Destroy(b.Context(), b.dataset("ka")); !errors.Is(err, driver.ErrDying) {
+	if err := b.d.Datasets.Destroy(b.Context(), b.dataset("ka")); !errors.Is(err, driver.ErrHeld) {
 		b.do(err)
 	}
 }

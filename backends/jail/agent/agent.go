@@ -182,6 +182,11 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 		s.Pool = linux.Pool
 	}
 
+	s.StateDir, err = a.locateState(ctx, s)
+	if err != nil {
+		return err
+	}
+
 	dir, state, err := a.openStateDir(ctx, s.StateDir)
 	if err != nil {
 		return fmt.Errorf("state-dir: %w", err)

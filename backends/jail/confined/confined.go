@@ -1,5 +1,5 @@
 // Package confined runs the programs that work on the files of an application: with a budget of memory and time,
-// and on Linux with no other files than those.
+// and with no other files than those.
 //
 // It guards against files and repositories that mislead or exhaust a program. The program itself is trusted.
 package confined
@@ -25,8 +25,10 @@ func MaxMemory() uint64 { return max(hostMemory()/4, 1<<30) }
 // A Sandbox is what a program gets besides the host's programs, libraries and certificates. If [Isolates] is false,
 // it gets everything.
 type Sandbox struct {
+	// Network is always there on FreeBSD.
 	Network bool
-	// Privileged adds /proc, and access to all extended attributes. It is for Keel's own program.
+	// Privileged adds /proc, and access to all extended attributes, and on FreeBSD to all files. It is for
+	// Keel's own program.
 	Privileged bool
 
 	shares []share
@@ -37,6 +39,33 @@ type share struct {
 	source   string
 	target   string
 	writable bool
+}
+
+func existingShares(paths ...string) (shares []share) {
+	for _, name := range paths {
+		if _, err := os.Stat(name); err == nil {
+			shares = append(shares, share{source: name, target: name})
+		}
+	}
+
+	return shares
+}
+
+func makeMountPoint(name string, isDir bool) error {
+	if isDir {
+		return os.MkdirAll(name, 0o700)
+	}
+
+	if err := os.MkdirAll(filepath.Dir(name), 0o700); err != nil {
+		return err
+	}
+
+	file, err := os.OpenFile(name, os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return err
+	}
+
+	return file.Close()
 }
 
 // Read adds a directory that cannot be changed, and returns its path for the program.
@@ -51,7 +80,7 @@ func (s *Sandbox) add(dir string, writable bool) string {
 		return strings.Replace(dir, "/proc/self/", fmt.Sprintf("/proc/%d/", os.Getpid()), 1)
 	}
 
-	target := fmt.Sprint("/files", len(s.shares))
+	target := placeOf(dir, len(s.shares))
 	s.shares = append(s.shares, share{source: dir, target: target, writable: writable})
 
 	return target
@@ -75,8 +104,10 @@ func (s *Sandbox) Attach(ctx context.Context, c command.Cmd, streams command.Str
 	// A Go program then collects its garbage before it reaches the limit.
 	c.Env = append(slices.Clip(c.Env), fmt.Sprint("GOMEMLIMIT=", MaxMemory()/2))
 
-	err = s.enter(func() (err error) {
+	err = s.run(c.Argv, func(argv []string) (err error) {
+		c.Argv = argv
 		status, err = command.Exec{}.Attach(ctx, c, streams)
+
 		return err
 	})
 

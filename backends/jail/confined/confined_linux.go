@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"runtime"
 	"slices"
 
@@ -59,21 +58,23 @@ func hostMemory() uint64 {
 }
 
 // systemShares returns what programs need to start, to resolve names and to trust servers.
-func systemShares() (shares []share) {
-	paths := []string{
+func systemShares() []share {
+	return existingShares(
 		"/bin", "/sbin", "/lib", "/lib64", "/usr", "/nix/store", os.DevNull,
 		"/etc/alternatives", "/etc/ld.so.cache", "/etc/passwd", "/etc/group",
 		"/etc/hosts", "/etc/nsswitch.conf", "/etc/resolv.conf",
 		"/etc/ssl", "/etc/pki", "/etc/ca-certificates", "/var/lib/ca-certificates",
-	}
+	)
+}
 
-	for _, name := range paths {
-		if _, err := os.Stat(name); err == nil {
-			shares = append(shares, share{source: name, target: name})
-		}
-	}
+// placeOf returns the path of a directory in a sandbox that has a number of others.
+func placeOf(_ string, others int) string { return fmt.Sprint("/files", others) }
 
-	return shares
+// RemoveAbandoned has nothing to do, because a sandbox ends with its last process.
+func RemoveAbandoned() {}
+
+func (s *Sandbox) run(argv []string, start func(argv []string) error) error {
+	return s.enter(func() error { return start(argv) })
 }
 
 // enter calls start on a thread that has become the sandbox, so that its children inherit that.
@@ -199,18 +200,6 @@ func (s share) attach(tree int) error {
 	}
 
 	return unix.MoveMount(tree, "", unix.AT_FDCWD, s.target, unix.MOVE_MOUNT_F_EMPTY_PATH)
-}
-
-func makeMountPoint(name string, isDir bool) error {
-	if isDir {
-		return os.MkdirAll(name, 0o700)
-	}
-
-	if err := os.MkdirAll(filepath.Dir(name), 0o700); err != nil {
-		return err
-	}
-
-	return unix.Mknod(name, unix.S_IFREG, 0)
 }
 
 // dropCapabilities leaves the children of this thread those that it takes to copy any file.

@@ -25,9 +25,9 @@ var (
 	ErrBusy       = jailapi.NewError(jailapi.Conflict, "busy")
 	ErrNotMounted = errors.New("not mounted")
 	ErrNoSpace    = jailapi.NewError(jailapi.NoCapacity, "not enough space")
-	// ErrDying means that a removed jail still holds its root, which the kernel will release
-	// by itself. On FreeBSD that takes over a minute if the jail had a TCP connection.
-	ErrDying = errors.New("held by a dying jail")
+	// ErrHeld means that a root or a temporary dataset can only be destroyed later. On FreeBSD, a removed jail holds
+	// it for over a minute if it had a TCP connection, and a process or a backup job of the host for any time.
+	ErrHeld = errors.New("still held")
 	// ErrUnsupported: this host cannot do it, and no retry can. The text reports why, and
 	// what an operator can do.
 	ErrUnsupported = jailapi.NewError(jailapi.Internal, "not supported by this host")
@@ -68,6 +68,17 @@ type Driver struct {
 	// Beside returns a directory that comes and goes with a dataset, but is no part of its content or its snapshots.
 	// It is nil if the system has none.
 	Beside func(dataset string) string
+	// Serial mounts a dataset, and returns a text that only it and its replicas have. It is nil if there is Beside.
+	Serial func(ctx context.Context, dataset string) (string, error)
+	// CreateCopy is Datasets.Create for a temporary copy of a volume's data, which gets the same encryption. It is nil
+	// if all datasets have the same.
+	CreateCopy func(ctx context.Context, dataset, original string, fill func(dir string) error) error
+	// Overwrite restores volumes without keeping what they have, and reuses that space. After an error it must be
+	// repeated. It is nil if emptying the volumes before a restore does as well.
+	Overwrite func(ctx context.Context, snapshot string, volumes []string) error
+	// ImageChanged reports whether the files of an image have changed since a root, which may be missing, was cloned
+	// from it. It is nil if a root shows such changes.
+	ImageChanged func(ctx context.Context, root string) (bool, error)
 	// Pause calls read while jails are suspended. After limit they resume, and it returns ErrPauseExceeded. It is nil if
 	// the system cannot do that.
 	Pause func(ctx context.Context, jails []string, limit time.Duration, read func(context.Context) error) error
@@ -243,13 +254,13 @@ type Datasets interface {
 	// after that has succeeded and reached the disk.
 	Create(ctx context.Context, name string, quota int64, fill func(dir string) error) error
 	// CanDestroy returns ErrBusy if Destroy would fail even after the dataset's jail and mounts
-	// are gone, for example because of a held snapshot. A missing dataset is not an error.
+	// and Keel's snapshots are gone, and not with ErrHeld. A missing dataset is not an error.
 	CanDestroy(ctx context.Context, name string) error
 	// SetQuota limits the size of a dataset in bytes. ErrNotFound: no such dataset.
 	SetQuota(ctx context.Context, name string, quota int64) error
 	// Destroy removes a dataset and its content. ErrNotFound: no such dataset. ErrBusy:
 	// a jail, a mount or a process still uses it after a limited wait; nothing was
-	// removed. ErrDying: try again later.
+	// removed. ErrHeld: try again later.
 	Destroy(ctx context.Context, name string) error
 }
 
@@ -261,7 +272,7 @@ type Dataset struct {
 	// HostPath is the directory that it has adopted, if any. Its Path is then not used.
 	HostPath string
 
-	// Unknown, if set, is why the properties of this dataset could not be read.
+	// Unknown, if set, is why this dataset cannot be read or used, such as a key that is not loaded.
 	Unknown string
 }
 

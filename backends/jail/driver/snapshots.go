@@ -51,7 +51,7 @@ type Snapshots interface {
 	// that still have to change as Unknown, until Recover has changed them.
 	Restore(ctx context.Context, r Restoration) error
 
-	// Recover completes interrupted restores.
+	// Recover completes interrupted restores, and removes what they have left.
 	Recover(ctx context.Context) error
 
 	// Destroy removes a volume from a snapshot, which is gone with its last volume. ErrNotFound: the

@@ -55,7 +55,10 @@ type request struct {
 }
 
 func registerJobs() {
-	portable := []job{exportJob{}, importJob{}, sendJob{}, receiveJob{}, seedJob{}, findJob{}, indexJob{}, surveyJob{}, clearJob{}}
+	portable := []job{
+		exportJob{}, importJob{}, sendJob{}, receiveJob{}, seedJob{}, findJob{}, indexJob{}, surveyJob{},
+		clearJob{}, tidyJob{}, rewindJob{},
+	}
 
 	for _, one := range append(portable, systemJobs()...) {
 		gob.Register(one)

@@ -229,6 +229,52 @@ func (j clearJob) do(_ context.Context, _ io.Reader, _ io.Writer) error {
 	return volumefs.Clear(j.Dir)
 }
 
+// Tidy is [volumefs.Tidy].
+func Tidy(ctx context.Context, dir string, digHoles bool) error {
+	var c child
+
+	return c.run(ctx, tidyJob{Dir: c.Write(dir), DigHoles: digHoles})
+}
+
+type tidyJob struct {
+	Dir      string
+	DigHoles bool
+}
+
+func (j tidyJob) do(_ context.Context, _ io.Reader, _ io.Writer) error {
+	return volumefs.Tidy(j.Dir, j.DigHoles)
+}
+
+// Rewind is [volumefs.Rewind].
+func Rewind(ctx context.Context, dir, from string) error {
+	var c child
+
+	return c.run(ctx, rewindJob{Dir: c.Write(dir), From: c.Read(from)})
+}
+
+// RewindCost is [volumefs.RewindCost].
+func RewindCost(ctx context.Context, dir, from string) (int64, error) {
+	var c child
+
+	return ask[int64](ctx, &c, rewindJob{Dir: c.Read(dir), From: c.Read(from), OnlyMeasure: true})
+}
+
+type rewindJob struct {
+	Dir         string
+	From        string
+	OnlyMeasure bool
+}
+
+func (j rewindJob) do(ctx context.Context, _ io.Reader, out io.Writer) error {
+	if !j.OnlyMeasure {
+		return volumefs.Rewind(ctx, j.Dir, j.From)
+	}
+
+	cost, err := volumefs.RewindCost(ctx, j.Dir, j.From)
+
+	return reply(out, cost, err)
+}
+
 // RemoveAll removes a private directory, which may be missing, even if ctx is done. Unlike os.RemoveAll, rm needs no
 // descriptor for each level of a tree.
 func RemoveAll(ctx context.Context, dir string) error {

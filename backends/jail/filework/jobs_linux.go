@@ -13,7 +13,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/volumefs"
 )
 
-func systemJobs() []job { return []job{mirrorJob{}, refillJob{}, tidyJob{}} }
+func systemJobs() []job { return []job{mirrorJob{}, refillJob{}} }
 
 // A Pause calls finish while nothing changes the originals of a copy.
 type Pause func(finish func(context.Context) error) error
@@ -127,20 +127,4 @@ func (j refillJob) do(ctx context.Context, _ io.Reader, _ io.Writer) error {
 	}
 
 	return volumefs.Refill(ctx, j.Dir, j.From)
-}
-
-// Tidy is [volumefs.Tidy].
-func Tidy(ctx context.Context, dir string, digHoles bool) error {
-	var c child
-
-	return c.run(ctx, tidyJob{Dir: c.Write(dir), DigHoles: digHoles})
-}
-
-type tidyJob struct {
-	Dir      string
-	DigHoles bool
-}
-
-func (j tidyJob) do(_ context.Context, _ io.Reader, _ io.Writer) error {
-	return volumefs.Tidy(j.Dir, j.DigHoles)
 }

@@ -80,7 +80,7 @@ func (r Repository) Restore(ctx context.Context, b Backup, dir string, budget in
 }
 
 func (r Repository) restoreFiles(ctx context.Context, b Backup, dir string, budget int64) error {
-	// Without a sandbox, as on FreeBSD, restic restore would write wherever a forged repository tells it to.
+	// Without a sandbox, as for an ordinary user, restic restore would write wherever a forged repository tells it to.
 	if !confined.Isolates() {
 		return r.dump(ctx, b.ID, "/", func(archive io.Reader) error { return filework.Import(ctx, archive, dir, budget) })
 	}

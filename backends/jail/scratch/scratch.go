@@ -75,6 +75,15 @@ func (h Host) CheckProbe(jail string, probe *apijail.Probe) error {
 	return nil
 }
 
+// CreateVolume creates the dataset for a copy of the original one.
+func (h Host) CreateVolume(ctx context.Context, dataset, original string, fill func(dir string) error) error {
+	if h.Driver.CreateCopy == nil {
+		return h.Driver.Datasets.Create(ctx, dataset, 0, fill)
+	}
+
+	return h.Driver.CreateCopy(ctx, dataset, original, fill)
+}
+
 // Start creates and starts a jail that has only a loopback interface. Its root has its volumes.
 func (h Host) Start(ctx context.Context, config driver.Config, limits driver.Limits, cmd driver.Command) error {
 	if err := h.Driver.Jails.Create(ctx, config); err != nil {
@@ -108,7 +117,7 @@ func (h Host) Stop(ctx context.Context, j *apijail.Jail) error {
 	})
 }
 
-// Remove removes everything whose name has a prefix. A root that the kernel still holds stays.
+// Remove removes everything whose name has a prefix. A dataset that is still held stays.
 func (h Host) Remove(ctx context.Context, prefix string) error {
 	datasets, err := h.Driver.Datasets.List(ctx)
 
@@ -122,7 +131,7 @@ func (h Host) Remove(ctx context.Context, prefix string) error {
 			err = errors.Join(err, h.removeJail(ctx, h.NamePrefix+name, h.Driver.Datasets.Path(dataset)))
 		}
 
-		if destroyErr := h.Driver.Datasets.Destroy(ctx, dataset); !errors.Is(destroyErr, driver.ErrDying) {
+		if destroyErr := h.Driver.Datasets.Destroy(ctx, dataset); !errors.Is(destroyErr, driver.ErrHeld) {
 			err = errors.Join(err, destroyErr)
 		}
 	}

@@ -36,7 +36,7 @@ func (a *Archives) Export(ctx context.Context, volume, name string, maxPause tim
 	export := func(ctx context.Context, claim *volumeClaim) error {
 		if name == "" {
 			// A damaged label must not keep the data from leaving.
-			if current, _ := a.options.labels.Get(volume); current.Unloaded != "" && !a.options.hasContent(volume) {
+			if current, _ := a.options.labels.Get(volume); current.Unloaded != "" && !a.options.hasContent(ctx, volume) {
 				return checkComplete(volume, current)
 			}
 
@@ -64,7 +64,7 @@ func (a *Archives) exportInPlace(ctx context.Context, claim *volumeClaim, maxPau
 	return a.snapshots.whileStill(ctx, claim, maxPause, func(ctx context.Context) error {
 		export := func(dir string) error { return filework.Export(ctx, dir, to) }
 
-		return a.options.withContent(Dataset(a.options.Pool, claim.volumes[0]), export)
+		return a.options.withContent(ctx, Dataset(a.options.Pool, claim.volumes[0]), export)
 	})
 }
 

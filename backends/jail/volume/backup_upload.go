@@ -256,7 +256,7 @@ func (r *backupRun) storeInPlace(ctx context.Context, claim *volumeClaim, files 
 			u.index = nil
 
 			store := func(dir string) error { return r.storeDirectory(ctx, u, dir) }
-			u.err = r.options.withContent(Dataset(r.options.Pool, u.Volume), store)
+			u.err = r.options.withContent(ctx, Dataset(r.options.Pool, u.Volume), store)
 		}
 
 		return nil

@@ -73,6 +73,10 @@ func (c *Catalog) Delete(ctx context.Context, name string) error {
 
 // destroy deletes a claimed volume.
 func (c *Catalog) destroy(ctx context.Context, name string) error {
+	if err := c.options.Driver.Datasets.CanDestroy(ctx, Dataset(c.options.Pool, name)); err != nil {
+		return fmt.Errorf("delete volume %s: %w", name, err)
+	}
+
 	c.parents.forget(name)
 	c.backups.errands.forget(name)
 	c.backups.verifications.forget(name)

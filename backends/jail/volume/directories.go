@@ -2,6 +2,7 @@ package volume
 
 import (
 	"cmp"
+	"context"
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
@@ -47,7 +48,14 @@ func CheckDirectories(j, other *apijail.Jail) error {
 }
 
 // withContent calls use with the directory that has the files of a dataset.
-func (o *Options) withContent(dataset string, use func(dir string) error) error {
+func (o *Options) withContent(ctx context.Context, dataset string, use func(dir string) error) error {
+	// A volume that is a file system of its own looks empty until it is mounted.
+	if o.Driver.Serial != nil {
+		if err := o.Driver.Datasets.Mount(ctx, dataset); err != nil {
+			return err
+		}
+	}
+
 	if o.Driver.Directories == nil {
 		return use(o.Driver.Datasets.Path(dataset))
 	}

@@ -79,7 +79,7 @@ func (o *Options) identify(ctx context.Context, volume string) (label.Label, err
 		return before, err
 	}
 
-	place, err := o.locate(volume, before.Place)
+	place, err := o.locate(ctx, volume, before.Place)
 	if err != nil {
 		return before, err
 	}
@@ -99,7 +99,11 @@ func (o *Options) identify(ctx context.Context, volume string) (label.Label, err
 }
 
 // locate finds a disk missing that has the content of a volume, but not its label.
-func (o *Options) locate(volume string, was volumefs.Place) (place volumefs.Place, err error) {
+func (o *Options) locate(ctx context.Context, volume string, was volumefs.Place) (place volumefs.Place, err error) {
+	if o.Driver.Serial != nil {
+		return o.locateDataset(ctx, volume, was)
+	}
+
 	if o.Driver.Beside == nil {
 		return place, nil
 	}
@@ -108,7 +112,7 @@ func (o *Options) locate(volume string, was volumefs.Place) (place volumefs.Plac
 
 	var isBlank bool
 
-	err = o.withContent(dataset, func(dir string) (err error) {
+	err = o.withContent(ctx, dataset, func(dir string) (err error) {
 		place, isBlank, err = volumefs.PlaceOf(dir)
 		return err
 	})
@@ -136,9 +140,26 @@ func (o *Options) locate(volume string, was volumefs.Place) (place volumefs.Plac
 		"keel volume restore, or give the data up with keel volume choose %[1]s", volume, err)
 }
 
+// locateDataset is locate for a volume that is a file system of its own.
+func (o *Options) locateDataset(ctx context.Context, volume string, was volumefs.Place) (volumefs.Place, error) {
+	dataset := Dataset(o.Pool, volume)
+
+	serial, err := o.Driver.Serial(ctx, dataset)
+	if err != nil {
+		return was, err
+	}
+
+	if was.Serial != "" && was.Serial != serial {
+		return was, label.ErrDamaged.Withf("another dataset has taken the place of %s: bring the earlier one back with "+
+			"zfs rename, or use this one with keel volume choose %s", dataset, volume)
+	}
+
+	return volumefs.Place{Serial: serial}, nil
+}
+
 // hasContent is false if that is unknown.
-func (o *Options) hasContent(volume string) (has bool) {
-	_ = o.withContent(Dataset(o.Pool, volume), func(dir string) error {
+func (o *Options) hasContent(ctx context.Context, volume string) (has bool) {
+	_ = o.withContent(ctx, Dataset(o.Pool, volume), func(dir string) error {
 		has = hasFiles(dir)
 		return nil
 	})
@@ -191,8 +212,10 @@ func (b *Backups) Choose(ctx context.Context, volume string, lowest uint64) (cho
 			current.History = series.History{}
 		}
 
-		if _, err := b.options.locate(volume, current.Place); err != nil {
+		if _, err := b.options.locate(ctx, volume, current.Place); errors.Is(err, label.ErrDamaged) {
 			current.History = series.History{}
+		} else if err != nil {
+			return err
 		}
 
 		if current.ID == "" {
@@ -202,7 +225,7 @@ func (b *Backups) Choose(ctx context.Context, volume string, lowest uint64) (cho
 		next := current.Successor(lowest, b.options.Now())
 		next.Unasked = false
 
-		if b.options.hasContent(volume) {
+		if b.options.hasContent(ctx, volume) {
 			next.Unloaded = ""
 		}
 

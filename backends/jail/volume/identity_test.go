@@ -1,6 +1,7 @@
 package volume_test
 
 import (
+	"context"
 	"errors"
 	"io"
 	"os"
@@ -298,6 +299,43 @@ func TestGate_existingVolumes(t *testing.T) {
 			f.do(errorOf(f.Backups.Choose(f.ctx, "data", 0)))
 			f.hasMade(2, time.Hour)
 			f.equal("backups", len(f.repository.backups), 2)
+		},
+
+		"nor is another dataset": func(f *fixture) {
+			var locked error
+
+			serial := "first"
+			f.options.Driver.Serial = func(context.Context, string) (string, error) { return serial, locked }
+			f.restart()
+			f.do(f.admit())
+
+			locked = errFault
+			f.is(f.admit(), errFault)
+			f.is(errorOf(f.Backups.Choose(f.ctx, "data", 0)), errFault)
+
+			locked = nil
+			serial = "second"
+			f.is(f.admit(), label.ErrDamaged)
+
+			f.do(errorOf(f.Backups.Choose(f.ctx, "data", 0)))
+			f.do(f.admit())
+		},
+
+		"a dataset that cannot be mounted is not exported as empty": func(f *fixture) {
+			f.options.Driver.Serial = func(context.Context, string) (string, error) { return "first", nil }
+			f.restart()
+
+			f.machine.Fail("take snapshot", "", driver.ErrNoSpace)
+			f.machine.Fail("mount dataset", "", errFault)
+			f.is(f.Archives.Export(f.ctx, "data", "", time.Second, io.Discard), errFault)
+		},
+
+		"a volume that cannot be destroyed keeps its snapshots": func(f *fixture) {
+			snapshot := f.snapshot("data")
+			f.machine.Fail("check dataset", dataset("data"), errFault)
+
+			f.is(f.Catalog.Delete(f.ctx, "data"), errFault)
+			f.equal("snapshots", f.snapshots(), []string{snapshot})
 		},
 
 		"nor is what a mount has hidden": func(f *fixture) {

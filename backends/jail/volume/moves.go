@@ -85,7 +85,7 @@ func (m *Moves) Send(ctx context.Context, volume string, to io.Writer, fenced <-
 			return err
 		}
 
-		return m.options.withContent(dataset, func(dir string) error { return filework.Send(ctx, dir, to, fenced) })
+		return m.options.withContent(ctx, dataset, func(dir string) error { return filework.Send(ctx, dir, to, fenced) })
 	})
 }
 

@@ -67,6 +67,10 @@ func (s *snapshotter) with(
 
 // run cleans up after an earlier agent and after failed restores, until ctx is done.
 func (s *snapshotter) run(ctx context.Context) {
+	// The operator's backup job may have held a temporary dataset.
+	cleanups := time.NewTicker(time.Hour)
+	defer cleanups.Stop()
+
 	for failed := false; ctx.Err() == nil; {
 		err := s.options.Driver.Snapshots.Recover(ctx)
 		s.options.Jails.DatasetsChanged()
@@ -85,6 +89,7 @@ func (s *snapshotter) run(ctx context.Context) {
 
 		select {
 		case <-s.unsettled:
+		case <-cleanups.C:
 		case <-ctx.Done():
 		}
 	}
@@ -262,7 +267,7 @@ func (s *snapshotter) replaceContent(
 	}
 
 	for _, volume := range volumes {
-		place, _ := s.options.locate(volume, volumefs.Place{}) // nothing can differ from that
+		place, _ := s.options.locate(ctx, volume, volumefs.Place{}) // nothing can differ from that
 
 		_, labelErr := s.options.labels.Update(context.WithoutCancel(ctx), volume, func(l *label.Label) {
 			l.Unloaded = ""

@@ -73,6 +73,13 @@ func (t *Trials) Revert(ctx context.Context, snapshot string, volumes []string) 
 		return kept, err
 	}
 
+	if overwrite := t.options.Driver.Overwrite; overwrite != nil {
+		defer t.options.Jails.DatasetsChanged()
+		defer t.snapshots.unsettled.Notify()
+
+		return "", overwrite(ctx, snapshot, t.snapshots.datasets(volumes))
+	}
+
 	if err := t.discardContent(ctx, snapshot, volumes); err != nil {
 		return "", err
 	}
@@ -99,7 +106,7 @@ func (t *Trials) discardContent(ctx context.Context, snapshot string, volumes []
 	}
 
 	for _, dataset := range t.snapshots.datasets(volumes) {
-		if err := t.options.withContent(dataset, func(dir string) error { return filework.Clear(ctx, dir) }); err != nil {
+		if err := t.options.withContent(ctx, dataset, func(dir string) error { return filework.Clear(ctx, dir) }); err != nil {
 			return err
 		}
 	}

@@ -57,6 +57,14 @@ func TestTrials(t *testing.T) {
 			f.equal("snapshots", f.snapshots(), []string{snapshot})
 		},
 
+		"no volume is emptied for a driver that can overwrite it": func(f *fixture) {
+			f.options.Driver.Overwrite = func(context.Context, string, []string) error { return errFault }
+			f.restart()
+
+			f.is(errorOf(f.Trials.Revert(f.ctx, f.failTrial(driver.ErrNoSpace), both)), errFault)
+			f.has("data", "migrated")
+		},
+
 		"an emptied volume is not reported as restored": func(f *fixture) {
 			snapshot := f.failTrial(driver.ErrNoSpace)
 			f.machine.Fail("restore", "", errFault)

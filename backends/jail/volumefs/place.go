@@ -12,6 +12,9 @@ type Place struct {
 	Inode  uint64 `json:"inode"`
 	Parent uint64 `json:"parent"` // its inode
 	Depth  int    `json:"depth"`  // below the top of its file system
+
+	// Serial replaces the others for a directory that is a dataset. See driver.Driver.Serial.
+	Serial string `json:"serial,omitempty"`
 }
 
 // PlaceOf returns the place of a directory, and whether that is as empty as a new file system.

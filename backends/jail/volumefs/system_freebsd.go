@@ -62,3 +62,6 @@ func flush(file *os.File) error { return file.Sync() }
 
 // syncFileSystem has nothing to do: ZFS writes out its cache within seconds.
 func syncFileSystem(string) error { return nil }
+
+// makeSparse has nothing to do: with compression, which is its default, ZFS stores zeros as holes.
+func makeSparse(string, []byte) error { return nil }

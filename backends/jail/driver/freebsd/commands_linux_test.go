@@ -28,8 +28,10 @@ func (l *listed) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 			argv[i] = "SCRIPT"
 		case before == "-TERM" || before == "-KILL" && word != "-j" || before == "-j" && argv[0] == pkillPath:
 			argv[i] = "N"
-		case strings.Contains(word, "/staging/"):
+		case strings.Contains(word, stagedPrefix):
 			argv[i] = "STAGED"
+		case strings.Contains(before, "@") && argv[1] == "rename":
+			argv[i] = before + ":RANDOM"
 		case strings.HasSuffix(before, "/last"):
 			argv[i] = "START"
 			argv[i+1] = "KEEL"

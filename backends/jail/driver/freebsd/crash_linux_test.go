@@ -102,7 +102,9 @@ func (h *fakeHost) contents() []string {
 		add("jail %s at %s", name, c.root)
 	}
 	for name, d := range h.datasets {
-		add("dataset %s %s from %s", name, d.quota, d.origin)
+		name, _, _ = strings.Cut(name, ":") // the rest is random
+		origin, _, _ := strings.Cut(d.origin, ":")
+		add("dataset %s %s from %s", name, d.quota, origin)
 	}
 	for _, i := range h.ifaces {
 		add("interface %s %q %s in %q: %v %v %v", i.name, i.description, i.ether, i.vnet, i.up, i.inet, i.members)

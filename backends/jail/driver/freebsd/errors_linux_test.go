@@ -74,7 +74,7 @@ func TestMessages(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.stderr, func(t *testing.T) {
 			options := newFakeHost(t).options()
-			options.Run = failing{stderr: tt.stderr}
+			options.Run = failing{Attacher: options.Run, stderr: tt.stderr}
 			options.Root = t.TempDir()
 			options.waitTimeout = time.Millisecond
 

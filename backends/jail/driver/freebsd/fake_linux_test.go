@@ -3,7 +3,9 @@ package freebsd
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path"
@@ -25,11 +27,12 @@ import (
 // A fakeHost simulates FreeBSD's responses to the driver's commands, including its known error
 // messages. The commands in its jails are real processes, in a real directory.
 type fakeHost struct {
-	root    string // its file system
-	own     string // files of the fake itself
-	noRACCT bool
-	mtu     int // of its default route; 0: 1500
-	runs    *supervisor.Supervisor
+	root        string // its file system
+	own         string // files of the fake itself
+	noRACCT     bool
+	noAutomount bool // of new datasets
+	mtu         int  // of its default route; 0: 1500
+	runs        *supervisor.Supervisor
 
 	mu       sync.Mutex
 	nextJail int
@@ -47,6 +50,7 @@ type fakeHost struct {
 
 type fakeDataset struct {
 	quota, origin string
+	properties    properties
 	unmounted     bool
 	dying         bool // a snapshot that goes with its last clone
 }
@@ -259,7 +263,23 @@ func (h *fakeHost) daemon(argv []string) response {
 }
 
 func (h *fakeHost) Attach(ctx context.Context, c command.Cmd, s command.Streams) (int, error) {
+	if c.Argv[0] == zfsPath {
+		return attachThrough(ctx, h, c, s)
+	}
+
 	return command.Exec{}.Attach(ctx, c, s)
+}
+
+func attachThrough(ctx context.Context, run command.Runner, c command.Cmd, s command.Streams) (int, error) {
+	out, err := run.Run(ctx, c)
+	_, _ = s.Out.Write(out)
+
+	if exit, ok := errors.AsType[*command.ExitError](err); ok {
+		_, err = io.WriteString(s.Err, exit.Stderr)
+		return exit.Code, err
+	}
+
+	return 0, err
 }
 
 // processes lists the processes that entered a jail and still exist.

@@ -1,6 +1,7 @@
 package freebsd
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"os"
@@ -17,14 +18,15 @@ func (h *fakeHost) zfs(args ...string) response {
 	}
 	switch args[0] {
 	case "get":
-		if slices.Contains(args, "available") {
-			return response{out: "1073741824\n"}
-		}
-		if slices.Contains(args, "userrefs") && d != nil {
-			return response{out: last + "\t-\n"}
-		}
-		return h.zfsGet(last)
+		return h.zfsGet(args[3], args[4:])
+	case "list":
+		return response{out: strings.Join(h.datasetsWith(last+"@"), "\n")}
+	case "inherit":
+		delete(d.properties, args[1])
 	case "snapshot":
+		if len(args) > 2 {
+			h.zfs(args[:len(args)-1]...)
+		}
 		of, _, _ := strings.Cut(last, "@")
 		if h.datasets[of] == nil {
 			return fails("cannot open '%s': dataset does not exist", of)
@@ -33,10 +35,11 @@ func (h *fakeHost) zfs(args ...string) response {
 			return fails("cannot create snapshot '%s': dataset already exists", last)
 		}
 		h.datasets[last] = &fakeDataset{}
+		_ = os.CopyFS(h.root+"/"+last, os.DirFS(h.root+"/"+of))
 	case "create":
 		for _, parent := range []string{path.Dir(last), last} {
 			if h.datasets[parent] == nil && parent != "." {
-				h.datasets[parent] = &fakeDataset{origin: "-"}
+				h.datasets[parent] = &fakeDataset{origin: "-", unmounted: h.noAutomount}
 				_ = os.MkdirAll(h.root+"/"+parent, 0o755)
 				if _, quota, ok := strings.Cut(args[len(args)-2], "quota="); ok && parent == last {
 					h.datasets[parent].quota = quota
@@ -44,9 +47,7 @@ func (h *fakeHost) zfs(args ...string) response {
 			}
 		}
 	case "rename":
-		h.datasets[last] = h.datasets[args[1]]
-		delete(h.datasets, args[1])
-		_ = os.Rename(h.root+"/"+args[1], h.root+"/"+last)
+		return h.zfsRename(args[1], last)
 	case "clone":
 		args = args[2:] // the quota, the snapshot and the target
 		switch {
@@ -64,7 +65,7 @@ func (h *fakeHost) zfs(args ...string) response {
 		if d == nil {
 			return fails("cannot open '%s': dataset does not exist", last)
 		}
-		_, d.quota, _ = strings.Cut(args[1], "quota=")
+		d.set(args[1])
 	case "mount":
 		switch {
 		case d == nil:
@@ -75,35 +76,100 @@ func (h *fakeHost) zfs(args ...string) response {
 		d.unmounted = false
 	case "destroy":
 		if args[1] == "-r" {
-			maps.DeleteFunc(h.datasets, func(name string, _ *fakeDataset) bool { return strings.HasPrefix(name, last+"/") })
+			maps.DeleteFunc(h.datasets, func(name string, _ *fakeDataset) bool {
+				return strings.HasPrefix(name, last+"/") || strings.HasPrefix(name, last+"@")
+			})
 		}
 		return h.zfsDestroy(last, args[1] == "-d")
 	}
 	return response{}
 }
 
-func (h *fakeHost) zfsGet(top string) response {
-	if h.datasets[top] == nil {
-		return fails("cannot open '%s': dataset does not exist", top)
+func (d *fakeDataset) set(assignment string) {
+	switch name, value, _ := strings.Cut(assignment, "="); {
+	case strings.HasSuffix(name, "quota"):
+		d.quota = value
+	case d.properties == nil:
+		d.properties = properties{name: value}
+	default:
+		d.properties[name] = value
 	}
-	out := ""
-	for _, name := range slices.Sorted(maps.Keys(h.datasets)) {
-		if name != top && !strings.HasPrefix(name, top+"/") {
-			continue
-		}
-		d, kind, quota := h.datasets[name], "filesystem", "0"
-		if strings.Contains(name, "@") {
-			kind, quota = "snapshot", "-"
-		} else if d.quota != "" {
-			quota = d.quota
-		}
-		origin := d.origin
-		if origin == "" {
-			origin = "-"
-		}
-		out += fmt.Sprintf("%[1]s\ttype\t%[2]s\n%[1]s\tquota\t%[3]s\n%[1]s\torigin\t%[4]s\n", name, kind, quota, origin)
+}
+
+func (d *fakeDataset) get(name, property string) string {
+	defaults := properties{
+		"type": "filesystem", "guid": name, "origin": d.origin, "refquota": d.quota, "userrefs": "0",
+		"mountpoint": "/" + name, "mounted": "yes", "canmount": "on", "available": "1073741824", "referenced": "4096",
 	}
-	return response{out: out}
+
+	if d.unmounted {
+		defaults["mounted"] = "no"
+	}
+
+	return cmp.Or(d.properties[property], defaults[property], "-")
+}
+
+func (h *fakeHost) datasetsWith(prefix string) []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(h.datasets)), func(name string) bool { return !strings.HasPrefix(name, prefix) })
+}
+
+func (h *fakeHost) mountedAt(dir string) string {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+
+	name := strings.TrimPrefix(dir, h.root+"/")
+	if d := h.datasets[name]; d == nil || d.unmounted {
+		return "zroot/ROOT/default"
+	}
+
+	return name
+}
+
+func (h *fakeHost) zfsGet(columns string, args []string) response {
+	if args[0] == "-r" { // with -t
+		below := slices.DeleteFunc(h.datasetsWith(args[4]+"/"), func(name string) bool { return strings.Contains(name, "@") })
+		args = slices.Concat(args[3:], below)
+	}
+
+	var out strings.Builder
+
+	for _, name := range args[1:] {
+		if h.datasets[name] == nil {
+			return fails("cannot open '%s': dataset does not exist", name)
+		}
+
+		for property := range strings.SplitSeq(args[0], ",") {
+			if columns != "value" {
+				fmt.Fprintf(&out, "%s\t%s\t", name, property)
+			}
+
+			fmt.Fprintln(&out, h.datasets[name].get(name, property))
+		}
+	}
+
+	return response{out: out.String()}
+}
+
+func (h *fakeHost) zfsRename(from, to string) response {
+	if h.datasets[from] == nil {
+		return fails("cannot open '%s': dataset does not exist", from)
+	}
+
+	for _, name := range append(h.datasetsWith(from+"@"), from) {
+		renamed := to + strings.TrimPrefix(name, from)
+
+		h.datasets[renamed] = h.datasets[name]
+		delete(h.datasets, name)
+		_ = os.Rename(h.root+"/"+name, h.root+"/"+renamed)
+	}
+
+	for _, d := range h.datasets {
+		if d.origin == from {
+			d.origin = to
+		}
+	}
+
+	return response{}
 }
 
 func (h *fakeHost) zfsDestroy(name string, later bool) response {
@@ -125,9 +191,13 @@ func (h *fakeHost) zfsDestroy(name string, later bool) response {
 			return response{}
 		}
 		delete(h.datasets, name)
+		_ = os.RemoveAll(h.root + "/" + name)
 		return response{}
 	}
-	if h.uses("/" + name) {
+	if len(h.datasetsWith(name+"@"))+len(h.datasetsWith(name+"/")) > 0 {
+		return fails("cannot destroy '%s': filesystem has children", name)
+	}
+	if h.uses("/"+name) || d.properties["busy"] != "" {
 		return fails("cannot unmount '/%s': pool or dataset is busy", name)
 	}
 	delete(h.datasets, name)

@@ -1,4 +1,4 @@
-// Package freebsd is the driver for jails of FreeBSD. Apart from jail_attach(2), it uses
+// Package freebsd is the driver for jails of FreeBSD. Apart from jail_attach(2) and statfs(2), it uses
 // only programs of the base system, so it compiles and is tested on Linux too.
 package freebsd
 
@@ -37,6 +37,10 @@ type Options struct {
 	Enter []string
 
 	waitTimeout time.Duration // how long to wait for killed processes and busy datasets
+
+	// Tests replace what only FreeBSD's kernel has.
+	mountedAt   func(dir string) (source string)
+	snapshotDir func(datasetDir, name string) string
 }
 
 // A Runner runs commands on the host.
@@ -47,8 +51,7 @@ type Runner interface {
 
 // New returns a driver. It does not access the host.
 func New(o Options) driver.Driver {
-	o.waitTimeout = cmp.Or(o.waitTimeout, 5*time.Second)
-	h := &system{Options: o}
+	h := newSystem(o)
 
 	return driver.Driver{
 		OS:               "freebsd",
@@ -65,7 +68,11 @@ func New(o Options) driver.Driver {
 		DescribeHost:     tunnel{h}.describeHost,
 		Dial:             new(net.Dialer).DialContext,
 		CheckPort:        driver.CheckPort,
-		CopyDirectory:    filework.Seed,
+		CopyDirectory:    datasets{h}.seed,
+		CreateCopy:       staging{h}.createCopy,
+		ImageChanged:     datasets{h}.imageChanged,
+		Serial:           datasets{h}.serial,
+		Overwrite:        restorer{h}.overwrite,
 		FindChanged:      filework.FindChanged,
 		Meter:            meter{h},
 		ConfigureCluster: network{h}.configureCluster,
@@ -73,6 +80,17 @@ func New(o Options) driver.Driver {
 		CheckParameters:  jails{h}.checkParameters,
 		NewImage:         newImage,
 	}
+}
+
+func newSystem(o Options) *system {
+	o.waitTimeout = cmp.Or(o.waitTimeout, 5*time.Second)
+
+	if o.mountedAt == nil {
+		o.mountedAt = mountedAt
+		o.snapshotDir = func(datasetDir, name string) string { return datasetDir + "/.zfs/snapshot/" + name }
+	}
+
+	return &system{Options: o}
 }
 
 // system holds the state that all parts of the driver share.
@@ -83,8 +101,12 @@ type system struct {
 
 	sessionsApart atomic.Int32 // calls of Exec, in any jail, that Start must spare
 
-	cleanStaging sync.Once
-	restoring    sync.Mutex // held while the datasets of a restore are rearranged
+	mounting  sync.Mutex // of datasets
+	numbering sync.Mutex // held while a volume gets its serial
+	filling   sync.Map   // the staged datasets that are in use
+	restoring sync.Map   // a *sync.Mutex for each volume
+	index     snapshotIndex
+
 	checkedLinks checkedLinks
 	anchorMu     sync.Mutex // held while the anchor of pf is read or changed
 }

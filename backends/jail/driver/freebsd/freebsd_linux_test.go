@@ -20,7 +20,10 @@ import (
 
 func (h *fakeHost) options() Options {
 	self, _ := os.Executable()
-	return Options{Dir: h.own, Enter: []string{self, "enter", h.own}, Run: h, Root: h.root, Pool: "zroot", Runs: h.runs, waitTimeout: time.Second}
+	return Options{
+		Dir: h.own, Enter: []string{self, "enter", h.own}, Run: h, Root: h.root, Pool: "zroot", Runs: h.runs, waitTimeout: time.Second,
+		mountedAt: h.mountedAt, snapshotDir: func(dir, name string) string { return dir + "@" + name },
+	}
 }
 
 // blockingCommand is a command that runs until it gets a signal. It exits with status 3 on SIGUSR1.

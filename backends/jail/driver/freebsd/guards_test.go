@@ -9,8 +9,8 @@ import (
 
 func TestCheckNew_takesNoIncompleteSnapshot(t *testing.T) {
 	all := inventory{
-		snapshots: map[string]int{"a": 1, "b": 0, "b/child": 0},
-		own:       map[string]map[string]string{"old": {"a": "a@old"}},
+		datasets: map[string]properties{"a": {}, "b": {}, "b/child": {}},
+		own:      map[string]map[string]string{"old": {"a": "a@old"}},
 	}
 
 	for _, tt := range []struct {

@@ -88,7 +88,7 @@ func (h realHost) clean(t *testing.T) {
 	must(err)
 	for _, name := range slices.Backward(slices.Sorted(maps.Keys(list))) { // children first
 		if strings.HasPrefix(name+"/", h.scratch+"/") {
-			becomes(t, "the jail is gone", func() bool { err = d.Datasets.Destroy(ctx, name); return !errors.Is(err, driver.ErrDying) })
+			becomes(t, "the jail is gone", func() bool { err = d.Datasets.Destroy(ctx, name); return !errors.Is(err, driver.ErrHeld) })
 			must(err)
 		}
 	}

@@ -124,7 +124,7 @@ func (m mounts) mount(ctx context.Context, source, root, path string, readOnly b
 
 // prepareSource mounts a volume, or checks that a path of the host has not been replaced by a symlink.
 func (m mounts) prepareSource(ctx context.Context, source string) (isFile bool, err error) {
-	if strings.HasPrefix(source, "/"+m.Pool+"/keel/") {
+	if strings.HasPrefix(source, "/"+m.Pool+"/keel/") && !isWithin(source, "/"+pool(m).stateDataset()) {
 		if err := m.mountDataset(ctx, source); err != nil {
 			return false, err
 		}

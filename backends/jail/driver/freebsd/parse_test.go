@@ -71,19 +71,9 @@ func TestParseProcesses(t *testing.T) {
 	})
 }
 
-func TestParseDatasets(t *testing.T) {
-	parses(t, parseDatasets, []shape[map[string]driver.Dataset]{
-		{name: "clone, volume with a space, snapshot, zvol", out: strings.Join([]string{
-			"zroot/keel/jails/web-0\ttype\tfilesystem", "zroot/keel/jails/web-0\tquota\t0", "zroot/keel/jails/web-0\torigin\tzroot/keel/base/14.2-RELEASE@keel",
-			"zroot/keel/volumes/db 0\ttype\tfilesystem", "zroot/keel/volumes/db 0\tquota\t1073741824", "zroot/keel/volumes/db 0\torigin\t-",
-			"zroot/keel/base/x@keel\ttype\tsnapshot", "zroot/keel/base/x@keel\tquota\t-", "zroot/keel/base/x@keel\torigin\t-",
-			"zroot/keel/disk\ttype\tvolume", "zroot/keel/disk\tquota\t-", "zroot/keel/disk\torigin\t-", "",
-		}, "\n"), want: map[string]driver.Dataset{
-			"zroot/keel/jails/web-0":  {Origin: "zroot/keel/base/14.2-RELEASE"},
-			"zroot/keel/volumes/db 0": {Quota: 1 << 30},
-		}},
-		{name: "a quota in words", out: "a\ttype\tfilesystem\na\tquota\tnone\n", want: map[string]driver.Dataset{"a": {}}},
-		{name: "a rounded quota", out: "a\tquota\t1G\n", wantErr: `the quota of a is "1G", not a number of bytes`},
+func TestParseProperties(t *testing.T) {
+	parses(t, parseProperties, []shape[map[string]properties]{
+		{name: "a name with a space", out: "db 0\tquota\t1024\ndb 0\torigin\t-\n", want: map[string]properties{"db 0": {"quota": "1024"}}},
 		{name: "spaces for tabs", out: "a  quota  0\n", wantErr: "not name, property and value"},
 	})
 }
@@ -191,7 +181,7 @@ func FuzzParsers(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, out string) {
 		cells, _, _ := parseJails(out)
-		datasets, _ := parseDatasets(out)
+		datasets, _ := parseProperties(out)
 		interfaces, _ := parseInterfaces(out)
 		if _, ok := cells[""]; ok {
 			t.Error("a jail without a name")

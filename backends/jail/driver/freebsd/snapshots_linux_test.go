@@ -1,11 +1,8 @@
 package freebsd
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"os"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -14,25 +11,6 @@ import (
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/test/contract"
 )
-
-// A mortalHost runs a limited number of commands that change something, like an agent that is then killed.
-type mortalHost struct {
-	zfsHost
-
-	remaining int
-}
-
-func (h *mortalHost) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
-	if !c.Query {
-		h.remaining--
-	}
-
-	if h.remaining < 0 {
-		return nil, errKilled
-	}
-
-	return h.zfsHost.Run(ctx, c)
-}
 
 // A snapshotPool is a real pool with Keel's dataset.
 type snapshotPool struct {
@@ -68,66 +46,21 @@ func (p snapshotPool) zfs(args string) string {
 	return strings.TrimSpace(string(out))
 }
 
-func (p snapshotPool) driver(run Runner) driver.Driver {
-	return New(Options{Run: run, Root: p.root, Pool: "tank", waitTimeout: time.Minute})
-}
+func (p snapshotPool) driver() driver.Driver { return New(p.options(time.Minute)) }
 
-func TestSnapshots_onARealPool(t *testing.T) {
-	t.Parallel()
+func TestSnapshots_contract(t *testing.T) {
+	h := newFakeHost(t)
+	contract.Snapshots(t, contract.SnapshotHost{Driver: New(h.options()), Pool: "zroot", Root: h.root})
 
-	p := newSnapshotPool(t)
-	contract.Snapshots(t, contract.SnapshotHost{Driver: p.driver(p.zfsHost), Pool: "tank", Root: p.root})
-
-	const parents = "tank tank/keel tank/keel/history tank/keel/restoring tank/keel/staging tank/keel/volumes"
-	if left := strings.Fields(p.zfs("get -H -r -o name type tank")); !slices.Equal(left, strings.Fields(parents)) {
+	if left := h.datasetsWith("zroot/keel/volumes/"); len(left) > 0 {
 		t.Errorf("left: %v", left)
 	}
 }
 
-func TestSnapshots_keepWhatTheOperatorHasAdded(t *testing.T) {
-	t.Parallel()
-
-	const volume = "tank/keel/volumes/data"
-
-	p := newSnapshotPool(t)
-	d := p.driver(p.zfsHost)
-	restoration := driver.Restoration{Snapshot: "one", Volumes: []string{volume}, Keep: "kept"}
-
-	p.must(d.Datasets.Create(t.Context(), volume, 0, nil))
-	p.must(d.Snapshots.Take(t.Context(), "one", restoration.Volumes, driver.TakeOptions{}))
-
-	p.zfs("create -o mountpoint=none " + volume + "/child")
-
-	if err := d.Snapshots.Restore(t.Context(), restoration); !errors.Is(err, driver.ErrBusy) {
-		t.Errorf("with a dataset in the volume: got %v, want ErrBusy", err)
-	}
-
-	p.zfs("destroy " + volume + "/child")
-	p.zfs("set recordsize=8k " + volume)
-	p.zfs("snapshot " + volume + "@nightly")
-
-	p.must(d.Snapshots.Restore(t.Context(), restoration))
-	p.must(d.Snapshots.Destroy(t.Context(), "kept", volume))
-
-	if size := p.zfs("get -Hp -o value recordsize " + volume); size != "8192" {
-		t.Errorf("the recordsize is %s", size)
-	}
-
-	p.zfs("get type tank/keel/history/data.kept@nightly")
-}
-
-// The agent is killed before every fifth command of a restore, and with KEEL_SOAK=1 before each.
-func TestSoakKilledRestore(t *testing.T) {
-	t.Parallel()
-
-	stride := 5
-	if os.Getenv("KEEL_SOAK") != "" {
-		stride = 1
-	}
-
-	p := newSnapshotPool(t)
-	d := p.driver(p.zfsHost)
-	volumes := []string{"tank/keel/volumes/a", "tank/keel/volumes/b"}
+func TestRestore_killedAtEveryChange(t *testing.T) {
+	p := newUsedPool(t)
+	d := p.Driver
+	volumes := []string{"zroot/keel/volumes/a", "zroot/keel/volumes/b"}
 
 	write := func(text string) {
 		for _, volume := range volumes {
@@ -144,21 +77,32 @@ func TestSoakKilledRestore(t *testing.T) {
 	}
 
 	write("good")
-	p.must(d.Snapshots.Take(t.Context(), "good", volumes, driver.TakeOptions{}))
+	p.must(d.Snapshots.Take(t.Context(), "both", volumes, driver.TakeOptions{}))
 
-	for commands, killed := 0, true; killed; commands += stride {
+	for commands, killed := 0, true; killed; commands++ {
 		write("damaged")
 
 		keep := fmt.Sprint("kept-", commands)
-		mortal := p.driver(&mortalHost{zfsHost: p.zfsHost, remaining: commands})
+		remaining := commands
 
-		err := mortal.Snapshots.Restore(t.Context(), driver.Restoration{Snapshot: "good", Volumes: volumes, Keep: keep})
-		if !errors.Is(err, errKilled) {
+		p.fails = func(args string) bool {
+			if !strings.HasPrefix(args, "get") && !strings.HasPrefix(args, "list") {
+				remaining--
+			}
+
+			return remaining < 0
+		}
+
+		o := p.options()
+		o.Run = p
+
+		err := New(o).Snapshots.Restore(t.Context(), driver.Restoration{Snapshot: "both", Volumes: volumes, Keep: keep})
+		if remaining >= 0 {
 			p.must(err)
 		}
 
 		killed = err != nil
-		d = p.driver(p.zfsHost)
+		d = New(p.options())
 
 		before, err := d.Datasets.List(t.Context())
 		p.must(err)
@@ -202,7 +146,7 @@ func TestSnapshots_doNotCountAgainstTheSize(t *testing.T) {
 	const volume = "tank/keel/volumes/data"
 
 	p := newSnapshotPool(t)
-	d := p.driver(p.zfsHost)
+	d := p.driver()
 
 	expect := func(limits string) {
 		t.Helper()

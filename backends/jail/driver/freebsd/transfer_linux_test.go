@@ -21,7 +21,7 @@ func TestTransfer_onARealPool(t *testing.T) {
 	)
 
 	p := newSnapshotPool(t)
-	d := New(Options{Run: p.zfsHost, Root: p.root, Pool: "tank"}).Datasets
+	d := p.driver().Datasets
 	from := p.root + d.Path(source)
 
 	p.must(d.Create(t.Context(), source, 0, nil))

@@ -134,8 +134,8 @@ func TestDestroy_dyingJail(t *testing.T) {
 		f.create()
 		f.must(f.Jails.Destroy(t.Context(), "ka"))
 	}
-	if err := f.Datasets.Destroy(t.Context(), f.config.Root[1:]); !errors.Is(err, driver.ErrDying) {
-		t.Errorf("got %v, want ErrDying", err)
+	if err := f.Datasets.Destroy(t.Context(), f.config.Root[1:]); !errors.Is(err, driver.ErrHeld) {
+		t.Errorf("got %v, want ErrHeld", err)
 	}
 	f.host.dying = nil
 	f.must(f.Datasets.Destroy(t.Context(), f.config.Root[1:]))

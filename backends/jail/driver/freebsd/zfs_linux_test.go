@@ -6,6 +6,7 @@ import (
 	"errors"
 	"os"
 	"os/exec"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -36,24 +37,51 @@ func (z zfsHost) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 	case jlsPath:
 		return nil, nil
 	case zfsPath:
-		if c.Argv[1] == "rename" { // zfs-fuse does not wait for its own unmount
+		if c.Argv[1] == "rename" && !strings.Contains(c.Argv[2], "@") { // zfs-fuse does not wait for its own unmount
 			_, _ = z.Run(ctx, command.Cmd{Argv: []string{zfsPath, "unmount", c.Argv[2]}})
 		}
-		if c.Argv[1] == "snapshot" && len(c.Argv) > 3 && c.Argv[2] != "-r" { // zfs-fuse takes one at a time
-			if out, err := z.Run(ctx, command.Cmd{Argv: c.Argv[:3]}); err != nil {
-				return out, err
-			}
-
-			return z.Run(ctx, command.Cmd{Argv: slices.Delete(slices.Clone(c.Argv), 2, 3)})
-		}
-		if i := slices.Index(c.Argv, "-t"); i > 0 { // zfs-fuse is too old for it, and lists snapshots too
-			c.Argv = slices.Delete(slices.Clone(c.Argv), i, i+2)
+		if c.Argv[1] == "get" {
+			return z.get(ctx, c)
 		}
 		c.Argv = z.enter(append([]string{parts.Dir("zfs-fuse") + zfsPath}, c.Argv[1:]...)...)
 	case mountPath:
 		return nil, nil
 	}
 	return z.Exec.Run(ctx, c)
+}
+
+// get makes up for the option -t and the properties that zfs-fuse is too old for.
+func (z zfsHost) get(ctx context.Context, c command.Cmd) ([]byte, error) {
+	older := strings.NewReplacer(" -t filesystem,volume", "", " -t filesystem", "", ",keystatus,encryptionroot", "", ",clones", "")
+	args := strings.Fields(older.Replace(strings.Join(c.Argv, " ")))
+	args[0] = parts.Dir("zfs-fuse") + zfsPath
+
+	out, err := z.Exec.Run(ctx, command.Cmd{Argv: z.enter(args...)})
+	if slices.Contains(c.Argv, "-t") {
+		out = regexp.MustCompile(`(?m)^[^\t\n]*@.*\n`).ReplaceAll(out, nil)
+	}
+
+	return out, err
+}
+
+func (z zfsHost) Attach(ctx context.Context, c command.Cmd, s command.Streams) (int, error) {
+	return attachThrough(ctx, z, c, s)
+}
+
+// options cannot read snapshots, because zfs-fuse lacks the directory .zfs.
+func (z zfsHost) options(waitTimeout time.Duration) Options {
+	o := Options{Run: z, Root: "/proc/" + z.pid + "/root", Pool: "tank", waitTimeout: waitTimeout}
+
+	o.mountedAt = func(dir string) string {
+		table, _ := os.ReadFile("/proc/" + z.pid + "/mounts")
+		if name := strings.TrimPrefix(dir, o.Root+"/"); strings.Contains(string(table), name+" /"+name+" ") {
+			return name
+		}
+
+		return ""
+	}
+
+	return o
 }
 
 // newPool starts zfs-fuse with the pool tank on a file. Other runs at the same time do not
@@ -106,7 +134,7 @@ func newPool(t *testing.T) zfsHost {
 // TestDatasets_onARealPool runs every zfs command of the driver.
 func TestDatasets_onARealPool(t *testing.T) {
 	z := newPool(t)
-	d := New(Options{Run: z, Root: "/proc/" + z.pid + "/root", Pool: "tank", waitTimeout: 500 * time.Millisecond}).Datasets
+	d := New(z.options(500 * time.Millisecond)).Datasets
 	const image, web, data = "tank/keel/base/x", "tank/keel/jails/web", "tank/keel/volumes/data"
 	is := func(what string, err, want error) {
 		t.Helper()
@@ -204,11 +232,9 @@ func TestDatasets_onARealPool(t *testing.T) {
 	zfs("snapshot -r tank/keel/jails@backup")
 	for _, obstacle := range [][2]string{
 		{"hold keep " + web + "2@backup", "release keep " + web + "2@backup"},
-		{"clone -o mountpoint=none " + web + "2@backup tank/restored", "destroy tank/restored"},
 		{"create -o mountpoint=none " + web + "2/child", "destroy " + web + "2/child"},
 	} {
 		zfs(obstacle[0])
-		is("check after "+obstacle[0], d.CanDestroy(t.Context(), web+"2"), driver.ErrBusy)
 		is("destroy after "+obstacle[0], d.Destroy(t.Context(), web+"2"), driver.ErrBusy)
 		zfs(obstacle[1])
 	}
@@ -219,12 +245,9 @@ func TestDatasets_onARealPool(t *testing.T) {
 	}
 
 	// Nothing is meant to be busy from here on, but zfs-fuse may take its time to release a dataset.
-	d = New(Options{Run: z, Root: "/proc/" + z.pid + "/root", Pool: "tank", waitTimeout: time.Minute}).Datasets
+	d = New(z.options(time.Minute)).Datasets
 
-	zfs("create -o mountpoint=none tank/keel/staging")
-	zfs("create tank/keel/staging/killed")
 	is("fill", d.Create(t.Context(), data+"2", 32<<20, func(dir string) error { return os.Mkdir(dir+"/seed", 0o700) }), nil)
-	is("leftover of a killed agent", d.Destroy(t.Context(), "tank/keel/staging/killed"), driver.ErrNotFound)
 	if modes := run("stat", "-c", "%a", "/"+data+"2/seed", "/tank/keel/jails", "/tank/keel/volumes"); modes != "700\n700\n700\n" {
 		t.Errorf("modes: %q", modes)
 	}

@@ -103,7 +103,7 @@ func (d datasets) Destroy(ctx context.Context, name string) error {
 		case !ok:
 			return driver.ErrNotFound
 		case d.m.now().Before(set.DyingUntil):
-			return driver.ErrDying
+			return driver.ErrHeld
 		case set.Busy || s.used("/"+name):
 			return driver.ErrBusy
 		}

@@ -1,0 +1,64 @@
+package agent
+
+import (
+	"context"
+	"net/http"
+	"runtime"
+	"sync/atomic"
+	"time"
+
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/driver/freebsd"
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/wait"
+)
+
+// locateState returns the state directory. On FreeBSD the default one is on the pool, which may still be locked.
+func (a *agent) locateState(ctx context.Context, s settings) (dir string, err error) {
+	if s.Driver != "freebsd" || runtime.GOOS != "freebsd" || s.StateDir != DefaultStateDir {
+		return s.StateDir, nil
+	}
+
+	err = a.refuseUntil(ctx, s.Socket, 2*time.Second, func() (err error) {
+		dir, err = freebsd.MountState(ctx, freebsd.Options{Run: command.Exec{}, Root: "/", Pool: s.Pool}, s.StateDir)
+		return err
+	})
+
+	return dir, err
+}
+
+// refuseUntil repeats prepare until it succeeds. Meanwhile, it answers each request with the last error.
+func (a *agent) refuseUntil(ctx context.Context, socket string, interval time.Duration, prepare func() error) error {
+	var reason atomic.Value
+
+	attempt := func() (bool, error) {
+		err := prepare()
+		if text := report.OneLine(err); err != nil && reason.Swap(text) != text {
+			a.log.Error("waiting for the pool", "err", text)
+		}
+
+		return err == nil, nil
+	}
+
+	if done, _ := attempt(); done {
+		return nil
+	}
+
+	listener, err := listen(ctx, socket, a.log)
+	if err != nil {
+		return err
+	}
+	defer listener.Close() //nolint:errcheck // the server may have closed it
+
+	refuse := func(http.ResponseWriter, *http.Request) error {
+		return jailapi.Conflict.Errorf("all jails wait for the pool: %s", reason.Load())
+	}
+
+	server := http.Server{Handler: handler(refuse), ReadHeaderTimeout: jailapi.ResponseTimeout}
+	defer server.Close() //nolint:errcheck // it has nothing to save
+
+	go func() { _ = server.Serve(listener) }() // until it is closed
+
+	return wait.Poll{Interval: interval}.Until(ctx, attempt)
+}

@@ -1,0 +1,172 @@
+package freebsd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/backends/jail/driver"
+)
+
+// isTemporary reports whether a dataset has a name that no document can use.
+func isTemporary(name string) bool { return strings.HasPrefix(path.Base(name), "_") }
+
+// canWait reports whether nothing needs the name of a dataset again, so that its destruction may be put off.
+func (d datasets) canWait(name string) bool {
+	return isTemporary(name) || path.Dir(name) == pool(d).top()+"/jails"
+}
+
+// isIrreplaceable reports whether the operator's snapshots of a dataset may be the only copy of something. Those
+// that a recursive job has left on a root or a pulled image are not.
+func (d datasets) isIrreplaceable(name string) bool {
+	return !isTemporary(name) && (d.isVolume(name) || isWithin(name, pool(d).top()+"/base"))
+}
+
+func (d datasets) CanDestroy(ctx context.Context, name string) error {
+	err := d.checkChildless(ctx, name)
+	if err == nil && !d.canWait(name) {
+		err = d.checkSnapshots(ctx, name)
+	}
+
+	if errors.Is(err, driver.ErrNotFound) {
+		return nil
+	}
+
+	return err
+}
+
+func (d datasets) checkChildless(ctx context.Context, name string) error {
+	all, err := pool(d).get(ctx, "-r", "-t", "filesystem,volume", "type", name)
+	if err != nil {
+		return err
+	}
+
+	return checkNoChild(all, name)
+}
+
+func checkNoChild(all map[string]properties, name string) error {
+	for other := range all {
+		if strings.HasPrefix(other, name+"/") {
+			return fmt.Errorf("%s is %w: it contains the dataset %s; rename or destroy that", name, driver.ErrBusy, other)
+		}
+	}
+
+	return nil
+}
+
+// checkSnapshots fails unless all snapshots of a dataset can and may be destroyed.
+func (d datasets) checkSnapshots(ctx context.Context, name string) error {
+	names, err := pool(d).snapshotsOf(ctx, name)
+	if err != nil {
+		return err
+	}
+
+	for _, snapshot := range names {
+		isOwn := strings.Contains(snapshot, snapshotPrefix) || strings.Contains(snapshot, copySnapshot)
+		if !isOwn && d.isIrreplaceable(name) {
+			return driver.ErrBusy.Withf("snapshot %s is not Keel's, so %s stays: "+
+				"destroy all its snapshots with zfs destroy %[2]s@%%, or keep them with zfs rename", snapshot, name)
+		}
+	}
+
+	all, err := pool(d).getMany(ctx, "userrefs,clones", names)
+	if failed(err, noDataset) {
+		return driver.ErrBusy.Withf("the snapshots of %s are changing: try again", name)
+	}
+
+	for _, snapshot := range slices.Sorted(maps.Keys(all)) {
+		switch has := all[snapshot]; {
+		case has["userrefs"] != "0":
+			return fmt.Errorf("%s is %w: snapshot %s is held; see zfs holds and zfs release", name, driver.ErrBusy, snapshot)
+		case has["clones"] != "":
+			return fmt.Errorf("%s is %w: %s is a clone of one of its snapshots; promote or destroy that",
+				name, driver.ErrBusy, has["clones"])
+		}
+	}
+
+	return err
+}
+
+// destroy makes one attempt.
+func (d datasets) destroy(ctx context.Context, name string) error {
+	err := pool(d).change(ctx, "destroy", name)
+	if !failed(err, "has children") {
+		return err
+	}
+
+	if err := d.checkChildless(ctx, name); err != nil {
+		return err
+	}
+
+	err = d.checkSnapshots(ctx, name)
+
+	switch {
+	case errors.Is(err, driver.ErrBusy) && d.canWait(name):
+		return fmt.Errorf("%w: %w", driver.ErrHeld, err)
+	case err != nil:
+		return err
+	default:
+		return pool(d).change(ctx, "destroy", "-r", name)
+	}
+}
+
+// Destroy waits for killed processes, which use the dataset for a moment.
+func (d datasets) Destroy(ctx context.Context, name string) error {
+	var last error
+	var hasJail bool
+
+	err := d.waitFor(ctx, "it is still in use", func() (_ bool, err error) {
+		last = d.destroy(ctx, name)
+		if !failed(last, isBusy) {
+			return true, last
+		}
+
+		hasJail, err = d.release(ctx, d.Path(name))
+
+		return false, err
+	})
+
+	if errors.Is(err, driver.ErrBusy) && failed(last, isBusy) {
+		err = fmt.Errorf("%w: %w", err, last)
+
+		if d.canWait(name) && !hasJail {
+			err = fmt.Errorf("%w: %w", driver.ErrHeld, err) // by a process of the host, or by zfs send
+		}
+	}
+
+	if err != nil {
+		return fmt.Errorf("destroy dataset %s: %w", name, err)
+	}
+
+	return nil
+}
+
+// release unmounts what a jail that was removed just before a crash has left in a root. It
+// returns ErrHeld if the kernel still holds that jail.
+func (d datasets) release(ctx context.Context, root string) (hasJail bool, err error) {
+	out, err := d.query(ctx, jlsCommand("-d")...)
+	if err != nil {
+		return false, err
+	}
+
+	active, dying, err := parseJails(out)
+	if err != nil {
+		return false, err
+	}
+
+	for _, c := range active {
+		if c.root == root {
+			return true, nil
+		}
+	}
+
+	if slices.Contains(dying, root) {
+		return false, fmt.Errorf("%w by a dying jail", driver.ErrHeld)
+	}
+
+	return false, d.unmountRuntime(ctx, root)
+}

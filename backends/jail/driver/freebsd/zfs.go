@@ -1,0 +1,266 @@
+package freebsd
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/core/command"
+)
+
+// Messages of zfs(8).
+const (
+	noDataset     = "dataset does not exist"
+	datasetExists = "dataset already exists"
+	outOfSpace    = "out of space"
+	isBusy        = "busy" // "dataset is busy", "pool or dataset is busy", "Device busy"
+)
+
+// A pool reads and mounts datasets. It asks only for the snapshots of one dataset at a time, because the operator
+// may keep thousands.
+type pool struct{ *system }
+
+// properties are those of one dataset or snapshot. One that does not apply is empty.
+type properties map[string]string
+
+// bytes is 0 for a size that is not set.
+func (p properties) bytes(name string) int64 {
+	size, _ := strconv.ParseInt(p[name], 10, 64)
+
+	return size
+}
+
+// top returns the parent of all datasets of Keel.
+func (p pool) top() string { return p.Pool + "/keel" }
+
+// dir returns where this process finds the files of a mounted dataset.
+func (p pool) dir(dataset string) string { return path.Join(p.Root, dataset) }
+
+// get returns properties by dataset. args are those of zfs-get(8). ErrNotFound: a dataset is missing.
+func (p pool) get(ctx context.Context, args ...string) (map[string]properties, error) {
+	out, err := p.query(ctx, append([]string{zfsPath, "get", "-Hp", "-o", "name,property,value"}, args...)...)
+	if err != nil {
+		return nil, classify(err, driver.ErrNotFound, noDataset)
+	}
+
+	return parseProperties(out)
+}
+
+// getOne takes the names of properties with commas between them.
+func (p pool) getOne(ctx context.Context, names, dataset string) (properties, error) {
+	all, err := p.get(ctx, names, dataset)
+
+	return all[dataset], err
+}
+
+// getBelow includes the dataset itself, and no snapshots.
+func (p pool) getBelow(ctx context.Context, names, dataset string) (map[string]properties, error) {
+	return p.get(ctx, "-r", "-t", "filesystem", names, dataset)
+}
+
+// getMany splits a list that is too long for one command.
+func (p pool) getMany(ctx context.Context, names string, datasets []string) (map[string]properties, error) {
+	const perCommand = 500
+
+	all := map[string]properties{}
+
+	for some := range slices.Chunk(datasets, perCommand) {
+		found, err := p.get(ctx, append([]string{names}, some...)...)
+		if err != nil {
+			return nil, err
+		}
+
+		maps.Copy(all, found)
+	}
+
+	return all, nil
+}
+
+// parseProperties reads fields that are separated by one tab, and may contain spaces.
+func parseProperties(out string) (map[string]properties, error) {
+	all := map[string]properties{}
+
+	for line := range strings.Lines(out) {
+		f := strings.SplitN(strings.TrimSuffix(line, "\n"), "\t", 3)
+		if len(f) != 3 || f[0] == "" {
+			return nil, fmt.Errorf("zfs get prints %q, not name, property and value", line)
+		}
+
+		if all[f[0]] == nil {
+			all[f[0]] = properties{}
+		}
+
+		if f[2] != "-" {
+			all[f[0]][f[1]] = f[2]
+		}
+	}
+
+	return all, nil
+}
+
+// snapshotsOf returns the full names of one dataset's snapshots, which may exceed the limit of a query.
+func (p pool) snapshotsOf(ctx context.Context, dataset string) (names []string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+
+	var out, stderr strings.Builder
+
+	// Sorted by name, zfs need not open each snapshot.
+	argv := []string{zfsPath, "list", "-H", "-o", "name", "-s", "name", "-t", "snapshot", "-d", "1", dataset}
+	list := command.Cmd{Argv: argv, Query: true, Timeout: timeout}
+
+	status, err := p.Run.Attach(ctx, list, command.Streams{Out: &out, Err: &stderr})
+	if status != 0 {
+		err = &command.ExitError{Cmd: list, Code: status, Stderr: stderr.String()}
+	}
+
+	if err != nil {
+		return nil, classify(err, driver.ErrNotFound, noDataset)
+	}
+
+	return strings.FieldsFunc(out.String(), func(r rune) bool { return r == '\n' }), nil
+}
+
+// change runs zfs. It may return ErrNotFound, ErrExists and ErrNoSpace.
+func (p pool) change(ctx context.Context, args ...string) error {
+	_, err := p.do(ctx, append([]string{zfsPath}, args...)...)
+	err = classify(err, driver.ErrNotFound, noDataset)
+	err = classify(err, driver.ErrExists, datasetExists)
+
+	return classify(err, driver.ErrNoSpace, outOfSpace)
+}
+
+// rename waits for a while if the dataset is busy.
+func (p pool) rename(ctx context.Context, from, to string) error {
+	return p.waitFor(ctx, from+" is still in use", func() (bool, error) {
+		err := p.change(ctx, "rename", from, to)
+		return err == nil, unless(err, isBusy)
+	})
+}
+
+// isInPlace reports whether the path of a dataset leads to that dataset. ZFS also calls one mounted that a later
+// mount covers.
+func (p pool) isInPlace(dataset string) bool { return p.mountedAt(p.dir(dataset)) == dataset }
+
+// placement names the properties for checkPlace.
+const placement = "mountpoint,mounted,canmount,keystatus,encryptionroot"
+
+// checkPlace fails unless a dataset is at its path, or only has to be mounted.
+func (p pool) checkPlace(dataset string, has properties) error {
+	switch {
+	case has["keystatus"] == "unavailable":
+		return driver.ErrBusy.Withf("dataset %s is locked: run zfs load-key %s", dataset, has["encryptionroot"])
+
+	case has["mountpoint"] != "/"+dataset:
+		return driver.ErrBusy.Withf("dataset %s has the mountpoint %s: run zfs set mountpoint=/%[1]s %[1]s",
+			dataset, has["mountpoint"])
+
+	case has["mounted"] == "yes" && !p.isInPlace(dataset):
+		return driver.ErrBusy.Withf("/%s leads to %s instead of its dataset: "+
+			"unmount what covers it, or where else it is mounted", dataset, cmp.Or(p.mountedAt(p.dir(dataset)), "nothing"))
+
+	default:
+		return nil
+	}
+}
+
+// mount makes the path of a dataset lead to it. ErrNotFound: there is no such dataset.
+func (p pool) mount(ctx context.Context, dataset string) error {
+	if err := p.mountFromTheTop(ctx, dataset); err != nil {
+		return err
+	}
+
+	if !p.isInPlace(dataset) {
+		return driver.ErrBusy.Withf("dataset %s is not mounted at /%[1]s: see zfs get canmount %[1]s", dataset)
+	}
+
+	return nil
+}
+
+// mountFromTheTop mounts the parents first, because zfs mount -a would later put them over their children. It skips
+// those that only hold other datasets.
+func (p pool) mountFromTheTop(ctx context.Context, dataset string) error {
+	if p.isInPlace(dataset) {
+		return nil
+	}
+
+	p.mounting.Lock()
+	defer p.mounting.Unlock()
+
+	var chain []string
+	for name := dataset; name != "."; name = path.Dir(name) {
+		chain = append(chain, name)
+	}
+
+	all, err := p.getMany(ctx, placement, chain)
+	if err != nil {
+		return err
+	}
+
+	if err := p.checkPlace(dataset, all[dataset]); err != nil {
+		return err
+	}
+
+	for _, name := range slices.Backward(chain) {
+		has := all[name]
+		isWanted := has["canmount"] == "on" || (has["canmount"] == "noauto" && isWithin(name, p.top()))
+		isOnThePath := isWithin("/"+dataset, has["mountpoint"])
+
+		if has["mounted"] == "yes" || !isWanted || !isOnThePath {
+			continue
+		}
+
+		if err := p.mountUnlessItCovers(ctx, name, has["mountpoint"]); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+func (p pool) mountUnlessItCovers(ctx context.Context, dataset, mountpoint string) error {
+	list, err := mounts(p).List(ctx)
+	if err != nil {
+		return err
+	}
+
+	// The operator's zfs mount -a may be running too.
+	if slices.Contains(list, driver.Mounted{Source: dataset, Target: mountpoint}) {
+		return nil
+	}
+
+	for _, one := range list {
+		if isWithin(one.Target, mountpoint) {
+			return driver.ErrBusy.Withf("dataset %s is not mounted, and would cover %s: run umount %s",
+				dataset, one.Source, one.Target)
+		}
+	}
+
+	return unless(p.change(ctx, "mount", dataset), "already mounted")
+}
+
+// openSnapshot returns the read-only directory of a snapshot. Unlike a clone, that needs no space, and no backup job
+// sees it.
+func (p pool) openSnapshot(ctx context.Context, snapshot string) (string, error) {
+	dataset, name, _ := strings.Cut(snapshot, "@")
+	if err := p.mount(ctx, dataset); err != nil {
+		return "", err
+	}
+
+	dir := p.snapshotDir(p.dir(dataset), name)
+	if p.mountedAt(dir) != snapshot {
+		return "", driver.ErrBusy.Withf("%s does not lead to its snapshot: "+
+			"unmount that elsewhere, and see zfs get snapdir %s", dir, dataset)
+	}
+
+	return dir, nil
+}
+
+// isWithin reports whether a path or a dataset is another, or below it.
+func isWithin(name, parent string) bool { return name == parent || strings.HasPrefix(name, parent+"/") }

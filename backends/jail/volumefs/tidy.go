@@ -1,0 +1,26 @@
+package volumefs
+
+import (
+	"io/fs"
+	"os"
+	"path/filepath"
+)
+
+// Tidy removes the device nodes from a private directory that another program has restored, because no archive or move
+// has any either. With digHoles, it turns blocks of zeros into holes.
+func Tidy(dir string, digHoles bool) error {
+	buffer := make([]byte, 256*holeSize)
+
+	return filepath.WalkDir(dir, func(name string, entry fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case entry.Type()&fs.ModeDevice != 0:
+			return os.Remove(name)
+		case digHoles && entry.Type().IsRegular():
+			return makeSparse(name, buffer)
+		default:
+			return nil
+		}
+	})
+}
