@@ -55,18 +55,24 @@ func hosts(t *testing.T, n int) []host {
 	return all
 }
 
-// prepare follows the guide up to the first image. After an earlier run, it only upgrades Keel.
+// prepare makes it a used host, and follows the guide up to the first image.
+// After an earlier run, it only upgrades Keel.
 func (h host) prepare() {
 	files := os.Getenv("FREEBSD_FILES")
 	h.upload(files+"/keel.pkg", "keel-VERSION-freebsd-amd64.pkg")
 	h.upload(files+"/workload", "workload")
 	h.upload(files+"/host.test", "host.test")
+	h.upload("testdata/replicate.sh", "replicate.sh")
 	h.run("chmod +x workload host.test")
 
 	if _, err := h.try("test -d /zroot/keel/base/system", nil); err == nil {
 		h.run(guide(h.T, "Upgrade and remove"))
 		h.eventually("keel get jails")
 	} else {
+		h.upload("testdata/used-host.sh", "used-host.sh")
+		h.run("sh used-host.sh")
+		h.restart("shutdown -r now")
+
 		h.upload(os.Getenv("FREEBSD_BASE"), "base.txz")
 		h.run(guide(h.T, "Install"))
 		h.restart(guide(h.T, "Prepare the host"))
@@ -146,7 +152,7 @@ func (h host) eventually(script string) {
 	h.Helper()
 
 	var out string
-	err := wait.Poll{Interval: time.Second, Timeout: stepTimeout}.Until(h.Context(), func() (done bool, _ error) {
+	err := wait.Poll{Interval: time.Second, Timeout: stepTimeout}.Until(context.WithoutCancel(h.Context()), func() (done bool, _ error) {
 		var failed error
 		out, failed = h.try(script, nil)
 
@@ -191,7 +197,8 @@ func (h host) restart(script string) {
 	h.Helper()
 	h.run("touch /var/run/this-boot")
 
-	out, _ := h.try("set +e\n"+script, nil)
+	// An ssh that shares a connection repeats a command when that breaks.
+	out, _ := h.try("test -e /var/run/this-boot; set +e\n"+script, nil)
 	h.Log(out)
 
 	h.eventually("test ! -e /var/run/this-boot; ! pgrep -qf '^(/bin/)?sh /etc/rc autoboot'")
