@@ -60,7 +60,7 @@ func (t tunnel) check(ctx context.Context) error {
 		_, err = t.query(ctx, wgPath, "--version")
 	}
 	if err != nil {
-		return fmt.Errorf("WireGuard needs if_wg and wg of the base system: %w", err)
+		return fmt.Errorf("the tunnel needs if_wg and wg of the base system: %w", err)
 	}
 
 	return nil
