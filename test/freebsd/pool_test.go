@@ -27,7 +27,7 @@ func (h host) startKeeper(volumeFields string) {
 
 	h.Cleanup(func() {
 		h.run(replicate + " stop; service keel_jail_agent restart")
-		h.eventually("keel volume rm files --yes")
+		h.eventually("keel volume rm files --yes || ! zfs list " + volumeDataset)
 	})
 
 	h.jail("keeper", `image: base/system, command: [/bin/sleep, "10000"],
