@@ -33,3 +33,14 @@ func TestIsolation_needsTheAnchor(t *testing.T) {
 	h.jail("shop", server+"network: {domain: shop, address: 10.77.0.200/22, allowFrom: [blog]}")
 	h.prints("keel apply -f shop.yaml --wait; "+visit, "v1 shop")
 }
+
+func TestJail_asksTheServersBehindTheLocalResolver(t *testing.T) {
+	h := hosts(t, 1)[0]
+	h.prints("grep ^nameserver /etc/resolv.conf", `\Anameserver 127.0.0.1\z`)
+
+	forwarder := h.run("awk '/forward-addr/ { print $2; exit }' /var/unbound/forward.conf")
+
+	h.jail("client", `image: base/system, command: [/bin/sleep, "10000"]`)
+	h.run("keel apply -f client.yaml --wait")
+	h.prints("jexec keel-client cat /etc/resolv.conf", "nameserver "+forwarder)
+}

@@ -25,6 +25,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/ingress"
 	"github.com/tlspu/keel/backends/jail/isolation"
 	"github.com/tlspu/keel/backends/jail/member"
+	"github.com/tlspu/keel/backends/jail/naming"
 	"github.com/tlspu/keel/backends/jail/proxy"
 	"github.com/tlspu/keel/backends/jail/rootfs"
 	"github.com/tlspu/keel/backends/jail/supervisor"
@@ -233,7 +234,7 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 		HostsDir:    dir + hostsDir,
 		MinReady:    s.MinReady,
 		LastLines:   a.runs.LastLines,
-		ResolvConfs: []string{"/etc/resolv.conf", "/run/systemd/resolve/resolv.conf"},
+		ResolvConfs: naming.HostResolvers(),
 		Begin:       a.begin,
 		Options:     drift.Options{Hook: s.hook},
 

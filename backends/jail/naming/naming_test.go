@@ -82,6 +82,42 @@ func TestResolvConf_skipsMissingButNotUnreadableFiles(t *testing.T) {
 	}
 }
 
+func TestResolvConf_behindLocalUnbound(t *testing.T) {
+	const (
+		root  = "forward-zone:\n\tname: .\n"
+		first = "nameserver 192.0.2.1\nsearch example.com\n"
+	)
+
+	tests := []struct {
+		name    string
+		forward string
+		want    string
+	}{
+		{"from local-unbound-setup", root + "\tforward-addr: 192.0.2.1\n", first},
+		{"from resolvconf", "forward-zone:\n\tname: \"lan\"\n\tforward-addr: 192.0.2.9\n" +
+			"forward-zone:\n\tname: \".\"\n\tforward-addr: 192.0.2.1\n", first},
+		{"comments", root + "# forward-addr: 192.0.2.9\nforward-addr: 192.0.2.1 # the router\n", first},
+		{"another port", root + "forward-addr: 192.0.2.1@5353\n", ""},
+		{"TLS", root + "forward-addr: 192.0.2.1\nforward-tls-upstream: yes\n", ""},
+		{"it resolves by itself", "", ""},
+	}
+
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			dir := t.TempDir()
+			files := []string{dir + "/resolv.conf", dir + "/missing", dir + unboundForwardFile}
+
+			must(t, os.MkdirAll(dir+"/var/unbound", 0o700))
+			must(t, os.WriteFile(files[0], []byte("search example.com\nnameserver 127.0.0.1\n"), 0o600))
+			must(t, os.WriteFile(files[2], []byte(tt.forward), 0o600))
+
+			if got, err := ResolvConf(nil, files); got != tt.want || err != nil {
+				t.Errorf("got %q, %v; want %q", got, err, tt.want)
+			}
+		})
+	}
+}
+
 func must(t *testing.T, err error) {
 	t.Helper()
 

@@ -12,6 +12,15 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
+// unboundForwardFile is the one file among the HostResolvers that is not a resolv.conf(5).
+const unboundForwardFile = "/var/unbound/forward.conf"
+
+// HostResolvers returns the files with the host's name servers, in order of preference. The later ones have the servers
+// behind a resolver on loopback: systemd-resolved, and FreeBSD's local_unbound.
+func HostResolvers() []string {
+	return []string{"/etc/resolv.conf", "/run/systemd/resolve/resolv.conf", unboundForwardFile}
+}
+
 // ResolvConf returns the declared resolver configuration, or else that of the first host file
 // with a name server that a jail can reach. It returns "" if there is none.
 func ResolvConf(dns *apijail.DNSConfig, hostFiles []string) (string, error) {
@@ -24,15 +33,24 @@ func ResolvConf(dns *apijail.DNSConfig, hostFiles []string) (string, error) {
 		return text, nil
 	}
 
+	var options string
+
 	for _, file := range hostFiles {
 		data, err := os.ReadFile(file)
 		if err != nil && !host.IsMissing(err) {
 			return "", err
 		}
 
-		servers, options := usableResolvConf(string(data))
+		text := string(data)
+		if strings.HasSuffix(file, unboundForwardFile) {
+			text = unboundForwarders(text) + options // the search domains stay in resolv.conf
+		}
+
+		servers, ownOptions := usableResolvConf(text)
+		options = cmp.Or(options, ownOptions)
+
 		if servers != "" {
-			return servers + options, nil
+			return servers + ownOptions, nil
 		}
 	}
 
@@ -58,6 +76,29 @@ func usableResolvConf(text string) (servers, options string) {
 	}
 
 	return servers, options
+}
+
+// unboundForwarders returns the servers of the root zone in an unbound.conf(5), as lines of resolv.conf. It returns
+// none if the host asks them with TLS, because a jail would do so in the clear.
+func unboundForwarders(text string) (servers string) {
+	var zone string
+
+	for line := range strings.Lines(text) {
+		line, _, _ = strings.Cut(line, "#")
+		key, value, _ := strings.Cut(strings.TrimSpace(line), ":")
+		value = strings.Trim(value, " \t\"")
+
+		switch {
+		case key == "forward-zone", key == "name":
+			zone = value
+		case key == "forward-tls-upstream" && value == "yes":
+			return ""
+		case key == "forward-addr" && zone == ".":
+			servers += "nameserver " + value + "\n"
+		}
+	}
+
+	return servers
 }
 
 // DNS is how a jail resolves names.

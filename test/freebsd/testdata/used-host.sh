@@ -18,8 +18,5 @@ pass in proto udp to port 7621
 END
 sysrc pf_enable=YES
 
-if [ -x /etc/rc.d/local_unbound ]; then
-	sysrc local_unbound_enable=YES
-else
-	echo 'nameserver 127.0.0.1' >/etc/resolv.conf
-fi
+# At its first start, it takes the name servers out of resolv.conf, and forwards to them.
+sysrc local_unbound_enable=YES
