@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -175,6 +176,13 @@ func (h *fakeHost) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 	a := h.response(c.Argv)
 	if c.Argv[0] == pfctlPath && slices.Contains(c.Argv, "-f") && h.pf != nil {
 		h.pf["-a keel-ingress -s nat"] = string(c.Stdin)
+
+		// The earlier tables stay for a while.
+		for _, table := range regexp.MustCompile(`table <(.*)>`).FindAllStringSubmatch(string(c.Stdin), -1) {
+			if line := "\n" + table[1]; !strings.Contains(h.pf["-a keel-ingress -s Tables"], line) {
+				h.pf["-a keel-ingress -s Tables"] += line
+			}
+		}
 	}
 	if a.code != 0 {
 		return []byte(a.out), &command.ExitError{Cmd: c, Code: a.code, Stderr: a.err}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"net/netip"
+	"slices"
 	"strings"
 
 	apijail "github.com/tlspu/keel/api/jail"
@@ -53,10 +54,22 @@ func (f firewall) loaded(ctx context.Context) (text string, err error) {
 			return "", unless(unlessNoPF(err), "DIOCGETRULES: Invalid argument", "DIOCGETRULES: No such file", "does not exist")
 		}
 
+		if part == "Tables" {
+			out = tablesInUse(out, text)
+		}
+
 		text += out
 	}
 
 	return text, nil
+}
+
+// tablesInUse drops the names that no rule refers to. pf lists the tables of replaced rules until it has purged those,
+// which takes some seconds, or as long as one of their connections lasts.
+func tablesInUse(names, rules string) string {
+	isUnused := func(name string) bool { return !strings.Contains(rules, "<"+name+">") }
+
+	return strings.Join(slices.DeleteFunc(strings.Fields(names), isUnused), "\n")
 }
 
 // remedy returns what an operator must do so that the anchor has an effect, or "".

@@ -42,6 +42,20 @@ func TestIsolate_isNotPretended(t *testing.T) {
 	}
 }
 
+func TestList_ignoresTheTablesOfReplacedRules(t *testing.T) {
+	const tables = "-a keel-ingress -s Tables"
+
+	f := newFixture(t)
+	f.host.pf[tables] = "keel-old"
+	f.must(f.Isolate(t.Context(), admit("a", "10.0.0.2", "")))
+
+	f.host.pf[tables] = strings.TrimPrefix(f.host.pf[tables], "keel-old")
+
+	if f.net().FirewallModified {
+		t.Error("the purge of an old table counts as a modification")
+	}
+}
+
 func TestIsolate_endsFlowsWithTheirPermission(t *testing.T) {
 	f := newFixture(t)
 	f.must(f.Isolate(t.Context(), admit("a", "10.0.0.2", "")), f.Isolate(t.Context(), admit("b", "10.0.0.3", "")))
