@@ -20,6 +20,7 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/driver/freebsd"
 	"github.com/tlspu/keel/backends/jail/driver/linux"
 	"github.com/tlspu/keel/backends/jail/image"
 	"github.com/tlspu/keel/backends/jail/ingress"
@@ -51,6 +52,8 @@ type agent struct {
 	server  *daemon.Server
 	socket  net.Listener
 	close   []func() // in reverse order
+
+	statePool *freebsd.Options // nil unless the records are on a ZFS pool
 
 	nginx     *ingress.Controller
 	ingresses *ingress.Standalone // in a cluster, only those from before it joined
@@ -504,6 +507,7 @@ func (a *agent) run(ctx context.Context) error {
 	var moved error
 	var others sync.WaitGroup
 	others.Go(func() { a.maintain(running) })
+	others.Go(func() { a.reserveForState(running) })
 
 	if a.member != nil {
 		a.server.AddTLS(

@@ -20,12 +20,25 @@ func (a *agent) locateState(ctx context.Context, s settings) (dir string, err er
 		return s.StateDir, nil
 	}
 
+	a.statePool = &freebsd.Options{Run: command.Exec{}, Root: "/", Pool: s.Pool}
+
 	err = a.refuseUntil(ctx, s.Socket, 2*time.Second, func() (err error) {
-		dir, err = freebsd.MountState(ctx, freebsd.Options{Run: command.Exec{}, Root: "/", Pool: s.Pool}, s.StateDir)
+		dir, err = freebsd.MountState(ctx, *a.statePool, s.StateDir)
 		return err
 	})
 
 	return dir, err
+}
+
+// reserveForState keeps room for the records until ctx ends, if they are on a pool.
+func (a *agent) reserveForState(ctx context.Context) {
+	if a.statePool == nil {
+		return
+	}
+
+	a.repeat(ctx, time.Minute, "reserve space for the records", func(ctx context.Context) error {
+		return freebsd.ReserveForState(ctx, *a.statePool)
+	})
 }
 
 // refuseUntil repeats prepare until it succeeds. Meanwhile, it answers each request with the last error.

@@ -108,15 +108,22 @@ func detach(ctx context.Context, argv []string) error {
 
 // maintain calls the driver's Maintain until ctx is done.
 func (a *agent) maintain(ctx context.Context) {
+	if a.drv.Maintain != nil {
+		a.repeat(ctx, time.Second, "serve the DNS and the local ports of jails", a.drv.Maintain)
+	}
+}
+
+// repeat runs a task until ctx ends, and logs each new error once.
+func (a *agent) repeat(ctx context.Context, interval time.Duration, name string, task func(context.Context) error) {
 	logged := ""
 
-	for a.drv.Maintain != nil && ctx.Err() == nil {
-		problem := report.OneLine(a.drv.Maintain(ctx))
+	for ctx.Err() == nil {
+		problem := report.OneLine(task(ctx))
 		if problem != "" && problem != logged && ctx.Err() == nil {
-			a.log.Error("cannot serve the DNS and the local ports of jails", "err", problem)
+			a.log.Error("periodic task failed", "task", name, "err", problem)
 		}
 
 		logged = problem
-		_ = wait.Sleep(ctx, time.Second) // the loop checks ctx
+		_ = wait.Sleep(ctx, interval) // the loop checks ctx
 	}
 }

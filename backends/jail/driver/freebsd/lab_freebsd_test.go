@@ -137,7 +137,7 @@ anchor keel-ingress
 // TestLabSockets is the process that a lab has in each jail. For each type that it reads from file 3, it sends a socket.
 func TestLabSockets(t *testing.T) {
 	if os.Getenv("KEEL_LAB") == "" {
-		t.Skip("only a lab runs this")
+		return
 	}
 
 	for kind := make([]byte, 1); ; {

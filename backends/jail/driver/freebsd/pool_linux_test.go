@@ -413,3 +413,28 @@ func TestMountState(t *testing.T) {
 	p.must(errors.Join(os.Remove(link), os.Symlink("/tank/keel/state", link)))
 	p.refused(mount(), "correct the setting pool")
 }
+
+func TestReserveForState(t *testing.T) {
+	const state = "zroot/keel/state"
+
+	p := newUsedPool(t)
+	p.zfs("create", state)
+
+	for _, tt := range []struct {
+		name string
+		used int64 // MiB
+		want int64
+	}{
+		{"a new host", 1, 65},
+		{"a few logs", 20, 65},
+		{"many logs", 500, 564},
+	} {
+		p.zfs("set", fmt.Sprint("used=", tt.used<<20), state)
+		p.must(ReserveForState(p.ctx, p.options()))
+
+		has, err := pool{newSystem(p.options())}.getOne(p.ctx, "reservation", state)
+		if got := has.bytes("reservation") >> 20; got != tt.want {
+			t.Errorf("%s: %d MiB, %v; want %d", tt.name, got, err, tt.want)
+		}
+	}
+}

@@ -56,6 +56,27 @@ func MountState(ctx context.Context, o Options, link string) (string, error) {
 	return dir, replaceWithLink(link, dir)
 }
 
+// stateHeadroom is the number of bytes that the records and logs may grow by on a full pool.
+const stateHeadroom = 64 << 20
+
+// ReserveForState keeps the reservation of the dataset of MountState ahead of what that uses, and has to be repeated as
+// the logs grow. Without it, an agent could not record that it stops the jail which has filled the pool. A file would not
+// do as a reserve, because the operator's snapshots keep its blocks.
+func ReserveForState(ctx context.Context, o Options) error {
+	p := pool{newSystem(o)}
+
+	has, err := p.getOne(ctx, "used,reservation", p.stateDataset())
+	if err != nil {
+		return err
+	}
+
+	if has.bytes("reservation")-has.bytes("used") >= stateHeadroom/2 {
+		return nil
+	}
+
+	return p.change(ctx, "set", fmt.Sprint("reservation=", has.bytes("used")+stateHeadroom), p.stateDataset())
+}
+
 func (p pool) createState(ctx context.Context) error {
 	if err := p.mountFromTheTop(ctx, p.top()); err != nil {
 		return err
