@@ -5,6 +5,7 @@ package freebsd
 import (
 	"fmt"
 	"strings"
+	"syscall"
 	"testing"
 )
 
@@ -94,7 +95,7 @@ func TestCompose(t *testing.T) {
 	s.judge()
 
 	s.run("keel compose exec -T db workload sysv")
-	s.fails("keel compose exec -T web workload sysv", "not implemented")
+	s.fails("keel compose exec -T web workload sysv", syscall.ENOSYS.Error())
 	s.prints("keel compose run --rm -T web get http://db", `(?m)^db `)
 	s.fails("RELEASE=99.0; VERSION=1\n"+importImage, "the image is for FreeBSD 99")
 

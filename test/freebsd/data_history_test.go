@@ -3,19 +3,15 @@
 package freebsd
 
 import (
-	"cmp"
 	"fmt"
-	"math/rand/v2"
-	"os"
-	"strconv"
 	"testing"
 )
 
-// A poolHistory is what an observer knows of the jail keeper.
-type poolHistory struct {
-	host
+// A dataStory is what an observer knows of the jail keeper.
+type dataStory struct {
+	*story
 
-	random *rand.Rand
+	guid   string // of its volume's dataset
 	rows   string
 	states []earlierState
 }
@@ -26,87 +22,67 @@ type earlierState struct {
 	restore string
 }
 
-// TestSoakPool mixes Keel's commands with the faults of one host, while the operator replicates after each step. It
-// runs one history, or five with KEEL_SOAK. KEEL_SEED=N resumes at seed N.
-func TestSoakPool(t *testing.T) {
-	first, err := strconv.ParseUint(cmp.Or(os.Getenv("KEEL_SEED"), "1"), 10, 64)
-	if err != nil {
-		t.Fatal(err)
-	}
+const volumeGUID = "zfs get -H -o value guid " + volumeDataset
 
-	last := first
-	if os.Getenv("KEEL_SOAK") != "" {
-		last = 5
-	}
+// The operator replicates after each step.
+func TestHistories_ofData(t *testing.T) {
+	tellStories(t, func(base *story) {
+		s := &dataStory{story: base, rows: "row"}
 
-	for seed := first; seed <= last; seed++ {
-		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			h := poolHistory{host: hosts(t, 1)[0], random: rand.New(rand.NewPCG(seed, 0)), rows: "row"}
-			h.play()
-		})
-	}
+		s.enableBackups()
+		s.run("keel apply -f secret.yaml")
+		s.afterwards("keel delete secret backups; rm -f /zroot/keel/base/system/patch")
+
+		s.startKeeper(", backup: {secret: backups, every: 1h}")
+		s.guid = s.run(volumeGUID)
+		s.rememberBackup()
+
+		s.unfold(map[string]func(){
+			"snapshot":         func() { s.remember("restore files --yes " + s.snapshot()) },
+			"back up":          s.rememberBackup,
+			"export":           s.export,
+			"go back":          s.goBack,
+			"damage the data":  s.damage,
+			"bad update":       func() { s.failUpdate("echo damaged >/data/rows") },
+			"patch the image":  func() { s.run("uuidgen >/zroot/keel/base/system/patch; " + applyKeeper + " --recreate") },
+			"delete and apply": func() { s.run("keel delete jail keeper --wait; " + applyKeeper) },
+			"kill the agent":   func() { s.run("pkill -KILL -P $(cat /var/run/keel_jail_agent.pid)") },
+			"cut the power":    func() { s.restart("reboot -nq") },
+		}, s.judge)
+	})
 }
 
-func (h *poolHistory) play() {
-	const length = 10
-	const guid = "zfs get -H -o value guid " + volumeDataset
+// judge adds a row, and lists all.
+func (s *dataStory) judge() {
+	row := s.next()
+	s.rows += fmt.Sprint("\n", row)
 
-	h.enableBackups()
-	h.run("keel apply -f secret.yaml")
-	h.afterwards("keel delete secret backups; rm -f /zroot/keel/base/system/patch")
-	h.startKeeper(", backup: {secret: backups, every: 1h}")
-	h.remember("restore files --yes --from-backup " + h.backUp())
-
-	dataset := h.run(guid)
-
-	steps := []struct {
-		name string
-		do   func()
-	}{
-		{"snapshot", func() { h.remember("restore files --yes " + h.snapshot()) }},
-		{"back up", func() { h.remember("restore files --yes --from-backup " + h.backUp()) }},
-		{"export", h.export},
-		{"go back", h.goBack},
-		{"damage the data", h.damage},
-		{"patch the image", func() { h.run("uuidgen >/zroot/keel/base/system/patch; " + applyKeeper + " --recreate") }},
-		{"delete and apply", func() { h.run("keel delete jail keeper --wait; " + applyKeeper) }},
-		{"kill the agent", func() { h.run("pkill -KILL -P $(cat /var/run/keel_jail_agent.pid)") }},
-		{"cut the power", func() { h.restart("reboot -nq") }},
-	}
-
-	for row := range length {
-		step := steps[h.random.IntN(len(steps))]
-
-		h.Log(step.name)
-		step.do()
-
-		h.rows += fmt.Sprint("\n", row)
-
-		h.eventually("keel get jails keeper | grep 'Running *true'")
-		h.prints(fmt.Sprintf("jexec keel-keeper sh -c 'cd /data; echo %d >>rows; fsync rows; cat rows'", row), `\A`+h.rows+`\z`)
-		h.prints(replicate+"; "+guid, `\A`+dataset+`\z`)
-	}
+	s.eventually("keel get jails keeper | grep 'Running *true'")
+	s.prints(fmt.Sprintf("jexec keel-keeper sh -c 'cd /data; echo %d >>rows; fsync rows; cat rows'", row), `\A`+s.rows+`\z`)
+	s.prints(replicate+"; "+volumeGUID, `\A`+s.guid+`\z`)
 }
 
-func (h *poolHistory) remember(args string) {
-	h.states = append(h.states, earlierState{rows: h.rows, restore: "keel volume " + args})
+func (s *dataStory) rememberBackup() { s.remember("restore files --yes --from-backup " + s.backUp()) }
+
+func (s *dataStory) remember(args string) {
+	s.states = append(s.states, earlierState{rows: s.rows, restore: "keel volume " + args})
 }
 
-func (h *poolHistory) export() {
-	file := fmt.Sprint("export-", len(h.states))
+func (s *dataStory) export() {
+	file := fmt.Sprint("export-", len(s.states))
 
-	h.run("keel volume export files >" + file)
-	h.remember("import files --replace " + file)
+	s.run("keel volume export files >" + file)
+	s.remember("import files --replace " + file)
 }
 
-func (h *poolHistory) goBack() {
-	state := h.states[h.random.IntN(len(h.states))]
+func (s *dataStory) goBack() {
+	state := s.states[s.random.IntN(len(s.states))]
 
-	h.run(state.restore)
-	h.rows = state.rows
+	s.run(state.restore)
+	s.rows = state.rows
 }
 
-func (h *poolHistory) damage() {
-	h.run("jexec keel-keeper sh -c 'echo damaged >/data/rows'")
-	h.goBack()
+func (s *dataStory) damage() {
+	s.run("jexec keel-keeper sh -c 'echo damaged >/data/rows'")
+	s.goBack()
 }

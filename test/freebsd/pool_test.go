@@ -3,6 +3,7 @@
 package freebsd
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 )
@@ -13,8 +14,9 @@ const (
 	volumeDataset = "zroot/keel/volumes/files"
 	volumeDir     = "/" + volumeDataset
 
-	applyKeeper = "keel apply -f keeper.yaml --wait"
-	hasItsRow   = "jexec keel-keeper grep -x row /data/rows"
+	keeperCommand = `command: [/bin/sleep, "10000"]`
+	applyKeeper   = "keel apply -f keeper.yaml --wait"
+	hasItsRow     = "jexec keel-keeper grep -x row /data/rows"
 )
 
 // startKeeper starts the jail keeper, with a row in the volume files. That has a key of its own.
@@ -30,7 +32,7 @@ func (h host) startKeeper(volumeFields string) {
 		h.eventually("keel volume rm files --yes || ! zfs list " + volumeDataset)
 	})
 
-	h.jail("keeper", `image: base/system, command: [/bin/sleep, "10000"],
+	h.jail("keeper", "image: base/system, "+keeperCommand+`,
 		volumes: [{name: files, mountPath: /data, size: 256M`+volumeFields+`}]`)
 	h.run(applyKeeper + "; jexec keel-keeper sh -c 'echo row >/data/rows; fsync /data/rows'")
 }
@@ -39,6 +41,19 @@ func (h host) snapshot() string {
 	h.Helper()
 
 	return strings.Fields(h.run("keel volume snapshot files"))[2]
+}
+
+// failUpdate tries a version of keeper that runs a script and then fails. Afterwards, it applies the good one again.
+func (h host) failUpdate(script string) {
+	h.Helper()
+
+	const trial = `updateTrial: {timeoutSeconds: 120}, readinessProbe: {exec: {command: ["false"]}}`
+
+	bad := fmt.Sprintf("command: [/bin/sh, -c, %q], %s", script+"; exit 1", trial)
+	h.write("bad.yaml", []byte(strings.Replace(h.run("cat keeper.yaml"), keeperCommand, bad, 1)))
+
+	h.fails("keel apply -f bad.yaml --wait --timeout 10m", "taken back with its data")
+	h.run(applyKeeper)
 }
 
 // keeperWaits requires that the jail is down for a reason.
@@ -66,6 +81,43 @@ func TestPool_lockedAtBoot(t *testing.T) {
 	h.eventually(hasItsRow)
 
 	h.run("zfs mount -a; keel delete jail keeper --wait; " + applyKeeper + "; " + hasItsRow)
+}
+
+func TestPool_olderBootEnvironment(t *testing.T) {
+	h := hosts(t, 1)[0]
+	h.startKeeper("")
+
+	current := h.run("bectl list -H | awk '$2 ~ /N/ { print $1 }'")
+	h.run("bectl create older")
+
+	h.jail("added", "image: base/system, "+keeperCommand)
+	h.run("keel apply -f added.yaml --wait; sed -i '' s/10000/20000/ keeper.yaml; " + applyKeeper)
+
+	t.Cleanup(func() {
+		h.restart("bectl activate " + current + "; shutdown -r now")
+		h.eventually("keel get jails; bectl destroy -o older")
+	})
+
+	h.restart("bectl activate older; shutdown -r now")
+	h.prints("df /", "/older")
+	h.eventually("jls -j keel-added; pgrep -j keel-keeper -xf '/bin/sleep 20000'; " + hasItsRow)
+}
+
+func TestPool_updateFillsThePool(t *testing.T) {
+	h := hosts(t, 1)[0]
+	h.startKeeper("")
+
+	h.leaveFree(40 << 20)
+	h.failUpdate("echo damaged >/data/rows; dd if=/dev/random of=/data/large bs=1m")
+
+	h.run(hasItsRow)
+	h.prints("ls "+volumeDir, `\Arows\z`)
+}
+
+// leaveFree reserves the rest of the pool for zroot/filler.
+func (h host) leaveFree(bytes int) {
+	h.afterwards("zfs destroy zroot/filler || :")
+	h.run(fmt.Sprintf("zfs create -o reservation=$(($(zfs get -Hp -o value available zroot) - %d)) zroot/filler", bytes))
 }
 
 func TestPool_volumeIsElsewhere(t *testing.T) {
@@ -148,8 +200,7 @@ func TestPool_restoreMeetsAPowerCutAndAFullPool(t *testing.T) {
 	restore := "keel volume restore files --yes " + h.snapshot()
 	h.run("rm " + volumeDir + "/*; zpool sync")
 
-	h.afterwards("zfs destroy zroot/filler || :")
-	h.run("zfs create -o reservation=$(($(zfs get -Hp -o value available zroot) - 20000000)) zroot/filler")
+	h.leaveFree(20 << 20)
 	h.fails(restore, "not enough space")
 	h.prints("zfs destroy zroot/filler; ls "+volumeDir, `\A\z`)
 

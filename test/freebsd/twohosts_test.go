@@ -176,6 +176,28 @@ func TestCluster_silenceFailsNoRequest(t *testing.T) {
 	stop(0)
 }
 
+// An older boot environment has an older store.
+func TestCluster_olderStoreRemovesNoJail(t *testing.T) {
+	first, second := cluster(t)
+
+	whileStopped := func(script string) string {
+		return "service keel_controlplane stop; cd /var/db; " + script + "; service keel_controlplane start"
+	}
+
+	const bothAlive = operator + "test $(keel get nodes | grep -c Alive) = 2"
+
+	first.run(whileStopped("cp -Rp keel-controlplane older"))
+	first.eventually(bothAlive)
+	first.client("node-1")
+
+	first.run(whileStopped("mv keel-controlplane newer; mv older keel-controlplane"))
+	first.eventually(operator + "keel get nodes | grep 'node-1 .*Held'")
+	second.run("jls -j keel-client-node-1")
+
+	first.run(whileStopped("rm -r keel-controlplane; mv newer keel-controlplane"))
+	first.eventually(bothAlive)
+}
+
 func TestCluster_revertsABadVersion(t *testing.T) {
 	first, _ := cluster(t)
 	first.startService("Relay")
