@@ -8,9 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"strings"
-	"sync"
 	"syscall"
-	"time"
 
 	"golang.org/x/sys/unix"
 	"golang.org/x/term"
@@ -113,7 +111,7 @@ func (e Exec) Attach(ctx context.Context, c Cmd, s Streams) (status int, err err
 	return exitCode(child.ProcessState), nil
 }
 
-// A stdio holds the pipes or terminal of an attached command. With a terminal, in and out
+// A stdio holds the pipes or terminal of a command. With a terminal, in and out
 // are the same file and err is nil.
 type stdio struct {
 	in    *os.File
@@ -123,16 +121,26 @@ type stdio struct {
 }
 
 func (l *stdio) pipes(child *exec.Cmd) error {
-	childIn, in, inErr := os.Pipe()
+	childIn, in, err := os.Pipe()
+
+	l.in = in
+	l.child = append(l.child, childIn)
+	child.Stdin = childIn
+
+	return errors.Join(err, l.outputPipes(child))
+}
+
+func (l *stdio) outputPipes(child *exec.Cmd) error {
 	out, childOut, outErr := os.Pipe()
 	stderr, childErr, stderrErr := os.Pipe()
 
-	*l = stdio{in: in, out: out, err: stderr, child: []*os.File{childIn, childOut, childErr}}
-	child.Stdin = childIn
+	l.out = out
+	l.err = stderr
+	l.child = append(l.child, childOut, childErr)
 	child.Stdout = childOut
 	child.Stderr = childErr
 
-	return errors.Join(inErr, outErr, stderrErr)
+	return errors.Join(outErr, stderrErr)
 }
 
 func (l *stdio) terminal(child *exec.Cmd, s Streams) error {
@@ -158,67 +166,6 @@ func (l *stdio) terminal(child *exec.Cmd, s Streams) error {
 	}
 
 	return err
-}
-
-// copyOutputs copies stdout and stderr, and closes the returned channel when both are
-// drained.
-func (l *stdio) copyOutputs(s Streams) <-chan struct{} {
-	var copying sync.WaitGroup
-	if l.err == nil {
-		copying.Go(func() { copyOutput(s.Out, l.out) })
-	} else {
-		// A command whose reader is gone gets SIGPIPE.
-		copying.Go(func() {
-			copyOutput(s.Out, l.out)
-			closeAll(l.out)
-		})
-
-		copying.Go(func() {
-			copyOutput(s.Err, l.err)
-			closeAll(l.err)
-		})
-	}
-
-	shown := make(chan struct{})
-	go func() {
-		copying.Wait()
-		close(shown)
-	}()
-
-	return shown
-}
-
-// stopCopying unblocks the output copiers after the command has exited.
-func (l *stdio) stopCopying() {
-	for _, f := range []*os.File{l.out, l.err} {
-		_ = f.SetReadDeadline(time.Unix(1, 0)) // in the past; fails for nil
-	}
-}
-
-// copyOutput copies output until EOF or, once the command has exited, until the drain timeout.
-func copyOutput(to io.Writer, from *os.File) {
-	_, err := io.Copy(to, from)
-	if errors.Is(err, os.ErrDeadlineExceeded) {
-		_, _ = io.Copy(to, &drainReader{from, outputDelay})
-	}
-}
-
-// A drainReader reads the remaining output after a command has exited. Background processes may
-// hold the pipe open, so the total time spent waiting for data is limited.
-type drainReader struct {
-	from *os.File
-	left time.Duration
-}
-
-func (r *drainReader) Read(p []byte) (n int, err error) {
-	began := time.Now() //nolint:forbidigo // I/O deadlines use the real clock
-	if err := r.from.SetReadDeadline(began.Add(r.left)); err != nil {
-		return 0, err
-	}
-
-	n, err = r.from.Read(p)
-	r.left -= time.Since(began)
-	return n, err
 }
 
 func closeAll(files ...*os.File) {

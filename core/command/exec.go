@@ -2,9 +2,11 @@ package command
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"os"
 	"os/exec"
@@ -118,26 +120,18 @@ func (e Exec) runUntil(ctx, deadline context.Context, c Cmd) ([]byte, error) {
 	}
 
 	stderr := &tail{max: maxStderr}
-	child.Stdout = stdout
-	child.Stderr = stderr
 
 	if c.Stdin != nil {
 		child.Stdin = bytes.NewReader(c.Stdin)
 	}
 
-	var output *relay
-	if c.Daemons {
-		output, err = startRelay(stderr)
-		if err != nil {
-			return nil, fmt.Errorf("run %s: %w", c, err)
-		}
-
-		child.Stdout = output.input
-		child.Stderr = output.input
+	finish, err := connectOutput(c, child, stdout, stderr)
+	if err != nil {
+		return nil, fmt.Errorf("run %s: %w", c, err)
 	}
 
 	if err := e.start(child); err != nil {
-		output.close()
+		finish()
 		return nil, fmt.Errorf("run %s: %w", c, err)
 	}
 
@@ -145,7 +139,10 @@ func (e Exec) runUntil(ctx, deadline context.Context, c Cmd) ([]byte, error) {
 	killed := killWhenDone(running, child.Process.Pid, grace, exited)
 	err = child.Wait()
 	close(exited)
-	output.close()
+
+	if isHeld := finish(); isHeld {
+		cmp.Or(e.Log, slog.Default()).Warn("a background process is holding the command's output open", "command", c)
+	}
 
 	interrupted := <-killed
 	switch {
@@ -157,22 +154,32 @@ func (e Exec) runUntil(ctx, deadline context.Context, c Cmd) ([]byte, error) {
 		return nil, timeoutError(c)
 	}
 
-	return e.result(c, err, stdout, stderr)
+	return result(c, err, stdout, stderr)
 }
 
-// result returns output and error for a command that has exited.
-func (e Exec) result(c Cmd, err error, stdout *head, stderr *tail) ([]byte, error) {
-	if errors.Is(err, exec.ErrWaitDelay) {
-		log := e.Log
-		if log == nil {
-			log = slog.Default()
-		}
-
-		log.Warn("a background process is holding the command's output open", "command", c)
-		err = nil
+// connectOutput is capture, or gives a command that starts daemons a relay.
+func connectOutput(c Cmd, child *exec.Cmd, stdout, stderr io.Writer) (finish func() (isHeld bool), err error) {
+	if !c.Daemons {
+		return capture(child, stdout, stderr)
 	}
 
-	if err == nil {
+	output, err := startRelay(stderr)
+	if err != nil {
+		return nil, err
+	}
+
+	child.Stdout = output.input
+	child.Stderr = output.input
+
+	return func() bool {
+		output.close()
+		return false // daemons may keep it
+	}, nil
+}
+
+// result returns output and error for a command that has exited. It need not have read its input.
+func result(c Cmd, err error, stdout *head, stderr *tail) ([]byte, error) {
+	if err == nil || errors.Is(err, exec.ErrWaitDelay) {
 		return stdout.kept.Bytes(), nil
 	}
 

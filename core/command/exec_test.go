@@ -5,9 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"log/slog"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -118,6 +120,37 @@ func TestExec_outputIsCapped(t *testing.T) {
 	exit := new(ExitError)
 	if !errors.As(err, &exit) || len(exit.Stderr) != maxStderr || !strings.HasSuffix(exit.Stderr, "xEND\n") {
 		t.Errorf("standard error: got %d bytes of %v", len(exit.Stderr), err)
+	}
+}
+
+// A host that swaps, or a paused virtual machine, may keep this process from reading for longer than outputDelay.
+func TestCapture_losesNothingWhileTheReaderStalls(t *testing.T) {
+	t.Parallel()
+
+	child := exec.Command("head", "-c", "40000", "/dev/zero") // more than one read, and less than a pipe holds
+	reader, writer := io.Pipe()
+
+	finish, err := capture(child, writer, io.Discard)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	if err := child.Run(); err != nil {
+		t.Fatal(err)
+	}
+
+	go func() {
+		if isHeld := finish(); isHeld {
+			t.Error("it blames a background process")
+		}
+
+		_ = writer.Close()
+	}()
+
+	<-time.After(outputDelay + time.Second)
+
+	if out, _ := io.ReadAll(reader); len(out) != 40000 {
+		t.Errorf("got %d bytes", len(out))
 	}
 }
 

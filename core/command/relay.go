@@ -67,12 +67,8 @@ func startRelay(w io.Writer) (*relay, error) {
 	return r, nil
 }
 
-// close waits for the rest of the output, at most for outputDelay. A nil relay has none.
+// close waits for the rest of the output, at most for outputDelay.
 func (r *relay) close() {
-	if r == nil {
-		return
-	}
-
 	_ = r.input.Close()
 	_ = r.output.SetReadDeadline(time.Now().Add(outputDelay)) //nolint:forbidigo // a deadline of the kernel
 	<-r.copied
