@@ -108,7 +108,7 @@ func (w *countingWriter) check() error {
 
 // ReadDump calls load with what StoreDump has stored. That was only complete if ReadDump succeeds.
 func (r Repository) ReadDump(ctx context.Context, b Backup, load func(context.Context, io.Reader) error) error {
-	return r.dump(ctx, b.ID, dumpFile, func(dump io.Reader) error {
+	return r.dump(ctx, b.ID, func(dump io.Reader) error {
 		if err := load(ctx, dump); err != nil {
 			return err
 		}
@@ -119,4 +119,34 @@ func (r Repository) ReadDump(ctx context.Context, b Backup, load func(context.Co
 
 		return nil
 	})
+}
+
+// dump calls load with the dump in a backup. That is only complete if dump succeeds.
+func (r Repository) dump(ctx context.Context, id string, load func(io.Reader) error) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	input, output := io.Pipe()
+	dumped := make(chan error, 1)
+
+	go func() {
+		err := r.stream(ctx, workDir{}, output, "dump", "--no-lock", id, dumpFile)
+		dumped <- err
+		_ = output.Close()
+	}()
+
+	loadErr := load(input)
+	if loadErr != nil {
+		cancel()
+	}
+
+	_, _ = io.Copy(io.Discard, input)
+
+	// If restic has failed by itself, that explains the bad input.
+	err := <-dumped
+	if loadErr != nil && !errors.Is(err, ErrFailed) {
+		return loadErr
+	}
+
+	return err
 }

@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"golang.org/x/crypto/poly1305" //nolint:staticcheck // restic's format has it
+
+	"github.com/tlspu/keel/backends/jail/confined"
 )
 
 // forgeID changes the ID in the repository's configuration, as anyone can who has its password. See "Keys,
@@ -67,8 +69,10 @@ func TestRepository_aForgedOneChangesNothingOnTheHost(t *testing.T) {
 	_, err = f.List(t.Context(), "data")
 	expectError(t, err, "")
 
-	_, err = f.restore(backup.ID)
-	expectError(t, err, "")
+	if confined.Isolates() {
+		_, err = f.restore(backup.ID)
+		expectError(t, err, "")
+	}
 
 	expectError(t, f.Forget(t.Context(), []string{backup.ID}, true), "")
 

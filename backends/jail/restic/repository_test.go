@@ -50,8 +50,8 @@ func TestRepository_withAScriptedProgram(t *testing.T) {
 
 	read := func(result error) func(Repository) error {
 		return func(r Repository) error {
-			return r.dump(t.Context(), "0123abcd", "/", func(archive io.Reader) error {
-				_, err := io.Copy(io.Discard, archive)
+			return r.dump(t.Context(), "0123abcd", func(dump io.Reader) error {
+				_, err := io.Copy(io.Discard, dump)
 				return errors.Join(err, result)
 			})
 		}

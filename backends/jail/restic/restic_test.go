@@ -17,7 +17,6 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
-	"github.com/tlspu/keel/backends/jail/confined"
 	"github.com/tlspu/keel/backends/jail/restic"
 	"github.com/tlspu/keel/backends/jail/volumefs"
 	"github.com/tlspu/keel/core/wait"
@@ -153,6 +152,8 @@ func (f *fixture) store(series string) (restic.Backup, error) {
 }
 
 func (f *fixture) restore(id string) (dir string, err error) {
+	parts.Need(f.T, "root", "mount")
+
 	dir = f.TempDir()
 
 	return dir, f.Restore(f.Context(), restic.Backup{ID: id}, dir, 1<<40)
@@ -271,6 +272,8 @@ func TestParseConfig_lendsNothingOfTheHost(t *testing.T) {
 func TestRepository_keepsTheTopDirectoryOutOfItsTags(t *testing.T) {
 	const xattrs = "user.token=private"
 
+	parts.Need(t, "root", "mount")
+
 	f := newFixture(t)
 	f.shell("restic init; rm file")
 	expectError(t, volumefs.SetXattrs(f.volume, xattrs), "")
@@ -288,7 +291,7 @@ func TestRepository_keepsTheTopDirectoryOutOfItsTags(t *testing.T) {
 			t.Errorf("got %q, %v", got, err)
 		}
 
-		if len(listed) > 1 || !confined.Isolates() {
+		if len(listed) > 1 {
 			return
 		}
 

@@ -29,6 +29,8 @@ const (
 	spaceInterval = 20 * time.Millisecond
 )
 
+var errNoSandbox = errors.New("restic restores files only in a sandbox: run the agent as root")
+
 // isAtLeast reports whether restic is known to have the version 0.minor or a later one.
 func (r Repository) isAtLeast(ctx context.Context, minor int) bool {
 	var version [2]int
@@ -55,13 +57,10 @@ func (r Repository) checkRestorable(ctx context.Context, dir string, survey volu
 		return refuse("restic would read files such as %.200q once for each of their many hard links: remove some", survey.ManyLinks)
 	case survey.OddXattr != "":
 		return refuse("restic could not restore an extended attribute of %.200q: remove it", survey.OddXattr)
-	case survey.EscapedXattr != "" && !confined.Isolates():
-		return refuse("restic could not restore an extended attribute of %.200q: name it without = and %%",
-			survey.EscapedXattr)
 	case survey.BinaryLink != "" && !r.isAtLeast(ctx, keepsBinaryLinksSince):
 		return refuse("the target of the symlink %.200q is not UTF-8: install restic 0.%d or later",
 			survey.BinaryLink, keepsBinaryLinksSince)
-	case !holesFit && confined.Isolates() && !r.isAtLeast(ctx, restoresHolesSince):
+	case !holesFit && !r.isAtLeast(ctx, restoresHolesSince):
 		return refuse("a restore would fill %d MiB of holes, and %d MiB are free: install restic 0.%d or later",
 			survey.Holes>>20, free>>20, restoresHolesSince)
 	default:
@@ -82,7 +81,7 @@ func (r Repository) Restore(ctx context.Context, b Backup, dir string, budget in
 func (r Repository) restoreFiles(ctx context.Context, b Backup, dir string, budget int64) error {
 	// Without a sandbox, as for an ordinary user, restic restore would write wherever a forged repository tells it to.
 	if !confined.Isolates() {
-		return r.dump(ctx, b.ID, "/", func(archive io.Reader) error { return filework.Import(ctx, archive, dir, budget) })
+		return errNoSandbox
 	}
 
 	args := []string{"restore", "--no-lock", "--quiet", "--target", ".", b.ID}
@@ -131,36 +130,6 @@ func WithinBudget(ctx context.Context, dir string, budget int64, fill func(conte
 	err := fill(ctx)
 	if errors.Is(err, context.Canceled) {
 		return context.Cause(ctx)
-	}
-
-	return err
-}
-
-// dump calls extract with a file of a backup, or a directory as a tar archive. That is only complete if dump succeeds.
-func (r Repository) dump(ctx context.Context, id, path string, extract func(io.Reader) error) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-
-	archive, output := io.Pipe()
-	dumped := make(chan error, 1)
-
-	go func() {
-		err := r.stream(ctx, workDir{}, output, "dump", "--no-lock", "--archive", "tar", id, path)
-		dumped <- err
-		_ = output.Close()
-	}()
-
-	extractErr := extract(archive)
-	if extractErr != nil {
-		cancel()
-	}
-
-	_, _ = io.Copy(io.Discard, archive)
-
-	// If restic has failed by itself, that explains the bad archive.
-	err := <-dumped
-	if extractErr != nil && !errors.Is(err, ErrFailed) {
-		return extractErr
 	}
 
 	return err

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"runtime"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -21,12 +22,11 @@ func TestStore_refusesWhatWouldNotRestore(t *testing.T) {
 	recent, _ := scripted(t, "echo restic 0.18.1")
 
 	for survey, refusals := range map[volumefs.Survey][2]bool{
-		{}:                  {},
-		{ManyLinks: "a"}:    {true, true},
-		{OddXattr: "a"}:     {true, true},
-		{EscapedXattr: "a"}: {!confined.Isolates(), !confined.Isolates()},
-		{BinaryLink: "a"}:   {true, false},
-		{Holes: 1 << 60}:    {confined.Isolates(), false},
+		{}:                {},
+		{ManyLinks: "a"}:  {true, true},
+		{OddXattr: "a"}:   {true, true},
+		{BinaryLink: "a"}: {true, false},
+		{Holes: 1 << 60}:  {true, false},
 	} {
 		for i, r := range []Repository{old, recent} {
 			if err := r.checkRestorable(t.Context(), "/", survey); (err != nil) != refusals[i] {
@@ -61,6 +61,25 @@ func TestRestore_confinesAMisledProgram(t *testing.T) {
 
 	if err != nil || string(left) != "limit" || string(limit) != fmt.Sprintln(confined.MaxMemory()>>10) {
 		t.Errorf("got %v, the files %q and the limit %q", err, left, limit)
+	}
+}
+
+func TestRestore_refusesWithoutASandbox(t *testing.T) {
+	r, calls := scripted(t, "")
+	dir := t.TempDir()
+	result := make(chan error)
+
+	go func() {
+		runtime.LockOSThread() // for good, because the thread loses its capabilities
+
+		var none [2]unix.CapUserData
+
+		err := unix.Capset(&unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, &none[0])
+		result <- errors.Join(err, r.Restore(t.Context(), Backup{}, dir, 1<<40))
+	}()
+
+	if err := <-result; !errors.Is(err, errNoSandbox) || calls() != "" {
+		t.Errorf("got %v after the calls %q", err, calls())
 	}
 }
 

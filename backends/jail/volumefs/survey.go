@@ -44,10 +44,9 @@ type Survey struct {
 	Holes int64
 
 	// Each of these is the path of one such file, or empty.
-	BinaryLink   string // a symlink whose target is not UTF-8
-	OddXattr     string // the name of an attribute is not UTF-8, or belongs to a security module other than SELinux
-	EscapedXattr string // the name of an attribute needs an escape in a tar archive
-	ManyLinks    string // reading each name of such files would take far longer than reading the data
+	BinaryLink string // a symlink whose target is not UTF-8
+	OddXattr   string // the name of an attribute is not UTF-8, or belongs to a security module other than SELinux
+	ManyLinks  string // reading each name of such files would take far longer than reading the data
 }
 
 // Examine surveys a directory that does not change. It returns ErrOverLimit for a long path, and for holes that would
@@ -122,10 +121,6 @@ func (s *surveyor) add(name string) error {
 		ofModule := strings.HasPrefix(xattr, "security.") && xattr != "security.selinux" && !isPortable(xattr)
 		if ofModule || !utf8.ValidString(xattr) {
 			s.OddXattr = name
-		}
-
-		if strings.Contains(xattr, "=") || unescapeXattr(xattr) != xattr {
-			s.EscapedXattr = name
 		}
 	}
 

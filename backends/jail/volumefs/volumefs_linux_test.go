@@ -428,7 +428,7 @@ func TestExamine(t *testing.T) {
 	shell(t, dir, "truncate -s 1G a; ln a b; touch c d; ln -s \xff e; setfattr -n user.\xff c; setfattr -n user.= d")
 
 	got, err := volumefs.Examine(t.Context(), dir)
-	want := volumefs.Survey{Data: 6 * 4096, Holes: 1 << 30, OddXattr: "c", EscapedXattr: "d", BinaryLink: "e"}
+	want := volumefs.Survey{Data: 6 * 4096, Holes: 1 << 30, OddXattr: "c", BinaryLink: "e"}
 
 	if err != nil || got != want {
 		t.Errorf("got %+v, %v", got, err)
