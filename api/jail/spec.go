@@ -454,7 +454,7 @@ func (Network) fields() []field {
 		},
 		{
 			Key: "internalNetworks",
-			Description: "Linux only: those of its networks that lead nowhere else. A jail that has no others reaches " +
+			Description: "Those of its networks that lead nowhere else. A jail that has no others reaches " +
 				"neither its host nor other machines.",
 			Since:  1,
 			Change: InPlace,

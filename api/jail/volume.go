@@ -31,7 +31,7 @@ func (Volume) fields() []field {
 		{
 			Key: "name",
 			Description: "Valid on the whole host. Jails that share a volume must declare the same size, and " +
-				"cannot mount another volume inside it.",
+				"only those of one Linux application can mount another volume inside it.",
 			Since:  1,
 			Schema: matching(labelPattern),
 		},

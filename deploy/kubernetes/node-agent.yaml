@@ -29,7 +29,7 @@ spec:
       # Commands run in the namespaces of PID 1, so that systemd restarts services.
       hostPID: true
       # The agent must be able to receive the fix for a change that broke the pod network.
-      # To bypass kube-proxy as well, see docs/guides/api-server-address.md.
+      # To bypass kube-proxy as well, see docs/guides/install.md#reach-the-api-server-without-kube-proxy.
       hostNetwork: true
       dnsPolicy: Default
       nodeSelector:

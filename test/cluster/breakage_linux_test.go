@@ -166,6 +166,6 @@ func (f *fixture) testBrokenNetwork(t *testing.T) {
 	n.Exec(t, "rm", "/etc/cni/net.d/10-pods.conflist")
 	kubetest.Await(t, "the Node is NotReady without CNI", func() bool { return !f.NodeReady(t, n) })
 	f.run(t, "kubectl delete endpointslice kubernetes")
-	f.follow(t, "guides/api-server-address.md", "Reach the API server without kube-proxy") // starts new agent pods
+	f.follow(t, "guides/install.md", "Reach the API server without kube-proxy") // starts new agent pods
 	setForwarding("0")
 }

@@ -132,7 +132,7 @@ func (f *fixture) testUninstall(t *testing.T) {
 			f.Nodes[0].Exec(t, "stat", "-c", "%n %i %z", "/etc/motd", kataFile, "/run/k0s.starts")
 	}
 	before := state()
-	f.followAndCompare(t, quickStart, "Uninstall")
+	f.followAndCompare(t, "guides/install.md", "Uninstall")
 	expectMatch(t, f.run(t, "kubectl get pods -A -l app.kubernetes.io/name -o name"), "^$")
 	f.follow(t, kataGuide, "Install the agent")
 	f.run(t, "kubectl wait nodeconfig/motd kataconfig/kata --for=condition=Ready --timeout=2m")
@@ -146,7 +146,7 @@ func (f *fixture) testUninstall(t *testing.T) {
 }
 
 func (f *fixture) testRemove(t *testing.T) {
-	f.followAndCompare(t, quickStart, "Remove everything")
+	f.followAndCompare(t, "guides/install.md", "Remove everything")
 	expectK0sRestarts(t, f.Nodes[0], 3)
 	for _, n := range f.Nodes {
 		expectMatch(t, hostFile(t, n, kataFile), "^$")

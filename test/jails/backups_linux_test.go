@@ -97,13 +97,13 @@ func TestBackups(t *testing.T) {
 	t.Log("the host is lost")
 	network.Cut(t, node.Host)
 
-	spare.prints(spare.commands(backupGuide, "Recover after losing a host"), "recovered postgres-data from backup")
+	spare.prints(spare.commands(lostNodeGuide, "Recover after losing a host"), "recovered postgres-data from backup")
 
 	psql := strings.Replace(observer.psql, "192.0.2.1", "192.0.2.3", 1)
 	peer.eventually(psql + " -c 'table rows' >found")
 	peer.prints("test -s backed-up; sort found | comm -23 backed-up -", "^$")
 
-	peer.prints(resticVariables+peer.commands(backupGuide, "Restore without Keel")+"cat data/PG_VERSION", `\n\d+$`)
+	peer.prints(resticVariables+peer.commands(lostNodeGuide, "Restore without Keel")+"cat data/PG_VERSION", `\n\d+$`)
 }
 
 func testBadBackups(node host) {

@@ -6,8 +6,6 @@ import (
 	"testing"
 )
 
-const copiesGuide = "docs/guides/jail-volume-copies.md"
-
 // TestVolumeIdentity takes the disks of a single host away, damages them and clones them.
 func TestVolumeIdentity(t *testing.T) {
 	t.Parallel()
@@ -65,7 +63,7 @@ func TestVolumeIdentity(t *testing.T) {
 
 	node.sh(forget)
 	node.prints(`export RESTIC_REPOSITORY=/srv/backups/app RESTIC_PASSWORD=change-this-too
-		`+strings.ReplaceAll(node.commands(backupGuide, "With only the repository"), "shop", "app"),
+		`+strings.ReplaceAll(node.commands(lostNodeGuide, "With only the repository"), "shop", "app"),
 		`(?s)\ndata +\w{8} +app .*\nlog .*recovered data .*recovered log`)
 	node.prints(apply+" >/dev/null 2>&1; "+read, "^precious$")
 
@@ -101,8 +99,8 @@ func TestVolumeCopies(t *testing.T) {
 	d.retry("get volumes | grep 'is in doubt'")
 	d.Append("node-1", 2)
 
-	d.prints(asOperator+d.commands(copiesGuide, "Compare the copies"), `node-1 +\w{8} +1 .*in use +in doubt\nnode-3 +\w{8} +1 `)
-	d.prints(asOperator+d.commands(copiesGuide, "Choose one"), "counts, at epoch 2")
+	d.prints(asOperator+d.commands(lostNodeGuide, "Compare the copies"), `node-1 +\w{8} +1 .*in use +in doubt\nnode-3 +\w{8} +1 `)
+	d.prints(asOperator+d.commands(lostNodeGuide, "Choose one"), "counts, at epoch 2")
 	d.Append("node-1", 3)
 	d.BackUp()
 

@@ -108,7 +108,7 @@ func testRPM(t *testing.T, dist string) {
 	expectMatch(t, sh("rpm -V keel; "+inUse), "^$")
 
 	// A reinstallation runs the same scripts as an upgrade.
-	sh(commands(t, "guides/node-agent-without-kubernetes.md", "Run the node agent without Kubernetes") + `rpm --reinstall keel-*.rpm
+	sh(commands(t, "guides/install.md", "Run the node agent without Kubernetes") + `rpm --reinstall keel-*.rpm
 until test /proc/$(systemctl show -P MainPID keel-node-agent)/exe -ef /usr/bin/keel; do sleep 0.2; done`)
 	expectMatch(t, sh(inUse), `^keel-node-agent.*running.*\n\S+keel-node-agent.service$`)
 

@@ -76,3 +76,23 @@ func TestDocuments_describeEachKindAlike(t *testing.T) {
 		}
 	}
 }
+
+// A limit belongs beside the step that it affects, or in the reference. This only knows the usual
+// headings, so a list under another one is left to the review.
+func TestDocuments_endNoGuideInExceptions(t *testing.T) {
+	heading := regexp.MustCompile(`(?m)^##+ (.*)`)
+	exceptions := regexp.MustCompile(
+		`(?i)^(limits|limitations|caveats|exceptions|restrictions|known|unsupported|not?|what .*\b(cannot|not))\b`)
+
+	documents(t, func(name, text string) {
+		isGuide := under(name, "docs/guides") || under(name, "docs/tutorials")
+		headings := heading.FindAllStringSubmatch(prose(text), -1)
+		if !isGuide || len(headings) == 0 {
+			return
+		}
+
+		if last := headings[len(headings)-1][1]; exceptions.MatchString(last) {
+			t.Errorf("%s ends in %q. Put each limit beside the step that it affects, or into the reference", name, last)
+		}
+	})
+}
