@@ -148,12 +148,13 @@ func (r *reader) texts(v *Value, to reflect.Value, path Path) {
 
 		text := reflect.New(to.Type().Elem()).Elem()
 		before := len(r.problems)
+		at := path.Key(k.Text)
 
 		if lenient {
-			value = r.asText(value, path.Key(k.Text))
+			value = r.asText(value, at)
 		}
 
-		r.value(value, text, path.Key(k.Text))
+		r.value(value, text, at)
 
 		if len(r.problems) == before {
 			m.SetMapIndex(reflect.ValueOf(k.Text), text)
@@ -165,6 +166,10 @@ func (r *reader) texts(v *Value, to reflect.Value, path Path) {
 
 // asText returns a boolean or a list of strings as a string, and any other value as it is.
 func (r *reader) asText(v *Value, path Path) *Value {
+	if v.IsString() {
+		return v
+	}
+
 	text := Value{Kind: Scalar, Tag: "!!str", Line: v.Line, Column: v.Column}
 	scalar, _ := v.Scalar()
 

@@ -10,6 +10,8 @@ import (
 	"bytes"
 	"errors"
 	"io"
+	"runtime"
+	"slices"
 
 	"gopkg.in/yaml.v3"
 )
@@ -31,8 +33,12 @@ func Read(text []byte) (docs []*Value, err error) {
 		return nil, err
 	}
 
-	crs := endsInCR(text)
-	decoder := yaml.NewDecoder(bytes.NewReader(text))
+	return parseInPieces(text, max(minPiece, len(text)/runtime.GOMAXPROCS(0)))
+}
+
+func (p piece) parse() (docs []*Value, err error) {
+	crs := endsInCR(p.text)
+	decoder := yaml.NewDecoder(bytes.NewReader(p.text))
 
 	for {
 		top := new(yaml.Node)
@@ -41,7 +47,7 @@ func Read(text []byte) (docs []*Value, err error) {
 			return docs, nil
 		}
 		if err != nil {
-			return nil, explain(err, text)
+			return nil, explain(err, p.text)
 		}
 
 		limits := measure{from: top.Line, sizes: map[*yaml.Node]int{}}
@@ -53,7 +59,7 @@ func Read(text []byte) (docs []*Value, err error) {
 			return nil, err
 		}
 
-		values := builder{made: map[*yaml.Node]*Value{}}
+		values := builder{made: map[*yaml.Node]*Value{}, linesBefore: p.linesBefore}
 		items, err := values.value(top.Content[0], false).items()
 		if err != nil {
 			return nil, err
@@ -110,7 +116,10 @@ func ReadOne(text []byte) (*Value, error) {
 
 // A builder converts nodes of the parser to values. An alias becomes the same Value as
 // its anchor.
-type builder struct{ made map[*yaml.Node]*Value }
+type builder struct {
+	made        map[*yaml.Node]*Value
+	linesBefore int
+}
 
 func (b *builder) value(n *yaml.Node, flow bool) *Value {
 	if n.Kind == yaml.AliasNode {
@@ -121,7 +130,7 @@ func (b *builder) value(n *yaml.Node, flow bool) *Value {
 		return v
 	}
 
-	v := &Value{Line: n.Line, Tag: n.ShortTag()}
+	v := &Value{Line: b.linesBefore + n.Line, Tag: n.ShortTag()}
 	if flow {
 		v.Column = n.Column
 	}
@@ -138,6 +147,8 @@ func (b *builder) value(n *yaml.Node, flow bool) *Value {
 		}
 	case yaml.MappingNode:
 		v.Kind = Mapping
+		v.Entries = slices.Grow(v.Entries, len(n.Content)/2)
+
 		for i := 0; i+1 < len(n.Content); i += 2 {
 			key := b.value(n.Content[i], inside)
 			value := b.value(n.Content[i+1], inside)

@@ -14,6 +14,11 @@ import (
 // correctly: the escape \/, surrogate pairs, and characters of strings for which unfit
 // is true. Line breaks do not move. Other documents are returned unchanged.
 func plainJSON(text []byte) []byte {
+	mayHaveJSON := bytes.IndexByte(text, '{') >= 0 || bytes.IndexByte(text, '[') >= 0
+	if !mayHaveJSON {
+		return text
+	}
+
 	if !bytes.Contains(text, []byte("\n---")) {
 		return plainDocument(text)
 	}
