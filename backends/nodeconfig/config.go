@@ -122,9 +122,9 @@ func newConfig(source string, doc v1alpha1.Document, handlers *plugin.Registry[h
 
 	h, _ := handlers.Lookup(nc.Spec.Type) // validateSpec reports an unknown type
 	unknown, known := unknownParams(h, nc.Spec.Params)
-	lenient := handler.Describe(h, nc.Spec.Params).Lenient
+	ignoresSome := len(unknown) > 0 && handler.Describe(h, nc.Spec.Params).Lenient
 
-	if lenient {
+	if ignoresSome {
 		for _, key := range unknown {
 			c.Ignored = append(c.Ignored, "spec.params."+key)
 		}
@@ -139,7 +139,7 @@ func newConfig(source string, doc v1alpha1.Document, handlers *plugin.Registry[h
 
 	if c.Err == nil {
 		var problems document.Problems
-		if lenient && typo != "" {
+		if ignoresSome && typo != "" {
 			checkTypos(&problems, nc.Spec, unknown, known, typo)
 		}
 
@@ -366,19 +366,30 @@ func rejectUnknown(problems *document.Problems, at document.Path, h handler.Hand
 	}
 }
 
-// unknownParams returns the unknown parameters of a spec, and all that its handler supports.
+// unknownParams returns the unknown parameters of a spec, and if there are any, all that its handler supports.
 func unknownParams(h handler.Handler, params map[string]string) (unknown, known []string) {
 	d, ok := h.(handler.Describer)
 	if !ok {
 		return nil, nil
 	}
 
-	for _, p := range d.Params() {
-		known = append(known, p.Name)
+	supported := d.Params()
+
+	for key := range params {
+		if !slices.ContainsFunc(supported, func(p handler.Param) bool { return p.Name == key }) {
+			unknown = append(unknown, key)
+		}
 	}
 
-	given := slices.Sorted(maps.Keys(params))
-	unknown = slices.DeleteFunc(given, func(key string) bool { return slices.Contains(known, key) })
+	if len(unknown) == 0 {
+		return nil, nil
+	}
+
+	slices.Sort(unknown)
+
+	for _, p := range supported {
+		known = append(known, p.Name)
+	}
 
 	return unknown, known
 }

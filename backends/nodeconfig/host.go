@@ -178,12 +178,14 @@ func (h *Host) sequence(
 			return nil, nil, fmt.Errorf("%s.type: %w", at, err)
 		}
 
-		res := h.resource(s, c, resourceHandler, r, books.tracker(r))
+		described := handler.Describe(resourceHandler, r.Params)
+
+		res := h.resource(s, c, resourceHandler, r, described, books.tracker(r))
 		s.resources = append(s.resources, res)
 
 		var written []string
 		if !skipped(r) {
-			written = claims.Files(handler.Describe(resourceHandler, r.Params).Claims())
+			written = claims.Files(described.Claims())
 		}
 
 		afterRestart = afterRestart || res.barrier
@@ -206,10 +208,9 @@ func (h *Host) resource(
 	c *Config,
 	resourceHandler handler.Handler,
 	r v1alpha1.Resource,
+	described handler.Resource,
 	tracker handler.Tracker,
 ) *resource {
-	described := handler.Describe(resourceHandler, r.Params)
-
 	if barrier := described.Barrier; barrier || skipped(r) {
 		nothing := idle{s.id, "when is false"}
 		if barrier {

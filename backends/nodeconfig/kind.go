@@ -133,11 +133,15 @@ func (s documents) id(i int) string {
 
 // claim adds the claims of the NodeConfigs.
 func (s documents) claim(registry *claims.Registry) {
+	entries := make([]claims.Entry, 0, len(s.configs))
+
 	for i, c := range s.configs {
 		if c != nil {
-			registry.Set(s.id(i), c.Claimant())
+			entries = append(entries, claims.Entry{ID: s.id(i), Claimant: c.Claimant()})
 		}
 	}
+
+	registry.SetAll(entries)
 }
 
 // resolve replaces the NodeConfigs with their content for this node.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"slices"
+	"sync"
 
 	"k8s.io/apimachinery/pkg/api/equality"
 
@@ -22,11 +23,16 @@ type ledger struct {
 	store  *inventory.Store
 	note   func(string)
 
-	declared []object
+	// active are the resources that apply to the host, and units those that read their objects.
+	active []v1alpha1.Resource
+	units  restart.Units
 	// skipped are the resources whose when is false.
 	skipped []v1alpha1.Resource
 	// prune is set if the revision that is enforced asks for it.
 	prune bool
+
+	describe  sync.Once
+	described []object // see declared
 
 	list    *inventory.List
 	loadErr error
@@ -52,16 +58,13 @@ func (h *Host) ledger(id string, c *Config, spec v1alpha1.NodeConfigSpec) *ledge
 	for _, r := range spec.AllResources() {
 		if skipped(r) {
 			l.skipped = append(l.skipped, r)
-			continue
+		} else {
+			l.active = append(l.active, r)
 		}
+	}
 
-		for _, o := range l.objects(r) {
-			if len(spec.Services)+len(spec.Reload) > 0 {
-				o.Units = restart.Units{Restart: spec.Services, Reload: spec.Reload}
-			}
-
-			l.declared = append(l.declared, o)
-		}
+	if len(spec.Services)+len(spec.Reload) > 0 {
+		l.units = restart.Units{Restart: spec.Services, Reload: spec.Reload}
 	}
 
 	l.load()
@@ -71,7 +74,24 @@ func (h *Host) ledger(id string, c *Config, spec v1alpha1.NodeConfigSpec) *ledge
 
 func (l *ledger) load() {
 	l.list, l.loadErr = l.store.Load(FileName(l.config.Name))
-	identifyArchives(l.declared, l.list)
+
+	if len(l.list.Entries) > 0 {
+		identifyArchives(l.declared(), l.list)
+	}
+}
+
+// declared returns the objects of the spec. A comparison needs them only if the inventory has entries.
+func (l *ledger) declared() []object {
+	l.describe.Do(func() {
+		for _, r := range l.active {
+			for _, o := range l.objects(r) {
+				o.Units = l.units
+				l.described = append(l.described, o)
+			}
+		}
+	})
+
+	return l.described
 }
 
 // objects returns what a resource manages.
@@ -80,7 +100,7 @@ func (l *ledger) objects(r v1alpha1.Resource) []object {
 }
 
 func (l *ledger) declares(id string) bool {
-	return slices.ContainsFunc(l.declared, func(o object) bool { return o.ID == id })
+	return slices.ContainsFunc(l.declared(), func(o object) bool { return o.ID == id })
 }
 
 // left returns the entries that the spec no longer declares.
@@ -137,7 +157,7 @@ func (l *ledger) next(applied bool) *inventory.List {
 		next.Entries = append(next.Entries, e)
 	}
 
-	for _, o := range l.declared {
+	for _, o := range l.declared() {
 		e := o.Entry
 		if !applied {
 			e.Digest = l.known(e.ID).Digest
@@ -231,14 +251,22 @@ func (l *ledger) dropStaleHistory(ctx context.Context, e inventory.Entry) error 
 // listedBy returns another NodeConfig that declared an object in its last run, or "".
 func (l *ledger) listedBy(id string) (string, error) {
 	lists, err := l.store.Lists()
-
-	for _, list := range lists {
-		if e := list.Find(id); e != nil && !e.Left && list.Name != l.config.Name {
-			return list.Name, nil
-		}
+	if name := l.listedIn(lists, id); name != "" {
+		return name, nil
 	}
 
 	return "", err
+}
+
+// listedIn is listedBy for lists that were read already.
+func (l *ledger) listedIn(lists []*inventory.List, id string) string {
+	for _, list := range lists {
+		if e := list.Find(id); e != nil && !e.Left && list.Name != l.config.Name {
+			return list.Name
+		}
+	}
+
+	return ""
 }
 
 // tolerate turns a failure of the inventory into a warning, unless the NodeConfig relies on it. A full

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync"
 
 	"github.com/tlspu/keel/backends/nodeconfig/inventory"
 	"github.com/tlspu/keel/core/drift"
@@ -28,12 +29,22 @@ func LeftBehind(r drift.Report) (labels []string) {
 
 // leftBehind returns the entries that are no longer declared, and still have to be reported or pruned.
 func (l *ledger) leftBehind(ctx context.Context) []inventory.Entry {
-	entries := slices.DeleteFunc(l.left(), func(e inventory.Entry) bool {
+	entries := l.left()
+	if len(entries) == 0 {
+		return nil
+	}
+
+	lists := sync.OnceValue(func() []*inventory.List {
+		readable, _ := l.store.Lists() // what only an unreadable one declares is still reported
+		return readable
+	})
+
+	entries = slices.DeleteFunc(entries, func(e inventory.Entry) bool {
 		if e.Kept != "" {
 			return !l.isStillKept(ctx, e)
 		}
 
-		return e.Pruned || (!l.prunes(e) && l.isGone(ctx, e))
+		return e.Pruned || (!l.prunes(e) && l.isGone(ctx, e, lists()))
 	})
 
 	// A command that follows other resources is worth mentioning only with them.
@@ -80,8 +91,8 @@ func (l *ledger) isMissing(ctx context.Context, e inventory.Entry) bool {
 }
 
 // isGone reports whether nothing of an entry is known to be left on the host, or another NodeConfig has it.
-func (l *ledger) isGone(ctx context.Context, e inventory.Entry) bool {
-	if holder, _ := l.listedBy(e.ID); holder != "" || l.isMissing(ctx, e) {
+func (l *ledger) isGone(ctx context.Context, e inventory.Entry, lists []*inventory.List) bool {
+	if l.listedIn(lists, e.ID) != "" || l.isMissing(ctx, e) {
 		return true
 	}
 

@@ -238,12 +238,12 @@ func (d decider) heirOfPart(ctx context.Context, e inventory.Entry, o *inventory
 // hasDrift reports whether the NodeConfig itself declares an object, and has yet to change it. Its predecessor
 // may be in the way.
 func (d decider) hasDrift(ctx context.Context, id string) bool {
-	i := slices.IndexFunc(d.ledger.declared, func(o object) bool { return o.ID == id })
+	i := slices.IndexFunc(d.ledger.declared(), func(o object) bool { return o.ID == id })
 	if i < 0 {
 		return false
 	}
 
-	o := d.ledger.declared[i]
+	o := d.ledger.declared()[i]
 	spec := handler.Spec{ID: d.ledger.config.Name, Handler: o.handler, Params: o.described.Params}
 	res := drift.Check(ctx, d.ledger.host.Handlers.Target(spec))
 

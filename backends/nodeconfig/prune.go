@@ -177,7 +177,7 @@ func (p pruner) mustPrecede(s drift.Step, e inventory.Entry) bool {
 		return false
 	}
 
-	return slices.ContainsFunc(p.ledger.declared, func(o object) bool {
+	return slices.ContainsFunc(p.ledger.declared(), func(o object) bool {
 		isApplied := o.Resource == "" || o.Resource == s.Writes[0][0] // the short form has no name
 		isAlike := o.Claim.In == e.Claim.In && (e.Claim.IsPart() || o.Claim.Kind == e.Claim.Kind)
 		needsPlace := e.PruneEarly && isAlike && !accounts.IsAccessFile(e.Claim.In) // the new key comes first

@@ -423,7 +423,7 @@ func TestPrune_removesAKeyOnlyAfterItsSuccessorIsThere(t *testing.T) {
 	for file, want := range map[string]bool{"/etc/motd": true, "/root/.ssh/authorized_keys": false} {
 		successor := object{Entry: inventory.Entry{Claim: handler.Part(file, "line", "new")}}
 		old := inventory.Entry{Claim: handler.Part(file, "line", "old"), PruneEarly: true}
-		p := pruner{ledger: &ledger{declared: []object{successor}}}
+		p := pruner{ledger: &ledger{described: []object{successor}}}
 
 		if got := p.mustPrecede(drift.Step{Writes: []drift.Path{{"new"}}}, old); got != want {
 			t.Errorf("%s: pruned first = %t", file, got)

@@ -196,7 +196,7 @@ func (h *Host) RemovesSecret(c *Config) bool {
 	}
 
 	remaining := map[string]bool{} // by place: whether it still exists
-	for _, o := range l.declared {
+	for _, o := range l.declared() {
 		remaining[placeOf(o.Entry)] = remaining[placeOf(o.Entry)] || !o.Absent
 	}
 

@@ -60,8 +60,8 @@ func (t *tracking) begin(ctx context.Context, req handler.Request, objects []obj
 	}
 
 	for _, o := range objects {
-		if i := slices.IndexFunc(l.declared, func(other object) bool { return o.is(other.Entry) }); i >= 0 {
-			o.ID = l.declared[i].ID // see identifyArchives
+		if i := slices.IndexFunc(l.declared(), func(other object) bool { return o.is(other.Entry) }); i >= 0 {
+			o.ID = l.declared()[i].ID // see identifyArchives
 		}
 
 		change, err := l.change(ctx, req, o, l.known(o.ID).Digest == o.Digest)
@@ -225,7 +225,7 @@ func (l *ledger) update(ctx context.Context) error {
 	}
 
 	// A crash may have kept a change from being sealed.
-	for _, o := range l.declared {
+	for _, o := range l.declared() {
 		known := l.known(o.ID)
 
 		hasNewParams := (known.ID != "" || o.IsScript()) && known.Digest != o.Digest

@@ -70,7 +70,9 @@ func (r Report) InSync() bool { return r.Count(Drift)+r.Count(Unreadable) == 0 }
 // wins. A declared Skip applies to all fields below it. Undeclared fields that are nil
 // or Unknown are omitted.
 func Compare(declared, observed State) Report {
-	seen := index(observed)
+	seen := make(map[string]Field, len(observed)) // here, a small one stays on the stack
+	index(seen, observed)
+
 	var skipped []Path
 	known := make(map[string]bool, len(declared))
 	report := make(Report, 0, len(declared))
@@ -202,8 +204,7 @@ func covered(prefixes []Path, p Path) bool {
 // index maps each observed path to its field, in canonical form. A value takes
 // precedence over an Unknown at the same path. Reasons of several Unknowns are joined.
 // Two different values become an Unknown: the reader contradicts itself.
-func index(observed State) map[string]Field {
-	seen := make(map[string]Field, len(observed))
+func index(seen map[string]Field, observed State) {
 	for _, field := range observed {
 		field.Value = Canon(field.Value)
 		key := field.Path.key()
@@ -214,8 +215,6 @@ func index(observed State) map[string]Field {
 
 		seen[key] = field
 	}
-
-	return seen
 }
 
 // mergeObservations returns the field for a path that was observed twice.

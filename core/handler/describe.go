@@ -119,7 +119,10 @@ func (r Resource) Claims() (claims []Claim) {
 	shared := ""
 
 	for _, o := range r.Objects {
-		for _, claim := range append([]Claim{o.ID}, o.Also...) {
+		own := append(make([]Claim, 0, 4), o.ID) // on the stack
+		own = append(own, o.Also...)
+
+		for _, claim := range own {
 			if claim.IsPart() && claim.In != shared {
 				shared = claim.In
 				claims = append(claims, Shared(shared))

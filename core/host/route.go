@@ -33,7 +33,9 @@ func (v *View) routeTo(file string) (dir string, ok bool) {
 		return "", false
 	}
 
-	dir = strings.TrimPrefix(path.Dir(file), "/")
+	dir, _ = path.Split(file)
+	dir = strings.Trim(dir, "/")
+
 	return dir, dir != ""
 }
 
@@ -64,8 +66,8 @@ func (w *walk) followRoute(file string) (rest string) {
 
 	w.at.close()
 	w.at = directory{fd: fd, uid: info.UID, gid: info.GID, id: info.id}
-	w.above = slices.Clone(route.above)
-	w.names = slices.Clone(route.names)
+	w.above = slices.Clip(route.above) // shared, so an append must copy them
+	w.names = slices.Clip(route.names)
 	w.tookRoute = true
 
 	return path.Base(file)
@@ -84,9 +86,19 @@ func (w *walk) rememberRoute(file string) {
 
 // lacks reports with one system call that a path is missing, as most of Keel's records are. It is false if only a walk
 // can tell, as behind a symlink. The owners on the way do not matter: who could move a directory could remove the file.
-func (v *View) lacks(file string) bool {
+func (v *View) lacks(file string) bool { return errors.Is(v.probe(file), unix.ENOENT) }
+
+// IsDirect reports with one system call that a path has no symlink, not even at its end. It is false if only a walk
+// can tell, as without RememberRoutes.
+func (v *View) IsDirect(file string) bool {
+	err := v.probe(file)
+	return err == nil || errors.Is(err, unix.ENOTDIR) || errors.Is(err, unix.ENOENT)
+}
+
+// probe returns the error of opening a path as a directory, without following any symlink.
+func (v *View) probe(file string) error {
 	if _, ok := v.routeTo(file); !ok {
-		return false
+		return errors.ErrUnsupported
 	}
 
 	top := v.top()
@@ -97,5 +109,5 @@ func (v *View) lacks(file string) bool {
 		closeFD(fd)
 	}
 
-	return errors.Is(err, unix.ENOENT)
+	return err
 }

@@ -144,3 +144,61 @@ func TestRememberRoutes_onlyWhatIsMissingCountsAsMissing(t *testing.T) {
 		_ = file.Close() // it may be nil
 	}
 }
+
+// viewWithLinks returns a view that remembers routes, on a root with a symlink of each kind.
+func viewWithLinks(t *testing.T) *View {
+	t.Chdir(t.TempDir())
+
+	view, err := OpenView(".")
+
+	err = errors.Join(
+		err,
+		os.MkdirAll("a/b", 0o755),
+		os.Mkdir("a/other", 0o755),
+		os.WriteFile("a/other/file", nil, 0o644),
+		os.Symlink("../other/file", "a/b/to-file"),
+		os.Symlink("../other", "a/b/to-dir"),
+		os.Symlink("missing", "a/b/dangling"),
+	)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	t.Cleanup(func() { _ = view.Close() })
+	view.RememberRoutes()
+
+	return view
+}
+
+func TestIsDirect_missesNoSymlink(t *testing.T) {
+	view := viewWithLinks(t)
+
+	for file, want := range map[string]bool{
+		"/a/other":            true,
+		"/a/other/file":       true,
+		"/a/missing/file":     true,
+		"/a/b/to-file":        false,
+		"/a/b/to-dir":         false,
+		"/a/b/to-dir/file":    false,
+		"/a/b/to-dir/missing": false,
+		"/a/b/dangling":       false,
+	} {
+		if got := view.IsDirect(file); got != want {
+			t.Errorf("%s: got %t", file, got)
+		}
+	}
+}
+
+func TestRememberRoutes_aWalkThatLeavesARouteDoesNotChangeIt(t *testing.T) {
+	view := viewWithLinks(t)
+
+	for _, step := range []struct{ file, want string }{
+		{"/a/b/file", "/a/b/file"},
+		{"/a/b/to-file", "/a/other/file"},
+		{"/a/b/file", "/a/b/file"},
+	} {
+		if got, err := view.Resolve(step.file); got != step.want {
+			t.Errorf("%s: got %q, %v", step.file, got, err)
+		}
+	}
+}

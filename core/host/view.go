@@ -170,7 +170,7 @@ func (v *View) read(path string, max int64) ([]byte, error) {
 // closes it.
 func (v *View) Open(path string) (*os.File, error) {
 	if v.lacks(path) {
-		return nil, fmt.Errorf("open %s: %w", path, unix.ENOENT)
+		return nil, &fs.PathError{Op: "open", Path: path, Err: unix.ENOENT}
 	}
 
 	p, err := v.walk(path, walkOptions{follow: true})

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"runtime"
+	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -407,8 +408,8 @@ func (w *walk) up() error {
 
 	w.at.close()
 	w.at = directory{fd: fd, uid: info.UID, gid: info.GID, id: info.id}
-	w.above = w.above[:n-1]
-	w.names = w.names[:n-1]
+	w.above = slices.Clip(w.above[:n-1]) // they may be those of a route
+	w.names = slices.Clip(w.names[:n-1])
 
 	return nil
 }

@@ -66,7 +66,8 @@ func (o *observation) content(b []byte) any {
 }
 
 func digest(b []byte) string {
-	return fmt.Sprintf("sha256:%x (%d bytes)", sha256.Sum256(b), len(b))
+	sum := sha256.Sum256(b)
+	return fmt.Sprintf("sha256:%x (%d bytes)", sum[:], len(b))
 }
 
 func (o *observation) field(name string, declared, observed any) {

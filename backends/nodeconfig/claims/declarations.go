@@ -31,8 +31,10 @@ func (d Declarations) Add(h handler.Handler, params map[string]string, reactions
 		}
 
 		sum := handler.Digest(parts...)
-		for _, claim := range Known(o.Claims()) {
-			d[claim] = declaration(sum)
+		for _, claim := range o.Claims() {
+			if isKnown(claim) {
+				d[claim] = declaration(sum)
+			}
 		}
 	}
 }

@@ -5,10 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"runtime"
 	"slices"
 	"sync"
 	"time"
 
+	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/systemd"
@@ -84,7 +86,40 @@ func (r *Registry) Set(id string, config *Claimant) {
 	r.set(id, config)
 }
 
+// An Entry is a claimant with its ID.
+type Entry struct {
+	ID       string
+	Claimant *Claimant
+}
+
+// SetAll is Set for each entry. It resolves their paths concurrently.
+func (r *Registry) SetAll(entries []Entry) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	resolved := make([][]claim, len(entries))
+	workers := runtime.GOMAXPROCS(0)
+
+	drift.Parallel(workers, workers, func(first int) {
+		paths := resolver{view: r.view, directories: map[string]resource{}}
+
+		for i := first; i < len(entries); i += workers {
+			config := entries[i].Claimant
+			resolved[i] = paths.declared(config.Claims, config.Declarations)
+		}
+	})
+
+	for i, e := range entries {
+		r.setResolved(e.ID, e.Claimant, resolved[i])
+	}
+}
+
 func (r *Registry) set(id string, config *Claimant) {
+	paths := resolver{view: r.view, directories: r.directories}
+	r.setResolved(id, config, paths.declared(config.Claims, config.Declarations))
+}
+
+func (r *Registry) setResolved(id string, config *Claimant, resolved []claim) {
 	m := r.members[id]
 	if m == nil {
 		m = &member{id: id, config: new(Claimant)}
@@ -98,12 +133,12 @@ func (r *Registry) set(id string, config *Claimant) {
 	claimsChanged := !config.Partial && !slices.Equal(config.Claims, m.known)
 	r.unsaved = r.unsaved || recreated || claimsChanged
 
-	paths := resolver{view: r.view, directories: r.directories}
 	m.config = config
-	m.claims = paths.declared(config.Claims, config.Declarations)
+	m.claims = resolved
 	m.seen = r.changes
 
 	if config.Partial {
+		paths := resolver{view: r.view, directories: r.directories}
 		m.claims = append(m.claims, paths.declared(m.known, config.Declarations.Over(config.Claims, m.declared))...)
 	} else {
 		m.known = config.Claims

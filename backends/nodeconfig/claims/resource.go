@@ -35,7 +35,9 @@ func (r resolver) location(claim handler.Claim) string {
 // of resolves claims that nobody can share by declaring the same.
 func (r resolver) of(list []handler.Claim) []claim { return r.declared(list, nil) }
 
-func (r resolver) declared(list []handler.Claim, declarations Declarations) (claims []claim) {
+func (r resolver) declared(list []handler.Claim, declarations Declarations) []claim {
+	claims := make([]claim, 0, len(list))
+
 	for _, named := range list {
 		for _, on := range r.resources(named) {
 			claims = append(claims, claim{
@@ -77,7 +79,7 @@ func (r resolver) resources(claim handler.Claim) []resource {
 
 // file resolves symlinks in name, falling back to the path itself.
 func (r resolver) file(name string) resource {
-	if r.view != nil {
+	if r.view != nil && !r.view.IsDirect(name) {
 		if at, err := r.view.Place(name); err == nil {
 			return resource{at.Directory, "/" + at.Name}
 		}

@@ -12,6 +12,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -267,7 +268,7 @@ func sections(root *cobra.Command) []string {
 // that are not settings. It warns of settings without the subcommand in their name.
 // Empty variables are ignored.
 func (l *Loader) checkEnvironment(cmd *cobra.Command, section string) error {
-	known := envNames(cmd.Root())
+	known := sync.OnceValue(func() []string { return envNames(cmd.Root()) }) // it sorts the flags of all commands
 	mine := envNames(cmd)
 	var errs []error
 
@@ -278,7 +279,7 @@ func (l *Loader) checkEnvironment(cmd *cobra.Command, section string) error {
 			continue
 		}
 
-		if slices.Contains(known, name) || serviceLink().MatchString(name) {
+		if slices.Contains(known(), name) || serviceLink().MatchString(name) {
 			continue
 		}
 

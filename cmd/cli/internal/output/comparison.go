@@ -242,7 +242,7 @@ func (c *Comparison) text(p report.Painter) string {
 			&b,
 			"%s: %s (%s)\n",
 			apidoc.Printable(f.Field),
-			p.Paint(colors[f.Status], fmt.Sprint(f.Status)),
+			p.Paint(colors[f.Status], string(f.Status)),
 			apidoc.Printable(f.detail()),
 		)
 
@@ -271,6 +271,10 @@ func (c *Comparison) text(p report.Painter) string {
 // detail returns the values or the reason.
 func (f field) detail() string {
 	declared := drift.Text(f.Declared)
+	if f.Status == drift.Same {
+		return report.ShortDigests(declared)
+	}
+
 	observed := drift.Text(f.Observed)
 	shortDeclared := report.ShortDigests(declared)
 	shortObserved := report.ShortDigests(observed)
@@ -282,8 +286,6 @@ func (f field) detail() string {
 
 	var about string
 	switch f.Status {
-	case drift.Same:
-		about = declared
 	case drift.Drift:
 		about = fmt.Sprintf("declared %s, observed %s", declared, observed)
 		for _, text := range []string{f.Note, f.Hint} {

@@ -16,6 +16,10 @@ type Selection struct {
 
 // Apply marks the fields that the filters exclude as not compared.
 func (s Selection) Apply(r drift.Result) drift.Result {
+	if len(s.Only)+len(s.Ignore) == 0 {
+		return r
+	}
+
 	r.Before = slices.Clone(r.Before)
 	for i, f := range r.Before {
 		if f.Verdict != drift.NotCompared && s.excludes(fieldName(r.Target, f.Path)) {
