@@ -179,8 +179,9 @@ func (r Restarted) String() string { return compactRecord(r) }
 
 // Values of Failure.Reason.
 const (
-	WriteFailed   = "WriteFailed"
-	RestartFailed = "RestartFailed"
+	WriteFailed     = "WriteFailed"
+	RestartFailed   = "RestartFailed"
+	NotManagedByK0s = "NotManagedByK0s"
 )
 
 // MaxFailureMessage is the maximum length of Failure.Message in bytes.
@@ -203,9 +204,9 @@ func ParseFailure(text string) (Failure, error) {
 		{
 			name:    "reason",
 			value:   &f.Reason,
-			maxLen:  len(RestartFailed),
-			pattern: `^(WriteFailed|RestartFailed)$`,
-			message: "must be WriteFailed or RestartFailed",
+			maxLen:  len(NotManagedByK0s),
+			pattern: `^(WriteFailed|RestartFailed|NotManagedByK0s)$`,
+			message: "must be WriteFailed, RestartFailed or NotManagedByK0s",
 		},
 		{
 			name:    "message",

@@ -27,6 +27,7 @@ const (
 	reasonConflict           = "Conflict"
 	reasonWriteFailed        = kata.WriteFailed
 	reasonRestartFailed      = kata.RestartFailed
+	reasonNotManagedByK0s    = kata.NotManagedByK0s
 	reasonRolloutHalted      = "RolloutHalted"
 	reasonRolloutStalled     = "RolloutStalled"
 	reasonNodeDown           = "NodeDown"

@@ -11,6 +11,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/tlspu/keel/api/kata"
+	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/test/statetest"
 )
 
@@ -268,5 +269,16 @@ func TestConflict_exclusiveClaimOnAnotherControllersNode(t *testing.T) {
 	const want = "owned by ScheduledMachine x/edge/y"
 	if got := conflict(n, exclusive); got != want {
 		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestSummaryReason_namesEachFailureOfAnAgent(t *testing.T) {
+	c := kataClaim{claim: claim{source: sourceStatus{reason: reasonReady}}}
+	counts := v1alpha1.NodeCounts{Matched: 1, Failed: 1}
+
+	for _, want := range []string{kata.WriteFailed, kata.RestartFailed, kata.NotManagedByK0s} {
+		if got, _ := c.summaryReason(counts, map[string]string{want: "a: why"}); got != want {
+			t.Errorf("got %s, want %s", got, want)
+		}
 	}
 }

@@ -147,7 +147,10 @@ func (c *kataClaim) summaryReason(counts v1alpha1.NodeCounts, examples map[strin
 		return reasonNoNodes, "spec.nodeSelector matches no node"
 	}
 
-	byImportance := []string{reasonNodeDown, reasonConflict, reasonWriteFailed, reasonRestartFailed, reasonPending}
+	byImportance := []string{
+		reasonNodeDown, reasonConflict, reasonWriteFailed, reasonRestartFailed, reasonNotManagedByK0s, reasonPending,
+	}
+
 	for _, reason := range byImportance {
 		if example := examples[reason]; example != "" {
 			return reason, fmt.Sprintf("%d of %d nodes are ready; %s", counts.Ready, counts.Matched, example)
@@ -159,7 +162,7 @@ func (c *kataClaim) summaryReason(counts v1alpha1.NodeCounts, examples map[strin
 
 // during returns the summary for a KataConfig with an unfinished rollout. progress may be nil.
 func (s kataSummary) during(progress *v1alpha1.RolloutProgress) kataSummary {
-	concernsNodes := s.reason == reasonReady || s.reason == reasonPending || s.reason == reasonRestartFailed
+	concernsNodes := slices.Contains([]string{reasonReady, reasonPending, reasonRestartFailed, reasonNotManagedByK0s}, s.reason)
 	if progress == nil || progress.State == v1alpha1.RolloutFinished || !concernsNodes {
 		return s
 	}

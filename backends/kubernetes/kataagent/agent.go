@@ -14,6 +14,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/tlspu/keel/api/kata"
 	"github.com/tlspu/keel/backends/kubernetes/internal/cri"
 	"github.com/tlspu/keel/backends/kubernetes/internal/katasource"
 	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
@@ -48,7 +49,7 @@ const (
 	reasonFailed    = "KataConfigFailed"
 	reasonRecovered = "KataConfigRecovered"
 	reasonNote      = "KataConfigNote"
-	reasonIgnored   = "NotManagedByK0s"
+	reasonIgnored   = kata.NotManagedByK0s
 )
 
 // agent delivers the drop-in to one node.
@@ -485,23 +486,14 @@ func (a *agent) logPlan(steps []drift.Outcome) {
 
 // warnIfIgnored warns once if k0s does not import the drop-in.
 func (a *agent) warnIfIgnored() {
-	file, err := readFile(a.tree)
-
-	ignored := false
-	if err == nil && file.exists {
-		ignored, err = ignoredByK0s(a.tree, a.containerd().major(a.tree))
-	}
-
-	if err != nil {
-		a.log.Warn("failed to check whether k0s imports the file", "err", err)
+	if a.current == nil {
 		return
 	}
 
+	failure, ignored := a.current.importFailure()
 	if ignored && !a.ignored {
-		const message = "k0s ignores the file, because " + directory +
-			"/containerd.toml has no line \"# k0s_managed=true\": remove that file, or import " + path + " there"
-		a.log.Warn(reasonIgnored, "note", message)
-		a.event(corev1.EventTypeWarning, reasonIgnored, message)
+		a.log.Warn(reasonIgnored, "note", failure.Message)
+		a.event(corev1.EventTypeWarning, reasonIgnored, failure.Message)
 	}
 
 	a.ignored = ignored

@@ -31,12 +31,8 @@ func (t *target) publishResult(ctx context.Context, runErr error) error {
 		runErr = t.rollout.Held
 	}
 
-	published, exists := t.node.keys[kata.FailureAnnotation]
 	if runErr == nil {
-		if !exists {
-			return nil
-		}
-		return t.patchNode(ctx, map[string]any{kata.FailureAnnotation: nil})
+		return t.publishDelivery(ctx)
 	}
 
 	failure := kata.Failure{Hash: t.desired.hash(), Unit: t.unit(), Reason: kata.WriteFailed}
@@ -52,12 +48,10 @@ func (t *target) publishResult(ctx context.Context, runErr error) error {
 		failure.Reason = kata.RestartFailed
 	}
 
-	message := report.OneLine(runErr)
-	message = message[:min(len(message), kata.MaxFailureMessage)]
-	failure.Message = strings.ToValidUTF8(message, "") // the cut may have split a character
+	failure.Message = failureMessage(runErr)
 
 	// Keep the first message. Journal lines differ on every retry, and Node updates are expensive.
-	if previous, err := kata.ParseFailure(published); err == nil {
+	if previous, err := kata.ParseFailure(t.node.keys[kata.FailureAnnotation]); err == nil {
 		if !refused {
 			previous.Message = failure.Message
 		}
@@ -68,6 +62,42 @@ func (t *target) publishResult(ctx context.Context, runErr error) error {
 	}
 
 	return t.patchNode(ctx, map[string]any{kata.FailureAnnotation: failure.String()})
+}
+
+// publishDelivery is publishResult for a run that has succeeded.
+func (t *target) publishDelivery(ctx context.Context) error {
+	published, exists := t.node.keys[kata.FailureAnnotation]
+	failure, ignored := t.importFailure()
+
+	switch {
+	case ignored && published != failure.String():
+		return t.patchNode(ctx, map[string]any{kata.FailureAnnotation: failure.String()})
+	case !ignored && exists:
+		return t.patchNode(ctx, map[string]any{kata.FailureAnnotation: nil})
+	}
+
+	return nil
+}
+
+// importFailure returns the failure to report if there is content, and k0s may ignore it.
+func (t *target) importFailure() (failure kata.Failure, ignored bool) {
+	if t.desired.content == nil {
+		return failure, false
+	}
+
+	err := checkImported(t.tree, t.containerd.major(t.tree))
+	if err == nil {
+		return failure, false
+	}
+
+	return kata.Failure{Hash: t.desired.hash(), Unit: t.unit(), Reason: kata.NotManagedByK0s, Message: failureMessage(err)}, true
+}
+
+func failureMessage(err error) string {
+	message := report.OneLine(err)
+	message = message[:min(len(message), kata.MaxFailureMessage)]
+
+	return strings.ToValidUTF8(message, "") // the cut may have split a character
 }
 
 // waiting reports whether the node needs its turn in a rollout.

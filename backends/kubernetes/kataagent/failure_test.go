@@ -3,6 +3,7 @@ package kataagent
 import (
 	"errors"
 	"os"
+	"path/filepath"
 	"testing"
 
 	"github.com/tlspu/keel/api/kata"
@@ -48,5 +49,49 @@ func TestTarget_publishResult(t *testing.T) {
 				t.Errorf("%s: got %+v after %d patches, want %q (%v) after %d", step.name, got, len(o.Log), step.reason, runErr, step.patches)
 			}
 		})
+	}
+}
+
+func TestTarget_reportsAFileThatK0sIgnores(t *testing.T) {
+	const ignored = kata.NotManagedByK0s
+
+	f := newFixture(t, t.TempDir())
+	source("A")(t, f)
+
+	run := func(config string) *target {
+		err := os.WriteFile(filepath.Join(f.dir, "host", directory, "containerd.toml"), []byte(config), 0o644)
+		target := f.target(t, &fakeAPI{fixture: f}, f.systemd)
+
+		if err := errors.Join(err, ensure(t, target).Err); err != nil {
+			t.Fatal(err)
+		}
+
+		return target
+	}
+
+	expect := func(when, reason string) {
+		f.set(t, func(o *objects) {
+			if got, _ := kata.ParseFailure(o.Keys[kata.FailureAnnotation]); got.Reason != reason {
+				t.Errorf("%s: got %+v, want %q", when, got, reason)
+			}
+		})
+	}
+
+	run("version = 2")
+	expect("as soon as the delivery is recorded", ignored)
+
+	for _, step := range []struct{ config, reason string }{
+		{"version = 2", ignored},
+		{"# k0s_managed=true", ""},
+		{`imports = ["/etc/k0s/other.d/*.toml"]`, ignored},
+		{`imports = ["/etc/k0s/containerd.d/*.toml"]`, ""},
+		{"no TOML", ignored},
+		{`imports = ["containerd.d/kata.toml"]`, ""},
+	} {
+		if err := run(step.config).publishResult(t.Context(), nil); err != nil {
+			t.Fatal(err)
+		}
+
+		expect(step.config, step.reason)
 	}
 }

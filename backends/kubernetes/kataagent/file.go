@@ -4,10 +4,14 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io/fs"
+	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/pelletier/go-toml/v2"
 
 	"github.com/tlspu/keel/api/kata"
 	"github.com/tlspu/keel/backends/kubernetes/internal/katasource"
@@ -112,15 +116,18 @@ func inDirectory(err error) error {
 	return fmt.Errorf("%s: %w", directory, err)
 }
 
-// ignoredByK0s reports whether containerd.toml is user-managed, in which case k0s does
-// not import drop-ins. Since k0s 1.36, which has containerd 2, the marker counts only on the first line.
-func ignoredByK0s(tree *host.Tree, containerd int) (bool, error) {
+var errIgnored = errors.New("k0s ignores the file, because " + directory + "/containerd.toml has no line " +
+	"\"# k0s_managed=true\": remove that file, or import " + path + " there, and then restart k0s")
+
+// checkImported returns an error unless containerd reads the drop-in. k0s adds drop-ins only to a containerd.toml
+// with its marker. Since k0s 1.36, which has containerd 2, that counts only on the first line.
+func checkImported(tree *host.Tree, containerd int) error {
 	text, err := tree.Read("containerd.toml", katasource.MaxSize)
 	if host.IsMissing(err) {
-		return false, nil
+		return nil
 	}
 	if err != nil {
-		return false, inDirectory(err)
+		return fmt.Errorf("whether k0s imports the file is unknown: %w", inDirectory(err))
 	}
 
 	lines := strings.Split(string(text), "\n")
@@ -128,5 +135,28 @@ func ignoredByK0s(tree *host.Tree, containerd int) (bool, error) {
 		lines = lines[:1]
 	}
 
-	return !slices.Contains(lines, "# k0s_managed=true"), nil
+	if slices.Contains(lines, "# k0s_managed=true") {
+		return nil
+	}
+
+	var config struct {
+		Imports []string `toml:"imports"`
+	}
+
+	if toml.Unmarshal(text, &config) != nil || !slices.ContainsFunc(config.Imports, matchesDropIn) {
+		return errIgnored
+	}
+
+	return nil
+}
+
+// matchesDropIn reports whether an import of containerd.toml includes the drop-in.
+func matchesDropIn(pattern string) bool {
+	if !filepath.IsAbs(pattern) {
+		pattern = filepath.Join(directory, pattern)
+	}
+
+	matches, _ := filepath.Match(filepath.Clean(pattern), path) // a malformed pattern imports nothing
+
+	return matches
 }

@@ -47,10 +47,7 @@ func (j *journal) Save(ctx context.Context, r restart.Record) error {
 		}
 	}
 
-	return j.target.patchNode(ctx, map[string]any{
-		kata.AppliedAnnotation:   rec.Hash,
-		kata.RestartedAnnotation: rec.String(),
-	})
+	return j.target.recordApplied(ctx, rec)
 }
 
 // Clear marks the restart as done. During teardown it also releases the Node.

@@ -408,12 +408,23 @@ func (t *target) remove(context.Context) (changed bool, err error) {
 // when adopting it from 5-Spot's agent, or as pending when its origin is unknown.
 func (t *target) record(hash, state string) func(context.Context) (bool, error) {
 	return func(ctx context.Context) (bool, error) {
-		rec := kata.Restarted{Hash: hash, Unit: t.unit(), State: state}
-		return true, t.patchNode(ctx, map[string]any{
-			kata.AppliedAnnotation:   hash,
-			kata.RestartedAnnotation: rec.String(),
-		})
+		return true, t.recordApplied(ctx, kata.Restarted{Hash: hash, Unit: t.unit(), State: state})
 	}
+}
+
+// recordApplied records content as applied, with the state of its restart.
+func (t *target) recordApplied(ctx context.Context, rec kata.Restarted) error {
+	changes := map[string]any{
+		kata.AppliedAnnotation:   rec.Hash,
+		kata.RestartedAnnotation: rec.String(),
+	}
+
+	// In a later patch, this would leave the KataConfig Ready for long enough to end a kubectl wait.
+	if failure, ignored := t.importFailure(); ignored {
+		changes[kata.FailureAnnotation] = failure.String()
+	}
+
+	return t.patchNode(ctx, changes)
 }
 
 // recordIntent records the first write before it happens.
