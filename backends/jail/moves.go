@@ -76,17 +76,23 @@ func (m *Manager) CheckPreparation(name string, spec apijail.Spec) error {
 	return m.CheckArrival(j)
 }
 
-// checkRootHasNoData refuses a jail that has written to a VOLUME of its image which is not in a volume.
+// checkRootHasNoData refuses a jail that has data in a VOLUME of its image which is not in a volume, or could
+// have by the time that its root is destroyed. A program such as Redis writes its first file while it stops.
 func (o *Options) checkRootHasNoData(ctx context.Context, record Record) error {
-	for _, dir := range imageVolumes(record) {
-		file, err := o.findWritten(ctx, record, dir, nil)
-		if err != nil {
-			return err
-		}
+	const remedy = "declare a volume or a tmpfs at that path first"
 
-		if file != "" {
-			return fmt.Errorf("jail %s would lose its data in %s, a VOLUME of the image (such as %q): "+
-				"declare a volume or a tmpfs at that path first", record.name(), dir, file)
+	for _, dir := range record.workload().InRoot(imageVolumes(record)) {
+		file, err := o.findWritten(ctx, record, dir, nil)
+		hasRemedy := apijail.CheckMountPath(dir) == nil // not below /dev, for example
+
+		switch {
+		case err != nil:
+			return err
+		case file != "":
+			return fmt.Errorf("jail %s would lose its data in %s, a VOLUME of the image (such as %q): %s",
+				record.name(), dir, file, remedy)
+		case hasRemedy && !record.Spec.Spec.SecurityContext.ReadOnlyRootFilesystem:
+			return fmt.Errorf("jail %s would lose what it writes to %s, a VOLUME of the image: %s", record.name(), dir, remedy)
 		}
 	}
 

@@ -131,7 +131,7 @@ func TestCopies_touchNothingOfTheOriginal(t *testing.T) {
 
 // withImageVolume returns a host whose jail web has the VOLUME /cache in its root, and has written to that if
 // written says so.
-func withImageVolume(t *testing.T, written func(*fixture) bool) *fixture {
+func withImageVolume(t *testing.T, written func(*fixture) bool, edits ...func(*apijail.Spec)) *fixture {
 	b := newFixture(t)
 	b.wrap = func(d *driver.Driver) {
 		d.FindChanged = func(context.Context, string, string, string, []string) (string, error) {
@@ -153,6 +153,10 @@ func withImageVolume(t *testing.T, written func(*fixture) bool) *fixture {
 		Image: &jailimage.Image{Digest: "sha256:1", Volumes: []string{"/cache"}},
 	}
 
+	for _, edit := range edits {
+		edit(&record.Spec.Spec)
+	}
+
 	b.do(b.machine.AddImage(t.Context(), pool+"/keel/"+record.Image.ID()))
 	b.do(b.store().Save(t.Context(), &record))
 	b.start()
@@ -171,6 +175,25 @@ func TestImageVolume_onlyLeavesTheRootForAVolume(t *testing.T) {
 	b.do(b.manager.RecordRecreate(t.Context(), spec("web", withVolumes("cache"))))
 	b.settle()
 	b.equal("source of the volume", b.content("cache"), []string{"/tank/keel/jails/web"})
+}
+
+func TestImageVolume_thatCouldStillBeWrittenPreventsAMove(t *testing.T) {
+	move := volume.Move{Volumes: []string{"web-data"}}
+	never := func(*fixture) bool { return false }
+
+	b := withImageVolume(t, never)
+	b.says(b.manager.CheckDeparture(t.Context(), move), "would lose what it writes to /cache")
+
+	for name, remedy := range map[string]func(*apijail.Spec){
+		"a tmpfs":          func(s *apijail.Spec) { s.Tmpfs = []apijail.Tmpfs{{MountPath: "/cache"}} },
+		"a volume":         func(s *apijail.Spec) { s.Volumes[0].MountPath = "/cache" },
+		"a read-only root": func(s *apijail.Spec) { s.SecurityContext.ReadOnlyRootFilesystem = true },
+	} {
+		t.Run(name, func(t *testing.T) {
+			b := withImageVolume(t, never, remedy)
+			b.do(b.manager.CheckDeparture(t.Context(), move))
+		})
+	}
 }
 
 func TestImageVolume_thatIsWrittenDuringTheStopKeepsItsRoot(t *testing.T) {

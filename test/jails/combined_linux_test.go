@@ -197,7 +197,15 @@ func TestMove_whileItsJailChanges(t *testing.T) {
 		" --wait")
 	c.fails(asOperator+"keel volume move own node-2", "uses a directory of its host")
 
-	const volumes = "[{name: data, mountPath: /data}]"
+	t.Log("a VOLUME of the image")
+	c.sh(declare("cached", "sleep 1d", "[{name: index, mountPath: /a}]") + " --wait")
+	c.eventually(asOperator + "keel volume move index node-2 2>&1 | grep 'would lose what it writes to /cache'")
+
+	source.sh("keel exec --user root cached -- sh -c 'mkdir -p /cache; echo precious >/cache/dump'")
+	c.eventually(asOperator + "keel volume move index node-2 2>&1 | grep 'would lose its data in /cache'")
+	c.sh(asOperator + "keel delete jail/cached --wait")
+
+	const volumes = "[{name: data, mountPath: /data}], tmpfs: [{mountPath: /cache}]"
 
 	c.sh(declare("app", "sleep 1d", volumes) + " --wait; keel exec app -- sh -c 'echo precious >/data/rows'")
 
@@ -212,16 +220,15 @@ func TestMove_whileItsJailChanges(t *testing.T) {
 
 	source.sh("head -c 30M /dev/urandom >/var/db/keel/data/volumes+data/fs/large")
 
-	t.Log("an update, and data in a VOLUME of the image")
+	t.Log("an update, and a stop")
 
 	resume := beginMove()
 	c.fails(declare("app", "sleep 2d", volumes), "are being moved")
-	source.sh("keel exec --user root app -- sh -c 'mkdir -p /cache; echo precious >/cache/dump'")
-	c.eventually(asOperator + "keel get events | grep 'would lose its data in /cache'")
+	source.sh("keel stop app")
+	c.eventually(asOperator + "keel get events | grep 'jail app is stopped'")
 	resume()
 
-	c.eventually(asOperator + "keel volume move data node-2 2>&1 | grep 'would lose its data in /cache'")
-	source.sh("keel exec --user root app -- rm /cache/dump")
+	source.sh("keel start app")
 
 	t.Log("a deletion")
 

@@ -238,8 +238,7 @@ func (t *transfers) send(task *transferTask, first clusterapi.TransferStep) {
 	t.conclude(task, err)
 }
 
-// awaitFinish keeps checking that the jails can leave. A copy may take hours, in which one of them is stopped, or
-// first writes to a VOLUME of its image.
+// awaitFinish keeps checking that the jails can leave. A copy may take hours, in which one of them is stopped.
 func (t *transfers) awaitFinish(task *transferTask) error {
 	copying, stop := context.WithCancel(task.ctx)
 	defer stop()
