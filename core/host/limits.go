@@ -19,6 +19,28 @@ const (
 	maxNames = 1_000_000
 )
 
+// IsOversized reports whether a change to the content at path would be recorded without a copy. It is false for what
+// cannot be opened, because recording that fails.
+func (v *View) IsOversized(path string, follow bool) bool {
+	p, err := v.walk(path, walkOptions{follow: follow})
+	if err != nil {
+		return false
+	}
+	defer p.close()
+
+	if !p.there || p.info.size <= maxSparse {
+		return false
+	}
+
+	f, err := p.open()
+	if err != nil {
+		return false
+	}
+	defer f.close()
+
+	return f.isOversized()
+}
+
 // isOversized reports whether a regular file must be neither hashed nor copied.
 func (f *file) isOversized() bool {
 	return f.info.size > maxCopied || (f.info.size > maxSparse && f.isMostlyHoles())

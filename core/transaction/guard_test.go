@@ -60,7 +60,7 @@ func TestAdmit_saysBeforehandWhatItCannotPromise(t *testing.T) {
 		"cannot restore it":     {{Path: "/large", Content: []byte{}}},
 	} {
 		f := newFixture(t, Options{DryRun: true})
-		f.Write("/large", "")
+		f.Write("/large", strings.Repeat("x", history.MaxBackup/8)) // or it would be mostly holes
 		f.Must(os.Truncate(f.Root+"/large", history.MaxBackup+1))
 
 		notes := ""
@@ -68,6 +68,28 @@ func TestAdmit_saysBeforehandWhatItCannotPromise(t *testing.T) {
 
 		if f.Must(f.run(fake{effects: effects})); !strings.Contains(notes, want) {
 			t.Errorf("got %q, want %q", notes, want)
+		}
+	}
+}
+
+func TestTransaction_warnsBeforeItReplacesAFileThatItCannotCopy(t *testing.T) {
+	for _, size := range []int64{history.MaxBackup / 2, 1 << 40} {
+		for _, dryRun := range []bool{true, false} {
+			f := newFixture(t, Options{DryRun: dryRun})
+			f.Must(os.Truncate(f.Root+"/etc/motd", size))
+
+			notes := ""
+			f.tx.env.Note = func(_, text string) {
+				if info, _ := f.Tree.Stat("/etc/motd"); info.Size() == size {
+					notes += text
+				}
+			}
+
+			f.Must(f.run(fake{effects: []drift.Effect{{Path: "/etc/motd", Content: []byte("new")}}}))
+
+			if notes != "/etc/motd is too large to copy, so neither a rollback nor keel undo can restore it" {
+				t.Errorf("%d bytes, dry run %t: got %q", size, dryRun, notes)
+			}
 		}
 	}
 }

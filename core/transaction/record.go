@@ -104,7 +104,11 @@ func (t *Transaction) record(ctx context.Context, change host.Change) (err error
 	c.touched = c.touched || !change.IsOwn()
 	change.Document = c.Name
 
-	t.warnOfSize(c, change.Path(), change.Size)
+	if change.Uncopied != "" {
+		t.warnOfLoss(c, change.Uncopied)
+	} else {
+		t.warnOfSize(c, change.Path(), change.Size)
+	}
 
 	for _, log := range t.logs() {
 		change.Source = nil

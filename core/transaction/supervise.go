@@ -66,11 +66,24 @@ func (t *Transaction) warnOfFinalSteps(c *change, steps []drift.Step, effects []
 	}
 
 	for _, e := range effects {
-		if losesContent := e.Absent || e.Content != nil; t.DryRun && losesContent {
-			info, _ := t.tree.Lstat(e.Path) // zero if it is missing
-			t.warnOfSize(c, e.Path, info.Size())
+		losesContent := e.Absent || e.Content != nil || e.Link != ""
+		if !t.DryRun || !losesContent {
+			continue
 		}
+
+		if t.tree.IsOversized(e.Path, e.Follow && !e.Absent) {
+			t.warnOfLoss(c, e.Path)
+			continue
+		}
+
+		info, _ := t.tree.Lstat(e.Path) // zero if it is missing
+		t.warnOfSize(c, e.Path, info.Size())
 	}
+}
+
+// warnOfLoss refuses nothing, or users could block a change, such as the removal of a key, by enlarging their files.
+func (t *Transaction) warnOfLoss(c *change, path string) {
+	t.env.Note(c.Name, path+" is too large to copy, so neither a rollback nor keel undo can restore it")
 }
 
 func (t *Transaction) warnOfSize(c *change, path string, size int64) {
