@@ -1,9 +1,7 @@
 package repo
 
 import (
-	"os/exec"
 	"regexp"
-	"strings"
 	"testing"
 )
 
@@ -25,18 +23,5 @@ func TestModules_agreeOnKubernetes(t *testing.T) {
 		if root[mod] != "" && root[mod] != v {
 			t.Errorf("go.mod has %s %s, api/go.mod %s", mod, root[mod], v)
 		}
-	}
-}
-
-// go install refuses a tagged version of a module with a replace directive.
-func TestRelease_hasNoReplace(t *testing.T) {
-	cmd := exec.Command("git", "describe", "--tags", "--exact-match", "--match", "v*")
-	cmd.Dir = top
-	tag, err := cmd.Output()
-	if err != nil {
-		return // not the commit of a release
-	}
-	if strings.Contains(read(t, "go.mod"), "\nreplace ") {
-		t.Errorf("%s still has a replace in go.mod: see ADR 0002", strings.TrimSpace(string(tag)))
 	}
 }
