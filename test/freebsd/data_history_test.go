@@ -31,7 +31,7 @@ func TestHistories_ofData(t *testing.T) {
 
 		s.enableBackups()
 		s.run("keel apply -f secret.yaml")
-		s.afterwards("keel delete secret backups; rm -f /zroot/keel/base/system/patch")
+		s.afterwards("keel delete secret backups; rm -f export-* /zroot/keel/base/system/patch")
 
 		s.startKeeper(", backup: {secret: backups, every: 1h}")
 		s.guid = s.run(volumeGUID)
@@ -71,7 +71,7 @@ func (s *dataStory) remember(args string) {
 func (s *dataStory) export() {
 	file := fmt.Sprint("export-", len(s.states))
 
-	s.run("keel volume export files >" + file)
+	s.run("keel volume export files " + file)
 	s.remember("import files --replace " + file)
 }
 
