@@ -102,7 +102,7 @@ spec:
       params:
         path: /etc/pf.conf
         marker: "# {mark} Keel filter"
-        after: ^# END Keel translation|^\s*block(\s+(drop|return|in|out|log|\(\w+\)|inet|all|from\s+any\s+to\s+any|on\s+(\S+|\{.*\})))*\s*(#.*)?$
+        after: ^# END Keel translation|^\s*block(\s+(drop|return|in|out|log|\(\w+\)|inet|all|label\s+("[^"]*"|\S+)|from\s+any\s+to\s+any|on\s+(\S+|\{.*\})))*\s*(#.*)?$
         validate: pfctl -nf %s
         content: |
           pass tagged keel-ingress

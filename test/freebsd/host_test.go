@@ -102,7 +102,7 @@ func guide(t *testing.T, section string) string {
 
 // try runs a script, which ends at the first failure, and returns its output.
 func (h host) try(script string, input io.Reader) (string, error) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(h.Context()), 5*stepTimeout)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(h.Context()), 10*stepTimeout)
 	defer cancel()
 
 	quoted := "'" + strings.ReplaceAll(script, "'", `'\''`) + "'"

@@ -2,7 +2,10 @@
 
 package freebsd
 
-import "testing"
+import (
+	"strings"
+	"testing"
+)
 
 func TestGuide(t *testing.T) {
 	h := hosts(t, 1)[0]
@@ -33,7 +36,11 @@ func TestDriver(t *testing.T) {
 	h.run("service keel_jail_agent stop")
 	h.afterwards("service keel_jail_agent start; until keel get jails; do sleep 1; done")
 
-	t.Log(h.run("CI=true KEEL_IMAGE=zroot/keel/base/system ./host.test -test.run TestHost -test.v -test.timeout 29m"))
+	for name := range strings.FieldsSeq(h.run("./host.test -test.list TestHost_")) {
+		t.Run(strings.TrimPrefix(name, "TestHost_"), func(t *testing.T) {
+			t.Log(hosts(t, 1)[0].run("CI=true KEEL_IMAGE=zroot/keel/base/system ./host.test -test.v -test.run '^" + name + "$'"))
+		})
+	}
 }
 
 func TestJail_outlivesTheAgent(t *testing.T) {
@@ -195,7 +202,7 @@ func TestRecipe_keepsTheOperatorsRules(t *testing.T) {
 	// The SSH connection that starts pf is older than the rules. pf has missed its handshake, and so its
 	// window scale: without sloppy, it would drop packets as out of the window.
 	h.write("/etc/pf.conf", []byte(`scrub in all
-block log all # by default
+block log all label "the default" # by default
 pass on lo0
 pass out flags any keep state (sloppy)
 pass in proto tcp to port 22 flags any keep state (sloppy)
@@ -234,4 +241,10 @@ block in from 198.18.0.2
 	h.eventually("jexec neighbour nc -s 198.18.0.3" + ask)
 	h.eventually("nc" + ask)
 	h.fails("jexec neighbour nc -s 198.18.0.2"+ask, `\A\z`)
+
+	h.run("(cat /etc/pf.conf; echo 'pass in from 198.18.0.3 tag LAN') | pfctl -f -")
+	h.eventually("keel get jails web | grep 'add ! tagged keel-ingress'")
+
+	h.run("(cat /etc/pf.conf; echo 'pass in from 198.18.0.3 tag LAN ! tagged keel-ingress') | pfctl -f -")
+	h.eventually("jexec neighbour nc -s 198.18.0.3" + ask)
 }

@@ -72,14 +72,11 @@ func tablesInUse(names, rules string) string {
 	return strings.Join(slices.DeleteFunc(strings.Fields(names), isUnused), "\n")
 }
 
-// remedy returns what an operator must do so that the anchor has an effect, or "".
-func (f firewall) remedy(ctx context.Context) (string, error) {
+// ruleset returns nil if pf is off.
+func (f firewall) ruleset(ctx context.Context) (*pf.Ruleset, error) {
 	info, err := f.query(ctx, pfctlPath, "-s", "info")
-	if unlessNoPF(err) != nil {
-		return "", err
-	}
-	if !strings.Contains(info, "Status: Enabled") {
-		return "run keel apply -f " + recipe, nil
+	if err := unlessNoPF(err); err != nil || !strings.Contains(info, "Status: Enabled") {
+		return nil, err
 	}
 
 	translation, translationErr := f.query(ctx, pfctlPath, "-s", "nat")
@@ -87,10 +84,24 @@ func (f firewall) remedy(ctx context.Context) (string, error) {
 	interfaces, interfacesErr := f.query(ctx, pfctlPath, "-v", "-s", "Interfaces")
 
 	if err := errors.Join(translationErr, filterErr, interfacesErr); err != nil {
-		return "", err
+		return nil, err
 	}
 
-	return pf.Ruleset{Translation: translation, Filter: filter, Interfaces: interfaces}.Remedy(), nil
+	return &pf.Ruleset{Translation: translation, Filter: filter, Interfaces: interfaces}, nil
+}
+
+// remedy returns what an operator must do so that the anchor has an effect, or "".
+func (f firewall) remedy(ctx context.Context) (string, error) {
+	rules, err := f.ruleset(ctx)
+
+	switch {
+	case err != nil:
+		return "", err
+	case rules == nil:
+		return "run keel apply -f " + recipe, nil
+	default:
+		return rules.Remedy(), nil
+	}
 }
 
 const ineffective = "pf is off or bypasses the anchor " + pf.Anchor + ", which isolates jails and publishes their ports: "
@@ -115,9 +126,12 @@ func (f firewall) list(ctx context.Context, net *driver.Net) error {
 		return err
 	}
 
-	if remedy, err := f.remedy(ctx); remedy != "" || err != nil {
+	rules, err := f.ruleset(ctx)
+	if rules == nil || rules.Remedy() != "" {
 		return err
 	}
+
+	net.Blocked, net.PortsBlocked = rules.Obstacle()
 
 	loaded, err := f.loaded(ctx)
 	if err != nil {

@@ -56,6 +56,17 @@ func TestList_ignoresTheTablesOfReplacedRules(t *testing.T) {
 	}
 }
 
+func TestList_reportsARuleThatBlocksJails(t *testing.T) {
+	f := newFixture(t)
+	f.must(f.Isolate(t.Context(), admit("a", "10.0.0.2", "")))
+
+	f.host.pf["-s rules"] += "\nblock drop in quick all\n"
+
+	if net := f.net(); net.Blocked == "" || !net.PortsBlocked {
+		t.Errorf("got %q, %t", net.Blocked, net.PortsBlocked)
+	}
+}
+
 func TestIsolate_endsFlowsWithTheirPermission(t *testing.T) {
 	f := newFixture(t)
 	f.must(f.Isolate(t.Context(), admit("a", "10.0.0.2", "")), f.Isolate(t.Context(), admit("b", "10.0.0.3", "")))

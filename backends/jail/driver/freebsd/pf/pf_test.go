@@ -16,6 +16,9 @@ func TestRemedy(t *testing.T) {
 		{"pass quick on lo0 all\nblock drop quick all\npass all\n" + anchor + "pass quick all", "lo0 (skip)\nkeel0", ""},
 		{anchor + "block drop in all\n" + `anchor "keel-ingress" inet all`, "", ""},
 		{anchor + "block drop in all", "", "below the default"},
+		{anchor + `block drop in log (all) inet all label "on error"`, "", "below the default"},
+		{anchor + "block drop out all", "", "below the default"},
+		{anchor + "block drop inet6 all\nblock drop in proto udp all\nblock drop in on em1 all", "", ""},
 		{"", "", "add to"},
 		{`anchor "keel-ingress" on em0 all`, "", "add to"},
 		{"pass in quick proto tcp from any to any port = http\n" + anchor, "", "comes first"},
@@ -28,6 +31,29 @@ func TestRemedy(t *testing.T) {
 		got := Ruleset{"nat-" + anchor + "rdr-" + anchor, tt.filter, tt.interfaces}.Remedy()
 		if !strings.Contains(got, tt.want) || (got == "") != (tt.want == "") {
 			t.Errorf("%+v: got %q", tt, got)
+		}
+	}
+}
+
+func TestObstacle(t *testing.T) {
+	const last = "\nblock drop in quick all"
+
+	for _, tt := range []struct {
+		filter      string
+		want        string
+		closesPorts bool
+	}{
+		{"block drop in all\n\npass all flags S/SA keep state tagged keel-ingress", "", false},
+		{"pass in on em0 inet from 192.0.2.0/24 to any tag LAN", "add ! tagged keel-ingress", false},
+		{"pass in on em0 all tag LAN ! tagged keel-ingress\npass out all tag OUT", "", false},
+		{`pass in all label "no tag here"`, "", false},
+		{"pass in quick proto tcp from any to any port = ssh" + last, "remove quick", true},
+		{"pass in quick proto tcp from any to any port = http" + last, "remove quick", false},
+		{"pass quick on keel all" + last, "", false},
+	} {
+		got, closesPorts := Ruleset{Filter: tt.filter}.Obstacle()
+		if !strings.Contains(got, tt.want) || (got == "") != (tt.want == "") || closesPorts != tt.closesPorts {
+			t.Errorf("%+v: got %q, %t", tt, got, closesPorts)
 		}
 	}
 }
