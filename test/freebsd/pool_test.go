@@ -10,6 +10,7 @@ import (
 
 const (
 	replicate = "sh replicate.sh"
+	ownKey    = "-o encryption=on -o keyformat=passphrase -o keylocation=file:///root/pool.key -o pbkdf2iters=100000"
 
 	volumeDataset = "zroot/keel/volumes/files"
 	volumeDir     = "/" + volumeDataset
@@ -23,9 +24,7 @@ const (
 func (h host) startKeeper(volumeFields string) {
 	h.Helper()
 
-	h.run(`zfs create -p zroot/keel/volumes
-		zfs create -o encryption=on -o keyformat=passphrase -o keylocation=file:///root/pool.key -o pbkdf2iters=100000 ` +
-		volumeDataset)
+	h.run("zfs create -p zroot/keel/volumes; zfs create " + ownKey + " " + volumeDataset)
 
 	h.Cleanup(func() {
 		h.run(replicate + " stop; service keel_jail_agent restart")
@@ -140,6 +139,32 @@ func TestPool_volumeIsElsewhere(t *testing.T) {
 		h.run(strings.ReplaceAll(tt.remedy, "%", volumeDataset))
 		h.eventually(hasItsRow)
 	}
+}
+
+func TestPool_hostPathIsADataset(t *testing.T) {
+	h := hosts(t, 1)[0]
+
+	h.afterwards("zfs destroy -r zroot/media; sysrc -x keel_jail_agent_allow_host_path")
+	h.run("zfs create " + ownKey + ` -o mountpoint=/srv/media -o exec=off zroot/media
+		echo row >/srv/media/rows; cp /bin/echo /srv/media
+		sysrc keel_jail_agent_allow_host_path=/srv; service keel_jail_agent restart`)
+	h.eventually("keel get jails")
+
+	h.jail("keeper", "image: base/system, "+keeperCommand+", volumes: [{name: media, hostPath: /srv/media, mountPath: /data}]")
+	h.run(applyKeeper)
+	h.fails("jexec keel-keeper /data/echo", "Permission denied")
+
+	h.run("zfs create zroot/media/photos")
+	h.fails("keel diff -f keeper.yaml", "outdatedMount")
+
+	h.run("keel stop keeper; keel start keeper || :")
+	h.keeperWaits("would be empty in the jail")
+
+	h.run("keel stop keeper; zfs destroy zroot/media/photos; zfs unmount -u zroot/media; keel start keeper || :")
+	h.keeperWaits("run zfs mount -l zroot/media")
+
+	h.run("zfs mount -l zroot/media")
+	h.eventually(hasItsRow)
 }
 
 func TestPool_restoreKeepsTheDataset(t *testing.T) {

@@ -40,6 +40,14 @@ func (d datasets) List(ctx context.Context) (map[string]driver.Dataset, error) {
 		}
 	}
 
+	// A jail would write below the child's mount point.
+	for name := range all {
+		if volume, isListed := list[path.Dir(name)]; isListed && d.isVolume(path.Dir(name)) {
+			volume.Unknown = cmp.Or(volume.Unknown, checkNoChild(all, path.Dir(name)).Error())
+			list[path.Dir(name)] = volume
+		}
+	}
+
 	return list, nil
 }
 

@@ -49,7 +49,7 @@ func (d datasets) checkChildless(ctx context.Context, name string) error {
 }
 
 func checkNoChild(all map[string]properties, name string) error {
-	for other := range all {
+	for _, other := range slices.Sorted(maps.Keys(all)) {
 		if strings.HasPrefix(other, name+"/") {
 			return fmt.Errorf("%s is %w: it contains the dataset %s; rename or destroy that", name, driver.ErrBusy, other)
 		}
@@ -66,7 +66,7 @@ func (d datasets) checkSnapshots(ctx context.Context, name string) error {
 	}
 
 	for _, snapshot := range names {
-		isOwn := strings.Contains(snapshot, snapshotPrefix) || strings.Contains(snapshot, copySnapshot)
+		isOwn := strings.Contains(snapshot, snapshotPrefix)
 		if !isOwn && d.isIrreplaceable(name) {
 			return driver.ErrBusy.Withf("snapshot %s is not Keel's, so %s stays: "+
 				"destroy all its snapshots with zfs destroy %[2]s@%%, or keep them with zfs rename", snapshot, name)

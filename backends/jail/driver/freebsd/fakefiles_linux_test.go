@@ -20,6 +20,9 @@ func (h *fakeHost) zfs(args ...string) response {
 	case "get":
 		return h.zfsGet(args[3], args[4:])
 	case "list":
+		if args[3] == "filesystem" {
+			return h.zfsList(last)
+		}
 		return response{out: strings.Join(h.datasetsWith(last+"@"), "\n")}
 	case "inherit":
 		delete(d.properties, args[1])
@@ -99,7 +102,8 @@ func (d *fakeDataset) set(assignment string) {
 func (d *fakeDataset) get(name, property string) string {
 	defaults := properties{
 		"type": "filesystem", "guid": name, "origin": d.origin, "refquota": d.quota, "userrefs": "0",
-		"mountpoint": "/" + name, "mounted": "yes", "canmount": "on", "available": "1073741824", "referenced": "4096",
+		"mountpoint": "/" + name, "mounted": "yes", "canmount": "on", "jailed": "off", "name": name,
+		"available": "1073741824", "referenced": "4096",
 	}
 
 	if d.unmounted {
@@ -148,6 +152,19 @@ func (h *fakeHost) zfsGet(columns string, args []string) response {
 	}
 
 	return response{out: out.String()}
+}
+
+func (h *fakeHost) zfsList(columns string) (r response) {
+	for name, d := range h.datasets {
+		var values []string
+		for property := range strings.SplitSeq(columns, ",") {
+			values = append(values, d.get(name, property))
+		}
+
+		r.out += strings.Join(values, "\t") + "\n"
+	}
+
+	return r
 }
 
 func (h *fakeHost) zfsRename(from, to string) response {
@@ -235,7 +252,8 @@ func (h *fakeHost) mount(argv ...string) response {
 	case last == "-p":
 		out := "zroot/ROOT/default\t/\t\t\tzfs\trw,noatime,nfsv4acls \t0 0\ndevfs\t\t\t/dev\t\t\tdevfs\trw\t\t0 0\n"
 		for _, m := range h.mounts {
-			out += fmt.Sprintf("%s\t%s\t%s\trw\t\t0 0\n", m[0], m[1], strings.Fields(m[2])[0])
+			kind, options, _ := strings.Cut(m[2], "\t")
+			out += fmt.Sprintf("%s\t%s\t%s\t%s\t\t0 0\n", m[0], m[1], kind, cmp.Or(options, "rw"))
 		}
 		return response{out: out}
 	}

@@ -96,7 +96,7 @@ func (m mounts) mountFile(ctx context.Context, source, root string, f driver.Fil
 		return err
 	}
 
-	return m.nullfs(ctx, source, root, f.Path, true, nil)
+	return m.nullfs(ctx, source, root, f.Path, "ro", nil)
 }
 
 func makeFileMountPoint(ctx context.Context, root *host.Tree, file string) error {

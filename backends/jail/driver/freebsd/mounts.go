@@ -1,6 +1,7 @@
 package freebsd
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"regexp"
@@ -15,7 +16,35 @@ import (
 
 type mounts struct{ *system }
 
-func (m mounts) List(ctx context.Context) ([]driver.Mounted, error) {
+// A mountEntry is a line of mount -p.
+type mountEntry struct {
+	driver.Mounted
+
+	options string // with commas between them
+}
+
+func (m mounts) List(ctx context.Context) (list []driver.Mounted, err error) {
+	table, err := m.table(ctx)
+
+	for i, one := range table {
+		isHostPathOfJail := m.isHostPath(one.Source) && isWithin(one.Target, "/"+pool(m).top()+"/jails")
+		if isHostPathOfJail && slices.ContainsFunc(table[i+1:], mountSource(one.Source).isAffectedBy) {
+			one.Source = driver.Replaced
+		}
+
+		list = append(list, one.Mounted)
+	}
+
+	return list, err
+}
+
+// isHostPath reports whether the source of a mount is a path outside Keel's datasets.
+func (m mounts) isHostPath(source string) bool {
+	return strings.HasPrefix(source, "/") && !isWithin(source, "/"+pool(m).top())
+}
+
+// table has the mounts in the order in which they were made.
+func (m mounts) table(ctx context.Context) ([]mountEntry, error) {
 	out, err := m.query(ctx, mountPath, "-p")
 	if err != nil {
 		return nil, fmt.Errorf("list mounts: %w", err)
@@ -26,10 +55,10 @@ func (m mounts) List(ctx context.Context) ([]driver.Mounted, error) {
 
 // mountLine matches a line of fstab(5). mount -p does not escape spaces, so the target starts at
 // the first absolute path after the source and ends before the last four fields.
-var mountLine = regexp.MustCompile(`^(\S.*?)\s+(/.*?)\s+\S+\s+\S+\s+\d+\s+\d+\s*$`)
+var mountLine = regexp.MustCompile(`^(\S.*?)\s+(/.*?)\s+\S+\s+(\S+)\s+\d+\s+\d+\s*$`)
 
-func parseMounts(out string) ([]driver.Mounted, error) {
-	var list []driver.Mounted
+func parseMounts(out string) ([]mountEntry, error) {
+	var list []mountEntry
 	for line := range strings.Lines(out) {
 		if strings.TrimSpace(line) == "" {
 			continue
@@ -40,7 +69,8 @@ func parseMounts(out string) ([]driver.Mounted, error) {
 			return nil, fmt.Errorf("list mounts: mount -p prints %q", line)
 		}
 
-		list = append(list, driver.Mounted{Source: unescape(f[1]), Target: unescape(f[2])})
+		mounted := driver.Mounted{Source: unescape(f[1]), Target: unescape(f[2])}
+		list = append(list, mountEntry{Mounted: mounted, options: f[3]})
 	}
 
 	return list, nil
@@ -98,8 +128,11 @@ func (m mounts) mount(ctx context.Context, source, root, path string, readOnly b
 		}
 	}
 
-	isFile, err := m.prepareSource(ctx, source)
-	if err != nil {
+	isFile, sourceErr := m.prepareSource(ctx, source)
+
+	// A locked dataset explains why a path is missing.
+	options, err := m.checkSource(ctx, mountSource(source), readOnly)
+	if err := cmp.Or(err, sourceErr); err != nil {
 		return err
 	}
 
@@ -119,7 +152,32 @@ func (m mounts) mount(ctx context.Context, source, root, path string, readOnly b
 		return err
 	}
 
-	return m.nullfs(ctx, source, root, path, readOnly, busy)
+	return m.nullfs(ctx, source, root, path, options, busy)
+}
+
+// checkSource returns the options for a mount, or why a jail would not see what the host has there.
+func (m mounts) checkSource(ctx context.Context, source mountSource, readOnly bool) (options string, err error) {
+	table, err := m.table(ctx)
+	if err != nil {
+		return "", err
+	}
+
+	if err := source.checkWhole(table); err != nil {
+		return "", err
+	}
+
+	if m.isHostPath(string(source)) {
+		if err := m.checkNoDatasetIsAway(ctx, source, table); err != nil {
+			return "", err
+		}
+	}
+
+	access := "rw"
+	if readOnly {
+		access = "ro"
+	}
+
+	return strings.Join(append(source.restrictions(table), access), ","), nil
 }
 
 // prepareSource mounts a volume, or checks that a path of the host has not been replaced by a symlink.
@@ -173,7 +231,7 @@ func (m mounts) checkTarget(ctx context.Context, source, root, path string) (tar
 
 // nullfs mounts source on an existing mount point. If busy is set, it is returned instead
 // of making a new mount.
-func (m mounts) nullfs(ctx context.Context, source, root, path string, readOnly bool, busy error) error {
+func (m mounts) nullfs(ctx context.Context, source, root, path, options string, busy error) error {
 	target, there, err := m.checkTarget(ctx, source, root, path)
 	if there || err != nil {
 		return err
@@ -183,12 +241,7 @@ func (m mounts) nullfs(ctx context.Context, source, root, path string, readOnly 
 		return busy
 	}
 
-	option := "rw"
-	if readOnly {
-		option = "ro"
-	}
-
-	_, err = m.do(ctx, mountPath, "-t", "nullfs", "-o", option, source, target)
+	_, err = m.do(ctx, mountPath, "-t", "nullfs", "-o", options, source, target)
 	return err
 }
 

@@ -79,7 +79,16 @@ func TestParseProperties(t *testing.T) {
 }
 
 func TestParseMounts(t *testing.T) {
-	parses(t, parseMounts, []shape[[]driver.Mounted]{
+	list := func(out string) (list []driver.Mounted, err error) {
+		table, err := parseMounts(out)
+		for _, one := range table {
+			list = append(list, one.Mounted)
+		}
+
+		return list, err
+	}
+
+	parses(t, list, []shape[[]driver.Mounted]{
 		{name: "any number of tabs", out: "zroot/ROOT/default\t/\t\t\tzfs\trw,noatime,nfsv4acls \t0 0\ndevfs\t\t\t/dev\t\t\tdevfs\trw\t\t0 0\n/zroot/keel/volumes/data\t/zroot/keel/jails/web-0/data\tnullfs\trw\t0 0\n",
 			want: []driver.Mounted{{Source: "zroot/ROOT/default", Target: "/"}, {Source: "devfs", Target: "/dev"}, {Source: "/zroot/keel/volumes/data", Target: "/zroot/keel/jails/web-0/data"}}},
 		{name: "a space after a long path", out: "/zroot/keel/volumes/data-of-web /zroot/keel/jails/web-0/data nullfs\trw\t\t0 0\n",

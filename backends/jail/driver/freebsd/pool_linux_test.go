@@ -211,7 +211,7 @@ func TestRestore_refusesBeforeItWrites(t *testing.T) {
 		"is mounted at /zroot/keel/jails": func(p *usedPool) { p.must(p.mountVolume()) },
 		"nas:/ is mounted":                func(p *usedPool) { p.mounts = [][3]string{{"nas:/", "/" + webVolume + "/a", "nfs"}} },
 		"read-only":                       func(p *usedPool) { p.zfs("set", "readonly=on", webVolume) },
-		"does not lead to its snapshot":   func(p *usedPool) { p.datasets[webVolume+"@keel-good"].unmounted = true },
+		"does not lead to its snapshot":   func(p *usedPool) { p.datasets[snapshotOf(webVolume, "good")].unmounted = true },
 		"contains the dataset":            func(p *usedPool) { p.zfs("create", "-p", webVolume+"/child") },
 		"injected":                        func(p *usedPool) { p.failAt("-p") },
 	} {
@@ -220,6 +220,8 @@ func TestRestore_refusesBeforeItWrites(t *testing.T) {
 
 		p.refused(p.restore("good", "kept"), want)
 		p.refused(p.Overwrite(p.ctx, "good", []string{webVolume}), want)
+
+		p.zfs("destroy", webVolume+"/child")
 		p.must(p.state())
 		p.has("damaged")
 	}
@@ -251,7 +253,7 @@ func TestRestore(t *testing.T) {
 			p.refused(p.Snapshots.Destroy(p.ctx, "good", webVolume), "needs snapshot")
 			p.refused(p.Snapshots.Destroy(p.ctx, "kept", webVolume), "needs snapshot")
 
-			p.zfs("destroy", webVolume+"@keel-kept")
+			p.zfs("destroy", snapshotOf(webVolume, "kept"))
 			p.must(p.Snapshots.Recover(p.ctx))
 			p.must(p.state())
 			p.has("good")
@@ -259,7 +261,7 @@ func TestRestore(t *testing.T) {
 
 		"another replaces one that has lost its snapshot": func(p *usedPool) {
 			p.interruptRestore()
-			p.zfs("destroy", webVolume+"@keel-good")
+			p.zfs("destroy", snapshotOf(webVolume, "good"))
 			p.refused(p.Snapshots.Recover(p.ctx), "unfinished")
 			p.refused(p.state(), "unfinished")
 
@@ -326,8 +328,8 @@ func TestDestroy_sparesWhatIsTheOperators(t *testing.T) {
 	}{
 		{webVolume, "snapshot %@nightly", "is not Keel's", false},
 		{"zroot/keel/base/x", "snapshot %@nightly", "is not Keel's", false},
-		{webVolume, "set userrefs=1 %@keel-good", "is held", false},
-		{webVolume, "set clones=zroot/mine %@keel-good", "is a clone", false},
+		{webVolume, "set userrefs=1 %@keel:good:web-data", "is held", false},
+		{webVolume, "set clones=zroot/mine %@keel:good:web-data", "is a clone", false},
 		{webRoot, "create -p %/child", "contains the dataset", false},
 		{webRoot, "snapshot %@nightly; set userrefs=1 %@nightly", "is held", true},
 		{webRoot, "set busy=yes %", "still in use", true},
@@ -437,4 +439,37 @@ func TestReserveForState(t *testing.T) {
 			t.Errorf("%s: %d MiB, %v; want %d", tt.name, got, err, tt.want)
 		}
 	}
+}
+
+func TestPool_tellsItsSnapshotsFromTheOperators(t *testing.T) {
+	const replica = webVolume + "-copy"
+
+	p := newUsedPool(t)
+	p.zfs("create", replica)
+	p.zfs("snapshot", strings.Replace(snapshotOf(webVolume, "good"), webVolume, replica, 1))
+	p.zfs("snapshot", webVolume+"@keel-before-upgrade")
+
+	if list, err := p.Snapshots.List(p.ctx); len(list) != 1 || len(list["good"]) != 1 {
+		t.Errorf("got %v, %v", list, err)
+	}
+
+	p.refused(p.Datasets.Destroy(p.ctx, webVolume), "is not Keel's")
+}
+
+func TestJails_areUnknownWhileTheirRecordsAreCovered(t *testing.T) {
+	const state = "zroot/keel/state"
+
+	p := newUsedPool(t)
+	p.zfs("create", state)
+
+	o := p.options()
+	o.Dir = p.root + "/" + state + "/freebsd"
+
+	_, err := New(o).Jails.List(p.ctx)
+	p.must(err)
+
+	p.datasets[state].unmounted = true
+
+	_, err = New(o).Jails.List(p.ctx)
+	p.refused(err, "unmount what covers it")
 }

@@ -13,17 +13,32 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 )
 
-// Snapshots are those of ZFS, with snapshotPrefix before their names. One that Add has filled is the dataset
+// Snapshots are those of ZFS, named by snapshotOf. One that Add has filled is the dataset
 // _added.VOLUME.NAME beside its volume.
 type snapshots struct{ *system }
 
 const (
-	snapshotPrefix = "@keel-"
+	// snapshotPrefix tells the snapshots of Keel from one such as @keel-before-upgrade.
+	snapshotPrefix = "@keel:"
 	addedPrefix    = "_added."
 
 	// copySnapshot is the origin of a clone that only shares the key of a volume.
-	copySnapshot = "@keel:copy"
+	copySnapshot = snapshotPrefix + "copy"
 )
+
+// snapshotOf returns the full name of a volume's snapshot. It repeats the volume, because zfs send gives the operator's
+// copy the same snapshots, and all volumes of one snapshot are restored together.
+func snapshotOf(volume, name string) string {
+	return volume + snapshotPrefix + name + ":" + path.Base(volume)
+}
+
+// parseSnapshot is the inverse of snapshotOf.
+func parseSnapshot(full string) (volume, name string, ok bool) {
+	volume, rest, _ := strings.Cut(full, snapshotPrefix)
+	name, ok = strings.CutSuffix(rest, ":"+path.Base(volume))
+
+	return volume, name, ok
+}
 
 func addedDataset(volume, name string) string {
 	return path.Dir(volume) + "/" + addedPrefix + path.Base(volume) + "." + name
@@ -79,7 +94,7 @@ func (s snapshots) readInventory(ctx context.Context) (all inventory, err error)
 	existing, err := pool(s).getMany(ctx, "defer_destroy", candidates)
 
 	for snapshot, has := range existing {
-		if volume, name, _ := strings.Cut(snapshot, snapshotPrefix); has["defer_destroy"] != "on" {
+		if volume, name, _ := parseSnapshot(snapshot); has["defer_destroy"] != "on" {
 			all.add(name, volume, snapshot)
 		}
 	}
@@ -114,7 +129,7 @@ func (s snapshots) updateIndex(ctx context.Context, all map[string]properties) (
 		updated[has["guid"]] = nil
 
 		for _, name := range names {
-			if strings.Contains(name, snapshotPrefix) {
+			if _, _, isOwn := parseSnapshot(name); isOwn {
 				updated[has["guid"]] = append(updated[has["guid"]], name)
 				candidates = append(candidates, name)
 			}
@@ -217,7 +232,7 @@ func (s snapshots) Take(ctx context.Context, name string, volumes []string, _ dr
 func (s snapshots) snapshot(ctx context.Context, all inventory, name string, volumes []string) error {
 	args := []string{"snapshot"}
 	for _, volume := range volumes {
-		args = append(args, volume+snapshotPrefix+name)
+		args = append(args, snapshotOf(volume, name))
 	}
 
 	return s.change(ctx, all, volumes, args...)

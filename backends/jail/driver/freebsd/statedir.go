@@ -56,6 +56,17 @@ func MountState(ctx context.Context, o Options, link string) (string, error) {
 	return dir, replaceWithLink(link, dir)
 }
 
+// checkState fails if something covers the records of the running commands, as a replica does that was received with
+// its mountpoint.
+func (p pool) checkState() error {
+	state := p.stateDataset()
+	if !isWithin(p.Dir, p.dir(state)) {
+		return nil
+	}
+
+	return p.checkPlace(state, properties{"mountpoint": "/" + state, "mounted": "yes"})
+}
+
 // stateHeadroom is the number of bytes that the records and logs may grow by on a full pool.
 const stateHeadroom = 64 << 20
 
