@@ -112,6 +112,8 @@ func meshOf(node int) driver.Cluster {
 }
 
 func TestHost_pathsAcrossNodes(t *testing.T) {
+	shell(t, "kldload -n if_wg") // the nodes are jails, which cannot
+
 	l := newLab(t, netpaths.TwoNodes())
 	l.sh("lab", "route add 10.79.0.0/16 192.0.2.1")
 

@@ -110,7 +110,7 @@ func (f Filter) Compile() Rules {
 	}
 
 	c.add("pass in on %s inet to ! (self)", Group)
-	c.add("block drop in on %s inet to { 224.0.0.0/3, (self:broadcast) }", Group) // those lead to the host too
+	c.add("block drop in on %s inet to 224.0.0.0/3", Group) // multicast and broadcast lead to the host too
 	c.add("pass out on %s inet", Group)
 
 	c.result.Head = strings.Join(slices.Sorted(maps.Values(c.tables)), "") + c.result.Head
