@@ -65,7 +65,7 @@ test-freebsd: ## test on disposable FreeBSD hosts: FREEBSD_HOSTS='root@a root@b'
 	$(FOR_FREEBSD) $(GO) test -c -vet=off -tags freebsd_vm -o bin/freebsd/host.test ./backends/jail/driver/freebsd
 	$(GO) run ./tools/freebsdpkg -version v0.0.0 -time $(TIME) bin/freebsd/keel >bin/freebsd/keel.pkg
 	FREEBSD_FILES='$(CURDIR)/bin/freebsd' FREEBSD_BASE='$(abspath $(FREEBSD_BASE))' \
-		$(GO) test -count=1 -vet=off -v -tags freebsd_vm -timeout 3h -run '$(RUN)' ./test/freebsd
+		$(GO) test -count=1 -vet=off -v -tags freebsd_vm -timeout 0 -run '$(RUN)' ./test/freebsd
 
 test-short: $(TOOLS)/gotestsum ## run the unit tests: no root, no race detector
 	@umask 022 && $< --format-hide-empty-pkg --hide-summary=skipped -- -short ./api/... ./core/... ./plugins/... ./backends/... ./cmd/cli/...

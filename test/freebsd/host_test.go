@@ -112,6 +112,7 @@ func (h host) try(script string, input io.Reader) (string, error) {
 	cmd := exec.CommandContext(ctx, ssh[0], ssh[1:]...)
 	cmd.Args = append(append(cmd.Args, options...), h.destination, "/bin/sh -ec "+quoted)
 	cmd.Stdin = input
+	cmd.WaitDelay = time.Minute // the ssh that shares its connection keeps the output open after a timeout
 
 	out, err := cmd.CombinedOutput()
 
