@@ -32,7 +32,7 @@ func (h host) startKeeper(volumeFields string) {
 	})
 
 	h.jail("keeper", "image: base/system, "+keeperCommand+`,
-		volumes: [{name: files, mountPath: /data, size: 256M`+volumeFields+`}]`)
+		volumes: [{name: files, mountPath: /data, size: 1G`+volumeFields+`}]`)
 	h.run(applyKeeper + "; jexec keel-keeper sh -c 'echo row >/data/rows; fsync /data/rows'")
 }
 
@@ -106,7 +106,7 @@ func TestPool_updateFillsThePool(t *testing.T) {
 	h := hosts(t, 1)[0]
 	h.startKeeper("")
 
-	h.leaveFree(40 << 20)
+	h.leaveFree(280 << 20) // with less, the update is not tried
 	h.failUpdate("echo damaged >/data/rows; dd if=/dev/random of=/data/large bs=1m")
 
 	h.run(hasItsRow)
