@@ -26,6 +26,7 @@ zfs hold -r job "zroot/keel@job-$next"
 [ "$last" = 0 ] || set -- -I "@job-$last"
 zfs send -Rw "$@" "zroot/keel@job-$next" | zfs receive -Fu -x mountpoint zroot/replicas/keel
 echo "$next" >/root/job
+fsync /root/job # a power cut may follow
 
 for volume in $(zfs list -H -o name -d 1 zroot/keel/volumes); do
 	zfs list "zroot/replicas/${volume#zroot/}@job-$next" >/dev/null
