@@ -119,7 +119,7 @@ func (m *Manager) Unmanaged(ctx context.Context) ([]string, error) {
 	all, err := m.options.Driver.Datasets.List(ctx)
 	strays := slices.DeleteFunc(driver.NamesBelow(all, rootDataset(m.options.Pool, "")), func(name string) bool {
 		_, known := m.registry.get(name)
-		return known
+		return known || m.options.Store.checkRetired(name) == nil
 	})
 
 	return strays, err

@@ -106,13 +106,14 @@ func TestStatus_withoutLimits(t *testing.T) {
 	b.equal("limits", b.status().Limits.NotEnforced, "limits are not supported by this host: set kern.racct.enable=1")
 }
 
-// TestStrays_ofJails: a dataset inside the root file system of a jail is not a jail.
+// TestStrays_ofJails: a dataset inside the root file system of a jail is not a jail, and neither is a held root.
 func TestStrays_ofJails(t *testing.T) {
 	b := newFixture(t)
 	b.up("web", nil)
-	for _, name := range []string{"old", "web/data"} {
+	for _, name := range []string{"old", "web/data", "held"} {
 		b.do(b.machine.AddImage(t.Context(), "tank/keel/jails/"+name))
 	}
+	b.write("held.retired.json", `{"formatVersion":1,"root":"held"}`)
 	strays, err := b.manager.Unmanaged(t.Context())
 	b.do(err)
 	b.equal("strays", strays, []string{"old"})
