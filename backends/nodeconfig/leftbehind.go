@@ -34,10 +34,7 @@ func (l *ledger) leftBehind(ctx context.Context) []inventory.Entry {
 		return nil
 	}
 
-	lists := sync.OnceValue(func() []*inventory.List {
-		readable, _ := l.store.Lists() // what only an unreadable one declares is still reported
-		return readable
-	})
+	lists := sync.OnceValue(l.successorLists)
 
 	entries = slices.DeleteFunc(entries, func(e inventory.Entry) bool {
 		if e.Kept != "" {
@@ -54,6 +51,24 @@ func (l *ledger) leftBehind(ctx context.Context) []inventory.Entry {
 	}
 
 	return entries
+}
+
+// successorLists returns the lists of the NodeConfigs that may declare what this one has left. Every pass needs
+// them, so reading all lists would make it quadratic.
+func (l *ledger) successorLists() []*inventory.List {
+	var ids []handler.Claim
+	for _, e := range l.left() {
+		ids = append(ids, e.Claim)
+	}
+
+	skipped := map[string]bool{}
+	for _, name := range l.host.Claims.Uninvolved(ids) {
+		skipped[FileName(name)] = true
+	}
+
+	readable, _ := l.store.ListsExcept(skipped) // what only an unreadable one declares is still reported
+
+	return readable
 }
 
 // isStillKept reports whether what pruning has kept is still on the host, and nobody is known to declare it.

@@ -17,6 +17,7 @@ type owners struct {
 	*claims.Registry
 	// unseen names the NodeConfigs that only the inventory has. They may have changed, or no longer exist.
 	unseen []string
+	lists  []*inventory.List
 }
 
 // owners adds the NodeConfigs that were applied separately to a copy of h.Claims.
@@ -27,6 +28,8 @@ func (h *Host) owners() (owners, error) {
 	if err != nil {
 		return all, fmt.Errorf("read the inventory: %w", err)
 	}
+
+	all.lists = stored
 
 	for _, list := range stored {
 		isDeleted := !h.cli && list.Owner.Source == h.Source
@@ -94,11 +97,11 @@ type heir struct {
 
 func (h heir) sharesHistory() bool { return h.name != "" && h.id == "" }
 
-func (d decider) heirOf(e inventory.Entry) (found heir, err error) {
+func (d decider) heirOf(e inventory.Entry) (found heir) {
 	found.name, found.id = d.owners.Runner(e.Traits...)
 
 	if found.name == "" {
-		found.name, err = d.ledger.listedBy(e.ID)
+		found.name = d.ledger.listedIn(d.owners.lists, e.ID)
 	}
 	if found.name == "" {
 		found.name = d.owners.Holder(e.Claim)
@@ -106,7 +109,7 @@ func (d decider) heirOf(e inventory.Entry) (found heir, err error) {
 
 	found.unseen = slices.Contains(d.owners.unseen, found.name)
 
-	return found, err
+	return found
 }
 
 func (l *ledger) heirOf(e inventory.Entry) (heir, error) {
@@ -115,7 +118,7 @@ func (l *ledger) heirOf(e inventory.Entry) (heir, error) {
 		return heir{}, err
 	}
 
-	return d.heirOf(e)
+	return d.heirOf(e), nil
 }
 
 // A decision is what becomes of an entry.
@@ -144,9 +147,9 @@ func (d decision) kept() []string {
 func (d decider) decide(ctx context.Context, e inventory.Entry) (result decision, err error) {
 	result.entry = e
 
-	result.heir, err = d.heirOf(e)
-	if err != nil || result.heir.sharesHistory() {
-		return result, err
+	result.heir = d.heirOf(e)
+	if result.heir.sharesHistory() {
+		return result, nil
 	}
 
 	o, err := d.ledger.open(e)

@@ -231,6 +231,26 @@ func TestLeftBehind_isReportedUntilItIsGone(t *testing.T) {
 	expect()
 }
 
+func TestLeftBehind_endsWhenAnotherNodeConfigHasTheObject(t *testing.T) {
+	for _, name := range []string{"new file", "new line", "directory", "same table"} {
+		t.Run(name, func(t *testing.T) {
+			w := newUsedHost(t)
+			resource := withValue(changes()[name], 1)
+
+			w.converge(t, unpruned("one", resource), unpruned("two", resource), unpruned("three"))
+			w.converge(t, unpruned("one"), unpruned("two", resource), unpruned("three"))
+			w.converge(t, unpruned("two"))
+
+			if left := LeftBehind(w.diff(t, unpruned("one"))); len(left) > 0 {
+				t.Errorf("one still reports %q", left)
+			}
+			if left := LeftBehind(w.diff(t, unpruned("two"))); len(left) != 1 {
+				t.Errorf("two reports %q, want the object", left)
+			}
+		})
+	}
+}
+
 func TestPrune_keeps(t *testing.T) {
 	for name, c := range map[string]struct {
 		resource string

@@ -61,7 +61,44 @@ func (r *Registry) Holder(id handler.Claim) string {
 
 // Has reports whether the registry has a NodeConfig.
 func (r *Registry) Has(name string) bool {
-	return slices.ContainsFunc(r.claimants(), func(c *Claimant) bool { return c.Name == name })
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	for _, m := range r.members {
+		if m.config.Name == name {
+			return true
+		}
+	}
+
+	return false
+}
+
+// Uninvolved returns the names of the NodeConfigs that are known to claim none of some objects. It resolves only
+// the paths of those objects, so unlike Holder, it is no basis for removing one.
+func (r *Registry) Uninvolved(ids []handler.Claim) (names []string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	paths := r.freshResolver()
+	involved := map[*member]bool{}
+
+	for _, id := range ids {
+		if id.Kind == handler.KindArchive { // these are not indexed
+			return nil
+		}
+
+		for _, on := range paths.resources(id) {
+			maps.Copy(involved, r.byResource[on])
+		}
+	}
+
+	for _, m := range r.members {
+		if !involved[m] && !m.config.Partial {
+			names = append(names, m.config.Name)
+		}
+	}
+
+	return names
 }
 
 func (r *Registry) claimants() (all []*Claimant) {
