@@ -21,6 +21,9 @@ import (
 // stepTimeout is how long an emulated machine may take for one step, such as a reboot.
 const stepTimeout = 6 * time.Minute
 
+// pollInterval leaves an emulated machine time to work: each question takes it a second or two.
+const pollInterval = 3 * time.Second
+
 // A host is a FreeBSD machine on which root can log in with SSH.
 type host struct {
 	*testing.T
@@ -153,7 +156,7 @@ func (h host) eventually(script string) {
 	h.Helper()
 
 	var out string
-	err := wait.Poll{Interval: time.Second, Timeout: stepTimeout}.Until(context.WithoutCancel(h.Context()), func() (done bool, _ error) {
+	err := wait.Poll{Interval: pollInterval, Timeout: stepTimeout}.Until(context.WithoutCancel(h.Context()), func() (done bool, _ error) {
 		var failed error
 		out, failed = h.try(script, nil)
 

@@ -18,6 +18,8 @@ import (
 // operator makes keel manage the cluster instead of the host.
 const operator = "export KEEL_CONTEXT=/var/db/keel-controlplane/operator.json\n"
 
+const bothAlive = operator + "test $(keel get nodes | grep -c Alive) = 2"
+
 var formed sync.Once
 
 // cluster returns two hosts that are the nodes node-0 and node-1. The first has the control plane.
@@ -27,6 +29,13 @@ func cluster(t *testing.T) (first, second host) {
 	first = nodes[0]
 
 	formed.Do(func() {
+		if _, err := nodes[1].try("grep node-1 /etc/keel/keel.yaml", nil); err == nil { // after an earlier run
+			first.run("service keel_controlplane restart")
+			first.eventually(bothAlive)
+
+			return
+		}
+
 		server := first.address() + ":7620"
 		first.run("sysrc keel_controlplane_advertise_addr=" + server)
 		first.run("service keel_controlplane enable; service keel_controlplane start")
@@ -183,8 +192,6 @@ func TestCluster_olderStoreRemovesNoJail(t *testing.T) {
 	whileStopped := func(script string) string {
 		return "service keel_controlplane stop; cd /var/db; " + script + "; service keel_controlplane start"
 	}
-
-	const bothAlive = operator + "test $(keel get nodes | grep -c Alive) = 2"
 
 	first.run(whileStopped("cp -Rp keel-controlplane older"))
 	first.eventually(bothAlive)
